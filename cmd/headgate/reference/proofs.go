@@ -10,6 +10,12 @@ import (
 	"headgate/gateway/filter/all"
 )
 
+// Difference returns what the compatibility page says of an annotation, and whether ingress-nginx has it.
+func Difference(annotation string) (text string, known bool) {
+	p, found := proofOf(annotation)
+	return p.Difference, found && slices.ContainsFunc(all.Annotations(), func(a annotations.Annotation) bool { return a.Name == annotation })
+}
+
 // proofOf returns the first Proof that matches. There is none for an annotation that ingress-nginx does not have.
 func proofOf(annotation string) (_ filter.Proof, found bool) {
 	proofs := routingProofs()

@@ -1,0 +1,83 @@
+package ingressnginx
+
+import (
+	"maps"
+	"slices"
+	"strings"
+)
+
+// controllerFlag describes a flag. Its value is never shown, because it may be a licence key or a URL with a password.
+type controllerFlag struct {
+	isSwitch bool
+	// note says what becomes of a flag that sets no key of headgate.yaml; level says whether that needs a person.
+	note  string
+	level Level
+}
+
+// knownFlags has every flag of ingress-nginx v1.15, and those of its logging library. A name that ends in "?" is a switch.
+func knownFlags() map[string]controllerFlag {
+	flags := map[string]controllerFlag{}
+	add := func(level Level, names, note string) {
+		for name := range strings.FieldsSeq(names) {
+			name, isSwitch := strings.CutSuffix(name, "?")
+			flags[name] = controllerFlag{isSwitch, note, level}
+		}
+	}
+	// These go into headgate.yaml, the verdicts or the plan.
+	add(Alike, `configmap tcp-services-configmap udp-services-configmap ingress-class controller-class ingress-class-by-name?
+		watch-ingress-without-class? watch-namespace watch-namespace-selector annotations-prefix default-ssl-certificate default-backend-service
+		publish-service publish-status-address update-status? http-port https-port`, "")
+
+	add(Different, "enable-ssl-chain-completion?", "headgate does not download intermediate certificates; put the whole chain into tls.crt of each Secret")
+	add(Different, "disable-catch-all?", "headgate serves every Ingress with spec.defaultBackend; forbid those with an admission policy")
+	add(Different, "disable-svc-external-name?", "headgate follows Services of type ExternalName; forbid those with an admission policy, or list networks in upstreams.deny")
+	add(Different, "enable-topology-aware-routing?", "headgate balances over the endpoints of all zones")
+	add(Different, "maxmind-license-key maxmind-mirror maxmind-edition-ids maxmind-retries-count maxmind-retries-timeout",
+		"headgate has no GeoIP databases; headers, logs and snippets get no country or city")
+
+	add(Alike, "enable-ssl-passthrough? ssl-passthrough-proxy-port", "TLS passthrough is always available")
+	add(Alike, "apiserver-host certificate-authority kubeconfig", "the edge hosts have a kubeconfig of their own")
+	add(Alike, "election-id election-ttl disable-leader-election?", "the edge hosts elect the writer of the status by the Lease of status.leaseName")
+	add(Alike, "update-status-on-shutdown?", "headgate leaves the status alone when it stops, unless publish.clearOnStop is set")
+	add(Alike, "report-node-internal-ip-address?", "the status gets publish.addresses, never the addresses of nodes")
+	add(Alike, "validating-webhook validating-webhook-certificate validating-webhook-key disable-full-test?",
+		"the webhook of ingress-nginx ends with it; an invalid Ingress costs headgate only that Ingress")
+	add(Alike, "enable-annotation-validation? deep-inspect?", "headgate always parses annotations and paths, and never pastes them into nginx.conf")
+	add(Alike, "enable-metrics?", "Prometheus must scrape the edge hosts instead; see the keys under metrics")
+	add(Alike, `metrics-per-host? metrics-per-undefined-host? report-status-classes? exclude-socket-metrics monitor-max-batch-size
+		time-buckets length-buckets size-buckets bucket-factor max-buckets`, "the labels and buckets of headgate's metrics are fixed")
+	add(Alike, "healthz-port healthz-host health-check-path health-check-timeout",
+		"there is no port for probes; a load balancer in front has to check the http or https port")
+	add(Alike, "shutdown-grace-period post-shutdown-grace-period", "run 'headgate drain' before you stop an edge host")
+	add(Alike, "sync-period sync-rate-limit status-update-interval dynamic-configuration-retries", "headgate applies each change at once, and retries until it is served")
+	add(Alike, "disable-sync-events?", "headgate writes Events only for problems")
+	add(Alike, "status-port stream-port default-server-port internal-logger-address profiling? profiler-port profiler-address version?",
+		"only the controller's own process needs this")
+	add(Alike, `v vmodule logtostderr? alsologtostderr? stderrthreshold log_dir log_file log_file_max_size log_backtrace_at
+		add_dir_header? skip_headers? skip_log_headers? one_output?`, "headgate logs as log.level and log.format say")
+	return flags
+}
+
+// reviewFlags reports the flags without a counterpart. Those with the same note share a finding.
+func (m *migration) reviewFlags() {
+	known := knownFlags()
+	var order []controllerFlag
+	names := map[controllerFlag][]string{}
+	for _, name := range slices.Sorted(maps.Keys(m.old.flags)) {
+		f, isKnown := known[name]
+		switch {
+		case !isKnown:
+			f = controllerFlag{note: "ingress-nginx v1.15 has no such flag, and it is not carried over; check what it does in your build", level: Different}
+		case f.note == "", f.level != Alike && f.isSwitch && !m.old.on(name):
+			continue
+		}
+		f.isSwitch = false
+		if names[f] == nil {
+			order = append(order, f)
+		}
+		names[f] = append(names[f], "--"+name)
+	}
+	for _, f := range order {
+		m.say(f.level, strings.Join(names[f], ", "), f.note)
+	}
+}

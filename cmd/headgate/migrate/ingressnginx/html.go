@@ -1,0 +1,136 @@
+package ingressnginx
+
+import (
+	"bytes"
+	_ "embed"
+	"fmt"
+	"strings"
+
+	"golang.org/x/net/html"
+)
+
+//go:embed report.css
+var style string
+
+// attributes are pairs of name and value.
+type attributes []string
+
+func styled(name string) attributes { return attributes{"class", name} }
+
+// element takes attributes, nodes and lists of nodes. Any other part becomes text, which html.Render escapes.
+func element(name string, parts ...any) *html.Node {
+	e := &html.Node{Type: html.ElementNode, Data: name}
+	for _, part := range parts {
+		switch part := part.(type) {
+		case attributes:
+			for i := 0; i < len(part); i += 2 {
+				e.Attr = append(e.Attr, html.Attribute{Key: part[i], Val: part[i+1]})
+			}
+		case *html.Node:
+			e.AppendChild(part)
+		case []*html.Node:
+			for _, child := range part {
+				e.AppendChild(child)
+			}
+		default:
+			e.AppendChild(&html.Node{Type: html.TextNode, Data: fmt.Sprint(part)})
+		}
+	}
+	return e
+}
+
+// each gives every item a line of the file.
+func each[T any](items []T, node func(T) *html.Node) []*html.Node {
+	var nodes []*html.Node
+	for _, item := range items {
+		nodes = append(nodes, node(item), &html.Node{Type: html.TextNode, Data: "\n"})
+	}
+	return nodes
+}
+
+// HTML returns the report as one page that loads nothing and runs no script.
+//
+// It is a tree and not an html/template, because a template calls methods by name. The linker then keeps every exported method of
+// the program, which adds 36 MB to the binary and 19 MiB to each of its processes.
+func (r *Report) HTML() ([]byte, error) {
+	head := element("head",
+		element("meta", attributes{"charset", "utf-8"}),
+		element("meta", attributes{"http-equiv", "Content-Security-Policy", "content", "default-src 'none'; style-src 'unsafe-inline'"}),
+		element("meta", attributes{"name", "viewport", "content", "width=device-width, initial-scale=1"}),
+		element("title", "From ingress-nginx: ", r.Controller.Namespace, "/", r.Controller.Name),
+		element("style", style))
+	b := bytes.NewBufferString("<!DOCTYPE html>\n")
+	if err := html.Render(b, element("html", attributes{"lang", "en"}, head, r.body())); err != nil {
+		return nil, fmt.Errorf("write the report as HTML: %w", err)
+	}
+	return append(b.Bytes(), '\n'), nil
+}
+
+func (r *Report) body() *html.Node {
+	count := func(level Level, n int, what string) *html.Node {
+		return element("div", element("b", styled(string(level)), n), what)
+	}
+	nav := element("nav")
+	body := element("body",
+		element("h1", "From ingress-nginx to headgate"),
+		element("p", styled("dim"), r.Controller, element("br"), r.Summary),
+		element("div", styled("counts"),
+			count(NotServed, r.Summary.NotServed, "not served, in whole or in part"),
+			count(Different, r.Summary.Different, "served differently"),
+			count(Alike, r.Summary.Alike, "served alike"),
+			count("", r.Decisions(), "settings that need a person")),
+		nav)
+	section := func(id, title string, items int, content any) {
+		if items > 0 {
+			short, _, _ := strings.Cut(title, ",")
+			nav.AppendChild(element("a", attributes{"href", "#" + id}, short))
+			body.AppendChild(element("section", element("h2", attributes{"id", id}, title), content))
+		}
+	}
+	section("installation", "The installation", len(r.Findings), each(r.Findings, Finding.node))
+	section("ingresses", "Ingresses", len(r.Ingresses), each(r.Ingresses, Ingress.node))
+	section("annotations", "Annotations in use", len(r.Annotations), table(r.Annotations, []string{"annotation", "Ingresses", "difference from ingress-nginx"},
+		func(a Annotation) []any { return []any{element("code", a.Name), a.Ingresses, a.Difference} }))
+	section("settings", "headgate.yaml", len(r.Settings), table(r.Settings, []string{"key", "value", "origin"},
+		func(s Setting) []any { return []any{element("code", s.Key), element("code", s.Value), s.Origin} }))
+	section("plan", "The plan", len(r.Plan), element("ol", each(r.Plan, Step.node)))
+	section("back", wayBack, len(r.WayBack), element("ol", each(r.WayBack, Step.node)))
+	return body
+}
+
+func table[T any](rows []T, titles []string, cells func(T) []any) *html.Node {
+	return element("table",
+		element("tr", each(titles, func(title string) *html.Node { return element("th", title) })),
+		each(rows, func(row T) *html.Node {
+			return element("tr", each(cells(row), func(cell any) *html.Node { return element("td", cell) }))
+		}))
+}
+
+func commandBlock(lines []string) []*html.Node {
+	if len(lines) == 0 {
+		return nil
+	}
+	return []*html.Node{element("pre", strings.Join(lines, "\n"))}
+}
+
+func (f Finding) node() *html.Node {
+	color, sentence := string(f.Level), element("p", f.Message)
+	if f.Level == Alike {
+		color = "dim"
+	}
+	if f.Subject != "" {
+		sentence = element("p", element("b", f.Subject), ": ", f.Message)
+	}
+	return element("div", styled("row"), element("span", styled(color), f.label()), element("div", sentence, commandBlock(f.Lines)))
+}
+
+func (ing Ingress) node() *html.Node {
+	details := strings.Join(ing.Hosts, " ")
+	if ing.Origin != "" {
+		details += " (" + ing.Origin + ")"
+	}
+	title := element("p", element("b", ing.Namespace, "/", ing.Name), " ", element("span", styled("dim"), details))
+	return element("div", styled("row"), element("span", styled(string(ing.Verdict)), ing.Verdict.words()), element("div", title, each(ing.Findings, Finding.node)))
+}
+
+func (s Step) node() *html.Node { return element("li", s.Text, commandBlock(s.Lines)) }

@@ -1,0 +1,243 @@
+package ingressnginx
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	admissionregistrationv1 "k8s.io/api/admissionregistration/v1"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"headgate/gateway/snapshot"
+	"headgate/gateway/textfile"
+	"headgate/sync/config"
+	"headgate/sync/source/manifests"
+)
+
+// Resource is a kind of object that the migration reads.
+type Resource struct {
+	Kind, Group, Name string
+	// Fields and Labels are selectors for its list. With ByName it is not listed at all.
+	Fields, Labels string
+	ByName         bool
+	// Without says what is lost if it may not be read; "" means that it is required.
+	Without string
+}
+
+// Resources lists what is read. All have the version v1. Secrets and ConfigMaps that are not listed are named by Wanted.
+func Resources() []Resource {
+	const controllers = "controllers of this kind are not found"
+	return []Resource{
+		{Kind: "Ingress", Group: "networking.k8s.io", Name: "ingresses"},
+		{Kind: "IngressClass", Group: "networking.k8s.io", Name: "ingressclasses"},
+		{Kind: "Service", Name: "services"},
+		{Kind: "Deployment", Group: "apps", Name: "deployments", Without: controllers},
+		{Kind: "DaemonSet", Group: "apps", Name: "daemonsets", Without: controllers},
+		{Kind: "ConfigMap", Name: "configmaps", ByName: true, Without: "the settings and headers in them are not checked"},
+		{Kind: "Secret", Name: "secrets", Fields: "type=kubernetes.io/tls", Without: "certificates and passwords are not checked"},
+		{Kind: "Namespace", Name: "namespaces", Without: "--watch-namespace-selector cannot be followed"},
+		{Kind: "EndpointSlice", Group: "discovery.k8s.io", Name: "endpointslices", Without: "endpoints that are written by hand are not checked",
+			Labels: "endpointslice.kubernetes.io/managed-by!=endpointslice-controller.k8s.io"},
+		{Kind: "NetworkPolicy", Group: "networking.k8s.io", Name: "networkpolicies", Without: "policies that lock the edge hosts out are not found"},
+		{Kind: "ValidatingWebhookConfiguration", Group: "admissionregistration.k8s.io", Name: "validatingwebhookconfigurations",
+			Without: "the plan lacks the step that turns the webhook of ingress-nginx off"},
+	}
+}
+
+// Ref names an object.
+type Ref struct {
+	Kind string
+	snapshot.Key
+}
+
+func (r Ref) String() string { return r.Kind + " " + r.Key.String() }
+
+func (r Ref) compare(o Ref) int { return cmp.Or(r.Compare(o.Key), cmp.Compare(r.Kind, o.Kind)) }
+
+// Input collects objects. Of two with the same name, the first one counts.
+type Input struct {
+	live    bool
+	seen    map[Ref]bool
+	objects map[string]map[snapshot.Key]snapshot.Object
+	faults  map[Ref][]snapshot.Fault
+	// unread are the kinds that the cluster has refused to show.
+	unread   map[string]bool
+	findings []Finding
+
+	controllers []*controller
+	services    map[snapshot.Key]*corev1.Service
+	policies    map[string][]*networkingv1.NetworkPolicy // by namespace
+	webhooks    []*admissionregistrationv1.ValidatingWebhookConfiguration
+}
+
+// NewInput returns an empty Input.
+func NewInput() *Input {
+	return &Input{
+		seen: map[Ref]bool{}, objects: map[string]map[snapshot.Key]snapshot.Object{}, faults: map[Ref][]snapshot.Fault{}, unread: map[string]bool{},
+		services: map[snapshot.Key]*corev1.Service{}, policies: map[string][]*networkingv1.NetworkPolicy{},
+	}
+}
+
+// AddFile adds the objects of a text. Those without a namespace get the given one. Mistakes become findings.
+func (in *Input) AddFile(name string, content []byte, namespace string) {
+	objects, fault := manifests.Split(name, content)
+	if fault != nil {
+		in.findings = append(in.findings, Finding{Level: NotServed, Subject: fault.Origin, Message: fault.Message + "; the report lacks all objects of this file"})
+	}
+	for _, raw := range objects {
+		if !isRead(raw) {
+			continue
+		}
+		raw.Key.Namespace = cmp.Or(raw.Key.Namespace, namespace)
+		if slices.Contains([]string{"IngressClass", "Namespace", "ValidatingWebhookConfiguration"}, raw.Kind) {
+			raw.Key.Namespace = ""
+		}
+		ref := Ref{raw.Kind, raw.Key}
+		if in.seen[ref] {
+			continue
+		}
+		object, faults := raw.Read()
+		if faults = slices.DeleteFunc(faults, func(f snapshot.Fault) bool { return f.Warning }); len(faults) > 0 {
+			in.seen[ref], in.faults[ref] = true, faults
+			continue
+		}
+		if err := in.add(ref, object, raw.JSON); err != nil {
+			in.faults[ref] = []snapshot.Fault{{Origin: raw.Origin, Message: textfile.ValueError(err)}}
+		}
+	}
+}
+
+// isRead leaves out the kinds of other products that have a familiar name, such as the Service of Knative.
+func isRead(raw manifests.Raw) bool {
+	group, _, grouped := strings.Cut(raw.APIVersion, "/")
+	return slices.ContainsFunc(Resources(), func(r Resource) bool {
+		return r.Kind == raw.Kind && (!grouped || group == r.Group || group == "extensions")
+	})
+}
+
+// AddLive adds an object that an API server has sent.
+func (in *Input) AddLive(ref Ref, content []byte) error {
+	in.live = true
+	if in.seen[ref] {
+		return nil
+	}
+	var object snapshot.Object
+	if kind, known := snapshot.KindNamed(ref.Kind); known {
+		api := kind.New()
+		if err := json.Unmarshal(content, api); err != nil {
+			return fmt.Errorf("read %s: %s", ref, textfile.ValueError(err))
+		}
+		object, _ = kind.Trim(api) // the daemon leaves an unusable one out, too
+	}
+	if err := in.add(ref, object, content); err != nil {
+		return fmt.Errorf("read %s: %s", ref, textfile.ValueError(err))
+	}
+	return nil
+}
+
+// Forbid notes that the cluster refuses to show objects of a kind.
+func (in *Input) Forbid(r Resource) {
+	if !in.unread[r.Kind] {
+		in.unread[r.Kind] = true
+		in.findings = append(in.findings, Finding{Level: Different, Subject: r.Name,
+			Message: "the kubeconfig may not read them, so " + r.Without + "; use one that may"})
+	}
+}
+
+// add keeps the daemon's view of an object, which may be nil, and what only the migration needs of it.
+func (in *Input) add(ref Ref, object snapshot.Object, content []byte) error {
+	in.seen[ref] = true
+	if object != nil {
+		if in.objects[ref.Kind] == nil {
+			in.objects[ref.Kind] = map[snapshot.Key]snapshot.Object{}
+		}
+		in.objects[ref.Kind][ref.Key] = object
+	}
+	switch ref.Kind {
+	case "Ingress": // a default class does not apply to one that was exported from a cluster
+		return decode(ref, content, func(o *metav1.PartialObjectMetadata) {
+			if object != nil {
+				object.Metadata().UID = string(o.UID)
+			}
+		})
+	case "Deployment", "DaemonSet":
+		return decode(ref, content, func(w *workload) {
+			if c := w.controller(ref); c != nil {
+				in.controllers = append(in.controllers, c)
+			}
+		})
+	case "Service":
+		return decode(ref, content, func(s *corev1.Service) { in.services[ref.Key] = s })
+	case "NetworkPolicy":
+		return decode(ref, content, func(p *networkingv1.NetworkPolicy) {
+			in.policies[ref.Namespace] = append(in.policies[ref.Namespace], p)
+		})
+	case "ValidatingWebhookConfiguration":
+		return decode(ref, content, func(w *admissionregistrationv1.ValidatingWebhookConfiguration) { in.webhooks = append(in.webhooks, w) })
+	}
+	return nil
+}
+
+func decode[T any, P interface {
+	*T
+	SetNamespace(string)
+}](ref Ref, content []byte, keep func(P)) error {
+	object := P(new(T))
+	if err := json.Unmarshal(content, object); err != nil {
+		return err
+	}
+	object.SetNamespace(ref.Namespace)
+	keep(object)
+	return nil
+}
+
+func (in *Input) snapshot() *snapshot.Snapshot {
+	s := &snapshot.Snapshot{}
+	for _, kind := range snapshot.Kinds() {
+		kind.Patch(s, in.objects[kind.Name])
+	}
+	return s
+}
+
+// Wanted lists the Secrets and ConfigMaps that the controller and its Ingresses name, and that the input lacks. ConfigMaps may name
+// further ones, so ask again after adding them.
+func (in *Input) Wanted(o Options) ([]Ref, error) {
+	old, err := in.choose(o.Controller)
+	if err != nil {
+		return nil, err
+	}
+	m := &migration{in: in, all: in.snapshot(), old: old}
+	wanted := map[Ref]bool{}
+	want := func(kind string, names ...string) {
+		for _, name := range names {
+			if key, ok := config.ParseKey(name); ok {
+				wanted[Ref{kind, key}] = true
+			}
+		}
+	}
+	want("Secret", old.flag("default-ssl-certificate"))
+	want("ConfigMap", old.flag("configmap"), old.flag("tcp-services-configmap"), old.flag("udp-services-configmap"))
+	want("ConfigMap", m.setting("add-headers"), m.setting("proxy-set-headers"))
+	for _, ing := range m.all.Ingresses {
+		if m.served(ing) {
+			for _, r := range m.references(ing) {
+				want(r.Kind, r.Key.String())
+			}
+		}
+	}
+	maps.DeleteFunc(wanted, func(r Ref, _ bool) bool { return in.seen[r] })
+	return slices.SortedFunc(maps.Keys(wanted), Ref.compare), nil
+}
+
+// lacks completes a sentence on an object that the input does not have.
+func (in *Input) lacks(r Ref) string {
+	if in.live && !in.unread[r.Kind] {
+		return "does not exist"
+	}
+	return "is not in the input"
+}
