@@ -16,7 +16,7 @@ func compatibility() string {
 	b.WriteString(`# Compatibility with ingress-nginx
 
 What headgate does with each [annotation](#annotations), [snippet directive](#snippet-directives) and [ConfigMap key](#configmap-keys) of ingress-nginx v1.15.
-The last column names the Go test that covers the row. See also [the different answers and flags](ingress-nginx-differences.md), and [the steps of a move](../howto/from-metallb-and-ingress-nginx.md).
+The last column names the Go test that covers the row. See also [the different answers and flags](ingress-nginx-differences.md), and [the steps of a move](../howto/from-ingress-nginx.md).
 `)
 	compatibleAnnotations(&b)
 	b.WriteString("\n## Snippet directives\n\nAny other directive is reported. A restriction that cannot be translated closes its paths.\n" + tableHead("directive"))
@@ -68,7 +68,7 @@ func compatibleKeys(b *strings.Builder) {
 	fmt.Fprintf(b, `
 ## ConfigMap keys
 
-%d of %d keys set a key of [headgate.yaml](configuration.md), which also gives their ranges. See [how the ConfigMap is read](../howto/ingress-nginx-configmap.md).
+%d of %d keys set a key of [headgate.yaml](configuration.md), which also gives their ranges. See [how the ConfigMap is read](ingress-nginx-configmap.md).
 TestKeysReachTheirSettings follows a value to its setting, and TestConfigMapDirectives into the nginx.conf of a running proxy; the other tests of served keys send requests.
 %s%s`, served, len(compat.Keys()), tableHead("key"), &rows)
 }

@@ -1,0 +1,113 @@
+package migration
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"headgate/test/product"
+)
+
+// clients ask for all Ingresses in turn, over kept connections to the address that DNS gives them.
+type clients struct {
+	stop func()
+
+	mu       sync.Mutex // guards what follows
+	dns      string
+	sent     int
+	answered map[string]int // by address
+	open     map[string]int // likewise
+	failures []string
+}
+
+func startClients(t *testing.T, address string) *clients {
+	c := &clients{dns: address, answered: map[string]int{}, open: map[string]int{}}
+	transports := map[string]*http.Transport{oldAddress: transportTo(oldAddress), newAddress: transportTo(newAddress)}
+	ctx, cancel := context.WithCancel(t.Context())
+	var group sync.WaitGroup
+	for range 4 {
+		group.Go(func() {
+			for ctx.Err() == nil {
+				c.ask(transports)
+				time.Sleep(20 * time.Millisecond) // 200 requests a second leave the CPU to other tests
+			}
+		})
+	}
+	c.stop = func() {
+		cancel()
+		group.Wait()
+		for _, transport := range transports {
+			transport.CloseIdleConnections()
+		}
+	}
+	t.Cleanup(c.stop)
+	return c
+}
+
+func transportTo(address string) *http.Transport {
+	return &http.Transport{
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // get checks the name
+		DialContext: func(ctx context.Context, network, target string) (net.Conn, error) {
+			_, port, _ := net.SplitHostPort(target)
+			return new(net.Dialer).DialContext(ctx, network, net.JoinHostPort(address, port))
+		},
+	}
+}
+
+func (c *clients) ask(transports map[string]*http.Transport) {
+	c.mu.Lock()
+	address, n := c.dns, c.sent
+	c.sent++
+	c.open[address]++
+	c.mu.Unlock()
+	k := kinds[n%len(kinds)]
+	url := strings.Replace(k.request, "HOST", k.host(n/len(kinds)%ofEachKind), 1)
+	err := get(transports[address], url, k)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.answered[address]++
+	c.open[address]--
+	if err != nil {
+		c.failures = append(c.failures, fmt.Sprintf("%s at %s: %v", url, address, err))
+	}
+}
+
+func get(transport *http.Transport, url string, k kind) error {
+	client := http.Client{Transport: transport, Timeout: product.Patience, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	response, err := client.Get(url)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = response.Body.Close() }()
+	body, err := io.ReadAll(response.Body)
+	switch {
+	case err != nil:
+		return err
+	case response.StatusCode != k.status || k.status == http.StatusOK && !strings.HasPrefix(string(body), k.name+" "):
+		return fmt.Errorf("%s: %q", response.Status, body)
+	case k.tls:
+		return response.TLS.PeerCertificates[0].VerifyHostname(response.Request.URL.Host)
+	}
+	return nil
+}
+
+// moveTo changes DNS, and waits until the clients have asked there for each Ingress twice, and have no request open elsewhere.
+func (c *clients) moveTo(t *testing.T, address string) {
+	t.Helper()
+	c.mu.Lock()
+	c.dns = address
+	goal := c.answered[address] + 2*len(kinds)*ofEachKind
+	c.mu.Unlock()
+	product.Until(t, "the clients use "+address, func() bool {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return c.answered[address] >= goal && c.open[oldAddress]+c.open[newAddress] == c.open[address]
+	})
+}

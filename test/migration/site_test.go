@@ -1,0 +1,205 @@
+package migration
+
+import (
+	"cmp"
+	"crypto/rand"
+	"crypto/tls"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"headgate/test/product"
+)
+
+// controller is ingress-nginx as its chart installs it. No pod runs: startOldGateway stands in for it.
+const controller = `
+apiVersion: v1
+kind: Namespace
+metadata: {name: ingress-nginx}
+---
+apiVersion: v1
+kind: Namespace
+metadata: {name: shop}
+---
+apiVersion: networking.k8s.io/v1
+kind: IngressClass
+metadata: {name: nginx}
+spec: {controller: k8s.io/ingress-nginx}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata: {namespace: ingress-nginx, name: ingress-nginx-controller}
+data: {hide-headers: X-Powered-By}
+---
+apiVersion: v1
+kind: Service
+metadata: {namespace: ingress-nginx, name: ingress-nginx-controller}
+spec:
+  type: LoadBalancer
+  loadBalancerIP: ` + oldAddress + `
+  externalTrafficPolicy: Local
+  selector: {app.kubernetes.io/name: ingress-nginx}
+  ports: [{name: http, port: 80, targetPort: http}, {name: https, port: 443, targetPort: https}]
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {namespace: ingress-nginx, name: ingress-nginx-controller}
+spec:
+  selector: {matchLabels: {app.kubernetes.io/name: ingress-nginx}}
+  template:
+    metadata: {labels: {app.kubernetes.io/name: ingress-nginx}}
+    spec:
+      containers:
+        - name: controller
+          image: ingress-nginx/controller:v1.15.1
+          args:
+            - /nginx-ingress-controller
+            - --publish-service=$(POD_NAMESPACE)/ingress-nginx-controller
+            - --controller-class=k8s.io/ingress-nginx
+            - --ingress-class=nginx
+            - --configmap=$(POD_NAMESPACE)/ingress-nginx-controller
+          env: [{name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}]
+          ports: [{name: http, containerPort: 80}, {name: https, containerPort: 443}]
+`
+
+// kind is a kind of Ingress, what ingress-nginx makes of it, and a request of a client. Each has a Service of its name.
+type kind struct {
+	name, subdomain, annotations, path string
+	tls                                bool
+	location                           string // the content of the server block, where PASS stands for the backend
+	request                            string // with HOST for the name
+	status                             int
+}
+
+var kinds = []kind{
+	{name: "plain", location: "location / { PASS }", request: "http://HOST/cart?token=" + token, status: 200},
+	{name: "secure", tls: true, request: "https://HOST/account", status: 200, location: `
+		if ($scheme = http) { return 308 https://$host$request_uri; }
+		add_header Strict-Transport-Security "max-age=31536000; includeSubDomains" always;
+		location / { PASS }`},
+	{name: "rewritten", path: "/api(/|$)(.*)", annotations: `nginx.ingress.kubernetes.io/use-regex: "true", nginx.ingress.kubernetes.io/rewrite-target: /$2`,
+		location: `location ~* "^/api(/|$)(.*)" { rewrite "(?i)/api(/|$)(.*)" /$2 break; PASS } location / { return 404; }`, request: "http://HOST/api/users", status: 200},
+	{name: "moved", annotations: "nginx.ingress.kubernetes.io/permanent-redirect: https://example.test/new",
+		location: "location / { return 301 https://example.test/new; }", request: "http://HOST/old", status: 301},
+	{name: "internal", annotations: "nginx.ingress.kubernetes.io/whitelist-source-range: 198.51.100.0/24",
+		location: "location / { allow 198.51.100.0/24; deny all; PASS }", request: "http://HOST/admin", status: 403},
+	{name: "tenants", subdomain: "*.", location: "location / { PASS }", request: "http://acme.HOST/", status: 200},
+}
+
+const (
+	ofEachKind = 10
+	// token is in the query of a request, and must not be in any output.
+	token = "hunter2"
+)
+
+func (k kind) host(i int) string { return fmt.Sprintf("%s%d.example.test", k.name, i) }
+
+func (k kind) ingress(i int) string {
+	pathType, certificate := "Prefix", ""
+	if k.path != "" {
+		pathType = "ImplementationSpecific"
+	}
+	if k.tls {
+		certificate = "{hosts: [" + k.host(i) + "], secretName: wildcard}"
+	}
+	return fmt.Sprintf(`---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {namespace: shop, name: %s%d, annotations: {%s}}
+spec:
+  ingressClassName: nginx
+  tls: [%s]
+  rules: [{host: %q, http: {paths: [{path: %q, pathType: %s, backend: {service: {name: %[1]s, port: {number: 80}}}}]}}]
+`, k.name, i, k.annotations, certificate, k.subdomain+k.host(i), cmp.Or(k.path, "/"), pathType)
+}
+
+// site is the applications, as manifests and as the server blocks of the old gateway.
+type site struct {
+	manifests, servers string
+	certificate        *tls.Certificate
+}
+
+func startSite(t *testing.T) site {
+	s := site{certificate: product.Issue(t, product.Issue(t, nil, "authority"), "wildcard", "*.example.test")}
+	s.manifests = product.TLSSecret("wildcard, namespace: shop", s.certificate)
+	for n, k := range kinds {
+		pod := startPod(t, fmt.Sprintf("10.244.1.%d:8080", n+1), k.name)
+		s.manifests += product.Service{Name: k.name, Namespace: "shop"}.At(pod)
+		certificate := "fake"
+		if k.tls {
+			certificate = "wildcard"
+		}
+		for i := range ofEachKind {
+			s.manifests += k.ingress(i)
+			s.servers += fmt.Sprintf("server { listen %s:80; listen %[1]s:443 ssl; server_name %s; ssl_certificate %s.pem; ssl_certificate_key %[3]s.pem;\n"+
+				"set $upstream shop-%s-80; %s }\n", oldAddress, k.subdomain+k.host(i), certificate, k.name, strings.ReplaceAll(k.location, "PASS", "proxy_pass http://"+pod+";"))
+		}
+	}
+	return s
+}
+
+// startPod starts an application whose body tells what it was asked. Its cookie and its nonce change with each answer.
+func startPod(t *testing.T, address, name string) string {
+	listener, err := net.Listen("tcp", address)
+	product.Must(t, err)
+	pod := &httptest.Server{Listener: listener, Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("X-Powered-By", "PHP") // the ConfigMap hides it
+		w.Header().Set("X-Nonce", rand.Text())
+		w.Header().Set("Set-Cookie", "session="+rand.Text()+"; Path=/; HttpOnly")
+		_, _ = fmt.Fprintln(w, name, r.Host, r.RequestURI, r.Header.Get("X-Forwarded-Proto"))
+	})}}
+	pod.Start()
+	t.Cleanup(pod.Close)
+	return address
+}
+
+// oldGateway is a plain nginx that answers and logs as ingress-nginx does.
+type oldGateway struct {
+	accessLog string
+	stop      func() // lets open requests finish
+}
+
+func startOldGateway(t *testing.T, s site) oldGateway {
+	dir := product.PublicDir(t)
+	for name, c := range map[string]*tls.Certificate{"wildcard": s.certificate, "fake": product.Issue(t, nil, "Fake Certificate", "ingress.local")} {
+		product.Replace(t, filepath.Join(dir, name+".pem"), string(product.CertificatePEM(c))+string(product.KeyPEM(c)))
+	}
+	product.Replace(t, filepath.Join(dir, "nginx.conf"), `
+daemon off; pid nginx.pid; events {}
+http {
+  client_body_temp_path body; proxy_temp_path proxy; fastcgi_temp_path fastcgi; uwsgi_temp_path uwsgi; scgi_temp_path scgi;
+  log_format upstreaminfo '$remote_addr - $remote_user [$time_local] "$request" $status $body_bytes_sent "$http_referer" "$http_user_agent" '
+    '$request_length $request_time [$upstream] [] $upstream_addr $upstream_response_length $upstream_response_time $upstream_status $request_id';
+  access_log access.log upstreaminfo;
+  server_names_hash_bucket_size 128;
+  proxy_set_header Host $host;
+  proxy_set_header X-Forwarded-Proto $scheme;
+  proxy_hide_header X-Powered-By;
+`+s.servers+"}\n")
+	cmd := exec.Command(product.Proxy(), "-p", dir, "-c", "nginx.conf", "-e", "stderr")
+	log := &product.Log{}
+	cmd.Stdout, cmd.Stderr = log, log
+	product.Must(t, cmd.Start())
+	stop := sync.OnceFunc(func() {
+		_ = cmd.Process.Signal(syscall.SIGQUIT)
+		if err := cmd.Wait(); err != nil {
+			t.Errorf("the old gateway: %v\n%s", err, log)
+		}
+	})
+	t.Cleanup(stop)
+	product.Eventually(t, func() error {
+		c, err := net.Dial("tcp", oldAddress+":443")
+		if err != nil {
+			return fmt.Errorf("%w\n%s", err, log)
+		}
+		return c.Close()
+	})
+	return oldGateway{filepath.Join(dir, "access.log"), stop}
+}
