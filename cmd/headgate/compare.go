@@ -56,7 +56,7 @@ Exit codes:
 func newCompare() *cobra.Command {
 	f := &compareFlags{output: textOutput}
 	cmd := &cobra.Command{
-		Use:   "compare --old ADDRESS --new ADDRESS [FILE...]",
+		Use:   "compare [FILE...] --old ADDRESS --new ADDRESS",
 		Short: "Send the same requests to two gateways and show the differences",
 		Long:  compareHelp,
 		Example: `  headgate compare --old 192.0.2.50 --new 192.0.2.10 --class nginx
