@@ -1,0 +1,170 @@
+package replay
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/test/product"
+)
+
+// request is one of a client. Only Host and Path are required.
+type request struct {
+	Host, Path, Method, Version string
+	Headers                     headers // the value "<none>" leaves out a header, such as Host
+	Body                        *int    // bytes
+	Chunked, H2, TLS            bool
+	SNI                         string
+	Cert                        string // the name of a client certificate
+	Src                         string // the client's address
+	Proxy                       []any  // the client's address and the port, for a PROXY header
+}
+
+type answer struct {
+	status, certificate, body string
+	headers                   headers
+	calls                     []call // what the mocks got meanwhile
+}
+
+func (w *world) ask(t *testing.T, r request) (a answer) {
+	t.Helper()
+	r.Method = cmp.Or(r.Method, http.MethodGet)
+	port := ":80"
+	if r.TLS || r.H2 {
+		port = ":443"
+	}
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(cmp.Or(r.Src, clientAddress))}}
+	c, err := dialer.Dial("tcp", gatewayAddress+port)
+	product.Must(t, err)
+	defer c.Close()
+	product.Must(t, c.SetDeadline(time.Now().Add(product.Patience)))
+	if r.Proxy != nil {
+		fmt.Fprintf(c, "PROXY TCP4 %v 203.0.113.1 40000 %v\r\n", r.Proxy...)
+	}
+	if r.H2 {
+		a, err = r.overHTTP2(c)
+	} else {
+		a, err = w.overHTTP1(c, r)
+	}
+	if err != nil {
+		a.status = err.Error()
+	}
+	a.calls = w.takeCalls()
+	return a
+}
+
+func (r request) body() []byte {
+	if r.Body == nil {
+		return nil
+	}
+	return bytes.Repeat([]byte("x"), *r.Body)
+}
+
+func (r request) wire() []byte {
+	all, body := slices.Clone(r.Headers), r.body()
+	if !slices.ContainsFunc(all, func(h header) bool { return strings.EqualFold(h[0], "host") }) {
+		all = slices.Insert(all, 0, header{"Host", r.Host})
+	}
+	if r.Chunked {
+		all, body = append(all, header{"Transfer-Encoding", "chunked"}), fmt.Appendf(nil, "%x\r\n%s\r\n0\r\n\r\n", len(body), body)
+	} else if r.Body != nil {
+		all = append(all, header{"Content-Length", strconv.Itoa(*r.Body)})
+	}
+	text := fmt.Appendf(nil, "%s %s HTTP/%s\r\n", r.Method, r.Path, cmp.Or(r.Version, "1.1"))
+	for _, h := range all {
+		if h[1] != "<none>" {
+			text = fmt.Appendf(text, "%s: %s\r\n", h[0], h[1])
+		}
+	}
+	return slices.Concat(text, []byte("\r\n"), body)
+}
+
+func (w *world) overHTTP1(c net.Conn, r request) (a answer, err error) {
+	if r.TLS {
+		secure := tls.Client(c, &tls.Config{
+			ServerName: cmp.Or(r.SNI, r.Host), InsecureSkipVerify: true,
+			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+				return cmp.Or(w.certificates[r.Cert], &tls.Certificate{}), nil
+			},
+		})
+		if err := secure.Handshake(); err != nil {
+			return a, err
+		}
+		c, a.certificate = secure, secure.ConnectionState().PeerCertificates[0].Subject.CommonName
+		if w.certificates[a.certificate] == nil {
+			a.certificate = "built-in"
+		}
+	}
+	_, _ = c.Write(r.wire()) // the answer may come before the end of the body
+	in := bufio.NewReader(c)
+	for a.status = "100"; a.status == "100" || a.status == "103"; {
+		var first string
+		if first, a.headers = readHead(in); first == "" {
+			return a, io.ErrUnexpectedEOF
+		}
+		a.status = strings.Fields(first)[1]
+	}
+	if r.Method == http.MethodHead || slices.Contains([]string{"101", "204", "304"}, a.status) {
+		return a, nil
+	}
+	body, err := readBody(in, a.headers, in)
+	if err == nil && a.headers.get("content-encoding") == "gzip" {
+		body, err = gunzip(body)
+	}
+	a.body = string(body)
+	return a, err
+}
+
+func gunzip(packed []byte) ([]byte, error) {
+	plain, err := gzip.NewReader(bytes.NewReader(packed))
+	if err != nil {
+		return nil, err
+	}
+	return io.ReadAll(plain)
+}
+
+// overHTTP2 sends the headers that curl sends, with which these requests were recorded.
+func (r request) overHTTP2(c net.Conn) (a answer, err error) {
+	var body io.Reader = bytes.NewReader(r.body())
+	if r.Chunked {
+		body = io.MultiReader(body) // hides the length
+	}
+	asked, err := http.NewRequest(r.Method, "https://"+r.Host+r.Path, body)
+	if err != nil {
+		return a, err
+	}
+	asked.Header = http.Header{"User-Agent": {"curl"}, "Accept": {"*/*"}}
+	for _, h := range r.Headers {
+		asked.Header.Add(h[0], h[1])
+	}
+	transport := &http.Transport{
+		DialContext:     func(context.Context, string, string) (net.Conn, error) { return c, nil },
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true, DisableCompression: true,
+	}
+	got, err := transport.RoundTrip(asked)
+	if err != nil {
+		return a, err
+	}
+	defer got.Body.Close()
+	a.status, a.headers = strconv.Itoa(got.StatusCode), headers{{":protocol", strings.TrimSuffix(got.Proto, ".0")}}
+	for name, values := range got.Header {
+		for _, value := range values {
+			a.headers = append(a.headers, header{strings.ToLower(name), value})
+		}
+	}
+	text, err := io.ReadAll(got.Body)
+	a.body = string(text)
+	return a, err
+}

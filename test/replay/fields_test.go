@@ -1,0 +1,137 @@
+package replay
+
+import (
+	"cmp"
+	"crypto/sha1"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// fields are an answer as it was recorded: status, cert, body and resp.HEADER. For each mock that was reached (backend, auth or errors),
+// ROLE is its Service and the request line, and ROLE.HEADER, ROLE.body, ROLE.sni and ROLE.calls say what it got.
+type fields map[string]string
+
+// UnmarshalJSON takes numbers as texts.
+func (f *fields) UnmarshalJSON(text []byte) error {
+	var values map[string]any
+	err := json.Unmarshal(text, &values)
+	*f = fields{}
+	for name, value := range values {
+		if number, is := value.(float64); is {
+			value = int(number)
+		}
+		(*f)[name] = fmt.Sprint(value)
+	}
+	return err
+}
+
+func (f fields) has(name string) bool {
+	_, has := f[name]
+	return has
+}
+
+func (f fields) quote(name string) string {
+	if !f.has(name) {
+		return "missing"
+	}
+	return strconv.Quote(f[name])
+}
+
+// add joins the values of a header that is repeated.
+func (f fields) add(name, value string) {
+	if f.has(name) {
+		f[name] += " ++ "
+	}
+	f[name] += steady(value)
+}
+
+// unsteady is what differs from run to run, with what stands for it.
+var unsteady = []struct {
+	pattern *regexp.Regexp
+	name    string
+}{
+	{regexp.MustCompile(`-----BEGIN.*`), "<certificate>"},
+	{regexp.MustCompile(`[0-9a-f]{32}`), "<id>"},
+	{regexp.MustCompile(`\w{3}, \d\d[ -]\w{3}[ -]\d{2,4} \d\d:\d\d:\d\d GMT`), "<date>"},
+	{regexp.MustCompile(regexp.QuoteMeta(gatewayAddress) + `\b`), "<gateway>"},
+}
+
+// steady writes bytes as the recording has them: as Latin-1, without what is unsteady, and abridged if they are many.
+func steady(value string) string {
+	for _, u := range unsteady {
+		value = u.pattern.ReplaceAllLiteralString(value, u.name)
+	}
+	letters := make([]rune, len(value))
+	for i := range letters {
+		letters[i] = rune(value[i])
+	}
+	if len(letters) < 400 {
+		return string(letters)
+	}
+	sum := sha1.Sum([]byte(string(letters)))
+	return fmt.Sprintf("%s…(%d, %x)", string(letters[:40]), len(letters), sum[:3])
+}
+
+var (
+	sessionCookie = regexp.MustCompile(`^[^=]+=([^;]+\|<id>|<id>|~?[\w+/-]{16,});.*HttpOnly`)
+	ownPage       = regexp.MustCompile(`<center><h1>\d+|^(\d{3} [A-Z][\w -]+\n|default backend - 404\n?)$`)
+	forMocks      = regexp.MustCompile(`^x-(auth-|error-)?want-`)
+	notRecorded   = []string{"date", "connection", "content-length", "transfer-encoding", "server", "got-cdn-loop"}
+)
+
+func (a answer) flatten() fields {
+	f := fields{"status": a.status}
+	if a.certificate != "" {
+		f["cert"] = a.certificate
+	}
+	slices.SortFunc(a.headers, func(a, b header) int { return cmp.Or(cmp.Compare(a[0], b[0]), cmp.Compare(a[1], b[1])) })
+	for _, h := range a.headers {
+		name, value := h[0], h[1]
+		if name == "set-cookie" && sessionCookie.MatchString(steady(value)) {
+			parts := strings.Split(value, "; ")
+			cookie, _, _ := strings.Cut(parts[0], "=")
+			slices.Sort(parts[1:])
+			value = cookie + "=<value>; " + strings.Join(parts[1:], "; ")
+		}
+		if !slices.Contains(notRecorded, name) {
+			f.add("resp."+name, value)
+		}
+	}
+	f["body"] = steady(a.body)
+	if ownPage.MatchString(a.body) {
+		f["body"] = "<own page>"
+		delete(f, "resp.content-type")
+	}
+	calls := map[string]int{}
+	for _, c := range a.calls {
+		if calls[c.role]++; calls[c.role] == 1 {
+			f.addCall(c)
+		} else {
+			f[c.role+".calls"] = strconv.Itoa(calls[c.role])
+		}
+	}
+	return f
+}
+
+func (f fields) addCall(c call) {
+	line := c.line
+	if c.role == "errors" {
+		line = line[:strings.LastIndex(line, " ")] // without the version
+	}
+	f[c.role] = c.service + " " + steady(line)
+	if c.bodyBytes > 0 {
+		f[c.role+".body"] = strconv.Itoa(c.bodyBytes)
+	}
+	if c.serverName != "" {
+		f[c.role+".sni"] = c.serverName
+	}
+	for _, h := range c.headers {
+		if name := h[0]; name != "cdn-loop" && (name != "connection" || c.role == "backend") && !forMocks.MatchString(name) {
+			f.add(c.role+"."+name, h[1])
+		}
+	}
+}

@@ -1,0 +1,162 @@
+package replay
+
+import (
+	"bufio"
+	"cmp"
+	"crypto/tls"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// call is a request that a mock got. It says in headers what it wants for an answer: see want.
+type call struct {
+	role       string // backend, auth or errors
+	service    string // its name, or else the address of the pod
+	line       string
+	headers    headers
+	bodyBytes  int
+	serverName string // "" without TLS
+}
+
+func (w *world) takeCalls() (calls []call) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	calls, w.calls = w.calls, nil
+	return calls
+}
+
+func (w *world) accept(l net.Listener) {
+	for {
+		c, err := l.Accept()
+		if err != nil {
+			return
+		}
+		go w.converse(c)
+	}
+}
+
+func (w *world) converse(conn net.Conn) {
+	defer conn.Close()
+	in := bufio.NewReader(conn)
+	for {
+		c, ok := w.receive(conn, in)
+		if !ok {
+			return
+		}
+		// A slow backend. It is ten times as slow as it was, so that a time-out comes first on a busy machine, too.
+		if pause, err := time.ParseDuration(c.want("sleep") + "s"); err == nil {
+			_ = conn.SetReadDeadline(time.Now().Add(10 * pause))
+			_, _ = in.Peek(1) // ends when the gateway gives up
+			_ = conn.SetReadDeadline(time.Time{})
+		}
+		text, last := c.answer()
+		if _, err := io.WriteString(conn, text); err != nil || last {
+			return
+		}
+	}
+}
+
+func (w *world) receive(conn net.Conn, in *bufio.Reader) (c call, ok bool) {
+	c.line, c.headers = readHead(in)
+	body, err := readBody(in, c.headers, http.NoBody)
+	if c.line == "" || err != nil {
+		return c, false
+	}
+	c.role, c.bodyBytes = "backend", len(body)
+	if c.headers.get("x-sent-from") != "" {
+		c.role = "auth"
+	} else if c.headers.get("x-code") != "" {
+		c.role = "errors"
+	}
+	if secure, is := conn.(*tls.Conn); is {
+		c.serverName = cmp.Or(secure.ConnectionState().ServerName, "none")
+	}
+	pod, _, _ := net.SplitHostPort(conn.LocalAddr().String())
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	c.service = cmp.Or(w.services[pod], pod)
+	w.calls = append(w.calls, c)
+	return c, true
+}
+
+// want returns the wish of the client for this mock: status, headers (JSON), big (bytes of a cookie), times (that the body is repeated),
+// sleep (seconds), or raw (all of the answer, in JSON).
+func (c call) want(what string) string {
+	return c.headers.get(map[string]string{"backend": "x-want-", "auth": "x-auth-want-", "errors": "x-error-want-"}[c.role] + what)
+}
+
+func (c call) status() string {
+	if c.role != "auth" || !strings.Contains(c.line, "/policy") {
+		return cmp.Or(c.want("status"), c.headers.get("x-code"), "200")
+	}
+	// A server with rules by host: one host is open, and all others need a login.
+	claim := "x-original-url"
+	if strings.Contains(c.line, "/policy-host") {
+		claim = "x-forwarded-host"
+	}
+	if strings.Contains(c.headers.get(claim), "public.example.test") {
+		return "200"
+	}
+	return "401"
+}
+
+func (c call) answerHeaders() (lines []string) {
+	wanted := c.want("headers")
+	_ = json.Unmarshal([]byte(wanted), &lines) // none if there is no such wish
+	if bytes, err := strconv.Atoi(c.want("big")); err == nil {
+		lines = append(lines, "Set-Cookie: big="+strings.Repeat("x", bytes))
+	}
+	if c.role == "auth" && wanted == "" {
+		lines = append(lines, "X-Auth-Request-User: ann", "Remote-User: ann", "X-authentik-username: ann")
+	}
+	if !slices.ContainsFunc(lines, func(line string) bool { return strings.HasPrefix(strings.ToLower(line), "content-type") }) {
+		lines = append(lines, "Content-Type: text/html")
+	}
+	return slices.DeleteFunc(lines, func(line string) bool { return strings.HasSuffix(line, ":") })
+}
+
+// answer returns the bytes of the answer, and whether the connection ends with it.
+func (c call) answer() (text string, last bool) {
+	upgrade, connection := c.headers.get("upgrade"), strings.ToLower(c.headers.get("connection"))
+	if c.role == "backend" && upgrade != "" && strings.Contains(connection, "upgrade") && c.want("status") == "" {
+		return "HTTP/1.1 101 Switching Protocols\r\nUpgrade: " + upgrade + "\r\nConnection: Upgrade\r\n\r\n", true
+	}
+	if json.Unmarshal([]byte(c.want("raw")), &text) == nil {
+		return text, true
+	}
+	times, _ := strconv.Atoi(cmp.Or(c.want("times"), "1"))
+	body := strings.Repeat(fmt.Sprintf("<html><head></head><body>%s %s</body></html>", c.role, c.service), times)
+	status, lines := c.status(), c.answerHeaders()
+	bodiless := status == "204" || status == "304"
+	if !bodiless {
+		lines = append(lines, fmt.Sprint("Content-Length: ", len(body)))
+	}
+	if bodiless || strings.HasPrefix(c.line, "HEAD") {
+		body = ""
+	}
+	text = strings.Join(slices.Concat([]string{"HTTP/1.1 " + status + " X"}, lines, []string{"", body}), "\r\n")
+	return text, strings.HasSuffix(c.line, "1.0") || connection == "close"
+}
+
+// answerGRPC says in headers Got-* what has arrived.
+func answerGRPC(out http.ResponseWriter, r *http.Request) {
+	bytes, _ := io.Copy(io.Discard, r.Body)
+	r.Header.Del("Content-Length")
+	r.Header.Del("Host")
+	for name, values := range r.Header {
+		out.Header()["Got-"+name] = values
+	}
+	out.Header().Set("Got-Line", fmt.Sprint(r.Host, " ", r.RequestURI, " ", bytes))
+	out.Header().Set("Content-Type", "application/grpc")
+	out.Header().Set(http.TrailerPrefix+"Grpc-Status", "0")
+	status, _ := strconv.Atoi(cmp.Or(r.Header.Get("X-Want-Status"), "200"))
+	out.WriteHeader(status)
+	_, _ = io.WriteString(out, "ok")
+}

@@ -1,0 +1,135 @@
+// Package replay compares headgate with ingress-nginx: with its recorded answers (see testdata/README.md), and with the pods that
+// it picks. The recording has fixed addresses and ports, so the tests need a network namespace, and run one after the other.
+package replay
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"headgate/test/product"
+)
+
+func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
+
+func TestRecordedAnswers(t *testing.T) {
+	w, allowed := newWorld(t), readAllowances(t)
+	suites, known := map[string][]recordedCase{}, map[string]bool{}
+	for _, c := range readRecording(t) {
+		suites[c.Suite], known[c.Suite+"/"+c.Name] = append(suites[c.Suite], c), true
+	}
+	for name := range allowed {
+		if !known[name] {
+			t.Errorf("on-purpose.tsv names %s, which is not a recorded case", name)
+		}
+	}
+	for suite, cases := range suites {
+		t.Run(suite, func(t *testing.T) {
+			w.serve(t, cases)
+			for _, c := range cases {
+				t.Run(c.Name, func(t *testing.T) { w.replay(t, c, allowed[suite+"/"+c.Name]) })
+			}
+		})
+	}
+}
+
+func (w *world) replay(t *testing.T, c recordedCase, allowed allowances) {
+	for i, e := range c.Exchanges {
+		got := w.ask(t, e.Request).flatten()
+		var faults strings.Builder
+		for _, name := range e.differences(got) {
+			if !allowed.allow(i+1, name, got) {
+				fmt.Fprintf(&faults, "\n%d:%s is %s, and %s in ingress-nginx", i+1, name, got.quote(name), e.Answer.quote(name))
+			}
+		}
+		if faults.Len() > 0 {
+			t.Errorf("%.300s%s", fmt.Sprintf("%+v", e.Request), &faults)
+		}
+	}
+	if unneeded := allowed.unneeded(); len(unneeded) > 0 {
+		t.Errorf("no longer needed, remove from on-purpose.tsv: %s", strings.Join(unneeded, " "))
+	}
+}
+
+const ingressClass = `{"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": {"name": "nginx"}, "spec": {"controller": "k8s.io/ingress-nginx"}}`
+
+// settings are those of a gateway that replaces ingress-nginx. compat holds further keys of compat.ingressNginx.
+func settings(compat string) string {
+	return fmt.Sprintf(`takeOverIngressNginx: true
+compat: {ingressNginx: {%s}}
+listeners: {http: ["%[2]s:80"], https: ["%[2]s:443"]}
+proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1}
+upstreams: {allow: [10.244.0.0/16]}
+reach: {mode: pod, routes: false}
+dns: {servers: [%[3]s]}
+`, compat, gatewayAddress, dnsAddress)
+}
+
+// serve starts a gateway with the objects of a suite.
+func (w *world) serve(t *testing.T, cases []recordedCase) {
+	keys := map[string]string{"default-ssl-certificate": "defaultCertificate", "default-backend-service": "errorBackend"}
+	config := settings("configMap: ingress-nginx/controller")
+	for flag, value := range cases[0].Flags {
+		config += keys[flag] + ": " + value + "\n"
+	}
+	data, err := json.Marshal(cases[0].ConfigMap)
+	product.Must(t, err)
+	documents := []string{
+		ingressClass,
+		fmt.Sprintf(`{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "controller", "namespace": "ingress-nginx"}, "data": %s}`, data),
+	}
+	g := product.NewGateway(t, config)
+	g.Write("objects.yaml", append(documents, w.manifests(t, cases)...)...)
+	g.Start()
+	g.Settle(t)
+}
+
+// manifests returns each object of the cases once, and tells the mocks which Services they are.
+func (w *world) manifests(t *testing.T, cases []recordedCase) (documents []string) {
+	services, seen := map[string]string{}, map[string]bool{}
+	for _, c := range cases {
+		for _, text := range c.Objects {
+			var o struct {
+				Kind     string
+				Metadata struct {
+					Namespace, Name string
+					Labels          map[string]string
+				}
+				Endpoints []struct{ Addresses []string }
+			}
+			product.Must(t, json.Unmarshal(text, &o))
+			key := o.Kind + "/" + o.Metadata.Namespace + "/" + o.Metadata.Name
+			if seen[key] {
+				continue
+			}
+			seen[key], documents = true, append(documents, w.withFiles(string(text)))
+			for _, e := range o.Endpoints {
+				services[e.Addresses[0]] = o.Metadata.Labels["kubernetes.io/service-name"]
+			}
+		}
+	}
+	for pod := 11; pod <= 15; pod++ { // those of all Services with several pods
+		services[fmt.Sprint("10.244.0.", pod)] = "<pod>"
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.services = services
+	return documents
+}
+
+var file = regexp.MustCompile(`\{"file": ?"(\w+)\.(crt|key)"\}`)
+
+func (w *world) withFiles(object string) string {
+	return file.ReplaceAllStringFunc(object, func(reference string) string {
+		name := file.FindStringSubmatch(reference)
+		content := product.CertificatePEM(w.certificates[name[1]])
+		if name[2] == "key" {
+			content = product.KeyPEM(w.certificates[name[1]])
+		}
+		return `"` + base64.StdEncoding.EncodeToString(content) + `"`
+	})
+}

@@ -1,0 +1,184 @@
+package replay
+
+import (
+	"crypto/md5"
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"math"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/test/product"
+)
+
+// theirBackend picks pods as the Lua code of ingress-nginx v1.15.1 does.
+type theirBackend struct {
+	name string   // namespace-service-port
+	pods []string // address:port
+}
+
+func md5Of(text string) string { return fmt.Sprintf("%x", md5.Sum([]byte(text))) }
+
+// hashed returns the pod with the next of 160 points at or after the key.
+func (b theirBackend) hashed(key string) (winner string) {
+	least := uint32(math.MaxUint32)
+	for _, pod := range b.pods {
+		point := uint32(0)
+		for range 160 {
+			point = crc32.ChecksumIEEE(binary.LittleEndian.AppendUint32([]byte(pod), point))
+			if distance := point - crc32.ChecksumIEEE([]byte(key)); distance < least {
+				winner, least = pod, distance
+			}
+		}
+	}
+	return winner
+}
+
+func (b theirBackend) cookie(key string) string {
+	return "INGRESSCOOKIE=" + key + "|" + md5Of(md5Of(b.name)+b.name)
+}
+
+// session returns the cookie of the nth client and its pod.
+func (b theirBackend) session(mode string, n int) (cookie, pod string) {
+	if mode == "persistent" {
+		pod = b.pods[n%len(b.pods)]
+		return b.cookie(md5Of(b.name + pod)), pod
+	}
+	key := fmt.Sprintf("1767225600.123.41.%d", n*7919)
+	return b.cookie(key), b.hashed(key)
+}
+
+// find returns the pod of a cookie, or "" if it is not one of this backend.
+func (b theirBackend) find(mode, cookie string) string {
+	key, _, _ := strings.Cut(strings.TrimPrefix(cookie, "INGRESSCOOKIE="), "|")
+	if cookie != b.cookie(key) {
+		return ""
+	}
+	if mode != "persistent" {
+		return b.hashed(key)
+	}
+	if i := slices.IndexFunc(b.pods, func(pod string) bool { return md5Of(b.name+pod) == key }); i >= 0 {
+		return b.pods[i]
+	}
+	return ""
+}
+
+func ingress(name, host, service, port, annotations string) string {
+	annotations = strings.ReplaceAll(", "+annotations, ", ", ", nginx.ingress.kubernetes.io/")[2:]
+	return fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: %s, namespace: t, annotations: {%s}},
+  spec: {ingressClassName: nginx, rules: [{host: %s, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %s, port: {%s}}}}]}}]}}`,
+		name, annotations, host, service, port)
+}
+
+// sticky is a host with a session cookie, and the backends that its clients may be bound to.
+type sticky struct {
+	host, mode string
+	backends   []theirBackend
+}
+
+const clients = 20
+
+// visit returns the pod that got a request, and the cookie that was set, if any.
+func (w *world) visit(t *testing.T, r request) (pod, cookie string) {
+	t.Helper()
+	r.Path = "/" + r.Path
+	a := w.ask(t, r)
+	if a.status != "200" || len(a.calls) != 1 {
+		t.Fatalf("%+v: %+v", r, a)
+	}
+	cookie, _, _ = strings.Cut(a.headers.get("set-cookie"), ";")
+	return a.calls[0].service + ":8080", cookie
+}
+
+func (w *world) stays(t *testing.T, host, cookie, want string) {
+	t.Helper()
+	if pod, set := w.visit(t, request{Host: host, Headers: headers{{"Cookie", cookie}}}); pod != want || set != "" {
+		t.Errorf("%s with %s reached %s and got the cookie %q; want %s and none", host, cookie, pod, set, want)
+	}
+}
+
+func (w *world) keepsTheirSessions(t *testing.T, sites []sticky) {
+	t.Helper()
+	for _, s := range sites {
+		for n := range clients {
+			cookie, pod := s.backends[n%len(s.backends)].session(s.mode, n)
+			w.stays(t, s.host, cookie, pod)
+		}
+	}
+}
+
+// hashedRequests returns requests for the hosts with upstream-hash-by, by their keys.
+func hashedRequests() map[string]request {
+	all := map[string]request{"user:": {Host: "user.test"}, "": {Host: "header.test"}}
+	for n := range clients {
+		name, address := fmt.Sprint("ann", n), netip.AddrFrom4([4]byte{198, 51, 100, byte(n + 1)})
+		all["/"+name] = request{Host: "uri.test", Path: name}
+		all["user:"+name] = request{Host: "user.test", Headers: headers{{"X-User", name}}}
+		all[string(address.AsSlice())] = request{Host: "address.test", Src: address.String()}
+	}
+	return all
+}
+
+func stickySites(web, next theirBackend) (sites []sticky, manifests []string) {
+	byName := theirBackend{"t-web-http", web.pods}
+	for _, mode := range []string{"balanced", "persistent"} {
+		cookie := "affinity: cookie, affinity-mode: " + mode
+		sites = append(sites, sticky{mode + ".test", mode, []theirBackend{web}}, sticky{mode + "-named.test", mode, []theirBackend{byName}},
+			sticky{mode + "-canary.test", mode, []theirBackend{web, next}})
+		manifests = append(manifests,
+			ingress(mode, mode+".test", "web", "number: 80", cookie), ingress(mode+"-named", mode+"-named.test", "web", "name: http", cookie),
+			ingress(mode+"-main", mode+"-canary.test", "web", "number: 80", cookie),
+			ingress(mode+"-canary", mode+"-canary.test", "next", "number: 80", `canary: "true", canary-weight: "50"`))
+	}
+	return sites, manifests
+}
+
+// TestSameEndpoints follows a gateway that gets the setting while it has sessions of its own.
+func TestSameEndpoints(t *testing.T) {
+	w, g := newWorld(t), product.NewGateway(t, settings("sameEndpoints: false"))
+	web := theirBackend{"t-web-80", []string{"10.244.0.9:8080", "10.244.0.10:8080", "10.244.1.11:8080", "10.244.2.12:8080", "10.244.130.7:8080"}}
+	next := theirBackend{"t-next-80", []string{"10.244.3.1:8080", "10.244.3.2:8080"}}
+	sites, manifests := stickySites(web, next)
+	for name, key := range map[string]string{"uri": "$request_uri", "user": "user:$http_x_user", "header": "$http_x_user", "address": "$binary_remote_addr"} {
+		manifests = append(manifests, ingress(name, name+".test", "web", "number: 80", `upstream-hash-by: "`+key+`"`))
+	}
+	g.Write("objects.yaml", append(manifests, ingressClass, product.Service{Name: "web", Namespace: "t", PortName: "http"}.At(web.pods...),
+		product.Service{Name: "next", Namespace: "t"}.At(next.pods...))...)
+	g.Start()
+	g.Settle(t)
+	w.keepsTheirSessions(t, sites)
+	var own [][3]string
+	for _, s := range sites {
+		for range clients {
+			pod, cookie := w.visit(t, request{Host: s.host})
+			if own = append(own, [3]string{s.host, cookie, pod}); strings.Contains(cookie, "|") {
+				t.Errorf("%s sets %s without the setting", s.host, cookie)
+			}
+		}
+	}
+
+	g.Configure(settings("sameEndpoints: true"))
+	product.Must(t, g.Command("reload").Run())
+	g.Settle(t)
+	w.keepsTheirSessions(t, sites)
+	for _, session := range own {
+		w.stays(t, session[0], session[1], session[2])
+	}
+	for _, s := range sites {
+		for range clients {
+			pod, cookie := w.visit(t, request{Host: s.host})
+			w.stays(t, s.host, cookie, pod)
+			if !slices.ContainsFunc(s.backends, func(b theirBackend) bool { return b.find(s.mode, cookie) == pod }) {
+				t.Errorf("%s: ingress-nginx would not send %s to %s", s.host, cookie, pod)
+			}
+		}
+	}
+	for key, r := range hashedRequests() {
+		if pod, _ := w.visit(t, r); pod != web.hashed(key) {
+			t.Errorf("%s: the key %q reached %s, and %s in ingress-nginx", r.Host, key, pod, web.hashed(key))
+		}
+	}
+}

@@ -1,0 +1,60 @@
+package replay
+
+import (
+	"bufio"
+	"io"
+	"net/http/httputil"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// header is a name and a value. Client and mocks do not use net/http for HTTP/1: it would refuse or repair what some cases are about.
+type header [2]string
+
+type headers []header
+
+// get returns the last value of a header, or "".
+func (all headers) get(name string) string {
+	for _, h := range slices.Backward(all) {
+		if strings.EqualFold(h[0], name) {
+			return h[1]
+		}
+	}
+	return ""
+}
+
+func readLine(in *bufio.Reader) string {
+	line, _ := in.ReadString('\n') // the end of the connection reads as an empty line
+	return strings.TrimRight(line, "\r\n")
+}
+
+// readHead returns the first line, which is "" at the end of the connection, and the headers with names in lower case.
+func readHead(in *bufio.Reader) (first string, all headers) {
+	if first = readLine(in); first == "" {
+		return "", nil
+	}
+	for line := readLine(in); line != ""; line = readLine(in) {
+		name, value, _ := strings.Cut(line, ":")
+		all = append(all, header{strings.ToLower(name), strings.Trim(value, " \t")})
+	}
+	return first, all
+}
+
+// readBody reads a body as its headers frame it. Without such headers it reads unframed.
+func readBody(in *bufio.Reader, all headers, unframed io.Reader) ([]byte, error) {
+	if strings.Contains(all.get("transfer-encoding"), "chunked") {
+		body, err := io.ReadAll(httputil.NewChunkedReader(in))
+		for trailer := readLine(in); trailer != ""; {
+			trailer = readLine(in)
+		}
+		return body, err
+	}
+	length, err := strconv.Atoi(all.get("content-length"))
+	if err != nil {
+		return io.ReadAll(unframed)
+	}
+	body := make([]byte, length)
+	_, err = io.ReadFull(in, body)
+	return body, err
+}

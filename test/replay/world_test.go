@@ -1,0 +1,91 @@
+package replay
+
+import (
+	"crypto/tls"
+	"net"
+	"net/http"
+	"os/exec"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/miekg/dns"
+
+	"headgate/test/netns"
+	"headgate/test/product"
+)
+
+// The addresses of the recording. All are local to the namespace of the tests.
+const (
+	gatewayAddress  = "192.0.2.2"
+	clientAddress   = "198.51.100.7"
+	dnsAddress      = "127.0.0.54"
+	externalAddress = "10.244.0.250" // a server outside the cluster
+)
+
+// world is what surrounds the gateway: certificates, DNS, and mocks that answer for every pod.
+type world struct {
+	certificates map[string]*tls.Certificate // by common name
+
+	mu       sync.Mutex        // guards the rest
+	services map[string]string // names, by the address of a pod
+	calls    []call
+}
+
+func newWorld(t *testing.T) *world {
+	t.Helper()
+	netns.Require(t)
+	if !netns.Inside() {
+		t.Fatal("the test would change the network of the machine")
+	}
+	ip := exec.Command("ip", "-batch", "-")
+	ip.Stdin = strings.NewReader("address replace " + gatewayAddress + "/32 dev lo\n" +
+		"route replace local 198.51.100.0/24 dev lo\nroute replace local 203.0.113.0/24 dev lo\n")
+	if out, err := ip.CombinedOutput(); err != nil {
+		t.Fatalf("ip: %v: %s", err, out)
+	}
+	ca := product.Issue(t, nil, "ca")
+	w := &world{certificates: map[string]*tls.Certificate{
+		"ca": ca, "client": product.Issue(t, ca, "client"), "backend": product.Issue(t, ca, "backend", "backend.example.test"),
+		"wild": product.Issue(t, nil, "wild", "*.example.test", "*.www.example.test"), "fallback": product.Issue(t, nil, "fallback", "*.example.test"),
+	}}
+	secure := &tls.Config{Certificates: []tls.Certificate{*w.certificates["backend"]}}
+	for _, l := range []net.Listener{
+		listen(t, ":8080"), tls.NewListener(listen(t, ":8443"), secure),
+		listen(t, externalAddress+":80"), tls.NewListener(listen(t, externalAddress+":443"), secure),
+	} {
+		go w.accept(l)
+	}
+	grpc := &http.Server{Handler: http.HandlerFunc(answerGRPC), Protocols: &http.Protocols{}}
+	grpc.Protocols.SetUnencryptedHTTP2(true)
+	go grpc.Serve(listen(t, ":9000"))
+	queries, err := net.ListenPacket("udp4", dnsAddress+":53")
+	product.Must(t, err)
+	t.Cleanup(func() { _ = queries.Close() })
+	go (&dns.Server{PacketConn: queries, Handler: dns.HandlerFunc(answerDNS)}).ActivateAndServe()
+	return w
+}
+
+func listen(t *testing.T, address string) net.Listener {
+	t.Helper()
+	l, err := net.Listen("tcp4", address)
+	product.Must(t, err)
+	t.Cleanup(func() { _ = l.Close() })
+	return l
+}
+
+// answerDNS knows no Service, like any server outside a cluster. Names that begin with "ext." lead to a mock, and others to the gateway.
+func answerDNS(out dns.ResponseWriter, query *dns.Msg) {
+	reply, q := new(dns.Msg).SetReply(query), query.Question[0]
+	reply.RecursionAvailable = true
+	address := gatewayAddress
+	if strings.HasPrefix(q.Name, "ext.") {
+		address = externalAddress
+	}
+	if labels := dns.SplitDomainName(q.Name); len(labels) > 2 && labels[2] == "svc" {
+		reply.Rcode = dns.RcodeNameError
+	} else if q.Qtype == dns.TypeA {
+		reply.Answer = []dns.RR{&dns.A{Hdr: dns.RR_Header{Name: q.Name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: 60}, A: net.ParseIP(address)}}
+	}
+	_ = out.WriteMsg(reply)
+}
