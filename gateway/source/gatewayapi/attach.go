@@ -10,7 +10,6 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
-	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
 
@@ -32,9 +31,9 @@ type binding struct {
 	// offered are the listeners that admit the route; without any, unmatched says why.
 	offered   []attachment
 	unmatched *fault
-	// attached is what conflicts and bounds leave of those; without any, refused says why.
-	attached          []attachment
-	refused, conflict *fault
+	// attached is what the bounds leave of those; without any, refused says why.
+	attached []attachment
+	refused  *fault
 	ruleFaults
 }
 
@@ -171,24 +170,6 @@ func (t *route) match(b *binding, p *parent, names []model.HostName) ([]attachme
 		return fail(gatewayv1.RouteReasonNoMatchingParent, " is not accepted; see its status")
 	}
 	return fail(gatewayv1.RouteReasonNoMatchingParent, " has no listener with this sectionName and port; correct them, or leave them out")
-}
-
-// settle takes the listeners out that the route has lost to one of the other kind.
-func (b *binding) settle(t *route) {
-	b.attached, b.refused, b.conflict = nil, b.unmatched, nil
-	for _, a := range b.offered {
-		host, lost := t.lost[a.listener.id]
-		if !lost {
-			b.attached = append(b.attached, a)
-			continue
-		}
-		b.conflict = newFault(b.field, gatewayv1.ListenerReasonHostnameConflict, fmt.Sprintf(
-			"an older %s has the host name %s on listener %s, and the two kinds cannot share one; write another host name, or use HTTPRoutes for both",
-			rivalKind(t.kind), problem.Quote(host.String()), a.listener.spec.Name))
-	}
-	if len(b.attached) == 0 && b.refused == nil {
-		b.refused = b.conflict
-	}
 }
 
 func readHostnames(written []gatewayv1.Hostname) ([]model.HostName, *fault) {

@@ -68,19 +68,13 @@ func TestManifestsNeedNoNamespaceObject(t *testing.T) {
 	s.expect("shop = !Accepted:NotAllowedByListeners")
 }
 
-func TestHTTPAndGRPCRoutesShareNoHostName(t *testing.T) {
-	const lost = " = !Accepted:HostnameConflict"
+func TestHTTPAndGRPCRoutesShareAHostName(t *testing.T) {
 	s := newScene(t)
 	s.edge(webListener)
-	s.Spec("HTTPRoute a/all", toEdge, toApp)
 	s.Spec("HTTPRoute a/first", toEdge, toApp, "hostnames: [a.example]")
 	s.Spec("GRPCRoute a/second", toEdge, toApp, "hostnames: [a.example, b.example]")
 	s.Spec("HTTPRoute a/third", toEdge, toApp, "hostnames: [b.example]")
-	s.expect("first = ok", "second"+lost, "third = ok", "edge.web = 3 ok")
-	s.Put("HTTPRoute a/first", nil)
-	s.expect("second = ok", "third"+lost)
-	s.edge("{name: web, port: 80, protocol: HTTP, hostname: b.example}") // the names are compared after the intersection
-	s.expect("all = ok", "second"+lost, "third = ok")
+	s.expect("first = ok", "second = ok", "third = ok", "edge.web = 3 ok", "hosts = a.example@web, b.example@web")
 }
 
 func TestDefaultGateways(t *testing.T) {

@@ -17,7 +17,6 @@ type reader struct {
 	parents  map[claim.Key]*parent     // those, and their ListenerSets
 	defaults []snapshot.Key            // default Gateways, the oldest first
 	routes   map[claim.Key]*route      // with a parent of ours
-	contests contests
 	// routed counts the references to a Service, by Gateway.
 	routed map[snapshot.Key]map[snapshot.Key]int
 
@@ -31,7 +30,7 @@ type reader struct {
 
 func newReader(s Source) *reader {
 	return &reader{
-		Source: s, index: newIndex(s), contests: newContests(), board: newBoard(s),
+		Source: s, index: newIndex(s), board: newBoard(s),
 		gateways: map[snapshot.Key]*gateway{}, parents: map[claim.Key]*parent{}, routes: map[claim.Key]*route{},
 		routed: map[snapshot.Key]map[snapshot.Key]int{}, claims: map[claim.Key]*claim.Claim{},
 		history: history{valid: map[claim.Key]snapshot.Object{}, outdated: map[claim.Key]snapshot.Object{}},

@@ -8,7 +8,6 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/claim"
-	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
 
@@ -33,8 +32,6 @@ type route struct {
 	bindings []binding
 	// missing is about the first parent that does not exist.
 	missing *fault
-	// lost are the listeners on which an older route of the other kind has one of its host names.
-	lost map[model.ListenerID]model.HostName
 	uses []serviceUse
 	// fallback is nil while its own rules are served.
 	fallback *fallback
@@ -99,19 +96,14 @@ func streamRules[R gatewayv1.TLSRouteRule | gatewayv1.TCPRouteRule | gatewayv1.U
 	return backends
 }
 
-// readRoutes attaches the stale routes, settles the conflicts between kinds, and then translates rules.
+// readRoutes attaches the stale routes, and translates their rules.
 func (r *reader) readRoutes() {
-	moved := map[*route]struct{}{}
 	for _, kind := range RouteKinds() {
 		for key := range r.stale.take(kind) {
 			if t := r.reattach(keyOf(kind, key)); t != nil {
-				moved[t] = struct{}{}
+				r.translate(t)
 			}
 		}
-	}
-	r.contests.settle(func(t *route) { moved[t] = struct{}{} })
-	for t := range moved {
-		r.translate(t)
 	}
 }
 
@@ -119,7 +111,6 @@ func (r *reader) readRoutes() {
 func (r *reader) reattach(key claim.Key) *route {
 	r.board.staleRoutes[key] = struct{}{}
 	if old := r.routes[key]; old != nil {
-		r.contests.leave(old)
 		r.countUses(old.uses, -1)
 		delete(r.routes, key)
 	}
@@ -139,19 +130,15 @@ func (r *reader) reattach(key claim.Key) *route {
 		return nil
 	}
 	r.routes[key] = t
-	r.contests.enter(t)
 	return t
 }
 
 // translate makes the claim of a route.
 func (r *reader) translate(t *route) {
-	r.countUses(t.uses, -1)
-	t.fallback = nil
 	c, paths := t.claimWith(t)
 	c = r.chooseRules(t, c, paths)
 	c.Newest = cmp.Or(t.draft, c.Newest)
 	r.countUses(t.uses, 1)
-	r.board.staleRoutes[t.key()] = struct{}{}
 	r.publish(t.key(), c)
 }
 
@@ -216,7 +203,7 @@ func (t *route) translateFor(bindings []*binding, version *route, c *claim.Claim
 	}
 	var on []attachment
 	for _, b := range bindings {
-		b.settle(t)
+		b.attached, b.refused = b.offered, b.unmatched
 		more := slices.DeleteFunc(slices.Clone(b.attached), func(a attachment) bool {
 			return slices.ContainsFunc(on, func(known attachment) bool { return known.listener.id == a.listener.id })
 		})
@@ -226,7 +213,7 @@ func (t *route) translateFor(bindings []*binding, version *route, c *claim.Claim
 			b.attached, b.refused = nil, newFault(b.field, gatewayv1.RouteReasonUnsupportedValue, fmt.Sprintf(
 				"listeners × host names × matches × backends of the route exceed %d; split it, or select listeners with sectionName", maxRoutePaths))
 		}
-		addProblems(c, b.refused, b.conflict)
+		addProblems(c, b.refused)
 	}
 	if len(on) > 0 && !rules.holdsFor(gateway) {
 		rules = t.readRules(version, gateway, c)

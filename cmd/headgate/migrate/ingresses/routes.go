@@ -98,7 +98,7 @@ func (t *translation) routesOf(h *host) []*route {
 	return routes
 }
 
-// fitsGRPC reports whether GRPCRoutes can express all rules of a host. They cannot share a host with HTTPRoutes.
+// fitsGRPC reports whether GRPCRoutes can express all rules of a host. Other implementations may not let them share one with HTTPRoutes.
 func (t *translation) fitsGRPC(h *host, routes []*route) bool {
 	fits := !slices.ContainsFunc(h.paths, func(p path) bool { return !p.speaks(model.ProtocolGRPC, model.ProtocolGRPCS) })
 	for _, r := range routes {
