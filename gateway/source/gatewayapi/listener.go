@@ -39,12 +39,16 @@ type listener struct {
 	refused, unresolved, conflict, overlap *fault
 }
 
-func kindsOf(protocol gatewayv1.ProtocolType) []string {
-	switch protocol {
+// possibleKinds returns the kinds of routes that can attach, or nil for an unknown protocol.
+func (l *listener) possibleKinds() []string {
+	switch l.spec.Protocol {
 	case gatewayv1.HTTPProtocolType, gatewayv1.HTTPSProtocolType:
 		return []string{KindHTTPRoute, KindGRPCRoute}
 	case gatewayv1.TLSProtocolType:
-		return []string{KindTLSRoute}
+		if l.passesThrough() {
+			return []string{KindTLSRoute}
+		}
+		return []string{KindTLSRoute, KindTCPRoute}
 	case gatewayv1.TCPProtocolType:
 		return []string{KindTCPRoute}
 	case gatewayv1.UDPProtocolType:
@@ -89,7 +93,7 @@ func (l *listener) readAddress(earlier []*listener) *fault {
 		return l.unsupported(".name", problem.Quote(string(spec.Name))+" is not a name; write lower-case letters, digits and dashes")
 	case slices.ContainsFunc(earlier, func(o *listener) bool { return o.spec.Name == spec.Name }):
 		return l.unsupported(".name", "another listener has the name "+string(spec.Name)+"; give each its own")
-	case kindsOf(spec.Protocol) == nil:
+	case l.possibleKinds() == nil:
 		return newFault(l.field+".protocol", gatewayv1.ListenerReasonUnsupportedProtocol, problem.Quote(string(spec.Protocol))+" is not supported; write HTTP, HTTPS, TLS, TCP or UDP")
 	case spec.Port < 1 || spec.Port > math.MaxUint16:
 		return l.unsupported(".port", fmt.Sprintf("%d is not a port; write 1 to 65535", spec.Port))
@@ -103,7 +107,7 @@ func (l *listener) readAddress(earlier []*listener) *fault {
 }
 
 func (l *listener) readAllowedRoutes(c *claim.Claim) {
-	allowed, possible := value(l.spec.AllowedRoutes, gatewayv1.AllowedRoutes{}), kindsOf(l.spec.Protocol)
+	allowed, possible := value(l.spec.AllowedRoutes, gatewayv1.AllowedRoutes{}), l.possibleKinds()
 	from := value(allowed.Namespaces, gatewayv1.RouteNamespaces{})
 	filter, f := readNamespaces(l.field+".allowedRoutes.namespaces", c.Meta.Namespace, value(from.From, gatewayv1.NamespacesFromSame), from.Selector)
 	l.namespaces, l.refused = filter, cmp.Or(l.refused, f)

@@ -17,6 +17,10 @@ func (l *listener) speaksTLS() bool {
 	return l.spec.Protocol == gatewayv1.HTTPSProtocolType || l.spec.Protocol == gatewayv1.TLSProtocolType
 }
 
+func (l *listener) passesThrough() bool {
+	return l.spec.TLS != nil && value(l.spec.TLS.Mode, "") == gatewayv1.TLSModePassthrough
+}
+
 // readTLS resolves the certificates. One that resolves is enough to serve.
 func (l *listener) readTLS(look *lookup, c *claim.Claim) {
 	if !l.speaksTLS() {

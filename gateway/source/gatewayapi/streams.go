@@ -31,7 +31,10 @@ func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, on []attach
 		case KindUDPRoute:
 			s.Transport = model.UDP
 		case KindTLSRoute:
-			s.Field, s.Options.Retry, s.ServerNames = "spec.hostnames", true, slices.Compact(slices.Sorted(slices.Values(a.hosts)))
+			s.Field = "spec.hostnames"
+		}
+		if a.listener.speaksTLS() { // a TCPRoute has the host name of the listener
+			s.Options.Retry, s.ServerNames = true, slices.Compact(slices.Sorted(slices.Values(a.hosts)))
 			if len(s.ServerNames) > 0 && s.ServerNames[0] == model.AnyHost {
 				s.ServerNames[0] = model.AnyServerName
 			}
@@ -43,9 +46,8 @@ func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, on []attach
 
 // mayEncrypt reports whether a BackendTLSPolicy applies to the streams of the listener. TLS that is passed through is not wrapped again.
 func (a attachment) mayEncrypt() bool {
-	l := a.listener.spec
-	return l.Protocol == gatewayv1.TCPProtocolType ||
-		l.Protocol == gatewayv1.TLSProtocolType && (l.TLS == nil || value(l.TLS.Mode, "") != gatewayv1.TLSModePassthrough)
+	l := a.listener
+	return l.spec.Protocol == gatewayv1.TCPProtocolType || l.spec.Protocol == gatewayv1.TLSProtocolType && !l.passesThrough()
 }
 
 // lacksBackends reports whether the specification demands that connections are refused. Such a route does not fall back.
