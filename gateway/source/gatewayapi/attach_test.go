@@ -52,7 +52,7 @@ func TestWhatIsWithdrawnEndsEvenWhileTheRouteIsBroken(t *testing.T) {
 	s.Put("ReferenceGrant a/right", nil)
 	s.expect("upstreams =", "hosts = @web")
 	s.Spec("HTTPRoute b/shop", toEdge, "rules: ["+broken+"]")
-	s.expect("shop = !Accepted:UnsupportedValue !ResolvedRefs:RefNotPermitted", "edge.web = 0 ok", "upstreams =")
+	s.expect("shop = Accepted:FallBack !ResolvedRefs:RefNotPermitted", "edge.web = 1 ok", "upstreams =")
 	s.Apply("Namespace b", "metadata: {labels: {banned: now}}")
 	s.expect("hosts =")
 }

@@ -103,12 +103,14 @@ func TestFallBackIsReportedAndEndsWithItsRoute(t *testing.T) {
 			t.Errorf("%+v\n%s", c, composetest.Problems(r))
 		}
 		edit(bad)
-		s.expect("shop = !Accepted:UnsupportedValue")
+		s.expect("shop = Accepted:FallBack", "edge.web = 1 ok") // external-dns keeps the records of accepted routes only
 		keeps(1)
+		s.expect("shop = Accepted:FallBack")
 		s.serves("/")
 
 		edit(bad).UID = "another"
 		s.serves("/!")
+		s.expect("shop = !Accepted:UnsupportedValue")
 		edit(good)
 		s.serves("/")
 		edit(bad)

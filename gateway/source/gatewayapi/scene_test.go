@@ -52,7 +52,7 @@ func (s scene) grant(name, fromKind, fromNamespace, to string) {
 func (s scene) brief(meta *snapshot.Meta, conditions []metav1.Condition) string {
 	var words []string
 	fallsBack := slices.ContainsFunc(conditions, func(c metav1.Condition) bool {
-		return c.Type == "PartiallyInvalid" && strings.HasPrefix(c.Message, "Fall Back")
+		return strings.HasPrefix(c.Message, "Fall Back")
 	})
 	for _, c := range conditions {
 		if c.ObservedGeneration != meta.Generation && (!fallsBack || c.Type != "Accepted") {

@@ -34,8 +34,6 @@ type Status[T any] struct {
 	On []model.ListenerID
 	// Fallback is the earlier version of a route whose rules are served, or nil.
 	Fallback snapshot.Object
-	// FallbackOn are the listeners that serve those rules, also if the route is not accepted.
-	FallbackOn []model.ListenerID
 }
 
 // Parent is what the status of a Gateway or ListenerSet does not say.

@@ -1,6 +1,7 @@
 package gatewayapi
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"reflect"
@@ -76,20 +77,13 @@ func (t *route) status(rejected []*fault) *Status[gatewayv1.RouteStatus] {
 	for i := range t.bindings {
 		b := &t.bindings[i]
 		refused, dropped := t.judgeRules(slices.Concat(b.invalid, rejected))
-		accepted := t.meta
+		accepted := holdsUnless(t.meta, gatewayv1.RouteConditionAccepted, cmp.Or(b.refused, refused))
 		if _, closed := invalidRules(rejected); t.fallback != nil && b.refused == nil && closed == nil {
-			s.Fallback, s.FallbackOn = t.fallback.to, b.addListeners(s.FallbackOn)
-			if refused, dropped = t.judgeFallback(); refused == nil {
-				accepted = s.Fallback.Metadata()
-			}
+			s.Fallback = t.fallback.to
+			accepted, dropped = t.judgeFallback()
 		}
-		if b.refused != nil {
-			refused = b.refused
-		}
-		conditions := []metav1.Condition{
-			holdsUnless(accepted, gatewayv1.RouteConditionAccepted, refused), holdsUnless(t.meta, gatewayv1.RouteConditionResolvedRefs, b.unresolved),
-		}
-		if refused == nil {
+		conditions := []metav1.Condition{accepted, holdsUnless(t.meta, gatewayv1.RouteConditionResolvedRefs, b.unresolved)}
+		if accepted.Status == metav1.ConditionTrue {
 			s.On = b.addListeners(s.On)
 			if dropped != nil {
 				conditions = append(conditions, holdsBecause(t.meta, gatewayv1.RouteConditionPartiallyInvalid, dropped))
@@ -124,14 +118,15 @@ func (t *route) judgeRules(faults []*fault) (all, some *fault) {
 	return nil, newFault("", faults[0].reason, fmt.Sprintf("Dropped Rule %v: %s", slices.Sorted(maps.Keys(invalid)), faults[0]))
 }
 
-// judgeFallback is judgeRules for a route whose earlier rules are served. The specification forbids PartiallyInvalid if no rule is valid.
-func (t *route) judgeFallback() (all, some *fault) {
-	first := t.fallback.faults[0]
-	f := newFault("", first.reason, fmt.Sprintf("Fall Back: %s: %s", t.fallback, first))
-	if all, _ = t.judgeRules(t.fallback.faults); all != nil {
-		return f, nil
+// judgeFallback gives Accepted for a route whose earlier rules are served, and the reason for PartiallyInvalid. The route stays
+// accepted, or external-dns would delete its records. The specification forbids PartiallyInvalid if no rule is valid.
+func (t *route) judgeFallback() (accepted metav1.Condition, some *fault) {
+	first, served := t.fallback.faults[0], t.fallback.to.Metadata()
+	message := fmt.Sprintf("Fall Back: %s: %s", t.fallback, first)
+	if all, _ := t.judgeRules(t.fallback.faults); all != nil {
+		return holdsBecause(served, gatewayv1.RouteConditionAccepted, newFault("", "FallBack", message)), nil
 	}
-	return nil, f
+	return holdsUnless(served, gatewayv1.RouteConditionAccepted, nil), newFault("", first.reason, message)
 }
 
 // invalidRules returns the indexes of the rules with faults, or the first fault outside of a rule.

@@ -236,13 +236,9 @@ func (l lister) addRoute(kind string, s *gatewayapi.Status[gatewayv1.RouteStatus
 	}
 	problems := assemble.ProblemsOf(l.problems, kind, s.Namespace, s.Name)
 	hidden := slices.IndexFunc(problems, func(p admin.Problem) bool { return !p.Warning && !strings.HasPrefix(p.Field, "spec.parentRefs[") })
-	on := s.On
-	if s.Fallback != nil {
-		on = s.FallbackOn
-	}
 	for g := range conditions {
 		r, open := Route{Kind: kind, Name: s.String(), Origin: s.Origin, Verdict: judge(conditions[g], "")}, false
-		for _, id := range on {
+		for _, id := range s.On {
 			if _, name := id.Owner(); l.byListener[id] == g {
 				r.Listeners, open = append(r.Listeners, name), open || !l.closed[id]
 			}
