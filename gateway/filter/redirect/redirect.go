@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
@@ -36,13 +37,16 @@ type Filter struct {
 	URL      *URL `json:"url,omitzero"`
 }
 
-// URL changes that of the request. A zero field keeps that part, and the query is always kept.
+// URL changes that of the request. A zero field keeps that part.
 type URL struct {
 	Scheme model.Scheme   `json:"scheme,omitzero" show:"plain"`
 	Host   model.HostName `json:"host,omitzero" show:"plain"`
 	// Port 0 is the usual port of Scheme, or without one the port of the listener.
 	Port uint16        `json:"port,omitzero,string" show:"plain"`
 	Path *rewrite.Path `json:"path,omitzero"`
+	// Query and Fragment are percent-encoded, and begin with "?" and "#". A "?" alone removes the query.
+	Query    string `json:"query,omitzero" show:"url"`
+	Fragment string `json:"fragment,omitzero" show:"value"`
 }
 
 func (Filter) Kind() string     { return "redirect" }
@@ -63,6 +67,8 @@ func (f Filter) Describe() filter.Settings {
 		Add("requestRedirect.hostname", string(u.Host), "").
 		Add("requestRedirect.port", filter.Number(u.Port, ""), "").
 		Add("requestRedirect.path", u.Path.String(), "").
+		Add("requestRedirect.path query", u.Query, "").
+		Add("requestRedirect.path fragment", u.Fragment, "").
 		Add("redirect to", string(f.To), "").
 		Add("redirect to host", string(f.Host), "").
 		Add("redirect status", filter.Number(f.Status, ""), "").
@@ -70,7 +76,12 @@ func (f Filter) Describe() filter.Settings {
 }
 
 func fromRule(r *filter.Rule, in *gatewayv1.HTTPRequestRedirectFilter) {
-	to := &URL{Scheme: model.Scheme(filter.Or(in.Scheme, "")), Host: rewrite.ReadHost(r, in.Hostname), Path: rewrite.ReadModifier(r, in.Path)}
+	to := &URL{Scheme: model.Scheme(filter.Or(in.Scheme, "")), Host: rewrite.ReadHost(r, in.Hostname)}
+	if in.Path != nil {
+		path := *in.Path
+		path.ReplaceFullPath, path.ReplacePrefixMatch = to.cutPath(r, path.ReplaceFullPath), to.cutPath(r, path.ReplacePrefixMatch)
+		to.Path = rewrite.ReadModifier(r, &path)
+	}
 	if to.Scheme != "" && to.Scheme != model.HTTP && to.Scheme != model.HTTPS {
 		r.Refuse(".scheme", "%.20q is not supported; write http or https", to.Scheme)
 	}
@@ -85,4 +96,32 @@ func fromRule(r *filter.Rule, in *gatewayv1.HTTPRequestRedirectFilter) {
 		r.Refuse(".statusCode", "%d is not supported; write 301, 302, 303, 307 or 308", status)
 	}
 	r.Add(Filter{Status: status, URL: to})
+}
+
+// cutPath takes the query and the fragment from a new path, as Envoy does, and returns the rest. written may be nil.
+func (u *URL) cutPath(r *filter.Rule, written *string) *string {
+	if written == nil {
+		return nil
+	}
+	path, fragment, hasFragment := strings.Cut(*written, "#")
+	path, query, hasQuery := strings.Cut(path, "?")
+	if hasQuery || hasFragment {
+		r.AtMost(".path", len(*written), rewrite.MaxPathBytes)
+	}
+	if hasQuery {
+		u.Query = "?" + encodeBehindPath(query)
+	}
+	if hasFragment {
+		u.Fragment = "#" + encodeBehindPath(fragment)
+	}
+	return &path
+}
+
+// encodeBehindPath also keeps "?", which a query and a fragment may hold (RFC 3986 section 3.4).
+func encodeBehindPath(text string) string {
+	parts := strings.Split(text, "?")
+	for i := range parts {
+		parts[i] = rewrite.Encode(parts[i])
+	}
+	return strings.Join(parts, "?")
 }

@@ -1,7 +1,10 @@
 package redirect
 
 import (
+	"regexp"
 	"testing"
+
+	"pgregory.net/rapid"
 
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/rewrite"
@@ -11,7 +14,9 @@ import (
 
 func TestPushed(t *testing.T) {
 	f := Filter{Status: 301, To: "/new", Relative: true, Host: "b.test", URL: &URL{Scheme: model.HTTPS, Host: "c.test", Port: 8, Path: &rewrite.Path{To: "/new", Prefix: new("/old")}}}
-	filtertest.Pushes(t, filter.Encode(f), `{"status":301,"to":"/new","host":"b.test","relative":true,"url":{"scheme":"https","host":"c.test","port":"8","path":{"to":"/new","prefix":"/old"}}}`)
+	f.URL.Query, f.URL.Fragment = "?a=b", "#c"
+	filtertest.Pushes(t, filter.Encode(f), `{"status":301,"to":"/new","host":"b.test","relative":true,`+
+		`"url":{"scheme":"https","host":"c.test","port":"8","path":{"to":"/new","prefix":"/old"},"query":"?a=b","fragment":"#c"}}`)
 }
 
 func TestHostileValues(t *testing.T) {
@@ -25,4 +30,16 @@ func TestHostileValues(t *testing.T) {
 	for _, a := range Kind().Annotations {
 		filtertest.Hostile(t, a.Name, a.Example, grammars[a.Name], a.Parse)
 	}
+}
+
+func TestNoQueryOrFragmentLeavesItsPlace(t *testing.T) {
+	const part = `(%[0-9a-fA-F]{2}|[-A-Za-z0-9/._~!$&'()*+,;=:@?])*`
+	valid := regexp.MustCompile(`^(\?` + part + `)?(#` + part + `)?$`)
+	rapid.Check(t, func(t *rapid.T) {
+		var u URL
+		u.cutPath(&filter.Rule{}, new(rapid.StringOfN(rapid.RuneFrom([]rune("a0/?#%&= \r\n\x00\"\\é")), 0, 40, -1).Draw(t, "path")))
+		if !valid.MatchString(u.Query + u.Fragment) {
+			t.Errorf("query %q, fragment %q", u.Query, u.Fragment)
+		}
+	})
 }

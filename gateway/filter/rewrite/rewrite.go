@@ -80,18 +80,24 @@ func ReadModifier(r *filter.Rule, p *gatewayv1.HTTPPathModifier) *Path {
 	return nil
 }
 
-const maxPathBytes = 1024
+// MaxPathBytes is the limit of the CRDs for a new path.
+const MaxPathBytes = 1024
 
 // notPlain finds escapes, and the characters that need one.
 var notPlain = regexp.MustCompile(`%[0-9a-fA-F]{2}|[^-A-Za-z0-9/._~!$&'()*+,;=:@]`)
 
-// ReadPath gives a path that begins with a slash. It keeps escapes, and encodes whatever else may not stand in a path.
+// ReadPath gives a path that begins with a slash.
 func ReadPath(r *filter.Rule, field, text string) string {
-	r.AtMost(field, len(text), maxPathBytes)
+	r.AtMost(field, len(text), MaxPathBytes)
 	if strings.ContainsAny(text, "?#") {
-		r.Warn(field, `"?" and "#" are sent percent-encoded, because a filter changes only the path; remove the query or fragment`)
+		r.Warn(field, `"?" and "#" are sent percent-encoded, because this filter changes only the path; remove the query or fragment`)
 	}
-	return notPlain.ReplaceAllStringFunc("/"+strings.TrimPrefix(text, "/"), func(found string) string {
+	return Encode("/" + strings.TrimPrefix(text, "/"))
+}
+
+// Encode keeps escapes, and encodes whatever else may not stand in a path.
+func Encode(text string) string {
+	return notPlain.ReplaceAllStringFunc(text, func(found string) string {
 		if len(found) > 1 && found[0] == '%' {
 			return found
 		}

@@ -105,8 +105,9 @@ local out = buffer.new()
 
 --- The new path, encoded, and the query.
 -- @tparam table|nil change to, and prefix if the rest is kept; nil only resolves dot segments
+-- @tparam string|nil query replaces that of the request
 -- @return text that lasts until the next call
-function _M.text(r, change)
+function _M.text(r, change, query)
     local get = r.get
     change = change or WHOLE
     out:reset():put(change.to)
@@ -116,7 +117,7 @@ function _M.text(r, change)
     if #out == 0 then
         out:put("/")
     end
-    local query = get("args", span.of)
+    query = query or get("args", span.of)
     if query and #query > 0 then
         put(out:put("?"), query)
     end

@@ -11,4 +11,10 @@ describe("redirect", function()
         assert.equal("https://a.test/c/b",
             location({ url = { scheme = "https", path = { prefix = "/a", to = "/c" } } }))
     end)
+
+    it("writes the query and the fragment of a new path", function()
+        assert.equal("https://a.test/c?d=e#f", location({
+            url = { scheme = "https", path = { to = "/c" }, query = "?d=e", fragment = "#f" },
+        }))
+    end)
 end)

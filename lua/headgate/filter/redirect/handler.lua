@@ -15,6 +15,7 @@ function _M.new(pdk)
 
     function hooks.build(conf)
         conf.target = conf.to and url.compile(conf.to)
+        conf.args = conf.url and conf.url.query and conf.url.query:sub(2)
     end
 
     --- As in ingress-nginx, the port is always written and a trailing slash is dropped.
@@ -43,7 +44,8 @@ function _M.new(pdk)
         if port and port ~= PORTS[scheme] then
             host = host .. ":" .. port
         end
-        local location = text.join(scheme .. "://", host, target.text(r, change.path))
+        local path = target.text(r, change.path, conf.args)
+        local location = text.join(scheme .. "://" .. host, path, change.fragment)
         return r:redirect(location, conf.status)
     end
 
