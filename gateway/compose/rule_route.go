@@ -45,6 +45,7 @@ func (h *ruleBuild) finish(_ *candidate, r *model.Route) string {
 // ruleRoutes makes the routes of one match: one for each of its variants, or a single one that closes it. It also returns the size of their filters.
 func (h *ruleBuild) ruleRoutes(e *entry, variants []claim.Path) (routes []*model.Route, filterBytes int) {
 	p := &variants[0]
+	h.warnOfDroppedHeaders(e.served, p)
 	match, why := h.ruleMatch(e.served, p)
 	if why != "" {
 		return []*model.Route{h.closedRule(e.served, p, match, why)}, 0
@@ -107,6 +108,27 @@ func (h *ruleBuild) ruleMatch(v *version, p *claim.Path) (m model.Match, why str
 	}
 	m.Vague = why != ""
 	return m, why
+}
+
+// warnOfDroppedHeaders reports matches on headers that nginx drops before any rule sees them.
+func (h *ruleBuild) warnOfDroppedHeaders(v *version, p *claim.Path) {
+	settings := h.options.Settings.HTTP
+	if p.When == nil || settings != nil && settings.InvalidHeaders {
+		return
+	}
+	for _, header := range p.When.Headers {
+		setting := "headers.ignoreInvalid: false"
+		switch odd := strings.Trim(header.Name, "abcdefghijklmnopqrstuvwxyz0123456789-_"); {
+		case odd != "":
+		case strings.Contains(header.Name, "_") && (settings == nil || !settings.Underscores):
+			setting = "headers.underscores: true"
+		default:
+			continue
+		}
+		h.problems = append(h.problems, v.Warning(v.Object.PathFields(p.Position).Match+".headers", problem.DoubtfulInput, fmt.Sprintf(
+			"no request matches, because the gateway drops the header %s; use a name of letters, digits and \"-\", or have the administrator set %s",
+			problem.Quote(header.Name), setting)))
+	}
 }
 
 func withoutRefused(values []model.ValueMatch, refused func(pattern string) bool) []model.ValueMatch {
