@@ -7,6 +7,7 @@ local for_large_body = require("headgate.route.matching.hosts").for_large_body
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
 local health = require "headgate.route.health"
 local is_plain_name = require("headgate.route.protection.readings").is_plain_name
+local OF_TUNNEL = require("headgate.upstream.balancer").OF_TUNNEL
 local pool_for = require("headgate.upstream.balancer").pool
 local previous_load = require "headgate.route.previous_load"
 local label = require("headgate.telemetry.metrics").label
@@ -229,13 +230,14 @@ function _M.new(o)
     end
 
     --- @tparam string|nil target of the request to the peer, where nginx would write another one
-    local function hand_over(route, upstream, id, target, r)
+    -- @tparam string|nil policy see balancer.lua
+    local function hand_over(route, upstream, id, target, r, policy)
         handover.give(id)
         if o.logged then
             set("headgate_upstream", id)
         end
-        if route.policy then
-            set("headgate_policy", route.policy)
+        if policy then
+            set("headgate_policy", policy)
             upstream.runtime.policies = true
         end
         if route.cookiePath then
@@ -315,7 +317,12 @@ function _M.new(o)
         if length < 0 and route.maxBody then
             route = for_unknown_length(route)
         end
-        return hand_over(route, upstream, id, target, r)
+        local policy = route.policy
+        -- A route of Gateway API has no field for how long a WebSocket may be silent.
+        if not usual and host.listener and (get("headgate_upgrade") or "") ~= "" then
+            policy = OF_TUNNEL .. (policy or "")
+        end
+        return hand_over(route, upstream, id, target, r, policy)
     end
 
     --- Send a request that ended in r.status to another upstream.

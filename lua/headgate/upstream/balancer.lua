@@ -54,6 +54,10 @@ local ALL_TRIED = { __index = function() return true end }
 local RECONNECTS = 8
 -- proxy_connect_timeout of nginx.conf, in seconds.
 local CONNECT = 5
+-- How long an upgraded connection may at least be silent, in seconds.
+local TUNNEL = 3600
+--- Goes before the policy of a request that may become such a connection.
+_M.OF_TUNNEL = "~"
 
 local function options(o, decoded)
     return {
@@ -220,6 +224,14 @@ end
 -- @treturn table tries; connect, send, read, total in seconds, nil for nginx's own or no bound;
 --   patient: true or nil
 function _M.parse_policy(text)
+    if text:sub(1, 1) == _M.OF_TUNNEL then
+        local own = _M.parse_policy(text:sub(2))
+        return {
+            connect = own.connect or CONNECT, tries = own.tries, total = own.total,
+            send = math.max(own.send or 0, TUNNEL), read = math.max(own.read or 0, TUNNEL),
+            patient = own.patient,
+        }
+    end
     local connect, send, read, tries, total, patient =
         text:match("^(%d+),(%d+),(%d+),(%d+),?(%d*),?(1?)$")
     if not tries then

@@ -373,4 +373,11 @@ describe("balancer", function()
         assert.is_nil(balancer.parse_policy("1000,2000,500,4,0").total)
         assert.same({ tries = 3 }, balancer.parse_policy("odd"))
     end)
+
+    it("lets a tunnel be silent for at least an hour", function()
+        assert.same({ connect = 5, send = 3600, read = 3600, tries = 3 },
+            balancer.parse_policy(balancer.OF_TUNNEL))
+        assert.same({ connect = 1, send = 3600, read = 7200, tries = 4, total = 1.5 },
+            balancer.parse_policy(balancer.OF_TUNNEL .. "1000,2000,7200000,4,1500"))
+    end)
 end)
