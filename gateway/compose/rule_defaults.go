@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/filter"
 	"headgate/gateway/model"
 )
 
@@ -25,13 +26,27 @@ func (b *Builder) ruleDefaults(p *claim.Path) *claim.Settings {
 			proxying.Protocol = model.ProtocolGRPC
 		}
 	}
+	if !(model.Profile{Protocol: proxying.Protocol}).Streams() && !needsWholeBody(p) {
+		proxying.RequestBuffering = new(false)
+	}
 	proxying.MaxBody = cmp.Or(proxying.MaxBody, &b.options.RuleMaxBodyBytes)
 	return &settings
 }
 
+// needsWholeBody reports whether a retry or a filter keeps a rule from passing uploads on as they come.
+func needsWholeBody(p *claim.Path) bool {
+	if d := p.Settings.Delivery; d != nil && d.Retries != nil && d.Retries.Attempts > 0 {
+		return true
+	}
+	return slices.ContainsFunc(p.Filters.List, func(f model.Filter) bool {
+		reader, is := f.(filter.BodyReader)
+		return is && reader.ReadsBody()
+	})
+}
+
 func (b *Builder) plainProfile(m claim.Match) model.Profile {
 	r := &model.Route{Profile: b.profile, Timeouts: b.options.Defaults.Timeouts}
-	(&hostBuild{Builder: b}).tune(r, b.ruleDefaults(&claim.Path{Match: m, Settings: &claim.Settings{}}))
+	(&hostBuild{Builder: b}).tune(r, b.ruleDefaults(&claim.Path{Match: m, Filters: &claim.Filters{}, Settings: &claim.Settings{}}))
 	return r.Profile
 }
 

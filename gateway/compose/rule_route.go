@@ -73,7 +73,8 @@ func (h *ruleBuild) ruleRoute(e *entry, p claim.Path, match model.Match) *model.
 	if why := cmp.Or(p.Broken, p.Filters.Invalid, h.restrictions.Withheld); why != "" {
 		return h.closedRule(e.served, &p, match, why)
 	}
-	p.Settings, p.Filters = h.ruleDefaults(&p), h.restricted(p.Filters)
+	p.Filters = h.restricted(p.Filters)
+	p.Settings = h.ruleDefaults(&p)
 	r := h.route(&candidate{entry: e, version: e.served, path: &p, value: p.Value}, match, nil)
 	if namespace := p.Backend.Namespace; namespace != "" && namespace != r.Source.Namespace {
 		r.Source.Service = namespace + "/" + r.Source.Service

@@ -19,10 +19,11 @@ func forFilters(p model.Profile) model.Profile {
 
 // standingProfiles are in nginx.conf while there is a Gateway, so that no route or filter costs a reload.
 func (b *Builder) standingProfiles() []model.Profile {
-	h2c := b.ruleProfile()
-	h2c.Protocol = model.ProtocolGRPC
-	h2c.BodyMinutes = bodyMinutes(max(b.options.Defaults.Timeouts.Send, b.options.Defaults.Timeouts.Read))
-	all := []model.Profile{forFilters(b.profile)} // of redirects
+	h2c, buffered := b.ruleProfile(), b.ruleProfile()
+	h2c.Protocol, h2c.RequestUnbuffered = model.ProtocolGRPC, false
+	buffered.RequestUnbuffered, buffered.BodyMinutes = false, b.profile.BodyMinutes
+	// Those of redirects, and of rules that need the whole body.
+	all := append([]model.Profile{forFilters(b.profile), forFilters(buffered)}, supervisedTwins(forFilters(buffered))...)
 	for _, p := range []model.Profile{b.ruleProfile(), h2c, b.grpcProfile()} {
 		all = append(all, supervisedTwins(forFilters(p))...)
 		if all = append(all, forFilters(p)); p != b.profile {

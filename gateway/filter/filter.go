@@ -36,6 +36,11 @@ type Merger interface {
 	Behind(before []model.Filter) Filter
 }
 
+// BodyReader is a Filter that may need the whole body of a request. The uploads of its HTTPRoute are then buffered.
+type BodyReader interface {
+	ReadsBody() bool
+}
+
 // Access says whether a kind of filter keeps clients out.
 type Access uint8
 

@@ -102,9 +102,14 @@ func encodeValueMatches(j *jsonWriter, field string, values []model.ValueMatch) 
 	})
 }
 
-// encodeInline writes up to which length of its body a request may stay in the inlined profile, if that differs in nothing else.
+// encodeInline writes up to which length of its body a request may stay in the inlined profile, if that differs only in what it does
+// with bodies.
 func encodeInline(j *jsonWriter, p, inlined model.Profile) {
+	most := inlined.BodyClass.Bytes()
+	if p.RequestUnbuffered {
+		most, p.RequestUnbuffered, p.BodyMinutes = 0, false, inlined.BodyMinutes
+	}
 	if p.BodyClass = inlined.BodyClass; p == inlined {
-		j.field(fieldInline).number(inlined.BodyClass.Bytes())
+		j.field(fieldInline).number(most)
 	}
 }

@@ -28,6 +28,11 @@ type Filter struct {
 	Checks []Check `json:"checks"`
 }
 
+// ReadsBody implements filter.BodyReader.
+func (f Filter) ReadsBody() bool {
+	return slices.ContainsFunc(f.Checks, func(c Check) bool { return c.MaxBodyBytes > 0 })
+}
+
 // Check asks one server.
 type Check struct {
 	call.Call

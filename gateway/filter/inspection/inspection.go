@@ -27,6 +27,9 @@ type Filter struct {
 
 func (Filter) Kind() string { return "inspection" }
 
+// ReadsBody implements filter.BodyReader.
+func (Filter) ReadsBody() bool { return true }
+
 func (Filter) Describe() filter.Settings {
 	return filter.Settings{}.Add("served without ModSecurity", "never", "")
 }

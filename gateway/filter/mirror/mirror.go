@@ -52,6 +52,9 @@ type Copy struct {
 func (Filter) Kind() string   { return "mirror" }
 func (Filter) Optional() bool { return true }
 
+// ReadsBody implements filter.BodyReader.
+func (f Filter) ReadsBody() bool { return f.Body }
+
 func (f Filter) Behind(before []model.Filter) filter.Filter {
 	first, _ := model.FilterOf[Filter](before)
 	copies := slices.Clip(first.Copies)

@@ -39,8 +39,8 @@ function _M.for_large_body(route)
     return route.large
 end
 
---- If a profile only allows larger bodies, only those need it. Other requests save the jump to a
--- named location.
+--- If a profile only streams bodies or allows larger ones, only requests with such a body need it.
+-- Others save the jump to a named location.
 local function inlined(route)
     if route.inline then
         route.large_profile, route.profile = route.profile, nil
