@@ -32,7 +32,7 @@ type route struct {
 	bindings []binding
 	// missing is about the first parent that does not exist.
 	missing *fault
-	uses []serviceUse
+	uses    []serviceUse
 	// fallback is nil while its own rules are served.
 	fallback *fallback
 	// draft is the claim of snapshot.Meta.Draft, or nil.

@@ -142,15 +142,15 @@ func TestWhenAStreamRouteFallsBack(t *testing.T) {
 		served, verdict string
 	}{
 		"second rule":           {[]string{rules(rule(other), rule(app))}, "app", partly},
-		"weight":                {[]string{rules(rule(negative))}, "app", refused},
-		"17 backends":           {[]string{rules(rule(slices.Repeat([]string{other}, 17)...))}, "app", refused},
-		"two bad edits":         {[]string{rules(rule(other), rule(app)), rules(rule(negative))}, "app", refused},
+		"weight":                {[]string{rules(rule(negative))}, "app", "Accepted:FallBack"},
+		"17 backends":           {[]string{rules(rule(slices.Repeat([]string{other}, 17)...))}, "app", "Accepted:FallBack"},
+		"two bad edits":         {[]string{rules(rule(other), rule(app)), rules(rule(negative))}, "app", "Accepted:FallBack"},
 		"fixed":                 {[]string{rules(rule(negative)), rules(rule(other))}, "other", "ok"},
 		"missing Service":       {[]string{rules(rule("{name: gone, port: PORT}"))}, "", "!ResolvedRefs:BackendNotFound"},
 		"no backend":            {[]string{rules(rule())}, "", refused},
 		"no rule":               {[]string{rules()}, "", refused},
 		"closed, then invalid":  {[]string{rules(rule()), rules(rule(negative))}, "", refused},
-		"moved":                 {[]string{moved + rules(rule(app, negative))}, "app", refused},
+		"moved":                 {[]string{moved + rules(rule(app, negative))}, "app", "Accepted:FallBack"},
 		"moved, other backends": {[]string{moved + rules(rule(negative))}, "", refused},
 	} {
 		for kind, port := range map[string]string{"tcp": "80", "udp": "53", "tls": "80"} {
