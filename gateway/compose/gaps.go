@@ -100,6 +100,9 @@ func (b *Builder) hasOwnChecks(key model.HostKey) bool {
 
 // builtHost returns a host as it is before closeGaps, or nil.
 func (b *Builder) builtHost(key model.HostKey) *model.Host {
+	if host := b.solvers.hosts[key.Name][key.Listener]; host != nil {
+		return host
+	}
 	if r := b.ruleHosts[key]; r != nil {
 		return r.host
 	}

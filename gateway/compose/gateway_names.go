@@ -83,11 +83,17 @@ func (n *hostNames) notePlaces(places map[routePlace]*entry) {
 // settleNames looks at the hosts whose objects have changed, and at all if that can affect others.
 func (b *Builder) settleNames(touched []model.HostKey) {
 	n := &b.gateways.names
-	if len(n.contested) == 0 && !n.stale {
+	if len(n.contested)+len(b.solvers.names)+len(b.solvers.hosts) == 0 && !n.stale {
 		return
 	}
 	touched = slices.AppendSeq(touched, maps.Keys(b.changedHosts))
-	if n.stale || slices.ContainsFunc(touched, func(k model.HostKey) bool { return k.Listener == "" && (k.Name == model.AnyHost || k.Name.Wildcard()) }) {
+	wide := func(k model.HostKey) bool { return k.Name == model.AnyHost || k.Name.Wildcard() }
+	if n.stale || slices.ContainsFunc(touched, wide) {
+		for name := range b.solvers.names {
+			touched = append(touched, model.HostKey{Name: name})
+		}
+	}
+	if n.stale || slices.ContainsFunc(touched, func(k model.HostKey) bool { return k.Listener == "" && wide(k) }) {
 		touched = slices.AppendSeq(touched, maps.Keys(b.ruleHosts))
 		for name := range n.kept {
 			touched = append(touched, model.HostKey{Name: name})
@@ -126,6 +132,7 @@ type nameContest struct {
 
 func (b *Builder) settleName(name model.HostName) {
 	n, c := &b.gateways.names, nameContest{Builder: b, name: name}
+	c.placeSolvers()
 	for _, port := range n.contested {
 		c.decide(port)
 	}
@@ -140,6 +147,11 @@ func (b *Builder) settleName(name model.HostName) {
 func (c *nameContest) decide(port *model.Port) {
 	id, keep := c.amongGateways(port)
 	ingress, written := c.ingressOn(port)
+	if ingress != nil {
+		if ingress = c.pastSolvers(port, id, ingress); ingress == nil {
+			return
+		}
+	}
 	// The proxy does not know the names of TLSRoutes, and would leave them to an Ingress without a host.
 	keep = keep || port.Shared && id == port.Listeners[model.AnyHost] && c.hosts[model.AnyHost] != nil && c.tlsRoute(id) != nil
 	if ingress == nil && !keep {

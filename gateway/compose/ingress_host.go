@@ -63,6 +63,7 @@ func (b *Builder) replaceHost(name model.HostName, next *hostOutput) {
 	}
 	b.servers.set(name, next)
 	b.notePassthrough(name, next)
+	b.noteSolvers(name)
 	mark(b.gaps.suspects, key, next != nil && (next.lost != nil || slices.ContainsFunc(next.host.Routes, func(r *model.Route) bool { return r.Withdrawn })))
 	last := b.hosts[name]
 	if next != nil {

@@ -20,6 +20,7 @@ type outputs struct {
 
 	gateways gatewayOutputs
 	gaps     gapOutputs
+	solvers  solverOutputs
 
 	hosts            map[model.HostName]*hostOutput
 	ruleHosts        map[model.HostKey]*ruleHost
@@ -73,6 +74,7 @@ func newOutputs() outputs {
 	return outputs{
 		notes:               newNotes(),
 		gaps:                gapOutputs{suspects: map[model.HostKey]struct{}{}, rivals: map[noteKey][]rivalry{}, done: map[model.HostKey]*closedHost{}},
+		solvers:             solverOutputs{names: map[model.HostName]struct{}{}, hosts: map[model.HostName]map[model.ListenerID]*model.Host{}},
 		hosts:               map[model.HostName]*hostOutput{},
 		ruleHosts:           map[model.HostKey]*ruleHost{},
 		ruleParts:           map[objectName][]*rulePart{},

@@ -32,6 +32,8 @@ func randomEdits() [][2]string {
 		{"GatewayClass other", "spec: {controllerName: <headgate.io/ingress|example.org/other><|, parametersRef: {name: x}>}"},
 		{"Ingress <a|b>/i", "{metadata: {annotations: {<|nginx.ingress.kubernetes.io/server-alias: y.example>}}, spec: {ingressClassName: headgate, rules: [{<|host: " + host +
 			",> http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]}}"},
+		{"Ingress <a|b>/solver", "spec: {ingressClassName: headgate, rules: [{host: <x|y>.example, http: {paths: [{path: /.well-known/acme-challenge/<t|u>, " +
+			"pathType: Exact, backend: {service: {name: app, port: {number: 80}}}}]}}]}"},
 		{"Gateway <a/g|a/h|b/g>", "spec: {gatewayClassName: <us|us|other>, defaultScope: <None|All>, allowedListeners: " + from + ", " + listeners +
 			", tls: {<|backend: {clientCertificateRef: " + secret + "}|frontend: {default: {validation: {" + ca + "}}}>}}"},
 		{"ListenerSet <a|b>/s", "spec: {parentRef: {name: <g|h>, namespace: a}, " + listeners + "}"},

@@ -1,0 +1,75 @@
+package gateway_test
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+
+	"headgate/test/product"
+)
+
+const challenges = "/.well-known/acme-challenge/"
+
+// solver applies the Ingress that cert-manager makes for a challenge, with an echo of the token's name.
+func (s *site) solver(host, token string) {
+	s.t.Helper()
+	s.echoes(token)
+	s.apply("solver", fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: cm-acme-http-solver, creationTimestamp: "2026-03-01T00:00:00Z",
+  labels: {acme.cert-manager.io/http01-solver: "true"}, annotations: {nginx.ingress.kubernetes.io/whitelist-source-range: "0.0.0.0/0,::/0"}},
+  spec: {ingressClassName: headgate, rules: [{host: %s, http: {paths: [{path: %s, pathType: Exact, backend: {service: {name: %s, port: {number: 80}}}}]}}]}}`,
+		host, challenges+token, token))
+}
+
+func TestASolverIsServedBesideARoute(t *testing.T) {
+	t.Parallel()
+	for _, address := range []string{"the hosts' addresses", "a VIP"} {
+		t.Run(address, func(t *testing.T) {
+			edge := newSite(t)
+			shop, stranger, host, addresses := newSite(t), newSite(t), edge.namespace+".solver.test", "{value: $ADDRESS}"
+			if address != "a VIP" {
+				edge.address, addresses = hostAddress, ""
+			}
+			edge.secret("cert", product.Issue(t, nil, "listener", host))
+			edge.apply("gateway", fmt.Sprintf(`{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, addresses: [%s], listeners: [
+  {name: http, port: 80, protocol: HTTP, hostname: %s, %s}, {name: https, port: 443, protocol: HTTPS, hostname: %[2]s, %[3]s, tls: {certificateRefs: [{name: cert}]}}]}}`,
+				addresses, host, "allowedRoutes: {namespaces: {from: All}}"))
+			shop.echoes("web")
+			shop.backend("auth", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) }))
+			shop.apply("route", `{kind: HTTPRoute, metadata: {name: web, creationTimestamp: "2026-01-01T00:00:00Z"}, spec: {parentRefs: [{name: edge, namespace: `+edge.namespace+`}],
+  rules: [`+filtered("/", "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: auth, port: 80}, http: {}}}")+`, `+filtered("/open")+`]}}`)
+			edge.solver(host, "gateway")
+			shop.solver(host, "route")
+			stranger.solver(host, "stranger")
+
+			at := host + challenges
+			edge.answers(at+"gateway -> gateway", at+"route -> route", at+"stranger -> 401", at+"other -> 401", at+"route/x -> 401", at+" -> 401",
+				at+"route/../../../admin -> 401", host+"/ -> 401", host+"/open -> web")
+			edge.shows(request{url: "https://" + host + "/open"}, "web", "listener")
+			edge.expect(request{url: "https://" + at + "route"}, "401")
+			if out := edge.Output("explain", "http://"+at+"route"); !strings.Contains(out, shop.namespace+"/cm-acme-http-solver") {
+				t.Error(out)
+			}
+
+			shop.write("solver", nil)
+			edge.answers(at+"route -> 401", at+"gateway -> gateway", host+"/open -> web")
+		})
+	}
+}
+
+func TestASolverLeavesTheRestOfAWildcardToItsRoute(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).at(hostAddress)
+	domain := s.namespace + ".wide.test"
+	s.echoes("web")
+	s.secret("cert", product.Issue(t, nil, "listener", "*."+domain))
+	s.apply("gateway", fmt.Sprintf(`{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: http, port: 80, protocol: HTTP, hostname: %q},
+  {name: https, port: 443, protocol: HTTPS, hostname: %[1]q, tls: {certificateRefs: [{name: cert}]}}]}}`, "*."+domain))
+	s.apply("routes", `{kind: HTTPRoute, metadata: {name: to-https}, spec: {parentRefs: [{name: edge, sectionName: http}],
+  rules: [{filters: [{type: RequestRedirect, requestRedirect: {scheme: https, statusCode: 308}}]}]}}
+---
+{kind: HTTPRoute, metadata: {name: web}, spec: {parentRefs: [{name: edge, sectionName: https}], rules: [`+filtered("/")+`]}}`)
+	s.solver("shop."+domain, "token")
+	s.answers("shop."+domain+challenges+"token -> token", "shop."+domain+"/ -> 308", "blog."+domain+challenges+"token -> 308")
+	s.shows(request{url: "https://shop." + domain + "/"}, "web", "listener")
+}
