@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -122,8 +121,7 @@ func TestRetries(t *testing.T) {
 				}
 			}
 		}
-		// Before 1.29, nginx takes a 103 for the answer itself.
-		if regexp.MustCompile(`nginx 1\.(29|[3-9]\d)\.`).MatchString(s.Output("status")) {
+		if s.passesEarlyHints() {
 			const hinted = "two?do=103-409,103-599,103-200"
 			s.expect(request{url: "http://a.test" + service + hinted}, "200")
 			if n := len(b.seen(service + hinted)); n != 3 {

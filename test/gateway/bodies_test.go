@@ -1,0 +1,102 @@
+package gateway_test
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/test/product"
+)
+
+// open sends the beginning of a request to a port, and leaves the connection open.
+func (s *site) open(port, text string) (net.Conn, *bufio.Reader) {
+	s.t.Helper()
+	conn, err := net.Dial("tcp", net.JoinHostPort(s.address, port))
+	product.Must(s.t, err)
+	s.t.Cleanup(func() { _ = conn.Close() })
+	product.Must(s.t, conn.SetDeadline(time.Now().Add(product.Patience)))
+	_, err = io.WriteString(conn, text)
+	product.Must(s.t, err)
+	return conn, bufio.NewReader(conn)
+}
+
+func (s *site) readsStatus(from *bufio.Reader, want int) {
+	s.t.Helper()
+	res, err := http.ReadResponse(from, nil)
+	if product.Must(s.t, err); res.StatusCode != want {
+		s.t.Fatalf("got %s, want %d", res.Status, want)
+	}
+}
+
+func TestUploadsAreStreamedUnlessTheBodyIsNeeded(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.gateway()
+	s.echoes("other")
+	s.backend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.RawQuery == "early" {
+			w.Header().Set("Connection", "close") // or the server would read the body first
+			_, _ = r.Body.Read(make([]byte, 1))
+			w.WriteHeader(http.StatusUnauthorized)
+			return
+		}
+		n, _ := io.Copy(io.Discard, r.Body)
+		_, _ = fmt.Fprint(w, r.ContentLength, " ", n)
+	}))
+	const auth = "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: other, port: 80}, http: {allowedResponseHeaders: [none]}%s}}"
+	with := func(prefix, field string) string { return strings.Replace(filtered(prefix), "filters: []", field, 1) }
+	s.apply("routes", ruleRoute("HTTPRoute", "main", "", filtered("/plain"), filtered("/auth", fmt.Sprintf(auth, "")), with("/timeouts", "timeouts: {request: 1h}"),
+		with("/retry", "retry: {attempts: 1}"), filtered("/mirror", mirrorTo("other")), filtered("/body", fmt.Sprintf(auth, ", forwardBody: {maxSize: 60000}"))))
+	transport := s.transport(nil)
+	defer transport.CloseIdleConnections()
+	// A chunked body gets a Content-Length if nginx has all of it. The large one does not fit into the memory for one that is streamed.
+	const large, unknown = 300_000, -1
+	for path, length := range map[string]int{"/plain": unknown, "/auth": unknown, "/timeouts": unknown, "/retry": large, "/mirror": large, "/body": 50_000} {
+		size := length
+		if length == unknown {
+			size = large
+		}
+		s.await(request{url: "http://a.test" + path}, "200")
+		got := s.expect(request{method: http.MethodPut, url: "http://a.test" + path, body: strings.Repeat("x", size), via: withoutLength{transport}}, "200")
+		if want := fmt.Sprint(length, " ", size); got.body != want {
+			t.Errorf("%s: the backend got a Content-Length and bytes of %s, want %s", path, got.body, want)
+		}
+		if length != unknown {
+			continue
+		}
+		for _, rest := range []string{"Content-Length: 1000000000\r\n\r\nfirst", "Content-Length: 10\r\n\r\nfirst", "Transfer-Encoding: chunked\r\n\r\n5\r\nfirst\r\n"} {
+			_, from := s.open("80", "PUT "+path+"?early HTTP/1.1\r\nHost: a.test\r\n"+rest)
+			s.readsStatus(from, http.StatusUnauthorized)
+		}
+	}
+}
+
+func TestAWebSocketOutlastsTheReadTimeout(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.ownDaemon("listeners: {http: [\"0.0.0.0:8390\"], https: []}\nupstreams: {allowLoopback: true, readTimeout: 1s}")
+	s.gateway("{name: http, port: 8391, protocol: HTTP}")
+	s.backend("web", &scripted{tries: map[string][]time.Time{}})
+	s.apply("routes", ruleRoute("HTTPRoute", "main", "", filtered("/plain"), filtered("/filter", "{type: URLRewrite, urlRewrite: {hostname: b.test}}")))
+	var checks []func()
+	for _, path := range []string{"/plain", "/filter"} {
+		s.await(request{url: "http://a.test:8391" + path}, "200")
+		conn, from := s.open("8391", "GET "+path+"?do=upgrade HTTP/1.1\r\nHost: a.test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
+		s.readsStatus(from, http.StatusSwitchingProtocols)
+		checks = append(checks, func() {
+			_, _ = io.WriteString(conn, "still open\n")
+			if line, err := from.ReadString('\n'); line != "still open\n" {
+				t.Errorf("%s: the silent WebSocket was closed: %v", path, err)
+			}
+		})
+	}
+	s.expect(request{url: "http://a.test:8391/plain?do=hang,hang,hang"}, "504") // so the timeout has passed
+	for _, check := range checks {
+		check()
+	}
+}

@@ -1,0 +1,128 @@
+package gateway_test
+
+// The tests of this file are what users of other implementations of Gateway API rely on.
+
+import (
+	"fmt"
+	"net/http"
+	"regexp"
+	"strings"
+	"testing"
+
+	"headgate/test/product"
+)
+
+// passesEarlyHints reports whether nginx is 1.29 or newer. An older one takes a 103 for the answer itself.
+func (s *site) passesEarlyHints() bool {
+	return regexp.MustCompile(`nginx 1\.(29|[3-9]\d)\.`).MatchString(s.Output("status"))
+}
+
+func TestLargeResponseHeadersAndEarlyHints(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.secret("cert", product.Issue(t, nil, "edge", "a.test"))
+	s.gateway("{name: http, port: 80, protocol: HTTP}", "{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}}")
+	s.backend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/hints" {
+			w.WriteHeader(http.StatusEarlyHints)
+			return
+		}
+		for i := range 30 { // as after a login with OIDC
+			w.Header().Add("Set-Cookie", fmt.Sprintf("c%d=%s", i, strings.Repeat("x", 1000)))
+		}
+	}))
+	s.apply("routes", ruleRoute("HTTPRoute", "main", "", `-> web`))
+	for _, url := range []string{"http://a.test/", "https://a.test/"} {
+		if got := s.await(request{url: url}, "200"); len(got.header["Set-Cookie"]) != 30 {
+			t.Errorf("%s: %d cookies", url, len(got.header["Set-Cookie"]))
+		}
+	}
+	// docs/reference/limits.md names this limit.
+	if got := s.send(request{url: "https://a.test/hints"}); (got.String() == "200") != s.passesEarlyHints() {
+		t.Errorf("over HTTP/2, an answer behind early hints gives %s", got)
+	}
+}
+
+func TestGRPCAndHTTPShareAHostName(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.secret("cert", product.Issue(t, nil, "edge", "a.test"))
+	s.gateway("{name: https, port: 443, protocol: HTTPS, hostname: a.test, tls: {certificateRefs: [{name: cert}]}}")
+	for _, name := range []string{"page", "grpc"} {
+		s.backend(name, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.Header().Set("Backend", name+" "+r.Proto) }))
+	}
+	s.apply("routes", ruleRoute("HTTPRoute", "page, creationTimestamp: 2026-01-01T00:00:00Z", "a.test", `-> page`)+
+		ruleRoute("GRPCRoute", "cli, creationTimestamp: 2026-02-01T00:00:00Z", "a.test",
+			`{headers: [{name: Content-Type, type: RegularExpression, value: "application/grpc.*"}]}, {method: {service: shop.Cart}} -> grpc`))
+	for _, c := range [][3]string{
+		{"/", "text/plain", "page HTTP/1.1"}, {"/blog.Post/Get", "application/grpc+proto", "grpc HTTP/2.0"}, {"/shop.Cart/Add", "text/plain", "grpc HTTP/2.0"},
+	} {
+		s.eventually(func() error {
+			got := s.send(request{method: http.MethodPost, url: "https://a.test" + c[0], header: []string{"Content-Type: " + c[1]}, body: "x"})
+			if backend := got.header.Get("Backend"); backend != c[2] {
+				return fmt.Errorf("%q: got %s from %q", c, got, backend)
+			}
+			return nil
+		})
+	}
+}
+
+func TestARedirectToAPathWithAQuery(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.gateway()
+	const redirect = "{type: RequestRedirect, requestRedirect: {path: {type: %s, %s: %q}}}"
+	full := func(prefix, to string) string {
+		return filtered(prefix, fmt.Sprintf(redirect, "ReplaceFullPath", "replaceFullPath", to))
+	}
+	s.serveFiltered(full("/login", "/authorize?provider=sso"), full("/bare", "/home?"), full("/app", "/#/start?a=b"), full("/odd", "/a b?c=d e\r\nX: y#f#g"),
+		filtered("/old", fmt.Sprintf(redirect, "ReplacePrefixMatch", "replacePrefixMatch", "/new?moved=1")))
+	for target, want := range map[string]string{
+		"/login": "/authorize?provider=sso", "/login?provider=other": "/authorize?provider=sso", "/bare?a=b": "/home", "/app?q=1": "/?q=1#/start?a=b",
+		"/odd": "/a%20b?c=d%20e%0D%0AX:%20y#f%23g", "/old/page?a": "/new/page?moved=1",
+	} {
+		if got := s.expect(request{url: "http://shop.test" + target}, "302").header.Get("Location"); got != "http://shop.test"+want {
+			t.Errorf("%s leads to %s, want %s", target, got, want)
+		}
+	}
+}
+
+func TestAMatchOnAHeaderWithAnUnderscore(t *testing.T) {
+	t.Parallel()
+	dropping, passing := newSite(t), newSite(t)
+	passing.ownDaemon("listeners: {http: [\"0.0.0.0:8392\"], https: []}\nheaders: {underscores: true}")
+	for _, s := range []*site{dropping, passing} {
+		s.gateway("{name: http, port: 8393, protocol: HTTP}")
+		s.echoes("a", "b")
+		s.apply("routes", ruleRoute("HTTPRoute", "tenant", "", `{headers: [{name: tenant_id, value: blue}]} -> b`, `-> a`))
+	}
+	dropping.answers("a.test:8393/ | tenant_id: blue -> a")
+	dropping.says("status", "spec.rules[0].matches[0].headers", `drops the header "tenant_id"`, "headers.underscores: true")
+	passing.answers("a.test:8393/ | tenant_id: blue -> b", "a.test:8393/ -> a")
+	if out := passing.Output("status"); strings.Contains(out, "tenant_id") {
+		t.Error(out)
+	}
+}
+
+func TestATCPRouteBehindTLS(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.greeter("mqtt", nil)
+	s.greeter("db", nil)
+	s.secret("edge", product.Issue(t, nil, "edge", "*.sni.test"))
+	const terminate = "protocol: TLS, tls: {mode: Terminate, certificateRefs: [{name: edge}]}"
+	s.gateway("{name: any, port: 8883, "+terminate+"}", "{name: named, port: 8884, hostname: mqtt.sni.test, "+terminate+"}",
+		"{name: through, port: 8885, protocol: TLS, tls: {mode: Passthrough}}")
+	s.apply("route", `{kind: TCPRoute, metadata: {name: mqtt}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: mqtt, port: 80}]}]}}`)
+	s.tlsRoute("db", "any", "db.sni.test", "{name: db, port: 80}")
+	s.awaitGreetings(map[string]string{
+		"a.sni.test:8883": "mqtt as edge", "db.sni.test:8883": "db as edge", "mqtt.sni.test:8884": "mqtt as edge",
+		"192.0.2.1:8883": "mqtt as edge", // an address is not sent as a server name
+	})
+	for _, to := range []string{"a.sni.test:8884", "a.sni.test:8885"} {
+		if got := s.greeting(to); strings.HasPrefix(got, "mqtt") {
+			t.Errorf("%s leads to %s", to, got)
+		}
+	}
+	s.says("explain tcp://a.sni.test:8883", s.namespace+"/mqtt")
+}
