@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/rest"
 
 	"headgate/cmd/headgate/migrate/ingressnginx"
 	"headgate/gateway/snapshot"
@@ -18,17 +19,17 @@ import (
 )
 
 // dynamicClient is for commands that read a cluster once.
-func dynamicClient(kubeconfig string) (dynamic.Interface, error) {
-	rest, err := kubewatch.ClientConfig(kubewatch.Config{Kubeconfig: kubeconfig, Version: version})
+func dynamicClient(kubeconfig string) (dynamic.Interface, *rest.Config, error) {
+	cluster, err := kubewatch.ClientConfig(kubewatch.Config{Kubeconfig: kubeconfig, Version: version})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	rest.Timeout = time.Minute
-	client, err := dynamic.NewForConfig(rest)
+	cluster.Timeout = time.Minute
+	client, err := dynamic.NewForConfig(cluster)
 	if err != nil {
-		return nil, fmt.Errorf("use %s: %w", kubeconfig, err)
+		return nil, nil, fmt.Errorf("use %s: %w", kubeconfig, err)
 	}
-	return client, nil
+	return client, cluster, nil
 }
 
 // installationReader adds the objects of a cluster to the input of a migration.
@@ -39,7 +40,7 @@ type installationReader struct {
 
 // readInstallation returns errors that have an exit code.
 func readInstallation(ctx context.Context, kubeconfig string, input *ingressnginx.Input, o ingressnginx.Options) error {
-	client, err := dynamicClient(kubeconfig)
+	client, _, err := dynamicClient(kubeconfig)
 	if err != nil {
 		return usageError(err)
 	}

@@ -7,13 +7,11 @@ import (
 	"io"
 	"os"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation"
-	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 
 	"headgate/cmd/headgate/migrate/ingresses"
@@ -123,14 +121,9 @@ func readFileOrStdin(cmd *cobra.Command, file string) (name string, content []by
 
 // listObjects hands each object of a kind in the cluster to add, as a manifest. A custom resource that is not installed has none.
 func listObjects(ctx context.Context, c config.Config, kindName string, add func(name string, content []byte)) error {
-	rest, err := kubewatch.ClientConfig(kubewatch.Config{Kubeconfig: c.Kubeconfig, Namespaces: c.Namespaces, Version: version})
+	client, rest, err := dynamicClient(c.Kubeconfig)
 	if err != nil {
 		return err
-	}
-	rest.Timeout = time.Minute
-	client, err := dynamic.NewForConfig(rest)
-	if err != nil {
-		return fmt.Errorf("use %s: %w", c.Kubeconfig, err)
 	}
 	if len(c.Namespaces) == 0 {
 		c.Namespaces = []string{metav1.NamespaceAll}
