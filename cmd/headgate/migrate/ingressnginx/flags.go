@@ -41,7 +41,7 @@ func knownFlags() map[string]controllerFlag {
 	add(Alike, "update-status-on-shutdown?", "headgate leaves the status alone when it stops, unless publish.clearOnStop is set")
 	add(Alike, "report-node-internal-ip-address?", "the status gets publish.addresses, never the addresses of nodes")
 	add(Alike, "validating-webhook validating-webhook-certificate validating-webhook-key disable-full-test?",
-		"the webhook of ingress-nginx ends with it; an invalid Ingress costs headgate only that Ingress")
+		"the webhook of ingress-nginx ends with it; 'headgate webhook --help' shows how to register that of headgate")
 	add(Alike, "enable-annotation-validation? deep-inspect?", "headgate always parses annotations and paths, and never pastes them into nginx.conf")
 	add(Alike, "enable-metrics?", "Prometheus must scrape the edge hosts instead; see the keys under metrics")
 	add(Alike, `metrics-per-host? metrics-per-undefined-host? report-status-classes? exclude-socket-metrics monitor-max-batch-size

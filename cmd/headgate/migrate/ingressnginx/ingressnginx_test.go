@@ -179,7 +179,7 @@ func TestSet(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want.TakeOverIngressNginx = true
+	want.TakeOverIngressNginx, want.Compat.IngressNginx.SameEndpoints = true, true
 	if changed := want.Changes(accepted(t, r)); len(changed) > 0 {
 		t.Errorf("these keys are not as set: %v\n%s", changed, r.Config)
 	}

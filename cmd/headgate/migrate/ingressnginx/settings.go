@@ -40,6 +40,7 @@ func (m *migration) configure() error {
 			m.derive(pair[1], "--"+pair[0], value)
 		}
 	}
+	m.derive("compat.ingressNginx.sameEndpoints", "session cookies and upstream-hash-by pick the pods that ingress-nginx picks, so both can serve side by side", "true")
 	m.setByConfigMap()
 	m.setSharedConfigMaps()
 	m.setListeners()
