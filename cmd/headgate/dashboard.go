@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -20,19 +21,24 @@ import (
 
 // grantFlags say what a new credential allows.
 type grantFlags struct {
+	kind     access.Kind
 	role     api.Role
 	lifetime time.Duration
 }
 
 func (g *grantFlags) add(cmd *cobra.Command, lifetime string) {
-	cmd.Flags().StringVar((*string)(&g.role), "role", string(g.role), "`role`: viewer may read; admin may also operate the host and apply manifests")
+	roles := "viewer may read; admin may also operate the host and apply manifests"
+	if g.kind == access.Token {
+		roles = "metrics may only scrape; " + roles
+	}
+	cmd.Flags().StringVar((*string)(&g.role), "role", string(g.role), "`role`: "+roles)
 	cmd.Flags().DurationVar(&g.lifetime, "valid-for", g.lifetime, lifetime)
 }
 
 func (g *grantFlags) grant() (access.Grant, error) {
 	const longest = 87600 * time.Hour
-	if g.role != api.Viewer && g.role != api.Admin {
-		return access.Grant{}, usageError(fmt.Errorf("--role %q: write viewer or admin", g.role))
+	if !slices.Contains(g.kind.Roles(), g.role) {
+		return access.Grant{}, usageError(fmt.Errorf("--role %q: write viewer or admin, or for a token also metrics", g.role))
 	}
 	if g.lifetime != 0 && (g.lifetime < time.Second || g.lifetime > longest) {
 		return access.Grant{}, usageError(fmt.Errorf("--valid-for %s: write a time from 1s to 87600h", g.lifetime))
@@ -41,7 +47,7 @@ func (g *grantFlags) grant() (access.Grant, error) {
 }
 
 func newDashboard() *cobra.Command {
-	output, flags := textOutput, grantFlags{api.Admin, access.SessionLifetime}
+	output, flags := textOutput, grantFlags{access.Session, api.Admin, access.SessionLifetime}
 	cmd := &cobra.Command{
 		Use:   "dashboard",
 		Short: "Print a one-time link to the dashboard of this host",
@@ -83,7 +89,7 @@ For one token on many hosts, use dashboard.tokens in the configuration.`,
 }
 
 func newTokenCreate() *cobra.Command {
-	output, flags := textOutput, grantFlags{role: api.Viewer}
+	output, flags := textOutput, grantFlags{kind: access.Token, role: api.Viewer}
 	cmd := &cobra.Command{
 		Use:     "create NAME",
 		Short:   "Create a token and print it",

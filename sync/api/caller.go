@@ -13,14 +13,15 @@ type Role string
 
 // The roles.
 const (
-	Anonymous Role = ""       // may log in
-	Viewer    Role = "viewer" // may read
-	Admin     Role = "admin"  // may change settings and apply manifests
-	Local     Role = "local"  // came through the admin socket, and may issue credentials
+	Anonymous Role = ""        // may log in
+	Metrics   Role = "metrics" // may scrape metrics.remote.listen
+	Viewer    Role = "viewer"  // may read
+	Admin     Role = "admin"   // may change settings and apply manifests
+	Local     Role = "local"   // came through the admin socket, and may issue credentials
 )
 
 func (r Role) includes(other Role) bool {
-	order := []Role{Anonymous, Viewer, Admin, Local}
+	order := []Role{Anonymous, Metrics, Viewer, Admin, Local}
 	return slices.Index(order, r) >= slices.Index(order, other)
 }
 

@@ -91,7 +91,7 @@ func Settings(c config.Config) model.Settings {
 		HTTPPort:              uint16(c.Publish.HTTPPort),  //nolint:gosec // likewise
 		NoTLSRedirectPrefixes: c.NoTLSRedirectLocations,
 		GuardLoosePaths:       c.GuardLoosePaths,
-		RequestMetrics:        c.Metrics.Requests && c.Metrics.Listen != "",
+		RequestMetrics:        c.Metrics.CountsRequests(),
 		Tracing:               c.Tracing.Sampling(),
 		StrictAnswers:         c.Upstreams.StrictAnswers,
 		ReservedHost:          dashboard(c.Dashboard).Host,

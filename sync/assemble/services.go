@@ -35,6 +35,9 @@ func hostPorts(c config.Config) []compose.HostPort {
 	if a, on := c.Webhook.Address(); on {
 		ports = append(ports, compose.HostPort{Port: a.Port(), Setting: "webhook.listen", OnVIPs: true})
 	}
+	if remote := c.Metrics.Remote.Address(); remote.IsValid() {
+		ports = append(ports, compose.HostPort{Port: remote.Port(), Setting: "metrics.remote.listen"})
+	}
 	for _, port := range c.ReservedPorts {
 		ports = append(ports, compose.HostPort{Port: uint16(port), Setting: "reservedPorts"})
 	}

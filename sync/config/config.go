@@ -211,13 +211,6 @@ type LossGuard struct {
 	MaxAge  Duration `mapstructure:"maxAge"` // 0: any age
 }
 
-// Metrics is the read-only Prometheus listener; an empty Listen turns it off. Requests reports whether the proxy
-// counts requests for it.
-type Metrics struct {
-	Listen   string `mapstructure:"listen"`
-	Requests bool   `mapstructure:"requests"`
-}
-
 // AccessLogFormat is how a line of the access log looks.
 type AccessLogFormat string
 

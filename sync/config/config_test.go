@@ -232,7 +232,7 @@ func TestBadValues(t *testing.T) {
 		{"lossGuard: {hold: 1h}", "F:1: lossGuard.hold: 3600s is out of range: write a value from 1s to 600s"},
 		{"lossGuard: {maxAge: 1s}", "F:1: lossGuard.maxAge: 1s is out of range: write a value from 60s to 31536000s"},
 		{"metrics: {listen: \":9790\"}", `F:1: metrics.listen: ":9790" is not address:port: write 127.0.0.1:9790, or "" to turn metrics off`},
-		{"metrics: {listen: \"0.0.0.0:9790\"}", "F:1: metrics.listen: 0.0.0.0:9790 is not a loopback address: write 127.0.0.1:9790; to scrape from elsewhere put a proxy with authentication in front"},
+		{"metrics: {listen: \"0.0.0.0:9790\"}", "F:1: metrics.listen: 0.0.0.0:9790 is not a loopback address: write 127.0.0.1:9790; to scrape from elsewhere, set metrics.remote.listen"},
 		{"stateDir: var", `F:1: stateDir: "var" is not an absolute path of letters, digits and ._+-: write one such as /var/lib/headgate`},
 		{"stateDir: /x/\nruntimeDir: /x", "F:2: runtimeDir: it is the same folder as stateDir: write another; one survives a reboot, the other must not"},
 		{"stateDir: /", "F:1: stateDir: the root folder cannot be used: write a folder of its own"},

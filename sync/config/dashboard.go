@@ -67,7 +67,7 @@ func (v *checker) dashboard(d *Dashboard) {
 	for i, t := range d.Tokens {
 		key := fmt.Sprintf("dashboard.tokens[%d]", i)
 		v.match(key+".name", t.Name, dnsLabel, "a name: write lower-case letters, digits and '-', such as terraform")
-		oneOf(v, key+".role", t.Role, "viewer", "admin")
+		oneOf(v, key+".role", t.Role, "metrics", "viewer", "admin")
 		if !sha256Hex.MatchString(t.SHA256) { // not quoted: it may be the token itself
 			v.fail(key+".sha256", "this is not a SHA-256 hash: write the 64 hex digits that `printf %%s \"$TOKEN\" | sha256sum` prints")
 		}

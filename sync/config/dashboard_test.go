@@ -12,7 +12,7 @@ func TestMistakesAboutTheDashboard(t *testing.T) {
 		`dashboard: {url: "https://edge.test/dashboard"}`:               "without a path",
 		`dashboard: {url: "https://ann:secret@edge.test/a"}`:            "https://[redacted]@edge.test/a",
 		`dashboard: {service: edge/dashboard}`:                          "dashboard.url is empty",
-		`dashboard: {tokens: [{name: a, role: local}]}`:                 "write viewer or admin",
+		`dashboard: {tokens: [{name: a, role: local}]}`:                 "write metrics or viewer or admin",
 		`dashboard: {tokens: [{name: a, role: admin, sha256: sesame}]}`: "not a SHA-256 hash",
 		`kubeconfig: /k`: "remove standalone",
 	} {

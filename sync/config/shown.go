@@ -23,6 +23,7 @@ const harmlessKeys = `kubeconfig manifests namespaces ingressClass controllerNam
 	upstreams.allow upstreams.deny upstreams.loadBalance upstreams.nextUpstream reach.mode reach.podCIDRs status.leaseNamespace status.leaseName
 	dns.servers metrics.listen accessLog.path accessLog.format accessLog.template accessLog.escape accessLog.skip
 	tracing.headersFile tracing.caFile tracing.serviceName tracing.operationName loadBalancer.class loadBalancer.pools loadBalancer.metallbNamespace
+	metrics.remote.listen metrics.remote.allow metrics.remote.certificateFile metrics.remote.keyFile metrics.remote.clientCAFile
 	dashboard.listen dashboard.service webhook.listen webhook.secret webhook.clientCA gossip.group gossip.host gossip.listen gossip.members gossip.keyFile
 	vip.interface vip.addresses vip.groups vip.listen vip.snat vip.metricsListen log.level log.format`
 

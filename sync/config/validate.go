@@ -90,6 +90,7 @@ func validate(c *Config) []*FieldError {
 	within(v, "healthChecks.concurrency", c.HealthChecks.Concurrency, 1, 65536)
 	v.lossGuard(&c.LossGuard)
 	v.metrics(&c.Metrics)
+	v.remoteMetrics(c)
 	v.dashboard(&c.Dashboard)
 	v.webhook(c)
 	v.accessLog(&c.AccessLog)
@@ -282,21 +283,6 @@ func (v *checker) lossGuard(g *LossGuard) {
 	within(v, "lossGuard.hold", g.Hold, Duration(time.Second), Duration(maxHold))
 	if g.MaxAge != 0 {
 		within(v, "lossGuard.maxAge", g.MaxAge, Duration(time.Minute), Duration(year))
-	}
-}
-
-// metrics keeps the listener on loopback, because the metrics reveal names of hosts and Services, and it has no authentication.
-func (v *checker) metrics(m *Metrics) {
-	if m.Listen == "" {
-		return
-	}
-	a, err := netip.ParseAddrPort(m.Listen)
-	if err != nil {
-		v.fail("metrics.listen", "%q is not address:port: write 127.0.0.1:9790, or \"\" to turn metrics off", m.Listen)
-		return
-	}
-	if !a.Addr().IsLoopback() {
-		v.fail("metrics.listen", "%s is not a loopback address: write 127.0.0.1:%d; to scrape from elsewhere put a proxy with authentication in front", m.Listen, a.Port())
 	}
 }
 

@@ -245,6 +245,7 @@ func (v *checker) own(c *Config) {
 	}
 	refuse("gossip.listen", c.Gossip.Listen.Addr())
 	refuse("vip.listen", c.VIP.Listen.Addr())
+	refuse("metrics.remote.listen", c.Metrics.Remote.Address().Addr())
 	for i, p := range c.Gossip.Peers {
 		host, _, err := net.SplitHostPort(p)
 		if err != nil {
@@ -265,7 +266,7 @@ func (v *checker) loopback(key, listen string, standard int) {
 	if err != nil || a.Port() == 0 {
 		v.fail(key, "%q is not address:port: write 127.0.0.1:%d, or \"\" to turn metrics off", listen, standard)
 	} else if !a.Addr().IsLoopback() {
-		v.fail(key, "%s is not a loopback address: write 127.0.0.1:%d; to scrape from elsewhere put a proxy with authentication in front", listen, a.Port())
+		v.fail(key, "%s is not a loopback address: write 127.0.0.1:%d; to scrape from elsewhere, set metrics.remote.listen", listen, a.Port())
 	}
 }
 

@@ -85,7 +85,7 @@ func TestBadVIPs(t *testing.T) {
 		{"vip: {listen: \"0.0.0.0:7946\"}", "F:1: vip.listen: 0.0.0.0:7946 is gossip.listen already: write another port"},
 		{"vip: {heartbeat: 1ms}", "F:1: vip.heartbeat: 1ms is out of range: write a value from 10ms to 10s"},
 		{"vip: {notify: [run.sh]}", `F:1: vip.notify[0]: "run.sh" is not an absolute path of letters, digits and ._+-: write the program first, such as /usr/local/bin/vip-changed`},
-		{"vip: {metricsListen: \"0.0.0.0:9791\"}", "F:1: vip.metricsListen: 0.0.0.0:9791 is not a loopback address: write 127.0.0.1:9791; to scrape from elsewhere put a proxy with authentication in front"},
+		{"vip: {metricsListen: \"0.0.0.0:9791\"}", "F:1: vip.metricsListen: 0.0.0.0:9791 is not a loopback address: write 127.0.0.1:9791; to scrape from elsewhere, set metrics.remote.listen"},
 		{"vip: {interface: eth0, groups: [{name: \"a b\", addresses: [192.0.2.1]}]}", `F:1: vip.groups[0].name: "a b" is not a name: write letters, digits, '.', ':', '-' and '_', the same on all hosts, such as web`},
 		{"vip: {interface: eth0, groups: [{name: a}]}", "F:1: vip.groups[0].addresses: the list is empty: write the addresses that move together, such as [192.0.2.11]"},
 		{"vip: {interface: eth0, groups: [{name: a, addreses: [192.0.2.1]}]}", "F:1: vip.groups[0].addreses: unknown key: did you mean vip.groups[0].addresses?"},

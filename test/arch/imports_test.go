@@ -60,7 +60,7 @@ var libraries = map[string]string{
 	"github.com/hashicorp/memberlist":  "sync/gossip",
 	"github.com/mdlayher":              "sync/backend vip",
 	"github.com/miekg/dns":             "sync/answers/check sync/backend/externalname",
-	"github.com/prometheus":            "sync/run/vipd sync/answers/services sync/answers/webhook sync/api/admin",
+	"github.com/prometheus":            "sync/run/vipd sync/answers/services sync/answers/webhook sync/api/admin sync/api/nginxmetrics sync/api/vipmetrics",
 	"github.com/rogpeppe/go-internal":  "gateway/compose/composetest",
 	"github.com/spf13/cobra":           "cmd",
 	"github.com/spf13/pflag":           "cmd",
@@ -73,7 +73,7 @@ var libraries = map[string]string{
 
 // The pure folders only compute, and import none of the impure packages.
 const (
-	pure   = "cmd/headgate/text cmd/headgate/migrate sync/source/rbac vip/election gateway"
+	pure   = "cmd/headgate/text cmd/headgate/migrate cmd/headgate/scrapeconfig sync/source/rbac vip/election gateway"
 	impure = "log log/slog math/rand math/rand/v2 net net/http os os/exec os/signal syscall"
 )
 

@@ -80,3 +80,14 @@ func TestWhatLetsNobodyIn(t *testing.T) {
 	}
 	expect(t, open(dir), Token, token, false)
 }
+
+func TestATokenForMetricsOpensNoSession(t *testing.T) {
+	k := Open(t.TempDir(), slog.New(slog.DiscardHandler))
+	token, err := k.CreateToken(TokenRequest{Name: "prometheus", Grant: Grant{Role: api.Metrics}}, "root")
+	if _, opened := k.LogIn(token.Secret); err != nil || opened {
+		t.Errorf("a session is opened: %t, %v", opened, err)
+	}
+	if _, err := k.CreateLink(Grant{Role: api.Metrics}, "root"); err == nil {
+		t.Error("a link is issued")
+	}
+}

@@ -167,9 +167,17 @@ type Grant struct {
 
 func (g Grant) lifetime() time.Duration { return time.Duration(g.Seconds) * time.Second }
 
-func (g Grant) check() error {
-	if g.Role != api.Viewer && g.Role != api.Admin {
-		return api.Errorf(http.StatusBadRequest, "role: %q is not known: write viewer or admin", g.Role)
+// Roles lists the roles that a credential of this kind may have.
+func (k Kind) Roles() []api.Role {
+	if k == Token {
+		return []api.Role{api.Metrics, api.Viewer, api.Admin}
+	}
+	return []api.Role{api.Viewer, api.Admin}
+}
+
+func (g Grant) check(kind Kind) error {
+	if !slices.Contains(kind.Roles(), g.Role) {
+		return api.Errorf(http.StatusBadRequest, "role: %q is not known: write viewer or admin, or for a token also metrics", g.Role)
 	}
 	if g.Seconds < 0 {
 		return api.Errorf(http.StatusBadRequest, "seconds: %d is negative: write how long the credential is valid", g.Seconds)

@@ -16,7 +16,7 @@ const (
 
 // CreateLink issues the code of a one-time link. The grant is that of the session that it opens.
 func (k *Keyring) CreateLink(g Grant, issuer string) (Issued, error) {
-	if err := g.check(); err != nil {
+	if err := g.check(Session); err != nil {
 		return Issued{}, err
 	}
 	e, issued := mint(Credential{Kind: link, Role: g.Role, Issuer: issuer}, linkLifetime)
@@ -44,7 +44,7 @@ func (k *Keyring) LogIn(token string) (Issued, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	t, ok := k.find(Token, hashOf(token))
-	if !ok {
+	if !ok || !slices.Contains(Session.Roles(), t.Role) {
 		return Issued{}, false
 	}
 	return k.openSession(Credential{Kind: Session, Role: t.Role, Issuer: t.Who()}, SessionLifetime, t.Hash), true

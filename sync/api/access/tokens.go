@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"regexp"
 	"slices"
+	"strings"
 
 	"headgate/sync/api"
 )
@@ -18,6 +19,14 @@ type TokenRequest struct {
 	Grant
 }
 
+// Bearer returns the token in the Authorization header of a request, or "".
+func Bearer(r *http.Request) string {
+	if scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " "); strings.EqualFold(scheme, "Bearer") {
+		return token
+	}
+	return ""
+}
+
 func named(name string) func(entry) bool { return func(e entry) bool { return e.Name == name } }
 
 // CreateToken issues a token.
@@ -25,7 +34,7 @@ func (k *Keyring) CreateToken(r TokenRequest, issuer string) (Issued, error) {
 	if !tokenName.MatchString(r.Name) {
 		return Issued{}, api.Errorf(http.StatusBadRequest, "%q is not a name for a token: write lower-case letters, digits and '-', such as terraform", r.Name)
 	}
-	if err := r.check(); err != nil {
+	if err := r.check(Token); err != nil {
 		return Issued{}, err
 	}
 	k.mu.Lock()

@@ -38,6 +38,8 @@ type Metrics struct {
 	formerPush prometheus.Histogram
 	ask        func(context.Context) ([]byte, error) // see Follow; may be nil
 	included   []func(context.Context) Collector
+	ofHost     []func(context.Context) Collector
+	translate  func(proxy []byte) []byte // see Translate; may be nil
 
 	exemplars Exemplars
 }
@@ -70,10 +72,11 @@ func (m *Metrics) ObservePush(d time.Duration) {
 // Gatherer gives the registry to read.
 func (m *Metrics) Gatherer() prometheus.Gatherer { return m.registry }
 
-// Serve answers GET /metrics on l until ctx ends, and nothing else.
+// Serve answers GET /metrics and GET /metrics/host on l until ctx ends, and nothing else.
 func (m *Metrics) Serve(ctx context.Context, l net.Listener) error {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /metrics", m.answer)
+	mux.HandleFunc("GET /metrics/host", m.AnswerForHost)
 	return socket.Serve(ctx, l, mux)
 }
 
@@ -121,6 +124,7 @@ func daemonMetrics() []metric {
 		{"headgate_daemon_version_info", "Always 1; the version of the daemon and of the Go that built it.", gauge, "version", func(s Status, set func(string, float64)) {
 			set(s.Version+" "+runtime.Version(), 1)
 		}},
+		{"headgate_unit_up", "1 while the unit answers: daemon, proxy, vip, stream. The last two are left out while they neither run nor are needed.", gauge, "unit", unitsUp},
 		{"headgate_source_synced", "1 once everything was read from the source (cluster or manifests).", gauge, "source", func(s Status, set func(string, float64)) {
 			set(s.Source.Kind, truth(s.Source.Synced))
 		}},
@@ -216,6 +220,16 @@ func daemonMetrics() []metric {
 				set(c.ID, float64(c.NotAfter.Unix()))
 			}
 		}},
+	}
+}
+
+func unitsUp(s Status, set func(string, float64)) {
+	set("daemon", 1)
+	set("proxy", truth(s.Proxy.Reachable))
+	for unit, p := range map[string]*Process{"vip": s.VIPProcess, "stream": s.StreamProcess} {
+		if p != nil {
+			set(unit, truth(p.Error == ""))
+		}
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 	"github.com/prometheus/common/expfmt"
@@ -88,4 +90,31 @@ func TestLargeProxyMetrics(t *testing.T) {
 			t.Errorf("the daemon's metrics are missing:\n%s", own)
 		}
 	}
+}
+
+// TestUnitsThatHangAreAskedTogether: their waits do not add up, and what the daemon knows is served, also in translation.
+func TestUnitsThatHangAreAskedTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hang := func(context.Context) Collector { <-time.After(3 * time.Second); return nil }
+		m := NewMetrics(func() Status {
+			hang(t.Context())
+			s := healthy()
+			s.VIPProcess = &Process{Error: "it has been silent"}
+			return s
+		})
+		m.Include(hang)
+		m.IncludeForHost(hang)
+		m.Follow(func(ctx context.Context) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() })
+		m.Translate(func([]byte) []byte { return []byte("translated 1\n") })
+		w, began := httptest.NewRecorder(), time.Now()
+		m.AnswerForHost(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
+		if took := time.Since(began); took != proxyTimeout {
+			t.Errorf("the scrape took %s", took)
+		}
+		for _, line := range []string{"headgate_proxy_up 0", `headgate_unit_up{unit="vip"} 0`, "headgate_reconcile_ready 1", "translated 1"} {
+			if !strings.Contains(w.Body.String(), "\n"+line+"\n") {
+				t.Errorf("no %s in:\n%s", line, w.Body)
+			}
+		}
+	})
 }

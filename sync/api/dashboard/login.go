@@ -84,7 +84,7 @@ func (s *Site) followLink(w http.ResponseWriter, r *http.Request) {
 func (s *Site) logIn(ctx context.Context, in loginInput) (api.Caller, error) {
 	session, ok := s.Keyring.LogIn(in.Body.Token)
 	if !ok {
-		return api.Caller{}, api.Errorf(http.StatusUnauthorized, "the token is not valid on this host: see `headgate token list`")
+		return api.Caller{}, api.Errorf(http.StatusUnauthorized, "the token is not valid on this host, or only for metrics: see `headgate token list`")
 	}
 	e := api.ExchangeOf(ctx)
 	return s.begin(ctx, e.Header, e.Request, session), nil

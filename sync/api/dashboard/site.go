@@ -101,14 +101,10 @@ func fromOwnPage(r *http.Request) bool {
 
 // identify takes the first valid credential: Authorization may be meant for a proxy in front.
 func (s *Site) identify(r *http.Request) (api.Caller, access.Kind) {
-	scheme, bearer, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-	if !strings.EqualFold(scheme, "Bearer") {
-		bearer = ""
-	}
 	for _, shown := range []struct {
 		kind   access.Kind
 		secret string
-	}{{access.Token, r.Header.Get("X-Headgate-Token")}, {access.Token, bearer}, {access.Session, s.sessionOf(r)}} {
+	}{{access.Token, r.Header.Get("X-Headgate-Token")}, {access.Token, access.Bearer(r)}, {access.Session, s.sessionOf(r)}} {
 		if c, ok := s.Keyring.Check(shown.kind, shown.secret); ok {
 			revoked := func() bool {
 				_, valid := s.Keyring.Check(shown.kind, shown.secret)

@@ -119,7 +119,16 @@ func open(err error) error {
 // Serve runs an HTTP server on l until ctx ends; then running requests have a second, and it returns nil. It has no write
 // deadline: a CPU profile takes its time.
 func Serve(ctx context.Context, l net.Listener, h http.Handler) error {
-	server := &http.Server{Handler: h, ConnContext: withConnection, ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 64 << 10}
+	return Run(ctx, l, NewServer(h))
+}
+
+// NewServer makes the server of Serve, for a caller that changes its settings before Run.
+func NewServer(h http.Handler) *http.Server {
+	return &http.Server{Handler: h, ConnContext: withConnection, ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 64 << 10}
+}
+
+// Run is Serve with a server of NewServer.
+func Run(ctx context.Context, l net.Listener, server *http.Server) error {
 	ended := make(chan error, 1) // so that the goroutine ends even when nobody reads
 	go func() { ended <- server.Serve(l) }()
 	select {

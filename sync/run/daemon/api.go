@@ -11,6 +11,7 @@ import (
 	"headgate/sync/api"
 	"headgate/sync/api/admin"
 	"headgate/sync/api/audit"
+	"headgate/sync/api/remotemetrics"
 	"headgate/sync/api/spec"
 )
 
@@ -60,6 +61,7 @@ func (d *daemon) adminRoutes() map[string]http.Handler {
 		"POST " + admin.ProgrammedPath: d.programmed,
 		"GET /v1/peers":                peers.Handler(d.control, d.upstreams), // an alias, but without pages
 	}
+	routes["GET "+remotemetrics.TargetPath] = http.HandlerFunc(d.describeTarget)
 	for _, o := range d.operations() {
 		if slices.Contains([]string{"/explain", "/reach", "/accept", "/reload", "/log-level"}, o.Path) {
 			routes[o.Method+" /v1"+o.Path] = d.api.Alias(o)

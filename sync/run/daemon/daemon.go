@@ -3,7 +3,6 @@ package daemon
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"os"
@@ -67,6 +66,7 @@ type daemon struct {
 	socket          *admin.Socket
 	metrics         *admin.Metrics
 	metricsListener net.Listener // nil when metrics are off
+	remoteListener  net.Listener // likewise, of metrics.remote
 	traffic         traffic.Meter
 	traces          *tracing.Exporter
 
@@ -174,20 +174,6 @@ func (d *daemon) prepareMachine(ctx context.Context) (assemble.Machine, string, 
 	return m, found.Binary, nil
 }
 
-func (d *daemon) openMetrics(ctx context.Context) error {
-	d.metrics = admin.NewMetrics(func() admin.Status { return d.status(context.WithoutCancel(ctx)) })
-	d.metrics.Include(d.serviceMetrics)
-	if d.config.Metrics.Listen == "" {
-		return nil
-	}
-	var err error
-	if d.metricsListener, err = new(net.ListenConfig).Listen(ctx, "tcp", d.config.Metrics.Listen); err != nil {
-		return fmt.Errorf("listen for metrics (write another metrics.listen, or \"\" to do without): %w", err)
-	}
-	d.log.Info("metrics are served", "address", d.metricsListener.Addr().String())
-	return nil
-}
-
 func (d *daemon) openStateLog() {
 	written := lastgood.Written(d.paths.StateLog)
 	d.logged = sync.OnceValue(func() lastgood.State {
@@ -283,11 +269,7 @@ func (d *daemon) close() error {
 	if d.stateLog != nil {
 		errs = append(errs, d.stateLog.Close())
 	}
-	if d.metricsListener != nil {
-		if err := d.metricsListener.Close(); !errors.Is(err, net.ErrClosed) { // Serve closed it when it ran
-			errs = append(errs, err)
-		}
-	}
+	errs = append(errs, d.closeMetrics())
 	if d.site.Listener != nil {
 		d.site.Listener.Close()
 	}

@@ -37,7 +37,7 @@ func listenForDashboard(ctx context.Context, c config.Config, log *slog.Logger) 
 		return dashboard.Off("dashboard.listen is empty: write 127.0.0.1:9792 and restart the daemon")
 	}
 	others := slices.Concat(c.Listeners.HTTP, c.Listeners.HTTPS)
-	for _, listen := range []string{c.Metrics.Listen, c.VIP.MetricsListen} {
+	for _, listen := range []string{c.Metrics.Listen, c.Metrics.Remote.Listen, c.VIP.MetricsListen} {
 		if a, err := netip.ParseAddrPort(listen); err == nil {
 			others = append(others, a)
 		}

@@ -52,7 +52,7 @@ func runPrivately(ctx context.Context, c config.Config, version string, use func
 	if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // nginx's workers, another user, pass through
 		return fmt.Errorf("open the folder to nginx: %w", err)
 	}
-	c.Kubeconfig, c.Metrics.Listen, c.Status.Enabled = "", "", false
+	c.Kubeconfig, c.Metrics.Listen, c.Metrics.Remote.Listen, c.Status.Enabled = "", "", "", false
 	c.Dashboard.Listen, c.Webhook.Listen, c.Standalone = "", "", len(c.Manifests) == 0
 	c.StateDir, c.RuntimeDir = filepath.Join(dir, "state"), filepath.Join(dir, "run")
 	c.Proxy.Mode, c.Proxy.StopWithDaemon, c.Proxy.WorkerProcesses = config.Managed, true, 1

@@ -74,7 +74,7 @@ func (d *daemon) run(ctx context.Context) error {
 	stages.Go(second, g, endThird, d.traces.Run, d.source.writer, d.serveWebhook)
 	stages.Go(third, g, endFourth, d.source.run, d.guard.Run, d.overlay.Run, d.resolver.Run, d.checker.Run, d.ways.Run, d.kernel.Run, d.stateLog.Run, d.lastGood.Run)
 	stages.Go(fourth, g, endFifth, d.proxy.Run, d.runRelay)
-	stages.Go(fifth, g, func() {}, d.serveMetrics, d.serveAdmin, d.serveDashboard)
+	stages.Go(fifth, g, func() {}, d.serveMetrics, d.serveRemoteMetrics, d.serveAdmin, d.serveDashboard)
 	err := g.Wait()
 	if closeErr := d.close(); err == nil {
 		err = closeErr
@@ -92,13 +92,6 @@ func (d *daemon) notifySystemd(ctx context.Context) error {
 func (d *daemon) serveAdmin(ctx context.Context) error {
 	context.AfterFunc(ctx, d.events.Close)
 	return d.socket.Serve(ctx, admin.Answers{Status: func() admin.Status { return d.status(ctx) }, Await: d.awaitStatus, Routes: d.adminRoutes()})
-}
-
-func (d *daemon) serveMetrics(ctx context.Context) error {
-	if d.metricsListener == nil {
-		return idle(ctx)
-	}
-	return d.metrics.Serve(ctx, d.metricsListener)
 }
 
 // upstreams are those of the last build.

@@ -8,8 +8,6 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"headgate/gateway/forward"
 	"headgate/sync/api/vipclient"
 	"headgate/vip/conntrack"
@@ -128,18 +126,4 @@ func (s *services) countActive(v *served, all map[forward.Key]forward.Figures) e
 		}
 		all[service.Key] = f
 	})
-}
-
-func serviceMetrics() []metric {
-	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
-	of := func(value func(*vipclient.Services) uint64) func(vipclient.Status, func(float64, ...string)) {
-		return single(func(s vipclient.Status) float64 { return float64(value(cmp.Or(s.Services, new(vipclient.Services)))) })
-	}
-	return []metric{
-		{"headgate_vip_copied_flows", "Open connections of TCP and UDP services that this host has sent to the other hosts.", gauge, nil, of(func(s *vipclient.Services) uint64 { return uint64(s.Copies.Flows) })},
-		{"headgate_vip_refused_copies_total", "Copies of connections that the kernel of this host did not take.", counter, nil, of(func(s *vipclient.Services) uint64 { return s.Copies.Refused })},
-		{"headgate_vip_uncopied_flows_total", "TCP connections that arrived in mid-stream without a copy; some of them are cut.", counter, nil, of(func(s *vipclient.Services) uint64 { return s.Uncopied })},
-		{"headgate_vip_unprotected_flows_total", "Connections that got the address of this host as source, so that a failover cuts them (vip.snat).", counter, nil, of(func(s *vipclient.Services) uint64 { return s.Unprotected })},
-		{"headgate_vip_rule_flushes_total", "How often another program removed the nftables rules of the services.", counter, nil, of(func(s *vipclient.Services) uint64 { return uint64(s.Flushes) })},
-	}
 }

@@ -23,6 +23,7 @@ import (
 	"go.uber.org/goleak"
 
 	"headgate/sync/api/vipclient"
+	"headgate/sync/api/vipmetrics"
 	"headgate/sync/backend/noderoutes"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
@@ -139,7 +140,7 @@ func TestMetrics(t *testing.T) {
 			t.Errorf("no %s in\n%s", want, text.String())
 		}
 	}
-	for _, d := range MetricDocs() {
+	for _, d := range vipmetrics.MetricDocs() {
 		if !gathered[d.Name] {
 			t.Errorf("%s is documented and not gathered", d.Name)
 		}

@@ -1,0 +1,173 @@
+// Package scrapeconfig writes what Prometheus needs to scrape one edge host: a ScrapeConfig of the Prometheus Operator, or an entry
+// of prometheus.yml. It is pure; `headgate scrape-config` prints the result.
+package scrapeconfig
+
+import (
+	"bytes"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net/netip"
+	"regexp"
+	"strings"
+
+	"sigs.k8s.io/yaml"
+
+	"headgate/sync/api/remotemetrics"
+)
+
+// Options are the flags of the command.
+type Options struct {
+	// Address is the IP address or DNS name at which Prometheus reaches the host; "" means the one that the host listens on.
+	Address string
+	// Authority is the PEM of the authorities to trust; nil means the last certificate that the host presents.
+	Authority []byte
+	// Credentials names the Secret with the token or the client certificate, or the files without their extensions.
+	Credentials       string
+	ClientCertificate bool
+	Namespace         string
+	Labels            map[string]string
+	// KeepNamespace leaves the label namespace of ingress-nginx's metrics as it is.
+	KeepNamespace bool
+}
+
+// Scrape is the scrape of one host.
+type Scrape struct {
+	options          Options
+	host, name       string // name is that of the objects and files
+	address          string // with the port
+	serverName       string // "" if the certificate is valid for the address
+	trusted          []byte // PEM
+	pinned, relabels bool
+}
+
+type object = map[string]any
+
+var (
+	dnsName    = regexp.MustCompile(`^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$`)
+	notInNames = regexp.MustCompile(`[^a-z0-9]+`)
+)
+
+// New checks the options against the target. An error names the flag to change.
+func New(t remotemetrics.Target, o Options) (*Scrape, error) {
+	if o.ClientCertificate && !t.ClientCertificates {
+		return nil, errors.New("--client-certificate: this host accepts none: set metrics.remote.clientCAFile, and run 'headgate reload'")
+	}
+	s := &Scrape{
+		options: o, host: t.Host, relabels: t.IngressNginx && !o.KeepNamespace,
+		name: strings.TrimSuffix(notInNames.ReplaceAllString("headgate-"+strings.ToLower(t.Host), "-"), "-"),
+	}
+	reached := o.Address
+	if reached == "" {
+		reached = t.Listen.Addr().String()
+	}
+	switch a, err := netip.ParseAddr(reached); {
+	case a.IsUnspecified():
+		return nil, fmt.Errorf("this host listens on %s: give --address, an address of its own that Prometheus reaches, and no VIP", t.Listen)
+	case err == nil:
+		s.address = netip.AddrPortFrom(a, t.Listen.Port()).String()
+	case dnsName.MatchString(reached):
+		s.address = fmt.Sprintf("%s:%d", reached, t.Listen.Port())
+	default:
+		return nil, fmt.Errorf("--address %q: write an IP address or a DNS name in lower case, without a port", reached)
+	}
+	return s, s.trust(t.Chain, reached)
+}
+
+// trust chooses the certificate and the name by which Prometheus verifies the host.
+func (s *Scrape) trust(der [][]byte, reached string) error {
+	chain, err := x509.ParseCertificates(bytes.Join(der, nil))
+	if err != nil || len(chain) == 0 {
+		return errors.Join(errors.New("the certificate of the host cannot be read: check metrics.remote.certificateFile"), err)
+	}
+	leaf := chain[0]
+	if leaf.VerifyHostname(reached) != nil {
+		if len(leaf.DNSNames) == 0 {
+			return fmt.Errorf("the certificate of the host is valid neither for %s nor for any DNS name: give another --address, or replace it", reached)
+		}
+		s.serverName = strings.Replace(leaf.DNSNames[0], "*", "headgate", 1)
+	}
+	if s.options.Authority == nil {
+		s.trusted = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: chain[len(chain)-1].Raw})
+		s.pinned = len(chain) == 1 && !bytes.Equal(leaf.RawIssuer, leaf.RawSubject)
+		return nil
+	}
+	// Only certificates are copied: the file may hold a key, too.
+	for block, rest := pem.Decode(s.options.Authority); block != nil; block, rest = pem.Decode(rest) {
+		if block.Type == "CERTIFICATE" {
+			s.trusted = append(s.trusted, pem.EncodeToMemory(block)...)
+		}
+	}
+	if s.trusted == nil {
+		return errors.New("--ca-file has no certificate: give a PEM file with that of the authority")
+	}
+	return nil
+}
+
+// Pinned reports whether Prometheus would trust only the current certificate, although an authority has issued it.
+func (s *Scrape) Pinned() bool { return s.pinned }
+
+// Certificate returns the PEM that Prometheus is to trust.
+func (s *Scrape) Certificate() ([]byte, error) { return s.trusted, nil }
+
+// Operator returns a ScrapeConfig, and the ConfigMap with the certificate that it trusts.
+func (s *Scrape) Operator() ([]byte, error) {
+	secret := func(key string) object { return object{"name": s.options.Credentials, "key": key} }
+	tls := object{"ca": object{"configMap": object{"name": s.name, "key": "ca.crt"}}}
+	spec := object{"scheme": "HTTPS", "staticConfigs": s.targets(), "tlsConfig": tls}
+	if s.serverName != "" {
+		tls["serverName"] = s.serverName
+	}
+	if s.options.ClientCertificate {
+		tls["cert"], tls["keySecret"] = object{"secret": secret("tls.crt")}, secret("tls.key")
+	} else {
+		spec["authorization"] = object{"credentials": secret("token")}
+	}
+	if s.relabels {
+		spec["metricRelabelings"] = relabelings("sourceLabels", "targetLabel")
+	}
+	metadata := object{"name": s.name, "namespace": s.options.Namespace}
+	if len(s.options.Labels) > 0 {
+		metadata["labels"] = s.options.Labels
+	}
+	configMap, err := yaml.Marshal(object{"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": object{"ca.crt": string(s.trusted)}})
+	if err != nil {
+		return nil, err
+	}
+	scrape, err := yaml.Marshal(object{"apiVersion": "monitoring.coreos.com/v1alpha1", "kind": "ScrapeConfig", "metadata": metadata, "spec": spec})
+	return fmt.Appendf(nil, "---\n%s---\n%s", configMap, scrape), err
+}
+
+// Prometheus returns an entry of scrape_configs. Its files lie beside prometheus.yml.
+func (s *Scrape) Prometheus() ([]byte, error) {
+	tls := object{"ca_file": s.name + ".crt"}
+	job := object{"job_name": s.name, "scheme": "https", "static_configs": s.targets(), "tls_config": tls}
+	if s.serverName != "" {
+		tls["server_name"] = s.serverName
+	}
+	if s.options.ClientCertificate {
+		tls["cert_file"], tls["key_file"] = s.options.Credentials+".crt", s.options.Credentials+".key"
+	} else {
+		job["authorization"] = object{"credentials_file": s.options.Credentials + ".token"}
+	}
+	if s.relabels {
+		job["metric_relabel_configs"] = relabelings("source_labels", "target_label")
+	}
+	return yaml.Marshal([]object{job})
+}
+
+// targets gives all hosts one job, which the alert rules select.
+func (s *Scrape) targets() []object {
+	return []object{{"targets": []string{s.address}, "labels": object{"job": "headgate", "instance": s.host}}}
+}
+
+// relabelings do to the metrics of ingress-nginx what its ServiceMonitor did, and its dashboard expects: namespace is that of the
+// controller, and exported_namespace that of the Ingress. Our own metrics keep their label namespace.
+func relabelings(sources, target string) []object {
+	const theirs = "nginx_ingress_controller_.+;(.+)"
+	return []object{
+		{sources: []string{"__name__", "namespace"}, "regex": theirs, target: "exported_namespace"},
+		{sources: []string{"__name__", "controller_namespace"}, "regex": theirs, target: "namespace"},
+	}
+}

@@ -1,0 +1,115 @@
+package scrapeconfig
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"net/netip"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"headgate/sync/api/remotemetrics"
+)
+
+func target(t *testing.T, listen string, names ...string) remotemetrics.Target {
+	t.Helper()
+	public, private, _ := ed25519.GenerateKey(nil) // it does not fail
+	template := &x509.Certificate{DNSNames: names}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return remotemetrics.Target{Host: "edge1", Listen: netip.MustParseAddrPort(listen), Chain: [][]byte{der}}
+}
+
+// operator returns the objects, without the lines of the certificate.
+func operator(t *testing.T, to remotemetrics.Target, o Options) string {
+	t.Helper()
+	o.Namespace, o.Credentials = "monitoring", "scraper"
+	s, err := New(to, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, err := s.Operator()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return regexp.MustCompile(`(?s)-----BEGIN CERTIFICATE.*END CERTIFICATE-----`).ReplaceAllString(string(text), "PEM")
+}
+
+func TestOperator(t *testing.T) {
+	const want = `---
+apiVersion: v1
+data:
+  ca.crt: |
+    PEM
+kind: ConfigMap
+metadata:
+  labels:
+    release: stack
+  name: headgate-edge1
+  namespace: monitoring
+---
+apiVersion: monitoring.coreos.com/v1alpha1
+kind: ScrapeConfig
+metadata:
+  labels:
+    release: stack
+  name: headgate-edge1
+  namespace: monitoring
+spec:
+  authorization:
+    credentials:
+      key: token
+      name: scraper
+  scheme: HTTPS
+  staticConfigs:
+  - labels:
+      instance: edge1
+      job: headgate
+    targets:
+    - '[2001:db8::11]:9789'
+  tlsConfig:
+    ca:
+      configMap:
+        key: ca.crt
+        name: headgate-edge1
+    serverName: headgate.example.com
+`
+	to := target(t, "[2001:db8::11]:9789", "*.example.com")
+	if diff := cmp.Diff(want, operator(t, to, Options{Labels: map[string]string{"release": "stack"}})); diff != "" {
+		t.Error(diff)
+	}
+
+	to.ClientCertificates, to.IngressNginx = true, true
+	withKey := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: to.Chain[0]}), pem.EncodeToMemory(&pem.Block{Type: "KEY"})...)
+	got := operator(t, to, Options{Address: "edge1.example.com", ClientCertificate: true, Authority: withKey})
+	for part, wanted := range map[string]bool{
+		"- edge1.example.com:9789": true, "    cert:\n      secret:\n        key: tls.crt": true, "    keySecret:\n      key: tls.key": true,
+		"targetLabel: exported_namespace": true, "authorization": false, "serverName": false, "KEY": false,
+	} {
+		if strings.Contains(got, part) != wanted {
+			t.Errorf("%q is in the output: %t, want %t\n%s", part, !wanted, wanted, got)
+		}
+	}
+	if got := operator(t, to, Options{KeepNamespace: true}); strings.Contains(got, "metricRelabelings") {
+		t.Errorf("--keep-namespace has no effect:\n%s", got)
+	}
+}
+
+func TestMistakes(t *testing.T) {
+	for want, o := range map[string]Options{
+		"give --address":                  {},
+		"without a port":                  {Address: "edge1:9789"},
+		"set metrics.remote.clientCAFile": {Address: "edge1", ClientCertificate: true},
+		"--ca-file has no certificate":    {Address: "edge1", Authority: []byte{}},
+	} {
+		if _, err := New(target(t, "0.0.0.0:9789", "edge1"), o); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%+v: %v, want %q", o, err, want)
+		}
+	}
+}

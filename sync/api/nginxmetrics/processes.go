@@ -1,0 +1,31 @@
+package nginxmetrics
+
+import (
+	"github.com/prometheus/procfs"
+
+	"headgate/sync/api/admin"
+)
+
+// ticksPerSecond is USER_HZ, the unit of the times in /proc on all architectures that headgate is built for.
+const ticksPerSecond = 100
+
+// processes sums up the master and its children. The time of workers that have ended is included, so a reload does not reset it.
+func (e exposition) processes(proxy admin.Proxy) {
+	if !proxy.Reachable || proxy.MasterPID == 0 {
+		return
+	}
+	all, _ := procfs.AllProcs() // without /proc these metrics are left out
+	var count, resident, ticks float64
+	for _, p := range all {
+		if s, err := p.Stat(); err == nil && (s.PID == proxy.MasterPID || s.PPID == proxy.MasterPID) {
+			count++
+			resident += float64(s.ResidentMemory())
+			ticks += float64(s.UTime+s.STime) + float64(s.CUTime+s.CSTime)
+		}
+	}
+	if count > 0 {
+		e.set("nginx_process_num_procs", count)
+		e.set("nginx_process_resident_memory_bytes", resident)
+		e.set("nginx_process_cpu_seconds_total", ticks/ticksPerSecond)
+	}
+}

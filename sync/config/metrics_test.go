@@ -1,0 +1,33 @@
+package config
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestMistakesAboutRemoteMetrics(t *testing.T) {
+	const allow = ", allow: [10.0.0.0/24]}}"
+	for text, want := range map[string]string{
+		`metrics: {remote: {listen: ":9789"` + allow:         "is not address:port",
+		`metrics: {remote: {listen: "192.0.2.11:0"` + allow:  "is not address:port",
+		`metrics: {remote: {listen: "192.0.2.11:9789"}}`:     "metrics.remote.allow is empty",
+		`metrics: {remote: {listen: "0.0.0.0:9790"` + allow:  "uses port 9790",
+		`metrics: {remote: {listen: "192.0.2.1:443"` + allow: "uses port 443",
+		`metrics: {remote: {allow: [10.0.0.1]}}`:             "write 10.0.0.1/32",
+		`metrics: {remote: {certificateFile: /a.crt}}`:       "write both",
+		`metrics: {remote: {clientCAFile: ca.crt}}`:          "an absolute path",
+
+		"vip: {interface: eth0, addresses: [192.0.2.10]}\n" + `metrics: {remote: {listen: "192.0.2.10:9789"` + allow: "is a VIP",
+	} {
+		if _, err := Load(write(t, text), nil, NoSource); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %q", text, err, want)
+		}
+	}
+}
+
+func TestRequestsAreCountedForRemoteMetricsAlone(t *testing.T) {
+	c, err := Load(write(t, `metrics: {listen: "", remote: {listen: "0.0.0.0:9790", allow: [10.0.0.0/24]}}`), nil, NoSource)
+	if err != nil || !c.Metrics.CountsRequests() {
+		t.Errorf("%+v, %v", c.Metrics, err)
+	}
+}
