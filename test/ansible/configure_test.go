@@ -2,8 +2,10 @@ package ansible
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -21,8 +23,9 @@ const onlyConfigure = `- hosts: edge
 `
 
 const (
-	secretKey   = "c2VjcmV0LWtleS1vZi10aGUtdGVzdC0wMTIzNDU2Nzg="
-	secretToken = "token-of-the-test"
+	secretKey    = "c2VjcmV0LWtleS1vZi10aGUtdGVzdC0wMTIzNDU2Nzg="
+	secretToken  = "token-of-the-test"
+	metricsToken = "with-which-prometheus-scrapes-in-the-test"
 )
 
 // edge is a site with one host that has everything a production host has.
@@ -49,6 +52,8 @@ func edge(t *testing.T) *site {
 
 func TestTheRoleWritesWhatHeadgateAccepts(t *testing.T) {
 	s := edge(t)
+	s.vars["edge_metrics_listen"], s.vars["edge_metrics_allow"] = "0.0.0.0:9789", []string{"10.0.0.0/24"}
+	s.vars["edge_metrics_token"], s.vars["edge_metrics_ingress_nginx"] = metricsToken, true
 	dry := s.play("configure.yml", "--limit", "edge1", "--check", "--diff")
 	s.succeeds(dry)
 	if left, _ := os.ReadDir(filepath.Join(s.dir, "edge1")); len(left) != 0 {
@@ -56,12 +61,18 @@ func TestTheRoleWritesWhatHeadgateAccepts(t *testing.T) {
 	}
 	first := s.play("configure.yml", "--limit", "edge1", "--diff", "-vvv")
 	s.succeeds(first)
-	for _, secret := range []string{secretKey, secretToken} {
+	for _, secret := range []string{secretKey, secretToken, metricsToken} {
 		if strings.Contains(dry.text+first.text, secret) {
 			t.Errorf("the output shows %q:\n%s", secret, first.text)
 		}
 	}
 	s.accepted("edge1")
+	written := product.Read(t, filepath.Join(s.dir, "edge1", "headgate.yaml"))
+	for _, part := range []string{"0.0.0.0:9789", "ingressNginx: true", "name: ci", fmt.Sprintf("%x", sha256.Sum256([]byte(metricsToken)))} {
+		if !strings.Contains(written, part) {
+			t.Errorf("no %q in:\n%s", part, written)
+		}
+	}
 	s.modes(map[string]os.FileMode{"headgate.yaml": 0o644, "kubeconfig": 0o640, "gossip.key": 0o640})
 
 	again := s.play("configure.yml", "--limit", "edge1")

@@ -22,6 +22,11 @@ edge_priority: 100
 edge_gossip_key: ""
 edge_peers: []
 
+edge_metrics_listen: ""
+edge_metrics_allow: []
+edge_metrics_token: ""
+edge_metrics_ingress_nginx: false
+
 edge_dashboard_tokens: []
 edge_manifests: []
 

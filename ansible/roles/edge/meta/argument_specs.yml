@@ -87,8 +87,26 @@ argument_specs:
         type: list
         elements: str
         default: []
+      edge_metrics_listen:
+        description: Address and port at which Prometheus scrapes the host over https (C(metrics.remote.listen)). Empty keeps the metrics on loopback.
+        type: str
+        default: ""
+      edge_metrics_allow:
+        description: Networks that may connect to it (C(metrics.remote.allow)).
+        type: list
+        elements: str
+        default: []
+      edge_metrics_token:
+        description: Random token of at least 32 characters with which Prometheus scrapes all hosts. Only its hash is written. Keep it in a vault.
+        type: str
+        default: ""
+        no_log: true
+      edge_metrics_ingress_nginx:
+        description: Also export metrics under the names of ingress-nginx (C(metrics.ingressNginx)).
+        type: bool
+        default: false
       edge_dashboard_tokens:
-        description: Tokens for the dashboard and the API (C(dashboard.tokens)), each with name, role (viewer or admin) and the sha256 of the token.
+        description: Tokens for the dashboard and the API (C(dashboard.tokens)), each with name, role (metrics, viewer or admin) and the sha256 of the token.
         type: list
         elements: dict
         default: []

@@ -13,6 +13,8 @@
       say: "edge_vips needs edge_interface, the interface that clients reach."
     - so: "{{ not edge_shared or edge_hosts | length < 2 or edge_gossip_key | length > 0 }}"
       say: "Hosts that share addresses need edge_gossip_key: make one with 'headgate gossip genkey' and keep it in a vault."
+    - so: "{{ not edge_metrics_token or edge_metrics_token | trim | length >= 32 }}"
+      say: "edge_metrics_token is too short: make one with 'openssl rand -hex 32' and keep it in a vault."
     - so: "{{ not edge_package.startswith('https://') or edge_package_checksum | length > 0 }}"
       say: "A package from a URL needs edge_package_checksum, such as sha256:0123…"
     - so: "{{ not edge_package.startswith('http://') }}"

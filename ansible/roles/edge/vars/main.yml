@@ -22,10 +22,16 @@ edge_pooled: "{{ (edge_config.loadBalancer.pools | default(edge_pools) or edge_c
 # Release 0.2 only knows gossip.peers, the former name of gossip.members. The two must not differ, so edge_config decides.
 edge_members_key: "{{ 'members' if edge_config.gossip.members is defined else 'peers' }}"
 edge_settings_gossip: "{{ {'gossip': {edge_members_key: edge_peers or edge_addresses}} if (edge_vips or edge_pooled) and edge_gossip_key else {} }}"
-edge_settings_tokens: "{{ {'dashboard': {'tokens': edge_dashboard_tokens}} if edge_dashboard_tokens else {} }}"
+edge_metrics_tokens: "{{ [{'name': 'edge-metrics', 'role': 'metrics', 'sha256': edge_metrics_token | trim | hash('sha256')}] if edge_metrics_token else [] }}"
+edge_tokens: "{{ edge_dashboard_tokens + edge_metrics_tokens }}"
+edge_settings_tokens: "{{ {'dashboard': {'tokens': edge_tokens}} if edge_tokens else {} }}"
+# Release 0.2 refuses these keys, so they are written only when they are asked for.
+edge_settings_remote: "{{ {'metrics': {'remote': {'listen': edge_metrics_listen, 'allow': edge_metrics_allow}}} if edge_metrics_listen else {} }}"
+edge_settings_names: "{{ {'metrics': {'ingressNginx': true}} if edge_metrics_ingress_nginx | bool else {} }}"
 # The whole of headgate.yaml.
 edge_settings: >-
-  {{ edge_settings_source | combine(edge_settings_vip, edge_settings_pools, edge_settings_gossip, edge_settings_tokens, edge_config, recursive=True) }}
+  {{ edge_settings_source | combine(edge_settings_vip, edge_settings_pools, edge_settings_gossip, edge_settings_tokens,
+  edge_settings_remote, edge_settings_names, edge_config, recursive=True) }}
 
 # Whether there are addresses that the hosts share. (A condition must be true or false, and no list or string, since ansible-core 2.19.)
 edge_shared: "{{ edge_pooled or (edge_settings.vip.addresses | default([]) + edge_settings.vip.groups | default([])) | length > 0 }}"
