@@ -11,6 +11,9 @@
 # The dashboard and the API; "" turns the listener off. 'headgate dashboard' prints a link.
 #dashboard: {listen: "127.0.0.1:9792"}
 
+# Metrics for the Prometheus of the cluster. 'headgate scrape-config' prints what it needs.
+#metrics: {remote: {listen: "192.0.2.11:9789", allow: [10.0.0.0/24]}}
+
 # Serve the Ingresses of ingress-nginx, with the settings of its ConfigMap.
 #takeOverIngressNginx: true
 #compat: {ingressNginx: {configMap: ingress-nginx/ingress-nginx-controller}}

@@ -25,6 +25,7 @@ test_packages=(
   systemd-container mmdebstrap debian-archive-keyring lintian dpkg-dev createrepo-c gpg gpg-agent
   qemu-system-x86
   chromium fonts-liberation
+  prometheus
 )
 # A Node from elsewhere brings its own npm, and conflicts with Debian's packages.
 command -v node >/dev/null || test_packages+=(nodejs)
@@ -56,7 +57,7 @@ installed() {
   [ "$(dpkg-query -W -f '${db:Status-Status}' "$1" 2>/dev/null)" = installed ]
 }
 
-# The distribution's packages of nginx, HAProxy and keepalived start a server while they install.
+# The distribution's packages of nginx, HAProxy, keepalived and Prometheus start a server while they install.
 # Where one came with our install, nobody asked for that server.
 stop_stock() {
   local name=$1 binary=$2
@@ -72,7 +73,7 @@ stop_stock() {
     update-rc.d "$name" disable >/dev/null 2>&1 || true
   fi
   local pid
-  pid=$(head -n 1 "/run/$name.pid" 2>/dev/null) || return 0
+  pid=$(head -n 1 "/run/$name.pid" 2>/dev/null || head -n 1 "/run/$name/$name.pid" 2>/dev/null) || return 0
   [ "$(readlink "/proc/$pid/exe" 2>/dev/null)" = "$binary" ] || return 0
   kill -TERM "$pid" 2>/dev/null || return 0
   for _ in $(seq 50); do
@@ -82,10 +83,14 @@ stop_stock() {
   say "$name came with this install and had started; it is stopped"
 }
 
+server() {
+  if [ "$1" = prometheus ]; then echo "/usr/bin/$1"; else echo "/usr/sbin/$1"; fi
+}
+
 stop_new() {
   local name
   for name in "${new[@]}"; do
-    stop_stock "$name" "/usr/sbin/$name"
+    stop_stock "$name" "$(server "$name")"
   done
 }
 
@@ -110,8 +115,8 @@ fi
   die "packages are missing (${missing[*]}) and only root can install them: run this as root"
 
 new=()
-for name in nginx haproxy keepalived; do
-  case " ${missing[*]} " in *" $name "*) [ -e "/usr/sbin/$name" ] || new+=("$name") ;; esac
+for name in nginx haproxy keepalived prometheus; do
+  case " ${missing[*]} " in *" $name "*) [ -e "$(server "$name")" ] || new+=("$name") ;; esac
 done
 # On EXIT, so that it also happens when apt fails half-way.
 trap stop_new EXIT

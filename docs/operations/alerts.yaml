@@ -1,19 +1,30 @@
-# Alerting rules for Prometheus. Scrape ports 9790 and 9791 of each edge host, and name this file under rule_files.
-# Alert on up == 0 for these targets, too: a process that has stopped reports nothing.
+# Alerting rules for Prometheus: name this file under rule_files. They expect the label job="headgate", which headgate scrape-config sets.
 groups:
   - name: headgate
     rules:
+      - alert: HeadgateHostNotScraped
+        expr: up{job="headgate"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} or its daemon is down, or refuses Prometheus. Run headgate status and journalctl -u headgate."}
+      - alert: HeadgateUnitDown
+        expr: headgate_unit_up{unit=~"vip|stream"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "The {{ $labels.unit }} process does not answer. Run systemctl status headgate-{{ $labels.unit }}."}
       - alert: HeadgateVIPWithoutOwner
         expr: headgate_vip_owned == 0
         labels: {severity: critical}
         annotations: {summary: "This host knows no owner of {{ $labels.vip }}. Run headgate vip status."}
       - alert: HeadgateVIPNotOnOneHost
-        expr: sum by (vip) (headgate_vip_active) != 1
+        # A host that is not scraped may be the owner.
+        expr: sum by (vip) (headgate_vip_active) > 1 or (sum by (vip) (headgate_vip_active) == 0 unless on () up{job="headgate"} == 0)
         for: 30s
         labels: {severity: critical}
         annotations: {summary: "{{ $value }} hosts own {{ $labels.vip }}. Run headgate vip status on each host."}
       - alert: HeadgateProxyNotReady
-        expr: headgate_vip_proxy_ready == 0
+        # A host without VIPs does not watch its proxy.
+        expr: headgate_vip_proxy_ready == 0 and on (instance) headgate_vip_active
         labels: {severity: critical}
         annotations: {summary: "The proxy cannot serve. Run systemctl status headgate-proxy."}
       - alert: HeadgateProxyNotReporting

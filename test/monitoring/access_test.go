@@ -1,0 +1,125 @@
+package monitoring
+
+import (
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/test/product"
+)
+
+// noAnswer is the status of a request whose connection or handshake failed.
+const noAnswer = 0
+
+// client verifies the host as `headgate scrape-config` says, and keeps its connection as Prometheus does.
+func (h *host) client(t *testing.T, serverName string, certificate *tls.Certificate, flags ...string) *http.Client {
+	t.Helper()
+	c := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: serverName}
+	c.RootCAs.AppendCertsFromPEM([]byte(h.run(t, 0, append([]string{"scrape-config", "--format", "certificate"}, flags...)...)))
+	if certificate != nil {
+		c.Certificates = []tls.Certificate{*certificate}
+	}
+	client := &http.Client{Timeout: product.Patience, Transport: &http.Transport{TLSClientConfig: c}}
+	t.Cleanup(client.CloseIdleConnections)
+	return client
+}
+
+func get(t *testing.T, status int, client *http.Client, url, token string) string {
+	t.Helper()
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
+	product.Must(t, err)
+	if token != "" {
+		r.Header.Set("Authorization", "Bearer "+token)
+	}
+	got, body := noAnswer, []byte(nil)
+	res, err := client.Do(r)
+	if err == nil {
+		got = res.StatusCode
+		body, err = io.ReadAll(res.Body)
+		_ = res.Body.Close()
+	}
+	if got != status || status != http.StatusOK && strings.Contains(string(body), "headgate_") {
+		t.Fatalf("%s: status %d, want %d: %v\n%.300s", url, got, status, err, body)
+	}
+	return string(body)
+}
+
+func TestWhoMayScrape(t *testing.T) {
+	t.Parallel()
+	const generated = "headgate.invalid"
+	h, dashboard, fleet := newHost(t), product.FreeAddress(t), strings.Repeat("fleet", 8)
+	url := "https://" + h.remote + "/metrics"
+	configure := func(remote string) {
+		h.configure(remote, "", fmt.Sprintf("dashboard: {listen: %q, tokens: [{name: fleet, role: metrics, sha256: %x}]}", dashboard, sha256.Sum256([]byte(fleet))))
+	}
+	authority := product.Issue(t, nil, "clients")
+	clientCA := "allow: [127.0.0.0/8], clientCAFile: " + h.write(t, "clients.crt", string(product.CertificatePEM(authority)))
+	configure(clientCA)
+	h.Start()
+	h.Settle(t)
+	plain := h.client(t, generated, nil)
+
+	// Tokens.
+	token := h.run(t, 0, "token", "create", "prometheus", "--role", "metrics")
+	if body := get(t, 200, plain, url, token); !strings.Contains(body, "\nheadgate_proxy_up 1\n") || strings.Contains(body, "nginx_ingress_controller") {
+		t.Errorf("want our metrics, and none of ingress-nginx:\n%s", body)
+	}
+	get(t, 200, plain, url, fleet)
+	has(t, get(t, 401, plain, url, ""), "headgate token create")
+	get(t, 401, plain, url, token+"x")
+	get(t, 400, plain, "http://"+h.remote+"/metrics", token)
+	get(t, 404, plain, "https://"+h.remote+"/api/v1/status", token)
+	get(t, 403, plain, "http://"+dashboard+"/api/v1/status", token)
+	has(t, h.run(t, 3, "dashboard", "--role", "metrics"), "write viewer or admin")
+	h.run(t, 0, "token", "revoke", "prometheus")
+	get(t, 401, plain, url, token)
+
+	// Client certificates.
+	certified := h.client(t, generated, product.Issue(t, authority, "prometheus", "prometheus.test"))
+	get(t, 200, certified, url, "")
+	for _, refused := range []*tls.Certificate{
+		product.Issue(t, product.Issue(t, nil, "clients"), "prometheus", "prometheus.test"),
+		product.Sign(t, authority, nil, &x509.Certificate{NotBefore: time.Now().Add(-2 * time.Hour), NotAfter: time.Now().Add(-time.Hour)}),
+		product.Sign(t, authority, nil, &x509.Certificate{ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}),
+	} {
+		get(t, 401, h.client(t, generated, refused), url, "")
+	}
+	h.write(t, "headgate-metrics.crt", string(product.CertificatePEM(authority)))
+	h.write(t, "headgate-metrics.key", string(product.KeyPEM(authority)))
+	promtool(t, "check", "config", h.write(t, "prometheus.yml", "scrape_configs:\n"+h.run(t, 0, "scrape-config", "--format", "prometheus", "--client-certificate")))
+	h.write(t, "clients.crt", "emptied")
+	get(t, 401, certified, url, "")
+	get(t, 200, plain, url, fleet)
+	has(t, h.run(t, 1, "scrape-config"), "metrics.remote.clientCAFile", "has no certificate")
+
+	// A certificate of the administrator, and its renewal.
+	issuer := product.Issue(t, nil, "servers")
+	renew := func() string {
+		c := product.Issue(t, issuer, "edge", "edge.test")
+		return fmt.Sprintf("certificateFile: %s, keyFile: %s", h.write(t, "own.crt", string(product.CertificatePEM(c))), h.write(t, "own.key", string(product.KeyPEM(c))))
+	}
+	configure("allow: [127.0.0.0/8], " + renew())
+	h.run(t, 0, "reload")
+	has(t, h.Output("scrape-config"), "serverName: edge.test", "give --ca-file")
+	pinned := h.client(t, "edge.test", nil)
+	trusting := h.client(t, "edge.test", nil, "--ca-file", h.write(t, "servers.crt", string(product.CertificatePEM(issuer))))
+	renew()
+	get(t, noAnswer, pinned, url, fleet)
+	get(t, 200, trusting, url, fleet)
+
+	// The allow-list, on a connection that is open and on a new one.
+	configure("allow: [192.0.2.0/24]")
+	h.run(t, 0, "reload")
+	get(t, 403, trusting, url, fleet)
+	get(t, noAnswer, h.client(t, generated, nil), url, fleet)
+	product.Mentions(t, "the address is not in metrics.remote.allow", h.Log.String)
+	if log := h.Log.String(); strings.Contains(log, token) || strings.Contains(log, fleet) {
+		t.Errorf("the log shows a token:\n%s", log)
+	}
+}

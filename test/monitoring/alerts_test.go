@@ -1,0 +1,105 @@
+package monitoring
+
+import (
+	"encoding/json"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/test/product"
+)
+
+// shipped returns the path of a file that the packages install for Prometheus or Grafana.
+func shipped(t *testing.T, name string) string {
+	t.Helper()
+	product.LookAt(t, "docs/operations")
+	path, err := filepath.Abs("../../docs/operations/" + name)
+	product.Must(t, err)
+	return path
+}
+
+// sign is series with a value, or with a start and a step, and the alert that they cause; "" for none.
+type sign struct{ alert, series string }
+
+// situations last 20 minutes, with a sample each minute. Each costs promtool a database, so signs share one where they can.
+var situations = map[string][]sign{
+	"all is well": {
+		{"", `up{job="headgate"} 1; up{job="other"} 0; headgate_unit_up{unit="vip"} 1`},
+		{"", `headgate_vip_active{instance="a",vip="web"} 1; headgate_vip_active{instance="b",vip="web"} 0`},
+		{"", `headgate_vip_proxy_ready{instance="without-vips"} 0`},
+		{"", `headgate_proxy_requests_total{status="404"} 0+99; headgate_proxy_requests_total{status="502"} 0+1`},
+	},
+	"the owner is not scraped": {{"HostNotScraped", `up{job="headgate",instance="a"} 0; headgate_vip_active{instance="b",vip="web"} 0`}},
+	"all is wrong": {
+		{"UnitDown", `headgate_unit_up{unit="vip"} 0; headgate_unit_up{unit="proxy"} 0`},
+		{"VIPWithoutOwner", `headgate_vip_owned 0`},
+		{"VIPNotOnOneHost", `headgate_vip_active{instance="a",vip="twice"} 1; headgate_vip_active{instance="b",vip="twice"} 1`},
+		{"VIPNotOnOneHost", `headgate_vip_active{instance="a",vip="nowhere"} 0; up{job="headgate"} 1`},
+		{"ProxyNotReady", `headgate_vip_proxy_ready{instance="a"} 0`},
+		{"ProxyNotReporting", `headgate_proxy_up 0`},
+		{"StateIncomplete", `headgate_reconcile_ready 0`},
+		{"MostNodesLost", `headgate_reach_frozen 1`},
+		{"ServicePortFailed", `headgate_service_states{state="failed"} 1`},
+		{"ManyErrors", `headgate_proxy_requests_total{status="200"} 0+90; headgate_proxy_requests_total{status="502"} 0+10`},
+		{"Degraded", `headgate_reconcile_degraded 1; headgate_vip_degraded 1`},
+		{"SourceUnreadable", `headgate_source_healthy 0`},
+		{"DeletionHeld", `headgate_lossguard_held{what="routes"} 40`},
+		{"PodsNotReached", `headgate_reach_nodes{way="none"} 1`},
+		{"OutOfAddresses", `headgate_service_pool_addresses{state="free"} 0`},
+		{"ObjectsWithProblems", `headgate_build_problems{reason="BackendNotFound"} 1`},
+		{"CertificateExpiresSoon", `headgate_build_certificate_expiry_timestamp_seconds 86400`},
+		{"ManyReloads", `headgate_nginx_reloads_total 0+1`},
+		{"UpstreamUnhealthy", `headgate_proxy_upstream_panic 1`},
+		{"RetryBudgetUsedUp", `headgate_proxy_retries_denied_total 0+1`},
+		{"MemberNotHeard", `headgate_vip_peer_alive 0`},
+		{"SpansDropped", `headgate_tracing_dropped_total 0+1`},
+	},
+}
+
+type object = map[string]any
+
+// unitTest is a test of promtool: at the end each sign has caused one alert, and no other fires.
+func unitTest(name string, signs []sign) object {
+	var input, firing []object
+	counts := map[string]int{}
+	for _, s := range signs {
+		counts[s.alert]++
+		for series := range strings.SplitSeq(s.series, "; ") {
+			labels, values, _ := strings.Cut(series, " ")
+			if !strings.Contains(values, "+") {
+				values += "+0"
+			}
+			input = append(input, object{"series": labels, "values": values + "x20"})
+		}
+	}
+	delete(counts, "")
+	for alert, n := range counts {
+		firing = append(firing, object{"labels": `{alertname="Headgate` + alert + `"}`, "value": n})
+	}
+	return object{"name": name, "interval": "1m", "input_series": input, "promql_expr_test": []object{
+		{"expr": `count by (alertname) (ALERTS{alertstate="firing"})`, "eval_time": "20m", "exp_samples": firing},
+	}}
+}
+
+func TestEachAlertFiresInItsSituation(t *testing.T) {
+	t.Parallel()
+	rules := shipped(t, "alerts.yaml")
+	promtool(t, "check", "rules", "--lint-fatal", rules)
+	var tests []object
+	var all []sign
+	for name, signs := range situations {
+		tests, all = append(tests, unitTest(name, signs)), append(all, signs...)
+	}
+	text, err := json.Marshal(object{"rule_files": []string{rules}, "tests": tests})
+	product.Must(t, err)
+	file := filepath.Join(t.TempDir(), "tests.yaml")
+	product.Replace(t, file, string(text))
+	promtool(t, "test", "rules", file)
+	for _, m := range regexp.MustCompile(`alert: Headgate(\w+)`).FindAllStringSubmatch(product.Read(t, rules), -1) {
+		if !slices.ContainsFunc(all, func(s sign) bool { return s.alert == m[1] }) {
+			t.Errorf("Headgate%s has no situation", m[1])
+		}
+	}
+}

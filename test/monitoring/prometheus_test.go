@@ -1,0 +1,193 @@
+package monitoring
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/sync/api/nginxmetrics"
+	"headgate/test/product"
+	"headgate/test/vip/lab"
+)
+
+// prometheus is a running one that scrapes a host.
+type prometheus struct {
+	address string
+	host    *host
+}
+
+// startPrometheus does what docs/operations/metrics.md says for a Prometheus without the operator.
+func startPrometheus(t *testing.T, h *host) *prometheus {
+	t.Helper()
+	p := &prometheus{product.FreeAddress(t), h}
+	h.write(t, "headgate-metrics.token", h.run(t, 0, "token", "create", "prometheus", "--role", "metrics"))
+	h.write(t, "headgate-edge-1.crt", h.run(t, 0, "scrape-config", "--format", "certificate"))
+	// A scrape that times out on a busy machine only delays the test.
+	config := fmt.Sprintf("global: {scrape_interval: 3s, evaluation_interval: 1s}\nrule_files: [%q]\nscrape_configs:\n%s\n",
+		shipped(t, "alerts.yaml"), h.run(t, 0, "scrape-config", "--format", "prometheus"))
+	data := t.TempDir()
+	product.Run(t, exec.Command("prometheus", "--config.file", h.write(t, "prometheus.yml", config), "--storage.tsdb.path", data, "--web.listen-address", p.address), data)
+	return p
+}
+
+func (p *prometheus) ask(path string, answer any) error {
+	res, err := (&http.Client{Timeout: product.Patience}).Get("http://" + p.address + "/api/v1/" + path)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = res.Body.Close() }()
+	body, err := io.ReadAll(res.Body)
+	if err != nil || res.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s: %s %v", res.Status, body, err)
+	}
+	return json.Unmarshal(body, &struct{ Data any }{answer})
+}
+
+// shows sends requests until each query has a number to show.
+func (p *prometheus) shows(t *testing.T, queries ...string) {
+	t.Helper()
+	type series struct{ Value [2]any }
+	for _, query := range queries {
+		product.Eventually(t, func() error {
+			var answer struct{ Result []series }
+			if err := p.ask("query?query="+url.QueryEscape(query), &answer); err != nil {
+				return fmt.Errorf("%s: %w", query, err)
+			}
+			if slices.ContainsFunc(answer.Result, func(s series) bool { return s.Value[1] != "NaN" }) {
+				return nil
+			}
+			p.host.request(t, "/")
+			p.host.request(t, "/fail")
+			return fmt.Errorf("%s has no data", query)
+		})
+	}
+}
+
+func (h *host) request(t *testing.T, path string) {
+	t.Helper()
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+h.HTTP+path, nil)
+	product.Must(t, err)
+	r.Host = "shop.test"
+	res, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(r)
+	product.Must(t, err)
+	_ = res.Body.Close()
+}
+
+func ingress(name, annotations, spec, service string) string {
+	return fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: %s, namespace: team, annotations: {%s}},
+ spec: {ingressClassName: edge, %s rules: [{host: %[1]s.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %[4]s, port: {number: 80}}}}]}}]}}`,
+		name, annotations, spec, service)
+}
+
+// busyHost has something for each panel: a VIP, requests, a stream, a problem and a reload. Its VIP process runs in a lab.
+func busyHost(t *testing.T) (*host, *lab.Host) {
+	t.Helper()
+	l := lab.New(t, lab.Config{Binary: product.Binary(), Proxy: lab.Assemble(t, product.Binary()), Hosts: []string{"a"}, VIPs: lab.Web("")})
+	vip := l.Hosts[0]
+	vip.Settings = append(vip.Settings, "proxyTimeout: 10s") // a busy machine's nginx is not a hung one
+	l.Start(t)
+	l.Settled(t)
+
+	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/fail" {
+			w.WriteHeader(http.StatusInternalServerError)
+		}
+	}))
+	t.Cleanup(backend.Close)
+	h := newHost(t)
+	const shared = "vip: {interface: eth0, groups: [{name: web, addresses: [192.0.2.100, \"2001:db8::100\"]}]}\n"
+	h.configure("allow: [127.0.0.0/8]", "", shared)
+	h.Write("team.yaml", product.Class("edge"), product.Service{Name: "web", Namespace: "team"}.At(backend.Listener.Addr().String()),
+		product.TLSSecret("tls, namespace: team", product.Issue(t, nil, "shop", "shop.test")),
+		ingress("shop", `nginx.ingress.kubernetes.io/ssl-redirect: "false"`, "tls: [{hosts: [shop.test], secretName: tls}],", "web"),
+		ingress("vault", `nginx.ingress.kubernetes.io/ssl-passthrough: "true"`, "", "web"),
+		ingress("broken", "", "", "missing"))
+	h.Start()
+	h.Settle(t)
+	h.configure("allow: [127.0.0.0/8]", "ingressNginx: true", shared+"gzip: {enabled: true}")
+	h.run(t, 0, "reload")
+	h.Settle(t)
+	product.Must(t, os.Symlink(filepath.Dir(vip.Socket()), filepath.Join(h.RuntimeDir, "vip")))
+	return h, vip
+}
+
+func TestPrometheus(t *testing.T) {
+	t.Parallel()
+	h, vip := busyHost(t)
+	p := startPrometheus(t, h)
+	p.shows(t, `up{job="headgate",instance="Edge_1"} == 1`, `sum(headgate_unit_up) == 4`)
+
+	t.Run("each query of the Grafana dashboard has data", func(t *testing.T) {
+		var dashboard struct {
+			Panels []struct{ Targets []struct{ Expr string } }
+		}
+		product.Must(t, json.Unmarshal([]byte(product.Read(t, shipped(t, "grafana.json"))), &dashboard))
+		if len(dashboard.Panels) == 0 {
+			t.Error("there are no panels")
+		}
+		for _, panel := range dashboard.Panels {
+			for _, target := range panel.Targets {
+				p.shows(t, strings.ReplaceAll(target.Expr, "$__rate_interval", "5m"))
+			}
+		}
+	})
+
+	t.Run("each rule is evaluated, and the broken Ingress is noticed", func(t *testing.T) {
+		p.shows(t, `ALERTS{alertname="HeadgateObjectsWithProblems"}`, `absent(ALERTS{severity="critical",alertname!="HeadgateManyErrors"})`)
+		product.Eventually(t, func() error {
+			var answer struct {
+				Groups []struct {
+					Rules []struct{ Name, Health, LastError string }
+				}
+			}
+			if err := p.ask("rules", &answer); err != nil {
+				return err
+			}
+			for _, r := range answer.Groups[0].Rules {
+				if r.Health != "ok" {
+					return fmt.Errorf("%+v", r)
+				}
+			}
+			return nil
+		})
+	})
+
+	t.Run("the names and labels of ingress-nginx", func(t *testing.T) {
+		for _, f := range nginxmetrics.Families() {
+			p.shows(t, f.Name+`{controller_pod="Edge_1",controller_class="headgate.io/ingress",controller_namespace="headgate",namespace="headgate"}`)
+		}
+		theirs := strings.NewReplacer("@", "nginx_ingress_controller_", "SHOP", `exported_namespace="team",ingress="shop",host="shop.test",service="web"`).Replace
+		p.shows(t,
+			theirs(`sum(@requests{SHOP,method="GET",status="500"}) == sum(headgate_proxy_requests_total{ingress="team/shop",status="500"})`),
+			theirs(`sum by (method) (@request_duration_seconds_count{SHOP,status="500"}) / sum by (method) (@request_duration_seconds_count{SHOP}) < 1`),
+			theirs(`histogram_quantile(0.5, sum by (le) (rate(@request_duration_seconds_bucket{SHOP}[5m])))`),
+			theirs(`histogram_quantile(0.5, sum by (le) (rate(@response_duration_seconds_bucket{SHOP}[5m])))`),
+			theirs(`@response_size_sum{SHOP} / @response_size_count{SHOP} > 50`),
+			theirs(`@ssl_expire_time_seconds{host="shop.test",secret_name="tls"} > time()`),
+			`headgate_service_open_connections{namespace="team",exported_namespace=""}`,
+		)
+	})
+
+	t.Run("on loopback, only the path of the whole host repeats the VIP process", func(t *testing.T) {
+		client := &http.Client{Timeout: product.Patience}
+		if strings.Contains(get(t, 200, client, "http://"+h.Metrics+"/metrics", ""), "headgate_vip_active") {
+			t.Error("a Prometheus that scrapes both processes would count each VIP twice")
+		}
+		product.Mentions(t, "headgate_vip_active", func() string { return get(t, 200, client, "http://"+h.Metrics+"/metrics/host", "") })
+	})
+
+	t.Run("a unit that is down shows as such, and the others stay", func(t *testing.T) {
+		vip.StopVIP(t)
+		p.shows(t, `ALERTS{alertname="HeadgateUnitDown",unit="vip"}`,
+			`sum(headgate_unit_up) == 3 and on () headgate_proxy_workers and on () headgate_service_open_connections and on () absent(headgate_vip_active)`)
+	})
+}
