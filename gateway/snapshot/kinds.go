@@ -3,13 +3,18 @@ package snapshot
 import (
 	"errors"
 	"slices"
+	"sync"
 
 	discoveryv1 "k8s.io/api/discovery/v1"
 )
 
 // Kinds is the only list of what headgate reads. Watches, manifests, roles, permission checks, Events and the loss guard
-// all follow from it. Roles are printed in this order.
-func Kinds() []Kind {
+// all follow from it. Roles are printed in this order. The caller must not change the list.
+func Kinds() []Kind { return kinds() }
+
+var kinds = sync.OnceValue(listKinds) //nolint:gochecknoglobals // never changed, and needed for every object
+
+func listKinds() []Kind {
 	return append([]Kind{{
 		Name: "IngressClass", Group: "networking.k8s.io", Version: "v1", Resource: "ingressclasses",
 		Why:  "Which Ingresses are ours: the controller of their IngressClass. IngressClasses belong to no namespace.",
@@ -109,7 +114,7 @@ const (
 
 // KindsFor returns the required kinds and those of the features.
 func KindsFor(features []Feature) []Kind {
-	return slices.DeleteFunc(Kinds(), func(k Kind) bool { return k.Optional() && !slices.Contains(features, k.Feature) })
+	return slices.DeleteFunc(slices.Clone(Kinds()), func(k Kind) bool { return k.Optional() && !slices.Contains(features, k.Feature) })
 }
 
 // KindNamed looks a kind up by its name, such as "Ingress".

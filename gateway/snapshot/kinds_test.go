@@ -32,14 +32,14 @@ func TestEveryListOfObjectsBelongsToOneKind(t *testing.T) {
 			t.Errorf("the kind %s does not fill Snapshot.%s", kind.Name, field.Name)
 		}
 	}
-	if kinds := len(slices.DeleteFunc(snapshot.Kinds(), snapshot.Kind.Foreign)); kinds != lists {
+	if kinds := len(slices.DeleteFunc(slices.Clone(snapshot.Kinds()), snapshot.Kind.Foreign)); kinds != lists {
 		t.Errorf("%d kinds for %d lists", kinds, lists)
 	}
 }
 
 func TestEachForeignKindHasAListOfItsOwn(t *testing.T) {
 	s := &snapshot.Snapshot{}
-	for _, kind := range slices.DeleteFunc(snapshot.Kinds(), func(k snapshot.Kind) bool { return !k.Foreign() }) {
+	for _, kind := range slices.DeleteFunc(slices.Clone(snapshot.Kinds()), func(k snapshot.Kind) bool { return !k.Foreign() }) {
 		before, o := s, &snapshot.ForeignPolicy{}
 		s = new(*s)
 		kind.Patch(s, map[snapshot.Key]snapshot.Object{{}: o})
