@@ -50,6 +50,8 @@ var (
 	harmlessValue = regexp.MustCompile(`^(|0|1|true|false|on|off|always|never|([:/?|, -]*\$\{\w+\})+)$`)
 	// userinfo also matches a password that contains "/", unless it could be a port.
 	userinfo = regexp.MustCompile(`^([^/?#]*//)([^/]*|[^/:]*:[^/]*[^/0-9][^/]*/.*)@`)
+	// bareUserinfo is userinfo for a URL whose author forgot the scheme.
+	bareUserinfo = regexp.MustCompile(`^()([^/:]*:[^/]*)@`)
 	// pathEnd matches the start of a fragment, and of a query that was written in a field for a path. The groups mark the place.
 	pathEnd = regexp.MustCompile(`#()|%3[Ff]()[\w.-]+=`)
 	// ofPath matches a regular expression for a path without a query.
@@ -76,8 +78,10 @@ func (hide Hider) Header(line string) string {
 // URL keeps the scheme, host and path of a URL, which need not be valid or absolute, and the names in its query and fragment.
 func (hide Hider) URL(text string) string {
 	text, query, hasQuery := strings.Cut(text, "?")
-	if m := userinfo.FindStringSubmatch(text); m != nil {
-		text = m[1] + hide(m[2]) + text[len(m[0])-1:]
+	for _, credentials := range []*regexp.Regexp{userinfo, bareUserinfo} {
+		if m := credentials.FindStringSubmatch(text); m != nil {
+			text = m[1] + hide(m[2]) + text[len(m[0])-1:]
+		}
 	}
 	if at := pathEnd.FindStringSubmatchIndex(text); at != nil {
 		start := max(at[2], at[4])

@@ -9,6 +9,8 @@ func TestOnlyHarmlessPartsAreShown(t *testing.T) {
 		{URL("https://a.test:8443/users/@ann"), "https://a.test:8443/users/@ann"},
 		{URL("https://a.test/#access_token=k"), "https://a.test/#access_token=[redacted]"},
 		{URL("https://ann:p#w@a.test/?page=2#k"), "https://[redacted]@a.test/?page=2#[redacted]"},
+		{URL("ann:pw@a.test/b"), "[redacted]@a.test/b"},
+		{URL("a.test:8443/@ann"), "a.test:8443/@ann"},
 		{URL("/a%3Fkey=k"), "/a%3Fkey=[redacted]"},
 		{URL("/why%3F/a"), "/why%3F/a"},
 		{hide.Header("X-Frame-Options: DENY"), "X-Frame-Options: DENY"},

@@ -11,7 +11,6 @@ import (
 	"headgate/gateway/annotations"
 	"headgate/gateway/compose"
 	"headgate/gateway/problem"
-	"headgate/gateway/redact"
 	"headgate/gateway/snapshot"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
@@ -140,15 +139,11 @@ func (m *migration) copySecret(ing *snapshot.Ingress, r reference) []string {
 	}
 }
 
-var (
-	namedObject = regexp.MustCompile(`\b(Service|Secret|ConfigMap) ([a-z0-9-]+)/([a-z0-9.-]*[a-z0-9])`)
-	// bareUser begins a quoted URL that lacks its scheme. Problems hide the credentials of all other URLs themselves.
-	bareUser = regexp.MustCompile(`"[^"\s/:]*:[^"\s/]*@`)
-)
+var namedObject = regexp.MustCompile(`\b(Service|Secret|ConfigMap) ([a-z0-9-]+)/([a-z0-9.-]*[a-z0-9])`)
 
 // finding rates a problem by whether ingress-nginx has it, too.
 func (m *migration) finding(p problem.Problem) Finding {
-	f := Finding{Level: NotServed, Message: bareUser.ReplaceAllLiteralString(problem.Text(p.Field, p.Message), `"`+redact.Mark+"@")}
+	f := Finding{Level: NotServed, Message: problem.Text(p.Field, p.Message)}
 	if p.Warning {
 		f.Level = Different
 	}
