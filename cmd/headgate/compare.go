@@ -126,7 +126,7 @@ func (f *compareFlags) parse(files []string) (err error) {
 		return fmt.Errorf("--ignore: %w", err)
 	}
 	switch {
-	case !(o.Rate >= 0.01 && o.Rate <= 10000): //nolint:staticcheck // this form refuses NaN
+	case !(o.Rate >= 0.01 && o.Rate <= 10000): // this form refuses NaN
 		return fmt.Errorf("--rate %v: write 0.01 to 10000", o.Rate)
 	case o.Timeout <= 0:
 		return fmt.Errorf("--timeout %s: write a time such as 10s", o.Timeout)

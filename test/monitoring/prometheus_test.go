@@ -47,7 +47,7 @@ func (p *prometheus) ask(path string, answer any) error {
 	defer func() { _ = res.Body.Close() }()
 	body, err := io.ReadAll(res.Body)
 	if err != nil || res.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s: %s %v", res.Status, body, err)
+		return fmt.Errorf("%s: %s %w", res.Status, body, err)
 	}
 	return json.Unmarshal(body, &struct{ Data any }{answer})
 }

@@ -58,19 +58,19 @@ func (m *Metrics) AnswerForHost(w http.ResponseWriter, r *http.Request) {
 
 // answerWith asks all processes at the same time: the waits for those that hang must not add up to the time-out of the scrape.
 func (m *Metrics) answerWith(w http.ResponseWriter, r *http.Request, included []func(context.Context) Collector) {
-	gatherers := make(prometheus.Gatherers, 1+len(included))
+	ctx, gatherers := r.Context(), make(prometheus.Gatherers, 1+len(included))
 	var asking sync.WaitGroup
 	asking.Go(func() { gatherers[0] = gathered(m.registry.Gather()) })
 	for i, ask := range included {
 		asking.Go(func() {
 			registry := prometheus.NewRegistry()
-			if c := ask(r.Context()); c != nil {
+			if c := ask(ctx); c != nil {
 				registry.MustRegister(c)
 			}
 			gatherers[1+i] = registry
 		})
 	}
-	families, unparsed := m.proxyFamilies(r.Context())
+	families, unparsed := m.proxyFamilies(ctx)
 	m.exemplars.attach(families)
 	asking.Wait()
 	gatherers = append(gatherers, gathered(families, nil))

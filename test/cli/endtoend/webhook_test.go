@@ -171,7 +171,7 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	judged("{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: web, namespace: shop}, "+
 		"spec: {parentRefs: [{name: edge}], hostnames: [other.test]}}", `denied the request: NoMatchingListenerHostname: `)
 	product.Eventually(t, func() error {
-		response, err := http.Get("http://" + hosts[0].Metrics + "/metrics")
+		response, err := (&http.Client{Timeout: product.Patience}).Get("http://" + hosts[0].Metrics + "/metrics")
 		if err != nil {
 			return err
 		}
