@@ -131,7 +131,7 @@ func (j *Judge) try(ctx context.Context, s State, kind snapshot.Kind, key snapsh
 		if j.learnRegexes(ctx, r, &verdict) {
 			continue
 		}
-		if completed := j.lookUp(ctx, objects, s.Served, r, asked); completed != nil {
+		if completed := j.lookUp(ctx, objects, s.Served, wantedBy(r, o), asked); completed != nil {
 			objects = completed
 			continue
 		}
@@ -191,17 +191,34 @@ type named struct {
 	key  snapshot.Key
 }
 
-// lookUp returns the objects together with those that the result is the first to name, or nil if there are none.
-func (j *Judge) lookUp(ctx context.Context, s *snapshot.Snapshot, served, r *compose.Result, asked map[named]bool) (completed *snapshot.Snapshot) {
+// wanted are the objects of a build that a source reads only by name.
+type wanted struct{ peerSecrets, certificates, configMaps []snapshot.Key }
+
+// wantedBy lists only the certificates of o itself: in a burst of new Ingresses, those of many others are missing, too.
+func wantedBy(r *compose.Result, o snapshot.Object) wanted {
+	w := wanted{peerSecrets: r.PeerSecrets, configMaps: r.ConfigMaps}
+	if in, isIngress := o.(*snapshot.Ingress); isIngress {
+		for _, section := range in.Spec.TLS {
+			key := snapshot.Key{Namespace: in.Namespace, Name: section.SecretName}
+			if _, found := slices.BinarySearchFunc(r.CertificateSecrets, key, snapshot.Key.Compare); found {
+				w.certificates = append(w.certificates, key)
+			}
+		}
+	}
+	return w
+}
+
+// lookUp returns the objects together with the wanted ones that are not watched yet, or nil if there are none.
+func (j *Judge) lookUp(ctx context.Context, s *snapshot.Snapshot, served *compose.Result, w wanted, asked map[named]bool) (completed *snapshot.Snapshot) {
 	if j.config.Lookup == nil {
 		return nil
 	}
-	fetch := func(kindName string, wanted, watched []snapshot.Key) {
-		if slices.Equal(wanted, watched) {
+	fetch := func(kindName string, keys, watched []snapshot.Key) {
+		if slices.Equal(keys, watched) {
 			return
 		}
 		kind, _ := snapshot.KindNamed(kindName)
-		for _, key := range wanted {
+		for _, key := range keys {
 			_, known := slices.BinarySearchFunc(watched, key, snapshot.Key.Compare)
 			if known || asked[named{kindName, key}] || len(asked) == maxLookups || kind.Find(s, key) != nil {
 				continue
@@ -214,7 +231,8 @@ func (j *Judge) lookUp(ctx context.Context, s *snapshot.Snapshot, served, r *com
 			}
 		}
 	}
-	fetch("Secret", r.PeerSecrets, served.PeerSecrets)
-	fetch("ConfigMap", r.ConfigMaps, served.ConfigMaps)
+	fetch("Secret", w.peerSecrets, served.PeerSecrets)
+	fetch("ConfigMap", w.configMaps, served.ConfigMaps)
+	fetch("Secret", w.certificates, served.CertificateSecrets)
 	return completed
 }

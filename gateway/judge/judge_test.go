@@ -249,6 +249,28 @@ func TestObjectsThatAreNotWatchedYet(t *testing.T) {
 	c.expect("Ingress shop/new", ingress("auth-type: basic, auth-secret: bad", "new.test", "/"), "refuse InvalidUsers")
 }
 
+func TestACertificateInASecretOfTypeOpaque(t *testing.T) {
+	c := newCourt(t)
+	c.unwatched["Secret shop/generic"] = &snapshot.Secret{
+		Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "generic"}}, Type: "Opaque", Data: snapshot.SecretData{"tls.crt": []byte("nonsense")},
+	}
+	withTLS := strings.Replace(ingress("", "new.test", "/"), "rules:", "tls: [{hosts: [new.test], secretName: generic}], rules:", 1)
+	c.expect("Ingress shop/new", withTLS, "warn InvalidCertificate", "warn InvalidCertificate Secret shop/generic")
+}
+
+// cert-manager fills a Secret only after the Gateway and its own solver have been stored.
+func TestWhatWaitsForCertManager(t *testing.T) {
+	c := newCourt(t)
+	c.Apply("Ingress shop/asks", ingress("auth-tls-secret: shop/later", "new.test", "/"))
+	c.expect("Ingress shop/solver", ingress("", "new.test", "/.well-known/acme-challenge/a"), "warn HostConflict")
+
+	const gateway = "spec: {gatewayClassName: us, listeners: [{name: a, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: web}]}}]}"
+	c.Put("Secret shop/web", &snapshot.Secret{Type: "kubernetes.io/tls"})
+	c.expect("Gateway shop/new", gateway, "warn InvalidCertificate", "warn InvalidCertificate Secret shop/web")
+	c.Put("Secret shop/web", &snapshot.Secret{Type: "kubernetes.io/tls", Data: snapshot.SecretData{"tls.crt": []byte("nonsense")}})
+	c.expect("Gateway shop/new", gateway, "refuse InvalidCertificate", "warn InvalidCertificate Secret shop/web")
+}
+
 func TestWhileTheProxyIsDown(t *testing.T) {
 	c := newCourt(t)
 	c.proxy.down = true

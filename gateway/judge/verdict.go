@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 
 	"headgate/gateway/compose"
 	"headgate/gateway/problem"
@@ -41,8 +42,8 @@ func weigh(problems []problem.Problem) []problem.Problem {
 	return problems
 }
 
-// absent tells a missing object from a wrong one where both have the same reason, as Gateway API demands.
-var absent = regexp.MustCompile(`there is no Secret |: it does not exist`)
+// absent tells a missing object, or a Secret that is not filled yet, from a wrong one where both have the same reason.
+var absent = regexp.MustCompile(`there is no Secret |: it does not exist|: tls\.crt is missing`)
 
 // waitsForAnother reports whether a problem ends when another object is created. Helm, cert-manager and kubectl do that in any order.
 func waitsForAnother(p problem.Problem) bool {
@@ -51,8 +52,10 @@ func waitsForAnother(p problem.Problem) bool {
 		problem.UnresolvedExternalName, "RefNotPermitted",
 		"NoValidCACertificate": // it follows from the problems of the single references
 		return true
-	case problem.InvalidConfigMap, "InvalidCertificateRef", "InvalidClientCertificateRef", "InvalidCACertificateRef":
+	case problem.InvalidConfigMap, problem.InvalidCertificate, "InvalidCertificateRef", "InvalidClientCertificateRef", "InvalidCACertificateRef":
 		return absent.MatchString(p.Message)
+	case problem.HostConflict: // another Ingress of the host lacks its auth-tls-secret, which cert-manager may need this one to issue
+		return strings.Contains(p.Message, "and these cannot be verified")
 	default:
 		return false
 	}
