@@ -114,18 +114,20 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 		return err
 	}
 	keys, err := cluster.Keys()
-	if errors.Is(err, registration.ErrNotInstalled) {
+	fresh := errors.Is(err, registration.ErrNotInstalled)
+	if fresh {
 		if keys, err = f.newKeys(c); err != nil {
 			return err
 		}
 	} else if err != nil {
 		return failed(err)
 	}
-	keys.Address = cmp.Or(f.address, keys.Address)
-	first := cluster.Policy()
-	if policy == registration.Ignore {
-		first = policy
+	first, address := cluster.Policy(), cmp.Or(f.address, keys.Address)
+	policy = cmp.Or(policy, first)
+	if policy == registration.Ignore || fresh || address != keys.Address { // new keys and a new address have not answered yet
+		first = registration.Ignore
 	}
+	keys.Address = address
 	if err := cluster.Install(cmd.Context(), keys, c.Namespaces, first); err != nil {
 		return failed(err)
 	}

@@ -241,7 +241,7 @@ func (c *Cluster) probe(ctx context.Context, keys *webhook.Keys) (trouble string
 	}, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 	notJudged := slices.IndexFunc(c.warnings, func(w string) bool { return strings.HasPrefix(w, webhook.NotJudged) })
 	switch {
-	case slices.Contains(c.warnings, webhook.ProbeAnswer):
+	case slices.Contains(c.warnings, webhook.ProbeAnswer+keys.Address):
 		return ""
 	case notJudged >= 0:
 		return strings.TrimPrefix(c.warnings[notJudged], webhook.NotJudged)

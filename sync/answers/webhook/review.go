@@ -25,10 +25,11 @@ const (
 	mostLines = 10
 )
 
-// A dry run of an Ingress named ProbeName gets one of two warnings, whatever its class: `headgate webhook status` looks for them.
+// A dry run of an Ingress named ProbeName gets one of two warnings, whatever its class and namespace: `headgate webhook status` looks for them.
+// ProbeAnswer is followed by the address that was called, because an API server may still use the previous registration.
 const (
 	ProbeName   = "headgate-webhook-probe"
-	ProbeAnswer = "headgate: the webhook answers"
+	ProbeAnswer = "headgate: the webhook answers at "
 	NotJudged   = "headgate has not checked this object: "
 )
 
@@ -43,7 +44,7 @@ const (
 )
 
 // review never refuses what it cannot judge: the daemon copes with any object, and a webhook must not stop a cluster.
-func (s *Server) review(ctx context.Context, r *admissionv1.AdmissionRequest) (*admissionv1.AdmissionResponse, outcome) {
+func (s *Server) review(ctx context.Context, address string, r *admissionv1.AdmissionRequest) (*admissionv1.AdmissionResponse, outcome) {
 	answer := &admissionv1.AdmissionResponse{UID: r.UID, Allowed: true}
 	kind, concerned := s.concerns(r)
 	if !concerned {
@@ -60,8 +61,8 @@ func (s *Server) review(ctx context.Context, r *admissionv1.AdmissionRequest) (*
 	case err != nil:
 		answer.Warnings = []string{oneLine(NotJudged + err.Error())}
 		return answer, unjudged
-	case r.Name == ProbeName && r.DryRun != nil && *r.DryRun:
-		answer.Warnings = []string{ProbeAnswer}
+	case isProbe(r):
+		answer.Warnings = []string{ProbeAnswer + address}
 		return answer, admitted
 	}
 	refusals, warnings := describe(verdict, kind.Name, change.New.Metadata().Name)
@@ -83,7 +84,11 @@ func (s *Server) concerns(r *admissionv1.AdmissionRequest) (snapshot.Kind, bool)
 	kind, _ := snapshot.KindNamed(r.Kind.Kind)
 	return kind, (r.Operation == admissionv1.Create || r.Operation == admissionv1.Update) && r.SubResource == "" &&
 		slices.Contains(judge.Kinds(), kind.Name) && kind.Group == r.Kind.Group &&
-		(len(s.config.Namespaces) == 0 || slices.Contains(s.config.Namespaces, r.Namespace))
+		(len(s.config.Namespaces) == 0 || slices.Contains(s.config.Namespaces, r.Namespace) || isProbe(r))
+}
+
+func isProbe(r *admissionv1.AdmissionRequest) bool {
+	return r.Name == ProbeName && r.DryRun != nil && *r.DryRun
 }
 
 func changeOf(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c judge.Change, err error) {

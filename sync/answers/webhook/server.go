@@ -189,7 +189,7 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the body is not an AdmissionReview with a request, or is too large", http.StatusBadRequest)
 		return
 	}
-	response, result := s.review(r.Context(), review.Request)
+	response, result := s.review(r.Context(), r.Host, review.Request)
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(admissionv1.AdmissionReview{TypeMeta: review.TypeMeta, Response: response}) // a caller that left needs no answer
 	s.metrics.reviews.WithLabelValues(string(result)).Inc()

@@ -176,6 +176,18 @@ func TestWhatIsNeverRefused(t *testing.T) {
 	}
 }
 
+// A registration from a machine without the hosts' configuration covers all namespaces, and is probed in default.
+func TestTheProbeIsAnsweredInAnyNamespace(t *testing.T) {
+	keys := must(NewKeys("192.0.2.10:9443", time.Now()))
+	h := newHost(t, Config{Namespaces: []string{"shop"}})
+	h.sees(secretOf(keys))
+	r := request(admissionv1.Create, "whitelist-source-range")
+	r.Namespace, r.Name, r.DryRun = "default", ProbeName, new(true)
+	if _, a := h.post("https://"+keys.Address+keys.Current.Path, r); !a.Allowed || len(a.Warnings) != 1 || a.Warnings[0] != ProbeAnswer+keys.Address {
+		t.Errorf("%+v", a)
+	}
+}
+
 func TestClientCertificates(t *testing.T) {
 	keys, clients := must(NewKeys("127.0.0.1:9443", time.Now())), must(NewKeys("127.0.0.1:1", time.Now()))
 	h := newHost(t, Config{ClientCA: filepath.Join(t.TempDir(), "ca.crt")})

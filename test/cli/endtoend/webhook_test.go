@@ -213,4 +213,8 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	address.move(listens[1])
 	expect(apply(headgate("webhook", "install", "--print", "--address", address.Addr().String())), `^secret\S+ created\nvalidating\S+ created\n$`)
 	expect(headgate("webhook", "status", "--wait", "1m"), `failurePolicy Ignore.*it answers the API server\n$`)
+
+	// A wrong new address does not inherit Fail.
+	expect(headgate("webhook", "install", "--failure-policy", "Fail", "--wait", "1m"), answers)
+	expect(headgate("webhook", "install", "--address", newVIP(t, "").Addr().String(), "--wait", "0s"), `failurePolicy Ignore.*exit status 1$`)
 }
