@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"headgate/cmd/headgate/text"
 	"headgate/gateway/judge"
@@ -23,8 +24,8 @@ import (
 )
 
 type lintFlags struct {
-	format, gatewayClass string
-	strict               bool
+	format, gatewayClass, namespace string
+	strict                          bool
 }
 
 func newLint() *cobra.Command {
@@ -47,12 +48,13 @@ Exit codes:
   1  there are errors, or with --strict: warnings
   3  wrong usage or configuration, or an input that cannot be read`,
 		Example: `  headgate lint ingress.yaml deploy/
-  helm template shop ./chart | headgate lint
+  helm template shop ./chart -n shop | headgate lint -n shop
   headgate lint --config headgate.yaml -o github deploy/`,
 		RunE: f.run,
 	}
 	configFlags(cmd, "ingress-class")
 	cmd.Flags().StringVar(&f.gatewayClass, "gateway-class", "headgate", "`name` of the GatewayClass to judge, unless the files define it")
+	cmd.Flags().StringVarP(&f.namespace, "namespace", "n", "default", "`namespace` of the objects that name none")
 	cmd.Flags().BoolVar(&f.strict, "strict", false, "fail on warnings, too")
 	cmd.Flags().StringVarP(&f.format, "output", "o", string(textOutput), "`format` of the output: text, json or github")
 	return cmd
@@ -69,6 +71,9 @@ func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
 	default:
 		return usageError(fmt.Errorf("-o %q: write text, json or github", f.format))
 	}
+	if len(validation.IsDNS1123Label(f.namespace)) > 0 {
+		return usageError(fmt.Errorf("--namespace %q: write a name such as shop", f.namespace))
+	}
 	c, err := loadConfig(cmd, config.NoSource)
 	if err != nil {
 		return err
@@ -79,7 +84,7 @@ func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
 		return usageError(err)
 	}
 	report := lint.Run(cmd.Context(), files, lint.Options{
-		Config: c, GatewayClass: f.gatewayClass,
+		Config: c, GatewayClass: f.gatewayClass, Namespace: f.namespace,
 		WithProxy: func(ctx context.Context, c config.Config, use func(judge.Proxy)) error {
 			return daemon.WithProxy(ctx, c, version, use)
 		},

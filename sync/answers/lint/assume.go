@@ -42,6 +42,9 @@ func assume(s *snapshot.Snapshot, c config.Config, gatewayClass string) *assumpt
 			Meta: clusterWide(name), Spec: gatewayv1.GatewayClassSpec{ControllerName: gatewayv1.GatewayController(controller)},
 		})
 	}
+	for _, set := range s.ListenerSets {
+		a.attachSet(set)
+	}
 	for _, r := range s.HTTPRoutes {
 		a.attach(gatewayapi.KindHTTPRoute, &r.Meta, r.Spec.ParentRefs, gatewayv1.HTTPProtocolType)
 	}
@@ -73,25 +76,38 @@ func (a *assumptions) add(kindName string, o snapshot.Object) {
 // attach points each reference to a missing parent at a listener of an assumed Gateway.
 func (a *assumptions) attach(routeKind string, route *snapshot.Meta, refs []gatewayv1.ParentReference, protocol gatewayv1.ProtocolType) {
 	for i := range refs {
-		ref := &refs[i]
-		parent := gatewayapi.ParentKey(route.Namespace, *ref)
-		kind, _ := snapshot.KindNamed(parent.Kind)
-		if kind.Name != gatewayapi.KindGateway && kind.Name != gatewayapi.KindListenerSet || kind.Find(a.Snapshot, parent.Key) != nil ||
-			ref.Group != nil && *ref.Group != snapshot.GatewayGroup {
-			continue
+		if key, assumed := a.standIn(problem.ObjectOf(routeKind, route), fmt.Sprintf("spec.parentRefs[%d]", i), refs[i], protocol); assumed {
+			refs[i] = gatewayv1.ParentReference{Namespace: new(gatewayv1.Namespace(key.Namespace)), Name: gatewayv1.ObjectName(key.Name)}
 		}
-		a.warnings = append(a.warnings, problem.Problem{
-			Object: problem.ObjectOf(routeKind, route), Field: fmt.Sprintf("spec.parentRefs[%d]", i), Reason: problem.NoMatchingParent, Warning: true,
-			Message: fmt.Sprintf("the files have no %s, so it is assumed to admit the route; add its manifest to check that", parent),
-		})
-		written := fmt.Sprintln(parent, protocol, valueOf(ref.SectionName), valueOf(ref.Port))
-		listener, known := a.listeners[written]
-		if !known {
-			listener = a.newGateway(parent.Key, protocol)
-			a.listeners[written] = listener
-		}
-		*ref = gatewayv1.ParentReference{Namespace: new(gatewayv1.Namespace(listener.Namespace)), Name: gatewayv1.ObjectName(listener.Name)}
 	}
+}
+
+// attachSet does the same for the Gateway of a ListenerSet.
+func (a *assumptions) attachSet(set *snapshot.ListenerSet) {
+	to := &set.Spec.ParentRef
+	ref := gatewayv1.ParentReference{Group: to.Group, Kind: to.Kind, Namespace: to.Namespace, Name: to.Name}
+	if key, assumed := a.standIn(problem.ObjectOf(gatewayapi.KindListenerSet, &set.Meta), "spec.parentRef", ref, gatewayv1.HTTPProtocolType); assumed {
+		*to = gatewayv1.ParentGatewayReference{Namespace: new(gatewayv1.Namespace(key.Namespace)), Name: gatewayv1.ObjectName(key.Name)}
+	}
+}
+
+// standIn returns the Gateway that is assumed in place of a parent, if the files lack that.
+func (a *assumptions) standIn(child problem.Object, field string, ref gatewayv1.ParentReference, protocol gatewayv1.ProtocolType) (_ snapshot.Key, assumed bool) {
+	parent := gatewayapi.ParentKey(child.Namespace, ref)
+	kind, _ := snapshot.KindNamed(parent.Kind)
+	if kind.Name != gatewayapi.KindGateway && kind.Name != gatewayapi.KindListenerSet || kind.Find(a.Snapshot, parent.Key) != nil ||
+		ref.Group != nil && *ref.Group != snapshot.GatewayGroup {
+		return snapshot.Key{}, false
+	}
+	a.warnings = append(a.warnings, problem.Problem{
+		Object: child, Field: field, Reason: problem.NoMatchingParent, Warning: true,
+		Message: fmt.Sprintf("the files have no %s, so it is assumed to admit the %s; add its manifest to check that", parent, child.Kind),
+	})
+	written := fmt.Sprintln(parent, protocol, valueOf(ref.SectionName), valueOf(ref.Port))
+	if _, known := a.listeners[written]; !known {
+		a.listeners[written] = a.newGateway(parent.Key, protocol)
+	}
+	return a.listeners[written], true
 }
 
 func valueOf[T any](field *T) (value T) {
@@ -112,7 +128,11 @@ func (a *assumptions) newGateway(parent snapshot.Key, protocol gatewayv1.Protoco
 	}
 	key := snapshot.Key{Namespace: parent.Namespace, Name: fmt.Sprint("assumed-", a.ports)}
 	a.add(gatewayapi.KindGateway, &snapshot.Gateway{
-		Meta: snapshot.Meta{Key: key}, Spec: gatewayv1.GatewaySpec{GatewayClassName: assumedClass, Listeners: []gatewayv1.Listener{listener}},
+		Meta: snapshot.Meta{Key: key},
+		Spec: gatewayv1.GatewaySpec{
+			GatewayClassName: assumedClass, Listeners: []gatewayv1.Listener{listener},
+			AllowedListeners: &gatewayv1.AllowedListeners{Namespaces: &gatewayv1.ListenerNamespaces{From: new(gatewayv1.NamespacesFromAll)}},
+		},
 	})
 	return key
 }

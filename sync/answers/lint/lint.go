@@ -36,6 +36,8 @@ type Options struct {
 	Config config.Config
 	// GatewayClass is ours, unless the files define it.
 	GatewayClass string
+	// Namespace is that of objects that name none; "" means default.
+	Namespace string
 	// WithProxy calls use with a running proxy for a configuration, or says why there is none. It is only called if one is needed, and
 	// may be nil.
 	WithProxy func(ctx context.Context, c config.Config, use func(judge.Proxy)) error
@@ -78,7 +80,7 @@ type Finding struct {
 
 // Run judges the objects as if they were created in the order of the files.
 func Run(ctx context.Context, files []File, o Options, now time.Time) Report {
-	s := read(files, now)
+	s := read(files, o.Namespace, now)
 	effective := compat.Apply(o.Config, s, compat.Kept{}, nil)
 	c := effective.Config
 	c.WatchIngressWithoutClass = true // the default class of the cluster is not known
@@ -102,11 +104,11 @@ func Run(ctx context.Context, files []File, o Options, now time.Time) Report {
 }
 
 // read joins the files. Of two definitions of one object the first counts.
-func read(files []File, now time.Time) *snapshot.Snapshot {
+func read(files []File, namespace string, now time.Time) *snapshot.Snapshot {
 	s := &snapshot.Snapshot{}
 	byKind := map[string]map[snapshot.Key]snapshot.Object{}
 	for _, f := range files {
-		set := manifests.Parse(f.Name, f.Content)
+		set := manifests.ParseIn(namespace, f.Name, f.Content)
 		// The fault without a line counts the objects of other kinds, which every chart has.
 		s.Faults = append(s.Faults, slices.DeleteFunc(set.Faults, func(fault snapshot.Fault) bool { return fault.Origin == f.Name })...)
 		for _, o := range set.Objects {

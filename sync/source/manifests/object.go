@@ -47,11 +47,15 @@ type reading struct {
 	nameless bool       // it has an object without a readable kind or name
 	texts    []text     // of its good objects
 	unserved []*object  // those that would be good, if the file were not broken
+	// namespace is that of objects that name none; "" means default.
+	namespace string
 }
 
 // parse reads the content of a file whose name in messages is name.
-func parse(name string, content []byte) *reading {
-	r := &reading{}
+func parse(name string, content []byte) *reading { return parseIn("", name, content) }
+
+func parseIn(namespace, name string, content []byte) *reading {
+	r := &reading{namespace: namespace}
 	documents, err := documents(name, content)
 	if err != nil {
 		r.broken = true
@@ -211,7 +215,7 @@ func (r *reading) list(name string, d document, h header, element string) {
 func (r *reading) object(name string, d document, h header, k *kind) {
 	id := identity{kind: k.Name, key: snapshot.Key{Name: h.Metadata.Name}}
 	if k.Namespaced {
-		id.key.Namespace = cmp.Or(h.Metadata.Namespace, "default")
+		id.key.Namespace = cmp.Or(h.Metadata.Namespace, r.namespace, "default")
 	}
 	value, findings := k.read(d.json)
 	findings = append(findings, checkName(h, k)...)

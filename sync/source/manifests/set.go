@@ -31,8 +31,11 @@ type Object struct {
 func (o Object) ID() string { return o.Kind + " " + o.Metadata().String() }
 
 // Parse reads a text whose name in origins and messages is name.
-func Parse(name string, content []byte) Set {
-	r := parse(name, content)
+func Parse(name string, content []byte) Set { return ParseIn("", name, content) }
+
+// ParseIn is Parse with another namespace than default for the objects that name none.
+func ParseIn(namespace, name string, content []byte) Set {
+	r := parseIn(namespace, name, content)
 	set := Set{Faults: r.faults, texts: r.texts}
 	owners := map[identity]string{}
 	for _, o := range r.objects {
