@@ -61,7 +61,7 @@ func (b block) fail(d directive, err error) {
 		err = fmt.Errorf("line %d: %s: %w", d.Line, mention(d, known), err)
 	}
 	shared := strings.HasPrefix(d.Name, "set") || strings.HasPrefix(d.Name, "real_ip") || d.Name == "if" || d.Name == "rewrite"
-	dispensable := errors.As(err, new(harmless)) && (b.src.global || b.standsAlone(d))
+	dispensable := errors.As(err, new(harmless)) && (b.src.global || b.standsAlone(d) && !restricts(d))
 	b.failures = append(b.failures, failure{b.src, err, shared, dispensable})
 }
 

@@ -35,6 +35,7 @@ var outcomes = map[string]string{
 	"deny all; fastcgi_buffers 64 4k;":             "reported closed",
 	"deny all; charset utf-8\nsatisfy all;":        "closed closed",
 	"charset utf-8\nif ($arg_a) { return 403; }":   "closed closed",
+	"more_clear_input_headers Upgrade;":            "closed closed",
 	"deny all; underscores_in_headers on;":         "closed closed",
 	"deny all; try_files $uri =404;":               "closed closed",
 	"deny all; location /a { try_files a =404; }":  "whole closed",
