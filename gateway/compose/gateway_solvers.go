@@ -166,25 +166,54 @@ func (c *nameContest) servingRoutes(id model.ListenerID) (routes []*version, hos
 }
 
 // pastSolvers returns the Ingress that competes with a listener for the name: the oldest that is more than a solver which the listener
-// admits. Without one, it returns nil and keeps the name for the listener.
+// admits, or the one that the solvers have displaced. Without one, it returns nil and keeps the name for the listener.
 func (c *nameContest) pastSolvers(port *model.Port, id model.ListenerID, oldest *version) *version {
 	if _, has := c.solvers.names[c.name]; !has || id == "" {
 		return oldest
 	}
+	// The routes must not get a name that another Ingress would have without the solver.
 	routes, host := c.servingRoutes(id)
-	_, parent, _ := strings.Cut(string(c.name), ".")
-	// The routes must not get a name that a wider Ingress would have without the solver.
-	if routes == nil || c.hosts[model.HostName("*."+parent)] != nil || host == model.AnyHost && c.hosts[model.AnyHost] != nil {
+	displaced, alias := c.displaced()
+	if routes == nil || host != c.name && displaced != nil || host == model.AnyHost && c.hosts[model.AnyHost] != nil {
 		return oldest
+	}
+	first := slices.MinFunc(routes, func(a, b *version) int { return a.Meta.Created.Compare(b.Meta.Created) })
+	if displaced != nil && !slices.ContainsFunc(c.inputs.byHost[c.name], c.isMoreThanSolver) {
+		if !first.Meta.Created.Before(displaced.Meta.Created) {
+			return displaced
+		}
+		if alias != nil && !alias.Redirect {
+			c.rivals = append(c.rivals, rivalry{winner: c.name.On(id), loser: model.HostKey{Name: alias.of}, verified: c.verifiedOn(id)})
+		}
 	}
 	admitted := c.solverNamespaces(id)
 	for _, e := range c.inputs.byHost[c.name] {
-		asked := c.pathsOf(e)
-		if !admitted[e.served.Meta.Namespace] || asked.Fallback != nil || slices.ContainsFunc(asked.Paths, func(p claim.Path) bool { return !isSolver(p) }) {
+		if !admitted[e.served.Meta.Namespace] || c.isMoreThanSolver(e) {
 			return e.served
 		}
 	}
-	first := slices.MinFunc(routes, func(a, b *version) int { return a.Meta.Created.Compare(b.Meta.Created) })
 	c.keep = append(c.keep, keptName{port.Address, c.name, id, first.Meta.Created})
 	return nil
+}
+
+func (c *nameContest) isMoreThanSolver(e *entry) bool {
+	asked := c.pathsOf(e)
+	return asked.Fallback != nil || slices.ContainsFunc(asked.Paths, func(p claim.Path) bool { return !isSolver(p) })
+}
+
+// displaced returns the Ingress that would serve the name if none had a rule for it, or nil. alias is set if it has that very name as one.
+func (c *nameContest) displaced() (v *version, alias *aliasClaim) {
+	for _, a := range c.inputs.byAlias[c.name] {
+		if c.refuseAlias(a) == "" {
+			return a.entry.served, &a
+		}
+	}
+	wildcard, _ := wildcardOf(c.name)
+	if c.hosts[wildcard] == nil {
+		return nil, nil
+	}
+	if entries := c.inputs.byHost[wildcard]; len(entries) > 0 {
+		return entries[0].served, nil
+	}
+	return c.inputs.byAlias[wildcard][0].entry.served, nil
 }

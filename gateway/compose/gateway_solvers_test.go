@@ -75,6 +75,8 @@ func TestWhereASolverIsServed(t *testing.T) {
 		"without a token":            {[][2]string{plain, ingress("shop/solver", "shop.example", "/.well-known/acme-challenge", "Prefix")}, "80", true},
 		"beside another Ingress":     {[][2]string{plain, solver("shop"), ingress("shop/site", "shop.example", "/", "Prefix")}, "http exact, 80", true},
 		"below a wildcard Ingress":   {[][2]string{route("shop/all", "http", "", ""), ingress("shop/site", "*.example", "/", "Prefix"), solver("shop")}, "http exact", false},
+		"below an older wildcard":    {[][2]string{ingress("shop/site", "*.example", "/", "Prefix"), plain, solver("shop")}, "http exact", true},
+		"below a younger wildcard":   {[][2]string{plain, ingress("shop/site", "*.example", "/", "Prefix"), solver("shop")}, "http exact, 80", false},
 		"without a route":            {[][2]string{solver("edge")}, "", false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -95,5 +97,45 @@ func TestWhereASolverIsServed(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// A solver displaces an alias, as every rule for the name does. The requests of the alias must not reach a route that lacks its check.
+func TestASolverOpensNoAlias(t *testing.T) {
+	site := func(w *composetest.World) {
+		w.Apply("Ingress shop/site", `{metadata: {annotations: {nginx.ingress.kubernetes.io/server-alias: shop.example,
+			nginx.ingress.kubernetes.io/whitelist-source-range: 192.0.2.0/24}}, spec: {ingressClassName: headgate, rules: [{host: main.example,
+			http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]}}`)
+	}
+	route := func(host string) func(*composetest.World) {
+		return func(w *composetest.World) {
+			w.Spec("HTTPRoute shop/open", "parentRefs: [{name: edge, namespace: edge, sectionName: http}], hostnames: ['"+host+"'], rules: [{backendRefs: [{name: app, port: 80}]}]")
+		}
+	}
+	for name, steps := range map[string][]func(*composetest.World){
+		"a younger route": {site, route("shop.example")}, "an older route": {route("shop.example"), site}, "a wildcard route": {route("*.example"), site},
+	} {
+		w := solverWorld()
+		for _, step := range steps {
+			step(w)
+			w.Build()
+		}
+		w.Spec("Ingress shop/solver", "ingressClassName: headgate, rules: [{host: shop.example, http: {paths: [{path: /.well-known/acme-challenge/t, "+
+			"pathType: Exact, backend: {service: {name: app, port: {number: 80}}}}]}}]")
+		m := w.Build().Model
+		kept := strings.HasSuffix(solverPlaces(m), "80")
+		for _, h := range m.Hosts {
+			for _, r := range h.Routes {
+				if r.Source.Name == "open" && kept && r.Unavailable == "" && r.Closings == nil {
+					t.Errorf("%s gets the requests of the alias", name)
+				} else if r.Source.Name == "solver" && r.Unavailable != "" {
+					t.Errorf("beside %s, the solver is closed: %s", name, r.Unavailable)
+				}
+			}
+		}
+		w.Put("Ingress shop/site", nil)
+		if got, want := composetest.Dump(w.Build()), composetest.Dump(w.FromScratch()); string(got) != string(want) {
+			t.Errorf("%s, without the alias:\n%s\nfrom scratch:\n%s", name, got, want)
+		}
 	}
 }
