@@ -121,7 +121,8 @@ func (w *filterWorld) FirstPort(key snapshot.Key, setting claim.Setting) (id mod
 		return "", false
 	}
 	w.usedUpstreams = append(w.usedUpstreams, ref)
-	return ref.id(), w.inputs.protected[key] > 0
+	own := w.servicesBehind(snapshot.Key{Namespace: w.c.version.Meta.Namespace, Name: w.c.path.Backend.Service})
+	return ref.id(), slices.ContainsFunc(w.servicesBehind(key), func(k snapshot.Key) bool { return w.inputs.protected[k] > 0 || slices.Contains(own, k) })
 }
 
 func (w *filterWorld) Remote(url *claim.URL, setting claim.Setting) (model.Remote, []problem.Problem, error) {

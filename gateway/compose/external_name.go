@@ -35,11 +35,28 @@ func (b *Builder) serviceMeantBy(name string) (snapshot.Key, bool) {
 	return key, certain || key != snapshot.Key{} && answer != nil && answer.Unknown && len(answer.Addresses) == 0
 }
 
+// externalNameOf returns the name in a Service of type ExternalName, in the form in which it is resolved.
+func externalNameOf(s *snapshot.Service) string {
+	return strings.ToLower(strings.TrimSuffix(s.ExternalName, "."))
+}
+
+// servicesBehind lists a Service and those that it may lead to as an ExternalName, whatever DNS says.
+func (h *hostBuild) servicesBehind(key snapshot.Key) []snapshot.Key {
+	keys := []snapshot.Key{key}
+	for s := h.inputs.services[key]; s != nil && s.Type == snapshot.ServiceExternalName && len(keys) <= maxAliases; s = h.inputs.services[key] {
+		if key, _ = serviceOfName(externalNameOf(s)); key == (snapshot.Key{}) {
+			break
+		}
+		keys, h.seenServices = append(keys, key), append(h.seenServices, key)
+	}
+	return keys
+}
+
 // followAliases replaces a Service of type ExternalName by the Service of the cluster that it names, which the DNS of the host does not
 // know. The upstream keeps its ID, and so counts for the namespace that asked for it. If the way is barred, no Service is left.
 func (u *upstreamBuild) followAliases() {
 	for u.service != nil && u.service.Type == snapshot.ServiceExternalName && u.ref.policy != byURL {
-		name := strings.ToLower(strings.TrimSuffix(u.service.ExternalName, "."))
+		name := externalNameOf(u.service)
 		key, meant := u.serviceMeantBy(name)
 		if !meant || key == u.options.Dashboard.Service {
 			return
@@ -69,7 +86,7 @@ func (u *upstreamBuild) portAt(target *snapshot.Service) (uint16, problem.Reason
 		return 0, problem.InvalidExternalName, fmt.Sprintf("more than %d Services of type ExternalName lead to one another; write the name of one that has endpoints", maxAliases)
 	}
 	if f := foreign.Closing(foreign.OfService(target), ""); f != nil && !snapshot.IgnoresForeign(target.Annotations) {
-		return 0, problem.ClosedForProtection, f.Why() + "; remove it there, or write another name"
+		return 0, problem.ClosedForProtection, fmt.Sprintf(`%s; write another name, or accept that risk with %s: "true" there`, f.Why(), snapshot.IgnoreForeign)
 	}
 	port, why := findPortOrTarget(target, claim.Backend{PortNumber: u.externalPort()}, u.ref.protocol())
 	return port, problem.PortNotFound, why

@@ -10,6 +10,7 @@ import (
 
 	"headgate/gateway/compose"
 	"headgate/gateway/compose/composetest"
+	"headgate/gateway/filter/errorpages"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
@@ -264,4 +265,57 @@ func TestRestOfAHost(t *testing.T) {
 			t.Errorf("%v: the rest has %q", c, got)
 		}
 	}
+}
+
+func TestRestOfAHostAsksForClientCertificates(t *testing.T) {
+	const answer, verify = `server-snippet: 'location = /key { return 200 a; }'`, "auth-tls-secret: t/ca"
+	w := newMoved(t)
+	has := func(what, want string) {
+		t.Helper()
+		var got []string
+		if rest := w.host(w.build(), "h.test").Rest; rest != nil {
+			for _, f := range rest.Filters {
+				got = append(got, f.Kind())
+			}
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("%s: the rest has %q, want %q", what, got, want)
+		}
+	}
+	w.ingress("t/oldest", "h.test", "/app", "web:80", "{hosts: [h.test]}", answer, verify)
+	has("without the authority", "")
+	ca := composetest.Certificate(composetest.CertificateSpec{DNSNames: []string{"ca.test"}})
+	ca.Data["ca.crt"] = ca.Data["tls.crt"]
+	w.Put("Secret t/ca", ca)
+	has("with it", "rules client_certificate")
+	w.ingress("t/oldest", "h.test", "/app", "web:80", "{hosts: [h.test]}", answer)
+	has("nobody asks", "rules")
+	w.ingress("t/younger", "h.test", "/api", "web:80", "", verify)
+	has("a neighbour asks for the whole host", "rules client_certificate")
+}
+
+func TestErrorPagesBehindAnExternalName(t *testing.T) {
+	w := newMoved(t)
+	w.pods("u/pages", "clusterIP: None", "10.244.0.2")
+	alias := func(name string) {
+		w.Spec("Service t/alias", "type: ExternalName", "externalName: "+name, "ports: [{port: 80}]")
+	}
+	site := func(backend, pages string) {
+		w.ingress("t/a", "h.test", "/", backend, "", "whitelist-source-range: 192.0.2.0/24", "custom-http-errors: '403'", "default-backend: "+pages)
+	}
+	guarded := func(what string, want bool) {
+		t.Helper()
+		if f, _ := model.FilterOf[errorpages.Filter](w.host(w.build(), "h.test").Routes[0].Filters); f.Upstream == "" || f.Guarded != want {
+			t.Errorf("%s: %+v", what, f)
+		}
+	}
+	site("web:80", "alias")
+	alias("pages.u.svc.cluster.local")
+	guarded("shared pages", false)
+	w.ingress("u/b", "u.test", "/", "pages:80", "", "whitelist-source-range: 192.0.2.0/24")
+	guarded("another Ingress protects them", true)
+	alias("web.t.svc")
+	guarded("the pages lead to the application", true)
+	site("alias:80", "web")
+	guarded("the backend leads to the pages", true)
 }

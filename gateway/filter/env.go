@@ -51,8 +51,8 @@ type World interface {
 	OptionalConfigMap(claim.Ref, claim.Setting) (*snapshot.ConfigMap, error)
 	// Backend returns the upstream of a port of a Service.
 	Backend(claim.Callee) (model.UpstreamID, error)
-	// FirstPort returns the upstream of the first TCP port of a Service, or "" with a warning. protected is set if the Service is
-	// behind a protected path.
+	// FirstPort returns the upstream of the first TCP port of a Service, or "" with a warning. protected is set if the Service, or one
+	// that it names as an ExternalName, is behind this path or a protected one.
 	FirstPort(snapshot.Key, claim.Setting) (id model.UpstreamID, protected bool)
 	// Remote finds the upstream behind a URL. The caller completes the problems and reports them.
 	Remote(*claim.URL, claim.Setting) (model.Remote, []problem.Problem, error)
