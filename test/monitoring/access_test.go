@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/gateway/textfile"
 	"headgate/test/product"
 )
 
@@ -50,6 +51,7 @@ func get(t *testing.T, status int, client *http.Client, url, token string) strin
 	return string(body)
 }
 
+// TestWhoMayScrape writes its PEM files with a byte order mark, as editors on Windows do.
 func TestWhoMayScrape(t *testing.T) {
 	t.Parallel()
 	const generated = "headgate.invalid"
@@ -59,7 +61,7 @@ func TestWhoMayScrape(t *testing.T) {
 		h.configure(remote, "", fmt.Sprintf("dashboard: {listen: %q, tokens: [{name: fleet, role: metrics, sha256: %x}]}", dashboard, sha256.Sum256([]byte(fleet))))
 	}
 	authority := product.Issue(t, nil, "clients")
-	clientCA := "allow: [127.0.0.0/8], clientCAFile: " + h.write(t, "clients.crt", string(product.CertificatePEM(authority)))
+	clientCA := "allow: [127.0.0.0/8], clientCAFile: " + h.write(t, "clients.crt", textfile.BOM+string(product.CertificatePEM(authority)))
 	configure(clientCA)
 	h.Start()
 	h.Settle(t)
@@ -102,13 +104,14 @@ func TestWhoMayScrape(t *testing.T) {
 	issuer := product.Issue(t, nil, "servers")
 	renew := func() string {
 		c := product.Issue(t, issuer, "edge", "edge.test")
-		return fmt.Sprintf("certificateFile: %s, keyFile: %s", h.write(t, "own.crt", string(product.CertificatePEM(c))), h.write(t, "own.key", string(product.KeyPEM(c))))
+		return fmt.Sprintf("certificateFile: %s, keyFile: %s",
+			h.write(t, "own.crt", textfile.BOM+string(product.CertificatePEM(c))), h.write(t, "own.key", textfile.BOM+string(product.KeyPEM(c))))
 	}
 	configure("allow: [127.0.0.0/8], " + renew())
 	h.run(t, 0, "reload")
 	has(t, h.Output("scrape-config"), "serverName: edge.test", "give --ca-file")
 	pinned := h.client(t, "edge.test", nil)
-	trusting := h.client(t, "edge.test", nil, "--ca-file", h.write(t, "servers.crt", string(product.CertificatePEM(issuer))))
+	trusting := h.client(t, "edge.test", nil, "--ca-file", h.write(t, "servers.crt", textfile.BOM+string(product.CertificatePEM(issuer))))
 	renew()
 	get(t, noAnswer, pinned, url, fleet)
 	get(t, 200, trusting, url, fleet)

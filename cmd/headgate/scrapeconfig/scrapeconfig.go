@@ -14,6 +14,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"headgate/gateway/textfile"
 	"headgate/sync/api/remotemetrics"
 )
 
@@ -93,8 +94,12 @@ func (s *Scrape) trust(der [][]byte, reached string) error {
 		s.pinned = len(chain) == 1 && !bytes.Equal(leaf.RawIssuer, leaf.RawSubject)
 		return nil
 	}
+	blocks, err := textfile.Blocks(s.options.Authority)
+	if err != nil {
+		return fmt.Errorf("--ca-file: %w", err)
+	}
 	// Only certificates are copied: the file may hold a key, too.
-	for block, rest := pem.Decode(s.options.Authority); block != nil; block, rest = pem.Decode(rest) {
+	for _, block := range blocks {
 		if block.Type == "CERTIFICATE" {
 			s.trusted = append(s.trusted, pem.EncodeToMemory(block)...)
 		}

@@ -12,7 +12,6 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -136,26 +135,6 @@ func (s *Server) admit(r *http.Request) error {
 		return fmt.Errorf("verify the client certificate: %w", err)
 	}
 	return nil
-}
-
-func loadPair(r config.RemoteMetrics) (*tls.Certificate, error) {
-	pair, err := tls.LoadX509KeyPair(r.CertificateFile, r.KeyFile)
-	if err != nil {
-		return nil, fmt.Errorf("read %s and %s for metrics.remote: %w", r.CertificateFile, r.KeyFile, err)
-	}
-	return &pair, nil
-}
-
-func loadAuthorities(file string) (*x509.CertPool, error) {
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return nil, fmt.Errorf("read metrics.remote.clientCAFile: %w", err)
-	}
-	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("metrics.remote.clientCAFile: %s has no certificate: write those of the authorities into it, as PEM", file)
-	}
-	return pool, nil
 }
 
 // refusals logs one refusal in each warningPeriod: clients must not fill the journal.

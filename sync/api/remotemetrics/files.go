@@ -1,0 +1,62 @@
+package remotemetrics
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"os"
+
+	"headgate/gateway/textfile"
+	"headgate/sync/config"
+)
+
+// CheckFiles says why the listener cannot use the files that the settings name.
+func CheckFiles(r config.RemoteMetrics) (err error) {
+	if r.CertificateFile != "" {
+		_, err = loadPair(r)
+	}
+	if err == nil && r.ClientCAFile != "" {
+		_, err = loadAuthorities(r.ClientCAFile)
+	}
+	return err
+}
+
+// readPEM reads the file that a key of metrics.remote names.
+func readPEM(key, file string) ([]byte, error) {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return nil, fmt.Errorf("read metrics.remote.%s: %w", key, err)
+	}
+	if text, err = textfile.PEM(text); err != nil {
+		return nil, fmt.Errorf("metrics.remote.%s: %s: %w", key, file, err)
+	}
+	return text, nil
+}
+
+func loadPair(r config.RemoteMetrics) (*tls.Certificate, error) {
+	chain, err := readPEM("certificateFile", r.CertificateFile)
+	if err != nil {
+		return nil, err
+	}
+	key, err := readPEM("keyFile", r.KeyFile)
+	if err != nil {
+		return nil, err
+	}
+	pair, err := tls.X509KeyPair(chain, key)
+	if err != nil {
+		return nil, fmt.Errorf("read %s and %s for metrics.remote: %w", r.CertificateFile, r.KeyFile, err)
+	}
+	return &pair, nil
+}
+
+func loadAuthorities(file string) (*x509.CertPool, error) {
+	text, err := readPEM("clientCAFile", file)
+	if err != nil {
+		return nil, err
+	}
+	pool := x509.NewCertPool()
+	if !pool.AppendCertsFromPEM(text) {
+		return nil, fmt.Errorf("metrics.remote.clientCAFile: %s has no certificate: write those of the authorities into it, as PEM", file)
+	}
+	return pool, nil
+}
