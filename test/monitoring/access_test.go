@@ -110,6 +110,7 @@ func TestWhoMayScrape(t *testing.T) {
 	configure("allow: [127.0.0.0/8], " + renew())
 	h.run(t, 0, "reload")
 	has(t, h.Output("scrape-config"), "serverName: edge.test", "give --ca-file")
+	has(t, h.Output("check"), h.remote+" is for Prometheus")
 	pinned := h.client(t, "edge.test", nil)
 	trusting := h.client(t, "edge.test", nil, "--ca-file", h.write(t, "servers.crt", textfile.BOM+string(product.CertificatePEM(issuer))))
 	renew()

@@ -137,6 +137,7 @@ func parts() []part {
 		{"config", (*run).configuration},
 		{"proxy", (*run).proxy},
 		{"listeners", (*run).listeners},
+		{"metrics", (*run).remoteMetrics},
 		{"folders", (*run).folders},
 		{"limits", (*run).limits},
 		{"kubeconfig", (*run).kubeconfig},

@@ -1,0 +1,59 @@
+package check
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"net/netip"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/sync/api/remotemetrics"
+)
+
+// remoteMetrics looks at the listener that Prometheus scrapes, if there is one.
+func (r *run) remoteMetrics(context.Context) {
+	a, before := r.Config.Metrics.Remote.Address(), len(r.lines)
+	if !a.IsValid() {
+		return
+	}
+	r.scrapeAddress(a)
+	r.scrapeFiles()
+	if len(r.lines) == before {
+		r.ok("%s is for Prometheus; a firewall must open it to metrics.remote.allow", a)
+	}
+}
+
+// scrapeAddress asks the interfaces for the address, because the packages set ip_nonlocal_bind: the daemon can bind that of another
+// host, too. A holder of the port that this user cannot see may be the daemon.
+func (r *run) scrapeAddress(a netip.AddrPort) {
+	ip := a.Addr().Unmap().WithZone("")
+	if here, err := own(); err == nil && here[ip] == "" && !ip.IsUnspecified() && !ip.IsLoopback() {
+		r.warn("write an address of this host in metrics.remote.listen", "no interface has the address %s, so Prometheus cannot scrape this host", ip)
+	}
+	if !errors.Is(r.Host.Bind(a), unix.EADDRINUSE) {
+		return
+	}
+	held, _ := r.held() // reported with the listeners
+	isDaemon := func(commandLine string) bool { return strings.Contains(commandLine, " run ") }
+	if who := holderOf(a, held, isDaemon); who != nil && who.pid != 0 && !who.ours {
+		r.fail("write another port in metrics.remote.listen", "%s is taken by %s (PID %d), so the daemon cannot start", a, who.name, who.pid)
+	}
+}
+
+func (r *run) scrapeFiles() {
+	remote := r.Config.Metrics.Remote
+	daemon, packaged := r.daemon()
+	for _, file := range []string{remote.CertificateFile, remote.KeyFile, remote.ClientCAFile} {
+		if packaged && file != "" {
+			r.readable(daemon, file, "which metrics.remote names")
+		}
+	}
+	switch err := remotemetrics.CheckFiles(remote); {
+	case errors.Is(err, fs.ErrPermission):
+		r.warn("run headgate check as root", "%v", err)
+	case err != nil:
+		r.fail("correct the file, or its name under metrics.remote", "%v", err)
+	}
+}

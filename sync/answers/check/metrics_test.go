@@ -1,0 +1,47 @@
+package check
+
+import (
+	"net/netip"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/sync/config"
+)
+
+func TestRemoteMetrics(t *testing.T) {
+	root := host(t, map[string]string{
+		"proc/net/tcp": tcp, "proc/net/tcp6": tcp6, "empty.crt": "",
+		"proc/700/fd/6@": "socket:[4001]", "proc/700/comm": "headgate\n", "proc/700/cmdline": "/usr/bin/headgate\x00run\x00",
+		"proc/702/fd/9@": "socket:[4002]", "proc/702/comm": "python3\n",
+	})
+	const free = "0.0.0.0:9789"
+	empty, missing := filepath.Join(root, "empty.crt"), filepath.Join(root, "missing.crt")
+	for name, c := range map[string]struct {
+		remote config.RemoteMetrics
+		want   []string
+	}{
+		"off":                {},
+		"free":               {config.RemoteMetrics{Listen: free}, []string{"ok " + free}},
+		"held by the daemon": {config.RemoteMetrics{Listen: "0.0.0.0:80"}, []string{"ok 0.0.0.0:80"}},
+		"holder not seen":    {config.RemoteMetrics{Listen: "[::]:443"}, []string{"ok [::]:443"}},
+		"taken":              {config.RemoteMetrics{Listen: "127.0.0.1:8080"}, []string{"fail 127.0.0.1:8080 is taken by python3 (PID 702)… -> write another port"}},
+		"another host's":     {config.RemoteMetrics{Listen: "[2001:db8::99]:9789"}, []string{"warn no interface has the address 2001:db8::99… -> write"}},
+		"no certificate":     {config.RemoteMetrics{Listen: free, CertificateFile: missing, KeyFile: missing}, []string{"fail …missing.crt…no such file"}},
+		"no authority":       {config.RemoteMetrics{Listen: free, ClientCAFile: empty}, []string{"fail …empty.crt has no certificate"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := subject(t, root)
+			r.Config.Metrics.Remote = c.remote
+			r.Host.Bind = func(a netip.AddrPort) error {
+				if a.Port() == 9789 {
+					return nil
+				}
+				return unix.EADDRINUSE
+			}
+			r.remoteMetrics(t.Context())
+			says(t, r, c.want...)
+		})
+	}
+}
