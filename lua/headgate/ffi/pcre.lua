@@ -23,6 +23,8 @@ int pcre2_match_8(void *regex, const unsigned char *subject, size_t length, size
 ]]
 
 _M.NO_MATCH = -1
+-- The steps are used up, in PCRE and in PCRE2. Neither gives the other's number for plain bytes.
+_M.MATCH_LIMIT, _M.MATCH_LIMIT_2 = -8, -47
 -- Any other negative answer of a callout ends the run, and is its result.
 local STOPPED = -1000
 _M.STOPPED = STOPPED

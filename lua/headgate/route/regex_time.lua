@@ -16,6 +16,12 @@ local SUSPECT_MS = 1
 -- Milliseconds of CPU time after that. With an unwatched run at each end, the sum stays below 20.
 local MOST_MS = 10
 local TOO_SLOW = "the regular expressions took more than " .. MOST_MS .. " ms for one request"
+local TOO_MANY_STEPS = "a regular expression took too many steps for one request; "
+    .. "anchor it, or write [^/]* in place of .*"
+local ERRORS = {
+    [STOPPED] = TOO_SLOW,
+    [pcre.MATCH_LIMIT] = TOO_MANY_STEPS, [pcre.MATCH_LIMIT_2] = TOO_MANY_STEPS,
+}
 
 -- The longest subject of an unwatched run, and how many bytes it may compare: 3 ms at 2 ns each.
 local SHORT, MOST_BYTES = 256, 1500000
@@ -116,7 +122,7 @@ function _M.new(o)
         elseif result == NO_MATCH then
             return nil
         end
-        return nil, result == STOPPED and TOO_SLOW or "pcre_exec() failed: " .. result
+        return nil, ERRORS[result] or "pcre_exec() failed: " .. result
     end
 
     function self.restart()

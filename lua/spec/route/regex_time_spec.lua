@@ -29,7 +29,7 @@ describe("regex_time", function()
                         return pcre.STOPPED
                     end
                 end
-                return 1
+                return world.watch_result or 1
             end,
         }
     end
@@ -80,6 +80,15 @@ describe("regex_time", function()
         assert.equal(1, count)
         assert.equal("(*LIMIT_MATCH=2912)a*b", world.ran.pattern)
         assert.equal("(*LIMIT_RECURSION=4000)(?C)(?C)a*b", regex.pattern)
+    end)
+
+    it("says in words that a watched run has used up its steps", function()
+        for _, result in ipairs({ MATCH_LIMIT, -47 }) do
+            world.watch_result = result
+            local regex, err = re.run(LONG, "p", "jo")
+            assert.is_nil(regex)
+            assert.matches("too many steps", err)
+        end
     end)
 
     it("divides the steps among the starting points", function()
