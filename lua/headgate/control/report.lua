@@ -7,6 +7,8 @@ local mt = { __index = _M }
 -- hang. It has no TTL: setting the wall clock forward would expire all reports at once.
 _M.KEEP_SECONDS = 10
 local MAX_ERRORS = 20
+-- Any client can make a request fail. One alone must not last until the alert on a degraded status.
+local REQUEST_ERROR_SECONDS = 180
 
 --- The worker sets pid and generation when it starts.
 -- @tparam table o meta: dict, now: function() monotonic seconds, encode; leaving:
@@ -14,18 +16,25 @@ local MAX_ERRORS = 20
 function _M.new(o)
     return setmetatable({
         meta = o.meta, now = o.now, encode = o.encode, leaving = o.leaving,
-        pid = 0, generation = "", revision = 0, errors = {},
+        pid = 0, generation = "", revision = 0, errors = {}, ends = {},
     }, mt)
 end
 
 --- Remember that an object cannot be used.
 function _M:failed(pointer, err)
-    self.errors[pointer] = err
+    self.errors[pointer], self.ends[pointer] = err, nil
+end
+
+--- Remember for a while that an object has failed one request. A lasting error stays.
+function _M:request_failed(pointer, err)
+    if self.ends[pointer] or not self.errors[pointer] then
+        self.errors[pointer], self.ends[pointer] = err, self.now() + REQUEST_ERROR_SECONDS
+    end
 end
 
 --- Forget the error of an object.
 function _M:fine(pointer)
-    self.errors[pointer] = nil
+    self.errors[pointer], self.ends[pointer] = nil, nil
 end
 
 --- Write the report.
@@ -35,7 +44,9 @@ end
 function _M:write()
     local errors = {}
     for pointer, err in pairs(self.errors) do
-        if #errors < MAX_ERRORS then
+        if self.ends[pointer] and self.ends[pointer] <= self.now() then
+            self:fine(pointer)
+        elseif #errors < MAX_ERRORS then
             errors[#errors + 1] = pointer .. ": " .. err
         end
     end

@@ -439,7 +439,7 @@ function _M.new(o)
         end
         if not route then
             if err then
-                o.report:failed("host/" .. (host.id or host.name), "regex: " .. err)
+                o.report:request_failed("host/" .. (host.id or host.name), "regex: " .. err)
             end
             route = not err and router:rest(host)
             if not route then

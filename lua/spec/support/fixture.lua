@@ -142,6 +142,7 @@ function dict.flush_expired() end
 function _M.report()
     local r = { errors = {}, written = 0 }
     function r:failed(pointer, err) self.errors[pointer] = err end
+    r.request_failed = r.failed
     function r:fine(pointer) self.errors[pointer] = nil end
     function r:write() self.written = self.written + 1 end
     return r
