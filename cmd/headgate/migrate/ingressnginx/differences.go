@@ -8,7 +8,9 @@ import (
 
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"headgate/gateway/annotations"
 	"headgate/gateway/compose"
+	filters "headgate/gateway/filter/all"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -23,10 +25,12 @@ type comparison struct {
 	// serverSnippets has, for each host, the Ingresses whose server-snippet ingress-nginx runs.
 	serverSnippets map[string][]snapshot.Key
 	endpoints      map[snapshot.Key][]*snapshot.EndpointSlice
+	// risky are the annotations for which the controller ignores an Ingress.
+	risky []string
 }
 
 func (m *migration) newComparison(listed []*snapshot.Ingress, result *compose.Result) *comparison {
-	c := &comparison{m, map[string]model.Host{}, map[[2]string]bool{}, map[string][]snapshot.Key{}, map[snapshot.Key][]*snapshot.EndpointSlice{}}
+	c := &comparison{m, map[string]model.Host{}, map[[2]string]bool{}, map[string][]snapshot.Key{}, map[snapshot.Key][]*snapshot.EndpointSlice{}, m.riskyAnnotations()}
 	for _, host := range result.Model.Hosts {
 		c.built[string(host.Name)] = *host
 	}
@@ -44,6 +48,26 @@ func (m *migration) newComparison(listed []*snapshot.Ingress, result *compose.Re
 		c.endpoints[slice.Service] = append(c.endpoints[slice.Service], slice)
 	}
 	return c
+}
+
+// riskyAnnotations follows annotations-risk-level, whose default was Critical before version 1.12. An unknown level counts as Low.
+func (m *migration) riskyAnnotations() (names []string) {
+	const highSince = 12
+	level := m.setting("annotations-risk-level")
+	if level == "" {
+		if !m.knowsSettings() || !m.old.atLeast(highSince) {
+			return nil
+		}
+		level = string(annotations.High)
+	}
+	risks := []annotations.Risk{annotations.Low, annotations.Medium, annotations.High, annotations.Critical}
+	most := max(0, slices.IndexFunc(risks, func(r annotations.Risk) bool { return strings.EqualFold(string(r), level) }))
+	for _, a := range filters.Annotations() {
+		if _, known := m.Difference(a.Name); known && slices.Index(risks, a.Risk) > most {
+			names = append(names, a.Name)
+		}
+	}
+	return names
 }
 
 func paths(ing *snapshot.Ingress) iter.Seq2[string, networkingv1.HTTPIngressPath] {
@@ -132,6 +156,10 @@ func (c *comparison) ofHosts(ing *snapshot.Ingress) (findings []Finding) {
 func (c *comparison) ofAnnotations(ing *snapshot.Ingress) (findings []Finding) {
 	has := func(names ...string) bool {
 		return slices.ContainsFunc(names, func(name string) bool { return c.annotation(ing, name) != "" })
+	}
+	if at := slices.IndexFunc(c.risky, func(name string) bool { return has(name) }); at >= 0 {
+		findings = append(findings, different("ingress-nginx ignores the whole Ingress, because %s is above its annotations-risk-level; "+
+			"headgate has no such limit, so delete the Ingress if it must stay unreachable", c.risky[at]))
 	}
 	if isTrue(c.annotation(ing, "ssl-passthrough")) && !c.old.on("enable-ssl-passthrough") {
 		f := different("ingress-nginx ends TLS itself, because it lacks --enable-ssl-passthrough; headgate passes TLS through; remove the annotation to keep today's behaviour")

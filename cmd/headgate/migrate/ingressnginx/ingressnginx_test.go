@@ -164,6 +164,53 @@ func TestChoosingAController(t *testing.T) {
 	}
 }
 
+// A patch that is taken for the controller would lose its ConfigMap, and with it global authentication.
+func TestFilesThatAreNotTheWholeObjectsNeedAPerson(t *testing.T) {
+	base := [2]string{"base/controller.yaml", deployment("a", plain)}
+	for want, files := range map[string][][2]string{
+		"": {base, {"copy.yaml", base[1]}},
+		"base/controller.yaml:2: Deployment edge/a is also in patch.yaml:2": {{"patch.yaml", deployment("a", "image: ingress-nginx/controller")}, base},
+		"base/kustomization.yaml: the patches":                              {base, {"base/kustomization.yaml", "namespace: other"}, {"kustomization.yml", "resources: [base]"}},
+	} {
+		in := NewInput()
+		for _, file := range files {
+			in.AddFile(file[0], []byte(file[1]), "default")
+		}
+		r, err := Migrate(in, options())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r.Decisions() != min(len(want), 1) || !strings.Contains(string(r.Text()), want) {
+			t.Errorf("want %q:\n%s", want, r.Text())
+		}
+	}
+}
+
+func TestAnIngressAboveTheRiskLevelIsDifferent(t *testing.T) {
+	for _, c := range []struct {
+		version, settings, annotation string
+		ignored                       bool
+	}{
+		{"1.15.1", "", `configuration-snippet: "more_set_headers 'A: b';"`, true},
+		{"1.11.5", "", `configuration-snippet: "more_set_headers 'A: b';"`, false},
+		{"1.15.1", "annotations-risk-level: critical", `configuration-snippet: "more_set_headers 'A: b';"`, false},
+		{"1.15.1", "", "server-alias: b.test", false},
+		{"1.11.5", "annotations-risk-level: Medium", "server-alias: b.test", true},
+	} {
+		r, err := Migrate(inputOf(deployment("a", `image: "ingress-nginx/controller:v`+c.version+`", args: [--configmap=edge/settings]`)+`---
+{apiVersion: v1, kind: ConfigMap, metadata: {namespace: edge, name: settings}, data: {allow-snippet-annotations: "true", `+c.settings+`}}
+---
+{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: a, annotations: {nginx.ingress.kubernetes.io/`+c.annotation+`}}, spec: {ingressClassName: nginx,
+  rules: [{host: a.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`), options())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if strings.Contains(string(r.Text()), "ignores the whole Ingress") != c.ignored || (r.Summary.Alike == 0) != c.ignored {
+			t.Errorf("%+v:\n%s", c, r.Text())
+		}
+	}
+}
+
 func TestSet(t *testing.T) {
 	o, want := options(), config.Default()
 	for key, value := range map[string]string{

@@ -1,10 +1,12 @@
 package ingressnginx
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 
@@ -68,6 +70,9 @@ type Input struct {
 	// unread are the kinds that the cluster has refused to show.
 	unread   map[string]bool
 	findings []Finding
+	// written has the first manifest of each object in the files.
+	written    map[Ref]manifests.Raw
+	kustomized bool
 
 	controllers []*controller
 	services    map[snapshot.Key]*corev1.Service
@@ -79,12 +84,17 @@ type Input struct {
 func NewInput() *Input {
 	return &Input{
 		seen: map[Ref]bool{}, objects: map[string]map[snapshot.Key]snapshot.Object{}, faults: map[Ref][]snapshot.Fault{}, unread: map[string]bool{},
-		services: map[snapshot.Key]*corev1.Service{}, policies: map[string][]*networkingv1.NetworkPolicy{},
+		services: map[snapshot.Key]*corev1.Service{}, policies: map[string][]*networkingv1.NetworkPolicy{}, written: map[Ref]manifests.Raw{},
 	}
 }
 
 // AddFile adds the objects of a text. Those without a namespace get the given one. Mistakes become findings.
 func (in *Input) AddFile(name string, content []byte, namespace string) {
+	if base := path.Base(name); !in.kustomized && (base == "kustomization.yaml" || base == "kustomization.yml") {
+		in.kustomized = true
+		in.findings = append(in.findings, Finding{Level: Different, Subject: name,
+			Message: "the patches, generators and namespaces of Kustomize are not applied; give the output of 'kubectl kustomize' instead of the folder"})
+	}
 	objects, fault := manifests.Split(name, content)
 	if fault != nil {
 		in.findings = append(in.findings, Finding{Level: NotServed, Subject: fault.Origin, Message: fault.Message + "; the report lacks all objects of this file"})
@@ -98,7 +108,7 @@ func (in *Input) AddFile(name string, content []byte, namespace string) {
 			raw.Key.Namespace = ""
 		}
 		ref := Ref{raw.Kind, raw.Key}
-		if in.seen[ref] {
+		if in.repeats(ref, raw) {
 			continue
 		}
 		object, faults := raw.Read()
@@ -110,6 +120,18 @@ func (in *Input) AddFile(name string, content []byte, namespace string) {
 			in.faults[ref] = []snapshot.Fault{{Origin: raw.Origin, Message: textfile.ValueError(err)}}
 		}
 	}
+}
+
+// repeats reports whether the files have had an object already. If the two differ, the first may be only a patch of the second.
+func (in *Input) repeats(ref Ref, raw manifests.Raw) bool {
+	first, found := in.written[ref]
+	if !found {
+		in.written[ref] = manifests.Raw{Origin: raw.Origin, JSON: raw.JSON} // without its parsed document
+	} else if !bytes.Equal(first.JSON, raw.JSON) {
+		in.findings = append(in.findings, Finding{Level: Different, Subject: raw.Origin,
+			Message: fmt.Sprintf("%s is also in %s, with other content, and only that one is used; give each object once, as the cluster has it", ref, first.Origin)})
+	}
+	return found
 }
 
 // isRead leaves out the kinds of other products that have a familiar name, such as the Service of Knative.

@@ -112,6 +112,12 @@ func (m *migration) setNamespaces() {
 	}
 }
 
+// knowsSettings reports whether the input has the controller's ConfigMap, or the controller has none.
+func (m *migration) knowsSettings() bool {
+	name, named := config.ParseKey(m.old.flag("configmap"))
+	return !named || m.in.seen[Ref{"ConfigMap", name}]
+}
+
 // setting returns a value of the controller's ConfigMap.
 func (m *migration) setting(key string) string {
 	name, _ := config.ParseKey(m.old.flag("configmap"))

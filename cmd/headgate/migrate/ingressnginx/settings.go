@@ -85,9 +85,7 @@ func (m *migration) note(s Setting) {
 // setByConfigMap writes the keys for which the ConfigMap alone would give the wrong result.
 func (m *migration) setByConfigMap() {
 	const snippetsOffSince = 9
-	name, named := config.ParseKey(m.old.flag("configmap"))
-	known := !named || m.in.seen[Ref{"ConfigMap", name}]
-	if known && m.setting("allow-snippet-annotations") == "" && m.old.atLeast(snippetsOffSince) {
+	if m.knowsSettings() && m.setting("allow-snippet-annotations") == "" && m.old.atLeast(snippetsOffSince) {
 		m.derive("snippets", "ingress-nginx "+m.old.version+" runs no snippets of Ingresses without allow-snippet-annotations", string(config.IgnoreSnippets))
 	}
 	if workers := m.setting("worker-processes"); workers != "" && workers != "auto" {
