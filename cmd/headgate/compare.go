@@ -93,7 +93,6 @@ func (f *compareFlags) run(cmd *cobra.Command, files []string) error {
 	bar := text.Bar{W: cmd.ErrOrStderr(), Overwrite: isFile && term.IsTerminal(int(screen.Fd()))}
 	began := time.Now()
 	f.options.Progress = func(done, total int) { bar.Show(done, total, time.Since(began)) }
-	f.options.Progress(0, f.plan.Len())
 	report, err := comparison.Run(cmd.Context(), &f.plan, f.options)
 	bar.End()
 	if errors.Is(err, comparison.ErrNoCommonScheme) {
@@ -198,32 +197,20 @@ func (f *compareFlags) readLog(stdin io.Reader, name string) error {
 // objects reads the files, or else the configured source.
 func (f *compareFlags) objects(cmd *cobra.Command, c config.Config, files []string) (*snapshot.Snapshot, error) {
 	all := &snapshot.Snapshot{}
-	merge := func(s *snapshot.Snapshot) {
+	add := func(name string, content []byte) {
+		s := manifests.Decode(name, content)
 		all.Ingresses, all.Faults = append(all.Ingresses, s.Ingresses...), append(all.Faults, s.Faults...)
 		all.HTTPRoutes, all.GRPCRoutes = append(all.HTTPRoutes, s.HTTPRoutes...), append(all.GRPCRoutes, s.GRPCRoutes...)
 		all.Gateways, all.ListenerSets = append(all.Gateways, s.Gateways...), append(all.ListenerSets, s.ListenerSets...)
 	}
-	add := func(name string, content []byte) { merge(manifests.Decode(name, content)) }
 	if len(files) == 0 {
 		if c.Kubeconfig != "" && !cmd.Flags().Changed("manifests") {
 			return all, f.fromCluster(cmd.Context(), c, add)
 		}
 		files = c.Manifests
 	}
-	for _, file := range files {
-		if info, err := os.Stat(file); err == nil && info.IsDir() {
-			s, err := manifests.Read(manifests.Config{Folders: []string{file}}, time.Now())
-			if err != nil {
-				return nil, usageError(err)
-			}
-			merge(s)
-			continue
-		}
-		name, content, err := readFileOrStdin(cmd, file)
-		if err != nil {
-			return nil, usageError(err)
-		}
-		add(name, content)
+	if err := readManifests(cmd, files, add); err != nil {
+		return nil, usageError(err)
 	}
 	return all, nil
 }

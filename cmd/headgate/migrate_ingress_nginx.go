@@ -4,10 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -72,10 +70,8 @@ func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 	}
 	f.Difference, f.Now = reference.Difference, time.Now()
 	input := ingressnginx.NewInput()
-	for _, path := range paths {
-		if err := f.readPath(cmd, input, path); err != nil {
-			return usageError(err)
-		}
+	if err := readManifests(cmd, paths, func(name string, content []byte) { input.AddFile(name, content, f.namespace) }); err != nil {
+		return usageError(err)
 	}
 	if f.kubeconfig != "" {
 		if err := readInstallation(cmd.Context(), f.kubeconfig, input, f.Options); err != nil {
@@ -119,30 +115,22 @@ func (f *ingressNginxFlags) check(paths []string) error {
 	return nil
 }
 
-// readPath reads a file of any name, or the YAML and JSON files in a folder and below it. Hidden ones are left out.
-func (f *ingressNginxFlags) readPath(cmd *cobra.Command, input *ingressnginx.Input, path string) error {
-	read := func(file string) error {
-		name, content, err := readFileOrStdin(cmd, file)
-		if err == nil {
-			input.AddFile(name, content, f.namespace)
+// readManifests hands add each file, and the manifests in each folder and below it.
+func readManifests(cmd *cobra.Command, paths []string, add func(name string, content []byte)) error {
+	for _, path := range paths {
+		files, err := manifestsIn(path)
+		if err != nil {
+			return err
 		}
-		return err
-	}
-	if info, err := os.Stat(path); path == "-" || err != nil || !info.IsDir() {
-		return read(path)
-	}
-	return fs.WalkDir(os.DirFS(path), ".", func(name string, entry fs.DirEntry, err error) error {
-		hidden := name != "." && strings.HasPrefix(filepath.Base(name), ".")
-		switch {
-		case err != nil:
-			return fmt.Errorf("read %s: %w", path, err)
-		case entry.IsDir() && hidden:
-			return fs.SkipDir
-		case entry.IsDir(), hidden, !slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(name))):
-			return nil
+		for _, file := range files {
+			name, content, err := readFileOrStdin(cmd, file)
+			if err != nil {
+				return err
+			}
+			add(name, content)
 		}
-		return read(filepath.Join(path, name))
-	})
+	}
+	return nil
 }
 
 func (f *ingressNginxFlags) write(report *ingressnginx.Report) error {

@@ -160,6 +160,9 @@ func parseJSON(line string) entry {
 		}
 		return ""
 	}
+	if inner, ok := parseLine(strings.TrimSpace(first("log", "line", "message"))); ok {
+		return inner // Docker and log shippers wrap the line
+	}
 	e := entry{
 		method: first("method", "request_method"), target: first("request_uri", "path", "uri"), scheme: first("scheme"),
 		host: first("vhost", "http_host", "host"), upstream: first("upstream", "proxy_upstream_name"),

@@ -66,8 +66,8 @@ func read(r request, sent secrets, response *http.Response, from Address) answer
 		in.redirect(absolute(location, r, from))
 	}
 	in.body(response)
-	if r.scheme == plain {
-		response.Header.Del("Strict-Transport-Security") // clients ignore it there (RFC 6797 section 8.1)
+	if response.TLS == nil || response.TLS.PeerCertificates[0].VerifyHostname(r.host) != nil {
+		response.Header.Del("Strict-Transport-Security") // clients ignore it without a valid certificate (RFC 6797 section 8.1)
 	}
 	in.headers(response.Header)
 	a := answer{status: response.StatusCode, facts: in.facts}

@@ -23,7 +23,7 @@ type Options struct {
 	// Header is added to each request.
 	Header http.Header
 	Ignore Ignore
-	// Progress is called after each comparison, by one goroutine at a time.
+	// Progress is called at the start and after each comparison, by one goroutine at a time.
 	Progress func(done, total int)
 }
 
@@ -44,6 +44,10 @@ func Run(ctx context.Context, p *Plan, o Options) (Report, error) {
 	if len(schemes) == 0 {
 		return Report{}, ErrNoCommonScheme
 	}
+	requests := slices.DeleteFunc(slices.Clone(p.requests), func(q request) bool { return !slices.Contains(schemes, q.scheme) })
+	if o.Progress != nil {
+		o.Progress(0, len(requests))
+	}
 	r := run{Options: o, before: connect(ctx, o.Old, schemes, o.Timeout), after: connect(ctx, o.New, schemes, o.Timeout)}
 	defer r.before.close()
 	defer r.after.close()
@@ -56,7 +60,6 @@ func Run(ctx context.Context, p *Plan, o Options) (Report, error) {
 	if o.Old == o.New {
 		p.Note("both addresses are the same, so this proves nothing")
 	}
-	requests := slices.DeleteFunc(slices.Clone(p.requests), func(q request) bool { return !slices.Contains(schemes, q.scheme) })
 	report := summarize(requests, r.all(ctx, requests), o.Ignore)
 	if left := len(requests) - report.Requests; left > 0 {
 		p.Note("interrupted; requests that were not compared: %d", left)

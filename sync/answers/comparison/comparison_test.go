@@ -165,6 +165,15 @@ func TestCertificatesAreChosenByName(t *testing.T) {
 	}
 }
 
+func TestHSTSCountsOnlyWithACertificateForTheHost(t *testing.T) {
+	for name, want := range map[string]string{"shop.test": "header Strict-Transport-Security", "other.test": ""} {
+		o := options(serve(t, reply(200, "ok", "Strict-Transport-Security: max-age=1"), name), serve(t, reply(200, "ok"), name))
+		if got := titles(compared(t, o, get(secure, "/"))); got != want {
+			t.Errorf("with a certificate for %s: %q, want %q", name, got, want)
+		}
+	}
+}
+
 func TestOnlyTheTwoAddressesGetRequests(t *testing.T) {
 	third := serve(t, func(http.ResponseWriter, *http.Request) { t.Error("a third server got a request") })
 	elsewhere := fmt.Sprintf("127.0.0.1:%d", third.HTTP)
@@ -200,7 +209,7 @@ func TestNoSecretIsReported(t *testing.T) {
 			own := "SECRET" + side + "own"
 			reply(302, r.RequestURI,
 				"Location: https://user:"+own+"@"+side+".test/"+url.QueryEscape(r.RequestURI)+";jsessionid="+own+"?code="+own+"&"+own+"=#"+own,
-				"Link: </next?page="+own+">; rel=next", "X-Auth-Request: "+own,
+				"Link: </next?page="+own+">; rel=next", "X-Auth-Request: "+own, "X-Lower: "+side+strings.ToLower(r.URL.Query().Get("token")),
 				"X-Echo: "+side+r.URL.Query().Get("token")+" "+r.RequestURI+" "+r.Header.Get("Cookie")+" SECRETcookie"+side,
 				"Set-Cookie: "+side+"=SECRETcookie"+side+"; "+own, "Set-Cookie: SECRETnameless"+side, "Set-Cookie: SECRETpadded"+side+"==",
 			)(w, r)
@@ -217,7 +226,7 @@ func TestNoSecretIsReported(t *testing.T) {
 		o.Header = http.Header{"Cookie": {"a=SECRETone; b=SECRETtwo"}}
 		r := compared(t, o, get(plain, "/x?token=SECRET%2Fquery&SECRETbare&SECRETpad="))
 		text, err := json.Marshal(r)
-		if err != nil || r.Different != 1 || strings.Contains(string(text), "SECRET") || !strings.Contains(string(text), "/x?token=…") {
+		if err != nil || r.Different != 1 || strings.Contains(strings.ToUpper(string(text)), "SECRET") || !strings.Contains(string(text), "/x?token=…") {
 			t.Errorf("%s, %v", text, err)
 		}
 	}

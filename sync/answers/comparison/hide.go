@@ -87,14 +87,22 @@ func (s *secrets) add(value string) {
 	slices.SortFunc(*s, func(a, b string) int { return cmp.Compare(len(b), len(a)) })
 }
 
-// hide replaces each secret, and the values of each query. A short secret counts only as a whole word, or 1 would spoil every number.
+// hide replaces each secret, in upper or lower case, and the values of each query. A short secret counts only as a whole word, or 1
+// would spoil every number.
 func (s secrets) hide(text string) string {
 	const short = 4
 	for _, secret := range s {
-		if len(secret) >= short {
+		if !strings.Contains(strings.ToLower(text), strings.ToLower(secret)) {
+			continue
+		}
+		pattern := regexp.QuoteMeta(secret)
+		if len(secret) < short {
+			pattern = `\b` + pattern + `\b`
+		}
+		if found, err := regexp.Compile("(?i)" + pattern); err == nil {
+			text = found.ReplaceAllLiteralString(text, hidden)
+		} else { // it is not UTF-8
 			text = strings.ReplaceAll(text, secret, hidden)
-		} else if word, err := regexp.Compile(`\b` + regexp.QuoteMeta(secret) + `\b`); err == nil {
-			text = word.ReplaceAllLiteralString(text, hidden)
 		}
 	}
 	return queryInText.ReplaceAllStringFunc(text, hideQuery)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"compress/gzip"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -73,24 +74,28 @@ func listed(p *Plan) (lines []string) {
 }
 
 func TestFromObjects(t *testing.T) {
-	const post = "HTTPRoute blog/posts: its matches for POST are not asked; --methods allows them"
+	const (
+		post    = "HTTPRoute blog/posts: its matches for POST are not asked; --methods allows them"
+		noClass = "Ingresses that are not asked without --class=-: 1"
+		nginx   = "Ingresses that are not asked without --class=nginx: 1"
+	)
 	for name, c := range map[string]struct {
 		plan Plan
 		want []string
 	}{
 		"by class": {Plan{Classes: []string{"nginx"}}, []string{
 			"GET shop.test/cart Ingress shop/web", "GET www.shop.test/cart Ingress shop/web", "GET spare.test/ Ingress shop/web",
-			"GET shop.test/ Ingress shop/web", "GET www.shop.test/ Ingress shop/web",
+			"GET shop.test/ Ingress shop/web", "GET www.shop.test/ Ingress shop/web", noClass,
 		}},
 		"wildcards and regular expressions": {Plan{Classes: []string{"-"}}, []string{
 			"GET headgate-compare.api.test/v1/ Ingress shop/api", "GET headgate-compare.api.test/v1/x Ingress shop/api", "GET headgate-compare.api.test/v1 Ingress shop/api",
 			"GET headgate-compare.invalid/caf%C3%A9 Ingress shop/api", "GET headgate-compare.invalid/caf%C3%A9/headgate-compare Ingress shop/api",
-			"GET headgate-compare.api.test/ Ingress shop/api", "GET headgate-compare.invalid/ Ingress shop/api",
+			"GET headgate-compare.api.test/ Ingress shop/api", "GET headgate-compare.invalid/ Ingress shop/api", nginx,
 		}},
 		"by host": {Plan{Hosts: []string{"eu.api.test"}, Methods: []string{"HEAD"}}, []string{
 			"HEAD eu.api.test/v1/ Ingress shop/api", "HEAD eu.api.test/v1/x Ingress shop/api", "HEAD eu.api.test/v1 Ingress shop/api", "HEAD eu.api.test/ Ingress shop/api",
 		}},
-		"a route": {Plan{Classes: []string{"envoy"}}, []string{"GET blog.test/feed?page=1 yes HTTPRoute blog/posts", "GET blog.test/ HTTPRoute blog/posts", post}},
+		"a route": {Plan{Classes: []string{"envoy"}}, []string{"GET blog.test/feed?page=1 yes HTTPRoute blog/posts", "GET blog.test/ HTTPRoute blog/posts", noClass, nginx, post}},
 		"other methods": {Plan{Hosts: []string{"blog.test"}, Methods: []string{"POST"}}, []string{
 			"POST blog.test/feed?page=1 yes HTTPRoute blog/posts", "POST blog.test/new HTTPRoute blog/posts", "POST blog.test/ HTTPRoute blog/posts",
 		}},
@@ -116,6 +121,8 @@ func TestFromLog(t *testing.T) {
 	}{
 		"ingress-nginx": {Plan{}, "[pod/controller-1/controller] " + line("GET /cart?id=1", " 80 0.002 [shop-web-http] [] 10.244.0.5:80 5 0.002 200 ab12"),
 			[]string{"GET shop.test/cart?id=1 Ingress shop/web", "GET www.shop.test/cart?id=1 Ingress shop/web"}},
+		"wrapped by Docker": {Plan{}, `{"stream":"stdout","log":` + strconv.Quote(line("GET /v1", " 80 0.002 [shop-api-80] [] - - - - ab12")) + "}",
+			[]string{"GET headgate-compare.api.test/v1 Ingress shop/api"}},
 		"an unknown upstream": {Plan{}, line("GET /cart", " 80 0.002 [upstream-default-backend] [] - - - - ab12"), []string{unknown}},
 		"headgate": {Plan{}, line("HEAD /v1/users", " 80 0.002 [shop/api/80#1f] [] 10.244.0.5:80 5 0.002 200 ab12"),
 			[]string{"HEAD headgate-compare.api.test/v1/users Ingress shop/api"}},

@@ -3,6 +3,7 @@ package comparison
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -52,10 +53,17 @@ func (p *Plan) AddObjects(s *snapshot.Snapshot) {
 			p.Note("%s has a mistake, so its paths may be missing; headgate render shows it", f.Origin)
 		}
 	}
+	others := map[string]int{}
 	for _, in := range s.Ingresses {
-		if p.wants(cmp.Or(value(in.Spec.IngressClassName), in.Annotations["kubernetes.io/ingress.class"], "-")) {
+		if class := cmp.Or(value(in.Spec.IngressClassName), in.Annotations["kubernetes.io/ingress.class"], "-"); p.wants(class) {
 			p.addIngress(in)
+		} else {
+			others[class]++
 		}
+	}
+	// A controller may also serve Ingresses without a class, or of a second one.
+	for _, class := range slices.Sorted(maps.Keys(others)) {
+		p.Note("Ingresses that are not asked without --class=%s: %d", class, others[class])
 	}
 	for _, route := range s.HTTPRoutes {
 		for _, host := range p.routeHosts(s, route.Namespace, route.Spec.Hostnames, route.Spec.ParentRefs) {
