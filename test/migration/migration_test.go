@@ -15,6 +15,7 @@ import (
 
 	"headgate/sync/answers/comparison"
 	"headgate/test/cluster/harness"
+	"headgate/test/netns"
 	"headgate/test/product"
 )
 
@@ -28,7 +29,10 @@ func TestMain(m *testing.M) { harness.Main(m, product.Headgate) }
 
 func TestTheMoveFromIngressNginx(t *testing.T) {
 	product.LookAt(t, "docs/howto")
-	for _, address := range []string{oldAddress, newAddress} { // in the network namespace of this package
+	if !netns.Inside() {
+		t.Fatal("no network namespace could be made, and the addresses of the page must not be added to this machine")
+	}
+	for _, address := range []string{oldAddress, newAddress} {
 		if out, err := exec.Command("ip", "address", "replace", address+"/32", "dev", "lo").CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}

@@ -183,7 +183,8 @@ http {
   proxy_set_header X-Forwarded-Proto $scheme;
   proxy_hide_header X-Powered-By;
 `+s.servers+"}\n")
-	cmd := exec.Command(product.Proxy(), "-p", dir, "-c", "nginx.conf", "-e", "stderr")
+	// Debian's nginx, whichever proxy is under test: OpenResty does not start without the path of its Lua libraries.
+	cmd := exec.Command("/usr/sbin/nginx", "-p", dir, "-c", "nginx.conf", "-e", "stderr")
 	log := &product.Log{}
 	cmd.Stdout, cmd.Stderr = log, log
 	product.Must(t, cmd.Start())
