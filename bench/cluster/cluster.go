@@ -19,6 +19,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
 	"headgate/bench/stage"
@@ -94,12 +95,12 @@ func Start(ctx context.Context, s *stage.Stage, config Config) (*Cluster, error)
 	}); err != nil {
 		return nil, err
 	}
-	rest, err := clientcmd.BuildConfigFromFlags("", c.Kubeconfig)
+	access, err := clientcmd.BuildConfigFromFlags("", c.Kubeconfig)
 	if err != nil {
 		return nil, fmt.Errorf("read the kubeconfig: %w", err)
 	}
-	rest.QPS = -1
-	if c.Client, err = kubernetes.NewForConfig(rest); err != nil {
+	access.QPS, access.WarningHandler = -1, rest.NoWarnings{}
+	if c.Client, err = kubernetes.NewForConfig(access); err != nil {
 		return nil, fmt.Errorf("make a client: %w", err)
 	}
 	class := &networkingv1.IngressClass{
