@@ -2,6 +2,7 @@ package compose
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"headgate/gateway/problem"
@@ -20,7 +21,8 @@ func (r *Result) With(problems []problem.Problem) *Result {
 // notes keeps problems by what they were found in, such as one host, so that a part can be replaced.
 type notes struct {
 	by      map[noteKey][]problem.Problem
-	changed bool
+	parts   map[problem.Problem]int // how many have each
+	changes map[problem.Problem]struct{}
 	sorted  []problem.Problem
 }
 
@@ -30,7 +32,18 @@ type noteKey struct {
 	name string
 }
 
-func newNotes() notes { return notes{by: map[noteKey][]problem.Problem{}} }
+func newNotes() notes {
+	return notes{by: map[noteKey][]problem.Problem{}, parts: map[problem.Problem]int{}}
+}
+
+func (n *notes) count(problems []problem.Problem, sign int) {
+	for _, p := range problems {
+		store(&n.changes, p, struct{}{})
+		if n.parts[p] += sign; n.parts[p] == 0 {
+			delete(n.parts, p)
+		}
+	}
+}
 
 // set replaces the problems of one part.
 func (n *notes) set(room, name string, problems []problem.Problem) {
@@ -38,26 +51,37 @@ func (n *notes) set(room, name string, problems []problem.Problem) {
 	if slices.Equal(n.by[key], problems) {
 		return
 	}
-	n.changed = true
+	n.count(n.by[key], -1)
+	n.count(problems, 1)
 	if len(problems) == 0 {
 		delete(n.by, key)
 		return
 	}
-	n.by[key] = problems
+	n.by[key] = slices.Clone(problems)
 }
 
 // list gives all problems, sorted, none twice. The slice is not changed later.
 func (n *notes) list() []problem.Problem {
-	if n.changed {
-		var all []problem.Problem
-		for _, problems := range n.by {
-			all = append(all, problems...)
+	if len(n.changes) > 0 {
+		keys := slices.SortedFunc(maps.Keys(n.changes), errorsFirst)
+		n.sorted = mergeSorted(n.sorted, keys, errorsFirst, func(p problem.Problem) (problem.Problem, bool) { return p, n.parts[p] > 0 })
+		n.changes = nil
+		if len(n.sorted) == 0 {
+			n.sorted = nil
 		}
-		slices.SortFunc(all, problem.Compare)
-		n.sorted = slices.Compact(all)
-		n.changed = false
 	}
 	return n.sorted
+}
+
+// errorsFirst is problem.Compare, but tells an error from a warning with the same text.
+func errorsFirst(a, b problem.Problem) int {
+	switch order := problem.Compare(a, b); {
+	case order != 0 || a.Warning == b.Warning:
+		return order
+	case a.Warning:
+		return 1
+	}
+	return -1
 }
 
 func faultProblems(faults []snapshot.Fault) []problem.Problem {

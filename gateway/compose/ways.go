@@ -29,7 +29,7 @@ func (b *Builder) UseWays(t *reach.Table, ofNodes []reach.Problem) bool {
 	}
 	b.notes.set("nodes", "", problems)
 	if t == b.ways {
-		return b.notes.changed
+		return len(b.notes.changes) > 0
 	}
 	affects := t.Affects(b.ways)
 	for _, backend := range b.backendList {
