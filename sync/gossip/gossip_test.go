@@ -19,6 +19,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/memberlist"
+
 	"headgate/test/netns"
 )
 
@@ -148,6 +150,17 @@ func TestAPeerThatComesLaterAndAgainIsJoined(t *testing.T) {
 	together(t, "a b", a, b)
 	if n := strings.Count(a.log.String(), "condition=Unreachable"); n > 4 {
 		t.Errorf("%d lines about one absent peer:\n%s", n, a.log)
+	}
+}
+
+// A connection attempt can take seconds to fail, and the peer may join by itself meanwhile. Nothing would try that peer again.
+func TestAnAttemptThatFailsAfterThePeerJoinedLeavesNoFault(t *testing.T) {
+	at := reserve(t)
+	a := start(t, host{name: "a", secret: NewSecret()})
+	(&delegate{g: a.Gossip}).NotifyJoin(&memberlist.Node{Name: "b", Addr: at.Addr().AsSlice(), Port: at.Port()})
+	a.join(t.Context(), at)
+	if faults := a.Status().Conditions; len(faults) > 0 {
+		t.Errorf("faults of a member: %+v", faults)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 	"time"
 
@@ -79,6 +80,12 @@ func (g *Gossip) resolve(ctx context.Context, peer string) []netip.AddrPort {
 // join begins with a hello, which says why a join cannot work, and fetches the current key after an absence.
 func (g *Gossip) join(ctx context.Context, at netip.AddrPort) {
 	peer := at.String()
+	defer func() {
+		// The peer may have joined while this attempt failed. A member is not tried again, so nothing else would end the condition.
+		if slices.ContainsFunc(g.Members(), func(m Member) bool { return m.Address == at }) {
+			g.conditions.clear(peer, Unreachable, JoinFailed)
+		}
+	}()
 	who, a, err := g.exchange(ctx, peer, request{Op: opHello})
 	switch {
 	case ctx.Err() != nil:
