@@ -1,0 +1,84 @@
+--- Hashes and HMAC by the OpenSSL that nginx is linked with. A digest is named as OpenSSL names it:
+-- "sha1", "sha256", "sha384" or "sha512". All results are raw bytes.
+local ffi = require "ffi"
+
+local C = ffi.C
+
+local _M = {}
+
+pcall(ffi.cdef, [[
+const void *EVP_get_digestbyname(const char *name);
+int EVP_Digest(const void *text, size_t length, unsigned char *out, unsigned int *size,
+    const void *digest, void *engine);
+void *HMAC_CTX_new(void);
+void HMAC_CTX_free(void *context);
+int HMAC_Init_ex(void *context, const void *key, int length, const void *digest, void *engine);
+int HMAC_Update(void *context, const void *text, size_t length);
+int HMAC_Final(void *context, unsigned char *out, unsigned int *size);
+int CRYPTO_memcmp(const void *a, const void *b, size_t length);
+void ERR_clear_error(void);
+]])
+
+local out, size = ffi.new("unsigned char[64]"), ffi.new("unsigned int[1]")
+local digests = {}
+
+--- nginx would take an error that stays in OpenSSL's queue for one of a TLS connection.
+local function must(ok, what)
+    if not ok then
+        C.ERR_clear_error()
+        error("OpenSSL cannot compute " .. what, 0)
+    end
+end
+
+--- @treturn cdata the EVP_MD of a name
+function _M.named(digest)
+    if not digests[digest] then
+        local found = C.EVP_get_digestbyname(digest)
+        must(found ~= nil, digest)
+        digests[digest] = found
+    end
+    return digests[digest]
+end
+
+function _M.digest(digest, text)
+    must(C.EVP_Digest(text, #text, out, size, _M.named(digest), nil) == 1, digest)
+    return (ffi.string(out, size[0]))
+end
+
+local hmac = {}
+hmac.__index = hmac
+
+function hmac:update(text)
+    must(C.HMAC_Update(self.context, text, #text) == 1, "an HMAC")
+    return self
+end
+
+--- The object cannot be used afterwards.
+function hmac:final()
+    local context = self.context
+    must(C.HMAC_Final(context, out, size) == 1, "an HMAC")
+    self.context = nil
+    C.HMAC_CTX_free(ffi.gc(context, nil))
+    return (ffi.string(out, size[0]))
+end
+
+--- Begin the HMAC of a text that comes in pieces.
+-- @treturn table it has the methods update(text) and final()
+function _M.begin_hmac(digest, key)
+    local context = C.HMAC_CTX_new()
+    must(context ~= nil, "an HMAC")
+    context = ffi.gc(context, C.HMAC_CTX_free)
+    must(C.HMAC_Init_ex(context, key, #key, _M.named(digest), nil) == 1, "an HMAC")
+    return setmetatable({ context = context }, hmac)
+end
+
+function _M.hmac(digest, key, text)
+    return _M.begin_hmac(digest, key):update(text):final()
+end
+
+--- Compare two strings in a time that depends only on their length.
+function _M.equal(a, b)
+    return #a == #b and C.CRYPTO_memcmp(a, b, #a) == 0
+end
+
+return _M
