@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"headgate/gateway/problem"
+	"headgate/gateway/units"
 )
 
 // The limits of ejection.
@@ -81,7 +82,7 @@ func ejectFamily() []Annotation {
 		Parse:   Seconds(minEjectTime, maxEjectMaxTime, func(v *Values, d time.Duration) { v.balancing().EjectMaxTime = d }),
 		Clash: func(v *Values) error {
 			if first := v.Balancing.EjectTime; first > v.Balancing.EjectMaxTime {
-				return fmt.Errorf("%s is less than eject-time, %s; write at least as much", duration(v.Balancing.EjectMaxTime), duration(first))
+				return fmt.Errorf("%s is less than eject-time, %s; write at least as much", units.Duration(v.Balancing.EjectMaxTime), units.Duration(first))
 			}
 			return nil
 		},

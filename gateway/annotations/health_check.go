@@ -9,6 +9,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
+	"headgate/gateway/units"
 )
 
 // The limits of active health checks, and the defaults that the zero values of model.HealthCheck mean.
@@ -100,7 +101,7 @@ func healthCheckFamily() []Annotation {
 		Name:    "health-check-interval",
 		Doc:     "Time between two health checks of an endpoint.",
 		Values:  TimeValues(minCheckInterval, maxCheckInterval),
-		Default: duration(defaultCheckInterval),
+		Default: units.Duration(defaultCheckInterval),
 		Example: "5s",
 		Risk:    Low,
 		Scope:   Service,
@@ -110,7 +111,7 @@ func healthCheckFamily() []Annotation {
 		Name:    "health-check-timeout",
 		Doc:     "Time-out of a health check, at most health-check-interval.",
 		Values:  TimeValues(minCheckTimeout, maxCheckTimeout),
-		Default: duration(defaultCheckTimeout),
+		Default: units.Duration(defaultCheckTimeout),
 		Example: "2s",
 		Risk:    Low,
 		Scope:   Service,
@@ -122,7 +123,7 @@ func healthCheckFamily() []Annotation {
 			}
 			if v.Balancing.Check.Timeout > interval {
 				return fmt.Errorf("%s is more than health-check-interval, %s; write at most as much",
-					duration(v.Balancing.Check.Timeout), duration(interval))
+					units.Duration(v.Balancing.Check.Timeout), units.Duration(interval))
 			}
 			return nil
 		},

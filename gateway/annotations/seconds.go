@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"headgate/gateway/problem"
+	"headgate/gateway/units"
 )
 
 // Seconds makes a parse function for a time within low and high.
@@ -29,7 +30,7 @@ func parseSeconds(value string, low, high time.Duration) (time.Duration, error) 
 		return 0, fmt.Errorf("%s is not a time; write a number of seconds, or a number with its unit such as \"500ms\"", problem.Quote(value))
 	}
 	if err != nil || d < low || d > high {
-		return 0, rangeError{value, "a time", duration(low), duration(high), err != nil || d > high}
+		return 0, rangeError{value, "a time", units.Duration(low), units.Duration(high), err != nil || d > high}
 	}
 	return d, nil
 }
@@ -49,18 +50,5 @@ func parseTime(value string) (time.Duration, error) {
 
 // TimeValues documents the values of Seconds.
 func TimeValues(low, high time.Duration) string {
-	return fmt.Sprintf("a number of seconds, or one with its unit, from %s to %s", duration(low), duration(high))
-}
-
-// duration writes a time as people do: "24h", not "24h0m0s".
-func duration(d time.Duration) string {
-	for _, unit := range []struct {
-		length time.Duration
-		name   string
-	}{{time.Hour, "h"}, {time.Minute, "m"}, {time.Second, "s"}} {
-		if d >= unit.length && d%unit.length == 0 {
-			return strconv.FormatInt(int64(d/unit.length), 10) + unit.name
-		}
-	}
-	return d.String()
+	return fmt.Sprintf("a number of seconds, or one with its unit, from %s to %s", units.Duration(low), units.Duration(high))
 }

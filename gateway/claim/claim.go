@@ -51,6 +51,8 @@ type Claim struct {
 	Clients *model.Clients
 	// Guards identifies all other access control, and is "" without any. A last good version with other guards is not served.
 	Guards string
+	// Policies are those that the object names for all its paths.
+	Policies []PolicyRef
 	// Redirects is set if a redirect is to hide the backends. A last good version without one is not served.
 	Redirects bool
 	// Patterns are the regular expressions of snippets.

@@ -15,6 +15,8 @@ type Host struct {
 	Fallback *Path
 	// Aliases are further names of the host. A claim has each name once, as a host or as an alias.
 	Aliases []Alias
+	// Policies are those of the Gateway of its listener.
+	Policies []PolicyRef
 }
 
 // Alias is a name that serves the paths of all claims for a host, unless some claim has it as a host.
@@ -91,6 +93,10 @@ type Filters struct {
 	List []model.Filter
 	// Checks are those of List that keep clients out of an Ingress.
 	Checks []model.Filter
+	// Policies are those that the rule or its backend names.
+	Policies []PolicyRef
+	// Attached are the resolved filters of all policies of the path. Only gateway/compose sets them.
+	Attached *Attached
 	// Callees are the backends that those of List send requests of their own to.
 	Callees []Callee
 	// Bytes is an upper bound of what List adds to a route in the memory of the proxy.

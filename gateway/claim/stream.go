@@ -30,6 +30,8 @@ type Stream struct {
 	Backends []StreamBackend
 	// ServerNames are for a TLS listener, and sorted. See model.ServerNamePatterns.
 	ServerNames []model.HostName
+	// Policies are those of the Gateway of Listener.
+	Policies []PolicyRef
 }
 
 // StreamBackend asks for a share of the connections. That of an invalid backend is refused.

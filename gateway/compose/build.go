@@ -20,6 +20,7 @@ import (
 
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
+	"headgate/gateway/edgepolicy"
 	"headgate/gateway/filter"
 	"headgate/gateway/ipam"
 	"headgate/gateway/model"
@@ -83,6 +84,8 @@ type Result struct {
 	Served map[string][]snapshot.Key
 	// Report holds the statuses of the source that is a claim.Reporter, or is nil.
 	Report claim.Report
+	// Policies has all EdgePolicies, sorted by key.
+	Policies []*edgepolicy.Status
 	// Leases are the addresses of the objects that ask for some, the oldest object first, and Pools where they come from.
 	Leases []ipam.Lease
 	Pools  []ipam.Pool

@@ -10,7 +10,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Env is where a filter is resolved: one path of one object, and the route that it becomes.
+// Env is where a filter is resolved: one path of one object, and the route that it becomes. For the Resolve of a policy's filter, Claim
+// stands for the policy, and Path and Route are nil.
 type Env struct {
 	World
 	Claim *claim.Claim
@@ -72,7 +73,11 @@ func (e *Env) Warn(s claim.Setting, reason problem.Reason, message string) {
 // Refuse reports a setting that closes the paths, and returns the error for Resolve.
 func (e *Env) Refuse(s claim.Setting, reason problem.Reason, why string) error {
 	why = s.Title + ": " + why
-	e.Report(e.Claim.Problem(s.Field, reason, why+"; until then the paths answer 503"))
+	meanwhile := "; until then the paths answer 503"
+	if e.Path == nil {
+		meanwhile = "" // that depends on the block, and gateway/compose says it
+	}
+	e.Report(e.Claim.Problem(s.Field, reason, why+meanwhile))
 	return errors.New(why)
 }
 

@@ -26,11 +26,18 @@ type Filter interface {
 
 // Resolver is a Filter that depends on other objects, or on its route. Fields with the tag `json:"-"` hold what it asks for.
 type Resolver interface {
-	// Resolve returns the filter for one route, or nil to leave it out. An error closes the route, and its text says why.
+	// Resolve returns the filter for one route, or nil to leave it out. An error closes the route, and its text says why. The filter of a
+	// policy is resolved once for all routes.
 	Resolve(*Env) (Filter, error)
 }
 
-// Merger is a Filter of Gateway API that depends on those written before it. Any other replaces the one of its kind.
+// Fitter is a Filter of a policy that depends on its route, or changes it.
+type Fitter interface {
+	// Fit is like Resolve. It is called for each route, when Env.Route has all filters of its object and of its policies.
+	Fit(*Env) (Filter, error)
+}
+
+// Merger is a Filter of Gateway API or of a policy that depends on those before it. Any other replaces the one of its kind.
 type Merger interface {
 	// Behind returns the only filter of its kind for a route that has the given ones, and then this one.
 	Behind(before []model.Filter) Filter
@@ -60,7 +67,7 @@ type Kind struct {
 	Zero   Filter
 	Access Access
 
-	// Module runs the filter. It is named from lua/headgate/filter.
+	// Module runs the filter. It is named from lua/headgate/filter, and is "" for a filter that is never pushed: its Fit returns nil.
 	Module string
 	// Skippable is set if a request to an authentication server behind this gateway may do without the filter of its route.
 	Skippable bool
@@ -74,6 +81,8 @@ type Kind struct {
 	Proofs []Proof
 	// GatewayAPI is the zero value if Gateway API has no such filter.
 	GatewayAPI RuleReader
+	// Policy is the zero value if the filter has no block in an EdgePolicy. The block is a check unless Access is Open.
+	Policy BlockReader
 
 	// Shared describes what the filter gives to Env.Share.
 	Shared []Shared

@@ -213,6 +213,9 @@ type Route struct {
 	// Clients names the only addresses that the route is open to; "" is open to all.
 	Clients ClientsID
 	Source  Source
+	// Policies are the EdgePolicies that apply, or would if the route were not closed: "namespace/name", the nearest last. They are for
+	// people, and are not pushed.
+	Policies []string `json:",omitempty"`
 	// Closings name the requests that the route must not serve.
 	Closings []Closing `json:",omitempty"`
 	// Checks identifies the access control that the newest version of the object asks for, and is "" without any. Withdrawn is set if

@@ -25,6 +25,22 @@ const (
 	Unsupported Reason = "Unsupported"
 	// ForeignAccessControl: access control that headgate does not enforce, such as a policy of another product, closes paths.
 	ForeignAccessControl Reason = "ForeignAccessControl"
+	// InvalidPolicy: a field of an EdgePolicy is unknown or has a wrong value.
+	InvalidPolicy Reason = "InvalidPolicy"
+	// PolicyNotFound: an object names an EdgePolicy that does not exist, or cannot be read.
+	PolicyNotFound Reason = "PolicyNotFound"
+	// PolicyNotShared: an object names an EdgePolicy of another namespace whose shareWith does not list its own.
+	PolicyNotShared Reason = "PolicyNotShared"
+	// PolicyNotReady: an object names an EdgePolicy that has a problem of its own.
+	PolicyNotReady Reason = "PolicyNotReady"
+	// InvalidSecret: a Secret that an EdgePolicy names lacks an entry, or has a wrong one.
+	InvalidSecret Reason = "InvalidSecret"
+	// ProviderUnavailable: the identity provider of an EdgePolicy does not answer, or its answer cannot be used.
+	ProviderUnavailable Reason = "ProviderUnavailable"
+	// PluginNotFound: an EdgePolicy names a plugin that is not installed on this host.
+	PluginNotFound Reason = "PluginNotFound"
+	// InvalidPlugin: the file of a plugin cannot be used.
+	InvalidPlugin Reason = "InvalidPlugin"
 	// InvalidHost: a host is not a DNS name or a one-label wildcard.
 	InvalidHost Reason = "InvalidHost"
 	// InvalidPath: a path does not begin with "/", is too long or holds control bytes.

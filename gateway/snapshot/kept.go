@@ -17,11 +17,14 @@ type Kept struct {
 	TLSRoutes  []*TLSRoute  `json:",omitempty"`
 	TCPRoutes  []*TCPRoute  `json:",omitempty"`
 	UDPRoutes  []*UDPRoute  `json:",omitempty"`
+	// EdgePolicies are the versions that are served in place of a newer, broken one.
+	EdgePolicies []*EdgePolicy `json:",omitempty"`
 }
 
 // Equal reports whether both hold the same keys and pointers.
 func (k Kept) Equal(o Kept) bool {
 	return (k.Classless == nil) == (o.Classless == nil) && slices.Equal(k.Classless, o.Classless) && slices.Equal(k.Ingresses, o.Ingresses) &&
 		slices.Equal(k.PortMaps, o.PortMaps) && slices.Equal(k.HTTPRoutes, o.HTTPRoutes) && slices.Equal(k.GRPCRoutes, o.GRPCRoutes) &&
-		slices.Equal(k.TLSRoutes, o.TLSRoutes) && slices.Equal(k.TCPRoutes, o.TCPRoutes) && slices.Equal(k.UDPRoutes, o.UDPRoutes)
+		slices.Equal(k.TLSRoutes, o.TLSRoutes) && slices.Equal(k.TCPRoutes, o.TCPRoutes) && slices.Equal(k.UDPRoutes, o.UDPRoutes) &&
+		slices.Equal(k.EdgePolicies, o.EdgePolicies)
 }

@@ -70,6 +70,10 @@ func listKinds() []Kind {
 		Name: "L2Advertisement", Group: "metallb.io", Version: "v1beta1", Resource: "l2advertisements", Namespaced: true, Custom: true, Feature: MetalLBPools,
 		Why:  "Which pools of MetalLB are announced on the local network.",
 		List: listOf(fromL2Advertisement, func(s *Snapshot) *[]*L2Advertisement { return &s.L2Advertisements }),
+	}, {
+		Name: KindEdgePolicy, Group: PolicyGroup, Version: PolicyVersion, Resource: "edgepolicies", Namespaced: true, Custom: true, Feature: EdgePolicies,
+		Why:  "Authentication, limits, caching and plugins, for the objects that name a policy.",
+		List: listOf(fromEdgePolicy, func(s *Snapshot) *[]*EdgePolicy { return &s.EdgePolicies }),
 	}}, gatewayKinds()...)
 }
 
@@ -110,6 +114,7 @@ const (
 	GatewayClasses  Feature = "GatewayClasses"  // noticing that Gateway API is in use
 	GatewayAPI      Feature = "GatewayAPI"      // Gateways and their routes
 	ForeignPolicies Feature = "ForeignPolicies" // noticing the policies of other products
+	EdgePolicies    Feature = "EdgePolicies"    // headgate's own policies
 )
 
 // KindsFor returns the required kinds and those of the features.

@@ -69,6 +69,8 @@ type Snapshot struct {
 	UDPRoutes          []*UDPRoute
 	ReferenceGrants    []*ReferenceGrant
 	BackendTLSPolicies []*BackendTLSPolicy
+	// EdgePolicies are headgate's own.
+	EdgePolicies []*EdgePolicy `json:",omitempty"`
 	// ForeignPolicies has a list for each Kind.Name that has objects. They are read along with Gateway API.
 	ForeignPolicies map[string][]*ForeignPolicy `json:",omitempty"`
 	// Unread names the optional kinds that were asked for and cannot be read, sorted by kind.

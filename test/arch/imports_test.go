@@ -18,7 +18,7 @@ var order = strings.Fields(`
 	vip vip/speaker vip/election
 
 	gateway/compose/composetest gateway/judge gateway/source gateway/plan gateway/nginxconf gateway/compose gateway/luastate gateway/foreign
-	gateway/ipam gateway/filter/all gateway/filter gateway/annotations gateway/claim gateway/snippet gateway/problem gateway/reach gateway/forward gateway/snapshot
+	gateway/ipam gateway/edgepolicy gateway/filter/all gateway/filter gateway/annotations gateway/claim gateway/snippet gateway/problem gateway/reach gateway/forward gateway/snapshot
 	gateway/redact gateway
 
 	internal web lua`)
@@ -50,7 +50,7 @@ var libraries = map[string]string{
 	"k8s.io/client-go":        "cmd sync/answers/check sync/answers/bundle sync/status/kubestatus sync/source/kubewatch",
 	"k8s.io/klog":             "sync/source/kubewatch",
 	"sigs.k8s.io/json":        "sync/source/manifests",
-	"sigs.k8s.io/yaml":        "cmd sync/source gateway/compose/composetest",
+	"sigs.k8s.io/yaml":        "cmd sync/source gateway/compose/composetest gateway/filter/blocktest",
 	"go.yaml.in/yaml":         "cmd sync/source/manifests sync/config",
 
 	"github.com/coreos/go-systemd":     "cmd sync/run sync/nginx/nginxproc",

@@ -42,15 +42,35 @@ var kinds = sync.OnceValue(func() []filter.Kind { //nolint:gochecknoglobals // n
 		snippet.Kind(),
 		redirect.Kind(),
 
-		// Limits and authentication.
+		// Limits by address.
 		ratelimit.Kind(),
+
+		// The clients that a policy admits.
+
+		// Maintenance.
+
+		// Authentication by annotations and by Gateway API.
 		basicauth.Kind(),
 		forwardauth.Kind(),
+
+		// Authentication by policies, and rules on its claims.
+
+		// Limits by identity.
+
+		// Claims for the backend.
+
+		// Plugins.
 
 		// The choice of a backend, and copies of the request.
 		canary.Kind(),
 		inspection.Kind(),
 		mirror.Kind(),
+
+		// The cache, which must know the backend.
+
+		// The circuit breaker.
+
+		// Pages, compression and settings of policies.
 
 		// Changes to requests and responses.
 		errorpages.Kind(),

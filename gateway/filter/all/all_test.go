@@ -25,6 +25,9 @@ func TestLuaHasTheSameList(t *testing.T) {
 return {
 `
 	for _, k := range Kinds() {
+		if k.Module == "" {
+			continue
+		}
 		want += fmt.Sprintf("    { name = %q, module = %q", k.Name(), k.Module)
 		want += filter.Either(k.Access != filter.Open, ", check = true", "") + filter.Either(k.Skippable, ", skippable = true", "")
 		if k.Ignored != nil {
@@ -50,12 +53,12 @@ func TestEachKindIsOneFolder(t *testing.T) {
 	seen := map[string]bool{}
 	for _, k := range Kinds() {
 		folder := path.Base(reflect.TypeOf(k.Zero).PkgPath())
-		if seen[k.Name()] || !strings.HasPrefix(k.Module, folder+".") {
+		if seen[k.Name()] || k.Module != "" && !strings.HasPrefix(k.Module, folder+".") {
 			t.Errorf("%s: the name is taken, or module %s is not in a folder %s", k.Name(), k.Module, folder)
 		}
 		seen[k.Name()] = true
 		tests, _ := os.ReadFile(filepath.Join("..", folder, folder+"_test.go"))
-		if !bytes.Contains(tests, []byte("filtertest.Pushes(")) || k.Annotations != nil && !bytes.Contains(tests, []byte("filtertest.Hostile(")) {
+		if k.Module != "" && !bytes.Contains(tests, []byte("filtertest.Pushes(")) || k.Annotations != nil && !bytes.Contains(tests, []byte("filtertest.Hostile(")) {
 			t.Errorf("%s_test.go must call filtertest.Pushes, and filtertest.Hostile for its annotations", folder)
 		}
 	}
@@ -73,6 +76,15 @@ func TestGuards(t *testing.T) {
 	} {
 		if guards[name] != want {
 			t.Errorf("%s guards: %t, want %t", name, guards[name], want)
+		}
+	}
+}
+
+// A check that is no Merger would replace those of the policies above it.
+func TestChecksOfPoliciesAddUp(t *testing.T) {
+	for _, k := range Kinds() {
+		if _, merges := k.Zero.(filter.Merger); k.Policy.Name != "" && k.Access != filter.Open && !merges {
+			t.Errorf("the block %s is a check, and its filter has no method Behind", k.Policy.Name)
 		}
 	}
 }

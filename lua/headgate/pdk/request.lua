@@ -1,6 +1,7 @@
 --- The methods of r, the request that the hooks of filters get. docs/internals/pdk.md describes
 -- them. r.phase (route/request.lua) and r.runner (route/filters.lua) are private.
 local admits = require("headgate.http.address_list").admits
+local exceptions = require "headgate.route.protection.exceptions"
 local forwarded_host = require "headgate.http.forwarded_host"
 local label = require("headgate.telemetry.metrics").label
 local real_status = require("headgate.upstream.balancer").real_status
@@ -47,6 +48,10 @@ local function add_readers(request, o)
         end
         local list = self.phase.clients:get(name, self.stamp) -- explain watches this lookup
         return list and admits(list, self.get("binary_remote_addr"))
+    end
+
+    function request:exempt(entry)
+        return entry.except ~= nil and exceptions.cover(entry, self)
     end
 
     function request:allowed_by_address(conf)

@@ -307,6 +307,7 @@ func notPushed() map[string]string {
 		`.*\.Under`:                "is for regexes beside other paths",
 		`.*\.Literal`:              "a group stands in its place",
 		`.*Routes[^.]*\.Rule`:      "the number is for people",
+		`.*\.Policies.*`:           "each check names its policy",
 		`.*\.Unavailable`:          "the reason is for people: clients get 503 anyway",
 		`.*Routes\[6\]\.Clients`:   "the route is closed to everybody",
 		`.*\.Rest\..*`:             "the rest of a host has no match, no backend and no checks",

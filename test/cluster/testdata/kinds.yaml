@@ -169,3 +169,5 @@ spec: {targetRefs: [{group: "", kind: Service, name: sample}], validation: {host
 {apiVersion: networking.gke.io/v1, kind: GCPTrafficExtension, metadata: {namespace: default, name: sample}, spec: {targetRef: {kind: Gateway, name: sample}}}
 ---
 {apiVersion: application-networking.k8s.aws/v1alpha1, kind: IAMAuthPolicy, metadata: {namespace: default, name: sample}, spec: {targetRef: {kind: Gateway, name: sample}}}
+---
+{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {namespace: default, name: sample}, spec: {compress: true}}

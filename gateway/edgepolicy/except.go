@@ -1,0 +1,49 @@
+package edgepolicy
+
+import (
+	"path"
+	"strings"
+	"unicode"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// Each check of each route carries the exceptions of its policy.
+const (
+	maxExceptions    = 32
+	maxExceptPath    = 256
+	maxExceptMethods = 16
+)
+
+// readException checks an entry, and spells it as the proxy compares it.
+func readException(b *filter.Block, e *filter.Exception) {
+	if e.Host != "" {
+		name, err := model.ParseHostName(strings.ToLower(e.Host))
+		if err != nil {
+			b.Refuse(".host", `%s is not a host name; write one such as "shop.example.com" or "*.example.com", without a port`, problem.Quote(e.Host))
+		}
+		e.Host = string(name)
+	}
+	if e.Path != "" {
+		b.AtMost(".path", len(e.Path), maxExceptPath)
+		clean := strings.TrimSuffix(e.Path, "/")
+		if !strings.HasPrefix(e.Path, "/") || clean != "" && path.Clean(clean) != clean || strings.ContainsAny(clean, `*?#%;\`) || strings.ContainsFunc(clean, unicode.IsControl) {
+			b.Refuse(".path", `%s is not a plain path; write one such as "/healthz", without wildcards, escapes or a query: it covers all paths below it`, problem.Quote(e.Path))
+		}
+		e.Path = clean
+	}
+	b.AtMost(".methods", len(e.Methods), maxExceptMethods)
+	for i, method := range e.Methods {
+		b.At(".methods[%d]", i).Token("", method)
+		e.Methods[i] = strings.ToUpper(method)
+	}
+	switch {
+	case b.Invalid:
+	case e.Methods != nil && len(e.Methods) == 0:
+		b.Refuse(".methods", "the list is empty; write methods such as [GET], or remove the field")
+	case e.Host == "" && e.Path == "" && e.Methods == nil:
+		b.Refuse("", `the entry would let every request through; write a host, methods, or a path other than "/", which covers all paths`)
+	}
+}

@@ -1,0 +1,146 @@
+// Package edgepolicy reads EdgePolicies and the references to them, and combines the policies of a route (docs/design/0030-policies.md). Each
+// block belongs to a package below gateway/filter. It is pure.
+package edgepolicy
+
+import (
+	"encoding/json"
+	"path"
+	"reflect"
+	"regexp"
+	"slices"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// Frame holds the fields of spec that are no blocks.
+type Frame struct {
+	ShareWith []string           `json:"shareWith" doc:"The other namespaces whose objects may name the policy. A * stands for any characters."`
+	Except    []filter.Exception `json:"except" doc:"Requests that the checks of this policy let through. A request must match all fields of one entry."`
+}
+
+// Policy is one version of an EdgePolicy, as far as it can be read without other objects. It is never changed once it is made.
+type Policy struct {
+	*snapshot.EdgePolicy
+	Frame
+	// Blocks are in the order of the kinds of filters.
+	Blocks   []Block
+	Problems []problem.Problem
+	// Invalid is set if this version cannot be served.
+	Invalid bool
+	// guards identifies the checks as they are written, valid or not. unknown is set if a mistake may hide another one.
+	guards  string
+	unknown bool
+}
+
+// Block is one feature of a policy.
+type Block struct {
+	Name string
+	// Check is set if it keeps clients out.
+	Check   bool
+	Filters []filter.Filter
+}
+
+// Read reads a policy with the blocks of the kinds, which are all.Kinds outside of tests.
+func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
+	p, frame := &Policy{EdgePolicy: object}, filter.NewBlock(&object.Meta, "spec")
+	parsed, _ := filter.ParseJSON(object.Spec) // what is not JSON is no mapping either
+	spec, _ := parsed.(map[string]any)
+	var names []string
+	guards := map[string]any{}
+	for _, f := range filter.SpecFields(reflect.TypeFor[Frame]()) {
+		if names = append(names, f.Name); has(spec, f.Name) {
+			guards[f.Name] = spec[f.Name]
+		}
+	}
+	frame.Decode("", guards, &p.Frame)
+	p.checkFrame(frame)
+	for i := range kinds {
+		kind := &kinds[i]
+		if name := kind.Policy.Name; name != "" {
+			if names = append(names, name); has(spec, name) {
+				p.readBlock(kind, spec[name])
+				if kind.Access != filter.Open {
+					guards[name] = spec[name]
+				}
+			}
+		}
+	}
+	frame.RefuseUnknown(spec, names)
+	switch {
+	case len(spec) == 0:
+		frame.Unknown = true
+		frame.Refuse("", "the policy is empty; write a mapping with a block such as authenticate or cache, indented below spec")
+	case len(p.Except) > 0 && !p.Checks() && !frame.Invalid:
+		frame.Warn(".except", "the policy has no check, and except lifts only those of its own policy; move it to the policy that has the check")
+	}
+	p.take(frame.Outcome)
+	if len(object.Misplaced) > 0 {
+		whole := filter.NewBlock(&object.Meta, "")
+		whole.Refuse("", "the field %s is unknown beside spec; indent it below spec, or remove it", problem.Quote(object.Misplaced[0]))
+		p.take(whole.Outcome)
+		p.unknown = true
+	}
+	text, _ := json.Marshal(guards) // it was read from JSON
+	p.guards = filter.Hash(text)
+	return p
+}
+
+func has(spec map[string]any, name string) bool {
+	_, found := spec[name]
+	return found
+}
+
+func (p *Policy) readBlock(kind *filter.Kind, written any) {
+	b, check := filter.NewBlock(&p.Meta, "spec."+kind.Policy.Name), kind.Access != filter.Open
+	if check {
+		b.Origin.Except = p.Except
+	}
+	kind.Policy.Read(b, written)
+	p.Blocks = append(p.Blocks, Block{kind.Policy.Name, check, b.Filters})
+	p.take(b.Outcome)
+}
+
+func (p *Policy) take(o *filter.Outcome) {
+	p.Problems, p.Invalid, p.unknown = append(p.Problems, o.Problems...), p.Invalid || o.Invalid, p.unknown || o.Unknown
+}
+
+func (p *Policy) checkFrame(b *filter.Block) {
+	const mostNamespaces = 256
+	b.AtMost(".shareWith", len(p.ShareWith), mostNamespaces)
+	for i, pattern := range p.ShareWith {
+		if !IsNamespacePattern(pattern) {
+			b.At(".shareWith[%d]", i).Refuse("", `%s is not a namespace; write a name, or a pattern such as "team-*"`, problem.Quote(pattern))
+		}
+	}
+	b.AtMost(".except", len(p.Except), maxExceptions)
+	for i := range p.Except {
+		readException(b.At(".except[%d]", i), &p.Except[i])
+	}
+}
+
+// Checks reports whether the policy has a block that keeps clients out.
+func (p *Policy) Checks() bool {
+	return slices.ContainsFunc(p.Blocks, func(b Block) bool { return b.Check })
+}
+
+// StandsInFor reports whether p may be served in place of a newer, invalid version: the edit has touched neither a check nor who may use it.
+func (p *Policy) StandsInFor(newer *Policy) bool { return !newer.unknown && p.guards == newer.guards }
+
+// SharedWith reports whether the objects of a namespace may name the policy.
+func (p *Policy) SharedWith(namespace string) bool {
+	return namespace == p.Namespace || matchesAny(p.ShareWith, namespace)
+}
+
+var namespacePattern = regexp.MustCompile(`^[a-z0-9*-]{1,63}$`)
+
+// IsNamespacePattern reports whether a text is the name of a namespace, in which "*" may stand for any characters.
+func IsNamespacePattern(text string) bool { return namespacePattern.MatchString(text) }
+
+func matchesAny(patterns []string, namespace string) bool {
+	return slices.ContainsFunc(patterns, func(pattern string) bool {
+		matches, _ := path.Match(pattern, namespace) // a wrong pattern matches nothing
+		return matches
+	})
+}

@@ -1,0 +1,19 @@
+package edgepolicy
+
+import (
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// Status is what has become of a policy. It keeps its pointer while it stays the same.
+type Status struct {
+	// Object is the newest version.
+	Object *snapshot.EdgePolicy
+	// Served is the version that routes get: the newest, the last good one, or nil if they are closed.
+	Served *Policy
+	// Invalid is the first mistake in the newest version, and Unresolved the first reference that cannot be used. Each is the zero value
+	// if there is none; they decide the conditions Accepted and ResolvedRefs.
+	Invalid, Unresolved problem.Problem
+	// Users counts the Ingresses and routes that the policy applies to, also through their Gateway or the configuration.
+	Users int
+}

@@ -1,0 +1,147 @@
+package filter
+
+import (
+	"fmt"
+	"reflect"
+	"time"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+	"headgate/gateway/units"
+)
+
+// BlockReader reads one block of an EdgePolicy, such as "cache".
+type BlockReader struct {
+	Name string
+	Spec reflect.Type
+	// Read takes the block as ParseJSON gives it.
+	Read func(b *Block, written any)
+}
+
+// ReadsBlock makes the BlockReader for a block of the type Spec, which Decode describes. read is called only if the block fits that type.
+func ReadsBlock[Spec any](name string, read func(*Block, *Spec)) BlockReader {
+	return BlockReader{Name: name, Spec: reflect.TypeFor[Spec](), Read: func(b *Block, written any) {
+		var spec Spec
+		if list, is := written.([]any); is && len(list) == 0 {
+			b.Refuse("", "the list is empty; write an entry, or remove the field")
+		} else if b.Decode("", written, &spec) {
+			read(b, &spec)
+		}
+	}}
+}
+
+// Origin says which policy a filter, or an entry of one, comes from. Pushed values embed it.
+type Origin struct {
+	// Policy is "namespace/name".
+	Policy string `json:"policy" show:"plain"`
+	// Except is set for checks only. Lua passes the entry to r:exempt.
+	Except []Exception `json:"except,omitzero"`
+}
+
+// Exception names requests that the checks of a policy let through. They must match all of its fields.
+type Exception struct {
+	Host    string   `json:"host,omitzero" show:"plain" doc:"A host name, or a wildcard such as *.example.com for all names below it."`
+	Path    string   `json:"path,omitzero" show:"plain" doc:"A path and all below it. /health covers /health/live, but not /healthy."`
+	Methods []string `json:"methods,omitzero" show:"plain" doc:"Methods such as GET."`
+}
+
+// Block is a place in a block of a policy. Its methods name fields from that place on: ".ttl", "[0].jwt", or "" for the place itself.
+type Block struct {
+	Origin Origin
+	// Field is the place: "spec.cache".
+	Field string
+	// Policy is the object that is being read.
+	Policy *snapshot.Meta
+	*Outcome
+}
+
+// Outcome is what has been made of a block.
+type Outcome struct {
+	Filters  []Filter
+	Problems []problem.Problem
+	// Invalid is set by the first error. Unknown is set by one that may hide a misplaced or misspelled check.
+	Invalid, Unknown bool
+}
+
+// NewBlock begins a block of a policy.
+func NewBlock(policy *snapshot.Meta, field string) *Block {
+	return &Block{Origin: Origin{Policy: policy.String()}, Field: field, Policy: policy, Outcome: &Outcome{}}
+}
+
+// At returns a place within the block.
+func (b *Block) At(format string, args ...any) *Block {
+	inner := *b
+	inner.Field += fmt.Sprintf(format, args...)
+	return &inner
+}
+
+// Add gives the routes of the policy a filter. A block may add several, of different kinds.
+func (b *Block) Add(f Filter) { b.Filters = append(b.Filters, f) }
+
+// Refuse reports a field that makes the policy invalid. The message says what is wrong, and what to write instead.
+func (b *Block) Refuse(field, format string, args ...any) {
+	const most = 8
+	if !b.Invalid || len(b.Problems) < most {
+		b.Problems = append(b.Problems, b.problem(field, problem.InvalidPolicy, fmt.Sprintf(format, args...)))
+	}
+	b.Invalid = true
+}
+
+// Warn reports a field that the policy is served in spite of.
+func (b *Block) Warn(field, message string) {
+	p := b.problem(field, problem.DoubtfulInput, message)
+	p.Warning = true
+	b.Problems = append(b.Problems, p)
+}
+
+func (b *Block) problem(field string, reason problem.Reason, message string) problem.Problem {
+	return problem.Problem{Object: problem.ObjectOf(snapshot.KindEdgePolicy, b.Policy), Field: b.Field + field, Reason: reason, Message: message}
+}
+
+// Setting names a field in the problems that Resolve finds.
+func (b *Block) Setting(field string) claim.Setting {
+	return claim.Setting{Name: b.Field + field, Title: b.Field + field, Field: b.Field + field}
+}
+
+// Ref names a Secret or ConfigMap in the namespace of the policy.
+func (b *Block) Ref(name string) claim.Ref {
+	return claim.Ref{Namespace: b.Policy.Namespace, Name: name}
+}
+
+// Duration reads a time such as "30s" or "7d" within low and high. "" gives 0.
+func (b *Block) Duration(field, text string, low, high time.Duration) time.Duration {
+	return within(b.At("%s", field), text, low, high, units.ParseDuration, units.Duration)
+}
+
+// Size reads a number of bytes such as "32MiB" within low and high. "" gives 0.
+func (b *Block) Size(field, text string, low, high int64) int64 {
+	return within(b.At("%s", field), text, low, high, units.ParseSize, units.Size)
+}
+
+func within[T ~int64](b *Block, text string, low, high T, parse func(string) (T, error), write func(T) string) T {
+	switch value, err := parse(text); {
+	case text == "":
+	case err != nil:
+		b.Refuse("", "%v", err)
+	case value < low || value > high:
+		b.Refuse("", "%s is out of range; write from %s to %s", problem.Quote(text), write(low), write(high))
+	default:
+		return value
+	}
+	return 0
+}
+
+// AtMost checks the length of a list or a text.
+func (b *Block) AtMost(field string, length, most int) {
+	if length > most {
+		b.Refuse(field, "its length is %d; write at most %d", length, most)
+	}
+}
+
+// Token checks the name of a header or a method.
+func (b *Block) Token(field, text string) {
+	if !token.MatchString(text) {
+		b.Refuse(field, `%s is not a valid name; write letters, digits and "-"`, problem.Quote(text))
+	}
+}

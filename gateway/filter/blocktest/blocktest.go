@@ -1,0 +1,148 @@
+// Package blocktest reads and resolves one block of a policy, for the tests of its filter. The policy is shop/p.
+package blocktest
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"sigs.k8s.io/yaml"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+func policy() *snapshot.Meta { return &snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "p"}} }
+
+// Read reads the value of a block from YAML.
+func Read(t testing.TB, kind filter.Kind, text string) *filter.Outcome {
+	t.Helper()
+	asJSON, err := yaml.YAMLToJSON([]byte(text))
+	if err != nil {
+		t.Fatal(err)
+	}
+	written, err := filter.ParseJSON(asJSON)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := filter.NewBlock(policy(), "spec."+kind.Policy.Name)
+	kind.Policy.Read(b, written)
+	return b.Outcome
+}
+
+// Refuses checks that a block is invalid, and that one of its problems, written as "FIELD: MESSAGE", contains a text.
+func Refuses(t testing.TB, kind filter.Kind, text, want string) {
+	t.Helper()
+	read := Read(t, kind, text)
+	if got := Texts(read.Problems); !read.Invalid || !strings.Contains(got, want) {
+		t.Errorf("%s: invalid: %t, with the problems\n%swant %q", text, read.Invalid, got, want)
+	}
+}
+
+// Texts writes a line "FIELD: MESSAGE" for each problem.
+func Texts(problems []problem.Problem) (lines string) {
+	for _, p := range problems {
+		lines += problem.Text(p.Field, p.Message) + "\n"
+	}
+	return lines
+}
+
+// World has the objects of namespace shop by name, and records what filters do. The zero value is empty.
+type World struct {
+	// World may supply the methods that this type lacks.
+	filter.World
+	Secrets, ConfigMaps map[string]map[string]string
+
+	Shared   map[string]any
+	Problems []problem.Problem
+}
+
+// Env is that of the policy. For Fit, set its Path and Route.
+func (w *World) Env() *filter.Env {
+	return &filter.Env{World: w, Claim: &claim.Claim{Kind: snapshot.KindEdgePolicy, Meta: policy()}, Memo: filter.Memo{}}
+}
+
+// Resolve reads a block, which must be valid, and resolves its filters.
+func (w *World) Resolve(t testing.TB, kind filter.Kind, text string) (resolved []filter.Filter, err error) {
+	t.Helper()
+	read := Read(t, kind, text)
+	if read.Invalid {
+		t.Fatalf("%s is refused:\n%s", text, Texts(read.Problems))
+	}
+	for _, f := range read.Filters {
+		if resolver, is := f.(filter.Resolver); is {
+			if f, err = resolver.Resolve(w.Env()); err != nil {
+				return nil, err
+			}
+		}
+		if f != nil {
+			resolved = append(resolved, f)
+		}
+	}
+	return resolved, nil
+}
+
+// Pushed gives the JSON of the resolved filters of a block, one on each line.
+func (w *World) Pushed(t testing.TB, kind filter.Kind, text string) (lines []byte) {
+	t.Helper()
+	filters, err := w.Resolve(t, kind, text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, f := range filters {
+		if i > 0 {
+			lines = append(lines, '\n')
+		}
+		lines = filter.Append(lines, f)
+	}
+	return lines
+}
+
+func (w *World) Report(p problem.Problem) { w.Problems = append(w.Problems, p) }
+
+func (w *World) Secret(ref claim.Ref, s claim.Setting, content string) (*snapshot.Secret, error) {
+	entries, found := w.Secrets[ref.Name]
+	if !found {
+		return nil, w.Env().Refuse(s, problem.SecretNotFound, fmt.Sprintf("there is no Secret %s of type Opaque; create it with %s", ref.In("shop"), content))
+	}
+	secret := &snapshot.Secret{Meta: snapshot.Meta{Key: ref.In("shop")}, Type: "Opaque", Data: snapshot.SecretData{}}
+	for key, value := range entries {
+		secret.Data[key] = []byte(value)
+	}
+	return secret, nil
+}
+
+func (w *World) ConfigMap(ref claim.Ref, s claim.Setting) (*snapshot.ConfigMap, error) {
+	entries, found := w.ConfigMaps[ref.Name]
+	if !found {
+		return nil, w.Env().RefuseConfigMap(ref.In("shop"), s, "it does not exist; create it")
+	}
+	return &snapshot.ConfigMap{Meta: snapshot.Meta{Key: ref.In("shop")}, Data: entries}, nil
+}
+
+// Remote names the upstream "HOST:PORT". It refuses the host refused.test.
+func (w *World) Remote(url *claim.URL, _ claim.Setting) (model.Remote, []problem.Problem, error) {
+	if url.Host == "refused.test" {
+		return model.Remote{}, nil, errors.New("the host has no address that may be used")
+	}
+	return model.Remote{Upstream: model.UpstreamID(fmt.Sprintf("%s:%d", url.Host, url.Port)), Host: url.Host, TLS: url.TLS, Target: url.Target}, nil, nil
+}
+
+func (w *World) Share(name string, value func() any) {
+	if w.Shared == nil {
+		w.Shared = map[string]any{}
+	}
+	w.Shared[name] = value()
+}
+
+func (w *World) ShareClients(c *model.Clients) string {
+	if c == nil {
+		return ""
+	}
+	w.Share("clients-"+string(c.ID), func() any { return c })
+	return "clients-" + string(c.ID)
+}

@@ -1,0 +1,185 @@
+package filter
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"headgate/gateway/problem"
+	"headgate/gateway/spelling"
+)
+
+// ParseJSON reads JSON into maps, slices, strings, booleans and json.Numbers.
+func ParseJSON(text []byte) (value any, err error) {
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	err = decoder.Decode(&value)
+	return value, err
+}
+
+// SpecField is a field that users write in a policy.
+type SpecField struct {
+	// Name is from the tag "json". The next four are from the tags of their names; "enum" has commas between its values.
+	Name, Doc, Default string
+	Enum               []string
+	Required           bool
+	Type               reflect.Type
+
+	index []int
+}
+
+// SpecFields lists the fields of a struct, with those of embedded ones.
+func SpecFields(t reflect.Type) (fields []SpecField) {
+	for _, f := range Fields(t) {
+		tag := t.FieldByIndex(f.index).Tag
+		fields = append(fields, SpecField{
+			Name: f.Name, Doc: tag.Get("doc"), Default: tag.Get("default"), Required: tag.Get("required") == "true", Type: f.Type, index: f.index,
+			Enum: strings.FieldsFunc(tag.Get("enum"), func(c rune) bool { return c == ',' }),
+		})
+	}
+	return fields
+}
+
+// Decode stores a value of ParseJSON in what into points to. It refuses each unknown field, wrong type and null, and reports whether the
+// block is still valid. It follows the tags of SpecField; a default is JSON unless the field is a string. A json.RawMessage, an
+// interface and a type with an UnmarshalJSON take any value.
+func (b *Block) Decode(field string, written, into any) bool {
+	b.At("%s", field).decode(written, reflect.ValueOf(into).Elem())
+	return !b.Invalid
+}
+
+func (b *Block) decode(written any, into reflect.Value) {
+	list, isList := written.([]any)
+	mapping, isMapping := written.(map[string]any)
+	_, custom := into.Addr().Interface().(json.Unmarshaler)
+	switch kind := into.Kind(); {
+	case written == nil:
+		b.Refuse("", "the field has no value; write one, or remove the field")
+	case kind == reflect.Pointer:
+		into.Set(reflect.New(into.Type().Elem()))
+		b.decode(written, into.Elem())
+	case custom, kind == reflect.Interface:
+		if err := reencode(written, into); err != nil {
+			b.Refuse("", "%v", err)
+			b.Unknown = b.Unknown || isList || isMapping
+		}
+	case kind == reflect.Struct && isMapping:
+		b.decodeStruct(mapping, into)
+	case kind == reflect.Map && isMapping:
+		into.Set(reflect.MakeMap(into.Type()))
+		for _, key := range slices.Sorted(maps.Keys(mapping)) {
+			value := reflect.New(into.Type().Elem()).Elem()
+			b.At("[%s]", keyInField(key)).decode(mapping[key], value)
+			into.SetMapIndex(reflect.ValueOf(key).Convert(into.Type().Key()), value)
+		}
+	case kind == reflect.Slice && isList:
+		into.Set(reflect.MakeSlice(into.Type(), len(list), len(list)))
+		for i, element := range list {
+			b.At("[%d]", i).decode(element, into.Index(i))
+		}
+	case reencode(written, into) != nil:
+		b.Refuse("", "%s has the wrong type; write %s", describeWritten(written), describeType(into.Type()))
+		b.Unknown = b.Unknown || isList || isMapping
+	}
+}
+
+func reencode(written any, into reflect.Value) error {
+	text, _ := json.Marshal(written) // it was read from JSON
+	return json.Unmarshal(text, into.Addr().Interface())
+}
+
+func (b *Block) decodeStruct(written map[string]any, into reflect.Value) {
+	fields := SpecFields(into.Type())
+	names := make([]string, len(fields))
+	for i, f := range fields {
+		names[i] = f.Name
+	}
+	b.RefuseUnknown(written, names)
+	for _, f := range fields {
+		value, set := written[f.Name]
+		switch {
+		case f.Required && (!set || value == ""):
+			b.Refuse("."+f.Name, "the field is required; write %s", describeType(f.Type))
+		case set:
+			b.At(".%s", f.Name).decode(value, into.FieldByIndex(f.index))
+			b.checkEnum(f, value)
+		case f.Default != "" && f.Type.Kind() == reflect.String:
+			into.FieldByIndex(f.index).SetString(f.Default)
+		case f.Default != "":
+			value, _ = ParseJSON([]byte(f.Default)) // a wrong tag is refused as an empty field
+			b.At(".%s", f.Name).decode(value, into.FieldByIndex(f.index))
+		}
+	}
+}
+
+func (b *Block) checkEnum(f SpecField, written any) {
+	values, isList := written.([]any)
+	if !isList {
+		values = []any{written}
+	}
+	for _, value := range values {
+		if text, is := value.(string); is && len(f.Enum) > 0 && !slices.Contains(f.Enum, text) {
+			b.Refuse("."+f.Name, "%s is not known; write one of %s", problem.Quote(text), strings.Join(f.Enum, ", "))
+		}
+	}
+}
+
+// RefuseUnknown refuses the keys of a mapping that are not among the names.
+func (b *Block) RefuseUnknown(written map[string]any, names []string) {
+	for _, key := range slices.Sorted(maps.Keys(written)) {
+		if slices.Contains(names, key) {
+			continue
+		}
+		b.Unknown = true
+		advice, nearest := "write one of "+strings.Join(names, ", "), 3
+		for _, name := range names {
+			if d := spelling.Distance(strings.ToLower(key[:min(len(key), 64)]), strings.ToLower(name)); d < nearest {
+				advice, nearest = fmt.Sprintf("did you mean %q?", name), d
+			}
+		}
+		b.Refuse("."+keyInField(key), "the field is unknown; %s", advice)
+	}
+}
+
+// keyInField quotes a key that could not be printed as it is.
+func keyInField(key string) string {
+	if token.MatchString(key) && len(key) <= 64 {
+		return key
+	}
+	return problem.Quote(key)
+}
+
+func describeWritten(written any) string {
+	switch written := written.(type) {
+	case []any:
+		return "a list"
+	case map[string]any:
+		return "a mapping"
+	case string:
+		return problem.Quote(written)
+	}
+	return fmt.Sprintf("%.40s", fmt.Sprint(written))
+}
+
+func describeType(t reflect.Type) string {
+	switch t.Kind() {
+	case reflect.Pointer:
+		return describeType(t.Elem())
+	case reflect.String:
+		return "a text, in quotes if it looks like a number or a boolean"
+	case reflect.Bool:
+		return "true or false"
+	case reflect.Slice:
+		return "a list, such as [a, b]"
+	case reflect.Struct, reflect.Map:
+		return "a mapping, such as {name: value}"
+	case reflect.Float64:
+		return "a number"
+	default:
+		return "a whole number"
+	}
+}
