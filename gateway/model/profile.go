@@ -54,6 +54,8 @@ type Profile struct {
 	Supervised bool `json:",omitzero"`
 	// Filters marks a profile whose filters are those of Gateway API. None of them hashes passwords.
 	Filters bool `json:",omitzero"`
+	// BodyFilter, with Steps, adds the phase in which filters see the body of a response.
+	BodyFilter bool `json:",omitzero"`
 }
 
 // DefaultBufferKiB is the size of a buffer for answers. With 4 KiB, an answer of 128 KiB costs 70 system calls and 2.5 times the CPU.

@@ -12,6 +12,7 @@ func (c conf) filterPhases(w *writer, p profile) {
 	}
 	w.lines(runFilters)
 	c.responsePhases(w)
+	bodyFilter(w, p)
 	if p.Supervised {
 		failedTries(w, p)
 		return
@@ -23,6 +24,13 @@ func (c conf) filterPhases(w *writer, p profile) {
 func (c conf) responsePhases(w *writer) {
 	c.headerFilter(w, "headgate.filter_steps() ")
 	w.lines("log_by_lua_block { headgate.log_steps() }", "lua_transform_underscores_in_response_headers off;")
+}
+
+// bodyFilter costs a call of Lua for each piece of a response, so only the profiles that need it have it.
+func bodyFilter(w *writer, p profile) {
+	if p.BodyFilter {
+		w.lines("body_filter_by_lua_block { return headgate.filter_body() }")
+	}
 }
 
 // filterLocations writes the locations that requests with filters go to after an error.

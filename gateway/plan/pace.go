@@ -98,6 +98,9 @@ func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Mo
 		if _, inspected := model.FilterOf[inspection.Filter](r.Filters); served && inspected {
 			served = previous.Profile.Firewall == r.Profile.Firewall
 		}
+		if served && r.Profile.BodyFilter { // the filter may keep something in the body from the client
+			served = previous.Profile.BodyFilter
+		}
 		if served && (previous.Profile.Supervised || r.Profile.Supervised) { // the filter and its profile need one another
 			served = previous.Profile.Supervised == r.Profile.Supervised && previous.Profile.Protocol == r.Profile.Protocol
 		}

@@ -106,3 +106,13 @@ func TestPushedTLSWaitsClosed(t *testing.T) {
 		}
 	}
 }
+
+func TestABodyFilterWaitsClosed(t *testing.T) {
+	of := func(p model.Profile) *model.Model {
+		return &model.Model{Hosts: []*model.Host{{Routes: []*model.Route{{Profile: p}}}}}
+	}
+	wanted := model.Profile{Steps: true, BodyFilter: true}
+	if next, _ := Postpone(of(wanted), of(model.Profile{Steps: true}), func(p model.Profile) bool { return p == wanted }); next.Hosts[0].Routes[0].Unavailable == "" {
+		t.Error("it is served without its phase")
+	}
+}

@@ -73,6 +73,8 @@ type Snapshot struct {
 	EdgePolicies []*EdgePolicy `json:",omitempty"`
 	// ForeignPolicies has a list for each Kind.Name that has objects. They are read along with Gateway API.
 	ForeignPolicies map[string][]*ForeignPolicy `json:",omitempty"`
+	// Plugins are sorted by name.
+	Plugins []*Plugin `json:",omitempty"`
 	// Unread names the optional kinds that were asked for and cannot be read, sorted by kind.
 	Unread []Unread
 	// Resolutions answers the ExternalNames that the last build asked for, sorted by name.

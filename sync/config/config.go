@@ -92,6 +92,7 @@ type Config struct {
 	Gossip Gossip `mapstructure:"gossip"`
 	VIP    VIP    `mapstructure:"vip"`
 
+	PluginDir  string    `mapstructure:"pluginDir"`
 	StateDir   string    `mapstructure:"stateDir"`
 	RuntimeDir string    `mapstructure:"runtimeDir"`
 	Log        Log       `mapstructure:"log"`
@@ -330,6 +331,7 @@ func generalDefaults() Config {
 
 		Gossip:     defaultGossip(),
 		VIP:        defaultVIP(),
+		PluginDir:  "/etc/headgate/plugins",
 		StateDir:   "/var/lib/headgate",
 		RuntimeDir: "/run/headgate",
 		Log:        Log{Level: Info, Format: Text},

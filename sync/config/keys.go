@@ -208,6 +208,7 @@ func generalKeys() []Key {
 		{"vip.snat", "auto, vip or host", "Source address that pods see of connections that the kernel forwards. vip: the address that the client connected to; connections survive a failover, but the nodes must route that address to its owner. host: an address of this host; a failover cuts them. auto: vip if that address is in a network of the interface towards the pod, else host.", "", ByVIPRestart},
 		{"vip.notify", "list: program and arguments", "Program to run at each change of state, without a shell. It gets four more arguments, as from keepalived: INSTANCE, the VIP's name, MASTER, BACKUP, FAULT or STOP, and the priority.", "[/usr/local/bin/vip-changed]", ByVIPRestart},
 		{"vip.metricsListen", "loopback address:port", "Prometheus metrics of the VIP process, under /metrics; \"\" turns them off.", "", ByVIPRestart},
+		{"pluginDir", "absolute path", "Folder of Lua plugins, one file NAME.lua for each. Changes of the files are served at once. It need not exist.", "", ByRestart},
 		{"stateDir", "absolute path", "Files that must survive a reboot: the state log, the default certificate, first-seen times and last good versions of manifests.", "", ByRestart},
 		{"runtimeDir", "absolute path, at most 80 bytes", "Sockets, nginx.conf, pid and temporary files.", "", ByRestart},
 		{"log.level", "debug, info, warn, error", "Lowest level that is logged.", "", ByReload},

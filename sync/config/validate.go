@@ -294,6 +294,7 @@ func (v *checker) accessLog(a *AccessLog) {
 }
 
 func (v *checker) directories(c *Config) {
+	v.match("pluginDir", c.PluginDir, safePath, "an absolute path of letters, digits and ._+-: write one such as /etc/headgate/plugins")
 	for _, d := range []struct{ key, path string }{{"stateDir", c.StateDir}, {"runtimeDir", c.RuntimeDir}} {
 		v.match(d.key, d.path, safePath, "an absolute path of letters, digits and ._+-: write one such as /var/lib/headgate")
 	}

@@ -418,6 +418,11 @@ end
 _M.run_steps, _M.filter_steps, _M.end_steps =
     own_filters.run, own_filters.header, own_filters.log
 
+--- body_filter_by_lua of routes with a filter that needs it.
+function _M.filter_body()
+    return own_filters.body() and ngx.ERROR or nil
+end
+
 --- server_rewrite_by_lua and log_by_lua of the server that passes on the proxy's own requests.
 _M.call, _M.end_call = calls.server({
     ngx = ngx, get = get, state = view, upstreams = upstreams, peers = own_peers,

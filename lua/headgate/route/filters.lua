@@ -7,7 +7,8 @@ local filter_list = require "headgate.route.filter_list"
 local _M = {}
 
 local HOOKS = {
-    "first", "limit", "access", "choose", "send", "error", "received", "header", "log", "refuses",
+    "first", "limit", "access", "choose", "send", "error", "received", "header", "body", "log",
+    "refuses",
 }
 
 --- Make the hooks of all filters.
@@ -92,7 +93,7 @@ end
 --- @tparam table o kinds: of load(); place: see handover.lua; state; report; exit: ngx.exit;
 --   metatable: of pdk/request.lua
 -- @treturn table begin(r) and run_early(r), for the router; and the phases run(), error(status),
---   header() and log()
+--   header(), body() and log()
 function _M.new(o)
     local place, request_mt = o.place, o.metatable
     -- Not ngx.ctx, which ngx.exec and error_page clear.
@@ -205,6 +206,13 @@ function _M.new(o)
         if hook then
             hook(r)
         end
+    end
+
+    --- @treturn boolean|nil true if a filter has failed, and the response must be cut off
+    function self.body()
+        local r = requests[place()]
+        local hook = r and r.route.plan.body
+        return hook and hook(r)
     end
 
     function self.log()

@@ -322,6 +322,7 @@ func impliedBy() map[string]string {
 	return map[string]string{
 		`.*\.Profile\.BodyClass`:   "proxy-body-size",
 		`.*\.Profile\.Calls`:       "the backend of a filter",
+		`.*\.Profile\.BodyFilter`:  "the filter of package plugins",
 		`.*\.Profile\.Supervised`:  "the filter of package delivery",
 		`.*\.To\.Profile`:          "the backend of a filter",
 		`.*\.Edits\.List.*`:        "the summary and the ID of the edits",
