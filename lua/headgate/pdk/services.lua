@@ -1,6 +1,7 @@
 --- The object pdk, which new() of each filter gets. docs/internals/pdk.md describes it.
 local client = require "headgate.upstream.client"
 local covers = require("headgate.telemetry.tracing").covers
+local filter_counters = require "headgate.telemetry.filter_counters"
 local hmac = require "headgate.ffi.hmac"
 local in_flight = require "headgate.pdk.in_flight"
 local random = require "headgate.ffi.random"
@@ -32,6 +33,10 @@ function _M.new(o)
             dict = ngx.shared.headgate_limits, counters = o.counters, place = o.handover.place,
             now = o.now, name = name,
         })
+    end
+
+    function pdk.counter(name, ...)
+        return filter_counters.new(ngx.shared.headgate_metrics, name, ...)
     end
 
     function pdk.traces(route)

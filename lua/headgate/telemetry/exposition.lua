@@ -5,25 +5,22 @@ local buffer = require "string.buffer"
 local ffi = require "ffi"
 
 local families = require "headgate.telemetry.families"
+local filter_counters = require "headgate.telemetry.filter_counters"
 local metrics = require "headgate.telemetry.metrics"
 
-local floor, gsub, match, min = math.floor, string.gsub, string.match, math.min
+local escape = filter_counters.escape
+local floor, match, min = math.floor, string.match, math.min
 local ipairs, tostring = ipairs, tostring
 
 local _M = {}
 
 -- One piece of output covers this many routes, upstreams or IDs: about 500 lines at most.
 local A_PIECE = 32
-local ESCAPES = { ["\\"] = "\\\\", ['"'] = '\\"', ["\n"] = "\\n" }
 local BUCKETS, SERIES = metrics.BUCKETS, ffi.typeof("headgate_series")
 -- What follows the labels of a bucket.
 local BOUND = {}
 for i = 1, BUCKETS do
     BOUND[i] = tostring(metrics.BOUNDS[i] or "+Inf") .. '"} '
-end
-
-local function escape(value)
-    return (gsub(value, '[\\"\n]', ESCAPES))
 end
 
 --- The labels of a route or upstream as they stand between braces.
@@ -191,11 +188,17 @@ local WRITERS = {
     metrics_dropped_total = { single("dropped") },
 }
 
---- Write one family. One without a series is not reported at all.
+local function write_line(buf, _, line)
+    buf:put(line)
+end
+
+--- Write one family. One without a series is not reported at all. One without a writer is a counter
+-- of a filter.
 local function write_family(o, f, print)
-    local name = f[1]
-    local from, write = unpack(WRITERS[match(name, "^headgate_proxy_(.*)$")])
-    local items, buf = o[from], o.buf
+    local name, buf = f[1], o.buf
+    local writer = WRITERS[match(name, "^headgate_proxy_(.*)$")]
+    local items = writer and o[writer[1]] or filter_counters.lines(o.dict, name)
+    local write = writer and writer[2] or write_line
     local headed = false
     for first = 1, #items, A_PIECE do
         for i = first, min(first + A_PIECE - 1, #items) do
