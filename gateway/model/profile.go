@@ -48,6 +48,8 @@ type Profile struct {
 	AutoHTTP bool
 	Firewall Firewall
 	Tuning   Tuning
+	// NoBrotli turns off what the configuration has turned on for all routes. gzip is part of Tuning.
+	NoBrotli bool `json:",omitzero"`
 	// Calls marks the profile of a Callee. It serves no clients.
 	Calls bool `json:",omitzero"`
 	// Supervised leaves retries and TLS to the filter of package delivery. Without that filter, every handshake fails.

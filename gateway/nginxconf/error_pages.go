@@ -11,6 +11,9 @@ const badGateway, gatewayTimeout = 502, 504
 // errorStatuses are those that lead from a profile to an error page. A 502 may stand for a time-out (see refusedRetry).
 func (p profile) errorStatuses() []int {
 	statuses := p.ErrorPages.List()
+	if p.Supervised { // these two lead to a retry, and Lua sends their page after the last one
+		return slices.DeleteFunc(statuses, func(s int) bool { return s == badGateway || s == gatewayTimeout })
+	}
 	if slices.Contains(statuses, gatewayTimeout) && !slices.Contains(statuses, badGateway) {
 		statuses = append(statuses, badGateway)
 	}
@@ -23,14 +26,22 @@ func errorLocation(status int) value { return join{literal("@headgate_error_"), 
 func errorPages(w *writer, p profile) {
 	statuses := p.errorStatuses()
 	for _, status := range statuses {
-		w.directive("error_page", number(status), literal("="), errorLocation(status))
+		errorPage(w, status)
 	}
+	// With interception, this would also replace a 502 that a peer sent.
+	if !p.InterceptErrors && !slices.Contains(statuses, badGateway) {
+		w.lines("error_page 502 = @headgate_refused_steps;")
+	}
+	interceptErrors(w, p)
+}
+
+func errorPage(w *writer, status int) {
+	w.directive("error_page", number(status), literal("="), errorLocation(status))
+}
+
+func interceptErrors(w *writer, p profile) {
 	switch {
 	case !p.InterceptErrors:
-		// Only here: with interception, this would also replace a 502 that a peer sent.
-		if !slices.Contains(statuses, badGateway) {
-			w.lines("error_page 502 = @headgate_refused_steps;")
-		}
 	case p.Protocol == model.ProtocolFastCGI:
 		w.lines("fastcgi_intercept_errors on;")
 	case p.Protocol != model.ProtocolGRPC && p.Protocol != model.ProtocolGRPCS:

@@ -47,9 +47,13 @@ func (c conf) securedPools(w *writer) {
 
 func (p profile) retryLocation() literal { return literal("@" + p.Name() + "_again") }
 
-// failedTries writes where the failed tries of a supervised profile go.
+// failedTries writes where the failed tries of a supervised profile go, and its other errors.
 func failedTries(w *writer, p profile) {
 	w.lines("recursive_error_pages on;", "error_page 502 504 = "+p.retryLocation()+";")
+	for _, status := range p.errorStatuses() {
+		errorPage(w, status)
+	}
+	interceptErrors(w, p)
 }
 
 // retries writes the retry location of a supervised profile. It runs no filters, and keeps the variables that they have set.
@@ -63,6 +67,7 @@ func (c conf) retries(w *writer, p profile) {
 		bodyFilter(w, p)
 		failedTries(w, p)
 		c.inspect(w, p)
+		c.compression(w, p)
 		c.directives(w, p)
 	}, "location", p.retryLocation())
 }

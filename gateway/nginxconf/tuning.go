@@ -23,6 +23,18 @@ func (c conf) tuning(w *writer, p profile) {
 	}
 	writeNumber(w, "client_body_timeout", t.BodySeconds)
 	writeNumber(w, "send_timeout", t.SendSeconds)
+	c.compression(w, p)
+	for ids := range strings.FieldsSeq(t.SkippedRules) {
+		var first, last number
+		if _, err := fmt.Sscanf(ids, "%d-%d", &first, &last); err == nil && first <= last && p.inspects() {
+			w.directive("modsecurity_rules", join{literal("'SecRuleRemoveById "), first, literal("-"), last, literal("'")})
+		}
+	}
+}
+
+// compression writes where a location differs from globalCompression.
+func (c conf) compression(w *writer, p profile) {
+	t := p.Tuning
 	writeToggle(w, "gzip", t.Gzip)
 	writeToggle(w, "gzip_vary", t.GzipVary)
 	writeNumber(w, "gzip_comp_level", t.GzipLevel)
@@ -33,11 +45,8 @@ func (c conf) tuning(w *writer, p profile) {
 	}
 	writeWords(w, "gzip_types", types)
 	writeWords(w, "gzip_proxied", t.GzipProxied.Of(model.GzipProxiedWords()))
-	for ids := range strings.FieldsSeq(t.SkippedRules) {
-		var first, last number
-		if _, err := fmt.Sscanf(ids, "%d-%d", &first, &last); err == nil && first <= last && p.inspects() {
-			w.directive("modsecurity_rules", join{literal("'SecRuleRemoveById "), first, literal("-"), last, literal("'")})
-		}
+	if p.NoBrotli && c.brotli {
+		w.lines("brotli off;")
 	}
 }
 

@@ -218,7 +218,7 @@ func directiveNames() map[string][]string {
 	profile = append(profile, "modsecurity", "modsecurity_rules", "error_log") // constants, and a path of the layout
 	// What snippets tune: numbers, flags and variables.
 	profile = append(profile, "set", "sub_filter", "sub_filter_types", "sub_filter_once", "sub_filter_last_modified", "client_body_timeout", "send_timeout",
-		"gzip", "gzip_vary", "gzip_comp_level", "gzip_min_length", "gzip_types", "gzip_proxied")
+		"gzip", "gzip_vary", "gzip_comp_level", "gzip_min_length", "gzip_types", "gzip_proxied", "brotli")
 	// Steps and error pages; the only values are statuses.
 	profile = append(profile, "rewrite_by_lua_block", "header_filter_by_lua_block", "body_filter_by_lua_block", "log_by_lua_block", "lua_check_client_abort", "lua_transform_underscores_in_response_headers",
 		"error_page", "recursive_error_pages", "proxy_intercept_errors", "fastcgi_intercept_errors", "proxy_pass_request_body")

@@ -107,6 +107,7 @@ func (p profiles) words(of model.Profile) filter.Settings {
 	settings := filter.Settings{
 		{Name: "backend-protocol", Value: protocol},
 		{Name: "errors of the backend are replaced", Value: strconv.FormatBool(of.InterceptErrors)},
+		{Name: "compress", Value: compression(of)},
 		{Name: "enable-modsecurity", Value: strconv.FormatBool(of.Firewall.Enabled)},
 		{Name: "enable-owasp-core-rules", Value: strconv.FormatBool(of.Firewall.CoreRules)},
 		{Name: "modsecurity.block", Value: strconv.FormatBool(of.Firewall.Block)},
@@ -122,6 +123,16 @@ func (p profiles) words(of model.Profile) filter.Settings {
 		{Name: "proxy-max-temp-file-size", Value: fmt.Sprintf("%dm", max(0, cmp.Or(of.MaxTempFile, 1024)))},
 	}
 	return append(append(settings, p.identity(of.Identity)...), p.parameters(of.FastCGI)...)
+}
+
+func compression(of model.Profile) string {
+	switch {
+	case of.NoBrotli:
+		return "false"
+	case of.Tuning.Gzip == model.ToggleOn:
+		return "true"
+	}
+	return ""
 }
 
 func (p profiles) identity(id model.IdentityID) filter.Settings {
