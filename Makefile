@@ -28,7 +28,7 @@ RANDOM_PACKAGES = $$(git grep -lE '"(headgate/test/seed|pgregory.net/rapid)"' --
 FAST_PACKAGES = $$(go list ./... | grep -vE '^headgate/test/' ) ./test/arch/...
 
 .PHONY: help run build package test test-boot test-kernel test-matrix test-conformance test-random-long test-chaos-long test-protection-long check lint go-lint unit arch lua-lint lua-test shell-lint generate \
-	generate-check vulncheck tidy-check testcluster testflannel testcollector deps clean fuzz bench-cpu bench-propagation bench-gateway \
+	generate-check vulncheck tidy-check testcluster testflannel testcollector testprovider deps clean fuzz bench-cpu bench-propagation bench-gateway \
 	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-idle bench-reach bench-l4 bench-soak bench-websockets bench-regex bench-webhook
 
 help: ## print this list
@@ -92,7 +92,7 @@ lint: lua-lint shell-lint web-lint go-lint ## run golangci-lint, luacheck, shell
 go-lint:
 	export $(PLAIN); lint="$$($(TOOL) -n golangci-lint) run --allow-parallel-runners"; status=0; \
 	$$lint ./... || status=1; \
-	for module in testflannel testcollector testconformance; do (cd test/$$module && $$lint --disable forbidigo ./...) || status=1; done; \
+	for module in testflannel testcollector testprovider testconformance; do (cd test/$$module && $$lint --disable forbidigo ./...) || status=1; done; \
 	exit $$status
 
 lua-lint:
@@ -137,6 +137,7 @@ tidy-check: ## fail when a go.mod or go.sum is not tidy
 	cd tools && go mod tidy -diff
 	cd test/testflannel && go mod tidy -diff
 	cd test/testcollector && go mod tidy -diff
+	cd test/testprovider && go mod tidy -diff
 	cd test/testconformance && go mod tidy -diff
 
 vulncheck: ## look for known vulnerabilities that our code calls
@@ -151,6 +152,9 @@ testflannel: ## build bin/testflannel, the real flannel of test/cni
 
 testcollector: ## build bin/testcollector, the real OTLP receiver of the tests
 	@test/testcollector/build.sh
+
+testprovider: ## build bin/testprovider, the real OpenID provider of the tests
+	@test/testprovider/build.sh
 
 bench-cpu: ## measure CPU time and latency a request beside static nginx and HAProxy (root; QUICK=1: short; FEATURES=1: cost of annotations)
 	@scripts/install-deps.sh test

@@ -58,7 +58,7 @@ two_at_a_time() (
   wait
 )
 
-stage build make build testcluster testflannel testcollector || exit
+stage build make build testcluster testflannel testcollector testprovider || exit
 stage 'generated files' make generate-check # alone: it rewrites files that the other stages read
 stage 'build with the race detector' go list -race -export -f '{{""}}' "${units[@]}" ./test/cluster/harness || exit
 

@@ -1,0 +1,65 @@
+// Command testprovider runs the OpenID provider of zitadel/oidc over TLS. It prints its issuer and its certificate as a line of JSON,
+// and ends with its standard input.
+//
+//	testprovider 127.0.0.1:PORT REDIRECT-URI...
+//
+// The client is "edge", and its secret is clientSecret. The users are "staff", "guest" and "busy", each with the password "secret".
+// A POST of some fields of settings to /control changes them, and returns the counts.
+package main
+
+import (
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+
+	"github.com/zitadel/oidc/v3/example/server/exampleop"
+)
+
+func main() {
+	if err := run(); err != nil {
+		fmt.Fprintln(os.Stderr, "testprovider:", err)
+		os.Exit(1)
+	}
+}
+
+func run() error {
+	if len(os.Args) < 3 {
+		return errors.New("usage: testprovider 127.0.0.1:PORT REDIRECT-URI [REDIRECT-URI]")
+	}
+	listener, err := net.Listen("tcp", os.Args[1]) //nolint:noctx // it ends with the process
+	if err != nil {
+		return err
+	}
+	issuer := "https://" + listener.Addr().String()
+	s, err := newStore(os.Args[2:])
+	if err != nil {
+		return err
+	}
+	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	provider := exampleop.SetupServer(issuer, s, logger, false)
+
+	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.URL.Path == "/control":
+			s.control(w, r)
+		case s.current().Down:
+			panic(http.ErrAbortHandler) // closes the connection
+		default:
+			provider.ServeHTTP(w, r)
+		}
+	})}}
+	server.StartTLS()
+	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
+	if err := json.NewEncoder(os.Stdout).Encode(map[string]string{"issuer": issuer, "ca": string(ca)}); err != nil {
+		return err
+	}
+	_, err = io.Copy(io.Discard, os.Stdin)
+	return err
+}

@@ -1,0 +1,186 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/rsa"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync"
+	"time"
+
+	jose "github.com/go-jose/go-jose/v4"
+	"github.com/zitadel/oidc/v3/example/server/storage"
+	"github.com/zitadel/oidc/v3/pkg/oidc"
+	"github.com/zitadel/oidc/v3/pkg/op"
+)
+
+const (
+	clientID = "edge"
+	// clientSecret has characters that a client must encode (RFC 6749 section 2.3.1).
+	clientSecret = "a secret+of the:client/with 40% of length"
+)
+
+// settings are what a test changes.
+type settings struct {
+	Down bool `json:"down"`
+	// Seconds is how long access tokens last.
+	Seconds int `json:"seconds"`
+	// Key numbers the only signing key.
+	Key int `json:"key"`
+	// Disabled is a user whose refresh tokens are refused.
+	Disabled string `json:"disabled"`
+}
+
+type counts struct {
+	Logins    int `json:"logins"`
+	Refreshes int `json:"refreshes"`
+	// Reuses are refresh tokens that were sent again. Each ends all logins of its user, as providers do that rotate tokens.
+	Reuses      int `json:"reuses"`
+	Revocations int `json:"revocations"`
+	Logouts     int `json:"logouts"`
+}
+
+// store is the storage of zitadel's example, with groups, keys that rotate, and detection of reused refresh tokens.
+type store struct {
+	*storage.Storage
+
+	mu       sync.Mutex // guards the fields below
+	settings settings
+	counts   counts
+	key      key
+	used     map[string]string // the user of each refresh token that was used
+}
+
+func newStore(redirectURIs []string) (*store, error) {
+	clients := map[string]*storage.Client{clientID: storage.WebClient(clientID, clientSecret, redirectURIs...)}
+	s := &store{Storage: storage.NewStorageWithClients(users{}, clients), settings: settings{Seconds: 3600}, used: map[string]string{}}
+	return s, s.rotate()
+}
+
+func (s *store) rotate() (err error) {
+	if id := fmt.Sprint("key-", s.settings.Key); id != s.key.id {
+		s.key.id = id
+		s.key.private, err = rsa.GenerateKey(rand.Reader, 2048)
+	}
+	return err
+}
+
+func (s *store) control(w http.ResponseWriter, r *http.Request) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	decoder := json.NewDecoder(r.Body)
+	decoder.DisallowUnknownFields()
+	if err := errors.Join(decoder.Decode(&s.settings), s.rotate()); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	_ = json.NewEncoder(w).Encode(s.counts) // the test notices a broken answer
+}
+
+func (s *store) current() settings {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.settings
+}
+
+func (s *store) count(n *int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	*n++
+}
+
+func (s *store) CreateAccessAndRefreshTokens(ctx context.Context, request op.TokenRequest, previous string) (access, refresh string, ends time.Time, err error) {
+	access, refresh, _, err = s.Storage.CreateAccessAndRefreshTokens(ctx, request, previous)
+	if previous == "" {
+		s.count(&s.counts.Logins)
+	} else {
+		s.count(&s.counts.Refreshes)
+	}
+	// expires_in is rounded down.
+	return access, refresh, time.Now().Add(time.Duration(s.current().Seconds)*time.Second + 900*time.Millisecond), err
+}
+
+func (s *store) TokenRequestByRefreshToken(ctx context.Context, token string) (op.RefreshTokenRequest, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if user, reused := s.used[token]; reused {
+		s.counts.Reuses++
+		return nil, errors.Join(errors.New("the refresh token was used before"), s.Storage.TerminateSession(ctx, user, clientID))
+	}
+	request, err := s.Storage.TokenRequestByRefreshToken(ctx, token)
+	if err != nil {
+		return nil, err
+	}
+	if request.GetSubject() == s.settings.Disabled {
+		return nil, errors.New("the user is disabled")
+	}
+	s.used[token] = request.GetSubject()
+	return request, nil
+}
+
+func (s *store) RevokeToken(ctx context.Context, token, user, client string) *oidc.Error {
+	s.count(&s.counts.Revocations)
+	return s.Storage.RevokeToken(ctx, token, user, client)
+}
+
+func (s *store) TerminateSession(ctx context.Context, user, client string) error {
+	if user != "" { // the client has sent id_token_hint
+		s.count(&s.counts.Logouts)
+	}
+	return s.Storage.TerminateSession(ctx, user, client)
+}
+
+// SetUserinfoFromToken adds the groups. Like the e-mail address, they are not in the ID token.
+func (s *store) SetUserinfoFromToken(ctx context.Context, info *oidc.UserInfo, token, user, origin string) error {
+	groups := []string{user}
+	for i := 0; user == "busy" && i < 400; i++ {
+		groups = append(groups, fmt.Sprintf("one-of-very-many-groups-%d", i))
+	}
+	if user == "busy" {
+		groups = append(groups, "staff")
+	}
+	info.AppendClaims("groups", groups)
+	return s.Storage.SetUserinfoFromToken(ctx, info, token, user, origin)
+}
+
+func (s *store) signingKey() key {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.key
+}
+
+func (s *store) SigningKey(context.Context) (op.SigningKey, error) { return s.signingKey(), nil }
+
+func (s *store) KeySet(context.Context) ([]op.Key, error) {
+	return []op.Key{publicKey{s.signingKey()}}, nil
+}
+
+type key struct {
+	id      string
+	private *rsa.PrivateKey
+}
+
+func (k key) ID() string                                { return k.id }
+func (k key) Key() any                                  { return k.private }
+func (key) SignatureAlgorithm() jose.SignatureAlgorithm { return jose.RS256 }
+
+type publicKey struct{ key }
+
+func (k publicKey) Key() any                         { return &k.private.PublicKey }
+func (publicKey) Algorithm() jose.SignatureAlgorithm { return jose.RS256 }
+func (publicKey) Use() string                        { return "sig" }
+
+type users struct{}
+
+func (users) ExampleClientID() string                       { return storage.ServiceUserID }
+func (u users) GetUserByUsername(name string) *storage.User { return u.GetUserByID(name) }
+
+func (users) GetUserByID(name string) *storage.User {
+	if name != "staff" && name != "guest" && name != "busy" {
+		return nil
+	}
+	return &storage.User{ID: name, Username: name, Password: "secret", Email: name + "@example.test", EmailVerified: true}
+}
