@@ -60,6 +60,7 @@ var libraries = map[string]string{
 	"github.com/hashicorp/memberlist":  "sync/gossip",
 	"github.com/mdlayher":              "sync/backend vip",
 	"github.com/miekg/dns":             "sync/answers/check sync/backend/externalname",
+	"github.com/oschwald":              "sync/source/geoip",
 	"github.com/prometheus":            "sync/run/vipd sync/answers/services sync/answers/webhook sync/api/admin sync/api/nginxmetrics sync/api/vipmetrics",
 	"github.com/rogpeppe/go-internal":  "gateway/compose/composetest",
 	"github.com/spf13/cobra":           "cmd",
