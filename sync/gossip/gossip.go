@@ -145,6 +145,9 @@ type Member struct {
 	Meta []byte `json:"meta,omitempty"`
 }
 
+// KnowsPolicies is a word in the Meta of the hosts whose release enforces EdgePolicies.
+const KnowsPolicies = "policies"
+
 // Gossip is the membership. All methods may be called from any goroutine.
 type Gossip struct {
 	cfg        Config

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -97,6 +98,10 @@ func (r *run) members(ctx context.Context, s gossip.Status) {
 	for _, m := range s.Members {
 		if m.Name != s.Host {
 			r.ok("%s (%s) is a member, with our key", m.Name, m.Address)
+		}
+		if len(m.Meta) > 0 && !slices.Contains(strings.Fields(string(m.Meta)), gossip.KnowsPolicies) {
+			r.warn("upgrade headgate on "+m.Name+", and restart headgate and headgate-vip there, before any object names a policy",
+				"%s runs a release that is too old for EdgePolicies: it serves an Ingress with headgate.io/policies without their checks", m.Name)
 		}
 	}
 	if len(s.Members) <= 1 && len(s.Conditions) == 0 {

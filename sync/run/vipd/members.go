@@ -45,7 +45,8 @@ type member struct {
 // forgetAfter is how long a host that gossip lost and that the detectors do not hear is remembered.
 const forgetAfter = 10 * time.Minute
 
-// portMeta begins the metadata, which has the detector's port and the addresses for connection draining: "vip=7947 192.0.2.1 fe80::1".
+// portMeta begins the metadata, which has the detector's port and the addresses for connection draining:
+// "vip=7947 policies 192.0.2.1 fe80::1". Hosts skip the words that they do not know.
 const portMeta = "vip="
 
 // metaEvery is how often the own addresses are looked at.
@@ -53,7 +54,7 @@ const metaEvery = 10 * time.Second
 
 // notifyOf publishes this host's metadata if it has changed.
 func (m *members) notifyOf() {
-	text := portMeta + strconv.Itoa(int(m.port))
+	text := portMeta + strconv.Itoa(int(m.port)) + " " + gossip.KnowsPolicies
 	for _, a := range m.own() {
 		if longer := text + " " + a.String(); len(longer) <= gossip.MaxMeta {
 			text = longer
