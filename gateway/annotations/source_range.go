@@ -86,7 +86,7 @@ func ParseNetworks(value string) ([]netip.Prefix, error) {
 	}
 	var all []netip.Prefix
 	for text := range strings.SplitSeq(value, ",") {
-		p, err := parseNetwork(strings.TrimSpace(text))
+		p, err := ParseNetwork(strings.TrimSpace(text))
 		if err != nil {
 			return nil, err
 		}
@@ -95,8 +95,8 @@ func ParseNetworks(value string) ([]netip.Prefix, error) {
 	return all, nil
 }
 
-// parseNetwork reads a network, whatever stands behind its length, or an address.
-func parseNetwork(text string) (netip.Prefix, error) {
+// ParseNetwork reads a network, whatever stands behind its length, or an address.
+func ParseNetwork(text string) (netip.Prefix, error) {
 	if text == "" {
 		return netip.Prefix{}, errors.New("there is an empty entry; remove the comma that has nothing before or behind it")
 	}

@@ -66,6 +66,8 @@ type Options struct {
 	// Defaults hold where neither object nor Service says anything.
 	Defaults Defaults
 	Firewall filter.FirewallOptions
+	// NoCountries is that of filter.Options.
+	NoCountries string `json:",omitempty"`
 	// Dashboard says how the daemon's own dashboard is published.
 	Dashboard Dashboard
 	// Reach is the mode of Services without an annotation. Reconnect is that of upstreams whose ways are probed (model.Upstream).

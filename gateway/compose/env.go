@@ -26,7 +26,7 @@ func (h *hostBuild) env(c *candidate, r *model.Route) *filter.Env {
 	w, o := &filterWorld{hostBuild: h, c: c}, &h.options
 	w.env = filter.Env{
 		World: w, Claim: c.version.Claim, Path: c.path, Route: r, OnStandby: c.onStandby, Memo: h.memo,
-		Options: filter.Options{AllowedResponseHeaders: o.AllowedResponseHeaders, ErrorBackend: o.ErrorBackend, Firewall: o.Firewall},
+		Options: filter.Options{AllowedResponseHeaders: o.AllowedResponseHeaders, ErrorBackend: o.ErrorBackend, Firewall: o.Firewall, NoCountries: o.NoCountries},
 	}
 	return &w.env
 }

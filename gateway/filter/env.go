@@ -30,6 +30,8 @@ type Options struct {
 	// ErrorBackend is the Service for the error pages of objects that name none; the zero value means the gateway's own pages.
 	ErrorBackend snapshot.Key
 	Firewall     FirewallOptions
+	// NoCountries says why the country of a client cannot be found; "" if it can.
+	NoCountries string
 }
 
 // FirewallOptions say what this host has of ModSecurity, and how it is used.

@@ -71,6 +71,8 @@ const (
 	CanaryUnmatched Reason = "CanaryUnmatched"
 	// PackageMissing: an object asks for a feature whose package is not installed on this host.
 	PackageMissing Reason = "PackageMissing"
+	// GeoIPUnavailable: an EdgePolicy names countries, and this host has no GeoIP database.
+	GeoIPUnavailable Reason = "GeoIPUnavailable"
 	// BackendNotFound: a backend's service does not exist.
 	BackendNotFound Reason = "BackendNotFound"
 	// PortNotFound: a backend's service has no such TCP port.

@@ -25,6 +25,7 @@ return function(o)
     end
     config.reserved = o.reserved and { host = o.reserved[1], namespace = o.reserved[2] }
     config.calls_socket = o.retry_socket and o.retry_socket:gsub("[^/]+$", "calls.sock")
+    config.countries = o.state_log and o.state_log:gsub("[^/]+$", "countries")
     for _, set in ipairs({ "profiles", "streaming", "own_headers" }) do
         config[set] = {}
         for _, name in ipairs(o[set] or {}) do

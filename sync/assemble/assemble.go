@@ -12,6 +12,7 @@ import (
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
+	"headgate/gateway/filter"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
@@ -33,6 +34,7 @@ type Paths struct {
 	Guard       string // how much was served
 	LastGood    string // versions that are served in place of a newer, broken one
 	Gateways    string // folder of the objects of Gateway API as they were read last
+	Countries   string // the table made of geoipDatabase; the proxy looks for it beside StateLog
 	WebhookKeys string // copy of the Secret of the admission webhook
 
 	Conf          string // nginx.conf
@@ -60,6 +62,7 @@ func PathsOf(c config.Config) Paths {
 		Streams:     filepath.Join(c.StateDir, "streams.json"),
 		Guard:       filepath.Join(c.StateDir, "lossguard.json"),
 		WebhookKeys: filepath.Join(c.StateDir, "webhook.json"),
+		Countries:   filepath.Join(c.StateDir, "countries"),
 		Bodies:      filepath.Join(c.StateDir, "bodies"),
 		Conf:        run("nginx.conf"), PID: run("nginx.pid"), Temp: run("temp"),
 		ProxyDir: run("proxy"), ControlSocket: run("proxy", "control.sock"), ErrorQueue: run("proxy", "errors.queue"),
@@ -263,6 +266,7 @@ func Build(c config.Config) compose.Options {
 		RedirectStatus:         c.HTTP.RedirectCode,
 		SharedConfigMaps:       objectKeys(c.SharedConfigMaps...),
 		ErrorBackend:           objectKeys(c.ErrorBackend)[0],
+		NoCountries:            filter.Either(c.GeoIPDatabase == "", "the edge host has no GeoIP database; have the administrator set geoipDatabase", ""),
 	})
 }
 

@@ -50,6 +50,7 @@ type Config struct {
 	GuardLoosePaths        bool           `mapstructure:"guardLoosePaths"`
 	HSTS                   HSTS           `mapstructure:"hsts"`
 	ModSecurity            ModSecurity    `mapstructure:"modsecurity"`
+	GeoIPDatabase          string         `mapstructure:"geoipDatabase"`
 	DefaultCertificate     string         `mapstructure:"defaultCertificate"`
 	MaxBodySize            Size           `mapstructure:"maxBodySize"`
 	HTTPRouteMaxBodySize   Size           `mapstructure:"httpRouteMaxBodySize"`

@@ -77,6 +77,7 @@ func generalKeys() []Key {
 		{"hsts.preload", "true or false", "Add preload to the header.", "", ByReload},
 		{"modsecurity.block", "true or false", "Refuse the requests that ModSecurity finds on paths with enable-modsecurity, instead of only logging them.", "", ByReload},
 		{"modsecurity.required", "true or false", "Answer 503 on paths with enable-modsecurity if the module or its rules are not installed, instead of serving them uninspected.", "", ByReload},
+		{"geoipDatabase", "absolute path", "Database of countries in the MMDB format, for the countries in an EdgePolicy. A replaced file is picked up. Empty: a policy that names a country closes its routes.", "/var/lib/GeoIP/GeoLite2-Country.mmdb", ByRestart},
 		{"defaultCertificate", "namespace/name", "TLS Secret for names that have no certificate of their own; empty: a self-signed one, generated once and kept in stateDir.", "headgate-system/default-tls", ByRestart},
 		{"maxBodySize", "0–1024GiB", "Largest request body (413 above it); 0 means no limit. An annotation can change it for an Ingress.", "", ByReload},
 		{"httpRouteMaxBodySize", "0–1024GiB", "Largest request body for HTTPRoutes, to which maxBodySize does not apply; 0 means no limit.", "", ByReload},

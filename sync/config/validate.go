@@ -295,6 +295,9 @@ func (v *checker) accessLog(a *AccessLog) {
 
 func (v *checker) directories(c *Config) {
 	v.match("pluginDir", c.PluginDir, safePath, "an absolute path of letters, digits and ._+-: write one such as /etc/headgate/plugins")
+	if c.GeoIPDatabase != "" {
+		v.match("geoipDatabase", c.GeoIPDatabase, safePath, "an absolute path of letters, digits and ._+-: write one such as /var/lib/GeoIP/GeoLite2-Country.mmdb")
+	}
 	for _, d := range []struct{ key, path string }{{"stateDir", c.StateDir}, {"runtimeDir", c.RuntimeDir}} {
 		v.match(d.key, d.path, safePath, "an absolute path of letters, digits and ._+-: write one such as /var/lib/headgate")
 	}

@@ -13,12 +13,14 @@ import (
 	"headgate/gateway/filter/basicauth"
 	"headgate/gateway/filter/canary"
 	"headgate/gateway/filter/clientcertificate"
+	"headgate/gateway/filter/clients"
 	"headgate/gateway/filter/cors"
 	"headgate/gateway/filter/delivery"
 	"headgate/gateway/filter/errorpages"
 	"headgate/gateway/filter/forwardauth"
 	"headgate/gateway/filter/headers"
 	"headgate/gateway/filter/inspection"
+	"headgate/gateway/filter/maintenance"
 	"headgate/gateway/filter/mirror"
 	"headgate/gateway/filter/newtrace"
 	"headgate/gateway/filter/ratelimit"
@@ -46,8 +48,10 @@ var kinds = sync.OnceValue(func() []filter.Kind { //nolint:gochecknoglobals // n
 		ratelimit.Kind(),
 
 		// The clients that a policy admits.
+		clients.Kind(),
 
 		// Maintenance.
+		maintenance.Kind(),
 
 		// Authentication by annotations and by Gateway API.
 		basicauth.Kind(),

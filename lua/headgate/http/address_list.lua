@@ -37,14 +37,21 @@ local function within(bounds, address)
     return low % 2 == 1
 end
 
+--- Write an address of IPv4 in its own four bytes.
+local function unmapped(address)
+    if #address == IPV6_BYTES and sub(address, 1, #MAPPED) == MAPPED then
+        return (sub(address, #MAPPED + 1))
+    end
+    return address
+end
+_M.unmapped = unmapped
+
 --- @tparam table list of build()
 -- @tparam string|nil address $binary_remote_addr
 -- @treturn boolean
 function _M.admits(list, address)
-    local length = address and #address
-    if length == IPV6_BYTES and sub(address, 1, #MAPPED) == MAPPED then
-        address, length = sub(address, #MAPPED + 1), IPV4_BYTES
-    end
+    address = unmapped(address or "")
+    local length = #address
     if length == IPV4_BYTES then
         local a, b, c, d = byte(address, 1, IPV4_BYTES)
         return within(list.ipv4, ((a * 256 + b) * 256 + c) * 256 + d)

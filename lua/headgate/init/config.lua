@@ -22,6 +22,7 @@ local _M = {
     trusts = false, -- some proxy in front is trusted
     trusts_headers = false, -- and may send those headers
     body_space = nil, body_folder = nil, body_most = nil, -- see bodies.lua
+    countries = nil, -- the file of http/countries.lua
     error_queue = nil, -- see error_log.lua
     passthrough = nil, -- the socket of the stream process: see passthrough.lua
     calls_socket = nil, -- see calls.lua

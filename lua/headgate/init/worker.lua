@@ -26,6 +26,7 @@ local config = require "headgate.init.config"
 local connection = require "headgate.ffi.connection"
 local control = require "headgate.control.api"
 local cookie = require "headgate.upstream.affinity.cookie"
+local countries = require "headgate.http.countries"
 local errors = require "headgate.init.error_log"
 local explain = require "headgate.route.explain"
 local filter_request = require "headgate.pdk.request"
@@ -286,6 +287,7 @@ local for_pdk = {
     random = math.random, config = config, state = view, counters = own_counters, handover = handed,
     router = own_router, upstreams = upstreams, clients = client_lists, bodies = own_bodies,
     append = variables.append, header_list = headers.list,
+    country = countries.finder(config.countries, steady),
 }
 for_pdk.builtin = {
     tries = own_tries, sessions = sessions, backend_tls = backend_tls,

@@ -41,6 +41,19 @@ local function add_readers(request, o)
         return list and admits(list, self.get("binary_remote_addr"))
     end
 
+    function request:country()
+        return o.country(self.get("binary_remote_addr"))
+    end
+
+    function request:client_among(list)
+        local found = list.all or list.addresses ~= nil and self:client_in(list.addresses)
+        if found ~= false or not list.countries then
+            return found
+        end
+        local country = self:country()
+        return country and list.countries:find(country, 1, true) ~= nil
+    end
+
     function request:admitted()
         local name = self.route.clients
         if not name then
@@ -181,7 +194,7 @@ end
 
 --- Make the metatable of requests.
 -- @tparam table o ngx, get, body, re, response, config, state, router, upstreams, clients, bodies,
---   handover, append, header_list: see worker.lua
+--   handover, append, header_list, country: see worker.lua
 function _M.metatable(o)
     local request = { get = o.get, body_length = o.body, re = o.re, response = o.response }
     request.append, request.header_list = o.append, o.header_list

@@ -41,7 +41,7 @@ end
 --- @tparam table steps as they are pushed
 -- @tparam table|nil o var: variables of nginx; sent: headers of the request; header: those of the
 --   peer's response; objects: pushed settings and upstreams by name; answer: of pdk.call; builtin;
---   error: the status that the peer answers with; requests: how many are sent
+--   error: the status that the peer answers with; requests: how many are sent; country
 -- @treturn table what happened to the last request: status, body, header, sent, backend, calls
 return function(steps, o)
     o = o or {}
@@ -59,7 +59,7 @@ return function(steps, o)
         config = { streaming = {} }, upstreams = objects, clients = objects,
         state = { stamp = nothing, kind = function() return objects end },
         handover = fixture.handover(), counters = fixture.counters(),
-        builtin = o.builtin or {},
+        builtin = o.builtin or {}, country = function() return o.country end,
         append = function(out, name) out:put(o.var[name] or "") end,
         header_list = function()
             local sent = {}

@@ -29,6 +29,7 @@ import (
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/nginx/statelog"
 	"headgate/sync/reconcile"
+	"headgate/sync/source/geoip"
 	"headgate/sync/source/lastgood"
 	"headgate/sync/source/lossguard"
 	"headgate/sync/source/manifeststore"
@@ -84,6 +85,7 @@ type daemon struct {
 	source   source
 	guard    *lossguard.Guard
 	overlay  *manifeststore.Overlay
+	geoip    *geoip.Keeper
 	resolver *externalname.Resolver
 	checker  *health.Checker
 	ways     *podreach.Keeper
@@ -145,6 +147,7 @@ func (d *daemon) build(ctx context.Context) error {
 		return err
 	}
 	d.lastGood = lastgood.New(d.paths.LastGood, d.log.With("component", "lastgood"))
+	d.geoip = geoip.Open(geoip.Config{Database: d.config.GeoIPDatabase, Table: d.paths.Countries, Log: d.log.With("component", "geoip")})
 	d.openDashboard(ctx)
 	d.openWebhook()
 	d.buildLoop(binary)

@@ -32,6 +32,9 @@ func (d *daemon) compose(c config.Config) *inForce {
 	f.layout.Private = d.private
 	f.options.Dashboard.Address, _ = d.site.Listener.Address() // none while the port is in use
 	f.options.Firewall = assemble.Firewall(c, f.layout)
+	if fault := d.geoip.Fault(); fault != nil && !d.geoip.Ready() {
+		f.options.NoCountries = "geoipDatabase cannot be used: " + fault.Error()
+	}
 	for _, l := range assemble.Lacking(c, machine.Features) {
 		d.log.Warn("the proxy does not support what is configured", "key", l.Key, "feature", l.Feature, "served", l.Served, "needed", l.Needed)
 	}

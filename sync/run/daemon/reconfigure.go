@@ -50,16 +50,7 @@ func (d *daemon) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 		return admin.Reconfiguration{}, err
 	}
 	r := d.reconfiguration(next)
-	var before, f *inForce
-	err = d.loop.Reconfigure(ctx, func(c *reconcile.Config) {
-		old, ours := c.Builder.(*loopBuilder)
-		if !ours {
-			panic("the loop has a builder that nobody here gave it")
-		}
-		before = d.inForce.Load()
-		f = d.restore(before.compat.file.Reloaded(next), before.compat.Kept)
-		d.configure(c, f, old.renew(f.options))
-	})
+	before, f, err := d.recompose(ctx, func(file config.Config) config.Config { return file.Reloaded(next) })
 	switch {
 	case errors.Is(err, reconcile.ErrPending):
 		r.Pending = err.Error()
@@ -67,7 +58,6 @@ func (d *daemon) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 		d.log.Warn("the configuration is not reloaded", "err", err)
 		return admin.Reconfiguration{}, fmt.Errorf("%s: %w", strings.Join(r.Reload, ", "), err)
 	}
-	d.inForce.CompareAndSwap(before, f) // unless the loop has laid the ConfigMap under it
 	d.takeEffect(f)
 	d.keepAccepted()
 	if !before.config.SharesAddresses() {
@@ -76,6 +66,36 @@ func (d *daemon) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	r.Done = true
 	d.log.Info("configuration reloaded", "keys", r.Reload, "restart", r.Restart, "restartVip", r.RestartVIP)
 	return r, nil
+}
+
+// recompose translates the configuration again, with what is known of the host now, and gives it to the loop. d.reloading is held.
+// The error is that of Reconfigure.
+func (d *daemon) recompose(ctx context.Context, change func(file config.Config) config.Config) (before, f *inForce, err error) {
+	err = d.loop.Reconfigure(ctx, func(c *reconcile.Config) {
+		old, ours := c.Builder.(*loopBuilder)
+		if !ours {
+			panic("the loop has a builder that nobody here gave it")
+		}
+		before = d.inForce.Load()
+		f = d.restore(change(before.compat.file), before.compat.Kept)
+		d.configure(c, f, old.renew(f.options))
+	})
+	if err == nil || errors.Is(err, reconcile.ErrPending) {
+		d.inForce.CompareAndSwap(before, f) // unless the loop has laid the ConfigMap under it
+	}
+	return before, f, err
+}
+
+// followCountries opens the routes that have waited for the GeoIP database. The proxy notices later versions by itself.
+func (d *daemon) followCountries(ctx context.Context) error {
+	d.geoip.Run(ctx, func() {
+		d.reloading.Lock()
+		defer d.reloading.Unlock()
+		if _, _, err := d.recompose(ctx, func(file config.Config) config.Config { return file }); err != nil && ctx.Err() == nil {
+			d.log.Warn("policies with countries are still closed", "advice", "headgate reload", "err", err)
+		}
+	})
+	return nil
 }
 
 // takeEffect applies f to all components but the loop, which already has it.

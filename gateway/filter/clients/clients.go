@@ -1,0 +1,77 @@
+// Package clients admits requests by the address and the country of their client.
+package clients
+
+import (
+	"slices"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+)
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{
+		Zero: Filter{}, Access: filter.Restricts, Module: "clients.handler", Ignored: []string{"summary"},
+		Policy: filter.ReadsBlock("clients", read),
+	}
+}
+
+// Spec is the block clients.
+type Spec struct {
+	Allow []string `json:"allow" doc:"Addresses, networks and countries (ISO 3166-1, such as DE) that are admitted; without it, all are. Write Norway as \"NO\", in quotes."`
+	Deny  []string `json:"deny" doc:"Those that are refused, even if allow lists them. An address that the database does not know is in no country."`
+}
+
+// Doc describes the block.
+func (Spec) Doc() string {
+	return "Admits clients by address and country, and answers 403 to all others. " +
+		"The address is that of the connection, or the one that a trusted proxy names. Countries need geoipDatabase on the edge hosts."
+}
+
+// Filter has an entry for each policy. A client must pass all.
+type Filter struct {
+	List []Entry `json:"list"`
+}
+
+// Entry has at least one of its lists.
+type Entry struct {
+	filter.Origin
+	Allow *List `json:"allow,omitzero"`
+	Deny  *List `json:"deny,omitzero"`
+}
+
+func read(b *filter.Block, spec *Spec) {
+	if spec.Allow == nil && spec.Deny == nil {
+		b.Refuse("", "the block is empty; write allow or deny")
+	}
+	b.Add(Filter{List: []Entry{{Origin: b.Origin, Allow: ReadList(b, ".allow", spec.Allow), Deny: ReadList(b, ".deny", spec.Deny)}}})
+}
+
+func (Filter) Kind() string { return "clients" }
+
+func (f Filter) Resolve(env *filter.Env) (_ filter.Filter, err error) {
+	f.List = slices.Clone(f.List)
+	for i := range f.List {
+		e := &f.List[i]
+		if e.Allow, err = e.Allow.Resolve(env); err != nil {
+			return nil, err
+		}
+		if e.Deny, err = e.Deny.Resolve(env); err != nil {
+			return nil, err
+		}
+	}
+	return f, nil
+}
+
+func (f Filter) Behind(before []model.Filter) filter.Filter {
+	outer, _ := model.FilterOf[Filter](before)
+	return Filter{List: slices.Concat(outer.List, f.List)}
+}
+
+func (f Filter) Describe() (s filter.Settings) {
+	for _, e := range f.List {
+		s = e.Allow.Describe(s, "clients.allow of "+e.Policy)
+		s = e.Deny.Describe(s, "clients.deny of "+e.Policy)
+	}
+	return s
+}

@@ -1,0 +1,52 @@
+package clients
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/blocktest"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/test/filtertest"
+)
+
+func TestPushed(t *testing.T) {
+	var w blocktest.World
+	allowed := model.NewClients([]netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("2001:db8::1/128")}, nil)
+	filtertest.Pushes(t, w.Pushed(t, Kind(), `{allow: [DE, 192.0.2.0/24, "NO", DE, "2001:db8::1"], deny: [AT]}`), fmt.Sprintf(
+		`{"list":[{"policy":"shop/p","allow":{"addresses":"clients-%s","countries":"DE NO","summary":"192.0.2.0/24 2001:db8::1"},"deny":{"countries":"AT"}}]}`, allowed.ID))
+	// The lists of addresses have no name for everybody.
+	filtertest.Pushes(t, w.Pushed(t, Kind(), `{deny: [0.0.0.0/0, "::/0"]}`), `{"list":[{"policy":"shop/p","deny":{"all":true,"summary":"0.0.0.0/0 ::/0"}}]}`)
+}
+
+func TestMistakes(t *testing.T) {
+	for text, want := range map[string]string{
+		`{}`:                        "spec.clients: the block is empty",
+		`{allow: []}`:               "spec.clients.allow: the list is empty",
+		`{deny: [DE, UK]}`:          `spec.clients.deny[1]: "UK" is not an address, a network or a country; write GB`,
+		`{deny: [de]}`:              "write DE",
+		`{deny: [ZZ]}`:              "a code of ISO 3166-1",
+		`{deny: [NO]}`:              "in quotes",
+		`{deny: [10.0.0.0/33]}`:     "is not an address",
+		`{deny: [""]}`:              "is not an address",
+		`{allow: ["fe80::1%eth0"]}`: "is not an address",
+		`{allow: [` + strings.Repeat("DE,", 5001) + `]}`: "write at most 5000",
+	} {
+		blocktest.Refuses(t, Kind(), text, want)
+	}
+}
+
+func TestOnlyCountriesNeedTheDatabase(t *testing.T) {
+	for text, closes := range map[string]bool{`{deny: [DE]}`: true, `{allow: [DE, 10.0.0.1]}`: true, `{deny: [10.0.0.1]}`: false} {
+		var w blocktest.World
+		env := w.Env()
+		env.NoCountries = "there is no database"
+		_, err := blocktest.Read(t, Kind(), text).Filters[0].(filter.Resolver).Resolve(env)
+		if (err != nil) != closes || closes && w.Problems[0].Reason != problem.GeoIPUnavailable {
+			t.Errorf("%s: %v, with the problems %v", text, err, w.Problems)
+		}
+	}
+}

@@ -1,0 +1,107 @@
+package clients
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// List is a set of clients, for r:client_among. Other blocks of a policy use it, too.
+type List struct {
+	// All is set if the networks hold every address. Otherwise Addresses names them, or is "" if there are none.
+	All       bool   `json:"all,omitzero"`
+	Addresses string `json:"addresses,omitzero" show:"plain"`
+	// Countries has spaces between the codes.
+	Countries string `json:"countries,omitzero" show:"plain"`
+	// Summary has the first networks, for people.
+	Summary string `json:"summary,omitzero" show:"plain"`
+
+	Networks *model.Clients `json:"-"`
+	Setting  claim.Setting  `json:"-"`
+}
+
+// ReadList reads addresses, networks and countries. It returns nil for a field that is not written, and for one that it refuses.
+func ReadList(b *filter.Block, field string, entries []string) *List {
+	if entries == nil {
+		return nil
+	}
+	if len(entries) == 0 {
+		b.Refuse(field, "the list is empty; write addresses, networks or countries such as [192.0.2.0/24, DE], or remove the field")
+	}
+	b.AtMost(field, len(entries), annotations.MaxNetworks)
+	var networks []netip.Prefix
+	var countries, written []string
+	for i, entry := range entries[:min(len(entries), annotations.MaxNetworks)] {
+		if isCountry(entry) {
+			countries = append(countries, entry)
+		} else if network, err := annotations.ParseNetwork(entry); err == nil {
+			networks, written = append(networks, network), append(written, entry)
+		} else {
+			b.At("%s[%d]", field, i).Refuse("", "%s is not an address, a network or a country; %s", problem.Quote(entry), adviceOn(entry))
+		}
+	}
+	if b.Invalid {
+		return nil
+	}
+	slices.Sort(countries)
+	list := &List{Countries: strings.Join(slices.Compact(countries), " "), Summary: summary(written), Setting: b.Setting(field)}
+	if networks != nil {
+		list.Networks = model.NewClients(networks, nil)
+		list.All = list.Networks == nil
+	}
+	return list
+}
+
+func adviceOn(entry string) string {
+	switch upper := strings.ToUpper(entry); {
+	case upper == "UK":
+		return "write GB"
+	case isCountry(upper):
+		return "write " + upper
+	}
+	return "write one such as 192.0.2.7 or 10.0.0.0/8, or a code of ISO 3166-1 such as DE"
+}
+
+func summary(networks []string) string {
+	const most = 5
+	if len(networks) <= most {
+		return strings.Join(networks, " ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(networks[:most], " "), len(networks)-most)
+}
+
+// Resolve has the networks pushed. It fails if there are countries and the host has no database. It returns nil for nil.
+func (l *List) Resolve(env *filter.Env) (*List, error) {
+	if l == nil {
+		return nil, nil
+	}
+	if l.Countries != "" && env.NoCountries != "" {
+		return nil, env.Refuse(l.Setting, problem.GeoIPUnavailable, "the list names countries, but "+env.NoCountries)
+	}
+	resolved := *l
+	resolved.Addresses = env.ShareClients(l.Networks)
+	return &resolved, nil
+}
+
+// String lists the entries; "" for nil.
+func (l *List) String() string {
+	if l == nil {
+		return ""
+	}
+	return strings.TrimSpace(l.Countries + " " + l.Summary)
+}
+
+// Describe appends the list under a name. The hash of its networks shows a change beyond those that String lists.
+func (l *List) Describe(s filter.Settings, name string) filter.Settings {
+	if l == nil {
+		return s
+	}
+	return s.Add(name, l.String(), "").Secret("networks in "+name, filter.HashPrefix+filter.Either(l.All, "all ", "")+l.Addresses)
+}

@@ -1,0 +1,74 @@
+// Package maintenance closes routes for a while, to all clients but some.
+package maintenance
+
+import (
+	"slices"
+	"time"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/clients"
+	"headgate/gateway/model"
+)
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{
+		Zero: Filter{}, Access: filter.Restricts, Module: "maintenance.handler", Ignored: []string{"retryAfter", "summary"},
+		Policy: filter.ReadsBlock("maintenance", read),
+	}
+}
+
+// Spec is the block maintenance.
+type Spec struct {
+	RetryAfter string   `json:"retryAfter" doc:"When clients should try again, from 1s to 7d. It is sent as Retry-After."`
+	Bypass     []string `json:"bypass" doc:"Addresses, networks and countries that are still served."`
+}
+
+// Doc describes the block.
+func (Spec) Doc() string {
+	return "Answers 503 as long as the block is there; write {} to set no field. " +
+		"The block pages can give the answer a page of your own."
+}
+
+// Filter has an entry for each policy. A client must bypass all.
+type Filter struct {
+	List []Entry `json:"list"`
+}
+
+// Entry is the maintenance of one policy.
+type Entry struct {
+	filter.Origin
+	// RetryAfter is in seconds.
+	RetryAfter int64         `json:"retryAfter,omitzero"`
+	Bypass     *clients.List `json:"bypass,omitzero"`
+}
+
+func read(b *filter.Block, spec *Spec) {
+	wait := b.Duration(".retryAfter", spec.RetryAfter, time.Second, 7*24*time.Hour)
+	b.Add(Filter{List: []Entry{{Origin: b.Origin, RetryAfter: int64(wait / time.Second), Bypass: clients.ReadList(b, ".bypass", spec.Bypass)}}})
+}
+
+func (Filter) Kind() string { return "maintenance" }
+
+func (f Filter) Resolve(env *filter.Env) (_ filter.Filter, err error) {
+	f.List = slices.Clone(f.List)
+	for i, e := range f.List {
+		if f.List[i].Bypass, err = e.Bypass.Resolve(env); err != nil {
+			return nil, err
+		}
+	}
+	return f, nil
+}
+
+func (f Filter) Behind(before []model.Filter) filter.Filter {
+	outer, _ := model.FilterOf[Filter](before)
+	return Filter{List: slices.Concat(outer.List, f.List)}
+}
+
+func (f Filter) Describe() (s filter.Settings) {
+	for _, e := range f.List {
+		s = s.Add("maintenance of "+e.Policy, "on", "").Add("maintenance.retryAfter of "+e.Policy, filter.Milliseconds(1000*e.RetryAfter), "0s")
+		s = e.Bypass.Describe(s, "maintenance.bypass of "+e.Policy)
+	}
+	return s
+}

@@ -1,0 +1,24 @@
+package maintenance
+
+import (
+	"testing"
+
+	"headgate/gateway/filter/blocktest"
+	"headgate/test/filtertest"
+)
+
+func TestPushed(t *testing.T) {
+	var w blocktest.World
+	filtertest.Pushes(t, w.Pushed(t, Kind(), `{}`), `{"list":[{"policy":"shop/p"}]}`)
+	filtertest.Pushes(t, w.Pushed(t, Kind(), `{retryAfter: 30m, bypass: [DE]}`), `{"list":[{"policy":"shop/p","retryAfter":1800,"bypass":{"countries":"DE"}}]}`)
+}
+
+func TestMistakes(t *testing.T) {
+	for text, want := range map[string]string{
+		`false`:              "spec.maintenance: false has the wrong type",
+		`{retryAfter: 8d}`:   "spec.maintenance.retryAfter: \"8d\" is out of range",
+		`{bypass: [office]}`: "spec.maintenance.bypass[0]: \"office\" is not an address",
+	} {
+		blocktest.Refuses(t, Kind(), text, want)
+	}
+}

@@ -1,0 +1,47 @@
+--- Admits clients by their address and country (clients.Filter).
+local _M = {}
+
+--- @treturn number|nil the status of the refusal
+local function judge(entry, r)
+    local allowed, denied = true, false
+    if entry.allow then
+        allowed = r:client_among(entry.allow)
+    end
+    if entry.deny then
+        denied = r:client_among(entry.deny)
+    end
+    if allowed == nil or denied == nil then
+        return 503
+    end
+    return (denied or not allowed) and 403 or nil
+end
+
+local function explain(entry, r, status)
+    local client = "client " .. r.get("remote_addr")
+    if (entry.allow or {}).countries or (entry.deny or {}).countries then
+        client = client .. " (" .. (r:country() or "no known country") .. ")"
+    end
+    local verdict = status == 503 and " cannot be checked without the GeoIP database by"
+        or status and " is refused by" or " is admitted by"
+    r:note(client .. verdict .. " clients of EdgePolicy " .. entry.policy)
+end
+
+local function access(conf, r)
+    for _, entry in ipairs(conf.list) do
+        if not r:exempt(entry) then
+            local status = judge(entry, r)
+            if r.explaining then
+                explain(entry, r, status)
+            end
+            if status then
+                return r:answer(status)
+            end
+        end
+    end
+end
+
+function _M.new()
+    return { access = access, early = function() return true end }
+end
+
+return _M
