@@ -50,7 +50,7 @@ func Describe(pointer string, body []byte, o References) []Part {
 	case strings.HasPrefix(pointer, clientsPointer):
 		return []Part{{Settings: describeClients(strings.TrimPrefix(pointer, "setting/"), f)}}
 	case sharedAt(pointer) != nil:
-		return []Part{{Settings: describeAs(sharedAt(pointer).Zero, body)}}
+		return []Part{{Settings: readAs(sharedAt(pointer).Zero, body).Describe()}}
 	case pointer == settingsPointer:
 		return []Part{{Settings: describeSettings(f)}}
 	}

@@ -26,19 +26,29 @@ func encodeFilters(j *jsonWriter, filters []model.Filter) {
 }
 
 func describeFilters(pushed fields) (s filter.Settings) {
+	exceptions := map[string][]string{} // by policy; each of its checks repeats them
 	for _, name := range slices.Sorted(maps.Keys(pushed)) {
 		if at := slices.IndexFunc(all.Kinds(), func(k filter.Kind) bool { return k.Name() == name }); at >= 0 {
-			s = append(s, describeAs(all.Kinds()[at].Zero, pushed[name])...)
+			f := readAs(all.Kinds()[at].Zero, pushed[name])
+			s = append(s, f.Describe()...)
+			for _, o := range filter.Origins(f) {
+				if text := o.Exceptions(); text != "" && !slices.Contains(exceptions[o.Policy], text) {
+					exceptions[o.Policy] = append(exceptions[o.Policy], text)
+				}
+			}
 		}
+	}
+	for _, policy := range slices.Sorted(maps.Keys(exceptions)) {
+		s = s.Add("except of "+policy, strings.Join(exceptions[policy], "; "), "")
 	}
 	return s
 }
 
-// describeAs reads a body into the type of zero.
-func describeAs(zero filter.Describer, body []byte) filter.Settings {
+// readAs reads a body into the type of zero.
+func readAs(zero filter.Describer, body []byte) filter.Describer {
 	value := reflect.New(reflect.TypeOf(zero)).Interface()
 	_ = json.Unmarshal(body, value) // a field of another type, as another release may write it, stays zero
-	return value.(filter.Describer).Describe()
+	return value.(filter.Describer)
 }
 
 // sharedPointer begins the pointers of model.Shared. They are settings for the same reason as lists of clients.

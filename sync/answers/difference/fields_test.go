@@ -326,6 +326,7 @@ func impliedBy() map[string]string {
 		`.*\.Profile\.Supervised`:  "the filter of package delivery",
 		`.*\.To\.Profile`:          "the backend of a filter",
 		`.*\.Edits\.List.*`:        "the summary and the ID of the edits",
+		`.*\.Origin\.Except`:       "the other checks of the same policy",
 		`.*\.Program`:              "the ID of the program",
 		`.*\.From\[[34]\]`:         "the name of the upstream",
 		`.*\.Profile\.Steps`:       "the filters",
