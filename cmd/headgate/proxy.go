@@ -187,6 +187,9 @@ there is a new one.`,
 		if err := u.ownFolders(); err != nil {
 			return err
 		}
+		if err := assemble.PlaceCache(u.paths); err != nil {
+			u.log.Warn("the response cache takes memory: the proxy's unit must be able to write to its folder", "folder", u.paths.Bodies, "err", err)
+		}
 		return u.proxy.HangUp(cmd.Context())
 	})
 }

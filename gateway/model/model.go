@@ -52,6 +52,8 @@ type Settings struct {
 	StateMemoryBytes int64
 	// BodySpaceBytes is how much disk request bodies may take together; 0 sets no bound.
 	BodySpaceBytes int64
+	// CacheSpaceBytes is how much disk the response cache may take; 0 means 4 GiB.
+	CacheSpaceBytes int64 `json:",omitzero"`
 	// TrustedProxies are the networks whose X-Forwarded-* headers are believed; empty trusts nobody.
 	TrustedProxies []netip.Prefix
 	// UseForwardedHeaders turns on belief in X-Forwarded-* of TrustedProxies.

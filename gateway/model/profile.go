@@ -58,6 +58,8 @@ type Profile struct {
 	Filters bool `json:",omitzero"`
 	// BodyFilter, with Steps, adds the phase in which filters see the body of a response.
 	BodyFilter bool `json:",omitzero"`
+	// Cache lets the filter of that name store answers. It needs Buffering, and ProtocolHTTP or ProtocolHTTPS.
+	Cache bool `json:",omitzero"`
 }
 
 // DefaultBufferKiB is the size of a buffer for answers. With 4 KiB, an answer of 128 KiB costs 70 system calls and 2.5 times the CPU.

@@ -76,6 +76,7 @@ func (c conf) lua(w *writer, generation name) {
 				c.assignValue(w, "body_most", number(c.settings.DefaultProfile.BodyClass.Bytes()))
 				c.assignValue(w, "body_folder", path{c.tempDir.text + "/client_body"})
 			}
+			c.cacheSwitches(w)
 			if c.hasErrorQueue {
 				c.assignValue(w, "error_queue", c.errorQueue)
 			}

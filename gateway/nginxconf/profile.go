@@ -163,6 +163,7 @@ func (c conf) proxied(w *writer, p profile) {
 		c.requestHeaders(w, c.peerHeadersOf(p)) // a level that sets one header inherits none
 	}
 	buffering(w, "proxy", p)
+	cached(w, p)
 	c.requestBody(w, p)
 	nextUpstream(w, "proxy", p)
 	if p.Protocol != model.ProtocolHTTPS {

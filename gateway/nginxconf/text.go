@@ -19,6 +19,7 @@ func (c conf) text(generation name) []byte {
 		c.base(w)
 		c.tls(w)
 		c.maps(w)
+		c.responseCache(w)
 		c.requestHeaders(w, c.peerHeaders())
 		w.lines("")
 		c.pools(w)

@@ -165,7 +165,7 @@ func refusals() []refusal {
 		{"index fastcgi_buffer* fastcgi_busy_buffers_size fastcgi_*_timeout", harmless("the gateway serves no files, and buffers and time-outs are those of the proxy-* annotations; remove it")},
 		{"root alias autoindex types fastcgi_*", errors.New("the gateway serves no files; serve them from a pod, or write return with a text")},
 		{"include", errors.New("files of the gateway are not read; write their directives into the snippet")},
-		{"proxy_cache* proxy_ignore_headers", harmless("the gateway has no cache; write expires to let clients cache")},
+		{"proxy_cache* proxy_ignore_headers", harmless("write the block cache of an EdgePolicy instead")},
 		{"mirror*", harmless("a snippet cannot send requests; write the annotation mirror-target")},
 		{"limit_rate*", harmless("it is not translated; write the annotations limit-rate and limit-rate-after")},
 		{"error_log rewrite_log log_format", harmless("the administrator sets up the logs; run headgate explain to see how a request is routed")},

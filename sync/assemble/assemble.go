@@ -83,6 +83,7 @@ func Settings(c config.Config) model.Settings {
 		WorkerConnections:   c.Proxy.WorkerConnections,
 		StateMemoryBytes:    int64(c.Proxy.StateMemory),
 		BodySpaceBytes:      int64(c.Proxy.BodySpace),
+		CacheSpaceBytes:     int64(c.Proxy.CacheSpace),
 		TrustedProxies:      c.TrustedProxies,
 		UseForwardedHeaders: c.UseForwardedHeaders,
 		HSTS: model.HSTS{

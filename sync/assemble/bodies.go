@@ -3,16 +3,17 @@ package assemble
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
 	"headgate/gateway/nginxconf"
-	"headgate/internal/statefile"
 )
 
-// PlaceBodies makes nginx buffer large bodies on disk. nginx.conf names folders in the runtime directory, which is in memory, and these become
+// PlaceBodies makes nginx keep large bodies and cached answers on disk. nginx.conf names folders in the runtime directory, which is in memory, and these become
 // links to p.Bodies. Whoever starts nginx calls it. A running nginx that may not write there keeps its folders until it restarts. If the
 // workers cannot reach p.Bodies, the folders stay in memory, and the error wraps ErrBodies.
 func PlaceBodies(p Paths, worker Account) error {
@@ -25,7 +26,20 @@ func PlaceBodies(p Paths, worker Account) error {
 	if !reaches(worker, filepath.Dir(p.Bodies)) {
 		return fmt.Errorf("%w: the proxy's workers cannot pass through to %s", ErrBodies, p.Bodies)
 	}
-	for _, kind := range nginxconf.TempFolders() {
+	return place(p, worker, slices.Concat(nginxconf.TempFolders(), nginxconf.CacheFolders()))
+}
+
+// PlaceCache links the folders of the response cache for an nginx that an older release has started. It does nothing unless that nginx
+// has its bodies on disk: otherwise it may not write there.
+func PlaceCache(p Paths) error {
+	if info, err := os.Lstat(filepath.Join(p.Temp, nginxconf.TempFolders()[0])); err == nil && info.Mode()&fs.ModeSymlink != 0 {
+		return place(p, Account{}, nginxconf.CacheFolders())
+	}
+	return nil
+}
+
+func place(p Paths, worker Account, folders []string) error {
+	for _, kind := range folders {
 		target, link := filepath.Join(p.Bodies, kind), filepath.Join(p.Temp, kind)
 		if err := os.MkdirAll(target, 0o700); err != nil {
 			return fmt.Errorf("%w: %w", ErrBodies, err)
@@ -38,8 +52,8 @@ func PlaceBodies(p Paths, worker Account) error {
 		if now, err := os.Readlink(link); err == nil && now == target {
 			continue
 		}
-		// Files in it have no name: nginx holds them open.
-		if err := statefile.Remove(link); err != nil {
+		// Bodies in it have no name, because nginx holds them open. Cached answers are lost.
+		if err := os.RemoveAll(link); err != nil {
 			return fmt.Errorf("%w: %w", ErrBodies, err)
 		}
 		if err := os.Symlink(target, link); err != nil {

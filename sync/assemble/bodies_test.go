@@ -36,7 +36,7 @@ func TestPlaceBodies(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, kind := range nginxconf.TempFolders() {
+	for _, kind := range append(nginxconf.TempFolders(), nginxconf.CacheFolders()...) {
 		if err := os.WriteFile(filepath.Join(p.Temp, kind, "0000000001"), []byte("x"), 0o600); err != nil {
 			t.Error(err)
 		}
@@ -58,5 +58,22 @@ func TestPlaceBodiesOutOfReach(t *testing.T) {
 	}
 	if links, _ := filepath.Glob(p.Temp + "/*"); len(links) != 0 {
 		t.Errorf("%v", links)
+	}
+}
+
+// TestPlaceCache: after an upgrade, the cache of a running nginx goes where its bodies are, although nginx -t has made the folders in memory.
+func TestPlaceCache(t *testing.T) {
+	for _, onDisk := range []bool{false, true} {
+		p, zone := places(t), nginxconf.CacheFolders()[0]
+		err := os.Mkdir(filepath.Join(p.Temp, zone), 0o700)
+		if onDisk {
+			err = errors.Join(err, place(p, Account{}, nginxconf.TempFolders()))
+		}
+		if err := errors.Join(err, PlaceCache(p)); err != nil {
+			t.Fatal(err)
+		}
+		if target, _ := os.Readlink(filepath.Join(p.Temp, zone)); (target == filepath.Join(p.Bodies, zone)) != onDisk {
+			t.Errorf("bodies on disk: %t; the cache is linked to %q", onDisk, target)
+		}
 	}
 }

@@ -136,6 +136,7 @@ type Proxy struct {
 	WorkerConnections int       `mapstructure:"workerConnections"`
 	StateMemory       Size      `mapstructure:"stateMemory"`
 	BodySpace         Size      `mapstructure:"bodySpace"`
+	CacheSpace        Size      `mapstructure:"cacheSpace"`
 }
 
 // ModSecurity applies to the paths that ask for it.
@@ -298,7 +299,7 @@ func generalDefaults() Config {
 			HTTPS: []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:443"), netip.MustParseAddrPort("[::]:443")},
 			HTTP2: true,
 		},
-		Proxy:                  Proxy{Mode: External, WorkerConnections: 16384, StateMemory: 32 * MiB, BodySpace: 8 * GiB},
+		Proxy:                  Proxy{Mode: External, WorkerConnections: 16384, StateMemory: 32 * MiB, BodySpace: 8 * GiB, CacheSpace: 4 * GiB},
 		SSLRedirect:            true,
 		NoTLSRedirectLocations: []string{"/.well-known/acme-challenge"},
 		NoAuthLocations:        []string{"/.well-known/acme-challenge"},

@@ -200,6 +200,7 @@ func (v *checker) proxy(p *Proxy) {
 	within(v, "proxy.workerConnections", p.WorkerConnections, 64, 1<<20)
 	within(v, "proxy.stateMemory", p.StateMemory, MiB, 16*GiB)
 	within(v, "proxy.bodySpace", p.BodySpace, MiB, 1024*GiB)
+	within(v, "proxy.cacheSpace", p.CacheSpace, 16*MiB, 1024*GiB)
 }
 
 func (v *checker) http(c *Config) {

@@ -222,6 +222,9 @@ func directiveNames() map[string][]string {
 	// Steps and error pages; the only values are statuses.
 	profile = append(profile, "rewrite_by_lua_block", "header_filter_by_lua_block", "body_filter_by_lua_block", "log_by_lua_block", "lua_check_client_abort", "lua_transform_underscores_in_response_headers",
 		"error_page", "recursive_error_pages", "proxy_intercept_errors", "fastcgi_intercept_errors", "proxy_pass_request_body")
+	// The response cache: constants and variables.
+	profile = append(profile, "proxy_cache", "proxy_cache_key", "proxy_ignore_headers", "proxy_cache_revalidate", "proxy_cache_background_update", "proxy_cache_lock",
+		"proxy_cache_lock_timeout", "proxy_cache_max_range_offset", "sendfile", "open_file_cache")
 	for _, module := range []string{"proxy", "grpc", "fastcgi"} {
 		for _, word := range []string{
 			"buffering", "request_buffering", "buffer_size", "buffers", "busy_buffers_size", "max_temp_file_size", "next_upstream", "pass",
@@ -242,7 +245,7 @@ func directiveNames() map[string][]string {
 			"proxy_redirect", "proxy_intercept_errors", "proxy_ignore_headers", "proxy_next_upstream_timeout", "proxy_next_upstream_tries", "access_log", "log_format", "ssl_protocols",
 			"ssl_prefer_server_ciphers", "ssl_ciphers", "ssl_ecdh_curve", "ssl_session_cache", "ssl_session_timeout", "ssl_session_tickets", "ssl_buffer_size", "map", "geo",
 			"error_log", "set_real_ip_from", "real_ip_header", "real_ip_recursive", "proxy_set_header", "upstream", "server", "proxy_headers_hash_max_size", "proxy_headers_hash_bucket_size",
-			"server_names_hash_bucket_size", "server_names_hash_max_size", "modsecurity_rules"},
+			"proxy_cache_path", "server_names_hash_bucket_size", "server_names_hash_max_size", "modsecurity_rules"},
 		"upstream": {"server", "balancer_by_lua_block", "keepalive", "keepalive_time", "keepalive_timeout", "keepalive_requests"},
 		"server": {"ssl_ciphers", "ssl_prefer_server_ciphers", "listen", "http2", "server_name", "ssl_certificate", "ssl_certificate_key", "ssl_certificate_by_lua_block", "ssl_client_hello_by_lua_block", "proxy_hide_header", "proxy_set_header", "add_header",
 			"server_rewrite_by_lua_block", "log_by_lua_block", "header_filter_by_lua_block", "location", "access_log", "client_max_body_size", "client_body_buffer_size", "client_body_in_single_buffer", "keepalive_timeout",

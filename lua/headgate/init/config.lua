@@ -23,6 +23,7 @@ local _M = {
     trusts_headers = false, -- and may send those headers
     body_space = nil, body_folder = nil, body_most = nil, -- see bodies.lua
     countries = nil, -- the file of http/countries.lua
+    cache_space = nil, cache_folder = nil, -- the folder only while a route has a cache
     error_queue = nil, -- see error_log.lua
     passthrough = nil, -- the socket of the stream process: see passthrough.lua
     calls_socket = nil, -- see calls.lua

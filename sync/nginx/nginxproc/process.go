@@ -18,6 +18,7 @@ import (
 const (
 	masterTitle = "nginx: master process "
 	workerTitle = "nginx: worker process" // of a worker that takes requests
+	cacheTitle  = "nginx: cache "         // begins those of the cache's manager and loader
 )
 
 // process is one process of this host. The start time distinguishes it from a later one with the same ID.

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -83,6 +85,7 @@ func (p *Proxy) endOrphans(ctx context.Context) error {
 
 // endOrphansIf ends the orphans that match.
 func (p *Proxy) endOrphansIf(ctx context.Context, these func(process) bool) error {
+	p.endLostCacheManagers()
 	left := func() ([]process, error) {
 		lost, err := p.findOrphans()
 		return slices.DeleteFunc(lost, func(o process) bool { return !these(o) }), err
@@ -116,4 +119,25 @@ func (p *Proxy) endOrphansIf(ctx context.Context, these func(process) bool) erro
 		err = fmt.Errorf("process %d, a worker whose master is gone, does not end", lost[0].pid)
 	}
 	return err
+}
+
+// endLostCacheManagers ends the processes with which a dead master managed the response cache. They would run for ever, and delete files of
+// the next one. They hold no sockets, so they are recognised by their working directory.
+func (p *Proxy) endLostCacheManagers() {
+	ours, _ := os.Stat(p.cfg.Prefix) // without it, or without /proc, none is recognised
+	entries, _ := os.ReadDir("/proc")
+	for _, e := range entries {
+		pid, err := strconv.Atoi(e.Name())
+		if err != nil {
+			continue
+		}
+		if title, _ := readProc(e.Name() + "/cmdline"); !strings.HasPrefix(title, cacheTitle) {
+			continue
+		}
+		one, _ := inspect(pid)
+		parent, _ := inspect(one.parent)
+		if dir, err := os.Stat("/proc/" + e.Name() + "/cwd"); err == nil && os.SameFile(dir, ours) && !parent.isMaster() {
+			_ = one.signal(unix.SIGTERM) // it may have ended by itself
+		}
+	}
 }

@@ -1,0 +1,83 @@
+package nginxconf
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+)
+
+// The response cache is divided into zones of equal size. nginx bounds each by itself, and Lua deals them out to the namespaces
+// (filter/cache/zones.lua, which has the same number and names). See docs/design/0034-cache.md.
+const (
+	cacheZones        = 64
+	defaultCacheSpace = 4 << 30
+	// An entry takes 128 bytes of shared memory. There is room for one in each 8 KiB of the disk, within these bounds for a zone.
+	diskPerKeyByte            = (8 << 10) / 128
+	leastKeysKiB, mostKeysKiB = 256, 16 << 10
+)
+
+// CacheFolders are the folders of the response cache in Layout.TempDir. None lies within another, because the daemon's nginx -t
+// makes missing ones, and may not enter those of nginx.
+func CacheFolders() []string {
+	names := make([]string, cacheZones)
+	for i := range names {
+		names[i] = fmt.Sprintf("cache%02d", i)
+	}
+	return names
+}
+
+func (c conf) caches() bool {
+	return !c.private && slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Cache })
+}
+
+func (c conf) cacheSpace() number {
+	return number(cmp.Or(c.settings.CacheSpaceBytes, defaultCacheSpace))
+}
+
+// cacheSwitches tells Lua the size of the cache, and the folder whose disk it is on.
+func (c conf) cacheSwitches(w *writer) {
+	if c.caches() || c.settings.CacheSpaceBytes > 0 { // so a new size is a global setting
+		c.assignValue(w, "cache_space", c.cacheSpace())
+	}
+	if c.caches() {
+		c.assignValue(w, "cache_folder", path{c.tempDir.text + "/" + CacheFolders()[0]})
+	}
+}
+
+// responseCache declares the zones. Without a route that needs them, nginx starts no processes to manage them.
+func (c conf) responseCache(w *writer) {
+	if !c.caches() {
+		return
+	}
+	size := c.cacheSpace() / cacheZones
+	keys := min(max(size/diskPerKeyByte>>10, leastKeysKiB), mostKeysKiB)
+	for _, zone := range CacheFolders() {
+		w.directive("proxy_cache_path", path{c.tempDir.text + "/" + zone}, join{literal("keys_zone="), name(zone), literal(":"), keys, literal("k")},
+			join{literal("max_size="), size}, literal("min_free=256m inactive=7d use_temp_path=off"))
+	}
+	w.lines(
+		"lua_shared_dict headgate_cache 8m;",
+		`map "" $hg_cache { default off; }`,
+		`map "" $hg_cache_key { default ""; }`,
+		"",
+	)
+}
+
+// cached writes what a location needs to store answers. nginx reads no lifetime from them, so it stores only those that Lua gives one.
+func cached(w *writer, p profile) {
+	if !p.Cache {
+		return
+	}
+	w.lines(
+		"proxy_cache $hg_cache;",
+		"proxy_cache_key $hg_cache_key;",
+		"proxy_ignore_headers X-Accel-Redirect X-Accel-Expires Cache-Control Expires;",
+		"proxy_cache_revalidate on;",
+		"proxy_cache_background_update on;",
+		"proxy_cache_lock on;",
+		"proxy_cache_lock_timeout 2s;",
+		"proxy_cache_max_range_offset 1;",
+		"sendfile off;", // the head and a small body then leave in one write
+		"open_file_cache max=64 inactive=10s;",
+	)
+}
