@@ -7,6 +7,7 @@
 --                             those for the server
 --   result(check, answer)    raises an error, or gives response (edits of headers), and either
 --                             admitted, request (edits) and query, or status and body
+local read_body = require("headgate.pdk.body").whole
 local over_grpc = require "headgate.filter.forwardauth.ext_authz_grpc"
 local headers = require "headgate.pdk.headers"
 local over_http = require "headgate.filter.forwardauth.ext_authz_http"
@@ -104,27 +105,6 @@ end
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get
     local hooks = {}
-
-    --- @treturn string|nil the body, or nil and the status that refuses it
-    local function read_body(r, most)
-        local length = r.body_length()
-        if length > most then
-            return nil, 413
-        elseif length < 0 and not r:reserve_body(length) then
-            return nil, 507
-        end
-        -- lua-nginx-module 0.10.26 refuses all requests of HTTP/2 that have no Content-Length.
-        if not pcall(ngx.req.read_body) then
-            return length == 0 and "" or nil, 411
-        end
-        local body, path = ngx.req.get_body_data() or "", ngx.req.get_body_file()
-        if path then
-            local file = must(io.open(path, "rb"))
-            body = file:read(most + 1) or ""
-            file:close()
-        end
-        return #body <= most and body or nil, 413
-    end
 
     local function ask(check, r, body)
         r:refresh() -- an earlier check may have waited
