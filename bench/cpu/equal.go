@@ -32,6 +32,10 @@ func equal(ctx context.Context, r row, sides [2]side) error {
 				if seen[i], err = observe(ctx, c, request); err != nil {
 					return fmt.Errorf("ask the %s: %w", sides[i].name, err)
 				}
+				seen[i] = slices.DeleteFunc(seen[i], func(line string) bool {
+					name, _, _ := strings.Cut(strings.TrimPrefix(line, "answer "), ":")
+					return slices.Contains(r.differs, strings.ToLower(name))
+				})
 				if r.program != "" {
 					seen[i] = essentials(seen[i])
 				}

@@ -21,6 +21,12 @@ type feature struct {
 	nginx directives
 	// budget is that against nginx; a feature without one has no such row.
 	budget float64
+
+	// policy is the spec of an EdgePolicy in JSON, and objects are what it names. See policyFeatures.
+	policy  string
+	objects []object
+	// headers are sent with each request, as "Name: value". The policy may change them, and those that differs names.
+	headers, differs []string
 }
 
 const (

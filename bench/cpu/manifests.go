@@ -34,6 +34,7 @@ func (s site) manifests() ([]byte, error) {
 			object{"apiVersion": "v1", "kind": "Secret", "metadata": meta("users"), "type": "Opaque", "data": object{"auth": []byte(passwordFile)}},
 		)
 	}
+	items = append(items, s.feature.policyObjects()...)
 	if s.tls != nil {
 		items = append(items, object{
 			"apiVersion": "v1", "kind": "Secret", "metadata": meta("tls"), "type": "kubernetes.io/tls",
@@ -92,6 +93,9 @@ func (s site) ingress(name string, host int, routes []route, annotations set) ob
 	metadata, prefixed := meta(name), set{}
 	for key, value := range annotations {
 		prefixed["nginx.ingress.kubernetes.io/"+key] = value
+	}
+	if s.feature != nil && s.feature.policy != "" {
+		prefixed["headgate.io/policies"] = policyName
 	}
 	metadata["annotations"] = prefixed
 	return object{"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": metadata, "spec": spec}

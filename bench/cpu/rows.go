@@ -24,6 +24,8 @@ type row struct {
 	quick bool
 	// program must be on the PATH for the row to run; "" if it needs none.
 	program string
+	// differs names headers, in lower case, that need not be the same on both sides.
+	differs []string
 }
 
 // unit is what the figure of a row means.
@@ -61,7 +63,7 @@ func table(id *identity) []row {
 		{key: "http2", what: "HTTP/2 over kept connections, metrics off", site: secure, base: static, candidate: bare, load: http2Streams(), quick: true},
 		{key: "tls_handshake", what: "TLS handshakes, metrics off", site: secure, base: static, candidate: bare, load: handshakes(), budget: 1.05, quick: true},
 	}
-	return slices.Concat(rows, answerRows(), longRows(), directiveRows(), []row{
+	return slices.Concat(rows, answerRows(), longRows(), directiveRows(), policyRows(), []row{
 		{
 			key: "unused_feature", what: "more instructions when other hosts have features", site: one,
 			base: packaged, candidate: besideFeatures, load: kept, unit: moreInstructions, starts: 3,

@@ -1,0 +1,60 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+)
+
+// policyFeatures are measured against a route without a policy, which gets the same requests.
+func policyFeatures() []feature {
+	return []feature{
+		{
+			key: "api_key", what: "an API key of 10,000", policy: `{"authenticate": [{"apiKey": {"secret": "consumers"}}]}`,
+			objects: []object{secret("consumers", consumers(10_000))}, headers: []string{"X-Api-Key: " + apiKey(4711)}, budget: 1.15,
+		},
+	}
+}
+
+func apiKey(consumer int) string { return fmt.Sprintf("key-%028d", consumer) }
+
+func consumers(count int) set {
+	keys := set{}
+	for i := range count {
+		keys[fmt.Sprint("consumer-", i)] = apiKey(i)
+	}
+	return keys
+}
+
+func secret(name string, entries set) object {
+	return object{"apiVersion": "v1", "kind": "Secret", "metadata": meta(name), "type": "Opaque", "stringData": entries}
+}
+
+// policyName is that of the EdgePolicy of a feature.
+const policyName = "bench"
+
+// policyObjects returns the EdgePolicy of a feature, which may be nil, and what it names.
+func (f *feature) policyObjects() []object {
+	if f == nil || f.policy == "" {
+		return nil
+	}
+	policy := object{"apiVersion": "headgate.io/v1alpha1", "kind": "EdgePolicy", "metadata": meta(policyName), "spec": json.RawMessage(f.policy)}
+	return append([]object{policy}, f.objects...)
+}
+
+func policyRows() (rows []row) {
+	for _, f := range policyFeatures() {
+		r := row{key: "policy_" + f.key, what: f.what + " / no policy", site: sending(nil, f.headers...), base: packaged, load: keptConnections(), budget: f.budget}
+		r.candidate = func(ctx context.Context, a side) (worker, error) {
+			a.site.feature = &f
+			return packaged(ctx, a)
+		}
+		for _, header := range append(f.differs, f.headers...) {
+			name, _, _ := strings.Cut(header, ":")
+			r.differs = append(r.differs, strings.ToLower(name))
+		}
+		rows = append(rows, r)
+	}
+	return rows
+}
