@@ -40,21 +40,24 @@ func TestAFilterIsOneFolder(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// These methods of policies do what annotations do, with the same code.
+	borrows := map[string]string{"authenticate/basic": "basicauth", "authenticate/external": "forwardauth"}
 	private := regexp.MustCompile(`\br\.(phase|runner)\b|"headgate\.pdk\.(request|services|in_flight)"`)
 	for _, f := range list() {
-		if inFilter, _ := path.Match("headgate/filter/*/*", f.name); !inFilter {
+		below, inFilters := strings.CutPrefix(f.name, "headgate/filter/")
+		name, _, inFolder := strings.Cut(below, "/")
+		if !inFilters || !inFolder {
 			continue
 		}
-		name := path.Base(path.Dir(f.name))
 		for _, module := range required(f) {
-			if module[0] != "pdk" && (module[0] != "filter" || module[1] != name) {
+			if module[0] != "pdk" && (module[0] != "filter" || module[1] != name && module[1] != borrows[path.Dir(below)]) {
 				t.Errorf("%s requires %s; a filter may require only its own folder and pdk/", f.name, strings.Join(module, "."))
 			}
 		}
 		if found := private.Find(f.content); found != nil {
 			t.Errorf("%s uses %s, which is not part of the PDK", f.name, found)
 		}
-		if _, err := os.Stat(path.Join(path.Dir(f.name), "_spec.lua")); err != nil {
+		if _, err := os.Stat(path.Join("headgate/filter", name, "_spec.lua")); err != nil {
 			t.Errorf("the filter %s has no spec: %v", name, err)
 		}
 		if !strings.Contains(string(order), `"`+name+".") {

@@ -48,6 +48,11 @@ type BodyReader interface {
 	ReadsBody() bool
 }
 
+// Hasher is a Filter of a policy that may check passwords. That takes a thread, which the profiles of Gateway API otherwise lack.
+type Hasher interface {
+	HashesPasswords() bool
+}
+
 // Access says whether a kind of filter keeps clients out.
 type Access uint8
 

@@ -19,7 +19,7 @@ apiVersion: v1
 kind: Secret
 metadata: {namespace: %s, name: %s}
 type: %s
-stringData: {ca.crt: %q, tls.crt: "", tls.key: "", password: hidden}
+stringData: {ca.crt: %q, tls.crt: "", tls.key: "", password: is hidden}
 ---
 `, namespace, name, kind, ca)
 }

@@ -10,6 +10,7 @@ import (
 
 	"headgate/gateway/annotations"
 	"headgate/gateway/filter"
+	"headgate/gateway/filter/authenticate"
 	"headgate/gateway/filter/basicauth"
 	"headgate/gateway/filter/canary"
 	"headgate/gateway/filter/clientcertificate"
@@ -17,6 +18,7 @@ import (
 	"headgate/gateway/filter/cors"
 	"headgate/gateway/filter/delivery"
 	"headgate/gateway/filter/errorpages"
+	"headgate/gateway/filter/forward"
 	"headgate/gateway/filter/forwardauth"
 	"headgate/gateway/filter/headers"
 	"headgate/gateway/filter/inspection"
@@ -58,10 +60,12 @@ var kinds = sync.OnceValue(func() []filter.Kind { //nolint:gochecknoglobals // n
 		forwardauth.Kind(),
 
 		// Authentication by policies, and rules on its claims.
+		authenticate.Kind(),
 
 		// Limits by identity.
 
 		// Claims for the backend.
+		forward.Kind(),
 
 		// Plugins.
 

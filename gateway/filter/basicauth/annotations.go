@@ -72,7 +72,7 @@ func family() []annotations.Annotation {
 		Name:   "auth-realm",
 		Doc:    "The realm in WWW-Authenticate. With digest authentication, only the users of this realm can sign in.",
 		Values: fmt.Sprintf("text of at most %d bytes", maxRealmBytes), Default: "empty", Example: "Staff only", Risk: annotations.Medium, Needs: authTypeName,
-		Parse: annotations.ParsedBy(parseRealm, func(v *Password, realm string) { v.Realm = realm }),
+		Parse: annotations.ParsedBy(ParseRealm, func(v *Password, realm string) { v.Realm = realm }),
 	}}), annotations.Family(false, []annotations.Of[anyOne]{{
 		Name: "satisfy",
 		Doc: "Whether a request must pass all of the lists of client addresses, auth-type and auth-url, or any one of them. With any, clients in " +
@@ -82,7 +82,8 @@ func family() []annotations.Annotation {
 	}}))
 }
 
-func parseRealm(value string) (string, error) {
+// ParseRealm checks the realm of a Password.
+func ParseRealm(value string) (string, error) {
 	if len(value) > maxRealmBytes || !utf8.ValidString(value) || strings.ContainsFunc(value, unicode.IsControl) {
 		return "", fmt.Errorf("the value is not a valid realm; write one line of at most %d bytes", maxRealmBytes)
 	}

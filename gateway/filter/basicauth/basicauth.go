@@ -52,7 +52,7 @@ func (f Filter) Resolve(env *filter.Env) (_ filter.Filter, err error) {
 		return nil, nil
 	}
 	if f.Password != nil {
-		f.Password, err = f.Password.resolve(env)
+		f.Password, err = f.Password.Resolve(env)
 	}
 	if f.External != nil && err == nil {
 		f.External, err = f.External.Resolve(env)

@@ -59,8 +59,8 @@ func readUsers(secret *snapshot.Secret, format htpasswd.Format) (userFile, error
 	return userFile{usersPrefix + filter.Hash(lines), Users{filter.Secret(lines)}, err}, nil
 }
 
-// resolve looks up the users. There is no last good version of them: it could admit somebody who was removed.
-func (p Password) resolve(env *filter.Env) (*Password, error) {
+// Resolve looks up the users. There is no last good version of them: it could admit somebody who was removed.
+func (p Password) Resolve(env *filter.Env) (*Password, error) {
 	secret, err := env.Secret(p.Secret, p.Setting, "the users")
 	if err != nil {
 		return nil, err

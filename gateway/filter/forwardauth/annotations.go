@@ -14,6 +14,7 @@ import (
 
 const (
 	authURLName       = "auth-url"
+	returnParam       = "rd"
 	maxAuthHeaders    = 64
 	defaultCacheTimes = "200 202 401 5m"
 )
@@ -162,7 +163,7 @@ func Annotations() []annotations.Annotation {
 	for i := range list {
 		list[i].Needs = authURLName
 	}
-	usual := settings{Server: Server{Method: "GET", Keepalive: [3]int64{128, 1000, 60_000}}, RedirectParam: "rd"}
+	usual := settings{Server: defaultServer(), RedirectParam: returnParam}
 	return annotations.Family(usual, append(list, []annotations.Of[settings]{{
 		Name: authURLName,
 		Doc: "Asks this server about each request, with the client's headers and without the body. 2xx admits the request, 401 and 403 go to the client, " +

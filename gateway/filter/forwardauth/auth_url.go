@@ -60,18 +60,34 @@ type Cache struct {
 	Times [][2]int64 `json:"times"`
 }
 
-// Resolve finds the server for one route.
+// defaultServer is what auth-url means without its companions.
+func defaultServer() Server { return Server{Method: "GET", Keepalive: [3]int64{128, 1000, 60_000}} }
+
+// NewServer makes the server of a policy. The error is about signIn, which may be "".
+func NewServer(url *claim.URL, signIn string) (_ *Server, err error) {
+	s := defaultServer()
+	s.URL, s.TLS, s.Target = url, url.TLS, url.Target
+	if signIn != "" {
+		s.SignIn, err = parseSignIn(signIn)
+		s.SignIn = withReturnAddress(s.SignIn, returnParam)
+	}
+	return &s, err
+}
+
+// Resolve finds the server for one route, or for a policy.
 func (s Server) Resolve(env *filter.Env) (*Server, error) {
 	to, problems, err := env.Remote(s.URL, s.URLSetting)
 	for _, p := range problems {
-		p.Message = s.URLSetting.Title + ": " + p.Message + filter.Either(err != nil, "; until then the paths answer 503", "")
+		p.Message = s.URLSetting.Title + ": " + p.Message + filter.Either(err != nil && env.Path != nil, "; until then the paths answer 503", "")
 		env.Report(p)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", s.URLSetting.Title, err)
 	}
 	s.Upstream, s.Host = to.Upstream, to.Host
-	s.TimeoutMs = min(cmp.Or(env.Route.Timeouts.Read, maxTimeout), maxTimeout).Milliseconds()
+	if env.Route != nil {
+		s.TimeoutMs = min(cmp.Or(env.Route.Timeouts.Read, maxTimeout), maxTimeout).Milliseconds()
+	}
 	if s.HeadersFrom.Name != "" {
 		if s.Headers, err = s.allHeaders(env); err != nil {
 			return nil, err

@@ -2,6 +2,7 @@
 -- them. r.phase (route/request.lua) and r.runner (route/filters.lua) are private.
 local admits = require("headgate.http.address_list").admits
 local exceptions = require "headgate.route.protection.exceptions"
+local ffi = require "ffi"
 local forwarded_host = require "headgate.http.forwarded_host"
 local label = require("headgate.telemetry.metrics").label
 local real_status = require("headgate.upstream.balancer").real_status
@@ -10,6 +11,8 @@ local respond = require "headgate.http.respond"
 local rewrite = require "headgate.http.rewrite"
 
 local _M = {}
+
+pcall(ffi.cdef, "int memcmp(const void *a, const void *b, size_t length);")
 
 local function add_readers(request, o)
     function request:scheme()
@@ -26,6 +29,19 @@ local function add_readers(request, o)
             return written
         end
         return name .. (written:match(":%d+$") or "")
+    end
+
+    --- $http_ variables hide that a header was sent twice, and take "_" for "-".
+    function request:header(name)
+        local headers, n = self.header_list()
+        local first, count = nil, 0
+        for i = 0, n - 1 do
+            local key = headers[i].key
+            if key.len == #name and ffi.C.memcmp(key.data, name, #name) == 0 then
+                first, count = first or i, count + 1
+            end
+        end
+        return first and ffi.string(headers[first].value.data, headers[first].value.len), count
     end
 
     function request:streams()
@@ -65,6 +81,11 @@ local function add_readers(request, o)
 
     function request:exempt(entry)
         return entry.except ~= nil and exceptions.cover(entry, self)
+    end
+
+    --- The filter authenticate sets both tables.
+    function request:claims_of(entry)
+        return self.identities and self.identities[self.claims_from[entry.policy]]
     end
 
     function request:allowed_by_address(conf)

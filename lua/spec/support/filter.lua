@@ -98,8 +98,8 @@ return function(steps, o)
     for _ = 1, o.requests or 1 do
         seen.backend = nil
         runner.begin({
-            host = {}, route = route, path = fixture.text(o.var.uri), listener = "http",
-            phase = phase,
+            host = { name = "a.test" }, route = route, path = fixture.text(o.var.uri),
+            listener = "http", phase = phase,
         })
         runner.run()
         if o.error then

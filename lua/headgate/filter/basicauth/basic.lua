@@ -19,7 +19,8 @@ local MAX_CREDENTIALS = 2048
 
 --- @tparam table o ngx; get: reads variables of nginx; dict: shared; sign: function(text) gives a
 --   keyed hash; hasher: see hasher.lua; now: function() seconds
--- @treturn function function(rule, users, r) gives 200, or 401 and a challenge, or 500 or 503
+-- @treturn function function(rule, users, r) gives 200, nil and the user; or 401 and a challenge;
+--   or 500 or 503
 function _M.new(o)
     local ngx, get, dict, sign = o.ngx, o.get, o.dict, o.sign
     local admitted, sent = memory.new(o.now), buffer.new()
@@ -77,7 +78,7 @@ function _M.new(o)
         if stored then
             local right, err = verify(rule, password, stored)
             if right then
-                return 200
+                return 200, nil, user
             elseif err then
                 ngx.log(ngx.ERR, "cannot check a password: ", err)
                 return 500
@@ -92,14 +93,15 @@ function _M.new(o)
         r.append(sent:reset(), "http_authorization", MAX_CREDENTIALS)
         local key = sign(sent)
         -- Another Secret, or another version of this one, has another table of users.
-        if admitted:get(key, r.stamp) == users then
-            return 200
+        local known = admitted:get(key, r.stamp)
+        if known and known.users == users then
+            return 200, nil, known.user
         end
-        local status, challenge = check(rule, users, sent:get())
+        local status, challenge, user = check(rule, users, sent:get())
         if status == 200 then
-            admitted:set(key, r.stamp, users, REMEMBER_SECONDS, 0)
+            admitted:set(key, r.stamp, { users = users, user = user }, REMEMBER_SECONDS, #user)
         end
-        return status, challenge
+        return status, challenge, user
     end
 end
 

@@ -1,0 +1,85 @@
+// Package apikey reads the method "apiKey", and the consumers in its Secret. The proxy gets only the SHA-256 of their keys. It is pure.
+package apikey
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/claims"
+	"headgate/gateway/problem"
+)
+
+// Spec is the method as users write it.
+type Spec struct {
+	Secret string            `json:"secret" required:"true" doc:"The Secret with the consumers. Each of its keys names one, and each line of the value is an API key, or sha256: and the 64 hex digits of its SHA-256."`
+	From   string            `json:"from" default:"X-Api-Key" doc:"The header with the API key. The backend does not get it. In Authorization, the key follows the word Bearer."`
+	Claims map[string]string `json:"claims" doc:"Further claims that all consumers of the Secret have, such as plan: free."`
+}
+
+// Conf is what is pushed.
+type Conf struct {
+	From string `json:"from" show:"plain"`
+	// Issuer is the Secret as "namespace/name".
+	Issuer string      `json:"issuer" show:"plain"`
+	Claims [][2]string `json:"claims,omitzero" show:"plain"`
+	// Pages are the names of shared Consumers. The first byte of a digest, modulo their number, chooses one.
+	Pages []string `json:"pages"`
+
+	Secret  claim.Ref     `json:"-"`
+	Setting claim.Setting `json:"-"`
+}
+
+// Read checks the method.
+func Read(b *filter.Block, spec *Spec) *Conf {
+	c := &Conf{From: spec.From, Secret: b.Ref(spec.Secret), Setting: b.Setting(".secret")}
+	b.Token(".from", spec.From)
+	if name := strings.ToLower(spec.From); strings.Contains(name, "_") {
+		b.Refuse(".from", `nginx drops headers with "_" in their names; write %s`, problem.Quote(strings.ReplaceAll(spec.From, "_", "-")))
+	} else if slices.Contains([]string{"host", "cookie", "connection", "content-length", "transfer-encoding"}, name) {
+		b.Refuse(".from", "header %s cannot hold a key; write one such as X-Api-Key or Authorization", spec.From)
+	}
+	for _, name := range claims.Names(b, ".claims", spec.Claims) {
+		if name == "sub" || name == "iss" {
+			b.Refuse(".claims."+name, "sub is always the consumer, and iss the Secret; write another name")
+		} else if err := claims.CheckValue(spec.Claims[name]); err != nil {
+			b.Refuse(".claims."+name, "%v", err)
+		}
+		c.Claims = append(c.Claims, [2]string{name, spec.Claims[name]})
+	}
+	return c
+}
+
+// Resolve looks up the consumers. There is no last good version of them: it could admit a key that was revoked.
+func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
+	secret, err := env.Secret(c.Secret, c.Setting, "a key for each consumer")
+	if err != nil {
+		return nil, err
+	}
+	list, err := filter.Once(env, secret, pagePrefix, func() (directory, error) { return readConsumers(secret.Data) })
+	if err != nil {
+		return nil, env.Refuse(c.Setting, problem.InvalidSecret, fmt.Sprintf("Secret %s: %v", secret.Key, err))
+	}
+	for _, warning := range list.warnings {
+		env.Warn(c.Setting, problem.InvalidSecret, fmt.Sprintf("Secret %s: %s", secret.Key, warning))
+	}
+	for i, name := range list.names {
+		env.Share(name, func() any { return list.pages[i] })
+	}
+	c.Issuer, c.Pages = secret.Key.String(), list.names
+	return &c, nil
+}
+
+func (c Conf) Describe() filter.Settings {
+	var given []string
+	for _, pair := range c.Claims {
+		given = append(given, pair[0]+": "+pair[1])
+	}
+	return filter.Settings{}.
+		Add("secret", c.Issuer, "").
+		Add("from", c.From, "X-Api-Key").
+		Add("claims", strings.Join(given, ", "), "").
+		Secret("consumers", filter.HashPrefix+strings.Join(c.Pages, " "))
+}

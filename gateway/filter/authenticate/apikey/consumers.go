@@ -1,0 +1,201 @@
+package apikey
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"slices"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/problem"
+	"headgate/gateway/textfile"
+)
+
+const (
+	pagePrefix = "consumers-"
+
+	// A shorter key gets a warning.
+	safeKeyBytes = 16
+	maxKeyBytes  = 512
+
+	// recordBytes is what a key takes in a page, beside the name of its consumer.
+	recordBytes = (sha256.Size+4)*4/3 + 1
+	// pageBytes is the most that a page has on average. A changed key makes the workers read one page again.
+	pageBytes = 256 << 10
+	maxPages  = 32
+	// maxPageBytes leaves room below the largest value that can be pushed.
+	maxPageBytes = 960 << 10
+)
+
+// Consumers is one page of the keys in a Secret.
+type Consumers struct {
+	// Digests is the base64 of sorted records: the SHA-256 of a key, and four bytes with the offset of its consumer in Names.
+	Digests filter.Secret `json:"digests"`
+	// Names each end in a space.
+	Names filter.Secret `json:"names"`
+}
+
+// Shared describes Consumers.
+func Shared() filter.Shared { return filter.Shared{Prefix: pagePrefix, Zero: Consumers{}} }
+
+func (c Consumers) Describe() filter.Settings {
+	return filter.Settings{}.Secret("consumers of apiKey", filter.HashPrefix+string(c.Digests+c.Names))
+}
+
+// directory is what was read from a Secret.
+type directory struct {
+	pages    []Consumers
+	names    []string // of the pages
+	warnings []string
+}
+
+type record struct {
+	digest   [sha256.Size]byte
+	consumer string
+}
+
+// MayBeKeys reports whether a value of a Secret has one word on each line.
+func MayBeKeys(value []byte) bool {
+	_, _, valid := appendKeys(nil, "", value)
+	return valid
+}
+
+// appendKeys appends nothing if a line is invalid, or the lines of a certificate, which is public, would be keys.
+func appendKeys(records []record, consumer string, value []byte) (_ []record, short, valid bool) {
+	text, _ := textfile.Decode(value) // what is not text fails below
+	before := len(records)
+	for line := range bytes.Lines(text) {
+		if line = bytes.TrimSpace(line); len(line) == 0 {
+			continue
+		}
+		r := record{consumer: consumer}
+		if digits, hashed := bytes.CutPrefix(line, []byte(filter.HashPrefix)); hashed {
+			if len(digits) != 2*sha256.Size {
+				return records[:before], false, false
+			}
+			if _, err := hex.Decode(r.digest[:], digits); err != nil {
+				return records[:before], false, false
+			}
+		} else if len(line) > maxKeyBytes || slices.ContainsFunc(line, func(c byte) bool { return c <= ' ' || c > '~' }) {
+			return records[:before], false, false
+		} else {
+			r.digest, short = sha256.Sum256(line), short || len(line) < safeKeyBytes
+		}
+		records = append(records, r)
+	}
+	return records, short, true
+}
+
+// offenders counts consumers, and keeps the first by name, so that the message does not depend on the order of a map.
+type offenders struct {
+	first string
+	count int
+}
+
+func (o *offenders) add(consumer string) {
+	if o.count++; o.count == 1 || consumer < o.first {
+		o.first = consumer
+	}
+}
+
+func (o *offenders) warn(d *directory, what string) {
+	switch {
+	case o.count == 1:
+		d.warnings = append(d.warnings, fmt.Sprintf("consumer %s: %s", problem.Quote(o.first), what))
+	case o.count > 1:
+		d.warnings = append(d.warnings, fmt.Sprintf("consumer %s and %d more: %s", problem.Quote(o.first), o.count-1, what))
+	}
+}
+
+// readConsumers leaves out what is invalid, so that a mistake costs only its consumer.
+func readConsumers(data map[string][]byte) (d directory, err error) {
+	records := make([]record, 0, len(data))
+	var invalid, weak, twins offenders
+	for consumer, value := range data {
+		var short, valid bool
+		if isName(consumer) {
+			records, short, valid = appendKeys(records, consumer, value)
+		}
+		if !valid {
+			invalid.add(consumer)
+		} else if short {
+			weak.add(consumer)
+		}
+	}
+	slices.SortFunc(records, func(a, b record) int {
+		if order := bytes.Compare(a.digest[:], b.digest[:]); order != 0 {
+			return order
+		}
+		return cmp.Compare(a.consumer, b.consumer)
+	})
+	records = withoutTwins(slices.Compact(records), &twins)
+	invalid.warn(&d, fmt.Sprintf("the value is invalid and admits nobody; on each line write a key of at most %d ASCII characters without spaces, "+
+		"or sha256: and 64 hex digits", maxKeyBytes))
+	twins.warn(&d, "a key that several consumers have admits nobody; give each its own")
+	weak.warn(&d, fmt.Sprintf("a key is short enough to be guessed; write at least %d random characters", safeKeyBytes))
+	if len(records) == 0 && len(d.warnings) == 0 {
+		d.warnings = []string{"it has no API key, so it admits nobody; add a key for each consumer, with its API key as the value"}
+	}
+	if d.pages, err = paginate(records); err != nil {
+		return directory{}, err
+	}
+	for _, page := range d.pages {
+		d.names = append(d.names, pagePrefix+filter.Hash([]byte(page.Digests+" "+page.Names)))
+	}
+	return d, nil
+}
+
+// isName accepts what Kubernetes does as a key of a Secret. A folder of manifests may hold others.
+func isName(text string) bool {
+	for _, c := range []byte(text) {
+		if c <= ' ' || c > '~' {
+			return false
+		}
+	}
+	return text != "" && len(text) <= 253
+}
+
+// withoutTwins removes the keys that do not say who their consumer is.
+func withoutTwins(sorted []record, twins *offenders) []record {
+	kept := make([]record, 0, len(sorted))
+	for i, r := range sorted {
+		if i > 0 && sorted[i-1].digest == r.digest || i+1 < len(sorted) && sorted[i+1].digest == r.digest {
+			twins.add(r.consumer)
+		} else {
+			kept = append(kept, r)
+		}
+	}
+	return kept
+}
+
+func paginate(sorted []record) ([]Consumers, error) {
+	size, count := 0, 1
+	for _, r := range sorted {
+		size += recordBytes + len(r.consumer)
+	}
+	for size > count*pageBytes {
+		count *= 2
+	}
+	tooMany := fmt.Errorf("its %d keys are too many; divide the consumers among several Secrets, each in an entry of authenticate", len(sorted))
+	if count > maxPages {
+		return nil, tooMany
+	}
+	digests, names := make([][]byte, count), make([][]byte, count)
+	for _, r := range sorted {
+		i := int(r.digest[0]) % count
+		digests[i] = binary.BigEndian.AppendUint32(append(digests[i], r.digest[:]...), uint32(len(names[i])))
+		names[i] = append(append(names[i], r.consumer...), ' ')
+	}
+	pages := make([]Consumers, count)
+	for i := range pages {
+		pages[i] = Consumers{filter.Secret(base64.StdEncoding.EncodeToString(digests[i])), filter.Secret(names[i])}
+		if len(pages[i].Digests)+len(pages[i].Names) > maxPageBytes {
+			return nil, tooMany
+		}
+	}
+	return pages, nil
+}

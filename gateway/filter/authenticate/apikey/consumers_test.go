@@ -1,0 +1,87 @@
+package apikey
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// consumerOf reads the pages as their comments describe them.
+func consumerOf(d directory, key string) string {
+	digest := sha256.Sum256([]byte(key))
+	page := d.pages[int(digest[0])%len(d.pages)]
+	records, _ := base64.StdEncoding.DecodeString(string(page.Digests))
+	at := bytes.Index(records, digest[:])
+	if at < 0 {
+		return ""
+	}
+	name, _, _ := strings.Cut(string(page.Names[binary.BigEndian.Uint32(records[at+sha256.Size:]):]), " ")
+	return name
+}
+
+func TestAMistakeCostsOnlyItsConsumer(t *testing.T) {
+	d, err := readConsumers(map[string][]byte{
+		"ann":    []byte("\ufeffthe-first-key-of-ann\r\n\r\n  the-second-key-of-ann\nthe-first-key-of-ann"),
+		"bob":    fmt.Appendf(nil, "sha256:%X\n", sha256.Sum256([]byte("the-key-of-bob"))),
+		"ca.crt": []byte("-----BEGIN CERTIFICATE-----\nMIIBlTCCATugAwIBAgIU\n-----END CERTIFICATE-----\n"),
+		"cut":    []byte("sha256:0123"),
+		"dan":    []byte("one-key-for-two-consumers\nthe-own-key-of-dan"),
+		"eve":    []byte("one-key-for-two-consumers"),
+		"fay":    []byte("short"),
+		"a b":    []byte("the-key-of-a-wrong-name"),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for key, want := range map[string]string{
+		"the-first-key-of-ann": "ann", "the-second-key-of-ann": "ann", "the-key-of-bob": "bob", "the-own-key-of-dan": "dan", "short": "fay",
+		"": "", "MIIBlTCCATugAwIBAgIU": "", "sha256:0123": "", "one-key-for-two-consumers": "", "the-key-of-a-wrong-name": "",
+		fmt.Sprintf("sha256:%X", sha256.Sum256([]byte("the-key-of-bob"))): "",
+	} {
+		if got := consumerOf(d, key); got != want {
+			t.Errorf("%q belongs to %q, want %q", key, got, want)
+		}
+	}
+	starts := []string{`consumer "a b" and 2 more: the value is invalid`, `consumer "dan" and 1 more: a key that several`, `consumer "fay": a key is short`}
+	if !slices.EqualFunc(d.warnings, starts, strings.HasPrefix) {
+		t.Errorf("%q", d.warnings)
+	}
+}
+
+func TestASecretWithoutKeysAdmitsNobody(t *testing.T) {
+	if d, err := readConsumers(nil); err != nil || len(d.warnings) != 1 || consumerOf(d, "") != "" {
+		t.Errorf("%+v, %v", d, err)
+	}
+}
+
+func TestAChangedKeyChangesFewPages(t *testing.T) {
+	data := map[string][]byte{}
+	for i := range 100_000 {
+		data[fmt.Sprint("consumer-", i)] = fmt.Appendf(nil, "key-%020d", i)
+	}
+	before, err := readConsumers(data)
+	if err != nil {
+		t.Fatal(err)
+	}
+	data["consumer-7"] = []byte("the-new-key-of-seven")
+	after, _ := readConsumers(data)
+	changed := slices.DeleteFunc(slices.Clone(after.names), func(name string) bool { return slices.Contains(before.names, name) })
+	if len(changed) == 0 || len(changed) > 2 || consumerOf(after, "the-new-key-of-seven") != "consumer-7" || consumerOf(after, fmt.Sprintf("key-%020d", 7)) != "" {
+		t.Errorf("%d of %d pages have changed", len(changed), len(after.names))
+	}
+}
+
+func TestChosenDigestsCannotOverfillAPage(t *testing.T) {
+	var lines []byte
+	for i := range 20_000 {
+		lines = fmt.Appendf(lines, "sha256:%064x\n", i)
+	}
+	if _, err := readConsumers(map[string][]byte{"ann": lines}); err == nil {
+		t.Error("a page is too large to be pushed")
+	}
+}

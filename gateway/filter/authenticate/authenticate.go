@@ -1,0 +1,127 @@
+// Package authenticate reads the block "authenticate" of a policy, which finds out who sends a request. Each method is a package below this
+// one, and methods.go lists them. It is pure.
+package authenticate
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/authenticate/apikey"
+	"headgate/gateway/filter/authenticate/hmac"
+	"headgate/gateway/model"
+)
+
+// maxMethods allows for 100,000 consumers, of which a Secret of Kubernetes holds about 12,000.
+const maxMethods = 16
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{
+		Zero: Filter{}, Access: filter.Restricts, Module: "authenticate.handler", Ignored: []string{"heirs", "realm", "namespace"},
+		Policy: filter.ReadsBlock("authenticate", read),
+		Shared: []filter.Shared{apikey.Shared()},
+		ReadsKey: func(key string, value []byte) bool {
+			return apikey.MayBeKeys(value) || hmac.ReadsKey(key)
+		},
+	}
+}
+
+// Filter has an entry for each policy, the outermost first. A request must pass all.
+type Filter struct {
+	List []Entry `json:"list"`
+}
+
+// Entry is the block of one policy. One of its methods suffices.
+type Entry struct {
+	filter.Origin
+	Methods []Method `json:"methods"`
+	// Heirs are the policies below this one that read its claims, because they have none of their own.
+	Heirs []string `json:"heirs,omitzero" show:"plain"`
+}
+
+func read(b *filter.Block, specs *[]Spec) {
+	b.AtMost("", len(*specs), maxMethods)
+	entry := Entry{Origin: b.Origin, Methods: make([]Method, len(*specs))}
+	for i := range *specs {
+		var names, written []string
+		for _, w := range ways(&(*specs)[i], &entry.Methods[i]) {
+			if names = append(names, w.name); w.read(b.At("[%d].%s", i, w.name)) {
+				written = append(written, w.name)
+			}
+		}
+		switch at := b.At("[%d]", i); {
+		case len(written) == 0:
+			at.Refuse("", "the entry has no method; write one of %s", strings.Join(names, ", "))
+		case len(written) > 1:
+			at.Refuse("", "the entry has %s; write each as an entry of the list if one suffices, or in a policy of its own if all are needed",
+				strings.Join(written, " and "))
+		}
+	}
+	b.Add(Filter{List: []Entry{entry}})
+}
+
+func (Filter) Kind() string { return "authenticate" }
+
+// Behind implements filter.Merger.
+func (f Filter) Behind(before []model.Filter) filter.Filter {
+	outer, _ := model.FilterOf[Filter](before)
+	return Filter{List: slices.Concat(outer.List, f.List)}
+}
+
+// Resolve goes on after an error, so that all Secrets are watched, and all problems are reported at once.
+func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
+	var first error
+	f.List = slices.Clone(f.List)
+	for i := range f.List {
+		methods := slices.Clone(f.List[i].Methods)
+		for j := range methods {
+			for _, w := range ways(&Spec{}, &methods[j]) {
+				first = cmp.Or(first, w.resolve(env))
+			}
+		}
+		f.List[i].Methods = methods
+	}
+	return f, first
+}
+
+// Fit implements filter.Fitter.
+func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
+	f.List = slices.Clone(f.List)
+	var above *Entry
+	for _, name := range env.Route.Policies {
+		if i := slices.IndexFunc(f.List, func(e Entry) bool { return e.Policy == name }); i >= 0 {
+			above = &f.List[i]
+		} else if above != nil {
+			above.Heirs = append(slices.Clip(above.Heirs), name)
+		}
+	}
+	return f, nil
+}
+
+// ReadsBody implements filter.BodyReader.
+func (f Filter) ReadsBody() bool { return f.has(func(m Method) bool { return m.HMAC != nil }) }
+
+// HashesPasswords implements filter.Hasher.
+func (f Filter) HashesPasswords() bool { return f.has(func(m Method) bool { return m.Basic != nil }) }
+
+func (f Filter) has(wanted func(Method) bool) bool {
+	return slices.ContainsFunc(f.List, func(e Entry) bool { return slices.ContainsFunc(e.Methods, wanted) })
+}
+
+func (f Filter) Describe() (all filter.Settings) {
+	for _, e := range f.List {
+		all = all.Derived("policies that read the claims of "+e.Policy, strings.Join(e.Heirs, ", "))
+		for i := range e.Methods {
+			for _, w := range ways(&Spec{}, &e.Methods[i]) {
+				for _, s := range w.describe() {
+					s.Name = fmt.Sprintf("authenticate[%d].%s.%s of %s", i, w.name, s.Name, e.Policy)
+					all = append(all, s)
+				}
+			}
+		}
+	}
+	return all
+}

@@ -1,0 +1,97 @@
+package authenticate
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/blocktest"
+	"headgate/gateway/model"
+	"headgate/test/filtertest"
+)
+
+func world() *blocktest.World {
+	return &blocktest.World{Secrets: map[string]map[string]string{
+		"keys":  {"ann": "0123456789abcdef\n"},
+		"file":  {"auth": "ann:{PLAIN}x"},
+		"map":   {"ann": "{PLAIN}x"},
+		"hook":  {"secret": "whsec_MDEyMzQ1Njc4OWFiY2RlZg==\n", "previous": "MDEyMzQ1Njc4OWFiY2RlRg"},
+		"other": {"token": "0123456789abcdef"},
+		"text":  {"secret": "not base64!"},
+	}}
+}
+
+func TestPushed(t *testing.T) {
+	const users = `"users":"users-USERS","namespace":"shop"`
+	for written, want := range map[string]string{
+		`apiKey: {secret: keys, claims: {plan: free}}`: `"apikey":{"from":"X-Api-Key","issuer":"shop/keys","claims":[["plan","free"]],"pages":["SHARED"]}`,
+		`basic: {secret: file}`:                        `"basic":{"digest":false,"realm":"Restricted",` + users + `,"issuer":"shop/file"}`,
+		`basic: {secret: map, realm: Staff}`:           `"basic":{"digest":false,"realm":"Staff",` + users + `,"issuer":"shop/map"}`,
+		`hmac: {secret: hook, style: standard-webhooks}`: `"hmac":{"style":"standard-webhooks","maxAge":300,"issuer":"shop/hook",` +
+			`"keys":["MDEyMzQ1Njc4OWFiY2RlZg==","MDEyMzQ1Njc4OWFiY2RlRg=="]}`,
+		`external: {url: "http://id.test/check"}`: `"external":{"server":{"upstream":"id.test:80","tls":false,"host":"id.test","target":"/check","method":"GET",` +
+			`"timeoutMs":10000,"headers":[],"copied":["X-Auth-Request-User"],"alwaysCookie":false,"keepalive":[128,1000,60000]},"issuer":"id.test","claims":["sub"]}`,
+	} {
+		w := world()
+		got := w.Pushed(t, Kind(), "- "+written)
+		for name := range w.Shared {
+			want = strings.NewReplacer("SHARED", name, "USERS", filter.Hash([]byte("ann\t{PLAIN}x\n"))).Replace(want)
+		}
+		filtertest.Pushes(t, got, `{"list":[{"policy":"shop/p","methods":[{`+want+`}]}]}`)
+		if len(w.Problems) > 0 {
+			t.Errorf("%s: %s", written, blocktest.Texts(w.Problems))
+		}
+	}
+}
+
+func TestMistakes(t *testing.T) {
+	for written, want := range map[string]string{
+		`{}`: "spec.authenticate[0]: the entry has no method; write one of ",
+		`{apiKey: {secret: a}, basic: {secret: a}}`:            "the entry has apiKey and basic; write each as an entry",
+		`apikey: {secret: a}`:                                  "apiKey",
+		`apiKey: {from: X-Key}`:                                "secret",
+		`apiKey: {secret: a, from: "X Key"}`:                   "[0].apiKey.from: ",
+		`apiKey: {secret: a, from: api_key}`:                   `write "api-key"`,
+		`apiKey: {secret: a, from: Cookie}`:                    "cannot hold a key",
+		`apiKey: {secret: a, claims: {sub: root}}`:             "[0].apiKey.claims.sub: sub is always the consumer",
+		`apiKey: {secret: a, claims: {plan: "a\nb"}}`:          "is not a value of a claim",
+		`basic: {secret: a, realm: "a\r\nb"}`:                  "[0].basic.realm: ",
+		`external: {url: id.test}`:                             "[0].external.url: the value is not a valid URL",
+		`external: {url: "http://a", signIn: "a b"}`:           "[0].external.signIn: ",
+		`external: {url: "http://a", timeout: 2m}`:             "[0].external.timeout: ",
+		`external: {url: "http://a", claims: {sub: "X User"}}`: "[0].external.claims.sub: ",
+		`hmac: {secret: a, style: gitlab}`:                     "[0].hmac.style: ",
+		`hmac: {secret: a, style: github, maxAge: 1m}`:         "signs no time",
+	} {
+		blocktest.Refuses(t, Kind(), "- "+written, want)
+	}
+}
+
+func TestWhatIsMissingCloses(t *testing.T) {
+	for written, want := range map[string]string{
+		`apiKey: {secret: missing}`:                      "there is no Secret shop/missing",
+		`basic: {secret: other}`:                         "is not a user with a supported hash",
+		`hmac: {secret: other, style: stripe}`:           "the key secret is missing, empty or too long",
+		`hmac: {secret: text, style: standard-webhooks}`: "the key secret is not base64",
+		`external: {url: "http://refused.test"}`:         "no address that may be used",
+	} {
+		_, err := world().Resolve(t, Kind(), "- apiKey: {secret: keys}\n- "+written+"\n- apiKey: {secret: keys}")
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %q", written, err, want)
+		}
+	}
+}
+
+func TestClaimsAreInheritedDownwardsOnly(t *testing.T) {
+	of := func(policy string) Filter { return Filter{List: []Entry{{Origin: filter.Origin{Policy: policy}}}} }
+	both, env := of("d").Behind([]model.Filter{of("b")}).(Filter), world().Env()
+	env.Route = &model.Route{Policies: []string{"a", "b", "c", "d", "e", "f"}}
+	fitted, err := both.Fit(env)
+	if list := fitted.(Filter).List; err != nil || !slices.Equal(list[0].Heirs, []string{"c"}) || !slices.Equal(list[1].Heirs, []string{"e", "f"}) {
+		t.Errorf("%+v, %v", list, err)
+	}
+	if both.List[0].Heirs != nil {
+		t.Error("the filter that other routes share was changed")
+	}
+}

@@ -1,0 +1,52 @@
+// Package basic reads the method "basic". Package basicauth does the work, as it does for the annotations. It is pure.
+package basic
+
+import (
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/basicauth"
+	"headgate/gateway/filter/basicauth/htpasswd"
+)
+
+// Spec is the method as users write it.
+type Spec struct {
+	Secret string `json:"secret" required:"true" doc:"The Secret with the users: a file of htpasswd in the key auth, or else a key for each user with the hash as its value."`
+	Realm  string `json:"realm" default:"Restricted" doc:"The realm in WWW-Authenticate."`
+}
+
+// Conf is what is pushed.
+type Conf struct {
+	basicauth.Password
+	// Issuer is the Secret as "namespace/name".
+	Issuer string `json:"issuer" show:"plain"`
+}
+
+// Read checks the method.
+func Read(b *filter.Block, spec *Spec) *Conf {
+	realm, err := basicauth.ParseRealm(spec.Realm)
+	if err != nil {
+		b.Refuse(".realm", "%v", err)
+	}
+	return &Conf{Password: basicauth.Password{Realm: realm, Secret: b.Ref(spec.Secret), Setting: b.Setting(".secret")}}
+}
+
+// Resolve looks up the users.
+func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
+	secret, err := env.Secret(c.Secret, c.Setting, "the users")
+	if err != nil {
+		return nil, err
+	}
+	_, isFile := secret.Data[htpasswd.FileKey]
+	c.Map = !isFile
+	password, err := c.Password.Resolve(env)
+	if err != nil {
+		return nil, err
+	}
+	return &Conf{*password, secret.Key.String()}, nil
+}
+
+func (c Conf) Describe() filter.Settings {
+	return filter.Settings{}.
+		Add("secret", c.Issuer, "").
+		Add("realm", c.Realm, "Restricted").
+		Secret("users", filter.HashPrefix+filter.OnOff(c.Digest)+c.Namespace+c.Users)
+}

@@ -1,0 +1,108 @@
+// Package hmac reads the method "hmac", which checks the signatures of webhooks. It is pure.
+package hmac
+
+import (
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/problem"
+	"headgate/gateway/textfile"
+)
+
+const (
+	currentKey, previousKey = "secret", "previous"
+
+	// A shorter secret gets a warning.
+	safeBytes = 16
+	maxBytes  = 256
+
+	defaultAge = 5 * time.Minute
+)
+
+// Spec is the method as users write it.
+type Spec struct {
+	Secret string `json:"secret" required:"true" doc:"The Secret with the sender's signing secret in the key secret. While it is being replaced, the key previous may hold the old one."`
+	Style  string `json:"style" required:"true" enum:"github,stripe,standard-webhooks" doc:"How the sender signs."`
+	MaxAge string `json:"maxAge" doc:"How far the time of a signature may be from that of the edge host; 5m if it is not set. The style github signs no time."`
+}
+
+// Conf is what is pushed.
+type Conf struct {
+	Style string `json:"style" show:"plain"`
+	// MaxAge is in seconds.
+	MaxAge int64 `json:"maxAge"`
+	// Issuer is the Secret as "namespace/name".
+	Issuer string `json:"issuer" show:"plain"`
+	// Keys are in base64.
+	Keys []filter.Secret `json:"keys"`
+
+	Secret  claim.Ref     `json:"-"`
+	Setting claim.Setting `json:"-"`
+}
+
+// ReadsKey reports whether the method reads an entry of a Secret.
+func ReadsKey(key string) bool { return key == currentKey || key == previousKey }
+
+// Read checks the method.
+func Read(b *filter.Block, spec *Spec) *Conf {
+	age := defaultAge
+	if spec.MaxAge != "" {
+		age = b.Duration(".maxAge", spec.MaxAge, time.Second, 24*time.Hour)
+		if spec.Style == "github" {
+			b.Refuse(".maxAge", "the style github signs no time, so the age cannot be checked; remove the field")
+		}
+	}
+	return &Conf{Style: spec.Style, MaxAge: int64(age / time.Second), Secret: b.Ref(spec.Secret), Setting: b.Setting(".secret")}
+}
+
+// Resolve looks up the signing secrets.
+func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
+	secret, err := env.Secret(c.Secret, c.Setting, "the sender's signing secret in the key "+currentKey)
+	if err != nil {
+		return nil, err
+	}
+	c.Issuer, c.Keys = secret.Key.String(), nil
+	for _, name := range []string{currentKey, previousKey} {
+		text, _ := textfile.Decode(secret.Data[name]) // any bytes will do as a key
+		written := strings.TrimSpace(string(text))
+		if written == "" && name == previousKey {
+			continue
+		}
+		key, err := c.keyOf(written)
+		if err != nil {
+			return nil, env.Refuse(c.Setting, problem.InvalidSecret, fmt.Sprintf("Secret %s: the key %s %v", secret.Key, name, err))
+		}
+		if len(key) < safeBytes {
+			env.Warn(c.Setting, problem.InvalidSecret, fmt.Sprintf("Secret %s: the key %s is short enough to be guessed; write at least %d random characters", secret.Key, name, safeBytes))
+		}
+		c.Keys = append(c.Keys, filter.Secret(base64.StdEncoding.EncodeToString(key)))
+	}
+	return &c, nil
+}
+
+// keyOf takes a secret as its sender shows it.
+func (c Conf) keyOf(written string) (key []byte, err error) {
+	key = []byte(written)
+	if c.Style == "standard-webhooks" {
+		if key, err = base64.RawStdEncoding.DecodeString(strings.TrimRight(strings.TrimPrefix(written, "whsec_"), "=")); err != nil {
+			return nil, errors.New("is not base64; write the secret as the sender shows it, such as whsec_ and base64")
+		}
+	}
+	if len(key) == 0 || len(key) > maxBytes {
+		return nil, fmt.Errorf("is missing, empty or too long; write the sender's signing secret there, of at most %d bytes", maxBytes)
+	}
+	return key, nil
+}
+
+func (c Conf) Describe() filter.Settings {
+	return filter.Settings{}.
+		Add("secret", c.Issuer, "").
+		Add("style", c.Style, "").
+		Add("maxAge", filter.Milliseconds(c.MaxAge*1000), filter.Milliseconds(defaultAge.Milliseconds())).
+		Secret("signing secrets", filter.HashPrefix+filter.Hash(filter.Encode(c.Keys)))
+}

@@ -1,0 +1,85 @@
+package authenticate
+
+import (
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/authenticate/apikey"
+	"headgate/gateway/filter/authenticate/basic"
+	"headgate/gateway/filter/authenticate/external"
+	"headgate/gateway/filter/authenticate/hmac"
+)
+
+// Spec is an entry of the block as users write it. It has one of the fields.
+type Spec struct {
+	APIKey *apikey.Spec `json:"apiKey" doc:"Admits the consumers of a Secret by a key in a header. The claim sub is the consumer."`
+
+	Basic *basic.Spec `json:"basic" doc:"Admits the users of a Secret by their passwords. The claim sub is the user."`
+
+	External *external.Spec `json:"external" doc:"Asks a server about each request, as the annotation auth-url does."`
+
+	HMAC *hmac.Spec `json:"hmac" doc:"Admits webhooks whose body is signed with a shared secret."`
+}
+
+// Doc describes the block.
+func (Spec) Doc() string {
+	return "The ways in which a client may prove who it is. They are tried in order, and one suffices. Other requests get 401."
+}
+
+// Method is what is pushed of a Spec. A field is named after its folder in lua/headgate/filter/authenticate.
+type Method struct {
+	APIKey *apikey.Conf `json:"apikey,omitzero"`
+
+	Basic *basic.Conf `json:"basic,omitzero"`
+
+	External *external.Conf `json:"external,omitzero"`
+
+	HMAC *hmac.Conf `json:"hmac,omitzero"`
+}
+
+// ways pairs the fields of a Spec with those of a Method.
+func ways(s *Spec, m *Method) []way {
+	return []way{
+		wayOf("apiKey", s.APIKey, &m.APIKey, apikey.Read),
+		wayOf("basic", s.Basic, &m.Basic, basic.Read),
+		wayOf("external", s.External, &m.External, external.Read),
+		wayOf("hmac", s.HMAC, &m.HMAC, hmac.Read),
+	}
+}
+
+// way is one field of a Method. Its functions do nothing if the entry has another method; read reports whether it has this one.
+type way struct {
+	name     string
+	read     func(*filter.Block) bool
+	resolve  func(*filter.Env) error
+	describe func() filter.Settings
+}
+
+// conf is a pointer to the pushed settings of a method.
+type conf[C any] interface {
+	*C
+	filter.Describer
+	Resolve(*filter.Env) (*C, error)
+}
+
+func wayOf[S, C any, P conf[C]](name string, spec *S, field **C, read func(*filter.Block, *S) P) way {
+	return way{
+		name: name,
+		read: func(b *filter.Block) bool {
+			if spec != nil {
+				*field = read(b, spec)
+			}
+			return spec != nil
+		},
+		resolve: func(env *filter.Env) (err error) {
+			if *field != nil {
+				*field, err = P(*field).Resolve(env)
+			}
+			return err
+		},
+		describe: func() filter.Settings {
+			if *field == nil {
+				return nil
+			}
+			return P(*field).Describe()
+		},
+	}
+}

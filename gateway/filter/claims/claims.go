@@ -1,0 +1,99 @@
+// Package claims holds what the blocks of a policy share that read the claims of a client, such as "sub" or "groups". The proxy's side is
+// pdk/claims.lua. It is pure.
+package claims
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/problem"
+)
+
+// Each route of a policy carries its claims.
+const (
+	// MaxNames bounds the claims of one mapping.
+	MaxNames      = 16
+	maxValues     = 256
+	maxValueBytes = 256
+)
+
+var (
+	validName = regexp.MustCompile(`^[!-~]{1,128}$`)
+	address   = regexp.MustCompile(`^(\*|[^@*\s]+)@[^@*\s]+$`)
+)
+
+// CheckName checks the name of a claim.
+func CheckName(name string) error {
+	if !validName.MatchString(name) {
+		return fmt.Errorf("%s is not the name of a claim; write one such as sub, groups or realm_access.roles", problem.Quote(name))
+	}
+	return nil
+}
+
+// CheckValue checks a value of a claim.
+func CheckValue(value string) error {
+	if value == "" || len(value) > maxValueBytes || strings.ContainsFunc(value, unicode.IsControl) {
+		return fmt.Errorf("%s is not a value of a claim; write one line of 1 to %d bytes", problem.Quote(value), maxValueBytes)
+	}
+	return nil
+}
+
+// Names checks the keys of a mapping of claims, and returns those that are valid, sorted.
+func Names[V any](b *filter.Block, field string, written map[string]V) []string {
+	b.AtMost(field, len(written), MaxNames)
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(written)), func(name string) bool {
+		err := CheckName(name)
+		if err != nil {
+			b.Refuse(field, "%v", err)
+		}
+		return err != nil
+	})
+}
+
+// Conditions hold if each claim has one of its values. Each is the name of a claim, followed by the values.
+type Conditions [][]string
+
+// Read checks conditions as users write them. It returns nil for a field that is not written.
+func Read(b *filter.Block, field string, written map[string][]string) (list Conditions) {
+	if written != nil && len(written) == 0 {
+		b.Refuse(field, "no claim is named; write one such as {groups: [staff]}, or remove the field")
+	}
+	for _, name := range Names(b, field, written) {
+		checkValues(b.At("%s.%s", field, name), name, written[name])
+		list = append(list, append([]string{name}, written[name]...))
+	}
+	return list
+}
+
+func checkValues(b *filter.Block, name string, values []string) {
+	if len(values) == 0 {
+		b.Refuse("", "the list is empty, so nobody would match; write the values of which the claim must have one")
+	}
+	b.AtMost("", len(values), maxValues)
+	for _, value := range values {
+		switch err := CheckValue(value); {
+		case err != nil:
+			b.Refuse("", "%v", err)
+		case name == "email" && !address.MatchString(value):
+			b.Refuse("", `%s is not an email address; write one such as "ann@example.com", or "*@example.com" for a domain`, problem.Quote(value))
+		case (name == "scope" || name == "scp") && strings.Contains(value, " "):
+			b.Refuse("", "%s is more than one scope; write each as an element of the list, of which one suffices", problem.Quote(value))
+		case name != "email" && strings.Contains(value, "*"):
+			b.Warn("", problem.Quote(value)+" is compared as it is written: * is a wildcard only in an email address")
+		}
+	}
+}
+
+// String writes the conditions for people: "groups: a or b; plan: free".
+func (c Conditions) String() string {
+	var texts []string
+	for _, condition := range c {
+		texts = append(texts, strings.Replace(strings.Join(condition, " or "), " or ", ": ", 1))
+	}
+	return strings.Join(texts, "; ")
+}

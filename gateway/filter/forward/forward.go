@@ -1,0 +1,89 @@
+// Package forward reads the block "forward" of a policy, which gives claims to the backend as headers. It is a check, because a backend
+// trusts these headers: without the filter, a client could write them. It is pure.
+package forward
+
+import (
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/claims"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{Zero: Filter{}, Access: filter.Restricts, Module: "forward.handler", Policy: filter.ReadsBlock("forward", read)}
+}
+
+// Spec is the block as users write it.
+type Spec map[string]string
+
+// Doc describes the block.
+func (Spec) Doc() string {
+	return "Headers for the backend, each with the claim that it holds, such as X-User: email. What a client sends under these names is always removed."
+}
+
+// Filter has an entry for each policy, the outermost first.
+type Filter struct {
+	List []Entry `json:"list"`
+}
+
+// Entry is the block of one policy.
+type Entry struct {
+	filter.Origin
+	// Headers are the name of a header and that of a claim.
+	Headers [][2]string `json:"headers" show:"plain"`
+}
+
+var (
+	headerName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9-]{0,127}$`)
+	// The gateway writes these, or needs what the client has sent.
+	reserved = regexp.MustCompile(`^(authorization|cookie|host|connection|keep-alive|te|trailer|upgrade|expect|proxy|cdn-loop|content-length|transfer-encoding|` +
+		`x-request-id|x-real-ip|x-scheme|x-(original-)?forwarded-(for|host)|x-forwarded-(port|proto|scheme))$`)
+)
+
+func read(b *filter.Block, spec *Spec) {
+	if len(*spec) == 0 {
+		b.Refuse("", "no header is named; write one such as {X-User: sub}, or remove the field")
+	}
+	b.AtMost("", len(*spec), claims.MaxNames)
+	entry, seen := Entry{Origin: b.Origin}, map[string]bool{}
+	for _, name := range slices.Sorted(maps.Keys(*spec)) {
+		key, claim := strings.ToLower(name), (*spec)[name]
+		switch err := claims.CheckName(claim); {
+		case !headerName.MatchString(name):
+			b.Refuse("", `%s is not a header name; write letters, digits and "-"`, problem.Quote(name))
+		case reserved.MatchString(key):
+			b.Refuse("."+name, "header %s cannot hold a claim; write one such as X-User", name)
+		case seen[key]:
+			b.Refuse("."+name, "header %s is named twice; remove one", name)
+		case err != nil:
+			b.Refuse("."+name, "%v", err)
+		}
+		entry.Headers, seen[key] = append(entry.Headers, [2]string{name, claim}), true
+	}
+	b.Add(Filter{List: []Entry{entry}})
+}
+
+func (Filter) Kind() string { return "forward" }
+
+// Behind implements filter.Merger.
+func (f Filter) Behind(before []model.Filter) filter.Filter {
+	outer, _ := model.FilterOf[Filter](before)
+	return Filter{List: slices.Concat(outer.List, f.List)}
+}
+
+func (f Filter) Describe() (all filter.Settings) {
+	for _, e := range f.List {
+		var headers []string
+		for _, pair := range e.Headers {
+			headers = append(headers, pair[0]+": "+pair[1])
+		}
+		all = all.Add("forward of "+e.Policy, strings.Join(headers, ", "), "")
+	}
+	return all
+}

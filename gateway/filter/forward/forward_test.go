@@ -1,0 +1,27 @@
+package forward
+
+import (
+	"testing"
+
+	"headgate/gateway/filter/blocktest"
+	"headgate/test/filtertest"
+)
+
+func TestPushed(t *testing.T) {
+	filtertest.Pushes(t, new(blocktest.World).Pushed(t, Kind(), `{X-User: email, X-Forwarded-Groups: realm_access.roles}`),
+		`{"list":[{"policy":"shop/p","headers":[["X-Forwarded-Groups","realm_access.roles"],["X-User","email"]]}]}`)
+}
+
+func TestMistakes(t *testing.T) {
+	for written, want := range map[string]string{
+		`{}`:                         "no header is named",
+		`{X_User: sub}`:              "is not a header name",
+		`{"X-User\r\nX-Admin": sub}`: "is not a header name",
+		`{Authorization: sub}`:       "spec.forward.Authorization: header Authorization cannot hold a claim",
+		`{x-forwarded-for: sub}`:     "cannot hold a claim",
+		`{X-User: sub, x-user: sub}`: "is named twice",
+		`{X-User: ""}`:               "is not the name of a claim",
+	} {
+		blocktest.Refuses(t, Kind(), written, want)
+	}
+}

@@ -1,0 +1,201 @@
+--- Finds out who sends a request (authenticate.Filter). Each policy must admit it, and one of a
+-- policy's methods suffices. docs/internals/pdk.md describes the hooks of a method.
+local text_of = require("headgate.pdk.claims").text
+
+local concat, ipairs, type = table.concat, ipairs, type
+
+local _M = {}
+
+local METHODS = {
+    apikey = require "headgate.filter.authenticate.apikey.method",
+    basic = require "headgate.filter.authenticate.basic.method",
+    external = require "headgate.filter.authenticate.external.method",
+    hmac = require "headgate.filter.authenticate.hmac.method",
+}
+local NONE = {}
+
+--- Each policy is a check of its own.
+function _M.checks(conf, _, describe)
+    local texts = {}
+    for i, entry in ipairs(conf.list) do
+        texts[i] = describe(entry)
+    end
+    return unpack(texts)
+end
+
+--- Add a function to a chain that ends at the first true result. LuaJIT compiles short loops badly.
+local function chain(before, step)
+    if not before then
+        return step
+    end
+    return function(r) return before(r) or step(r) end
+end
+
+--- Note who the client is for one policy. Lengths keep a name from posing as several.
+local function admit(entry, way, claims, r)
+    local iss, sub = text_of(claims.iss) or "", text_of(claims.sub) or ""
+    if sub == "" then
+        r.unnamed, sub = true, "\0" .. way.unique()
+    end
+    r.identities[entry.policy], r.identities[way], r.claims = claims, true, claims
+    r.identity = (r.identity or "") .. way.label .. #iss .. ":" .. iss .. #sub .. ":" .. sub
+end
+
+local function add_challenges(list, more)
+    for _, challenge in ipairs(type(more) == "table" and more or { more }) do
+        list[#list + 1] = not list[challenge] and challenge or nil
+        list[challenge] = true
+    end
+end
+
+local function failed_otherwise(failures, way)
+    for other in pairs(failures) do
+        if other ~= way then
+            return true
+        end
+    end
+end
+
+--- Answer a request that no method of a policy admits. A client that has sent wrong credentials is
+-- told so, and is not sent to a login page.
+local function refuse(conf, entry, failures, r)
+    for _, way in ipairs(entry.ways) do
+        if way.hooks.sign_in and not failed_otherwise(failures, way)
+            and way.hooks.sign_in(way.conf, r, failures[way]) then
+            return true
+        end
+    end
+    local status, challenges, retry_after = 0, NONE, nil
+    for _, way in ipairs(entry.ways) do
+        local own, challenge, wait = way.hooks.refuse(way.conf, r, failures[way])
+        if own > status then
+            status, challenges, retry_after = own, {}, wait
+        end
+        if own == status then
+            add_challenges(challenges, challenge)
+        end
+    end
+    conf.clean(r) -- a wrong key may be the right one for something else
+    for _, challenge in ipairs(challenges) do
+        r.response.add("WWW-Authenticate", challenge)
+    end
+    return r:answer(status, retry_after)
+end
+
+--- Try a method, and then those behind it.
+-- @treturn boolean|nil true if the request was answered
+local function try(conf, entry, way, failures, r)
+    local claims, failure = way.hooks.identify(way.conf, r)
+    if claims == true then
+        return true
+    elseif claims then
+        return admit(entry, way, claims, r)
+    elseif failure then
+        failures = failures or {}
+        failures[way] = failure
+    end
+    if way.next then
+        return try(conf, entry, way.next, failures, r)
+    end
+    return refuse(conf, entry, failures or NONE, r)
+end
+
+local function explain(conf, r)
+    for _, entry in ipairs(conf.list) do
+        if not r:exempt(entry) then
+            local titles = {}
+            for i, way in ipairs(entry.ways) do
+                titles[i] = way.title
+            end
+            r:note("EdgePolicy " .. entry.policy .. ": the client needs " .. concat(titles, " or ")
+                .. "; explain does not check credentials")
+        end
+    end
+end
+
+local function nothing() end
+
+--- Add the optional hooks of a method to the chains of the route.
+local function join(conf, way)
+    local hooks, own = way.hooks, way.conf
+    conf.early = conf.early and hooks.early and hooks.early(own) or false
+    if hooks.clean then
+        conf.clean = chain(conf.clean, function(r) hooks.clean(own, r, r.identities[way]) end)
+    end
+    if hooks.header then
+        conf.header = chain(conf.header, function(r) hooks.header(own, r) end)
+    end
+end
+
+function _M.new(pdk)
+    local methods, hooks = {}, {}
+    for name, module in pairs(METHODS) do
+        methods[name] = module.new(pdk)
+    end
+
+    local function unique()
+        return pdk.now() .. " " .. pdk.random() .. " " .. pdk.random()
+    end
+
+    --- A method of a later release raises an error, which closes the route.
+    local function new_way(pushed, route, entry)
+        local name, own = next(pushed)
+        local method = methods[name] or error("unknown method of authentication", 0)
+        if method.build then
+            method.build(own, route, entry)
+        end
+        return {
+            hooks = method, conf = own, title = METHODS[name].title, unique = unique,
+            label = entry.policy .. " " .. name .. " ",
+        }
+    end
+
+    function hooks.build(pushed, route)
+        local conf = { list = pushed.list, early = true, claims_from = {} }
+        for _, entry in ipairs(conf.list) do
+            local ways = {}
+            for i, method in ipairs(entry.methods) do
+                ways[i] = new_way(method, route, entry)
+                if i > 1 then
+                    ways[i - 1].next = ways[i]
+                end
+                join(conf, ways[i])
+            end
+            entry.ways, conf.claims_from[entry.policy] = ways, entry.policy
+            for _, heir in ipairs(entry.heirs or NONE) do
+                conf.claims_from[heir] = entry.policy
+            end
+            local first = assert(ways[1])
+            conf.check = chain(conf.check, function(r)
+                return not r:exempt(entry) and try(conf, entry, first, nil, r)
+            end)
+        end
+        conf.clean = conf.clean or nothing
+        return conf
+    end
+
+    function hooks.early(conf)
+        return conf.early
+    end
+
+    function hooks.access(conf, r)
+        if r.explaining then
+            return explain(conf, r)
+        end
+        r.identities, r.claims_from = {}, conf.claims_from
+        if conf.check(r) then
+            return true
+        end
+        conf.clean(r)
+    end
+
+    function hooks.header(conf, r)
+        if conf.header and r.identities then
+            conf.header(r)
+        end
+    end
+
+    return hooks
+end
+
+return _M

@@ -1,0 +1,51 @@
+--- Checks the password of a request against basicauth.Password, for annotations and for policies.
+local basic = require "headgate.filter.basicauth.basic"
+local digest = require "headgate.filter.basicauth.digest"
+local hasher = require "headgate.filter.basicauth.hasher"
+
+local _M = {}
+
+local function build_users(decoded)
+    local users = {}
+    for name, hash in decoded.users:gmatch("([^\t\n]+)\t([^\n]+)") do
+        users[name] = hash
+    end
+    return users
+end
+
+--- Prepare the pushed settings in place.
+function _M.build(rule)
+    rule.quoted_realm = '"' .. rule.realm:gsub('["\\]', "\\%0") .. '"'
+end
+
+local function new_checker(pdk)
+    local ngx, lists = ngx, pdk.setting(build_users)
+    local o = {
+        ngx = ngx, get = pdk.get, dict = ngx.shared.headgate_logins, sign = pdk.sign, now = pdk.now,
+        hasher = hasher.new({
+            semaphore = require "ngx.semaphore", spawn = function(f) return ngx.timer.at(0, f) end,
+        }),
+    }
+    local check_basic, check_digest = basic.new(o), digest.new(o)
+    return function(rule, r)
+        local users = lists:get(rule.users, r.stamp)
+        if not users then
+            return 503
+        end
+        return (rule.digest and check_digest or check_basic)(rule, users, r)
+    end
+end
+
+-- A worker has one queue for slow hashes, whoever asks.
+local owner, checker
+
+--- @treturn function function(rule, r) gives a status; with 401 a challenge; and with 200 of basic
+--   authentication the user as its third result
+function _M.checker(pdk)
+    if owner ~= pdk then
+        owner, checker = pdk, new_checker(pdk)
+    end
+    return checker
+end
+
+return _M

@@ -1,0 +1,169 @@
+--- Reads the claims that a method of authentication has found. Whoever makes a reader or a matcher
+-- thereby records on the route which claims it needs, so that a login stores no others.
+local concat, find, format = table.concat, string.find, string.format
+local gsub, lower, match = string.gsub, string.lower, string.match
+local ipairs, pairs, type = ipairs, pairs, type
+
+local _M = {}
+
+local NONE = {}
+-- These hold words with spaces between them (RFC 8693 section 4.2).
+local WORDS = { scope = true, scp = true }
+-- A larger number may have been rounded to that of somebody else.
+local EXACT = 2 ^ 53
+
+--- @treturn string|nil a text, number or boolean as a text
+local function text_of(value)
+    local kind = type(value)
+    if kind == "string" then
+        return value
+    elseif kind == "number" and value > -EXACT and value < EXACT then
+        return format(value % 1 == 0 and "%.0f" or "%.14g", value)
+    elseif kind == "boolean" then
+        return value and "true" or "false"
+    end
+end
+_M.text = text_of
+
+--- Find a claim. A name with dots reaches into objects, unless a claim has that very name.
+local function find_claim(claims, name)
+    local value = claims[name]
+    if value == nil then
+        local outer, inner = match(name, "^([^.]+)%.(.+)$")
+        if outer and type(claims[outer]) == "table" then
+            return find_claim(claims[outer], inner)
+        end
+    end
+    return value
+end
+
+--- @treturn boolean|nil nil if the provider does not say. Some providers send it as a text.
+local function verified(claims)
+    local value = claims.email_verified
+    if value ~= nil then
+        return value == true or value == "true"
+    end
+end
+
+--- @tparam table|nil values the only ones that matter, as a set
+local function record(route, name, values)
+    local named = route.named_claims or {}
+    route.named_claims = named
+    if not values or named[name] == true then
+        named[name] = true
+        return
+    end
+    named[name] = named[name] or {}
+    for value in pairs(values) do
+        named[name][value] = true
+    end
+end
+
+local function escape(character)
+    return format("%%%02X", character:byte())
+end
+
+--- Write a claim as one text. A comma within an element of a list is percent-encoded, or the
+-- group "a,admin" would be read as two.
+local function joined(value)
+    if type(value) ~= "table" then
+        return text_of(value)
+    end
+    local texts = {}
+    for _, element in ipairs(value) do
+        local text = text_of(element)
+        texts[#texts + 1] = text and gsub(gsub(gsub(text, ",", escape), "^ ", escape), " $", escape)
+    end
+    return texts[1] and concat(texts, ",")
+end
+
+--- @treturn function function(claims) gives the claim as a text, or nil. It gives no email address
+--   that the provider calls unverified
+function _M.reader(name, route)
+    record(route, name)
+    return function(claims)
+        if not claims or name == "email" and verified(claims) == false then
+            return nil
+        end
+        local text = joined(find_claim(claims, name))
+        return text
+    end
+end
+
+local function email_among(wanted, claims)
+    local address = verified(claims) and type(claims.email) == "string" and lower(claims.email)
+    local domain = address and match(address, "^[^@]+(@[^@]+)$")
+    return domain and (wanted[address] or wanted["*" .. domain]) or false
+end
+
+local function value_among(wanted, value, name)
+    if type(value) == "table" then
+        for _, element in ipairs(value) do
+            if wanted[text_of(element)] then
+                return true
+            end
+        end
+        return false
+    elseif WORDS[name] and type(value) == "string" and find(value, " ", 1, true) then
+        for word in value:gmatch("[^ ]+") do
+            if wanted[word] then
+                return true
+            end
+        end
+        return false
+    end
+    return wanted[text_of(value)] or false
+end
+
+local function condition(before, name, wanted)
+    if name == "email" then
+        return function(claims) return before(claims) and email_among(wanted, claims) end
+    end
+    return function(claims)
+        return before(claims) and value_among(wanted, find_claim(claims, name), name)
+    end
+end
+
+--- @tparam table conditions claims.Conditions: lists of a name and its values
+-- @treturn function function(claims) reports whether each named claim has one of its values
+function _M.matcher(conditions, route)
+    local holds = function(claims) return claims ~= nil end
+    for _, list in ipairs(conditions) do
+        local name, wanted = list[1], {}
+        for i = 2, #list do
+            wanted[name == "email" and lower(list[i]) or list[i]] = true
+        end
+        record(route, name, name ~= "email" and wanted or nil)
+        holds = condition(holds, name, wanted)
+    end
+    return holds
+end
+
+--- The claims that the filters of a route read. It is complete once the route serves requests.
+-- @treturn table by name: true, or the set of the only values that matter
+function _M.named(route)
+    return route.named_claims or NONE
+end
+
+--- Copy those claims that named() lists, and those that say whose they are. Of a list, only the
+-- values that matter are kept.
+function _M.keep(claims, named)
+    local kept = { sub = claims.sub, iss = claims.iss }
+    for name, wanted in pairs(named) do
+        local value = find_claim(claims, name)
+        if wanted ~= true and type(value) == "table" then
+            local list = {}
+            for _, element in ipairs(value) do
+                list[#list + 1] = wanted[text_of(element)] and text_of(element) or nil
+            end
+            value = list
+        end
+        kept[name] = value
+    end
+    if named.email then
+        kept.email_verified = claims.email_verified
+    end
+    return kept
+end
+
+return _M

@@ -1,0 +1,60 @@
+local claims = require "headgate.pdk.claims"
+
+local function holds(condition, known)
+    return claims.matcher({ condition }, {})(known)
+end
+
+describe("conditions on claims", function()
+    it("take texts, lists, numbers, scopes and members of objects", function()
+        for _, case in ipairs({
+            { true, { "groups", "a", "b" }, { groups = { "c", "b" } } },
+            { true, { "groups", "a" }, { groups = "a" } },
+            { false, { "groups", "a" }, { groups = "a b" } },
+            { false, { "groups", "a" }, { groups = { a = "a", { "a" } } } },
+            { false, { "groups", "a" }, {} },
+            { false, { "groups", "a" }, nil },
+            { true, { "scope", "write" }, { scope = "read write" } },
+            { false, { "scope", "write" }, { scope = "read write:own" } },
+            { true, { "level", "3" }, { level = 3 } },
+            { true, { "admin", "false" }, { admin = false } },
+            { true, { "realm.roles", "a" }, { realm = { roles = { "a" } } } },
+            { false, { "realm.roles", "a" }, { realm = "a" } },
+            { true, { "https://a.test/roles", "a" }, { ["https://a.test/roles"] = { "a" } } },
+        }) do
+            assert.equal(case[1], holds(case[2], case[3]), table.concat(case[2], " "))
+        end
+        assert.is_false(claims.matcher({ { "a", "1" }, { "b", "1" } }, {})({ a = "0", b = "1" }))
+    end)
+
+    it("take only a verified email address with one @", function()
+        local function admitted(email, verified)
+            return holds({ "email", "Ann@a.test", "*@b.test" },
+                { email = email, email_verified = verified })
+        end
+        assert.same({ true, true }, { admitted("ann@A.test", true), admitted("x@b.test", "true") })
+        for _, case in ipairs({
+            { "ann@a.test" }, { "ann@a.test", false }, { "ann@a.test", "false" },
+            { "x@c.test@b.test", true }, { "x@sub.b.test", true }, { "@b.test", true },
+            { { "ann@a.test" }, true },
+        }) do
+            assert.is_falsy(admitted(case[1], case[2]))
+        end
+        assert.is_nil(claims.reader("email", {})({ email = "a@a.test", email_verified = false }))
+    end)
+
+    it("say which claims a login must keep", function()
+        local route = {}
+        local matches = claims.matcher({ { "groups", "a" }, { "realm.roles", "r" } }, route)
+        claims.matcher({ { "groups", "b" } }, route)
+        claims.reader("email", route)
+        local kept = claims.keep({
+            sub = "s", iss = "i", name = "n", email = "e", email_verified = true,
+            groups = { "a", "b", "c" }, realm = { roles = { "q", "r" } },
+        }, claims.named(route))
+        assert.same({
+            sub = "s", iss = "i", email = "e", email_verified = true, groups = { "a", "b" },
+            ["realm.roles"] = { "r" },
+        }, kept)
+        assert.is_true(matches(kept))
+    end)
+end)
