@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/filter"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
@@ -34,10 +35,14 @@ func (h *ruleBuild) hasName(name model.HostName) bool {
 	return at < len(h.hosts) && h.hosts[at].Name == name && name == h.servedName()
 }
 
-// finish gives a route with filters one of the standingProfiles.
+// finish gives a route with filters one of the standingProfiles, unless it checks passwords.
 func (h *ruleBuild) finish(_ *candidate, r *model.Route) string {
 	if len(r.Filters) > 0 {
 		r.Profile = forFilters(r.Profile)
+		r.Profile.Filters = !slices.ContainsFunc(r.Filters, func(f model.Filter) bool {
+			hasher, is := f.(filter.Hasher)
+			return is && hasher.HashesPasswords()
+		})
 	}
 	return ""
 }

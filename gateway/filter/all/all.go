@@ -10,6 +10,7 @@ import (
 
 	"headgate/gateway/annotations"
 	"headgate/gateway/filter"
+	"headgate/gateway/filter/allow"
 	"headgate/gateway/filter/authenticate"
 	"headgate/gateway/filter/basicauth"
 	"headgate/gateway/filter/canary"
@@ -61,6 +62,7 @@ var kinds = sync.OnceValue(func() []filter.Kind { //nolint:gochecknoglobals // n
 
 		// Authentication by policies, and rules on its claims.
 		authenticate.Kind(),
+		allow.Kind(),
 
 		// Limits by identity.
 

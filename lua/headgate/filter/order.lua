@@ -21,6 +21,7 @@ return {
         ignored = { "path", "profile" } },
     { name = "authenticate", module = "authenticate.handler", check = true,
         ignored = { "heirs", "realm", "namespace" } },
+    { name = "allow", module = "allow.handler", check = true },
     { name = "forward", module = "forward.handler", check = true },
     { name = "canary", module = "canary.handler", skippable = true },
     { name = "inspection", module = "inspection.handler", check = true, skippable = true },

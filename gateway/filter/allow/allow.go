@@ -1,0 +1,108 @@
+// Package allow reads the block "allow" of a policy, which says what a client may do. It is pure.
+package allow
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/claims"
+	"headgate/gateway/filter/clients"
+	"headgate/gateway/model"
+)
+
+const maxRules, maxMethods = 32, 16
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{Zero: Filter{}, Access: filter.Restricts, Module: "allow.handler", Policy: filter.ReadsBlock("allow", read)}
+}
+
+// Spec is a rule as users write it.
+type Spec struct {
+	Claims  map[string][]string `json:"claims" doc:"Each of these claims must have one of its values. A claim may be a list, scope is split at spaces, and a name with dots reaches into objects. email must be verified, and may be written as *@example.com."`
+	Methods []string            `json:"methods" doc:"The request must have one of these methods. GET includes HEAD."`
+	Clients []string            `json:"clients" doc:"The client must be among these addresses, networks and countries."`
+}
+
+// Doc describes the block.
+func (Spec) Doc() string {
+	return "Rules of which a request must match one, in all of its fields. Other requests get 403."
+}
+
+// Filter has an entry for each policy, the outermost first. A request must pass all.
+type Filter struct {
+	List []Entry `json:"list"`
+}
+
+// Entry is the block of one policy. One of its rules suffices.
+type Entry struct {
+	filter.Origin
+	Rules []Rule `json:"rules"`
+}
+
+// Rule has at least one field.
+type Rule struct {
+	Claims  claims.Conditions `json:"claims,omitzero" show:"plain"`
+	Methods []string          `json:"methods,omitzero" show:"plain"`
+	Clients *clients.List     `json:"clients,omitzero"`
+}
+
+func read(b *filter.Block, specs *[]Spec) {
+	b.AtMost("", len(*specs), maxRules)
+	entry := Entry{Origin: b.Origin}
+	for i, spec := range *specs {
+		entry.Rules = append(entry.Rules, readRule(b.At("[%d]", i), spec))
+	}
+	b.Add(Filter{List: []Entry{entry}})
+}
+
+func readRule(b *filter.Block, spec Spec) Rule {
+	switch {
+	case spec.Claims == nil && spec.Methods == nil && spec.Clients == nil:
+		b.Refuse("", "the rule would admit every request; write claims, methods or clients")
+	case spec.Methods != nil && len(spec.Methods) == 0:
+		b.Refuse(".methods", "the list is empty; write methods such as [GET], or remove the field")
+	}
+	b.AtMost(".methods", len(spec.Methods), maxMethods)
+	rule := Rule{Claims: claims.Read(b, ".claims", spec.Claims), Clients: clients.ReadList(b, ".clients", spec.Clients)}
+	for i, method := range spec.Methods {
+		b.At(".methods[%d]", i).Token("", method)
+		rule.Methods = append(rule.Methods, strings.ToUpper(method))
+	}
+	return rule
+}
+
+func (Filter) Kind() string { return "allow" }
+
+// Behind implements filter.Merger.
+func (f Filter) Behind(before []model.Filter) filter.Filter {
+	outer, _ := model.FilterOf[Filter](before)
+	return Filter{List: slices.Concat(outer.List, f.List)}
+}
+
+func (f Filter) Resolve(env *filter.Env) (_ filter.Filter, err error) {
+	f.List = slices.Clone(f.List)
+	for i := range f.List {
+		rules := slices.Clone(f.List[i].Rules)
+		for j := range rules {
+			if rules[j].Clients, err = rules[j].Clients.Resolve(env); err != nil {
+				return nil, err
+			}
+		}
+		f.List[i].Rules = rules
+	}
+	return f, nil
+}
+
+func (f Filter) Describe() (all filter.Settings) {
+	for _, e := range f.List {
+		for i, rule := range e.Rules {
+			name := func(field string) string { return fmt.Sprintf("allow[%d].%s of %s", i, field, e.Policy) }
+			all = all.Add(name("claims"), rule.Claims.String(), "").Add(name("methods"), strings.Join(rule.Methods, " "), "")
+			all = rule.Clients.Describe(all, name("clients"))
+		}
+	}
+	return all
+}

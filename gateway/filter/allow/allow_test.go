@@ -1,0 +1,39 @@
+package allow
+
+import (
+	"strings"
+	"testing"
+
+	"headgate/gateway/filter/blocktest"
+	"headgate/test/filtertest"
+)
+
+func TestPushed(t *testing.T) {
+	filtertest.Pushes(t, new(blocktest.World).Pushed(t, Kind(), `[{methods: [get], clients: [DE]}, {claims: {scope: ["orders:write"], groups: [a, b]}}]`),
+		`{"list":[{"policy":"shop/p","rules":[{"methods":["GET"],"clients":{"countries":"DE"}},{"claims":[["groups","a","b"],["scope","orders:write"]]}]}]}`)
+}
+
+func TestMistakes(t *testing.T) {
+	for written, want := range map[string]string{
+		`{}`:                             "spec.allow[0]: the rule would admit every request",
+		`methods: []`:                    "spec.allow[0].methods: the list is empty",
+		`methods: ["GET, POST"]`:         "spec.allow[0].methods[0]: ",
+		`clients: []`:                    "spec.allow[0].clients: the list is empty",
+		`clients: [Germany]`:             "spec.allow[0].clients[0]: ",
+		`claims: {}`:                     "no claim is named",
+		`claims: {groups: []}`:           "spec.allow[0].claims.groups: the list is empty",
+		`claims: {groups: [""]}`:         "is not a value of a claim",
+		`claims: {"a b": [c]}`:           "is not the name of a claim",
+		`claims: {email: [example.com]}`: `"*@example.com" for a domain`,
+		`claims: {scope: [read write]}`:  "is more than one scope",
+	} {
+		blocktest.Refuses(t, Kind(), "- "+written, want)
+	}
+}
+
+func TestAStarIsNoWildcard(t *testing.T) {
+	read := blocktest.Read(t, Kind(), `- claims: {groups: ["team-*"]}`)
+	if got := blocktest.Texts(read.Problems); read.Invalid || !strings.Contains(got, "is compared as it is written") {
+		t.Errorf("invalid: %t, with the problems %s", read.Invalid, got)
+	}
+}

@@ -1,0 +1,101 @@
+--- Decides what a client may do, by its claims, the method and its address (allow.Filter). Each
+-- policy must admit the request, and one of a policy's rules suffices.
+local claims = require "headgate.pdk.claims"
+
+local _M = {}
+
+--- The policy above an entry whose claims it reads, or "".
+local function source_of(entry, route)
+    for _, above in ipairs(route.steps.authenticate and route.steps.authenticate.list or {}) do
+        for _, heir in ipairs(above.heirs or {}) do
+            if heir == entry.policy then
+                return above.policy
+            end
+        end
+    end
+    return ""
+end
+
+--- Each policy is a check of its own. The same rules are another check for other claims.
+function _M.checks(conf, route, describe)
+    local texts = {}
+    for i, entry in ipairs(conf.list) do
+        texts[i] = describe(entry) .. source_of(entry, route)
+    end
+    return unpack(texts)
+end
+
+local function prepare(rule, route)
+    rule.holds = rule.claims and claims.matcher(rule.claims, route)
+    if rule.methods then
+        rule.allowed = {}
+        for _, method in ipairs(rule.methods) do
+            rule.allowed[method] = true
+        end
+        rule.allowed.HEAD = rule.allowed.HEAD or rule.allowed.GET
+    end
+end
+
+--- @treturn boolean|nil nil if the list of clients is missing
+local function admits(entry, rule, r)
+    if rule.allowed and not rule.allowed[r.get("request_method")] then
+        return false
+    end
+    local listed = not rule.clients or r:client_among(rule.clients)
+    if not listed or not rule.holds then
+        return listed
+    elseif r.explaining then
+        r:note("EdgePolicy " .. entry.policy .. ": the client needs the claims of a rule of allow, "
+            .. "or gets 403; explain does not know them")
+        return true
+    end
+    return rule.holds(r:claims_of(entry))
+end
+
+--- @treturn number|nil the status that refuses the request
+local function refusal(entry, r)
+    local status = 403
+    for i = 1, #entry.rules do
+        local admitted = admits(entry, entry.rules[i], r)
+        if admitted then
+            return nil
+        elseif admitted == nil then
+            status = 503
+        end
+    end
+    return status
+end
+
+local function checker(before, entry)
+    return function(r)
+        if before and before(r) then
+            return true
+        end
+        local status = not r:exempt(entry) and refusal(entry, r)
+        if status then
+            r:note("EdgePolicy " .. entry.policy .. ": no rule of allow admits the request")
+            return r:answer(status)
+        end
+    end
+end
+
+function _M.new()
+    local hooks = { early = function() return true end }
+
+    function hooks.build(conf, route)
+        for _, entry in ipairs(conf.list) do
+            for _, rule in ipairs(entry.rules) do
+                prepare(rule, route)
+            end
+            conf.check = checker(conf.check, entry)
+        end
+    end
+
+    function hooks.access(conf, r)
+        return conf.check(r)
+    end
+
+    return hooks
+end
+
+return _M
