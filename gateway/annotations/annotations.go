@@ -25,9 +25,6 @@ const DefaultPrefix = "nginx.ingress.kubernetes.io"
 // ServicePrefix stands before "/" in the names of the annotations of a Service. It is not configurable.
 const ServicePrefix = "headgate.io"
 
-// Policies names the policies of an Ingress, a route or a Gateway. This release has none, so gateway/foreign has it close them.
-const Policies = ServicePrefix + "/policies"
-
 // IngressClass is the annotation that names a class on Ingresses older than spec.ingressClassName. It has
 // no configurable prefix.
 const IngressClass = "kubernetes.io/ingress.class"
@@ -236,7 +233,7 @@ func (r *Reader) Read(in map[string]string) (Values, []Fault) {
 	var faults []Fault
 	readable := true
 	for full, value := range in {
-		if r.isTyped(full) || full == snapshot.IgnoreForeign || full == Policies && r.typed != nil {
+		if r.isTyped(full) || full == snapshot.IgnoreForeign || full == snapshot.PoliciesAnnotation && r.typed != nil {
 			continue
 		}
 		name, ours := strings.CutPrefix(full, r.prefix)

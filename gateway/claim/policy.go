@@ -1,6 +1,8 @@
 package claim
 
 import (
+	"slices"
+
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
@@ -18,11 +20,38 @@ type PolicyRef struct {
 // Attached is what the policies of a path come to. Paths with the same policies share it.
 type Attached struct {
 	// Policies are in the order in which they were combined.
-	Policies []string
+	Policies []snapshot.Key
+	// Names are the same as model.Route.Policies has them.
+	Names []string
 	// Filters has at most one of each kind.
 	Filters []model.Filter
 	// Guards identifies the policies that keep clients out, or may do so. It is "" if none does.
 	Guards string
 	// Closed says why the path cannot be served.
 	Closed string
+}
+
+// OfPolicies returns Attached, or the zero value for a path without policies.
+func (f *Filters) OfPolicies() Attached {
+	if f.Attached == nil {
+		return Attached{}
+	}
+	return *f.Attached
+}
+
+// NamesPolicies reports whether the object, one of its rules or one of its Gateways names a policy.
+func (c *Claim) NamesPolicies() bool {
+	for i := range c.Hosts {
+		host := &c.Hosts[i]
+		if len(host.Policies) > 0 {
+			return true
+		}
+		// Only rules name their own, and the hosts of a route share them.
+		for k := 0; c.Derived && k < len(host.Paths) && (i == 0 || len(c.Hosts[i-1].Paths) == 0 || &host.Paths[0] != &c.Hosts[i-1].Paths[0]); k++ {
+			if len(host.Paths[k].Filters.Policies) > 0 {
+				return true
+			}
+		}
+	}
+	return len(c.Policies) > 0 || slices.ContainsFunc(c.Streams, func(s Stream) bool { return len(s.Policies) > 0 })
 }

@@ -7,8 +7,13 @@ import (
 	"headgate/gateway/model"
 )
 
-// Protects reports whether the claim asks for a check on one of its paths.
+// Protects reports whether one of the paths has a check. Naming a policy counts as one, because nobody knows what it will contain.
 func (c *Claim) Protects(p *Path) bool {
+	return len(c.Policies) > 0 || p.Filters.OfPolicies().Guards != "" || c.ProtectsItself(p)
+}
+
+// ProtectsItself leaves out the policies of the whole object, of its Gateway and of the configuration.
+func (c *Claim) ProtectsItself(p *Path) bool {
 	f := p.Filters
 	exempts := func(check model.Filter) bool {
 		e, may := check.(Exempter)
@@ -31,7 +36,7 @@ type Exempter interface {
 // ProtectsAny reports whether the claim asks for any check.
 func (c *Claim) ProtectsAny() bool {
 	return slices.ContainsFunc(c.Hosts, func(h Host) bool {
-		return h.Fallback != nil && c.Protects(h.Fallback) || slices.ContainsFunc(h.Paths, func(p Path) bool { return c.Protects(&p) })
+		return len(h.Policies) > 0 || h.Fallback != nil && c.Protects(h.Fallback) || slices.ContainsFunc(h.Paths, func(p Path) bool { return c.Protects(&p) })
 	})
 }
 

@@ -52,6 +52,8 @@ type Options struct {
 	RedirectStatus int
 	// SharedConfigMaps may be named from any namespace.
 	SharedConfigMaps []snapshot.Key
+	// Policies apply to all Ingresses and routes of their namespaces.
+	Policies []edgepolicy.Default `json:",omitempty"`
 	// ErrorBackend is the Service for the error pages of objects that name none; the zero value means the gateway's own pages.
 	ErrorBackend snapshot.Key
 	// Listeners stand in the model, sorted.
@@ -151,6 +153,8 @@ type memory struct {
 	peers        map[snapshot.Key]*KeptSecret  // by Secret: the newest that was good
 	// services are the last good annotations by Service.
 	services map[snapshot.Key]*servicePolicy
+	// policies are the newest valid versions.
+	policies map[snapshot.Key]*edgepolicy.Policy
 	// leasedHere are the addresses of this host that come from leases, present or past. Neither list is changed in place.
 	leases     []ipam.Lease
 	leasedHere []netip.Addr
@@ -168,13 +172,14 @@ func newMemory() memory {
 		rejected:     map[string]string{},
 		peers:        map[snapshot.Key]*KeptSecret{},
 		services:     map[snapshot.Key]*servicePolicy{},
+		policies:     map[snapshot.Key]*edgepolicy.Policy{},
 	}
 }
 
 func (m memory) clone() memory {
 	return memory{
 		lastGood: maps.Clone(m.lastGood), regexes: maps.Clone(m.regexes), certificates: maps.Clone(m.certificates), verdicts: maps.Clone(m.verdicts),
-		rejected: maps.Clone(m.rejected), peers: maps.Clone(m.peers), services: maps.Clone(m.services),
+		rejected: maps.Clone(m.rejected), peers: maps.Clone(m.peers), services: maps.Clone(m.services), policies: maps.Clone(m.policies),
 		leases: m.leases, leasedHere: m.leasedHere, refusedPorts: m.refusedPorts, takenUDP: m.takenUDP,
 	}
 }
@@ -210,6 +215,7 @@ func New(o Options) *Builder {
 func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	b.presize(s)
 	b.takeIn(s)
+	b.resolvePolicies()
 	b.settle()
 	b.shareState()
 	b.preparseSecrets()

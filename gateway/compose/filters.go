@@ -31,6 +31,9 @@ func (h *hostBuild) addFilters(c *candidate, r *model.Route) string {
 		}
 	}
 	h.completeSnippet(c, r)
+	if why := h.addPolicies(c, r); why != "" {
+		return why
+	}
 	h.addDelivery(c, r)
 	why := h.dialect.finish(c, r)
 	r.Profile.Steps = len(r.Filters) > 0

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"iter"
 	"slices"
+	"strings"
 
 	"headgate/gateway/filter/clientcertificate"
 	"headgate/gateway/model"
@@ -119,7 +120,7 @@ func (c *comparison) reached(served []rule, s *rule, h *hidden, i int) iter.Seq[
 func (c *comparison) judge(r, s *rule, h *hidden) (found, closed bool) {
 	why := h.why
 	switch {
-	case len(r.Backends) == 0 || r.Checks == s.Checks:
+	case len(r.Backends) == 0 || r.Checks == s.Checks || strings.HasSuffix(s.Checks, endOfGuard) && hasPolicies(r.Checks, s.Checks):
 		return false, false
 	case r.Withdrawn:
 		return true, true

@@ -14,7 +14,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// unit is what is built at once: a host with the paths of all its Ingresses, or, if object is set, one route with all its hosts.
+// unit is what is built at once: a host with the paths of all its Ingresses, or, if object is set, one route with all its hosts, or
+// one policy.
 type unit struct {
 	host   model.HostName
 	object objectName
@@ -26,14 +27,16 @@ func (u unit) Compare(o unit) int {
 
 // markUnit has a unit built again.
 func (in *inputs) markUnit(u unit) {
-	if u.object != "" {
+	if key, is := u.policy(); is {
+		in.markPolicy(key)
+	} else if u.object != "" {
 		in.dirtyObjects[u.object] = struct{}{}
 	} else {
 		in.dirtyHosts[u.host] = struct{}{}
 	}
 }
 
-// units yields all that have been built.
+// units yields all hosts and routes that have been built.
 func (b *Builder) units(yield func(unit, *hostOutput) bool) {
 	for name, out := range b.hosts {
 		if !yield(unit{host: name}, out) {
@@ -113,13 +116,22 @@ type hostBuild struct {
 	wantedAt map[wish]int // places in wanted
 }
 
-// markHosts marks the hosts that changed Services and Secrets reach.
+// markHosts marks the hosts that changed Services and Secrets reach. Policies have been resolved by then.
 func (b *Builder) markHosts() {
+	b.eachReader(func(u unit) {
+		if _, isPolicy := u.policy(); !isPolicy {
+			b.inputs.markUnit(u)
+		}
+	})
+}
+
+// eachReader visits the units that were made from a changed Service or Secret.
+func (b *Builder) eachReader(visit func(unit)) {
 	for key := range b.inputs.dirtyServices {
-		b.hostsOfService.each(key, b.inputs.markUnit)
+		b.hostsOfService.each(key, visit)
 	}
 	for key := range b.inputs.dirtySecrets {
-		b.hostsOfSecret.each(key, b.inputs.markUnit)
+		b.hostsOfSecret.each(key, visit)
 	}
 }
 

@@ -117,7 +117,7 @@ func (h *ingressBuild) addCanaries(main *candidate, r *model.Route) {
 			h.problems = append(h.problems, c.version.Warning(c.fields().Whole, problem.PathConflict,
 				"the weights of the canaries of this path add up to more than 100 %, so they share all requests in proportion; lower them"))
 		}
-		if c.version.Canary.Guarded && main.version.Guards == "" && main.entry.clients == nil {
+		if c.version.Canary.Guarded && !main.version.hasGuards() && main.entry.clients == nil {
 			h.problems = append(h.problems, c.version.Warning(c.fields().Whole, problem.UnusedAnnotation, fmt.Sprintf(
 				"access control on a canary has no effect, and %s has none; move these annotations there", main.version.Key())))
 		}
@@ -128,9 +128,14 @@ func (h *ingressBuild) addCanaries(main *candidate, r *model.Route) {
 }
 
 func (h *ingressBuild) canaryOf(c, main *candidate, r *model.Route) (canary.Canary, bool) {
-	if c.version.Canary.Restricted && main.version.Guards == "" && main.entry.clients == nil {
+	if c.version.Canary.Restricted && !main.version.hasGuards() && main.entry.clients == nil {
 		h.problems = append(h.problems, c.version.Problem(c.fields().Whole, problem.Unsupported, fmt.Sprintf(
 			"a canary cannot restrict access, and %s does not; move the snippet or annotation there; until then the canary gets no requests", main.version.Key())))
+		return canary.Canary{}, false
+	}
+	if !hasPolicies(main.version.policyGuards, c.version.policyGuards) {
+		h.problems = append(h.problems, c.version.Problem(c.fields().Whole, problem.ClosedForProtection, fmt.Sprintf(
+			"a canary gets only the policies of %s, which lacks one that this one names; name it there, too; until then the canary gets no requests", main.version.Key())))
 		return canary.Canary{}, false
 	}
 	service, port := h.canaryService(c)

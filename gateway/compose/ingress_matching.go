@@ -92,7 +92,7 @@ func (h *ingressBuild) turnsHost(c candidate) bool {
 }
 
 // guarded reports whether the path is to keep people out.
-func (c *candidate) guarded() bool { return c.version.Withheld != "" || c.version.Guards != "" }
+func (c *candidate) guarded() bool { return c.version.Withheld != "" || c.version.hasGuards() }
 
 // compareAsRegex says how a path is compared beside regular expressions. Where none of them is served (turned is false), its
 // neighbours match what they match without them.

@@ -78,7 +78,7 @@ func (h *ingressBuild) bypassed(e *entry, candidates []candidate) string {
 	for _, c := range candidates {
 		switch other := c.entry; {
 		case c.version.Meta.Namespace != e.served.Meta.Namespace || strings.HasPrefix(c.path.Value, acmeChallenges):
-		case c.version.Guards != "" || other != e && other.parsed.Withheld != "":
+		case c.version.hasGuards() || other != e && other.parsed.Withheld != "":
 			return fmt.Sprintf("%s controls access to host %q by what requests contain, and the gateway cannot see requests that it passes through; "+
 				"write backend-protocol: HTTPS instead, or let everybody in by removing that access control (for the global one, write enable-global-auth: \"false\")", c.version.Key(), h.name)
 		case other.clients != nil && (e.clients == nil || e.clients.Within(other.clients).ID != e.clients.ID):

@@ -49,6 +49,7 @@ type inputs struct {
 	dirtyEndpoints map[snapshot.Key]struct{} // by Service; they change upstreams, but no host
 	dirtyNames     map[string]struct{}       // external names
 	dirtySecrets   map[snapshot.Key]struct{}
+	dirtyPolicies  map[snapshot.Key]struct{}
 }
 
 // entry is one object of the snapshot.
@@ -60,6 +61,9 @@ type entry struct {
 	ours   bool
 	// served is the version that is served: parsed, or the last good one, or nil when the object is not ours.
 	served *version
+	// newest is the version that says what is protected. It and served have their policies attached, whose keys are in policies.
+	newest   *version
+	policies []snapshot.Key
 	// closed says why all paths answer 503, or is "".
 	closed string
 	// clients are the only addresses that may come in; nil: all.
@@ -135,6 +139,7 @@ func (b *Builder) takeIn(s *snapshot.Snapshot) {
 		in.dirtyServices[keyOfName(key.Name)] = struct{}{}
 	})
 	b.takeVerdicts(s.Verdicts)
+	b.takePolicies(s)
 	in.dirtyStreams = in.dirtyStreams || movedPools(in.last, s)
 	in.last = s
 }
@@ -166,6 +171,7 @@ func (b *Builder) takeClaim(source string, key claim.Key, c *claim.Claim) {
 		return
 	}
 	in.forget(old)
+	b.policies.setUser(old, nil)
 	b.notes.set("state", key.String(), nil)
 	if id := old.parsed.id(); next == nil || next.parsed.id() != id {
 		delete(b.memory.lastGood, id)
@@ -191,7 +197,7 @@ func (in *inputs) forget(e *entry) {
 
 // sort puts a settled entry among those that are looked for.
 func (in *inputs) sort(e *entry) {
-	standIn := e.served != nil && e.served != e.parsed
+	standIn := e.served != nil && e.served.asWritten() != e.parsed
 	mark(in.standIns, e, standIn)
 	mark(in.withPatterns, e, e.parsed.hasPatterns() || (standIn && e.served.hasPatterns()))
 }

@@ -77,6 +77,7 @@ func (b *Builder) LastGood() Kept {
 		}
 	}
 	k := Kept{Kept: b.keepVersions(versions), PeerSecrets: sortedSecrets(b.memory.peers), Certificates: sortedSecrets(b.gateways.kept), Leases: b.memory.leases}
+	k.EdgePolicies = b.keptPolicies()
 	for key, last := range b.memory.services {
 		if last.of != b.inputs.services[key] {
 			k.Services = append(k.Services, last.kept)
@@ -91,6 +92,7 @@ func (b *Builder) LastGood() Kept {
 func (b *Builder) Remember(k Kept) {
 	b.memory.leases = k.Leases
 	b.rememberCertificates(k.Certificates)
+	b.rememberPolicies(k.EdgePolicies)
 	for _, v := range b.restoreVersions(k.Kept) {
 		b.rememberRegexes(v)
 		if v.Withheld == "" {

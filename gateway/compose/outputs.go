@@ -18,6 +18,7 @@ type outputs struct {
 	notes   notes
 	streams streamOutputs
 
+	policies edgePolicies
 	gateways gatewayOutputs
 	gaps     gapOutputs
 	solvers  solverOutputs
@@ -139,6 +140,7 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 		},
 		Problems:       b.notes.list(),
 		Served:         b.inputs.served.sorted(),
+		Policies:       b.policies.sortedStatuses(),
 		Leases:         b.memory.leases,
 		Pools:          b.streams.pools,
 		RefusedPorts:   b.gateways.refused,

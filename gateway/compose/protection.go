@@ -16,10 +16,11 @@ import (
 // docs/design/0025-protection.md has the rule.
 
 // protect follows the choice of the version that is served.
-func (b *Builder) protect(e *entry, newest *version) []problem.Problem {
+func (b *Builder) protect(e *entry) []problem.Problem {
+	newest := e.newest
 	e.checks = cmp.Or(b.checksOf(newest), b.checksOf(e.served))
 	if e.served == newest {
-		if !newest.Derived && newest.Guards+newest.Withheld != "" {
+		if !newest.Derived && (newest.hasGuards() || newest.Withheld != "") {
 			e.served = b.stillClosing(newest)
 		}
 		return nil
@@ -67,11 +68,15 @@ func identifyChecks(guards, withheld string, clients *model.Clients) string {
 	return hashOfTexts(guards, withheld, string(cmp.Or(clients, &model.Clients{}).ID))
 }
 
-// checks is model.Route.Checks of a path.
+// checks is model.Route.Checks of a path. The names of policies mean the same in every namespace, and for every kind.
 func (b *Builder) checks(e *entry, p *claim.Path) string {
+	return p.Filters.OfPolicies().Guards + b.ownChecks(e, p)
+}
+
+func (b *Builder) ownChecks(e *entry, p *claim.Path) string {
 	own := p.Guards + p.Filters.Unserved
 	switch {
-	case !e.served.Derived && (p.Broken != "" || e.served.Protects(p) || e.clients != nil):
+	case !e.served.Derived && (p.Broken != "" || e.served.ProtectsItself(p) || e.clients != nil):
 		return e.checks
 	case !e.served.Derived:
 		return ""
@@ -88,7 +93,7 @@ func (v *version) standsInFor(newer *version) bool {
 	case newer.Withheld != "", newer.Redirects && !v.Redirects, v.Canary != nil && newer.Canary == nil:
 		return false
 	}
-	return v.Guards == newer.Guards || newer.Guards == "" && newer.Clients == nil
+	return v.namedGuards() == newer.namedGuards() || newer.namedGuards() == "" && newer.Clients == nil
 }
 
 // covering returns v with a closed path for each that the newest version protects and v does not, and those paths. It marks what the
@@ -117,7 +122,7 @@ func (v *version) covering(newest *version) (*version, []claim.Path) {
 		return v, nil
 	}
 	slices.SortFunc(both.Hosts, func(a, b claim.Host) int { return a.Compare(b.HostKey) })
-	return newVersion(&both), c.closed
+	return v.changedTo(&both), c.closed
 }
 
 // cover is the work of covering.
@@ -163,7 +168,8 @@ func (c *cover) paths(was, now []claim.Path) (both []claim.Path) {
 	before, after := c.newest.ByMatch(was), c.newest.ByMatch(now)
 	lacksCheck := func(p *claim.Path) bool {
 		old := before[c.newest.KeyOf(p)]
-		return c.newest.Protects(p) && (old == nil || p.Guards != "" && p.Guards != old.Guards || p.Filters.Unserved != "" && old.Filters.Unserved == "")
+		return c.newest.Protects(p) && (old == nil || p.Guards != "" && p.Guards != old.Guards || p.Filters.Unserved != "" && old.Filters.Unserved == "" ||
+			!hasPolicies(old.Filters.OfPolicies().Guards, p.Filters.OfPolicies().Guards))
 	}
 	var closed []claim.Path
 	for i := range now {
@@ -188,8 +194,12 @@ func (c *cover) paths(was, now []claim.Path) (both []claim.Path) {
 
 // closedPath keeps of a path only where it is, and that it is protected.
 func closedPath(p claim.Path, why string) claim.Path {
+	filters := &claim.Filters{Unserved: p.Filters.Unserved}
+	if attached := p.Filters.Attached; attached != nil {
+		filters.Attached = &claim.Attached{Names: attached.Names, Guards: attached.Guards, Closed: why}
+	}
 	return claim.Path{
-		Position: p.Position, Match: p.Match, Guards: p.Guards, Filters: &claim.Filters{Unserved: p.Filters.Unserved}, Settings: &claim.Settings{},
+		Position: p.Position, Match: p.Match, Guards: p.Guards, Filters: filters, Settings: &claim.Settings{},
 		Backend: claim.Backend{Invalid: why}, Broken: why,
 	}
 }
@@ -198,7 +208,7 @@ func closedPath(p claim.Path, why string) claim.Path {
 // nobody knows what it would match: what the regexes of the version before matched stays closed, too.
 func (b *Builder) stillClosing(v *version) *version {
 	if b.accepted(v) {
-		b.rememberRegexes(v)
+		b.rememberRegexes(v.asWritten())
 		return v
 	}
 	if before := b.memory.regexes[v.id()]; before != nil {
@@ -230,7 +240,14 @@ func (v *version) withPathsOf(before *version, wanted func(*claim.Path) bool) *v
 			}
 		}
 	}
-	return newVersion(&both)
+	return v.changedTo(&both)
+}
+
+// changedTo returns a version with other paths, and the same policies.
+func (v *version) changedTo(c *claim.Claim) *version {
+	next := newVersion(c)
+	next.policyGuards = v.policyGuards
+	return next
 }
 
 // countProtected counts the Services behind the protected paths of an entry, in place of those that it had. Refused requests must not
@@ -255,9 +272,9 @@ func (b *Builder) protectedServices(e *entry) (services []snapshot.Key) {
 	if e.served == nil {
 		return nil
 	}
-	for _, v := range slices.Compact([]*version{e.served, b.newestOf(e)}) {
+	for _, v := range slices.Compact([]*version{e.served, e.newest}) {
 		add := func(p *claim.Path) {
-			if p != nil && p.Backend.Service != "" && (v.Canary != nil || b.checks(e, p) != "") {
+			if p != nil && p.Backend.Service != "" && (v.Canary != nil || len(v.Policies) > 0 || b.checks(e, p) != "") {
 				services = appendChanged(services, snapshot.Key{Namespace: cmp.Or(p.Backend.Namespace, v.Meta.Namespace), Name: p.Backend.Service})
 			}
 		}

@@ -35,6 +35,7 @@ func (b *Builder) renewDenyList() {
 	o.VIPs = slices.Concat(o.VIPs, ipam.Addresses(b.streams.addresses))
 	o.GatewayPorts = slices.Concat(o.GatewayPorts, b.gateways.portNumbers)
 	b.refuse = o.refuse()
+	b.markPolicies()
 	for id, out := range b.upstreams {
 		if out.ref.policy == byURL {
 			b.inputs.dirtyServices[keyOfName(out.ref.service.Name)] = struct{}{}

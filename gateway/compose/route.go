@@ -50,6 +50,7 @@ func (h *hostBuild) route(c *candidate, match model.Match, inline []model.Inline
 		MaxBodyBytes: h.options.DefaultMaxBodyBytes,
 		Profile:      h.profile,
 		Checks:       h.checks(c.entry, c.path),
+		Policies:     c.path.Filters.OfPolicies().Names,
 		Withdrawn:    c.path.Withdrawn,
 		Source: model.Source{
 			Kind: c.version.Kind, Namespace: c.version.Meta.Namespace, Name: c.version.Meta.Name,

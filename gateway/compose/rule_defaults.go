@@ -38,10 +38,11 @@ func needsWholeBody(p *claim.Path) bool {
 	if d := p.Settings.Delivery; d != nil && d.Retries != nil && d.Retries.Attempts > 0 {
 		return true
 	}
-	return slices.ContainsFunc(p.Filters.List, func(f model.Filter) bool {
+	reads := func(f model.Filter) bool {
 		reader, is := f.(filter.BodyReader)
 		return is && reader.ReadsBody()
-	})
+	}
+	return slices.ContainsFunc(p.Filters.List, reads) || slices.ContainsFunc(p.Filters.OfPolicies().Filters, reads)
 }
 
 func (b *Builder) plainProfile(m claim.Match) model.Profile {

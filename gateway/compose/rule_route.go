@@ -71,11 +71,11 @@ func (h *ruleBuild) ruleRoutes(e *entry, variants []claim.Path) (routes []*model
 
 // closedRule answers 500, or for gRPC 503, which clients take for UNAVAILABLE.
 func (b *Builder) closedRule(v *version, p *claim.Path, match model.Match, why string) *model.Route {
-	return &model.Route{Match: match, Unavailable: why, Invalid: !p.GRPC, Profile: b.profile, Source: v.source()}
+	return &model.Route{Match: match, Unavailable: why, Invalid: !p.GRPC, Profile: b.profile, Source: v.source(), Policies: p.Filters.OfPolicies().Names}
 }
 
 func (h *ruleBuild) ruleRoute(e *entry, p claim.Path, match model.Match) *model.Route {
-	if why := cmp.Or(p.Broken, p.Filters.Invalid, h.restrictions.Withheld); why != "" {
+	if why := cmp.Or(p.Broken, p.Filters.Invalid, p.Filters.OfPolicies().Closed, h.restrictions.Withheld); why != "" {
 		return h.closedRule(e.served, &p, match, why)
 	}
 	p.Filters = h.restricted(p.Filters)

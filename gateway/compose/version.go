@@ -2,6 +2,7 @@ package compose
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"headgate/gateway/claim"
@@ -18,6 +19,23 @@ type version struct {
 	lookalikes []string
 	// newest is made of Claim.Newest.
 	newest *version
+	// written is set for a copy whose paths have their policies. policyGuards is "" unless one of those has a check, or cannot be served.
+	written      *version
+	policyGuards string
+}
+
+func (v *version) asWritten() *version { return cmp.Or(v.written, v) }
+
+// hasGuards reports whether an Ingress checks what requests contain.
+func (v *version) hasGuards() bool { return v.Guards+v.policyGuards != "" }
+
+// namedGuards adds the names of its policies to Guards.
+func (v *version) namedGuards() string {
+	guards := v.Guards
+	for _, ref := range v.Policies {
+		guards += ref.String() + ref.Invalid + endOfGuard
+	}
+	return guards
 }
 
 func newVersion(c *claim.Claim) *version {
@@ -99,7 +117,8 @@ func (b *Builder) chooseVersion(e *entry) []problem.Problem {
 		e.ours, problems = false, append(problems, d.conflict(e.parsed))
 	}
 	newest := b.newestOf(e)
-	e.served, e.closed, e.clients, e.checks = nil, "", e.parsed.Clients, ""
+	e.served, e.newest, e.closed, e.clients, e.checks = nil, newest, "", e.parsed.Clients, ""
+	b.policies.setUser(e, nil)
 	if !e.ours {
 		delete(b.memory.lastGood, id)
 		delete(b.memory.regexes, id)
@@ -108,7 +127,7 @@ func (b *Builder) chooseVersion(e *entry) []problem.Problem {
 		}
 		// The edit that has a mistake also makes the object ours.
 		e.served = newVersion(&claim.Claim{Kind: newest.Kind, Meta: newest.Meta, Object: newest.Object, Derived: newest.Derived})
-		return append(problems, b.protect(e, newest)...)
+		return slices.Concat(problems, b.attachPolicies(e), b.protect(e))
 	}
 	problems = append(problems, e.parsed.Problems...) // a copy: messages change below
 	problems = append(problems, b.regexProblems(e.parsed)...)
@@ -122,12 +141,13 @@ func (b *Builder) chooseVersion(e *entry) []problem.Problem {
 	case last != nil && last.standsInFor(e.parsed):
 		e.served, e.clients = last, last.Clients.Within(e.parsed.Clients)
 	default:
-		if e.parsed.Guards+e.parsed.Withheld != "" { // the last good version may admit whom this one keeps out
+		if e.parsed.namedGuards()+e.parsed.Withheld != "" { // the last good version may admit whom this one keeps out
 			delete(b.memory.lastGood, id)
 		}
 		e.served, e.closed = e.parsed, why
 	}
-	problems = append(problems, b.protect(e, newest)...)
+	problems = append(problems, b.attachPolicies(e)...)
+	problems = append(problems, b.protect(e)...)
 	if e.closed == "" {
 		e.closed = b.rulesHeldBack(e.served)
 	}

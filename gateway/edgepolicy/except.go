@@ -2,6 +2,7 @@ package edgepolicy
 
 import (
 	"path"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -46,4 +47,9 @@ func readException(b *filter.Block, e *filter.Exception) {
 	case e.Host == "" && e.Path == "" && e.Methods == nil:
 		b.Refuse("", `the entry would let every request through; write a host, methods, or a path other than "/", which covers all paths`)
 	}
+}
+
+// Exempts reports whether an exception covers a path, for some host and method.
+func (p *Policy) Exempts(target string) bool {
+	return slices.ContainsFunc(p.Except, func(e filter.Exception) bool { return strings.HasPrefix(target+"/", e.Path+"/") })
 }

@@ -76,12 +76,7 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 		frame.Warn(".except", "the policy has no check, and except lifts only those of its own policy; move it to the policy that has the check")
 	}
 	p.take(frame.Outcome)
-	if len(object.Misplaced) > 0 {
-		whole := filter.NewBlock(&object.Meta, "")
-		whole.Refuse("", "the field %s is unknown beside spec; indent it below spec, or remove it", problem.Quote(object.Misplaced[0]))
-		p.take(whole.Outcome)
-		p.unknown = true
-	}
+	p.checkObject()
 	text, _ := json.Marshal(guards) // it was read from JSON
 	p.guards = filter.Hash(text)
 	return p
@@ -104,6 +99,19 @@ func (p *Policy) readBlock(kind *filter.Kind, written any) {
 
 func (p *Policy) take(o *filter.Outcome) {
 	p.Problems, p.Invalid, p.unknown = append(p.Problems, o.Problems...), p.Invalid || o.Invalid, p.unknown || o.Unknown
+}
+
+// checkObject finds the mistakes outside of spec. Each may hide a check.
+func (p *Policy) checkObject() {
+	b := filter.NewBlock(&p.Meta, "")
+	for _, field := range p.Misplaced {
+		b.Refuse("", "the field %s is unknown beside spec; indent it below spec, or remove it", problem.Quote(field))
+	}
+	if p.Draft != nil {
+		b.Refuse("", "the policy cannot be used: %s", snapshot.HasDraft)
+	}
+	b.Unknown = b.Invalid
+	p.take(b.Outcome)
 }
 
 func (p *Policy) checkFrame(b *filter.Block) {

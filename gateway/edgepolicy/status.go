@@ -14,6 +14,6 @@ type Status struct {
 	// Invalid is the first mistake in the newest version, and Unresolved the first reference that cannot be used. Each is the zero value
 	// if there is none; they decide the conditions Accepted and ResolvedRefs.
 	Invalid, Unresolved problem.Problem
-	// Users counts the Ingresses and routes that the policy applies to, also through their Gateway or the configuration.
+	// Users counts the objects that name the policy, or get it from their Gateway or the configuration.
 	Users int
 }

@@ -30,7 +30,7 @@ func NewReader(prefix string) *Reader {
 func (r *Reader) Read(on claim.Key, in map[string]string) []Finding {
 	var findings []Finding
 	for name, value := range in {
-		if f, found := r.classify(on.Kind, name, value); found && (on.Kind != "Ingress" || f.ours || !r.servedToo(name, in)) {
+		if f, found := r.classify(on.Kind, name, value); found && (on.Kind != "Ingress" || !r.servedToo(name, in)) {
 			f.On, f.Field = on, annotations.Field(name)
 			findings = append(findings, f)
 		}
@@ -67,9 +67,6 @@ func describe(name, product string) string {
 }
 
 func (r *Reader) classify(kind, name, value string) (Finding, bool) {
-	if name == annotations.Policies {
-		return Finding{What: "annotation " + name, ours: true}, strings.TrimSpace(value) != ""
-	}
 	if strings.HasPrefix(name, snippet.TypedPrefix) && kind != "Ingress" && restricts(snippet.Ingress{Annotations: map[string]string{name: value}}) {
 		return Finding{What: describe(name, "for Ingresses only")}, true
 	}

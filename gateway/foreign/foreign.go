@@ -33,8 +33,6 @@ type Finding struct {
 	// What names it: `annotation "konghq.com/plugins" (Kong)`.
 	What   string
 	Effect Effect
-	// ours marks the annotation Policies, whose risk cannot be accepted.
-	ours bool
 }
 
 // OfPolicy returns the finding for one target of a policy.
@@ -51,7 +49,7 @@ func OfPolicy(p *snapshot.ForeignPolicy, on claim.Key, section string) Finding {
 // Accept changes the findings whose risk can be accepted.
 func Accept(findings []Finding) {
 	for i := range findings {
-		if f := &findings[i]; f.Effect == Closes && !f.ours {
+		if f := &findings[i]; f.Effect == Closes {
 			f.Effect = Accepted
 		}
 	}
@@ -89,9 +87,6 @@ func (f *Finding) Problem(c *claim.Claim, field string) problem.Problem {
 		return c.Warning(field, problem.Unsupported, what+" has no effect in headgate, so whoever reaches the gateway reaches the backend; to keep it private, "+instead)
 	case f.Effect == Accepted:
 		return c.Warning(field, problem.Unsupported, what+" may restrict access and is not enforced; that risk was accepted, so requests are served without it")
-	case f.ours:
-		return c.Problem(field, problem.ForeignAccessControl, fmt.Sprintf(
-			"%s names policies, which this release does not have, so %s; removing it lets everybody in, unless you first %s", what, result, instead))
 	}
 	// headgate status cuts long lines, so the advice comes before the way to accept the risk.
 	return c.Problem(field, problem.ForeignAccessControl, fmt.Sprintf(

@@ -12,6 +12,7 @@ import (
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
+	"headgate/gateway/edgepolicy"
 	"headgate/gateway/filter"
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
@@ -266,9 +267,17 @@ func Build(c config.Config) compose.Options {
 		AllowedResponseHeaders: c.AllowedResponseHeaders,
 		RedirectStatus:         c.HTTP.RedirectCode,
 		SharedConfigMaps:       objectKeys(c.SharedConfigMaps...),
+		Policies:               defaultPolicies(c.Policies),
 		ErrorBackend:           objectKeys(c.ErrorBackend)[0],
 		NoCountries:            filter.Either(c.GeoIPDatabase == "", "the edge host has no GeoIP database; have the administrator set geoipDatabase", ""),
 	})
+}
+
+func defaultPolicies(written []config.DefaultPolicy) (list []edgepolicy.Default) {
+	for _, p := range written {
+		list = append(list, edgepolicy.Default{Use: objectKeys(p.Use)[0], Namespaces: p.Namespaces})
+	}
+	return list
 }
 
 // objectKeys splits each "namespace/name".

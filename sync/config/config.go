@@ -65,6 +65,8 @@ type Config struct {
 	UpstreamKeepAlive KeepAlive       `mapstructure:"upstreamKeepAlive"`
 	IngressDefaults   IngressDefaults `mapstructure:"ingressDefaults"`
 
+	Policies []DefaultPolicy `mapstructure:"policies"`
+
 	GlobalAuth          GlobalAuth `mapstructure:"globalAuth"`
 	NoAuthLocations     []string   `mapstructure:"noAuthLocations"`
 	LimitReqStatusCode  int        `mapstructure:"limitReqStatusCode"`

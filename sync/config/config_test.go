@@ -68,6 +68,7 @@ func TestGoodValues(t *testing.T) {
 		{"useForwardedHeaders: true", func(c *Config) { c.UseForwardedHeaders = true }},
 		{"allowedResponseHeaders: [X-A]", func(c *Config) { c.AllowedResponseHeaders = []string{"X-A"} }},
 		{"sharedConfigMaps: [a/b]", func(c *Config) { c.SharedConfigMaps = []string{"a/b"} }},
+		{"policies: [{use: a/b, namespaces: [team-*]}]", func(c *Config) { c.Policies = []DefaultPolicy{{Use: "a/b", Namespaces: []string{"team-*"}}} }},
 		{"errorBackend: a/b", func(c *Config) { c.ErrorBackend = "a/b" }},
 		{"sslRedirect: false", func(c *Config) { c.SSLRedirect = false }},
 		{"globalAuth: {url: 'http://a.test/'}", func(c *Config) { c.GlobalAuth.URL = "http://a.test/" }},

@@ -26,7 +26,7 @@ const (
 // Keys lists every key in the order of the reference page. A test holds it equal to the fields of Config.
 func Keys() []Key {
 	keys := generalKeys()
-	return slices.Insert(keys, slices.IndexFunc(keys, func(k Key) bool { return k.Name == "globalAuth.url" }), httpKeys()...)
+	return slices.Insert(keys, slices.IndexFunc(keys, func(k Key) bool { return k.Name == "policies" }), httpKeys()...)
 }
 
 func generalKeys() []Key {
@@ -83,6 +83,7 @@ func generalKeys() []Key {
 		{"maxBodySize", "0–1024GiB", "Largest request body (413 above it); 0 means no limit. An annotation can change it for an Ingress.", "", ByReload},
 		{"httpRouteMaxBodySize", "0–1024GiB", "Largest request body for HTTPRoutes, to which maxBodySize does not apply; 0 means no limit.", "", ByReload},
 		{"clientBodyTimeout", "1s–1h, whole seconds", "Longest pause between two reads of a request body (408 after it). If the body is passed on as it arrives (gRPC, proxy-request-buffering: off), the limit is at least a minute, and at least proxy-read-timeout and proxy-send-timeout.", "", ByReload},
+		{"policies", "list of {use, namespaces}", "EdgePolicies for all Ingresses and routes of some namespaces. use is namespace/name, and needs no shareWith. namespaces may contain *; without any, all are meant. While a policy is missing, these routes are closed.", "[{use: platform/base, namespaces: [team-*]}]", ByReload},
 		{"globalAuth.url", "URL", "Authentication server for every Ingress without auth-url, unless it has enable-global-auth: \"false\"; empty: none. Written as the annotation auth-url.", "http://oauth2-proxy.auth.svc:4180/oauth2/auth", ByReload},
 		{"globalAuth.method", "HTTP method", "As the annotation auth-method, for globalAuth.url.", "GET", ByReload},
 		{"globalAuth.signin", "URL", "As the annotation auth-signin, for globalAuth.url.", "https://auth.example.com/oauth2/start", ByReload},

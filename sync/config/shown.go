@@ -13,7 +13,7 @@ import (
 const harmlessKeys = `kubeconfig manifests namespaces ingressClass controllerNames annotationsPrefix pluginDir stateDir runtimeDir
 	compat.ingressNginx.configMap compat.ingressNginx.tcpServices compat.ingressNginx.udpServices listeners.http listeners.https
 	proxy.mode proxy.binary proxy.modules proxy.luaPath proxy.luaCPath proxy.user trustedProxies allowedResponseHeaders sharedConfigMaps
-	errorBackend noTLSRedirectLocations defaultCertificate headers.hide headers.forwardedFor tls.protocols tls.ciphers tls.curves
+	policies errorBackend noTLSRedirectLocations defaultCertificate headers.hide headers.forwardedFor tls.protocols tls.ciphers tls.curves
 	gzip.types brotli.types block.cidrs block.userAgents block.referers noAuthLocations snippets publish.addresses reservedPorts
 	ingressDefaults.allowlistSourceRange ingressDefaults.denylistSourceRange ingressDefaults.customHTTPErrors ingressDefaults.clientBodyBufferSize
 	ingressDefaults.proxyBufferSize ingressDefaults.proxyBuffersNumber ingressDefaults.proxyBusyBuffersSize ingressDefaults.proxyMaxTempFileSize

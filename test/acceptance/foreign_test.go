@@ -1,6 +1,7 @@
 package acceptance
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"strings"
@@ -46,7 +47,8 @@ func TestAccessControlOfOtherProducts(t *testing.T) {
 		}, &last, &err)
 	}
 	for name, annotation := range guards {
-		if said := fmt.Sprint(g.problemsOf(name)); !strings.Contains(said, annotation) || !strings.Contains(said, "ForeignAccessControl") {
+		reason := cmp.Or(map[string]string{"own": "PolicyNotFound"}[name], "ForeignAccessControl")
+		if said := fmt.Sprint(g.problemsOf(name)); name != "own" && !strings.Contains(said, annotation) || !strings.Contains(said, reason) {
 			t.Errorf("the problems of %s: %s", name, said)
 		}
 	}

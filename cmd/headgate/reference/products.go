@@ -35,7 +35,7 @@ protect, and reports the reason 'ForeignAccessControl' in 'headgate status', as 
 | all objects | 'ignoreForeignAccessControl: true' in headgate.yaml |
 
 A warning remains. On an Ingress or route, the annotation also covers the Services of its namespace, but never its Gateway.
-Neither covers 'headgate.io/policies': this release has no policies, so that annotation always closes.
+Neither covers 'headgate.io/policies': a policy that is missing always closes.
 
 ## Annotations
 

@@ -8,10 +8,12 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/edgepolicy"
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/all"
 	"headgate/gateway/filter/rewrite"
 	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
 )
 
 const maxFilters = 16
@@ -107,9 +109,13 @@ func (c *routeContext) readFilter(r *filter.Rule, f gatewayv1.HTTPRouteFilter) {
 }
 
 func (c *routeContext) readExtension(r *filter.Rule, ref *gatewayv1.LocalObjectReference) {
-	r.Filters.Invalid = fmt.Sprintf("headgate has no filters of kind %.63q", ref.Kind)
+	if ref.Group == snapshot.PolicyGroup && ref.Kind == snapshot.KindEdgePolicy {
+		r.Filters.Policies = []claim.PolicyRef{edgepolicy.Ref(c.claim.Key(), r.Field, string(ref.Name))}
+		return
+	}
+	r.Filters.Invalid = fmt.Sprintf("headgate has no filters of kind %.63q in group %.63q", ref.Kind, ref.Group)
 	c.unresolved(r.Field, gatewayv1.RouteReasonInvalidKind, r.Filters.Invalid+", so the requests get 500; "+
-		"if the filter restricts access, write an ExternalAuth filter in its place; removing it alone lets everybody in")
+		"if the filter restricts access, name an EdgePolicy of group headgate.io in its place; removing it alone lets everybody in")
 }
 
 // filterContext implements filter.RouteContext.
@@ -137,6 +143,7 @@ func mergeFilters(first, second *claim.Filters) *claim.Filters {
 	both := *first
 	both.Invalid, both.Bytes = cmp.Or(first.Invalid, second.Invalid), first.Bytes+second.Bytes
 	both.List, both.Callees = slices.Clone(first.List), slices.Concat(first.Callees, second.Callees)
+	both.Policies = slices.Concat(first.Policies, second.Policies)
 	if rewritten, found := model.FilterOf[rewrite.Filter](first.List); found && len(second.Callees) > 0 {
 		both.Bytes += len(second.Callees) * filter.Size(rewritten) // each of the calls gets the new path
 	}

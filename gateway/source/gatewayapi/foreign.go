@@ -139,21 +139,22 @@ func plainTexts[K, V ~string](in map[K]V) map[string]string {
 
 // marksOf returns the labels and annotations of a Gateway, a ListenerSet or a route, together with those of its draft.
 func marksOf(o snapshot.Object) snapshot.Marks {
-	written := func(o snapshot.Object) snapshot.Marks {
-		if g, ok := o.(*snapshot.Gateway); ok {
-			return snapshot.Marks{Labels: g.Labels, Annotations: g.Annotations}
-		}
-		return *o.(interface{ Marked() *snapshot.Marks }).Marked()
-	}
-	marks := written(o)
+	marks := writtenMarks(o)
 	if draft := o.Metadata().Draft; draft != nil {
-		newest := written(draft)
+		newest := writtenMarks(draft)
 		marks = snapshot.Marks{Labels: overlaid(marks.Labels, newest.Labels), Annotations: overlaid(marks.Annotations, newest.Annotations)}
-		if !snapshot.IgnoresForeign(written(o).Annotations) || !snapshot.IgnoresForeign(newest.Annotations) {
+		if !snapshot.IgnoresForeign(writtenMarks(o).Annotations) || !snapshot.IgnoresForeign(newest.Annotations) {
 			delete(marks.Annotations, snapshot.IgnoreForeign)
 		}
 	}
 	return marks
+}
+
+func writtenMarks(o snapshot.Object) snapshot.Marks {
+	if g, ok := o.(*snapshot.Gateway); ok {
+		return snapshot.Marks{Labels: g.Labels, Annotations: g.Annotations}
+	}
+	return *o.(interface{ Marked() *snapshot.Marks }).Marked()
 }
 
 func overlaid(below, above map[string]string) map[string]string {

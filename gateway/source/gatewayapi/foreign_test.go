@@ -77,7 +77,9 @@ func (s scene) closes(want string) *compose.Result {
 	if got, again := closedRoutes(r), closedRoutes(s.FromScratch()); got != want || again != want {
 		s.t.Errorf("%q is closed, and from scratch %q, want %q\n%s", got, again, want, composetest.Problems(r))
 	}
-	reported := slices.ContainsFunc(r.Problems, func(p problem.Problem) bool { return p.Reason == problem.ForeignAccessControl && !p.Warning })
+	reported := slices.ContainsFunc(r.Problems, func(p problem.Problem) bool {
+		return p.Reason == problem.ForeignAccessControl && !p.Warning || p.Reason == problem.PolicyNotFound
+	})
 	for _, p := range r.Problems {
 		// A line of headgate status has 400 characters, of which the object and its field take up to 160.
 		if advice, _, _ := strings.Cut(p.Message, "; so does"); p.Reason == problem.ForeignAccessControl && len(advice) > 240 {

@@ -31,7 +31,7 @@ func (p *parent) sameForRoutes(o *parent) bool {
 	return o != nil && p.controller == o.controller && p.gateway.Key == o.gateway.Key && reflect.DeepEqual(p.gateway.Spec.TLS, o.gateway.Spec.TLS) &&
 		reflect.DeepEqual(newestOf(p.gateway).Spec.TLS, newestOf(o.gateway).Spec.TLS) &&
 		slices.EqualFunc(p.listeners, o.listeners, func(a, b *listener) bool {
-			return reflect.DeepEqual(a.spec, b.spec) && reflect.DeepEqual(a.foreign, b.foreign)
+			return reflect.DeepEqual(a.spec, b.spec) && reflect.DeepEqual(a.foreign, b.foreign) && slices.Equal(a.policies, b.policies)
 		})
 }
 
@@ -140,6 +140,7 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 	g.readListeners(l, g.parent, listenersWithinDraft(o))
 	g.readSets(l)
 	g.readForeign(l)
+	g.readPolicies(l)
 	g.findConflicts()
 	g.findOverlaps()
 	for _, p := range g.members {

@@ -32,6 +32,8 @@ type listener struct {
 	namespaces namespaceFilter
 	// foreign closes its routes; may be nil. It counts as a part of spec.
 	foreign *foreign.Finding
+	// policies are those of its Gateway and its ListenerSet. They count as a part of spec, too.
+	policies []claim.PolicyRef
 
 	field string
 	// port is nil for a listener that cannot be read or is in conflict.

@@ -147,6 +147,9 @@ func (r *reader) translate(t *route) {
 func (t *route) claimWith(version *route) (c *claim.Claim, paths []claim.Path) {
 	t.uses = nil
 	c = newClaim(t.kind, t.meta)
+	if c.Policies = policiesOn(t.key(), version.object); t.paths == nil { // the draft of such a route has no claim of its own
+		c.Policies = withDraftPolicies(t.key(), version.object)
+	}
 	if warning := orphan(t.kind, t.meta, t.missing); warning != nil {
 		c.Problems = warning.Problems
 	}
@@ -224,7 +227,7 @@ func (t *route) translateFor(bindings []*binding, version *route, c *claim.Claim
 		for _, a := range on {
 			paths := pathsOn(a.listener, rules.paths)
 			for _, name := range a.hosts {
-				c.Hosts = append(c.Hosts, claim.Host{HostKey: name.On(a.listener.id), Paths: paths})
+				c.Hosts = append(c.Hosts, claim.Host{HostKey: name.On(a.listener.id), Paths: paths, Policies: a.listener.policies})
 			}
 		}
 	}

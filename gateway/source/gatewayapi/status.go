@@ -113,8 +113,8 @@ type board struct {
 	outcomes map[snapshot.Key]*gatewayOutcome
 	attached map[model.ListenerID]int32
 	problems []problem.Problem
-	// rejected are the rules that gateway/compose or the proxy did not take.
-	rejected map[claim.Key][]*fault
+	// rejected are the rules that gateway/compose or the proxy did not take, and unresolved the policies that cannot be used.
+	rejected, unresolved map[claim.Key][]*fault
 }
 
 func newBoard(s Source) board {

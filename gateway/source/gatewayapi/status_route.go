@@ -22,21 +22,25 @@ func (b *board) takeProblems(problems []problem.Problem) {
 		return
 	}
 	closing := []problem.Reason{problem.InvalidRegex, problem.TooManyPaths, problem.TooManySettings, problem.TooManyPorts, problem.ConfigRejected}
-	rejected := map[claim.Key][]*fault{}
+	rejected, unresolved := map[claim.Key][]*fault{}, map[claim.Key][]*fault{}
 	for i := range problems {
-		if p := &problems[i]; !p.Warning && slices.Contains(closing, p.Reason) && b.routes[p.Object.Kind] != nil {
-			key := keyOf(p.Object.Kind, snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name})
+		p := &problems[i]
+		switch key := keyOf(p.Object.Kind, snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}); {
+		case p.Warning || b.routes[p.Object.Kind] == nil:
+		case slices.Contains(closing, p.Reason):
 			rejected[key] = append(rejected[key], newFault(p.Field, gatewayv1.RouteReasonUnsupportedValue, p.Message))
+		case lacksPolicy(p):
+			unresolved[key] = append(unresolved[key], newFault(p.Field, p.Reason, p.Message))
 		}
 	}
-	for _, keys := range []map[claim.Key][]*fault{rejected, b.rejected} {
+	for _, keys := range []map[claim.Key][]*fault{rejected, b.rejected, unresolved, b.unresolved} {
 		for key := range keys {
-			if !reflect.DeepEqual(rejected[key], b.rejected[key]) {
+			if !reflect.DeepEqual(rejected[key], b.rejected[key]) || !reflect.DeepEqual(unresolved[key], b.unresolved[key]) {
 				b.staleRoutes[key] = struct{}{}
 			}
 		}
 	}
-	b.problems, b.rejected = problems, rejected
+	b.problems, b.rejected, b.unresolved = problems, rejected, unresolved
 }
 
 func (r *reader) reportRoutes() {
@@ -54,7 +58,7 @@ func (r *reader) reportRoutes() {
 		}
 		var status *Status[gatewayv1.RouteStatus]
 		if t := r.routes[key]; t != nil {
-			status = t.status(b.rejected[key])
+			status = t.status(b.rejected[key], cmp.Or(b.unresolved[key]...))
 			for _, id := range status.On {
 				moved[id]++
 			}
@@ -72,7 +76,7 @@ func (r *reader) reportRoutes() {
 	}
 }
 
-func (t *route) status(rejected []*fault) *Status[gatewayv1.RouteStatus] {
+func (t *route) status(rejected []*fault, ofPolicies *fault) *Status[gatewayv1.RouteStatus] {
 	s := &Status[gatewayv1.RouteStatus]{Meta: t.meta}
 	for i := range t.bindings {
 		b := &t.bindings[i]
@@ -82,7 +86,7 @@ func (t *route) status(rejected []*fault) *Status[gatewayv1.RouteStatus] {
 			s.Fallback = t.fallback.to
 			accepted, dropped = t.judgeFallback()
 		}
-		conditions := []metav1.Condition{accepted, holdsUnless(t.meta, gatewayv1.RouteConditionResolvedRefs, b.unresolved)}
+		conditions := []metav1.Condition{accepted, holdsUnless(t.meta, gatewayv1.RouteConditionResolvedRefs, cmp.Or(b.unresolved, ofPolicies))}
 		if accepted.Status == metav1.ConditionTrue {
 			s.On = b.addListeners(s.On)
 			if dropped != nil {

@@ -20,7 +20,7 @@ func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, on []attach
 	closed := ctx.faults.closedBy(foreign.Closing(ctx.foreign, ""), ctx.claim)
 	var streams []claim.Stream
 	for _, a := range on {
-		s := claim.Stream{Field: "spec.parentRefs", On: claim.OnGateway, Listener: a.listener.id, Transport: model.TCP, Backends: plain}
+		s := claim.Stream{Field: "spec.parentRefs", On: claim.OnGateway, Listener: a.listener.id, Transport: model.TCP, Backends: plain, Policies: a.listener.policies}
 		if a.mayEncrypt() {
 			s.Backends = secured
 		}

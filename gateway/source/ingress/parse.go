@@ -8,6 +8,7 @@ import (
 
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
+	"headgate/gateway/edgepolicy"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -42,6 +43,7 @@ func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
 	in.readFilters()
 	completeCanary()
 	in.readForeign()
+	in.Policies = edgepolicy.Named(in.Key(), src.Annotations)
 	in.readRules()
 	in.readDefaultBackend()
 	in.readAliases()

@@ -45,7 +45,9 @@ func (in *parser) readRules() {
 	slices.SortFunc(in.Hosts, func(a, b claim.Host) int { return a.Compare(b.HostKey) })
 }
 
-func (in *parser) restricted() bool { return in.Withheld != "" || in.Clients != nil || in.Guards != "" }
+func (in *parser) restricted() bool {
+	return in.Withheld != "" || in.Clients != nil || in.Guards != "" || len(in.Policies) > 0
+}
 
 func (in *parser) readPaths(rule int, src *networkingv1.HTTPIngressRuleValue, into *claim.Host) {
 	if src == nil {

@@ -52,6 +52,7 @@ const (
 	protects            // the draft closes what it protects, also without a good version
 	restricts           // the draft narrows who may use the last good version
 	admits              // the last good version admits nobody: the edit may have removed somebody
+	closes              // the same for a policy: its routes are closed
 	grants              // the object is left out, for the same reason
 	encrypts            // the draft is served without a good version, or its Services would get plain text
 	targets             // the policy of another product closes what the draft or the last good version targets
@@ -65,6 +66,8 @@ func roleOf(kind string) draftRole {
 		return restricts
 	case "Secret", "ConfigMap":
 		return admits
+	case snapshot.KindEdgePolicy:
+		return closes
 	case "ReferenceGrant":
 		return grants
 	case policyKind:
@@ -83,6 +86,8 @@ func (r draftRole) meanwhile() string {
 	switch r {
 	case grants:
 		return "; until then it grants nothing"
+	case closes:
+		return "; until then its routes are closed"
 	case admits:
 		return "; its last good version is still served, but not as a list of users or a client CA"
 	default:
@@ -169,7 +174,7 @@ func (r *reading) draftsOver(before parsed, served []*object) []*draft {
 		}
 	}
 	for _, o := range served {
-		if role := roleOf(o.id.kind); !known[o.id] && (role == admits || role == grants) {
+		if role := roleOf(o.id.kind); !known[o.id] && (role == admits || role == closes || role == grants) {
 			drafts = append(drafts, &draft{object: &object{id: o.id, value: copyOfObject(o.value)}})
 		}
 	}

@@ -22,6 +22,8 @@ var (
 	textEntry = regexp.MustCompile(`(?m)^[ \t-]*["']?(apiVersion|kind|name|namespace|(?i:hostnames))["']?[ \t]*[:= ][ \t]*(.*)$`)
 	// textAnnotation finds an annotation in any text, with the first word of its value.
 	textAnnotation = regexp.MustCompile(`([a-z0-9.-]+\.[a-z]+/[\w.-]+)["']?[ \t]*[:= ]\s*["']?([^\s"',}\\]*)`)
+	// textPolicies finds the whole list of policies, each of which may be a check.
+	textPolicies = regexp.MustCompile(`(headgate\.io/policies)["']?[ \t]*[:= ]\s*["'\[]*([^\n"'\]}\\]*)`)
 	// textPlace finds what says which requests an Ingress gets.
 	textPlace   = regexp.MustCompile(`\b(ingressClassName|host|path)["']?[ \t]*:[ \t]*["']?([^\s"',}]+)`)
 	comment     = regexp.MustCompile(`(?m)(^|[ \t])#.*$`)
@@ -53,6 +55,12 @@ func guess(d document) (_ snapshot.Object, kind string) {
 		return nil, ""
 	}
 	var reader tolerant
+	if k.Name == snapshot.KindEdgePolicy { // only its name counts
+		var header metav1.PartialObjectMetadata
+		raw, _ := json.Marshal(reader.fit(written, reflect.TypeOf(&header)))
+		_ = json.Unmarshal(raw, &header) // it takes what fits
+		return &snapshot.EdgePolicy{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: header.Namespace, Name: header.Name}}}, k.Name
+	}
 	api := k.New()
 	raw, _ := json.Marshal(reader.fit(written, reflect.TypeOf(api)))
 	_ = json.Unmarshal(raw, api) // it takes what fits
@@ -169,7 +177,7 @@ func addAnnotations(to metav1.Object, strays []any, text []byte) {
 	}
 	eachEntry(strays, add)
 	raw, _ := json.Marshal(strays)
-	for _, found := range textAnnotation.FindAllSubmatch(append(raw, text...), -1) {
+	for _, found := range slices.Concat(textPolicies.FindAllSubmatch(text, -1), textAnnotation.FindAllSubmatch(append(raw, text...), -1)) {
 		add(string(found[1]), string(found[2]))
 	}
 	to.SetAnnotations(all)

@@ -1,0 +1,83 @@
+package edgepolicy
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+	"headgate/gateway/spelling"
+)
+
+// maxRefs bounds the policies in one annotation.
+const maxRefs = 16
+
+var policyName = regexp.MustCompile(`^(?:([a-z0-9-]{1,63})/)?([a-z0-9][a-z0-9.-]{0,252})$`)
+
+// Ref reads "name" or "namespace/name" in a field of an object.
+func Ref(by claim.Key, field, text string) claim.PolicyRef {
+	ref := claim.PolicyRef{By: by, Field: field}
+	if parts := policyName.FindStringSubmatch(text); parts != nil {
+		ref.Key = claim.Ref{Namespace: parts[1], Name: parts[2]}.In(by.Namespace)
+	} else {
+		ref.Invalid = problem.Quote(text) + ` is not the name of a policy; write "name" or "namespace/name", with commas between several`
+	}
+	return ref
+}
+
+// Named lists the policies in the annotations of an object. An annotation with a misspelled name gives an invalid reference.
+func Named(by claim.Key, written map[string]string) (refs []claim.PolicyRef) {
+	for name := range written {
+		if Misspelled(name) && strings.TrimSpace(written[name]) != "" {
+			refs = append(refs, claim.PolicyRef{By: by, Field: annotations.Field(name), Invalid: fmt.Sprintf(
+				"annotation %s is unknown; write %s", problem.Quote(name), snapshot.PoliciesAnnotation)})
+		}
+	}
+	slices.SortFunc(refs, func(a, b claim.PolicyRef) int { return strings.Compare(a.Field, b.Field) })
+	list := strings.TrimSpace(written[snapshot.PoliciesAnnotation])
+	if list == "" {
+		return refs
+	}
+	field := annotations.Field(snapshot.PoliciesAnnotation)
+	if n := strings.Count(list, ",") + 1; n > maxRefs {
+		return append(refs, claim.PolicyRef{By: by, Field: field, Invalid: fmt.Sprintf("the annotation names %d policies; write at most %d", n, maxRefs)})
+	}
+	for text := range strings.SplitSeq(list, ",") {
+		refs = append(refs, Ref(by, field, strings.TrimSpace(text)))
+	}
+	return refs
+}
+
+// Misspelled reports whether the name of an annotation is probably meant as snapshot.PoliciesAnnotation.
+func Misspelled(name string) bool {
+	const right, typos = snapshot.PoliciesAnnotation, 2
+	if name == right || len(name) > 2*len(right) {
+		return false
+	}
+	name = strings.ToLower(name)
+	if strings.HasPrefix(name, "headgate") && strings.Contains(name, "polic") {
+		return true
+	}
+	return max(len(name)-len(right), len(right)-len(name)) <= typos && spelling.Distance(name, right) <= typos
+}
+
+// Default is an entry of the key "policies" of the configuration.
+type Default struct {
+	Use snapshot.Key
+	// Namespaces are patterns; none means all.
+	Namespaces []string `json:",omitempty"`
+}
+
+// Defaults lists the policies that the configuration gives to the routes of a namespace.
+func Defaults(all []Default, namespace string) (refs []claim.PolicyRef) {
+	for _, d := range all {
+		if len(d.Namespaces) == 0 || matchesAny(d.Namespaces, namespace) {
+			refs = append(refs, claim.PolicyRef{Key: d.Use})
+		}
+	}
+	return refs
+}

@@ -1,0 +1,51 @@
+package gatewayapi
+
+import (
+	"slices"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/edgepolicy"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// policiesOn lists the policies that a version of an object names in its annotations.
+func policiesOn(key claim.Key, o snapshot.Object) []claim.PolicyRef {
+	return edgepolicy.Named(key, writtenMarks(o).Annotations)
+}
+
+// withDraftPolicies adds those that only the draft of the object names.
+func withDraftPolicies(key claim.Key, o snapshot.Object) []claim.PolicyRef {
+	refs := policiesOn(key, o)
+	if draft := o.Metadata().Draft; draft != nil {
+		return append(refs, slices.DeleteFunc(policiesOn(key, draft), func(ref claim.PolicyRef) bool { return slices.Contains(refs, ref) })...)
+	}
+	return refs
+}
+
+// readPolicies gives each listener the policies of the Gateway, and then those of its ListenerSet.
+func (g *gateway) readPolicies(l *lookup) {
+	g.claim.Policies = withDraftPolicies(g.key(), g.gateway)
+	for _, p := range g.members {
+		refs := g.claim.Policies
+		if p != g.parent {
+			p.claim.Policies = withDraftPolicies(p.key(), find(l.index.last.ListenerSets, p.key().Key))
+			refs = slices.Concat(refs, p.claim.Policies)
+		}
+		for _, one := range p.listeners {
+			one.policies = refs
+		}
+	}
+}
+
+// lacksPolicy reports whether a problem of a route makes ResolvedRefs false. gateway/compose looks policies up.
+func lacksPolicy(p *problem.Problem) bool {
+	switch p.Reason {
+	case problem.PolicyNotFound, problem.PolicyNotShared, problem.PolicyNotReady, problem.InvalidPolicy:
+		return true
+	case problem.ClosedForProtection:
+		return p.Object.Kind != KindHTTPRoute && p.Object.Kind != KindGRPCRoute
+	default:
+		return false
+	}
+}

@@ -1,0 +1,42 @@
+package policy_test
+
+import "testing"
+
+func TestWhatNamesAnUnusablePolicyIsClosed(t *testing.T) {
+	t.Parallel()
+	s, other := newSite(t), newSite(t)
+	other.policy("private", "shareWith: [elsewhere]")
+	other.policy("public", "shareWith: ['test-*']")
+	s.policy("typo", "authenticat: [{apiKey: {secret: keys}}]")
+	s.gateway("")
+	s.ingress("open", "/", other.namespace+"/public")
+	s.route("open", other.namespace+"/public", rule("/"), rule("/rule", "late"))
+	closed := map[string]string{"missing": "late", "unshared": other.namespace + "/private", "unknown": "typo", "unreadable": "a b"}
+	for name, policies := range closed {
+		s.ingress(name, "/"+name, policies)
+		s.route(name, policies, rule("/"+name))
+	}
+	routes := "http://" + s.routeHost
+	s.await(get(routes+"/"), "web")
+	s.expect(get("/"), "web")
+	s.expect(get(routes+"/rule"), "500")
+	for name := range closed {
+		s.expect(get("/"+name), "503")
+		s.expect(get(routes+"/"+name), "500")
+	}
+	s.reports("missing", "there is no EdgePolicy "+s.namespace+"/late")
+	s.reports("unshared", "PolicyNotShared")
+	s.reports("typo", "the field is unknown")
+
+	s.policy("late", "shareWith: []")
+	s.expect(get("/missing"), "web")
+	s.expect(get(routes+"/rule"), "web")
+
+	s.gateway("gone")
+	s.write("policy-late", "apiVersion: headgate.io/v1alpha1\nkind: EdgePolicy\nmetadata: {name: late, namespace: "+s.namespace+"}\nspec: {shareWith: [\n")
+	s.expect(get(routes+"/"), "500")
+	s.expect(get("/missing"), "503")
+
+	other.remove("policy-public")
+	s.expect(get("/"), "503")
+}
