@@ -54,6 +54,7 @@ var libraries = map[string]string{
 	"go.yaml.in/yaml":         "cmd sync/source/manifests sync/config",
 
 	"github.com/coreos/go-systemd":     "cmd sync/run sync/nginx/nginxproc",
+	"github.com/go-jose/go-jose":       "gateway/webkey",
 	"github.com/go-viper/mapstructure": "sync/config",
 	"github.com/google/nftables":       "vip/flows vip/nat",
 	"github.com/google/renameio":       "internal/statefile",

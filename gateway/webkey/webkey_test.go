@@ -1,0 +1,108 @@
+package webkey
+
+import (
+	"crypto/ecdsa"
+	"crypto/ed25519"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/x509"
+	"encoding/json"
+	"encoding/pem"
+	"fmt"
+	"math/big"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/go-jose/go-jose/v4"
+)
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+// rsaKey has the right size, which is all that is checked.
+func rsaKey(bits uint) *rsa.PublicKey {
+	return &rsa.PublicKey{N: new(big.Int).SetBit(big.NewInt(1), int(bits-1), 1), E: 65537}
+}
+
+func set(keys ...any) []byte { return must(json.Marshal(map[string]any{"keys": keys})) }
+
+func names(keys []Key) (all []string) {
+	for _, k := range keys {
+		all = append(all, k.ID+":"+k.Type+k.Curve)
+	}
+	return all
+}
+
+func TestPublishedLeavesOutWhatCannotBeUsed(t *testing.T) {
+	curve := must(ecdsa.GenerateKey(elliptic.P384(), rand.Reader))
+	padded := map[string]any{"kty": "OKP", "crv": "Ed25519", "kid": "a", "x": strings.Repeat("Zm9v", 10) + "Zm8=", "x5t": "not a hash"}
+	keys, err := Published(set(
+		jose.JSONWebKey{KeyID: "c", Key: rsaKey(2048), Algorithm: "PS256"}, jose.JSONWebKey{KeyID: "b", Key: curve.Public(), Use: "sig"}, padded,
+		jose.JSONWebKey{KeyID: "short", Key: rsaKey(1024)}, jose.JSONWebKey{KeyID: "encrypts", Key: rsaKey(2048), Use: "enc"},
+		jose.JSONWebKey{KeyID: "confused", Key: rsaKey(2048), Algorithm: "HS256"}, jose.JSONWebKey{KeyID: "private", Key: curve},
+		jose.JSONWebKey{KeyID: "secret", Key: make([]byte, 32)}, map[string]any{"kty": "future"}, 7, nil,
+	))
+	if want := []string{"a:OKPEd25519", "b:ECP-384", "c:RSA"}; err != nil || !slices.Equal(names(keys), want) {
+		t.Errorf("got %q, %v; want %q", names(keys), err, want)
+	}
+	if keys, _ := Published(set(slices.Repeat([]any{padded}, 100)...)); len(keys) != MaxKeys {
+		t.Errorf("%d of 100 keys are kept", len(keys))
+	}
+}
+
+func TestPEM(t *testing.T) {
+	public, private, _ := ed25519.GenerateKey(nil)
+	template := &x509.Certificate{SerialNumber: big.NewInt(1)}
+	keys, err := FromPEM(slices.Concat(
+		block("PUBLIC KEY", must(x509.MarshalPKIXPublicKey(rsaKey(2048)))), block("RSA PUBLIC KEY", x509.MarshalPKCS1PublicKey(rsaKey(4096))),
+		block("CERTIFICATE", must(x509.CreateCertificate(rand.Reader, template, template, public, private))),
+	))
+	if want := []string{":RSA", ":RSA", ":OKPEd25519"}; err != nil || !slices.Equal(names(keys), want) {
+		t.Errorf("got %q, %v; want %q", names(keys), err, want)
+	}
+}
+
+func block(kind string, der []byte) []byte {
+	return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
+}
+
+func TestRefusals(t *testing.T) {
+	fromSecret := func(value []byte) ([]Key, error) {
+		_, err := FromSecret(value)
+		return nil, err
+	}
+	small := must(ecdsa.GenerateKey(elliptic.P224(), rand.Reader)).Public()
+	for want, c := range map[string]struct {
+		read func([]byte) ([]Key, error)
+		text []byte
+	}{
+		"not a JWK Set":           {Published, []byte("<html>")},
+		"it has no keys":          {Published, []byte(`{"keys": []}`)},
+		"published HMAC secret":   {Published, set(jose.JSONWebKey{Key: make([]byte, 32)})},
+		"key 2: it has 1024 bits": {FromSet, set(jose.JSONWebKey{Key: rsaKey(2048)}, jose.JSONWebKey{Key: rsaKey(1024)})},
+		"its alg does not fit":    {FromSet, set(jose.JSONWebKey{Key: rsaKey(2048), Algorithm: "none"})},
+		`write {"keys"`:           {FromSet, []byte(`{"kty": "RSA"}`)},
+		"it is a private key":     {FromPEM, block("PRIVATE KEY", nil)},
+		"it is not PEM":           {FromPEM, []byte("secret")},
+		"type is not supported":   {FromPEM, block("PUBLIC KEY", must(x509.MarshalPKIXPublicKey(small)))},
+		"it has 6 bytes":          {fromSecret, []byte("secret")},
+		"it is PEM":               {fromSecret, block("PUBLIC KEY", make([]byte, 40))},
+	} {
+		if _, err := c.read(c.text); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+func TestASecretIsNotPrinted(t *testing.T) {
+	key := must(FromSecret(make([]byte, 32)))
+	if printed := fmt.Sprintf("%v %+v %#v", key, key, key); string(key.K) != strings.Repeat("A", 43) || strings.Contains(printed, "AAAA") {
+		t.Errorf("the key is printed as %s", printed)
+	}
+}
