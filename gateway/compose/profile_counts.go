@@ -12,8 +12,8 @@ import (
 type profileCounts struct {
 	users map[model.Profile]*profileUsers
 	list  []model.Profile // nil when it must be made again
-	// standing are counted as if a host used them.
-	standing []model.Profile
+	// standing and verified are counted as if a host used them.
+	standing, verified []model.Profile
 }
 
 type profileUsers struct {

@@ -2,6 +2,7 @@ package compose
 
 import (
 	"headgate/gateway/filter/call"
+	"headgate/gateway/filter/delivery"
 	"headgate/gateway/model"
 )
 
@@ -42,6 +43,14 @@ func (b *Builder) modelProfiles() []model.Profile {
 	case !wanted:
 		c.unuse(c.standing)
 		c.standing = nil
+	}
+	// Policies make calls over TLS without a Gateway, too.
+	if wanted := len(model.SharedWith(delivery.TLSPrefix, b.sharedValues.sorted())) > 0; wanted && b.profiles.verified == nil {
+		b.profiles.verified = []model.Profile{call.VerifiedProfile()}
+		b.profiles.use(b.profiles.verified)
+	} else if !wanted {
+		b.profiles.unuse(b.profiles.verified)
+		b.profiles.verified = nil
 	}
 	return b.profiles.sorted()
 }

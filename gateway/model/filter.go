@@ -1,6 +1,9 @@
 package model
 
-import "slices"
+import (
+	"slices"
+	"strings"
+)
 
 // Filter is optional work on the requests of a route, such as CORS or authentication; its types are in gateway/filter. A route has at
 // most one filter of each kind, and the proxy runs the kinds in a fixed order. Filters are never changed, so routes may share them.
@@ -42,4 +45,12 @@ type Shared struct {
 	// Name ends in a hash of the content.
 	Name  string
 	Value any
+}
+
+// SharedWith returns the values of a sorted list whose names begin with a prefix.
+func SharedWith(prefix string, sorted []*Shared) []*Shared {
+	byName := func(s *Shared, name string) int { return strings.Compare(s.Name, name) }
+	from, _ := slices.BinarySearchFunc(sorted, prefix, byName)
+	to, _ := slices.BinarySearchFunc(sorted, prefix+"\xff", byName)
+	return sorted[from:to]
 }

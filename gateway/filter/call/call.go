@@ -3,6 +3,7 @@ package call
 
 import (
 	"cmp"
+	"net/netip"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
@@ -69,6 +70,19 @@ func (c *Call) Resolve(env *filter.Env) (err error) {
 	c.To.Profile, c.To.HTTP2 = profile(protocol).Name(), &http2
 	return nil
 }
+
+// Verified returns the Target of an upstream whose certificate must be for a host, which is a name or an address. It must come from ca
+// (PEM), or for nil from an authority that this host trusts.
+func Verified(env *filter.Env, id model.UpstreamID, host string, ca []byte) Target {
+	tls := model.BackendTLS{CA: ca, SystemCA: ca == nil, DNSNames: []string{host}}
+	if _, err := netip.ParseAddr(host); err != nil {
+		tls.ServerName = model.HostName(host)
+	}
+	return Target{Upstream: id, Profile: VerifiedProfile().Name(), TLS: delivery.ShareTLS(env, model.NewBackendTLS(tls))}
+}
+
+// VerifiedProfile is the one of Verified.
+func VerifiedProfile() model.Profile { return profile(model.ProtocolHTTPS) }
 
 // Profiles are those through which nginx passes on the calls that need HTTP/2 or TLS.
 func Profiles() []model.Profile {

@@ -4,6 +4,7 @@ package delivery
 
 import (
 	"fmt"
+	"net/netip"
 	"strconv"
 	"strings"
 
@@ -13,7 +14,7 @@ import (
 
 // Kind describes the filter.
 func Kind() filter.Kind {
-	return filter.Kind{Zero: Filter{}, Access: filter.Open, Module: "delivery.handler", Shared: []filter.Shared{{Prefix: tlsPrefix, Zero: TLS{}, ShowName: true}}}
+	return filter.Kind{Zero: Filter{}, Access: filter.Open, Module: "delivery.handler", Shared: []filter.Shared{{Prefix: TLSPrefix, Zero: TLS{}, ShowName: true}}}
 }
 
 // Filter needs Profile.Supervised.
@@ -67,7 +68,8 @@ func (f Filter) Describe() filter.Settings {
 		Secret("key of the sessions", string(f.Session.Key))
 }
 
-const tlsPrefix = "backend-tls-"
+// TLSPrefix begins the names of shared values of the type TLS.
+const TLSPrefix = "backend-tls-"
 
 // TLS is a model.BackendTLS.
 type TLS struct {
@@ -75,7 +77,7 @@ type TLS struct {
 	Unverified bool           `json:"unverified,omitzero"`
 	SystemCA   bool           `json:"systemCA,omitzero"`
 	CA         string         `json:"ca,omitzero" show:"plain"`
-	// Names are like "DNS:a URI:b".
+	// Names are like "DNS:a URI:b IP:7f000001".
 	Names string        `json:"names,omitzero" show:"plain"`
 	Chain string        `json:"chain,omitzero" show:"plain"`
 	Key   filter.Secret `json:"key,omitzero" show:"hash"`
@@ -86,11 +88,15 @@ func ShareTLS(env *filter.Env, t *model.BackendTLS) string {
 	if t == nil {
 		return ""
 	}
-	name := tlsPrefix + string(t.ID)
+	name := TLSPrefix + string(t.ID)
 	env.Share(name, func() any {
 		var names []string
 		for _, host := range t.DNSNames {
-			names = append(names, "DNS:"+host)
+			if address, err := netip.ParseAddr(host); err == nil {
+				names = append(names, fmt.Sprintf("IP:%x", address.AsSlice()))
+			} else {
+				names = append(names, "DNS:"+host)
+			}
 		}
 		for _, uri := range t.URIs {
 			names = append(names, "URI:"+uri)

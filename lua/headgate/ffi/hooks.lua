@@ -52,7 +52,7 @@ return function(interface, exports)
     local OK, ERROR, INVALID_HEADER, EARLY_HINTS, LOG_ERR = 0, -1, 40, 41, 4
     local TIMED_OUT, TIMER_SET = C.HEADGATE_TIMED_OUT, C.HEADGATE_TIMER_SET
     local VERIFY_NONE, VERIFY_PEER, SET_SERVER_NAME = 0, 1, 55
-    local SUBJECT_ALT_NAME, DNS, URI, NAME_MISMATCH = 85, 2, 6, 62
+    local SUBJECT_ALT_NAME, DNS, URI, IP, NAME_MISMATCH = 85, 2, 6, 7, 62
     -- Where protocol may begin, in words.
     local FIRST_WORD, LAST_WORD = 80, 160
     local ADDRESS, WORDS, PROTOCOL = ffi.typeof("uintptr_t"), ffi.typeof("void **"),
@@ -179,14 +179,17 @@ return function(interface, exports)
         return shown == wanted or shown == "*" .. (wanted:match("^[^.]+(%..+)$") or wanted)
     end
 
+    local function hex(byte) return ("%02x"):format(byte:byte()) end
+
     local function is_wanted(name, names)
-        if name.type ~= DNS and name.type ~= URI then
+        if name.type ~= DNS and name.type ~= URI and name.type ~= IP then
             return false
         end
         local value = name.value
         local shown = ffi.string(C.ASN1_STRING_get0_data(value), C.ASN1_STRING_length(value))
         for kind, wanted in names:gmatch("(%u+):(%S+)") do
             if kind == "URI" and name.type == URI and shown == wanted
+                or kind == "IP" and name.type == IP and shown:gsub(".", hex) == wanted
                 or kind == "DNS" and name.type == DNS and same_host(shown:lower(), wanted) then
                 return true
             end
@@ -218,7 +221,7 @@ return function(interface, exports)
         else
             return 1
         end
-        C.ngx_log_error_core(LOG_ERR, c.log, 0, "BackendTLSPolicy refuses the certificate: %s", why)
+        C.ngx_log_error_core(LOG_ERR, c.log, 0, "the upstream's certificate is refused: %s", why)
         return 0
     end)
 
