@@ -143,7 +143,8 @@ func (u *upstreamBuild) addExternal(addresses []netip.Addr, port uint16) {
 		if !u.ref.takes(a) {
 			continue
 		}
-		if why := u.refuse.RefuseAt(netip.AddrPortFrom(a, port)); why != reach.Allowed {
+		own := u.ref.own && u.refuse.IsEdge(a)
+		if why := u.refuse.RefuseAt(netip.AddrPortFrom(a, port)); why != reach.Allowed && !own {
 			refused[a] = why
 			continue
 		}

@@ -18,6 +18,7 @@ type inputs struct {
 	slices   map[snapshot.Key][]*snapshot.EndpointSlice // by service, sorted by key
 	secrets  map[snapshot.Key]*snapshot.Secret
 	answers  map[string]*snapshot.Resolution
+	fetched  map[string]*snapshot.Provider
 	ill      map[model.UpstreamID][]netip.AddrPort // peers that are down, sorted
 
 	// byHost lists the objects that are served for a host, the oldest first.
@@ -84,6 +85,7 @@ func newInputs() inputs {
 		slices:         map[snapshot.Key][]*snapshot.EndpointSlice{},
 		secrets:        map[snapshot.Key]*snapshot.Secret{},
 		answers:        map[string]*snapshot.Resolution{},
+		fetched:        map[string]*snapshot.Provider{},
 		ill:            map[model.UpstreamID][]netip.AddrPort{},
 		byHost:         map[model.HostName][]*entry{},
 		byObject:       map[objectName]*entry{},
@@ -138,6 +140,7 @@ func (b *Builder) takeIn(s *snapshot.Snapshot) {
 		in.dirtyNames[key.Name] = struct{}{}
 		in.dirtyServices[keyOfName(key.Name)] = struct{}{}
 	})
+	in.takeProviders(s.Providers)
 	b.takeVerdicts(s.Verdicts)
 	b.takePolicies(s)
 	in.dirtyStreams = in.dirtyStreams || movedPools(in.last, s)

@@ -22,6 +22,8 @@ type upstreamRef struct {
 	service snapshot.Key
 	port    uint16
 	policy  string // see policyName and streamRef
+	// own is set if the name of a URL may lead to this gateway.
+	own bool
 }
 
 func (r upstreamRef) id() model.UpstreamID {
@@ -29,11 +31,21 @@ func (r upstreamRef) id() model.UpstreamID {
 	if r.policy != "" {
 		id += "#" + r.policy
 	}
+	if r.own {
+		id += "-own"
+	}
 	return model.UpstreamID(id)
 }
 
 func compareUpstreamRefs(a, b upstreamRef) int {
-	return cmp.Or(a.service.Compare(b.service), cmp.Compare(a.port, b.port), cmp.Compare(a.policy, b.policy))
+	return cmp.Or(a.service.Compare(b.service), cmp.Compare(a.port, b.port), cmp.Compare(a.policy, b.policy), compareOwn(a, b))
+}
+
+func compareOwn(a, b upstreamRef) int {
+	if a.own == b.own {
+		return 0
+	}
+	return a.id().Compare(b.id())
 }
 
 // upstreamOutput is one upstream of the model, and what it was made from.

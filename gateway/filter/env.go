@@ -59,6 +59,11 @@ type World interface {
 	FirstPort(snapshot.Key, claim.Setting) (id model.UpstreamID, protected bool)
 	// Remote finds the upstream behind a URL. The caller completes the problems and reports them.
 	Remote(*claim.URL, claim.Setting) (model.Remote, []problem.Problem, error)
+	// Server is Remote for a server that is contacted as any client would do it, so over TLS even if it is this gateway. A problem that is
+	// no warning means that it cannot be. The caller reports them.
+	Server(*claim.URL, claim.Setting) (model.UpstreamID, []problem.Problem)
+	// Provider returns what the daemon has fetched of an identity provider, or nil.
+	Provider(id string) *snapshot.Provider
 
 	// Share has a value pushed under a name of one of Kind.Shared. value is called only if no route has shared it yet.
 	Share(name string, value func() any)

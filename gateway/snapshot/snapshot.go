@@ -80,6 +80,8 @@ type Snapshot struct {
 	// Resolutions answers the ExternalNames that the last build asked for, sorted by name.
 	// A name that is missing has not been asked yet.
 	Resolutions []*Resolution
+	// Providers are what the daemon has fetched of identity providers, sorted by ID.
+	Providers []*Provider `json:",omitempty"`
 	// Verdicts are the results of the active health checks that the last build asked for, sorted by upstream and address. A peer
 	// without a result is assumed healthy.
 	Verdicts []Verdict

@@ -34,6 +34,7 @@ type Paths struct {
 	Streams     string // the table of the stream process
 	Guard       string // how much was served
 	LastGood    string // versions that are served in place of a newer, broken one
+	Providers   string // last good keys of identity providers
 	Gateways    string // folder of the objects of Gateway API as they were read last
 	Countries   string // the table made of geoipDatabase; the proxy looks for it beside StateLog
 	WebhookKeys string // copy of the Secret of the admission webhook
@@ -59,6 +60,7 @@ func PathsOf(c config.Config) Paths {
 		StateLog:    filepath.Join(c.StateDir, "state.log"),
 		Applied:     filepath.Join(c.StateDir, "applied.json"),
 		LastGood:    filepath.Join(c.StateDir, "last-good.json"),
+		Providers:   filepath.Join(c.StateDir, "providers.json"),
 		Gateways:    filepath.Join(c.StateDir, "gateway-api"),
 		Streams:     filepath.Join(c.StateDir, "streams.json"),
 		Guard:       filepath.Join(c.StateDir, "lossguard.json"),

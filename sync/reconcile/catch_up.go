@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"headgate/gateway/filter/authenticate/provider"
 )
 
 // CatchUp has Run's goroutine look at the proxy and apply the newest snapshot now. It returns the status after that, and what
@@ -51,6 +53,8 @@ func (l *Loop) pending() string {
 		return "another daemon has pushed to the proxy"
 	case l.cfg.Resolver != nil && lacksAnswers(l.composed, l.result.ExternalNames):
 		return "external names are being resolved"
+	case l.cfg.Providers != nil && provider.Pending(l.result.Model):
+		return "the keys of identity providers are being fetched"
 	case l.cfg.Ways != nil && l.cfg.Ways.Waiting():
 		return "new ways to pods are being probed"
 	}

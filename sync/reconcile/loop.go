@@ -37,6 +37,13 @@ type Resolver interface {
 	Resolutions() []*snapshot.Resolution
 }
 
+// Providers keeps the keys of identity providers current; *providers.Keeper does.
+type Providers interface {
+	Changed() <-chan struct{}
+	Want(*model.Model)
+	Known() []*snapshot.Provider
+}
+
 // Checker runs active health checks; *health.Checker does.
 type Checker interface {
 	Changed() <-chan struct{}
@@ -95,14 +102,15 @@ type StateLog interface {
 // Config is what the loop works with. Everything without a note is required.
 type Config struct {
 	Source     Source
-	Resolver   Resolver // nil: ExternalNames stay unresolved
-	Checker    Checker  // nil: all peers are assumed healthy
-	Secrets    Named    // nil: the source has them all
-	ConfigMaps Named    // likewise
-	Ways       Ways     // nil: nothing is probed
-	Recorder   Recorder // nil: no history is kept
-	Streams    Streams  // nil: there is no stream process
-	Ports      Ports    // nil: all ports are assumed free
+	Resolver   Resolver  // nil: ExternalNames stay unresolved
+	Providers  Providers // nil: no keys are fetched
+	Checker    Checker   // nil: all peers are assumed healthy
+	Secrets    Named     // nil: the source has them all
+	ConfigMaps Named     // likewise
+	Ways       Ways      // nil: nothing is probed
+	Recorder   Recorder  // nil: no history is kept
+	Streams    Streams   // nil: there is no stream process
+	Ports      Ports     // nil: all ports are assumed free
 	Builder    Builder
 	Proxy      Proxy
 	Control    Control
@@ -258,6 +266,8 @@ func (l *Loop) Run(ctx context.Context) error {
 			l.debounce.change(time.Now())
 		case <-l.resolved():
 			l.debounce.change(time.Now())
+		case <-l.providersChanged():
+			l.debounce.change(time.Now())
 		case <-l.healthChanged():
 			l.debounce.change(time.Now())
 		case <-l.waysChanged():
@@ -296,6 +306,13 @@ func (l *Loop) resolved() <-chan struct{} {
 		return nil
 	}
 	return l.cfg.Resolver.Changed()
+}
+
+func (l *Loop) providersChanged() <-chan struct{} {
+	if l.cfg.Providers == nil {
+		return nil
+	}
+	return l.cfg.Providers.Changed()
 }
 
 func (l *Loop) healthChanged() <-chan struct{} {

@@ -141,13 +141,16 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 	return r, nil
 }
 
-// want asks for the names and health checks of a result.
+// want asks for the names, health checks and identity providers of a result.
 func (l *Loop) want(r *compose.Result) {
 	if l.cfg.Resolver != nil {
 		l.cfg.Resolver.Want(r.ExternalNames)
 	}
 	if l.cfg.Checker != nil {
 		l.cfg.Checker.Want(r.Checks)
+	}
+	if l.cfg.Providers != nil {
+		l.cfg.Providers.Want(r.Model)
 	}
 }
 
@@ -159,7 +162,7 @@ func (l *Loop) startWithout(ctx context.Context, r *compose.Result) error {
 	return l.refreshApplied(ctx)
 }
 
-// completed adds DNS answers and health results to a snapshot.
+// completed adds DNS answers, health results and the keys of identity providers to a snapshot.
 func (l *Loop) completed(snap *snapshot.Snapshot) *snapshot.Snapshot {
 	s := *snap
 	if l.cfg.Resolver != nil {
@@ -167,6 +170,9 @@ func (l *Loop) completed(snap *snapshot.Snapshot) *snapshot.Snapshot {
 	}
 	if l.cfg.Checker != nil {
 		s.Verdicts = l.cfg.Checker.Verdicts()
+	}
+	if l.cfg.Providers != nil {
+		s.Providers = l.cfg.Providers.Known()
 	}
 	return &s
 }

@@ -56,6 +56,8 @@ type World struct {
 	// World may supply the methods that this type lacks.
 	filter.World
 	Secrets, ConfigMaps map[string]map[string]string
+	// Fetched stands for every identity provider.
+	Fetched *snapshot.Provider
 
 	Shared   map[string]any
 	Problems []problem.Problem
@@ -131,6 +133,17 @@ func (w *World) Remote(url *claim.URL, _ claim.Setting) (model.Remote, []problem
 	}
 	return model.Remote{Upstream: model.UpstreamID(fmt.Sprintf("%s:%d", url.Host, url.Port)), Host: url.Host, TLS: url.TLS, Target: url.Target}, nil, nil
 }
+
+// Server is like Remote.
+func (w *World) Server(url *claim.URL, s claim.Setting) (model.UpstreamID, []problem.Problem) {
+	to, _, err := w.Remote(url, s)
+	if err != nil {
+		return "", []problem.Problem{w.Env().Claim.Problem(s.Field, problem.AddressRefused, err.Error())}
+	}
+	return to.Upstream, nil
+}
+
+func (w *World) Provider(string) *snapshot.Provider { return w.Fetched }
 
 func (w *World) Share(name string, value func() any) {
 	if w.Shared == nil {

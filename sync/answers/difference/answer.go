@@ -52,6 +52,7 @@ type Answer struct {
 	Layout      nginxconf.Layout       `json:"layout"`
 	Resolutions []*snapshot.Resolution `json:"resolutions"`
 	Verdicts    []snapshot.Verdict     `json:"verdicts"`
+	Providers   []*snapshot.Provider   `json:"providers,omitempty"`
 	Ways        *reach.Table           `json:"ways,omitempty"`
 	StateDir    string                 `json:"stateDir"`
 	LastGood    string                 `json:"lastGood"` // file

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"headgate/gateway/compose"
+	"headgate/gateway/filter/authenticate/provider"
 	"headgate/gateway/luastate"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
@@ -98,7 +99,7 @@ func compareObjects(ctx context.Context, a Answer, s *snapshot.Snapshot, daemon 
 	report := Report{Revision: a.Revision, Pushes: []Change{}, Reloads: []Reload{}, Notes: []string{},
 		Problems: Problems{New: []admin.Problem{}, Gone: []admin.Problem{}}}
 	objects := new(*s)
-	objects.Resolutions, objects.Verdicts = a.Resolutions, a.Verdicts
+	objects.Resolutions, objects.Verdicts, objects.Providers = a.Resolutions, a.Verdicts, a.Providers
 	c := comparison{answer: a, daemon: daemon, report: &report}
 	if !a.Known {
 		c.note("the daemon has not applied anything yet: all of it would be pushed")
@@ -181,6 +182,9 @@ func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.T
 		if !known(name) {
 			c.note("the external name %s is not resolved: its endpoints are not compared", name)
 		}
+	}
+	if provider.Pending(result.Model) {
+		c.note("an identity provider has not been fetched: its keys and endpoints are not compared")
 	}
 	return assemble.WithProblems(result, ofConfigMap)
 }

@@ -24,6 +24,7 @@ import (
 	"headgate/sync/backend/externalname"
 	"headgate/sync/backend/health"
 	"headgate/sync/backend/podreach"
+	"headgate/sync/backend/providers"
 	"headgate/sync/config"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
@@ -88,6 +89,7 @@ type daemon struct {
 	geoip    *geoip.Keeper
 	resolver *externalname.Resolver
 	checker  *health.Checker
+	issuers  *providers.Keeper
 	ways     *podreach.Keeper
 	kernel   *forwarding.Client
 	control  *luapush.Client
@@ -138,6 +140,7 @@ func (d *daemon) build(ctx context.Context) error {
 	}
 	d.checker = health.New(health.Config{Concurrency: d.config.HealthChecks.Concurrency, Logger: d.log.With("component", "health")})
 	d.resolver = externalname.New(externalname.Config{Servers: d.config.DNS.Servers, Logger: d.log.With("component", "externalname")})
+	d.issuers = providers.New(d.paths.Providers, d.log.With("component", "providers"))
 	d.control = luapush.New(luapush.Config{Socket: d.paths.ControlSocket})
 	d.metrics.Follow(d.control.Metrics)
 	d.openTracing()
@@ -206,7 +209,7 @@ func (d *daemon) buildLoop(binary string) {
 	builder.Remember(kept)
 	d.explain = newExplainService(d, f.layout)
 	c := reconcile.Config{
-		Source: d.overlay, Resolver: d.resolver, Checker: d.checks(), Secrets: d.source.secrets, ConfigMaps: d.source.configMaps,
+		Source: d.overlay, Resolver: d.resolver, Providers: d.issuers, Checker: d.checks(), Secrets: d.source.secrets, ConfigMaps: d.source.configMaps,
 		Proxy: d.proxy, Ports: d.proxy, StateLog: d.stateLog,
 		Control: timedControl{d.control, d.metrics.ObservePush}, AppliedFile: d.paths.Applied, Log: d.log.With("component", "reconcile"),
 	}

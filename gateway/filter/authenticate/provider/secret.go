@@ -1,0 +1,49 @@
+package provider
+
+import (
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/problem"
+	"headgate/gateway/webkey"
+)
+
+const secretContent = "keys whose names end in .pem (public keys), .json (a JWK Set) or .hmac (a shared secret)"
+
+// storedKeys reads the keys of the Secret. The name of an entry says what it is, so that a public key is never taken for a secret.
+func (s Source) storedKeys(env *filter.Env) ([]webkey.Key, error) {
+	secret, err := env.Secret(claim.Ref{Namespace: s.namespace, Name: s.spec.Secret}, s.from, secretContent)
+	if err != nil {
+		return nil, err
+	}
+	var keys []webkey.Key
+	for _, name := range slices.Sorted(maps.Keys(secret.Data)) {
+		found, err := keysOf(name, secret.Data[name])
+		if err != nil {
+			return nil, env.Refuse(s.from, problem.InvalidSecret, fmt.Sprintf("%s of Secret %s cannot be used: %v", problem.Quote(name), secret.Key, err))
+		}
+		keys = append(keys, found...)
+	}
+	if len(keys) == 0 || len(keys) > webkey.MaxKeys {
+		return nil, env.Refuse(s.from, problem.InvalidSecret,
+			fmt.Sprintf("Secret %s has %d keys for tokens; write 1 to %d, under %s", secret.Key, len(keys), webkey.MaxKeys, secretContent))
+	}
+	return keys, nil
+}
+
+func keysOf(name string, value []byte) ([]webkey.Key, error) {
+	switch path.Ext(name) {
+	case ".pem":
+		return webkey.FromPEM(value)
+	case ".json":
+		return webkey.FromSet(value)
+	case ".hmac":
+		key, err := webkey.FromSecret(value)
+		return []webkey.Key{key}, err
+	}
+	return nil, nil
+}

@@ -1,0 +1,171 @@
+package provider
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"unicode"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/call"
+	"headgate/gateway/pki"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+const (
+	caKey          = "ca.crt"
+	maxIssuerBytes = 512
+)
+
+// Spec holds the fields issuer, jwksURL, secret and ca of a method.
+type Spec struct {
+	Issuer, KeysURL, Secret, CA string
+	// Login asks for the endpoints of a login.
+	Login bool
+}
+
+// Source says where the keys of an issuer come from.
+type Source struct {
+	spec      Spec
+	namespace string
+	// from is the field that names the keys or the provider.
+	from, ca claim.Setting
+}
+
+// Read checks the fields of the method at b.
+func Read(b *filter.Block, spec Spec) Source {
+	from := ".issuer"
+	switch {
+	case spec.Issuer == "" || len(spec.Issuer) > maxIssuerBytes || strings.ContainsFunc(spec.Issuer, func(r rune) bool { return !unicode.IsPrint(r) }):
+		b.Refuse(".issuer", "it is empty, too long or not printable; write the claim iss of the tokens, such as https://id.example.com")
+	case spec.Secret != "":
+		if from = ".secret"; spec.KeysURL != "" || spec.CA != "" {
+			b.Refuse(from, "keys from a Secret are not fetched; remove either secret, or jwksURL and ca")
+		}
+	case spec.KeysURL != "":
+		from = ".jwksURL"
+		if _, err := ParseURL(spec.KeysURL); err != nil {
+			b.Refuse(from, "%v", err)
+		}
+	default:
+		if _, err := ParseURL(spec.Issuer); err != nil {
+			b.Refuse(from, "%v%s", err, filter.Either(spec.Login, "", "; an issuer without discovery needs jwksURL or secret"))
+		} else if strings.Contains(spec.Issuer, "?") || strings.Contains(spec.Issuer, "/.well-known/") {
+			b.Refuse(from, "write the claim iss of the tokens, without a query and without /.well-known/openid-configuration")
+		}
+	}
+	return Source{spec: spec, namespace: b.Policy.Namespace, from: b.Setting(from), ca: b.Setting(".ca")}
+}
+
+// Resolve has the Provider pushed, and returns its name. A provider that cannot be reached is no error: its known keys stay in use.
+func (s Source) Resolve(env *filter.Env) (string, error) {
+	p := Provider{Issuer: s.spec.Issuer}
+	var err error
+	if s.spec.Secret != "" {
+		p.Keys, err = s.storedKeys(env)
+	} else {
+		err = s.fetched(env, &p)
+	}
+	if err != nil {
+		return "", err
+	}
+	return p.share(env), nil
+}
+
+func (s Source) authorities(env *filter.Env) ([]byte, error) {
+	if s.spec.CA == "" {
+		return nil, nil
+	}
+	found, err := env.ConfigMap(claim.Ref{Namespace: s.namespace, Name: s.spec.CA}, s.ca)
+	if err != nil {
+		return nil, err
+	}
+	bundle, err := pki.Authorities([]byte(found.Data[caKey]))
+	if err != nil {
+		return nil, env.RefuseConfigMap(found.Key, s.ca, fmt.Sprintf("its key %s must hold the certificates of authorities as PEM: %v", caKey, err))
+	}
+	return bundle, nil
+}
+
+// fetched completes p with what the daemon knows, and with the Fetch that keeps it current.
+func (s Source) fetched(env *filter.Env, p *Provider) error {
+	ca, err := s.authorities(env)
+	if err != nil {
+		return err
+	}
+	// Only the name of the ConfigMap counts, so known keys stay in use when an authority is added.
+	id := filter.Hash(fmt.Appendf(nil, "%q %q %q %q %t", s.namespace, s.spec.Issuer, s.spec.KeysURL, s.spec.CA, s.spec.Login))
+	p.Fetch = &Fetch{ID: id, Issuer: s.spec.Issuer, KeysURL: s.spec.KeysURL, Login: s.spec.Login, CA: ca, Servers: map[string]Server{}}
+	known := filter.Or(env.Provider(id), snapshot.Provider{})
+	r := resolver{env: env, fetch: p.Fetch, setting: s.from}
+
+	first, _ := ParseURL(cmp.Or(s.spec.KeysURL, s.spec.Issuer)) // Read has checked it
+	for _, found := range r.add(first) {
+		found.Warning = found.Warning || known.Keys != nil
+		env.Report(found)
+	}
+	for _, origin := range known.Origins {
+		if u, err := ParseURL(origin); err == nil {
+			r.add(u) // the fetch reports a refusal
+		}
+	}
+	at := known.Endpoints
+	p.pending = known.Pending()
+	p.Keys, p.JWKS = known.Keys, r.endpoint(cmp.Or(at.Keys, s.spec.KeysURL))
+	p.AuthorizationURL, p.EndSessionURL, p.AuthMethods, p.Offline = at.Authorization, at.EndSession, at.AuthMethods, at.Offline
+	p.Token, p.UserInfo, p.Revocation = r.endpoint(at.Token), r.endpoint(at.UserInfo), r.endpoint(at.Revocation)
+
+	why := known.Err
+	if token, err := ParseURL(at.Token); why == "" && err == nil && p.Token == nil {
+		why = "its token_endpoint cannot be used: " + p.Fetch.Servers[token.Origin()].Refused
+	}
+	if why != "" {
+		p.Unavailable = s.spec.Login
+		meanwhile := filter.Either(known.Keys == nil, "its tokens get 503", "its last good keys stay in use")
+		env.Warn(s.from, problem.ProviderUnavailable, fmt.Sprintf("provider %s is unavailable: %s; meanwhile %s", s.spec.Issuer, why, meanwhile))
+	}
+	return nil
+}
+
+// resolver finds the upstreams of a provider.
+type resolver struct {
+	env     *filter.Env
+	fetch   *Fetch
+	setting claim.Setting
+}
+
+// add puts the server of a URL into the Fetch.
+func (r resolver) add(u URL) []problem.Problem {
+	if _, known := r.fetch.Servers[u.Origin()]; known {
+		return nil
+	}
+	id, found := r.env.Server(&u.Server, r.setting)
+	server := Server{Upstream: id}
+	for _, p := range found {
+		if !p.Warning {
+			server = Server{Refused: p.Message}
+		}
+	}
+	r.fetch.Servers[u.Origin()] = server
+	return found
+}
+
+// endpoint returns nil for "", and for a URL that may not be called.
+func (r resolver) endpoint(text string) *Endpoint {
+	u, err := ParseURL(text)
+	if err != nil {
+		return nil
+	}
+	r.add(u)
+	id := r.fetch.Servers[u.Origin()].Upstream
+	if id == "" {
+		return nil
+	}
+	to := call.Target{Upstream: id}
+	if u.Server.TLS {
+		to = call.Verified(r.env, id, u.Server.Host, r.fetch.CA)
+	}
+	return &Endpoint{To: to, Host: u.Authority, Target: u.Target}
+}

@@ -1,0 +1,60 @@
+package provider
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"net/url"
+	"strconv"
+	"strings"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+)
+
+const maxURLBytes = 2048
+
+// URL is one of a provider.
+type URL struct {
+	// Server has no Target.
+	Server claim.URL
+	// Authority is the Host header, and Target the path with the query.
+	Authority, Target string
+}
+
+// ParseURL accepts https, and http only where no other network is crossed. Errors quote at most the host.
+func ParseURL(text string) (URL, error) {
+	u, err := url.Parse(text)
+	if err != nil || len(text) > maxURLBytes || u.User != nil || strings.Contains(u.Host, "$") || u.Host == "" ||
+		u.Scheme != "https" && u.Scheme != "http" || strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' || r == '#' }) {
+		return URL{}, errors.New("it is not a valid URL; write https://, a host, and optionally a port and a path, without spaces, credentials or a fragment")
+	}
+	server, err := annotations.ParseRemoteURL(u.Scheme + "://" + u.Host)
+	if err != nil {
+		return URL{}, err
+	}
+	if !server.TLS && !isNear(server.Host) {
+		return URL{}, fmt.Errorf("anybody on the way to %s could replace the keys; write https://, or NAME.NAMESPACE.svc for a Service of the cluster", server.Host)
+	}
+	return URL{Server: *server, Authority: u.Host, Target: u.RequestURI()}, nil
+}
+
+func isNear(host string) bool {
+	if address, err := netip.ParseAddr(host); err == nil {
+		return address.IsLoopback()
+	}
+	labels := strings.Split(strings.TrimSuffix(host, ".cluster.local"), ".")
+	return len(labels) == 3 && labels[2] == "svc"
+}
+
+// Origin is scheme, host and port. URLs of one server have the same.
+func (u URL) Origin() string {
+	scheme, host := "http://", u.Server.Host
+	if u.Server.TLS {
+		scheme = "https://"
+	}
+	if strings.Contains(host, ":") {
+		host = "[" + host + "]"
+	}
+	return scheme + host + ":" + strconv.Itoa(int(u.Server.Port))
+}

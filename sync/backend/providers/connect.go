@@ -1,0 +1,126 @@
+package providers
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"slices"
+	"syscall"
+	"time"
+
+	"headgate/gateway/filter/authenticate/provider"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+const (
+	connectTimeout = 3 * time.Second
+	maxHeaderBytes = 64 << 10
+)
+
+// transport reaches the server of a URL, and nothing else. It uses no proxy, and keeps no connection.
+func (a *attempt) transport(ctx context.Context, u provider.URL) (*http.Transport, error) {
+	peers, err := a.peers(ctx, u.Origin())
+	if err != nil {
+		return nil, err
+	}
+	secure := &tls.Config{ServerName: u.Server.Host, MinVersion: tls.VersionTLS12}
+	if a.fetch.CA != nil {
+		secure.RootCAs = x509.NewCertPool()
+		secure.RootCAs.AppendCertsFromPEM(a.fetch.CA)
+	}
+	return &http.Transport{
+		// The context of a dial outlives its request.
+		DialContext:     func(context.Context, string, string) (net.Conn, error) { return dial(ctx, peers) },
+		TLSClientConfig: secure, TLSHandshakeTimeout: fetchTimeout, DisableKeepAlives: true, MaxResponseHeaderBytes: maxHeaderBytes,
+	}, nil
+}
+
+// peers asks for the upstream of an origin, and waits for a build in which it has peers.
+func (a *attempt) peers(ctx context.Context, origin string) ([]model.Peer, error) {
+	k := a.keeper
+	a.origins = with(a.origins, origin)
+	k.update(a.fetch.ID, func(p *snapshot.Provider) { p.Origins = with(p.Origins, origin) })
+	for {
+		k.mu.Lock()
+		fetch, upstreams, built := k.wanted[a.fetch.ID], k.upstreams, k.built
+		k.mu.Unlock()
+		var server provider.Server
+		if fetch != nil {
+			server = fetch.Servers[origin]
+		}
+		if server.Refused != "" {
+			return nil, errors.New(server.Refused)
+		}
+		at, found := slices.BinarySearchFunc(upstreams, server.Upstream, func(u *model.Upstream, id model.UpstreamID) int { return u.ID.Compare(id) })
+		if found && len(upstreams[at].Peers) > 0 {
+			return upstreams[at].Peers, nil
+		}
+		select {
+		case <-built:
+		case <-ctx.Done():
+			return nil, errors.New("its server has no address, or no ready endpoint")
+		}
+	}
+}
+
+// with returns a sorted copy of a list that has the origin.
+func with(origins []string, origin string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(append(slices.Clip(origins), origin))))
+}
+
+// dial tries the peers in random order, the healthy ones first.
+func dial(ctx context.Context, peers []model.Peer) (connection net.Conn, err error) {
+	var healthy, others []model.Peer
+	for _, i := range rand.Perm(len(peers)) {
+		if p := peers[i]; p.Down || p.Draining {
+			others = append(others, p)
+		} else {
+			healthy = append(healthy, p)
+		}
+	}
+	dialer := net.Dialer{Timeout: connectTimeout}
+	for _, p := range append(healthy, others...) {
+		var failure error
+		if connection, failure = dialer.DialContext(ctx, "tcp", p.Address.String()); failure == nil {
+			return connection, nil
+		}
+		// A host without IPv6 fails at once for some peers, which says nothing about the provider.
+		if err == nil || !errors.Is(failure, syscall.ENETUNREACH) && !errors.Is(failure, syscall.EADDRNOTAVAIL) {
+			err = failure
+		}
+	}
+	return nil, err
+}
+
+// plain reduces an error to what stays the same from one attempt to the next, and quotes nothing that the server has sent.
+func plain(err error) error {
+	var (
+		network   net.Error
+		number    syscall.Errno
+		authority x509.UnknownAuthorityError
+		name      x509.HostnameError
+		invalid   x509.CertificateInvalidError
+		refused   *tls.CertificateVerificationError
+	)
+	switch {
+	case errors.As(err, &authority):
+		return errors.New("its certificate is from an unknown authority; write the name of a ConfigMap with that authority as ca")
+	case errors.As(err, &name):
+		return fmt.Errorf("its certificate is not for %s", name.Host)
+	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
+		return errors.New("its certificate has expired, or is not valid yet")
+	case errors.As(err, &refused):
+		return errors.New("its certificate is invalid")
+	case errors.As(err, &network) && network.Timeout():
+		return errors.New("it does not answer in time")
+	case errors.As(err, &number):
+		return number
+	}
+	return errors.New("it closes the connection, or does not speak the protocol of the URL")
+}

@@ -1,0 +1,253 @@
+package providers
+
+import (
+	"context"
+	"crypto/ed25519"
+	"encoding/json"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"log"
+	"log/slog"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"go.uber.org/goleak"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/authenticate/provider"
+	"headgate/gateway/filter/blocktest"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// server is a provider. Its certificate is for 127.0.0.1 and example.com.
+type server struct {
+	*httptest.Server
+	down atomic.Bool
+}
+
+// serve answers discovery and /keys, unless handlers has the path.
+func serve(t *testing.T, handlers map[string]http.HandlerFunc) *server {
+	t.Helper()
+	public, _, _ := ed25519.GenerateKey(nil)
+	s := &server{}
+	s.Server = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch origin := "https://" + r.Host; {
+		case s.down.Load():
+			w.WriteHeader(http.StatusBadGateway)
+		case handlers[r.URL.Path] != nil:
+			handlers[r.URL.Path](w, r)
+		case r.URL.Path == "/keys":
+			_ = json.NewEncoder(w).Encode(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{KeyID: "one", Key: public}}})
+		default:
+			_ = json.NewEncoder(w).Encode(metadata{
+				Issuer: origin, Keys: origin + "/keys", Authorization: origin + "/login", Token: origin + "/token", UserInfo: "http://elsewhere.test/",
+				AuthMethods: []string{"client_secret_post", "future"}, Scopes: []string{"offline_access"},
+			})
+		}
+	}))
+	s.Config.ErrorLog = log.New(io.Discard, "", 0) //nolint:forbidigo // net/http takes no other
+	s.StartTLS()
+	t.Cleanup(s.Close)
+	return s
+}
+
+func (s *server) ca() string {
+	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw}))
+}
+
+// build stands for gateway/compose. Each host but refused.test resolves to 127.0.0.1.
+func build(t *testing.T, specs []provider.Spec, ca string, known []*snapshot.Provider) *model.Model {
+	m, upstreams := &model.Model{}, map[model.UpstreamID]*model.Upstream{}
+	for _, spec := range specs {
+		w := &blocktest.World{ConfigMaps: map[string]map[string]string{"ca": {"ca.crt": ca}}}
+		source := provider.Read(filter.NewBlock(w.Env().Claim.Meta, "spec"), spec)
+		resolve := func() (string, provider.Provider) {
+			name, err := source.Resolve(w.Env())
+			if err != nil {
+				t.Error(err)
+			}
+			return name, w.Shared[name].(provider.Provider)
+		}
+		_, p := resolve()
+		if at := slices.IndexFunc(known, func(k *snapshot.Provider) bool { return k.ID == p.Fetch.ID }); at >= 0 {
+			w.Fetched = known[at]
+		}
+		name, p := resolve()
+		m.Shared = append(m.Shared, &model.Shared{Name: name, Value: p})
+		for _, s := range p.Fetch.Servers {
+			if _, port, found := strings.Cut(string(s.Upstream), ":"); found {
+				upstreams[s.Upstream] = &model.Upstream{ID: s.Upstream, Peers: []model.Peer{{Address: netip.MustParseAddrPort("127.0.0.1:" + port)}}}
+			}
+		}
+	}
+	slices.SortFunc(m.Shared, func(a, b *model.Shared) int { return strings.Compare(a.Name, b.Name) })
+	m.Upstreams = slices.SortedFunc(maps.Values(upstreams), func(a, b *model.Upstream) int { return a.ID.Compare(b.ID) })
+	return m
+}
+
+// run runs a Keeper until one of its providers is as wanted, and returns that.
+func run(t *testing.T, file, ca string, wanted func(*snapshot.Provider) bool, specs ...provider.Spec) *snapshot.Provider {
+	t.Helper()
+	k := New(file, slog.New(slog.DiscardHandler))
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer stop()
+	running.Go(func() { _ = k.Run(ctx) })
+	for {
+		known := k.Known()
+		if at := slices.IndexFunc(known, wanted); at >= 0 {
+			return known[at]
+		}
+		k.Want(build(t, specs, ca, known))
+		select {
+		case <-k.Changed():
+		case <-ctx.Done():
+			text, _ := json.Marshal(known)
+			t.Fatalf("no provider is as wanted: %s", text)
+		}
+	}
+}
+
+func ended(p *snapshot.Provider) bool    { return !p.Pending() }
+func hasError(p *snapshot.Provider) bool { return p.Err != "" }
+func newFile(t *testing.T) string        { return filepath.Join(t.TempDir(), "providers.json") }
+
+func redirect(to string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, to, http.StatusFound) }
+}
+
+func answer(body string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.WriteString(w, strings.ReplaceAll(body, "HOST", r.Host))
+	}
+}
+
+func TestDiscoveryAndARedirectToAnotherServer(t *testing.T) {
+	t.Parallel()
+	other := serve(t, nil)
+	moved := strings.Replace(other.URL, "127.0.0.1", "example.com", 1) + "/keys"
+	s := serve(t, map[string]http.HandlerFunc{"/keys": redirect(moved)})
+	p := run(t, newFile(t), s.ca(), ended, provider.Spec{Issuer: s.URL, CA: "ca", Login: true})
+	want := snapshot.ProviderEndpoints{Keys: moved, Authorization: s.URL + "/login", Token: s.URL + "/token", AuthMethods: []string{"client_secret_post"}, Offline: true}
+	if fmt.Sprint(p.Endpoints) != fmt.Sprint(want) || len(p.Keys) != 1 || p.Err != "" {
+		t.Errorf("got %+v, want one key and %+v", p, want)
+	}
+}
+
+func TestFailures(t *testing.T) {
+	t.Parallel()
+	const discovery = "/.well-known/openid-configuration"
+	for want, c := range map[string]struct {
+		path   string
+		answer http.HandlerFunc
+	}{
+		`the provider calls itself "https://other.test"`: {discovery, answer(`{"issuer": "https://other.test"}`)},
+		"not the metadata of an OpenID provider":         {discovery, answer(`<html>`)},
+		"its jwks_uri cannot be used: it is missing":     {discovery, answer(`{"issuer": "https://HOST"}`)},
+		"https://refused.test/: the host has no address": {discovery, answer(`{"issuer": "https://HOST", "jwks_uri": "https://refused.test/?token"}`)},
+		"https://refused.test: the host has no address":  {"/keys", redirect("https://refused.test")},
+		"it leads from https to http":                    {"/keys", redirect("http://keys.shop.svc/")},
+		"redirected more than 3 times":                   {"/keys", redirect("/keys")},
+		"larger than 256 KiB":                            {"/keys", answer(strings.Repeat(" ", 300<<10))},
+		"it has no keys":                                 {"/keys", answer(`{"keys": []}`)},
+		"status 404":                                     {"/keys", http.NotFound},
+		"it closes the connection":                       {"/keys", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }},
+	} {
+		s := serve(t, map[string]http.HandlerFunc{c.path: c.answer})
+		if p := run(t, newFile(t), s.ca(), ended, provider.Spec{Issuer: s.URL, CA: "ca"}); !strings.Contains(p.Err, want) || p.Keys != nil {
+			t.Errorf("got %+v, want %q", p, want)
+		}
+	}
+}
+
+func TestTheCertificateIsVerified(t *testing.T) {
+	t.Parallel()
+	s := serve(t, nil)
+	for want, spec := range map[string]provider.Spec{
+		"from an unknown authority": {Issuer: s.URL},
+		"is not for other.test":     {Issuer: strings.Replace(s.URL, "127.0.0.1", "other.test", 1), CA: "ca"},
+	} {
+		if p := run(t, newFile(t), s.ca(), ended, spec); !strings.Contains(p.Err, want) {
+			t.Errorf("got %+v, want %q", p, want)
+		}
+	}
+}
+
+func TestKeysOutliveTheProviderAndTheProcess(t *testing.T) {
+	t.Parallel()
+	s, file := serve(t, nil), newFile(t)
+	spec := provider.Spec{Issuer: s.URL, CA: "ca"}
+	first := run(t, file, s.ca(), ended, spec)
+	s.down.Store(true)
+	if p := run(t, file, s.ca(), hasError, spec); len(p.Keys) != 1 || !slices.Equal(p.Keys, first.Keys) || p.Endpoints.Keys != s.URL+"/keys" {
+		t.Errorf("after a restart: %+v, before: %+v", p, first)
+	}
+}
+
+func TestAFailureIsTriedAgainAndADamagedFileSetAside(t *testing.T) {
+	t.Parallel()
+	s, file := serve(t, nil), newFile(t)
+	if err := os.WriteFile(file, []byte("[{"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s.down.Store(true)
+	run(t, file, s.ca(), func(p *snapshot.Provider) bool {
+		s.down.Store(s.down.Load() && p.Err == "")
+		return p.Keys != nil && p.Err == ""
+	}, provider.Spec{Issuer: s.URL, CA: "ca"})
+	if _, err := os.Stat(file + ".refused"); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestSlowProvidersDelayNoOther(t *testing.T) {
+	t.Parallel()
+	const slow = 20
+	var waiting sync.WaitGroup
+	waiting.Add(slow)
+	var once [slow]sync.Once
+	handlers := map[string]http.HandlerFunc{"/late": func(w http.ResponseWriter, r *http.Request) {
+		waiting.Wait() // all are being fetched at once
+		redirect("/keys")(w, r)
+	}}
+	for i := range slow {
+		handlers[fmt.Sprint("/", i)] = func(_ http.ResponseWriter, r *http.Request) {
+			once[i].Do(waiting.Done)
+			<-r.Context().Done()
+		}
+	}
+	s := serve(t, handlers)
+	var specs []provider.Spec
+	for path := range handlers {
+		specs = append(specs, provider.Spec{Issuer: "app", KeysURL: s.URL + path, CA: "ca"})
+	}
+	if p := run(t, newFile(t), s.ca(), ended, specs...); p.Keys == nil {
+		t.Errorf("the first fetch that ended: %+v", p)
+	}
+}
+
+func TestLifetime(t *testing.T) {
+	for header, want := range map[string]time.Duration{
+		"": maxLifetime, "public, max-age=60": time.Minute, "max-age=0": minLifetime, "max-age=86400": maxLifetime, "s-max-age=1": maxLifetime,
+	} {
+		if got := lifetime(http.Header{"Cache-Control": {header}}); got != want {
+			t.Errorf("%q: %s, want %s", header, got, want)
+		}
+	}
+}
