@@ -9,8 +9,10 @@ local mt = { __index = _M }
 local MAX_BYTES, ENTRY_BYTES = 1024 * 1024, 256
 
 --- @tparam function now gives monotonic seconds
-function _M.new(now)
-    return setmetatable({ now = now, values = {}, ends = {}, bytes = 0 }, mt)
+-- @tparam number|nil most bytes, in the place of MAX_BYTES
+function _M.new(now, most)
+    most = most or MAX_BYTES
+    return setmetatable({ now = now, values = {}, ends = {}, bytes = 0, most = most }, mt)
 end
 
 --- @tparam string key of pdk.sign, never a credential
@@ -29,7 +31,7 @@ end
 -- @tparam number bytes its size
 function _M:set(key, stamp, value, seconds, bytes)
     bytes = bytes + ENTRY_BYTES
-    if stamp ~= self.stamp or self.bytes + bytes > MAX_BYTES then
+    if stamp ~= self.stamp or self.bytes + bytes > self.most then
         clear(self.values)
         clear(self.ends)
         self.stamp, self.bytes = stamp, 0

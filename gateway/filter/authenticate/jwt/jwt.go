@@ -1,0 +1,78 @@
+// Package jwt admits requests with a signed JSON Web Token (RFC 7519).
+package jwt
+
+import (
+	"fmt"
+	"strings"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/authenticate/provider"
+)
+
+const (
+	maxAudiences, maxAudienceBytes = 16, 256
+
+	bearerHeader = "authorization"
+	cookiePrefix = "cookie:"
+)
+
+// Spec is the method as users write it.
+type Spec struct {
+	Issuer    string   `json:"issuer" required:"true" doc:"The claim iss of the tokens, exactly. Without jwksURL and secret, the keys are found by OpenID discovery at this URL."`
+	Audiences []string `json:"audiences" required:"true" doc:"The claim aud of a token must have one of these."`
+	KeysURL   string   `json:"jwksURL" doc:"The URL of the keys, for an issuer without discovery. It is https, or http to NAME.NAMESPACE.svc."`
+	Secret    string   `json:"secret" doc:"A Secret with the keys, under names that end in .pem (public keys), .json (a JWK Set) or .hmac (a shared secret). Nothing is fetched then."`
+	From      string   `json:"from" default:"Authorization" doc:"The header with the token, or cookie:NAME. In Authorization the token must follow the word Bearer."`
+	CA        string   `json:"ca" doc:"A ConfigMap whose key ca.crt has the authorities of the provider's certificate. Without it, those of the edge host count."`
+}
+
+// Conf has either Header or Cookie.
+type Conf struct {
+	Issuer    string   `json:"issuer" show:"plain"`
+	Audiences []string `json:"audiences" show:"plain"`
+	// Header is in lower case.
+	Header string `json:"header,omitzero" show:"plain"`
+	Cookie string `json:"cookie,omitzero" show:"plain"`
+	// Provider is the name of a shared provider.Provider.
+	Provider string `json:"provider"`
+
+	source provider.Source
+}
+
+// Read checks the method at b.
+func Read(b *filter.Block, s *Spec) *Conf {
+	c := &Conf{Issuer: s.Issuer, Audiences: s.Audiences}
+	c.source = provider.Read(b, provider.Spec{Issuer: s.Issuer, KeysURL: s.KeysURL, Secret: s.Secret, CA: s.CA})
+	if len(s.Audiences) == 0 {
+		b.Refuse(".audiences", "the list is empty, and tokens for other services must not pass; write the claim aud of the tokens")
+	}
+	b.AtMost(".audiences", len(s.Audiences), maxAudiences)
+	for i, audience := range s.Audiences {
+		if audience == "" || len(audience) > maxAudienceBytes {
+			b.Refuse(fmt.Sprintf(".audiences[%d]", i), "it has %d bytes; write 1 to %d", len(audience), maxAudienceBytes)
+		}
+	}
+	if name, is := strings.CutPrefix(s.From, cookiePrefix); is {
+		c.Cookie = name
+		b.Token(".from", name)
+	} else {
+		c.Header = strings.ToLower(s.From)
+		b.Token(".from", s.From)
+	}
+	return c
+}
+
+// Resolve finds the keys.
+func (c Conf) Resolve(env *filter.Env) (_ *Conf, err error) {
+	c.Provider, err = c.source.Resolve(env)
+	return &c, err
+}
+
+// Describe implements filter.Describer.
+func (c Conf) Describe() filter.Settings {
+	return filter.Settings{}.
+		Add("issuer", c.Issuer, "").
+		Add("audiences", strings.Join(c.Audiences, ", "), "").
+		Add("from", c.Header+filter.Either(c.Cookie == "", "", cookiePrefix+c.Cookie), bearerHeader).
+		Secret("keys", filter.HashPrefix+c.Provider)
+}
