@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/authenticate/apikey"
 	"headgate/gateway/filter/authenticate/hmac"
+	"headgate/gateway/filter/authenticate/provider"
 	"headgate/gateway/model"
 )
 
@@ -22,9 +23,9 @@ func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Restricts, Module: "authenticate.handler", Ignored: []string{"heirs", "realm", "namespace"},
 		Policy: filter.ReadsBlock("authenticate", read),
-		Shared: []filter.Shared{apikey.Shared()},
+		Shared: []filter.Shared{apikey.Shared(), provider.Shared()},
 		ReadsKey: func(key string, value []byte) bool {
-			return apikey.MayBeKeys(value) || hmac.ReadsKey(key)
+			return apikey.MayBeKeys(value) || hmac.ReadsKey(key) || provider.ReadsKey(key)
 		},
 	}
 }

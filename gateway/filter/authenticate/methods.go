@@ -6,10 +6,13 @@ import (
 	"headgate/gateway/filter/authenticate/basic"
 	"headgate/gateway/filter/authenticate/external"
 	"headgate/gateway/filter/authenticate/hmac"
+	"headgate/gateway/filter/authenticate/jwt"
 )
 
 // Spec is an entry of the block as users write it. It has one of the fields.
 type Spec struct {
+	JWT *jwt.Spec `json:"jwt" doc:"Admits requests with a signed JSON Web Token. Its claims are those of the request, and it is passed on to the backend."`
+
 	APIKey *apikey.Spec `json:"apiKey" doc:"Admits the consumers of a Secret by a key in a header. The claim sub is the consumer."`
 
 	Basic *basic.Spec `json:"basic" doc:"Admits the users of a Secret by their passwords. The claim sub is the user."`
@@ -26,6 +29,8 @@ func (Spec) Doc() string {
 
 // Method is what is pushed of a Spec. A field is named after its folder in lua/headgate/filter/authenticate.
 type Method struct {
+	JWT *jwt.Conf `json:"jwt,omitzero"`
+
 	APIKey *apikey.Conf `json:"apikey,omitzero"`
 
 	Basic *basic.Conf `json:"basic,omitzero"`
@@ -38,6 +43,7 @@ type Method struct {
 // ways pairs the fields of a Spec with those of a Method.
 func ways(s *Spec, m *Method) []way {
 	return []way{
+		wayOf("jwt", s.JWT, &m.JWT, jwt.Read),
 		wayOf("apiKey", s.APIKey, &m.APIKey, apikey.Read),
 		wayOf("basic", s.Basic, &m.Basic, basic.Read),
 		wayOf("external", s.External, &m.External, external.Read),

@@ -7,6 +7,7 @@ import (
 
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/authenticate/provider"
+	"headgate/gateway/problem"
 )
 
 const (
@@ -36,13 +37,13 @@ type Conf struct {
 	// Provider is the name of a shared provider.Provider.
 	Provider string `json:"provider"`
 
-	source provider.Source
+	Source provider.Source `json:"-"`
 }
 
 // Read checks the method at b.
 func Read(b *filter.Block, s *Spec) *Conf {
 	c := &Conf{Issuer: s.Issuer, Audiences: s.Audiences}
-	c.source = provider.Read(b, provider.Spec{Issuer: s.Issuer, KeysURL: s.KeysURL, Secret: s.Secret, CA: s.CA})
+	c.Source = provider.Read(b, provider.Spec{Issuer: s.Issuer, KeysURL: s.KeysURL, Secret: s.Secret, CA: s.CA})
 	if len(s.Audiences) == 0 {
 		b.Refuse(".audiences", "the list is empty, and tokens for other services must not pass; write the claim aud of the tokens")
 	}
@@ -52,10 +53,15 @@ func Read(b *filter.Block, s *Spec) *Conf {
 			b.Refuse(fmt.Sprintf(".audiences[%d]", i), "it has %d bytes; write 1 to %d", len(audience), maxAudienceBytes)
 		}
 	}
-	if name, is := strings.CutPrefix(s.From, cookiePrefix); is {
+	switch name, isCookie := strings.CutPrefix(s.From, cookiePrefix); {
+	case isCookie:
 		c.Cookie = name
 		b.Token(".from", name)
-	} else {
+	case strings.EqualFold(s.From, "Cookie"):
+		b.Refuse(".from", "the header holds all cookies; write cookie:NAME")
+	case strings.Contains(s.From, "_"):
+		b.Refuse(".from", "nginx drops headers with underscores; write %s", problem.Quote(strings.ReplaceAll(s.From, "_", "-")))
+	default:
 		c.Header = strings.ToLower(s.From)
 		b.Token(".from", s.From)
 	}
@@ -64,7 +70,7 @@ func Read(b *filter.Block, s *Spec) *Conf {
 
 // Resolve finds the keys.
 func (c Conf) Resolve(env *filter.Env) (_ *Conf, err error) {
-	c.Provider, err = c.source.Resolve(env)
+	c.Provider, err = c.Source.Resolve(env)
 	return &c, err
 }
 

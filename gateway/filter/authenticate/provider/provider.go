@@ -41,8 +41,9 @@ type Provider struct {
 	Unavailable bool `json:"unavailable,omitzero"`
 
 	// Fetch is nil for keys from a Secret.
-	Fetch   *Fetch `json:"-"`
-	pending bool
+	Fetch *Fetch `json:"-"`
+	// Pending is set until its first fetch has ended.
+	Pending bool `json:"-"`
 }
 
 // Endpoint is a URL that workers call.
@@ -75,14 +76,14 @@ type Server struct {
 
 // Pending reports whether a model was built before the first fetch of one of its providers had ended.
 func Pending(m *model.Model) bool {
-	return slices.ContainsFunc(model.SharedWith(Prefix, m.Shared), func(s *model.Shared) bool { return s.Value.(Provider).pending })
+	return slices.ContainsFunc(model.SharedWith(Prefix, m.Shared), func(s *model.Shared) bool { return s.Value.(Provider).Pending })
 }
 
 // share has the provider pushed, and returns its name.
 func (p Provider) share(env *filter.Env) string {
 	fetch := filter.Or(p.Fetch, Fetch{})
 	p.KeysID = filter.Hash(filter.Append([]byte(fetch.ID), p.Keys))
-	name := Prefix + filter.Hash(fmt.Append(filter.Encode(p), fetch, p.pending))
+	name := Prefix + filter.Hash(fmt.Append(filter.Encode(p), fetch, p.Pending))
 	env.Share(name, func() any { return p })
 	return name
 }

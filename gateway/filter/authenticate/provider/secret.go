@@ -35,6 +35,11 @@ func (s Source) storedKeys(env *filter.Env) ([]webkey.Key, error) {
 	return keys, nil
 }
 
+// ReadsKey reports whether an entry of a Secret may hold keys.
+func ReadsKey(name string) bool {
+	return slices.Contains([]string{".pem", ".json", ".hmac"}, path.Ext(name))
+}
+
 func keysOf(name string, value []byte) ([]webkey.Key, error) {
 	switch path.Ext(name) {
 	case ".pem":

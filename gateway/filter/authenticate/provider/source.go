@@ -112,7 +112,7 @@ func (s Source) fetched(env *filter.Env, p *Provider) error {
 		}
 	}
 	at := known.Endpoints
-	p.pending = known.Pending()
+	p.Pending = known.Pending()
 	p.Keys, p.JWKS = known.Keys, r.endpoint(cmp.Or(at.Keys, s.spec.KeysURL))
 	p.AuthorizationURL, p.EndSessionURL, p.AuthMethods, p.Offline = at.Authorization, at.EndSession, at.AuthMethods, at.Offline
 	p.Token, p.UserInfo, p.Revocation = r.endpoint(at.Token), r.endpoint(at.UserInfo), r.endpoint(at.Revocation)

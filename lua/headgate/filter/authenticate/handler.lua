@@ -11,6 +11,7 @@ local METHODS = {
     basic = require "headgate.filter.authenticate.basic.method",
     external = require "headgate.filter.authenticate.external.method",
     hmac = require "headgate.filter.authenticate.hmac.method",
+    jwt = require "headgate.filter.authenticate.jwt.method",
 }
 local NONE = {}
 

@@ -1,0 +1,102 @@
+package authenticate
+
+import (
+	"strings"
+	"testing"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/authenticate/provider"
+	"headgate/gateway/filter/blocktest"
+	"headgate/gateway/snapshot"
+	"headgate/gateway/webkey"
+	"headgate/test/filtertest"
+)
+
+// pushedProvider returns the only provider that was shared, and its name.
+func pushedProvider(t *testing.T, w *blocktest.World) (provider.Provider, string) {
+	t.Helper()
+	for name, value := range w.Shared {
+		if p, is := value.(provider.Provider); is {
+			return p, name
+		}
+	}
+	t.Fatalf("no provider is among %v", w.Shared)
+	return provider.Provider{}, ""
+}
+
+func TestJWTWithKeysOfASecret(t *testing.T) {
+	w := &blocktest.World{Secrets: map[string]map[string]string{"keys": {"a.hmac": strings.Repeat("foo", 11), "README": "text"}}}
+	got := w.Pushed(t, Kind(), `- jwt: {issuer: app, audiences: [shop], secret: keys, from: "cookie:Token"}`)
+	p, name := pushedProvider(t, w)
+	filtertest.Pushes(t, got, `{"list":[{"policy":"shop/p","methods":[{"jwt":{"issuer":"app","audiences":["shop"],"cookie":"Token","provider":"`+name+`"}}]}]}`)
+	filtertest.Pushes(t, filter.Encode(p), `{"issuer":"app","keys":[{"kty":"oct","k":"`+strings.Repeat("Zm9v", 11)+`"}],"keysID":"`+p.KeysID+`"}`)
+	if p.Fetch != nil {
+		t.Errorf("it fetches %+v", p.Fetch)
+	}
+}
+
+func TestJWTWithAProvider(t *testing.T) {
+	const policy = `- jwt: {issuer: "http://id.auth.svc:8080/realm", audiences: [shop]}`
+	w := &blocktest.World{}
+	w.Pushed(t, Kind(), policy)
+	if p, _ := pushedProvider(t, w); !p.Pending || len(w.Problems) > 0 || p.Fetch.Servers["http://id.auth.svc:8080"].Upstream != "id.auth.svc:8080" {
+		t.Errorf("before the first fetch: %+v, %+v, %s", p, p.Fetch, blocktest.Texts(w.Problems))
+	}
+
+	w = &blocktest.World{Fetched: &snapshot.Provider{
+		Endpoints: snapshot.ProviderEndpoints{Keys: "http://keys.auth.svc/a?b"}, Keys: []webkey.Key{{Type: "OKP", ID: "1", Curve: "Ed25519", X: "x"}},
+		Origins: []string{"https://refused.test:443"}, Err: "it is down",
+	}}
+	w.Pushed(t, Kind(), policy)
+	p, _ := pushedProvider(t, w)
+	filtertest.Pushes(t, filter.Encode(p), `{"issuer":"http://id.auth.svc:8080/realm","keys":[{"kty":"OKP","kid":"1","crv":"Ed25519","x":"x"}],"keysID":"`+p.KeysID+
+		`","jwks":{"to":{"upstream":"keys.auth.svc:80"},"host":"keys.auth.svc","target":"/a?b"}}`)
+	if server := p.Fetch.Servers["https://refused.test:443"]; server.Upstream != "" || server.Refused == "" {
+		t.Errorf("a refused server is %+v", server)
+	}
+	if got := blocktest.Texts(w.Problems); len(w.Problems) != 1 || !w.Problems[0].Warning || !strings.Contains(got, "it is down; meanwhile its last good keys stay in use") {
+		t.Errorf("problems: %s", got)
+	}
+}
+
+func TestJWTMistakes(t *testing.T) {
+	for written, want := range map[string]string{
+		`issuer: "https://id.test"`:                                    "audiences",
+		`issuer: "https://id.test", audiences: []`:                     "audiences",
+		`issuer: "https://id.test", audiences: [""]`:                   "jwt.audiences[0]: it has 0 bytes",
+		`issuer: "https://id.test", audiences: [a], from: "X Token"`:   "jwt.from: ",
+		`issuer: "https://id.test", audiences: [a], from: x_token`:     `write "x-token"`,
+		`issuer: "https://id.test", audiences: [a], from: Cookie`:      "write cookie:NAME",
+		`issuer: "https://id.test", audiences: [a], from: "cookie:"`:   "jwt.from: ",
+		`issuer: app, audiences: [a]`:                                  "an issuer without discovery needs jwksURL or secret",
+		`issuer: "a\nb", audiences: [a], secret: a`:                    "jwt.issuer: ",
+		`issuer: "http://id.test", audiences: [a]`:                     "could replace the keys; write https://",
+		`issuer: "http://id.auth.svc.example.com", audiences: [a]`:     "could replace the keys",
+		`issuer: "https://a:b@id.test", audiences: [a]`:                "without spaces, credentials or a fragment",
+		`issuer: "https://$host", audiences: [a]`:                      "not a valid URL",
+		`issuer: "https://id.test/.well-known/x", audiences: [a]`:      "without /.well-known/openid-configuration",
+		`issuer: app, audiences: [a], jwksURL: "file:///etc/hostname"`: "jwt.jwksURL: it is not a valid URL",
+		`issuer: app, audiences: [a], secret: a, ca: b`:                "remove either secret, or jwksURL and ca",
+	} {
+		blocktest.Refuses(t, Kind(), "- jwt: {"+written+"}", want)
+	}
+}
+
+func TestJWTClosesWithoutWhatItNames(t *testing.T) {
+	for written, want := range map[string]string{
+		`secret: missing`: "there is no Secret shop/missing",
+		`secret: unnamed`: "Secret shop/unnamed has 0 keys for tokens",
+		`secret: short`:   `"a.hmac" of Secret shop/short cannot be used: it has 6 bytes`,
+		`ca: missing`:     "ConfigMap shop/missing cannot be used",
+		`ca: text`:        "its key ca.crt must hold the certificates",
+	} {
+		w := &blocktest.World{
+			Secrets:    map[string]map[string]string{"unnamed": {"key": strings.Repeat("a", 32)}, "short": {"a.hmac": "secret"}},
+			ConfigMaps: map[string]map[string]string{"text": {"ca.crt": "text"}},
+		}
+		_, err := w.Resolve(t, Kind(), `- jwt: {issuer: "https://id.test", audiences: [a], `+written+"}")
+		if got := blocktest.Texts(w.Problems); err == nil || !strings.Contains(got, want) {
+			t.Errorf("%s: %v, with the problems\n%swant %q", written, err, got, want)
+		}
+	}
+}
