@@ -42,10 +42,11 @@ local function admit(entry, way, claims, r)
     r.identity = (r.identity or "") .. way.label .. #iss .. ":" .. iss .. #sub .. ":" .. sub
 end
 
-local function add_challenges(list, more)
-    for _, challenge in ipairs(type(more) == "table" and more or { more }) do
-        list[#list + 1] = not list[challenge] and challenge or nil
-        list[challenge] = true
+--- Add a text, or a list of them, unless the list has it.
+local function add_new(list, more)
+    for _, text in ipairs(type(more) == "table" and more or { more }) do
+        list[#list + 1] = not list[text] and text or nil
+        list[text] = true
     end
 end
 
@@ -73,7 +74,7 @@ local function refuse(conf, entry, failures, r)
             status, challenges, retry_after = own, {}, wait
         end
         if own == status then
-            add_challenges(challenges, challenge)
+            add_new(challenges, challenge)
         end
     end
     conf.clean(r) -- a wrong key may be the right one for something else
@@ -105,8 +106,8 @@ local function explain(conf, r)
     for _, entry in ipairs(conf.list) do
         if not r:exempt(entry) then
             local titles = {}
-            for i, way in ipairs(entry.ways) do
-                titles[i] = way.title
+            for _, way in ipairs(entry.ways) do
+                add_new(titles, way.title)
             end
             r:note("EdgePolicy " .. entry.policy .. ": the client needs " .. concat(titles, " or ")
                 .. "; explain does not check credentials")

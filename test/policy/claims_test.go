@@ -1,0 +1,109 @@
+package policy_test
+
+import (
+	"encoding/base64"
+	"net/http"
+	"strings"
+	"testing"
+
+	"headgate/cmd/headgate/echo"
+)
+
+func withPassword(credentials string) string {
+	return "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte(credentials))
+}
+
+func TestPoliciesAddUpAndHandTheirClaimsDown(t *testing.T) {
+	t.Parallel()
+	// Only a daemon without other routes shows that this one gets the thread that hashes passwords.
+	s := newDaemon(t, "").site(t)
+	s.secret("staff", "auth", "ann:$apr1$headgate$wp5x4iLWwCxvEEdshOjNV0\nbob:{PLAIN}other")
+	s.secret("keys", "ann", apiKeyOf("app"), "robot", apiKeyOf("robot"))
+	s.policy("above", "forward: {X-Above: sub}")
+	s.policy("staff", "authenticate: [{basic: {secret: staff, realm: Staff}}], forward: {Remote-User: sub}, except: [{path: /ann/open}]")
+	s.policy("ann", "allow: [{claims: {sub: [ann]}}, {clients: [127.0.0.9], methods: [POST]}]")
+	s.policy("keys", "authenticate: [{apiKey: {secret: keys}}], forward: {X-Consumer: sub, X-Issuer: iss}")
+	s.gateway("above, staff")
+	s.route("all", "", rule("/"), rule("/ann", "ann"), rule("/both", "keys"), rule("/nearest", "keys", "ann"))
+	s.Start()
+	at, ann, bob := "http://"+s.routeHost, withPassword("ann:secret"), withPassword("bob:other")
+
+	s.backendGot(s.await(get(at+"/", ann, "X-Above: root"), "web"), "Remote-User", "ann", "Authorization", "", "X-Above", "")
+	s.challenges(s.expect(get(at+"/", withPassword("ann:other")), "401"), `Basic realm="Staff"`)
+
+	s.expect(get(at+"/ann", ann), "web")
+	s.expect(get(at+"/ann", bob), "403")
+	s.expect(get(at+"/ann/open", ann), "403")
+	s.expect(get(at+"/x/..;/ann", bob), "400")
+	s.expect(request{method: http.MethodPost, url: at + "/ann", header: []string{bob}, from: "127.0.0.9"}, "web")
+	s.expect(request{url: at + "/ann", header: []string{bob}, from: "127.0.0.9"}, "403")
+
+	s.expect(get(at+"/both", ann), "401")
+	s.expect(get(at+"/both", withAPIKey("robot")), "401")
+	s.backendGot(s.expect(get(at+"/both", ann, withAPIKey("robot")), "web"), "Remote-User", "ann", "X-Consumer", "robot", "X-Issuer", s.namespace+"/keys")
+	s.expect(get(at+"/nearest", ann, withAPIKey("robot")), "403")
+	s.expect(get(at+"/nearest", bob, withAPIKey("app")), "web")
+}
+
+// judgeByCookie is an authentication server. The cookies are the headers of its answer: "user=ann; groups=a,b".
+func judgeByCookie(w http.ResponseWriter, r *http.Request) {
+	switch cookies := r.Header.Get("Cookie"); cookies {
+	case "":
+		w.Header().Set("WWW-Authenticate", "Session")
+		w.WriteHeader(http.StatusUnauthorized)
+	case "banned":
+		w.WriteHeader(http.StatusForbidden)
+	default:
+		for pair := range strings.SplitSeq(cookies, "; ") {
+			name, value, _ := strings.Cut(pair, "=")
+			w.Header().Set("X-Auth-Request-"+name, value)
+		}
+		w.Header().Set("Set-Cookie", "renewed=1")
+	}
+}
+
+func TestAServerAndOtherMethods(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.backend("auth", http.HandlerFunc(judgeByCookie))
+	s.backend("pages", echo.Handler{Name: "pages"})
+	s.secret("keys", "robot", apiKeyOf("robot"))
+	s.secret("staff", "ann", "{PLAIN}secret")
+	const server = `url: "http://auth.$NAMESPACE.svc/check"`
+	s.policy("any", `authenticate: [{apiKey: {secret: keys, from: Authorization}}, {basic: {secret: staff}}, {external: {`+server+`}}], forward: {X-User: sub}`)
+	s.policy("login", `authenticate: [{apiKey: {secret: keys}}, {external: {`+server+`, signIn: /start,
+ claims: {sub: X-Auth-Request-User, groups: X-Auth-Request-Groups, email: X-Auth-Request-Email}}}],
+ allow: [{claims: {groups: [staff]}}, {claims: {email: ["*@a.test"]}}], forward: {X-Forwarded-Groups: groups}`)
+	s.ingress("any", "/", "any")
+	s.ingress("login", "/login", "login")
+	s.ingress("pages", "/pages", "any", "custom-http-errors", "401", "default-backend", "pages")
+
+	got := s.await(get("/", "Cookie: user=zoe", "Authorization: Bearer for-the-backend"), "web")
+	s.backendGot(got, "X-User", "zoe", "Authorization", "Bearer for-the-backend")
+	if cookie := got.header.Get("Set-Cookie"); cookie != "renewed=1" {
+		t.Errorf("the client gets the cookie %q", cookie)
+	}
+	s.backendGot(s.expect(get("/", "Cookie: name=nobody", "X-User: root"), "web"), "X-User", "")
+	s.backendGot(s.expect(get("/", "Authorization: Bearer "+apiKeyOf("robot")), "web"), "X-User", "robot", "Authorization", "")
+	for range 3 { // a worker remembers it
+		s.backendGot(s.expect(get("/", withPassword("ann:secret")), "web"), "X-User", "ann")
+	}
+	s.challenges(s.expect(get("/"), "401"), "Bearer", `Basic realm="Restricted"`, "Session")
+	s.challenges(s.expect(get("/", "Cookie: banned"), "403"))
+
+	if to := s.expect(get("/login"), "302").header.Get("Location"); !strings.Contains(to, "/start?rd=http://"+s.host) {
+		t.Errorf("the client is sent to %q", to)
+	}
+	s.expect(get("/login", withAPIKey("nobody")), "401")
+	s.expect(get("/login", withAPIKey("robot")), "403")
+	s.backendGot(s.expect(get("/login", "Cookie: user=zoe; groups=guests, staff"), "web"), "X-Forwarded-Groups", "guests,staff")
+	s.expect(get("/login", "Cookie: user=zoe; groups=staffs; email=zoe@b.test"), "403")
+	s.expect(get("/login", "Cookie: user=zoe; email=Zoe@A.test"), "web")
+
+	s.backendGot(s.await(get("/pages", "X-User: root"), "pages"), "X-User", "")
+
+	s.backend("auth", http.NotFoundHandler())
+	s.await(get("/", "Cookie: user=zoe"), "500")
+	s.expect(get("/login"), "500")
+	s.expect(get("/", withPassword("ann:secret")), "web")
+}

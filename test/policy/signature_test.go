@@ -1,0 +1,117 @@
+package policy_test
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+)
+
+const signingSecret, formerSecret = "whsec_MDEyMzQ1Njc4OWFiY2RlZg==", "whsec_ZmVkY2JhOTg3NjU0MzIxMA=="
+
+func hmacOf(key, text string) []byte {
+	sum := hmac.New(sha256.New, []byte(key))
+	sum.Write([]byte(text))
+	return sum.Sum(nil)
+}
+
+// webhookSigners give the headers of a webhook in each style.
+var webhookSigners = map[string]func(secret, body string, at time.Time) []string{
+	"github": func(secret, body string, _ time.Time) []string {
+		return []string{fmt.Sprintf("X-Hub-Signature-256: sha256=%x", hmacOf(secret, body))}
+	},
+	"stripe": func(secret, body string, at time.Time) []string {
+		return []string{fmt.Sprintf("Stripe-Signature: t=%d,v1=%064d,v1=%x,v0=00", at.Unix(), 0, hmacOf(secret, fmt.Sprintf("%d.%s", at.Unix(), body)))}
+	},
+	"standard-webhooks": func(secret, body string, at time.Time) []string {
+		key, _ := base64.StdEncoding.DecodeString(strings.TrimPrefix(secret, "whsec_"))
+		signed := base64.StdEncoding.EncodeToString(hmacOf(string(key), fmt.Sprintf("msg_1.%d.%s", at.Unix(), body)))
+		return []string{"Webhook-Signature: v1a,AAAA v1,!! v1," + signed, "Webhook-Id: msg_1", fmt.Sprint("Webhook-Timestamp: ", at.Unix())}
+	},
+}
+
+// unknownLength sends bodies without Content-Length.
+type unknownLength struct{ http.RoundTripper }
+
+func (u unknownLength) RoundTrip(r *http.Request) (*http.Response, error) {
+	r.ContentLength = -1
+	return u.RoundTripper.RoundTrip(r)
+}
+
+// digestOfBody lets the client see which body has arrived.
+func digestOfBody(w http.ResponseWriter, r *http.Request) {
+	body, _ := io.ReadAll(r.Body)
+	_, _ = fmt.Fprintf(w, "%x", sha256.Sum256(body))
+}
+
+func TestSignedWebhooks(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.backend("web", http.HandlerFunc(digestOfBody))
+	s.secret("hook", "secret", signingSecret+"\n", "previous", formerSecret)
+	for style := range webhookSigners {
+		s.policy(style, "authenticate: [{hmac: {secret: hook, style: "+style+"}}]")
+		s.ingress(style, "/"+style, style)
+	}
+	for style, sign := range webhookSigners {
+		send := func(body string, headers ...string) request {
+			return request{method: http.MethodPost, url: "/" + style, body: body, header: headers}
+		}
+		s.await(send("{}"), "401")
+		right := sign(signingSecret, "{}", time.Now())
+		s.expect(send("{}", right...), "200")
+		s.expect(send("{}", sign(formerSecret, "{}", time.Now())...), "200")
+		s.expect(send("", sign(signingSecret, "", time.Now())...), "200")
+		s.challenges(s.expect(send("{} ", right...), "401"), `HMAC style="`+style+`"`)
+		s.expect(send("", right...), "401")
+		s.expect(send("{}", sign("whsec_b3RoZXI=", "{}", time.Now())...), "401")
+		s.expect(send("{}", append(right, right[0])...), "401")
+		name, value, _ := strings.Cut(right[0], ": ")
+		for _, wrong := range []string{"", "sha256=", "t=,v1=", "v1,", value[:len(value)-12]} {
+			s.expect(send("{}", append([]string{name + ": " + wrong}, right[1:]...)...), "401")
+		}
+		for _, off := range []time.Duration{-time.Hour, time.Hour} {
+			if style != "github" {
+				s.expect(send("{}", sign(signingSecret, "{}", time.Now().Add(off))...), "401")
+			}
+		}
+	}
+}
+
+func TestTheSignatureCoversAnyBody(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.backend("web", http.HandlerFunc(digestOfBody))
+	s.secret("hook", "secret", signingSecret)
+	s.policy("hook", "authenticate: [{hmac: {secret: hook, style: github}}]")
+	s.ingress("hook", "/", "hook", "proxy-body-size", "4m")
+	s.ingress("streamed", "/streamed", "hook", "proxy-body-size", "4m", "proxy-request-buffering", "off")
+	s.gateway("")
+	s.route("hook", "hook", rule("/"))
+
+	for _, url := range []string{"http://" + s.host + "/", "https://" + s.host + "/", "https://" + s.host + "/streamed", "http://" + s.routeHost + "/"} {
+		s.await(get(url), "401")
+		for _, size := range []int{100, 2<<20 + 100} { // in memory, and in a file that is read in two turns
+			body := strings.Repeat("0123456789", size/10)
+			signed := webhookSigners["github"](signingSecret, body, time.Time{})
+			for _, sent := range []string{body, body[:len(body)-1] + "x"} {
+				// A kept connection could be closed by the reload of another test.
+				transport := s.transport("")
+				transport.DisableKeepAlives = true
+				for _, via := range []http.RoundTripper{transport, unknownLength{transport}} {
+					r := request{method: http.MethodPost, url: url, body: sent, header: signed, via: via}
+					if sent != body {
+						s.expect(r, "401")
+					} else if s.expect(r, "200").body != fmt.Sprintf("%x", sha256.Sum256([]byte(body))) {
+						t.Errorf("%s via %T: the backend did not get the %d bytes", url, via, size)
+					}
+				}
+			}
+		}
+	}
+}
