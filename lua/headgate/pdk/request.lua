@@ -110,6 +110,17 @@ local function add_readers(request, o)
         end
     end
 
+    function request:routes_with_paths(filter)
+        local routes = {}
+        for _, host in ipairs((o.router:chain(self.host))) do
+            local own = host["own " .. filter] -- see route/own_paths.lua
+            if own then
+                table.move(own.routes, 1, #own.routes, #routes + 1, routes)
+            end
+        end
+        return self.runner.prepared(self.host, routes)
+    end
+
     function request:refresh()
         self.stamp = o.state:stamp()
     end

@@ -139,6 +139,27 @@ function _M.new(o)
         return true
     end
 
+    --- Prepare the filters of some routes of a host.
+    -- @treturn table those of the routes that this worker can run
+    function self.prepared(host, routes)
+        local ready = {}
+        for _, route in ipairs(routes) do
+            ready[#ready + 1] = plan_of({ host = host, route = route }) and route or nil
+        end
+        return ready
+    end
+
+    --- Let a filter answer a request for one of its own paths (own_paths.lua).
+    -- @treturn boolean|nil true if it has
+    function self.serve(r)
+        r.runner = self
+        for _, kind in ipairs(o.kinds) do
+            if kind.name == r.route.own then
+                return kind.hooks.serve(setmetatable(r, request_mt))
+            end
+        end
+    end
+
     function self.error(status)
         local r = requests[place()]
         local hook = r and r.route.plan.error

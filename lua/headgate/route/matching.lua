@@ -155,6 +155,12 @@ local function stand_in(self, host, path, winner, place)
     return nil
 end
 
+--- The rule for a path of own_paths.lua. The router has looked for those of the first host.
+local function own_rule(host, path)
+    local place = look_up(host.paths.exact, path)
+    return place and { type = "exact", path = path, route = host[place] }
+end
+
 local function find_rule(self, host, path)
     local place = host.exact and first(self, host, look_up(host.exact, path))
     if not place then
@@ -169,7 +175,8 @@ local function find_rule(self, host, path)
         if broken then
             self.failure = "the rules of a less specific host name cannot be read"
         end
-        rule = other and find_rule(self, other, path)
+        rule = other and (other.paths.exact and own_rule(other, path)
+            or find_rule(self, other, path))
     end
     return host.vague and stand_in(self, host, path, rule, place) or rule
 end

@@ -394,6 +394,14 @@ function _M.new(o)
         return ngx.exec("@" .. route.profile)
     end
 
+    --- Let a filter answer a request for one of its own paths (own_paths.lua).
+    local function enter_own(r)
+        identify()
+        if not o.filters.serve(r) then
+            return answer(503)
+        end
+    end
+
     function serve(scheme)
         local stamp = state:stamp()
         local name, header = get("host") or "", get("headgate_host")
@@ -473,6 +481,8 @@ function _M.new(o)
                 return answer(503)
             elseif route.steps then
                 return enter_filters(host, route, captures, path, scheme, stamp, doubtful)
+            elseif route.own then
+                return enter_own(new_request(host, route, captures, path, scheme, stamp))
             elseif answered(route, captures, path, stamp) then
                 return
             end

@@ -4,6 +4,7 @@
 local conditions = require "headgate.route.matching.conditions"
 local label = require("headgate.telemetry.metrics").label
 local new_table = require "table.new"
+local own_paths = require "headgate.route.own_paths"
 local regexes = require "headgate.route.regexes"
 local sessions = require "headgate.upstream.affinity.sessions"
 local split = require "headgate.route.split"
@@ -209,7 +210,7 @@ end
 -- @tparam table o other: the build function for hosts of Ingresses; route: function(host name,
 --   pushed route); whole: routes are to be explained; dict: of the state; decode: of JSON
 function _M.builder(o)
-    return function(decoded, id, previous)
+    return own_paths.adding(function(decoded, id, previous)
         if not decoded.rules and not decoded.pages then
             return o.other(decoded, id, previous)
         end
@@ -226,7 +227,7 @@ function _M.builder(o)
         -- Most hosts send everything to one place: their requests read two tables less.
         host.only = host.root == 1 and not host[1].holds and host[1].route or nil
         return host
-    end
+    end)
 end
 
 local function labels_of(host)
