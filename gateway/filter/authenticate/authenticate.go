@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/authenticate/apikey"
 	"headgate/gateway/filter/authenticate/hmac"
+	"headgate/gateway/filter/authenticate/oidc"
 	"headgate/gateway/filter/authenticate/provider"
 	"headgate/gateway/model"
 )
@@ -25,7 +26,7 @@ func Kind() filter.Kind {
 		Policy: filter.ReadsBlock("authenticate", read),
 		Shared: []filter.Shared{apikey.Shared(), provider.Shared()},
 		ReadsKey: func(key string, value []byte) bool {
-			return apikey.MayBeKeys(value) || hmac.ReadsKey(key) || provider.ReadsKey(key)
+			return apikey.MayBeKeys(value) || hmac.ReadsKey(key) || oidc.ReadsKey(key) || provider.ReadsKey(key)
 		},
 	}
 }

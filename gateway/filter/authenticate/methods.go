@@ -7,6 +7,7 @@ import (
 	"headgate/gateway/filter/authenticate/external"
 	"headgate/gateway/filter/authenticate/hmac"
 	"headgate/gateway/filter/authenticate/jwt"
+	"headgate/gateway/filter/authenticate/oidc"
 )
 
 // Spec is an entry of the block as users write it. It has one of the fields.
@@ -20,6 +21,8 @@ type Spec struct {
 	External *external.Spec `json:"external" doc:"Asks a server about each request, as the annotation auth-url does."`
 
 	HMAC *hmac.Spec `json:"hmac" doc:"Admits webhooks whose body is signed with a shared secret."`
+
+	OIDC *oidc.Spec `json:"oidc" doc:"Has browsers log in at an OpenID Connect provider. The claims are those of the ID token and of userinfo."`
 }
 
 // Doc describes the block.
@@ -38,6 +41,8 @@ type Method struct {
 	External *external.Conf `json:"external,omitzero"`
 
 	HMAC *hmac.Conf `json:"hmac,omitzero"`
+
+	OIDC *oidc.Conf `json:"oidc,omitzero"`
 }
 
 // ways pairs the fields of a Spec with those of a Method.
@@ -48,6 +53,7 @@ func ways(s *Spec, m *Method) []way {
 		wayOf("basic", s.Basic, &m.Basic, basic.Read),
 		wayOf("external", s.External, &m.External, external.Read),
 		wayOf("hmac", s.HMAC, &m.HMAC, hmac.Read),
+		wayOf("oidc", s.OIDC, &m.OIDC, oidc.Read),
 	}
 }
 

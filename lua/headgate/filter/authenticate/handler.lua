@@ -11,6 +11,7 @@ local METHODS = {
     basic = require "headgate.filter.authenticate.basic.method",
     external = require "headgate.filter.authenticate.external.method",
     hmac = require "headgate.filter.authenticate.hmac.method",
+    oidc = require "headgate.filter.authenticate.oidc.method",
     jwt = require "headgate.filter.authenticate.jwt.method",
 }
 local NONE = {}
@@ -22,6 +23,21 @@ function _M.checks(conf, _, describe)
         texts[i] = describe(entry)
     end
     return unpack(texts)
+end
+
+--- Append the logins of a route to a list.
+local function add_logins(list, conf)
+    for _, entry in ipairs(conf.list) do
+        for _, method in ipairs(entry.methods) do
+            list[#list + 1] = method.oidc
+        end
+    end
+    return list
+end
+
+--- A login needs its callback on the host, whichever paths the route has.
+function _M.paths(conf)
+    return add_logins({}, conf)[1] and METHODS.oidc.paths
 end
 
 --- Add a function to a chain that ends at the first true result. LuaJIT compiles short loops badly.
@@ -174,6 +190,14 @@ function _M.new(pdk)
         end
         conf.clean = conf.clean or nothing
         return conf
+    end
+
+    function hooks.serve(r)
+        local logins = {}
+        for _, route in ipairs(r:routes_with_paths("authenticate")) do
+            add_logins(logins, route.steps.authenticate)
+        end
+        return logins[1] and methods.oidc.serve(logins, r)
     end
 
     function hooks.early(conf)

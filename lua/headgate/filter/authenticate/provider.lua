@@ -7,7 +7,7 @@ local rotation = require "headgate.filter.authenticate.rotation"
 local token = require "headgate.filter.authenticate.token"
 local unmapped = require("headgate.pdk.text").unmapped
 
-local _M = {}
+local _M = { UNKNOWN_KEY = "the key of the token is unknown" }
 
 -- A bad signature takes up to 1.3 ms, and is never cached. So an address may send 10 a second.
 local FAILURES = rate.bucket(10, 1, 50)
@@ -98,7 +98,7 @@ function _M.new(pdk)
                 return "the keys of the issuer are not known yet", 503
             elseif tried == 0 then
                 count(client)
-                return "the key of the token is unknown", 401
+                return _M.UNKNOWN_KEY, 401
             end
         end
         return "the signature of the token is invalid", 401

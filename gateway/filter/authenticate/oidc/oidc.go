@@ -1,0 +1,173 @@
+// Package oidc reads the method oidc of a policy: browsers log in at an OpenID provider, and carry their session in a sealed cookie.
+// The flow itself runs in the proxy (docs/design/0033-login.md). It is pure.
+package oidc
+
+import (
+	"cmp"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/authenticate/provider"
+	"headgate/gateway/problem"
+	"headgate/gateway/units"
+)
+
+const (
+	defaultLifetime = 12 * time.Hour
+	maxLifetime     = 90 * 24 * time.Hour
+	maxScopes       = 32
+	maxTextBytes    = 1024
+	// minKeyBytes keeps a key from being guessed. Any visitor gets a sealed text to try guesses on.
+	minKeyBytes = 32
+)
+
+var (
+	// scope is that of RFC 6749 section 3.3.
+	scope     = regexp.MustCompile(`^[!#-\[\]-~]{1,256}$`)
+	printable = regexp.MustCompile(`^[ -~]*$`)
+)
+
+// Spec is the method as users write it.
+type Spec struct {
+	Issuer      string   `json:"issuer" required:"true" doc:"The URL of the OpenID provider, as in the claim iss. Register https://HOST/.headgate/callback there as a redirect URI."`
+	Secret      string   `json:"secret" required:"true" doc:"A Secret with the keys clientID and clientSecret. If the latter is missing or has fewer than 32 characters, it also needs a random cookieKey."`
+	Scopes      []string `json:"scopes" doc:"The scopes to ask for, beside openid. The default is email, profile and, if the provider lists it, offline_access."`
+	Lifetime    string   `json:"lifetime" default:"12h" doc:"How long a login lasts at most, from 1m to 90d. It ends sooner if the provider refuses to refresh it."`
+	AfterLogout string   `json:"afterLogout" doc:"The URL that browsers get to after /.headgate/logout. Register it at the provider as a post-logout redirect URI."`
+	CA          string   `json:"ca" doc:"A ConfigMap whose key ca.crt has the authorities of the provider's certificate. The default is those of the host."`
+}
+
+// Conf is the method as it is pushed.
+type Conf struct {
+	Issuer   string `json:"issuer" show:"plain"`
+	Provider string `json:"provider"`
+	// ID ends the names of the cookies. It differs between policies, providers and clients.
+	ID           string        `json:"id" show:"plain"`
+	ClientID     string        `json:"clientID" show:"plain"`
+	ClientSecret filter.Secret `json:"clientSecret,omitzero"`
+	// Key seals the cookies: 32 bytes as base64url. All hosts derive the same one.
+	Key filter.Secret `json:"key"`
+	// Scopes is "" for the default, which depends on the provider.
+	Scopes          string `json:"scopes,omitzero" show:"plain"`
+	LifetimeSeconds int64  `json:"lifetime"`
+	AfterLogout     string `json:"afterLogout,omitzero" show:"url"`
+
+	Asked Asked `json:"-"`
+}
+
+// Asked is what Resolve looks up.
+type Asked struct {
+	policy   string
+	provider provider.Source
+	secret   claim.Ref
+	setting  claim.Setting
+}
+
+// Read checks the method at b.
+func Read(b *filter.Block, s *Spec) *Conf {
+	if s.Secret == "" {
+		b.Refuse(".secret", "it is empty; write the name of a Secret with the keys clientID and clientSecret")
+	}
+	if s.AfterLogout != "" && !isWebURL(s.AfterLogout) {
+		b.Refuse(".afterLogout", "%s is not a valid URL; write one such as https://example.com/goodbye", problem.Quote(s.AfterLogout))
+	}
+	return &Conf{
+		Issuer: s.Issuer, Scopes: readScopes(b, s.Scopes), AfterLogout: s.AfterLogout,
+		LifetimeSeconds: int64(cmp.Or(b.Duration(".lifetime", s.Lifetime, time.Minute, maxLifetime), defaultLifetime) / time.Second),
+		Asked: Asked{
+			policy: b.Origin.Policy, provider: provider.Read(b, provider.Spec{Issuer: s.Issuer, CA: s.CA, Login: true}),
+			secret: b.Ref(s.Secret), setting: b.Setting(".secret"),
+		},
+	}
+}
+
+func isWebURL(text string) bool {
+	u, err := url.Parse(text)
+	return err == nil && (u.Scheme == "https" || u.Scheme == "http") && u.Host != "" && u.User == nil &&
+		len(text) <= maxTextBytes && printable.MatchString(text) && !strings.Contains(text, " ")
+}
+
+func readScopes(b *filter.Block, written []string) string {
+	if written == nil {
+		return ""
+	}
+	b.AtMost(".scopes", len(written), maxScopes)
+	scopes := []string{"openid"}
+	for i, name := range written {
+		if !scope.MatchString(name) {
+			b.Refuse(fmt.Sprintf(".scopes[%d]", i), "%s is not a valid scope; write one in each entry, such as [email, groups]", problem.Quote(name))
+		} else if !slices.Contains(scopes, name) {
+			scopes = append(scopes, name)
+		}
+	}
+	return strings.Join(scopes, " ")
+}
+
+// ReadsKey reports whether an entry of a Secret is one that the method reads.
+func ReadsKey(key string) bool {
+	return key == "clientID" || key == "clientSecret" || key == "cookieKey"
+}
+
+// Resolve reads the Secret, and has the provider pushed.
+func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
+	secret, err := env.Secret(c.Asked.secret, c.Asked.setting, "the keys clientID and clientSecret")
+	if err != nil {
+		return nil, err
+	}
+	// A value from a file often ends with a line break.
+	entry := func(key string) string { return strings.TrimSpace(string(secret.Data[key])) }
+	clientID, clientSecret, cookieKey := entry("clientID"), entry("clientSecret"), entry("cookieKey")
+	if why := fault(clientID, clientSecret, cookieKey); why != "" {
+		return nil, env.Refuse(c.Asked.setting, problem.InvalidSecret, fmt.Sprintf("Secret %s %s", secret.Key, why))
+	}
+	mac := hmac.New(sha256.New, []byte(cmp.Or(cookieKey, clientSecret)))
+	mac.Write([]byte("headgate login cookies"))
+	id := sha256.Sum256([]byte(c.Asked.policy + "\n" + c.Issuer + "\n" + clientID))
+
+	c.ID, c.ClientID, c.ClientSecret = fmt.Sprintf("%x", id[:6]), clientID, filter.Secret(clientSecret)
+	c.Key = filter.Secret(base64.RawURLEncoding.EncodeToString(mac.Sum(nil)))
+	if c.Provider, err = c.Asked.provider.Resolve(env); err != nil {
+		return nil, err
+	}
+	return &c, nil
+}
+
+// fault says what is wrong with the entries of the Secret, without showing any, or returns "".
+func fault(clientID, clientSecret, cookieKey string) string {
+	const makeKey = "such as the output of `openssl rand -base64 32`"
+	switch {
+	case clientID == "":
+		return "has no key clientID; write the ID that the provider has given the client"
+	case len(clientID) > maxTextBytes || len(clientSecret) > maxTextBytes || !printable.MatchString(clientID+clientSecret):
+		return fmt.Sprintf("has a clientID or clientSecret that is not one line of at most %d ASCII characters; copy them from the provider", maxTextBytes)
+	case cookieKey != "" && len(cookieKey) < minKeyBytes:
+		return fmt.Sprintf("has a cookieKey of fewer than %d characters; write a random one, %s", minKeyBytes, makeKey)
+	case cookieKey == "" && clientSecret == "":
+		return "has no key clientSecret; write the secret of the client, or for a public client a random cookieKey, " + makeKey
+	case cookieKey == "" && len(clientSecret) < minKeyBytes:
+		return fmt.Sprintf("has a clientSecret of fewer than %d characters, which cannot protect cookies; add a random cookieKey, %s", minKeyBytes, makeKey)
+	}
+	return ""
+}
+
+func (c Conf) Describe() filter.Settings {
+	return filter.Settings{}.
+		Add("issuer", c.Issuer, "").
+		Add("clientID", c.ClientID, "").
+		Add("scopes", cmp.Or(c.Scopes, "default"), "default").
+		Add("lifetime", units.Duration(time.Duration(c.LifetimeSeconds)*time.Second), units.Duration(defaultLifetime)).
+		Add("afterLogout", c.AfterLogout, "").
+		Derived("cookie", "headgate-session-"+c.ID).
+		Secret("clientSecret", filter.HashPrefix+string(c.ClientSecret)).
+		Secret("cookieKey", filter.HashPrefix+string(c.Key)).
+		Secret("provider", filter.HashPrefix+c.Provider)
+}

@@ -1,0 +1,213 @@
+-- test/login has the flow with a real provider. This has what a real provider would not send.
+require "spec.support.openssl"
+local cjson = require "cjson.safe"
+local clients = require "headgate.filter.authenticate.oidc.client"
+local cookies = require "headgate.filter.authenticate.oidc.cookies"
+local fixture = require "spec.support.fixture"
+local refreshes = require "headgate.filter.authenticate.oidc.refresh"
+local seal = require "headgate.filter.authenticate.oidc.seal"
+
+local KEY = ("k"):rep(32)
+local SEED = tonumber(os.getenv("HEADGATE_TEST_SEED")) or 1
+
+local function pick(list)
+    return list[math.random(#list)]
+end
+
+describe("the cookies of a login", function()
+    local NAME = "__Host-headgate-session-1"
+    local PIECES = {
+        NAME, NAME .. "=", "; " .. NAME .. "=", NAME:upper(), "headgate-session-", "__Host-", ";",
+        "; ", " ", "\t", "=", ",", '"', "%", "a", "b=c", "\0", "\255", "(", "-",
+    }
+
+    --- Split a header in the plainest way.
+    local function reference(header)
+        local values, others = {}, {}
+        for part in (header .. ";"):gmatch("([^;]*);") do
+            local cookie = part:match("^[ \t]*(.-)[ \t]*$")
+            local name, value = cookie:match("^([^=]*)=(.*)$")
+            values[#values + 1] = name == NAME and #values < 4 and value or nil
+            if cookie ~= "" and not cookie:find("^headgate%-session%-")
+                and not cookie:find("^__Host%-headgate%-session%-") then
+                others[#others + 1] = cookie
+            end
+        end
+        return values, others[1] and table.concat(others, "; ")
+    end
+
+    it("are found and removed in random headers as by a plain parser", function()
+        math.randomseed(SEED)
+        local found = 0
+        for _ = 1, 10000 do
+            local parts = {}
+            for i = 1, math.random(0, 14) do
+                parts[i] = pick(PIECES)
+            end
+            local header = table.concat(parts)
+            local values, others = reference(header)
+            local got = cookies.values(header, NAME)
+            if #got ~= #values or table.concat(got, ";") ~= table.concat(values, ";")
+                or cookies.without_sessions(header) ~= others then
+                error(("seed %d: %q"):format(SEED, header))
+            end
+            found = found + #values
+        end
+        assert.is_true(found > 1000)
+    end)
+
+    it("open only with their key and for their use", function()
+        local sealed = seal.close(KEY, "use", { a = "b" })
+        assert.same({ a = "b" }, seal.open(KEY, "use", sealed))
+        assert.is_nil(seal.open(("x"):rep(32), "use", sealed))
+        assert.is_nil(seal.open(KEY, "other use", sealed))
+        assert.are_not.equal(sealed, seal.close(KEY, "use", { a = "b" }))
+    end)
+
+    it("open after no random change", function()
+        math.randomseed(SEED)
+        for _ = 1, 5000 do
+            local sealed = seal.close(KEY, "use", { ("x"):rep(math.random(0, 40)) })
+            local from = math.random(#sealed + 1)
+            local new = pick({ "", "A", "=", "AAAA", "_", string.char(math.random(0, 255)) })
+            local changed = sealed:sub(1, from - 1) .. new .. sealed:sub(from + pick({ 0, 1, 999 }))
+            if (seal.open(KEY, "use", changed) ~= nil) ~= (changed == sealed) then
+                error(("seed %d: %q for %q"):format(SEED, changed, sealed))
+            end
+        end
+    end)
+end)
+
+describe("a session", function()
+    local CONF = {
+        policy = "a/b", id = "1", provider = "p", clientID = "edge", clientSecret = "s",
+        secret = KEY, lifetime = 3600, cookie = { name = "c", path = "/" },
+    }
+    local now, answers, sent, id_token, provider, r, real_ngx
+
+    local function nothing() end
+    local function same(text) return text end
+
+    local function proxy(name)
+        local o = { proxy = name, sign = same, dict = fixture.dict() }
+        o.dict.add, o.dict.set = o.dict.safe_add, o.dict.safe_set
+        o.providers = {
+            get = function() return provider end,
+            verify = function() return unpack(id_token) end,
+            call = function(endpoint, _, asked)
+                sent[endpoint] = asked
+                local answer = answers[endpoint]
+                return answer and { status = answer[1], body = cjson.encode(answer[2]) }, "timeout"
+            end,
+        }
+        o.client = clients.new(o)
+        return o.client, refreshes.new(o)
+    end
+
+    local function login()
+        return proxy("one").session(CONF, provider, r, answers.token[2],
+            { id = "id", began = now, nonce = "n" })
+    end
+
+    before_each(function()
+        now, sent, real_ngx = 1000, {}, _G.ngx
+        _G.ngx = {
+            now = function() return now end, log = nothing, escape_uri = same, encode_base64 = same,
+        }
+        provider = { authorizationURL = "u", token = "token", jwks = "jwks", userinfo = "userinfo" }
+        id_token = { { sub = "ann", iss = "i", nonce = "n", exp = 1, role = "admin" } }
+        answers = {
+            jwks = { 200, {} }, userinfo = { 200, { sub = "ann", groups = { "g" }, role = "x" } },
+            token = { 200, { access_token = "a", id_token = "t", refresh_token = "r1" } },
+        }
+        r = {
+            get = same, scheme = function() return "https" end, response = { add = nothing },
+            routes_with_paths = function() return { { named_claims = { groups = true } } } end,
+        }
+    end)
+
+    after_each(function() _G.ngx = real_ngx end)
+
+    it("has the claims of the ID token, and then those of userinfo", function()
+        assert.same({ sub = "ann", iss = "i", role = "admin", groups = { "g" } }, login().claims)
+    end)
+
+    it("takes no claims of another user, nor the verification of another address", function()
+        id_token[1].email = "boss@a.test"
+        answers.userinfo[2] = { sub = "ann", email = "ann@a.test", email_verified = true }
+        assert.is_nil(login().claims.email_verified)
+        answers.userinfo[2] = { sub = "bob", groups = { "g" } }
+        assert.is_nil(login().claims.groups)
+    end)
+
+    for name, claims in pairs({
+        ["no nonce"] = { sub = "ann" }, ["another nonce"] = { sub = "ann", nonce = "m" },
+        ["another client"] = { sub = "ann", nonce = "n", azp = "x" }, ["no user"] = { nonce = "n" },
+    }) do
+        it("does not begin with an ID token that has " .. name, function()
+            id_token = { claims }
+            assert.is_nil((login()))
+        end)
+    end
+
+    it("begins while userinfo is down only if the ID token has all named claims", function()
+        answers.userinfo = nil
+        assert.is_true(select(2, login()).passing)
+        id_token[1].groups = { "g" }
+        assert.is_table((login()))
+    end)
+
+    it("is refreshed first by the proxy that made it, and never without a token", function()
+        local session, own, other = login(), select(2, proxy("one")), select(2, proxy("two"))
+        assert.same({ 1225, 1300 }, { own.due(session), other.due(session) })
+        session.token = nil
+        assert.equal(math.huge, own.due(session))
+    end)
+
+    local function renew(session, refresh)
+        now = session.late
+        return (refresh or select(2, proxy("one"))).renew(CONF, r, session)
+    end
+
+    it("is refreshed once for all requests with its cookie", function()
+        local session, refresh = login(), select(2, proxy("one"))
+        answers.token[2].refresh_token = "r2"
+        assert.equal("r2", renew(session, refresh).token)
+        sent = {}
+        assert.equal("r2", renew(session, refresh).token)
+        assert.same({}, sent)
+    end)
+
+    it("loses the claims that userinfo has dropped, also without a new ID token", function()
+        local session = login()
+        answers.token[2], answers.userinfo[2] = { access_token = "a" }, { sub = "ann" }
+        session = renew(session)
+        assert.same({ sub = "ann", iss = "i", role = "admin" }, session.claims)
+        assert.equal("r1", session.token)
+    end)
+
+    it("ends if the provider refuses it, or names another user", function()
+        local session = login()
+        id_token[1].sub = "bob"
+        assert.is_nil(renew(session))
+        answers.token = { 400, { error = "invalid_grant" } }
+        assert.is_nil(renew(session))
+    end)
+
+    it("goes on while the provider fails, and keeps a token that was rotated before", function()
+        local session = login()
+        answers.token[2].refresh_token, answers.userinfo = "r2", { 502, {} }
+        assert.equal("r2", renew(session).token)
+        answers.token = { 503, {} }
+        assert.same({ "g" }, renew(session).claims.groups)
+    end)
+
+    it("sends the secret in the body only if the provider takes it nowhere else", function()
+        renew(login())
+        assert.equal("Basic edge:s", sent.token.headers.authorization)
+        provider.authMethods = { "client_secret_post" }
+        renew(login())
+        assert.is_nil(sent.token.headers.authorization)
+        assert.matches("&client_id=edge&client_secret=s$", sent.token.body)
+    end)
+end)

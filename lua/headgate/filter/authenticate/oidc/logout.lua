@@ -1,0 +1,81 @@
+--- Ends the sessions of a browser on a host, and then at the provider (OpenID Connect RP-Initiated
+-- Logout).
+local clients = require "headgate.filter.authenticate.oidc.client"
+local cookies = require "headgate.filter.authenticate.oidc.cookies"
+local page = require "headgate.filter.authenticate.oidc.page"
+local seal = require "headgate.filter.authenticate.oidc.seal"
+local sessions = require "headgate.filter.authenticate.oidc.session"
+
+local _M = {}
+
+local DONE = "Logged out"
+
+--- Has the user asked for it? Another site, an image or a prefetch must not end a session.
+local function is_wanted(r)
+    local site = r.get("http_sec_fetch_site")
+    return (not site or site == "same-origin" or site == "none") and not r.get("http_sec_purpose")
+        and (r.get("request_method") == "POST" or r.get("request_method") == "GET"
+            and (r.get("http_sec_fetch_dest") or "document") ~= "image")
+end
+
+--- @tparam table o client: see client.lua; dict: shared
+-- @treturn table ended(session), and answer(confs, r)
+function _M.new(o)
+    local self = {}
+
+    --- Has a session been ended at this proxy? A response that was still on its way can bring its
+    -- cookie back.
+    function self.ended(session)
+        return o.dict:get("oidc ended " .. session.id)
+    end
+
+    --- @treturn string|false|nil where the browser goes on; false if the provider is down
+    local function leave(conf, r)
+        local session, sealed = sessions.read(conf, r), cookies.sent(conf.hint, r)[1]
+        local hint = sealed and seal.open(conf.secret, sessions.bound(conf, r, "hint"), sealed)
+        if not session and not hint then
+            return nil
+        end
+        cookies.set(conf.cookie, r, "", 0)
+        if session then
+            o.dict:set("oidc ended " .. session.id, true, conf.lifetime)
+        end
+        local provider = o.client.reach(conf, r)
+        if not provider then
+            return false -- the hint stays for another try
+        end
+        cookies.set(conf.hint, r, "", 0)
+        if session and session.token then
+            o.client.revoke(conf, provider, r, session.token)
+        end
+        return provider.endSessionURL and clients.url(provider.endSessionURL, {
+            { "client_id", conf.clientID }, { "id_token_hint", hint and hint[1] },
+            { "post_logout_redirect_uri", conf.afterLogout },
+        }) or conf.afterLogout
+    end
+
+    --- @tparam table confs the logins of the host
+    function self.answer(confs, r)
+        if not is_wanted(r) then
+            return page.show(r, 403, "Log out?", "You are still logged in.",
+                { "Log out", page.LOGOUT })
+        end
+        local url, down
+        for _, conf in ipairs(confs) do
+            local onward = leave(conf, r)
+            url, down = url or onward, down or onward == false
+        end
+        -- A script cannot follow a redirect to the provider.
+        if url and (r.get("http_sec_fetch_mode") or "navigate") == "navigate" then
+            return page.redirect(r, url)
+        elseif down then
+            return page.show(r, 200, DONE, "You are logged out of this site. The provider does not "
+                .. "answer, so you may still be logged in there.", { "Try again", page.LOGOUT })
+        end
+        return page.show(r, 200, DONE, "You are logged out of this site.")
+    end
+
+    return self
+end
+
+return _M

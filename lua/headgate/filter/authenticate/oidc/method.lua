@@ -1,0 +1,138 @@
+--- The method oidc: admits browsers that have a session, and sends others to the provider.
+-- docs/design/0033-login.md gives the reasons.
+local base64url = require "headgate.filter.authenticate.base64url"
+local clients = require "headgate.filter.authenticate.oidc.client"
+local cookies = require "headgate.filter.authenticate.oidc.cookies"
+local in_place = require("headgate.pdk.text").in_place
+local logins = require "headgate.filter.authenticate.oidc.login"
+local logouts = require "headgate.filter.authenticate.oidc.logout"
+local memory = require "headgate.pdk.memory"
+local page = require "headgate.filter.authenticate.oidc.page"
+local providers = require "headgate.filter.authenticate.provider"
+local refreshes = require "headgate.filter.authenticate.oidc.refresh"
+local sessions = require "headgate.filter.authenticate.oidc.session"
+
+local max, min = math.max, math.min
+
+local _M = { title = "a login", paths = { page.CALLBACK, page.LOGOUT } }
+
+-- How long a worker admits a Cookie header without opening it again. It notices a logout then.
+local REMEMBER_SECONDS = 5
+-- A session that is due and was not refreshed is looked at again after this time.
+local DUE_SECONDS = 1
+-- The beginning of a sealed text is random, and short enough to be a key.
+local KEY_LENGTH = 16
+
+local function build(conf, _, entry)
+    conf.policy, conf.secret = entry.policy, assert(base64url.decode(conf.key))
+    conf.cookie = { name = cookies.SESSION .. conf.id, path = "/" }
+    conf.hint = { name = "headgate-logout-" .. conf.id, path = page.LOGOUT }
+    conf.marker, conf.scope = conf.cookie.name .. "=", conf.key .. conf.id .. conf.policy
+end
+
+local function always()
+    return true
+end
+
+local function refuse()
+    return 401, 'Cookie realm="login"'
+end
+
+--- Keep all session cookies from the backend.
+local function clean(_, r)
+    local known = r.oidc
+    if known then
+        ngx.req.set_header("Cookie", known.rest)
+    elseif known == nil then
+        local header = r.get("http_cookie", in_place)
+        if header and header:find(cookies.SESSION, 1, true) then
+            ngx.req.set_header("Cookie", cookies.without_sessions(tostring(header)))
+        end
+    end
+    r.oidc = false -- the route may have several logins
+end
+
+function _M.new(pdk)
+    local o = {
+        providers = providers.new(pdk), dict = ngx.shared.headgate_logins,
+        limits = ngx.shared.headgate_limits, now = pdk.now, sign = pdk.sign,
+        proxy = base64url.encode(pdk.sign("oidc proxy"):sub(1, 6)),
+    }
+    o.client = clients.new(o)
+    local login, logout, refresh = logins.new(o), logouts.new(o), refreshes.new(o)
+    local admitted = memory.new(pdk.now)
+
+    --- Open the session of a request, refresh it if it is due, and remember the header.
+    local function open(conf, r, key)
+        local session = sessions.read(conf, r)
+        if not session or logout.ended(session) then
+            return nil
+        end
+        local current = session
+        if ngx.now() >= refresh.due(session) then
+            local late = session.late
+            current = refresh.renew(conf, r, session)
+            if not current or current.late ~= late then
+                return current and current.claims -- each request with this cookie gets the new one
+            end
+        end
+        local header, now = r.get("http_cookie"), ngx.now()
+        local seconds = min(REMEMBER_SECONDS, session.began + conf.lifetime - now,
+            refresh.due(session) > now and refresh.due(session) - now or DUE_SECONDS)
+        r.oidc = {
+            header = header, rest = cookies.without_sessions(header), claims = current.claims,
+            scope = conf.scope, host = r.get("host"), scheme = r:scheme(),
+        }
+        admitted:set(key, r.stamp, r.oidc, max(0, seconds), 2 * #header)
+        return current.claims
+    end
+
+    local function identify(conf, r)
+        local header = r.get("http_cookie", in_place)
+        if not header then
+            return nil
+        end
+        local _, last = header:find(conf.marker, 1, true)
+        if not last then
+            return nil
+        end
+        local key = header:sub(last + 1, last + KEY_LENGTH)
+        local known = admitted:get(key, r.stamp)
+        if known and known.scope == conf.scope
+            and header == known.header and known.host == r.get("host")
+            and known.scheme == r:scheme() then
+            r.oidc = known
+            return known.claims
+        end
+        return open(conf, r, key)
+    end
+
+    local function sign_in(conf, r)
+        return page.is_navigation(r) and login.begin(conf, r)
+    end
+
+    --- Answer a request for one of the paths.
+    -- @tparam table all the logins of each route of the host
+    local function serve(all, r)
+        local confs, known = {}, {}
+        for _, conf in ipairs(all) do
+            confs[#confs + 1], known[conf.scope] = not known[conf.scope] and conf or nil, true
+        end
+        if r.explaining then
+            r:note(("the gateway answers this path for the login of policy %s; register %s%s as a "
+                .. "redirect URI at its provider"):format(confs[1].policy, page.origin(r) or "",
+                page.CALLBACK))
+            return r:answer(r.path == page.CALLBACK and 400 or 200)
+        elseif r.path == page.CALLBACK then
+            return login.finish(confs, r)
+        end
+        return logout.answer(confs, r)
+    end
+
+    return {
+        build = build, early = always, identify = identify, sign_in = sign_in, refuse = refuse,
+        clean = clean, serve = serve,
+    }
+end
+
+return _M
