@@ -11,6 +11,17 @@ export default defineConfig({
   projects: [
     { name: "tests", testMatch: "*.spec.ts" },
     { name: "bench", testMatch: "*.bench.ts" },
+    {
+      name: "login",
+      testMatch: "login.browser.ts",
+      use: {
+        ignoreHTTPSErrors: true,
+        launchOptions: {
+          executablePath: chromium,
+          args: ["--disable-gpu", "--no-proxy-server", "--host-resolver-rules=MAP *.example.com 192.0.2.10"],
+        },
+      },
+    },
   ],
   workers: 1,
   maxFailures: 1,

@@ -1,13 +1,19 @@
 // Command testprovider runs the OpenID provider of zitadel/oidc over TLS. It prints its issuer and its certificate as a line of JSON,
 // and ends with its standard input.
 //
-//	testprovider 127.0.0.1:PORT REDIRECT-URI...
+//	testprovider ADDRESS:PORT REDIRECT-URI...
 //
 // The client is "edge", and its secret is clientSecret. The users are "staff", "guest" and "busy", each with the password "secret".
 // A POST of some fields of settings to /control changes them, and returns the counts.
 package main
 
 import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
 	"encoding/json"
 	"encoding/pem"
 	"errors"
@@ -18,6 +24,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"time"
 
 	"github.com/zitadel/oidc/v3/example/server/exampleop"
 )
@@ -31,7 +38,7 @@ func main() {
 
 func run() error {
 	if len(os.Args) < 3 {
-		return errors.New("usage: testprovider 127.0.0.1:PORT REDIRECT-URI [REDIRECT-URI]")
+		return errors.New("usage: testprovider ADDRESS:PORT REDIRECT-URI [REDIRECT-URI]")
 	}
 	listener, err := net.Listen("tcp", os.Args[1]) //nolint:noctx // it ends with the process
 	if err != nil {
@@ -55,6 +62,11 @@ func run() error {
 			provider.ServeHTTP(w, r)
 		}
 	})}}
+	certificate, err := selfSigned(listener.Addr().(*net.TCPAddr).IP)
+	if err != nil {
+		return err
+	}
+	server.TLS = &tls.Config{Certificates: []tls.Certificate{certificate}}
 	server.StartTLS()
 	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
 	if err := json.NewEncoder(os.Stdout).Encode(map[string]string{"issuer": issuer, "ca": string(ca)}); err != nil {
@@ -62,4 +74,17 @@ func run() error {
 	}
 	_, err = io.Copy(io.Discard, os.Stdin)
 	return err
+}
+
+func selfSigned(address net.IP) (tls.Certificate, error) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	template := &x509.Certificate{
+		Subject: pkix.Name{CommonName: "testprovider"}, IPAddresses: []net.IP{address}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(0, 0, 7),
+		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, err
 }

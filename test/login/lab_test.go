@@ -1,0 +1,189 @@
+// Package login runs docs/howto/login.md on two edge hosts that share a VIP, against the OpenID provider of zitadel/oidc: with Chromium
+// (web/tests/login.browser.ts), and with a client that can do what no browser would.
+package login
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"testing"
+
+	"headgate/test/netns"
+	"headgate/test/product"
+)
+
+func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate, "testprovider")) }
+
+const (
+	vip = "192.0.2.10"
+	// The browser, the provider and the backend are on one machine.
+	backendAddress = "192.0.2.200:7000"
+	issuer         = "https://192.0.2.200:9443"
+	clientSecret   = "a secret+of the:client/with 40% of length" // as in test/testprovider
+	wiki           = "https://wiki.example.com"
+	callback       = "/.headgate/callback"
+	logout         = "/.headgate/logout"
+)
+
+type lab struct {
+	client *netns.Namespace
+	hosts  []*product.Gateway
+}
+
+// seen is what the backend answers.
+type seen struct{ Target, User, Cookie, Edge string }
+
+// counts are those of test/testprovider.
+type counts struct{ Logins, Refreshes, Reuses, Revocations, Logouts int }
+
+func newLab(t *testing.T) *lab {
+	netns.Require(t)
+	product.LookAt(t, "test/testprovider", "docs/howto")
+	lan, l := netns.NewLAN(t), &lab{client: netns.New(t)}
+	l.client.Sysctl(t, "net/ipv6/conf/default/disable_ipv6", "1") // Chromium cancels its requests whenever an address appears
+	lan.Join(t, l.client, "eth0", netip.MustParsePrefix("192.0.2.200/24"))
+	l.startBackend(t)
+	manifests := append(howto(t), otherObjects(t, l.startProvider(t))...)
+
+	key := make([]byte, 32)
+	_, _ = rand.Read(key) // it never fails
+	for number := 1; number <= 2; number++ {
+		host, g := netns.New(t), product.NewGateway(t, "")
+		lan.Join(t, host, "eth0", netip.MustParsePrefix(fmt.Sprintf("192.0.2.%d/24", number)))
+		product.Must(t, os.WriteFile(g.Path("gossip.key"), []byte(base64.StdEncoding.EncodeToString(key)), 0o600))
+		// The time-outs keep a busy machine from looking like a dead host.
+		g.Configure(fmt.Sprintf(`listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
+gossip: {host: edge%d, peers: [192.0.2.1, 192.0.2.2], keyFile: %q}
+vip: {interface: eth0, addresses: [%s], priority: %d, preemptDelay: 0s, realtime: false, misses: 60, proxyTimeout: 10s}`,
+			number, g.Path("gossip.key"), vip, 200/number))
+		g.Write("all.yaml", manifests...)
+		product.Must(t, host.Do(func() error { g.Start(); return nil }))
+		product.RunWith(t, host.Start, g.Command("vip", "run"), g.Dir)
+		l.hosts = append(l.hosts, g)
+	}
+	for _, address := range []string{"192.0.2.1", "192.0.2.2"} {
+		for _, page := range []string{wiki + "/app", "http://shop.example.com/admin", "http://wrong.example.com/", "http://a.teams.example.com/app"} {
+			product.Eventually(t, func() error { return l.browser(address).expect(page, http.StatusSeeOther) })
+		}
+	}
+	product.Eventually(t, func() error { return l.servedBy("192.0.2.1") })
+	return l
+}
+
+// howto returns the manifests of the page, with the provider of the test.
+func howto(t *testing.T) (manifests []string) {
+	replace := strings.NewReplacer("CLIENT-ID", "edge", "CLIENT-SECRET", fmt.Sprintf("%q", clientSecret), `"https://id.example.com"`, `"`+issuer+`", ca: provider`)
+	for _, found := range regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(product.Read(t, "../../docs/howto/login.md"), -1) {
+		manifests = append(manifests, replace.Replace(found[1]))
+	}
+	return manifests
+}
+
+func otherObjects(t *testing.T, ca string) []string {
+	return []string{
+		product.Class("headgate"), product.Service{Name: "wiki", Namespace: "wiki"}.At(backendAddress),
+		product.Service{Name: "web", Namespace: "platform"}.At(backendAddress),
+		product.TLSSecret("wiki-tls, namespace: wiki", product.Issue(t, nil, "wiki", "wiki.example.com")),
+		fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: provider, namespace: platform}, data: {ca.crt: %q}}", ca),
+		strings.ReplaceAll(product.Read(t, "testdata/objects.yaml"), "ISSUER", issuer),
+	}
+}
+
+func (l *lab) listen(t *testing.T, address string, handler http.HandlerFunc) {
+	var listener net.Listener
+	product.Must(t, l.client.Do(func() (err error) {
+		listener, err = net.Listen("tcp", address)
+		return err
+	}))
+	server := &http.Server{Handler: handler}
+	go func() { _ = server.Serve(listener) }() // it ends with Close
+	t.Cleanup(func() { _ = server.Close() })
+}
+
+func (l *lab) startBackend(t *testing.T) {
+	l.listen(t, backendAddress, func(w http.ResponseWriter, r *http.Request) {
+		edge, _, _ := net.SplitHostPort(r.RemoteAddr)
+		w.Header().Set("Content-Type", "text/plain")
+		_ = json.NewEncoder(w).Encode(seen{r.RequestURI, r.Header.Get("X-User"), strings.Join(r.Header.Values("Cookie"), "; "), edge})
+	})
+}
+
+// startProvider returns its certificate.
+func (l *lab) startProvider(t *testing.T) string {
+	cmd := exec.Command("../../bin/testprovider", strings.TrimPrefix(issuer, "https://"), wiki+callback,
+		"http://shop.example.com"+callback, "http://wrong.example.com"+callback, "http://a.teams.example.com"+callback)
+	var log product.Log
+	cmd.Stderr = &log
+	input, err := cmd.StdinPipe()
+	product.Must(t, err)
+	output, err := cmd.StdoutPipe()
+	product.Must(t, err)
+	product.Must(t, l.client.Start(cmd))
+	t.Cleanup(func() {
+		_ = input.Close()
+		if err := cmd.Wait(); err != nil || t.Failed() {
+			t.Logf("the provider: %v\n%s", err, &log)
+		}
+	})
+	var started struct{ CA string }
+	product.Must(t, json.NewDecoder(output).Decode(&started))
+	return started.CA
+}
+
+// transport sends requests from the client's machine. All host names lead to one address.
+func (l *lab) transport(address string) *http.Transport {
+	return &http.Transport{
+		DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // the certificates are the test's own
+		DialContext: func(ctx context.Context, network, to string) (conn net.Conn, err error) {
+			if host, port, _ := net.SplitHostPort(to); net.ParseIP(host) == nil {
+				to = net.JoinHostPort(address, port)
+			}
+			err = l.client.Do(func() (err error) {
+				conn, err = (&net.Dialer{}).DialContext(ctx, network, to)
+				return err
+			})
+			return conn, err
+		},
+	}
+}
+
+// provider changes settings of the provider, which are JSON.
+func (l *lab) provider(t *testing.T, settings string) (c counts) {
+	t.Helper()
+	response, err := (&http.Client{Transport: l.transport("")}).Post(issuer+"/control", "application/json", bytes.NewBufferString(settings))
+	product.Must(t, err)
+	defer func() { _ = response.Body.Close() }()
+	product.Must(t, json.NewDecoder(response.Body).Decode(&c))
+	return c
+}
+
+func (l *lab) servedBy(edge string) error {
+	got, err := l.browser(vip).send(http.MethodGet, wiki+"/app/healthz", "")
+	if err == nil && got.seen().Edge != edge {
+		return fmt.Errorf("the VIP is not served by %s: %d %s", edge, got.StatusCode, got.body)
+	}
+	return err
+}
+
+// retireFirst moves the VIP to the second host, and stops the first, which would go on serving the connections that it has.
+func (l *lab) retireFirst() error {
+	defer l.hosts[0].Stop()
+	return product.Poll(product.Patience, func() error {
+		said := l.hosts[0].Output("drain") // on a busy machine the other host may be unable to take the VIP for a moment
+		if err := l.servedBy("192.0.2.2"); err != nil {
+			return fmt.Errorf("%w; drain says %s", err, said)
+		}
+		return nil
+	})
+}

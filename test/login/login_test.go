@@ -1,0 +1,181 @@
+package login
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"headgate/test/product"
+)
+
+const (
+	first, second = "192.0.2.1", "192.0.2.2"
+	shop          = "http://shop.example.com"
+)
+
+// The cases share the hosts and the provider, so they run one after the other.
+func TestLogin(t *testing.T) {
+	l := newLab(t)
+	for _, c := range []struct {
+		name string
+		run  func(*testing.T)
+	}{
+		{"only navigations are redirected", l.navigations}, {"cookies", l.cookies}, {"callbacks", l.callbacks}, {"routes", l.routes},
+		{"errors", l.errors}, {"a blocked user", l.blocked}, {"a copied cookie", l.copied}, {"Chromium", l.chromium},
+	} {
+		l.provider(t, `{"down": false, "seconds": 3600, "disabled": ""}`)
+		t.Run(c.name, c.run)
+	}
+}
+
+func contains(t *testing.T, text string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			t.Errorf("%q is missing in %s", part, text)
+		}
+	}
+}
+
+func (l *lab) navigations(t *testing.T) {
+	b := l.browser(first)
+	for _, header := range []string{"Accept: application/json", "Sec-Fetch-Mode: cors", "Sec-Fetch-Mode: no-cors", "X-Requested-With: XMLHttpRequest"} {
+		if got := b.get(t, wiki+"/app", http.StatusUnauthorized, header); len(got.Cookies()) > 0 {
+			t.Errorf("%s begins an attempt: %v", header, got.Cookies())
+		}
+	}
+	if got, err := b.send(http.MethodPost, wiki+"/app", "a=b"); err != nil || got.StatusCode != http.StatusUnauthorized {
+		t.Errorf("a form: %v, %v", got.Response, err)
+	}
+	contains(t, b.get(t, wiki+"/app", http.StatusSeeOther).location(t).RawQuery,
+		"code_challenge_method=S256", "nonce=", "scope=openid%20email%20profile%20offline_access")
+}
+
+func (l *lab) cookies(t *testing.T) {
+	cookie := l.browser(first).login(t, wiki+"/app", "staff").session()
+	if !strings.HasPrefix(cookie.Name, "__Host-") || !cookie.Secure || !cookie.HttpOnly || cookie.SameSite != http.SameSiteLaxMode {
+		t.Errorf("the session cookie is %s", cookie.Raw)
+	}
+	b, sent := l.browser(second), cookie.Name+"="+cookie.Value
+	for range 4 { // a worker remembers the header
+		for path, user := range map[string]string{"/app": "staff@example.test", "/app/healthz": ""} {
+			if got := b.get(t, wiki+path, http.StatusOK, "Cookie: a=1; "+sent+"; b=2", "X-User: root").seen(); got.User != user || got.Cookie != "a=1; b=2" {
+				t.Errorf("%s: the backend sees %+v", path, got)
+			}
+		}
+	}
+	b.get(t, wiki+"/app", http.StatusOK, "Cookie: "+cookie.Name+"=other; "+sent)
+	for _, wrong := range []string{sent + "A", sent[:len(sent)-4], "x" + sent, strings.ToLower(cookie.Name) + "=" + cookie.Value, strings.TrimPrefix(sent, "__Host-")} {
+		b.get(t, wiki+"/app", http.StatusUnauthorized, "Cookie: "+wrong, "Accept: */*")
+	}
+
+	// Two hosts with the same policy, and two policies with the same Secret.
+	cookie = l.browser(first).login(t, shop+"/admin", "staff").session()
+	other := l.browser(first).login(t, shop+"/groups", "guest").session()
+	for range 4 {
+		b.get(t, shop+"/admin", http.StatusOK, "Cookie: "+cookie.Name+"="+cookie.Value)
+		b.get(t, "http://a.teams.example.com/app", http.StatusUnauthorized, "Cookie: "+cookie.Name+"="+cookie.Value, "Accept: */*")
+		b.get(t, shop+"/admin", http.StatusUnauthorized, "Cookie: "+cookie.Name+"="+other.Value, "Accept: */*")
+	}
+}
+
+func (l *lab) callbacks(t *testing.T) {
+	b := l.browser(first)
+	to := b.authorize(t, wiki+"/app/page?a=%2F&b=//other.example.com", "staff")
+	contains(t, l.browser(first).get(t, to, http.StatusBadRequest).body, "another browser")
+	b.get(t, strings.Replace(to, "state=", "state=A", 1), http.StatusBadRequest)
+	b.get(t, strings.Replace(to, wiki, shop, 1), http.StatusBadRequest)
+	for range 2 { // the second is the Back button
+		if got := b.get(t, to, http.StatusSeeOther).Header.Get("Location"); got != wiki+"/app/page?a=%2F&b=//other.example.com" {
+			t.Errorf("the login leads to %s", got)
+		}
+	}
+
+	// The code of one attempt with the state of another: PKCE refuses it.
+	b = l.browser(first)
+	stolen, err := url.Parse(l.browser(first).authorize(t, wiki+"/app", "staff"))
+	product.Must(t, err)
+	state := func() string { return b.get(t, wiki+"/app", http.StatusSeeOther).location(t).Query().Get("state") }
+	contains(t, b.get(t, wiki+callback+"?code="+stolen.Query().Get("code")+"&state="+state(), http.StatusBadGateway).body, "invalid_grant", wiki+callback)
+	contains(t, b.get(t, wiki+callback+"?code=1&iss=https://other.example.com&state="+state(), http.StatusBadRequest).body, "another provider")
+	contains(t, b.get(t, wiki+callback+"?error=access_denied&state="+state(), http.StatusForbidden).body, "not assigned to the client edge")
+	contains(t, b.get(t, wiki+callback+"?error=%3Cscript%3E&state="+state(), http.StatusBadGateway).body, "unknown_error")
+	b.get(t, wiki+"/app", http.StatusUnauthorized, "Accept: */*")
+
+	// A path that looks like a host stays on this one.
+	l.browser(first).login(t, shop+"//other.example.com/../admin", "staff")
+}
+
+func (l *lab) routes(t *testing.T) {
+	b := l.browser(first)
+	b.login(t, shop+"/admin", "staff")
+	b.login(t, shop+"/groups", "guest")
+	for path, user := range map[string]string{"/admin": "staff@example.test", "/groups": "guest"} {
+		if got := b.get(t, shop+path, http.StatusOK).seen(); got.User != user || got.Cookie != "" {
+			t.Errorf("%s: the backend sees %+v", path, got)
+		}
+	}
+	b.get(t, shop+logout, http.StatusSeeOther)
+	b.get(t, shop+"/admin", http.StatusSeeOther)
+	b.get(t, shop+"/groups", http.StatusSeeOther)
+
+	b.login(t, shop+"/groups", "guest")
+	contains(t, b.get(t, shop+logout, http.StatusSeeOther).location(t).RawQuery, "post_logout_redirect_uri="+url.QueryEscape(shop+"/bye"))
+
+	// The login is that of a wildcard, and the name has rules of its own.
+	b.login(t, "http://a.teams.example.com/app", "guest")
+	b.get(t, "http://a.teams.example.com/app", http.StatusForbidden)
+}
+
+func (l *lab) errors(t *testing.T) {
+	b := l.browser(first)
+	contains(t, b.get(t, b.authorize(t, "http://wrong.example.com/", "staff"), http.StatusBadGateway).body, "invalid_client", "clientID and clientSecret in the Secret")
+	contains(t, l.hosts[0].Output("explain", wiki+callback), "register "+wiki+callback+" as a redirect URI")
+
+	// Of 400 groups, the session keeps the one that is named. If all are to be forwarded, the user gets an error and no loop.
+	b.login(t, wiki+"/app", "busy")
+	b.get(t, wiki+"/app", http.StatusOK)
+	contains(t, b.get(t, b.authorize(t, shop+"/groups", "busy"), http.StatusBadGateway).body, "forward fewer claims")
+}
+
+func (l *lab) blocked(t *testing.T) {
+	l.provider(t, `{"seconds": 1, "disabled": "staff"}`)
+	b := l.browser(first)
+	b.login(t, wiki+"/app", "staff")
+	product.Eventually(t, func() error { return b.expect(wiki+"/app", http.StatusUnauthorized, "Accept: */*") })
+}
+
+func (l *lab) copied(t *testing.T) {
+	l.provider(t, `{"seconds": 1}`)
+	b := l.browser(first)
+	cookie := b.login(t, wiki+"/app", "staff").session()
+	contains(t, b.get(t, wiki+logout, http.StatusForbidden, "Sec-Fetch-Site: cross-site").body, "still logged in")
+	contains(t, b.get(t, wiki+logout, http.StatusSeeOther).location(t).RawQuery, "id_token_hint=")
+	for _, host := range []string{first, second} {
+		product.Eventually(t, func() error {
+			return l.browser(host).expect(wiki+"/app", http.StatusUnauthorized, "Accept: */*", "Cookie: "+cookie.Name+"="+cookie.Value)
+		})
+	}
+}
+
+// chromium leaves the VIP on the second host.
+func (l *lab) chromium(t *testing.T) {
+	product.LookAt(t, "web/tests", "web/playwright.config.ts", "web/package-lock.json")
+	if _, err := os.Stat("../../web/node_modules"); errors.Is(err, os.ErrNotExist) && os.Getenv("CI") != "true" {
+		t.Skip("Playwright is not installed: run `make deps`")
+	}
+	l.listen(t, "127.0.0.1:7001", func(w http.ResponseWriter, _ *http.Request) {
+		if err := l.retireFirst(); err != nil {
+			http.Error(w, fmt.Sprint(err), http.StatusInternalServerError)
+		}
+	})
+	cmd := exec.Command("node_modules/.bin/playwright", "test", "--project=login", "--output", t.TempDir())
+	cmd.Dir, cmd.Stdout, cmd.Stderr = "../../web", t.Output(), t.Output()
+	product.Must(t, l.client.Start(cmd))
+	product.Must(t, cmd.Wait())
+}
