@@ -27,6 +27,8 @@ type feature struct {
 	objects []object
 	// headers are sent with each request, as "Name: value". The policy may change them, and those that differs names.
 	headers, differs []string
+	// providerDown says that the policy has a problem on purpose.
+	providerDown bool
 }
 
 const (

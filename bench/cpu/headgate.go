@@ -46,6 +46,9 @@ func headgate(ctx context.Context, a side, config edge.Config) (worker, error) {
 		config.More = append(config.More, a.site.feature.config...)
 	}
 	g, err := edge.Start(ctx, a.stage, config, func(status admin.Status) error {
+		if a.site.feature != nil && a.site.feature.providerDown {
+			status.Problems = nil
+		}
 		if hosts := a.site.hosts + len(a.site.unused); status.Counts.Hosts != hosts || len(status.Problems) > 0 {
 			return fmt.Errorf("%d of %d hosts, problems: %v", status.Counts.Hosts, hosts, status.Problems)
 		}

@@ -14,6 +14,7 @@ func policyFeatures() []feature {
 			key: "api_key", what: "an API key of 10,000", policy: `{"authenticate": [{"apiKey": {"secret": "consumers"}}]}`,
 			objects: []object{secret("consumers", consumers(10_000))}, headers: []string{"X-Api-Key: " + apiKey(4711)}, budget: 1.15,
 		},
+		sessionFeature(),
 	}
 }
 

@@ -1,0 +1,42 @@
+// Package session makes the session cookie of the method oidc without a provider, for tests and benchmarks that need a user who is logged
+// in. It shares no code with the product, so it also pins the format that hosts of different releases must agree on.
+package session
+
+import (
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+)
+
+// Login is a method oidc. Policy is "namespace/name".
+type Login struct{ Policy, Issuer, ClientID, ClientSecret string }
+
+// Cookie returns "name=value" for a host, under the scheme http or https. The session has just begun, and has no refresh token.
+func (l Login) Cookie(scheme, host string, claims map[string]any) string {
+	hash := sha256.Sum256([]byte(l.Policy + "\n" + l.Issuer + "\n" + l.ClientID))
+	id := fmt.Sprintf("%x", hash[:6])
+	key := hmac.New(sha256.New, []byte(l.ClientSecret))
+	key.Write([]byte("headgate login cookies"))
+	sealer := must(cipher.NewGCMWithRandomNonce(must(aes.NewCipher(key.Sum(nil)))))
+
+	text := must(json.Marshal(map[string]any{"id": "1", "began": time.Now().Unix(), "claims": claims}))
+	sealed := sealer.Seal(nil, nil, text, []byte(strings.Join([]string{"session", l.Policy, id, scheme, host}, "\n")))
+	name := "headgate-session-" + id
+	if scheme == "https" {
+		name = "__Host-" + name
+	}
+	return name + "=" + base64.RawURLEncoding.EncodeToString(sealed)
+}
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err) // the key has a valid length, and the claims are those of a test
+	}
+	return value
+}
