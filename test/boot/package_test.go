@@ -90,7 +90,7 @@ func TestThePackageHoldsWhatItShould(t *testing.T) {
 		"/usr/bin/headgate", "/usr/share/headgate/headgate.yaml", "/usr/lib/systemd/system/headgate.service",
 		"/usr/lib/systemd/system/headgate-proxy.service", "/usr/lib/systemd/system/headgate-vip.service", "/usr/lib/systemd/system/headgate-stream.service",
 		"/usr/share/man/man1/headgate-run.1.gz", "/usr/share/bash-completion/completions/headgate",
-		"/usr/share/doc/headgate/rbac.yaml", "/usr/share/doc/headgate/examples/shop.yaml", "/usr/share/doc/headgate/third-party-licenses.gz",
+		"/usr/share/doc/headgate/rbac.yaml", "/usr/share/doc/headgate/crd.yaml", "/usr/share/doc/headgate/examples/shop.yaml", "/usr/share/doc/headgate/third-party-licenses.gz",
 		"/usr/share/polkit-1/rules.d/50-headgate.rules", "/etc/logrotate.d/headgate", "/usr/share/headgate/alerts.yaml", "/usr/share/headgate/grafana.json",
 	} {
 		if !strings.Contains(string(out), " ."+file+"\n") {

@@ -1,0 +1,105 @@
+package schema
+
+import (
+	"fmt"
+	"reflect"
+	"strings"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/snapshot"
+)
+
+const crdHead = `# Made by: headgate crd
+# The API server checks only the types of known fields. It keeps unknown fields and empty values, so that headgate can refuse
+# them: a misspelled check that was dropped would leave its routes open. The status says what is wrong with a policy.
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: %[1]s.%[2]s}
+spec:
+  group: %[2]s
+  scope: Namespaced
+  names: {kind: %[3]s, plural: %[1]s, singular: %[4]s}
+  versions:
+    - name: %[5]s
+      served: true
+      storage: true
+      subresources: {status: {}}
+      additionalPrinterColumns:
+        - {name: Accepted, type: string, jsonPath: '.status.conditions[?(@.type=="Accepted")].status'}
+        - {name: Resolved, type: string, jsonPath: '.status.conditions[?(@.type=="ResolvedRefs")].status'}
+        - {name: Provider, type: string, jsonPath: '.status.conditions[?(@.type=="ProviderReady")].status'}
+        - {name: Users, type: integer, jsonPath: .status.users}
+        - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
+      schema:
+        openAPIV3Schema:
+          description: Checks and features for the Ingresses, Gateways and routes that name the policy.
+          type: object
+          x-kubernetes-preserve-unknown-fields: true
+          properties:
+            status:
+              type: object
+              x-kubernetes-preserve-unknown-fields: true
+              properties:
+                users: {type: integer, description: How many objects the policy applies to.}
+                conditions:
+                  description: Accepted, ResolvedRefs, and with an identity provider ProviderReady.
+                  type: array
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys: [type]
+                  items:
+                    type: object
+                    required: [type, status]
+                    properties:
+                      type: {type: string}
+                      status: {type: string}
+                      reason: {type: string}
+                      message: {type: string}
+                      observedGeneration: {type: integer, format: int64}
+                      lastTransitionTime: {type: string, format: date-time}
+            spec:
+              type: object
+              x-kubernetes-preserve-unknown-fields: true
+`
+
+// CRD is the definition of the kind, as YAML. It has no defaults, enumerations or required fields: headgate judges those alike for all
+// sources, and a definition that is older than headgate must not refuse or change a policy.
+func CRD() []byte {
+	kind, _ := snapshot.KindNamed(snapshot.KindEdgePolicy)
+	var b strings.Builder
+	fmt.Fprintf(&b, crdHead, kind.Resource, kind.Group, kind.Name, strings.ToLower(kind.Name), kind.Version)
+	const indentOfSpec = 14
+	writeProperties(&b, strings.Repeat(" ", indentOfSpec), fieldsOfSpec())
+	return []byte(b.String())
+}
+
+func writeProperties(b *strings.Builder, indent string, fields []filter.SpecField) {
+	if len(fields) > 0 {
+		b.WriteString(indent + "properties:\n")
+	}
+	for _, f := range fields {
+		doc := filter.AppendText(nil, description(f, func(value string) string { return value }))
+		fmt.Fprintf(b, "%[1]s  %[2]s:\n%[1]s    description: %[3]s\n", indent, f.Name, doc)
+		writeType(b, indent+"    ", f.Type)
+	}
+}
+
+func writeType(b *strings.Builder, indent string, t reflect.Type) {
+	name, t := typeOf(t)
+	if name != anyValue {
+		b.WriteString(indent + "type: " + name + "\n")
+	}
+	b.WriteString(indent + "nullable: true\n")
+	switch {
+	case name == array:
+		b.WriteString(indent + "items:\n")
+		writeType(b, indent+"  ", t.Elem())
+	case name == object && t.Kind() == reflect.Map:
+		b.WriteString(indent + "additionalProperties:\n")
+		writeType(b, indent+"  ", t.Elem())
+	case name == object:
+		b.WriteString(indent + "x-kubernetes-preserve-unknown-fields: true\n")
+		writeProperties(b, indent, filter.SpecFields(t))
+	case name == anyValue:
+		b.WriteString(indent + "x-kubernetes-preserve-unknown-fields: true\n")
+	}
+}

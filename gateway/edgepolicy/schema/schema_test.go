@@ -1,0 +1,87 @@
+package schema
+
+import (
+	"bytes"
+	"flag"
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+
+	"sigs.k8s.io/yaml"
+
+	"headgate/gateway/filter"
+)
+
+var update = flag.Bool("update", false, "rewrite the CRD and the reference page")
+
+func TestGeneratedFilesAreCurrent(t *testing.T) {
+	for path, want := range map[string][]byte{"../../../packaging/crd.yaml": CRD(), "../../../docs/reference/edgepolicy.md": Page()} {
+		if *update {
+			if err := os.WriteFile(path, want, 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("%s is not current; run go generate ./gateway/edgepolicy/schema (%v)", path, err)
+		}
+	}
+}
+
+func TestEveryFieldIsDocumented(t *testing.T) {
+	var check func(path string, fields []filter.SpecField)
+	check = func(path string, fields []filter.SpecField) {
+		for _, f := range fields {
+			if !strings.HasSuffix(f.Doc, ".") {
+				t.Errorf("%s.%s needs a sentence: in the tag doc, or for a block from a method Doc of its type", path, f.Name)
+			}
+			name, inner := typeOf(f.Type)
+			for name == array || name == object && inner.Kind() == reflect.Map {
+				name, inner = typeOf(inner.Elem())
+			}
+			if name == object {
+				check(path+"."+f.Name, filter.SpecFields(inner))
+			}
+		}
+	}
+	check("spec", fieldsOfSpec())
+}
+
+// What the API server drops, headgate cannot refuse.
+func TestTheCRDDropsNothing(t *testing.T) {
+	type node struct {
+		Type                        string
+		Nullable                    bool
+		Preserves                   bool `json:"x-kubernetes-preserve-unknown-fields"`
+		Properties                  map[string]*node
+		Items, AdditionalProperties *node
+	}
+	var crd struct {
+		Spec struct {
+			Versions []struct {
+				Schema struct{ OpenAPIV3Schema node }
+			}
+		}
+	}
+	if err := yaml.Unmarshal(CRD(), &crd); err != nil {
+		t.Fatal(err)
+	}
+	var check func(path string, n *node)
+	check = func(path string, n *node) {
+		if n == nil {
+			return
+		}
+		if !n.Nullable && path != "spec" || (n.Type == object || n.Type == anyValue) && !n.Preserves && n.AdditionalProperties == nil {
+			t.Errorf("%s: %+v", path, n)
+		}
+		for name, inner := range n.Properties {
+			check(path+"."+name, inner)
+		}
+		check(path+"[]", n.Items)
+		check(path+".NAME", n.AdditionalProperties)
+	}
+	root := crd.Spec.Versions[0].Schema.OpenAPIV3Schema
+	if check("spec", root.Properties["spec"]); !root.Preserves || len(root.Properties["spec"].Properties) != len(fieldsOfSpec()) {
+		t.Errorf("the top level: %+v", root)
+	}
+}
