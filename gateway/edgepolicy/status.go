@@ -14,6 +14,20 @@ type Status struct {
 	// Invalid is the first mistake in the newest version, and Unresolved the first reference that cannot be used. Each is the zero value
 	// if there is none; they decide the conditions Accepted and ResolvedRefs.
 	Invalid, Unresolved problem.Problem
+	// Provider is the worst state of the policy's identity providers, and ProviderFault says why it is ProviderFailing.
+	Provider      ProviderState
+	ProviderFault problem.Problem
 	// Users counts the objects that name the policy, or get it from their Gateway or the configuration.
 	Users int
 }
+
+// ProviderState decides the condition ProviderReady.
+type ProviderState uint8
+
+// The states, the worst last.
+const (
+	NoProvider ProviderState = iota
+	ProviderReady
+	ProviderPending // its first answer is awaited
+	ProviderFailing
+)

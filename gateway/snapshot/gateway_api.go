@@ -98,7 +98,7 @@ type BackendTLSPolicy struct {
 	Unreadable bool `json:",omitempty"`
 }
 
-// Observed is the status of an object of Gateway API as the cluster has it. It is not part of a Snapshot.
+// Observed is the status of an EdgePolicy or an object of Gateway API as the cluster has it. It is not part of a Snapshot.
 type Observed struct {
 	Meta
 	Version string // of the API
@@ -112,6 +112,9 @@ func (k Kind) ForGateways() bool {
 
 // HasGatewayStatus reports whether the kind belongs to Gateway API and has a status.
 func (k Kind) HasGatewayStatus() bool { return k.Group == GatewayGroup && k.Name != "ReferenceGrant" }
+
+// HasStatus reports whether headgate writes conditions to the objects of the kind.
+func (k Kind) HasStatus() bool { return k.HasGatewayStatus() || k.Name == KindEdgePolicy }
 
 func gatewayKinds() []Kind {
 	policies := func(s *Snapshot) *[]*BackendTLSPolicy { return &s.BackendTLSPolicies }

@@ -5,7 +5,7 @@ import "headgate/gateway/snapshot"
 // Features selects the optional kinds that are watched and granted. Nodes are read in every mode, because any Service
 // may ask for NodePorts.
 func (c Config) Features() []snapshot.Feature {
-	features := []snapshot.Feature{snapshot.NamedConfigMaps, snapshot.NodeAddresses, snapshot.GatewayClasses}
+	features := []snapshot.Feature{snapshot.NamedConfigMaps, snapshot.NodeAddresses, snapshot.GatewayClasses, snapshot.EdgePolicies}
 	if c.Reach.Routes {
 		features = append(features, snapshot.PodBlocks)
 	}

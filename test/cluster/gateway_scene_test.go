@@ -44,13 +44,13 @@ type gatewayHost struct {
 	stop func()
 }
 
-func (g *gatewayScene) startHost(t *testing.T) gatewayHost {
+func (g *gatewayScene) startHost(t *testing.T, more ...snapshot.Feature) gatewayHost {
 	t.Helper()
 	log := &product.Log{}
 	logger := logger(t, log)
 	var writer *kubestatus.Writer
 	source, err := kubewatch.New(kubewatch.Config{
-		Kubeconfig: g.settings.Kubeconfig, Features: []snapshot.Feature{snapshot.GatewayClasses}, Controllers: g.settings.ControllerNames,
+		Kubeconfig: g.settings.Kubeconfig, Namespaces: g.settings.Namespaces, Features: append(more, snapshot.GatewayClasses), Controllers: g.settings.ControllerNames,
 		GatewayDir: g.dir, Recheck: 300 * time.Millisecond, Logger: logger,
 		StatusChanged: func(kind string, key snapshot.Key) { writer.StatusChanged(kind, key) },
 	})
@@ -72,7 +72,7 @@ func (g *gatewayScene) startHost(t *testing.T) gatewayHost {
 			}
 			if s, ok := source.Snapshot(); ok {
 				r := builder.Build(s, time.Now())
-				writer.Update(kubestatus.Desired{Snapshot: s, Problems: r.Problems, Gateways: gatewayapi.StatusesOf(r.Report)})
+				writer.Update(kubestatus.Desired{Snapshot: s, Problems: r.Problems, Gateways: gatewayapi.StatusesOf(r.Report), Policies: r.Policies})
 			}
 		}
 	})

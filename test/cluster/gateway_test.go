@@ -30,7 +30,7 @@ func TestGatewayAPI(t *testing.T) {
 	g := &gatewayScene{Cluster: harness.Start(t), dir: t.TempDir(), version: "v1beta1"}
 	g.settings = configured(grant(t, g.Cluster, nil), nil, "") // the roles of the first release
 	g.holder.Store(&programmed.Answer{})
-	_ = t.Run("kinds and roles arrive", g.arrival) && t.Run("routes", g.routes) && t.Run("Programmed", g.programmed) &&
+	_ = t.Run("kinds and roles arrive", g.arrival) && t.Run("routes", g.routes) && t.Run("policies", g.policies) && t.Run("Programmed", g.programmed) &&
 		t.Run("infrastructure", g.infrastructure) && t.Run("a restart without rights", g.restart) && t.Run("kinds leave", g.departure)
 }
 

@@ -333,6 +333,12 @@ func told(t *testing.T, c *harness.Cluster, read kubewatch.Config, shop string, 
 	if err != nil && !apierrors.IsNotFound(err) {
 		t.Fatal(err)
 	}
+	if rule.Kind == snapshot.KindEdgePolicy {
+		c.Apply(t, edgePolicy(shop, "p", "maintenance: {}"))
+		h := (&gatewayScene{Cluster: c, settings: configured(read.Kubeconfig, read.Namespaces, "")}).startHost(t, snapshot.EdgePolicies)
+		product.Mentions(t, "may not patch edgepolicies/status", h.log.String)
+		return
+	}
 	patchStatus(t, c, shop, "a", "null")
 	e := newEdgeOf(t, read, "host-"+strings.Join(without, "-"), func(config *kubestatus.Config) { config.ClearOnStop = true })
 	switch rule.Resource {

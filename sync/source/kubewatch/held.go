@@ -40,7 +40,7 @@ type held struct {
 	version string          // resourceVersion
 	value   snapshot.Object // nil for an object that is of no use
 	fault   *snapshot.Fault
-	status  *snapshot.Observed // for Gateway API
+	status  *snapshot.Observed // for the kinds with conditions
 }
 
 // GetObjectMeta implements metav1.ObjectMetaAccessor: the informer takes its key and resourceVersion from here.
@@ -69,7 +69,7 @@ func (m *memo) transform(kind snapshot.Kind) cache.TransformFunc {
 		if !ok {
 			return in, nil
 		}
-		if custom, ok := in.(*unstructured.Unstructured); ok && kind.HasGatewayStatus() {
+		if custom, ok := in.(*unstructured.Unstructured); ok && kind.HasStatus() {
 			return m.holdWithStatus(kind, custom)
 		}
 		return m.hold(kind.Name, o, func() (snapshot.Object, error) { return trim(kind, in) }), nil

@@ -122,7 +122,8 @@ func (o *optional) servedVersion(ctx context.Context) string {
 		return ""
 	}
 	version := ServedVersion(ctx, client, o.kind)
-	if version != "" || !decidesRoutes(o.kind) || !o.session.readsGateways() || o.session.tables.cause(o.kind.Name) == snapshot.NotInstalled {
+	inUse := o.session.readsGateways() || o.kind.Name == snapshot.KindEdgePolicy
+	if version != "" || !decidesRoutes(o.kind) || !inUse || o.session.tables.cause(o.kind.Name) == snapshot.NotInstalled {
 		return version
 	}
 	if poll(ctx, client.Discovery().RESTClient()) != nil {
@@ -132,7 +133,7 @@ func (o *optional) servedVersion(ctx context.Context) string {
 }
 
 func decidesRoutes(kind snapshot.Kind) bool {
-	return kind.Group == snapshot.GatewayGroup || kind.Foreign()
+	return kind.Group == snapshot.GatewayGroup || kind.Foreign() || kind.Name == snapshot.KindEdgePolicy
 }
 
 func (o *optional) report(cause snapshot.Cause, message string) {
@@ -146,6 +147,8 @@ func (o *optional) report(cause snapshot.Cause, message string) {
 		o.session.log.Info("Gateway API is not read; to use it, apply the output of headgate rbac --gateway-api", "why", message)
 	case o.kind.Foreign() && cause == snapshot.Failed:
 		o.session.log.Warn("the policies of another product cannot be read", "resource", o.kind.Resource, "err", message)
+	case o.kind.Name == snapshot.KindEdgePolicy:
+		o.session.log.Warn("EdgePolicies cannot be read: those that were read last stay, and objects that name another one are closed", "err", message)
 	case o.kind.Group == snapshot.GatewayGroup:
 		o.session.log.Warn("a kind of Gateway API cannot be read: what was read last stays", "resource", o.kind.Resource, "err", message)
 	default:

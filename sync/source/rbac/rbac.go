@@ -62,7 +62,7 @@ func namedConfigMaps(c config.Config) []snapshot.Key {
 type Rule struct {
 	// Why says in one sentence what it is for.
 	Why string
-	// Kind names the entry of snapshot.Kinds that the rule lets headgate watch; "" for other rules.
+	// Kind names the entry of snapshot.Kinds that the rule lets headgate watch, or that it is of no use without; "" for other rules.
 	Kind string
 	// Namespace is where it holds; "" is the whole cluster.
 	Namespace string
@@ -159,6 +159,12 @@ func (o Options) inOne(namespace string) []Rule {
 				Why:   "Reports what is wrong with an object as an Event on it; patch keeps the Event as long as the problem lasts.",
 				Group: "events.k8s.io", Resource: "events", Verbs: []string{"create", "patch"}, role: statusRole,
 			})
+	}
+	if kind, _ := snapshot.KindNamed(snapshot.KindEdgePolicy); o.Status && slices.Contains(o.Features, kind.Feature) {
+		rules = append(rules, Rule{
+			Why:  "The conditions of each EdgePolicy, and the number of its users.",
+			Kind: kind.Name, Group: kind.Group, Resource: kind.Resource + "/status", Verbs: []string{"patch"}, role: statusRole,
+		})
 	}
 	if o.Status && o.LoadBalancers {
 		rules = append(rules, Rule{

@@ -27,7 +27,7 @@ const (
 	reasonPending       = string(gatewayv1.GatewayReasonPending)
 )
 
-// gatewayStatus has the status fields of all kinds of Gateway API. Each kind uses some of them.
+// gatewayStatus has the status fields of EdgePolicy and of all kinds of Gateway API. Each kind uses some of them.
 type gatewayStatus struct {
 	Conditions           []metav1.Condition               `json:"conditions"`
 	SupportedFeatures    []gatewayv1.SupportedFeature     `json:"supportedFeatures"`
@@ -36,6 +36,7 @@ type gatewayStatus struct {
 	AttachedListenerSets *int32                           `json:"attachedListenerSets"`
 	Parents              []statusEntry                    `json:"parents"`
 	Ancestors            []statusEntry                    `json:"ancestors"`
+	Users                *int                             `json:"users"`
 }
 
 // listenerStatus always writes supportedKinds, which older CRDs require.
@@ -100,6 +101,7 @@ func (m merger) changes(have, want *gatewayStatus) map[string]any {
 	compare("addresses", have.Addresses, want.Addresses)
 	compare("listeners", have.Listeners, m.listeners(have.Listeners, want.Listeners))
 	compare("attachedListenerSets", have.AttachedListenerSets, want.AttachedListenerSets)
+	compare("users", have.Users, want.Users)
 	if parents, changed := m.entries(have.Parents, want.Parents, maxParents); changed {
 		fields["parents"] = parents
 	}
@@ -112,8 +114,8 @@ func (m merger) changes(have, want *gatewayStatus) map[string]any {
 // ownCondition reports whether the specification leaves this type to the controller of the object.
 func ownCondition(name string) bool {
 	return slices.Contains([]string{
-		conditionAccepted, conditionProgrammed, "ResolvedRefs", "Conflicted", "PartiallyInvalid", "OverlappingTLSConfig",
-		"InsecureFrontendValidationMode", "SupportedVersion", "DefaultGateway",
+		conditionAccepted, conditionProgrammed, conditionResolvedRefs, "Conflicted", "PartiallyInvalid", "OverlappingTLSConfig",
+		"InsecureFrontendValidationMode", "SupportedVersion", "DefaultGateway", conditionProviderReady,
 	}, name)
 }
 

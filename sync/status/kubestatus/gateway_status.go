@@ -81,7 +81,7 @@ func (g *gatewayWriter) updateStatus(ctx context.Context, d *Desired, o object, 
 	if gateway, ok := built.(*snapshot.Gateway); ok && !slices.Equal(gateway.Status.Addresses, ipAddresses(have.Addresses)) {
 		return 0, nil // the addresses in the status count, and the loop has not seen them yet
 	}
-	want := g.wanted(d.Gateways, o)
+	want := g.wanted(d, o)
 	if want != nil {
 		p.wasOurs = true
 	} else if want = g.withdrawn(d.Snapshot, built, have, p); want == nil || parentsUnread(d.Snapshot) {

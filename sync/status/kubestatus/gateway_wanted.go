@@ -16,9 +16,11 @@ import (
 )
 
 // wanted returns our part of the status of an object, or nil if the object is not ours.
-func (g *gatewayWriter) wanted(all *gatewayapi.Statuses, o object) *gatewayStatus {
-	want := &gatewayStatus{}
+func (g *gatewayWriter) wanted(d *Desired, o object) *gatewayStatus {
+	want, all := &gatewayStatus{}, d.Gateways
 	switch o.kind {
+	case snapshot.KindEdgePolicy:
+		return policyStatus(d, o.key)
 	case gatewayapi.KindGatewayClass:
 		if s := gatewayapi.FindStatus(all.Classes, o.key); s != nil {
 			return &gatewayStatus{Conditions: s.Status.Conditions, SupportedFeatures: s.Status.SupportedFeatures}
@@ -95,7 +97,7 @@ func ipAddresses(addresses []gatewayv1.GatewayStatusAddress) (ips []netip.Addr) 
 // withdrawn returns the status for an object that is not ours, or nil to leave it alone.
 func (g *gatewayWriter) withdrawn(s *snapshot.Snapshot, o snapshot.Object, have *gatewayStatus, p *progress) *gatewayStatus {
 	switch o := o.(type) {
-	case *snapshot.GatewayClass:
+	case *snapshot.GatewayClass, *snapshot.EdgePolicy:
 		return nil
 	case *snapshot.Gateway:
 		if !p.wasOurs && !o.Status.Ours || g.hasController(s, o.Key) {

@@ -11,6 +11,7 @@ import (
 	"k8s.io/client-go/util/flowcontrol"
 	"k8s.io/client-go/util/workqueue"
 
+	"headgate/gateway/edgepolicy"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/source/gatewayapi"
 )
@@ -36,7 +37,7 @@ func (o object) urgent() bool {
 
 type objectQueue = workqueue.TypedRateLimitingInterface[object]
 
-// gatewayWriter writes what belongs to Gateway API. It looks only at objects whose desired or observed state has changed.
+// gatewayWriter writes what belongs to Gateway API, and the status of EdgePolicies. It looks only at objects whose desired or observed state has changed.
 type gatewayWriter struct {
 	*Writer
 	kinds   map[string]snapshot.Kind
@@ -153,7 +154,7 @@ func (g *gatewayWriter) enqueue(o object) {
 // compare is called with g.lock held.
 func (g *gatewayWriter) compare(old, next *Desired) {
 	for _, kind := range g.kinds {
-		if kind.HasGatewayStatus() {
+		if kind.HasStatus() {
 			kind.EachChange(old.Snapshot, next.Snapshot, func(key snapshot.Key, _, _ snapshot.Object) { g.enqueue(object{kind.Name, key}) })
 		}
 	}
@@ -165,6 +166,9 @@ func (g *gatewayWriter) compare(old, next *Desired) {
 	for _, kind := range gatewayapi.RouteKinds() {
 		enqueueChanges(g, kind, was.Routes[kind], is.Routes[kind])
 	}
+	snapshot.EachChange(old.Policies, next.Policies, keyOfPolicy, func(key snapshot.Key, _, _ *edgepolicy.Status) {
+		g.enqueue(object{snapshot.KindEdgePolicy, key})
+	})
 	g.compareServices(old.Snapshot, next.Snapshot)
 }
 
@@ -218,8 +222,11 @@ func (g *gatewayWriter) logFailure(o object, err error, earlier int) {
 	case apierrors.IsConflict(err): // the watch is about to show the newer version
 	case apierrors.IsForbidden(err):
 		advice := "may not patch " + g.kinds[o.kind].Resource + "/status: run headgate rbac --gateway-api | kubectl apply -f -"
-		if o.kind == kindInfrastructure {
+		switch o.kind {
+		case kindInfrastructure:
 			advice = servicesDenied
+		case snapshot.KindEdgePolicy:
+			advice = "may not patch edgepolicies/status: run headgate rbac | kubectl apply -f -"
 		}
 		if g.logged.firstTime(advice) {
 			g.log.Warn("the API server refuses a write", "advice", advice, "err", err)

@@ -1,5 +1,5 @@
-// Package kubestatus writes back to the cluster: the gateway's addresses in the status of Ingresses and Services, the statuses of Gateway API,
-// and an Event for every Problem. It decides nothing about what is served. Only the edge host that holds a Lease writes. The others keep
+// Package kubestatus writes back to the cluster: the gateway's addresses in the status of Ingresses and Services, the statuses of Gateway API
+// and of EdgePolicies, and an Event for every Problem. It decides nothing about what is served. Only the edge host that holds a Lease writes. The others keep
 // count, so that they can take over without repeating Events.
 //
 // sync/run/daemon runs it if the source is a cluster and status is enabled, and the loop calls Update after each pass. ProblemLog writes the
@@ -25,6 +25,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/util/flowcontrol"
 
+	"headgate/gateway/edgepolicy"
 	"headgate/gateway/ipam"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -75,6 +76,8 @@ type Desired struct {
 	Leases []ipam.Lease
 	// Gateways are the statuses of Gateway API; nil writes none.
 	Gateways *gatewayapi.Statuses
+	// Policies are sorted. Their statuses are written along with those of Gateways.
+	Policies []*edgepolicy.Status
 	// HostAddresses stand in for Config.Addresses in the status of Gateways; may be nil.
 	HostAddresses func() []netip.Addr
 }

@@ -17,7 +17,7 @@ func CRD(kind snapshot.Kind) string {
 		scope = "Namespaced"
 	}
 	status := ""
-	if kind.HasGatewayStatus() {
+	if kind.HasStatus() {
 		status = ", subresources: {status: {}}"
 	}
 	return fmt.Sprintf(`
@@ -51,12 +51,13 @@ func (c *Cluster) Install(t testing.TB, kinds ...snapshot.Kind) {
 	c.Apply(t, strings.Join(crds, "---"))
 	for _, kind := range kinds {
 		if kind.Custom {
-			c.awaitResource(t, kind.APIVersion(), kind.Resource)
+			c.AwaitResource(t, kind.APIVersion(), kind.Resource)
 		}
 	}
 }
 
-func (c *Cluster) awaitResource(t testing.TB, apiVersion, resource string) {
+// AwaitResource waits until discovery lists a resource.
+func (c *Cluster) AwaitResource(t testing.TB, apiVersion, resource string) {
 	t.Helper()
 	product.Within(t, readyTimeout, func() error {
 		_, lists, _ := c.Client.Discovery().ServerGroupsAndResources()

@@ -69,6 +69,6 @@ func (c *Cluster) InstallGatewayAPI(t testing.TB, channel Channel, resources ...
 		return err
 	})
 	for _, resource := range installed {
-		c.awaitResource(t, gatewayGroup+"/v1", resource)
+		c.AwaitResource(t, gatewayGroup+"/v1", resource)
 	}
 }

@@ -1,0 +1,49 @@
+package kubestatus
+
+import (
+	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"headgate/gateway/edgepolicy"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+const (
+	conditionResolvedRefs  = "ResolvedRefs"
+	conditionProviderReady = "ProviderReady"
+)
+
+func keyOfPolicy(s *edgepolicy.Status) snapshot.Key { return s.Object.Key }
+
+// policyStatus returns the status of an EdgePolicy, or nil if the build does not know it.
+func policyStatus(d *Desired, key snapshot.Key) *gatewayStatus {
+	at, found := slices.BinarySearchFunc(d.Policies, key, func(s *edgepolicy.Status, key snapshot.Key) int { return keyOfPolicy(s).Compare(key) })
+	if !found {
+		return nil
+	}
+	s := d.Policies[at]
+	want := &gatewayStatus{Users: new(s.Users)}
+	add := func(name string, fault problem.Problem, message string) *metav1.Condition {
+		c := metav1.Condition{Type: name, Status: metav1.ConditionTrue, Reason: name, Message: message, ObservedGeneration: s.Object.Generation}
+		if fault.Reason != "" {
+			c.Status, c.Reason, c.Message = metav1.ConditionFalse, string(fault.Reason), problem.Text(fault.Field, fault.Message)
+		}
+		want.Conditions = append(want.Conditions, c)
+		return &want.Conditions[len(want.Conditions)-1]
+	}
+	add(conditionAccepted, s.Invalid, "The policy is valid")
+	if c := add(conditionResolvedRefs, s.Unresolved, "All references are resolved"); s.Served == nil && s.Unresolved.Reason == "" {
+		c.Status, c.Reason, c.Message = metav1.ConditionUnknown, reasonPending, "The references are checked once the policy is valid"
+	}
+	switch s.Provider {
+	case edgepolicy.NoProvider:
+	case edgepolicy.ProviderPending:
+		c := add(conditionProviderReady, problem.Problem{}, "The identity provider has not answered yet")
+		c.Status, c.Reason = metav1.ConditionUnknown, reasonPending
+	case edgepolicy.ProviderReady, edgepolicy.ProviderFailing:
+		add(conditionProviderReady, s.ProviderFault, "The identity provider has given its keys")
+	}
+	return want
+}

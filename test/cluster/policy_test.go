@@ -1,0 +1,91 @@
+package cluster
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"headgate/gateway/edgepolicy/schema"
+	"headgate/gateway/snapshot"
+	"headgate/sync/source/rbac"
+	"headgate/test/product"
+)
+
+func edgePolicy(namespace, name, spec string) string {
+	return fmt.Sprintf("---\napiVersion: headgate.io/v1alpha1\nkind: EdgePolicy\nmetadata: {namespace: %s, name: %s}\nspec: {%s}\n", namespace, name, spec)
+}
+
+func condition(name string) string {
+	return fmt.Sprintf(`{.status.conditions[?(@.type==%[1]q)].status} {.status.conditions[?(@.type==%[1]q)].reason}`, name)
+}
+
+// policies uses the printed CRD. Its users are an Ingress and a route.
+func (g *gatewayScene) policies(t *testing.T) {
+	const policy, ingress, route = "EdgePolicy/office", "Ingress/wiki", "HTTPRoute/wiki"
+	const resolved = `{.status.parents[*].conditions[?(@.type=="ResolvedRefs")].reason}`
+	users := `
+apiVersion: networking.k8s.io/v1
+kind: IngressClass
+metadata: {name: headgate}
+spec: {controller: headgate.io/ingress}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: wiki, annotations: {headgate.io/policies: office}}
+spec: {ingressClassName: headgate, rules: [{host: wiki.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: shop, port: {number: 443}}}}]}}]}
+` + g.object(route, "parentRefs: [{name: web}], hostnames: [docs.test], rules: [{backendRefs: [{name: shop, port: 443}], "+
+		"filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: office}}]}]")
+	write := func(spec string) { g.Apply(t, edgePolicy("default", "office", spec)) }
+
+	g.Apply(t, string(schema.CRD()))
+	g.AwaitResource(t, "headgate.io/v1alpha1", "edgepolicies")
+	write("clients: {allow: [192.0.2.0/24]}")
+	g.Apply(t, users)
+
+	// The roles of an older release.
+	options := rbac.From(g.settings)
+	options.GatewayServices = true
+	reading, verbs := rbac.Rule{Group: snapshot.PolicyGroup, Resource: "edgepolicies"}, []string{"list", "watch"}
+	g.Apply(t, roles(t, options, &reading, verbs))
+	awaitRight(t, clientOf(t, g.settings.Kubeconfig), reading, verbs, false)
+	h := g.startHost(t, snapshot.EdgePolicies)
+	mentions(t, "EdgePolicies cannot be read", func() any { return h.log })
+	mentions(t, "may not list, watch edgepolicies", func() any { return doctor(t, g.settings)["rbac"] })
+	g.await(t, route, resolved, "PolicyNotFound")
+	g.awaitEvent(t, ingress, "PolicyNotFound")
+	g.await(t, "HTTPRoute/shop", resolved, "ResolvedRefs")
+
+	g.allow(t, "")
+	conditions := condition("Accepted") + ", " + condition("ResolvedRefs")
+	g.await(t, policy, conditions+", {.status.users} {.status.conditions[*].type}", "True Accepted, True ResolvedRefs, 2 Accepted ResolvedRefs")
+	g.await(t, route, resolved, "ResolvedRefs")
+	table, err := g.Client.Discovery().RESTClient().Get().AbsPath("/apis/headgate.io/v1alpha1/edgepolicies").
+		SetHeader("Accept", "application/json;as=Table;v=v1;g=meta.k8s.io").DoRaw(t.Context())
+	product.Must(t, err)
+	if want := `"cells":["office","True","True",null,2,`; !strings.Contains(string(table), want) {
+		t.Errorf("kubectl get would print %s, want %s", table, want)
+	}
+
+	// The API server must not drop any of these: the policy would then be valid, and admit more.
+	for spec, message := range map[string]string{
+		"clients: {deny: [10.0.0.1]}, maintenanse: {}":            `spec.maintenanse: the field is unknown; did you mean "maintenance"?`,
+		"clients: {deny: [10.0.0.1], alow: [10.0.0.2]}":           "spec.clients.alow: the field is unknown",
+		"clients: {deny: [10.0.0.1], allow: null}":                "spec.clients.allow: the field has no value",
+		"maintenance: {}, except: [{host: wiki.test, paths: /a}]": "spec.except[0].paths: the field is unknown",
+	} {
+		write(spec)
+		mentions(t, message, func() any { return g.get(t, policy, "{.status."+isAccepted+".message}") })
+		g.await(t, policy, condition("Accepted"), "False InvalidPolicy")
+	}
+	g.await(t, route, resolved, "PolicyNotReady")
+	g.awaitEvent(t, ingress, "PolicyNotReady")
+
+	write("clients: {allow: [DE]}")
+	g.await(t, policy, conditions, "True Accepted, False GeoIPUnavailable")
+	g.awaitEvent(t, policy, "geoipDatabase")
+	g.await(t, policy, "{.status."+isAccepted+".observedGeneration}", g.get(t, policy, "{.metadata.generation}"))
+
+	g.Delete(t, users)
+	g.await(t, policy, "{.status.users}", "0")
+	g.Delete(t, edgePolicy("default", "office", ""))
+}
