@@ -32,10 +32,10 @@ func newLint() *cobra.Command {
 	f := &lintFlags{}
 	cmd := &cobra.Command{
 		Use:   "lint [FILE...]",
-		Short: "Check Ingresses, routes and Gateways as the admission webhook would, without a cluster",
+		Short: "Check Ingresses, routes, Gateways and policies as the admission webhook would, without a cluster",
 		Long: `lint gives the verdicts of the admission webhook for files and folders of manifests, with file and line. Without a
 file, or for -, it reads standard input. What would be closed or left out is an error. The rest is a warning, and so is
-a Service, Secret or grant that the files do not hold. The objects count as created in the order of the files.
+a Service, Secret, policy or grant that the files do not hold. The objects count as created in the order of the files.
 
 Give the configuration of the edge hosts for their exact verdicts. Without one, the Ingress classes headgate and nginx are
 judged. Ingresses without a class always are, and a Gateway that the files do not hold is assumed to admit its routes.

@@ -34,7 +34,7 @@ type webhookFlags struct {
 func newWebhook() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "webhook",
-		Short: "Register the admission webhook, which refuses broken Ingresses, routes and Gateways",
+		Short: "Register the admission webhook, which refuses broken Ingresses, routes, Gateways and policies",
 		Long: `The edge hosts serve the webhook on webhook.listen. These commands manage its two objects in the cluster: the
 ValidatingWebhookConfiguration, and a Secret from which all hosts take the CA and the secret path. They need an
 administrator's kubeconfig, which they find as kubectl does, and can run on any machine.`,
@@ -85,7 +85,7 @@ keeps the keys, and the address and failure policy unless a flag gives new ones.
 only those are checked.
 
 With the failure policy Ignore, objects are stored unchecked while the webhook does not answer. With Fail, nobody can then
-create or change an Ingress, route or Gateway, of any controller. Fail is only set once the webhook has answered.
+create or change an EdgePolicy, or an Ingress, route or Gateway of any controller. Fail is only set once the webhook has answered.
 
 --print writes both objects with new keys to standard output, and asks no cluster. Keep that output secret.` + webhookExitCodes,
 		Example: `  headgate webhook install

@@ -1,4 +1,4 @@
-// Package judge decides which Ingresses, routes and Gateways are to be refused before they are stored. It validates nothing that
+// Package judge decides which Ingresses, routes, Gateways and EdgePolicies are to be refused before they are stored. It validates nothing that
 // gateway/compose does: it builds the objects, and sorts the problems into refusals and warnings. The admission webhook and
 // `headgate lint` both ask it. It does no I/O of its own, and reads no clock.
 package judge
@@ -30,7 +30,7 @@ const (
 
 // Kinds lists the kinds that are judged.
 func Kinds() []string {
-	return append([]string{ingress.Kind, gatewayapi.KindGateway, gatewayapi.KindListenerSet}, gatewayapi.RouteKinds()...)
+	return slices.Concat([]string{ingress.Kind, gatewayapi.KindGateway, gatewayapi.KindListenerSet}, gatewayapi.RouteKinds(), []string{snapshot.KindEdgePolicy})
 }
 
 // Proxy answers what only nginx knows.

@@ -45,7 +45,7 @@ type Options struct {
 
 // Report is the verdict on all files.
 type Report struct {
-	// Objects counts the Ingresses, routes and Gateways that were judged.
+	// Objects counts the Ingresses, routes, Gateways and EdgePolicies that were judged.
 	Objects  int       `json:"objects"`
 	Errors   int       `json:"errors"`
 	Warnings int       `json:"warnings"`
@@ -141,7 +141,7 @@ func (r *Report) count(s *snapshot.Snapshot, built *compose.Result) {
 			m := o.Metadata()
 			switch _, ours := slices.BinarySearchFunc(built.Served[name], m.Key, snapshot.Key.Compare); {
 			case m.Origin == "": // assumed
-			case ours:
+			case ours, name == snapshot.KindEdgePolicy:
 				r.Objects++
 			default:
 				r.Notes = append(r.Notes, fmt.Sprintf("%s is not judged, because it is meant for another controller; "+
