@@ -144,6 +144,7 @@ func parts() []part {
 		{"manifests", (*run).manifests},
 		{"protection", (*run).protection},
 		{"dns", (*run).nameServers},
+		{"geoip", (*run).countries},
 	}
 }
 

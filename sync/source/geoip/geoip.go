@@ -101,14 +101,9 @@ func (k *Keeper) convert() error {
 	if k.read != nil && os.SameFile(info, k.read) && info.Size() == k.read.Size() && info.ModTime().Equal(k.read.ModTime()) {
 		return nil
 	}
-	// Not mapped: the process would get SIGBUS when the file is overwritten.
-	database, err := os.ReadFile(path)
+	table, err := Read(path)
 	if err != nil {
 		return err
-	}
-	table, err := flatten(database)
-	if err != nil {
-		return fmt.Errorf("%s is not a database of countries in the MMDB format: %w", path, err)
 	}
 	if err := statefile.WriteExact(k.config.Table, table, 0o644); err != nil {
 		return err
@@ -117,4 +112,17 @@ func (k *Keeper) convert() error {
 	k.ready.Store(true)
 	k.config.Log.Info("GeoIP database read", "file", path)
 	return nil
+}
+
+// Read makes the table of a database.
+func Read(path string) (table []byte, err error) {
+	// Not mapped: the process would get SIGBUS when the file is overwritten.
+	database, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	if table, err = flatten(database); err != nil {
+		return nil, fmt.Errorf("%s is not a database of countries in the MMDB format: %w", path, err)
+	}
+	return table, nil
 }
