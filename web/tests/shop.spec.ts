@@ -114,6 +114,24 @@ test("a small site", async ({ page, gateway }) => {
     await look(page, "ask");
   });
 
+  await test.step("routes and explanations name the origin of each check", async () => {
+    const wiki = ingress("wiki", { "/": "web" }, { annotations: { "denylist-source-range": "203.0.113.0/24" } });
+    wiki.metadata.annotations["headgate.io/policies"] = "office";
+    const spec = { clients: { allow: ["192.0.2.0/28"] }, except: [{ path: "/healthz" }] };
+    const office = { apiVersion: "headgate.io/v1alpha1", kind: "EdgePolicy", metadata: { name: "office", namespace: "shop" }, spec };
+    gateway.write("manifests/wiki.yaml", manifests([wiki, office]));
+    await eventually(async () => expect(await gateway.request("wiki.example.com")).toBe(403));
+    await page.goto(`${gateway.url}#/routes?q=shop/office`);
+    await follow(page, "wiki.example.com/");
+    const checks = /source_range of Ingress shop\/wiki.*clients of EdgePolicy shop\/office, except \/healthz/;
+    await expect(card(page, "Route")).toContainText(checks);
+    await expect(card(page, "Settings")).toContainText("clients.allow of shop/office192.0.2.0/28");
+    await look(page, "route-with-policy");
+    await follow(page, "Explain a request");
+    await expect(card(page, "How the request is routed")).toContainText(checks);
+    await look(page, "ask-with-policy");
+  });
+
   await test.step("steering asks first, and is recorded", async () => {
     await follow(page, "Overview");
     await page.getByRole("button", { name: "Reload" }).press("Enter");

@@ -86,6 +86,12 @@ func (p *explainPage) routing(e explain.Explanation) {
 			p.line("service", "%s", strings.TrimSuffix(s.ServiceKey().String()+" port "+s.Port, " port "))
 		}
 	}
+	if len(e.Policies) > 0 {
+		p.line("policies", "%s", strings.Join(e.Policies, ", "))
+	}
+	for i, c := range e.Checks {
+		p.line(onlyFirst(i, "checks"), "%s of %s %s%s", c.Name, c.Kind, c.Object, choose(c.Except == "", "", ", except "+c.Except))
+	}
 	for i, f := range filters(e) {
 		p.line(onlyFirst(i, "filters"), "%s", f)
 	}

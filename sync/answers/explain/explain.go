@@ -16,6 +16,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/sync/answers/routes"
 	"headgate/sync/answers/services"
 	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
@@ -70,6 +71,9 @@ type Explanation struct {
 	Host     *Host    `json:"host,omitempty"`
 	Match    *Match   `json:"match,omitempty"`
 	Source   *Source  `json:"source,omitempty"`
+	// Policies are the EdgePolicies of the route, the nearest last. Checks are what it asks of every request.
+	Policies []string       `json:"policies,omitempty"`
+	Checks   []routes.Check `json:"checks,omitempty"`
 	// Filters say what annotations such as enable-cors do to the request.
 	Filters []string `json:"filters,omitempty"`
 	// Location is where a redirect leads.
@@ -328,6 +332,9 @@ func (e *explainer) route() {
 	e.nameRule()
 	e.profile(v)
 	e.Filters = r.Notes
+	if route := e.modelRoute(); route != nil {
+		e.Policies, e.Checks = route.Policies, routes.Checks(route)
+	}
 	if s := e.seen.Sent; s != nil {
 		e.Sent = &Sent{Method: s.Method, URI: e.shownURL(s.URI), Host: s.Host, Rewritten: v.Rewrites}
 	}
@@ -452,6 +459,10 @@ func (e *explainer) problems() {
 				met[object{"EndpointSlice", slice.Namespace, slice.Name}] = true
 			}
 		}
+	}
+	for _, policy := range e.Policies {
+		namespace, name, _ := strings.Cut(policy, "/")
+		met[object{snapshot.KindEdgePolicy, namespace, name}] = true
 	}
 	named := map[object]bool{} // by their host
 	for _, i := range e.ingressesOfHost() {

@@ -3,6 +3,7 @@ package explain
 import (
 	"fmt"
 	"net/http"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -47,7 +48,7 @@ func (e *explainer) outcome() {
 	case r.Ambiguity != "":
 		e.Reason, e.Why = Ambiguous, r.Ambiguity
 		e.hint("have the client send the URL in its plain form, or give both paths the same checks")
-	case e.Status == http.StatusForbidden && r.Client != "":
+	case e.Status == http.StatusForbidden && r.Client != "" && !e.listAdmits(r.Client):
 		e.clientRefused(r.Client)
 	case e.Status == http.StatusRequestEntityTooLarge:
 		e.Reason = BodyTooLarge
@@ -67,6 +68,14 @@ func (e *explainer) answeredByStep(why string) {
 		return
 	}
 	e.Reason, e.Why = FilterRefused, why
+}
+
+// listAdmits reports whether the client is known to have passed the route's list of addresses, so that a later check has refused it.
+func (e *explainer) listAdmits(client string) bool {
+	route := e.modelRoute()
+	address, err := netip.ParseAddr(client)
+	return route != nil && err == nil &&
+		slices.ContainsFunc(e.Result.Model.Clients, func(c *model.Clients) bool { return c.ID == route.Clients && c.Holds(address) })
 }
 
 // clientRefused names the address that was judged, which may be another one than that of the connection.

@@ -14,6 +14,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/redact"
+	"headgate/gateway/snapshot"
 	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
 	"headgate/sync/telemetry/traffic"
@@ -37,13 +38,15 @@ type Route struct {
 	Object   string    `json:"object"`
 	Filters  []string  `json:"filters,omitempty"`
 	Backends []Backend `json:"backends,omitempty"`
+	// Policies are the EdgePolicies that apply, "namespace/name", the nearest last.
+	Policies []string `json:"policies,omitempty"`
 	// Unavailable says why the route answers 503, or with Invalid 500. With Partly, that holds for one of its backends.
 	Unavailable string `json:"unavailable,omitempty"`
 	Invalid     bool   `json:"invalid,omitempty"`
 	Partly      bool   `json:"partly,omitempty"`
 	// Traffic is shared by the paths of one host and one object that lead to the same port of a Service.
 	Traffic traffic.Figures `json:"traffic"`
-	// Problems are those of its object, its Service and its certificate.
+	// Problems are those of its object, its Service, its certificate and its policies.
 	Problems []admin.Problem `json:"problems,omitempty"`
 }
 
@@ -143,20 +146,28 @@ func (t Table) problems(h *model.Host, r *model.Route) []admin.Problem {
 		}
 	}
 	// A backend that is missing concerns the paths without one, not all paths of the object.
-	return slices.DeleteFunc(found, func(p admin.Problem) bool {
+	found = slices.DeleteFunc(found, func(p admin.Problem) bool {
 		if r.Rule > 0 {
 			return strings.HasPrefix(p.Field, "spec.rules[") && !strings.HasPrefix(p.Field, r.RuleField())
 		}
 		return len(r.Backends) > 0 && p.Reason == string(problem.BackendNotFound) && strings.HasPrefix(p.Field, "spec.")
 	})
+	for _, policy := range r.Policies {
+		namespace, name, _ := strings.Cut(policy, "/")
+		found = append(found, assemble.ProblemsOf(t.Problems, snapshot.KindEdgePolicy, namespace, name)...)
+	}
+	return found
 }
+
+// sourceRange stands for the list of client addresses among the names of filters.
+const sourceRange = "source_range"
 
 func appendFilters(names []string, h *model.Host, r *model.Route) []string {
 	if h.Passthrough {
 		names = append(names, "tls_passthrough")
 	}
 	if r.Clients != "" {
-		names = append(names, "source_range")
+		names = append(names, sourceRange)
 	}
 	for _, f := range r.Inline {
 		switch f.(type) {

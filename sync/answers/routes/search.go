@@ -14,7 +14,7 @@ import (
 
 // Query selects and orders routes.
 type Query struct {
-	// Words must all occur, in any case, in host and path, the object, a backend or a filter.
+	// Words must all occur, in any case, in host and path, the object, a backend, a filter or a policy.
 	Words string
 	// Troubled leaves only the routes that have problems or answer 503.
 	Troubled bool
@@ -107,6 +107,9 @@ func (m *matcher) matches(h *model.Host, r *model.Route) bool {
 		m.add(string(c.Upstream), " ", c.Source().Namespace, "/", c.Source().Name)
 	}
 	for _, name := range m.filters {
+		m.add(name)
+	}
+	for _, name := range r.Policies {
 		m.add(name)
 	}
 	return !slices.ContainsFunc(m.words, func(word []byte) bool { return !bytes.Contains(m.text, word) })

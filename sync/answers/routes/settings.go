@@ -14,6 +14,7 @@ import (
 type Detail struct {
 	Route       Route               `json:"route"`
 	Certificate model.CertificateID `json:"certificate,omitempty"`
+	Checks      []Check             `json:"checks,omitempty"`
 	Settings    []Setting           `json:"settings,omitempty"`
 }
 
@@ -39,7 +40,11 @@ func (t Table) Find(like Route) (hit Hit, found bool) {
 
 // Detail describes a route, but for its settings.
 func (t Table) Detail(hit Hit) Detail {
-	return Detail{Route: t.Describe(hit), Certificate: hit.host.Certificate}
+	d := Detail{Route: t.Describe(hit), Certificate: hit.host.Certificate}
+	for _, r := range hit.variants {
+		d.Checks = appendNew(d.Checks, Checks(r))
+	}
+	return d
 }
 
 // Settings describes what the proxy gets for a route. The model must not be an outline. defaultBody is the limit of request bodies

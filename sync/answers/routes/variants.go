@@ -12,6 +12,7 @@ func (t Table) addVariants(out *Route, hit Hit) {
 	served := false
 	for _, r := range hit.variants {
 		out.Filters, out.Problems = appendNew(out.Filters, appendFilters(nil, hit.host, r)), appendNew(out.Problems, t.problems(hit.host, r))
+		out.Policies = appendNew(out.Policies, slices.Clone(r.Policies))
 		var weight *uint32
 		if r.Variant.Number > 0 {
 			weight = &r.Variant.Weight

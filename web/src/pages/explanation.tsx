@@ -2,6 +2,7 @@ import type { ExplainCertificate, ExplainExplanation, ExplainProfile } from "../
 import { count, day, latency, plural } from "../format";
 import { linkTo } from "../location";
 import { Badge, Card, Message, Notice, type Parent } from "../parts/basics";
+import { Checks, Policies } from "../parts/checks";
 import { Problems } from "../parts/problems";
 
 function verdict(e: ExplainExplanation): string {
@@ -92,6 +93,16 @@ export function Explanation({ explanation: e }: { explanation: ExplainExplanatio
                   {source.kind} {source.namespace}/{source.name} {source.origin} {source.rule}
                 </p>
               )}
+            </Step>
+          )}
+          {e.policies && (
+            <Step name="Policies">
+              <Policies names={e.policies} />
+            </Step>
+          )}
+          {e.checks && (
+            <Step name="Checks">
+              <Checks checks={e.checks} />
             </Step>
           )}
           {e.filters?.map((filter) => (

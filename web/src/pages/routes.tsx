@@ -3,6 +3,7 @@ import type { RoutesRoute } from "../api.gen";
 import { plural, rate } from "../format";
 import { linkTo } from "../location";
 import { Badge, Card, Fact, Failure, Heading, Tags } from "../parts/basics";
+import { Checks, Policies } from "../parts/checks";
 import { figureColumns } from "../parts/figures";
 import { Level, Problem, Problems } from "../parts/problems";
 import { Choice, type Column, counted, PagedTable, paging, Search, type View } from "../parts/table";
@@ -64,6 +65,11 @@ const columns: Column<RoutesRoute>[] = [
     cell: (route) => (
       <>
         <span class="soft">{route.kind}</span> {route.object}
+        {route.policies && (
+          <p class="soft">
+            with <Policies names={route.policies} />
+          </p>
+        )}
       </>
     ),
   },
@@ -88,7 +94,7 @@ export function Routes({ params }: View) {
         <a href={linkTo("routes/problems")}>Problems of all objects</a>
       </Heading>
       <div class="row">
-        <Search params={params} hint="Host, path, object, Service or filter" />
+        <Search params={params} hint="Host, path, object, Service, policy or filter" />
         <Choice params={params} name="show" options={{ "": "All routes", troubled: "With problems" }} />
         <Choice
           params={params}
@@ -119,7 +125,7 @@ function exampleUrl({ tls, host, port, type, path }: RoutesRoute): string {
 export function Route({ params: { host, type, path, listener, when, object } }: View) {
   const { data, error } = useLive("GET /route", { query: { host, type, path, listener, when, object } });
   if (!data) return <Failure error={error} />;
-  const { route, certificate, settings } = data;
+  const { route, certificate, checks, settings } = data;
   return (
     <>
       <Heading title={(route.host || anyHost) + route.path}>
@@ -138,6 +144,8 @@ export function Route({ params: { host, type, path, listener, when, object } }: 
             <Fact name="Source">
               {route.kind} <a href={linkTo("routes", { q: route.object })}>{route.object}</a> {route.rule}
             </Fact>
+            <Fact name="Policies">{route.policies && <Policies names={route.policies} />}</Fact>
+            <Fact name="Checks">{checks && <Checks checks={checks} />}</Fact>
             <Fact name="Filters">{route.filters && <Tags words={route.filters} />}</Fact>
             <Fact name="Backends">
               <Backends route={route} />
