@@ -47,6 +47,8 @@ rules:
   - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses], verbs: [list, watch]}
   # Headers and FastCGI parameters. Only those that annotations name are asked for; RBAC cannot say so.
   - {apiGroups: [""], resources: [configmaps], verbs: [list, watch]}
+  # Authentication, limits, caching and plugins, for the objects that name a policy.
+  - {apiGroups: [headgate.io], resources: [edgepolicies], verbs: [list, watch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -79,6 +81,8 @@ rules:
   - {apiGroups: [networking.k8s.io], resources: [ingresses/status], verbs: [patch]}
   # Reports what is wrong with an object as an Event on it; patch keeps the Event as long as the problem lasts.
   - {apiGroups: [events.k8s.io], resources: [events], verbs: [create, patch]}
+  # The conditions of each EdgePolicy, and the number of its users.
+  - {apiGroups: [headgate.io], resources: [edgepolicies/status], verbs: [patch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

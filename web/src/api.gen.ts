@@ -884,6 +884,8 @@ export interface ExplainExplanation {
   host?: ExplainHost;
   match?: ExplainMatch;
   source?: ExplainSource;
+  policies?: string[];
+  checks?: RoutesCheck[];
   filters?: string[];
   location?: string;
   upstream?: ExplainUpstream;
@@ -1381,9 +1383,17 @@ export interface RoutesBackend {
   canary?: TrafficFigures;
 }
 
+export interface RoutesCheck {
+  name: string;
+  kind: string;
+  object: string;
+  except?: string;
+}
+
 export interface RoutesDetail {
   route: RoutesRoute;
   certificate?: string;
+  checks?: RoutesCheck[];
   settings?: RoutesSetting[];
 }
 
@@ -1400,6 +1410,7 @@ export interface RoutesRoute {
   object: string;
   filters?: string[];
   backends?: RoutesBackend[];
+  policies?: string[];
   unavailable?: string;
   invalid?: boolean;
   partly?: boolean;
