@@ -1,0 +1,107 @@
+package policy_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"headgate/test/mmdb"
+	"headgate/test/product"
+)
+
+func fromClient(address, url string) request { return request{url: url, from: address} }
+
+func TestClientsAndMaintenance(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.policy("office", "clients: {allow: [127.0.0.0/29], deny: [127.0.0.3]}, except: [{path: /healthz}]")
+	s.policy("works", "maintenance: {retryAfter: 30m, bypass: [127.0.0.2, 127.0.0.9]}")
+	s.policy("nobody", `clients: {deny: [0.0.0.0/0, "::/0"]}`)
+	s.ingress("web", "/", "office")
+	s.ingress("works", "/works", "office, works")
+	s.ingress("nobody", "/nobody", "nobody")
+	s.await(fromClient("127.0.0.2", "/"), "web")
+	s.expect(fromClient("127.0.0.3", "/"), "403")
+	s.expect(fromClient("127.0.0.9", "/"), "403")
+	s.expect(fromClient("127.0.0.9", "/healthz"), "web")
+	s.expect(request{url: "/", from: "127.0.0.9", method: "POST", body: "a", header: []string{"X-Forwarded-For: 127.0.0.2"}}, "403")
+	s.expect(fromClient("127.0.0.2", "/nobody"), "403")
+
+	s.expect(fromClient("127.0.0.2", "/works"), "web")
+	s.expect(fromClient("127.0.0.9", "/works"), "403")
+	if got := s.expect(fromClient("127.0.0.4", "/works"), "503").header.Get("Retry-After"); got != "1800" {
+		t.Errorf("Retry-After is %q", got)
+	}
+}
+
+func TestAppliedPoliciesAndTheirDifferences(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.ingress("web", "/", "applied")
+	s.expect(get("/"), "503")
+	file := func(spec string) string {
+		path := filepath.Join(product.PublicDir(t), "policy.yaml")
+		product.Replace(t, path, "{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: applied, namespace: "+s.namespace+"}, spec: {"+spec+"}}")
+		return path
+	}
+	says := func(out string, texts ...string) {
+		t.Helper()
+		for _, text := range texts {
+			if !strings.Contains(out, text) {
+				t.Errorf("%q is missing in:\n%s", text, out)
+			}
+		}
+	}
+	t.Log(s.Output("apply", "-f", file("clients: {allow: [127.0.0.2]}")))
+	s.await(fromClient("127.0.0.2", "/"), "web")
+	s.expect(fromClient("127.0.0.3", "/"), "403")
+
+	name := s.namespace + "/applied"
+	says(s.Output("apply", "--dry-run", "-f", file("clients: {allow: [127.0.0.3]}, except: [{path: /healthz}]")),
+		"clients.allow of "+name+" 127.0.0.2 -> 127.0.0.3", "except of "+name+" (none) -> /healthz")
+	says(s.Output("apply", "-f", file("clients: {alow: [127.0.0.3]}")), "spec.clients.alow: InvalidPolicy: the field is unknown")
+	s.expect(fromClient("127.0.0.2", "/"), "web")
+}
+
+// The steps build on one another.
+func TestCountries(t *testing.T) {
+	t.Parallel()
+	database := filepath.Join(product.PublicDir(t), "countries.mmdb")
+	write := func(content []byte) { product.Must(t, os.WriteFile(database, content, 0o644)) } // in place
+	d := newDaemon(t, "geoipDatabase: "+database)
+	s := d.site(t)
+	s.policy("home", "clients: {allow: [DE, 127.0.0.9]}")
+	s.policy("embargo", "clients: {deny: [AT]}")
+	s.ingress("home", "/", "home")
+	s.ingress("embargo", "/embargo", "embargo")
+	d.Start()
+	s.expect(fromClient("127.0.0.9", "/"), "503")
+	s.expect(fromClient("127.0.0.9", "/embargo"), "503")
+	s.reports("home", "geoipDatabase cannot be used")
+
+	write(mmdb.Database(t, mmdb.Nested, map[string]string{"127.0.0.2/32": "DE", "127.0.0.3/32": "AT"}))
+	s.await(fromClient("127.0.0.2", "/"), "web")
+	for client, want := range map[string][2]string{"127.0.0.3": {"403", "403"}, "127.0.0.4": {"403", "web"}, "127.0.0.9": {"web", "web"}} {
+		s.await(fromClient(client, "/"), want[0])
+		s.await(fromClient(client, "/embargo"), want[1])
+	}
+
+	conf := d.NginxConf()
+	write(mmdb.Database(t, mmdb.Flat, map[string]string{"127.0.0.2/32": "AT", "127.0.0.3/32": "DE"}))
+	s.await(fromClient("127.0.0.3", "/"), "web")
+	s.await(fromClient("127.0.0.2", "/embargo"), "403")
+	if d.NginxConf() != conf {
+		t.Error("another database has changed nginx.conf")
+	}
+
+	d.Stop()
+	write([]byte("<html>"))
+	d.Start()
+	d.Settle(t)
+	s.await(fromClient("127.0.0.3", "/"), "web")
+	s.expect(fromClient("127.0.0.2", "/"), "403")
+	if out := d.Output("check"); !strings.Contains(out, "the GeoIP database cannot be used") {
+		t.Errorf("check says:\n%s", out)
+	}
+}
