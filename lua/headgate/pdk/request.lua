@@ -1,7 +1,7 @@
 --- The methods of r, the request that the hooks of filters get. docs/internals/pdk.md describes
 -- them. r.phase (route/request.lua) and r.runner (route/filters.lua) are private.
 local admits = require("headgate.http.address_list").admits
-local exceptions = require "headgate.route.protection.exceptions"
+local exceptions = require "headgate.pdk.exceptions"
 local ffi = require "ffi"
 local forwarded_host = require "headgate.http.forwarded_host"
 local label = require("headgate.telemetry.metrics").label

@@ -1,6 +1,6 @@
 local ambiguity = require "headgate.route.protection.ambiguity"
 local checks = require "headgate.route.protection.checks"
-local readings = require "headgate.route.protection.readings"
+local readings = require "headgate.http.readings"
 local router = require "headgate.route.router"
 
 local function of(target)

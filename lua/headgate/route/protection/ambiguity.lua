@@ -4,7 +4,7 @@ local checks = require "headgate.route.protection.checks"
 local escape = require("headgate.http.spelling").escape
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
 local loose = require "headgate.route.protection.loose"
-local readings = require "headgate.route.protection.readings"
+local readings = require "headgate.http.readings"
 local rewrite = require "headgate.http.rewrite"
 
 local format, gsub, ipairs, pairs = string.format, string.gsub, ipairs, pairs

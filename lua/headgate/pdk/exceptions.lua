@@ -1,6 +1,6 @@
 --- Decides whether the "except" of a policy covers a request. It must cover every way in which a
 -- backend may read the request. Where that is in doubt, the checks of the policy apply.
-local readings = require "headgate.route.protection.readings"
+local readings = require "headgate.http.readings"
 
 local byte, find, sub = string.byte, string.find, string.sub
 
