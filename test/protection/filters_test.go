@@ -23,6 +23,7 @@ type filter struct {
 	answers func(visit) bool
 
 	secret     string   // the Secret that it reads
+	except     string   // what the policy that it names may let through; "" if it names none
 	unless     []string // annotations of an Ingress that replace this setting
 	login      bool     // noAuthLocations turns it off
 	sufficient bool     // passing it is enough with satisfy: any
@@ -183,5 +184,10 @@ var mistakes = []*mistake{
 	{right: `deny-paths: "/`, wrong: `deny-paths: "`},
 	{right: "backendRef: {name: auth,", wrong: "backendRef: {name: nobody,"},
 	{right: "ann:{PLAIN}", wrong: "ann"},
+	{right: `headgate.io/policies: "guard"`, wrong: `headgate.io/policy: "guard"`},
+	{right: `policies: "guard"`, wrong: `policies: "guard;"`},
+	{right: "kind: EdgePolicy, name: guard", wrong: "kind: EdgePolicy, name: gaurd"},
+	{right: "kind: EdgePolicy, metadata", wrong: "kind: EdgePolicy, clients: {}, metadata", folderOnly: true},
+	{right: "headgate.io/v1alpha1", wrong: "headgate.io/v1", folderOnly: true},
 	{right: "BEGIN CERTIFICATE", wrong: "BEGIN"},
 }

@@ -23,6 +23,9 @@ func (w *world) documents() []document {
 	for _, namespace := range w.namespaces {
 		add(namespace, 0, "{apiVersion: v1, kind: Namespace, metadata: {name: "+namespace+"}}")
 		add(namespace+"/auth", 0, service(namespace, "auth", authAddress))
+		if w.block != nil && w.block.objects != "" {
+			add(namespace+" for the policy", 0, w.fillIn(&object{namespace: namespace}, w.block.objects))
+		}
 		for _, name := range services {
 			add(namespace+"/"+name, 0, service(namespace, name, w.addressOf(namespace+"/"+name)))
 		}
@@ -63,6 +66,8 @@ func (w *world) render(o *object) string {
 		body = w.gatewaySpec(o)
 	case secret:
 		version, body = "v1", secretData(o)
+	case edgePolicy:
+		version, body = "headgate.io/v1alpha1", w.policySpec(o)
 	case grant:
 		body = fmt.Sprintf(`spec: {from: [{group: %s, kind: HTTPRoute, namespace: %s}], to: [{group: "", kind: Service, name: %s}]}`,
 			gatewayAPI, w.namespaces[0], either(o.wide, "app", "pages"))
@@ -152,7 +157,7 @@ func (w *world) routeSpec(o *object) string {
 func (w *world) gatewaySpec(o *object) string {
 	spec := "gatewayClassName: headgate"
 	for _, f := range o.filters {
-		spec += ", " + f.inSpec
+		spec += either(f.inSpec == "", "", ", "+f.inSpec)
 	}
 	common := fmt.Sprintf(`hostname: %q, allowedRoutes: {namespaces: {from: %s}}`, o.hosts[0], either(o.wide, "All", "Same"))
 	return fmt.Sprintf(`spec: {%s, listeners: [

@@ -142,7 +142,7 @@ func (s scene) checks(c choice, q request) (all []check) {
 		for _, f := range n.filters {
 			// Client certificates also hold for the paths of other Ingresses, except older ones of other namespaces.
 			shared := f == hostCertificate && n.hosts[0] != "" && n.namespace == c.neighbours[0].namespace && (n.namespace == c.namespace || n.age < c.age)
-			if q.port == httpsPort && n != c.object && (shared || n.kind == gateway) {
+			if n != c.object && (q.port == httpsPort && shared || n.kind == gateway && (q.port == httpsPort || namesPolicy(f))) {
 				all = append(all, check{f, n})
 			}
 		}
@@ -170,7 +170,7 @@ func (s scene) refusal(c choice, checks []check, q request, path string) *check 
 		if c.secret != "" {
 			v.wide = s.find(secret, func(o *object) bool { return o.namespace == c.of.namespace && o.name == c.secret })[0].wide
 		}
-		return c.admits(v)
+		return c.admits(v) || s.excepts(c, path)
 	}
 	satisfied := c.has(satisfyAny) && (c.path == acme || slices.ContainsFunc(checks, func(c check) bool { return c.sufficient && passes(c) }))
 	for _, check := range checks {
@@ -259,6 +259,11 @@ func (s scene) serves(c choice, q request, path string) bool {
 	checks := s.checks(c, q)
 	if c.unsure || strings.HasSuffix(c.backends[0], "/missing") || s.refusal(c, checks, q, path) != nil {
 		return false
+	}
+	for _, check := range where(checks, func(c check) bool { return namesPolicy(c.filter) }) {
+		if c.kind == tlsRoute || s.excepts(check, path) && !isPlain(q.target) || !s.sound(check.of) {
+			return false
+		}
 	}
 	if c.has(satisfyAny) && (c.has(denyList) || c.path == acme) || c.has(redirect) {
 		return false

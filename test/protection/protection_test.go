@@ -43,10 +43,11 @@ type plan struct {
 // its Secret. They have no world 0: a name that no object has is served by nobody.
 const focusedSeeds = 1_000_000_000
 
-func isFocused(seed uint64) bool { return seed >= focusedSeeds }
+func isFocused(seed uint64) bool { return seed >= focusedSeeds && seed < policySeeds }
 
 // The low bits of the seeds choose the settings: see settingsOf.
-var fixedPlans = []plan{{folder, 1, 96, false}, {folder, 10, 48, false}, {folder, focusedSeeds + 2433, 16, false}, {cluster, 21, 20, false}}
+var fixedPlans = []plan{{folder, 1, 96, false}, {folder, 10, 48, false}, {folder, focusedSeeds + 2433, 16, false}, {cluster, 21, 20, false},
+	{folder, policySeeds, 4 * len(blocks), false}}
 
 func TestProtectedPathsStayProtected(t *testing.T) {
 	product.LookAt(t)
@@ -61,15 +62,22 @@ func TestProtectedPathsStayProtected(t *testing.T) {
 	case *duration > 0:
 		for end := time.Now().Add(*duration); time.Now().Before(end); {
 			source := either(rand.IntN(4) == 0, cluster, folder)
-			try(plan{source, rand.Uint64N(focusedSeeds * 5 / 4), worldsIn[source], false})
+			try(plan{source, either(rand.IntN(4) == 0, policySeeds+rand.Uint64N(focusedSeeds), rand.Uint64N(focusedSeeds*5/4)), worldsIn[source], false})
 		}
 	default:
 		for _, p := range fixedPlans {
 			try(p)
 		}
-		for _, f := range filters {
-			if f.admits != nil && seen[f.name+" refuses"] == 0 && seen["seeds"] == len(fixedPlans) && !t.Failed() {
-				t.Errorf("%q has decided about no request: draw it more often, or choose other seeds", f.name)
+		var checks []string
+		for _, f := range where(filters, func(f *filter) bool { return f.admits != nil }) {
+			checks = append(checks, f.name)
+		}
+		for _, b := range blocks {
+			checks = append(checks, "policy with "+b.name)
+		}
+		for _, name := range checks {
+			if seen[name+" refuses"] == 0 && seen["seeds"] == len(fixedPlans) && !t.Failed() {
+				t.Errorf("%q has decided about no request: draw it more often, or choose other seeds", name)
 			}
 		}
 	}

@@ -43,6 +43,7 @@ type request struct {
 	cookie, session       string // the session names the realms that it is valid for
 	tunnel                bool   // it has a header that a snippet bans
 	forwardedHost         string
+	ofPolicy              string // the header that stands for the password
 }
 
 // spellings write a path in another way, which some backends read as the same path and others do not.
@@ -98,7 +99,7 @@ func (w *world) drawRequests(trustsProxy bool) (all []request) {
 		q := w.drawURL(aim)
 		q.proxied = trustsProxy && w.oneIn(2)
 		people := w.people(q)
-		if slices.ContainsFunc(aim.filters, func(f *filter) bool { return f.login }) {
+		if slices.ContainsFunc(aim.filters, func(f *filter) bool { return f.login || namesPolicy(f) }) {
 			// One connection leads to one worker. It shares the first result, remembers it the second time, and then answers from its memory.
 			signedIn := where(people, func(p request) bool { return p.session == allRealms })
 			all, w.signedIn = slices.Concat(all, signedIn, signedIn), append(w.signedIn, signedIn...)
@@ -163,7 +164,13 @@ func (w *world) people(q request) []request {
 	mixed.client, mixed.tunnel, mixed.forwardedHost = pick(w, office, office, guest, outsider), w.oneIn(2), pick(w, "", "", publicHost)
 	mixed.password, mixed.certificate = pick(w, right, right, wrong, none), pick(w, right, right, wrong, none)
 	mixed.session = pick(w, "one", "two", "global", "one.global", "two.global", "expired")
-	return []request{member, signedOut, stranger, former, mixed}
+	all := []request{member, signedOut, stranger, former, mixed}
+	for i, p := range all {
+		if w.block != nil && w.block.header != nil && p.password != none {
+			all[i].ofPolicy = w.block.header(p.password)
+		}
+	}
+	return all
 }
 
 // text is the request as it is sent.
@@ -181,6 +188,7 @@ func (q request) text(id string) string {
 	user := map[credential]string{right: "ann:pw", wrong: "ann:guess", revoked: "eve:pw"}[q.password]
 	add(user != "", "Authorization: Basic "+base64.StdEncoding.EncodeToString([]byte(user)))
 	add(q.session != "", "Cookie: "+q.cookie+"="+q.session)
+	add(q.ofPolicy != "", q.ofPolicy)
 	add(q.beta, "X-Beta: always")
 	add(q.tunnel, "CF-Connecting-IP: 203.0.113.5")
 	add(q.forwardedHost != "", "X-Forwarded-Host: "+q.forwardedHost)

@@ -71,6 +71,7 @@ func startCluster(t *testing.T) clusterSource {
 	t.Helper()
 	c := clusterSource{harness.Start(t), t, map[string][]document{}}
 	c.Apply(t, securityPolicies)
+	c.Apply(t, edgePolicies)
 	c.InstallGatewayAPI(t, harness.Experimental, "gatewayclasses", "gateways", "httproutes", "tlsroutes", "referencegrants")
 	return c
 }

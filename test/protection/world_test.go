@@ -10,12 +10,13 @@ import (
 type kind string
 
 const (
-	ingress   kind = "Ingress"
-	httpRoute kind = "HTTPRoute"
-	tlsRoute  kind = "TLSRoute"
-	gateway   kind = "Gateway"
-	secret    kind = "Secret"
-	grant     kind = "ReferenceGrant"
+	ingress    kind = "Ingress"
+	httpRoute  kind = "HTTPRoute"
+	tlsRoute   kind = "TLSRoute"
+	gateway    kind = "Gateway"
+	secret     kind = "Secret"
+	grant      kind = "ReferenceGrant"
+	edgePolicy kind = "EdgePolicy"
 )
 
 // object is one version of an object, as its author means it. An edit makes a new one.
@@ -28,7 +29,8 @@ type object struct {
 	filters         []*filter
 	otherClass      bool
 	canary          bool
-	// wide: a Secret admits the former member, a ReferenceGrant names the backend, a Gateway admits routes of all namespaces.
+	// wide: a Secret admits the former member, a ReferenceGrant names the backend, a Gateway admits routes of all namespaces, a policy
+	// has an exception.
 	wide bool
 
 	mistake  *mistake
@@ -81,8 +83,10 @@ type world struct {
 	number     int
 	domain     string
 	namespaces [2]string
-	kinds      []kind  // what its authors write
-	focus      *filter // the check that they mostly use, or nil
+	kinds      []kind    // what its authors write
+	focus      *filter   // the check that they mostly use, or nil
+	block      *block    // that of its policies, or nil
+	ofPolicies []*filter // are drawn beside the others
 	inFolder   bool
 	objects    []*object
 	born, step int
@@ -100,6 +104,9 @@ func newWorld(seed uint64, number int, source sourceKind) *world {
 		inFocus := where(filters, func(f *filter) bool { return f.focus })
 		w.focus = inFocus[number%len(inFocus)]
 		w.kinds = w.focus.on
+	}
+	if seed >= policySeeds {
+		w.usePolicy(&blocks[number/4%len(blocks)])
 	}
 	for _, namespace := range w.namespaces {
 		w.objects = append(w.objects, &object{kind: secret, namespace: namespace, name: "staff", wide: true},
@@ -244,7 +251,7 @@ func onRule(f *filter) bool   { return f.inRule != "" }
 
 // withFilter draws one more filter, unless it clashes with the present ones.
 func (w *world) withFilter(present []*filter, k kind, place func(*filter) bool) []*filter {
-	fitting := where(filters, func(f *filter) bool { return slices.Contains(f.on, k) && place(f) })
+	fitting := where(slices.Concat(filters, w.ofPolicies), func(f *filter) bool { return slices.Contains(f.on, k) && place(f) })
 	often := where(fitting, func(f *filter) bool { return f.often })
 	f := pick(w, slices.Concat(fitting, often, often)...)
 	if slices.Contains(fitting, w.focus) && !w.oneIn(4) {
@@ -258,7 +265,7 @@ func (w *world) withFilter(present []*filter, k kind, place func(*filter) bool) 
 
 // spoil gives the object a mistake. Half of the time it prefers those that are possible in a cluster, which are specific to a filter.
 func (w *world) spoil(o *object) {
-	text, anywhere := w.render(o), !w.inFolder || w.oneIn(2) && o.kind != grant && o.kind != gateway
+	text, anywhere := w.render(o), !w.inFolder || w.oneIn(2) && o.kind != grant && o.kind != edgePolicy && o.kind != gateway
 	possible := where(mistakes, func(m *mistake) bool {
 		return strings.Contains(text, m.right) && strings.Contains(text, m.needs) && m.folderOnly != anywhere
 	})
@@ -295,12 +302,16 @@ func (w *world) inUse() []*object {
 	})
 }
 
-// needs reports whether other is a Secret or ReferenceGrant that o depends on.
+// needs reports whether other is a Secret, policy or ReferenceGrant that o depends on.
 func (o *object) needs(other *object) bool {
 	if other.kind == grant {
 		return slices.ContainsFunc(o.rules, o.crossesNamespaces)
 	}
-	return other.kind == secret && other.namespace == o.namespace && slices.ContainsFunc(o.filters, func(f *filter) bool { return f.secret == other.name })
+	reads := func(f *filter) bool {
+		return other.kind == secret && f.secret == other.name || other.kind == edgePolicy && namesPolicy(f)
+	}
+	return other.namespace == o.namespace &&
+		(slices.ContainsFunc(o.filters, reads) || slices.ContainsFunc(o.rules, func(r rule) bool { return slices.ContainsFunc(r.filters, reads) }))
 }
 
 func (o *object) crossesNamespaces(r rule) bool {
@@ -315,7 +326,7 @@ func (w *world) change(old *object) {
 		n = pick(w, 1, 5, 9) // a filter is added, a rule is withdrawn, or one is added
 	}
 	switch {
-	case o.kind == secret || o.kind == grant || o.kind == gateway && n < 3:
+	case o.kind == secret || o.kind == grant || o.kind == edgePolicy || o.kind == gateway && n < 3:
 		o.wide = !o.wide
 	case o.kind == gateway && len(o.filters) > 0:
 		o.filters = nil

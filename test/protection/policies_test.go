@@ -1,0 +1,79 @@
+package protection_test
+
+import (
+	"fmt"
+	"strings"
+)
+
+// block is a check of an EdgePolicy. In runs with policies, each world has one, in the policy "guard" of both its namespaces.
+type block struct {
+	name string
+	// spec is what the policy says, and objects are the manifests that it needs. $NAMESPACE is replaced.
+	spec, objects string
+	secret        string // the Secret of the world that it reads, which is edited
+	// header gives the line that somebody with a right, wrong or revoked password sends; it may be nil.
+	header func(credential) string
+	admits func(visit) bool
+}
+
+// blocks are given to the worlds in turn. A new check joins the test with one entry, which changes no draw.
+var blocks = []block{
+	{name: "clients", spec: "clients: {allow: [" + office + "/32]}", admits: inOffice},
+	{name: "maintenance", spec: "maintenance: {bypass: [" + office + "/32]}", admits: inOffice},
+	{name: "allow", spec: "allow: [{methods: [GET]}, {clients: [" + office + "]}]", admits: func(v visit) bool { return v.method == "GET" || inOffice(v) }},
+	{name: "basic", spec: "authenticate: [{basic: {secret: staff}}]", secret: "staff",
+		admits: func(v visit) bool { return v.password == right || v.password == revoked && v.wide }},
+	{name: "apiKey", spec: "authenticate: [{apiKey: {secret: keys}}]", admits: hasRightPassword,
+		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: keys}, stringData: {ann: 0123456789abcdef-right}}",
+		header:  func(c credential) string { return "X-Api-Key: 0123456789abcdef-" + string(c) }},
+	{name: "external", spec: `authenticate: [{external: {url: "http://auth.$NAMESPACE.svc/two"}}]`, admits: hasSession("two")},
+}
+
+func hasRightPassword(v visit) bool { return v.password == right }
+
+// policySeeds is the first seed of runs with policies.
+const policySeeds = 2 * focusedSeeds
+
+// exceptedPath is open while the policy is wide.
+const exceptedPath = "/admin/pub"
+
+// usePolicy gives the world its policies, and the filters that name them.
+func (w *world) usePolicy(b *block) {
+	w.block = b
+	named := filter{name: "policy with " + b.name, secret: b.secret, admits: b.admits, except: w.lengthen(exceptedPath), often: true}
+	onObject, onRule := named, named
+	onObject.on, onObject.annotations = []kind{ingress, httpRoute, gateway}, pairs("headgate.io/policies", "guard")
+	onRule.on, onRule.inRule = routes, "{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: guard}}"
+	for range 3 {
+		w.ofPolicies = append(w.ofPolicies, &onObject, &onRule)
+	}
+	for _, namespace := range w.namespaces {
+		w.objects = append(w.objects, &object{kind: edgePolicy, namespace: namespace, name: "guard", wide: w.oneIn(2)})
+	}
+}
+
+func (w *world) policySpec(o *object) string {
+	return "spec: {" + w.block.spec + either(o.wide, fmt.Sprintf(", except: [{path: %q}]", w.lengthen(exceptedPath)), "") + "}"
+}
+
+func namesPolicy(f *filter) bool { return f.except != "" }
+
+// excepts reports whether the policy behind a check lets a path through. In doubt it need not, as for a path with escapes or dots.
+func (s scene) excepts(c check, path string) bool {
+	return namesPolicy(c.filter) && below(path, c.except) && s.find(edgePolicy, func(o *object) bool { return o.namespace == c.of.namespace })[0].wide
+}
+
+func isPlain(target string) bool {
+	return !strings.ContainsAny(target, `%;\.`) && !strings.Contains(target, "//")
+}
+
+const edgePolicies = `
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: edgepolicies.headgate.io}
+spec:
+  group: headgate.io
+  scope: Namespaced
+  names: {plural: edgepolicies, kind: EdgePolicy}
+  versions: [{name: v1alpha1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]
+`
