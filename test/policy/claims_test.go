@@ -1,12 +1,17 @@
 package policy_test
 
 import (
+	"crypto/tls"
 	"encoding/base64"
+	"io"
+	"log"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
 	"headgate/cmd/headgate/echo"
+	"headgate/test/product"
 )
 
 func withPassword(credentials string) string {
@@ -106,4 +111,39 @@ func TestAServerAndOtherMethods(t *testing.T) {
 	s.await(get("/", "Cookie: user=zoe"), "500")
 	s.expect(get("/login"), "500")
 	s.expect(get("/", withPassword("ann:secret")), "web")
+}
+
+func TestWhereTheServerIs(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	ca := product.Issue(t, nil, "authority")
+	server := httptest.NewUnstartedServer(http.HandlerFunc(judgeByCookie))
+	server.TLS = &tls.Config{Certificates: []tls.Certificate{*product.Issue(t, ca, "auth", "auth."+s.namespace+".svc")}}
+	server.Config.ErrorLog = log.New(io.Discard, "", 0) // handshakes fail on purpose
+	server.StartTLS()
+	t.Cleanup(server.Close)
+	s.configMap("ca", "ca.crt", string(product.PEM("CERTIFICATE", ca.Certificate[0])))
+	for _, name := range []string{"auth", "other"} {
+		s.apply("service-"+name, product.Service{Name: name}.At(server.Listener.Addr().String()))
+	}
+	s.ingress("server", "/check", "")
+	for name, fields := range map[string]string{
+		"verified":  `url: "https://auth.$NAMESPACE.svc:80/", ca: ca`,
+		"untrusted": `url: "https://auth.$NAMESPACE.svc:80/"`,
+		"misnamed":  `url: "https://other.$NAMESPACE.svc:80/", ca: ca`,
+		"own":       `url: "https://$host/check", claims: {sub: X-Echo-Name}`,
+		"circle":    `url: "https://$host/circle"`,
+		"nameless":  `url: "https://auth.$host/"`,
+	} {
+		s.policy(name, "authenticate: [{external: {"+fields+"}}], forward: {X-User: sub}")
+		s.ingress(name, "/"+name, name)
+	}
+	s.backendGot(s.await(get("/verified", "Cookie: user=zoe", "X-Headgate-Call: a,,,b"), "web"), "X-User", "zoe")
+	s.challenges(s.expect(get("/verified"), "401"), "Session")
+	s.backendGot(s.expect(get("/own"), "web"), "X-User", "web")
+	for _, path := range []string{"/untrusted", "/misnamed", "/circle"} {
+		s.expect(get(path, "Cookie: user=zoe"), "500")
+	}
+	s.expect(get("/nameless"), "503")
+	s.reports("nameless", "write the name of the server")
 }

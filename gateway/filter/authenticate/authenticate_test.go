@@ -61,6 +61,7 @@ func TestMistakes(t *testing.T) {
 		`external: {url: "http://a", signIn: "a b"}`:           "[0].external.signIn: ",
 		`external: {url: "http://a", timeout: 2m}`:             "[0].external.timeout: ",
 		`external: {url: "http://a", claims: {sub: "X User"}}`: "[0].external.claims.sub: ",
+		`external: {url: "http://a", ca: a}`:                   "[0].external.ca: the URL has no TLS",
 		`hmac: {secret: a, style: gitlab}`:                     "[0].hmac.style: ",
 		`hmac: {secret: a, style: github, maxAge: 1m}`:         "signs no time",
 	} {

@@ -3,6 +3,7 @@ package call
 
 import (
 	"cmp"
+	"fmt"
 	"net/netip"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
@@ -13,6 +14,7 @@ import (
 	"headgate/gateway/filter/headers"
 	"headgate/gateway/filter/rewrite"
 	"headgate/gateway/model"
+	"headgate/gateway/pki"
 )
 
 // Call says which backend gets to see a request, and how far that has been changed by then.
@@ -79,6 +81,23 @@ func Verified(env *filter.Env, id model.UpstreamID, host string, ca []byte) Targ
 		tls.ServerName = model.HostName(host)
 	}
 	return Target{Upstream: id, Profile: VerifiedProfile().Name(), TLS: delivery.ShareTLS(env, model.NewBackendTLS(tls))}
+}
+
+// Authorities reads the ca of Verified from a ConfigMap. It returns nil if none is named.
+func Authorities(env *filter.Env, ref claim.Ref, setting claim.Setting) ([]byte, error) {
+	const key = "ca.crt"
+	if ref.Name == "" {
+		return nil, nil
+	}
+	found, err := env.ConfigMap(ref, setting)
+	if err != nil {
+		return nil, err
+	}
+	bundle, err := pki.Authorities([]byte(found.Data[key]))
+	if err != nil {
+		return nil, env.RefuseConfigMap(found.Key, setting, fmt.Sprintf("its key %s must hold the certificates of authorities as PEM: %v", key, err))
+	}
+	return bundle, nil
 }
 
 // VerifiedProfile is the one of Verified.

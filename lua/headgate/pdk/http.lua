@@ -3,5 +3,6 @@ return {
     head = require "headgate.upstream.call_head",
     wanted = require("headgate.upstream.answer_head").wanted,
     request = require("headgate.upstream.calls").request,
+    direct = require("headgate.upstream.calls").direct,
     DESCRIBING = require("headgate.http.forwarded_host").DESCRIBING,
 }

@@ -10,6 +10,15 @@ local SECONDS = 10
 local MAX_ANSWER = 256 * 1024
 local OWN = "x-headgate-call"
 
+--- Add to the head that is being written what the server needs to pass the request on. The head
+-- must have no other header X-Headgate-Call.
+-- @tparam table to a pushed callee with a profile
+function _M.direct(to)
+    head.add("X-Headgate-Call", ("%s,%s,%s,%s"):format(to.profile, to.http2 and "h2" or "",
+        to.tls or "", to.upstream))
+    head.add("TE", "trailers")
+end
+
 --- Make a request of upstream/client.lua.
 -- @tparam table to the pushed callee: upstream, and perhaps profile, http2 and tls
 -- @tparam table headers by name in lower case, with host
@@ -24,9 +33,7 @@ function _M.request(to, method, target, headers)
         end
     end
     if to.profile then
-        head.add("X-Headgate-Call", ("%s,%s,%s,%s"):format(to.profile, to.http2 and "h2" or "",
-            to.tls or "", to.upstream))
-        head.add("TE", "trailers")
+        _M.direct(to)
     end
     return {
         method = method, host = host, head = head.finish(),

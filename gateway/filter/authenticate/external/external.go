@@ -6,7 +6,9 @@ import (
 	"time"
 
 	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
 	"headgate/gateway/filter"
+	"headgate/gateway/filter/call"
 	"headgate/gateway/filter/claims"
 	"headgate/gateway/filter/forwardauth"
 )
@@ -17,6 +19,7 @@ type Spec struct {
 	SignIn  string            `json:"signIn" doc:"Redirects clients to this URL instead of answering 401. The URL that they asked for is added as the parameter rd."`
 	Claims  map[string]string `json:"claims" default:"{\"sub\":\"X-Auth-Request-User\"}" doc:"For each claim, the header of the server's answer that holds it. The claim groups is split at commas."`
 	Timeout string            `json:"timeout" default:"10s" doc:"How long to wait for the server, at most 1m."`
+	CA      string            `json:"ca" doc:"A ConfigMap whose key ca.crt holds the authorities for the certificate of an https server. Without it, those of the edge host count."`
 }
 
 // Conf is what is pushed.
@@ -26,6 +29,11 @@ type Conf struct {
 	Issuer string `json:"issuer" show:"plain"`
 	// Claims has a name for each of Server.Copied.
 	Claims []string `json:"claims" show:"plain"`
+	// Verified is how an https server is reached, unless its URL leads to this gateway.
+	Verified *call.Target `json:"verified,omitzero"`
+
+	CA        claim.Ref     `json:"-"`
+	CASetting claim.Setting `json:"-"`
 }
 
 // Read checks the method.
@@ -41,7 +49,10 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 	}
 	server.URLSetting = b.Setting(".url")
 	server.TimeoutMs = b.Duration(".timeout", spec.Timeout, time.Millisecond, time.Minute).Milliseconds()
-	c := &Conf{Server: server, Issuer: url.Host, Claims: claims.Names(b, ".claims", spec.Claims)}
+	if spec.CA != "" && !url.TLS {
+		b.Refuse(".ca", "the URL has no TLS; write https://, or remove the field")
+	}
+	c := &Conf{Server: server, Issuer: url.Host, Claims: claims.Names(b, ".claims", spec.Claims), CA: b.Ref(spec.CA), CASetting: b.Setting(".ca")}
 	for _, name := range c.Claims {
 		if name == "iss" {
 			b.Refuse(".claims.iss", "iss is always the host of the server; write another name")
@@ -52,10 +63,19 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 	return c
 }
 
-// Resolve finds the server.
-func (c Conf) Resolve(env *filter.Env) (_ *Conf, err error) {
-	c.Server, err = c.Server.Resolve(env)
-	return &c, err
+// Resolve finds the server. Unlike that of auth-url, its certificate is verified.
+func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
+	ca, err := call.Authorities(env, c.CA, c.CASetting)
+	if err != nil {
+		return nil, err
+	}
+	if c.Server, err = c.Server.Resolve(env); err != nil {
+		return nil, err
+	}
+	if c.Server.TLS && c.Server.Upstream != "" {
+		c.Verified = new(call.Verified(env, c.Server.Upstream, c.Server.URL.Host, ca))
+	}
+	return &c, nil
 }
 
 // Describe has the words of the annotations for what follows from the fields.
@@ -64,6 +84,9 @@ func (c Conf) Describe() filter.Settings {
 	list := c.Server.Describe()
 	for i := range list {
 		list[i].Name = fields.Replace(list[i].Name)
+	}
+	if c.Verified != nil {
+		list = list.Derived("verified TLS", string(filter.Encode(c.Verified)))
 	}
 	return list.Add("claims", strings.Join(c.Claims, ", "), "").Derived("iss", c.Issuer)
 }

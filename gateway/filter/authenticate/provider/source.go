@@ -9,13 +9,11 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/call"
-	"headgate/gateway/pki"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
 
 const (
-	caKey          = "ca.crt"
 	maxIssuerBytes = 512
 )
 
@@ -74,24 +72,9 @@ func (s Source) Resolve(env *filter.Env) (string, error) {
 	return p.share(env), nil
 }
 
-func (s Source) authorities(env *filter.Env) ([]byte, error) {
-	if s.spec.CA == "" {
-		return nil, nil
-	}
-	found, err := env.ConfigMap(claim.Ref{Namespace: s.namespace, Name: s.spec.CA}, s.ca)
-	if err != nil {
-		return nil, err
-	}
-	bundle, err := pki.Authorities([]byte(found.Data[caKey]))
-	if err != nil {
-		return nil, env.RefuseConfigMap(found.Key, s.ca, fmt.Sprintf("its key %s must hold the certificates of authorities as PEM: %v", caKey, err))
-	}
-	return bundle, nil
-}
-
 // fetched completes p with what the daemon knows, and with the Fetch that keeps it current.
 func (s Source) fetched(env *filter.Env, p *Provider) error {
-	ca, err := s.authorities(env)
+	ca, err := call.Authorities(env, claim.Ref{Namespace: s.namespace, Name: s.spec.CA}, s.ca)
 	if err != nil {
 		return err
 	}

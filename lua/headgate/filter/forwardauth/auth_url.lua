@@ -53,7 +53,9 @@ local function wanted_by(rule)
 end
 
 --- Prepare the pushed settings in place.
-function _M.build(rule)
+-- @tparam table|nil verified a call.Target, if the certificate of the server must be verified
+function _M.build(rule, verified)
+    rule.through = verified
     rule.write_target = template.writer(rule.target, in_url, ENCODED)
     rule.wanted = wanted_by(rule)
     rule.fill_sign_in = rule.signIn and template.compile(rule.signIn, VOUCH, in_url)
@@ -106,7 +108,8 @@ function _M.new(pdk)
         local name = rule.host or get("host")
         rule.write_target(text:reset(), r)
         local request = {
-            method = rule.method, target = rule.upstream and text or text:get(), tls = rule.tls,
+            method = rule.method, target = rule.upstream and text or text:get(),
+            tls = rule.tls and not rule.through, through = rule.through,
             host = rule.sent.host and rule.sent.host(r) or name, head = false,
             timeout = rule.timeoutMs / 1000, keepalive = rule.pool, wanted = rule.wanted,
         }

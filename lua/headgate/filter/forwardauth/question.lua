@@ -13,7 +13,7 @@ local REPLACED = {}
 for name in ([[
     x-request-id x-sent-from x-original-url x-original-uri x-original-method x-auth-request-redirect
     x-scheme x-real-ip x-forwarded-for x-forwarded-host cdn-loop
-    x-forwarded-proto x-forwarded-scheme x-forwarded-port
+    x-forwarded-proto x-forwarded-scheme x-forwarded-port x-headgate-call
 ]] .. table.concat(http.DESCRIBING, " ")):gmatch("%S+") do
     REPLACED[name] = true
 end
@@ -81,7 +81,7 @@ local function describe(sent, r)
 end
 
 --- @tparam table sent of prepare()
--- @tparam table request method, target and host
+-- @tparam table request method, target and host; through: a callee of upstream/calls.lua, or nil
 -- @treturn table the head for pdk.call
 function _M.head(sent, request, r)
     head.begin(request.method, request.target, request.host)
@@ -92,6 +92,9 @@ function _M.head(sent, request, r)
         if #value > 0 then
             head.add(sent[i].name, value)
         end
+    end
+    if request.through then
+        http.direct(request.through)
     end
     local pieces = head.finish()
     return pieces

@@ -31,7 +31,7 @@ function _M.new(pdk)
     local hooks = {}
 
     function hooks.build(conf)
-        auth_url.build(conf.server)
+        auth_url.build(conf.server, conf.verified)
         for _, name in ipairs(conf.claims) do
             conf.asks_verified = conf.asks_verified or name == "email_verified"
         end
