@@ -73,7 +73,9 @@ func fill(v reflect.Value, show string) {
 // filtersOfEverything has a filter of each kind, and a value of each type that they share.
 func filtersOfEverything() (filters []model.Filter, shared []*model.Shared) {
 	for _, kind := range all.Kinds() {
-		filters = append(filters, filled(kind.Zero).(model.Filter))
+		if kind.Module != "" {
+			filters = append(filters, filled(kind.Zero).(model.Filter))
+		}
 		for _, s := range kind.Shared {
 			shared = append(shared, &model.Shared{Name: s.Prefix + "ab", Value: filled(s.Zero)})
 		}
@@ -427,7 +429,10 @@ func TestLuaReadsEveryField(t *testing.T) {
 			if o.Keep {
 				continue
 			}
-			kind, _, _ := strings.Cut(o.Pointer, "/")
+			kind, name, _ := strings.Cut(o.Pointer, "/")
+			if slices.ContainsFunc(after.Shared, func(s *model.Shared) bool { return s.Name == name }) {
+				kind = "shared"
+			}
 			var body any
 			if err := json.Unmarshal(o.Body, &body); err != nil {
 				t.Fatal(err)
@@ -441,7 +446,7 @@ func TestLuaReadsEveryField(t *testing.T) {
 	for holder, names := range found {
 		holder = strings.NewReplacer("stepped", "guarded", "host rest", "host routes").Replace(holder)
 		for name := range names {
-			if strings.HasPrefix(holder, "host routes guarded steps") {
+			if strings.HasPrefix(holder, "host routes guarded steps") || strings.HasPrefix(holder, "shared") {
 				if !regexp.MustCompile(`[."]` + name + `\b`).MatchString(lua) {
 					t.Errorf("%s in %q is not read by Lua", name, holder)
 				}
