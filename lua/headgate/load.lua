@@ -26,6 +26,8 @@ return function(o)
     config.reserved = o.reserved and { host = o.reserved[1], namespace = o.reserved[2] }
     config.calls_socket = o.retry_socket and o.retry_socket:gsub("[^/]+$", "calls.sock")
     config.countries = o.state_log and o.state_log:gsub("[^/]+$", "countries")
+    -- bodies/ is the folder of the state directory that the proxy's unit may write to.
+    config.quota_folder = o.state_log and o.state_log:gsub("[^/]+$", "bodies/quotas")
     for _, set in ipairs({ "profiles", "streaming", "own_headers" }) do
         config[set] = {}
         for _, name in ipairs(o[set] or {}) do

@@ -55,6 +55,7 @@ local peers = require "headgate.upstream.peers"
 local previous_load = require "headgate.route.previous_load"
 local query = require "headgate.ffi.query"
 local quic = require "headgate.listener.quic"
+local quota_files = require "headgate.shared.quota_files"
 local random = require "headgate.ffi.random"
 local regex = require "headgate.ffi.regex"
 local regex_time = require "headgate.route.regex_time"
@@ -294,6 +295,7 @@ for_pdk.builtin = {
     upstream = function() return upstreams:get(handed.upstream(), view:stamp()) end,
     own_route = function(name, call, r) return own_route.find(for_pdk, name, call, r) end,
     authorities = config.authorities, session_name = connection.session_name,
+    quota_files = config.quota_folder and quota_files.new(config.quota_folder),
     cookie_mark = cookie.mark_of, cookie_is_for = cookie.is_for,
 }
 local own_filters = filters.new({

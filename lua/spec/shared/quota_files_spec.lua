@@ -1,0 +1,72 @@
+local ffi = require "ffi"
+local quota_files = require "headgate.shared.quota_files"
+
+describe("the files of quotas", function()
+    local NOW, folder = 1800000000, nil
+    local QUOTA = { file = "shop.identities", ends = NOW + 60, requests = 3 }
+
+    before_each(function()
+        folder = os.tmpname()
+        os.remove(folder)
+    end)
+    after_each(function() os.execute("rm -rf " .. folder) end)
+
+    local function key(n)
+        return ffi.string(ffi.new("uint32_t[4]", n, 7, n * 40503), 16)
+    end
+
+    it("count up to the most, for all who open them, and begin again with each period", function()
+        local counts = {}
+        for i, change in ipairs({ -1, 1, 1, 1, 1, 1, -1, 1 }) do
+            counts[i] = quota_files.new(folder):add(QUOTA, key(1), change, NOW)
+        end
+        assert.same({ 0, 0, 1, 2, 3, 3, 3, 2 }, counts)
+        local later = { file = QUOTA.file, ends = NOW + 120, requests = 3 }
+        assert.equal(0, quota_files.new(folder):add(later, key(1), 1, NOW + 60))
+    end)
+
+    it("keep the layout that earlier releases have written", function()
+        quota_files.new(folder):add(QUOTA, key(1), 1, NOW)
+        local file = assert(io.open(folder .. "/" .. QUOTA.file, "rb"))
+        local slot = ffi.string(ffi.new("uint32_t[4]", 1, 7, NOW + 60, 1), 16)
+        assert.equal(("\0"):rep(40503 % 128 * 512) .. slot, file:read("*a"))
+        file:close()
+    end)
+
+    it("lose no count while they grow", function()
+        local files = quota_files.new(folder)
+        for want = 0, 1 do
+            for n = 1, 6000 do
+                assert(files:add(QUOTA, key(n), 1, NOW) == want)
+            end
+        end
+    end)
+
+    it("drop the lowest count when they are full, and none of another file", function()
+        local files, evictions = quota_files.new(folder, { 1, 1 }), 0
+        local other = { file = "blog.identities", ends = QUOTA.ends, requests = 3 }
+        files:add(other, key(1), 1, NOW)
+        files:add(QUOTA, key(1), 1, NOW)
+        files:add(QUOTA, key(1), 1, NOW)
+        for n = 2, 100 do
+            evictions = evictions + (select(3, files:add(QUOTA, key(n), 1, NOW)) and 1 or 0)
+        end
+        assert.same({ 100 - 64, 2, 1 },
+            { evictions, files:add(QUOTA, key(1), 1, NOW), (files:add(other, key(1), 1, NOW)) })
+        local later = { file = QUOTA.file, ends = NOW + 120, requests = 3 }
+        assert.is_false((select(3, files:add(later, key(101), 1, NOW + 60))))
+    end)
+
+    it("start anew once they are deleted", function()
+        local files = quota_files.new(folder)
+        files:add(QUOTA, key(1), 1, NOW)
+        os.remove(folder .. "/" .. QUOTA.file)
+        assert.equal(0, files:add(QUOTA, key(1), 1, NOW + 5))
+    end)
+
+    it("say what cannot be opened", function()
+        local count, err = quota_files.new(folder .. "/a/b"):add(QUOTA, key(1), 1, NOW)
+        assert.same({ 0, "open " .. folder .. "/a/b/shop.identities: No such file or directory" },
+            { count, err })
+    end)
+end)
