@@ -23,6 +23,9 @@ type Settings struct {
 	Delivery  *model.Delivery
 	// Patient lets a peer be silent for as long as Delivery allows, or for ever.
 	Patient bool
+	// OwnBuffering and OwnBuffers are set if the object itself, and not a default of the configuration, has set
+	// Proxying.RequestBuffering, and the buffers for responses. A policy replaces only a default.
+	OwnBuffering, OwnBuffers bool
 }
 
 // Proxying is how one request is sent to a peer. The zero value of a field, or nil, means that it is not set.

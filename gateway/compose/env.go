@@ -33,6 +33,8 @@ func (h *hostBuild) env(c *candidate, r *model.Route) *filter.Env {
 
 func (w *filterWorld) Report(p problem.Problem) { w.problems = append(w.problems, p) }
 
+func (w *filterWorld) Tune(p *claim.Proxying) { w.tuneProxying(w.env.Route, p) }
+
 func (w *filterWorld) Secret(ref claim.Ref, setting claim.Setting, content string) (*snapshot.Secret, error) {
 	namespace := w.c.version.Meta.Namespace
 	key := ref.In(namespace)
@@ -58,6 +60,21 @@ func (b *Builder) inUse(secret *snapshot.Secret) bool {
 func (w *filterWorld) ConfigMap(ref claim.Ref, setting claim.Setting) (*snapshot.ConfigMap, error) {
 	key := ref.In(w.c.version.Meta.Namespace)
 	configMap, why, _ := w.findConfigMap(key)
+	if why == "" && (configMap.TooLarge || encodedSize(configMap.Data) > claim.MaxConfigMapBytes) {
+		why = fmt.Sprintf("it is too large; write at most %d bytes", claim.MaxConfigMapBytes)
+	}
+	if why != "" {
+		return nil, w.env.RefuseConfigMap(key, setting, why)
+	}
+	return configMap, nil
+}
+
+func (w *filterWorld) LargeConfigMap(ref claim.Ref, setting claim.Setting) (*snapshot.ConfigMap, error) {
+	key := ref.In(w.c.version.Meta.Namespace)
+	configMap, why, _ := w.findConfigMap(key)
+	if why == "" && configMap.TooLarge {
+		why = "it is too large; write at most 64 KiB"
+	}
 	if why != "" {
 		return nil, w.env.RefuseConfigMap(key, setting, why)
 	}
@@ -88,8 +105,6 @@ func (w *filterWorld) findConfigMap(key snapshot.Key) (_ *snapshot.ConfigMap, wh
 		return nil, "it does not exist; create it", true
 	case found.Unreadable != "":
 		return nil, found.Unreadable, !found.Forbidden
-	case found.TooLarge || encodedSize(found.Data) > claim.MaxConfigMapBytes:
-		return nil, fmt.Sprintf("it is too large; write at most %d bytes", claim.MaxConfigMapBytes), true
 	default:
 		return found, "", true
 	}

@@ -12,10 +12,13 @@ import (
 func (h *hostBuild) tune(r *model.Route, v *claim.Settings) {
 	r.NoAccessLog = v.NoAccessLog
 	r.Trace = v.Trace
-	p := v.Proxying
-	if p == nil {
-		return
+	if v.Proxying != nil {
+		h.tuneProxying(r, v.Proxying)
 	}
+}
+
+// tuneProxying is called again with the block "proxy" of a policy.
+func (h *hostBuild) tuneProxying(r *model.Route, p *claim.Proxying) {
 	for _, t := range []struct {
 		to   *time.Duration
 		from time.Duration
@@ -36,7 +39,7 @@ func (h *hostBuild) tune(r *model.Route, v *claim.Settings) {
 	TuneProfile(&r.Profile, p)
 	r.Profile.BodyClass = h.bodyClass(r)
 	r.Retry.NonIdempotent = r.Profile.RetryNonIdempotent
-	if r.Profile.Streams() {
+	if r.Profile.BodyMinutes = h.profile.BodyMinutes; r.Profile.Streams() {
 		r.Profile.BodyMinutes = bodyMinutes(max(r.Timeouts.Send, r.Timeouts.Read))
 	}
 }

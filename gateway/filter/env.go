@@ -49,6 +49,8 @@ type World interface {
 	Secret(ref claim.Ref, setting claim.Setting, content string) (*snapshot.Secret, error)
 	// ConfigMap returns one of at most claim.MaxConfigMapBytes.
 	ConfigMap(claim.Ref, claim.Setting) (*snapshot.ConfigMap, error)
+	// LargeConfigMap returns one of up to 64 KiB, whose content goes to Share.
+	LargeConfigMap(claim.Ref, claim.Setting) (*snapshot.ConfigMap, error)
 	// OptionalConfigMap is for settings that keep nobody out. It returns nil if there is no name, and with a warning while the
 	// administrator has not allowed the ConfigMap.
 	OptionalConfigMap(claim.Ref, claim.Setting) (*snapshot.ConfigMap, error)
@@ -69,6 +71,8 @@ type World interface {
 	Share(name string, value func() any)
 	// ShareClients has a list of addresses pushed, and returns its name, or "" for nil.
 	ShareClients(*model.Clients) string
+	// Tune lays settings over those of Env.Route.
+	Tune(*claim.Proxying)
 	Report(problem.Problem)
 }
 

@@ -13,9 +13,11 @@ import (
 	"headgate/gateway/filter/allow"
 	"headgate/gateway/filter/authenticate"
 	"headgate/gateway/filter/basicauth"
+	"headgate/gateway/filter/breaker"
 	"headgate/gateway/filter/canary"
 	"headgate/gateway/filter/clientcertificate"
 	"headgate/gateway/filter/clients"
+	"headgate/gateway/filter/compress"
 	"headgate/gateway/filter/cors"
 	"headgate/gateway/filter/delivery"
 	"headgate/gateway/filter/errorpages"
@@ -23,9 +25,11 @@ import (
 	"headgate/gateway/filter/forwardauth"
 	"headgate/gateway/filter/headers"
 	"headgate/gateway/filter/inspection"
+	"headgate/gateway/filter/limits"
 	"headgate/gateway/filter/maintenance"
 	"headgate/gateway/filter/mirror"
 	"headgate/gateway/filter/newtrace"
+	"headgate/gateway/filter/proxying"
 	"headgate/gateway/filter/ratelimit"
 	"headgate/gateway/filter/redirect"
 	"headgate/gateway/filter/responserewrite"
@@ -64,7 +68,8 @@ var kinds = sync.OnceValue(func() []filter.Kind { //nolint:gochecknoglobals // n
 		authenticate.Kind(),
 		allow.Kind(),
 
-		// Limits by identity.
+		// Limits of policies: by identity here, and by address in an earlier hook.
+		limits.Kind(),
 
 		// Claims for the backend.
 		forward.Kind(),
@@ -79,11 +84,15 @@ var kinds = sync.OnceValue(func() []filter.Kind { //nolint:gochecknoglobals // n
 		// The cache, which must know the backend.
 
 		// The circuit breaker.
+		breaker.Kind(),
 
-		// Pages, compression and settings of policies.
+		// Compression and other settings of policies, which nginx applies itself.
+		compress.Kind(),
+		proxying.Kind(),
 
 		// Changes to requests and responses.
 		errorpages.Kind(),
+		errorpages.PagesKind(),
 		rewrite.Kind(),
 		headers.RequestKind(),
 		headers.ResponseKind(),

@@ -126,6 +126,10 @@ func (w *World) ConfigMap(ref claim.Ref, s claim.Setting) (*snapshot.ConfigMap, 
 	return &snapshot.ConfigMap{Meta: snapshot.Meta{Key: ref.In("shop")}, Data: entries}, nil
 }
 
+func (w *World) LargeConfigMap(ref claim.Ref, s claim.Setting) (*snapshot.ConfigMap, error) {
+	return w.ConfigMap(ref, s)
+}
+
 // Remote names the upstream "HOST:PORT". It refuses the host refused.test.
 func (w *World) Remote(url *claim.URL, _ claim.Setting) (model.Remote, []problem.Problem, error) {
 	if url.Host == "refused.test" {

@@ -1,4 +1,5 @@
-// Package errorpages has another upstream answer in place of errors, and of a backend without peers.
+// Package errorpages replaces errors: by the answer of another upstream, which also stands in for a backend without peers, or by the pages
+// of a policy.
 package errorpages
 
 import (

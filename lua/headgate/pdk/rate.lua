@@ -31,13 +31,14 @@ end
 -- @tparam table bucket of bucket()
 -- @tparam number monotonic seconds
 -- @treturn boolean
--- @treturn number|nil how many requests are ahead of this one in the bucket
+-- @treturn number|nil how many requests are ahead of this one in the bucket; nil if it was
+--   refused in a race with another worker
 function _M.take(dict, key, bucket, seconds)
     local now, step = floor(seconds * MICROSECONDS), bucket.step
     -- A flood of refused requests writes nothing, so it cannot get in the way of one that fits.
     local level = (dict:get(key) or now) - now
     if level + step > bucket.depth then
-        return false
+        return false, level / step
     end
     -- Keys expire by the wall clock, which may be set back. Idle time must not be saved up.
     if level < -OVERDUE then

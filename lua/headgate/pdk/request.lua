@@ -219,6 +219,12 @@ local function add_answers(request, o)
         return true
     end
 
+    function request:error_page(status)
+        local hook = self.route.plan.error
+        self.status = status
+        return hook and hook(self)
+    end
+
     function request:divert(id, target)
         return self.phase.divert(self, id, target)
     end

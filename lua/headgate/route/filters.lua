@@ -162,12 +162,10 @@ function _M.new(o)
 
     function self.error(status)
         local r = requests[place()]
-        local hook = r and r.route.plan.error
-        if not hook then
+        if not (r and r.route.plan.error) then
             return o.exit(status)
         end
-        r.status = r:real_status(status)
-        if not hook(r) then
+        if not r:error_page(r:real_status(status)) then
             return o.exit(r.status)
         end
     end

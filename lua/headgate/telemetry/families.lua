@@ -26,6 +26,17 @@ return {
     { "headgate_proxy_refusals_total", "counter", "upstream, reason",
         "Requests that got 503 because of a limit of their upstream: too many in flight (limit), "
         .. "or no endpoint became free in time (queue)." },
+    { "headgate_proxy_limited_total", "counter", "by, per, policy",
+        "Requests that got 429 from a limit of a policy." },
+    { "headgate_proxy_quota_evictions_total", "counter", "namespace",
+        "Counters of quotas that were dropped for new ones, because the policies of the namespace "
+        .. "count too many clients." },
+    { "headgate_proxy_quota_errors_total", "counter", "",
+        "Counts of quotas that are only in memory, because their file cannot be used." },
+    { "headgate_proxy_breaker_opened_total", "counter", "policy, upstream",
+        "Times that the breaker of a policy has opened." },
+    { "headgate_proxy_breaker_refusals_total", "counter", "policy, upstream",
+        "Requests that an open breaker has kept from the backend." },
     { "headgate_proxy_upstream_peers", "gauge", "upstream, state",
         "Endpoints of the upstreams that were used recently or have an ejected one: all, ejected, "
         .. "down by a health check." },

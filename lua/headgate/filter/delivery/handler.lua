@@ -62,7 +62,7 @@ function _M.new(pdk)
             began = pdk.now(), tls = conf.tls and backend_tls:get(conf.tls, r.stamp),
             try = seconds(conf.tryMs), retries = conf.attempts, codes = conf.dropped,
             backoff = seconds(conf.backoffMs or 0), session = conf.session,
-            bound = conf.session and sessions.read(conf.session),
+            bound = conf.session and sessions.read(conf.session), request = r,
         }
     end
 
@@ -73,7 +73,7 @@ function _M.new(pdk)
         local d = r.delivery
         d.total = conf.requestMs and seconds(conf.requestMs) - (pdk.now() - d.began)
         if d.total and d.total <= 0 then
-            return tries.fail(GATEWAY_TIMEOUT)
+            return tries.fail(GATEWAY_TIMEOUT, d)
         end
         d.streamed = conf.attempts and streamed(r)
         if not conf.tls then

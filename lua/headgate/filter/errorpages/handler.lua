@@ -4,9 +4,26 @@ local _M = {}
 
 local BAD_GATEWAY, UNAVAILABLE = 502, 503
 
+--- Make a set of a model.Statuses.
+function _M.statuses(text)
+    local set = {}
+    for status in text:gmatch("%d+") do
+        set[tonumber(status)] = true
+    end
+    return set
+end
+
+--- The hook header, for profiles that intercept errors, but neither 502 nor 504
+-- (nginxconf.errorPages).
+function _M.correct_status(_, r)
+    if ngx.status == BAD_GATEWAY and r:real_status(BAD_GATEWAY) ~= BAD_GATEWAY then
+        ngx.status = r:real_status(BAD_GATEWAY)
+    end
+end
+
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get
-    local hooks = {}
+    local hooks = { header = _M.correct_status }
 
     local function describe(r, status)
         local set, source = ngx.req.set_header, r.route.made_by
@@ -20,10 +37,7 @@ function _M.new(pdk)
     end
 
     function hooks.build(conf)
-        conf.intercepts = {}
-        for status in conf.statuses:gmatch("%d+") do
-            conf.intercepts[tonumber(status)] = true
-        end
+        conf.intercepts = _M.statuses(conf.statuses)
     end
 
     function hooks.first(conf, r)
@@ -56,13 +70,6 @@ function _M.new(pdk)
         describe(r, r.status)
         local args = get("args") or ""
         return r:divert(conf.upstream, args == "" and "/" or "/?" .. args)
-    end
-
-    -- For profiles that intercept errors, but neither 502 nor 504 (nginxconf.errorPages).
-    function hooks.header(_, r)
-        if ngx.status == BAD_GATEWAY and r:real_status(BAD_GATEWAY) ~= BAD_GATEWAY then
-            ngx.status = r:real_status(BAD_GATEWAY)
-        end
     end
 
     return hooks

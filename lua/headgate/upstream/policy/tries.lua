@@ -39,8 +39,8 @@ function _M.new(o)
 
     --- Apply a policy to the current request.
     -- @tparam table d each is optional: total, try, backoff in seconds; retries; codes; streamed:
-    --   the body can be sent only once; session, with bound: the name of its peer. It gets
-    --   new_peer where a session is to begin.
+    --   the body can be sent only once; session, with bound: the name of its peer; request: that of
+    --   the filters, for its error pages. It gets new_peer where a session is to begin.
     function self.begin(d)
         self.finish()
         self.used, requests[place()] = true, d
@@ -131,8 +131,9 @@ function _M.new(o)
     end
 
     -- Not nginx's page, which would lead here again.
-    local function fail(status)
-        return respond(ngx, status, BODIES[status], "text/plain; charset=utf-8")
+    local function fail(status, d)
+        return d and d.request and d.request:error_page(status)
+            or respond(ngx, status, BODIES[status], "text/plain; charset=utf-8")
     end
     self.fail = fail
 
@@ -173,12 +174,12 @@ function _M.new(o)
         local status = last("upstream_status") == GATEWAY_TIMEOUT and GATEWAY_TIMEOUT
             or balancer.real_status(get, BAD_GATEWAY)
         if not d or not d.runtime then
-            return fail(status)
+            return fail(status, d)
         end
         local dropped = d.codes and native.hooks().dropped(o.get_request()) or 0
         d.new_peer = nil
         if (d.retries or 0) == 0 or dropped == 0 and not repeatable(d) then
-            return fail(status)
+            return fail(status, d)
         end
         local runtime, mark = d.runtime, settle(d, dropped > 0 and dropped or status)
         ngx.var.headgate_peer = mark .. REFUSED
@@ -192,7 +193,7 @@ function _M.new(o)
             return ngx.exit(CLIENT_CLOSED)
         end
         if now() >= d.deadline then
-            return fail(GATEWAY_TIMEOUT)
+            return fail(GATEWAY_TIMEOUT, d)
         end
         runtime:note("retries")
         d.retries, d.runtime, ngx.var.headgate_peer = d.retries - 1, nil, mark

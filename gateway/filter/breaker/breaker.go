@@ -1,0 +1,77 @@
+// Package breaker serves the block "breaker" of a policy: it keeps requests from a backend of which too many fail.
+package breaker
+
+import (
+	"strconv"
+	"strings"
+	"time"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/problem"
+)
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{Zero: Filter{}, Access: filter.Open, Module: "breaker.handler", Skippable: true, Policy: filter.ReadsBlock("breaker", read)}
+}
+
+// Spec is the block as users write it.
+type Spec struct {
+	Failures    string `json:"failures" default:"50%" doc:"The share of failed requests that opens the breaker. A request fails with a status of 500 or more, a broken connection or a time-out."`
+	Window      string `json:"window" default:"10s" doc:"The time over which that share is measured."`
+	MinRequests int    `json:"minRequests" default:"10" doc:"The breaker stays closed while the window has fewer requests."`
+	Pause       string `json:"pause" default:"30s" doc:"How long an open breaker answers 503. Then one trial request closes it, or begins another pause."`
+}
+
+// Doc describes the block.
+func (Spec) Doc() string {
+	return "A circuit breaker for each backend of the routes. Each edge host decides for itself."
+}
+
+// Filter holds the settings of a route's breaker.
+type Filter struct {
+	filter.Origin
+	Percent     int   `json:"percent"`
+	WindowMs    int64 `json:"windowMs"`
+	MinRequests int   `json:"minRequests"`
+	PauseMs     int64 `json:"pauseMs"`
+}
+
+const (
+	maxWindow, maxPause = 5 * time.Minute, time.Hour
+	maxMinRequests      = 1_000_000
+)
+
+func read(b *filter.Block, s *Spec) {
+	digits, isShare := strings.CutSuffix(s.Failures, "%")
+	percent, err := strconv.Atoi(digits)
+	if !isShare || err != nil || percent < 1 || percent > 100 {
+		b.Refuse(".failures", "%s is not a share; write a whole number from 1%% to 100%%", problem.Quote(s.Failures))
+	}
+	if s.MinRequests < 1 || s.MinRequests > maxMinRequests {
+		b.Refuse(".minRequests", "%d is out of range; write from 1 to %d", s.MinRequests, maxMinRequests)
+	}
+	b.Add(Filter{
+		Origin: b.Origin, Percent: percent, MinRequests: s.MinRequests,
+		WindowMs: milliseconds(b, ".window", s.Window, maxWindow), PauseMs: milliseconds(b, ".pause", s.Pause, maxPause),
+	})
+}
+
+func milliseconds(b *filter.Block, field, text string, most time.Duration) int64 {
+	if text == "" {
+		b.Refuse(field, "it is empty; write a time such as 10s, or remove the field")
+	}
+	return b.Duration(field, text, time.Second, most).Milliseconds()
+}
+
+func (Filter) Kind() string   { return "breaker" }
+func (Filter) Optional() bool { return true }
+
+func (f Filter) Describe() filter.Settings {
+	return filter.Settings{}.
+		Add("breaker", "of "+f.Policy, "").
+		Add("breaker.failures", strconv.Itoa(f.Percent)+"%", "50%").
+		Add("breaker.window", filter.Milliseconds(f.WindowMs), "10s").
+		Add("breaker.minRequests", strconv.Itoa(f.MinRequests), "10").
+		Add("breaker.pause", filter.Milliseconds(f.PauseMs), "30s")
+}

@@ -1,0 +1,24 @@
+package breaker
+
+import (
+	"testing"
+
+	"headgate/gateway/filter/blocktest"
+	"headgate/test/filtertest"
+)
+
+func TestPushed(t *testing.T) {
+	filtertest.Pushes(t, new(blocktest.World).Pushed(t, Kind(), `{}`), `{"policy":"shop/p","percent":50,"windowMs":10000,"minRequests":10,"pauseMs":30000}`)
+}
+
+func TestMistakes(t *testing.T) {
+	for text, want := range map[string]string{
+		`{failures: "50"}`: `spec.breaker.failures: "50" is not a share`,
+		`{failures: 0%}`:   "from 1% to 100%",
+		`{window: 1h}`:     "write from 1s to 5m",
+		`{pause: ""}`:      "spec.breaker.pause: it is empty",
+		`{minRequests: 0}`: "spec.breaker.minRequests: 0 is out of range",
+	} {
+		blocktest.Refuses(t, Kind(), text, want)
+	}
+}

@@ -1,0 +1,73 @@
+// Package compress serves the block "compress" of a policy. nginx does the work, as the profile of a route says.
+package compress
+
+import (
+	"cmp"
+	"strconv"
+	"strings"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+)
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{Zero: Filter{}, Access: filter.Open, Policy: filter.ReadsBlock("compress", func(b *filter.Block, on *Spec) { b.Add(Filter{bool(*on)}) })}
+}
+
+// Spec is the block as users write it.
+type Spec bool
+
+// Doc describes the block.
+func (Spec) Doc() string {
+	return "true compresses text, JSON, XML, scripts and fonts with gzip for clients that accept it. false turns off the compression that " +
+		"the configuration or a policy further out has turned on."
+}
+
+// Filter is never pushed.
+type Filter struct {
+	On bool `json:"-"`
+}
+
+func (Filter) Kind() string { return "compress" }
+
+func (f Filter) Describe() filter.Settings {
+	return filter.Settings{}.Add("compress", strconv.FormatBool(f.On), "")
+}
+
+// Below this size, gzip saves less than its own header and the chunks cost.
+const minBytes = 256
+
+// Fit leaves alone what a snippet has set.
+func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
+	p := &env.Route.Profile
+	switch t := &p.Tuning; {
+	case t.Gzip != 0 || env.Path.GRPC || env.Route.Elsewhere():
+	case f.On:
+		t.Gzip, t.GzipVary, t.GzipMinBytes = model.ToggleOn, cmp.Or(t.GzipVary, model.ToggleOn), cmp.Or(t.GzipMinBytes, minBytes)
+		t.GzipTypes = cmp.Or(t.GzipTypes, setOf(model.GzipTypeWords(), shrinks))
+		t.GzipProxied = cmp.Or(t.GzipProxied, setOf(model.GzipProxiedWords(), func(word string) bool { return word == "any" }))
+	default:
+		t.Gzip, p.NoBrotli = model.ToggleOff, true
+	}
+	return nil, nil
+}
+
+// shrinks leaves out the media types that are compressed already or may be anything, and events, which must not wait in a buffer.
+func shrinks(mediaType string) bool {
+	switch mediaType {
+	case "*", "text/event-stream", "application/x-ndjson", "application/pdf", "application/octet-stream", "application/x-protobuf",
+		"image/gif", "image/jpeg", "image/png":
+		return false
+	}
+	return !strings.Contains(mediaType, "woff")
+}
+
+func setOf(words []string, chosen func(string) bool) (set model.WordSet) {
+	for i, word := range words {
+		if chosen(word) {
+			set |= 1 << i
+		}
+	}
+	return set
+}

@@ -1,0 +1,34 @@
+package compress
+
+import (
+	"slices"
+	"testing"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/blocktest"
+	"headgate/gateway/model"
+)
+
+func fitted(t *testing.T, text string, before model.Tuning) model.Profile {
+	t.Helper()
+	env := &filter.Env{Path: &claim.Path{}, Route: &model.Route{Profile: model.Profile{Tuning: before}}}
+	if pushed, err := blocktest.Read(t, Kind(), text).Filters[0].(Filter).Fit(env); pushed != nil || err != nil {
+		t.Errorf("Fit gives %v, %v", pushed, err)
+	}
+	return env.Route.Profile
+}
+
+func TestFit(t *testing.T) {
+	on := fitted(t, "true", model.Tuning{GzipMinBytes: 9}).Tuning
+	types := on.GzipTypes.Of(model.GzipTypeWords())
+	if on.Gzip != model.ToggleOn || on.GzipMinBytes != 9 || !slices.Contains(types, "application/json") || slices.Contains(types, "*") {
+		t.Errorf("true gives %+v for %v", on, types)
+	}
+	if off := fitted(t, "false", model.Tuning{}); off.Tuning.Gzip != model.ToggleOff || !off.NoBrotli {
+		t.Errorf("false gives %+v", off)
+	}
+	if snippet := (model.Tuning{Gzip: model.ToggleOff}); fitted(t, "true", snippet).Tuning != snippet {
+		t.Error("the policy has changed what a snippet has set")
+	}
+}

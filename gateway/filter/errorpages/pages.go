@@ -1,0 +1,151 @@
+package errorpages
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// PagesKind describes the block "pages" of a policy.
+func PagesKind() filter.Kind {
+	return filter.Kind{
+		Zero: Pages{}, Access: filter.Open, Module: "errorpages.pages", Skippable: true, Policy: filter.ReadsBlock("pages", readPages),
+		Shared: []filter.Shared{{Prefix: textsPrefix, Zero: Texts{}, ShowName: true}},
+	}
+}
+
+// Spec is the block as users write it.
+type Spec struct {
+	ConfigMap string `json:"configMap" required:"true" doc:"A ConfigMap of at most 64 KiB with keys such as 404.html, 5xx.html and 5xx.json. In a page, ${status} and ${request_id} are replaced."`
+}
+
+// Doc describes the block.
+func (Spec) Doc() string {
+	return "Pages that replace the errors of backends and of the gateway, including refusals and maintenance. The status stays."
+}
+
+// Pages answers errors with texts that the proxy holds itself.
+type Pages struct {
+	filter.Origin
+	// Pages names the shared Texts.
+	Pages    string         `json:"pages" show:"plain"`
+	Statuses model.Statuses `json:"statuses" show:"plain"`
+
+	ConfigMap claim.Ref     `json:"-"`
+	Setting   claim.Setting `json:"-"`
+}
+
+const textsPrefix = "pages-"
+
+// Texts are the entries of a ConfigMap, sorted by name.
+type Texts struct {
+	Pages []Page `json:"pages"`
+}
+
+// Page is one of them.
+type Page struct {
+	Name string `json:"name" show:"plain"`
+	Text string `json:"text"`
+}
+
+func readPages(b *filter.Block, s *Spec) {
+	if !annotations.IsObjectName(s.ConfigMap) {
+		b.Refuse(".configMap", "%s is not the name of a ConfigMap; write it without a namespace", problem.Quote(s.ConfigMap))
+	}
+	b.Add(Pages{Origin: b.Origin, ConfigMap: b.Ref(s.ConfigMap), Setting: b.Setting(".configMap")})
+}
+
+func (Pages) Kind() string   { return "pages" }
+func (Pages) Optional() bool { return true }
+
+// Resolve uses every valid page, whatever is wrong with the others.
+func (p Pages) Resolve(env *filter.Env) (filter.Filter, error) {
+	configMap, err := env.LargeConfigMap(p.ConfigMap, p.Setting)
+	if err != nil {
+		return nil, err
+	}
+	var texts Texts
+	var statuses []int
+	warn := func(key, why string) {
+		env.Warn(p.Setting, problem.InvalidConfigMap, fmt.Sprintf("the key %s of ConfigMap %s %s", problem.Quote(key), configMap.Key, why))
+	}
+	var unused []string
+	for _, key := range slices.Sorted(maps.Keys(configMap.Data)) {
+		text, covered := configMap.Data[key], statusesOf(key)
+		if covered == nil {
+			unused = append(unused, key)
+			continue
+		}
+		if strings.HasSuffix(key, ".json") && !json.Valid([]byte(strings.ReplaceAll(text, "${status}", "500"))) {
+			warn(key, "is not valid JSON; it is sent as it is")
+		}
+		texts.Pages, statuses = append(texts.Pages, Page{key, text}), append(statuses, covered...)
+	}
+	const advice = "write keys such as 404.html, 5xx.html or 5xx.json"
+	if texts.Pages == nil {
+		return nil, env.RefuseConfigMap(configMap.Key, p.Setting, "it has no page; "+advice)
+	}
+	if unused != nil {
+		warn(unused[0], "is not used; "+advice)
+	}
+	p.Pages, p.Statuses = textsPrefix+filter.Hash(filter.Encode(texts)), model.NewStatuses(statuses)
+	env.Share(p.Pages, func() any { return texts })
+	return p, nil
+}
+
+var pageName = regexp.MustCompile(`^([45](?:\d\d|xx))\.(?:html|json)$`)
+
+// statusesOf lists the statuses that a key has the page for. Each costs a location in nginx.conf, so a class stands for its registered ones.
+func statusesOf(key string) []int {
+	switch parts := pageName.FindStringSubmatch(key); {
+	case parts == nil:
+	case parts[1] == "4xx":
+		return []int{400, 401, 402, 403, 404, 405, 406, 407, 408, 409, 410, 411, 412, 413, 414, 415, 416, 417, 421, 422, 423, 424, 425, 426, 428, 429, 431, 451}
+	case parts[1] == "5xx":
+		return []int{500, 501, 502, 503, 504, 505, 506, 507, 508, 510, 511}
+	default:
+		if status, _ := strconv.Atoi(parts[1]); model.IsErrorStatus(status) {
+			return []int{status}
+		}
+	}
+	return nil
+}
+
+// Fit adds to the statuses of custom-http-errors and of snippets, and obeys them if they leave the errors of backends alone.
+func (p Pages) Fit(env *filter.Env) (filter.Filter, error) {
+	r := env.Route
+	if env.Path.GRPC || r.Elsewhere() {
+		return nil, nil
+	}
+	// nginx replaces either all of these statuses in the responses of a backend, or none.
+	ownOnly := r.Profile.ErrorPages != "" && !r.Profile.InterceptErrors
+	overHTTP2 := r.Profile.Protocol == model.ProtocolGRPC || r.Profile.Protocol == model.ProtocolGRPCS
+	r.Profile.ErrorPages = model.NewStatuses(append(r.Profile.ErrorPages.List(), p.Statuses.List()...))
+	r.Profile.InterceptErrors = !ownOnly && !overHTTP2
+	return p, nil
+}
+
+func (p Pages) Describe() filter.Settings {
+	return filter.Settings{}.
+		Add("pages", "of "+p.Policy, "").
+		Add("statuses with pages", string(p.Statuses), "").
+		Add("pages.configMap", p.Pages, "")
+}
+
+func (t Texts) Describe() filter.Settings {
+	var settings filter.Settings
+	for _, page := range t.Pages {
+		settings = settings.Add("page "+page.Name, page.Text, "")
+	}
+	return settings
+}

@@ -1,0 +1,50 @@
+package errorpages
+
+import (
+	"strings"
+	"testing"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/blocktest"
+	"headgate/gateway/model"
+	"headgate/test/filtertest"
+)
+
+func withPages(pages map[string]string) *blocktest.World {
+	return &blocktest.World{ConfigMaps: map[string]map[string]string{"pages": pages}}
+}
+
+func TestPushedPages(t *testing.T) {
+	w := withPages(map[string]string{"404.html": "gone", "5xx.json": "{", "499.html": "", "index.html": ""})
+	pushed, name := w.Pushed(t, PagesKind(), `{configMap: pages}`), ""
+	for name = range w.Shared {
+		filtertest.Pushes(t, filter.Encode(w.Shared[name]), `{"pages":[{"name":"404.html","text":"gone"},{"name":"5xx.json","text":"{"}]}`)
+	}
+	filtertest.Pushes(t, pushed, `{"policy":"shop/p","pages":"`+name+`","statuses":"404,500,501,502,503,504,505,506,507,508,510,511"}`)
+	if got := blocktest.Texts(w.Problems); !strings.Contains(got, `"5xx.json" of ConfigMap shop/pages is not valid JSON`) ||
+		!strings.Contains(got, `"499.html" of ConfigMap shop/pages is not used`) {
+		t.Errorf("the warnings are\n%s", got)
+	}
+}
+
+func TestMistakesInPages(t *testing.T) {
+	blocktest.Refuses(t, PagesKind(), `{configMap: other/pages}`, "write it without a namespace")
+	w := withPages(map[string]string{"404": "gone"})
+	if _, err := w.Resolve(t, PagesKind(), `{configMap: pages}`); err == nil || !strings.Contains(blocktest.Texts(w.Problems), "it has no page") {
+		t.Errorf("%v, with the problems\n%s", err, blocktest.Texts(w.Problems))
+	}
+}
+
+func TestPagesBesideAnnotations(t *testing.T) {
+	for before, want := range map[model.Profile]model.Profile{
+		{}: {ErrorPages: "503", InterceptErrors: true},
+		{ErrorPages: "404", InterceptErrors: true}: {ErrorPages: "404,503", InterceptErrors: true},
+		{ErrorPages: "404"}:                        {ErrorPages: "404,503"},
+	} {
+		env := &filter.Env{Path: &claim.Path{}, Route: &model.Route{Profile: before}}
+		if _, err := (Pages{Statuses: "503"}).Fit(env); err != nil || env.Route.Profile != want {
+			t.Errorf("%+v becomes %+v, %v", before, env.Route.Profile, err)
+		}
+	}
+}

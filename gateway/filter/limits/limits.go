@@ -1,0 +1,135 @@
+// Package limits serves the block "limits" of a policy: rates and quotas for each address, consumer or value of a claim.
+package limits
+
+import (
+	"fmt"
+	"slices"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/claims"
+	"headgate/gateway/model"
+)
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{Zero: Filter{}, Access: filter.Restricts, Module: "limits.handler", Skippable: true, Policy: filter.ReadsBlock("limits", read)}
+}
+
+// Spec is one limit as users write it.
+type Spec struct {
+	Requests   int64               `json:"requests" required:"true" doc:"How many requests a client may send in the period."`
+	Per        string              `json:"per" required:"true" enum:"second,minute,hour,day,month" doc:"The period. Seconds and minutes refill evenly. Hours, days and months are quotas: they follow the calendar in UTC, and survive restarts."`
+	By         string              `json:"by" default:"address" doc:"Who counts as one client: address, consumer (the same as sub), or the name of a claim. A request without the claim counts for its consumer, and one without a consumer for its address."`
+	Claims     map[string][]string `json:"claims" doc:"Applies the limit only to requests that have, for each of these claims, one of the values."`
+	IPv6Prefix int                 `json:"ipv6Prefix" default:"64" doc:"IPv6 addresses that agree in this many bits count as one."`
+}
+
+// Doc describes the block.
+func (Spec) Doc() string {
+	return "Limits on the number of requests. A request over any of them gets 429. Each edge host counts for itself."
+}
+
+// Filter holds the limits of all policies of a route.
+type Filter struct {
+	List []Limit `json:"list"`
+}
+
+// Limit is one entry of a policy.
+type Limit struct {
+	filter.Origin
+	// Counters names the counters. It stands in their keys on disk, so a change of countersOf would reset all quotas.
+	Counters   string            `json:"counters" show:"plain"`
+	Requests   int64             `json:"requests"`
+	Per        string            `json:"per" show:"plain"`
+	By         string            `json:"by" show:"plain"`
+	Claims     claims.Conditions `json:"claims,omitzero" show:"plain"`
+	IPv6Prefix int               `json:"ipv6Prefix"`
+}
+
+const (
+	byAddress, byConsumer = "address", "sub"
+
+	maxLimits                  = 16
+	maxRate, maxQuota          = 1_000_000, 1_000_000_000
+	shortestPrefix, ipv6Length = 32, 128
+)
+
+func read(b *filter.Block, specs *[]Spec) {
+	b.AtMost("", len(*specs), maxLimits)
+	var f Filter
+	for i, spec := range *specs {
+		at := b.At("[%d]", i)
+		limit := readLimit(at, &spec)
+		if same := slices.IndexFunc(f.List, func(l Limit) bool { return l.Counters == limit.Counters }); same >= 0 {
+			at.Refuse("", "it counts the same requests in the same period as entry %d; remove one of them", same)
+		}
+		f.List = append(f.List, limit)
+	}
+	b.Add(f)
+}
+
+func readLimit(b *filter.Block, s *Spec) Limit {
+	l := Limit{Origin: b.Origin, Requests: s.Requests, Per: s.Per, By: s.By, Claims: claims.Read(b, ".claims", s.Claims), IPv6Prefix: s.IPv6Prefix}
+	most := int64(maxQuota)
+	if s.Per == "second" || s.Per == "minute" {
+		most = maxRate
+	}
+	if s.Requests < 1 || s.Requests > most {
+		b.Refuse(".requests", "%d is out of range; write from 1 to %d", s.Requests, most)
+	}
+	if s.IPv6Prefix < shortestPrefix || s.IPv6Prefix > ipv6Length {
+		b.Refuse(".ipv6Prefix", "%d is out of range; write from %d to %d", s.IPv6Prefix, shortestPrefix, ipv6Length)
+	}
+	switch s.By {
+	case byAddress:
+	case "consumer":
+		l.By = byConsumer
+	case "ip", "IP", "client", "addresses":
+		b.Warn(".by", fmt.Sprintf("%q is taken for the name of a claim; to count the addresses of clients, write address", s.By))
+	default:
+		if err := claims.CheckName(s.By); err != nil {
+			b.Refuse(".by", "%v; or write address or consumer", err)
+		}
+	}
+	l.Counters = countersOf(&l)
+	return l
+}
+
+// countersOf leaves out the number of requests and the place in the list, so that counts survive such edits.
+func countersOf(l *Limit) string {
+	prefix := 0
+	if l.By == byAddress {
+		prefix = l.IPv6Prefix
+	}
+	var conditions []string
+	for _, condition := range l.Claims {
+		conditions = append(conditions, fmt.Sprintf("%q %q", condition[0], slices.Sorted(slices.Values(condition[1:]))))
+	}
+	return filter.Hash(fmt.Appendf(nil, "%q %s %q %d %s", l.Policy, l.Per, l.By, prefix, conditions))
+}
+
+func (Filter) Kind() string { return "policy_limits" }
+
+// Behind implements filter.Merger.
+func (f Filter) Behind(before []model.Filter) filter.Filter {
+	outer, _ := model.FilterOf[Filter](before)
+	return Filter{List: slices.Concat(outer.List, f.List)}
+}
+
+func (f Filter) Describe() filter.Settings {
+	var settings filter.Settings
+	entries := map[string]int{}
+	for _, l := range f.List {
+		name := fmt.Sprintf("limits[%d]", entries[l.Policy])
+		entries[l.Policy]++
+		text := fmt.Sprintf("%d per %s by %s", l.Requests, l.Per, l.By)
+		if len(l.Claims) > 0 {
+			text += " with " + l.Claims.String()
+		}
+		settings = settings.
+			Add(name+" of "+l.Policy, text, "").
+			Add(name+".ipv6Prefix of "+l.Policy, filter.Number(l.IPv6Prefix, ""), "64").
+			Derived("counters of "+name+" of "+l.Policy, l.Counters)
+	}
+	return settings
+}

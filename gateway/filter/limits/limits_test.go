@@ -1,0 +1,48 @@
+package limits
+
+import (
+	"testing"
+
+	"headgate/gateway/filter/blocktest"
+	"headgate/test/filtertest"
+)
+
+// The name of the counters is on the disks of users.
+func TestPushed(t *testing.T) {
+	pushed := new(blocktest.World).Pushed(t, Kind(), `[{requests: 5, per: second}, {requests: 9, per: month, by: consumer, claims: {plan: [free]}}]`)
+	filtertest.Pushes(t, pushed, `{"list":[{"policy":"shop/p","counters":"2f3acce024a1103fe345a74c82c8a6a9","requests":5,"per":"second","by":"address","ipv6Prefix":64},`+
+		`{"policy":"shop/p","counters":"dc009644e3198989079266b4341b6f5b","requests":9,"per":"month","by":"sub","claims":[["plan","free"]],"ipv6Prefix":64}]}`)
+}
+
+func TestWhichEditsKeepTheCounts(t *testing.T) {
+	counters := func(text string) string {
+		list := blocktest.Read(t, Kind(), text).Filters[0].(Filter).List
+		return list[len(list)-1].Counters
+	}
+	before := counters(`[{requests: 9, per: day, by: sub, claims: {plan: [a, b]}}]`)
+	for text, want := range map[string]bool{
+		`[{requests: 1, per: hour}, {requests: 20, per: day, by: consumer, claims: {plan: [b, a]}, ipv6Prefix: 48}]`: true,
+		`[{requests: 9, per: month, by: sub, claims: {plan: [a, b]}}]`:                                               false,
+		`[{requests: 9, per: day, by: org, claims: {plan: [a, b]}}]`:                                                 false,
+		`[{requests: 9, per: day, by: sub, claims: {plan: [a]}}]`:                                                    false,
+	} {
+		if kept := counters(text) == before; kept != want {
+			t.Errorf("%s keeps the counts: %t", text, kept)
+		}
+	}
+}
+
+func TestMistakes(t *testing.T) {
+	for text, want := range map[string]string{
+		`[{per: day}]`:                                       "spec.limits[0].requests: the field is required",
+		`[{requests: 0, per: day}]`:                          "spec.limits[0].requests: 0 is out of range",
+		`[{requests: 2000000, per: minute}]`:                 "write from 1 to 1000000",
+		`[{requests: 1, per: week}]`:                         "write one of second, minute, hour, day, month",
+		`[{requests: 1, per: day, by: ""}]`:                  "or write address or consumer",
+		`[{requests: 1, per: day, ipv6Prefix: 8}]`:           "write from 32 to 128",
+		`[{requests: 1, per: day, claims: {plan: []}}]`:      "the list is empty",
+		`[{requests: 1, per: day}, {requests: 2, per: day}]`: "spec.limits[1]: it counts the same requests in the same period as entry 0",
+	} {
+		blocktest.Refuses(t, Kind(), text, want)
+	}
+}
