@@ -1,0 +1,117 @@
+package policy_test
+
+import (
+	"net/http"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"headgate/test/product"
+)
+
+// counts waits for a line of the metrics.
+func (s *site) counts(line string) {
+	s.t.Helper()
+	via := &http.Transport{DisableKeepAlives: true}
+	product.Mentions(s.t, "\n"+line+"\n", func() string { return s.send(request{url: "http://" + s.Metrics + "/metrics", via: via}).body })
+}
+
+func TestLimitsByAddress(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.policy("quota", "limits: [{requests: 1000, per: second}, {requests: 2, per: month}], except: [{path: /free}]")
+	s.policy("rate", "limits: [{requests: 1, per: minute}]")
+	s.gateway("")
+	s.ingress("web", "/", "quota")
+	s.route("web", "", rule("/", "quota"), rule("/rate", "rate"))
+	routes := "http://" + s.routeHost
+	s.await(get("/free"), "web")
+	s.await(get(routes+"/free"), "web")
+	if text := s.Output("explain", "http://"+s.host+"/"); !strings.Contains(text, "2 requests per month for each address") {
+		t.Errorf("explain says\n%s", text)
+	}
+
+	if h := s.expect(get("/"), "web").header; h.Get("RateLimit-Limit") != "2" || h.Get("RateLimit-Remaining") != "1" {
+		t.Errorf("the first response has %v", h)
+	}
+	s.expect(get(routes+"/"), "web")
+	h := s.expect(get("/"), "429").header
+	if wait, _ := strconv.Atoi(h.Get("Retry-After")); wait < 1 || h.Get("RateLimit-Reset") != h.Get("Retry-After") || h.Get("RateLimit-Remaining") != "0" {
+		t.Errorf("the refusal has %v", h)
+	}
+	s.expect(get("/free"), "web")
+	s.expect(request{url: "/", from: "127.0.0.2"}, "web")
+	s.counts(`headgate_proxy_limited_total{by="address",per="month",policy="` + s.namespace + `/quota"} 1`)
+
+	s.expect(get(routes+"/rate"), "web")
+	s.await(get(routes+"/rate"), "429")
+}
+
+func TestLimitsByIdentity(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	key := func(name string) string { return strings.Repeat(name, 12) }
+	as := func(name string) request { return get("/", "X-Api-Key: "+key(name)) }
+	s.secret("free", "ann", key("ann"), "bob", key("bob"))
+	s.secret("paid", "ann", key("eve"), "joe", key("joe"))
+	s.policy("keys", "authenticate: [{apiKey: {secret: free, claims: {plan: free}}}, {apiKey: {secret: paid, claims: {plan: paid}}}]")
+	s.policy("plans", "limits: [{requests: 1, per: month, by: consumer, claims: {plan: [free]}}, {requests: 3, per: month, by: plan}]")
+	s.ingress("web", "/", "keys, plans")
+	s.await(get("/"), "401")
+	for _, step := range [][2]string{
+		{"ann", "web"}, {"ann", "429"}, {"ann", "429"}, {"ann", "429"}, {"bob", "web"}, {"eve", "web"}, {"eve", "web"}, {"joe", "web"}, {"joe", "429"},
+	} {
+		s.expect(as(step[0]), step[1])
+	}
+}
+
+func TestQuotasSurvive(t *testing.T) {
+	t.Parallel()
+	d := newDaemon(t, "")
+	d.Start()
+	s := d.site(t)
+	allow := func(requests string) {
+		s.policy("quota", "limits: [{requests: "+requests+", per: month}], except: [{path: /free}]")
+	}
+	left := func(after, want string) {
+		t.Helper()
+		s.await(get("/free"), "web")
+		if got := s.expect(get("/"), "web").header.Get("RateLimit-Remaining"); got != want {
+			t.Errorf("after %s, %q requests are left; want %s", after, got, want)
+		}
+	}
+	allow("30")
+	s.ingress("web", "/", "quota")
+	left("the start", "29")
+	allow("40")
+	left("an edit", "38")
+	s.ingress("web", "/", "quota", "proxy-buffering", "on")
+	left("a reload", "37")
+
+	d.Stop() // and the proxy with it
+	product.Must(t, os.RemoveAll(d.RuntimeDir))
+	d.Start()
+	d.Settle(t)
+	left("a reboot", "36")
+
+	var clients sync.WaitGroup
+	var served atomic.Int32
+	for range 8 {
+		clients.Go(func() {
+			for range 10 {
+				if s.send(get("/")).String() == "web" {
+					served.Add(1)
+				}
+			}
+		})
+	}
+	if clients.Wait(); served.Load() != 36 {
+		t.Errorf("the workers have served %d of the last 36 requests", served.Load())
+	}
+	if errors := product.ErrorLogs(d.Dir); strings.Contains(errors, "counted in memory") {
+		t.Error(errors)
+	}
+}

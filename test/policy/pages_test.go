@@ -1,0 +1,90 @@
+package policy_test
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+)
+
+// shows checks the body and one header of a response, which is given as "Name: value".
+func (s *site) shows(r request, status, body, header string) {
+	s.t.Helper()
+	got := s.expect(r, status)
+	if name, value, _ := strings.Cut(header, ": "); got.body != body || !strings.HasPrefix(got.header.Get(name), value) {
+		s.t.Errorf("%s %q: got %q with %v; want %q with %s", r.url, r.header, got.body, got.header, body, header)
+	}
+}
+
+func TestPages(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.backend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var status int
+		switch _, err := fmt.Sscan(r.URL.RawQuery, &status); {
+		case r.URL.RawQuery == "hang":
+			<-r.Context().Done()
+		case err != nil:
+			panic(http.ErrAbortHandler)
+		default:
+			w.Header().Set("Retry-After", "7")
+			w.WriteHeader(status)
+			fmt.Fprint(w, "own")
+		}
+	}))
+	s.configMap("pages", "404.html", "gone", "401.html", "who", "429.html", "slow", "5xx.html", "error ${status}", "5xx.json", `{"status":${status}}`)
+	s.secret("users", "auth", "ann:{PLAIN}secret")
+	s.policy("pages", "pages: {configMap: pages}")
+	s.policy("login", "authenticate: [{basic: {secret: users}}]")
+	s.policy("closed", "maintenance: {retryAfter: 30m}")
+	s.policy("once", "limits: [{requests: 1, per: month}]")
+	s.ingress("web", "/", "pages")
+	s.ingress("own", "/own", "pages", "custom-http-errors", "418", "disable-proxy-intercept-errors", "true")
+	s.gateway("pages")
+	deadline := func(path, time string) string {
+		return "{matches: [{path: {value: " + path + "}}], timeouts: {request: " + time + "}, backendRefs: [{name: web, port: 80}]}"
+	}
+	s.route("web", "", rule("/"), rule("/login", "login"), rule("/closed", "closed"), rule("/once", "once"), deadline("/timed", "1h"), deadline("/short", "100ms"))
+	routes := "http://" + s.routeHost
+	s.await(get(routes+"/timed?200"), "200")
+
+	const html = "Content-Type: text/html"
+	for _, url := range []string{"/", routes + "/", routes + "/timed"} {
+		s.shows(get(url+"?404"), "404", "gone", html)
+		s.shows(request{method: http.MethodPost, url: url + "?503", body: "a=b"}, "503", "error 503", "Retry-After: 7")
+		s.shows(get(url+"?502", "Accept: application/json"), "502", `{"status":502}`, "Content-Type: application/json")
+		s.shows(get(url+"?abort"), "502", "error 502", html)
+		s.shows(get(url+"?403"), "403", "own", "Retry-After: 7")
+	}
+	s.shows(get(routes+"/short?hang"), "504", "error 504", html)
+	s.shows(get("/own?500"), "500", "own", "Retry-After: 7")
+	s.shows(get("/own?abort"), "502", "error 502", html)
+	s.shows(get(routes+"/login"), "401", "who", "WWW-Authenticate: Basic")
+	s.shows(get(routes+"/closed"), "503", "error 503", "Retry-After: 1800")
+	s.expect(get(routes+"/once?200"), "200")
+	s.shows(get(routes+"/once?200"), "429", "slow", "RateLimit-Remaining: 0")
+
+	s.policy("pages", "pages: {configMap: 'no name'}")
+	s.reports("pages", "is not the name of a ConfigMap")
+	s.shows(get("/?404"), "404", "gone", html)
+	s.policy("pages", "pages: {configMap: pages}")
+	large := strings.Repeat("large ", 5000)
+	s.configMap("pages", "404.html", large)
+	s.shows(get("/?404"), "404", large, html)
+	s.remove("configmap-pages")
+	s.reports("pages", "it does not exist")
+	s.shows(get("/?404"), "404", "own", "Retry-After: 7")
+}
+
+func TestTheHowTosOnPagesAndLimits(t *testing.T) {
+	t.Parallel()
+	s, key := newSite(t), strings.Repeat("key", 12)
+	for _, page := range []string{"pages-and-settings", "limit-clients"} {
+		s.apply(page, strings.ReplaceAll(howto(t, page+".md")[0], "namespace: shop", "namespace: $NAMESPACE"))
+	}
+	s.secret("free-users", "ann", key)
+	s.ingress("web", "/", "site, api")
+	s.await(get("/"), "401")
+	s.shows(get("/status/404", "X-Api-Key: "+key), "404", "<h1>No such page</h1>", "RateLimit-Limit: 50")
+	s.shows(get("/status/503", "X-Api-Key: "+key, "Accept: application/json"), "503", `{"status": 503}`, "Content-Type: application/json")
+}

@@ -1,0 +1,62 @@
+package policy_test
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	"headgate/test/product"
+)
+
+func TestProxyAndCompress(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.backend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		switch r.URL.RawQuery {
+		case "hang":
+			<-r.Context().Done()
+		case "header":
+			w.Header().Set("X-Large", strings.Repeat("a", 40<<10))
+		}
+		fmt.Fprint(w, strings.Repeat("text ", 200))
+	}))
+	s.policy("site", "compress: true, proxy: {maxBodySize: 2MiB, headerBuffer: 64KiB, bufferRequests: true}")
+	s.policy("other", "compress: false, proxy: {idleTimeout: 1s}")
+	s.ingress("web", "/", "site")
+	s.ingress("own", "/own", "site", "proxy-body-size", "1k")
+	s.gateway("site")
+	s.route("web", "", rule("/"), rule("/other", "other"),
+		"{matches: [{path: {value: /timed}}], timeouts: {request: 1h}, backendRefs: [{name: web, port: 80}]}")
+	routes := "http://" + s.routeHost
+	s.await(get(routes+"/?header"), "200")
+
+	// A client that asks first gets the refusal before it sends the body.
+	upload := func(url string, bytes int) request {
+		via := s.transport("")
+		via.ExpectContinueTimeout, via.DisableKeepAlives = product.Patience, true
+		return request{method: http.MethodPost, url: url, body: strings.Repeat("a", bytes), header: []string{"Expect: 100-continue"}, via: via}
+	}
+	for _, url := range []string{"/", routes + "/", routes + "/timed"} {
+		s.expect(get(url+"?header"), "200")
+		s.expect(upload(url, 2<<20), "200")
+		s.expect(upload(url, 2<<20+1), "413")
+		if h := s.expect(get(url, "Accept-Encoding: gzip"), "200").header; h.Get("Content-Encoding") != "gzip" || h.Get("Vary") != "Accept-Encoding" {
+			t.Errorf("%s has %v", url, h)
+		}
+	}
+	s.expect(upload("/own", 2<<10), "413")
+
+	// The nearest block wins whole.
+	s.expect(get(routes+"/other?hang"), "504")
+	s.await(get(routes+"/other?header"), "502")
+	if h := s.await(get(routes+"/other", "Accept-Encoding: gzip"), "200").header; h.Get("Content-Encoding") != "" {
+		t.Errorf("compress: false gives %v", h)
+	}
+
+	s.policy("site", "compress: true, proxy: {maxBodySize: 2m}")
+	s.reports("site", "is not a size")
+	s.expect(upload("/", 2<<20), "200")
+}
