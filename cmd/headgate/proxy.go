@@ -14,6 +14,7 @@ import (
 	"headgate/sync/assemble"
 	"headgate/sync/config"
 	"headgate/sync/config/compat"
+	"headgate/sync/nginx/includes"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/reconcile"
@@ -133,8 +134,10 @@ func bootstrap(cmd *cobra.Command, u *unitProxy) error {
 		Layout: assemble.Layout(u.config, u.paths, machine), Settings: assemble.Settings(u.config),
 		Listeners: assemble.Listeners(u.config), Ports: u.proxy, AppliedFile: u.paths.Applied,
 	}
+	included, unread := includes.Load(u.paths.Includes)
+	cfg.Layout.Includes = included
 	conf, known, err := reconcile.LastApplied(cfg)
-	if err = errors.Join(err, lost); err == nil { // without the ConfigMap, its restrictions would be missing
+	if err = errors.Join(err, lost, unread); err == nil { // without the ConfigMap or the includes, their restrictions would be missing
 		err = u.proxy.Install(ctx, conf)
 	}
 	switch {
@@ -146,7 +149,7 @@ func bootstrap(cmd *cobra.Command, u *unitProxy) error {
 		return nil
 	}
 	u.log.Error("the configuration that was applied last cannot be used: the proxy listens once the daemon has written another", "err", err)
-	cfg.AppliedFile = ""
+	cfg.AppliedFile, cfg.Layout.Includes = "", nil
 	if conf, _, err = reconcile.LastApplied(cfg); err != nil {
 		return err
 	}

@@ -23,6 +23,8 @@ func newReload() *cobra.Command {
 returns when the changes are in force and the proxy serves them. If the configuration has a mistake, or nginx does
 not accept it, it is refused: the exit code is 1, the reason is printed, and everything stays as it was.
 
+reload also reads the nginx directives in proxy.includeDir. A file that is refused keeps its last good version, and all else is applied.
+
 Some keys cannot be changed in a running daemon. reload lists them, and they keep their old value until the daemon is restarted, which drops no
 request either. The table of keys (/usr/share/doc/headgate/reference/configuration.md) shows which ones need that.
 
@@ -30,7 +32,7 @@ The VIP process reads its keys when it starts. A restart hands the VIPs over and
 
 Exit codes:
   0  everything that can be changed is in force; keys that need a restart are listed
-  1  refused; nothing is changed
+  1  refused: nothing is changed, or all but the files of proxy.includeDir that are listed
   2  the daemon does not answer, or this user has no access to it
   3  wrong usage or configuration`,
 		Example: `  headgate reload
@@ -49,7 +51,7 @@ Exit codes:
 			} else if err != nil {
 				return err
 			}
-			return printAs(cmd.OutOrStdout(), output, r, func(w io.Writer) error { return writeReload(w, r) })
+			return printWithFaults(cmd, output, r, writeReload, len(r.Refused))
 		},
 	}
 	configFlags(cmd, "runtime-dir")
@@ -82,6 +84,9 @@ func writeReload(w io.Writer, r admin.Reconfiguration) error {
 	}
 	if r.Pending != "" {
 		fmt.Fprintf(&b, "waiting: %s\n", r.Pending)
+	}
+	for _, refused := range r.Refused {
+		fmt.Fprintf(&b, "refused: %s\n", admin.OneLine(refused))
 	}
 	if len(r.Restart) > 0 {
 		fmt.Fprintf(&b, "needs 'systemctl restart headgate' (no request is lost): %s\n", strings.Join(r.Restart, ", "))

@@ -26,7 +26,7 @@ type identity struct {
 // File is a file that nginx.conf refers to. It must exist before nginx reads the configuration.
 type File struct {
 	Path    string
-	Content model.Secret // PEM
+	Content model.Secret
 }
 
 var (

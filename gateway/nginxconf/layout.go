@@ -73,6 +73,8 @@ type Layout struct {
 	KeepFastCGI    []*model.FastCGI
 	// TLSDir is the folder of Config.Files. A profile with a TLS identity is refused without one.
 	TLSDir string
+	// Includes are copied into TLSDir.
+	Includes []Include `json:",omitempty"`
 	// KeepLogPhase writes the log phase even if the model does not need it, because the running configuration has it
 	// (Config.LogPhase).
 	KeepLogPhase bool
@@ -126,6 +128,8 @@ type conf struct {
 	standard  profile // the default one
 	hostTLS   hostTLS
 	http      *model.HTTPSettings
+	includes  map[Context][]path
+	copies    []File // of the includes
 
 	modules                           []path
 	user, group                       name
@@ -202,7 +206,7 @@ func (l Layout) check(m *model.Model) (conf, error) {
 			ErrLayout, longest))
 	}
 	c.proxyProtocol = slices.ContainsFunc(m.Listeners, func(li model.Listener) bool { return li.ProxyProtocol })
-	errs = append(errs, c.checkHTTP(m.Settings.HTTP, l.Brotli), c.checkLua(l), c.checkNames(l), checkSettings(m))
+	errs = append(errs, c.checkHTTP(m.Settings.HTTP, l.Brotli), c.checkLua(l), c.checkNames(l), c.checkIncludes(l), checkSettings(m))
 	return c, errors.Join(errs...)
 }
 

@@ -1,7 +1,7 @@
 // Package nginxconf renders the model as nginx.conf: listeners, the control socket and one named location per profile. Only hosts
 // with TLS settings of their own appear in it. Nothing from a Kubernetes object is written unparsed: every value is a number, a
 // size, an address, a validated name, a constant of this package, or a path of the Layout, which the administrator chose and
-// Render validates. The package does no I/O; sync/nginx/nginxproc writes, tests and loads the text.
+// Render validates. The administrator's own directives are included from files. The package does no I/O; sync/nginx/nginxproc writes, tests and loads the text.
 package nginxconf
 
 import (
@@ -33,7 +33,7 @@ type Config struct {
 	FastCGI    []*model.FastCGI
 	// HostTLS is that of the model. Its files are among Files, and its servers may be Refused, by ID.
 	HostTLS model.HostTLS
-	// Files hold the certificates of Identities: the text names them. Sorted by path.
+	// Files hold the certificates of Identities and the copies of includes: the text names them. Sorted by path.
 	Files []File
 	// Refused says, by name, why profiles of the model could not be written: their parts are missing or invalid. compose should
 	// never produce such a profile.
@@ -93,7 +93,7 @@ func Render(m *model.Model, l Layout) (Config, error) {
 		config.Profiles[p.Name()] = shortHash(w.bytes())
 		config.ProfileList = append(config.ProfileList, p.Profile)
 	}
-	config.HostTLS, config.Files = m.HostTLS, c.hostTLS.files
+	config.HostTLS, config.Files = m.HostTLS, slices.Concat(c.hostTLS.files, c.copies)
 	config.keepParts(c.profiles, found)
 	for _, li := range c.listeners {
 		config.Listeners = append(config.Listeners, listenerName(li))

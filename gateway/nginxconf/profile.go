@@ -152,6 +152,7 @@ func (c conf) directives(w *writer, p profile) {
 	case "", model.ProtocolHTTP, model.ProtocolHTTPS, model.ProtocolTCP:
 		c.proxied(w, p)
 	}
+	c.includeInLocation(w, p)
 }
 
 // proxied speaks HTTP/1 to the peer, in the clear or over TLS.

@@ -37,8 +37,9 @@ func (c conf) serverBody(w *writer, l model.Listener) {
 	}
 	w.lines(refusedPage)
 	if !c.trusts() {
-		c.requestHeaders(w, slices.Concat(c.peerHeaders(), cleared()))
+		c.requestHeaders(w, c.serverHeaders())
 	}
+	c.include(w, ServerContext)
 	w.block(func() {
 		c.fullDisk(w, c.standard)
 		c.directives(w, c.standard)
@@ -49,6 +50,14 @@ func (c conf) serverBody(w *writer, l model.Listener) {
 	w.block(func() { refusedRetry(w) }, "location @headgate_refused")
 	c.filterLocations(w)
 	c.fullDiskLocation(w)
+}
+
+// serverHeaders are the request headers that a location of a server inherits.
+func (c conf) serverHeaders() []header {
+	if c.trusts() {
+		return c.peerHeaders()
+	}
+	return slices.Concat(c.peerHeaders(), cleared())
 }
 
 const refusedPage = literal("error_page 502 = @headgate_refused;")

@@ -10,6 +10,7 @@ func (c conf) text(generation name) []byte {
 	w := &writer{}
 	w.lines("# Written by headgate. A change here is lost with the next reload.")
 	c.main(w)
+	c.include(w, MainContext)
 	w.block(func() {
 		w.directive("worker_connections", number(c.settings.WorkerConnections))
 		w.lines("multi_accept on;")
@@ -25,6 +26,7 @@ func (c conf) text(generation name) []byte {
 		c.pools(w)
 		c.autoHTTP(w)
 		c.firewallRules(w)
+		c.include(w, HTTPContext)
 		if !c.private {
 			c.servers(w)
 			c.tlsServers(w)

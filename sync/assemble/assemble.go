@@ -37,6 +37,7 @@ type Paths struct {
 	Providers   string // last good keys of identity providers
 	Gateways    string // folder of the objects of Gateway API as they were read last
 	Countries   string // the table made of geoipDatabase; the proxy looks for it beside StateLog
+	Includes    string // the administrator's directives, as nginx has run them last
 	WebhookKeys string // copy of the Secret of the admission webhook
 
 	Conf          string // nginx.conf
@@ -64,6 +65,7 @@ func PathsOf(c config.Config) Paths {
 		Gateways:    filepath.Join(c.StateDir, "gateway-api"),
 		Streams:     filepath.Join(c.StateDir, "streams.json"),
 		Guard:       filepath.Join(c.StateDir, "lossguard.json"),
+		Includes:    filepath.Join(c.StateDir, "includes.json"),
 		WebhookKeys: filepath.Join(c.StateDir, "webhook.json"),
 		Countries:   filepath.Join(c.StateDir, "countries"),
 		Bodies:      filepath.Join(c.StateDir, "bodies"),

@@ -137,6 +137,7 @@ type Proxy struct {
 	WorkerProcesses   int       `mapstructure:"workerProcesses"`
 	WorkerConnections int       `mapstructure:"workerConnections"`
 	StateMemory       Size      `mapstructure:"stateMemory"`
+	IncludeDir        string    `mapstructure:"includeDir"`
 	BodySpace         Size      `mapstructure:"bodySpace"`
 	CacheSpace        Size      `mapstructure:"cacheSpace"`
 }
@@ -301,7 +302,7 @@ func generalDefaults() Config {
 			HTTPS: []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:443"), netip.MustParseAddrPort("[::]:443")},
 			HTTP2: true,
 		},
-		Proxy:                  Proxy{Mode: External, WorkerConnections: 16384, StateMemory: 32 * MiB, BodySpace: 8 * GiB, CacheSpace: 4 * GiB},
+		Proxy:                  Proxy{Mode: External, WorkerConnections: 16384, StateMemory: 32 * MiB, BodySpace: 8 * GiB, CacheSpace: 4 * GiB, IncludeDir: "/etc/headgate/nginx"},
 		SSLRedirect:            true,
 		NoTLSRedirectLocations: []string{"/.well-known/acme-challenge"},
 		NoAuthLocations:        []string{"/.well-known/acme-challenge"},

@@ -12,7 +12,7 @@ import (
 // harmlessKeys may be shown although they hold text. Any other such key is hidden.
 const harmlessKeys = `kubeconfig manifests namespaces ingressClass controllerNames annotationsPrefix pluginDir stateDir runtimeDir
 	compat.ingressNginx.configMap compat.ingressNginx.tcpServices compat.ingressNginx.udpServices listeners.http listeners.https
-	proxy.mode proxy.binary proxy.modules proxy.luaPath proxy.luaCPath proxy.user trustedProxies allowedResponseHeaders sharedConfigMaps
+	proxy.mode proxy.binary proxy.modules proxy.luaPath proxy.luaCPath proxy.includeDir proxy.user trustedProxies allowedResponseHeaders sharedConfigMaps
 	policies errorBackend noTLSRedirectLocations defaultCertificate headers.hide headers.forwardedFor tls.protocols tls.ciphers tls.curves
 	gzip.types brotli.types block.cidrs block.userAgents block.referers noAuthLocations snippets publish.addresses reservedPorts
 	ingressDefaults.allowlistSourceRange ingressDefaults.denylistSourceRange ingressDefaults.customHTTPErrors ingressDefaults.clientBodyBufferSize

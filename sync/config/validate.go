@@ -199,6 +199,7 @@ func (v *checker) proxy(p *Proxy) {
 	within(v, "proxy.workerProcesses", p.WorkerProcesses, 0, 1024)
 	within(v, "proxy.workerConnections", p.WorkerConnections, 64, 1<<20)
 	within(v, "proxy.stateMemory", p.StateMemory, MiB, 16*GiB)
+	v.match("proxy.includeDir", p.IncludeDir, safePath, "an absolute path of letters, digits and ._+-: write one such as /etc/headgate/nginx")
 	within(v, "proxy.bodySpace", p.BodySpace, MiB, 1024*GiB)
 	within(v, "proxy.cacheSpace", p.CacheSpace, 16*MiB, 1024*GiB)
 }

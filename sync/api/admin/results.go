@@ -13,6 +13,8 @@ type Reconfiguration struct {
 	Done bool `json:"done"`
 	// Pending says why the proxy does not have them yet, although they are in force in the daemon; "" when it has.
 	Pending string `json:"pending,omitempty"`
+	// Refused says which files of proxy.includeDir are not in force, and why. All else is.
+	Refused []string `json:"refused,omitempty"`
 }
 
 func (r Reconfiguration) Normal() Reconfiguration {

@@ -54,8 +54,8 @@ func (d *daemon) changeOperations() []api.Operation {
 		api.Write("accept", "POST /accept", "Accept a loss that the loss guard holds back.", func(context.Context, api.None) (admin.Acceptance, error) {
 			return d.accept(), nil
 		}),
-		api.Read("previewReload", "GET /reload", "What a reload would change.", func(context.Context, api.None) (admin.Reconfiguration, error) {
-			r, err := d.Compare()
+		api.Read("previewReload", "GET /reload", "What a reload would change.", func(ctx context.Context, _ api.None) (admin.Reconfiguration, error) {
+			r, err := d.Compare(ctx)
 			return r.Normal(), withStatus(http.StatusConflict, err)
 		}).For(api.Admin), // errors quote the file
 		api.Write("reload", "POST /reload", "Read the configuration file again.", func(ctx context.Context, _ api.None) (admin.Reconfiguration, error) {

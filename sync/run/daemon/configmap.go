@@ -44,20 +44,20 @@ func (o fromConfigMap) complete(r *compose.Result) *compose.Result {
 }
 
 // restore translates the configuration file with the values that the ConfigMap had last.
-func (d *daemon) restore(file config.Config, kept compat.Kept) *inForce {
+func (d *daemon) restore(file config.Config, kept compat.Kept, i included) *inForce {
 	restored := compat.Restore(file, kept)
-	f := d.compose(restored.Config)
+	f := d.compose(restored.Config, i)
 	f.compat = fromConfigMap{Result: restored, file: file}
 	return f
 }
 
 // firstInForce is the configuration until a source has been read.
-func (d *daemon) firstInForce() *inForce {
+func (d *daemon) firstInForce(ctx context.Context) *inForce {
 	kept, err := compat.Load(d.config)
 	if err != nil {
 		d.log.Warn("the last values of the ConfigMap are lost: nothing is applied until it is read", "err", err)
 	}
-	f := d.restore(d.config, kept)
+	f := d.restore(d.config, kept, d.firstIncluded(ctx, kept))
 	f.compat.lost = err != nil
 	return f
 }
@@ -87,7 +87,7 @@ func (d *daemon) followConfigMap(f *inForce, builder *loopBuilder) reconcile.Ada
 		}
 		next, nextBuilder := *f, builder
 		if !reflect.DeepEqual(result.Config, f.config) {
-			next = *d.compose(result.Config)
+			next = *d.compose(result.Config, f.included)
 			nextBuilder = builder.renew(next.options)
 			d.log.Info("the ConfigMap changes settings", "configMap", names.ConfigMap, "keys", changedKeys(f.config, next.config))
 		}
@@ -156,7 +156,7 @@ func (d *daemon) verifyPatterns(ctx context.Context, c, file config.Config) erro
 func (d *daemon) effective(ctx context.Context, inputs *snapshot.Snapshot) (difference.Effective, error) {
 	f := d.inForce.Load()
 	result := d.applyConfigMap(ctx, f, inputs)
-	next := d.compose(result.Config)
+	next := d.compose(result.Config, f.included)
 	return difference.Effective{
 		Options: difference.Options{Options: next.options}, Layout: next.layout, Problems: result.Problems, Changed: changedKeys(f.config, next.config),
 	}, nil

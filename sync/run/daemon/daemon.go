@@ -153,7 +153,7 @@ func (d *daemon) build(ctx context.Context) error {
 	d.geoip = geoip.Open(geoip.Config{Database: d.config.GeoIPDatabase, Table: d.paths.Countries, Log: d.log.With("component", "geoip")})
 	d.openDashboard(ctx)
 	d.openWebhook()
-	d.buildLoop(binary)
+	d.buildLoop(ctx, binary)
 	d.buildAPI()
 	return nil
 }
@@ -194,10 +194,10 @@ func (d *daemon) openStateLog() {
 	d.log.Debug("state log opened", "revision", found.Revision, "cutBytes", found.CutBytes)
 }
 
-func (d *daemon) buildLoop(binary string) {
-	f := d.firstInForce()
+func (d *daemon) buildLoop(ctx context.Context, binary string) {
+	d.proxy = nginxproc.New(d.processConfig(binary, assemble.Layout(d.config, d.paths, d.machine).Sockets()))
+	f := d.firstInForce(ctx)
 	d.inForce.Store(f)
-	d.proxy = nginxproc.New(d.processConfig(binary, f.layout.Sockets()))
 	builder := &loopBuilder{
 		Builder: compose.New(f.options), apiServers: d.source.apiServers, edge: &edgeHosts{socket: vipclient.PathsOf(d.config).Socket},
 		observe: d.metrics.ObserveBuild, log: d.log,

@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"net/netip"
+	"sync"
 	"time"
 
 	"headgate/gateway/compose"
@@ -18,18 +19,19 @@ import (
 
 // inForce is a configuration and what the loop builds and renders by it. It is never changed once it is made.
 type inForce struct {
-	config  config.Config
-	options compose.Options
-	layout  nginxconf.Layout
-	compat  fromConfigMap
+	config   config.Config
+	options  compose.Options
+	layout   nginxconf.Layout
+	compat   fromConfigMap
+	included included
 }
 
 // compose translates a configuration, and logs warnings about it.
-func (d *daemon) compose(c config.Config) *inForce {
+func (d *daemon) compose(c config.Config, i included) *inForce {
 	machine := d.machine
 	machine.OpenFiles = assemble.OpenFiles(c)
-	f := &inForce{config: c, options: assemble.Build(c), layout: assemble.Layout(c, d.paths, machine)}
-	f.layout.Private = d.private
+	f := &inForce{config: c, options: assemble.Build(c), layout: assemble.Layout(c, d.paths, machine), included: i}
+	f.layout.Private, f.layout.Includes = d.private, i.files
 	f.options.Dashboard.Address, _ = d.site.Listener.Address() // none while the port is in use
 	f.options.Firewall = assemble.Firewall(c, f.layout)
 	if fault := d.geoip.Fault(); fault != nil && !d.geoip.Ready() {
@@ -57,7 +59,9 @@ func (d *daemon) configure(c *reconcile.Config, f *inForce, builder *loopBuilder
 	if f.compat.lost {
 		c.Listeners = nil // a proxy that is started from the state log would lack restrictions
 	}
+	saveIncluded := sync.OnceFunc(func() { d.saveIncluded(f.included) })
 	c.Applied = func(p reconcile.Pass) {
+		saveIncluded()
 		d.ways.Applied()
 		select {
 		case d.loaded <- struct{}{}:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,18 +16,18 @@ import (
 )
 
 // Compare says what a reload would do, and changes nothing.
-func (d *daemon) Compare() (admin.Reconfiguration, error) {
+func (d *daemon) Compare(ctx context.Context) (admin.Reconfiguration, error) {
 	next, err := d.loadNext()
 	if err != nil {
 		return admin.Reconfiguration{}, err
 	}
-	return d.reconfiguration(next), nil
+	return d.reconfiguration(next, d.nextIncluded(ctx, next)), nil
 }
 
 // reconfiguration sorts the keys that differ from those in force.
-func (d *daemon) reconfiguration(next config.Config) admin.Reconfiguration {
-	r := admin.Reconfiguration{File: d.file}
-	for _, k := range d.inForce.Load().compat.file.Changes(next) {
+func (d *daemon) reconfiguration(next config.Config, i included) admin.Reconfiguration {
+	r, now := admin.Reconfiguration{File: d.file, Refused: i.refused}, d.inForce.Load()
+	for _, k := range now.compat.file.Changes(next) {
 		switch k.Change {
 		case config.ByReload:
 			r.Reload = append(r.Reload, k.Name)
@@ -35,6 +36,9 @@ func (d *daemon) reconfiguration(next config.Config) admin.Reconfiguration {
 		case config.ByVIPRestart:
 			r.RestartVIP = append(r.RestartVIP, config.FormerName(k.Name))
 		}
+	}
+	if !i.files.Equal(now.included.files) && !slices.Contains(r.Reload, includeDirKey) {
+		r.Reload = append(r.Reload, includeDirKey)
 	}
 	d.restartsForPools(next, &r)
 	return r
@@ -49,8 +53,9 @@ func (d *daemon) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 		d.log.Warn("the configuration is not reloaded", "err", err)
 		return admin.Reconfiguration{}, err
 	}
-	r := d.reconfiguration(next)
-	before, f, err := d.recompose(ctx, func(file config.Config) config.Config { return file.Reloaded(next) })
+	i := d.nextIncluded(ctx, next)
+	r := d.reconfiguration(next, i)
+	before, f, err := d.recompose(ctx, i, func(file config.Config) config.Config { return file.Reloaded(next) })
 	switch {
 	case errors.Is(err, reconcile.ErrPending):
 		r.Pending = err.Error()
@@ -70,14 +75,14 @@ func (d *daemon) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 
 // recompose translates the configuration again, with what is known of the host now, and gives it to the loop. d.reloading is held.
 // The error is that of Reconfigure.
-func (d *daemon) recompose(ctx context.Context, change func(file config.Config) config.Config) (before, f *inForce, err error) {
+func (d *daemon) recompose(ctx context.Context, i included, change func(file config.Config) config.Config) (before, f *inForce, err error) {
 	err = d.loop.Reconfigure(ctx, func(c *reconcile.Config) {
 		old, ours := c.Builder.(*loopBuilder)
 		if !ours {
 			panic("the loop has a builder that nobody here gave it")
 		}
 		before = d.inForce.Load()
-		f = d.restore(change(before.compat.file), before.compat.Kept)
+		f = d.restore(change(before.compat.file), before.compat.Kept, i)
 		d.configure(c, f, old.renew(f.options))
 	})
 	if err == nil || errors.Is(err, reconcile.ErrPending) {
@@ -91,7 +96,7 @@ func (d *daemon) followCountries(ctx context.Context) error {
 	d.geoip.Run(ctx, func() {
 		d.reloading.Lock()
 		defer d.reloading.Unlock()
-		if _, _, err := d.recompose(ctx, func(file config.Config) config.Config { return file }); err != nil && ctx.Err() == nil {
+		if _, _, err := d.recompose(ctx, d.inForce.Load().included, func(file config.Config) config.Config { return file }); err != nil && ctx.Err() == nil {
 			d.log.Warn("policies with countries are still closed", "advice", "headgate reload", "err", err)
 		}
 	})

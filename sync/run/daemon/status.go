@@ -36,6 +36,7 @@ func (d *daemon) statusAt(loop reconcile.Status) admin.Status {
 	base.Proxy.Mode = string(d.config.Proxy.Mode)
 	base.Source = d.source.health()
 	base.ConfigMap = d.configMapStatus()
+	base.RefusedIncludes = d.inForce.Load().included.refused
 	base.Reach = d.ways.Summary()
 	base.Forwarding = d.kernel.Trouble()
 	base.Tracing = admin.Tracing(d.traces.Stats())

@@ -1,0 +1,149 @@
+package nginxconf
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"sync"
+
+	"headgate/gateway/snippet/nginxsyntax"
+)
+
+// Context is a level of nginx.conf.
+type Context string
+
+// The contexts that take includes.
+const (
+	MainContext     Context = "main"
+	HTTPContext     Context = "http"
+	ServerContext   Context = "server"
+	LocationContext Context = "location"
+)
+
+// Contexts lists them from the outermost.
+func Contexts() []Context { return []Context{MainContext, HTTPContext, ServerContext, LocationContext} }
+
+// Include is a file with the administrator's own directives. nginx.conf names a copy of it, so that an edit changes nothing before
+// it is tested.
+type Include struct {
+	Context Context
+	// Name is that of the file, without its folder.
+	Name string
+	// Hash stands for Text where a Layout is sent to another process.
+	Hash string
+	Text []byte `json:"-"`
+}
+
+// NewInclude checks what nginx -t cannot: that the directives fit every nginx.conf that objects of the cluster may lead to, and
+// undo nothing of it. The error names the line.
+func NewInclude(context Context, file string, text []byte) (Include, error) {
+	if !includeName.MatchString(file) {
+		return Include{}, errors.New(`the name of the file is not valid; write letters, digits and "._-"`)
+	}
+	directives, err := nginxsyntax.Parse(string(text))
+	if err != nil {
+		return Include{}, err
+	}
+	if err := checkDirectives(context, directives); err != nil {
+		return Include{}, err
+	}
+	return Include{Context: context, Name: file, Hash: shortHash(text), Text: text}, nil
+}
+
+var includeName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,128}$`)
+
+// Copy is the name of the file that nginx reads, in Layout.TLSDir.
+func (i Include) Copy() string { return i.Hash + "-" + string(i.Context) + "-" + i.Name }
+
+// reservation keeps some directives out of some contexts.
+type reservation struct {
+	names    *regexp.Regexp
+	contexts []Context
+	advice   string // "" allows them
+}
+
+// reservations are tried in order, and the first that matches counts.
+var reservations = sync.OnceValue(func() []reservation { //nolint:gochecknoglobals // never changed
+	rule := func(names, advice string, contexts ...Context) reservation {
+		return reservation{regexp.MustCompile("^(" + names + ")$"), contexts, advice}
+	}
+	const http, server, location = HTTPContext, ServerContext, LocationContext
+	return []reservation{
+		rule(`include`, "a change of that file would not be tested; put its content here", Contexts()...),
+		rule(`.*_by_lua.*`, "headgate runs its own Lua code; write a plugin", http, server, location),
+		rule(`(proxy|grpc)_set_header|fastcgi_param`, "", location),
+		rule(`(proxy|grpc)_set_header|fastcgi_param`, "it would replace headgate's request headers or have no effect; move it to the folder location", http, server),
+		rule(`add_header|proxy_hide_header|error_page`, "it would replace headgate's own or have no effect; move it to the folder server", http, location),
+		rule(`location`, "headgate chooses the location; write a server of your own into the folder http", server, location),
+		rule(`listen|server_name|http2|http3|quic_.*`, "set the listeners in headgate.yaml, or write a server of your own into the folder http", server),
+		rule(`ssl_.*`, "hosts have TLS settings of their own; set tls in headgate.yaml, or move it to the folder http", server),
+		rule(`(proxy|grpc|fastcgi)_pass|lua_.*|modsecurity.*|real_ip_.*|set_real_ip_from`, "headgate sets it; remove it", server, location),
+		rule(`(proxy|grpc|fastcgi|client|sub_filter|gzip|brotli|limit_rate|send_timeout)(_.*)?`,
+			"some routes set it; move it to the folder server, where it holds for the others", location),
+		rule(`gzip(_comp_level|_min_length|_types|_proxied|_vary)?|brotli(_comp_level|_min_length|_types)?|underscores_in_headers|ignore_invalid_headers`,
+			"headgate.yaml has a key for it; set that", http),
+		rule(`server_names_hash_.*|modsecurity.*`, "headgate sets it when a host needs it; remove it", http),
+	}
+})
+
+// checkDirectives looks into the blocks of if and limit_except, too. Other blocks, such as a server of one's own, are left to nginx.
+func checkDirectives(context Context, directives []nginxsyntax.Directive) (err error) {
+	nginxsyntax.Walk(directives, func(d nginxsyntax.Directive) {
+		if d.Name == "include" && err == nil {
+			err = checkDirective(context, d)
+		}
+	})
+	for _, d := range directives {
+		if err == nil {
+			err = checkDirective(context, d)
+		}
+		if err == nil && (d.Name == "if" || d.Name == "limit_except") {
+			err = checkDirectives(context, d.Block)
+		}
+	}
+	return err
+}
+
+func checkDirective(context Context, d nginxsyntax.Directive) error {
+	rules := reservations()
+	at := slices.IndexFunc(rules, func(r reservation) bool { return slices.Contains(r.contexts, context) && r.names.MatchString(d.Name) })
+	if at < 0 || rules[at].advice == "" {
+		return nil
+	}
+	return fmt.Errorf("line %d: %q is not allowed here: %s", d.Line, d.Name, rules[at].advice)
+}
+
+// checkIncludes places the copies. A private nginx has none: they may open ports and files.
+func (c *conf) checkIncludes(l Layout) error {
+	if l.Private {
+		return nil
+	}
+	c.includes = map[Context][]path{}
+	for _, i := range l.Includes {
+		copied, err := parsePath(l.TLSDir + "/" + i.Copy())
+		if err != nil {
+			return fmt.Errorf("%w: Includes: %w", ErrLayout, err)
+		}
+		c.includes[i.Context] = append(c.includes[i.Context], copied)
+		c.copies = append(c.copies, File{Path: copied.text, Content: i.Text})
+	}
+	return nil
+}
+
+func (c conf) include(w *writer, context Context) {
+	for _, copied := range c.includes[context] {
+		w.directive("include", copied)
+	}
+}
+
+// includeInLocation is for the locations that proxy the requests of clients.
+func (c conf) includeInLocation(w *writer, p profile) {
+	if c.listener == nil || len(c.includes[LocationContext]) == 0 {
+		return
+	}
+	if !p.ownHeaders() { // a level that sets one header inherits none
+		c.requestHeaders(w, c.serverHeaders())
+	}
+	c.include(w, LocationContext)
+}

@@ -1,0 +1,82 @@
+package nginxconf
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/gateway/snippet/nginxsyntax"
+)
+
+func renderWithIncludes(t *testing.T, c goldenCase) []nginxsyntax.Directive {
+	t.Helper()
+	layout := testLayout()
+	if c.layout != nil {
+		c.layout(&layout)
+	}
+	layout.TLSDir = "/run/headgate/tls"
+	for _, context := range Contexts() {
+		layout.Includes = append(layout.Includes, Include{Context: context, Name: "a.conf", Hash: "0"})
+	}
+	config, err := Render(&c.model, layout)
+	if err != nil {
+		t.Fatal(err)
+	}
+	parsed, err := nginxsyntax.Parse(string(config.Text))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return parsed
+}
+
+// A file is tested once, and objects of the cluster add locations later. None of those may repeat a directive of the file.
+func TestIncludesCannotClashWithLaterLocations(t *testing.T) {
+	repeatable := []string{"include", "set", "if", "proxy_set_header", "grpc_set_header", "fastcgi_param"}
+	seen := 0
+	for _, c := range goldenCases() {
+		nginxsyntax.Walk(renderWithIncludes(t, c), func(location nginxsyntax.Directive) {
+			named := func(name string) bool {
+				return slices.ContainsFunc(location.Block, func(d nginxsyntax.Directive) bool { return d.Name == name })
+			}
+			if location.Name != "location" || !named("include") {
+				return
+			}
+			seen++
+			if named("proxy_pass") && !named("proxy_set_header") {
+				t.Errorf("%s: a header of the file would replace those of location %s", c.name, location.Args)
+			}
+			for _, d := range location.Block {
+				if !slices.Contains(repeatable, d.Name) && checkDirective(LocationContext, d) == nil {
+					t.Errorf("%s: %s is not reserved in locations; add it to reservations", c.name, d.Name)
+				}
+			}
+		})
+	}
+	if seen < len(goldenCases()) {
+		t.Errorf("only %d locations have the include", seen)
+	}
+}
+
+func TestReservedDirectives(t *testing.T) {
+	for _, c := range []struct {
+		context    Context
+		text, want string
+	}{
+		{MainContext, "stream { server { listen 25; proxy_pass 192.0.2.1:25; } }", ""},
+		{HTTPContext, "server { listen 81; location / { add_header A b; proxy_set_header C d; } }", ""},
+		{HTTPContext, "server {\ninclude mime.types; }", `line 2: "include"`},
+		{HTTPContext, "proxy_set_header A b;", "move it to the folder location"},
+		{HTTPContext, "gzip on;", "headgate.yaml"},
+		{ServerContext, "proxy_buffer_size 64k; add_header A b; deny 192.0.2.1;", ""},
+		{ServerContext, "server_rewrite_by_lua_block { }", "write a plugin"},
+		{ServerContext, "location /a { }", "a server of your own"},
+		{LocationContext, "proxy_buffer_size 64k;", "move it to the folder server"},
+		{LocationContext, "limit_except GET { proxy_pass http://a; }", `"proxy_pass"`},
+		{LocationContext, "proxy_set_header A b; limit_except GET { deny all; }", ""},
+	} {
+		_, err := NewInclude(c.context, "a.conf", []byte(c.text))
+		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s in %s: %v, want %q", c.text, c.context, err, c.want)
+		}
+	}
+}

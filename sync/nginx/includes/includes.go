@@ -1,0 +1,168 @@
+// Package includes reads the administrator's own nginx directives, finds the files that nginx accepts, and remembers their last
+// good versions (docs/howto/nginx-directives.md). gateway/nginxconf includes them.
+package includes
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"headgate/gateway/nginxconf"
+	"headgate/gateway/textfile"
+	"headgate/internal/statefile"
+)
+
+const maxFileBytes = 4 << 20
+
+// Set lists files by context, and then by name. That is the order in which nginx reads them.
+type Set []nginxconf.Include
+
+func compare(a, b nginxconf.Include) int {
+	contexts := nginxconf.Contexts()
+	return cmp.Or(slices.Index(contexts, a.Context)-slices.Index(contexts, b.Context), strings.Compare(a.Name, b.Name))
+}
+
+// Equal compares names and contents.
+func (s Set) Equal(other Set) bool {
+	return slices.EqualFunc(s, other, func(a, b nginxconf.Include) bool { return a.Copy() == b.Copy() })
+}
+
+// with returns a copy in which the file has this version. One without a Hash is removed.
+func (s Set) with(file nginxconf.Include) Set {
+	next := slices.DeleteFunc(slices.Clone(s), func(i nginxconf.Include) bool { return compare(i, file) == 0 })
+	if file.Hash != "" {
+		next = append(next, file)
+		slices.SortFunc(next, compare)
+	}
+	return next
+}
+
+func pathOf(dir string, i nginxconf.Include) string {
+	return filepath.Join(dir, string(i.Context), i.Name)
+}
+
+// read returns the files below dir. Where one cannot be used, it returns the version in last, and the reason.
+func read(dir string, last Set) (wanted Set, refused []string) {
+	keep := func(path string, why error, same func(nginxconf.Include) bool) {
+		refused = append(refused, fmt.Sprintf("%s: %v", path, why))
+		for _, i := range last {
+			if same(i) {
+				wanted = append(wanted, i)
+			}
+		}
+	}
+	for _, context := range nginxconf.Contexts() {
+		folder := filepath.Join(dir, string(context))
+		names, err := list(folder)
+		if err != nil {
+			keep(folder, err, func(i nginxconf.Include) bool { return i.Context == context })
+		}
+		for _, name := range names {
+			path := filepath.Join(folder, name)
+			if i, err := readFile(path, context); err != nil {
+				keep(path, err, func(i nginxconf.Include) bool { return i.Context == context && i.Name == name })
+			} else {
+				wanted = append(wanted, i)
+			}
+		}
+	}
+	strays, _ := list(dir) // its faults are those of the folders above
+	for _, name := range strays {
+		refused = append(refused, filepath.Join(dir, name)+": it is in no context; move it to one of the folders main, http, server and location")
+	}
+	return wanted, refused
+}
+
+// list leaves out hidden files, such as those of editors.
+func list(folder string) (names []string, err error) {
+	entries, err := os.ReadDir(folder)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	} else if err != nil {
+		return nil, explain(err)
+	}
+	for _, e := range entries {
+		if strings.HasSuffix(e.Name(), ".conf") && !strings.HasPrefix(e.Name(), ".") {
+			names = append(names, e.Name())
+		}
+	}
+	return names, nil
+}
+
+func readFile(path string, context nginxconf.Context) (nginxconf.Include, error) {
+	text, err := readOwned(path)
+	if err != nil {
+		return nginxconf.Include{}, explain(err)
+	}
+	if text, err = textfile.Decode(text); err != nil {
+		return nginxconf.Include{}, err
+	}
+	return nginxconf.NewInclude(context, filepath.Base(path), text)
+}
+
+// readOwned reads a file that only root can have written, or the user who runs the daemon by hand.
+func readOwned(path string) ([]byte, error) {
+	file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) //nolint:gosec // the administrator's folder
+	if err != nil {
+		return nil, err //nolint:wrapcheck // see explain
+	}
+	defer file.Close()
+	info, err := file.Stat()
+	switch {
+	case err != nil:
+		return nil, err //nolint:wrapcheck // see explain
+	case !info.Mode().IsRegular() || info.Size() > maxFileBytes:
+		return nil, errors.New("it is not a regular file of at most 4 MiB; remove or split it")
+	case info.Mode()&0o022 != 0 || !slices.Contains([]int{0, os.Geteuid()}, int(info.Sys().(*syscall.Stat_t).Uid)):
+		return nil, errors.New("users other than root may change it; run chown root and chmod go-w on it")
+	}
+	return io.ReadAll(file) //nolint:wrapcheck // see explain
+}
+
+// explain drops the path, which the caller names.
+func explain(err error) error {
+	if errors.Is(err, fs.ErrPermission) {
+		return errors.New("permission denied; let the group headgate read it")
+	}
+	if inner, is := errors.AsType[*fs.PathError](err); is {
+		return inner.Err
+	}
+	return err
+}
+
+// stored is a file in the state folder.
+type stored struct {
+	Context nginxconf.Context `json:"context"`
+	Name    string            `json:"name"`
+	Hash    string            `json:"hash"`
+	Text    []byte            `json:"text"`
+}
+
+// Load returns what Save stored last. It changes nothing, so the proxy's unit may call it.
+func Load(path string) (Set, error) {
+	files, err := statefile.Read(path, statefile.JSON[[]stored])
+	var s Set
+	for _, f := range files {
+		s = append(s, nginxconf.Include(f))
+	}
+	return s, err
+}
+
+// Save stores the files that nginx runs with, for the next boot and as their last good versions.
+func (s Set) Save(path string) error {
+	if len(s) == 0 {
+		return statefile.Remove(path)
+	}
+	files := make([]stored, len(s))
+	for i, file := range s {
+		files[i] = stored(file)
+	}
+	return statefile.Save(path, files, 0o640)
+}

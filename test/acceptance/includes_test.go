@@ -1,0 +1,88 @@
+package acceptance
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"headgate/sync/api/admin"
+	"headgate/test/product"
+)
+
+// ownDirectives is a gateway with a plain route, and one with filters.
+type ownDirectives struct {
+	*gateway
+	dir string
+}
+
+func (o ownDirectives) write(name, text string) {
+	path := filepath.Join(o.dir, name)
+	product.Must(o.t, os.MkdirAll(filepath.Dir(path), 0o755))
+	product.Must(o.t, os.WriteFile(path, []byte(text), 0o644))
+}
+
+// reload returns what the command prints. It must refuse something exactly if the exit code is 1.
+func (o ownDirectives) reload() string {
+	o.t.Helper()
+	out, err := o.Command("reload").CombinedOutput()
+	if (err != nil) != strings.Contains(string(out), "refused: ") {
+		o.t.Fatalf("reload: %v\n%s", err, out)
+	}
+	return strings.ReplaceAll(string(out), o.dir+"/", "")
+}
+
+// serves checks that the directives hold, and that headgate's own headers are still there.
+func (o ownDirectives) serves(site string) {
+	o.t.Helper()
+	for _, host := range []string{"plain.test", "cors.test"} {
+		o.await("the directives hold on "+host, func() bool { return o.ask(request{url: "http://" + host + "/"}).header.Get("X-Site") == site })
+		got := o.wants("http://"+host+"/", "200 echo", "X-Forwarded-For: 198.51.100.9", "Proxy: evil").echoed
+		if h := got.Header; h.Get("X-Edge") != site || h.Get("X-Forwarded-For") != "127.0.0.1" || h.Get("Proxy") != "" || got.Host != host {
+			o.t.Errorf("the backend of %s got the host %s and %v", host, got.Host, h)
+		}
+		o.wants("http://"+host+"/", "403", "User-Agent: crawler")
+	}
+}
+
+func TestOwnDirectives(t *testing.T) {
+	t.Parallel()
+	dir := product.PublicDir(t)
+	o := ownDirectives{start(t, "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1, includeDir: "+dir+"}"), dir}
+	routes := join(o.service("echo"), ingress("plain", "plain.test", "/", "Prefix", "echo"),
+		ingress("cors", "cors.test", "/", "Prefix", "echo", annotations("enable-cors", "true")))
+	o.apply(routes)
+	o.write("main/priority.conf", "worker_shutdown_timeout 1h;\n")
+	o.write("http/site.conf", "\ufeffmap $host $site { default one; }\r\n")
+	o.write("server/site.conf", "add_header X-Site $site always;\nclient_body_buffer_size 16k;\n")
+	o.write("location/site.conf", "proxy_set_header X-Edge $site;\nif ($http_user_agent = crawler) { return 403; }\n")
+	if out := o.reload(); out != "in force: proxy.includeDir\n" {
+		t.Errorf("reload: %s", out)
+	}
+	o.serves("one")
+
+	// Mistakes block neither the other files nor a route that needs a reload, and the last good versions outlast a restart.
+	o.write("http/site.conf", "map $host $site { default two; }\n")
+	o.write("server/site.conf", "add_header X-Site $site always;\nclient_body_bufer_size 16k;\n")
+	out := o.reload()
+	const mistake = `server/site.conf: line 2: unknown directive "client_body_bufer_size"`
+	if out != "in force: proxy.includeDir\nrefused: "+mistake+"\n" {
+		t.Errorf("reload: %s", out)
+	}
+	o.serves("two")
+	o.Stop()
+	o.Start()
+	o.Await(t, "the mistake is told", func(s admin.Status) bool {
+		return s.Ready && strings.Contains(strings.Join(s.Degraded(), "\n"), mistake)
+	})
+	o.apply(join(routes, ingress("new", "new.test", "/", "Prefix", "echo", annotations("proxy-buffer-size", "64k"))))
+	o.wants("http://new.test/", "200 echo")
+	o.serves("two")
+
+	product.Must(t, os.RemoveAll(dir))
+	o.reload()
+	o.await("the directives are gone", func() bool { return o.ask(request{url: "http://plain.test/"}).header.Get("X-Site") == "" })
+	if s := o.Status(t); len(s.RefusedIncludes) > 0 {
+		t.Errorf("refused: %q", s.RefusedIncludes)
+	}
+}

@@ -1,0 +1,106 @@
+package nginx_test
+
+import (
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"headgate/gateway/model"
+	"headgate/gateway/nginxconf"
+	"headgate/sync/nginx/includes"
+	"headgate/sync/nginx/nginxproc"
+	"headgate/test/product"
+)
+
+// includesTrial asks the real nginx.
+func includesTrial(t *testing.T) includes.Trial {
+	t.Helper()
+	found, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
+	product.Must(t, err)
+	dir := product.PublicDir(t)
+	layout := nginxconf.Layout{
+		Modules: found.Modules, PIDFile: dir + "/nginx.pid", TempDir: dir, ControlSocket: dir + "/control.sock", ErrorLog: "stderr",
+		LuaDir: dir, LuaBuild: "0", TLSDir: dir + "/tls",
+	}
+	proxy := nginxproc.New(nginxproc.Config{Binary: found.Binary, Prefix: dir, Conf: dir + "/nginx.conf", FilesDir: layout.TLSDir, Sockets: layout.Sockets()})
+	return includes.Trial{Dir: t.TempDir(), Layout: layout, Test: proxy.Test, Model: &model.Model{
+		Settings:  model.Settings{WorkerConnections: 64, StateMemoryBytes: 1 << 20, ClientBodyTimeout: time.Minute},
+		Listeners: []model.Listener{{Scheme: model.HTTP, Address: netip.MustParseAddrPort(product.FreeAddress(t))}},
+	}}
+}
+
+func TestIncludesAreJudgedOneByOne(t *testing.T) {
+	t.Parallel()
+	type files map[string]string
+	trial := includesTrial(t)
+	const site, header = "map $host $site { default 1; }", "add_header X-Site $site;"
+	good := files{"http/a.conf": site, "server/b.conf": header}
+	var last includes.Set
+	for _, step := range []struct {
+		name          string
+		written, want files
+		refused       []string
+	}{
+		{name: "no files", want: files{}},
+		{
+			name:    "only files with the suffix count",
+			written: files{"http/a.conf": site, "server/b.conf": header, "http/a.conf~": "x", "http/.#a.conf": "x", "c.conf": ""}, want: good,
+			refused: []string{"c.conf: it is in no context; move it to one of the folders main, http, server and location"},
+		},
+		{
+			name: "a file that another one needs", written: files{"server/b.conf": header}, want: good,
+			refused: []string{`http/a.conf stays although it was removed: unknown "site" variable`},
+		},
+		{
+			name: "mistakes of all kinds",
+			written: files{
+				"http/a.conf": site + "\n}", "http/b.conf": "\nsendfile off;", "http/c d.conf": "", "main/open.conf": "", "server/b.conf": "\n\nadd_header X ${other};",
+				"location/a.conf": "if ($arg_a) {\nadd_header A b;\n}", "location/good.conf": "deny 192.0.2.1;",
+			},
+			want: files{"http/a.conf": site, "server/b.conf": header, "location/good.conf": "deny 192.0.2.1;"},
+			refused: []string{
+				"main/open.conf: users other than root may change it; run chown root and chmod go-w on it",
+				`http/a.conf: line 2: unexpected "}"; remove it`,
+				`http/c d.conf: the name of the file is not valid; write letters, digits and "._-"`,
+				`location/a.conf: line 2: "add_header" is not allowed here: it would replace headgate's own or have no effect; move it to the folder server`,
+				`http/b.conf: line 2: "sendfile" directive is duplicate; to override headgate's value, move it to the folder server`,
+				`server/b.conf: line 3: unknown "other" variable`,
+			},
+		},
+		{
+			name: "removals that depend on each other, beside a mistake", written: files{"main/a.conf": "nonsense;"}, want: files{},
+			refused: []string{`main/a.conf: line 1: unknown directive "nonsense"`},
+		},
+	} {
+		product.Must(t, os.RemoveAll(trial.Dir))
+		for name, text := range step.written {
+			path := filepath.Join(trial.Dir, name)
+			product.Must(t, os.MkdirAll(filepath.Dir(path), 0o755))
+			product.Must(t, os.WriteFile(path, []byte(text), 0o644))
+			if strings.HasSuffix(name, "open.conf") {
+				product.Must(t, os.Chmod(path, 0o664))
+			}
+		}
+		accepted, refused := trial.Accept(t.Context(), last)
+		for i := range refused {
+			refused[i] = strings.ReplaceAll(refused[i], trial.Dir+"/", "")
+		}
+		state := filepath.Join(t.TempDir(), "includes.json")
+		product.Must(t, accepted.Save(state))
+		loaded, err := includes.Load(state)
+		product.Must(t, err)
+		got := files{}
+		for _, i := range loaded {
+			got[string(i.Context)+"/"+i.Name] = string(i.Text)
+		}
+		if diff := cmp.Diff(step.want, got) + cmp.Diff(step.refused, refused); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", step.name, diff)
+		}
+		last = loaded
+	}
+}
