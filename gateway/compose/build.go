@@ -90,6 +90,8 @@ type Result struct {
 	Report claim.Report
 	// Policies has all EdgePolicies, sorted by key.
 	Policies []*edgepolicy.Status
+	// Providers are the values of type provider.Provider that are to be fetched, sorted; the answers belong into Snapshot.Providers.
+	Providers []*model.Shared
 	// Leases are the addresses of the objects that ask for some, the oldest object first, and Pools where they come from.
 	Leases []ipam.Lease
 	Pools  []ipam.Pool

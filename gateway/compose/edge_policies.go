@@ -39,6 +39,8 @@ type resolvedPolicy struct {
 	shared  map[string]*model.Shared
 	clients map[model.ClientsID]*model.Clients
 	out     *hostOutput
+	// providers are among shared. They are fetched while no route uses the policy, too, so that its status says whether it will work.
+	providers map[string]*model.Shared
 }
 
 // sameForUsers reports whether the paths of its users would come out the same. Both may be nil.
@@ -112,9 +114,11 @@ func (b *Builder) resolvePolicies() {
 			out = next.out
 			store(&b.policies.byKey, key, next)
 			b.use(u, out)
+			b.providers.use(next.providers)
 		}
 		if last != nil {
 			b.unuse(u, last.out, out)
+			b.providers.unuse(last.providers)
 		}
 		if !next.sameForUsers(last) {
 			maps.Copy(b.inputs.unsettled, b.policies.users[key])
@@ -153,6 +157,7 @@ func (b *Builder) resolvePolicy(key snapshot.Key, last *resolvedPolicy) (*resolv
 	}
 	p.status.Unresolved = firstError(h.problems)
 	p.shared, p.clients, h.shared, h.clients = h.shared, h.clients, nil, nil
+	p.noteProviders(h.problems)
 	p.out = new(h.output(&model.Host{}))
 	return p, append(problems, h.problems...)
 }

@@ -50,6 +50,7 @@ type outputs struct {
 	fastcgis        catalogue[model.FastCGIID, model.FastCGI]
 	clients         catalogue[model.ClientsID, model.Clients]
 	sharedValues    catalogue[string, model.Shared]
+	providers       catalogue[string, model.Shared]
 	memo            filter.Memo
 	profiles        profileCounts
 	wishes          profileWishes
@@ -97,6 +98,7 @@ func newOutputs() outputs {
 		fastcgis:            newCatalogue[model.FastCGIID, model.FastCGI](),
 		clients:             newCatalogue[model.ClientsID, model.Clients](),
 		sharedValues:        newCatalogue[string, model.Shared](),
+		providers:           newCatalogue[string, model.Shared](),
 		memo:                filter.Memo{},
 		profiles:            newProfileCounts(),
 		wishes:              newProfileWishes(),
@@ -140,6 +142,7 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 		},
 		Problems:       b.notes.list(),
 		Served:         b.inputs.served.sorted(),
+		Providers:      b.providers.sorted(),
 		Policies:       b.policies.sortedStatuses(),
 		Leases:         b.memory.leases,
 		Pools:          b.streams.pools,

@@ -2,8 +2,11 @@ package compose
 
 import (
 	"fmt"
+	"slices"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/edgepolicy"
+	"headgate/gateway/filter/authenticate/provider"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -18,6 +21,21 @@ func (in *inputs) takeProviders(now []*snapshot.Provider) {
 		put(in.fetched, key.Name, p)
 		in.dirtyServices[key] = struct{}{}
 	})
+}
+
+// noteProviders finds the identity providers that a policy has shared, and their state.
+func (p *resolvedPolicy) noteProviders(problems []problem.Problem) {
+	for name, s := range p.shared {
+		if value, is := s.Value.(provider.Provider); is && value.Fetch != nil {
+			store(&p.providers, name, s)
+			if p.status.Provider = max(p.status.Provider, edgepolicy.ProviderReady); value.Pending {
+				p.status.Provider = edgepolicy.ProviderPending
+			}
+		}
+	}
+	if at := slices.IndexFunc(problems, func(p problem.Problem) bool { return p.Reason == problem.ProviderUnavailable }); at >= 0 {
+		p.status.Provider, p.status.ProviderFault = edgepolicy.ProviderFailing, problems[at]
+	}
 }
 
 func (w *filterWorld) Provider(id string) *snapshot.Provider {

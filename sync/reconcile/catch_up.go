@@ -53,7 +53,7 @@ func (l *Loop) pending() string {
 		return "another daemon has pushed to the proxy"
 	case l.cfg.Resolver != nil && lacksAnswers(l.composed, l.result.ExternalNames):
 		return "external names are being resolved"
-	case l.cfg.Providers != nil && provider.Pending(l.result.Model):
+	case l.cfg.Providers != nil && provider.Pending(l.result.Providers):
 		return "the keys of identity providers are being fetched"
 	case l.cfg.Ways != nil && l.cfg.Ways.Waiting():
 		return "new ways to pods are being probed"

@@ -40,7 +40,7 @@ type Resolver interface {
 // Providers keeps the keys of identity providers current; *providers.Keeper does.
 type Providers interface {
 	Changed() <-chan struct{}
-	Want(*model.Model)
+	Want(providers []*model.Shared, upstreams []*model.Upstream)
 	Known() []*snapshot.Provider
 }
 

@@ -150,7 +150,7 @@ func (l *Loop) want(r *compose.Result) {
 		l.cfg.Checker.Want(r.Checks)
 	}
 	if l.cfg.Providers != nil {
-		l.cfg.Providers.Want(r.Model)
+		l.cfg.Providers.Want(r.Providers, r.Model.Upstreams)
 	}
 }
 

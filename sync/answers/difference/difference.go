@@ -183,7 +183,7 @@ func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.T
 			c.note("the external name %s is not resolved: its endpoints are not compared", name)
 		}
 	}
-	if provider.Pending(result.Model) {
+	if provider.Pending(result.Providers) {
 		c.note("an identity provider has not been fetched: its keys and endpoints are not compared")
 	}
 	return assemble.WithProblems(result, ofConfigMap)

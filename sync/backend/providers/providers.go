@@ -60,12 +60,11 @@ func New(file string, log *slog.Logger) *Keeper {
 	return k
 }
 
-// Want sets the providers to keep current to those of a model. It never blocks.
-func (k *Keeper) Want(m *model.Model) {
-	shared := model.SharedWith(provider.Prefix, m.Shared)
+// Want sets the providers to keep current, and the upstreams of the same build, sorted. It never blocks.
+func (k *Keeper) Want(shared []*model.Shared, upstreams []*model.Upstream) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.upstreams = m.Upstreams
+	k.upstreams = upstreams
 	close(k.built)
 	k.built = make(chan struct{})
 	if k.wanted != nil && slices.Equal(shared, k.shared) {
@@ -73,9 +72,8 @@ func (k *Keeper) Want(m *model.Model) {
 	}
 	k.shared, k.wanted = shared, map[string]*provider.Fetch{}
 	for _, s := range shared {
-		if fetch := s.Value.(provider.Provider).Fetch; fetch != nil {
-			k.wanted[fetch.ID] = fetch
-		}
+		fetch := s.Value.(provider.Provider).Fetch
+		k.wanted[fetch.ID] = fetch
 	}
 	signal(k.wake)
 }

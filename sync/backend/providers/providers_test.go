@@ -95,7 +95,6 @@ func build(t *testing.T, specs []provider.Spec, ca string, known []*snapshot.Pro
 			}
 		}
 	}
-	slices.SortFunc(m.Shared, func(a, b *model.Shared) int { return strings.Compare(a.Name, b.Name) })
 	m.Upstreams = slices.SortedFunc(maps.Values(upstreams), func(a, b *model.Upstream) int { return a.ID.Compare(b.ID) })
 	return m
 }
@@ -114,7 +113,8 @@ func run(t *testing.T, file, ca string, wanted func(*snapshot.Provider) bool, sp
 		if at := slices.IndexFunc(known, wanted); at >= 0 {
 			return known[at]
 		}
-		k.Want(build(t, specs, ca, known))
+		m := build(t, specs, ca, known)
+		k.Want(m.Shared, m.Upstreams)
 		select {
 		case <-k.Changed():
 		case <-ctx.Done():

@@ -14,11 +14,10 @@ import (
 	"headgate/gateway/webkey"
 )
 
-// Prefix begins the names of shared values of the type Provider.
-const Prefix = "provider-"
+const prefix = "provider-"
 
 // Shared describes the Provider. Its name is hidden, because a secret for HMAC could be guessed from it.
-func Shared() filter.Shared { return filter.Shared{Prefix: Prefix, Zero: Provider{}} }
+func Shared() filter.Shared { return filter.Shared{Prefix: prefix, Zero: Provider{}} }
 
 // Provider is pushed once for all routes that accept its tokens.
 type Provider struct {
@@ -74,16 +73,16 @@ type Server struct {
 	Refused  string
 }
 
-// Pending reports whether a model was built before the first fetch of one of its providers had ended.
-func Pending(m *model.Model) bool {
-	return slices.ContainsFunc(model.SharedWith(Prefix, m.Shared), func(s *model.Shared) bool { return s.Value.(Provider).Pending })
+// Pending reports whether the first fetch of one of these providers had not ended when they were resolved.
+func Pending(providers []*model.Shared) bool {
+	return slices.ContainsFunc(providers, func(s *model.Shared) bool { return s.Value.(Provider).Pending })
 }
 
 // share has the provider pushed, and returns its name.
 func (p Provider) share(env *filter.Env) string {
 	fetch := filter.Or(p.Fetch, Fetch{})
 	p.KeysID = filter.Hash(filter.Append([]byte(fetch.ID), p.Keys))
-	name := Prefix + filter.Hash(fmt.Append(filter.Encode(p), fetch, p.Pending))
+	name := prefix + filter.Hash(fmt.Append(filter.Encode(p), fetch, p.Pending))
 	env.Share(name, func() any { return p })
 	return name
 }
