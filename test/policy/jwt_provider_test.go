@@ -1,0 +1,209 @@
+package policy_test
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"github.com/miekg/dns"
+
+	"headgate/test/product"
+)
+
+// keyServer is an issuer with discovery and one key.
+type keyServer struct {
+	t           *testing.T
+	url         string
+	key         atomic.Pointer[jose.JSONWebKey]
+	certificate atomic.Pointer[tls.Certificate]
+	movedTo     atomic.Pointer[string]
+	down        atomic.Bool
+	fetches     atomic.Int32
+}
+
+func newKeyServer(t *testing.T, url string) *keyServer {
+	k := &keyServer{t: t, url: url}
+	k.rotate()
+	return k
+}
+
+// listen serves TLS on loopback, under a host that leads there.
+func (k *keyServer) listen(authority *tls.Certificate, host string) *keyServer {
+	template := &x509.Certificate{DNSNames: []string{host}}
+	if address := net.ParseIP(host); address != nil {
+		template = &x509.Certificate{IPAddresses: []net.IP{address}}
+	}
+	template.Subject.CommonName = "issuer"
+	k.certificate.Store(product.Sign(k.t, authority, nil, template))
+	server := httptest.NewUnstartedServer(k)
+	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
+	server.Listener = tls.NewListener(server.Listener, &tls.Config{
+		SessionTicketsDisabled: true, GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return k.certificate.Load(), nil },
+	})
+	k.url = fmt.Sprintf("https://%s:%d", host, server.Listener.Addr().(*net.TCPAddr).Port)
+	server.Start()
+	k.t.Cleanup(server.Close)
+	return k
+}
+
+func (k *keyServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	switch to := k.movedTo.Load(); {
+	case k.down.Load():
+		w.WriteHeader(http.StatusBadGateway)
+	case r.URL.Path == "/.well-known/openid-configuration":
+		_, _ = fmt.Fprintf(w, `{"issuer": %q, "jwks_uri": "%[1]s/keys"}`, k.url)
+	case to != nil:
+		http.Redirect(w, r, *to, http.StatusFound)
+	default:
+		k.fetches.Add(1)
+		_, _ = io.WriteString(w, keySet(k.key.Load().Public()))
+	}
+}
+
+// rotate replaces the key.
+func (k *keyServer) rotate() {
+	_, key, _ := ed25519.GenerateKey(nil)
+	k.key.Store(&jose.JSONWebKey{Key: key, KeyID: rand.Text()})
+}
+
+func (k *keyServer) token() string {
+	return signJWT(k.t, jose.EdDSA, k.key.Load(), jwtClaims{"iss": k.url}, nil)
+}
+
+// acceptsTokensOf serves /NAME with a policy of that name.
+func (s *site) acceptsTokensOf(name string, k *keyServer, fields string) {
+	s.policy(name, fmt.Sprintf("authenticate: [{jwt: {issuer: %q, audiences: [shop], %s}}]", k.url, fields))
+	s.ingress(name, "/"+name, name)
+}
+
+// loopbackNames starts a DNS server for which each name is 127.0.0.1.
+func loopbackNames(t *testing.T) string {
+	socket, err := net.ListenPacket("udp", "127.0.0.1:0")
+	product.Must(t, err)
+	server := &dns.Server{PacketConn: socket, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, question *dns.Msg) {
+		reply, q := new(dns.Msg).SetReply(question), question.Question[0]
+		if q.Qtype == dns.TypeA {
+			reply.Answer = []dns.RR{&dns.A{Hdr: dns.RR_Header{Name: q.Name, Rrtype: q.Qtype, Class: q.Qclass, Ttl: 300}, A: net.IPv4(127, 0, 0, 1)}}
+		}
+		_ = w.WriteMsg(reply)
+	})}
+	go func() { _ = server.ActivateAndServe() }() // it ends with its socket
+	t.Cleanup(func() { _ = socket.Close() })
+	return socket.LocalAddr().String()
+}
+
+func TestJWTProviders(t *testing.T) {
+	t.Parallel()
+	d := newDaemon(t, fmt.Sprintf("dns: {servers: [%q]}\npublish: {addresses: [127.0.0.1]}", loopbackNames(t)))
+	s, authority := d.site(t), product.Issue(t, nil, "authority")
+	s.configMap("ca", "ca.crt", string(product.CertificatePEM(authority)))
+	_, port, _ := net.SplitHostPort(s.HTTPS)
+	servers := map[string]*keyServer{
+		"named":   newKeyServer(t, "").listen(authority, "id.example.test"),
+		"address": newKeyServer(t, "").listen(authority, "127.0.0.1"),
+		"service": newKeyServer(t, "http://id."+s.namespace+".svc"),
+		"behind":  newKeyServer(t, "https://own.example.test:"+port),
+	}
+	s.backend("id", servers["service"])
+	s.backend("own", servers["behind"])
+	s.apply("own", product.TLSSecret("own", product.Issue(t, authority, "own", "own.example.test"))+`
+---
+{kind: Ingress, metadata: {name: own}, spec: {ingressClassName: headgate, tls: [{hosts: [own.example.test], secretName: own}], rules: [{host: own.example.test,
+ http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: own, port: {number: 80}}}}]}}]}}`)
+	for name, k := range servers {
+		s.acceptsTokensOf(name, k, "ca: ca")
+	}
+	replaced := newKeyServer(t, "").listen(authority, "127.0.0.1")
+	s.acceptsTokensOf("replaced", replaced, "ca: ca, jwksURL: "+fmt.Sprintf("%q", replaced.url+"/keys"))
+
+	// A connection to 0.0.0.0 would arrive at the server on loopback.
+	refused, moved := newKeyServer(t, "").listen(authority, "0.0.0.0"), newKeyServer(t, "").listen(authority, "127.0.0.1")
+	moved.movedTo.Store(new(refused.url + "/keys"))
+	s.acceptsTokensOf("moved", moved, "ca: ca")
+	s.acceptsTokensOf("untrusted", servers["named"], "")
+	s.policy("unused", fmt.Sprintf("authenticate: [{jwt: {issuer: %q, audiences: [shop], ca: ca}}]", servers["named"].url+"/"))
+
+	if out := s.Output("lint", s.Manifests); strings.Contains(out, "unavailable") || servers["named"].fetches.Load() > 0 {
+		t.Errorf("lint has asked a provider:\n%s", out)
+	}
+	d.Start()
+	for name, k := range servers {
+		s.await(withJWT("/"+name, k.token()), "web")
+	}
+	s.await(withJWT("/replaced", replaced.token()), "web")
+	s.reports("moved", "no requests are sent to 0.0.0.0")
+	s.reports("untrusted", "its certificate is from an unknown authority")
+	s.reports("unused", "the provider calls itself")
+	s.expect(withJWT("/moved", moved.token()), "503")
+	s.expect(withJWT("/untrusted", servers["named"].token()), "503")
+	s.expect(get("/untrusted"), "401")
+	if refused.fetches.Load() > 0 {
+		t.Error("a redirect has led to a refused address")
+	}
+	s.Settle(t)
+	if out := s.Output("diff", s.Manifests); strings.Contains(out, "keys") || strings.Contains(out, "provider-") {
+		t.Errorf("diff finds changed keys:\n%s", out)
+	}
+
+	product.Must(t, d.Cmd.Process.Signal(syscall.SIGSTOP))
+	func() {
+		defer func() { _ = d.Cmd.Process.Signal(syscall.SIGCONT) }()
+		for name, k := range servers {
+			s.followsARotation("/"+name, k)
+		}
+		replaced.rotate()
+		replaced.certificate.Store(product.Sign(t, authority, nil, &x509.Certificate{DNSNames: []string{"other.test"}, IPAddresses: []net.IP{{127, 0, 0, 2}}}))
+		s.refusesJWT(withJWT("/replaced", replaced.token()), "the key of the token is unknown")
+	}()
+
+	// The new daemon fetches the rotated keys. The one after it can only have them from the disk.
+	restart := func() {
+		d.Stop()
+		d.Start()
+		s.Settle(t)
+	}
+	restart()
+	for name, k := range servers {
+		product.Mentions(t, k.key.Load().KeyID, func() string { return product.Read(t, s.Path("state/providers.json")) })
+		k.down.Store(true)
+		s.await(withJWT("/"+name, k.token()), "web")
+	}
+	restart()
+	for name, k := range servers {
+		s.reports(name, "its last good keys stay in use")
+		s.await(withJWT("/"+name, k.token()), "web")
+	}
+}
+
+// followsARotation checks that the workers fetch a new key themselves, and not for each token.
+func (s *site) followsARotation(path string, k *keyServer) {
+	s.t.Helper()
+	old, started, before := k.token(), time.Now(), k.fetches.Load()
+	k.rotate()
+	var clients sync.WaitGroup
+	for range 6 {
+		r := withJWT(path, k.token())
+		clients.Go(func() { s.expect(r, "web") })
+	}
+	clients.Wait()
+	for range 5 {
+		s.refusesJWT(withJWT(path, old), "the key of the token is unknown")
+	}
+	if fetches, most := k.fetches.Load()-before, 1+int32(time.Since(started)/(10*time.Second)); fetches > most {
+		s.t.Errorf("%s: the keys were fetched %d times, want at most %d", path, fetches, most)
+	}
+}

@@ -1,0 +1,218 @@
+package policy_test
+
+import (
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/ed25519"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+
+	"headgate/test/product"
+)
+
+type jwtClaims map[string]any
+
+// signJWT makes a token of the issuer "app" for the audience "shop". changes replace claims, and nil removes one.
+func signJWT(t *testing.T, algorithm jose.SignatureAlgorithm, key any, changes jwtClaims, header map[jose.HeaderKey]any) string {
+	t.Helper()
+	claims := jwtClaims{"iss": "app", "aud": "shop", "sub": "ann", "exp": time.Now().Add(time.Hour).Unix(), "jti": rand.Text()}
+	maps.Copy(claims, changes)
+	maps.DeleteFunc(claims, func(_ string, value any) bool { return value == nil })
+	payload, err := json.Marshal(claims)
+	product.Must(t, err)
+	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: algorithm, Key: key}, &jose.SignerOptions{ExtraHeaders: header})
+	product.Must(t, err)
+	signed, err := signer.Sign(payload)
+	product.Must(t, err)
+	token, err := signed.CompactSerialize()
+	product.Must(t, err)
+	return token
+}
+
+func withJWT(url, token string) request { return get(url, "Authorization: Bearer "+token) }
+
+// forgedJWT has the claims of one token, and the signature of another.
+func forgedJWT(token, other string) string {
+	return token[:strings.LastIndex(token, ".")] + other[strings.LastIndex(other, "."):]
+}
+
+func (s *site) refusesJWT(r request, why string) {
+	s.t.Helper()
+	want := `Bearer realm="headgate", error="invalid_token", error_description="` + why + `"`
+	if got := s.expect(r, "401").header.Values("WWW-Authenticate"); len(got) != 1 || got[0] != want {
+		s.t.Errorf("%s %q: the challenge is %q, want %s", r.url, r.header, got, want)
+	}
+}
+
+func keySet(keys ...jose.JSONWebKey) string {
+	text, _ := json.Marshal(jose.JSONWebKeySet{Keys: keys}) // the keys are valid
+	return string(text)
+}
+
+func TestJWTAlgorithms(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	rsaKey, err := rsa.GenerateKey(rand.Reader, 2048)
+	product.Must(t, err)
+	_, edKey, _ := ed25519.GenerateKey(nil)
+	secret := strings.Repeat(rand.Text(), 3)
+	keys := map[jose.SignatureAlgorithm]any{
+		jose.RS256: rsaKey, jose.RS384: rsaKey, jose.RS512: rsaKey, jose.PS256: rsaKey, jose.PS384: rsaKey, jose.PS512: rsaKey,
+		jose.HS256: []byte(secret), jose.HS384: []byte(secret), jose.HS512: []byte(secret), jose.EdDSA: edKey,
+	}
+	set := []jose.JSONWebKey{{Key: edKey.Public()}}
+	for algorithm, curve := range map[jose.SignatureAlgorithm]elliptic.Curve{jose.ES256: elliptic.P256(), jose.ES384: elliptic.P384(), jose.ES512: elliptic.P521()} {
+		key, err := ecdsa.GenerateKey(curve, rand.Reader)
+		product.Must(t, err)
+		keys[algorithm], set = jose.JSONWebKey{Key: key, KeyID: string(algorithm)}, append(set, jose.JSONWebKey{Key: key.Public(), KeyID: string(algorithm)})
+	}
+	der, err := x509.MarshalPKIXPublicKey(rsaKey.Public())
+	product.Must(t, err)
+	public := product.PEM("PUBLIC KEY", der)
+	s.secret("all", "rsa.pem", string(public), "keys.json", keySet(set...), "shared.hmac", secret)
+	s.secret("one", "keys.json", keySet(jose.JSONWebKey{Key: rsaKey.Public(), Algorithm: "RS256"}))
+	for _, name := range []string{"all", "one"} {
+		s.policy(name, "authenticate: [{jwt: {issuer: app, audiences: [shop], secret: "+name+"}}]")
+		s.ingress(name, "/"+name, name, "ssl-redirect", "false")
+	}
+
+	// A failure that stayed in OpenSSL's queue would become an alert of this connection.
+	connection := s.transport("")
+	defer connection.CloseIdleConnections()
+	for algorithm, key := range keys {
+		token := signJWT(t, algorithm, key, nil, nil)
+		good, bad := withJWT("https://"+s.host+"/all", token), withJWT("https://"+s.host+"/all", forgedJWT(signJWT(t, algorithm, key, nil, nil), token))
+		good.via, bad.via = connection, connection
+		if got := s.await(good, "web").echo.Header.Get("Authorization"); got != "Bearer "+token {
+			t.Errorf("%s: the backend gets %q", algorithm, got)
+		}
+		s.refusesJWT(bad, "the signature of the token is invalid") // it ends like a remembered token
+	}
+
+	// One in 128 of these has a number that begins with a zero byte.
+	for range 200 {
+		r := withJWT("/all", signJWT(t, jose.ES256, keys[jose.ES256], nil, nil))
+		r.via = connection
+		s.expect(r, "web")
+	}
+
+	s.expect(withJWT("/one", signJWT(t, jose.RS256, rsaKey, nil, nil)), "web")
+	s.refusesJWT(withJWT("/one", signJWT(t, jose.PS256, rsaKey, nil, nil)), "the key of the token is unknown")
+	s.refusesJWT(withJWT("/one", signJWT(t, jose.HS256, public, nil, nil)), "the key of the token is unknown")
+	s.refusesJWT(withJWT("/all", signJWT(t, jose.HS256, public, nil, nil)), "the signature of the token is invalid")
+	_, stranger, _ := ed25519.GenerateKey(nil)
+	embedded := map[jose.HeaderKey]any{"jwk": jose.JSONWebKey{Key: crypto.Signer(stranger).Public()}}
+	s.refusesJWT(withJWT("/all", signJWT(t, jose.EdDSA, stranger, nil, embedded)), "the signature of the token is invalid")
+}
+
+func TestJWTClaimsAndPlaces(t *testing.T) {
+	t.Parallel()
+	s, key := newSite(t), []byte(rand.Text()+rand.Text())
+	s.secret("keys", "a.hmac", string(key))
+	for name, methods := range map[string]string{
+		"shop":   "{jwt: {issuer: other, audiences: [shop], secret: keys}}, {jwt: {issuer: app, audiences: [shop, store], secret: keys}}",
+		"admin":  "{jwt: {issuer: app, audiences: [admin], secret: keys}}",
+		"header": "{jwt: {issuer: app, audiences: [shop], secret: keys, from: X-Token}}",
+		"cookie": `{jwt: {issuer: app, audiences: [shop], secret: keys, from: "cookie:token"}}`,
+	} {
+		s.policy(name, "authenticate: ["+methods+"]")
+		s.ingress(name, "/"+name, name)
+	}
+	sign := func(changes jwtClaims) string { return signJWT(t, jose.HS256, key, changes, nil) }
+	token := sign(nil)
+	s.await(withJWT("/shop", token), "web")
+	for _, changes := range []jwtClaims{{"aud": []string{"a", "store"}}, {"iss": "other"}, {"nbf": time.Now().Unix() + 20}} {
+		s.expect(withJWT("/shop", sign(changes)), "web")
+	}
+	s.expect(get("/shop", "Authorization: bearer  "+token), "web")
+
+	for _, r := range []request{get("/shop"), get("/shop", "Authorization: Basic YTpi"), get("/shop", "Authorization: "+token), withJWT("/header", token)} {
+		if got := s.expect(r, "401").header.Values("WWW-Authenticate"); fmt.Sprint(got) != `[Bearer realm="headgate"]` {
+			t.Errorf("%s %q: the challenge is %q", r.url, r.header, got)
+		}
+	}
+	parts := strings.Split(token, ".")
+	for refused, why := range map[string]string{
+		sign(jwtClaims{"iss": "app/"}):                   "the token is from another issuer",
+		sign(jwtClaims{"aud": []string{"a", "b"}}):       "the token is for another audience",
+		sign(jwtClaims{"aud": nil}):                      "the token is for another audience",
+		sign(jwtClaims{"exp": nil}):                      "the token has no expiry",
+		sign(jwtClaims{"exp": json.RawMessage("1e999")}): "the token has no expiry",
+		sign(jwtClaims{"exp": time.Now().Unix() - 5}):    "the token has expired",
+		sign(jwtClaims{"nbf": time.Now().Unix() + 1800}): "the token is not valid yet",
+		sign(jwtClaims{"sub": json.RawMessage("null")}):  "the token has no subject",
+		token + "=": "the token is not a signed JWT",
+		token + ".": "the token is not a signed JWT",
+		signJWT(t, jose.HS256, key, nil, map[jose.HeaderKey]any{"crit": []string{"a"}}):       "the token has a critical header",
+		base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`)) + "." + parts[1] + ".": "the algorithm of the token is not supported",
+	} {
+		s.refusesJWT(withJWT("/shop", refused), why)
+	}
+
+	s.expect(get("/header", "X-Token: "+token), "web")
+	s.refusesJWT(get("/header", "X-Token: "+token, "X-Token: other"), "the request has more than one token")
+	s.expect(get("/cookie", "Cookie: a=b; token="+token+"; my-token=c"), "web")
+	s.expect(get("/cookie", "Cookie: Token="+token), "401")
+	s.refusesJWT(get("/cookie", "Cookie: token="+token+"; token=other"), "the request has more than one token")
+
+	// One connection has one worker, which remembers a token only for one policy, for its keys, and until it expires.
+	connection := s.transport("")
+	defer connection.CloseIdleConnections()
+	send := func(path, token string) response {
+		r := withJWT(path, token)
+		r.via = connection
+		return s.send(r)
+	}
+	expiry := time.Now().Add(2 * time.Second).Truncate(time.Second)
+	short := sign(jwtClaims{"exp": expiry.Unix()})
+	s.eventually(func() error {
+		late := time.Since(expiry) > time.Second/2
+		if got := send("/shop", short); got.status != 401 && late {
+			t.Errorf("an expired token gets %s", got)
+		} else if got.status != 401 {
+			return fmt.Errorf("the token still gets %s", got)
+		}
+		return nil
+	})
+	if got := fmt.Sprint(send("/shop", token), send("/admin", token)); got != "web 401" {
+		t.Errorf("a token for the shop gets %s", got)
+	}
+	s.secret("keys", "a.hmac", rand.Text()+rand.Text())
+	if got := send("/shop", token); got.status != 401 {
+		t.Errorf("a token of a replaced key gets %s", got)
+	}
+	s.remove("secret-keys")
+	s.expect(withJWT("/shop", token), "503")
+}
+
+func TestJWTFailuresOfAnAddressAreBounded(t *testing.T) {
+	t.Parallel()
+	s, key := newSite(t), []byte(rand.Text()+rand.Text())
+	s.secret("keys", "a.hmac", string(key))
+	s.policy("api", "authenticate: [{jwt: {issuer: app, audiences: [shop], secret: keys}}]")
+	s.ingress("api", "/", "api")
+	s.await(get("/"), "401")
+	bad := withJWT("/", signJWT(t, jose.HS256, []byte(rand.Text()+rand.Text()), nil, nil))
+	connection := s.transport("127.0.0.2")
+	defer connection.CloseIdleConnections()
+	bad.via = connection
+	got := s.expect(bad, "401")
+	for deadline := time.Now().Add(product.Patience); got.status == 401 && time.Now().Before(deadline); {
+		got = s.send(bad)
+	}
+	if got.status != 429 || got.header.Get("Retry-After") != "1" {
+		t.Errorf("a flood of bad signatures ends with %s and %v", got, got.header)
+	}
+	s.expect(withJWT("/", signJWT(t, jose.HS256, key, nil, nil)), "web")
+}
