@@ -9,7 +9,12 @@ import (
 
 // policyFeatures are measured against a route without a policy, which gets the same requests.
 func policyFeatures() []feature {
+	publicKey, token := signedToken()
 	return []feature{
+		{
+			key: "jwt", what: "a remembered JWT", policy: `{"authenticate": [{"jwt": {"issuer": "https://id.example.com", "audiences": ["shop"], "secret": "issuer"}}]}`,
+			objects: []object{secret("issuer", set{"keys.json": publicKey})}, headers: []string{"Authorization: Bearer " + token}, budget: 1.15,
+		},
 		{
 			key: "api_key", what: "an API key of 10,000", policy: `{"authenticate": [{"apiKey": {"secret": "consumers"}}]}`,
 			objects: []object{secret("consumers", consumers(10_000))}, headers: []string{"X-Api-Key: " + apiKey(4711)}, budget: 1.15,
