@@ -137,7 +137,7 @@ func TestJWTProviders(t *testing.T) {
 	s.acceptsTokensOf("untrusted", servers["named"], "")
 	s.policy("unused", fmt.Sprintf("authenticate: [{jwt: {issuer: %q, audiences: [shop], ca: ca}}]", servers["named"].url+"/"))
 
-	if out := s.Output("lint", s.Manifests); strings.Contains(out, "unavailable") || servers["named"].fetches.Load() > 0 {
+	if out := s.Output("lint", s.Manifests); !strings.Contains(out, "errors: 0") || strings.Contains(out, "unavailable") || servers["named"].fetches.Load() > 0 {
 		t.Errorf("lint has asked a provider:\n%s", out)
 	}
 	d.Start()
@@ -155,9 +155,12 @@ func TestJWTProviders(t *testing.T) {
 		t.Error("a redirect has led to a refused address")
 	}
 	s.Settle(t)
-	if out := s.Output("diff", s.Manifests); strings.Contains(out, "keys") || strings.Contains(out, "provider-") {
-		t.Errorf("diff finds changed keys:\n%s", out)
-	}
+	s.eventually(func() error {
+		if out, err := s.Command("diff", "--manifests", s.Manifests).CombinedOutput(); err != nil {
+			return fmt.Errorf("diff of the daemon's own folder: %w\n%s", err, out)
+		}
+		return nil
+	})
 
 	product.Must(t, d.Cmd.Process.Signal(syscall.SIGSTOP))
 	func() {

@@ -36,8 +36,6 @@ type Provider struct {
 	Revocation       *Endpoint `json:"revocation,omitzero"`
 	AuthMethods      []string  `json:"authMethods,omitzero" show:"plain"`
 	Offline          bool      `json:"offline,omitzero"`
-	// Unavailable is set while the newest fetch of the daemon has failed.
-	Unavailable bool `json:"unavailable,omitzero"`
 
 	// Fetch is nil for keys from a Secret.
 	Fetch *Fetch `json:"-"`
@@ -99,8 +97,7 @@ func (p Provider) Describe() filter.Settings {
 		Add("authorization_endpoint", p.AuthorizationURL, "").
 		Add("end_session_endpoint", p.EndSessionURL, "").
 		Add("token_endpoint_auth_methods_supported", strings.Join(p.AuthMethods, ", "), "").
-		Add("scope offline_access", filter.OnOff(p.Offline), "off").
-		Add("provider", filter.Either(p.Unavailable, "unavailable", "available"), "available")
+		Add("scope offline_access", filter.OnOff(p.Offline), "off")
 	return slices.Concat(s, p.JWKS.describe("jwks_uri"), p.Token.describe("token_endpoint"), p.UserInfo.describe("userinfo_endpoint"),
 		p.Revocation.describe("revocation_endpoint"))
 }
