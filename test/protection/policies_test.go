@@ -26,6 +26,9 @@ var blocks = []block{
 	{name: "apiKey", spec: "authenticate: [{apiKey: {secret: keys}}]", admits: hasRightPassword,
 		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: keys}, stringData: {ann: 0123456789abcdef-right}}",
 		header:  func(c credential) string { return "X-Api-Key: 0123456789abcdef-" + string(c) }},
+	{name: "jwt", spec: "authenticate: [{jwt: {issuer: app, audiences: [shop], secret: issuer, from: X-Token}}]", admits: hasRightPassword,
+		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: issuer}, stringData: {a.hmac: " + tokenKey + "}}",
+		header:  func(c credential) string { return "X-Token: " + tokenOf(c) }},
 	{name: "external", spec: `authenticate: [{external: {url: "http://auth.$NAMESPACE.svc/two"}}]`, admits: hasSession("two")},
 }
 

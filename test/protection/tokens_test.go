@@ -1,0 +1,18 @@
+package protection_test
+
+import (
+	"fmt"
+
+	"github.com/go-jose/go-jose/v4"
+)
+
+const tokenKey = "a-key-of-the-test-with-over-32-bytes"
+
+// tokenOf returns a valid token, one for another audience, or an expired one. Bad signatures would get the office a 429.
+func tokenOf(c credential) string {
+	claims := fmt.Sprintf(`{"iss": "app", "sub": "ann", "aud": %q, "exp": %s}`, either(c == wrong, "other", "shop"), either(c == revoked, "1", "4102444800"))
+	signer, _ := jose.NewSigner(jose.SigningKey{Algorithm: jose.HS256, Key: []byte(tokenKey)}, nil) // none of this fails with such a key
+	signed, _ := signer.Sign([]byte(claims))
+	token, _ := signed.CompactSerialize()
+	return token
+}
