@@ -85,7 +85,8 @@ func (b *backends) take(id string) []arrival {
 // authenticate admits sessions for the realm that its path begins with, and everybody if any header says that the host is public.
 func authenticate(w http.ResponseWriter, r *http.Request) {
 	realm := strings.Split(r.URL.Path, "/")[1]
-	_, session, _ := strings.Cut(r.Header.Get("Cookie"), "=")
+	first, _, _ := strings.Cut(r.Header.Get("Cookie"), ";")
+	_, session, _ := strings.Cut(first, "=")
 	public := strings.Contains(r.Host+r.Header.Get("X-Original-URL")+r.Header.Get("X-Forwarded-Host"), publicHost)
 	if !public && !slices.Contains(strings.Split(session, "."), realm) {
 		w.WriteHeader(http.StatusUnauthorized)

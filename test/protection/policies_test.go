@@ -3,6 +3,8 @@ package protection_test
 import (
 	"fmt"
 	"strings"
+
+	"headgate/test/session"
 )
 
 // block is a check of an EdgePolicy. In runs with policies, each world has one, in the policy "guard" of both its namespaces.
@@ -13,7 +15,9 @@ type block struct {
 	secret        string // the Secret of the world that it reads, which is edited
 	// header gives the line that somebody with a right, wrong or revoked password sends; it may be nil.
 	header func(credential) string
-	admits func(visit) bool
+	// boundHeader is header for credentials that hold only for one host.
+	boundHeader func(*world, request) string
+	admits      func(visit) bool
 }
 
 // blocks are given to the worlds in turn. A new check joins the test with one entry, which changes no draw.
@@ -30,9 +34,25 @@ var blocks = []block{
 		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: issuer}, stringData: {a.hmac: " + tokenKey + "}}",
 		header:  func(c credential) string { return "X-Token: " + tokenOf(c) }},
 	{name: "external", spec: `authenticate: [{external: {url: "http://auth.$NAMESPACE.svc/two"}}]`, admits: hasSession("two")},
+	{name: "oidc", spec: `authenticate: [{oidc: {issuer: "http://id.$NAMESPACE.svc", secret: sso}}]`, admits: hasRightPassword, boundHeader: loginCookies,
+		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: sso}, stringData: {clientID: edge, clientSecret: " + clientSecret + "}}\n---\n" +
+			"{apiVersion: v1, kind: Service, metadata: {namespace: $NAMESPACE, name: id}, spec: {ports: [{port: 80}]}}"},
 }
 
 func hasRightPassword(v visit) bool { return v.password == right }
+
+const clientSecret = "0123456789abcdef0123456789abcdef"
+
+// loginCookies has a session for each namespace. A wrong one is that of another host, and a revoked one was sealed with a former secret.
+func loginCookies(w *world, q request) string {
+	var cookies []string
+	for _, namespace := range w.namespaces {
+		login := session.Login{Policy: namespace + "/guard", Issuer: "http://id." + namespace + ".svc", ClientID: "edge", ClientSecret: clientSecret}
+		login.ClientSecret += either(q.password == revoked, "-former", "")
+		cookies = append(cookies, login.Cookie(either(q.port == httpsPort, "https", "http"), either(q.password == wrong, publicHost, q.host), map[string]any{"sub": "ann"}))
+	}
+	return "Cookie: " + strings.Join(cookies, "; ")
+}
 
 // policySeeds is the first seed of runs with policies.
 const policySeeds = 2 * focusedSeeds

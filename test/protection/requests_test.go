@@ -169,6 +169,9 @@ func (w *world) people(q request) []request {
 		if w.block != nil && w.block.header != nil && p.password != none {
 			all[i].ofPolicy = w.block.header(p.password)
 		}
+		if w.block != nil && w.block.boundHeader != nil && p.password != none {
+			all[i].ofPolicy = w.block.boundHeader(w, p)
+		}
 	}
 	return all
 }

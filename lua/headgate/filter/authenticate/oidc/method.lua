@@ -27,7 +27,8 @@ local function build(conf, _, entry)
     conf.policy, conf.secret = entry.policy, assert(base64url.decode(conf.key))
     conf.cookie = { name = cookies.SESSION .. conf.id, path = "/" }
     conf.hint = { name = "headgate-logout-" .. conf.id, path = page.LOGOUT }
-    conf.marker, conf.scope = conf.cookie.name .. "=", conf.key .. conf.id .. conf.policy
+    conf.scope = conf.key .. conf.id .. conf.policy
+    conf.marker = conf.id:sub(-6) .. "=" -- a shorter text is found sooner, and open() is exact
 end
 
 local function always()
