@@ -188,6 +188,10 @@ spec:
                             description: "How long to wait for the server, at most 1m. Default: 10s."
                             type: string
                             nullable: true
+                          ca:
+                            description: "A ConfigMap whose key ca.crt holds the authorities for the certificate of an https server. Without it, those of the edge host count."
+                            type: string
+                            nullable: true
                       hmac:
                         description: "Admits webhooks whose body is signed with a shared secret."
                         type: object
@@ -204,6 +208,39 @@ spec:
                             nullable: true
                           maxAge:
                             description: "How far the time of a signature may be from that of the edge host; 5m if it is not set. The style github signs no time."
+                            type: string
+                            nullable: true
+                      oidc:
+                        description: "Has browsers log in at an OpenID Connect provider. The claims are those of the ID token and of userinfo."
+                        type: object
+                        nullable: true
+                        x-kubernetes-preserve-unknown-fields: true
+                        properties:
+                          issuer:
+                            description: "The URL of the OpenID provider, as in the claim iss. Register https://HOST/.headgate/callback there as a redirect URI. Required."
+                            type: string
+                            nullable: true
+                          secret:
+                            description: "A Secret with the keys clientID and clientSecret. If the latter is missing or has fewer than 32 characters, it also needs a random cookieKey. Required."
+                            type: string
+                            nullable: true
+                          scopes:
+                            description: "The scopes to ask for, beside openid. The default is email, profile and, if the provider lists it, offline_access."
+                            type: array
+                            nullable: true
+                            items:
+                              type: string
+                              nullable: true
+                          lifetime:
+                            description: "How long a login lasts at most, from 1m to 90d. It ends sooner if the provider refuses to refresh it. Default: 12h."
+                            type: string
+                            nullable: true
+                          afterLogout:
+                            description: "The URL that browsers get to after /.headgate/logout. Register it at the provider as a post-logout redirect URI."
+                            type: string
+                            nullable: true
+                          ca:
+                            description: "A ConfigMap whose key ca.crt has the authorities of the provider's certificate. The default is those of the host."
                             type: string
                             nullable: true
                 allow:
@@ -239,6 +276,41 @@ spec:
                         items:
                           type: string
                           nullable: true
+                limits:
+                  description: "Limits on the number of requests. A request over any of them gets 429. Each edge host counts for itself."
+                  type: array
+                  nullable: true
+                  items:
+                    type: object
+                    nullable: true
+                    x-kubernetes-preserve-unknown-fields: true
+                    properties:
+                      requests:
+                        description: "How many requests a client may send in the period. Required."
+                        type: integer
+                        nullable: true
+                      per:
+                        description: "The period. Seconds and minutes refill evenly. Hours, days and months are quotas: they follow the calendar in UTC, and survive restarts. Values: second, minute, hour, day, month. Required."
+                        type: string
+                        nullable: true
+                      by:
+                        description: "Who counts as one client: address, consumer (the same as sub), or the name of a claim. A request without the claim counts for its consumer, and one without a consumer for its address. Default: address."
+                        type: string
+                        nullable: true
+                      claims:
+                        description: "Applies the limit only to requests that have, for each of these claims, one of the values."
+                        type: object
+                        nullable: true
+                        additionalProperties:
+                          type: array
+                          nullable: true
+                          items:
+                            type: string
+                            nullable: true
+                      ipv6Prefix:
+                        description: "IPv6 addresses that agree in this many bits count as one. Default: 64."
+                        type: integer
+                        nullable: true
                 forward:
                   description: "Headers for the backend, each with the claim that it holds, such as X-User: email. What a client sends under these names is always removed."
                   type: object
@@ -246,6 +318,64 @@ spec:
                   additionalProperties:
                     type: string
                     nullable: true
+                breaker:
+                  description: "A circuit breaker for each backend of the routes. Each edge host decides for itself."
+                  type: object
+                  nullable: true
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    failures:
+                      description: "The share of failed requests that opens the breaker. A request fails with a status of 500 or more, a broken connection or a time-out. Default: 50%."
+                      type: string
+                      nullable: true
+                    window:
+                      description: "The time over which that share is measured. Default: 10s."
+                      type: string
+                      nullable: true
+                    minRequests:
+                      description: "The breaker stays closed while the window has fewer requests. Default: 10."
+                      type: integer
+                      nullable: true
+                    pause:
+                      description: "How long an open breaker answers 503. Then one trial request closes it, or begins another pause. Default: 30s."
+                      type: string
+                      nullable: true
+                compress:
+                  description: "true compresses text, JSON, XML, scripts and fonts with gzip for clients that accept it. false turns off the compression that the configuration or a policy further out has turned on."
+                  type: boolean
+                  nullable: true
+                proxy:
+                  description: "How requests are passed to the backend. An annotation of an Ingress for the same setting takes precedence, and so do the timeouts of a rule."
+                  type: object
+                  nullable: true
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    maxBodySize:
+                      description: "The largest body of a request, such as 100MiB. A larger one gets 413. \"0\" sets no limit."
+                      type: string
+                      nullable: true
+                    idleTimeout:
+                      description: "How long a backend may neither read nor send, such as 1h. The request then gets 504, or its connection is closed."
+                      type: string
+                      nullable: true
+                    bufferRequests:
+                      description: "true reads the whole body before a backend is contacted, as an Ingress does by default. false passes it on as it arrives, as a route does."
+                      type: boolean
+                      nullable: true
+                    headerBuffer:
+                      description: "The memory for the header of a response, such as 64KiB. A larger header gives 502."
+                      type: string
+                      nullable: true
+                pages:
+                  description: "Pages that replace the errors of backends and of the gateway, including refusals and maintenance. The status stays."
+                  type: object
+                  nullable: true
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    configMap:
+                      description: "A ConfigMap of at most 64 KiB with keys such as 404.html, 5xx.html and 5xx.json. In a page, ${status} and ${request_id} are replaced. Required."
+                      type: string
+                      nullable: true
                 shareWith:
                   description: "The other namespaces whose objects may name the policy. A * stands for any characters."
                   type: array
