@@ -104,7 +104,8 @@ func (l *lab) callbacks(t *testing.T) {
 	contains(t, b.get(t, wiki+callback+"?code="+stolen.Query().Get("code")+"&state="+state(), http.StatusBadGateway).body, "invalid_grant", wiki+callback)
 	contains(t, b.get(t, wiki+callback+"?code=1&iss=https://other.example.com&state="+state(), http.StatusBadRequest).body, "another provider")
 	contains(t, b.get(t, wiki+callback+"?error=access_denied&state="+state(), http.StatusForbidden).body, "not assigned to the client edge")
-	contains(t, b.get(t, wiki+callback+"?error=%3Cscript%3E&state="+state(), http.StatusBadGateway).body, "unknown_error")
+	contains(t, b.get(t, wiki+callback+"?error=%3Cscript%3E&error_description=two%0Alines&state="+state(), http.StatusBadGateway).body, "unknown_error")
+	product.Mentions(t, `the provider says "two?lines"`, func() string { return product.ErrorLogs(l.hosts[0].Dir) })
 	b.get(t, wiki+"/app", http.StatusUnauthorized, "Accept: */*")
 
 	// A path that looks like a host stays on this one.

@@ -1,6 +1,6 @@
 --- Speaks to the provider as its client: redeems codes and refresh tokens, asks for the user's
 -- claims, and revokes. A failure is a table: why, a sentence for the operator; passing, if the
--- provider could not answer; and code, its error code (RFC 6749 section 5.2).
+-- provider could not answer; and its error code and description (RFC 6749 section 5.2).
 local json = require "headgate.filter.authenticate.json"
 local sessions = require "headgate.filter.authenticate.oidc.session"
 local UNKNOWN_KEY = require("headgate.filter.authenticate.provider").UNKNOWN_KEY
@@ -143,7 +143,7 @@ function _M.new(o)
         end
         local code = _M.code(tokens.error or answer.status == 401 and "invalid_client")
         return nil, {
-            code = code,
+            code = code, description = tokens.error_description,
             why = ("the token endpoint of the provider answers %d %s"):format(answer.status, code),
         }
     end

@@ -49,6 +49,14 @@ local function target_of(r)
     return #target <= MAX_TARGET and target:sub(1, 1) == "/" and target or "/"
 end
 
+--- The provider's own words are only logged: whoever writes the URL of a callback can choose them.
+local function remark(description)
+    if type(description) ~= "string" then
+        return ""
+    end
+    return ' (the provider says "' .. description:sub(1, 300):gsub('[^ !#-~]', "?") .. '")'
+end
+
 local function scopes_of(conf, provider)
     return conf.scopes or "openid email profile" .. (provider.offline and " offline_access" or "")
 end
@@ -93,7 +101,7 @@ function _M.new(o)
             })
         end
         ngx.log(failure.status and ngx.INFO or ngx.ERR, "policy ", conf.policy,
-            ": a login has failed: ", why)
+            ": a login has failed: ", why, remark(failure.description))
         return page.show(r, failure.status or failure.passing and 503 or 502, FAILED,
             why:gsub("^%l", string.upper) .. ".", { "Try again", origin .. attempt.target })
     end
@@ -108,6 +116,7 @@ function _M.new(o)
             local code = clients.code(args.error)
             return nil, {
                 why = "the provider answers " .. code, code = code,
+                description = args.error_description,
                 status = code == "access_denied" and 403 or nil,
             }
         end
