@@ -18,6 +18,8 @@ type block struct {
 	// boundHeader is header for credentials that hold only for one host.
 	boundHeader func(*world, request) string
 	admits      func(visit) bool
+	// quota is how many requests with a wrong or revoked password each policy lets through, in all steps together.
+	quota int
 }
 
 // blocks are given to the worlds in turn. A new check joins the test with one entry, which changes no draw.
@@ -37,6 +39,24 @@ var blocks = []block{
 	{name: "oidc", spec: `authenticate: [{oidc: {issuer: "http://id.$NAMESPACE.svc", secret: sso}}]`, admits: hasRightPassword, boundHeader: loginCookies,
 		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: sso}, stringData: {clientID: edge, clientSecret: " + clientSecret + "}}\n---\n" +
 			"{apiVersion: v1, kind: Service, metadata: {namespace: $NAMESPACE, name: id}, spec: {ports: [{port: 80}]}}"},
+	{name: "limits", admits: hasRightPassword, quota: 1,
+		spec: `authenticate: [{apiKey: {secret: keys}}, {apiKey: {secret: trial, claims: {plan: trial}}}],
+  limits: [{requests: 1000000, per: day}, {requests: 1, per: month, by: plan, claims: {plan: [trial]}}]`,
+		objects: `{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: keys}, stringData: {ann: 0123456789abcdef-right}}
+---
+{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: trial}, stringData: {eve: 0123456789abcdef-trial}}`,
+		header: func(c credential) string {
+			return "X-Api-Key: 0123456789abcdef-" + either(c == right, "right", "trial")
+		}},
+}
+
+// withinQuota reports whether a request that has reached a backend may be one of those that the policies let through, and counts it.
+func (w *world) withinQuota(q request, got outcome) bool {
+	if w.block == nil || q.password == right || q.password == none || len(got.arrivals) == 0 {
+		return false
+	}
+	w.quotaUsed++
+	return w.quotaUsed <= w.block.quota*len(w.namespaces)
 }
 
 func hasRightPassword(v visit) bool { return v.password == right }

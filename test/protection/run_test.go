@@ -130,7 +130,7 @@ func (r *run) ask(w *world, s scene, requests []request) (*violation, tally) {
 		}
 		got.arrivals = r.backends.take(id)
 		seen["requests"]++
-		if why := s.judge(q, got, seen); why != "" {
+		if why := s.judge(q, got, seen); why != "" && !w.withinQuota(q, got) {
 			return &violation{q, got, why}, seen
 		}
 	}

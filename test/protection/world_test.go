@@ -87,6 +87,7 @@ type world struct {
 	focus      *filter   // the check that they mostly use, or nil
 	block      *block    // that of its policies, or nil
 	ofPolicies []*filter // are drawn beside the others
+	quotaUsed  int       // see withinQuota
 	inFolder   bool
 	objects    []*object
 	born, step int
