@@ -10,6 +10,15 @@ import (
 	"headgate/test/product"
 )
 
+// chunked sends bodies without their length.
+type chunked struct{ http.RoundTripper }
+
+func (c chunked) RoundTrip(r *http.Request) (*http.Response, error) {
+	r = r.Clone(r.Context())
+	r.ContentLength = -1
+	return c.RoundTripper.RoundTrip(r)
+}
+
 func TestProxyAndCompress(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -21,6 +30,7 @@ func TestProxyAndCompress(t *testing.T) {
 		case "header":
 			w.Header().Set("X-Large", strings.Repeat("a", 40<<10))
 		}
+		w.Header().Set("X-Length", fmt.Sprint(r.ContentLength))
 		fmt.Fprint(w, strings.Repeat("text ", 200))
 	}))
 	s.policy("site", "compress: true, proxy: {maxBodySize: 2MiB, headerBuffer: 64KiB, bufferRequests: true}")
@@ -50,6 +60,13 @@ func TestProxyAndCompress(t *testing.T) {
 	s.expect(upload("/own", 2<<10), "413")
 
 	// The nearest block wins whole.
+	for path, length := range map[string]string{"/": "3", "/other": "-1"} {
+		r := upload(routes+path, 3)
+		r.via = chunked{r.via}
+		if got := s.await(r, "200").header.Get("X-Length"); got != length {
+			t.Errorf("the backend of %s has got a body of length %s; want %s", path, got, length)
+		}
+	}
 	s.expect(get(routes+"/other?hang"), "504")
 	s.await(get(routes+"/other?header"), "502")
 	if h := s.await(get(routes+"/other", "Accept-Encoding: gzip"), "200").header; h.Get("Content-Encoding") != "" {
