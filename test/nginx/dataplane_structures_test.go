@@ -17,13 +17,16 @@ func TestOtherStructuresTurnFeaturesOff(t *testing.T) {
 	p := dpServeUpstream(t, &model.Upstream{Peers: dpWirePeers(dpNewWirePeer(t, dpAnswers))}, nil)
 	for _, c := range []struct{ file, field, want string }{
 		{"structures", "", ""},
-		{"structures", "headgate_request *data;\n    headgate_event", "connection upstream"},
-		{"structures", "int64_t sent;", "connection upstream"},
-		{"structures", "uintptr_t number,", "connection upstream"},
-		{"structures", "headgate_text src,", "connection upstream"},
-		{"structures", "void *handler, *data, *next;", "cleanup upstream"},
-		{"structures", "uintptr_t index;", "upstream"},
-		{"structures", "struct { uintptr_t key,", "upstream"},
+		{"structures", "headgate_request *data;\n    headgate_event", "cache connection upstream"},
+		{"structures", "int64_t sent;", "cache connection upstream"},
+		{"structures", "uintptr_t number,", "cache connection upstream"},
+		{"structures", "headgate_text src,", "cache connection upstream"},
+		{"structures", "void *handler, *data, *next;", "cache cleanup upstream"},
+		{"structures", "uintptr_t index;", "cache upstream"},
+		{"structures", "struct { uintptr_t key,", "cache upstream"},
+		{"structures", "int64_t valid_sec, updating_sec", "cache"},
+		{"structures", "headgate_text etag,", "cache"},
+		{"structures", "uint16_t before_etag", "cache"},
 		{"variable", "uint32_t bits;", "variable"},
 	} {
 		file := fmt.Sprintf("%s/headgate/ffi/%s.lua", p.layout.LuaDir, c.file)

@@ -53,6 +53,7 @@ return function(interface, exports)
     local TIMED_OUT, TIMER_SET = C.HEADGATE_TIMED_OUT, C.HEADGATE_TIMER_SET
     local VERIFY_NONE, VERIFY_PEER, SET_SERVER_NAME = 0, 1, 55
     local SUBJECT_ALT_NAME, DNS, URI, IP, NAME_MISMATCH = 85, 2, 6, 7, 62
+    local SERVER_ERRORS = { [500] = true, [502] = true, [503] = true, [504] = true }
     -- Where protocol may begin, in words.
     local FIRST_WORD, LAST_WORD = 80, 160
     local ADDRESS, WORDS, PROTOCOL = ffi.typeof("uintptr_t"), ffi.typeof("void **"),
@@ -106,7 +107,7 @@ return function(interface, exports)
         local event = cast("event *", cleanup.data)
         ffi.fill(event, EVENT_SIZE)
         event.data, event.handler, event.log, cleanup.handler = r, expire, r.connection.log, forget
-        watches[place(r)] = { event = event }
+        watches[place(r)] = { event = event, codes = "" }
         return watches[place(r)]
     end
 
@@ -135,7 +136,10 @@ return function(interface, exports)
             p.state.status = 0 -- nginx notes only the first status of a try by itself
         end
         local status = tonumber(p.state.status)
-        if result ~= OK or not watch.codes:find(" " .. status .. " ", 1, true) then
+        local unwanted = watch.errors and SERVER_ERRORS[status]
+            or watch.codes:find(" " .. status .. " ", 1, true)
+        -- Without an address the try is over, and this is a stale answer from the cache.
+        if result ~= OK or not unwanted or r.upstream.peer.address[0] == 0 then
             return result
         end
         watch.dropped, p.state.header_time = status, C.ngx_current_msec - p.start_time
@@ -156,6 +160,15 @@ return function(interface, exports)
                 return p
             end
         end
+    end
+
+    local function see_statuses(r, watch)
+        watch.protocol = find_protocol(r)
+        if watch.protocol then
+            intercept(watch, "reinit_request")
+            intercept(watch, "process_header")
+        end
+        return watch.protocol ~= nil
     end
 
     --- nginx calls this between SSL_new and the handshake, to resume a session. None is resumed.
@@ -254,16 +267,16 @@ return function(interface, exports)
                 watch.names, r.upstream.peer.set_session = text(names), prepare
             end
             watch.codes, watch.dropped = text(codes) or "", nil
-            if codes ~= nil then
-                watch.protocol = find_protocol(r)
-                if not watch.protocol then
-                    return false
-                end
-                intercept(watch, "reinit_request")
-                intercept(watch, "process_header")
-            end
-            return true
+            return codes == nil or see_statuses(r, watch)
         end)
+
+    --- In the balancer phase: treat a server error as a broken connection, for which nginx sends a
+    -- stale answer from its cache. Gives false if nginx does not look as declared above.
+    exports.drop_errors = callback("bool (*)(request *)", false, function(r)
+        local watch = watches[place(r)] or new_watch(r)
+        watch.errors = true
+        return see_statuses(r, watch)
+    end)
 
     exports.lift_deadline = callback("void (*)(request *)", nil, function(r)
         local watch = watches[place(r)]

@@ -1,6 +1,7 @@
 --- Checks the declarations of structures.lua against the running nginx, once when a worker starts.
--- The checks only read: from the stand-in request of that phase, and from what nginx's own
--- functions make. Each follows a pointer only after the fields around it were found in place.
+-- The checks read the stand-in request of that phase, and what nginx's own functions make. They
+-- change nothing that is in use. Each follows a pointer only after the fields around it were found
+-- in place.
 local bit = require "bit"
 local ffi = require "ffi"
 local structures = require "headgate.ffi.structures"
@@ -15,6 +16,9 @@ const char *ngx_proxy_protocol_read(void *connection, const char *from, const ch
 headgate_pool *headgate_create_pool(size_t size, void *log) __asm__("ngx_create_pool");
 void headgate_destroy_pool(void *pool) __asm__("ngx_destroy_pool");
 headgate_buffer *ngx_create_temp_buf(void *pool, size_t size);
+intptr_t ngx_http_file_cache_new(void *request);
+void ngx_http_file_cache_create_key(void *request);
+intptr_t ngx_http_file_cache_set_header(void *request, void *buffer);
 ]])
 
 local REQUEST, EVENT = ffi.typeof("headgate_request *"), ffi.typeof("headgate_event *")
@@ -23,13 +27,25 @@ local SIGNATURE, INVALID_INDEX = 0x50545448, 0xd0d0d0d0
 -- The words of a connection before headgate_socket.
 local WITHOUT_QUIC, WITH_QUIC = 20, 21
 local PROXY_HEADER = "PROXY TCP4 192.0.2.1 192.0.2.22 333 4444\r\n"
+local ENTRY, HEAD = ffi.typeof("headgate_cache_entry *"), ffi.typeof("headgate_cache_head *")
+-- headgate_cache_entry begins within this many words, and has the MD5 of an empty key twice.
+local BEFORE_ENTRY = 48
+local EMPTY_KEYS = ("\xd4\x1d\x8c\xd9\x8f\x00\xb2\x04\xe9\x80\x09\x98\xec\xf8\x42\x7e"):rep(2)
 -- From this version on, nginx serves HTTP/2 beside HTTP/1.1 by itself.
 local NATIVE_H2C = 1025001
 
 --- Which groups of structures are as declared. All are false until check() has run.
-_M.fits = { variable = false, connection = false, cleanup = false, upstream = false, h2c = false }
+_M.fits = {
+    variable = false, connection = false, cleanup = false, upstream = false, cache = false,
+    h2c = false,
+}
 
-local fits, words = _M.fits, false
+local fits, words, entry_words = _M.fits, false, false
+
+--- @return the later fields of a request's entry in the response cache; false if it has none
+function _M.cache_entry(r)
+    return entry_words and r.cache ~= nil and cast(ENTRY, r.cache + entry_words)
+end
 
 --- @return the later fields of a connection; false unless connections fit
 function _M.socket(connection)
@@ -84,6 +100,34 @@ local function check_upstream(r)
         and r.upstream == nil and r.states == nil and events_fit(r.connection)
 end
 
+--- Have nginx make an entry, and write the head of its file. Nothing else ever uses that entry, so
+-- this check may fill it, once the fields around the times were found in place.
+local function check_cache(r)
+    if not fits.upstream or r.cache ~= nil or C.ngx_http_file_cache_new(r) ~= 0
+        or r.cache == nil then
+        return false
+    end
+    C.ngx_http_file_cache_create_key(r)
+    for before = 0, BEFORE_ENTRY do
+        local entry, file = cast(ENTRY, r.cache + before), ffi.new("uint64_t[512]")
+        if ffi.string(entry.key, #EMPTY_KEYS) == EMPTY_KEYS
+            and entry.header_start == ffi.sizeof("headgate_cache_head") + #"\nKEY: \n" then
+            local head = cast(HEAD, file)
+            local function written() return C.ngx_http_file_cache_set_header(r, file) == 0 end
+            entry.valid_sec, entry.updating_sec, entry.error_sec, entry.date = 1, 2, 3, 4
+            if not written() or head.valid_sec ~= 1 or head.updating_sec ~= 2
+                or head.error_sec ~= 3 or head.date ~= 4 then
+                return false
+            end
+            entry.etag.data, entry.etag.len, entry.vary.data, entry.vary.len = "tag", 3, "name", 4
+            entry_words = written() and ffi.string(head.etag) == "tag"
+                and ffi.string(head.vary) == "name" and before
+            return entry_words ~= false
+        end
+    end
+    return false
+end
+
 local function check_h2c(r)
     local cycle = C.ngx_cycle
     if not fits.variable or words ~= WITHOUT_QUIC or not events_fit(r.connection)
@@ -120,6 +164,7 @@ local GROUPS = {
         name = "upstream", check = check_upstream,
         without = "routes with timeouts, retry or a BackendTLSPolicy answer 500",
     },
+    { name = "cache", check = check_cache, without = "no answer is cached" },
     {
         name = "h2c", check = check_h2c, before = NATIVE_H2C,
         without = "HTTP/2 without TLS is refused",

@@ -12,6 +12,7 @@ local INTERFACE = [[
 typedef struct {
     bool (*begin_try)(void *request, double ms, const char *codes, void *context,
         const char *server_name, const char *names);
+    bool (*drop_errors)(void *request);
     void (*lift_deadline)(void *request);
     int (*dropped)(void *request);
     void *verify, *tolerate;

@@ -74,11 +74,28 @@ typedef struct { uintptr_t status, response_time, connect_time, header_time; } h
 struct headgate_request {
     uint32_t signature;
     headgate_connection *connection;
-    void *before_upstream[7];
+    void *before_cache[6], **cache;
     struct { void *handlers[2]; headgate_peer peer; } *upstream;
     struct { char *first; uintptr_t count, size; } *states;
     headgate_pool *pool;
 };
+/* ngx_http_cache_t behind the fields that depend on the build: see cache_entry() of layout.lua */
+typedef struct {
+    uint32_t crc32;
+    char key[16], main[16];
+    uint64_t uniq;
+    int64_t valid_sec, updating_sec, error_sec, last_modified, date;
+    headgate_text etag, vary;
+    char variant[16];
+    size_t buffer_size, header_start;
+} headgate_cache_entry;
+/* ngx_http_file_cache_header_t, whole, with which each file of the cache begins */
+typedef struct {
+    uintptr_t version;
+    int64_t valid_sec, updating_sec, error_sec, last_modified, date;
+    uint16_t before_etag[5];
+    char etag_len, etag[128], vary_len, vary[128], variant[16];
+} headgate_cache_head;
 /* ngx_http_cleanup_t, whole */
 typedef struct { void *handler, *data, *next; } headgate_cleanup;
 
