@@ -318,6 +318,46 @@ spec:
                   additionalProperties:
                     type: string
                     nullable: true
+                cache:
+                  description: "Stores answers to GET and HEAD on the disk of each host. All checks run before each hit, and each authenticated user has separate answers."
+                  type: object
+                  nullable: true
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    ttl:
+                      description: "How long an answer is fresh if it has neither max-age, s-maxage nor Expires, such as 5m. It applies to the statuses 200, 203, 204, 301, 308, 404 and 410. Without it, such answers are not stored."
+                      type: string
+                      nullable: true
+                    stale:
+                      description: "How long an expired answer is still served while a new one is fetched in the background. The backend's stale-while-revalidate and must-revalidate take precedence."
+                      type: string
+                      nullable: true
+                    staleIfError:
+                      description: "How long an expired answer is still served while the backend fails or has no endpoints. Without it, stale applies. The backend's stale-if-error and must-revalidate take precedence."
+                      type: string
+                      nullable: true
+                    keyHeaders:
+                      description: "Request headers whose values get separate answers, beside those that the backend names in Vary. Cookie or a credential in this list no longer keeps a request from the cache."
+                      type: array
+                      nullable: true
+                      items:
+                        type: string
+                        nullable: true
+                    ignoreCookies:
+                      description: "Cookies that do not change the answer; a name may end in *. A request with any other cookie goes past the cache."
+                      type: array
+                      nullable: true
+                      items:
+                        type: string
+                        nullable: true
+                    version:
+                      description: "Raise it to purge the stored answers on all hosts."
+                      type: integer
+                      nullable: true
+                    disabled:
+                      description: "Turns off the cache that an outer policy gives."
+                      type: boolean
+                      nullable: true
                 breaker:
                   description: "A circuit breaker for each backend of the routes. Each edge host decides for itself."
                   type: object

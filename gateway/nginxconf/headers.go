@@ -53,11 +53,18 @@ func (c conf) peerHeadersOf(p profile) []header {
 func (c conf) requestHeaders(w *writer, headers []header) {
 	standard := c.standardHeaders()
 	joins := c.listener != nil && !c.trusts() && len(headers) >= len(standard) && slices.Equal(headers[:len(standard)], standard)
-	headers = slices.Insert(headers, 1, header{"Upgrade", literal("$headgate_upgrade")},
-		header{"Connection", literal("$headgate_connection")})
+	headers = withUpgrade(headers)
 	if joins {
 		joinHeaders(headers[:len(standard)+2])
 	}
+	setHeaders(w, headers)
+}
+
+func withUpgrade(headers []header) []header {
+	return slices.Insert(headers, 1, header{"Upgrade", literal("$headgate_upgrade")}, header{"Connection", literal("$headgate_connection")})
+}
+
+func setHeaders(w *writer, headers []header) {
 	for _, h := range headers {
 		w.directive("proxy_set_header", h.name, h.value)
 	}

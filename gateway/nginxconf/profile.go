@@ -160,7 +160,9 @@ func (c conf) proxied(w *writer, p profile) {
 	if p.HTTP10 {
 		w.lines("proxy_http_version 1.0;")
 	}
-	if p.ownHeaders() {
+	if p.Cache {
+		setHeaders(w, withUpgrade(c.peerHeadersOf(p))) // a hit needs none, so Lua does not join them beforehand
+	} else if p.ownHeaders() {
 		c.requestHeaders(w, c.peerHeadersOf(p)) // a level that sets one header inherits none
 	}
 	buffering(w, "proxy", p)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // The response cache is divided into zones of equal size. nginx bounds each by itself, and Lua deals them out to the namespaces
@@ -11,6 +12,8 @@ import (
 const (
 	cacheZones        = 64
 	defaultCacheSpace = 4 << 30
+	// nginx compares the name of a zone with all of the same length.
+	zoneLengths = 32
 	// An entry takes 128 bytes of shared memory. There is room for one in each 8 KiB of the disk, within these bounds for a zone.
 	diskPerKeyByte            = (8 << 10) / 128
 	leastKeysKiB, mostKeysKiB = 256, 16 << 10
@@ -51,8 +54,9 @@ func (c conf) responseCache(w *writer) {
 	}
 	size := c.cacheSpace() / cacheZones
 	keys := min(max(size/diskPerKeyByte>>10, leastKeysKiB), mostKeysKiB)
-	for _, zone := range CacheFolders() {
-		w.directive("proxy_cache_path", path{c.tempDir.text + "/" + zone}, join{literal("keys_zone="), name(zone), literal(":"), keys, literal("k")},
+	for i, folder := range CacheFolders() {
+		zone := folder + strings.Repeat("_", i%zoneLengths)
+		w.directive("proxy_cache_path", path{c.tempDir.text + "/" + folder}, join{literal("keys_zone="), name(zone), literal(":"), keys, literal("k")},
 			join{literal("max_size="), size}, literal("min_free=256m inactive=7d use_temp_path=off"))
 	}
 	w.lines(

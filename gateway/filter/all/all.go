@@ -14,6 +14,7 @@ import (
 	"headgate/gateway/filter/authenticate"
 	"headgate/gateway/filter/basicauth"
 	"headgate/gateway/filter/breaker"
+	"headgate/gateway/filter/cache"
 	"headgate/gateway/filter/canary"
 	"headgate/gateway/filter/clientcertificate"
 	"headgate/gateway/filter/clients"
@@ -82,6 +83,7 @@ var kinds = sync.OnceValue(func() []filter.Kind { //nolint:gochecknoglobals // n
 		mirror.Kind(),
 
 		// The cache, which must know the backend.
+		cache.Kind(),
 
 		// The circuit breaker.
 		breaker.Kind(),

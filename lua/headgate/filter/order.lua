@@ -27,6 +27,7 @@ return {
     { name = "canary", module = "canary.handler", skippable = true },
     { name = "inspection", module = "inspection.handler", check = true, skippable = true },
     { name = "mirror", module = "mirror.handler", skippable = true },
+    { name = "cache", module = "cache.handler", skippable = true },
     { name = "breaker", module = "breaker.handler", skippable = true },
     { name = "error_pages", module = "errorpages.handler", skippable = true },
     { name = "pages", module = "errorpages.pages", skippable = true },

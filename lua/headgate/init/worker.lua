@@ -17,6 +17,7 @@ local ambiguity = require "headgate.route.protection.ambiguity"
 local balancer = require "headgate.upstream.balancer"
 local backend_context = require "headgate.upstream.policy.tls"
 local bodies = require "headgate.route.bodies"
+local cached = require "headgate.upstream.cached"
 local calls = require "headgate.upstream.calls"
 local certificate = require "headgate.listener.certificate"
 local client_certificate = require "headgate.filter.clientcertificate.handler"
@@ -283,6 +284,12 @@ local own_bodies = config.body_space and bodies.new({
     free = function() return bodies.free(config.body_folder) end,
 }) or nil
 
+local own_cache = config.cache_folder and cached.new({
+    ngx = ngx, get = get, set = variables.set, handover = handed, peers = own_peers,
+    tries = own_tries, space = config.cache_space,
+    free = function() return bodies.free(config.cache_folder) end,
+})
+
 local for_pdk = {
     ngx = ngx, get = get, body = variables.body, re = re, response = response_lines, now = steady,
     random = math.random, config = config, state = view, counters = own_counters, handover = handed,
@@ -296,11 +303,12 @@ for_pdk.builtin = {
     own_route = function(name, call, r) return own_route.find(for_pdk, name, call, r) end,
     authorities = config.authorities, session_name = connection.session_name,
     quota_files = config.quota_folder and quota_files.new(config.quota_folder),
-    cookie_mark = cookie.mark_of, cookie_is_for = cookie.is_for,
+    cookie_mark = cookie.mark_of, cookie_is_for = cookie.is_for, cache = own_cache,
 }
 local own_filters = filters.new({
     place = handed.place, state = view, report = own_report, exit = ngx.exit,
     kinds = filters.load(pdk.new(for_pdk)), metatable = filter_request.metatable(for_pdk),
+    unknown = own_cache and own_cache.header,
 })
 
 local function has_host(name)
@@ -395,6 +403,7 @@ _M.balance_retry = spare.balance
 _M.balance = balancer.new({
     ngx = ngx, api = ngx_balancer, get = get, handover = handed, state = view,
     upstreams = upstreams, spare = spare, policy_tries = own_tries, was_kept = was_kept,
+    claim = own_cache and own_cache.claim,
 })
 if tracer then
     _M.balance = tracer.timed(_M.balance)

@@ -187,6 +187,10 @@ local function add_answers(request, o)
         return true
     end
 
+    function request:lack_backend(retry_after)
+        return self.phase.lack_backend(self, retry_after)
+    end
+
     function request:challenge(status, challenges)
         for _, challenge in ipairs(challenges or {}) do
             self.response.add("WWW-Authenticate", challenge)

@@ -8,7 +8,7 @@ local _M = {}
 
 local HOOKS = {
     "first", "limit", "access", "choose", "send", "error", "received", "header", "body", "log",
-    "refuses",
+    "refuses", "arrived", "ready",
 }
 
 --- Make the hooks of all filters.
@@ -91,7 +91,7 @@ local function measure_body(r)
 end
 
 --- @tparam table o kinds: of load(); place: see handover.lua; state; report; exit: ngx.exit;
---   metatable: of pdk/request.lua
+--   metatable: of pdk/request.lua; unknown: the header filter of other requests, or nil
 -- @treturn table begin(r) and run_early(r), for the router; and the phases run(), error(status),
 --   header(), body() and log()
 function _M.new(o)
@@ -174,7 +174,7 @@ function _M.new(o)
     local function run(r, usual)
         local phase, route = r.phase, r.route
         local plan = route.plan
-        if refused(r, plan) then
+        if plan.arrived and plan.arrived(r) or refused(r, plan) then
             return
         end
         if route.origin then
@@ -190,10 +190,12 @@ function _M.new(o)
         end
         phase.forward(r.host, route, r.captures, r.path, r.listener, r.stamp, r)
         r.forwarded = true
-        if plan.send then
-            plan.send(r)
+        if not (plan.send and plan.send(r)) and plan.ready then
+            plan.ready(r)
         end
-        phase.write_head(usual, r)
+        if not r.cache then -- there nginx writes the headers itself, and only for a miss
+            phase.write_head(usual, r)
+        end
     end
 
     function self.run()
@@ -218,10 +220,12 @@ function _M.new(o)
 
     function self.header()
         local r = requests[place()]
-        if r and r.forwarded and r.route.plan.received then
+        if not r then
+            return o.unknown and o.unknown()
+        elseif r.forwarded and r.route.plan.received then
             r.route.plan.received(r)
         end
-        local hook = r and r.route.plan.header
+        local hook = r.route.plan.header
         if hook then
             hook(r)
         end

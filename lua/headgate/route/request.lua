@@ -264,6 +264,17 @@ function _M.new(o)
         return ngx.exec("@" .. profile)
     end
 
+    --- Answer 503 because the backend cannot take a request, unless a cache may have the answer.
+    -- @treturn boolean true if the request was answered
+    local function lack_backend(r, retry_after)
+        if r and r.cache and not r.explaining then
+            r.cache_only, r.retry_after = true, retry_after
+            return false
+        end
+        answer(503, retry_after, r)
+        return true
+    end
+
     --- Send a request on to a backend of its route.
     -- @tparam table|nil r the request of filters.lua, which is in its profile already
     local function forward(host, route, captures, path, scheme, stamp, r)
@@ -287,8 +298,10 @@ function _M.new(o)
                 return serve(scheme)
             end
         end
-        if not upstream or upstream.count == 0 then
+        if not upstream then
             return answer(503, nil, r)
+        elseif upstream.count == 0 and lack_backend(r) then
+            return
         end
         if upstream.outside and not count_round() then
             return answer(508, nil, r)
@@ -297,10 +310,10 @@ function _M.new(o)
             and not bodies:enter(host.name, length, route.maxBody, route.profile) then
             return answer(507, BODIES_RETRY, r)
         end
-        if o.peers then
+        if o.peers and not (r and r.cache_only) then
             local ok, retry_after = let_in(upstream)
-            if not ok then
-                return answer(503, retry_after, r)
+            if not ok and lack_backend(r, retry_after) then
+                return
             end
         end
         local target = route.rewrite and not (r and r.keeps_path)
@@ -361,7 +374,7 @@ function _M.new(o)
     local phase = {
         ngx = ngx, get = get, clients = o.clients, note = o.note, ambiguous = ambiguous,
         answer = answer, redirected = redirected, elsewhere = elsewhere, forward = forward,
-        divert = divert, write_head = write_head, set = set,
+        divert = divert, write_head = write_head, set = set, lack_backend = lack_backend,
     }
 
     local function new_request(host, route, captures, path, scheme, stamp)

@@ -44,6 +44,9 @@ return {
         "Requests in flight to the endpoints of an upstream, where they are counted." },
     { "headgate_proxy_upstream_panic", "gauge", "upstream",
         "1 while so many endpoints are down or ejected that all of them are used." },
+    { "headgate_proxy_cache_requests_total", "counter", "policy, result",
+        "Requests of routes with a cache that passed their checks, by the value of "
+        .. "X-Cache-Status." },
     { "headgate_proxy_connections", "gauge", "state", "Connections of clients." },
     { "headgate_proxy_connections_accepted_total", "counter", "",
         "Connections that were accepted since nginx started, including those of the daemon." },

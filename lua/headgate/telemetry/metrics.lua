@@ -191,7 +191,8 @@ end
 -- 0.002 : 0.003").
 local function last_time(self)
     local t = self.response_time() or self.seconds("upstream_response_time")
-    return t or tonumber(match(self.get("upstream_response_time") or "", "([%d.]+)%s*$") or "")
+    local all = not t and self.get("upstream_response_time")
+    return t or all and tonumber(match(all, "([%d.]+)%s*$") or "")
 end
 
 --- A request goes to a peer, for the first time: count it if it asked for another protocol.

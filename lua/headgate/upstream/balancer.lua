@@ -322,7 +322,7 @@ end
 --- Make the function of the balancer phase.
 -- @tparam table o ngx, api: ngx.balancer; get: reads variables of nginx; handover: see
 --   handover.lua; state, upstreams; spare: see spare_try.lua; policy_tries: see delivery/, or nil;
---   was_kept: see ffi/peer.lua
+--   was_kept: see ffi/peer.lua; claim: see cached.lua, or nil
 -- @treturn function
 function _M.new(o)
     local ngx, get, api = o.ngx, o.get, o.api
@@ -511,7 +511,7 @@ function _M.new(o)
 
     return function()
         -- Without a peer set nginx takes the server of the pool, which answers 503.
-        local id = handed() or ""
+        local id = handed() or o.claim and o.claim() or ""
         local upstream = upstreams:get(id, state:stamp()) or upstreams:last(id)
         if not upstream or upstream.count == 0 then
             return

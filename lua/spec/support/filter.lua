@@ -89,6 +89,10 @@ return function(steps, o)
         ngx = ngx, clients = objects, answer = function(status) seen.status = status end,
         set = function(name, value) o.var[name] = tostring(value) end,
         forward = function(_, _, _, _, _, _, r) seen.backend = r.backend or "main" end,
+        lack_backend = function()
+            seen.status = 503
+            return true
+        end,
         write_head = nothing, divert = function(_, id)
             seen.backend = id
             return true

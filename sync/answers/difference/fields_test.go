@@ -331,6 +331,7 @@ func impliedBy() map[string]string {
 		`.*\.Origin\.Except`:       "the other checks of the same policy",
 		`.*\.Program`:              "the ID of the program",
 		`.*\.From\[[34]\]`:         "the name of the upstream",
+		`.*\.Profile\.Cache`:       "the filter of that name",
 		`.*\.Profile\.Steps`:       "the filters",
 		`.*\.Profile\.Filters`:     "the filters of a rule",
 		`.*\.Profile\.Tuning.*`:    "the summary of the rules",

@@ -4,8 +4,8 @@ local ceil, floor, match, max = math.ceil, math.floor, string.match, math.max
 
 local _M = {}
 
--- The request goes on as if the backend had no endpoints, so the cache, default-backend and error
--- pages can still answer.
+-- The request goes on as if the backend had no endpoints, so default-backend and error pages can
+-- still answer.
 local NO_UPSTREAM = "breaker is open"
 local SERVER_ERROR, UNAVAILABLE = 500, 503
 -- The window moves in this many steps. One number holds the requests of a step, and its failures
@@ -98,7 +98,11 @@ function _M.new(pdk)
         r.breaker_trial = ends <= pdk.now() and dict:add(circuit.trial, true, conf.pause)
         if not r.breaker_trial then
             circuit.refused()
-            r.backend, r.breaker_wait = NO_UPSTREAM, max(1, ceil(ends - pdk.now()))
+            r.breaker_wait = max(1, ceil(ends - pdk.now()))
+            if r.cache then -- its entries belong to the real backend
+                return r:lack_backend(r.breaker_wait)
+            end
+            r.backend = NO_UPSTREAM
         end
     end
 
@@ -108,7 +112,7 @@ function _M.new(pdk)
             ngx.header["Retry-After"] = r.breaker_wait
         end
         local circuit = r.breaker
-        local last = circuit and r.forwarded and circuit.id == backend_of(r)
+        local last = circuit and r.forwarded and not r.cache_only and circuit.id == backend_of(r)
             and tonumber(match(pdk.get("upstream_status") or "", "%d+$"))
         if last then
             -- r.status is set if an error page, perhaps of another upstream, is sent instead.

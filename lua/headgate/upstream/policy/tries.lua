@@ -46,6 +46,11 @@ function _M.new(o)
         self.used, requests[place()] = true, d
     end
 
+    --- Let a subrequest use the policy of its request, by their places. nil ends that.
+    function self.lend(from, to)
+        requests[to] = from and requests[from]
+    end
+
     --- Begin, and speak TLS by pushed settings.
     -- @treturn string|nil the pool; nil if the settings are missing or unusable
     function self.secure(name, upstream, http2, d)

@@ -1,0 +1,155 @@
+// Package cache reads the block cache of a policy, which stores the answers of a route on the disk of each host
+// (docs/design/0034-cache.md).
+package cache
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/units"
+)
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{Zero: Filter{}, Access: filter.Open, Module: "cache.handler", Skippable: true, Policy: filter.ReadsBlock("cache", read)}
+}
+
+// Spec is the block as users write it.
+type Spec struct {
+	TTL           string   `json:"ttl" doc:"How long an answer is fresh if it has neither max-age, s-maxage nor Expires, such as 5m. It applies to the statuses 200, 203, 204, 301, 308, 404 and 410. Without it, such answers are not stored."`
+	Stale         string   `json:"stale" doc:"How long an expired answer is still served while a new one is fetched in the background. The backend's stale-while-revalidate and must-revalidate take precedence."`
+	StaleIfError  string   `json:"staleIfError" doc:"How long an expired answer is still served while the backend fails or has no endpoints. Without it, stale applies. The backend's stale-if-error and must-revalidate take precedence."`
+	KeyHeaders    []string `json:"keyHeaders" doc:"Request headers whose values get separate answers, beside those that the backend names in Vary. Cookie or a credential in this list no longer keeps a request from the cache."`
+	IgnoreCookies []string `json:"ignoreCookies" doc:"Cookies that do not change the answer; a name may end in *. A request with any other cookie goes past the cache."`
+	Version       int64    `json:"version" doc:"Raise it to purge the stored answers on all hosts."`
+	Disabled      bool     `json:"disabled" doc:"Turns off the cache that an outer policy gives."`
+}
+
+// Doc describes the block.
+func (Spec) Doc() string {
+	return "Stores answers to GET and HEAD on the disk of each host. All checks run before each hit, and each authenticated user has separate answers."
+}
+
+// Filter needs Profile.Cache. Its times are seconds.
+type Filter struct {
+	Policy        string   `json:"policy" show:"plain"`
+	TTL           int64    `json:"ttl,omitzero"`
+	Stale         int64    `json:"stale,omitzero"`
+	StaleIfError  int64    `json:"staleIfError,omitzero"`
+	KeyHeaders    []string `json:"keyHeaders,omitzero" show:"plain"`
+	IgnoreCookies []string `json:"ignoreCookies,omitzero" show:"plain"`
+	Version       int64    `json:"version,omitzero"`
+	// Match is a hash of the conditions of the rule, which keeps the rules of one route apart. Their values may be secret.
+	Match string `json:"match,omitzero"`
+}
+
+const (
+	longest     = 365 * 24 * time.Hour
+	mostNames   = 16
+	longestName = 64
+	mostVersion = 1e14 - 1 // Lua writes no more digits
+	matchDigits = 32
+)
+
+var cookieName = regexp.MustCompile(`^([\w.~!#$%&'+^|-]+\*?|\*)$`)
+
+func read(b *filter.Block, s *Spec) {
+	f := Filter{
+		Policy: b.Origin.Policy, Version: s.Version, TTL: seconds(b, ".ttl", s.TTL), Stale: seconds(b, ".stale", s.Stale),
+	}
+	if f.StaleIfError = f.Stale; s.StaleIfError != "" {
+		f.StaleIfError = seconds(b, ".staleIfError", s.StaleIfError)
+	}
+	if s.Version < 0 || s.Version > mostVersion {
+		b.Refuse(".version", "%d is out of range; write a whole number from 0, of at most 14 digits", s.Version)
+	}
+	f.KeyHeaders = names(b.At(".keyHeaders"), s.KeyHeaders, func(at *filter.Block, name string) string {
+		at.Token("", name)
+		return strings.ToLower(name)
+	})
+	f.IgnoreCookies = names(b.At(".ignoreCookies"), s.IgnoreCookies, func(at *filter.Block, name string) string {
+		if !cookieName.MatchString(name) {
+			at.Refuse("", "%s is not the name of a cookie; write one such as theme, or its beginning and *, such as _ga*", problem.Quote(name))
+		}
+		return name
+	})
+	if len(f.IgnoreCookies) > 0 && slices.Contains(f.KeyHeaders, "cookie") {
+		b.Warn(".ignoreCookies", "it has no effect, because keyHeaders has Cookie; remove one of them")
+	}
+	if !s.Disabled {
+		b.Add(f)
+	}
+}
+
+func seconds(b *filter.Block, field, text string) int64 {
+	d := b.Duration(field, text, 0, longest)
+	if d%time.Second != 0 {
+		b.Refuse(field, "%s is not a whole number of seconds; write a time such as 1s or 5m", problem.Quote(text))
+	}
+	return int64(d / time.Second)
+}
+
+// names reads a list whose order does not matter.
+func names(b *filter.Block, written []string, parse func(*filter.Block, string) string) (list []string) {
+	b.AtMost("", len(written), mostNames)
+	for i, name := range written {
+		at := b.At("[%d]", i)
+		at.AtMost("", len(name), longestName)
+		list = append(list, parse(at, name))
+	}
+	slices.Sort(list)
+	return slices.Compact(list)
+}
+
+func (Filter) Kind() string   { return "cache" }
+func (Filter) Optional() bool { return true }
+
+// Fit gives the route a profile that can store answers. nginx has no such cache for other protocols than HTTP/1.
+func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
+	r := env.Route
+	p := &r.Profile
+	if r.Elsewhere() || env.Path.GRPC {
+		return nil, nil
+	}
+	if protocol := cmp.Or(p.Protocol, model.ProtocolHTTP); protocol != model.ProtocolHTTP && protocol != model.ProtocolHTTPS {
+		env.Report(env.Claim.Warning("", problem.Unsupported, fmt.Sprintf(
+			"the cache of policy %s has no effect on a backend that speaks %s; use HTTP/1.1 to the backend, or name a policy with cache.disabled", f.Policy, protocol)))
+		return nil, nil
+	}
+	if !p.Buffering {
+		p.Buffering, p.MaxTempFile = true, -1 // answers that are not stored still stay off the disk
+	}
+	if p.BufferKiB() < model.DefaultBufferKiB {
+		p.BufferSize, p.BusyBuffers = 0, 0 // the key shares the buffer with the head of the answer
+	}
+	p.Cache = true
+	if when := r.Match.When; when != nil {
+		text, _ := json.Marshal(when) // strings always encode
+		f.Match = filter.Hash(text)[:matchDigits]
+	}
+	return f, nil
+}
+
+func (f Filter) Describe() filter.Settings {
+	duration := func(seconds int64) string {
+		return filter.Either(seconds == 0, "", units.Duration(time.Duration(seconds)*time.Second))
+	}
+	return filter.Settings{}.
+		Add("cache", "of policy "+f.Policy, "").
+		Add("cache.ttl", duration(f.TTL), "").
+		Add("cache.stale", duration(f.Stale), "").
+		Add("cache.staleIfError", duration(f.StaleIfError), duration(f.Stale)).
+		Add("cache.keyHeaders", strings.Join(f.KeyHeaders, ", "), "").
+		Add("cache.ignoreCookies", strings.Join(f.IgnoreCookies, ", "), "").
+		Add("cache.version", strconv.FormatInt(f.Version, 10), "0").
+		Derived("conditions in the key of the cache", f.Match)
+}

@@ -1,0 +1,83 @@
+package cache
+
+import (
+	"strings"
+	"testing"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/blocktest"
+	"headgate/gateway/model"
+	"headgate/test/filtertest"
+)
+
+func TestPushes(t *testing.T) {
+	for text, want := range map[string]string{
+		"{}": `{"policy":"shop/p"}`,
+		"{ttl: 5m, stale: 1h, keyHeaders: [X-B, Accept-Language, x-b], ignoreCookies: [_ga*], version: 2}": `{"policy":"shop/p","ttl":300,"stale":3600,` +
+			`"staleIfError":3600,"keyHeaders":["accept-language","x-b"],"ignoreCookies":["_ga*"],"version":2}`,
+		"{stale: 1m, staleIfError: 0s}": `{"policy":"shop/p","stale":60}`,
+		"{ttl: 1m, disabled: true}":     "",
+	} {
+		filtertest.Pushes(t, new(blocktest.World).Pushed(t, Kind(), text), want)
+	}
+}
+
+func TestRefuses(t *testing.T) {
+	for text, want := range map[string]string{
+		"{ttl: soon}":              "spec.cache.ttl: ",
+		"{ttl: 1500ms}":            "not a whole number of seconds",
+		"{stale: 400d}":            "spec.cache.stale: ",
+		"{version: -1}":            "spec.cache.version: -1 is out of range",
+		"{keyHeaders: [a, 'b c']}": "spec.cache.keyHeaders[1]: ",
+		"{ignoreCookies: ['*a']}":  "spec.cache.ignoreCookies[0]: ",
+		"{keyHeaders: [" + strings.Repeat("a,", mostNames) + "a]}": "write at most 16",
+	} {
+		blocktest.Refuses(t, Kind(), text, want)
+	}
+}
+
+func fit(t *testing.T, route model.Route, grpc bool) (filter.Filter, model.Profile, string) {
+	t.Helper()
+	w := new(blocktest.World)
+	env := w.Env()
+	env.Route, env.Path = &route, &claim.Path{Match: claim.Match{GRPC: grpc}}
+	f, err := Filter{Policy: "shop/p"}.Fit(env)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return f, route.Profile, blocktest.Texts(w.Problems)
+}
+
+func TestFitGivesAProfileThatStores(t *testing.T) {
+	for before, want := range map[model.Profile]model.Profile{
+		{}:                               {Cache: true, Buffering: true, MaxTempFile: -1},
+		{Buffering: true, BufferSize: 4}: {Cache: true, Buffering: true},
+		{Protocol: model.ProtocolHTTPS, BufferSize: 64}: {Protocol: model.ProtocolHTTPS, BufferSize: 64, Cache: true, Buffering: true, MaxTempFile: -1},
+	} {
+		if f, got, _ := fit(t, model.Route{Profile: before}, false); f == nil || got != want {
+			t.Errorf("%+v: %v with the profile %+v", before, f, got)
+		}
+	}
+}
+
+func TestFitLeavesOutOtherProtocols(t *testing.T) {
+	for _, grpcRoute := range []bool{false, true} {
+		f, p, problems := fit(t, model.Route{Profile: model.Profile{Protocol: model.ProtocolGRPC}}, grpcRoute)
+		if f != nil || p.Cache || strings.Contains(problems, "has no effect") == grpcRoute {
+			t.Errorf("GRPCRoute %t: %v, %+v, %s", grpcRoute, f, p, problems)
+		}
+	}
+}
+
+func TestFitKeepsRulesApart(t *testing.T) {
+	seen := map[string]bool{}
+	for _, value := range []string{"1", "2"} {
+		when := &model.Conditions{Headers: []model.ValueMatch{{Name: "x-version", Type: model.ValueExact, Value: value}}}
+		f, _, _ := fit(t, model.Route{Match: model.Match{When: when}}, false)
+		seen[f.(Filter).Match] = true
+	}
+	if len(seen) != 2 || seen[""] {
+		t.Errorf("%v", seen)
+	}
+}
