@@ -27,7 +27,7 @@ RANDOM_PACKAGES = $$(git grep -lE '"(headgate/test/seed|pgregory.net/rapid)"' --
 # The fast level: every room, and of test/ what starts neither nginx nor an API server.
 FAST_PACKAGES = $$(go list ./... | grep -vE '^headgate/test/' ) ./test/arch/...
 
-.PHONY: help run build package test test-boot test-kernel test-matrix test-conformance test-random-long test-chaos-long test-protection-long check lint go-lint unit arch lua-lint lua-test shell-lint generate \
+.PHONY: help run build package test test-boot test-kernel test-matrix test-conformance test-cache-suite test-random-long test-chaos-long test-protection-long check lint go-lint unit arch lua-lint lua-test shell-lint generate \
 	generate-check vulncheck tidy-check testcluster testflannel testcollector testprovider deps clean fuzz bench-cpu bench-propagation bench-gateway \
 	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-idle bench-reach bench-l4 bench-soak bench-websockets bench-regex bench-webhook
 
@@ -53,6 +53,10 @@ test-conformance: ## run the official suite of Gateway API (root; TESTS=quick or
 	@scripts/install-deps.sh test
 	$(PLAIN) go test -vet=off -v -count=1 -timeout 30m ./test/conformance -tests '$(or $(TESTS),all)' -hosts $(or $(HOSTS),1) -suite-flags '$(FLAGS)' $(if $(UPDATE),-update)
 	$(if $(UPDATE),$(PLAIN) go generate ./test/conformance/...)
+
+test-cache-suite: ## run npm's http-cache-tests against the response cache and plain nginx, side by side
+	mkdir -p build/http-cache-tests && cp -r test/policy/testdata/http-cache-tests/. build/http-cache-tests && cd build/http-cache-tests && npm ci --silent
+	$(PLAIN) go test -vet=off -v -count=1 ./test/policy -run TestCacheSuite -cache-suite '$(CURDIR)/build/http-cache-tests/node_modules/http-cache-tests'
 
 test-boot: ## boot hosts (systemd-nspawn), install the package and try what an administrator does (root; DEBIAN=13; FROM=0.1, the release to upgrade from; TESTS=REGEX)
 	@scripts/install-deps.sh test

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"headgate/bench/edge"
@@ -64,7 +65,10 @@ func headgate(ctx context.Context, a side, config edge.Config) (worker, error) {
 	if has := strings.Contains(conf, "metrics = true"); has != (config.Metrics != "") {
 		return worker{}, fmt.Errorf("that headgate's nginx.conf turns metrics on is %t, against its configuration", has)
 	}
-	w.pid = func(ctx context.Context) (int, error) { return only(g.Workers(ctx)) }
+	w.pid = func(ctx context.Context) (int, error) {
+		children, err := g.Workers(ctx)
+		return only(slices.DeleteFunc(children, managesCache), err)
+	}
 	if a.counted {
 		return recount(ctx, a, g, w)
 	}

@@ -20,6 +20,10 @@ func policyFeatures() []feature {
 			objects: []object{secret("consumers", consumers(10_000))}, headers: []string{"X-Api-Key: " + apiKey(4711)}, budget: 1.15,
 		},
 		sessionFeature(),
+		{ // Echo is in the key, so that the request that shows what arrives at the backend is no hit.
+			key: "cache_hit", what: "a hit in the cache", policy: `{"cache": {"ttl": "1h", "keyHeaders": ["Echo"]}}`,
+			differs: []string{"X-Cache-Status", "Age"}, budget: 0.80,
+		},
 	}
 }
 

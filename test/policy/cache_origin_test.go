@@ -1,0 +1,123 @@
+package policy_test
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"headgate/test/product"
+)
+
+// cacheOrigin is a backend whose every answer has another body. The query says what it sends: a header for each h, and the status
+// and size. What a path fails with is set from outside, because that is no part of the URL.
+type cacheOrigin struct {
+	*httptest.Server
+	serial   atomic.Int64
+	failures sync.Map // by path: a status, or hangUp
+}
+
+const hangUp = -1
+
+func newCacheOrigin(t *testing.T) *cacheOrigin {
+	o := &cacheOrigin{}
+	o.Server = httptest.NewServer(o)
+	t.Cleanup(o.Close)
+	return o
+}
+
+func (o *cacheOrigin) address() string { return o.Listener.Addr().String() }
+
+func (o *cacheOrigin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path == "/verify" { // the authentication server, which names nobody
+		if r.Header.Get("X-Badge") == "" {
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+		return
+	}
+	if failure, fails := o.failures.Load(r.URL.Path); failure == hangUp {
+		panic(http.ErrAbortHandler)
+	} else if fails {
+		http.Error(w, "the backend's own page", failure.(int))
+		return
+	}
+	query := r.URL.Query()
+	for _, line := range query["h"] {
+		name, value, _ := strings.Cut(line, ": ")
+		w.Header().Add(name, value)
+	}
+	if tag := w.Header().Get("ETag"); tag != "" && tag == r.Header.Get("If-None-Match") {
+		w.WriteHeader(http.StatusNotModified)
+		return
+	}
+	size, _ := strconv.Atoi(query.Get("size"))
+	status, _ := strconv.Atoi(cmp.Or(query.Get("status"), "200"))
+	body := fmt.Sprintf("answer %d;%s", o.serial.Add(1), strings.Repeat(".", size))
+	if !query.Has("chunked") {
+		w.Header().Set("Content-Length", strconv.Itoa(len(body)))
+	}
+	w.Header().Set("Accept-Ranges", "bytes")
+	w.WriteHeader(status)
+	for _, err := io.WriteString(w, body); err == nil && query.Has("endless") && r.Method == http.MethodGet; {
+		time.Sleep(time.Millisecond) // the client keeps all that it gets
+		_, err = io.WriteString(w, body)
+	}
+}
+
+// sending is the target of a path whose answer has these headers.
+func sending(path string, headers ...string) string {
+	return path + "?" + url.Values{"h": headers}.Encode()
+}
+
+// cacheClient asks one host.
+type cacheClient struct {
+	*site
+	base, method string
+	via          http.RoundTripper
+}
+
+type cachedAnswer struct {
+	status       int
+	result, body string
+	header       http.Header
+}
+
+func (c cacheClient) ask(target string, headers ...string) cachedAnswer {
+	c.t.Helper()
+	got := c.send(request{method: c.method, url: c.base + target, header: headers, via: c.via})
+	product.Must(c.t, got.err)
+	return cachedAnswer{got.status, got.header.Get("X-Cache-Status"), got.body, got.header}
+}
+
+func (c cacheClient) with(method string) cacheClient {
+	c.method = method
+	return c
+}
+
+// gets checks the X-Cache-Status of an answer, of which results may allow several, and returns its body.
+func (c cacheClient) gets(results, target string, headers ...string) string {
+	c.t.Helper()
+	got := c.ask(target, headers...)
+	if got.result == "" || !strings.Contains(results, got.result) {
+		c.t.Fatalf("%s%s with %q: %d %s %.40q, want %s", c.base, target, headers, got.status, got.result, got.body, results)
+	}
+	return got.body
+}
+
+// stores checks that a request has no stored answer yet, and has one afterwards.
+func (c cacheClient) stores(target string, headers ...string) string {
+	c.t.Helper()
+	first := c.gets("MISS", target, headers...)
+	if second := c.gets("HIT", target, headers...); second != first {
+		c.t.Fatalf("%s%s with %q: %.40q, and then %.40q", c.base, target, headers, first, second)
+	}
+	return first
+}

@@ -1,0 +1,110 @@
+package policy_test
+
+import (
+	"encoding/json"
+	"flag"
+	"fmt"
+	"maps"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+
+	"headgate/test/product"
+)
+
+var cacheSuite = flag.String("cache-suite", "", "the folder of npm's http-cache-tests, for TestCacheSuite")
+
+// plainCache is nginx with the cache that the suite's own container gives it.
+const plainCache = `daemon off;
+pid nginx.pid;
+events { worker_connections 4096; }
+http {
+    access_log off;
+    client_body_temp_path body; proxy_temp_path proxy; fastcgi_temp_path fastcgi; uwsgi_temp_path uwsgi; scgi_temp_path scgi;
+    proxy_cache_path cache keys_zone=plain:8m;
+    server {
+        listen %s;
+        location / { proxy_pass http://%s; proxy_cache plain; proxy_cache_revalidate on; }
+    }
+}`
+
+const anyHost = `apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: suite, annotations: {headgate.io/policies: suite}}
+spec: {ingressClassName: edge, rules: [{http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: suite, port: {number: 80}}}}]}}]}`
+
+func suiteProgram(script string, variables ...string) *exec.Cmd {
+	cmd := exec.Command("node", "--no-warnings", script)
+	cmd.Dir, cmd.Env, cmd.Stderr = *cacheSuite, append(os.Environ(), variables...), os.Stderr
+	return cmd
+}
+
+func runListener(t *testing.T, cmd *exec.Cmd, address string) {
+	product.Must(t, cmd.Start())
+	t.Cleanup(func() {
+		_ = cmd.Process.Signal(os.Interrupt)
+		_ = cmd.Wait() // the signal is no error
+	})
+	product.Eventually(t, func() error {
+		conn, err := net.Dial("tcp", address)
+		if err != nil {
+			return err
+		}
+		return conn.Close()
+	})
+}
+
+// suitePasses runs the suite against a cache, and returns why each case has failed, or "".
+func suitePasses(t *testing.T, address string) (failures map[string]string, passed int) {
+	var results map[string]any
+	text, err := suiteProgram("cli.mjs", "npm_config_base=http://"+address, "npm_package_config_id=").Output()
+	if err == nil {
+		err = json.Unmarshal(text, &results)
+	}
+	if err != nil {
+		t.Errorf("%v: %s", err, text)
+	}
+	failures = map[string]string{}
+	for name, result := range results {
+		if failures[name] = fmt.Sprint(result); result == true {
+			failures[name], passed = "", passed+1
+		}
+	}
+	return failures, passed
+}
+
+func TestCacheSuite(t *testing.T) {
+	if *cacheSuite == "" {
+		t.Skip("make test-cache-suite installs and runs it")
+	}
+	origin, plain, dir := product.FreeAddress(t), product.FreeAddress(t), product.PublicDir(t)
+	_, port, _ := net.SplitHostPort(origin)
+	runListener(t, suiteProgram("server/server.mjs", "npm_config_protocol=http", "npm_config_port="+port, "npm_config_pidfile="+dir+"/server.pid"), origin)
+	product.Replace(t, filepath.Join(dir, "nginx.conf"), fmt.Sprintf(plainCache, plain, origin))
+	runListener(t, exec.Command(product.Proxy(), "-p", dir+"/", "-c", "nginx.conf", "-e", "error.log"), plain)
+	// Some cases make the origin hang up, which must not eject it.
+	g := product.NewGateway(t, "upstreams: {allowLoopback: true, eject: false}")
+	g.Write("suite.yaml", product.Class("edge"), product.Service{Name: "suite"}.At(origin), cachePolicy("suite", "cache: {}"), anyHost)
+	g.Start()
+	g.Settle(t)
+
+	var ours, theirs map[string]string
+	var passed, plainPassed int
+	var both sync.WaitGroup
+	both.Go(func() { ours, passed = suitePasses(t, g.HTTP) })
+	both.Go(func() { theirs, plainPassed = suitePasses(t, plain) })
+	both.Wait()
+	for _, name := range slices.Sorted(maps.Keys(ours)) {
+		if ours[name] != "" && theirs[name] == "" {
+			t.Logf("only plain nginx passes %s: %s", name, ours[name])
+		}
+	}
+	t.Logf("of %d cases headgate passes %d, and plain nginx %d", len(ours), passed, plainPassed)
+	if passed < plainPassed || plainPassed == 0 {
+		t.Fail()
+	}
+}

@@ -1,0 +1,434 @@
+package policy_test
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"headgate/sync/api/admin"
+	"headgate/test/product"
+)
+
+// With this space a zone has 256 KiB, an answer may have 64 KiB, and one without a length is aborted after 1 MiB.
+const (
+	cacheSpace    = 16 << 20
+	cacheSettings = "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1, cacheSpace: 16MiB}"
+)
+
+// expired is an answer that arrives ten seconds after the end of its lifetime, so that no test waits for that.
+var expired = []string{"Cache-Control: max-age=10", "Age: 20"}
+
+// cacheSite has a daemon of its own, because its tests fill the cache and kill nginx.
+type cacheSite struct {
+	*daemon
+	origin *cacheOrigin
+	ca     *tls.Certificate
+}
+
+func (s *cacheSite) client(t *testing.T, host string) cacheClient {
+	return cacheClient{site: &site{daemon: s.daemon, t: t}, base: "http://" + host + ".test"}
+}
+
+func cachePolicy(name, spec string) string {
+	return fmt.Sprintf("apiVersion: headgate.io/v1alpha1\nkind: EdgePolicy\nmetadata: {name: %s}\nspec: {shareWith: [other], %s}", name, spec)
+}
+
+// cacheIngress leads the host NAME.test to a Service. The annotations are those of ingress-nginx.
+func cacheIngress(name, service, policies string, annotations ...string) string {
+	metadata := fmt.Sprintf("name: %s, annotations: {headgate.io/policies: %q", name, policies)
+	for _, a := range annotations {
+		metadata += ", nginx.ingress.kubernetes.io/" + a
+	}
+	host, _, _ := strings.Cut(strings.TrimSuffix(name, "-canary"), ",")
+	tlsHosts := ""
+	if host == "certificate" {
+		tlsHosts = "{hosts: [certificate.test]}"
+	}
+	return fmt.Sprintf(`apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {%s}}
+spec:
+  ingressClassName: edge
+  tls: [%s]
+  rules: [{host: %s.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %s, port: {number: 80}}}}]}}]`, metadata, tlsHosts, host, service)
+}
+
+const cacheRoutes = `apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: edge, annotations: {headgate.io/policies: stale}}
+spec: {gatewayClassName: headgate, listeners: [{name: http, protocol: HTTP, port: %s, hostname: rules.test}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: rules}
+spec:
+  parentRefs: [{name: edge}]
+  rules:
+    - {backendRefs: [{name: web, port: 80}], timeouts: {request: 60s}, retry: {codes: [502, 503], attempts: 1}}
+    - {backendRefs: [{name: web, port: 80}], matches: [{headers: [{name: X-Version, value: "2"}]}]}
+    - {backendRefs: [{name: web, port: 80}], matches: [{headers: [{name: X-Version, value: "3"}]}]}
+    - backendRefs: [{name: web, port: 80}]
+      matches: [{path: {value: /live}}]
+      filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: disabled}}]`
+
+func newCacheSite(t *testing.T) *cacheSite {
+	s := &cacheSite{daemon: newDaemon(t, cacheSettings), origin: newCacheOrigin(t), ca: product.Issue(t, nil, "ca")}
+	product.LookAt(t)
+	at := s.origin.address()
+	const password = "{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=" // of "password"
+	s.Write("site.yaml", product.Class("edge"), product.Service{Name: "web"}.At(at), product.Service{Name: "next"}.At(at),
+		product.Service{Name: "web", Namespace: "other"}.At(at), product.Service{Name: "counted", Annotations: `headgate.io/max-requests: "50"`}.At(at),
+		cachePolicy("plain", "cache: {ttl: 1h}"), cachePolicy("short", "cache: {ttl: 1s}"), cachePolicy("disabled", "cache: {disabled: true}"),
+		cachePolicy("stale", "cache: {ttl: 1h, staleIfError: 1h}"), cachePolicy("updating", "cache: {stale: 1h}"),
+		cachePolicy("pages", "cache: {ttl: 1h, stale: 1h}, pages: {configMap: pages}"), cacheIngress("pages", "web", "pages"),
+		"apiVersion: v1\nkind: ConfigMap\nmetadata: {name: pages}\ndata: {404.html: gone}",
+		cachePolicy("breaker", "cache: {staleIfError: 1h}, breaker: {failures: 50%, minRequests: 2, window: 1m, pause: 10m}"), cacheIngress("breaker", "web", "breaker"),
+		cachePolicy("keys", "cache: {ttl: 1h}, authenticate: [{apiKey: {secret: keys, from: X-Badge}}]"),
+		"apiVersion: v1\nkind: Secret\nmetadata: {name: keys}\nstringData: {ann: key-of-ann-0123456789, bob: key-of-bob-0123456789}",
+		fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: users}\nstringData: {auth: \"ann:%s\\nbob:%[1]s\"}", password),
+		fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: ca}\nstringData: {ca.crt: %q}", product.CertificatePEM(s.ca)),
+		cacheIngress("plain", "web", "plain"), cacheIngress("short", "web", "short"), cacheIngress("stale", "scaled", "stale"),
+		cacheIngress("updating", "counted", "updating"), cacheIngress("keys", "web", "keys"),
+		cacheIngress("other, namespace: other", "web", "default/plain"),
+		cacheIngress("basic", "web", "plain", "auth-type: basic", "auth-secret: users"),
+		cacheIngress("external", "web", "plain", "auth-url: 'http://web.default.svc/verify'"),
+		cacheIngress("certificate", "web", "plain", "auth-tls-secret: default/ca"),
+		cacheIngress("cors", "web", "plain", "enable-cors: 'true'", "cors-allow-origin: 'https://a.test, https://b.test'"),
+		cacheIngress("split", "web", "plain"), cacheIngress("split-canary", "next", "plain", "canary: 'true'", "canary-by-header: X-Canary"),
+		fmt.Sprintf(cacheRoutes, s.HTTP[strings.LastIndex(s.HTTP, ":")+1:]))
+	s.Write("scaled.yaml", product.Service{Name: "scaled"}.At(at))
+	s.Start()
+	s.Settle(t)
+	// From now on the shares stay as they are.
+	s.client(t, "plain").ask("/")
+	s.client(t, "other").ask("/")
+	return s
+}
+
+func TestCache(t *testing.T) {
+	t.Parallel()
+	s := newCacheSite(t)
+	t.Run("the how-to", s.followsTheHowTo)
+	t.Run("lifetimes", s.keepsLifetimes)
+	t.Run("what is not stored", s.storesNothingPrivate)
+	t.Run("users", s.keepsUsersApart)
+	t.Run("variants", s.keepsVariantsApart)
+	t.Run("updates", s.updatesInTheBackground)
+	t.Run("errors", s.coversErrors)
+	t.Run("an open breaker", s.servesBehindABreaker)
+	t.Run("rules", s.servesRules)
+	t.Run("disk", s.boundsTheDisk)
+	t.Run("a new master", s.survivesItsMaster)
+}
+
+func (s *cacheSite) followsTheHowTo(t *testing.T) {
+	page := strings.ReplaceAll(howto(t, "caching.md")[0], "shop.example.com", "shop.test")
+	generation := s.Status(t).Proxy.Generation
+	s.Write("howto.yaml", page)
+	s.Settle(t)
+	c := s.client(t, "shop")
+	first := c.stores("/")
+	c.stores("/", "Accept-Language: de")
+	c.gets("HIT", "/", "Cookie: _ga_X1=1; theme=dark", "Cache-Control: no-cache")
+	c.gets("BYPASS", "/", "Cookie: theme=dark", "Cookie: cart=1")
+	if got := c.with(http.MethodHead).ask("/"); got.result != "HIT" || got.header.Get("Age") == "" {
+		t.Errorf("HEAD: %+v", got)
+	}
+	if got := c.ask("/", "Range: bytes=1-3"); got.result != "HIT" || got.body != first[1:4] {
+		t.Errorf("a range: %+v", got)
+	}
+	product.Mentions(t, `headgate_proxy_cache_requests_total{policy="default/site",result="HIT"} 5`, func() string {
+		return c.send(request{url: "http://" + s.Metrics + "/metrics", via: http.DefaultTransport}).body
+	})
+
+	s.Write("howto.yaml", strings.Replace(page, "version: 1", "version: 2", 1))
+	if s.Settle(t).Proxy.Generation != generation {
+		t.Error("nginx was reloaded")
+	}
+	c.stores("/")
+	c.stores("/", "Accept-Language: de")
+	c.with(http.MethodPost).gets("BYPASS", "/")
+	c.stores("/", "Accept-Language: de")
+	if text := s.Output("explain", "http://shop.test/"); !strings.Contains(text, "may come from the cache (policy default/site)") {
+		t.Error(text)
+	}
+}
+
+func (s *cacheSite) keepsLifetimes(t *testing.T) {
+	short, c := s.client(t, "short"), s.client(t, "plain")
+	short.gets("MISS", "/default")
+	stated := sending("/stated", "Cache-Control: max-age=3600", "Age: 1000")
+	short.stores(stated)
+	product.Until(t, "the ttl ends", func() bool { return short.ask("/default").result == "EXPIRED" })
+	if got := short.ask(stated); got.result != "HIT" || len(got.header.Get("Age")) != len("1000") {
+		t.Errorf("%+v", got)
+	}
+	c.stores("/chunked?chunked&size=9000")
+	c.stores("/missing?status=404")
+
+	checked := sending("/checked", "Cache-Control: no-cache", `ETag: "1"`)
+	if first, second := c.gets("MISS", checked), c.gets("REVALIDATED", checked); first != second {
+		t.Errorf("%q, and then %q", first, second)
+	}
+	c.gets("REVALIDATED", checked)
+	renewed := sending("/renewed", append(expired, `ETag: "1"`)...)
+	if got := c.ask(renewed, `If-None-Match: "1"`); got.status != http.StatusNotModified {
+		t.Errorf("%+v", got)
+	}
+	c.gets("REVALIDATED", renewed)
+}
+
+func (s *cacheSite) storesNothingPrivate(t *testing.T) {
+	c := s.client(t, "plain")
+	for _, target := range []string{
+		sending("/a", "Set-Cookie: a=b"), sending("/a", "Cache-Control: max-age=60", "Cache-Control: private"), sending("/a", "Cache-Control: no-store"),
+		sending("/a", "Cache-Control: private", "X-Accel-Expires: 60"), sending("/a", "Vary: Accept", "Vary: *"), "/a?size=70000",
+		sending("/a", "Content-Type: text/event-stream") + "&chunked&size=9000",
+	} {
+		// The second request goes past the cache, so that it waits for no other.
+		if c.gets("MISS", target) == c.gets("MISS BYPASS", target) {
+			t.Errorf("%s was stored", target)
+		}
+	}
+	c.gets("MISS", "/failed?status=500")
+	c.gets("MISS", "/failed?status=500")
+	for i, header := range []string{"Authorization: Bearer a", "Cookie: a=b", "X-Api-Key: a", "X-HTTP-Method-Override: PUT"} {
+		target := sending(fmt.Sprint("/credentials", i), "Cache-Control: public, max-age=3600")
+		c.gets("BYPASS", target, header)
+		c.stores(target)
+		c.gets("BYPASS", target, header)
+	}
+}
+
+func (s *cacheSite) keepsUsersApart(t *testing.T) {
+	basic := func(user string) string {
+		return "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte(user))
+	}
+	for host, users := range map[string][]string{
+		"keys":     {"X-Badge: key-of-ann-0123456789", "X-Badge: key-of-bob-0123456789"},
+		"basic":    {basic("ann:password"), basic("bob:password")},
+		"external": {"X-Badge: ann", "X-Badge: bob"},
+	} {
+		c := s.client(t, host)
+		first := c.stores("/me", users[0])
+		c.stores("/me", users[1])
+		if again := c.gets("HIT", "/me", users[0]); again != first {
+			t.Errorf("%s: %q, and then %q", host, first, again)
+		}
+		if got := c.ask("/me", basic("ann:wrong")); got.status != http.StatusUnauthorized {
+			t.Errorf("%s without credentials: %+v", host, got)
+		}
+	}
+	c := s.client(t, "certificate")
+	for range 2 { // they have the same subject
+		dialer := &tls.Dialer{Config: &tls.Config{
+			InsecureSkipVerify: true, ServerName: "certificate.test", Certificates: []tls.Certificate{*product.Issue(t, s.ca, "client")},
+		}}
+		c.base, c.via = "https://certificate.test", &http.Transport{
+			DisableKeepAlives: true,
+			DialTLSContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
+				return dialer.DialContext(ctx, network, s.HTTPS)
+			},
+		}
+		c.stores("/me")
+	}
+	s.walkCache(t, func(path string, _ fs.FileInfo) {
+		if text, _ := os.ReadFile(path); strings.Contains(string(text), "key-of-ann") || strings.Contains(string(text), basic("ann:password")[21:]) {
+			t.Errorf("%s holds a credential", path)
+		}
+	})
+}
+
+func (s *cacheSite) keepsVariantsApart(t *testing.T) {
+	split, cors, c := s.client(t, "split"), s.client(t, "cors"), s.client(t, "plain")
+	split.stores("/", "X-Canary: always")
+	split.stores("/")
+	for _, origin := range []string{"https://a.test", "https://b.test"} {
+		cors.stores("/", "Origin: "+origin)
+		if got := cors.ask("/", "Origin: "+origin); got.header.Get("Access-Control-Allow-Origin") != origin {
+			t.Errorf("%s: %+v", origin, got)
+		}
+	}
+	varying := sending("/varying", "Vary: X-A", "Vary: X-B")
+	for _, headers := range [][]string{{"X-A: 1", "X-B: 1"}, {"X-A: 2", "X-B: 1"}, {"X-A: 1", "X-B: 2"}} {
+		c.stores(varying, headers...)
+	}
+	for _, last := range []string{"1", "2"} {
+		c.stores("/" + strings.Repeat("long", 500) + last)
+	}
+
+	// Another namespace takes over a host, with the same policy and names.
+	s.Write("moved.yaml", cacheIngress("moved", "web", "default/plain"))
+	s.Settle(t)
+	s.client(t, "moved").stores("/")
+	s.Write("moved.yaml", cacheIngress("moved, namespace: other", "web", "default/plain"))
+	s.Settle(t)
+	s.client(t, "moved").stores("/")
+}
+
+// Each update takes a place among the max-requests of the Service, which would be used up unless the places were given back.
+func (s *cacheSite) updatesInTheBackground(t *testing.T) {
+	c, target := s.client(t, "updating"), sending("/updated", expired...)
+	last := c.gets("MISS", target)
+	for range 60 {
+		product.Until(t, "the answer is replaced", func() bool {
+			before := last
+			last = c.gets("STALE UPDATING", target)
+			return last != before
+		})
+	}
+	s.origin.failures.Store("/updated", http.StatusServiceUnavailable)
+	c.gets("STALE UPDATING", target)
+	c.gets("STALE UPDATING", target)
+	s.origin.failures.Store("/updated", http.StatusForbidden)
+	product.Until(t, "an answer that is no longer given is dropped", func() bool { return c.ask(target).status == http.StatusForbidden })
+
+	paged, deleted := s.client(t, "pages"), sending("/deleted", expired...)
+	paged.gets("MISS", deleted)
+	s.origin.failures.Store("/deleted", http.StatusNotFound)
+	product.Until(t, "the error page replaces it", func() bool { return paged.ask(deleted).body == "gone" })
+}
+
+func (s *cacheSite) coversErrors(t *testing.T) {
+	c, covered := s.client(t, "stale"), sending("/failing", expired...)
+	tooOld := sending("/failing", "Cache-Control: max-age=10, stale-if-error=5", "Age: 20", `ETag: "1"`)
+	stored, fresh := c.gets("MISS", covered), c.stores("/fresh")
+	c.gets("MISS", tooOld)
+	for _, failure := range []int{http.StatusInternalServerError, http.StatusServiceUnavailable, hangUp} {
+		s.origin.failures.Store("/failing", failure)
+		if got := c.ask(covered); got.status != http.StatusOK || got.result != "STALE" || got.body != stored {
+			t.Errorf("failure %d: %+v", failure, got)
+		}
+		if got := c.ask(tooOld); got.status < http.StatusInternalServerError || failure != hangUp && !strings.Contains(got.body, "own page") {
+			t.Errorf("failure %d after the time: %+v", failure, got)
+		}
+	}
+	s.Write("scaled.yaml", product.Service{Name: "scaled"}.At())
+	s.Settle(t)
+	if c.gets("STALE", covered) != stored || c.gets("HIT", "/fresh") != fresh {
+		t.Error("other answers without endpoints")
+	}
+	for _, got := range []cachedAnswer{c.ask(tooOld), c.ask("/unknown"), c.ask("/fresh", "Cookie: a=b")} {
+		if got.status != http.StatusServiceUnavailable {
+			t.Errorf("without endpoints: %+v", got)
+		}
+	}
+}
+
+func (s *cacheSite) servesBehindABreaker(t *testing.T) {
+	c, covered := s.client(t, "breaker"), sending("/broken", expired...)
+	stored := c.gets("MISS", covered)
+	s.origin.failures.Store("/broken", http.StatusInternalServerError)
+	for range 10 {
+		c.gets("STALE", covered)
+	}
+	s.origin.failures.Delete("/broken")
+	if got := c.gets("STALE", covered); got != stored {
+		t.Errorf("%q, and then %q", stored, got)
+	}
+	if got := c.ask("/unknown"); got.status != http.StatusServiceUnavailable || got.header.Get("Retry-After") == "" {
+		t.Errorf("%+v", got)
+	}
+}
+
+func (s *cacheSite) servesRules(t *testing.T) {
+	c := s.client(t, "rules")
+	c.stores("/")
+	c.stores("/", "X-Version: 2")
+	c.stores("/", "X-Version: 3")
+	if got := c.ask("/live"); got.status != http.StatusOK || got.result != "" {
+		t.Errorf("cache.disabled: %+v", got)
+	}
+	// The first rule has a deadline and retries.
+	updated := sending("/rule", "Cache-Control: max-age=10, stale-while-revalidate=3600", "Age: 20")
+	first := c.gets("MISS", updated)
+	product.Until(t, "the answer is replaced", func() bool { return c.gets("STALE UPDATING", updated) != first })
+	covered := sending("/rule", expired...)
+	c.gets("MISS", covered)
+	for _, failure := range []int{http.StatusServiceUnavailable, hangUp} {
+		s.origin.failures.Store("/rule", failure)
+		c.gets("STALE", covered)
+		c.gets("STALE UPDATING", updated)
+	}
+}
+
+func (s *cacheSite) walkCache(t *testing.T, visit func(string, fs.FileInfo)) {
+	files, err := filepath.Glob(filepath.Join(s.StateDir, "bodies", "cache*", "*"))
+	product.Must(t, err)
+	if len(files) == 0 {
+		t.Fatal("the cache has no files")
+	}
+	for _, file := range files {
+		if info, err := os.Stat(file); err == nil { // else it was evicted
+			visit(file, info)
+		}
+	}
+}
+
+func (s *cacheSite) boundsTheDisk(t *testing.T) {
+	quiet, greedy := s.client(t, "plain"), s.client(t, "other")
+	const kept, size = 20, 60_000
+	for i := range kept {
+		quiet.stores(fmt.Sprint("/kept", i))
+	}
+	for i := range 3 * cacheSpace / 2 / size {
+		greedy.gets("MISS", fmt.Sprintf("/%d?size=%d", i, size))
+	}
+	const endless = "/?endless&chunked&size=10000"
+	if got := greedy.send(get(greedy.base + endless)); !errors.Is(got.err, io.ErrUnexpectedEOF) {
+		t.Errorf("an endless answer: %v after %d bytes", got.err, len(got.body))
+	}
+	greedy.with(http.MethodHead).gets("BYPASS", endless)
+	product.Eventually(t, func() error {
+		var used int64
+		s.walkCache(t, func(_ string, info fs.FileInfo) {
+			if info.Size() >= size {
+				used += info.Size()
+			}
+		})
+		if used > cacheSpace/2 {
+			return fmt.Errorf("one of two namespaces uses %d bytes", used)
+		}
+		return nil
+	})
+	for i := range kept {
+		quiet.gets("HIT", fmt.Sprint("/kept", i))
+	}
+}
+
+func (s *cacheSite) survivesItsMaster(t *testing.T) {
+	c, master := s.client(t, "plain"), s.Status(t).Proxy.MasterPID
+	stored := c.stores("/lasting")
+	title := func(pid int) string {
+		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // it is empty once the process has ended
+		return string(text)
+	}
+	managesCache := func(pid int) bool { return strings.HasPrefix(title(pid), "nginx: cache ") }
+	children := product.Children(t, master)
+	if !slices.ContainsFunc(children, managesCache) {
+		t.Fatal("nginx has no cache manager")
+	}
+	s.ProxyIsKilled = true
+	product.Must(t, syscall.Kill(master, syscall.SIGKILL))
+	s.Await(t, "another master runs", func(now admin.Status) bool { return now.Proxy.Reachable && now.Proxy.MasterPID != master })
+	product.Until(t, "the old processes end", func() bool {
+		return !slices.ContainsFunc(children, func(pid int) bool { return strings.HasPrefix(title(pid), "nginx: ") })
+	})
+	s.Settle(t)
+	s.client(t, "other").ask("/") // the shares are as before
+	if got := c.gets("HIT", "/lasting"); got != stored {
+		t.Errorf("%q, and then %q", stored, got)
+	}
+}
