@@ -23,24 +23,34 @@ func (c *Cluster) InstallGateway(ctx context.Context, crds string, port uint16, 
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
 	for _, resource := range []string{"gatewayclasses", "gateways", "httproutes", "referencegrants"} {
-		text, err := os.ReadFile(filepath.Join(crds, gatewayGroup+"_"+resource+".yaml"))
-		if err != nil {
-			return fmt.Errorf("read a CRD: %w", err)
-		}
-		r := c.request(http.MethodPost, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions")
-		if err := send(ctx, r.SetHeader("Content-Type", "application/yaml").Body(text)); err != nil {
+		if err := c.install(ctx, filepath.Join(crds, gatewayGroup+"_"+resource+".yaml"), gatewayAPI+resource); err != nil {
 			return err
-		}
-		for send(ctx, c.request(http.MethodGet, gatewayAPI+resource)) != nil {
-			if err := stage.Wait(ctx, stage.Poll); err != nil {
-				return fmt.Errorf("wait for %s: %w", resource, err)
-			}
 		}
 	}
 	if err := c.post(ctx, gatewayAPI+"gatewayclasses", "GatewayClass", "headgate", `"controllerName": "headgate.io/ingress"`); err != nil {
 		return err
 	}
 	return c.post(ctx, inNamespace+"gateways", "Gateway", "edge", `"gatewayClassName": "headgate", `+listeners(port, hostname))
+}
+
+// install creates a CRD from a file, and waits until the path of its objects answers.
+func (c *Cluster) install(ctx context.Context, file, path string) error {
+	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
+	defer cancel()
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return fmt.Errorf("read a CRD: %w", err)
+	}
+	r := c.request(http.MethodPost, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions")
+	if err := send(ctx, r.SetHeader("Content-Type", "application/yaml").Body(text)); err != nil {
+		return err
+	}
+	for send(ctx, c.request(http.MethodGet, path)) != nil {
+		if err := stage.Wait(ctx, stage.Poll); err != nil {
+			return fmt.Errorf("wait for %s: %w", path, err)
+		}
+	}
+	return nil
 }
 
 // Listen replaces the listener of the Gateway.
@@ -78,8 +88,11 @@ func (c *Cluster) post(ctx context.Context, path, kind, name, spec string) error
 }
 
 func (c *Cluster) patch(ctx context.Context, object, spec string) error {
-	r := c.request(http.MethodPatch, inNamespace+object).SetHeader("Content-Type", "application/merge-patch+json")
-	return send(ctx, r.Body([]byte(`{"spec": {`+spec+`}}`)))
+	return c.merge(ctx, inNamespace+object, `{"spec": {`+spec+`}}`)
+}
+
+func (c *Cluster) merge(ctx context.Context, path, patch string) error {
+	return send(ctx, c.request(http.MethodPatch, path).SetHeader("Content-Type", "application/merge-patch+json").Body([]byte(patch)))
 }
 
 func (c *Cluster) request(method, path string) *rest.Request {

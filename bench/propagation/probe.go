@@ -44,7 +44,7 @@ type answer struct {
 
 func (a answer) String() string { return strings.TrimSpace(fmt.Sprintf("%d %s", a.status, a.body)) }
 
-// ask sends a request to "host" or "host/path" and waits for the answer.
+// ask sends a request to "host" or "host/path" and waits for the answer. Lines of further headers may follow the host.
 func (p *probe) ask(target string) (answer, error) {
 	host, path, _ := strings.Cut(target, "/")
 	if err := p.conn.SetDeadline(time.Now().Add(probeTimeout)); err != nil {

@@ -74,13 +74,17 @@ func report(ctx context.Context, out io.Writer, p plan, all []figures) error {
 }
 
 func row(routes int, kind string, s series) []string {
+	return rowWithin(routes, kind, s, budgetP50, budgetP99)
+}
+
+func rowWithin(routes int, kind string, s series, p50, p99 float64) []string {
 	afterAnswer := make([]time.Duration, len(s.served))
 	for i := range s.served {
 		afterAnswer[i] = s.served[i] - s.api[i]
 	}
 	p, after := of(s.served), of(afterAnswer)
-	limit := fmt.Sprintf("%d / %d", budgetP50, budgetP99)
-	if after.P50 > budgetP50 || after.P99 > budgetP99 {
+	limit := fmt.Sprintf("%g / %g", p50, p99)
+	if after.P50 > p50 || after.P99 > p99 {
 		limit += " MISSED"
 	}
 	number := func(ms float64) string { return fmt.Sprintf("%.1f", ms) }

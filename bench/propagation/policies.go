@@ -1,0 +1,136 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+
+	"golang.org/x/sync/errgroup"
+
+	"headgate/bench/cluster"
+	"headgate/bench/edge"
+	"headgate/bench/figure"
+	"headgate/bench/stage"
+)
+
+// `make bench-policies` gives each policy an Ingress. Each Secret serves a hundred of them.
+const (
+	policies, secrets, consumersOfSecret = 1000, 10, 10_000
+	// policyBudget holds from the API server's answer on, in milliseconds.
+	policyBudget = 100
+)
+
+// policyFigures are what `make bench-policies` gave.
+type policyFigures struct {
+	figures
+	policy, consumer series
+}
+
+func consumerKey(secret, consumer int) string { return fmt.Sprintf("key-%04d-%023d", secret, consumer) }
+
+func measurePolicies(ctx context.Context, s *stage.Stage, p plan) ([]policyFigures, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	g, backends := errgroup.WithContext(ctx)
+	defer func() { cancel(); _ = g.Wait() }() // they end with ctx and have nothing to say
+	if err := cluster.ServeBackends(backends, g); err != nil {
+		return nil, err
+	}
+	c, err := startCluster(ctx, s, p.testcluster)
+	if err != nil {
+		return nil, err
+	}
+	if err := errors.Join(c.InstallPolicies(ctx, p.policyCRD), c.grow(ctx, cluster.PathsPerIngress), c.createPolicies(ctx)); err != nil {
+		return nil, err
+	}
+	b, err := startBed(ctx, s, p, c, address, (policies+1)*cluster.PathsPerIngress)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = closeAll(b.probes) }()
+	before, err := b.gateway.Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var f policyFigures
+	stop := b.steadyTraffic(ctx, &f.figures)
+	f.policy, err = b.events(ctx, &f.figures, b.toggle(0, http.StatusServiceUnavailable, func(ctx context.Context, n int) error {
+		return c.PatchPolicy(ctx, "p0", `"maintenance": `+[]string{"null", "{}"}[n%2])
+	}))
+	if err == nil {
+		f.consumer, err = b.events(ctx, &f.figures, b.toggle(1, http.StatusUnauthorized, func(ctx context.Context, n int) error {
+			return c.PatchSecret(ctx, "keys1", "c0", consumerKey(1, n%2*consumersOfSecret))
+		}))
+	}
+	stop()
+	after, statusErr := b.gateway.Status(ctx)
+	f.reloads = edge.Reloads(after) - edge.Reloads(before)
+	return []policyFigures{f}, errors.Join(err, statusErr)
+}
+
+func (c *bedOfRoutes) createPolicies(ctx context.Context) error {
+	err := cluster.Each(ctx, secrets, func(ctx context.Context, i int) error {
+		keys := map[string]string{}
+		for k := range consumersOfSecret {
+			keys[fmt.Sprint("c", k)] = consumerKey(i, k)
+		}
+		return c.CreateSecret(ctx, fmt.Sprint("keys", i), keys)
+	})
+	return errors.Join(err, cluster.Each(ctx, policies, func(ctx context.Context, i int) error {
+		name := fmt.Sprint("p", i)
+		ingress := cluster.Ingress(name, probed, cluster.FivePaths()...)
+		ingress.Annotations = map[string]string{"headgate.io/policies": name}
+		return errors.Join(c.CreatePolicy(ctx, name, fmt.Sprintf(`"authenticate": [{"apiKey": {"secret": "keys%d"}}]`, i%secrets)), c.Create(ctx, ingress))
+	}))
+}
+
+// toggle plays writes after which the first consumer of a policy is refused (odd n) and admitted in turn.
+func (b *bed) toggle(policy, refusal int, write func(ctx context.Context, n int) error) func(context.Context) (event, error) {
+	n, statuses := 0, []int{http.StatusOK, refusal}
+	target := fmt.Sprintf("p%d.test\r\nX-Api-Key: %s", policy, consumerKey(policy, 0))
+	return func(ctx context.Context) (event, error) {
+		n++
+		return b.change(ctx, target,
+			func(ctx context.Context) error { return write(ctx, n) },
+			func(a answer) bool { return a.status == statuses[(n+1)%2] },
+			func(a answer) bool { return a.status == statuses[n%2] })
+	}
+}
+
+// policyResult is the last line of `make bench-policies`.
+type policyResult struct {
+	Policies  int         `json:"policies"`
+	Consumers int         `json:"consumers"`
+	Policy    percentiles `json:"policy_ms"`
+	Consumer  percentiles `json:"consumer_ms"`
+	Reloads   uint64      `json:"reloads"`
+	Errors    int         `json:"errors"`
+}
+
+func reportPolicies(ctx context.Context, out io.Writer, p plan, all []policyFigures) error {
+	heading := figure.Heading{
+		Command: stage.Command("bench-policies"), Machine: stage.Machine(), Versions: stage.Versions(ctx, []string{p.headgate, "version"}, []string{"nginx", "-v"}),
+		Notes: []string{
+			"from before the write to a real kube-apiserver (with etcd, on this machine) until the last worker served it, asked every ms",
+			fmt.Sprintf("each policy has an Ingress with %d paths, and one of %d Secrets with %d API keys", cluster.PathsPerIngress, secrets, consumersOfSecret),
+		},
+	}
+	f := all[0]
+	var table figure.Table
+	table.Row("policies", "event", "min ms", "p50", "p99", "max", "API answer p50", "after it p50/p99", "budget", "events", "errors")
+	table.Row(rowWithin(policies, "changed policy", f.policy, policyBudget, policyBudget)...)
+	table.Row(rowWithin(policies, "changed API key", f.consumer, policyBudget, policyBudget)...)
+	line := fmt.Sprintf("\n%d reloads, %d steady requests of which %d failed", f.reloads, f.requests, f.failed)
+	if f.first != nil {
+		line += fmt.Sprintf("; first error: %v", f.first)
+	}
+	if err := errors.Join(heading.Write(out), table.Write(out)); err != nil {
+		return err
+	}
+	_, err := io.WriteString(out, line+"\n\n")
+	return errors.Join(err, figure.Result(out, policyResult{
+		Policies: policies, Consumers: secrets * consumersOfSecret, Policy: of(f.policy.served), Consumer: of(f.consumer.served),
+		Reloads: f.reloads, Errors: f.policy.errors + f.consumer.errors + int(f.failed),
+	}))
+}
