@@ -41,6 +41,7 @@ func (r *run) protection(ctx context.Context) {
 	for _, p := range result.Problems {
 		closes := p.Reason == problem.InvalidAnnotation && !p.Warning && strings.HasSuffix(p.Message, "its paths answer 503")
 		closes = closes || p.Reason == problem.AllocationFailed && p.Object.Kind == "Gateway" // it may ask for a pool of MetalLB or Cilium
+		closes = closes || slices.Contains([]problem.Reason{problem.PolicyNotFound, problem.PolicyNotShared, problem.InvalidPolicy}, p.Reason)
 		if closes || slices.Contains([]problem.Reason{problem.ClosedForProtection, problem.ForeignAccessControl, problem.ProtectionNotInForce}, p.Reason) {
 			listed++
 			r.warn("edit "+p.Object.String(), "%s: %s", p.Object, p.Message)

@@ -47,6 +47,8 @@ func advice(name string) string {
 		return "an ExternalAuth filter can replace it if the server supports Envoy's ext_authz"
 	case "auth-tls-secret":
 		return "spec.tls.frontend of a Gateway checks client certificates, but for all hosts of a port"
+	case "policies":
+		return "write the same annotation on the route, and then remove the filter that closes its rules"
 	case "custom-headers":
 		return "write the headers of the ConfigMap into a ResponseHeaderModifier"
 	case "load-balance":
@@ -75,6 +77,8 @@ func guard(c *claim.Claim, p *claim.Path) string {
 		return "the Ingress is invalid"
 	case c.Withheld != "":
 		return "it has access control that headgate cannot serve"
+	case len(c.Policies) > 0:
+		return "it names policies"
 	case c.Clients != nil:
 		return "it has a list of client addresses"
 	case authenticates || c.Listener.ClientCertificates != nil:

@@ -19,7 +19,11 @@ func ingress(t *testing.T, name, host, path string, pairs ...string) *snapshot.I
 	t.Helper()
 	in := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}}, Annotations: map[string]string{}}
 	for i := 0; i < len(pairs); i += 2 {
-		in.Annotations[annotations.DefaultPrefix+"/"+pairs[i]] = pairs[i+1]
+		name := pairs[i]
+		if !strings.Contains(name, "/") {
+			name = annotations.DefaultPrefix + "/" + name
+		}
+		in.Annotations[name] = pairs[i+1]
 	}
 	spec := fmt.Appendf(nil, `{tls: [{secretName: %s}], rules: [{host: %q, http: {paths: [{path: %q, backend: {service: {name: web, port: {number: 80}}}}]}}]}`, name, host, path)
 	if err := yaml.Unmarshal(spec, &in.Spec); err != nil {
@@ -42,7 +46,7 @@ func TestAccessControlNeverOpens(t *testing.T) {
 		{"whitelist-source-range", "10.0.0.0/8"}, {"denylist-source-range", "10.0.0.0/8"}, {"whitelist-source-range", "wrong"},
 		{"auth-type", "basic", "auth-secret", "users"}, {"auth-url", "http://auth.shop.svc/check"}, {"auth-tls-secret", "shop/ca"},
 		{"configuration-snippet", "deny all;"}, {"configuration-snippet", "access_by_lua_block { ngx.exit(403) }"},
-		{"server-snippet", "location /admin { return 403; }"}, {"enable-modsecurity", "true"},
+		{"server-snippet", "location /admin { return 403; }"}, {"enable-modsecurity", "true"}, {"headgate.io/policies", "login"},
 		{"ssl-passthrough", "true", "whitelist-source-range", "10.0.0.0/8"}, {"rewrite-target", "/public/$1/a"},
 	} {
 		guarded := ingress(t, "guarded", "a.test", "/", pairs...)
