@@ -40,6 +40,16 @@ local function access(conf, r)
     end
 end
 
+--- A request of auth-url may use a route that would admit the client.
+function _M.skippable(conf, _, _, r)
+    for _, entry in ipairs(conf.list) do
+        if judge(entry, r) then
+            return false
+        end
+    end
+    return true
+end
+
 function _M.new()
     return { access = access, early = function() return true end }
 end

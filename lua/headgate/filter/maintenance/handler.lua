@@ -13,6 +13,16 @@ local function access(conf, r)
     end
 end
 
+--- A request of auth-url may use a route whose maintenance the client may bypass.
+function _M.skippable(conf, _, _, r)
+    for _, entry in ipairs(conf.list) do
+        if not (entry.bypass and r:client_among(entry.bypass)) then
+            return false
+        end
+    end
+    return true
+end
+
 function _M.new()
     return { access = access, early = function() return true end }
 end
