@@ -30,7 +30,8 @@ func readException(b *filter.Block, e *filter.Exception) {
 	if e.Path != "" {
 		b.AtMost(".path", len(e.Path), maxExceptPath)
 		clean := strings.TrimSuffix(e.Path, "/")
-		if !strings.HasPrefix(e.Path, "/") || clean != "" && path.Clean(clean) != clean || strings.ContainsAny(clean, `*?#%;\`) || strings.ContainsFunc(clean, unicode.IsControl) {
+		if !strings.HasPrefix(e.Path, "/") || clean == "/" || clean != "" && path.Clean(clean) != clean ||
+			strings.ContainsAny(clean, `*?#%;\`) || strings.ContainsFunc(clean, unicode.IsControl) {
 			b.Refuse(".path", `%s is not a plain path; write one such as "/healthz", without wildcards, escapes or a query: it covers all paths below it`, problem.Quote(e.Path))
 		}
 		e.Path = clean

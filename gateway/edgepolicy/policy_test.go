@@ -1,0 +1,61 @@
+package edgepolicy
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/all"
+	"headgate/gateway/filter/blocktest"
+	"headgate/gateway/snapshot"
+)
+
+func read(spec string) *Policy {
+	return Read(&snapshot.EdgePolicy{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "p"}}, Spec: []byte(spec)}, all.Kinds())
+}
+
+func TestMistakesOutsideOfBlocks(t *testing.T) {
+	for spec, want := range map[string]string{
+		`null`:                                       "spec: the policy is empty",
+		`["maintenance"]`:                            "spec: the policy is empty",
+		`{"Maintenance": {}}`:                        `spec.Maintenance: the field is unknown; did you mean "maintenance"?`,
+		`{"shareWith": ["a/b"]}`:                     `spec.shareWith[0]: "a/b" is not a namespace`,
+		`{"except": [{}]}`:                           "spec.except[0]: the entry would let every request through",
+		`{"except": [{"path": "/"}]}`:                "would let every request through",
+		`{"except": [{"paths": ["/a"]}]}`:            `did you mean "path"?`,
+		`{"except": [{"path": "/a/*"}]}`:             "is not a plain path",
+		`{"except": [{"path": "/a/../b"}]}`:          "is not a plain path",
+		`{"except": [{"path": "//"}]}`:               "is not a plain path",
+		`{"except": [{"path": "a"}]}`:                "is not a plain path",
+		`{"except": [{"host": "a:80"}]}`:             "is not a host name",
+		`{"except": [{"path": "/a", "methods":[]}]}`: "spec.except[0].methods: the list is empty",
+	} {
+		if p := read(spec); !p.Invalid || !strings.Contains(blocktest.Texts(p.Problems), want) {
+			t.Errorf("%s: invalid: %t\n%swant %q", spec, p.Invalid, blocktest.Texts(p.Problems), want)
+		}
+	}
+}
+
+func TestChecksCarryTheExceptions(t *testing.T) {
+	p := read(`{"maintenance": {}, "except": [{"host": "*.Shop.test", "path": "/docs/", "methods": ["get"]}]}`)
+	want := []filter.Origin{{Policy: "shop/p", Except: []filter.Exception{{Host: "*.shop.test", Path: "/docs", Methods: []string{"GET"}}}}}
+	if got := filter.Origins(p.Blocks[0].Filters[0]); p.Invalid || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v\n%s", got, blocktest.Texts(p.Problems))
+	}
+}
+
+func TestNamesInTheAnnotation(t *testing.T) {
+	for list, want := range map[string]string{
+		" ": "", "a": "shop/a", " a ,\n platform/b.c ": "shop/a platform/b.c", "a,": "shop/a ?", "a b": "?", "[a]": "?", "a/b/c": "?", strings.Repeat("a,", 16) + "a": "?",
+	} {
+		var got []string
+		for _, ref := range Named(claim.Key{Kind: "Ingress", Key: snapshot.Key{Namespace: "shop"}}, map[string]string{snapshot.PoliciesAnnotation: list}) {
+			got = append(got, filter.Either(ref.Invalid == "", ref.String(), "?"))
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("%q: got %q, want %q", list, got, want)
+		}
+	}
+}
