@@ -6,11 +6,14 @@ import (
 	"net/netip"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"headgate/gateway/compose/composetest"
+	"headgate/gateway/edgepolicy"
 	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
 	"headgate/gateway/source/gatewayapi"
 )
 
@@ -25,24 +28,27 @@ func randomEdits() [][2]string {
 			", <port: <81|25>, protocol: <TCP|UDP|SCTP>|port: 443, protocol: <HTTPS|TLS>, hostname: " + host + ", tls: {certificateRefs: [" + secret + "]}>}]"
 		parent  = "{<name: <g|h>, namespace: a|name: g, namespace: <a|b>|kind: ListenerSet, name: s, namespace: <a|b>><||, sectionName: one|, port: 443>}"
 		parents = "useDefaultGateways: <None|None|All>, parentRefs: [" + parent + "<|, " + parent + ">]"
+		named   = "<||||headgate.io/policies: '<p|q|a/p|p, b/q>'>"
 		backend = "backendRefs: [{name: app, <||namespace: b,> port: <80|80|53>}]"
 		hosts   = ", hostnames: [<|" + host + "|x.example, y.example>]"
 	)
 	return [][2]string{
 		{"GatewayClass other", "spec: {controllerName: <headgate.io/ingress|example.org/other><|, parametersRef: {name: x}>}"},
-		{"Ingress <a|b>/i", "{metadata: {annotations: {<|nginx.ingress.kubernetes.io/server-alias: y.example>}}, spec: {ingressClassName: headgate, rules: [{<|host: " + host +
+		{"Ingress <a|b>/i", "{metadata: {annotations: {<|nginx.ingress.kubernetes.io/server-alias: y.example,> " + named + "}}, spec: {ingressClassName: headgate, rules: [{<|host: " + host +
 			",> http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]}}"},
 		{"Ingress <a|b>/solver", "spec: {ingressClassName: headgate, rules: [{host: <x|y>.example, http: {paths: [{path: /.well-known/acme-challenge/<t|u>, " +
 			"pathType: Exact, backend: {service: {name: app, port: {number: 80}}}}]}}]}"},
-		{"Gateway <a/g|a/h|b/g>", "spec: {gatewayClassName: <us|us|other>, defaultScope: <None|All>, allowedListeners: " + from + ", " + listeners +
+		{"Gateway <a/g|a/h|b/g>", "metadata: {annotations: {" + named + "}}\nspec: {gatewayClassName: <us|us|other>, defaultScope: <None|All>, allowedListeners: " + from + ", " + listeners +
 			", tls: {<|backend: {clientCertificateRef: " + secret + "}|frontend: {default: {validation: {" + ca + "}}}>}}"},
 		{"ListenerSet <a|b>/s", "spec: {parentRef: {name: <g|h>, namespace: a}, " + listeners + "}"},
-		{"HTTPRoute <a|b>/<p|q>", "spec: {" + parents + hosts + ", rules: [{" + backend + "}<|, {matches: [{path: {type: RegularExpression, value: '/<a+|(broken>'}}]}>]}"},
-		{"<HTTPRoute|GRPCRoute|GRPCRoute|TLSRoute> <a|b>/<p|q>", "spec: {" + parents + hosts + ", rules: [{" + backend + "}]}"},
+		{"HTTPRoute <a|b>/<p|q>", "spec: {" + parents + hosts + ", rules: [{<||filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: p}}],> " + backend + "}<|, {matches: [{path: {type: RegularExpression, value: '/<a+|(broken>'}}]}>]}"},
+		{"<HTTPRoute|GRPCRoute|GRPCRoute|TLSRoute> <a|b>/<p|q>", "metadata: {annotations: {" + named + "}}\nspec: {" + parents + hosts + ", rules: [{" + backend + "}]}"},
 		{"<TCPRoute|UDPRoute> <a|b>/p", "spec: {" + parents + ", rules: [{" + backend + "}<||, {}>]}"},
 		{"ReferenceGrant b/<p|q>", "spec: {from: [{group: gateway.networking.k8s.io, kind: <Gateway|ListenerSet|HTTPRoute|TCPRoute>, namespace: a}], to: [{kind: Service}, {kind: Secret}]}"},
 		{"BackendTLSPolicy <a|b>/<p|q>", "spec: {targetRefs: [{kind: Service, name: <app|other>}], validation: {hostname: x.example, " + ca + "}}"},
 		{"SecurityPolicy.gateway.envoyproxy.io <a|b>/p", "spec: {<jwt|cors>: {}, targetRefs: [{kind: <Gateway|ListenerSet|HTTPRoute|TCPRoute>, name: <g|s|p><||, sectionName: one>}]}"},
+		{"EdgePolicy <a|b>/<p|q>", "spec: {shareWith: [<a|b|'*'>], <|clients: {allow: [192.0.2.<1|2|300>]},|authenticate: [{basic: {secret: users}}],> breaker: {pause: <1m|2m|soon>}}"},
+		{"Secret <a|b>/users", "stringData: {auth: '<ann|bob>:{PLAIN}pw'}"},
 		{"Namespace <a|b>", "metadata: {labels: {team: <red|blue>}}"},
 		{"Service <a|b>/app", "spec: {ports: [{port: <80|80|81>}, {name: udp, port: 53, protocol: UDP}]}"},
 		{"ConfigMap <a|b>/ca", fmt.Sprintf("data: {ca.crt: <garbage|%q>}", aCertificate().Data["tls.crt"])},
@@ -69,6 +75,9 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 		s, chance := newScene(t), rand.New(rand.NewPCG(seed, 0))
 		s.Origin = []string{"", "site.yaml:1"}[seed%2]
 		s.Spec("IngressClass headgate", "controller: headgate.io/ingress")
+		if seed == 3 {
+			s.Options.Policies = []edgepolicy.Default{{Use: snapshot.Key{Namespace: "a", Name: "q"}, Namespaces: []string{"b"}}}
+		}
 		if seed%3 > 0 { // all share the hosts' addresses
 			s.Options.Addresses.Pools = nil
 			s.Options.Listeners = append(s.Options.Listeners, model.Listener{Scheme: model.HTTPS, Address: netip.MustParseAddrPort("0.0.0.0:443")})
@@ -86,6 +95,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			for part, both := range map[string][2]any{
 				"model": {string(composetest.Dump(got)), string(composetest.Dump(want))}, "listeners": {got.Model.Gateways, want.Model.Gateways},
 				"problems": {string(composetest.Problems(got)), string(composetest.Problems(want))}, "status": {got.Report, want.Report},
+				"policies": {got.Policies, want.Policies}, "shared": {slices.Concat(got.Model.Shared), slices.Concat(want.Model.Shared)},
 				"named objects": {fmt.Sprint(got.ConfigMaps, got.PeerSecrets), fmt.Sprint(want.ConfigMaps, want.PeerSecrets)},
 			} {
 				if !reflect.DeepEqual(both[0], both[1]) {

@@ -1,0 +1,259 @@
+package compose_test
+
+import (
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/compose/composetest"
+	"headgate/gateway/edgepolicy"
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+	"headgate/gateway/source/gatewayapi"
+)
+
+const (
+	officeOnly = "clients: {allow: [192.0.2.0/24]}"
+	withKeys   = "authenticate: [{apiKey: {secret: keys}}]"
+	someKeys   = "stringData: {ann: 0123456789abcdef0123}"
+	toApp      = "backendRefs: [{name: app, port: 80}]"
+	appPort    = "{service: {name: app, port: {number: 80}}}"
+)
+
+// policyWorld has the Service a/app.
+type policyWorld struct {
+	*composetest.World
+	t *testing.T
+}
+
+func newPolicyWorld(t *testing.T) policyWorld {
+	w := policyWorld{composetest.NewWorld(), t}
+	w.Spec("IngressClass headgate", "controller: headgate.io/ingress")
+	w.Spec("Service a/app", "ports: [{port: 80}]")
+	return w
+}
+
+// named writes an object that names policies. annotations are further ones of ingress-nginx: "name: value".
+func (w policyWorld) named(name, policies, spec string, annotations ...string) {
+	all := "headgate.io/policies: '" + policies + "'"
+	for _, a := range annotations {
+		all += ", nginx.ingress.kubernetes.io/" + a
+	}
+	w.Apply(name, "{metadata: {annotations: {"+all+"}}, spec: {"+spec+"}}")
+}
+
+func (w policyWorld) ingress(name, path, policies string, annotations ...string) {
+	w.named("Ingress "+name, policies, "ingressClassName: headgate, rules: [{host: x.example, http: {paths: [{path: "+path+", pathType: Prefix, backend: "+appPort+"}]}}]", annotations...)
+}
+
+func (w policyWorld) gateway(policies string) {
+	w.named("Gateway a/edge", policies, "gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP}, {name: tcp, port: 25, protocol: TCP}]")
+}
+
+func policyRule(path, policy string) string {
+	return "{matches: [{path: {value: " + path + "}}], filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: " + policy + "}}], " + toApp + "}"
+}
+
+// serves compares a line for each route: its path, and "closed" or each filter with the names of its policies.
+func (w policyWorld) serves(want ...string) *compose.Result {
+	w.t.Helper()
+	r := w.Build()
+	var got []string
+	for _, host := range r.Model.Hosts {
+		for _, route := range host.Routes {
+			words := []string{}
+			for _, f := range route.Filters {
+				word := f.Kind()
+				for _, origin := range filter.Origins(f) {
+					word += ":" + origin.Policy
+				}
+				words = append(words, word)
+			}
+			slices.Sort(words)
+			got = append(got, strings.TrimSpace(route.Match.Path.Value+" "+filter.Either(route.Unavailable != "", "closed", strings.Join(words, " "))))
+		}
+	}
+	if slices.Sort(got); !slices.Equal(got, want) {
+		w.t.Errorf("got %q, want %q\n%s", got, want, composetest.Problems(r))
+	}
+	if again := w.FromScratch(); !reflect.DeepEqual(r.Model.Hosts, again.Model.Hosts) || !reflect.DeepEqual(r.Policies, again.Policies) {
+		w.t.Errorf("a build from scratch differs:\n%s\n%s", composetest.Dump(r), composetest.Dump(again))
+	}
+	return r
+}
+
+func (w policyWorld) reports(texts ...string) {
+	w.t.Helper()
+	problems := string(composetest.Problems(w.Build()))
+	for _, text := range texts {
+		if !strings.Contains(problems, text) {
+			w.t.Errorf("no problem has %q:\n%s", text, problems)
+		}
+	}
+}
+
+func TestChecksAddUpAndTheNearestBlockWins(t *testing.T) {
+	w := newPolicyWorld(t)
+	w.Options.Policies = []edgepolicy.Default{{Use: snapshot.Key{Namespace: "p", Name: "base"}}, {Use: snapshot.Key{Namespace: "p", Name: "gone"}, Namespaces: []string{"b*"}}}
+	w.Spec("EdgePolicy p/base", officeOnly, "breaker: {pause: 1m}")
+	for _, name := range []string{"edge", "route", "rule"} {
+		w.Spec("EdgePolicy a/"+name, officeOnly, "breaker: {pause: 1m}")
+	}
+	w.gateway("edge")
+	w.named("HTTPRoute a/r", "route", "parentRefs: [{name: edge}], rules: ["+policyRule("/again", "edge")+", "+policyRule("/own", "rule")+", {"+toApp+"}]")
+	w.ingress("a/i", "/ingress", "")
+	const outer = " clients:p/base:a/edge:a/route"
+	r := w.serves("/ breaker:a/route"+outer, "/again breaker:a/edge"+outer, "/ingress breaker:p/base clients:p/base", "/own breaker:a/rule"+outer+":a/rule")
+	var users []int
+	for _, status := range r.Policies {
+		users = append(users, status.Users)
+	}
+	if !slices.Equal(users, []int{2, 1, 1, 2}) {
+		t.Errorf("the policies have %v users", users)
+	}
+}
+
+func TestAPolicyClosesUntilItCanBeServed(t *testing.T) {
+	w := newPolicyWorld(t)
+	w.gateway("")
+	w.ingress("a/i", "/ingress", "p/login")
+	w.named("HTTPRoute a/r", "p/login", "parentRefs: [{name: edge}], rules: [{"+toApp+"}]")
+	closed := func(reason string) {
+		t.Helper()
+		r := w.serves("/ closed", "/ingress closed")
+		if got := gatewayapi.StatusesOf(r.Report).Routes["HTTPRoute"][0].Status.Parents[0].Conditions[1]; got.Reason != reason {
+			t.Errorf("the route has %+v, want %s", got, reason)
+		}
+	}
+	closed("PolicyNotFound")
+	w.Spec("EdgePolicy p/login", withKeys)
+	closed("PolicyNotShared")
+	w.Spec("EdgePolicy p/login", withKeys, "shareWith: [a]")
+	w.Apply("Secret a/keys", someKeys)
+	closed("PolicyNotReady")
+	w.reports("there is no Secret p/keys")
+
+	w.Apply("Secret p/keys", someKeys)
+	before := w.serves("/ authenticate:p/login", "/ingress authenticate:p/login").Model.Shared
+	w.Apply("Secret p/keys", someKeys[:len(someKeys)-1]+"4}")
+	if after := w.Build().Model.Shared; len(before) != 1 || len(after) != 1 || before[0].Name == after[0].Name {
+		t.Errorf("the consumers were %v, and are %v", before, after)
+	}
+	w.Apply("EdgePolicy p/login", "{spec: {shareWith: [a]}, "+withKeys+"}")
+	closed("PolicyNotReady")
+	w.Put("EdgePolicy p/login", nil)
+	closed("PolicyNotFound")
+	if r := w.Build(); len(r.Model.Shared)+len(r.PeerSecrets)+len(r.Policies) > 0 {
+		t.Errorf("the policy has left %v, %v, %v", r.Model.Shared, r.PeerSecrets, r.Policies)
+	}
+}
+
+func TestLastGoodVersionOfAPolicy(t *testing.T) {
+	const served, wrong = "/ breaker:a/p clients:a/p", "breaker: {pause: soon}"
+	for edit, want := range map[string]string{
+		officeOnly + ", " + wrong:                               served,
+		officeOnly + ", breaker: {pause: 1m, allow: [{}]}":      "/ closed",
+		officeOnly + ", breaker: {pause: {allow: 1}}":           "/ closed",
+		officeOnly + ", except: [{path: /a}], " + wrong:         "/ closed",
+		officeOnly + ", shareWith: [b], " + wrong:               "/ closed",
+		officeOnly + ", maintenance: {}, " + wrong:              "/ closed",
+		officeOnly + ", breaker: {pause: 1m}, authenticate: []": "/ closed",
+		"clients: {allow: [192.0.2.0/25]}, " + wrong:            "/ closed",
+		"clients: {allow: [192.0.2.0/33]}":                      "/ closed",
+		"":                                                      "/ closed",
+	} {
+		w := newPolicyWorld(t)
+		w.ingress("a/i", "/", "p")
+		w.Spec("EdgePolicy a/p", officeOnly, "breaker: {pause: 1m}")
+		w.serves(served)
+		w.Spec("EdgePolicy a/p", edit)
+		w.serves(want)
+		w.Restart()
+		w.serves(want)
+		w.Put("EdgePolicy a/p", nil)
+		w.Build()
+		if kept := w.Restart().EdgePolicies; len(kept) > 0 {
+			t.Errorf("%s: the deleted policy is kept", edit)
+		}
+	}
+}
+
+func TestABrokenObjectNeverLosesAPolicy(t *testing.T) {
+	const wrong = "load-balance: fastest"
+	const invalidRule = "{matches: [{path: {type: RegularExpression, value: '/(broken'}}]}"
+	for _, c := range [][3]string{{"", "p", "closed"}, {"q", "p", "closed"}, {"p", "p", "clients:a/p"}, {"p", "", "clients:a/p"}} {
+		w := newPolicyWorld(t)
+		w.Spec("EdgePolicy a/p", officeOnly)
+		w.Spec("EdgePolicy a/q", officeOnly)
+		w.ingress("a/i", "/", c[0])
+		w.Build()
+		w.ingress("a/i", "/", c[1], wrong)
+		w.serves("/ " + c[2])
+		w.Restart()
+		w.serves("/ " + c[2])
+
+		w.Put("Ingress a/i", nil)
+		w.gateway("")
+		w.named("HTTPRoute a/r", c[0], "parentRefs: [{name: edge}], rules: [{"+toApp+"}]")
+		w.Build()
+		w.named("HTTPRoute a/r", c[1], "parentRefs: [{name: edge}], rules: [{"+toApp+"}, "+invalidRule+"]")
+		for _, route := range w.Build().Model.Hosts[0].Routes {
+			if !slices.Equal(route.Policies, []string{"a/p"}) {
+				t.Errorf("from %q to %q: %s has the policies %q", c[0], c[1], route.Match.Path.Value, route.Policies)
+			}
+		}
+	}
+}
+
+func TestAMisspelledAnnotationCloses(t *testing.T) {
+	for _, name := range []string{"headgate.io/policy", "Headgate.io/Policies", "hedgate.io/policies", "headgate.io/edge-policies"} {
+		w := newPolicyWorld(t)
+		w.Apply("Ingress a/i", "{metadata: {annotations: {"+name+": p}}, spec: {ingressClassName: headgate, defaultBackend: "+appPort+"}}")
+		w.serves("/ closed")
+		w.reports("write headgate.io/policies")
+	}
+}
+
+func TestWhatCannotBeCheckedIsNotServed(t *testing.T) {
+	w := newPolicyWorld(t)
+	w.Options.Listeners = append(w.Options.Listeners, model.Listener{Scheme: model.HTTPS, Address: w.Options.Listeners[0].Address})
+	w.Spec("EdgePolicy a/check", officeOnly)
+	w.Spec("EdgePolicy a/fast", "breaker: {pause: 1m}")
+	for _, c := range []struct {
+		ofGateway, own string
+		served         bool
+	}{{"fast", "fast", true}, {"check", "", false}, {"", "check", false}, {"", "", true}, {"gone", "", false}} {
+		w.gateway(c.ofGateway)
+		w.named("TCPRoute a/tcp", c.own, "parentRefs: [{name: edge}], rules: [{"+toApp+"}]")
+		w.ingress("a/i", "/", c.own+filter.Either(c.own == "", c.ofGateway, ""), "ssl-passthrough: 'true'")
+		m := w.Build().Model
+		forwarded := slices.ContainsFunc(m.Streams, func(s *model.Stream) bool { return s.Name == "tcp" && s.Backends[0].Upstream != "" })
+		if forwarded != c.served || m.Hosts[0].Passthrough != c.served {
+			t.Errorf("%+v: forwarded: %t, passed through: %t", c, forwarded, m.Hosts[0].Passthrough)
+		}
+	}
+}
+
+func TestPoliciesAmongOtherIngresses(t *testing.T) {
+	w := newPolicyWorld(t)
+	w.Spec("EdgePolicy a/check", officeOnly)
+	w.Spec("EdgePolicy a/fast", "breaker: {pause: 1m}")
+	w.ingress("a/main", "/", "fast")
+	w.ingress("a/canary", "/", "check", "canary: 'true'", "canary-weight: '50'")
+	w.serves("/ breaker:a/fast")
+	w.reports("the canary gets no requests")
+	w.ingress("a/main", "/", "check")
+	w.serves("/ canary clients:a/check")
+
+	// A policy without a check does not let an older Ingress take the path of a protected one.
+	w.ingress("a/canary", "/", "check")
+	w.serves("/ clients:a/check")
+	w.ingress("a/main", "/", "fast")
+	w.serves("/ closed")
+
+	w.ingress("a/canary", "/.well-known/acme-challenge/token", "check")
+	w.reports("add {path: /.well-known/acme-challenge} to its except")
+}
