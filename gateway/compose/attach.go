@@ -200,7 +200,7 @@ func (a *attaching) report(ref claim.PolicyRef, reason problem.Reason, message s
 		meanwhile = "the canary gets no requests"
 	case len(a.v.Streams) > 0:
 		meanwhile = "connections are refused"
-	case a.v.Derived && len(a.v.Hosts) == 0:
+	case a.v.Derived && !strings.HasSuffix(a.v.Kind, "Route"):
 		meanwhile = "its routes are closed"
 	case a.v.Derived:
 		meanwhile = "the requests fail"

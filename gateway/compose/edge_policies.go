@@ -48,7 +48,7 @@ func (p *resolvedPolicy) sameForUsers(o *resolvedPolicy) bool {
 	if p == nil || o == nil {
 		return p == o
 	}
-	return p.status.Served == o.status.Served && reflect.DeepEqual(p.blocks, o.blocks)
+	return p.status.Served == o.status.Served && slices.Equal(p.newest.ShareWith, o.newest.ShareWith) && reflect.DeepEqual(p.blocks, o.blocks)
 }
 
 // policyMark begins the name of a policy's unit. No namespace has it.
