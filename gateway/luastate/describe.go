@@ -48,7 +48,7 @@ func Describe(pointer string, body []byte, o References) []Part {
 	case kind == "sni":
 		return []Part{{Settings: filter.Settings{}.Add("secretName", read[string](f, fieldCertificate), "")}}
 	case strings.HasPrefix(pointer, clientsPointer):
-		return []Part{{Settings: describeClients(strings.TrimPrefix(pointer, "setting/"), f)}}
+		return []Part{{Settings: describeClients(strings.TrimPrefix(pointer, "setting/"), f, "addresses", "all addresses but")}}
 	case sharedAt(pointer) != nil:
 		return []Part{{Settings: readAs(sharedAt(pointer).Zero, body).Describe()}}
 	case pointer == settingsPointer:

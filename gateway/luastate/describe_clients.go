@@ -20,14 +20,15 @@ func describeClientsOfRoute(name string, o References) filter.Settings {
 	if o.Clients != nil {
 		var f fields
 		if json.Unmarshal(o.Clients("setting/"+name), &f) == nil {
-			return describeClients(name, f)
+			return describeClients(name, f, "allowlist-source-range", "denylist-source-range")
 		}
 	}
 	return filter.Settings{}.Add("allowlist-source-range", name, "")
 }
 
-// describeClients read what clientsObject writes. Where the first addresses of all are let in, there was a list of others.
-func describeClients(name string, f fields) filter.Settings {
+// describeClients reads what clientsObject writes, and lists the addresses as inside. If it holds the first addresses of all, it lists
+// the others as outside.
+func describeClients(name string, f fields, inside, outside string) filter.Settings {
 	v4, v6 := read[[]uint64](f, fieldIPv4), read[[]string](f, fieldIPv6)
 	var bounds4, bounds6 []netip.Addr
 	for _, n := range v4 {
@@ -42,9 +43,9 @@ func describeClients(name string, f fields) filter.Settings {
 			bounds6 = append(bounds6, netip.AddrFrom16(whole))
 		}
 	}
-	annotation := "allowlist-source-range"
+	label := inside
 	if at(bounds4, 0) == netip.IPv4Unspecified() && at(bounds6, 0) == netip.IPv6Unspecified() {
-		annotation, bounds4, bounds6 = "denylist-source-range", bounds4[1:], bounds6[1:]
+		label, bounds4, bounds6 = outside, bounds4[1:], bounds6[1:]
 	}
 	all := append(rangeTexts(bounds4), rangeTexts(bounds6)...)
 	value := strings.Join(all[:min(len(all), mostRanges)], ",")
@@ -54,7 +55,7 @@ func describeClients(name string, f fields) filter.Settings {
 	if value == "" {
 		value = "nobody"
 	}
-	return filter.Settings{}.Add(annotation, value, "")
+	return filter.Settings{}.Add(label, value, "")
 }
 
 // rangeTexts writes ranges that are known by their bounds, as networks where they are some.

@@ -26,13 +26,13 @@ func TestDescriptionOfClients(t *testing.T) {
 		allow, deny []netip.Prefix
 		want        string
 	}{
-		{networks("10.0.0.0/8", "192.0.2.7/32", "2001:db8::/32"), nil, "allowlist-source-range 10.0.0.0/8,192.0.2.7,2001:db8::/32"},
-		{networks("0.0.0.0/0"), nil, "allowlist-source-range 0.0.0.0/0"},
-		{networks("255.0.0.0/8", "ff00::/8"), nil, "allowlist-source-range 255.0.0.0/8,ff00::/8"},
-		{networks("10.0.0.0/30"), networks("10.0.0.0/32"), "allowlist-source-range 10.0.0.1-10.0.0.3"},
-		{networks(), nil, "allowlist-source-range nobody"},
-		{nil, networks("192.0.2.0/24", "2001:db8::1/128"), "denylist-source-range 192.0.2.0/24,2001:db8::1"},
-		{nil, networks("255.255.255.255/32"), "denylist-source-range 255.255.255.255"},
+		{networks("10.0.0.0/8", "192.0.2.7/32", "2001:db8::/32"), nil, "addresses 10.0.0.0/8,192.0.2.7,2001:db8::/32"},
+		{networks("0.0.0.0/0"), nil, "addresses 0.0.0.0/0"},
+		{networks("255.0.0.0/8", "ff00::/8"), nil, "addresses 255.0.0.0/8,ff00::/8"},
+		{networks("10.0.0.0/30"), networks("10.0.0.0/32"), "addresses 10.0.0.1-10.0.0.3"},
+		{networks(), nil, "addresses nobody"},
+		{nil, networks("192.0.2.0/24", "2001:db8::1/128"), "all addresses but 192.0.2.0/24,2001:db8::1"},
+		{nil, networks("255.255.255.255/32"), "all addresses but 255.255.255.255"},
 		{many, nil, "10.9.0.0/24 and 3 more (clients-"},
 	} {
 		o := clientsObject(model.NewClients(c.allow, c.deny))

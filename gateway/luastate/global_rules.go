@@ -50,10 +50,8 @@ func textsUnlessEmpty[T ~string](j *jsonWriter, name string, list []T) {
 func describeGlobalRules(w filter.Settings, f fields) filter.Settings {
 	blocked := ""
 	if admitted := read[fields](f, fieldAdmitted); admitted != nil {
-		list := describeClients(Hash(f[fieldAdmitted]), admitted)[0]
-		if blocked = list.Value; list.Name != "denylist-source-range" {
-			blocked = "all but " + blocked
-		}
+		list := describeClients(Hash(f[fieldAdmitted]), admitted, "all but ", "")[0]
+		blocked = list.Name + list.Value
 	}
 	w = w.Add("block.cidrs", blocked, "")
 	for _, list := range [][2]string{
