@@ -1,10 +1,15 @@
 package endtoend
 
 import (
+	"crypto/ed25519"
+	"encoding/base64"
+	"encoding/pem"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"os/exec"
 	"regexp"
 	"slices"
@@ -82,6 +87,19 @@ const webhookSite = `
 ---
 `
 
+// newProvider serves a key, and returns its URL and the authority of its certificate.
+func newProvider(t *testing.T) (url string, authority []byte) {
+	public, _, err := ed25519.GenerateKey(nil)
+	product.Must(t, err)
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = fmt.Fprintf(w, `{"keys": [{"kty": "OKP", "crv": "Ed25519", "x": %q}]}`, base64.RawURLEncoding.EncodeToString(public))
+	}))
+	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError) // handshakes fail on purpose
+	server.StartTLS()
+	t.Cleanup(server.Close)
+	return server.URL + "/keys", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
+}
+
 func TestTheWebhookWithKubectl(t *testing.T) {
 	t.Parallel()
 	cluster := harness.Start(t)
@@ -126,13 +144,16 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	listens := []string{product.FreeAddress(t), product.FreeAddress(t)}
 	roles, err := exec.Command(product.Binary(), "rbac", "--gateway-api", "--config", "/dev/null", "--namespaces", "shop", "--set", "webhook.listen="+listens[0]).Output()
 	product.Must(t, err)
-	cluster.Apply(t, string(roles))
+	crd, err := exec.Command(product.Binary(), "crd").Output()
+	product.Must(t, err)
+	cluster.Apply(t, string(roles)+"---\n"+string(crd))
+	cluster.AwaitResource(t, "headgate.io/v1alpha1", "edgepolicies")
 	kubeconfig := cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
 	var hosts []*gateway
 	port := func(address string) string { return address[strings.LastIndex(address, ":")+1:] }
 	httpPort, httpsPort := port(product.FreeAddress(t)), port(product.FreeAddress(t))
 	for i, listen := range listens {
-		hosts = append(hosts, start(t, kubeconfig, "namespaces: [shop]", "status: {enabled: false}", fmt.Sprintf("webhook: {listen: %q}", listen),
+		hosts = append(hosts, start(t, kubeconfig, "namespaces: [shop]", fmt.Sprintf("webhook: {listen: %q}", listen),
 			fmt.Sprintf(`listeners: {http: ["127.0.0.%d:%s"], https: ["127.0.0.%[1]d:%[3]s"]}`, i+1, httpPort, httpsPort)))
 	}
 
@@ -170,6 +191,24 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	expect(apply("---\n"+edge(httpPort)), `created\n$`)
 	judged("{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: web, namespace: shop}, "+
 		"spec: {parentRefs: [{name: edge}], hostnames: [other.test]}}", `denied the request: NoMatchingListenerHostname: `)
+
+	// A policy is judged while nothing names it. Its status follows its identity provider.
+	policy := func(spec string) string {
+		return "{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: api, namespace: shop}, spec: {" + spec + "}}"
+	}
+	judged(policy("clients: {alow: [192.0.2.1]}"), `denied the request: InvalidPolicy: spec\.clients\.alow: the field is unknown`)
+	judged(policy("authenticate: [{basic: {secret: users}}]"), clean)
+	judged(policy("authenticate: [{basic: {secret: later}}]"), `^Warning: SecretNotFound: .*dry run\)\n$`)
+	provider, authority := newProvider(t)
+	providerIs := func(more, want string) {
+		t.Helper()
+		expect(apply("---\n"+policy(fmt.Sprintf("authenticate: [{jwt: {issuer: id, audiences: [shop], jwksURL: %q%s}}]", provider, more))), `(created|configured)\n$`)
+		product.Eventually(t, func() error { return matches(kubectl("", "-n", "shop", "get", "edgepolicies"), want) })
+	}
+	providerIs("", `^NAME +ACCEPTED +RESOLVED +PROVIDER +USERS +AGE\napi +True +True +False +0 `)
+	cluster.Apply(t, fmt.Sprintf("---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: ca, namespace: shop}, data: {ca.crt: %q}}", authority))
+	providerIs(", ca: ca", `api +True +True +True +0 `)
+
 	product.Eventually(t, func() error {
 		response, err := (&http.Client{Timeout: product.Patience}).Get("http://" + hosts[0].Metrics + "/metrics")
 		if err != nil {
