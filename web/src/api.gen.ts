@@ -616,6 +616,7 @@ export interface AdminReconfiguration {
   restartVIP: string[] | null;
   done: boolean;
   pending?: string;
+  refused?: string[];
 }
 
 export interface AdminReload {
@@ -667,6 +668,7 @@ export interface AdminStatus {
   ready: boolean;
   error?: string;
   forwarding?: string;
+  refusedIncludes?: string[];
   rival?: string;
   tooLarge?: string[];
   counts: AdminCounts;
