@@ -177,7 +177,7 @@ func (a *attaching) lookUp(ref claim.PolicyRef) (_ *resolvedPolicy, why string) 
 		why = "there is no " + name
 	case ref.By.Kind != "" && !cmp.Or(p.status.Served, p.newest).SharedWith(ref.By.Namespace):
 		reason, why, advice = problem.PolicyNotShared, name+" is not shared with namespace "+ref.By.Namespace, "have that added to its shareWith"
-	case p.status.Served == nil:
+	case p.status.Served == nil || p.noRoom.Reason != "":
 		reason, why, advice = problem.PolicyNotReady, name+" cannot be served", "fix what its status and its Events report"
 	default:
 		return p, ""

@@ -137,6 +137,7 @@ type Builder struct {
 	ways          *reach.Table
 	profile       model.Profile // of routes that ask for nothing else
 	mostProfiles  int           // maxProfiles; tests have less
+	policyRoom    int64         // maxPolicyBytes; likewise
 	rooms                       // likewise
 
 	// memory is all that a build takes from earlier ones. The rest could be computed again from the snapshot.
@@ -196,6 +197,7 @@ func New(o Options) *Builder {
 		refuse:        o.refuse(),
 		ways:          &reach.Table{},
 		memory:        newMemory(),
+		policyRoom:    maxPolicyBytes,
 		mostProfiles:  maxProfiles,
 		rooms:         roomsFor(o.Settings.StateMemoryBytes),
 	}

@@ -23,6 +23,8 @@ type edgePolicies struct {
 	byKey map[snapshot.Key]*resolvedPolicy
 	// users also has the keys of policies that do not exist.
 	users map[snapshot.Key]map[*entry]struct{}
+	// sizes are those of the values that policies share, by namespace and name.
+	sizes map[string]map[string]int64
 	// unread says why the cluster's policies cannot be read, or is "".
 	unread   string
 	statuses []*edgepolicy.Status
@@ -33,6 +35,8 @@ type edgePolicies struct {
 type resolvedPolicy struct {
 	newest *edgepolicy.Policy
 	status edgepolicy.Status
+	// noRoom closes the policy unless it is the zero value.
+	noRoom problem.Problem
 	// blocks are those of status.Served.
 	blocks []edgepolicy.Block
 	// shared and clients are pushed for the routes that use the policy. out has all else that it needs.
@@ -106,7 +110,9 @@ func (b *Builder) resolvePolicies() {
 			}
 		})
 	}
+	var namespaces map[string]struct{}
 	for key := range b.inputs.dirtyPolicies {
+		store(&namespaces, key.Namespace, struct{}{})
 		last, u := b.policies.byKey[key], policyUnit(key)
 		next, problems := b.resolvePolicy(key, last)
 		var out *hostOutput
@@ -127,6 +133,9 @@ func (b *Builder) resolvePolicies() {
 		b.notes.set("policy", key.String(), problems)
 	}
 	b.inputs.dirtyPolicies = nil
+	for namespace := range namespaces {
+		b.sharePolicies(namespace)
+	}
 }
 
 // resolvePolicy returns nil for a policy that does not exist.
@@ -138,6 +147,9 @@ func (b *Builder) resolvePolicy(key snapshot.Key, last *resolvedPolicy) (*resolv
 		return nil, nil
 	}
 	p := &resolvedPolicy{status: edgepolicy.Status{Object: list[at]}}
+	if last != nil {
+		p.noRoom = last.noRoom // until sharePolicies
+	}
 	if last != nil && last.newest.EdgePolicy == list[at] {
 		p.newest = last.newest
 	} else {
@@ -261,7 +273,9 @@ func (p *edgePolicies) sortedStatuses() []*edgepolicy.Status {
 		}
 		if resolved := p.byKey[key]; resolved != nil {
 			next = new(resolved.status)
-			next.Users = len(p.users[key])
+			if next.Users = len(p.users[key]); resolved.noRoom.Reason != "" {
+				next.Served, next.Unresolved = nil, resolved.noRoom
+			}
 		}
 		if last != next && (last == nil || next == nil || *last != *next) {
 			changes[key] = next

@@ -1,0 +1,35 @@
+package compose
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"headgate/gateway/snapshot"
+)
+
+func TestTheValuesOfANamespacesPoliciesAreBounded(t *testing.T) {
+	policy := func(namespace, name string, age, address int) *snapshot.EdgePolicy {
+		return &snapshot.EdgePolicy{
+			Meta: snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: name}, Created: testNow.Add(-time.Duration(age) * time.Hour)},
+			Spec: fmt.Appendf(nil, `{"clients": {"allow": ["192.0.2.%d"]}}`, address),
+		}
+	}
+	b := New(Options{})
+	b.policyRoom = rangeBytes
+	all := []*snapshot.EdgePolicy{policy("n", "a", 1, 1), policy("n", "b", 2, 2), policy("n", "c", 3, 2), policy("n-2", "a", 1, 3)}
+	for _, c := range []struct {
+		policies []*snapshot.EdgePolicy
+		served   []bool
+	}{{all, []bool{false, true, true, true}}, {all[:1], []bool{true}}} {
+		r := b.Build(&snapshot.Snapshot{EdgePolicies: c.policies}, testNow)
+		var served []bool
+		for _, status := range r.Policies {
+			served = append(served, status.Served != nil)
+		}
+		if !slices.Equal(served, c.served) || (len(r.Problems) > 0) != slices.Contains(served, false) {
+			t.Errorf("served: %v, want %v; problems: %v", served, c.served, r.Problems)
+		}
+	}
+}
