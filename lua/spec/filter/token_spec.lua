@@ -1,6 +1,6 @@
 require "spec.support.openssl"
 local base64url = require "headgate.filter.authenticate.base64url"
-local crypto = require "headgate.filter.authenticate.crypto"
+local crypto = require "headgate.pdk.crypto"
 local fixture = require "spec.support.fixture"
 local keys = require "headgate.filter.authenticate.keys"
 local rotation = require "headgate.filter.authenticate.rotation"

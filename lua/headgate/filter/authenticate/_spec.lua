@@ -2,7 +2,7 @@ local ffi = require "ffi"
 require "spec.support.openssl"
 local authenticate = require "headgate.filter.authenticate.handler"
 local consumers = require "headgate.filter.authenticate.apikey.consumers"
-local crypto = require "headgate.filter.authenticate.crypto"
+local crypto = require "headgate.pdk.crypto"
 local run = require "spec.support.filter"
 
 --- A page of consumers, each of which has the key "key-NAME".

@@ -1,7 +1,7 @@
 --- Turns JSON Web Keys (RFC 7517) into keys of OpenSSL, and checks signatures with them (RFC 7518).
 -- A key decides which algorithms it serves. A token only chooses among those.
 local base64url = require "headgate.filter.authenticate.base64url"
-local crypto = require "headgate.filter.authenticate.crypto"
+local crypto = require "headgate.pdk.crypto"
 local ffi = require "ffi"
 
 local C, char = ffi.C, string.char

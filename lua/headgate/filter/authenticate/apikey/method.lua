@@ -1,6 +1,6 @@
 --- Admits the consumers of a Secret by their API keys (apikey.Conf).
 local consumers = require "headgate.filter.authenticate.apikey.consumers"
-local crypto = require "headgate.filter.authenticate.crypto"
+local crypto = require "headgate.pdk.crypto"
 
 local _M = { title = "an API key" }
 

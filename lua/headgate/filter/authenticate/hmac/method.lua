@@ -1,6 +1,6 @@
 --- Admits webhooks whose body is signed with HMAC-SHA256 (hmac.Conf).
 local body = require "headgate.pdk.body"
-local crypto = require "headgate.filter.authenticate.crypto"
+local crypto = require "headgate.pdk.crypto"
 local styles = require "headgate.filter.authenticate.hmac.styles"
 
 local _M = { title = "a signature of the body" }

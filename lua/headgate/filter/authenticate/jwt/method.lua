@@ -1,5 +1,5 @@
 --- Admits requests with a signed JSON Web Token (jwt.Conf), and answers others as RFC 6750 says.
-local crypto = require "headgate.filter.authenticate.crypto"
+local crypto = require "headgate.pdk.crypto"
 local in_place = require("headgate.pdk.text").in_place
 local memory = require "headgate.pdk.memory"
 local provider = require "headgate.filter.authenticate.provider"

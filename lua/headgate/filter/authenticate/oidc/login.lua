@@ -4,7 +4,7 @@
 local base64url = require "headgate.filter.authenticate.base64url"
 local clients = require "headgate.filter.authenticate.oidc.client"
 local cookies = require "headgate.filter.authenticate.oidc.cookies"
-local crypto = require "headgate.filter.authenticate.crypto"
+local crypto = require "headgate.pdk.crypto"
 local page = require "headgate.filter.authenticate.oidc.page"
 local rate = require "headgate.pdk.rate"
 local seal = require "headgate.filter.authenticate.oidc.seal"
