@@ -318,6 +318,34 @@ spec:
                   additionalProperties:
                     type: string
                     nullable: true
+                plugins:
+                  description: "Runs Lua plugins on requests and responses, in the order of the list."
+                  type: array
+                  nullable: true
+                  items:
+                    type: object
+                    nullable: true
+                    x-kubernetes-preserve-unknown-fields: true
+                    properties:
+                      name:
+                        description: "A plugin that the administrator has installed. While it is missing, the routes are closed. Required."
+                        type: string
+                        nullable: true
+                      config:
+                        description: "The plugin's settings. They must fit its schema."
+                        type: object
+                        nullable: true
+                        additionalProperties:
+                          nullable: true
+                          x-kubernetes-preserve-unknown-fields: true
+                      optional:
+                        description: "If the plugin fails, the request goes on without it, instead of getting 500."
+                        type: boolean
+                        nullable: true
+                      ca:
+                        description: "A ConfigMap whose key ca.crt has the authorities for the https URLs in config. By default those of the host count."
+                        type: string
+                        nullable: true
                 cache:
                   description: "Stores answers to GET and HEAD on the disk of each host. All checks run before each hit, and each authenticated user has separate answers."
                   type: object

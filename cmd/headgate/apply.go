@@ -18,6 +18,7 @@ import (
 	"headgate/sync/api"
 	"headgate/sync/api/admin"
 	"headgate/sync/source/manifeststore"
+	"headgate/sync/source/pluginfile"
 )
 
 const exitCodesOfChanges = `
@@ -74,6 +75,9 @@ func manifestPath(args []string, file string) (string, error) {
 	} else if file == "" || file == "-" || strings.HasPrefix(file, "/dev/") {
 		return "", usageError(errors.New("the manifest has no name: give one as an argument, such as shop"))
 	}
+	if filepath.Ext(file) == pluginfile.Extension {
+		name = strings.TrimSuffix(name, pluginfile.Extension) + pluginfile.Extension
+	}
 	if err := manifeststore.CheckName(name); err != nil {
 		return "", usageError(err)
 	}
@@ -117,9 +121,12 @@ The file is checked as a whole, together with everything else that is served. If
 Otherwise apply prints what changed, and returns when the proxy serves it. 'headgate rollback' undoes it.
 
 This works beside a cluster or a folder, and without either (standalone in the configuration). Nothing is sent to the
-cluster or to other hosts: run the command on each host.` + exitCodesOfChanges,
+cluster or to other hosts: run the command on each host.
+
+A file whose name ends in .lua is a plugin, and is stored under that name. Only root and the daemon's user may change one.` + exitCodesOfChanges,
 		Example: `  headgate apply -f shop.yaml
   headgate apply -f shop.yaml --dry-run
+  headgate apply -f tenant.lua
   kustomize build . | headgate apply shop -f -`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -131,10 +138,14 @@ cluster or to other hosts: run the command on each host.` + exitCodesOfChanges,
 			if err != nil {
 				return err
 			}
-			return flags.send(cmd, admin.Request{Method: http.MethodPut, Path: path, Body: api.YAML(content)}, url.Values{})
+			query := url.Values{}
+			if filepath.Ext(file.String()) == pluginfile.Extension || file == "-" && filepath.Ext(path) == pluginfile.Extension {
+				query.Set("plugin", "true")
+			}
+			return flags.send(cmd, admin.Request{Method: http.MethodPut, Path: path, Body: api.YAML(content)}, query)
 		},
 	}
-	cmd.Flags().VarP(&file, "filename", "f", "`file` in YAML or JSON; - is standard input")
+	cmd.Flags().VarP(&file, "filename", "f", "`file` in YAML or JSON, or a plugin; - is standard input")
 	return flags.add(cmd)
 }
 

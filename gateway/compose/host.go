@@ -97,6 +97,9 @@ type dialect interface {
 // hostBuild makes the routes of one unit, whatever the kind of object.
 type hostBuild struct {
 	*Builder
+	// standing are profiles that are kept although no route has them.
+	standing []model.Profile
+
 	dialect  dialect
 	name     model.HostName
 	problems []problem.Problem
@@ -153,7 +156,7 @@ func (b *Builder) buildHosts() iter.Seq[model.HostKey] {
 
 // output adds to a host what it was made from.
 func (h *hostBuild) output(host *model.Host) hostOutput {
-	profiles := profilesOf(host, h.profile)
+	profiles := append(profilesOf(host, h.profile), h.standing...)
 	h.dropUnused(profiles)
 	return hostOutput{
 		host:        host,

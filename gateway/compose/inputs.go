@@ -143,6 +143,7 @@ func (b *Builder) takeIn(s *snapshot.Snapshot) {
 	in.takeProviders(s.Providers)
 	b.takeVerdicts(s.Verdicts)
 	b.takePolicies(s)
+	b.takePlugins(s)
 	in.dirtyStreams = in.dirtyStreams || movedPools(in.last, s)
 	in.last = s
 }

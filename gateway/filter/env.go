@@ -67,6 +67,9 @@ type World interface {
 	// Provider returns what the daemon has fetched of an identity provider, or nil.
 	Provider(id string) *snapshot.Provider
 
+	// Plugin returns one that is installed on this host, or nil.
+	Plugin(name string) *snapshot.Plugin
+
 	// Share has a value pushed under a name of one of Kind.Shared. value is called only if no route has shared it yet.
 	Share(name string, value func() any)
 	// ShareClients has a list of addresses pushed, and returns its name, or "" for nil.

@@ -49,7 +49,8 @@ var absent = regexp.MustCompile(`there is no Secret |: it does not exist|: tls\.
 func waitsForAnother(p problem.Problem) bool {
 	switch p.Reason {
 	case problem.BackendNotFound, problem.PortNotFound, problem.SecretNotFound, problem.ClassNotFound, problem.CanaryUnmatched,
-		problem.UnresolvedExternalName, problem.GeoIPUnavailable, problem.PolicyNotFound, problem.PolicyNotShared, problem.PolicyNotReady, "RefNotPermitted",
+		problem.UnresolvedExternalName, problem.GeoIPUnavailable, problem.PolicyNotFound, problem.PolicyNotShared, problem.PolicyNotReady,
+		problem.PluginNotFound, "RefNotPermitted",
 		"NoValidCACertificate": // it follows from the problems of the single references
 		return true
 	case problem.InvalidConfigMap, problem.InvalidCertificate, "InvalidCertificateRef", "InvalidClientCertificateRef", "InvalidCACertificateRef":

@@ -29,12 +29,16 @@ func (r Role) includes(other Role) bool {
 type Caller struct {
 	Name string `json:"name"`
 	Role Role   `json:"role"`
+	// Owner is set for root and the daemon's own user, on the admin socket. Only they may install code.
+	Owner bool `json:"-"`
 	// Revoked reports whether the credential has become invalid since; nil if it cannot.
 	Revoked func() bool `json:"-"`
 }
 
-// LocalCaller is the caller on the admin socket. Whoever can open the socket may do everything.
-func LocalCaller(r *http.Request) Caller { return Caller{Name: socket.Caller(r), Role: Local} }
+// LocalCaller is the caller on the admin socket. Whoever can open the socket may call every operation.
+func LocalCaller(r *http.Request) Caller {
+	return Caller{Name: socket.Caller(r), Role: Local, Owner: socket.FromOwner(r)}
+}
 
 // Exchange is the HTTP side of a call, for the few handlers that need it.
 type Exchange struct {

@@ -212,6 +212,7 @@ export interface Operations {
     query: {
       dryRun?: boolean;
       force?: boolean;
+      plugin?: boolean;
     };
     body: string;
     response: ApplyResult;
@@ -718,6 +719,7 @@ export interface ApplyResult {
   by: string;
   objects: number;
   deleted?: boolean;
+  plugin?: boolean;
   rollbackTo?: number;
   damaged?: boolean;
 }
@@ -1104,6 +1106,7 @@ export interface ManifeststoreManifest {
   by: string;
   objects: number;
   deleted?: boolean;
+  plugin?: boolean;
   rollbackTo?: number;
   damaged?: boolean;
 }
@@ -1115,6 +1118,7 @@ export interface ManifeststoreVersion {
   by: string;
   objects: number;
   deleted?: boolean;
+  plugin?: boolean;
   rollbackTo?: number;
   damaged?: boolean;
 }

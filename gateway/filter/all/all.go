@@ -30,6 +30,7 @@ import (
 	"headgate/gateway/filter/maintenance"
 	"headgate/gateway/filter/mirror"
 	"headgate/gateway/filter/newtrace"
+	"headgate/gateway/filter/plugins"
 	"headgate/gateway/filter/proxying"
 	"headgate/gateway/filter/ratelimit"
 	"headgate/gateway/filter/redirect"
@@ -76,6 +77,7 @@ var kinds = sync.OnceValue(func() []filter.Kind { //nolint:gochecknoglobals // n
 		forward.Kind(),
 
 		// Plugins.
+		plugins.Kind(),
 
 		// The choice of a backend, and copies of the request.
 		canary.Kind(),

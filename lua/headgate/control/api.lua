@@ -3,6 +3,7 @@
 local echo = require "headgate.control.echo"
 local json = require "headgate.control.json"
 local outbox = require "headgate.telemetry.outbox"
+local plugin_code = require "headgate.filter.plugins.code"
 local push = require "headgate.control.push"
 local stall = require "headgate.control.stall"
 local state = require "headgate.control.status"
@@ -12,6 +13,7 @@ local whole_number = require "headgate.control.whole_number"
 local _M = {}
 
 local REGEXES_PER_YIELD = 100
+local LONGEST_VERDICT = 500
 local LONGEST_STALLS = 60000 -- ms
 
 --- Make the content handler.
@@ -69,6 +71,17 @@ function _M.new(o)
         return answer(200, json.list(errors))
     end
 
+    --- Load a plugin on trial, and forget it.
+    local function post_plugin()
+        local plugin = o.decode(read_body() or "")
+        if type(plugin) ~= "table" or type(plugin.name) ~= "string"
+            or type(plugin.source) ~= "string" or type(plugin.hooks) ~= "table" then
+            return refuse(400, "record", { message = "send name, source and hooks as JSON" })
+        end
+        local _, err = plugin_code.load(plugin)
+        return answer(200, { verdict = err and err:sub(1, LONGEST_VERDICT):gsub("%c", " ") or "" })
+    end
+
     --- Watch this worker for some milliseconds (stall.lua).
     local function get_stalls()
         local ms = whole_number(ngx.req.get_uri_args().ms)
@@ -89,7 +102,7 @@ function _M.new(o)
         ["GET /v1/state"] = get_state, ["PUT /v1/state"] = push.new(o, reply),
         ["GET /v1/keys"] = get_keys, ["GET /v1/echo"] = echo.new(o),
         ["POST /v1/regex"] = post_regex, ["GET /v1/peers"] = get_peers,
-        ["GET /v1/metrics"] = get_metrics,
+        ["GET /v1/metrics"] = get_metrics, ["POST /v1/plugin"] = post_plugin,
         ["GET /v1/stalls"] = get_stalls,
         ["POST /v1/traffic"] = outbox.handler(ngx, o.traffic),
         ["POST /v1/traces"] = outbox.handler(ngx, o.traces),

@@ -24,6 +24,7 @@ return {
     { name = "allow", module = "allow.handler", check = true },
     { name = "policy_limits", module = "limits.handler", check = true, skippable = true },
     { name = "forward", module = "forward.handler", check = true },
+    { name = "plugins", module = "plugins.handler", check = true },
     { name = "canary", module = "canary.handler", skippable = true },
     { name = "inspection", module = "inspection.handler", check = true, skippable = true },
     { name = "mirror", module = "mirror.handler", skippable = true },

@@ -2,6 +2,7 @@
 local client = require "headgate.upstream.client"
 local covers = require("headgate.telemetry.tracing").covers
 local filter_counters = require "headgate.telemetry.filter_counters"
+local forwarding = require "headgate.http.forwarding"
 local hmac = require "headgate.ffi.hmac"
 local in_flight = require "headgate.pdk.in_flight"
 local random = require "headgate.ffi.random"
@@ -23,6 +24,8 @@ function _M.new(o)
         call = client.new({ tcp = ngx.socket.tcp, now = o.now, socket = config.calls_socket }),
         odd_headers = config.odd_headers, trusts_headers = config.trusts_headers,
     }
+
+    pdk.reserved = forwarding.reserved(config.forwarding or {})
 
     function pdk.setting(build)
         return o.state:kind("setting", build)

@@ -215,7 +215,7 @@ function _M.new(o)
         end
         requests[place()] = nil
         run(r, r.usual)
-        return true
+        return not (r.needs_profile and r.forwarded) -- run() finds no request there
     end
 
     function self.header()

@@ -19,6 +19,7 @@ import (
 	"headgate/sync/api"
 	"headgate/sync/api/admin"
 	"headgate/sync/source/manifeststore"
+	"headgate/sync/source/pluginfile"
 )
 
 // servedTimeout is how long an answer waits for the proxy.
@@ -48,6 +49,7 @@ type Config struct {
 	Compare func(context.Context, *snapshot.Snapshot) (difference.Report, *compose.Result, error)
 	// Allowed reports whether manifests may be changed.
 	Allowed func() bool
+	Proxy   pluginfile.Loader
 }
 
 // Service answers the operations.
@@ -84,7 +86,9 @@ func (s *Service) change(ctx context.Context, in changeInput, draft drafter) (Re
 	}
 	defer s.changing.release()
 	exchange := api.ExchangeOf(ctx)
-	d, err := draft(manifeststore.Request{Name: in.Name, By: exchange.Caller.Name, IfMatch: in.IfMatch, IfNoneMatch: in.IfNoneMatch})
+	d, err := draft(manifeststore.Request{
+		Name: in.Name, By: exchange.Caller.Name, IfMatch: in.IfMatch, IfNoneMatch: in.IfNoneMatch, MayInstall: exchange.Caller.Owner,
+	})
 	if err != nil {
 		return Result{}, err
 	}
@@ -104,6 +108,13 @@ func (s *Service) change(ctx context.Context, in changeInput, draft drafter) (Re
 }
 
 func (s *Service) commit(ctx context.Context, in changeInput, d *manifeststore.Draft) (*difference.Report, error) {
+	if d.Plugin != nil {
+		if mistake, answered := pluginfile.Try(ctx, s.Proxy, d.Plugin); mistake != nil {
+			return nil, manifeststore.Refuse(http.StatusUnprocessableEntity, "the proxy cannot load the plugin", []string{mistake.Error()})
+		} else if !answered {
+			return nil, api.Errorf(http.StatusServiceUnavailable, "nothing is changed: the proxy is not running, or too old to check a plugin: see `headgate status`")
+		}
+	}
 	report, built, err := s.Compare(ctx, d.Snapshot)
 	if err != nil {
 		return nil, err

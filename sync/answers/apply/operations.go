@@ -34,7 +34,8 @@ type changeInput struct {
 
 type putInput struct {
 	changeInput
-	Body api.YAML
+	Plugin bool `query:"plugin" doc:"The body is a Lua plugin, and the name ends in .lua. Only root may do that, on the admin socket."`
+	Body   api.YAML
 }
 
 type deleteInput struct {
@@ -100,7 +101,10 @@ func (s *Service) history(_ context.Context, in historyInput) (versions, error) 
 }
 
 func (s *Service) put(ctx context.Context, in putInput) (Result, error) {
-	return s.change(ctx, in.changeInput, func(r manifeststore.Request) (*manifeststore.Draft, error) { return s.Manifests.Put(r, in.Body) })
+	return s.change(ctx, in.changeInput, func(r manifeststore.Request) (*manifeststore.Draft, error) {
+		r.Plugin = in.Plugin
+		return s.Manifests.Put(r, in.Body)
+	})
 }
 
 func (s *Service) remove(ctx context.Context, in deleteInput) (Result, error) {

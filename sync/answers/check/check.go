@@ -142,6 +142,7 @@ func parts() []part {
 		{"limits", (*run).limits},
 		{"kubeconfig", (*run).kubeconfig},
 		{"manifests", (*run).manifests},
+		{"plugins", (*run).plugins},
 		{"protection", (*run).protection},
 		{"dns", (*run).nameServers},
 		{"geoip", (*run).countries},

@@ -20,6 +20,7 @@ import (
 	"headgate/sync/source/lastgood"
 	"headgate/sync/source/manifests"
 	"headgate/sync/source/manifeststore"
+	"headgate/sync/source/pluginfolder"
 )
 
 // listTimeout bounds the reading of all objects of a cluster.
@@ -75,6 +76,9 @@ func (r *run) build(ctx context.Context) (_ *compose.Result, defaults config.Ing
 			if s, err = manifests.Read(manifests.Config{Folders: c.Manifests, StateDir: c.StateDir}, r.Host.Now()); err != nil {
 				s, err = manifests.Read(manifests.Config{Folders: c.Manifests}, r.Host.Now())
 			}
+		}
+		if err == nil {
+			s = pluginfolder.Read(ctx, c.PluginDir, c.StateDir, s)
 		}
 		if applied, unread := manifeststore.Open(c.StateDir); err == nil && unread == nil {
 			s = applied.Over(s)

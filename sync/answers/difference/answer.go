@@ -56,6 +56,7 @@ type Answer struct {
 	Ways        *reach.Table           `json:"ways,omitempty"`
 	StateDir    string                 `json:"stateDir"`
 	LastGood    string                 `json:"lastGood"` // file
+	PluginDir   string                 `json:"pluginDir,omitempty"`
 	// Manifests are the daemon's folders. Objects are those of its last build, and known only within its process.
 	Manifests []string           `json:"manifests,omitempty"`
 	Objects   *snapshot.Snapshot `json:"-"`

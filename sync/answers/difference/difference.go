@@ -21,6 +21,7 @@ import (
 	"headgate/sync/source/lastgood"
 	"headgate/sync/source/manifests"
 	"headgate/sync/source/manifeststore"
+	"headgate/sync/source/pluginfolder"
 )
 
 // Daemon is what can be asked while comparing.
@@ -84,6 +85,7 @@ func Compare(ctx context.Context, a Answer, folders []string, daemon Daemon, now
 	if err != nil {
 		return Report{}, err
 	}
+	objects = pluginfolder.Read(ctx, a.PluginDir, a.StateDir, objects)
 	applied, unread := manifeststore.Open(a.StateDir)
 	if unread == nil {
 		objects = applied.Over(objects)

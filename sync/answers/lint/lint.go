@@ -20,6 +20,7 @@ import (
 	"headgate/sync/config"
 	"headgate/sync/config/compat"
 	"headgate/sync/source/manifests"
+	"headgate/sync/source/pluginfolder"
 )
 
 // Stdin is the name of the File that is standard input.
@@ -81,6 +82,7 @@ type Finding struct {
 // Run judges the objects as if they were created in the order of the files.
 func Run(ctx context.Context, files []File, o Options, now time.Time) Report {
 	s := read(files, o.Namespace, now)
+	s.Plugins = pluginfolder.Read(ctx, o.Config.PluginDir, o.Config.StateDir, &snapshot.Snapshot{}).Plugins // without their faults
 	effective := compat.Apply(o.Config, s, compat.Kept{}, nil)
 	c := effective.Config
 	c.WatchIngressWithoutClass = true // the default class of the cluster is not known

@@ -24,6 +24,7 @@ import (
 	"headgate/sync/nginx/defaultcert"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/source/manifests"
+	"headgate/sync/source/pluginfolder"
 )
 
 // Page is what was rendered.
@@ -83,6 +84,7 @@ func Render(ctx context.Context, c config.Config) (Page, error) {
 	if err != nil {
 		return Page{}, err
 	}
+	snapshot = pluginfolder.Read(ctx, c.PluginDir, c.StateDir, snapshot)
 	effective := compat.Apply(c, snapshot, compat.Kept{}, nil)
 	c = effective.Config
 	options, here := assemble.Build(c), layout(ctx, c)

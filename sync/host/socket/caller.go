@@ -58,6 +58,12 @@ func Caller(r *http.Request) string {
 	return who
 }
 
+// FromOwner reports whether root or the user of this process has sent a request, and not merely a member of the socket's group.
+func FromOwner(r *http.Request) bool {
+	peer := peerOf(r.Context())
+	return peer != nil && (peer.Uid == 0 || int(peer.Uid) == os.Geteuid())
+}
+
 func peerOf(ctx context.Context) (peer *unix.Ucred) {
 	conn, ok := ctx.Value(connectionKey{}).(*net.UnixConn)
 	if !ok {

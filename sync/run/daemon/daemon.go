@@ -34,6 +34,7 @@ import (
 	"headgate/sync/source/lastgood"
 	"headgate/sync/source/lossguard"
 	"headgate/sync/source/manifeststore"
+	"headgate/sync/source/pluginfolder"
 	"headgate/sync/status/kubestatus"
 	"headgate/sync/status/programmed"
 	"headgate/sync/stream/forwarding"
@@ -62,6 +63,9 @@ type daemon struct {
 
 	// private makes the proxy listen on unix sockets only.
 	private bool
+	// listens makes an exception from that for the configured listeners. It also leaves out the host's own directives, and has the error
+	// log written at once.
+	listens bool
 	// nginxAs is the user that root runs nginx as; nil: as this process.
 	nginxAs *syscall.Credential
 
@@ -85,6 +89,7 @@ type daemon struct {
 
 	source   source
 	guard    *lossguard.Guard
+	plugins  *pluginfolder.Source
 	overlay  *manifeststore.Overlay
 	geoip    *geoip.Keeper
 	resolver *externalname.Resolver

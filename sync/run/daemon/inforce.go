@@ -32,6 +32,9 @@ func (d *daemon) compose(c config.Config, i included) *inForce {
 	machine.OpenFiles = assemble.OpenFiles(c)
 	f := &inForce{config: c, options: assemble.Build(c), layout: assemble.Layout(c, d.paths, machine), included: i}
 	f.layout.Private, f.layout.Includes = d.private, i.files
+	if d.listens {
+		f.layout.Private, f.layout.ErrorQueue, f.layout.Includes = false, "", nil
+	}
 	f.options.Dashboard.Address, _ = d.site.Listener.Address() // none while the port is in use
 	f.options.Firewall = assemble.Firewall(c, f.layout)
 	if fault := d.geoip.Fault(); fault != nil && !d.geoip.Ready() {

@@ -14,17 +14,23 @@ import (
 	"headgate/sync/config"
 	"headgate/sync/source/lossguard"
 	"headgate/sync/source/manifeststore"
+	"headgate/sync/source/pluginfolder"
 	"headgate/sync/status/kubestatus"
 )
 
-// openManifests lays the applied manifests over what the loss guard lets through.
+// openManifests lays the plugins and the applied manifests over what the loss guard lets through.
 func (d *daemon) openManifests() error {
 	store, err := manifeststore.Open(d.config.StateDir)
 	if err != nil {
 		return err
 	}
-	d.overlay = manifeststore.NewOverlay(store, d.guard)
-	d.apply = apply.New(apply.Config{Manifests: d.overlay, Compare: d.tryOut, Allowed: func() bool { return d.inForce.Load().config.AllowApply }})
+	d.plugins = pluginfolder.New(pluginfolder.Config{
+		Path: d.config.PluginDir, StateDir: d.config.StateDir, Below: d.guard, Proxy: d.control, Logger: d.log.With("component", "plugins"),
+	})
+	d.overlay = manifeststore.NewOverlay(store, d.plugins)
+	d.apply = apply.New(apply.Config{
+		Manifests: d.overlay, Compare: d.tryOut, Proxy: d.control, Allowed: func() bool { return d.inForce.Load().config.AllowApply },
+	})
 	return nil
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"headgate/gateway/judge"
+	"headgate/gateway/problem"
 	"headgate/sync/answers/explain"
 	"headgate/sync/config"
 	"headgate/sync/host/account"
@@ -26,7 +27,7 @@ func ExplainManifests(ctx context.Context, c config.Config, version string, q ex
 	if _, err := manifests.Read(manifests.Config{Folders: c.Manifests}, time.Now()); err != nil {
 		return e, err
 	}
-	err = runPrivately(ctx, c, version, func(ctx context.Context, d *daemon) (err error) {
+	err = runPrivately(ctx, c, version, nil, func(ctx context.Context, d *daemon) (err error) {
 		e, err = d.explain.answer(ctx, q)
 		return err
 	})
@@ -36,14 +37,33 @@ func ExplainManifests(ctx context.Context, c config.Config, version string, q ex
 // WithProxy runs such a gateway without any objects, so that use can ask its proxy.
 func WithProxy(ctx context.Context, c config.Config, version string, use func(judge.Proxy)) error {
 	c.Manifests, c.Compat, c.AccessLog.Path = nil, config.Compat{}, ""
-	return runPrivately(ctx, c, version, func(_ context.Context, d *daemon) error {
+	return runPrivately(ctx, c, version, nil, func(_ context.Context, d *daemon) error {
 		use(askedProxy{d.control, d})
 		return nil
 	})
 }
 
-// runPrivately calls use once the manifests are served.
-func runPrivately(ctx context.Context, c config.Config, version string, use func(context.Context, *daemon) error) (err error) {
+// WithListeners runs such a gateway with its listeners, so that use can send requests. use gets the problems of the objects, and the
+// proxy's error log.
+func WithListeners(ctx context.Context, c config.Config, version string, use func(problems []problem.Problem, errorLog string)) error {
+	listen := func(d *daemon) {
+		d.listens = true
+		d.paths.ErrorLog = filepath.Join(d.paths.ProxyDir, "error.log")
+	}
+	return runPrivately(ctx, c, version, listen, func(ctx context.Context, d *daemon) error {
+		if err := d.plugins.Rescan(ctx); err != nil { // now the proxy can try them
+			return err
+		}
+		s, _, err := d.loop.CatchUp(ctx)
+		if err == nil {
+			use(s.Result.Problems, d.paths.ErrorLog)
+		}
+		return err
+	})
+}
+
+// runPrivately calls use once the manifests are served. adapt may be nil.
+func runPrivately(ctx context.Context, c config.Config, version string, adapt func(*daemon), use func(context.Context, *daemon) error) (err error) {
 	dir, err := os.MkdirTemp("", "headgate-") // short: the paths of unix sockets are limited
 	if err != nil {
 		return fmt.Errorf("make a folder: %w", err)
@@ -74,6 +94,9 @@ func runPrivately(ctx context.Context, c config.Config, version string, use func
 	if other {
 		d.nginxAs = a.Credential()
 		d.paths.PID, d.paths.ErrorLog = filepath.Join(d.paths.ProxyDir, "nginx.pid"), filepath.Join(d.paths.ProxyDir, "error.log")
+	}
+	if adapt != nil {
+		adapt(d)
 	}
 	if err := d.open(ctx); err != nil {
 		return err

@@ -114,6 +114,7 @@ func (d *daemon) awaitStatus(ctx context.Context) admin.Status {
 		}
 	}
 	add(d.source.rescan != nil && d.source.rescan(ctx) != nil, "the folders of manifests are being read, or a file in them is still being written")
+	add(d.plugins.Rescan(ctx) != nil, "the folder of plugins is being read")
 	loop, left, err := d.loop.CatchUp(ctx)
 	add(err != nil, "a sync run is under way")
 	add(left != "", left)

@@ -14,6 +14,7 @@ import (
 	"headgate/gateway/textfile"
 	"headgate/sync/api"
 	"headgate/sync/source/manifests"
+	"headgate/sync/source/pluginfile"
 )
 
 // Request names the manifest to change, and who asks.
@@ -21,6 +22,8 @@ type Request struct {
 	Name, By string
 	// IfMatch and IfNoneMatch are the preconditions of HTTP; "" is none.
 	IfMatch, IfNoneMatch string
+	// Plugin says that the text for Put is a plugin. MayInstall allows changes to plugins.
+	Plugin, MayInstall bool
 }
 
 // Draft is a change that is not stored yet. From making one until its Commit, the caller lets no other change through.
@@ -32,6 +35,8 @@ type Draft struct {
 	Snapshot *snapshot.Snapshot
 	// Objects are those of this manifest.
 	Objects []manifests.Object
+	// Plugin is nil unless the manifest is one.
+	Plugin *snapshot.Plugin
 
 	record record
 	next   state
@@ -43,7 +48,10 @@ func (o *Overlay) Put(r Request, text []byte) (*Draft, error) {
 	if err != nil || !utf8.Valid(text) {
 		return nil, api.Errorf(http.StatusUnprocessableEntity, "the manifest is neither UTF-8 nor UTF-16 text: send YAML or JSON in UTF-8")
 	}
-	return o.draft(r, record{Text: string(text)})
+	if r.Plugin && !strings.HasSuffix(r.Name, pluginfile.Extension) {
+		return nil, api.Errorf(http.StatusBadRequest, "a plugin is stored under the name of its file: write %s.lua", r.Name)
+	}
+	return o.draft(r, record{Version: Version{Plugin: r.Plugin}, Text: string(text)})
 }
 
 // Delete drafts the removal of a manifest.
@@ -72,7 +80,7 @@ func (o *Overlay) Rollback(r Request, to int) (*Draft, error) {
 	if err != nil {
 		return nil, err
 	}
-	return o.draft(r, record{Version: Version{RollbackTo: to}, Text: old.Text})
+	return o.draft(r, record{Version: Version{RollbackTo: to, Plugin: old.Plugin}, Text: old.Text})
 }
 
 func (o *Overlay) draft(r Request, next record) (*Draft, error) {
@@ -81,6 +89,9 @@ func (o *Overlay) draft(r Request, next record) (*Draft, error) {
 	if err := r.check(current); err != nil {
 		return nil, err
 	}
+	if (current.Plugin || next.Plugin) && !r.MayInstall {
+		return nil, api.Errorf(http.StatusForbidden, "a plugin runs beside all TLS keys, so only root may change one: run the command on the host, with sudo")
+	}
 	if !current.exists() && !next.Deleted && len(o.List()) >= maxManifests {
 		return nil, api.Errorf(http.StatusConflict, "this host has %d manifests: put more objects into each", maxManifests)
 	}
@@ -88,7 +99,8 @@ func (o *Overlay) draft(r Request, next record) (*Draft, error) {
 	if err != nil {
 		return nil, err
 	}
-	if stored, err := o.disk.read(r.Name, current.Version.Version); err == nil && !stored.Damaged && stored.Deleted == next.Deleted && stored.Text == next.Text {
+	if stored, err := o.disk.read(r.Name, current.Version.Version); err == nil && !stored.Damaged && stored.Deleted == next.Deleted &&
+		stored.Plugin == next.Plugin && stored.Text == next.Text {
 		return &Draft{Version: current.Version}, nil
 	}
 	next.Name, next.Version.Version, next.Time, next.By = r.Name, current.Version.Version+1, time.Now().UTC(), r.By
@@ -98,7 +110,11 @@ func (o *Overlay) draft(r Request, next record) (*Draft, error) {
 	}
 	m := next.parse()
 	m.Objects, next.Objects = len(m.objects), len(m.objects)
-	if !next.Deleted {
+	if m.plugin != nil {
+		if other := base.Plugin(m.plugin.Name); other != nil && current.plugin == nil {
+			return nil, Refuse(http.StatusConflict, "the plugin is installed already", []string{other.Origin + " defines it: change it there, or remove that file"})
+		}
+	} else if !next.Deleted {
 		if err := readable(m.objects, m.faults); err != nil {
 			return nil, err
 		}
@@ -107,7 +123,7 @@ func (o *Overlay) draft(r Request, next record) (*Draft, error) {
 	if err := unclaimed(all.over(base), added); err != nil {
 		return nil, err
 	}
-	d := &Draft{Version: m.Version, Changed: true, Objects: m.objects, record: next, next: maps.Clone(all)}
+	d := &Draft{Version: m.Version, Changed: true, Objects: m.objects, Plugin: m.plugin, record: next, next: maps.Clone(all)}
 	d.next[r.Name] = m
 	d.Snapshot = d.next.over(base)
 	return d, nil

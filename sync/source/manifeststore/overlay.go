@@ -24,15 +24,25 @@ func (s *Store) Over(base *snapshot.Snapshot) *snapshot.Snapshot { return s.stat
 // over lets an applied object win over one of the same name in base: that one came later, or the apply would have been refused.
 func (st state) over(base *snapshot.Snapshot) *snapshot.Snapshot {
 	var objects []manifests.Object
+	var plugins []*snapshot.Plugin
 	var faults []snapshot.Fault
 	for _, name := range slices.Sorted(maps.Keys(st)) {
 		objects, faults = append(objects, st[name].objects...), append(faults, st[name].faults...)
+		if p := st[name].plugin; p != nil {
+			plugins = append(plugins, p)
+		}
+	}
+	for _, p := range plugins {
+		if other := base.Plugin(p.Name); other != nil {
+			faults = append(faults, snapshot.Fault{Origin: other.Origin, Warning: true,
+				Message: "the plugin is also installed by headgate apply, and that one is served: remove one of the two"})
+		}
 	}
 	for _, o := range alsoIn(base, objects) {
 		faults = append(faults, snapshot.Fault{Origin: o.Metadata().Origin, Kind: o.Kind, Key: o.Metadata().Key, Warning: true,
 			Message: "the cluster or folder defines it too, and the applied one is served: remove one of the two"})
 	}
-	return patch(base, objects, faults)
+	return patch(base, objects, faults).WithPlugins(plugins, nil)
 }
 
 // alsoIn returns the objects whose names s has too.

@@ -13,12 +13,14 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"headgate/gateway/snapshot"
 	"headgate/sync/api"
 	"headgate/sync/source/manifests"
+	"headgate/sync/source/pluginfile"
 )
 
 const (
@@ -46,6 +48,8 @@ type Version struct {
 	By      string    `json:"by"`
 	Objects int       `json:"objects"`
 	Deleted bool      `json:"deleted,omitempty"`
+	// Plugin is set if the text is that of a Lua plugin.
+	Plugin bool `json:"plugin,omitempty"`
 	// RollbackTo is the version that this one repeats.
 	RollbackTo int `json:"rollbackTo,omitempty"`
 	// Damaged is set if the stored file cannot be read.
@@ -58,7 +62,7 @@ func (v Version) ETag() string { return strconv.Quote(strconv.Itoa(v.Version)) }
 // Manifest is a version with its objects.
 type Manifest struct {
 	Version
-	// YAML lacks comments and the values of Secrets.
+	// YAML lacks comments and the values of Secrets. Of a plugin, it is the source.
 	YAML string `json:"yaml"`
 }
 
@@ -66,6 +70,7 @@ type Manifest struct {
 type manifest struct {
 	Version
 	objects []manifests.Object
+	plugin  *snapshot.Plugin
 	faults  []snapshot.Fault
 }
 
@@ -113,6 +118,13 @@ func (r record) parse() manifest {
 	if r.Damaged { // an older version is no substitute: it may lack access control
 		return manifest{Version: r.Version, faults: []snapshot.Fault{{Origin: origin, Message: fmt.Sprintf(
 			"the stored version %d is damaged, so the manifest is not served: apply it again, or run `headgate rollback %s`", r.Version.Version, r.Name)}}}
+	}
+	if r.Plugin {
+		p, mistake := pluginfile.Parse(strings.TrimSuffix(r.Name, pluginfile.Extension), origin, []byte(r.Text))
+		if mistake != nil {
+			return manifest{Version: r.Version, faults: []snapshot.Fault{{Origin: mistake.Place(), Message: mistake.Message}}}
+		}
+		return manifest{Version: r.Version, plugin: p}
 	}
 	set := manifests.Parse(origin, []byte(r.Text))
 	for _, o := range set.Objects {
@@ -167,6 +179,9 @@ func (s *Store) Get(name string, version int) (Manifest, error) {
 	r, err := s.content(name, cmp.Or(version, current.Version.Version))
 	if err != nil {
 		return Manifest{}, err
+	}
+	if r.Plugin {
+		return Manifest{r.Version, r.Text}, nil
 	}
 	text, err := manifests.Parse(name, []byte(r.Text)).Redacted()
 	return Manifest{r.Version, text}, err

@@ -117,11 +117,11 @@ argument_specs:
         default: []
         options:
           name:
-            description: Name of the manifest.
+            description: Name of the manifest. One that ends in C(.lua) is a plugin.
             type: str
             required: true
           content:
-            description: Kubernetes objects in YAML. Keep Secrets in a vault.
+            description: Kubernetes objects in YAML, or the source of a plugin. Keep Secrets in a vault.
             type: str
             no_log: true
           state:

@@ -1,0 +1,172 @@
+// Package plugins runs the Lua files of the administrator for the policies that name them. A policy brings only a configuration, which is
+// checked against the plugin's schema (docs/reference/plugins.md).
+package plugins
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// The limits of one policy.
+const (
+	maxPlugins     = 16
+	maxConfigBytes = 64 << 10
+)
+
+// The names of shared values begin with these.
+const (
+	codePrefix = "plugin-code-"
+	usePrefix  = "plugin-use-"
+)
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{
+		Zero: Filter{}, Access: filter.Restricts, Module: "plugins.handler", Policy: filter.ReadsBlock("plugins", read),
+		Shared:   []filter.Shared{{Prefix: codePrefix, Zero: Code{}, ShowName: true}, {Prefix: usePrefix, Zero: Use{}}},
+		ReadsKey: func(_ string, value []byte) bool { return len(value) <= maxSecretBytes },
+	}
+}
+
+// Spec is one entry of the block.
+type Spec struct {
+	Name     string         `json:"name" required:"true" doc:"A plugin that the administrator has installed. While it is missing, the routes are closed."`
+	Config   map[string]any `json:"config" doc:"The plugin's settings. They must fit its schema."`
+	Optional bool           `json:"optional" doc:"If the plugin fails, the request goes on without it, instead of getting 500."`
+	CA       string         `json:"ca" doc:"A ConfigMap whose key ca.crt has the authorities for the https URLs in config. By default those of the host count."`
+}
+
+// Doc describes the block.
+func (Spec) Doc() string {
+	return "Runs Lua plugins on requests and responses, in the order of the list."
+}
+
+var validName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9_]{0,61}[a-z0-9])?$`)
+
+// CheckName says what is wrong with the name of a plugin.
+func CheckName(name string) error {
+	if !validName.MatchString(name) {
+		return fmt.Errorf(`%s is not a name for a plugin; write up to 63 lower-case letters, digits, "-" and "_", without ".lua"`, problem.Quote(name))
+	}
+	return nil
+}
+
+func read(b *filter.Block, specs *[]Spec) {
+	b.AtMost("", len(*specs), maxPlugins)
+	var f Filter
+	for i, spec := range *specs {
+		at := b.At("[%d]", i)
+		if err := CheckName(spec.Name); err != nil {
+			at.Refuse(".name", "%v", err)
+		}
+		f.List = append(f.List, Entry{Origin: b.Origin, Name: spec.Name, Optional: spec.Optional, Spec: &spec, Field: at.Field})
+	}
+	b.Add(f)
+}
+
+// Filter lists the plugins of a route, those of the outermost policy first.
+type Filter struct {
+	List []Entry `json:"list"`
+}
+
+// Entry is one use of a plugin.
+type Entry struct {
+	filter.Origin
+	Name     string `json:"name" show:"plain"`
+	Optional bool   `json:"optional,omitzero"`
+	// Hooks let a worker plan a route before it loads the code.
+	Hooks []string `json:"hooks" show:"plain"`
+	// Code and Use are the names of shared values of those types.
+	Code string `json:"code" show:"plain"`
+	Use  string `json:"use"`
+
+	Spec  *Spec  `json:"-"`
+	Field string `json:"-"`
+}
+
+func (Filter) Kind() string { return "plugins" }
+
+// Behind implements filter.Merger.
+func (f Filter) Behind(before []model.Filter) filter.Filter {
+	outer, _ := model.FilterOf[Filter](before)
+	return Filter{List: slices.Concat(outer.List, f.List)}
+}
+
+// Resolve finds the plugins, and checks their configurations.
+func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
+	list := slices.Clone(f.List)
+	var first error
+	for i := range list {
+		if err := list[i].resolve(env); first == nil {
+			first = err
+		}
+	}
+	return Filter{List: list}, first
+}
+
+func (e *Entry) resolve(env *filter.Env) error {
+	b := filter.NewBlock(env.Claim.Meta, e.Field)
+	plugin := env.Plugin(e.Name)
+	if plugin == nil {
+		return env.Refuse(b.Setting(".name"), problem.PluginNotFound,
+			fmt.Sprintf("the plugin %s is not installed on this host; correct the name, or have the administrator install %[1]s.lua", e.Name))
+	}
+	use, err := configure(env, b, plugin.Schema, e.Spec)
+	for _, p := range b.Problems {
+		env.Report(p)
+	}
+	if b.Invalid {
+		return errors.New(problem.Text(b.Problems[0].Field, b.Problems[0].Message))
+	}
+	if err != nil {
+		return err
+	}
+	code := Code{Name: plugin.Name, Source: filter.Secret(plugin.Source), Hooks: plugin.Hooks, Finite: plugin.Finite}
+	e.Hooks, e.Code = plugin.Hooks, codePrefix+filter.Hash(filter.Encode(code))
+	e.Use = usePrefix + filter.Hash(fmt.Appendf(nil, "%s %s %s", e.Policy, e.Name, filter.Encode(use)))
+	env.Share(e.Code, func() any { return code })
+	env.Share(e.Use, func() any { return use })
+	return nil
+}
+
+// Fit gives a route the phase for bodies if a plugin needs it.
+func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
+	if slices.ContainsFunc(f.List, func(e Entry) bool { return slices.Contains(e.Hooks, "body") }) {
+		env.Route.Profile.BodyFilter = true
+	}
+	return f, nil
+}
+
+func (f Filter) Describe() (s filter.Settings) {
+	for i, e := range f.List {
+		of := fmt.Sprintf("plugin %d of %s", i+1, e.Policy)
+		s = s.Add(of, e.Name+filter.Either(e.Optional, " (optional)", ""), "").
+			Derived(of+": hooks", strings.Join(e.Hooks, ", ")).
+			Derived(of+": version", strings.TrimPrefix(e.Code, codePrefix)).
+			Secret(of+": config", filter.HashPrefix+e.Use)
+	}
+	return s
+}
+
+// Code is a plugin as the proxy loads it. Its author may have written a credential into it, so people do not see it.
+type Code struct {
+	Name   string        `json:"name" show:"plain"`
+	Source filter.Secret `json:"source" show:"hash"`
+	Hooks  []string      `json:"hooks" show:"plain"`
+	Finite bool          `json:"finite,omitzero"`
+}
+
+func (c Code) Describe() filter.Settings {
+	return filter.Settings{}.
+		Add("plugin", c.Name, "").
+		Secret("source", string(c.Source)).
+		Derived("hooks", strings.Join(c.Hooks, ", ")).
+		Derived("runs compiled", filter.OnOff(c.Finite))
+}

@@ -1,0 +1,108 @@
+package plugins
+
+import (
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/blocktest"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+	"headgate/test/filtertest"
+)
+
+const schema = `{"fields": {
+	"mode": {"type": "string", "enum": ["log", "block"], "default": "log"},
+	"rules": {"type": "list", "max": 2, "items": {"type": "object", "fields": {
+		"path": {"type": "string", "pattern": "/.*", "required": true}, "cost": {"type": "integer", "min": 1, "default": 1}}}},
+	"flags": {"type": "map", "items": {"type": "boolean"}},
+	"token": {"type": "secret"},
+	"url": {"type": "url"}}}`
+
+// host has the plugins "checked" and "free", which has no schema.
+type host struct{ filter.World }
+
+func (host) Plugin(name string) *snapshot.Plugin {
+	switch p := (&snapshot.Plugin{Name: name, Source: "source", Hooks: []string{"body"}}); name {
+	case "checked":
+		_ = json.Unmarshal([]byte(schema), &p.Schema)
+		return p
+	case "free":
+		return p
+	}
+	return nil
+}
+
+func newWorld() *blocktest.World {
+	return &blocktest.World{World: host{}, Secrets: map[string]map[string]string{"keys": {"main": "s3cret"}}}
+}
+
+func TestPushed(t *testing.T) {
+	w := newWorld()
+	hashes := regexp.MustCompile(`[0-9a-f]{32}`)
+	filtertest.Pushes(t, hashes.ReplaceAll(w.Pushed(t, Kind(), `- {name: free, optional: true}`), nil),
+		`{"list":[{"policy":"shop/p","name":"free","optional":true,"hooks":["body"],"code":"plugin-code-","use":"plugin-use-"}]}`)
+}
+
+func TestWhatAPluginGets(t *testing.T) {
+	for written, want := range map[string]string{
+		`{name: free}`: `{}`,
+		`{name: free, config: {a: [1, keys/main]}}`:                                          `{"a":[1,"keys/main"]}`,
+		`{name: checked, config: {rules: [{path: /a}], flags: {x: true}, token: keys/main}}`: `{"flags":{"x":true},"mode":"log","rules":[{"cost":1,"path":"/a"}],"token":"s3cret"}`,
+		`{name: checked, config: {url: "http://plain.test:81/a?b"}}`:                         `{"mode":"log","url":"http://plain.test:81/a?b"} plain.test:81 /a?b false`,
+		`{name: checked, config: {url: "https://api.test"}}`:                                 `{"mode":"log","url":"https://api.test"} api.test / true`,
+	} {
+		w := newWorld()
+		resolved, err := w.Resolve(t, Kind(), "- "+written)
+		if err != nil {
+			t.Fatalf("%s: %v", written, err)
+		}
+		entry := resolved[0].(Filter).List[0]
+		use := w.Shared[entry.Use].(Use)
+		got := string(use.Config)
+		for _, e := range use.Endpoints {
+			got += fmt.Sprint(" ", e.Host, " ", string(e.Target), " ", e.To.TLS != "")
+		}
+		if got != want || w.Shared[entry.Code].(Code).Source != "source" {
+			t.Errorf("%s: got %s, want %s", written, got, want)
+		}
+		env := w.Env()
+		env.Route = &model.Route{}
+		if _, _ = resolved[0].(Filter).Fit(env); !env.Route.Profile.BodyFilter {
+			t.Errorf("%s: the route lacks the phase for bodies", written)
+		}
+	}
+}
+
+func TestMistakesClose(t *testing.T) {
+	blocktest.Refuses(t, Kind(), `- name: ../p.lua`, "spec.plugins[0].name: ")
+	blocktest.Refuses(t, Kind(), `- {name: p, source: "return {}"}`, "spec.plugins[0].source: ")
+	for written, want := range map[string]string{
+		`name: missing, optional: true`:                                        "spec.plugins[0].name: the plugin missing is not installed",
+		`name: checked, ca: none`:                                              "ConfigMap shop/none cannot be used",
+		`name: checked, config: {mdoe: log}`:                                   "spec.plugins[0].config.mdoe: ",
+		`name: checked, config: {mode: hunter2}`:                               "config.mode: the plugin takes only one of [log block]",
+		`name: checked, config: {rules: [{}]}`:                                 "config.rules[0].path: the plugin needs this field",
+		`name: checked, config: {rules: [{path: hunter2/}]}`:                   "config.rules[0].path: the plugin takes only what matches",
+		`name: checked, config: {rules: [{path: /, cost: 1.5}]}`:               "config.rules[0].cost: the plugin takes a whole number",
+		`name: checked, config: {rules: [{path: /, cost: null}]}`:              "config.rules[0].cost: the plugin takes a whole number",
+		`name: checked, config: {rules: [1, 2, 3]}`:                            "config.rules: its length is 3; write at most 2",
+		`name: checked, config: {flags: {a: hunter2}}`:                         `config.flags["a"]: the plugin takes true or false`,
+		`name: checked, config: {token: hunter2}`:                              "config.token: write the name of a Secret",
+		`name: checked, config: {token: other/keys/main}`:                      "config.token: write the name of a Secret",
+		`name: checked, config: {token: keys/other}`:                           "has no valid key other",
+		`name: checked, config: {url: "https://a:hunter2@b"}`:                  "config.url: it is not a valid URL",
+		`name: checked, config: {url: "file://a/b"}`:                           "config.url: ",
+		`name: checked, config: {url: "http://refused.test"}`:                  "config.url: the host has no address",
+		`name: free, config: {a: ` + strings.Repeat("x", maxConfigBytes) + `}`: "write at most 65536",
+	} {
+		w := newWorld()
+		_, err := w.Resolve(t, Kind(), "- {"+written+"}")
+		if got := blocktest.Texts(w.Problems); err == nil || !strings.Contains(got, want) || strings.Contains(got, "hunter2") {
+			t.Errorf("%.80s: got %v, with the problems\n%swant %q", written, err, got, want)
+		}
+	}
+}

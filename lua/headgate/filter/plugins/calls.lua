@@ -1,0 +1,136 @@
+--- Sends the HTTP requests of plugins. They go only to the URLs of a plugin's configuration, which
+-- the daemon has resolved and checked (plugins.Endpoint).
+local budget = require "headgate.filter.plugins.budget"
+local headers = require "headgate.pdk.headers"
+local http = require "headgate.pdk.http"
+
+local _M = {}
+
+-- For one plugin and one request.
+local MOST_CALLS = 16
+local SECONDS, MOST_SECONDS = 5, 60
+-- Requests of r:send that one worker has under way: for one use of a plugin, and for all. nginx
+-- runs 256 timers at a time, which others need too.
+local MOST_SENT, MOST_SENT_BY_ALL = 32, 64
+
+local FIELDS = {
+    method = "string", path = "string", query = "string", headers = "table", body = "string",
+    timeout = "number",
+}
+
+--- @treturn string|nil what is wrong with the options of a request
+local function mistake_in(options)
+    if type(options) ~= "table" then
+        return "the request is not a table"
+    end
+    for name, value in pairs(options) do
+        if type(value) ~= FIELDS[name] then
+            return ("%s is not a %s"):format(tostring(name), FIELDS[name] or "field of a request")
+        end
+    end
+    for name, value in pairs(options.headers or {}) do
+        if type(name) ~= "string" or not name:find("^[%w_-]+$") or type(value) ~= "string" then
+            return "headers must have valid names, and strings as values"
+        end
+    end
+    if options.timeout and not (options.timeout > 0 and options.timeout <= MOST_SECONDS) then
+        return "timeout is not between 0 and " .. MOST_SECONDS .. " seconds"
+    end
+    local path = options.path or ""
+    if path:find("^[^/]") or path:find("?", 1, true)
+        or (path:lower():gsub("%%2e", "."):gsub("%%2f", "/") .. "/"):find("/%.%.[/;]") then
+        return "path must begin with /, and have neither ? nor .. in it"
+    end
+end
+
+local function target_of(endpoint, options)
+    local path, query = endpoint.target:match("^([^?]*)%??(.*)")
+    if options.path then
+        path = path:gsub("/$", "") .. options.path
+    end
+    query = query .. (query ~= "" and options.query and "&" or "") .. (options.query or "")
+    return query == "" and path or path .. "?" .. query
+end
+
+--- @treturn table call and send, each function(state, url, options); state is that of view.lua
+function _M.new(pdk)
+    local ngx, sent = ngx, 0
+    local self = {}
+
+    --- @return the upstream and the request, or nil and an error
+    local function prepare(state, url, options)
+        local r, endpoint = state.r, state.use.endpoints[url]
+        options = options or {}
+        local mistake = not endpoint and "the URL is not a value of type url in the configuration"
+            or mistake_in(options)
+        if mistake then
+            error(mistake, 0)
+        end
+        state.calls = (state.calls or 0) + 1
+        if state.calls > MOST_CALLS then
+            budget.stop("it makes more than " .. MOST_CALLS .. " calls for one request")
+        end
+        r:refresh()
+        local upstream, rounds = r:upstream(endpoint.to.upstream), r.get("hg_loop")
+        if not upstream or rounds == "" then
+            return nil, upstream and "it leads back to the gateway" or "it has no endpoints"
+        end
+        local fields = {}
+        for name, value in pairs(options.headers or {}) do
+            fields[name:lower()] = value
+        end
+        fields.host, fields["cdn-loop"] = endpoint.host, upstream.outside and rounds or nil
+        local method = options.method or options.body and "POST" or "GET"
+        local request = http.request(endpoint.to, method, target_of(endpoint, options), fields)
+        request.body, request.timeout = options.body, options.timeout or SECONDS
+        return upstream, request
+    end
+
+    function self.call(state, url, options)
+        local upstream, request = prepare(state, url, options)
+        if not upstream then
+            return nil, request
+        end
+        local answer, err = budget.wait(pdk.call, upstream, request)
+        if not answer then
+            return nil, err
+        end
+        local empty = request.method == "HEAD" or answer.status == 204 or answer.status == 304
+        if not answer.body and not empty then
+            return nil, "the body of the answer is incomplete, or larger than 256 KiB"
+        end
+        local fields = {}
+        for name, values in pairs(answer.headers) do
+            fields[name] = headers.joined(name, values)
+        end
+        return { status = answer.status, headers = fields, body = answer.body or "" }
+    end
+
+    local function deliver(_, use, title, upstream, request)
+        local ok, answer, err = pcall(pdk.call, upstream, request)
+        sent, use.sent = sent - 1, use.sent - 1
+        if not ok or not answer or answer.status >= 400 then
+            ngx.log(ngx.WARN, title, ": r:send has failed: ",
+                not ok and answer or err or "the answer is " .. answer.status)
+        end
+    end
+
+    function self.send(state, url, options)
+        local use, upstream, request = state.use, prepare(state, url, options)
+        if not upstream then
+            return nil, request
+        elseif use.sent >= MOST_SENT or sent >= MOST_SENT_BY_ALL then
+            return nil, "too many requests are under way"
+        end
+        local ok, err = ngx.timer.at(0, deliver, use, state.entry.title, upstream, request)
+        if not ok then
+            return nil, err
+        end
+        sent, use.sent = sent + 1, use.sent + 1
+        return true
+    end
+
+    return self
+end
+
+return _M

@@ -1,0 +1,285 @@
+--- The request as plugins see it: a view of the r of filters that checks its arguments, and that
+-- stays as it is when the PDK changes. It is a stable interface: see docs/reference/plugins.md.
+-- A view holds only its state: r, entry (of the route), use (handler.lua), hook (the running one).
+local budget = require "headgate.filter.plugins.budget"
+local calls = require "headgate.filter.plugins.calls"
+local headers = require "headgate.pdk.headers"
+local whole_body = require("headgate.pdk.body").whole
+
+local _M = {}
+
+local MOST_BODY = 1024 * 1024
+local MOST_NAMES, LONGEST_KEY = 1000, 64
+local MOST_WINDOW = 31 * 24 * 3600
+local LEVELS = { error = "ERR", warn = "WARN", info = "NOTICE" }
+
+local function set_of(words)
+    local set = {}
+    for word in words:gmatch("%S+") do
+        set[word] = true
+    end
+    return set
+end
+
+local FRAMING = "connection content-length keep-alive te trailer transfer-encoding upgrade "
+local FIXED_IN_RESPONSE = set_of(FRAMING)
+local FIXED_IN_REQUEST = set_of(FRAMING .. [[host expect proxy cdn-loop x-request-id x-real-ip
+    x-forwarded-for x-forwarded-host x-forwarded-port x-forwarded-proto x-forwarded-scheme x-scheme
+    x-original-forwarded-for x-original-forwarded-host]])
+
+local function must(holds, why)
+    if not holds then
+        error(why, 0)
+    end
+end
+
+-- Valid names of headers, in lower case. LuaJIT does not compile patterns.
+local keys, known = {}, 0
+
+local function key_of(name)
+    if not keys[name] then
+        must(type(name) == "string" and #name <= 256 and name:find("^[%w!#$%%&'*+.^_`|~-]+$"),
+            "the name of the header is not valid")
+        if known == MOST_NAMES then
+            keys, known = {}, 0
+        end
+        keys[name], known = name:lower(), known + 1
+    end
+    return keys[name]
+end
+
+--- Check a header that is to be written.
+local function value_for(name, value, fixed)
+    if fixed[key_of(name)] then
+        error("the gateway writes " .. name .. " itself", 0)
+    end
+    must(value == nil or type(value) == "string" or type(value) == "number",
+        "the value is not a string, a number or nil")
+    return value and tostring(value)
+end
+
+local function check_status(status)
+    must(type(status) == "number" and status % 1 == 0 and status >= 200 and status <= 599,
+        "the status is not a number from 200 to 599")
+end
+
+local function deep_copy(value)
+    if type(value) ~= "table" then
+        return value
+    end
+    local copy = {}
+    for key, inner in pairs(value) do
+        copy[key] = deep_copy(inner)
+    end
+    return copy
+end
+
+local FIELDS = {
+    method = function() return ngx.req.get_method() end,
+    scheme = function(s) return s.r:scheme() end,
+    host = function(s) return s.r.get("host") end,
+    path = function(s) return tostring(s.r.path) end,
+    query = function(s) return s.r.get("args") or "" end,
+    client = function(s) return s.r.get("remote_addr") end,
+    id = function(s) return s.r.get("headgate_request_id") end,
+    policy = function(s) return s.entry.policy end,
+    status = function(s) return s.hook ~= "access" and ngx.status or nil end,
+    duration = function() return ngx.now() - ngx.req.start_time() end,
+}
+
+function FIELDS.ctx(s)
+    s.ctx = s.ctx or {}
+    return s.ctx
+end
+
+--- Other requests and checks share the claims, so each use of a plugin gets its own copy.
+function FIELDS.claims(s)
+    local claims, copies = s.r:claims_of(s.entry), s.use.claims
+    if claims and not copies[claims] then
+        copies[claims] = deep_copy(claims)
+    end
+    return claims and copies[claims]
+end
+
+local function add_readers(method)
+    method("header", nil, function(s, name)
+        local key = key_of(name)
+        local value, count = s.r:header(key)
+        if value and count > 1 then
+            return headers.joined(key, ngx.req.get_headers(0)[key])
+        end
+        return value and tostring(value) or nil
+    end)
+
+    method("headers", nil, function()
+        local all = {}
+        for key, values in pairs((ngx.req.get_headers(0))) do
+            all[key] = headers.joined(key, values)
+        end
+        return all
+    end)
+
+    method("arg", nil, function(_, name)
+        local value = ngx.req.get_uri_args(0)[name]
+        value = type(value) == "table" and value[1] or value
+        return value == true and "" or value
+    end)
+
+    method("cookie", nil, function(s, name)
+        for key, value in (s.r.get("http_cookie") or ""):gmatch("([^=;%s]+)=([^;]*)") do
+            if key == name then
+                return value
+            end
+        end
+        return nil
+    end)
+
+    method("body", "access", function(s)
+        if s.body == nil then
+            s.body = s.r.body_length() == 0 and ""
+                or budget.wait(whole_body, s.r, MOST_BODY) or false
+        end
+        return s.body or nil, not s.body and "the body is larger than 1 MiB, or unreadable" or nil
+    end)
+end
+
+local function add_changes(method, pdk)
+    method("set_header", "access", function(s, name, value)
+        ngx.req.set_header(name, value_for(name, value, FIXED_IN_REQUEST))
+        local key = key_of(name)
+        if pdk.reserved(key) then
+            s.r.needs_profile = true
+        end
+        if pdk.odd_headers then
+            headers.clear_lookalikes(ngx.req, function(dashed) return dashed == key end)
+        end
+    end)
+
+    method("set_path", "access", function(s, path)
+        must(type(path) == "string" and path:find("^/[^%c]*$")
+            and not (path .. "/"):find("/%.%.?[/;]"),
+            "the path must begin with /, and have neither control characters nor dot segments")
+        s.r:set_path(path)
+    end)
+
+    method("set_query", "access", function(s, query)
+        must(type(query) == "string" and not query:find("[%c #]"),
+            "the query is not a percent-encoded string")
+        s.r:set_query(query)
+    end)
+
+    method("respond", "access", function(s, status, body, fields)
+        check_status(status)
+        must(body == nil or type(body) == "string", "the body is not a string")
+        must(fields == nil or type(fields) == "table", "the headers are not a table")
+        local answer = { status = status, body = body }
+        for name, value in pairs(fields or {}) do
+            answer[#answer + 1] = { "set", name, value_for(name, value, FIXED_IN_RESPONSE) }
+            answer.typed = answer.typed or key_of(name) == "content-type"
+        end
+        s.answer = answer
+        budget.stop()
+    end)
+end
+
+local function add_response(method)
+    method("response_header", "header body log", function(_, name)
+        local key = key_of(name)
+        return headers.joined(key, ngx.header[key])
+    end)
+
+    method("set_response_header", "header", function(s, name, value)
+        s.r.response.set(name, value_for(name, value, FIXED_IN_RESPONSE))
+        if key_of(name) == "strict-transport-security" then
+            s.r:replace_hsts()
+        end
+    end)
+
+    method("add_response_header", "header", function(s, name, value)
+        must(value ~= nil, "the value is missing")
+        s.r.response.add(name, value_for(name, value, FIXED_IN_RESPONSE))
+    end)
+
+    method("set_status", "header", function(_, status)
+        check_status(status)
+        must(ngx.status >= 200 and ngx.status ~= 204 and ngx.status ~= 304 and status ~= 204
+            and status ~= 304, "a status that has no body can neither be set nor replaced")
+        ngx.status = status
+    end)
+
+    method("skip_body", "header", function(s) s.skips_body = true end)
+end
+
+local function add_services(method, pdk)
+    local counters, http = ngx.shared.headgate_limits, calls.new(pdk)
+
+    method("call", "access", http.call)
+    method("send", nil, http.send)
+
+    method("count", nil, function(s, key, amount, seconds)
+        must(type(key) == "string", "the key is not a string")
+        key = s.entry.title .. (#key > LONGEST_KEY and "#" .. pdk.sign(key) or ":" .. key)
+        if amount == nil then
+            return counters:get(key) or 0
+        end
+        must(type(amount) == "number" and amount - amount == 0, "the amount is not a number")
+        must(type(seconds) == "number" and seconds >= 0.001 and seconds <= MOST_WINDOW,
+            "write the lifetime of the counter in seconds, at most 31 days")
+        return assert(counters:incr(key, amount, 0, seconds))
+    end)
+
+    method("log", nil, function(s, level, text)
+        must(LEVELS[level] and type(text) == "string", 'write "error", "warn" or "info" and a text')
+        ngx.log(ngx[LEVELS[level]], s.entry.title, ": ", (text:gsub("%c", " ")))
+    end)
+end
+
+--- Make a method that says in its errors which line of the plugin has called it.
+-- @tparam table|nil hooks the set of those that may call it
+local function checked(name, hooks, f)
+    return function(view, a, b, c)
+        local s = type(view) == "table" and view[1]
+        if type(s) ~= "table" then
+            error(("write r:%s with a colon"):format(name), 2)
+        elseif not s.hook or hooks and not hooks[s.hook] then
+            error(("r:%s cannot be used in %s"):format(name,
+                s.hook and "the hook " .. s.hook or "another request"), 2)
+        end
+        local ok, result, err = pcall(f, s, a, b, c)
+        if not ok then
+            error(type(result) == "string" and ("r:%s: %s"):format(name, result) or result, 2)
+        end
+        return result, err
+    end
+end
+
+--- Make the metatable of views. A view is { state }.
+-- @treturn table
+-- @treturn table the methods by name
+-- @treturn table the fields by name
+function _M.metatable(pdk)
+    local methods = {}
+    local function method(name, hooks, f)
+        methods[name] = checked(name, hooks and set_of(hooks), f)
+    end
+    add_readers(method)
+    add_changes(method, pdk)
+    add_response(method)
+    add_services(method, pdk)
+    return {
+        __index = function(view, name)
+            if methods[name] then
+                return methods[name]
+            elseif not FIELDS[name] then
+                error(("there is no r.%s; see docs/reference/plugins.md"):format(tostring(name)), 2)
+            end
+            local value = FIELDS[name](view[1])
+            return value
+        end,
+        __newindex = function(_, name)
+            error(("r.%s cannot be set; keep values in r.ctx"):format(tostring(name)), 2)
+        end,
+    }, methods, FIELDS
+end
+
+return _M

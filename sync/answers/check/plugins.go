@@ -1,0 +1,24 @@
+package check
+
+import (
+	"context"
+	"strings"
+
+	"headgate/gateway/snapshot"
+	"headgate/sync/source/pluginfolder"
+)
+
+// plugins parses the files in pluginDir. It says nothing if there are none.
+func (r *run) plugins(ctx context.Context) {
+	found := pluginfolder.Read(ctx, r.Config.PluginDir, r.Config.StateDir, &snapshot.Snapshot{})
+	for _, f := range found.Faults {
+		r.fail("edit "+f.Origin, "%s: %s", f.Origin, f.Message)
+	}
+	var names []string
+	for _, p := range found.Plugins {
+		names = append(names, p.Name)
+	}
+	if len(names) > 0 && len(found.Faults) == 0 {
+		r.ok("%s: %s", r.Config.PluginDir, strings.Join(names, ", "))
+	}
+}

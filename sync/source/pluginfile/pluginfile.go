@@ -1,0 +1,144 @@
+// Package pluginfile reads what the daemon must know of a plugin from its text: the hooks and the schema. It only parses Lua; the daemon
+// has no means to run it.
+package pluginfile
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/yuin/gopher-lua/ast"
+	"github.com/yuin/gopher-lua/parse"
+
+	"headgate/gateway/filter/plugins"
+	"headgate/gateway/snapshot"
+)
+
+// Extension ends the name of a plugin's file.
+const Extension = ".lua"
+
+// MaxBytes bounds a file.
+const MaxBytes = 256 << 10
+
+// Error is a mistake in a plugin.
+type Error struct {
+	Origin string
+	// Line is 0 if it is not known.
+	Line    int
+	Message string
+}
+
+// Place is the file and the line.
+func (e *Error) Place() string {
+	if e.Line == 0 {
+		return e.Origin
+	}
+	return fmt.Sprintf("%s:%d", e.Origin, e.Line)
+}
+
+func (e *Error) Error() string { return e.Place() + ": " + e.Message }
+
+// Parse reads a plugin. origin names its file in messages.
+func Parse(name, origin string, text []byte) (*snapshot.Plugin, *Error) {
+	text = bytes.TrimPrefix(text, []byte("\xef\xbb\xbf")) // as editors on Windows write it
+	p := &snapshot.Plugin{Name: name, Origin: origin, Source: string(text)}
+	if err := read(p); err != nil {
+		err.Origin = origin
+		return nil, err
+	}
+	return p, nil
+}
+
+func read(p *snapshot.Plugin) *Error {
+	if err := plugins.CheckName(p.Name); err != nil {
+		return &Error{Message: err.Error()}
+	}
+	if len(p.Source) > MaxBytes || !utf8.ValidString(p.Source) {
+		return &Error{Message: fmt.Sprintf("a plugin is a text in UTF-8 of at most %d KiB", MaxBytes>>10)}
+	}
+	lastLine := strings.Count(strings.TrimRight(p.Source, "\n"), "\n") + 1
+	statements, err := parse.Parse(strings.NewReader(p.Source), p.Origin)
+	if err != nil {
+		return syntaxError(err, lastLine)
+	}
+	table := returned(statements)
+	if table == nil {
+		return &Error{Line: lastLine, Message: "a plugin ends by returning a table; write return { access = function(r, config) … end }"}
+	}
+	inPlace := 0
+	for _, field := range table.Fields {
+		if err := readField(p, field); err != nil {
+			return err
+		}
+		if _, is := field.Value.(*ast.FunctionExpr); is {
+			inPlace++
+		}
+	}
+	if slices.Sort(p.Hooks); len(p.Hooks) == 0 {
+		return &Error{Line: table.Line(), Message: "the plugin has no hook; write access, header, body or log"}
+	}
+	p.Finite = inPlace == len(p.Hooks) && countRepeaters(p.Source) == inPlace
+	return nil
+}
+
+func syntaxError(err error, lastLine int) *Error {
+	syntax, is := errors.AsType[*parse.Error](err)
+	switch {
+	case !is:
+		return &Error{Message: err.Error()}
+	case syntax.Pos.Line == parse.EOF:
+		return &Error{Line: lastLine, Message: syntax.Message + " at the end of the file; an end, a bracket or a quote may be missing"}
+	}
+	return &Error{Line: syntax.Pos.Line, Message: fmt.Sprintf("%s near %.20q", syntax.Message, syntax.Token)}
+}
+
+func returned(statements []ast.Stmt) *ast.TableExpr {
+	if len(statements) == 0 {
+		return nil
+	}
+	last, is := statements[len(statements)-1].(*ast.ReturnStmt)
+	if !is || len(last.Exprs) != 1 {
+		return nil
+	}
+	table, _ := last.Exprs[0].(*ast.TableExpr)
+	return table
+}
+
+func readField(p *snapshot.Plugin, field *ast.Field) (err *Error) {
+	name, line := keyOf(field), field.Value.Line()
+	switch {
+	case slices.Contains(p.Hooks, name), name == "schema" && p.Schema != nil:
+		return &Error{Line: line, Message: name + " is written twice; remove one"}
+	case name == "schema":
+		p.Schema, err = readSchema(field.Value)
+	case slices.Contains([]string{"access", "header", "body", "log"}, name):
+		p.Hooks = append(p.Hooks, name)
+	default: // a misspelled hook may be meant to keep clients out
+		return &Error{Line: line, Message: fmt.Sprintf("a plugin has no field %.40q; write schema, access, header, body or log", name)}
+	}
+	return err
+}
+
+func keyOf(field *ast.Field) string {
+	if key, is := field.Key.(*ast.StringExpr); is {
+		return key.Value
+	}
+	return ""
+}
+
+// countRepeaters counts the keywords through which code may come to run twice: loops, jumps and functions.
+func countRepeaters(source string) (n int) {
+	scanner := parse.NewScanner(strings.NewReader(source), "")
+	for {
+		token, err := scanner.Scan(&parse.Lexer{})
+		if err != nil || token.Type < 0 { // the text has been parsed, so this is its end
+			return n
+		}
+		if slices.Contains([]int{parse.TFor, parse.TWhile, parse.TRepeat, parse.TGoto, parse.TFunction}, token.Type) {
+			n++
+		}
+	}
+}

@@ -1,0 +1,67 @@
+package pluginfile
+
+import (
+	"strings"
+	"testing"
+)
+
+const hook = "access = function(r) end"
+
+func TestMistakes(t *testing.T) {
+	field := func(text string) string { return "return { " + hook + ", schema = {\na = " + text + " } }" }
+	for source, want := range map[string]string{
+		"":                                                         "p.lua:1: a plugin ends by returning a table",
+		"local M = {}\nreturn M\n":                                 "p.lua:2: a plugin ends by returning a table",
+		"\nlocal x = = 1":                                          `p.lua:2: syntax error near "="`,
+		"return {\naccess = function()\n":                          "p.lua:2: syntax error at the end of the file",
+		"return {\nacess = function() end }":                       `p.lua:2: a plugin has no field "acess"`,
+		"return { schema = {} }":                                   "p.lua:1: the plugin has no hook",
+		"return { log = f, log = g }":                              "log is written twice",
+		"\x1bLJ\x02\xff":                                           "p.lua: a plugin is a text in UTF-8",
+		strings.Repeat(" ", MaxBytes+1):                            "at most 256 KiB",
+		"return { schema = make(), log = f }":                      "the schema is read without running the plugin",
+		field(`{ type = "str" .. "ing" }`):                         "p.lua:2: schema.a: the schema is read without",
+		field(`"string"`):                                          "p.lua:2: schema.a: it cannot be a string",
+		field(`{ type = "text" }`):                                 "schema.a: write a type: boolean, integer",
+		field(`{ type = "url", requird = true }`):                  `unknown field "requird"`,
+		field(`{ type = "list" }`):                                 "need items",
+		field(`{ type = "map", items = {} }`):                      "schema.a: items: write a type",
+		field(`{ type = "string", pattern = "(" }`):                "schema.a: pattern: ",
+		field(`{ type = "integer", min = -1, default = -2 }`):      "default: it is -2; write at least -1",
+		field(`{ type = "object", fields = { b = { min = 1 } } }`): "schema.a: b: write a type",
+	} {
+		if _, err := Parse("p", "p.lua", []byte(source)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%.80q: got %v, want %q", source, err, want)
+		}
+	}
+	if _, err := Parse("My Plugin", "My Plugin.lua", []byte("return { "+hook+" }")); err == nil {
+		t.Error("any name is accepted")
+	}
+}
+
+// A plugin that counts as finite runs without a budget.
+func TestFinite(t *testing.T) {
+	for source, want := range map[string]bool{
+		"\xef\xbb\xbfreturn { " + hook + ", log = function(r) r:log('info', 'for a while') end } -- function": true,
+		"return { log = function() while x do end end }":                                                      false,
+		"return { log = function() for _ in x do end end }":                                                   false,
+		"return { log = function() repeat until x end }":                                                      false,
+		"return { log = function() ::a:: goto a end }":                                                        false,
+		"local function f() return f() end return { log = f }":                                                false,
+		"return { log = function() local function f() return f() end f() end }":                               false,
+	} {
+		if p, err := Parse("p", "p.lua", []byte(source)); err != nil || p.Finite != want {
+			t.Errorf("%q: got %+v, %v", source, p, err)
+		}
+	}
+}
+
+func FuzzParse(f *testing.F) {
+	f.Add(`return { log = f, schema = { a = { type = "list", default = {}, items = { type = "integer", enum = { 1, -2e3 } } } } }`)
+	f.Add("--[==[ ]==] return { " + hook + " }")
+	f.Fuzz(func(t *testing.T, source string) {
+		if p, err := Parse("p", "p.lua", []byte(source)); (p == nil) == (err == nil) {
+			t.Errorf("got %v and %v", p, err)
+		}
+	})
+}

@@ -1,0 +1,68 @@
+package pluginfolder
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// proxy refuses each source that has the word "unloadable".
+type proxy struct{ down bool }
+
+func (p *proxy) LoadPlugin(_ context.Context, name, source string, _ []string) (string, error) {
+	switch {
+	case p.down:
+		return "", errors.New("no answer")
+	case strings.Contains(source, "unloadable"):
+		return name + ".lua:7: it fails", nil
+	}
+	return "", nil
+}
+
+func TestWhichVersionIsServed(t *testing.T) {
+	dir, p := t.TempDir(), &proxy{down: true}
+	path := filepath.Join(dir, "p.lua")
+	f := newFolder(dir, nil)
+	write := func(version string) func() error {
+		return func() error { return os.WriteFile(path, []byte("return { log = f } --"+version), 0o644) }
+	}
+	for _, step := range []struct {
+		what          string
+		do            func() error
+		served, fault string
+	}{
+		{"the first version does not wait for the proxy", write("1"), "1", ""},
+		{"the proxy starts", func() error { p.down = false; return nil }, "1", ""},
+		{"a syntax error", write("\n)"), "1", "p.lua:2"},
+		{"a restart", func() error { f = newFolder(dir, f.goodSources()); return nil }, "1", "p.lua:2"},
+		{"the proxy refuses it", write("unloadable"), "1", "p.lua:7"},
+		{"it is fixed", write("2"), "2", ""},
+		{"the proxy stops", func() error { p.down = true; return write("3")() }, "2", ""},
+		{"it is back", func() error { p.down = false; return nil }, "3", ""},
+		{"anybody may write the file", func() error { return errors.Join(write("4")(), os.Chmod(path, 0o666)) }, "3", "p.lua"},
+		{"or the folder", func() error { return errors.Join(os.Chmod(path, 0o644), os.Chmod(dir, 0o777)) }, "3", "p.lua"},
+		{"nobody may", func() error { return os.Chmod(dir, 0o755) }, "4", ""},
+		{"it is removed", func() error { return os.Remove(path) }, "", ""},
+		{"nothing of it is remembered", write("unloadable"), "", "p.lua:7"},
+	} {
+		if err := step.do(); err != nil {
+			t.Fatal(err)
+		}
+		f.proxy = p
+		f.scan(t.Context())
+		plugins, faults := f.content()
+		var served, fault string
+		for _, plugin := range plugins {
+			_, served, _ = strings.Cut(plugin.Source, "--")
+		}
+		for _, found := range faults {
+			fault = filepath.Base(found.Origin)
+		}
+		if served != step.served || fault != step.fault || f.untried() != p.down {
+			t.Errorf("%s: version %q is served, with the faults %v; untried: %t", step.what, served, faults, f.untried())
+		}
+	}
+}

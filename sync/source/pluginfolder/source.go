@@ -1,0 +1,170 @@
+// Package pluginfolder adds the plugins in the administrator's folder to the snapshots of a source, and follows their changes. A new
+// version is served once the proxy has loaded it on trial. A file with a mistake becomes a Fault, and its last good version stays, also
+// over a restart. The daemon puts it between the loss guard and the applied manifests.
+package pluginfolder
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"headgate/gateway/snapshot"
+	"headgate/internal/statefile"
+	"headgate/sync/source/folderwatch"
+	"headgate/sync/source/pluginfile"
+)
+
+const (
+	// rescan is for file systems that send no events, and retry for a proxy that has not answered.
+	rescan, retry = 30 * time.Second, time.Second
+	// An editor's save is several events, and the moment between its unlink and its rename must not count as a removal.
+	quiet, patience = 60 * time.Millisecond, 500 * time.Millisecond
+)
+
+// Below gives the snapshots that get the plugins.
+type Below interface {
+	Changed() <-chan struct{}
+	Snapshot() (s *snapshot.Snapshot, complete bool)
+}
+
+// Config says what to read. All fields are required.
+type Config struct {
+	Path, StateDir string
+	Below          Below
+	Proxy          pluginfile.Loader
+	Logger         *slog.Logger
+}
+
+// Source is Config.Below with the plugins. Its methods may be called from any goroutine.
+type Source struct {
+	config  Config
+	changed chan struct{}      // capacity 1: a signal, not a queue
+	rescans chan chan struct{} // unbuffered; Run closes what it gets after its next look
+
+	mu           sync.Mutex // guards the rest
+	read         bool
+	plugins      []*snapshot.Plugin
+	faults       []snapshot.Fault
+	base, merged *snapshot.Snapshot // of the last call of Snapshot
+}
+
+// New makes a Source; it reads nothing before Run.
+func New(c Config) *Source {
+	return &Source{config: c, changed: make(chan struct{}, 1), rescans: make(chan chan struct{})}
+}
+
+// Changed gets a value after Snapshot began to return something else.
+func (s *Source) Changed() <-chan struct{} { return s.changed }
+
+func (s *Source) signal() {
+	select {
+	case s.changed <- struct{}{}:
+	default:
+	}
+}
+
+// Snapshot is complete when that below is, and the folder has been looked at.
+func (s *Source) Snapshot() (*snapshot.Snapshot, bool) {
+	base, complete := s.config.Below.Snapshot()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !complete || !s.read {
+		return base, false
+	}
+	if base != s.base {
+		s.base, s.merged = base, base.WithPlugins(s.plugins, s.faults)
+	}
+	return s.merged, true
+}
+
+// Over returns base with the plugins.
+func (s *Source) Over(base *snapshot.Snapshot) *snapshot.Snapshot {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return base.WithPlugins(s.plugins, s.faults)
+}
+
+// Relay passes the changes from below on until ctx ends. It is apart from Run, so that they never wait for the proxy.
+func (s *Source) Relay(ctx context.Context) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-s.config.Below.Changed():
+			s.signal()
+		}
+	}
+}
+
+// Run watches the folder until ctx ends. Nothing that it meets on disk ends it.
+func (s *Source) Run(ctx context.Context) error {
+	saved, err := statefile.Load(goodFile(s.config.StateDir), statefile.JSON[map[string]string])
+	if err != nil {
+		s.config.Logger.Warn("the last good versions of plugins are lost", "err", err)
+	}
+	w := folderwatch.Start(folderwatch.Config{Quiet: quiet, Patience: patience, Logger: s.config.Logger})
+	defer w.Close()
+	f := newFolder(s.config.Path, saved)
+	f.proxy, f.writing = s.config.Proxy, w.Writing
+	var scanned chan struct{}
+	for {
+		w.Follow([]string{f.path})
+		f.scan(ctx)
+		saved = s.save(saved, f.goodSources())
+		s.publish(f.content())
+		if scanned != nil {
+			close(scanned)
+		}
+		wait := rescan
+		if scanned = nil; f.untried() {
+			wait = retry
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(wait):
+		case scanned = <-s.rescans:
+		case <-w.Changed():
+			w.Settle(ctx)
+		}
+	}
+}
+
+// save returns what is on the disk afterwards.
+func (s *Source) save(saved, good map[string]string) map[string]string {
+	if maps.Equal(saved, good) {
+		return saved
+	}
+	if err := statefile.Save(goodFile(s.config.StateDir), good, 0o600); err != nil {
+		s.config.Logger.Error("the last good versions of plugins are not saved", "err", err)
+		return saved
+	}
+	return good
+}
+
+func (s *Source) publish(plugins []*snapshot.Plugin, faults []snapshot.Fault) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.read || !slices.Equal(plugins, s.plugins) || !slices.Equal(faults, s.faults) {
+		s.read, s.plugins, s.faults, s.base = true, plugins, faults, nil
+		s.signal()
+	}
+}
+
+// Rescan returns once Snapshot has all that was written to the folder before the call, or with the error of ctx.
+func (s *Source) Rescan(ctx context.Context) error {
+	scanned := make(chan struct{})
+	select {
+	case s.rescans <- scanned:
+	case <-ctx.Done():
+	}
+	select {
+	case <-scanned:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
