@@ -3,6 +3,7 @@
 #   /usr/bin/headgate                             the one binary
 #   /usr/share/headgate/headgate.yaml             copied to /etc/headgate by systemd-tmpfiles if none is there. That copy is the administrator's
 #   /usr/share/headgate/{alerts.yaml,grafana.json}  for Prometheus and Grafana; here, because minimal systems leave /usr/share/doc out
+#   /usr/share/headgate/plugins                   examples with their tests, to be copied to /etc/headgate/plugins
 #   /etc/{logrotate.d,needrestart/conf.d}         conffiles. Their bytes never change: dpkg would ask about one that was edited
 #   /usr/lib/systemd/system                       four units, and drop-ins that keep nginx.service and openresty.service from our ports;
 #                                                 with the rpm, two more in place of the deb's triggers, which nfpm cannot write for it
@@ -38,6 +39,7 @@ contents:
   - {src: "build/package/${ARCH}/headgate", dst: /usr/bin/headgate, expand: true, file_info: {mode: 0755}}
   - {dst: /etc/headgate, type: dir, file_info: {mode: 0755}}
   - {src: packaging/headgate.yaml, dst: /usr/share/headgate/headgate.yaml, file_info: &file {mode: 0644}}
+  - {src: "examples/plugins/*", dst: /usr/share/headgate/plugins/, file_info: *file}
   - {src: docs/operations/alerts.yaml, dst: /usr/share/headgate/alerts.yaml, file_info: *file}
   - {src: docs/operations/grafana.json, dst: /usr/share/headgate/grafana.json, file_info: *file}
   # Releases 0.1 and 0.2 shipped this file. dpkg leaves a former conffile where it is; rpm takes it away unless the new package owns the path.

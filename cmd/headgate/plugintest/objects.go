@@ -1,0 +1,79 @@
+package plugintest
+
+import (
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"maps"
+	"net/netip"
+	"strings"
+	"time"
+)
+
+type object = map[string]any
+
+// The token that carries the claims of a case.
+const (
+	tokenHeader = "X-Test-Token"
+	issuer      = "headgate-plugin-test"
+)
+
+func meta(namespace, name string) object { return object{"namespace": namespace, "name": name} }
+
+// manifest gives a case a namespace with a policy, and the host NAMESPACE.test.
+func (t *trial) manifest() []byte {
+	entry := object{"name": t.plugin.Name, "optional": t.Optional}
+	if t.Config != nil {
+		entry["config"] = t.Config
+	}
+	spec, secrets := object{"plugins": []any{entry}}, maps.Clone(t.Secrets)
+	if t.Claims != nil {
+		t.key = rand.Text() + rand.Text()
+		secrets = map[string]map[string]string{issuer: {"key.hmac": t.key}}
+		maps.Copy(secrets, t.Secrets)
+		spec["authenticate"] = []any{object{"jwt": object{"issuer": issuer, "audiences": []string{issuer}, "secret": issuer, "from": tokenHeader}}}
+	}
+	objects := append(route(t.namespace, t.backend.address),
+		object{"apiVersion": "headgate.io/v1alpha1", "kind": "EdgePolicy", "metadata": meta(t.namespace, "test"), "spec": spec})
+	for name, data := range secrets {
+		objects = append(objects, object{"apiVersion": "v1", "kind": "Secret", "metadata": meta(t.namespace, name), "stringData": data})
+	}
+	var documents []string
+	for _, o := range objects {
+		text, _ := json.Marshal(o) // it was read from YAML
+		documents = append(documents, strings.ReplaceAll(string(text), "$service", "http://"+t.service.address.String()))
+	}
+	return []byte(strings.Join(documents, "\n---\n"))
+}
+
+func route(namespace string, backend netip.AddrPort) []object {
+	ingress, slice := meta(namespace, "test"), meta(namespace, "backend")
+	ingress["annotations"], slice["labels"] = object{"headgate.io/policies": "test"}, object{"kubernetes.io/service-name": "backend"}
+	path := object{"path": "/", "pathType": "Prefix", "backend": object{"service": object{"name": "backend", "port": object{"number": 80}}}}
+	return []object{{
+		"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": object{"name": namespace}, "spec": object{"controller": "headgate.io/ingress"},
+	}, {
+		"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": ingress,
+		"spec": object{"ingressClassName": namespace, "rules": []any{object{"host": namespace + ".test", "http": object{"paths": []any{path}}}}},
+	}, {
+		"apiVersion": "v1", "kind": "Service", "metadata": meta(namespace, "backend"), "spec": object{"ports": []any{object{"port": 80}}},
+	}, {
+		"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": slice, "addressType": "IPv4",
+		"ports": []any{object{"port": backend.Port()}}, "endpoints": []any{object{"addresses": []any{backend.Addr()}}},
+	}}
+}
+
+// token signs the claims of the case (RFC 7519).
+func (t *trial) token() string {
+	claims := object{"sub": "test"}
+	maps.Copy(claims, t.Claims)
+	claims["iss"], claims["aud"], claims["exp"] = issuer, issuer, time.Now().Add(time.Hour).Unix()
+	payload, _ := json.Marshal(claims) // they were read from YAML
+	encode := base64.RawURLEncoding.EncodeToString
+	signed := encode([]byte(`{"alg":"HS256"}`)) + "." + encode(payload)
+	mac := hmac.New(sha256.New, []byte(t.key))
+	mac.Write([]byte(signed))
+	return signed + "." + encode(mac.Sum(nil))
+}

@@ -1,0 +1,106 @@
+package plugintest
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"headgate/gateway/problem"
+	"headgate/sync/config"
+	"headgate/sync/run/daemon"
+	"headgate/sync/source/pluginfile"
+)
+
+// Run runs all cases in one gateway, prints a line for each, and returns how many have failed.
+func Run(ctx context.Context, proxy config.Proxy, version string, suites []*Suite, out io.Writer) (failures int, err error) {
+	dir, err := os.MkdirTemp("", "headgate-plugin-")
+	if err != nil {
+		return 0, fmt.Errorf("make a folder: %w", err)
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	var trials []*trial
+	defer func() {
+		for _, t := range trials {
+			t.close()
+		}
+	}()
+	for _, s := range suites {
+		if slices.ContainsFunc(trials, func(t *trial) bool { return t.plugin.Name == s.plugin.Name }) {
+			return 0, fmt.Errorf("two plugins are called %s: test them one after the other", s.plugin.Name)
+		}
+		if err := os.WriteFile(filepath.Join(dir, s.plugin.Name+pluginfile.Extension), []byte(s.plugin.Source), 0o600); err != nil {
+			return 0, err
+		}
+		for _, c := range s.cases {
+			t := newTrial(c, s.plugin, fmt.Sprintf("case-%d", len(trials)+1))
+			trials = append(trials, t)
+			if err := os.WriteFile(filepath.Join(dir, t.namespace+".yaml"), t.manifest(), 0o600); err != nil {
+				return 0, err
+			}
+		}
+	}
+	c, address, err := configuration(ctx, proxy, dir)
+	if err != nil {
+		return 0, err
+	}
+	var report strings.Builder
+	var unloadable error
+	err = daemon.WithListeners(ctx, c, version, func(problems []problem.Problem, errorLog string) {
+		if unloadable = mistakeIn(problems, dir); unloadable == nil {
+			failures = runAll(ctx, trials, gateway{address, errorLog, problems}, &report)
+		}
+	})
+	_, unprinted := io.WriteString(out, report.String())
+	return failures, cmp.Or(err, unloadable, unprinted)
+}
+
+// configuration is the default one, on a free port of loopback.
+func configuration(ctx context.Context, proxy config.Proxy, dir string) (config.Config, netip.AddrPort, error) {
+	c := config.Default()
+	free, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
+	if err != nil {
+		return c, netip.AddrPort{}, fmt.Errorf("find a free port: %w", err)
+	}
+	address := free.Addr().(*net.TCPAddr).AddrPort()
+	c.Proxy, c.Manifests, c.PluginDir, c.Upstreams.AllowLoopback = proxy, []string{dir}, dir, true
+	c.Listeners.HTTP, c.Listeners.HTTPS = []netip.AddrPort{address}, nil
+	return c, address, free.Close()
+}
+
+// mistakeIn finds what the proxy has against a plugin.
+func mistakeIn(problems []problem.Problem, dir string) error {
+	for _, p := range problems {
+		if p.Object.Kind == "Plugin" {
+			message, _, _ := strings.Cut(p.Message, "; until")
+			return fmt.Errorf("%s: %s", strings.TrimPrefix(p.Object.Origin, dir+"/"), message)
+		}
+	}
+	return nil
+}
+
+func runAll(ctx context.Context, trials []*trial, g gateway, report *strings.Builder) (failures int) {
+	for _, t := range trials {
+		differences, logged := t.run(ctx, g)
+		verdict := "ok  "
+		if len(differences) > 0 {
+			verdict, failures = "FAIL", failures+1
+		}
+		fmt.Fprintf(report, "%s %s: %s\n", verdict, t.plugin.Name, t.Name)
+		for _, line := range differences {
+			fmt.Fprintf(report, "       %s\n", line)
+		}
+		for _, line := range logged {
+			fmt.Fprintf(report, "       log: %s\n", line)
+		}
+	}
+	fmt.Fprintf(report, "%d passed, %d failed\n", len(trials)-failures, failures)
+	return failures
+}

@@ -1,0 +1,22 @@
+-- Tells the backend which tenant a request is for. /usr/share/doc/headgate/reference/plugins.md
+-- lists what a plugin can use.
+return {
+    -- What a policy may write under config. It is checked before the plugin sees it.
+    schema = {
+        header = { type = "string", default = "X-Tenant", doc = "the header for the backend" },
+        tenants = { type = "list", items = { type = "string" }, required = true,
+            doc = "the known tenants" },
+    },
+
+    -- Runs before the request goes to the backend. The other hooks are header, body and log.
+    access = function(r, config)
+        local asked = r.path:match("^/([^/]+)")
+        for _, tenant in ipairs(config.tenants) do
+            if tenant == asked then
+                r:set_header(config.header, tenant)
+                return
+            end
+        end
+        r:respond(404, "unknown tenant\n")
+    end,
+}

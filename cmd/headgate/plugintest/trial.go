@@ -1,0 +1,163 @@
+package plugintest
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// patience bounds a request, and the wait for one that a plugin sends in the background.
+const patience = 10 * time.Second
+
+// gateway is the one that runs the cases.
+type gateway struct {
+	address  netip.AddrPort
+	errorLog string
+	problems []problem.Problem
+}
+
+// trial is a case with its servers.
+type trial struct {
+	*testCase
+	plugin           *snapshot.Plugin
+	namespace, key   string
+	backend, service *server
+}
+
+func newTrial(c *testCase, plugin *snapshot.Plugin, namespace string) *trial {
+	return &trial{testCase: c, plugin: plugin, namespace: namespace, backend: serve(c.Backend), service: serve(c.Service)}
+}
+
+func (t *trial) close() {
+	t.backend.Close()
+	t.service.Close()
+}
+
+// server gives one answer to all requests, and keeps the last of them.
+type server struct {
+	*httptest.Server
+	address netip.AddrPort
+	last    atomic.Pointer[message]
+	asked   chan struct{} // capacity 1: a signal, not a queue
+}
+
+func serve(answer response) *server {
+	s := &server{asked: make(chan struct{}, 1)}
+	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body) // a body that breaks off is compared as it is
+		s.last.Store(&message{method: r.Method, path: r.RequestURI, header: r.Header, body: string(body)})
+		select {
+		case s.asked <- struct{}{}:
+		default:
+		}
+		for name, value := range answer.Headers {
+			w.Header().Set(name, value)
+		}
+		w.WriteHeader(cmp.Or(answer.Status, http.StatusOK))
+		_, _ = io.WriteString(w, answer.Body) // likewise
+	}))
+	s.address = netip.MustParseAddrPort(s.Listener.Addr().String())
+	return s
+}
+
+// run returns what is not as expected, and the plugin's lines in the error log.
+func (t *trial) run(ctx context.Context, g gateway) (differences, logged []string) {
+	if refusals := t.refusals(g.problems); t.Expect.Problem != "" && !slices.ContainsFunc(refusals, containing(t.Expect.Problem)) {
+		return append(refusals, fmt.Sprintf("expected a problem with %q", t.Expect.Problem)), nil
+	} else if t.Expect.Problem != "" {
+		return nil, nil
+	} else if len(refusals) > 0 {
+		return refusals, nil
+	}
+	var answer *message
+	for range max(1, t.Repeat) {
+		t.backend.last.Store(nil)
+		var err error
+		if answer, err = t.send(ctx, g, t.namespace+".test"); err != nil {
+			differences = []string{err.Error()}
+		}
+	}
+	_, _ = t.send(ctx, g, "unknown.test") // the only worker has run the hook log when it answers this
+	if answer != nil {
+		differences = append(differences, t.Expect.differences("response", answer)...)
+	}
+	if t.Expect.Service != nil {
+		select {
+		case <-t.service.asked:
+		case <-time.After(patience):
+		}
+	}
+	differences = slices.Concat(differences, t.Expect.Backend.differences("backend", t.backend.last.Load()),
+		t.Expect.Service.differences("service", t.service.last.Load()))
+	if len(differences) > 0 && answer != nil && t.Expect.Status == 0 {
+		differences = append(differences, fmt.Sprintf("(the response has the status %d)", answer.status))
+	}
+	logged = t.logged(g.errorLog)
+	if t.Expect.Log != "" && !slices.ContainsFunc(logged, containing(t.Expect.Log)) {
+		differences = append(differences, fmt.Sprintf("expected a line with %q in the log", t.Expect.Log))
+	} else if t.Expect.Log == "" && slices.ContainsFunc(logged, func(line string) bool { return strings.HasPrefix(line, "has failed: ") }) {
+		differences = append(differences, "the plugin has failed")
+	}
+	return differences, logged
+}
+
+func containing(part string) func(string) bool {
+	return func(line string) bool { return strings.Contains(line, part) }
+}
+
+func (t *trial) refusals(problems []problem.Problem) (lines []string) {
+	for _, p := range problems {
+		if p.Object.Namespace == t.namespace && p.Object.Kind != "Ingress" && !p.Warning {
+			lines = append(lines, problem.Text(strings.TrimPrefix(p.Field, "spec.plugins[0]."), p.Message))
+		}
+	}
+	return lines
+}
+
+func (t *trial) send(ctx context.Context, g gateway, host string) (*message, error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	r, err := http.NewRequestWithContext(ctx, t.Request.Method, "http://"+g.address.String()+t.Request.Path, strings.NewReader(t.Request.Body))
+	if err != nil {
+		return nil, fmt.Errorf("request: %w", err)
+	}
+	r.Host = host
+	for name, value := range t.Request.Headers {
+		r.Header.Set(name, value)
+	}
+	if t.Claims != nil {
+		r.Header.Set(tokenHeader, t.token())
+	}
+	got, err := (&http.Transport{DisableKeepAlives: true, DisableCompression: true}).RoundTrip(r)
+	if err != nil {
+		return nil, fmt.Errorf("response: %w", err)
+	}
+	defer got.Body.Close()
+	body, err := io.ReadAll(got.Body)
+	if err != nil {
+		return nil, fmt.Errorf("response: the body breaks off: %w", err)
+	}
+	return &message{status: got.StatusCode, header: got.Header, body: string(body)}, nil
+}
+
+func (t *trial) logged(errorLog string) (lines []string) {
+	text, _ := os.ReadFile(errorLog) // nginx may not have written one
+	own := regexp.MustCompile(`(?m) of policy ` + t.namespace + `/test:? (.*?)(?: while [a-z ]+)?(?:, client: .*|, context: .*)?$`)
+	for _, found := range own.FindAllSubmatch(text, -1) {
+		lines = append(lines, string(found[1]))
+	}
+	return slices.Compact(lines)
+}

@@ -1,0 +1,32 @@
+-- Reports who has changed what to an HTTP collector, as one JSON object for each request. The
+-- client does not wait for that. A report is lost if the collector is down.
+return {
+    schema = {
+        url = { type = "url", required = true, doc = "where the reports are posted" },
+        token = { type = "secret", doc = "a bearer token for the collector" },
+        methods = { type = "list", items = { type = "string", pattern = "[A-Z]+" },
+            default = { "POST", "PUT", "PATCH", "DELETE" }, doc = "the requests to report" },
+    },
+
+    log = function(r, config)
+        for _, method in ipairs(config.methods) do
+            if r.method == method then
+                local sent, err = r:send(config.url, {
+                    headers = {
+                        ["Content-Type"] = "application/json",
+                        Authorization = config.token and "Bearer " .. config.token,
+                    },
+                    body = json.encode({
+                        time = os.date("!%Y-%m-%dT%H:%M:%SZ"), id = r.id, client = r.client,
+                        user = r.claims and r.claims.sub, method = r.method, host = r.host,
+                        path = r.path, status = r.status,
+                    }),
+                })
+                if not sent then
+                    r:log("warn", "a report is lost: " .. err)
+                end
+                return
+            end
+        end
+    end,
+}

@@ -1,0 +1,33 @@
+-- Bans a client that gets too many error answers, as fail2ban does. It stops guessing at a login
+-- form and scans for known files. Each edge host counts for itself.
+return {
+    schema = {
+        statuses = { type = "list", items = { type = "integer", min = 400, max = 599 },
+            default = { 401, 403, 404 }, doc = "the answers that count" },
+        failures = { type = "integer", min = 1, default = 20, doc = "how many lead to a ban" },
+        window = { type = "integer", min = 1, max = 86400, default = 60,
+            doc = "within how many seconds" },
+        seconds = { type = "integer", min = 1, max = 604800, default = 600,
+            doc = "how long a ban lasts" },
+    },
+
+    access = function(r, config)
+        if r:count("banned " .. r.client) > 0 then
+            r.ctx.banned = true
+            r:respond(429, nil, { ["Retry-After"] = config.seconds })
+        end
+    end,
+
+    log = function(r, config)
+        for _, status in ipairs(config.statuses) do
+            if r.status == status and not r.ctx.banned then
+                local failures = r:count("failures " .. r.client, 1, config.window)
+                if failures >= config.failures
+                    and r:count("banned " .. r.client, 1, config.seconds) == 1 then
+                    r:log("warn", r.client .. " is banned for " .. config.seconds .. " s")
+                end
+                return
+            end
+        end
+    end,
+}
