@@ -25,6 +25,8 @@ type feature struct {
 	// policy is the spec of an EdgePolicy in JSON, and objects are what it names. See policyFeatures.
 	policy  string
 	objects []object
+	// plugin is the source of the plugin "bench".
+	plugin string
 	// headers are sent with each request, as "Name: value". The policy may change them, and those that differs names.
 	headers, differs []string
 	// providerDown says that the policy has a problem on purpose.

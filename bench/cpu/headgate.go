@@ -46,6 +46,12 @@ func headgate(ctx context.Context, a side, config edge.Config) (worker, error) {
 	if a.site.feature != nil {
 		config.More = append(config.More, a.site.feature.config...)
 	}
+	if a.site.feature != nil && a.site.feature.plugin != "" {
+		if _, err := a.write(set{"plugins/bench.lua": a.site.feature.plugin}); err != nil {
+			return worker{}, err
+		}
+		config.More = append(config.More, fmt.Sprintf("pluginDir: %q", filepath.Join(dir, "plugins")))
+	}
 	g, err := edge.Start(ctx, a.stage, config, func(status admin.Status) error {
 		if a.site.feature != nil && a.site.feature.providerDown {
 			status.Problems = nil

@@ -24,6 +24,21 @@ func policyFeatures() []feature {
 			key: "cache_hit", what: "a hit in the cache", policy: `{"cache": {"ttl": "1h", "keyHeaders": ["Echo"]}}`,
 			differs: []string{"X-Cache-Status", "Age"}, budget: 0.80,
 		},
+		{
+			key: "plugin", what: "a plugin that copies a header", policy: `{"plugins": [{"name": "bench", "config": {"header": "X-Org"}}]}`,
+			plugin:  `return { access = function(r, config) r:set_header(config.header, r:header("X-Tenant")) end }`,
+			headers: []string{"X-Tenant: acme"}, differs: []string{"X-Org"}, budget: 1.15,
+		},
+		{
+			key: "plugin_loop", what: "a plugin with a loop, under its budget", policy: `{"plugins": [{"name": "bench", "config": {"tenants": ["a", "acme"]}}]}`,
+			plugin: `return { access = function(r, config)
+				local asked = r:header("X-Tenant")
+				for _, tenant in ipairs(config.tenants) do
+					if tenant == asked then r:set_header("X-Org", tenant) end
+				end
+			end }`,
+			headers: []string{"X-Tenant: acme"}, differs: []string{"X-Org"}, budget: 1.15,
+		},
 	}
 }
 

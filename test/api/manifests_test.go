@@ -28,6 +28,16 @@ func TestApplyWithoutACluster(t *testing.T) {
 	powerShell := "\xff\xfe" + strings.Join(strings.Split(strings.ReplaceAll(one, "\n", "\r\n"), ""), "\x00") + "\x00"
 	has(t, h.run(t, 0, "apply", "-f", file(powerShell)), "shop: unchanged (version 1)")
 
+	t.Run("no token changes a plugin", func(t *testing.T) {
+		const source = "return { log = function() end }"
+		h.call(t, 403, "PUT /manifests/p.lua?plugin=true", source)
+		has(t, h.run(t, 0, "apply", "-f", write(t, filepath.Join(h.Dir, "p.lua"), source)), "p.lua: applied (version 1)")
+		h.call(t, 403, "PUT /manifests/p.lua", two)
+		h.call(t, 403, "DELETE /manifests/p.lua", "")
+		h.run(t, 0, "delete", "p.lua")
+		h.call(t, 403, "POST /manifests/p.lua/rollback", "")
+	})
+
 	t.Run("one mistake refuses the whole", func(t *testing.T) {
 		annotated := func(a string) string { return ingress("x, annotations: {"+a+"}", "x.test", "web") }
 		for want, text := range map[string]string{

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/gateway/filter/plugins"
 	"headgate/gateway/model"
 	"headgate/test/product"
 )
@@ -65,6 +66,9 @@ func TestHotPathIsCompiled(t *testing.T) {
 		if round == 3 {
 			hosts = p.addHTTPRoutes()
 		}
+		if round == 1 { // a plugin with a loop is never compiled, and must not take what it calls with it
+			hosts = append(hosts, p.addPlugins()...)
+		}
 		p.run()
 		p.push()
 		// Functions share LuaJIT's counters, so a trace may begin in one that only runs at the start.
@@ -81,6 +85,26 @@ func TestHotPathIsCompiled(t *testing.T) {
 			}
 		}
 	}
+}
+
+// addPlugins returns a host for each way in which a plugin runs: compiled, and under its budget.
+func (p *dpProxy) addPlugins() (hosts []string) {
+	const hook = `r:set_header("X-Org", r:header("X-Tenant") or r.client)`
+	for _, code := range []plugins.Code{
+		{Name: "compiled", Source: "return { access = function(r) " + hook + " end }", Finite: true},
+		{Name: "looping", Source: "return { access = function(r) for _ = 1, 2 do " + hook + " end end }"},
+	} {
+		code.Hooks = []string{"access"}
+		entry := plugins.Entry{Name: code.Name, Hooks: code.Hooks, Code: "plugin-code-" + code.Name, Use: "plugin-use-0"}
+		r := dpRoute(model.PathPrefix, "/", "d/a/80")
+		r.Filters, r.Profile.Steps = []model.Filter{plugins.Filter{List: []plugins.Entry{entry}}}, true
+		p.model.Hosts = append(p.model.Hosts, dpHost(model.HostName("plugin-"+code.Name+".test"), r))
+		p.model.Shared = append(p.model.Shared, &model.Shared{Name: entry.Code, Value: code})
+		hosts = append(hosts, "plugin-"+code.Name+".test")
+	}
+	p.model.Shared = append(p.model.Shared, &model.Shared{Name: "plugin-use-0", Value: plugins.Use{Config: "{}"}})
+	p.writeConf()
+	return hosts
 }
 
 // addHTTPRoutes gives the listener to a Gateway as well, and returns a host for each common kind of rule.

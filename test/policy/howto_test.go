@@ -8,19 +8,23 @@ import (
 	"headgate/test/product"
 )
 
-var yamlBlock = regexp.MustCompile("(?ms)^```yaml\n(.*?)^```$")
-
 // howto returns the YAML blocks of a page in docs/howto.
-func howto(t *testing.T, page string) (blocks []string) {
+func howto(t *testing.T, page string) []string {
+	t.Helper()
+	return fenced(t, page, "yaml")
+}
+
+// fenced returns those of any language.
+func fenced(t *testing.T, page, language string) (blocks []string) {
 	t.Helper()
 	product.LookAt(t, "docs")
 	text, err := os.ReadFile("../../docs/howto/" + page)
 	product.Must(t, err)
-	for _, found := range yamlBlock.FindAllStringSubmatch(string(text), -1) {
+	for _, found := range regexp.MustCompile("(?ms)^```"+language+"\n(.*?)^```$").FindAllStringSubmatch(string(text), -1) {
 		blocks = append(blocks, found[1])
 	}
 	if blocks == nil {
-		t.Fatalf("%s has no YAML", page)
+		t.Fatalf("%s has no block of %s", page, language)
 	}
 	return blocks
 }

@@ -51,6 +51,7 @@ func (s settings) String() string {
 const configuration = `
 stateDir: %[1]s/state
 runtimeDir: %[1]s/run
+pluginDir: %[1]s/plugins
 listeners: {http: ["%[2]s:%[3]d"], https: ["%[2]s:%[4]d"]}
 proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2, workerConnections: 1024}
 reach: {mode: pod, routes: false}
@@ -102,6 +103,8 @@ func newEdge(t *testing.T, kind sourceKind, s settings) *edge {
 	}
 	text := fmt.Sprintf(configuration, e.dir, edgeAddress, httpPort, httpsPort) + e.setting() + "\n" + s.String()
 	noError(t, os.WriteFile(e.path("headgate.yaml"), []byte(text), 0o600))
+	noError(t, os.Mkdir(e.path("plugins"), 0o700))
+	noError(t, os.WriteFile(e.path("plugins/pass.lua"), []byte(passPlugin), 0o600))
 	e.write(map[string][]document{"common": {{id: "common", text: commonObjects + service("common", "auth", authAddress)}}})
 	t.Cleanup(func() {
 		if e.daemon != nil {

@@ -48,6 +48,8 @@ var blocks = []block{
 		header: func(c credential) string {
 			return "X-Api-Key: 0123456789abcdef-" + either(c == right, "right", "trial")
 		}},
+	{name: "plugin", spec: "plugins: [{name: pass, config: {word: " + string(right) + "}}]", admits: hasRightPassword,
+		header: func(c credential) string { return "X-Pass: " + string(c) }},
 }
 
 // withinQuota reports whether a request that has reached a backend may be one of those that the policies let through, and counts it.
@@ -58,6 +60,8 @@ func (w *world) withinQuota(q request, got outcome) bool {
 	w.quotaUsed++
 	return w.quotaUsed <= w.block.quota*len(w.namespaces)
 }
+
+const passPlugin = `return { access = function(r, config) if r:header("X-Pass") ~= config.word then r:respond(403) end end }`
 
 func hasRightPassword(v visit) bool { return v.password == right }
 

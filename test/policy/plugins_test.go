@@ -1,0 +1,259 @@
+package policy_test
+
+import (
+	"crypto/tls"
+	"fmt"
+	"io"
+	"log"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"headgate/test/product"
+)
+
+// The cases in testdata pin the stable interface.
+func TestPluginCommands(t *testing.T) {
+	t.Parallel()
+	product.LookAt(t, "examples/plugins")
+	dir := t.TempDir()
+	run := func(code int, args ...string) string {
+		t.Helper()
+		cmd := exec.Command(product.Binary(), args...)
+		cmd.Dir, cmd.Env = dir, product.Environment()
+		out, _ := cmd.CombinedOutput()
+		if cmd.ProcessState.ExitCode() != code {
+			t.Fatalf("%q: exit code %d, want %d\n%s", args, cmd.ProcessState.ExitCode(), code, out)
+		}
+		return string(out)
+	}
+	commands := strings.Split(fenced(t, "plugins.md", "sh")[0], "\n")
+	run(0, strings.Fields(commands[0])[1:]...)
+	printed(t, run(1, "plugin", "new", "tenant.lua"), "tenant.lua exists already")
+
+	product.Must(t, os.CopyFS(dir, os.DirFS("../../examples/plugins")))
+	product.Must(t, os.CopyFS(dir, os.DirFS("testdata/plugins")))
+	product.Replace(t, filepath.Join(dir, "howto.lua"), fenced(t, "plugins.md", "lua")[0])
+	product.Replace(t, filepath.Join(dir, "howto.test.yaml"), fenced(t, "plugins.md", "yaml")[0])
+	printed(t, run(0, append(strings.Fields(commands[1])[1:], "howto.lua", "interface.lua", "ban.lua", "banner.lua", "audit.lua")...), "28 passed, 0 failed")
+
+	product.Replace(t, filepath.Join(dir, "howto.lua"), `return { access = function(r) r:respond(r.nothing) end }`)
+	printed(t, run(1, "plugin", "test", "howto.lua"), "FAIL howto: the header is required", "response: status is 500, expected 400", "howto.lua:1: there is no r.nothing")
+	product.Replace(t, filepath.Join(dir, "howto.lua"), "local http = require 'resty.http'\nreturn { log = http.log }")
+	printed(t, run(1, "plugin", "test", "howto.lua"), "howto.lua:1: there is no global require")
+	product.Replace(t, filepath.Join(dir, "howto.test.yaml"), "- {name: a, expcet: {}}")
+	printed(t, run(3, "plugin", "test", "howto.lua"), `unknown field "expcet"`)
+}
+
+// pluginSite has a daemon of its own, because it counts reloads and restarts.
+type pluginSite struct {
+	*site
+	dir string
+}
+
+func (s pluginSite) install(name, source string) {
+	product.Replace(s.t, filepath.Join(s.dir, name+".lua"), source)
+	s.edits.Add(1)
+}
+
+// use serves the path /NAME with a policy of that name, and further fields for its plugin.
+func (s pluginSite) use(name, entry string) {
+	s.policy(name, "plugins: [{"+entry+"}]")
+	s.ingress(name, "/"+name, name)
+}
+
+func printed(t *testing.T, output string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(output, part) {
+			t.Errorf("%q is missing in\n%s", part, output)
+		}
+	}
+}
+
+func answering(status int) string {
+	return fmt.Sprintf("return { access = function(r) r:respond(%d) end }", status)
+}
+
+func TestPlugins(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(product.PublicDir(t), "plugins")
+	d := newDaemon(t, "pluginDir: "+dir)
+	s := pluginSite{d.site(t), dir}
+	s.use("p", "name: p")
+	s.gateway("")
+	s.route("r", "", rule("/", "p"))
+	d.Start()
+	s.expect(get("/p"), "503")
+	s.reports("p", "PluginNotFound")
+	product.Must(t, os.Mkdir(dir, 0o755))
+	reloads := s.Status(t).Reloads
+
+	s.versions()
+	s.applied()
+	s.howto()
+	s.requests()
+	if now := s.Status(t).Reloads; !maps.Equal(now, reloads) {
+		t.Errorf("reloads: %v, at first %v", now, reloads)
+	}
+	s.calls()
+
+	s.install("p", answering(201))
+	s.expect(get("/p"), "201")
+	s.install("p", "return {")
+	d.Stop()
+	d.Start()
+	s.edits.Add(1)
+	s.expect(get("/p"), "201")
+	s.expect(get("/applied"), "202")
+}
+
+// versions replaces a file in all the ways that can go wrong.
+func (s pluginSite) versions() {
+	s.install("p", answering(201))
+	s.expect(get("/p"), "201")
+	for source, want := range map[string]string{
+		"return {\naccess = function(r) r:respond(202 end }": "p.lua:2",
+		"\n\nlocal pattern = '\\d' " + answering(202):        "p.lua:3", // only LuaJIT refuses this
+		"\n\n\nwhile true do end " + answering(202):          "p.lua:4",
+	} {
+		s.install("p", source)
+		s.expect(get("/p"), "201")
+		printed(s.t, s.Output("status"), want, "the last good version of the plugin is still served")
+	}
+
+	s.install("p", `return { body = function(r, config, piece) return (piece:gsub('"web"', '"edited"')) end }`)
+	s.expect(get("/p"), "edited")
+	s.expect(get("http://"+s.routeHost+"/"), "edited")
+	s.install("p", `return { body = function() error("late") end }`)
+	s.expect(get("/p"), "closed")
+
+	product.Must(s.t, os.Remove(filepath.Join(s.dir, "p.lua")))
+	s.edits.Add(1)
+	s.expect(get("/p"), "503")
+	s.expect(get("http://"+s.routeHost+"/"), "500")
+}
+
+func (s pluginSite) applied() {
+	file := s.Path("applied.lua")
+	apply := func(source string) string {
+		product.Replace(s.t, file, source)
+		return s.Output("apply", "-f", file)
+	}
+	s.use("applied", "name: applied")
+	s.install("taken", answering(201))
+	s.settle()
+	printed(s.t, apply(answering(202)), "applied.lua: applied (version 1)")
+	s.expect(get("/applied"), "202")
+	printed(s.t, apply("\nreturn { access = "), "nothing is changed", "applied/applied.lua:2")
+	printed(s.t, apply("\n\nos.exit() "+answering(203)), "nothing is changed", "applied/applied.lua:3")
+	printed(s.t, s.Output("apply", "taken", "-f", file), "taken.lua defines it")
+
+	asAnsible := s.Command("apply", "-f", "-", "applied.lua")
+	asAnsible.Stdin = strings.NewReader(answering(203))
+	product.Must(s.t, asAnsible.Run())
+	s.expect(get("/applied"), "203")
+	printed(s.t, s.Output("get", "applied.lua"), answering(203))
+	printed(s.t, s.Output("delete", "-f", file), "deleted")
+	s.expect(get("/applied"), "503")
+	printed(s.t, s.Output("rollback", "applied.lua", "--to", "1"), "rolled back to 1")
+	s.expect(get("/applied"), "202")
+}
+
+func (s pluginSite) howto() {
+	s.install("tenant", fenced(s.t, "plugins.md", "lua")[0])
+	s.apply("howto", strings.Replace(fenced(s.t, "plugins.md", "yaml")[1], "namespace: shop", "namespace: $NAMESPACE", 1))
+	s.ingress("howto", "/howto", "tenants")
+	s.policy("other", "plugins: [{name: tenant, config: {perMinute: 1}}], except: [{path: /other/open}]")
+	s.ingress("other", "/other", "other")
+	s.use("wrong", "name: tenant, config: {perMinut: 1}")
+	for _, want := range []string{"web", "web", "429"} { // whichever worker answers
+		s.expect(get("/howto", "X-Tenant: acme"), want)
+	}
+	s.expect(get("/other", "X-Tenant: acme"), "web")
+	s.expect(get("/other/open"), "web")
+	s.expect(get("/wrong", "X-Tenant: acme"), "503")
+	s.reports("wrong", "spec.plugins[0].config.perMinut")
+	printed(s.t, s.Output("explain", "http://"+s.host+"/howto"), "plugin tenant of policy "+s.namespace+"/tenants")
+}
+
+// requests covers what happens while a plugin waits, and what only the router's short way could lose.
+func (s pluginSite) requests() {
+	arrived, release := make(chan struct{}), make(chan struct{})
+	slow := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { close(arrived); <-release }))
+	s.t.Cleanup(slow.Close)
+	waiting := func(version string) string {
+		return `return { schema = { url = { type = "url" } },
+			access = function(r, config) while r:arg("loop") do end if r:arg("wait") then assert(r:call(config.url, { timeout = 60 })) end end,
+			header = function(r) r:set_response_header("X-Version", "` + version + `") end }`
+	}
+	s.install("waiting", waiting("1"))
+	s.use("waiting", "name: waiting, config: {url: '"+slow.URL+"'}")
+	s.install("user", `return { access = function(r) r:set_header("Remote-User", "alice") r:set_header("X-Forwarded-User", "alice") end }`)
+	s.use("user", "name: user")
+	s.install("banner", product.Read(s.t, "../../examples/plugins/banner.lua"))
+	s.use("banner", "name: banner, config: {html: '!'}")
+	s.settle()
+
+	if got := s.expect(get("/user", "Remote-User: root"), "web").body; strings.Count(got, "alice") != 2 || strings.Contains(got, "root") {
+		s.t.Errorf("the backend gets %s", got)
+	}
+	done := make(chan response, 1)
+	go func() { done <- s.send(get("/waiting?wait=1")) }()
+	select {
+	case <-arrived:
+	case got := <-done:
+		s.t.Fatalf("the plugin has not called: %s", got)
+	}
+	s.install("waiting", waiting("2"))
+	for range 4 {
+		s.expect(get("/waiting?loop=1"), "500")
+	}
+	newer := s.expect(get("/waiting"), "web")
+	close(release)
+	if older := <-done; older.String() != "web" || older.header.Get("X-Version") != "1" || newer.header.Get("X-Version") != "2" {
+		s.t.Errorf("in flight: %s, %v; afterwards: %v", older, older.header, newer.header)
+	}
+
+	// The tag is split over two pieces of a long page.
+	page := strings.Repeat("x", 200_000)
+	s.backend("pages", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "text/html")
+		for _, piece := range []string{page + "</bo", "dy></html>"} {
+			_, _ = io.WriteString(w, piece)
+			_ = http.NewResponseController(w).Flush()
+		}
+	}))
+	s.route("pages", "", strings.Replace(rule("/page", "banner"), "name: web", "name: pages", 1))
+	if got := s.expect(get("http://"+s.routeHost+"/page"), "200").body; got != page+"!</body></html>" {
+		s.t.Errorf("the page has %d bytes, and ends in %q", len(got), got[max(0, len(got)-30):])
+	}
+}
+
+func (s pluginSite) calls() {
+	authority := product.Issue(s.t, nil, "authority")
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) }))
+	server.TLS = &tls.Config{Certificates: []tls.Certificate{*product.Issue(s.t, authority, "service", "service."+s.namespace+".svc")}}
+	server.Config.ErrorLog = log.New(io.Discard, "", 0)
+	server.StartTLS()
+	s.t.Cleanup(server.Close)
+	for _, name := range []string{"service", "misnamed"} {
+		s.apply("service-"+name, product.Service{Name: name}.At(server.Listener.Addr().String()))
+	}
+	s.configMap("ca", "ca.crt", string(product.CertificatePEM(authority)))
+	s.install("ask", `return { schema = { url = { type = "url" } }, access = function(r, config) r:respond(assert(r:call(config.url)).status) end }`)
+	s.use("verified", "name: ask, ca: ca, config: {url: 'https://service.$NAMESPACE.svc:80'}")
+	s.use("untrusted", "name: ask, config: {url: 'https://service.$NAMESPACE.svc:80'}")
+	s.use("misnamed", "name: ask, ca: ca, config: {url: 'https://misnamed.$NAMESPACE.svc:80'}")
+	s.use("denied", "name: ask, config: {url: '"+strings.Replace(server.URL, "127.0.0.1", "0.0.0.0", 1)+"'}")
+	s.await(get("/verified"), "418")
+	s.expect(get("/untrusted"), "502")
+	s.expect(get("/misnamed"), "502")
+	s.expect(get("/denied"), "503")
+	s.reports("denied", "AddressRefused")
+}
