@@ -2,17 +2,18 @@
 -- that LuaJIT compiles (see variable.lua).
 local ffi = require "ffi"
 
-local cast, WORDS = ffi.cast, ffi.typeof("const int *")
+local cast, floor, WORDS = ffi.cast, math.floor, ffi.typeof("const int *")
 
 local _M = {}
 
 pcall(ffi.cdef, "const int *wmemchr(const void *words, int wanted, size_t count);")
+pcall(ffi.cdef, "int memcmp(const void *a, const void *b, size_t length);")
 
 --- @tparam table o get_request: of resty.core.base; nginx: its functions, as resty.core.request
 --   declares them
 -- @treturn table list(raw) gives a C array of the headers, which is valid until the next call, and
 --   its length; the keys are in lower case unless raw. may_have(name) is false only if the header
---   is absent
+--   is absent. find(name) gives the first value of a header or nil, and how often it was sent
 function _M.new(o)
     local get_request, C = o.get_request, o.nginx
     local room, truncated = 64, ffi.new("int[1]")
@@ -45,7 +46,30 @@ function _M.new(o)
         return found ~= nil
     end
 
-    return { list = list, may_have = may_have }
+    --- Go on with the search at a position, in the same way.
+    local function search(name, n, from, first, count)
+        local start = cast(WORDS, headers)
+        local found = C.wmemchr(start + from * words, #name, (n - from) * words)
+        if found == nil then
+            return first, count
+        end
+        local word = tonumber(found - start)
+        local i = floor(word / words)
+        if word == i * words and C.memcmp(headers[i].key.data, name, #name) == 0 then
+            first, count = first or i, count + 1
+        end
+        return search(name, n, i + 1, first, count)
+    end
+
+    -- $http_ variables hide that a header was sent twice, and take "_" for "-".
+    local function find(name)
+        local _, n = list()
+        local first, count = search(name, n, 0, nil, 0)
+        local value = first and headers[first].value
+        return value and ffi.string(value.data, value.len), count
+    end
+
+    return { list = list, may_have = may_have, find = find }
 end
 
 return _M

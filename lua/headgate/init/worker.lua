@@ -294,7 +294,7 @@ local for_pdk = {
     ngx = ngx, get = get, body = variables.body, re = re, response = response_lines, now = steady,
     random = math.random, config = config, state = view, counters = own_counters, handover = handed,
     router = own_router, upstreams = upstreams, clients = client_lists, bodies = own_bodies,
-    append = variables.append, header_list = headers.list,
+    append = variables.append, header_list = headers.list, find_header = headers.find,
     country = countries.finder(config.countries, steady),
 }
 for_pdk.builtin = {

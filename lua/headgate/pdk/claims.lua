@@ -28,7 +28,7 @@ _M.text = text_of
 --- Find a claim. A name with dots reaches into objects, unless a claim has that very name.
 local function find_claim(claims, name)
     local value = claims[name]
-    if value == nil then
+    if value == nil and find(name, ".", 1, true) then
         local outer, inner = match(name, "^([^.]+)%.(.+)$")
         if outer and type(claims[outer]) == "table" then
             return find_claim(claims[outer], inner)

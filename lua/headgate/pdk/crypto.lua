@@ -10,6 +10,9 @@ pcall(ffi.cdef, [[
 const void *EVP_get_digestbyname(const char *name);
 int EVP_Digest(const void *text, size_t length, unsigned char *out, unsigned int *size,
     const void *digest, void *engine);
+int SHA256_Init(void *state);
+int SHA256_Update(void *state, const void *text, size_t length);
+int SHA256_Final(unsigned char *out, void *state);
 void *HMAC_CTX_new(void);
 void HMAC_CTX_free(void *context);
 int HMAC_Init_ex(void *context, const void *key, int length, const void *digest, void *engine);
@@ -40,7 +43,23 @@ function _M.named(digest)
     return digests[digest]
 end
 
+-- Room for a SHA256_CTX, which has 112 bytes.
+local state = ffi.new("uint64_t[32]")
+
+--- EVP_Digest looks up the algorithm for each text, which costs more than hashing an API key. These
+-- functions do not, but they are deprecated, so an OpenSSL may lack them.
+local function sha256(text)
+    C.SHA256_Init(state)
+    C.SHA256_Update(state, text, #text)
+    C.SHA256_Final(out, state)
+    return (ffi.string(out, 32))
+end
+local has_sha256 = pcall(sha256, "")
+
 function _M.digest(digest, text)
+    if digest == "sha256" and has_sha256 then
+        return sha256(text)
+    end
     must(C.EVP_Digest(text, #text, out, size, _M.named(digest), nil) == 1, digest)
     return (ffi.string(out, size[0]))
 end

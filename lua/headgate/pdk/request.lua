@@ -2,7 +2,6 @@
 -- them. r.phase (route/request.lua) and r.runner (route/filters.lua) are private.
 local admits = require("headgate.http.address_list").admits
 local exceptions = require "headgate.pdk.exceptions"
-local ffi = require "ffi"
 local forwarded_host = require "headgate.http.forwarded_host"
 local label = require("headgate.telemetry.metrics").label
 local real_status = require("headgate.upstream.balancer").real_status
@@ -11,8 +10,6 @@ local respond = require "headgate.http.respond"
 local rewrite = require "headgate.http.rewrite"
 
 local _M = {}
-
-pcall(ffi.cdef, "int memcmp(const void *a, const void *b, size_t length);")
 
 local function add_readers(request, o)
     function request:scheme()
@@ -31,17 +28,8 @@ local function add_readers(request, o)
         return name .. (written:match(":%d+$") or "")
     end
 
-    --- $http_ variables hide that a header was sent twice, and take "_" for "-".
-    function request:header(name)
-        local headers, n = self.header_list()
-        local first, count = nil, 0
-        for i = 0, n - 1 do
-            local key = headers[i].key
-            if key.len == #name and ffi.C.memcmp(key.data, name, #name) == 0 then
-                first, count = first or i, count + 1
-            end
-        end
-        return first and ffi.string(headers[first].value.data, headers[first].value.len), count
+    function request.header(_, name)
+        return o.find_header(name)
     end
 
     function request:streams()
@@ -83,9 +71,10 @@ local function add_readers(request, o)
         return entry.except ~= nil and exceptions.cover(entry, self)
     end
 
-    --- The filter authenticate sets both tables.
+    --- The filter authenticate stores claims under the names of their policies.
     function request:claims_of(entry)
-        return self.identities and self.identities[self.claims_from[entry.policy]]
+        local from = self.route.claims_from
+        return from and self[from[entry.policy]]
     end
 
     function request:allowed_by_address(conf)
@@ -236,7 +225,7 @@ end
 
 --- Make the metatable of requests.
 -- @tparam table o ngx, get, body, re, response, config, state, router, upstreams, clients, bodies,
---   handover, append, header_list, country: see worker.lua
+--   handover, append, header_list, find_header, country: see worker.lua
 function _M.metatable(o)
     local request = { get = o.get, body_length = o.body, re = o.re, response = o.response }
     request.append, request.header_list = o.append, o.header_list

@@ -61,6 +61,7 @@ return function(steps, o)
         handover = fixture.handover(), counters = fixture.counters(),
         builtin = o.builtin or {}, country = function() return o.country end,
         append = function(out, name) out:put(o.var[name] or "") end,
+        find_header = function(name) return seen.sent[name], seen.sent[name] and 1 or 0 end,
         header_list = function()
             local sent = {}
             for name, value in pairs(seen.sent) do

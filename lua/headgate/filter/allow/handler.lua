@@ -52,18 +52,18 @@ local function admits(entry, rule, r)
     return rule.holds(r:claims_of(entry))
 end
 
---- @treturn number|nil the status that refuses the request
-local function refusal(entry, r)
-    local status = 403
-    for i = 1, #entry.rules do
-        local admitted = admits(entry, entry.rules[i], r)
-        if admitted then
-            return nil
-        elseif admitted == nil then
-            status = 503
-        end
+--- Try the rules from a position on. LuaJIT compiles short loops badly.
+-- @treturn number|nil the status that refuses the request
+local function refusal(entry, i, status, r)
+    local rule = entry.rules[i]
+    if not rule then
+        return status
     end
-    return status
+    local admitted = admits(entry, rule, r)
+    if admitted then
+        return nil
+    end
+    return refusal(entry, i + 1, admitted == nil and 503 or status, r)
 end
 
 local function checker(before, entry)
@@ -71,7 +71,7 @@ local function checker(before, entry)
         if before and before(r) then
             return true
         end
-        local status = not r:exempt(entry) and refusal(entry, r)
+        local status = not r:exempt(entry) and refusal(entry, 1, 403, r)
         if status then
             r:note("EdgePolicy " .. entry.policy .. ": no rule of allow admits the request")
             return r:answer(status)

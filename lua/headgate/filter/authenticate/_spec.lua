@@ -13,7 +13,8 @@ local function page(names)
         records[i], text = crypto.digest("sha256", "key-" .. name) .. offset, text .. name .. " "
     end
     table.sort(records)
-    return { records = table.concat(records), count = #records, names = text }
+    _G.ngx = { decode_base64 = function(bytes) return bytes end }
+    return consumers.build({ digests = table.concat(records), names = text })
 end
 
 local function api_key(from, pages)
@@ -38,6 +39,18 @@ describe("consumers", function()
             end
             names[n + 1] = "c" .. n + 1
         end
+    end)
+end)
+
+describe("a digest", function()
+    it("is not taken for one that begins alike", function()
+        local function digest(last) return ("a"):rep(31) .. last end
+        _G.ngx = { decode_base64 = function(bytes) return bytes end }
+        local built = consumers.build({
+            digests = digest("1") .. "\0\0\0\0" .. digest("3") .. "\0\0\0\4", names = "ann bob ",
+        })
+        assert.equal("bob", consumers.find(built, digest("3")))
+        assert.is_nil(consumers.find(built, digest("2")))
     end)
 end)
 

@@ -48,13 +48,14 @@ local function chain(before, step)
     return function(r) return before(r) or step(r) end
 end
 
---- Note who the client is for one policy. Lengths keep a name from posing as several.
+--- Note who the client is for one policy. Lengths keep a name from posing as several. The request
+-- has room for these fields, so no table is made for them.
 local function admit(entry, way, claims, r)
     local iss, sub = text_of(claims.iss) or "", text_of(claims.sub) or ""
     if sub == "" then
         r.unnamed, sub = true, "\0" .. way.unique()
     end
-    r.identities[entry.policy], r.identities[way], r.claims = claims, true, claims
+    r[entry.policy], r[way], r.claims = claims, true, claims
     r.identity = (r.identity or "") .. way.label .. #iss .. ":" .. iss .. #sub .. ":" .. sub
 end
 
@@ -138,7 +139,7 @@ local function join(conf, way)
     local hooks, own = way.hooks, way.conf
     conf.early = conf.early and hooks.early and hooks.early(own) or false
     if hooks.clean then
-        conf.clean = chain(conf.clean, function(r) hooks.clean(own, r, r.identities[way]) end)
+        conf.clean = chain(conf.clean, function(r) hooks.clean(own, r, r[way]) end)
     end
     if hooks.header then
         conf.header = chain(conf.header, function(r) hooks.header(own, r) end)
@@ -169,7 +170,8 @@ function _M.new(pdk)
     end
 
     function hooks.build(pushed, route)
-        local conf = { list = pushed.list, early = true, claims_from = {} }
+        local conf = { list = pushed.list, early = true }
+        route.claims_from = {}
         for _, entry in ipairs(conf.list) do
             local ways = {}
             for i, method in ipairs(entry.methods) do
@@ -179,9 +181,9 @@ function _M.new(pdk)
                 end
                 join(conf, ways[i])
             end
-            entry.ways, conf.claims_from[entry.policy] = ways, entry.policy
+            entry.ways, route.claims_from[entry.policy] = ways, entry.policy
             for _, heir in ipairs(entry.heirs or NONE) do
-                conf.claims_from[heir] = entry.policy
+                route.claims_from[heir] = entry.policy
             end
             local first = assert(ways[1])
             conf.check = chain(conf.check, function(r)
@@ -208,7 +210,6 @@ function _M.new(pdk)
         if r.explaining then
             return explain(conf, r)
         end
-        r.identities, r.claims_from = {}, conf.claims_from
         if conf.check(r) then
             return true
         end
@@ -216,7 +217,7 @@ function _M.new(pdk)
     end
 
     function hooks.header(conf, r)
-        if conf.header and r.identities then
+        if conf.header then
             conf.header(r)
         end
     end

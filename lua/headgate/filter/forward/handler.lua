@@ -3,11 +3,17 @@
 -- absent, and before an error page is asked for.
 local claims = require "headgate.pdk.claims"
 local encode = require("headgate.pdk.text").encode
+local ffi = require "ffi"
 local headers = require "headgate.pdk.headers"
+local CONTROLS = require("headgate.pdk.http").head.CONTROLS
 
-local find, gsub, ipairs = string.find, string.gsub, ipairs
+local C, byte, gsub, ipairs = ffi.C, string.byte, string.gsub, ipairs
 
 local _M = {}
+
+pcall(ffi.cdef, "size_t strcspn(const char *text, const char *rejected);")
+
+local SPACE = byte(" ")
 
 --- Removing a header is the check, and no path is exempt from it.
 function _M.checks(conf)
@@ -23,45 +29,54 @@ end
 --- Percent-encode what could end a header, and the spaces at its ends, which a backend would drop:
 -- "admin " is not "admin".
 local function field_value(text)
-    if find(text, "%c") or find(text, "^ ") or text:sub(-1) == " " then
+    if C.strcspn(text, CONTROLS) < #text or byte(text) == SPACE or byte(text, -1) == SPACE then
         text = gsub(gsub(encode(text, "%c"), "^ ", "%%20"), " $", "%%20")
     end
     return text
 end
 
+local function nothing() end
+
+--- Chain the work for one header behind that for others. LuaJIT compiles short loops badly.
+local function add(conf, entry, name, read)
+    local req, clear, set = ngx.req, conf.clear, conf.set
+    function conf.clear()
+        clear()
+        req.clear_header(name)
+    end
+    function conf.set(r)
+        set(r)
+        local value = not r:exempt(entry) and read(r:claims_of(entry))
+        if value and value ~= "" then
+            req.set_header(name, field_value(value))
+        end
+    end
+end
+
 function _M.new(pdk)
-    local ngx, hooks = ngx, {}
+    local hooks = {}
 
     function hooks.build(conf, route)
-        conf.names = {}
+        local names = {}
+        conf.clear, conf.set = nothing, nothing
         for _, entry in ipairs(conf.list) do
             for _, header in ipairs(entry.headers) do
-                header.read = claims.reader(header[2], route)
-                conf.names[#conf.names + 1] = header[1]:lower()
+                add(conf, entry, header[1], claims.reader(header[2], route))
+                names[#names + 1] = header[1]:lower()
             end
         end
-        conf.reserved = pdk.odd_headers and headers.reserved(conf.names)
+        conf.reserved = pdk.odd_headers and headers.reserved(names)
     end
 
     function hooks.first(conf)
-        for _, name in ipairs(conf.names) do
-            ngx.req.clear_header(name)
-        end
+        conf.clear()
         if conf.reserved then
             headers.clear_lookalikes(ngx.req, conf.reserved)
         end
     end
 
     function hooks.access(conf, r)
-        for _, entry in ipairs(conf.list) do
-            local known = not r:exempt(entry) and r:claims_of(entry)
-            for _, header in ipairs(entry.headers) do
-                local value = header.read(known)
-                if value and value ~= "" then
-                    ngx.req.set_header(header[1], field_value(value))
-                end
-            end
-        end
+        conf.set(r)
     end
 
     return hooks

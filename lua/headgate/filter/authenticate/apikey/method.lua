@@ -1,33 +1,26 @@
 --- Admits the consumers of a Secret by their API keys (apikey.Conf).
+local clone = require "table.clone"
 local consumers = require "headgate.filter.authenticate.apikey.consumers"
 local crypto = require "headgate.pdk.crypto"
 
 local _M = { title = "an API key" }
 
-local NO_KEY = ""
+local NO_KEY, BEARER = "", "bearer "
 
---- The digest of the key in a request, which the Secrets of a route share.
--- @treturn string|false NO_KEY if none was sent; false if the header was sent twice
+-- The Secrets of a route share the digest of the request that was last seen.
+local last_request, last_header, last_digest
+
+--- @treturn string|false NO_KEY if none was sent; false if the header was sent twice
 local function digest_of(conf, r)
-    if r.apikey_header ~= conf.key then
+    if r ~= last_request or conf.key ~= last_header then
         local key, count = r:header(conf.key)
         if key and conf.bearer then
-            key = key:match("^[Bb][Ee][Aa][Rr][Ee][Rr] +(.+)")
+            key = key:sub(1, #BEARER):lower() == BEARER and key:sub(#BEARER + 1)
         end
-        r.apikey_header = conf.key
-        r.apikey = count <= 1 and (key and key ~= "" and crypto.digest("sha256", key) or NO_KEY)
+        last_digest = count <= 1 and (key and key ~= "" and crypto.digest("sha256", key) or NO_KEY)
+        last_request, last_header = r, conf.key
     end
-    return r.apikey
-end
-
-local function claims_of(conf, name)
-    local claims = { sub = name, iss = conf.issuer }
-    if conf.claims then
-        for _, pair in ipairs(conf.claims) do
-            claims[pair[1]] = pair[2]
-        end
-    end
-    return claims
+    return last_digest
 end
 
 function _M.new(pdk)
@@ -35,6 +28,10 @@ function _M.new(pdk)
     local hooks = { early = function() return true end }
 
     function hooks.build(conf)
+        conf.template = { sub = "", iss = conf.issuer }
+        for _, pair in ipairs(conf.claims or {}) do
+            conf.template[pair[1]] = pair[2]
+        end
         conf.key = conf.from:lower()
         conf.bearer = conf.key == "authorization"
         conf.challenge = conf.bearer and "Bearer" or 'APIKey header="' .. conf.from .. '"'
@@ -53,7 +50,9 @@ function _M.new(pdk)
         end
         local name = consumers.find(page, digest)
         if name then
-            return claims_of(conf, name)
+            local claims = clone(conf.template)
+            claims.sub = name
+            return claims
         end
         return nil, 401
     end
