@@ -22,14 +22,14 @@ end
 -- @tparam table dict of the metrics
 -- @tparam string name of a family, without "headgate_proxy_"
 -- @tparam string ... the values of its labels
--- @treturn function function() adds one
+-- @treturn function function(amount) adds that, or one
 function _M.new(dict, name, ...)
     local family, values, labels = "headgate_proxy_" .. name, { ... }, {}
     for label in assert(LABELS[family], "no such metric"):gmatch("[%w_]+") do
         labels[#labels + 1] = label .. '="' .. _M.escape(values[#labels + 1]) .. '"'
     end
     local series = #labels == 0 and family or family .. "{" .. table.concat(labels, ",") .. "}"
-    return function()
+    return function(amount)
         local n = tally(dict, series)
         if n == 1 then
             local number = tally(dict, "series of " .. family)
@@ -40,6 +40,8 @@ function _M.new(dict, name, ...)
         end
         if not n then
             dict:incr("dropped", 1)
+        elseif amount and amount > 1 then
+            dict:incr(series, amount - 1)
         end
     end
 end

@@ -16,7 +16,8 @@ local WATCH_SECONDS = 0.2
 --- @tparam table o ngx; get, set: see variable.lua; handover; peers; tries: see policy/tries.lua;
 --   space: bytes of the cache; free: function() bytes that may be written to its disk
 -- @treturn table for pdk.builtin.cache. Its functions take the state c of a request, a table with
---   only: it must not reach a peer; updated(c): the header filter of its update in the background
+--   only: it must not reach a peer; conf.updated(c): the header filter of its update in the
+--   background
 function _M.new(o)
     local ngx, handover, place = o.ngx, o.handover, o.handover.place
     local requests, downloads, watching = {}, {}, false
@@ -82,7 +83,7 @@ function _M.new(o)
     function self.header()
         local c = fits.cache and requests[entry.owner()]
         if c and c.update == place() then
-            c.updated(c)
+            c.conf.updated(c)
         end
     end
 
@@ -109,7 +110,10 @@ function _M.new(o)
 
     --- The end of the current request.
     function self.finish(c)
-        requests[place()], downloads[c] = nil, nil
+        requests[place()] = nil
+        if downloads[c] then -- to assign nil would add the key, and rehash the table
+            downloads[c] = nil
+        end
         if c.update then
             o.tries.lend(nil, c.update)
         end

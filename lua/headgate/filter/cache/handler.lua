@@ -25,6 +25,23 @@ local function name_of(namespace, hash)
     return ffi.string(packed, ffi.sizeof(packed)) .. namespace
 end
 
+--- Make a function that adds up the counts of counters for a second, so that hits need not take the
+-- lock of the metrics.
+local function new_batch()
+    local pending, scheduled = {}, false
+    local function flush()
+        local counts = pending
+        pending, scheduled = {}, false
+        for counter, n in pairs(counts) do
+            counter(n)
+        end
+    end
+    return function(counter)
+        pending[counter] = (pending[counter] or 0) + 1
+        scheduled = scheduled or ngx.timer.at(1, flush) or flush()
+    end
+end
+
 function _M.new(pdk)
     local ngx, get, cache, dict = ngx, pdk.get, pdk.builtin.cache, ngx.shared.headgate_cache
     if not cache then -- nginx.conf has no cache, and so no profile for a route with one
@@ -33,10 +50,17 @@ function _M.new(pdk)
     local keys = key.new(pdk, cache.crc32)
     local shares = zones.new({ dict = dict, now = pdk.now, crc32 = cache.crc32 })
     local entries = store.new({ ngx = ngx, get = get, now = pdk.now, dict = dict, cache = cache })
-    local hooks = {}
+    local hooks, count = {}, new_batch()
+
+    local function updated(c)
+        local result = get("upstream_cache_status")
+        if FROM_CACHE[result] == false then
+            entries.answered(c, result)
+        end
+    end
 
     function hooks.build(pushed, route)
-        local conf = { namespace = route.made_by[2], count = {} }
+        local conf = { namespace = route.made_by[2], count = {}, updated = updated }
         for name, value in pairs(pushed) do
             conf[name] = value
         end
@@ -47,16 +71,9 @@ function _M.new(pdk)
         return conf
     end
 
-    local function updated(c)
-        local result = get("upstream_cache_status")
-        if FROM_CACHE[result] == false then
-            entries.answered(c, result)
-        end
-    end
-
     function hooks.arrived(conf, r)
-        r.cache = {
-            conf = conf, before = conf.compares and headers.all(r), updated = updated,
+        r.cache = { -- with all fields of a hit, so that it never grows
+            conf = conf, before = conf.compares and headers.all(r), replaced = false,
             url = false, variant = false, only = false, id = false, withheld = false,
         }
     end
@@ -118,7 +135,7 @@ function _M.new(pdk)
         end
         result = result or c.id and "MISS" or "BYPASS"
         ngx.header["X-Cache-Status"] = result
-        conf.count[result]()
+        count(conf.count[result])
     end
 
     function hooks.log(_, r)
