@@ -198,7 +198,7 @@ func (s *cacheSite) storesNothingPrivate(t *testing.T) {
 		sending("/a", "Content-Type: text/event-stream") + "&chunked&size=9000",
 	} {
 		// The second request goes past the cache, so that it waits for no other.
-		if c.gets("MISS", target) == c.gets("MISS BYPASS", target) {
+		if c.gets("MISS", target) == c.gets("BYPASS", target) {
 			t.Errorf("%s was stored", target)
 		}
 	}
@@ -224,6 +224,7 @@ func (s *cacheSite) keepsUsersApart(t *testing.T) {
 		c := s.client(t, host)
 		first := c.stores("/me", users[0])
 		c.stores("/me", users[1])
+		c.stores("/me?token=key-of-ann", users[0])
 		if again := c.gets("HIT", "/me", users[0]); again != first {
 			t.Errorf("%s: %q, and then %q", host, first, again)
 		}
@@ -282,7 +283,11 @@ func (s *cacheSite) keepsVariantsApart(t *testing.T) {
 func (s *cacheSite) updatesInTheBackground(t *testing.T) {
 	c, target := s.client(t, "updating"), sending("/updated", expired...)
 	last := c.gets("MISS", target)
-	for range 60 {
+	for i := range 60 {
+		if i == 30 {
+			c.base, last = "https://updating.test", "" // HTTP/2
+			c.gets("MISS", target)
+		}
 		product.Until(t, "the answer is replaced", func() bool {
 			before := last
 			last = c.gets("STALE UPDATING", target)

@@ -199,7 +199,7 @@ func (r *run) temporaryFolders() {
 	for _, dir := range []string{paths.Temp, paths.Bodies} {
 		if foreign, err := nginxproc.Foreign(dir, proxy.UID); err == nil && len(foreign) > 0 {
 			r.fail("headgate proxy repair", "%s in %s belong to another user than nginx's (%s): requests with large bodies are answered with 500",
-				strings.Join(foreign, ", "), dir, proxy.Name)
+				firstFew(foreign), dir, proxy.Name)
 		}
 	}
 }

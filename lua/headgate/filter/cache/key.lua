@@ -231,7 +231,8 @@ function _M.new(pdk, crc32)
     -- @return the key, a string or a string.buffer
     function self.finish(generation)
         key:put("\n", generation or "")
-        return #key <= LONGEST_KEY and key or pdk.sign(key)
+        -- The query of a user's request may hold the credential.
+        return #secret == 0 and #key <= LONGEST_KEY and key or pdk.sign(key)
     end
 
     return self
