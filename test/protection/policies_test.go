@@ -1,6 +1,8 @@
 package protection_test
 
 import (
+	"crypto/hmac"
+	"crypto/sha256"
 	"fmt"
 	"strings"
 
@@ -50,6 +52,19 @@ var blocks = []block{
 		}},
 	{name: "plugin", spec: "plugins: [{name: pass, config: {word: " + string(right) + "}}]", admits: hasRightPassword,
 		header: func(c credential) string { return "X-Pass: " + string(c) }},
+	{name: "claims", admits: hasRightPassword,
+		spec: `authenticate: [{apiKey: {secret: keys}}], allow: [{claims: {sub: [ann]}}], forward: {X-User: sub}`,
+		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: keys}, " +
+			"stringData: {ann: 0123456789abcdef-right, eve: 0123456789abcdef-other}}",
+		header: func(c credential) string {
+			return "X-Api-Key: 0123456789abcdef-" + either(c == right, "right", "other")
+		}},
+	{name: "hmac", spec: "authenticate: [{hmac: {secret: hook, style: github}}]", admits: hasRightPassword, header: signatureOfNoBody,
+		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: hook}, stringData: {secret: 0123456789abcdef-right}}"},
+}
+
+func signatureOfNoBody(c credential) string {
+	return fmt.Sprintf("X-Hub-Signature-256: sha256=%x", hmac.New(sha256.New, []byte("0123456789abcdef-"+c)).Sum(nil))
 }
 
 // withinQuota reports whether a request that has reached a backend may be one of those that the policies let through, and counts it.
