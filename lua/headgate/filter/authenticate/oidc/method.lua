@@ -39,20 +39,6 @@ local function refuse()
     return 401, 'Cookie realm="login"'
 end
 
---- Keep all session cookies from the backend.
-local function clean(_, r)
-    local known = r.oidc
-    if known then
-        ngx.req.set_header("Cookie", known.rest)
-    elseif known == nil then
-        local header = r.get("http_cookie", in_place)
-        if header and header:find(cookies.SESSION, 1, true) then
-            ngx.req.set_header("Cookie", cookies.without_sessions(tostring(header)))
-        end
-    end
-    r.oidc = false -- the route may have several logins
-end
-
 function _M.new(pdk)
     local o = {
         providers = providers.new(pdk), dict = ngx.shared.headgate_logins,
@@ -62,6 +48,9 @@ function _M.new(pdk)
     o.client = clients.new(o)
     local login, logout, refresh = logins.new(o), logouts.new(o), refreshes.new(o)
     local admitted = memory.new(pdk.now)
+    -- The request that was admitted last, and its other cookies. One more field would make the
+    -- table of each request grow.
+    local last_request, last_rest
 
     --- Open the session of a request, refresh it if it is due, and remember the header.
     local function open(conf, r, key)
@@ -80,11 +69,10 @@ function _M.new(pdk)
         local header, now = r.get("http_cookie"), ngx.now()
         local seconds = min(REMEMBER_SECONDS, session.began + conf.lifetime - now,
             refresh.due(session) > now and refresh.due(session) - now or DUE_SECONDS)
-        r.oidc = {
+        admitted:set(key, r.stamp, {
             header = header, rest = cookies.without_sessions(header), claims = current.claims,
             scope = conf.scope, host = r.get("host"), scheme = r:scheme(),
-        }
-        admitted:set(key, r.stamp, r.oidc, max(0, seconds), 2 * #header)
+        }, max(0, seconds), 2 * #header)
         return current.claims
     end
 
@@ -102,10 +90,22 @@ function _M.new(pdk)
         if known and known.scope == conf.scope
             and header == known.header and known.host == r.get("host")
             and known.scheme == r:scheme() then
-            r.oidc = known
+            last_request, last_rest = r, known.rest
             return known.claims
         end
         return open(conf, r, key)
+    end
+
+    --- Keep all session cookies from the backend.
+    local function clean(_, r)
+        if r == last_request then
+            ngx.req.set_header("Cookie", last_rest)
+            return
+        end
+        local header = r.get("http_cookie", in_place)
+        if header and header:find(cookies.SESSION, 1, true) then
+            ngx.req.set_header("Cookie", cookies.without_sessions(tostring(header)))
+        end
     end
 
     local function sign_in(conf, r)
