@@ -20,6 +20,15 @@ function _M.stop(why)
     error(setmetatable({ why = why }, Stop))
 end
 
+--- Raise an error at the line of the plugin that has led here.
+function _M.blame(why)
+    local level = 2
+    while getinfo(level, "S") and getinfo(level, "S").source:sub(1, 1) ~= _M.MARK do
+        level = level + 1
+    end
+    error(why, level)
+end
+
 local function tick()
     ticks, began = ticks + 1, began or clock()
     if ticks <= MOST_TICKS and clock() - began <= MOST_SECONDS then
@@ -68,7 +77,7 @@ end
 -- @return two results of f
 function _M.wait(f, ...)
     if not may_yield() then
-        error("it cannot wait within a function of the library, such as string.gsub", 0)
+        _M.blame("it cannot wait within a function of the library, such as string.gsub")
     end
     local counting, spent = gethook() == tick, ticks
     if counting then

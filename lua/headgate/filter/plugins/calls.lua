@@ -64,7 +64,7 @@ function _M.new(pdk)
         local mistake = not endpoint and "the URL is not a value of type url in the configuration"
             or mistake_in(options)
         if mistake then
-            error(mistake, 0)
+            budget.blame(mistake)
         end
         state.calls = (state.calls or 0) + 1
         if state.calls > MOST_CALLS then

@@ -55,8 +55,10 @@ function _M.new(pdk)
     local function state_of(entry, r)
         local s = r.plugins and r.plugins[entry]
         if not s then
-            s = { r = r, entry = entry, use = entry.used or load(entry, r), hook = false }
-            s.off = r.explaining or r:exempt(entry) or false
+            s = {
+                r = r, entry = entry, use = entry.used or load(entry, r), hook = false,
+                off = r.explaining or r:exempt(entry) or false,
+            }
             if entry.late then
                 r.plugins = r.plugins or {}
                 r.plugins[entry] = s

@@ -29,32 +29,33 @@ local FIXED_IN_REQUEST = set_of(FRAMING .. [[host expect proxy cdn-loop x-reques
 
 local function must(holds, why)
     if not holds then
-        error(why, 0)
+        budget.blame(why)
     end
 end
 
--- Valid names of headers, in lower case. LuaJIT does not compile patterns.
-local keys, known = {}, 0
+-- What is known of valid names of headers. LuaJIT compiles neither patterns nor short loops well.
+local names, known = {}, 0
 
+--- @treturn string the name in lower case
 local function key_of(name)
-    if not keys[name] then
+    if not names[name] then
         must(type(name) == "string" and #name <= 256 and name:find("^[%w!#$%%&'*+.^_`|~-]+$"),
             "the name of the header is not valid")
         if known == MOST_NAMES then
-            keys, known = {}, 0
+            names, known = {}, 0
         end
-        keys[name], known = name:lower(), known + 1
+        names[name], known = { key = name:lower() }, known + 1
     end
-    return keys[name]
+    return names[name].key
 end
 
 --- Check a header that is to be written.
 local function value_for(name, value, fixed)
     if fixed[key_of(name)] then
-        error("the gateway writes " .. name .. " itself", 0)
+        budget.blame("the gateway writes " .. name .. " itself")
     end
     must(value == nil or type(value) == "string" or type(value) == "number",
-        "the value is not a string, a number or nil")
+        "the value of the header is not a string, a number or nil")
     return value and tostring(value)
 end
 
@@ -143,15 +144,23 @@ local function add_readers(method)
     end)
 end
 
+--- A function of its own, because LuaJIT compiles none that makes a closure.
+local function clear_lookalikes(key)
+    headers.clear_lookalikes(ngx.req, function(dashed) return dashed == key end)
+end
+
 local function add_changes(method, pdk)
     method("set_header", "access", function(s, name, value)
         ngx.req.set_header(name, value_for(name, value, FIXED_IN_REQUEST))
-        local key = key_of(name)
-        if pdk.reserved(key) then
+        local header = names[name]
+        if header.reserved == nil then
+            header.reserved = pdk.reserved(header.key) or false
+        end
+        if header.reserved then
             s.r.needs_profile = true
         end
         if pdk.odd_headers then
-            headers.clear_lookalikes(ngx.req, function(dashed) return dashed == key end)
+            clear_lookalikes(header.key)
         end
     end)
 
@@ -225,7 +234,9 @@ local function add_services(method, pdk)
         must(type(amount) == "number" and amount - amount == 0, "the amount is not a number")
         must(type(seconds) == "number" and seconds >= 0.001 and seconds <= MOST_WINDOW,
             "write the lifetime of the counter in seconds, at most 31 days")
-        return assert(counters:incr(key, amount, 0, seconds))
+        local value, err = counters:incr(key, amount, 0, seconds)
+        must(value, err)
+        return value
     end)
 
     method("log", nil, function(s, level, text)
@@ -234,7 +245,7 @@ local function add_services(method, pdk)
     end)
 end
 
---- Make a method that says in its errors which line of the plugin has called it.
+--- Make a method of a function that takes the state.
 -- @tparam table|nil hooks the set of those that may call it
 local function checked(name, hooks, f)
     return function(view, a, b, c)
@@ -245,10 +256,7 @@ local function checked(name, hooks, f)
             error(("r:%s cannot be used in %s"):format(name,
                 s.hook and "the hook " .. s.hook or "another request"), 2)
         end
-        local ok, result, err = pcall(f, s, a, b, c)
-        if not ok then
-            error(type(result) == "string" and ("r:%s: %s"):format(name, result) or result, 2)
-        end
+        local result, err = f(s, a, b, c)
         return result, err
     end
 end

@@ -33,7 +33,7 @@
 - name: it cannot wait within a function of the library
   config: {step: call_in_callback, url: $service}
   optional: true
-  expect: {status: 200, log: "r:call: it cannot wait"}
+  expect: {status: 200, log: "interface.lua:39: it cannot wait"}
 
 - name: it counts
   config: {step: count}
