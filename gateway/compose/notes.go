@@ -90,6 +90,8 @@ func faultProblems(faults []snapshot.Fault) []problem.Problem {
 		reason := problem.UnreadableInput
 		if f.Warning {
 			reason = problem.DoubtfulInput
+		} else if f.Kind == "Plugin" {
+			reason = problem.InvalidPlugin
 		}
 		problems = append(problems, problem.Problem{
 			Object:  problem.Object{Kind: cmp.Or(f.Kind, "File"), Namespace: f.Key.Namespace, Name: f.Key.Name, Origin: f.Origin},

@@ -124,7 +124,7 @@ func (s pluginSite) versions() {
 	} {
 		s.install("p", source)
 		s.expect(get("/p"), "201")
-		printed(s.t, s.Output("status"), want, "the last good version of the plugin is still served")
+		printed(s.t, s.Output("status"), want, "InvalidPlugin", "the last good version of the plugin is still served")
 	}
 
 	s.install("p", `return { body = function(r, config, piece) return (piece:gsub('"web"', '"edited"')) end }`)

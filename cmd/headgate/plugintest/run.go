@@ -78,7 +78,7 @@ func configuration(ctx context.Context, proxy config.Proxy, dir string) (config.
 // mistakeIn finds what the proxy has against a plugin.
 func mistakeIn(problems []problem.Problem, dir string) error {
 	for _, p := range problems {
-		if p.Object.Kind == "Plugin" {
+		if p.Reason == problem.InvalidPlugin {
 			message, _, _ := strings.Cut(p.Message, "; until")
 			return fmt.Errorf("%s: %s", strings.TrimPrefix(p.Object.Origin, dir+"/"), message)
 		}
