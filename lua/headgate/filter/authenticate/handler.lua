@@ -14,7 +14,7 @@ local METHODS = {
     oidc = require "headgate.filter.authenticate.oidc.method",
     jwt = require "headgate.filter.authenticate.jwt.method",
 }
-local NONE = {}
+local NONE, WEAK_KEYS = {}, { __mode = "k" }
 
 --- Each policy is a check of its own.
 function _M.checks(conf, _, describe)
@@ -48,15 +48,26 @@ local function chain(before, step)
     return function(r) return before(r) or step(r) end
 end
 
---- Note who the client is for one policy. Lengths keep a name from posing as several. The request
--- has room for these fields, so no table is made for them.
-local function admit(entry, way, claims, r)
+--- Lengths keep a name from posing as several.
+-- @treturn string|nil nil if the claims name nobody
+local function name_of(way, claims)
     local iss, sub = text_of(claims.iss) or "", text_of(claims.sub) or ""
-    if sub == "" then
-        r.unnamed, sub = true, "\0" .. way.unique()
+    local name = sub ~= "" and way.label .. #iss .. ":" .. iss .. #sub .. ":" .. sub or nil
+    if way.names then
+        way.names[claims] = name
+    end
+    return name
+end
+
+--- Note who the client is for one policy. The request has room for these fields, so no table is
+-- made for them.
+local function admit(entry, way, claims, r)
+    local name = way.names and way.names[claims] or name_of(way, claims)
+    if not name then
+        r.unnamed, name = true, way.label .. "\0" .. way.unique()
     end
     r[entry.policy], r[way], r.claims = claims, true, claims
-    r.identity = (r.identity or "") .. way.label .. #iss .. ":" .. iss .. #sub .. ":" .. sub
+    r.identity = r.identity and r.identity .. name or name
 end
 
 --- Add a text, or a list of them, unless the list has it.
@@ -166,6 +177,7 @@ function _M.new(pdk)
         return {
             hooks = method, conf = own, title = METHODS[name].title, unique = unique,
             label = entry.policy .. " " .. name .. " ",
+            names = method.remembers and setmetatable({}, WEAK_KEYS),
         }
     end
 

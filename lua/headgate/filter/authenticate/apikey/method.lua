@@ -5,6 +5,7 @@ local crypto = require "headgate.pdk.crypto"
 
 local _M = { title = "an API key" }
 
+local MAX_KNOWN = 4096
 local NO_KEY, BEARER = "", "bearer "
 
 -- The Secrets of a route share the digest of the request that was last seen.
@@ -25,7 +26,24 @@ end
 
 function _M.new(pdk)
     local ngx, pages = ngx, pdk.setting(consumers.build)
-    local hooks = { early = function() return true end }
+    local hooks = { early = function() return true end, remembers = true }
+    -- Claims by settings and digest, until the next push.
+    local known, count, stamp = {}, 0, nil
+
+    local function look_up(conf, digest, r)
+        local page = pages:get(conf.pages[digest:byte() % #conf.pages + 1], r.stamp)
+        local name = page and consumers.find(page, digest)
+        if not name then
+            return nil, page and 401 or 503
+        end
+        if count == MAX_KNOWN or r.stamp ~= stamp then
+            known, count, stamp = {}, 0, r.stamp
+        end
+        local claims = clone(conf.template)
+        claims.sub, known[conf] = name, known[conf] or {}
+        known[conf][digest], count = claims, count + 1
+        return claims
+    end
 
     function hooks.build(conf)
         conf.template = { sub = "", iss = conf.issuer }
@@ -44,17 +62,11 @@ function _M.new(pdk)
         elseif not digest then
             return nil, 401
         end
-        local page = pages:get(conf.pages[digest:byte() % #conf.pages + 1], r.stamp)
-        if not page then
-            return nil, 503
-        end
-        local name = consumers.find(page, digest)
-        if name then
-            local claims = clone(conf.template)
-            claims.sub = name
+        local claims = r.stamp == stamp and known[conf] and known[conf][digest]
+        if claims then
             return claims
         end
-        return nil, 401
+        return look_up(conf, digest, r)
     end
 
     function hooks.refuse(conf, _, status)
