@@ -43,7 +43,7 @@ end
 function _M.new(pdk)
     local ngx, providers = ngx, provider.new(pdk)
     local verified = memory.new(pdk.now, MEMORY_BYTES)
-    local hooks = { early = function() return true end }
+    local hooks = { early = function() return true end, remembers = true }
 
     function hooks.build(conf)
         conf.bearer = conf.header == "authorization"

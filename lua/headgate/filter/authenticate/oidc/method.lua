@@ -131,6 +131,7 @@ function _M.new(pdk)
     end
 
     return {
+        remembers = true,
         build = build, early = always, identify = identify, sign_in = sign_in, refuse = refuse,
         clean = clean, serve = serve,
     }
