@@ -19,9 +19,9 @@ apiVersion: v1
 kind: Secret
 metadata: {namespace: %s, name: %s}
 type: %s
-stringData: {ca.crt: %q, tls.crt: "", tls.key: "", password: is hidden}
+stringData: {ca.crt: %q, tls.crt: "", tls.key: "", password: %q}
 ---
-`, namespace, name, kind, ca)
+`, namespace, name, kind, ca, strings.Repeat("no filter reads so much text ", 600))
 }
 
 // hasSecrets expects the Secrets "name type ca.crt".

@@ -22,7 +22,7 @@ func TestNamedSecretsStandBesideTheOthers(t *testing.T) {
 	}
 	opaque := func(name, uid string) *held {
 		out, err := m.transformNamed(&corev1.Secret{
-			ObjectMeta: meta(name, uid, uid), Type: corev1.SecretTypeOpaque, Data: map[string][]byte{"ca.crt": []byte("x"), "password": []byte("y y"), "auth": []byte("z"), "ann": []byte("{PLAIN}z")},
+			ObjectMeta: meta(name, uid, uid), Type: corev1.SecretTypeOpaque, Data: map[string][]byte{"ca.crt": []byte("x"), "password": []byte(strings.Repeat("y ", 9000)), "auth": []byte("z"), "ann": []byte("{PLAIN}z")},
 		})
 		if err != nil {
 			t.Fatal(err)
