@@ -233,7 +233,7 @@ func (r *Reader) Read(in map[string]string) (Values, []Fault) {
 	var faults []Fault
 	readable := true
 	for full, value := range in {
-		if r.isTyped(full) || full == snapshot.IgnoreForeign || full == snapshot.PoliciesAnnotation && r.typed != nil {
+		if r.isTyped(full) || full == snapshot.IgnoreForeign || full == claim.ACMEAnnotation && r.typed != nil || full == snapshot.PoliciesAnnotation && r.typed != nil {
 			continue
 		}
 		name, ours := strings.CutPrefix(full, r.prefix)

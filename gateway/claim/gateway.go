@@ -27,6 +27,8 @@ type PortListener struct {
 	Host     model.HostName
 	// Certificates are Secrets. A listener of the protocol TLS without any passes TLS through.
 	Certificates []snapshot.Key
+	// Order is the name whose certificate ACME is to provide, or "".
+	Order model.HostName
 	// Clients is nil if they are not asked for a certificate.
 	Clients *ClientAuthorities
 	// Closed is set if its references cannot be resolved. It opens no port, and keeps its host name from less specific listeners.

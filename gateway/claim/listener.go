@@ -18,6 +18,7 @@ type Listener struct {
 	Ciphers            model.Ciphers
 	// Passthrough leaves TLS to the backend of the path "/" of each host.
 	Passthrough bool
+	ACME        ACMEWish
 
 	names []tlsName // sorted by host, then by index
 }

@@ -69,7 +69,8 @@ type Options struct {
 	Defaults Defaults
 	Firewall filter.FirewallOptions
 	// NoCountries is that of filter.Options.
-	NoCountries string `json:",omitempty"`
+	NoCountries string     `json:",omitempty"`
+	ACME        claim.ACME `json:",omitzero"`
 	// Dashboard says how the daemon's own dashboard is published.
 	Dashboard Dashboard
 	// Reach is the mode of Services without an annotation. Reconnect is that of upstreams whose ways are probed (model.Upstream).
@@ -117,6 +118,8 @@ type Result struct {
 	PeerSecrets []snapshot.Key
 	// CertificateSecrets are the other Secrets that are named for certificates and may have type Opaque, sorted. They are read likewise.
 	CertificateSecrets []snapshot.Key
+	// Orders are the names that need a certificate from ACME, sorted. The certificates belong into Snapshot.Secrets, under claim.IssuedKey.
+	Orders []claim.Order
 	// ConfigMaps are those that objects name, sorted. A source need not read others.
 	ConfigMaps []snapshot.Key
 	// UnknownRegexes are to be checked by the proxy, sorted; until LearnRegexes their routes are held back:

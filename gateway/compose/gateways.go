@@ -36,6 +36,7 @@ type gatewayParts struct {
 	bundles             map[string]*clientBundle     // by their text
 	refused             map[netip.AddrPort]string
 	forwarded, udp      []netip.AddrPort
+	orders              []claim.Order
 }
 
 // placedListener is a listener that has its ports.
@@ -98,6 +99,7 @@ func (b *Builder) placeListeners() {
 	if len(g.refused) == 0 {
 		g.refused = nil
 	}
+	b.orders.stale = b.orders.stale || !slices.Equal(g.orders, out.orders)
 	out.gatewayParts, out.hostTLS, in.dirtyStreams = g.gatewayParts, hostTLS, true
 	g.assemble()
 	b.noteListeners()
@@ -161,6 +163,9 @@ func (g *gatewayBuild) place(l *placedListener) claim.ListenerFaults {
 		}
 	}
 	g.checkUDP(l, &f)
+	if l.Order != "" {
+		g.orders = append(g.orders, claim.Order{Name: l.Order, Object: l.Owner, Field: l.Field + ".hostname"})
+	}
 	for _, c := range l.served.Certificates {
 		g.pushed[keyOfCertificate(c.ID)] = struct{}{}
 	}

@@ -62,6 +62,8 @@ type hostOutput struct {
 	profiles []model.Profile
 	// server is nil for the default TLS handshake.
 	server *serverWish
+	// order is nil unless ACME provides the certificate.
+	order *claim.Order
 	// passthrough is nil if TLS ends at the gateway.
 	passthrough *passthrough
 	// peerSecrets are those of secrets that are for TLS to peers.

@@ -158,6 +158,7 @@ func (h *ingressBuild) buildAlias(a *aliasClaim, copies aliasRoutes) hostOutput 
 	if certificate, _ := own.chooseCertificate(); certificate != "" {
 		out.host.Certificate, out.host.TLS, out.host.HSTS = certificate, true, true
 	}
+	out.order = own.order
 	h.problems = append(h.problems, own.problems...)
 	out.secrets = sortedUnique(append(own.seenSecrets, out.secrets...), snapshot.Key.Compare)
 	return out

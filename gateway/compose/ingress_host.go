@@ -22,6 +22,7 @@ type ingressBuild struct {
 	regex     bool      // some paths are regexes
 	elders    bool      // and some are older ones that stay as they are
 	tls       influence // of those that configure TLS
+	order     *claim.Order
 	handshake handshake
 	canaries  map[canaryKey][]candidate // the oldest first
 }
@@ -62,6 +63,7 @@ func (b *Builder) replaceHost(name model.HostName, next *hostOutput) {
 		next.host.HSTS = next.host.HSTS || b.strictTransport(next.host)
 	}
 	b.servers.set(name, next)
+	b.orders.set(name, next)
 	b.notePassthrough(name, next)
 	b.noteSolvers(name)
 	mark(b.gaps.suspects, key, next != nil && (next.lost != nil || slices.ContainsFunc(next.host.Routes, func(r *model.Route) bool { return r.Withdrawn })))
@@ -108,11 +110,13 @@ func (h *ingressBuild) build() hostOutput {
 	}
 	passed := h.choosePassthrough(candidates, host.Routes)
 	if passed != nil { // clients see the backend's certificate
+		h.order = nil
 		host.Passthrough, h.problems = true, slices.Delete(h.problems, beforeCertificate, afterCertificate)
 	}
 	h.shareHost(host, candidates)
 	host.Rest = h.restOf(host, candidates)
 	out := h.output(host)
+	out.order = h.order
 	out.server, out.passthrough, out.lost = h.handshake.wish, passed, h.lostPaths(candidates)
 	out.protected = slices.ContainsFunc(host.Routes, func(r *model.Route) bool { return r.Checks != "" && r.Checks != h.commonChecks })
 	return out

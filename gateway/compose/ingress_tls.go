@@ -20,9 +20,9 @@ type tlsClaim struct {
 	named   bool // the section names the host, or every host of its object
 }
 
-// chooseCertificate finds the oldest object that configures TLS for the host. The second value reports
+// configuredCertificate finds the oldest object that configures TLS for the host. The second value reports
 // whether there is one; the certificate is "" when the default one is to be served.
-func (h *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
+func (h *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 	if h.name == model.AnyHost {
 		h.refuseForAny()
 		return "", false // no certificate can be made for every name

@@ -7,7 +7,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// borrowCertificate is chooseCertificate for a host whose objects have no section for it. As in ingress-nginx, the host still has TLS
+// borrowCertificate is configuredCertificate for a host whose objects have no section for it. As in ingress-nginx, the host still has TLS
 // if an object has any section, or if its wildcard has TLS; but here only with a certificate that is valid for it.
 func (h *ingressBuild) borrowCertificate() (model.CertificateID, bool) {
 	if id, found := h.certificateOfWildcard(); found {

@@ -22,6 +22,7 @@ type outputs struct {
 	gateways gatewayOutputs
 	gaps     gapOutputs
 	solvers  solverOutputs
+	orders   orders
 
 	hosts            map[model.HostName]*hostOutput
 	ruleHosts        map[model.HostKey]*ruleHost
@@ -160,6 +161,7 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 		UnknownRegexes: b.unknownRegexes(),
 
 		CertificateSecrets: b.certificateSecrets(),
+		Orders:             b.listOrders(),
 	}
 }
 

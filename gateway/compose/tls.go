@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -43,7 +44,9 @@ func (b *Builder) certificateSecrets() []snapshot.Key {
 	if id := b.options.Settings.DefaultCertificate; id != "" && !b.inputs.listsSecret(keyOfCertificate(id)) {
 		keys = append(keys, keyOfCertificate(id))
 	}
-	return sortedUnique(slices.DeleteFunc(keys, func(key snapshot.Key) bool { return b.peerSecretUsers[key] > 0 }), snapshot.Key.Compare)
+	return sortedUnique(slices.DeleteFunc(keys, func(key snapshot.Key) bool {
+		return b.peerSecretUsers[key] > 0 || key.Namespace == claim.IssuedNamespace
+	}), snapshot.Key.Compare)
 }
 
 // checkCertificates collects the certificates that hosts use, and reports which are broken or out of time.

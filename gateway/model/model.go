@@ -84,6 +84,8 @@ type Settings struct {
 	// RequestMetrics counts requests in the data plane, for which each one enters one more phase (log_by_lua).
 	RequestMetrics bool
 	Tracing        Tracing
+	// ACME has the proxy answer the tokens of HTTP-01, and ACMEByTLS hand the connections of TLS-ALPN-01 to the daemon.
+	ACME, ACMEByTLS bool `json:",omitzero"`
 	// StrictAnswers refuses what a peer answers below 200 without being asked for it, and what is not HTTP: nginx passes both on
 	// without framing. Each answer enters one more phase for it (header_filter_by_lua).
 	StrictAnswers bool

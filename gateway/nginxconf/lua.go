@@ -66,6 +66,7 @@ func (c conf) lua(w *writer, generation name) {
 				w.lines("loose_paths = true,")
 			}
 			c.ruleSwitches(w)
+			c.acme(w)
 			c.forwardingSwitches(w)
 			c.reservedHost(w)
 			if c.logPhase {

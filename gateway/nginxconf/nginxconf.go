@@ -79,7 +79,7 @@ func Render(m *model.Model, l Layout) (Config, error) {
 	c.profiles, refused = collectProfiles(m, l.KeepProfiles, found)
 	c.hostTLS = newHostTLS(m.HostTLS, c.tlsDir, refused)
 	c.logPhase = m.LogPhase() || l.KeepLogPhase || c.caches()
-	c.passthrough = passesThrough(m) || seesHellos(m.Gateways) || l.KeepPassthrough
+	c.passthrough = passesThrough(m) || seesHellos(m.Gateways) || l.KeepPassthrough || m.Settings.ACMEByTLS
 
 	text := c.text(generationMark)
 	generation := shortHash(text)

@@ -103,6 +103,10 @@ const (
 	InvalidCertificate Reason = "InvalidCertificate"
 	// CertificateMismatch: a certificate is not valid for the host; the default certificate is served.
 	CertificateMismatch Reason = "CertificateMismatch"
+	// CertificateNotIssued: ACME has brought no certificate for a host; it is served as without ACME.
+	CertificateNotIssued Reason = "CertificateNotIssued"
+	// CertificateNotRenewed: ACME has not renewed a certificate; it is served to its end.
+	CertificateNotRenewed Reason = "CertificateNotRenewed"
 	// CertificateExpired: a certificate has expired; it is served anyway.
 	CertificateExpired Reason = "CertificateExpired"
 	// CertificateNotYetValid: a certificate is not valid yet; it is served anyway.

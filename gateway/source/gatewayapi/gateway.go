@@ -43,6 +43,7 @@ type gateway struct {
 	// unresolved is about the client certificate for backends.
 	unresolved *fault
 	wishes     []addressWish
+	acme       claim.ACMEWish // holds for its sets, too
 	frontends  map[gatewayv1.PortNumber]*frontend
 }
 

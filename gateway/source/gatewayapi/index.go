@@ -3,6 +3,7 @@ package gatewayapi
 import (
 	"slices"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/foreign"
 	"headgate/gateway/snapshot"
 )
@@ -10,6 +11,7 @@ import (
 // index is the newest snapshot, with the lookups that its sorted lists do not offer.
 type index struct {
 	dependencies
+	acme     claim.ACME
 	last     *snapshot.Snapshot
 	grants   relation[string, *snapshot.ReferenceGrant]         // by namespace
 	targeted relation[snapshot.Key, *snapshot.BackendTLSPolicy] // by Service
@@ -22,6 +24,7 @@ type index struct {
 
 func newIndex(s Source) *index {
 	return &index{
+		acme:         s.ACME,
 		foreign:      foreignIndex{foreign.NewReader(s.AnnotationPrefix), s.IgnoreForeign, relation[snapshot.Key, *snapshot.ForeignPolicy]{}},
 		dependencies: newDependencies(), last: &snapshot.Snapshot{}, keyPairs: map[snapshot.Key]error{},
 		readPolicies: map[*snapshot.BackendTLSPolicy]*readPolicy{},

@@ -61,6 +61,9 @@ func (l *listener) possibleKinds() []string {
 
 func (g *gateway) readListeners(look *lookup, p *parent, specs []gatewayv1.Listener) {
 	c := p.claim
+	if p == g.parent {
+		g.acme = look.index.acme.Wish(c, g.gateway.Annotations)
+	}
 	for i, spec := range specs[:min(len(specs), maxListeners)] {
 		l := &listener{spec: spec, field: fmt.Sprintf("spec.listeners[%d]", i)}
 		if l.refused = l.readAddress(p.listeners); l.refused == nil {
@@ -68,7 +71,7 @@ func (g *gateway) readListeners(look *lookup, p *parent, specs []gatewayv1.Liste
 			l.port = &claim.PortListener{
 				ID: l.id, Owner: problem.ObjectOf(c.Kind, c.Meta), Field: l.field, Port: uint16(spec.Port), Protocol: claim.ListenerProtocol(spec.Protocol), Host: l.host,
 			}
-			l.readTLS(look, c)
+			l.readTLS(look, c, g.acme)
 			g.verifyClients(look, l, c)
 			l.readAllowedRoutes(c)
 			l.port.Closed = l.port.Closed || l.refused != nil

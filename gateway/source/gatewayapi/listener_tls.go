@@ -22,7 +22,7 @@ func (l *listener) passesThrough() bool {
 }
 
 // readTLS resolves the certificates. One that resolves is enough to serve.
-func (l *listener) readTLS(look *lookup, c *claim.Claim) {
+func (l *listener) readTLS(look *lookup, c *claim.Claim, acme claim.ACMEWish) {
 	if !l.speaksTLS() {
 		if l.spec.TLS != nil {
 			l.refused = l.unsupported(".tls", "the protocol "+string(l.spec.Protocol)+" is not encrypted; write HTTPS or TLS, or remove tls")
@@ -44,6 +44,14 @@ func (l *listener) readTLS(look *lookup, c *claim.Claim) {
 	}
 	const invalid = string(gatewayv1.ListenerReasonInvalidCertificateRef)
 	field := l.field + ".tls.certificateRefs"
+	if l.orderCertificate(look, c, acme) {
+		return
+	}
+	if l.port.Order != "" && !l.hasSecret(look, c) {
+		l.unresolve(c, newFault(field, invalid, "the listener waits for its certificate from ACME; see headgate certificates"))
+		l.port.Closed = true
+		return
+	}
 	if len(tls.CertificateRefs) == 0 {
 		l.unresolve(c, newFault(field, invalid, "the listener has no certificate; name a Secret of type kubernetes.io/tls"))
 	}

@@ -42,7 +42,8 @@ type Source struct {
 	// AnnotationPrefix is that of Ingresses, whose access control closes a route that has it; "" means annotations.DefaultPrefix.
 	AnnotationPrefix string `json:",omitempty"`
 	// IgnoreForeign serves routes although other products restrict access to them.
-	IgnoreForeign bool `json:",omitempty"`
+	IgnoreForeign bool       `json:",omitempty"`
+	ACME          claim.ACME `json:",omitzero"`
 }
 
 // Kind implements claim.Source.

@@ -47,7 +47,8 @@ type Source struct {
 	IgnoreSnippets       bool
 	TypedResponseHeaders []string
 	// IgnoreForeign serves paths although other products restrict access to them.
-	IgnoreForeign bool `json:",omitempty"`
+	IgnoreForeign bool       `json:",omitempty"`
+	ACME          claim.ACME `json:",omitzero"`
 	// GlobalSnippets apply to every Ingress.
 	GlobalSnippets snippet.Global
 }

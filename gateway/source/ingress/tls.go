@@ -35,6 +35,7 @@ func (in *parser) readTLS() {
 		sections = append(sections, section)
 	}
 	in.Listener.SetTLS(sections)
+	in.Listener.ACME = in.reader.ACME.Wish(in.Claim, in.src.Annotations)
 }
 
 // servesCovered reports whether the Ingress has a rule for the name, or for one under the wildcard.

@@ -1,0 +1,96 @@
+package claim
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// ACMEAnnotation asks for certificates for the hosts of an Ingress or the listeners of a Gateway.
+const ACMEAnnotation = snapshot.ServicePrefix + "acme"
+
+// ACMEField names that annotation in a problem.
+const ACMEField = "metadata.annotations[" + ACMEAnnotation + "]"
+
+// IssuedNamespace holds the certificates that ACME has brought, as Secrets of a snapshot. No object can name it.
+const IssuedNamespace = "@acme"
+
+// IssuedKey is the Secret of a name.
+func IssuedKey(name model.HostName) snapshot.Key {
+	return snapshot.Key{Namespace: IssuedNamespace, Name: string(name)}
+}
+
+// ACME is what the administrator says about ordering certificates. The zero value orders none.
+type ACME struct {
+	On bool `json:",omitempty"`
+	// Hosts below Domains, and those of Namespaces, get a certificate if they name no Secret.
+	Domains, Namespaces []string `json:",omitempty"`
+	// Wildcards may be ordered, and serve the hosts that they cover.
+	Wildcards []string `json:",omitempty"`
+}
+
+// ACMEWish is what an object says in ACMEAnnotation.
+type ACMEWish uint8
+
+// With ACMEUnsaid, the administrator's lists decide.
+const (
+	ACMEUnsaid ACMEWish = iota
+	ACMEWanted
+	ACMERefused
+)
+
+// Wish reads the annotation of an object, and reports to its claim why it has no effect.
+func (a ACME) Wish(c *Claim, annotations map[string]string) ACMEWish {
+	text, said := annotations[ACMEAnnotation]
+	if !said {
+		return ACMEUnsaid
+	}
+	wanted, err := strconv.ParseBool(strings.TrimSpace(text))
+	switch {
+	case err != nil:
+		c.Problems = append(c.Problems, c.Warning(ACMEField, problem.CertificateNotIssued, problem.Quote(text)+` is not valid; write "true" or "false"`))
+	case wanted && !a.On:
+		c.Problems = append(c.Problems, c.Warning(ACMEField, problem.CertificateNotIssued, "ACME is off; ask the administrator to set acme.email in headgate.yaml"))
+	case wanted:
+		return ACMEWanted
+	}
+	return ACMERefused
+}
+
+// Lists reports whether the administrator's lists have a host.
+func (a ACME) Lists(namespace string, host model.HostName) bool {
+	return a.On && host != model.AnyHost && (slices.Contains(a.Namespaces, namespace) || BelowAny(string(host), a.Domains))
+}
+
+// BelowAny reports whether a name is one of the domains, or below one.
+func BelowAny(name string, domains []string) bool {
+	return slices.ContainsFunc(domains, func(d string) bool { return name == d || strings.HasSuffix(name, "."+d) })
+}
+
+// NameFor returns the name to order for a host, or why there is none.
+func (a ACME) NameFor(host model.HostName) (name model.HostName, why string) {
+	for _, wildcard := range a.Wildcards {
+		if name = model.HostName(wildcard); name == host || !host.Wildcard() && name.Covers(string(host)) {
+			return name, ""
+		}
+	}
+	switch {
+	case host == model.AnyHost:
+		return "", "no certificate can be ordered without a host name; write one"
+	case host.Wildcard():
+		return "", fmt.Sprintf("no certificate is ordered for %s; write the names of the hosts, or ask the administrator to add it to acme.wildcards", host)
+	}
+	return host, ""
+}
+
+// Order is a name that needs a certificate, and an object that serves it.
+type Order struct {
+	Name   model.HostName
+	Object problem.Object
+	Field  string
+}
