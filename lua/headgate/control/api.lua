@@ -1,5 +1,6 @@
 --- The control API (docs/internals/interfaces.md), on a unix socket. Keys and certificates pass
 -- through it; nothing of a body is ever logged or sent back.
+local acme = require "headgate.listener.acme"
 local echo = require "headgate.control.echo"
 local json = require "headgate.control.json"
 local outbox = require "headgate.telemetry.outbox"
@@ -103,7 +104,7 @@ function _M.new(o)
         ["GET /v1/keys"] = get_keys, ["GET /v1/echo"] = echo.new(o),
         ["POST /v1/regex"] = post_regex, ["GET /v1/peers"] = get_peers,
         ["GET /v1/metrics"] = get_metrics, ["POST /v1/plugin"] = post_plugin,
-        ["GET /v1/stalls"] = get_stalls,
+        ["GET /v1/stalls"] = get_stalls, ["PUT /v1/challenges"] = acme.handler(o, reply),
         ["POST /v1/traffic"] = outbox.handler(ngx, o.traffic),
         ["POST /v1/traces"] = outbox.handler(ngx, o.traces),
     }

@@ -26,6 +26,7 @@ local _M = {
     cache_space = nil, cache_folder = nil, -- the folder only while a route has a cache
     error_queue = nil, -- see error_log.lua
     passthrough = nil, -- the socket of the stream process: see passthrough.lua
+    acme = false, acme_socket = nil, -- see acme.lua
     calls_socket = nil, -- see calls.lua
     quota_folder = nil, -- see shared/quota_files.lua
     retry_socket = nil, -- see spare_try.lua

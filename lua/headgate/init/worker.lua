@@ -13,6 +13,7 @@ require "resty.core.regex" -- for pcre.lua
 require "resty.core.hash" -- for crc32()
 require "resty.core.request" -- for header_list.lua and query.lua
 
+local acme = require "headgate.listener.acme"
 local ambiguity = require "headgate.route.protection.ambiguity"
 local balancer = require "headgate.upstream.balancer"
 local backend_context = require "headgate.upstream.policy.tls"
@@ -368,6 +369,10 @@ _M.route = last_request.around(new_route({
     head = not config.trusts and request_head.new(variables, headers.list),
 }), { get = get, counters = own_counters, load = config.load })
 
+if config.acme then
+    _M.route = acme.around(_M.route, { ngx = ngx, get = get, meta = meta, decode = cjson.decode })
+end
+
 --- The same where nginx cannot tell HTTP/2 from HTTP/1.1, and rewrite_by_lua of its preface.
 _M.route_or_h2c, _M.switch_to_h2c = h2c.new({ ngx = ngx, status = status_now, route = _M.route })
 
@@ -495,6 +500,11 @@ _M.pass_through = config.passthrough and handshakes.hello(
         reserved = config.reserved,
     }),
     passthrough.to_listener({ ngx = ngx, socket = config.passthrough }))
+
+if config.acme_socket then
+    _M.pass_through = acme.before_hello(_M.pass_through,
+        passthrough.giver({ ngx = ngx, socket = config.acme_socket }))
+end
 
 --- ssl_certificate_by_lua.
 _M.choose_certificate = handshakes.certificate(certificate_of_host)

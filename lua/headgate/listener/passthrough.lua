@@ -69,6 +69,8 @@ local function giver(o)
     end
 end
 
+_M.giver = giver
+
 --- Make the function that hands a connection to a TLS listener of a Gateway, given its ID. With
 -- "" it closes the connection without an alert. It runs in ssl_client_hello_by_lua.
 -- @tparam table o ngx; socket: path of the stream process's
