@@ -31,6 +31,9 @@
 # Addresses for Services of type LoadBalancer with the class headgate.io/load-balancer.
 #loadBalancer: {pools: [{name: lan, addresses: [192.0.2.20-192.0.2.29]}]}
 
+# Certificates from Let's Encrypt, for objects with the annotation headgate.io/acme: "true".
+#acme: {email: ops@example.com}
+
 # The admission webhook, on a VIP. Register it with: headgate webhook install
 #webhook: {listen: "192.0.2.10:9443"}
 

@@ -101,7 +101,7 @@ Start with 'headgate init'. 'headgate help keys' lists the keys of the configura
 		root.AddCommand(commands...)
 	}
 	group("Set up", newInit(), newJoin(), newRBAC(), newCRD(), newWebhook(), newScrapeConfig(), newCheck(), newDoctor(), newMigrate(), newCompare())
-	group("Inspect", newStatus(), newTop(), newDashboard(), newExplain(), newBackends(), newReach(), newServices(), newGateways(), newSupportBundle(), newVersion())
+	group("Inspect", newStatus(), newTop(), newDashboard(), newExplain(), newBackends(), newReach(), newServices(), newGateways(), newCertificates(), newSupportBundle(), newVersion())
 	group("Operate", newReload(), newDrain(), newUndrain(), newVIP(), newGossip(), newAccept(), newLogLevel(), newToken())
 	group("Manifests", newLint(), newApply(), newGet(), newDelete(), newRollback(), newDiff(), newRender(), newPlugin())
 	group("Run by systemd", newRun(), newProxy(), newStream())

@@ -37,6 +37,8 @@ type Paths struct {
 	Providers   string // last good keys of identity providers
 	Gateways    string // folder of the objects of Gateway API as they were read last
 	Countries   string // the table made of geoipDatabase; the proxy looks for it beside StateLog
+	ACME        string // folder of accounts and certificates
+	ACMESocket  string // where the proxy hands over the connections of TLS-ALPN-01
 	Includes    string // the administrator's directives, as nginx has run them last
 	WebhookKeys string // copy of the Secret of the admission webhook
 
@@ -65,6 +67,8 @@ func PathsOf(c config.Config) Paths {
 		Gateways:    filepath.Join(c.StateDir, "gateway-api"),
 		Streams:     filepath.Join(c.StateDir, "streams.json"),
 		Guard:       filepath.Join(c.StateDir, "lossguard.json"),
+		ACME:        filepath.Join(c.StateDir, "acme"),
+		ACMESocket:  run(nginxconf.ACMESocket),
 		Includes:    filepath.Join(c.StateDir, "includes.json"),
 		WebhookKeys: filepath.Join(c.StateDir, "webhook.json"),
 		Countries:   filepath.Join(c.StateDir, "countries"),
@@ -102,6 +106,8 @@ func Settings(c config.Config) model.Settings {
 		GuardLoosePaths:       c.GuardLoosePaths,
 		RequestMetrics:        c.Metrics.CountsRequests(),
 		Tracing:               c.Tracing.Sampling(),
+		ACME:                  c.ACME.Enabled(),
+		ACMEByTLS:             c.ACME.Enabled() && c.ACME.Challenge == config.TLSALPN01,
 		StrictAnswers:         c.Upstreams.StrictAnswers,
 		ReservedHost:          dashboard(c.Dashboard).Host,
 		ReservedFor:           dashboard(c.Dashboard).Service.Namespace,
@@ -232,8 +238,11 @@ func Secrets(c config.Config) []snapshot.Key {
 // Build gives the options of the translation. The addresses that are refused because they are the host's own
 // or the API server's change, and are not among them: Builder.RefuseAddresses.
 func Build(c config.Config) compose.Options {
+	acme := claim.ACME{On: c.ACME.Enabled(), Domains: c.ACME.Domains, Namespaces: c.ACME.Namespaces, Wildcards: c.ACME.Wildcards}
 	return withServices(c, compose.Options{
+		ACME: acme,
 		Sources: []claim.Source{ingress.Source{
+			ACME:              acme,
 			IngressClass:      c.IngressClass,
 			ControllerNames:   c.ControllerNames,
 			TakeOver:          c.TakeOverIngressNginx,
@@ -251,7 +260,7 @@ func Build(c config.Config) compose.Options {
 			IgnoreSnippets:       c.Snippets == config.IgnoreSnippets,
 			TypedResponseHeaders: c.AllowedResponseHeaders,
 			GlobalSnippets:       snippet.Global{HTTP: c.GlobalSnippets.HTTP, Server: c.GlobalSnippets.Server, Location: c.GlobalSnippets.Location},
-		}, gatewayapi.Source{ControllerNames: c.ControllerNames, AnnotationPrefix: c.AnnotationsPrefix, IgnoreForeign: c.IgnoreForeignAccessControl}},
+		}, gatewayapi.Source{ACME: acme, ControllerNames: c.ControllerNames, AnnotationPrefix: c.AnnotationsPrefix, IgnoreForeign: c.IgnoreForeignAccessControl}},
 		Dashboard:           dashboard(c.Dashboard),
 		AllowLoopback:       c.Upstreams.AllowLoopback,
 		Deny:                c.Upstreams.Deny,

@@ -90,6 +90,7 @@ type Config struct {
 	ReservedPorts []int        `mapstructure:"reservedPorts"`
 
 	Dashboard Dashboard `mapstructure:"dashboard"`
+	ACME      ACME      `mapstructure:"acme"`
 	Webhook   Webhook   `mapstructure:"webhook"`
 
 	Gossip Gossip `mapstructure:"gossip"`
@@ -323,6 +324,7 @@ func generalDefaults() Config {
 		Status:       Status{Enabled: true, LeaseNamespace: "headgate-system", LeaseName: "edge-status"},
 		Metrics:      Metrics{Listen: "127.0.0.1:9790", Requests: true},
 		Dashboard:    Dashboard{Listen: "127.0.0.1:9792"},
+		ACME:         acmeDefaults(),
 		Webhook:      Webhook{Secret: "headgate-system/headgate-webhook", StrictPathTypes: true},
 		AccessLog:    AccessLog{Format: Combined, Escape: "default"},
 		Tracing:      defaultTracing(),

@@ -24,6 +24,8 @@ const harmlessKeys = `kubeconfig manifests namespaces ingressClass controllerNam
 	dns.servers metrics.listen accessLog.path accessLog.format accessLog.template accessLog.escape accessLog.skip
 	tracing.headersFile tracing.caFile tracing.serviceName tracing.operationName loadBalancer.class loadBalancer.pools loadBalancer.metallbNamespace
 	metrics.remote.listen metrics.remote.allow metrics.remote.certificateFile metrics.remote.keyFile metrics.remote.clientCAFile
+	acme.ca acme.caFile acme.profile acme.eab.keyFile acme.challenge acme.domains acme.namespaces acme.wildcards acme.secretNamespace acme.dns.domains
+	acme.dns.rfc2136.server acme.dns.rfc2136.keyName acme.dns.rfc2136.keyFile acme.dns.rfc2136.algorithm acme.dns.cloudflareTokenFile acme.dns.hook
 	dashboard.listen dashboard.service webhook.listen webhook.secret webhook.clientCA gossip.group gossip.host gossip.listen gossip.members gossip.keyFile
 	vip.interface vip.addresses vip.groups vip.listen vip.snat vip.metricsListen log.level log.format`
 

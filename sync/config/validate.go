@@ -93,6 +93,7 @@ func validate(c *Config) []*FieldError {
 	v.remoteMetrics(c)
 	v.dashboard(&c.Dashboard)
 	v.webhook(c)
+	v.acme(c.ACME)
 	v.accessLog(&c.AccessLog)
 	v.tracing(&c.Tracing)
 	v.gossip(&c.Gossip)

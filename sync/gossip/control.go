@@ -31,7 +31,7 @@ const (
 	controlMagic   = "HGK1"
 	controlLabel   = "gossip control"
 	randomBytes    = 16
-	maxFrame       = 8 << 10
+	maxFrame       = 60 << 10
 	controlTimeout = 3 * time.Second
 	maxName        = 63
 )

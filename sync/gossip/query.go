@@ -15,7 +15,12 @@ const (
 	Holder Topic = "query"
 	// Connect has a host try ports of the group.
 	Connect Topic = "connect"
+	// ACME is a message between the daemons of two hosts, about their certificates.
+	ACME Topic = "acme"
 )
+
+// MaxQueryBytes fits a frame after two rounds of base64.
+const MaxQueryBytes = 32 << 10
 
 // Answers has a function for each topic. It has less than controlTimeout.
 type Answers map[Topic]func(question []byte) ([]byte, error)
@@ -23,8 +28,8 @@ type Answers map[Topic]func(question []byte) ([]byte, error)
 // HandleQueries sets what answers Query on this host.
 func (g *Gossip) HandleQueries(a Answers) { g.queries.Store(&a) }
 
-// Query sends a question to a member, authenticated and encrypted. Question and answer may have 3 KiB each. The text of an error
-// stays the same from one attempt to the next.
+// Query sends a question to a member, authenticated and encrypted. Question and answer may have MaxQueryBytes each, and 3 KiB for a
+// topic that release 0.2 knows. The text of an error stays the same from one attempt to the next.
 func (g *Gossip) Query(ctx context.Context, host string, topic Topic, question []byte) ([]byte, error) {
 	g.mu.Lock()
 	member, known := g.members[host]

@@ -12,7 +12,7 @@ import (
 var order = strings.Fields(`
 	cmd
 
-	sync/run sync/answers sync/assemble sync/reconcile sync/status sync/source sync/stream sync/backend sync/nginx sync/telemetry
+	sync/run sync/answers sync/assemble sync/acme sync/reconcile sync/status sync/source sync/stream sync/backend sync/nginx sync/telemetry
 	sync/api sync/gossip sync/config sync/host
 
 	vip vip/speaker vip/election
@@ -44,10 +44,10 @@ var apart = map[string]string{
 
 // libraries says which folders may import a library. An unlisted one is refused.
 var libraries = map[string]string{
-	"k8s.io/api":              "cmd sync/answers sync/status sync/source gateway/compose/composetest gateway/source gateway/snapshot",
-	"k8s.io/apimachinery":     "cmd sync/answers sync/status sync/source gateway/compose/composetest gateway/source gateway/snapshot gateway/ipam",
+	"k8s.io/api":              "sync/acme/secrets cmd sync/answers sync/status sync/source gateway/compose/composetest gateway/source gateway/snapshot",
+	"k8s.io/apimachinery":     "sync/acme/secrets cmd sync/answers sync/status sync/source gateway/compose/composetest gateway/source gateway/snapshot gateway/ipam",
 	"sigs.k8s.io/gateway-api": "cmd sync/answers sync/status sync/source gateway/source gateway/filter gateway/snapshot",
-	"k8s.io/client-go":        "cmd sync/answers/check sync/answers/bundle sync/status/kubestatus sync/source/kubewatch",
+	"k8s.io/client-go":        "sync/acme/secrets cmd sync/answers/check sync/answers/bundle sync/status/kubestatus sync/source/kubewatch",
 	"k8s.io/klog":             "sync/source/kubewatch",
 	"sigs.k8s.io/json":        "sync/source/manifests",
 	"sigs.k8s.io/yaml":        "cmd sync/source gateway/compose/composetest gateway/filter/blocktest",
@@ -60,9 +60,11 @@ var libraries = map[string]string{
 	"github.com/google/renameio":       "internal/statefile",
 	"github.com/hashicorp/memberlist":  "sync/gossip",
 	"github.com/mdlayher":              "sync/backend vip",
-	"github.com/miekg/dns":             "sync/answers/check sync/backend/externalname",
+	"github.com/libdns":                "sync/acme/dns01",
+	"github.com/mholt/acmez":           "sync/acme",
+	"github.com/miekg/dns":             "sync/acme/dns01 sync/answers/check sync/backend/externalname",
 	"github.com/oschwald":              "sync/source/geoip",
-	"github.com/prometheus":            "sync/run/vipd sync/answers/services sync/answers/webhook sync/api/admin sync/api/nginxmetrics sync/api/vipmetrics",
+	"github.com/prometheus":            "sync/acme sync/run/vipd sync/answers/services sync/answers/webhook sync/api/admin sync/api/nginxmetrics sync/api/vipmetrics",
 	"github.com/rogpeppe/go-internal":  "gateway/compose/composetest",
 	"github.com/spf13/cobra":           "cmd",
 	"github.com/spf13/pflag":           "cmd",

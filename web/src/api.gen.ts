@@ -161,6 +161,24 @@ export interface Operations {
     };
     response: LoglevelAnswer;
   };
+  /** Order the certificate of a name now. It does not wait for the CA. */
+  renewCertificate: {
+    method: "POST";
+    path: "/acme/certificates/{name}/renew";
+    query: {};
+    body: undefined;
+    response: ProcessDone;
+  };
+  /** Revoke the certificate of a name, and order another one. */
+  revokeCertificate: {
+    method: "POST";
+    path: "/acme/certificates/{name}/revoke";
+    query: {};
+    body: {
+      reason?: string;
+    };
+    response: ProcessDone;
+  };
   /** What would change if these objects were added or replaced, in the form of `headgate diff`. */
   diff: {
     method: "POST";
@@ -502,6 +520,16 @@ export interface AccessIssued {
   expires?: string;
 }
 
+export interface AcmeManaged {
+  name: string;
+  state: string;
+  object: string;
+  issuer?: string;
+  notAfter?: string;
+  nextOrder?: string;
+  error?: string;
+}
+
 export interface AdminAcceptance {
   held: AdminHeld | null;
 }
@@ -670,6 +698,7 @@ export interface AdminStatus {
   error?: string;
   forwarding?: string;
   refusedIncludes?: string[];
+  acme?: string[];
   rival?: string;
   tooLarge?: string[];
   counts: AdminCounts;
@@ -750,6 +779,7 @@ export interface CertificatesCertificate {
   listenerCount?: number;
   default: boolean;
   problems?: AdminProblem[];
+  acme?: AcmeManaged;
 }
 
 export interface CertificatesCertificatePage {

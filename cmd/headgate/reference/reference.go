@@ -16,6 +16,7 @@ import (
 	"headgate/gateway/filter/all"
 	"headgate/gateway/snippet"
 	"headgate/lua"
+	"headgate/sync/acme"
 	"headgate/sync/answers/services"
 	"headgate/sync/answers/webhook"
 	"headgate/sync/api/admin"
@@ -232,7 +233,7 @@ process (process_…) are included: those of the VIP process on vip.metricsListe
 | metric | type | label | meaning |
 |---|---|---|---|
 `)
-	for _, m := range slices.Concat(admin.MetricDocs(), services.MetricDocs(), webhook.MetricDocs()) {
+	for _, m := range slices.Concat(admin.MetricDocs(), services.MetricDocs(), webhook.MetricDocs(), acme.MetricDocs()) {
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", m.Name, m.Kind, code(m.Label), cell(m.Help))
 	}
 	b.WriteString(`

@@ -9,8 +9,10 @@ import (
 	"strings"
 	"time"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
+	"headgate/sync/acme"
 	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
 )
@@ -39,6 +41,8 @@ type Certificate struct {
 	// Default marks the one for names that have no certificate of their own.
 	Default  bool            `json:"default"`
 	Problems []admin.Problem `json:"problems,omitempty"`
+	// ACME is set for a name whose certificate is ordered. Its ID is "@acme/" and the name.
+	ACME *acme.Managed `json:"acme,omitempty"`
 }
 
 // Use is a certificate and its hosts: enough to sort and search without parsing thousands of them.
@@ -47,6 +51,7 @@ type Use struct {
 	hosts       []model.HostName
 	listeners   []model.ListenerID
 	isDefault   bool
+	managed     *acme.Managed
 }
 
 // List puts the certificate that expires next first. generatedUntil is when the generated one expires.
@@ -65,11 +70,35 @@ func List(m *model.Model, generatedUntil time.Time) []Use {
 	listeners := listenersOf(m)
 	uses := make([]Use, len(all))
 	for i, c := range all {
-		uses[i] = Use{c, hosts[c.ID], listeners[c.ID], c.ID == fallback}
+		uses[i] = Use{c, hosts[c.ID], listeners[c.ID], c.ID == fallback, nil}
 	}
 	slices.SortFunc(uses, func(a, b Use) int {
 		return cmp.Or(a.certificate.NotAfter.Compare(b.certificate.NotAfter), cmp.Compare(a.certificate.ID, b.certificate.ID))
 	})
+	return uses
+}
+
+// WithManaged adds the names of ACME. Those that are not valid come first, also if they have no certificate yet.
+func WithManaged(uses []Use, managed []acme.Managed) []Use {
+	at := make(map[model.CertificateID]int, len(uses))
+	for i, u := range uses {
+		at[u.certificate.ID] = i
+	}
+	for i := range managed {
+		id := model.CertificateID(claim.IssuedKey(model.HostName(managed[i].Name)).String())
+		if place, served := at[id]; served {
+			uses[place].managed = &managed[i]
+		} else {
+			uses = append(uses, Use{certificate: &model.Certificate{ID: id}, managed: &managed[i]})
+		}
+	}
+	rank := func(u Use) int {
+		if u.managed == nil {
+			return 0
+		}
+		return map[string]int{acme.Failing: -2, acme.Pending: -1}[u.managed.State]
+	}
+	slices.SortStableFunc(uses, func(a, b Use) int { return rank(a) - rank(b) })
 	return uses
 }
 
@@ -108,7 +137,7 @@ func (u Use) Text() string {
 // Describe parses the certificate, and picks the problems of its Secret from a sorted list.
 func (u Use) Describe(problems []problem.Problem) Certificate {
 	c := Certificate{
-		ID: string(u.certificate.ID), NotAfter: u.certificate.NotAfter, Default: u.isDefault,
+		ID: string(u.certificate.ID), NotAfter: u.certificate.NotAfter, Default: u.isDefault, ACME: u.managed,
 		Hosts: u.hosts[:min(len(u.hosts), maxNames)], HostCount: len(u.hosts),
 		Listeners: u.listeners[:min(len(u.listeners), maxNames)], ListenerCount: len(u.listeners),
 	}

@@ -51,6 +51,8 @@ type Status struct {
 	Forwarding string `json:"forwarding,omitempty"`
 	// RefusedIncludes says which files of proxy.includeDir are not in force, and why.
 	RefusedIncludes []string `json:"refusedIncludes,omitempty"`
+	// ACME says what is wrong with this host's part in ordering certificates.
+	ACME []string `json:"acme,omitempty"`
 	// Rival names another daemon that pushes to the same proxy; "" when there is none.
 	Rival string `json:"rival,omitempty"`
 	// TooLarge are the pointers of objects that are too large for the proxy. It keeps their previous versions.
@@ -286,6 +288,9 @@ func (s Status) Degraded() []string {
 		add(w.SeenMs > hungAfter.Milliseconds(), "worker %d hangs, and so do its connections: run `kill -KILL %[1]d`, and nginx replaces it", w.PID)
 	}
 	add(s.StateLog.Error != "", "the state log cannot be written: %s", s.StateLog.Error)
+	for _, fault := range s.ACME {
+		add(true, "ACME: %s", fault)
+	}
 	for _, refused := range s.RefusedIncludes {
 		add(true, "nginx directives are refused: %s", refused)
 	}

@@ -29,19 +29,24 @@ type HolderAnswer struct {
 // AskHolder has the VIP process pass a question of sync/status/programmed to the daemon of the host that holds a VIP. The answer is nil if
 // that is this host. The host is "" if no holder is known.
 func AskHolder(ctx context.Context, p Paths, vip netip.Addr, question []byte) (host string, answer []byte, err error) {
-	body, err := json.Marshal(HolderQuestion{vip, question})
+	a, err := relay(ctx, p, HolderPath, HolderQuestion{vip, question})
+	return a.Host, a.Answer, err
+}
+
+// relay has the VIP process pass a question on.
+func relay(ctx context.Context, p Paths, path string, question any) (a HolderAnswer, err error) {
+	body, err := json.Marshal(question)
 	if err != nil {
-		return "", nil, fmt.Errorf("encode the question: %w", err)
+		return a, fmt.Errorf("encode the question: %w", err)
 	}
-	var a HolderAnswer
-	code, text, err := call(ctx, p, http.MethodPost, HolderPath, bytes.NewReader(body))
+	code, text, err := call(ctx, p, http.MethodPost, path, bytes.NewReader(body))
 	switch {
 	case err != nil:
-		return "", nil, errors.New("the VIP process does not answer: systemctl start headgate-vip")
+		return a, errors.New("the VIP process does not answer: systemctl start headgate-vip")
 	case code != http.StatusOK || json.Unmarshal(text, &a) != nil:
-		return "", nil, errors.New("the VIP process is of an older release: systemctl restart headgate-vip")
+		return HolderAnswer{}, errors.New("the VIP process is of an older release: systemctl restart headgate-vip")
 	case a.Error != "":
-		return a.Host, nil, errors.New(a.Error)
+		return HolderAnswer{Host: a.Host}, errors.New(a.Error)
 	}
-	return a.Host, a.Answer, nil
+	return a, nil
 }

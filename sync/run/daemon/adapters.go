@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
+	"headgate/sync/acme"
 	"headgate/sync/assemble"
 	"headgate/sync/backend/podreach"
 	"headgate/sync/nginx/luapush"
@@ -26,6 +27,7 @@ type loopBuilder struct {
 	ways       *podreach.Keeper // nil: nothing is routed or probed
 	reach      reach.Options
 	compat     fromConfigMap
+	acme       *acme.Manager // nil while it is off
 	observe    func(time.Duration)
 	log        *slog.Logger
 }
@@ -46,7 +48,7 @@ func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result
 	}
 	start := time.Now()
 	defer func() { b.observe(time.Since(start)) }()
-	return b.compat.complete(b.planWays(b.Builder.Build(s, now), s, now))
+	return withACME(b.acme, b.compat.complete(b.planWays(b.Builder.Build(s, now), s, now)))
 }
 
 // askedProxy implements judge.Proxy.

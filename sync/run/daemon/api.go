@@ -23,6 +23,7 @@ func (d *daemon) operations() []api.Operation {
 	return slices.Concat(
 		d.answerOperations(),
 		d.changeOperations(),
+		d.acmeOperations(),
 		d.apply.Operations(),
 		d.site.Operations(),
 		d.serviceOperations(),
@@ -60,6 +61,9 @@ func (d *daemon) adminRoutes() map[string]http.Handler {
 		"POST /v1/applied":             difference.Foresee(d.effective),
 		"POST " + admin.ProgrammedPath: d.programmed,
 		"GET /v1/peers":                peers.Handler(d.control, d.upstreams), // an alias, but without pages
+	}
+	if d.acme != nil {
+		routes["POST "+admin.ACMEPath] = d.acme
 	}
 	routes["GET "+remotemetrics.TargetPath] = http.HandlerFunc(d.describeTarget)
 	for _, o := range d.operations() {

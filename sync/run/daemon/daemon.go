@@ -13,6 +13,7 @@ import (
 
 	"headgate/gateway/compose"
 	"headgate/internal/statefile"
+	"headgate/sync/acme"
 	"headgate/sync/answers/apply"
 	"headgate/sync/answers/webhook"
 	"headgate/sync/api"
@@ -81,7 +82,8 @@ type daemon struct {
 	trail  *audit.Trail
 	site   dashboard.Site
 	apply  apply.Service
-	// webhook is nil while it is off.
+	// webhook and acme are nil while they are off.
+	acme    *acme.Manager
 	webhook *webhook.Server
 
 	inventory  *inventory
@@ -156,6 +158,9 @@ func (d *daemon) build(ctx context.Context) error {
 	}
 	d.lastGood = lastgood.New(d.paths.LastGood, d.log.With("component", "lastgood"))
 	d.geoip = geoip.Open(geoip.Config{Database: d.config.GeoIPDatabase, Table: d.paths.Countries, Log: d.log.With("component", "geoip")})
+	if err := d.openACME(); err != nil {
+		return err
+	}
 	d.openDashboard(ctx)
 	d.openWebhook()
 	d.buildLoop(ctx, binary)
@@ -205,7 +210,7 @@ func (d *daemon) buildLoop(ctx context.Context, binary string) {
 	d.inForce.Store(f)
 	builder := &loopBuilder{
 		Builder: compose.New(f.options), apiServers: d.source.apiServers, edge: &edgeHosts{socket: vipclient.PathsOf(d.config).Socket},
-		observe: d.metrics.ObserveBuild, log: d.log,
+		acme: d.acme, observe: d.metrics.ObserveBuild, log: d.log,
 	}
 	kept := d.lastGood.Load()
 	if kept.Classless == nil { // as former versions leave it: all that was served may stay served
@@ -214,7 +219,7 @@ func (d *daemon) buildLoop(ctx context.Context, binary string) {
 	builder.Remember(kept)
 	d.explain = newExplainService(d, f.layout)
 	c := reconcile.Config{
-		Source: d.overlay, Resolver: d.resolver, Providers: d.issuers, Checker: d.checks(), Secrets: d.source.secrets, ConfigMaps: d.source.configMaps,
+		Source: d.objects(), Resolver: d.resolver, Providers: d.issuers, Checker: d.checks(), Secrets: d.source.secrets, ConfigMaps: d.source.configMaps,
 		Proxy: d.proxy, Ports: d.proxy, StateLog: d.stateLog,
 		Control: timedControl{d.control, d.metrics.ObservePush}, AppliedFile: d.paths.Applied, Log: d.log.With("component", "reconcile"),
 	}

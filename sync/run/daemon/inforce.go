@@ -80,6 +80,9 @@ func (d *daemon) configure(c *reconcile.Config, f *inForce, builder *loopBuilder
 		}
 		d.inventory.outline.Store(nil)
 		d.inventory.history.Ports(time.Now(), p.Result.Model.Streams)
+		if d.acme != nil {
+			d.acme.Want(p.Result.Orders)
+		}
 		d.overlay.Applied(p.Result.Problems)
 		gateways := gatewayapi.StatusesOf(p.Result.Report)
 		d.programmed.Set(programmed.Applied{Statuses: gateways, Leases: p.Result.Leases, VIPs: f.options.VIPs})

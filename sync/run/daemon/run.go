@@ -72,7 +72,7 @@ func (d *daemon) run(ctx context.Context) error {
 	defer endFifth()
 	stages.Go(first, g, endSecond, d.loop.Run, d.followCountries, d.meterTraffic, d.notifySystemd, d.settleMemory)
 	stages.Go(second, g, endThird, d.traces.Run, d.source.writer, d.serveWebhook)
-	stages.Go(third, g, endFourth, d.source.run, d.guard.Run, d.plugins.Run, d.plugins.Relay, d.overlay.Run,
+	stages.Go(third, g, endFourth, d.source.run, d.guard.Run, d.plugins.Run, d.plugins.Relay, d.overlay.Run, d.runACME,
 		d.resolver.Run, d.issuers.Run, d.checker.Run, d.ways.Run, d.kernel.Run, d.stateLog.Run, d.lastGood.Run)
 	stages.Go(fourth, g, endFifth, d.proxy.Run, d.runRelay)
 	stages.Go(fifth, g, func() {}, d.serveMetrics, d.serveRemoteMetrics, d.serveAdmin, d.serveDashboard)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"headgate/gateway/snapshot"
+	"headgate/sync/acme/secrets"
 	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
@@ -45,6 +46,8 @@ type source struct {
 	rescan func(context.Context) error
 	// secrets and configMaps read those that Ingresses name; nil where all are read.
 	secrets, configMaps reconcile.Named
+	// client is nil without a cluster.
+	client secrets.Client
 	// lookup reads one of those once; nil likewise.
 	lookup func(ctx context.Context, kind string, key snapshot.Key) snapshot.Object
 }
@@ -129,6 +132,7 @@ func newCluster(c config.Config, version string, host *programmed.Host, log *slo
 		secrets:    cluster,
 		configMaps: cluster.ConfigMaps(),
 		lookup:     cluster.Lookup,
+		client:     cluster.Client,
 
 		setControllers: cluster.SetControllers,
 	}

@@ -37,6 +37,7 @@ func (d *daemon) statusAt(loop reconcile.Status) admin.Status {
 	base.Source = d.source.health()
 	base.ConfigMap = d.configMapStatus()
 	base.RefusedIncludes = d.inForce.Load().included.refused
+	base.ACME = d.acme.Faults()
 	base.Reach = d.ways.Summary()
 	base.Forwarding = d.kernel.Trouble()
 	base.Tracing = admin.Tracing(d.traces.Stats())

@@ -309,6 +309,7 @@ func (p *Process) Run(ctx context.Context) error {
 	if p.gossip != nil {
 		p.gossip.HandleQueries(gossip.Answers{
 			gossip.Holder:  func(question []byte) ([]byte, error) { return p.answerAsHolder(second, question) },
+			gossip.ACME:    func(question []byte) ([]byte, error) { return p.answerACME(second, question) },
 			gossip.Connect: func(question []byte) ([]byte, error) { return p.answerConnect(second, question) },
 		})
 		runs = append(runs, p.gossip.Run, p.detector.Run, p.members.run)

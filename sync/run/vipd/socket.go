@@ -67,6 +67,7 @@ func (p *Process) handler() http.Handler {
 	mux.Handle("POST /v1/undrain", trail.Handler("undrain", p.command(p.undrain)))
 	mux.HandleFunc("POST /v1/start-over", p.serveStartOver)
 	mux.HandleFunc("POST "+vipclient.HolderPath, p.serveHolder)
+	mux.HandleFunc("POST "+vipclient.ACMEPath, p.serveACME)
 	mux.HandleFunc("POST "+vipclient.TrialPath, p.serveTrial)
 	mux.Handle(noderoutes.Path, p.routes)
 	if p.services != nil {

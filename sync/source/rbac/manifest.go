@@ -50,6 +50,8 @@ func whyOf(role string) string {
 		return "What is written back. A spec is never written."
 	case leaseRole:
 		return "Who writes, where several hosts serve one cluster (status.leaseNamespace, status.leaseName)."
+	case acmeRole:
+		return "The only Secrets that headgate writes (acme.secretNamespace)."
 	case classesRole:
 		return "What is required and belongs to no namespace."
 	case compatRole:
@@ -70,6 +72,9 @@ func namespaces(o Options) []string {
 	list := []string{o.Account.Namespace}
 	if o.Status && !slices.Contains(list, o.LeaseNamespace) {
 		list = append(list, o.LeaseNamespace)
+	}
+	if o.ACMENamespace != "" && !slices.Contains(list, o.ACMENamespace) {
+		list = append(list, o.ACMENamespace)
 	}
 	return list
 }

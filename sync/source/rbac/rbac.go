@@ -21,6 +21,8 @@ type Options struct {
 	DefaultCertificate string
 	// WebhookSecret is the same for the keys of the admission webhook.
 	WebhookSecret string
+	// ACMENamespace is where the Secrets of ACME are written; "" means nowhere.
+	ACMENamespace string
 	// ConfigMaps are read by name, whatever the namespaces.
 	ConfigMaps []snapshot.Key
 	// Status reports that status and Events are written, by the host that holds the Lease.
@@ -42,7 +44,7 @@ func From(c config.Config) Options {
 	return Options{
 		Namespaces: c.Namespaces, DefaultCertificate: c.DefaultCertificate, Features: c.Features(), ConfigMaps: namedConfigMaps(c),
 		Status: c.Status.Enabled, LeaseNamespace: c.Status.LeaseNamespace, LeaseName: c.Status.LeaseName,
-		LoadBalancers: c.LoadBalancer.Enabled(), WebhookSecret: c.Webhook.WatchedSecret(),
+		LoadBalancers: c.LoadBalancer.Enabled(), WebhookSecret: c.Webhook.WatchedSecret(), ACMENamespace: c.ACME.StoredIn(),
 		Account: Account{Namespace: "headgate-system", Name: "headgate"},
 	}
 }
@@ -87,6 +89,7 @@ const (
 	compatRole   = "configmaps"
 	defaultRole  = "default-certificate"
 	webhookRole  = "webhook"
+	acmeRole     = "acme"
 )
 
 // Rules lists everything, in the order in which it is printed.
@@ -116,6 +119,12 @@ func Rules(o Options) []Rule {
 		rules = append(rules, Rule{
 			Why:       "A ConfigMap that the configuration names (compat.ingressNginx, sharedConfigMaps).",
 			Namespace: key.Namespace, Resource: "configmaps", Names: []string{key.Name}, Verbs: []string{"list", "watch"}, role: compatRole,
+		})
+	}
+	if o.ACMENamespace != "" {
+		rules = append(rules, Rule{
+			Why:       "The account and the certificates of ACME, for all edge hosts. A create cannot be limited to names.",
+			Namespace: o.ACMENamespace, Resource: "secrets", Verbs: []string{"get", "list", "watch", "create", "update", "delete"}, role: acmeRole,
 		})
 	}
 	if o.Status {

@@ -1,0 +1,75 @@
+package main
+
+import (
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"headgate/cmd/headgate/text"
+	"headgate/sync/answers/certificates"
+	"headgate/sync/api/admin"
+	"headgate/sync/api/vipclient"
+)
+
+const certificateExitCodes = `
+
+Exit codes:
+  0  done
+  1  refused; the reason is printed
+  2  the daemon does not answer, or this user has no access to it
+  3  wrong usage or configuration`
+
+func newCertificates() *cobra.Command {
+	output := textOutput
+	cmd := &cobra.Command{
+		Use:   "certificates",
+		Short: "List the certificates, and renew or revoke those from ACME",
+		Long: `certificates lists the certificates that this host serves, with their names, issuer and end. For those from ACME it shows the next
+renewal. Names that still wait for one, or whose orders fail, come first, with the reason.` + certificateExitCodes,
+		Example: `  headgate certificates
+  headgate certificates -o json | jq '.items[] | select(.acme.state == "failing")'`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return printList[certificates.Certificate](cmd, output, "/certificates", text.Certificates)
+		},
+	}
+	configFlags(cmd, "runtime-dir")
+	outputFlag(cmd, &output)
+	renew := certificateCommand(nil, &cobra.Command{
+		Use:     "renew NAME",
+		Short:   "Order the certificate of a name now",
+		Long:    "renew has the group order a certificate from ACME now, also after a failure whose cause you have removed. It does not wait for the CA.",
+		Example: "  headgate certificates renew shop.example.com",
+	})
+	body := new(struct {
+		Reason string `json:"reason"`
+	})
+	revoke := certificateCommand(body, &cobra.Command{
+		Use:     "revoke NAME",
+		Short:   "Revoke the certificate of a name, and order another one",
+		Long:    "revoke has the CA revoke a certificate from ACME. If an object still asks for the name, it gets a new certificate with a new key.",
+		Example: "  headgate certificates revoke shop.example.com --reason keyCompromise",
+	})
+	revoke.Flags().StringVar(&body.Reason, "reason", "unspecified", "unspecified, keyCompromise, superseded or cessationOfOperation")
+	cmd.AddCommand(renew, revoke)
+	return cmd
+}
+
+// certificateCommand calls the operation that has the name of the command.
+func certificateCommand(body any, cmd *cobra.Command) *cobra.Command {
+	output := textOutput
+	cmd.Long += certificateExitCodes
+	cmd.Args = cobra.ExactArgs(1)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		path := "/acme/certificates/" + url.PathEscape(strings.ToLower(args[0])) + "/" + cmd.Name()
+		return printCall(cmd, output, admin.Request{Method: http.MethodPost, Path: path, Body: body}, func(w io.Writer, d vipclient.Done) error {
+			return sentence("%s", d.Message)(w)
+		})
+	}
+	configFlags(cmd, "runtime-dir")
+	outputFlag(cmd, &output)
+	return cmd
+}

@@ -1,0 +1,52 @@
+package text
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"headgate/sync/answers/certificates"
+	"headgate/sync/api/admin"
+)
+
+// Certificates prints a table, and below it what is wrong.
+func Certificates(w io.Writer, list []certificates.Certificate) error {
+	t := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
+	minute := func(t time.Time) string {
+		if t.IsZero() {
+			return "-"
+		}
+		return t.UTC().Format("2006-01-02 15:04")
+	}
+	fmt.Fprintln(t, "NAMES\tFROM\tISSUER\tEXPIRES (UTC)\tNEXT ORDER")
+	var notes []string
+	for _, c := range list {
+		names, from, next := cmp.Or(strings.Join(c.Names[:min(len(c.Names), 2)], ", "), "-"), "Secret "+c.ID, "-"
+		if c.NameCount > 2 {
+			names += fmt.Sprintf(" and %d more", c.NameCount-2)
+		}
+		if c.ID == certificates.Generated {
+			from = "generated"
+		}
+		if a := c.ACME; a != nil {
+			names, from, next = a.Name, "ACME, "+a.State, minute(a.NextOrder)
+			if a.Error != "" {
+				notes = append(notes, a.Name+": "+a.Error)
+			}
+		}
+		for _, p := range c.Problems {
+			notes = append(notes, p.Line())
+		}
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", admin.OneLine(names), from, admin.OneLine(cmp.Or(c.Issuer, "-")), minute(c.NotAfter), next)
+	}
+	for _, note := range notes {
+		fmt.Fprintf(t, "\n%s\n", strings.Map(func(r rune) rune { return max(r, ' ') }, note))
+	}
+	if err := t.Flush(); err != nil {
+		return fmt.Errorf("write the certificates: %w", err)
+	}
+	return nil
+}

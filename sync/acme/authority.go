@@ -1,0 +1,183 @@
+package acme
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mholt/acmez/v3/acme"
+
+	"headgate/gateway/textfile"
+)
+
+const (
+	requestTimeout = 30 * time.Second
+	// probePeriod is the time between two looks at a CA that answers. One that does not is tried after 1 s, and then ever more slowly.
+	probePeriod      = time.Hour
+	longestProbeWait = 5 * time.Minute
+	// toleratedSkew is how far this host's clock may be from the CA's before that is reported.
+	toleratedSkew = 5 * time.Minute
+)
+
+// authority is the connection to the CA, and its clock. Certificates are judged by that clock, so a jump of this host's orders none.
+type authority struct {
+	*acme.Client
+	wall   func() time.Time
+	doubts chan struct{} // capacity 1: asks for a probe
+
+	mu       sync.Mutex // guards the rest
+	err      error
+	date     time.Time // of the CA, when this host's monotonic clock showed seen
+	seen     time.Time
+	account  acme.Account
+	accounts sync.Mutex // lets one order at a time look for the account
+}
+
+func newAuthority(cfg Config) (*authority, error) {
+	transport := http.DefaultTransport.(*http.Transport).Clone()
+	transport.MaxIdleConnsPerHost = maxOrders
+	if cfg.CAFile != "" {
+		text, err := os.ReadFile(cfg.CAFile)
+		if err == nil {
+			text, err = textfile.PEM(text)
+		}
+		roots := x509.NewCertPool()
+		if err != nil || !roots.AppendCertsFromPEM(text) {
+			return nil, fmt.Errorf("acme.caFile: write a file with the CA's root certificate in PEM: %w", cmp.Or(err, errors.New("it has none")))
+		}
+		transport.TLSClientConfig = &tls.Config{RootCAs: roots}
+	}
+	return &authority{wall: cfg.Now, doubts: make(chan struct{}, 1), err: errStarting, Client: &acme.Client{
+		Directory: cfg.Directory(), UserAgent: cfg.UserAgent, HTTPClient: &http.Client{Transport: noteRefusals{transport}, Timeout: requestTimeout},
+	}}, nil
+}
+
+// now is the CA's time once it has answered.
+func (a *authority) now() time.Time {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.seen.IsZero() {
+		return a.wall().UTC().Round(0)
+	}
+	return a.date.Add(time.Since(a.seen))
+}
+
+// condition is nil while the CA answers.
+func (a *authority) condition() error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.err
+}
+
+// doubt holds all orders back until the CA has answered a probe.
+func (a *authority) doubt() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.err = cmp.Or(a.err, errStarting)
+	poke(a.doubts)
+}
+
+func (a *authority) followClock(ctx context.Context, changed func()) {
+	defer a.HTTPClient.CloseIdleConnections()
+	for wait := time.Second; ; {
+		asking, asked := withRefusals(ctx)
+		date, err := a.probe(asking)
+		a.mu.Lock()
+		if a.err = err; err == nil {
+			a.date, a.seen = date, time.Now()
+		}
+		a.mu.Unlock()
+		changed()
+		if err == nil {
+			wait = time.Second
+			sleep(ctx, probePeriod, a.doubts)
+		} else {
+			sleep(ctx, max(wait, asked.wait()), nil)
+			wait = min(2*wait, longestProbeWait)
+		}
+		if ctx.Err() != nil {
+			return
+		}
+	}
+}
+
+// probe reads the CA's clock from its directory.
+func (a *authority) probe(ctx context.Context) (time.Time, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, a.Directory, nil)
+	if err != nil {
+		return time.Time{}, fmt.Errorf("acme.ca: %w", err)
+	}
+	request.Header.Set("User-Agent", a.UserAgent)
+	response, err := a.HTTPClient.Do(request)
+	if _, unknown := errors.AsType[x509.UnknownAuthorityError](err); unknown {
+		return time.Time{}, fmt.Errorf("the certificate of the CA %s is not trusted; write its root into acme.caFile", a.Directory)
+	} else if err != nil {
+		return time.Time{}, fmt.Errorf("the CA %s does not answer: %w", a.Directory, innermost(err))
+	}
+	_ = response.Body.Close() // only the head is needed
+	if response.StatusCode != http.StatusOK {
+		return time.Time{}, fmt.Errorf("the CA %s answers with status %d", a.Directory, response.StatusCode)
+	}
+	date, err := http.ParseTime(response.Header.Get("Date"))
+	if own := a.wall().UTC().Round(0); err != nil || own.Sub(date).Abs() < 2*time.Second {
+		return own, nil //nolint:nilerr // it is more exact, or all that there is
+	}
+	return date, nil
+}
+
+// innermost leaves out what changes with each attempt, such as the local port.
+func innermost(err error) error {
+	for errors.Unwrap(err) != nil {
+		err = errors.Unwrap(err)
+	}
+	return err
+}
+
+// refusals hold what the errors of acmez lack: the last Retry-After, and whether the last answer had a status of 500 or more.
+type refusals struct {
+	retryAfter  atomic.Int64
+	serverError atomic.Bool
+}
+
+func (r *refusals) wait() time.Duration { return time.Duration(r.retryAfter.Load()) }
+
+type refusalsKey struct{}
+
+func withRefusals(ctx context.Context) (context.Context, *refusals) {
+	asked := new(refusals)
+	return context.WithValue(ctx, refusalsKey{}, asked), asked
+}
+
+// noteRefusals fills the refusals of a request's context.
+type noteRefusals struct{ *http.Transport }
+
+func (n noteRefusals) RoundTrip(request *http.Request) (*http.Response, error) {
+	response, err := n.Transport.RoundTrip(request)
+	asked, is := request.Context().Value(refusalsKey{}).(*refusals)
+	if err != nil || !is {
+		return response, err
+	}
+	if asked.serverError.Store(response.StatusCode >= http.StatusInternalServerError); response.StatusCode < http.StatusBadRequest {
+		return response, nil
+	}
+	const longest = 7 * 24 * 60 * 60
+	header := response.Header.Get("Retry-After")
+	seconds, _ := strconv.ParseFloat(header, 64)
+	if until, err := http.ParseTime(header); err == nil {
+		date, _ := http.ParseTime(response.Header.Get("Date"))
+		seconds = until.Sub(cmp.Or(date, time.Now())).Seconds()
+	}
+	if seconds > 0 {
+		asked.retryAfter.Store(int64(min(seconds, longest)) * int64(time.Second))
+	}
+	return response, nil
+}

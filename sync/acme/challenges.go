@@ -1,0 +1,184 @@
+package acme
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"os"
+	"regexp"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/mholt/acmez/v3"
+	"github.com/mholt/acmez/v3/acme"
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"headgate/internal/statefile"
+	"headgate/sync/acme/replica"
+)
+
+// challenges has this host answer the challenges that stand in the records, whichever host has ordered.
+type challenges struct {
+	store     *replica.Store
+	setTokens func(context.Context, map[string]string) error
+	now       func() time.Time
+
+	mu   sync.Mutex // guards the rest, and orders the calls of setTokens
+	set  map[string]string
+	when time.Time
+}
+
+// of returns the challenge of a name, unless its order has timed out.
+func (c *challenges) of(r *replica.Record) replica.Challenge {
+	if c.now().Sub(r.State.Started) > 2*orderTimeout {
+		return replica.Challenge{}
+	}
+	return r.State.Challenge
+}
+
+// present gives the proxy the tokens of HTTP-01. It repeats them now and then, because a proxy that was restarted has none.
+func (c *challenges) present(ctx context.Context) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	tokens := map[string]string{}
+	for _, r := range c.store.All() {
+		if ch := c.of(r); ch.Type == acme.ChallengeTypeHTTP01 {
+			tokens[r.Name+"/"+ch.Token] = ch.KeyAuthorization
+		}
+	}
+	if maps.Equal(tokens, c.set) && (len(tokens) == 0 || time.Since(c.when) < time.Second) {
+		return nil
+	}
+	if err := c.setTokens(ctx, tokens); err != nil {
+		return fmt.Errorf("the proxy does not take the token: %w", err)
+	}
+	c.set, c.when = tokens, time.Now()
+	return nil
+}
+
+// sharedSolver implements acmez.Solver for the challenges that any host may be asked.
+type sharedSolver struct {
+	*Manager
+	name string
+	// unreached names a host that lacks the challenge. That matters only if the CA asks that host.
+	unreached error
+}
+
+var token = regexp.MustCompile(`^[A-Za-z0-9_-]{1,256}$`)
+
+func (s *sharedSolver) Present(ctx context.Context, c acme.Challenge) error {
+	if !token.MatchString(c.Token) {
+		return errors.New("the CA's token is not valid")
+	}
+	r, err := s.edit(ctx, s.name, func(r *replica.Record) error {
+		r.State.Challenge = replica.Challenge{Type: c.Type, Token: c.Token, KeyAuthorization: c.KeyAuthorization}
+		return s.owns(r)
+	})
+	if r == nil {
+		return err
+	}
+	if s.unreached = err; s.cfg.Cluster != nil && s.cfg.Group == nil {
+		sleep(ctx, time.Second, nil) // hosts that form no group learn of it by their watches
+	}
+	return s.challenges.present(ctx)
+}
+
+// CleanUp leaves that to the end of the order.
+func (*sharedSolver) CleanUp(context.Context, acme.Challenge) error { return nil }
+
+const (
+	handshakeTimeout = 10 * time.Second
+	maxHandshakes    = 64
+	maxHelloBytes    = 64 << 10
+)
+
+// listenForHandshakes opens the socket to all local users: the proxy is another one, and a challenge is no secret.
+func listenForHandshakes(path string) (*net.UnixListener, error) {
+	err := statefile.Remove(path)
+	if err != nil {
+		return nil, err
+	}
+	listener, err := net.ListenUnix("unixpacket", &net.UnixAddr{Name: path})
+	if err != nil {
+		return nil, fmt.Errorf("listen for TLS-ALPN-01: %w", err)
+	}
+	if err := os.Chmod(path, 0o666); err != nil { //nolint:gosec // see above
+		return nil, errors.Join(fmt.Errorf("open the socket of TLS-ALPN-01 to the proxy: %w", err), listener.Close())
+	}
+	return listener, nil
+}
+
+// serveHandshakes takes connections as the stream process does (sync/stream/relay/passthrough.go), because nginx cannot agree on
+// the protocol of RFC 8737.
+func (c *challenges) serveHandshakes(ctx context.Context, listener *net.UnixListener) {
+	context.AfterFunc(ctx, func() { _ = listener.Close() })
+	var serving errgroup.Group
+	serving.SetLimit(maxHandshakes)
+	for ctx.Err() == nil {
+		link, err := listener.AcceptUnix()
+		if err != nil {
+			sleep(ctx, leastPeriod, nil)
+			continue
+		}
+		serving.Go(func() error {
+			client, hello := receive(link)
+			if client != nil {
+				c.shakeHands(ctx, client, hello)
+			}
+			return nil
+		})
+	}
+	_ = serving.Wait() // none fails
+}
+
+// receive returns nil unless the link brings a connection and its ClientHello.
+func receive(link *net.UnixConn) (client net.Conn, hello []byte) {
+	defer link.Close()
+	_ = link.SetDeadline(time.Now().Add(time.Second))
+	message, control := make([]byte, maxHelloBytes), make([]byte, unix.CmsgLen(4)) // the kernel closes any further descriptors
+	n, controlBytes, _, _, err := link.ReadMsgUnix(message, control)
+	rights, _ := unix.ParseSocketControlMessage(control[:max(controlBytes, 0)])
+	if err != nil || len(rights) == 0 {
+		return nil, nil
+	}
+	descriptors, _ := unix.ParseUnixRights(&rights[0])
+	for _, fd := range descriptors {
+		file := os.NewFile(uintptr(fd), "client") //nolint:gosec // a descriptor is not negative
+		client, _ = net.FileConn(file)
+		_ = file.Close() // client has a copy
+	}
+	_, hello, _ = bytes.Cut(message[:n], []byte("\n"))
+	return client, hello
+}
+
+type replayed struct {
+	net.Conn
+	reader io.Reader
+}
+
+func (r replayed) Read(into []byte) (int, error) { return r.reader.Read(into) }
+
+func (c *challenges) shakeHands(ctx context.Context, client net.Conn, hello []byte) {
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	defer cancel()
+	server := tls.Server(replayed{client, io.MultiReader(bytes.NewReader(hello), client)}, &tls.Config{
+		NextProtos: []string{acmez.ACMETLS1Protocol},
+		GetCertificate: func(h *tls.ClientHelloInfo) (*tls.Certificate, error) {
+			name := strings.ToLower(h.ServerName)
+			challenge := c.of(c.store.Get(name))
+			if challenge.Type != acme.ChallengeTypeTLSALPN01 {
+				return nil, errors.New("the name has no challenge")
+			}
+			return acmez.TLSALPN01ChallengeCert(acme.Challenge{Identifier: acme.Identifier{Type: "dns", Value: name}, KeyAuthorization: challenge.KeyAuthorization})
+		},
+	})
+	_ = server.HandshakeContext(ctx) // the CA says what went wrong
+	_ = server.Close()
+}

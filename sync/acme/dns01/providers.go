@@ -1,0 +1,120 @@
+package dns01
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+
+	"github.com/libdns/cloudflare"
+	"github.com/libdns/libdns"
+	"github.com/miekg/dns"
+
+	"headgate/gateway/textfile"
+	"headgate/sync/config"
+)
+
+const changeTimeout = time.Minute
+
+// ProviderOf returns nil if the configuration has none. Providers read their credentials at each use.
+func ProviderOf(c config.ACMEDNS) Provider {
+	switch {
+	case c.RFC2136.Server != "":
+		return rfc2136(c.RFC2136)
+	case c.CloudflareTokenFile != "":
+		return cloudflareAPI{tokenFile: c.CloudflareTokenFile, client: &http.Client{Timeout: changeTimeout}}
+	case c.Hook != "":
+		return hook(c.Hook)
+	}
+	return nil
+}
+
+// ReadCredential reads a file that holds one word.
+func ReadCredential(path string) (string, error) {
+	text, err := os.ReadFile(path) //nolint:gosec // the administrator's file
+	if err == nil {
+		text, err = textfile.Decode(text)
+	}
+	if err != nil {
+		return "", fmt.Errorf("read the credential: %w", err)
+	}
+	words := strings.Fields(string(text))
+	if len(words) != 1 {
+		return "", fmt.Errorf("%s must hold the credential and nothing else", path)
+	}
+	return words[0], nil
+}
+
+type rfc2136 config.RFC2136
+
+func (p rfc2136) Add(ctx context.Context, r Record) error { return p.update(ctx, r, (*dns.Msg).Insert) }
+func (p rfc2136) Remove(ctx context.Context, r Record) error {
+	return p.update(ctx, r, (*dns.Msg).Remove)
+}
+
+func (p rfc2136) update(ctx context.Context, r Record, change func(*dns.Msg, []dns.RR)) error {
+	secret, err := ReadCredential(p.KeyFile)
+	if err != nil {
+		return err
+	}
+	if _, err := base64.StdEncoding.DecodeString(secret); err != nil {
+		return fmt.Errorf("%s must hold the secret of the TSIG key in base64", p.KeyFile)
+	}
+	key, update := dns.CanonicalName(p.KeyName), new(dns.Msg).SetUpdate(r.Zone)
+	change(update, []dns.RR{&dns.TXT{Hdr: dns.RR_Header{Name: r.Name, Rrtype: dns.TypeTXT, Class: dns.ClassINET, Ttl: ttl}, Txt: []string{r.Value}}})
+	const fudgeSeconds = 300
+	update.SetTsig(key, dns.Fqdn(p.Algorithm), fudgeSeconds, time.Now().Unix())
+	client := dns.Client{Net: "tcp", Timeout: changeTimeout, TsigSecret: map[string]string{key: secret}}
+	answer, _, err := client.ExchangeContext(ctx, update, p.Server)
+	if answer != nil && answer.Rcode != dns.RcodeSuccess {
+		return fmt.Errorf("%s answers %s; check the key, the clock, and that the key may update this zone", p.Server, dns.RcodeToString[answer.Rcode])
+	}
+	return err
+}
+
+type cloudflareAPI struct {
+	tokenFile string
+	client    *http.Client
+}
+
+func (p cloudflareAPI) Add(ctx context.Context, r Record) error {
+	return p.change(ctx, r, (*cloudflare.Provider).AppendRecords)
+}
+
+func (p cloudflareAPI) Remove(ctx context.Context, r Record) error {
+	return p.change(ctx, r, (*cloudflare.Provider).DeleteRecords)
+}
+
+func (p cloudflareAPI) change(ctx context.Context, r Record, call func(*cloudflare.Provider, context.Context, string, []libdns.Record) ([]libdns.Record, error)) error {
+	token, err := ReadCredential(p.tokenFile)
+	if err != nil {
+		return err
+	}
+	record := libdns.TXT{Name: libdns.RelativeName(r.Name, r.Zone), Text: r.Value, TTL: ttl * time.Second}
+	_, err = call(&cloudflare.Provider{APIToken: token, HTTPClient: p.client}, ctx, r.Zone, []libdns.Record{record})
+	return err
+}
+
+// hook is a program with the arguments of lego's provider exec.
+type hook string
+
+func (h hook) Add(ctx context.Context, r Record) error    { return h.run(ctx, "present", r) }
+func (h hook) Remove(ctx context.Context, r Record) error { return h.run(ctx, "cleanup", r) }
+
+// run leaves the output to the journal: it may hold credentials, and tenants read the error.
+func (h hook) run(ctx context.Context, verb string, r Record) error {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, string(h), verb, r.Name, r.Value) //nolint:gosec // the administrator's program, and no shell
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HEADGATE_ACME_ZONE=" + r.Zone}
+	cmd.Stderr = os.Stderr
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("acme.dns.hook failed, and may have said why in the daemon's journal: %w", errors.Join(err, ctx.Err()))
+	}
+	return nil
+}

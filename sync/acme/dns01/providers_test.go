@@ -1,0 +1,73 @@
+package dns01
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+var record = Record{Zone: "example.com.", Name: "_acme-challenge.shop.example.com.", Value: "-value"}
+
+func write(t *testing.T, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(path, []byte(text), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func TestHook(t *testing.T) {
+	t.Setenv("KUBE_TOKEN", "secret")
+	program := write(t, "#!/bin/sh\necho \"$* $HEADGATE_ACME_ZONE$KUBE_TOKEN\" >>\"$0.calls\"\necho credential\n[ \"$1\" = present ]\n")
+	added, removed := hook(program).Add(t.Context(), record), hook(program).Remove(t.Context(), record)
+	if added != nil || removed == nil || strings.Contains(removed.Error(), "credential") {
+		t.Errorf("present: %v; cleanup, which fails: %v", added, removed)
+	}
+	const arguments = " _acme-challenge.shop.example.com. -value example.com.\n"
+	if calls, err := os.ReadFile(program + ".calls"); string(calls) != "present"+arguments+"cleanup"+arguments {
+		t.Errorf("calls: %q, %v", calls, err)
+	}
+}
+
+// fakeCloudflare stands in for the API, which no test can reach.
+type fakeCloudflare struct{ changes []string }
+
+func (f *fakeCloudflare) RoundTrip(r *http.Request) (*http.Response, error) {
+	const entry = `{"id": "r1", "type": "TXT", "name": "_acme-challenge.shop.example.com", "content": "\"-value\""}`
+	w, result := httptest.NewRecorder(), entry
+	switch {
+	case r.Header.Get("Authorization") != "Bearer token":
+		w.WriteHeader(http.StatusForbidden)
+	case strings.HasSuffix(r.URL.Path, "/zones"):
+		result = `[{"id": "z1", "name": "example.com"}]`
+	case r.Method == http.MethodGet:
+		result = "[" + entry + "]"
+	case r.Method == http.MethodPost:
+		body, _ := io.ReadAll(r.Body)
+		f.changes = append(f.changes, fmt.Sprint("add ", strings.Contains(string(body), "_acme-challenge.shop") && strings.Contains(string(body), "-value")))
+	default:
+		f.changes = append(f.changes, r.Method+" "+filepath.Base(r.URL.Path))
+	}
+	fmt.Fprintf(w, `{"success": true, "result": %s}`, result)
+	return w.Result(), nil
+}
+
+func TestCloudflare(t *testing.T) {
+	api := new(fakeCloudflare)
+	provider := cloudflareAPI{tokenFile: write(t, "\ufefftoken\r\n"), client: &http.Client{Transport: api}}
+	added, removed := provider.Add(t.Context(), record), provider.Remove(t.Context(), record)
+	if added != nil || removed != nil || !slices.Equal(api.changes, []string{"add true", "DELETE r1"}) {
+		t.Errorf("%v, %v, changes %q", added, removed, api.changes)
+	}
+	provider.tokenFile = write(t, "CF_API_TOKEN = token\n")
+	if err := provider.Add(t.Context(), record); err == nil || strings.Contains(err.Error(), "CF_API") {
+		t.Errorf("a file with more than the token: %v", err)
+	}
+}

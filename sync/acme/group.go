@@ -1,0 +1,267 @@
+package acme
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"sync"
+	"time"
+
+	"headgate/gateway/filter"
+	"headgate/sync/acme/replica"
+	"headgate/sync/gossip"
+	"headgate/sync/host/socket"
+)
+
+// Group reaches the daemons of the other edge hosts, over the authenticated and encrypted channel of their VIP processes.
+type Group interface {
+	// Members are those that are alive, without this host.
+	Members(context.Context) ([]string, error)
+	// Ask has the Manager of a member serve a request.
+	Ask(ctx context.Context, host string, request []byte) ([]byte, error)
+}
+
+// request asks for the digests alone if it is empty.
+type request struct {
+	// ListAfter asks for the records whose names follow it.
+	ListAfter *string `json:"listAfter,omitempty"`
+	Get       string  `json:"get,omitempty"`
+	// Put is merged, and answered with the result.
+	Put json.RawMessage `json:"put,omitempty"`
+}
+
+type answer struct {
+	// Records is the digest of all records. Wants is that of the wanted names and the CA, and "" while the host could order nothing.
+	Records string `json:"records,omitempty"`
+	Wants   string `json:"wants,omitempty"`
+	// List has pairs of name and digest. It is empty behind the last one.
+	List   [][2]string     `json:"list,omitempty"`
+	Record json.RawMessage `json:"record,omitempty"`
+	Error  string          `json:"error,omitempty"`
+}
+
+// ServeHTTP answers the Manager of another host.
+func (m *Manager) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	var q request
+	if err := json.NewDecoder(io.LimitReader(r.Body, gossip.MaxQueryBytes)).Decode(&q); err != nil {
+		http.Error(w, "it is not a request of ACME", http.StatusBadRequest)
+		return
+	}
+	socket.WriteJSON(w, http.StatusOK, m.answer(r.Context(), q))
+}
+
+func (m *Manager) answer(ctx context.Context, q request) (a answer) {
+	switch {
+	case q.Put != nil:
+		theirs, err := replica.Parse(q.Put)
+		if err != nil {
+			return answer{Error: err.Error()}
+		}
+		a.Record = m.store.Merge(theirs).Encode()
+		if theirs.State.Challenge != (replica.Challenge{}) {
+			if err := m.challenges.present(ctx); err != nil {
+				a.Error = err.Error()
+			}
+		}
+	case q.Get != "":
+		a.Record = m.store.Get(q.Get).Encode()
+	case q.ListAfter != nil:
+		room := gossip.MaxQueryBytes / 2
+		for _, r := range m.store.All() {
+			if r.Name > *q.ListAfter && room > 0 {
+				a.List, room = append(a.List, [2]string{r.Name, r.Digest()}), room-len(r.Name)-len(r.Digest())-len(`["",""],`)
+			}
+		}
+	default:
+		a.Records, a.Wants = digestOf(m.store), m.wants()
+	}
+	return a
+}
+
+func digestOf(store *replica.Store) string {
+	var all []byte
+	for _, r := range store.All() {
+		all = append(all, r.Digest()...)
+	}
+	return filter.Hash(all)
+}
+
+// wants is answer.Wants.
+func (m *Manager) wants() string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.built || m.ca.condition() != nil || m.unlisted() != nil {
+		return ""
+	}
+	all := []byte(m.cfg.Directory())
+	for _, order := range m.wanted {
+		all = append(append(all, ' '), order.Name...)
+	}
+	return filter.Hash(all)
+}
+
+// unlisted says why the Secrets are not known. Without them, this host would order what the cluster has.
+func (m *Manager) unlisted() error {
+	if m.cfg.Cluster == nil {
+		return nil
+	}
+	if listed, err := m.cfg.Cluster.Condition(); !listed {
+		return cmp.Or(err, errStarting)
+	}
+	return nil
+}
+
+// errStarting is no fault, and is not shown.
+var errStarting = errors.New("it is starting")
+
+// patience is how long a host waits for a member that is starting, or that wants other names, before it orders by itself.
+const patience = time.Minute
+
+// group is this host's view of the others.
+type group struct {
+	Group // nil: there are none
+	host  string
+	store *replica.Store
+
+	// The rest belongs to the scheduler.
+	began time.Time
+	known map[string]*member
+}
+
+type member struct {
+	// heard is set if its daemon answered in this round.
+	heard bool
+	// agreed is when it last wanted what this host wants, or was first seen.
+	agreed time.Time
+	// pulled are the digests of its records and ours when they were compared last.
+	pulled string
+}
+
+func newGroup(cfg Config, store *replica.Store) *group {
+	return &group{Group: cfg.Group, host: cfg.Host, store: store, began: time.Now(), known: map[string]*member{}}
+}
+
+func (g *group) ask(ctx context.Context, host string, q request) (a answer, err error) {
+	text, _ := json.Marshal(q) // it has no type that could fail
+	if text, err = g.Ask(ctx, host, text); err != nil {
+		return a, err
+	}
+	if json.Unmarshal(text, &a) != nil {
+		return a, errors.New("its answer is not understood")
+	}
+	if a.Record != nil {
+		theirs, err := replica.Parse(a.Record)
+		if err != nil {
+			return a, err
+		}
+		if theirs.State.Version > 0 { // else it has none
+			g.store.Merge(theirs)
+		}
+	}
+	if a.Error != "" {
+		return a, errors.New(a.Error)
+	}
+	return a, nil
+}
+
+// push gives a record to all members, and merges their copies.
+func (g *group) push(ctx context.Context, r *replica.Record) error {
+	if g.Group == nil {
+		return nil
+	}
+	hosts, err := g.Members(ctx)
+	errs := make([]error, len(hosts))
+	var asking sync.WaitGroup
+	for i, host := range hosts {
+		asking.Go(func() {
+			if _, err := g.ask(ctx, host, request{Put: r.Encode()}); err != nil {
+				errs[i] = fmt.Errorf("edge host %s has not taken the challenge: %w", host, err)
+			}
+		})
+	}
+	asking.Wait()
+	return cmp.Or(append(errs, err)...)
+}
+
+// poll asks each member what it wants, and fetches the records that differ.
+func (g *group) poll(ctx context.Context, wants string) error {
+	if g.Group == nil {
+		return nil
+	}
+	hosts, err := g.Members(ctx)
+	var asking sync.WaitGroup
+	for _, m := range g.known {
+		m.heard = false
+	}
+	for _, host := range hosts {
+		if g.known[host] == nil {
+			g.known[host] = &member{agreed: time.Now()}
+		}
+		m := g.known[host]
+		asking.Go(func() {
+			a, err := g.ask(ctx, host, request{})
+			if both := a.Records + digestOf(g.store); err == nil && both != m.pulled && a.Records+a.Records != both {
+				if err = g.pull(ctx, host); err == nil {
+					m.pulled = both
+				}
+			}
+			if m.heard = err == nil; m.heard && a.Wants == wants && wants != "" {
+				m.agreed = time.Now()
+			}
+		})
+	}
+	asking.Wait()
+	return err
+}
+
+func (g *group) pull(ctx context.Context, host string) error {
+	for after := ""; ; {
+		page, err := g.ask(ctx, host, request{ListAfter: &after})
+		if err != nil || len(page.List) == 0 || page.List[len(page.List)-1][0] <= after {
+			return err
+		}
+		for _, entry := range page.List {
+			if after = entry[0]; g.store.Get(after).Digest() != entry[1] {
+				if _, err := g.ask(ctx, host, request{Get: after}); err != nil {
+					return err
+				}
+			}
+		}
+	}
+}
+
+// joinTime is how long a host that starts waits for its first member, which may have the certificates that it lacks.
+const joinTime = 10 * time.Second
+
+// met reports whether this host has the records of a member, or has waited long enough for one.
+func (g *group) met() bool {
+	for _, m := range g.known {
+		if m.heard {
+			return true
+		}
+	}
+	return g.Group == nil || time.Since(g.began) > joinTime
+}
+
+// leads reports whether this host orders: no member with a lower name does.
+func (g *group) leads() bool {
+	for host, m := range g.known {
+		if host < g.host && m.heard && time.Since(m.agreed) < patience {
+			return false
+		}
+	}
+	return g.met()
+}
+
+// gone reports whether a host was a member, and has left or is cut off.
+func (g *group) gone(host string) bool { m := g.known[host]; return m != nil && !m.heard }
+
+// hears reports whether a host is this one, or answers.
+func (g *group) hears(host string) bool {
+	m := g.known[host]
+	return host == g.host || m != nil && m.heard
+}

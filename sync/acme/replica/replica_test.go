@@ -1,0 +1,106 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"strings"
+	"testing"
+
+	"headgate/internal/statefile"
+)
+
+func open(t *testing.T, dir, host string) *Store {
+	t.Helper()
+	s, err := Open(dir, host, func() {}, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func edit(t *testing.T, s *Store, change func(*Record)) *Record {
+	t.Helper()
+	r, err := s.Edit("a.test", func(r *Record) error {
+		change(r)
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+// Hosts edit and exchange records in any order. They must end with the same one, and that has the last key that was issued.
+func TestCopiesConverge(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	for range 200 {
+		copies, last := make([]*Record, 3), int64(0)
+		for step := range 20 {
+			i, j := random.IntN(3), random.IntN(3)
+			if copies[j] != nil && random.IntN(2) == 0 {
+				copies[i] = merge(copies[i], copies[j])
+				continue
+			}
+			next := Record{Name: "a.test"}
+			if copies[i] != nil {
+				next = *copies[i]
+			}
+			next.State = State{Version: next.State.Version + 1, Writer: fmt.Sprint(j), Failures: step} // hosts may have one name
+			if random.IntN(3) == 0 {
+				last++
+				next.Issued = Issued{Number: last, Key: Key(fmt.Sprint(last))}
+			}
+			_ = next.seal()
+			copies[i] = &next
+		}
+		var ends [3]*Record
+		for i := range ends {
+			for _, j := range random.Perm(3) {
+				if copies[j] != nil {
+					ends[i] = merge(ends[i], copies[j])
+				}
+			}
+			if ends[i].Digest() != ends[0].Digest() || ends[i].Issued.Number != last {
+				t.Fatalf("%+v and %+v, after %d keys", ends[0], ends[i], last)
+			}
+		}
+	}
+}
+
+func TestStore(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, dir, "a")
+	written := edit(t, s, func(r *Record) { r.Issued = Issued{Number: 1, Key: Key("secret")} })
+	if shown := fmt.Sprintf("%v %+v %#v", written, written, written.Issued); strings.Contains(shown, "secret") || strings.Contains(shown, "115") {
+		t.Errorf("the key is shown: %s", shown)
+	}
+	if _, err := s.Edit("a.test", func(r *Record) error {
+		r.Issued = Issued{Number: 2, Chain: []byte("no certificate")}
+		return nil
+	}); err == nil {
+		t.Error("a certificate that cannot be served was taken")
+	}
+	if err := os.WriteFile(s.path("b.test"), []byte("{"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s = open(t, dir, "a")
+	if _, err := os.Stat(statefile.Aside(s.path("b.test"))); err != nil || len(s.All()) != 1 || s.Get("a.test").Digest() != written.Digest() {
+		t.Errorf("after a restart: %+v, %v", s.All(), err)
+	}
+
+	err := os.RemoveAll(dir)
+	if edit(t, s, func(r *Record) { r.State.Failures = 1 }); err != nil || s.Save() == nil || s.Get("a.test").State.Failures != 1 {
+		t.Errorf("a record that cannot be written is not kept and reported: %v", err)
+	}
+	if err := errors.Join(os.Mkdir(dir, 0o700), s.Save()); err != nil || open(t, dir, "a").Get("a.test").State.Failures != 1 {
+		t.Errorf("it is not written later: %v", err)
+	}
+
+	err = s.Expire(func(*Record) bool { return true })
+	if s.Merge(written); err != nil || len(s.All())+len(open(t, dir, "a").All()) > 0 {
+		t.Errorf("an expired record has come back: %v", err)
+	}
+}

@@ -1,0 +1,259 @@
+package acme
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"headgate/sync/acme/replica"
+)
+
+const (
+	// maxOrders is how many orders are under way at once. One namespace gets at most half of them.
+	maxOrders = 16
+	// sharePeriod is what acme.ordersPerNamespace counts over: that of Let's Encrypt's limit for an account.
+	sharePeriod = 3 * time.Hour
+	// keepTime is how long a record stays after its certificate has ended and its last order began.
+	keepTime   = 7 * 24 * time.Hour
+	pollPeriod = time.Second
+)
+
+// scheduler decides what is ordered when. It belongs to the goroutine of Run.
+type scheduler struct {
+	*Manager
+	orders *sync.WaitGroup
+	locks  map[string]seenLock
+	// asking is set while a goroutine asks the CA for advice. That one has advice.
+	asking atomic.Bool
+	advice map[string]advised
+
+	polled             time.Time
+	groupErr, writeErr error
+	skew               time.Duration // when it was last reported
+}
+
+// seenLock is since when this host has known an order of another one.
+type seenLock struct {
+	started, since time.Time
+}
+
+// round starts what is due, and updates what others see.
+func (s *scheduler) round(ctx context.Context) {
+	s.dropOwnLocks()
+	_ = s.challenges.present(ctx) // the host that orders reports it
+	if time.Since(s.polled) >= pollPeriod {
+		s.exchange(ctx)
+	}
+	restored := s.group.met() && (!errors.Is(s.unlisted(), errStarting) || time.Since(s.group.began) > joinTime)
+	defer func() {
+		if s.publish(); restored {
+			s.overlay.restored()
+		}
+	}()
+	s.mu.Lock()
+	wanted, built := s.wanted, s.built
+	s.mu.Unlock()
+	var due []candidate
+	var current []*replica.Record
+	now, blocked := s.ca.now(), cmp.Or(s.unlisted(), s.ca.condition())
+	for i, order := range wanted {
+		if i > 0 && order.Name == wanted[i-1].Name {
+			continue
+		}
+		if r := s.store.Get(string(order.Name)); s.isDue(r, now) {
+			due = append(due, candidate{r, order.Object.Namespace})
+		} else if r.Leaf() != nil {
+			current = append(current, r)
+		}
+	}
+	held := map[string]string{}
+	due = s.withinShares(due, now, held)
+	switch {
+	case blocked != nil && !errors.Is(blocked, errStarting):
+		for _, c := range due {
+			held[c.Name] = blocked.Error()
+		}
+	case blocked == nil && built && s.group.leads():
+		s.start(ctx, due)
+		s.seekAdvice(ctx, current)
+	}
+	faults := s.findFaults()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.held, s.faults = held, faults
+}
+
+// dropOwnLocks ends the orders that this host began before a restart, which the others would wait for.
+func (s *scheduler) dropOwnLocks() {
+	for _, r := range s.store.All() {
+		if r.State.Ordering != s.cfg.Host {
+			continue
+		}
+		_, _ = s.store.Edit(r.Name, func(r *replica.Record) error { // the others fetch it
+			if r.State.Ordering != s.cfg.Host || s.isTaken(r) {
+				return errUnchanged
+			}
+			r.State.Ordering, r.State.Challenge = "", replica.Challenge{}
+			return nil
+		})
+	}
+}
+
+// exchange aligns the records with the other hosts and the cluster.
+func (s *scheduler) exchange(ctx context.Context) {
+	if s.ca.condition() == nil { // else the time may be wrong
+		now := s.ca.now()
+		if err := s.store.Expire(func(r *replica.Record) bool { return isObsolete(r, now) }); err != nil {
+			s.cfg.Log.Warn("old records of ACME are not removed", "err", err)
+		}
+	}
+	s.groupErr, s.writeErr = s.group.poll(ctx, s.wants()), nil
+	if c := s.cfg.Cluster; c != nil && s.group.leads() {
+		if listed, err := c.Condition(); listed && err == nil {
+			s.writeErr = c.Align(ctx, s.store)
+		}
+	}
+	s.polled = time.Now()
+}
+
+func isObsolete(r *replica.Record, now time.Time) bool {
+	return !strings.HasPrefix(r.Name, accountPrefix) && now.Sub(r.State.Started) > keepTime && now.After(r.State.RetryAt) &&
+		(r.Leaf() == nil || now.Sub(r.Leaf().NotAfter) > keepTime)
+}
+
+// findFaults leaves out a CA that does not answer: no host could do better, and the objects that it hurts get a problem.
+func (s *scheduler) findFaults() (faults []string) {
+	var unreadable error
+	if s.cfg.Cluster != nil {
+		_, unreadable = s.cfg.Cluster.Condition()
+	}
+	for _, err := range []error{s.store.Save(), cmp.Or(unreadable, s.writeErr), s.groupErr} {
+		if err != nil {
+			faults = append(faults, err.Error())
+		}
+	}
+	if skew := s.cfg.Now().Sub(s.ca.now()); skew.Abs() > toleratedSkew {
+		if (skew - s.skew).Abs() > toleratedSkew {
+			s.ca.doubt() // a host that was suspended has missed some time
+		}
+		s.skew = skew
+		faults = append(faults, fmt.Sprintf("this host's clock differs from the CA's by %s; correct it", skew.Abs().Round(time.Minute)))
+	}
+	return faults
+}
+
+// renewal is when the certificate of a record is to be replaced: as the CA advises, or else after two thirds of its life.
+func (m *Manager) renewal(r *replica.Record) time.Time {
+	leaf := r.Leaf()
+	switch {
+	case r.Issued.CA != m.cfg.Directory():
+		return leaf.NotBefore
+	case r.State.Of == r.Issued.Number:
+		return r.State.RenewAt
+	}
+	return leaf.NotAfter.Add(-leaf.NotAfter.Sub(leaf.NotBefore) / 3)
+}
+
+// leastLife keeps a CA whose certificates are due at once from being asked without pause.
+const leastLife = time.Minute
+
+func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
+	if s.isTaken(r) || now.Before(r.State.RetryAt) && r.State.FailedAt == s.cfg.Directory() {
+		return false
+	}
+	leaf := r.Leaf()
+	if leaf == nil || r.State.Forced && r.State.Of == r.Issued.Number {
+		return true
+	}
+	at := s.renewal(r)
+	if s.cfg.Group != nil && !s.group.hears(r.Issued.By) {
+		// That host may be cut off and renew, too. If it is dead, half of the time is enough.
+		at = at.Add(leaf.NotAfter.Sub(at) / 2)
+	}
+	if soonest := time.Unix(r.Issued.Number, 0).Add(min(leastLife, leaf.NotAfter.Sub(leaf.NotBefore)/4)); r.Issued.CA == s.cfg.Directory() && now.Before(soonest) {
+		return false
+	}
+	return !now.Before(at)
+}
+
+// isTaken reports whether some host is at work on a name.
+func (s *scheduler) isTaken(r *replica.Record) bool {
+	by := r.State.Ordering
+	if by == "" || by == s.cfg.Host || s.group.gone(by) {
+		delete(s.locks, r.Name)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		_, runs := s.running[r.Name]
+		return runs
+	}
+	if !s.locks[r.Name].started.Equal(r.State.Started) {
+		s.locks[r.Name] = seenLock{r.State.Started, time.Now()}
+	}
+	return time.Since(s.locks[r.Name].since) < orderTimeout+requestTimeout
+}
+
+type candidate struct {
+	*replica.Record
+	namespace string
+}
+
+// withinShares puts renewals first, and then lets the namespaces take turns. It notes in held the names that exceed their share.
+func (s *scheduler) withinShares(due []candidate, now time.Time, held map[string]string) (admitted []candidate) {
+	if len(due) == 0 {
+		return nil
+	}
+	counts := func(r *replica.Record) bool { return !r.State.Renewal && now.Sub(r.State.Started) < sharePeriod }
+	used, turns := map[string]int{}, map[string]int{}
+	for _, r := range s.store.All() {
+		if counts(r) {
+			used[r.State.Namespace]++
+		}
+	}
+	for _, c := range due {
+		switch {
+		case c.Leaf() != nil:
+		case counts(c.Record):
+			turns[c.Name] = used[c.namespace] + 1 // another attempt has been paid for
+		case used[c.namespace] < s.cfg.OrdersPerNamespace:
+			used[c.namespace]++
+			turns[c.Name] = used[c.namespace]
+		default:
+			held[c.Name] = fmt.Sprintf("namespace %s has ordered its %d new names of three hours; wait, or ask the administrator to raise acme.ordersPerNamespace",
+				c.namespace, s.cfg.OrdersPerNamespace)
+			continue
+		}
+		admitted = append(admitted, c)
+	}
+	slices.SortStableFunc(admitted, func(a, b candidate) int { return turns[a.Name] - turns[b.Name] })
+	return admitted
+}
+
+func (s *scheduler) start(ctx context.Context, due []candidate) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	busy := map[string]int{}
+	for namespace := range maps.Values(s.running) {
+		busy[namespace]++
+	}
+	for _, c := range due {
+		if len(s.running) >= maxOrders || busy[c.namespace] >= maxOrders/2 {
+			continue
+		}
+		s.running[c.Name] = c.namespace
+		busy[c.namespace]++
+		s.orders.Go(func() {
+			s.order(ctx, c.Record, c.namespace)
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			delete(s.running, c.Name)
+			s.signal()
+		})
+	}
+}

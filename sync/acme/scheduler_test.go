@@ -1,0 +1,90 @@
+package acme
+
+import (
+	"cmp"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/mholt/acmez/v3/acme"
+
+	"headgate/sync/acme/replica"
+	"headgate/sync/config"
+)
+
+const day = 24 * time.Hour
+
+var issuedAt = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// issued is a record with a certificate of 90 days, which host a has ordered.
+func issued(t *testing.T, state replica.State) *replica.Record {
+	t.Helper()
+	key, keyPEM := newKey()
+	template := &x509.Certificate{DNSNames: []string{"a.test"}, NotBefore: issuedAt, NotAfter: issuedAt.Add(90 * day)}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	r, parseErr := replica.Parse((&replica.Record{Name: "a.test", State: state, Issued: replica.Issued{
+		Number: issuedAt.Unix(), By: "a", CA: "https://ca.test", Key: keyPEM, Chain: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
+	}}).Encode())
+	if err = errors.Join(err, parseErr); err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+func TestWhenACertificateIsDue(t *testing.T) {
+	of := issuedAt.Unix()
+	for _, c := range []struct {
+		name, ca string
+		hearsA   bool
+		state    replica.State
+		want     time.Duration
+	}{
+		{name: "at two thirds", hearsA: true, want: 60 * day},
+		{name: "later on the side of a partition that did not order it", want: 75 * day},
+		{name: "as the CA advises", hearsA: true, state: replica.State{Of: of, RenewAt: issuedAt.Add(10 * day)}, want: 10 * day},
+		{name: "advice for an earlier certificate", hearsA: true, state: replica.State{Of: of - 1, RenewAt: issuedAt, Forced: true}, want: 60 * day},
+		{name: "advice that would never end", hearsA: true, state: replica.State{Of: of, RenewAt: issuedAt.Add(-day)}, want: leastLife},
+		{name: "after the pause", hearsA: true, state: replica.State{RetryAt: issuedAt.Add(61 * day), FailedAt: "https://ca.test"}, want: 61 * day},
+		{name: "with another CA, whatever the last one said", ca: "staging", hearsA: true, state: replica.State{RetryAt: issuedAt.Add(day), FailedAt: "https://ca.test"}},
+		{name: "the host that ordered has left", state: replica.State{Of: of, Forced: true, Ordering: "a"}},
+		{name: "never while a member orders", hearsA: true, state: replica.State{Ordering: "a"}, want: -1},
+	} {
+		cfg := Config{ACME: config.ACME{CA: cmp.Or(c.ca, "https://ca.test")}, Host: "b", Group: struct{ Group }{}}
+		s := &scheduler{Manager: &Manager{cfg: cfg, group: &group{host: "b", known: map[string]*member{"a": {heard: c.hearsA}}}}, locks: map[string]seenLock{}}
+		r := issued(t, c.state)
+		r.State.Started = issuedAt
+		switch {
+		case c.want < 0 && s.isDue(r, issuedAt.Add(100*day)), c.want > 0 && s.isDue(r, issuedAt.Add(c.want-time.Second)):
+			t.Errorf("%s: it is due too early", c.name)
+		case c.want >= 0 && !s.isDue(r, issuedAt.Add(c.want)):
+			t.Errorf("%s: it is not due", c.name)
+		}
+	}
+}
+
+func TestPausesAfterFailures(t *testing.T) {
+	refusal := func(kind string, status int) failure { return failure{err: acme.Problem{Type: kind, Status: status}} }
+	leaf := issued(t, replica.State{}).Leaf()
+	for _, c := range []struct {
+		failure  failure
+		failures int
+		left     time.Duration
+		want     time.Duration
+	}{
+		{refusal(acme.ProblemTypeConnection, 400), 1, 30 * day, time.Minute},
+		{refusal(acme.ProblemTypeDNS, 400), 4, 30 * day, 64 * time.Minute},
+		{refusal(acme.ProblemTypeDNS, 400), 1000, 30 * day, 6 * time.Hour},
+		{refusal(acme.ProblemTypeDNS, 400), 1000, 4 * time.Hour, time.Hour},
+		{refusal(acme.ProblemTypeCAA, 403), 3, 30 * day, 16 * time.Hour},
+		{refusal(acme.ProblemTypeServerInternal, 500), 1, 30 * day, 2 * time.Second},
+		{refusal(acme.ProblemTypeRateLimited, 429), 1, 30 * day, time.Hour},
+		{failure{err: acme.Problem{Type: acme.ProblemTypeRateLimited}, asked: 3 * day}, 1, time.Hour, 3 * day},
+	} {
+		if got := c.failure.pause(c.failures, leaf, leaf.NotAfter.Add(-c.left)); got != c.want {
+			t.Errorf("%v, %d times, with %s left: %s, want %s", c.failure.err, c.failures, c.left, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,140 @@
+package acme
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/mholt/acmez/v3/acme"
+
+	"headgate/gateway/claim"
+	"headgate/sync/acme/replica"
+)
+
+// Managed is a name whose certificate ACME provides.
+type Managed struct {
+	Name string `json:"name"`
+	// State is valid, pending or failing. A certificate that is due for renewal is pending, and one that cannot be ordered or renewed
+	// is failing.
+	State string `json:"state"`
+	// Object is one that serves the name.
+	Object string `json:"object"`
+	// Issuer and NotAfter are left out until there is a certificate.
+	Issuer   string    `json:"issuer,omitempty"`
+	NotAfter time.Time `json:"notAfter,omitzero"`
+	// NextOrder is when it is renewed, or tried again.
+	NextOrder time.Time `json:"nextOrder,omitzero"`
+	Error     string    `json:"error,omitempty"`
+}
+
+// The states of a name.
+const (
+	Valid   = "valid"
+	Pending = "pending"
+	Failing = "failing"
+)
+
+func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+
+// obstacle says why a name does not get its certificate. m.mu is held.
+func (m *Manager) obstacle(r *replica.Record) string {
+	if r.State.FailedAt != m.cfg.Directory() {
+		return m.held[r.Name]
+	}
+	return cmp.Or(m.held[r.Name], r.State.Failure)
+}
+
+// List is sorted by name. A nil Manager has none.
+func (m *Manager) List() (list []Managed) {
+	if m == nil {
+		return nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, order := range m.wanted {
+		if len(list) == 0 || list[len(list)-1].Name != string(order.Name) {
+			list = append(list, m.describe(order))
+		}
+	}
+	return list
+}
+
+func (m *Manager) describe(order claim.Order) Managed {
+	r := m.store.Get(string(order.Name))
+	d := Managed{Name: r.Name, State: Pending, Object: order.Object.String(), Error: m.obstacle(r)}
+	if leaf := r.Leaf(); leaf != nil {
+		d.Issuer, d.NotAfter, d.NextOrder = leaf.Issuer.String(), leaf.NotAfter, m.renewal(r)
+		if m.ca.now().Before(d.NextOrder) {
+			d.State = Valid
+		}
+	}
+	if d.Error != "" {
+		d.State, d.NextOrder = Failing, r.State.RetryAt
+	}
+	return d
+}
+
+// Faults says what is wrong with this host's part in ACME.
+func (m *Manager) Faults() []string {
+	if m == nil {
+		return nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.faults
+}
+
+// ErrUnknown is about a name that ACME does not manage.
+var ErrUnknown = errors.New("ACME manages no certificate of that name; write one that headgate certificates lists")
+
+// Renew has a name ordered now, also one that waits after a failure. It does not wait for the order.
+func (m *Manager) Renew(ctx context.Context, name string) error {
+	if !slices.ContainsFunc(m.List(), func(d Managed) bool { return d.Name == name }) {
+		return ErrUnknown
+	}
+	return m.force(ctx, name)
+}
+
+func (m *Manager) force(ctx context.Context, name string) error {
+	r, err := m.edit(ctx, name, func(r *replica.Record) error {
+		s := &r.State
+		s.RenewAt, s.Of, s.Forced, s.RetryAt, s.Failure, s.Failures = m.ca.now(), r.Issued.Number, true, time.Time{}, "", 0
+		return nil
+	})
+	if r == nil {
+		return err
+	}
+	return nil // the other hosts fetch what they miss
+}
+
+// Reasons are those for a revocation (RFC 5280 section 5.3.1).
+func Reasons() map[string]int {
+	return map[string]int{
+		"unspecified": acme.ReasonUnspecified, "keyCompromise": acme.ReasonKeyCompromise, "superseded": acme.ReasonSuperseded,
+		"cessationOfOperation": acme.ReasonCessationOfOperation,
+	}
+}
+
+// Revoke revokes the certificate of a name, also one that no object asks for any more. If one does, it gets a new certificate with a new key.
+func (m *Manager) Revoke(ctx context.Context, name string, reason int) error {
+	if m == nil || m.store.Get(name).Leaf() == nil {
+		return ErrUnknown
+	}
+	r := m.store.Get(name)
+	if r.Issued.CA != m.cfg.Directory() {
+		return fmt.Errorf("the certificate is from %s; set acme.ca to that first", r.Issued.CA)
+	}
+	key, err := parseKey(r.Issued.Key)
+	if err != nil {
+		return err
+	}
+	// The certificate's own key signs, which needs no account and proves a compromise.
+	err = m.ca.RevokeCertificate(ctx, acme.Account{}, r.Leaf(), key, reason)
+	if failed := (failure{err: err}); err != nil && failed.kind() != acme.ProblemTypeAlreadyRevoked {
+		return errors.New(failed.String())
+	}
+	return m.force(ctx, name)
+}
