@@ -80,9 +80,15 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "Objects have the problem {{ $labels.reason }}. Run headgate status."}
       - alert: HeadgateCertificateExpiresSoon
-        expr: headgate_build_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+        # A certificate from ACME may last only six days.
+        expr: headgate_build_certificate_expiry_timestamp_seconds{certificate!~"@acme/.*"} - time() < 7 * 86400 or headgate_build_certificate_expiry_timestamp_seconds - time() < 86400
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.certificate }} expires within a week. Run headgate status."}
+      - alert: HeadgateCertificateOrderFails
+        expr: headgate_acme_certificates{state="failing"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $value }} certificates cannot be ordered or renewed. Run headgate certificates."}
       - alert: HeadgateManyReloads
         expr: increase(headgate_nginx_reloads_total[1h]) > 10
         labels: {severity: warning}

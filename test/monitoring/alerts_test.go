@@ -28,6 +28,7 @@ var situations = map[string][]sign{
 	"all is well": {
 		{"", `up{job="headgate"} 1; up{job="other"} 0; headgate_unit_up{unit="vip"} 1`},
 		{"", `headgate_vip_active{instance="a",vip="web"} 1; headgate_vip_active{instance="b",vip="web"} 0`},
+		{"", `headgate_build_certificate_expiry_timestamp_seconds{certificate="@acme/a.test"} 300000; headgate_acme_certificates{state="pending"} 1`},
 		{"", `headgate_vip_proxy_ready{instance="without-vips"} 0`},
 		{"", `headgate_proxy_requests_total{status="404"} 0+99; headgate_proxy_requests_total{status="502"} 0+1`},
 	},
@@ -50,6 +51,7 @@ var situations = map[string][]sign{
 		{"OutOfAddresses", `headgate_service_pool_addresses{state="free"} 0`},
 		{"ObjectsWithProblems", `headgate_build_problems{reason="BackendNotFound"} 1`},
 		{"CertificateExpiresSoon", `headgate_build_certificate_expiry_timestamp_seconds 86400`},
+		{"CertificateOrderFails", `headgate_acme_certificates{state="failing"} 1`},
 		{"ManyReloads", `headgate_nginx_reloads_total 0+1`},
 		{"UpstreamUnhealthy", `headgate_proxy_upstream_panic 1`},
 		{"RetryBudgetUsedUp", `headgate_proxy_retries_denied_total 0+1`},
