@@ -25,7 +25,7 @@ test_packages=(
   systemd-container mmdebstrap debian-archive-keyring lintian dpkg-dev createrepo-c gpg gpg-agent
   qemu-system-x86
   chromium fonts-liberation
-  prometheus
+  prometheus knot
 )
 # A Node from elsewhere brings its own npm, and conflicts with Debian's packages.
 command -v node >/dev/null || test_packages+=(nodejs)
@@ -84,7 +84,11 @@ stop_stock() {
 }
 
 server() {
-  if [ "$1" = prometheus ]; then echo "/usr/bin/$1"; else echo "/usr/sbin/$1"; fi
+  case "$1" in
+    prometheus) echo /usr/bin/prometheus ;;
+    knot) echo /usr/sbin/knotd ;;
+    *) echo "/usr/sbin/$1" ;;
+  esac
 }
 
 stop_new() {
@@ -115,7 +119,7 @@ fi
   die "packages are missing (${missing[*]}) and only root can install them: run this as root"
 
 new=()
-for name in nginx haproxy keepalived prometheus; do
+for name in nginx haproxy keepalived prometheus knot; do
   case " ${missing[*]} " in *" $name "*) [ -e "$(server "$name")" ] || new+=("$name") ;; esac
 done
 # On EXIT, so that it also happens when apt fails half-way.

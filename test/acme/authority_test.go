@@ -1,0 +1,202 @@
+package acme_test
+
+import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"io"
+	"log"
+	"maps"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/letsencrypt/pebble/v2/ca"
+	"github.com/letsencrypt/pebble/v2/db"
+	"github.com/letsencrypt/pebble/v2/va"
+	"github.com/letsencrypt/pebble/v2/wfe"
+	"github.com/miekg/dns"
+
+	"headgate/test/product"
+)
+
+// Paths of pebble.
+const (
+	orderPath     = "/order-plz"
+	challengePath = "/chalZ/"
+	finalizePath  = "/finalize-order/"
+	advicePath    = "/draft-ietf-acme-ari-03/renewalInfo/"
+)
+
+// Keys that only these tests know.
+const (
+	tsigSecret = "dGhlIGtleSBvZiB0aGUgdGVzdHMgb2YgUkZDIDIxMzY="
+	eabSecret  = "dGhlIGtleSBvZiB0aGUgdGVzdHMgb2YgRUFCIGJpbmRpbmc"
+)
+
+// authority is pebble, behind a handler that counts and may interfere.
+type authority struct {
+	directory string
+	roots     *x509.CertPool
+	store     *db.MemoryStore
+
+	mu     sync.Mutex // guards the rest
+	issued int
+	before map[string]func(http.ResponseWriter) (answered bool) // by the beginning of a path
+}
+
+// startAuthority has the profile "short" if lifetime is not 0. It then demands an external account.
+func startAuthority(l *lab, lifetime time.Duration) *authority {
+	logger := log.New(io.Discard, "", 0) //nolint:forbidigo // pebble takes no other
+	a := &authority{roots: x509.NewCertPool(), store: db.NewMemoryStore(), before: map[string]func(http.ResponseWriter) bool{}}
+	profiles := map[string]ca.Profile{"default": {}}
+	if lifetime > 0 {
+		profiles["short"] = ca.Profile{ValidityPeriod: uint64(lifetime.Seconds())}
+	}
+	product.Must(l.t, cmp.Or(a.store.AddExternalAccountKeyByID("kid-1", eabSecret), a.store.AddBlockedDomain("refused.example.com")))
+	issuer := ca.New(logger, a.store, "", "ecdsa", 0, 1, profiles)
+	a.roots.AddCert(issuer.GetRootCert(0).Cert)
+	checker := va.New(logger, 80, 443, true, l.address(ours).String()+":53", a.store)
+	front := wfe.New(logger, a.store, checker, issuer, []string{"pebble.test"}, true, lifetime > 0, 0, 0)
+	pebble := front.Handler()
+
+	root := product.Issue(l.t, nil, "root of the CA's server")
+	product.Must(l.t, os.WriteFile(l.path("ca.pem"), product.CertificatePEM(root), 0o644))
+	server := &httptest.Server{
+		Listener: l.listen(ours), TLS: &tls.Config{Certificates: []tls.Certificate{*product.Sign(l.t, root, nil, &x509.Certificate{IPAddresses: []net.IP{l.address(ours).AsSlice()}})}},
+		Config: &http.Server{ErrorLog: logger, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { a.serve(pebble, w, r) })},
+	}
+	server.StartTLS()
+	l.t.Cleanup(server.CloseClientConnections)
+	a.directory = server.URL + wfe.DirectoryPath
+	return a
+}
+
+func (a *authority) serve(pebble http.Handler, w http.ResponseWriter, r *http.Request) {
+	a.mu.Lock()
+	var interfere func(http.ResponseWriter) bool
+	for path, f := range a.before {
+		if strings.HasPrefix(r.URL.Path, path) {
+			interfere = f
+		}
+	}
+	a.mu.Unlock()
+	if interfere != nil && interfere(w) {
+		return
+	}
+	answer := httptest.NewRecorder()
+	pebble.ServeHTTP(answer, r)
+	if strings.HasPrefix(r.URL.Path, finalizePath) && answer.Code == http.StatusOK {
+		a.mu.Lock()
+		a.issued++
+		a.mu.Unlock()
+	}
+	maps.Copy(w.Header(), answer.Header())
+	w.WriteHeader(answer.Code)
+	_, _ = w.Write(answer.Body.Bytes())
+}
+
+// on has f called before pebble for the paths that begin so, until the result is called.
+func (a *authority) on(path string, f func(http.ResponseWriter) (answered bool)) (undo func()) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.before[path] = f
+	return func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		delete(a.before, path)
+	}
+}
+
+func (a *authority) count() int {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.issued
+}
+
+func (l *lab) hasIssued(want int) {
+	l.t.Helper()
+	if got := l.ca.count(); got != want {
+		l.t.Errorf("the CA has issued %d certificates, want %d", got, want)
+	}
+}
+
+// holdCheck keeps the CA from hearing that the next challenge is ready. reached is closed when a host tells it. release lets that
+// request go on, or drops it.
+func (a *authority) holdCheck() (reached chan struct{}, release func(drop bool)) {
+	reached, released := make(chan struct{}), make(chan bool, 1)
+	var first atomic.Bool
+	undo := a.on(challengePath, func(http.ResponseWriter) bool {
+		if first.Swap(true) {
+			return false
+		}
+		close(reached)
+		return <-released
+	})
+	return reached, func(drop bool) {
+		undo()
+		released <- drop
+	}
+}
+
+// startKnot serves example.com, where nearly all names lead to the VIP, and one delegates its challenges. It takes signed updates.
+func (l *lab) startKnot() {
+	dir, server := l.t.TempDir(), l.address(ours)
+	const head = "$TTL 1\n@ SOA ns.example.com. ops 1 60 60 60 1\n@ NS ns.example.com.\n"
+	for name, text := range map[string]string{
+		"example.com.zone": head + fmt.Sprintf("ns A %s\n* A %s\naway A %s\n_acme-challenge.wiki.internal CNAME wiki.challenges\n",
+			server, l.address(vip), l.address(nowhere)),
+		"knot.conf": fmt.Sprintf(`server:
+  listen: %s@53
+  rundir: %[2]s
+  udp-workers: 1
+  tcp-workers: 1
+  background-workers: 1
+log:
+  - target: stderr
+    any: warning
+database:
+  storage: %[2]s
+key:
+  - id: headgate
+    algorithm: hmac-sha256
+    secret: %[3]s
+acl:
+  - id: update
+    key: headgate
+    action: update
+template:
+  - id: default
+    storage: %[2]s
+    acl: update
+    journal-content: none
+zone:
+  - domain: example.com
+`, server, dir, tsigSecret),
+	} {
+		product.Must(l.t, os.WriteFile(dir+"/"+name, []byte(text), 0o600))
+	}
+	product.Must(l.t, os.WriteFile(l.path("tsig.key"), []byte(tsigSecret+"\n"), 0o600))
+	knot := exec.CommandContext(l.t.Context(), "/usr/sbin/knotd", "-c", dir+"/knot.conf")
+	knot.Stderr = os.Stderr
+	product.Must(l.t, knot.Start())
+	l.t.Cleanup(func() { _ = knot.Wait() })
+	product.Until(l.t, "Knot answers", func() bool {
+		return len(l.lookUp("example.com.", dns.TypeSOA)) > 0
+	})
+}
+
+func (l *lab) lookUp(name string, kind uint16) []dns.RR {
+	answer, err := dns.Exchange(new(dns.Msg).SetQuestion(name, kind), l.address(ours).String()+":53")
+	if err != nil {
+		return nil
+	}
+	return answer.Answer
+}

@@ -1,0 +1,212 @@
+package acme_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"headgate/sync/acme"
+	"headgate/sync/acme/replica"
+	"headgate/sync/api/admin"
+	"headgate/sync/gossip"
+	"headgate/test/cluster/harness"
+	"headgate/test/product"
+)
+
+func (l *lab) moveVIP(to *host) {
+	l.t.Helper()
+	product.Eventually(l.t, func() error {
+		if out, err := to.Command("vip", "move", l.address(vip).String(), to.name).CombinedOutput(); err != nil {
+			return fmt.Errorf("%w: %s", err, out)
+		}
+		return nil
+	})
+}
+
+// awaitGroup returns once each host has all others as members.
+func (l *lab) awaitGroup() {
+	for _, h := range l.hosts {
+		product.Until(l.t, "the group is whole", func() bool {
+			status, _ := gossip.Ask(l.t.Context(), filepath.Join(h.RuntimeDir, "vip", "vip.sock"))
+			return len(status.Members) == len(l.hosts)
+		})
+	}
+}
+
+func (l *lab) await(reached chan struct{}) {
+	l.t.Helper()
+	select {
+	case <-reached:
+	case <-time.After(product.Patience):
+		l.t.Fatal("no host has told the CA")
+	}
+}
+
+// record reads a host's file.
+func (h *host) record(name string) *replica.Record {
+	r, err := replica.Parse([]byte(product.Read(h.t, filepath.Join(h.StateDir, "acme", replica.FileName(name)+".json"))))
+	product.Must(h.t, err)
+	return r
+}
+
+// loseState restarts a host without its records.
+func (h *host) loseState() {
+	h.Stop()
+	product.Must(h.t, os.RemoveAll(filepath.Join(h.StateDir, "acme")))
+	h.start()
+}
+
+func TestThreeHostsWithoutACluster(t *testing.T) {
+	l := newLab(t, 0)
+	hosts := l.startHosts(3, "acme:\n  email: ops@example.com\n  ordersPerNamespace: 1000")
+	a, b, c := hosts[0], hosts[1], hosts[2]
+	l.awaitGroup()
+	l.moveVIP(b)
+
+	t.Log("the VIP moves between token and check")
+	reached, release := l.ca.holdCheck()
+	l.apply(ingress("shop", asks, "one.example.com"))
+	l.await(reached)
+	challenge := c.record("one.example.com").State.Challenge
+	for _, h := range hosts {
+		for host, want := range map[string]bool{"one.example.com": true, "other.example.com": false} {
+			if got, _, err := l.get(h.address, "http://"+host+"/.well-known/acme-challenge/"+challenge.Token); (got == "200 "+challenge.KeyAuthorization) != want {
+				t.Errorf("%s answers for %s: %.80q, %v", h.name, host, got, err)
+			}
+		}
+	}
+	l.moveVIP(c)
+	release(false)
+	first := l.served("one.example.com", nil)
+	l.hasIssued(1)
+
+	t.Log("the host that orders is killed")
+	reached, release = l.ca.holdCheck()
+	l.apply(ingress("shop", asks, "one.example.com", "two.example.com"))
+	l.await(reached)
+	killed := hosts[c.record("two.example.com").State.Ordering[0]-'a']
+	killed.Kill()
+	release(true)
+	l.served("two.example.com", nil, slices.DeleteFunc(slices.Clone(hosts), func(h *host) bool { return h == killed })...)
+	product.Must(t, os.RemoveAll(filepath.Join(killed.StateDir, "acme")))
+	killed.start()
+	l.served("two.example.com", nil)
+	l.hasIssued(2)
+
+	t.Log("a host is cut off during a renewal")
+	l.moveVIP(b)
+	l.lan.Cut(t, c.network, "eth0")
+	a.run("certificates", "renew", "one.example.com")
+	l.served("one.example.com", first, a, b)
+	if m := c.managed()["one.example.com"]; m.State != acme.Valid {
+		t.Errorf("the host that is cut off: %+v", m)
+	}
+	l.lan.Heal(t, c.network, "eth0")
+	l.served("one.example.com", first)
+	l.hasIssued(3)
+	l.awaitGroup()
+	l.moveVIP(b)
+	manyNames(l)
+}
+
+func manyNames(l *lab) {
+	l.t.Log("500 names at once")
+	before := l.ca.count()
+	var names []string
+	for i := range 500 {
+		names = append(names, fmt.Sprintf("n%d.example.com", i))
+	}
+	l.apply(ingress("many", asks, names...))
+	for _, h := range l.hosts {
+		product.Within(l.t, 10*time.Minute, func() error {
+			if served := h.Status(l.t).Counts.Certificates; served < len(names) {
+				return fmt.Errorf("%s has %d certificates", h.name, served)
+			}
+			return nil
+		})
+	}
+	l.served(names[len(names)-1], nil)
+	l.hasIssued(before + len(names))
+}
+
+// kubeconfig leads to the API server over the lab's Ethernet, with the roles that headgate prints.
+func (l *lab) kubeconfig(cluster *harness.Cluster, settings string) string {
+	roles, err := product.NewGateway(l.t, settings).Command("rbac").Output()
+	product.Must(l.t, err)
+	cluster.Apply(l.t, string(roles))
+	listener, path := l.listen(ours), cluster.ServiceAccountKubeconfig(l.t, "headgate-system", "headgate")
+	cluster.Relay(l.t, listener)
+	config, err := clientcmd.LoadFromFile(path)
+	product.Must(l.t, err)
+	for _, c := range config.Clusters {
+		c.Server, c.TLSServerName = "https://"+listener.Addr().String(), "127.0.0.1"
+	}
+	product.Must(l.t, clientcmd.WriteToFile(*config, path))
+	return path
+}
+
+// TestAPairWithACluster has a CA that demands an external account, and checks on port 443.
+func TestAPairWithACluster(t *testing.T) {
+	l, cluster := newLab(t, 12*time.Second), harness.Start(t)
+	product.Must(t, os.WriteFile(l.path("eab.key"), []byte(eabSecret+"\n"), 0o600))
+	settings := "acme:\n  email: ops@example.com\n  challenge: tls-alpn-01\n  profile: short\n  eab: {keyID: kid-1, keyFile: " + l.path("eab.key") + "}"
+	hosts := l.startHosts(2, "manifests: []\nkubeconfig: "+l.kubeconfig(cluster, settings)+"\n"+settings)
+	l.awaitGroup()
+	l.moveVIP(hosts[1])
+	foreign := product.Issue(t, nil, "shop.example.com", "shop.example.com")
+	cluster.Apply(t, l.backend+product.TLSSecret("of-cert-manager", foreign)+"---\n"+ingress("away", asks, "away.example.com")+"---\n"+
+		strings.Replace(ingress("shop", asks, "shop.example.com"), "spec: {", "spec: {tls: [{secretName: of-cert-manager}], ", 1))
+	served := l.served("shop.example.com", nil)
+	product.Until(t, "the failure is an Event", func() bool {
+		events, err := cluster.Client.EventsV1().Events("default").List(t.Context(), metav1.ListOptions{FieldSelector: "reason=CertificateNotIssued"})
+		return err == nil && len(events.Items) == 1 && strings.Contains(events.Items[0].Note, "port 443")
+	})
+
+	t.Log("no request fails during renewals, also without the API server")
+	ctx, stop := context.WithCancel(t.Context())
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	defer stop()
+	for _, h := range hosts {
+		l.answers(h.address, "https://shop.example.com/", "200 app")
+		clients.Go(func() {
+			for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) { // the pace of a client
+				if got, _, err := l.get(h.address, "https://shop.example.com/"); got != "200 app" {
+					t.Errorf("%s: %.80q, %v", h.name, got, err)
+					return
+				}
+			}
+		})
+	}
+	served = l.served("shop.example.com", served)
+	cluster.Kill(t)
+	served = l.served("shop.example.com", served)
+	cluster.Resume(t)
+
+	t.Log("both hosts lose their files")
+	account := "account " + l.ca.directory
+	key := hosts[0].record(account).Issued.Key
+	hosts[0].Stop()
+	hosts[1].loseState()
+	hosts[0].loseState()
+	l.served("shop.example.com", served)
+	for _, h := range hosts {
+		h.Await(t, "all is well", func(s admin.Status) bool { return s.Ready && len(s.ACME) == 0 })
+		if string(h.record(account).Issued.Key) != string(key) {
+			t.Errorf("%s has another account", h.name)
+		}
+	}
+	secret, err := cluster.Client.CoreV1().Secrets("default").Get(t.Context(), "of-cert-manager", metav1.GetOptions{})
+	if err != nil || string(secret.Data["tls.crt"]) != string(product.CertificatePEM(foreign)) {
+		t.Errorf("the Secret of the Ingress was touched: %v", err)
+	}
+}

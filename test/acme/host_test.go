@@ -1,0 +1,167 @@
+package acme_test
+
+import (
+	"crypto/x509"
+	"fmt"
+	"io"
+	"net/http"
+	"regexp"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/miekg/dns"
+
+	"headgate/sync/acme"
+	"headgate/test/product"
+)
+
+// howto returns the YAML blocks of the how-to.
+func howto(t *testing.T) (blocks []string) {
+	t.Helper()
+	for _, block := range regexp.MustCompile("(?ms)^```yaml\n(.*?)^```$").FindAllStringSubmatch(product.Read(t, "../../docs/howto/certificates.md"), -1) {
+		blocks = append(blocks, block[1])
+	}
+	return blocks
+}
+
+const gateway = `apiVersion: gateway.networking.k8s.io/v1
+kind: GatewayClass
+metadata: {name: edge}
+spec: {controllerName: headgate.io/ingress}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: edge, annotations: {headgate.io/acme: "true"}}
+spec:
+  gatewayClassName: edge
+  listeners: [{name: https, protocol: HTTPS, port: 443, hostname: gateway.example.com, tls: {certificateRefs: [{name: none}]}}]
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: app}
+spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: app, port: 80}]}]}
+`
+
+// TestOneHost follows the how-to, and then goes through what may happen to a certificate.
+func TestOneHost(t *testing.T) {
+	l, blocks := newLab(t, 0), howto(t)
+	if lines := strings.Count(blocks[0]+blocks[1], "\n"); lines > 10 {
+		t.Errorf("the how-to needs %d lines", lines)
+	}
+	advised := time.Now().Add(240 * time.Hour).UTC().Truncate(time.Second)
+	l.ca.on(advicePath, func(w http.ResponseWriter) bool {
+		w.Header().Set("Content-Type", "application/json")
+		fmt.Fprintf(w, `{"suggestedWindow": {"start": %q, "end": %q}}`, advised.Format(time.RFC3339), advised.Add(time.Hour).Format(time.RFC3339))
+		return true
+	})
+	h := l.startHosts(1, blocks[0])[0]
+	_, annotation, _ := strings.Cut(blocks[1], "{")
+	annotation = strings.TrimSuffix(annotation, "}\n")
+	const guarded = `, nginx.ingress.kubernetes.io/force-ssl-redirect: "true", nginx.ingress.kubernetes.io/whitelist-source-range: 192.0.2.1/32` +
+		`, nginx.ingress.kubernetes.io/from-to-www-redirect: "true"`
+	objects := []string{ingress("shop", annotation, "shop.example.com"), ingress("guarded", annotation+guarded, "guarded.example.com"), gateway}
+	l.apply(objects...)
+	first := l.served("shop.example.com", nil)
+	l.answers(h.address, "http://shop.example.com/", "308")
+	l.answers(h.address, "https://gateway.example.com/", "200 app")
+	l.answers(h.address, "https://guarded.example.com/", "403")
+	l.answers(h.address, "https://www.guarded.example.com/", "308")
+	l.answers(h.address, "http://shop.example.com/.well-known/acme-challenge/of-cert-manager", "200 app")
+	product.Until(t, "the CA's advice counts", func() bool {
+		m := h.managed()["shop.example.com"]
+		return m.State == acme.Valid && m.NextOrder.Sub(advised).Abs() <= time.Hour
+	})
+	if problems := h.Settle(t).Problems; len(problems) > 0 {
+		t.Errorf("problems: %+v", problems)
+	}
+	h.Stop()
+	h.start()
+	h.run("certificates", "revoke", "shop.example.com", "--reason", "keyCompromise")
+	second := l.served("shop.example.com", first)
+	if l.ca.store.GetRevokedCertificateByDER(first.Raw) == nil || string(second.RawSubjectPublicKeyInfo) == string(first.RawSubjectPublicKeyInfo) {
+		t.Error("the first certificate is not revoked, or its key is used again")
+	}
+	l.hasIssued(5)
+
+	t.Log("names that get no certificate")
+	l.apply(append(objects, ingress("away", asks, "away.example.com", "refused.example.com", "*.all.example.com"), ingress("plain", "", "plain.example.com"))...)
+	h.tells("CertificateNotIssued", "away.example.com", "connection refused", "leads to "+l.address(nowhere).String(), "port 80")
+	h.tells("refused.example.com", "forbidden", "write a name that this CA issues for")
+	h.tells("*.all.example.com", "acme.wildcards")
+	l.answers(h.address, "http://away.example.com/", "200 app")
+	l.apply(append(objects, ingress("plain", "", "plain.example.com"), ingress("late, namespace: other, creationTimestamp: 2100-01-01T00:00:00Z", asks, "plain.example.com"))...)
+	h.tells("other/late", "is up to the older Ingress default/plain")
+	l.hasIssued(5)
+	failingAuthority(l, second)
+	if log := h.Log.String(); strings.Contains(log, "PRIVATE KEY") || strings.Count(log, "name=away.example.com err=") != 1 {
+		t.Errorf("the log shows a key, or the name that fails was not tried once:\n%s", log)
+	}
+}
+
+func failingAuthority(l *lab, served *x509.Certificate) {
+	t, h := l.t, l.hosts[0]
+	t.Log("the CA is down")
+	up := l.ca.on("/", func(w http.ResponseWriter) bool {
+		w.WriteHeader(http.StatusServiceUnavailable)
+		return true
+	})
+	h.run("certificates", "renew", "shop.example.com")
+	h.tells("CertificateNotRenewed", "shop.example.com", "503")
+	if !l.served("shop.example.com", nil).Equal(served) {
+		t.Error("the last good certificate is not served")
+	}
+	if m := h.managed()["shop.example.com"]; time.Until(m.NextOrder) > 50*time.Second {
+		t.Errorf("it waits as after a failed check: %+v", m)
+	}
+	up()
+	served = l.served("shop.example.com", served)
+
+	t.Log("the CA limits the rate")
+	var asked atomic.Int32
+	l.ca.on(orderPath, func(w http.ResponseWriter) bool {
+		asked.Add(1)
+		w.Header().Set("Content-Type", "application/problem+json")
+		w.Header().Set("Retry-After", "7200")
+		w.WriteHeader(http.StatusTooManyRequests)
+		_, _ = io.WriteString(w, `{"type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many certificates", "status": 429}`)
+		return true
+	})
+	before := time.Now()
+	h.run("certificates", "renew", "shop.example.com")
+	h.tells("shop.example.com", `the CA says "too many certificates"`)
+	m := h.managed()["shop.example.com"]
+	if wait := m.NextOrder.Sub(before); m.State != acme.Failing || wait < 119*time.Minute || wait > 130*time.Minute || asked.Load() != 1 || !m.NotAfter.Equal(served.NotAfter) {
+		t.Errorf("after %d orders: %+v", asked.Load(), m)
+	}
+	l.answers(h.address, "https://shop.example.com/", "200 app")
+}
+
+// TestDNS follows the second part of the how-to, with hosts from the administrator's lists.
+func TestDNS(t *testing.T) {
+	l := newLab(t, 0)
+	settings := strings.NewReplacer("192.0.2.53", l.address(ours).String(), "/etc/headgate", l.dir).Replace(howto(t)[2])
+	h := l.startHosts(1, settings+"  domains: [example.com]\n  ordersPerNamespace: 3")[0]
+	own := strings.Replace(ingress("own", "", "own.example.com"), "spec: {", "spec: {tls: [{hosts: [own.example.com], secretName: of-cert-manager}], ", 1)
+	objects := []string{
+		ingress("apps", "", "a.apps.example.com", "b.apps.example.com", "*.apps.example.com"), ingress("wiki", "", "wiki.internal.example.com", "git.internal.example.com"),
+		ingress("out", `headgate.io/acme: "false"`, "out.example.com"), ingress("foreign", "", "foreign.test"), own,
+	}
+	l.apply(objects...)
+	if wildcard := l.served("a.apps.example.com", nil); !l.served("other.apps.example.com", nil).Equal(wildcard) {
+		t.Error("the hosts do not share the wildcard")
+	}
+	l.served("wiki.internal.example.com", nil)
+	l.served("git.internal.example.com", nil)
+	for _, name := range []string{"wiki.challenges.example.com.", "_acme-challenge.apps.example.com."} {
+		if left := l.lookUp(name, dns.TypeTXT); len(left) > 0 {
+			t.Errorf("left in DNS: %v", left)
+		}
+	}
+
+	l.apply(append(objects, ingress("more", "", "more.example.com"), ingress("other, namespace: other", "", "other.example.com"))...)
+	l.served("other.example.com", nil)
+	h.tells("more.example.com", "acme.ordersPerNamespace")
+	l.hasIssued(4)
+}
