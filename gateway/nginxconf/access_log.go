@@ -15,8 +15,12 @@ func (c conf) accessLogs(w *writer) {
 	default:
 		combinedFormat(w)
 	}
-	w.directive("access_log", c.accessLog, literal("headgate buffer=64k flush=1s if=$headgate_log"))
+	c.accessLogFile(w)
 	w.lines("")
+}
+
+func (c conf) accessLogFile(w *writer) {
+	w.directive("access_log", c.accessLog, literal("headgate buffer=64k flush=1s if=$headgate_log"))
 }
 
 // combinedFormat starts like nginx's combined format, with "-" for missing values. A map turns a missing value into an empty

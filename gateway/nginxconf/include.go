@@ -74,15 +74,28 @@ var reservations = sync.OnceValue(func() []reservation { //nolint:gochecknogloba
 		rule(`.*_by_lua.*`, "headgate runs its own Lua code; write a plugin", http, server, location),
 		rule(`(proxy|grpc)_set_header|fastcgi_param`, "", location),
 		rule(`(proxy|grpc)_set_header|fastcgi_param`, "it would replace headgate's request headers or have no effect; move it to the folder location", http, server),
-		rule(`add_header|proxy_hide_header|error_page`, "it would replace headgate's own or have no effect; move it to the folder server", http, location),
+		rule(`add_header|proxy_hide_header`, "it would replace headgate's own or have no effect; move it to the folder server", http, location),
+		rule(`access_log`, "it would replace headgate's own; move it to the folder server", location),
+		rule(`error_log`, "it would replace headgate's own; move it to the folder http", server, location),
+		rule(`error_page|recursive_error_pages`, "it would hold only for some routes; use the block pages of an EdgePolicy", http, server, location),
+		rule(`(proxy|grpc|fastcgi)_ignore_headers`, "a backend could send requests past the router with X-Accel-Redirect; remove it", http, server, location),
+		rule(`(proxy|fastcgi)_cache_path`, "", http),
+		rule(`(proxy|fastcgi)_(cache|no_cache|store)(_.*)?`,
+			"it could give one user's answer to another; use the block cache of an EdgePolicy, or put it into a server of your own", http, server, location),
+		rule(`rewrite|try_files`, "the route is chosen already; use return for a redirect, and rewrite-target or URLRewrite for a path", server, location),
+		// The router sends many requests on to their location before nginx would run these.
+		rule(`if|set|return|break`, "it would hold only for some routes; move it to the folder location", server),
+		rule(`allow|deny|satisfy|auth_.*|limit_req|limit_conn|limit_rate|mirror|sub_filter|add_(before|after)_body|client_body_in_file_only`,
+			"it would also hold for headgate's internal servers, and could lock the daemon out; move it to the folder server", http),
 		rule(`location`, "headgate chooses the location; write a server of your own into the folder http", server, location),
 		rule(`listen|server_name|http2|http3|quic_.*`, "set the listeners in headgate.yaml, or write a server of your own into the folder http", server),
 		rule(`ssl_.*`, "hosts have TLS settings of their own; set tls in headgate.yaml, or move it to the folder http", server),
 		rule(`(proxy|grpc|fastcgi)_pass|lua_.*|modsecurity.*|real_ip_.*|set_real_ip_from`, "headgate sets it; remove it", server, location),
-		rule(`(proxy|grpc|fastcgi|client|sub_filter|gzip|brotli|limit_rate|send_timeout)(_.*)?`,
+		rule(`(proxy|grpc|fastcgi|client|sub_filter|gzip|brotli|limit_rate|send_timeout|sendfile|open_file_cache)(_.*)?`,
 			"some routes set it; move it to the folder server, where it holds for the others", location),
 		rule(`gzip(_comp_level|_min_length|_types|_proxied|_vary)?|brotli(_comp_level|_min_length|_types)?|underscores_in_headers|ignore_invalid_headers`,
 			"headgate.yaml has a key for it; set that", http),
+		rule(`lua_.*`, "headgate runs its own Lua code; remove it", http),
 		rule(`server_names_hash_.*|modsecurity.*`, "headgate sets it when a host needs it; remove it", http),
 	}
 })
@@ -135,6 +148,14 @@ func (c conf) include(w *writer, context Context) {
 	for _, copied := range c.includes[context] {
 		w.directive("include", copied)
 	}
+}
+
+// includeInServer is for the servers that clients reach.
+func (c conf) includeInServer(w *writer) {
+	if c.hasAccessLog && len(c.includes[ServerContext]) > 0 { // a level that has one log inherits none
+		c.accessLogFile(w)
+	}
+	c.include(w, ServerContext)
 }
 
 // includeInLocation is for the locations that proxy the requests of clients.

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/gateway/model"
 	"headgate/gateway/snippet/nginxsyntax"
 )
 
@@ -29,11 +30,26 @@ func renderWithIncludes(t *testing.T, c goldenCase) []nginxsyntax.Directive {
 	return parsed
 }
 
+// withFilters has the locations that filters ask for.
+func withFilters() goldenCase {
+	tuning := model.Tuning{Headers: true, Replace: true, BodySeconds: 5, SendSeconds: 5, Gzip: model.ToggleOn, SkippedRules: "1-1 "}
+	routes := []*model.Route{
+		routeOf(model.Profile{Steps: true, Cache: true, Buffering: true}),
+		routeOf(model.Profile{Steps: true, Supervised: true, BodyFilter: true, ErrorPages: model.NewStatuses([]int{404}), InterceptErrors: true}),
+		routeOf(model.Profile{Steps: true, Tuning: tuning, Firewall: model.Firewall{Enabled: true}}),
+	}
+	return goldenCase{
+		name:   "filters",
+		model:  model.Model{Settings: testSettings(), Listeners: []model.Listener{httpListener("0.0.0.0:80")}, Hosts: []*model.Host{{Name: "a.test", Routes: routes}}},
+		layout: func(l *Layout) { l.ModSecurity = "/usr/lib/nginx/modules/ngx_http_modsecurity_module.so" },
+	}
+}
+
 // A file is tested once, and objects of the cluster add locations later. None of those may repeat a directive of the file.
 func TestIncludesCannotClashWithLaterLocations(t *testing.T) {
 	repeatable := []string{"include", "set", "if", "proxy_set_header", "grpc_set_header", "fastcgi_param"}
 	seen := 0
-	for _, c := range goldenCases() {
+	for _, c := range append(goldenCases(), withFilters()) {
 		nginxsyntax.Walk(renderWithIncludes(t, c), func(location nginxsyntax.Directive) {
 			named := func(name string) bool {
 				return slices.ContainsFunc(location.Block, func(d nginxsyntax.Directive) bool { return d.Name == name })
@@ -67,6 +83,19 @@ func TestReservedDirectives(t *testing.T) {
 		{HTTPContext, "server {\ninclude mime.types; }", `line 2: "include"`},
 		{HTTPContext, "proxy_set_header A b;", "move it to the folder location"},
 		{HTTPContext, "gzip on;", "headgate.yaml"},
+		{HTTPContext, "allow 192.0.2.0/24; deny all;", "lock the daemon out"},
+		{HTTPContext, "auth_basic closed;", "lock the daemon out"},
+		{HTTPContext, "limit_req_zone $host zone=a:1m rate=1r/s;\nlimit_req zone=a;", `line 2: "limit_req"`},
+		{HTTPContext, "proxy_cache_path /a keys_zone=a:1m; server { listen 81; proxy_cache a; deny all; }", ""},
+		{HTTPContext, "access_log /a; error_log /b;", ""},
+		{ServerContext, "if ($arg_a) { return 403; }", "move it to the folder location"},
+		{ServerContext, "set $a b;", "move it to the folder location"},
+		{ServerContext, "proxy_cache a;", "the block cache"},
+		{ServerContext, "proxy_ignore_headers Set-Cookie;", "past the router"},
+		{ServerContext, "error_page 404 /a;", "the block pages"},
+		{ServerContext, "error_log /a;", "move it to the folder http"},
+		{LocationContext, "if ($arg_a) { access_log /a; }", "move it to the folder server"},
+		{LocationContext, "rewrite ^ /a last;", "rewrite-target"},
 		{ServerContext, "proxy_buffer_size 64k; add_header A b; deny 192.0.2.1;", ""},
 		{ServerContext, "server_rewrite_by_lua_block { }", "write a plugin"},
 		{ServerContext, "location /a { }", "a server of your own"},

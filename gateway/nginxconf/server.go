@@ -39,7 +39,7 @@ func (c conf) serverBody(w *writer, l model.Listener) {
 	if !c.trusts() {
 		c.requestHeaders(w, c.serverHeaders())
 	}
-	c.include(w, ServerContext)
+	c.includeInServer(w)
 	w.block(func() {
 		c.fullDisk(w, c.standard)
 		c.directives(w, c.standard)

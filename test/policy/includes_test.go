@@ -1,0 +1,57 @@
+package policy_test
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"headgate/test/product"
+)
+
+// The administrator's directives hold in the locations that policies add later, and after a boot without the daemon.
+func TestOwnDirectivesWithPolicies(t *testing.T) {
+	t.Parallel()
+	dir := product.PublicDir(t)
+	for folder, text := range map[string]string{
+		"http":     "map $http_user_agent $crawler { default 0; examplebot 1; }",
+		"server":   "deny " + officeAddress + "; add_header X-Edge own always; access_log " + dir + "/own.log;",
+		"location": "if ($crawler) { return 403; }",
+	} {
+		product.Must(t, os.Mkdir(filepath.Join(dir, folder), 0o755))
+		product.Replace(t, filepath.Join(dir, folder, "own.conf"), text)
+	}
+	accessLog := "accessLog: {path: " + dir + "/access.log}\n"
+	d := newDaemon(t, accessLog+"proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1, includeDir: "+dir+"}")
+	d.Start()
+	s := d.site(t)
+	s.configMap("pages", "403.html", "refused")
+	s.policy("site", "cache: {ttl: 1h}, compress: true, pages: {configMap: pages}, limits: [{requests: 1000, per: month}]")
+	s.ingress("plain", "/", "")
+	s.ingress("site", "/site", "site")
+	s.gateway("site")
+	s.route("timed", "", "{timeouts: {request: 1h}, backendRefs: [{name: web, port: 80}]}")
+	hold := func(when string) {
+		t.Helper()
+		for _, url := range []string{"/", "/site", "http://" + s.routeHost + "/"} {
+			if h := s.await(get(url), "web").header; h.Get("X-Edge") != "own" {
+				t.Errorf("%s: %s has %v", when, url, h)
+			}
+			s.expect(get(url, "User-Agent: examplebot"), "403")
+			s.expect(request{url: url, from: officeAddress}, "403")
+		}
+	}
+	hold("after the start")
+	s.shows(request{url: "/site", from: officeAddress}, "403", "refused", "X-Edge: own")
+	for _, log := range []string{"own.log", "access.log"} {
+		product.Mentions(t, "examplebot", func() string { return product.Read(t, filepath.Join(dir, log)) })
+	}
+
+	d.Stop()
+	product.Must(t, errors.Join(os.RemoveAll(d.RuntimeDir), os.RemoveAll(filepath.Join(dir, "location"))))
+	d.Configure(accessLog + "proxy: {workerProcesses: 1}")
+	product.Must(t, d.Command("proxy", "bootstrap").Run())
+	product.Must(t, d.Command("proxy", "start").Run())
+	defer func() { product.Must(t, d.Command("proxy", "stop").Run()) }()
+	hold("after a boot")
+}
