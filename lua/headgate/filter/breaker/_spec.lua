@@ -51,6 +51,15 @@ describe("breaker", function()
         assert.same({ 500, "wait 30" }, ask(500, 200))
     end)
 
+    it("obeys a pause that is shortened while it is open", function()
+        ask(500, 500, 500, 500)
+        conf.pauseMs = 5000
+        hooks.build(conf)
+        assert.same({ "wait 5" }, ask(200))
+        pdk.time = pdk.time + 5
+        assert.same({ 200, 200 }, ask(200, 200))
+    end)
+
     it("lets one trial decide after each pause", function()
         ask(500, 500, 500, 500)
         pdk.time = pdk.time + 30

@@ -50,7 +50,7 @@ function _M.new(pdk)
         local step = floor(pdk.now() / conf.step)
         dict:incr(circuit.key .. step, failed and FAILURE + 1 or 1, 0, conf.step * (STEPS + 2))
         if failed and too_many_failed(conf, circuit, step)
-            and dict:add(circuit.open, pdk.now() + conf.pause, IDLE_SECONDS) then
+            and dict:add(circuit.open, pdk.now(), IDLE_SECONDS) then
             circuit.opened()
             ngx.log(ngx.WARN, "the breaker of policy ", conf.policy, " opens for ", circuit.id)
         end
@@ -58,7 +58,7 @@ function _M.new(pdk)
 
     local function decide(conf, circuit, failed)
         if failed then
-            dict:set(circuit.open, pdk.now() + conf.pause, IDLE_SECONDS)
+            dict:set(circuit.open, pdk.now(), IDLE_SECONDS)
             return
         end
         local step = floor(pdk.now() / conf.step)
@@ -84,7 +84,8 @@ function _M.new(pdk)
     function hooks.choose(conf, r)
         local id = backend_of(r)
         local circuit = id and circuit_of(conf, id)
-        local ends = circuit and dict:get(circuit.open)
+        local opened = circuit and dict:get(circuit.open)
+        local ends = opened and opened + conf.pause -- so an edit of the pause holds at once
         if r.explaining then
             r:note("policy " .. conf.policy .. ": the breaker is " .. (ends and "open" or "closed"))
             r.backend = ends and ends > pdk.now() and NO_UPSTREAM or r.backend
