@@ -6,20 +6,20 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/textfile"
 	"headgate/internal/statefile"
+	"headgate/sync/host/adminfile"
 )
 
-const maxFileBytes = 4 << 20
+const (
+	suffix       = ".conf"
+	maxFileBytes = 4 << 20
+)
 
 // Set lists files by context, and then by name. That is the order in which nginx reads them.
 type Set []nginxconf.Include
@@ -58,9 +58,14 @@ func read(dir string, last Set) (wanted Set, refused []string) {
 			}
 		}
 	}
+	strays, err := adminfile.List(dir, suffix)
+	if err != nil {
+		keep(dir, err, func(nginxconf.Include) bool { return true })
+		return wanted, refused
+	}
 	for _, context := range nginxconf.Contexts() {
 		folder := filepath.Join(dir, string(context))
-		names, err := list(folder)
+		names, err := adminfile.List(folder, suffix)
 		if err != nil {
 			keep(folder, err, func(i nginxconf.Include) bool { return i.Context == context })
 		}
@@ -73,68 +78,23 @@ func read(dir string, last Set) (wanted Set, refused []string) {
 			}
 		}
 	}
-	strays, _ := list(dir) // its faults are those of the folders above
 	for _, name := range strays {
 		refused = append(refused, filepath.Join(dir, name)+": it is in no context; move it to one of the folders main, http, server and location")
 	}
 	return wanted, refused
 }
 
-// list leaves out hidden files, such as those of editors.
-func list(folder string) (names []string, err error) {
-	entries, err := os.ReadDir(folder)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	} else if err != nil {
-		return nil, explain(err)
-	}
-	for _, e := range entries {
-		if strings.HasSuffix(e.Name(), ".conf") && !strings.HasPrefix(e.Name(), ".") {
-			names = append(names, e.Name())
-		}
-	}
-	return names, nil
-}
-
 func readFile(path string, context nginxconf.Context) (nginxconf.Include, error) {
-	text, err := readOwned(path)
+	text, err := adminfile.Read(path, maxFileBytes+1)
 	if err != nil {
-		return nginxconf.Include{}, explain(err)
+		return nginxconf.Include{}, err
+	} else if len(text) > maxFileBytes {
+		return nginxconf.Include{}, errors.New("it is larger than 4 MiB; split it")
 	}
 	if text, err = textfile.Decode(text); err != nil {
 		return nginxconf.Include{}, err
 	}
 	return nginxconf.NewInclude(context, filepath.Base(path), text)
-}
-
-// readOwned reads a file that only root can have written, or the user who runs the daemon by hand.
-func readOwned(path string) ([]byte, error) {
-	file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) //nolint:gosec // the administrator's folder
-	if err != nil {
-		return nil, err //nolint:wrapcheck // see explain
-	}
-	defer file.Close()
-	info, err := file.Stat()
-	switch {
-	case err != nil:
-		return nil, err //nolint:wrapcheck // see explain
-	case !info.Mode().IsRegular() || info.Size() > maxFileBytes:
-		return nil, errors.New("it is not a regular file of at most 4 MiB; remove or split it")
-	case info.Mode()&0o022 != 0 || !slices.Contains([]int{0, os.Geteuid()}, int(info.Sys().(*syscall.Stat_t).Uid)):
-		return nil, errors.New("users other than root may change it; run chown root and chmod go-w on it")
-	}
-	return io.ReadAll(file) //nolint:wrapcheck // see explain
-}
-
-// explain drops the path, which the caller names.
-func explain(err error) error {
-	if errors.Is(err, fs.ErrPermission) {
-		return errors.New("permission denied; let the group headgate read it")
-	}
-	if inner, is := errors.AsType[*fs.PathError](err); is {
-		return inner.Err
-	}
-	return err
 }
 
 // stored is a file in the state folder.

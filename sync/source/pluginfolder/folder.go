@@ -2,19 +2,15 @@ package pluginfolder
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 
 	"headgate/gateway/snapshot"
 	"headgate/internal/statefile"
+	"headgate/sync/host/adminfile"
 	"headgate/sync/source/pluginfile"
 )
 
@@ -74,20 +70,16 @@ func (f *folder) pathOf(name string) string { return filepath.Join(f.path, name+
 
 // scan reads all files. If the folder cannot be read, all stays as it was.
 func (f *folder) scan(ctx context.Context) {
-	entries, err := os.ReadDir(f.path)
-	if err == nil {
-		err = onlyForOwners(os.Stat(f.path))
-	}
-	if f.fault = nil; err != nil && !errors.Is(err, fs.ErrNotExist) {
+	files, err := adminfile.List(f.path, pluginfile.Extension)
+	if f.fault = nil; err != nil {
 		f.fault = &snapshot.Fault{Origin: f.path, Message: fmt.Sprintf("the folder of plugins is not read: %v; the plugins stay as they were", err)}
 		return
 	}
 	found := map[string]bool{}
-	for _, entry := range entries {
-		if name, is := strings.CutSuffix(entry.Name(), pluginfile.Extension); is && !strings.HasPrefix(entry.Name(), ".") {
-			found[name] = true
-			f.visit(ctx, name)
-		}
+	for _, entry := range files {
+		name := strings.TrimSuffix(entry, pluginfile.Extension)
+		found[name] = true
+		f.visit(ctx, name)
 	}
 	maps.DeleteFunc(f.files, func(name string, _ *file) bool { return !found[name] })
 }
@@ -97,7 +89,7 @@ func (f *folder) visit(ctx context.Context, name string) {
 		f.files[name] = &file{}
 	}
 	known, path := f.files[name], f.pathOf(name)
-	switch text, err := readFile(path); {
+	switch text, err := adminfile.Read(path, pluginfile.MaxBytes+1); {
 	case f.writing != nil && f.writing(path):
 		return // an event follows when it is closed
 	case err != nil:
@@ -119,31 +111,6 @@ func (f *folder) visit(ctx context.Context, name string) {
 			known.good = known.newest
 		}
 	}
-}
-
-func readFile(path string) ([]byte, error) {
-	opened, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // the open of a FIFO would wait for a writer
-	if err != nil {
-		return nil, fmt.Errorf("%w; make it readable for headgate", errors.Unwrap(err))
-	}
-	defer opened.Close()
-	if err := onlyForOwners(opened.Stat()); err != nil {
-		return nil, err
-	}
-	return io.ReadAll(io.LimitReader(opened, pluginfile.MaxBytes+1))
-}
-
-// onlyForOwners refuses what every user of the host may change: a plugin runs beside all TLS keys.
-func onlyForOwners(info fs.FileInfo, err error) error {
-	switch {
-	case err != nil:
-		return err
-	case !info.IsDir() && !info.Mode().IsRegular():
-		return errors.New("it is not a regular file")
-	case info.Mode().Perm()&0o002 != 0:
-		return errors.New("every user may write it; run chmod o-w on it")
-	}
-	return nil
 }
 
 // untried reports whether the proxy has yet to say if it can load a file.

@@ -43,6 +43,7 @@ func TestWhichVersionIsServed(t *testing.T) {
 		{"the proxy stops", func() error { p.down = true; return write("3")() }, "2", ""},
 		{"it is back", func() error { p.down = false; return nil }, "3", ""},
 		{"anybody may write the file", func() error { return errors.Join(write("4")(), os.Chmod(path, 0o666)) }, "3", "p.lua"},
+		{"or its group", func() error { return os.Chmod(path, 0o664) }, "3", "p.lua"},
 		{"or the folder", func() error { return errors.Join(os.Chmod(path, 0o644), os.Chmod(dir, 0o777)) }, "3", "p.lua"},
 		{"nobody may", func() error { return os.Chmod(dir, 0o755) }, "4", ""},
 		{"it is removed", func() error { return os.Remove(path) }, "", ""},
