@@ -26,13 +26,15 @@ local ALL = "bodies"
 
 --- How much may still be written to the disk of a folder before a twentieth of it is left.
 -- @treturn number bytes; huge if it is unknown
+-- @treturn number the bytes until it is full, likewise
 function _M.free(folder)
     local disk = ffi.new("headgate_disk")
     if ffi.C.statvfs(folder, disk) ~= 0 then
-        return math.huge
+        return math.huge, math.huge
     end
     local unit = tonumber(disk.fragment)
-    return tonumber(disk.available) * unit - tonumber(disk.blocks) * unit / FREE_SHARE
+    local available = tonumber(disk.available) * unit
+    return available - tonumber(disk.blocks) * unit / FREE_SHARE, available
 end
 
 --- @tparam table o space: bytes for all bodies; most: that the default profile allows, 0: any;

@@ -1,5 +1,6 @@
 local fixture = require "spec.support.fixture"
 local freshness = require "headgate.filter.cache.freshness"
+local store = require "headgate.filter.cache.store"
 local zones = require "headgate.filter.cache.zones"
 
 describe("freshness", function()
@@ -49,6 +50,34 @@ describe("freshness", function()
             assert.is_nil(of(answer))
         end
         assert.truthy(of({ coding = "gzip", accepted = "gzip", vary = "Accept-Encoding" }))
+    end)
+end)
+
+describe("store", function()
+    --- @tparam number spare bytes above the reserve of the disk
+    local function keeps(length, spare, available)
+        local kept = false
+        store.new({
+            ngx = { status = 200, header = {}, time = os.time }, now = os.time,
+            get = function(name) return ({ upstream_http_content_length = length })[name] end,
+            cache = {
+                space = 2 ^ 32, free = function() return spare, available end,
+                watch = function() return true end, keep = function() kept = true end,
+            },
+        }).answered({ variant = "a", conf = { ttl = 60, stale = 0, staleIfError = 0 } }, "MISS")
+        return kept
+    end
+
+    it("leaves the reserve of the disk to small answers", function()
+        assert.is_true(keeps(2 ^ 21, 2 ^ 22, 2 ^ 30))
+        assert.is_false(keeps(2 ^ 21, -1, 2 ^ 30))
+        assert.is_true(keeps(10, -1, 2 ^ 30))
+        assert.is_true(keeps(nil, -1, 2 ^ 30))
+    end)
+
+    it("stores nothing on a full disk", function()
+        assert.is_false(keeps(10, -1, 0))
+        assert.is_false(keeps(nil, -1, 0))
     end)
 end)
 

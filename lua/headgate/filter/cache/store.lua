@@ -16,8 +16,10 @@ local GONE = { [401] = true, [403] = true, [404] = true, [410] = true }
 local PASS_SECONDS = 60
 -- A URL whose answer had to be aborted goes past it for this long.
 local BAN_SECONDS = 86400
--- Smaller answers are stored without a look at the disk.
+-- Smaller answers may use the reserve of the disk.
 local SMALL = 1024 * 1024
+-- With less room nothing is stored: nginx closes the client's connection if it cannot write.
+local LEAST_ROOM = 64 * SMALL
 
 --- @tparam table o ngx; get; now: monotonic seconds; dict: shared; cache: pdk.builtin.cache
 -- @treturn table its functions take the state c of a request: conf; url, its name in the dict;
@@ -83,8 +85,11 @@ function _M.new(o)
     end
 
     local function fits(length)
-        if length then
-            return length <= largest and (length <= SMALL or cache.free() > length)
+        local spare, room = cache.free()
+        if room < LEAST_ROOM then
+            return false
+        elseif length then
+            return length <= largest and (length <= SMALL or spare > length)
         end
         local kind = (get("upstream_http_content_type") or ""):lower()
         return not match(kind, "^text/event%-stream") and not match(kind, "^multipart/x%-mixed")
