@@ -69,6 +69,9 @@ func TestOwnDirectives(t *testing.T) {
 	if out != "in force: proxy.includeDir\nrefused: "+mistake+"\n" {
 		t.Errorf("reload: %s", out)
 	}
+	if out := o.Output("check"); !strings.Contains(out, mistake) {
+		t.Errorf("check: %s", out)
+	}
 	o.serves("two")
 	o.Stop()
 	o.Start()

@@ -83,6 +83,9 @@ func (r *run) changes(ctx context.Context, status admin.Status) {
 	if len(changed.Reload) > 0 {
 		r.warn(byReload, "keys were changed since the running daemon (PID %d) read them: %s", status.PID, strings.Join(changed.Reload, ", "))
 	}
+	for _, why := range changed.Refused {
+		r.warn("correct or remove the file, then "+byReload, "nginx directives are refused: %s", admin.OneLine(why))
+	}
 	if len(changed.Restart) > 0 {
 		r.warn(byRestart, "keys were changed that need a restart of the running daemon (PID %d): %s", status.PID, strings.Join(changed.Restart, ", "))
 	}
