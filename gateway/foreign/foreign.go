@@ -80,13 +80,14 @@ func (f *Finding) Problem(c *claim.Claim, field string) problem.Problem {
 	if f.On.Kind == "Service" {
 		result = "that Service gets no traffic"
 	}
-	switch {
-	case f.Effect == Tunes:
+	switch f.Effect {
+	case Tunes:
 		return c.Warning(field, problem.Unsupported, what+" has no effect in headgate; it restricts no access, so requests are served without it")
-	case f.Effect == Exposes:
+	case Exposes:
 		return c.Warning(field, problem.Unsupported, what+" has no effect in headgate, so whoever reaches the gateway reaches the backend; to keep it private, "+instead)
-	case f.Effect == Accepted:
+	case Accepted:
 		return c.Warning(field, problem.Unsupported, what+" may restrict access and is not enforced; that risk was accepted, so requests are served without it")
+	default:
 	}
 	// headgate status cuts long lines, so the advice comes before the way to accept the risk.
 	return c.Problem(field, problem.ForeignAccessControl, fmt.Sprintf(

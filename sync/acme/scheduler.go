@@ -62,7 +62,10 @@ func (s *scheduler) round(ctx context.Context) {
 	s.mu.Unlock()
 	var due []candidate
 	var current []*replica.Record
-	now, blocked := s.ca.now(), cmp.Or(s.unlisted(), s.ca.condition())
+	now, blocked := s.ca.now(), s.unlisted()
+	if blocked == nil {
+		blocked = s.ca.condition()
+	}
 	for i, order := range wanted {
 		if i > 0 && order.Name == wanted[i-1].Name {
 			continue

@@ -3,8 +3,7 @@ package policy_test
 import (
 	"crypto/tls"
 	"encoding/base64"
-	"io"
-	"log"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -119,7 +118,7 @@ func TestWhereTheServerIs(t *testing.T) {
 	ca := product.Issue(t, nil, "authority")
 	server := httptest.NewUnstartedServer(http.HandlerFunc(judgeByCookie))
 	server.TLS = &tls.Config{Certificates: []tls.Certificate{*product.Issue(t, ca, "auth", "auth."+s.namespace+".svc")}}
-	server.Config.ErrorLog = log.New(io.Discard, "", 0) // handshakes fail on purpose
+	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError) // handshakes fail on purpose
 	server.StartTLS()
 	t.Cleanup(server.Close)
 	s.configMap("ca", "ca.crt", string(product.PEM("CERTIFICATE", ca.Certificate[0])))

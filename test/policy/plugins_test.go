@@ -4,7 +4,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"io"
-	"log"
+	"log/slog"
 	"maps"
 	"net/http"
 	"net/http/httptest"
@@ -239,7 +239,7 @@ func (s pluginSite) calls() {
 	authority := product.Issue(s.t, nil, "authority")
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) }))
 	server.TLS = &tls.Config{Certificates: []tls.Certificate{*product.Issue(s.t, authority, "service", "service."+s.namespace+".svc")}}
-	server.Config.ErrorLog = log.New(io.Discard, "", 0)
+	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	server.StartTLS()
 	s.t.Cleanup(server.Close)
 	for _, name := range []string{"service", "misnamed"} {

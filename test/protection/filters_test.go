@@ -186,7 +186,7 @@ var mistakes = []*mistake{
 	{right: "ann:{PLAIN}", wrong: "ann"},
 	{right: `headgate.io/policies: "guard"`, wrong: `headgate.io/policy: "guard"`},
 	{right: `policies: "guard"`, wrong: `policies: "guard;"`},
-	{right: "kind: EdgePolicy, name: guard", wrong: "kind: EdgePolicy, name: gaurd"},
+	{right: "kind: EdgePolicy, name: guard", wrong: "kind: EdgePolicy, name: guars"},
 	{right: "kind: EdgePolicy, metadata", wrong: "kind: EdgePolicy, clients: {}, metadata", folderOnly: true},
 	{right: "headgate.io/v1alpha1", wrong: "headgate.io/v1", folderOnly: true},
 	{right: "BEGIN CERTIFICATE", wrong: "BEGIN"},

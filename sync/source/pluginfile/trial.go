@@ -20,7 +20,7 @@ var placed = regexp.MustCompile(`(?s)^[\w-]+\.lua(?::(\d+))?: (.*)`)
 func Try(ctx context.Context, proxy Loader, p *snapshot.Plugin) (mistake *Error, answered bool) {
 	verdict, err := proxy.LoadPlugin(ctx, p.Name, p.Source, p.Hooks)
 	if err != nil || verdict == "" {
-		return nil, err == nil
+		return nil, err == nil //nolint:nilerr // no answer is no mistake of the plugin
 	}
 	mistake = &Error{Origin: p.Origin, Message: verdict}
 	if parts := placed.FindStringSubmatch(verdict); parts != nil {

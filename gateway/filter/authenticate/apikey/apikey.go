@@ -68,7 +68,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	for i, name := range list.names {
 		env.Share(name, func() any { return list.pages[i] })
 	}
-	c.Issuer, c.Pages = secret.Key.String(), list.names
+	c.Issuer, c.Pages = secret.String(), list.names
 	return &c, nil
 }
 

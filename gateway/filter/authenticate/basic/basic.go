@@ -41,7 +41,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Conf{*password, secret.Key.String()}, nil
+	return &Conf{*password, secret.String()}, nil
 }
 
 func (c Conf) Describe() filter.Settings {
