@@ -91,7 +91,7 @@ var reservations = sync.OnceValue(func() []reservation { //nolint:gochecknogloba
 		rule(`listen|server_name|http2|http3|quic_.*`, "set the listeners in headgate.yaml, or write a server of your own into the folder http", server),
 		rule(`ssl_.*`, "hosts have TLS settings of their own; set tls in headgate.yaml, or move it to the folder http", server),
 		rule(`(proxy|grpc|fastcgi)_pass|lua_.*|modsecurity.*|real_ip_.*|set_real_ip_from`, "headgate sets it; remove it", server, location),
-		rule(`(proxy|grpc|fastcgi|client|sub_filter|gzip|brotli|limit_rate|send_timeout|sendfile|open_file_cache)(_.*)?`,
+		rule(`(proxy|grpc|fastcgi|client|sub_filter|gzip|brotli|limit_rate|send_timeout|sendfile|open_file_cache|uninitialized_variable_warn)(_.*)?`,
 			"some routes set it; move it to the folder server, where it holds for the others", location),
 		rule(`gzip(_comp_level|_min_length|_types|_proxied|_vary)?|brotli(_comp_level|_min_length|_types)?|underscores_in_headers|ignore_invalid_headers`,
 			"headgate.yaml has a key for it; set that", http),

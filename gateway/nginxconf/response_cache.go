@@ -83,5 +83,6 @@ func cached(w *writer, p profile) {
 		"proxy_cache_max_range_offset 1;",
 		"sendfile off;", // the head and a small body then leave in one write
 		"open_file_cache max=64 inactive=10s;",
+		"uninitialized_variable_warn off;", // the key reads the variables of request headers, which only some profiles set
 	)
 }

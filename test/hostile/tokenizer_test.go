@@ -224,7 +224,7 @@ func directiveNames() map[string][]string {
 		"error_page", "recursive_error_pages", "proxy_intercept_errors", "fastcgi_intercept_errors", "proxy_pass_request_body")
 	// The response cache: constants and variables.
 	profile = append(profile, "proxy_cache", "proxy_cache_key", "proxy_ignore_headers", "proxy_cache_revalidate", "proxy_cache_background_update", "proxy_cache_lock",
-		"proxy_cache_lock_timeout", "proxy_cache_max_range_offset", "sendfile", "open_file_cache")
+		"proxy_cache_lock_timeout", "proxy_cache_max_range_offset", "sendfile", "open_file_cache", "uninitialized_variable_warn")
 	for _, module := range []string{"proxy", "grpc", "fastcgi"} {
 		for _, word := range []string{
 			"buffering", "request_buffering", "buffer_size", "buffers", "busy_buffers_size", "max_temp_file_size", "next_upstream", "pass",
