@@ -36,6 +36,16 @@ function _M.all(r)
     return headers
 end
 
+--- Set or remove a header whose value differs from request to request, and tell the cache so.
+function _M.set(r, name, value)
+    ngx.req.set_header(name, value)
+    local cache = r.cache
+    if cache then
+        cache.written = cache.written or {}
+        cache.written[#cache.written + 1] = lower(name)
+    end
+end
+
 --- @tparam string action "set", "add" or "remove"
 function _M.change(r, action, name, value)
     local ngx, key = r.phase.ngx, lower(name)

@@ -132,7 +132,7 @@ function _M.new(o)
             carried[at] = nil
             -- It may be left from an earlier request that never arrived.
             if r.phase.ngx.req.is_internal() then
-                r.carried, r.removed = left.state, left.removed
+                r.restarted, r.carried, r.removed = true, left.state, left.removed
             end
         end
         r.runner, requests[at] = self, setmetatable(r, request_mt)

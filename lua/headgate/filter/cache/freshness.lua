@@ -14,7 +14,10 @@ local LONGEST = 2 ^ 31
 -- nginx stores no longer Vary. The other bound keeps the patterns below fast.
 local MOST_VARY, MOST_CONTROL = 128, 1024
 -- nginx compares the client's headers, but of these the backend gets other values.
-local REPLACED = { ["*"] = true, ["x-real-ip"] = true, ["x-forwarded-for"] = true }
+local REPLACED = {
+    ["*"] = true, ["x-real-ip"] = true, ["x-forwarded-for"] = true,
+    ["x-original-forwarded-for"] = true, ["x-original-forwarded-host"] = true,
+}
 
 local function seconds(text)
     local digits = match(text or "", "^%d+$")
@@ -40,7 +43,7 @@ end
 local function varies_safely(answer)
     local vary, by_coding = lower(answer.vary or ""), false
     for name in gmatch(vary, "[^, ]+") do
-        if REPLACED[name] then
+        if REPLACED[name] or find(name, "\t", 1, true) then -- nginx takes a tab for part of a name
             return false
         end
         by_coding = by_coding or name == "accept-encoding"

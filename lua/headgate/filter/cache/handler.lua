@@ -86,7 +86,8 @@ function _M.new(pdk)
             c.unsafe = not SAFE[method]
             return false
         end
-        local variant = r.body_length() == 0 and not r.is_page and cache.works()
+        -- What another route has made of the request is unknown here.
+        local variant = r.body_length() == 0 and not r.restarted and cache.works()
             and keys.complete(conf, r, cache.backend(), c.before)
         if not variant then
             return false

@@ -27,7 +27,8 @@ local VOLATILE = set_of [[
     cache-control if-modified-since if-none-match if-range pragma priority range referer
     traceparent tracestate x-request-id
 ]]
-local ORDINARY, KEYED, CREDENTIAL, COOKIE, RANGE, CONDITION, FORBIDDEN = 0, 1, 2, 3, 4, 5, 6
+local ORDINARY, KEYED, FORWARDED, CREDENTIAL, COOKIE = 0, 1, 2, 3, 4
+local RANGE, CONDITION, FORBIDDEN = 5, 6, 7
 local CLASSES = {
     origin = KEYED, cookie = COOKIE, range = RANGE, [":authority"] = ORDINARY,
     ["if-none-match"] = CONDITION, ["if-modified-since"] = CONDITION,
@@ -38,6 +39,16 @@ for name in pairs(set_of [[
 ]]) do
     CLASSES[name] = FORBIDDEN
 end
+-- The key has what the backend gets in place of these, unless that names nobody.
+for name in pairs(set_of [[
+    content-length x-forwarded-host x-forwarded-port x-forwarded-proto x-forwarded-scheme
+    x-request-id x-scheme
+]]) do
+    CLASSES[name] = ORDINARY
+end
+-- A trusted proxy may name the user or the URL in its headers, so they join the key. Those with one
+-- of these patterns only give the client's address.
+local ADDRESSES = { "ip$", "%-ipv%d$", "%-for$", "%-for%-original$", "%-addr$", "%-address$" }
 -- A header with one of these in its name is taken for a credential.
 local SECRET_WORDS = {
     "auth", "token", "key", "secret", "session", "jwt", "assertion", "signature", "credential",
@@ -50,12 +61,22 @@ local NONE = {}
 
 local classes, class_count = {}, 0
 
-local function classify(name)
+local function names_address(name)
+    for _, pattern in ipairs(ADDRESSES) do
+        if find(name, pattern) then
+            return true
+        end
+    end
+end
+
+--- @tparam function reserved pdk.reserved
+local function classify(name, reserved)
     local dashed = gsub(name, "_", "-")
     local class = CLASSES[dashed]
     for _, word in ipairs(SECRET_WORDS) do
         class = class or find(dashed, word, 1, true) and CREDENTIAL
     end
+    class = class or reserved(dashed) and not names_address(dashed) and FORWARDED
     class_count = class_count % MOST_NAMES + 1
     if class_count == 1 then
         classes = {}
@@ -69,7 +90,7 @@ end
 function _M.prepare(conf, route, digest)
     local steps = route.steps
     conf.keyed = set_of(concat(conf.keyHeaders or NONE, " "))
-    conf.ignored, conf.prefixes = {}, {}
+    conf.ignored, conf.prefixes, conf.credentials = {}, {}, route.credentials or NONE
     for _, name in ipairs(conf.ignoreCookies or NONE) do
         conf.ignored[name], conf.prefixes[#conf.prefixes + 1] = true, match(name, "^(.*)%*$")
     end
@@ -162,7 +183,12 @@ function _M.new(pdk, crc32)
         end
         put(secret, password)
         put(secret, vouched and get("remote_addr") or "")
-        return put_changes(secret, before, headers.all(r), vouched)
+        local after = headers.all(r)
+        -- A filter may set the value that the client has sent, which no comparison finds.
+        for _, name in ipairs(r.cache.written or NONE) do
+            put(secret, VOLATILE[name] and "" or name .. ":" .. one_line(name, after[name]))
+        end
+        return put_changes(secret, before, after, vouched)
     end
 
     --- Add the headers that belong into the key.
@@ -173,7 +199,9 @@ function _M.new(pdk, crc32)
         for i = 0, n - 1 do
             local value = list[i].value
             local name = ffi.string(list[i].key.data, math.min(list[i].key.len, LONGEST_NAME))
-            local class, keyed = classes[name] or classify(name), conf.keyed[name]
+            local keyed = conf.keyed[name]
+            local class = conf.credentials[name] and CREDENTIAL or classes[name]
+                or classify(name, pdk.reserved)
             if class == FORBIDDEN then
                 return false
             elseif class == RANGE or class == CONDITION then

@@ -151,7 +151,7 @@ end
 
 local function add_changes(method, pdk)
     method("set_header", "access", function(s, name, value)
-        ngx.req.set_header(name, value_for(name, value, FIXED_IN_REQUEST))
+        headers.set(s.r, name, value_for(name, value, FIXED_IN_REQUEST))
         local header = names[name]
         if header.reserved == nil then
             header.reserved = pdk.reserved(header.key) or false

@@ -1,4 +1,5 @@
 --- Applies model.HeaderRule to requests and responses.
+local set_header = require("headgate.pdk.headers").set
 local text = require "headgate.pdk.text"
 
 local encode, header_variable = text.encode, text.header_variable
@@ -58,7 +59,7 @@ end
 function _M.input(r, rule)
     local req, value = ngx.req, value_of(r, rule)
     for _, name in ipairs(applies(r, rule) and names(rule, req.get_headers) or NONE) do
-        req.set_header(name, value)
+        set_header(r, name, value)
         r.snippet.values[header_variable(name)] = value or ""
     end
 end
@@ -67,7 +68,7 @@ end
 function _M.send(r, rule)
     local value = value_of(r, rule)
     if not rule.variable then
-        ngx.req.set_header(rule.name, value)
+        set_header(r, rule.name, value)
     elseif r.get(rule.variable) and applies(r, rule) then -- the profile may wait for a reload
         ngx.var[rule.variable] = value or ""
     end

@@ -45,7 +45,11 @@ function _M.new(pdk)
     local verified = memory.new(pdk.now, MEMORY_BYTES)
     local hooks = { early = function() return true end, remembers = true }
 
-    function hooks.build(conf)
+    function hooks.build(conf, route)
+        if conf.header then -- the backend gets the token, so the cache must know of it
+            route.credentials = route.credentials or {}
+            route.credentials[conf.header] = true
+        end
         conf.bearer = conf.header == "authorization"
         local parts = { conf.provider, conf.header or "", unpack(conf.audiences) }
         for i, part in ipairs(parts) do
