@@ -124,11 +124,15 @@ func (a *life) firstStart(t *testing.T) {
 	a.must(t, "headgate status --wait")
 }
 
-// largeBodies lie on the disk, whatever the unit's sandbox forbids.
+// largeBodies lie on the disk, as the response cache does, whatever the unit's sandbox forbids.
 func (a *life) largeBodies(t *testing.T) {
 	uploads(t, a.address)
 	for _, kind := range nginxconf.TempFolders() {
 		a.must(t, fmt.Sprintf(`test "$(readlink -f /run/headgate/temp/%[1]s)" = /var/lib/headgate/bodies/%[1]s`, kind))
+	}
+	found := a.must(t, `find $(readlink -f /run/headgate/temp/cache*) -prune -user headgate-proxy ! -perm /077`)
+	if strings.Count(found, "/var/lib/headgate/bodies/cache") != len(nginxconf.CacheFolders()) {
+		t.Errorf("not all folders of the cache are on the disk, and only for the proxy's user:\n%s", found)
 	}
 	if log := a.must(t, "journalctl -u headgate-proxy -o cat --no-pager"); strings.Contains(log, "bodies take memory") {
 		t.Errorf("the proxy's unit cannot write to the disk:\n%s", log)
