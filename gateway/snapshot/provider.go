@@ -9,6 +9,8 @@ type Provider struct {
 	ID        string
 	Endpoints ProviderEndpoints
 	Keys      []webkey.Key
+	// KeysSince is when Keys last changed, in nanoseconds since 1970.
+	KeysSince int64
 	// Origins are the servers that fetches need, as provider.URL.Origin writes them; sorted. The next build finds their upstreams.
 	Origins []string
 	Err     string

@@ -5,12 +5,14 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -24,11 +26,11 @@ import (
 	"headgate/test/product"
 )
 
-// keyServer is an issuer with discovery and one key.
+// keyServer is an issuer with discovery. It signs with key, and also publishes former if that is set.
 type keyServer struct {
 	t           *testing.T
 	url         string
-	key         atomic.Pointer[jose.JSONWebKey]
+	key, former atomic.Pointer[jose.JSONWebKey]
 	certificate atomic.Pointer[tls.Certificate]
 	movedTo     atomic.Pointer[string]
 	down        atomic.Bool
@@ -70,7 +72,11 @@ func (k *keyServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Redirect(w, r, *to, http.StatusFound)
 	default:
 		k.fetches.Add(1)
-		_, _ = io.WriteString(w, keySet(k.key.Load().Public()))
+		keys := []jose.JSONWebKey{k.key.Load().Public()}
+		if former := k.former.Load(); former != nil {
+			keys = append(keys, former.Public())
+		}
+		_, _ = io.WriteString(w, keySet(keys...))
 	}
 }
 
@@ -190,6 +196,39 @@ func TestJWTProviders(t *testing.T) {
 		s.reports(name, "its last good keys stay in use")
 		s.await(withJWT("/"+name, k.token()), "web")
 	}
+}
+
+// The provider adds a key, which the workers fetch themselves, and then publishes the same keys as before.
+func TestJWTKeyThatIsTakenBack(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	k := newKeyServer(t, "http://id."+s.namespace+".svc")
+	s.backend("id", k)
+	daemonFetches := func(done func(stored string) bool) {
+		s.configMap("ca", "ca.crt", string(product.CertificatePEM(product.Issue(t, nil, "authority")))) // another one ends the daemon's pause
+		s.eventually(func() error {
+			if stored, err := os.ReadFile(s.Path("state/providers.json")); err != nil || !done(string(stored)) {
+				return errors.Join(errors.New("the daemon has not stored the keys"), err)
+			}
+			return nil
+		})
+	}
+	first := k.key.Load()
+	s.acceptsTokensOf("api", k, "ca: ca")
+	daemonFetches(func(stored string) bool { return strings.Contains(stored, first.KeyID) })
+	s.await(withJWT("/api", k.token()), "web")
+
+	k.former.Store(first)
+	k.rotate()
+	added := k.key.Load().KeyID
+	s.await(withJWT("/api", k.token()), "web")
+	daemonFetches(func(stored string) bool { return strings.Contains(stored, added) })
+
+	withdrawn := k.token()
+	k.key.Store(k.former.Swap(nil))
+	daemonFetches(func(stored string) bool { return !strings.Contains(stored, added) })
+	s.await(withJWT("/api", withdrawn), "401")
+	s.expect(withJWT("/api", k.token()), "web")
 }
 
 // followsARotation checks that the workers fetch a new key themselves, and not for each token.

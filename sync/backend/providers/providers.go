@@ -217,9 +217,12 @@ func (k *Keeper) record(fetch *provider.Fetch, found result, err error) {
 	before, after := k.update(fetch.ID, func(p *snapshot.Provider) {
 		if p.Origins = found.origins; err != nil {
 			p.Err = err.Error()
-		} else {
-			p.Endpoints, p.Keys, p.Err = found.endpoints, found.keys, ""
+			return
 		}
+		if !slices.Equal(p.Keys, found.keys) {
+			p.Keys, p.KeysSince = found.keys, time.Now().UnixNano()
+		}
+		p.Endpoints, p.Err = found.endpoints, ""
 	})
 	renewed := !slices.Equal(before.Keys, after.Keys)
 	switch {
@@ -252,7 +255,7 @@ func (k *Keeper) save() {
 	stored := []snapshot.Provider{}
 	for _, p := range k.Known() {
 		if p.Keys != nil {
-			stored = append(stored, snapshot.Provider{ID: p.ID, Endpoints: p.Endpoints, Keys: p.Keys})
+			stored = append(stored, snapshot.Provider{ID: p.ID, Endpoints: p.Endpoints, Keys: p.Keys, KeysSince: p.KeysSince})
 		}
 	}
 	if err := statefile.Save(k.file, stored, 0o640); err != nil {

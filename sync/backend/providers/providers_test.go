@@ -194,7 +194,8 @@ func TestKeysOutliveTheProviderAndTheProcess(t *testing.T) {
 	spec := provider.Spec{Issuer: s.URL, CA: "ca"}
 	first := run(t, file, s.ca(), ended, spec)
 	s.down.Store(true)
-	if p := run(t, file, s.ca(), hasError, spec); len(p.Keys) != 1 || !slices.Equal(p.Keys, first.Keys) || p.Endpoints.Keys != s.URL+"/keys" {
+	if p := run(t, file, s.ca(), hasError, spec); len(p.Keys) != 1 || !slices.Equal(p.Keys, first.Keys) ||
+		p.KeysSince != first.KeysSince || p.Endpoints.Keys != s.URL+"/keys" {
 		t.Errorf("after a restart: %+v, before: %+v", p, first)
 	}
 }

@@ -22,7 +22,8 @@ func Shared() filter.Shared { return filter.Shared{Prefix: prefix, Zero: Provide
 // Provider is pushed once for all routes that accept its tokens.
 type Provider struct {
 	Issuer string `json:"issuer" show:"plain"`
-	// Keys is empty until the first fetch has succeeded. KeysID changes with them, and names what workers fetch themselves.
+	// Keys is empty until the first fetch has succeeded. KeysID names what workers fetch themselves. It changes with the keys,
+	// and never returns to an earlier value: workers would take what they fetched back then for newer.
 	Keys   []webkey.Key `json:"keys"`
 	KeysID string       `json:"keysID"`
 	// JWKS is nil for keys from a Secret.
@@ -78,9 +79,7 @@ func Pending(providers []*model.Shared) bool {
 
 // share has the provider pushed, and returns its name.
 func (p Provider) share(env *filter.Env) string {
-	fetch := filter.Or(p.Fetch, Fetch{})
-	p.KeysID = filter.Hash(filter.Append([]byte(fetch.ID), p.Keys))
-	name := prefix + filter.Hash(fmt.Append(filter.Encode(p), fetch, p.Pending))
+	name := prefix + filter.Hash(fmt.Append(filter.Encode(p), filter.Or(p.Fetch, Fetch{}), p.Pending))
 	env.Share(name, func() any { return p })
 	return name
 }

@@ -63,6 +63,7 @@ func (s Source) Resolve(env *filter.Env) (string, error) {
 	var err error
 	if s.spec.Secret != "" {
 		p.Keys, err = s.storedKeys(env)
+		p.KeysID = filter.Hash(filter.Encode(p.Keys))
 	} else {
 		err = s.fetched(env, &p)
 	}
@@ -97,6 +98,7 @@ func (s Source) fetched(env *filter.Env, p *Provider) error {
 	at := known.Endpoints
 	p.Pending = known.Pending()
 	p.Keys, p.JWKS = known.Keys, r.endpoint(cmp.Or(at.Keys, s.spec.KeysURL))
+	p.KeysID = filter.Hash(filter.Append(fmt.Append(nil, id, known.KeysSince), p.Keys))
 	p.AuthorizationURL, p.EndSessionURL, p.AuthMethods, p.Offline = at.Authorization, at.EndSession, at.AuthMethods, at.Offline
 	p.Token, p.UserInfo, p.Revocation = r.endpoint(at.Token), r.endpoint(at.UserInfo), r.endpoint(at.Revocation)
 
