@@ -23,6 +23,8 @@ type Attached struct {
 	Policies []snapshot.Key
 	// Names are the same as model.Route.Policies has them.
 	Names []string
+	// Mentions are like Names, but have a policy wherever it is named.
+	Mentions []string
 	// Filters has at most one of each kind.
 	Filters []model.Filter
 	// Guards identifies the policies that keep clients out, or may do so. It is "" if none does.

@@ -129,6 +129,7 @@ func (a *attaching) combine(refs []claim.PolicyRef) *claim.Attached {
 	var blocks edgepolicy.Combination
 	for _, ref := range refs {
 		p, why := a.lookUp(ref)
+		out.Mentions = append(out.Mentions, ref.String())
 		first := !slices.Contains(out.Policies, ref.Key)
 		if first && (p == nil || p.status.Served.Checks()) {
 			out.Guards += ref.String() + endOfGuard

@@ -28,7 +28,8 @@ func TestPoliciesAddUpAndHandTheirClaimsDown(t *testing.T) {
 	s.policy("ann", "allow: [{claims: {sub: [ann]}}, {clients: [127.0.0.9], methods: [POST]}]")
 	s.policy("keys", "authenticate: [{apiKey: {secret: keys}}], forward: {X-Consumer: sub, X-Issuer: iss}")
 	s.gateway("above, staff")
-	s.route("all", "", rule("/"), rule("/ann", "ann"), rule("/both", "keys"), rule("/nearest", "keys", "ann"))
+	s.route("all", "", rule("/"), rule("/ann", "ann"), rule("/both", "keys"), rule("/nearest", "keys", "ann"),
+		rule("/again", "keys", "staff", "ann"), rule("/below", "keys", "above"))
 	s.Start()
 	at, ann, bob := "http://"+s.routeHost, withPassword("ann:secret"), withPassword("bob:other")
 
@@ -47,6 +48,11 @@ func TestPoliciesAddUpAndHandTheirClaimsDown(t *testing.T) {
 	s.backendGot(s.expect(get(at+"/both", ann, withAPIKey("robot")), "web"), "Remote-User", "ann", "X-Consumer", "robot", "X-Issuer", s.namespace+"/keys")
 	s.expect(get(at+"/nearest", ann, withAPIKey("robot")), "403")
 	s.expect(get(at+"/nearest", bob, withAPIKey("app")), "web")
+
+	// A policy that is named again lends its claims there, too. It borrows only where it is named first.
+	s.expect(get(at+"/again", bob, withAPIKey("app")), "403")
+	s.expect(get(at+"/again", ann, withAPIKey("robot")), "web")
+	s.backendGot(s.expect(get(at+"/below", ann, withAPIKey("robot")), "web"), "X-Above", "")
 }
 
 // judgeByCookie is an authentication server. The cookies are the headers of its answer: "user=ann; groups=a,b".

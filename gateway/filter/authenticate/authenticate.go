@@ -89,14 +89,16 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	return f, first
 }
 
-// Fit implements filter.Fitter.
+// Fit implements filter.Fitter. A policy that is named twice lends its claims in both places, but borrows only in the first: a route must
+// not choose the claims for a policy of its Gateway.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	f.List = slices.Clone(f.List)
 	var above *Entry
-	for _, name := range env.Route.Policies {
+	names := env.Path.Filters.OfPolicies().Mentions
+	for at, name := range names {
 		if i := slices.IndexFunc(f.List, func(e Entry) bool { return e.Policy == name }); i >= 0 {
 			above = &f.List[i]
-		} else if above != nil {
+		} else if above != nil && slices.Index(names, name) == at {
 			above.Heirs = append(slices.Clip(above.Heirs), name)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/blocktest"
 	"headgate/gateway/model"
@@ -87,9 +88,9 @@ func TestWhatIsMissingCloses(t *testing.T) {
 func TestClaimsAreInheritedDownwardsOnly(t *testing.T) {
 	of := func(policy string) Filter { return Filter{List: []Entry{{Origin: filter.Origin{Policy: policy}}}} }
 	both, env := of("d").Behind([]model.Filter{of("b")}).(Filter), world().Env()
-	env.Route = &model.Route{Policies: []string{"a", "b", "c", "d", "e", "f"}}
+	env.Path = &claim.Path{Filters: &claim.Filters{Attached: &claim.Attached{Mentions: []string{"a", "b", "c", "d", "e", "f", "a", "c", "b", "g"}}}}
 	fitted, err := both.Fit(env)
-	if list := fitted.(Filter).List; err != nil || !slices.Equal(list[0].Heirs, []string{"c"}) || !slices.Equal(list[1].Heirs, []string{"e", "f"}) {
+	if list := fitted.(Filter).List; err != nil || !slices.Equal(list[0].Heirs, []string{"c", "g"}) || !slices.Equal(list[1].Heirs, []string{"e", "f"}) {
 		t.Errorf("%+v, %v", list, err)
 	}
 	if both.List[0].Heirs != nil {
