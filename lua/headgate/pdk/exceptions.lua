@@ -45,13 +45,17 @@ local function covers_host(wanted, r)
 end
 
 --- Frameworks take the method from these headers, or from the parameter _method.
-local function covers_method(methods, r)
+function _M.overrides_method(r)
     local get = r.get
-    local method = get("request_method")
+    return get("http_x_http_method_override") or get("http_x_http_method")
+        or get("http_x_method_override") or get("arg__method")
+end
+
+local function covers_method(methods, r)
+    local method = r.get("request_method")
     for _, wanted in ipairs(methods) do
         if method == wanted then
-            return not (get("http_x_http_method_override") or get("http_x_http_method")
-                or get("http_x_method_override") or get("arg__method"))
+            return not _M.overrides_method(r)
         end
     end
     return false

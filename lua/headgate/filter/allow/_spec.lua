@@ -23,6 +23,18 @@ describe("allow", function()
         end
     end)
 
+    it("takes a method that the backend may replace for none", function()
+        for _, name in ipairs({ "http_x_http_method_override", "arg__method" }) do
+            for want, rule in pairs({
+                [403] = { methods = { "POST" } }, [200] = { clients = { all = true } },
+            }) do
+                local seen = run({ allow = { list = { policy(rule) } } },
+                    { var = { request_method = "POST", [name] = "DELETE" } })
+                assert.equal(want, seen.backend and 200 or seen.status, name)
+            end
+        end
+    end)
+
     it("admits nobody by claims where there are none", function()
         assert.equal(403, status({ policy({ claims = { { "sub", "ann" } } }) }))
     end)

@@ -1,6 +1,7 @@
 --- Decides what a client may do, by its claims, the method and its address (allow.Filter). Each
 -- policy must admit the request, and one of a policy's rules suffices.
 local claims = require "headgate.pdk.claims"
+local overrides_method = require("headgate.pdk.exceptions").overrides_method
 
 local _M = {}
 
@@ -38,7 +39,7 @@ end
 
 --- @treturn boolean|nil nil if the list of clients is missing
 local function admits(entry, rule, r)
-    if rule.allowed and not rule.allowed[r.get("request_method")] then
+    if rule.allowed and (not rule.allowed[r.get("request_method")] or overrides_method(r)) then
         return false
     end
     local listed = not rule.clients or r:client_among(rule.clients)
