@@ -73,7 +73,8 @@ func appendKeys(records []record, consumer string, value []byte) (_ []record, sh
 			continue
 		}
 		r := record{consumer: consumer}
-		if digits, hashed := bytes.CutPrefix(line, []byte(filter.HashPrefix)); hashed {
+		if n := len(filter.HashPrefix); len(line) >= n && bytes.EqualFold(line[:n], []byte(filter.HashPrefix)) {
+			digits := line[n:]
 			if len(digits) != 2*sha256.Size {
 				return records[:before], false, false
 			}

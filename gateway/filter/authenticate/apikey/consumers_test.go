@@ -29,6 +29,7 @@ func TestAMistakeCostsOnlyItsConsumer(t *testing.T) {
 		"ann":    []byte("\ufeffthe-first-key-of-ann\r\n\r\n  the-second-key-of-ann\nthe-first-key-of-ann"),
 		"bob":    fmt.Appendf(nil, "sha256:%X\n", sha256.Sum256([]byte("the-key-of-bob"))),
 		"ca.crt": []byte("-----BEGIN CERTIFICATE-----\nMIIBlTCCATugAwIBAgIU\n-----END CERTIFICATE-----\n"),
+		"cid":    fmt.Appendf(nil, "SHA256:%X", sha256.Sum256([]byte("the-key-of-cid"))),
 		"cut":    []byte("sha256:0123"),
 		"dan":    []byte("one-key-for-two-consumers\nthe-own-key-of-dan"),
 		"eve":    []byte("one-key-for-two-consumers"),
@@ -40,7 +41,8 @@ func TestAMistakeCostsOnlyItsConsumer(t *testing.T) {
 	}
 	for key, want := range map[string]string{
 		"the-first-key-of-ann": "ann", "the-second-key-of-ann": "ann", "the-key-of-bob": "bob", "the-own-key-of-dan": "dan", "short": "fay",
-		"": "", "MIIBlTCCATugAwIBAgIU": "", "sha256:0123": "", "one-key-for-two-consumers": "", "the-key-of-a-wrong-name": "",
+		"the-key-of-cid": "cid",
+		"":               "", "MIIBlTCCATugAwIBAgIU": "", "sha256:0123": "", "one-key-for-two-consumers": "", "the-key-of-a-wrong-name": "",
 		fmt.Sprintf("sha256:%X", sha256.Sum256([]byte("the-key-of-bob"))): "",
 	} {
 		if got := consumerOf(d, key); got != want {

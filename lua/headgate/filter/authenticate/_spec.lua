@@ -65,7 +65,7 @@ describe("authenticate", function()
         assert.same({ ["x-user"] = "ann", authorization = "Bearer other" },
             (ask(either(), { ["x-key"] = "key-ann", authorization = "Bearer other" })))
         assert.same({ ["x-user"] = "bob" },
-            (ask(either(), { ["x-key"] = "key-bob", authorization = "bearer key-bob" })))
+            (ask(either(), { ["x-key"] = "key-bob", authorization = "bearer  key-bob" })))
         local status, seen = ask(either(), { ["x-key"] = "key-bob" })
         assert.same({ 401, {} }, { status, seen.sent })
     end)

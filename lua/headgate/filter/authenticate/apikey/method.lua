@@ -6,7 +6,7 @@ local crypto = require "headgate.pdk.crypto"
 local _M = { title = "an API key" }
 
 local MAX_KNOWN = 4096
-local NO_KEY, BEARER = "", "bearer "
+local NO_KEY, BEARER, SPACE = "", "bearer ", string.byte(" ")
 
 -- The Secrets of a route share the digest of the request that was last seen.
 local last_request, last_header, last_digest
@@ -17,6 +17,7 @@ local function digest_of(conf, r)
         local key, count = r:header(conf.key)
         if key and conf.bearer then
             key = key:sub(1, #BEARER):lower() == BEARER and key:sub(#BEARER + 1)
+            key = key and key:byte() == SPACE and key:match("^ +(.*)") or key
         end
         last_digest = count <= 1 and (key and key ~= "" and crypto.digest("sha256", key) or NO_KEY)
         last_request, last_header = r, conf.key
