@@ -4,6 +4,7 @@ local cjson = require "cjson.safe"
 local clients = require "headgate.filter.authenticate.oidc.client"
 local cookies = require "headgate.filter.authenticate.oidc.cookies"
 local fixture = require "spec.support.fixture"
+local parser = require "headgate.pdk.cookies"
 local refreshes = require "headgate.filter.authenticate.oidc.refresh"
 local seal = require "headgate.filter.authenticate.oidc.seal"
 
@@ -46,7 +47,7 @@ describe("the cookies of a login", function()
             end
             local header = table.concat(parts)
             local values, others = reference(header)
-            local got = cookies.values(header, NAME)
+            local got = parser.values(header, NAME)
             if #got ~= #values or table.concat(got, ";") ~= table.concat(values, ";")
                 or cookies.without_sessions(header) ~= others then
                 error(("seed %d: %q"):format(SEED, header))
