@@ -2,6 +2,7 @@ require "spec.support.openssl"
 local cjson = require "cjson"
 
 local budget = require "headgate.filter.plugins.budget"
+local calls = require "headgate.filter.plugins.calls"
 local code = require "headgate.filter.plugins.code"
 local library = require "headgate.filter.plugins.library"
 local run = require "spec.support.filter"
@@ -100,7 +101,7 @@ describe("plugins", function()
         local hook_meanwhile = "not run"
         local plugin = assert(load("return { access = function(wait) wait() while 1 do end end }"))
         local _, why = budget.run(false, plugin.access, function()
-            budget.wait(function() hook_meanwhile = debug.gethook() end)
+            budget.wait({}, function() hook_meanwhile = debug.gethook() end)
         end)
         assert.is_nil(hook_meanwhile)
         assert.matches("it runs too long", why)
@@ -114,7 +115,7 @@ describe("plugins", function()
             o.objects = {
                 code = text and assert(load("return { access = function(r, config) " .. text
                     .. " end }")),
-                use = { config = cjson.decode('{"name": "X-A"}'), sent = 0, endpoints = {
+                use = { config = cjson.decode('{"name": "X-A"}'), endpoints = {
                     url = { to = { upstream = "up" }, host = "h", target = "/base/?k=1" },
                 } },
                 up = { count = 1 },
@@ -143,6 +144,44 @@ describe("plugins", function()
             end
             assert.equal("main", request("error('x')", { except = { { path = "/a" } } }).backend)
             assert.is_nil(request(nil).backend)
+        end)
+
+        it("cannot read a request that they have kept", function()
+            local source = "if config.kept then r:set_header('X-A', config.kept.path) end "
+                .. "config.kept = r"
+            assert.equal(500, request(source, nil, { requests = 2 }).status)
+
+            local state, meanwhile = { hook = "access" }, nil
+            budget.run(true, budget.wait, state, function() meanwhile = state.hook end)
+            assert.same({ false, "access" }, { meanwhile, state.hook })
+        end)
+
+        it("read a cookie by its whole name, in linear time", function()
+            local function value_in(header)
+                local o = { var = { http_cookie = header } }
+                return request("r:set_header('X-A', r:cookie('id'))", nil, o).sent["x-a"]
+            end
+            assert.equal("2=", value_in("ID=0;no id=1; id=2= ; id=3"))
+            assert.is_nil(value_in("id; =id"))
+            assert.equal("1", value_in(("a"):rep(2 ^ 20) .. "; id=1")) -- or this takes hours
+        end)
+
+        it("leave room for the r:send of other namespaces", function()
+            run({})
+            _G.ngx.timer.at = function() return true end -- nothing is ever delivered
+            local send = calls.new({}).send
+            local function anything() return {} end
+            local r = { refresh = anything, get = anything, upstream = anything }
+            local function accepted(policy)
+                local use = { endpoints = { url = { to = {}, host = "h", target = "/" } } }
+                local n = 0
+                while send({ r = r, use = use, entry = { policy = policy } }, "url") do
+                    n = n + 1
+                end
+                return n
+            end
+            assert.same({ 32, 0, 16, 8 },
+                { accepted("a/p"), accepted("a/q"), accepted("b/p"), accepted("c/p") })
         end)
 
         it("call only below their URLs, and no input ends a line of the call", function()

@@ -74,8 +74,9 @@ local function may_yield()
 end
 
 --- Call a function that may yield. The hook belongs to the worker, and would end other requests.
+-- @tparam table state of view.lua; its hook does not run meanwhile, so no other request can use it
 -- @return two results of f
-function _M.wait(f, ...)
+function _M.wait(state, f, ...)
     if not may_yield() then
         _M.blame("it cannot wait within a function of the library, such as string.gsub")
     end
@@ -83,7 +84,10 @@ function _M.wait(f, ...)
     if counting then
         sethook()
     end
+    local hook = state.hook
+    state.hook = false
     local ok, result, err = pcall(f, ...)
+    state.hook = hook
     if counting then
         ticks, began = spent, nil
         sethook(tick, "", TICK)

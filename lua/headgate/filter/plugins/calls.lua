@@ -9,9 +9,9 @@ local _M = {}
 -- For one plugin and one request.
 local MOST_CALLS = 16
 local SECONDS, MOST_SECONDS = 5, 60
--- Requests of r:send that one worker has under way: for one use of a plugin, and for all. nginx
--- runs 256 timers at a time, which others need too.
-local MOST_SENT, MOST_SENT_BY_ALL = 32, 64
+-- Requests of r:send that one worker has under way. nginx runs 256 timers at a time, which others
+-- need too. A namespace may have as many as are free, so one with slow servers leaves room.
+local MOST_SENT = 64
 
 local FIELDS = {
     method = "string", path = "string", query = "string", headers = "table", body = "string",
@@ -54,7 +54,7 @@ end
 
 --- @treturn table call and send, each function(state, url, options); state is that of view.lua
 function _M.new(pdk)
-    local ngx, sent = ngx, 0
+    local ngx, sent, sent_by = ngx, 0, {}
     local self = {}
 
     --- @return the upstream and the request, or nil and an error
@@ -91,7 +91,7 @@ function _M.new(pdk)
         if not upstream then
             return nil, request
         end
-        local answer, err = budget.wait(pdk.call, upstream, request)
+        local answer, err = budget.wait(state, pdk.call, upstream, request)
         if not answer then
             return nil, err
         end
@@ -106,9 +106,10 @@ function _M.new(pdk)
         return { status = answer.status, headers = fields, body = answer.body or "" }
     end
 
-    local function deliver(_, use, title, upstream, request)
+    local function deliver(_, namespace, title, upstream, request)
         local ok, answer, err = pcall(pdk.call, upstream, request)
-        sent, use.sent = sent - 1, use.sent - 1
+        local own = sent_by[namespace] - 1
+        sent, sent_by[namespace] = sent - 1, own > 0 and own or nil
         if not ok or not answer or answer.status >= 400 then
             ngx.log(ngx.WARN, title, ": r:send has failed: ",
                 not ok and answer or err or "the answer is " .. answer.status)
@@ -116,17 +117,18 @@ function _M.new(pdk)
     end
 
     function self.send(state, url, options)
-        local use, upstream, request = state.use, prepare(state, url, options)
+        local namespace = state.entry.policy:match("^[^/]*")
+        local own, upstream, request = sent_by[namespace] or 0, prepare(state, url, options)
         if not upstream then
             return nil, request
-        elseif use.sent >= MOST_SENT or sent >= MOST_SENT_BY_ALL then
+        elseif own >= MOST_SENT - sent then
             return nil, "too many requests are under way"
         end
-        local ok, err = ngx.timer.at(0, deliver, use, state.entry.title, upstream, request)
+        local ok, err = ngx.timer.at(0, deliver, namespace, state.entry.title, upstream, request)
         if not ok then
             return nil, err
         end
-        sent, use.sent = sent + 1, use.sent + 1
+        sent, sent_by[namespace] = sent + 1, own + 1
         return true
     end
 

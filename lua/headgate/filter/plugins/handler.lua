@@ -15,7 +15,7 @@ local function build_use(pushed)
         endpoints[endpoint.url] = endpoint
     end
     return {
-        config = assert(cjson.decode(pushed.config)), endpoints = endpoints, sent = 0,
+        config = assert(cjson.decode(pushed.config)), endpoints = endpoints,
         claims = setmetatable({}, { __mode = "k" }),
     }
 end

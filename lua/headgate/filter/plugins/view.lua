@@ -3,6 +3,7 @@
 -- A view holds only its state: r, entry (of the route), use (handler.lua), hook (the running one).
 local budget = require "headgate.filter.plugins.budget"
 local calls = require "headgate.filter.plugins.calls"
+local cookies = require "headgate.pdk.cookies"
 local headers = require "headgate.pdk.headers"
 local whole_body = require("headgate.pdk.body").whole
 
@@ -127,18 +128,14 @@ local function add_readers(method)
     end)
 
     method("cookie", nil, function(s, name)
-        for key, value in (s.r.get("http_cookie") or ""):gmatch("([^=;%s]+)=([^;]*)") do
-            if key == name then
-                return value
-            end
-        end
-        return nil
+        must(type(name) == "string", "the name of the cookie is not a string")
+        return cookies.values(s.r.get("http_cookie"), name)[1]
     end)
 
     method("body", "access", function(s)
         if s.body == nil then
             s.body = s.r.body_length() == 0 and ""
-                or budget.wait(whole_body, s.r, MOST_BODY) or false
+                or budget.wait(s, whole_body, s.r, MOST_BODY) or false
         end
         return s.body or nil, not s.body and "the body is larger than 1 MiB, or unreadable" or nil
     end)
@@ -280,6 +277,8 @@ function _M.metatable(pdk)
                 return methods[name]
             elseif not FIELDS[name] then
                 error(("there is no r.%s; see docs/reference/plugins.md"):format(tostring(name)), 2)
+            elseif not view[1].hook then -- nginx may have given its memory to another request
+                error(("r.%s cannot be used in another request"):format(name), 2)
             end
             local value = FIELDS[name](view[1])
             return value
