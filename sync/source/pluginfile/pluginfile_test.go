@@ -27,7 +27,7 @@ func TestMistakes(t *testing.T) {
 		field(`{ type = "list" }`):                                 "need items",
 		field(`{ type = "map", items = {} }`):                      "schema.a: items: write a type",
 		field(`{ type = "string", pattern = "(" }`):                "schema.a: pattern: ",
-		field(`{ type = "integer", min = -1, default = -2 }`):      "default: it is -2; write at least -1",
+		field(`{ type = "integer", min = -0x1, default = -2 }`):    "default: it is -2; write at least -1",
 		field(`{ type = "object", fields = { b = { min = 1 } } }`): "schema.a: b: write a type",
 	} {
 		if _, err := Parse("p", "p.lua", []byte(source)); err == nil || !strings.Contains(err.Error(), want) {

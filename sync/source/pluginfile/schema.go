@@ -65,7 +65,11 @@ func literal(written ast.Expr) (value any, is bool) {
 	case *ast.StringExpr:
 		return e.Value, true
 	case *ast.NumberExpr:
-		n, err := strconv.ParseFloat(e.Value, 64)
+		text := e.Value
+		if strings.ContainsAny(text, "xX") { // Go reads hexadecimal only with an exponent
+			text += "p0"
+		}
+		n, err := strconv.ParseFloat(text, 64)
 		return n, err == nil
 	case *ast.UnaryMinusOpExpr:
 		value, _ := literal(e.Expr)
