@@ -92,6 +92,7 @@ func TestThePackageHoldsWhatItShould(t *testing.T) {
 		"/usr/share/man/man1/headgate-run.1.gz", "/usr/share/bash-completion/completions/headgate",
 		"/usr/share/doc/headgate/rbac.yaml", "/usr/share/doc/headgate/crd.yaml", "/usr/share/doc/headgate/examples/shop.yaml", "/usr/share/doc/headgate/third-party-licenses.gz",
 		"/usr/share/polkit-1/rules.d/50-headgate.rules", "/etc/logrotate.d/headgate", "/usr/share/headgate/alerts.yaml", "/usr/share/headgate/grafana.json",
+		"/usr/share/headgate/plugins/ban.lua", "/usr/share/headgate/plugins/ban.test.yaml",
 	} {
 		if !strings.Contains(string(out), " ."+file+"\n") {
 			t.Errorf("%s is missing", file)

@@ -66,6 +66,24 @@ func TestRootFollowsNobody(t *testing.T) {
 	}
 }
 
+// Whoever else may use a socket, such as a member of its group, must not install plugins.
+func TestFromOwner(t *testing.T) {
+	p, end := asked(t, func(w http.ResponseWriter, r *http.Request) {
+		if !FromOwner(r) {
+			w.WriteHeader(http.StatusForbidden)
+		}
+	})
+	defer end()
+	for user, want := range map[int]int{0: http.StatusOK, 4711: http.StatusForbidden} {
+		if err := os.Chown(p.socket, user, 0); err != nil { // Dial connects as that user
+			t.Fatal(err)
+		}
+		if status, _, err := p.ask(t, "/"); err != nil || status != want {
+			t.Errorf("user %d: got %d and %v, want %d", user, status, err, want)
+		}
+	}
+}
+
 func TestNoRedirect(t *testing.T) {
 	p, end := asked(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/" {
