@@ -40,7 +40,7 @@ func TestPluginCommands(t *testing.T) {
 	product.Must(t, os.CopyFS(dir, os.DirFS("testdata/plugins")))
 	product.Replace(t, filepath.Join(dir, "howto.lua"), fenced(t, "plugins.md", "lua")[0])
 	product.Replace(t, filepath.Join(dir, "howto.test.yaml"), fenced(t, "plugins.md", "yaml")[0])
-	printed(t, run(0, append(strings.Fields(commands[1])[1:], "howto.lua", "interface.lua", "ban.lua", "banner.lua", "audit.lua")...), "28 passed, 0 failed")
+	printed(t, run(0, append(strings.Fields(commands[1])[1:], "howto.lua", "interface.lua", "ban.lua", "banner.lua", "audit.lua")...), "29 passed, 0 failed")
 
 	product.Replace(t, filepath.Join(dir, "howto.lua"), `return { access = function(r) r:respond(r.nothing) end }`)
 	printed(t, run(1, "plugin", "test", "howto.lua"), "FAIL howto: the header is required", "response: status is 500, expected 400", "howto.lua:1: there is no r.nothing")
@@ -102,6 +102,7 @@ func TestPlugins(t *testing.T) {
 		t.Errorf("reloads: %v, at first %v", now, reloads)
 	}
 	s.calls()
+	s.withOtherBlocks()
 
 	s.install("p", answering(201))
 	s.expect(get("/p"), "201")
@@ -256,4 +257,39 @@ func (s pluginSite) calls() {
 	s.expect(get("/misnamed"), "502")
 	s.expect(get("/denied"), "503")
 	s.reports("denied", "AddressRefused")
+}
+
+// withOtherBlocks has a body hook, which takes Accept-Encoding from the backend but not from compress. And it has a cache behind plugins
+// that verify a user and change nothing, so that only the backend tells the users apart.
+func (s pluginSite) withOtherBlocks() {
+	s.install("plain", `return { body = function(r, config, piece) assert(not piece:find("gzip")) end }`)
+	s.policy("plain", "plugins: [{name: plain}], compress: true")
+	s.ingress("plain", "/plain", "plain")
+	reads := map[string]string{"one": `r:header("X-Badge")`, "all": `r:headers()["x-badge"]`, "cookie": `r:cookie("badge")`}
+	for name, read := range reads {
+		s.install(name, "return { access = function(r) if not "+read+" then r:respond(401) end end }")
+		s.policy(name, "plugins: [{name: "+name+"}], cache: {ttl: 1h, ignoreCookies: [badge]}")
+		s.ingress(name, "/"+name, name)
+	}
+	s.eventually(func() error {
+		if got := s.send(get("/plain", "Accept-Encoding: gzip")); got.err != nil || got.header.Get("Content-Encoding") != "gzip" {
+			return fmt.Errorf("it is not compressed: %s, %v", got, got.header)
+		}
+		return nil
+	})
+	for name := range reads {
+		for _, user := range []string{"alice", "robert"} {
+			var got response
+			s.eventually(func() error {
+				if got = s.send(get("/"+name, "X-Badge: "+user, "Cookie: badge="+user)); got.header.Get("X-Cache-Status") != "HIT" {
+					return fmt.Errorf("%s: %s gets no hit: %s, %v", name, user, got, got.header)
+				}
+				return nil
+			})
+			if !strings.Contains(got.body, user) {
+				s.t.Errorf("%s: %s gets %s", name, user, got.body)
+			}
+		}
+		s.expect(get("/"+name), "401")
+	}
 }

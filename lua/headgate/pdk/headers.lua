@@ -36,14 +36,19 @@ function _M.all(r)
     return headers
 end
 
---- Set or remove a header whose value differs from request to request, and tell the cache so.
-function _M.set(r, name, value)
-    ngx.req.set_header(name, value)
+--- Have the cache keep the answers for each value of a header apart.
+function _M.add_to_key(r, name)
     local cache = r.cache
     if cache then
         cache.written = cache.written or {}
         cache.written[#cache.written + 1] = lower(name)
     end
+end
+
+--- Set or remove a header whose value differs from request to request, and tell the cache so.
+function _M.set(r, name, value)
+    ngx.req.set_header(name, value)
+    _M.add_to_key(r, name)
 end
 
 --- @tparam string action "set", "add" or "remove"

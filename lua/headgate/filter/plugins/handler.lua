@@ -7,6 +7,11 @@ local view = require "headgate.filter.plugins.view"
 local _M = {}
 
 local NO_BODY = { [101] = true, [204] = true, [304] = true }
+-- nginx has no page for these: it would close the connection, or send 400.
+local NO_PAGE = {
+    [408] = true, [444] = true, [494] = true, [495] = true, [496] = true, [497] = true,
+    [499] = true,
+}
 
 --- Prepare the configuration of one use of a plugin (plugins.Use).
 local function build_use(pushed)
@@ -22,7 +27,7 @@ end
 
 local function send_answer(r, answer)
     r.response.edit(answer)
-    if not answer.body and answer.status >= 400 and answer.status ~= 444 then
+    if not answer.body and answer.status >= 400 and not NO_PAGE[answer.status] then
         return r:answer(answer.status)
     end
     return r:respond(answer.status, not NO_BODY[answer.status] and answer.body or "",
@@ -104,6 +109,7 @@ function _M.new(pdk)
         elseif s.answer then
             return send_answer(r, s.answer)
         elseif entry.has.body and not s.off then -- the hook is to see the whole, plain body
+            r.plugin_codings = r.plugin_codings or r:header("accept-encoding")
             ngx.req.clear_header("Accept-Encoding")
             ngx.req.clear_header("Range")
         end
@@ -164,9 +170,16 @@ function _M.new(pdk)
 
     function hooks.early(conf) return conf.early end
     function hooks.access(conf, r) return conf.access(r) end
-    function hooks.header(conf, r) return conf.header(r) end
     function hooks.body(conf, r) return conf.body(r) end
     function hooks.log(conf, r) return conf.log(r) end
+
+    function hooks.header(conf, r)
+        -- The gateway may compress. A cache would file its answer under the header, or send that.
+        if r.plugin_codings and not r.cache then
+            ngx.req.set_header("Accept-Encoding", r.plugin_codings)
+        end
+        return conf.header(r)
+    end
 
     return hooks
 end

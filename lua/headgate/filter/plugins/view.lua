@@ -103,20 +103,35 @@ function FIELDS.claims(s)
     return claims and copies[claims]
 end
 
+--- The plugin may verify a user by this header and leave it as it is, for the backend to read.
+local function decides_by(s, key)
+    if s.hook == "access" then
+        headers.add_to_key(s.r, key)
+    end
+end
+
 local function add_readers(method)
     method("header", nil, function(s, name)
         local key = key_of(name)
         local value, count = s.r:header(key)
-        if value and count > 1 then
+        if not value then
+            return nil
+        end
+        decides_by(s, key)
+        if count > 1 then
             return headers.joined(key, ngx.req.get_headers(0)[key])
         end
-        return value and tostring(value) or nil
+        return value
     end)
 
-    method("headers", nil, function()
-        local all = {}
+    method("headers", nil, function(s)
+        local all, keys = {}, {}
         for key, values in pairs((ngx.req.get_headers(0))) do
-            all[key] = headers.joined(key, values)
+            all[key], keys[#keys + 1] = headers.joined(key, values), s.r.cache and key
+        end
+        table.sort(keys)
+        for _, key in ipairs(keys) do
+            decides_by(s, key)
         end
         return all
     end)
@@ -129,7 +144,11 @@ local function add_readers(method)
 
     method("cookie", nil, function(s, name)
         must(type(name) == "string", "the name of the cookie is not a string")
-        return cookies.values(s.r.get("http_cookie"), name)[1]
+        local value = cookies.values(s.r.get("http_cookie"), name)[1]
+        if value then
+            decides_by(s, "cookie")
+        end
+        return value
     end)
 
     method("body", "access", function(s)

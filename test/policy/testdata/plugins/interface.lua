@@ -45,7 +45,7 @@ function steps.count(r)
 end
 
 function steps.redirect(r) r:respond(302, nil, { Location = "https://example.test/" }) end
-
+function steps.late(r) r:respond(408) end
 function steps.loop() while true do pcall(error) end end
 
 local function fail_in(hook, config)

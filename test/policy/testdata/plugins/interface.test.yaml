@@ -44,6 +44,10 @@
   config: {step: redirect}
   expect: {status: 302, headers: {Location: "https://example.test/"}}
 
+- name: it answers with a status that has no page
+  config: {step: late}
+  expect: {status: 408}
+
 - name: an endless loop costs its request
   config: {step: loop}
   expect: {status: 500, log: it runs too long}
