@@ -160,6 +160,16 @@ local function add_changes(request, o)
         end
     end
 
+    --- Own paths (route/own_paths.lua) and early filters have no header hooks.
+    function request:after_filters(change)
+        local plan = self.route.plan
+        if not plan or plan.early then
+            return change()
+        end
+        self.last_changes = self.last_changes or {}
+        table.insert(self.last_changes, change)
+    end
+
     function request:replace_hsts()
         if self.get("headgate_secure") == "1" then
             ngx.var.headgate_secure = ""

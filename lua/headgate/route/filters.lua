@@ -229,6 +229,11 @@ function _M.new(o)
         if hook then
             hook(r)
         end
+        if r.last_changes then -- see r:after_filters
+            for _, change in ipairs(r.last_changes) do
+                change()
+            end
+        end
     end
 
     --- @treturn boolean|nil true if a filter has failed, and the response must be cut off
