@@ -7,6 +7,8 @@ local fixture = require "spec.support.fixture"
 local parser = require "headgate.pdk.cookies"
 local refreshes = require "headgate.filter.authenticate.oidc.refresh"
 local seal = require "headgate.filter.authenticate.oidc.seal"
+local sessions = require "headgate.filter.authenticate.oidc.session"
+local text_of = require("headgate.pdk.claims").text
 
 local KEY = ("k"):rep(32)
 local SEED = tonumber(os.getenv("HEADGATE_TEST_SEED")) or 1
@@ -122,8 +124,13 @@ describe("a session", function()
             token = { 200, { access_token = "a", id_token = "t", refresh_token = "r1" } },
         }
         r = {
-            get = same, scheme = function() return "https" end, response = { add = nothing },
-            routes_with_paths = function() return { { named_claims = { groups = true } } } end,
+            get = same, scheme = function() return "https" end, after_filters = nothing,
+            routes_with_paths = function()
+                return {
+                    { named_claims = { groups = true }, claims_from = { ["a/b"] = "a/b" } },
+                    { named_claims = { team = true }, claims_from = { ["c/d"] = "c/d" } },
+                }
+            end,
         }
     end)
 
@@ -131,6 +138,14 @@ describe("a session", function()
 
     it("has the claims of the ID token, and then those of userinfo", function()
         assert.same({ sub = "ann", iss = "i", role = "admin", groups = { "g" } }, login().claims)
+    end)
+
+    it("keeps all digits of a long number", function()
+        id_token[1].id, id_token[1].org = 1234567890123456, { ids = { 7, -123456789012345 } }
+        local sealed = sessions.seal(CONF, r, login())
+        local claims = seal.open(KEY, sessions.bound(CONF, r, "session"), sealed).claims
+        assert.equal("1234567890123456", text_of(claims.id))
+        assert.same({ 7, "-123456789012345" }, claims.org.ids)
     end)
 
     it("takes no claims of another user, nor the verification of another address", function()

@@ -81,8 +81,8 @@ local function post(conf, provider, fields)
 end
 
 --- Does a token have every claim that a policy names?
-local function suffices(claims, r)
-    for name in pairs(sessions.named(r)) do
+local function suffices(conf, claims, r)
+    for name in pairs(sessions.named(conf, r)) do
         if claims[name] == nil and claims[name:match("^[^.]*")] == nil then
             return false
         end
@@ -183,7 +183,7 @@ function _M.new(o)
             method = "GET", headers = { authorization = "Bearer " .. tokens.access_token },
             timeout = CALL_SECONDS,
         })
-        if is_down(answer) and not suffices(claims, r) then
+        if is_down(answer) and not suffices(conf, claims, r) then
             return nil, passing("userinfo endpoint", answer, err)
         end
         local info = answer and answer.status == 200 and json.object(answer.body or "")

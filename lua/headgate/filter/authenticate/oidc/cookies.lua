@@ -35,11 +35,13 @@ function _M.sent(kind, r)
     return parser.values(r.get("http_cookie"), _M.name(kind, r))
 end
 
---- @tparam number seconds 0 deletes the cookie
+--- What a route does to the cookies of its backend must not reach these.
+-- @tparam number seconds 0 deletes the cookie
 function _M.set(kind, r, value, seconds)
-    r.response.add("Set-Cookie", ("%s=%s; Path=%s; Max-Age=%d; HttpOnly; SameSite=Lax%s"):format(
+    local cookie = ("%s=%s; Path=%s; Max-Age=%d; HttpOnly; SameSite=Lax%s"):format(
         _M.name(kind, r), value, kind.path, math.ceil(seconds),
-        r:scheme() == "https" and "; Secure" or ""))
+        r:scheme() == "https" and "; Secure" or "")
+    r:after_filters(function() r.response.add("Set-Cookie", cookie) end)
 end
 
 return _M

@@ -32,8 +32,9 @@ function _M.is_navigation(r)
         and not r.get("http_x_requested_with")
 end
 
+--- A browser that stored the redirect to the provider would follow it after the login, too.
 function _M.redirect(r, url)
-    r.response.set("Cache-Control", "no-store")
+    r:after_filters(function() r.response.set("Cache-Control", "no-store") end)
     return r:redirect(url, 303)
 end
 

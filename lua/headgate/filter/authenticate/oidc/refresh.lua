@@ -98,7 +98,8 @@ function _M.new(o)
         local value = changed and sessions.seal(conf, r, session)
         if value then
             sessions.send(conf, r, session, value)
-            r.response.add("Cache-Control", "private") -- whatever the backend says of its answer
+            -- No shared cache may store the cookie, whatever the backend or the route says.
+            r:after_filters(function() r.response.add("Cache-Control", "private") end)
         end
         return session
     end

@@ -14,6 +14,9 @@ local _M = {}
 
 -- A larger session keeps only the claims that policies name: it is sent with every request.
 local SMALL = 2048
+-- cjson writes 14 digits of a number.
+local ROUNDED = 1e14
+local NONE = {}
 
 --- What a sealed text is bound to: it opens for no other use, policy, provider, client or host.
 function _M.bound(conf, r, use)
@@ -31,12 +34,12 @@ function _M.read(conf, r)
     return nil
 end
 
---- The claims that the policies of a host name, as claims.named gives them for one route. All its
--- routes share the cookie.
-function _M.named(r)
+--- The claims that the policies name, as claims.named gives them for one route. All routes of the
+-- host that have the login share its cookie.
+function _M.named(conf, r)
     local all = {}
     for _, route in ipairs(r:routes_with_paths("authenticate")) do
-        for name, values in pairs(claims.named(route)) do
+        for name, values in pairs(route.claims_from[conf.policy] and claims.named(route) or NONE) do
             if values == true or all[name] == true then
                 all[name] = true
             else
@@ -50,15 +53,27 @@ function _M.named(r)
     return all
 end
 
+--- Replace long numbers by their texts. A rounded one may be that of another user.
+local function spell_out(object)
+    for key, value in pairs(object) do
+        if type(value) == "table" then
+            spell_out(value)
+        elseif type(value) == "number" and math.abs(value) >= ROUNDED then
+            object[key] = claims.text(value) or value
+        end
+    end
+end
+
 --- Seal a session. A large one loses the claims that no policy names.
 -- @treturn[1] string the value of the cookie
 -- @treturn[2] nil
 -- @treturn[2] number its length, which browsers would refuse
 function _M.seal(conf, r, session)
     local bound = _M.bound(conf, r, "session")
+    spell_out(session.claims)
     local value = seal.close(conf.secret, bound, session)
     if #value > SMALL then
-        local kept, info = claims.keep(session.claims, _M.named(r)), {}
+        local kept, info = claims.keep(session.claims, _M.named(conf, r)), {}
         for name in pairs(kept) do -- "a.b" was taken out of the object a
             info[name] = session.info[name] or session.info[name:match("^[^.]*")]
         end
