@@ -31,8 +31,12 @@ local function rule(host, route)
 end
 _M.rule = rule
 
-local function describe(host, route)
-    local kind, path = rule(host, route)
+--- @tparam string|nil asked the path of the request; all paths of own_paths.lua have one route
+local function describe(host, route, asked)
+    local kind, path = "exact", asked
+    if not route.own then
+        kind, path = rule(host, route)
+    end
     return {
         type = kind, path = path, source = route.source,
         protected = route.protected,
@@ -73,7 +77,7 @@ function _M.watch(o)
         local route, captures, err = o.router:match(host, path)
         seen.path, seen.error = tostring(path), err
         seen.host = route and route.rule and route.rule.host or host.id or host.name
-        seen.route = route and describe(host, route)
+        seen.route = route and describe(host, route, seen.path)
         o.publish(seen)
         return route, captures, err
     end

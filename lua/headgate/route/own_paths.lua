@@ -71,6 +71,8 @@ local function add_paths(host, found)
             unavailable = "own", checks = CHECKS, own = each.filter, routes = {},
             label = route.label, source = route.source, redirect = route.to_https,
         }
+        -- A login that may begin without TLS must also end so.
+        host[place].redirect = route.to_https and host[place].redirect
         table.insert(host[place].routes, route)
         for _, path in ipairs(each.paths) do
             paths.exact[path] = place
