@@ -87,7 +87,12 @@ func (a answer) location(t *testing.T) *url.URL {
 // authorize opens a page and logs in at the provider. It returns the URL of the callback, and does not open it.
 func (b browser) authorize(t *testing.T, page, user string) string {
 	t.Helper()
-	begun := b.get(t, page, http.StatusSeeOther)
+	return b.follow(t, b.get(t, page, http.StatusSeeOther), user)
+}
+
+// follow is authorize for a login that has begun.
+func (b browser) follow(t *testing.T, begun answer, user string) string {
+	t.Helper()
 	form := b.get(t, begun.location(t).String(), http.StatusFound).location(t)
 	done, err := b.send(http.MethodPost, issuer+form.Path, "password=secret&username="+user+"&id="+form.Query().Get("authRequestID"))
 	product.Must(t, err)

@@ -62,18 +62,22 @@ func newLab(t *testing.T) *lab {
 		host, g := netns.New(t), product.NewGateway(t, "")
 		lan.Join(t, host, "eth0", netip.MustParsePrefix(fmt.Sprintf("192.0.2.%d/24", number)))
 		product.Must(t, os.WriteFile(g.Path("gossip.key"), []byte(base64.StdEncoding.EncodeToString(key)), 0o600))
-		// The time-outs keep a busy machine from looking like a dead host.
+		// The time-outs keep a busy machine from looking like a dead host. The second host takes the client for a load balancer.
 		g.Configure(fmt.Sprintf(`listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
 gossip: {host: edge%d, peers: [192.0.2.1, 192.0.2.2], keyFile: %q}
-vip: {interface: eth0, addresses: [%s], priority: %d, preemptDelay: 0s, realtime: false, misses: 60, proxyTimeout: 10s}`,
-			number, g.Path("gossip.key"), vip, 200/number))
+vip: {interface: eth0, addresses: [%s], priority: %d, preemptDelay: 0s, realtime: false, misses: 60, proxyTimeout: 10s}
+trustedProxies: [192.0.2.200/32]
+useForwardedHeaders: %t`,
+			number, g.Path("gossip.key"), vip, 200/number, number == 2))
 		g.Write("all.yaml", manifests...)
 		product.Must(t, host.Do(func() error { g.Start(); return nil }))
 		product.RunWith(t, host.Start, g.Command("vip", "run"), g.Dir)
 		l.hosts = append(l.hosts, g)
 	}
 	for _, address := range []string{"192.0.2.1", "192.0.2.2"} {
-		for _, page := range []string{wiki + "/app", "http://shop.example.com/admin", "http://wrong.example.com/", "http://a.teams.example.com/app"} {
+		for _, page := range []string{
+			wiki + "/app", wiki + "/x", shop + "/admin", shop + "/static", "http://wrong.example.com/", "http://a.teams.example.com/app",
+		} {
 			product.Eventually(t, func() error { return l.browser(address).expect(page, http.StatusSeeOther) })
 		}
 	}
@@ -121,8 +125,8 @@ func (l *lab) startBackend(t *testing.T) {
 
 // startProvider returns its certificate.
 func (l *lab) startProvider(t *testing.T) string {
-	cmd := exec.Command("../../bin/testprovider", strings.TrimPrefix(issuer, "https://"), wiki+callback,
-		"http://shop.example.com"+callback, "http://wrong.example.com"+callback, "http://a.teams.example.com"+callback)
+	cmd := exec.Command("../../bin/testprovider", strings.TrimPrefix(issuer, "https://"), wiki+callback, "https://shop.example.com"+callback,
+		"http://wiki.example.com"+callback, "http://shop.example.com"+callback, "http://wrong.example.com"+callback, "http://a.teams.example.com"+callback)
 	var log product.Log
 	cmd.Stderr = &log
 	input, err := cmd.StdinPipe()

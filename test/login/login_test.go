@@ -26,7 +26,8 @@ func TestLogin(t *testing.T) {
 		run  func(*testing.T)
 	}{
 		{"only navigations are redirected", l.navigations}, {"cookies", l.cookies}, {"callbacks", l.callbacks}, {"routes", l.routes},
-		{"errors", l.errors}, {"a blocked user", l.blocked}, {"a copied cookie", l.copied}, {"Chromium", l.chromium},
+		{"errors", l.errors}, {"a blocked user", l.blocked}, {"a copied cookie", l.copied},
+		{"changed answers", l.changed}, {"the cache", l.cache}, {"behind a load balancer", l.balanced}, {"Chromium", l.chromium},
 	} {
 		l.provider(t, `{"down": false, "seconds": 3600, "disabled": ""}`)
 		t.Run(c.name, c.run)
@@ -128,6 +129,9 @@ func (l *lab) routes(t *testing.T) {
 	b.login(t, shop+"/groups", "guest")
 	contains(t, b.get(t, shop+logout, http.StatusSeeOther).location(t).RawQuery, "post_logout_redirect_uri="+url.QueryEscape(shop+"/bye"))
 
+	// Only this path of the host is served without TLS.
+	b.login(t, "http://wiki.example.com/x", "staff")
+
 	// The login is that of a wildcard, and the name has rules of its own.
 	b.login(t, "http://a.teams.example.com/app", "guest")
 	b.get(t, "http://a.teams.example.com/app", http.StatusForbidden)
@@ -137,11 +141,17 @@ func (l *lab) errors(t *testing.T) {
 	b := l.browser(first)
 	contains(t, b.get(t, b.authorize(t, "http://wrong.example.com/", "staff"), http.StatusBadGateway).body, "invalid_client", "clientID and clientSecret in the Secret")
 	contains(t, l.hosts[0].Output("explain", wiki+callback), "register "+wiki+callback+" as a redirect URI")
+	for _, path := range []string{callback, logout} {
+		contains(t, l.hosts[0].Output("explain", wiki+path), "exact "+path)
+	}
 
 	// Of 400 groups, the session keeps the one that is named. If all are to be forwarded, the user gets an error and no loop.
 	b.login(t, wiki+"/app", "busy")
 	b.get(t, wiki+"/app", http.StatusOK)
 	contains(t, b.get(t, b.authorize(t, shop+"/groups", "busy"), http.StatusBadGateway).body, "forward fewer claims")
+	// That does not concern the other login of the host.
+	b.login(t, shop+"/admin", "busy")
+	b.get(t, shop+"/admin", http.StatusOK)
 }
 
 func (l *lab) blocked(t *testing.T) {
@@ -162,6 +172,64 @@ func (l *lab) copied(t *testing.T) {
 			return l.browser(host).expect(wiki+"/app", http.StatusUnauthorized, "Accept: */*", "Cookie: "+cookie.Name+"="+cookie.Value)
 		})
 	}
+}
+
+// What a route does to the answers of its backend must not reach the cookies of the login, nor let a cache share them.
+func (l *lab) changed(t *testing.T) {
+	l.provider(t, `{"seconds": 1}`)
+	for _, page := range []string{wiki + "/x", shop + "/static"} {
+		b := l.browser(first)
+		if got := b.get(t, page, http.StatusSeeOther).Header.Get("Cache-Control"); got != "no-store" {
+			t.Errorf("%s: the redirect to the provider has Cache-Control %q", page, got)
+		}
+		b.login(t, page, "staff")
+		var got answer
+		product.Eventually(t, func() error {
+			if got = b.get(t, page, http.StatusOK); got.session() == nil {
+				return fmt.Errorf("%s sets no refreshed cookie", page)
+			}
+			return nil
+		})
+		if got.session().Path != "/" {
+			t.Errorf("%s: the refreshed cookie has the path %s", page, got.session().Path)
+		}
+		contains(t, strings.Join(got.Header.Values("Cache-Control"), ", "), "private")
+	}
+}
+
+func (l *lab) cache(t *testing.T) {
+	for _, user := range []string{"staff", "busy"} {
+		b := l.browser(first)
+		b.login(t, shop+"/static/page", user)
+		product.Eventually(t, func() error {
+			got := b.get(t, shop+"/static/page", http.StatusOK)
+			if got.seen().User != user+"@example.test" {
+				t.Fatalf("%s gets %s", user, got.body)
+			}
+			if status := got.Header.Get("X-Cache-Status"); status != "HIT" {
+				return fmt.Errorf("the status of the cache is %q", status)
+			}
+			return nil
+		})
+	}
+	l.browser(first).get(t, shop+"/static/page", http.StatusUnauthorized, "Accept: */*")
+}
+
+// The load balancer ends TLS. Only the second host trusts it.
+func (l *lab) balanced(t *testing.T) {
+	const secure, overTLS = "https://shop.example.com", "X-Forwarded-Proto: https"
+	if got := l.browser(first).get(t, shop+"/admin", http.StatusSeeOther, overTLS).location(t).Query().Get("redirect_uri"); got != shop+callback {
+		t.Errorf("the first host names the callback %s", got)
+	}
+	b := l.browser(second)
+	sent := func(c *http.Cookie) string { return "Cookie: " + c.Name + "=" + c.Value }
+	begun := b.get(t, shop+"/admin", http.StatusSeeOther, overTLS, "X-Forwarded-Host: other.example.com")
+	done := b.get(t, strings.Replace(b.follow(t, begun, "staff"), secure, shop, 1), http.StatusSeeOther, overTLS, sent(begun.Cookies()[0]))
+	if to := done.Header.Get("Location"); to != secure+"/admin" || !done.session().Secure {
+		t.Fatalf("the login leads to %s, with %s", to, done.session().Raw)
+	}
+	b.get(t, shop+"/admin", http.StatusOK, overTLS, sent(done.session()))
+	b.get(t, shop+"/admin", http.StatusUnauthorized, "Accept: */*", sent(done.session()))
 }
 
 // chromium leaves the VIP on the second host.

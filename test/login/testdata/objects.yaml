@@ -1,4 +1,5 @@
-# Beside those of docs/howto/login.md: a host with two logins and a public rest, a wildcard, and a client with a wrong secret.
+# Beside those of docs/howto/login.md: a host with two logins and a public rest, a wildcard, a client with a wrong secret,
+# and paths that change or store the answers of their backend.
 apiVersion: v1
 kind: Secret
 metadata: {name: wrong, namespace: platform}
@@ -41,6 +42,13 @@ spec:
     - matches: [{path: {value: /groups}}]
       filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: groups}}]
       backendRefs: [{name: web, port: 80}]
+    - matches: [{path: {value: /static}}]
+      filters:
+        - {type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: login}}
+        - {type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: cached}}
+        - type: ResponseHeaderModifier
+          responseHeaderModifier: {set: [{name: Cache-Control, value: max-age=3600}], remove: [Set-Cookie]}
+      backendRefs: [{name: web, port: 80}]
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
@@ -64,3 +72,23 @@ metadata: {name: wrong, namespace: platform, annotations: {headgate.io/policies:
 spec:
   ingressClassName: headgate
   rules: [{host: wrong.example.com, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]
+---
+apiVersion: headgate.io/v1alpha1
+kind: EdgePolicy
+metadata: {name: cached, namespace: platform}
+spec:
+  cache: {ttl: 1h}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: x
+  namespace: wiki
+  annotations:
+    headgate.io/policies: platform/login
+    nginx.ingress.kubernetes.io/proxy-cookie-path: / /x/
+    nginx.ingress.kubernetes.io/ssl-redirect: "false"
+spec:
+  ingressClassName: headgate
+  tls: [{hosts: [wiki.example.com], secretName: wiki-tls}]
+  rules: [{host: wiki.example.com, http: {paths: [{path: /x, pathType: Prefix, backend: {service: {name: wiki, port: {number: 80}}}}]}}]
