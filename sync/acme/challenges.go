@@ -87,7 +87,11 @@ func (s *sharedSolver) Present(ctx context.Context, c acme.Challenge) error {
 	if s.unreached = err; s.cfg.Cluster != nil && s.cfg.Group == nil {
 		sleep(ctx, time.Second, nil) // hosts that form no group learn of it by their watches
 	}
-	return s.challenges.present(ctx)
+	if err = s.challenges.present(ctx); err != nil && (s.cfg.Group != nil || s.cfg.Cluster != nil) {
+		s.unreached = fmt.Errorf("edge host %s has not taken the challenge: %w", s.cfg.Host, err) // the CA may ask another one
+		return nil
+	}
+	return err
 }
 
 // CleanUp leaves that to the end of the order.

@@ -121,6 +121,9 @@ var errStarting = errors.New("it is starting")
 // patience is how long a host waits for a member that is starting, or that wants other names, before it orders by itself.
 const patience = time.Minute
 
+// silence is how long a member may be without an answer, as when it is busy or a VIP process restarts, before its work is taken over.
+const silence = 10 * time.Second
+
 // group is this host's view of the others.
 type group struct {
 	Group // nil: there are none
@@ -133,8 +136,9 @@ type group struct {
 }
 
 type member struct {
-	// heard is set if its daemon answered in this round.
-	heard bool
+	// heard is set while its daemon answers, and agrees if it wanted what this host wants in the last round.
+	heard, agrees bool
+	answered      time.Time
 	// agreed is when it last wanted what this host wants, or was first seen.
 	agreed time.Time
 	// pulled are the digests of its records and ours when they were compared last.
@@ -195,7 +199,7 @@ func (g *group) poll(ctx context.Context, wants string) error {
 	hosts, err := g.Members(ctx)
 	var asking sync.WaitGroup
 	for _, m := range g.known {
-		m.heard = false
+		m.heard, m.agrees = time.Since(m.answered) < silence, false
 	}
 	for _, host := range hosts {
 		if g.known[host] == nil {
@@ -209,8 +213,12 @@ func (g *group) poll(ctx context.Context, wants string) error {
 					m.pulled = both
 				}
 			}
-			if m.heard = err == nil; m.heard && a.Wants == wants && wants != "" {
-				m.agreed = time.Now()
+			if err != nil {
+				return
+			}
+			m.heard, m.answered = true, time.Now()
+			if m.agrees = a.Wants == wants && wants != ""; m.agrees {
+				m.agreed = m.answered
 			}
 		})
 	}
@@ -264,4 +272,11 @@ func (g *group) gone(host string) bool { m := g.known[host]; return m != nil && 
 func (g *group) hears(host string) bool {
 	m := g.known[host]
 	return host == g.host || m != nil && m.heard
+}
+
+// outdates reports whether this host's acme.ca is more recent than the other one that a host used some time ago: this host has started
+// since, or that host has its CA by now. So two hosts with different CAs do not replace each other's certificates in turns.
+func (g *group) outdates(host string, ago time.Duration) bool {
+	m := g.known[host]
+	return host == g.host || m != nil && m.agrees || ago > time.Since(g.began)
 }

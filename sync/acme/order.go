@@ -50,14 +50,10 @@ func (m *Manager) order(ctx context.Context, seen *replica.Record, namespace str
 		r.State.Namespace, r.State.Started, r.State.Renewal = namespace, m.ca.now(), r.Leaf() != nil
 		return nil
 	})
-	if r == nil || m.owns(r) != nil {
+	if r == nil || m.owns(r) != nil { // also if a member had a newer certificate
 		return
 	}
-	var issued replica.Issued
-	var failed failure
-	if r.Issued.Number == seen.Issued.Number { // else a member had a newer certificate
-		issued, failed = m.obtain(ctx, r)
-	}
+	issued, failed := m.obtain(ctx, r)
 	if ctx.Err() != nil && issued.Number == 0 || errors.Is(failed.err, errTaken) {
 		return
 	}
@@ -68,6 +64,9 @@ func (m *Manager) conclude(ctx context.Context, name string, issued replica.Issu
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second) // a certificate is worth a later stop
 	defer cancel()
 	r, err := m.edit(ctx, name, func(r *replica.Record) error {
+		if failed.err != nil && m.owns(r) != nil {
+			return errTaken
+		}
 		s := &r.State
 		s.Ordering, s.Challenge = "", replica.Challenge{}
 		if failed.err == nil {
@@ -81,8 +80,10 @@ func (m *Manager) conclude(ctx context.Context, name string, issued replica.Issu
 		}
 		return nil
 	})
-	if r == nil { // the certificate cannot be used
-		m.conclude(ctx, name, replica.Issued{}, failure{err: err})
+	if r == nil {
+		if failed.err == nil { // the certificate cannot be used
+			m.conclude(ctx, name, replica.Issued{}, failure{err: err})
+		}
 		return
 	}
 	m.mu.Lock()
@@ -90,7 +91,7 @@ func (m *Manager) conclude(ctx context.Context, name string, issued replica.Issu
 	if failed.err != nil {
 		m.results["failed"]++
 		m.cfg.Log.Warn("an order of a certificate failed", "name", name, "err", r.State.Failure, "retryAt", r.State.RetryAt)
-	} else if issued.Number > 0 {
+	} else {
 		m.results["issued"]++
 		m.cfg.Log.Info("a certificate was issued", "name", name, "notAfter", r.Leaf().NotAfter)
 	}

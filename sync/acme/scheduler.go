@@ -153,37 +153,43 @@ func (s *scheduler) findFaults() (faults []string) {
 }
 
 // renewal is when the certificate of a record is to be replaced: as the CA advises, or else after two thirds of its life.
-func (m *Manager) renewal(r *replica.Record) time.Time {
-	leaf := r.Leaf()
-	switch {
-	case r.Issued.CA != m.cfg.Directory():
-		return leaf.NotBefore
-	case r.State.Of == r.Issued.Number:
+func renewal(r *replica.Record) time.Time {
+	if r.State.Of == r.Issued.Number {
 		return r.State.RenewAt
 	}
+	leaf := r.Leaf()
 	return leaf.NotAfter.Add(-leaf.NotAfter.Sub(leaf.NotBefore) / 3)
 }
 
-// leastLife keeps a CA whose certificates are due at once from being asked without pause.
-const leastLife = time.Minute
+const (
+	// leastLife keeps a CA whose certificates are due at once from being asked without pause.
+	leastLife = time.Minute
+	// longestCourtesy bounds the wait for a host that may be gone for good. A CA that is about to revoke gives one day.
+	longestCourtesy = 12 * time.Hour
+)
 
 func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
-	if s.isTaken(r) || now.Before(r.State.RetryAt) && r.State.FailedAt == s.cfg.Directory() {
+	ca, state, leaf, ordered := s.cfg.Directory(), &r.State, r.Leaf(), time.Unix(r.Issued.Number, 0)
+	switch {
+	case s.isTaken(r), now.Before(state.RetryAt) && (state.FailedAt == ca || !s.group.outdates(state.Writer, now.Sub(state.Started))):
 		return false
-	}
-	leaf := r.Leaf()
-	if leaf == nil || r.State.Forced && r.State.Of == r.Issued.Number {
+	case leaf == nil, state.Forced && state.Of == r.Issued.Number, r.Issued.CA != ca && s.group.outdates(r.Issued.By, now.Sub(ordered)):
 		return true
 	}
-	at := s.renewal(r)
-	if s.cfg.Group != nil && !s.group.hears(r.Issued.By) {
-		// That host may be cut off and renew, too. If it is dead, half of the time is enough.
-		at = at.Add(leaf.NotAfter.Sub(at) / 2)
+	at := renewal(r)
+	if s.isCutOffFrom(r.Issued.By) { // that host may renew, too
+		at = at.Add(min(leaf.NotAfter.Sub(at)/2, longestCourtesy))
 	}
-	if soonest := time.Unix(r.Issued.Number, 0).Add(min(leastLife, leaf.NotAfter.Sub(leaf.NotBefore)/4)); r.Issued.CA == s.cfg.Directory() && now.Before(soonest) {
-		return false
+	return !now.Before(at) && !now.Before(ordered.Add(min(leastLife, leaf.NotAfter.Sub(leaf.NotBefore)/4)))
+}
+
+// isCutOffFrom reports whether a host would not learn of an order of this one.
+func (s *scheduler) isCutOffFrom(host string) bool {
+	if s.cfg.Group == nil && s.cfg.Cluster != nil {
+		_, err := s.cfg.Cluster.Condition()
+		return err != nil && host != s.cfg.Host
 	}
-	return !now.Before(at)
+	return s.cfg.Group != nil && !s.group.hears(host)
 }
 
 // isTaken reports whether some host is at work on a name.

@@ -43,7 +43,8 @@ func TestWhenACertificateIsDue(t *testing.T) {
 		want     time.Duration
 	}{
 		{name: "at two thirds", hearsA: true, want: 60 * day},
-		{name: "later on the side of a partition that did not order it", want: 75 * day},
+		{name: "later on the side of a partition that did not order it", want: 60*day + 12*time.Hour},
+		{name: "but before its end", state: replica.State{Of: of, RenewAt: issuedAt.Add(90*day - 2*time.Hour)}, want: 90*day - time.Hour},
 		{name: "as the CA advises", hearsA: true, state: replica.State{Of: of, RenewAt: issuedAt.Add(10 * day)}, want: 10 * day},
 		{name: "advice for an earlier certificate", hearsA: true, state: replica.State{Of: of - 1, RenewAt: issuedAt, Forced: true}, want: 60 * day},
 		{name: "advice that would never end", hearsA: true, state: replica.State{Of: of, RenewAt: issuedAt.Add(-day)}, want: leastLife},
@@ -53,9 +54,9 @@ func TestWhenACertificateIsDue(t *testing.T) {
 		{name: "never while a member orders", hearsA: true, state: replica.State{Ordering: "a"}, want: -1},
 	} {
 		cfg := Config{ACME: config.ACME{CA: cmp.Or(c.ca, "https://ca.test")}, Host: "b", Group: struct{ Group }{}}
-		s := &scheduler{Manager: &Manager{cfg: cfg, group: &group{host: "b", known: map[string]*member{"a": {heard: c.hearsA}}}}, locks: map[string]seenLock{}}
+		s := &scheduler{Manager: &Manager{cfg: cfg, group: &group{host: "b", began: time.Now(), known: map[string]*member{"a": {heard: c.hearsA, agrees: c.hearsA}}}}, locks: map[string]seenLock{}}
 		r := issued(t, c.state)
-		r.State.Started = issuedAt
+		r.State.Started, r.State.Writer = issuedAt, "a"
 		switch {
 		case c.want < 0 && s.isDue(r, issuedAt.Add(100*day)), c.want > 0 && s.isDue(r, issuedAt.Add(c.want-time.Second)):
 			t.Errorf("%s: it is due too early", c.name)

@@ -66,7 +66,10 @@ func (m *Manager) describe(order claim.Order) Managed {
 	r := m.store.Get(string(order.Name))
 	d := Managed{Name: r.Name, State: Pending, Object: order.Object.String(), Error: m.obstacle(r)}
 	if leaf := r.Leaf(); leaf != nil {
-		d.Issuer, d.NotAfter, d.NextOrder = leaf.Issuer.String(), leaf.NotAfter, m.renewal(r)
+		d.Issuer, d.NotAfter, d.NextOrder = leaf.Issuer.String(), leaf.NotAfter, renewal(r)
+		if r.Issued.CA != m.cfg.Directory() {
+			d.NextOrder = leaf.NotBefore
+		}
 		if m.ca.now().Before(d.NextOrder) {
 			d.State = Valid
 		}

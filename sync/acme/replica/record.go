@@ -47,7 +47,9 @@ func (Key) GoString() string { return "[redacted]" }
 
 // State is what happens to a name. Its times are those of the CA's clock.
 type State struct {
-	// Version and Writer order the states of a name.
+	// After, Version and Writer order the states of a name. After is the number of the certificate that the writer had, so a
+	// certificate ends the orders and failures of all hosts that lacked it.
+	After   int64  `json:"after,omitempty"`
 	Version int    `json:"version"`
 	Writer  string `json:"writer"`
 	// Namespace has asked for the last order, which began at Started.
@@ -126,7 +128,7 @@ func merge(ours, theirs *Record) *Record {
 	if compareIssued(theirs, ours) > 0 {
 		merged.Issued, merged.leaf = theirs.Issued, theirs.leaf
 	}
-	if cmp.Or(cmp.Compare(theirs.State.Version, ours.State.Version), cmp.Compare(theirs.State.Writer, ours.State.Writer), cmp.Compare(stateText(theirs), stateText(ours))) > 0 {
+	if compareStates(theirs.State, ours.State) > 0 {
 		merged.State = theirs.State
 	}
 	if merged.digest = filter.Hash(merged.Encode()); merged.digest == ours.digest {
@@ -135,7 +137,10 @@ func merge(ours, theirs *Record) *Record {
 	return &merged
 }
 
-func stateText(r *Record) string { return string((&Record{State: r.State}).Encode()) }
+func compareStates(a, b State) int {
+	return cmp.Or(cmp.Compare(a.After, b.After), cmp.Compare(a.Version, b.Version), cmp.Compare(a.Writer, b.Writer),
+		bytes.Compare((&Record{State: a}).Encode(), (&Record{State: b}).Encode()))
+}
 
 // compareIssued prefers the later certificate. The key only makes the choice the same on all hosts.
 func compareIssued(a, b *Record) int {

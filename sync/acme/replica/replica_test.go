@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -91,16 +92,40 @@ func TestStore(t *testing.T) {
 		t.Errorf("after a restart: %+v, %v", s.All(), err)
 	}
 
-	err := os.RemoveAll(dir)
+	err := errors.Join(os.RemoveAll(dir), os.WriteFile(dir, nil, 0o600)) // even root cannot write there now
 	if edit(t, s, func(r *Record) { r.State.Failures = 1 }); err != nil || s.Save() == nil || s.Get("a.test").State.Failures != 1 {
 		t.Errorf("a record that cannot be written is not kept and reported: %v", err)
 	}
-	if err := errors.Join(os.Mkdir(dir, 0o700), s.Save()); err != nil || open(t, dir, "a").Get("a.test").State.Failures != 1 {
+	if err := errors.Join(os.Remove(dir), s.Save()); err != nil || open(t, dir, "a").Get("a.test").State.Failures != 1 {
 		t.Errorf("it is not written later: %v", err)
 	}
 
 	err = s.Expire(func(*Record) bool { return true })
 	if s.Merge(written); err != nil || len(s.All())+len(open(t, dir, "a").All()) > 0 {
 		t.Errorf("an expired record has come back: %v", err)
+	}
+}
+
+func TestADiskThatCannotBeWrittenStopsNothing(t *testing.T) {
+	blocked := filepath.Join(t.TempDir(), "state")
+	if err := os.Symlink("nowhere", blocked); err != nil {
+		t.Fatal(err)
+	}
+	s := open(t, filepath.Join(blocked, "acme"), "a")
+	edit(t, s, func(r *Record) { r.State.Failures = 1 })
+	if first, second := s.Save(), s.Save(); first == nil || first.Error() != second.Error() {
+		t.Errorf("it is not reported, or not with one text: %v, and then %v", first, second)
+	}
+}
+
+// In a partition, the side without the VIP fails again and again while the other one gets the certificate.
+func TestFailuresEndWithACertificate(t *testing.T) {
+	a, b := open(t, t.TempDir(), "a"), open(t, t.TempDir(), "b")
+	edit(t, a, func(r *Record) { r.Issued = Issued{Number: 1, Key: Key("key")} })
+	for range 3 {
+		edit(t, b, func(r *Record) { r.State.Failure, r.State.Ordering = "refused", "b" })
+	}
+	if r := a.Merge(b.Get("a.test")); r.State.Failure+r.State.Ordering != "" || b.Merge(r).Digest() != r.Digest() {
+		t.Errorf("after the partition: %+v", r.State)
 	}
 }

@@ -3,12 +3,14 @@ package replica
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 
 	"headgate/internal/statefile"
 )
@@ -27,28 +29,56 @@ type Store struct {
 	records []*Record  // sorted, and replaced as a whole
 }
 
-// Open reads the files of dir. A damaged one is set aside, and comes back from another host or is ordered again.
+// Open reads the files of dir. A damaged one is set aside, and comes back from another host or is ordered again. It needs no disk that
+// can be written.
 func Open(dir, host string, changed func(), log *slog.Logger) (*Store, error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make the folder of ACME: %w", err)
-	}
-	entries, err := os.ReadDir(dir)
+	records, err := readAll(dir, func(path string) (*Record, error) {
+		r, err := statefile.Load(path, Parse)
+		if err != nil {
+			log.Warn("a record of ACME is lost on this host", "err", err)
+		}
+		return r, nil
+	})
 	if err != nil {
+		return nil, err
+	}
+	return &Store{dir: dir, host: host, changed: changed, unsaved: map[string]bool{}, records: records}, nil
+}
+
+// Read returns the records of a Store that another process has, sorted by name. It changes nothing.
+func Read(dir string) ([]*Record, error) {
+	return readAll(dir, func(path string) (*Record, error) { return statefile.Read(path, Parse) })
+}
+
+func readAll(dir string, read func(path string) (*Record, error)) (records []*Record, err error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("read the folder of ACME: %w", err)
 	}
-	s := &Store{dir: dir, host: host, changed: changed, unsaved: map[string]bool{}}
 	for _, e := range entries {
 		if filepath.Ext(e.Name()) != ".json" {
 			continue
 		}
-		if r, err := statefile.Load(filepath.Join(dir, e.Name()), Parse); err != nil {
-			log.Warn("a record of ACME is lost on this host", "err", err)
+		if r, err := read(filepath.Join(dir, e.Name())); err != nil {
+			return nil, err
 		} else if r != nil && e.Name() == FileName(r.Name)+".json" {
-			s.records = append(s.records, r)
+			records = append(records, r)
 		}
 	}
-	slices.SortFunc(s.records, func(a, b *Record) int { return strings.Compare(a.Name, b.Name) })
-	return s, nil
+	slices.SortFunc(records, func(a, b *Record) int { return strings.Compare(a.Name, b.Name) })
+	return records, nil
+}
+
+// write leaves the name of the temporary file out of its error, which would differ with each attempt.
+func (s *Store) write(r *Record) error {
+	err := os.MkdirAll(s.dir, 0o700)
+	if err == nil {
+		err = statefile.Write(s.path(r.Name), r.Encode(), 0o600)
+	}
+	if cause, is := errors.AsType[syscall.Errno](err); is {
+		return cause
+	}
+	return err
 }
 
 func (s *Store) path(name string) string { return filepath.Join(s.dir, FileName(name)+".json") }
@@ -105,7 +135,7 @@ func (s *Store) Edit(name string, change func(*Record) error) (*Record, error) {
 	if next.Issued.Number != before.Issued.Number {
 		next.leaf = nil
 	}
-	next.State.Version, next.State.Writer = before.State.Version+1, s.host
+	next.State.After, next.State.Version, next.State.Writer = next.Issued.Number, before.State.Version+1, s.host
 	if err := next.seal(); err != nil {
 		return nil, err
 	}
@@ -115,7 +145,7 @@ func (s *Store) Edit(name string, change func(*Record) error) (*Record, error) {
 
 // put serves a record even if it cannot be saved.
 func (s *Store) put(r *Record) {
-	err := statefile.Write(s.path(r.Name), r.Encode(), 0o600)
+	err := s.write(r)
 	if delete(s.unsaved, r.Name); err != nil {
 		s.unsaved[r.Name] = true
 	}
@@ -140,8 +170,8 @@ func (s *Store) Save() error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
 	for name := range s.unsaved {
-		if err := statefile.Write(s.path(name), s.Get(name).Encode(), 0o600); err != nil {
-			return fmt.Errorf("%d records are not on the disk: %w", len(s.unsaved), err)
+		if err := s.write(s.Get(name)); err != nil {
+			return fmt.Errorf("%s cannot be written, so a restart may lose certificates: %w", s.dir, err)
 		}
 		delete(s.unsaved, name)
 	}

@@ -1,0 +1,114 @@
+package acme
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/mholt/acmez/v3/acme"
+
+	"headgate/sync/acme/replica"
+	"headgate/sync/config"
+)
+
+// link is the Group of a host with one other member.
+type link struct {
+	to  *scheduler
+	err error
+}
+
+func (l *link) Members(context.Context) ([]string, error) { return []string{l.to.cfg.Host}, nil }
+
+func (l *link) Ask(ctx context.Context, _ string, text []byte) ([]byte, error) {
+	var q request
+	if err := errors.Join(l.err, json.Unmarshal(text, &q)); err != nil {
+		return nil, err
+	}
+	return json.Marshal(l.to.answer(ctx, q))
+}
+
+// pair returns the hosts a and b, with their CAs. They have started an hour ago, do not run, and so ask no CA.
+func pair(t *testing.T, ofA, ofB string) (a, b *scheduler) {
+	t.Helper()
+	start := func(host, ca string) *scheduler {
+		m, err := New(Config{
+			ACME: config.ACME{CA: ca}, Host: host, Dir: t.TempDir(), Group: &link{}, Now: time.Now, Log: slog.New(slog.DiscardHandler),
+			SetTokens: func(context.Context, map[string]string) error { return nil },
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		m.Want(nil)
+		m.ca.err, m.group.began = nil, time.Now().Add(-time.Hour)
+		return &scheduler{Manager: m, locks: map[string]seenLock{}}
+	}
+	a, b = start("a", ofA), start("b", ofB)
+	a.cfg.Group.(*link).to, b.cfg.Group.(*link).to = b, a
+	a.exchange(t.Context())
+	b.exchange(t.Context())
+	return a, b
+}
+
+func (s *scheduler) lock(ctx context.Context) *replica.Record {
+	r, _ := s.edit(ctx, "a.test", func(r *replica.Record) error {
+		r.State.Ordering, r.State.Started = s.cfg.Host, time.Now()
+		return nil
+	})
+	return r
+}
+
+const theCA, anotherCA = "https://ca.test", "https://another.test"
+
+// acme.ca is changed on one host after the other. Meanwhile they must not undo each other's work, which would use up the CA's limits.
+func TestHostsWithDifferentCAs(t *testing.T) {
+	failed := &replica.Record{Name: "a.test", State: replica.State{Writer: "a", Started: issuedAt, FailedAt: theCA, RetryAt: issuedAt.Add(60 * day)}}
+	for what, r := range map[string]*replica.Record{"certificate": issued(t, replica.State{}), "pause": failed} {
+		_, b := pair(t, theCA, anotherCA)
+		if b.isDue(r, issuedAt.Add(30*time.Minute)) {
+			t.Errorf("b undoes the %s that a has got since b started", what)
+		}
+		if !b.isDue(r, issuedAt.Add(2*time.Hour)) {
+			t.Errorf("b keeps the %s from before its start", what)
+		}
+		if _, b = pair(t, anotherCA, anotherCA); !b.isDue(r, issuedAt.Add(30*time.Minute)) {
+			t.Errorf("b keeps the %s although a has changed its CA, too", what)
+		}
+	}
+}
+
+func TestOneLostAnswerTakesNoOrderOver(t *testing.T) {
+	a, b := pair(t, theCA, theCA)
+	r := a.lock(t.Context())
+	b.cfg.Group.(*link).err = errors.New("it does not answer")
+	if b.exchange(t.Context()); b.group.leads() || b.isDue(r, time.Now()) {
+		t.Error("b orders, too")
+	}
+	b.group.known["a"].answered = time.Now().Add(-time.Minute)
+	if b.exchange(t.Context()); !b.group.leads() || !b.isDue(r, time.Now()) {
+		t.Error("b does not take over")
+	}
+}
+
+func TestAnOrderThatWasTakenOverFailsSilently(t *testing.T) {
+	a, b := pair(t, theCA, theCA)
+	a.lock(t.Context())
+	theirs := b.lock(t.Context())
+	a.conclude(t.Context(), "a.test", replica.Issued{}, failure{err: errors.New("refused")})
+	if got := b.store.Get("a.test").State; got.Version != theirs.State.Version {
+		t.Errorf("the order of b is disturbed: %+v", got)
+	}
+}
+
+func TestAHostWithoutAProxyOrdersForTheOthers(t *testing.T) {
+	a, b := pair(t, theCA, theCA)
+	a.challenges.setTokens = func(context.Context, map[string]string) error { return errors.New("it is stopped") }
+	a.lock(t.Context())
+	solver := &sharedSolver{Manager: a.Manager, name: "a.test"}
+	err := solver.Present(t.Context(), acme.Challenge{Type: acme.ChallengeTypeHTTP01, Token: "t", KeyAuthorization: "t.k"})
+	if err != nil || solver.unreached == nil || b.challenges.set["a.test/t"] != "t.k" {
+		t.Errorf("%v; noted: %v; b answers %v", err, solver.unreached, b.challenges.set)
+	}
+}
