@@ -46,19 +46,28 @@ func newAuthority(cfg Config) (*authority, error) {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.MaxIdleConnsPerHost = maxOrders
 	if cfg.CAFile != "" {
-		text, err := os.ReadFile(cfg.CAFile)
-		if err == nil {
-			text, err = textfile.PEM(text)
-		}
-		roots := x509.NewCertPool()
-		if err != nil || !roots.AppendCertsFromPEM(text) {
-			return nil, fmt.Errorf("acme.caFile: write a file with the CA's root certificate in PEM: %w", cmp.Or(err, errors.New("it has none")))
+		roots, err := ReadRoots(cfg.CAFile)
+		if err != nil {
+			return nil, fmt.Errorf("acme.caFile: write a file with the CA's root certificate in PEM: %w", err)
 		}
 		transport.TLSClientConfig = &tls.Config{RootCAs: roots}
 	}
 	return &authority{wall: cfg.Now, doubts: make(chan struct{}, 1), err: errStarting, Client: &acme.Client{
 		Directory: cfg.Directory(), UserAgent: cfg.UserAgent, HTTPClient: &http.Client{Transport: noteRefusals{transport}, Timeout: requestTimeout},
 	}}, nil
+}
+
+// ReadRoots reads acme.caFile.
+func ReadRoots(path string) (*x509.CertPool, error) {
+	text, err := os.ReadFile(path) //nolint:gosec // the administrator's file
+	if err == nil {
+		text, err = textfile.PEM(text)
+	}
+	roots := x509.NewCertPool()
+	if err != nil || !roots.AppendCertsFromPEM(text) {
+		return nil, cmp.Or(err, fmt.Errorf("%s has no certificate", path))
+	}
+	return roots, nil
 }
 
 // now is the CA's time once it has answered.

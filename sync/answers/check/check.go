@@ -146,6 +146,7 @@ func parts() []part {
 		{"protection", (*run).protection},
 		{"dns", (*run).nameServers},
 		{"geoip", (*run).countries},
+		{"acme", (*run).acmeFiles},
 	}
 }
 

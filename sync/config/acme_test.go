@@ -1,0 +1,44 @@
+package config
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestTheKeysOfACME(t *testing.T) {
+	const update = `rfc2136: {server: "192.0.2.53:53", keyName: k, keyFile: /k`
+	for text, want := range map[string]string{
+		`ca: staging, domains: [example.com], namespaces: [shop], eab: {keyID: a, keyFile: /k}`: "",
+		`challenge: dns-01, wildcards: ["*.example.com"], dns: {` + update + `}}`:               "",
+
+		`ca: "http://ca.test/directory"`:                        "acme.ca",
+		`ca: "https://ann:hidden@ca.test/directory"`:            "acme.ca",
+		`caFile: root.pem`:                                      "acme.caFile",
+		`challenge: http`:                                       "acme.challenge",
+		`challenge: dns-01`:                                     "no way to change DNS",
+		`eab: {keyID: a}`:                                       "write both",
+		`eab: {keyID: a, keyFile: hidden}`:                      "acme.eab.keyFile",
+		`domains: ["*.example.com"]`:                            "acme.domains",
+		`domains: [Example.com]`:                                "lower case",
+		`domains: [""]`:                                         "acme.domains",
+		`namespaces: [a/b]`:                                     "acme.namespaces",
+		`secretNamespace: "@acme"`:                              "acme.secretNamespace",
+		`ordersPerNamespace: 0`:                                 "acme.ordersPerNamespace",
+		`wildcards: ["*.example.com"]`:                          "proved by DNS",
+		`wildcards: [example.com], dns: {hook: /h}`:             "such as *.example.com",
+		`dns: {domains: [example.com]}`:                         "no way to change DNS",
+		`dns: {hook: /h, cloudflareTokenFile: /t}`:              "several ways",
+		`dns: {cloudflareTokenFile: hidden}`:                    "acme.dns.cloudflareTokenFile",
+		`dns: {rfc2136: {server: "192.0.2.53:53"}}`:             "must be signed",
+		`dns: {rfc2136: {server: ns, keyName: k, keyFile: /k}}`: "is not address:port",
+		`dns: {` + update + `, algorithm: hmac-md5}}`:           "acme.dns.rfc2136.algorithm",
+	} {
+		_, err := Load(write(t, "acme: {email: ops@example.com, "+text+"}"), nil, NoSource)
+		if (err == nil) != (want == "") || err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hidden")) {
+			t.Errorf("%s: %v, want %q", text, err, want)
+		}
+	}
+	if _, err := Load(write(t, `acme: {email: "Ops <ops@example.com>"}`), nil, NoSource); err == nil || !strings.Contains(err.Error(), "acme.email") {
+		t.Errorf("an address with a name: %v", err)
+	}
+}
