@@ -95,6 +95,10 @@ func (w *world) edit(t *rapid.T, certificates []*snapshot.Secret) {
 		change(w.slices, key, remove, func() *snapshot.EndpointSlice { return someSlice(t, key) })
 	case "secret":
 		key := snapshot.Key{Namespace: namespace, Name: pick(t, "name", someSecrets...)}
+		if rapid.IntRange(0, 3).Draw(t, "issued") == 0 {
+			key = claim.IssuedKey(model.HostName(pick(t, "name", someHosts[:2]...)))
+			certificates = certificates[:len(certificates)-1] // none of these is broken
+		}
 		change(w.secrets, key, remove, func() *snapshot.Secret {
 			s := *pick(t, "certificate", certificates...)
 			s.Key = key
@@ -166,6 +170,9 @@ func someIngress(t *rapid.T, key snapshot.Key) *snapshot.Ingress {
 		{"proxy-ssl-secret", "n/c"}, {"proxy-ssl-verify", "on"}, {"ssl-passthrough", "true"}, {"ssl-passthrough", "true"},
 	}), 0, 4).Draw(t, "annotations") { // one in thirty cannot be read
 		in.Annotations["nginx.ingress.kubernetes.io/"+a[0]] = a[1]
+	}
+	if wish := pick(t, "acme", "", "", "true", "false"); wish != "" {
+		in.Annotations[claim.ACMEAnnotation] = wish
 	}
 	for range rapid.IntRange(0, 3).Draw(t, "rules") {
 		rule := networkingv1.IngressRule{Host: pick(t, "host", someHosts...)}
@@ -245,9 +252,10 @@ func someSlice(t *rapid.T, key snapshot.Key) *snapshot.EndpointSlice {
 // TestIncrementalEqualsFromScratch proves that what a Builder kept from earlier builds changes nothing: after
 // every edit a new Builder with the same memory builds the same.
 func TestIncrementalEqualsFromScratch(t *testing.T) {
-	certificates := testCertificates()
+	certificates, acme := testCertificates(), claim.ACME{On: true, Namespaces: []string{"m"}}
 	options := Options{
-		Sources: []claim.Source{ingress.Source{IngressClass: "us", ControllerNames: []string{"us"}, SSLRedirect: true}}, DefaultMaxBodyBytes: 1 << 20,
+		Sources: []claim.Source{ingress.Source{IngressClass: "us", ControllerNames: []string{"us"}, SSLRedirect: true, ACME: acme}}, DefaultMaxBodyBytes: 1 << 20,
+		ACME:      acme,
 		Settings:  model.Settings{DefaultCertificate: "n/c"},
 		Listeners: []model.Listener{{Address: netip.MustParseAddrPort("0.0.0.0:443"), Scheme: model.HTTPS}},
 		ProfileName: func(p model.Profile) string {
@@ -314,7 +322,7 @@ func requireEqual(t *rapid.T, got, want *Result) {
 			"served": slices.Concat(r.Served[ingress.Kind]), "names": slices.Concat(r.ExternalNames), "regexes": slices.Concat(r.UnknownRegexes),
 			"checks": slices.Concat(r.Checks), "identities": slices.Concat(r.Model.Identities), "fastcgi": slices.Concat(r.Model.FastCGI),
 			"streams": slices.Concat(r.Model.Streams), "peer secrets": slices.Concat(r.PeerSecrets), "profiles": slices.Concat(r.Model.Profiles),
-			"certificate secrets": slices.Concat(r.CertificateSecrets),
+			"certificate secrets": slices.Concat(r.CertificateSecrets), "orders": slices.Concat(r.Orders),
 		}
 	}
 	if want := routesProfiles(got.Model); !slices.Equal(got.Model.Profiles, want) {

@@ -61,6 +61,7 @@ type settings struct {
 	AllowedHeaders     []string          `json:"allowedHeaders"`
 	Hold               bool              `json:"hold"`
 	Listeners          []model.Listener  `json:"listeners"`
+	ACME               claim.ACME        `json:"acme"`
 }
 
 // Load reads a case.
@@ -116,7 +117,9 @@ func (s *settings) options() compose.Options {
 			WatchWithoutClass: s.WatchWithoutClass,
 			AnnotationPrefix:  s.AnnotationPrefix,
 			SSLRedirect:       !s.NoSSLRedirect,
+			ACME:              s.ACME,
 		}},
+		ACME:                s.ACME,
 		Listeners:           s.Listeners,
 		AllowLoopback:       s.AllowLoopback,
 		DefaultMaxBodyBytes: maxBody,

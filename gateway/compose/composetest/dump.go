@@ -63,6 +63,9 @@ func Dump(r *compose.Result) []byte {
 	for _, key := range r.Served[ingress.Kind] {
 		fmt.Fprintf(&w, "served %s\n", key)
 	}
+	for _, o := range r.Orders {
+		fmt.Fprintf(&w, "order %s for %s\n", o.Name, o.Object)
+	}
 	for _, name := range r.ExternalNames {
 		fmt.Fprintf(&w, "resolve %s\n", name)
 	}

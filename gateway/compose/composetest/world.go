@@ -9,11 +9,13 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/compose"
 	"headgate/gateway/ipam"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/source/gatewayapi"
+	"headgate/gateway/source/ingress"
 )
 
 // World is a set of objects of any kind that a test edits one by one, and a Builder that follows them. It begins with the
@@ -36,6 +38,13 @@ func NewWorld() *World {
 	w.Options.Addresses.Pools = []ipam.Pool{{Name: "edge", Ranges: []ipam.Range{{First: netip.MustParseAddr("192.0.2.10"), Last: netip.MustParseAddr("192.0.2.99")}}}}
 	w.Spec("GatewayClass us", "controllerName: headgate.io/ingress")
 	return w
+}
+
+// UseACME must come before the first Build.
+func (w *World) UseACME(a claim.ACME) {
+	ingresses, gateways := w.Options.Sources[0].(ingress.Source), w.Options.Sources[1].(gatewayapi.Source)
+	w.Options.ACME, ingresses.ACME, gateways.ACME = a, a, a
+	w.Options.Sources[0], w.Options.Sources[1] = ingresses, gateways
 }
 
 func splitName(name string) (snapshot.List, snapshot.Key) {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/compose/composetest"
 	"headgate/gateway/edgepolicy"
 	"headgate/gateway/model"
@@ -29,16 +30,17 @@ func randomEdits() [][2]string {
 		parent  = "{<name: <g|h>, namespace: a|name: g, namespace: <a|b>|kind: ListenerSet, name: s, namespace: <a|b>><||, sectionName: one|, port: 443>}"
 		parents = "useDefaultGateways: <None|None|All>, parentRefs: [" + parent + "<|, " + parent + ">]"
 		named   = "<||||headgate.io/policies: '<p|q|a/p|p, b/q>'>"
+		acme    = "<||headgate.io/acme: '<true|true|false>',> "
 		backend = "backendRefs: [{name: app, <||namespace: b,> port: <80|80|53>}]"
 		hosts   = ", hostnames: [<|" + host + "|x.example, y.example>]"
 	)
 	return [][2]string{
 		{"GatewayClass other", "spec: {controllerName: <headgate.io/ingress|example.org/other><|, parametersRef: {name: x}>}"},
-		{"Ingress <a|b>/i", "{metadata: {annotations: {<|nginx.ingress.kubernetes.io/server-alias: y.example,> " + named + "}}, spec: {ingressClassName: headgate, rules: [{<|host: " + host +
+		{"Ingress <a|b>/i", "{metadata: {annotations: {<|nginx.ingress.kubernetes.io/server-alias: y.example,> " + acme + named + "}}, spec: {ingressClassName: headgate, rules: [{<|host: " + host +
 			",> http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]}}"},
 		{"Ingress <a|b>/solver", "spec: {ingressClassName: headgate, rules: [{host: <x|y>.example, http: {paths: [{path: /.well-known/acme-challenge/<t|u>, " +
 			"pathType: Exact, backend: {service: {name: app, port: {number: 80}}}}]}}]}"},
-		{"Gateway <a/g|a/h|b/g>", "metadata: {annotations: {" + named + "}}\nspec: {gatewayClassName: <us|us|other>, defaultScope: <None|All>, allowedListeners: " + from + ", " + listeners +
+		{"Gateway <a/g|a/h|b/g>", "metadata: {annotations: {" + acme + named + "}}\nspec: {gatewayClassName: <us|us|other>, defaultScope: <None|All>, allowedListeners: " + from + ", " + listeners +
 			", tls: {<|backend: {clientCertificateRef: " + secret + "}|frontend: {default: {validation: {" + ca + "}}}>}}"},
 		{"ListenerSet <a|b>/s", "spec: {parentRef: {name: <g|h>, namespace: a}, " + listeners + "}"},
 		{"HTTPRoute <a|b>/<p|q>", "spec: {" + parents + hosts + ", rules: [{<||filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: p}}],> " + backend + "}<|, {matches: [{path: {type: RegularExpression, value: '/<a+|(broken>'}}]}>]}"},
@@ -49,6 +51,7 @@ func randomEdits() [][2]string {
 		{"SecurityPolicy.gateway.envoyproxy.io <a|b>/p", "spec: {<jwt|cors>: {}, targetRefs: [{kind: <Gateway|ListenerSet|HTTPRoute|TCPRoute>, name: <g|s|p><||, sectionName: one>}]}"},
 		{"EdgePolicy <a|b>/<p|q>", "spec: {shareWith: [<a|b|'*'>], <|clients: {allow: [192.0.2.<1|2|300>]},|authenticate: [{basic: {secret: users}}],> breaker: {pause: <1m|2m|soon>}}"},
 		{"Secret <a|b>/users", "stringData: {auth: '<ann|bob>:{PLAIN}pw'}"},
+		{"Secret @acme/<x|y|*>.example", fmt.Sprintf("{type: kubernetes.io/tls, stringData: {tls.crt: %q, tls.key: %q}}", aCertificate().Data["tls.crt"], aCertificate().Data["tls.key"])},
 		{"Namespace <a|b>", "metadata: {labels: {team: <red|blue>}}"},
 		{"Service <a|b>/app", "spec: {ports: [{port: <80|80|81>}, {name: udp, port: 53, protocol: UDP}]}"},
 		{"ConfigMap <a|b>/ca", fmt.Sprintf("data: {ca.crt: <garbage|%q>}", aCertificate().Data["tls.crt"])},
@@ -75,6 +78,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 		s, chance := newScene(t), rand.New(rand.NewPCG(seed, 0))
 		s.Origin = []string{"", "site.yaml:1"}[seed%2]
 		s.Spec("IngressClass headgate", "controller: headgate.io/ingress")
+		s.UseACME([]claim.ACME{{On: true}, {On: true, Namespaces: []string{"b"}}, {On: true, Wildcards: []string{"*.example"}}, {}}[seed])
 		if seed == 3 {
 			s.Options.Policies = []edgepolicy.Default{{Use: snapshot.Key{Namespace: "a", Name: "q"}, Namespaces: []string{"b"}}}
 		}
