@@ -70,6 +70,7 @@ test-kernel: ## run the tests of the kernel side in qemu, under Debian's own ker
 test-matrix: ## run the variants that `make test` leaves out: kernel 6.12, all firewalls, the newest Ansible, more of the rpm, Debian 13, release 0.1
 	@$(MAKE) test-kernel KERNEL=6.12
 	$(PLAIN) go test -vet=off -count=1 -timeout 30m ./test/doctor -run TestFirewalls -all-firewalls
+	$(PLAIN) go test -vet=off -count=1 -timeout 30m ./test/acme -run TestThreeHosts -names 500
 	$(PLAIN) go test -vet=off -v -count=1 -timeout 30m ./test/ansible -skip Linter -newest
 	@$(MAKE) test-boot TESTS='RPM|OpenResty'
 	@$(MAKE) test-boot DEBIAN=13

@@ -10,6 +10,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/compose/composetest"
 	"headgate/gateway/judge"
 	"headgate/gateway/model"
@@ -60,6 +61,7 @@ type court struct {
 func newCourt(t *testing.T) *court {
 	c := &court{World: composetest.NewWorld(), t: t, proxy: &proxy{}, unwatched: map[string]snapshot.Object{}}
 	c.Options.ProfileName = nginxconf.ProfileName
+	c.UseACME(claim.ACME{On: true})
 	c.Spec("IngressClass us", "controller: headgate.io/ingress")
 	c.Spec("IngressClass them", "controller: example.com/other")
 	c.Spec("Service shop/web", "ports: [{port: 80}]")
@@ -197,6 +199,9 @@ func TestGatewayAPI(t *testing.T) {
 	c.expect("Gateway shop/new", https("us", "name: later", ", tls: {backend: {clientCertificateRef: {name: later}}, "+
 		"frontend: {default: {validation: {caCertificateRefs: [{group: '', kind: ConfigMap, name: later}]}}}}"),
 		"warn InvalidCertificateRef", "warn InvalidClientCertificateRef", "warn InvalidCACertificateRef", "warn NoValidCACertificate")
+
+	c.expect("Gateway shop/new", "metadata: {annotations: {headgate.io/acme: 'true'}}\n"+
+		strings.Replace(https("us", "name: none", ""), "tls:", "hostname: new.test, tls:", 1), "warn CertificateNotIssued")
 
 	// A route does not keep the owner of a Gateway from changing it.
 	c.Apply("HTTPRoute shop/old", route("a.shop.test", web))

@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"context"
 	"slices"
+	"strings"
 	"sync"
 
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/sync/acme/replica"
 )
 
 // overlay is what the loop gets of the records.
@@ -53,12 +55,50 @@ func (m *Manager) Snapshot() (*snapshot.Snapshot, bool) {
 		if o.merged != nil && slices.Equal(base.Secrets, o.base.Secrets) {
 			next.Secrets = o.merged.Secrets
 		} else {
-			at, _ := slices.BinarySearchFunc(base.Secrets, o.issued[0].Key, compareSecret)
-			next.Secrets = slices.Concat(base.Secrets[:at], o.issued, base.Secrets[at:])
+			next.Secrets = over(base, o.issued).Secrets
 		}
 		o.base, o.merged = base, &next
 	}
 	return o.merged, true
+}
+
+// Over adds the certificates to objects that are built beside the loop. A nil Manager has none.
+func (m *Manager) Over(s *snapshot.Snapshot) *snapshot.Snapshot {
+	if m == nil {
+		return s
+	}
+	m.overlay.mu.Lock()
+	defer m.overlay.mu.Unlock()
+	return over(s, m.overlay.issued)
+}
+
+// ReadOver is Over for another process than the daemon, which reads its folder. With an error, it returns s.
+func ReadOver(dir string, s *snapshot.Snapshot) (*snapshot.Snapshot, error) {
+	records, err := replica.Read(dir)
+	var issued []*snapshot.Secret
+	for _, r := range records {
+		if r.Leaf() != nil {
+			issued = append(issued, secretOf(r))
+		}
+	}
+	return over(s, issued), err
+}
+
+func over(s *snapshot.Snapshot, issued []*snapshot.Secret) *snapshot.Snapshot {
+	if len(issued) == 0 {
+		return s
+	}
+	at, _ := slices.BinarySearchFunc(s.Secrets, issued[0].Key, compareSecret)
+	next := *s
+	next.Secrets = slices.Concat(s.Secrets[:at], issued, s.Secrets[at:])
+	return &next
+}
+
+func secretOf(r *replica.Record) *snapshot.Secret {
+	return &snapshot.Secret{
+		Meta: snapshot.Meta{Key: claim.IssuedKey(model.HostName(r.Name))},
+		Type: "kubernetes.io/tls", Data: snapshot.SecretData{"tls.crt": r.Issued.Chain, "tls.key": r.Issued.Key},
+	}
 }
 
 func compareSecret(s *snapshot.Secret, key snapshot.Key) int { return s.Compare(key) }
@@ -95,9 +135,7 @@ func (m *Manager) publish() {
 			issued = append(issued, o.issued[at])
 			continue
 		}
-		issued = append(issued, &snapshot.Secret{
-			Meta: snapshot.Meta{Key: key}, Type: "kubernetes.io/tls", Data: snapshot.SecretData{"tls.crt": r.Issued.Chain, "tls.key": r.Issued.Key},
-		})
+		issued = append(issued, secretOf(r))
 	}
 	if !slices.Equal(issued, o.issued) {
 		o.issued, o.merged = issued, nil
@@ -107,6 +145,13 @@ func (m *Manager) publish() {
 		o.problems = problems
 		poke(o.changed)
 	}
+}
+
+const notIssued = "there is no certificate for "
+
+// IsOfAnOrder reports whether a problem is one of Manager.Problems, which no build finds.
+func IsOfAnOrder(reason problem.Reason, message string) bool {
+	return reason == problem.CertificateNotRenewed || reason == problem.CertificateNotIssued && strings.HasPrefix(message, notIssued)
 }
 
 func (m *Manager) findProblems() (found []problem.Problem) {
@@ -119,7 +164,7 @@ func (m *Manager) findProblems() (found []problem.Problem) {
 			continue
 		}
 		p := problem.Problem{Object: order.Object, Field: order.Field, Warning: true, Reason: problem.CertificateNotIssued}
-		p.Message = "there is no certificate for " + r.Name + ": " + why
+		p.Message = notIssued + r.Name + ": " + why
 		if r.Leaf() != nil {
 			p.Reason = problem.CertificateNotRenewed
 			p.Message = "the certificate for " + r.Name + " ends on " + stamp(r.Leaf().NotAfter) + " and is not renewed: " + why

@@ -2,6 +2,7 @@ package acme_test
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -118,11 +119,13 @@ func TestThreeHostsWithoutACluster(t *testing.T) {
 	manyNames(l)
 }
 
+var manyNamesCount = flag.Int("names", 50, "how many names are ordered at once; make test-matrix has 500")
+
 func manyNames(l *lab) {
-	l.t.Log("500 names at once")
+	l.t.Logf("%d names at once", *manyNamesCount)
 	before := l.ca.count()
 	var names []string
-	for i := range 500 {
+	for i := range *manyNamesCount {
 		names = append(names, fmt.Sprintf("n%d.example.com", i))
 	}
 	l.apply(ingress("many", asks, names...))
@@ -168,7 +171,7 @@ func TestAPairWithACluster(t *testing.T) {
 	served := l.served("shop.example.com", nil)
 	product.Until(t, "the failure is an Event", func() bool {
 		events, err := cluster.Client.EventsV1().Events("default").List(t.Context(), metav1.ListOptions{FieldSelector: "reason=CertificateNotIssued"})
-		return err == nil && len(events.Items) == 1 && strings.Contains(events.Items[0].Note, "port 443")
+		return err == nil && len(events.Items) > 0 && strings.Contains(events.Items[0].Note, "port 443")
 	})
 
 	t.Log("no request fails during renewals, also without the API server")

@@ -2,9 +2,13 @@ package acme_test
 
 import (
 	"crypto/x509"
+	"encoding/base64"
+	"encoding/pem"
 	"fmt"
 	"io"
 	"net/http"
+	"os"
+	"os/exec"
 	"regexp"
 	"strings"
 	"sync/atomic"
@@ -36,7 +40,14 @@ kind: Gateway
 metadata: {name: edge, annotations: {headgate.io/acme: "true"}}
 spec:
   gatewayClassName: edge
-  listeners: [{name: https, protocol: HTTPS, port: 443, hostname: gateway.example.com, tls: {certificateRefs: [{name: none}]}}]
+  listeners:
+  - {name: https, protocol: HTTPS, port: 443, hostname: gateway.example.com, tls: {certificateRefs: [{name: none}]}}
+  - {name: tls, protocol: TLS, port: 8443, hostname: gateway.example.com, tls: {mode: Terminate, certificateRefs: [{name: none}]}}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: TLSRoute
+metadata: {name: app}
+spec: {parentRefs: [{name: edge, sectionName: tls}], hostnames: [gateway.example.com], rules: [{backendRefs: [{name: app, port: 80}]}]}
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
@@ -66,6 +77,7 @@ func TestOneHost(t *testing.T) {
 	first := l.served("shop.example.com", nil)
 	l.answers(h.address, "http://shop.example.com/", "308")
 	l.answers(h.address, "https://gateway.example.com/", "200 app")
+	l.answers(h.address, "https://gateway.example.com:8443/", "200 app")
 	l.answers(h.address, "https://guarded.example.com/", "403")
 	l.answers(h.address, "https://www.guarded.example.com/", "308")
 	l.answers(h.address, "http://shop.example.com/.well-known/acme-challenge/of-cert-manager", "200 app")
@@ -86,17 +98,51 @@ func TestOneHost(t *testing.T) {
 	l.hasIssued(5)
 
 	t.Log("names that get no certificate")
+	began := time.Now()
 	l.apply(append(objects, ingress("away", asks, "away.example.com", "refused.example.com", "*.all.example.com"), ingress("plain", "", "plain.example.com"))...)
 	h.tells("CertificateNotIssued", "away.example.com", "connection refused", "leads to "+l.address(nowhere).String(), "port 80")
 	h.tells("refused.example.com", "forbidden", "write a name that this CA issues for")
 	h.tells("*.all.example.com", "acme.wildcards")
 	l.answers(h.address, "http://away.example.com/", "200 app")
+	otherCommands(l)
 	l.apply(append(objects, ingress("plain", "", "plain.example.com"), ingress("late, namespace: other, creationTimestamp: 2100-01-01T00:00:00Z", asks, "plain.example.com"))...)
 	h.tells("other/late", "is up to the older Ingress default/plain")
 	l.hasIssued(5)
 	failingAuthority(l, second)
-	if log := h.Log.String(); strings.Contains(log, "PRIVATE KEY") || strings.Count(log, "name=away.example.com err=") != 1 {
-		t.Errorf("the log shows a key, or the name that fails was not tried once:\n%s", log)
+	log := h.Log.String()
+	if tries := strings.Count(log, "name=away.example.com err="); strings.Contains(log, "PRIVATE KEY") || tries < 1 || tries > 1+int(time.Since(began).Minutes()) {
+		t.Errorf("the log shows a key, or the name that fails was not tried once a minute at most:\n%s", log)
+	}
+}
+
+// otherCommands know of the certificates and of the orders that fail, and show no key.
+func otherCommands(l *lab) {
+	t, h := l.t, l.hosts[0]
+	h.Settle(t)
+	if out, err := h.Command("diff").CombinedOutput(); err != nil || !strings.Contains(string(out), "not compared: away.example.com, refused.example.com") {
+		t.Errorf("diff of what is served: %v\n%s", err, out)
+	}
+	waiting := h.Path("waiting.yaml")
+	_, text, _ := strings.Cut(strings.NewReplacer("gateway.example", "new.example", "name: edge", "name: new", "name: app}", "name: new}").Replace(gateway), "---\n")
+	product.Must(t, os.WriteFile(waiting, []byte(text), 0o644))
+	if out, err := h.Command("apply", "new", "--dry-run", "-f", waiting).CombinedOutput(); err != nil || strings.Contains(string(out), "@acme") {
+		t.Errorf("a Gateway that waits is refused, or changes certificates: %v\n%s", err, out)
+	}
+	if out := h.Output("render"); !strings.Contains(out, "@acme/shop.example.com") || strings.Contains(out, "waits for") {
+		t.Errorf("render lacks the certificates:\n%s", out)
+	}
+	h.run("lint", h.Manifests)
+	h.run("support-bundle", "--out", h.Path("bundle.tar.gz"))
+	bundle, err := exec.CommandContext(t.Context(), "tar", "-xzOf", h.Path("bundle.tar.gz")).Output()
+	product.Must(t, err)
+	for _, name := range []string{"shop.example.com", "account " + l.ca.directory} {
+		key := h.record(name).Issued.Key
+		block, _ := pem.Decode(key)
+		for _, form := range []string{strings.Split(string(key), "\n")[2], base64.StdEncoding.EncodeToString(key), base64.StdEncoding.EncodeToString(block.Bytes)} {
+			if strings.Contains(string(bundle), form) {
+				t.Errorf("the support bundle has the key of %s", name)
+			}
+		}
 	}
 }
 

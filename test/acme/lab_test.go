@@ -118,13 +118,15 @@ func (l *lab) startHosts(count int, settings string) []*host {
 		}
 		l.lan.Join(l.t, h.network, "eth0", netip.PrefixFrom(h.address, 24))
 		h.Gateway = product.NewGateway(l.t, fmt.Sprintf(`listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
-proxy: {mode: managed, stopWithDaemon: false, workerProcesses: 1}
+proxy: {mode: managed, stopWithDaemon: %t, workerProcesses: 1}
 reach: {mode: pod}
 dns: {servers: ["%s:53"]}
 %s%s
   ca: %s
-  caFile: %s`, l.address(ours), group, strings.TrimSpace(settings), l.ca.directory, l.path("ca.pem")))
-		l.t.Cleanup(h.stopProxy)
+  caFile: %s`, count == 1, l.address(ours), group, strings.TrimSpace(settings), l.ca.directory, l.path("ca.pem")))
+		if count > 1 {
+			l.t.Cleanup(h.stopProxy)
+		}
 		h.start()
 		if count > 1 {
 			product.RunWith(l.t, h.network.Start, h.Command("vip", "run"), l.t.TempDir())

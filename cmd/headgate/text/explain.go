@@ -158,7 +158,10 @@ func (p *explainPage) certificate(c *explain.Certificate) {
 	if id == "" {
 		id = "(its Secret no longer exists)"
 	}
-	p.line("certificate", "%s, %s, until %s", id, c.Subject, c.NotAfter.UTC().Format(time.DateOnly))
+	if c.Subject != "" { // a CA may leave it empty
+		id += ", " + c.Subject
+	}
+	p.line("certificate", "%s, until %s", id, c.NotAfter.UTC().Format(time.DateOnly))
 	if len(c.Names) > 0 {
 		p.line("", "for %s", strings.Join(c.Names, ", "))
 	}

@@ -48,7 +48,9 @@ func (l *listener) readTLS(look *lookup, c *claim.Claim, acme claim.ACMEWish) {
 		return
 	}
 	if l.port.Order != "" && !l.hasSecret(look, c) {
-		l.unresolve(c, newFault(field, invalid, "the listener waits for its certificate from ACME; see headgate certificates"))
+		const waits = "the listener waits for its certificate from ACME; see headgate certificates"
+		l.unresolved = cmp.Or(l.unresolved, newFault(field, invalid, waits))
+		c.Problems = append(c.Problems, c.Warning(field, problem.CertificateNotIssued, waits)) // the Gateway has to be stored to get one
 		l.port.Closed = true
 		return
 	}

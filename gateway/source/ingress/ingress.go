@@ -48,7 +48,7 @@ type Source struct {
 	TypedResponseHeaders []string
 	// IgnoreForeign serves paths although other products restrict access to them.
 	IgnoreForeign bool       `json:",omitempty"`
-	ACME          claim.ACME `json:",omitzero"`
+	ACME          claim.ACME `json:"IngressACME,omitzero"` // headgate diff sends it beside that of compose.Options
 	// GlobalSnippets apply to every Ingress.
 	GlobalSnippets snippet.Global
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/compose"
 	"headgate/gateway/filter/authenticate/provider"
 	"headgate/gateway/luastate"
@@ -16,6 +17,7 @@ import (
 	"headgate/gateway/plan"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/sync/acme"
 	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
 	"headgate/sync/source/lastgood"
@@ -90,6 +92,11 @@ func Compare(ctx context.Context, a Answer, folders []string, daemon Daemon, now
 	if unread == nil {
 		objects = applied.Over(objects)
 	}
+	if a.ACMEDir != "" {
+		if objects, err = acme.ReadOver(a.ACMEDir, objects); err != nil { // without them, all would seem to be removed
+			return Report{}, fmt.Errorf("%w; run this as root or as the daemon's user", err)
+		}
+	}
 	report, _, err := compareObjects(ctx, a, objects, daemon, now)
 	if unread != nil {
 		report.Notes = append(report.Notes, "the manifests of headgate apply cannot be read, and are left out: run this as root or as the daemon's user")
@@ -116,6 +123,7 @@ func compareObjects(ctx context.Context, a Answer, s *snapshot.Snapshot, daemon 
 	c.pushes(ctx, p.Delta, desired.State, c.references(ctx, desired, result.Model.Settings.DefaultProfile))
 	report.Pushes = append(report.Pushes, PortChanges(a.Streams, result.Model.Streams)...)
 	c.problems(result.Problems)
+	c.noteOrders(objects, result.Orders)
 	return report, result, nil
 }
 
@@ -314,17 +322,33 @@ func bodiesOf(s luastate.State) map[string][]byte {
 func (c *comparison) problems(now []problem.Problem) {
 	have := map[admin.Problem]admin.Problem{}
 	for _, p := range c.answer.Problems {
-		if r := problem.Reason(p.Reason); r != problem.NodeUnreachable && r != problem.RouteRefused { // only the daemon finds these
+		// Only the daemon finds these.
+		if r := problem.Reason(p.Reason); r != problem.NodeUnreachable && r != problem.RouteRefused && !acme.IsOfAnOrder(r, p.Message) {
 			have[identity(p)] = p
 		}
 	}
 	want := map[admin.Problem]admin.Problem{}
 	for _, p := range now {
-		told := assemble.Problem(p)
-		want[identity(told)] = told
+		if told := assemble.Problem(p); p.Object.Namespace != claim.IssuedNamespace { // the daemon tells of the order instead
+			want[identity(told)] = told
+		}
 	}
 	c.report.Problems.New = missing(want, have)
 	c.report.Problems.Gone = missing(have, want)
+}
+
+// noteOrders names the certificates that are missing: what they change cannot be shown yet.
+func (c *comparison) noteOrders(s *snapshot.Snapshot, orders []claim.Order) {
+	secrets, _ := snapshot.KindNamed("Secret")
+	var names []string
+	for _, o := range orders {
+		if secrets.Find(s, claim.IssuedKey(o.Name)) == nil {
+			names = append(names, string(o.Name))
+		}
+	}
+	if len(names) > 0 {
+		c.note("certificates are still to come from ACME, and are not compared: %s", strings.Join(slices.Compact(names), ", "))
+	}
 }
 
 // identity leaves out a manifest's location unless the problem has no object, so that the same problem matches in another folder.

@@ -10,7 +10,9 @@ import (
 )
 
 func TestOptionsSurviveJSON(t *testing.T) {
-	want := Options{assemble.Build(config.Default())}
+	c := config.Default()
+	c.ACME.Email, c.ACME.Domains = "ops@example.com", []string{"example.com"}
+	want := Options{assemble.Build(c)}
 	text, err := json.Marshal(want)
 	if err != nil {
 		t.Fatal(err)

@@ -16,6 +16,7 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/redact"
 	"headgate/lua"
+	"headgate/sync/acme"
 	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
@@ -85,6 +86,9 @@ func Render(ctx context.Context, c config.Config) (Page, error) {
 		return Page{}, err
 	}
 	snapshot = pluginfolder.Read(ctx, c.PluginDir, c.StateDir, snapshot)
+	if c.ACME.Enabled() {
+		snapshot, _ = acme.ReadOver(assemble.PathsOf(c).ACME, snapshot) // who may not read them sees what is served before the first order
+	}
 	effective := compat.Apply(c, snapshot, compat.Kept{}, nil)
 	c = effective.Config
 	options, here := assemble.Build(c), layout(ctx, c)

@@ -35,6 +35,9 @@ func (d *daemon) applied(ctx context.Context) (difference.Moment, error) {
 		Resolutions: m.Resolutions, Verdicts: m.Verdicts, StateDir: d.config.StateDir, LastGood: d.paths.LastGood,
 		Providers: d.issuers.Known(), Manifests: d.config.Manifests, PluginDir: d.config.PluginDir, Objects: now.Objects,
 	}
+	if d.acme != nil {
+		answer.ACMEDir = d.paths.ACME
+	}
 	if r := now.Result; r != nil {
 		answer.Ways, answer.Streams, answer.Leases = r.Ways, r.Model.Streams, r.Leases
 		answer.RefusedPorts, answer.TakenUDP = r.RefusedPorts, r.TakenUDP

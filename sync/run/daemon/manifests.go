@@ -40,7 +40,7 @@ func (d *daemon) tryOut(ctx context.Context, objects *snapshot.Snapshot) (differ
 	if err != nil {
 		return difference.Report{}, nil, withStatus(http.StatusServiceUnavailable, err)
 	}
-	return moment.Compare(ctx, objects, d.control)
+	return moment.Compare(ctx, d.acme.Over(objects), d.control)
 }
 
 // newStandalone is the source of a host that serves applied manifests only.

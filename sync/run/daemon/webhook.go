@@ -27,7 +27,7 @@ func (d *daemon) openWebhook() {
 		Proxy: askedProxy{d.control, d}, Lookup: d.source.lookup, Log: d.log.With("component", "webhook"),
 		Objects: func() *snapshot.Snapshot {
 			s, _ := d.source.objects.Snapshot() // complete since the first pass
-			return d.overlay.Over(d.plugins.Over(s))
+			return d.acme.Over(d.overlay.Over(d.plugins.Over(s)))
 		},
 		Addresses: func() (own, apiServers []netip.Addr) {
 			own, _ = assemble.OwnAddresses() // the loop reports the error

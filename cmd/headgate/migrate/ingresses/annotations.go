@@ -43,6 +43,8 @@ func (t *translation) listUntranslated(c *claim.Claim, in *snapshot.Ingress) {
 
 func advice(name string) string {
 	switch name {
+	case "acme":
+		return "write the same annotation on the Gateway, and give it an HTTPS listener for each host"
 	case "auth-url":
 		return "an ExternalAuth filter can replace it if the server supports Envoy's ext_authz"
 	case "auth-tls-secret":
