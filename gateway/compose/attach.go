@@ -132,7 +132,7 @@ func (a *attaching) combine(refs []claim.PolicyRef) *claim.Attached {
 		out.Mentions = append(out.Mentions, ref.String())
 		first := !slices.Contains(out.Policies, ref.Key)
 		if first && (p == nil || p.status.Served.Checks()) {
-			out.Guards += ref.String() + endOfGuard
+			out.Guards += ref.String() + filter.Either(p == nil || p.status.Served.Selects, "", forAll) + endOfGuard
 		}
 		if first && ref.Invalid == "" {
 			out.Policies = append(out.Policies, ref.Key)
@@ -149,8 +149,21 @@ func (a *attaching) combine(refs []claim.PolicyRef) *claim.Attached {
 	return out
 }
 
-// endOfGuard follows each policy in claim.Attached.Guards.
-const endOfGuard = ";"
+// In claim.Attached.Guards, endOfGuard follows each policy. forAll stands before it if the policy selects no clients.
+const (
+	endOfGuard = ";"
+	forAll     = " for all"
+)
+
+// admitsAll reports whether some guards, or the checks of a route, are none or only policies that select no clients.
+func admitsAll(checks string) bool {
+	for one := range strings.SplitAfterSeq(checks, endOfGuard) {
+		if one != "" && !strings.HasSuffix(one, forAll+endOfGuard) {
+			return false
+		}
+	}
+	return true
+}
 
 // hasPolicies reports whether the guards of some policies are among those of others.
 func hasPolicies(guards, wanted string) bool {

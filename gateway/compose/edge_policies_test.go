@@ -209,11 +209,14 @@ func TestABrokenObjectNeverLosesAPolicy(t *testing.T) {
 }
 
 func TestAMisspelledAnnotationCloses(t *testing.T) {
-	for _, name := range []string{"headgate.io/policy", "Headgate.io/Policies", "hedgate.io/policies", "headgate.io/edge-policies"} {
+	for _, name := range []string{"headgate.io/policy", "Headgate.io/Policies", "hedgate.io/policies", "headgate.io/edge-policies", "nginx.ingress.kubernetes.io/policies"} {
 		w := newPolicyWorld(t)
 		w.Apply("Ingress a/i", "{metadata: {annotations: {"+name+": p}}, spec: {ingressClassName: headgate, defaultBackend: "+appPort+"}}")
 		w.serves("/ closed")
 		w.reports("write headgate.io/policies")
+		if problems := string(composetest.Problems(w.Build())); strings.Contains(problems, "served without") {
+			t.Errorf("%s is said to be served:\n%s", name, problems)
+		}
 	}
 }
 
@@ -256,4 +259,23 @@ func TestPoliciesAmongOtherIngresses(t *testing.T) {
 
 	w.ingress("a/canary", "/.well-known/acme-challenge/token", "check")
 	w.reports("add {path: /.well-known/acme-challenge} to its except")
+}
+
+func TestALimitIsNoSubstituteForAnotherCheck(t *testing.T) {
+	const limited = "/ policy_limits:a/limit"
+	w := newPolicyWorld(t)
+	w.Options.Policies = []edgepolicy.Default{{Use: snapshot.Key{Namespace: "a", Name: "limit"}}}
+	w.Spec("EdgePolicy a/limit", "limits: [{requests: 5, per: second, by: address}]")
+	w.Spec("EdgePolicy a/check", officeOnly)
+	w.ingress("a/main", "/", "")
+	w.ingress("a/next", "/", "", "canary: 'true'", "canary-weight: '50'", "configuration-snippet: 'deny all;'")
+	w.serves(limited)
+	w.reports("the canary gets no requests")
+
+	w.ingress("a/next", "/", "")
+	w.serves(limited)
+	w.ingress("a/next", "/", "check")
+	w.serves("/ closed")
+	w.Spec("EdgePolicy a/check", "limits: [{requests: 9, per: second, by: address}]")
+	w.serves(limited)
 }

@@ -127,7 +127,8 @@ func (c *comparison) judge(r, s *rule, h *hidden) (found, closed bool) {
 	case why == byWithdrawn || s.Checks == c.common || r.narrowerThan(s) || h.sameMatch && !r.match.Equal(s.match):
 		return false, false
 	}
-	return true, why == byConflict && r.Checks == "" && len(c.uncheckedPorts(r, h.port)) > 0 && r.Source.Namespace == s.Source.Namespace
+	unchecked := r.Checks == "" || admitsAll(r.Checks) && !admitsAll(s.Checks)
+	return true, why == byConflict && unchecked && len(c.uncheckedPorts(r, h.port)) > 0 && r.Source.Namespace == s.Source.Namespace
 }
 
 // uncheckedPorts narrows a port, where 0 means all, to those on which a route does not ask for the client certificate of its host.

@@ -35,6 +35,11 @@ func (c *candidate) canaryKey() canaryKey {
 	return key
 }
 
+// admitsAll reports whether the Ingress of a path has no check, or only limits.
+func (c *candidate) admitsAll() bool {
+	return c.version.Guards == "" && c.entry.clients == nil && admitsAll(c.version.policyGuards)
+}
+
 // indexOf returns the index by host that a served entry belongs in.
 func (in *inputs) indexOf(e *entry) map[model.HostName][]*entry {
 	if e.served.Canary != nil {
@@ -117,7 +122,7 @@ func (h *ingressBuild) addCanaries(main *candidate, r *model.Route) {
 			h.problems = append(h.problems, c.version.Warning(c.fields().Whole, problem.PathConflict,
 				"the weights of the canaries of this path add up to more than 100 %, so they share all requests in proportion; lower them"))
 		}
-		if c.version.Canary.Guarded && !main.version.hasGuards() && main.entry.clients == nil {
+		if c.version.Canary.Guarded && main.admitsAll() {
 			h.problems = append(h.problems, c.version.Warning(c.fields().Whole, problem.UnusedAnnotation, fmt.Sprintf(
 				"access control on a canary has no effect, and %s has none; move these annotations there", main.version.Key())))
 		}
@@ -128,7 +133,7 @@ func (h *ingressBuild) addCanaries(main *candidate, r *model.Route) {
 }
 
 func (h *ingressBuild) canaryOf(c, main *candidate, r *model.Route) (canary.Canary, bool) {
-	if c.version.Canary.Restricted && !main.version.hasGuards() && main.entry.clients == nil {
+	if c.version.Canary.Restricted && main.admitsAll() {
 		h.problems = append(h.problems, c.version.Problem(c.fields().Whole, problem.Unsupported, fmt.Sprintf(
 			"a canary cannot restrict access, and %s does not; move the snippet or annotation there; until then the canary gets no requests", main.version.Key())))
 		return canary.Canary{}, false

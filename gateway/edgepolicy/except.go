@@ -50,6 +50,19 @@ func readException(b *filter.Block, e *filter.Exception) {
 	}
 }
 
+// refuseEmptyTexts finds what a template leaves of a value that is not set. Read as absent, it would widen the exception.
+func refuseEmptyTexts(b *filter.Block, written any) {
+	entries, _ := written.([]any)
+	for i, entry := range entries {
+		fields, _ := entry.(map[string]any)
+		for _, name := range []string{"host", "path"} {
+			if fields[name] == "" {
+				b.At(".except[%d]", i).Refuse("."+name, "the text is empty; write a %s, or remove the field to let the entry cover every %[1]s", name)
+			}
+		}
+	}
+}
+
 // Exempts reports whether an exception covers a path, for some host and method.
 func (p *Policy) Exempts(target string) bool {
 	return slices.ContainsFunc(p.Except, func(e filter.Exception) bool { return strings.HasPrefix(target+"/", e.Path+"/") })

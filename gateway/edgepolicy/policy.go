@@ -32,6 +32,8 @@ type Policy struct {
 	// guards identifies the checks as they are written, valid or not. unknown is set if a mistake may hide another one.
 	guards  string
 	unknown bool
+	// Selects is set if a check admits some clients and not others.
+	Selects bool
 }
 
 // Block is one feature of a policy.
@@ -56,6 +58,7 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	}
 	frame.Decode("", guards, &p.Frame)
 	p.checkFrame(frame)
+	refuseEmptyTexts(frame, spec["except"])
 	for i := range kinds {
 		kind := &kinds[i]
 		if name := kind.Policy.Name; name != "" {
@@ -67,9 +70,11 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 			}
 		}
 	}
+	empty := len(spec) == 0
+	refuseTargets(frame, spec)
 	frame.RefuseUnknown(spec, names)
 	switch {
-	case len(spec) == 0:
+	case empty:
 		frame.Unknown = true
 		frame.Refuse("", "the policy is empty; write a mapping with a block such as authenticate or cache, indented below spec")
 	case len(p.Except) > 0 && !p.Checks() && !frame.Invalid:
@@ -87,10 +92,21 @@ func has(spec map[string]any, name string) bool {
 	return found
 }
 
+// refuseTargets takes out of spec the fields by which the policies of other products attach.
+func refuseTargets(b *filter.Block, spec map[string]any) {
+	for _, name := range []string{"targetRef", "targetRefs", "targetSelectors"} {
+		if has(spec, name) {
+			b.Unknown = true
+			b.Refuse("."+name, "a policy has no targets; remove the field, and name the policy in the annotation %s of the Ingress, route or Gateway", snapshot.PoliciesAnnotation)
+			delete(spec, name)
+		}
+	}
+}
+
 func (p *Policy) readBlock(kind *filter.Kind, written any) {
 	b, check := filter.NewBlock(&p.Meta, "spec."+kind.Policy.Name), kind.Access != filter.Open
 	if check {
-		b.Origin.Except = p.Except
+		b.Origin.Except, p.Selects = p.Except, p.Selects || !kind.AdmitsAll
 	}
 	kind.Policy.Read(b, written)
 	p.Blocks = append(p.Blocks, Block{kind.Policy.Name, check, b.Filters})

@@ -29,6 +29,9 @@ func TestMistakesOutsideOfBlocks(t *testing.T) {
 		`{"except": [{"path": "/a/../b"}]}`:          "is not a plain path",
 		`{"except": [{"path": "//"}]}`:               "is not a plain path",
 		`{"except": [{"path": "a"}]}`:                "is not a plain path",
+		`{"except": [{"host": "a", "path": ""}]}`:    "spec.except[0].path: the text is empty",
+		`{"except": [{"host": "", "path": "/a"}]}`:   "spec.except[0].host: the text is empty",
+		`{"maintenance": {}, "targetRefs": []}`:      "spec.targetRefs: a policy has no targets",
 		`{"except": [{"host": "a:80"}]}`:             "is not a host name",
 		`{"except": [{"path": "/a", "methods":[]}]}`: "spec.except[0].methods: the list is empty",
 	} {

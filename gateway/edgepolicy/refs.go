@@ -59,7 +59,7 @@ func Misspelled(name string) bool {
 		return false
 	}
 	name = strings.ToLower(name)
-	if strings.HasPrefix(name, "headgate") && strings.Contains(name, "polic") {
+	if strings.HasPrefix(name, "headgate") && strings.Contains(name, "polic") || name == "nginx.ingress.kubernetes.io/policies" {
 		return true
 	}
 	return max(len(name)-len(right), len(right)-len(name)) <= typos && spelling.Distance(name, right) <= typos

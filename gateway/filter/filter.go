@@ -71,6 +71,8 @@ type Kind struct {
 	// Zero is the zero value of the type.
 	Zero   Filter
 	Access Access
+	// AdmitsAll marks a check that asks nobody who they are, such as a limit. It is no substitute for another check.
+	AdmitsAll bool
 
 	// Module runs the filter. It is named from lua/headgate/filter, and is "" for a filter that is never pushed: its Fit returns nil.
 	Module string

@@ -16,7 +16,7 @@ import (
 
 // Kind describes the filter.
 func Kind() filter.Kind {
-	return filter.Kind{Zero: Filter{}, Access: filter.Restricts, Module: "forward.handler", Policy: filter.ReadsBlock("forward", read)}
+	return filter.Kind{Zero: Filter{}, Access: filter.Restricts, AdmitsAll: true, Module: "forward.handler", Policy: filter.ReadsBlock("forward", read)}
 }
 
 // Spec is the block as users write it.

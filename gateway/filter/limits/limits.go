@@ -12,7 +12,7 @@ import (
 
 // Kind describes the filter.
 func Kind() filter.Kind {
-	return filter.Kind{Zero: Filter{}, Access: filter.Restricts, Module: "limits.handler", Skippable: true, Policy: filter.ReadsBlock("limits", read)}
+	return filter.Kind{Zero: Filter{}, Access: filter.Restricts, AdmitsAll: true, Module: "limits.handler", Skippable: true, Policy: filter.ReadsBlock("limits", read)}
 }
 
 // Spec is one limit as users write it.

@@ -89,7 +89,9 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 			name := strings.TrimPrefix(f.Name, reader.Prefix())
 			in.perhapsRegex = in.perhapsRegex || name == useRegex || name == rewriteTarget
 		case annotations.Unknown, annotations.Idle, annotations.Defaulted:
-			in.note(in.Warning(field, f.Kind.Reason(), f.Message))
+			if !edgepolicy.Misspelled(f.Name) { // such a one closes the paths, and is reported for that
+				in.note(in.Warning(field, f.Kind.Reason(), f.Message))
+			}
 		}
 	}
 	in.checkPeerSecret()
