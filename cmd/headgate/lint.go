@@ -25,7 +25,7 @@ import (
 
 type lintFlags struct {
 	format, gatewayClass, namespace string
-	strict                          bool
+	strict, checks                  bool
 }
 
 func newLint() *cobra.Command {
@@ -55,6 +55,7 @@ Exit codes:
 	configFlags(cmd, "ingress-class")
 	cmd.Flags().StringVar(&f.gatewayClass, "gateway-class", "headgate", "`name` of the GatewayClass to judge, unless the files define it")
 	cmd.Flags().StringVarP(&f.namespace, "namespace", "n", "default", "`namespace` of the objects that name none")
+	cmd.Flags().BoolVar(&f.checks, "checks", false, "list the checks of each path, with the objects that ask for them")
 	cmd.Flags().BoolVar(&f.strict, "strict", false, "fail on warnings, too")
 	cmd.Flags().StringVarP(&f.format, "output", "o", string(textOutput), "`format` of the output: text, json or github")
 	return cmd
@@ -84,7 +85,7 @@ func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
 		return usageError(err)
 	}
 	report := lint.Run(cmd.Context(), files, lint.Options{
-		Config: c, GatewayClass: f.gatewayClass, Namespace: f.namespace,
+		Config: c, GatewayClass: f.gatewayClass, Namespace: f.namespace, Checks: f.checks,
 		WithProxy: func(ctx context.Context, c config.Config, use func(judge.Proxy)) error {
 			return daemon.WithProxy(ctx, c, version, use)
 		},

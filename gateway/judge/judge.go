@@ -112,6 +112,7 @@ func (j *Judge) Review(ctx context.Context, s State, c Change, now time.Time) Ve
 	}
 	before, _ := j.try(ctx, s, c.Kind, key, c.Old, now)
 	after, verdict := j.try(ctx, s, c.Kind, key, c.New, now)
+	verdict.Built = after
 	subject := problem.ObjectOf(c.Kind.Name, c.New.Metadata())
 	verdict.Problems = compare(
 		weigh(append(touched(before, after, subject), j.pathTypeProblems(before, c.Old)...)),

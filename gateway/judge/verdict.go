@@ -18,6 +18,8 @@ type Verdict struct {
 	Problems []problem.Problem
 	// Unchecked says what could not be checked, a sentence each.
 	Unchecked []string
+	// Built is what would be served with the change. Only Review sets it.
+	Built *compose.Result
 }
 
 func (v *Verdict) note(unchecked string) {

@@ -90,7 +90,7 @@ func (p *explainPage) routing(e explain.Explanation) {
 		p.line("policies", "%s", strings.Join(e.Policies, ", "))
 	}
 	for i, c := range e.Checks {
-		p.line(onlyFirst(i, "checks"), "%s of %s %s%s", c.Name, c.Kind, c.Object, choose(c.Except == "", "", ", except "+c.Except))
+		p.line(onlyFirst(i, "checks"), "%s", c)
 	}
 	for i, f := range filters(e) {
 		p.line(onlyFirst(i, "filters"), "%s", f)

@@ -20,6 +20,9 @@ func Lint(w io.Writer, r lint.Report) error {
 		}
 		p.line(fmt.Sprintf("%s:%d:", f.File, f.Line), "%s: %s [%s]%s", f.Severity, findingText(f), f.Reason, template)
 	}
+	for _, path := range r.Paths {
+		p.line("checks:", "%s %s: %s", path.Kind, path.Object, path)
+	}
 	for _, note := range r.Notes {
 		p.line("note:", "%s", note)
 	}
@@ -38,6 +41,9 @@ func LintForGitHub(w io.Writer, r lint.Report) error {
 			place = "file=" + property.Replace(f.Template)
 		}
 		fmt.Fprintf(&b, "::%s %s,title=%s::%s\n", f.Severity, place, property.Replace(f.Reason), data.Replace(findingText(f)))
+	}
+	for _, path := range r.Paths {
+		fmt.Fprintf(&b, "::notice title=Checks::%s %s: %s\n", path.Kind, data.Replace(path.Object), data.Replace(path.String()))
 	}
 	for _, note := range r.Notes {
 		fmt.Fprintf(&b, "::notice::%s\n", data.Replace(note))

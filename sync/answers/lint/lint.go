@@ -14,8 +14,10 @@ import (
 
 	"headgate/gateway/compose"
 	"headgate/gateway/judge"
+	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/sync/answers/routes"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
 	"headgate/sync/config/compat"
@@ -39,6 +41,8 @@ type Options struct {
 	GatewayClass string
 	// Namespace is that of objects that name none; "" means default.
 	Namespace string
+	// Checks asks for Report.Paths.
+	Checks bool
 	// WithProxy calls use with a running proxy for a configuration, or says why there is none. It is only called if one is needed, and
 	// may be nil.
 	WithProxy func(ctx context.Context, c config.Config, use func(judge.Proxy)) error
@@ -53,6 +57,8 @@ type Report struct {
 	Findings []Finding `json:"findings"`
 	// Notes say what was not judged.
 	Notes []string `json:"notes"`
+	// Paths are listed on request.
+	Paths []routes.CheckedPath `json:"paths,omitempty"`
 }
 
 // Severity is what the webhook would do.
@@ -102,6 +108,9 @@ func Run(ctx context.Context, files []File, o Options, now time.Time) Report {
 	r.count(s, built)
 	r.Notes = append(r.Notes, verdict.Unchecked...)
 	r.add(files, assumed.apply(verdict.Problems))
+	if o.Checks {
+		r.Paths = routes.CheckedPaths(built, func(route *model.Route) bool { return slices.Contains(judge.Kinds(), route.Source.Kind) })
+	}
 	return r
 }
 

@@ -3,11 +3,15 @@ package routes
 import (
 	"cmp"
 	"slices"
+	"strings"
 
+	"headgate/gateway/compose"
+	"headgate/gateway/edgepolicy"
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/all"
 	"headgate/gateway/filter/snippet"
 	"headgate/gateway/model"
+	"headgate/gateway/redact"
 	"headgate/gateway/snapshot"
 )
 
@@ -20,6 +24,11 @@ type Check struct {
 	Object string `json:"object"`
 	// Except names the requests that the policy lets through.
 	Except string `json:"except,omitempty"`
+}
+
+// String gives the name, the origin and the exceptions.
+func (c Check) String() string {
+	return c.Name + " of " + c.Kind + " " + c.Object + filter.Either(c.Except == "", "", ", except "+c.Except)
 }
 
 // Checks lists the address list of a route, and then its other checks in the order of their filters.
@@ -41,6 +50,80 @@ func Checks(r *model.Route) (checks []Check) {
 		}
 		if len(origins) == 0 && kind.Policy.Name == "" {
 			checks = append(checks, Check{Name: kind.Name(), Kind: r.Source.Kind, Object: objectOf(r)})
+		}
+	}
+	return checks
+}
+
+// CheckedPath is a path with its checks.
+type CheckedPath struct {
+	// Kind and Object, "namespace/name", are the source of the path.
+	Kind   string `json:"kind"`
+	Object string `json:"object"`
+	// Path begins with the host, and ends with the conditions of the match.
+	Path   string  `json:"path"`
+	Checks []Check `json:"checks"`
+	// Closed says why the path is not served. Checks then has only those of its policies, as they are written.
+	Closed string `json:"closed,omitempty"`
+}
+
+// String describes the path in one line.
+func (p CheckedPath) String() string {
+	var parts []string
+	for _, c := range p.Checks {
+		parts = append(parts, c.String())
+	}
+	if p.Closed != "" {
+		parts = append(parts, "closed: "+p.Closed)
+	}
+	return p.Path + ": " + cmp.Or(strings.Join(parts, " | "), "no checks")
+}
+
+// CheckedPaths lists the paths of the wanted routes. One that is the same on several listeners is listed once.
+func CheckedPaths(built *compose.Result, wanted func(*model.Route) bool) (paths []CheckedPath) {
+	seen, written := map[[3]string]bool{}, map[string][]Check{}
+	for _, h := range built.Model.Hosts {
+		for _, r := range h.Routes {
+			if !wanted(r) {
+				continue
+			}
+			p := CheckedPath{
+				Kind: r.Source.Kind, Object: objectOf(r), Checks: append([]Check{}, Checks(r)...), Closed: r.Unavailable,
+				Path: strings.TrimSpace(cmp.Or(string(h.Name), "*") + cmp.Or(r.Match.Path.Value, "/") + " " + redact.Hider(redact.Blank).Conditions(r.Match.When).String()),
+			}
+			if p.Closed != "" {
+				p.Checks = writtenChecks(built.Policies, r.Policies, written)
+			}
+			if key := [3]string{p.Kind, p.Object, p.String()}; !seen[key] {
+				seen[key], paths = true, append(paths, p)
+			}
+		}
+	}
+	return paths
+}
+
+// writtenChecks lists the checks of some policies, the outermost first. known remembers those of each.
+func writtenChecks(policies []*edgepolicy.Status, names []string, known map[string][]Check) []Check {
+	checks := []Check{}
+	for _, name := range names {
+		if _, found := known[name]; !found {
+			known[name] = checksOfPolicy(policies, name)
+		}
+		checks = append(checks, known[name]...)
+	}
+	return checks
+}
+
+// checksOfPolicy reads the newest version, which need not be served.
+func checksOfPolicy(policies []*edgepolicy.Status, name string) (checks []Check) {
+	at := slices.IndexFunc(policies, func(s *edgepolicy.Status) bool { return s.Object.String() == name })
+	if at < 0 {
+		return nil
+	}
+	p := edgepolicy.Read(policies[at].Object, all.Kinds())
+	for _, b := range p.Blocks {
+		if b.Check {
+			checks = append(checks, Check{Name: b.Name, Kind: snapshot.KindEdgePolicy, Object: name, Except: filter.Origin{Except: p.Except}.Exceptions()})
 		}
 	}
 	return checks

@@ -14,8 +14,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"headgate/gateway/judge"
+	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/sync/answers/routes"
 )
 
 const (
@@ -67,6 +69,9 @@ func (s *Server) review(ctx context.Context, address string, r *admissionv1.Admi
 	}
 	refusals, warnings := describe(verdict, kind.Name, change.New.Metadata().Name)
 	answer.Warnings = warnings
+	if isDryRun(r) && len(refusals) == 0 {
+		answer.Warnings = append(answer.Warnings, describeChecks(verdict, kind.Name, change.New.Metadata().Key)...)
+	}
 	switch {
 	case len(refusals) > 0:
 		answer.Allowed = false
@@ -88,8 +93,10 @@ func (s *Server) concerns(r *admissionv1.AdmissionRequest) (snapshot.Kind, bool)
 }
 
 func isProbe(r *admissionv1.AdmissionRequest) bool {
-	return r.Name == ProbeName && r.DryRun != nil && *r.DryRun
+	return r.Name == ProbeName && isDryRun(r)
 }
+
+func isDryRun(r *admissionv1.AdmissionRequest) bool { return r.DryRun != nil && *r.DryRun }
 
 func changeOf(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c judge.Change, err error) {
 	decode := func(raw []byte) (snapshot.Object, error) {
@@ -129,6 +136,21 @@ func describe(v judge.Verdict, kind, name string) (refusals, warnings []string) 
 		}
 	}
 	return firstLines(refusals), firstLines(warnings)
+}
+
+// describeChecks lists the paths of an object that have a policy. The author learns no exceptions of another namespace.
+func describeChecks(v judge.Verdict, kind string, key snapshot.Key) (lines []string) {
+	for _, path := range routes.CheckedPaths(v.Built, func(r *model.Route) bool {
+		return len(r.Policies) > 0 && r.Source.Name == key.Name && r.Source.Namespace == key.Namespace && r.Source.Kind == kind
+	}) {
+		for i, c := range path.Checks {
+			if c.Except != "" && !strings.HasPrefix(c.Object, key.Namespace+"/") {
+				path.Checks[i].Except = "some requests"
+			}
+		}
+		lines = append(lines, oneLine("Checks: "+path.String()))
+	}
+	return firstLines(lines)
 }
 
 func firstLines(lines []string) []string {

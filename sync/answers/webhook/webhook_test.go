@@ -188,6 +188,27 @@ func TestTheProbeIsAnsweredInAnyNamespace(t *testing.T) {
 	}
 }
 
+func TestADryRunListsTheChecks(t *testing.T) {
+	keys := must(NewKeys("192.0.2.10:9443", time.Now()))
+	h := newHost(t, Config{})
+	h.world.Spec("Service shop/web", "ports: [{port: 80}]")
+	h.world.Spec("EdgePolicy platform/office", "shareWith: [shop]", "clients: {allow: [192.0.2.0/24]}", "except: [{path: /secret}]")
+	h.world.Spec("EdgePolicy shop/works", "maintenance: {}", "except: [{path: /healthz}]")
+	h.sees(secretOf(keys))
+	const want = "Checks: shop.test/: clients of EdgePolicy platform/office, except some requests | maintenance of EdgePolicy shop/works, except /healthz"
+	for _, c := range []struct {
+		policies, want string
+		dry            bool
+	}{{"platform/office, works", want, true}, {"platform/office, works", "", false}, {"", "", true}} {
+		r := request(admissionv1.Create, "")
+		r.DryRun, r.Object.Raw = &c.dry, fmt.Appendf(nil, `{"metadata": {"name": "web", "annotations": {"headgate.io/policies": %q}}, "spec": {"ingressClassName": "us",
+			"rules": [{"host": "shop.test", "http": {"paths": [{"path": "/", "pathType": "Prefix", "backend": {"service": {"name": "web", "port": {"number": 80}}}}]}}]}}`, c.policies)
+		if _, a := h.post(keys.Current.Path, r); !a.Allowed || strings.Join(a.Warnings, "\n") != c.want {
+			t.Errorf("%+v: %+v", c, a)
+		}
+	}
+}
+
 func TestClientCertificates(t *testing.T) {
 	keys, clients := must(NewKeys("127.0.0.1:9443", time.Now())), must(NewKeys("127.0.0.1:1", time.Now()))
 	h := newHost(t, Config{ClientCA: filepath.Join(t.TempDir(), "ca.crt")})
