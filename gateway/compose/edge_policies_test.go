@@ -220,6 +220,29 @@ func TestAMisspelledAnnotationCloses(t *testing.T) {
 	}
 }
 
+func TestAMisplacedAnnotationCloses(t *testing.T) {
+	const (
+		label   = "{metadata: {labels: {headgate.io/policies: p}}, spec: {"
+		route   = "parentRefs: [{name: edge}], rules: [{" + toApp + "}]"
+		gateway = "gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP}]"
+	)
+	for name, text := range map[string]string{
+		"Ingress a/i":    label + "ingressClassName: headgate, defaultBackend: " + appPort + "}}",
+		"HTTPRoute a/r":  label + route + "}}",
+		"Gateway a/edge": "{spec: {infrastructure: {annotations: {headgate.io/policies: p}}, " + gateway + "}}",
+	} {
+		w := newPolicyWorld(t)
+		if name != "Ingress a/i" {
+			w.Spec("Gateway a/edge", gateway)
+			w.Spec("HTTPRoute a/r", route)
+			w.serves("/")
+		}
+		w.Apply(name, text)
+		w.serves("/ closed")
+		w.reports("move it to metadata.annotations")
+	}
+}
+
 func TestWhatCannotBeCheckedIsNotServed(t *testing.T) {
 	w := newPolicyWorld(t)
 	w.Options.Listeners = append(w.Options.Listeners, model.Listener{Scheme: model.HTTPS, Address: w.Options.Listeners[0].Address})

@@ -52,6 +52,11 @@ func Named(by claim.Key, written map[string]string) (refs []claim.PolicyRef) {
 	return refs
 }
 
+// Misplaced is the invalid reference of an object that names policies in another field than its annotations.
+func Misplaced(by claim.Key, field string) claim.PolicyRef {
+	return claim.PolicyRef{By: by, Field: field, Invalid: snapshot.PoliciesAnnotation + " has no effect here; move it to metadata.annotations"}
+}
+
 // Misspelled reports whether the name of an annotation is probably meant as snapshot.PoliciesAnnotation.
 func Misspelled(name string) bool {
 	const right, typos = snapshot.PoliciesAnnotation, 2

@@ -33,6 +33,7 @@ func FromIngress(in *networkingv1.Ingress) *Ingress {
 	return &Ingress{
 		Meta:        fromMeta(&in.ObjectMeta),
 		Annotations: copyAnnotations(in.Annotations),
+		PolicyLabel: in.Labels[PoliciesAnnotation] != "",
 		Spec:        copyIngressSpec(&in.Spec),
 		Published:   copyPublished(in.Status.LoadBalancer.Ingress),
 	}

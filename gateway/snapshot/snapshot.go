@@ -134,6 +134,8 @@ func (m *Meta) OnlyDraft() bool { return m.Draft != nil && m.Draft.Metadata() ==
 type Ingress struct {
 	Meta
 	Annotations map[string]string
+	// PolicyLabel is set if it has PoliciesAnnotation as a label.
+	PolicyLabel bool `json:",omitempty"`
 	Spec        networkingv1.IngressSpec
 	// Published is status.loadBalancer as read, for the status writer to compare.
 	Published []networkingv1.IngressLoadBalancerIngress

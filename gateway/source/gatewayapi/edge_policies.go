@@ -11,7 +11,15 @@ import (
 
 // policiesOn lists the policies that a version of an object names in its annotations.
 func policiesOn(key claim.Key, o snapshot.Object) []claim.PolicyRef {
-	return edgepolicy.Named(key, writtenMarks(o).Annotations)
+	marks := writtenMarks(o)
+	refs := edgepolicy.Named(key, marks.Annotations)
+	if marks.Labels[snapshot.PoliciesAnnotation] != "" {
+		refs = append(refs, edgepolicy.Misplaced(key, "metadata.labels"))
+	}
+	if g, is := o.(*snapshot.Gateway); is && g.Spec.Infrastructure != nil && g.Spec.Infrastructure.Annotations[snapshot.PoliciesAnnotation] != "" {
+		refs = append(refs, edgepolicy.Misplaced(key, "spec.infrastructure.annotations"))
+	}
+	return refs
 }
 
 // withDraftPolicies adds those that only the draft of the object names.

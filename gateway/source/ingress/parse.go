@@ -44,6 +44,9 @@ func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
 	completeCanary()
 	in.readForeign()
 	in.Policies = edgepolicy.Named(in.Key(), src.Annotations)
+	if src.PolicyLabel {
+		in.Policies = append(in.Policies, edgepolicy.Misplaced(in.Key(), "metadata.labels"))
+	}
 	in.readRules()
 	in.readDefaultBackend()
 	in.readAliases()
