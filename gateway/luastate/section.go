@@ -23,9 +23,16 @@ const inPlace = 64
 func (s *section[T]) encode(c *changes, parts []*T, before func(a, b *T) bool, encode func(*T) *Object) {
 	if len(parts) == len(s.parts) {
 		if places := s.differing(parts); len(places) <= inPlace {
+			// A part whose name has changed moves its neighbours, which keep their objects.
+			moved := make(map[*T]*Object, len(places))
+			for _, i := range places {
+				moved[s.parts[i]] = s.objects[i]
+			}
 			for _, i := range places {
 				old := s.objects[i]
-				s.parts[i], s.objects[i] = parts[i], encode(parts[i])
+				if s.parts[i], s.objects[i] = parts[i], moved[parts[i]]; s.objects[i] == nil {
+					s.objects[i] = encode(parts[i])
+				}
 				if old != s.objects[i] {
 					c.replaced = append(c.replaced, replacement{old, s.objects[i]})
 				}

@@ -26,7 +26,7 @@ func (e *Error) Error() string { return fmt.Sprintf("line %d: %s", e.Line, e.Rea
 // from one line to the next, as after `cat a b` or PowerShell's >>. Bytes of 8-bit encodings are passed on. With an error, which is
 // an *Error, the result is what could be decoded. It may share memory with data.
 func Decode(data []byte) ([]byte, error) {
-	if !bytes.ContainsAny(data, "\x00\r"+BOM) && utf8.Valid(data) {
+	if bytes.IndexByte(data, 0) < 0 && bytes.IndexByte(data, '\r') < 0 && !bytes.Contains(data, []byte(BOM)) && utf8.Valid(data) {
 		return data, nil
 	}
 	text := make([]byte, 0, len(data))

@@ -129,5 +129,12 @@ func NewReader(prefix string) *annotations.Reader {
 
 // ReadsKey reports whether some filter may need an entry of a Secret.
 func ReadsKey(key string, value []byte) bool {
-	return slices.ContainsFunc(Kinds(), func(k filter.Kind) bool { return k.ReadsKey != nil && k.ReadsKey(key, value) })
+	// Backwards, because the test of plugins is the cheapest and holds for most entries. A Secret may have ten thousand.
+	kinds := Kinds()
+	for i := len(kinds) - 1; i >= 0; i-- {
+		if reads := kinds[i].ReadsKey; reads != nil && reads(key, value) {
+			return true
+		}
+	}
+	return false
 }
