@@ -143,7 +143,7 @@ func (f *folder) awaitBuffer(n int) {
 }
 
 // lasting are the files of a runtime directory that a gateway which is well has.
-var lasting = regexp.MustCompile(`^(nginx\.conf(\.last)?|nginx\.binary|nginx\.pid|nginx\.out|error\.log|access\.log|admin/(admin\.sock|daemon\.lock)|proxy/[a-z-]+\.sock|lua/.*)$`)
+var lasting = regexp.MustCompile(`^(nginx\.conf(\.last)?|nginx\.binary|nginx\.pid|nginx\.out|error\.log|access\.log|admin/(admin\.sock|daemon\.lock)|proxy/[a-z-]+\.sock|lua/.*|temp/cache\d\d)$`)
 
 // tidy waits until nothing is left over.
 func (f *folder) tidy(what string) {

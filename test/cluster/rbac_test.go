@@ -334,7 +334,9 @@ func told(t *testing.T, c *harness.Cluster, read kubewatch.Config, shop string, 
 		t.Fatal(err)
 	}
 	if rule.Kind == snapshot.KindEdgePolicy {
-		c.Apply(t, edgePolicy(shop, "p", "maintenance: {}"))
+		policy := edgePolicy(shop, "p", "maintenance: {}")
+		c.Delete(t, policy) // the host of an earlier case may have written its status when the rule came back
+		c.Apply(t, policy)
 		h := (&gatewayScene{Cluster: c, settings: configured(read.Kubeconfig, read.Namespaces, "")}).startHost(t, snapshot.EdgePolicies)
 		product.Mentions(t, "may not patch edgepolicies/status", h.log.String)
 		return
