@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// exitTimeout is how long a child may take to end when it is asked to.
-	exitTimeout = 10 * time.Second
+	// exitTimeout is how long a child may take to end when it is asked to. One under callgrind writes its profile first.
+	exitTimeout = time.Minute
 	// Poll is how often something is asked that gives no sign of its own.
 	Poll = 20 * time.Millisecond
 )
