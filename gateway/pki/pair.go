@@ -39,7 +39,7 @@ func ParsePair(data map[string][]byte) (Pair, error) {
 	if err != nil {
 		return Pair{}, fmt.Errorf("tls.crt %w", err)
 	}
-	key, err := parseKey(data["tls.key"])
+	key, err := PrivateKey(data["tls.key"])
 	if err != nil {
 		return Pair{}, fmt.Errorf("tls.key %w", err)
 	}
@@ -102,7 +102,8 @@ func checkStrength(c *x509.Certificate) error {
 	return nil
 }
 
-func parseKey(data []byte) (crypto.Signer, error) {
+// PrivateKey reads the first key in PEM. Its errors follow the name of what holds the key.
+func PrivateKey(data []byte) (crypto.Signer, error) {
 	switch {
 	case len(data) == 0:
 		return nil, errors.New("is missing; write the private key in PEM")

@@ -21,6 +21,7 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/pki"
 	"headgate/sync/acme/dns01"
 	"headgate/sync/acme/replica"
 	"headgate/sync/config"
@@ -161,16 +162,6 @@ func newKey() (crypto.Signer, replica.Key) {
 	return key, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
 }
 
-func parseKey(text replica.Key) (crypto.Signer, error) {
-	if block, _ := pem.Decode(text); block != nil {
-		key, _ := x509.ParsePKCS8PrivateKey(block.Bytes)
-		if signer, is := key.(crypto.Signer); is {
-			return signer, nil
-		}
-	}
-	return nil, errors.New("the stored key cannot be read")
-}
-
 const accountPrefix = "account "
 
 // account finds the group's account, or makes it. Its key is shared before the CA hears of it.
@@ -188,9 +179,9 @@ func (m *Manager) account(ctx context.Context) (acme.Account, error) {
 			return nil
 		})
 	}
-	key, err := parseKey(r.Issued.Key)
+	key, err := pki.PrivateKey(r.Issued.Key)
 	if err != nil {
-		return acme.Account{}, err
+		return acme.Account{}, fmt.Errorf("the stored key of the account %w", err)
 	}
 	if known := m.ca.account; known.PrivateKey != nil && reflect.DeepEqual(known.PrivateKey.Public(), key.Public()) {
 		return known, nil

@@ -11,6 +11,7 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/pki"
 	"headgate/sync/acme/replica"
 )
 
@@ -130,9 +131,9 @@ func (m *Manager) Revoke(ctx context.Context, name string, reason int) error {
 	if r.Issued.CA != m.cfg.Directory() {
 		return fmt.Errorf("the certificate is from %s; set acme.ca to that first", r.Issued.CA)
 	}
-	key, err := parseKey(r.Issued.Key)
+	key, err := pki.PrivateKey(r.Issued.Key)
 	if err != nil {
-		return err
+		return fmt.Errorf("the stored key %w", err)
 	}
 	// The certificate's own key signs, which needs no account and proves a compromise.
 	err = m.ca.RevokeCertificate(ctx, acme.Account{}, r.Leaf(), key, reason)
