@@ -15,7 +15,6 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -88,8 +87,8 @@ useForwardedHeaders: %t`,
 // howto returns the manifests of the page, with the provider of the test.
 func howto(t *testing.T) (manifests []string) {
 	replace := strings.NewReplacer("CLIENT-ID", "edge", "CLIENT-SECRET", fmt.Sprintf("%q", clientSecret), `"https://id.example.com"`, `"`+issuer+`", ca: provider`)
-	for _, found := range regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(product.Read(t, "../../docs/howto/login.md"), -1) {
-		manifests = append(manifests, replace.Replace(found[1]))
+	for _, block := range product.Howto(t, "login.md", "yaml") {
+		manifests = append(manifests, replace.Replace(block))
 	}
 	return manifests
 }

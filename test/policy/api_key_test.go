@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"headgate/test/product"
 )
 
 // backendGot checks headers, given as names and values in turns. "" means that the header is absent.
@@ -38,7 +40,7 @@ func withAPIKey(consumer string) string { return "X-Api-Key: " + apiKeyOf(consum
 func TestHowToRequireAPIKeys(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	page := strings.Join(howto(t, "api-keys.md"), "---\n")
+	page := strings.Join(product.Howto(t, "api-keys.md", "yaml"), "---\n")
 	s.apply("page", strings.NewReplacer("namespace: shop", "namespace: $NAMESPACE", "api.example.com", "$HOST").Replace(page))
 	const acme, globex = "X-Api-Key: 3f9c1e7a52b84d06a1c7e93b5d2f8a40c6e1b7d9f3a5c824", "x-api-key: b71d4c0e9a2f6385d1e7c4b90a3f5e8216d9c7b4a0e3f158"
 

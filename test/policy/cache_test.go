@@ -134,7 +134,7 @@ func TestCache(t *testing.T) {
 }
 
 func (s *cacheSite) followsTheHowTo(t *testing.T) {
-	page := strings.ReplaceAll(howto(t, "caching.md")[0], "shop.example.com", "shop.test")
+	page := strings.ReplaceAll(product.Howto(t, "caching.md", "yaml")[0], "shop.example.com", "shop.test")
 	generation := s.Status(t).Proxy.Generation
 	s.Write("howto.yaml", page)
 	s.Settle(t)

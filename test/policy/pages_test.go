@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"headgate/test/product"
 )
 
 // shows checks the body and one header of a response, which is given as "Name: value".
@@ -80,7 +82,7 @@ func TestTheHowTosOnPagesAndLimits(t *testing.T) {
 	t.Parallel()
 	s, key := newSite(t), strings.Repeat("key", 12)
 	for _, page := range []string{"pages-and-settings", "limit-clients"} {
-		s.apply(page, strings.ReplaceAll(howto(t, page+".md")[0], "namespace: shop", "namespace: $NAMESPACE"))
+		s.apply(page, strings.ReplaceAll(product.Howto(t, page+".md", "yaml")[0], "namespace: shop", "namespace: $NAMESPACE"))
 	}
 	s.secret("free-users", "ann", key)
 	s.ingress("web", "/", "site, api")

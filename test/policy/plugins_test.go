@@ -32,14 +32,14 @@ func TestPluginCommands(t *testing.T) {
 		}
 		return string(out)
 	}
-	commands := strings.Split(fenced(t, "plugins.md", "sh")[0], "\n")
+	commands := strings.Split(product.Howto(t, "plugins.md", "sh")[0], "\n")
 	run(0, strings.Fields(commands[0])[1:]...)
 	printed(t, run(1, "plugin", "new", "tenant.lua"), "tenant.lua exists already")
 
 	product.Must(t, os.CopyFS(dir, os.DirFS("../../examples/plugins")))
 	product.Must(t, os.CopyFS(dir, os.DirFS("testdata/plugins")))
-	product.Replace(t, filepath.Join(dir, "howto.lua"), fenced(t, "plugins.md", "lua")[0])
-	product.Replace(t, filepath.Join(dir, "howto.test.yaml"), fenced(t, "plugins.md", "yaml")[0])
+	product.Replace(t, filepath.Join(dir, "howto.lua"), product.Howto(t, "plugins.md", "lua")[0])
+	product.Replace(t, filepath.Join(dir, "howto.test.yaml"), product.Howto(t, "plugins.md", "yaml")[0])
 	printed(t, run(0, append(strings.Fields(commands[1])[1:], "howto.lua", "interface.lua", "ban.lua", "banner.lua", "audit.lua")...), "29 passed, 0 failed")
 
 	product.Replace(t, filepath.Join(dir, "howto.lua"), `return { access = function(r) r:respond(r.nothing) end }`)
@@ -167,8 +167,8 @@ func (s pluginSite) applied() {
 }
 
 func (s pluginSite) howto() {
-	s.install("tenant", fenced(s.t, "plugins.md", "lua")[0])
-	s.apply("howto", strings.Replace(fenced(s.t, "plugins.md", "yaml")[1], "namespace: shop", "namespace: $NAMESPACE", 1))
+	s.install("tenant", product.Howto(s.t, "plugins.md", "lua")[0])
+	s.apply("howto", strings.Replace(product.Howto(s.t, "plugins.md", "yaml")[1], "namespace: shop", "namespace: $NAMESPACE", 1))
 	s.ingress("howto", "/howto", "tenants")
 	s.policy("other", "plugins: [{name: tenant, config: {perMinute: 1}}], except: [{path: /other/open}]")
 	s.ingress("other", "/other", "other")
