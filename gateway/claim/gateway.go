@@ -29,6 +29,8 @@ type PortListener struct {
 	Certificates []snapshot.Key
 	// Order is the name whose certificate ACME is to provide, or "".
 	Order model.HostName
+	// OrdersForRoutes is set instead if Host stands for many names. With OnlyListed, the administrator's lists say which get a certificate.
+	OrdersForRoutes, OnlyListed bool
 	// Clients is nil if they are not asked for a certificate.
 	Clients *ClientAuthorities
 	// Closed is set if its references cannot be resolved. It opens no port, and keeps its host name from less specific listeners.

@@ -2,7 +2,7 @@ package compose
 
 import (
 	"cmp"
-	"maps"
+	"fmt"
 	"slices"
 
 	"headgate/gateway/claim"
@@ -15,6 +15,8 @@ type orders struct {
 	ofHosts map[model.HostName]claim.Order
 	sorted  []claim.Order
 	stale   bool
+	// contested is set while there are Gateways, whose routes may own a name.
+	contested bool
 }
 
 func (o *orders) set(host model.HostName, next *hostOutput) {
@@ -28,16 +30,73 @@ func (o *orders) set(host model.HostName, next *hostOutput) {
 	}
 }
 
-// listOrders is Result.Orders.
-func (b *Builder) listOrders() []claim.Order {
-	if o := &b.orders; o.stale {
-		o.sorted, o.stale = slices.AppendSeq(slices.Clone(b.gateways.orders), maps.Values(o.ofHosts)), false
-		slices.SortFunc(o.sorted, func(x, y claim.Order) int {
-			return cmp.Or(cmp.Compare(x.Name, y.Name), cmp.Compare(x.Object.String(), y.Object.String()), cmp.Compare(x.Field, y.Field))
-		})
-		o.sorted = slices.Compact(o.sorted)
+// listOrders makes Result.Orders. The CA's check passes wherever the name leads to us, so the first order for a name is up to the
+// namespace that owns it, on whichever address. Later ones are not: else an older object could take the name and let its certificate end.
+func (b *Builder) listOrders(touched []model.HostKey) {
+	o, out := &b.orders, &b.gateways
+	contested := len(out.sites) > 0 && len(out.orders)+len(o.ofHosts) > 0
+	if !o.stale && (!contested && !o.contested || len(touched)+len(b.inputs.dirtySecrets) == 0) {
+		return
 	}
-	return b.orders.sorted
+	all := slices.Clone(out.orders)
+	for _, order := range o.ofHosts {
+		all = append(all, listenerOrder{Order: order})
+	}
+	slices.SortFunc(all, func(x, y listenerOrder) int {
+		return cmp.Or(cmp.Compare(x.Name, y.Name), cmp.Compare(x.Object.String(), y.Object.String()), cmp.Compare(x.Field, y.Field))
+	})
+	routed := map[model.HostName][]model.HostKey{}
+	if contested {
+		for key := range b.ruleHosts {
+			routed[key.Name] = append(routed[key.Name], key)
+		}
+	}
+	var sorted []claim.Order
+	var refused []problem.Problem
+	for _, order := range all {
+		owner := b.otherOwner(order, routed[order.Name])
+		if owner == nil {
+			sorted = append(sorted, order.Order)
+			continue
+		}
+		refused = append(refused, problem.Problem{Object: order.Object, Field: order.Field, Reason: problem.HostConflict, Warning: true, Message: fmt.Sprintf(
+			"no certificate is ordered for %s, which belongs to the older %s; write another host name, or remove it there", order.Name, owner.Key())})
+	}
+	o.sorted, o.stale, o.contested = slices.Compact(sorted), false, contested
+	b.notes.set("orders", "", slices.Compact(refused))
+}
+
+// otherOwner returns the oldest Ingress or route that serves a name without a certificate, unless the order is of its namespace, or of a
+// Gateway to which that namespace has given the name.
+func (b *Builder) otherOwner(order listenerOrder, routed []model.HostKey) *version {
+	if order.Name.Wildcard() || b.inputs.listsSecret(claim.IssuedKey(order.Name)) || order.listener == "" && len(routed) == 0 {
+		return nil
+	}
+	var servers []*version
+	if entries := b.inputs.byHost[order.Name]; len(entries) > 0 {
+		servers = append(servers, entries[0].served)
+	} else if aliases := b.inputs.byAlias[order.Name]; len(aliases) > 0 {
+		servers = append(servers, aliases[0].entry.served)
+	}
+	agreeing, listeners := map[string]bool{order.Object.Namespace: true}, b.gateways.names.listeners
+	for _, key := range routed {
+		for _, part := range b.ruleHosts[key].parts {
+			servers = append(servers, part.version)
+			if order.listener != "" && listeners[key.Listener].gateway == listeners[order.listener].gateway {
+				agreeing[part.version.Meta.Namespace] = true
+			}
+		}
+	}
+	if len(servers) == 0 {
+		return nil
+	}
+	owner := slices.MinFunc(servers, func(x, y *version) int {
+		return cmp.Or(x.Meta.Created.Compare(y.Meta.Created), cmp.Compare(objectNameOf(x), objectNameOf(y)))
+	})
+	if agreeing[owner.Meta.Namespace] {
+		return nil
+	}
+	return owner
 }
 
 // chooseCertificate returns the certificate of the host, "" for the default one, and whether the host has TLS. A host that asks for

@@ -256,7 +256,7 @@ func (c *nameContest) tlsRoute(id model.ListenerID) *version {
 // oldestRoute returns nil if no route of the listener has the very name.
 func (c *nameContest) oldestRoute(id model.ListenerID) *version {
 	if host := c.ruleHosts[c.name.On(id)]; host != nil {
-		return slices.MinFunc(slices.Collect(maps.Values(host.parts)), compareParts).version
+		return host.oldest()
 	}
 	return c.tlsRoute(id)
 }

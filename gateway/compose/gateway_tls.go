@@ -42,7 +42,7 @@ func (g *gatewayBuild) readCertificates(l *placedListener, f *claim.ListenerFaul
 		// If a Secret broke while the daemon was down, only the proxy and the stream process have its last good certificate.
 		l.served.Certificates = append(l.served.Certificates, named)
 	}
-	if len(l.certificates) == 0 && (l.Protocol == claim.ListenHTTPS || len(l.Certificates) > 0) {
+	if len(l.certificates) == 0 && !l.OrdersForRoutes && (l.Protocol == claim.ListenHTTPS || len(l.Certificates) > 0) {
 		f.Closed, l.served.Closed = true, l.served.Closed || len(l.served.Certificates) == 0
 	}
 }

@@ -36,7 +36,8 @@ type gatewayParts struct {
 	bundles             map[string]*clientBundle     // by their text
 	refused             map[netip.AddrPort]string
 	forwarded, udp      []netip.AddrPort
-	orders              []claim.Order
+	orders              []listenerOrder
+	routeOrders         routeOrders
 }
 
 // placedListener is a listener that has its ports.
@@ -68,16 +69,16 @@ func (b *Builder) RefusePorts(why map[netip.AddrPort]string) {
 }
 
 // placeListeners gives the listeners their ports, those of the oldest Gateway first.
-func (b *Builder) placeListeners() {
+func (b *Builder) placeListeners(touched []model.HostKey) {
 	in, out := &b.inputs, &b.gateways
 	hostTLS := len(b.servers.list.Servers) > 0
-	if len(out.sites)+len(out.placements) == 0 || !in.dirtyStreams && hostTLS == out.hostTLS && !intersect(in.dirtySecrets, out.seenSecrets) {
+	if len(out.sites)+len(out.placements) == 0 || !in.dirtyStreams && hostTLS == out.hostTLS && !intersect(in.dirtySecrets, out.seenSecrets) && !b.routeNamesChanged(touched) {
 		return
 	}
 	g := &gatewayBuild{Builder: b, shares: listenerShares{}, gatewayParts: gatewayParts{
 		placements: map[snapshot.Key]*claim.Placement{}, placed: map[model.ListenerID]*placedListener{}, slots: slots{},
 		seenSecrets: map[snapshot.Key]struct{}{}, pushed: map[snapshot.Key]struct{}{}, bundles: map[string]*clientBundle{},
-		refused: map[netip.AddrPort]string{}, kept: map[snapshot.Key]*KeptSecret{},
+		refused: map[netip.AddrPort]string{}, kept: map[snapshot.Key]*KeptSecret{}, routeOrders: routeOrders{},
 	}}
 	g.leases, g.joined = map[claim.Key][]model.ServiceAddress{}, map[string]string{}
 	for _, l := range b.memory.leases {
@@ -163,9 +164,7 @@ func (g *gatewayBuild) place(l *placedListener) claim.ListenerFaults {
 		}
 	}
 	g.checkUDP(l, &f)
-	if l.Order != "" {
-		g.orders = append(g.orders, claim.Order{Name: l.Order, Object: l.Owner, Field: l.Field + ".hostname"})
-	}
+	g.order(l)
 	for _, c := range l.served.Certificates {
 		g.pushed[keyOfCertificate(c.ID)] = struct{}{}
 	}

@@ -161,7 +161,7 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 		UnknownRegexes: b.unknownRegexes(),
 
 		CertificateSecrets: b.certificateSecrets(),
-		Orders:             b.listOrders(),
+		Orders:             b.orders.sorted,
 	}
 }
 

@@ -44,6 +44,7 @@ const (
 	fieldSource      = "source"
 
 	// Of an upstream.
+	fieldOnly        = "only"
 	fieldAlgorithm   = "algorithm"
 	fieldHash        = "hash"
 	fieldSubset      = "subset"

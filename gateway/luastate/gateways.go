@@ -12,7 +12,7 @@ import (
 // The pointers of the listeners of Gateways. A push sets them in this order, and each names only earlier ones.
 const (
 	AuthoritiesPointer = "setting/listener-ca/" // {"pem"}
-	ListenerPointer    = "setting/listener/"    // {"closed", "stream", "certificates": [{"certificate", "algorithm", "names"}], "authorities", "optional"}
+	ListenerPointer    = "setting/listener/"    // {"closed", "stream", "certificates": [{"certificate", "algorithm", "names", "only"}], "authorities", "optional"}
 	PortPointer        = "setting/port/"        // {"tls", "shared", "stream", "listeners": {host name: ID}, "kept": likewise}
 	PortsPointer       = "setting/ports"        // {"addresses": [of Gateways alone], "ports": ["address:port"]}
 )
@@ -80,6 +80,9 @@ func encodeListener(j *jsonWriter, l *model.PortListener) {
 			j.field(fieldCertificate).text(string(c.ID))
 			j.field(fieldAlgorithm).text(c.Key)
 			j.field(fieldNames).array(len(c.Names), func(k int) { j.text(string(c.Names[k])) })
+			if c.Only {
+				j.yes(fieldOnly)
+			}
 		})
 	})
 	if c := l.Clients; c != nil {

@@ -65,7 +65,7 @@ type PortListener struct {
 	Closed bool
 	// Stream hands connections to the stream process: the protocol is TLS.
 	Stream bool
-	// Certificates are in the order of the object.
+	// Certificates are in the order of the object, after those that ACME has brought for routes.
 	Certificates []NamedCertificate
 	// Clients is nil if they are not asked for a certificate.
 	Clients *ClientAuthorities
@@ -76,6 +76,8 @@ type NamedCertificate struct {
 	ID    CertificateID
 	Names []HostName
 	Key   string // "RSA", "ECDSA" or "Ed25519"
+	// Only keeps it from clients that ask for another name.
+	Only bool `json:",omitempty"`
 }
 
 // ClientAuthorities verify the clients of a listener.

@@ -10,15 +10,21 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// orderCertificate asks ACME for the certificate of a listener that terminates TLS, and reports whether that has been issued. Until then
-// the listener's own Secrets serve.
-func (l *listener) orderCertificate(look *lookup, c *claim.Claim, wish claim.ACMEWish) (issued bool) {
+// orderCertificate asks ACME for the certificate of a listener that terminates TLS, or for those of its routes if its host name stands for
+// many. It reports whether the listener does without Secrets of its own.
+func (l *listener) orderCertificate(look *lookup, c *claim.Claim, wish claim.ACMEWish) bool {
 	acme, bare := look.index.acme, l.spec.TLS == nil || len(l.spec.TLS.CertificateRefs) == 0
-	if wish != claim.ACMEWanted && (wish == claim.ACMERefused || !bare || !acme.Lists(c.Meta.Namespace, l.host)) {
-		return false
-	}
+	listed := wish == claim.ACMEUnsaid && bare && acme.On && len(acme.Domains)+len(acme.Namespaces) > 0
 	name, why := acme.NameFor(l.host)
-	if why != "" {
+	switch {
+	case wish != claim.ACMEWanted && !listed:
+		return false
+	case why != "" && l.spec.Protocol == gatewayv1.HTTPSProtocolType:
+		l.port.OrdersForRoutes, l.port.OnlyListed = true, listed
+		return !l.hasSecret(look, c)
+	case listed && !acme.Lists(c.Meta.Namespace, l.host):
+		return false
+	case why != "":
 		c.Problems = append(c.Problems, c.Warning(l.field+".hostname", problem.CertificateNotIssued, why))
 		return false
 	}

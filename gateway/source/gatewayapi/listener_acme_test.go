@@ -2,9 +2,11 @@ package gatewayapi_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/compose/composetest"
 	"headgate/gateway/snapshot"
 )
 
@@ -30,4 +32,83 @@ func TestTheAnnotationOfACMEIsEdited(t *testing.T) {
 	check("true", "1 orders, 0 problems, @acme/x.example")
 	check("false", "0 orders, 0 problems, a/cert")
 	check("yes", "0 orders, 1 problems, a/cert")
+}
+
+// ordersAndCertificates describes a build: what is ordered for whom, what the first listener offers, and the problems.
+func (s scene) ordersAndCertificates(want string) {
+	s.t.Helper()
+	r := s.Build()
+	var got []string
+	for _, o := range r.Orders {
+		got = append(got, fmt.Sprintf("%s for %s/%s", o.Name, o.Object.Namespace, o.Object.Name))
+	}
+	for _, c := range r.Model.Gateways.Listeners[0].Certificates {
+		got = append(got, fmt.Sprint("offers ", c.ID, " only=", c.Only))
+	}
+	for _, p := range r.Problems {
+		got = append(got, fmt.Sprintf("%s at %s/%s", p.Reason, p.Object.Namespace, p.Object.Name))
+	}
+	if text := strings.Join(got, "; "); text != want {
+		s.t.Errorf("got  %s\nwant %s\n%s", text, want, composetest.Problems(r))
+	}
+}
+
+func (s scene) edgeWithACME(listener string) {
+	s.Apply("Gateway a/edge", "metadata: {annotations: {headgate.io/acme: 'true'}}\n"+
+		"spec: {gatewayClassName: us, listeners: [{name: https, port: 443, protocol: HTTPS, allowedRoutes: {namespaces: {from: All}}, "+listener+"}]}")
+}
+
+func (s scene) routeOfHosts(name, hosts string) {
+	s.Spec("HTTPRoute "+name, "parentRefs: [{name: edge, namespace: a}], hostnames: ["+hosts+"], rules: [{backendRefs: [{name: app, port: 80}]}]")
+}
+
+func TestAListenerForManyNamesOrdersThoseOfItsRoutes(t *testing.T) {
+	for _, hostname := range []string{"", "hostname: '*.example', "} {
+		s := newScene(t)
+		s.UseACME(claim.ACME{On: true})
+		s.edgeWithACME(hostname + "tls: {certificateRefs: [{name: none}]}")
+		s.ordersAndCertificates("")
+		s.routeOfHosts("b/shop", "x.example, y.example")
+		s.routeOfHosts("a/all", "'*.all.example'")
+		s.ordersAndCertificates("x.example for b/shop; y.example for b/shop; CertificateNotIssued at a/all")
+		s.Put("Secret @acme/x.example", aCertificate())
+		s.edgeWithACME(hostname + "tls: {certificateRefs: [{name: cert}]}")
+		s.ordersAndCertificates("x.example for b/shop; y.example for b/shop; offers @acme/x.example only=true; offers a/cert only=false")
+		s.routeOfHosts("b/shop", "y.example")
+		s.ordersAndCertificates("y.example for b/shop; offers a/cert only=false")
+	}
+}
+
+func TestTheListsCountForTheRoutesOfAListenerWithoutSecrets(t *testing.T) {
+	s := newScene(t)
+	s.UseACME(claim.ACME{On: true, Domains: []string{"x.example"}})
+	s.edge("{name: https, port: 443, protocol: HTTPS}")
+	s.routeOfHosts("a/shop", "x.example, y.example")
+	s.ordersAndCertificates("x.example for a/shop; CertificateNotIssued at a/shop")
+}
+
+// The Gateway has an address of its own, so the two do not compete for requests.
+func TestTheFirstOrderIsUpToTheOwnerOfTheName(t *testing.T) {
+	const ingress = "metadata: {annotations: {headgate.io/acme: '%t'}}\nspec: {ingressClassName: headgate, " +
+		"rules: [{host: x.example, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]}"
+	s := newScene(t)
+	s.UseACME(claim.ACME{On: true})
+	s.Spec("IngressClass headgate", "controller: headgate.io/ingress")
+	s.Apply("Ingress b/old", fmt.Sprintf(ingress, false))
+	s.edgeWithACME("hostname: x.example, tls: {certificateRefs: [{name: cert}]}")
+	s.routeOfHosts("a/shop", "x.example")
+	s.ordersAndCertificates("offers a/cert only=false; HostConflict at a/edge")
+
+	s.routeOfHosts("b/moving", "x.example")
+	s.ordersAndCertificates("x.example for a/edge; offers a/cert only=false")
+
+	s.Put("HTTPRoute b/moving", nil)
+	s.ordersAndCertificates("offers a/cert only=false; HostConflict at a/edge")
+	s.Put("Secret @acme/x.example", aCertificate())
+	s.ordersAndCertificates("x.example for a/edge; offers @acme/x.example only=false")
+
+	s.Put("Secret @acme/x.example", nil)
+	s.Put("Ingress b/old", nil)
+	s.Apply("Ingress b/young", fmt.Sprintf(ingress, true))
+	s.ordersAndCertificates("x.example for a/edge; offers a/cert only=false; HostConflict at b/young")
 }

@@ -9,17 +9,18 @@ local _M = {}
 -- Intermediates between a client's certificate and its authority.
 local DEPTH = 8
 
---- The certificates that are made for a name; all if none is.
+--- The certificates that are made for a name; if none is, all that may serve others.
 local function fitting(certificates, name)
-    local found, wildcard = {}, gsub(name, "^[^.]+", "*")
+    local found, others, wildcard = {}, {}, gsub(name, "^[^.]+", "*")
     for _, c in ipairs(certificates) do
         for _, made_for in ipairs(c.names) do
             if made_for == name or made_for == wildcard then
                 found[#found + 1] = c
             end
         end
+        others[#others + 1] = not c.only and c or nil
     end
-    return found[1] and found or certificates
+    return found[1] and found or others
 end
 
 --- @tparam table o ssl: ngx.ssl; listeners; state; connection: see connection.lua; reject:
