@@ -2,13 +2,8 @@ package acme_test
 
 import (
 	"cmp"
-	"crypto/tls"
-	"crypto/x509"
 	"fmt"
-	"io"
-	"log"
 	"maps"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -18,12 +13,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/letsencrypt/pebble/v2/ca"
-	"github.com/letsencrypt/pebble/v2/db"
-	"github.com/letsencrypt/pebble/v2/va"
-	"github.com/letsencrypt/pebble/v2/wfe"
 	"github.com/miekg/dns"
 
+	"headgate/test/pebble"
 	"headgate/test/product"
 )
 
@@ -43,43 +35,27 @@ const (
 
 // authority is pebble, behind a handler that counts and may interfere.
 type authority struct {
+	*pebble.CA
 	directory string
-	roots     *x509.CertPool
-	store     *db.MemoryStore
 
 	mu     sync.Mutex // guards the rest
 	issued int
 	before map[string]func(http.ResponseWriter) (answered bool) // by the beginning of a path
 }
 
-// startAuthority has the profile "short" if lifetime is not 0. It then demands an external account.
+// startAuthority takes a lifetime as pebble.New does.
 func startAuthority(l *lab, lifetime time.Duration) *authority {
-	logger := log.New(io.Discard, "", 0) //nolint:forbidigo // pebble takes no other
-	a := &authority{roots: x509.NewCertPool(), store: db.NewMemoryStore(), before: map[string]func(http.ResponseWriter) bool{}}
-	profiles := map[string]ca.Profile{"default": {}}
-	if lifetime > 0 {
-		profiles["short"] = ca.Profile{ValidityPeriod: uint64(lifetime.Seconds())}
-	}
-	product.Must(l.t, cmp.Or(a.store.AddExternalAccountKeyByID("kid-1", eabSecret), a.store.AddBlockedDomain("refused.example.com")))
-	issuer := ca.New(logger, a.store, "", "ecdsa", 0, 1, profiles)
-	a.roots.AddCert(issuer.GetRootCert(0).Cert)
-	checker := va.New(logger, 80, 443, true, l.address(ours).String()+":53", a.store)
-	front := wfe.New(logger, a.store, checker, issuer, []string{"pebble.test"}, true, lifetime > 0, 0, 0)
-	pebble := front.Handler()
-
-	root := product.Issue(l.t, nil, "root of the CA's server")
-	product.Must(l.t, os.WriteFile(l.path("ca.pem"), product.CertificatePEM(root), 0o644))
-	server := &httptest.Server{
-		Listener: l.listen(ours), TLS: &tls.Config{Certificates: []tls.Certificate{*product.Sign(l.t, root, nil, &x509.Certificate{IPAddresses: []net.IP{l.address(ours).AsSlice()}})}},
-		Config: &http.Server{ErrorLog: logger, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { a.serve(pebble, w, r) })},
-	}
-	server.StartTLS()
-	l.t.Cleanup(server.CloseClientConnections)
-	a.directory = server.URL + wfe.DirectoryPath
+	a := &authority{CA: pebble.New(l.address(ours).String()+":53", lifetime), before: map[string]func(http.ResponseWriter) bool{}}
+	product.Must(l.t, cmp.Or(a.Store.AddExternalAccountKeyByID("kid-1", eabSecret), a.Store.AddBlockedDomain("refused.example.com")))
+	inner := a.Handler
+	a.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { a.serve(inner, w, r) })
+	var root []byte
+	a.directory, root = a.Serve(l.t, l.listen(ours))
+	product.Must(l.t, os.WriteFile(l.path("ca.pem"), root, 0o644))
 	return a
 }
 
-func (a *authority) serve(pebble http.Handler, w http.ResponseWriter, r *http.Request) {
+func (a *authority) serve(inner http.Handler, w http.ResponseWriter, r *http.Request) {
 	a.mu.Lock()
 	var interfere func(http.ResponseWriter) bool
 	for path, f := range a.before {
@@ -92,7 +68,7 @@ func (a *authority) serve(pebble http.Handler, w http.ResponseWriter, r *http.Re
 		return
 	}
 	answer := httptest.NewRecorder()
-	pebble.ServeHTTP(answer, r)
+	inner.ServeHTTP(answer, r)
 	if strings.HasPrefix(r.URL.Path, finalizePath) && answer.Code == http.StatusOK {
 		a.mu.Lock()
 		a.issued++

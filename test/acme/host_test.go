@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -20,15 +19,6 @@ import (
 	"headgate/sync/acme"
 	"headgate/test/product"
 )
-
-// howto returns the YAML blocks of the how-to.
-func howto(t *testing.T) (blocks []string) {
-	t.Helper()
-	for _, block := range regexp.MustCompile("(?ms)^```yaml\n(.*?)^```$").FindAllStringSubmatch(product.Read(t, "../../docs/howto/certificates.md"), -1) {
-		blocks = append(blocks, block[1])
-	}
-	return blocks
-}
 
 const gateway = `apiVersion: gateway.networking.k8s.io/v1
 kind: GatewayClass
@@ -43,6 +33,7 @@ spec:
   listeners:
   - {name: https, protocol: HTTPS, port: 443, hostname: gateway.example.com, tls: {certificateRefs: [{name: none}]}}
   - {name: tls, protocol: TLS, port: 8443, hostname: gateway.example.com, tls: {mode: Terminate, certificateRefs: [{name: none}]}}
+  - {name: any, protocol: HTTPS, port: 9443, tls: {certificateRefs: [{name: none}]}}
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: TLSRoute
@@ -52,12 +43,17 @@ spec: {parentRefs: [{name: edge, sectionName: tls}], hostnames: [gateway.example
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata: {name: app}
-spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: app, port: 80}]}]}
+spec: {parentRefs: [{name: edge, sectionName: https}], rules: [{backendRefs: [{name: app, port: 80}]}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: named}
+spec: {parentRefs: [{name: edge, sectionName: any}], hostnames: [a.gateway.example.com, b.gateway.example.com], rules: [{backendRefs: [{name: app, port: 80}]}]}
 `
 
 // TestOneHost follows the how-to, and then goes through what may happen to a certificate.
 func TestOneHost(t *testing.T) {
-	l, blocks := newLab(t, 0), howto(t)
+	l, blocks := newLab(t, 0), product.Howto(t, "certificates.md", "yaml")
 	if lines := strings.Count(blocks[0]+blocks[1], "\n"); lines > 10 {
 		t.Errorf("the how-to needs %d lines", lines)
 	}
@@ -78,6 +74,11 @@ func TestOneHost(t *testing.T) {
 	l.answers(h.address, "http://shop.example.com/", "308")
 	l.answers(h.address, "https://gateway.example.com/", "200 app")
 	l.answers(h.address, "https://gateway.example.com:8443/", "200 app")
+	l.answers(h.address, "https://a.gateway.example.com:9443/", "200 app")
+	l.answers(h.address, "https://b.gateway.example.com:9443/", "200 app")
+	if _, shown, _ := l.get(h.address, "https://unknown.example.com:9443/"); shown != nil {
+		t.Errorf("a client that asks for another name sees the certificate of %v", shown.DNSNames)
+	}
 	l.answers(h.address, "https://guarded.example.com/", "403")
 	l.answers(h.address, "https://www.guarded.example.com/", "308")
 	l.answers(h.address, "http://shop.example.com/.well-known/acme-challenge/of-cert-manager", "200 app")
@@ -92,10 +93,10 @@ func TestOneHost(t *testing.T) {
 	h.start()
 	h.run("certificates", "revoke", "shop.example.com", "--reason", "keyCompromise")
 	second := l.served("shop.example.com", first)
-	if l.ca.store.GetRevokedCertificateByDER(first.Raw) == nil || string(second.RawSubjectPublicKeyInfo) == string(first.RawSubjectPublicKeyInfo) {
+	if l.ca.Store.GetRevokedCertificateByDER(first.Raw) == nil || string(second.RawSubjectPublicKeyInfo) == string(first.RawSubjectPublicKeyInfo) {
 		t.Error("the first certificate is not revoked, or its key is used again")
 	}
-	l.hasIssued(5)
+	l.hasIssued(7)
 
 	t.Log("names that get no certificate")
 	began := time.Now()
@@ -107,7 +108,7 @@ func TestOneHost(t *testing.T) {
 	otherCommands(l)
 	l.apply(append(objects, ingress("plain", "", "plain.example.com"), ingress("late, namespace: other, creationTimestamp: 2100-01-01T00:00:00Z", asks, "plain.example.com"))...)
 	h.tells("other/late", "is up to the older Ingress default/plain")
-	l.hasIssued(5)
+	l.hasIssued(7)
 	failingAuthority(l, second)
 	log := h.Log.String()
 	if tries := strings.Count(log, "name=away.example.com err="); strings.Contains(log, "PRIVATE KEY") || tries < 1 || tries > 1+int(time.Since(began).Minutes()) {
@@ -123,7 +124,7 @@ func otherCommands(l *lab) {
 		t.Errorf("diff of what is served: %v\n%s", err, out)
 	}
 	waiting := h.Path("waiting.yaml")
-	_, text, _ := strings.Cut(strings.NewReplacer("gateway.example", "new.example", "name: edge", "name: new", "name: app}", "name: new}").Replace(gateway), "---\n")
+	_, text, _ := strings.Cut(strings.NewReplacer("gateway.example", "new.example", "name: edge", "name: new", "name: app}", "name: new}", "name: named", "name: new-named", "9443", "9444").Replace(gateway), "---\n")
 	product.Must(t, os.WriteFile(waiting, []byte(text), 0o644))
 	if out, err := h.Command("apply", "new", "--dry-run", "-f", waiting).CombinedOutput(); err != nil || strings.Contains(string(out), "@acme") {
 		t.Errorf("a Gateway that waits is refused, or changes certificates: %v\n%s", err, out)
@@ -187,7 +188,7 @@ func failingAuthority(l *lab, served *x509.Certificate) {
 // TestDNS follows the second part of the how-to, with hosts from the administrator's lists.
 func TestDNS(t *testing.T) {
 	l := newLab(t, 0)
-	settings := strings.NewReplacer("192.0.2.53", l.address(ours).String(), "/etc/headgate", l.dir).Replace(howto(t)[2])
+	settings := strings.NewReplacer("192.0.2.53", l.address(ours).String(), "/etc/headgate", l.dir).Replace(product.Howto(t, "certificates.md", "yaml")[2])
 	h := l.startHosts(1, settings+"  domains: [example.com]\n  ordersPerNamespace: 3")[0]
 	own := strings.Replace(ingress("own", "", "own.example.com"), "spec: {", "spec: {tls: [{hosts: [own.example.com], secretName: of-cert-manager}], ", 1)
 	objects := []string{

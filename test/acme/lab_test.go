@@ -32,13 +32,12 @@ import (
 	"headgate/sync/gossip"
 	"headgate/test/cluster/harness"
 	"headgate/test/netns"
+	"headgate/test/pebble"
 	"headgate/test/product"
 )
 
 func TestMain(m *testing.M) {
-	for name, value := range map[string]string{"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_AUTHZREUSE": "0", "PEBBLE_WFE_NONCEREJECT": "1"} {
-		_ = os.Setenv(name, value) // the names are valid
-	}
+	pebble.Hurry()
 	harness.Main(m, product.Headgate)
 }
 
@@ -176,7 +175,7 @@ func (l *lab) get(at netip.Addr, url string) (answer string, served *x509.Certif
 	request, _ := http.NewRequest(http.MethodGet, url, nil)
 	verify := func(s tls.ConnectionState) error {
 		served = s.PeerCertificates[0]
-		options := x509.VerifyOptions{DNSName: request.URL.Hostname(), Roots: l.ca.roots, Intermediates: x509.NewCertPool(), CurrentTime: served.NotBefore}
+		options := x509.VerifyOptions{DNSName: request.URL.Hostname(), Roots: l.ca.Roots, Intermediates: x509.NewCertPool(), CurrentTime: served.NotBefore}
 		for _, c := range s.PeerCertificates[1:] {
 			options.Intermediates.AddCert(c)
 		}

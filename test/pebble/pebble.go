@@ -1,0 +1,82 @@
+// Package pebble runs Let's Encrypt's test CA inside a test.
+package pebble
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/letsencrypt/challtestsrv"
+	"github.com/letsencrypt/pebble/v2/ca"
+	"github.com/letsencrypt/pebble/v2/db"
+	"github.com/letsencrypt/pebble/v2/va"
+	"github.com/letsencrypt/pebble/v2/wfe"
+
+	"headgate/test/product"
+)
+
+var silent = log.New(io.Discard, "", 0) //nolint:forbidigo // pebble takes no other
+
+// Hurry keeps pebble from pausing before each check, and from reusing one. Call it before the tests run.
+func Hurry() {
+	for name, value := range map[string]string{"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_AUTHZREUSE": "0", "PEBBLE_WFE_NONCEREJECT": "1"} {
+		_ = os.Setenv(name, value) // the names are valid
+	}
+}
+
+// CA checks names on the ports 80 and 443.
+type CA struct {
+	// Handler may be replaced before Serve.
+	Handler http.Handler
+	// Roots verify what it issues.
+	Roots *x509.CertPool
+	Store *db.MemoryStore
+}
+
+// New has the profile "short" if lifetime is not 0. It then demands an external account.
+func New(nameServer string, lifetime time.Duration) *CA {
+	c := &CA{Roots: x509.NewCertPool(), Store: db.NewMemoryStore()}
+	profiles := map[string]ca.Profile{"default": {}}
+	if lifetime > 0 {
+		profiles["short"] = ca.Profile{ValidityPeriod: uint64(lifetime.Seconds())}
+	}
+	issuer := ca.New(silent, c.Store, "", "ecdsa", 0, 1, profiles)
+	c.Roots.AddCert(issuer.GetRootCert(0).Cert)
+	front := wfe.New(silent, c.Store, va.New(silent, 80, 443, true, nameServer, c.Store), issuer, []string{"pebble.test"}, true, lifetime > 0, 0, 0)
+	c.Handler = front.Handler()
+	return c
+}
+
+// Serve returns the values of acme.ca and of the file acme.caFile.
+func (c *CA) Serve(t *testing.T, l net.Listener) (directory string, rootPEM []byte) {
+	t.Helper()
+	host, _, err := net.SplitHostPort(l.Addr().String())
+	product.Must(t, err)
+	root := product.Issue(t, nil, "root of the CA's server")
+	own := product.Sign(t, root, nil, &x509.Certificate{IPAddresses: []net.IP{net.ParseIP(host)}})
+	server := &httptest.Server{
+		Listener: l, TLS: &tls.Config{Certificates: []tls.Certificate{*own}},
+		Config: &http.Server{ErrorLog: silent, Handler: c.Handler, ReadHeaderTimeout: time.Minute},
+	}
+	server.StartTLS()
+	t.Cleanup(server.CloseClientConnections)
+	return server.URL + wfe.DirectoryPath, product.CertificatePEM(root)
+}
+
+// ServeNames starts pebble's challenge server as a name server in which every name leads to one IPv4 address.
+func ServeNames(t *testing.T, nameServer, leadsTo string) {
+	t.Helper()
+	server, err := challtestsrv.New(challtestsrv.Config{DNSAddrs: []string{nameServer}, Log: silent})
+	product.Must(t, err)
+	server.SetDefaultDNSIPv4(leadsTo)
+	server.SetDefaultDNSIPv6("")
+	server.Run()
+	t.Cleanup(server.Shutdown)
+}
