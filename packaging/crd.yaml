@@ -475,3 +475,26 @@ spec:
                         items:
                           type: string
                           nullable: true
+                delegate:
+                  description: "Gives the paths of hosts to namespaces. A match outside the paths of its namespace is not served. Hosts without an entry are free."
+                  type: array
+                  nullable: true
+                  items:
+                    type: object
+                    nullable: true
+                    x-kubernetes-preserve-unknown-fields: true
+                    properties:
+                      host:
+                        description: "A host name, or a wildcard such as *.example.com for all names below it. The most specific entry counts. Required."
+                        type: string
+                        nullable: true
+                      paths:
+                        description: "For each path prefix, the namespaces that may serve it, such as /blog: [blog, team-*]. The longest prefix counts. The namespace of the policy may serve all paths, and only it may serve those without a prefix here. Required."
+                        type: object
+                        nullable: true
+                        additionalProperties:
+                          type: array
+                          nullable: true
+                          items:
+                            type: string
+                            nullable: true

@@ -28,6 +28,9 @@ type attaching struct {
 	problems []problem.Problem
 	// guards and closed are those of any path that has some.
 	guards, closed string
+	// These are for the version.
+	confiners []*edgepolicy.Policy
+	noSolvers []model.HostKey
 }
 
 // attachPolicies replaces the served version of an entry, and the newest one, by copies whose paths have their policies.
@@ -68,14 +71,20 @@ func (b *Builder) attach(v *version) *attaching {
 		if host.Paths = a.paths(host.Paths, host.Policies); host.Fallback != nil {
 			host.Fallback = &a.paths([]claim.Path{*host.Fallback}, host.Policies)[0]
 		}
+		if host.Listener != "" {
+			a.confineRules(host)
+		}
+	}
+	if !v.hasRules() {
+		c.Hosts = a.confineIngress(c.Hosts)
 	}
 	for i := range c.Streams {
 		a.stream(&c.Streams[i])
 	}
-	if len(c.Hosts)+len(c.Streams) == 0 { // a Gateway gets the problems of its own references
+	if len(v.Hosts)+len(v.Streams) == 0 { // a Gateway gets the problems of its own references
 		a.combine(v.Policies)
 	}
-	a.v = &version{Claim: &c, patterns: v.patterns, lookalikes: v.lookalikes, written: v, policyGuards: a.guards}
+	a.v = &version{Claim: &c, patterns: v.patterns, lookalikes: v.lookalikes, written: v, policyGuards: a.guards, confiners: a.confiners, noSolvers: a.noSolvers}
 	slices.SortFunc(a.problems, problem.Compare)
 	a.problems = slices.Compact(a.problems)
 	return a
@@ -224,7 +233,7 @@ func (a *attaching) report(ref claim.PolicyRef, reason problem.Reason, message s
 
 // stream refuses the connections of a TCPRoute, UDPRoute or TLSRoute under a policy with checks, which need to see requests.
 func (a *attaching) stream(s *claim.Stream) {
-	why := ""
+	why := a.confineStream(s)
 	for _, ref := range slices.Concat(a.defaults, s.Policies, a.v.Policies) {
 		p, closed := a.lookUp(ref)
 		if p != nil && p.status.Served.Checks() {

@@ -128,7 +128,7 @@ func (c *nameContest) hasExactRule(id model.ListenerID, path model.PathMatch) bo
 }
 
 // solverNamespaces are those of the routes that serve the name on a listener, or over TLS on its Gateway, and that of the Gateway.
-// Without such a route there are none.
+// Without such a route there are none. A route that is confined to other paths does not count for its own namespace.
 func (c *nameContest) solverNamespaces(id model.ListenerID) map[string]bool {
 	if id == "" {
 		return nil
@@ -140,9 +140,11 @@ func (c *nameContest) solverNamespaces(id model.ListenerID) map[string]bool {
 		if other != id && (port.Scheme == model.HTTP || n.listeners[other].gateway != gateway) {
 			continue
 		}
-		routes, _ := c.servingRoutes(other)
+		routes, host := c.servingRoutes(other)
 		for _, route := range routes {
-			namespaces[route.Meta.Namespace], namespaces[gateway.Namespace] = true, true
+			if namespaces[gateway.Namespace] = true; !slices.Contains(route.noSolvers, host.On(other)) {
+				namespaces[route.Meta.Namespace] = true
+			}
 		}
 	}
 	return namespaces

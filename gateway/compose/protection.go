@@ -227,6 +227,9 @@ func (v *version) withPathsOf(before *version, wanted func(*claim.Path) bool) *v
 	both := *v.Claim
 	both.Hosts = slices.Clone(v.Hosts)
 	for _, was := range before.Hosts {
+		if hostWithheld(v.confiners, v.Meta.Namespace, was.Name) != "" {
+			continue
+		}
 		at, known := claim.FindHost(both.Hosts, was.HostKey)
 		if !known {
 			both.Hosts = slices.Insert(both.Hosts, at, claim.Host{HostKey: was.HostKey})
@@ -246,7 +249,7 @@ func (v *version) withPathsOf(before *version, wanted func(*claim.Path) bool) *v
 // changedTo returns a version with other paths, and the same policies.
 func (v *version) changedTo(c *claim.Claim) *version {
 	next := newVersion(c)
-	next.policyGuards = v.policyGuards
+	next.policyGuards, next.confiners, next.noSolvers = v.policyGuards, v.confiners, v.noSolvers
 	return next
 }
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/edgepolicy"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 )
@@ -22,6 +23,10 @@ type version struct {
 	// written is set for a copy whose paths have their policies. policyGuards is "" unless one of those has a check, or cannot be served.
 	written      *version
 	policyGuards string
+	// confiners are the policies whose delegated hosts an Ingress must keep out of.
+	confiners []*edgepolicy.Policy
+	// noSolvers are the hosts of a route where its namespace may not answer ACME challenges.
+	noSolvers []model.HostKey
 }
 
 func (v *version) asWritten() *version { return cmp.Or(v.written, v) }

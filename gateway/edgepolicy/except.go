@@ -14,27 +14,15 @@ import (
 // Each check of each route carries the exceptions of its policy.
 const (
 	maxExceptions    = 32
-	maxExceptPath    = 256
+	maxPrefix        = 256
 	maxExceptMethods = 16
 )
 
 // readException checks an entry, and spells it as the proxy compares it.
 func readException(b *filter.Block, e *filter.Exception) {
-	if e.Host != "" {
-		name, err := model.ParseHostName(strings.ToLower(e.Host))
-		if err != nil {
-			b.Refuse(".host", `%s is not a host name; write one such as "shop.example.com" or "*.example.com", without a port`, problem.Quote(e.Host))
-		}
-		e.Host = string(name)
-	}
+	e.Host = readHost(b, e.Host)
 	if e.Path != "" {
-		b.AtMost(".path", len(e.Path), maxExceptPath)
-		clean := strings.TrimSuffix(e.Path, "/")
-		if !strings.HasPrefix(e.Path, "/") || clean == "/" || clean != "" && path.Clean(clean) != clean ||
-			strings.ContainsAny(clean, `*?#%;\`) || strings.ContainsFunc(clean, unicode.IsControl) {
-			b.Refuse(".path", `%s is not a plain path; write one such as "/healthz", without wildcards, escapes or a query: it covers all paths below it`, problem.Quote(e.Path))
-		}
-		e.Path = clean
+		e.Path = readPrefix(b, ".path", e.Path)
 	}
 	b.AtMost(".methods", len(e.Methods), maxExceptMethods)
 	for i, method := range e.Methods {
@@ -48,6 +36,25 @@ func readException(b *filter.Block, e *filter.Exception) {
 	case e.Host == "" && e.Path == "" && e.Methods == nil:
 		b.Refuse("", `the entry would let every request through; write a host, methods, or a path other than "/", which covers all paths`)
 	}
+}
+
+func readHost(b *filter.Block, text string) string {
+	name, err := model.ParseHostName(strings.ToLower(text))
+	if err != nil {
+		b.Refuse(".host", `%s is not a host name; write one such as "shop.example.com" or "*.example.com", without a port`, problem.Quote(text))
+	}
+	return string(name)
+}
+
+// readPrefix returns a path without its last slash, so "" for the root.
+func readPrefix(b *filter.Block, field, text string) string {
+	b.AtMost(field, len(text), maxPrefix)
+	clean := strings.TrimSuffix(text, "/")
+	if !strings.HasPrefix(text, "/") || clean == "/" || clean != "" && path.Clean(clean) != clean ||
+		strings.ContainsAny(clean, `*?#%;\`) || strings.ContainsFunc(clean, unicode.IsControl) {
+		b.Refuse(field, `%s is not a plain path; write one such as "/healthz", without wildcards, escapes or a query: it covers all paths below it`, problem.Quote(text))
+	}
+	return clean
 }
 
 // refuseEmptyTexts finds what a template leaves of a value that is not set. Read as absent, it would widen the exception.

@@ -18,6 +18,7 @@ import (
 type Frame struct {
 	ShareWith []string           `json:"shareWith" doc:"The other namespaces whose objects may name the policy. A * stands for any characters."`
 	Except    []filter.Exception `json:"except" doc:"Requests that the checks of this policy let through. A request must match all fields of one entry."`
+	Delegate  []Delegation       `json:"delegate" doc:"Gives the paths of hosts to namespaces. A match outside the paths of its namespace is not served. Hosts without an entry are free."`
 }
 
 // Policy is one version of an EdgePolicy, as far as it can be read without other objects. It is never changed once it is made.
@@ -131,16 +132,20 @@ func (p *Policy) checkObject() {
 }
 
 func (p *Policy) checkFrame(b *filter.Block) {
-	const mostNamespaces = 256
-	b.AtMost(".shareWith", len(p.ShareWith), mostNamespaces)
-	for i, pattern := range p.ShareWith {
-		if !IsNamespacePattern(pattern) {
-			b.At(".shareWith[%d]", i).Refuse("", `%s is not a namespace; write a name, or a pattern such as "team-*"`, problem.Quote(pattern))
-		}
-	}
+	checkNamespaces(b.At(".shareWith"), p.ShareWith)
+	readDelegations(b, p.Delegate)
 	b.AtMost(".except", len(p.Except), maxExceptions)
 	for i := range p.Except {
 		readException(b.At(".except[%d]", i), &p.Except[i])
+	}
+}
+
+func checkNamespaces(b *filter.Block, patterns []string) {
+	b.AtMost("", len(patterns), maxNamespaces)
+	for i, pattern := range patterns {
+		if !IsNamespacePattern(pattern) {
+			b.At("[%d]", i).Refuse("", `%s is not a namespace; write a name, or a pattern such as "team-*"`, problem.Quote(pattern))
+		}
 	}
 }
 
@@ -149,7 +154,7 @@ func (p *Policy) Checks() bool {
 	return slices.ContainsFunc(p.Blocks, func(b Block) bool { return b.Check })
 }
 
-// StandsInFor reports whether p may be served in place of a newer, invalid version: the edit has touched neither a check nor who may use it.
+// StandsInFor reports whether p may be served in place of a newer, invalid version: the edit has touched neither a check nor who may use it or serve its paths.
 func (p *Policy) StandsInFor(newer *Policy) bool { return !newer.unknown && p.guards == newer.guards }
 
 // SharedWith reports whether the objects of a namespace may name the policy.

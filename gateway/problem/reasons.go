@@ -33,6 +33,8 @@ const (
 	PolicyNotShared Reason = "PolicyNotShared"
 	// PolicyNotReady: an object names an EdgePolicy that has a problem of its own.
 	PolicyNotReady Reason = "PolicyNotReady"
+	// PathNotDelegated: an object asks for paths or a host that an EdgePolicy does not delegate to its namespace.
+	PathNotDelegated Reason = "PathNotDelegated"
 	// InvalidSecret: a Secret that an EdgePolicy names lacks an entry, or has a wrong one.
 	InvalidSecret Reason = "InvalidSecret"
 	// ProviderUnavailable: the identity provider of an EdgePolicy does not answer, or its answer cannot be used.

@@ -49,7 +49,7 @@ func (g *gateway) readPolicies(l *lookup) {
 // lacksPolicy reports whether a problem of a route makes ResolvedRefs false. gateway/compose looks policies up.
 func lacksPolicy(p *problem.Problem) bool {
 	switch p.Reason {
-	case problem.PolicyNotFound, problem.PolicyNotShared, problem.PolicyNotReady, problem.InvalidPolicy:
+	case problem.PolicyNotFound, problem.PolicyNotShared, problem.PolicyNotReady, problem.InvalidPolicy, problem.PathNotDelegated:
 		return true
 	case problem.ClosedForProtection:
 		return p.Object.Kind != KindHTTPRoute && p.Object.Kind != KindGRPCRoute

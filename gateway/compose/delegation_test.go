@@ -1,0 +1,128 @@
+package compose_test
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+
+	"headgate/gateway/compose/composetest"
+	"headgate/gateway/edgepolicy"
+	"headgate/gateway/snapshot"
+	"headgate/gateway/source/gatewayapi"
+)
+
+const teamPaths = "delegate: [{host: x.example, paths: {/blog: [a], /blog/pay: [pay], /shop: [a*], /pkg.Blog: [a]}}, {host: '*.example', paths: {/: [a]}}]"
+
+// newDelegatedWorld has a Gateway in the namespace p that admits all routes.
+func newDelegatedWorld(t *testing.T, policies string) policyWorld {
+	w := newPolicyWorld(t)
+	const all = "allowedRoutes: {namespaces: {from: All}}"
+	w.Spec("EdgePolicy p/paths", teamPaths)
+	w.named("Gateway p/edge", policies, "gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP, "+all+"},"+
+		" {name: tls, port: 8443, protocol: TLS, tls: {mode: Passthrough}, "+all+"}]")
+	return w
+}
+
+func (w policyWorld) teamRoute(name, hosts, match string) {
+	w.Spec(name, "parentRefs: [{name: edge, namespace: p}]", "hostnames: ["+hosts+"]", "rules: [{matches: ["+match+"], "+toApp+"}]")
+}
+
+func TestAMatchOutsideItsDelegatedPathsIsNotServed(t *testing.T) {
+	regex := func(pattern string) string { return "{path: {type: RegularExpression, value: '" + pattern + "'}}" }
+	for _, c := range []struct{ kind, hosts, match, withheld string }{
+		{"HTTPRoute", "x.example", "{path: {value: /blog}}", ""},
+		{"HTTPRoute", "x.example", "{path: {value: /blog/payment}}", ""},
+		{"HTTPRoute", "x.example", "{path: {type: Exact, value: /blog/}}", ""},
+		{"HTTPRoute", "x.example", regex("^/shop/(a|b)+"), ""},
+		{"HTTPRoute", "x.example", regex("/blog/posts/.*"), ""},
+		{"HTTPRoute", "y.example", regex(".*"), ""},
+		{"HTTPRoute", "free.test", "{path: {value: /}}", ""},
+		{"HTTPRoute", "", "{path: {value: /blog}}", ""},
+		{"GRPCRoute", "x.example", "{method: {service: pkg.Blog}}", ""},
+
+		{"HTTPRoute", "x.example", "{path: {value: /blogger}}", "/blogger"},
+		{"HTTPRoute", "x.example", "{headers: [{name: a, value: b}]}", "/"},
+		{"HTTPRoute", "x.example", "{path: {value: /blog/pay/x}}", "/blog/pay/x"},
+		{"HTTPRoute", "x.example", "{path: {type: Exact, value: /blog/%70ay}}", "/blog/pay"},
+		{"HTTPRoute", "x.example", "{path: {value: /blog/%2e%2e/admin}}", "/admin"},
+		{"HTTPRoute", "x.example", regex("/blog/.*"), "/blog/pay"},
+		{"HTTPRoute", "x.example", regex("/shop.*"), "/"},
+		{"HTTPRoute", "x.example", regex("/shop/?x"), "/"},
+		{"HTTPRoute", "x.example", regex("/shop/a|/admin"), "/"},
+		{"HTTPRoute", "x.example", regex("/shop/[(]|/admin"), "/"},
+		{"HTTPRoute", "x.example", regex(`/shop/\Q(\E|/admin`), "/"},
+		{"HTTPRoute", "x.example", regex(`/shop/(?#)?x`), "/"},
+		{"HTTPRoute", "x.example", regex(`/shop/{,1}x`), "/"},
+		{"HTTPRoute", "x.example", regex("(?i)/shop/a"), "/"},
+		{"HTTPRoute", "'*.example'", "{path: {value: /admin}}", "/admin"},
+		{"HTTPRoute", "", "{path: {value: /admin}}", "/admin"},
+		{"GRPCRoute", "x.example", "{method: {service: pkg.Pay}}", "/pkg.Pay"},
+		{"GRPCRoute", "x.example", "{method: {method: Get}}", "/"},
+	} {
+		w := newDelegatedWorld(t, "paths")
+		w.teamRoute(c.kind+" a/r", c.hosts, c.match)
+		r := w.Build()
+		route, problems := r.Model.Hosts[0].Routes[0], string(composetest.Problems(r))
+		if c.withheld == "" {
+			if strings.Contains(problems+route.Unavailable, "delegate") {
+				t.Errorf("%s on %q is refused: %s", c.match, c.hosts, problems)
+			}
+			continue
+		}
+		want := `EdgePolicy p/paths does not delegate "` + c.withheld + `" of host "x.example" to namespace a`
+		if !route.Match.Vague || len(route.Backends) > 0 || !strings.Contains(problems, want+"; write a path below /blog or /pkg.Blog or /shop") {
+			t.Errorf("%s on %q: want %s, got %+v\n%s", c.match, c.hosts, want, route, problems)
+		}
+	}
+}
+
+func TestDelegationFollowsItsPolicy(t *testing.T) {
+	w := newDelegatedWorld(t, "paths")
+	w.Spec("Service p/app", "ports: [{port: 80}]")
+	w.teamRoute("HTTPRoute p/owner", "x.example", "{path: {value: /blog/pay}}")
+	w.teamRoute("HTTPRoute a/r", "x.example", "{path: {value: /blog}}, {path: {value: /news}}")
+	r := w.serves("/blog", "/blog/pay", "/news closed")
+	if got := gatewayapi.StatusesOf(r.Report).Routes["HTTPRoute"][0].Status.Parents[0].Conditions[1]; got.Reason != "PathNotDelegated" {
+		t.Errorf("the route has %+v", got)
+	}
+	w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {/news: [a]}}]")
+	w.serves("/blog closed", "/blog/pay", "/news")
+	w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {news: [b]}}]")
+	w.serves("/blog closed", "/blog/pay closed", "/news closed")
+}
+
+func TestOnlyTheOwnerOfAllPathsTakesAWholeHost(t *testing.T) {
+	w := newDelegatedWorld(t, "")
+	w.Options.Policies = []edgepolicy.Default{{Use: snapshot.Key{Namespace: "p", Name: "paths"}}}
+	w.ingress("a/i", "/blog", "")
+	w.named("Ingress a/alias", "", "ingressClassName: headgate, rules: [{host: y.example, http: {paths: [{path: /y, pathType: Prefix, backend: "+appPort+"}]}}]", "server-alias: x.example")
+	w.Spec("TLSRoute a/t", "parentRefs: [{name: edge, namespace: p}]", "hostnames: [x.example]", "rules: [{"+toApp+"}]")
+	w.serves("/y")
+	w.reports("an Ingress needs the whole host", "a TLSRoute needs the whole host")
+	w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {/: [a]}}]")
+	if r := w.serves("/blog", "/y"); strings.Contains(string(composetest.Problems(r)), "delegate") {
+		t.Errorf("%s", composetest.Problems(r))
+	}
+}
+
+func TestATeamAnswersNoChallengeOutsideItsPaths(t *testing.T) {
+	const challenge = "/.well-known/acme-challenge/token"
+	w := newDelegatedWorld(t, "paths")
+	w.teamRoute("HTTPRoute a/r", "x.example", "{path: {value: /blog}}")
+	w.ingress("a/solver", challenge, "")
+	onListener := func(want ...string) {
+		t.Helper()
+		var got []string
+		for _, host := range w.Build().Model.Hosts {
+			for i := 0; host.Listener != "" && i < len(host.Routes); i++ {
+				got = append(got, host.Routes[i].Match.Path.Value)
+			}
+		}
+		if !reflect.DeepEqual(got, want) {
+			t.Errorf("the listener has %q, want %q", got, want)
+		}
+	}
+	onListener("/blog")
+	w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {/blog: [a], /.well-known: [a]}}]")
+	onListener(challenge, "/blog")
+}

@@ -1,0 +1,115 @@
+package edgepolicy
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+const (
+	maxDelegatedHosts = 256
+	maxDelegatedPaths = 1024
+	maxNamespaces     = 256
+)
+
+// Delegation says which namespaces may serve which paths of a host.
+type Delegation struct {
+	Host  string              `json:"host" required:"true" doc:"A host name, or a wildcard such as *.example.com for all names below it. The most specific entry counts."`
+	Paths map[string][]string `json:"paths" required:"true" doc:"For each path prefix, the namespaces that may serve it, such as /blog: [blog, team-*]. The longest prefix counts. The namespace of the policy may serve all paths, and only it may serve those without a prefix here."`
+}
+
+// Extent is the paths of the requests that a rule may take.
+type Extent struct {
+	// Path is the only one if Exact is set. Otherwise the rule may take the requests for Path and for all paths below it.
+	Path  string
+	Exact bool
+	// Yields is set if the longer prefixes of other rules go first.
+	Yields bool
+}
+
+// WholeHost is the Extent of what takes a host name away from routes.
+func WholeHost() Extent { return Extent{Path: "/"} }
+
+func readDelegations(b *filter.Block, list []Delegation) {
+	if b.AtMost(".delegate", len(list), maxDelegatedHosts); list != nil && len(list) == 0 {
+		b.Refuse(".delegate", "the list is empty; write an entry with host and paths, or remove the field")
+	}
+	for i := range list {
+		d, at := &list[i], b.At(".delegate[%d]", i)
+		if d.Host = readHost(at, d.Host); slices.ContainsFunc(list[:i], func(other Delegation) bool { return other.Host == d.Host }) {
+			at.Refuse(".host", "an earlier entry has the host %s; write all its paths in one entry", problem.Quote(d.Host))
+		}
+		at.AtMost(".paths", len(d.Paths), maxDelegatedPaths)
+		paths := map[string][]string{}
+		for _, written := range slices.Sorted(maps.Keys(d.Paths)) {
+			prefix := readPrefix(at, ".paths", written)
+			if _, twice := paths[prefix]; twice {
+				at.Refuse(".paths", "%s is there with and without its last slash; write it once", problem.Quote(written))
+			}
+			paths[prefix] = d.Paths[written]
+			checkNamespaces(at.At(".paths[%s]", problem.Quote(written)), d.Paths[written])
+		}
+		d.Paths = paths
+	}
+}
+
+// Delegations lists the entries that requests for a host name or a wildcard fall under.
+func (p *Policy) Delegations(host model.HostName) (found []*Delegation) {
+	var nearest *Delegation
+	for i := range p.Delegate {
+		switch d := &p.Delegate[i]; {
+		case coversHost(d.Host, string(host)):
+			if nearest == nil || coversHost(nearest.Host, d.Host) {
+				nearest = d
+			}
+		case coversHost(string(host), d.Host):
+			found = append(found, d)
+		}
+	}
+	if nearest != nil {
+		found = append(found, nearest)
+	}
+	return found
+}
+
+// coversHost follows Gateway API, where a wildcard stands for any number of labels.
+func coversHost(wide, name string) bool {
+	return wide == "" || wide == name || wide[0] == '*' && strings.HasSuffix(name, wide[1:])
+}
+
+// Withholds returns a path within the extent that the namespace may not serve, or "".
+func (d *Delegation) Withholds(namespace string, e Extent) string {
+	own := strings.TrimSuffix(e.Path, "/")
+	prefix := own
+	for _, has := d.Paths[prefix]; !has && prefix != ""; _, has = d.Paths[prefix] {
+		prefix = prefix[:max(0, strings.LastIndexByte(prefix, '/'))]
+	}
+	if !matchesAny(d.Paths[prefix], namespace) {
+		return e.Path
+	}
+	if e.Exact || e.Yields {
+		return ""
+	}
+	first := ""
+	for inner, namespaces := range d.Paths {
+		if strings.HasPrefix(inner, own+"/") && !matchesAny(namespaces, namespace) && (first == "" || inner < first) {
+			first = inner
+		}
+	}
+	return first
+}
+
+// PathsOf lists the prefixes that a namespace may serve.
+func (d *Delegation) PathsOf(namespace string) (prefixes []string) {
+	for prefix, namespaces := range d.Paths {
+		if matchesAny(namespaces, namespace) {
+			prefixes = append(prefixes, filter.Either(prefix == "", "/", prefix))
+		}
+	}
+	slices.Sort(prefixes)
+	return prefixes
+}

@@ -1,0 +1,39 @@
+package policy_test
+
+import (
+	"fmt"
+	"net"
+	"testing"
+
+	"headgate/cmd/headgate/echo"
+)
+
+func TestATeamCannotLeaveItsDelegatedPaths(t *testing.T) {
+	t.Parallel()
+	owner, team := newSite(t), newSite(t)
+	team.backend("web", echo.Handler{Name: "team"})
+	_, port, _ := net.SplitHostPort(owner.HTTP)
+	owner.policy("paths", fmt.Sprintf("delegate: [{host: %s, paths: {/blog: [%s], /blog/pay: [pay]}}]", owner.routeHost, team.namespace))
+	owner.apply("gateway", fmt.Sprintf(`{kind: Gateway, metadata: {name: edge, annotations: {headgate.io/policies: paths}}, spec: {gatewayClassName: headgate,
+ listeners: [{name: http, protocol: HTTP, port: %s, hostname: %s, allowedRoutes: {namespaces: {from: All}}}]}}`, port, owner.routeHost))
+	owner.route("site", "", rule("/shop"), rule("/blog/pay"))
+	teamRoute := func(matches string) {
+		team.apply("route", fmt.Sprintf(`{kind: HTTPRoute, metadata: {name: blog}, spec: {parentRefs: [{name: edge, namespace: %s}],
+ rules: [{matches: [{path: {value: /blog}}, %s], backendRefs: [{name: web, port: 80}]}]}}`, owner.namespace, matches))
+	}
+	site := "http://" + owner.routeHost
+
+	teamRoute("{path: {value: /shop/cart}}, {path: {value: /shop}, headers: [{name: x-a, value: b}]}, {path: {type: Exact, value: /blog/%70ay}}, {path: {value: /free}}")
+	owner.await(get(site+"/blog"), "team")
+	for path, want := range map[string]string{"/shop": "web", "/shop/cart": "web", "/blog/pay": "web", "/blog/../shop/cart": "web", "/free": "500", "/other": "404"} {
+		owner.expect(get(site+path, "X-A: b"), want)
+	}
+
+	// The team may have meant to protect what the expression matches, so its own prefix does not get those requests.
+	teamRoute("{path: {type: RegularExpression, value: '/blog/.*'}}")
+	owner.await(get(site+"/blog/a"), "500")
+	owner.expect(get(site+"/blog/pay/a"), "web")
+
+	owner.remove("policy-paths")
+	owner.await(get(site+"/blog"), "500")
+}
