@@ -346,6 +346,24 @@ spec:
                         description: "A ConfigMap whose key ca.crt has the authorities for the https URLs in config. By default those of the host count."
                         type: string
                         nullable: true
+                respond:
+                  description: "Answers every request that has passed the checks, and asks no backend. A rule with it needs no backendRefs."
+                  type: object
+                  nullable: true
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    status:
+                      description: "From 200 to 599. For a redirect, write the filter RequestRedirect. Default: 200."
+                      type: integer
+                      nullable: true
+                    body:
+                      description: "At most 4 KiB of text, which is sent as it is."
+                      type: string
+                      nullable: true
+                    contentType:
+                      description: "The media type of the body. Default: text/plain."
+                      type: string
+                      nullable: true
                 cache:
                   description: "Stores answers to GET and HEAD on the disk of each host. All checks run before each hit, and each authenticated user has separate answers."
                   type: object

@@ -9,6 +9,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/edgepolicy"
 	"headgate/gateway/filter"
+	"headgate/gateway/filter/respond"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -258,6 +259,12 @@ func (a *attaching) warnOfCheckedChallenge(path *claim.Path) {
 				"EdgePolicy %s also checks this ACME challenge, so the certificate may not be issued; add {path: %s} to its except", key, strings.TrimSuffix(acmeChallenges, "/"))))
 		}
 	}
+}
+
+// answeredByPolicy reports whether a policy takes the place of the backend of a path.
+func answeredByPolicy(p *claim.Path) bool {
+	_, answers := model.FilterOf[respond.Filter](p.Filters.OfPolicies().Filters)
+	return answers
 }
 
 // addPolicies gives a route the filters of its policies. It returns why the route must be closed, or "".

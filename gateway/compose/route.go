@@ -62,7 +62,7 @@ func (h *hostBuild) route(c *candidate, match model.Match, inline []model.Inline
 	}
 	h.tune(r, c.path.Settings)
 	closed := cmp.Or(c.entry.closed, h.heldBack(c.path))
-	if r.Elsewhere() {
+	if r.Elsewhere() || answeredByPolicy(c.path) {
 		r.Unavailable = closed
 		r.Profile = h.profile // nothing is sent to a backend, nor is one looked for
 		h.open(c, r)

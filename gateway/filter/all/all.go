@@ -34,6 +34,7 @@ import (
 	"headgate/gateway/filter/proxying"
 	"headgate/gateway/filter/ratelimit"
 	"headgate/gateway/filter/redirect"
+	"headgate/gateway/filter/respond"
 	"headgate/gateway/filter/responserewrite"
 	"headgate/gateway/filter/rewrite"
 	"headgate/gateway/filter/snippet"
@@ -78,6 +79,9 @@ var kinds = sync.OnceValue(func() []filter.Kind { //nolint:gochecknoglobals // n
 
 		// Plugins.
 		plugins.Kind(),
+
+		// A fixed answer, behind all checks.
+		respond.Kind(),
 
 		// The choice of a backend, and copies of the request.
 		canary.Kind(),

@@ -25,6 +25,7 @@ return {
     { name = "policy_limits", module = "limits.handler", check = true, skippable = true },
     { name = "forward", module = "forward.handler", check = true },
     { name = "plugins", module = "plugins.handler", check = true },
+    { name = "respond", module = "respond.handler" },
     { name = "canary", module = "canary.handler", skippable = true },
     { name = "inspection", module = "inspection.handler", check = true, skippable = true },
     { name = "mirror", module = "mirror.handler", skippable = true },

@@ -1,0 +1,61 @@
+// Package respond serves the block "respond" of a policy: a fixed answer in place of a backend.
+package respond
+
+import (
+	"regexp"
+	"strconv"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/problem"
+)
+
+// Kind describes the filter.
+func Kind() filter.Kind {
+	return filter.Kind{Zero: Filter{}, Access: filter.Open, Module: "respond.handler", Policy: filter.ReadsBlock("respond", read)}
+}
+
+// Spec is the block respond.
+type Spec struct {
+	Status      int    `json:"status" default:"200" doc:"From 200 to 599. For a redirect, write the filter RequestRedirect."`
+	Body        string `json:"body" doc:"At most 4 KiB of text, which is sent as it is."`
+	ContentType string `json:"contentType" default:"text/plain" doc:"The media type of the body."`
+}
+
+// Doc describes the block.
+func (Spec) Doc() string {
+	return "Answers every request that has passed the checks, and asks no backend. A rule with it needs no backendRefs."
+}
+
+// Filter is the answer.
+type Filter struct {
+	filter.Origin
+	Status      int    `json:"status"`
+	Body        string `json:"body" show:"plain"`
+	ContentType string `json:"contentType" show:"plain"`
+}
+
+var mediaType = regexp.MustCompile(`^[\w.+-]{1,64}/[\w.+-]{1,64}(;[ -~]{1,128})?$`)
+
+func read(b *filter.Block, spec *Spec) {
+	const maxBodyBytes = 4 << 10
+	switch status := spec.Status; {
+	case status < 200 || status > 599:
+		b.Refuse(".status", "%d is out of range; write from 200 to 599", status)
+	case (status == 204 || status == 304) && spec.Body != "":
+		b.Refuse(".body", "the status %d has no body; remove the field, or write another status", status)
+	}
+	if b.AtMost(".body", len(spec.Body), maxBodyBytes); !mediaType.MatchString(spec.ContentType) {
+		b.Refuse(".contentType", `%s is not a media type; write one such as "application/json"`, problem.Quote(spec.ContentType))
+	}
+	b.Add(Filter{Origin: b.Origin, Status: spec.Status, Body: spec.Body, ContentType: spec.ContentType})
+}
+
+func (Filter) Kind() string     { return "respond" }
+func (Filter) AnswersAll() bool { return true }
+
+func (f Filter) Describe() filter.Settings {
+	return filter.Settings{}.
+		Add("respond.status of "+f.Policy, strconv.Itoa(f.Status), "").
+		Add("respond.body of "+f.Policy, f.Body, "").
+		Add("respond.contentType of "+f.Policy, f.ContentType, "text/plain")
+}

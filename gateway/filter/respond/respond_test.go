@@ -1,0 +1,23 @@
+package respond
+
+import (
+	"testing"
+
+	"headgate/gateway/filter/blocktest"
+	"headgate/test/filtertest"
+)
+
+func TestPushed(t *testing.T) {
+	var w blocktest.World
+	filtertest.Pushes(t, w.Pushed(t, Kind(), `{body: ok}`), `{"policy":"shop/p","status":200,"body":"ok","contentType":"text/plain"}`)
+}
+
+func TestMistakes(t *testing.T) {
+	for text, want := range map[string]string{
+		`{status: 101}`:                   "spec.respond.status: 101 is out of range",
+		`{status: 204, body: a}`:          "spec.respond.body: the status 204 has no body",
+		`{contentType: "a/b;\r\nX-A: b"}`: "is not a media type",
+	} {
+		blocktest.Refuses(t, Kind(), text, want)
+	}
+}
