@@ -46,7 +46,7 @@ func (m *machine) desired() []Address {
 	if m.wanted == nil {
 		m.wanted = []Address{}
 		for _, u := range m.vipStates {
-			if u.state == Active {
+			if u.onLink() {
 				m.wanted = append(m.wanted, u.Addresses...)
 			}
 		}
@@ -62,11 +62,18 @@ func sameAddresses(a, b []Address) bool {
 // wantedLifetime is long while no other host could take over, so that a restart loses no address.
 func (m *machine) wantedLifetime() time.Duration {
 	for _, p := range m.members {
-		if p.alive && p.state != nil && p.state.Ready && !p.state.Leaving {
+		if p.alive && p.state != nil && p.state.Ready && !p.state.Leaving && m.sharesLink(p) {
 			return m.Timing.Lifetime
 		}
 	}
 	return m.Timing.Lasting
+}
+
+// sharesLink is false for a member that has none of this host's VIPs of ARP, such as one in another subnet.
+func (m *machine) sharesLink(p *member) bool {
+	byARP := func(u *vipState) bool { return !u.Mode.BGP() }
+	return !slices.ContainsFunc(m.vipStates, byARP) ||
+		slices.ContainsFunc(m.vipStates, func(u *vipState) bool { return byARP(u) && p.state.find(u.id) != nil })
 }
 
 // lacks reports that the kernel lost an address that it should hold.
@@ -117,7 +124,7 @@ func (m *machine) refused(now time.Time, err error) {
 	lacked := lackedBy(held)
 	for _, u := range m.vipStates {
 		lacks := slices.ContainsFunc(u.Addresses, lacked)
-		if u.state != Active || !lacks {
+		if !u.onLink() || !lacks {
 			continue
 		}
 		u.refusals++
@@ -147,7 +154,9 @@ func (m *machine) finish(now time.Time) {
 	if m.stopping.IsZero() || m.stopped {
 		return
 	}
-	moving := slices.ContainsFunc(m.vipStates, func(u *vipState) bool { return u.state == Active && u.offer.to != "" })
+	moving := slices.ContainsFunc(m.vipStates, func(u *vipState) bool {
+		return u.state == Active && (u.offer.to != "" || u.Mode == ByAll && m.anotherCan(u)) || u.converging(now)
+	})
 	if moving && now.Sub(m.stopping) < m.Timing.StopTimeout {
 		return
 	}
@@ -164,6 +173,8 @@ func (m *machine) finish(now time.Time) {
 			m.letGo(u, now, change{to: Backup, reason: Stopped, detail: "nobody took it over in time"})
 		}
 	}
+	m.updateServers(now)
+	m.advertise(now)
 	m.reconcile(now)
 }
 
@@ -220,7 +231,7 @@ func (m *machine) claim(u *vipState) claimState {
 		return claimActive
 	case u.state == Init && u.held:
 		return claimAdopting
-	case u.probe.token != 0:
+	case u.probe.token != 0, !u.bgp.joining.IsZero():
 		return claimProbing
 	}
 	return claimNone
@@ -247,12 +258,17 @@ func (m *machine) next(now time.Time) time.Time {
 		sooner(m.retryAt)
 	}
 	for _, u := range m.vipStates {
-		if u.state == Active {
+		for _, at := range u.bgp.deadlines() {
+			if at.After(now) {
+				sooner(at)
+			}
+		}
+		if u.onLink() {
 			sooner(u.nextAnnounce(now))
 			sooner(u.checkAt)
 		}
 		if u.state == Backup && !u.freeSince.IsZero() {
-			for rank := range time.Duration(maxSuccessors) {
+			for rank := range time.Duration(MaxHosts) {
 				if at := u.freeSince.Add(rank * claimStep); at.After(now) {
 					sooner(at)
 				}

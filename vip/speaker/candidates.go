@@ -23,6 +23,8 @@ func (m *machine) obstacle(u *vipState, now time.Time) string {
 		return "released by the administrator: 'headgate undrain' or 'headgate vip move' makes it a candidate again"
 	case now.Before(u.blocked):
 		return "the kernel refused its addresses"
+	case u.Mode.BGP():
+		return m.pathObstacle(u)
 	}
 	return ""
 }

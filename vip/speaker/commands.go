@@ -48,6 +48,9 @@ func (m *machine) move(now time.Time, vip string, to election.Host) error {
 	if err != nil {
 		return err
 	}
+	if u.Mode == ByAll {
+		return fmt.Errorf("%s has no owner, because all healthy hosts announce it: 'headgate drain' or 'headgate vip release' withdraws it from a host", u.Name)
+	}
 	if err := m.canMoveTo(u, to, now); err != nil {
 		return fmt.Errorf("%s cannot be moved to %s: %w", u.Name, to, err)
 	}

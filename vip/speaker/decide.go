@@ -9,12 +9,14 @@ import (
 
 // decide decides this host's state for a VIP. reconcile then applies it to the kernel.
 func (m *machine) decide(u *vipState, now time.Time) {
-	switch u.state {
-	case Active:
+	switch {
+	case u.state == Init: // until the start-up wait ends
+	case u.Mode == ByAll:
+		m.decideShared(u, now)
+	case u.state == Active:
 		m.decideActive(u, now)
-	case Backup:
+	default:
 		m.decideBackup(u, now)
-	case Init: // until the start-up wait ends
 	}
 }
 
@@ -211,7 +213,7 @@ func (m *machine) decideBackup(u *vipState, now time.Time) {
 			u.sticky = claimed.Manual
 		} else if able && m.ownerIgnoresUs(u, owner, now) {
 			m.take(u, now, change{to: Active, reason: OwnerUnready, member: owner.host, detail: "it offers it to nobody"})
-		} else if able && !now.Before(m.graceTill) {
+		} else if able && !u.Mode.BGP() && !now.Before(m.graceTill) {
 			m.probeEarly(u, owner, now)
 		}
 		return
@@ -229,7 +231,7 @@ func (m *machine) decideBackup(u *vipState, now time.Time) {
 	}
 	free := m.vacancy(u, now)
 	switch {
-	case !free.probe:
+	case !free.probe, u.Mode.BGP(): // two owners do no harm there, and nobody could answer a probe
 		if !m.adopting(u, now) {
 			m.take(u, now, free.change)
 		}
@@ -334,7 +336,7 @@ func (m *machine) take(u *vipState, now time.Time, c change) {
 	u.moves++
 	u.announced = now
 	u.scheduleAnnounces(now, free.contest)
-	if c.reason == OwnerCrashed || c.reason == Adopted {
+	if (c.reason == OwnerCrashed || c.reason == Adopted) && !u.Mode.BGP() {
 		u.checkAt = now // taken without a probe: check that no silent host answers for it
 	}
 	m.change(u, now, c)

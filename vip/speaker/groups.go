@@ -53,12 +53,17 @@ func (m *machine) setGroups(now time.Time, groups []VIP, unproven func(Address) 
 	for _, v := range vips {
 		if u := m.groupVIP(v, now); !slices.Equal(u.Addresses, v.Addresses) {
 			u.Addresses, u.texts, m.wanted = v.Addresses, newVIPState(v).texts, nil
+			m.relink = true
 		}
 	}
 	m.vipStates = slices.DeleteFunc(m.vipStates, func(u *vipState) bool {
 		gone := u.group != nil && !slices.ContainsFunc(groups, func(v VIP) bool { return v.Name == u.Name })
 		if gone && u.state == Active {
 			m.letGo(u, now, change{to: Backup, reason: Released, detail: "it has no address left"})
+		}
+		if gone {
+			m.setServers(u, nil)
+			m.readvertise = true
 		}
 		return gone
 	})
@@ -71,7 +76,7 @@ func (m *machine) setGroups(now time.Time, groups []VIP, unproven func(Address) 
 		u.group = &group{wanted: v.Addresses, pending: map[Address]net.HardwareAddr{}}
 		isNew := lackedBy(u.Addresses)
 		for _, a := range v.Addresses {
-			if isNew(a) && unproven(a) {
+			if !v.Mode.BGP() && isNew(a) && unproven(a) {
 				u.group.pending[a] = old.pending[a]
 			}
 		}

@@ -49,6 +49,9 @@ type machine struct {
 	stepped       time.Time
 	graceTill     time.Time // nothing is claimed before this, because events may still be queued
 	stalls        uint64
+
+	advertised  []netip.Addr // as last passed to Routers; nil before the first time
+	readvertise bool         // it may be outdated
 }
 
 func newMachine(c Config, boot uint64) *machine {
@@ -92,9 +95,11 @@ func (m *machine) step(now time.Time) time.Time {
 		m.decide(u, now)
 		m.probePending(u, now)
 	}
+	m.updateServers(now)
+	m.advertise(now)
 	m.reconcile(now)
 	for _, u := range m.vipStates {
-		if u.state == Active && u.announceDue(now) {
+		if u.onLink() && u.announceDue(now) {
 			m.announce(u)
 		}
 	}
@@ -105,7 +110,11 @@ func (m *machine) step(now time.Time) time.Time {
 }
 
 func (m *machine) readLinks() {
+	m.readvertise = true
 	for _, u := range m.vipStates {
+		if u.Mode.BGP() {
+			m.readPaths(u)
+		}
 		for _, name := range u.interfaces {
 			m.links[name] = Link{}
 		}

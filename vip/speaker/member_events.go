@@ -49,7 +49,7 @@ func (m *machine) reannounceAfterLoss(now time.Time, p *member) {
 // holderOf returns a VIP whose last known owner is the member, or nil.
 func (m *machine) holderOf(p *member) *vipState {
 	for _, u := range m.vipStates {
-		if e := p.state.find(u.id); e != nil && e.Claim == claimActive && e.Term >= u.heard {
+		if e := p.state.find(u.id); e != nil && u.Mode != ByAll && e.Claim == claimActive && e.Term >= u.heard {
 			return u
 		}
 	}

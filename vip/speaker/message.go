@@ -18,8 +18,10 @@ const (
 	MaxMessageBytes = 1000
 	// MaxVIPs is how many VIPs are elected one by one. Each may have many addresses that move together.
 	MaxVIPs = 64
-	// maxSuccessors is how many other hosts can be named as successors in one message.
-	maxSuccessors = 7
+	// MaxHosts is the size of the largest supported group.
+	MaxHosts = 16
+	// maxSuccessors is how many hosts can be named as successors in one message. An entry has four bits for their number.
+	maxSuccessors = MaxHosts - 1
 	// maxHardware is how many of its hardware addresses a host reports. Others use them to attribute conflicts.
 	maxHardware = 8
 	// maxRequests is how many moves can be asked for at the same time.
@@ -35,7 +37,7 @@ type claimState uint8
 const (
 	claimNone     claimState = iota // it does not own the VIP
 	claimAdopting                   // it has just started, and its kernel still holds the address
-	claimProbing                    // it asks whether somebody answers for the VIP, and takes it if not
+	claimProbing                    // it asks whether somebody answers for the VIP, and takes it if not; in the mode ByAll, it is joining
 	claimActive                     // it owns the VIP
 )
 
@@ -94,6 +96,14 @@ const (
 
 // vipID is how a VIP is named on the wire; two names of one configuration never share an ID (New refuses them).
 func vipID(name string) uint32 { return hash32("vip\x00" + name) }
+
+// id differs by mode, so that a host that would answer ARP for the VIP never takes a host that announces it by BGP for its owner.
+func (v VIP) id() uint32 {
+	if v.Mode.BGP() {
+		return vipID(v.Name + "\x00" + string(v.Mode))
+	}
+	return vipID(v.Name)
+}
 
 // hostID is how a host is named on the wire; never 0.
 func hostID(h election.Host) uint32 { return max(1, hash32("host\x00"+string(h))) }

@@ -43,6 +43,10 @@ func (o *owners) note(s *Status) {
 	o.round++
 	for i := range s.VIPs {
 		v := &s.VIPs[i]
+		if v.Mode == ByAll {
+			v.OwnerSince = v.Since
+			continue
+		}
 		known := o.byVIP[v.Name]
 		if known == nil {
 			known = &ownership{since: s.Time}

@@ -75,7 +75,7 @@ func (p *member) keeps(e *entry) bool {
 
 // updateRing calls Config.Share if the holders of a VIP have changed.
 func (m *machine) updateRing(u *vipState, now time.Time) {
-	if m.Share == nil || m.KeepFlows == 0 || !m.settled { // a host that just started has not heard all members
+	if m.Share == nil || m.KeepFlows == 0 || u.Mode.BGP() || !m.settled { // a host that just started has not heard all members
 		return
 	}
 	holders := m.sharing(u, now)

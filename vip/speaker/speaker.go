@@ -14,6 +14,7 @@
 //     word that it let go, needs no probe.
 //   - The kernel forgets an address that this goroutine no longer refreshes. While no member could take over, it
 //     remembers it for a minute, and a stop leaves it there for the next start to adopt.
+//   - A VIP of BGP is announced to routers instead, by its owner or by all healthy hosts (see Mode), and only while the proxy can serve it.
 package speaker
 
 import (
@@ -125,7 +126,9 @@ type VIP struct {
 	// Name is unique, and the same on all hosts. The first address makes a good name.
 	Name      string
 	Addresses []Address
-	// Priority of this host for the VIP, 1–254; 0 is election.DefaultPriority.
+	// Mode is the same on all hosts. A host with another mode, or of a release without modes, has a different VIP.
+	Mode Mode
+	// Priority of this host for the VIP, 1–254; 0 is election.DefaultPriority. The mode ByAll ignores it and the next two.
 	Priority uint8
 	// NoPreempt leaves the VIP with its owner when a better host comes back.
 	NoPreempt bool
@@ -150,6 +153,7 @@ type Config struct {
 	Kernel    Kernel
 	Wire      Wire
 	Publisher Publisher
+	Routers   Routers // required if a VIP has a mode of BGP
 	Log       *slog.Logger
 	// Observe is called for each transition, in order, from the goroutine of Run. It must not block, and may be nil.
 	Observe func(Transition)
@@ -161,11 +165,18 @@ type Config struct {
 	// Share is called when the other hosts that may hold connections of a VIP change, from the goroutine of Run and before the resulting
 	// transition. holders is nil if a host of an older release prevents a ring. Share may be nil.
 	Share func(vip string, holders []Holder)
+	// Serve is called when the servers of a VIP of BGP change, from the goroutine of Run, and before anything is announced, withdrawn or published.
+	// It may be nil.
+	Serve func(vip string, servers []Server)
+	// Resumed says that a previous run served the VIPs of BGP, so this host may have connections of them.
+	Resumed bool
 
 	MemberEvents  <-chan MemberEvent
 	Conflicts     <-chan Conflict
 	Health        <-chan Health
 	KernelChanged <-chan struct{} // an address or a link changed
+	// RoutersChanged signals that Routers.Path may give other answers.
+	RoutersChanged <-chan struct{}
 }
 
 // Timing holds the speaker's durations. Zero values get their defaults.
@@ -239,10 +250,13 @@ func (c Config) check() error {
 	names := map[uint32]string{}
 	owners := map[netip.Addr]string{}
 	for _, v := range c.VIPs {
-		if other, taken := names[vipID(v.Name)]; taken {
+		if other, taken := names[v.id()]; taken {
 			return fmt.Errorf("VIP %q cannot be distinguished from %q: give it another name", v.Name, other)
 		}
-		names[vipID(v.Name)] = v.Name
+		names[v.id()] = v.Name
+		if v.Mode.BGP() && c.Routers == nil {
+			return fmt.Errorf("VIP %q is to be announced by BGP, but there are no routers", v.Name)
+		}
 		if len(v.Addresses) == 0 {
 			return fmt.Errorf("VIP %q has no address", v.Name)
 		}
@@ -304,6 +318,8 @@ func (s *Speaker) Run(ctx context.Context) error {
 			s.machine.setHealth(h)
 		case <-s.config.KernelChanged:
 			s.machine.kernelChanged()
+		case <-s.config.RoutersChanged:
+			s.machine.relink = true
 		case r := <-s.results:
 			s.machine.probed(time.Now(), r)
 		case c := <-s.commands:

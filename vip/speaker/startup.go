@@ -20,7 +20,10 @@ func (m *machine) begin(now time.Time) {
 	m.setGroups(now, m.Groups, lacked)
 	for _, u := range m.vipStates {
 		u.since = now
-		u.held = len(u.Addresses) > 0 && !slices.ContainsFunc(u.Addresses, func(a Address) bool { return !a.Routed && lacked(a) })
+		if u.Mode.BGP() && m.Resumed {
+			u.drainUntil = now.Add(m.KeepFlows)
+		}
+		u.held = !u.Mode.BGP() && len(u.Addresses) > 0 && !slices.ContainsFunc(u.Addresses, func(a Address) bool { return !a.Routed && lacked(a) })
 	}
 }
 

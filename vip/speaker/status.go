@@ -55,6 +55,14 @@ type VIPStatus struct {
 	OwnerSince time.Time `json:"ownerSince,omitzero"`
 	// Occupied are the addresses of a group that are left out, because other machines answer for them.
 	Occupied []Occupied `json:"occupied,omitempty"`
+	// Mode is empty for ARP and NDP. In the mode ByAll, Owner is this host if it announces the VIP, and otherwise one that does.
+	Mode Mode `json:"mode,omitempty"`
+	// Servers are the hosts that have or will get connections of a VIP of BGP.
+	Servers []Server `json:"servers,omitempty"`
+	// Excluded is set if the advertisements leave the VIP to other hosts.
+	Excluded bool `json:"excluded,omitempty"`
+	// Converging is set while routers may still send packets here after a withdrawal.
+	Converging bool `json:"converging,omitempty"`
 }
 
 // Occupied is an address, and the hardware address of the machine that has it.
@@ -112,6 +120,7 @@ func (m *machine) vipStatus(u *vipState, now time.Time) VIPStatus {
 		Name: u.Name, State: u.state, Term: u.highestTerm(), Since: u.since, Reason: u.reason, Priority: u.priority(),
 		Able: why == "", Why: why, Wants: m.wants(u, now), Successor: u.offer.to, Occupant: text(u.occupant),
 		Conflicts: u.conflicts, Rival: text(u.rival), Manual: u.sticky, Released: u.released, Moves: u.moves, Addresses: u.texts,
+		Mode: u.Mode, Servers: u.bgp.servers, Excluded: u.bgp.path.Excluded, Converging: u.converging(now),
 	}
 	if u.group != nil {
 		s.Occupied = u.group.occupied
@@ -137,6 +146,10 @@ func (m *machine) wants(u *vipState, now time.Time) string {
 	switch {
 	case u.state == Init:
 		return "looks around"
+	case u.Mode == ByAll:
+		return m.wantsShared(u, now)
+	case u.state == Active && u.Mode == ByOwner && u.bgp.extent != everything:
+		return "keeps it, but has withdrawn what needs the proxy: " + m.health.Reason
 	case u.state == Active && u.offer.to != "":
 		return "gives it to " + string(u.offer.to)
 	case u.state == Active && !m.health.Ready:

@@ -58,6 +58,7 @@ const (
 	OwnerSilent   Reason = "owner-silent"   // nothing was heard of the owner, and nobody answered a probe
 	OwnerUnready  Reason = "owner-unready"  // the owner offered it, because its proxy cannot serve
 	HandedOver    Reason = "handed-over"    // taken from, or given to, another host as planned
+	Joined        Reason = "joined"         // all healthy hosts announce it, and this is one of them
 )
 
 // The reasons of becoming Backup or Init; HandedOver is one, too.
@@ -68,7 +69,7 @@ const (
 	DeafRival     Reason = "deaf-rival"      // another owner with a weaker claim does not hear this host, and did not give way
 	RivalAnswers  Reason = "rival-answers"   // a silent host answers for the VIP, and has the better rank
 	ProxyNotReady Reason = "proxy-not-ready" // the proxy died, hangs, or has no complete revision
-	LinkDown      Reason = "link-down"       // an interface of the VIP is down or gone
+	LinkDown      Reason = "link-down"       // an interface of the VIP is down or gone, or no BGP session carries it
 	KernelRefused Reason = "kernel-refused"  // the kernel did not take the addresses
 	Released      Reason = "released"        // the administrator asked for it
 	Stalled       Reason = "stalled"         // this process did not run for longer than the kernel keeps an address
@@ -78,7 +79,7 @@ const (
 // Reasons lists all reasons, for the series of a metric.
 func Reasons() []Reason {
 	return []Reason{
-		Adopted, Vacant, OwnerReleased, OwnerCrashed, OwnerSilent, OwnerUnready, HandedOver, Started, HigherTerm, LowerRank, DeafRival, RivalAnswers,
+		Adopted, Vacant, OwnerReleased, OwnerCrashed, OwnerSilent, OwnerUnready, HandedOver, Joined, Started, HigherTerm, LowerRank, DeafRival, RivalAnswers,
 		ProxyNotReady, LinkDown, KernelRefused, Released, Stalled, Stopped,
 	}
 }
@@ -118,8 +119,11 @@ func (m *machine) change(u *vipState, now time.Time, c change) {
 	}
 	u.state, u.since, u.reason = c.to, now, c.reason
 	m.wanted = nil
-	if t.From == Active && c.reason == HandedOver {
+	if t.From == Active && (c.reason == HandedOver || u.Mode.BGP()) {
 		u.drainUntil = now.Add(m.KeepFlows)
+	}
+	if t.From == Active && c.reason == HandedOver && u.Mode == ByOwner {
+		u.bgp.lingers = now.Add(overlap)
 	}
 	m.recent = append(m.recent, t)
 	m.recent = slices.Clone(m.recent[max(0, len(m.recent)-recentTransitions):])

@@ -17,6 +17,7 @@ type vipState struct {
 	texts      []string // its addresses, for people; never changed
 	bare       bool     // all addresses are IPv4 without a prefix: see Link.Mute
 	group      *group   // nil for a VIP of the configuration
+	bgp        bgpState
 
 	id     uint32
 	state  State
@@ -70,8 +71,12 @@ type vipState struct {
 }
 
 func newVIPState(v VIP) *vipState {
-	u := &vipState{VIP: v, id: vipID(v.Name), bare: true}
+	u := &vipState{VIP: v, id: v.id(), bare: true}
 	for _, a := range v.Addresses {
+		if v.Mode.BGP() {
+			u.texts = append(u.texts, fmt.Sprintf("%s/%d lo", a.IP, a.IP.BitLen()))
+			continue
+		}
 		u.bare = u.bare && a.IP.Is4() && a.Bits == a.IP.BitLen()
 		u.texts = append(u.texts, fmt.Sprintf("%s/%d %s", a.IP, a.Bits, a.Interface))
 		if !slices.Contains(u.interfaces, a.Interface) {
@@ -172,7 +177,7 @@ func (u *vipState) priority() uint8 {
 	if u.lowered {
 		return election.MinPriority
 	}
-	if u.Priority == 0 {
+	if u.Priority == 0 || u.Mode == ByAll {
 		return election.DefaultPriority
 	}
 	return u.Priority
@@ -180,6 +185,9 @@ func (u *vipState) priority() uint8 {
 
 // highestTerm is the highest term that is known.
 func (u *vipState) highestTerm() uint32 { return max(u.term, u.heard) }
+
+// onLink reports that this host answers ARP and NDP for the VIP.
+func (u *vipState) onLink() bool { return u.state == Active && !u.Mode.BGP() }
 
 func (u *vipState) has(ip netip.Addr) bool {
 	return slices.ContainsFunc(u.Addresses, func(a Address) bool { return a.IP == ip })

@@ -109,6 +109,8 @@ type simHost struct {
 	shared map[string][]Holder  // as told last
 	older  bool                 // of a version that knows nothing of that
 
+	routers simRouters
+
 	state []byte
 	heard []time.Duration // by host; 0 is never
 	alive []bool
@@ -139,6 +141,7 @@ func newWorld(t *testing.T, seed uint64, hosts int, vips ...VIP) *world {
 			proxy: true, linkUp: true, kernel: map[netip.Addr]simAddress{}, kept: map[string]time.Time{}, shared: map[string][]Holder{},
 			heard: make([]time.Duration, hosts), alive: make([]bool, hosts), quiet: make([]bool, hosts), dead: make([]uint64, hosts), believed: make([]uint64, hosts),
 		}
+		h.routers.host = h
 		for range hosts {
 			h.sessionTo, h.l2To = append(h.sessionTo, true), append(h.l2To, true)
 		}
@@ -306,6 +309,9 @@ func (h *simHost) speaksFor(v VIP) bool {
 
 // serves reports that a client that sends to this host is served.
 func (h *simHost) serves(v VIP) bool {
+	if v.Mode.BGP() {
+		return h.announces(v.Addresses[0].IP) && h.fit()
+	}
 	return h.holds(v.Addresses[0].IP) && h.fit() && h.linkUp && !h.off && !h.vanished
 }
 
@@ -337,7 +343,9 @@ func (h *simHost) start() {
 		Host: h.name, VIPs: h.w.vips, Members: len(h.w.hosts) - 1, Timing: h.w.timing, Kernel: h, Wire: h, Publisher: h,
 		Log: slog.New(slog.DiscardHandler), Observe: h.observe,
 		KeepFlows: h.w.keepFlows, Kept: h.kept, Share: func(vip string, holders []Holder) { h.shared[vip] = holders },
+		Routers: &h.routers, Serve: h.routers.serve, Resumed: h.boot > 1,
 	}
+	h.routers.routes, h.routers.first, h.routers.servers = nil, nil, map[string][]Server{}
 	for i := range h.heard {
 		h.heard[i], h.alive[i], h.believed[i] = 0, false, 0
 	}
@@ -354,7 +362,7 @@ func (h *simHost) start() {
 
 func (h *simHost) observe(t Transition) {
 	h.w.note("%s %s: %s → %s: %s, term %d, peer %q %s", h.name, t.VIP, t.From, t.To, t.Reason, t.Term, t.Member, t.Detail)
-	if t.From == Active && t.Reason == ProxyNotReady && t.Member == "" && h.machine.health.Why != Forbidden && !h.helps(t.VIP) {
+	if t.From == Active && t.Reason == ProxyNotReady && h.vipState(VIP{Name: t.VIP}).Mode != ByAll && t.Member == "" && h.machine.health.Why != Forbidden && !h.helps(t.VIP) {
 		h.w.fail("%s gives %s away because of its proxy, and nobody can take it", h.name, t.VIP)
 	}
 	if t.From == Active && t.Reason == HandedOver {
