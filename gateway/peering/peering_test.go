@@ -1,0 +1,72 @@
+package peering
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func ranges(texts ...string) Ranges {
+	var list []Range
+	for _, text := range texts {
+		first, last, _ := strings.Cut(text, "-")
+		list = append(list, Range{netip.MustParseAddr(first), netip.MustParseAddr(last)})
+	}
+	return Join(list)
+}
+
+func TestJoin(t *testing.T) {
+	got := ranges("2001:db8::1-2001:db8::2", "192.0.2.6-192.0.2.9", "192.0.2.1-192.0.2.5", "192.0.2.7-192.0.2.8", "192.0.2.11-192.0.2.11")
+	if want := "[{192.0.2.1 192.0.2.9} {192.0.2.11 192.0.2.11} {2001:db8::1 2001:db8::2}]"; fmt.Sprint(got) != want {
+		t.Errorf("got %v, want %s", got, want)
+	}
+}
+
+func TestModesAndRoutes(t *testing.T) {
+	plan := Plan{Advertisements: []Advertisement{
+		{Ranges: ranges("192.0.2.1-192.0.2.1"), From: Owner, Attributes: Attributes{Communities: []Community{"2:2"}, MED: new(uint32(0))}},
+		{Ranges: ranges("192.0.2.1-192.0.2.9"), From: All, Peers: []string{"a"}, Attributes: Attributes{Communities: []Community{"1:1"}, MED: new(uint32(5))}},
+		{Ranges: ranges("192.0.2.1-192.0.2.9", "2001:db8::1-2001:db8::9"), From: All, Length4: 28, Length6: 64, Hosts: []string{"edge1"}},
+	}}
+	var served []netip.Addr
+	for text, want := range map[string]Mode{"192.0.2.1": Owner, "192.0.2.9": All, "192.0.2.10": ARP, "2001:db8::1": All} {
+		served = append(served, netip.MustParseAddr(text))
+		if got := plan.Mode(netip.MustParseAddr(text)); got != want {
+			t.Errorf("%s: mode %q, want %q", text, got, want)
+		}
+	}
+	for _, c := range []struct{ host, peer, want string }{
+		{"edge2", "a", "192.0.2.1/32 1:1 2:2 med=0,192.0.2.9/32 1:1 med=5"},
+		{"edge1", "b", "192.0.2.0/28 ,192.0.2.1/32 2:2 med=0,2001:db8::/64 "},
+	} {
+		routes := plan.Routes(c.host, c.peer, served)
+		var got []string
+		for prefix := range maps.Keys(routes) {
+			got = append(got, fmt.Sprint(prefix, " ", routes[prefix]))
+		}
+		if slices.Sort(got); strings.Join(got, ",") != c.want {
+			t.Errorf("%s to %s: %q, want %s", c.host, c.peer, got, c.want)
+		}
+	}
+}
+
+func TestParseCommunity(t *testing.T) {
+	for text, want := range map[string]Community{
+		"64512:0100": "64512:100", "no-export": "65535:65281", "large:4200000000:1:2": "4200000000:1:2", "1:2:3": "1:2:3",
+		"65536:1": "", "1": "", "large:1:2": "", "1:2:3:4": "", "1:-2": "", "": "", "1:2:4294967296": "",
+	} {
+		if got, err := ParseCommunity(text); got != want || (err == nil) != (want != "") {
+			t.Errorf("%q: %q, %v; want %q", text, got, err, want)
+		}
+	}
+}
+
+func TestPasswordIsNotPrinted(t *testing.T) {
+	plan := Plan{Peers: []Peer{{Password: "sesame"}}}
+	if text := fmt.Sprintf("%v %+v %#v", plan, plan, plan); strings.Contains(text, "sesame") {
+		t.Error(text)
+	}
+}

@@ -1,0 +1,189 @@
+package peering
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Advertisement selects addresses, and says how they are announced.
+type Advertisement struct {
+	Ranges Ranges `json:"ranges"`
+	From   Mode   `json:"from"`
+	// Length4 and Length6 are those of the announced prefixes; 0 means 32 and 128.
+	Length4 int `json:"length4,omitempty"`
+	Length6 int `json:"length6,omitempty"`
+	// Peers and Hosts restrict who hears it and who announces it; empty means all.
+	Peers []string `json:"peers,omitempty"`
+	Hosts []string `json:"hosts,omitempty"`
+	Attributes
+}
+
+// Attributes are the path attributes of a route.
+type Attributes struct {
+	Communities []Community `json:"communities,omitempty"`
+	// LocalPref only goes to internal peers; nil means 100.
+	LocalPref *uint32 `json:"localPref,omitempty"`
+	MED       *uint32 `json:"med,omitempty"`
+	// Prepend is how many more times external peers find the local ASN in the path.
+	Prepend int `json:"prepend,omitempty"`
+}
+
+// The limits that keep the attributes of a route well within one UPDATE message.
+const (
+	MaxCommunities = 64
+	MaxPrepend     = 16
+)
+
+// String is the same for equal attributes, and empty without any.
+func (a Attributes) String() string {
+	var parts []string
+	for _, c := range a.Communities {
+		parts = append(parts, string(c))
+	}
+	if a.LocalPref != nil {
+		parts = append(parts, fmt.Sprintf("localPref=%d", *a.LocalPref))
+	}
+	if a.MED != nil {
+		parts = append(parts, fmt.Sprintf("med=%d", *a.MED))
+	}
+	if a.Prepend > 0 {
+		parts = append(parts, fmt.Sprintf("prepend=%d", a.Prepend))
+	}
+	return strings.Join(parts, " ")
+}
+
+// with adds the communities of o, and takes its other values where a has none.
+func (a Attributes) with(o Attributes) Attributes {
+	communities := slices.Compact(slices.Sorted(slices.Values(slices.Concat(a.Communities, o.Communities))))
+	return Attributes{communities, cmp.Or(a.LocalPref, o.LocalPref), cmp.Or(a.MED, o.MED), cmp.Or(a.Prepend, o.Prepend)}
+}
+
+// Routes returns what a host that serves the addresses announces to a peer. An aggregate is announced while any of its addresses is served.
+func (p Plan) Routes(host, peer string, addresses []netip.Addr) map[netip.Prefix]Attributes {
+	routes := make(map[netip.Prefix]Attributes, len(addresses))
+	for _, ad := range p.Advertisements {
+		if !selects(ad.Hosts, host) || !selects(ad.Peers, peer) {
+			continue
+		}
+		own := ad.with(Attributes{})
+		for _, a := range addresses {
+			if !ad.Ranges.Contain(a) {
+				continue
+			}
+			prefix := ad.Prefix(a)
+			if earlier, found := routes[prefix]; found {
+				routes[prefix] = earlier.with(own)
+			} else {
+				routes[prefix] = own
+			}
+		}
+	}
+	return routes
+}
+
+// Announces reports whether a host that serves an address announces it to a peer.
+func (p Plan) Announces(host, peer string, a netip.Addr) bool {
+	return slices.ContainsFunc(p.Advertisements, func(ad Advertisement) bool {
+		return selects(ad.Hosts, host) && selects(ad.Peers, peer) && ad.Ranges.Contain(a)
+	})
+}
+
+// Hosts returns the sorted names of the hosts that may announce an address, or nil if all may.
+func (p Plan) Hosts(a netip.Addr) []string {
+	var hosts []string
+	for _, ad := range p.Advertisements {
+		if ad.Ranges.Contain(a) {
+			if len(ad.Hosts) == 0 {
+				return nil
+			}
+			hosts = append(hosts, ad.Hosts...)
+		}
+	}
+	slices.Sort(hosts)
+	return slices.Compact(hosts)
+}
+
+// Prefix returns the prefix that is announced for an address.
+func (ad *Advertisement) Prefix(a netip.Addr) netip.Prefix {
+	length := ad.Length6
+	if a.Is4() {
+		length = ad.Length4
+	}
+	return netip.PrefixFrom(a, cmp.Or(length, a.BitLen())).Masked()
+}
+
+// Range includes both of its ends.
+type Range struct {
+	First netip.Addr `json:"first"`
+	Last  netip.Addr `json:"last"`
+}
+
+// Ranges are sorted and disjoint: see Join.
+type Ranges []Range
+
+// Join sorts ranges, and joins those that touch.
+func Join(list []Range) Ranges {
+	var joined Ranges
+	for _, r := range slices.SortedFunc(slices.Values(list), func(a, b Range) int { return a.First.Compare(b.First) }) {
+		last := len(joined) - 1
+		switch {
+		case last < 0 || joined[last].Last.Less(r.First.Prev()):
+			joined = append(joined, r)
+		case joined[last].Last.Less(r.Last):
+			joined[last].Last = r.Last
+		}
+	}
+	return joined
+}
+
+// Contain reports whether a range holds the address.
+func (rs Ranges) Contain(a netip.Addr) bool {
+	i, _ := slices.BinarySearchFunc(rs, a, func(r Range, a netip.Addr) int { return r.Last.Compare(a) })
+	return i < len(rs) && !a.Less(rs[i].First)
+}
+
+// Community is two numbers of 16 bits (RFC 1997) or three of 32 bits (RFC 8092), with colons between them.
+type Community string
+
+// ParseCommunity also reads the well-known names, and MetalLB's prefix "large:".
+func ParseCommunity(text string) (Community, error) {
+	known := map[string]Community{
+		"graceful-shutdown": "65535:0", "blackhole": "65535:666", "no-export": "65535:65281", "no-advertise": "65535:65282",
+		"no-export-subconfed": "65535:65283", "no-peer": "65535:65284",
+	}
+	if c, found := known[text]; found {
+		return c, nil
+	}
+	digits, large := strings.CutPrefix(text, "large:")
+	switch n := Community(digits).Numbers(); {
+	case len(n) == 3:
+		return Community(fmt.Sprintf("%d:%d:%d", n[0], n[1], n[2])), nil
+	case len(n) == 2 && !large:
+		return Community(fmt.Sprintf("%d:%d", n[0], n[1])), nil
+	}
+	return "", fmt.Errorf("%.60q is not a community: write two numbers up to 65535 (64512:100), three for a large one (64512:1:100), or a name such as no-export", text)
+}
+
+// Numbers returns the two or three parts, or nil if the community is invalid.
+func (c Community) Numbers() []uint32 {
+	parts := strings.Split(string(c), ":")
+	bits := 16
+	if len(parts) == 3 {
+		bits = 32
+	} else if len(parts) != 2 {
+		return nil
+	}
+	numbers := make([]uint32, len(parts))
+	for i, part := range parts {
+		n, err := strconv.ParseUint(part, 10, bits)
+		if err != nil {
+			return nil
+		}
+		numbers[i] = uint32(n)
+	}
+	return numbers
+}

@@ -1,0 +1,74 @@
+package bfd
+
+import (
+	"testing"
+	"time"
+
+	packet "github.com/osrg/gobgp/v4/pkg/packet/bfd"
+
+	"headgate/gateway/peering"
+)
+
+var start = time.Unix(1000, 0)
+
+// pair brings up a session at 50 ms x 3 with one at 20 ms to send, 100 ms to receive, x 5.
+func pair(t *testing.T) (a, b *session) {
+	t.Helper()
+	a = newSession(peering.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 3})
+	b = newSession(peering.BFD{Transmit: 20 * time.Millisecond, Receive: 100 * time.Millisecond, Multiplier: 5})
+	if a.interval() != time.Second {
+		t.Errorf("a session that is down sends every %s", a.interval())
+	}
+	for range 3 {
+		for _, way := range [][2]*session{{a, b}, {b, a}} {
+			if h := way[0].periodic(start); !way[1].accepts(h) || way[1].receive(h, start) {
+				t.Fatalf("refused or failed: %+v", h)
+			}
+		}
+	}
+	if a.state != packet.StateUp || b.state != packet.StateUp {
+		t.Fatalf("states: %s, %s", a.state, b.state)
+	}
+	return a, b
+}
+
+func TestTimersAreNegotiated(t *testing.T) {
+	a, b := pair(t)
+	if pause := a.nextPacket().Sub(start); pause < 75*time.Millisecond || pause > 90*time.Millisecond {
+		t.Errorf("the next packet is due after %s", pause)
+	}
+	final := b.header()
+	final.Final = true
+	if !a.periodic(start).Poll || a.receive(final, start) || a.periodic(start).Poll {
+		t.Error("the poll sequence does not last until the final packet")
+	}
+	if a.expire(start.Add(249*time.Millisecond)) || !a.expire(start.Add(250*time.Millisecond)) {
+		t.Error("the detection time is not 5 x 50 ms")
+	}
+	if h := a.periodic(start); h.YourDiscriminator != 0 || !b.accepts(h) || !b.receive(h, start) {
+		t.Errorf("the other side does not learn of the failure from %+v", h)
+	}
+}
+
+func TestTurningOffIsNoFailure(t *testing.T) {
+	a, b := pair(t)
+	b.enter(packet.StateAdminDown, packet.DiagnosticAdministrativelyDown)
+	if a.receive(b.header(), start) || a.state != packet.StateDown || a.expire(start.Add(time.Hour)) {
+		t.Errorf("failed, or state %s", a.state)
+	}
+}
+
+func TestPacketsOfOtherSessionsAreRefused(t *testing.T) {
+	a, b := pair(t)
+	for name, change := range map[string]func(*packet.BFDHeader){
+		"another discriminator": func(h *packet.BFDHeader) { h.YourDiscriminator++ },
+		"up without one":        func(h *packet.BFDHeader) { h.YourDiscriminator = 0 },
+		"no multiplier":         func(h *packet.BFDHeader) { h.DetectTimeMultiplier = 0 },
+		"authentication":        func(h *packet.BFDHeader) { h.AuthPresent = true },
+	} {
+		h := b.header()
+		if change(&h); a.accepts(h) {
+			t.Errorf("%s: accepted", name)
+		}
+	}
+}

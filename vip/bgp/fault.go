@@ -1,0 +1,85 @@
+package bgp
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	packet "github.com/osrg/gobgp/v4/pkg/packet/bgp"
+	"golang.org/x/sys/unix"
+
+	"headgate/gateway/peering"
+)
+
+// fault says why a session is down, and what to do about it.
+type fault struct {
+	kind    peering.Fault
+	message string
+}
+
+func (f *fault) Error() string { return f.message }
+
+func failf(kind peering.Fault, format string, args ...any) error {
+	return &fault{kind, fmt.Sprintf(format, args...)}
+}
+
+const (
+	dialTimeout  = 2500 * time.Millisecond // two SYNs
+	probeTimeout = 1500 * time.Millisecond
+)
+
+// connect dials the peer, and explains a failure.
+//
+// TCP drops segments with a wrong signature silently, and does not answer signed ones at a closed port either. So after a timeout an unsigned
+// connection is tried, which carries no message.
+func connect(ctx context.Context, p peering.Peer, at site, password peering.Password) (*net.TCPConn, error) {
+	conn, err := dial(ctx, p, at.source, password, dialTimeout)
+	if isTimeout(err) && password != "" {
+		var probe *net.TCPConn
+		if probe, err = dial(ctx, p, at.source, "", probeTimeout); err == nil {
+			_ = probe.Close() // nothing was written
+			return nil, failf(peering.WrongPassword, "the router accepts connections from %s only without a password: set the password for this neighbor there", at.source)
+		}
+	}
+	switch {
+	case err == nil:
+		return conn, nil
+	case errors.Is(err, unix.ECONNREFUSED):
+		return nil, failf(peering.PortClosed, "the port is closed at %s: start BGP on the router with %s as a neighbor, and check its firewall", p.Address, at.source)
+	case errors.Is(err, unix.EHOSTUNREACH), errors.Is(err, unix.ENETUNREACH), isTimeout(err) && at.nextHopIsSilent():
+		return nil, failf(peering.Unreachable, "%s cannot be reached from %s: check the address and the link", p.Address.Addr(), at.source)
+	case isTimeout(err) && password != "":
+		return nil, failf(peering.WrongPassword, "%s ignores connections with and without the password, as a router does that has another one: "+
+			"compare the passwords; if they are equal, a firewall drops the packets", p.Address)
+	case isTimeout(err):
+		return nil, failf(peering.NoAnswer, "%s does not answer: the router expects a password (write passwordFile), or a firewall drops the packets", p.Address)
+	case errors.Is(err, unix.ECONNRESET):
+		return nil, rejected(at)
+	}
+	return nil, err
+}
+
+func isTimeout(err error) bool {
+	var e net.Error
+	return errors.As(err, &e) && e.Timeout()
+}
+
+func rejected(at site) error {
+	return failf(peering.Rejected, "the router closes the connection: add %s as a neighbor there; after an error some routers also wait for a minute", at.source)
+}
+
+// notified explains a NOTIFICATION of the router.
+func (s *session) notified(n *packet.BGPNotification) error {
+	what := packet.NewNotificationErrorCode(n.ErrorCode, n.ErrorSubcode)
+	switch {
+	case n.ErrorCode == packet.BGP_ERROR_OPEN_MESSAGE_ERROR && n.ErrorSubcode == packet.BGP_ERROR_SUB_BAD_PEER_AS:
+		return failf(peering.WrongLocalASN, "the router does not expect ASN %d from %s: correct bgp.asn, or the neighbor's ASN on the router", s.peer.LocalASN, s.at.source)
+	case n.ErrorCode == packet.BGP_ERROR_CEASE && !s.established:
+		return failf(peering.Rejected, "the router refuses the session with %s: %s", s.at.source, what)
+	case n.ErrorCode == packet.BGP_ERROR_CEASE, n.ErrorCode == packet.BGP_ERROR_HOLD_TIMER_EXPIRED:
+		return failf(peering.Lost, "the router has closed the session: %s", what)
+	}
+	return failf(peering.ProtocolError, "the router reports an error: %s; see its log", what)
+}

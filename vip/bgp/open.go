@@ -1,0 +1,144 @@
+package bgp
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"math"
+	"net/netip"
+	"slices"
+	"time"
+
+	packet "github.com/osrg/gobgp/v4/pkg/packet/bgp"
+
+	"headgate/gateway/peering"
+)
+
+func wireFamily(f peering.Family) packet.Family {
+	if f == peering.IPv4 {
+		return packet.RF_IPv4_UC
+	}
+	return packet.RF_IPv6_UC
+}
+
+// offered lists the families that this host offers.
+func (s *session) offered() []peering.Family {
+	if len(s.peer.Families) > 0 {
+		return s.peer.Families
+	}
+	return []peering.Family{peering.IPv4, peering.IPv6}
+}
+
+// routerID is an IPv4 address of this host, or else made from its name (RFC 6286).
+func (s *session) routerID() netip.Addr {
+	hash := sha256.Sum256([]byte(s.peer.speaker.host))
+	return cmp.Or(s.peer.RouterID, s.at.own[peering.IPv4], netip.AddrFrom4([4]byte{10, hash[0], hash[1], hash[2]}))
+}
+
+// open exchanges OPEN and KEEPALIVE messages.
+func (s *session) open() error {
+	own, err := s.ownOpen()
+	if err != nil {
+		return err
+	}
+	if err := s.write(own); err != nil {
+		return err
+	}
+	message, err := s.read()
+	if err != nil {
+		return err
+	}
+	theirs, is := message.(*packet.BGPOpen)
+	if !is {
+		return s.refuse(packet.NewMessageError(packet.BGP_ERROR_FSM_ERROR, 0, nil, "no OPEN"))
+	}
+	if err := s.negotiate(theirs); err != nil {
+		return err
+	}
+	_ = s.write(packet.NewBGPKeepAliveMessage()) // if the router has closed the connection, what it sent before says why
+	if message, err = s.read(); err != nil {
+		return err
+	}
+	if _, is := message.(*packet.BGPKeepAlive); !is {
+		return s.refuse(packet.NewMessageError(packet.BGP_ERROR_FSM_ERROR, 0, nil, "no KEEPALIVE after the OPEN"))
+	}
+	s.holdTime = min(s.peer.HoldTime, time.Duration(theirs.HoldTime)*time.Second)
+	return nil
+}
+
+func (s *session) ownOpen() (*packet.BGPMessage, error) {
+	p := s.peer
+	capabilities := []packet.ParameterCapabilityInterface{packet.NewCapFourOctetASNumber(p.LocalASN), packet.NewCapRouteRefresh()}
+	var kept []*packet.CapGracefulRestartTuple
+	for _, f := range s.offered() {
+		capabilities = append(capabilities, packet.NewCapMultiProtocol(wireFamily(f)))
+		kept = append(kept, packet.NewCapGracefulRestartTuple(wireFamily(f), true))
+		if f == peering.IPv4 && !s.at.own[f].IsValid() {
+			tuple := packet.NewCapExtendedNexthopTuple(packet.RF_IPv4_UC, packet.AFI_IP6)
+			capabilities = append(capabilities, packet.NewCapExtendedNexthop([]*packet.CapExtendedNexthopTuple{tuple}))
+		}
+	}
+	if p.GracefulRestart > 0 {
+		restarting := time.Since(p.speaker.started) < p.GracefulRestart
+		capabilities = append(capabilities, packet.NewCapGracefulRestart(restarting, false, uint16(p.GracefulRestart/time.Second), kept))
+	}
+	asn := uint16(packet.AS_TRANS)
+	if p.LocalASN <= math.MaxUint16 {
+		asn = uint16(p.LocalASN)
+	}
+	options := []packet.OptionParameterInterface{packet.NewOptionParameterCapability(capabilities)}
+	return packet.NewBGPOpenMessage(asn, uint16(p.HoldTime/time.Second), s.routerID(), options)
+}
+
+// negotiate checks the router's OPEN, and settles families and next hops.
+func (s *session) negotiate(open *packet.BGPOpen) (err error) {
+	p := s.peer
+	if s.asn, err = packet.ValidateOpenMsg(open, 0, p.LocalASN, s.routerID()); err != nil {
+		return s.refuse(err)
+	}
+	if p.ASN != 0 && s.asn != p.ASN || p.ASN == 0 && s.asn == p.LocalASN {
+		s.notify(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_BAD_PEER_AS, nil)
+		return failf(peering.WrongPeerASN, "the router has ASN %d, which is not the peer's asn: write asn: %d if this is the right router", s.asn, s.asn)
+	}
+	theirs, takesIPv6NextHop := s.readCapabilities(open)
+	s.families = slices.DeleteFunc(slices.Clone(s.offered()), func(f peering.Family) bool { return !slices.Contains(theirs, wireFamily(f)) })
+	if !s.fourOctets && p.LocalASN > math.MaxUint16 {
+		s.notify(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_UNSUPPORTED_CAPABILITY, nil)
+		return failf(peering.WrongLocalASN, "the router knows no ASNs above 65535, such as %d: write a smaller one", p.LocalASN)
+	}
+	s.nextHops = map[peering.Family][]netip.Addr{}
+	for family, a := range s.at.own {
+		s.nextHops[family] = []netip.Addr{a}
+	}
+	if local := s.at.source.WithZone(""); local.Is6() && local.IsLinkLocalUnicast() { // RFC 2545 section 3
+		s.nextHops[peering.IPv6] = []netip.Addr{cmp.Or(s.at.own[peering.IPv6], local), local}
+	}
+	if s.nextHops[peering.IPv4] == nil && takesIPv6NextHop { // RFC 8950
+		s.nextHops[peering.IPv4] = s.nextHops[peering.IPv6]
+	}
+	return nil
+}
+
+func (s *session) readCapabilities(open *packet.BGPOpen) (families []packet.Family, takesIPv6NextHop bool) {
+	for _, parameter := range open.OptParams {
+		list, is := parameter.(*packet.OptionParameterCapability)
+		if !is {
+			continue
+		}
+		for _, capability := range list.Capability {
+			switch c := capability.(type) {
+			case *packet.CapMultiProtocol:
+				families = append(families, c.CapValue)
+			case *packet.CapFourOctetASNumber:
+				s.fourOctets = true
+			case *packet.CapExtendedNexthop:
+				takesIPv6NextHop = takesIPv6NextHop || slices.ContainsFunc(c.Tuples, func(t *packet.CapExtendedNexthopTuple) bool {
+					return *t == *packet.NewCapExtendedNexthopTuple(packet.RF_IPv4_UC, packet.AFI_IP6)
+				})
+			}
+		}
+	}
+	if families == nil { // a router without RFC 4760
+		families = []packet.Family{packet.RF_IPv4_UC}
+	}
+	return families, takesIPv6NextHop
+}

@@ -1,0 +1,218 @@
+package bgp
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"headgate/gateway/peering"
+	"headgate/vip/bfd"
+)
+
+// The pause before the next connection doubles from the first to the second.
+const (
+	firstRetry = 100 * time.Millisecond
+	lastRetry  = 3 * time.Second
+)
+
+// penalty is how long a router may turn a neighbor away after an error, as BIRD does. That must not hide the error itself.
+const penalty = 5 * time.Minute
+
+// peer connects to one router again and again.
+type peer struct {
+	peering.Peer
+	speaker   *Speaker
+	log       *slog.Logger
+	stop      func()
+	outdated  chan struct{} // capacity 1: the session reads what is wanted now
+	pathDown  chan struct{} // capacity 1: BFD has failed
+	stopBFD   func()
+	refusedAt time.Time // when the last OPEN was refused
+
+	mu       sync.Mutex // guards the rest
+	state    peering.Session
+	password peering.Password // of the last connection
+	bfd      *bfd.Link
+	conn     *net.TCPConn                        // nil unless established
+	carried  []peering.Family                    // by conn
+	sent     map[netip.Prefix]peering.Attributes // replaced, never changed
+	revision uint64                              // of sent
+}
+
+func newPeer(s *Speaker, settings peering.Peer) *peer {
+	p := &peer{
+		Peer: settings, speaker: s, log: s.log.With("peer", settings.Name), outdated: make(chan struct{}, 1), pathDown: make(chan struct{}, 1), stopBFD: func() {},
+		state: peering.Session{Peer: settings.Name, Address: settings.Address.Addr(), ASN: settings.ASN, LocalASN: settings.LocalASN, Since: time.Now()},
+	}
+	if p.AO != (peering.AO{}) {
+		p.state.Authentication = "tcp-ao"
+	} else if p.Password != "" || p.PasswordFile != "" {
+		p.state.Authentication = "md5"
+	}
+	if p.BFD != (peering.BFD{}) {
+		p.state.BFD = "down"
+	}
+	return p
+}
+
+func (p *peer) run(ctx context.Context) {
+	defer func() { p.stopBFD() }()
+	for pause := firstRetry; ; pause = min(2*pause, lastRetry) {
+		err := p.attempt(ctx)
+		if ctx.Err() != nil {
+			p.down(ctx, failf(peering.Lost, "this host has closed the session"), slog.LevelInfo)
+			return
+		}
+		if was := p.status(); was.Established && time.Since(was.Since) > lastRetry {
+			pause = firstRetry
+		}
+		p.down(ctx, err, slog.LevelWarn)
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(pause):
+		}
+	}
+}
+
+// attempt connects, and returns why the session did not come up or has ended.
+func (p *peer) attempt(ctx context.Context) error {
+	var s *session
+	err := p.speaker.Within(func() error {
+		at, err := locate(p.Peer)
+		if err != nil {
+			return err
+		}
+		if err := p.watchPath(ctx, at.source); err != nil {
+			return err
+		}
+		password, err := readPassword(p.Peer)
+		if err != nil {
+			return err
+		}
+		p.change(func() { p.password = password })
+		conn, err := connect(ctx, p.Peer, at, password)
+		if err == nil {
+			s = newSession(p, conn, at)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return s.run(ctx)
+}
+
+// watchPath keeps BFD running from the source address. It outlives sessions, because some routers accept none before BFD is up.
+func (p *peer) watchPath(ctx context.Context, source netip.Addr) error {
+	if source == p.status().Source {
+		return nil
+	}
+	if p.BFD != (peering.BFD{}) {
+		link, err := bfd.Open(ctx, source, p.Peer)
+		if err != nil {
+			return err
+		}
+		p.stopBFD()
+		p.stopBFD = start(ctx, func(ctx context.Context) {
+			if err := link.Run(ctx, func() { signal(p.pathDown) }); err != nil && ctx.Err() == nil {
+				p.log.Error("BFD has stopped", "err", err)
+			}
+		})
+		p.change(func() { p.bfd = link })
+	}
+	p.change(func() { p.state.Source = source })
+	return nil
+}
+
+func (p *peer) change(f func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	f()
+}
+
+func (p *peer) up(s *session) {
+	p.change(func() {
+		p.conn, p.revision = s.conn, 0
+		p.carried = slices.DeleteFunc(slices.Clone(s.families), func(f peering.Family) bool { return s.nextHops[f] == nil })
+		p.state.Established, p.state.Since, p.state.Fault, p.state.Message = true, time.Now(), "", ""
+		p.state.ASN, p.state.Families, p.state.HoldSeconds = s.asn, s.families, int(s.holdTime/time.Second)
+	})
+	p.refusedAt = time.Time{}
+	p.log.Info("BGP session established", "address", p.Address.Addr(), "asn", s.asn)
+	signal(p.speaker.changed)
+}
+
+// down records a failure, and logs it unless it is the same as before.
+func (p *peer) down(ctx context.Context, err error, level slog.Level) {
+	f := &fault{peering.LocalError, err.Error()}
+	errors.As(err, &f)
+	was := p.status()
+	switch f.kind {
+	case peering.WrongPeerASN, peering.WrongLocalASN, peering.ProtocolError:
+		p.refusedAt = time.Now()
+	case peering.Rejected, peering.PortClosed:
+		if !p.refusedAt.IsZero() && time.Since(p.refusedAt) < penalty {
+			return
+		}
+	default:
+		p.refusedAt = time.Time{}
+	}
+	p.change(func() {
+		p.conn, p.carried, p.sent = nil, nil, nil
+		p.state.Fault, p.state.Message, p.state.Unsent, p.state.Families, p.state.HoldSeconds = f.kind, f.message, "", nil, 0
+		if was.Established {
+			p.state.Established, p.state.Since, p.state.Drops = false, time.Now(), was.Drops+1
+		}
+	})
+	if was.Established {
+		signal(p.speaker.changed)
+	}
+	if was.Fault != f.kind {
+		p.log.Log(ctx, level, "BGP session down", "address", p.Address.Addr(), "reason", f.kind, "err", f.message)
+	}
+}
+
+func (p *peer) status() peering.Session {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	state := p.state
+	state.Announced = len(p.sent)
+	if p.bfd != nil {
+		path := p.bfd.Status()
+		state.BFD, state.BFDDetectionMillis = path.State, path.Detection.Milliseconds()
+	}
+	return state
+}
+
+func (p *peer) carries(family peering.Family) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.Contains(p.carried, family)
+}
+
+func (p *peer) routes() map[netip.Prefix]peering.Attributes {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.sent
+}
+
+// delivered reports whether the peer has got a revision, or has no session.
+func (p *peer) delivered(revision uint64) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.conn == nil || p.revision >= revision && acknowledged(p.conn)
+}
+
+// passwordChanged is false for a file that cannot be read: the session that works is kept.
+func (p *peer) passwordChanged() bool {
+	password, err := readPassword(p.Peer)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return err == nil && p.password != "" && password != p.password
+}

@@ -1,0 +1,141 @@
+package bgp
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"io"
+	"log/slog"
+	"net"
+	"net/netip"
+	"runtime"
+	"sync"
+	"testing"
+	"time"
+
+	packet "github.com/osrg/gobgp/v4/pkg/packet/bgp"
+
+	"headgate/gateway/peering"
+)
+
+// router is the other end of a session on loopback. It is an old one, without capabilities.
+type router struct {
+	net.Conn
+	t *testing.T
+}
+
+func establish(t *testing.T, holdTime time.Duration) (*Speaker, router) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	vip := netip.MustParseAddr("198.51.100.1")
+	s := New("edge1", slog.New(slog.DiscardHandler))
+	s.Configure(peering.Plan{
+		Peers:          []peering.Peer{{Name: "router", Address: netip.MustParseAddrPort(listener.Addr().String()), ASN: 64500, LocalASN: 64512, HoldTime: holdTime, RouterID: vip}},
+		Advertisements: []peering.Advertisement{{Ranges: peering.Ranges{{First: vip, Last: vip}}, From: peering.All}},
+	})
+	s.Announce([]netip.Addr{vip})
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { _ = s.Run(ctx) })
+	t.Cleanup(func() { cancel(); running.Wait() })
+	conn, err := listener.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	conn.SetDeadline(time.Now().Add(time.Minute))
+	r := router{conn, t}
+	open, _ := packet.NewBGPOpenMessage(64500, 600, netip.MustParseAddr("192.0.2.1"), nil)
+	r.send(encode(open), encode(packet.NewBGPKeepAliveMessage()))
+	r.expect(packet.BGP_MSG_OPEN)
+	if update := r.expect(packet.BGP_MSG_UPDATE); !bytes.Contains(update, []byte{packet.BGP_ASPATH_ATTR_TYPE_SEQ, 1, 0xfc, 0}) {
+		t.Errorf("no path of two octets in % x", update)
+	}
+	r.expect(packet.BGP_MSG_UPDATE) // End-of-RIB
+	return s, r
+}
+
+func encode(m *packet.BGPMessage) []byte {
+	data, _ := m.Serialize()
+	return data
+}
+
+func (r router) send(messages ...[]byte) {
+	for _, m := range messages {
+		if _, err := r.Write(m); err != nil {
+			r.t.Fatal(err)
+		}
+	}
+}
+
+// expect returns the body of the next message but keepalives.
+func (r router) expect(kind byte) []byte {
+	r.t.Helper()
+	for header := make([]byte, packet.BGP_HEADER_LENGTH); ; {
+		if _, err := io.ReadFull(r, header); err != nil {
+			r.t.Fatal(err)
+		}
+		body := make([]byte, int(binary.BigEndian.Uint16(header[16:]))-len(header))
+		if _, err := io.ReadFull(r, body); err != nil || header[18] != kind && header[18] != packet.BGP_MSG_KEEPALIVE {
+			r.t.Fatalf("message of type %d, want %d: %v", header[18], kind, err)
+		}
+		if header[18] == kind {
+			return body
+		}
+	}
+}
+
+func TestFullTableTakesNoMemoryAndIsNotPassedOn(t *testing.T) {
+	s, r := establish(t, 10*time.Minute)
+	nextHop, _ := packet.NewPathAttributeNextHop(netip.MustParseAddr("192.0.2.1"))
+	attributes := []packet.PathAttributeInterface{packet.NewPathAttributeOrigin(0), packet.NewPathAttributeAsPath(nil), nextHop}
+	update := encode(packet.NewBGPUpdateMessage(nil, attributes, nlri([]netip.Prefix{netip.MustParsePrefix("1.0.0.0/24")})))
+	var table []byte
+	for i := range 1 << 20 {
+		table = append(append(table, update[:len(update)-3]...), byte(1+i>>16), byte(i>>8), byte(i))
+	}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	r.send(table, encode(packet.NewBGPRouteRefreshMessage(packet.AFI_IP, 0, packet.SAFI_UNICAST)))
+	refreshed := r.expect(packet.BGP_MSG_UPDATE)
+	runtime.ReadMemStats(&after)
+	if allocated := after.TotalAlloc - before.TotalAlloc; allocated > 1<<20 {
+		t.Errorf("a million routes took %d bytes", allocated)
+	}
+	if !bytes.HasSuffix(refreshed, []byte{32, 198, 51, 100, 1}) || len(s.Routes()) != 1 || !s.Established() {
+		t.Errorf("sent % x; routes %v", refreshed, s.Routes())
+	}
+}
+
+func TestInvalidMessagesEndTheSession(t *testing.T) {
+	header := func(length uint16, kind byte) []byte {
+		return append(binary.BigEndian.AppendUint16(bytes.Repeat([]byte{0xff}, 16), length), kind)
+	}
+	for name, message := range map[string][]byte{
+		"no marker": make([]byte, 19), "too short": header(18, 2), "too long": header(4097, 2), "unknown type": header(19, 99), "empty OPEN": header(19, 1),
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, r := establish(t, 10*time.Minute)
+			r.send(message)
+			if body := r.expect(packet.BGP_MSG_NOTIFICATION); body[0] != packet.BGP_ERROR_MESSAGE_HEADER_ERROR {
+				t.Errorf("notification % x", body)
+			}
+		})
+	}
+}
+
+func TestSilentRouterLosesTheSession(t *testing.T) {
+	_, r := establish(t, 3*time.Second)
+	if body := r.expect(packet.BGP_MSG_NOTIFICATION); body[0] != packet.BGP_ERROR_HOLD_TIMER_EXPIRED {
+		t.Errorf("notification % x", body)
+	}
+}
+
+func TestKeysHaveTheKernelsSizes(t *testing.T) {
+	if md5, ao := binary.Size(tcpMD5Sig{}), binary.Size(tcpAOAdd{}); md5 != 216 || ao != 288 {
+		t.Errorf("tcp_md5sig has %d bytes, tcp_ao_add %d", md5, ao)
+	}
+}

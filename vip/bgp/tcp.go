@@ -1,0 +1,128 @@
+package bgp
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/gateway/peering"
+	"headgate/vip/bfd"
+)
+
+func dial(ctx context.Context, p peering.Peer, source netip.Addr, password peering.Password, timeout time.Duration) (*net.TCPConn, error) {
+	dialer := net.Dialer{
+		Timeout: timeout, KeepAlive: -1, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0)),
+		Control: bfd.Control(func(fd int) error { return errors.Join(bfd.MarkAsControl(fd, source), sign(fd, p, password)) }),
+	}
+	conn, err := dialer.DialContext(ctx, "tcp", p.Address.String())
+	tcp, _ := conn.(*net.TCPConn)
+	return tcp, err
+}
+
+// readPassword returns the peer's password, which is empty if it has none.
+func readPassword(p peering.Peer) (peering.Password, error) {
+	if p.PasswordFile == "" {
+		return p.Password, nil
+	}
+	info, err := os.Stat(p.PasswordFile)
+	if err == nil && (!info.Mode().IsRegular() || info.Mode().Perm()&0o007 != 0) {
+		return "", fmt.Errorf("passwordFile: %s must be a file that others cannot read: give it mode 0640 and the group headgate", p.PasswordFile)
+	}
+	data, err := os.ReadFile(p.PasswordFile)
+	if err != nil {
+		return "", fmt.Errorf("passwordFile: %w: write the password there, with mode 0640 and the group headgate", err)
+	}
+	password := strings.TrimRight(string(data), "\r\n")
+	if password == "" || len(password) > peering.MaxPassword {
+		return "", fmt.Errorf("passwordFile: %s must hold a password of 1 to %d bytes", p.PasswordFile, peering.MaxPassword)
+	}
+	return peering.Password(password), nil
+}
+
+// sign makes the kernel sign the socket's segments, and drop those of the peer that are not signed.
+func sign(fd int, p peering.Peer, password peering.Password) error {
+	if password == "" {
+		return nil
+	}
+	name, option, key := "TCP MD5", unix.TCP_MD5SIG, any(md5Key(p.Address.Addr(), password))
+	if p.AO != (peering.AO{}) {
+		const addKey = 38 // TCP_AO_ADD_KEY
+		name, option, key = "TCP-AO (Linux 6.7 with CONFIG_TCP_AO)", addKey, aoKey(p.Address.Addr(), p.AO, password)
+	}
+	value, err := binary.Append(nil, binary.NativeEndian, key)
+	if err == nil {
+		err = unix.SetsockoptString(fd, unix.IPPROTO_TCP, option, string(value))
+	}
+	if err != nil {
+		return failf(peering.LocalError, "this kernel does not offer %s: %v", name, err)
+	}
+	return nil
+}
+
+// sockaddr is struct __kernel_sockaddr_storage.
+type sockaddr [128]byte
+
+func sockaddrOf(a netip.Addr) (s sockaddr) {
+	family, offset := uint16(unix.AF_INET6), 8
+	if a.Is4() {
+		family, offset = unix.AF_INET, 4
+	}
+	binary.NativeEndian.PutUint16(s[:], family)
+	copy(s[offset:], a.AsSlice())
+	return s
+}
+
+// tcpMD5Sig is struct tcp_md5sig of linux/tcp.h.
+type tcpMD5Sig struct {
+	Address   sockaddr
+	_         uint16
+	KeyLength uint16
+	_         uint32
+	Key       [peering.MaxPassword]byte
+}
+
+func md5Key(peer netip.Addr, password peering.Password) tcpMD5Sig {
+	k := tcpMD5Sig{Address: sockaddrOf(peer)}
+	k.KeyLength = uint16(copy(k.Key[:], password))
+	return k
+}
+
+// tcpAOAdd is struct tcp_ao_add of linux/tcp.h. The only key of a socket becomes its current one when it connects.
+type tcpAOAdd struct {
+	Address                                                         sockaddr
+	Algorithm                                                       [64]byte
+	_                                                               [10]byte // interface, flags, reserved
+	PrefixLength, SendID, ReceiveID, MACLength, KeyFlags, KeyLength uint8
+	Key                                                             [peering.MaxPassword]byte
+}
+
+func aoKey(peer netip.Addr, ao peering.AO, password peering.Password) tcpAOAdd {
+	k := tcpAOAdd{Address: sockaddrOf(peer), PrefixLength: uint8(peer.BitLen()), SendID: ao.SendID, ReceiveID: ao.ReceiveID, MACLength: 12}
+	algorithm := "hmac(sha1)"
+	switch ao.Algorithm {
+	case peering.AES128CMAC:
+		algorithm = "cmac(aes128)"
+	case peering.HMACSHA256:
+		algorithm, k.MACLength = "hmac(sha256)", 16
+	}
+	copy(k.Algorithm[:], algorithm)
+	k.KeyLength = uint8(copy(k.Key[:], password))
+	return k
+}
+
+// acknowledged reports whether the peer has acknowledged all that was written. Nothing is outstanding on a closed connection.
+func acknowledged(conn *net.TCPConn) bool {
+	waiting := 0
+	if raw, err := conn.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { waiting, _ = unix.IoctlGetInt(int(fd), unix.SIOCOUTQ) })
+	}
+	return waiting == 0
+}

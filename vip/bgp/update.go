@@ -1,0 +1,174 @@
+package bgp
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"reflect"
+	"slices"
+
+	packet "github.com/osrg/gobgp/v4/pkg/packet/bgp"
+
+	"headgate/gateway/peering"
+)
+
+const (
+	// prefixesPerUpdate take at most 2,550 of a message's 4,096 bytes, which leaves room for maxCommunities large ones.
+	prefixesPerUpdate = 150
+	// maxCommunities bounds those of a prefix that several advertisements select.
+	maxCommunities   = 100
+	defaultLocalPref = 100
+)
+
+// update sends the difference between what the peer has and what is wanted.
+func (s *session) update() error {
+	p := s.peer
+	w, _ := p.speaker.current()
+	routes := w.plan.Routes(p.speaker.host, p.Name, w.addresses)
+	unsent := s.dropUnsendable(routes, w.plan)
+	// New routes go first: if an aggregate replaces its addresses, the router always has one of them.
+	if err := s.write(append(s.announcements(routes, s.sent), s.withdrawals(routes)...)...); err != nil {
+		return err
+	}
+	s.sent = routes
+	p.change(func() { p.sent, p.revision, p.state.Unsent = routes, w.revision, unsent })
+	if len(routes) > 0 {
+		return s.endOfRIB()
+	}
+	return nil
+}
+
+// dropUnsendable removes the routes of families that the session cannot carry. It says why, unless that is as intended: the family is not
+// offered, or another peer has an address of that family.
+func (s *session) dropUnsendable(routes map[netip.Prefix]peering.Attributes, plan peering.Plan) (why string) {
+	for _, family := range []peering.Family{peering.IPv4, peering.IPv6} {
+		if s.peer.carries(family) {
+			continue
+		}
+		before := len(routes)
+		maps.DeleteFunc(routes, func(prefix netip.Prefix, _ peering.Attributes) bool { return peering.FamilyOf(prefix.Addr()) == family })
+		hasOwnPeer := slices.ContainsFunc(plan.PeersOf(s.peer.speaker.host), func(o peering.Peer) bool {
+			return o.Name != s.peer.Name && peering.FamilyOf(o.Address.Addr()) == family
+		})
+		switch {
+		case len(routes) == before, !slices.Contains(s.offered(), family), hasOwnPeer && peering.FamilyOf(s.at.source) != family:
+		case slices.Contains(s.families, family):
+			why = fmt.Sprintf("%s routes have no next hop: give the interface of %s an %s address, or add a peer of that family", family, s.at.source, family)
+		default:
+			why = fmt.Sprintf("the router takes no %s routes: activate that family for this neighbor there, or leave it out of the peer's families", family)
+		}
+	}
+	return why
+}
+
+// endOfRIB tells the router once that it has all routes (RFC 4724 section 2).
+func (s *session) endOfRIB() error {
+	if s.complete {
+		return nil
+	}
+	s.complete = true
+	var markers []*packet.BGPMessage
+	for _, family := range s.families {
+		markers = append(markers, packet.NewEndOfRib(wireFamily(family)))
+	}
+	return s.write(markers...)
+}
+
+// announcements packs the routes that differ from the known ones.
+func (s *session) announcements(routes, known map[netip.Prefix]peering.Attributes) (messages []*packet.BGPMessage) {
+	alike := map[string][]netip.Prefix{}
+	for prefix, attributes := range routes {
+		if old, found := known[prefix]; !found || !reflect.DeepEqual(old, attributes) {
+			key := string(peering.FamilyOf(prefix.Addr())) + attributes.String()
+			alike[key] = append(alike[key], prefix)
+		}
+	}
+	for _, prefixes := range alike {
+		family := peering.FamilyOf(prefixes[0].Addr())
+		for chunk := range slices.Chunk(prefixes, prefixesPerUpdate) {
+			attributes, plain := s.pathAttributes(routes[chunk[0]]), nlri(chunk)
+			// The constructors only refuse invalid addresses and empty lists.
+			if hops := s.nextHops[family]; hops[0].Is4() {
+				nextHop, _ := packet.NewPathAttributeNextHop(hops[0])
+				attributes = append(attributes, nextHop)
+			} else {
+				reach, _ := packet.NewPathAttributeMpReachNLRI(wireFamily(family), plain, hops...)
+				attributes, plain = append(attributes, reach), nil
+			}
+			slices.SortFunc(attributes, func(a, b packet.PathAttributeInterface) int { return cmp.Compare(a.GetType(), b.GetType()) })
+			messages = append(messages, packet.NewBGPUpdateMessage(nil, attributes, plain))
+		}
+	}
+	return messages
+}
+
+// withdrawals packs the prefixes that were sent and are not among the routes.
+func (s *session) withdrawals(routes map[netip.Prefix]peering.Attributes) (messages []*packet.BGPMessage) {
+	gone := map[peering.Family][]netip.Prefix{}
+	for prefix := range s.sent {
+		if _, stays := routes[prefix]; !stays {
+			family := peering.FamilyOf(prefix.Addr())
+			gone[family] = append(gone[family], prefix)
+		}
+	}
+	for family, prefixes := range gone {
+		for chunk := range slices.Chunk(prefixes, prefixesPerUpdate) {
+			if s.nextHops[family][0].Is4() {
+				messages = append(messages, packet.NewBGPUpdateMessage(nlri(chunk), nil, nil))
+			} else {
+				unreach, _ := packet.NewPathAttributeMpUnreachNLRI(wireFamily(family), nlri(chunk))
+				messages = append(messages, packet.NewBGPUpdateMessage(nil, []packet.PathAttributeInterface{unreach}, nil))
+			}
+		}
+	}
+	return messages
+}
+
+func nlri(prefixes []netip.Prefix) []packet.PathNLRI {
+	list := make([]packet.PathNLRI, len(prefixes))
+	for i, prefix := range prefixes {
+		list[i].NLRI, _ = packet.NewIPAddrPrefix(prefix) // it only refuses an invalid prefix
+	}
+	return list
+}
+
+// pathAttributes returns all but the next hop.
+func (s *session) pathAttributes(a peering.Attributes) []packet.PathAttributeInterface {
+	list := []packet.PathAttributeInterface{packet.NewPathAttributeOrigin(packet.BGP_ORIGIN_ATTR_TYPE_IGP), packet.NewPathAttributeAsPath(s.path(a.Prepend))}
+	if s.peer.Internal() {
+		list = append(list, packet.NewPathAttributeLocalPref(*cmp.Or(a.LocalPref, new(uint32(defaultLocalPref)))))
+	}
+	if a.MED != nil {
+		list = append(list, packet.NewPathAttributeMultiExitDisc(*a.MED))
+	}
+	var small []uint32
+	var large []*packet.LargeCommunity
+	for _, c := range a.Communities[:min(len(a.Communities), maxCommunities)] {
+		switch n := c.Numbers(); len(n) {
+		case 2:
+			small = append(small, n[0]<<16|n[1])
+		case 3:
+			large = append(large, packet.NewLargeCommunity(n[0], n[1], n[2]))
+		}
+	}
+	if small != nil {
+		list = append(list, packet.NewPathAttributeCommunities(small))
+	}
+	if large != nil {
+		list = append(list, packet.NewPathAttributeLargeCommunities(large))
+	}
+	return list
+}
+
+// path is empty for an internal peer, which would take its own ASN for a loop.
+func (s *session) path(prepend int) []packet.AsPathParamInterface {
+	switch asn := s.peer.LocalASN; {
+	case s.peer.Internal():
+		return nil
+	case s.fourOctets:
+		return []packet.AsPathParamInterface{packet.NewAs4PathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, slices.Repeat([]uint32{asn}, 1+prepend))}
+	default:
+		return []packet.AsPathParamInterface{packet.NewAsPathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, slices.Repeat([]uint16{uint16(asn)}, 1+prepend))}
+	}
+}
