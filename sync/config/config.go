@@ -95,6 +95,7 @@ type Config struct {
 
 	Gossip Gossip `mapstructure:"gossip"`
 	VIP    VIP    `mapstructure:"vip"`
+	BGP    BGP    `mapstructure:"bgp"`
 
 	PluginDir  string    `mapstructure:"pluginDir"`
 	StateDir   string    `mapstructure:"stateDir"`

@@ -27,7 +27,7 @@ const harmlessKeys = `kubeconfig manifests namespaces ingressClass controllerNam
 	acme.ca acme.caFile acme.profile acme.eab.keyFile acme.challenge acme.domains acme.namespaces acme.wildcards acme.secretNamespace acme.dns.domains
 	acme.dns.rfc2136.server acme.dns.rfc2136.keyName acme.dns.rfc2136.keyFile acme.dns.rfc2136.algorithm acme.dns.cloudflareTokenFile acme.dns.hook
 	dashboard.listen dashboard.service webhook.listen webhook.secret webhook.clientCA gossip.group gossip.host gossip.listen gossip.members gossip.keyFile
-	vip.interface vip.addresses vip.groups vip.listen vip.snat vip.metricsListen log.level log.format`
+	vip.interface vip.addresses vip.groups vip.listen vip.snat vip.metricsListen bgp.routerID bgp.peers bgp.advertisements log.level log.format`
 
 // Harmless reports whether no value of a key can hold a secret.
 func Harmless(key string) bool {

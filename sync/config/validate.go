@@ -99,6 +99,7 @@ func validate(c *Config) []*FieldError {
 	v.gossip(&c.Gossip)
 	v.vip(c)
 	v.loadBalancer(c)
+	v.bgp(c)
 	v.directories(c)
 	oneOf(v, "log.level", c.Log.Level, Debug, Info, Warn, Error)
 	oneOf(v, "log.format", c.Log.Format, Text, JSON, Journal)

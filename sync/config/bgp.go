@@ -1,0 +1,148 @@
+package config
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"headgate/gateway/peering"
+)
+
+// BGP says which addresses are announced to routers, and how.
+type BGP struct {
+	ASN            int                `mapstructure:"asn" yaml:"asn,omitempty"`
+	RouterID       string             `mapstructure:"routerID" yaml:"routerID,omitempty"`
+	Peers          []BGPPeer          `mapstructure:"peers" yaml:"peers,omitempty"`
+	Advertisements []BGPAdvertisement `mapstructure:"advertisements" yaml:"advertisements,omitempty"`
+}
+
+// BGPPeer is a peering.Peer as it is written. A zero field has its default.
+type BGPPeer struct {
+	Name          string   `mapstructure:"name" yaml:"name,omitempty"`
+	Address       string   `mapstructure:"address" yaml:"address"`
+	Port          int      `mapstructure:"port" yaml:"port,omitempty"`
+	ASN           int      `mapstructure:"asn" yaml:"asn"`
+	LocalASN      int      `mapstructure:"localASN" yaml:"localASN,omitempty"`
+	Hosts         []string `mapstructure:"hosts" yaml:"hosts,flow,omitempty"`
+	Source        string   `mapstructure:"source" yaml:"source,omitempty"`
+	Multihop      bool     `mapstructure:"multihop" yaml:"multihop,omitempty"`
+	Families      []string `mapstructure:"families" yaml:"families,flow,omitempty"`
+	HoldTime      Duration `mapstructure:"holdTime" yaml:"holdTime,omitempty"`
+	PasswordFile  string   `mapstructure:"passwordFile" yaml:"passwordFile,omitempty"`
+	TCPAO         TCPAO    `mapstructure:"tcpAO" yaml:"tcpAO,omitempty"`
+	BFD           bool     `mapstructure:"bfd" yaml:"bfd,omitempty"`
+	BFDInterval   Duration `mapstructure:"bfdInterval" yaml:"bfdInterval,omitempty"`
+	BFDMultiplier int      `mapstructure:"bfdMultiplier" yaml:"bfdMultiplier,omitempty"`
+}
+
+// TCPAO is a peering.AO as it is written.
+type TCPAO struct {
+	Algorithm string `mapstructure:"algorithm" yaml:"algorithm"`
+	SendID    int    `mapstructure:"sendID" yaml:"sendID"`
+	ReceiveID int    `mapstructure:"receiveID" yaml:"receiveID"`
+}
+
+// BGPAdvertisement is a peering.Advertisement as it is written. Without VIPs and Pools it selects all of both.
+type BGPAdvertisement struct {
+	VIPs                []string `mapstructure:"vips" yaml:"vips,flow,omitempty"`
+	Pools               []string `mapstructure:"pools" yaml:"pools,flow,omitempty"`
+	From                string   `mapstructure:"from" yaml:"from,omitempty"`
+	AggregationLength   int      `mapstructure:"aggregationLength" yaml:"aggregationLength,omitempty"`
+	AggregationLengthV6 int      `mapstructure:"aggregationLengthV6" yaml:"aggregationLengthV6,omitempty"`
+	Communities         []string `mapstructure:"communities" yaml:"communities,flow,omitempty"`
+	LocalPref           *int     `mapstructure:"localPref" yaml:"localPref,omitempty"`
+	MED                 *int     `mapstructure:"med" yaml:"med,omitempty"`
+	Prepend             int      `mapstructure:"prepend" yaml:"prepend,omitempty"`
+	Peers               []string `mapstructure:"peers" yaml:"peers,flow,omitempty"`
+	Hosts               []string `mapstructure:"hosts" yaml:"hosts,flow,omitempty"`
+}
+
+// Peering returns the plan of the key bgp, without the values that Load refuses.
+func (c Config) Peering() peering.Plan {
+	var plan peering.Plan
+	for _, p := range c.BGP.Peers {
+		plan.Peers = append(plan.Peers, p.parsed(c.BGP))
+	}
+	for _, a := range c.BGP.Advertisements {
+		plan.Advertisements = append(plan.Advertisements, a.parsed(&c))
+	}
+	return plan
+}
+
+// addrOrZero returns the zero value for an invalid address.
+func addrOrZero(text string) netip.Addr {
+	a, _ := netip.ParseAddr(text)
+	return a.Unmap()
+}
+
+func (p BGPPeer) name() string { return cmp.Or(p.Name, p.Address) }
+
+func (p BGPPeer) parsed(b BGP) peering.Peer {
+	peer := peering.Peer{
+		Name: p.name(), Address: netip.AddrPortFrom(addrOrZero(p.Address), uint16(cmp.Or(p.Port, peering.DefaultPort))),
+		ASN: uint32(p.ASN), LocalASN: uint32(cmp.Or(p.LocalASN, b.ASN)), Hosts: p.Hosts, RouterID: addrOrZero(b.RouterID), Source: addrOrZero(p.Source),
+		Multihop: p.Multihop, HoldTime: cmp.Or(time.Duration(p.HoldTime), peering.DefaultHoldTime),
+		PasswordFile: p.PasswordFile, AO: peering.AO{Algorithm: p.TCPAO.Algorithm, SendID: uint8(p.TCPAO.SendID), ReceiveID: uint8(p.TCPAO.ReceiveID)},
+	}
+	for _, f := range p.Families {
+		peer.Families = append(peer.Families, peering.Family(f))
+	}
+	if p.BFD {
+		interval := cmp.Or(time.Duration(p.BFDInterval), peering.DefaultBFDInterval)
+		peer.BFD = peering.BFD{Transmit: interval, Receive: interval, Multiplier: uint8(cmp.Or(p.BFDMultiplier, peering.DefaultBFDMultiplier))}
+	}
+	return peer
+}
+
+func (a BGPAdvertisement) mode() peering.Mode { return cmp.Or(peering.Mode(a.From), peering.All) }
+
+func (a BGPAdvertisement) selectsAll() bool { return len(a.VIPs)+len(a.Pools) == 0 }
+
+// namesVIP accepts an address of vip.addresses however it is written.
+func namesVIP(text string, g VIPGroup) bool {
+	prefix, err := ParseVIP(text)
+	return text == g.Name || err == nil && prefix.Addr().String() == g.Name
+}
+
+func (a BGPAdvertisement) selectsVIP(g VIPGroup) bool {
+	return a.selectsAll() || slices.ContainsFunc(a.VIPs, func(text string) bool { return namesVIP(text, g) })
+}
+
+func (a BGPAdvertisement) selectsPool(p Pool) bool {
+	return a.selectsAll() || slices.Contains(a.Pools, p.Name)
+}
+
+func (a BGPAdvertisement) parsed(c *Config) peering.Advertisement {
+	var ranges []peering.Range
+	for _, g := range slices.DeleteFunc(c.VIP.All(), func(g VIPGroup) bool { return !a.selectsVIP(g) }) {
+		for _, text := range g.Addresses {
+			if p, err := ParseVIP(text); err == nil {
+				ranges = append(ranges, peering.Range{First: p.Addr(), Last: p.Addr()})
+			}
+		}
+	}
+	for _, pool := range c.LoadBalancer.Pools {
+		for _, r := range pool.Parsed().Ranges {
+			if a.selectsPool(pool) {
+				ranges = append(ranges, peering.Range(r))
+			}
+		}
+	}
+	ad := peering.Advertisement{
+		Ranges: peering.Join(ranges), From: a.mode(), Length4: a.AggregationLength, Length6: a.AggregationLengthV6, Peers: a.Peers, Hosts: a.Hosts,
+		Attributes: peering.Attributes{Prepend: a.Prepend},
+	}
+	if a.LocalPref != nil {
+		ad.LocalPref = new(uint32(*a.LocalPref))
+	}
+	if a.MED != nil {
+		ad.MED = new(uint32(*a.MED))
+	}
+	for _, text := range a.Communities {
+		if community, err := peering.ParseCommunity(text); err == nil {
+			ad.Communities = append(ad.Communities, community)
+		}
+	}
+	return ad
+}

@@ -1,0 +1,171 @@
+package config
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"headgate/gateway/peering"
+)
+
+func (v *checker) bgp(c *Config) {
+	b := &c.BGP
+	v.asn("bgp.asn", b.ASN)
+	if id := addrOrZero(b.RouterID); b.RouterID != "" && (!id.Is4() || id.IsUnspecified()) {
+		v.fail("bgp.routerID", "%q is not a router ID: write an IPv4 address of this host, or remove the key", b.RouterID)
+	}
+	for i, p := range b.Peers {
+		key := fmt.Sprintf("bgp.peers[%d]", i)
+		v.bgpPeer(key, p)
+		v.bgpTimers(key, p)
+		v.bgpPassword(key, p)
+		if b.ASN == 0 && p.LocalASN == 0 {
+			v.fail(key, "this host has no ASN: write bgp.asn, such as 64512, or the peer's localASN")
+		}
+		for j, o := range b.Peers[:i] {
+			shared := len(p.Hosts) == 0 || len(o.Hosts) == 0 || slices.ContainsFunc(p.Hosts, func(h string) bool { return slices.Contains(o.Hosts, h) })
+			if shared && (o.name() == p.name() || addrOrZero(o.Address) == addrOrZero(p.Address) && o.Source == p.Source) {
+				v.fail(key, "bgp.peers[%d] has the same name or address: keep one, or give them different hosts", j)
+			}
+		}
+	}
+	for i, a := range b.Advertisements {
+		key := fmt.Sprintf("bgp.advertisements[%d]", i)
+		v.bgpSelection(key, a, c)
+		v.bgpAttributes(key, a)
+		for j, o := range b.Advertisements[:i] {
+			shared := slices.ContainsFunc(c.VIP.All(), func(g VIPGroup) bool { return a.selectsVIP(g) && o.selectsVIP(g) }) ||
+				slices.ContainsFunc(c.LoadBalancer.Pools, func(p Pool) bool { return a.selectsPool(p) && o.selectsPool(p) })
+			if shared && a.mode() != o.mode() {
+				v.fail(key+".from", "bgp.advertisements[%d] announces some of the same addresses from %s: write the same in both", j, o.mode())
+			}
+		}
+	}
+	switch mayBeInCluster := c.LoadBalancer.MetalLBNamespace != ""; {
+	case len(b.Peers) > 0 && len(b.Advertisements) == 0 && !mayBeInCluster:
+		v.fail("bgp.advertisements", "nothing is announced to the peers: write [{from: all}] for all VIPs and pools")
+	case len(b.Peers) == 0 && len(b.Advertisements) > 0 && !mayBeInCluster:
+		v.fail("bgp.peers", "nobody hears the advertisements: write the routers, such as [{address: 192.0.2.1, asn: 64500}]")
+	}
+}
+
+// asn accepts 0, which means that none is written.
+func (v *checker) asn(key string, n int) {
+	const transition = 23456 // AS_TRANS, RFC 6793
+	if n < 0 || n >= math.MaxUint32 || n == transition {
+		v.fail(key, "%d is not a valid ASN: write one from 1 to 4294967294, such as the private 64512", n)
+	}
+}
+
+func (v *checker) bgpPeer(key string, p BGPPeer) {
+	if p.Name != "" {
+		v.match(key+".name", p.Name, groupName, "a name: write letters, digits, '.', ':', '-' and '_', such as tor1")
+	}
+	a := addrOrZero(p.Address)
+	switch linkLocal := a.Is6() && a.IsLinkLocalUnicast(); {
+	case !a.IsValid() || a.IsUnspecified() || a.IsMulticast():
+		v.fail(key+".address", "%q is not the address of a router: write one such as 192.0.2.1 or 2001:db8::1", p.Address)
+	case linkLocal != interfaceName.MatchString(a.Zone()):
+		v.fail(key+".address", "%q: a link-local IPv6 address needs an interface, and no other takes one: write one such as fe80::1%%eth0", p.Address)
+	}
+	if source := addrOrZero(p.Source); p.Source != "" && (!source.IsValid() || source.IsUnspecified() || source.Is4() != a.Is4()) {
+		v.fail(key+".source", "%q is not an address of the peer's family: write one of this host, or remove the key", p.Source)
+	}
+	within(v, key+".port", p.Port, 0, 65535)
+	if p.ASN == 0 {
+		v.fail(key+".asn", "the router's ASN is missing: write it, such as 64500")
+	}
+	v.asn(key+".asn", p.ASN)
+	v.asn(key+".localASN", p.LocalASN)
+	v.each(key+".hosts", p.Hosts, hostName, "a host name: write it as in gossip.host, such as edge1")
+	for i, f := range p.Families {
+		oneOf(v, fmt.Sprintf("%s.families[%d]", key, i), peering.Family(f), peering.IPv4, peering.IPv6)
+		if slices.Index(p.Families, f) < i {
+			v.fail(key+".families", "%q is listed twice: keep one", f)
+		}
+	}
+}
+
+func (v *checker) bgpTimers(key string, p BGPPeer) {
+	if p.HoldTime != 0 {
+		within(v, key+".holdTime", p.HoldTime, Duration(3*time.Second), Duration(math.MaxUint16*time.Second))
+	}
+	if p.BFDInterval != 0 {
+		within(v, key+".bfdInterval", p.BFDInterval, Duration(10*time.Millisecond), Duration(time.Minute))
+	}
+	if p.BFDMultiplier != 0 {
+		within(v, key+".bfdMultiplier", p.BFDMultiplier, 2, 255)
+	}
+	if !p.BFD && (p.BFDInterval != 0 || p.BFDMultiplier != 0) {
+		v.fail(key+".bfd", "the peer has timers for BFD, which is off: write bfd: true, or remove them")
+	}
+}
+
+func (v *checker) bgpPassword(key string, p BGPPeer) {
+	if p.PasswordFile != "" && !safePath.MatchString(p.PasswordFile) { // not quoted: it may be the password itself
+		v.fail(key+".passwordFile", "this is not an absolute path of letters, digits and ._+-: write one such as /etc/headgate/bgp.password")
+	}
+	if p.TCPAO == (TCPAO{}) {
+		return
+	}
+	oneOf(v, key+".tcpAO.algorithm", p.TCPAO.Algorithm, peering.HMACSHA1, peering.AES128CMAC, peering.HMACSHA256)
+	within(v, key+".tcpAO.sendID", p.TCPAO.SendID, 0, 255)
+	within(v, key+".tcpAO.receiveID", p.TCPAO.ReceiveID, 0, 255)
+	if p.PasswordFile == "" {
+		v.fail(key+".tcpAO", "TCP-AO has no key: write the peer's passwordFile")
+	}
+}
+
+func (v *checker) bgpSelection(key string, a BGPAdvertisement, c *Config) {
+	oneOf(v, key+".from", a.mode(), peering.All, peering.Owner)
+	vips := c.VIP.All()
+	for i, name := range a.VIPs {
+		if !slices.ContainsFunc(vips, func(g VIPGroup) bool { return namesVIP(name, g) }) {
+			v.fail(fmt.Sprintf("%s.vips[%d]", key, i), "%q is not a VIP: write an address of vip.addresses, or a name of vip.groups", name)
+		}
+	}
+	for i, name := range a.Pools {
+		if !slices.ContainsFunc(c.LoadBalancer.Pools, func(p Pool) bool { return p.Name == name }) {
+			v.fail(fmt.Sprintf("%s.pools[%d]", key, i), "%q is not a pool: write a name of loadBalancer.pools", name)
+		}
+	}
+	if a.selectsAll() && len(vips)+len(c.LoadBalancer.Pools) == 0 {
+		v.fail(key, "there is nothing to announce: write vip.addresses or loadBalancer.pools")
+	}
+	for i, name := range a.Peers {
+		if c.LoadBalancer.MetalLBNamespace == "" && !slices.ContainsFunc(c.BGP.Peers, func(p BGPPeer) bool { return p.name() == name }) {
+			v.fail(fmt.Sprintf("%s.peers[%d]", key, i), "%q is not a peer: write a name of bgp.peers, or the address of one that has no name", name)
+		}
+	}
+	v.each(key+".hosts", a.Hosts, hostName, "a host name: write it as in gossip.host, such as edge1")
+	if a.AggregationLength != 0 {
+		within(v, key+".aggregationLength", a.AggregationLength, 8, 32)
+	}
+	if a.AggregationLengthV6 != 0 {
+		within(v, key+".aggregationLengthV6", a.AggregationLengthV6, 16, 128)
+	}
+	aggregates := cmp.Or(a.AggregationLength, 32) < 32 || cmp.Or(a.AggregationLengthV6, 128) < 128
+	if aggregates && a.mode() == peering.Owner && (len(a.VIPs) != 1 || len(a.Pools) > 0) {
+		v.fail(key+".from", "the addresses of an aggregate may have different owners: write from: all, or select one VIP and no pool")
+	}
+}
+
+func (v *checker) bgpAttributes(key string, a BGPAdvertisement) {
+	for i, text := range a.Communities {
+		if _, err := peering.ParseCommunity(text); err != nil {
+			v.fail(fmt.Sprintf("%s.communities[%d]", key, i), "%v", err)
+		}
+	}
+	if len(a.Communities) > peering.MaxCommunities {
+		v.fail(key+".communities", "%d communities are too many: write at most %d", len(a.Communities), peering.MaxCommunities)
+	}
+	if a.LocalPref != nil {
+		within(v, key+".localPref", *a.LocalPref, 0, math.MaxUint32)
+	}
+	if a.MED != nil {
+		within(v, key+".med", *a.MED, 0, math.MaxUint32)
+	}
+	within(v, key+".prepend", a.Prepend, 0, peering.MaxPrepend)
+}

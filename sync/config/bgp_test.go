@@ -1,0 +1,89 @@
+package config
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/gateway/peering"
+)
+
+const bgpAddresses = `
+vip: {interface: eth0, addresses: [192.0.2.10, "2001:db8::10"], groups: [{name: web, addresses: [192.0.2.11, 192.0.2.12]}]}
+loadBalancer: {pools: [{name: public, addresses: [198.51.100.0/24]}, {name: lan, addresses: [192.0.2.20-192.0.2.29]}]}
+`
+
+func TestBGPPlan(t *testing.T) {
+	c, err := Load(write(t, bgpAddresses+`
+bgp:
+  asn: 4200000000
+  peers:
+    - {name: tor, address: 10.0.1.1, asn: 64501, hosts: [edge1], bfd: true}
+    - {name: tor, address: "fe80::1%eth0", asn: 64502, localASN: 64513, hosts: [edge2]}
+  advertisements:
+    - {vips: ["2001:DB8::10", web], from: owner, med: 0, communities: [no-export]}
+    - {pools: [public], aggregationLength: 24}
+`), nil, NoSource)
+	if err != nil {
+		t.Fatal(err)
+	}
+	plan := c.Peering()
+	for text, want := range map[string]peering.Mode{
+		"192.0.2.10": peering.ARP, "2001:db8::10": peering.Owner, "192.0.2.12": peering.Owner, "198.51.100.7": peering.All, "192.0.2.20": peering.ARP,
+	} {
+		if got := plan.Mode(netip.MustParseAddr(text)); got != want {
+			t.Errorf("%s: mode %q, want %q", text, got, want)
+		}
+	}
+	first, second := plan.PeersOf("edge1"), plan.PeersOf("edge2")
+	if len(first) != 1 || first[0].LocalASN != 4200000000 || first[0].BFD != (peering.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 3}) ||
+		len(second) != 1 || second[0].LocalASN != 64513 || second[0].Address.String() != "[fe80::1%eth0]:179" {
+		t.Errorf("peers: %+v, %+v", first, second)
+	}
+	if got := plan.Advertisements[0].String(); got != "65535:65281 med=0" {
+		t.Errorf("attributes: %s", got)
+	}
+	if !Default().Peering().Empty() {
+		t.Error("the default has a plan")
+	}
+}
+
+func TestBGPMistakes(t *testing.T) {
+	peer := func(more string) string {
+		return "asn: 1, advertisements: [{}], peers: [{address: 10.0.0.1, asn: 2, " + more + "}]"
+	}
+	advertisement := func(text string) string {
+		return "asn: 1, peers: [{address: 10.0.0.1, asn: 2}], advertisements: [" + text + "]"
+	}
+	for text, want := range map[string]string{
+		"peers: [{address: 10.0.0.1, asn: 2}]":                "this host has no ASN",
+		"asn: 1, peers: [{address: tor}]":                     "bgp.peers[0].address",
+		"asn: 1, peers: [{address: 'fe80::1'}]":               "needs an interface",
+		"asn: 4294967296":                                     "bgp.asn",
+		"routerID: '::1'":                                     "bgp.routerID",
+		"advertisements: [{}]":                                "nobody hears",
+		peer("}, {address: 10.0.0.1, asn: 3"):                 "same name or address",
+		peer("source: '::1'"):                                 "bgp.peers[0].source",
+		peer("holdTime: 2s"):                                  "bgp.peers[0].holdTime",
+		peer("bfdInterval: 100ms"):                            "write bfd: true",
+		peer("families: [v4]"):                                "write ipv4 or ipv6",
+		peer("passwordFile: hidden"):                          "bgp.peers[0].passwordFile",
+		peer("password: hidden"):                              "unknown key",
+		peer("tcpAO: {algorithm: hmac-sha-1-96}"):             "TCP-AO has no key",
+		advertisement(""):                                     "nothing is announced",
+		advertisement("{vips: [192.0.2.11]}"):                 "is not a VIP",
+		advertisement("{pools: [x]}"):                         "is not a pool",
+		advertisement("{peers: [x]}"):                         "is not a peer",
+		advertisement("{from: some}"):                         "write all or owner",
+		advertisement("{}, {vips: [web], from: owner}"):       "write the same in both",
+		advertisement("{from: owner, aggregationLength: 24}"): "different owners",
+		advertisement("{communities: ['70000:1']}"):           "is not a community",
+		advertisement("{med: -1}"):                            "bgp.advertisements[0].med",
+	} {
+		_, err := Load(write(t, bgpAddresses+"bgp: {"+text+"}"), nil, NoSource)
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hidden") {
+			t.Errorf("%s: %v, want %q", text, err, want)
+		}
+	}
+}
