@@ -25,7 +25,7 @@ test_packages=(
   systemd-container mmdebstrap debian-archive-keyring lintian dpkg-dev createrepo-c gpg gpg-agent
   qemu-system-x86
   chromium fonts-liberation
-  prometheus knot
+  prometheus knot frr bird2
 )
 # A Node from elsewhere brings its own npm, and conflicts with Debian's packages.
 command -v node >/dev/null || test_packages+=(nodejs)
@@ -83,6 +83,15 @@ stop_stock() {
   say "$name came with this install and had started; it is stopped"
 }
 
+# A masked unit is not started by its package. Without systemd, invoke-rc.d starts nothing where there is no runlevel, as in a container.
+keep_from_starting() {
+  local unit=/etc/systemd/system/$1.service
+  [ -e "$unit" ] || [ -L "$unit" ] && return
+  mkdir -p "${unit%/*}"
+  ln -s /dev/null "$unit"
+  say "$1.service is masked: only the tests run it"
+}
+
 server() {
   case "$1" in
     prometheus) echo /usr/bin/prometheus ;;
@@ -124,6 +133,11 @@ for name in nginx haproxy keepalived prometheus knot; do
 done
 # On EXIT, so that it also happens when apt fails half-way.
 trap stop_new EXIT
+
+# The tests run FRR and BIRD in network namespaces. Started on the machine itself, they would take over its routing table.
+for name in frr bird2; do
+  case " ${missing[*]} " in *" $name "*) keep_from_starting "${name%2}" ;; esac
+done
 
 say "installing ${missing[*]}"
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1

@@ -33,6 +33,14 @@ type Config struct {
 	Switch bool
 	// NoIPv4 leaves out the IPv4 addresses, NoIPv6 the IPv6 ones.
 	NoIPv4, NoIPv6 bool
+	// Router puts a router between the client and the hosts, and makes it their BGP peer. Start starts it.
+	Router Software
+	// Subnets gives each host a link and a subnet of its own to the router, instead of one Ethernet.
+	Subnets bool
+	// Advertisements is the value of bgp.advertisements; without it all hosts announce everything.
+	Advertisements string
+	// PeerSettings are more keys of the router's entry in bgp.peers. With "bfd: true" the router runs BFD, too.
+	PeerSettings string
 }
 
 // VIP is addresses that move together; without Addresses it is both of IPv4 and IPv6.
@@ -60,6 +68,7 @@ type Lab struct {
 	Client *netns.Namespace
 	LAN    *netns.LAN    // nil with Config.Switch
 	Switch *netns.Switch // nil without
+	Router *Router       // nil without Config.Router
 
 	config Config
 	dir    string
@@ -79,7 +88,11 @@ func New(t testing.TB, c Config) *Lab {
 		l.LAN = netns.NewLAN(t)
 	}
 	l.Client = netns.New(t)
-	l.join(t, l.Client, clientNumber)
+	if c.Router == "" {
+		l.join(t, l.Client, clientNumber)
+	} else {
+		l.addRouter(t)
+	}
 	for i, name := range c.Hosts {
 		l.Hosts = append(l.Hosts, newHost(t, l, name, i+1))
 	}
@@ -112,6 +125,13 @@ func Address6(n int) netip.Addr { return netip.MustParseAddr(fmt.Sprintf("2001:d
 
 func (l *Lab) join(t testing.TB, n *netns.Namespace, number int) {
 	t.Helper()
+	if l.Router != nil {
+		defer l.routeThroughRouter(t, n, number)
+	}
+	if l.config.Subnets {
+		l.Router.Connect(t, n, number)
+		return
+	}
 	var addresses []netip.Prefix
 	if !l.config.NoIPv4 {
 		addresses = append(addresses, netip.PrefixFrom(Address4(number), 24))
@@ -146,6 +166,9 @@ func (l *Lab) WriteKey(t testing.TB, path string) {
 
 // address is where gossip listens.
 func (l *Lab) address(number int) netip.Addr {
+	if l.config.Subnets {
+		return SubnetOf(number).Host4
+	}
 	if l.config.NoIPv4 {
 		return Address6(number)
 	}
@@ -186,7 +209,7 @@ func (h *Host) text() []byte {
 			netip.AddrPortFrom(h.lab.address(h.Number), gossipPort), h.Key, strings.Join(peers, ", ")),
 		fmt.Sprintf("vip: {%s}", strings.Join(append(vip, h.Settings...), ", ")),
 		fmt.Sprintf("stateDir: %q", filepath.Join(h.dir, "state")), fmt.Sprintf("runtimeDir: %q", filepath.Join(h.dir, "run")),
-		"log: {level: debug}", listeners, pool,
+		"log: {level: debug}", listeners, pool, h.bgp(),
 	}, "\n") + "\n")
 }
 
@@ -204,6 +227,9 @@ func quoted(list []string) string {
 // Start starts everything on every host, at once, and waits until the first VIP has one owner that all agree on.
 func (l *Lab) Start(t testing.TB) {
 	t.Helper()
+	if l.Router != nil && !l.Router.Running() {
+		l.Router.Start(t)
+	}
 	for _, h := range l.Hosts {
 		h.StartProxy(t)
 	}

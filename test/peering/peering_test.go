@@ -1,0 +1,128 @@
+// Package peering_test runs the BGP speaker against FRR and BIRD in network namespaces.
+package peering_test
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"headgate/gateway/peering"
+	"headgate/test/netns"
+	"headgate/test/vip/lab"
+	"headgate/vip/bgp"
+)
+
+var (
+	vip4, vip6 = netip.MustParseAddr("198.51.100.1"), netip.MustParseAddr("2001:db8:ffff::1")
+	both       = []netip.Addr{vip4, vip6}
+	everything = peering.Join([]peering.Range{
+		{First: netip.MustParseAddr("198.51.0.0"), Last: netip.MustParseAddr("198.51.255.255")},
+		{First: netip.MustParseAddr("2001:db8:ffff::"), Last: netip.MustParseAddr("2001:db8:ffff::ffff")},
+	})
+	// patientBFD survives a busy machine.
+	patientBFD = peering.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 200}
+)
+
+// host is a speaker on a link of its own to the router.
+type host struct {
+	*bgp.Speaker
+	lab.Subnet
+	namespace *netns.Namespace
+	router    *lab.Router
+	peer      peering.Peer
+	announces peering.Advertisement
+	stop      func()
+}
+
+func withEachRouter(t *testing.T, test func(*testing.T, *lab.Router, lab.Software)) {
+	t.Parallel()
+	for _, software := range []lab.Software{lab.FRR, lab.BIRD} {
+		t.Run(string(software), func(t *testing.T) {
+			t.Parallel()
+			test(t, lab.NewRouter(t, software), software)
+		})
+	}
+}
+
+// attach connects a host, and adds it to the router's neighbors. change may alter the settings of both.
+func attach(t *testing.T, r *lab.Router, change func(*host, *lab.Neighbor)) *host {
+	h := &host{namespace: netns.New(t), router: r, announces: peering.Advertisement{Ranges: everything, From: peering.All}}
+	h.Subnet = r.Connect(t, h.namespace, len(r.Neighbors)+1)
+	h.peer = peering.Peer{Name: "router", Address: netip.AddrPortFrom(h.Router4, 179), ASN: lab.RouterASN, LocalASN: lab.HostASN, HoldTime: 10 * time.Minute}
+	neighbor := lab.Neighbor{Address: h.Host4, ASN: lab.HostASN}
+	if change != nil {
+		change(h, &neighbor)
+	}
+	r.Neighbors = append(r.Neighbors, neighbor)
+	return h
+}
+
+func (h *host) plan() peering.Plan {
+	return peering.Plan{Peers: []peering.Peer{h.peer}, Advertisements: []peering.Advertisement{h.announces}}
+}
+
+func (h *host) start(t *testing.T, addresses ...netip.Addr) {
+	h.Speaker = bgp.New(h.Host4.String(), slog.New(slog.NewTextHandler(t.Output(), nil)).With("host", h.Host4))
+	h.Within = h.namespace.Do
+	h.Configure(h.plan())
+	h.Announce(addresses)
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { _ = h.Run(ctx) })
+	h.stop = func() { cancel(); running.Wait() }
+	t.Cleanup(h.stop)
+}
+
+func (h *host) session() peering.Session {
+	return append(h.Status().Sessions, peering.Session{})[0]
+}
+
+func (h *host) until(t *testing.T, what string, holds func() bool) {
+	t.Helper()
+	deadline := time.Now().Add(2 * lab.Patience)
+	for pause := 5 * time.Millisecond; !holds(); pause = min(2*pause, 200*time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("%s: not so: %+v\n%s", what, h.Status(), h.router.Tail())
+		}
+		time.Sleep(pause) // routers give no sign
+	}
+}
+
+// routed waits until the router's kernel has exactly these next hops for an address.
+func (h *host) routed(t *testing.T, a netip.Addr, hops ...netip.Addr) {
+	t.Helper()
+	h.until(t, "the next hops of "+a.String(), func() bool { return slices.Equal(h.router.NextHops(t, a), hops) })
+}
+
+func (h *host) shows(t *testing.T, prefix string, texts ...string) {
+	t.Helper()
+	shown := ""
+	defer func() {
+		if t.Failed() {
+			t.Log(shown)
+		}
+	}()
+	h.until(t, prefix+" has "+strings.Join(texts, " and "), func() bool {
+		shown = h.router.Show(t, netip.MustParsePrefix(prefix))
+		return !slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(shown, text) })
+	})
+}
+
+func passwordFile(t *testing.T, password string) string {
+	path := filepath.Join(t.TempDir(), "password")
+	writePassword(t, path, password)
+	return path
+}
+
+func writePassword(t *testing.T, path, password string) {
+	if err := os.WriteFile(path, []byte(password+"\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,241 @@
+package peering_test
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netlink"
+
+	"headgate/gateway/peering"
+	"headgate/test/vip/lab"
+)
+
+// One host speaks IPv4 with a password, the other IPv6 with one; both announce both families.
+func TestFlapsAndRestarts(t *testing.T) {
+	withEachRouter(t, func(t *testing.T, r *lab.Router, _ lab.Software) {
+		a := attach(t, r, func(h *host, n *lab.Neighbor) {
+			h.peer.PasswordFile, n.Password = passwordFile(t, "sesame"), "sesame"
+			h.peer.BFD, n.BFD = patientBFD, true
+		})
+		b := attach(t, r, func(h *host, n *lab.Neighbor) {
+			h.peer.Address, n.Address = netip.AddrPortFrom(h.Router6, 179), h.Host6
+			h.peer.Password, n.Password = "other", "other"
+			h.peer.BFD, n.BFD = patientBFD, true
+		})
+		r.Start(t)
+		a.start(t, both...)
+		b.start(t, both...)
+		shared := func() {
+			t.Helper()
+			a.routed(t, vip4, a.Host4, b.Host4)
+			a.routed(t, vip6, a.Host6, b.Host6)
+			a.until(t, "nothing is wrong", func() bool { return a.session().Problem()+b.session().Problem() == "" })
+		}
+		shared()
+
+		for range 100 {
+			a.Announce(both)
+			a.Announce(nil)
+		}
+		if err := a.Flush(t.Context()); err != nil || len(a.Routes()) > 0 {
+			t.Errorf("after the flush: %v, %v", err, a.Routes())
+		}
+		a.routed(t, vip4, b.Host4)
+		a.routed(t, vip6, b.Host6)
+		if !a.Reaches(vip6) || a.Reaches(a.Host4) {
+			t.Error("the session reaches other addresses than those of the plan")
+		}
+		a.Announce(both)
+		shared()
+
+		b.stop()
+		a.routed(t, vip4, a.Host4)
+		b.start(t, both...)
+		shared()
+
+		r.Stop(t)
+		a.until(t, "the session is down", func() bool { return !a.Reaches(vip4) })
+		r.Start(t)
+		shared()
+	})
+}
+
+func TestAttributesAndManyAddresses(t *testing.T) {
+	withEachRouter(t, func(t *testing.T, r *lab.Router, software lab.Software) {
+		attributes := peering.Attributes{
+			Communities: []peering.Community{"64512:100", "4200000000:1:2"}, LocalPref: new(uint32(250)), MED: new(uint32(7)), Prepend: 2,
+		}
+		external := attach(t, r, func(h *host, n *lab.Neighbor) {
+			h.peer.LocalASN, n.ASN, h.announces.Attributes = 4200000000, 4200000000, attributes
+		})
+		internal := attach(t, r, func(h *host, n *lab.Neighbor) {
+			h.peer.LocalASN, n.ASN, h.announces.Attributes, h.announces.Length4 = lab.RouterASN, lab.RouterASN, attributes, 24
+		})
+		r.Start(t)
+		external.start(t, both...)
+		internal.start(t, vip4)
+		path, rest, preference := "4200000000 4200000000 4200000000", []string{"64512:100", "4200000000:1:2", "metric 7"}, "localpref 250"
+		if software == lab.BIRD {
+			rest, preference = []string{"(64512,100)", "(4200000000, 1, 2)", "med: 7"}, "local_pref: 250"
+		}
+		external.shows(t, "198.51.100.1/32", append(rest, path)...)
+		external.shows(t, "2001:db8:ffff::1/128", append(rest, path)...)
+		internal.shows(t, "198.51.100.0/24", append(rest, preference)...)
+		internal.stop()
+
+		// New attributes, another peer and other hosts leave the session alone.
+		external.announces.Communities, external.peer.Hosts = []peering.Community{"64512:200"}, []string{external.Host4.String(), "edge9"}
+		plan := external.plan()
+		plan.Peers = append(plan.Peers, external.peer)
+		plan.Peers[1].Name, plan.Peers[1].Address = "second", netip.AddrPortFrom(external.Router6, 1179)
+		external.Configure(plan)
+		external.shows(t, "198.51.100.1/32", map[lab.Software]string{lab.FRR: "64512:200", lab.BIRD: "(64512,200)"}[software])
+
+		var many []netip.Addr
+		for a, b := vip4, vip6; len(many) < 1000; a, b = a.Next(), b.Next() {
+			many = append(many, a, b)
+		}
+		for _, addresses := range [][]netip.Addr{many, both} {
+			external.Announce(addresses)
+			external.until(t, fmt.Sprint(len(addresses), " routes"), func() bool { return len(r.Routes(t)) == len(addresses) })
+		}
+		before := external.session()
+		if before.Drops != 0 || len(external.Status().Sessions) != 2 {
+			t.Errorf("after the new plan: %+v", external.Status())
+		}
+		external.peer.HoldTime = time.Minute
+		external.Configure(external.plan())
+		external.until(t, "the changed peer has a new session", func() bool { return external.session().HoldSeconds == 60 })
+	})
+}
+
+func TestFaultsAreToldApart(t *testing.T) {
+	withEachRouter(t, func(t *testing.T, r *lab.Router, _ lab.Software) {
+		wrong, open := passwordFile(t, "hidden"), passwordFile(t, "hidden")
+		if err := os.Chmod(open, 0o644); err != nil {
+			t.Fatal(err)
+		}
+		cases := []struct {
+			fault  peering.Fault
+			says   string
+			change func(*host, *lab.Neighbor)
+			host   *host
+		}{
+			{fault: peering.WrongPassword, says: "compare the passwords", change: func(h *host, n *lab.Neighbor) { h.peer.PasswordFile, n.Password = wrong, "sesame" }},
+			{fault: peering.WrongPassword, says: "only without a password", change: func(h *host, _ *lab.Neighbor) { h.peer.Password = "hidden" }},
+			{fault: peering.NoAnswer, says: "write passwordFile", change: func(_ *host, n *lab.Neighbor) { n.Password = "sesame" }},
+			{fault: peering.WrongPeerASN, says: "write asn: 64500", change: func(h *host, _ *lab.Neighbor) { h.peer.ASN++ }},
+			{fault: peering.WrongLocalASN, says: "ASN 64513", change: func(h *host, _ *lab.Neighbor) { h.peer.LocalASN++ }},
+			{fault: peering.PortClosed, change: func(h *host, _ *lab.Neighbor) { h.peer.Address = netip.AddrPortFrom(h.Router4, 1179) }},
+			{fault: peering.PortClosed, change: func(h *host, _ *lab.Neighbor) {
+				h.peer.Address, h.peer.Password = netip.AddrPortFrom(h.Router4, 1179), "hidden"
+			}},
+			{fault: peering.Rejected, says: "as a neighbor", change: func(_ *host, n *lab.Neighbor) { n.Address = n.Address.Next() }},
+			{fault: peering.Unreachable, change: func(h *host, _ *lab.Neighbor) { h.peer.Address = netip.AddrPortFrom(h.Host4.Next(), 179) }},
+			{fault: peering.Unreachable, says: "multihop: true", change: func(h *host, _ *lab.Neighbor) {
+				h.RouteThrough(t, h.namespace)
+				h.peer.Address = netip.AddrPortFrom(lab.SubnetOf(1).Router4, 179)
+			}},
+			{fault: peering.LocalError, says: "0640", change: func(h *host, _ *lab.Neighbor) { h.peer.PasswordFile = open }},
+		}
+		for i := range cases {
+			cases[i].host = attach(t, r, cases[i].change)
+		}
+		// Neither router knows TCP-AO, and few kernels do. In no case may the session come up unsigned.
+		ao := attach(t, r, func(h *host, _ *lab.Neighbor) {
+			h.peer.Password, h.peer.AO = "hidden", peering.AO{Algorithm: peering.HMACSHA1}
+		})
+		r.Start(t)
+		ao.start(t, vip4)
+		for _, c := range cases {
+			c.host.start(t, vip4)
+		}
+		for _, c := range cases {
+			c.host.until(t, string(c.fault)+" "+c.says, func() bool {
+				s := c.host.session()
+				return s.Fault == c.fault && strings.Contains(s.Message, c.says) && !strings.Contains(s.Message, "hidden")
+			})
+		}
+		ao.until(t, "TCP-AO fails", func() bool {
+			s := ao.session()
+			return s.Fault == peering.WrongPassword || strings.Contains(s.Message, "TCP-AO")
+		})
+		writePassword(t, wrong, "sesame")
+		cases[0].host.routed(t, vip4, cases[0].host.Host4)
+	})
+}
+
+// The hold time is ten minutes, so only BFD can take the routes away.
+func TestBFDFindsDeadHosts(t *testing.T) {
+	withEachRouter(t, func(t *testing.T, r *lab.Router, software lab.Software) {
+		standard := peering.BFD{Transmit: peering.DefaultBFDInterval, Receive: peering.DefaultBFDInterval, Multiplier: peering.DefaultBFDMultiplier}
+		near := attach(t, r, func(h *host, n *lab.Neighbor) { h.peer.BFD, n.BFD = standard, true })
+		far := attach(t, r, func(h *host, n *lab.Neighbor) {
+			h.RouteThrough(t, h.namespace)
+			h.peer.Address, h.peer.Multihop, h.peer.BFD = netip.AddrPortFrom(near.Router4, 179), true, standard
+			n.Multihop, n.BFD = near.Router4, true
+		})
+		// A routing daemon on the host itself has the ports of BGP and BFD.
+		local := lab.RouterIn(t, software, near.namespace)
+		local.Neighbors = []lab.Neighbor{{Address: near.Host4.Next(), ASN: lab.HostASN, BFD: true}}
+		local.Start(t)
+		r.Start(t)
+		near.start(t, vip4)
+		far.start(t, vip4.Next())
+		for address, h := range map[netip.Addr]*host{vip4: near, vip4.Next(): far} {
+			h.until(t, "BFD is up at 50 ms x 3", func() bool { return h.session().BFDDetectionMillis == 150 && len(r.NextHops(t, address)) == 1 })
+			silence := &netlink.Route{Dst: netlink.NewIPNet(near.Router4.AsSlice()), Type: syscall.RTN_BLACKHOLE}
+			if err := h.namespace.Netlink().RouteAdd(silence); err != nil {
+				t.Fatal(err)
+			}
+			h.routed(t, address)
+			h.until(t, "the host has noticed, too", func() bool { return !h.Established() })
+			if err := h.namespace.Netlink().RouteDel(silence); err != nil {
+				t.Fatal(err)
+			}
+			h.routed(t, address, h.Host4)
+		}
+	})
+}
+
+func TestGracefulRestart(t *testing.T) {
+	withEachRouter(t, func(t *testing.T, r *lab.Router, _ lab.Software) {
+		h := attach(t, r, func(h *host, n *lab.Neighbor) {
+			h.peer.GracefulRestart, h.peer.BFD, n.BFD = 2*time.Minute, patientBFD, true
+		})
+		r.Start(t)
+		h.start(t, both...)
+		h.routed(t, vip6, h.Host6)
+		h.until(t, "BFD is up", func() bool { return h.session().BFD == "up" })
+		h.KeepRoutes()
+		h.stop()
+		time.Sleep(300 * time.Millisecond) // a router that drops the routes has then done so, as a rule
+		if routes := r.Routes(t); len(routes) != 2 {
+			t.Errorf("routes during the restart: %v\n%s", routes, r.Tail())
+		}
+		h.start(t, vip4)
+		h.routed(t, vip6)
+		h.routed(t, vip4, h.Host4)
+		h.stop()
+		h.routed(t, vip4)
+	})
+}
+
+func TestHostWithoutIPv4AnnouncesIPv4(t *testing.T) {
+	t.Parallel()
+	r := lab.NewRouter(t, lab.BIRD)
+	h := attach(t, r, func(h *host, n *lab.Neighbor) {
+		h.peer.Address, n.Address = netip.AddrPortFrom(h.Router6, 179), h.Host6
+	})
+	h.namespace.RemoveAddress(t, lab.Interface, netip.PrefixFrom(h.Host4, 24))
+	r.Start(t)
+	h.start(t, vip4)
+	h.routed(t, vip4, h.Host6)
+	h.Announce(nil)
+	h.routed(t, vip4)
+}

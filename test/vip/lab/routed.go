@@ -1,0 +1,99 @@
+package lab
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"headgate/test/netns"
+)
+
+// The ASNs of a lab with a router.
+const (
+	HostASN   = 64512
+	RouterASN = 64500
+)
+
+// routerNumber is the last part of the router's addresses on the hosts' Ethernet.
+const routerNumber = 254
+
+// addRouter puts the client behind a router that expects all hosts.
+func (l *Lab) addRouter(t testing.TB) {
+	t.Helper()
+	r := NewRouter(t, l.config.Router)
+	if !l.config.Subnets {
+		l.join(t, r.Namespace, routerNumber)
+	}
+	l.Router = r
+	r.Connect(t, l.Client, clientNumber).RouteThrough(t, l.Client)
+	for i := range l.config.Hosts {
+		r.Neighbors = append(r.Neighbors, Neighbor{Address: l.address(i + 1), ASN: HostASN, BFD: strings.Contains(l.config.PeerSettings, "bfd: true")})
+	}
+}
+
+// gateways are the router's addresses for a host.
+func (l *Lab) gateways(number int) Subnet {
+	if l.config.Subnets {
+		return SubnetOf(number)
+	}
+	var s Subnet
+	if !l.config.NoIPv4 {
+		s.Router4 = Address4(routerNumber)
+	}
+	if !l.config.NoIPv6 {
+		s.Router6 = Address6(routerNumber)
+	}
+	return s
+}
+
+func (l *Lab) routeThroughRouter(t testing.TB, n *netns.Namespace, number int) {
+	t.Helper()
+	l.gateways(number).RouteThrough(t, n)
+}
+
+// bgp is that key of a host's configuration.
+func (h *Host) bgp() string {
+	c := h.lab.config
+	if c.Router == "" {
+		return ""
+	}
+	s := h.lab.gateways(h.Number)
+	return fmt.Sprintf("bgp: {asn: %d, peers: [{name: router, address: %q, asn: %d, %s}], advertisements: %s}",
+		HostASN, cmp.Or(s.Router4, s.Router6), RouterASN, c.PeerSettings, cmp.Or(c.Advertisements, "[{from: all}]"))
+}
+
+// Address is the host's own: the one of gossip and of its BGP session.
+func (h *Host) Address() netip.Addr { return h.lab.address(h.Number) }
+
+// Subnet holds the addresses of a link between the router and one machine.
+type Subnet struct{ Router4, Host4, Router6, Host6 netip.Addr }
+
+// SubnetOf returns 10.0.N.0/24 and 2001:db8:N::/64, where the router is 1 and the machine 2.
+func SubnetOf(number int) Subnet {
+	v4, v6 := netip.AddrFrom4([4]byte{10, 0, byte(number), 1}), netip.MustParseAddr(fmt.Sprintf("2001:db8:%d::1", number))
+	return Subnet{v4, v4.Next(), v6, v6.Next()}
+}
+
+// RouteThrough makes the router a machine's default gateway.
+func (s Subnet) RouteThrough(t testing.TB, n *netns.Namespace) {
+	t.Helper()
+	for everything, gateway := range map[string]netip.Addr{"0.0.0.0/0": s.Router4, "::/0": s.Router6} {
+		if gateway.IsValid() {
+			n.AddRoute(t, Interface, netip.MustParsePrefix(everything), gateway)
+		}
+	}
+}
+
+// Connect gives a machine the interface eth0, which leads to the router's interface portN.
+func (r *Router) Connect(t testing.TB, n *netns.Namespace, number int) Subnet {
+	t.Helper()
+	s, port := SubnetOf(number), fmt.Sprint("port", number)
+	netns.Veth(t, netns.End{Namespace: r.Namespace, Interface: port}, netns.End{Namespace: n, Interface: Interface})
+	r.Namespace.AddAddress(t, port, netip.PrefixFrom(s.Router4, 24))
+	r.Namespace.AddAddress(t, port, netip.PrefixFrom(s.Router6, 64))
+	n.AddAddress(t, Interface, netip.PrefixFrom(s.Host4, 24))
+	n.AddAddress(t, Interface, netip.PrefixFrom(s.Host6, 64))
+	return s
+}

@@ -1,0 +1,220 @@
+package lab
+
+import (
+	"errors"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"text/template"
+	"time"
+
+	"github.com/vishvananda/netlink"
+
+	"headgate/test/netns"
+)
+
+// Software is a routing daemon from Debian.
+type Software string
+
+// The daemons.
+const (
+	FRR  Software = "frr"
+	BIRD Software = "bird"
+)
+
+// Router forwards by ECMP over what its neighbors announce. It waits for them to connect. Its fields may be changed before it starts (again).
+type Router struct {
+	Namespace *netns.Namespace
+	ASN       uint32
+	Neighbors []Neighbor
+
+	software  Software
+	machine   *Host
+	processes []*Process
+}
+
+// Neighbor is a host as the router expects it.
+type Neighbor struct {
+	Address  netip.Addr
+	ASN      uint32
+	Password string
+	// Multihop is the address of the router that a distant neighbor connects to.
+	Multihop netip.Addr
+	// BFD runs at 50 ms. The router's multiplier is high, so that a host does not give up on a router that gets no CPU.
+	BFD bool
+}
+
+// NewRouter makes a namespace that forwards, and starts nothing.
+func NewRouter(t testing.TB, software Software) *Router {
+	t.Helper()
+	n := netns.New(t)
+	for _, key := range []string{"ipv4/ip_forward", "ipv6/conf/all/forwarding", "ipv4/fib_multipath_hash_policy", "ipv6/fib_multipath_hash_policy"} {
+		n.Sysctl(t, "net/"+key, "1")
+	}
+	return RouterIn(t, software, n)
+}
+
+// RouterIn is a routing daemon in a namespace that exists.
+func RouterIn(t testing.TB, software Software, n *netns.Namespace) *Router {
+	t.Helper()
+	dir := folder(t)
+	if err := os.Chmod(dir, 0o777); err != nil { //nolint:gosec // FRR runs as its own user
+		t.Fatal(err)
+	}
+	return &Router{Namespace: n, ASN: RouterASN, software: software, machine: &Host{Name: string(software), Namespace: n, dir: dir}}
+}
+
+const birdConfig = `log stderr all;
+router id 203.0.113.254;
+protocol device {}
+protocol direct { ipv4; ipv6; }
+protocol kernel { ipv4 { export where source = RTS_BGP; }; merge paths on limit 64; }
+protocol kernel { ipv6 { export where source = RTS_BGP; }; merge paths on limit 64; }
+protocol bfd { interface "*" { interval 50 ms; multiplier 100; }; multihop { interval 50 ms; multiplier 100; }; }
+{{range .Neighbors}}protocol bgp {
+  local {{if .Multihop.IsValid}}{{.Multihop}}{{end}} as {{$.ASN}}; neighbor {{.Address}} as {{.ASN}}; passive on; error wait time 1, 1;
+  {{if .Multihop.IsValid}}multihop;{{else}}direct;{{end}} {{if .BFD}}bfd graceful;{{end}} {{with .Password}}password "{{.}}";{{end}}
+  ipv4 { import all; export none; extended next hop on; };
+  ipv6 { import all; export none; };
+}
+{{end}}`
+
+const bgpdConfig = `router bgp {{.ASN}}
+ bgp router-id 203.0.113.254
+ no bgp ebgp-requires-policy
+ bgp bestpath as-path multipath-relax
+{{range .Neighbors}} neighbor {{.Address}} remote-as {{.ASN}}
+ neighbor {{.Address}} passive
+{{if .Multihop.IsValid}} neighbor {{.Address}} ebgp-multihop
+{{end}}{{if .BFD}} neighbor {{.Address}} bfd profile fast
+{{end}}{{if .Password}} neighbor {{.Address}} password {{.Password}}
+{{end}}{{end}} address-family ipv6 unicast
+{{range .Neighbors}}  neighbor {{.Address}} activate
+{{end}}`
+
+const bfddConfig = `bfd
+ profile fast
+  transmit-interval 50
+  receive-interval 50
+  detect-multiplier 100
+`
+
+func (r *Router) path(name string) string { return filepath.Join(r.machine.dir, name) }
+
+func (r *Router) configure(t testing.TB, daemon, text string) string {
+	t.Helper()
+	var filled strings.Builder
+	err := template.Must(template.New(daemon).Parse(text)).Execute(&filled, r)
+	if err := errors.Join(err, os.WriteFile(r.path(daemon+".conf"), []byte(filled.String()), 0o644)); err != nil { //nolint:gosec // FRR's user reads it
+		t.Fatal(err)
+	}
+	return r.path(daemon + ".conf")
+}
+
+// Start starts the daemons, and waits until each has its control socket.
+func (r *Router) Start(t testing.TB) {
+	t.Helper()
+	if r.software == BIRD {
+		r.run(t, "bird.ctl", "/usr/sbin/bird", "-f", "-c", r.configure(t, "bird", birdConfig), "-s", r.path("bird.ctl"))
+		return
+	}
+	r.runFRR(t, "zebra", "", "-s", "16777216")
+	if slices.ContainsFunc(r.Neighbors, func(n Neighbor) bool { return n.BFD }) {
+		r.runFRR(t, "bfdd", bfddConfig, "--bfdctl", r.path("bfdd.sock"))
+	}
+	r.runFRR(t, "bgpd", bgpdConfig)
+}
+
+// runFRR hides the folder in which FRR leaves log buffers when it is killed.
+func (r *Router) runFRR(t testing.TB, daemon, config string, more ...string) {
+	t.Helper()
+	r.run(t, daemon+".vty", append([]string{
+		"unshare", "--mount", "sh", "-c", `mkdir -p /var/tmp/frr && mount -t tmpfs none /var/tmp/frr && exec "$@"`, "sh",
+		"/usr/lib/frr/" + daemon, "-f", r.configure(t, daemon, config), "-i", r.path(daemon + ".pid"), "-z", r.path("zserv.api"),
+		"--vty_socket", r.machine.dir, "-P", "0", "--log", "stdout",
+	}, more...)...)
+}
+
+func (r *Router) run(t testing.TB, socket string, argv ...string) {
+	t.Helper()
+	_ = os.Remove(r.path(socket)) // that of an earlier run, if there was one
+	p := r.machine.Run(t, "router", argv...)
+	r.processes = append(r.processes, p)
+	for deadline := time.Now().Add(Patience); ; rest() {
+		if _, err := os.Stat(r.path(socket)); err == nil {
+			return
+		}
+		if !p.Running() || time.Now().After(deadline) {
+			t.Fatalf("%s did not start (scripts/install-deps.sh test installs it):\n%s", r.software, p.Tail())
+		}
+	}
+}
+
+// Running reports whether the router has been started and not stopped.
+func (r *Router) Running() bool { return len(r.processes) > 0 }
+
+// Stop ends the daemons in order, which removes their routes.
+func (r *Router) Stop(t testing.TB) {
+	t.Helper()
+	for _, p := range slices.Backward(r.processes) {
+		p.Signal(t, syscall.SIGTERM)
+		p.Wait(t)
+	}
+	r.processes = nil
+}
+
+// Tail is the end of the daemons' log.
+func (r *Router) Tail() string { return (&Process{log: r.path("router.log")}).Tail() }
+
+// Show returns what the daemon prints about its BGP routes to a prefix.
+func (r *Router) Show(t testing.TB, prefix netip.Prefix) string {
+	t.Helper()
+	argv := []string{"/usr/sbin/birdc", "-s", r.path("bird.ctl"), "show", "route", "all", prefix.String()}
+	if r.software == FRR {
+		family := map[bool]string{true: "ipv4", false: "ipv6"}[prefix.Addr().Is4()]
+		argv = []string{"vtysh", "--vty_socket", r.machine.dir, "-d", "bgpd", "-c", "show bgp " + family + " unicast " + prefix.String()}
+	}
+	out, _ := exec.CommandContext(t.Context(), argv[0], argv[1:]...).CombinedOutput() //nolint:gosec // an unknown prefix is an error, too
+	return string(out)
+}
+
+// Routes returns the sorted next hops of each prefix that the daemon has put into the kernel.
+func (r *Router) Routes(t testing.TB) map[netip.Prefix][]netip.Addr {
+	t.Helper()
+	list, err := r.Namespace.Netlink().RouteList(nil, netlink.FAMILY_ALL)
+	for errors.Is(err, netlink.ErrDumpInterrupted) {
+		list, err = r.Namespace.Netlink().RouteList(nil, netlink.FAMILY_ALL)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	const protocolBGP = 186
+	routes := map[netip.Prefix][]netip.Addr{}
+	for _, route := range list {
+		if route.Protocol != protocolBGP && route.Protocol != syscall.RTPROT_BIRD {
+			continue
+		}
+		prefix := netip.MustParsePrefix(route.Dst.String())
+		for _, hop := range append(route.MultiPath, &netlink.NexthopInfo{Gw: route.Gw, Via: route.Via}) {
+			if via, is := hop.Via.(*netlink.Via); is {
+				hop.Gw = via.Addr
+			}
+			if a, valid := netip.AddrFromSlice(hop.Gw); valid {
+				routes[prefix] = append(routes[prefix], a.Unmap())
+			}
+		}
+		slices.SortFunc(routes[prefix], netip.Addr.Compare)
+	}
+	return routes
+}
+
+// NextHops returns those of the route to one address.
+func (r *Router) NextHops(t testing.TB, a netip.Addr) []netip.Addr {
+	t.Helper()
+	return r.Routes(t)[netip.PrefixFrom(a, a.BitLen())]
+}
