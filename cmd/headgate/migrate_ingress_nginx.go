@@ -86,7 +86,7 @@ func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 		return &exitError{exitUnreachable, err}
 	}
 	err = printAs(cmd.OutOrStdout(), f.output, report, func(w io.Writer) error {
-		_, err := fmt.Fprintf(w, "%s\n%s.\nWrote %s into %s.\n", report.Text(), report.Summary, strings.Join(migrationFiles(), ", "), f.out)
+		_, err := fmt.Fprintf(w, "%s\n%s.\nWrote %s into %s.\n", report.Page().Text(), report.Page().Counts, strings.Join(migrationFiles(), ", "), f.out)
 		return err
 	})
 	if err == nil && !report.Ready() {
@@ -134,14 +134,14 @@ func readManifests(cmd *cobra.Command, paths []string, add func(name string, con
 }
 
 func (f *ingressNginxFlags) write(report *ingressnginx.Report) error {
-	page, err := report.HTML()
+	page, err := report.Page().HTML()
 	if err != nil {
 		return err
 	}
 	if _, err := setup.WriteConfig(filepath.Join(f.out, "headgate.yaml"), report.Config); err != nil {
 		return err
 	}
-	for name, content := range map[string][]byte{"rbac.yaml": report.Roles, "report.txt": report.Text(), "report.html": page} {
+	for name, content := range map[string][]byte{"rbac.yaml": report.Roles, "report.txt": report.Page().Text(), "report.html": page} {
 		if err := statefile.Write(filepath.Join(f.out, name), content, 0o644); err != nil {
 			return fmt.Errorf("write %s: %w", name, err)
 		}

@@ -94,7 +94,7 @@ func TestMigrateFromACluster(t *testing.T) {
 	limited, out := cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"), t.TempDir()
 	report, err := migrateInto(out, "--kubeconfig", cluster.KubeconfigPath, "--set", "kubeconfig="+limited)
 	product.Must(t, err)
-	if got := fmt.Sprint(report.Findings, report.Ingresses); got != "[] [{shop admin  [admin.test] alike []} {shop web  [web.test] alike []}]" {
+	if got := fmt.Sprint(report.Findings, report.Ingresses); got != "[] [{ shop admin  [admin.test] alike []} { shop web  [web.test] alike []}]" {
 		t.Errorf("got %s", got)
 	}
 

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"headgate/cmd/headgate/migrate/report"
 	"headgate/gateway/snapshot"
 	"headgate/sync/config"
 )
@@ -194,7 +195,7 @@ func (in *Input) choose(name string) (*controller, error) {
 	}
 	text := "found no Deployment or DaemonSet that runs /" + program + "; add its manifest, the output of 'helm get manifest', or --kubeconfig FILE"
 	for _, f := range slices.Concat(in.findings, in.faultFindings()) {
-		text += "\n  " + printable(f.Subject+": "+f.Message)
+		text += "\n  " + report.Printable(f.Subject+": "+f.Message)
 	}
 	return nil, errors.New(text)
 }

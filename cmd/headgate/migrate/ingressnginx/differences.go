@@ -8,6 +8,7 @@ import (
 
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"headgate/cmd/headgate/migrate/report"
 	"headgate/gateway/annotations"
 	"headgate/gateway/compose"
 	filters "headgate/gateway/filter/all"
@@ -163,7 +164,7 @@ func (c *comparison) ofAnnotations(ing *snapshot.Ingress) (findings []Finding) {
 	}
 	if isTrue(c.annotation(ing, "ssl-passthrough")) && !c.old.on("enable-ssl-passthrough") {
 		f := different("ingress-nginx ends TLS itself, because it lacks --enable-ssl-passthrough; headgate passes TLS through; remove the annotation to keep today's behaviour")
-		f.Lines = []string{kubectl(ing.Namespace, "annotate", "ingress", ing.Name, c.prefixed("ssl-passthrough")+"-")}
+		f.Lines = []string{report.Kubectl(ing.Namespace, "annotate", "ingress", ing.Name, c.prefixed("ssl-passthrough")+"-")}
 		findings = append(findings, f)
 	}
 	if target := c.annotation(ing, "rewrite-target"); has("auth-type", "auth-url") && (strings.HasPrefix(target, "http://") || strings.HasPrefix(target, "https://")) {
@@ -191,7 +192,7 @@ func (c *comparison) ofBackends(ing *snapshot.Ingress) (findings []Finding) {
 		if name, lacks := c.lacksPort(service, backend.Port); lacks {
 			findings = append(findings, Finding{Level: NotServed,
 				Message: fmt.Sprintf("no EndpointSlice of Service %s has a port named %q, as the Service has; headgate answers 503; give both ports the same name", key, name),
-				Lines:   []string{kubectl(key.Namespace, "edit", "endpointslice", c.endpoints[key][0].Name)}})
+				Lines:   []string{report.Kubectl(key.Namespace, "edit", "endpointslice", c.endpoints[key][0].Name)}})
 		}
 		findings = append(findings, c.ofPolicies(c.in.services[key])...)
 	}

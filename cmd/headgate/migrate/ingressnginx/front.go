@@ -12,6 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"headgate/cmd/headgate/migrate/report"
+	"headgate/cmd/headgate/migrate/settings"
 	"headgate/gateway/snapshot"
 	"headgate/sync/config"
 )
@@ -88,7 +90,7 @@ func addressesOf(s *corev1.Service) []string {
 		all = append(all, cmp.Or(entry.IP, entry.Hostname))
 	}
 	if len(all) == 0 {
-		all = splitList(cmp.Or(s.Spec.LoadBalancerIP, pinnedAddresses(s)))
+		all = settings.SplitList(cmp.Or(s.Spec.LoadBalancerIP, pinnedAddresses(s)))
 	}
 	return append(all, s.Spec.ExternalIPs...)
 }
@@ -176,7 +178,7 @@ func (m *migration) setSourceRanges() {
 	}
 	texts := m.front.service.Spec.LoadBalancerSourceRanges
 	if len(texts) == 0 {
-		texts = splitList(m.front.service.Annotations[snapshot.SourceRangesAnnotation])
+		texts = settings.SplitList(m.front.service.Annotations[snapshot.SourceRangesAnnotation])
 	}
 	allowed := parseNetworks(texts)
 	if len(texts) == 0 || slices.Contains(allowed, netip.PrefixFrom(netip.IPv4Unspecified(), 0)) {
@@ -189,7 +191,7 @@ func (m *migration) setSourceRanges() {
 		return
 	}
 	blocked := slices.Concat(outside(netip.PrefixFrom(netip.IPv4Unspecified(), 0), allowed), outside(netip.PrefixFrom(netip.IPv6Unspecified(), 0), allowed),
-		parseNetworks(splitList(m.setting("block-cidrs"))))
+		parseNetworks(settings.SplitList(m.setting("block-cidrs"))))
 	var list []string
 	for _, network := range blocked {
 		if !slices.Contains(list, network.String()) {
@@ -277,6 +279,6 @@ func (m *migration) reviewPorts(flag string, protocol corev1.Protocol) {
 		if len(outer) > 0 {
 			message = fmt.Sprintf("clients reach %s port %s as port %s, but headgate listens on the key itself; add the same entry under %[3]s, and remove this one after the move", protocol, port, outer[0])
 		}
-		m.say(Different, "ConfigMap "+key.String(), message, kubectl(key.Namespace, "edit", "configmap", key.Name))
+		m.say(Different, "ConfigMap "+key.String(), message, report.Kubectl(key.Namespace, "edit", "configmap", key.Name))
 	}
 }

@@ -4,11 +4,12 @@
 package ingressnginx
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
 
+	"headgate/cmd/headgate/migrate/report"
+	"headgate/cmd/headgate/migrate/settings"
 	"headgate/gateway/snapshot"
 	"headgate/sync/config"
 	"headgate/sync/source/rbac"
@@ -26,50 +27,6 @@ type Options struct {
 	Now time.Time
 }
 
-// Level says how much a finding matters. As the verdict on an Ingress, it is that of its worst finding.
-type Level string
-
-// The levels. Alike marks a finding that needs no action. NotServed also stands for an Ingress that loses only some of its paths.
-const (
-	Alike     Level = "alike"
-	Different Level = "different"
-	NotServed Level = "notServed"
-)
-
-// worseFirst orders levels by how much they need a person.
-func worseFirst(a, b Level) int {
-	order := []Level{NotServed, Different, Alike}
-	return cmp.Compare(slices.Index(order, a), slices.Index(order, b))
-}
-
-// Finding is one thing to know before the move.
-type Finding struct {
-	Level Level `json:"level"`
-	// Subject is the flag or object that it is about, if that is not the Ingress that lists it.
-	Subject string `json:"subject,omitempty"`
-	Message string `json:"message"`
-	// Lines are shell commands that deal with it.
-	Lines []string `json:"lines,omitempty"`
-}
-
-// Ingress is the verdict on one Ingress.
-type Ingress struct {
-	Namespace string    `json:"namespace"`
-	Name      string    `json:"name"`
-	Origin    string    `json:"origin,omitempty"`
-	Hosts     []string  `json:"hosts,omitempty"`
-	Verdict   Level     `json:"verdict"`
-	Findings  []Finding `json:"findings,omitempty"`
-}
-
-// Summary counts the verdicts. Others are the Ingresses that neither the controller nor headgate would serve.
-type Summary struct {
-	Alike     int `json:"alike"`
-	Different int `json:"different"`
-	NotServed int `json:"notServed"`
-	Others    int `json:"others"`
-}
-
 // Controller describes the installation that is replaced.
 type Controller struct {
 	Kind      string   `json:"kind"`
@@ -81,52 +38,36 @@ type Controller struct {
 	Addresses []string `json:"addresses,omitempty"`
 }
 
-// Annotation counts the Ingresses that use an annotation.
-type Annotation struct {
-	Name       string `json:"name"`
-	Ingresses  int    `json:"ingresses"`
-	Difference string `json:"difference,omitempty"`
-}
-
 // Report is the result of Migrate. Findings and Ingresses begin with what needs a person most.
 type Report struct {
-	Controller  Controller   `json:"controller"`
-	Summary     Summary      `json:"summary"`
-	Findings    []Finding    `json:"findings"`
-	Ingresses   []Ingress    `json:"ingresses"`
-	Annotations []Annotation `json:"annotations"`
-	Settings    []Setting    `json:"settings"`
-	Plan        []Step       `json:"plan"`
-	WayBack     []Step       `json:"wayBack"`
+	Controller  Controller          `json:"controller"`
+	Summary     report.Summary      `json:"summary"`
+	Findings    []Finding           `json:"findings"`
+	Ingresses   []Ingress           `json:"ingresses"`
+	Annotations []report.Annotation `json:"annotations"`
+	Settings    []report.Setting    `json:"settings"`
+	Plan        []Step              `json:"plan"`
+	WayBack     []Step              `json:"wayBack"`
 
 	// Config is the content of headgate.yaml, and Roles that of rbac.yaml.
 	Config, Roles []byte `json:"-"`
 }
 
-// Decisions counts the findings on the installation that need a person.
-func (r *Report) Decisions() int {
-	n := 0
-	for _, f := range r.Findings {
-		if f.Level != Alike {
-			n++
-		}
-	}
-	return n
-}
-
 // Ready reports whether nothing needs a person.
-func (r *Report) Ready() bool { return r.Decisions()+r.Summary.Different+r.Summary.NotServed == 0 }
+func (r *Report) Ready() bool {
+	return report.Decisions(r.Findings)+r.Summary.Different+r.Summary.NotServed == 0
+}
 
 // migration is one call of Migrate.
 type migration struct {
 	Options
-	in       *Input
-	all      *snapshot.Snapshot
-	old      *controller
-	front    front
-	settings []Setting
+	in    *Input
+	all   *snapshot.Snapshot
+	old   *controller
+	front front
 	// file is what headgate.yaml says, and effective the same with the ConfigMap of ingress-nginx under it.
-	file, effective config.Config
+	file      settings.File
+	effective config.Config
 	// name is that of headgate's ServiceAccount.
 	name   string
 	report Report
@@ -138,8 +79,8 @@ func Migrate(in *Input, o Options) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &migration{Options: o, in: in, all: in.snapshot(), old: old, file: config.Default(), name: "headgate"}
-	m.report = Report{Findings: slices.Clone(in.findings), Ingresses: []Ingress{}, Annotations: []Annotation{}}
+	m := &migration{Options: o, in: in, all: in.snapshot(), old: old, file: settings.New(), name: "headgate"}
+	m.report = Report{Findings: slices.Clone(in.findings), Ingresses: []Ingress{}, Annotations: []report.Annotation{}}
 	m.assumeClass()
 	m.front = m.findFront()
 	if err := m.configure(); err != nil {
@@ -158,23 +99,18 @@ func Migrate(in *Input, o Options) (*Report, error) {
 		Kind: old.kind, Namespace: old.Namespace, Name: old.Name, Version: old.version, Class: old.class(),
 		Service: m.front.name(), Addresses: m.front.addresses,
 	}
-	m.report.Findings = sorted(append([]Finding{}, m.report.Findings...))
+	m.report.Findings = report.Sorted(append([]Finding{}, m.report.Findings...))
 	return &m.report, nil
-}
-
-func sorted(findings []Finding) []Finding {
-	slices.SortStableFunc(findings, func(a, b Finding) int { return worseFirst(a.Level, b.Level) })
-	return findings
 }
 
 // say adds a finding on the installation.
 func (m *migration) say(level Level, subject, message string, lines ...string) {
-	m.report.Findings = append(m.report.Findings, Finding{level, subject, message, lines})
+	m.report.Findings = append(m.report.Findings, Finding{Level: level, Subject: subject, Message: message, Lines: lines})
 }
 
 // roles allow writing the status already, so that no later step needs other ones.
 func (m *migration) roles() []byte {
-	options := rbac.From(m.file)
+	options := rbac.From(m.file.Config)
 	options.Status, options.Account.Name = true, m.name
 	command := "headgate rbac --config headgate.yaml --set status.enabled=true"
 	if m.name != "headgate" {

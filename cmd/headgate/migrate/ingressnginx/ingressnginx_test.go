@@ -15,6 +15,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/rogpeppe/go-internal/txtar"
 
+	"headgate/cmd/headgate/migrate/report"
+	"headgate/cmd/headgate/migrate/settings"
 	"headgate/sync/config"
 )
 
@@ -43,7 +45,7 @@ func TestGoldens(t *testing.T) {
 			report := migrateArchive(t, archive)
 			accepted(t, report)
 			discreet(t, report)
-			archive.Files = append(archive.Files, txtar.File{Name: "want/headgate.yaml", Data: report.Config}, txtar.File{Name: "want/report.txt", Data: report.Text()})
+			archive.Files = append(archive.Files, txtar.File{Name: "want/headgate.yaml", Data: report.Config}, txtar.File{Name: "want/report.txt", Data: report.Page().Text()})
 			if *update {
 				if err := os.WriteFile(name, txtar.Format(archive), 0o600); err != nil {
 					t.Fatal(err)
@@ -95,7 +97,7 @@ func accepted(t *testing.T, r *Report) config.Config {
 // discreet looks for hunter2, which stands for every secret in the inputs, also in base64.
 func discreet(t *testing.T, r *Report) {
 	t.Helper()
-	page, err := r.HTML()
+	page, err := r.Page().HTML()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -103,7 +105,7 @@ func discreet(t *testing.T, r *Report) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, output := range [][]byte{r.Config, r.Roles, r.Text(), page, data} {
+	for _, output := range [][]byte{r.Config, r.Roles, r.Page().Text(), page, data} {
 		for line := range strings.Lines(string(output)) {
 			if strings.Contains(line, "hunter2") || strings.Contains(line, "aHVudGVyMg") {
 				t.Errorf("a secret is shown: %.400s", line)
@@ -180,8 +182,8 @@ func TestFilesThatAreNotTheWholeObjectsNeedAPerson(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r.Decisions() != min(len(want), 1) || !strings.Contains(string(r.Text()), want) {
-			t.Errorf("want %q:\n%s", want, r.Text())
+		if report.Decisions(r.Findings) != min(len(want), 1) || !strings.Contains(string(r.Page().Text()), want) {
+			t.Errorf("want %q:\n%s", want, r.Page().Text())
 		}
 	}
 }
@@ -205,8 +207,8 @@ func TestAnIngressAboveTheRiskLevelIsDifferent(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if strings.Contains(string(r.Text()), "ignores the whole Ingress") != c.ignored || (r.Summary.Alike == 0) != c.ignored {
-			t.Errorf("%+v:\n%s", c, r.Text())
+		if strings.Contains(string(r.Page().Text()), "ignores the whole Ingress") != c.ignored || (r.Summary.Alike == 0) != c.ignored {
+			t.Errorf("%+v:\n%s", c, r.Page().Text())
 		}
 	}
 }
@@ -218,7 +220,7 @@ func TestSet(t *testing.T) {
 		"maxBodySize": "0", "upstreams.readTimeout": "5m", "status.enabled": "true", "vip.priority": "150", "metrics.listen": "",
 	} {
 		o.Set = append(o.Set, key+"="+value)
-		if err := want.Set(key, splitList(value)...); err != nil {
+		if err := want.Set(key, settings.SplitList(value)...); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -279,7 +281,7 @@ data:
 		t.Fatal(err)
 	}
 	if len(r.Ingresses) != 7 || r.Summary.NotServed == 0 {
-		t.Errorf("the input does not have the intended problems:\n%s", r.Text())
+		t.Errorf("the input does not have the intended problems:\n%s", r.Page().Text())
 	}
 	discreet(t, r)
 }
@@ -293,7 +295,7 @@ func TestInputCannotWriteMarkupOrControlTheTerminal(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	page, err := r.HTML()
+	page, err := r.Page().HTML()
 	if err != nil || !strings.Contains(string(page), "&lt;script&gt;") {
 		t.Fatalf("%v\n%s", err, page)
 	}
@@ -302,7 +304,7 @@ func TestInputCannotWriteMarkupOrControlTheTerminal(t *testing.T) {
 			t.Errorf("the page has %s", markup)
 		}
 	}
-	if strings.Contains(string(r.Text()), "\x1b") {
+	if strings.Contains(string(r.Page().Text()), "\x1b") {
 		t.Error("the text has an escape sequence")
 	}
 }

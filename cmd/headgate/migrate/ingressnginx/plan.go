@@ -1,7 +1,6 @@
 package ingressnginx
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -10,35 +9,12 @@ import (
 	admissionregistrationv1 "k8s.io/api/admissionregistration/v1"
 	corev1 "k8s.io/api/core/v1"
 
+	"headgate/cmd/headgate/migrate/report"
 	"headgate/gateway/shell"
 	"headgate/gateway/snapshot"
 )
 
-// Step is one step of the plan, or of the way back. Lines are shell commands; words in capitals are for the reader to fill in.
-type Step struct {
-	Text  string   `json:"text"`
-	Lines []string `json:"lines,omitempty"`
-}
-
 type object = map[string]any
-
-// compact writes JSON on one line.
-func compact(value any) string {
-	text, _ := json.Marshal(value) // it holds only texts, numbers, lists and objects
-	return string(text)
-}
-
-// kubectl writes a command for a shell. namespace may be "".
-func kubectl(namespace string, args ...string) string {
-	if namespace != "" {
-		args = append([]string{"-n", namespace}, args...)
-	}
-	line := "kubectl"
-	for _, arg := range args {
-		line += " " + shell.Word(arg)
-	}
-	return line
-}
 
 // step adds to the plan. The way back has the steps that undo the others, in reverse order.
 func (m *migration) step(forth, back Step) {
@@ -59,7 +35,7 @@ func (m *migration) plan() {
 
 func (m *migration) planSideBySide() {
 	m.step(Step{"Let headgate read the cluster, and make a kubeconfig with a token of its ServiceAccount (docs/start/first-cluster.md).", []string{
-		"kubectl apply -f rbac.yaml", kubectl("headgate-system", "create", "token", m.name, "--duration=8760h"),
+		"kubectl apply -f rbac.yaml", report.Kubectl("headgate-system", "create", "token", m.name, "--duration=8760h"),
 	}}, Step{})
 	start := Step{Text: "Start headgate on each edge host. ingress-nginx still gets all requests."}
 	if len(m.vips()) == 0 {
@@ -68,7 +44,7 @@ func (m *migration) planSideBySide() {
 	if len(m.vips()) == 0 || len(m.file.Gossip.Peers) > 0 {
 		start.Text += " Hosts that share a VIP need the same key: make it with 'headgate gossip genkey --out " + m.file.Gossip.KeyFile + "', and copy it."
 	}
-	if m.effective.IngressDefaults.EnableModSecurity || slices.ContainsFunc(m.report.Annotations, func(a Annotation) bool { return a.Name == "enable-modsecurity" }) {
+	if m.effective.IngressDefaults.EnableModSecurity || slices.ContainsFunc(m.report.Annotations, func(a report.Annotation) bool { return a.Name == "enable-modsecurity" }) {
 		start.Lines = append(start.Lines, "apt install libnginx-mod-http-modsecurity modsecurity-crs")
 	}
 	if m.effective.Brotli.Enabled {
@@ -154,7 +130,7 @@ func (m *migration) planMove() {
 	}
 	take, restore := addressPatches(s)
 	patch := func(spec object) []string {
-		return []string{kubectl(s.Namespace, "patch", "service", s.Name, "--type", "merge", "-p", compact(object{"spec": spec}))}
+		return []string{report.Kubectl(s.Namespace, "patch", "service", s.Name, "--type", "merge", "-p", report.Compact(object{"spec": spec}))}
 	}
 	m.step(Step{text, patch(take)},
 		Step{"If headgate has " + addresses + ": remove it from vip.addresses, restart headgate-vip on each host, and return it to the Service.", patch(restore)})
@@ -164,7 +140,7 @@ func (m *migration) planMove() {
 func addressPatches(s *corev1.Service) (take, restore object) {
 	take, restore = object{"type": corev1.ServiceTypeClusterIP}, object{"type": s.Spec.Type}
 	move := func(field string, value any) {
-		if !slices.Contains([]string{`""`, "null"}, compact(value)) {
+		if !slices.Contains([]string{`""`, "null"}, report.Compact(value)) {
 			take[field], restore[field] = nil, value
 		}
 	}
@@ -198,7 +174,7 @@ func (m *migration) planStatus() {
 }
 
 func (m *migration) patchWorkload(how string, patch any) string {
-	return kubectl(m.old.Namespace, "patch", strings.ToLower(m.old.kind), m.old.Name, "--type", how, "-p", compact(patch))
+	return report.Kubectl(m.old.Namespace, "patch", strings.ToLower(m.old.kind), m.old.Name, "--type", how, "-p", report.Compact(patch))
 }
 
 func (m *migration) planRemoval() {
@@ -206,7 +182,7 @@ func (m *migration) planRemoval() {
 	start := Step{Text: "Start ingress-nginx, and wait until its pods are ready."}
 	if m.old.kind == "Deployment" {
 		scale := func(replicas int32) string {
-			return kubectl(m.old.Namespace, "scale", "deployment", m.old.Name, "--replicas", itoa(replicas))
+			return report.Kubectl(m.old.Namespace, "scale", "deployment", m.old.Name, "--replicas", itoa(replicas))
 		}
 		stop.Lines, start.Lines = []string{scale(0)}, []string{scale(m.old.replicas)}
 	} else {
@@ -215,7 +191,7 @@ func (m *migration) planRemoval() {
 		}
 		stop.Lines, start.Lines = []string{onNodes("true")}, []string{onNodes(nil)}
 	}
-	start.Lines = append(start.Lines, kubectl(m.old.Namespace, "rollout", "status", strings.ToLower(m.old.kind), m.old.Name))
+	start.Lines = append(start.Lines, report.Kubectl(m.old.Namespace, "rollout", "status", strings.ToLower(m.old.kind), m.old.Name))
 	if ignore := m.webhookPatches(admissionregistrationv1.Ignore); len(ignore) > 0 {
 		stop.Text += " Disarm its webhook first, which would refuse every change of an Ingress."
 		stop.Lines, start.Lines = append(ignore, stop.Lines...), append(start.Lines, m.webhookPatches(admissionregistrationv1.Fail)...)
@@ -238,7 +214,7 @@ func (m *migration) webhookPatches(policy admissionregistrationv1.FailurePolicyT
 			s := m.in.services[snapshot.Key{Namespace: w.ClientConfig.Service.Namespace, Name: w.ClientConfig.Service.Name}]
 			if s != nil && m.old.selectedBy(s) {
 				patch := []any{object{"op": "add", "path": fmt.Sprintf("/webhooks/%d/failurePolicy", i), "value": policy}}
-				lines = append(lines, kubectl("", "patch", "validatingwebhookconfiguration", configuration.Name, "--type", "json", "-p", compact(patch)))
+				lines = append(lines, report.Kubectl("", "patch", "validatingwebhookconfiguration", configuration.Name, "--type", "json", "-p", report.Compact(patch)))
 			}
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"headgate/cmd/headgate/migrate/report"
 	"headgate/gateway/shell"
 )
 
@@ -76,5 +77,5 @@ func admitEdges(s *corev1.Service, edges []netip.Addr) string {
 		"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": object{"name": s.Name + "-from-the-edge"},
 		"spec": object{"podSelector": object{"matchLabels": s.Spec.Selector}, "ingress": []any{object{"from": from}}},
 	}
-	return "echo " + shell.Word(compact(policy)) + " | " + kubectl(s.Namespace, "apply", "-f", "-")
+	return "echo " + shell.Word(report.Compact(policy)) + " | " + report.Kubectl(s.Namespace, "apply", "-f", "-")
 }

@@ -1,27 +1,13 @@
 package ingressnginx
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
-
-	"headgate/gateway/redact"
+	"headgate/cmd/headgate/migrate/settings"
 	"headgate/sync/config"
 )
-
-// Setting is a key of the written headgate.yaml. Value hides what may be a secret.
-type Setting struct {
-	Key    string `json:"key"`
-	Value  string `json:"value"`
-	Origin string `json:"origin"`
-
-	texts []string
-}
 
 // configure decides on the keys of headgate.yaml.
 func (m *migration) configure() error {
@@ -50,18 +36,13 @@ func (m *migration) configure() error {
 		return err
 	}
 	m.setPublished()
-	for i, s := range m.settings {
-		m.settings[i].Value = fmt.Sprint(m.file.Shown(s.Key, redact.Blank))
-		m.file.Written = append(m.file.Written, s.Key)
-	}
-	m.report.Settings = m.settings
+	m.report.Settings = m.file.Finish()
 	return nil
 }
 
 // derive writes a key. If headgate would refuse the value, it reports that instead, without the value.
 func (m *migration) derive(key, origin string, texts ...string) bool {
-	trial := m.file
-	if err := trial.Set(key, texts...); err != nil || trial.Check() != nil {
+	if !m.file.Derive(key, origin, texts...) {
 		why := "its value is not valid for headgate"
 		if strings.Contains(strings.Join(texts, ""), "$(") {
 			why = "its value has a variable that the manifest does not determine"
@@ -69,17 +50,7 @@ func (m *migration) derive(key, origin string, texts ...string) bool {
 		m.say(NotServed, origin, fmt.Sprintf("%s, so headgate.yaml lacks %s; give --set %[2]s=VALUE", why, key))
 		return false
 	}
-	m.file = trial
-	m.note(Setting{Key: key, Origin: origin, texts: texts})
 	return true
-}
-
-func (m *migration) note(s Setting) {
-	if at := slices.IndexFunc(m.settings, func(other Setting) bool { return other.Key == s.Key }); at >= 0 {
-		m.settings[at] = s
-	} else {
-		m.settings = append(m.settings, s)
-	}
 }
 
 // setByConfigMap writes the keys for which the ConfigMap alone would give the wrong result.
@@ -149,7 +120,7 @@ func (m *migration) setPublished() {
 		return
 	}
 	if fixed := m.old.flag("publish-status-address"); fixed != "" {
-		m.derive("publish.addresses", "--publish-status-address", splitList(fixed)...)
+		m.derive("publish.addresses", "--publish-status-address", settings.SplitList(fixed)...)
 	} else if vips := m.vips(); len(vips) > 0 {
 		m.derive("publish.addresses", "the VIPs, in place of the addresses of ingress-nginx", vips...)
 	}
@@ -164,108 +135,19 @@ func (m *migration) vips() []string {
 	return all
 }
 
-func splitList(text string) []string {
-	var entries []string
-	for entry := range strings.SplitSeq(text, ",") {
-		if entry = strings.TrimSpace(entry); entry != "" {
-			entries = append(entries, entry)
-		}
-	}
-	return entries
-}
-
-// override applies Options.Set. The keys are checked together, because some need each other.
+// override applies Options.Set, and withdraws the findings that have asked for its keys.
 func (m *migration) override() error {
-	keys := config.Keys()
 	for _, pair := range m.Set {
-		key, value, found := strings.Cut(pair, "=")
-		at := slices.IndexFunc(keys, func(k config.Key) bool { return k.Name == key })
-		switch {
-		case !found:
-			return fmt.Errorf("--set %s: write key=value, such as --set vip.interface=eth0", key)
-		case at < 0:
-			return fmt.Errorf("--set %s: unknown key; 'headgate help keys' lists them", key)
-		case strings.Contains(keys[at].Values, "{"):
-			return fmt.Errorf("--set %s: its entries have fields; write it into headgate.yaml afterwards", key)
-		}
-		texts := []string{value}
-		if reflect.TypeOf(m.file.Value(key)).Kind() == reflect.Slice {
-			texts = splitList(value)
-		}
-		if err := m.file.Set(key, texts...); err != nil {
-			return fmt.Errorf("--set %s: %w", key, err)
-		}
-		m.note(Setting{Key: key, Origin: "--set", texts: texts})
+		key, _, _ := strings.Cut(pair, "=")
 		m.report.Findings = slices.DeleteFunc(m.report.Findings, func(f Finding) bool { return strings.Contains(f.Message, "give --set "+key+"=") })
 	}
-	if len(m.file.Manifests) > 0 || m.file.Standalone {
-		m.settings = slices.DeleteFunc(m.settings, func(s Setting) bool { return s.Key == "kubeconfig" || s.Key == "namespaces" })
-		m.file.Kubeconfig, m.file.Namespaces = "", nil
-	}
-	if err := m.file.Check(); err != nil {
-		return fmt.Errorf("--set:\n%w", err)
-	}
-	return nil
+	return m.file.Override(m.Set)
 }
 
-// configText writes headgate.yaml, with the origin of each key above it.
 func (m *migration) configText() ([]byte, error) {
-	root := &yaml.Node{Kind: yaml.MappingNode}
-	for _, s := range m.settings {
-		parent, path := root, strings.Split(s.Key, ".")
-		for _, name := range path[:len(path)-1] {
-			parent = section(parent, name)
-		}
-		key := &yaml.Node{Kind: yaml.ScalarNode, Value: path[len(path)-1], HeadComment: s.Origin}
-		parent.Content = append(parent.Content, key, valueNode(reflect.TypeOf(m.file.Value(s.Key)), s.texts))
-	}
-	var b bytes.Buffer
-	fmt.Fprintf(&b, "# Written by 'headgate migrate ingress-nginx' for %s.\n# The comment above each key is its origin.\n\n", m.old)
-	encoder := yaml.NewEncoder(&b)
-	encoder.SetIndent(2)
-	if err := errors.Join(encoder.Encode(root), encoder.Close()); err != nil {
-		return nil, fmt.Errorf("write headgate.yaml: %w", err)
-	}
-	if len(m.file.VIP.Addresses)+len(m.file.Publish.Addresses)+len(m.file.Gossip.Peers) == 0 {
-		b.WriteString(`
-# Only you know the edge hosts and the address that they share:
-# gossip: {members: [192.0.2.11, 192.0.2.12]}
-# vip: {interface: eth0, addresses: [192.0.2.10]}
-# publish: {addresses: [192.0.2.10]}
-`)
-	}
+	text, err := m.file.Text(fmt.Sprintf("'headgate migrate ingress-nginx' for %s", m.old))
 	if m.file.AccessLog.Path == "" {
-		b.WriteString("\n# Unlike ingress-nginx, headgate logs no requests by default:\n# accessLog: {path: /var/log/headgate/access.log}\n")
+		text = append(text, "\n# Unlike ingress-nginx, headgate logs no requests by default:\n# accessLog: {path: /var/log/headgate/access.log}\n"...)
 	}
-	return b.Bytes(), nil
-}
-
-func section(parent *yaml.Node, name string) *yaml.Node {
-	for i := 0; i < len(parent.Content); i += 2 {
-		if parent.Content[i].Value == name {
-			return parent.Content[i+1]
-		}
-	}
-	inner := &yaml.Node{Kind: yaml.MappingNode}
-	parent.Content = append(parent.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: name}, inner)
-	return inner
-}
-
-func valueNode(of reflect.Type, texts []string) *yaml.Node {
-	const mostOnOneLine = 4
-	switch of.Kind() {
-	case reflect.Slice:
-		list := &yaml.Node{Kind: yaml.SequenceNode}
-		if len(texts) <= mostOnOneLine {
-			list.Style = yaml.FlowStyle
-		}
-		for _, text := range texts {
-			list.Content = append(list.Content, valueNode(of.Elem(), []string{text}))
-		}
-		return list
-	case reflect.Bool, reflect.Int:
-		return &yaml.Node{Kind: yaml.ScalarNode, Value: texts[0]}
-	default:
-		return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: texts[0]}
-	}
+	return text, err
 }

@@ -1,13 +1,13 @@
 package ingressnginx
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"regexp"
 	"slices"
 	"strings"
 
+	"headgate/cmd/headgate/migrate/report"
 	"headgate/gateway/annotations"
 	"headgate/gateway/compose"
 	"headgate/gateway/problem"
@@ -49,14 +49,12 @@ func (m *migration) judge() {
 		}
 		m.addVerdict(Ingress{Namespace: ing.Namespace, Name: ing.Name, Origin: ing.Origin, Hosts: hosts(ing)}, append(findings, c.differences(ing)...))
 	}
-	m.report.Summary.Others = len(m.all.Ingresses) - len(listed)
 	m.reportFaults()
 	m.reviewSettings(problems)
 	m.reviewDefaultBackend(listed)
 	m.countAnnotations(listed)
-	slices.SortStableFunc(m.report.Ingresses, func(a, b Ingress) int {
-		return cmp.Or(worseFirst(a.Verdict, b.Verdict), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
-	})
+	m.report.Summary = report.Summarize(m.report.Ingresses)
+	m.report.Summary.Others = len(m.all.Ingresses) - len(listed)
 }
 
 // build assumes that the edge hosts have ModSecurity, which the plan installs, and that regular expressions are valid: ingress-nginx
@@ -67,7 +65,7 @@ func (m *migration) build() *compose.Result {
 		s.Ingresses = slices.DeleteFunc(slices.Clone(s.Ingresses), func(o *snapshot.Ingress) bool { return !slices.Contains(namespaces, o.Namespace) })
 		s.Services = slices.DeleteFunc(slices.Clone(s.Services), func(o *snapshot.Service) bool { return !slices.Contains(namespaces, o.Namespace) })
 	}
-	applied := compat.Apply(m.file, &s, compat.Kept{}, nil)
+	applied := compat.Apply(m.file.Config, &s, compat.Kept{}, nil)
 	m.effective = applied.Config
 	options := assemble.Build(m.effective)
 	options.Firewall.HasModule, options.Firewall.HasCoreRules, options.Firewall.Block = true, true, m.effective.ModSecurity.Block
@@ -85,23 +83,7 @@ func (m *migration) build() *compose.Result {
 }
 
 func (m *migration) addVerdict(ing Ingress, findings []Finding) {
-	for _, f := range sorted(findings) {
-		if !slices.ContainsFunc(ing.Findings, func(other Finding) bool { return other.Message == f.Message }) {
-			ing.Findings = append(ing.Findings, f)
-		}
-	}
-	ing.Verdict = Alike
-	if len(ing.Findings) > 0 {
-		ing.Verdict = ing.Findings[0].Level
-	}
-	switch ing.Verdict {
-	case Alike:
-		m.report.Summary.Alike++
-	case Different:
-		m.report.Summary.Different++
-	case NotServed:
-		m.report.Summary.NotServed++
-	}
+	ing.Judge(findings...)
 	m.report.Ingresses = append(m.report.Ingresses, ing)
 }
 
@@ -134,8 +116,8 @@ func (m *migration) fromProblems(ing *snapshot.Ingress, problems map[Ref][]probl
 // copySecret writes the full name, which auth-tls-secret of ingress-nginx needs.
 func (m *migration) copySecret(ing *snapshot.Ingress, r reference) []string {
 	return []string{
-		kubectl(r.Namespace, "get", "secret", r.Name, "-o", "json") + " | jq '.metadata |= {name}' | " + kubectl(ing.Namespace, "create", "-f", "-"),
-		kubectl(ing.Namespace, "annotate", "ingress", ing.Name, "--overwrite", m.prefixed(r.annotation)+"="+ing.Namespace+"/"+r.Name),
+		report.Kubectl(r.Namespace, "get", "secret", r.Name, "-o", "json") + " | jq '.metadata |= {name}' | " + report.Kubectl(ing.Namespace, "create", "-f", "-"),
+		report.Kubectl(ing.Namespace, "annotate", "ingress", ing.Name, "--overwrite", m.prefixed(r.annotation)+"="+ing.Namespace+"/"+r.Name),
 	}
 }
 
@@ -164,7 +146,7 @@ func (m *migration) finding(p problem.Problem) Finding {
 	default:
 	}
 	if f.Level != Alike && p.Object.Origin == "" {
-		f.Lines = []string{kubectl(p.Object.Namespace, "edit", strings.ToLower(p.Object.Kind), p.Object.Name)}
+		f.Lines = []string{report.Kubectl(p.Object.Namespace, "edit", strings.ToLower(p.Object.Kind), p.Object.Name)}
 	}
 	return f
 }
@@ -240,7 +222,7 @@ func (m *migration) reviewSettings(problems map[Ref][]problem.Problem) {
 
 func (m *migration) reportMissing(ref Ref) {
 	if m.in.live && !m.in.unread[ref.Kind] {
-		m.say(Different, ref.String(), "it does not exist, which headgate reports as a problem; create it empty", kubectl(ref.Namespace, "create", "configmap", ref.Name))
+		m.say(Different, ref.String(), "it does not exist, which headgate reports as a problem; create it empty", report.Kubectl(ref.Namespace, "create", "configmap", ref.Name))
 		return
 	}
 	m.say(Different, ref.String(), "it is not in the input; headgate will read it, but this report lacks its settings, such as global authentication or ports; add it")
@@ -260,7 +242,7 @@ func (m *migration) reviewDefaultBackend(listed []*snapshot.Ingress) {
 			port = itoa(s.Spec.Ports[0].Port)
 		}
 		m.say(Different, flag, "it serves the error pages, but requests that match no rule get headgate's own 404; this Ingress sends it those for unknown hosts",
-			kubectl(key.Namespace, "create", "ingress", "default-backend", "--class", m.className(), "--default-backend", key.Name+":"+port))
+			report.Kubectl(key.Namespace, "create", "ingress", "default-backend", "--class", m.className(), "--default-backend", key.Name+":"+port))
 	}
 }
 
@@ -283,7 +265,7 @@ func (m *migration) countAnnotations(listed []*snapshot.Ingress) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
 		if difference, known := m.Difference(name); known {
-			m.report.Annotations = append(m.report.Annotations, Annotation{name, counts[name], difference})
+			m.report.Annotations = append(m.report.Annotations, report.Annotation{Name: name, Ingresses: counts[name], Difference: difference})
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package ingressnginx
+package report
 
 import (
 	"bytes"
@@ -52,12 +52,12 @@ func each[T any](items []T, node func(T) *html.Node) []*html.Node {
 //
 // It is a tree and not an html/template, because a template calls methods by name. The linker then keeps every exported method of
 // the program, which adds 36 MB to the binary and 19 MiB to each of its processes.
-func (r *Report) HTML() ([]byte, error) {
+func (r *Page) HTML() ([]byte, error) {
 	head := element("head",
 		element("meta", attributes{"charset", "utf-8"}),
 		element("meta", attributes{"http-equiv", "Content-Security-Policy", "content", "default-src 'none'; style-src 'unsafe-inline'"}),
 		element("meta", attributes{"name", "viewport", "content", "width=device-width, initial-scale=1"}),
-		element("title", "From ingress-nginx: ", r.Controller.Namespace, "/", r.Controller.Name),
+		element("title", "From ", r.From, ": ", r.Title),
 		element("style", style))
 	b := bytes.NewBufferString("<!DOCTYPE html>\n")
 	if err := html.Render(b, element("html", attributes{"lang", "en"}, head, r.body())); err != nil {
@@ -66,19 +66,23 @@ func (r *Report) HTML() ([]byte, error) {
 	return append(b.Bytes(), '\n'), nil
 }
 
-func (r *Report) body() *html.Node {
+func (r *Page) body() *html.Node {
 	count := func(level Level, n int, what string) *html.Node {
 		return element("div", element("b", styled(string(level)), n), what)
 	}
+	var closed []*html.Node
+	if r.Summary.Closed > 0 {
+		closed = append(closed, count(Closed, r.Summary.Closed, "closed, in whole or in part"))
+	}
 	nav := element("nav")
 	body := element("body",
-		element("h1", "From ingress-nginx to headgate"),
-		element("p", styled("dim"), r.Controller, element("br"), r.Summary),
-		element("div", styled("counts"),
+		element("h1", "From ", r.From, " to headgate"),
+		element("p", styled("dim"), r.Installation, element("br"), r.Counts),
+		element("div", styled("counts"), closed,
 			count(NotServed, r.Summary.NotServed, "not served, in whole or in part"),
 			count(Different, r.Summary.Different, "served differently"),
 			count(Alike, r.Summary.Alike, "served alike"),
-			count("", r.Decisions(), "settings that need a person")),
+			count("", Decisions(r.Findings), "settings that need a person")),
 		nav)
 	section := func(id, title string, items int, content any) {
 		if items > 0 {
@@ -87,9 +91,10 @@ func (r *Report) body() *html.Node {
 			body.AppendChild(element("section", element("h2", attributes{"id", id}, title), content))
 		}
 	}
+	section("closed", "Closed, so that nothing opens", r.Summary.Closed, each(r.Routes[:r.Summary.Closed], Route.node))
 	section("installation", "The installation", len(r.Findings), each(r.Findings, Finding.node))
-	section("ingresses", "Ingresses", len(r.Ingresses), each(r.Ingresses, Ingress.node))
-	section("annotations", "Annotations in use", len(r.Annotations), table(r.Annotations, []string{"annotation", "Ingresses", "difference from ingress-nginx"},
+	section(strings.ToLower(r.Noun), r.Noun, len(r.Routes)-r.Summary.Closed, each(r.Routes[r.Summary.Closed:], Route.node))
+	section("annotations", "Annotations in use", len(r.Annotations), table(r.Annotations, []string{"annotation", "Ingresses", "difference from " + r.From},
 		func(a Annotation) []any { return []any{element("code", a.Name), a.Ingresses, a.Difference} }))
 	section("settings", "headgate.yaml", len(r.Settings), table(r.Settings, []string{"key", "value", "origin"},
 		func(s Setting) []any { return []any{element("code", s.Key), element("code", s.Value), s.Origin} }))
@@ -124,13 +129,13 @@ func (f Finding) node() *html.Node {
 	return element("div", styled("row"), element("span", styled(color), f.label()), element("div", sentence, commandBlock(f.Lines)))
 }
 
-func (ing Ingress) node() *html.Node {
-	details := strings.Join(ing.Hosts, " ")
-	if ing.Origin != "" {
-		details += " (" + ing.Origin + ")"
+func (r Route) node() *html.Node {
+	details := strings.Join(r.Hosts, " ")
+	if r.Origin != "" {
+		details += " (" + r.Origin + ")"
 	}
-	title := element("p", element("b", ing.Namespace, "/", ing.Name), " ", element("span", styled("dim"), details))
-	return element("div", styled("row"), element("span", styled(string(ing.Verdict)), ing.Verdict.words()), element("div", title, each(ing.Findings, Finding.node)))
+	title := element("p", element("b", r.name()), " ", element("span", styled("dim"), details))
+	return element("div", styled("row"), element("span", styled(string(r.Verdict)), r.Verdict.words()), element("div", title, each(r.Findings, Finding.node)))
 }
 
 func (s Step) node() *html.Node { return element("li", s.Text, commandBlock(s.Lines)) }

@@ -1,4 +1,4 @@
-package ingressnginx
+package report
 
 import (
 	"bytes"
@@ -25,32 +25,8 @@ func (f Finding) label() string {
 	return f.Level.words()
 }
 
-// String counts the verdicts in one line.
-func (s Summary) String() string {
-	total, noun := s.Alike+s.Different+s.NotServed, "Ingresses"
-	if total == 1 {
-		noun = "Ingress"
-	}
-	text := fmt.Sprintf("%d %s: %d alike, %d different, %d not served", total, noun, s.Alike, s.Different, s.NotServed)
-	if s.Others > 0 {
-		text += fmt.Sprintf("; %d more of other classes or namespaces", s.Others)
-	}
-	return text
-}
-
-// String describes the controller in one line.
-func (c Controller) String() string {
-	parts := []string{c.Kind + " " + c.Namespace + "/" + c.Name}
-	for _, part := range [][2]string{{"version ", c.Version}, {"class ", c.Class}, {"at ", strings.Join(c.Addresses, " and ")}} {
-		if part[1] != "" {
-			parts = append(parts, part[0]+part[1])
-		}
-	}
-	return strings.Join(parts, ", ")
-}
-
-// printable keeps text of the input from beginning a line or reaching the terminal.
-func printable(text string) string {
+// Printable keeps text of the input from beginning a line or reaching the terminal.
+func Printable(text string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
 			return '?'
@@ -62,7 +38,7 @@ func printable(text string) string {
 type text struct{ bytes.Buffer }
 
 func (t *text) line(format string, args ...any) {
-	t.WriteString(strings.TrimRight(printable(fmt.Sprintf(format, args...)), " ") + "\n")
+	t.WriteString(strings.TrimRight(Printable(fmt.Sprintf(format, args...)), " ") + "\n")
 }
 
 func (t *text) heading(title string) {
@@ -97,27 +73,42 @@ func (t *text) steps(title string, steps []Step) {
 	}
 }
 
+// routes prints the verdicts that keep selects, under a heading for each.
+func (t *text) routes(all []Route, keep func(Level) bool) {
+	headings := map[Level]string{
+		Closed:    "Closed, in whole or in part, so that nothing opens",
+		NotServed: "Not served, in whole or in part", Different: "Served differently", Alike: "Served alike",
+	}
+	var last Level
+	for _, r := range all {
+		if !keep(r.Verdict) {
+			continue
+		}
+		if r.Verdict != last {
+			t.heading(headings[r.Verdict])
+		}
+		last = r.Verdict
+		t.line("  %s  %s", r.name(), r.Origin)
+		t.findings("    ", r.Findings)
+	}
+}
+
+func (r Route) name() string { return strings.TrimSpace(r.Kind + " " + r.Namespace + "/" + r.Name) }
+
 // Text returns the report for a terminal.
-func (r *Report) Text() []byte {
+func (r *Page) Text() []byte {
 	var t text
-	t.line("From ingress-nginx: %s", r.Controller)
-	t.line("%s", r.Summary)
-	if n := r.Decisions(); n > 0 {
+	t.line("From %s: %s", r.From, r.Installation)
+	t.line("%s", r.Counts)
+	if n := Decisions(r.Findings); n > 0 {
 		t.line("Settings that need a person: %d", n)
 	}
+	t.routes(r.Routes, func(l Level) bool { return l == Closed })
 	if len(r.Findings) > 0 {
 		t.heading("The installation")
 		t.findings("  ", r.Findings)
 	}
-	var last Level
-	for _, ing := range r.Ingresses {
-		if ing.Verdict != last {
-			t.heading(map[Level]string{NotServed: "Not served, in whole or in part", Different: "Served differently", Alike: "Served alike"}[ing.Verdict])
-		}
-		last = ing.Verdict
-		t.line("  %s/%s  %s", ing.Namespace, ing.Name, ing.Origin)
-		t.findings("    ", ing.Findings)
-	}
+	t.routes(r.Routes, func(l Level) bool { return l != Closed })
 	title := "Annotations in use that have limits"
 	for _, a := range r.Annotations {
 		if a.Difference == "" {
