@@ -15,6 +15,10 @@ import (
 // IgnoreForeign is the annotation by which the author of an object accepts that other products' access control is not enforced.
 const IgnoreForeign = ServicePrefix + "ignore-foreign-access-control"
 
+// Replaces is the annotation by which a route or Gateway lists the policies and Services of its namespace, each as Kind/name, whose
+// access control it has in a form that headgate enforces.
+const Replaces = ServicePrefix + "replaces"
+
 // IgnoresForeign reports whether annotations have IgnoreForeign set.
 func IgnoresForeign(annotations map[string]string) bool {
 	on, err := strconv.ParseBool(strings.TrimSpace(annotations[IgnoreForeign]))

@@ -13,6 +13,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 	"sigs.k8s.io/yaml"
 
+	"headgate/cmd/headgate/migrate/gateways"
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
 	"headgate/gateway/snapshot"
@@ -85,8 +86,8 @@ type translation struct {
 	services map[snapshot.Key]*snapshot.Service
 	names    map[string]bool // of objects, with kind and namespace
 	policies map[string]bool // ports of Services that have one
-	// listeners are those of the Gateway, followed by those of its ListenerSets.
-	listeners []gatewayv1.Listener
+	layout   gateways.Layout
+	plain    gatewayv1.ParentReference // the listener for HTTP
 }
 
 // Translate needs the Services of the snapshot only for the numbers and names of their ports.

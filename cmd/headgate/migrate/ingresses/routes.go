@@ -2,19 +2,17 @@ package ingresses
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"headgate/cmd/headgate/migrate/frame"
 	"headgate/gateway/claim"
 	"headgate/gateway/filter/redirect"
 	"headgate/gateway/model"
 )
 
 const permanentRedirect = 308
-
-var grpcPath = regexp.MustCompile(`^/(?:([A-Za-z_]\w*(?:\.[A-Za-z_]\w*)*)(?:/([A-Za-z_]\w*)?)?)?$`)
 
 // route holds the rules of one Ingress for one host.
 type route struct {
@@ -31,7 +29,7 @@ func (t *translation) writeRoutes(h *host) {
 	}
 	routes := t.routesOf(h)
 	grpc := t.fitsGRPC(h, routes)
-	plain := gatewayv1.CommonRouteSpec{ParentRefs: []gatewayv1.ParentReference{t.parent(0)}}
+	plain := gatewayv1.CommonRouteSpec{ParentRefs: []gatewayv1.ParentReference{t.plain}}
 	for _, r := range routes {
 		namespace, name, on := r.of.Meta.Namespace, r.of.Meta.Name, plain
 		if len(r.of.Hosts) > 1 || r.of.Hosts[0].Name != h.name {
@@ -46,7 +44,7 @@ func (t *translation) writeRoutes(h *host) {
 		switch {
 		case len(on.ParentRefs) == 0:
 		case grpc:
-			t.add("GRPCRoute", namespace, name, gatewayv1.GRPCRouteSpec{CommonRouteSpec: on, Hostnames: names, Rules: grpcRules(r.rules)})
+			t.add("GRPCRoute", namespace, name, gatewayv1.GRPCRouteSpec{CommonRouteSpec: on, Hostnames: names, Rules: frame.GRPCRules(r.rules)})
 		default:
 			t.add("HTTPRoute", namespace, name, gatewayv1.HTTPRouteSpec{CommonRouteSpec: on, Hostnames: names, Rules: r.rules})
 		}
@@ -83,17 +81,14 @@ func (t *translation) routesOf(h *host) []*route {
 		onlyHTTPS := h.tls != nil && p.Filters.ToHTTPS != claim.RedirectNever && !answers
 		// The rules of a path stay together: their order counts.
 		at := slices.IndexFunc(routes, func(r *route) bool {
-			return r.of == p.of && r.onlyHTTPS == onlyHTTPS && len(r.rules)+len(rules) <= maxRules
+			return r.of == p.of && r.onlyHTTPS == onlyHTTPS && len(r.rules)+len(rules) <= frame.MaxRules
 		})
 		if at < 0 {
 			at, routes = len(routes), append(routes, &route{of: p.of, onlyHTTPS: onlyHTTPS})
 		}
 		r := routes[at]
 		r.rules = append(r.rules, rules...)
-		r.redirects = append(r.redirects, gatewayv1.HTTPRouteRule{Matches: rules[len(rules)-1].Matches, Filters: []gatewayv1.HTTPRouteFilter{{
-			Type:            gatewayv1.HTTPRouteFilterRequestRedirect,
-			RequestRedirect: &gatewayv1.HTTPRequestRedirectFilter{Scheme: new("https"), StatusCode: new(permanentRedirect)},
-		}}})
+		r.redirects = append(r.redirects, gatewayv1.HTTPRouteRule{Matches: rules[len(rules)-1].Matches, Filters: []gatewayv1.HTTPRouteFilter{frame.ToHTTPS(permanentRedirect)}})
 	}
 	return routes
 }
@@ -102,7 +97,7 @@ func (t *translation) routesOf(h *host) []*route {
 func (t *translation) fitsGRPC(h *host, routes []*route) bool {
 	fits := !slices.ContainsFunc(h.paths, func(p path) bool { return !p.speaks(model.ProtocolGRPC, model.ProtocolGRPCS) })
 	for _, r := range routes {
-		fits = fits && grpcRules(r.rules) != nil && r.onlyHTTPS == routes[0].onlyHTTPS
+		fits = fits && frame.GRPCRules(r.rules) != nil && r.onlyHTTPS == routes[0].onlyHTTPS
 	}
 	for _, p := range h.paths {
 		if !fits && p.speaks(model.ProtocolGRPC, model.ProtocolGRPCS) {
@@ -111,35 +106,6 @@ func (t *translation) fitsGRPC(h *host, routes []*route) bool {
 		}
 	}
 	return fits
-}
-
-// grpcRules gives nil if a rule cannot be written for gRPC.
-func grpcRules(rules []gatewayv1.HTTPRouteRule) []gatewayv1.GRPCRouteRule {
-	var all []gatewayv1.GRPCRouteRule
-	for _, r := range rules {
-		m := r.Matches[0]
-		parts := grpcPath.FindStringSubmatch(*m.Path.Value)
-		if parts == nil || len(m.Headers) > 0 || *m.Path.Type == gatewayv1.PathMatchExact && parts[2] == "" {
-			return nil
-		}
-		rule := gatewayv1.GRPCRouteRule{SessionPersistence: r.SessionPersistence}
-		if parts[1] != "" {
-			rule.Matches = []gatewayv1.GRPCRouteMatch{{Method: &gatewayv1.GRPCMethodMatch{Service: &parts[1], Method: unlessZero(parts[2])}}}
-		}
-		for _, f := range r.Filters {
-			if f.ExtensionRef == nil && f.RequestMirror == nil && f.RequestHeaderModifier == nil {
-				return nil
-			}
-			rule.Filters = append(rule.Filters, gatewayv1.GRPCRouteFilter{
-				Type: gatewayv1.GRPCRouteFilterType(f.Type), ExtensionRef: f.ExtensionRef, RequestMirror: f.RequestMirror, RequestHeaderModifier: f.RequestHeaderModifier,
-			})
-		}
-		for _, b := range r.BackendRefs {
-			rule.BackendRefs = append(rule.BackendRefs, gatewayv1.GRPCBackendRef{BackendRef: b.BackendRef})
-		}
-		all = append(all, rule)
-	}
-	return all
 }
 
 func unlessZero[T comparable](v T) *T {

@@ -1,0 +1,240 @@
+package frame
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/cmd/headgate/migrate/report"
+	"headgate/gateway/snapshot"
+)
+
+// Conversion is what one product reads from and writes to.
+type Conversion struct {
+	*run
+	product  Product
+	routes   []*Route
+	gateways []*Gateway
+	policies []*Policy
+	wishes   []*wish
+	// classless is set if the Ingresses that name no class are this product's.
+	classless bool
+	// values are the objects behind Values, once they were asked for.
+	values []Field
+}
+
+// Objects returns those of a kind, sorted by namespace and name.
+func (c *Conversion) Objects(kind string) []*Object {
+	return slices.DeleteFunc(c.in.Objects(kind), func(o *Object) bool {
+		named := slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == kind })
+		return named && c.kindOf(o) == nil
+	})
+}
+
+// kindOf returns nil for an object that is not of the product's own kinds.
+func (c *Conversion) kindOf(o *Object) *Kind {
+	at := slices.IndexFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == o.Kind && k.Group == o.Group })
+	if at < 0 {
+		return nil
+	}
+	return &c.product.Kinds[at]
+}
+
+// Find returns nil for an object that the input lacks.
+func (c *Conversion) Find(kind, namespace, name string) *Object {
+	for _, k := range slices.Concat(c.product.Kinds, c.in.kinds) {
+		if k.Kind != kind {
+			continue
+		}
+		if k.Cluster {
+			namespace = ""
+		}
+		if o := c.in.objects[id{k.Group, kind, namespace, name}]; o != nil {
+			return o
+		}
+	}
+	return nil
+}
+
+// Granted reports whether a ReferenceGrant of the input lets an object refer to another, or whether none is needed.
+func (c *Conversion) Granted(from *Object, kind, namespace, name string) bool {
+	return from.Namespace == namespace || slices.ContainsFunc(c.Objects("ReferenceGrant"), func(g *Object) bool {
+		return g.Namespace == namespace && slices.ContainsFunc(g.Get("spec.from").Items(), func(f Field) bool {
+			return f.Key("kind").text() == from.Kind && f.Key("namespace").text() == from.Namespace
+		}) && slices.ContainsFunc(g.Get("spec.to").Items(), func(f Field) bool {
+			return f.Key("kind").text() == kind && cmp.Or(f.Key("name").text(), name) == name
+		})
+	})
+}
+
+func (c *Conversion) annotated(o *Object) bool {
+	return slices.ContainsFunc(o.Annotations(""), func(name string) bool { return hasPrefix(name, c.product.Annotations) })
+}
+
+// ownsClass also reports whether the input has the class.
+func (c *Conversion) ownsClass(kind, name string) (owns, known bool) {
+	if class := c.Find(kind, "", name); class != nil {
+		return hasPrefix(cmp.Or(class.Get("spec.controller").text(), class.Get("spec.controllerName").text()), c.product.Controllers), true
+	}
+	return slices.Contains(c.product.Classes, name) || slices.ContainsFunc(c.product.Classes, func(class string) bool {
+		return slices.Contains(strings.Split(name, "-"), class)
+	}), false
+}
+
+// ClassOf returns the class that an Ingress names, or "".
+func ClassOf(ingress *Object) string {
+	return cmp.Or(ingress.Get("spec.ingressClassName").text(), ingress.Annotation("kubernetes.io/ingress.class").text())
+}
+
+// Ingresses returns those that the product serves.
+func (c *Conversion) Ingresses() []*Object {
+	var byDefault string
+	for _, class := range c.Objects("IngressClass") {
+		if class.Annotation("ingressclass.kubernetes.io/is-default-class").text() == "true" {
+			byDefault = class.Name
+		}
+	}
+	return slices.DeleteFunc(c.Objects("Ingress"), func(o *Object) bool {
+		class := cmp.Or(ClassOf(o), byDefault)
+		owns, known := c.ownsClass("IngressClass", class)
+		switch owner := c.owners[o]; {
+		case owner != nil, isSolver(o):
+			return owner != c
+		case known:
+			return !owns
+		case len(o.Annotations("nginx.ingress.kubernetes.io/")) > 0 && !c.annotated(o): // the class "nginx" has two products
+			return !owns || strings.Contains(class, "nginx")
+		case strings.Contains(class, "nginx") && !c.annotated(o):
+			return !owns || len(c.Workloads())+len(c.Values()) == 0 && !slices.ContainsFunc(c.Objects("Ingress"), c.annotated)
+		}
+		return !owns && !c.annotated(o) && (class != "" || !c.classless)
+	})
+}
+
+// isSolver finds what cert-manager keeps only while a challenge lasts.
+func isSolver(o *Object) bool { return o.Labels["acme.cert-manager.io/http01-solver"] == "true" }
+
+// Workloads returns the Deployments and DaemonSets that run the product. Their unread fields are not listed.
+func (c *Conversion) Workloads() []*Object {
+	return slices.DeleteFunc(append(c.Objects("Deployment"), c.Objects("DaemonSet")...), func(o *Object) bool {
+		return !slices.ContainsFunc(o.Get("spec.template.spec.containers").Items(), func(f Field) bool { return hasPart(f.Key("image").text(), c.product.Images) })
+	})
+}
+
+// Values returns the values of the product's Helm releases. Their unread fields are not listed.
+func (c *Conversion) Values() []Field {
+	if c.values != nil {
+		return c.values
+	}
+	c.values = []Field{}
+	add := func(chart string, values ...Field) {
+		chart, _, _ = strings.Cut(chart[strings.LastIndexByte(chart, '/')+1:], ".tgz")
+		if !slices.Contains(c.product.Charts, chart) {
+			return
+		}
+		c.values = append(c.values, values[max(0, slices.IndexFunc(values, Field.Exists))].YAML())
+	}
+	for _, o := range c.Objects("HelmRelease") {
+		add(cmp.Or(o.Get("spec.chart.spec.chart").text(), o.Get("spec.chartRef.name").text()), o.Get("spec.values"))
+	}
+	for _, o := range append(c.Objects("HelmChart"), c.Objects("HelmChartConfig")...) {
+		chart := o.Get("spec.chart").text()
+		if chart == "" || strings.Contains(chart, "/static/charts/") { // k3s names its own charts with their versions
+			chart = o.Name
+		}
+		add(chart, o.Get("spec.valuesContent"), o.Get("spec.values"))
+	}
+	for _, o := range c.Objects("Application") {
+		for _, source := range append(o.Get("spec.sources").Items(), o.Get("spec.source")) {
+			add(source.Key("chart").text(), source.Get("helm.valuesObject"), source.Get("helm.values"))
+		}
+	}
+	return c.values
+}
+
+// found reports whether the input shows that the product is in use.
+func (c *Conversion) found() bool {
+	return slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return len(c.Objects(k.Kind)) > 0 }) ||
+		len(c.Ingresses())+len(c.Workloads())+len(c.Values()) > 0 || slices.ContainsFunc(c.Objects("Gateway"), c.ownsGateway)
+}
+
+// Port returns the number of a Service's port, which the field gives as a number or a name. An unknown name gives 0, and closes.
+func (c *Conversion) Port(namespace, service string, port Field) int {
+	name := port.Text()
+	if number, err := strconv.Atoi(name); err == nil {
+		return number
+	}
+	ports := c.portsOf(namespace, service)
+	for _, p := range ports {
+		if p.Key("name").text() == name || name == "" && len(ports) == 1 {
+			number, _ := strconv.Atoi(p.Key("port").text()) // the API server has checked it
+			return number
+		}
+	}
+	port.Close("Gateway API needs the number of the port %q; add Service %s/%s to the input", name, namespace, service)
+	return 0
+}
+
+func (c *Conversion) portsOf(namespace, service string) []Field {
+	if o := c.Find("Service", namespace, service); o != nil {
+		return o.Get("spec.ports").Items()
+	}
+	return nil
+}
+
+// Backend refers to a port of a Service. The frame adds the ReferenceGrant that it may need.
+func (c *Conversion) Backend(namespace, service string, port int) (ref gatewayv1.HTTPBackendRef) {
+	ref.Namespace, ref.Name, ref.Port = new(gatewayv1.Namespace(namespace)), gatewayv1.ObjectName(service), new(gatewayv1.PortNumber(port))
+	return ref
+}
+
+// BackendTLS writes the BackendTLSPolicy for a port of a Service. ca is a Secret or ConfigMap in the Service's namespace, by its kind
+// and name; without it, the authorities of the edge host count. The first name is the SNI, and any of them may be in the certificate.
+func (c *Conversion) BackendTLS(from Field, service snapshot.Key, port int, ca gatewayv1.LocalObjectReference, names ...string) {
+	target := Map{"group": "", "kind": "Service", "name": service.Name}
+	for _, p := range c.portsOf(service.Namespace, service.Name) {
+		if name := p.Key("name").text(); name != "" && p.Key("port").text() == strconv.Itoa(port) {
+			target["sectionName"] = name
+		}
+	}
+	validation := Map{"hostname": cmp.Or(cmp.Or(names...), service.Name+"."+service.Namespace+".svc"), "wellKnownCACertificates": "System"}
+	if ca.Name != "" {
+		delete(validation, "wellKnownCACertificates")
+		validation["caCertificateRefs"] = []gatewayv1.LocalObjectReference{ca}
+	}
+	if names = slices.Compact(names); len(names) > 1 {
+		var all []Map
+		for _, name := range names {
+			all = append(all, Map{"type": "Hostname", "hostname": name})
+		}
+		validation["subjectAltNames"] = all
+	}
+	c.Add(from.object, gatewayAPI, "BackendTLSPolicy", service.Namespace, service.Name, Map{"spec": Map{"targetRefs": []Map{target}, "validation": validation}})
+}
+
+// SecretData returns the keys of a Secret, if the input has it. Its values belong only into Value.Hidden.
+func (c *Conversion) SecretData(namespace, name string) (map[string]string, bool) {
+	data, found := c.in.secretData(snapshot.Key{Namespace: namespace, Name: name})
+	for _, value := range data {
+		for line := range strings.Lines(value) {
+			c.in.lent[strings.TrimSpace(line)] = true
+		}
+	}
+	return data, found
+}
+
+// Step adds a step to the plan, before the objects are applied.
+func (c *Conversion) Step(text string, commands ...string) {
+	at := slices.IndexFunc(c.Steps, func(s report.Step) bool { return s.Text == text })
+	if at < 0 {
+		at, c.Steps = len(c.Steps), append(c.Steps, report.Step{Text: text})
+	}
+	for _, command := range commands {
+		if !slices.Contains(c.Steps[at].Lines, command) {
+			c.Steps[at].Lines = append(c.Steps[at].Lines, command)
+		}
+	}
+}

@@ -1,0 +1,85 @@
+// Package frame converts the objects of another gateway into those of Gateway API and EdgePolicies. A Product says what its fields
+// mean, and the frame keeps the rules that hold for all: a field that nobody has read is listed, and closes its routes unless it is
+// known to restrict nothing; no value of a Secret is shown; the output can be applied beside the input. The package is pure.
+package frame
+
+import (
+	"slices"
+	"strings"
+
+	"headgate/gateway/snapshot"
+)
+
+// Map is a part of a manifest.
+type Map = map[string]any
+
+// Product describes a gateway that users move from.
+type Product struct {
+	// Name is for people, and Command is the subcommand of `headgate migrate`.
+	Name, Command string
+	// Kinds are its custom resources.
+	Kinds []Kind
+	// Controllers are the prefixes of the controller names in its IngressClasses and GatewayClasses.
+	Controllers []string
+	// Classes are parts of the names that its classes have. They count if the input lacks the class.
+	Classes []string
+	// Images are parts of the names of its images, and Charts the names of its Helm charts.
+	Images, Charts []string
+	// Annotations are the prefixes of its annotations. Tunes names those that restrict no access; "*" at the end matches any rest.
+	Annotations, Tunes []string
+	// Convert reads the objects, and adds or changes routes.
+	Convert func(*Conversion)
+	// Table is what the documentation says of the conversion.
+	Table []Row
+}
+
+// Row is a line of the documentation, in Markdown.
+type Row struct{ From, To, Note string }
+
+// Kind is a kind of object, in any version.
+type Kind struct {
+	Group, Kind, Resource string
+	// Cluster is set if its objects have no namespace.
+	Cluster bool
+	// Routes is set if its objects get a verdict.
+	Routes bool
+	// Tunes are the fields that restrict no access, with all below them. Their paths have no indexes.
+	Tunes []string
+}
+
+// RouteKinds lists the routes of Gateway API.
+func RouteKinds() []string { return strings.Fields("HTTPRoute GRPCRoute TLSRoute TCPRoute UDPRoute") }
+
+// Kinds lists what a conversion reads: the kinds of the products, then the common ones. Secrets are not among them.
+func Kinds(products []Product) []Kind {
+	var all []Kind
+	for _, p := range products {
+		all = append(all, p.Kinds...)
+	}
+	all = append(all,
+		Kind{Kind: "ConfigMap", Resource: "configmaps"},
+		Kind{Group: "apps", Kind: "Deployment", Resource: "deployments"},
+		Kind{Group: "apps", Kind: "DaemonSet", Resource: "daemonsets"},
+		Kind{Group: "cert-manager.io", Kind: "Certificate", Resource: "certificates"},
+		Kind{Group: "helm.toolkit.fluxcd.io", Kind: "HelmRelease", Resource: "helmreleases"},
+		Kind{Group: "helm.cattle.io", Kind: "HelmChart", Resource: "helmcharts"},
+		Kind{Group: "helm.cattle.io", Kind: "HelmChartConfig", Resource: "helmchartconfigs"},
+		Kind{Group: "argoproj.io", Kind: "Application", Resource: "applications"},
+	)
+	names := strings.Fields("Ingress IngressClass Service EndpointSlice Namespace EdgePolicy")
+	for _, k := range snapshot.Kinds() {
+		known := slices.ContainsFunc(all, func(other Kind) bool { return other.Group == k.Group && other.Kind == k.BareName() })
+		if !known && (k.Foreign() || k.Group == snapshot.GatewayGroup || slices.Contains(names, k.Name)) {
+			all = append(all, Kind{Group: k.Group, Kind: k.BareName(), Resource: k.Resource, Cluster: !k.Namespaced})
+		}
+	}
+	return all
+}
+
+func hasPrefix(text string, prefixes []string) bool {
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(text, prefix) })
+}
+
+func hasPart(text string, parts []string) bool {
+	return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(text, part) })
+}

@@ -1,0 +1,138 @@
+package frame
+
+import (
+	"cmp"
+	"slices"
+
+	"headgate/cmd/headgate/migrate/report"
+	"headgate/gateway/snapshot"
+)
+
+// Options are the choices of the person who migrates.
+type Options struct {
+	// Gateway is the one that is made for routes that had none. Without a name it is called after its product.
+	Gateway snapshot.Key
+	// GatewayClass is the class of all Gateways, and Controller its controllerName.
+	GatewayClass, Controller string
+	// TakeOver gives the copies the addresses of the originals, and shows them to external-dns.
+	TakeOver bool
+	// Set writes a key of headgate.yaml, and reports whether the value is valid.
+	Set func(key, origin string, values ...string) bool
+}
+
+// Result is what Convert has made.
+type Result struct {
+	// Products are those that were found.
+	Products  []Product
+	Manifests []*Manifest
+	// Verdicts are by the objects that ask for routes.
+	Verdicts map[*Object]*report.Route
+	// Findings are those that no route lists.
+	Findings []report.Finding
+	Steps    []report.Step
+	Services map[snapshot.Key]*ServiceChange
+	Secrets  []Secret
+	// Others are the Ingresses and routes that none of the products serves.
+	Others []*Object
+	// HasAddresses is set if an original Gateway asks for an address, and NeedsPool if a copy asks for Pool.
+	HasAddresses, NeedsPool bool
+}
+
+// run is what the conversions of all products share.
+type run struct {
+	Result
+	in      *Input
+	options Options
+	// owners says which product serves an Ingress, a Gateway or a route.
+	owners  map[*Object]*Conversion
+	sources []*Object
+	// names has the content of each object of the output, and renamed the names of the copies of parents.
+	names    map[id]string
+	renamed  map[*Object]string
+	settings map[string]*wish
+	grants   map[grant][][2]string // kind of route and name of Service
+}
+
+// Convert converts the objects of those products that the input shows. It changes the marks in the input, so call it once.
+func Convert(in *Input, products []Product, o Options) *Result {
+	r := &run{
+		Result: Result{Verdicts: map[*Object]*report.Route{}, Services: map[snapshot.Key]*ServiceChange{}, Findings: slices.Clone(in.Findings)},
+		in:     in, options: o, owners: map[*Object]*Conversion{}, names: map[id]string{}, renamed: map[*Object]string{},
+		settings: map[string]*wish{}, grants: map[grant][][2]string{},
+	}
+	var found []*Conversion
+	for _, p := range products {
+		c := &Conversion{run: r, product: p, classless: len(products) == 1 && len(p.Annotations) > 0}
+		if c.found() {
+			found, r.Products = append(found, c), append(r.Products, p)
+			c.claimIngresses()
+		}
+	}
+	for _, c := range found {
+		c.classless = len(c.product.Annotations) > 0
+		c.claimIngresses()
+		c.copyGatewayAPI()
+		c.product.Convert(c)
+		c.attach()
+		c.grantWishes()
+		c.account()
+		for _, g := range c.gateways {
+			c.writeGateway(g)
+		}
+		for _, route := range c.routes {
+			c.writeRoute(route)
+		}
+	}
+	r.finish()
+	return &r.Result
+}
+
+func (c *Conversion) claimIngresses() {
+	for _, o := range c.Ingresses() {
+		c.owners[o] = c
+	}
+}
+
+func (r *run) finish() {
+	r.writeGrants()
+	for _, o := range r.in.all() {
+		if r.owners[o] == nil && !isSolver(o) && (o.Kind == "Ingress" || slices.Contains(RouteKinds(), o.Kind)) {
+			r.Others = append(r.Others, o)
+			continue
+		}
+		for _, f := range o.findings {
+			if f.listed {
+				continue
+			}
+			if r.Verdicts[o] != nil {
+				r.judge(o, []*finding{f})
+				continue
+			}
+			shown := f.shown(nil)
+			if shown.Level == report.Closed || shown.Level == undecided { // no route was made from it
+				shown.Level = report.Different
+			}
+			r.Findings = append(r.Findings, shown)
+		}
+	}
+	all := slices.DeleteFunc(slices.Clone(r.Manifests), func(m *Manifest) bool { return m.Kind != "Gateway" })
+	for _, m := range all {
+		if len(all) > 1 && !m.addressed {
+			m.Annotations[PoolAnnotation], r.NeedsPool = Pool, true
+		}
+	}
+	class := id{snapshot.GatewayGroup, "GatewayClass", "", r.options.GatewayClass}
+	if len(all) > 0 && r.in.objects[class] == nil {
+		r.Manifests = append(r.Manifests, newManifest(nil, gatewayAPI, class, Map{"spec": Map{"controllerName": r.options.Controller}}))
+	}
+	// What a route refers to goes before it, so that kubectl applies that first.
+	rank := func(m *Manifest) int {
+		if slices.Contains(RouteKinds(), m.Kind) {
+			return 3
+		}
+		return min(2, slices.Index([]string{"GatewayClass", "Gateway", m.Kind}, m.Kind))
+	}
+	slices.SortStableFunc(r.Manifests, func(a, b *Manifest) int {
+		return cmp.Or(cmp.Compare(min(rank(a), 2), min(rank(b), 2)), cmp.Compare(a.Namespace, b.Namespace), rank(a)-rank(b), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
+	})
+}

@@ -1,0 +1,180 @@
+// Package gateways lays out the listeners of a Gateway for routes that had none, with the ListenerSets and ReferenceGrants that these
+// need. It is pure.
+package gateways
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/snapshot"
+)
+
+// The limits of the CRDs for one object.
+const (
+	maxListeners = 64
+	maxGranted   = 16
+)
+
+// Layout collects listeners. Add all of them before the first call of Attach.
+type Layout struct {
+	// Key names the Gateway.
+	Key snapshot.Key
+	// listeners are those of the Gateway, followed by those of its ListenerSets.
+	listeners []gatewayv1.Listener
+	users     [][]string // for each listener, the namespaces of its routes
+}
+
+// Label turns a host name into a part of a name.
+func Label(host string) string { return cmp.Or(strings.Replace(host, "*", "wildcard", 1), "any-host") }
+
+// Passthrough is the TLS of a listener that leaves the handshake to its backends.
+func Passthrough() *gatewayv1.ListenerTLSConfig {
+	return &gatewayv1.ListenerTLSConfig{Mode: new(gatewayv1.TLSModePassthrough)}
+}
+
+// Terminate is the TLS of a listener with a certificate.
+func Terminate(secret snapshot.Key) *gatewayv1.ListenerTLSConfig {
+	return &gatewayv1.ListenerTLSConfig{CertificateRefs: []gatewayv1.SecretObjectReference{
+		{Namespace: new(gatewayv1.Namespace(secret.Namespace)), Name: gatewayv1.ObjectName(secret.Name)},
+	}}
+}
+
+func hostOf(l gatewayv1.Listener) string { return string(*cmp.Or(l.Hostname, new(gatewayv1.Hostname))) }
+
+// Listen adds a listener, unless there is one for the same port, protocol and host.
+func (y *Layout) Listen(port int, protocol gatewayv1.ProtocolType, host string, tls *gatewayv1.ListenerTLSConfig) {
+	if at := y.find(port, protocol, host); at >= 0 && hostOf(y.listeners[at]) == host {
+		return
+	}
+	l := gatewayv1.Listener{Port: gatewayv1.PortNumber(port), Protocol: protocol, TLS: tls}
+	if host != "" {
+		l.Hostname = new(gatewayv1.Hostname(host))
+	}
+	long := fmt.Sprintf("%s-%d", strings.ToLower(string(protocol)), port)
+	switch {
+	case port == 80 && protocol == gatewayv1.HTTPProtocolType:
+		l.Name = "http"
+	case port == 443 && (protocol == gatewayv1.HTTPSProtocolType || protocol == gatewayv1.TLSProtocolType):
+		l.Name = gatewayv1.SectionName(Label(host))
+	}
+	if l.Name == "" || slices.ContainsFunc(y.listeners, func(other gatewayv1.Listener) bool { return other.Name == l.Name }) {
+		if l.Name = gatewayv1.SectionName(long); host != "" {
+			l.Name += gatewayv1.SectionName("-" + Label(host))
+		}
+	}
+	y.listeners, y.users = append(y.listeners, l), append(y.users, nil)
+}
+
+// Covers reports whether a listener would get the requests for a host.
+func (y *Layout) Covers(port int, protocol gatewayv1.ProtocolType, host string) bool {
+	return y.find(port, protocol, host) >= 0
+}
+
+// find returns the index of the most specific listener for a host, or -1. The protocol "" stands for any.
+func (y *Layout) find(port int, protocol gatewayv1.ProtocolType, host string) int {
+	best, longest := -1, -1
+	for i, l := range y.listeners {
+		if int(l.Port) != port || protocol != "" && l.Protocol != protocol {
+			continue
+		}
+		name := hostOf(l)
+		if name == host {
+			return i
+		}
+		if name = cmp.Or(name, "*"); name[0] == '*' && strings.HasSuffix(host, name[1:]) && len(name) > longest {
+			best, longest = i, len(name)
+		}
+	}
+	return best
+}
+
+// Attach admits namespaces to the listener that a host selects on a port, and refers to it. Without one it returns nil.
+func (y *Layout) Attach(port int, protocol gatewayv1.ProtocolType, host string, namespaces ...string) *gatewayv1.ParentReference {
+	i := y.find(port, protocol, host)
+	if i < 0 {
+		return nil
+	}
+	y.users[i] = append(y.users[i], namespaces...)
+	ref := &gatewayv1.ParentReference{
+		Namespace: new(gatewayv1.Namespace(y.Key.Namespace)), Name: gatewayv1.ObjectName(y.holder(i)), SectionName: new(y.listeners[i].Name),
+	}
+	if i >= maxListeners {
+		ref.Kind = new(gatewayv1.Kind("ListenerSet"))
+	}
+	return ref
+}
+
+// holder is the name of the object that has the i-th listener.
+func (y *Layout) holder(i int) string {
+	if i < maxListeners {
+		return y.Key.Name
+	}
+	return fmt.Sprintf("%s-%d", y.Key.Name, i/maxListeners)
+}
+
+func (y *Layout) allowed(namespaces []string) *gatewayv1.AllowedRoutes {
+	namespaces = slices.Compact(slices.Sorted(slices.Values(namespaces)))
+	if len(namespaces) == 0 || len(namespaces) == 1 && namespaces[0] == y.Key.Namespace {
+		return nil
+	}
+	return &gatewayv1.AllowedRoutes{Namespaces: &gatewayv1.RouteNamespaces{
+		From: new(gatewayv1.NamespacesFromSelector),
+		Selector: &metav1.LabelSelector{MatchExpressions: []metav1.LabelSelectorRequirement{
+			{Key: corev1.LabelMetadataName, Operator: metav1.LabelSelectorOpIn, Values: namespaces},
+		}},
+	}}
+}
+
+// Write hands add the Gateway, which is spec with the listeners, and then its ListenerSets and the grants for its certificates.
+func (y *Layout) Write(spec gatewayv1.GatewaySpec, add func(kind, namespace, name string, spec any)) {
+	secrets := map[string][]string{}
+	for i, l := range y.listeners {
+		y.listeners[i].AllowedRoutes = y.allowed(y.users[i])
+		for _, ref := range cmp.Or(l.TLS, Passthrough()).CertificateRefs {
+			if namespace := string(*ref.Namespace); namespace != y.Key.Namespace && !slices.Contains(secrets[namespace], string(ref.Name)) {
+				secrets[namespace] = append(secrets[namespace], string(ref.Name))
+			}
+		}
+	}
+	spec.Listeners = y.listeners[:min(len(y.listeners), maxListeners)]
+	from := []string{"Gateway"}
+	if len(y.listeners) > maxListeners {
+		spec.AllowedListeners = &gatewayv1.AllowedListeners{Namespaces: &gatewayv1.ListenerNamespaces{From: new(gatewayv1.NamespacesFromSame)}}
+		from = append(from, "ListenerSet")
+	}
+	add("Gateway", y.Key.Namespace, y.Key.Name, spec)
+	for i := maxListeners; i < len(y.listeners); i += maxListeners {
+		set := gatewayv1.ListenerSetSpec{ParentRef: gatewayv1.ParentGatewayReference{Name: gatewayv1.ObjectName(y.Key.Name)}}
+		for _, l := range y.listeners[i:min(len(y.listeners), i+maxListeners)] {
+			set.Listeners = append(set.Listeners, gatewayv1.ListenerEntry(l))
+		}
+		add("ListenerSet", y.Key.Namespace, y.holder(i), set)
+	}
+	for _, namespace := range slices.Sorted(maps.Keys(secrets)) {
+		for _, grant := range Grants(from, y.Key.Namespace, "Secret", secrets[namespace]) {
+			add("ReferenceGrant", namespace, y.Key.Name+"-certificates", grant)
+		}
+	}
+}
+
+// Grants let the objects of some kinds in a namespace refer to the named objects of a kind of the core group.
+func Grants(fromKinds []string, fromNamespace, toKind string, toNames []string) (all []gatewayv1.ReferenceGrantSpec) {
+	for names := range slices.Chunk(toNames, maxGranted) {
+		var spec gatewayv1.ReferenceGrantSpec
+		for _, kind := range fromKinds {
+			spec.From = append(spec.From, gatewayv1.ReferenceGrantFrom{Group: gatewayv1.GroupName, Kind: gatewayv1.Kind(kind), Namespace: gatewayv1.Namespace(fromNamespace)})
+		}
+		for _, name := range names {
+			spec.To = append(spec.To, gatewayv1.ReferenceGrantTo{Kind: gatewayv1.Kind(toKind), Name: new(gatewayv1.ObjectName(name))})
+		}
+		all = append(all, spec)
+	}
+	return all
+}

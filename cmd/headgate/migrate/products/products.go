@@ -1,0 +1,12 @@
+// Package products lists the gateways that `headgate migrate` converts from.
+package products
+
+import (
+	"headgate/cmd/headgate/migrate/frame"
+)
+
+// All is the only list of them. The commands and the tables of the documentation follow from it. Ingresses that name no class go to
+// the first product that is found.
+func All() []frame.Product {
+	return []frame.Product{}
+}
