@@ -93,6 +93,20 @@ func (f Field) Use() {
 	}
 }
 
+// Unread returns the settings below a mapping that nobody has read. It is for the objects whose fields the frame does not list itself.
+func (f Field) Unread() (all []Field) {
+	if f.object == nil || f.object.used[f.path] || f.value == nil || f.value == false || f.value == "" {
+		return nil
+	}
+	if _, isMap := f.value.(Map); !isMap {
+		return []Field{f}
+	}
+	for _, name := range f.Keys() {
+		all = append(all, f.Key(name).Unread()...)
+	}
+	return all
+}
+
 // text is Text without a mark.
 func (f Field) text() string {
 	switch value := f.value.(type) {
