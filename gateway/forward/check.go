@@ -37,7 +37,7 @@ func (s *Service) Check() error {
 	case !slices.IsSortedFunc(s.Peers, func(a, b Peer) int { return a.Address.Compare(b.Address) }):
 		return errors.New("the endpoints are not sorted")
 	}
-	return nil
+	return s.Direct.check(ip)
 }
 
 // Routable reports whether an address is unicast and neither loopback, link-local, in 0.0.0.0/8 nor in ::/8.

@@ -17,6 +17,9 @@ type Key struct {
 	Transport model.Transport `json:"transport"`
 }
 
+// KeyOf returns the key of a stream.
+func KeyOf(s *model.Stream) Key { return Key{s.Address, s.Transport} }
+
 func (k Key) String() string { return string(k.Transport) + "://" + k.Address.String() }
 
 // Compare orders keys by address, port and transport.
@@ -38,6 +41,8 @@ type Service struct {
 	// Restricted admits only clients in Sources.
 	Restricted bool           `json:"restricted,omitempty"`
 	Sources    []netip.Prefix `json:"sources,omitempty"`
+	// Direct is nil without direct return. Peers still serve the clients on the host itself, and all while it cannot be used.
+	Direct *Direct `json:"direct,omitempty"`
 }
 
 // Peer is a pod or a NodePort.
@@ -55,7 +60,7 @@ func (s *Service) Equal(o *Service) bool {
 // EqualButPeers reports whether both exist and differ at most in their peers and shares.
 func (s *Service) EqualButPeers(o *Service) bool {
 	return s != nil && o != nil && s.Key == o.Key && s.Local == o.Local && s.Affinity == o.Affinity &&
-		s.Restricted == o.Restricted && slices.Equal(s.Sources, o.Sources)
+		s.Restricted == o.Restricted && slices.Equal(s.Sources, o.Sources) && s.Direct.Equal(o.Direct)
 }
 
 // Has reports whether the address is one of the peers.
@@ -83,7 +88,7 @@ func Plan(m *model.Model, vips ...netip.Addr) Desired {
 	d.openProxyPorts(m)
 	slots := map[string]int{}
 	for _, stream := range m.Streams {
-		s := &Service{Key: Key{stream.Address, stream.Transport}, Local: !stream.InKernel()}
+		s := &Service{Key: KeyOf(stream), Local: !stream.InKernel()}
 		ip := s.Address.Addr()
 		// Streams with server names share their port, so only the process can tell whose sources apply.
 		if s.Restricted = stream.Sources != nil && stream.ServerName == ""; s.Restricted {

@@ -37,7 +37,7 @@ func Bindings(s *forward.Service, rest func()) (map[netip.Addr]Binding, error) {
 	t, all := table{family: familyOf(s), rest: rest, reader: reader}, map[netip.Addr]Binding{}
 	read := func(key, e nfnetlink.Attributes) {
 		client, _ := netip.AddrFromSlice(key)
-		peer, value := all[client].Peer, e.At(unix.NFTA_SET_ELEM_DATA).At(unix.NFTA_DATA_VALUE)
+		peer, value := all[client].Peer, valueOf(e)
 		if ip, is := netip.AddrFromSlice(value); is {
 			peer = netip.AddrPortFrom(ip, peer.Port())
 		} else if len(value) == 2 {

@@ -17,6 +17,8 @@ type Totals struct {
 	Unprotected uint64 `json:"unprotected"`
 	// Uncopied TCP connections arrived in mid-stream without a copy. They survive only if the hash leads to their peer and port.
 	Uncopied uint64 `json:"uncopied"`
+	// Unrecorded packets of direct return found the flow table of their port full. A change of nodes may cut their connections.
+	Unrecorded uint64 `json:"unrecorded,omitempty"`
 	// Blocked counts first packets that another table dropped in the forward hook, and Passed the others.
 	Blocked uint64 `json:"blocked"`
 	Passed  uint64 `json:"passed"`
@@ -30,6 +32,7 @@ func (r *Rules) Totals() (sum Totals) {
 		sum.Blocked += offered - min(offered, passed)
 		sum.Passed += passed
 		sum.Unprotected += t.counter(unprotectedCounter)
+		sum.Unrecorded += t.counter(unrecordedCounter)
 		sum.Uncopied += t.counter(uncopiedCounter)
 	}
 	return sum

@@ -52,6 +52,12 @@ func variant(n int) map[forward.Key]*forward.Service {
 			ip = ip.Next()
 			s.Peers = append(s.Peers, forward.Peer{Address: netip.AddrPortFrom(ip, 53), Weight: 1})
 		}
+		if n&96 != 0 && i%2 == 0 {
+			s.Direct = &forward.Direct{}
+			for _, p := range s.Peers[:len(s.Peers)*(n>>5&1)] {
+				s.Direct.Nodes = append(s.Direct.Nodes, forward.Peer{Address: netip.AddrPortFrom(p.Address.Addr(), 0), Weight: 1})
+			}
+		}
 		all[s.Key] = s
 	}
 	return all
@@ -74,7 +80,7 @@ func TestChangesEqualAFreshStart(t *testing.T) {
 			shell("nft flush set ip " + TableName + " " + keptSet + "; nft flush set ip6 " + TableName + " " + keptSet) // it remembers earlier services
 			return slices.Sorted(strings.FieldsSeq(shell("nft list ruleset")))
 		}
-		for _, variants := range [][]int{{0, 7, 6}, {4}, {6, 14}, {14, 2}, {22}, {22, 0}} {
+		for _, variants := range [][]int{{0, 7, 6}, {4}, {6, 14}, {14, 2}, {22}, {22, 0}, {32, 39}, {39, 0}, {54}, {0, 64}, {0}} {
 			changed := run(variants...)
 			shell("nft flush ruleset")
 			if !slices.Equal(changed, run(variants[len(variants)-1])) {

@@ -29,6 +29,7 @@ const (
 const (
 	unprotectedCounter = "unprotected"
 	uncopiedCounter    = "uncopied"
+	unrecordedCounter  = "unrecorded"
 	offeredCounter     = "before_firewall"
 	passedCounter      = "after_firewall"
 )
@@ -72,7 +73,7 @@ func (t *table) writeFrame() {
 		t.addSet(&nftables.Set{Name: pickMap + suffix, KeyType: key, IsMap: true, DataType: nftables.TypeVerdict})
 	}
 	t.listInherited()
-	for _, name := range []string{unprotectedCounter, uncopiedCounter, offeredCounter, passedCounter} {
+	for _, name := range []string{unprotectedCounter, uncopiedCounter, unrecordedCounter, offeredCounter, passedCounter} {
 		t.conn.AddObj(&nftables.CounterObj{Table: t.table, Name: name})
 	}
 	t.writeExemption()

@@ -115,6 +115,7 @@ func (t *table) erase(k forward.Key) {
 	for _, what := range []string{"screen", "pick"} {
 		t.conn.DelChain(&nftables.Chain{Table: t.table, Name: name(k, what)})
 	}
+	t.eraseDirect(k)
 	for _, set := range t.services[k].sets {
 		t.conn.DelSet(t.set(set))
 	}
@@ -137,6 +138,7 @@ func (t *table) writeServiceScreen(s *forward.Service) (sets []string) {
 		rule(notIn(t.ip(source, first), set), count(name(s.Key, "denied")), drop())
 		sets = append(sets, set)
 	}
+	sets = append(sets, t.writeDirect(s, rule)...)
 	if !s.Local { // such packets are not translated, and would reach the host itself
 		rule(state(expr.CtStateBitINVALID|expr.CtStateBitUNTRACKED), drop())
 	}
@@ -179,15 +181,7 @@ func (t *table) writePick(s *forward.Service) []string {
 	t.conn.FlushSet(t.set(slots))
 	t.writeSlots(s, nil)
 
-	client, length := t.ip(source, first), t.address.Bytes
-	if s.Affinity == 0 {
-		client, length = append(client, port(source, t.second())...), length+4
-	}
-	// nft cannot load a saved rule that looks a bare hash up. The priority of this one packet gives it a type, and spares the marks.
-	hash := slices.Concat(client, part{
-		&expr.Hash{SourceRegister: first, DestRegister: first, Length: length, Modulus: uint32(s.SlotCount()), Seed: seed, Offset: firstSlot},
-		&expr.Meta{Key: expr.MetaKeyPRIORITY, Register: first, SourceRegister: true},
-	}, meta(expr.MetaKeyPRIORITY, first))
+	client, hash := t.ip(source, first), append(t.slotHash(s, t.sender(), s.SlotCount()), meta(expr.MetaKeyPRIORITY, first)...)
 	transport := protocol(protocolOf(s.Key))
 	dnat := part{&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(t.table.Family), RegAddrMin: first, RegProtoMin: t.second()}}
 	rule(count(name(s.Key, "connections")), markFlow(conntrack.Mark))

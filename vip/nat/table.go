@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/gateway/forward"
+	"headgate/vip/direct"
 	"headgate/vip/nfnetlink"
 )
 
@@ -51,11 +52,17 @@ type table struct {
 	// sourceRouted are the networks whose packets are marked.
 	sourceRouted []netip.Prefix
 	passage      passage
+
+	pins   map[forward.Key]*direct.Pins // as desired
+	direct map[forward.Key]*directState
+	// directChanged is set when ports have got or lost direct return, and directUnhooked while its base chains are missing.
+	directChanged, directUnhooked bool
 }
 
 // open takes over what the kernel has, and begins the transaction that writes the frame.
 func (t *table) open() error {
 	t.services, t.members = map[forward.Key]installed{}, map[string]map[string]bool{}
+	t.direct, t.directChanged, t.directUnhooked = map[forward.Key]*directState{}, false, false
 	err := errors.Join(
 		t.list(unix.NFT_MSG_GETCHAIN, func(a nfnetlink.Attributes) {
 			if key, _, ok := parseName(a.At(unix.NFTA_CHAIN_NAME).Text()); ok {
@@ -200,7 +207,10 @@ func (t *table) update(services map[forward.Key]*forward.Service) error {
 	var bound []*forward.Service
 	for key, s := range services {
 		old, known := t.services[key]
-		if !t.has(key.Address.Addr()) || s.Equal(old.Service) {
+		if !t.has(key.Address.Addr()) {
+			continue
+		}
+		if t.writePins(s); s.Equal(old.Service) {
 			continue
 		}
 		if t.write(s); known && Sticky(s) {
@@ -219,6 +229,7 @@ func (t *table) update(services map[forward.Key]*forward.Service) error {
 		}
 	}
 	t.endRemember()
+	t.writeDirectHooks()
 	if t.loading {
 		t.loading = false
 		t.writeClosed()

@@ -1,0 +1,245 @@
+package direct
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"hash/crc32"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"headgate/gateway/forward"
+)
+
+const (
+	// wordPrefix begins this package's word in the metadata of a host. The rest changes whenever the host has something new to say.
+	wordPrefix = "direct="
+	// An answer must fit a query of the gossip. These are upper bounds of its JSON.
+	pageBytes, listBytes, pinBytes = 28 << 10, 256, 18
+	maxObstacles, obstacleBytes    = 32, 400
+	// forgetAfter is how long a host that cannot do direct return keeps the group from it after it has left.
+	forgetAfter = 10 * time.Minute
+)
+
+// question asks for the pins behind a number. Numbers hold for one Boot of the host that is asked.
+type question struct {
+	Boot  string `json:"boot"`
+	After uint64 `json:"after"`
+	// All includes what that host has learnt from others, which may have died since.
+	All bool `json:"all,omitempty"`
+}
+
+// answer has either pins or, as the last of a series, the offer.
+type answer struct {
+	Boot  string    `json:"boot"`
+	Last  uint64    `json:"last"`
+	Pins  []pinList `json:"pins,omitempty"`
+	Offer *offer    `json:"offer,omitempty"`
+}
+
+type pinList struct {
+	Port    forward.Key `json:"port"`
+	Node    netip.Addr  `json:"node"`
+	Hashes  []uint32    `json:"hashes"`
+	Seconds []uint32    `json:"seconds"`
+}
+
+// offer lists the ports that a host can serve by direct return, and says for a few others why it cannot. Both go by fingerprint.
+type offer struct {
+	Able      []byte            `json:"able,omitempty"` // 4 bytes each
+	Obstacles map[uint32]string `json:"obstacles,omitempty"`
+}
+
+func fingerprint(port forward.Key) uint32 { return crc32.ChecksumIEEE([]byte(port.String())) }
+
+// member is another host.
+type member struct {
+	// word is the one in its metadata, and heard the one for which it has answered. Without a word, it offers nothing.
+	word, heard string
+	asking      bool
+	failure     string // of the last question
+	next        question
+	able        map[uint32]bool
+	obstacles   map[uint32]string
+	gone        time.Time // zero while it is a member
+}
+
+// Word returns what this host adds to its metadata; "" while it has nothing to say.
+func (k *Keeper) Word() string {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.word()
+}
+
+func (k *Keeper) word() string {
+	if len(k.ports)+len(k.book.ports) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%s%06x", wordPrefix, crc32.ChecksumIEEE(fmt.Append(nil, k.boot, k.book.lastOwn, k.offer()))>>8)
+}
+
+func (k *Keeper) offer() offer {
+	o := offer{Obstacles: map[uint32]string{}}
+	for _, key := range slices.SortedFunc(maps.Keys(k.ports), forward.Key.Compare) {
+		switch own := k.ownVerdict(k.ports[key]); {
+		case own.Ready:
+			o.Able = binary.BigEndian.AppendUint32(o.Able, fingerprint(key))
+		case own.Obstacle != "" && len(o.Obstacles) < maxObstacles:
+			o.Obstacles[fingerprint(key)] = own.Obstacle[:min(len(own.Obstacle), obstacleBytes)]
+		}
+	}
+	return o
+}
+
+// Answer is the other end of Config.Ask.
+func (k *Keeper) Answer(text []byte) ([]byte, error) {
+	var q question
+	if err := json.Unmarshal(text, &q); err != nil {
+		return nil, err
+	}
+	k.Rest()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if q.Boot != k.boot {
+		q = question{All: true}
+	}
+	type place struct {
+		port forward.Key
+		node netip.Addr
+	}
+	a, lists, size, now := answer{Boot: k.boot, Last: q.After}, map[place]int{}, 0, time.Now()
+	for _, e := range k.book.after(q.After) {
+		if size+listBytes+pinBytes > pageBytes {
+			break
+		}
+		p := k.book.ports[e.port][e.hash]
+		if a.Last = e.sequence; p.sequence != e.sequence || !p.own && !q.All || !p.until.After(now) {
+			continue
+		}
+		at, listed := lists[place{e.port, p.node}]
+		if !listed {
+			at, size = len(a.Pins), size+listBytes
+			a.Pins, lists[place{e.port, p.node}] = append(a.Pins, pinList{Port: e.port, Node: p.node}), at
+		}
+		l := &a.Pins[at]
+		l.Hashes, l.Seconds, size = append(l.Hashes, e.hash), append(l.Seconds, uint32(p.until.Sub(now)/time.Second)), size+pinBytes
+	}
+	if len(a.Pins) == 0 {
+		a.Offer = new(k.offer())
+	}
+	return json.Marshal(a)
+}
+
+// followMembers returns the hosts that have to be asked. It needs the lock.
+func (k *Keeper) followMembers(metadata map[string]string, now time.Time) (due []string) {
+	for name, m := range k.members {
+		if _, present := metadata[name]; !present && m.gone.IsZero() {
+			m.gone, k.changed = now, true
+		} else if !present && now.Sub(m.gone) > forgetAfter && !m.asking {
+			delete(k.members, name)
+			k.changed = true
+		}
+	}
+	for name, text := range metadata {
+		m, word := k.members[name], ""
+		for w := range strings.FieldsSeq(text) {
+			if strings.HasPrefix(w, wordPrefix) {
+				word = w
+			}
+		}
+		if m == nil {
+			m, k.changed = &member{}, true
+			k.members[name] = m
+		}
+		k.changed = k.changed || !m.gone.IsZero() || (word == "") != (m.word == "")
+		if m.word, m.gone = word, (time.Time{}); word == "" {
+			m.heard, m.able, m.obstacles = "", nil, nil
+		} else if word != m.heard && !m.asking {
+			m.asking, due = true, append(due, name)
+		}
+	}
+	return due
+}
+
+// ask gets all that is new from a member.
+func (k *Keeper) ask(ctx context.Context, name string) {
+	k.mu.Lock()
+	m := k.members[name]
+	word, q := m.word, m.next
+	k.mu.Unlock()
+	var a answer
+	var err error
+	for err == nil && a.Offer == nil {
+		if a, err = k.askOnce(ctx, name, q); err == nil {
+			q = question{Boot: a.Boot, After: a.Last, All: a.Offer == nil && (q.All || q.Boot != a.Boot)}
+			k.merge(a.Pins)
+		}
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if m.asking, m.next, m.failure = false, q, ""; err != nil {
+		m.failure = err.Error() // the next tick tries again
+		return
+	}
+	m.heard, m.able, m.obstacles, k.changed = word, map[uint32]bool{}, a.Offer.Obstacles, true
+	for b := a.Offer.Able; len(b) >= 4; b = b[4:] {
+		m.able[binary.BigEndian.Uint32(b)] = true
+	}
+	k.Wake()
+}
+
+func (k *Keeper) askOnce(ctx context.Context, name string, q question) (a answer, err error) {
+	k.Rest()
+	text, err := json.Marshal(q)
+	if err == nil {
+		text, err = k.Ask(ctx, name, text)
+	}
+	if err == nil {
+		err = json.Unmarshal(text, &a)
+	}
+	return a, cmp.Or(err, ctx.Err())
+}
+
+func (k *Keeper) merge(lists []pinList) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	now := time.Now()
+	for _, l := range lists {
+		if !forward.Routable(l.Node) || l.Node.Is4() != l.Port.Address.Addr().Is4() {
+			continue
+		}
+		for i := range min(len(l.Hashes), len(l.Seconds)) {
+			p := pin{node: l.Node, until: now.Add(time.Duration(l.Seconds[i]) * time.Second)}
+			k.changed = k.book.put(l.Port, l.Hashes[i], p) || k.changed
+		}
+	}
+}
+
+// doubt is why a member keeps a port from direct return.
+type doubt struct {
+	text string
+	// said is set if the member has named an obstacle, and known if it has at least not offered the port.
+	said, known bool
+}
+
+// doubtOf returns the weightiest doubt, or the zero value if all members offer the port.
+func (k *Keeper) doubtOf(port forward.Key) (d doubt) {
+	id := fingerprint(port)
+	for _, name := range slices.Sorted(maps.Keys(k.members)) {
+		switch m := k.members[name]; {
+		case m.obstacles[id] != "":
+			return doubt{m.obstacles[id], true, true}
+		case d.known || m.able[id] || m.word != "" && !m.gone.IsZero():
+		case m.word == "" || m.heard != "" && m.failure == "":
+			d = doubt{fmt.Sprintf("edge host %s does not offer it: upgrade that host, give it the same loadBalancer.directReturn, and see 'headgate services' there", name), false, true}
+		default:
+			d = doubt{text: fmt.Sprintf("edge host %s does not say whether it can do it: see 'headgate gossip status'", name)}
+		}
+	}
+	return d
+}

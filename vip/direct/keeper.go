@@ -1,0 +1,263 @@
+// Package direct decides which ports a host serves by direct return, and keeps the hosts in agreement about the flows that a change of
+// nodes has taken off their hash. It writes no rules: vip/nat does. The VIP process runs it; docs/design/0043-direct-return.md gives the
+// reasons.
+package direct
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"headgate/gateway/forward"
+	"headgate/gateway/model"
+	"headgate/internal/tick"
+)
+
+const (
+	// MaxPorts is how many ports can have direct return. An ICMP error passes one rule for each.
+	MaxPorts = 2048
+	// patience is how long a host may lack a port before that counts: it may be restarting, or not have read the Service yet.
+	patience = 10 * time.Second
+	// Ports with pins are scanned every scanInterval, or less often where that would take more than one part in scanShare of the time.
+	scanInterval, scanShare = 10 * time.Second, 20
+	// scansAfterChange is two, because a listing can miss entries while packets add others.
+	scansAfterChange = 2
+	probeInterval    = 30 * time.Second
+	// inheritedLease is the time of a pin that a new process finds in the kernel.
+	inheritedLease = 3 * time.Hour
+)
+
+// Config is what a Keeper needs. The Keeper holds no lock while it calls these functions.
+type Config struct {
+	// Members returns the metadata of the other hosts by name, and Ask sends a question to the Answer of one of them.
+	Members func() map[string]string
+	Ask     func(ctx context.Context, host string, question []byte) ([]byte, error)
+	// Flows reads the flow table of a port.
+	Flows func(forward.Key) ([]Flow, error)
+	// Probe asks by ARP who has an address.
+	Probe func(ctx context.Context, iface string, a netip.Addr) (net.HardwareAddr, bool, error)
+	// Changed says that Adapt may give another result, and Reworded that Word does.
+	Changed  func(context.Context)
+	Reworded func()
+	// Rest is called between small pieces of work that may be many.
+	Rest func()
+	Log  *slog.Logger
+}
+
+// Place is how a port lies on this host.
+type Place struct {
+	// Interface is that of its address.
+	Interface string
+	// Obstacle says why this host cannot hand packets to its nodes.
+	Obstacle string
+}
+
+// port is one that is asked to have direct return, or still has connections from that.
+type port struct {
+	Place
+	wish *forward.Direct // nil: it is no longer asked for
+	on   bool
+	// adapted is what Adapt has returned, and installed what the kernel has. Each is nil if it has no rules for direct return.
+	adapted, installed *forward.Service
+	scans              int // that are due, even without pins
+	urgent             bool
+	doubted            time.Time // since when a member does not offer it
+}
+
+// Keeper holds the state of direct return on one host. Its methods are safe for concurrent use.
+type Keeper struct {
+	Config
+	boot string
+	wake chan struct{} // capacity 1: one token is enough
+
+	mu      sync.Mutex // guards the rest
+	ports   map[forward.Key]*port
+	book    book
+	members map[string]*member
+	probes  map[target]probe
+	changed bool
+}
+
+// New starts nothing.
+func New(c Config) *Keeper {
+	return &Keeper{
+		Config: c, boot: rand.Text(), wake: make(chan struct{}, 1),
+		ports: map[forward.Key]*port{}, book: newBook(), members: map[string]*member{}, probes: map[target]probe{},
+	}
+}
+
+// Wake has the members looked at. It does not block.
+func (k *Keeper) Wake() {
+	select {
+	case k.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Inherit takes over the ports that an earlier process has left in the kernel. It comes before the first Adapt.
+func (k *Keeper) Inherit(ports map[forward.Key]*Pins) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	until := time.Now().Add(inheritedLease)
+	for key, pins := range ports {
+		k.ports[key] = &port{on: true, scans: scansAfterChange}
+		for hash, node := range pins.Nodes {
+			k.book.put(key, hash, pin{node: node, until: until})
+		}
+	}
+}
+
+// Adapt replaces the services in the map by what the kernel should have, and returns their pins. A service then has Direct only if it needs
+// rules for that, and Direct has nodes only if new connections go there.
+func (k *Keeper) Adapt(services map[forward.Key]*forward.Service, place func(*forward.Service) Place) map[forward.Key]*Pins {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	maps.DeleteFunc(k.ports, func(key forward.Key, _ *port) bool { return services[key] == nil })
+	for key, s := range services {
+		if k.ports[key] == nil && (s.Direct != nil || len(k.book.ports[key]) > 0) {
+			k.ports[key] = &port{}
+		}
+	}
+	pins := map[forward.Key]*Pins{}
+	for i, key := range slices.SortedFunc(maps.Keys(k.ports), forward.Key.Compare) {
+		p, s := k.ports[key], *services[key]
+		if p.wish, p.Place = s.Direct, (Place{}); p.wish != nil {
+			if p.Place = place(&s); i >= MaxPorts {
+				p.Obstacle = fmt.Sprintf("the limit is %d ports with direct return: turn it off for some Services", MaxPorts)
+			}
+		}
+		on := p.wish != nil && p.wish.On && !s.Local && k.ownVerdict(p).Obstacle == "" && (p.on || !k.doubtOf(key).known)
+		if p.on && !on {
+			p.scans = scansAfterChange
+		}
+		switch p.on, p.adapted, s.Direct = on, &s, nil; {
+		case on && len(p.wish.Nodes) > 0:
+			s.Direct = p.wish
+		case key.Transport == model.TCP && (on || p.scans > 0 || len(k.book.ports[key]) > 0):
+			s.Direct = &forward.Direct{}
+		case p.wish == nil:
+			delete(k.ports, key)
+		default:
+			p.adapted = nil
+		}
+		services[key], pins[key] = &s, k.book.pins(key)
+	}
+	return pins
+}
+
+// Installed notes that the kernel has the result of the last Adapt.
+func (k *Keeper) Installed() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, p := range k.ports {
+		if p.adapted != nil && (p.installed == nil || !p.installed.Direct.Equal(p.adapted.Direct) || p.installed.Affinity != p.adapted.Affinity) {
+			p.scans, p.urgent = scansAfterChange, true
+		}
+		p.installed = p.adapted
+	}
+	k.Wake()
+}
+
+// Run scans, probes and asks the other hosts until ctx ends.
+func (k *Keeper) Run(ctx context.Context) error {
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	var nextScan time.Time
+	for word := ""; ; {
+		metadata := k.Members()
+		k.mu.Lock()
+		due := k.followMembers(metadata, time.Now())
+		k.mu.Unlock()
+		for _, name := range due {
+			asking.Go(func() { k.ask(ctx, name) })
+		}
+		if began := time.Now(); began.After(nextScan) {
+			k.scan(k.ageing())
+			nextScan = time.Now().Add(max(scanInterval, scanShare*time.Since(began)))
+		}
+		k.scan(k.urgent())
+		k.probe(ctx)
+		k.mu.Lock()
+		changed, now := k.changed && len(k.ports)+len(k.book.ports) > 0 || k.changed && word != "", k.word()
+		k.changed = false
+		k.mu.Unlock()
+		if now != word {
+			word = now
+			k.Reworded()
+		}
+		if changed {
+			k.Changed(ctx)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-k.wake:
+		case <-tick.After(time.Second):
+		}
+	}
+}
+
+// urgent lists the ports whose nodes have just changed.
+func (k *Keeper) urgent() (list []*forward.Service) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, p := range k.ports {
+		if p.urgent && p.installed != nil {
+			p.urgent, list = false, append(list, p.installed)
+		}
+	}
+	return list
+}
+
+// ageing removes old pins, and lists the ports whose pins may need renewal.
+func (k *Keeper) ageing() (list []*forward.Service) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for key, p := range k.ports {
+		if p.installed != nil && (p.scans > 0 || len(k.book.ports[key]) > 0) {
+			list = append(list, p.installed)
+		}
+	}
+	k.changed = k.book.expire(time.Now()) || k.changed
+	return list
+}
+
+func (k *Keeper) scan(services []*forward.Service) {
+	const batch = 4096
+	for _, s := range services {
+		flows, err := k.Flows(s.Key)
+		if err != nil {
+			k.Log.Warn("cannot read the connections of a port with direct return; a failover may cut some", "port", s.Key.String(), "err", err)
+			continue
+		}
+		for some := range slices.Chunk(flows, batch) {
+			k.Rest()
+			k.mu.Lock()
+			k.changed = k.book.note(s, some, time.Now()) || k.changed
+			k.mu.Unlock()
+		}
+		k.mu.Lock()
+		if p := k.ports[s.Key]; p != nil && p.scans > 0 && !p.urgent {
+			p.scans--
+			k.changed = k.changed || p.scans == 0 && !p.on
+		}
+		k.mu.Unlock()
+	}
+}
+
+// Pinned counts the pins of all ports.
+func (k *Keeper) Pinned() (n int) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, pins := range k.book.ports {
+		n += len(pins)
+	}
+	return n
+}

@@ -1,0 +1,141 @@
+package direct
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"headgate/gateway/forward"
+	"headgate/gateway/model"
+)
+
+var (
+	key         = forward.Key{Address: netip.MustParseAddrPort("[2001:db8::1]:25"), Transport: model.TCP}
+	left, ready = netip.MustParseAddr("2001:db8::50"), netip.MustParseAddr("2001:db8::51")
+)
+
+// group plays the gossip and the kernels.
+type group struct {
+	t     *testing.T
+	mu    sync.Mutex
+	hosts map[string]*host
+}
+
+type host struct {
+	*Keeper
+	mu      sync.Mutex
+	wish    *forward.Direct
+	flows   []Flow
+	service *forward.Service
+	pins    *Pins
+}
+
+func (h *host) apply(change func()) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	change()
+	services := map[forward.Key]*forward.Service{key: {Key: key, Direct: h.wish}}
+	h.pins = h.Adapt(services, func(*forward.Service) Place { return Place{} })[key]
+	h.service = services[key]
+	h.Installed()
+}
+
+func (g *group) others(but string) map[string]*host {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	others := maps.Clone(g.hosts)
+	delete(others, but)
+	return others
+}
+
+func (g *group) start(name string, wish *forward.Direct) *host {
+	h := &host{wish: wish}
+	h.Keeper = New(Config{
+		Members: func() map[string]string {
+			metadata := map[string]string{}
+			for name, other := range g.others(name) {
+				metadata[name] = "vip=7947 " + other.Word()
+			}
+			return metadata
+		},
+		Ask: func(_ context.Context, name string, question []byte) ([]byte, error) {
+			answer, err := g.others("")[name].Answer(question)
+			if len(answer) > 32<<10 {
+				g.t.Errorf("an answer has %d bytes", len(answer))
+			}
+			return answer, err
+		},
+		Flows: func(forward.Key) ([]Flow, error) {
+			h.mu.Lock()
+			defer h.mu.Unlock()
+			return h.flows, nil
+		},
+		Changed: func(context.Context) { h.apply(func() {}) }, Reworded: func() {}, Rest: func() {}, Log: slog.New(slog.DiscardHandler),
+	})
+	h.apply(func() {})
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.hosts[name] = h
+	go func() { _ = h.Run(g.t.Context()) }()
+	return h
+}
+
+func pass(d time.Duration) {
+	time.Sleep(d) // the clock of the bubble
+	synctest.Wait()
+}
+
+func to(node netip.Addr) *forward.Direct {
+	return &forward.Direct{On: true, Nodes: []forward.Peer{{Address: netip.AddrPortFrom(node, 0), Weight: 1}}}
+}
+
+func TestPinsSpreadAndLastAsLongAsTheirFlows(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const many = 5000
+		g := &group{t: t, hosts: map[string]*host{}}
+		a, b := g.start("a", to(left)), g.start("b", to(ready))
+		pass(2 * time.Second)
+		a.apply(func() {
+			a.wish, a.flows = to(ready), []Flow{{0, ready, time.Minute}}
+			for i := range uint32(many) {
+				a.flows = append(a.flows, Flow{ClientBit - 1 - i, left, time.Minute})
+			}
+		})
+		for _, wait := range []time.Duration{3 * time.Second, 2 * time.Minute} {
+			if pass(wait); b.pins == nil || len(b.pins.Nodes) != many || b.pins.Nodes[ClientBit-1] != left {
+				t.Fatalf("after %s, the other host has %d pins", wait, b.Pinned())
+			}
+		}
+		a.apply(func() { a.wish, a.flows = nil, nil })
+		if a.service.Direct == nil || len(a.service.Direct.Nodes) > 0 {
+			t.Errorf("open connections lose their rules, or new ones use them: %+v", a.service.Direct)
+		}
+		if pass(2 * time.Minute); a.Pinned()+b.Pinned() > 0 || b.pins != nil || a.service.Direct != nil || a.Word() != "" {
+			t.Errorf("something is left: %d and %d pins, %+v, %q", a.Pinned(), b.Pinned(), a.service.Direct, a.Word())
+		}
+	})
+}
+
+func TestAHostThatOffersNothingHoldsTheGroupBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := &group{t: t, hosts: map[string]*host{}}
+		old, a := g.start("old", nil), g.start("a", &forward.Direct{})
+		pass(2 * time.Second)
+		if a.apply(func() { a.wish = to(ready) }); len(a.Verdicts()) > 0 || a.service.Direct != nil {
+			t.Errorf("a host that may be starting gives %+v and %+v", a.Verdicts(), a.service.Direct)
+		}
+		if pass(2 * patience); !strings.Contains(a.Verdicts()[key].Obstacle, "edge host old does not offer it") {
+			t.Errorf("got %+v", a.Verdicts())
+		}
+		old.apply(func() { old.wish = to(ready) })
+		if pass(3 * time.Second); !a.Verdicts()[key].Ready || a.service.Direct == nil {
+			t.Errorf("got %+v and %+v", a.Verdicts(), a.service.Direct)
+		}
+	})
+}

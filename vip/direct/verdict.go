@@ -1,0 +1,105 @@
+package direct
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/netip"
+	"time"
+
+	"headgate/gateway/forward"
+)
+
+// target is a ClusterIP that is asked for on a link. kube-proxy in IPVS mode puts ClusterIPs and the addresses of load balancers on
+// all nodes, which answer ARP for both unless strictARP is set. The ClusterIP shows that before the nodes take our address away.
+type target struct {
+	iface     string
+	clusterIP netip.Addr
+}
+
+type probe struct {
+	next     time.Time
+	obstacle string
+	missed   bool // the last probe got no answer, and the one before it did
+}
+
+// target returns false if the port needs no probe. Neighbor discovery answers only for the addresses of the link.
+func (p *port) target() (target, bool) {
+	if p.wish == nil {
+		return target{}, false
+	}
+	return target{p.Interface, p.wish.ClusterIP}, p.Obstacle == "" && p.Interface != "" && p.wish.ClusterIP.Is4()
+}
+
+func (k *Keeper) probe(ctx context.Context) {
+	k.mu.Lock()
+	wanted := map[target]probe{}
+	for _, p := range k.ports {
+		if t, needed := p.target(); needed {
+			wanted[t] = k.probes[t]
+		}
+	}
+	maps.DeleteFunc(k.probes, func(t target, _ probe) bool { _, stays := wanted[t]; return !stays })
+	k.mu.Unlock()
+	for t, old := range wanted {
+		if time.Now().Before(old.next) {
+			continue
+		}
+		next := probe{next: time.Now().Add(probeInterval)}
+		switch hardware, answered, err := k.Probe(ctx, t.iface, t.clusterIP); {
+		case err != nil: // the link is down; the next tick tries again
+			continue
+		case answered && old.obstacle == "":
+			next.obstacle = fmt.Sprintf("the node with the hardware address %s answers ARP for the ClusterIP %s, as kube-proxy in IPVS mode does without strictARP, "+
+				"and would take the address of the Service over: set ipvs.strictARP to true", hardware, t.clusterIP)
+		case answered || old.obstacle != "" && !old.missed:
+			next.obstacle, next.missed = old.obstacle, !answered
+		}
+		k.mu.Lock()
+		k.probes[t], k.changed = next, k.changed || next.obstacle != old.obstacle
+		k.mu.Unlock()
+	}
+}
+
+// ownVerdict needs the lock.
+func (k *Keeper) ownVerdict(p *port) forward.Verdict {
+	t, needed := p.target()
+	result, probed := k.probes[t]
+	switch {
+	case p.wish == nil:
+		return forward.Verdict{}
+	case p.Obstacle != "":
+		return forward.Verdict{Obstacle: p.Obstacle}
+	case needed && result.obstacle != "":
+		return forward.Verdict{Obstacle: result.obstacle}
+	}
+	return forward.Verdict{Ready: probed || !needed}
+}
+
+// Verdicts says which of the ports that ask for direct return all hosts can serve so. Those that are in doubt for a moment are left out.
+func (k *Keeper) Verdicts() map[forward.Key]forward.Verdict {
+	metadata := k.Members()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for name := range metadata {
+		if k.members[name] == nil { // Run has not seen it yet
+			k.members[name] = &member{}
+		}
+	}
+	all := map[forward.Key]forward.Verdict{}
+	for key, p := range k.ports {
+		v, d := k.ownVerdict(p), k.doubtOf(key)
+		if d.text == "" || !v.Ready {
+			p.doubted = time.Time{}
+		} else if v.Ready = false; p.doubted.IsZero() {
+			p.doubted = time.Now()
+		}
+		if !p.doubted.IsZero() && (d.said || time.Since(p.doubted) > patience) {
+			v.Obstacle = d.text
+		}
+		if v != (forward.Verdict{}) {
+			all[key] = v
+		}
+	}
+	return all
+}

@@ -1,0 +1,175 @@
+package nat
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"math/bits"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/binaryutil"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"headgate/gateway/forward"
+	"headgate/gateway/model"
+	"headgate/vip/direct"
+	"headgate/vip/nfnetlink"
+)
+
+// These maps of a port with direct return outlive changes and restarts.
+const (
+	flowsMap = "flows" // from a hash to a mark; packets write it
+	pinsMap  = "pins"  // likewise; vip/direct decides what it holds
+	nodesMap = "nodes" // from a mark to an address. It never shrinks, because connections stay with nodes that get no new ones.
+)
+
+// directState is what the maps of a port hold.
+type directState struct {
+	marks map[netip.Addr]uint32
+	pins  *direct.Pins
+}
+
+// Pin sets the pins that Apply writes.
+func (r *Rules) Pin(pins map[forward.Key]*direct.Pins) {
+	for _, t := range r.tables {
+		t.pins = pins
+	}
+}
+
+// writePins comes before write, and also gives each node a mark.
+func (t *table) writePins(s *forward.Service) {
+	if s.Direct == nil {
+		return
+	}
+	state, pins, name := t.direct[s.Key], t.pins[s.Key], name(s.Key, pinsMap)
+	if state == nil {
+		state = t.openDirect(s.Key)
+	}
+	for _, n := range s.Direct.Nodes {
+		t.markOf(s.Key, n.Address.Addr())
+	}
+	if pins == state.pins {
+		return
+	}
+	old, next := cmp.Or(state.pins, &direct.Pins{}).Nodes, cmp.Or(pins, &direct.Pins{}).Nodes
+	var deleted, added []nftables.SetElement
+	for hash, node := range old {
+		if next[hash] != node {
+			deleted = append(deleted, nftables.SetElement{Key: native(hash)})
+		}
+	}
+	for hash, node := range next {
+		if old[hash] != node {
+			added = append(added, nftables.SetElement{Key: native(hash), Val: native(t.markOf(s.Key, node))})
+		}
+	}
+	t.delete(name, deleted...)
+	for some := range slices.Chunk(added, maxWeight) {
+		if t.add(name, some...); t.services[s.Key].Service != nil && t.services[s.Key].Direct != nil { // new sets come in one transaction with their chains
+			t.err = cmp.Or(t.err, t.commitIfFull())
+		}
+	}
+	state.pins = pins
+}
+
+func (t *table) openDirect(k forward.Key) *directState {
+	state := &directState{marks: map[netip.Addr]uint32{}}
+	nodes, err := t.nodes(k)
+	for mark, node := range nodes {
+		state.marks[node] = mark
+	}
+	t.direct[k], t.err = state, cmp.Or(t.err, err)
+	t.addSet(&nftables.Set{Name: name(k, nodesMap), KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: t.address})
+	t.addSet(&nftables.Set{Name: name(k, pinsMap), KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: nftables.TypeMark})
+	t.conn.FlushSet(t.set(name(k, pinsMap)))
+	return state
+}
+
+// markOf returns 0, which leads nowhere, once all marks are taken. A mark reads the same in both byte orders: the library cannot tell nft
+// the order of a map's values, so a saved rule set has them reversed.
+func (t *table) markOf(k forward.Key, node netip.Addr) uint32 {
+	marks := t.direct[k].marks
+	if n := len(marks) + 1; marks[node] == 0 && n <= math.MaxUint16 {
+		marks[node] = uint32(bits.ReverseBytes16(uint16(n)))<<16 | uint32(n)
+		t.add(name(k, nodesMap), nftables.SetElement{Key: native(marks[node]), Val: node.AsSlice()})
+	}
+	return marks[node]
+}
+
+func valueOf(element nfnetlink.Attributes) nfnetlink.Attributes {
+	return element.At(unix.NFTA_SET_ELEM_DATA).At(unix.NFTA_DATA_VALUE)
+}
+
+// nodes reads the nodes of a port by their marks.
+func (t *table) nodes(k forward.Key) (map[uint32]netip.Addr, error) {
+	nodes := map[uint32]netip.Addr{}
+	return nodes, t.elements(name(k, nodesMap), func(key, e nfnetlink.Attributes) {
+		nodes[binary.NativeEndian.Uint32(key)], _ = netip.AddrFromSlice(valueOf(e))
+	})
+}
+
+// flowsIn reads flowsMap or pinsMap.
+func (t *table) flowsIn(k forward.Key, what string) (list []direct.Flow, err error) {
+	nodes, err := t.nodes(k)
+	err = errors.Join(err, t.elements(name(k, what), func(key, e nfnetlink.Attributes) {
+		if node := nodes[binary.NativeEndian.Uint32(valueOf(e))]; node.IsValid() {
+			list = append(list, direct.Flow{Hash: binary.NativeEndian.Uint32(key), Node: node, Left: time.Duration(e.At(unix.NFTA_SET_ELEM_EXPIRATION).Number()) * time.Millisecond})
+		}
+	}))
+	return list, err
+}
+
+// DirectFlows reads the flow table of a port with direct return. It may run beside the methods of Rules.
+func DirectFlows(k forward.Key, rest func()) ([]direct.Flow, error) {
+	reader, err := nfnetlink.Open()
+	if err != nil {
+		return nil, err
+	}
+	defer reader.Close()
+	t := table{family: familyOf(&forward.Service{Key: k}), rest: rest, reader: reader}
+	return t.flowsIn(k, flowsMap)
+}
+
+// IsOpen reports whether an entry of the flow table is an established connection or a UDP flow.
+func IsOpen(k forward.Key, f direct.Flow) bool {
+	return f.Hash&direct.ClientBit == 0 && (k.Transport == model.UDP || f.Left > briefTimeout)
+}
+
+// DirectPorts lists the ports that have rules for direct return in the kernel, each with its pins.
+func (r *Rules) DirectPorts() (map[forward.Key]*direct.Pins, error) {
+	ports, errs := map[forward.Key]*direct.Pins{}, []error(nil)
+	for _, t := range r.tables {
+		var keys []forward.Key
+		errs = append(errs, t.list(unix.NFT_MSG_GETSET, func(a nfnetlink.Attributes) {
+			if key, what, ok := parseName(a.At(unix.NFTA_SET_NAME).Text()); ok && what == pinsMap {
+				keys = append(keys, key)
+			}
+		}))
+		for _, key := range keys {
+			pins, err := t.flowsIn(key, pinsMap)
+			ports[key], errs = &direct.Pins{Nodes: map[uint32]netip.Addr{}}, append(errs, err)
+			for _, p := range pins {
+				ports[key].Nodes[p.Hash] = p.Node
+			}
+		}
+	}
+	return ports, errors.Join(errs...)
+}
+
+// CanCopy says why the kernel cannot hand packets of that address's family to nodes. It leaves nothing behind.
+func CanCopy(like netip.Addr) error {
+	f, conn := familyOf(&forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(like, 0)}}), new(nftables.Conn)
+	t := conn.AddTable(&nftables.Table{Family: f.table.Family, Name: "headgate_trial"})
+	conn.AddRule(&nftables.Rule{Table: t, Chain: conn.AddChain(&nftables.Chain{Table: t, Name: "trial"}), Exprs: append(constant(like.AsSlice()...), &expr.Dup{RegAddr: first})})
+	conn.DelTable(t)
+	if err := conn.Flush(); err != nil {
+		return fmt.Errorf("nftables has no statement dup: %w", err)
+	}
+	return nil
+}

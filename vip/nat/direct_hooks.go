@@ -1,0 +1,115 @@
+package nat
+
+import (
+	"math"
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"headgate/gateway/forward"
+	"headgate/gateway/model"
+	"headgate/vip/flows"
+)
+
+// directHooks are the base chains, which exist only while a port has direct return. Fragments are joined before the first.
+func directHooks() (known, errors, copies *nftables.Chain) {
+	hook := func(name string, hook *nftables.ChainHook, priority nftables.ChainPriority) *nftables.Chain {
+		return &nftables.Chain{Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: &priority}
+	}
+	return hook("direct_known", nftables.ChainHookPrerouting, flows.Priority-2), hook("direct_errors", nftables.ChainHookPrerouting, afterConntrack),
+		hook("direct_copies", nftables.ChainHookOutput, math.MinInt16)
+}
+
+// unhookDirect removes all that leads to the chains of ports, but for their screens. Those serve all packets until writeDirectHooks has run.
+func (t *table) unhookDirect() {
+	if t.directChanged = true; t.directUnhooked {
+		return
+	}
+	t.directUnhooked = true
+	known, errors, _ := directHooks()
+	t.removeChain(known)
+	t.removeChain(errors)
+	t.addSet(&nftables.Set{Name: directMap, KeyType: nftables.MustConcatSetType(t.address, nftables.TypeInetProto, nftables.TypeInetService), IsMap: true, DataType: nftables.TypeVerdict})
+	t.conn.FlushSet(t.set(directMap))
+}
+
+func (t *table) writeDirectHooks() {
+	if !t.directChanged {
+		return
+	}
+	t.unhookDirect()
+	t.directChanged, t.directUnhooked = false, false
+	known, errors, copies := directHooks()
+	if len(t.direct) == 0 {
+		t.conn.DelSet(t.set(directMap))
+		t.removeChain(copies)
+		return
+	}
+	t.chain(known)(dispatch(t.key(destination), directMap))
+	t.writeErrorHook(t.chain(errors))
+
+	rule, priority := t.chain(copies), meta(expr.MetaKeyPRIORITY, first)
+	rule(compare(priority, expr.CmpOpNeq, native(copied)...), compare(priority, expr.CmpOpNeq, native(mayFragment)...), accept())
+	if t.unspecified.Is4() {
+		const checksumAt = 10 // the newest kernels skip this rule: they let none write the flags
+		rule(compare(priority, expr.CmpOpEq, native(mayFragment)...), constant(0, 0), part{&expr.Payload{
+			OperationType: expr.PayloadWrite, SourceRegister: first, Base: expr.PayloadBaseNetworkHeader, Offset: flagsOffset, Len: 2,
+			CsumType: expr.CsumTypeInet, CsumOffset: checksumAt,
+		}})
+	}
+	rule(setMeta(expr.MetaKeyMARK, constant(native(0)...)), setMeta(expr.MetaKeyPRIORITY, constant(native(0)...)))
+}
+
+// writeErrorHook also fills directMap. Errors about connections that the kernel tracks are not ours.
+func (t *table) writeErrorHook(rule func(...part)) {
+	lowest, highest := byte(3), byte(3) // "destination unreachable", which includes "fragmentation needed"
+	if t.unspecified.Is6() {
+		lowest, highest = 1, 2 // "packet too big" is a type of its own
+	}
+	kind := part{&expr.Payload{DestRegister: first, Base: expr.PayloadBaseTransportHeader, Len: 1}}
+	rule(compare(meta(expr.MetaKeyL4PROTO, first), expr.CmpOpNeq, t.icmp), accept())
+	rule(protocol(t.icmp), compare(kind, expr.CmpOpLt, lowest), accept())
+	rule(protocol(t.icmp), compare(kind, expr.CmpOpGt, highest), accept())
+	rule(state(expr.CtStateBitRELATED), accept())
+	var elements []nftables.SetElement
+	for k := range t.direct {
+		key, _ := element(k)
+		elements = append(elements, nftables.SetElement{Key: key, VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: name(k, "known")}})
+		for _, q := range t.quotes(k) {
+			rule(compare(t.ip(destination, first), expr.CmpOpEq, k.Address.Addr().AsSlice()...), q.matches, goTo(name(k, "error")))
+		}
+	}
+	t.add(directMap, elements...)
+}
+
+// quote is one layout of the packet in an ICMP error.
+type quote struct {
+	// matches if the packet has this layout, and came from the port.
+	matches  part
+	receiver clientFields
+}
+
+// quotes leaves out packets with IP options, and with other extension headers than that of a fragment.
+func (f family) quotes(k forward.Key) []quote {
+	const icmpBytes, fragmentBytes, protocol4At, protocol6At = 8, 8, 9, 6
+	load := func(offset, length, register uint32) part {
+		return part{&expr.Payload{DestRegister: register, Base: expr.PayloadBaseTransportHeader, Offset: icmpBytes + offset, Len: length}}
+	}
+	layout := func(before part, protocolAt, portsAt uint32) quote {
+		return quote{
+			slices.Concat(before, compare(load(protocolAt, 1, first), expr.CmpOpEq, protocolOf(k)), compare(load(portsAt, 2, first), expr.CmpOpEq, bigEndian(k.Address.Port())...)),
+			clientFields{load(f.sourceAt+f.address.Bytes, f.address.Bytes, first), load(portsAt+2, 2, f.second())},
+		}
+	}
+	headerBytes := f.sourceAt + 2*f.address.Bytes
+	if f.unspecified.Is4() {
+		return []quote{layout(nil, protocol4At, headerBytes)}
+	}
+	all := []quote{layout(nil, protocol6At, headerBytes)}
+	if k.Transport == model.UDP {
+		all = append(all, layout(compare(load(protocol6At, 1, first), expr.CmpOpEq, unix.IPPROTO_FRAGMENT), headerBytes, headerBytes+fragmentBytes))
+	}
+	return all
+}
