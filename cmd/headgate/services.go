@@ -24,6 +24,7 @@ PODS counts ready endpoints and all endpoints. OPEN and TOTAL count connections 
 address ('headgate vip status'). Methods:
 
   kernel   the kernel forwards the packets; connections can survive a failover
+  direct   the kernel hands the packets to nodes, which answer the clients themselves (direct return)
   process  the stream process proxies the connections
 
 Exit codes:

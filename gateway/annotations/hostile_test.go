@@ -96,6 +96,7 @@ func grammars() map[string]string {
 		"headgate.io/accept-proxy-protocol": filtertest.Boolean,
 		"headgate.io/access-log":            filtertest.Boolean,
 		"headgate.io/retry-connect":         filtertest.Boolean,
+		"headgate.io/direct-return":         filtertest.Boolean,
 		"headgate.io/proxy-protocol":        `off|v1|v2`,
 		"headgate.io/address-pool":          `[a-z0-9.-]+`,
 		"headgate.io/allow-shared-ip":       `[ -~]+`,

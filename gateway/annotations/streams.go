@@ -7,13 +7,17 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/problem"
 )
 
 // ProxyProtocol is the annotation by which a Service asks for PROXY protocol headers.
 const ProxyProtocol = ServicePrefix + "/proxy-protocol"
 
-// streamFamily are the annotations for the TCP ports of a Service that is served as a stream.
+// DirectReturn is the annotation that overrides loadBalancer.directReturn.
+const DirectReturn = ServicePrefix + "/direct-return"
+
+// streamFamily are the annotations for the ports of a Service that is served as a stream.
 func streamFamily() []Annotation {
 	const proxied = " Such connections are proxied instead of forwarded by the kernel, and end when their edge host dies. HTTP and UDP are not affected."
 	versions := []string{"off", "v1", "v2"}
@@ -25,6 +29,16 @@ func streamFamily() []Annotation {
 			"Limit who may send one with spec.loadBalancerSourceRanges.", func(v *Values, on bool) { v.balancing().Stream.AcceptProxy = on }),
 		flag("access-log", "Logs each TCP connection, if there is an access log.", func(v *Values, on bool) { v.balancing().Stream.AccessLog = on }),
 		flag("retry-connect", "Tries another pod when a TCP connection cannot be made.", func(v *Values, on bool) { v.balancing().Stream.Retry = on }),
+		{
+			Name: "direct-return", Doc: "Hands the packets of a load balancer with externalTrafficPolicy: Local to the nodes unchanged, so that its pods see " +
+				"the addresses of clients. With true, also on an address that it shares with ports that have no direct return.",
+			Values: BooleanValues, Default: "loadBalancer.directReturn", Example: "true", Risk: Low, Scope: Service,
+			Parse: Boolean(func(v *Values, on bool) {
+				if v.balancing().Stream.DirectReturn = claim.No; on {
+					v.balancing().Stream.DirectReturn = claim.Yes
+				}
+			}),
+		},
 		{
 			Name: "proxy-protocol", Doc: "Begins each TCP connection to a pod with a PROXY protocol header, which names the client." + proxied,
 			Values: WordValues(versions), Default: "off", Example: "v2", Risk: Low, Scope: Service,

@@ -54,13 +54,30 @@ const (
 	OnGateway                // those of a listener of a Gateway
 )
 
-// StreamOptions are the features that need to see the bytes of a TCP connection. See model.Stream.
+// StreamOptions say how the connections of a stream are carried. See model.Stream.
 type StreamOptions struct {
 	AcceptProxy bool
 	SendProxy   uint8
 	Retry       bool
 	AccessLog   bool
+	// DirectReturn overrides the configuration.
+	DirectReturn Choice `json:",omitzero"`
 }
+
+// NeedProcess reports whether a feature needs to see the bytes of a TCP connection.
+func (o StreamOptions) NeedProcess() bool {
+	return o.AcceptProxy || o.SendProxy != 0 || o.Retry || o.AccessLog
+}
+
+// Choice is what an object says about a setting that has a default.
+type Choice uint8
+
+// The choices.
+const (
+	Unsaid Choice = iota
+	No
+	Yes
+)
 
 // Addresses asks for one address of each family from the pools.
 type Addresses struct {

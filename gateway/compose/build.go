@@ -22,6 +22,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/edgepolicy"
 	"headgate/gateway/filter"
+	"headgate/gateway/forward"
 	"headgate/gateway/ipam"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
@@ -61,6 +62,8 @@ type Options struct {
 	// Addresses are the pools for claims that ask for addresses. HostPorts are not forwarded from the hosts' own addresses.
 	Addresses ipam.Config
 	HostPorts []HostPort
+	// DirectReturn is the default for load balancers with externalTrafficPolicy: Local.
+	DirectReturn bool `json:",omitzero"`
 	// DefaultMaxBodyBytes caps request bodies; 0 means no limit.
 	DefaultMaxBodyBytes int64
 	// RuleMaxBodyBytes does so for HTTPRoutes.
@@ -96,6 +99,7 @@ type Result struct {
 	// Leases are the addresses of the objects that ask for some, the oldest object first, and Pools where they come from.
 	Leases []ipam.Lease
 	Pools  []ipam.Pool
+	Direct DirectReturn
 	// RefusedPorts are those of RefusePorts that a listener still needs.
 	RefusedPorts map[netip.AddrPort]string
 	// ForwardedPorts are those of TCP listeners on the hosts' own addresses. RefusePorts may name them, too.
@@ -133,15 +137,16 @@ type Builder struct {
 	options Options
 	readers map[string]claim.Reader // by kind
 	// serviceReader reads the annotations of Services.
-	serviceReader *annotations.Reader
-	restrictions  claim.Restrictions
-	commonChecks  string // model.Route.Checks of a route that has only the restrictions
-	refuse        *reach.List
-	ways          *reach.Table
-	profile       model.Profile // of routes that ask for nothing else
-	mostProfiles  int           // maxProfiles; tests have less
-	policyRoom    int64         // maxPolicyBytes; likewise
-	rooms                       // likewise
+	serviceReader  *annotations.Reader
+	restrictions   claim.Restrictions
+	commonChecks   string // model.Route.Checks of a route that has only the restrictions
+	refuse         *reach.List
+	ways           *reach.Table
+	directVerdicts map[forward.Key]forward.Verdict
+	profile        model.Profile // of routes that ask for nothing else
+	mostProfiles   int           // maxProfiles; tests have less
+	policyRoom     int64         // maxPolicyBytes; likewise
+	rooms                        // likewise
 
 	// memory is all that a build takes from earlier ones. The rest could be computed again from the snapshot.
 	memory memory

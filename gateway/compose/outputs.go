@@ -124,6 +124,7 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 	empty(&b.changedHosts)
 	empty(&b.changedUpstreams)
 	streams, closed := b.openStreams()
+	direct := b.planDirect()
 	return &Result{
 		Model: &model.Model{
 			Settings:     b.settings,
@@ -147,6 +148,7 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 		Policies:       b.policies.sortedStatuses(),
 		Leases:         b.memory.leases,
 		Pools:          b.streams.pools,
+		Direct:         direct,
 		RefusedPorts:   b.gateways.refused,
 		ForwardedPorts: b.gateways.forwarded,
 		UDPPorts:       b.gateways.udp,

@@ -29,6 +29,7 @@ type streamParts struct {
 	onlyWithPeers map[streamKey]bool
 	refs          map[upstreamRef]struct{}
 	services      map[snapshot.Key]struct{} // looked at, existing or not
+	direct        []*directWish
 }
 
 // streamKey is what may exist once.
@@ -92,7 +93,9 @@ func (b *Builder) buildStreams() {
 				s.compose(e, c, sources)
 			}
 		}
+		s.wishDirect(e)
 	}
+	s.findSharers()
 	s.composePassthrough()
 	b.gateways.names.notePlaces(s.places)
 	for ref := range s.refs {

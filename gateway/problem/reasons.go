@@ -137,6 +137,8 @@ const (
 	InvalidPool Reason = "InvalidPool"
 	// InvalidSourceRange: a source range of a load balancer is not a CIDR.
 	InvalidSourceRange Reason = "InvalidSourceRange"
+	// NoDirectReturn: the pods of a load balancer with externalTrafficPolicy: Local do not see the addresses of clients.
+	NoDirectReturn Reason = "NoDirectReturn"
 	// PortConflict: an older object, the proxy or the host has the port.
 	PortConflict Reason = "PortConflict"
 	// TooManyPorts: a namespace has more TCP and UDP ports than it may.

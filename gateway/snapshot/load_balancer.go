@@ -34,6 +34,8 @@ type LoadBalancer struct {
 // AddressStatus is what the status of an object says about its addresses.
 type AddressStatus struct {
 	Addresses []netip.Addr
+	// Direct are those of them that kube-proxy serves itself, because their ipMode is not Proxy.
+	Direct []netip.Addr `json:",omitempty"`
 	// Named is set if there is an entry without an address, such as the host name of a cloud's load balancer.
 	Named bool
 	// Ours is set if headgate wrote it.
@@ -64,6 +66,9 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 	for _, entry := range in.Status.LoadBalancer.Ingress {
 		if a, err := netip.ParseAddr(entry.IP); err == nil {
 			out.Status.Addresses = append(out.Status.Addresses, a.Unmap().WithZone(""))
+			if value(entry.IPMode) != corev1.LoadBalancerIPModeProxy {
+				out.Status.Direct = append(out.Status.Direct, a.Unmap().WithZone(""))
+			}
 		} else {
 			out.Status.Named = true
 		}

@@ -12,6 +12,7 @@ func withServices(c config.Config, o compose.Options) compose.Options {
 	if l := c.LoadBalancer; l.Enabled() {
 		o.Sources = append(o.Sources, services.LoadBalancers{Class: l.Class, WithoutClass: l.WithoutClass})
 		o.Addresses = ipam.Config{MetalLBNamespace: l.MetalLBNamespace, PerNamespace: l.PerNamespace, ByStatus: c.Kubeconfig != "", ByHash: c.Kubeconfig == ""}
+		o.DirectReturn = l.DirectReturn
 		for _, p := range l.Pools {
 			o.Addresses.Pools = append(o.Addresses.Pools, p.Parsed())
 		}

@@ -14,6 +14,7 @@ import (
 type LoadBalancer struct {
 	Class            string `mapstructure:"class"`
 	WithoutClass     bool   `mapstructure:"withoutClass"`
+	DirectReturn     bool   `mapstructure:"directReturn"`
 	Pools            []Pool `mapstructure:"pools"` // nil if the key is not written
 	MetalLBNamespace string `mapstructure:"metallbNamespace"`
 	PerNamespace     int    `mapstructure:"perNamespace"`

@@ -15,6 +15,8 @@ const (
 	Holder Topic = "query"
 	// Connect has a host try ports of the group.
 	Connect Topic = "connect"
+	// Direct asks a host which ports it can serve by direct return, and for their pins.
+	Direct Topic = "direct"
 	// ACME is a message between the daemons of two hosts, about their certificates.
 	ACME Topic = "acme"
 )

@@ -132,8 +132,9 @@ type Config struct {
 	ObservePeriod time.Duration
 	// Applied is called after each successful pass, on the loop's goroutine. It must not block, and may use the Builder. May be nil.
 	Applied func(Pass)
-	// Forward gets each model before the proxy does. May be nil.
-	Forward func(context.Context, *model.Model)
+	// Forward gets each build before the proxy does, and Forwarded signals that the kernel's answer asks for another. Both may be nil.
+	Forward   func(context.Context, *compose.Result)
+	Forwarded <-chan struct{}
 	// Adapt may be nil.
 	Adapt Adapt
 	// Log may be nil.
@@ -271,6 +272,8 @@ func (l *Loop) Run(ctx context.Context) error {
 		case <-l.healthChanged():
 			l.debounce.change(time.Now())
 		case <-l.waysChanged():
+			l.debounce.change(time.Now())
+		case <-l.cfg.Forwarded:
 			l.debounce.change(time.Now())
 		case <-l.streamsChanged():
 			l.debounce.change(time.Now())

@@ -74,7 +74,7 @@ func (l *Loop) pass(ctx context.Context) error {
 			return err
 		}
 		if l.cfg.Forward != nil {
-			l.cfg.Forward(ctx, result.Model)
+			l.cfg.Forward(ctx, result)
 		}
 		result = l.applyStreams(ctx, result, snap)
 		c, err := l.apply(ctx, result)

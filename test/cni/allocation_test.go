@@ -28,13 +28,13 @@ func poolOfTwo(t *testing.T) func(host string) string {
 		return fmt.Sprintf(`
 gossip: {host: %s, keyFile: %s, peers: [10.50.0.101, 10.50.0.102]}
 vip: {misses: 20, proxyTimeout: 2s}
-loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [10.50.0.150-10.50.0.159]}]}`, host, key)
+loadBalancer: {withoutClass: true, directReturn: true, pools: [{name: lan, addresses: [10.50.0.150-10.50.0.159]}]}`, host, key)
 	}
 }
 
 // Addresses stay with their Services, and new ones are given, when another host gets the Lease and after an outage of the API server.
 func TestAllocationOutlivesItsWriter(t *testing.T) {
-	l := newLab(t, lab.Config{CNI: lab.FlannelHostGW})
+	l := newLab(t, lab.Config{CNI: lab.FlannelHostGW, IPTables: true})
 	pool, services := poolOfTwo(t), l.API.Client.CoreV1().Services("default")
 	var names []string // in the order of their addresses
 	add := func(name string) {
@@ -74,6 +74,10 @@ func TestAllocationOutlivesItsWriter(t *testing.T) {
 	second.Start().AwaitPeers("web", allRouted)
 	second.Reload(pool("second")) // its first pool needs no restart
 	serves(second)
+	for _, p := range l.Pods() {
+		p.ServeUDP(5353)
+	}
+	checkDirectReturn(t, l, second, "", "10.50.0.159")
 
 	first.VIP.Stop(syscall.SIGTERM)
 	first.Daemon.Stop(syscall.SIGTERM)

@@ -88,6 +88,8 @@ loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [10.50.0.101-1
 		return events.String(), err
 	})
 
+	checkDirectReturn(t, l, edge, "headgate.io/direct-return: 'true'", "10.50.0.109", "fd00:50::209")
+
 	pods[0].SetReady(corev1.ConditionFalse)
 	l.Client.AwaitAnswers("udp", "10.50.0.102:53", pods[1:]...)
 

@@ -120,6 +120,15 @@ func (n *Namespace) Do(f func() error) error {
 // Start starts the process inside the namespace. Ending it is the caller's.
 func (n *Namespace) Start(cmd *exec.Cmd) error { return n.Do(cmd.Start) }
 
+// Shell runs a script in the namespace, and returns its output. The error has the script and the output, too.
+func (n *Namespace) Shell(script string) (string, error) {
+	var out []byte
+	if err := n.Do(func() (err error) { out, err = exec.Command("sh", "-ec", script).CombinedOutput(); return err }); err != nil { //nolint:noctx // scripts of tests are short
+		return string(out), fmt.Errorf("%s: %w\n%s", script, err, out)
+	}
+	return string(out), nil
+}
+
 // Netlink is a route netlink handle of the namespace, closed with it.
 func (n *Namespace) Netlink() *netlink.Handle { return n.link }
 

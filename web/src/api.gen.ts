@@ -1295,6 +1295,7 @@ export interface ProcessRoutes {
 export interface ProcessServices {
   inKernel: number;
   addresses: number;
+  pinned?: number;
   flushes: number;
   copies: FlowsyncStatus;
   problems?: string[];
@@ -1304,6 +1305,7 @@ export interface ProcessServices {
   offLink?: string;
   unprotected: number;
   uncopied: number;
+  unrecorded?: number;
   blocked: number;
   passed: number;
 }
@@ -1471,6 +1473,11 @@ export interface ServicesBackend {
   peers: number;
 }
 
+export interface ServicesNode {
+  address: string;
+  pods: number;
+}
+
 export interface ServicesPool {
   name: string;
   addresses: string[] | null;
@@ -1496,6 +1503,8 @@ export interface ServicesService {
   listener?: string;
   backends?: ServicesBackend[];
   moreServerNames?: number;
+  nodes?: ServicesNode[];
+  notDirect?: string;
   traffic?: ServicesTraffic;
 }
 
@@ -1535,6 +1544,12 @@ export interface SpeakerOwnerChange {
   detail?: string;
 }
 
+export interface SpeakerServer {
+  host: string;
+  role: string;
+  ended?: boolean;
+}
+
 export interface SpeakerTransition {
   vip: string;
   from: string;
@@ -1569,6 +1584,10 @@ export interface SpeakerVIPStatus {
   views: SpeakerView[] | null;
   ownerSince?: string;
   occupied?: SpeakerOccupied[];
+  mode?: string;
+  servers?: SpeakerServer[];
+  excluded?: boolean;
+  converging?: boolean;
 }
 
 export interface SpeakerView {

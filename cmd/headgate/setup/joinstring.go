@@ -28,6 +28,7 @@ type Join struct {
 	// GossipPort and VIPPort are those of gossip.listen and vip.listen.
 	GossipPort, VIPPort uint16
 	MTU                 int // gossip.mtu, in bytes
+	DirectReturn        bool
 	Secret              gossip.Secret
 }
 
@@ -51,6 +52,8 @@ type payload struct {
 	VIPPort    uint16   `json:"vipPort"`
 	MTU        int      `json:"mtu"`
 	Secret     string   `json:"secret"`
+	// DirectReturn is missing in groups that release 0.2 can join.
+	DirectReturn bool `json:"directReturn,omitempty"`
 }
 
 type group struct {
@@ -62,7 +65,7 @@ type group struct {
 func (j Join) Reveal() string {
 	p := payload{
 		Cluster: j.Cluster, Peers: j.Peers, Addresses: j.Addresses, GossipPort: j.GossipPort, VIPPort: j.VIPPort,
-		MTU: j.MTU, Secret: j.Secret.Reveal(),
+		MTU: j.MTU, DirectReturn: j.DirectReturn, Secret: j.Secret.Reveal(),
 	}
 	for _, g := range j.Groups {
 		p.Groups = append(p.Groups, group{g.Name, g.Addresses})
@@ -152,7 +155,7 @@ func (p payload) join() (Join, error) {
 	}
 	j := Join{
 		Cluster: p.Cluster, Peers: p.Peers, Addresses: p.Addresses, GossipPort: p.GossipPort, VIPPort: p.VIPPort,
-		MTU: p.MTU, Secret: secret,
+		MTU: p.MTU, DirectReturn: p.DirectReturn, Secret: secret,
 	}
 	for _, g := range p.Groups {
 		j.Groups = append(j.Groups, config.VIPGroup{Name: g.Name, Addresses: g.Addresses})
@@ -171,13 +174,13 @@ func (j Join) into(c *config.Config) {
 	c.Gossip.Cluster, c.Gossip.Peers, c.Gossip.MTU = j.Cluster, j.Peers, j.MTU
 	c.Gossip.Listen = withPort(c.Gossip.Listen, j.GossipPort)
 	c.VIP.Addresses, c.VIP.Groups = j.Addresses, j.Groups
-	c.VIP.Listen = withPort(c.VIP.Listen, j.VIPPort)
+	c.VIP.Listen, c.LoadBalancer.DirectReturn = withPort(c.VIP.Listen, j.VIPPort), j.DirectReturn
 }
 
 // JoinOf is the join string's content for a host with that configuration and secret.
 func JoinOf(c config.Config, secret gossip.Secret) Join {
 	return Join{
 		Cluster: c.Gossip.Cluster, Peers: c.Gossip.Peers, Addresses: c.VIP.Addresses, Groups: c.VIP.Groups,
-		GossipPort: c.Gossip.Listen.Port(), VIPPort: c.VIP.Listen.Port(), MTU: c.Gossip.MTU, Secret: secret,
+		GossipPort: c.Gossip.Listen.Port(), VIPPort: c.VIP.Listen.Port(), MTU: c.Gossip.MTU, DirectReturn: c.LoadBalancer.DirectReturn, Secret: secret,
 	}
 }

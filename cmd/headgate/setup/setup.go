@@ -36,6 +36,7 @@ type Answers struct {
 func (a Answers) Compose() (config.Config, error) {
 	c := config.Default()
 	c.Kubeconfig, c.Manifests, c.Standalone = a.Kubeconfig, a.Manifests, a.Standalone
+	c.LoadBalancer.DirectReturn = a.Kubeconfig != "" // it needs the status of Services
 	if a.Cluster != "" {
 		c.Gossip.Cluster = a.Cluster
 	}
@@ -141,6 +142,14 @@ func Text(c config.Config) []byte {
 # An Ingress is served if its class has the controller headgate.io/ingress. To also serve what ingress-nginx serves:
 # takeOverIngressNginx: true
 `)
+	if c.LoadBalancer.DirectReturn {
+		b.WriteString(`
+# Services of type LoadBalancer need pools of addresses. With externalTrafficPolicy: Local, their pods see the clients.
+loadBalancer:
+  directReturn: true
+  # pools: [{name: lan, addresses: [192.0.2.20-192.0.2.29]}]
+`)
+	}
 	if len(c.VIP.All()) == 0 {
 		b.WriteString(`
 # To share an address with other hosts: 'headgate init --force' with --vip, --interface and --member.

@@ -33,6 +33,9 @@ func Services(w io.Writer, l services.List) error {
 		if s.Traffic != nil {
 			connections = fmt.Sprintf("%d\t%d", s.Traffic.Active, s.Traffic.Connections)
 		}
+		if s.NotDirect != "" {
+			s.Reason = cmp.Or(s.Reason, "without direct return, because "+s.NotDirect)
+		}
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", name, cmp.Or(s.Address, "-"), port, connections, strings.TrimSuffix(string(s.State)+": "+s.Reason, ": "))
 	}
 	if len(l.Pools) > 0 {

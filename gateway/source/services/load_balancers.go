@@ -93,24 +93,7 @@ func claimOf(s *snapshot.Service) *claim.Claim {
 			Field: field, On: claim.OnAllocated, Port: port.Number, Transport: transport, Backend: claim.Backend{Service: s.Name, PortNumber: port.Number},
 		})
 	}
-	warnOfHiddenClients(c, s)
 	return c
-}
-
-// warnOfHiddenClients is for Services that expect their clients' addresses, which they get under MetalLB.
-func warnOfHiddenClients(c *claim.Claim, s *snapshot.Service) {
-	const asked = "pods do not see the addresses of clients, although the policy is Local: all clients share one source address, and with it the bans and limits of the application; "
-	version := strings.ToLower(strings.TrimSpace(s.Annotations[annotations.ProxyProtocol]))
-	warn := func(advice string) {
-		c.Problems = append(c.Problems, c.Warning("spec.externalTrafficPolicy", problem.Unsupported, asked+advice))
-	}
-	switch {
-	case !s.LocalTraffic:
-	case version != "v1" && version != "v2":
-		warn("if it reads the PROXY protocol, set " + annotations.ProxyProtocol + ": v2; otherwise turn its bans off, and write Cluster to end this warning")
-	case slices.ContainsFunc(c.Streams, func(s claim.Stream) bool { return s.Transport == model.UDP }):
-		warn("the PROXY protocol names them only on TCP ports")
-	}
 }
 
 // familiesOf fills in for a manifest what the API server would.

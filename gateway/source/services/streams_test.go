@@ -49,8 +49,8 @@ func TestLocalTrafficPolicyGetsAWarning(t *testing.T) {
 	c.expect("x .1:25", "x: pods do not see the addresses of clients")
 	c.balancer("x", proxied, local)
 	c.expect("x .1:25")
-	c.balancer("x", proxied, local+", ports: [{port: 53, protocol: UDP}]")
-	c.expect("x .1:53/udp", "only on TCP ports")
+	c.balancer("x", proxied, local+", ports: [{port: 25}, {port: 53, protocol: UDP}]")
+	c.expect("x .1:25, x .1:53/udp", "only on TCP ports")
 	c.balancer("x", "", "externalTrafficPolicy: Cluster")
 	c.expect("x .1:25")
 }

@@ -109,6 +109,14 @@ func (e *explainer) followStream(ctx context.Context, s *model.Stream) {
 		e.nameListener(s.Listener)
 		e.Filters = append(e.Filters, services.Targets(s)...)
 	}
+	if service.Way == services.Direct {
+		e.Filters = append(e.Filters, "direct return: pods see the address of the client, and nodes answer it themselves")
+	} else if service.NotDirect != "" {
+		e.hint("it is served without direct return, because %s", service.NotDirect)
+	}
+	for _, n := range service.Nodes[:min(len(service.Nodes), mostListed)] {
+		e.Filters = append(e.Filters, fmt.Sprintf("hands packets to the node %s with weight %d", n.Address, n.Pods))
+	}
 	if upstream.ClientIP > 0 {
 		e.Filters = append(e.Filters, fmt.Sprintf("binds each client to an endpoint for %s", upstream.ClientIP))
 	}

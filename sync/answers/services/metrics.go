@@ -46,13 +46,21 @@ func families() []family {
 	return []family{
 		perPort("headgate_service_ready_peers", "Endpoints of a TCP or UDP port that neither drain nor fail their health check.",
 			func(s Service, set setter) { set(uint64(s.Ready)) }),
+		perPort("headgate_service_direct_return", "1 for a port with direct return, 0 for one that asks for it and is served without; others have no series.",
+			func(s Service, set setter) {
+				if s.Way == Direct {
+					set(1)
+				} else if s.NotDirect != "" {
+					set(0)
+				}
+			}),
 		perPort("headgate_service_open_connections", "Open TCP connections or UDP flows through this host.",
 			counted(func(t *Traffic, set setter) { set(t.Active) })),
 		perPort("headgate_service_unprotected_connections", "Open connections that would end if this host died.",
 			counted(func(t *Traffic, set setter) { set(t.Unprotected) })),
 		perPort("headgate_service_connections_total", "TCP connections or UDP flows that began on this host.",
 			counted(func(t *Traffic, set setter) { set(t.Connections) })),
-		perPort("headgate_service_bytes_total", "Bytes received from and sent to clients; with the headers of packets where the kernel forwards.",
+		perPort("headgate_service_bytes_total", "Bytes received from and sent to clients; with the headers of packets where the kernel forwards. Answers by direct return are not seen.",
 			counted(func(t *Traffic, set setter) {
 				set(t.ReceivedBytes, "received")
 				set(t.SentBytes, "sent")

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"headgate/gateway/compose"
+	"headgate/gateway/forward"
 	"headgate/gateway/ipam"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
@@ -46,6 +47,9 @@ type Service struct {
 	Backends []Backend `json:"backends,omitempty"`
 	// MoreServerNames counts those beside ServerName.
 	MoreServerNames int `json:"moreServerNames,omitempty"`
+	// Nodes get the new connections with the way "direct". NotDirect says why a port that asks for direct return has another way.
+	Nodes     []Node `json:"nodes,omitempty"`
+	NotDirect string `json:"notDirect,omitempty"`
 	// Traffic is nil if this host has no figures.
 	Traffic *Traffic `json:"traffic,omitempty"`
 }
@@ -58,6 +62,12 @@ type Backend struct {
 	Peers    int    `json:"peers"`
 }
 
+// Node gets packets unchanged, and answers the clients itself.
+type Node struct {
+	Address string `json:"address"`
+	Pods    uint16 `json:"pods"`
+}
+
 // Way is what carries the connections.
 type Way string
 
@@ -65,6 +75,7 @@ type Way string
 const (
 	Kernel  Way = "kernel"
 	Process Way = "process"
+	Direct  Way = "direct" // the kernel, with direct return
 )
 
 // State is what a new connection meets.
@@ -131,6 +142,13 @@ func Describe(r *compose.Result, s *model.Stream, observe Observer) Service {
 	if at, found := slices.BinarySearchFunc(r.Model.ServiceAddresses, s.Address.Addr(), byAddress); found {
 		out.Pool = r.Model.ServiceAddresses[at].Pool
 	}
+	if d := r.Direct.Ports[forward.KeyOf(s)]; d != nil && d.On {
+		out.Way = Direct
+		for _, n := range d.Nodes {
+			out.Nodes = append(out.Nodes, Node{n.Address.Addr().String(), n.Weight})
+		}
+	}
+	out.NotDirect = r.Direct.Obstacles[forward.KeyOf(s)]
 	var refused uint32
 	for _, b := range s.AllBackends() {
 		peers := r.Model.UpstreamNamed(b.Upstream).Peers

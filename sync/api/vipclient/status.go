@@ -67,6 +67,8 @@ type Services struct {
 	InKernel  int `json:"inKernel"`
 	Addresses int `json:"addresses"`
 	nat.Totals
+	// Pinned counts the flows of direct return that a change of nodes has taken off their hash, in the whole group.
+	Pinned int `json:"pinned,omitempty"`
 	// Flushes counts how often somebody removed the rules.
 	Flushes  int             `json:"flushes"`
 	Copies   flowsync.Status `json:"copies"`

@@ -87,6 +87,8 @@ func serviceMetrics() []metric {
 		{"headgate_vip_refused_copies_total", "Copies of connections that the kernel of this host did not take.", counter, nil, of(func(s *vipclient.Services) uint64 { return s.Copies.Refused })},
 		{"headgate_vip_uncopied_flows_total", "TCP connections that arrived in mid-stream without a copy; some of them are cut.", counter, nil, of(func(s *vipclient.Services) uint64 { return s.Uncopied })},
 		{"headgate_vip_unprotected_flows_total", "Connections that got the address of this host as source, so that a failover cuts them (vip.snat).", counter, nil, of(func(s *vipclient.Services) uint64 { return s.Unprotected })},
+		{"headgate_vip_pinned_flows", "Flows of direct return that all hosts remember, because a change of nodes has taken them off their hash.", gauge, nil, of(func(s *vipclient.Services) uint64 { return uint64(s.Pinned) })},
+		{"headgate_vip_unrecorded_packets_total", "Packets of direct return that found the flow table of their port full; a change of nodes may cut their connections.", counter, nil, of(func(s *vipclient.Services) uint64 { return s.Unrecorded })},
 		{"headgate_vip_rule_flushes_total", "How often another program removed the nftables rules of the services.", counter, nil, of(func(s *vipclient.Services) uint64 { return uint64(s.Flushes) })},
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"headgate/sync/backend/podreach"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/reconcile"
+	"headgate/sync/stream/forwarding"
 )
 
 // loopBuilder is the loop's Builder. Before each build it looks up which addresses are the host's own and the
@@ -24,7 +25,8 @@ type loopBuilder struct {
 	*compose.Builder
 	apiServers func() []netip.Addr
 	edge       *edgeHosts
-	ways       *podreach.Keeper // nil: nothing is routed or probed
+	ways       *podreach.Keeper   // nil: nothing is routed or probed
+	kernel     *forwarding.Client // nil: nothing is forwarded
 	reach      reach.Options
 	compat     fromConfigMap
 	acme       *acme.Manager // nil while it is off
@@ -45,6 +47,9 @@ func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result
 		b.log.Warn("addresses of this host not read: those known before are refused as upstreams", "err", err)
 	} else {
 		b.RefuseAddresses(own, b.apiServers(), b.edge.addresses(time.Now()))
+	}
+	if b.kernel != nil {
+		b.UseDirectVerdicts(b.kernel.Verdicts())
 	}
 	start := time.Now()
 	defer func() { b.observe(time.Since(start)) }()

@@ -228,7 +228,7 @@ func (d *daemon) buildLoop(ctx context.Context, binary string) {
 	})
 	d.kernel = forwarding.NewClient(builder.edge.socket, d.log.With("component", "forwarding"))
 	if !d.private { // a daemon that only explains leaves the network alone
-		c.Forward = d.forward
+		c.Forward, c.Forwarded, builder.kernel = d.forward, d.kernel.Changed(), d.kernel
 		c.Ways, builder.ways = d.ways, d.ways
 		d.relay = d.newRelay()
 		c.Streams = d.relay

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
+	"headgate/gateway/compose"
 	"headgate/gateway/forward"
-	"headgate/gateway/model"
 )
 
 // kernelTimeout bounds what a VIP process that hangs costs a pass.
@@ -13,8 +13,10 @@ const kernelTimeout = time.Second
 
 // forward gives the kernel its part of a model before the proxy gets the rest. Source ranges are thus in force before a listener
 // opens, and a revision that is reported as applied is in the kernel, too.
-func (d *daemon) forward(ctx context.Context, m *model.Model) {
+func (d *daemon) forward(ctx context.Context, r *compose.Result) {
 	ctx, cancel := context.WithTimeout(ctx, kernelTimeout)
 	defer cancel()
-	d.kernel.Set(ctx, forward.Plan(m, d.inForce.Load().options.VIPs...))
+	desired := forward.Plan(r.Model, d.inForce.Load().options.VIPs...)
+	desired.AskForDirectReturn(r.Direct.Ports)
+	d.kernel.Set(ctx, desired)
 }

@@ -96,7 +96,7 @@ type streamFigures struct {
 }
 
 func (f *streamFigures) of(s *model.Stream) (*services.Traffic, string) {
-	k, inKernel := f.kernel[forward.Key{Address: s.Address, Transport: s.Transport}]
+	k, inKernel := f.kernel[forward.KeyOf(s)]
 	p, inProcess := f.process[relay.KeyOf(s)]
 	switch {
 	case s.InKernel() && f.kernelErr != nil:

@@ -14,6 +14,7 @@ import (
 	"headgate/internal/tick"
 	"headgate/sync/gossip"
 	"headgate/vip/detect"
+	"headgate/vip/direct"
 	"headgate/vip/election"
 	"headgate/vip/speaker"
 )
@@ -27,6 +28,8 @@ type members struct {
 	own       func() []netip.Addr // this host's addresses on the VIPs' networks
 	log       *slog.Logger
 	regrouped <-chan struct{} // signals that own may have changed
+	direct    *direct.Keeper  // set before run
+	reworded  chan struct{}   // capacity 1: signals that the word of direct has changed
 	published string          // the metadata that was last published
 
 	mu    sync.Mutex // guards known
@@ -55,6 +58,9 @@ const metaEvery = 10 * time.Second
 // notifyOf publishes this host's metadata if it has changed.
 func (m *members) notifyOf() {
 	text := portMeta + strconv.Itoa(int(m.port)) + " " + gossip.KnowsPolicies
+	if m.direct != nil {
+		text = strings.TrimSpace(text + " " + m.direct.Word())
+	}
 	for _, a := range m.own() {
 		if longer := text + " " + a.String(); len(longer) <= gossip.MaxMeta {
 			text = longer
@@ -68,6 +74,14 @@ func (m *members) notifyOf() {
 		return
 	}
 	m.published = text
+}
+
+// reword has the metadata published again. It does not block.
+func (m *members) reword() {
+	select {
+	case m.reworded <- struct{}{}:
+	default:
+	}
 }
 
 // memberOf parses a host's metadata. Its detector listens on its gossip address.
@@ -111,6 +125,9 @@ func (m *members) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-m.gossip.Changed():
+			m.direct.Wake()
+		case <-m.reworded:
+			m.notifyOf()
 		case <-tick.After(time.Second):
 		case <-m.regrouped:
 			m.notifyOf()

@@ -197,7 +197,7 @@ func (p *Process) openMembers() error {
 	keys.follow(p.detector, p.log)
 	p.members = &members{
 		gossip: p.gossip, detector: p.detector, port: listen.Port(), events: p.memberEvents, own: p.own, regrouped: p.flows.regrouped,
-		log: p.log.With("component", "members"), known: map[string]member{},
+		log: p.log.With("component", "members"), known: map[string]member{}, reworded: make(chan struct{}, 1),
 	}
 	p.flows.at = p.members.addresses
 	p.members.notifyOf()
@@ -310,6 +310,7 @@ func (p *Process) Run(ctx context.Context) error {
 		p.gossip.HandleQueries(gossip.Answers{
 			gossip.Holder:  func(question []byte) ([]byte, error) { return p.answerAsHolder(second, question) },
 			gossip.ACME:    func(question []byte) ([]byte, error) { return p.answerACME(second, question) },
+			gossip.Direct:  p.services.direct.Answer,
 			gossip.Connect: func(question []byte) ([]byte, error) { return p.answerConnect(second, question) },
 		})
 		runs = append(runs, p.gossip.Run, p.detector.Run, p.members.run)

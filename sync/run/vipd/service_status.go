@@ -22,7 +22,7 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 		return nil
 	}
 	v, counters := s.served.Load(), s.counters.Load()
-	status := &vipclient.Services{InKernel: v.inKernel(), Addresses: len(v.network.Pooled), Totals: counters.totals, Flushes: v.flushes, Problems: v.problems()}
+	status := &vipclient.Services{InKernel: v.inKernel(), Addresses: len(v.network.Pooled), Totals: counters.totals, Flushes: v.flushes, Pinned: s.direct.Pinned(), Problems: v.problems()}
 	add := func(format string, args ...any) {
 		status.Problems = append(status.Problems, fmt.Sprintf(format, args...))
 	}
@@ -69,7 +69,7 @@ func (s *services) Figures() (map[forward.Key]forward.Figures, error) {
 	if len(v.services) > 0 && v.err == nil {
 		var err error
 		if all, err = nat.Figures(s.p.throttle.yield); err == nil {
-			err = s.countActive(v, all)
+			err = errors.Join(s.countActive(v, all), s.countDirect(v, all))
 		}
 		if err != nil {
 			return nil, err

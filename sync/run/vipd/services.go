@@ -19,6 +19,7 @@ import (
 	"headgate/internal/tick"
 	"headgate/sync/backend/hostnet"
 	"headgate/sync/stream/forwarding"
+	"headgate/vip/direct"
 	"headgate/vip/flowsync"
 	"headgate/vip/nat"
 	"headgate/vip/speaker"
@@ -38,6 +39,7 @@ type services struct {
 	log    *slog.Logger
 	server *forwarding.Server
 	copier *flowsync.Copier // nil: this host is alone, or copies are off
+	direct *direct.Keeper
 	// served is never nil, and never changed.
 	served    atomic.Pointer[served]
 	impeded   atomic.Pointer[impeded]  // likewise
@@ -54,6 +56,7 @@ type services struct {
 	site      site
 	announced *placement // the placement that the speaker has
 	flushes   int
+	copyable  map[bool]error // by whether the family is IPv4: the result of nat.CanCopy
 }
 
 // served is what the kernel was given last.
@@ -61,6 +64,8 @@ type served struct {
 	*placement
 	desired  forward.Desired
 	services map[forward.Key]*forward.Service
+	// admitted are the services before direct return was turned on or off.
+	admitted map[forward.Key]*forward.Service
 	faults   map[forward.Key]error
 	err      error
 	flushes  int
@@ -79,6 +84,7 @@ func (p *Process) openServices(ctx context.Context) {
 			Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), Edge: s, Rest: p.throttle.yield, Log: p.log.With("component", "flowsync"),
 		})
 	}
+	s.openDirect()
 	p.services = s
 	if d := s.server.Stored(); d != nil {
 		s.Apply(ctx, *d)
@@ -96,7 +102,7 @@ func (s *services) Apply(ctx context.Context, d forward.Desired) {
 // pass applies what is desired. With a nil placement it keeps the old one if the addresses are the same.
 func (s *services) pass(ctx context.Context, at *placement) {
 	old := s.served.Load()
-	next := &served{placement: old.placement, desired: *s.desired, services: old.services, flushes: s.flushes}
+	next := &served{placement: old.placement, desired: *s.desired, services: old.services, admitted: old.admitted, flushes: s.flushes}
 	if next.err = s.prepare(); next.err == nil {
 		if at != nil {
 			next.placement = at
@@ -104,10 +110,13 @@ func (s *services) pass(ctx context.Context, at *placement) {
 			next.placement = s.place()
 		}
 		next.admit(old)
+		s.adaptDirect(next)
 		if next.placement != old.placement && old.err == nil { // before the speaker takes new addresses
 			s.checkObstacles(ctx, next, nil)
 		}
-		next.err = s.install(ctx, next)
+		if next.err = s.install(ctx, next); next.err == nil {
+			s.direct.Installed()
+		}
 	} else if s.desired.Empty() {
 		next.err = nil // a host without netfilter has nothing to remove
 	}
@@ -133,6 +142,7 @@ func (s *services) prepare() (err error) {
 		if s.rules, err = nat.Open(s.p.paths.Settings, s.p.throttle.yield); err != nil {
 			return err
 		}
+		s.inheritDirect()
 		if s.copier != nil {
 			s.rules.LimitEvents()
 		}
@@ -189,14 +199,14 @@ func (s *services) place() *placement {
 func (v *served) admit(old *served) {
 	v.services, v.faults = make(map[forward.Key]*forward.Service, len(v.desired.Services)), map[forward.Key]error{}
 	for key, s := range v.desired.Services {
-		if v.placement != old.placement || old.services[key] != s {
+		if v.placement != old.placement || old.admitted[key] != s {
 			var err error
 			if s, err = v.placement.admit(s); err != nil {
 				v.faults[key] = err
 			}
 		}
 		if s == nil && v.refused[key.Address.Addr()] == nil {
-			s = old.services[key] // the last good version, with its source ranges
+			s = old.admitted[key] // the last good version, with its source ranges
 		}
 		if s != nil {
 			v.services[key] = s
@@ -262,6 +272,7 @@ func (s *services) run(ctx context.Context) error {
 		g.Go(func() error { return s.host.Run(ctx) })
 		g.Go(func() error { return s.followFlows(ctx) })
 		g.Go(func() error { return s.watchTables(ctx) })
+		g.Go(func() error { return s.direct.Run(ctx) })
 		s.watchSite(ctx)
 	}
 	return g.Wait()

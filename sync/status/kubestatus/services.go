@@ -18,7 +18,7 @@ import (
 
 const serviceStatusDenied = "may not patch services/status, so new Services of type LoadBalancer get no address: run headgate rbac | kubectl apply -f -"
 
-// serviceJobs writes the addresses that are not in the status yet. Nothing is ever withdrawn: the API server clears the status of a
+// serviceJobs writes the addresses and modes that are not in the status yet. Nothing is ever withdrawn: the API server clears the status of a
 // Service that stops being a load balancer.
 func (w *Writer) serviceJobs(d *Desired, t *tries) []job {
 	kind, _ := snapshot.KindNamed("Service")
@@ -31,15 +31,15 @@ func (w *Writer) serviceJobs(d *Desired, t *tries) []job {
 			continue
 		}
 		service, found := kind.Find(d.Snapshot, lease.Owner.Key).(*snapshot.Service)
-		addresses := ipam.Addresses(lease.Assigned)
+		addresses, direct := ipam.Addresses(lease.Assigned), d.Direct[lease.Owner.Key]
 		switch {
-		case !found || service.LoadBalancer == nil || slices.Equal(sorted(addresses), sorted(service.LoadBalancer.Status.Addresses)):
+		case !found || service.LoadBalancer == nil || has(service.LoadBalancer.Status, addresses, direct):
 		case t.patched[service.UID] == service.ResourceVersion:
 			patched[service.UID] = service.ResourceVersion // the snapshot has not shown it yet
 		default:
 			jobs = append(jobs, job{
 				name: "assign " + service.UID, denied: serviceStatusDenied,
-				do: func(ctx context.Context) error { return w.assign(ctx, service, addresses, t) },
+				do: func(ctx context.Context) error { return w.assign(ctx, service, addresses, direct, t) },
 			})
 		}
 	}
@@ -47,19 +47,29 @@ func (w *Writer) serviceJobs(d *Desired, t *tries) []job {
 	return jobs
 }
 
+// has leaves the modes of an adopted status alone, unless direct return needs another.
+func has(status snapshot.AddressStatus, addresses, direct []netip.Addr) bool {
+	lacks := slices.ContainsFunc(direct, func(a netip.Addr) bool { return !slices.Contains(status.Direct, a) })
+	return slices.Equal(sorted(addresses), sorted(status.Addresses)) && !lacks && (!status.Ours || len(direct) == len(status.Direct))
+}
+
 func sorted(addresses []netip.Addr) []netip.Addr {
 	return slices.SortedFunc(slices.Values(addresses), netip.Addr.Compare)
 }
 
 // assign writes on top of the version that was looked at and of no other, so a controller that was faster is not overwritten.
-func (w *Writer) assign(ctx context.Context, service *snapshot.Service, addresses []netip.Addr, t *tries) error {
+func (w *Writer) assign(ctx context.Context, service *snapshot.Service, addresses, direct []netip.Addr, t *tries) error {
 	if err := wait(ctx, w.statuses); err != nil {
 		return err
 	}
 	var status corev1.ServiceStatus
 	for _, a := range addresses {
-		// With the default mode, kube-proxy takes the address for one of the node's: it bypasses the edge, and with IPVS drops packets from it.
-		status.LoadBalancer.Ingress = append(status.LoadBalancer.Ingress, corev1.LoadBalancerIngress{IP: a.String(), IPMode: new(corev1.LoadBalancerIPModeProxy)})
+		// With the mode VIP, kube-proxy takes the address for one of the node's: it bypasses the edge, and with IPVS drops packets from it.
+		mode := corev1.LoadBalancerIPModeProxy
+		if slices.Contains(direct, a) {
+			mode = corev1.LoadBalancerIPModeVIP
+		}
+		status.LoadBalancer.Ingress = append(status.LoadBalancer.Ingress, corev1.LoadBalancerIngress{IP: a.String(), IPMode: &mode})
 	}
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]string{"uid": service.UID, "resourceVersion": service.ResourceVersion}, "status": status})
 	if err != nil {
@@ -69,7 +79,7 @@ func (w *Writer) assign(ctx context.Context, service *snapshot.Service, addresse
 		Patch(ctx, service.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: fieldManager}, "status")
 	switch {
 	case err == nil:
-		w.log.Info("addresses assigned", "service", service.String(), "addresses", addresses)
+		w.log.Info("addresses assigned", "service", service.String(), "addresses", addresses, "directReturn", direct)
 	case !apierrors.IsNotFound(err):
 		return fmt.Errorf("writing the status of Service %s: %w", service.Key, err)
 	}

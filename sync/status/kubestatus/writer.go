@@ -74,6 +74,8 @@ type Desired struct {
 	Classless []snapshot.Key
 	// Leases are the addresses of Services of type LoadBalancer.
 	Leases []ipam.Lease
+	// Direct are those of their addresses that get the ipMode VIP.
+	Direct map[snapshot.Key][]netip.Addr
 	// Gateways are the statuses of Gateway API; nil writes none.
 	Gateways *gatewayapi.Statuses
 	// Policies are sorted. Their statuses are written along with those of Gateways.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net/http"
 	"sync"
 	"time"
@@ -28,24 +29,26 @@ var errRestarted = errors.New("the VIP process has restarted")
 
 // Client is the daemon's side. Its methods are safe for concurrent use.
 type Client struct {
-	http *http.Client
-	log  *slog.Logger
-	wake chan struct{} // capacity 1: one token is enough to look again
+	http    *http.Client
+	log     *slog.Logger
+	wake    chan struct{} // capacity 1: one token is enough to look again
+	changed chan struct{} // likewise, for the verdicts
 
 	// Of Run: what the VIP process has acknowledged.
 	sent    *forward.Desired
 	version string
 
-	mu      sync.Mutex       // guards the rest
-	desired *forward.Desired // nil before the first Set
-	tried   chan struct{}    // closed after the next call
-	trouble string
-	acked   *forward.Desired // by the last call; nil if that has failed
+	mu       sync.Mutex       // guards the rest
+	desired  *forward.Desired // nil before the first Set
+	tried    chan struct{}    // closed after the next call
+	trouble  string
+	acked    *forward.Desired // by the last call; nil if that has failed
+	verdicts map[forward.Key]forward.Verdict
 }
 
 // NewClient makes a client of the VIP process at that socket.
 func NewClient(path string, log *slog.Logger) *Client {
-	return &Client{http: socket.Client(path, callLimit), log: log, wake: make(chan struct{}, 1), tried: make(chan struct{})}
+	return &Client{http: socket.Client(path, callLimit), log: log, wake: make(chan struct{}, 1), changed: make(chan struct{}, 1), tried: make(chan struct{})}
 }
 
 // Set replaces what is desired, and waits until the kernel has it, an attempt has failed or ctx ends. Run keeps trying in any case.
@@ -146,12 +149,40 @@ func (c *Client) send(ctx context.Context, d *forward.Desired) error {
 		lines = difference(*c.sent, *d)
 	}
 	c.sent = nil
-	_, version, err := c.call(ctx, method, c.version, lines)
+	answer, version, err := c.call(ctx, method, c.version, lines)
 	if err == nil {
 		c.sent, c.version = d, version
 	}
+	if err == nil && len(answer) > 0 && answer[0].Verdicts {
+		c.takeVerdicts(answer[1:])
+	}
 	return err
 }
+
+func (c *Client) takeVerdicts(lines []line) {
+	verdicts := map[forward.Key]forward.Verdict{}
+	for _, l := range lines {
+		if l.Service != nil {
+			verdicts[l.Service.Key] = l.Verdict
+		}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !maps.Equal(verdicts, c.verdicts) {
+		c.verdicts = verdicts
+		signal(c.changed)
+	}
+}
+
+// Verdicts says where direct return is possible, as the VIP process said last. The caller must not change the map.
+func (c *Client) Verdicts() map[forward.Key]forward.Verdict {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.verdicts
+}
+
+// Changed signals that Verdicts has another result.
+func (c *Client) Changed() <-chan struct{} { return c.changed }
 
 // Figures asks for the counters of all services that the kernel knows. The error says what to do.
 func (c *Client) Figures(ctx context.Context) (map[forward.Key]forward.Figures, error) {

@@ -24,6 +24,8 @@ type fakeProcess struct {
 
 func (p fakeProcess) Apply(_ context.Context, d forward.Desired) { p.applied <- d }
 
+func (fakeProcess) Verdicts() map[forward.Key]forward.Verdict { return nil }
+
 func (fakeProcess) Figures() (map[forward.Key]forward.Figures, error) { return nil, nil }
 
 func (p fakeProcess) RoundTrip(r *http.Request) (*http.Response, error) {

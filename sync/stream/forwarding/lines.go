@@ -33,6 +33,9 @@ type line struct {
 	// Remove takes Service or Address away.
 	Remove  bool            `json:"remove,omitempty"`
 	Figures forward.Figures `json:"figures,omitzero"` // of Service, in answers
+	// Verdict is that of Service. In the answer to a change, Verdicts marks a line after which all of them follow.
+	Verdict  forward.Verdict `json:"verdict,omitzero"`
+	Verdicts bool            `json:"verdicts,omitempty"`
 	// End marks the last line. Without it, a document that was cut off would remove services.
 	End bool `json:"end,omitempty"`
 }

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/http"
 	"sync"
 	"time"
@@ -19,6 +20,8 @@ type Kernel interface {
 	// Apply returns once the kernel has been given d. It reports failures through Figures, and tries again by itself.
 	Apply(ctx context.Context, d forward.Desired)
 	Figures() (map[forward.Key]forward.Figures, error)
+	// Verdicts says where direct return is possible.
+	Verdicts() map[forward.Key]forward.Verdict
 }
 
 // Server is the VIP process's side. Its fields are set before the first call.
@@ -29,9 +32,10 @@ type Server struct {
 	Rest func()
 	Log  *slog.Logger
 
-	mu      sync.Mutex // guards the rest, and lets one change at a time through
-	desired forward.Desired
-	version string // "" until the daemon has spoken
+	mu       sync.Mutex // guards the rest, and lets one change at a time through
+	desired  forward.Desired
+	version  string                          // "" until the daemon has spoken
+	verdicts map[forward.Key]forward.Verdict // as the daemon has them
 
 	once    sync.Once
 	changed chan struct{} // capacity 1: the newest services are saved
@@ -114,7 +118,15 @@ func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
 		s.Kernel.Apply(context.WithoutCancel(r.Context()), d)
 	}
 	w.Header().Set(versionHeader, s.version)
-	_ = writeLines(w, nil, s.Rest) // the client has left
+	var answer []line
+	// A daemon that has missed an answer goes on with a PUT.
+	if verdicts := s.Kernel.Verdicts(); r.Method == http.MethodPut || !maps.Equal(verdicts, s.verdicts) {
+		s.verdicts, answer = verdicts, []line{{Verdicts: true}}
+		for key, v := range verdicts {
+			answer = append(answer, line{Service: &forward.Service{Key: key}, Verdict: v})
+		}
+	}
+	_ = writeLines(w, answer, s.Rest) // the client has left
 }
 
 // Run keeps the file equal to what is desired until ctx ends, so that a slow disk delays no change.

@@ -146,6 +146,15 @@ func Service(transport model.Transport, ip netip.Addr, port uint16, pods ...int)
 	return s
 }
 
+// WithDirectReturn takes the machines of a service's pods for its nodes.
+func WithDirectReturn(s forward.Service) forward.Service {
+	s.Direct = &forward.Direct{On: true}
+	for _, p := range s.Peers {
+		s.Direct.Nodes = append(s.Direct.Nodes, forward.Peer{Address: netip.AddrPortFrom(p.Address.Addr(), 0), Weight: p.Weight})
+	}
+	return s
+}
+
 // Listen starts a pod for TCP and UDP.
 func (p *Pods) Listen(t testing.TB, at netip.AddrPort) {
 	t.Helper()
@@ -173,7 +182,7 @@ func (p *Pods) Listen(t testing.TB, at netip.AddrPort) {
 			if err != nil {
 				return
 			}
-			p.clients.Store(fmt.Sprint(at, from), func(b []byte) (int, error) { return packets.WriteTo(b, from) })
+			p.clients.Store(fmt.Sprint(true, at, from), func(b []byte) (int, error) { return packets.WriteTo(b, from) })
 			_, _ = packets.WriteTo(fmt.Appendln(nil, at, from), from) // the client asks again
 		}
 	}()
@@ -182,8 +191,9 @@ func (p *Pods) Listen(t testing.TB, at netip.AddrPort) {
 func (p *Pods) answer(ctx context.Context, conn net.Conn) {
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	defer func() { _ = conn.Close() }()
-	p.clients.Store(conn, conn.Write)
-	defer p.clients.Delete(conn)
+	key := fmt.Sprint(false, conn.LocalAddr(), conn.RemoteAddr())
+	p.clients.Store(key, conn.Write)
+	defer p.clients.Delete(key)
 	for lines := bufio.NewScanner(conn); lines.Scan(); {
 		_, _ = fmt.Fprintln(conn, conn.LocalAddr(), conn.RemoteAddr()) // the next read fails, too
 	}
@@ -192,6 +202,13 @@ func (p *Pods) answer(ctx context.Context, conn net.Conn) {
 // Push sends a word to all clients, unasked.
 func (p *Pods) Push(word string) {
 	for _, write := range p.clients.Range {
+		_, _ = write.(func([]byte) (int, error))([]byte(word + "\n")) // the client misses it
+	}
+}
+
+// PushTo sends a word to one client.
+func (p *Pods) PushTo(f *Flow, word string) {
+	if write, known := p.clients.Load(fmt.Sprint(f.udp, f.Pod, f.Source)); known {
 		_, _ = write.(func([]byte) (int, error))([]byte(word + "\n")) // the client misses it
 	}
 }
@@ -231,7 +248,7 @@ func Dial(ctx context.Context, n *netns.Namespace, from netip.AddrPort, to forwa
 func (f *Flow) Ask(ctx context.Context) error {
 	ask := func() { _, _ = f.Write([]byte("?\n")) } // the read fails, too
 	ask()
-	return f.await(ctx, ask, func(line string) bool {
+	return f.Await(ctx, ask, func(line string) bool {
 		pod, source, is := strings.Cut(line, " ")
 		if is {
 			f.Pod, f.Source = netip.MustParseAddrPort(pod), netip.MustParseAddrPort(source)
@@ -243,7 +260,7 @@ func (f *Flow) Ask(ctx context.Context) error {
 // Survives waits for a word that the pods have pushed. Only then it asks, and wants pod and source to be the same as before.
 func (f *Flow) Survives(ctx context.Context, p *Pods, word string) error {
 	before := *f
-	err := f.await(ctx, func() { p.Push(word) }, func(line string) bool { return line == word })
+	err := f.Await(ctx, func() { p.Push(word) }, func(line string) bool { return line == word })
 	if err == nil {
 		err = f.Ask(ctx)
 	}
@@ -253,8 +270,8 @@ func (f *Flow) Survives(ctx context.Context, p *Pods, word string) error {
 	return err
 }
 
-// await calls repeat whenever a datagram seems lost.
-func (f *Flow) await(ctx context.Context, repeat func(), is func(string) bool) error {
+// Await reads until a line is the wanted one, and calls repeat whenever a datagram seems lost.
+func (f *Flow) Await(ctx context.Context, repeat func(), is func(string) bool) error {
 	for deadline := time.Now().Add(Patience); ; {
 		_ = f.SetReadDeadline(time.Now().Add(200 * time.Millisecond)) // the read fails, too
 		switch line, err := f.lines.ReadString('\n'); {

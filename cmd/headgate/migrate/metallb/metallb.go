@@ -29,6 +29,7 @@ type Migration struct {
 type section struct {
 	Class        string        `yaml:"class,omitempty"`
 	WithoutClass bool          `yaml:"withoutClass"`
+	DirectReturn bool          `yaml:"directReturn,omitempty"`
 	Pools        []config.Pool `yaml:"pools"`
 }
 
@@ -125,8 +126,8 @@ func (m *Migration) services(all []*snapshot.Service, pools []ipam.Pool) section
 			m.lose("Service %s has the class %s, and headgate serves only one; recreate it with %s", s.Key, lb.Class, out.Class)
 		}
 		if s.LocalTraffic {
-			m.note("Service %s has externalTrafficPolicy: Local, but its pods will no longer see the addresses of clients; "+
-				"if they need them, use the annotation headgate.io/proxy-protocol", s.Key)
+			out.DirectReturn = true
+			m.note("Service %s has externalTrafficPolicy: Local; its pods see the addresses of clients only if their nodes are on a link of the edge hosts", s.Key)
 		}
 		if slices.ContainsFunc(s.Ports, func(p snapshot.ServicePort) bool { return p.Protocol == "SCTP" }) {
 			m.lose("Service %s has SCTP ports; only TCP and UDP are served", s.Key)

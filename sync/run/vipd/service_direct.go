@@ -1,0 +1,132 @@
+package vipd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+
+	"headgate/gateway/forward"
+	"headgate/sync/gossip"
+	"headgate/vip/direct"
+	"headgate/vip/nat"
+	"headgate/vip/speaker"
+)
+
+func (s *services) openDirect() {
+	p := s.p
+	s.copyable = map[bool]error{}
+	s.direct = direct.New(direct.Config{
+		Members: p.othersMetadata, Probe: p.probeLink, Changed: s.reapply, Rest: p.throttle.yield, Log: s.log,
+		Flows: func(k forward.Key) ([]direct.Flow, error) { return nat.DirectFlows(k, p.throttle.yield) },
+		Ask: func(ctx context.Context, host string, question []byte) ([]byte, error) {
+			return p.gossip.Query(ctx, host, gossip.Direct, question)
+		},
+		Reworded: func() {
+			if p.members != nil {
+				p.members.reword()
+			}
+		},
+	})
+	if p.members != nil {
+		p.members.direct = s.direct
+	}
+}
+
+func (p *Process) othersMetadata() map[string]string {
+	all := map[string]string{}
+	if p.gossip != nil {
+		for _, m := range p.gossip.Members() {
+			all[m.Name] = string(m.Meta)
+		}
+	}
+	delete(all, p.host)
+	return all
+}
+
+func (p *Process) probeLink(ctx context.Context, iface string, a netip.Addr) (net.HardwareAddr, bool, error) {
+	if p.wire == nil {
+		return nil, false, errors.New("this process shares no addresses")
+	}
+	return p.wire.Probe(ctx, speaker.Address{IP: a, Interface: iface})
+}
+
+// inheritDirect goes on with the connections of direct return that the kernel has.
+func (s *services) inheritDirect() {
+	ports, err := s.rules.DirectPorts()
+	if err != nil {
+		s.log.Warn("cannot read the rules of direct return; a failover may cut some of its connections", "err", err)
+	}
+	s.direct.Inherit(ports)
+}
+
+func (s *services) reapply(ctx context.Context) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.desired != nil {
+		s.pass(ctx, nil)
+	}
+}
+
+// adaptDirect needs the lock.
+func (s *services) adaptDirect(v *served) {
+	v.admitted = maps.Clone(v.services)
+	s.rules.Pin(s.direct.Adapt(v.services, func(service *forward.Service) direct.Place {
+		return direct.Place{Interface: v.interfaces[service.Address.Addr()], Obstacle: s.directObstacle(v, service)}
+	}))
+}
+
+// directObstacle says why this host cannot hand the packets of a service to its nodes.
+func (s *services) directObstacle(v *served, service *forward.Service) string {
+	address := service.Address.Addr()
+	if _, tried := s.copyable[address.Is4()]; !tried {
+		s.copyable[address.Is4()] = nat.CanCopy(address)
+	}
+	if err := s.copyable[address.Is4()]; err != nil {
+		return fmt.Sprintf("on edge host %s, %v: load the modules nft_dup_ipv4 and nft_dup_ipv6, and restart headgate-vip", s.p.host, err)
+	}
+	if v.vipOf[address] == "" {
+		return fmt.Sprintf("edge host %s does not have the address as a shared one: see 'headgate vip status' there", s.p.host)
+	}
+	home := s.site.networkOf(address)
+	for _, n := range service.Direct.Nodes {
+		switch node, at := n.Address.Addr(), s.site.networkOf(n.Address.Addr()); {
+		case v.own[node]:
+			return fmt.Sprintf("the node %s is an edge host: run the pods on other nodes", node)
+		case at < 0:
+			return fmt.Sprintf("the node %s is in another subnet than edge host %s: run the pods on nodes in a network of all edge hosts", node, s.p.host)
+		case home >= 0 && s.site.Networks[home].Interface != s.site.Networks[at].Interface:
+			return fmt.Sprintf("on edge host %s, the node %s is behind %s and the address on %s, so the node's answers would take another way: use an address in the network of the nodes",
+				s.p.host, node, s.site.Networks[at].Interface, s.site.Networks[home].Interface)
+		}
+	}
+	return ""
+}
+
+// Verdicts implements forwarding.Kernel.
+func (s *services) Verdicts() map[forward.Key]forward.Verdict { return s.direct.Verdicts() }
+
+// countDirect adds the connections with direct return. A host that has given an address away still has entries for them.
+func (s *services) countDirect(v *served, all map[forward.Key]forward.Figures) error {
+	for key, service := range v.services {
+		if service.Direct == nil {
+			continue
+		}
+		f := all[key]
+		if _, carried := s.Owner(key.Address.Addr()); carried {
+			flows, err := nat.DirectFlows(key, s.p.throttle.yield)
+			if err != nil {
+				return err
+			}
+			for _, flow := range flows {
+				if nat.IsOpen(key, flow) {
+					f.Active++
+				}
+			}
+		}
+		all[key] = f
+	}
+	return nil
+}

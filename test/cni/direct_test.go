@@ -1,0 +1,87 @@
+package cni
+
+import (
+	"fmt"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"headgate/test/cni/lab"
+)
+
+// checkDirectReturn has the real kube-proxy serve addresses of the edge's pool, with a strict reverse path filter. The pods answer UDP on
+// port 5353.
+func checkDirectReturn(t *testing.T, l *lab.Lab, edge *lab.Edge, annotations string, addresses ...string) {
+	for _, h := range []*lab.Host{edge.Host, l.Nodes[0].Host, l.Nodes[1].Host, l.Nodes[2].Host} {
+		h.Shell("for i in all eth0; do echo 1 >/proc/sys/net/ipv4/conf/$i/rp_filter; done")
+	}
+	apply := func(annotations string) {
+		l.Expose("direct", fmt.Sprintf("headgate.io/loadBalancerIPs: %q, %s", strings.Join(addresses, ","), annotations),
+			"type: LoadBalancer, externalTrafficPolicy: Local, ports: [{name: t, port: 80, targetPort: 8080}, {name: u, port: 53, targetPort: 5353, protocol: UDP}]")
+	}
+	awaitMode := func(want corev1.LoadBalancerIPMode) {
+		t.Helper()
+		l.Await(func() error {
+			s, err := l.API.Client.CoreV1().Services("default").Get(t.Context(), "direct", metav1.GetOptions{})
+			if all := s.Status.LoadBalancer.Ingress; len(all) != len(addresses) || slices.ContainsFunc(all, func(i corev1.LoadBalancerIngress) bool { return *i.IPMode != want }) {
+				return fmt.Errorf("want the ipMode %s in %v (%w)", want, s.Status, err)
+			}
+			return nil
+		})
+	}
+	awaitPods := func(seen func(netip.Addr) netip.Addr, pods ...*lab.Pod) {
+		t.Helper()
+		for _, text := range addresses {
+			a := netip.MustParseAddr(text)
+			for network, port := range map[string]uint16{"tcp": 80, "udp": 53} {
+				l.Await(func() error {
+					if answer, err := l.Client.Ask(network, netip.AddrPortFrom(a, port).String()); answer.From != seen(a) {
+						return fmt.Errorf("by %s to %s, a pod sees %s (%w)", network, a, answer.From, err)
+					}
+					return nil
+				})
+				l.Client.AwaitAnswers(network, netip.AddrPortFrom(a, port).String(), pods...)
+			}
+		}
+	}
+	client := func(like netip.Addr) netip.Addr {
+		return map[bool]netip.Addr{true: l.Client.IPv4, false: l.Client.IPv6}[like.Is4()]
+	}
+
+	apply(annotations)
+	awaitMode(corev1.LoadBalancerIPModeVIP)
+	pods := l.Pods()
+	awaitPods(client, pods...)
+	l.Await(func() error { // kube-proxy serves clients in the cluster itself
+		_, err := pods[0].Ask("tcp", addresses[0]+":80")
+		return err
+	})
+	for pattern, command := range map[string][]string{
+		`default/direct +\S+ +80/tcp +3/3 +direct .* serving`: {"services"},
+		`hands packets to the node 10.50.0.12 with weight 1`:  {"explain", "tcp://" + addresses[0] + ":80"},
+	} {
+		l.Await(func() error {
+			if text, err := edge.Headgate(command...); !regexp.MustCompile(pattern).MatchString(text) {
+				return fmt.Errorf("no %q in %s (%w)", pattern, text, err)
+			}
+			return nil
+		})
+	}
+
+	apply("headgate.io/direct-return: 'false'")
+	awaitMode(corev1.LoadBalancerIPModeProxy)
+	awaitPods(func(a netip.Addr) netip.Addr { return a }, pods...)
+	l.Await(func() error {
+		events, err := l.API.Client.CoreV1().Events("default").List(t.Context(), metav1.ListOptions{FieldSelector: "involvedObject.name=direct,reason=NoDirectReturn"})
+		if len(events.Items) == 0 {
+			return fmt.Errorf("no Event says that the pods do not see their clients (%w)", err)
+		}
+		return nil
+	})
+	l.API.Delete(t, "apiVersion: v1\nkind: Service\nmetadata: {name: direct}")
+}

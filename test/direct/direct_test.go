@@ -1,0 +1,102 @@
+// Package direct tests direct return with real kernels. The nodes translate the address as kube-proxy does; test/cni has the real one.
+package direct
+
+import (
+	"fmt"
+	"net/netip"
+	"testing"
+
+	"headgate/gateway/forward"
+	"headgate/gateway/model"
+	"headgate/test/netns"
+	"headgate/test/product"
+	"headgate/test/vip/lab"
+)
+
+var headgate string
+
+func TestMain(m *testing.M) { product.Main(m, &headgate) }
+
+const port = 5432
+
+var pool4, pool6 = lab.Address4(120), lab.Address6(120)
+
+// ports are TCP and UDP in both families. Each node has one pod.
+func ports(nodes ...int) (all []forward.Service) {
+	for _, address := range []netip.Addr{pool4, pool6} {
+		for _, transport := range []model.Transport{model.TCP, model.UDP} {
+			all = append(all, lab.WithDirectReturn(lab.Service(transport, address, port, nodes...)))
+		}
+	}
+	return all
+}
+
+func changed(services []forward.Service, change func(*forward.Service)) []forward.Service {
+	for i := range services {
+		change(&services[i])
+	}
+	return services
+}
+
+// addNodes returns them by their numbers.
+func addNodes(t *testing.T, l *lab.Lab, numbers ...int) map[int]*lab.Pods {
+	nodes := map[int]*lab.Pods{}
+	for _, n := range numbers {
+		nodes[n] = l.NewPods(t, n)
+		nodes[n].Namespace.Sysctl(t, "net/ipv4/conf/all/rp_filter", "1")
+		shell(t, nodes[n].Namespace, `nft 'add table inet node; add chain inet node in { type nat hook prerouting priority dstnat; }
+			add rule inet node in ip daddr %s meta l4proto { tcp, udp } th dport %d dnat ip to %s
+			add rule inet node in ip6 daddr %s meta l4proto { tcp, udp } th dport %[2]d dnat ip6 to %[5]s'`,
+			pool4, port, netip.AddrPortFrom(lab.Address4(n), lab.PodPort), pool6, netip.AddrPortFrom(lab.Address6(n), lab.PodPort))
+	}
+	return nodes
+}
+
+func shell(t *testing.T, n *netns.Namespace, format string, args ...any) string {
+	t.Helper()
+	out, err := n.Shell(fmt.Sprintf(format, args...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return out
+}
+
+// connect opens that many flows to each service.
+func connect(t *testing.T, client *netns.Namespace, each int, services ...forward.Service) (flows []*lab.Flow) {
+	t.Helper()
+	for _, s := range services {
+		for range each {
+			f, err := lab.Dial(t.Context(), client, netip.AddrPort{}, s.Key)
+			if err != nil {
+				t.Fatalf("%s: %v", s.Key, err)
+			}
+			t.Cleanup(func() { _ = f.Close() })
+			flows = append(flows, f)
+		}
+	}
+	return flows
+}
+
+func seesClient(f *lab.Flow) bool { return f.Source.String() == f.LocalAddr().String() }
+
+func isUDP(f *lab.Flow) bool { return f.LocalAddr().Network() == "udp" }
+
+func nodeOf(f *lab.Flow) int {
+	for n := range 256 {
+		if a := f.Pod.Addr(); a == lab.Address4(n) || a == lab.Address6(n) {
+			return n
+		}
+	}
+	return -1
+}
+
+// stay wants each flow to be answered by the same pod as before, which sees the same source.
+func stay(t *testing.T, when string, flows []*lab.Flow) {
+	t.Helper()
+	for _, f := range flows {
+		pod, source := f.Pod, f.Source
+		if err := f.Ask(t.Context()); err != nil || f.Pod != pod || f.Source != source {
+			t.Fatalf("%s: %s went from %s to %s, and now from %s to %s (%v)", when, f.LocalAddr().Network(), source, pod, f.Source, f.Pod, err)
+		}
+	}
+}

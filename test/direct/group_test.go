@@ -1,0 +1,185 @@
+package direct
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/gateway/forward"
+	"headgate/test/netns"
+	"headgate/test/product"
+	"headgate/test/vip/lab"
+	"headgate/vip/nat"
+)
+
+// awaitVerdict waits until a host calls all IPv4 ports ready, or with a text, names such an obstacle.
+func awaitVerdict(t *testing.T, h *lab.Host, text string) {
+	t.Helper()
+	netns.Eventually(t, lab.Patience, h.Name+" has the verdict "+text, func() bool {
+		return !slices.ContainsFunc(ports()[:2], func(s forward.Service) bool {
+			v := h.Daemon(t).Verdicts()[s.Key]
+			return v.Ready != (text == "") || !strings.Contains(v.Obstacle, text)
+		})
+	})
+}
+
+// awaitPins waits until the kernels of all hosts have the same pins, and some for each of the ports.
+func awaitPins(t *testing.T, hosts []*lab.Host, services ...forward.Service) {
+	t.Helper()
+	count := func(h *lab.Host) (pins []int) {
+		err := h.Namespace.Do(func() error {
+			rules, err := nat.Open(t.TempDir()+"/settings", func() {})
+			if err != nil {
+				return err
+			}
+			defer rules.Close()
+			all, err := rules.DirectPorts()
+			for _, s := range services {
+				if p := all[s.Key]; p != nil && len(p.Nodes) > 0 {
+					pins = append(pins, len(p.Nodes))
+				}
+			}
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return pins
+	}
+	netns.Eventually(t, lab.Patience, "all hosts have the same pins", func() bool {
+		first := count(hosts[0])
+		return len(first) == len(services) && !slices.ContainsFunc(hosts[1:], func(h *lab.Host) bool { return !slices.Equal(count(h), first) })
+	})
+}
+
+// awaitPath waits until new flows to all ports take that path.
+func awaitPath(t *testing.T, l *lab.Lab, direct bool) {
+	t.Helper()
+	netns.Eventually(t, lab.Patience, "the path has changed", func() bool {
+		return !slices.ContainsFunc(connect(t, l.Client, 1, ports()...), func(f *lab.Flow) bool { return seesClient(f) != direct })
+	})
+}
+
+// steer sends the client's packets to a host, as a router with ECMP may.
+func steer(t *testing.T, l *lab.Lab, h *lab.Host) {
+	t.Helper()
+	shell(t, l.Client, "for a in %s %s; do ip neighbour replace $a lladdr %s dev %s nud permanent; done", pool4, pool6, h.Namespace.HardwareAddr(t, lab.Interface), lab.Interface)
+}
+
+func start(t *testing.T, proxy *lab.Proxy) (l *lab.Lab, a, b *lab.Host, nodes map[int]*lab.Pods) {
+	t.Parallel()
+	l = lab.New(t, lab.Config{Binary: headgate, Proxy: proxy, Hosts: []string{"a", "b"}, Pool: true})
+	for _, h := range l.Hosts {
+		h.Settings = append(h.Settings, "nopreempt: true", "misses: 40", "proxyTimeout: 5s")
+		t.Cleanup(func() {
+			if t.Failed() {
+				t.Logf("%s:\n%s", h.Name, h.Tail())
+			}
+		})
+	}
+	nodes = addNodes(t, l, 50, 51, 52, 53)
+	l.Start(t)
+	return l, l.Hosts[0], l.Hosts[1], nodes
+}
+
+func TestGroup(t *testing.T) {
+	t.Parallel()
+	netns.Require(t)
+	product.LookAt(t, "vip")
+	proxy := lab.Assemble(t, headgate)
+	t.Run("nodes change", func(t *testing.T) { nodesChange(t, proxy) })
+	t.Run("the path changes", func(t *testing.T) { pathChanges(t, proxy) })
+}
+
+// No connection of a node that stays breaks, on a host that has never seen it.
+func nodesChange(t *testing.T, proxy *lab.Proxy) {
+	l, a, b, _ := start(t, proxy)
+	l.Serve(t, changed(ports(50, 51), func(s *forward.Service) { s.Direct.Nodes[1].Weight = 3 })...)
+	l.Gather(t, a)
+	steer(t, l, a)
+	awaitPath(t, l, true)
+	flows := connect(t, l.Client, 100, ports()...)
+	light := slices.DeleteFunc(slices.Clone(flows), func(f *lab.Flow) bool { return nodeOf(f) != 50 })
+	if n := len(light); n < 50 || n > 150 { // six standard deviations
+		t.Errorf("the node with a quarter of the pods has %d of %d flows", n, len(flows))
+	}
+	if all, err := a.Daemon(t).Figures(t.Context()); err != nil || all[ports()[0].Key].Active < 100 || all[ports()[1].Key].Connections < 100 {
+		t.Errorf("the figures miss flows: %+v, %v", all, err)
+	}
+
+	l.Serve(t, ports(51, 52, 53)...)
+	awaitPins(t, l.Hosts, ports()...)
+	flows = slices.DeleteFunc(flows, func(f *lab.Flow) bool { return isUDP(f) && nodeOf(f) == 50 })
+	stay(t, "the nodes have changed", flows)
+
+	// The other host saves and loads its rules, and loses them.
+	shell(t, b.Namespace, "nft list ruleset >%s/saved.nft; nft flush ruleset", b.Dir())
+	awaitPins(t, l.Hosts, ports()...)
+	shell(t, b.Namespace, "(echo flush ruleset; cat %s/saved.nft) >%[1]s/load.nft; nft -f %[1]s/load.nft", b.Dir())
+	awaitPins(t, l.Hosts, ports()...)
+	steer(t, l, b)
+	stay(t, "another host gets the packets", flows)
+
+	// The owner dies. It comes back with nothing in its kernel, and learns from the other.
+	a.KillBoth(t)
+	stay(t, "the owner has died", flows)
+	b.StopVIP(t)
+	stay(t, "no VIP process runs", flows)
+	b.StartVIP(t)
+	stay(t, "the VIP process has restarted", flows)
+	shell(t, a.Namespace, "nft flush ruleset")
+	a.StartVIP(t)
+	awaitPins(t, l.Hosts, ports()...)
+	steer(t, l, a)
+	stay(t, "a host has joined", flows)
+}
+
+// Direct return waits for all hosts and yields to obstacles. Connections keep the path on which they began.
+func pathChanges(t *testing.T, proxy *lab.Proxy) {
+	l, a, b, nodes := start(t, proxy)
+	translated := changed(ports(50, 51), func(s *forward.Service) { s.Direct = nil })
+	l.Serve(t, translated...)
+	l.Gather(t, a)
+	a.Daemon(t).Set(t.Context(), lab.Desire(ports(50, 51)...))
+	old := connect(t, l.Client, 5, ports()...)
+	if slices.ContainsFunc(old, seesClient) || len(a.Daemon(t).Verdicts()) > 0 && a.Daemon(t).Verdicts()[ports()[0].Key].Ready {
+		t.Fatal("one host does not wait for the other")
+	}
+
+	l.Serve(t, ports(50, 51)...)
+	awaitVerdict(t, a, "")
+	awaitPath(t, l, true)
+	stay(t, "direct return has begun", old)
+	flows := slices.DeleteFunc(connect(t, l.Client, 10, ports()...), isUDP)
+
+	l.Serve(t, translated...)
+	awaitPath(t, l, false)
+	stay(t, "direct return has ended", slices.Concat(old, flows))
+	awaitPins(t, l.Hosts, ports()[0], ports()[2])
+	steer(t, l, b)
+	stay(t, "another host gets the packets", flows)
+	steer(t, l, a)
+
+	// Only one host has an obstacle, and the other one names it.
+	a.Daemon(t).Set(t.Context(), lab.Desire(changed(ports(50, 51), func(s *forward.Service) { s.Direct.On = false })...))
+	b.Daemon(t).Set(t.Context(), lab.Desire(changed(ports(50)[:2], func(s *forward.Service) { s.Direct.Nodes[0].Address = netip.MustParseAddrPort("198.51.100.7:0") })...))
+	awaitVerdict(t, a, "the node 198.51.100.7 is in another subnet than edge host b")
+
+	// kube-proxy in IPVS mode has put a ClusterIP on a node.
+	clusterIP := netip.MustParseAddr("10.96.0.1")
+	ipvs := func() []forward.Service {
+		return changed(ports(50, 51), func(s *forward.Service) { s.Direct.ClusterIP = clusterIP })
+	}
+	nodes[51].Namespace.AddAddress(t, "lo", netip.PrefixFrom(clusterIP, 32))
+	nodes[51].Namespace.Sysctl(t, "net/ipv4/conf/all/arp_ignore", "0")
+	l.Serve(t, ipvs()...)
+	awaitVerdict(t, a, "set ipvs.strictARP")
+	awaitPath(t, l, false)
+	nodes[51].Namespace.Sysctl(t, "net/ipv4/conf/all/arp_ignore", "1")
+	clusterIP = clusterIP.Next() // a new one is probed at once
+	nodes[51].Namespace.AddAddress(t, "lo", netip.PrefixFrom(clusterIP, 32))
+	l.Serve(t, ipvs()...)
+	awaitVerdict(t, a, "")
+	awaitPath(t, l, true)
+}

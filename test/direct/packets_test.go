@@ -1,0 +1,151 @@
+package direct
+
+import (
+	"context"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/gateway/forward"
+	"headgate/test/netns"
+	"headgate/test/vip/lab"
+	"headgate/vip/nat"
+)
+
+// The rules alone, for a client behind a router whose way back has a small MTU. It starts no process, so it is quick in an emulator.
+func TestPackets(t *testing.T) {
+	t.Parallel()
+	l := lab.New(t, lab.Config{})
+	nodes, edge, router, client := addNodes(t, l, 50, 51, 52), l.Join(t, 1), l.Client, netns.New(t)
+	lab.AddAddresses(t, edge, 120)
+	netns.Veth(t, netns.End{Namespace: router, Interface: "out"}, netns.End{Namespace: client, Interface: "out"})
+	router.Sysctl(t, "net/ipv4/ip_forward", "1")
+	router.Sysctl(t, "net/ipv6/conf/all/forwarding", "1")
+	router.Sysctl(t, "net/ipv6/icmp/ratelimit", "0")
+	client.Sysctl(t, "net/ipv4/ip_no_pmtu_disc", "1")
+	const batch = "ip -batch - <<END\n%s\nEND"
+	shell(t, router, batch, `link set out up
+		address add 198.51.100.1/24 dev out
+		address add 2001:db8:1::1/64 dev out nodad
+		address add fe80::1/64 dev out nodad
+		route add 198.51.100.2 dev out mtu lock 1280
+		route add 2001:db8:1::2 dev out mtu lock 1280`)
+	shell(t, client, batch, `link set out up
+		address add 198.51.100.2/24 dev out
+		address add 2001:db8:1::2/64 dev out nodad
+		route add default via 198.51.100.1
+		route add default via 2001:db8:1::1`)
+	for _, n := range []*netns.Namespace{edge, nodes[50].Namespace, nodes[51].Namespace, nodes[52].Namespace} {
+		n.AddRoute(t, lab.Interface, netip.MustParsePrefix("198.51.100.0/24"), lab.Address4(200))
+		n.AddRoute(t, lab.Interface, netip.MustParsePrefix("2001:db8:1::/64"), lab.Address6(200))
+	}
+
+	var rules *nat.Rules
+	network, file := &nat.Network{Pooled: []netip.Addr{pool4, pool6}, Returns: []nat.Return{{}}}, filepath.Join(t.TempDir(), "settings")
+	serve := func(services []forward.Service) {
+		t.Helper()
+		err := edge.Do(func() (err error) {
+			if rules == nil {
+				if rules, err = nat.Open(file, func() {}); err != nil {
+					return err
+				}
+				t.Cleanup(rules.Close)
+			}
+			return rules.Apply(lab.Desire(services...).Services, network)
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, address := range network.Pooled {
+		if err := edge.Do(func() error { return nat.CanCopy(address) }); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	serve(ports(50, 51))
+	flows := connect(t, client, 8, ports()...)
+	if at := slices.IndexFunc(flows, func(f *lab.Flow) bool { return !seesClient(f) }); at >= 0 {
+		t.Fatalf("a pod sees %s", flows[at].Source)
+	}
+	if f := connect(t, edge, 1, ports()[0])[0]; f.Source.Addr() != lab.Address4(1) {
+		t.Errorf("a client on the edge host arrives from %s", f.Source)
+	}
+
+	// Connections stay with a node that leaves, and UDP flows go. After that, most flows are off their hash.
+	serve(ports(51, 52))
+	left := slices.DeleteFunc(slices.Clone(flows), func(f *lab.Flow) bool { return !isUDP(f) || nodeOf(f) != 50 })
+	flows = slices.DeleteFunc(flows, func(f *lab.Flow) bool { return slices.Contains(left, f) })
+	stay(t, "the nodes have changed", flows)
+	for _, f := range slices.Concat(left, connect(t, client, 4, ports()...)) {
+		if err := f.Ask(t.Context()); err != nil || nodeOf(f) == 50 {
+			t.Fatalf("a node that has left answers, or none: %v", err)
+		}
+	}
+	stay(t, "UDP flows have moved", left)
+
+	// A node learns the MTU only from the router's errors, which come to the edge.
+	long := strings.Repeat("x", 3000)
+	for _, f := range slices.CompactFunc(slices.Concat(flows, left), func(a, b *lab.Flow) bool {
+		return a.RemoteAddr().String() == b.RemoteAddr().String() && isUDP(a) == isUDP(b)
+	}) {
+		node := nodes[nodeOf(f)]
+		shell(t, node.Namespace, "ip route flush cache; ip -6 route flush cache")
+		node.PushTo(f, long)
+		if err := f.Await(t.Context(), func() { node.PushTo(f, long) }, func(line string) bool { return line == long }); err != nil {
+			t.Fatalf("a long answer by %s from %s: %v", f.LocalAddr().Network(), f.RemoteAddr(), err)
+		}
+	}
+
+	// Fragments reach the node of their flow, and a packet that may be fragmented on its way to the pod stays so.
+	for _, node := range nodes {
+		shell(t, node.Namespace, "nft 'add chain inet node df { type filter hook prerouting priority -450; }; add rule inet node df ip protocol udp ip length > 500 ip frag-off & 0x4000 != 0 drop'")
+	}
+	sizes := []int{5000}
+	shell(t, router, "nft 'add table ip trial; add chain ip trial in { type filter hook prerouting priority 0; }; add rule ip trial in ip frag-off set 0 counter'")
+	if connect(t, client, 1, ports()[1]); strings.Contains(shell(t, router, "nft list table ip trial; nft delete table ip trial"), "packets 0") {
+		t.Log("this kernel lets no rule clear the flag DF, so that is not tested")
+	} else {
+		sizes = append(sizes, 1000)
+	}
+	for _, size := range sizes {
+		for _, f := range connect(t, client, 2, ports()[1], ports()[3]) {
+			send := func() { _, _ = f.Write(make([]byte, size)) } // the read fails, too
+			send()
+			if err := f.Await(t.Context(), send, func(line string) bool { return strings.HasPrefix(line, f.Pod.String()) }); err != nil {
+				t.Fatalf("%d bytes to %s: %v", size, f.RemoteAddr(), err)
+			}
+		}
+	}
+
+	// A client with affinity stays with its node, whatever the slots say.
+	sticky := func(s *forward.Service) { s.Affinity = time.Hour }
+	serve(changed(ports(50), sticky))
+	connect(t, client, 1, ports()...)
+	serve(changed(ports(50, 51, 52), func(s *forward.Service) { sticky(s); s.Direct.Nodes[2].Weight = 1000 }))
+	if slices.ContainsFunc(connect(t, client, 3, ports()...), func(f *lab.Flow) bool { return nodeOf(f) != 50 }) {
+		t.Error("a client with affinity has changed its node")
+	}
+
+	// The flows in a saved rule set lead to their nodes.
+	shell(t, edge, "(echo flush ruleset; nft list ruleset) >%s.nft; nft -f %[1]s.nft", file)
+	flows = slices.DeleteFunc(flows, isUDP) // some have lost their node above
+	stay(t, "the rules were saved and loaded", flows)
+	rules.Intact() // the next change writes over them
+
+	serve(changed(ports(51, 52), func(s *forward.Service) {
+		s.Restricted, s.Sources = true, []netip.Prefix{netip.PrefixFrom(s.Address.Addr(), 24).Masked()}
+		if s.Address.Addr().Is6() {
+			s.Sources[0] = netip.PrefixFrom(s.Address.Addr(), 64).Masked()
+		}
+	}))
+	connect(t, router, 1, ports()...)
+	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer cancel()
+	if _, err := lab.Dial(ctx, client, netip.AddrPort{}, ports()[0].Key); err == nil || flows[0].Ask(ctx) == nil {
+		t.Error("a client outside the source ranges is answered")
+	}
+}
