@@ -27,6 +27,7 @@ type cpuLab struct {
 	*bench
 	edge   *lab.Lab
 	client *netns.Namespace
+	node   *netns.Namespace // of the pod
 	pod    netip.AddrPort
 	// common are the processes that work for every way: this one, which is client and pod, and ksoftirqd.
 	common []int
@@ -50,7 +51,7 @@ func measureCPU(ctx context.Context, b *bench) error {
 		ways := l.startWays()
 		added := map[[2]string][]float64{} // by way and workload
 		var idle usage                     // of the pair's VIP process
-		pair := map[string][]usage{}       // by workload
+		pair := map[[2]string][]usage{}    // by way and workload
 		for round := range rounds {
 			for _, work := range workloads() {
 				direct := l.spent(way{address: l.pod, pids: ways[0].pids}, work, scale)
@@ -61,17 +62,19 @@ func measureCPU(ctx context.Context, b *bench) error {
 					u := l.spent(w, work, scale)
 					u.common -= direct.common
 					added[key] = append(added[key], u.common+u.own)
-					if w.key == ways[0].key {
-						pair[work.key] = append(pair[work.key], u)
+					if (i+round)%len(ways) < pairWays {
+						pair[key] = append(pair[key], u)
 					}
 				}
 			}
 		}
 		idleShare := idle.own / idle.wall
-		for work, turns := range pair {
-			added[[2]string{netKey, work}] = withoutIdle(turns, idleShare)
+		for key, turns := range pair {
+			added[[2]string{key[0] + lessIdle, key[1]}] = withoutIdle(turns, idleShare)
 		}
-		ways = slices.Insert(ways, 1, way{key: netKey, name: "the same, less idle CPU"})
+		for i := pairWays; i > 0; i-- {
+			ways = slices.Insert(ways, i, way{key: ways[i-1].key + lessIdle, name: lessIdleName})
+		}
 		l.report(ways, rounds, func(way, work string) figure.Spread { return figure.SpreadOf(added[[2]string{way, work}]).Rounded(3) })
 		l.result["idle_cores"] = math.Round(1000*idleShare) / 1000
 		_, err := fmt.Fprintf(l.out, "Without traffic, the VIP process of the first row takes %.1f %% of a core\n", 100*idleShare)
@@ -79,8 +82,8 @@ func measureCPU(ctx context.Context, b *bench) error {
 	})
 }
 
-// netKey is the kernel path without what heartbeats and checks cost, which depends on the time and not on the traffic.
-const netKey = "kernel_less_idle"
+// lessIdle ends the key of a way of the pair without what heartbeats and checks cost, which depends on the time and not on the traffic.
+const lessIdle, lessIdleName = "_less_idle", "the same, less idle CPU"
 
 // usage is in seconds: CPU time of the common processes and of a way's own, and elapsed time.
 type usage struct{ common, own, wall float64 }
@@ -97,14 +100,15 @@ func withoutIdle(turns []usage, idleShare float64) (added []float64) {
 	return added
 }
 
+const clientNumber, podNumber = 201, 50
+
 func newCPULab(t testing.TB, b *bench) *cpuLab {
-	const clientNumber, podNumber = 201, 50
 	l := &cpuLab{TB: t, bench: b, pod: netip.AddrPortFrom(lab.Address4(podNumber), lab.PodPort), common: []int{os.Getpid()}}
 	l.edge = newPair(t, b.headgate)
 	l.edge.Start(t)
 	l.useOneCore()
-	l.client = l.host(clientNumber)
-	l.startPod(l.host(podNumber))
+	l.client, l.node = l.host(clientNumber), l.host(podNumber)
+	l.startPod(l.node)
 	return l
 }
 
@@ -180,7 +184,10 @@ func (l *cpuLab) report(ways []way, rounds int, added func(way, work string) fig
 			return fmt.Sprintf("%.3f (%.2f to %.2f)", s.Median, s.Min, s.Max)
 		})
 	}
-	for _, r := range [][2]string{{"kernel", "kernel / best other proxy"}, {netKey, "the same, less idle CPU"}} {
+	for _, r := range [][2]string{
+		{"kernel", "kernel / best other proxy"}, {"kernel" + lessIdle, lessIdleName},
+		{"direct_return", "direct return / best other proxy"}, {"direct_return" + lessIdle, lessIdleName},
+	} {
 		row(r[1], func(work workload) string {
 			best := min(added("nginx_stream", work.key).Median, added("haproxy", work.key).Median, added("go_splice", work.key).Median)
 			return fmt.Sprintf("%.2f", added(r[0], work.key).Median/best)

@@ -51,18 +51,29 @@ func (l *cpuLab) startWays() []way {
 		host.Sysctl(l, "net/netfilter/nf_conntrack_events", "0")
 		l.start(&ways[i], host)
 	}
-	return append([]way{l.startPair()}, ways...)
+	return append(l.startPair(), ways...)
 }
 
 const servicePort = 5432
 
-// startPair serves an address of the pool. Its owner copies flows to the other host, and all work of its VIP process counts.
-func (l *cpuLab) startPair() way {
-	owner, service := l.edge.Hosts[0], lab.Service(model.TCP, lab.Address4(120), servicePort)
-	service.Peers = []forward.Peer{{Address: l.pod, Weight: 1}}
-	l.edge.Serve(l, service)
+// pairWays is how many ways startPair has. They come first.
+const pairWays = 2
+
+// startPair serves addresses of the pool. Their owner copies flows to the other host, and all work of its VIP process counts.
+func (l *cpuLab) startPair() []way {
+	owner, translated := l.edge.Hosts[0], lab.Service(model.TCP, lab.Address4(120), servicePort, podNumber)
+	direct := lab.WithDirectReturn(lab.Service(model.TCP, lab.Address4(121), lab.PodPort, podNumber))
+	// The pod's machine takes the packets as its own. What kube-proxy does on a node is no work of the edge.
+	l.node.Sysctl(l, "net/ipv4/conf/all/arp_ignore", "1")
+	l.node.Sysctl(l, "net/ipv4/conf/all/arp_announce", "2")
+	l.node.AddAddress(l, "lo", netip.PrefixFrom(direct.Address.Addr(), 32))
+	l.edge.Serve(l, translated, direct)
 	l.edge.Gather(l, owner)
-	return way{key: "kernel", name: "headgate, kernel", address: service.Address, pids: []int{owner.PID()}}
+	netns.Eventually(l, lab.Patience, "the pair has direct return", func() bool { return owner.Daemon(l).Verdicts()[direct.Key].Ready })
+	return []way{
+		{key: "kernel", name: "headgate, kernel", address: translated.Address, pids: []int{owner.PID()}},
+		{key: "direct_return", name: "headgate, direct return", address: direct.Address, pids: []int{owner.PID()}},
+	}
 }
 
 func (l *cpuLab) start(w *way, edge *netns.Namespace) {
