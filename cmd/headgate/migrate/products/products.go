@@ -2,11 +2,13 @@
 package products
 
 import (
+	"headgate/cmd/headgate/migrate/contour"
 	"headgate/cmd/headgate/migrate/frame"
+	"headgate/cmd/headgate/migrate/nginxinc"
 )
 
 // All is the only list of them. The commands and the tables of the documentation follow from it. Ingresses that name no class go to
 // the first product that is found.
 func All() []frame.Product {
-	return []frame.Product{}
+	return []frame.Product{contour.Product(), nginxinc.Product()}
 }
