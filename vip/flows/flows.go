@@ -9,6 +9,8 @@
 //
 // The hosts must be on one Ethernet. The proxy must listen on the wildcard address, because a listener on the VIP cannot be told from a
 // connection. nftables needs the socket and dup expressions, and the new owner's firewall must let untracked packets out.
+//
+// Routers may send the packets of an address that BGP announces to any host, at any time. For those, the ring goes through a [Tunnel].
 package flows
 
 import (

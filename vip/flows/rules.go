@@ -147,7 +147,7 @@ func (fam family) rules(conn *nftables.Conn, table *nftables.Table) {
 	add := func(chain *nftables.Chain, parts ...[]expr.Any) {
 		conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: slices.Concat(parts...)})
 	}
-	accept, drop := verdict(expr.VerdictAccept, ""), verdict(expr.VerdictDrop, "")
+	accept, drop := accept(), drop()
 	add(away, fam.shorten())
 	add(away, fam.hops(2, lowHops), fam.moved(), []expr.Any{&expr.Counter{}}, fam.duplicate(), drop)
 	add(duplicate, fam.shorten())
@@ -188,12 +188,14 @@ func compare(op expr.CmpOp, value ...byte) expr.Any {
 }
 
 func marked(mark uint32) []expr.Any {
-	bit, zero := binary.NativeEndian.AppendUint32(nil, mark), make([]byte, wordBytes)
-	return []expr.Any{
-		&expr.Meta{Key: expr.MetaKeyMARK, Register: regValue},
-		&expr.Bitwise{SourceRegister: regValue, DestRegister: regValue, Len: wordBytes, Mask: bit, Xor: zero},
-		compare(expr.CmpOpNeq, zero...),
-	}
+	return append(maskedMark(mark, 0), compare(expr.CmpOpNeq, make([]byte, wordBytes)...))
+}
+
+func maskedMark(mask, xor uint32) []expr.Any {
+	return []expr.Any{&expr.Meta{Key: expr.MetaKeyMARK, Register: regValue}, &expr.Bitwise{
+		SourceRegister: regValue, DestRegister: regValue, Len: wordBytes,
+		Mask: binary.NativeEndian.AppendUint32(nil, mask), Xor: binary.NativeEndian.AppendUint32(nil, xor),
+	}}
 }
 
 func fromOutside() []expr.Any {

@@ -1,0 +1,336 @@
+package flows
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"reflect"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"headgate/vip/ether"
+)
+
+// Host is another member of the group.
+type Host struct {
+	Name    string
+	Address netip.Addr
+	Alive   bool // its heartbeats arrive
+}
+
+// Plan is what a Tunnel should do. It is never changed once it is set.
+type Plan struct {
+	Hosts []Host
+	// Routed are the addresses that BGP announces. Without any there is no tunnel. Spread are those of them that all hosts announce.
+	Routed, Spread []netip.Addr
+}
+
+// TunnelConfig is what a Tunnel needs.
+type TunnelConfig struct {
+	Host string
+	// Listen is this host's address as the others know it; all hosts use the same port.
+	Listen netip.AddrPort
+	// Shared is called from Run when the ring has changed.
+	Shared func(Shares)
+	Log    *slog.Logger
+}
+
+// TunnelStatus is the state of the ring.
+type TunnelStatus struct {
+	// Hosts counts those in the ring, this one included.
+	Hosts int `json:"hosts"`
+	// Unreachable are the hosts that are alive, but have not answered through the tunnel for some seconds.
+	Unreachable []string `json:"unreachable,omitempty"`
+	// Packets are counted by what was done with them: searched, forwarded, unclaimed, limited or refused.
+	Packets map[string]uint64 `json:"packets,omitempty"`
+	Error   string            `json:"error,omitempty"`
+}
+
+// Tunnel is the ring for addresses that routers may send to any host, in any subnet. It has no deadline, and outlives the process. The ring
+// consists of the hosts whose kernels answer through the tunnel, whatever they announce. Its methods are safe for concurrent use.
+type Tunnel struct {
+	TunnelConfig
+	self           hostID
+	wake           chan struct{} // capacity 1: one token is enough
+	plan           atomic.Pointer[Plan]
+	status         atomic.Pointer[TunnelStatus]
+	doubts, joined atomic.Bool
+	// rehashes counts the calls of Unsettle, and expected those of them that the kernel knows.
+	rehashes, expected atomic.Uint64
+
+	// The rest belongs to Run.
+	peers   map[hostID]*peer
+	tables  ringTables
+	index   int           // of the interface
+	socket  *ether.Socket // nil until there is one
+	written *layout       // nil: unknown
+	shares  Shares
+	packets map[string]uint64
+	err     error
+	// Before notBefore nothing is written. checkAt is the next look at the kernel.
+	started, notBefore, checkAt time.Time
+}
+
+// layout is what the kernel needs to know.
+type layout struct {
+	listen         netip.AddrPort
+	self           hostID
+	members        map[hostID]netip.Addr
+	ring           []hostID // this host included
+	routed, spread []netip.Addr
+}
+
+// NewTunnel starts nothing.
+func NewTunnel(c TunnelConfig) *Tunnel {
+	t := &Tunnel{TunnelConfig: c, self: idOf(c.Host), wake: make(chan struct{}, 1), peers: map[hostID]*peer{}}
+	t.plan.Store(new(Plan))
+	return t
+}
+
+// Set replaces the plan. It does not block.
+func (t *Tunnel) Set(p Plan) {
+	if !reflect.DeepEqual(t.plan.Swap(&p), &p) {
+		t.wakeUp()
+	}
+}
+
+// Unsettle reports that routers are about to rehash, or just have. For some minutes, this host then also searches for what may be new or
+// may be another host's: UDP flows that it does not know, and TCP connections that it only remembers. It does not block.
+func (t *Tunnel) Unsettle() {
+	t.rehashes.Add(1)
+	t.wakeUp()
+}
+
+// Check reports that somebody may have changed the tables. It does not block.
+func (t *Tunnel) Check() {
+	t.doubts.Store(true)
+	t.wakeUp()
+}
+
+// Prepared reports that routers may send packets here: all hosts that are alive have this one in their rings, and Unsettle has taken effect.
+func (t *Tunnel) Prepared() bool { return t.joined.Load() && t.expected.Load() == t.rehashes.Load() }
+
+// Status is nil while there is no tunnel.
+func (t *Tunnel) Status() *TunnelStatus { return t.status.Load() }
+
+func (t *Tunnel) wakeUp() {
+	select {
+	case t.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Run keeps the kernel equal to the plan until ctx ends, and leaves it as it is. Failures are in the status, and are tried again.
+func (t *Tunnel) Run(ctx context.Context) error {
+	var listener sync.WaitGroup
+	defer listener.Wait()
+	defer t.close()
+	signs := make(chan sign, 2*MaxTunnelHosts) // a probe and an answer of each
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	t.adopt(time.Now())
+	for listening := false; ; {
+		if next := t.step(time.Now()); next.IsZero() {
+			timer.Stop()
+		} else {
+			timer.Reset(time.Until(next))
+		}
+		if socket := t.socket; socket != nil && !listening {
+			listening = true
+			listener.Go(func() { listen(ctx, socket, signs) })
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case s := <-signs:
+			t.hear(s, time.Now())
+		case <-t.wake:
+		case <-timer.C:
+		}
+		for len(signs) > 0 {
+			t.hear(<-signs, time.Now())
+		}
+	}
+}
+
+func (t *Tunnel) close() {
+	t.tables.close()
+	if t.socket != nil {
+		_ = t.socket.Close() // nothing is buffered
+	}
+}
+
+// adopt takes over the hosts of the previous process. Its ring stays until they have had time to answer.
+func (t *Tunnel) adopt(now time.Time) {
+	t.started = now
+	for id, address := range remotes() {
+		t.peers[id] = &peer{Host: Host{Address: address}, since: now, stirred: now}
+	}
+	if len(t.peers) > 0 {
+		if socket, err := ether.Open(TunnelName, arpType); err == nil { // otherwise write says why
+			t.socket, t.notBefore = socket, now.Add(probeMisses*hurriedInterval)
+		}
+	}
+}
+
+// step returns when it wants to be called again; the zero time means only after a change.
+func (t *Tunnel) step(now time.Time) time.Time {
+	plan := t.plan.Load()
+	if len(plan.Routed) == 0 {
+		t.withdraw()
+		return time.Time{}
+	}
+	t.meet(plan.Hosts, now)
+	t.judge(now)
+	if due := !t.checkAt.After(now); t.written != nil && (t.doubts.Swap(false) || due) {
+		if !t.tables.intact() || !deviceIntact(t.index) {
+			t.Log.Warn("somebody changed the tunnel between the hosts or its nftables rules; they are written again", "iface", TunnelName, "table", ringTable)
+			t.written = nil
+		} else if due {
+			t.packets, t.checkAt = t.tables.counters(), now.Truncate(probeInterval).Add(probeInterval)
+		}
+	}
+	if !t.notBefore.After(now) {
+		t.apply(plan, now)
+	}
+	t.publish(now)
+	if t.socket == nil {
+		return t.notBefore
+	}
+	next := t.probe(now)
+	if t.notBefore.After(now) && t.notBefore.Before(next) {
+		return t.notBefore
+	}
+	return next
+}
+
+// meet makes the peers equal to the members.
+func (t *Tunnel) meet(hosts []Host, now time.Time) {
+	members := map[hostID]bool{}
+	for _, h := range hosts[:min(len(hosts), MaxTunnelHosts-1)] {
+		id := idOf(h.Name)
+		if id == t.self || h.Address.BitLen() != t.Listen.Addr().BitLen() {
+			continue
+		}
+		if t.peers[id] == nil {
+			t.peers[id] = &peer{since: now, stirred: now}
+		}
+		if p := t.peers[id]; h.Alive && !p.Alive {
+			p.since, p.stirred = now, now
+		}
+		members[id], t.peers[id].Host = true, h
+	}
+	maps.DeleteFunc(t.peers, func(id hostID, p *peer) bool {
+		return !members[id] && (p.Name != "" || now.Sub(t.started) > namelessGrace)
+	})
+}
+
+func (t *Tunnel) apply(plan *Plan, now time.Time) {
+	next := &layout{listen: t.Listen, self: t.self, members: map[hostID]netip.Addr{}, ring: []hostID{t.self}, routed: plan.Routed, spread: plan.Spread}
+	for id, p := range t.peers {
+		if next.members[id] = p.Address; p.inRing && len(next.ring) < MaxTunnelHosts {
+			next.ring = append(next.ring, id)
+		}
+	}
+	slices.SortFunc(next.ring, func(a, b hostID) int { return bytes.Compare(a[:], b[:]) })
+	var err error
+	rehashes := t.rehashes.Load()
+	unsettle := rehashes != t.expected.Load()
+	if !next.equal(t.written) {
+		unsettle = unsettle || t.written == nil || !slices.Equal(next.ring, t.written.ring)
+		err = t.write(next)
+	}
+	if unsettle && err == nil {
+		err = t.tables.unsettle()
+	}
+	if err != nil && (t.err == nil || t.err.Error() != err.Error()) {
+		t.Log.Error("connections are cut when routers rehash them", "err", err)
+	}
+	if t.written, t.err = next, err; err != nil {
+		t.written, t.notBefore = nil, now.Add(probeInterval)
+		return
+	}
+	t.expected.Store(rehashes)
+	shares := slices.Repeat(Shares{t.Host}, len(next.ring))
+	for at, id := range next.ring {
+		if id != t.self {
+			shares[at] = t.peers[id].Name
+		}
+	}
+	if !slices.Equal(shares, t.shares) {
+		t.shares = shares
+		t.Log.Info("the ring of hosts has changed", "hosts", shares)
+		t.Shared(shares)
+	}
+}
+
+func (l *layout) equal(o *layout) bool {
+	return o != nil && maps.Equal(l.members, o.members) && slices.Equal(l.ring, o.ring) && slices.Equal(l.routed, o.routed) && slices.Equal(l.spread, o.spread)
+}
+
+// write opens the tunnel only behind the rules that guard it.
+func (t *Tunnel) write(l *layout) (err error) {
+	if err := t.tables.write(l, t.written); err != nil {
+		return err
+	}
+	with := slices.DeleteFunc(families(), func(fam family) bool { return len(fam.among(l.routed)) == 0 })
+	if t.index, err = openDevice(t.self, t.Listen, with); err != nil {
+		return err
+	}
+	var faults []error
+	for id, address := range remotes() {
+		if l.members[id] != address {
+			remote{t.index, id, address}.remove()
+		}
+	}
+	for id, address := range l.members {
+		faults = append(faults, remote{t.index, id, address}.add(with))
+	}
+	if t.socket == nil {
+		t.socket, err = ether.Open(TunnelName, arpType)
+	}
+	return errors.Join(append(faults, err)...)
+}
+
+// withdraw removes the tunnel, also one of the previous process.
+func (t *Tunnel) withdraw() {
+	if t.status.Swap(nil) == nil && len(t.peers) == 0 {
+		return
+	}
+	clear(t.peers)
+	t.joined.Store(false)
+	if t.written = nil; RemoveTunnel() != nil {
+		t.Log.Warn("the tunnel between the hosts is no longer needed, but stays: run 'headgate vip cleanup --routes' while the VIP process is stopped")
+	}
+}
+
+func (t *Tunnel) publish(now time.Time) {
+	s, joined := &TunnelStatus{Hosts: 1, Packets: t.packets}, t.written != nil
+	if t.err != nil {
+		s.Error = t.err.Error()
+	}
+	for _, p := range t.peers {
+		if p.inRing {
+			s.Hosts++
+		} else if p.Alive && now.Sub(p.since) > aliveGrace {
+			s.Unreachable = append(s.Unreachable, p.Name)
+		}
+		joined = joined && (!p.Alive || p.inRing && p.includesUs)
+	}
+	slices.Sort(s.Unreachable)
+	t.status.Store(s)
+	t.joined.Store(joined)
+}
+
+// RemoveTunnel removes the interface, and then the tables that guard it.
+func RemoveTunnel() error {
+	if err := removeDevice(); err != nil {
+		return err
+	}
+	return removeRingTables()
+}
