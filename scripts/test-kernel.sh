@@ -13,6 +13,7 @@ suite=(
   vip/firewall .
   vip/flows '^Test(FlowsSurviveAMove|AllExpiresByItself|ANewProcessGoesOn|Available|ErrorMessagesReachTheOldOwner|AFlowFromAPortThatWasUsedBefore)$'
   vip/flowsync .
+  test/rehash '^TestConnectionsSurvive$/^two_subnets'
   vip/addr .
   vip/arp .
   vip/ndp .

@@ -17,6 +17,8 @@ type Change int
 // The changes. A connection that is Closed may also be reported as Forgotten, minutes later.
 const (
 	Opened Change = iota
+	// HalfClosed is the first FIN. The rules of vip/nat let only spread addresses report it.
+	HalfClosed
 	Closed
 	Forgotten
 )
@@ -61,6 +63,8 @@ func (e *Events) Drain(limit int, each func(Change, Flow)) error {
 		case m.Type == msgDelete:
 			each(Forgotten, f)
 		case m.Port != 0: // a program has changed the entry, not a packet
+		case f.State == finWait:
+			each(HalfClosed, f)
 		case f.Open():
 			each(Opened, f)
 		default:
@@ -78,7 +82,7 @@ func filter() []unix.SockFilter {
 		equal, index      = unix.BPF_JMP | unix.BPF_JEQ, unix.BPF_MISC | unix.BPF_TAX
 		// SKF_AD_NLATTR and SKF_AD_NLATTR_NEST: the offset of the attribute of kind X, from offset A on or within the attribute at A.
 		find, findWithin = 0xfffff000 + 12, 0xfffff000 + 16
-		pass, drop       = 21, 22 // a jump counts from the next instruction
+		pass, drop       = 22, 23 // a jump counts from the next instruction
 		typeAt           = 4      // nlmsg_type
 	)
 	// BPF loads in network byte order.
@@ -93,9 +97,10 @@ func filter() []unix.SockFilter {
 		{Code: kind, K: infoTCP}, {Code: extension, K: findWithin}, {Code: kind, K: tcpState}, {Code: extension, K: findWithin},
 		{Code: index}, {Code: octet, K: unix.NLA_HDRLEN},
 		17: {Code: equal, K: Established, Jt: pass - 18},
-		18: {Code: unix.BPF_JMP | unix.BPF_JGE, K: timeWait, Jf: drop - 19},
+		18: {Code: equal, K: closeWait, Jt: drop - 19},
+		19: {Code: unix.BPF_JMP | unix.BPF_JGE, K: finWait, Jf: drop - 20},
 		{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_ABS, K: typeAt},
-		20:   {Code: equal, K: uint32(deletion), Jt: drop - 21},
+		21:   {Code: equal, K: uint32(deletion), Jt: drop - 22},
 		pass: {Code: unix.BPF_RET, K: 1 << 16},
 		drop: {Code: unix.BPF_RET},
 	}

@@ -35,12 +35,15 @@ type Flow struct {
 	State          uint8
 	TimeoutSeconds uint32
 	Marked         bool
+	// Assured says of UDP that the flow has gone on for some time after its first reply.
+	Assured bool
 }
 
 // The states of TCP in linux/netfilter/nf_conntrack_tcp.h.
 const (
 	SynSent     = 1
 	Established = 3
+	finWait     = 4
 	closeWait   = 5
 	timeWait    = 7
 )
@@ -69,6 +72,8 @@ const (
 	natPortMin, natPortMax                     = 1, 2
 	infoTCP, tcpState                          = 1, 1
 	tcpFlagsOriginal, tcpFlagsReply            = 4, 5
+
+	seenReply, assured, confirmed = 2, 4, 8 // of the status
 )
 
 func decode(m nfnetlink.Message) Flow {
@@ -82,6 +87,8 @@ func decode(m nfnetlink.Message) Flow {
 			f.Peer, f.Source = ends(m.Family, value)
 		case ctaProtoInfo:
 			f.State = uint8(value.At(infoTCP).At(tcpState).Number())
+		case ctaStatus:
+			f.Assured = value.Number()&assured != 0
 		case ctaTimeout:
 			f.TimeoutSeconds = uint32(value.Number())
 		case ctaMark:

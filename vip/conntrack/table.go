@@ -77,7 +77,6 @@ func (t *Table) do(kind, flags uint16, k Key, each func(nfnetlink.Message), more
 
 // Add adds a flow as established. The error is unix.EEXIST if an entry has the same ends on either side.
 func (t *Table) Add(f Flow) error {
-	const seenReply, assured, confirmed = 2, 4, 8
 	const liberal = 0x08 // sequence numbers are not copied
 	var tcp nfnetlink.Attributes
 	if f.Protocol == unix.IPPROTO_TCP {
@@ -96,13 +95,35 @@ func (t *Table) Put(f Flow) error {
 	}
 	old, found := t.Find(f.Key)
 	same := found && old.Marked && old.Peer == f.Peer && old.Source == f.Source && (old.State == 0 || old.State == Established)
-	if old.passes(f.Key) || same && t.do(msgNew, 0, f.Key, nil, number(ctaTimeout, f.TimeoutSeconds)) == nil {
+	if old.passes(f.Key) || same && t.Renew(f) == nil {
 		return nil
 	}
 	if old, _ := t.Find(Key{f.Protocol, f.Source, f.Peer}); old.passes(Key{f.Protocol, f.Source, f.Peer}) {
 		return nil
 	}
 	return errors.Join(t.Delete(f.Key), t.Delete(Key{f.Protocol, f.Peer, f.Source}), t.Add(f))
+}
+
+// Renew sets the time-out of an entry.
+func (t *Table) Renew(f Flow) error {
+	return t.do(msgNew, 0, f.Key, nil, number(ctaTimeout, f.TimeoutSeconds))
+}
+
+// NoteFIN tells the entry of a TCP connection, as Find has returned it, of a FIN that has passed another host.
+func (t *Table) NoteFIN(f Flow) error {
+	if f.State == Established {
+		return t.wind(f.Key, closeWait)
+	}
+	return t.NoteEnd(f)
+}
+
+// NoteEnd tells it that the connection has ended. It still translates late packets, and a SYN replaces it.
+func (t *Table) NoteEnd(f Flow) error { return t.wind(f.Key, timeWait) }
+
+func (t *Table) wind(k Key, state byte) error {
+	const closeInitiated, seconds = 0x04, 120
+	tcp := nfnetlink.Nested(infoTCP, nfnetlink.Attribute(tcpState, state), nfnetlink.Attribute(tcpFlagsOriginal, closeInitiated, closeInitiated))
+	return t.do(msgNew, 0, k, nil, nfnetlink.Nested(ctaProtoInfo, tcp), number(ctaTimeout, seconds), number(ctaMark, 0), number(ctaMarkMask, Active))
 }
 
 // DeleteCopy deletes what Put has added, if it exists.

@@ -1,5 +1,6 @@
 // Package flowsync copies the connections that the kernel forwards from the owner of their address to the other hosts, which put them
-// into their kernels at once. A takeover therefore needs no work. It never decides who owns an address. The VIP process runs it.
+// into their kernels at once. A takeover therefore needs no work. The connections of an address that all hosts serve go from each host to
+// all others. It never decides who owns an address. The VIP process runs it.
 package flowsync
 
 import (
@@ -37,6 +38,11 @@ type Config struct {
 	// Listen is this host's address as the others know it; all hosts use the same port.
 	Listen netip.AddrPort
 	Edge   Edge
+	Host   string
+	// Spread reports that all hosts serve an address at once; nil means none. Home names the host that hands out a source port of such an
+	// address. Both are called from many goroutines.
+	Spread func(netip.Addr) bool
+	Home   func(port uint16) string
 	// Rest is called between small pieces of work that may be many.
 	Rest func()
 	Log  *slog.Logger
@@ -49,6 +55,8 @@ type Copier struct {
 	sent                 atomic.Int64
 	refused, missed      atomic.Uint64
 	resend               atomic.Bool // all bindings
+	reshared             atomic.Bool // the source ports
+	spread               ledger
 
 	mu      sync.Mutex // guards the rest
 	links   map[string]*link
@@ -57,6 +65,9 @@ type Copier struct {
 
 // New starts nothing.
 func New(c Config) *Copier {
+	if c.Spread == nil {
+		c.Spread = func(netip.Addr) bool { return false }
+	}
 	return &Copier{Config: c, flush: make(chan struct{}, 1), taken: make(chan struct{}, 1), linked: make(chan struct{}, 1), links: map[string]*link{}}
 }
 
@@ -65,6 +76,12 @@ func (c *Copier) Flush() { signal(c.flush) }
 
 // Taken reports that this host has become the owner of an address. It does not block.
 func (c *Copier) Taken() { signal(c.taken) }
+
+// Reshared reports that Home has changed. It does not block.
+func (c *Copier) Reshared() {
+	c.reshared.Store(true)
+	signal(c.flush)
+}
 
 func signal(c chan<- struct{}) {
 	select {
@@ -93,7 +110,7 @@ type HostStatus struct {
 
 // Status returns the present state.
 func (c *Copier) Status() Status {
-	s := Status{Flows: c.sent.Load(), Refused: c.refused.Load(), Overruns: c.missed.Load()}
+	s := Status{Flows: c.sent.Load() + c.spread.homed.Load(), Refused: c.refused.Load(), Overruns: c.missed.Load()}
 	c.eachLink(func(l *link) { s.Hosts = append(s.Hosts, l.status()) })
 	slices.SortFunc(s.Hosts, func(a, b HostStatus) int { return cmp.Compare(a.Host, b.Host) })
 	return s

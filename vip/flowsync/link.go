@@ -71,6 +71,15 @@ func (l *link) send(records []byte) {
 	})
 }
 
+// restart ends the connection, so that the next one asks for a snapshot again.
+func (l *link) restart(cause error) {
+	l.locked(func() {
+		if l.abort != nil {
+			l.abort(cause)
+		}
+	})
+}
+
 func (l *link) run(ctx context.Context) {
 	for more := true; more; {
 		err, wait := l.session(ctx), retryInterval

@@ -108,6 +108,9 @@ func (r *receiver) fromOwner(f conntrack.Flow) bool {
 
 // take lets only the owner replace or delete entries. Another host may have been cut off, and have outdated ones.
 func (r *receiver) take(op byte, f conntrack.Flow) error {
+	if op != opCover && op != opBind && r.Spread(f.Service.Addr()) {
+		return r.takeSpread(r.table, op, f)
+	}
 	switch op {
 	case opCover:
 		if r.covered == nil {

@@ -2,6 +2,7 @@ package flowsync
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"net/netip"
 	"slices"
@@ -38,6 +39,7 @@ type sender struct {
 	records []byte
 
 	sweepAt, snapshotAt time.Time
+	purgeAt             time.Time // of the closed flows on source ports that have gone to other hosts; zero: none is due
 	// thorough says that copies may lack flows that are not conntrack.Active, so the next sweep must list those, too.
 	thorough bool
 }
@@ -74,7 +76,7 @@ func (s *sender) run(ctx context.Context) {
 		}
 		next, busy := time.Now().Add(drainInterval), s.drain(0)
 		s.sweepIfDue(time.Now())
-		if !busy {
+		if !s.purgeIfDue(time.Now()) && !busy {
 			signal(idle)
 			if next = s.sweepAt; s.snapshotAt.Before(next) {
 				next = s.snapshotAt
@@ -125,6 +127,13 @@ func (s *sender) drain(ahead time.Duration) (busy bool) {
 }
 
 func (s *sender) note(change conntrack.Change, f conntrack.Flow, now time.Time) {
+	if s.Spread(f.Service.Addr()) {
+		s.noteSpread(change, f, now)
+		return
+	}
+	if change == conntrack.HalfClosed {
+		return
+	}
 	if change == conntrack.Opened {
 		if f.Source.Port() == f.Client.Port() { // no other host could guess a changed port
 			now = now.Add(minAge)
@@ -145,6 +154,10 @@ func (s *sender) note(change conntrack.Change, f conntrack.Flow, now time.Time) 
 }
 
 func (s *sender) put(f conntrack.Flow, now time.Time) {
+	if s.Spread(f.Service.Addr()) {
+		s.putSpread(f, now)
+		return
+	}
 	// While data is unacknowledged the kernel shows five minutes, but the connection may then be idle for hours.
 	const day = 24 * 60 * 60
 	if f.Protocol == unix.IPPROTO_TCP && f.State == conntrack.Established && f.TimeoutSeconds > 4*60 {
@@ -165,13 +178,20 @@ func (s *sender) broadcast() {
 
 func (s *sender) sweepIfDue(now time.Time) {
 	whole := now.After(s.snapshotAt)
-	s.eachLink(func(l *link) { l.locked(func() { whole, l.fresh = whole || l.fresh, false }) })
+	var fresh []*link
+	s.eachLink(func(l *link) {
+		l.locked(func() {
+			if l.fresh {
+				fresh, whole, l.fresh = append(fresh, l), true, false
+			}
+		})
+	})
 	if !whole && now.Before(s.sweepAt) {
 		return
 	}
 	s.sweepAt = now.Add(sweepInterval)
 	carried := map[netip.Addr]bool{}
-	for _, a := range s.Edge.Addresses() {
+	for _, a := range slices.DeleteFunc(s.Edge.Addresses(), s.Spread) {
 		if _, carried[a] = s.Edge.Owner(a); carried[a] && whole {
 			s.records = appendRecord(s.records, opCover, conntrack.Flow{Key: conntrack.Key{Service: netip.AddrPortFrom(a, 0)}})
 		}
@@ -182,9 +202,12 @@ func (s *sender) sweepIfDue(now time.Time) {
 		s.resend.Store(true)
 		s.snapshotAt = now.Add(snapshotInterval)
 	}
-	if err := s.sweep(carried, now); err != nil {
+	if err := errors.Join(s.sweep(carried, now), s.sweepSpread(fresh, now)); err != nil {
 		s.Log.Error("connections are not copied completely", "err", err)
 		s.records, s.snapshotAt = nil, s.sweepAt
+		for _, l := range fresh {
+			l.restart(err)
+		}
 		return
 	}
 	if whole {

@@ -20,6 +20,9 @@ const (
 
 	opPut    = 'P'
 	opDelete = 'D'
+	// opFIN and opClosed tell the home of a spread flow that its first FIN, or its end, has passed the sender.
+	opFIN    = 'F'
+	opClosed = 'X'
 	// opBind is the session affinity of a client, whose port is 0.
 	opBind = 'B'
 	// A snapshot is an opCover for each address, the flows of these addresses, and opEnd.

@@ -40,6 +40,9 @@ func setEvents(events uint32) part {
 func (t *table) reportStates(rule func(...part)) {
 	if t.limitsEvents {
 		rule(tcpFlags(synFlag|finFlag, expr.CmpOpEq, 0), setEvents(stateEvents), accept())
+		for _, addresses := range t.spread { // no host may see both directions, so each FIN is reported
+			rule(tcpFlags(finFlag, expr.CmpOpNeq, 0), addresses.holds(ct(expr.CtKeyDST)), setEvents(stateEvents), unmarkFlow(conntrack.Active), accept())
+		}
 	}
 	// Connection tracking begins no connection with a FIN, so the choice of the source address has already read the bit.
 	t.report(rule, openEvents, tcpFlags(finFlag, expr.CmpOpNeq, 0), unmarkFlow(conntrack.Active))

@@ -79,7 +79,7 @@ func compare(value part, op expr.CmpOp, with ...byte) part {
 }
 
 func within(address part, network netip.Prefix) part {
-	return append(compare(address, expr.CmpOpGte, network.Addr().AsSlice()...), compare(address, expr.CmpOpLte, last(network).AsSlice()...)...)
+	return run{network.Addr(), last(network)}.holds(address)
 }
 
 func masked(value part, mask, xor []byte) part {

@@ -27,6 +27,8 @@ type Network struct {
 	Links []net.Interface
 	// Pooled are the service addresses, on which all other ports are closed, and VIPs the configured ones.
 	Pooled, VIPs []netip.Addr
+	// Routed are those of them that BGP announces, and Spread those that all hosts announce at once.
+	Routed, Spread []netip.Addr
 	// Returns say where peers see these as source address. Elsewhere they see the host's.
 	Returns []Return
 }
@@ -35,6 +37,8 @@ type Network struct {
 type Return struct {
 	Interface string
 	Network   netip.Prefix
+	// Routed stands for the routed addresses, in place of a network.
+	Routed bool
 }
 
 // Rules is the kernel's state, for one goroutine at a time. All calls must come from one network namespace.
@@ -156,8 +160,11 @@ func (r *Rules) configure(i int, n *Network) error {
 		}
 	}
 	t.fillAddresses(n)
-	if fresh || !slices.Equal(t.returns, n.Returns) {
-		t.returns = n.Returns
+	routed, spread := t.runs(n, n.Routed), t.runs(n, n.Spread)
+	respread := fresh || !slices.Equal(t.spread, spread)
+	if respread || !slices.Equal(t.returns, n.Returns) || !slices.Equal(t.routed, routed) {
+		t.returns, t.routed, t.spread = n.Returns, routed, spread
+		t.writeMovable()
 		t.writeSource(n.Returns)
 	}
 	routing := sourceRouting{networks: t.sourceRouted}
@@ -167,7 +174,7 @@ func (r *Rules) configure(i int, n *Network) error {
 			routing = plan
 		}
 	}
-	if fresh || !t.guard.equal(next.Guards[i]) || !slices.Equal(t.sourceRouted, routing.networks) {
+	if respread || !t.guard.equal(next.Guards[i]) || !slices.Equal(t.sourceRouted, routing.networks) {
 		t.guard, t.sourceRouted = next.Guards[i], routing.networks
 		t.writeMarks()
 		t.writeForward(t.guard)

@@ -1,7 +1,6 @@
 package nat
 
 import (
-	"math"
 	"slices"
 
 	"github.com/google/nftables"
@@ -36,8 +35,7 @@ const (
 
 const (
 	forwardChain = "forward"
-	// lowestPort is the lowest source port that peers see of TCP. Their replies thus avoid the ports on which the host listens.
-	lowestPort = 16384
+	lowestPort   = flows.LowestPort
 	// afterConntrack is the first priority at which a request can be told from a reply to the same port.
 	afterConntrack = -199
 )
@@ -147,8 +145,10 @@ func (t *table) writeScreen() {
 	rule(drop())
 
 	t.writeClosed()
+	t.writeSort()
 
 	rule = t.hook("screen", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, afterConntrack)
+	rule(unsorted(), part{&expr.Verdict{Kind: expr.VerdictJump, Chain: sortChain}})
 	rule(reply(), accept())
 	rule(ours(), dispatch(t.key(destination), screenMap)) // the common case: a flow that is forwarded already
 	t.yield(rule)
@@ -189,14 +189,6 @@ func (t *table) writeTranslation() {
 	rule(local(destination, expr.CmpOpNeq), accept())
 	t.toService(rule, destination, pickMap, nil)
 
-	service := ct(expr.CtKeyDST)
-	rule = t.chain(&nftables.Chain{Name: "movable"})
-	rule(protocol(unix.IPPROTO_TCP), service, part{
-		&expr.Immediate{Register: spare, Data: bigEndian(lowestPort)}, &expr.Immediate{Register: spare + 1, Data: bigEndian(math.MaxUint16)},
-		&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.table.Family), RegAddrMin: first, RegProtoMin: spare, RegProtoMax: spare + 1},
-	})
-	rule(service, part{&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.table.Family), RegAddrMin: first}})
-
 	rule = t.hook("forwarded", nftables.ChainTypeFilter, nftables.ChainHookForward, 1000)
 	rule(state(expr.CtStateBitNEW), ours(), count(passedCounter))
 }
@@ -215,8 +207,9 @@ func (t *table) writeSource(returns []Return) {
 	for _, r := range returns {
 		if r == (Return{}) {
 			rule(ours(), goTo("movable"))
-		} else if t.has(r.Network.Addr()) {
-			rule(ours(), compare(meta(expr.MetaKeyOIFNAME, first), expr.CmpOpEq, interfaceText(r.Interface)...), within(service, r.Network), goTo("movable"))
+		}
+		for _, addresses := range t.returned(r) {
+			rule(ours(), compare(meta(expr.MetaKeyOIFNAME, first), expr.CmpOpEq, interfaceText(r.Interface)...), addresses.holds(service), goTo("movable"))
 		}
 	}
 	rule(ours(), count(unprotectedCounter), masquerade)

@@ -1,0 +1,380 @@
+package rehash_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"headgate/test/netns"
+	"headgate/vip/conntrack"
+	"headgate/vip/flows"
+)
+
+const patience = 30 * time.Second
+
+// firewall is stateful, and opens what the manual says.
+const firewall = `table inet filter {
+	chain input { type filter hook input priority 0; policy drop; ct state invalid drop; ct state established,related accept; iif lo accept
+		meta l4proto ipv6-icmp accept; meta l4proto { tcp, udp } th dport { 7948, 8443 } accept; }
+	chain forward { type filter hook forward priority 0; policy drop; ct state invalid drop; ct status dnat accept; }
+}`
+
+// The networks behind the router. Hosts are in the first ones.
+const clientNet, podNet, sharedNet = 10, 11, 12
+
+// at returns a machine's addresses, of IPv4 and IPv6.
+func at(network, machine int) []netip.Addr {
+	return []netip.Addr{netip.MustParseAddr(fmt.Sprintf("10.0.%d.%d", network, machine)), netip.MustParseAddr(fmt.Sprintf("fd00:%d::%d", network, machine))}
+}
+
+type options struct {
+	hosts, subnets int
+	family         int // of the tunnel, as an index into at
+	hostSource     bool
+}
+
+type lab struct {
+	*testing.T
+	options
+	router, client *netns.Namespace
+	lans           map[int]*netns.LAN
+	all            []*host
+	turn           int
+}
+
+type host struct {
+	*netns.Namespace
+	setup
+	addresses []netip.Addr
+	process   *exec.Cmd // nil: stopped
+	orders    *json.Encoder
+	reports   *json.Decoder
+}
+
+func newLab(t *testing.T, o options) *lab {
+	l := &lab{T: t, options: o, router: netns.New(t), lans: map[int]*netns.LAN{}}
+	for _, key := range []string{"ipv4/ip_forward", "ipv6/conf/all/forwarding", "ipv4/fib_multipath_hash_policy", "ipv6/fib_multipath_hash_policy"} {
+		l.router.Sysctl(t, "net/"+key, "1")
+	}
+	for _, key := range []string{"all/rp_filter", "default/rp_filter", "all/send_redirects", "default/send_redirects"} {
+		l.router.Sysctl(t, "net/ipv4/conf/"+key, "0")
+	}
+	l.client = l.machine(clientNet, 2)
+	l.echo(l.machine(podNet, 2), "pod", at(podNet, 2))
+	for i := range o.hosts {
+		h := &host{Namespace: l.machine(i%o.subnets, 10+i), addresses: at(i%o.subnets, 10+i)}
+		h.setup = setup{fmt.Sprintf("edge%02d", i), filepath.Join(t.TempDir(), "settings"), h.addresses[o.family], at(sharedNet, 1), at(podNet, 2), o.hostSource}
+		for _, a := range h.Shared {
+			h.AddAddress(t, "lo", netip.PrefixFrom(a, a.BitLen()))
+		}
+		h.Sysctl(t, "net/ipv4/conf/all/rp_filter", "1")
+		l.shell(h.Namespace, "echo '"+firewall+"' | nft -f -")
+		l.echo(h.Namespace, h.Name, h.Shared)
+		l.all = append(l.all, h)
+		t.Cleanup(h.kill)
+	}
+	return l
+}
+
+func (l *lab) check(err error) {
+	l.Helper()
+	if err != nil {
+		l.Fatal(err)
+	}
+}
+
+func (l *lab) shell(n *netns.Namespace, script string) string {
+	l.Helper()
+	var out []byte
+	if err := n.Do(func() (err error) {
+		out, err = exec.CommandContext(l.Context(), "sh", "-ec", script).CombinedOutput()
+		return err
+	}); err != nil {
+		l.Fatalf("%s: %v\n%s", script, err, out)
+	}
+	return string(out)
+}
+
+func (l *lab) machine(network, number int) *netns.Namespace {
+	join := func(n *netns.Namespace, iface string, addresses []netip.Addr) {
+		l.lans[network].Join(l, n, iface, netip.PrefixFrom(addresses[0], 24), netip.PrefixFrom(addresses[1], 64))
+	}
+	if l.lans[network] == nil {
+		l.lans[network] = netns.NewLAN(l)
+		join(l.router, fmt.Sprint("net", network), at(network, 1))
+	}
+	n := netns.New(l)
+	join(n, "eth0", at(network, number))
+	for _, gateway := range at(network, 1) {
+		n.AddRoute(l, "eth0", netip.PrefixFrom(gateway, 0).Masked(), gateway)
+	}
+	return n
+}
+
+// echo serves proxyPort. TCP begins with the name, and UDP answers with it and the sender's address.
+func (l *lab) echo(n *netns.Namespace, name string, addresses []netip.Addr) {
+	l.check(n.Do(func() error {
+		listener, err := new(net.ListenConfig).Listen(l.Context(), "tcp", fmt.Sprint(":", proxyPort))
+		if err != nil {
+			return err
+		}
+		l.Cleanup(func() { _ = listener.Close() })
+		go func() {
+			for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
+				go answer(conn, name)
+			}
+		}()
+		for _, a := range addresses {
+			socket, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(a, proxyPort)))
+			if err != nil {
+				return err
+			}
+			l.Cleanup(func() { _ = socket.Close() })
+			go func() {
+				buffer := make([]byte, 2000)
+				for _, from, err := socket.ReadFromUDP(buffer); err == nil; _, from, err = socket.ReadFromUDP(buffer) {
+					_, _ = socket.WriteToUDP([]byte(name+" "+from.String()), from)
+				}
+			}()
+		}
+		return nil
+	}))
+}
+
+// closeCommand asks the server to close the connection first.
+const closeCommand = "close"
+
+func answer(conn net.Conn, name string) {
+	defer func() { _ = conn.Close() }()
+	buffer := make([]byte, 1<<14)
+	_, err := fmt.Fprintf(conn, "%-6s", name)
+	for length := 0; err == nil; {
+		if length, err = conn.Read(buffer); err != nil || string(buffer[:length]) == closeCommand {
+			return
+		}
+		_, err = conn.Write(buffer[:length])
+	}
+}
+
+// start runs the processes of some hosts, and waits until all that run know each other.
+func (l *lab) start(hosts ...*host) {
+	l.Helper()
+	for _, h := range hosts {
+		text, err := json.Marshal(h.setup)
+		l.check(err)
+		h.process = exec.CommandContext(l.Context(), os.Args[0])
+		h.process.Env, h.process.Stderr = append(os.Environ(), hostVariable+"="+string(text)), l.Output()
+		orders, err := h.process.StdinPipe()
+		l.check(err)
+		reports, err := h.process.StdoutPipe()
+		l.check(err)
+		h.orders, h.reports = json.NewEncoder(orders), json.NewDecoder(reports)
+		l.check(h.Start(h.process))
+	}
+	l.introduce(len(l.running()))
+}
+
+func (h *host) kill() {
+	if h.process != nil {
+		_ = h.process.Process.Signal(syscall.SIGKILL)
+		_ = h.process.Wait()
+		h.process = nil
+	}
+}
+
+func (l *lab) running() []*host {
+	return slices.DeleteFunc(slices.Clone(l.all), func(h *host) bool { return h.process == nil })
+}
+
+func (l *lab) ask(h *host, o order) (r report) {
+	l.Helper()
+	l.check(h.orders.Encode(o))
+	l.check(h.reports.Decode(&r))
+	return r
+}
+
+// introduce does what the heartbeats do, and waits for rings of this size.
+func (l *lab) introduce(ring int) {
+	l.Helper()
+	for _, h := range l.running() {
+		others := []flows.Host{}
+		for _, other := range l.all {
+			if other != h && other.orders != nil {
+				others = append(others, flows.Host{Name: other.Name, Address: other.Own, Alive: other.process != nil})
+			}
+		}
+		l.ask(h, order{Hosts: others})
+	}
+	for _, h := range l.running() {
+		netns.Eventually(l, patience, fmt.Sprintf("%s has a ring of %d hosts, and sends its copies", h.Name, ring), func() bool {
+			r := l.ask(h, order{})
+			inSync := 0
+			for _, other := range r.Copies.Hosts {
+				if other.InSync {
+					inSync++
+				}
+			}
+			return r.Tunnel != nil && r.Prepared && r.Tunnel.Hosts == ring && inSync == len(l.running())-1
+		})
+	}
+}
+
+// route leads the shared addresses to these hosts. Their order differs each time, so most flows move, as with a hash that is plain modulo.
+func (l *lab) route(hosts ...*host) {
+	l.Helper()
+	l.turn++
+	var script []string
+	for family, shared := range at(sharedNet, 1) {
+		line := "ip route replace " + shared.String()
+		for i := range hosts {
+			line += " nexthop via " + hosts[(i+l.turn)%len(hosts)].addresses[family].String()
+		}
+		script = append(script, line)
+	}
+	for _, h := range l.running() {
+		l.ask(h, order{Unsettle: true})
+	}
+	for _, h := range l.running() {
+		netns.Eventually(l, patience, h.Name+" expects a rehash", func() bool { return l.ask(h, order{}).Prepared })
+	}
+	l.shell(l.router, strings.Join(script, "\n"))
+}
+
+// packets adds up a counter of all hosts.
+func (l *lab) packets(counter string) (sum int) {
+	for _, h := range l.running() {
+		for line := range strings.Lines(l.shell(h.Namespace, fmt.Sprintf("for f in ip ip6; do nft list counter $f headgate_ring %s; done", counter))) {
+			var n int
+			_, _ = fmt.Sscanf(strings.TrimSpace(line), "packets %d", &n)
+			sum += n
+		}
+	}
+	return sum
+}
+
+// tracked counts flows of services in a host's kernel.
+func (l *lab) tracked(h *host, is func(conntrack.Flow) bool) (n int) {
+	l.check(h.Do(func() error {
+		table, err := conntrack.Open(func() {})
+		if err != nil {
+			return err
+		}
+		defer table.Close()
+		return table.List(conntrack.Mark, func(f conntrack.Flow) {
+			if is(f) {
+				n++
+			}
+		})
+	}))
+	return n
+}
+
+// flow is a TCP connection or an exchange of datagrams.
+type flow struct {
+	net.Conn
+	server string // of UDP, with the address at which it sees the client
+}
+
+func (f *flow) String() string {
+	return fmt.Sprintf("%s from %s to %s at %s", f.LocalAddr().Network(), f.LocalAddr(), f.RemoteAddr(), f.server)
+}
+
+func (f *flow) isUDP() bool { return f.LocalAddr().Network() == "udp" }
+
+// open begins so many flows of each family. local is the first port of the client, or 0 for any.
+func (l *lab) open(network string, port uint16, count, local int) (all []*flow) {
+	l.Helper()
+	for i := range 2 * count {
+		f, dialer := new(flow), net.Dialer{Timeout: patience}
+		if local > 0 {
+			dialer.LocalAddr = &net.TCPAddr{Port: local + i}
+		}
+		l.check(l.client.Do(func() (err error) {
+			f.Conn, err = dialer.DialContext(l.Context(), network, netip.AddrPortFrom(at(sharedNet, 1)[i%2], port).String())
+			return err
+		}))
+		l.Cleanup(func() { _ = f.Close() })
+		var err error
+		if f.isUDP() {
+			f.server, err = f.query()
+		} else {
+			f.server, err = f.read(len("edge00"))
+		}
+		if err != nil {
+			l.fail("at its start", f, err)
+		}
+		all = append(all, f)
+	}
+	return all
+}
+
+func (f *flow) read(length int) (string, error) {
+	buffer := make([]byte, length)
+	_ = f.SetDeadline(time.Now().Add(patience))
+	_, err := io.ReadFull(f, buffer)
+	return string(buffer), err
+}
+
+func (f *flow) query() (answer string, err error) {
+	buffer := make([]byte, 100)
+	for range patience / time.Second {
+		_ = f.SetDeadline(time.Now().Add(time.Second))
+		var length int
+		if _, err = f.Write([]byte("?")); err == nil {
+			length, err = f.Read(buffer)
+		}
+		if !os.IsTimeout(err) {
+			return string(buffer[:length]), err
+		}
+	}
+	return "", err
+}
+
+// use fails unless the flow is still the same one. TCP echoes packets of full size.
+func (f *flow) use() error {
+	if f.isUDP() {
+		answer, err := f.query()
+		if err == nil && answer != f.server {
+			err = fmt.Errorf("the answer is %q", answer)
+		}
+		return err
+	}
+	const size = 8000
+	_ = f.SetDeadline(time.Now().Add(patience))
+	if _, err := f.Write(bytes.Repeat([]byte{'.'}, size)); err != nil {
+		return err
+	}
+	_, err := f.read(size)
+	return err
+}
+
+func (l *lab) use(when string, all []*flow) {
+	l.Helper()
+	for _, f := range all {
+		if err := f.use(); err != nil {
+			l.fail(when, f, err)
+		}
+	}
+}
+
+// fail prints what the hosts know of a flow.
+func (l *lab) fail(when string, f *flow, err error) {
+	l.Helper()
+	port := netip.MustParseAddrPort(f.LocalAddr().String()).Port()
+	for _, h := range l.running() {
+		known := l.shell(h.Namespace, fmt.Sprintf("(cat /proc/net/nf_conntrack; ss -Htan) | grep -w %d || true", port))
+		l.Logf("%s: %+v\n%s", h.Name, l.ask(h, order{}).Tunnel, known)
+	}
+	l.Fatalf("%s: %v: %v", when, f, err)
+}

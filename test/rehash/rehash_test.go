@@ -1,0 +1,270 @@
+package rehash_test
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/test/netns"
+	"headgate/vip/conntrack"
+	"headgate/vip/flows"
+)
+
+// openAll begins flows of all kinds: TCP and UDP, to a process of the host and to a service.
+func (l *lab) openAll(each int) (all []*flow) {
+	for _, network := range []string{"tcp", "udp"} {
+		all = slices.Concat(all, l.open(network, proxyPort, each, 0), l.open(network, servicePort, each, 0))
+	}
+	return all
+}
+
+func (f *flow) isService() bool { return strings.HasPrefix(f.server, "pod") }
+
+// awaitCopies keeps the flows in use until each host has those of services. UDP is copied once it has lasted two seconds.
+func (l *lab) awaitCopies(all []*flow) {
+	l.Helper()
+	deadline := time.Now().Add(patience)
+	for _, h := range l.running() {
+		for missing := slices.Clone(all); ; <-time.After(50 * time.Millisecond) {
+			held := map[string]bool{}
+			l.tracked(h, func(f conntrack.Flow) bool {
+				held[fmt.Sprint(f.Client, f.Protocol == unix.IPPROTO_UDP)] = f.Open() && f.Assured
+				return true
+			})
+			if missing = slices.DeleteFunc(missing, func(f *flow) bool { return !f.isService() || held[fmt.Sprint(f.LocalAddr(), f.isUDP())] }); len(missing) == 0 {
+				break
+			}
+			if time.Now().After(deadline) {
+				l.fail("at "+h.Name, missing[0], errors.New("there is no copy"))
+			}
+			l.use("while waiting for copies", missing)
+		}
+	}
+}
+
+func TestConnectionsSurvive(t *testing.T) {
+	for name, o := range map[string]options{
+		"two subnets":             {hosts: 4, subnets: 2},
+		"a tunnel of IPv6":        {hosts: 4, subnets: 2, family: 1},
+		"pods see the host":       {hosts: 4, subnets: 2, hostSource: true},
+		"sixteen hosts, a subnet": {hosts: 16, subnets: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l := newLab(t, o)
+			first, restarting, last := l.all[0], l.all[1], l.all[o.hosts-1]
+			l.start(l.all[:o.hosts-1]...)
+			l.route(l.running()...)
+			all, idle := l.openAll(5), l.open("tcp", proxyPort, 5, 0)
+
+			l.start(last)
+			l.route(l.all...)
+			l.use("after a join", all)
+			all = append(all, l.openAll(5)...)
+			l.route(l.all[1:]...)
+			all = append(all, l.openAll(2)...)
+			l.route(l.all[2:]...)
+			l.use("after two drains", all)
+
+			restarting.kill()
+			l.introduce(o.hosts)
+			l.route(l.running()...)
+			l.use("while a process is stopped", all)
+			l.start(restarting)
+			l.route(l.all...)
+			l.use("after a restart", slices.Concat(all, idle))
+			if o.hostSource {
+				return
+			}
+
+			l.route(first)
+			all = append(all, l.openAll(2)...)
+			l.awaitCopies(all)
+			first.kill()
+			first.Down(t, "eth0")
+			l.route(l.running()...)
+			l.introduce(o.hosts - 1)
+			for _, f := range all {
+				switch err := f.use(); {
+				case !strings.HasPrefix(f.server, first.Name):
+					if err != nil {
+						l.fail("after a death", f, err)
+					}
+				case !f.isUDP() && !errors.Is(err, syscall.ECONNRESET):
+					t.Fatalf("%v: want a reset, got %v", f, err)
+				}
+			}
+			l.openAll(2)
+		})
+	}
+}
+
+func TestSteadyState(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, options{hosts: 4, subnets: 2})
+	l.start(l.all...)
+	l.route(l.all...)
+	proxied, services := l.open("tcp", proxyPort, 10, 0), l.open("tcp", servicePort, 10, 0)
+	l.awaitCopies(services)
+	between := func() int { return l.packets("searched") + l.packets("forwarded") }
+	// A retransmission may change the hash of a flow on these links, so each assertion gets several rounds.
+	quiet := func(what string, all []*flow, count func() int) {
+		netns.Eventually(t, patience, what, func() bool {
+			before := count()
+			l.use(what, all)
+			return count() == before
+		})
+	}
+	quiet("no packet passes between the hosts", slices.Concat(proxied, services), between)
+
+	l.route(l.all...)
+	quiet("services need no other host after a rehash", services, between)
+	before := l.packets("forwarded")
+	quiet("connections that were found are not searched again", proxied, func() int { return l.packets("searched") })
+	if l.packets("forwarded") == before {
+		t.Error("the router has moved no connection")
+	}
+
+	// The client closes its half, and the pod then the other one. Only the host that hands out the source port may remember it.
+	for _, f := range services {
+		l.check(f.Conn.(*net.TCPConn).CloseWrite())
+		if _, err := f.read(1); !errors.Is(err, io.EOF) {
+			t.Fatalf("%v: want its end, got %v", f, err)
+		}
+	}
+	netns.Eventually(t, patience, "one host remembers each closed connection", func() bool {
+		const timeWait = 7
+		entries, closed := 0, 0
+		for _, h := range l.all {
+			closed += l.tracked(h, func(f conntrack.Flow) bool { entries++; return f.State == timeWait })
+		}
+		return entries == len(services) && closed == entries
+	})
+}
+
+// A link near the client is narrow. Its router's errors go to any host.
+func TestPathMTU(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, options{hosts: 4, subnets: 2})
+	l.start(l.all...)
+	l.route(l.all[0])
+	all := slices.Concat(l.open("tcp", proxyPort, 1, 0), l.open("tcp", servicePort, 1, 0))
+	l.route(l.all[1:]...)
+	for _, client := range at(clientNet, 2) {
+		l.shell(l.router, fmt.Sprintf("ip route add %s dev net%d mtu lock 1300", client, clientNet))
+	}
+	l.use("behind a narrow link", all)
+}
+
+// A host that only remembers a connection must not take the packets of a newer one from the same port.
+func TestReusedPorts(t *testing.T) {
+	t.Parallel()
+	const port = 20000
+	l := newLab(t, options{hosts: 3, subnets: 1})
+	l.start(l.all...)
+	for _, h := range l.all[:2] {
+		l.route(h)
+		l.closeAtServer(h, l.open("tcp", proxyPort, 2, port))
+	}
+	l.route(l.all[2])
+	all := l.open("tcp", proxyPort, 2, port)
+	for _, h := range l.all[:2] {
+		l.route(h)
+		l.use("at a host that remembers the port", all)
+	}
+}
+
+// closeAtServer leaves connections in TIME_WAIT at their host, and nowhere at the client.
+func (l *lab) closeAtServer(h *host, all []*flow) {
+	for _, f := range all {
+		_, err := io.WriteString(f, closeCommand)
+		l.check(err)
+		_, err = io.Copy(io.Discard, f)
+		l.check(errors.Join(err, f.Close()))
+	}
+	netns.Eventually(l, patience, "the connections have ended", func() bool {
+		return l.shell(l.client, "ss -Htan") == "" && strings.Count(l.shell(h.Namespace, "ss -Htan state time-wait"), "\n") == len(all)
+	})
+}
+
+func TestTheTunnelIsForMembers(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, options{hosts: 2, subnets: 1})
+	l.start(l.all...)
+	l.route(l.all...)
+	target, member := l.all[0], l.all[1]
+	for i, from := range []struct {
+		*netns.Namespace
+		port int
+	}{{l.client, 1000}, {member.Namespace, 40000}} {
+		l.check(from.Do(func() error {
+			conn, err := net.DialUDP("udp", &net.UDPAddr{Port: from.port}, net.UDPAddrFromAddrPort(netip.AddrPortFrom(target.Own, flowPort)))
+			if err != nil {
+				return err
+			}
+			_, err = conn.Write([]byte("not from the tunnel"))
+			return errors.Join(err, conn.Close())
+		}))
+		netns.Eventually(t, patience, "the packet is refused", func() bool { return l.packets("refused") == i+1 })
+	}
+
+	// Source ranges hold for what a member passes on, too. This one has lost its own rules for services.
+	l.shell(member.Namespace, "nft delete table ip headgate_services")
+	l.route(member)
+	l.check(l.client.Do(func() error {
+		conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(target.Shared[0], guardedPort)))
+		if err != nil {
+			return err
+		}
+		_, err = conn.Write([]byte("from outside the ranges"))
+		return errors.Join(err, conn.Close())
+	}))
+	netns.Eventually(t, patience, "the datagram is denied", func() bool {
+		return strings.Contains(l.shell(target.Namespace, fmt.Sprintf("nft list counter ip headgate_services udp/%s/%d/denied", target.Shared[0], guardedPort)), "packets 1 ")
+	})
+	if n := l.tracked(target, func(f conntrack.Flow) bool { return f.Protocol == unix.IPPROTO_UDP }); n > 0 {
+		t.Errorf("%d flows were forwarded", n)
+	}
+}
+
+// Administrators save their firewall with nft, load it before the tunnel exists, and flush it at each reload.
+func TestFirewallReloads(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, options{hosts: 3, subnets: 1})
+	l.start(l.all...)
+	h := l.all[0]
+	l.route(l.all[1])
+	all := l.open("tcp", proxyPort, 2, 0)
+	l.route(h)
+	l.use("before the reload", all)
+	l.shell(h.Namespace, "nft list ruleset >"+h.Settings+".nft")
+	l.shell(l.machine(0, 99), "nft -f "+h.Settings+".nft")
+	for _, damage := range []string{"nft flush ruleset; nft -f " + h.Settings + ".nft", "nft flush ruleset", "ip link del " + flows.TunnelName} {
+		l.shell(h.Namespace, damage)
+		netns.Eventually(t, patience, "the tunnel is back after "+damage, func() bool {
+			return strings.Count(l.shell(h.Namespace, "nft list tables"), "headgate_ring") == 2 &&
+				strings.Count(l.shell(h.Namespace, "ip neigh show nud permanent"), flows.TunnelName) == 4
+		})
+		l.use("after "+damage, all)
+	}
+}
+
+func TestABlockedTunnelIsReported(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, options{hosts: 2, subnets: 1})
+	l.start(l.all...)
+	l.shell(l.all[1].Namespace, "nft insert rule inet filter input udp dport 7948 drop")
+	netns.Eventually(t, patience, "the other host is unreachable", func() bool {
+		s := l.ask(l.all[0], order{}).Tunnel
+		return s.Hosts == 1 && slices.Equal(s.Unreachable, []string{l.all[1].Name})
+	})
+}
