@@ -233,7 +233,7 @@ func (g *Gossip) open() error {
 	return nil
 }
 
-// memberlistConfig tunes the defaults for two to five hosts on one LAN. Lifeguard's timeouts would slow down failure detection between two
+// memberlistConfig tunes the defaults for 2 to 16 hosts in one data center. Lifeguard's timeouts would slow down failure detection between two
 // hosts, and a dead host's name must be free for its next address.
 func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	conf := memberlist.DefaultLANConfig()

@@ -270,7 +270,7 @@ func (d *Detector) Run(ctx context.Context) error {
 		failed <- tick.Every(ctx, d.cfg.Interval, func() {
 			d.do(func(now time.Time) {
 				d.look(now)
-				d.beat()
+				d.beat(now)
 			})
 		})
 	})

@@ -18,6 +18,8 @@ const (
 	keptIncarnations = 8
 	// challengesPerInterval is how often a member that is in doubt is challenged.
 	challengesPerInterval = 4
+	// manyMembers is the number of other hosts from which on heartbeats are saved.
+	manyMembers = 5
 )
 
 // judge holds what is known of the members and decides the verdicts. It uses no sockets, and gets the time as an argument.
@@ -397,6 +399,13 @@ func (j *judge) compare(now time.Time, p *member, e *detectorState, quiet time.D
 		e.Regains++
 		j.emit(now, p, Event{Kind: Regained, Detector: e.Detector, Reason: "heard again"})
 	}
+}
+
+// datagramsSuffice reports that the sessions with a member need not carry every heartbeat, which is most of the work in a large group. If only our
+// datagrams are lost, the member challenges this host over the sessions before it judges.
+func (j *judge) datagramsSuffice(now time.Time, host string) bool {
+	p := j.members[host]
+	return len(j.members) >= manyMembers && p != nil && now.Sub(p.ears[UDP].Heard) < j.doubt()
 }
 
 // heard is when the member was last heard at all; its proof counts.

@@ -464,3 +464,19 @@ func TestLossAndReorderingHarmNobody(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyALargeGroupSavesHeartbeatsWhileDatagramsArrive(t *testing.T) {
+	b := newBench(t)
+	b.say("alpha", UDP, beat)
+	b.answer("alpha", b.of("alpha"))
+	if b.datagramsSuffice(b.now, "alpha") {
+		t.Error("a small group saves heartbeats")
+	}
+	b.watch([]Member{{Host: "alpha"}, {Host: "b"}, {Host: "c"}, {Host: "d"}, {Host: "e"}})
+	if !b.datagramsSuffice(b.now, "alpha") {
+		t.Error("a large group saves none")
+	}
+	if b.pass(b.doubt(), []Via{Session}, "alpha"); b.datagramsSuffice(b.now, "alpha") {
+		t.Error("heartbeats are saved while no datagram arrives")
+	}
+}

@@ -1,5 +1,7 @@
 package detect
 
+import "time"
+
 // No send waits, so that one stuck socket stalls nobody else. A message that a socket does not take is lost, and the member judges by what comes.
 
 // outgoing is a message. It gets the newest state when it is sealed.
@@ -22,12 +24,12 @@ func (d *Detector) seal(l outgoing, over channel) []byte {
 const spareBeats = 5
 
 // beat sends the periodic heartbeats, and closes the sessions that have been quiet for too long. The lock is held.
-func (d *Detector) beat() {
+func (d *Detector) beat(now time.Time) {
 	d.beats++
 	for s := range d.sessions {
 		if s.quiet.Add(int64(d.cfg.Interval)) > int64(d.cfg.idle()) {
 			_ = s.conn.Close() // its reader ends with it
-		} else if d.beats%spareBeats == 0 || !d.isSpare(s) {
+		} else if d.beats%spareBeats == 0 || !d.isSpare(s) && !d.judge.datagramsSuffice(now, s.host) {
 			d.sendSession(s, outgoing{kind: beat})
 		}
 	}
@@ -60,8 +62,9 @@ func (d *Detector) sendDatagrams(l outgoing) {
 	for _, link := range d.links {
 		d.sendLink(link, l)
 	}
+	sealed := d.seal(l, overUDP)
 	for _, p := range d.members {
-		d.sendUDP(p.address, l)
+		_ = d.datagrams.SendTo(sealed, p.address) // as in sendUDP
 	}
 }
 

@@ -215,7 +215,7 @@ func (t *translator) host(i *instance, at Place, text string) {
 		return
 	}
 	if len(t.hosts) >= maxHosts {
-		t.findings.add(LeftOut, at, "more than %d hosts: headgate is made for 2 to 5", maxHosts)
+		t.findings.add(LeftOut, at, "more than %d hosts: headgate is made for 2 to 16", maxHosts)
 		return
 	}
 	t.hosts = append(t.hosts, a)
