@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"headgate/gateway/peering"
 )
 
 // Gossip says with whom this host shares VIPs.
@@ -124,11 +126,30 @@ func (v VIP) All() []VIPGroup {
 	return all
 }
 
-// Interfaces are those of all VIPs, sorted.
+// Mode says how a plan announces the VIP. All its addresses have the same mode in a valid configuration.
+func (g VIPGroup) Mode(plan peering.Plan) peering.Mode {
+	for _, text := range g.Addresses {
+		if p, err := ParseVIP(text); err == nil {
+			return plan.Mode(p.Addr())
+		}
+	}
+	return peering.ARP
+}
+
+// OnLink returns the VIPs that are announced by ARP and NDP, all as groups.
+func (c Config) OnLink() VIP {
+	v, plan := c.VIP, c.Peering()
+	v.Addresses, v.Groups = nil, slices.DeleteFunc(v.All(), func(g VIPGroup) bool { return g.Mode(plan) != peering.ARP })
+	return v
+}
+
+// Interfaces are those of all VIPs, sorted. A VIP of BGP may have none.
 func (v VIP) Interfaces() []string {
 	var names []string
 	for _, g := range v.All() {
-		names = append(names, g.Interface)
+		if g.Interface != "" {
+			names = append(names, g.Interface)
+		}
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
@@ -223,7 +244,7 @@ func (v *checker) vip(c *Config) {
 	}
 	v.loopback("vip.metricsListen", p.MetricsListen, 9791)
 	v.groups(p)
-	v.vips(p)
+	v.vips(p, c.Peering())
 	v.routed(p)
 	v.own(c)
 }
@@ -285,7 +306,7 @@ func (v *checker) groups(p *VIP) {
 }
 
 // vips checks names, interfaces and addresses of all VIPs against each other.
-func (v *checker) vips(p *VIP) {
+func (v *checker) vips(p *VIP, plan peering.Plan) {
 	all := p.All()
 	if len(all) > maxVIPs {
 		v.fail("vip.addresses", "%d VIPs are too many, at most %d have an owner of their own: write a group of addresses that move together into vip.groups", len(all), maxVIPs)
@@ -299,10 +320,10 @@ func (v *checker) vips(p *VIP) {
 			at = func(j int) string { return fmt.Sprintf("%s.addresses[%d]", key, j) }
 			iface = key + ".interface"
 		}
-		if g.Interface == "" {
-			v.fail("vip.interface", "no interface for %s: write the one that clients reach, such as eth0", key)
-		} else {
+		if g.Interface != "" {
 			v.match(iface, g.Interface, interfaceName, "an interface: write one that 'ip link' shows, such as eth0")
+		} else if g.Mode(plan) == peering.ARP {
+			v.fail("vip.interface", "no interface for %s: write the one that clients reach, such as eth0", key)
 		}
 		if other, found := names[g.Name]; found {
 			v.fail(key, "the VIP %q is already in %s: keep one", g.Name, other)

@@ -61,6 +61,10 @@ type VIPStatus struct {
 	Servers []Server `json:"servers,omitempty"`
 	// Excluded is set if the advertisements leave the VIP to other hosts.
 	Excluded bool `json:"excluded,omitempty"`
+	// Unrouted is set if this host would announce the VIP, but has no session that carries it.
+	Unrouted bool `json:"unrouted,omitempty"`
+	// Needed is set if this host announces the VIP, and no host that is not drained could.
+	Needed bool `json:"needed,omitempty"`
 	// Converging is set while routers may still send packets here after a withdrawal.
 	Converging bool `json:"converging,omitempty"`
 }
@@ -121,6 +125,10 @@ func (m *machine) vipStatus(u *vipState, now time.Time) VIPStatus {
 		Able: why == "", Why: why, Wants: m.wants(u, now), Successor: u.offer.to, Occupant: text(u.occupant),
 		Conflicts: u.conflicts, Rival: text(u.rival), Manual: u.sticky, Released: u.released, Moves: u.moves, Addresses: u.texts,
 		Mode: u.Mode, Servers: u.bgp.servers, Excluded: u.bgp.path.Excluded, Converging: u.converging(now),
+	}
+	if u.Mode.BGP() && u.state == Active {
+		s.Unrouted = !u.bgp.path.Connected
+		s.Needed = !slices.ContainsFunc(m.candidates(u, now), func(c election.Candidate) bool { return c.Host != m.Host && c.Ready && !c.Draining })
 	}
 	if u.group != nil {
 		s.Occupied = u.group.occupied

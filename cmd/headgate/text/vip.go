@@ -1,8 +1,10 @@
 package text
 
 import (
+	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -106,7 +108,7 @@ func hostNotes(s vipclient.Status) string {
 	if s.Stopping {
 		words = append(words, "stopping")
 	}
-	if s.Lasting {
+	if s.Lasting && (len(s.VIPs) == 0 || slices.ContainsFunc(s.VIPs, func(v speaker.VIPStatus) bool { return !v.Mode.BGP() })) {
 		words = append(words, "no other member could take over: if this process ends, the addresses stay for a minute")
 	}
 	if len(words) == 0 {
@@ -116,11 +118,15 @@ func hostNotes(s vipclient.Status) string {
 }
 
 func (p *vipPage) vip(v speaker.VIPStatus) {
-	owner := string(v.Owner)
-	if owner == "" {
-		owner = "NOBODY"
+	owner := cmp.Or(strings.Join(v.ServingHosts(), ", "), "NOBODY")
+	switch v.Mode {
+	case speaker.ByAll:
+		p.line("VIP", "%s: announced by BGP from all healthy hosts: %s", v.Name, owner)
+	case speaker.ByOwner:
+		p.line("VIP", "%s: announced by BGP from its owner %s, term %d", v.Name, owner, v.Term)
+	default:
+		p.line("VIP", "%s: owner %s, term %d", v.Name, owner, v.Term)
 	}
-	p.line("VIP", "%s: owner %s, term %d", v.Name, owner, v.Term)
 	const most = 4
 	p.line("", "%s%s", strings.Join(v.Addresses[:min(len(v.Addresses), most)], ", "), more(len(v.Addresses)-most))
 	p.line("", "here %s%s, because %s; priority %d; %s", v.State, p.since(v.Since), v.Reason, v.Priority, v.Wants)
@@ -133,7 +139,18 @@ func (p *vipPage) vip(v speaker.VIPStatus) {
 	if v.Conflicts > 0 {
 		p.line("", "%d conflicting announcements while this host owned it, the last by %s", v.Conflicts, v.Rival)
 	}
-	for _, view := range v.Views {
+	for _, s := range v.Servers {
+		if s.Role != speaker.Serving {
+			p.line("", "%s is %s", s.Host, s.Role)
+		}
+	}
+	if v.Mode != speaker.ByAll {
+		p.views(v.Views)
+	}
+}
+
+func (p *vipPage) views(views []speaker.View) {
+	for _, view := range views {
 		able := ""
 		if !view.Able {
 			able = ", not eligible"

@@ -65,7 +65,7 @@ func (r *run) processNames() map[string]int {
 // networkd checks whether systemd-networkd manages the interface of a VIP, and whether it then keeps foreign addresses and routes
 // (networkd.conf(5), systemd.network(5)).
 func (r *run) networkd() {
-	for _, name := range r.Config.VIP.Interfaces() {
+	for _, name := range r.Config.OnLink().Interfaces() {
 		link, err := net.InterfaceByName(name)
 		if err != nil {
 			continue // reported with the VIP

@@ -15,6 +15,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"headgate/gateway/peering"
 	"headgate/sync/api/vipclient"
 	"headgate/sync/config"
 	"headgate/vip/arp"
@@ -44,7 +45,12 @@ func (r *run) vips(ctx context.Context) {
 			}
 		}
 	}
+	plan := r.Config.Peering()
 	for _, g := range r.Config.VIP.All() {
+		if g.Mode(plan) != peering.ARP {
+			look.routed(g)
+			continue
+		}
 		link, ok := r.vipInterface(g.Interface)
 		if !ok {
 			continue
@@ -150,6 +156,37 @@ func (l vipLook) owner(name string) string {
 }
 
 const loopback = "lo"
+
+// routed looks at a VIP of BGP. The status of the VIP process has reported what keeps this host from announcing it.
+func (l vipLook) routed(g config.VIPGroup) {
+	addresses, _ := net.InterfaceAddrs() // reported before
+	networks := slices.DeleteFunc(prefixes(addresses), netip.Prefix.IsSingleIP)
+	for _, text := range g.Addresses {
+		p, err := config.ParseVIP(text)
+		if err != nil {
+			continue // config has checked it
+		}
+		if iface, is := l.here[p.Addr()]; is && iface != loopback {
+			l.fail(fmt.Sprintf("ip address del %s dev %s", p, iface), "%s is announced by BGP, but is also on %s, where this host answers for it", p.Addr(), iface)
+		} else if at := slices.IndexFunc(networks, func(n netip.Prefix) bool { return n.Contains(p.Addr()) }); at >= 0 {
+			l.warn("write an address outside the networks of the edge hosts, or take it out of bgp.advertisements",
+				"%s is announced by BGP, but lies in %s: clients in that network ask for it by ARP or NDP, and get no answer", p.Addr(), networks[at].Masked())
+		}
+	}
+	if l.status == nil {
+		l.ok("%s is announced by BGP once the VIP process runs", g.Name)
+		return
+	}
+	for _, v := range l.status.VIPs {
+		switch hosts := v.ServingHosts(); {
+		case v.Name != g.Name:
+		case !v.Mode.BGP():
+			l.fail("systemctl restart headgate-vip", "the VIP process still announces %s by ARP or NDP", g.Name)
+		case len(hosts) > 0 && !v.Unrouted:
+			l.ok("%s is announced by BGP from %s", g.Name, strings.Join(hosts, ", "))
+		}
+	}
+}
 
 // kept reports whether the address is only on loopback, because of vip.keepFlows.
 func (l vipLook) kept(ip netip.Addr) (until time.Time, is bool) {

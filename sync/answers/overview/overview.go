@@ -2,6 +2,7 @@ package overview
 
 import (
 	"cmp"
+	"slices"
 
 	"headgate/sync/api/admin"
 	"headgate/sync/api/vipclient"
@@ -51,7 +52,7 @@ func Of(f Facts) Overview {
 	}
 	for i := range o.Hosts {
 		for j := range all {
-			if string(all[j].Owner) == o.Hosts[i].Name {
+			if slices.Contains(all[j].ServingHosts(), o.Hosts[i].Name) {
 				o.Hosts[i].Owns++
 			}
 		}

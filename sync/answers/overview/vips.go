@@ -29,7 +29,7 @@ func (g Group) describe(list []speaker.VIPStatus) []VIP {
 	}
 	vips := make([]VIP, len(list))
 	for i, v := range list {
-		vips[i] = VIP{Name: v.Name, Addresses: v.Addresses, Owner: string(v.Owner), Since: v.OwnerSince, Candidates: candidates(v, g.Host, hosts)}
+		vips[i] = VIP{Name: v.Name, Addresses: v.Addresses, Owner: strings.Join(v.ServingHosts(), ", "), Since: v.OwnerSince, Candidates: candidates(v, g.Host, hosts)}
 	}
 	return vips
 }

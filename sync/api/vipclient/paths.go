@@ -13,6 +13,7 @@ type Paths struct {
 	Lock      string // held while the process lives
 	Addresses string // vip/addr's state: which addresses are ours
 	Flows     string // vip/flows's state: the addresses on the loopback
+	Loopback  string // vip/addr's state for the addresses of BGP
 	Keep      string // exists while no member could take over: a cleanup leaves the addresses then
 	Drained   string // exists while the host is drained: a restart keeps that, a reboot does not
 	Keyring   string // the secrets after a rotation; in the state directory
@@ -27,7 +28,7 @@ func PathsOf(c config.Config) Paths {
 	return Paths{
 		Dir: dir, Socket: filepath.Join(dir, "vip.sock"), Lock: filepath.Join(dir, "vip.lock"),
 		Addresses: filepath.Join(dir, "addresses.json"), Flows: filepath.Join(dir, "flows.json"),
-		Keep: filepath.Join(dir, "keep"), Drained: filepath.Join(dir, "drained"),
+		Keep: filepath.Join(dir, "keep"), Drained: filepath.Join(dir, "drained"), Loopback: filepath.Join(dir, "loopback.json"),
 		Keyring: filepath.Join(c.StateDir, "gossip.keyring"), Routes: filepath.Join(c.StateDir, "routes.jsonl"),
 		Services: filepath.Join(c.StateDir, "services.jsonl"), Settings: filepath.Join(dir, "settings.json"),
 	}

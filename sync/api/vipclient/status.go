@@ -120,6 +120,9 @@ func (s Status) Faults() []string {
 	if s.Lasting && len(s.Members) > 0 {
 		add("no other host could take over")
 	}
+	if len(s.Members) >= speaker.MaxHosts {
+		add("the group has %d hosts, and at most %d are supported: split it into groups with VIPs of their own", len(s.Members)+1, speaker.MaxHosts)
+	}
 	return append(list, s.weak()...)
 }
 
@@ -129,9 +132,13 @@ func (s Status) vipFault(v speaker.VIPStatus) string {
 	case len(v.Occupied) > 0 && len(v.Addresses) == 0: // reported with the services
 	case v.Owner == "" && v.Occupant != "":
 		return v.Name + " has no owner: " + s.occupant(v.Occupant)
+	case v.Unrouted:
+		return v.Name + " reaches no router, because no BGP session carries it: see 'headgate bgp status'"
+	case v.Owner == "" && v.State != speaker.Init && v.Mode == speaker.ByAll:
+		return fmt.Sprintf("no host announces %s: this host %s", v.Name, v.Wants)
 	case v.Owner == "" && v.State != speaker.Init:
 		return fmt.Sprintf("%s has no owner: this host %s", v.Name, v.Wants)
-	case v.Why != "":
+	case v.Why != "" && !v.Excluded:
 		return fmt.Sprintf("this host cannot take %s: %s", v.Name, v.Why)
 	}
 	return ""

@@ -2,8 +2,10 @@ package vipclient
 
 import (
 	"fmt"
+	"slices"
 
 	"headgate/sync/config"
+	"headgate/vip/speaker"
 )
 
 // Unserved lists what this host should serve by its configuration c, and does not or could not. Unlike Degraded, it leaves out
@@ -25,6 +27,8 @@ func (s Status) Unserved(c config.Config) (list []string) {
 			list = append(list, fault)
 		case v.Owner == "" && len(v.Addresses) > 0:
 			list = append(list, v.Name+" has no owner yet: the VIP process is starting")
+		case v.Mode == speaker.ByAll && (v.State == speaker.Init || slices.Contains(v.Servers, speaker.Server{Host: s.Host, Role: speaker.Joining})):
+			list = append(list, v.Name+" is not announced by this host yet")
 		}
 	}
 	if len(s.VIPs) > 0 && !s.Ready {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -76,14 +77,14 @@ func (p *Process) release(ctx context.Context, o vipclient.Order) (string, error
 	if err := p.speaker.Release(ctx, o.VIP); err != nil {
 		return "", err
 	}
-	if !p.await(ctx, func(s vipclient.Status) bool { v := findVIP(s, o.VIP); return v != nil && string(v.Owner) != p.host }) {
+	if !p.await(ctx, func(s vipclient.Status) bool { v := findVIP(s, o.VIP); return v != nil && left(s, *v) }) {
 		return "", fmt.Errorf("%s is still here after %s", o.VIP, vipclient.MoveTimeout)
 	}
 	v := findVIP(p.status(), o.VIP)
 	if v.Owner == "" {
 		return o.VIP + " is released; no other host can serve it", nil
 	}
-	return fmt.Sprintf("%s is released; it is at %s", o.VIP, v.Owner), nil
+	return fmt.Sprintf("%s is released; it is at %s", o.VIP, strings.Join(v.ServingHosts(), ", ")), nil
 }
 
 func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) {
@@ -93,13 +94,30 @@ func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) 
 	if err := p.speaker.Drain(ctx); err != nil {
 		return "", err
 	}
-	if p.await(ctx, func(s vipclient.Status) bool { return len(ownedVIPs(s)) == 0 || s.Draining && s.Lasting }) {
+	if p.await(ctx, isDrained) {
+		if err := p.bgp.Flush(ctx); err != nil {
+			return "", fmt.Errorf("drained, but a router may still send traffic here: %w", err)
+		}
 		if owned := ownedVIPs(p.status()); len(owned) > 0 {
 			return fmt.Sprintf("drained, but no other host can serve %s: it stays here until one can", strings.Join(owned, ", ")), nil
 		}
 		return "drained: this host owns no VIP", nil
 	}
 	return "", fmt.Errorf("drained, but %s is still here after %s: no other host took it", strings.Join(ownedVIPs(p.status()), ", "), vipclient.MoveTimeout)
+}
+
+// left reports that this host gets no new connections of the VIP.
+func left(s vipclient.Status, v speaker.VIPStatus) bool { return v.Owner != s.Host && !v.Converging }
+
+// isDrained reports that this host has left all VIPs that another one can serve.
+func isDrained(s vipclient.Status) bool {
+	return !slices.ContainsFunc(s.VIPs, func(v speaker.VIPStatus) bool {
+		stays := s.Lasting
+		if v.Mode.BGP() {
+			stays = v.Owner == s.Host && v.Needed
+		}
+		return !left(s, v) && (!s.Draining || !stays)
+	})
 }
 
 // ownedVIPs names the VIPs that this host owns.

@@ -85,7 +85,7 @@ func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, throt
 		host: election.Host(host), holders: map[string][]speaker.Holder{}, nextHops: map[string]nextHop{}, takes: map[string]uint32{},
 		at: func(string) []netip.Addr { return nil }, throttle: throttle,
 	}
-	for _, g := range c.VIP.All() {
+	for _, g := range c.OnLink().All() {
 		k.configured.interfaces[g.Name] = g.Interface
 		for _, text := range g.Addresses {
 			if p, err := config.ParseVIP(text); err == nil { // validated before
@@ -98,7 +98,7 @@ func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, throt
 	if k.keep == 0 || len(c.Gossip.Peers) == 0 {
 		return k
 	}
-	f, err := flows.New(flows.Config{StateFile: stateFile, Interfaces: c.VIP.Interfaces(), Log: log, Rest: throttle})
+	f, err := flows.New(flows.Config{StateFile: stateFile, Interfaces: c.OnLink().Interfaces(), Log: log, Rest: throttle})
 	if err != nil {
 		log.Warn("connections are cut by planned moves", "err", err)
 		k.refused[false], k.refused[true] = err.Error(), err.Error()
@@ -415,7 +415,7 @@ func keepCrashed(c config.Config, log *slog.Logger) error {
 	if err != nil || len(held) == 0 {
 		return err //nolint:wrapcheck // it says what it was about
 	}
-	f, err := flows.New(flows.Config{StateFile: p.Flows, Interfaces: c.VIP.Interfaces(), Log: log})
+	f, err := flows.New(flows.Config{StateFile: p.Flows, Interfaces: c.OnLink().Interfaces(), Log: log})
 	if err != nil {
 		return fmt.Errorf("connections: %w", err)
 	}

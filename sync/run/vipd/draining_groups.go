@@ -28,7 +28,7 @@ func (k *drainer) setGroups(groups []speaker.VIP, services map[forward.Key]*forw
 	next := &keptVIPs{maps.Clone(k.configured.vips), maps.Clone(k.configured.interfaces), slices.Clone(k.configured.all)}
 	for _, g := range groups {
 		for _, a := range g.Addresses {
-			if next.all = append(next.all, a.IP); local[a.IP] {
+			if next.all = append(next.all, a.IP); local[a.IP] && !g.Mode.BGP() {
 				next.vips[g.Name], next.interfaces[g.Name] = append(slices.Clip(next.vips[g.Name]), a.IP), a.Interface
 			}
 		}
@@ -42,6 +42,11 @@ func (k *drainer) setGroups(groups []speaker.VIP, services map[forward.Key]*forw
 }
 
 func (k *drainer) addresses(vip string) []netip.Addr { return k.current.Load().vips[vip] }
+
+// keeping returns those of the addresses whose connections this host drains.
+func (k *drainer) keeping(addresses []netip.Addr) []netip.Addr {
+	return slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return k.flows == nil || k.flows.KeptUntil(a).IsZero() })
+}
 
 // expire takes addresses that are no longer ours off the loopback.
 func (k *drainer) expire(gone []netip.Addr) error {

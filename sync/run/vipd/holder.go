@@ -55,7 +55,7 @@ func (p *Process) holderOf(vip netip.Addr) string {
 		return ""
 	}
 	occupied := slices.ContainsFunc(v.Occupied, func(o speaker.Occupied) bool { return o.Address == address })
-	if string(v.Owner) == p.host && (v.State != speaker.Active || occupied) {
+	if string(v.Owner) == p.host && (v.State != speaker.Active || occupied || v.Unrouted) {
 		return ""
 	}
 	return string(v.Owner)

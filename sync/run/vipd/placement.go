@@ -1,16 +1,20 @@
 package vipd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"maps"
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"headgate/gateway/forward"
 	"headgate/gateway/ipam"
+	"headgate/gateway/peering"
 	"headgate/gateway/reach"
 	"headgate/sync/config"
 	"headgate/vip/nat"
@@ -20,13 +24,25 @@ import (
 // groupsPerFamily must be the same on all hosts and in all releases, as must groupName.
 const groupsPerFamily = 8
 
-// groupName depends on the address alone, so no change of other addresses or of pools moves it to another group.
-func groupName(a netip.Addr) string {
+// groupName depends on the address and its advertisements alone, so no change of other addresses or of pools moves it to another group.
+func groupName(a netip.Addr, plan peering.Plan) string {
 	family := 6
 	if a.Is4() {
 		family = 4
 	}
-	return fmt.Sprintf("services-ipv%d-%d", family, a.As16()[15]%groupsPerFamily)
+	name := fmt.Sprintf("ipv%d-%d", family, a.As16()[15]%groupsPerFamily)
+	switch plan.Mode(a) {
+	case peering.Owner:
+		name = "bgp-" + name
+	case peering.All: // nothing is to be spread over owners
+		name = fmt.Sprintf("ecmp-ipv%d", family)
+	default:
+		return "services-" + name
+	}
+	if hosts := plan.Hosts(a); hosts != nil { // a host announces all addresses of a group, or none
+		name += fmt.Sprintf("-%08x", crc32.ChecksumIEEE([]byte(strings.Join(hosts, " "))))
+	}
+	return "services-" + name
 }
 
 // site describes the networks around this host.
@@ -43,35 +59,49 @@ func (s site) networkOf(a netip.Addr) int {
 	return slices.IndexFunc(s.Networks, func(n reach.Network) bool { return n.Prefix.Contains(a) })
 }
 
+// uplink is the interface by which packets for an address of BGP probably arrive: that towards a router, or of a default route. It may be "".
+func (s site) uplink(plan peering.Plan) string {
+	for _, peer := range plan.Peers {
+		if at := s.networkOf(peer.Address.Addr()); at >= 0 {
+			return s.Networks[at].Interface
+		}
+	}
+	if len(s.Defaults) > 0 {
+		return s.Defaults[0].Interface
+	}
+	return ""
+}
+
 // placement assigns the shared addresses to interfaces and groups. It is never changed once it is made. It checks the addresses again, because
 // the daemon parses untrusted objects, and the network may differ after a reboot.
 type placement struct {
 	network    *nat.Network
+	plan       peering.Plan
 	groups     []speaker.VIP
-	elected    int                   // of the groups: those that do not move with a configured VIP
-	offLink    []netip.Addr          // in no network of this host, and not known to be routed
-	vipOf      map[netip.Addr]string // of all shared addresses
-	interfaces map[netip.Addr]string // likewise
+	elected    int                         // of the groups: those that do not move with a configured VIP
+	offLink    []netip.Addr                // in no network of this host, and not known to be routed
+	vipOf      map[netip.Addr]string       // of all shared addresses
+	interfaces map[netip.Addr]string       // likewise
+	modes      map[netip.Addr]speaker.Mode // likewise
 	refused    map[netip.Addr]error
 	taken      map[netip.Addr]string // addresses that no service may have, and why
 	own        map[netip.Addr]bool   // of the edge hosts, shared or not
 }
 
-func newPlacement(c config.Config, s site, addresses map[netip.Addr]string) *placement {
+func newPlacement(c config.Config, plan peering.Plan, s site, addresses map[netip.Addr]string) *placement {
 	p := &placement{
-		network: &nat.Network{Links: s.links}, interfaces: map[netip.Addr]string{},
+		network: &nat.Network{Links: s.links}, plan: plan, interfaces: map[netip.Addr]string{}, modes: map[netip.Addr]speaker.Mode{},
 		vipOf: map[netip.Addr]string{}, refused: map[netip.Addr]error{}, taken: map[netip.Addr]string{}, own: map[netip.Addr]bool{},
 	}
 	s.Networks = slices.Clone(s.Networks)
 	configured := c.VIP.All()
-	for _, g := range configured {
-		for _, text := range g.Addresses {
-			if prefix, err := config.ParseVIP(text); err == nil { // validated before
-				p.network.VIPs, p.vipOf[prefix.Addr()] = append(p.network.VIPs, prefix.Addr()), g.Name
-				p.interfaces[prefix.Addr()] = g.Interface
-				if !prefix.IsSingleIP() {
-					s.Networks = append(s.Networks, reach.Network{Prefix: prefix.Masked(), Interface: g.Interface})
-				}
+	for _, v := range configuredVIPs(c) {
+		for _, a := range v.Addresses {
+			p.network.VIPs, p.vipOf[a.IP], p.modes[a.IP], p.interfaces[a.IP] = append(p.network.VIPs, a.IP), v.Name, v.Mode, a.Interface
+			if v.Mode.BGP() {
+				p.interfaces[a.IP] = cmp.Or(s.uplink(plan), a.Interface)
+			} else if a.Bits < a.IP.BitLen() {
+				s.Networks = append(s.Networks, reach.Network{Prefix: netip.PrefixFrom(a.IP, a.Bits).Masked(), Interface: a.Interface})
 			}
 		}
 	}
@@ -85,19 +115,7 @@ func newPlacement(c config.Config, s site, addresses map[netip.Addr]string) *pla
 		if p.vipOf[a] != "" { // a pool may hold a configured VIP, whose other ports stay open
 			continue
 		}
-		name, named := groupName(a), addresses[a]
-		vip, routed := c.VIP.RoutedTo(a)
-		if routed {
-			name, named = p.vipOf[vip], p.interfaces[vip]
-		}
-		iface, err := p.interfaceOf(c, s, a, named)
-		if err == nil {
-			err = p.join(c.VIP, configured, name, speaker.Address{IP: a, Bits: a.BitLen(), Interface: iface, Routed: routed})
-		}
-		if err == nil && !routed && s.networkOf(a) < 0 {
-			p.offLink = append(p.offLink, a)
-		}
-		if err != nil {
+		if err := p.add(c, configured, s, a, addresses[a]); err != nil {
 			p.refused[a] = fmt.Errorf("the service address %s is not served: %w", a, err)
 		}
 	}
@@ -105,15 +123,37 @@ func newPlacement(c config.Config, s site, addresses map[netip.Addr]string) *pla
 	return p
 }
 
-func (p *placement) interfaceOf(c config.Config, s site, a netip.Addr, named string) (string, error) {
+// add places a service address. named is the interface of its pool, or "".
+func (p *placement) add(c config.Config, configured []config.VIPGroup, s site, a netip.Addr, named string) (err error) {
 	switch {
 	case !forward.Routable(a):
-		return "", errors.New("it is not a routable unicast address: take it out of its pool")
+		return errors.New("it is not a routable unicast address: take it out of its pool")
 	case p.taken[a] != "":
-		return "", fmt.Errorf("it is %s: take it out of its pool", p.taken[a])
+		return fmt.Errorf("it is %s: take it out of its pool", p.taken[a])
 	case len(p.network.Pooled) == ipam.MaxAddresses:
-		return "", fmt.Errorf("the limit is %d: let Services share addresses", ipam.MaxAddresses)
+		return fmt.Errorf("the limit is %d: let Services share addresses", ipam.MaxAddresses)
 	}
+	group, address := speaker.VIP{Name: groupName(a, p.plan), Mode: modeOf(p.plan.Mode(a))}, speaker.Address{IP: a, Bits: a.BitLen()}
+	if vip, routed := c.VIP.RoutedTo(a); routed && !group.Mode.BGP() {
+		group.Name, group.Mode, named, address.Routed = p.vipOf[vip], p.modes[vip], p.interfaces[vip], true
+	}
+	if !group.Mode.BGP() {
+		if address.Interface, err = s.interfaceOf(c, a, named); err != nil {
+			return err
+		}
+	}
+	if err := p.join(c.VIP, configured, group, address); err != nil {
+		return err
+	}
+	if group.Mode.BGP() {
+		p.interfaces[a] = cmp.Or(named, s.uplink(p.plan), c.VIP.Interface)
+	} else if !address.Routed && s.networkOf(a) < 0 {
+		p.offLink = append(p.offLink, a)
+	}
+	return nil
+}
+
+func (s site) interfaceOf(c config.Config, a netip.Addr, named string) (string, error) {
 	if at := s.networkOf(a); at >= 0 {
 		if _, err := config.ParseVIP(netip.PrefixFrom(a, s.Networks[at].Prefix.Bits()).String()); err != nil {
 			return "", err
@@ -134,23 +174,25 @@ func (p *placement) interfaceOf(c config.Config, s site, a netip.Addr, named str
 	return named, nil
 }
 
-func (p *placement) join(c config.VIP, configured []config.VIPGroup, name string, a speaker.Address) error {
+func (p *placement) join(c config.VIP, configured []config.VIPGroup, group speaker.VIP, a speaker.Address) error {
+	name := group.Name
 	at := slices.IndexFunc(p.groups, func(v speaker.VIP) bool { return v.Name == name })
 	switch {
 	case at >= 0:
 	case a.Routed:
-		at, p.groups = len(p.groups), append(p.groups, speaker.VIP{Name: name})
+		at, p.groups = len(p.groups), append(p.groups, group)
 	case slices.ContainsFunc(configured, func(g config.VIPGroup) bool { return g.Name == name }):
 		return fmt.Errorf("a configured VIP has the name of its group, %s: rename that one", name)
 	case len(configured)+p.elected >= speaker.MaxVIPs:
 		return fmt.Errorf("there are too many VIPs: configure at most %d, by joining addresses in vip.groups", speaker.MaxVIPs-2*groupsPerFamily)
 	default:
 		at, p.elected = len(p.groups), p.elected+1
-		p.groups = append(p.groups, speaker.VIP{Name: name, Priority: uint8(c.Priority), NoPreempt: c.NoPreempt, PreemptDelay: time.Duration(c.PreemptDelay)})
+		group.Priority, group.NoPreempt, group.PreemptDelay = uint8(c.Priority), c.NoPreempt, time.Duration(c.PreemptDelay)
+		p.groups = append(p.groups, group)
 	}
 	p.groups[at].Addresses = append(p.groups[at].Addresses, a)
 	p.network.Pooled, p.vipOf[a.IP], p.own[a.IP] = append(p.network.Pooled, a.IP), name, true
-	p.interfaces[a.IP] = a.Interface
+	p.interfaces[a.IP], p.modes[a.IP] = a.Interface, group.Mode
 	return nil
 }
 

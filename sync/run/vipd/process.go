@@ -1,5 +1,5 @@
-// Package vipd is the VIP process, `headgate vip run`. It connects vip/speaker, which makes the decisions, to the kernel's addresses, ARP and
-// NDP, the detectors, gossip and the local proxy. It serves the socket that sync/api/vipclient calls, and needs neither the daemon nor the
+// Package vipd is the VIP process, `headgate vip run`. It connects vip/speaker, which makes the decisions, to the kernel's addresses, ARP,
+// NDP and BGP, the detectors, gossip and the local proxy. It serves the socket that sync/api/vipclient calls, and needs neither the daemon nor the
 // cluster.
 //
 // Because it has CAP_NET_ADMIN, it also keeps the routes to pods and the kernel's part of TCP and UDP services. On a host without VIPs it does
@@ -28,6 +28,7 @@ import (
 	"headgate/sync/host/socket"
 	"headgate/sync/host/stages"
 	"headgate/vip/addr"
+	"headgate/vip/bgp"
 	"headgate/vip/detect"
 	"headgate/vip/election"
 	"headgate/vip/speaker"
@@ -54,6 +55,8 @@ type Process struct {
 	addresses        *addr.Set
 	kernel           *kernel
 	wire             *wire
+	bgp              *bgp.Speaker
+	routers          *routers
 	gossip           *gossip.Gossip   // nil: this host is alone
 	detector         *detect.Detector // likewise
 	members          *members
@@ -111,21 +114,24 @@ func (p *Process) open(ctx context.Context) error {
 			return fmt.Errorf("listen for metrics (write another vip.metricsListen, or \"\" to do without): %w", err)
 		}
 	}
-	p.faults = p.checkSettings(p.config.VIP.Interfaces())
+	onLink := p.config.OnLink()
+	p.faults = p.checkSettings(onLink.Interfaces())
 	if p.addresses, err = addr.New(addr.Config{StateFile: p.paths.Addresses, Log: p.log.With("component", "addr"), Rest: p.throttle.yield}); err != nil {
 		return fmt.Errorf("addresses of the VIPs: %w", err)
 	}
 	p.wire = newWire(p.log.With("component", "wire"), p.throttle.yield)
-	p.wire.prepare(p.config.VIP.All())
+	p.wire.prepare(onLink.All())
 	p.proxy = newProxyCheck(p.config, p.log.With("component", "proxy"))
 	p.hooks = newHooks(p.config.VIP.Notify, p.log.With("component", "notify"))
 	p.flows = newDrainer(p.config, p.host, p.paths.Flows, p.log.With("component", "flows"), p.throttle.yield)
-	p.kernel = newKernel(p.addresses, p.paths.Keep, p.config.VIP.All(), p.log)
+	p.kernel = newKernel(p.addresses, p.paths.Keep, onLink.All(), p.log)
 	if err := p.openMembers(); err != nil { //nolint:contextcheck // gossip takes none: it opens ports and sends nothing yet
 		return err
 	}
 	p.transitionCounts = newTransitionCounts()
+	p.openRouters()
 	p.openServices(ctx)
+	p.holdAddresses(p.services.announced.groups)
 	return p.openSpeaker()
 }
 
@@ -184,7 +190,7 @@ func (p *Process) openMembers() error {
 		listen = netip.AddrPortFrom(p.gossip.Address().Addr(), listen.Port())
 	}
 	var links []string
-	if v.LinkHeartbeat {
+	if v.LinkHeartbeat && len(p.config.BGP.Peers) == 0 { // otherwise a member may be on another link
 		links = v.Interfaces()
 	}
 	p.detector, err = detect.New(detect.Config{
@@ -194,6 +200,7 @@ func (p *Process) openMembers() error {
 	if err != nil {
 		return err
 	}
+	p.beatOnLinks(nil)
 	keys.follow(p.detector, p.log)
 	p.members = &members{
 		gossip: p.gossip, detector: p.detector, port: listen.Port(), events: p.memberEvents, own: p.own, regrouped: p.flows.regrouped,
@@ -204,6 +211,13 @@ func (p *Process) openMembers() error {
 	return nil
 }
 
+// beatOnLinks adds link heartbeats that members need not answer. Hosts that share only the network of a pool must still be able to hand over.
+func (p *Process) beatOnLinks(groups []speaker.VIP) {
+	if p.detector != nil && p.config.VIP.LinkHeartbeat {
+		p.detector.AlsoUse(append(p.config.OnLink().Interfaces(), interfacesOf(groups)...))
+	}
+}
+
 // own returns this host's addresses on the VIPs' networks. It first adds one where there is none.
 func (p *Process) own() []netip.Addr {
 	p.kernel.hold()
@@ -211,31 +225,17 @@ func (p *Process) own() []netip.Addr {
 }
 
 func (p *Process) openSpeaker() error {
-	var vips []speaker.VIP
-	for _, g := range p.config.VIP.All() {
-		v := speaker.VIP{
-			Name: g.Name, Priority: uint8(g.Priority), NoPreempt: g.NoPreempt, //nolint:gosec // 1–254, validated
-			PreemptDelay: time.Duration(g.PreemptDelay),
-		}
-		for _, text := range g.Addresses {
-			prefix, err := config.ParseVIP(text)
-			if err != nil {
-				return fmt.Errorf("vip %s: %w", g.Name, err)
-			}
-			v.Addresses = append(v.Addresses, speaker.Address{IP: prefix.Addr(), Bits: prefix.Bits(), Interface: g.Interface})
-		}
-		vips = append(vips, v)
-	}
 	_, err := os.Stat(p.paths.Drained)
 	drained := err == nil
 	if drained {
 		p.log.Info("this host is drained, as before the restart: 'headgate undrain' ends that")
 	}
 	p.speaker, err = speaker.New(speaker.Config{
-		Host: election.Host(p.host), VIPs: vips, Groups: p.services.announced.groups, Impeded: p.services.impeded.Load().vips,
+		Host: election.Host(p.host), VIPs: p.routers.configured, Groups: p.services.announced.groups, Impeded: p.services.impeded.Load().vips,
 		Members: p.expected(), Draining: drained, Timing: speaker.Timing{Lasting: lasting},
 		Kernel: p.kernel, Wire: p.wire, Publisher: p, Log: p.log.With("component", "speaker"), Observe: p.observe,
 		KeepFlows: p.flows.lasts(), Kept: p.flows.kept(), Share: p.flows.share,
+		Routers: p.routers, RoutersChanged: p.routers.changed, Serve: p.serve, Resumed: p.routers.resumed,
 		MemberEvents: p.memberEvents, Conflicts: p.wire.conflicts, Health: p.health, KernelChanged: p.addresses.Changes(),
 	})
 	return err
@@ -303,7 +303,8 @@ func (p *Process) Run(ctx context.Context) error {
 	if p.speaker == nil {
 		stages.Go(first, g, endSecond, p.notifySystemdOfRoutes, p.awaitStartOver)
 	} else {
-		stages.Go(first, g, endSecond, p.speaker.Run)
+		stages.Go(first, g, endSecond, p.runSpeaker)
+		runs = append(runs, p.bgp.Run, p.routers.run, p.routers.loopback.run)
 		runs = append(runs, p.proxyHealth, p.hooks.run, p.flows.run, p.addresses.Run, p.wire.run, p.notifySystemd)
 	}
 	if p.gossip != nil {
@@ -338,6 +339,9 @@ func (p *Process) close() error {
 	}
 	if p.wire != nil {
 		errs = append(errs, p.wire.close())
+	}
+	if p.routers != nil {
+		p.routers.loopback.close()
 	}
 	if p.flows != nil {
 		p.flows.close()

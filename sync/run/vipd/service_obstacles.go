@@ -43,6 +43,11 @@ func findImpeded(v *served, paths *nat.Paths, refusal error) *impeded {
 			}
 		}
 	}
+	for _, a := range v.offLink {
+		if !v.plan.Empty() { // the hosts may be in different subnets, and ARP is heard only in that of the address
+			vips[v.vipOf[a]] = true
+		}
+	}
 	slices.SortFunc(found.obstacles, func(a, b nat.Obstacle) int { return cmp.Compare(a.Message, b.Message) })
 	found.vips = slices.Sorted(maps.Keys(vips))
 	return found

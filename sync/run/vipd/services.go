@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"headgate/gateway/forward"
+	"headgate/gateway/peering"
 	"headgate/internal/tick"
 	"headgate/sync/backend/hostnet"
 	"headgate/sync/stream/forwarding"
@@ -75,7 +76,7 @@ type served struct {
 func (p *Process) openServices(ctx context.Context) {
 	s := &services{p: p, log: p.log.With("component", "services"), changed: make(chan struct{}, 1), watching: make(chan struct{})}
 	s.server = &forwarding.Server{File: p.paths.Services, Kernel: s, Rest: p.throttle.yield, Log: s.log}
-	s.announced = newPlacement(p.config, site{}, nil)
+	s.announced = newPlacement(p.config, s.plan(), site{}, nil)
 	s.served.Store(&served{placement: s.announced})
 	s.impeded.Store(new(impeded))
 	s.counters.Store(new(counters))
@@ -106,7 +107,7 @@ func (s *services) pass(ctx context.Context, at *placement) {
 	if next.err = s.prepare(); next.err == nil {
 		if at != nil {
 			next.placement = at
-		} else if old.err != nil || old.desired.Empty() || !maps.Equal(old.desired.Addresses, s.desired.Addresses) {
+		} else if old.err != nil || old.desired.Empty() || !old.plan.Equal(s.plan()) || !maps.Equal(old.desired.Addresses, s.desired.Addresses) {
 			next.placement = s.place()
 		}
 		next.admit(old)
@@ -121,6 +122,9 @@ func (s *services) pass(ctx context.Context, at *placement) {
 		next.err = nil // a host without netfilter has nothing to remove
 	}
 	s.served.Store(next)
+	if s.p.routers != nil {
+		s.p.routers.setServices(next)
+	}
 	if next.mayOutdate(old) {
 		s.outdated.Store(true)
 	}
@@ -174,10 +178,18 @@ func (s *services) look() bool {
 	return !reflect.DeepEqual(old, next)
 }
 
+// plan is empty on a host without VIPs.
+func (s *services) plan() peering.Plan {
+	if s.p.routers == nil {
+		return peering.Plan{}
+	}
+	return *s.p.routers.plan.Load()
+}
+
 func (s *services) place() *placement {
 	s.look()
 	if !s.p.config.SharesAddresses() {
-		at := newPlacement(s.p.config, s.site, nil)
+		at := newPlacement(s.p.config, s.plan(), s.site, nil)
 		for a := range s.desired.Addresses {
 			at.refused[a] = errors.New("the VIP process was started before an address pool was configured: systemctl restart headgate-vip")
 		}
@@ -192,7 +204,7 @@ func (s *services) place() *placement {
 			}
 		}
 	}
-	return newPlacement(s.p.config, s.site, addresses)
+	return newPlacement(s.p.config, s.plan(), s.site, addresses)
 }
 
 // admit checks the services that have changed.
@@ -240,22 +252,22 @@ func (s *services) install(ctx context.Context, v *served) error {
 func (s *services) setSpeakerGroups(ctx context.Context, groups []speaker.VIP, gone []netip.Addr) error {
 	known := interfacesOf(s.announced.groups)
 	s.p.checkSettings(slices.DeleteFunc(interfacesOf(groups), func(name string) bool { return slices.Contains(known, name) }))
-	if s.p.detector != nil && s.p.config.VIP.LinkHeartbeat { // hosts that share only this network must still be able to hand over
-		s.p.detector.AlsoUse(interfacesOf(groups))
-	}
+	s.p.beatOnLinks(groups)
 	if s.p.speaker == nil { // there is none, or it starts with these groups
 		return nil
 	}
+	s.p.holdAddresses(slices.Concat(s.announced.groups, groups)) // an address is accepted for longer than it is announced
 	if err := s.p.speaker.SetGroups(ctx, groups); err != nil {
 		return err
 	}
+	s.p.holdAddresses(groups)
 	return s.p.flows.expire(gone)
 }
 
 func interfacesOf(groups []speaker.VIP) (names []string) {
 	for _, g := range groups {
 		for _, a := range g.Addresses {
-			if !slices.Contains(names, a.Interface) {
+			if !g.Mode.BGP() && !slices.Contains(names, a.Interface) {
 				names = append(names, a.Interface)
 			}
 		}
