@@ -27,6 +27,7 @@ type setupFlags struct {
 	standalone bool
 	iface      string
 	address    string
+	routers    setup.Routers
 	force      bool
 }
 
@@ -41,6 +42,9 @@ func (f *setupFlags) add(cmd *cobra.Command) {
 	flags.BoolVar(&f.standalone, "standalone", false, "read neither a cluster nor a folder: serve what 'headgate apply' stores")
 	flags.StringVar(&f.iface, "interface", "", "`interface` that carries the VIPs (default the one in whose network they are)")
 	flags.StringVar(&f.address, "address", "", "`address` by which the other hosts reach this one (default that of the interface)")
+	flags.StringSliceVar(&f.routers.Addresses, "bgp-peer", nil, "`address` of a router to which this host announces the VIPs by BGP; may be given several times")
+	flags.IntVar(&f.routers.PeerASN, "bgp-peer-asn", 0, "AS `number` of the routers")
+	flags.IntVar(&f.routers.ASN, "bgp-asn", 0, "AS `number` of this host")
 	flags.BoolVar(&f.force, "force", false, "replace an existing configuration, and keep a backup")
 }
 
@@ -115,7 +119,7 @@ func (f *setupFlags) folders() ([]string, error) {
 	return list, nil
 }
 
-// network derives the interface and this host's address from the VIPs, unless flags give them.
+// network derives the interface and this host's address from the addresses of setup.Neighbours, unless flags give them.
 func (f *setupFlags) network(vips []string) error {
 	if len(vips) == 0 || f.iface != "" && f.address != "" {
 		return nil
@@ -153,6 +157,8 @@ lists the missing flags. It overwrites an edited configuration only with --force
 With a VIP it also creates the group's secret (gossip.key, mode 0640), and prints the 'headgate join' command for the
 next host. That command contains the secret: whoever reads it can take the VIPs.
 
+With --bgp-peer, all healthy hosts announce the VIPs by BGP. Without it, one host answers ARP and NDP for each.
+
 Standard output is the manifest with headgate's permissions in the cluster, for kubectl apply; everything else goes to
 standard error. init does not contact the cluster: 'headgate doctor' does.
 
@@ -184,7 +190,11 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 			return failed(err)
 		}
 	}
-	if err := f.network(f.vips); err != nil {
+	bgp, err := f.routers.Into(config.BGP{})
+	if err != nil {
+		return usageError(err)
+	}
+	if err := f.network(setup.Neighbours(config.VIP{Addresses: f.vips}, bgp)); err != nil {
 		return usageError(err)
 	}
 	path, text, err := f.source()
@@ -192,7 +202,7 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 		return usageError(err)
 	}
 	answers := setup.Answers{
-		Kubeconfig: path, Interface: f.iface, VIPs: f.vips, Own: f.address, Peers: f.members, Cluster: f.group,
+		Kubeconfig: path, Interface: f.iface, VIPs: f.vips, Own: f.address, Peers: f.members, Cluster: f.group, BGP: bgp,
 	}
 	answers.Standalone = f.standalone
 	if answers.Manifests, err = f.folders(); err != nil {
@@ -227,7 +237,8 @@ func (f *initFlags) ask(t *setup.Terminal, cmd *cobra.Command) error {
 	if err != nil || len(f.vips) == 0 {
 		return err
 	}
-	if err := f.askInterface(ctx, t, f.vips); err != nil {
+	bgp, _ := f.routers.Into(config.BGP{}) // run reports it
+	if err := f.askInterface(ctx, t, setup.Neighbours(config.VIP{Addresses: f.vips}, bgp)); err != nil {
 		return err
 	}
 	if cmd.Flags().Changed("member") {

@@ -34,6 +34,7 @@ input, so that it does not appear in the list of processes or in the shell's his
 
 join writes the same files as init, under the same rules. The string does not contain what differs between hosts: --interface and
 --kubeconfig (or --api-server with --token-file and --ca, --manifests, or --standalone). On a terminal, join asks for them.
+It does contain the group's BGP routers, without their passwords; --bgp-peer replaces them on a host in another subnet.
 
 --show prints the string on a host that is already set up.
 
@@ -86,7 +87,10 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 	if err := setup.Permit(f.config, f.how()); err != nil {
 		return failed(err)
 	}
-	vips := joinedVIPs(j)
+	if j.BGP, err = f.routers.Into(j.BGP); err != nil {
+		return usageError(err)
+	}
+	vips := setup.Neighbours(config.VIP{Addresses: j.Addresses, Groups: j.Groups}, j.BGP)
 	if args[0] != "-" && setup.IsTerminal(cmd.InOrStdin()) {
 		t := setup.NewTerminal(cmd.InOrStdin(), cmd.ErrOrStderr())
 		err := f.askSource(cmd.Context(), t)

@@ -30,6 +30,7 @@ type Join struct {
 	MTU                 int // gossip.mtu, in bytes
 	DirectReturn        bool
 	Secret              gossip.Secret
+	BGP                 config.BGP
 }
 
 // A join string is prefix, version, ".", payload, "." and a checksum: the start of the SHA-256 of what precedes it, in
@@ -54,6 +55,8 @@ type payload struct {
 	Secret     string   `json:"secret"`
 	// DirectReturn is missing in groups that release 0.2 can join.
 	DirectReturn bool `json:"directReturn,omitempty"`
+	// BGP makes older releases refuse the string. They would announce the VIPs by ARP.
+	BGP *config.BGP `json:"bgp,omitempty"`
 }
 
 type group struct {
@@ -65,7 +68,7 @@ type group struct {
 func (j Join) Reveal() string {
 	p := payload{
 		Cluster: j.Cluster, Peers: j.Peers, Addresses: j.Addresses, GossipPort: j.GossipPort, VIPPort: j.VIPPort,
-		MTU: j.MTU, DirectReturn: j.DirectReturn, Secret: j.Secret.Reveal(),
+		MTU: j.MTU, DirectReturn: j.DirectReturn, Secret: j.Secret.Reveal(), BGP: shared(j.BGP),
 	}
 	for _, g := range j.Groups {
 		p.Groups = append(p.Groups, group{g.Name, g.Addresses})
@@ -157,6 +160,9 @@ func (p payload) join() (Join, error) {
 		Cluster: p.Cluster, Peers: p.Peers, Addresses: p.Addresses, GossipPort: p.GossipPort, VIPPort: p.VIPPort,
 		MTU: p.MTU, DirectReturn: p.DirectReturn, Secret: secret,
 	}
+	if p.BGP != nil {
+		j.BGP = *p.BGP
+	}
 	for _, g := range p.Groups {
 		j.Groups = append(j.Groups, config.VIPGroup{Name: g.Name, Addresses: g.Addresses})
 	}
@@ -173,7 +179,7 @@ func (p payload) join() (Join, error) {
 func (j Join) into(c *config.Config) {
 	c.Gossip.Cluster, c.Gossip.Peers, c.Gossip.MTU = j.Cluster, j.Peers, j.MTU
 	c.Gossip.Listen = withPort(c.Gossip.Listen, j.GossipPort)
-	c.VIP.Addresses, c.VIP.Groups = j.Addresses, j.Groups
+	c.VIP.Addresses, c.VIP.Groups, c.BGP = j.Addresses, j.Groups, j.BGP
 	c.VIP.Listen, c.LoadBalancer.DirectReturn = withPort(c.VIP.Listen, j.VIPPort), j.DirectReturn
 }
 
@@ -182,5 +188,6 @@ func JoinOf(c config.Config, secret gossip.Secret) Join {
 	return Join{
 		Cluster: c.Gossip.Cluster, Peers: c.Gossip.Peers, Addresses: c.VIP.Addresses, Groups: c.VIP.Groups,
 		GossipPort: c.Gossip.Listen.Port(), VIPPort: c.VIP.Listen.Port(), MTU: c.Gossip.MTU, DirectReturn: c.LoadBalancer.DirectReturn, Secret: secret,
+		BGP: c.BGP,
 	}
 }

@@ -30,6 +30,8 @@ type Answers struct {
 	Cluster string
 	// KeyFile is where the secret of the hosts lies; needed with VIPs.
 	KeyFile string
+	// BGP has the routers; without any, the VIPs are announced by ARP and NDP.
+	BGP config.BGP
 }
 
 // Compose builds and validates the configuration.
@@ -40,7 +42,7 @@ func (a Answers) Compose() (config.Config, error) {
 	if a.Cluster != "" {
 		c.Gossip.Cluster = a.Cluster
 	}
-	c.VIP.Interface, c.VIP.Addresses = a.Interface, a.VIPs
+	c.VIP.Interface, c.VIP.Addresses, c.BGP = a.Interface, a.VIPs, a.BGP
 	if len(a.VIPs) > 0 {
 		c.Gossip.KeyFile = a.KeyFile
 	}
@@ -77,6 +79,9 @@ func (a Answers) finish(c config.Config) (config.Config, error) {
 	}
 	if len(c.VIP.All()) == 0 && len(a.Peers) > 0 {
 		return c, errors.New("there are members and no VIP to share with them: give --vip ADDRESS")
+	}
+	if len(c.VIP.All()) == 0 && len(c.BGP.Peers) > 0 {
+		return c, errors.New("there are routers and no VIP to announce to them: give --vip ADDRESS")
 	}
 	c.Publish.Addresses = published(c.VIP)
 	return c, explain(c.Check())
@@ -168,12 +173,15 @@ loadBalancer:
 		fmt.Fprintf(&b, "  mtu: %d\n", c.Gossip.MTU)
 	}
 	writeVIP(&b, c.VIP, usual.VIP)
+	writeBGP(&b, c.BGP)
 	return b.Bytes()
 }
 
 func writeVIP(b *bytes.Buffer, v, usual config.VIP) {
 	b.WriteString("\n# The addresses: each has one owner, and the next ready host takes it over.\nvip:\n")
-	fmt.Fprintf(b, "  interface: %s\n", config.Quote(v.Interface))
+	if v.Interface != "" {
+		fmt.Fprintf(b, "  interface: %s\n", config.Quote(v.Interface))
+	}
 	if len(v.Addresses) > 0 {
 		fmt.Fprintf(b, "  addresses: %s\n", config.QuoteList(v.Addresses))
 	}
