@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
@@ -61,6 +62,37 @@ func TestWhatIsWrittenIsReadBack(t *testing.T) {
 	}
 	if want := []string{"10.0.0.11", "edge2.example.com:7946", "10.0.0.12"}; !cmp.Equal(c.Gossip.Peers, want) {
 		t.Errorf("peers %v, want %v", c.Gossip.Peers, want)
+	}
+}
+
+func TestRoutersReachTheNextHost(t *testing.T) {
+	bgp, err := Routers{Addresses: []string{"10.0.0.1"}, ASN: 64512, PeerASN: 64500}.Into(config.BGP{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	bgp.Peers[0].HoldTime, bgp.Peers[0].Source = config.Duration(30*time.Second), "10.0.0.11"
+	first, err := Answers{Standalone: true, KeyFile: "/g", VIPs: []string{"198.51.100.1"}, Own: "10.0.0.11", BGP: bgp}.Compose()
+	if err != nil {
+		t.Fatal(err)
+	}
+	j, err := ParseJoin(JoinOf(loaded(t, first), someJoin(t).Secret).Reveal())
+	if err == nil {
+		j.BGP, err = Routers{Addresses: []string{"10.0.1.1"}, PeerASN: 64501}.Into(j.BGP)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	next, err := Answers{Standalone: true, KeyFile: "/g", Own: "10.0.1.11"}.ComposeJoin(j)
+	if err != nil {
+		t.Fatal(err)
+	}
+	next = loaded(t, next)
+	want := []config.BGPPeer{{Address: "10.0.1.1", ASN: 64501, HoldTime: bgp.Peers[0].HoldTime}}
+	if diff := cmp.Diff(want, next.BGP.Peers, cmpopts.EquateEmpty()); diff != "" || len(next.OnLink().All()) > 0 {
+		t.Errorf("%s\n%s", diff, Text(next))
+	}
+	if _, err := (Routers{Addresses: []string{"10.0.0.1"}}).Into(config.BGP{}); err == nil {
+		t.Error("a router without AS numbers is accepted")
 	}
 }
 

@@ -27,6 +27,7 @@ import (
 	"headgate/sync/backend/noderoutes"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
+	"headgate/vip/bgp"
 	"headgate/vip/detect"
 	"headgate/vip/speaker"
 )
@@ -190,7 +191,7 @@ func serveProcess(t *testing.T) config.Config {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &Process{routes: new(noderoutes.Keeper), host: "edge1", version: "v1", log: slog.New(slog.DiscardHandler), paths: paths, socket: s, transitionCounts: newTransitionCounts(), flows: newDrainer(c, "edge1", "", nil, nil), health: make(chan speaker.Health)}
+	p := &Process{bgp: bgp.New("edge1", slog.New(slog.DiscardHandler)), routes: new(noderoutes.Keeper), host: "edge1", version: "v1", log: slog.New(slog.DiscardHandler), paths: paths, socket: s, transitionCounts: newTransitionCounts(), flows: newDrainer(c, "edge1", "", nil, nil), health: make(chan speaker.Health)}
 	host := &fakeHost{}
 	p.speaker, err = speaker.New(speaker.Config{
 		Host: "edge1", Kernel: host, Wire: host, Publisher: host, Log: p.log, Health: p.health, Observe: p.transitionCounts.count,

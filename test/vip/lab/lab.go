@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -25,7 +26,7 @@ const Interface = "eth0"
 type Config struct {
 	Binary string   // headgate
 	Proxy  *Proxy   // what the hosts serve; it may be shared by labs
-	Hosts  []string // names of the hosts, ≤ 9
+	Hosts  []string // names of the hosts, ≤ 16
 	VIPs   []VIP
 	// Pool configures an address pool, so that the hosts take service addresses.
 	Pool bool
@@ -202,7 +203,7 @@ func (h *Host) text() []byte {
 	}
 	pool := ""
 	if h.lab.config.Pool {
-		pool = "loadBalancer: {pools: [{name: lab, addresses: [192.0.2.120-192.0.2.199]}]}"
+		pool = "loadBalancer: {pools: [{name: lab, addresses: [192.0.2.120-192.0.2.199, '2001:db8::120-2001:db8::199']}]}"
 	}
 	return []byte(strings.Join([]string{
 		fmt.Sprintf("gossip: {cluster: lab, host: %q, listen: %q, keyFile: %q, peers: [%s]}", h.GossipName,
@@ -271,7 +272,7 @@ func rest() {
 }
 
 func (l *Lab) settled() (*Host, string) {
-	owner := map[string]string{}
+	owner := map[string][]string{}
 	running := 0
 	for _, h := range l.Hosts {
 		if h.Running() {
@@ -296,14 +297,15 @@ func (l *Lab) settled() (*Host, string) {
 			return nil, fmt.Sprintf("%s hears %d of %d hosts; ready: %t (%s)", h.Name, alive, running, s.Ready, s.Health)
 		}
 		for _, v := range s.VIPs {
-			if known, told := owner[v.Name]; v.Owner == "" || v.Successor != "" || told && known != string(v.Owner) {
-				return nil, fmt.Sprintf("%s says that %s is at %q (going to %q), another one %q", h.Name, v.Name, v.Owner, v.Successor, known)
+			at := v.ServingHosts()
+			if known, told := owner[v.Name]; len(at) == 0 || v.Successor != "" || told && !slices.Equal(known, at) {
+				return nil, fmt.Sprintf("%s says that %s is at %q (going to %q), another one %q", h.Name, v.Name, at, v.Successor, known)
 			}
-			owner[v.Name] = string(v.Owner)
+			owner[v.Name] = at
 		}
 	}
 	for _, h := range l.Hosts {
-		if len(l.config.VIPs) == 0 || h.GossipName == owner[l.config.VIPs[0].Name] {
+		if len(l.config.VIPs) == 0 || slices.Contains(owner[l.config.VIPs[0].Name], h.GossipName) {
 			return h, ""
 		}
 	}
