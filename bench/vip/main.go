@@ -1,16 +1,21 @@
 // Command vip is `make bench-vip`: what clients notice when the owner of a VIP stops, dies, is cut off or hangs, beside
-// keepalived in the same run. Hosts are network namespaces with the real binary and a real nginx (test/vip/lab); a client
+// keepalived in the same run, by ARP and by BGP. Hosts are network namespaces with the real binary and a real nginx (test/vip/lab); a client
 // opens a new connection each 1 ms by IPv4 and each 2 ms by IPv6. See docs/performance.md.
 package main
 
 import (
 	"context"
 	"flag"
+	"fmt"
 	"io"
 	"os"
+	"strconv"
+	"strings"
 	"time"
 
 	"headgate/bench/stage"
+	"headgate/test/vip/lab"
+	"headgate/vip/speaker"
 )
 
 // plan is how much is measured.
@@ -26,14 +31,31 @@ type plan struct {
 	takeovers  int // of 1,000 addresses
 	moves      int // planned ones in a row
 	keepalived bool
+	router     string        // "" for no BGP
+	sizes      []int         // of groups
+	groupTime  time.Duration // for which a group is idle; its load lasts twice as long
+}
+
+func (p *plan) setSizes(text string) error {
+	p.sizes = nil
+	for word := range strings.SplitSeq(text, ",") {
+		n, err := strconv.Atoi(word)
+		if err != nil || n < 2 || n > speaker.MaxHosts {
+			return fmt.Errorf("write numbers from 2 to %d", speaker.MaxHosts)
+		}
+		p.sizes = append(p.sizes, n)
+	}
+	return nil
 }
 
 func main() {
 	p := plan{
 		repeats: 7, rivals: 7, longPause: 10 * time.Second, load: load{lasts: time.Minute, hogs: hogs}, flows: 50, starts: 7, takeovers: 7, moves: 20, keepalived: true,
+		router: string(lab.FRR), sizes: []int{2, 4, 8, speaker.MaxHosts}, groupTime: 15 * time.Second,
 	}
 	if stage.Quick() {
 		p.repeats, p.rivals, p.longPause, p.load.lasts, p.starts, p.takeovers = 1, 1, 2500*time.Millisecond, 2*time.Second, 1, 1
+		p.sizes, p.groupTime = []int{4}, time.Second
 		p.moves = 0 // its load would disturb the parts that run beside it
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
@@ -46,7 +68,9 @@ func main() {
 			flags.DurationVar(&p.load.lasts, "load", p.load.lasts, "`time` under load in which nothing may move")
 			flags.IntVar(&p.load.hogs, "hogs", p.load.hogs, "`number` of processes that want all of the CPU meanwhile; 0: a soak")
 			flags.IntVar(&p.load.quota, "quota", p.load.quota, "`percent` of one CPU that the first host gets meanwhile; 0: no limit")
-			flags.StringVar(&p.events, "events", "", "`regular expression` of the events to play; empty: all")
+			flags.StringVar(&p.router, "router", p.router, "`software` of the BGP router: frr or bird; empty: no BGP")
+			flags.Func("hosts", "`sizes` of the groups in bgp_groups, such as 2,16", p.setSizes)
+			flags.StringVar(&p.events, "events", "", "`regular expression` of the events to play, such as ^bgp_all/; empty: all")
 		},
 		Run: func(ctx context.Context, _ *stage.Stage, out io.Writer) error {
 			f, err := measure(ctx, p)

@@ -25,6 +25,7 @@ type outcome struct {
 // side is all that was measured of one contender.
 type side struct {
 	name     string
+	bgp      bool
 	outcomes []*outcome
 	survived survivors
 }
@@ -34,6 +35,8 @@ type survivors struct{ open, alive int }
 // figures is everything.
 type figures struct {
 	ours, theirs *side
+	routed       []*side
+	groups       []group
 	starts       []float64 // ms
 	moves        moves
 	flaps        int
@@ -76,6 +79,9 @@ func (b *bench) play(t testing.TB) {
 	if b.plan.keepalived {
 		parts = append(parts, b.keepalived)
 	}
+	if b.plan.router != "" {
+		parts = append(parts, b.bgp("all"), b.bgp("owner"))
+	}
 	for _, part := range []struct {
 		key string
 		do  func(testing.TB)
@@ -94,6 +100,9 @@ func (b *bench) play(t testing.TB) {
 	}
 	if err := beside.Wait(); err != nil {
 		t.Fatal(err)
+	}
+	if b.plan.router != "" && b.wanted.MatchString("bgp_groups") {
+		b.groupSizes(t)
 	}
 	if b.wanted.MatchString("false_failovers") {
 		b.inLab(t, b.underLoad)
@@ -147,7 +156,11 @@ func (b *bench) playEvents(t testing.TB, l *lab.Lab, c contender, into *side, re
 		lab.NewClient(t, l.Client, lab.Web4(), time.Millisecond), lab.NewClient(t, l.Client, lab.Web6(), 2*time.Millisecond),
 	}
 	for _, e := range r.events() {
-		if !b.wanted.MatchString(e.key) || stage.Quick() && into.name != "headgate" && e.tedious {
+		key := e.key
+		if into.bgp {
+			key = into.name + "/" + key
+		}
+		if !b.wanted.MatchString(key) || stage.Quick() && into.name == "keepalived" && e.tedious {
 			continue
 		}
 		for range repeats {
@@ -295,7 +308,9 @@ func (r *round) look(t testing.TB, key string, began time.Time, least time.Durat
 	o := r.side.of(key)
 	four, six := lab.Assess(all[0]), lab.Assess(all[1])
 	o.four, o.six = append(o.four, four), append(o.six, six)
-	o.dual = append(o.dual, max(r.kernel.Shares(t, lab.Web4(), began).Several, r.kernel.Shares(t, lab.Web6(), began).Several))
+	if !r.side.bgp { // there all hosts have the address
+		o.dual = append(o.dual, max(r.kernel.Shares(t, lab.Web4(), began).Several, r.kernel.Shares(t, lab.Web6(), began).Several))
+	}
 	if four.Lasting || six.Lasting {
 		o.unfinished++
 	}

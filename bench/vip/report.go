@@ -40,6 +40,9 @@ func outages(list []lab.Damage) string {
 }
 
 func spread(values []float64) string {
+	if len(values) == 0 {
+		return "-"
+	}
 	s := figure.SpreadOf(values)
 	return fmt.Sprintf("%.0f/%.0f/%.0f", s.Min, s.Median, s.Max)
 }
@@ -52,6 +55,7 @@ func report(ctx context.Context, out io.Writer, p plan, f *figures) error {
 			fmt.Sprintf("each event %d times (keepalived %d); a new connection each 1 ms by IPv4 and 2 ms by IPv6, 300 ms for each", p.repeats, p.rivals),
 			"outage: from the first failure to the first success after the last one, min/median/max in ms; dual: the longest time in which both hosts had the address",
 			fmt.Sprintf("keepalived: advert_int 1, a script each second; its outages are looked at for %s and then count as they are", limit),
+			fmt.Sprintf("bgp_all, bgp_owner: both hosts or the owner announce the VIP to a router (%s), with BFD at 50 ms × 3", p.router),
 			"kill_daemon: both hosts have the address of a keepalived that was killed until it is started again, here after 4 s",
 		},
 	}
@@ -61,10 +65,14 @@ func report(ctx context.Context, out io.Writer, p plan, f *figures) error {
 	var table figure.Table
 	table.Row("event", "by", "failed", "IPv4 ms", "IPv6 ms", "dual ms", "not over")
 	result := map[string]any{}
-	theirs := map[string]noticed{}
-	for _, s := range []*side{f.ours, f.theirs} {
+	result["keepalived"] = map[string]noticed{}
+	for _, s := range append([]*side{f.ours, f.theirs}, f.routed...) {
 		if s == nil {
 			continue
+		}
+		theirs := map[string]noticed{}
+		if s != f.ours {
+			result[s.name] = theirs
 		}
 		for _, o := range s.outcomes {
 			n := o.result()
@@ -81,7 +89,6 @@ func report(ctx context.Context, out io.Writer, p plan, f *figures) error {
 	if err := table.Write(out); err != nil {
 		return err //nolint:wrapcheck // the writer's own words
 	}
-	result["keepalived"] = theirs
 	result["takeover_1000_ms"] = figure.SpreadOf(f.takeovers).Rounded(1)
 	result["takeover_1000_others_ms"] = figure.SpreadOf(f.beside.taken.longest).Rounded(1)
 	result["takeover_1000_others_failed"] = f.beside.taken.failed + f.beside.back.failed
@@ -99,6 +106,9 @@ under %d CPU hogs for %s                       moves: %d; verdicts against livin
 
 `, counted(f.ours), counted(f.theirs), f.moves, spread(f.takeovers), &f.beside.taken, &f.beside.back, &f.beside.quiet, spread(f.starts), f.flaps, p.load.hogs, p.load.lasts, f.moved, f.silent); err != nil {
 		return err //nolint:wrapcheck // the writer's own words
+	}
+	if err := reportBGP(out, f, result); err != nil {
+		return err
 	}
 	return figure.Result(out, result) //nolint:wrapcheck // the writer's own words
 }

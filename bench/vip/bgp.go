@@ -1,0 +1,158 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"testing"
+	"time"
+
+	"headgate/bench/figure"
+	"headgate/bench/stage"
+	"headgate/test/vip/lab"
+)
+
+// routed is headgate behind a router.
+type routed struct {
+	headgate
+	hosts []*lab.Host // those that announce while all is well
+}
+
+func (r routed) Settled(t testing.TB) {
+	r.lab.AwaitRoutes(t, lab.Web("")[0].Addrs(), r.hosts...)
+	r.lab.Settled(t)
+}
+
+func (b *bench) routedLab(t testing.TB, from string, hosts ...string) *lab.Lab {
+	t.Helper()
+	return lab.New(t, lab.Config{
+		Binary: b.plan.headgate, Proxy: b.proxy, Hosts: hosts, VIPs: lab.Web("preemptDelay: 300ms"),
+		Router: lab.Software(b.plan.router), PeerSettings: "bfd: true", Advertisements: "[{from: " + from + "}]",
+	})
+}
+
+// bgp returns the part that plays the events while "all" hosts or the "owner" announce the VIP.
+func (b *bench) bgp(from string) func(testing.TB) {
+	into := &side{name: "bgp_" + from, bgp: true}
+	b.figures.routed = append(b.figures.routed, into)
+	return func(t testing.TB) {
+		t.Helper()
+		l := b.routedLab(t, from, "a", "b")
+		l.Hosts[0].Settings = []string{"priority: 150"}
+		c := routed{headgate{l}, l.Hosts}
+		if from == "owner" {
+			c.hosts = l.Hosts[:1]
+		}
+		l.Router.Start(t)
+		b.playEvents(t, l, c, into, b.plan.repeats)
+	}
+}
+
+// group is what was measured of a group in which all hosts announce one VIP.
+type group struct {
+	Hosts int `json:"hosts"`
+	// Least and Most are the connections of one host, relative to an equal share.
+	Least float64 `json:"least_share"`
+	Most  float64 `json:"most_share"`
+	// The CPU time of a VIP process is in percent of one core; what a host sends while idle goes to the other hosts and to the router.
+	IdleCPU     float64 `json:"idle_cpu_percent"`
+	LoadedCPU   float64 `json:"loaded_cpu_percent"`
+	IdlePackets float64 `json:"idle_packets_per_second"`
+	IdleKbit    float64 `json:"idle_kbit_per_second"`
+	// PerConnection counts the packets that all hosts send for one connection. It would rise with the group if they passed packets on.
+	PerConnection float64 `json:"packets_per_connection"`
+	Connections   int     `json:"connections"`
+	Failed        int     `json:"failed"` // including those during the restart of one host
+}
+
+// usage is the sum of all hosts so far.
+type usage struct {
+	at                           time.Time
+	cpuSeconds, packets, kilobit float64
+	accepted                     []int
+}
+
+func usageOf(t testing.TB, l *lab.Lab) usage {
+	t.Helper()
+	u := usage{at: time.Now()}
+	for _, h := range l.Hosts {
+		cpu, err := stage.ProcessCPU(h.PID())
+		if err != nil {
+			t.Fatal(err)
+		}
+		sent := h.Namespace.Link(t, lab.Interface).Attrs().Statistics
+		u.cpuSeconds, u.packets, u.kilobit = u.cpuSeconds+cpu.Seconds(), u.packets+float64(sent.TxPackets), u.kilobit+float64(sent.TxBytes)*8/1000
+		u.accepted = append(u.accepted, h.Accepted(t))
+	}
+	return u
+}
+
+// groupSizes measures one size after the other.
+func (b *bench) groupSizes(t testing.TB) {
+	t.Helper()
+	for _, size := range b.plan.sizes {
+		b.inLab(t, func(t testing.TB) { b.figures.groups = append(b.figures.groups, b.groupOf(t, size)) })
+	}
+}
+
+func (b *bench) groupOf(t testing.TB, size int) group {
+	t.Helper()
+	var names []string
+	for n := range size {
+		names = append(names, fmt.Sprintf("edge%02d", n+1))
+	}
+	l := b.routedLab(t, "all", names...)
+	all := routed{headgate{l}, l.Hosts}
+	l.Start(t)
+	all.Settled(t)
+	pause(t, 2*time.Second) // gossip has spread the joins
+
+	begin := usageOf(t, l)
+	pause(t, b.plan.groupTime)
+	idle := usageOf(t, l)
+	client := lab.NewPatientClient(t, l.Client, lab.Web4(), time.Millisecond, hangLimit)
+	pause(t, 2*b.plan.groupTime)
+	loaded := usageOf(t, l)
+	l.Hosts[0].StopVIP(t)
+	l.Hosts[0].StartVIP(t)
+	all.Settled(t)
+	pause(t, time.Second)
+	damage := lab.Assess(client.Finish(t))
+
+	var shares []float64
+	total := 0.0
+	for i := range size {
+		shares = append(shares, float64(loaded.accepted[i]-idle.accepted[i]))
+		total += shares[i]
+	}
+	idleFor, loadedFor := idle.at.Sub(begin.at).Seconds()*float64(size), loaded.at.Sub(idle.at).Seconds()*float64(size) // in seconds of one host
+	idlePackets := (idle.packets - begin.packets) / idleFor
+	return group{
+		Hosts: size, Connections: damage.Attempts, Failed: damage.Failed,
+		Least: figure.Round(slices.Min(shares)*float64(size)/total, 2), Most: figure.Round(slices.Max(shares)*float64(size)/total, 2),
+		IdleCPU: figure.Round(100*(idle.cpuSeconds-begin.cpuSeconds)/idleFor, 2), LoadedCPU: figure.Round(100*(loaded.cpuSeconds-idle.cpuSeconds)/loadedFor, 2),
+		IdlePackets: figure.Round(idlePackets, 0), IdleKbit: figure.Round((idle.kilobit-begin.kilobit)/idleFor, 0),
+		PerConnection: figure.Round((loaded.packets-idle.packets-idlePackets*loadedFor)/total, 1),
+	}
+}
+
+// reportBGP prints what the table of events lacks, and adds it to the result.
+func reportBGP(out io.Writer, f *figures, result map[string]any) error {
+	for _, s := range f.routed {
+		if _, err := fmt.Fprintf(out, "open connections that survived planned_stop   %s %s\n", s.name, counted(s)); err != nil {
+			return err //nolint:wrapcheck // the writer's own words
+		}
+		result[s.name+"_flows_survived"] = share(s)
+	}
+	if len(f.groups) == 0 {
+		return nil
+	}
+	result["groups"] = f.groups
+	var table figure.Table
+	table.Row("hosts", "share", "CPU idle %", "CPU loaded %", "sent idle, packets/s", "kbit/s", "packets/connection", "failed")
+	for _, g := range f.groups {
+		table.Row(fmt.Sprint(g.Hosts), fmt.Sprintf("%.2f–%.2f", g.Least, g.Most), fmt.Sprint(g.IdleCPU), fmt.Sprint(g.LoadedCPU),
+			fmt.Sprint(g.IdlePackets), fmt.Sprint(g.IdleKbit), fmt.Sprint(g.PerConnection), fmt.Sprintf("%d of %d", g.Failed, g.Connections))
+	}
+	return table.Write(out) //nolint:wrapcheck // likewise
+}
