@@ -1587,6 +1587,8 @@ export interface SpeakerVIPStatus {
   mode?: string;
   servers?: SpeakerServer[];
   excluded?: boolean;
+  unrouted?: boolean;
+  needed?: boolean;
   converging?: boolean;
 }
 
