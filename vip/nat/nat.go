@@ -29,6 +29,8 @@ type Network struct {
 	Pooled, VIPs []netip.Addr
 	// Routed are those of them that BGP announces, and Spread those that all hosts announce at once.
 	Routed, Spread []netip.Addr
+	// Unanswered are routed addresses in a network of the host. Peers would ask for them by ARP in vain, so they see the host's address.
+	Unanswered []netip.Addr
 	// Returns say where peers see these as source address. Elsewhere they see the host's.
 	Returns []Return
 }
@@ -160,10 +162,10 @@ func (r *Rules) configure(i int, n *Network) error {
 		}
 	}
 	t.fillAddresses(n)
-	routed, spread := t.runs(n, n.Routed), t.runs(n, n.Spread)
+	routed, spread, unanswered := t.runs(n, n.Routed), t.runs(n, n.Spread), t.runs(n, n.Unanswered)
 	respread := fresh || !slices.Equal(t.spread, spread)
-	if respread || !slices.Equal(t.returns, n.Returns) || !slices.Equal(t.routed, routed) {
-		t.returns, t.routed, t.spread = n.Returns, routed, spread
+	if respread || !slices.Equal(t.returns, n.Returns) || !slices.Equal(t.routed, routed) || !slices.Equal(t.unanswered, unanswered) {
+		t.returns, t.routed, t.spread, t.unanswered = n.Returns, routed, spread, unanswered
 		t.writeMovable()
 		t.writeSource(n.Returns)
 	}

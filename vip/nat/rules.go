@@ -204,6 +204,9 @@ func (t *table) writeSource(returns []Return) {
 	// crash "nft list".
 	rule(ours(), compare(masked(ct(expr.CtKeyMARK), native(conntrack.Active), native(0)), expr.CmpOpEq, native(0)...), masquerade)
 	rule(ours(), syn(expr.CmpOpNeq), count(uncopiedCounter))
+	for _, addresses := range t.unanswered {
+		rule(ours(), addresses.holds(service), count(unprotectedCounter), masquerade)
+	}
 	for _, r := range returns {
 		if r == (Return{}) {
 			rule(ours(), goTo("movable"))

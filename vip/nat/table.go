@@ -49,9 +49,9 @@ type table struct {
 	kept    map[string]bool
 	guard   guard
 	returns []Return
-	// routed and spread are those of the Network, and ports this host's range of source ports on the latter.
-	routed, spread []run
-	ports          [2]uint16
+	// routed, spread and unanswered are those of the Network. ports is this host's range of source ports on spread addresses.
+	routed, spread, unanswered []run
+	ports                      [2]uint16
 	// sourceRouted are the networks whose packets are marked.
 	sourceRouted []netip.Prefix
 	passage      passage

@@ -58,7 +58,9 @@ func (r *run) openToClients(ctx context.Context, ports []netip.AddrPort) string 
 // hostPorts names the ports between the hosts.
 func (r *run) hostPorts() string {
 	text := fmt.Sprintf("TCP and UDP ports %d and %d", r.Config.Gossip.Listen.Port(), r.Config.VIP.Listen.Port())
-	if port := r.Config.VIP.FlowPort; port != 0 {
+	if port := r.Config.VIP.FlowPort; port != 0 && len(r.Config.BGP.Peers) > 0 {
+		text += fmt.Sprintf(" and %d", port)
+	} else if port != 0 {
 		text += fmt.Sprintf(" and TCP port %d", port)
 	}
 	return text + " between the hosts"
@@ -97,6 +99,9 @@ func (r *run) hostOpenings(ctx context.Context) []firewall.Opening {
 		}
 		if port := r.Config.VIP.FlowPort; port != 0 {
 			add("tcp", uint16(port))
+			if len(r.Config.BGP.Peers) > 0 { // the tunnel
+				add("udp", uint16(port))
+			}
 		}
 	}
 	return r.openings

@@ -7,6 +7,7 @@ import (
 	"headgate/sync/config"
 	"headgate/sync/gossip"
 	"headgate/vip/detect"
+	"headgate/vip/flows"
 	"headgate/vip/flowsync"
 	"headgate/vip/nat"
 	"headgate/vip/speaker"
@@ -33,6 +34,8 @@ type Status struct {
 	DetectorStalls uint64  `json:"detectorStalls"`
 	Counts         []Count `json:"counts"`
 	Routes         Routes  `json:"routes,omitzero"`
+	// Tunnel is nil unless a group announces addresses by BGP.
+	Tunnel *flows.TunnelStatus `json:"tunnel,omitempty"`
 	// Services is nil without TCP and UDP services.
 	Services *Services `json:"services,omitempty"`
 	// RoutesOnly is set if the process was started without a VIP.

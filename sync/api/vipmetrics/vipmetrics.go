@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"headgate/sync/api/vipclient"
+	"headgate/vip/flows"
 	"headgate/vip/speaker"
 )
 
@@ -72,6 +73,14 @@ func metricList() []metric {
 			}
 			for role, n := range count {
 				set(n, role)
+			}
+		}},
+		{"headgate_vip_tunnel_hosts", "Hosts among which the connections to addresses of BGP are searched, this one included; 0 without a tunnel.", gauge, nil, single(func(s vipclient.Status) float64 {
+			return float64(cmp.Or(s.Tunnel, new(flows.TunnelStatus)).Hosts)
+		})},
+		{"headgate_vip_rehashed_packets_total", "Packets of the tunnel between the hosts, by result (searched, forwarded, unclaimed, limited, refused).", counter, []string{"result"}, func(s vipclient.Status, set func(float64, ...string)) {
+			for _, result := range flows.PacketResults() {
+				set(float64(cmp.Or(s.Tunnel, new(flows.TunnelStatus)).Packets[result]), result)
 			}
 		}},
 	}, append(serviceMetrics(), detectorMetrics()...)...)

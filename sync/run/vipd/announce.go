@@ -25,6 +25,7 @@ type routers struct {
 	plan       atomic.Pointer[peering.Plan]
 	kernelOnly atomic.Pointer[map[netip.Addr]bool] // never nil
 	changed    chan struct{}                       // capacity 1: Path may give other answers
+	waiting    *atomic.Bool                        // see rehash.waiting
 	announcing bool                                // only the speaker's goroutine uses it
 }
 
@@ -96,7 +97,7 @@ func (r *routers) Path(a netip.Addr) speaker.Path {
 	hosts := r.plan.Load().Hosts(a)
 	return speaker.Path{
 		Refusal: (*r.loopback.refusals.Load())[a], Excluded: hosts != nil && !slices.Contains(hosts, r.host),
-		Connected: r.bgp.Reaches(a), KernelOnly: (*r.kernelOnly.Load())[a],
+		Connected: r.bgp.Reaches(a) && !r.waiting.Load(), KernelOnly: (*r.kernelOnly.Load())[a],
 	}
 }
 
@@ -150,6 +151,7 @@ func (p *Process) holdAddresses(groups []speaker.VIP) {
 // serve hears which hosts have connections of a VIP of BGP, from the speaker's goroutine.
 func (p *Process) serve(vip string, servers []speaker.Server) {
 	p.log.Debug("the servers of a VIP changed", "vip", vip, "servers", servers)
+	p.rehash.expect()
 }
 
 // runSpeaker asks the routers to keep the routes that no other host has taken over, until the next start.

@@ -120,6 +120,7 @@ func newPlacement(c config.Config, plan peering.Plan, s site, addresses map[neti
 		}
 	}
 	p.network.Returns = s.returns(c.VIP.SNAT)
+	p.route(s, c.VIP.SNAT == config.SNATAuto)
 	return p
 }
 

@@ -57,6 +57,7 @@ type Process struct {
 	wire             *wire
 	bgp              *bgp.Speaker
 	routers          *routers
+	rehash           *rehash
 	gossip           *gossip.Gossip   // nil: this host is alone
 	detector         *detect.Detector // likewise
 	members          *members
@@ -130,6 +131,7 @@ func (p *Process) open(ctx context.Context) error {
 	}
 	p.transitionCounts = newTransitionCounts()
 	p.openRouters()
+	p.openRehash()
 	p.openServices(ctx)
 	p.holdAddresses(p.services.announced.groups)
 	return p.openSpeaker()
@@ -304,7 +306,7 @@ func (p *Process) Run(ctx context.Context) error {
 		stages.Go(first, g, endSecond, p.notifySystemdOfRoutes, p.awaitStartOver)
 	} else {
 		stages.Go(first, g, endSecond, p.runSpeaker)
-		runs = append(runs, p.bgp.Run, p.routers.run, p.routers.loopback.run)
+		runs = append(runs, p.bgp.Run, p.routers.run, p.routers.loopback.run, p.rehash.run)
 		runs = append(runs, p.proxyHealth, p.hooks.run, p.flows.run, p.addresses.Run, p.wire.run, p.notifySystemd)
 	}
 	if p.gossip != nil {

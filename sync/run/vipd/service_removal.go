@@ -25,7 +25,7 @@ func removeAddresses(p vipclient.Paths) error {
 		return err
 	}
 	defer kept.Close()
-	return errors.Join(addr.Cleanup(p.Addresses), addr.Cleanup(p.Loopback), kept.Clear())
+	return errors.Join(addr.Cleanup(p.Addresses), addr.Cleanup(p.Loopback), kept.Clear(), flows.RemoveTunnel())
 }
 
 // removeServices removes the rules, settings, flows and the file of the services.

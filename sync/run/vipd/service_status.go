@@ -117,7 +117,11 @@ func (s *services) countActive(v *served, all map[forward.Key]forward.Figures) e
 	defer table.Close()
 	return table.List(conntrack.Mark, func(flow conntrack.Flow) {
 		service, shared := v.serviceOf(flow), v.vipOf[flow.Service.Addr()] != ""
-		if owner, _ := s.Owner(flow.Service.Addr()); service == nil || !flow.Open() || shared && owner != s.p.host {
+		owner, _ := s.Owner(flow.Service.Addr())
+		if s.spread(flow.Service.Addr()) {
+			owner = s.p.rehash.home(flow.Source.Port())
+		}
+		if service == nil || !flow.Open() || shared && owner != s.p.host && (flow.Movable() || !v.modes[flow.Service.Addr()].BGP()) {
 			return
 		}
 		f := all[service.Key]

@@ -58,6 +58,7 @@ type services struct {
 	announced *placement // the placement that the speaker has
 	flushes   int
 	copyable  map[bool]error // by whether the family is IPv4: the result of nat.CanCopy
+	ports     [2]uint16      // the source ports that the rules have for spread addresses
 }
 
 // served is what the kernel was given last.
@@ -83,6 +84,7 @@ func (p *Process) openServices(ctx context.Context) {
 	if port := p.config.VIP.FlowPort; p.gossip != nil && port != 0 {
 		s.copier = flowsync.New(flowsync.Config{
 			Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), Edge: s, Rest: p.throttle.yield, Log: p.log.With("component", "flowsync"),
+			Host: p.host, Spread: s.spread, Home: p.rehash.home,
 		})
 	}
 	s.openDirect()
@@ -122,6 +124,7 @@ func (s *services) pass(ctx context.Context, at *placement) {
 		next.err = nil // a host without netfilter has nothing to remove
 	}
 	s.served.Store(next)
+	s.p.rehash.look()
 	if s.p.routers != nil {
 		s.p.routers.setServices(next)
 	}
@@ -150,6 +153,7 @@ func (s *services) prepare() (err error) {
 		if s.copier != nil {
 			s.rules.LimitEvents()
 		}
+		_ = s.rules.SetPorts(s.ports[0], s.ports[1]) // it writes nothing before the first Apply
 	}
 	if s.host == nil && !s.desired.Empty() {
 		if s.host, err = hostnet.NewWatcher(s.announced.network.VIPs, func() {}, s.log); err != nil {

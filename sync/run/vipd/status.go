@@ -52,7 +52,8 @@ func (p *Process) status() vipclient.Status {
 	if s.Services = p.services.status(s); s.Services != nil {
 		s.Degraded = append(s.Degraded, s.Services.Problems...)
 	}
-	s.Degraded = append(s.Degraded, p.faults...)
+	s.Tunnel = p.rehash.status()
+	s.Degraded = append(s.Degraded, slices.Concat(p.rehash.problems(), p.faults)...)
 	toWallClock(&s, now)
 	return s
 }
