@@ -95,12 +95,12 @@ func (t *table) fromService(lowest, highest uint16) part {
 		&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.table.Family), RegAddrMin: first, RegProtoMin: spare, RegProtoMax: spare + 1})
 }
 
-// unsorted matches the packets to routed addresses that may be another host's.
-func unsorted() part {
-	return compare(masked(meta(expr.MetaKeyMARK, first), native(markBits), native(0)), expr.CmpOpEq, native(flows.Unsorted)...)
+// sorted matches packets that are marked as one of the kinds of vip/flows.
+func sorted(kind uint32) part {
+	return compare(masked(meta(expr.MetaKeyMARK, first), native(markBits), native(0)), expr.CmpOpEq, native(kind)...)
 }
 
-// writeSort tells vip/flows what connection tracking knows of such a packet. One that is accepted here skips the screens, which would
+// writeSort tells vip/flows what connection tracking knows of a packet to a routed address. One that is accepted here skips the screens, which would
 // drop it. vip/flows never delivers it on this host, unless it comes back from all others and passes the screens then.
 func (t *table) writeSort() {
 	const confirmed = 1 << 3 // IPS_CONFIRMED
@@ -113,8 +113,7 @@ func (t *table) writeSort() {
 	rule(state(expr.CtStateBitUNTRACKED), back)
 	onAll := slices.Concat(notIn(t.ip(destination, first), pooledSet), in(portKey(destination, first), kernelSet+anyAddress))
 	for _, service := range []part{in(t.key(destination), serviceSet), onAll} {
-		rule(service, protocol(unix.IPPROTO_TCP), mark(flows.Stranger), accept())
-		rule(service, mark(flows.Stranger), back) // it may be the first of its flow
+		rule(service, mark(flows.Stranger), back) // source ranges apply, and direct return may take it
 	}
 	rule(notIn(t.ip(destination, first), pooledSet), hasSocket(), back)
 	rule(compare(port(destination, first), expr.CmpOpGte, bigEndian(lowestPort)...), mark(flows.Stray), accept())

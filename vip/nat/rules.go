@@ -148,7 +148,7 @@ func (t *table) writeScreen() {
 	t.writeSort()
 
 	rule = t.hook("screen", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, afterConntrack)
-	rule(unsorted(), part{&expr.Verdict{Kind: expr.VerdictJump, Chain: sortChain}})
+	rule(sorted(flows.Unsorted), part{&expr.Verdict{Kind: expr.VerdictJump, Chain: sortChain}})
 	rule(reply(), accept())
 	rule(ours(), dispatch(t.key(destination), screenMap)) // the common case: a flow that is forwarded already
 	t.yield(rule)
