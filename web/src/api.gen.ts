@@ -992,6 +992,13 @@ export interface ExplainUpstream {
   among?: string[];
 }
 
+export interface FlowsTunnelStatus {
+  hosts: number;
+  unreachable?: string[];
+  packets?: Record<string, number>;
+  error?: string;
+}
+
 export interface FlowsyncHostStatus {
   host: string;
   inSync: boolean;
@@ -1324,6 +1331,7 @@ export interface ProcessStatus {
   detectorStalls: number;
   counts: ProcessCount[] | null;
   routes?: ProcessRoutes;
+  tunnel?: FlowsTunnelStatus;
   services?: ProcessServices;
   routesOnly?: boolean;
   host: string;
