@@ -12,6 +12,7 @@ import (
 	"headgate/gateway/forward"
 	"headgate/test/netns"
 	"headgate/test/vip/lab"
+	ring "headgate/vip/flows"
 	"headgate/vip/nat"
 )
 
@@ -86,6 +87,16 @@ func TestPackets(t *testing.T) {
 		}
 	}
 	stay(t, "UDP flows have moved", left)
+
+	// A host that has never seen a connection serves it, although the ring of an address of BGP asks to search the other hosts.
+	onHash := connect(t, client, 2, ports()[0], ports()[2])
+	shell(t, edge, `nft 'add table inet ring; add chain inet ring early { type filter hook prerouting priority %d; }; add chain inet ring late { type filter hook prerouting priority %d; }
+		add rule inet ring early tcp dport %d tcp flags & syn == 0 meta mark set %d; add rule inet ring late tcp dport %[3]d drop'
+		nft 'flush map ip %[5]s tcp/%[6]s/%[3]d/flows; flush map ip6 %[5]s tcp/%[7]s/%[3]d/flows'`,
+		ring.Priority, ring.LatePriority, port, ring.Unsorted, nat.TableName, pool4, strings.ReplaceAll(pool6.String(), ":", "_"))
+	stay(t, "the flow table is empty", onHash)
+	shell(t, edge, "nft delete table inet ring")
+	flows = append(onHash, slices.DeleteFunc(flows, func(f *lab.Flow) bool { return !isUDP(f) })...)
 
 	// A node learns the MTU only from the router's errors, which come to the edge.
 	long := strings.Repeat("x", 3000)

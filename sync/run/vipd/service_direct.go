@@ -115,7 +115,7 @@ func (s *services) countDirect(v *served, all map[forward.Key]forward.Figures) e
 			continue
 		}
 		f := all[key]
-		if _, carried := s.Owner(key.Address.Addr()); carried {
+		if _, carried := s.Owner(key.Address.Addr()); carried || v.modes[key.Address.Addr()] == speaker.ByAll {
 			flows, err := nat.DirectFlows(key, s.p.throttle.yield)
 			if err != nil {
 				return err
