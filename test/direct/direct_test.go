@@ -19,7 +19,7 @@ func TestMain(m *testing.M) { product.Main(m, &headgate) }
 
 const port = 5432
 
-var pool4, pool6 = lab.Address4(120), lab.Address6(120)
+var pool4, pool6 = lab.Address4(120), lab.Address6(0x120)
 
 // ports are TCP and UDP in both families. Each node has one pod.
 func ports(nodes ...int) (all []forward.Service) {

@@ -1,6 +1,7 @@
 package direct
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -27,7 +28,7 @@ func awaitVerdict(t *testing.T, h *lab.Host, text string) {
 // awaitPins waits until the kernels of all hosts have the same pins, and some for each of the ports.
 func awaitPins(t *testing.T, hosts []*lab.Host, services ...forward.Service) {
 	t.Helper()
-	count := func(h *lab.Host) (pins []int) {
+	read := func(h *lab.Host) (pins []map[uint32]netip.Addr) {
 		err := h.Namespace.Do(func() error {
 			rules, err := nat.Open(t.TempDir()+"/settings", func() {})
 			if err != nil {
@@ -37,7 +38,7 @@ func awaitPins(t *testing.T, hosts []*lab.Host, services ...forward.Service) {
 			all, err := rules.DirectPorts()
 			for _, s := range services {
 				if p := all[s.Key]; p != nil && len(p.Nodes) > 0 {
-					pins = append(pins, len(p.Nodes))
+					pins = append(pins, p.Nodes)
 				}
 			}
 			return err
@@ -48,8 +49,8 @@ func awaitPins(t *testing.T, hosts []*lab.Host, services ...forward.Service) {
 		return pins
 	}
 	netns.Eventually(t, lab.Patience, "all hosts have the same pins", func() bool {
-		first := count(hosts[0])
-		return len(first) == len(services) && !slices.ContainsFunc(hosts[1:], func(h *lab.Host) bool { return !slices.Equal(count(h), first) })
+		first := read(hosts[0])
+		return len(first) == len(services) && !slices.ContainsFunc(hosts[1:], func(h *lab.Host) bool { return !slices.EqualFunc(read(h), first, maps.Equal) })
 	})
 }
 
@@ -67,9 +68,10 @@ func steer(t *testing.T, l *lab.Lab, h *lab.Host) {
 	shell(t, l.Client, "for a in %s %s; do ip neighbour replace $a lladdr %s dev %s nud permanent; done", pool4, pool6, h.Namespace.HardwareAddr(t, lab.Interface), lab.Interface)
 }
 
-func start(t *testing.T, proxy *lab.Proxy) (l *lab.Lab, a, b *lab.Host, nodes map[int]*lab.Pods) {
+func start(t *testing.T, c lab.Config) (l *lab.Lab, a, b *lab.Host, nodes map[int]*lab.Pods) {
 	t.Parallel()
-	l = lab.New(t, lab.Config{Binary: headgate, Proxy: proxy, Hosts: []string{"a", "b"}, Pool: true})
+	c.Binary, c.Hosts, c.Pool = headgate, []string{"a", "b"}, true
+	l = lab.New(t, c)
 	for _, h := range l.Hosts {
 		h.Settings = append(h.Settings, "nopreempt: true", "misses: 40", "proxyTimeout: 5s")
 		t.Cleanup(func() {
@@ -89,12 +91,13 @@ func TestGroup(t *testing.T) {
 	product.LookAt(t, "vip")
 	proxy := lab.Assemble(t, headgate)
 	t.Run("nodes change", func(t *testing.T) { nodesChange(t, proxy) })
+	t.Run("all hosts serve", func(t *testing.T) { allServe(t, proxy) })
 	t.Run("the path changes", func(t *testing.T) { pathChanges(t, proxy) })
 }
 
 // No connection of a node that stays breaks, on a host that has never seen it.
 func nodesChange(t *testing.T, proxy *lab.Proxy) {
-	l, a, b, _ := start(t, proxy)
+	l, a, b, _ := start(t, lab.Config{Proxy: proxy})
 	l.Serve(t, changed(ports(50, 51), func(s *forward.Service) { s.Direct.Nodes[1].Weight = 3 })...)
 	l.Gather(t, a)
 	steer(t, l, a)
@@ -137,7 +140,7 @@ func nodesChange(t *testing.T, proxy *lab.Proxy) {
 
 // Direct return waits for all hosts and yields to obstacles. Connections keep the path on which they began.
 func pathChanges(t *testing.T, proxy *lab.Proxy) {
-	l, a, b, nodes := start(t, proxy)
+	l, a, b, nodes := start(t, lab.Config{Proxy: proxy})
 	translated := changed(ports(50, 51), func(s *forward.Service) { s.Direct = nil })
 	l.Serve(t, translated...)
 	l.Gather(t, a)
@@ -182,4 +185,32 @@ func pathChanges(t *testing.T, proxy *lab.Proxy) {
 	l.Serve(t, ipvs()...)
 	awaitVerdict(t, a, "")
 	awaitPath(t, l, true)
+}
+
+// A router spreads the flows over both hosts, and gives them all to one when the other dies.
+func allServe(t *testing.T, proxy *lab.Proxy) {
+	l, a, _, _ := start(t, lab.Config{Proxy: proxy, Router: lab.BIRD})
+	awaitHops := func(n int) {
+		netns.Eventually(t, lab.Patience, "the router has its next hops", func() bool {
+			return len(l.Router.NextHops(t, pool4)) == n && len(l.Router.NextHops(t, pool6)) == n
+		})
+	}
+	l.Serve(t, ports(50, 51)...)
+	awaitHops(2)
+	for _, h := range l.Hosts {
+		awaitVerdict(t, h, "")
+	}
+	var flows []*lab.Flow
+	netns.Eventually(t, lab.Patience, "both hosts have direct return", func() bool {
+		flows = connect(t, l.Client, 120, ports()...)
+		return !slices.ContainsFunc(flows, func(f *lab.Flow) bool { return !seesClient(f) })
+	})
+	flows = slices.DeleteFunc(flows, func(f *lab.Flow) bool { return isUDP(f) && nodeOf(f) == 50 })
+	a.Daemon(t).Set(t.Context(), lab.Desire(ports(51, 52, 53)...)) // first alone, so that the pins that follow are its own
+	awaitPins(t, l.Hosts, ports()...)
+	l.Serve(t, ports(51, 52, 53)...)
+	stay(t, "the nodes have changed", flows)
+	a.KillBoth(t)
+	awaitHops(1)
+	stay(t, "a host has died", flows)
 }
