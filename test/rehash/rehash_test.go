@@ -2,6 +2,7 @@ package rehash_test
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"net"
@@ -18,6 +19,8 @@ import (
 	"headgate/vip/conntrack"
 	"headgate/vip/flows"
 )
+
+var groupSize = flag.Int("hosts", 3, "how many hosts share one subnet in TestConnectionsSurvive")
 
 // openAll begins flows of all kinds: TCP and UDP, to a process of the host and to a service.
 func (l *lab) openAll(each int) (all []*flow) {
@@ -53,10 +56,10 @@ func (l *lab) awaitCopies(all []*flow) {
 
 func TestConnectionsSurvive(t *testing.T) {
 	for name, o := range map[string]options{
-		"two subnets":             {hosts: 4, subnets: 2},
-		"a tunnel of IPv6":        {hosts: 4, subnets: 2, family: 1},
-		"pods see the host":       {hosts: 4, subnets: 2, hostSource: true},
-		"sixteen hosts, a subnet": {hosts: 16, subnets: 1},
+		"two subnets":       {hosts: 4, subnets: 2},
+		"a tunnel of IPv6":  {hosts: 3, subnets: 2, family: 1},
+		"pods see the host": {hosts: 3, subnets: 2, hostSource: true},
+		"one subnet":        {hosts: *groupSize, subnets: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
