@@ -1,16 +1,139 @@
 package main
 
-import "github.com/spf13/cobra"
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"headgate/cmd/headgate/migrate/convert"
+	"headgate/cmd/headgate/migrate/frame"
+	"headgate/cmd/headgate/migrate/gitops"
+	"headgate/cmd/headgate/migrate/products"
+)
 
 func newMigrate() *cobra.Command {
+	all := products.All()
+	var names []string
+	for _, p := range all {
+		names = append(names, p.Name)
+	}
 	cmd := &cobra.Command{
-		Use:     "migrate",
-		Short:   "Move from ingress-nginx, MetalLB or keepalived, or translate Ingresses",
-		Long:    "migrate reads the configuration of another product, prints that of headgate, and says what will be different. It changes nothing.",
-		Example: "  headgate migrate ingress-nginx --kubeconfig ~/.kube/config\n  headgate migrate metallb pools.yaml",
-		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		Use:   "migrate [FILE|FOLDER...]",
+		Short: "Move from another gateway, MetalLB or keepalived",
+		Long: `migrate finds out which of these run in a cluster, or are in files, folders or standard input (-):
+` + strings.Join(names, ", ") + `.
+It converts their objects and changes nothing. Files win over the cluster. In folders it follows Kustomize, Flux and Argo CD.
+ingress-nginx, MetalLB and keepalived have commands of their own. It writes these files:
+
+  objects.yaml    Gateways, routes and EdgePolicies that can be applied beside the running gateway
+  headgate.yaml   the settings; a comment gives the origin of each key
+  rbac.yaml       the roles for them
+  report.txt      each route as closed, not served, different or alike, with every field that is not converted; the
+                  plan, and the way back. It is also printed
+  report.html     the same as one page that loads nothing
+
+What restricts access and cannot be converted closes its route. From a cluster it reads only the Secrets that the objects name.
+
+Exit codes:
+  0  written, and nothing needs a person
+  1  written; a route is closed, not served or different, or a setting needs a person
+  2  the cluster cannot be read, or the files cannot be written
+  3  wrong usage, an unreadable file, or none of the products is found`,
+		Example: `  headgate migrate --kubeconfig ~/.kube/config
+  headgate migrate ./cluster --var DOMAIN=example.com
+  headgate migrate ingress-nginx --kubeconfig ~/.kube/config
+  headgate migrate metallb pools.yaml`,
+	}
+	convertWith(cmd, all)
+	for _, p := range all {
+		cmd.AddCommand(convertWith(&cobra.Command{
+			Use:     p.Command + " [FILE|FOLDER...]",
+			Short:   "Convert the objects of " + p.Name,
+			Long:    p.Command + " does what 'headgate migrate' does, for " + p.Name + " alone. The files and exit codes are the same.",
+			Example: "  headgate migrate " + p.Command + " --kubeconfig ~/.kube/config",
+		}, []frame.Product{p}))
 	}
 	cmd.AddCommand(newMigrateIngressNginx(), newMigrateIngress(), newMigrateMetalLB(), newMigrateKeepalived())
 	return cmd
+}
+
+type convertFlags struct {
+	convert.Options
+	migrationFlags
+	gateway   string
+	variables []string
+}
+
+// convertWith makes cmd convert the objects of some products.
+func convertWith(cmd *cobra.Command, of []frame.Product) *cobra.Command {
+	f := &convertFlags{Options: convert.Options{Products: of}}
+	cmd.Args, cmd.RunE = cobra.ArbitraryArgs, f.run
+	f.define(cmd)
+	flags := cmd.Flags()
+	flags.StringVar(&f.gateway, "gateway", "", "`namespace/name` of the Gateway for routes that have none (default headgate-system/PRODUCT)")
+	flags.StringVar(&f.GatewayClass, "gateway-class", "headgate", "`name` of the GatewayClass")
+	flags.StringArrayVar(&f.variables, "var", nil, "fill in a ${NAME} of the files as `NAME=VALUE`; may be given several times")
+	flags.BoolVar(&f.TakeOver, "take-over", false, "keep the addresses of the old Gateways, and let external-dns read the routes")
+	flags.BoolVar(&f.WithSecrets, "with-secrets", false, "write the Secrets that need another form, with their values, into "+secretsFile)
+	return cmd
+}
+
+func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
+	if cmd.HasSubCommands() && len(paths)+cmd.Flags().NFlag() == 0 {
+		return cmd.Help()
+	}
+	files, err := f.readFiles(cmd, paths)
+	if err != nil {
+		return usageError(err)
+	}
+	input := frame.NewInput(f.Products)
+	f.Restore, f.Set, f.Now = files.Read(input), f.set, time.Now()
+	cluster := &productReader{input: input}
+	if f.kubeconfig != "" {
+		if err := cluster.read(cmd.Context(), f.kubeconfig, frame.Kinds(f.Products)); err != nil {
+			return err
+		}
+	}
+	report, err := convert.Run(cmd.Context(), input, f.Options)
+	if cluster.failure != nil {
+		return &exitError{exitUnreachable, cluster.failure}
+	} else if err != nil {
+		return usageError(err)
+	}
+	written := map[string][]byte{"headgate.yaml": report.Config, "objects.yaml": report.Objects, "rbac.yaml": report.Roles}
+	if len(report.Secrets) > 0 {
+		written[secretsFile] = report.Secrets
+	}
+	if err := f.finish(cmd, report, report.Page(), written); err != nil || report.Ready() {
+		return err
+	}
+	return &exitError{code: exitFailed}
+}
+
+// readFiles checks the flags first.
+func (f *convertFlags) readFiles(cmd *cobra.Command, paths []string) (*gitops.Files, error) {
+	if err := f.check(paths, "headgate.yaml", "objects.yaml", "rbac.yaml", secretsFile); err != nil {
+		return nil, err
+	}
+	var err error
+	if f.gateway != "" {
+		if f.Gateway, err = parseGateway(f.gateway); err != nil {
+			return nil, err
+		}
+	}
+	if len(validation.IsDNS1123Subdomain(f.GatewayClass)) > 0 {
+		return nil, fmt.Errorf("--gateway-class %q: write a name such as headgate", f.GatewayClass)
+	}
+	files := &gitops.Files{Namespace: f.namespace, Variables: map[string]string{}}
+	for _, pair := range f.variables {
+		name, value, found := strings.Cut(pair, "=")
+		if !found {
+			return nil, fmt.Errorf("--var %s: write NAME=VALUE, such as --var DOMAIN=example.com", name)
+		}
+		files.Variables[name] = value
+	}
+	return files, readManifests(cmd, paths, files.Add)
 }

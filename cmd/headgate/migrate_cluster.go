@@ -84,14 +84,19 @@ func (c installationReader) resource(r ingressnginx.Resource) dynamic.Namespacea
 }
 
 func (c installationReader) list(ctx context.Context, r ingressnginx.Resource) error {
-	options := metav1.ListOptions{FieldSelector: r.Fields, LabelSelector: r.Labels, Limit: 500}
+	return listAll(ctx, c.resource(r), metav1.ListOptions{FieldSelector: r.Fields, LabelSelector: r.Labels}, func(o *unstructured.Unstructured) error { return c.add(r, o) })
+}
+
+// listAll reads a list in pages.
+func listAll(ctx context.Context, resource dynamic.ResourceInterface, options metav1.ListOptions, add func(*unstructured.Unstructured) error) error {
+	options.Limit = 500
 	for {
-		page, err := c.resource(r).List(ctx, options)
+		page, err := resource.List(ctx, options)
 		if err != nil {
 			return err
 		}
 		for i := range page.Items {
-			if err := c.add(r, &page.Items[i]); err != nil {
+			if err := add(&page.Items[i]); err != nil {
 				return err
 			}
 		}

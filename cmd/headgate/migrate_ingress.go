@@ -61,9 +61,8 @@ func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
 		return err
 	}
 	f.Source = ingress.Source{AnnotationPrefix: c.AnnotationsPrefix, SSLRedirect: c.SSLRedirect}
-	f.Gateway.Namespace, f.Gateway.Name, _ = strings.Cut(f.gateway, "/")
-	if len(validation.IsDNS1123Label(f.Gateway.Namespace))+len(validation.IsDNS1123Label(f.Gateway.Name)) > 0 {
-		return usageError(fmt.Errorf("--gateway %q: write namespace/name, such as edge/public", f.gateway))
+	if f.Gateway, err = parseGateway(f.gateway); err != nil {
+		return usageError(err)
 	}
 	input := &snapshot.Snapshot{}
 	add := func(name string, content []byte) {
@@ -89,6 +88,14 @@ func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
 		}
 	}
 	return f.translate(cmd.OutOrStdout(), input)
+}
+
+func parseGateway(text string) (key snapshot.Key, _ error) {
+	key.Namespace, key.Name, _ = strings.Cut(text, "/")
+	if len(validation.IsDNS1123Label(key.Namespace))+len(validation.IsDNS1123Label(key.Name)) > 0 {
+		return key, fmt.Errorf("--gateway %q: write namespace/name, such as edge/public", text)
+	}
+	return key, nil
 }
 
 func (f *migrateIngressFlags) translate(out io.Writer, input *snapshot.Snapshot) error {

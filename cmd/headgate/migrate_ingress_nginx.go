@@ -1,32 +1,21 @@
 package main
 
 import (
-	"errors"
-	"fmt"
-	"io"
-	"os"
-	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
-	"k8s.io/apimachinery/pkg/util/validation"
 
 	"headgate/cmd/headgate/migrate/ingressnginx"
 	"headgate/cmd/headgate/reference"
-	"headgate/cmd/headgate/setup"
-	"headgate/internal/statefile"
 )
 
 type ingressNginxFlags struct {
 	ingressnginx.Options
-	kubeconfig, namespace, out string
-	force                      bool
-	output                     output
+	migrationFlags
 }
 
 func newMigrateIngressNginx() *cobra.Command {
-	f := &ingressNginxFlags{output: textOutput}
+	f := &ingressNginxFlags{}
 	cmd := &cobra.Command{
 		Use:   "ingress-nginx [FILE|FOLDER...]",
 		Short: "Prepare the move from ingress-nginx, and report what it changes",
@@ -53,22 +42,16 @@ Exit codes:
   headgate migrate ingress-nginx ./cluster --force --set vip.interface=eth0 --set vip.addresses=192.0.2.10 --set gossip.members=192.0.2.11,192.0.2.12`,
 		RunE: f.run,
 	}
-	flags := cmd.Flags()
-	flags.StringVar(&f.kubeconfig, "kubeconfig", "", "`file` with the credentials of the cluster to read")
-	flags.StringVar(&f.Controller, "controller", "", "`[kind/]namespace/name` of the Deployment or DaemonSet, if there are several")
-	flags.StringVarP(&f.namespace, "namespace", "n", "default", "`namespace` of the objects in files that name none")
-	flags.StringArrayVar(&f.Set, "set", nil, "add a key to headgate.yaml as `key=value`, with lists separated by commas; may be given several times")
-	flags.StringVar(&f.out, "out", "headgate-migration", "`folder` to write to")
-	flags.BoolVar(&f.force, "force", false, "replace the files in that folder, and keep a backup of headgate.yaml")
-	outputFlag(cmd, &f.output)
+	f.define(cmd)
+	cmd.Flags().StringVar(&f.Controller, "controller", "", "`[kind/]namespace/name` of the Deployment or DaemonSet, if there are several")
 	return cmd
 }
 
 func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
-	if err := f.check(paths); err != nil {
+	if err := f.check(paths, "headgate.yaml", "rbac.yaml"); err != nil {
 		return usageError(err)
 	}
-	f.Difference, f.Now = reference.Difference, time.Now()
+	f.Difference, f.Now, f.Set = reference.Difference, time.Now(), f.set
 	input := ingressnginx.NewInput()
 	if err := readManifests(cmd, paths, func(name string, content []byte) { input.AddFile(name, content, f.namespace) }); err != nil {
 		return usageError(err)
@@ -82,69 +65,8 @@ func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 	if err != nil {
 		return usageError(err)
 	}
-	if err := f.write(report); err != nil {
-		return &exitError{exitUnreachable, err}
-	}
-	err = printAs(cmd.OutOrStdout(), f.output, report, func(w io.Writer) error {
-		_, err := fmt.Fprintf(w, "%s\n%s.\nWrote %s into %s.\n", report.Page().Text(), report.Page().Counts, strings.Join(migrationFiles(), ", "), f.out)
-		return err
-	})
-	if err == nil && !report.Ready() {
-		return &exitError{code: exitFailed}
-	}
-	return err
-}
-
-func migrationFiles() []string {
-	return []string{"headgate.yaml", "rbac.yaml", "report.txt", "report.html"}
-}
-
-func (f *ingressNginxFlags) check(paths []string) error {
-	if len(paths) == 0 && f.kubeconfig == "" {
-		return errors.New("nothing to read: give --kubeconfig FILE, files or folders, or - for standard input")
-	}
-	if len(validation.IsDNS1123Label(f.namespace)) > 0 {
-		return fmt.Errorf("--namespace %q: write a name such as ingress-nginx", f.namespace)
-	}
-	for _, name := range migrationFiles() {
-		path := filepath.Join(f.out, name)
-		if _, err := os.Lstat(path); err == nil && !f.force {
-			return fmt.Errorf("%s %w: give --force to replace it, or another --out", path, setup.ErrExists)
-		}
-	}
-	return nil
-}
-
-// readManifests hands add each file, and the manifests in each folder and below it.
-func readManifests(cmd *cobra.Command, paths []string, add func(name string, content []byte)) error {
-	for _, path := range paths {
-		files, err := manifestsIn(path)
-		if err != nil {
-			return err
-		}
-		for _, file := range files {
-			name, content, err := readFileOrStdin(cmd, file)
-			if err != nil {
-				return err
-			}
-			add(name, content)
-		}
-	}
-	return nil
-}
-
-func (f *ingressNginxFlags) write(report *ingressnginx.Report) error {
-	page, err := report.Page().HTML()
-	if err != nil {
+	if err := f.finish(cmd, report, report.Page(), map[string][]byte{"headgate.yaml": report.Config, "rbac.yaml": report.Roles}); err != nil || report.Ready() {
 		return err
 	}
-	if _, err := setup.WriteConfig(filepath.Join(f.out, "headgate.yaml"), report.Config); err != nil {
-		return err
-	}
-	for name, content := range map[string][]byte{"rbac.yaml": report.Roles, "report.txt": report.Page().Text(), "report.html": page} {
-		if err := statefile.Write(filepath.Join(f.out, name), content, 0o644); err != nil {
-			return fmt.Errorf("write %s: %w", name, err)
-		}
-	}
-	return nil
+	return &exitError{code: exitFailed}
 }

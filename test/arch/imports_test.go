@@ -51,6 +51,7 @@ var libraries = map[string]string{
 	"k8s.io/klog":             "sync/source/kubewatch",
 	"sigs.k8s.io/json":        "sync/source/manifests",
 	"sigs.k8s.io/yaml":        "cmd sync/source gateway/compose/composetest gateway/filter/blocktest",
+	"gopkg.in/evanphx":        "cmd/headgate/migrate/gitops",
 	"go.yaml.in/yaml":         "cmd sync/source/manifests sync/config",
 
 	"github.com/coreos/go-systemd":        "cmd sync/run sync/nginx/nginxproc",

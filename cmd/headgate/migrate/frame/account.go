@@ -162,7 +162,7 @@ func (c *Conversion) account() {
 		k := c.kindOf(o)
 		asksForRoutes := k != nil && k.Routes || c.owners[o] == c && o.Kind != "Gateway" && o.Kind != "ListenerSet"
 		switch {
-		case k != nil && !k.Routes && !reached[o] && !o.entered[""]:
+		case k != nil && !k.Routes && !reached[o] && !o.Touched():
 			o.Note("no route uses it, so it is not converted")
 		case k != nil || reached[o] || c.owners[o] == c:
 			c.listUnread(o)

@@ -104,7 +104,7 @@ func (s Secret) Manifest(in *Input) *Manifest {
 		for _, v := range s.Keys[key] {
 			line := v.Text + v.Hidden
 			if v.Secret != "" {
-				source, _ := in.secretData(snapshot.Key{Namespace: cmp.Or(v.Namespace, s.Namespace), Name: v.Secret})
+				source, _ := in.SecretData(snapshot.Key{Namespace: cmp.Or(v.Namespace, s.Namespace), Name: v.Secret})
 				if line = source[v.Key]; line == "" {
 					return nil
 				}

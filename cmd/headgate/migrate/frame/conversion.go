@@ -217,7 +217,7 @@ func (c *Conversion) BackendTLS(from Field, service snapshot.Key, port int, ca g
 
 // SecretData returns the keys of a Secret, if the input has it. Its values belong only into Value.Hidden.
 func (c *Conversion) SecretData(namespace, name string) (map[string]string, bool) {
-	data, found := c.in.secretData(snapshot.Key{Namespace: namespace, Name: name})
+	data, found := c.in.SecretData(snapshot.Key{Namespace: namespace, Name: name})
 	for _, value := range data {
 		for line := range strings.Lines(value) {
 			c.in.lent[strings.TrimSpace(line)] = true

@@ -179,7 +179,7 @@ func (c *Conversion) writeGateway(g *Gateway) {
 	c.holdAddresses(m)
 	m.Routes = sourcesOf(g.routes)
 	for _, set := range g.sets {
-		spec := plain(set.Key("spec").value)
+		spec := Plain(set.Key("spec").value)
 		spec["parentRef"] = Map{"namespace": g.Namespace, "name": g.Name}
 		c.inherit(add(set.Kind, set.Namespace, c.renamed[set], spec), set)
 	}
@@ -192,7 +192,8 @@ func sourcesOf(routes []*Route) (all []*Object) {
 	return slices.Compact(all)
 }
 
-func asksForAddress(annotation string) bool {
+// AsksForAddress reports whether an annotation or label chooses the address of a load balancer.
+func AsksForAddress(annotation string) bool {
 	return hasPrefix(annotation, []string{"lbipam.cilium.io/", "io.cilium/lb-ipam-", "metallb.io/", "metallb.universe.tf/", "kube-vip.io/", snapshot.ServicePrefix + "loadBalancerIPs"})
 }
 
@@ -210,14 +211,14 @@ func (c *Conversion) holdAddresses(m *Manifest) {
 	}
 	asks := spec["addresses"] != nil
 	for _, names := range [][]string{slices.Collect(maps.Keys(inner)), slices.Collect(maps.Keys(labels)), slices.Collect(maps.Keys(m.Annotations))} {
-		asks = asks || slices.ContainsFunc(names, asksForAddress)
+		asks = asks || slices.ContainsFunc(names, AsksForAddress)
 	}
 	c.HasAddresses = c.HasAddresses || asks
 	if m.addressed = asks && c.options.TakeOver; !c.options.TakeOver {
 		delete(spec, "addresses")
-		maps.DeleteFunc(m.Annotations, func(name, _ string) bool { return asksForAddress(name) })
-		maps.DeleteFunc(inner, func(name string, _ any) bool { return asksForAddress(name) || strings.HasPrefix(name, "external-dns") })
-		maps.DeleteFunc(labels, func(name string, _ any) bool { return asksForAddress(name) })
+		maps.DeleteFunc(m.Annotations, func(name, _ string) bool { return AsksForAddress(name) })
+		maps.DeleteFunc(inner, func(name string, _ any) bool { return AsksForAddress(name) || strings.HasPrefix(name, "external-dns") })
+		maps.DeleteFunc(labels, func(name string, _ any) bool { return AsksForAddress(name) })
 	}
 	maps.DeleteFunc(infrastructure, func(_ string, part any) bool { return report.Compact(part) == "{}" })
 	if len(infrastructure) == 0 {

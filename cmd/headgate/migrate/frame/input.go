@@ -59,17 +59,20 @@ func NewObject(origin string, manifest Map, namespace string) *Object {
 	return o
 }
 
+// Touched reports whether any field was read, or has a finding.
+func (o *Object) Touched() bool { return o.entered[""] }
+
 // Copy returns the manifest with its namespace, for the caller to change.
 func (o *Object) Copy() Map {
-	manifest := plain(o.value)
+	manifest := Plain(o.value)
 	if meta, is := manifest["metadata"].(Map); is && o.Namespace != "" {
 		meta["namespace"] = o.Namespace
 	}
 	return manifest
 }
 
-// plain turns a value into what JSON makes of it.
-func plain(value any) Map {
+// Plain turns a value into what JSON makes of it.
+func Plain(value any) Map {
 	out := Map{}
 	_ = json.Unmarshal([]byte(report.Compact(value)), &out) // callers pass structs and mappings
 	return out
@@ -87,6 +90,8 @@ type Input struct {
 	Findings []report.Finding
 	// Unreadable has the texts of policies whose targets could not be read, by their origin. They close the routes that they mention.
 	Unreadable map[string]string
+	// Versions has the apiVersion that the cluster serves for each kind of Gateway API. Add fills in those that it sees.
+	Versions map[string]string
 
 	kinds   []Kind
 	objects map[id]*Object
@@ -99,7 +104,7 @@ type Input struct {
 // NewInput keeps the objects of Kinds(products), and Secrets.
 func NewInput(products []Product) *Input {
 	return &Input{
-		Unreadable: map[string]string{}, kinds: Kinds(products), objects: map[id]*Object{}, sorted: map[string][]*Object{},
+		Unreadable: map[string]string{}, Versions: map[string]string{}, kinds: Kinds(products), objects: map[id]*Object{}, sorted: map[string][]*Object{},
 		secrets: map[snapshot.Key]*Object{}, lent: map[string]bool{},
 	}
 }
@@ -126,6 +131,9 @@ func (in *Input) Add(o *Object) {
 	}
 	if in.kinds[at].Cluster {
 		o.Namespace = ""
+	}
+	if o.Group == snapshot.GatewayGroup {
+		in.Versions[o.Kind] = cmp.Or(in.Versions[o.Kind], o.APIVersion)
 	}
 	key := id{o.Group, o.Kind, o.Namespace, o.Name}
 	if first := in.objects[key]; first == nil {
@@ -186,7 +194,8 @@ func (in *Input) Secret(key snapshot.Key) *Object {
 	return in.secrets[key]
 }
 
-func (in *Input) secretData(key snapshot.Key) (map[string]string, bool) {
+// SecretData also reports whether the input has the Secret, with real values.
+func (in *Input) SecretData(key snapshot.Key) (map[string]string, bool) {
 	o, data := in.Secret(key), map[string]string{}
 	if o == nil {
 		return nil, false

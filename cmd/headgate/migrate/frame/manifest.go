@@ -34,7 +34,7 @@ type Manifest struct {
 
 func newManifest(from *Object, apiVersion string, at id, body Map) *Manifest {
 	m := &Manifest{
-		APIVersion: apiVersion, Kind: at.kind, Namespace: at.namespace, Name: at.name, Body: plain(body), From: from,
+		APIVersion: apiVersion, Kind: at.kind, Namespace: at.namespace, Name: at.name, Body: Plain(body), From: from,
 		Labels: map[string]string{}, Annotations: map[string]string{FromAnnotation: "headgate migrate"},
 	}
 	if from != nil {
@@ -54,7 +54,7 @@ func (m *Manifest) Map() Map {
 	}
 	whole := Map{"apiVersion": m.APIVersion, "kind": m.Kind, "metadata": meta}
 	maps.Copy(whole, m.Body)
-	return plain(whole)
+	return Plain(whole)
 }
 
 // Add writes any other object, and returns its name. body has the fields beside metadata; labels may be given as the field "labels".
@@ -162,7 +162,7 @@ func (c *Conversion) use(p *Policy, namespace string, routes []*Object) string {
 		return p.manifest.Name
 	}
 	if spec, is := p.manifest.Body["spec"].(Map); is {
-		shared := append(Field{value: plain(spec)["shareWith"]}.Texts(), namespace)
+		shared := append(Field{value: Plain(spec)["shareWith"]}.Texts(), namespace)
 		spec["shareWith"] = slices.Compact(slices.Sorted(slices.Values(shared)))
 	}
 	return p.Namespace + "/" + p.manifest.Name

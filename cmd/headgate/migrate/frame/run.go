@@ -3,6 +3,7 @@ package frame
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"headgate/cmd/headgate/migrate/report"
 	"headgate/gateway/snapshot"
@@ -56,7 +57,7 @@ type run struct {
 // Convert converts the objects of those products that the input shows. It changes the marks in the input, so call it once.
 func Convert(in *Input, products []Product, o Options) *Result {
 	r := &run{
-		Result: Result{Verdicts: map[*Object]*report.Route{}, Services: map[snapshot.Key]*ServiceChange{}, Findings: slices.Clone(in.Findings)},
+		Result: Result{Verdicts: map[*Object]*report.Route{}, Services: map[snapshot.Key]*ServiceChange{}},
 		in:     in, options: o, owners: map[*Object]*Conversion{}, names: map[id]string{}, renamed: map[*Object]string{},
 		settings: map[string]*wish{}, grants: map[grant][][2]string{},
 	}
@@ -97,7 +98,7 @@ func (r *run) finish() {
 	r.writeGrants()
 	for _, o := range r.in.all() {
 		if r.owners[o] == nil && !isSolver(o) && (o.Kind == "Ingress" || slices.Contains(RouteKinds(), o.Kind)) {
-			r.Others = append(r.Others, o)
+			r.leaveOut(o)
 			continue
 		}
 		for _, f := range o.findings {
@@ -125,6 +126,12 @@ func (r *run) finish() {
 	if len(all) > 0 && r.in.objects[class] == nil {
 		r.Manifests = append(r.Manifests, newManifest(nil, gatewayAPI, class, Map{"spec": Map{"controllerName": r.options.Controller}}))
 	}
+	for _, m := range r.Manifests {
+		served := r.in.Versions[m.Kind]
+		if m.APIVersion == gatewayAPI && served != "" && (m.Kind != "BackendTLSPolicy" || !strings.HasSuffix(served, "v1alpha2")) { // that has other fields
+			m.APIVersion = served
+		}
+	}
 	// What a route refers to goes before it, so that kubectl applies that first.
 	rank := func(m *Manifest) int {
 		if slices.Contains(RouteKinds(), m.Kind) {
@@ -135,4 +142,17 @@ func (r *run) finish() {
 	slices.SortStableFunc(r.Manifests, func(a, b *Manifest) int {
 		return cmp.Or(cmp.Compare(min(rank(a), 2), min(rank(b), 2)), cmp.Compare(a.Namespace, b.Namespace), rank(a)-rank(b), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
 	})
+}
+
+// leaveOut takes an Ingress or route that no product has converted. One whose Gateway is missing may have been meant.
+func (r *run) leaveOut(o *Object) {
+	parents := o.Get("spec.parentRefs").Items()
+	if r.in.Live || len(parents) == 0 || slices.ContainsFunc(parents, func(f Field) bool {
+		at := id{snapshot.GatewayGroup, cmp.Or(f.Key("kind").text(), "Gateway"), cmp.Or(f.Key("namespace").text(), o.Namespace), f.Key("name").text()}
+		return at.kind != "Gateway" || r.in.objects[at] != nil
+	}) {
+		r.Others = append(r.Others, o)
+		return
+	}
+	r.judge(o, []*finding{{at: parents[0], level: report.NotServed, message: "the input lacks this Gateway; add it, or read the cluster"}})
 }

@@ -158,7 +158,7 @@ func (c *Conversion) finished(r *Route, rule *Rule) gatewayv1.HTTPRouteRule {
 func copiedGRPC(from []*Rule, rules []gatewayv1.HTTPRouteRule) (all []Map) {
 	for i, rule := range rules {
 		rule.Timeouts, rule.Retry = nil, nil
-		if all = append(all, plain(rule)); from[i].methods != nil {
+		if all = append(all, Plain(rule)); from[i].methods != nil {
 			all[i]["matches"] = from[i].methods
 		}
 	}

@@ -1,0 +1,157 @@
+package convert
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"headgate/cmd/headgate/migrate/frame"
+	"headgate/cmd/headgate/migrate/report"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+	"headgate/sync/answers/lint"
+)
+
+// judge lints the output beside the objects that it names. Each Gateway is built by itself, as it will have its own address.
+func (m *migration) judge(ctx context.Context) {
+	beside := m.named()
+	for _, gateway := range m.Manifests {
+		if gateway.Kind != "Gateway" {
+			continue
+		}
+		files, byFile := slices.Clone(beside), map[string]*frame.Manifest{}
+		for i, o := range m.Manifests {
+			isRoute := slices.Contains(frame.RouteKinds(), o.Kind)
+			if o.Kind == "Gateway" && o != gateway || isRoute && !slices.Contains(gateway.Routes, o.From) {
+				continue
+			}
+			name := fmt.Sprint("output-", i)
+			byFile[name], files = o, append(files, lint.File{Name: name, Content: []byte(report.Compact(withoutAddress(o)))})
+		}
+		for _, f := range lint.Run(ctx, files, lint.Options{Config: m.file.Config, GatewayClass: m.GatewayClass}, m.Now).Findings {
+			if o := byFile[f.File]; o != nil {
+				m.weigh(o, f)
+			}
+		}
+	}
+}
+
+// withoutAddress is for judging without the pools, which only the administrator knows.
+func withoutAddress(o *frame.Manifest) frame.Map {
+	if o.Kind != "Gateway" {
+		return o.Map()
+	}
+	bare := *o
+	bare.Annotations = maps.Clone(o.Annotations)
+	maps.DeleteFunc(bare.Annotations, func(name, _ string) bool { return name == frame.PoolAnnotation || frame.AsksForAddress(name) })
+	whole := bare.Map()
+	spec, _ := whole["spec"].(frame.Map)
+	delete(spec, "addresses")
+	delete(spec, "infrastructure")
+	return whole
+}
+
+// named returns the objects of the input that the output may depend on.
+func (m *migration) named() (files []lint.File) {
+	words, secrets := map[string]bool{}, map[snapshot.Key]bool{}
+	for _, o := range m.Manifests {
+		mapTexts(o.Map(), func(text string) string {
+			for _, word := range strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune("/,: ", r) }) {
+				first, _, _ := strings.Cut(word, ".") // of a URL
+				words[word], words[first] = true, true
+			}
+			return text
+		})
+		secretsIn(o.Map(), "", o.Namespace, secrets)
+	}
+	add := func(manifest frame.Map) {
+		files = append(files, lint.File{Name: fmt.Sprint("input-", len(files)), Content: []byte(report.Compact(manifest))})
+	}
+	for _, service := range m.changed { // the first of two counts
+		add(service)
+	}
+	for _, s := range m.secrets() {
+		add(s.Map())
+	}
+	for _, key := range slices.SortedFunc(maps.Keys(secrets), snapshot.Key.Compare) {
+		if _, usable := m.in.SecretData(key); usable {
+			add(m.in.Secret(key).Copy())
+		}
+	}
+	for _, k := range frame.Kinds(m.Options.Products) {
+		_, policy := snapshot.ForeignKind(k.Group+"/v1", k.Kind)
+		always := policy || k.Kind == "ReferenceGrant" || k.Kind == "BackendTLSPolicy"
+		for _, o := range m.in.Objects(k.Kind) {
+			if o.Group == k.Group && (always || words[o.Name] && slices.Contains([]string{"Service", "ConfigMap", "Namespace", "EdgePolicy"}, k.Kind)) {
+				add(o.Copy())
+			}
+		}
+	}
+	return files
+}
+
+// secretsIn collects the Secrets that a part of a manifest names. key is that of the part.
+func secretsIn(value any, key, namespace string, found map[snapshot.Key]bool) {
+	switch value := value.(type) {
+	case frame.Map:
+		name, _ := value["name"].(string)
+		other, _ := value["namespace"].(string)
+		if strings.Contains(strings.ToLower(key), "certificateref") && value["kind"] != "ConfigMap" {
+			found[snapshot.Key{Namespace: cmp.Or(other, namespace), Name: name}] = true
+		}
+		for key, inner := range value {
+			secretsIn(inner, key, namespace, found)
+		}
+	case []any:
+		for _, inner := range value {
+			secretsIn(inner, key, namespace, found)
+		}
+	case string:
+		if key == "secret" {
+			found[snapshot.Key{Namespace: namespace, Name: value}] = true
+		}
+	}
+}
+
+// absent finds the messages on objects that do not exist.
+var absent = regexp.MustCompile(`there is no (Secret|Service|ConfigMap)|does not exist|tls\.crt is missing`)
+
+// weigh adds a problem of the build to the verdicts that depend on its object.
+func (m *migration) weigh(o *frame.Manifest, f lint.Finding) {
+	finding := report.Finding{Level: report.NotServed, Subject: fmt.Sprintf("the new %s %s/%s", o.Kind, o.Namespace, o.Name), Message: problem.Text(f.Field, f.Message)}
+	switch reason := problem.Reason(f.Reason); {
+	case f.Severity == lint.Error, reason == "RefNotPermitted", reason == problem.PortNotFound, reason == problem.PolicyNotShared:
+	case reason == problem.PolicyNotFound && strings.Contains(f.Message, frame.ClosedPolicy), strings.Contains(f.Message, "/"+frame.ClosedPolicy),
+		reason == problem.PolicyNotReady, reason == "NoValidCACertificate", reason == problem.UnresolvedExternalName,
+		reason == problem.NoMatchingParent && strings.Contains(f.Message, "is assumed"):
+		return // reported already, or only the running daemon can tell
+	case reason == problem.BackendNotFound, reason == problem.SecretNotFound, reason != problem.PolicyNotFound && absent.MatchString(f.Message):
+		if finding.Level = report.Alike; !m.in.Live {
+			m.say(report.Alike, "the input", "it lacks Services, Secrets or ConfigMaps that routes name; they are assumed to exist")
+			return
+		}
+		if slices.ContainsFunc(m.Result.Secrets, func(s frame.Secret) bool { return strings.Contains(f.Message, s.Name) }) {
+			return // the plan makes it
+		}
+	case reason == "NotAllowedByListeners": // a warning only if the labels of the namespace are unknown
+		finding.Level = report.Alike
+	default:
+		finding.Level = report.Different
+	}
+	routes := o.Routes
+	if o.Kind == "Gateway" && (f.Severity != lint.Error || strings.HasPrefix(f.Field, "spec.listeners[")) {
+		routes = nil
+	} else if len(routes) == 0 && m.Verdicts[o.From] != nil {
+		routes = []*frame.Object{o.From}
+	}
+	for _, source := range routes {
+		m.Verdicts[source].Judge(finding)
+	}
+	if len(routes) == 0 {
+		m.say(finding.Level, finding.Subject, "%s", finding.Message)
+	}
+}

@@ -1,0 +1,111 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"headgate/cmd/headgate/migrate/report"
+	"headgate/cmd/headgate/setup"
+	"headgate/internal/statefile"
+)
+
+// secretsFile is the only output that has values of Secrets.
+const secretsFile = "secrets.yaml"
+
+// migrationFlags are those of the migrations that read a cluster or files, and write a folder with a report.
+type migrationFlags struct {
+	kubeconfig, namespace, out string
+	set                        []string
+	force                      bool
+	output                     output
+}
+
+func (f *migrationFlags) define(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringVar(&f.kubeconfig, "kubeconfig", "", "`file` with the credentials of the cluster to read")
+	flags.StringVarP(&f.namespace, "namespace", "n", "default", "`namespace` of the objects in files that name none")
+	flags.StringArrayVar(&f.set, "set", nil, "add a key to headgate.yaml as `key=value`, with lists separated by commas; may be given several times")
+	flags.StringVar(&f.out, "out", "headgate-migration", "`folder` to write to")
+	flags.BoolVar(&f.force, "force", false, "replace the files in that folder, and keep a backup of headgate.yaml")
+	f.output = textOutput
+	outputFlag(cmd, &f.output)
+}
+
+// check takes the names of the files that will be written beside the report.
+func (f *migrationFlags) check(paths []string, files ...string) error {
+	if len(paths) == 0 && f.kubeconfig == "" {
+		return errors.New("nothing to read: give --kubeconfig FILE, files or folders, or - for standard input")
+	}
+	if len(validation.IsDNS1123Label(f.namespace)) > 0 {
+		return fmt.Errorf("--namespace %q: write a name such as ingress-nginx", f.namespace)
+	}
+	for _, name := range append(files, "report.txt", "report.html") {
+		path := filepath.Join(f.out, name)
+		if _, err := os.Lstat(path); err == nil && !f.force {
+			return fmt.Errorf("%s %w: give --force to replace it, or another --out", path, setup.ErrExists)
+		}
+	}
+	return nil
+}
+
+// readManifests hands add each file, and the manifests in each folder and below it.
+func readManifests(cmd *cobra.Command, paths []string, add func(name string, content []byte)) error {
+	for _, path := range paths {
+		files, err := manifestsIn(path)
+		if err != nil {
+			return err
+		}
+		for _, file := range files {
+			name, content, err := readFileOrStdin(cmd, file)
+			if err != nil {
+				return err
+			}
+			add(name, content)
+		}
+	}
+	return nil
+}
+
+// finish writes the files and the report, and prints that, or answer as JSON.
+func (f *migrationFlags) finish(cmd *cobra.Command, answer any, page *report.Page, files map[string][]byte) (err error) {
+	names := append(slices.Sorted(maps.Keys(files)), "report.txt", "report.html")
+	files["report.txt"] = page.Text()
+	files["report.html"], err = page.HTML()
+	for _, name := range names {
+		if err == nil {
+			err = f.write(name, files[name])
+		}
+	}
+	if err != nil {
+		return &exitError{exitUnreachable, err}
+	}
+	return printAs(cmd.OutOrStdout(), f.output, answer, func(w io.Writer) error {
+		_, err := fmt.Fprintf(w, "%s\n%s.\nWrote %s into %s.\n", files["report.txt"], page.Counts, strings.Join(names, ", "), f.out)
+		return err
+	})
+}
+
+func (f *migrationFlags) write(name string, content []byte) error {
+	path, mode := filepath.Join(f.out, name), fs.FileMode(0o644)
+	switch name {
+	case "headgate.yaml": // it is the first, and makes the folder
+		_, err := setup.WriteConfig(path, content)
+		return err
+	case secretsFile:
+		mode = 0o600
+	}
+	if err := statefile.Write(path, content, mode); err != nil {
+		return fmt.Errorf("write %s: %w", name, err)
+	}
+	return nil
+}
