@@ -6,6 +6,7 @@ package foreign
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"headgate/gateway/claim"
 	"headgate/gateway/problem"
@@ -31,13 +32,15 @@ type Finding struct {
 	// Section is the listener or rule that it is limited to, or "".
 	Section string
 	// What names it: `annotation "konghq.com/plugins" (Kong)`.
-	What   string
+	What string
+	// Policy is Kind/name of the policy, or "" for an annotation.
+	Policy string
 	Effect Effect
 }
 
 // OfPolicy returns the finding for one target of a policy.
 func OfPolicy(p *snapshot.ForeignPolicy, on claim.Key, section string) Finding {
-	f := Finding{On: on, Section: section, What: fmt.Sprintf("%s %s (%s)", p.Kind, p.Key, p.Product)}
+	f := Finding{On: on, Section: section, What: fmt.Sprintf("%s %s (%s)", p.Kind, p.Key, p.Product), Policy: p.Kind + "/" + p.Name}
 	if !p.Restricts {
 		f.Effect = Tunes
 	} else if p.Ignored {
@@ -53,6 +56,14 @@ func Accept(findings []Finding) {
 			f.Effect = Accepted
 		}
 	}
+}
+
+// Unreplaced leaves out the findings whose policy or Service the value of snapshot.Replaces lists.
+func Unreplaced(findings []Finding, list string) []Finding {
+	names := strings.Fields(strings.ReplaceAll(list, ",", " "))
+	return slices.DeleteFunc(findings, func(f Finding) bool {
+		return slices.Contains(names, f.Policy) || f.On.Kind == "Service" && f.Policy == "" && slices.Contains(names, "Service/"+f.On.Name)
+	})
 }
 
 // Closing returns the first finding that closes a listener or rule of that name, or nil.

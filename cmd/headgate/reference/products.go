@@ -33,6 +33,7 @@ protect, and reports the reason 'ForeignAccessControl' in 'headgate status', as 
 |---|---|
 | one object | the annotation 'headgate.io/ignore-foreign-access-control: "true"' on the object that has the annotation or is the target, or on the policy |
 | all objects | 'ignoreForeignAccessControl: true' in headgate.yaml |
+| what an EdgePolicy has replaced | 'headgate.io/replaces: SecurityPolicy/login, Service/web' on the route or Gateway, for objects of its namespace. It leaves no warning |
 
 A warning remains. On an Ingress or route, the annotation also covers the Services of its namespace, but never its Gateway.
 Neither covers 'headgate.io/policies': a policy that is missing always closes.

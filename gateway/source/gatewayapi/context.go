@@ -30,6 +30,7 @@ type routeContext struct {
 	// foreign is what other products ask of the route. ignoresForeign is set if the route accepts that risk.
 	foreign        []foreign.Finding
 	ignoresForeign bool
+	replaces       string // the value of snapshot.Replaces
 }
 
 // ruleFaults is what the translation of rules has found.

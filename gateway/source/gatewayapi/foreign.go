@@ -74,7 +74,7 @@ func (l *lookup) foreignPolicies(on claim.Key, kind, name string, labels map[str
 
 // foreignOn adds the policies of an object to other findings, and applies what its annotations and the configuration accept.
 func (l *lookup) foreignOn(on claim.Key, marks snapshot.Marks, findings []foreign.Finding) []foreign.Finding {
-	findings = append(findings, l.foreignPolicies(on, on.Kind, on.Name, marks.Labels)...)
+	findings = foreign.Unreplaced(append(findings, l.foreignPolicies(on, on.Kind, on.Name, marks.Labels)...), marks.Annotations[snapshot.Replaces])
 	if l.index.foreign.ignore || snapshot.IgnoresForeign(marks.Annotations) {
 		foreign.Accept(findings)
 	}
@@ -206,6 +206,9 @@ func (c *routeContext) foreignOnBackend(field string, backend claim.Backend) str
 	key := snapshot.Key{Namespace: backend.Namespace, Name: backend.Service}
 	service := c.service(key)
 	findings := c.foreignOn(keyOf(kindService, key), snapshot.Marks{Annotations: service.Annotations}, foreign.OfService(service))
+	if key.Namespace == c.meta.Namespace {
+		findings = foreign.Unreplaced(findings, c.replaces)
+	}
 	if c.ignoresForeign && key.Namespace == c.meta.Namespace {
 		foreign.Accept(findings)
 	}

@@ -187,6 +187,7 @@ func (t *translation) holdsFor(gateway *snapshot.Gateway) bool {
 func (t *route) readRules(version *route, gateway *snapshot.Gateway, c *claim.Claim) *translation {
 	ctx := &routeContext{lookup: t.lookup, kind: t.kind, meta: t.meta, gateway: gateway, claim: c, filters: map[string]*claim.Filters{}}
 	ctx.foreign, ctx.ignoresForeign = t.foreignOnRules(version), snapshot.IgnoresForeign(marksOf(t.object).Annotations)
+	ctx.replaces = marksOf(t.object).Annotations[snapshot.Replaces]
 	if t.paths == nil {
 		return &translation{routeContext: ctx}
 	}
