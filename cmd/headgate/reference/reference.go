@@ -36,6 +36,7 @@ func Pages(root *cobra.Command) map[string]string {
 		"metrics.md":       generated + metrics(),
 
 		"other-products.md":              generated + products(),
+		"conversions.md":                 generated + conversions(),
 		"ingress-nginx-compatibility.md": generated + compatibility(),
 	}
 }

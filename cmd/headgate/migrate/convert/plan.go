@@ -35,7 +35,7 @@ func (m *migration) plan() {
 	} else {
 		m.step("Apply the objects beside the old ones. No client is affected: they take no address of the old gateway, and external-dns passes over them.",
 			apply, "headgate status --wait")
-		m.step("Compare the answers of both gateways.", "headgate compare --old OLD-ADDRESS --new NEW-ADDRESS")
+		m.step("Compare the answers of both gateways.", "headgate compare objects.yaml --old OLD-ADDRESS --new NEW-ADDRESS")
 		m.step("Move the clients: run this command again with --take-over --force, and follow its plan. Without external-dns, change the DNS records yourself.")
 	}
 	m.step("When the old gateway gets no more requests, delete its routes and policies, and then the gateway.")
