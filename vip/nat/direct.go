@@ -19,8 +19,8 @@ import (
 // With direct return, the priority of a packet holds the hash of its flow, and its mark the number of its node. nft 1.0.6 can load neither
 // a key of two IPv6 addresses, nor one from the header that an ICMP error quotes.
 const (
-	// directMap leads from a port to its chain "known", and directPickMap to its chain "direct".
-	directMap, directPickMap = "direct", "direct_picks"
+	// directMap leads from a port to its chain "known".
+	directMap = "direct"
 	// A flow is forgotten after these times without a packet. openTimeout is longer than the default keep-alive of TCP.
 	openTimeout, briefTimeout, udpTimeout = 3 * time.Hour, 30 * time.Second, 2 * time.Minute
 	// directHops bounds how often a packet returns from a node that does not serve the address. It is even, so that this host drops the
@@ -206,9 +206,6 @@ func (p directPort) writeUnknown() {
 	rule, send, leave := p.rules("direct"), goTo(p.named("send")), part{&expr.Verdict{Kind: expr.VerdictReturn}}
 	rule(anyBit(ct(expr.CtKeySTATUS), confirmed), leave)
 	rule(local(source, expr.CmpOpEq), leave)
-	if p.Restricted { // not all packets have passed the screen
-		rule(notIn(p.ip(source, first), p.named("sources")), leave)
-	}
 	rule(p.flowHash(p.sender()))
 	var opens part
 	if p.Transport == model.TCP {

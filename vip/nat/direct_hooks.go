@@ -33,7 +33,6 @@ func (t *table) unhookDirect() {
 	t.removeChain(errors)
 	t.addSet(&nftables.Set{Name: directMap, KeyType: nftables.MustConcatSetType(t.address, nftables.TypeInetProto, nftables.TypeInetService), IsMap: true, DataType: nftables.TypeVerdict})
 	t.conn.FlushSet(t.set(directMap))
-	t.conn.FlushSet(t.set(directPickMap))
 }
 
 func (t *table) writeDirectHooks() {
@@ -63,7 +62,7 @@ func (t *table) writeDirectHooks() {
 	rule(setMeta(expr.MetaKeyMARK, constant(native(0)...)), setMeta(expr.MetaKeyPRIORITY, constant(native(0)...)))
 }
 
-// writeErrorHook also fills directMap and directPickMap. Errors about connections that the kernel tracks are not ours.
+// writeErrorHook also fills directMap. Errors about connections that the kernel tracks are not ours.
 func (t *table) writeErrorHook(rule func(...part)) {
 	lowest, highest := byte(3), byte(3) // "destination unreachable", which includes "fragmentation needed"
 	if t.unspecified.Is6() {
@@ -74,17 +73,15 @@ func (t *table) writeErrorHook(rule func(...part)) {
 	rule(protocol(t.icmp), compare(kind, expr.CmpOpLt, lowest), accept())
 	rule(protocol(t.icmp), compare(kind, expr.CmpOpGt, highest), accept())
 	rule(state(expr.CtStateBitRELATED), accept())
-	var elements, picks []nftables.SetElement
+	var elements []nftables.SetElement
 	for k := range t.direct {
 		key, _ := element(k)
 		elements = append(elements, nftables.SetElement{Key: key, VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: name(k, "known")}})
-		picks = append(picks, nftables.SetElement{Key: key, VerdictData: &expr.Verdict{Kind: expr.VerdictJump, Chain: name(k, "direct")}})
 		for _, q := range t.quotes(k) {
 			rule(compare(t.ip(destination, first), expr.CmpOpEq, k.Address.Addr().AsSlice()...), q.matches, goTo(name(k, "error")))
 		}
 	}
 	t.add(directMap, elements...)
-	t.add(directPickMap, picks...)
 }
 
 // quote is one layout of the packet in an ICMP error.

@@ -111,7 +111,6 @@ func (t *table) writeSort() {
 	rule(tracked, mark(0), back)
 	rule(protocol(t.icmp), back)
 	rule(state(expr.CtStateBitUNTRACKED), back)
-	rule(protocol(unix.IPPROTO_TCP), dispatch(t.key(destination), directPickMap)) // any host can serve those, so no other is searched
 	onAll := slices.Concat(notIn(t.ip(destination, first), pooledSet), in(portKey(destination, first), kernelSet+anyAddress))
 	for _, service := range []part{in(t.key(destination), serviceSet), onAll} {
 		rule(service, mark(flows.Stranger), back) // source ranges apply, and direct return may take it

@@ -70,7 +70,6 @@ func (t *table) writeFrame() {
 		t.addSet(&nftables.Set{Name: screenMap + suffix, KeyType: key, IsMap: true, DataType: nftables.TypeVerdict})
 		t.addSet(&nftables.Set{Name: pickMap + suffix, KeyType: key, IsMap: true, DataType: nftables.TypeVerdict})
 	}
-	t.addSet(&nftables.Set{Name: directPickMap, KeyType: nftables.MustConcatSetType(fields...), IsMap: true, DataType: nftables.TypeVerdict})
 	t.listInherited()
 	for _, name := range []string{unprotectedCounter, uncopiedCounter, unrecordedCounter, offeredCounter, passedCounter} {
 		t.conn.AddObj(&nftables.CounterObj{Table: t.table, Name: name})
