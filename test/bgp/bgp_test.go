@@ -1,0 +1,117 @@
+// Package bgp tests groups whose addresses are announced by BGP: hosts with the real binary and a real nginx, behind FRR or BIRD. It asserts what
+// the router's kernel holds and what clients notice, never how long it took: the benchmark bench/vip prints that.
+package bgp
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"headgate/test/netns"
+	"headgate/test/product"
+	"headgate/test/vip/lab"
+)
+
+var headgate string
+
+func TestMain(m *testing.M) { product.Main(m, &headgate) }
+
+// TestBGP shares what the hosts serve between its tests.
+func TestBGP(t *testing.T) {
+	netns.Require(t)
+	proxy := lab.Assemble(t, headgate)
+	for name, test := range map[string]func(*testing.T, *lab.Proxy){
+		"planned changes in three subnets": plannedChanges,
+		"failures":                         failures,
+		"services survive":                 servicesSurvive,
+		"ARP and pools":                    arpAndPools,
+		"a lone host restarts behind BIRD": func(t *testing.T, p *lab.Proxy) { loneRestart(t, p, lab.BIRD) },
+		"a lone host restarts behind FRR":  func(t *testing.T, p *lab.Proxy) { loneRestart(t, p, lab.FRR) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, proxy)
+		})
+	}
+}
+
+// All hosts announce shared, and its owner announces owned.
+var shared, owned = lab.Routed("shared", 1, ""), lab.Routed("owned", 2, "preemptDelay: 1ms")
+
+const advertisements = "{vips: [shared]}, {vips: [owned], from: owner}"
+
+// patientLab takes no host, proxy or router for dead that a busy machine only delays. The first host is the preferred owner.
+func patientLab(t *testing.T, proxy *lab.Proxy, c lab.Config) *lab.Lab {
+	t.Helper()
+	c.Binary, c.Proxy, c.PeerSettings = headgate, proxy, "bfd: true, bfdInterval: 200ms, bfdMultiplier: 10, holdTime: 90s"
+	l := lab.New(t, c)
+	for _, h := range l.Hosts {
+		h.Settings = []string{"heartbeat: 200ms", "misses: 10", "proxyTimeout: 5s"}
+	}
+	l.Hosts[0].Settings = append(l.Hosts[0].Settings, "priority: 150")
+	if len(l.Hosts) > 1 {
+		l.Hosts[1].Settings = append(l.Hosts[1].Settings, "priority: 120")
+	}
+	return l
+}
+
+// load opens new connections to each address all the time, and keeps some open.
+type load struct {
+	clients []*lab.Client
+	flows   []*lab.Flows
+}
+
+const openFlows = 10
+
+func startLoad(t *testing.T, l *lab.Lab, addresses []netip.Addr) *load {
+	t.Helper()
+	d := &load{}
+	for _, a := range addresses {
+		d.clients = append(d.clients, lab.NewPatientClient(t, l.Client, a, 20*time.Millisecond, lab.Patience))
+		d.flows = append(d.flows, lab.OpenFlows(t, l.Client, a, openFlows))
+	}
+	return d
+}
+
+// unharmed fails the test if a request has failed or a connection was cut.
+func (d *load) unharmed(t *testing.T, after string) {
+	t.Helper()
+	for i, f := range d.flows {
+		if alive, why := f.Survivors(t, time.Now()); alive != openFlows {
+			t.Fatalf("after %s, %d of %d connections to address %d live: %s", after, alive, openFlows, i, why)
+		}
+	}
+	for i, c := range d.clients {
+		c.Land(t)
+		if damage := lab.Assess(c.Cut(t)); damage.Failed > 0 {
+			t.Fatalf("after %s, at address %d: %+v", after, i, damage)
+		}
+	}
+}
+
+// serves checks that new connections to the addresses are answered, and that each of the hosts gets some.
+func serves(t *testing.T, l *lab.Lab, addresses []netip.Addr, hosts ...*lab.Host) {
+	t.Helper()
+	const connections = 60 // one of three hosts gets none once in 10^10 times
+	for _, a := range addresses {
+		before := map[*lab.Host]int{}
+		for _, h := range hosts {
+			before[h] = h.Accepted(t)
+		}
+		if n, why := lab.Answered(lab.Open(t, l.Client, a, connections)); n != connections {
+			t.Fatalf("%s answers on %d of %d connections: %s", a, n, connections, why)
+		}
+		for _, h := range hosts {
+			if h.Accepted(t) == before[h] {
+				t.Errorf("%s got no connection to %s", h.Name, a)
+			}
+		}
+	}
+}
+
+func (d *load) stop(t *testing.T) {
+	for i, c := range d.clients {
+		c.Finish(t)
+		d.flows[i].Close()
+	}
+}

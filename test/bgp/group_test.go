@@ -1,0 +1,222 @@
+package bgp
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/gateway/forward"
+	"headgate/gateway/model"
+	"headgate/sync/api/vipclient"
+	"headgate/test/netns"
+	"headgate/test/vip/lab"
+	"headgate/vip/arp"
+	"headgate/vip/ndp"
+)
+
+func says(t *testing.T, h *lab.Host, want string, command ...string) {
+	t.Helper()
+	if out, _ := h.Command(t, command...); !strings.Contains(out, want) {
+		t.Errorf("%s on %s lacks %q:\n%s", command, h.Name, want, out)
+	}
+}
+
+func healthy(t *testing.T, l *lab.Lab) {
+	t.Helper()
+	var degraded []string
+	defer func() {
+		if len(degraded) > 0 {
+			t.Log(degraded)
+		}
+	}()
+	for _, h := range l.Hosts {
+		netns.Eventually(t, lab.Patience, h.Name+" is not degraded", func() bool { degraded = h.Status(t).Degraded; return len(degraded) == 0 })
+	}
+}
+
+func plannedChanges(t *testing.T, proxy *lab.Proxy) {
+	l := patientLab(t, proxy, lab.Config{
+		Hosts: []string{"a", "b", "c"}, VIPs: []lab.VIP{shared, owned}, Router: lab.BIRD, Subnets: true, Advertisements: "[" + advertisements + "]",
+	})
+	a, b, c := l.Hosts[0], l.Hosts[1], l.Hosts[2]
+	a.Upgradable = true
+	routes := func(owner *lab.Host, all ...*lab.Host) {
+		t.Helper()
+		l.AwaitRoutes(t, shared.Addrs(), all...)
+		l.AwaitRoutes(t, owned.Addrs(), owner)
+	}
+	l.Start(t)
+	routes(a, a, b, c)
+	healthy(t, l)
+	serves(t, l, shared.Addrs(), a, b, c)
+	says(t, b, "shared: announced by BGP from all healthy hosts: a, b, c", "vip", "status")
+	says(t, b, "shared has no owner", "vip", "move", "shared", "c")
+
+	load := startLoad(t, l, slices.Concat(shared.Addrs(), owned.Addrs()))
+	says(t, a, "connections to the VIPs are still open", "drain", "--wait", "0s")
+	routes(b, b, c)
+	load.unharmed(t, "a drain")
+	a.Order(t, "undrain", vipclient.Order{})
+	routes(a, a, b, c)
+	load.unharmed(t, "the end of a drain")
+
+	a.StopVIP(t)
+	routes(b, b, c)
+	load.unharmed(t, "a stop")
+	a.StartVIP(t)
+	routes(a, a, b, c)
+	load.unharmed(t, "a start")
+
+	l.Settled(t)
+	b.Order(t, "move", vipclient.Order{VIP: "owned", Host: "c"})
+	b.Order(t, "release", vipclient.Order{VIP: "shared"})
+	routes(c, a, c)
+	load.unharmed(t, "a move and a release")
+
+	for _, f := range load.flows {
+		f.Close() // nginx's old workers close idle connections
+	}
+	load.flows = nil
+	a.UpgradeProxy(t)
+	routes(c, a, c)
+	load.unharmed(t, "an upgrade of nginx")
+}
+
+func failures(t *testing.T, proxy *lab.Proxy) {
+	l := patientLab(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: []lab.VIP{shared, owned}, Router: lab.FRR, Advertisements: "[" + advertisements + "]"})
+	a, b := l.Hosts[0], l.Hosts[1]
+	both := slices.Concat(shared.Addrs(), owned.Addrs())
+	calls := filepath.Join(a.Dir(), "calls")
+	a.Settings = append(a.Settings, `notify: [/bin/sh, -c, 'echo "$2 $3" >> "$0"', `+calls+`]`)
+	whole := func() {
+		t.Helper()
+		l.AwaitRoutes(t, shared.Addrs(), a, b)
+		l.AwaitRoutes(t, owned.Addrs(), a)
+		l.Settled(t)
+	}
+	l.Start(t)
+	whole()
+	for _, fault := range []struct {
+		name       string
+		begin, end func(testing.TB)
+	}{
+		{"the proxy dies", a.KillProxy, a.StartProxy},
+		{"the VIP process is killed", a.KillVIP, a.StartVIP},
+		// The hold time is longer than the test's patience, so it is BFD that takes the host out.
+		{"the host is cut off", func(t testing.TB) { l.LAN.Cut(t, a.Namespace, lab.Interface) }, func(t testing.TB) { l.LAN.Heal(t, a.Namespace, lab.Interface) }},
+	} {
+		t.Log(fault.name)
+		fault.begin(t)
+		l.AwaitRoutes(t, both, b)
+		load := startLoad(t, l, shared.Addrs())
+		fault.end(t)
+		whole()
+		load.unharmed(t, "the end of: "+fault.name)
+		load.stop(t)
+	}
+	if text, _ := os.ReadFile(calls); !strings.Contains(string(text), "shared MASTER") || !strings.Contains(string(text), "shared FAULT") {
+		t.Errorf("the hook heard:\n%s", text)
+	}
+	a.KillProxy(t)
+	b.KillProxy(t)
+	l.AwaitRoutes(t, both)
+	says(t, b, "no host announces shared", "vip", "status")
+}
+
+// answered reports whether a machine on the link answers ARP or NDP for an address.
+func answered(t *testing.T, from *netns.Namespace, a netip.Addr) (is bool) {
+	t.Helper()
+	err := from.Do(func() (err error) {
+		var link interface {
+			Probe(context.Context, netip.Addr) (net.HardwareAddr, bool, error)
+			Close() error
+		}
+		if log := slog.New(slog.DiscardHandler); a.Is4() {
+			link, err = arp.Open(lab.Interface, log)
+		} else {
+			link, err = ndp.Open(lab.Interface, log)
+		}
+		if err != nil {
+			return err
+		}
+		defer func() { _ = link.Close() }()
+		_, is, err = link.Probe(t.Context(), a)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return is
+}
+
+func arpAndPools(t *testing.T, proxy *lab.Proxy) {
+	l := patientLab(t, proxy, lab.Config{
+		Hosts: []string{"a", "b"}, VIPs: append(lab.Web("preemptDelay: 1ms"), shared), Pool: true, Router: lab.BIRD, Advertisements: "[{vips: [shared], pools: [lab]}]",
+	})
+	a, b := l.Hosts[0], l.Hosts[1]
+	const pod = 50
+	pods, pooled := l.NewPods(t, pod), []netip.Addr{lab.Address4(130), lab.Address6(0x130)}
+	tcp, udp := lab.Service(model.TCP, pooled[0], 5432, pod), lab.Service(model.UDP, pooled[1], 53, pod)
+	forwards := func() {
+		t.Helper()
+		for range 10 {
+			for _, s := range []*forward.Service{&tcp, &udp} {
+				f, err := lab.Dial(t.Context(), l.Client, netip.AddrPort{}, s.Key)
+				if err != nil {
+					t.Fatalf("%s: %v", s.Key, err)
+				}
+				_ = f.Close()
+			}
+		}
+	}
+	l.Start(t)
+	l.Serve(t, tcp, udp)
+	l.AwaitRoutes(t, slices.Concat(shared.Addrs(), pooled), a, b)
+	forwards()
+
+	web := lab.Web("")[0].Addrs()
+	for _, address := range web {
+		netns.Eventually(t, lab.Patience, "the VIP of ARP is answered", func() bool { return answered(t, pods.Namespace, address) })
+	}
+	serves(t, l, web)
+	l.AwaitRoutes(t, web)
+	for _, address := range slices.Concat(shared.Addrs(), pooled) {
+		if answered(t, pods.Namespace, address) {
+			t.Errorf("a host answers on the link for %s, which BGP announces", address)
+		}
+	}
+
+	a.KillProxy(t)
+	l.AwaitRoutes(t, shared.Addrs(), b)
+	l.AwaitRoutes(t, pooled, a, b) // the kernel needs no proxy
+	forwards()
+
+	l.Serve(t)
+	l.AwaitRoutes(t, pooled)
+	netns.Eventually(t, lab.Patience, "the service addresses are removed", func() bool {
+		return !slices.ContainsFunc(b.Namespace.Addresses(t, "lo"), func(p netip.Prefix) bool { return slices.Contains(pooled, p.Addr()) })
+	})
+}
+
+func loneRestart(t *testing.T, proxy *lab.Proxy, router lab.Software) {
+	l := patientLab(t, proxy, lab.Config{Hosts: []string{"a"}, VIPs: []lab.VIP{shared, owned}, Router: router, Advertisements: "[" + advertisements + "]"})
+	a, both := l.Hosts[0], slices.Concat(shared.Addrs(), owned.Addrs())
+	l.Start(t)
+	l.AwaitRoutes(t, both, a)
+	healthy(t, l)
+	load := startLoad(t, l, both)
+	a.StopVIP(t)
+	load.unharmed(t, "the stop")
+	a.StartVIP(t)
+	l.Settled(t)
+	healthy(t, l)
+	load.unharmed(t, "the start")
+	a.Order(t, "release", vipclient.Order{VIP: "shared"})
+	l.AwaitRoutes(t, shared.Addrs()) // the routes are those of the new process
+}

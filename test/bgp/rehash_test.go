@@ -1,0 +1,80 @@
+package bgp
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+
+	"headgate/gateway/forward"
+	"headgate/gateway/model"
+	"headgate/sync/api/vipclient"
+	"headgate/test/netns"
+	"headgate/test/vip/lab"
+)
+
+// servicesSurvive holds connections of services open while hosts join, drain, restart and die.
+func servicesSurvive(t *testing.T, proxy *lab.Proxy) {
+	l := patientLab(t, proxy, lab.Config{
+		Hosts: []string{"a", "b", "c"}, VIPs: []lab.VIP{shared, owned}, Pool: true, Router: lab.BIRD, Advertisements: "[" + advertisements + "]",
+	})
+	a, b, c := l.Hosts[0], l.Hosts[1], l.Hosts[2]
+	const pod = 50
+	pods := l.NewPods(t, pod)
+	for _, key := range []string{"ipv4/conf/all", "ipv4/conf/" + lab.Interface, "ipv6/conf/" + lab.Interface} {
+		pods.Namespace.Sysctl(t, "net/"+key+"/accept_redirects", "0")
+	}
+	var services []forward.Service
+	for _, address := range slices.Concat(shared.Addrs(), owned.Addrs()) {
+		services = append(services, lab.Service(model.TCP, address, 5432, pod), lab.Service(model.UDP, address, 53, pod))
+	}
+	var flows []*lab.Flow
+	// step checks the open flows once the router has acted, and opens more.
+	step := func(after string, owner *lab.Host, all ...*lab.Host) {
+		t.Helper()
+		l.AwaitRoutes(t, shared.Addrs(), all...)
+		l.AwaitRoutes(t, owned.Addrs(), owner)
+		for _, f := range flows {
+			source := f.Source
+			if err := f.Ask(t.Context()); err != nil || f.Source != source {
+				t.Fatalf("after %s, %s to %s: the pod saw %s, and now %s: %v", after, f.LocalAddr().Network(), f.RemoteAddr(), source, f.Source, err)
+			}
+		}
+		for _, s := range slices.Repeat(services, 3) {
+			f, err := lab.Dial(t.Context(), l.Client, netip.AddrPort{}, s.Key)
+			if err != nil {
+				t.Fatalf("after %s, %s: %v", after, s.Key, err)
+			}
+			t.Cleanup(func() { _ = f.Close() })
+			if flows = append(flows, f); f.Source.Addr() != s.Address.Addr() {
+				t.Fatalf("after %s, the pod of %s sees %s", after, s.Key, f.Source)
+			}
+		}
+	}
+	l.Start(t)
+	l.Serve(t, services...)
+	for _, h := range l.Hosts {
+		netns.Eventually(t, lab.Patience, h.Name+" has a ring of three", func() bool {
+			s := h.Status(t).Tunnel
+			return s != nil && s.Hosts == 3
+		})
+	}
+	step("the start", a, a, b, c)
+	c.Order(t, "drain", vipclient.Order{})
+	step("a drain", a, a, b)
+	c.Order(t, "undrain", vipclient.Order{})
+	step("a join", a, a, b, c)
+	a.StopVIP(t)
+	step("a stop", b, b, c)
+	a.StartVIP(t)
+	step("a restart", a, a, b, c)
+
+	netns.Eventually(t, lab.Patience, "the other hosts have all flows", func() bool {
+		for _, f := range flows { // UDP is copied once it has lasted
+			_ = f.Ask(t.Context())
+		}
+		return b.Tracks(t, flows) == len(flows) && c.Tracks(t, flows) == len(flows)
+	})
+	l.LAN.Cut(t, a.Namespace, lab.Interface)
+	a.KillBoth(t)
+	step("a death", b, b, c)
+}
