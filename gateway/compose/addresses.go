@@ -12,9 +12,8 @@ import (
 )
 
 // movedPools reports whether anything but claims has changed that an allocation depends on.
-func movedPools(old, next *snapshot.Snapshot) bool {
-	return !slices.Equal(old.IPAddressPools, next.IPAddressPools) || !slices.Equal(old.L2Advertisements, next.L2Advertisements) ||
-		!slices.Equal(old.Namespaces, next.Namespaces) || !slices.Equal(old.Nodes, next.Nodes)
+func (b *Builder) movedPools(old, next *snapshot.Snapshot) bool {
+	return b.streams.metalLB.Outdated(old, next) || !slices.Equal(old.Namespaces, next.Namespaces) || !slices.Equal(old.Nodes, next.Nodes)
 }
 
 // allocate gives addresses to the entries that ask for them. It changes the deny-list, so it runs before hosts are built.
@@ -24,8 +23,8 @@ func (b *Builder) allocate() {
 	}
 	s := b.inputs.last
 	in := ipam.Input{Config: b.options.Addresses, Previous: b.memory.leases, Namespaces: s.Namespaces, VIPs: b.options.VIPs, Reserved: b.reserved()}
-	pools, poolProblems := ipam.WithMetalLB(in.Pools, s, in.MetalLBNamespace)
-	in.Pools, b.gateways.sites = pools, map[claim.Key]*site{}
+	metalLB := ipam.WithMetalLB(in.Pools, s, in.MetalLBNamespace)
+	in.Pools, b.gateways.sites = metalLB.Pools, map[claim.Key]*site{}
 	for _, e := range slices.SortedFunc(maps.Keys(b.inputs.withStreams), compareAge) {
 		switch {
 		case e.parsed.Addresses == nil:
@@ -44,8 +43,8 @@ func (b *Builder) allocate() {
 		in.Previous = leases // addresses that were given up are free now, and no change of a status will cause another build
 		leases, problems = ipam.Allocate(in)
 	}
-	b.memory.leases, b.streams.pools = leases, pools
-	b.notes.set("addresses", "", append(b.takeLeases(leases, problems), poolProblems...))
+	b.memory.leases, b.streams.metalLB = leases, metalLB
+	b.notes.set("addresses", "", append(b.takeLeases(leases, problems), metalLB.Problems...))
 
 	byAddress := map[netip.Addr]model.ServiceAddress{}
 	for _, l := range leases {

@@ -144,7 +144,7 @@ func (b *Builder) takeIn(s *snapshot.Snapshot) {
 	b.takeVerdicts(s.Verdicts)
 	b.takePolicies(s)
 	b.takePlugins(s)
-	in.dirtyStreams = in.dirtyStreams || movedPools(in.last, s)
+	in.dirtyStreams = in.dirtyStreams || b.movedPools(in.last, s)
 	in.last = s
 }
 

@@ -140,15 +140,15 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 			Profiles:     b.modelProfiles(),
 			HostTLS:      b.servers.list,
 
-			Streams: streams, ServiceAddresses: b.streams.addresses,
+			Streams: streams, ServiceAddresses: b.streams.addresses, Peering: b.streams.metalLB.Peering,
 		},
 		Problems:       b.notes.list(),
 		Served:         b.inputs.served.sorted(),
 		Providers:      b.providers.sorted(),
 		Policies:       b.policies.sortedStatuses(),
 		Leases:         b.memory.leases,
-		Pools:          b.streams.pools,
 		Direct:         direct,
+		Pools:          b.streams.metalLB.Pools,
 		RefusedPorts:   b.gateways.refused,
 		ForwardedPorts: b.gateways.forwarded,
 		UDPPorts:       b.gateways.udp,
@@ -158,13 +158,19 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 		Backends:       b.backendList,
 		Ways:           b.ways,
 		Checks:         b.checkList,
-		PeerSecrets:    slices.SortedFunc(maps.Keys(b.peerSecretUsers), snapshot.Key.Compare),
+		PeerSecrets:    b.namedSecrets(),
 		ConfigMaps:     slices.SortedFunc(maps.Keys(b.hostsOfConfigMap), snapshot.Key.Compare),
 		UnknownRegexes: b.unknownRegexes(),
 
 		CertificateSecrets: b.certificateSecrets(),
 		Orders:             b.orders.sorted,
 	}
+}
+
+func (b *Builder) namedSecrets() []snapshot.Key {
+	keys := append(slices.Collect(maps.Keys(b.peerSecretUsers)), b.streams.metalLB.Secrets...)
+	slices.SortFunc(keys, snapshot.Key.Compare)
+	return slices.Compact(keys)
 }
 
 // use notes what a unit was made from.

@@ -19,7 +19,7 @@ import (
 // composed again when one changes. A change of endpoints reaches only upstreams.
 type streamOutputs struct {
 	streamParts
-	pools     []ipam.Pool
+	metalLB   ipam.MetalLB // has all pools
 	addresses []model.ServiceAddress
 	all, open []*model.Stream // sorted; see claim.Stream.OnlyWithPeers
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/gateway/peering"
 )
 
 // Key is the address that clients connect to. The unspecified address means all addresses of the host, except service addresses.
@@ -74,14 +75,17 @@ type Desired struct {
 	Services map[Key]*Service
 	// Addresses are the service addresses, each with its interface; "" is the one whose network holds the address.
 	Addresses map[netip.Addr]string
+	// Peering is what the objects of MetalLB add to the key bgp.
+	Peering peering.Plan
 }
 
 // Empty reports whether nothing is asked for.
-func (d Desired) Empty() bool { return len(d.Services)+len(d.Addresses) == 0 }
+func (d Desired) Empty() bool { return len(d.Services)+len(d.Addresses) == 0 && d.Peering.Empty() }
 
 // Plan returns what the kernel has to do for a model. vips are the configured VIPs.
 func Plan(m *model.Model, vips ...netip.Addr) Desired {
 	d := Desired{Services: make(map[Key]*Service, len(m.Streams)), Addresses: make(map[netip.Addr]string, len(m.ServiceAddresses))}
+	d.Peering = m.Peering
 	for _, a := range m.ServiceAddresses {
 		d.Addresses[a.Address] = a.Interface
 	}

@@ -6,35 +6,102 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/gateway/peering"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 )
 
+// MetalLB is what the objects of MetalLB add to the configuration.
+type MetalLB struct {
+	// Pools include the configured ones.
+	Pools   []Pool
+	Peering peering.Plan
+	// Secrets are those that peers name, whether or not they exist.
+	Secrets  []snapshot.Key
+	Problems []problem.Problem
+
+	objects *snapshot.Snapshot
+}
+
 // WithMetalLB adds the IPAddressPools of one namespace to the configured pools. A configured pool replaces the one of the same name.
-func WithMetalLB(configured []Pool, s *snapshot.Snapshot, namespace string) ([]Pool, []problem.Problem) {
-	pools := slices.Clone(configured)
-	var problems []problem.Problem
+func WithMetalLB(configured []Pool, s *snapshot.Snapshot, namespace string) MetalLB {
+	m := MetalLB{Pools: slices.Clone(configured), objects: s}
 	byAge := func(a, b *snapshot.IPAddressPool) int { return a.Created.Compare(b.Created) }
 	for _, in := range slices.SortedStableFunc(slices.Values(s.IPAddressPools), byAge) {
 		if in.Namespace != namespace || slices.ContainsFunc(configured, func(p Pool) bool { return p.Name == in.Name }) {
 			continue
 		}
-		pool, err := fromMetalLB(in, s.L2Advertisements)
-		if at := slices.IndexFunc(pools, func(p Pool) bool { return p.Overlaps(&pool) }); at >= 0 {
-			err = fmt.Errorf("it overlaps pool %s: write each address in one pool", pools[at].Name)
+		if err := m.addPool(in); err != nil {
+			m.report("IPAddressPool", &in.Meta, problem.InvalidPool, "the pool is not used: "+err.Error())
 		}
-		if err != nil {
-			problems = append(problems, problem.Problem{
-				Object: problem.ObjectOf("IPAddressPool", &in.Meta), Field: "spec", Reason: problem.InvalidPool, Message: "the pool is not used: " + err.Error(),
-			})
-			continue
-		}
-		pools = append(pools, pool)
 	}
-	return pools, problems
+	if len(m.Peering.Advertisements) > 0 {
+		m.addPeers(namespace)
+	}
+	m.Peering.Incomplete = namespace != "" && slices.ContainsFunc(s.Unread, func(u snapshot.Unread) bool {
+		kind, _ := snapshot.KindNamed(u.Kind)
+		return u.Cause == snapshot.Failed && (kind.Feature == snapshot.MetalLBPools || kind.Feature == snapshot.MetalLBBGP)
+	})
+	m.objects = nil // the result outlives the snapshot
+	return m
 }
 
-func fromMetalLB(in *snapshot.IPAddressPool, advertisements []*snapshot.L2Advertisement) (Pool, error) {
+// Outdated reports whether the result, which was made from the old snapshot, may differ for the next one.
+func (m *MetalLB) Outdated(old, next *snapshot.Snapshot) bool {
+	return !slices.Equal(old.IPAddressPools, next.IPAddressPools) || !slices.Equal(old.L2Advertisements, next.L2Advertisements) ||
+		!slices.Equal(old.BGPPeers, next.BGPPeers) || !slices.Equal(old.BGPAdvertisements, next.BGPAdvertisements) ||
+		!slices.Equal(old.BFDProfiles, next.BFDProfiles) || !slices.Equal(old.Communities, next.Communities) || !slices.Equal(old.Unread, next.Unread) ||
+		slices.ContainsFunc(m.Secrets, func(key snapshot.Key) bool { return secretOf(old, key) != secretOf(next, key) })
+}
+
+func (m *MetalLB) report(kind string, object *snapshot.Meta, reason problem.Reason, message string) {
+	m.Problems = append(m.Problems, problem.Problem{Object: problem.ObjectOf(kind, object), Field: "spec", Reason: reason, Message: message})
+}
+
+// addPool announces a pool by ARP if an L2Advertisement selects it, and else by BGP.
+func (m *MetalLB) addPool(in *snapshot.IPAddressPool) error {
+	pool, err := fromMetalLB(in)
+	if err != nil {
+		return err
+	}
+	if at := slices.IndexFunc(m.Pools, func(p Pool) bool { return p.Overlaps(&pool) }); at >= 0 {
+		return fmt.Errorf("it overlaps pool %s: write each address in one pool", m.Pools[at].Name)
+	}
+	var advertised []string // selectors of Services
+	for _, a := range m.objects.L2Advertisements {
+		if selectsPool(&a.Meta, a.PoolSelection, in) {
+			advertised = append(advertised, orAll(a.ServiceSelectors)...)
+		}
+	}
+	var byBGP []peering.Advertisement
+	if len(advertised) == 0 {
+		byBGP, advertised = m.advertiseByBGP(in, &pool)
+	}
+	if len(advertised) == 0 {
+		remedy := "add one"
+		if at := slices.IndexFunc(m.objects.Unread, func(u snapshot.Unread) bool { return u.Kind == "BGPAdvertisement" && u.Cause == snapshot.Forbidden }); at >= 0 {
+			remedy = m.objects.Unread[at].Message
+		}
+		return errors.New("no L2Advertisement or usable BGPAdvertisement selects it: " + remedy)
+	}
+	if !slices.Contains(advertised, "") { // a Service that MetalLB would not announce must not be opened
+		pool.Selectors = nil
+		for _, allowed := range orAll(in.ServiceSelectors) {
+			for _, announced := range advertised {
+				pool.Selectors = append(pool.Selectors, Selector(strings.TrimPrefix(allowed+","+announced, ",")))
+			}
+		}
+	}
+	m.Pools, m.Peering.Advertisements = append(m.Pools, pool), append(m.Peering.Advertisements, byBGP...)
+	return nil
+}
+
+func selectsPool(advertisement *snapshot.Meta, s snapshot.PoolSelection, pool *snapshot.IPAddressPool) bool {
+	return advertisement.Namespace == pool.Namespace &&
+		(len(s.Pools)+len(s.PoolSelectors) == 0 || slices.Contains(s.Pools, pool.Name) || anyMatches(Selectors(s.PoolSelectors), pool.Labels))
+}
+
+func fromMetalLB(in *snapshot.IPAddressPool) (Pool, error) {
 	pool := Pool{
 		Name: in.Name, Manual: in.Manual, AvoidBuggyIPs: in.AvoidBuggyIPs, Priority: max(0, in.Priority),
 		Namespaces: in.Namespaces, NamespaceSelectors: Selectors(in.NamespaceSelectors), Selectors: Selectors(in.ServiceSelectors),
@@ -48,24 +115,6 @@ func fromMetalLB(in *snapshot.IPAddressPool, advertisements []*snapshot.L2Advert
 			return Pool{}, err
 		}
 		pool.Ranges = append(pool.Ranges, r)
-	}
-	var advertised []string // selectors of Services
-	for _, a := range advertisements {
-		named := len(a.Pools)+len(a.PoolSelectors) == 0 || slices.Contains(a.Pools, in.Name) || anyMatches(Selectors(a.PoolSelectors), in.Labels)
-		if a.Namespace == in.Namespace && named {
-			advertised = append(advertised, orAll(a.ServiceSelectors)...)
-		}
-	}
-	if len(advertised) == 0 {
-		return Pool{}, errors.New("no L2Advertisement selects it, and headgate does not speak BGP: add one if the addresses are in the edge hosts' network")
-	}
-	if !slices.Contains(advertised, "") { // a Service that MetalLB would not announce must not be opened
-		pool.Selectors = nil
-		for _, allowed := range orAll(in.ServiceSelectors) {
-			for _, announced := range advertised {
-				pool.Selectors = append(pool.Selectors, Selector(strings.TrimPrefix(allowed+","+announced, ",")))
-			}
-		}
 	}
 	return pool, nil
 }

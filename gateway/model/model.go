@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"headgate/gateway/peering"
 )
 
 // Model is one complete, servable configuration.
@@ -37,6 +39,8 @@ type Model struct {
 	Gateways *Gateways `json:",omitempty"`
 	// ServiceAddresses are sorted by address.
 	ServiceAddresses []ServiceAddress `json:",omitempty"`
+	// Peering announces the pools of MetalLB by BGP. It may hold passwords.
+	Peering peering.Plan `json:"-"`
 	// Profiles are those of the routes but Settings.DefaultProfile, each once, sorted by name. nil: nobody has counted
 	// them; the routes show that.
 	Profiles []Profile

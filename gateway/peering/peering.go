@@ -23,6 +23,8 @@ const (
 type Plan struct {
 	Peers          []Peer          `json:"peers,omitempty"`
 	Advertisements []Advertisement `json:"advertisements,omitempty"`
+	// Incomplete is set while some objects that the plan comes from have not been listed. The plan before it then stays in force.
+	Incomplete bool `json:"incomplete,omitempty"`
 }
 
 // Empty reports whether the plan has nothing to do with BGP.

@@ -135,6 +135,8 @@ const (
 	ForeignStatus Reason = "ForeignStatus"
 	// InvalidPool: an IPAddressPool cannot be used.
 	InvalidPool Reason = "InvalidPool"
+	// InvalidBGP: a BGPPeer or BGPAdvertisement of MetalLB cannot be used.
+	InvalidBGP Reason = "InvalidBGP"
 	// InvalidSourceRange: a source range of a load balancer is not a CIDR.
 	InvalidSourceRange Reason = "InvalidSourceRange"
 	// NoDirectReturn: the pods of a load balancer with externalTrafficPolicy: Local do not see the addresses of clients.

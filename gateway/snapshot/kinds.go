@@ -74,7 +74,7 @@ func listKinds() []Kind {
 		Name: KindEdgePolicy, Group: PolicyGroup, Version: PolicyVersion, Resource: "edgepolicies", Namespaced: true, Custom: true, Feature: EdgePolicies,
 		Why:  "Authentication, limits, caching and plugins, for the objects that name a policy.",
 		List: listOf(fromEdgePolicy, func(s *Snapshot) *[]*EdgePolicy { return &s.EdgePolicies }),
-	}}, gatewayKinds()...)
+	}}, append(metalLBKinds(), gatewayKinds()...)...)
 }
 
 // Kind describes one kind of Kubernetes object, and gives access to its list in a Snapshot.
@@ -111,6 +111,7 @@ const (
 	PodBlocks       Feature = "PodBlocks"       // programming routes to the pod networks that a CNI assigns itself
 	NamespaceLabels Feature = "NamespaceLabels" // address pools with selectors for namespaces
 	MetalLBPools    Feature = "MetalLBPools"    // address pools from the objects of MetalLB
+	MetalLBBGP      Feature = "MetalLBBGP"      // announcing those pools by BGP
 	GatewayClasses  Feature = "GatewayClasses"  // noticing that Gateway API is in use
 	GatewayAPI      Feature = "GatewayAPI"      // Gateways and their routes
 	ForeignPolicies Feature = "ForeignPolicies" // noticing the policies of other products

@@ -17,10 +17,15 @@ type IPAddressPool struct {
 	Namespaces, NamespaceSelectors, ServiceSelectors []string
 }
 
-// L2Advertisement is a metallb.io/v1beta1 L2Advertisement. Without Pools and PoolSelectors it is for all pools.
+// PoolSelection is what an advertisement is for. Without Pools and PoolSelectors it is for all pools.
+type PoolSelection struct {
+	Pools, PoolSelectors, ServiceSelectors []string
+}
+
+// L2Advertisement is a metallb.io/v1beta1 L2Advertisement.
 type L2Advertisement struct {
 	Meta
-	Pools, PoolSelectors, ServiceSelectors []string
+	PoolSelection
 	// Interfaces are those of the nodes, not of the edge hosts.
 	Interfaces []string
 }
@@ -65,14 +70,17 @@ func fromIPAddressPool(in *rawIPAddressPool) (*IPAddressPool, error) {
 }
 
 func fromL2Advertisement(in *rawL2Advertisement) (*L2Advertisement, error) {
-	pools, poolsErr := selectors("spec.ipAddressPoolSelectors", in.Spec.PoolSelectors)
-	services, servicesErr := selectors("spec.serviceSelectors", in.Spec.ServiceSelectors)
-	if err := errors.Join(poolsErr, servicesErr); err != nil {
+	selection, err := poolSelection(in.Spec.Pools, in.Spec.PoolSelectors, in.Spec.ServiceSelectors)
+	if err != nil {
 		return nil, err
 	}
-	return &L2Advertisement{
-		Meta: unversioned(fromMeta(&in.ObjectMeta)), Pools: in.Spec.Pools, PoolSelectors: pools, ServiceSelectors: services, Interfaces: in.Spec.Interfaces,
-	}, nil
+	return &L2Advertisement{Meta: unversioned(fromMeta(&in.ObjectMeta)), PoolSelection: selection, Interfaces: in.Spec.Interfaces}, nil
+}
+
+func poolSelection(names []string, ofPools, ofServices []metav1.LabelSelector) (PoolSelection, error) {
+	pools, poolsErr := selectors("spec.ipAddressPoolSelectors", ofPools)
+	services, servicesErr := selectors("spec.serviceSelectors", ofServices)
+	return PoolSelection{names, pools, services}, errors.Join(poolsErr, servicesErr)
 }
 
 func selectors(field string, in []metav1.LabelSelector) ([]string, error) {

@@ -58,6 +58,11 @@ type Snapshot struct {
 	Namespaces       []*Namespace
 	IPAddressPools   []*IPAddressPool
 	L2Advertisements []*L2Advertisement
+	// The objects with which MetalLB announces its pools by BGP.
+	BGPPeers          []*BGPPeer          `json:",omitempty"`
+	BGPAdvertisements []*BGPAdvertisement `json:",omitempty"`
+	BFDProfiles       []*BFDProfile       `json:",omitempty"`
+	Communities       []*Community        `json:",omitempty"`
 	// The objects of Gateway API. From a cluster, all but the classes are read only once a class is ours.
 	GatewayClasses     []*GatewayClass
 	Gateways           []*Gateway

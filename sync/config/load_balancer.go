@@ -39,7 +39,7 @@ func (l LoadBalancer) Enabled() bool { return len(l.Pools) > 0 || l.MetalLBNames
 func (l LoadBalancer) features() []snapshot.Feature {
 	switch {
 	case l.MetalLBNamespace != "":
-		return []snapshot.Feature{snapshot.NamespaceLabels, snapshot.MetalLBPools}
+		return []snapshot.Feature{snapshot.NamespaceLabels, snapshot.MetalLBPools, snapshot.MetalLBBGP}
 	case slices.ContainsFunc(l.Pools, func(p Pool) bool { return len(p.NamespaceSelectors) > 0 }):
 		return []snapshot.Feature{snapshot.NamespaceLabels}
 	}

@@ -243,3 +243,19 @@ spec: {group: projectcalico.org, version: v3, groupPriorityMinimum: 1500, versio
 		t.Errorf("doctor should only warn about the new rule: %v", lines)
 	}
 }
+
+func TestPasswordsAreReadInMetalLBsNamespaceOnly(t *testing.T) {
+	t.Parallel()
+	c := harness.Start(t)
+	keys := []snapshot.Key{{Namespace: c.Namespace(t, "metallb"), Name: "tor"}, {Namespace: c.Namespace(t, "shop"), Name: "tor"}}
+	for _, key := range keys {
+		c.Apply(t, "apiVersion: v1\nkind: Secret\ntype: kubernetes.io/basic-auth\nstringData: {password: sesame}\nmetadata: {name: tor, namespace: "+key.Namespace+"}")
+	}
+	source, _ := watching(t, kubewatch.Config{Kubeconfig: grant(t, c, nil), MetalLBNamespace: keys[0].Namespace})
+	sees(t, source, func(s *snapshot.Snapshot) error {
+		if !source.Want(keys) || len(s.Secrets) != 1 || s.Secrets[0].Key != keys[0] || string(s.Secrets[0].Data[snapshot.PasswordKey]) != "sesame" {
+			return fmt.Errorf("Secrets: %v", s.Secrets)
+		}
+		return nil
+	})
+}

@@ -110,7 +110,8 @@ func newCluster(c config.Config, version string, host *programmed.Host, log *slo
 	}
 	read := kubewatch.Config{
 		Kubeconfig: c.Kubeconfig, Namespaces: c.Namespaces, Secrets: assemble.Secrets(c), Version: version, Logger: log.With("component", "kubewatch"),
-		Features: c.Features(), ConfigMaps: c.ConfigMaps(), Controllers: c.ControllerNames, GatewayDir: assemble.PathsOf(c).Gateways,
+		MetalLBNamespace: c.LoadBalancer.MetalLBNamespace,
+		Features:         c.Features(), ConfigMaps: c.ConfigMaps(), Controllers: c.ControllerNames, GatewayDir: assemble.PathsOf(c).Gateways,
 	}
 	var writer *kubestatus.Writer
 	if c.Status.Enabled {

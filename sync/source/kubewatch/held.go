@@ -120,7 +120,7 @@ func (m *memo) transformNamed(in any) (any, error) {
 		out := snapshot.FromSecret(o)
 		out.Data = snapshot.SecretData{}
 		for key, text := range o.Data {
-			if keeps(key, text) {
+			if keeps(key, text) || key == snapshot.PasswordKey && o.Type == corev1.SecretTypeBasicAuth { // of a BGPPeer
 				out.Data[key] = text
 			}
 		}

@@ -58,6 +58,7 @@ type named struct {
 	memo    *memo
 	changed func()
 	failed  cache.WatchErrorHandlerWithContext
+	metalLB string // Config.MetalLBNamespace
 
 	mu      sync.Mutex      // guards what follows
 	run     context.Context //nolint:containedctx // that of the session, from the end of its lists to its own; nil before and after
@@ -189,8 +190,12 @@ func (n *named) markLeftOut(left []snapshot.Key) {
 
 // watch runs an informer on one Secret of type Opaque, until it is wanted no more or the session ends. n.mu is held.
 func (n *named) watch(key snapshot.Key) *namedWatch {
-	selector := fields.AndSelectors(
-		fields.OneTermEqualSelector("metadata.name", key.Name), fields.OneTermEqualSelector("type", string(corev1.SecretTypeOpaque)))
+	ofType := fields.OneTermEqualSelector("type", string(corev1.SecretTypeOpaque))
+	if key.Namespace == n.metalLB { // a selector cannot name two types, and passwords of BGPPeers have kubernetes.io/basic-auth
+		ofType = fields.AndSelectors(fields.OneTermNotEqualSelector("type", string(corev1.SecretTypeServiceAccountToken)),
+			fields.OneTermNotEqualSelector("type", string(corev1.SecretTypeTLS)))
+	}
+	selector := fields.AndSelectors(fields.OneTermEqualSelector("metadata.name", key.Name), ofType)
 	f := informers.NewSharedInformerFactoryWithOptions(n.client, 0,
 		informers.WithNamespace(key.Namespace), selecting(selector), informers.WithTransform(n.memo.transformNamed))
 	w := &namedWatch{informer: f.Core().V1().Secrets().Informer()}

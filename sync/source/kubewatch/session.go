@@ -109,7 +109,7 @@ func newSession(config Config, cluster *rest.Config, memo *memo, log *slog.Logge
 	s.configMaps = &configMaps{session: s, pinned: config.ConfigMaps, watches: map[snapshot.Key]*configMapWatch{}}
 	s.named = &named{
 		client: s.client, log: s.log, tables: s.tables, memo: memo, changed: changed, failed: s.watchFailed,
-		watches: map[snapshot.Key]*namedWatch{},
+		watches: map[snapshot.Key]*namedWatch{}, metalLB: config.MetalLBNamespace,
 	}
 	if err := s.addInformers(config); err != nil {
 		return nil, err

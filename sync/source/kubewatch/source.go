@@ -43,6 +43,8 @@ type Config struct {
 	// Secrets are read besides those of Namespaces, such as the default certificate. With no Namespaces
 	// they are read anyway, if they are of type kubernetes.io/tls.
 	Secrets []snapshot.Key
+	// MetalLBNamespace is where Secrets with the passwords of BGPPeers are read, if they are wanted.
+	MetalLBNamespace string
 	// ConfigMaps are always read, by name. Until one is read or found missing, snapshots hold a placeholder for it.
 	ConfigMaps []snapshot.Key
 	// Lease is the one that the edge hosts share, from which Snapshot.Classless is read. The zero value reads none.

@@ -78,3 +78,11 @@ func TestBackendTLSPolicyOfV1alpha2(t *testing.T) {
 		t.Errorf("faults %v, want a warning that names the new fields", old.Faults)
 	}
 }
+
+func TestPasswordOfABGPPeerIsRedacted(t *testing.T) {
+	const peer = "{apiVersion: metallb.io/v1beta2, kind: BGPPeer, metadata: {name: tor, annotations: {copy: sesame}}, spec: {myASN: 4200000000, password: sesame}}"
+	text, err := Set{texts: parse("a.yaml", []byte("---\n"+peer)).texts}.Redacted()
+	if err != nil || strings.Contains(text, "sesame") || !strings.Contains(text, "myASN: 4200000000") {
+		t.Errorf("%v:\n%s", err, text)
+	}
+}

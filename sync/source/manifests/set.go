@@ -68,6 +68,8 @@ func (s Set) Redacted() (string, error) {
 		var object any = json.RawMessage(t.json)
 		if t.id.kind == "Secret" {
 			object = redactSecret(t)
+		} else if t.id.kind == "BGPPeer" {
+			object = redactPeer(t)
 		}
 		document, err := kyaml.Marshal(object)
 		if err != nil {
@@ -95,4 +97,15 @@ func redactSecret(t text) map[string]any {
 		"apiVersion": "v1", "kind": "Secret", "type": cmp.Or(secret.Type, "Opaque"), "data": data,
 		"metadata": map[string]string{"namespace": t.id.key.Namespace, "name": t.id.key.Name},
 	}
+}
+
+// redactPeer hides the password of a BGPPeer, and drops its annotations for the same reason.
+func redactPeer(t text) map[string]any {
+	var peer map[string]any
+	_ = json.Unmarshal(t.json, &peer) // it was read as a BGPPeer before
+	if spec, _ := peer["spec"].(map[string]any); spec["password"] != nil {
+		spec["password"] = redacted
+	}
+	peer["metadata"] = map[string]string{"namespace": t.id.key.Namespace, "name": t.id.key.Name}
+	return peer
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"headgate/gateway/forward"
+	"headgate/gateway/peering"
 )
 
 // fakeProcess is a Server and its kernel, without a socket.
@@ -81,6 +82,22 @@ func TestDamagedInputChangesNothing(t *testing.T) {
 		s.ServeHTTP(w, httptest.NewRequest(http.MethodPut, Path, strings.NewReader(text)))
 		if err := os.WriteFile(s.File, []byte(text), 0o600); err != nil || w.Code != http.StatusBadRequest || s.Stored() != nil {
 			t.Errorf("%q: status %d, %v", text, w.Code, err)
+		}
+	}
+}
+
+func TestIncompletePeeringKeepsTheStoredOne(t *testing.T) {
+	p, known := fakeProcess{applied: make(chan forward.Desired, 1)}, peering.Plan{Peers: []peering.Peer{{Name: "tor", Password: "sesame"}}}
+	s := &Server{File: filepath.Join(t.TempDir(), "services"), Kernel: p, Rest: func() {}}
+	if err := s.save(forward.Desired{Peering: known}); err != nil || s.Stored() == nil {
+		t.Fatalf("not stored: %v", err)
+	}
+	for _, step := range [][2]peering.Plan{{{Incomplete: true}, known}, {{}, {}}} {
+		var body strings.Builder
+		_ = writeLines(&body, difference(forward.Desired{}, forward.Desired{Peering: step[0]}), s.Rest)
+		s.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPut, Path, strings.NewReader(body.String())))
+		if got := (<-p.applied).Peering; !got.Equal(step[1]) {
+			t.Errorf("after %+v: %+v", step[0], got)
 		}
 	}
 }

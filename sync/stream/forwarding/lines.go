@@ -13,6 +13,7 @@ import (
 	"net/netip"
 
 	"headgate/gateway/forward"
+	"headgate/gateway/peering"
 )
 
 const (
@@ -30,6 +31,7 @@ type line struct {
 	Service   *forward.Service `json:"service,omitempty"`
 	Address   netip.Addr       `json:"address,omitzero"`
 	Interface string           `json:"interface,omitempty"`
+	Peering   *peering.Plan    `json:"peering,omitempty"`
 	// Remove takes Service or Address away.
 	Remove  bool            `json:"remove,omitempty"`
 	Figures forward.Figures `json:"figures,omitzero"` // of Service, in answers
@@ -42,6 +44,9 @@ type line struct {
 
 func difference(from, to forward.Desired) []line {
 	var lines []line
+	if !from.Peering.Equal(to.Peering) {
+		lines = append(lines, line{Peering: new(to.Peering)})
+	}
 	for key := range from.Services {
 		if to.Services[key] == nil {
 			lines = append(lines, line{Service: &forward.Service{Key: key}, Remove: true})
@@ -71,8 +76,11 @@ func patched(base forward.Desired, lines []line) forward.Desired {
 	if !base.Empty() {
 		d = forward.Desired{Services: maps.Clone(base.Services), Addresses: maps.Clone(base.Addresses)}
 	}
+	d.Peering = base.Peering
 	for _, l := range lines {
 		switch {
+		case l.Peering != nil:
+			d.Peering = *l.Peering
 		case l.Service != nil && l.Remove:
 			delete(d.Services, l.Service.Key)
 		case l.Service != nil:

@@ -61,6 +61,11 @@ func (s *Server) Stored() *forward.Desired {
 	if err != nil {
 		s.Log.Warn("cannot read the stored services; the daemon will send them again", "file", s.File, "err", err)
 	}
+	if d != nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.desired.Peering = d.Peering // for a daemon whose own is incomplete
+	}
 	return d
 }
 
@@ -106,6 +111,9 @@ func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
 	}
 	if r.Method == http.MethodPut || len(lines) > 0 {
 		d := patched(base, lines)
+		if d.Peering.Incomplete {
+			d.Peering = s.desired.Peering
+		}
 		if len(d.Services)+len(d.Addresses) > maxEntries {
 			http.Error(w, fmt.Sprintf("more than %d services and addresses", maxEntries), http.StatusBadRequest)
 			return

@@ -66,6 +66,26 @@ kind: L2Advertisement
 metadata: {namespace: default, name: sample}
 spec: {ipAddressPools: [sample]}
 ---
+apiVersion: metallb.io/v1beta2
+kind: BGPPeer
+metadata: {namespace: default, name: sample}
+spec: {myASN: 4200000000, peerASN: 64500, peerAddress: 192.0.2.1, holdTime: 30s, password: sesame, bfdProfile: sample}
+---
+apiVersion: metallb.io/v1beta1
+kind: BGPAdvertisement
+metadata: {namespace: default, name: sample}
+spec: {aggregationLength: 28, communities: [sample]}
+---
+apiVersion: metallb.io/v1beta1
+kind: BFDProfile
+metadata: {namespace: default, name: sample}
+spec: {receiveInterval: 50}
+---
+apiVersion: metallb.io/v1beta1
+kind: Community
+metadata: {namespace: default, name: sample}
+spec: {communities: [{name: sample, value: "64512:1"}]}
+---
 apiVersion: gateway.networking.k8s.io/v1
 kind: GatewayClass
 metadata: {name: sample}

@@ -1,0 +1,167 @@
+package ipam
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"net/netip"
+	"slices"
+	"time"
+
+	"headgate/gateway/model"
+	"headgate/gateway/peering"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// advertiseByBGP makes the advertisements of a pool, and returns their selectors of Services. One that is wrong is left out whole: without a
+// community, for example, a route might travel further than it may.
+func (m *MetalLB) advertiseByBGP(in *snapshot.IPAddressPool, pool *Pool) (made []peering.Advertisement, services []string) {
+	selecting := slices.DeleteFunc(slices.Clone(m.objects.BGPAdvertisements), func(a *snapshot.BGPAdvertisement) bool {
+		return a.OnlyDraft() || !selectsPool(&a.Meta, a.PoolSelection, in)
+	})
+	// Routes are chosen by address, so all advertisements of a pool must be for the same Services. Those for all Services come first.
+	slices.SortStableFunc(selecting, func(a, b *snapshot.BGPAdvertisement) int {
+		return cmp.Compare(min(1, len(a.ServiceSelectors)), min(1, len(b.ServiceSelectors)))
+	})
+	for _, a := range selecting {
+		ad, err := m.advertisement(a, pool)
+		if made != nil && !slices.Equal(services, orAll(a.ServiceSelectors)) {
+			err = errors.New("spec.serviceSelectors differ from those of another BGPAdvertisement of the pool: give these Services a pool of their own")
+		}
+		if err != nil {
+			m.report("BGPAdvertisement", &a.Meta, problem.InvalidBGP, fmt.Sprintf("it is not used for pool %s: %v", pool.Name, err))
+			continue
+		}
+		made, services = append(made, ad), orAll(a.ServiceSelectors)
+	}
+	return made, services
+}
+
+func (m *MetalLB) advertisement(in *snapshot.BGPAdvertisement, pool *Pool) (peering.Advertisement, error) {
+	ad := peering.Advertisement{From: peering.All, Length4: *cmp.Or(in.Length4, new(32)), Length6: *cmp.Or(in.Length6, new(128)), Peers: in.Peers}
+	var ranges []peering.Range
+	for _, r := range pool.Ranges {
+		ranges = append(ranges, peering.Range(r))
+		field, length := "spec.aggregationLengthV6", ad.Length6
+		if r.First.Is4() {
+			field, length = "spec.aggregationLength", ad.Length4
+		}
+		widest := slices.MinFunc(model.AddressRange(r).Prefixes(), func(a, b netip.Prefix) int { return a.Bits() - b.Bits() })
+		if length < widest.Bits() || length > r.First.BitLen() {
+			return ad, fmt.Errorf("%s %d does not fit %s: write %d to %d", field, length, r, widest.Bits(), r.First.BitLen())
+		}
+	}
+	ad.Ranges = peering.Join(ranges)
+	if in.LocalPref != 0 {
+		ad.LocalPref = new(in.LocalPref)
+	}
+	if len(in.Communities) > peering.MaxCommunities {
+		return ad, fmt.Errorf("spec.communities are too many: write at most %d", peering.MaxCommunities)
+	}
+	for i, text := range in.Communities {
+		for _, names := range m.objects.Communities {
+			if value, found := names.Values[in.Communities[i]]; found && names.Namespace == in.Namespace {
+				text = value
+			}
+		}
+		community, err := peering.ParseCommunity(text)
+		if err != nil {
+			return ad, fmt.Errorf("spec.communities[%d]: %w, or define the name in a Community", i, err)
+		}
+		ad.Communities = append(ad.Communities, community)
+	}
+	return ad, nil
+}
+
+// addPeers is only called if something is announced, so that no router is contacted in vain.
+func (m *MetalLB) addPeers(namespace string) {
+	for _, in := range m.objects.BGPPeers {
+		if in.Namespace != namespace || in.OnlyDraft() {
+			continue
+		}
+		peer, err := peerOf(in)
+		if err == nil {
+			peer.BFD, err = m.bfd(in)
+		}
+		if err == nil {
+			peer.Password, err = m.password(in)
+		}
+		if at := slices.IndexFunc(m.Peering.Peers, func(p peering.Peer) bool { return p.Address.Addr() == peer.Address.Addr() }); err == nil && at >= 0 {
+			err = fmt.Errorf("BGPPeer %s has the same spec.peerAddress: keep one", m.Peering.Peers[at].Name)
+		}
+		if err != nil {
+			m.report("BGPPeer", &in.Meta, problem.InvalidBGP, "the peer is not used: "+err.Error())
+			continue
+		}
+		m.Peering.Peers = append(m.Peering.Peers, peer)
+	}
+}
+
+func peerOf(in *snapshot.BGPPeer) (peering.Peer, error) {
+	address, _ := netip.ParseAddr(in.Address) // the zero value is refused below
+	p := peering.Peer{
+		Name: in.Name, Address: netip.AddrPortFrom(address.Unmap(), cmp.Or(in.Port, peering.DefaultPort)), ASN: in.ASN, LocalASN: in.LocalASN,
+		Multihop: in.Multihop, HoldTime: cmp.Or(in.HoldTime, peering.DefaultHoldTime),
+	}
+	if in.DynamicASN == "internal" {
+		p.ASN = p.LocalASN
+	}
+	if in.OneFamily {
+		p.Families = []peering.Family{peering.FamilyOf(p.Address.Addr())}
+	}
+	switch {
+	case len(in.NodeSelectors) > 0 && !slices.Contains(in.NodeSelectors, ""):
+		return p, errors.New("spec.nodeSelectors select nodes, not edge hosts: write the peer into bgp.peers of headgate.yaml, with hosts")
+	case in.Interface != "" || in.VRF != "":
+		return p, errors.New("spec.interface and spec.vrf are about the nodes: write the peer into bgp.peers of headgate.yaml, with its address")
+	case !address.IsGlobalUnicast():
+		return p, fmt.Errorf("spec.peerAddress %s is not the address of a router: write one such as 192.0.2.1", problem.Quote(in.Address))
+	case p.LocalASN == 0 || p.ASN == 0 && in.DynamicASN != "external":
+		return p, errors.New("an ASN is missing: write spec.myASN and spec.peerASN")
+	case p.HoldTime < 3*time.Second || p.HoldTime > math.MaxUint16*time.Second:
+		return p, fmt.Errorf("spec.holdTime %s is out of range: write 3s to 65535s", p.HoldTime)
+	}
+	return p, nil
+}
+
+func (m *MetalLB) bfd(in *snapshot.BGPPeer) (peering.BFD, error) {
+	if in.BFDProfile == "" {
+		return peering.BFD{}, nil
+	}
+	key := snapshot.Key{Namespace: in.Namespace, Name: in.BFDProfile}
+	at := slices.IndexFunc(m.objects.BFDProfiles, func(p *snapshot.BFDProfile) bool { return p.Key == key })
+	if at < 0 {
+		return peering.BFD{}, fmt.Errorf("spec.bfdProfile: there is no BFDProfile %s: create it", problem.Quote(in.BFDProfile))
+	}
+	p := m.objects.BFDProfiles[at]
+	if min(p.Transmit, p.Receive) < 10*time.Millisecond || max(p.Transmit, p.Receive) > time.Minute || p.Multiplier < 2 || p.Multiplier > 255 {
+		return peering.BFD{}, fmt.Errorf("BFDProfile %s is out of range: write intervals of 10 to 60000, and a detectMultiplier of 2 to 255", p.Name)
+	}
+	return peering.BFD{Transmit: p.Transmit, Receive: p.Receive, Multiplier: uint8(p.Multiplier)}, nil
+}
+
+func (m *MetalLB) password(in *snapshot.BGPPeer) (peering.Password, error) {
+	data := in.Password
+	if in.PasswordSecret != "" {
+		key := snapshot.Key{Namespace: in.Namespace, Name: in.PasswordSecret}
+		m.Secrets = append(m.Secrets, key)
+		secret := secretOf(m.objects, key)
+		if secret == nil || secret.Type != "kubernetes.io/basic-auth" || len(secret.Data[snapshot.PasswordKey]) == 0 {
+			return "", fmt.Errorf("spec.passwordSecret: there is no Secret %s of type kubernetes.io/basic-auth with the key password: create it", problem.Quote(key.Name))
+		}
+		data = secret.Data
+	}
+	if len(data[snapshot.PasswordKey]) > peering.MaxPassword {
+		return "", fmt.Errorf("its password is too long: write at most %d bytes", peering.MaxPassword)
+	}
+	return peering.Password(data[snapshot.PasswordKey]), nil
+}
+
+func secretOf(s *snapshot.Snapshot, key snapshot.Key) *snapshot.Secret {
+	if at, found := slices.BinarySearchFunc(s.Secrets, key, func(o *snapshot.Secret, key snapshot.Key) int { return o.Key.Compare(key) }); found {
+		return s.Secrets[at]
+	}
+	return nil
+}

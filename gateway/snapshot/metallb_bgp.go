@@ -1,0 +1,186 @@
+package snapshot
+
+import (
+	"cmp"
+	"errors"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// BGPPeer is a metallb.io/v1beta2 or v1beta1 BGPPeer. Selectors are in the syntax of kubectl --selector.
+type BGPPeer struct {
+	Meta
+	Address, Interface, VRF string
+	Port                    uint16
+	ASN, LocalASN           uint32
+	DynamicASN              string
+	HoldTime                time.Duration
+	Multihop, OneFamily     bool
+	BFDProfile              string
+	// Password holds spec.password under PasswordKey. PasswordSecret names a Secret of the peer's namespace.
+	Password       SecretData `json:"-"`
+	PasswordSecret string
+	// Source, RouterID and NodeSelectors are about the nodes, not about the edge hosts.
+	Source, RouterID string
+	NodeSelectors    []string
+}
+
+// PasswordKey is the key of the password in a Secret of type kubernetes.io/basic-auth.
+const PasswordKey = "password"
+
+// BGPAdvertisement is a metallb.io/v1beta1 BGPAdvertisement.
+type BGPAdvertisement struct {
+	Meta
+	PoolSelection
+	// Length4 and Length6 are nil for single addresses.
+	Length4, Length6                  *int
+	LocalPref                         uint32
+	Communities, Peers, NodeSelectors []string
+}
+
+// BFDProfile is a metallb.io/v1beta1 BFDProfile, with MetalLB's defaults.
+type BFDProfile struct {
+	Meta
+	Transmit, Receive time.Duration
+	Multiplier        uint32
+}
+
+// NewBFDProfile takes milliseconds, and 0 for a default.
+func NewBFDProfile(meta Meta, transmit, receive, multiplier uint32) *BFDProfile {
+	interval := func(ms uint32) time.Duration { return time.Duration(cmp.Or(ms, 300)) * time.Millisecond }
+	return &BFDProfile{Meta: meta, Transmit: interval(transmit), Receive: interval(receive), Multiplier: cmp.Or(multiplier, 3)}
+}
+
+// Community is a metallb.io/v1beta1 Community: names for BGP communities.
+type Community struct {
+	Meta
+	Values map[string]string
+}
+
+func metalLBKinds() []Kind {
+	kinds := []Kind{{
+		Name: "BGPPeer", Version: "v1beta2", Older: []string{"v1beta1"}, Resource: "bgppeers",
+		Why:  "The routers to which the BGP pools of MetalLB are announced.",
+		List: listOf(fromBGPPeer, func(s *Snapshot) *[]*BGPPeer { return &s.BGPPeers }),
+	}, {
+		Name: "BGPAdvertisement", Resource: "bgpadvertisements",
+		Why:  "Which pools of MetalLB are announced by BGP.",
+		List: listOf(fromBGPAdvertisement, func(s *Snapshot) *[]*BGPAdvertisement { return &s.BGPAdvertisements }),
+	}, {
+		Name: "BFDProfile", Resource: "bfdprofiles",
+		Why:  "The BFD timers of MetalLB's BGP peers.",
+		List: listOf(always(fromBFDProfile), func(s *Snapshot) *[]*BFDProfile { return &s.BFDProfiles }),
+	}, {
+		Name: "Community", Resource: "communities",
+		Why:  "The names of BGP communities in MetalLB's advertisements.",
+		List: listOf(always(fromCommunity), func(s *Snapshot) *[]*Community { return &s.Communities }),
+	}}
+	for i := range kinds {
+		k := &kinds[i]
+		k.Group, k.Version, k.Namespaced, k.Custom, k.Feature = "metallb.io", cmp.Or(k.Version, "v1beta1"), true, true, MetalLBBGP
+	}
+	return kinds
+}
+
+type rawBGPPeer struct {
+	metav1.ObjectMeta `json:"metadata"`
+	Spec              struct {
+		MyASN          uint32          `json:"myASN"`
+		LocalASN       uint32          `json:"localASN"`
+		ASN            uint32          `json:"peerASN"`
+		DynamicASN     string          `json:"dynamicASN"`
+		Address        string          `json:"peerAddress"`
+		Interface      string          `json:"interface"`
+		VRF            string          `json:"vrf"`
+		Source         string          `json:"sourceAddress"`
+		Port           uint16          `json:"peerPort"`
+		HoldTime       metav1.Duration `json:"holdTime"`
+		RouterID       string          `json:"routerID"`
+		Password       string          `json:"password"`
+		PasswordSecret struct {
+			Name string `json:"name"`
+		} `json:"passwordSecret"`
+		BFDProfile    string                 `json:"bfdProfile"`
+		Multihop      bool                   `json:"ebgpMultiHop"`
+		DisableMP     bool                   `json:"disableMP"`
+		NodeSelectors []metav1.LabelSelector `json:"nodeSelectors"`
+	} `json:"spec"`
+}
+
+func fromBGPPeer(in *rawBGPPeer) (*BGPPeer, error) {
+	spec := &in.Spec
+	nodes, err := selectors("spec.nodeSelectors", spec.NodeSelectors)
+	if err != nil {
+		return nil, err
+	}
+	out := &BGPPeer{
+		Meta: unversioned(fromMeta(&in.ObjectMeta)), Address: spec.Address, Interface: spec.Interface, VRF: spec.VRF, Port: spec.Port,
+		ASN: spec.ASN, LocalASN: cmp.Or(spec.LocalASN, spec.MyASN), DynamicASN: spec.DynamicASN, HoldTime: spec.HoldTime.Duration,
+		Multihop: spec.Multihop, OneFamily: spec.DisableMP, BFDProfile: spec.BFDProfile, PasswordSecret: spec.PasswordSecret.Name,
+		Source: spec.Source, RouterID: spec.RouterID, NodeSelectors: nodes,
+	}
+	if spec.Password != "" {
+		out.Password = SecretData{PasswordKey: []byte(spec.Password)}
+	}
+	return out, nil
+}
+
+type rawBGPAdvertisement struct {
+	metav1.ObjectMeta `json:"metadata"`
+	Spec              struct {
+		Pools            []string               `json:"ipAddressPools"`
+		PoolSelectors    []metav1.LabelSelector `json:"ipAddressPoolSelectors"`
+		ServiceSelectors []metav1.LabelSelector `json:"serviceSelectors"`
+		NodeSelectors    []metav1.LabelSelector `json:"nodeSelectors"`
+		Length4          *int                   `json:"aggregationLength"`
+		Length6          *int                   `json:"aggregationLengthV6"`
+		LocalPref        uint32                 `json:"localPref"`
+		Communities      []string               `json:"communities"`
+		Peers            []string               `json:"peers"`
+	} `json:"spec"`
+}
+
+func fromBGPAdvertisement(in *rawBGPAdvertisement) (*BGPAdvertisement, error) {
+	spec := &in.Spec
+	selection, selectionErr := poolSelection(spec.Pools, spec.PoolSelectors, spec.ServiceSelectors)
+	nodes, nodesErr := selectors("spec.nodeSelectors", spec.NodeSelectors)
+	if err := errors.Join(selectionErr, nodesErr); err != nil {
+		return nil, err
+	}
+	return &BGPAdvertisement{
+		Meta: unversioned(fromMeta(&in.ObjectMeta)), PoolSelection: selection, Length4: spec.Length4, Length6: spec.Length6,
+		LocalPref: spec.LocalPref, Communities: spec.Communities, Peers: spec.Peers, NodeSelectors: nodes,
+	}, nil
+}
+
+type rawBFDProfile struct {
+	metav1.ObjectMeta `json:"metadata"`
+	Spec              struct {
+		Receive    uint32 `json:"receiveInterval"`
+		Transmit   uint32 `json:"transmitInterval"`
+		Multiplier uint32 `json:"detectMultiplier"`
+	} `json:"spec"`
+}
+
+func fromBFDProfile(in *rawBFDProfile) *BFDProfile {
+	return NewBFDProfile(unversioned(fromMeta(&in.ObjectMeta)), in.Spec.Transmit, in.Spec.Receive, in.Spec.Multiplier)
+}
+
+type rawCommunity struct {
+	metav1.ObjectMeta `json:"metadata"`
+	Spec              struct {
+		Communities []struct {
+			Name  string `json:"name"`
+			Value string `json:"value"`
+		} `json:"communities"`
+	} `json:"spec"`
+}
+
+func fromCommunity(in *rawCommunity) *Community {
+	out := &Community{Meta: unversioned(fromMeta(&in.ObjectMeta)), Values: map[string]string{}}
+	for _, c := range in.Spec.Communities {
+		out.Values[c.Name] = c.Value
+	}
+	return out
+}
