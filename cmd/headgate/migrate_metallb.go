@@ -14,16 +14,17 @@ func newMigrateMetalLB() *cobra.Command {
 	output := textOutput
 	cmd := &cobra.Command{
 		Use:   "metallb FILE",
-		Short: "Translate the address pools of MetalLB into headgate.yaml",
-		Long: `metallb reads IPAddressPools and L2Advertisements, or the ConfigMap of a MetalLB before 0.13, from a file; - is standard
-input. It prints the section loadBalancer for headgate.yaml, and changes nothing. If the input also has the Services,
-comments say what will be different for them. Services keep their addresses and their MetalLB annotations.
+		Short: "Translate the address pools and BGP objects of MetalLB into headgate.yaml",
+		Long: `metallb reads IPAddressPools, L2Advertisements, BGPAdvertisements, BGPPeers, BFDProfiles and Communities, or the ConfigMap
+of a MetalLB before 0.13, from a file; - is standard input. It prints the sections loadBalancer and bgp for headgate.yaml,
+and changes nothing. It prints no password. If the input also has the Services, comments say what will be different for
+them. Services keep their addresses and their MetalLB annotations.
 
 Exit codes:
   0  everything is translated
-  1  something would not be served, such as a pool for BGP, or there is no pool
+  1  something would not be served, such as a pool without an advertisement, or there is no pool
   3  wrong usage, or the file cannot be read`,
-		Example: `  kubectl get ipaddresspools,l2advertisements,services -A -o yaml | headgate migrate metallb -
+		Example: `  kubectl get ipaddresspools,l2advertisements,bgpadvertisements,bgppeers,bfdprofiles,communities,services -A -o yaml | headgate migrate metallb -
   headgate migrate metallb pools.yaml >> /etc/headgate/headgate.yaml`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {

@@ -1,4 +1,4 @@
-// Package metallb translates the pools of MetalLB into the section loadBalancer of headgate.yaml, and says what will be different
+// Package metallb translates the pools of MetalLB and its BGP objects into the sections loadBalancer and bgp of headgate.yaml, and says what will be different
 // for each Service. It reads and writes nothing; `headgate migrate metallb` runs it.
 package metallb
 
@@ -13,7 +13,6 @@ import (
 
 	"headgate/gateway/ipam"
 	"headgate/gateway/snapshot"
-	"headgate/gateway/textfile"
 	"headgate/sync/config"
 )
 
@@ -44,9 +43,9 @@ func Translate(objects *snapshot.Snapshot) (Migration, error) {
 	s := m.withOldConfig(*objects)
 	if len(s.IPAddressPools) == 0 {
 		return m, errors.New(strings.Join(append(m.Lost, "there is no IPAddressPool in the input: give the output of "+
-			"kubectl get ipaddresspools,l2advertisements,services -A -o yaml"), "\n"))
+			"kubectl get ipaddresspools,l2advertisements,bgpadvertisements,bgppeers,bfdprofiles,communities,services -A -o yaml"), "\n"))
 	}
-	pools := m.pools(&s)
+	pools, bgp := m.pools(&s)
 	out := m.services(s.Services, pools)
 	for _, p := range pools {
 		out.Pools = append(out.Pools, written(p))
@@ -54,7 +53,11 @@ func Translate(objects *snapshot.Snapshot) (Migration, error) {
 	var text strings.Builder
 	encoder := yaml.NewEncoder(&text)
 	encoder.SetIndent(2)
-	if err := encoder.Encode(map[string]section{"loadBalancer": out}); err != nil {
+	file := struct {
+		LoadBalancer section     `yaml:"loadBalancer"`
+		BGP          *config.BGP `yaml:"bgp,omitempty"`
+	}{out, bgp}
+	if err := encoder.Encode(file); err != nil {
 		return m, fmt.Errorf("write the configuration: %w", err)
 	}
 	m.Config = text.String()
@@ -83,7 +86,7 @@ func (m *Migration) note(format string, args ...any) {
 }
 
 // pools takes those of one namespace, as MetalLB does: the usual one, or else the first.
-func (m *Migration) pools(s *snapshot.Snapshot) []ipam.Pool {
+func (m *Migration) pools(s *snapshot.Snapshot) ([]ipam.Pool, *config.BGP) {
 	usual := slices.IndexFunc(s.IPAddressPools, func(p *snapshot.IPAddressPool) bool { return p.Namespace == "metallb-system" })
 	namespace := s.IPAddressPools[max(usual, 0)].Namespace
 	for _, p := range s.IPAddressPools {
@@ -91,8 +94,10 @@ func (m *Migration) pools(s *snapshot.Snapshot) []ipam.Pool {
 			m.lose("IPAddressPool %s: only the pools of namespace %s are taken; give those of one installation", p.Key, namespace)
 		}
 	}
-	pools, problems := ipam.WithMetalLB(nil, s, namespace)
-	for _, p := range problems {
+	bare := *s
+	bare.BGPPeers = portable(s.BGPPeers)
+	read := ipam.WithMetalLB(nil, &bare, namespace)
+	for _, p := range read.Problems {
 		m.lose("%s: %s", p.Object, p.Message)
 	}
 	for _, a := range s.L2Advertisements {
@@ -101,7 +106,10 @@ func (m *Migration) pools(s *snapshot.Snapshot) []ipam.Pool {
 				"unless the pool has the key interface", a.Key, a.Interfaces)
 		}
 	}
-	return pools
+	if len(s.BGPAdvertisements) > 0 && len(s.L2Advertisements) > 0 {
+		m.note("a pool that both an L2Advertisement and a BGPAdvertisement select is announced by ARP, unless you add it to bgp.advertisements")
+	}
+	return read.Pools, m.bgp(read, s, namespace)
 }
 
 // services reports on the load balancers, and finds the classes that MetalLB serves.
@@ -154,36 +162,4 @@ func texts[T any](list []T) []string {
 		out = append(out, fmt.Sprint(v))
 	}
 	return out
-}
-
-// withOldConfig adds the pools of the ConfigMap that MetalLB read before version 0.13.
-func (m *Migration) withOldConfig(s snapshot.Snapshot) snapshot.Snapshot {
-	for _, c := range s.ConfigMaps {
-		if !strings.Contains(c.Data["config"], "address-pools") {
-			continue
-		}
-		var old struct {
-			Pools []struct {
-				Name, Protocol string
-				Addresses      []string
-				AutoAssign     *bool `yaml:"auto-assign"`
-				AvoidBuggyIPs  bool  `yaml:"avoid-buggy-ips"`
-			} `yaml:"address-pools"`
-		}
-		if err := yaml.Unmarshal([]byte(c.Data["config"]), &old); err != nil {
-			m.lose("ConfigMap %s: data.config: %v", c.Key, textfile.YAMLError(err, []byte(c.Data["config"])))
-			continue
-		}
-		for _, p := range old.Pools {
-			meta := c.Meta
-			meta.Name = p.Name
-			s.IPAddressPools = append(s.IPAddressPools, &snapshot.IPAddressPool{
-				Meta: meta, Addresses: p.Addresses, Manual: p.AutoAssign != nil && !*p.AutoAssign, AvoidBuggyIPs: p.AvoidBuggyIPs,
-			})
-			if p.Protocol == "layer2" {
-				s.L2Advertisements = append(s.L2Advertisements, &snapshot.L2Advertisement{Meta: meta, Pools: []string{p.Name}})
-			}
-		}
-	}
-	return s
 }

@@ -1,0 +1,106 @@
+package metallb
+
+import (
+	"slices"
+
+	"headgate/gateway/ipam"
+	"headgate/gateway/peering"
+	"headgate/gateway/snapshot"
+	"headgate/sync/config"
+)
+
+// portable returns the peers without what stays in the cluster or is about its nodes. bgp says what to do about that.
+func portable(peers []*snapshot.BGPPeer) (list []*snapshot.BGPPeer) {
+	for _, p := range peers {
+		bare := *p
+		bare.Password, bare.PasswordSecret, bare.NodeSelectors = nil, "", nil
+		list = append(list, &bare)
+	}
+	return list
+}
+
+// bgp writes that section, or returns nil if no pool is announced by BGP.
+func (m *Migration) bgp(read ipam.MetalLB, s *snapshot.Snapshot, namespace string) *config.BGP {
+	if len(read.Peering.Advertisements) == 0 {
+		return nil
+	}
+	out := &config.BGP{}
+	for _, p := range read.Peering.Peers {
+		if p.ASN == 0 {
+			m.lose("BGPPeer %s has dynamicASN: external; write the router into bgp.peers, with its asn", p.Name)
+			continue
+		}
+		if out.ASN == 0 {
+			out.ASN = int(p.LocalASN)
+		}
+		key := snapshot.Key{Namespace: namespace, Name: p.Name}
+		at := slices.IndexFunc(s.BGPPeers, func(in *snapshot.BGPPeer) bool { return in.Key == key })
+		out.Peers = append(out.Peers, m.peer(p, s.BGPPeers[at], out.ASN))
+	}
+	if len(out.Peers) == 0 {
+		m.lose("there is no BGPPeer that can be used; write the routers into bgp.peers")
+	}
+	for _, a := range read.Peering.Advertisements {
+		ad, heard := advertisement(a, read.Pools, out.Peers)
+		if !heard {
+			m.lose("a BGPAdvertisement of pool %s is only for the peers %q, which are not translated", ad.Pools[0], a.Peers)
+		}
+		out.Advertisements = append(out.Advertisements, ad)
+	}
+	for _, a := range s.BGPAdvertisements {
+		if len(a.NodeSelectors) > 0 {
+			m.note("BGPAdvertisement %s is for the nodes %q; all edge hosts announce it, unless you add hosts", a.Key, a.NodeSelectors)
+		}
+	}
+	m.note("the routers must accept the edge hosts as neighbors")
+	return out
+}
+
+func (m *Migration) peer(p peering.Peer, in *snapshot.BGPPeer, usualASN int) config.BGPPeer {
+	out := config.BGPPeer{
+		Name: p.Name, Address: p.Address.Addr().String(), ASN: int(p.ASN), Multihop: p.Multihop, Families: texts(p.Families), HoldTime: config.Duration(in.HoldTime),
+	}
+	if p.Address.Port() != peering.DefaultPort {
+		out.Port = int(p.Address.Port())
+	}
+	if int(p.LocalASN) != usualASN {
+		out.LocalASN = int(p.LocalASN)
+	}
+	if p.BFD != (peering.BFD{}) {
+		out.BFD, out.BFDInterval, out.BFDMultiplier = true, config.Duration(max(p.BFD.Transmit, p.BFD.Receive)), int(p.BFD.Multiplier)
+	}
+	if in.Password != nil || in.PasswordSecret != "" {
+		out.PasswordFile = "/etc/headgate/bgp-" + p.Name + ".password"
+		m.note("BGPPeer %s has a password; write it into %s on each edge host, with mode 0640 and the group headgate", in.Key, out.PasswordFile)
+	}
+	if len(in.NodeSelectors) > 0 {
+		m.note("BGPPeer %s is for the nodes %q; all edge hosts connect to it, unless you add hosts", in.Key, in.NodeSelectors)
+	}
+	if in.Source != "" || in.RouterID != "" {
+		m.note("BGPPeer %s has the sourceAddress or routerID of a node; each edge host uses its own address", in.Key)
+	}
+	return out
+}
+
+// advertisement also reports whether any peer hears it. If none does, it keeps their names, which headgate.yaml refuses: without names it
+// would be for all peers.
+func advertisement(a peering.Advertisement, pools []ipam.Pool, peers []config.BGPPeer) (_ config.BGPAdvertisement, heard bool) {
+	pool := pools[slices.IndexFunc(pools, func(p ipam.Pool) bool { return a.Ranges.Contain(p.Ranges[0].First) })]
+	out := config.BGPAdvertisement{Pools: []string{pool.Name}, Communities: texts(a.Communities), Peers: a.Peers}
+	if a.Length4 < 32 {
+		out.AggregationLength = a.Length4
+	}
+	if a.Length6 < 128 {
+		out.AggregationLengthV6 = a.Length6
+	}
+	if a.LocalPref != nil {
+		out.LocalPref = new(int(*a.LocalPref))
+	}
+	known := slices.DeleteFunc(slices.Clone(a.Peers), func(name string) bool {
+		return !slices.ContainsFunc(peers, func(p config.BGPPeer) bool { return p.Name == name })
+	})
+	if len(known) > 0 {
+		out.Peers = known
+	}
+	return out, len(a.Peers) == 0 || len(known) > 0
+}

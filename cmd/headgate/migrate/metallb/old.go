@@ -1,0 +1,108 @@
+package metallb
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+
+	"headgate/gateway/snapshot"
+	"headgate/gateway/textfile"
+)
+
+// oldConfig is the content of the ConfigMap that MetalLB read before version 0.13.
+type oldConfig struct {
+	Pools []struct {
+		Name, Protocol string
+		Addresses      []string
+		AutoAssign     *bool              `yaml:"auto-assign"`
+		AvoidBuggyIPs  bool               `yaml:"avoid-buggy-ips"`
+		Advertisements []oldAdvertisement `yaml:"bgp-advertisements"`
+	} `yaml:"address-pools"`
+	Peers []struct {
+		Address       string        `yaml:"peer-address"`
+		Port          uint16        `yaml:"peer-port"`
+		ASN           uint32        `yaml:"peer-asn"`
+		MyASN         uint32        `yaml:"my-asn"`
+		HoldTime      time.Duration `yaml:"hold-time"`
+		Source        string        `yaml:"source-address"`
+		RouterID      string        `yaml:"router-id"`
+		BFDProfile    string        `yaml:"bfd-profile"`
+		Multihop      bool          `yaml:"ebgp-multihop"`
+		NodeSelectors []any         `yaml:"node-selectors"`
+		Password      yaml.Node     // of any type, so that no error quotes it
+	}
+	Communities map[string]string `yaml:"bgp-communities"`
+	BFDProfiles []struct {
+		Name       string
+		Transmit   uint32 `yaml:"transmit-interval"`
+		Receive    uint32 `yaml:"receive-interval"`
+		Multiplier uint32 `yaml:"detect-multiplier"`
+	} `yaml:"bfd-profiles"`
+}
+
+type oldAdvertisement struct {
+	Length4     *int   `yaml:"aggregation-length"`
+	Length6     *int   `yaml:"aggregation-length-v6"`
+	LocalPref   uint32 `yaml:"localpref"`
+	Communities []string
+}
+
+// withOldConfig adds the objects that such ConfigMaps stand for.
+func (m *Migration) withOldConfig(s snapshot.Snapshot) snapshot.Snapshot {
+	for _, c := range s.ConfigMaps {
+		if !strings.Contains(c.Data["config"], "address-pools") {
+			continue
+		}
+		var old oldConfig
+		if err := yaml.Unmarshal([]byte(c.Data["config"]), &old); err != nil {
+			m.lose("ConfigMap %s: data.config: %v", c.Key, textfile.YAMLError(err, []byte(c.Data["config"])))
+			continue
+		}
+		named := func(name string) snapshot.Meta {
+			meta := c.Meta
+			meta.Name = name
+			return meta
+		}
+		old.addPools(&s, named)
+		old.addPeers(&s, named)
+		s.Communities = append(s.Communities, &snapshot.Community{Meta: c.Meta, Values: old.Communities})
+	}
+	return s
+}
+
+func (old *oldConfig) addPools(s *snapshot.Snapshot, named func(string) snapshot.Meta) {
+	for _, p := range old.Pools {
+		meta, only := named(p.Name), snapshot.PoolSelection{Pools: []string{p.Name}}
+		s.IPAddressPools = append(s.IPAddressPools, &snapshot.IPAddressPool{
+			Meta: meta, Addresses: p.Addresses, Manual: p.AutoAssign != nil && !*p.AutoAssign, AvoidBuggyIPs: p.AvoidBuggyIPs,
+		})
+		if p.Protocol == "layer2" {
+			s.L2Advertisements = append(s.L2Advertisements, &snapshot.L2Advertisement{Meta: meta, PoolSelection: only})
+		} else if p.Protocol == "bgp" && p.Advertisements == nil {
+			p.Advertisements = []oldAdvertisement{{}}
+		}
+		for _, a := range p.Advertisements {
+			s.BGPAdvertisements = append(s.BGPAdvertisements, &snapshot.BGPAdvertisement{
+				Meta: meta, PoolSelection: only, Length4: a.Length4, Length6: a.Length6, LocalPref: a.LocalPref, Communities: a.Communities,
+			})
+		}
+	}
+}
+
+func (old *oldConfig) addPeers(s *snapshot.Snapshot, named func(string) snapshot.Meta) {
+	for i, p := range old.Peers {
+		peer := &snapshot.BGPPeer{
+			Meta: named(fmt.Sprint("peer", i+1)), Address: p.Address, Port: p.Port, ASN: p.ASN, LocalASN: p.MyASN, HoldTime: p.HoldTime,
+			Multihop: p.Multihop, BFDProfile: p.BFDProfile, Source: p.Source, RouterID: p.RouterID, NodeSelectors: texts(p.NodeSelectors),
+		}
+		if p.Password.Value != "" {
+			peer.Password = snapshot.SecretData{snapshot.PasswordKey: []byte(p.Password.Value)}
+		}
+		s.BGPPeers = append(s.BGPPeers, peer)
+	}
+	for _, p := range old.BFDProfiles {
+		s.BFDProfiles = append(s.BFDProfiles, snapshot.NewBFDProfile(named(p.Name), p.Transmit, p.Receive, p.Multiplier))
+	}
+}
