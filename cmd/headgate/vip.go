@@ -98,10 +98,7 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 	}
 	p.LogLevel = loglevel.Handler(level, log)
 	log.Info("the VIP process starts", "version", version, "scheduler", vipd.Scheduler())
-	p.SharesNow = func() bool {
-		next, err := loadConfig(cmd, config.NoSource)
-		return err == nil && next.SharesAddresses()
-	}
+	p.Reread = func() (config.Config, error) { return loadConfig(cmd, config.NoSource) }
 	if err := p.Run(cmd.Context()); errors.Is(err, vipd.ErrStartOver) {
 		log.Info("the VIP process starts over", "reason", vipd.ErrStartOver)
 		return runVIP(cmd, nil)

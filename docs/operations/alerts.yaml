@@ -107,6 +107,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "The member {{ $labels.peer }} is not heard. Run headgate vip status."}
+      - alert: HeadgateBGPSessionDown
+        expr: headgate_bgp_session_up == 0 or headgate_bgp_bfd_up == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "BGP or BFD with {{ $labels.peer }} is down. Run headgate bgp status."}
       - alert: HeadgateSpansDropped
         expr: increase(headgate_tracing_dropped_total[1h]) > 0
         labels: {severity: warning}

@@ -56,6 +56,7 @@ var situations = map[string][]sign{
 		{"UpstreamUnhealthy", `headgate_proxy_upstream_panic 1`},
 		{"RetryBudgetUsedUp", `headgate_proxy_retries_denied_total 0+1`},
 		{"MemberNotHeard", `headgate_vip_peer_alive 0`},
+		{"BGPSessionDown", `headgate_bgp_session_up 0; headgate_bgp_bfd_up 0`},
 		{"SpansDropped", `headgate_tracing_dropped_total 0+1`},
 	},
 }

@@ -58,6 +58,14 @@ export interface Operations {
     body: undefined;
     response: ProcessStatus;
   };
+  /** The BGP sessions and routes, as `headgate bgp status`. */
+  getBGP: {
+    method: "GET";
+    path: "/bgp";
+    query: {};
+    body: undefined;
+    response: ProcessBGP;
+  };
   /** The members of the group, as `headgate gossip status`. */
   getGossip: {
     method: "GET";
@@ -1232,6 +1240,36 @@ export interface OverviewVIPs {
   unavailable?: string;
   vips: OverviewVIP[] | null;
   moves: OverviewVIPMove[] | null;
+  bgp?: PeeringSession[];
+}
+
+export interface PeeringRoute {
+  prefix: string;
+  peers: string[] | null;
+  communities?: string[];
+  localPref?: number;
+  med?: number;
+  prepend?: number;
+}
+
+export interface PeeringSession {
+  peer: string;
+  address: string;
+  asn: number;
+  localASN: number;
+  source?: string;
+  established: boolean;
+  since: string;
+  fault?: string;
+  message?: string;
+  drops: number;
+  authentication?: string;
+  families?: string[];
+  holdSeconds?: number;
+  announced: number;
+  unsent?: string;
+  bfd?: string;
+  bfdDetectionMillis?: number;
 }
 
 export interface PeersPod {
@@ -1273,6 +1311,14 @@ export interface PeersUpstreamPage {
   items: PeersUpstream[];
   total: number;
   next?: number;
+}
+
+export interface ProcessBGP {
+  host: string;
+  time: string;
+  problems: string[] | null;
+  sessions: PeeringSession[] | null;
+  routes: PeeringRoute[] | null;
 }
 
 export interface ProcessCount {
@@ -1333,6 +1379,7 @@ export interface ProcessStatus {
   routes?: ProcessRoutes;
   tunnel?: FlowsTunnelStatus;
   services?: ProcessServices;
+  bgp?: PeeringSession[];
   routesOnly?: boolean;
   host: string;
   ready: boolean;

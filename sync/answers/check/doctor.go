@@ -19,6 +19,7 @@ func Doctor(ctx context.Context, s Subject) Report {
 		{"ports", (*run).trial},
 		{"mtu", (*run).pathMTU},
 		{"vip", (*run).vips},
+		{"bgp", (*run).bgp},
 		{"streams", (*run).streamProcess},
 		{"forwarding", (*run).forwarding},
 		{"services", (*run).services},

@@ -40,7 +40,7 @@ func (r *run) vips(ctx context.Context) {
 			r.fail("systemctl restart headgate-vip", "the VIP process was started before a VIP was configured")
 		}
 		for _, what := range status.Degraded {
-			if !r.explained(status.Services, what) {
+			if !r.explained(status.Services, what) && !strings.HasPrefix(what, "BGP peer ") { // those have their own area
 				r.warn("headgate vip status", "%s", what)
 			}
 		}

@@ -5,6 +5,7 @@ package overview
 import (
 	"time"
 
+	"headgate/gateway/peering"
 	"headgate/sync/api/admin"
 	"headgate/sync/telemetry/traffic"
 )
@@ -69,6 +70,8 @@ type VIPs struct {
 	VIPs        []VIP  `json:"vips"`
 	// Moves are the last ones that this host's VIP process has seen, the newest first.
 	Moves []VIPMove `json:"moves"`
+	// BGP holds the sessions of this host.
+	BGP []peering.Session `json:"bgp,omitempty"`
 }
 
 // VIP is one address, or a group that moves together.

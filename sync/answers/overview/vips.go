@@ -15,7 +15,7 @@ const failover = 3 * time.Second
 
 // Owners returns all VIPs with their candidates and moves.
 func (g Group) Owners() VIPs {
-	v := VIPs{VIPs: g.describe(g.VIPs), Moves: moves(g.OwnerChanges)}
+	v := VIPs{VIPs: g.describe(g.VIPs), Moves: moves(g.OwnerChanges), BGP: g.BGP}
 	if g.Err != nil {
 		v.Unavailable = g.Err.Error()
 	}

@@ -40,9 +40,11 @@ var ErrRefused = errors.New("not done")
 const maxAnswerBytes = 16 << 20
 
 // Ask gets the status of the process. The error wraps ErrUnreachable when there is none, or when the caller may not ask it.
-func Ask(ctx context.Context, p Paths) (Status, error) {
-	var s Status
-	code, body, err := call(ctx, p, http.MethodGet, "/v1/status", nil)
+func Ask(ctx context.Context, p Paths) (Status, error) { return get[Status](ctx, p, "/v1/status") }
+
+func get[T any](ctx context.Context, p Paths, path string) (T, error) {
+	var s T
+	code, body, err := call(ctx, p, http.MethodGet, path, nil)
 	if err != nil {
 		return s, err
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"headgate/gateway/peering"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
 	"headgate/vip/detect"
@@ -38,6 +39,8 @@ type Status struct {
 	Tunnel *flows.TunnelStatus `json:"tunnel,omitempty"`
 	// Services is nil without TCP and UDP services.
 	Services *Services `json:"services,omitempty"`
+	// BGP holds the sessions with routers.
+	BGP []peering.Session `json:"bgp,omitempty"`
 	// RoutesOnly is set if the process was started without a VIP.
 	RoutesOnly bool `json:"routesOnly,omitempty"`
 }

@@ -4,6 +4,7 @@ package vipmetrics
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -83,7 +84,7 @@ func metricList() []metric {
 				set(float64(cmp.Or(s.Tunnel, new(flows.TunnelStatus)).Packets[result]), result)
 			}
 		}},
-	}, append(serviceMetrics(), detectorMetrics()...)...)
+	}, slices.Concat(serviceMetrics(), detectorMetrics(), bgpMetrics())...)
 }
 
 func serviceMetrics() []metric {

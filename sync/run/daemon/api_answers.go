@@ -34,6 +34,10 @@ func (d *daemon) answerOperations() []api.Operation {
 			status, err := vipclient.Ask(ctx, vipclient.PathsOf(d.config))
 			return status, withStatus(http.StatusServiceUnavailable, err)
 		}),
+		api.Read("getBGP", "GET /bgp", "The BGP sessions and routes, as `headgate bgp status`.", func(ctx context.Context, _ api.None) (vipclient.BGP, error) {
+			status, err := vipclient.AskBGP(ctx, vipclient.PathsOf(d.config))
+			return status, withStatus(http.StatusServiceUnavailable, err)
+		}),
 		api.Read("getGossip", "GET /gossip", "The members of the group, as `headgate gossip status`.", func(ctx context.Context, _ api.None) (gossip.Status, error) {
 			status, err := gossip.Ask(ctx, vipclient.PathsOf(d.config).Socket)
 			return status, withStatus(http.StatusServiceUnavailable, err)

@@ -46,6 +46,8 @@ import (
 
 // daemon holds the components of one `headgate run`.
 type daemon struct {
+	bgpRead sync.Once
+
 	config config.Config // as at the start; inForce has what a reload changes
 	paths  assemble.Paths
 	log    *slog.Logger

@@ -14,6 +14,7 @@ const kernelTimeout = time.Second
 // forward gives the kernel its part of a model before the proxy gets the rest. Source ranges are thus in force before a listener
 // opens, and a revision that is reported as applied is in the kernel, too.
 func (d *daemon) forward(ctx context.Context, r *compose.Result) {
+	d.bgpRead.Do(func() { d.reloadBGP(ctx, d.config) }) // the file may have changed while no daemon ran
 	ctx, cancel := context.WithTimeout(ctx, kernelTimeout)
 	defer cancel()
 	desired := forward.Plan(r.Model, d.inForce.Load().options.VIPs...)

@@ -40,6 +40,9 @@ func (d *daemon) reconfiguration(next config.Config, i included) admin.Reconfigu
 	if !i.files.Equal(now.included.files) && !slices.Contains(r.Reload, includeDirKey) {
 		r.Reload = append(r.Reload, includeDirKey)
 	}
+	if now.compat.file.KeepsModes(next) != nil {
+		r.RestartVIP = append(r.RestartVIP, advertisementsKey)
+	}
 	d.restartsForPools(next, &r)
 	return r
 }
@@ -67,6 +70,8 @@ func (d *daemon) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	d.keepAccepted()
 	if !before.config.SharesAddresses() {
 		r.RestartVIP = sharePools(ctx, f.config, r.RestartVIP)
+	} else if d.reloadBGP(ctx, f.config) && !slices.Contains(r.RestartVIP, advertisementsKey) {
+		r.RestartVIP = append(r.RestartVIP, advertisementsKey)
 	}
 	r.Done = true
 	d.log.Info("configuration reloaded", "keys", r.Reload, "restart", r.Restart, "restartVip", r.RestartVIP)

@@ -15,7 +15,7 @@ var ErrStartOver = errors.New("the configuration has addresses to share now")
 
 // serveStartOver is called by the daemon when it has been given the first pool.
 func (p *Process) serveStartOver(w http.ResponseWriter, _ *http.Request) {
-	if p.speaker != nil || p.SharesNow == nil || !p.SharesNow() {
+	if next, err := p.Reread(); p.speaker != nil || err != nil || !next.SharesAddresses() {
 		socket.WriteJSON(w, http.StatusConflict, vipclient.Done{Error: "the VIP process shares addresses already, or its configuration has none"})
 		return
 	}

@@ -38,8 +38,8 @@ import (
 type Process struct {
 	// LogLevel answers /v1/log-level on the admin socket; it is set before Run. nil: the level is fixed.
 	LogLevel http.Handler
-	// SharesNow reads the configuration again, and reports whether it is valid and has addresses. It is set before Run, or nil.
-	SharesNow func() bool
+	// Reread reads the configuration again. It may be replaced before Run.
+	Reread func() (config.Config, error)
 
 	config  config.Config
 	host    string
@@ -91,6 +91,7 @@ func New(ctx context.Context, c config.Config, version string, log *slog.Logger)
 		memberEvents: make(chan speaker.MemberEvent), health: make(chan speaker.Health), throttle: newThrottle(isRealtime()),
 		startOver: make(chan struct{}, 1),
 	}
+	p.Reread = func() (config.Config, error) { return c, nil }
 	if err := p.open(ctx); err != nil {
 		return nil, errors.Join(err, p.close())
 	}

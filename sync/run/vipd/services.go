@@ -50,15 +50,16 @@ type services struct {
 	changed   chan struct{}            // capacity 1: served has changed
 	watching  chan struct{}            // closed once host is set
 
-	mu        sync.Mutex       // guards the rest
-	desired   *forward.Desired // nil: unknown, so the kernel stays as it is
-	rules     *nat.Rules
-	host      *hostnet.Watcher
-	site      site
-	announced *placement // the placement that the speaker has
-	flushes   int
-	copyable  map[bool]error // by whether the family is IPv4: the result of nat.CanCopy
-	ports     [2]uint16      // the source ports that the rules have for spread addresses
+	mu         sync.Mutex       // guards the rest
+	configured peering.Plan     // of the key bgp
+	desired    *forward.Desired // nil: unknown, so the kernel stays as it is
+	rules      *nat.Rules
+	host       *hostnet.Watcher
+	site       site
+	announced  *placement // the placement that the speaker has
+	flushes    int
+	copyable   map[bool]error // by whether the family is IPv4: the result of nat.CanCopy
+	ports      [2]uint16      // the source ports that the rules have for spread addresses
 }
 
 // served is what the kernel was given last.
@@ -78,6 +79,7 @@ func (p *Process) openServices(ctx context.Context) {
 	s := &services{p: p, log: p.log.With("component", "services"), changed: make(chan struct{}, 1), watching: make(chan struct{})}
 	s.server = &forwarding.Server{File: p.paths.Services, Kernel: s, Rest: p.throttle.yield, Log: s.log}
 	s.announced = newPlacement(p.config, s.plan(), site{}, nil)
+	s.configured = p.config.Peering()
 	s.served.Store(&served{placement: s.announced})
 	s.impeded.Store(new(impeded))
 	s.counters.Store(new(counters))
@@ -98,7 +100,10 @@ func (p *Process) openServices(ctx context.Context) {
 func (s *services) Apply(ctx context.Context, d forward.Desired) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.desired = &d
+	changed := s.desired == nil && !d.Peering.Empty() || s.desired != nil && !s.desired.Peering.Equal(d.Peering)
+	if s.desired = &d; changed {
+		s.replan()
+	}
 	s.pass(ctx, nil)
 }
 

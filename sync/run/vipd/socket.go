@@ -65,6 +65,8 @@ func (p *Process) handler() http.Handler {
 	mux.Handle("POST /v1/release", trail.Handler("releaseVIP", p.command(p.release)))
 	mux.Handle("POST /v1/drain", trail.Handler("drain", p.command(p.drain)))
 	mux.Handle("POST /v1/undrain", trail.Handler("undrain", p.command(p.undrain)))
+	mux.HandleFunc("GET "+vipclient.BGPPath, p.serveBGP)
+	mux.Handle("POST "+vipclient.BGPPath, p.command(p.reloadBGP))
 	mux.HandleFunc("POST /v1/start-over", p.serveStartOver)
 	mux.HandleFunc("POST "+vipclient.HolderPath, p.serveHolder)
 	mux.HandleFunc("POST "+vipclient.ACMEPath, p.serveACME)

@@ -54,6 +54,8 @@ func (p *Process) status() vipclient.Status {
 	}
 	s.Tunnel = p.rehash.status()
 	s.Degraded = append(s.Degraded, slices.Concat(p.rehash.problems(), p.faults)...)
+	sessions := p.bgpStatus(now)
+	s.BGP, s.Degraded = sessions.Sessions, append(s.Degraded, sessions.Problems()...)
 	toWallClock(&s, now)
 	return s
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"go.uber.org/goleak"
 
+	"headgate/gateway/peering"
 	"headgate/sync/api/vipclient"
 	"headgate/sync/api/vipmetrics"
 	"headgate/sync/backend/noderoutes"
@@ -117,7 +118,11 @@ func TestJSON(t *testing.T) {
 }
 
 func TestMetrics(t *testing.T) {
-	families, err := registry(func() vipclient.Status { return broken() }).Gather()
+	families, err := registry(func() vipclient.Status {
+		s := broken()
+		s.BGP = []peering.Session{{Peer: "tor", Established: true, BFD: "down"}}
+		return s
+	}).Gather()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,6 +140,7 @@ func TestMetrics(t *testing.T) {
 		`headgate_vip_conflicts_total{vip="192.0.2.10"} 4`, `headgate_vip_transitions_total{reason="owner-crashed",state="active",vip="192.0.2.10"} 2`,
 		`headgate_vip_proxy_ready 0`, `headgate_vip_owned{vip="web"} 0`, `headgate_vip_peer_alive{peer="edge3"} 1`, `headgate_vip_stalls_total 2`,
 		`headgate_detect_deaths_total{peer="edge2",verdict="crashed"} 1`, `headgate_detect_lost{detector="session",peer="edge2"} 1`,
+		`headgate_bgp_session_up{peer="tor"} 1`, `headgate_bgp_bfd_up{peer="tor"} 0`,
 		`headgate_vip_kept_flows{role="forwarding"} 1`, `headgate_gossip_members 2`, `headgate_gossip_conditions_total{kind="UDPBlocked"} 1`,
 	} {
 		if !strings.Contains(text.String(), want+"\n") {

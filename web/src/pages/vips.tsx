@@ -1,9 +1,9 @@
 import { useLive } from "../api";
-import type { OverviewVIP, OverviewVIPMove } from "../api.gen";
+import type { OverviewVIP, OverviewVIPMove, PeeringSession } from "../api.gen";
 import { linkTo } from "../location";
 import { Move } from "../parts/actions";
 import { Badge, Card, Empty, Failure, Heading, Moment, Since } from "../parts/basics";
-import { type Column, counted, PagedTable, pageOf, Search, type View } from "../parts/table";
+import { type Column, counted, PagedTable, pageOf, Search, Table, type View } from "../parts/table";
 
 export const noVips = "There are no VIPs.";
 
@@ -33,6 +33,21 @@ const columns: Column<OverviewVIP>[] = [
   ...ownerColumns,
   { title: "Candidates", cell: candidates },
   { title: "", number: true, cell: (vip) => <Move vip={vip} /> },
+];
+
+const sessionColumns: Column<PeeringSession>[] = [
+  { title: "Peer", cell: ({ peer, address, asn }) => `${peer} (${address}, AS ${asn})` },
+  {
+    title: "State",
+    cell: ({ established, message, unsent }) => (
+      <>
+        <Badge tone={established ? "good" : "bad"}>{established ? "established" : "down"}</Badge> {message ?? unsent}
+      </>
+    ),
+  },
+  { title: "Since", cell: ({ since }) => <Since time={since} /> },
+  { title: "BFD", cell: ({ bfd }) => (bfd ? <Badge tone={bfd === "up" ? "good" : "warn"}>{bfd}</Badge> : "off") },
+  { title: "Prefixes", number: true, cell: ({ announced }) => announced },
 ];
 
 function Timeline({ moves }: { moves: OverviewVIPMove[] }) {
@@ -66,6 +81,11 @@ export function Vips({ params }: View) {
       <Card>
         <PagedTable page={page} params={params} columns={columns} id={(vip) => vip.name} empty={noVips} />
       </Card>
+      {!!data?.bgp?.length && (
+        <Card title="BGP sessions of this host">
+          <Table rows={data.bgp} columns={sessionColumns} id={(session) => session.peer} empty="" />
+        </Card>
+      )}
       {!!data?.vips?.length && (
         <Card title="Moves">
           <Timeline moves={moves ?? []} />

@@ -18,6 +18,8 @@ edge_api_token: ""
 edge_interface: ""
 edge_vips: []
 edge_pools: []
+edge_bgp: {}
+edge_bgp_passwords: {}
 edge_priority: 100
 edge_gossip_key: ""
 edge_peers: []

@@ -21,5 +21,7 @@
     state: restarted
   when:
     - edge_running.stdout_lines[edge_services.index('headgate-vip')] == 'active'
-    - edge_vip_differs or edge_key_written is changed
+    - >-
+      edge_vip_differs or edge_key_written is changed
+      or 'bgp.advertisements' in (edge_reload.stdout | default('{}') | from_json).restartVIP | default([], true)
   listen: Configuration of headgate changed

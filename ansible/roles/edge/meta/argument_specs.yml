@@ -71,6 +71,14 @@ argument_specs:
         type: list
         elements: dict
         default: []
+      edge_bgp:
+        description: The key C(bgp) of headgate.yaml, with C(asn), C(peers) and C(advertisements).
+        type: dict
+        default: {}
+      edge_bgp_passwords:
+        description: The password for each C(passwordFile) of the peers, by its path. Keep them in a vault.
+        type: dict
+        default: {}
       edge_priority:
         description: From 1 to 254; the ready host with the highest owns an address (C(vip.priority)).
         type: int

@@ -65,6 +65,18 @@
   register: edge_key_written
   notify: Configuration of headgate changed
 
+- name: Write the passwords of BGP
+  ansible.builtin.copy:
+    content: "{{ item.value }}\n"
+    dest: "{{ item.key }}"
+    owner: root
+    group: "{{ edge_group }}"
+    mode: "0640"
+  loop: "{{ edge_bgp_passwords | dict2items }}"
+  diff: false
+  no_log: true
+  notify: Configuration of headgate changed
+
 # Of all commands rbac is the one that reads the configuration, refuses mistakes, and looks at nothing else. There is no
 # secret in it, and the proxy's user reads it, too.
 - name: Write the configuration

@@ -9,7 +9,7 @@
       say: "Nothing to serve: set edge_kubeconfig, or edge_api_server with edge_api_ca and edge_api_token, or manifests or standalone in edge_config."
     - so: "{{ not edge_api_server or edge_kubeconfig | length > 0 or (edge_api_ca | length > 0 and edge_api_token | length > 0) }}"
       say: "edge_api_server needs edge_api_ca and edge_api_token."
-    - so: "{{ not edge_vips or edge_settings.vip.interface | length > 0 }}"
+    - so: "{{ not edge_vips or edge_settings.bgp is defined or edge_settings.vip.interface | length > 0 }}"
       say: "edge_vips needs edge_interface, the interface that clients reach."
     - so: "{{ not edge_shared or edge_hosts | length < 2 or edge_gossip_key | length > 0 }}"
       say: "Hosts that share addresses need edge_gossip_key: make one with 'headgate gossip genkey' and keep it in a vault."

@@ -28,10 +28,11 @@ edge_settings_tokens: "{{ {'dashboard': {'tokens': edge_tokens}} if edge_tokens 
 # Release 0.2 refuses these keys, so they are written only when they are asked for.
 edge_settings_remote: "{{ {'metrics': {'remote': {'listen': edge_metrics_listen, 'allow': edge_metrics_allow}}} if edge_metrics_listen else {} }}"
 edge_settings_names: "{{ {'metrics': {'ingressNginx': true}} if edge_metrics_ingress_nginx | bool else {} }}"
+edge_settings_bgp: "{{ {'bgp': edge_bgp} if edge_bgp else {} }}"
 # The whole of headgate.yaml.
 edge_settings: >-
   {{ edge_settings_source | combine(edge_settings_vip, edge_settings_pools, edge_settings_gossip, edge_settings_tokens,
-  edge_settings_remote, edge_settings_names, edge_config, recursive=True) }}
+  edge_settings_remote, edge_settings_names, edge_settings_bgp, edge_config, recursive=True) }}
 
 # Whether there are addresses that the hosts share. (A condition must be true or false, and no list or string, since ansible-core 2.19.)
 edge_shared: "{{ edge_pooled or (edge_settings.vip.addresses | default([]) + edge_settings.vip.groups | default([])) | length > 0 }}"

@@ -1,0 +1,63 @@
+package main
+
+import (
+	"github.com/spf13/cobra"
+
+	"headgate/cmd/headgate/text"
+	"headgate/sync/api/vipclient"
+	"headgate/sync/config"
+)
+
+func newBGP() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "bgp",
+		Short: "Show the BGP sessions of this host",
+		Long: `The VIP process announces VIPs and the addresses of pools to routers. That is configured in headgate.yaml:
+
+  bgp:
+    asn: 64512
+    peers: [{address: 10.0.0.1, asn: 64500, bfd: true}]
+    advertisements: [{from: all}]`,
+		Args: cobra.NoArgs,
+		RunE: needSubcommand,
+	}
+	cmd.AddCommand(newBGPStatus())
+	return cmd
+}
+
+func newBGPStatus() *cobra.Command {
+	as := textOutput
+	cmd := &cobra.Command{
+		Use:   "status",
+		Short: "Show the state of each peer, and the routes that this host announces",
+		Long: `status shows the session with each peer, why it is down if it is, and the routes that the peers have been sent.
+DROPS counts the sessions that were lost. BFD shows how soon the router notices the death of this host.
+'headgate vip status' says why an address is not announced.
+
+Exit codes:
+  0  no faults, or BGP is not configured
+  1  a session or its BFD is down, or routes cannot be sent; the reason is printed
+  2  the VIP process does not answer, or this user has no access to it
+  3  wrong usage or configuration`,
+		Example: `  headgate bgp status
+  headgate bgp status -o json | jq -r '.routes[].prefix'`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			c, err := loadConfig(cmd, config.NoSource)
+			if err != nil {
+				return err
+			}
+			s, err := vipclient.AskBGP(cmd.Context(), vipclient.PathsOf(c))
+			if err != nil {
+				return &exitError{exitUnreachable, err}
+			}
+			if s.Lacks(c) {
+				s.Problems = append(s.Problems, "the VIP process does not have the peers of the configuration yet: headgate reload")
+			}
+			return printWithFaults(cmd, as, s, text.BGPStatus, len(s.Problems))
+		},
+	}
+	configFlags(cmd, "runtime-dir")
+	outputFlag(cmd, &as)
+	return cmd
+}

@@ -1,0 +1,73 @@
+package check
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"net/netip"
+	"strings"
+	"syscall"
+
+	"headgate/gateway/peering"
+	"headgate/sync/api/vipclient"
+	"headgate/vip/bfd"
+	"headgate/vip/bgp"
+	"headgate/vip/firewall"
+)
+
+// bgp judges the sessions of the VIP process. It tries the peers itself only if that process is not running, because a router takes one
+// session from an address.
+func (r *run) bgp(ctx context.Context) {
+	plan := r.Config.Peering()
+	if plan.Empty() && r.Config.LoadBalancer.MetalLBNamespace == "" {
+		return
+	}
+	host, _ := r.Config.Gossip.Name() // reported with the gossip
+	s, err := vipclient.AskBGP(ctx, vipclient.PathsOf(r.Config))
+	switch {
+	case errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED):
+		s.Sessions = bgp.Try(ctx, host, plan.PeersOf(host)).Sessions
+	case err != nil && !plan.Empty():
+		r.warn("run headgate doctor as root; after an upgrade, systemctl restart headgate-vip", "the BGP sessions are not known: %v", err)
+		return
+	case s.Lacks(r.Config):
+		r.fail("headgate reload", "the VIP process does not have the BGP peers of the configuration yet")
+	}
+	if len(plan.Peers) > 0 && len(plan.PeersOf(host)) == 0 {
+		r.warn("add "+host+" to the hosts of a peer in bgp.peers", "no BGP peer is for this host")
+	}
+	for _, session := range s.Sessions {
+		r.bgpSession(ctx, session)
+	}
+}
+
+func (r *run) bgpSession(ctx context.Context, s peering.Session) {
+	what, fix, hasFix := strings.Cut(s.Problem(), ": ")
+	if !hasFix || s.Fault == peering.Lost || s.Fault == peering.ProtocolError || s.Fault == peering.LocalError {
+		what, fix = s.Problem(), "headgate bgp status, and the log of the router"
+	}
+	switch {
+	case what == "":
+		r.ok("BGP peer %s (AS %d) accepts this host as %s (AS %d)", s.Peer, s.ASN, s.Source, s.LocalASN)
+	case !s.Established && s.Fault != "", s.Unsent != "":
+		r.fail(fix, "BGP peer %s: %s", s.Peer, what)
+	case s.Established:
+		r.warn(fix+r.openBFD(ctx, s.Address, s.Source), "BGP peer %s: %s", s.Peer, what)
+	default:
+		r.warn("headgate doctor, again", "BGP peer %s has not answered yet", s.Peer)
+	}
+}
+
+// openBFD adds the command for this host's firewall, if it has one that drops BFD.
+func (r *run) openBFD(ctx context.Context, router, source netip.Addr) string {
+	chains, _ := r.firewalls(ctx) // the words are enough
+	here, _ := own()              // without them, firewalld's default zone is opened
+	var openings []firewall.Opening
+	for _, port := range []uint16{bfd.SingleHopPort, bfd.MultihopPort} {
+		openings = append(openings, firewall.Opening{From: router.WithZone(""), Protocol: "udp", Port: port, Interface: here[source.WithZone("")]})
+	}
+	if command := chains.Open(openings); command != "" {
+		return "; on this host: " + command
+	}
+	return ""
+}

@@ -1,0 +1,64 @@
+package vipd
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"headgate/gateway/peering"
+	"headgate/sync/api/vipclient"
+	"headgate/sync/host/socket"
+)
+
+// bgpStatus has no sessions on a host without VIPs. Its times are on the wall clock of now.
+func (p *Process) bgpStatus(now time.Time) peering.Status {
+	if p.bgp == nil {
+		return peering.Status{Sessions: []peering.Session{}}
+	}
+	s := p.bgp.Status()
+	for i := range s.Sessions {
+		s.Sessions[i].Since = now.Add(s.Sessions[i].Since.Sub(now))
+	}
+	return s
+}
+
+func (p *Process) serveBGP(w http.ResponseWriter, _ *http.Request) {
+	now := time.Now()
+	s := p.bgpStatus(now)
+	answer := vipclient.BGP{Host: p.host, Time: now, Problems: append([]string{}, s.Problems()...), Sessions: s.Sessions, Routes: []peering.Route{}}
+	if p.bgp != nil {
+		answer.Routes = append(answer.Routes, p.bgp.Routes()...)
+	}
+	p.throttle.yield()
+	socket.WriteJSON(w, http.StatusOK, answer)
+}
+
+// reloadBGP takes the key bgp from the configuration as it is now.
+func (p *Process) reloadBGP(ctx context.Context, _ vipclient.Order) (string, error) {
+	next, err := p.Reread()
+	if err != nil {
+		return "", err
+	}
+	if err := p.config.KeepsModes(next); err != nil {
+		return "", err
+	}
+	s := p.services
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.configured = next.Peering()
+	if s.replan(); s.desired != nil && !s.served.Load().plan.Equal(s.plan()) {
+		s.pass(ctx, nil)
+	}
+	return "the BGP settings are in force", nil
+}
+
+// replan joins the plan of the configuration with that of the daemon. s.mu is held.
+func (s *services) replan() {
+	plan := s.configured
+	if s.desired != nil {
+		plan = plan.With(s.desired.Peering)
+	}
+	if s.p.routers != nil {
+		s.p.routers.setPlan(plan)
+	}
+}

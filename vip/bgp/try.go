@@ -1,0 +1,30 @@
+package bgp
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"time"
+
+	"headgate/gateway/peering"
+	"headgate/internal/tick"
+)
+
+// Try opens a session with each peer, without BFD and without routes, and returns how that went.
+func Try(ctx context.Context, host string, peers []peering.Peer) peering.Status {
+	peers = slices.Clone(peers)
+	for i := range peers {
+		peers[i].BFD = peering.BFD{}
+	}
+	s := New(host, slog.New(slog.DiscardHandler))
+	s.Configure(peering.Plan{Peers: peers})
+	defer start(ctx, func(ctx context.Context) { _ = s.Run(ctx) })() // it returns no error
+	for {
+		status := s.Status()
+		waiting := slices.ContainsFunc(status.Sessions, func(s peering.Session) bool { return !s.Established && s.Fault == "" })
+		if len(status.Sessions) == len(peers) && !waiting || ctx.Err() != nil {
+			return status
+		}
+		<-tick.After(20 * time.Millisecond) // each step of an attempt has a time limit
+	}
+}
