@@ -3,6 +3,7 @@ package peering_test
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"net/netip"
 	"os"
@@ -86,10 +87,15 @@ func (h *host) session() peering.Session {
 
 func (h *host) until(t *testing.T, what string, holds func() bool) {
 	t.Helper()
+	until(t, what, func() string { return fmt.Sprintf("%+v\n%s", h.Status(), h.router.Tail()) }, holds)
+}
+
+func until(t *testing.T, what string, state func() string, holds func() bool) {
+	t.Helper()
 	deadline := time.Now().Add(2 * lab.Patience)
 	for pause := 5 * time.Millisecond; !holds(); pause = min(2*pause, 200*time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("%s: not so: %+v\n%s", what, h.Status(), h.router.Tail())
+			t.Fatalf("%s: not so: %s", what, state())
 		}
 		time.Sleep(pause) // routers give no sign
 	}

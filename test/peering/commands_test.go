@@ -1,0 +1,36 @@
+package peering_test
+
+import (
+	"strings"
+	"testing"
+
+	"headgate/test/product"
+	"headgate/test/vip/lab"
+)
+
+var binary string
+
+func TestMain(m *testing.M) { product.Main(m, &binary) }
+
+func TestStatusAndDoctor(t *testing.T) {
+	t.Parallel()
+	l := lab.New(t, lab.Config{Binary: binary, Hosts: []string{"edge1"}, VIPs: []lab.VIP{{Name: "web", Addresses: []string{vip4.String()}}}, Router: lab.BIRD})
+	says := func(want string, command ...string) {
+		t.Helper()
+		out := ""
+		defer func() { t.Log(out) }()
+		until(t, want, l.Router.Tail, func() bool {
+			out, _ = l.Hosts[0].Command(t, command...) // a fault is exit code 1
+			return strings.Contains(out, want)
+		})
+	}
+	l.Router.ASN++
+	l.Router.Start(t)
+	l.Hosts[0].StartVIP(t)
+	says("down: WrongPeerASN", "bgp", "status")
+	says("write asn: 64501", "doctor", "--set", "standalone=true")
+	l.Router.Stop(t)
+	l.Router.ASN--
+	l.Router.Start(t)
+	says("established", "bgp", "status")
+}
