@@ -1,0 +1,202 @@
+// Package rule reads the rules of Traefik 2 and 3 as sets of requests, and arranges those so that the precedence of Gateway API picks
+// the router that Traefik's priorities pick. It is pure.
+package rule
+
+import (
+	"errors"
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// maxAlternatives bounds what multiplying out a rule or a regular expression may give.
+const maxAlternatives = 256
+
+var errTooLarge = fmt.Errorf("it has more than %d alternatives; split it", maxAlternatives)
+
+// Parse returns the alternatives of a rule for HTTP or TCP. As for Traefik, a rule is an expression of Go. The forms of both
+// versions are understood, because those that a rule can have in both mean the same.
+func Parse(text string) ([]Match, error) {
+	expr, err := parser.ParseExpr(strings.TrimSpace(text))
+	if err != nil {
+		return nil, errors.New("it is not a valid rule; write matchers such as Host(`a.example`), joined by && and ||")
+	}
+	all, err := either(expr)
+	if err != nil {
+		return nil, err
+	}
+	var matches []Match
+	for _, m := range all {
+		if m, found := m.settleHost(); found {
+			matches = append(matches, m.split()...)
+		}
+	}
+	return matches, nil
+}
+
+func either(expr ast.Expr) ([]Match, error) {
+	switch e := ast.Unparen(expr).(type) {
+	case *ast.BinaryExpr:
+		left, errLeft := either(e.X)
+		right, errRight := either(e.Y)
+		switch err := errors.Join(errLeft, errRight); {
+		case err != nil:
+			return nil, err
+		case e.Op == token.LOR:
+			return append(left, right...), nil
+		case e.Op == token.LAND:
+			return both(left, right)
+		}
+	case *ast.UnaryExpr:
+		if e.Op == token.NOT {
+			return negation(e.X)
+		}
+	case *ast.CallExpr:
+		return call(e)
+	}
+	return nil, errors.New("it has something other than matchers, &&, || and !")
+}
+
+// negation applies De Morgan's laws.
+func negation(expr ast.Expr) ([]Match, error) {
+	not := func(x ast.Expr) ast.Expr { return &ast.UnaryExpr{Op: token.NOT, X: x} }
+	switch e := ast.Unparen(expr).(type) {
+	case *ast.BinaryExpr:
+		opposite := map[token.Token]token.Token{token.LOR: token.LAND, token.LAND: token.LOR}
+		return either(&ast.BinaryExpr{X: not(e.X), Op: opposite[e.Op], Y: not(e.Y)})
+	case *ast.UnaryExpr:
+		if e.Op == token.NOT {
+			return either(e.X)
+		}
+	}
+	matches, err := either(expr)
+	all := []Match{{}}
+	for i := 0; i < len(matches) && err == nil; i++ {
+		all, err = both(all, matches[i].complement())
+	}
+	return all, err
+}
+
+func both(left, right []Match) (all []Match, _ error) {
+	for _, a := range left {
+		for _, b := range right {
+			if m, found := a.Meet(b); found {
+				all = append(all, m)
+			}
+			if len(all) > maxAlternatives {
+				return nil, errTooLarge
+			}
+		}
+	}
+	return all, nil
+}
+
+func call(e *ast.CallExpr) (all []Match, _ error) {
+	name, named := e.Fun.(*ast.Ident)
+	var args []string
+	for _, arg := range e.Args {
+		if literal, is := arg.(*ast.BasicLit); is && literal.Kind == token.STRING {
+			text, _ := strconv.Unquote(literal.Value) // the parser has checked it
+			args = append(args, text)
+		}
+	}
+	if !named || len(args) == 0 || len(args) < len(e.Args) {
+		return nil, errors.New("a matcher needs values in backticks, as in Host(`a.example`)")
+	}
+	matcher := strings.ToLower(name.Name)
+	if strings.HasPrefix(matcher, "header") || strings.HasPrefix(matcher, "query") {
+		return conditions(matcher, args)
+	}
+	for _, arg := range args {
+		some, err := single(matcher, arg)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", name.Name, err)
+		}
+		all = append(all, some...)
+	}
+	return all, nil
+}
+
+// single reads one value of a matcher whose values are alternatives.
+func single(matcher, arg string) ([]Match, error) {
+	switch matcher {
+	case "host", "hostheader", "hostsni":
+		return namedHost(arg), nil
+	case "hostregexp", "hostsniregexp":
+		if variable.MatchString(arg) {
+			arg = "^" + fromTemplate(arg, "[^.]+") + "$"
+		}
+		return hostsOf(arg)
+	case "path", "pathprefix":
+		kind, end := Start, ""
+		if matcher == "path" {
+			kind, end = Exact, "$"
+		}
+		if variable.MatchString(arg) {
+			return pathsOf("^" + fromTemplate(arg, "[^/]+") + end)
+		}
+		if !strings.HasPrefix(arg, "/") {
+			return nil, errors.New("a path must begin with /")
+		}
+		return []Match{{Path: NewPath(kind, arg)}}, nil
+	case "pathregexp":
+		return pathsOf(arg)
+	case "method":
+		return []Match{{Method: strings.ToUpper(arg)}}, nil
+	case "clientip":
+		return []Match{{Clients: arg}}, nil
+	case "alpn":
+		return []Match{{Vague: "ALPN"}}, nil
+	}
+	return nil, errors.New("there is no such matcher")
+}
+
+// conditions reads matchers whose values are pairs of a name and a value, which must all be there.
+func conditions(matcher string, args []string) ([]Match, error) {
+	what, isRegex := strings.CutSuffix(matcher, "regexp")
+	if !slices.Contains([]string{"header", "headers", "query"}, what) {
+		return nil, fmt.Errorf("there is no matcher %s", matcher)
+	}
+	if what == "query" && strings.Contains(args[0], "=") {
+		var pairs []string
+		for _, arg := range args {
+			name, value, _ := strings.Cut(arg, "=")
+			pairs = append(pairs, name, value)
+		}
+		args = pairs
+	} else if what == "query" && len(args) == 1 {
+		args = append(args, "")
+	}
+	if len(args)%2 == 1 {
+		return nil, fmt.Errorf("%s needs a name and a value", matcher)
+	}
+	var list []Condition
+	for pair := range slices.Chunk(args, 2) {
+		c := Condition{Name: pair[0], Value: pair[1], Regex: true}
+		switch {
+		case c.Value == "" && (what == "headers" || isRegex):
+			c.Value = ".*"
+		case c.Value == "":
+			c.Value = "^$" // Gateway API has no empty value
+		case isRegex:
+			if _, err := regexp.Compile(c.Value); err != nil {
+				return nil, errPattern
+			}
+			c.Value = whole(c.Value)
+		case what == "query" && variable.MatchString(c.Value):
+			c.Value = fromTemplate(c.Value, ".*")
+		default:
+			c.Regex = false
+		}
+		list = append(list, c)
+	}
+	if what == "query" {
+		return []Match{{Query: list}}, nil
+	}
+	return []Match{{Headers: list}}, nil
+}

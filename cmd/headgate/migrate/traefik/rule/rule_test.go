@@ -1,0 +1,141 @@
+package rule
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func describe(m Match) string {
+	kind, path := m.Path.Written()
+	text := m.Host.Name + " " + map[Kind]string{Exact: "=", Pattern: "~"}[kind] + path + " " + m.Method
+	for _, c := range slices.Concat(m.Headers, m.Query) {
+		text += " " + c.Name + map[bool]string{false: "=", true: "~"}[c.Regex] + c.Value
+	}
+	if m.Vague != "" {
+		text += " vague"
+	}
+	return strings.Join(strings.Fields(text+" "+m.Clients+" "+strings.Join(m.Refused, " ")), " ")
+}
+
+func parse(t *testing.T, text string) []Match {
+	t.Helper()
+	matches, err := Parse(strings.ReplaceAll(text, "'", "`"))
+	if err != nil {
+		t.Fatalf("%s: %v", text, err)
+	}
+	return matches
+}
+
+func TestParse(t *testing.T) {
+	for text, want := range map[string]string{
+		`Host('A.test.')`:                                       "a.test /",
+		`host("a.test", "b.test") && Path('/x')`:                "a.test =/x; b.test =/x",
+		`Host('a.test') && PathPrefix('/api') || Path('/')`:     "a.test /api; a.test ~/api[^/].*; =/",
+		`Host('a.test') && Host('b.test')`:                      "",
+		`!(PathPrefix('/a') || Path('/b')) && Host('a.test')`:   "a.test ~(?!/a)(?!/b$)/.*",
+		`Host('a.test', 'b.test') && !Host('b.test')`:           "a.test /",
+		`!Host('b.test')`:                                       "/ vague",
+		`Host('192.0.2.1')`:                                     `/ Host~192\.0\.2\.1(:\d+)?`,
+		`HostRegexp('{sub:[a-z]{1,9}}.a.test')`:                 "*.a.test /",
+		`HostRegexp('^(www\.)?a\.test$')`:                       "a.test /; www.a.test /",
+		`HostRegexp('.+') || HostSNI('*')`:                      "/; /",
+		`HostRegexp('^app\..+')`:                                "/ vague",
+		`Path('/users/{id:[0-9]+}')`:                            "~/users/(?:[0-9]+)",
+		`PathRegexp('\.(png|gif)$')`:                            `~.*\.(png|gif)`,
+		`PathRegexp('a$|b')`:                                    `~.*(?:a$|b).*`,
+		`PathRegexp('^/v[12](/.*)?$')`:                          "=/v1; /v1; =/v2; /v2",
+		`Path('/a b')`:                                          "~/a b",
+		`Method('get') && Headers('A', 'b') && Query('c=d')`:    "/ GET A=b c=d",
+		`HeaderRegexp('A', '^b') && Query('c')`:                 "/ A~b.* c~^$",
+		`!Header('A', 'b')`:                                     "/ vague",
+		`Method('GET', 'PUT') && !Method('GET')`:                "/ PUT",
+		`ClientIP('10.0.0.0/8') && !ClientIP('10.0.0.1')`:       "/ 10.0.0.0/8 10.0.0.1",
+		`ClientIP('10.0.0.0/8') && ClientIP('10.0.0.0/9')`:      "/ vague 10.0.0.0/8",
+		`HeaderRegexp('A', '^b.*$') && HeaderRegexp('a', 'c$')`: "/ a~(?=(?:b.*)$)(?:.*c)",
+	} {
+		var got []string
+		for _, m := range parse(t, text) {
+			got = append(got, describe(m))
+		}
+		if got := strings.Join(got, "; "); got != want {
+			t.Errorf("%s\n got %s\nwant %s", text, got, want)
+		}
+	}
+}
+
+func TestMistakes(t *testing.T) {
+	for _, text := range []string{
+		"", "Host(a.test)", "Host()", "Hosts(`a`)", "Host(`a`) & Path(`/`)", "!(Host(`a`) + Path(`/`))", "Path(`a`)", "PathRegexp(`(`)", "Header(`A`)", "-Host(`a`)",
+		strings.Repeat("(ClientIP(`::1`) || ClientIP(`::2`)) && ", 20) + "Path(`/`)",
+	} {
+		if matches, err := Parse(text); err == nil {
+			t.Errorf("%s gives %v", text, matches)
+		}
+	}
+}
+
+// served reports whether the match of Gateway API takes a request.
+func served(m, request Match) bool {
+	if kind, text := m.Path.Written(); kind == Element {
+		m.Path = NewPath(Element, text)
+	}
+	m.Host.test = nil
+	return m.Covers(request)
+}
+
+// TestOrderKeepsPriorities draws routers, and asks both ways of choosing about every request.
+func TestOrderKeepsPriorities(t *testing.T) {
+	parts := [][]string{
+		{"Host('*')", "Host('a.x.test')", "Host('a.x.test')", "Host('*.x.test')", "Host('b.x.test')"},
+		{
+			"PathPrefix('/')", "PathPrefix('/a')", "PathPrefix('/a/')", "PathPrefix('/ab')", "PathPrefix('/a/b')", "Path('/a')", "Path('/a/b')",
+			"!PathPrefix('/a')", "PathRegexp('b$')", "PathRegexp('^/a[a-z]+')",
+		},
+		{"Host('*')", "Host('*')", "Host('*')", "Method('GET')", "Header('A', '1')", "Header('B', '1')"},
+	}
+	var requests []Match
+	for host := range strings.FieldsSeq("a.x.test b.x.test c.x.test d.test") {
+		for path := range strings.FieldsSeq("/ /a /a/ /ab /abc /ab/c /a/b /a/bc /a/b/c /a/c /b /c") {
+			for _, headers := range [][]Condition{nil, {{Name: "A", Value: "1"}}, {{Name: "A", Value: "1"}, {Name: "B", Value: "1"}}} {
+				for _, method := range []string{"GET", "PUT"} {
+					requests = append(requests, Match{Host: Host{Name: host}, Path: NewPath(Exact, path), Method: method, Headers: headers})
+				}
+			}
+		}
+	}
+	for seed := range uint64(400) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		var claims []Claim[string]
+		var rules []string
+		for i := range 5 {
+			var matchers []string
+			for _, choices := range parts {
+				matchers = append(matchers, choices[random.IntN(len(choices))])
+			}
+			rules = append(rules, fmt.Sprint(i, ": ", strings.Join(matchers, " && ")))
+			for _, m := range parse(t, strings.Join(matchers, " && ")) {
+				claims = append(claims, Claim[string]{Match: m, Target: rules[i]})
+			}
+		}
+		ordered := Order(claims, func(a, b string) bool { return a == b })
+		for _, request := range requests {
+			i := slices.IndexFunc(claims, func(c Claim[string]) bool { return c.Covers(request) })
+			if i < 0 {
+				continue
+			}
+			winners := slices.DeleteFunc(slices.Clone(ordered), func(c Claim[string]) bool { return !served(c.Match, request) })
+			if len(winners) == 0 {
+				t.Fatalf("seed %d: nobody gets %s\n%s", seed, describe(request), strings.Join(rules, "\n"))
+			}
+			best := slices.MaxFunc(winners, func(a, b Claim[string]) int { return slices.Compare(a.rank(), b.rank()) }).rank()
+			for _, c := range winners {
+				if slices.Equal(c.rank(), best) && (c.Target != claims[i].Target || c.Takes != nil) {
+					t.Fatalf("seed %d: %s goes to %s (%s, %v), want %s\n%s", seed, describe(request), c.Target, describe(c.Match), c.Takes, claims[i].Target, strings.Join(rules, "\n"))
+				}
+			}
+		}
+	}
+}
