@@ -16,6 +16,8 @@ func world() *blocktest.World {
 	return &blocktest.World{Secrets: map[string]map[string]string{
 		"keys":  {"ann": "0123456789abcdef\n"},
 		"file":  {"auth": "ann:{PLAIN}x"},
+		"users": {"users": "# staff\nann:{PLAIN}x"},
+		"two":   {"a": "ann:{PLAIN}x", "b": "bob:{PLAIN}x"},
 		"map":   {"ann": "{PLAIN}x"},
 		"hook":  {"secret": "whsec_MDEyMzQ1Njc4OWFiY2RlZg==\n", "previous": "MDEyMzQ1Njc4OWFiY2RlRg"},
 		"other": {"token": "0123456789abcdef"},
@@ -28,6 +30,7 @@ func TestPushed(t *testing.T) {
 	for written, want := range map[string]string{
 		`apiKey: {secret: keys, claims: {plan: free}}`: `"apikey":{"from":"X-Api-Key","issuer":"shop/keys","claims":[["plan","free"]],"pages":["SHARED"]}`,
 		`basic: {secret: file}`:                        `"basic":{"digest":false,"realm":"Restricted",` + users + `,"issuer":"shop/file"}`,
+		`basic: {secret: users}`:                       `"basic":{"digest":false,"realm":"Restricted",` + users + `,"issuer":"shop/users"}`,
 		`basic: {secret: map, realm: Staff}`:           `"basic":{"digest":false,"realm":"Staff",` + users + `,"issuer":"shop/map"}`,
 		`hmac: {secret: hook, style: standard-webhooks}`: `"hmac":{"style":"standard-webhooks","maxAge":300,"issuer":"shop/hook",` +
 			`"keys":["MDEyMzQ1Njc4OWFiY2RlZg==","MDEyMzQ1Njc4OWFiY2RlRg=="]}`,
@@ -73,6 +76,7 @@ func TestMistakes(t *testing.T) {
 func TestWhatIsMissingCloses(t *testing.T) {
 	for written, want := range map[string]string{
 		`apiKey: {secret: missing}`:                      "there is no Secret shop/missing",
+		`basic: {secret: two}`:                           "is not a user with a supported hash",
 		`basic: {secret: other}`:                         "is not a user with a supported hash",
 		`hmac: {secret: other, style: stripe}`:           "the key secret is missing, empty or too long",
 		`hmac: {secret: text, style: standard-webhooks}`: "the key secret is not base64",

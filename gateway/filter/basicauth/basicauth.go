@@ -17,8 +17,10 @@ func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Restricts, Module: "basicauth.handler", Ignored: []string{"realm", "namespace"},
 		Annotations: slices.Concat(family(), forwardauth.Annotations()), Ingress: fromIngress,
-		Shared:   []filter.Shared{{Prefix: usersPrefix, Zero: Users{}}},
-		ReadsKey: func(key string, value []byte) bool { return key == htpasswd.FileKey || htpasswd.IsEntry(value) },
+		Shared: []filter.Shared{{Prefix: usersPrefix, Zero: Users{}}},
+		ReadsKey: func(key string, value []byte) bool {
+			return key == htpasswd.FileKey || htpasswd.IsEntry(value) || htpasswd.IsFile(value)
+		},
 		Proofs: append([]filter.Proof{
 			{Names: "auth-secret", Test: "TestBasicAuth", Difference: filter.OwnNamespace},
 			{Names: "auth-type", Test: "TestBasicAuth", Difference: filter.EmptyCloses},

@@ -21,10 +21,11 @@ type Password struct {
 	// Namespace is whose turn a slow hash takes.
 	Namespace string `json:"namespace" show:"plain"`
 
-	// Secret holds the users. With Map, each of its keys is one.
+	// Secret holds the users. With Map, each of its keys is one. Otherwise Key, or by default auth, has a line for each.
 	Secret  claim.Ref     `json:"-"`
 	Setting claim.Setting `json:"-"`
 	Map     bool          `json:"-"`
+	Key     string        `json:"-"`
 }
 
 const usersPrefix = "users-"
@@ -65,7 +66,7 @@ func (p Password) Resolve(env *filter.Env) (*Password, error) {
 	if err != nil {
 		return nil, err
 	}
-	format := htpasswd.Format{Map: p.Map, Digest: p.Digest, Realm: filter.Either(p.Digest, p.Realm, "")}
+	format := htpasswd.Format{Map: p.Map, Key: p.Key, Digest: p.Digest, Realm: filter.Either(p.Digest, p.Realm, "")}
 	file, err := filter.Once(env, secret, format, func() (userFile, error) { return readUsers(secret, format) })
 	if err != nil {
 		return nil, env.Refuse(p.Setting, problem.InvalidUsers, fmt.Sprintf("Secret %s: %v", secret.Key, err))

@@ -9,7 +9,7 @@ import (
 
 // Spec is the method as users write it.
 type Spec struct {
-	Secret string `json:"secret" required:"true" doc:"The Secret with the users: a file of htpasswd in the key auth, or else a key for each user with the hash as its value."`
+	Secret string `json:"secret" required:"true" doc:"The Secret with the users: a file of htpasswd in the key auth or in one other key, or else a key for each user with the hash as its value."`
 	Realm  string `json:"realm" default:"Restricted" doc:"The realm in WWW-Authenticate."`
 }
 
@@ -35,8 +35,8 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, isFile := secret.Data[htpasswd.FileKey]
-	c.Map = !isFile
+	format := htpasswd.Detect(secret.Data)
+	c.Map, c.Key = format.Map, format.Key
 	password, err := c.Password.Resolve(env)
 	if err != nil {
 		return nil, err

@@ -3,6 +3,7 @@
 package htpasswd
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"regexp"
@@ -34,8 +35,10 @@ var (
 
 // Format says how a Secret holds its users.
 type Format struct {
-	// Map means that each key is a user. Otherwise FileKey has a line for each.
+	// Map means that each key is a user. Otherwise Key has a line for each.
 	Map bool
+	// Key is "" for FileKey.
+	Key string
 	// Digest means "realm:hash" behind the user. Only the users of Realm count.
 	Digest bool
 	Realm  string
@@ -46,6 +49,38 @@ func IsEntry(value []byte) bool {
 	text := strings.TrimSpace(decode(value))
 	hash, _, _ := strings.Cut(text, ":")
 	return basicHash.MatchString(hash) || digestHash.MatchString(text)
+}
+
+// IsFile reports whether a value of a Secret begins like a file of htpasswd. A hash of DES does not count, because any word of 13
+// letters is one.
+func IsFile(value []byte) bool {
+	if len(value) > maxBytes {
+		return false
+	}
+	for line := range strings.Lines(decode(value)) {
+		if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
+			_, hash := Format{}.entry(line)
+			return strings.ContainsAny(hash, "${")
+		}
+	}
+	return false
+}
+
+// Detect returns the format of a Secret: a file in FileKey, else a file in the only key that has one, else a map.
+func Detect(data map[string][]byte) Format {
+	if _, found := data[FileKey]; found {
+		return Format{}
+	}
+	var files []string
+	for key, value := range data {
+		if IsFile(value) && !IsEntry(value) {
+			files = append(files, key)
+		}
+	}
+	if len(files) == 1 {
+		return Format{Key: files[0]}
+	}
+	return Format{Map: true}
 }
 
 // decode leaves what is not text to the check of each line.
@@ -85,7 +120,7 @@ func Read(data map[string][]byte, f Format) (map[string]string, error) {
 }
 
 func (f Format) lines(data map[string][]byte) ([]string, error) {
-	file, found := data[FileKey]
+	file, found := data[cmp.Or(f.Key, FileKey)]
 	var lines []string
 	size := 0
 	switch {
@@ -138,7 +173,7 @@ func (f Format) place(index int) string {
 	if f.Map {
 		return "one of its keys"
 	}
-	return fmt.Sprintf("line %d of key %q", index+1, FileKey)
+	return fmt.Sprintf("line %d of key %q", index+1, cmp.Or(f.Key, FileKey))
 }
 
 func (f Format) advice() string {
