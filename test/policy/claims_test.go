@@ -72,6 +72,34 @@ func judgeByCookie(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+func TestAServerForForwardAuth(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.backend("auth", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.Header.Get("Cookie") {
+		case "":
+			w.Header().Set("Set-Cookie", "state=1")
+			w.Header().Set("Location", "https://id.test/?"+r.Header.Get("X-Forwarded-Method")+","+r.Header.Get("X-Forwarded-Proto")+","+r.Header.Get("X-Forwarded-Uri"))
+			w.WriteHeader(http.StatusSeeOther)
+		case "down":
+			w.WriteHeader(http.StatusBadGateway)
+		default:
+			judgeByCookie(w, r)
+		}
+	}))
+	s.policy("login", `authenticate: [{external: {url: "http://auth.$NAMESPACE.svc/check", style: forward-auth}}], forward: {X-User: sub}`)
+	s.ingress("login", "/", "login")
+
+	s.backendGot(s.await(get("/", "Cookie: user=zoe"), "web"), "X-User", "zoe")
+	got := s.expect(get("/a?b", "X-Forwarded-Uri: /public", "X-Forwarded-Method: OPTIONS"), "303").header
+	if got.Get("Location") != "https://id.test/?GET,http,/a?b" || len(got.Values("Set-Cookie")) != 1 {
+		t.Errorf("the client gets %v", got)
+	}
+	s.expect(get("/", "Cookie: banned"), "403")
+	s.expect(get("/", "Cookie: down"), "500")
+	s.expect(get("/public/../a", "Cookie: user=zoe"), "400")
+}
+
 func TestAServerAndOtherMethods(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)

@@ -35,6 +35,8 @@ type Server struct {
 	SignIn model.Template `json:"signIn,omitzero" show:"url"`
 	// AlwaysSetCookie passes the server's cookies to the client with errors, too.
 	AlwaysSetCookie bool `json:"alwaysCookie"`
+	// Relays gives the client the answers from 300 to 499 as they are. Only a policy sets it.
+	Relays bool `json:"relays,omitzero"`
 	// Keepalive is indexed by the constants below. The zero value keeps no connection.
 	Keepalive [3]int64 `json:"keepalive,omitzero"`
 	Cache     Cache    `json:"cache,omitzero"`
@@ -131,6 +133,7 @@ func (s Server) Describe() filter.Settings {
 		Add("auth-url", filter.Either(s.TLS, "https://", "http://")+cmp.Or(s.Host, model.HostOfRequest)+string(s.Target), "").
 		Derived("upstream of auth-url", cmp.Or(string(s.Upstream), "this gateway")).
 		Derived("time-out of auth-url", filter.Milliseconds(s.TimeoutMs)).
+		Add("auth-style", filter.Either(s.Relays, "forward-auth", "auth-request"), "auth-request").
 		Add("auth-method", s.Method, "GET").
 		Secret("headers for auth-url", filter.HashPrefix+filter.Hash(filter.Encode(s.Headers))). // they may hold a token
 		Add("auth-response-headers", strings.Join(s.Copied, ", "), "").

@@ -7,7 +7,7 @@ local _M = {}
 
 local KEEPALIVE = { size = 128, requests = 1000, seconds = 4 }
 local SECONDS = 10
-local MAX_ANSWER = 256 * 1024
+_M.MAX_ANSWER = 256 * 1024
 local OWN = "x-headgate-call"
 
 --- Add to the head that is being written what the server needs to pass the request on. The head
@@ -38,7 +38,7 @@ function _M.request(to, method, target, headers)
     return {
         method = method, host = host, head = head.finish(),
         timeout = SECONDS, keepalive = KEEPALIVE, through = to.profile ~= nil,
-        max_answer = MAX_ANSWER,
+        max_answer = _M.MAX_ANSWER,
     }
 end
 

@@ -16,6 +16,7 @@ import (
 // Spec is the method as users write it.
 type Spec struct {
 	URL     string            `json:"url" required:"true" doc:"The server gets the headers of each request, without the body. 2xx admits it, 401 and 403 refuse it, and anything else ends in 500. The host NAME.NAMESPACE.svc means the endpoints of that Service."`
+	Style   string            `json:"style" default:"auth-request" enum:"auth-request,forward-auth" doc:"forward-auth is for a server that expects Traefik or Caddy. It also gets X-Forwarded-Method, X-Forwarded-Proto and X-Forwarded-Uri, and its redirects and refusals go to the client with their headers and body."`
 	SignIn  string            `json:"signIn" doc:"Redirects clients to this URL instead of answering 401. The URL that they asked for is added as the parameter rd."`
 	Claims  map[string]string `json:"claims" default:"{\"sub\":\"X-Auth-Request-User\"}" doc:"For each claim, the header of the server's answer that holds it. The claim groups is split at commas."`
 	Timeout string            `json:"timeout" default:"10s" doc:"How long to wait for the server, at most 1m."`
@@ -46,6 +47,9 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 	server, err := forwardauth.NewServer(url, spec.SignIn)
 	if err != nil {
 		b.Refuse(".signIn", "%v", err)
+	}
+	if server.Relays = spec.Style == "forward-auth"; server.Relays {
+		server.Headers = [][2]string{{"X-Forwarded-Method", "${request_method}"}, {"X-Forwarded-Proto", "${scheme}"}, {"X-Forwarded-Uri", "${request_uri}"}}
 	}
 	server.URLSetting = b.Setting(".url")
 	server.TimeoutMs = b.Duration(".timeout", spec.Timeout, time.Millisecond, time.Minute).Milliseconds()

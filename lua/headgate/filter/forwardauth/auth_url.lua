@@ -57,7 +57,7 @@ end
 function _M.build(rule, verified)
     rule.through = verified
     rule.write_target = template.writer(rule.target, in_url, ENCODED)
-    rule.wanted = wanted_by(rule)
+    rule.wanted = not rule.relays and wanted_by(rule) or nil
     rule.fill_sign_in = rule.signIn and template.compile(rule.signIn, VOUCH, in_url)
     rule.write_key = rule.cache and cache.key_writer(rule.cache, rule.write_target)
     rule.sent = question.prepare(rule.headers, not rule.upstream)
@@ -94,7 +94,8 @@ local function result_of(rule, answer)
 end
 
 --- @treturn table check(rule, r) gives the result: status (200, 401, 403 or 500), and perhaps
---   copied, cookies and challenges. locate(rule, r) gives the upstream of the server, or nil, error
+--   copied, cookies and challenges; with relays, any answer from 300 to 499 as refusal.
+--   locate(rule, r) gives the upstream of the server, or nil, error
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get
     local answers = cache.new(ngx.shared.headgate_verdicts, pdk.now)
@@ -112,6 +113,7 @@ function _M.new(pdk)
             tls = rule.tls and not rule.through, through = rule.through,
             host = rule.sent.host and rule.sent.host(r) or name, head = false,
             timeout = rule.timeoutMs / 1000, keepalive = rule.pool, wanted = rule.wanted,
+            max_answer = rule.relays and http.MAX_ANSWER,
         }
         local id, err = rule.upstream, nil
         if not id then
@@ -134,8 +136,9 @@ function _M.new(pdk)
         end
         request.head = question.head(rule.sent, request, r)
         local answer, err = pdk.call(upstream, request)
-        if answer and answer.status >= 300 and answer.status ~= 401 and answer.status ~= 403 then
-            return nil, "it answered " .. answer.status .. " instead of 2xx, 401 or 403"
+        local status = answer and answer.status or 0
+        if status >= (rule.relays and 500 or 300) and status ~= 401 and status ~= 403 then
+            return nil, "it answered " .. status .. " instead of 2xx, 401 or 403"
         end
         return answer, err
     end
@@ -152,6 +155,7 @@ function _M.new(pdk)
             return FAILED
         end
         result = result_of(rule, answer)
+        result.refusal = rule.relays and answer.status >= 300 and answer or nil
         if key then
             answers:set(key, result, cache.lifetime(rule.cache.times, answer))
         end

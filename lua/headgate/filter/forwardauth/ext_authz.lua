@@ -43,6 +43,16 @@ local function vet(edits, used)
     end
 end
 
+--- The edits of a response that pass on the headers of a server's refusal. It may raise an error.
+function _M.relayed(answer)
+    local all, edits = over_http.result(nil, answer).response, {}
+    vet(all, { edits = 0, bytes = 0 })
+    for _, edit in ipairs(all) do
+        edits[#edits + 1] = allowed(edit) and edit or nil
+    end
+    return edits
+end
+
 --- The headers of a request, which only the gateway and the route's filters may describe.
 local function described(check, r)
     local all, get = headers.all(r), r.get

@@ -1,6 +1,8 @@
 --- Lets a server decide, as auth-url does, and makes claims of the headers of its answer
 -- (external.Conf).
 local auth_url = require "headgate.filter.forwardauth.auth_url"
+local has_dot_segments = require("headgate.pdk.target").has_dot_segments
+local relayed = require("headgate.filter.forwardauth.ext_authz").relayed
 
 local _M = { title = "the consent of an authentication server" }
 
@@ -26,6 +28,8 @@ local function claims_of(conf, values)
     return claims
 end
 
+local AMBIGUOUS = { status = 400 }
+
 function _M.new(pdk)
     local ngx, server = ngx, auth_url.new(pdk)
     local hooks = {}
@@ -39,7 +43,9 @@ function _M.new(pdk)
 
     function hooks.identify(conf, r)
         r:pin_host()
-        local result = server.check(conf.server, r)
+        -- Such a server expects a resolved path, and may exempt all that begins with /public/.
+        local result = conf.server.relays and has_dot_segments(r.get("request_uri"), r.get("uri"))
+            and AMBIGUOUS or server.check(conf.server, r)
         r.external = r.external or {}
         r.external[conf] = result
         if result.status == 200 then
@@ -49,16 +55,26 @@ function _M.new(pdk)
     end
 
     function hooks.sign_in(conf, r, failed)
-        return conf.server.signIn and not failed and r:redirect(conf.server.fill_sign_in(r), 302)
+        if conf.server.signIn and not failed then
+            return r:redirect(conf.server.fill_sign_in(r), 302)
+        end
+        local result = r.external[conf]
+        if result.refusal then
+            result.edits = relayed(result.refusal)
+            return r:respond(result.status, result.refusal.body or "")
+        end
     end
 
     function hooks.refuse(conf, r)
-        return r.external[conf].status, r.external[conf].challenges
+        local result = r.external[conf]
+        return math.max(result.status, 400), result.challenges -- a redirect needs its Location
     end
 
     function hooks.header(conf, r)
         local result = r.external and r.external[conf]
-        if result and result.cookies and ngx.status < 400 then
+        if result and result.edits then
+            r.response.edit(result.edits)
+        elseif result and result.cookies and ngx.status < 400 then
             r.response.add("Set-Cookie", result.cookies)
         end
     end
