@@ -133,7 +133,7 @@ func (s Server) Describe() filter.Settings {
 		Add("auth-url", filter.Either(s.TLS, "https://", "http://")+cmp.Or(s.Host, model.HostOfRequest)+string(s.Target), "").
 		Derived("upstream of auth-url", cmp.Or(string(s.Upstream), "this gateway")).
 		Derived("time-out of auth-url", filter.Milliseconds(s.TimeoutMs)).
-		Add("auth-style", filter.Either(s.Relays, "forward-auth", "auth-request"), "auth-request").
+		Add("style of the server", filter.Either(s.Relays, "forward-auth", "auth-request"), "auth-request").
 		Add("auth-method", s.Method, "GET").
 		Secret("headers for auth-url", filter.HashPrefix+filter.Hash(filter.Encode(s.Headers))). // they may hold a token
 		Add("auth-response-headers", strings.Join(s.Copied, ", "), "").
