@@ -156,7 +156,7 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           secret:
-                            description: "The Secret with the users: a file of htpasswd in the key auth, or else a key for each user with the hash as its value. Required."
+                            description: "The Secret with the users: a file of htpasswd in the key auth or in one other key, or else a key for each user with the hash as its value. Required."
                             type: string
                             nullable: true
                           realm:
@@ -171,6 +171,10 @@ spec:
                         properties:
                           url:
                             description: "The server gets the headers of each request, without the body. 2xx admits it, 401 and 403 refuse it, and anything else ends in 500. The host NAME.NAMESPACE.svc means the endpoints of that Service. Required."
+                            type: string
+                            nullable: true
+                          style:
+                            description: "forward-auth is for a server that expects Traefik or Caddy. It also gets X-Forwarded-Method, X-Forwarded-Proto and X-Forwarded-Uri, and its redirects and refusals go to the client with their headers and body. Values: auth-request, forward-auth. Default: auth-request."
                             type: string
                             nullable: true
                           signIn:
