@@ -17,7 +17,8 @@ import (
 // maxAlternatives bounds what multiplying out a rule or a regular expression may give.
 const maxAlternatives = 256
 
-var errTooLarge = fmt.Errorf("it has more than %d alternatives; split it", maxAlternatives)
+// ErrTooLarge is returned for a rule that Traefik accepts.
+var ErrTooLarge = fmt.Errorf("it has more than %d alternatives; split it", maxAlternatives)
 
 // Parse returns the alternatives of a rule for HTTP or TCP. As for Traefik, a rule is an expression of Go. The forms of both
 // versions are understood, because those that a rule can have in both mean the same.
@@ -89,7 +90,7 @@ func both(left, right []Match) (all []Match, _ error) {
 				all = append(all, m)
 			}
 			if len(all) > maxAlternatives {
-				return nil, errTooLarge
+				return nil, ErrTooLarge
 			}
 		}
 	}

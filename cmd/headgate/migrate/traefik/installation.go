@@ -1,0 +1,309 @@
+package traefik
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"headgate/cmd/headgate/migrate/frame"
+)
+
+// installation is one Traefik. A cluster may have several, such as an internal and a public one.
+type installation struct {
+	options
+	name, namespace string
+	// from is missing if the installation is not in the input, so that the defaults of the chart are assumed.
+	from    frame.Field
+	assumed bool
+	// gateway is "" for the first one.
+	gateway     string
+	entryPoints []*entryPoint
+	// files are the documents of the file provider.
+	files []frame.Field
+}
+
+// entryPoint is a port of an installation.
+type entryPoint struct {
+	*installation
+	name string
+	// port is the one that clients use, or 0 if they cannot reach it. inner is that of the container.
+	port, inner int
+	udp         bool
+	// service is set if another Service than the main one leads to it.
+	service string
+
+	routers []*router
+	streams []*router
+}
+
+func (e *entryPoint) option(key string) *option { return e.get("entrypoints." + e.name + "." + key) }
+
+// terminates reports whether routers have TLS without asking for it.
+func (e *entryPoint) terminates() bool {
+	tls := e.option("http.tls").value
+	return tls != "false" && (tls != "" || len(e.below("entrypoints."+e.name+".http.tls")) > 0)
+}
+
+func (e *entryPoint) gatewayName() string { return cmp.Or(e.service, e.gateway) }
+
+// readInstallations prefers what runs to what Helm is told.
+func (t *translation) readInstallations() {
+	named := func(o *frame.Object, from frame.Field, defaults options) *installation {
+		for _, in := range t.installations { // k3s has a HelmChart and a HelmChartConfig
+			if in.name == o.Name && in.namespace == o.Namespace {
+				return in
+			}
+		}
+		t.installations = append(t.installations, &installation{options: defaults, name: o.Name, namespace: o.Namespace, from: from})
+		return t.installations[len(t.installations)-1]
+	}
+	for _, o := range t.Workloads() {
+		if in := named(o, o.Get("spec.template.spec"), options{}); !t.readWorkload(in, o) {
+			t.installations = slices.DeleteFunc(t.installations, func(other *installation) bool { return other == in })
+		}
+	}
+	if len(t.installations) == 0 {
+		for _, values := range t.Values() {
+			in := named(values.Object(), values, ofChart())
+			in.addValues(values)
+			in.files = append(in.files, values.Get("providers.file.content").YAML())
+			for _, volume := range values.Get("volumes").Items() {
+				t.readFiles(in, volume.Get("name").Text())
+			}
+		}
+		for _, in := range t.installations {
+			in.readEntryPoints(in.exposedByChart)
+		}
+	}
+	for i, in := range t.installations {
+		if i > 0 {
+			in.gateway = in.name
+		}
+	}
+}
+
+// readWorkload reports false for a program that has no entry point, such as traefik/whoami.
+func (t *translation) readWorkload(in *installation, o *frame.Object) bool {
+	pod := in.from
+	for _, volume := range pod.Get("volumes").Items() {
+		t.readFiles(in, volume.Get("configMap.name").Text())
+	}
+	var ports []frame.Field
+	for _, container := range pod.Get("containers").Items() {
+		if strings.Contains(container.Get("image").Text(), "traefik") {
+			in.addEnvironment(container.Get("env"))
+			in.addArguments(container.Get("command"))
+			in.addArguments(container.Get("args"))
+			ports = append(ports, container.Get("ports").Items()...)
+		}
+	}
+	labels := o.Get("spec.template.metadata.labels")
+	services := slices.DeleteFunc(slices.Clone(t.Objects("Service")), func(s *frame.Object) bool {
+		selector := s.Get("spec.selector")
+		return s.Namespace != o.Namespace || len(selector.Keys()) == 0 ||
+			slices.ContainsFunc(selector.Keys(), func(key string) bool { return selector.Key(key).Peek() != labels.Key(key).Peek() })
+	})
+	inner := func(s *frame.Object) bool { return cmp.Or(s.Get("spec.type").Text(), "ClusterIP") == "ClusterIP" }
+	if outer := slices.DeleteFunc(slices.Clone(services), inner); len(outer) > 0 {
+		services = outer
+	}
+	in.readEntryPoints(func(e *entryPoint) { e.exposedByServices(services, ports) })
+	return len(in.entryPoints) > 0
+}
+
+// readFiles reads the static and the dynamic configuration in a mounted ConfigMap.
+func (t *translation) readFiles(in *installation, configMap string) {
+	o := t.Find("ConfigMap", in.namespace, configMap)
+	if o == nil {
+		return
+	}
+	for _, name := range o.Get("data").Keys() {
+		switch f := o.Get("data").Key(name); {
+		case strings.HasSuffix(name, ".toml"):
+			f.Note("TOML is not read; write it as YAML, and convert again")
+		case !strings.HasSuffix(name, ".yaml") && !strings.HasSuffix(name, ".yml"):
+		case f.YAML().Get("entryPoints").Exists() || f.YAML().Get("entrypoints").Exists():
+			in.flatten("", f.YAML())
+		default:
+			in.files = append(in.files, f.YAML())
+		}
+	}
+}
+
+var addressPort = regexp.MustCompile(`(\d+)(?:/(\w+))?$`)
+
+func (in *installation) readEntryPoints(expose func(*entryPoint)) {
+	for _, name := range in.below("entrypoints") {
+		e := &entryPoint{installation: in, name: name}
+		if parts := addressPort.FindStringSubmatch(e.option("address").value); parts != nil {
+			e.inner, _ = strconv.Atoi(parts[1]) // they are digits
+			e.udp = strings.EqualFold(cmp.Or(e.option("protocol").value, parts[2]), "udp")
+			expose(e)
+			in.entryPoints = append(in.entryPoints, e)
+		}
+	}
+}
+
+func (in *installation) exposedByChart(e *entryPoint) {
+	exposed := e.option("expose").on()
+	for _, service := range in.below("entrypoints." + e.name + ".expose") {
+		if e.option("expose."+service).on() && !exposed {
+			exposed, e.service = true, in.name+"-"+service
+		}
+	}
+	onHost, _ := strconv.Atoi(e.option("hostport").value)
+	port, _ := strconv.Atoi(e.option("exposedport").value)
+	if e.port = onHost; exposed {
+		e.port = cmp.Or(port, e.inner)
+	}
+}
+
+func (e *entryPoint) exposedByServices(services []*frame.Object, containerPorts []frame.Field) {
+	targets := []string{strconv.Itoa(e.inner)}
+	for _, p := range containerPorts {
+		if p.Get("containerPort").Int() == e.inner {
+			targets, e.port = append(targets, p.Get("name").Text()), cmp.Or(p.Get("hostPort").Int(), e.port)
+		}
+	}
+	for i, s := range services {
+		for _, p := range s.Get("spec.ports").Items() {
+			if slices.Contains(targets, cmp.Or(p.Get("targetPort").Text(), p.Get("port").Text())) && (p.Get("protocol").Text() == "UDP") == e.udp {
+				if e.port = p.Get("port").Int(); i > 0 && (e.port == 80 || e.port == 443 || strings.Contains(s.Name, "internal")) {
+					e.service = s.Name
+				}
+				return
+			}
+		}
+	}
+	onHost := e.from.Get("hostNetwork").Bool()
+	if e.port == 0 && (onHost || len(services) == 0) && !e.isInternal() {
+		if e.port = e.inner; !onHost {
+			e.port = cmp.Or(map[int]int{8000: 80, 8443: 443}[e.inner], e.inner)
+		}
+	}
+}
+
+func (e *entryPoint) isInternal() bool { return e.name == "traefik" || e.name == "metrics" }
+
+// installationFor returns the one that serves an object, or nil. provider is kubernetescrd or kubernetesingress.
+func (t *translation) installationFor(o *frame.Object, provider string) *installation {
+	byName := o.Get("spec.ingressClassName").Text()
+	class := cmp.Or(byName, o.Annotation("kubernetes.io/ingress.class").Text())
+	var fallback *installation
+	for _, in := range t.installations {
+		own := in.get("providers." + provider + ".ingressclass").value
+		switch isIngress := provider == "kubernetesingress"; {
+		case class != "" && (own == class || own == "" && isIngress && (in.name == class || in.get("ingressclass.name").value == class)):
+			return in
+		case own == "" && fallback == nil && (class == "" || class == "traefik" || isIngress && byName != "" && !in.assumed):
+			fallback = in
+		}
+	}
+	if fallback != nil || class == "" && slices.ContainsFunc(t.installations, func(in *installation) bool { return !in.assumed }) {
+		return fallback
+	}
+	return t.assume(class)
+}
+
+// assume adds an installation with the defaults of the chart. It also has the names that older guides give the entry points.
+func (t *translation) assume(class string) *installation {
+	in := &installation{options: ofChart(), name: cmp.Or(class, "traefik"), assumed: true}
+	if in.name != "traefik" {
+		in.options["providers.kubernetescrd.ingressclass"] = &option{value: class}
+		in.options["providers.kubernetesingress.ingressclass"] = &option{value: class}
+	}
+	if len(t.installations) > 0 {
+		in.gateway = in.name
+	}
+	in.readEntryPoints(in.exposedByChart)
+	t.installations = append(t.installations, in)
+	t.Step("The Deployment or Helm values of " + in.name + " are not in the input, so the defaults of the chart are assumed. " +
+		"If its entry points have middlewares, redirects or other ports, add them to the input and convert again.")
+	return in
+}
+
+// selected returns the entry points that clients can reach among the named ones, or the default ones. It lists the others at field.
+func (in *installation) selected(names []string, field frame.Field) (found []*entryPoint) {
+	anyDefault := slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool { return e.option("asdefault").on() })
+	for _, e := range in.entryPoints {
+		if len(names) == 0 && e.port != 0 && !e.isInternal() && (!anyDefault || e.option("asdefault").on()) {
+			found = append(found, e)
+		}
+	}
+	for _, name := range names {
+		key := strings.ToLower(name)
+		if in.assumed {
+			key = cmp.Or(map[string]string{"http": "web", "https": "websecure", "web-secure": "websecure"}[key], key)
+		}
+		switch i := slices.IndexFunc(in.entryPoints, func(e *entryPoint) bool { return e.name == key }); {
+		case i < 0 && in.assumed:
+			field.Differs("the port of entry point %s is unknown, so nothing is served there; add Traefik's Deployment or Helm values to the input", name)
+		case i < 0:
+			field.Note("%s has no entry point %s", in.name, name)
+		case in.entryPoints[i].port == 0:
+			field.Note("entry point %s cannot be reached from outside the cluster, so nothing is served there", name)
+		case !slices.Contains(found, in.entryPoints[i]):
+			found = append(found, in.entryPoints[i])
+		}
+	}
+	return found
+}
+
+// allows reports whether a switch of a provider is on. Of an installation that is not in the input, the objects tell.
+func (in *installation) allows(provider, key string) bool {
+	return in.get("providers."+provider+"."+key).on() || in.assumed
+}
+
+// configure converts what headgate.yaml can say of an installation, and lists the rest.
+func (t *translation) configure(in *installation) {
+	for _, e := range in.entryPoints {
+		if e.port == 0 {
+			continue
+		}
+		for _, way := range [][2]string{{"forwardedheaders", "useForwardedHeaders"}, {"proxyprotocol", "listeners.proxyProtocol"}} {
+			trusted := e.option(way[0] + ".trustedips")
+			if all := e.option(way[0] + ".insecure"); all.on() {
+				all.from.Note("headgate trusts only the proxies that you list; set trustedProxies and %s", way[1])
+			}
+			if trusted.value == "" {
+				continue
+			}
+			t.collect(trusted.from, "trustedProxies", networks(trusted.list())...)
+			if way[0] == "forwardedheaders" {
+				t.collect(trusted.from, way[1], "true")
+			} else {
+				trusted.from.Note("if all connections begin with a PROXY header, set %s; unlike Traefik, headgate then demands one", way[1])
+			}
+		}
+		if on := e.option("http3.enabled"); on.on() || e.option("http3").on() {
+			t.collect(in.from, "listeners.http3", "true")
+		}
+	}
+	for _, file := range in.files {
+		for _, key := range []string{"http.routers", "tcp.routers", "udp.routers", "tls"} {
+			if f := file.Get(key); f.Exists() {
+				f.Note("of the file provider only middlewares are converted; write this as objects of Traefik, and convert again")
+			}
+		}
+	}
+	if keys := in.unread(); len(keys) > 0 && !in.assumed {
+		in.from.Note("these options of Traefik are not converted: %s", strings.Join(keys, ", "))
+	}
+}
+
+// networks gives single addresses their length.
+func networks(list []string) (all []string) {
+	for _, text := range list {
+		switch text = strings.TrimSpace(text); {
+		case strings.Contains(text, "/"):
+		case strings.Contains(text, ":"):
+			text += "/128"
+		default:
+			text += "/32"
+		}
+		all = append(all, text)
+	}
+	return all
+}

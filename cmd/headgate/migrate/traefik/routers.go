@@ -1,0 +1,205 @@
+package traefik
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"headgate/cmd/headgate/migrate/frame"
+	"headgate/cmd/headgate/migrate/traefik/rule"
+	"headgate/gateway/snapshot"
+)
+
+// router is a rule of Traefik with all that follows from it.
+type router struct {
+	source   *frame.Object
+	from     frame.Field
+	matches  []rule.Match
+	priority int
+	steps    []*step
+	service  *service
+	// tls is nil unless the router asks for it.
+	tls *routerTLS
+}
+
+// annotation ignores letter case, as Traefik does.
+func annotation(o *frame.Object, name string) frame.Field {
+	for _, written := range o.Annotations(annotationPrefix) {
+		if strings.EqualFold(written, annotationPrefix+name) {
+			return o.Annotation(written)
+		}
+	}
+	return o.Annotation(annotationPrefix + name)
+}
+
+func (t *translation) readRoutes(o *frame.Object) {
+	provider := "kubernetescrd"
+	if o.Kind == "Ingress" {
+		provider = "kubernetesingress"
+	}
+	switch in := t.installationFor(o, provider); {
+	case in == nil:
+		o.Get("spec").Close("it names no class, and each Traefik of the input serves only its own")
+	case o.Kind == "Ingress":
+		t.readIngress(in, o)
+	default:
+		t.readIngressRoute(scope{installation: in, namespace: o.Namespace}, o)
+	}
+}
+
+// parse leaves a router without matches if Traefik ignores it, too.
+func (r *router) parse(text string, priority int) {
+	var err error
+	if r.matches, err = rule.Parse(text); errors.Is(err, rule.ErrTooLarge) {
+		r.matches = []rule.Match{{Vague: "so many alternatives"}}
+	} else if err != nil {
+		r.from.Differs("its rule is left out: %v", err)
+	}
+	r.priority = cmp.Or(priority, len(text))
+}
+
+func (t *translation) readIngressRoute(s scope, o *frame.Object) {
+	entryPoints := s.selected(o.Get("spec.entryPoints").Texts(), o.Get("spec.entryPoints"))
+	var tls *routerTLS
+	if f := o.Get("spec.tls"); f.Exists() {
+		tls = t.readTLS(s, f)
+	}
+	for _, f := range o.Get("spec.routes").Items() {
+		r := &router{source: o, from: f, tls: tls, matches: []rule.Match{{}}}
+		if o.Kind != "IngressRouteUDP" {
+			r.parse(f.Get("match").Text(), f.Get("priority").Int())
+		}
+		for _, key := range []string{"kind", "syntax", "observability"} {
+			f.Get(key).Use()
+		}
+		r.service = t.readServices(s, f.Get("services").Items(), 0)
+		if o.Kind == "IngressRoute" {
+			r.steps = append(t.referenced(s, f.Get("middlewares"), nil), r.service.steps...)
+		} else if list := f.Get("middlewares"); len(list.Items()) > 0 {
+			list.Close("a route for streams can limit neither clients nor connections; use a Service of type LoadBalancer with loadBalancerSourceRanges")
+		}
+		if r.service.internal {
+			f.Note("it leads to Traefik's own pages, and is left out; see headgate dashboard")
+			continue
+		}
+		for _, m := range r.matches {
+			if tls != nil && tls.secret.Name != "" {
+				t.certificates = append(t.certificates, certificate{tls.secret, []string{m.Host.Name}})
+			}
+		}
+		for _, e := range entryPoints {
+			if o.Kind == "IngressRoute" && !e.udp {
+				e.routers = append(e.routers, r)
+			} else if e.udp == (o.Kind == "IngressRouteUDP") {
+				e.streams = append(e.streams, r)
+			}
+		}
+	}
+}
+
+// readIngress writes the rules as Traefik does, because their length is their priority.
+func (t *translation) readIngress(in *installation, o *frame.Object) {
+	named, middlewares := annotation(o, "router.entrypoints"), annotation(o, "router.middlewares")
+	entryPoints, steps := in.selected(commaList(named.Text()), named), t.named(in, middlewares.Text(), middlewares)
+	priority, ownMatcher, tls := annotation(o, "router.priority").Int(), annotation(o, "router.pathmatcher").Text(), t.readIngressTLS(in, o)
+	annotation(o, "router.rulesyntax").Use()
+	add := func(f, backend frame.Field) *router {
+		r := &router{source: o, from: f, tls: tls, service: t.readIngressBackend(in, o.Namespace, backend)}
+		r.steps = slices.Concat(steps, r.service.steps)
+		for _, e := range entryPoints {
+			if !e.udp {
+				e.routers = append(e.routers, r)
+			}
+		}
+		return r
+	}
+	rules := o.Get("spec.rules").Items()
+	if f := o.Get("spec.defaultBackend"); f.Exists() && len(rules) == 0 {
+		add(f, f).parse(`PathPrefix("/")`, math.MinInt32)
+	} else if f.Exists() {
+		f.Note("Traefik ignores it beside rules")
+	}
+	for _, host := range rules {
+		name := host.Get("host").Text()
+		for _, f := range host.Get("http.paths").Items() {
+			matcher := cmp.Or(map[string]string{"Exact": "Path", "Prefix": "PathPrefix"}[f.Get("pathType").Text()], ownMatcher, "PathPrefix")
+			var parts []string
+			if name != "" {
+				parts = append(parts, fmt.Sprintf("Host(%q)", name))
+			}
+			if path := f.Get("path").Text(); path != "" || name == "" {
+				parts = append(parts, fmt.Sprintf("%s(%q)", matcher, cmp.Or(path, "/")))
+			}
+			r := add(f, f.Get("backend"))
+			if r.parse(strings.Join(parts, " && "), priority); in.get("providers.kubernetesingress.strictprefixmatching").on() {
+				r.matches = slices.DeleteFunc(r.matches, func(m rule.Match) bool { return m.Path.IsTail() })
+			}
+		}
+	}
+	for _, f := range o.Get("spec.tls").Items() {
+		if hosts, name := f.Get("hosts").Texts(), f.Get("secretName").Text(); name != "" {
+			for i := 0; len(f.Get("hosts").Items()) == 0 && i < len(rules); i++ {
+				hosts = append(hosts, rules[i].Get("host").Text())
+			}
+			t.certificates = append(t.certificates, certificate{snapshot.Key{Namespace: o.Namespace, Name: name}, hosts})
+		}
+	}
+}
+
+// extend converts the middlewares that a route of Gateway API names in filters, behind those of its entry points.
+func (t *translation) extend(r *frame.Route) {
+	if len(t.installations) == 0 {
+		t.assume("")
+	}
+	in, scheme := t.installations[0], "https"
+	var outer []*step
+	for i, g := range r.Gateways {
+		for j, l := range g.Spec.Listeners {
+			at := slices.IndexFunc(in.entryPoints, func(e *entryPoint) bool { return e.port != 0 && (e.inner == int(l.Port) || e.port == int(l.Port)) })
+			named := r.Parents[i].SectionName
+			if named != nil && *named == l.Name && l.Protocol == "HTTP" {
+				scheme = "http"
+			}
+			if at < 0 {
+				continue
+			}
+			// Traefik's listeners have the ports of its container.
+			e := in.entryPoints[at]
+			if g.Spec.Listeners[j].Port = int32(e.port); r.HTTP() && (named == nil || *named == l.Name) {
+				outer = append(outer, t.named(in, e.option("http.middlewares").value, e.option("http.middlewares").from)...)
+			}
+		}
+	}
+	for _, out := range r.Rules {
+		steps := slices.Clone(outer)
+		for _, x := range out.Extensions {
+			if x.Kind == "Middleware" && strings.HasPrefix(x.Group, "traefik.") {
+				x.Field.Use()
+				steps = append(steps, t.middleware(scope{installation: in, namespace: r.Source.Namespace}, x.Name, "", x.Field, nil)...)
+			}
+		}
+		extendRule(out, steps, scheme)
+	}
+}
+
+func extendRule(out *frame.Rule, steps []*step, scheme string) {
+	var only branch
+	if slices.ContainsFunc(steps, func(st *step) bool { return st.move != nil }) {
+		var m rule.Match
+		plain := len(out.Matches) <= 1
+		if len(out.Matches) == 1 && out.Matches[0].Path != nil && out.Matches[0].Path.Value != nil {
+			path := out.Matches[0].Path
+			m.Path, plain = rule.NewPath(rule.Element, *path.Value), path.Type == nil || *path.Type == "PathPrefix"
+		}
+		all := branches(steps, m, scheme, map[string]int{"http": 80, "https": 443}[scheme])
+		if plain && len(all) == 1 && !out.Has("URLRewrite") && !out.Has("RequestRedirect") {
+			only = all[0]
+		} else {
+			out.From[0].Close("its middlewares do not treat all paths of the rule alike; write a rule with one PathPrefix for each")
+		}
+	}
+	apply(out, steps, only, scheme)
+}

@@ -1,0 +1,173 @@
+package traefik
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/cmd/headgate/migrate/frame"
+	"headgate/cmd/headgate/migrate/traefik/rule"
+	"headgate/gateway/snapshot"
+)
+
+type routerTLS struct {
+	secret      snapshot.Key
+	resolver    string
+	passthrough bool
+	// option is the TLSOption that it names.
+	option *frame.Object
+}
+
+// certificate is a Secret with the hosts that it is named for. Traefik offers each for all routers.
+type certificate struct {
+	secret snapshot.Key
+	hosts  []string
+}
+
+func (t *translation) readTLS(s scope, f frame.Field) *routerTLS {
+	tls := &routerTLS{resolver: f.Get("certResolver").Text(), passthrough: f.Get("passthrough").Bool()}
+	if name := f.Get("secretName").Text(); name != "" {
+		tls.secret = snapshot.Key{Namespace: s.namespace, Name: name}
+	}
+	f.Get("store").Use()   // there is only the default one
+	f.Get("domains").Use() // each host gets a certificate of its own
+	if name, namespace := f.Get("options.name").Text(), f.Get("options.namespace").Text(); name != "" && name != "default" {
+		tls.option = t.find(s, "TLSOption", name, namespace, f.Get("options"))
+	}
+	return tls
+}
+
+func (t *translation) readIngressTLS(in *installation, o *frame.Object) *routerTLS {
+	options, tls := annotation(o, "router.tls.options"), &routerTLS{resolver: annotation(o, "router.tls.certresolver").Text()}
+	for _, name := range o.Annotations(annotationPrefix + "router.tls.domains.") {
+		o.Annotation(name).Use()
+	}
+	if name := options.Text(); name != "" && name != "default" {
+		tls.option = t.find(scope{installation: in}, "TLSOption", name, "", options)
+	}
+	if !annotation(o, "router.tls").Bool() && tls.resolver == "" && !options.Exists() {
+		return nil
+	}
+	return tls
+}
+
+// secretFor prefers the Secret that is named for the host to one whose Certificate covers it.
+func (t *translation) secretFor(host string) snapshot.Key {
+	_, parent, _ := strings.Cut(host, ".")
+	for _, c := range t.certificates {
+		if slices.Contains(c.hosts, host) {
+			return c.secret
+		}
+	}
+	for _, c := range t.certificates {
+		names := slices.Clone(c.hosts)
+		for _, o := range t.Objects("Certificate") {
+			if o.Namespace == c.secret.Namespace && o.Get("spec.secretName").Text() == c.secret.Name {
+				names = append(names, o.Get("spec.dnsNames").Texts()...)
+			}
+		}
+		if slices.Contains(names, host) || slices.Contains(names, "*."+parent) {
+			return c.secret
+		}
+	}
+	return snapshot.Key{}
+}
+
+// secure completes the listener for a host, and returns the fields that decide about its handshake.
+func (t *translation) secure(l *frame.Listener, e *entryPoint, host string, routers []*router) (from []frame.Field) {
+	var options []frame.Field
+	resolver := e.option("http.tls.certresolver").value
+	for _, r := range routers {
+		if r.tls != nil && slices.ContainsFunc(r.matches, func(m rule.Match) bool { return m.Host.Includes(host) && (m.Host.Name != "" || host == "") }) {
+			if resolver = cmp.Or(r.tls.resolver, resolver); r.tls.option != nil {
+				options = append(options, r.tls.option.Get("spec"))
+			}
+		}
+	}
+	if named := e.option("http.tls.options"); options == nil && named.value != "" && named.value != "default" {
+		if o := t.find(scope{installation: e.installation}, "TLSOption", named.value, "", named.from); o != nil {
+			options = append(options, o.Get("spec"))
+		}
+		from = append(from, named.from)
+	}
+	if options == nil {
+		options = t.defaults(e.installation, "TLSOption", "tlsOptions", "tls.options")
+	}
+	for _, f := range options {
+		from = append(from, f)
+		t.readOption(l, f)
+	}
+	for _, f := range t.defaults(e.installation, "TLSStore", "tlsStore", "") {
+		if name := f.Get("defaultCertificate.secretName").Text(); name != "" {
+			t.Gateway(l.Gateway).DefaultCertificate = snapshot.Key{Namespace: f.Object().Namespace, Name: name}
+		}
+	}
+	if l.Secret = t.secretFor(host); l.Secret.Name == "" && resolver != "" {
+		l.ACME = true
+		t.readResolver(e.installation, "certificatesresolvers."+resolver+".acme.")
+	}
+	return from
+}
+
+// defaults returns the specs with the name default: of objects, of the chart's values and of files.
+func (t *translation) defaults(in *installation, kind, inValues, inFile string) (all []frame.Field) {
+	for _, o := range t.Objects(kind) {
+		if o.Name == "default" {
+			all = append(all, o.Get("spec"))
+		}
+	}
+	for _, values := range t.Values() {
+		all = append(all, values.Get(inValues+".default"))
+	}
+	for _, file := range in.files {
+		all = append(all, file.Get(inFile+".default"))
+	}
+	return slices.DeleteFunc(all, func(f frame.Field) bool { return !f.Exists() })
+}
+
+// readOption moves a listener that demands client certificates to another Gateway, because a Gateway does so for a whole port.
+func (t *translation) readOption(l *frame.Listener, f frame.Field) {
+	if version := f.Get("minVersion"); version.Text() == "VersionTLS13" {
+		version.Differs("TLS 1.2 is offered, too; tls.protocols of headgate.yaml holds for all hosts")
+	}
+	for key := range strings.FieldsSeq("maxVersion cipherSuites curvePreferences sniStrict alpnProtocols disableSessionTickets preferServerCipherSuites") {
+		if f.Get(key).Exists() {
+			f.Get(key).Note("the keys below tls in headgate.yaml decide this for all hosts")
+		}
+	}
+	secrets, namespace := f.Get("clientAuth.secretNames").Texts(), f.Object().Namespace
+	switch kind := f.Get("clientAuth.clientAuthType"); {
+	case kind.Text() == "NoClientCert" || !f.Get("clientAuth").Exists():
+	case kind.Text() != "RequireAndVerifyClientCert" || len(secrets) == 0 || l.Protocol != gatewayv1.HTTPSProtocolType:
+		kind.Close("only RequireAndVerifyClientCert with secretNames is converted, and only for HTTPS")
+	default:
+		l.Gateway = strings.TrimPrefix(l.Gateway+"-"+namespace+"-"+secrets[0], "-")
+		g, validation := t.Gateway(l.Gateway), &gatewayv1.FrontendTLSValidation{}
+		g.Namespace = namespace
+		for _, name := range secrets {
+			validation.CACertificateRefs = append(validation.CACertificateRefs, gatewayv1.ObjectReference{Kind: "Secret", Name: gatewayv1.ObjectName(name)})
+		}
+		g.Spec.TLS = &gatewayv1.GatewayTLSConfig{Frontend: &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: validation}}}
+	}
+}
+
+func (t *translation) readResolver(in *installation, prefix string) {
+	if email := in.get(prefix + "email"); email.value != "" {
+		t.Set(email.from, "acme.email", email.value)
+	}
+	if ca := in.get(prefix + "caserver"); ca.value != "" {
+		t.Set(ca.from, "acme.ca", ca.value)
+	}
+	switch dns, tls := in.get(prefix+"dnschallenge.provider"), in.get(prefix+"tlschallenge"); {
+	case dns.value == "cloudflare":
+		t.Set(dns.from, "acme.challenge", "dns-01")
+		t.Set(dns.from, "acme.dns.cloudflareTokenFile", "/etc/headgate/cloudflare-token")
+		t.Step("Put the API token of Cloudflare into /etc/headgate/cloudflare-token on each edge host, readable by the group headgate.")
+	case dns.value != "":
+		dns.from.Differs("names are checked on port 80; for this provider of DNS, write acme.dns.rfc2136 or acme.dns.hook")
+	case tls.on():
+		t.Set(tls.from, "acme.challenge", "tls-alpn-01")
+	}
+}

@@ -1,0 +1,94 @@
+// Package traefik converts the objects of Traefik 2 and 3. They become routers on entry points, as in Traefik, and each entry point
+// is then written as routes. It is pure.
+package traefik
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"headgate/cmd/headgate/migrate/frame"
+)
+
+const annotationPrefix = "traefik.ingress.kubernetes.io/"
+
+// Product describes Traefik.
+func Product() frame.Product {
+	p := frame.Product{
+		Name: "Traefik", Command: "traefik", Controllers: []string{"traefik.io/"}, Classes: []string{"traefik"},
+		Images: []string{"traefik:", "traefik@"}, Charts: []string{"traefik"}, Annotations: []string{annotationPrefix}, Convert: convert, Table: table(),
+	}
+	for name := range strings.FieldsSeq("router.observability.* service.sticky.* service.n* redirect-entry-point redirect-permanent") {
+		p.Tunes = append(p.Tunes, annotationPrefix+name)
+	}
+	balancing := strings.Fields("spec.routes.services.healthCheck spec.routes.services.passiveHealthCheck spec.routes.services.terminationDelay")
+	for _, group := range []string{"traefik.io", "traefik.containo.us"} {
+		for kind := range strings.FieldsSeq("IngressRoute IngressRouteTCP IngressRouteUDP Middleware MiddlewareTCP TraefikService ServersTransport TLSOption TLSStore") {
+			k := frame.Kind{Group: group, Kind: kind, Resource: strings.ToLower(kind) + "s", Routes: strings.HasPrefix(kind, "IngressRoute"), Tunes: balancing}
+			if kind == "ServersTransport" || kind == "TLSStore" {
+				k.Tunes = []string{"spec"}
+			}
+			p.Kinds = append(p.Kinds, k)
+		}
+	}
+	return p
+}
+
+func table() []frame.Row {
+	return []frame.Row{
+		{From: "IngressRoute, Ingress", To: "HTTPRoute", Note: "Rules of Traefik 2 and 3. `PathPrefix` also gets a pattern for `/apis`. Further matches keep the priorities. A negated header or host is not converted"},
+		{From: "IngressRouteTCP, IngressRouteUDP", To: "TCPRoute, TLSRoute, UDPRoute", Note: "`ClientIP`, `ALPN` and a MiddlewareTCP close"},
+		{From: "`basicAuth`, `forwardAuth`, `ipAllowList`, `ClientIP`, `rateLimit`, `buffering`, `circuitBreaker`, `compress`", To: "EdgePolicy", Note: "Also in chains, entry points, `ExtensionRef` filters, and mounted YAML of the file provider"},
+		{From: "`headers`, `retry`, redirects, and middlewares for paths", To: "filters", Note: "A regular expression closes unless it replaces whole paths or literal prefixes"},
+		{From: "`errors`, `inFlightReq`, `grpcWeb`", To: "nothing", Note: "The route is served without them"},
+		{From: "plugins, `digestAuth`, `passTLSClientCert`", To: "a closed route"},
+		{From: "TraefikService, ServersTransport", To: "weights, mirrors, BackendTLSPolicy, `appProtocol`", Note: "`failover` and `highestRandomWeight` close"},
+		{From: "TLSOption, TLSStore", To: "the Gateway", Note: "Hosts that demand client certificates get a Gateway of their own"},
+		{From: "entry points, certificate resolvers", To: "listeners, `trustedProxies`, `acme`", Note: "From the Deployment or the Helm values. Without them, the defaults of the chart are assumed"},
+	}
+}
+
+type translation struct {
+	*frame.Conversion
+	installations []*installation
+	// steps has each middleware that was read.
+	steps        map[string][]*step
+	certificates []certificate
+	// lists are settings whose values add up.
+	lists  map[string]*list
+	routes []*frame.Route
+}
+
+type list struct {
+	from   frame.Field
+	values []string
+}
+
+func (t *translation) collect(from frame.Field, key string, values ...string) {
+	if t.lists[key] == nil {
+		t.lists[key] = &list{from: from}
+	}
+	t.lists[key].values = slices.Compact(slices.Sorted(slices.Values(append(t.lists[key].values, values...))))
+}
+
+func convert(c *frame.Conversion) {
+	t := &translation{Conversion: c, steps: map[string][]*step{}, lists: map[string]*list{}}
+	t.readInstallations()
+	for _, r := range c.Routes() {
+		t.extend(r)
+	}
+	for _, o := range slices.Concat(c.Objects("IngressRoute"), c.Objects("IngressRouteTCP"), c.Objects("IngressRouteUDP"), c.Ingresses()) {
+		t.readRoutes(o)
+	}
+	for _, in := range t.installations {
+		for _, e := range in.entryPoints {
+			t.serveRequests(e)
+			t.serveStreams(e)
+		}
+		t.configure(in)
+	}
+	t.addRoutes()
+	for _, key := range slices.Sorted(maps.Keys(t.lists)) {
+		c.Set(t.lists[key].from, key, t.lists[key].values...)
+	}
+}
