@@ -54,7 +54,17 @@ func (e *entryPoint) redirection() *router {
 	return &router{source: to.from.Object(), from: to.from, matches: []rule.Match{{}}, priority: cmp.Or(priority, math.MaxInt), steps: []*step{{move: move}}, service: &service{}}
 }
 
+// takenByStream reports whether a TCP router gets all connections. On the ports of the web that is taken for a mistake.
+func (e *entryPoint) takenByStream() bool {
+	return e.port != 80 && e.port != 443 && slices.ContainsFunc(e.streams, func(r *router) bool {
+		return slices.ContainsFunc(r.matches, func(m rule.Match) bool { return m.Host.Name == "" })
+	})
+}
+
 func (t *translation) serveRequests(e *entryPoint) {
+	if e.takenByStream() {
+		e.routers = nil
+	}
 	l, scheme := frame.Listener{Port: e.port, Protocol: gatewayv1.HTTPProtocolType, Gateway: e.gatewayName()}, "http"
 	if e.terminates() || e.port != 80 && slices.ContainsFunc(e.routers, func(r *router) bool { return r.tls != nil }) {
 		l.Protocol, scheme = gatewayv1.HTTPSProtocolType, "https"
