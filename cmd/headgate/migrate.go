@@ -43,7 +43,7 @@ Exit codes:
   2  the cluster cannot be read, or the files cannot be written
   3  wrong usage, an unreadable file, or none of the products is found`,
 		Example: `  headgate migrate --kubeconfig ~/.kube/config
-  headgate migrate ./cluster --var DOMAIN=example.com
+  headgate migrate --var DOMAIN=example.com ./cluster
   headgate migrate ingress-nginx --kubeconfig ~/.kube/config
   headgate migrate metallb pools.yaml`,
 	}

@@ -2,10 +2,14 @@ package reference
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 
 	converted "headgate/cmd/headgate/migrate/products"
 )
+
+// howto finds the links of the tables that name a how-to without its folder.
+var howto = regexp.MustCompile(`\]\(([\w-]+\.md)`)
 
 // conversions has the table of each product that `headgate migrate` converts.
 func conversions() string {
@@ -18,5 +22,5 @@ func conversions() string {
 			text += fmt.Sprintf("| %s | %s | %s |\n", cell(row.From), cell(row.To), cell(row.Note))
 		}
 	}
-	return text
+	return howto.ReplaceAllString(text, "](../howto/$1")
 }

@@ -31,7 +31,7 @@ func Product() frame.Product {
 			{From: "Gateway, routes", To: "copies of headgate's class", Note: "an EnvoyProxy is left out"},
 			{From: "BackendTrafficPolicy `timeout`, `retry`, `compression`", To: "`timeouts`, `retry`, `compress`", Note: "other fields are listed"},
 			{From: "ClientTrafficPolicy `tls.minVersion`, `clientIPDetection`", To: "headgate.yaml", Note: "`clientValidation` closes"},
-			{From: "SecurityPolicy `basicAuth`, `oidc`, `extAuth`", To: "`authenticate`, ExternalAuth", Note: "`jwt` and `apiKeyAuth` close"},
+			{From: "SecurityPolicy `basicAuth`, `oidc`, `jwt`, `extAuth`", To: "`authenticate`, ExternalAuth", Note: "`apiKeyAuth`, `jwt` without audiences, and two methods at once close; `cors` is listed"},
 			{From: "SecurityPolicy `authorization`", To: "`clients`", Note: "only `clientCIDRs`; other rules close"},
 			{From: "HTTPRouteFilter `directResponse`", To: "`respond`", Note: "other filters close"},
 			{From: "Backend with one endpoint", To: "a Service", Note: "`tls` closes"},

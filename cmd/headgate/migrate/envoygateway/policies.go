@@ -81,6 +81,21 @@ func (c conversion) security(o *frame.Object, r *frame.Route) {
 		f.Key("logoutPath").Use()
 		out["authenticate"] = []frame.Map{{"oidc": withoutEmpty(frame.Map{"issuer": f.Get("provider.issuer").Text(), "secret": secret, "scopes": f.Key("scopes").Texts()})}}
 	}
+	if f := spec.Get("jwt.providers"); len(f.Items()) > 0 && out["authenticate"] == nil {
+		var methods []frame.Map
+		for _, p := range f.Items() {
+			p.Key("name").Use()
+			jwt := frame.Map{"issuer": p.Key("issuer").Text(), "audiences": p.Key("audiences").Texts(), "jwksURL": p.Get("remoteJWKS.uri").Text()}
+			if len(withoutEmpty(jwt)) < 3 {
+				p.Close("headgate needs issuer, audiences and remoteJWKS.uri")
+				continue
+			}
+			methods = append(methods, frame.Map{"jwt": jwt})
+		}
+		if len(methods) > 0 {
+			out["authenticate"] = methods
+		}
+	}
 	authorization(spec.Key("authorization"), out)
 	if len(out) > 0 {
 		r.Policies = append(r.Policies, c.Policy(spec, o.Name, out))
