@@ -27,7 +27,7 @@ RANDOM_PACKAGES = $$(git grep -lE '"(headgate/test/seed|pgregory.net/rapid)"' --
 # The fast level: every room, and of test/ what starts neither nginx nor an API server.
 FAST_PACKAGES = $$(go list ./... | grep -vE '^headgate/test/' ) ./test/arch/...
 
-.PHONY: help run build package test test-boot test-kernel test-matrix test-conformance test-cache-suite test-random-long test-chaos-long test-protection-long check lint go-lint unit arch lua-lint lua-test shell-lint generate \
+.PHONY: help run build package test test-boot test-kernel test-matrix test-traefik test-conformance test-cache-suite test-random-long test-chaos-long test-protection-long check lint go-lint unit arch lua-lint lua-test shell-lint generate \
 	generate-check vulncheck tidy-check testcluster testflannel testcollector testprovider deps clean fuzz bench-cpu bench-propagation bench-gateway \
 	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-idle bench-reach bench-l4 bench-soak bench-websockets bench-regex bench-webhook bench-policies
 
@@ -76,6 +76,12 @@ test-matrix: ## run the variants that `make test` leaves out: kernel 6.12, all f
 	@$(MAKE) test-boot TESTS='RPM|OpenResty'
 	@$(MAKE) test-boot DEBIAN=13
 	@$(MAKE) test-boot FROM=0.1 TESTS=TestUpgrade
+	@$(MAKE) test-traefik
+
+test-traefik: ## compare a conversion with the real Traefik (root; needs traefik on the PATH, or micromamba)
+	@command -v traefik >/dev/null || test -x bin/traefik/bin/traefik || micromamba create -y -p $(CURDIR)/bin/traefik -c conda-forge traefik || \
+		{ echo "put traefik on the PATH, or install micromamba, which fetches it" >&2; exit 1; }
+	PATH="$$PATH:$(CURDIR)/bin/traefik/bin" $(PLAIN) go test -vet=off -count=1 -tags traefik ./test/migration -run TestBesideTheRealTraefik
 
 test-random-long: ## run all packages with random tests with fresh seeds, ten times (root; ROUNDS=N)
 	@scripts/install-deps.sh test
