@@ -45,13 +45,13 @@ type authority struct {
 
 // startAuthority takes a lifetime as pebble.New does.
 func startAuthority(l *lab, lifetime time.Duration) *authority {
-	a := &authority{CA: pebble.New(l.address(ours).String()+":53", lifetime), before: map[string]func(http.ResponseWriter) bool{}}
+	a := &authority{CA: pebble.New(l.Address(ours).String()+":53", lifetime), before: map[string]func(http.ResponseWriter) bool{}}
 	product.Must(l.t, cmp.Or(a.Store.AddExternalAccountKeyByID("kid-1", eabSecret), a.Store.AddBlockedDomain("refused.example.com")))
 	inner := a.Handler
 	a.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { a.serve(inner, w, r) })
 	var root []byte
-	a.directory, root = a.Serve(l.t, l.listen(ours))
-	product.Must(l.t, os.WriteFile(l.path("ca.pem"), root, 0o644))
+	a.directory, root = a.Serve(l.t, l.Listen(ours, 0))
+	product.Must(l.t, os.WriteFile(l.Path("ca.pem"), root, 0o644))
 	return a
 }
 
@@ -124,11 +124,11 @@ func (a *authority) holdCheck() (reached chan struct{}, release func(drop bool))
 
 // startKnot serves example.com, where nearly all names lead to the VIP, and one delegates its challenges. It takes signed updates.
 func (l *lab) startKnot() {
-	dir, server := l.t.TempDir(), l.address(ours)
+	dir, server := l.t.TempDir(), l.Address(ours)
 	const head = "$TTL 1\n@ SOA ns.example.com. ops 1 60 60 60 1\n@ NS ns.example.com.\n"
 	for name, text := range map[string]string{
 		"example.com.zone": head + fmt.Sprintf("ns A %s\n* A %s\naway A %s\n_acme-challenge.wiki.internal CNAME wiki.challenges\n",
-			server, l.address(vip), l.address(nowhere)),
+			server, l.Address(vip), l.Address(nowhere)),
 		"knot.conf": fmt.Sprintf(`server:
   listen: %s@53
   rundir: %[2]s
@@ -159,7 +159,7 @@ zone:
 	} {
 		product.Must(l.t, os.WriteFile(dir+"/"+name, []byte(text), 0o600))
 	}
-	product.Must(l.t, os.WriteFile(l.path("tsig.key"), []byte(tsigSecret+"\n"), 0o600))
+	product.Must(l.t, os.WriteFile(l.Path("tsig.key"), []byte(tsigSecret+"\n"), 0o600))
 	knot := exec.CommandContext(l.t.Context(), "/usr/sbin/knotd", "-c", dir+"/knot.conf")
 	knot.Stderr = os.Stderr
 	product.Must(l.t, knot.Start())
@@ -170,7 +170,7 @@ zone:
 }
 
 func (l *lab) lookUp(name string, kind uint16) []dns.RR {
-	answer, err := dns.Exchange(new(dns.Msg).SetQuestion(name, kind), l.address(ours).String()+":53")
+	answer, err := dns.Exchange(new(dns.Msg).SetQuestion(name, kind), l.Address(ours).String()+":53")
 	if err != nil {
 		return nil
 	}

@@ -28,9 +28,9 @@ func (noObjects) Snapshot() (*snapshot.Snapshot, bool) { return &snapshot.Snapsh
 // TestAClockThatJumps runs the manager inside the test, because the wall clock belongs to the whole machine.
 func TestAClockThatJumps(t *testing.T) {
 	l := newLab(t, 0)
-	server := netip.AddrPortFrom(l.address(ours), 53)
-	settings := config.ACME{Email: "ops@example.com", CA: l.ca.directory, CAFile: l.path("ca.pem"), Challenge: config.DNS01, OrdersPerNamespace: 10}
-	settings.DNS.RFC2136 = config.RFC2136{Server: server.String(), KeyName: "headgate", KeyFile: l.path("tsig.key"), Algorithm: "hmac-sha256"}
+	server := netip.AddrPortFrom(l.Address(ours), 53)
+	settings := config.ACME{Email: "ops@example.com", CA: l.ca.directory, CAFile: l.Path("ca.pem"), Challenge: config.DNS01, OrdersPerNamespace: 10}
+	settings.DNS.RFC2136 = config.RFC2136{Server: server.String(), KeyName: "headgate", KeyFile: l.Path("tsig.key"), Algorithm: "hmac-sha256"}
 	var offset atomic.Int64
 	m, err := acme.New(acme.Config{
 		ACME: settings, Host: "a", UserAgent: "test", Dir: t.TempDir(), Source: noObjects{}, Resolver: []netip.AddrPort{server}, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),

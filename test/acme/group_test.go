@@ -18,30 +18,9 @@ import (
 	"headgate/sync/acme"
 	"headgate/sync/acme/replica"
 	"headgate/sync/api/admin"
-	"headgate/sync/gossip"
 	"headgate/test/cluster/harness"
 	"headgate/test/product"
 )
-
-func (l *lab) moveVIP(to *host) {
-	l.t.Helper()
-	product.Eventually(l.t, func() error {
-		if out, err := to.Command("vip", "move", l.address(vip).String(), to.name).CombinedOutput(); err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
-		return nil
-	})
-}
-
-// awaitGroup returns once each host has all others as members.
-func (l *lab) awaitGroup() {
-	for _, h := range l.hosts {
-		product.Until(l.t, "the group is whole", func() bool {
-			status, _ := gossip.Ask(l.t.Context(), filepath.Join(h.RuntimeDir, "vip", "vip.sock"))
-			return len(status.Members) == len(l.hosts)
-		})
-	}
-}
 
 func (l *lab) await(reached chan struct{}) {
 	l.t.Helper()
@@ -63,15 +42,15 @@ func (h *host) record(name string) *replica.Record {
 func (h *host) loseState() {
 	h.Stop()
 	product.Must(h.t, os.RemoveAll(filepath.Join(h.StateDir, "acme")))
-	h.start()
+	h.StartDaemon()
 }
 
 func TestThreeHostsWithoutACluster(t *testing.T) {
 	l := newLab(t, 0)
 	hosts := l.startHosts(3, "acme:\n  email: ops@example.com\n  ordersPerNamespace: 1000")
 	a, b, c := hosts[0], hosts[1], hosts[2]
-	l.awaitGroup()
-	l.moveVIP(b)
+	l.AwaitGroup()
+	l.MoveVIP(b.Host)
 
 	t.Log("the VIP moves between token and check")
 	reached, release := l.ca.holdCheck()
@@ -80,12 +59,12 @@ func TestThreeHostsWithoutACluster(t *testing.T) {
 	challenge := c.record("one.example.com").State.Challenge
 	for _, h := range hosts {
 		for host, want := range map[string]bool{"one.example.com": true, "other.example.com": false} {
-			if got, _, err := l.get(h.address, "http://"+host+"/.well-known/acme-challenge/"+challenge.Token); (got == "200 "+challenge.KeyAuthorization) != want {
-				t.Errorf("%s answers for %s: %.80q, %v", h.name, host, got, err)
+			if got, _, err := l.get(h.Address, "http://"+host+"/.well-known/acme-challenge/"+challenge.Token); (got == "200 "+challenge.KeyAuthorization) != want {
+				t.Errorf("%s answers for %s: %.80q, %v", h.Name, host, got, err)
 			}
 		}
 	}
-	l.moveVIP(c)
+	l.MoveVIP(c.Host)
 	release(false)
 	first := l.served("one.example.com", nil)
 	l.hasIssued(1)
@@ -99,23 +78,23 @@ func TestThreeHostsWithoutACluster(t *testing.T) {
 	release(true)
 	l.served("two.example.com", nil, slices.DeleteFunc(slices.Clone(hosts), func(h *host) bool { return h == killed })...)
 	product.Must(t, os.RemoveAll(filepath.Join(killed.StateDir, "acme")))
-	killed.start()
+	killed.StartDaemon()
 	l.served("two.example.com", nil)
 	l.hasIssued(2)
 
 	t.Log("a host is cut off during a renewal")
-	l.moveVIP(b)
-	l.lan.Cut(t, c.network, "eth0")
-	a.run("certificates", "renew", "one.example.com")
+	l.MoveVIP(b.Host)
+	l.LAN.Cut(t, c.Network, "eth0")
+	a.Run("certificates", "renew", "one.example.com")
 	l.served("one.example.com", first, a, b)
 	if m := c.managed()["one.example.com"]; m.State != acme.Valid {
 		t.Errorf("the host that is cut off: %+v", m)
 	}
-	l.lan.Heal(t, c.network, "eth0")
+	l.LAN.Heal(t, c.Network, "eth0")
 	l.served("one.example.com", first)
 	l.hasIssued(3)
-	l.awaitGroup()
-	l.moveVIP(b)
+	l.AwaitGroup()
+	l.MoveVIP(b.Host)
 	manyNames(l)
 }
 
@@ -132,7 +111,7 @@ func manyNames(l *lab) {
 	for _, h := range l.hosts {
 		product.Within(l.t, 10*time.Minute, func() error {
 			if served := h.Status(l.t).Counts.Certificates; served < len(names) {
-				return fmt.Errorf("%s has %d certificates", h.name, served)
+				return fmt.Errorf("%s has %d certificates", h.Name, served)
 			}
 			return nil
 		})
@@ -146,7 +125,7 @@ func (l *lab) kubeconfig(cluster *harness.Cluster, settings string) string {
 	roles, err := product.NewGateway(l.t, settings).Command("rbac").Output()
 	product.Must(l.t, err)
 	cluster.Apply(l.t, string(roles))
-	listener, path := l.listen(ours), cluster.ServiceAccountKubeconfig(l.t, "headgate-system", "headgate")
+	listener, path := l.Listen(ours, 0), cluster.ServiceAccountKubeconfig(l.t, "headgate-system", "headgate")
 	cluster.Relay(l.t, listener)
 	config, err := clientcmd.LoadFromFile(path)
 	product.Must(l.t, err)
@@ -160,11 +139,11 @@ func (l *lab) kubeconfig(cluster *harness.Cluster, settings string) string {
 // TestAPairWithACluster has a CA that demands an external account, and checks on port 443.
 func TestAPairWithACluster(t *testing.T) {
 	l, cluster := newLab(t, 12*time.Second), harness.Start(t)
-	product.Must(t, os.WriteFile(l.path("eab.key"), []byte(eabSecret+"\n"), 0o600))
-	settings := "acme:\n  email: ops@example.com\n  challenge: tls-alpn-01\n  profile: short\n  eab: {keyID: kid-1, keyFile: " + l.path("eab.key") + "}"
+	product.Must(t, os.WriteFile(l.Path("eab.key"), []byte(eabSecret+"\n"), 0o600))
+	settings := "acme:\n  email: ops@example.com\n  challenge: tls-alpn-01\n  profile: short\n  eab: {keyID: kid-1, keyFile: " + l.Path("eab.key") + "}"
 	hosts := l.startHosts(2, "manifests: []\nkubeconfig: "+l.kubeconfig(cluster, settings)+"\n"+settings)
-	l.awaitGroup()
-	l.moveVIP(hosts[1])
+	l.AwaitGroup()
+	l.MoveVIP(hosts[1].Host)
 	foreign := product.Issue(t, nil, "shop.example.com", "shop.example.com")
 	cluster.Apply(t, l.backend+product.TLSSecret("of-cert-manager", foreign)+"---\n"+ingress("away", asks, "away.example.com")+"---\n"+
 		strings.Replace(ingress("shop", asks, "shop.example.com"), "spec: {", "spec: {tls: [{secretName: of-cert-manager}], ", 1))
@@ -180,11 +159,11 @@ func TestAPairWithACluster(t *testing.T) {
 	defer clients.Wait()
 	defer stop()
 	for _, h := range hosts {
-		l.answers(h.address, "https://shop.example.com/", "200 app")
+		l.answers(h.Address, "https://shop.example.com/", "200 app")
 		clients.Go(func() {
 			for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) { // the pace of a client
-				if got, _, err := l.get(h.address, "https://shop.example.com/"); got != "200 app" {
-					t.Errorf("%s: %.80q, %v", h.name, got, err)
+				if got, _, err := l.get(h.Address, "https://shop.example.com/"); got != "200 app" {
+					t.Errorf("%s: %.80q, %v", h.Name, got, err)
 					return
 				}
 			}
@@ -205,7 +184,7 @@ func TestAPairWithACluster(t *testing.T) {
 	for _, h := range hosts {
 		h.Await(t, "all is well", func(s admin.Status) bool { return s.Ready && len(s.ACME) == 0 })
 		if string(h.record(account).Issued.Key) != string(key) {
-			t.Errorf("%s has another account", h.name)
+			t.Errorf("%s has another account", h.Name)
 		}
 	}
 	secret, err := cluster.Client.CoreV1().Secrets("default").Get(t.Context(), "of-cert-manager", metav1.GetOptions{})

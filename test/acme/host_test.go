@@ -71,17 +71,17 @@ func TestOneHost(t *testing.T) {
 	objects := []string{ingress("shop", annotation, "shop.example.com"), ingress("guarded", annotation+guarded, "guarded.example.com"), gateway}
 	l.apply(objects...)
 	first := l.served("shop.example.com", nil)
-	l.answers(h.address, "http://shop.example.com/", "308")
-	l.answers(h.address, "https://gateway.example.com/", "200 app")
-	l.answers(h.address, "https://gateway.example.com:8443/", "200 app")
-	l.answers(h.address, "https://a.gateway.example.com:9443/", "200 app")
-	l.answers(h.address, "https://b.gateway.example.com:9443/", "200 app")
-	if _, shown, _ := l.get(h.address, "https://unknown.example.com:9443/"); shown != nil {
+	l.answers(h.Address, "http://shop.example.com/", "308")
+	l.answers(h.Address, "https://gateway.example.com/", "200 app")
+	l.answers(h.Address, "https://gateway.example.com:8443/", "200 app")
+	l.answers(h.Address, "https://a.gateway.example.com:9443/", "200 app")
+	l.answers(h.Address, "https://b.gateway.example.com:9443/", "200 app")
+	if _, shown, _ := l.get(h.Address, "https://unknown.example.com:9443/"); shown != nil {
 		t.Errorf("a client that asks for another name sees the certificate of %v", shown.DNSNames)
 	}
-	l.answers(h.address, "https://guarded.example.com/", "403")
-	l.answers(h.address, "https://www.guarded.example.com/", "308")
-	l.answers(h.address, "http://shop.example.com/.well-known/acme-challenge/of-cert-manager", "200 app")
+	l.answers(h.Address, "https://guarded.example.com/", "403")
+	l.answers(h.Address, "https://www.guarded.example.com/", "308")
+	l.answers(h.Address, "http://shop.example.com/.well-known/acme-challenge/of-cert-manager", "200 app")
 	product.Until(t, "the CA's advice counts", func() bool {
 		m := h.managed()["shop.example.com"]
 		return m.State == acme.Valid && m.NextOrder.Sub(advised).Abs() <= time.Hour
@@ -90,8 +90,8 @@ func TestOneHost(t *testing.T) {
 		t.Errorf("problems: %+v", problems)
 	}
 	h.Stop()
-	h.start()
-	h.run("certificates", "revoke", "shop.example.com", "--reason", "keyCompromise")
+	h.StartDaemon()
+	h.Run("certificates", "revoke", "shop.example.com", "--reason", "keyCompromise")
 	second := l.served("shop.example.com", first)
 	if l.ca.Store.GetRevokedCertificateByDER(first.Raw) == nil || string(second.RawSubjectPublicKeyInfo) == string(first.RawSubjectPublicKeyInfo) {
 		t.Error("the first certificate is not revoked, or its key is used again")
@@ -101,10 +101,10 @@ func TestOneHost(t *testing.T) {
 	t.Log("names that get no certificate")
 	began := time.Now()
 	l.apply(append(objects, ingress("away", asks, "away.example.com", "refused.example.com", "*.all.example.com"), ingress("plain", "", "plain.example.com"))...)
-	h.tells("CertificateNotIssued", "away.example.com", "connection refused", "leads to "+l.address(nowhere).String(), "port 80")
+	h.tells("CertificateNotIssued", "away.example.com", "connection refused", "leads to "+l.Address(nowhere).String(), "port 80")
 	h.tells("refused.example.com", "forbidden", "write a name that this CA issues for")
 	h.tells("*.all.example.com", "acme.wildcards")
-	l.answers(h.address, "http://away.example.com/", "200 app")
+	l.answers(h.Address, "http://away.example.com/", "200 app")
 	otherCommands(l)
 	l.apply(append(objects, ingress("plain", "", "plain.example.com"), ingress("late, namespace: other, creationTimestamp: 2100-01-01T00:00:00Z", asks, "plain.example.com"))...)
 	h.tells("other/late", "is up to the older Ingress default/plain")
@@ -132,8 +132,8 @@ func otherCommands(l *lab) {
 	if out := h.Output("render"); !strings.Contains(out, "@acme/shop.example.com") || strings.Contains(out, "waits for") {
 		t.Errorf("render lacks the certificates:\n%s", out)
 	}
-	h.run("lint", h.Manifests)
-	h.run("support-bundle", "--out", h.Path("bundle.tar.gz"))
+	h.Run("lint", h.Manifests)
+	h.Run("support-bundle", "--out", h.Path("bundle.tar.gz"))
 	bundle, err := exec.CommandContext(t.Context(), "tar", "-xzOf", h.Path("bundle.tar.gz")).Output()
 	product.Must(t, err)
 	for _, name := range []string{"shop.example.com", "account " + l.ca.directory} {
@@ -154,7 +154,7 @@ func failingAuthority(l *lab, served *x509.Certificate) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return true
 	})
-	h.run("certificates", "renew", "shop.example.com")
+	h.Run("certificates", "renew", "shop.example.com")
 	h.tells("CertificateNotRenewed", "shop.example.com", "503")
 	if !l.served("shop.example.com", nil).Equal(served) {
 		t.Error("the last good certificate is not served")
@@ -176,19 +176,19 @@ func failingAuthority(l *lab, served *x509.Certificate) {
 		return true
 	})
 	before := time.Now()
-	h.run("certificates", "renew", "shop.example.com")
+	h.Run("certificates", "renew", "shop.example.com")
 	h.tells("shop.example.com", `the CA says "too many certificates"`)
 	m := h.managed()["shop.example.com"]
 	if wait := m.NextOrder.Sub(before); m.State != acme.Failing || wait < 119*time.Minute || wait > 130*time.Minute || asked.Load() != 1 || !m.NotAfter.Equal(served.NotAfter) {
 		t.Errorf("after %d orders: %+v", asked.Load(), m)
 	}
-	l.answers(h.address, "https://shop.example.com/", "200 app")
+	l.answers(h.Address, "https://shop.example.com/", "200 app")
 }
 
 // TestDNS follows the second part of the how-to, with hosts from the administrator's lists.
 func TestDNS(t *testing.T) {
 	l := newLab(t, 0)
-	settings := strings.NewReplacer("192.0.2.53", l.address(ours).String(), "/etc/headgate", l.dir).Replace(product.Howto(t, "certificates.md", "yaml")[2])
+	settings := strings.NewReplacer("192.0.2.53", l.Address(ours).String(), "/etc/headgate", l.Dir).Replace(product.Howto(t, "certificates.md", "yaml")[2])
 	h := l.startHosts(1, settings+"  domains: [example.com]\n  ordersPerNamespace: 3")[0]
 	own := strings.Replace(ingress("own", "", "own.example.com"), "spec: {", "spec: {tls: [{hosts: [own.example.com], secretName: of-cert-manager}], ", 1)
 	objects := []string{

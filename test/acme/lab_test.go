@@ -13,25 +13,17 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
-	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
-
-	"github.com/vishvananda/netlink"
 
 	"headgate/sync/acme"
 	"headgate/sync/answers/certificates"
 	"headgate/sync/api"
 	"headgate/sync/api/admin"
-	"headgate/sync/gossip"
 	"headgate/test/cluster/harness"
-	"headgate/test/netns"
+	"headgate/test/hosts"
 	"headgate/test/pebble"
 	"headgate/test/product"
 )
@@ -42,15 +34,11 @@ func TestMain(m *testing.M) {
 }
 
 // The last bytes of addresses. Only the backend listens at nowhere.
-const ours, nowhere, firstHost, vip = 1, 2, 11, 100
-
-var labs atomic.Uint32
+const ours, nowhere, vip = hosts.Ours, hosts.Second, hosts.VIP
 
 type lab struct {
+	*hosts.Lab
 	t       *testing.T
-	number  byte
-	dir     string
-	lan     *netns.LAN
 	ca      *authority
 	backend string // the manifests of the Service app
 	hosts   []*host
@@ -59,96 +47,29 @@ type lab struct {
 func newLab(t *testing.T, lifetime time.Duration) *lab {
 	t.Helper()
 	t.Parallel()
-	l := &lab{t: t, number: byte(labs.Add(1)), dir: product.PublicDir(t), lan: netns.NewLAN(t)}
-	end, name := netns.New(t), fmt.Sprint("lab", l.number)
-	l.lan.Join(t, end, name)
-	here, err := os.Open("/proc/thread-self/ns/net") // the main thread may be in another one
-	product.Must(t, err)
-	product.Must(t, errors.Join(end.Netlink().LinkSetNsFd(end.Link(t, name), int(here.Fd())), here.Close()))
-	link, err := netlink.LinkByName(name)
-	product.Must(t, err)
-	for _, last := range []byte{ours, nowhere} {
-		product.Must(t, netlink.AddrAdd(link, &netlink.Addr{IPNet: &net.IPNet{IP: l.address(last).AsSlice(), Mask: net.CIDRMask(24, 32)}}))
-	}
-	product.Must(t, netlink.LinkSetUp(link))
+	l := &lab{Lab: hosts.New(t), t: t}
 	l.startKnot()
 	l.ca = startAuthority(l, lifetime)
-	backend := l.listen(nowhere)
+	backend := l.Listen(nowhere, 0)
 	go func() {
 		_ = http.Serve(backend, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "app") }))
 	}()
 	l.backend = product.Class("edge") + product.Service{Name: "app"}.At(backend.Addr().String())
-	product.Must(t, os.WriteFile(l.path("gossip.key"), []byte(gossip.NewSecret().Reveal()+"\n"), 0o600))
 	return l
 }
 
-func (l *lab) address(last byte) netip.Addr { return netip.AddrFrom4([4]byte{10, 77, l.number, last}) }
-
-func (l *lab) path(name string) string { return filepath.Join(l.dir, name) }
-
-func (l *lab) listen(last byte) net.Listener {
-	listener, err := net.Listen("tcp", l.address(last).String()+":0")
-	product.Must(l.t, err)
-	l.t.Cleanup(func() { _ = listener.Close() })
-	return listener
-}
-
-// host is an edge host in a namespace of its own.
 type host struct {
-	*product.Gateway
-	t       *testing.T
-	name    string
-	address netip.Addr
-	network *netns.Namespace
+	*hosts.Host
+	t *testing.T
 }
 
-// startHosts starts a group that shares the VIP, or one host that has that address. settings end with the block acme.
+// startHosts takes settings that end with the block acme.
 func (l *lab) startHosts(count int, settings string) []*host {
-	var members []string
-	for i := range count {
-		members = append(members, l.address(firstHost+byte(i)).String())
-	}
-	for i := range count {
-		h := &host{t: l.t, name: string(rune('a' + i)), address: l.address(firstHost + byte(i)), network: netns.New(l.t)}
-		group := fmt.Sprintf("vip: {interface: eth0, addresses: [%s], nopreempt: true, heartbeat: 200ms, misses: 15, proxyTimeout: 5s}\n"+
-			"gossip: {host: %s, listen: \"%s:7946\", members: [%s], keyFile: %s}\n", l.address(vip), h.name, h.address, strings.Join(members, ", "), l.path("gossip.key"))
-		if count == 1 {
-			h.address, group = l.address(vip), ""
-		}
-		l.lan.Join(l.t, h.network, "eth0", netip.PrefixFrom(h.address, 24))
-		h.Gateway = product.NewGateway(l.t, fmt.Sprintf(`listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
-proxy: {mode: managed, stopWithDaemon: %t, workerProcesses: 1}
-reach: {mode: pod}
-dns: {servers: ["%s:53"]}
-%s%s
-  ca: %s
-  caFile: %s`, count == 1, l.address(ours), group, strings.TrimSpace(settings), l.ca.directory, l.path("ca.pem")))
-		if count > 1 {
-			l.t.Cleanup(h.stopProxy)
-		}
-		h.start()
-		if count > 1 {
-			product.RunWith(l.t, h.network.Start, h.Command("vip", "run"), l.t.TempDir())
-		}
-		l.hosts = append(l.hosts, h)
+	settings = fmt.Sprintf("dns: {servers: [\"%s:53\"]}\n%s\n  ca: %s\n  caFile: %s", l.Address(ours), strings.TrimSpace(settings), l.ca.directory, l.Path("ca.pem"))
+	for _, h := range l.Start(count, settings) {
+		l.hosts = append(l.hosts, &host{h, l.t})
 	}
 	return l.hosts
-}
-
-func (h *host) start() {
-	cmd := h.Command("run")
-	cmd.Stdout, cmd.Stderr = h.Log, h.Log
-	product.Must(h.t, h.network.Start(cmd))
-	h.Cmd = cmd
-	h.Await(h.t, "the daemon is ready", func(s admin.Status) bool { return s.Ready })
-}
-
-// stopProxy ends what the daemon leaves running, so that its restarts fail no request.
-func (h *host) stopProxy() {
-	h.Stop()
-	if pid, err := strconv.Atoi(strings.TrimSpace(product.Read(h.t, filepath.Join(h.RuntimeDir, "nginx.pid")))); err == nil {
-		_ = syscall.Kill(pid, syscall.SIGTERM)
-	}
 }
 
 func (l *lab) apply(manifests ...string) {
@@ -218,12 +139,12 @@ func (l *lab) served(name string, old *x509.Certificate, hosts ...*host) (same *
 	product.Eventually(l.t, func() error {
 		same = nil
 		for _, h := range hosts {
-			_, got, err := l.get(h.address, "https://"+name+"/")
+			_, got, err := l.get(h.Address, "https://"+name+"/")
 			switch {
 			case err != nil:
-				return fmt.Errorf("%s on %s: %w\n%s", name, h.name, err, h.Output("certificates"))
+				return fmt.Errorf("%s on %s: %w\n%s", name, h.Name, err, h.Output("certificates"))
 			case got.Equal(old) || same != nil && !got.Equal(same):
-				return fmt.Errorf("%s on %s: it is not the new certificate", name, h.name)
+				return fmt.Errorf("%s on %s: it is not the new certificate", name, h.Name)
 			}
 			same = got
 		}
@@ -254,11 +175,4 @@ func (h *host) tells(texts ...string) {
 			return !slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(p.Reason+" "+p.Line()+p.Message, text) })
 		})
 	})
-}
-
-func (h *host) run(args ...string) {
-	h.t.Helper()
-	if out, err := h.Command(args...).CombinedOutput(); err != nil {
-		h.t.Fatalf("%s: %v\n%s", args, err, out)
-	}
 }
