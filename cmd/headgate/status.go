@@ -29,6 +29,9 @@ here, and all processes are of the version of this binary. A problem affects onl
 so problems alone do not make the status degraded. Nor do a drain or the faults of other hosts: 'headgate vip
 status' shows those.
 
+In a group, status also names each host whose version, configuration, applied manifests or served state has differed
+from this host's for some seconds. That does not make the status degraded either.
+
 With --wait, the daemon reads its folders again and applies all that it has received. The command returns once
 every worker, the kernel and the stream process have that state, and the status is ok. It also waits for a
 daemon that is starting. When the time is over, it prints what is still missing.

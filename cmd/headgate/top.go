@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"os"
 	"os/signal"
 	"strings"
@@ -24,6 +25,7 @@ import (
 // top holds the flags of the command.
 type top struct {
 	runtimeDir string
+	host       string
 	view       text.TopView
 	interval   time.Duration
 	routes     int
@@ -40,9 +42,11 @@ func newTop() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "top",
 		Short: "Show traffic, hosts, VIPs and what needs attention, live",
-		Long: `top is the dashboard's overview in a terminal. It shows what needs attention, the traffic of this host now and over the last
-hour, the members of the group, the owners of the VIPs, and the busiest routes. "Now" is the last 30 to 40 seconds.
-The TCP and UDP services with the most open connections are updated every 10 seconds; for JSON, use headgate services.
+		Long: `top is the dashboard's overview in a terminal. It shows what needs attention, the traffic of the group now and over the last
+hour, its hosts with their shares, the owners of the VIPs, and the busiest routes. "Now" is the last 30 to 40 seconds.
+In JSON, traffic is that of this host, and groupTraffic that of the group, or of --host.
+The TCP and UDP services with the most open connections through this host are updated every 10 seconds;
+for JSON, use headgate services.
 
 Keys: e switches between the busiest routes and those with the most errors, q quits. It keeps running while the daemon restarts.
 With --once or -o json, or without a terminal, it prints once.
@@ -54,6 +58,7 @@ Exit codes:
   3  wrong usage or configuration`,
 		Example: `  headgate top
   headgate top --once --errors
+  headgate top --host edge2
   headgate top -o json | jq .traffic.now`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -83,13 +88,18 @@ Exit codes:
 	cmd.Flags().BoolVar(&t.view.Failing, "errors", false, "list the routes with the most errors instead of the busiest")
 	cmd.Flags().DurationVar(&t.interval, "interval", 2*time.Second, "`time` between two updates")
 	cmd.Flags().IntVar(&t.routes, "routes", 50, "maximum `number` of routes in a list, up to 200")
+	cmd.Flags().StringVar(&t.host, "host", "", "show only the traffic of the host of this `name`")
 	configFlags(cmd, "runtime-dir")
 	outputFlag(cmd, &output)
 	return cmd
 }
 
 func (t *top) ask(ctx context.Context) (o overview.Overview, err error) {
-	err = admin.Call(ctx, t.runtimeDir, admin.Request{Method: http.MethodGet, Path: fmt.Sprint("/overview?routes=", t.routes)}, &o)
+	path := fmt.Sprint("/overview?routes=", t.routes)
+	if t.host != "" { // an older daemon does not know it
+		path += "&host=" + url.QueryEscape(t.host)
+	}
+	err = admin.Call(ctx, t.runtimeDir, admin.Request{Method: http.MethodGet, Path: path}, &o)
 	if err == nil && time.Since(t.counted) > countInterval {
 		var list services.List
 		_ = admin.Call(ctx, t.runtimeDir, admin.Request{Method: http.MethodGet, Path: "/services"}, &list) // there are none before the source is read

@@ -26,6 +26,8 @@ type IngressOptions struct {
 	NoAuthLocations []string
 	// LimitRateStatus and LimitInFlightStatus answer requests over a limit; 0 means 503.
 	LimitRateStatus, LimitInFlightStatus int
+	// LimitForGroup has the hosts of the group count limit-rps and limit-rpm together.
+	LimitForGroup bool
 }
 
 // Read has each kind add its filter.

@@ -127,8 +127,7 @@ func (c conf) tls(w *writer) {
 		w.directive("ssl_session_cache", join{literal("shared:headgate_tls"), c.hostTLS.sessions, literal(":"), formatSize(t.SessionCacheBytes)})
 	}
 	w.directive("ssl_session_timeout", formatDuration(t.SessionTimeout))
-	// Hosts that verify clients rely on a default server without tickets (tlsServer.handshake).
-	w.lines(onOff("ssl_session_tickets", t.SessionTickets && c.hostTLS.sessions == ""))
+	w.lines(onOff("ssl_session_tickets", c.issuesTickets()))
 	w.directive("ssl_buffer_size", formatSize(t.BufferBytes))
 	w.lines("")
 }

@@ -80,6 +80,8 @@ type Layout struct {
 	KeepLogPhase bool
 	// KeepPassthrough does the same for Config.Passthrough.
 	KeepPassthrough bool
+	// InGroup gives the workers a queue for what the other hosts of the group are to know.
+	InGroup bool `json:",omitzero"`
 	// Private omits the model's listeners, so that this nginx is only reachable through its unix sockets. It is for `headgate
 	// explain --manifests`.
 	Private bool
@@ -152,13 +154,14 @@ type conf struct {
 	hasPIDFile                        bool
 	brotli, proxyProtocol             bool
 	private, logPhase, passthrough    bool
+	inGroup                           bool
 	http2Directive, noThreads         bool
 	listener                          *model.Listener // whose server is being written; nil for any other text
 }
 
 // check turns the layout into values that can be written.
 func (l Layout) check(m *model.Model) (conf, error) {
-	c := conf{daemon: l.Daemon, openFiles: l.OpenFiles, private: l.Private, http2Directive: l.HTTP2Directive, noThreads: l.NoThreads}
+	c := conf{daemon: l.Daemon, openFiles: l.OpenFiles, private: l.Private, inGroup: l.InGroup && !l.Private, http2Directive: l.HTTP2Directive, noThreads: l.NoThreads}
 	var errs []error
 	set := func(field, value string, to *path) {
 		p, err := parsePath(value)

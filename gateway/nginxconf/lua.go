@@ -67,6 +67,7 @@ func (c conf) lua(w *writer, generation name) {
 			}
 			c.ruleSwitches(w)
 			c.acme(w)
+			c.ticketSwitches(w)
 			c.forwardingSwitches(w)
 			c.reservedHost(w)
 			if c.logPhase {

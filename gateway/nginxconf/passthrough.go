@@ -19,7 +19,7 @@ func (c conf) passthroughSocket() path {
 
 // passthroughPhase is written in each https server, because newer releases of nginx select the server before they run it.
 func (c conf) passthroughPhase(w *writer) {
-	if c.passthrough {
+	if c.passthrough || c.sharesTickets() {
 		w.lines(`ssl_client_hello_by_lua_block { headgate.pass_through() }`)
 	}
 }

@@ -6,6 +6,9 @@ func (c conf) outboxes(w *writer) {
 	if c.settings.RequestMetrics {
 		w.lines("lua_shared_dict headgate_traffic 16m;")
 	}
+	if c.inGroup {
+		w.lines("lua_shared_dict headgate_group 8m;")
+	}
 	if c.settings.Tracing.Enabled {
 		w.lines("lua_shared_dict headgate_traces 16m;")
 	}

@@ -6,6 +6,7 @@ local cjson = require "cjson.safe"
 local boot = require "headgate.init.boot"
 local compiler = require "headgate.init.compiler"
 local config = require "headgate.init.config"
+local group_sender = require "headgate.group.sender"
 local load_number = require "headgate.init.load_number"
 local metrics = require "headgate.telemetry.metrics"
 local outbox = require "headgate.telemetry.outbox"
@@ -47,6 +48,9 @@ return function(o)
     metrics.prepare(ngx.shared.headgate_metrics)
     if o.tracing then
         outbox.prepare(ngx.shared.headgate_traces)
+    end
+    if ngx.shared.headgate_group then
+        group_sender.prepare(ngx.shared.headgate_group)
     end
     config.load = load_number.number(ngx.shared.headgate_meta)
     compiler.configure()

@@ -256,6 +256,7 @@ func Build(c config.Config) compose.Options {
 			AnnotationDefaults:  c.IngressDefaults.Annotations(),
 			LimitRateStatus:     c.LimitReqStatusCode,
 			LimitInFlightStatus: c.LimitConnStatusCode,
+			LimitForGroup:       c.LimitScope == config.GroupScope,
 
 			IgnoreSnippets:       c.Snippets == config.IgnoreSnippets,
 			TypedResponseHeaders: c.AllowedResponseHeaders,

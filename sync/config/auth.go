@@ -69,5 +69,6 @@ func (v *checker) access(c *Config) {
 	v.each("noAuthLocations", c.NoAuthLocations, urlPath, "a path prefix: write one that begins with '/' and has no spaces")
 	within(v, "limitReqStatusCode", c.LimitReqStatusCode, 400, 599)
 	within(v, "limitConnStatusCode", c.LimitConnStatusCode, 400, 599)
+	oneOf(v, "limitScope", c.LimitScope, HostScope, GroupScope)
 	oneOf(v, "snippets", c.Snippets, TranslateSnippets, IgnoreSnippets)
 }

@@ -71,6 +71,7 @@ type Config struct {
 	NoAuthLocations     []string   `mapstructure:"noAuthLocations"`
 	LimitReqStatusCode  int        `mapstructure:"limitReqStatusCode"`
 	LimitConnStatusCode int        `mapstructure:"limitConnStatusCode"`
+	LimitScope          LimitScope `mapstructure:"limitScope"`
 
 	Snippets       SnippetMode    `mapstructure:"snippets"`
 	GlobalSnippets GlobalSnippets `mapstructure:"globalSnippets"`
@@ -117,6 +118,15 @@ type Listeners struct {
 
 	ProxyProtocol bool `mapstructure:"proxyProtocol"`
 }
+
+// LimitScope says who counts the rates of annotations.
+type LimitScope string
+
+// The scopes: each host for itself, or all hosts of the group together.
+const (
+	HostScope  LimitScope = "host"
+	GroupScope LimitScope = "group"
+)
 
 // ProxyMode says who runs nginx.
 type ProxyMode string
@@ -310,6 +320,7 @@ func generalDefaults() Config {
 		NoAuthLocations:        []string{"/.well-known/acme-challenge"},
 		LimitReqStatusCode:     503,
 		LimitConnStatusCode:    503,
+		LimitScope:             HostScope,
 		Snippets:               TranslateSnippets,
 		HSTS:                   HSTS{Enabled: true, MaxAge: Duration(31536000 * time.Second), IncludeSubdomains: true},
 		MaxBodySize:            MiB,

@@ -83,6 +83,7 @@ func TestGoodValues(t *testing.T) {
 		{"noAuthLocations: [/x]", func(c *Config) { c.NoAuthLocations = []string{"/x"} }},
 		{"limitReqStatusCode: 429", func(c *Config) { c.LimitReqStatusCode = 429 }},
 		{"limitConnStatusCode: 429", func(c *Config) { c.LimitConnStatusCode = 429 }},
+		{"limitScope: group", func(c *Config) { c.LimitScope = GroupScope }},
 		{"snippets: ignore", func(c *Config) { c.Snippets = IgnoreSnippets }},
 		{"globalSnippets: {http: 'map $host $a {}'}", func(c *Config) { c.GlobalSnippets.HTTP = "map $host $a {}" }},
 		{"globalSnippets: {server: 'deny all;'}", func(c *Config) { c.GlobalSnippets.Server = "deny all;" }},

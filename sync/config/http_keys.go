@@ -29,7 +29,7 @@ func httpKeys() []Key {
 		{"tls.sessionCache", "true or false", "Let clients resume sessions from a cache that the workers share.", "", ByReload},
 		{"tls.sessionCacheSize", "1MiB–1GiB", "Size of that cache; 1MiB holds about 4,000 sessions.", "", ByReload},
 		{"tls.sessionTimeout", "1s–168h", "How long a session can be resumed.", "", ByReload},
-		{"tls.sessionTickets", "true or false", "Let clients resume sessions with tickets, whose key changes at each reload. They stay off while any host asks for client certificates.", "", ByReload},
+		{"tls.sessionTickets", "true or false", "Let clients resume sessions with tickets, on any host of the group. The key changes every hour in a group, and at each reload of a single host. They stay off while any host asks for client certificates.", "", ByReload},
 		{"tls.bufferSize", "1KiB–1MiB", "Buffer for sending. A smaller one costs more CPU, and shortens the time to the first byte on slow links.", "", ByReload},
 		{"tls.rejectUnknownNames", "true or false", "End handshakes without a name, or for a name that no rule has, instead of showing the default certificate.", "", ByReload},
 		{"gzip.enabled", "true or false", "Compress responses with gzip for clients that accept it.", "", ByReload},

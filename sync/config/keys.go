@@ -98,6 +98,7 @@ func generalKeys() []Key {
 		{"noAuthLocations", "list of path prefixes", "Rules whose path begins with one of these need no authentication (auth-url, auth-type, globalAuth). The path of the rule counts, not that of the request.", "", ByReload},
 		{"limitReqStatusCode", "400–599", "Status for requests over limit-rps or limit-rpm.", "", ByReload},
 		{"limitConnStatusCode", "400–599", "Status for requests over limit-connections.", "", ByReload},
+		{"limitScope", "host, group", "Whether each host counts limit-rps and limit-rpm for itself, or all hosts of the group count together. The limits of a policy have a scope of their own.", "", ByReload},
 		{"snippets", "translate, ignore", "Whether configuration-snippet, server-snippet and modsecurity-snippet are translated. An ignored snippet that restricts access closes its paths (503).", "", ByReload},
 		{"globalSnippets.http", "nginx directives", "The map, geo, limit_req_zone and limit_conn_zone directives that snippets refer to, as in http-snippet of ingress-nginx.", "", ByReload},
 		{"globalSnippets.server", "nginx directives", "Translated as part of the server-snippet of every Ingress.", "", ByReload},

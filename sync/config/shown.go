@@ -14,7 +14,7 @@ const harmlessKeys = `kubeconfig manifests namespaces ingressClass controllerNam
 	compat.ingressNginx.configMap compat.ingressNginx.tcpServices compat.ingressNginx.udpServices listeners.http listeners.https
 	proxy.mode proxy.binary proxy.modules proxy.luaPath proxy.luaCPath proxy.includeDir proxy.user trustedProxies allowedResponseHeaders sharedConfigMaps
 	policies errorBackend noTLSRedirectLocations defaultCertificate headers.hide headers.forwardedFor tls.protocols tls.ciphers tls.curves
-	gzip.types brotli.types block.cidrs block.userAgents block.referers noAuthLocations snippets publish.addresses reservedPorts
+	gzip.types brotli.types block.cidrs block.userAgents block.referers noAuthLocations limitScope snippets publish.addresses reservedPorts
 	ingressDefaults.allowlistSourceRange ingressDefaults.denylistSourceRange ingressDefaults.customHTTPErrors ingressDefaults.clientBodyBufferSize
 	ingressDefaults.proxyBufferSize ingressDefaults.proxyBuffersNumber ingressDefaults.proxyBusyBuffersSize ingressDefaults.proxyMaxTempFileSize
 	ingressDefaults.proxyHTTPVersion ingressDefaults.proxyCookieDomain ingressDefaults.proxyCookiePath ingressDefaults.limitRate

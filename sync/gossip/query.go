@@ -19,7 +19,17 @@ const (
 	Direct Topic = "direct"
 	// ACME is a message between the daemons of two hosts, about their certificates.
 	ACME Topic = "acme"
+	// Records, Summary and Traffic are between daemons, too: sync/group/replication, sync/group/agreement and sync/telemetry/traffic.
+	Records Topic = "records"
+	Summary Topic = "summary"
+	Traffic Topic = "traffic"
 )
+
+// DaemonTopics are those that the VIP processes pass on between their daemons.
+func DaemonTopics() []Topic { return []Topic{ACME, Records, Summary, Traffic} }
+
+// ErrOlderRelease reports that a host does not know a topic. Its text is on the wire.
+var ErrOlderRelease = errors.New("it runs an older release: upgrade it, and restart headgate-vip")
 
 // MaxQueryBytes fits a frame after two rounds of base64.
 const MaxQueryBytes = 32 << 10
@@ -45,7 +55,7 @@ func (g *Gossip) Query(ctx context.Context, host string, topic Topic, question [
 		g.cfg.Log.Debug("a query failed", "host", host, "verdict", string(them.Verdict), "err", err)
 		return nil, errors.New("it does not answer: see headgate gossip status")
 	case a.Error == unknownOperation(operation(topic)).Error():
-		return nil, errors.New("it runs an older release: upgrade it, and restart headgate-vip")
+		return nil, ErrOlderRelease
 	case a.Error != "":
 		return nil, errors.New(a.Error)
 	}

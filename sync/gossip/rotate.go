@@ -187,7 +187,7 @@ func (g *Gossip) perform(r request) answer {
 	var err error
 	switch r.Op {
 	case opHello:
-	case operation(Holder), operation(Connect), operation(Direct), operation(ACME):
+	case operation(Holder), operation(Connect), operation(Direct), operation(ACME), operation(Records), operation(Summary), operation(Traffic):
 		return g.answerQuery(r)
 	case opAdd:
 		var s Secret

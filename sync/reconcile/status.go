@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"headgate/gateway/compose"
+	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
 	"headgate/gateway/problem"
@@ -27,6 +28,8 @@ type Status struct {
 	Result *compose.Result
 	// Objects are what Result was built from.
 	Objects *snapshot.Snapshot
+	// Pushed is the state that the proxy committed last.
+	Pushed luastate.State
 	// Opened is what Gateways have added to the configured listeners. It is known before the first build.
 	Opened []model.Listener
 	// Problems are those of Result.
@@ -69,7 +72,7 @@ func (l *Loop) Status() Status { return *l.status.Load() }
 
 func (l *Loop) publish() {
 	s := l.now
-	s.Applied = l.applied.Revision
+	s.Applied, s.Pushed = l.applied.Revision, l.applied.State
 	s.Desired = max(l.revision, l.applied.Revision)
 	s.LogErr = l.cfg.StateLog.Condition()
 	s.Rival = l.conflict.name

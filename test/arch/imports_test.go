@@ -13,7 +13,7 @@ var order = strings.Fields(`
 	cmd
 
 	sync/run sync/answers sync/assemble sync/acme sync/reconcile sync/status sync/source sync/stream sync/backend sync/nginx sync/telemetry
-	sync/api sync/gossip sync/config sync/host
+	sync/api sync/group sync/gossip sync/config sync/host
 
 	vip vip/speaker vip/election
 

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+	"time"
 
 	"headgate/test/product"
 )
@@ -26,7 +27,7 @@ func TestLogin(t *testing.T) {
 		run  func(*testing.T)
 	}{
 		{"only navigations are redirected", l.navigations}, {"cookies", l.cookies}, {"callbacks", l.callbacks}, {"routes", l.routes},
-		{"errors", l.errors}, {"a blocked user", l.blocked}, {"a copied cookie", l.copied},
+		{"errors", l.errors}, {"a blocked user", l.blocked}, {"a copied cookie", l.copied}, {"on both hosts", l.shared},
 		{"changed answers", l.changed}, {"the cache", l.cache}, {"behind a load balancer", l.balanced}, {"Chromium", l.chromium},
 	} {
 		l.provider(t, `{"down": false, "seconds": 3600, "disabled": ""}`)
@@ -172,6 +173,37 @@ func (l *lab) copied(t *testing.T) {
 			return l.browser(host).expect(wiki+"/app", http.StatusUnauthorized, "Accept: */*", "Cookie: "+cookie.Name+"="+cookie.Value)
 		})
 	}
+}
+
+// The second host hears of a refresh and of a logout from the first. The provider would end a login whose refresh token it gets twice.
+func (l *lab) shared(t *testing.T) {
+	sent := func(c *http.Cookie) []string { return []string{"Accept: */*", "Cookie: " + c.Name + "=" + c.Value} }
+	product.Eventually(t, func() error { // a busy machine may lose a message
+		l.provider(t, `{"seconds": 1}`)
+		old := sent(l.browser(first).login(t, wiki+"/app", "staff").session())
+		before := l.provider(t, `{"seconds": 3600}`)
+		product.Until(t, "the session is refreshed", func() bool {
+			l.browser(first).get(t, wiki+"/app", http.StatusOK, old...)
+			return l.provider(t, "{}").Refreshes > before.Refreshes
+		})
+		b := l.browser(first)
+		ended := sent(b.login(t, wiki+"/app", "staff").session())
+		b.get(t, wiki+logout, http.StatusSeeOther)
+		err := product.Poll(10*time.Second, func() error { return l.browser(second).expect(wiki+"/app", http.StatusUnauthorized, ended...) })
+		for err == nil {
+			var got answer
+			if got, err = l.browser(second).send(http.MethodGet, wiki+"/app", "", old...); err == nil && got.StatusCode != http.StatusOK {
+				err = fmt.Errorf("the old cookie gets %d", got.StatusCode)
+			} else if err == nil && len(got.Cookies()) > 0 {
+				break // the session was due on this host, too
+			}
+			time.Sleep(100 * time.Millisecond) // the pace of a client
+		}
+		if after := l.provider(t, "{}"); err == nil && after.Reuses != before.Reuses {
+			err = errors.New("the second host has used the refresh token again")
+		}
+		return err
+	})
 }
 
 // What a route does to the answers of its backend must not reach the cookies of the login, nor let a cache share them.

@@ -11,7 +11,8 @@ import { ConfirmProvider } from "./parts/confirm";
 import { toggleTheme } from "./theme";
 
 export function App() {
-  const { data, error, status } = useLive("GET /overview");
+  const { page, params } = usePlace();
+  const { data, error, status } = useLive("GET /overview", page === "" && params.host ? { query: { host: params.host } } : {});
   if (status === 401) return <SignIn />;
   return <Frame overview={data} error={error} away={status === 0} />;
 }

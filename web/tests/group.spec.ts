@@ -39,7 +39,16 @@ test("two hosts share VIPs", async ({ page, gateway, second }) => {
   await gateway.signIn(page);
   await owned("edge1");
   await expect(card(page, "Hosts")).toContainText(/edge2\s*healthy/);
+  const requests = page.getByRole("region", { name: "Requests" });
+  await eventually(async () => {
+    await hurry(page);
+    expect(await requests.innerText()).toContain("on all 2 hosts");
+  });
   await look(page, "group");
+  await card(page, "Hosts").locator("tr", { hasText: "edge2" }).getByRole("link").press("Enter");
+  await expect(requests).toContainText("on edge2");
+  await page.getByRole("link", { name: "Show the whole group" }).press("Enter");
+  await expect(requests).toContainText("hosts");
 
   await page.getByRole("button", { name: "Drain" }).press("Enter");
   await confirm(page, /./);

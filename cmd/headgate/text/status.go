@@ -21,6 +21,7 @@ func Status(w io.Writer, s admin.Status) error {
 	t.proxy(s)
 	t.process("vip", s.VIPProcess)
 	t.process("stream", s.StreamProcess)
+	t.group(s.Group)
 	t.health(s.Health)
 	t.activity(s)
 	t.problems(s.Problems)
@@ -125,6 +126,20 @@ func (p *statusPage) process(label string, x *admin.Process) {
 		p.line(label, "DOES NOT ANSWER")
 	default:
 		p.line(label, "%s, PID %d", cmp.Or(x.Version, "an older release"), x.PID)
+	}
+}
+
+// group prints nothing while no other host is known.
+func (p *statusPage) group(g admin.Group) {
+	if g.Compared+len(g.Replication.Behind) == 0 {
+		return
+	}
+	p.line("group", "compared with %d other host%s: %s", g.Compared, choose(g.Compared == 1, "", "s"), choose(len(g.Differences) == 0, "no difference", "THEY DIFFER"))
+	for _, d := range g.Differences {
+		p.line("", "- %s", admin.OneLine(d.String()))
+	}
+	for _, host := range slices.Sorted(maps.Keys(g.Replication.Behind)) {
+		p.line("", "- %s", admin.OneLine("limits and sessions are not shared with "+host+": "+g.Replication.Behind[host]))
 	}
 }
 

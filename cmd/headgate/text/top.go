@@ -34,10 +34,14 @@ func (v TopView) Top(w io.Writer, o overview.Overview) error {
 	fmt.Fprintf(t, "%s  %s  revision %d: %d hosts, %d routes, %d endpoints\n\n",
 		o.Host, o.Time.Format(time.TimeOnly), o.Revision, o.Counts.Hosts, o.Counts.Routes, o.Counts.Peers)
 	v.attention(t, o)
-	topTraffic(t, o.Traffic)
+	shown, title := o.Traffic, ""
+	if g := o.GroupTraffic; g != nil {
+		shown, title = g.Traffic, admin.OneLine(cmp.Or(g.Only, "GROUP"))
+	}
+	topTraffic(t, shown, title)
 	v.group(t, o)
 	v.services(t)
-	v.routes(t, o.Traffic)
+	v.routes(t, shown)
 	_ = t.Flush() // a builder takes everything
 	_, err := io.WriteString(w, v.Fit(page.String()))
 	return err
@@ -80,12 +84,12 @@ func (v TopView) attention(w io.Writer, o overview.Overview) {
 	}
 }
 
-func topTraffic(w io.Writer, t traffic.Traffic) {
+func topTraffic(w io.Writer, t traffic.Traffic, title string) {
 	if t.Unavailable != "" {
 		fmt.Fprintf(w, "\nNo traffic statistics: %s\n", admin.OneLine(t.Unavailable))
 		return
 	}
-	fmt.Fprintln(w, "\n\tNOW\tLAST HOUR\tPEAK")
+	fmt.Fprintf(w, "\n%s\tNOW\tLAST HOUR\tPEAK\n", title)
 	row := func(label string, now float64, hour []*float64, format func(float64) string) {
 		line, peak := sparkline(hour)
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", label, format(now), line, format(max(now, peak)))
@@ -150,7 +154,7 @@ func (v TopView) group(w io.Writer, o overview.Overview) {
 	}
 	fmt.Fprintln(w)
 	for _, h := range o.Hosts {
-		fmt.Fprintf(w, "host\t%s\t%s%s\n", admin.OneLine(h.Name), h.Health, choose(h.Reason != "", ": "+admin.OneLine(h.Reason), ""))
+		fmt.Fprintf(w, "host\t%s\t%s%s%s\n", admin.OneLine(h.Name), shareOf(o.GroupTraffic, h.Name), h.Health, choose(h.Reason != "", ": "+admin.OneLine(h.Reason), ""))
 	}
 	shown := v.rows(len(o.VIPs))
 	for _, vip := range o.VIPs[:shown] {
@@ -159,6 +163,19 @@ func (v TopView) group(w io.Writer, o overview.Overview) {
 	if n := len(o.VIPs) - shown + o.MoreVIPs; n > 0 {
 		fmt.Fprintf(w, "and %d more: headgate vip status\n", n)
 	}
+}
+
+// shareOf returns the traffic of one host, to precede its health.
+func shareOf(g *traffic.GroupTraffic, host string) string {
+	if g == nil {
+		return ""
+	}
+	for _, h := range g.Hosts {
+		if h.Name == host && h.Unavailable == "" {
+			return perSecond(h.Now.Rate) + " req/s, "
+		}
+	}
+	return "not counted, "
 }
 
 // services lists the busiest ones, or those that do not serve.

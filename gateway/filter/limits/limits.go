@@ -22,11 +22,12 @@ type Spec struct {
 	By         string              `json:"by" default:"address" doc:"Who counts as one client: address, consumer (the same as sub), or the name of a claim. A request without the claim counts for its consumer, and one without a consumer for its address."`
 	Claims     map[string][]string `json:"claims" doc:"Applies the limit only to requests that have, for each of these claims, one of the values."`
 	IPv6Prefix int                 `json:"ipv6Prefix" default:"64" doc:"IPv6 addresses that agree in this many bits count as one."`
+	Scope      string              `json:"scope" default:"host" enum:"host,group" doc:"Whether each edge host counts for itself, or all hosts of the group count together."`
 }
 
 // Doc describes the block.
 func (Spec) Doc() string {
-	return "Limits on the number of requests. A request over any of them gets 429. Each edge host counts for itself."
+	return "Limits on the number of requests. A request over any of them gets 429."
 }
 
 // Filter holds the limits of all policies of a route.
@@ -44,6 +45,8 @@ type Limit struct {
 	By         string            `json:"by" show:"plain"`
 	Claims     claims.Conditions `json:"claims,omitzero" show:"plain"`
 	IPv6Prefix int               `json:"ipv6Prefix"`
+	// Group has the hosts of the group count together.
+	Group bool `json:"group,omitzero"`
 }
 
 const (
@@ -70,6 +73,7 @@ func read(b *filter.Block, specs *[]Spec) {
 
 func readLimit(b *filter.Block, s *Spec) Limit {
 	l := Limit{Origin: b.Origin, Requests: s.Requests, Per: s.Per, By: s.By, Claims: claims.Read(b, ".claims", s.Claims), IPv6Prefix: s.IPv6Prefix}
+	l.Group = s.Scope == "group"
 	most := int64(maxQuota)
 	if s.Per == "second" || s.Per == "minute" {
 		most = maxRate
@@ -125,6 +129,9 @@ func (f Filter) Describe() filter.Settings {
 		text := fmt.Sprintf("%d per %s by %s", l.Requests, l.Per, l.By)
 		if len(l.Claims) > 0 {
 			text += " with " + l.Claims.String()
+		}
+		if l.Group {
+			text += ", on all hosts together"
 		}
 		settings = settings.
 			Add(name+" of "+l.Policy, text, "").

@@ -22,6 +22,7 @@ func fromIngress(in *filter.Ingress) {
 		return
 	}
 	s.RateStatus, s.InFlightStatus = in.LimitRateStatus, in.LimitInFlightStatus
+	s.Group = in.LimitForGroup && s.PerSecond+s.PerMinute > 0
 	if s.Allow != nil || s.Whitelist != nil {
 		s.Allowlist = s.Clients()
 	}
@@ -30,15 +31,16 @@ func fromIngress(in *filter.Ingress) {
 
 func family() []annotations.Annotation {
 	const together = " All paths of the Ingress and all workers of an edge host count together."
+	const inGroup = together + " With limitScope: group, so do all hosts."
 	burst := limit("limit-burst-multiplier", "A client may be ahead of limit-rps and limit-rpm by this many times the limit. These requests are not delayed.", "2",
 		func(s *settings, n int) { s.BurstMultiplier = n })
 	after := limit("limit-rate-after", "KiB of each response that are sent before limit-rate applies.", "1024",
 		func(s *settings, n int) { s.AfterBytes = int64(n) << 10 })
 	burst.Default, after.Needs = "5", "limit-rate"
 	return annotations.Family(settings{Filter: Filter{BurstMultiplier: 5}}, []annotations.Of[settings]{
-		limit("limit-rps", "Requests per second from one client address; more get 503 (limitReqStatusCode)."+together, "10",
+		limit("limit-rps", "Requests per second from one client address; more get 503 (limitReqStatusCode)."+inGroup, "10",
 			func(s *settings, n int) { s.PerSecond = n }),
-		limit("limit-rpm", "Requests per minute from one client address; more get 503 (limitReqStatusCode)."+together, "300",
+		limit("limit-rpm", "Requests per minute from one client address; more get 503 (limitReqStatusCode)."+inGroup, "300",
 			func(s *settings, n int) { s.PerMinute = n }),
 		limit("limit-connections", "Requests in flight from one client address; more get 503 (limitConnStatusCode). Each HTTP/2 stream counts, "+
 			"and an idle connection does not."+together, "20", func(s *settings, n int) { s.InFlight = n }),

@@ -11,15 +11,14 @@ import (
 
 // Kind describes the filter.
 func Kind() filter.Kind {
-	const perHost = "Counted for each edge host."
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Restricts, Module: "ratelimit.handler", Skippable: true, Ignored: []string{"zone", "rateStatus", "inFlightStatus"},
 		Annotations: family(), Ingress: fromIngress,
 		Proofs: []filter.Proof{
 			{Names: "limit-whitelist", Test: "TestGoldens"},
-			{Names: "limit-connections", Test: "TestLimitConnections", Difference: perHost},
+			{Names: "limit-connections", Test: "TestLimitConnections", Difference: "Counted for each edge host."},
 			{Names: "limit-rate*", Test: "TestLimitRate"},
-			{Names: "*", Test: "TestClientLimits", Difference: perHost},
+			{Names: "*", Test: "TestClientLimits", Difference: "Counted for each edge host, or for the group (limitScope)."},
 		},
 	}
 }
@@ -33,6 +32,8 @@ type Filter struct {
 	// BurstMultiplier times a rate is how many requests beyond the first may come at once.
 	BurstMultiplier int `json:"burst,omitzero"`
 	InFlight        int `json:"inFlight,omitzero"`
+	// Group has the hosts of the group count the rates together.
+	Group bool `json:"group,omitzero"`
 	// RateStatus and InFlightStatus answer requests over a limit; 0 means 503.
 	RateStatus     int `json:"rateStatus,omitzero"`
 	InFlightStatus int `json:"inFlightStatus,omitzero"`
@@ -65,6 +66,7 @@ func (f Filter) Describe() filter.Settings {
 		Add("limit-rpm", strconv.Itoa(f.PerMinute), "0").
 		Add("limit-burst-multiplier", strconv.Itoa(f.BurstMultiplier), "5").
 		Add("limit-connections", strconv.Itoa(f.InFlight), "0").
+		Add("limitScope", map[bool]string{false: "host", true: "group"}[f.Group], "host").
 		Add("limitReqStatusCode", filter.Number(f.RateStatus, "503"), "503").
 		Add("limitConnStatusCode", filter.Number(f.InFlightStatus, "503"), "503").
 		Add("limit-rate", kib(f.BytesPerSecond), "0").

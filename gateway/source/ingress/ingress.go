@@ -43,6 +43,8 @@ type Source struct {
 	NoAuthLocations []string
 	// LimitRateStatus and LimitInFlightStatus answer requests over a limit; 0 means 503.
 	LimitRateStatus, LimitInFlightStatus int
+	// LimitForGroup has the hosts of the group count limit-rps and limit-rpm together.
+	LimitForGroup bool `json:",omitzero"`
 	// IgnoreSnippets turns the translation of snippet annotations off. Typed annotations can then set only TypedResponseHeaders.
 	IgnoreSnippets       bool
 	TypedResponseHeaders []string
@@ -59,7 +61,9 @@ func (Source) Kind() string { return Kind }
 // NewReader implements claim.Source.
 func (s Source) NewReader() claim.Reader {
 	known := all.NewReader(s.AnnotationPrefix)
-	options := filter.IngressOptions{NoAuthLocations: s.NoAuthLocations, LimitRateStatus: s.LimitRateStatus, LimitInFlightStatus: s.LimitInFlightStatus}
+	options := filter.IngressOptions{
+		NoAuthLocations: s.NoAuthLocations, LimitRateStatus: s.LimitRateStatus, LimitInFlightStatus: s.LimitInFlightStatus, LimitForGroup: s.LimitForGroup,
+	}
 	if values, errs := known.Parse(s.GlobalAuth); len(errs) > 0 {
 		options.GlobalAuth = &annotations.Values{} // closes the paths; the configuration has checked it before
 	} else if len(s.GlobalAuth) > 0 {

@@ -2,6 +2,7 @@
 -- through it; nothing of a body is ever logged or sent back.
 local acme = require "headgate.listener.acme"
 local echo = require "headgate.control.echo"
+local group = require "headgate.control.group"
 local json = require "headgate.control.json"
 local outbox = require "headgate.telemetry.outbox"
 local plugin_code = require "headgate.filter.plugins.code"
@@ -23,7 +24,8 @@ local LONGEST_STALLS = 60000 -- ms
 --   nginx_version; exposition: dict, dicts, get (see exposition.lua), connections: function() gives
 --   its counted; retired: function() true when
 --   this worker must not answer any more; siblings: function() gives function(pid), which says
---   whether there is such a worker; traffic, traces: see outbox.lua; yield
+--   whether there is such a worker; traffic, traces: see outbox.lua; group: see group.lua, or nil;
+--   yield
 -- @treturn function
 function _M.new(o)
     local ngx, dict, meta, encode = o.ngx, o.dict, o.meta, o.encode
@@ -108,6 +110,10 @@ function _M.new(o)
         ["POST /v1/traffic"] = outbox.handler(ngx, o.traffic),
         ["POST /v1/traces"] = outbox.handler(ngx, o.traces),
     }
+    if o.group then
+        handlers["POST /v1/group"] = outbox.handler(ngx, o.group.dict)
+        handlers["PUT /v1/group"], handlers["GET /v1/group"] = group.new(o, reply)
+    end
 
     return function()
         -- During a reload, old workers accept connections for a moment, and may hold an old dict.

@@ -1,5 +1,5 @@
---- Runs hooks.lua in a Lua state of its own. LuaJIT runs a callback on the coroutine that has used
--- the FFI last, which in the state of the phases may be suspended or freed. This one has no others.
+--- Runs callbacks in Lua states of their own. LuaJIT runs a callback on the coroutine that has used
+-- the FFI last, which in the state of the phases may be suspended or freed. These have no others.
 local ffi = require "ffi"
 local hooks = require "headgate.ffi.hooks"
 local structures = require "headgate.ffi.structures"
@@ -17,6 +17,7 @@ typedef struct {
     int (*dropped)(void *request);
     void *verify, *tolerate;
 } headgate_hooks;
+typedef struct { void (*set)(const char *keys, int bytes); void *choose; } headgate_tickets;
 ]]
 
 pcall(ffi.cdef, INTERFACE .. [[
@@ -29,29 +30,37 @@ int lua_pcall(void *state, int arguments, int results, int handler);
 const char *lua_tolstring(void *state, int index, size_t *length);
 ]])
 
-local loaded, failure
+--- @tparam function define function(declarations, address) fills the structure at the address
+-- @tparam string structure its name in INTERFACE
+-- @treturn function gives the structure. The first call fills it, and it lasts as long as the
+--   worker.
+function _M.loader(define, structure)
+    local loaded, failure
 
-local function load()
-    local state, code, made = C.luaL_newstate(), string.dump(hooks), ffi.new("headgate_hooks")
-    assert(state ~= nil, "out of memory")
-    C.luaL_openlibs(state)
-    assert(C.luaL_loadbuffer(state, code, #code, "hooks") == 0, "out of memory")
-    C.lua_pushstring(state, structures .. INTERFACE)
-    C.lua_pushnumber(state, tonumber(ffi.cast("uintptr_t", ffi.cast("void *", made))))
-    if C.lua_pcall(state, 2, 0, 0) ~= 0 then
-        failure = ffi.string(C.lua_tolstring(state, -1, nil))
-        return nil
+    local function load()
+        local state, code, made = C.luaL_newstate(), string.dump(define), ffi.new(structure)
+        assert(state ~= nil, "out of memory")
+        C.luaL_openlibs(state)
+        assert(C.luaL_loadbuffer(state, code, #code, structure) == 0, "out of memory")
+        C.lua_pushstring(state, structures .. INTERFACE)
+        C.lua_pushnumber(state, tonumber(ffi.cast("uintptr_t", ffi.cast("void *", made))))
+        if C.lua_pcall(state, 2, 0, 0) ~= 0 then
+            failure = ffi.string(C.lua_tolstring(state, -1, nil))
+            return nil
+        end
+        return made
     end
-    return made
+
+    return function()
+        loaded = loaded or not failure and load()
+        if not loaded then
+            error("this build of nginx is not supported: " .. failure, 0)
+        end
+        return loaded
+    end
 end
 
---- The functions of hooks.lua. They are loaded by the first call, and last as long as the worker.
-function _M.hooks()
-    loaded = loaded or not failure and load()
-    if not loaded then
-        error("this build of nginx is not supported: " .. failure, 0)
-    end
-    return loaded
-end
+--- The functions of hooks.lua.
+_M.hooks = _M.loader(hooks, "headgate_hooks")
 
 return _M

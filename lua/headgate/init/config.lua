@@ -27,6 +27,7 @@ local _M = {
     error_queue = nil, -- see error_log.lua
     passthrough = nil, -- the socket of the stream process: see passthrough.lua
     acme = false, acme_socket = nil, -- see acme.lua
+    ticket_seconds = nil, -- how long a TLS session lasts, if the group shares its tickets
     calls_socket = nil, -- see calls.lua
     quota_folder = nil, -- see shared/quota_files.lua
     retry_socket = nil, -- see spare_try.lua

@@ -37,6 +37,8 @@ local forwarding = require "headgate.http.forwarding"
 local framing = require "headgate.upstream.framing"
 local growing_bodies = require "headgate.ffi.growing_bodies"
 local global_rules = require "headgate.route.global_rules"
+local group_quotas = require "headgate.group.quotas"
+local group_sender = require "headgate.group.sender"
 local h2c = require "headgate.listener.h2c"
 local handover = require "headgate.route.handover"
 local header_list = require "headgate.ffi.header_list"
@@ -77,6 +79,8 @@ local span = require "headgate.ffi.span"
 local spare_try = require "headgate.upstream.spare_try"
 local stall = require "headgate.control.stall"
 local state = require "headgate.shared.state"
+local ticket_keys = require "headgate.ffi.ticket_keys"
+local tickets = require "headgate.listener.tickets"
 local traceparent = require "headgate.telemetry.traceparent"
 local tracing = require "headgate.telemetry.tracing"
 local traffic = require "headgate.telemetry.traffic"
@@ -160,9 +164,15 @@ local function crc32(text)
     return sum
 end
 
+local own_quotas = config.quota_folder and quota_files.new(config.quota_folder)
+local group = ngx.shared.headgate_group and group_sender.new({
+    dict = ngx.shared.headgate_group, later = ngx.timer.at, now = ngx.now,
+    quotas = own_quotas and group_quotas.new(own_quotas, ngx.md5_bin),
+})
+
 local upstreams = view:kind("upstream", balancer.builder({
     crc32 = crc32, get = get, random = math.random, now = steady, peers = own_peers, ngx = ngx,
-    dict = ngx.shared.headgate_clients,
+    dict = ngx.shared.headgate_clients, group = group,
 }))
 
 --- Is a later load of the configuration in force?
@@ -296,14 +306,14 @@ local for_pdk = {
     random = math.random, config = config, state = view, counters = own_counters, handover = handed,
     router = own_router, upstreams = upstreams, clients = client_lists, bodies = own_bodies,
     append = variables.append, header_list = headers.list, find_header = headers.find,
-    country = countries.finder(config.countries, steady),
+    country = countries.finder(config.countries, steady), group = group,
 }
 for_pdk.builtin = {
     tries = own_tries, sessions = sessions, backend_tls = backend_tls,
     upstream = function() return upstreams:get(handed.upstream(), view:stamp()) end,
     own_route = function(name, call, r) return own_route.find(for_pdk, name, call, r) end,
     authorities = config.authorities, session_name = connection.session_name,
-    quota_files = config.quota_folder and quota_files.new(config.quota_folder),
+    quota_files = own_quotas,
     cookie_mark = cookie.mark_of, cookie_is_for = cookie.is_for, cache = own_cache,
 }
 local own_filters = filters.new({
@@ -493,7 +503,8 @@ local handshakes = listener_handshakes.new({
     parsed = parsed_certificate, sees_hellos = config.passthrough ~= nil,
 })
 
---- ssl_client_hello_by_lua, while TLS is passed through, or a Gateway verifies clients.
+--- ssl_client_hello_by_lua, while TLS is passed through, a Gateway verifies clients, or the group
+-- shares its session tickets.
 _M.pass_through = config.passthrough and handshakes.hello(
     passthrough.new({
         ngx = ngx, router = own_router, state = view, socket = config.passthrough,
@@ -504,6 +515,12 @@ _M.pass_through = config.passthrough and handshakes.hello(
 if config.acme_socket then
     _M.pass_through = acme.before_hello(_M.pass_through,
         passthrough.giver({ ngx = ngx, socket = config.acme_socket }))
+end
+
+if config.ticket_seconds then
+    _M.pass_through = tickets.before_hello(_M.pass_through, {
+        group = group, seconds = config.ticket_seconds, now = steady, keys = ticket_keys,
+    })
 end
 
 --- ssl_certificate_by_lua.
@@ -520,7 +537,7 @@ _M.control = control.new({
     ngx = ngx, dict = dict, meta = meta, config = config, encode = cjson.encode,
     decode = cjson.decode, now = steady, state = view, upstreams = upstreams, peers = own_peers,
     master_pid = process.get_master_pid, nginx_version = nginx_version(),
-    retired = retired, yield = pause,
+    retired = retired, yield = pause, group = group,
     traffic = ngx.shared.headgate_traffic, traces = ngx.shared.headgate_traces,
     siblings = function() return siblings.new(io.open) end,
     exposition = {
@@ -596,6 +613,9 @@ function _M.start()
         own_metrics:tick(premature)
         if tracer then
             tracer.flush()
+        end
+        if group then
+            group:flush()
         end
         if not premature then
             spare.tick()

@@ -16,13 +16,13 @@ local function new_signer(ngx)
     return hmac.new(meta:get("auth key") or fresh, ngx.hmac_sha1)
 end
 
---- @tparam table o ngx, get, now, random, config, state, counters, handover, builtin
+--- @tparam table o ngx, get, now, random, config, state, counters, handover, group, builtin
 function _M.new(o)
     local ngx, config = o.ngx, o.config
     local pdk = {
         get = o.get, now = o.now, random = o.random, sign = new_signer(ngx), builtin = o.builtin,
         call = client.new({ tcp = ngx.socket.tcp, now = o.now, socket = config.calls_socket }),
-        odd_headers = config.odd_headers, trusts_headers = config.trusts_headers,
+        odd_headers = config.odd_headers, trusts_headers = config.trusts_headers, group = o.group,
     }
 
     pdk.reserved = forwarding.reserved(config.forwarding or {})

@@ -35,6 +35,7 @@ local LEVELS = { 128, 2048, 32768 }
 local LONGEST_PERIOD = 32 * 86400
 -- Files are opened again after this time, so that one that was deleted starts anew.
 local OPEN_SECONDS, MOST_OPEN = 5, 256
+local SCAN_BYTES = 512 * 1024
 
 local bucket, slot = ffi.new("headgate_quota[?]", SLOTS), ffi.new("headgate_quota")
 local words = ffi.new("uint32_t[4]")
@@ -109,16 +110,16 @@ local function find(self, fd, ends, now)
     return best, 0, lowest > 0
 end
 
---- Change a count, unless it would then be above the most or below 0.
--- @tparam table quota file: its name; ends: when the current period ends, in Unix seconds;
---   requests: the most
--- @tparam string key a digest of 16 bytes
--- @tparam number change 1 or -1
--- @tparam number now Unix seconds
--- @treturn number the count before, as far as it could be read
--- @treturn string|nil why the change is not stored
--- @treturn boolean|nil true if the file is full, and another key has lost its count
-function _M:add(quota, key, change, now)
+local function plus(count, change, quota)
+    return (change > 0 and count < quota.requests or change < 0 and count > 0) and count + change
+end
+
+local function at_least(count, least)
+    return count < least and least
+end
+
+--- @tparam function next_count function(count, number, quota) gives the new count, or false
+local function update(self, quota, key, next_count, number, now)
     local fd = open(self, quota.file, now)
     if not fd or not lock(fd) then
         return 0, failure(self, "open", quota.file)
@@ -126,15 +127,52 @@ function _M:add(quota, key, change, now)
     ffi.copy(words, key, 16)
     local offset, count, evicts = find(self, fd, quota.ends, now)
     local err = not offset and failure(self, "read", quota.file) or nil
-    local changes = not err and (change > 0 and count < quota.requests or change < 0 and count > 0)
-    if changes then
-        slot.high, slot.low, slot.ends, slot.count = words[0], words[1], quota.ends, count + change
+    local new = not err and next_count(count, number, quota)
+    if new then
+        slot.high, slot.low, slot.ends, slot.count = words[0], words[1], quota.ends, new
         if C.headgate_quota_write(fd, slot, SLOT_BYTES, offset) ~= SLOT_BYTES then
             err = failure(self, "write", quota.file)
         end
     end
     C.headgate_quota_flock(fd, LOCK_UN)
-    return count, err, changes and evicts
+    return count, err, new and evicts
+end
+
+--- Change a count, unless it would then be above the most or below 0.
+-- @tparam table quota file: its name; ends: when the current period ends, in Unix seconds;
+--   requests: the most
+-- @tparam string key a digest of 16 bytes
+-- @tparam number change -1 or more
+-- @tparam number now Unix seconds
+-- @treturn number the count before, as far as it could be read
+-- @treturn string|nil why the change is not stored
+-- @treturn boolean|nil true if the file is full, and another key has lost its count
+function _M:add(quota, key, change, now)
+    return update(self, quota, key, plus, change, now)
+end
+
+--- Likewise, but it sets a count, unless that is higher already.
+function _M:raise(quota, key, count, now)
+    return update(self, quota, key, at_least, count, now)
+end
+
+--- Visit the counts of a file from an offset on, within SCAN_BYTES.
+-- @tparam function visit function(first 8 bytes of the key, count, ends) says whether to go on
+-- @treturn number|nil the offset at which to go on; nil at the end, or if the file cannot be read
+function _M:scan(file, offset, now, visit)
+    local fd, slots = open(self, file, now), ffi.new("headgate_quota[?]", SCAN_BYTES / SLOT_BYTES)
+    if not fd or not lock(fd) then
+        return nil
+    end
+    local bytes = tonumber(C.headgate_quota_read(fd, slots, SCAN_BYTES, offset))
+    C.headgate_quota_flock(fd, LOCK_UN)
+    for i = 0, bytes / SLOT_BYTES - 1 do
+        local s = slots[i]
+        if s.ends > now and s.count > 0 and not visit(ffi.string(s, 8), s.count, s.ends) then
+            return offset + (i + 1) * SLOT_BYTES
+        end
+    end
+    return bytes == SCAN_BYTES and offset + bytes or nil
 end
 
 return _M

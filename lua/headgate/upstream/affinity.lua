@@ -21,7 +21,7 @@ end
 -- @tparam table upstream of balancer.builder(): id, runtime with ready and draining
 -- @tparam table o previous: the affinity that this one replaces, or nil; ngx: nginx's table;
 --   get: see variable.lua; random: as math.random; now: function() seconds; crc32: of a text
---   (span.lua); dict: shared dict that may evict, for clientIP
+--   (span.lua); dict: shared dict that may evict, and group, for clientIP
 -- @treturn table with pick(upstream, ctx, pick), which gives a peer or nil. ctx is that of an
 --   algorithm. The last argument picks by the algorithm, for clients without a usable binding
 function _M.new(decoded, upstream, o)
@@ -37,6 +37,7 @@ function _M.new(decoded, upstream, o)
             get = get, ngx = o.ngx, id = upstream.id, compatible = same,
         }),
         get = get, ngx = o.ngx, random = o.random, now = o.now, crc32 = o.crc32, dict = o.dict,
+        group = o.group,
     })
 end
 

@@ -155,7 +155,7 @@ function _M.builder(o)
             upstream.id = name
             upstream.affinity = affinity.new(decoded, upstream, {
                 previous = previous and previous.affinity, ngx = o.ngx, random = o.random,
-                get = o.get, now = o.now, crc32 = o.crc32, dict = o.dict,
+                get = o.get, now = o.now, crc32 = o.crc32, dict = o.dict, group = o.group,
             })
         end
         return upstream

@@ -56,7 +56,13 @@ func attention(f Facts) (items []Attention, more int) {
 			return id, "all pods of " + id + " fail their health check", "headgate backends " + shell.Word(id)
 		})
 	}
+	if f.GroupTraffic != nil {
+		f.Traffic = f.GroupTraffic.Traffic
+	}
 	a.failing(f.Traffic.Failing, f.Closed)
+	for _, d := range f.Status.Group.Differences {
+		a.add(Warning, "host", func() (string, string, string) { return d.Hosts[0], d.String(), "headgate status  # on both hosts" })
+	}
 	a.certificates(f.Status)
 	a.problems(f.Status.Problems)
 	if why := f.Status.Tracing.Error; why != "" {

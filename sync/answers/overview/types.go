@@ -25,9 +25,11 @@ type Overview struct {
 	// Hosts begins with this one.
 	Hosts []EdgeHost `json:"hosts"`
 	// VIPs are the first 50, and MoreVIPs counts the others.
-	VIPs     []VIP           `json:"vips"`
-	MoreVIPs int             `json:"moreVips"`
-	Traffic  traffic.Traffic `json:"traffic"`
+	VIPs     []VIP `json:"vips"`
+	MoreVIPs int   `json:"moreVips"`
+	// Traffic is that of this host. GroupTraffic is left out while no other host is known.
+	Traffic      traffic.Traffic       `json:"traffic"`
+	GroupTraffic *traffic.GroupTraffic `json:"groupTraffic,omitempty"`
 }
 
 // Severity is "critical" if clients are affected, else "warning".

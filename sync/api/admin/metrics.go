@@ -98,7 +98,7 @@ func single(value func(Status) float64) func(Status, func(string, float64)) {
 func truth(b bool) float64 { return map[bool]float64{true: 1}[b] }
 
 func metricList() []metric {
-	list := slices.Concat(daemonMetrics(), tracingMetrics())
+	list := slices.Concat(daemonMetrics(), tracingMetrics(), groupMetrics())
 	for _, m := range list {
 		if former := formerName(m.name); former != "" {
 			list = append(list, metric{former, aliasHelp + m.name + ".", m.kind, m.label, m.read})

@@ -16,8 +16,8 @@ import (
 // ErrRunning reports that another daemon holds the runtime directory.
 var ErrRunning = errors.New("another headgate runs on this runtime directory")
 
-// ACMEPath is where the VIP process delivers the messages of other hosts about certificates.
-const ACMEPath = "/v1/acme"
+// TopicPath and the name of a topic are where the VIP process delivers the messages of other hosts' daemons.
+const TopicPath = "/v1/topic/"
 
 // ProgrammedPath is where the VIP process asks, for another host, whether a Gateway is applied.
 const ProgrammedPath = "/v1/programmed"

@@ -37,6 +37,7 @@ type Status struct {
 	Reach     reach.Summary `json:"reach,omitzero"`
 	ConfigMap *ConfigMap    `json:"configMap,omitempty"`
 	Tracing   Tracing       `json:"tracing,omitzero"`
+	Group     Group         `json:"group,omitzero"`
 
 	// LastKnownGood reports that what is served comes from the state log alone: no source has been
 	// complete since the start.

@@ -7,17 +7,21 @@ import (
 	"headgate/sync/gossip"
 )
 
-// ACMEPath is where Group.Ask posts.
-const ACMEPath = "/v1/acme"
+// MessagePath is where Group.Ask posts.
+const MessagePath = "/v1/message"
 
-// Message is the body of a request to ACMEPath.
+// Message is the body of a request to MessagePath.
 type Message struct {
-	Host string `json:"host"`
-	Text []byte `json:"text"`
+	Host  string       `json:"host"`
+	Topic gossip.Topic `json:"topic"`
+	Text  []byte       `json:"text"`
 }
 
-// Group implements acme.Group through the VIP process.
-type Group Paths
+// Group implements acme.Group and group.Channel through the VIP process.
+type Group struct {
+	Paths
+	Topic gossip.Topic
+}
 
 func (g Group) Members(ctx context.Context) (others []string, err error) {
 	status, err := gossip.Ask(ctx, g.Socket)
@@ -33,6 +37,9 @@ func (g Group) Members(ctx context.Context) (others []string, err error) {
 }
 
 func (g Group) Ask(ctx context.Context, host string, request []byte) ([]byte, error) {
-	a, err := relay(ctx, Paths(g), ACMEPath, Message{host, request})
+	a, err := relay(ctx, g.Paths, MessagePath, Message{host, g.Topic, request})
+	if a.Error == gossip.ErrOlderRelease.Error() {
+		err = gossip.ErrOlderRelease
+	}
 	return a.Answer, err
 }

@@ -46,7 +46,7 @@ func relay(ctx context.Context, p Paths, path string, question any) (a HolderAns
 	case code != http.StatusOK || json.Unmarshal(text, &a) != nil:
 		return HolderAnswer{}, errors.New("the VIP process is of an older release: systemctl restart headgate-vip")
 	case a.Error != "":
-		return HolderAnswer{Host: a.Host}, errors.New(a.Error)
+		return HolderAnswer{Host: a.Host, Error: a.Error}, errors.New(a.Error)
 	}
 	return a, nil
 }

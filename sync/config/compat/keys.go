@@ -269,7 +269,7 @@ func idleKeys() []Key {
 		{"enable-ocsp", "headgate does not staple OCSP responses"},
 		{"ssl-dh-param", "DHE ciphers are not offered; clients use ECDHE"},
 		{"ssl-early-data", "early data can be replayed, and is never accepted"},
-		{"ssl-session-ticket-key", "a fixed key undoes forward secrecy; each edge host makes its own"},
+		{"ssl-session-ticket-key", "a fixed key undoes forward secrecy; each edge host makes its own, and shares it with its group"},
 		{"proxy-ssl-location-only", "the proxy-ssl annotations always apply to the paths of their own Ingress only"},
 		{"main-snippet", "the cluster may not configure the processes of the edge host; see the keys under proxy in headgate.yaml"},
 		{"stream-snippet", "ports are opened by Services and by compat.ingressNginx.tcpServices and udpServices"},

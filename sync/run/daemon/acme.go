@@ -18,6 +18,7 @@ import (
 	"headgate/sync/api/admin"
 	"headgate/sync/api/vipclient"
 	"headgate/sync/assemble"
+	"headgate/sync/gossip"
 	"headgate/sync/reconcile"
 )
 
@@ -31,8 +32,8 @@ func (d *daemon) openACME() (err error) {
 		ACME: c.ACME, Host: d.hostName(), Dir: d.paths.ACME, Source: d.overlay, SetTokens: d.control.SetTokens, Socket: d.paths.ACMESocket,
 		Resolver: c.DNS.Servers, Addresses: d.publicAddresses, UserAgent: "headgate/" + d.base.Version, Now: time.Now, Log: d.log.With("component", "acme"),
 	}
-	if c.SharesAddresses() && len(c.Gossip.Peers) > 0 {
-		cfg.Group = vipclient.Group(vipclient.PathsOf(c))
+	if c.InGroup() {
+		cfg.Group = vipclient.Group{Paths: vipclient.PathsOf(c), Topic: gossip.ACME}
 	}
 	if d.source.client != nil {
 		cfg.Cluster = secrets.New(c.ACME.SecretNamespace, d.source.client)

@@ -13,6 +13,7 @@ import (
 	"headgate/sync/api/audit"
 	"headgate/sync/api/remotemetrics"
 	"headgate/sync/api/spec"
+	"headgate/sync/gossip"
 )
 
 // Operations returns the table of the API, to be described. Its handlers have no daemon and cannot be called.
@@ -62,8 +63,14 @@ func (d *daemon) adminRoutes() map[string]http.Handler {
 		"POST " + admin.ProgrammedPath: d.programmed,
 		"GET /v1/peers":                peers.Handler(d.control, d.upstreams), // an alias, but without pages
 	}
+	topics := map[gossip.Topic]http.Handler{
+		gossip.Records: d.others.replicator.Handler(), gossip.Summary: d.others.comparer.Handler(), gossip.Traffic: d.others.traffic.Handler(),
+	}
 	if d.acme != nil {
-		routes["POST "+admin.ACMEPath] = d.acme
+		topics[gossip.ACME] = d.acme
+	}
+	for topic, handler := range topics {
+		routes["POST "+admin.TopicPath+string(topic)] = handler
 	}
 	routes["GET "+remotemetrics.TargetPath] = http.HandlerFunc(d.describeTarget)
 	for _, o := range d.operations() {

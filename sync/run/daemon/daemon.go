@@ -90,6 +90,7 @@ type daemon struct {
 
 	inventory  *inventory
 	programmed *programmed.Host
+	others     others
 
 	source   source
 	guard    *lossguard.Guard
@@ -166,6 +167,7 @@ func (d *daemon) build(ctx context.Context) error {
 	d.openDashboard(ctx)
 	d.openWebhook()
 	d.buildLoop(ctx, binary)
+	d.buildOthers()
 	d.buildAPI()
 	return nil
 }

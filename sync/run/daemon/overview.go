@@ -20,7 +20,8 @@ const (
 )
 
 type overviewQuery struct {
-	Routes int `query:"routes" doc:"Length of the lists of the busiest and the failing routes: 10 by default, at most 200."`
+	Routes int    `query:"routes" doc:"Length of the lists of the busiest and the failing routes: 10 by default, at most 200."`
+	Host   string `query:"host" doc:"Limits groupTraffic to this host of the group."`
 }
 
 func (d *daemon) overviewOperations() []api.Operation {
@@ -43,9 +44,14 @@ func (d *daemon) overview(ctx context.Context, q overviewQuery) (overview.Overvi
 		table, _ := d.routeTable()
 		return table.Closed(key)
 	}
+	top := cmp.Or(q.Routes, defaultRoutes)
+	together, err := d.others.traffic.Traffic(ctx, top, q.Host)
+	if err != nil {
+		return overview.Overview{}, api.Errorf(http.StatusBadRequest, "host: %v", err)
+	}
 	return overview.Of(overview.Facts{
-		Host: d.hostName(), Status: d.status(ctx), Group: d.group(ctx), Traffic: d.traffic.Traffic(cmp.Or(q.Routes, defaultRoutes)),
-		Closed: closed,
+		Host: d.hostName(), Status: d.status(ctx), Group: d.group(ctx), Traffic: d.traffic.Traffic(top),
+		GroupTraffic: together, Closed: closed,
 	}), nil
 }
 

@@ -70,7 +70,8 @@ func (d *daemon) run(ctx context.Context) error {
 	fourth, endFourth := context.WithCancel(context.WithoutCancel(ctx))
 	fifth, endFifth := context.WithCancel(context.WithoutCancel(ctx))
 	defer endFifth()
-	stages.Go(first, g, endSecond, d.loop.Run, d.followCountries, d.meterTraffic, d.notifySystemd, d.settleMemory)
+	stages.Go(first, g, endSecond, d.loop.Run, d.followCountries, d.meterTraffic, d.notifySystemd, d.settleMemory,
+		d.others.replicator.Run, d.others.comparer.Run)
 	stages.Go(second, g, endThird, d.traces.Run, d.source.writer, d.serveWebhook)
 	stages.Go(third, g, endFourth, d.source.run, d.guard.Run, d.plugins.Run, d.plugins.Relay, d.overlay.Run, d.runACME,
 		d.resolver.Run, d.issuers.Run, d.checker.Run, d.ways.Run, d.kernel.Run, d.stateLog.Run, d.lastGood.Run)

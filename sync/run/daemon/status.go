@@ -41,6 +41,7 @@ func (d *daemon) statusAt(loop reconcile.Status) admin.Status {
 	base.Reach = d.ways.Summary()
 	base.Forwarding = d.kernel.Trouble()
 	base.Tracing = admin.Tracing(d.traces.Stats())
+	base.Group = d.groupStatus()
 	reports := assemble.Reports{Loop: loop, Process: d.proxy.Condition(), LogRevision: d.stateLog.Revision(), Checks: d.checker.Stats(), Guard: d.guard.Condition()}
 	if reports.Loop.LastKnownGood && reports.LogRevision == reports.Loop.Proxy.Revision {
 		reports.Logged = d.logged()

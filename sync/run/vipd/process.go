@@ -311,12 +311,11 @@ func (p *Process) Run(ctx context.Context) error {
 		runs = append(runs, p.proxyHealth, p.hooks.run, p.flows.run, p.addresses.Run, p.wire.run, p.notifySystemd)
 	}
 	if p.gossip != nil {
-		p.gossip.HandleQueries(gossip.Answers{
+		p.gossip.HandleQueries(p.withDaemonTopics(second, gossip.Answers{
 			gossip.Holder:  func(question []byte) ([]byte, error) { return p.answerAsHolder(second, question) },
-			gossip.ACME:    func(question []byte) ([]byte, error) { return p.answerACME(second, question) },
 			gossip.Direct:  p.services.direct.Answer,
 			gossip.Connect: func(question []byte) ([]byte, error) { return p.answerConnect(second, question) },
-		})
+		}))
 		runs = append(runs, p.gossip.Run, p.detector.Run, p.members.run)
 	}
 	stages.Go(second, g, endThird, runs...)

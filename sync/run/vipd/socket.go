@@ -69,7 +69,7 @@ func (p *Process) handler() http.Handler {
 	mux.Handle("POST "+vipclient.BGPPath, p.command(p.reloadBGP))
 	mux.HandleFunc("POST /v1/start-over", p.serveStartOver)
 	mux.HandleFunc("POST "+vipclient.HolderPath, p.serveHolder)
-	mux.HandleFunc("POST "+vipclient.ACMEPath, p.serveACME)
+	mux.HandleFunc("POST "+vipclient.MessagePath, p.serveMessage)
 	mux.HandleFunc("POST "+vipclient.TrialPath, p.serveTrial)
 	mux.Handle(noderoutes.Path, p.routes)
 	if p.services != nil {

@@ -5,6 +5,7 @@ package manifeststore
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -72,6 +73,7 @@ type manifest struct {
 	objects []manifests.Object
 	plugin  *snapshot.Plugin
 	faults  []snapshot.Fault
+	digest  [sha256.Size]byte // of the text
 }
 
 func (m manifest) exists() bool { return m.Version.Version > 0 && !m.Deleted }
@@ -113,7 +115,8 @@ func Open(stateDir string) (*Store, error) {
 }
 
 // parse reads the objects and gives each its age.
-func (r record) parse() manifest {
+func (r record) parse() (m manifest) {
+	defer func() { m.digest = sha256.Sum256([]byte(r.Text)) }()
 	origin := snapshot.AppliedOrigin + r.Name
 	if r.Damaged { // an older version is no substitute: it may lack access control
 		return manifest{Version: r.Version, faults: []snapshot.Fault{{Origin: origin, Message: fmt.Sprintf(
@@ -147,6 +150,17 @@ func (s *Store) List() []Version {
 		}
 	}
 	return list
+}
+
+// Digests returns a hash of the text of each manifest, by name.
+func (s *Store) Digests() map[string]string {
+	digests := map[string]string{}
+	for name, m := range *s.state.Load() {
+		if m.exists() {
+			digests[name] = string(m.digest[:])
+		}
+	}
+	return digests
 }
 
 // History returns the versions that are kept of a manifest, newest first.

@@ -141,7 +141,7 @@ func (m *Meter) Route(host model.HostName, sources ...model.Source) Figures {
 	return sum.figures(m.seconds)
 }
 
-// Traffic is that of this host.
+// Traffic is that of this host, unless it is part of a GroupTraffic.
 type Traffic struct {
 	// Unavailable says why there are no new figures.
 	Unavailable string `json:"unavailable,omitempty"`
@@ -169,7 +169,21 @@ func (m *Meter) Traffic(top int) Traffic {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	last := stepOf(m.now)
-	busiest, failing := ranking{most: top}, ranking{most: top}
+	busiest, failing := m.rank(top)
+	figures := func(label string) Figures { return new(ring(m.routes[label][:]).window(last)).figures(m.seconds) }
+	sum := ring(m.hour[:]).window(last)
+	t := Traffic{
+		WindowSeconds: round(m.seconds, 10), Now: sum.figures(m.seconds), Hour: m.series(), Busiest: busiest.list(figures), Failing: failing.list(figures),
+	}
+	if m.err != nil {
+		t.Unavailable = m.err.Error()
+	}
+	return t
+}
+
+func (m *Meter) rank(top int) (busiest, failing ranking) {
+	last := stepOf(m.now)
+	busiest, failing = ranking{most: top}, ranking{most: top}
 	for label, steps := range m.routes {
 		var requests, errors uint32
 		for i := range steps {
@@ -180,14 +194,7 @@ func (m *Meter) Traffic(top int) Traffic {
 		busiest.offer(ranked{label, requests})
 		failing.offer(ranked{label, errors})
 	}
-	sum := ring(m.hour[:]).window(last)
-	t := Traffic{
-		WindowSeconds: round(m.seconds, 10), Now: sum.figures(m.seconds), Hour: m.series(), Busiest: m.list(busiest), Failing: m.list(failing),
-	}
-	if m.err != nil {
-		t.Unavailable = m.err.Error()
-	}
-	return t
+	return busiest, failing
 }
 
 // series ends with the last complete step.
@@ -208,15 +215,6 @@ func (m *Meter) series() Series {
 		}
 	}
 	return s
-}
-
-func (m *Meter) list(r ranking) []RouteFigures {
-	list := make([]RouteFigures, len(r.best))
-	for i, route := range r.best {
-		sum := ring(m.routes[route.label][:]).window(stepOf(m.now))
-		list[i] = RouteFigures{ParseLabel(route.label), sum.figures(m.seconds)}
-	}
-	return list
 }
 
 type ranked struct {
@@ -244,4 +242,12 @@ func (r *ranking) offer(route ranked) {
 	at, _ := slices.BinarySearchFunc(r.best, route, ranked.compare)
 	r.best = slices.Insert(r.best, at, route)
 	r.best = r.best[:min(len(r.best), r.most)]
+}
+
+func (r *ranking) list(figures func(label string) Figures) []RouteFigures {
+	list := make([]RouteFigures, len(r.best))
+	for i, route := range r.best {
+		list[i] = RouteFigures{ParseLabel(route.label), figures(route.label)}
+	}
+	return list
 }

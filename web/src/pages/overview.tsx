@@ -1,6 +1,6 @@
 import { useState } from "preact/hooks";
-import type { OverviewAttention, OverviewEdgeHost, OverviewOverview, TrafficRouteFigures } from "../api.gen";
-import { count, plural } from "../format";
+import type { OverviewAttention, OverviewEdgeHost, OverviewOverview, TrafficGroupTraffic, TrafficRouteFigures } from "../api.gen";
+import { count, plural, rate } from "../format";
 import { linkTo } from "../location";
 import { Accept, Drain, LogLevel, Reload, Undrain } from "../parts/actions";
 import { Badge, Card, Command, Heading, Message, Notice, Since, Tags, type Tone } from "../parts/basics";
@@ -91,6 +91,31 @@ const hostColumns: Column<OverviewEdgeHost>[] = [
   { title: "VIPs", number: true, cell: (h) => h.owns },
 ];
 
+/** The share of each host, which leads to its traffic alone. */
+function shareColumn(group: TrafficGroupTraffic): Column<OverviewEdgeHost> {
+  return {
+    title: "Req/s",
+    number: true,
+    cell: ({ name }) => {
+      const share = group.hosts?.find((h) => h.name === name);
+      if (share && !share.unavailable) return <a href={linkTo("", { host: name })}>{rate(share.now.rate)}</a>;
+      return (
+        <span class="soft" title={share?.unavailable}>
+          not counted
+        </span>
+      );
+    },
+  };
+}
+
+function whose(group: TrafficGroupTraffic | undefined): string {
+  if (!group) return "on this host";
+  if (group.only) return `on ${group.only}`;
+  const hosts = group.hosts ?? [];
+  const counted = hosts.filter((h) => !h.unavailable).length;
+  return counted === hosts.length ? `on all ${counted} hosts` : `on ${counted} of ${hosts.length} hosts`;
+}
+
 function routeName({ host, object, service }: TrafficRouteFigures) {
   if (!object) return <span class="soft">{host ? `${host}, no such path` : "unknown hosts"}</span>;
   return (
@@ -107,7 +132,9 @@ const routeColumns: Column<TrafficRouteFigures>[] = [
 const routeId = (r: TrafficRouteFigures) => [r.host, r.kind, r.object, r.service, r.port].join(" ");
 
 export function Overview({ overview, away }: { overview: OverviewOverview; away: boolean }) {
-  const { host, hosts, vips, counts, traffic } = overview;
+  const { host, hosts, vips, counts, groupTraffic: group } = overview;
+  const traffic = group ?? overview.traffic;
+  const all = group ? "All on this host" : "All";
   const drained = hosts?.[0]?.health === "drained";
   return (
     <>
@@ -119,7 +146,12 @@ export function Overview({ overview, away }: { overview: OverviewOverview; away:
       </Heading>
       <Attention overview={overview} />
       {traffic.unavailable && <Notice tone="idle">There are no traffic statistics: {traffic.unavailable}</Notice>}
-      <Charts traffic={traffic} />
+      {group?.only && (
+        <Notice tone="idle">
+          This is the traffic of {group.only} alone. <a href={linkTo("")}>Show the whole group</a>
+        </Notice>
+      )}
+      <Charts traffic={traffic} where={whose(group)} />
       <div class="columns pairs">
         <Card
           title="Hosts"
@@ -131,7 +163,7 @@ export function Overview({ overview, away }: { overview: OverviewOverview; away:
             </>
           }
         >
-          <Table rows={hosts} columns={hostColumns} id={(h) => h.name} empty="No host is known." />
+          <Table rows={hosts} columns={group ? [...hostColumns, shareColumn(group)] : hostColumns} id={(h) => h.name} empty="No host is known." />
         </Card>
         <Card
           title="VIPs"
@@ -141,7 +173,7 @@ export function Overview({ overview, away }: { overview: OverviewOverview; away:
         </Card>
       </div>
       <div class="columns pairs">
-        <Card title="Busiest routes" aside={<a href={linkTo("routes", { sort: "rate" })}>All</a>}>
+        <Card title="Busiest routes" aside={<a href={linkTo("routes", { sort: "rate" })}>{all}</a>}>
           <Table
             rows={traffic.busiest?.slice(0, fewRows)}
             columns={routeColumns}
@@ -149,7 +181,7 @@ export function Overview({ overview, away }: { overview: OverviewOverview; away:
             empty="No requests in the last half minute."
           />
         </Card>
-        <Card title="Failing routes" aside={<a href={linkTo("routes", { sort: "errors" })}>All</a>}>
+        <Card title="Failing routes" aside={<a href={linkTo("routes", { sort: "errors" })}>{all}</a>}>
           <Table rows={traffic.failing?.slice(0, fewRows)} columns={routeColumns} id={routeId} empty="No errors in the last half minute." />
         </Card>
       </div>

@@ -27,11 +27,12 @@ const kinds: Kind[] = [
   },
 ];
 
-export function Charts({ traffic }: { traffic: TrafficTraffic }) {
+/** `where` says whose traffic it is. */
+export function Charts({ traffic, where }: { traffic: TrafficTraffic; where: string }) {
   return (
     <div class="columns">
       {kinds.map((kind) => (
-        <Chart key={kind.title} kind={kind} traffic={traffic} />
+        <Chart key={kind.title} kind={kind} traffic={traffic} where={where} />
       ))}
     </div>
   );
@@ -39,7 +40,7 @@ export function Charts({ traffic }: { traffic: TrafficTraffic }) {
 
 const secondsAt = (hour: TrafficTraffic["hour"], index: number) => Date.parse(hour.start) / 1000 + (index + 1) * hour.stepSeconds;
 
-function Chart({ kind, traffic: { hour, now, unavailable } }: { kind: Kind; traffic: TrafficTraffic }) {
+function Chart({ kind, traffic: { hour, now, unavailable }, where }: { kind: Kind; traffic: TrafficTraffic; where: string }) {
   const box = useRef<HTMLDivElement>(null);
   const [plot, setPlot] = useState<Plot>();
   const [pointed, setPointed] = useState<number>();
@@ -63,7 +64,7 @@ function Chart({ kind, traffic: { hour, now, unavailable } }: { kind: Kind; traf
     <section class="card chart" aria-label={kind.title}>
       <h2>
         {kind.title}{" "}
-        <span class="soft">{pointed === undefined ? "on this host" : `at ${clock(new Date(1000 * secondsAt(hour, pointed)))}`}</span>
+        <span class="soft">{pointed === undefined ? where : `at ${clock(new Date(1000 * secondsAt(hour, pointed)))}`}</span>
       </h2>
       <div class="figures">
         {kind.lines.map(({ field, label }, at) => (

@@ -40,7 +40,8 @@ end
 local function explain(limit, r)
     r:note("policy " .. limit.policy .. ": " .. limit.requests .. " requests per " .. limit.per
         .. " for each " .. (limit.by == "sub" and "consumer" or limit.by)
-        .. (limit.holds and " that has certain claims" or ""))
+        .. (limit.holds and " that has certain claims" or "")
+        .. (limit.group and ", on all hosts together" or ""))
 end
 
 --- Keep what the RateLimit headers will say: the limit with the fewest requests left.

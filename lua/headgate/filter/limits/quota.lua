@@ -19,7 +19,7 @@ end
 --- Make the counter. It has the same functions as rate.lua.
 function _M.new(pdk)
     local ngx, files, dict = ngx, pdk.builtin.quota_files, ngx.shared.headgate_limits
-    local self, quiet_until = {}, 0
+    local self, quiet_until, group = {}, 0, files and pdk.group
 
     --- The quota as the files want it.
     -- @tparam string of "addresses" or "identities": anybody can make up addresses, so they must
@@ -29,8 +29,7 @@ function _M.new(pdk)
         if not quota or now >= quota.ends or now < quota.since then
             local name = assert(limit.namespace:match("^[%w-]+$"), "not a namespace")
             quota = {
-                file = name .. "." .. of, requests = limit.requests, since = now,
-                ends = _M.end_of(limit.per, now),
+                file = name .. "." .. of, since = now, ends = _M.end_of(limit.per, now),
                 evicted = pdk.counter("quota_evictions_total", name),
             }
             limit[of] = quota
@@ -54,6 +53,9 @@ function _M.new(pdk)
         local now = ngx.now()
         local quota = current(limit, of, now)
         local count, err, evicted = 0, "the proxy has no state directory", false
+        local shared = limit.group and group and group.quotas:key(key, quota.ends)
+        local others = shared and group.quotas:others(quota.file, shared, quota.ends, now) or 0
+        quota.requests = limit.requests - others
         if files then
             count, err, evicted = files:add(quota, key, change, now)
         end
@@ -68,7 +70,10 @@ function _M.new(pdk)
             end
             count = add_in_memory(quota, key, change, count, now)
         end
-        return count, ceil(quota.ends - now)
+        if shared and (change < 0 or count < quota.requests) then
+            group:quota(quota.file, shared, count + change, quota.ends)
+        end
+        return count + others, ceil(quota.ends - now)
     end
 
     function self.take(limit, key, of)

@@ -18,7 +18,8 @@ function _M.new(pdk)
     -- @treturn number seconds until all may be sent again; after a refusal, until the next one may
     function self.take(limit, key)
         local requests, seconds = limit.requests, _M.SECONDS[limit.per]
-        limit.bucket = limit.bucket or rate.bucket(requests, seconds, requests - 1)
+        limit.bucket = limit.bucket
+            or rate.bucket(requests, seconds, requests - 1, limit.group and pdk.group)
         local fits, ahead = rate.take(dict, key, limit.bucket, pdk.now())
         if not fits then
             local over = (ahead or requests) + 1 - requests

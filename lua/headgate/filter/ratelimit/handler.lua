@@ -6,18 +6,14 @@ local _M = {}
 
 --- Keys stay below 52 bytes, so all entries of the dict have one size and any can replace another.
 -- A changed rate starts with empty buckets.
-local function bucket_of(conf, requests, seconds)
+local function bucket_of(conf, requests, seconds, group)
     if not requests then
         return nil
     end
-    local bucket = rate.bucket(requests, seconds, requests * (conf.burst or 0))
+    local burst = requests * (conf.burst or 0)
+    local bucket = rate.bucket(requests, seconds, burst, conf.group and group)
     bucket.prefix = conf.zone .. requests .. "/" .. seconds .. " "
     return bucket
-end
-
-local function build(conf)
-    conf.second = bucket_of(conf, conf.perSecond, 1)
-    conf.minute = bucket_of(conf, conf.perMinute, 60)
 end
 
 local function explain(conf, r)
@@ -26,14 +22,20 @@ local function explain(conf, r)
             r:note("this client may have " .. limit .. " requests " .. what)
         end
     end
-    note(conf.perSecond, "per second (limit-rps)")
-    note(conf.perMinute, "per minute (limit-rpm)")
+    local scope = conf.group and " on all hosts together" or ""
+    note(conf.perSecond, "per second" .. scope .. " (limit-rps)")
+    note(conf.perMinute, "per minute" .. scope .. " (limit-rpm)")
     note(conf.inFlight, "in flight (limit-connections)")
 end
 
 function _M.new(pdk)
     local ngx, get, dict = ngx, pdk.get, ngx.shared.headgate_limits
     local running = pdk.in_flight()
+
+    local function build(conf)
+        conf.second = bucket_of(conf, conf.perSecond, 1, pdk.group)
+        conf.minute = bucket_of(conf, conf.perMinute, 60, pdk.group)
+    end
 
     --- A request that one bucket refuses does not count in the other.
     local function within_rates(conf, client)

@@ -1,7 +1,7 @@
 --- Binds a client's address to a peer until it was idle for some time (a Service's sessionAffinity:
 -- ClientIP). A consistent hash picks the peer of a new client. A shared dict then remembers the
 -- binding, so that new peers take no known client. When the dict evicts a binding, the client falls
--- back to the hash, as after a failover, and mostly gets the same peer.
+-- back to the hash, and mostly gets the same peer. The other hosts of the group get copies.
 local CLOCK_JUMP = require "headgate.shared.clock_jump"
 local eligible = require "headgate.upstream.algorithm.eligible"
 local hashed = require "headgate.upstream.affinity.hashed"
@@ -17,13 +17,13 @@ local mt = { __index = _M }
 local REFRESH_PART = 16
 
 --- @tparam table o kind, id, ready, draining, previous, key, timeout: seconds; get; now; crc32;
---   dict: shared dict that may evict
+--   dict: shared dict that may evict; group: see group/sender.lua, or nil
 -- @treturn table with pick(upstream, ctx, pick)
 function _M.new(o)
     local previous = o.previous
     local self = {
         kind = o.kind, key = o.key, get = o.get, now = o.now, dict = o.dict, peers = {},
-        prefix = format("%08x", o.crc32(o.id)),
+        group = o.group, prefix = format("%08x", o.crc32(o.id)),
         refresh = max(1, floor(o.timeout / REFRESH_PART)),
         ring = ring.new(o.ready, o.draining, previous and previous.ring, o.crc32),
     }
@@ -37,8 +37,16 @@ function _M.new(o)
     return setmetatable(self, mt)
 end
 
+--- Store a binding, of this host or of another.
+function _M.bind(dict, key, address, seconds, now)
+    dict:set(key, address, seconds + CLOCK_JUMP, floor(now))
+end
+
 local function bind(self, key, peer, now)
-    self.dict:set(key, peer.address, self.ttl + CLOCK_JUMP, now)
+    _M.bind(self.dict, key, peer.address, self.ttl, now)
+    if self.group then
+        self.group:copy("BINDING", key, peer.address, self.ttl)
+    end
 end
 
 --- The peer that a client is bound to, and when the binding was written.

@@ -18,12 +18,12 @@ local function is_wanted(r)
             and (r.get("http_sec_fetch_dest") or "document") ~= "image")
 end
 
---- @tparam table o client: see client.lua; dict: shared
+--- @tparam table o client: see client.lua; dict: shared; group: pdk.group
 -- @treturn table ended(session), and answer(confs, r)
 function _M.new(o)
     local self = {}
 
-    --- Has a session been ended at this proxy? A response that was still on its way can bring its
+    --- Has a session been ended in the group? A response that was still on its way can bring its
     -- cookie back.
     function self.ended(session)
         return o.dict:get("oidc ended " .. session.id)
@@ -39,6 +39,9 @@ function _M.new(o)
         cookies.set(conf.cookie, r, "", 0)
         if session then
             o.dict:set("oidc ended " .. session.id, true, conf.lifetime)
+            if o.group then
+                o.group:copy("LOGIN", "oidc ended " .. session.id, "", conf.lifetime)
+            end
         end
         local provider = o.client.reach(conf, r)
         if not provider then

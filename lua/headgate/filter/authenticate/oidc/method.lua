@@ -42,7 +42,7 @@ end
 function _M.new(pdk)
     local o = {
         providers = providers.new(pdk), dict = ngx.shared.headgate_logins,
-        limits = ngx.shared.headgate_limits, now = pdk.now, sign = pdk.sign,
+        limits = ngx.shared.headgate_limits, now = pdk.now, group = pdk.group,
         proxy = base64url.encode(pdk.sign("oidc proxy"):sub(1, 6)),
     }
     o.client = clients.new(o)

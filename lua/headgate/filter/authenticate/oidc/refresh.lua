@@ -1,6 +1,6 @@
 --- Refreshes sessions. A provider that rotates refresh tokens ends a login whose token it gets
 -- twice, and a browser sends many requests with the same cookie. So one request refreshes, and the
--- others of this proxy take its result from a shared dict.
+-- others take its result from a shared dict. The other hosts of the group get a copy of it.
 local seal = require "headgate.filter.authenticate.oidc.seal"
 local sessions = require "headgate.filter.authenticate.oidc.session"
 
@@ -16,13 +16,13 @@ local RETRY_SECONDS = 10
 -- How many versions a cookie may be behind.
 local MAX_STEPS = 8
 
---- @tparam table o client: see client.lua; dict: shared; sign: pdk.sign; proxy: a name of this one
+--- @tparam table o client: see client.lua; dict: shared; group: pdk.group; proxy: its own name
 -- @treturn table due(session) and renew(conf, r, session)
 function _M.new(o)
     local client, dict = o.client, o.dict
     local self = {}
 
-    --- When this proxy refreshes a session. Proxies share no dict, so the one that has made the
+    --- When this proxy refreshes a session. Proxies share no lock, so the one that has made the
     -- session comes first.
     function self.due(session)
         if not session.token then
@@ -55,13 +55,16 @@ function _M.new(o)
     local function successor(conf, r, session)
         -- The dict holds no credential: the result opens only for who has the old token.
         local bound = sessions.bound(conf, r, "after " .. session.token)
-        local key = "oidc next " .. o.sign(session.id .. " " .. session.late)
+        local key = "oidc next " .. session.id .. " " .. session.late
         local known = dict:get(key)
         local provider = not known and client.reach(conf, r)
         if provider and dict:add(key, BUSY, BUSY_SECONDS) then
             local result = ask(conf, provider, r, session)
-            dict:set(key, type(result) == "table" and seal.close(conf.secret, bound, result)
-                or result, result == POSTPONED and RETRY_SECONDS or RESULT_SECONDS)
+            local sealed = type(result) == "table" and seal.close(conf.secret, bound, result)
+            dict:set(key, sealed or result, result == POSTPONED and RETRY_SECONDS or RESULT_SECONDS)
+            if sealed and o.group then
+                o.group:copy("LOGIN", key, sealed, RESULT_SECONDS)
+            end
             return result
         end
         known = dict:get(key)

@@ -1,0 +1,259 @@
+local buffer = require "string.buffer"
+local clocked = require "spec.support.clocked"
+local control = require "headgate.control.group"
+local fixture = require "spec.support.fixture"
+local group_quotas = require "headgate.group.quotas"
+local limits = require "headgate.filter.limits.handler"
+local quota_files = require "headgate.shared.quota_files"
+local records = require "headgate.group.records"
+local sender = require "headgate.group.sender"
+local tickets = require "headgate.listener.tickets"
+
+describe("a group", function()
+    local clock, folder
+
+    --- A shared dict whose keys expire.
+    local function new_dict()
+        local dict, ends = fixture.dict(), {}
+        local get, add, incr = dict.get, dict.safe_add, dict.incr
+        function dict:get(key)
+            if (ends[key] or math.huge) <= clock.time then
+                self.values[key], ends[key] = nil, nil
+            end
+            return get(self, key)
+        end
+        function dict.expire(_, key, seconds) ends[key] = clock.time + seconds end
+        function dict.ttl(_, key) return ends[key] - clock.time end
+        function dict:incr(key, ...)
+            self:get(key)
+            return incr(self, key, ...)
+        end
+        function dict:set(key, value, seconds)
+            self.values[key], ends[key] = value, clock.time + seconds
+        end
+        function dict:safe_add(key, value, seconds)
+            self:get(key)
+            return add(self, key, value) and (self:expire(key, seconds) or true)
+        end
+        function dict:get_keys()
+            local keys = {}
+            for key in pairs(self.values) do
+                keys[#keys + 1] = key
+            end
+            return keys
+        end
+        function dict.free_space() return math.huge end
+        return dict
+    end
+
+    --- A proxy with one limit. Its files are those of its name.
+    local function new_host(name, limit, levels)
+        local files = quota_files.new(folder .. "/" .. name, levels)
+        local shared = { headgate_limits = new_dict() }
+        local group = sender.new({
+            dict = new_dict(), quotas = group_quotas.new(files, _G.ngx.md5_bin),
+            now = clock.now, later = function() return true end,
+        })
+        _G.ngx.shared = shared
+        local hooks = limits.new(setmetatable({ group = group, builtin = { quota_files = files } },
+            { __index = clock }))
+        local conf = { list = { {
+            policy = "shop/p", counters = "c", by = "address", group = true,
+            requests = limit.requests, per = limit.per,
+        } } }
+        hooks.build(conf, {})
+        local host, args, body = { group = group }, nil, nil
+        local put, get = control.new({
+            now = clock.now, yield = function() end, group = group,
+            ngx = {
+                shared = shared, now = clock.now, header = {},
+                req = { get_uri_args = function() return args end },
+                print = function(text) body = text end,
+            },
+        }, { body = function() return body end, answer = function() end, refuse = error })
+
+        --- @treturn number how many of some requests are admitted
+        function host.admits(requests, address)
+            local admitted = 0
+            for _ = 1, requests do
+                admitted = admitted + (hooks.limit(conf, {
+                    get = function() return address or "abcd" end, exempt = function() end,
+                    answer = function() return true end,
+                }) and 0 or 1)
+            end
+            return admitted
+        end
+        function host.take()
+            group:flush()
+            local lists = group.dict.lists or {}
+            group.dict.lists = nil
+            return table.concat(select(2, next(lists)) or {})
+        end
+        function host.give(text, hosts)
+            args, body = { hosts = tostring(hosts or 2) }, text
+            put()
+        end
+        function host.page(cursor)
+            args = { cursor = cursor }
+            get()
+            return body:match("^%S* (%S*)\n(.*)$")
+        end
+        function host.catch_up(other)
+            local cursor, pages, text = "", 0
+            repeat
+                cursor, text = other.page(cursor)
+                host.give(text)
+                pages = pages + 1
+            until cursor == ""
+            return pages
+        end
+        return host
+    end
+
+    before_each(function()
+        clock, folder = clocked(), os.tmpname()
+        os.execute("rm " .. folder .. " && mkdir " .. folder)
+    end)
+    after_each(function() os.execute("rm -rf " .. folder) end)
+
+    --- One client sends to several hosts for some seconds; they exchange records as the daemons do.
+    -- @tparam table offered requests per second, for each host
+    -- @treturn table the admitted requests of each second
+    local function simulate(limit, offered, seconds)
+        local hosts, due, admitted, began = {}, {}, {}, clock.time
+        local round = math.max(20, 3 * (#offered - 1))
+        for i = 1, #offered do
+            hosts[i], due[i] = new_host(i, limit), i / #offered
+        end
+        for tick = 0, 100 * seconds - 1 do
+            local second = math.floor(tick / 100) + 1
+            clock.time = began + tick / 100
+            for i, host in ipairs(hosts) do
+                due[i] = due[i] + offered[i] / 100
+                admitted[second] = (admitted[second] or 0) + host.admits(math.floor(due[i]))
+                due[i] = due[i] % 1
+                local text = (tick + 7 * i) % round == 0 and host.take()
+                for _, other in ipairs(text and hosts or {}) do
+                    local _ = other == host or other.give(text, #hosts)
+                end
+            end
+        end
+        return admitted
+    end
+
+    local function each(hosts, rate)
+        local offered = {}
+        for i = 1, hosts do
+            offered[i] = rate
+        end
+        return offered
+    end
+
+    it("admits a rate once, however it is spread over the hosts", function()
+        for _, offered in ipairs({
+            each(2, 150), each(3, 100), each(8, 40), each(16, 20), each(16, 300), { 300, 5, 5, 5 },
+        }) do
+            local admitted, sum = simulate({ requests = 100, per = "second" }, offered, 30), 0
+            for second, n in ipairs(admitted) do
+                sum = sum + n
+                assert.is_true(second < 20 or n > 50 and n < 150, table.concat(admitted, " "))
+            end
+            assert.near(3100, sum, 100)
+        end
+    end)
+
+    it("refuses nothing of a client that keeps to the rate", function()
+        for _, offered in ipairs({ each(2, 45), each(15, 6), { 80, 5, 5 } }) do
+            local admitted = simulate({ requests = 100, per = "second" }, offered, 5)
+            assert.same({ 90, 90, 90 }, { unpack(admitted, 3) })
+        end
+    end)
+
+    local DAILY = { requests = 100, per = "day" }
+
+    it("counts a quota once, however often and in whatever order counts arrive", function()
+        local a, b, c = new_host("a", DAILY), new_host("b", DAILY), new_host("c", DAILY)
+        a.admits(10)
+        local early = a.take()
+        a.admits(20)
+        b.admits(5)
+        local late = a.take() .. b.take()
+        for _, text in ipairs({ late, early, late }) do
+            c.give(text)
+        end
+        c.catch_up(a)
+        a.catch_up(c)
+        assert.same({ 65, 1 }, { c.admits(100), a.admits(1) })
+        a.give(c.take())
+        assert.equal(0, a.admits(100))
+    end)
+
+    it("gives a host that has lost its disk all counts back, also its own", function()
+        local a, b = new_host("a", DAILY), new_host("b", DAILY)
+        for i = 1, 3000 do
+            a.admits(i % 3 + 1, ("%04d"):format(i))
+        end
+        b.give(a.take())
+        b.admits(40, "0002")
+        b.take()
+        a = new_host("reinstalled", DAILY)
+        assert.is_true(a.catch_up(b) > 3)
+        assert.same({ 57, 99 }, { a.admits(100, "0002"), a.admits(100, "3000") })
+        b.give(a.take())
+        assert.equal(0, b.admits(1, "0002"))
+    end)
+
+    it("does not count again what a full file has dropped", function()
+        local a, b = new_host("a", DAILY), new_host("b", DAILY, { 1 })
+        for i = 1, 40 do
+            a.admits(10, ("%04d"):format(i))
+        end
+        local text = a.take()
+        for _ = 1, 3 do
+            b.give(text)
+        end
+        for i = 1, 40 do
+            assert.is_true(b.admits(100, ("%04d"):format(i)) >= 87)
+        end
+    end)
+
+    it("skips old periods, strange files, unknown kinds and a record that is cut off", function()
+        local a, b, out = new_host("a", DAILY), new_host("b", DAILY), buffer.new()
+        a.admits(10)
+        clock.time = clock.time + 86400
+        records.put(out, records.QUOTA, "12345678", "../x.y.0123456789abcdef", 1, clock.time + 9)
+        records.put(out, 99, "key", "text", 1, 1)
+        b.give(out:get() .. a.take() .. "\2\8\9\0aaaabbbb123")
+        assert.equal(1, b.catch_up(b))
+        assert.is_nil(io.open(folder .. "/x.y.0123456789abcdef"))
+        assert.equal(100, b.admits(200))
+    end)
+
+    it("rotates the keys of tickets, and forgets them after their last session", function()
+        local a, b, keys = new_host("a", DAILY), new_host("b", DAILY), {}
+        for _, host in ipairs({ a, b }) do
+            host.hello = tickets.before_hello(nil, {
+                group = host.group, seconds = 600, now = clock.now,
+                keys = { use = function() end, set = function(text) keys[host] = text end },
+            })
+        end
+        local function after(seconds)
+            clock.time = clock.time + seconds
+            a.hello()
+            b.give(a.take())
+            b.hello()
+            return keys[a]:sub(1, 80)
+        end
+        local function opens(host, key) return keys[host]:find(key, 1, true) ~= nil end
+        local first = after(0)
+        assert.equal(first, after(3500))
+        local second = after(200)
+        assert.not_equal(first, second)
+        assert.is_true(opens(a, first) and opens(b, first) and opens(b, second))
+        after(600)
+        assert.is_false(opens(a, first) or opens(b, first))
+        a.catch_up(b)
+        a.hello()
+        assert.is_true(opens(a, keys[b]:sub(1, 80)))
+    end)
+end)

@@ -1,0 +1,150 @@
+package agreement
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"headgate/sync/gossip"
+)
+
+// host is one of a pair.
+type host struct {
+	*Comparer
+	other *host
+	asked atomic.Int32
+	older atomic.Bool
+
+	mu      sync.Mutex
+	version string
+	state   map[string]string
+	edits   int
+}
+
+func newPair(t *testing.T) (a, b *host) {
+	a, b = new(host), new(host)
+	a.other, b.other = b, a
+	for name, h := range map[string]*host{"a": a, "b": b} {
+		h.version, h.state = "0.3", map[string]string{}
+		for i := range 1000 {
+			h.state[fmt.Sprint("host ", i)] = "1"
+		}
+		h.Comparer = New(Config{Host: name, Channel: h, Stamp: h.stamp, Facts: h.read})
+	}
+	for _, h := range []*host{a, b} {
+		go func() { _ = h.Run(t.Context()) }()
+		pass(2 * time.Second)
+	}
+	pass(3 * interval)
+	return a, b
+}
+
+func pass(d time.Duration) {
+	<-time.After(d)
+	synctest.Wait()
+}
+
+func (h *host) stamp() any {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.edits
+}
+
+func (h *host) read() Facts {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return Facts{h.version, map[Part]Items{State: maps.All(maps.Clone(h.state))}}
+}
+
+func (h *host) set(name, value string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.state[name], h.edits = value, h.edits+1; name == "version" {
+		h.version = value
+	}
+}
+
+func (h *host) Members(context.Context) ([]string, error) { return []string{h.other.cfg.Host}, nil }
+
+func (h *host) Ask(_ context.Context, _ string, text []byte) ([]byte, error) {
+	if h.other.asked.Add(1); h.other.older.Load() || h.older.Load() {
+		return nil, gossip.ErrOlderRelease
+	}
+	w := httptest.NewRecorder()
+	h.other.Handler().ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(text)))
+	return w.Body.Bytes(), nil
+}
+
+func (h *host) says(t *testing.T, want string) {
+	t.Helper()
+	if compared, list := h.Differences(); compared != 1 || strings.Trim(fmt.Sprint(list), "[]") != want {
+		t.Fatalf("%s says of %d hosts %v, want %q", h.cfg.Host, compared, list, want)
+	}
+}
+
+func TestChangesThatSpreadAreNoDifference(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newPair(t)
+		before := b.asked.Load()
+		if pass(time.Hour); b.asked.Load() != before {
+			t.Error("a quiet pair sends messages")
+		}
+		for i := range 200 {
+			for _, h := range []*host{a, b} {
+				h.set("host 1", fmt.Sprint(i))
+				h.set(fmt.Sprint("host ", i), "2")
+				pass(700 * time.Millisecond)
+				a.says(t, "")
+				b.says(t, "")
+			}
+		}
+	})
+}
+
+func TestADifferenceIsNamedUntilItEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newPair(t)
+		b.set("host 7", "2")
+		b.set("host new", "1")
+		pass(20 * time.Second)
+		a.says(t, "the served state on b differs from this host's: host 7, host new")
+		a.set("host 7", "2")
+		a.set("host new", "1")
+		pass(interval)
+		a.says(t, "")
+		b.says(t, "")
+	})
+}
+
+func TestAHostThatIsStuckIsFoundWhileTheOtherNeverRests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, _ := newPair(t)
+		for i := range 80 {
+			a.set("host 7", fmt.Sprint("edit ", i))
+			pass(time.Second)
+		}
+		a.says(t, "the served state on b differs from this host's: host 7")
+	})
+}
+
+func TestOtherReleases(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newPair(t)
+		b.set("version", "0.4")
+		pass(20 * time.Second)
+		a.says(t, "the version on b differs from this host's: 0.4")
+		b.older.Store(true)
+		a.set("host 7", "2")
+		pass(20 * time.Second)
+		a.says(t, "the version on b differs from this host's: an older release")
+	})
+}

@@ -1,0 +1,203 @@
+package replication
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"headgate/sync/gossip"
+	"headgate/sync/group"
+)
+
+// network connects hosts. Those in faults fail with that error.
+type network struct {
+	mu       sync.Mutex
+	hosts    map[string]*host
+	faults   map[string]error
+	messages int
+}
+
+// host is also its own proxy, which adds up rates and keeps the highest count of each quota.
+type host struct {
+	*Replicator
+	net    *network
+	name   string
+	queue  []byte
+	own    map[string]uint32
+	counts map[string]uint32
+}
+
+func newNetwork(t *testing.T, size int) *network {
+	n := &network{hosts: map[string]*host{}, faults: map[string]error{}}
+	for i := range size {
+		h := &host{net: n, name: fmt.Sprint(i), own: map[string]uint32{}, counts: map[string]uint32{}}
+		yes := func() bool { return true }
+		h.Replicator = New(Config{Host: h.name, Channel: h, Proxy: h, InGroup: yes, MayCount: yes, Log: slog.New(slog.DiscardHandler)})
+		n.hosts[h.name] = h
+	}
+	for _, h := range n.hosts {
+		go func() { _ = h.Run(t.Context()) }()
+	}
+	n.pass(10 * time.Second)
+	return n
+}
+
+// pass returns the number of messages in that time.
+func (n *network) pass(d time.Duration) (messages int) {
+	n.with(func() { n.messages = 0 })
+	<-time.After(d)
+	synctest.Wait()
+	n.with(func() { messages = n.messages })
+	return messages
+}
+
+func (n *network) with(f func()) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	f()
+}
+
+func (h *host) Members(context.Context) ([]string, error) {
+	return slices.DeleteFunc(slices.Collect(maps.Keys(h.net.hosts)), func(name string) bool { return name == h.name }), nil
+}
+
+func (h *host) Ask(_ context.Context, to string, text []byte) (_ []byte, err error) {
+	h.net.with(func() { h.net.messages, err = h.net.messages+1, errors.Join(h.net.faults[to], h.net.faults[h.name]) })
+	if len(text) > gossip.MaxQueryBytes {
+		panic("the message is too long")
+	}
+	if err != nil {
+		return nil, err
+	}
+	w := httptest.NewRecorder()
+	h.net.hosts[to].Handler().ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(text)))
+	return w.Body.Bytes(), nil
+}
+
+func (h *host) count(k kind, key string, a uint32) {
+	h.net.with(func() {
+		if h.queue = (&record{k, key, "", a, 60_000}).appendTo(h.queue); k == quota {
+			h.own[key] = a
+		}
+	})
+}
+
+func (h *host) knows(key string) (n uint32) {
+	h.net.with(func() { n = h.counts[key] })
+	return n
+}
+
+func (h *host) TakeRecords(context.Context) (records []byte, _ uint64, _ error) {
+	h.net.with(func() { records, h.queue = h.queue, nil })
+	return records, 0, nil
+}
+
+func (h *host) PutRecords(_ context.Context, records []byte, _ int) error {
+	h.net.with(func() {
+		for _, r := range parse(records) {
+			h.counts[r.key] = map[kind]uint32{rate: h.counts[r.key] + r.a, quota: max(h.counts[r.key], r.a)}[r.kind]
+		}
+	})
+	return nil
+}
+
+func (h *host) ListRecords(_ context.Context, cursor string, _ []string) (records []byte, origin, next string, _ error) {
+	h.net.with(func() {
+		for _, key := range slices.Sorted(maps.Keys(h.own)) {
+			if key > cursor && len(records) < group.MaxBodyBytes-100 {
+				records, next = (&record{quota, key, "", h.own[key], 1}).appendTo(records), key
+			}
+		}
+	})
+	return records, h.name, next, nil
+}
+
+func TestSixteenHostsSendLittle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t, 16)
+		if got := n.pass(time.Minute); got != 0 {
+			t.Errorf("an idle group sends %d messages", got)
+		}
+		messages := 0
+		for range 50 {
+			for _, h := range n.hosts {
+				h.count(rate, "client", 1)
+			}
+			messages += n.pass(time.Second / 10)
+		}
+		if perHost := messages / 16 / 5; perHost > 34 {
+			t.Errorf("a host sends %d messages a second", perHost)
+		}
+		n.pass(time.Second)
+		for _, h := range n.hosts {
+			if got := h.knows("client"); got != 15*50 {
+				t.Errorf("%s knows of %d requests", h.name, got)
+			}
+		}
+	})
+}
+
+func TestAPartitionLosesRatesButNoQuotas(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t, 3)
+		a, b, c := n.hosts["0"], n.hosts["1"], n.hosts["2"]
+		n.with(func() { n.faults[c.name] = errors.New("cut off") })
+		a.count(rate, "rate", 5)
+		a.count(quota, "quota", 7)
+		n.pass(time.Minute)
+		if got := a.Statistics().Behind; b.knows("rate") != 5 || !maps.Equal(got, map[string]string{c.name: "cut off"}) {
+			t.Errorf("b knows of %d requests, and a says %v", b.knows("rate"), got)
+		}
+		n.with(func() { clear(n.faults) })
+		n.pass(11 * time.Second)
+		if c.knows("rate") != 0 || c.knows("quota") != 7 || b.knows("rate") != 5 || len(a.Statistics().Behind) > 0 || n.pass(time.Minute) > 0 {
+			t.Errorf("b knows %v, c %v, and a says %+v", b.counts, c.counts, a.Statistics())
+		}
+	})
+}
+
+func TestAnOlderHostIsLeftAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t, 2)
+		n.with(func() { n.faults["1"] = gossip.ErrOlderRelease })
+		messages := 0
+		for range 120 {
+			n.hosts["0"].count(rate, "client", 1)
+			messages += n.pass(time.Second)
+		}
+		if messages > 2 {
+			t.Errorf("it got %d messages", messages)
+		}
+	})
+}
+
+func TestManyKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t, 2)
+		a, b := n.hosts["0"], n.hosts["1"]
+		for i := range maxPending + 1000 {
+			a.count(quota, fmt.Sprintf("%08d", i), 1)
+			if i < 5000 {
+				a.count(rate, fmt.Sprint("light", i), 1)
+			}
+		}
+		a.count(rate, "heavy", 1000)
+		if n.pass(watchInterval); b.knows("heavy") != 1000 {
+			t.Error("the first message lacks the heaviest client")
+		}
+		n.pass(10 * time.Second)
+		if last := fmt.Sprintf("%08d", maxPending+999); b.knows(last) != 1 || a.Statistics().DroppedRecords != 1000 {
+			t.Errorf("the last quota is %d after %+v", b.knows(last), a.Statistics())
+		}
+	})
+}

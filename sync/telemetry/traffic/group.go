@@ -1,0 +1,251 @@
+package traffic
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"headgate/sync/group"
+)
+
+const (
+	// askTimeout bounds what a host that hangs costs an answer.
+	askTimeout = 1500 * time.Millisecond
+	// stepsPerAnswer leaves more than half of a message to the routes.
+	stepsPerAnswer = (hourSteps + 2) / 2
+	// spareRoutes are asked for beyond the top, because the hosts rank routes differently.
+	spareRoutes = 20
+)
+
+// ErrUnknownHost reports that no host of the group has the name.
+var ErrUnknownHost = errors.New("no such host")
+
+// GroupTraffic is the sum over several hosts.
+type GroupTraffic struct {
+	Traffic
+	// Only names the one host that was asked for; empty for the whole group.
+	Only string `json:"only,omitempty"`
+	// Hosts are all of the group, this one first.
+	Hosts []HostTraffic `json:"hosts"`
+}
+
+// HostTraffic is the part of one host.
+type HostTraffic struct {
+	Name string  `json:"name"`
+	Now  Figures `json:"now"`
+	// Unavailable says why its current traffic is not counted.
+	Unavailable string `json:"unavailable,omitempty"`
+}
+
+// Group adds the figures of the other hosts to those of a Meter. It asks them only while somebody looks. Its methods may be called from any
+// goroutine.
+type Group struct {
+	Meter   *Meter
+	Host    string
+	Channel group.Channel
+
+	mu     sync.Mutex // guards the rest
+	asked  time.Time
+	routes int // that were asked for
+	others map[string]*share
+}
+
+// share is what one host has counted.
+type share struct {
+	shareHead
+	hour   [hourSteps + 2]step
+	newest uint32 // of the steps
+	routes map[string]counts
+}
+
+type shareQuestion struct {
+	Since  uint32 `json:"since"` // the number of the first step
+	Routes int    `json:"routes"`
+}
+
+// shareHead is followed by Steps steps, and the counts of each of Labels.
+type shareHead struct {
+	Unavailable string  `json:"unavailable,omitempty"`
+	Seconds     float64 `json:"seconds"`
+	Window      counts  `json:"window"`
+	Steps       int     `json:"steps"`
+	// Labels are those of the busiest and the failing routes.
+	Labels []string `json:"labels"`
+}
+
+// share lists the oldest steps first, and as many routes as fit.
+func (m *Meter) share(q shareQuestion) group.Message[shareHead] {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	last := stepOf(cmp.Or(m.now, time.Now()))
+	a := group.Message[shareHead]{Head: shareHead{Seconds: max(1, m.seconds), Window: ring(m.hour[:]).window(last)}}
+	if m.err != nil {
+		a.Head.Unavailable = m.err.Error()
+	}
+	for number := max(q.Since, last-hourSteps); number <= last && a.Head.Steps < stepsPerAnswer; number++ {
+		if c, found := ring(m.hour[:]).find(number); found {
+			a.Body, _ = binary.Append(a.Body, binary.LittleEndian, step{number, *c}) // its size is fixed
+			a.Head.Steps++
+		}
+	}
+	busiest, failing := m.rank(q.Routes)
+	labelBytes := 0
+	for i := range q.Routes {
+		for _, r := range [][]ranked{busiest.best, failing.best} {
+			if i >= len(r) || slices.Contains(a.Head.Labels, r[i].label) {
+				continue
+			}
+			if labelBytes += len(r[i].label) + len(`"\n\n\n\n",`); len(a.Body)+labelBytes > group.MaxBodyBytes {
+				return a
+			}
+			a.Head.Labels = append(a.Head.Labels, r[i].label)
+			a.Body, _ = binary.Append(a.Body, binary.LittleEndian, ring(m.routes[r[i].label][:]).window(last)) // likewise
+		}
+	}
+	return a
+}
+
+// update asks until it has the newest step.
+func (s *share) update(routes int, ask func(shareQuestion) (group.Message[shareHead], error)) {
+	for since := max(s.newest, windowSteps) - windowSteps; ; since = s.newest + 1 { // the last steps were still growing
+		a, err := ask(shareQuestion{since, routes})
+		if err == nil {
+			err = s.take(a)
+		}
+		if err != nil {
+			s.shareHead, s.routes = shareHead{Unavailable: err.Error()}, nil
+		}
+		if s.Steps < stepsPerAnswer || s.newest < since {
+			return
+		}
+	}
+}
+
+func (s *share) take(a group.Message[shareHead]) error {
+	steps, routes := make([]step, min(max(0, a.Head.Steps), stepsPerAnswer)), make([]counts, len(a.Head.Labels))
+	body := bytes.NewReader(a.Body)
+	if err := errors.Join(binary.Read(body, binary.LittleEndian, steps), binary.Read(body, binary.LittleEndian, routes)); err != nil {
+		return fmt.Errorf("its answer cannot be read: %w", err)
+	}
+	s.shareHead, s.routes = a.Head, map[string]counts{}
+	for _, one := range steps {
+		*ring(s.hour[:]).at(one.Number), s.newest = one.Counts, one.Number
+	}
+	for i, label := range a.Head.Labels {
+		s.routes[label] = routes[i]
+	}
+	return nil
+}
+
+// Handler answers the other hosts.
+func (g *Group) Handler() http.Handler {
+	return group.Handler(func(_ context.Context, q group.Message[shareQuestion]) group.Message[shareHead] {
+		return g.Meter.share(q.Head)
+	})
+}
+
+// refresh keeps the hour of a host that is gone, so that the charts keep their past.
+func (g *Group) refresh(ctx context.Context, routes int) {
+	if time.Since(g.asked) < readInterval && routes <= g.routes {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), askTimeout) // other callers get the result, too
+	defer cancel()
+	names, _ := g.Channel.Members(ctx) // the overview reports the VIP process
+	others := map[string]*share{}
+	for name, s := range g.others {
+		if s.newest+hourSteps > stepOf(time.Now()) {
+			s.shareHead, s.routes, others[name] = shareHead{Unavailable: "it is not a member of the group"}, nil, s
+		}
+	}
+	var asking sync.WaitGroup
+	for _, name := range names {
+		s := cmp.Or(others[name], new(share))
+		others[name] = s
+		asking.Go(func() {
+			s.update(routes, func(q shareQuestion) (group.Message[shareHead], error) {
+				return group.Ask[shareHead](ctx, g.Channel, name, group.Message[shareQuestion]{Head: q})
+			})
+		})
+	}
+	asking.Wait()
+	g.others, g.asked, g.routes = others, time.Now(), routes
+}
+
+// Traffic returns the figures of the group, or of only one of its hosts, with at most top routes in each list. It is nil if no other host is
+// known. The error wraps ErrUnknownHost.
+func (g *Group) Traffic(ctx context.Context, top int, only string) (*GroupTraffic, error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.refresh(ctx, top+spareRoutes)
+	names := append([]string{g.Host}, slices.Sorted(maps.Keys(g.others))...)
+	if only != "" && !slices.Contains(names, only) {
+		return nil, fmt.Errorf("%w: %q; write one of %v", ErrUnknownHost, only, names)
+	}
+	if len(g.others) == 0 {
+		return nil, nil
+	}
+	own := new(share)
+	own.update(top+spareRoutes, func(q shareQuestion) (group.Message[shareHead], error) { return g.Meter.share(q), nil })
+	t := &GroupTraffic{Only: only}
+	var counted []*share
+	for _, name := range names {
+		s := cmp.Or(g.others[name], own)
+		t.Hosts = append(t.Hosts, HostTraffic{name, s.Window.figures(s.Seconds), s.Unavailable})
+		if only == "" || only == name {
+			counted = append(counted, s)
+		}
+	}
+	t.Traffic = addUp(counted, top)
+	return t, nil
+}
+
+// total adds up counts whose windows differ in length.
+type total struct {
+	counts
+	rate float64
+}
+
+func (t *total) add(c counts, seconds float64) {
+	t.counts.add(&c)
+	t.rate += float64(c.Requests) / max(1, seconds)
+}
+
+func (t *total) figures() Figures { return t.counts.figures(float64(t.Requests) / t.rate) }
+
+// addUp is unavailable only if all shares are.
+func addUp(shares []*share, top int) (t Traffic) {
+	sum, window, routes := &Meter{now: time.Now()}, total{}, map[string]*total{}
+	for _, s := range shares {
+		for i := range s.hour {
+			if one := &s.hour[i]; stepOf(sum.now)-one.Number <= hourSteps {
+				ring(sum.hour[:]).at(one.Number).add(&one.Counts)
+			}
+		}
+		window.add(s.Window, s.Seconds)
+		for label, c := range s.routes {
+			routes[label] = cmp.Or(routes[label], new(total))
+			routes[label].add(c, s.Seconds)
+		}
+		t.WindowSeconds = max(t.WindowSeconds, round(s.Seconds, 10))
+	}
+	if !slices.ContainsFunc(shares, func(s *share) bool { return s.Unavailable == "" }) {
+		t.Unavailable = shares[0].Unavailable
+	}
+	busiest, failing := ranking{most: top}, ranking{most: top}
+	for label, r := range routes {
+		busiest.offer(ranked{label, r.Requests})
+		failing.offer(ranked{label, r.Errors})
+	}
+	figures := func(label string) Figures { return routes[label].figures() }
+	t.Now, t.Hour, t.Busiest, t.Failing = window.figures(), sum.series(), busiest.list(figures), failing.list(figures)
+	return t
+}

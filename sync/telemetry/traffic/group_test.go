@@ -1,0 +1,68 @@
+package traffic
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"headgate/sync/gossip"
+)
+
+// otherHosts are of an older release where they are nil.
+type otherHosts map[string]*Meter
+
+func (o otherHosts) Members(context.Context) ([]string, error) {
+	return slices.Collect(maps.Keys(o)), nil
+}
+
+func (o otherHosts) Ask(_ context.Context, host string, text []byte) ([]byte, error) {
+	if o[host] == nil {
+		return nil, gossip.ErrOlderRelease
+	}
+	w := httptest.NewRecorder()
+	(&Group{Meter: o[host]}).Handler().ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(text)))
+	if w.Body.Len() > gossip.MaxQueryBytes {
+		return nil, errors.New("the answer is too long")
+	}
+	return w.Body.Bytes(), nil
+}
+
+func TestTheTrafficOfAGroup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var a, b Meter
+		const hour = 3605
+		for s := 1; s <= hour; s++ {
+			a.Add(after(s), record(s, "a.test", 100, 0))
+			b.Add(after(s), append(record(s, "a.test", 50, 0), record(s, "b.test", 50, 50)...))
+		}
+		<-time.After(time.Until(after(hour)))
+		others := otherHosts{"b": &b, "old": nil}
+		g := &Group{Meter: &a, Host: "a", Channel: others}
+		near := func(got, want float64) bool { return got > want*0.96 && got < want*1.04 }
+
+		all, _ := g.Traffic(t.Context(), 10, "")
+		if !near(all.Now.Rate, 200) || all.Now.ErrorShare != 0.25 || *all.Hour.Rate[1] != 200 || *all.Hour.Rate[hourSteps-1] != 200 ||
+			!near(all.Busiest[0].Rate, 150) || all.Failing[0].Host != "b.test" || all.Unavailable != "" || all.Hosts[2].Unavailable == "" {
+			t.Errorf("the group: %+v", all)
+		}
+		if one, _ := g.Traffic(t.Context(), 10, "b"); one.Now != b.Traffic(1).Now || len(one.Hosts) != 3 {
+			t.Errorf("one host: %+v", one)
+		}
+		if _, err := g.Traffic(t.Context(), 10, "c"); !errors.Is(err, ErrUnknownHost) {
+			t.Errorf("an unknown host: %v", err)
+		}
+
+		delete(others, "b")
+		<-time.After(readInterval)
+		if all, _ = g.Traffic(t.Context(), 10, ""); !near(all.Now.Rate, 100) || *all.Hour.Rate[1] != 200 || len(all.Failing) > 0 {
+			t.Errorf("after a host has left: %+v", all)
+		}
+	})
+}

@@ -1,0 +1,217 @@
+package group_test
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"headgate/sync/answers/overview"
+	"headgate/sync/api/admin"
+	"headgate/sync/telemetry/traffic"
+	"headgate/test/hosts"
+	"headgate/test/product"
+)
+
+func TestThreeHosts(t *testing.T) {
+	l := newLab(t, 3)
+	awaitDifferences := l.differ()
+	l.rates()
+	l.tickets(l.hosts[0], l.hosts[1:]...)
+	l.cookiesAndHashes()
+	l.traffic()
+	awaitDifferences()
+}
+
+// flush returns once the other hosts have got what the first one has sent, unless a message was lost.
+func (l *lab) flush() {
+	c := l.newClient()
+	c.use(l.hosts[0].Address, 1)
+	c.isCountedBy(l.hosts[1:]...)
+}
+
+func (l *lab) rates() {
+	for name, want := range map[string]int{"rate": http.StatusTooManyRequests, "annotated": http.StatusServiceUnavailable, "own": http.StatusOK} {
+		product.Eventually(l.t, func() error { // a busy machine may lose a message, or outlast the period
+			c := l.newClient()
+			for range 2 {
+				if got := c.get(l.hosts[0].Address, name); got.StatusCode != http.StatusOK {
+					l.t.Fatalf("%s: a new client gets %s", name, got.Status)
+				}
+			}
+			l.flush()
+			for _, h := range l.hosts[1:] {
+				if got := c.get(h.Address, name); got.StatusCode != want {
+					return fmt.Errorf("%s: %s answers %s, want %d", name, h.Name, got.Status, want)
+				}
+			}
+			return nil
+		})
+	}
+}
+
+// tickets has a session begin on one host, and go on on the others.
+func (l *lab) tickets(first *hosts.Host, others ...*hosts.Host) {
+	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
+		product.Eventually(l.t, func() error {
+			c := l.newClient()
+			c.tls = &tls.Config{InsecureSkipVerify: true, MaxVersion: version, ClientSessionCache: tls.NewLRUClientSessionCache(1)} // the certificate is the test's own
+			c.get(first.Address, "hash")
+			for _, h := range append(others, first) {
+				if got := c.get(h.Address, "hash"); !got.TLS.DidResume || got.StatusCode != http.StatusOK {
+					return fmt.Errorf("%s does not resume a session of %s: %s", h.Name, tls.VersionName(version), got.Status)
+				}
+			}
+			return nil
+		})
+	}
+}
+
+func (l *lab) cookiesAndHashes() {
+	for _, name := range []string{"cookie", "persistent", "hash"} {
+		for seen := map[string]int{}; len(seen) < len(l.pods) || seen[l.pods[0]]+seen[l.pods[1]] < 8; {
+			c := l.newClient()
+			first := c.get(l.hosts[0].Address, name)
+			c.cookie, _, _ = strings.Cut(first.Header.Get("Set-Cookie"), ";")
+			if seen[first.pod]++; !slices.Contains(l.pods, first.pod) || seen[first.pod] > 100 {
+				l.t.Fatalf("%s: the clients get %v", name, seen)
+			}
+			for _, h := range l.hosts[1:] {
+				if got := c.get(h.Address, name).pod; got != first.pod {
+					l.t.Errorf("%s: %s sends the client of %s to %s", name, h.Name, first.pod, got)
+				}
+			}
+		}
+	}
+}
+
+// traffic is sent to two hosts, and looked at on the third.
+func (l *lab) traffic() {
+	a, b, c := l.hosts[0], l.hosts[1], l.hosts[2]
+	product.Eventually(l.t, func() error {
+		l.newClient().get(a.Address, "nowhere")
+		l.newClient().get(b.Address, "nowhere")
+		var all, one overview.Overview
+		product.Must(l.t, errors.Join(
+			admin.Call(l.t.Context(), c.RuntimeDir, admin.Request{Path: "/overview"}, &all),
+			admin.Call(l.t.Context(), c.RuntimeDir, admin.Request{Path: "/overview?host=b"}, &one)))
+		if all.GroupTraffic == nil || len(all.GroupTraffic.Hosts) != len(l.hosts) {
+			return fmt.Errorf("the traffic of the group is %+v", all.GroupTraffic)
+		}
+		unknown := func(t traffic.Traffic) uint64 {
+			at := slices.IndexFunc(t.Busiest, func(r traffic.RouteFigures) bool { return r.Object == "" })
+			return append([]traffic.RouteFigures{{}}, t.Busiest...)[at+1].Requests
+		}
+		if own, ofB, sum := unknown(all.Traffic), unknown(one.GroupTraffic.Traffic), unknown(all.GroupTraffic.Traffic); own != 0 || ofB == 0 || sum <= ofB {
+			return fmt.Errorf("requests for unknown hosts: %d here, %d on b, %d in the group", own, ofB, sum)
+		}
+		return nil
+	})
+	for args, want := range map[string]string{"top": "GROUP", "top --host b": "req/s, ", "top --host z": `"z"; write one of [c a b]`} {
+		product.Mentions(l.t, want, func() string { return c.Output(strings.Fields(args)...) })
+	}
+}
+
+// differ changes the last host. The others must name it, and nothing else: not each other, and not the keys in which all hosts differ.
+func (l *lab) differ() (await func()) {
+	c := l.hosts[2]
+	product.Replace(l.t, c.Config, product.Read(l.t, c.Config)+"maxBodySize: 1MiB\nhealthChecks: {concurrency: 7}\nlossGuard: {share: 60}\n")
+	c.Run("reload")
+	product.Replace(l.t, l.Path("extra.yaml"), ingress("extra", "app"))
+	c.Run("apply", "-f", l.Path("extra.yaml"))
+	want := []string{
+		"the configuration on c differs from this host's: lossGuard.share",
+		"the applied manifests on c differ from this host's: extra",
+		"the served state on c differs from this host's: host extra.example.com, sni extra.example.com",
+	}
+	return func() {
+		for h, want := range map[*hosts.Host][]string{l.hosts[0]: want, c: strings.Split(strings.ReplaceAll(strings.Join(want, "\n"), "on c", "on a, b"), "\n")} {
+			product.Eventually(l.t, func() error {
+				var got []string
+				for _, d := range h.Status(l.t).Group.Differences {
+					got = append(got, d.String())
+				}
+				if !slices.Equal(got, want) {
+					return fmt.Errorf("%s says %q", h.Name, got)
+				}
+				return nil
+			})
+			product.Mentions(l.t, want[0], func() string { return h.Output("status") })
+		}
+	}
+}
+
+// A new pod takes no client that another host has bound.
+func (l *lab) clientAddresses() {
+	sticky := product.Service{Name: "sticky", Spec: "sessionAffinity: ClientIP"}
+	product.Eventually(l.t, func() error { // a busy machine may lose a message
+		l.write("sticky.yaml", sticky.At(l.pods[0]), ingress("sticky", "sticky"))
+		var clients []*client
+		for range 20 {
+			clients = append(clients, l.newClient())
+			clients[len(clients)-1].get(l.hosts[0].Address, "sticky")
+		}
+		l.flush()
+		l.write("sticky.yaml", sticky.At(l.pods...), ingress("sticky", "sticky"))
+		for _, c := range clients {
+			if got := c.get(l.hosts[1].Address, "sticky").pod; got != l.pods[0] {
+				return fmt.Errorf("%s is sent to %s", c.address, got)
+			}
+		}
+		return nil
+	})
+	product.Until(l.t, "new clients get the new pod", func() bool { return l.newClient().get(l.hosts[1].Address, "sticky").pod == l.pods[1] })
+}
+
+func TestAPairThatRestarts(t *testing.T) {
+	l := newLab(t, 2)
+	a, b, c := l.hosts[0], l.hosts[1], l.newClient()
+	l.clientAddresses()
+
+	t.Log("a daemon is away")
+	c.use(a.Address, 10)
+	a.Kill()
+	c.use(a.Address, 10)
+	c.use(b.Address, 10)
+	a.StartDaemon()
+	c.isCountedBy(a, b)
+
+	t.Log("a host loses its counts and its keys")
+	l.tickets(a, b)
+	b.StopProxy()
+	product.Must(t, os.RemoveAll(filepath.Join(b.StateDir, "bodies", "quotas")))
+	b.StartDaemon()
+	c.isCountedBy(b, a)
+	l.tickets(a, b)
+}
+
+func TestAPairThatIsCutApart(t *testing.T) {
+	l := newLab(t, 2)
+	a, b, c := l.hosts[0], l.hosts[1], l.newClient()
+
+	t.Log("the VIP moves")
+	l.MoveVIP(a)
+	c.use(l.Address(hosts.VIP), 10)
+	l.MoveVIP(b)
+	c.isCountedBy(b, a, b)
+
+	t.Log("the hosts cannot reach each other")
+	blackhole := &netlink.Route{Type: unix.RTN_BLACKHOLE, Dst: netlink.NewIPNet(b.Address.AsSlice())}
+	product.Must(t, a.Network.Netlink().RouteAdd(blackhole))
+	for _, h := range l.hosts {
+		if before, after := c.use(h.Address, 1), c.use(h.Address, 20); after < before+20 || after > c.counted {
+			t.Errorf("%s counts from %d to %d", h.Name, before, after)
+		}
+	}
+	a.Await(t, "it misses b", func(s admin.Status) bool { return s.Group.Replication.Behind["b"] != "" || s.Group.Compared == 0 })
+	product.Must(t, a.Network.Netlink().RouteDel(blackhole))
+	c.isCountedBy(a, b, a)
+}

@@ -1,0 +1,174 @@
+// Package group_test has several edge hosts act as one: in their limits, sessions, traffic figures and status.
+package group_test
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"headgate/sync/api/admin"
+	"headgate/test/hosts"
+	"headgate/test/product"
+)
+
+func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
+
+const (
+	podPort = 7000
+	quota   = 1_000_000
+	// The test names each client in X-Forwarded-For.
+	settings = `trustedProxies: [10.77.0.0/16]
+useForwardedHeaders: true
+sslRedirect: false
+limitScope: group
+tls: {sessionTickets: true}`
+)
+
+type lab struct {
+	*hosts.Lab
+	t       *testing.T
+	hosts   []*hosts.Host
+	pods    []string
+	clients atomic.Uint32
+}
+
+// newLab returns once all hosts serve, and have compared themselves with each other.
+func newLab(t *testing.T, count int) *lab {
+	t.Parallel()
+	l := &lab{Lab: hosts.New(t), t: t}
+	for _, last := range []byte{hosts.Ours, hosts.Second} {
+		pod := l.Listen(last, podPort)
+		l.pods = append(l.pods, pod.Addr().String())
+		go func() {
+			_ = http.Serve(pod, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, pod.Addr().String()) }))
+		}()
+	}
+	l.hosts = l.Start(count, settings)
+	l.write("site.yaml", product.Class("edge"), product.Service{Name: "app"}.At(l.pods...),
+		product.TLSSecret("site", product.Issue(t, nil, "site", "*.example.com")),
+		limited("quota", fmt.Sprintf("{requests: %d, per: month, scope: group}", quota)),
+		limited("rate", "{requests: 2, per: minute, scope: group}"),
+		limited("own", "{requests: 2, per: month}"),
+		ingress("annotated", "app", `limit-rpm: "1"`, `limit-burst-multiplier: "1"`),
+		ingress("cookie", "app", "affinity: cookie"),
+		ingress("persistent", "app", "affinity: cookie", "affinity-mode: persistent"),
+		ingress("hash", "app", "upstream-hash-by: $remote_addr"))
+	for _, h := range l.hosts {
+		h.Await(t, "it knows the others", func(s admin.Status) bool { return s.Group.Compared == count-1 && len(s.Group.Replication.Behind) == 0 })
+	}
+	return l
+}
+
+// write gives all hosts a file of manifests.
+func (l *lab) write(name string, manifests ...string) {
+	for _, h := range l.hosts {
+		h.Write(name, manifests...)
+	}
+	for _, h := range l.hosts {
+		h.Settle(l.t)
+	}
+}
+
+// ingress serves NAME.example.com. Annotations without a domain are those of ingress-nginx.
+func ingress(name, service string, annotations ...string) string {
+	for i, a := range annotations {
+		if !strings.HasPrefix(a, "headgate.io/") {
+			annotations[i] = "nginx.ingress.kubernetes.io/" + a
+		}
+	}
+	return fmt.Sprintf(`apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: %[1]s, annotations: {%[3]s}}
+spec:
+  ingressClassName: edge
+  tls: [{secretName: site, hosts: [%[1]s.example.com]}]
+  rules: [{host: %[1]s.example.com, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %[2]s, port: {number: 80}}}}]}}]
+`, name, service, strings.Join(annotations, ", "))
+}
+
+func limited(name, limit string) string {
+	return fmt.Sprintf("{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: %s}, spec: {limits: [%s]}}\n---\n", name, limit) +
+		ingress(name, "app", "headgate.io/policies: "+name)
+}
+
+// client is one that no host has seen.
+type client struct {
+	t       *testing.T
+	address string
+	cookie  string
+	tls     *tls.Config // nil: it speaks plain HTTP
+	counted int         // its requests for the quota
+}
+
+func (l *lab) newClient() *client {
+	n := l.clients.Add(1)
+	return &client{t: l.t, address: netip.AddrFrom4([4]byte{198, 18, byte(n >> 8), byte(n)}).String()}
+}
+
+type answer struct {
+	*http.Response
+	pod string
+}
+
+// get asks for NAME.example.com over a new connection.
+func (c *client) get(at netip.Addr, name string) answer {
+	c.t.Helper()
+	request, _ := http.NewRequest(http.MethodGet, "http://"+name+".example.com/", nil)
+	if c.tls != nil {
+		request.URL.Scheme = "https"
+	}
+	request.Header.Set("X-Forwarded-For", c.address)
+	request.Header.Set("Cookie", c.cookie)
+	transport := &http.Transport{
+		DisableKeepAlives: true, TLSClientConfig: c.tls, ResponseHeaderTimeout: product.Patience,
+		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+			_, port, _ := net.SplitHostPort(address)
+			return (&net.Dialer{Timeout: product.Patience}).DialContext(ctx, "tcp", net.JoinHostPort(at.String(), port))
+		},
+	}
+	response, err := transport.RoundTrip(request)
+	product.Must(c.t, err)
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	product.Must(c.t, err)
+	return answer{response, string(body)}
+}
+
+// use sends requests for the quota, and returns how many the host has counted after the last.
+func (c *client) use(at netip.Addr, requests int) (used int) {
+	c.t.Helper()
+	for range requests {
+		a := c.get(at, "quota")
+		left, err := strconv.Atoi(a.Header.Get("RateLimit-Remaining"))
+		if err != nil || a.StatusCode != http.StatusOK {
+			c.t.Fatalf("%s answers %s, %v", at, a.Status, a.Header)
+		}
+		c.counted, used = c.counted+1, quota-left
+	}
+	return used
+}
+
+// isCountedBy waits until each host knows of all requests for the quota. None may ever know of more.
+func (c *client) isCountedBy(group ...*hosts.Host) {
+	c.t.Helper()
+	for _, h := range group {
+		product.Eventually(c.t, func() error {
+			switch used := c.use(h.Address, 1); {
+			case used > c.counted:
+				c.t.Fatalf("%s has counted %d of %d requests", h.Name, used, c.counted)
+			case used < c.counted:
+				return fmt.Errorf("%s has counted %d of %d requests", h.Name, used, c.counted)
+			}
+			return nil
+		})
+	}
+}
