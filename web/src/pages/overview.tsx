@@ -163,7 +163,12 @@ export function Overview({ overview, away }: { overview: OverviewOverview; away:
             </>
           }
         >
-          <Table rows={hosts} columns={group ? [...hostColumns, shareColumn(group)] : hostColumns} id={(h) => h.name} empty="No host is known." />
+          <Table
+            rows={hosts}
+            columns={group ? [...hostColumns, shareColumn(group)] : hostColumns}
+            id={(h) => h.name}
+            empty="No host is known."
+          />
         </Card>
         <Card
           title="VIPs"

@@ -63,8 +63,7 @@ function Chart({ kind, traffic: { hour, now, unavailable }, where }: { kind: Kin
   return (
     <section class="card chart" aria-label={kind.title}>
       <h2>
-        {kind.title}{" "}
-        <span class="soft">{pointed === undefined ? where : `at ${clock(new Date(1000 * secondsAt(hour, pointed)))}`}</span>
+        {kind.title} <span class="soft">{pointed === undefined ? where : `at ${clock(new Date(1000 * secondsAt(hour, pointed)))}`}</span>
       </h2>
       <div class="figures">
         {kind.lines.map(({ field, label }, at) => (
