@@ -41,31 +41,34 @@ func (c *Copier) copyBindings(ctx context.Context) {
 		if err != nil {
 			c.Log.Debug("session affinity is not copied completely", "err", err)
 		}
-		sent = c.sendBindings(bindings, sent, began)
+		var records []byte
+		if records, sent = c.newsOf(bindings, arrived, sent, began); len(records) > 0 {
+			c.eachLink(func(l *link) { l.send(records) })
+		}
 		took = [2]time.Duration{took[1], time.Since(began)}
 	}
 }
 
-// sendBindings sends those that are new, or that their clients have prolonged by more than a tenth.
-func (c *Copier) sendBindings(bindings []conntrack.Flow, old map[conntrack.Key]sentBinding, now time.Time) map[conntrack.Key]sentBinding {
-	var records []byte
-	sent := make(map[conntrack.Key]sentBinding, len(bindings))
+// newsOf returns the records of the bindings that are new, or that their clients have prolonged by more than a tenth. Those that have just
+// arrived for an address that all hosts serve are not sent back, or they would never end.
+func (c *Copier) newsOf(bindings []conntrack.Flow, arrived map[conntrack.Key]netip.AddrPort, old map[conntrack.Key]sentBinding, now time.Time,
+) (records []byte, sent map[conntrack.Key]sentBinding) {
+	sent = make(map[conntrack.Key]sentBinding, len(bindings))
 	for _, b := range bindings {
 		told, left := old[b.Key], time.Duration(b.TimeoutSeconds)*time.Second
-		if told.peer != b.Peer || told.expires.Sub(now) < left-left/10-2*time.Second { // seconds are rounded
+		if peer, copied := arrived[b.Key]; copied && peer == b.Peer && c.Spread(b.Service.Addr()) {
+			told = sentBinding{b.Peer, now.Add(left)}
+		} else if told.peer != b.Peer || told.expires.Sub(now) < left-left/10-2*time.Second { // seconds are rounded
 			told, records = sentBinding{b.Peer, now.Add(left)}, appendRecord(records, opBind, b)
 		}
 		sent[b.Key] = told
 	}
-	if len(records) > 0 {
-		c.eachLink(func(l *link) { l.send(records) })
-	}
-	return sent
+	return records, sent
 }
 
-// bind notes a binding from the owner of its address. A host that has just started may not know the owner yet.
+// bind notes a binding from the owner of its address, or from any host if all serve it. A host that has just started may not know the owner yet.
 func (r *receiver) bind(b conntrack.Flow) {
-	if owner, _ := r.Edge.Owner(b.Service.Addr()); owner != r.host && owner != "" {
+	if owner, _ := r.Edge.Owner(b.Service.Addr()); owner != r.host && owner != "" && !r.Spread(b.Service.Addr()) {
 		return
 	}
 	r.mu.Lock()

@@ -25,7 +25,7 @@ func (s *services) Bindings() (all []conntrack.Flow, failed error) {
 		if at := slices.IndexFunc(v.network.VIPs, func(a netip.Addr) bool { return ip.IsUnspecified() && a.Is4() == ip.Is4() }); at >= 0 {
 			ip = v.network.VIPs[at]
 		}
-		if _, carried := s.Owner(ip); !carried {
+		if _, carried := s.Owner(ip); !carried && !s.spread(ip) {
 			continue
 		}
 		if key.Transport == model.UDP {
