@@ -1,5 +1,5 @@
 // Package group carries questions and answers between the daemons of a group, over the channel of their VIP processes. A message is a line
-// of JSON, which any release can extend, and then any bytes. docs/design/0041-one-group.md says what the daemons tell each other.
+// of JSON, which any release can extend, and then any bytes. docs/design/0045-one-group.md says what the daemons tell each other.
 package group
 
 import (

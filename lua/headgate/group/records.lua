@@ -1,4 +1,4 @@
---- The records that hosts send each other (docs/design/0041-one-group.md). sync/group/replication
+--- The records that hosts send each other (docs/design/0045-one-group.md). sync/group/replication
 -- reads them, too. Hosts skip the kinds that they do not know, so the head must not change.
 local ffi = require "ffi"
 
