@@ -281,7 +281,7 @@ spec:
                           type: string
                           nullable: true
                 limits:
-                  description: "Limits on the number of requests. A request over any of them gets 429. Each edge host counts for itself."
+                  description: "Limits on the number of requests. A request over any of them gets 429."
                   type: array
                   nullable: true
                   items:
@@ -314,6 +314,10 @@ spec:
                       ipv6Prefix:
                         description: "IPv6 addresses that agree in this many bits count as one. Default: 64."
                         type: integer
+                        nullable: true
+                      scope:
+                        description: "Whether each edge host counts for itself, or all hosts of the group count together. Values: host, group. Default: host."
+                        type: string
                         nullable: true
                 forward:
                   description: "Headers for the backend, each with the claim that it holds, such as X-User: email. What a client sends under these names is always removed."

@@ -375,6 +375,7 @@ export interface Operations {
     path: "/overview";
     query: {
       routes?: number;
+      host?: string;
     };
     body: undefined;
     response: OverviewOverview;
@@ -572,6 +573,12 @@ export interface AdminCounts {
   unprogrammedGateways?: number;
 }
 
+export interface AdminGroup {
+  compared: number;
+  differences?: AgreementDifference[];
+  replication: ReplicationStatistics;
+}
+
 export interface AdminHealth {
   up: number;
   down: number;
@@ -700,6 +707,7 @@ export interface AdminStatus {
   reach?: ReachSummary;
   configMap?: AdminConfigMap;
   tracing?: AdminTracing;
+  group?: AdminGroup;
   lastKnownGood: boolean;
   lastKnownGoodState?: AdminLastKnownGoodState;
   ready: boolean;
@@ -736,6 +744,13 @@ export interface AdminWorker {
   revision: number;
   seenMs: number;
   errors?: string[];
+}
+
+export interface AgreementDifference {
+  hosts: string[] | null;
+  part: string;
+  items: string[] | null;
+  more?: boolean;
 }
 
 export interface ApiCaller {
@@ -1217,6 +1232,7 @@ export interface OverviewOverview {
   vips: OverviewVIP[] | null;
   moreVips: number;
   traffic: TrafficTraffic;
+  groupTraffic?: TrafficGroupTraffic;
 }
 
 export interface OverviewVIP {
@@ -1469,6 +1485,14 @@ export interface ReachTunnel {
   mac: string;
 }
 
+export interface ReplicationStatistics {
+  sentMessages: number;
+  sentBytes: number;
+  failedMessages: number;
+  droppedRecords: number;
+  behind?: Record<string, string>;
+}
+
 export interface RoutesBackend {
   upstream: string;
   peers: number;
@@ -1664,6 +1688,23 @@ export interface TrafficFigures {
   p99Ms: number;
   receivedBytesPerSecond: number;
   sentBytesPerSecond: number;
+}
+
+export interface TrafficGroupTraffic {
+  only?: string;
+  hosts: TrafficHostTraffic[] | null;
+  unavailable?: string;
+  windowSeconds: number;
+  now: TrafficFigures;
+  hour: TrafficSeries;
+  busiest: TrafficRouteFigures[] | null;
+  failing: TrafficRouteFigures[] | null;
+}
+
+export interface TrafficHostTraffic {
+  name: string;
+  now: TrafficFigures;
+  unavailable?: string;
 }
 
 export interface TrafficRouteFigures {
