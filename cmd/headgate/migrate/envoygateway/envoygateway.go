@@ -3,14 +3,10 @@ package envoygateway
 
 import (
 	"cmp"
-	"net/netip"
 	"slices"
 	"strings"
 
-	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
-
 	"headgate/cmd/headgate/migrate/frame"
-	"headgate/gateway/snapshot"
 )
 
 // Product describes Envoy Gateway.
@@ -28,13 +24,19 @@ func Product() frame.Product {
 			kind("EnvoyExtensionPolicy", "envoyextensionpolicies", ""), kind("EnvoyPatchPolicy", "envoypatchpolicies", ""),
 		},
 		Table: []frame.Row{
-			{From: "Gateway, routes", To: "copies of headgate's class", Note: "an EnvoyProxy is left out"},
-			{From: "BackendTrafficPolicy `timeout`, `retry`, `compression`", To: "`timeouts`, `retry`, `compress`", Note: "other fields are listed"},
-			{From: "ClientTrafficPolicy `tls.minVersion`, `clientIPDetection`", To: "headgate.yaml", Note: "`clientValidation` closes"},
-			{From: "SecurityPolicy `basicAuth`, `oidc`, `jwt`, `extAuth`", To: "`authenticate`, ExternalAuth", Note: "`apiKeyAuth`, `jwt` without audiences, and two methods at once close; `cors` is listed"},
-			{From: "SecurityPolicy `authorization`", To: "`clients`", Note: "only `clientCIDRs`; other rules close"},
+			{From: "Gateway, routes", To: "copies of headgate's class", Note: "a policy's reference to another namespace closes unless the input has its ReferenceGrant"},
+			{From: "EnvoyProxy `envoyService`", To: "`addresses`, annotations of external-dns, `clients`", Note: "pods, logs and telemetry are left out"},
+			{From: "BackendTrafficPolicy `timeout`, `retry`, `compression`, `requestBuffer`", To: "`timeouts`, `retry`, `compress`, `proxy`"},
+			{From: "BackendTrafficPolicy `loadBalancer`, `healthCheck.active`", To: "annotations of the Service, `sessionPersistence`", Note: "hashes of addresses and headers are listed"},
+			{From: "BackendTrafficPolicy `rateLimit`", To: "`limits`", Note: "each address counts for itself; other selectors are listed"},
+			{From: "BackendTrafficPolicy `responseOverride`", To: "`pages`", Note: "HTML and JSON; redirects and new statuses are listed"},
+			{From: "ClientTrafficPolicy `tls.minVersion`, `trustedCIDRs`", To: "headgate.yaml", Note: "other ways to find the client's address close the rules on addresses"},
+			{From: "ClientTrafficPolicy `clientValidation`", To: "`tls.frontend` of the Gateway", Note: "a second one for a Gateway closes"},
+			{From: "SecurityPolicy `basicAuth`, `apiKeyAuth`, `oidc`, `jwt`", To: "`authenticate`, `forward`", Note: "`jwt` closes without audiences, or beside `oidc` unless it reads the ID token"},
+			{From: "SecurityPolicy `extAuth`, `cors`", To: "ExternalAuth, CORS", Note: "`extAuth` closes a GRPCRoute"},
+			{From: "SecurityPolicy `authorization`", To: "`clients`, `allow`", Note: "rules on headers, and denials by more than addresses, close"},
 			{From: "HTTPRouteFilter `directResponse`", To: "`respond`", Note: "other filters close"},
-			{From: "Backend with one endpoint", To: "a Service", Note: "`tls` closes"},
+			{From: "Backend with one endpoint", To: "a Service, a BackendTLSPolicy"},
 			{From: "EnvoyExtensionPolicy, EnvoyPatchPolicy", To: "closed"},
 		},
 	}
@@ -45,88 +47,141 @@ type conversion struct{ *frame.Conversion }
 func convert(all *frame.Conversion) {
 	c := conversion{all}
 	for _, o := range c.Objects("EnvoyProxy") {
-		o.Key("spec").Note("it configures the pods, logs and telemetry of Envoy, and is left out")
+		o.Key("spec").Note("what configures the pods, logs and telemetry of Envoy is left out")
 	}
-	for _, kind := range []string{"ClientTrafficPolicy", "BackendTrafficPolicy", "SecurityPolicy", "EnvoyExtensionPolicy", "EnvoyPatchPolicy"} {
-		c.attach(kind)
+	c.attach("ClientTrafficPolicy")
+	c.attach("EnvoyExtensionPolicy")
+	c.attach("EnvoyPatchPolicy")
+	for _, g := range c.Gateways() {
+		c.proxy(g)
 	}
+	traffic, security := c.attach("BackendTrafficPolicy"), c.attach("SecurityPolicy")
 	for _, r := range c.Routes() {
 		for _, rule := range r.Rules {
 			c.filters(r, rule)
 			for i := range rule.BackendRefs {
 				c.backend(r, rule, &rule.BackendRefs[i].BackendObjectReference)
 			}
+			if specs := inForce(traffic[rule]); len(specs) > 0 {
+				c.backendTraffic(specs, r, rule)
+			}
+			c.secure(security[rule], r, rule)
 		}
 	}
 }
 
-// attach applies each policy to the rules that it reaches, those of Gateways first. Checks add up, which never admits more than
-// Envoy Gateway, where the nearest policy replaces the others.
-func (c conversion) attach(kind string) {
-	for _, onGateways := range []bool{true, false} {
-		for _, o := range c.Objects(kind) {
-			targets := c.Targets(o)
-			if len(targets) == 0 {
-				o.Key("spec").Differs("the input has none of its targets, so it is not converted")
+// attachment is a policy that reaches a rule. The lower its distance, the more exactly it names the rule.
+type attachment struct {
+	spec     frame.Field
+	distance int
+}
+
+const (
+	onRule = iota
+	onRoute
+	onListener
+	onGateway
+)
+
+// attach returns the policies of a kind that reach each rule: the nearest first, and then the oldest.
+func (c conversion) attach(kind string) map[*frame.Rule][]attachment {
+	all := map[*frame.Rule][]attachment{}
+	for _, o := range c.Objects(kind) {
+		targets := c.Targets(o)
+		if len(targets) == 0 {
+			o.Key("spec").Differs("the input has none of its targets, so it is not converted")
+		}
+		for _, t := range targets {
+			if t.Gateway == nil {
+				t.Route.From = append(t.Route.From, o.Field)
+			} else if t.Gateway.From = append(t.Gateway.From, o.Field); kind == "ClientTrafficPolicy" {
+				c.clientTraffic(o.Key("spec"), t)
 			}
-			for _, t := range targets {
-				if (t.Gateway != nil) == onGateways {
-					c.apply(o, t)
+			for _, r := range c.Routes() {
+				rules, distance := reach(o, t, r)
+				for _, rule := range rules {
+					if !slices.ContainsFunc(all[rule], func(a attachment) bool { return a.spec.Object() == o }) {
+						all[rule] = append(all[rule], attachment{o.Key("spec"), distance})
+					}
 				}
 			}
 		}
 	}
+	for _, list := range all {
+		slices.SortStableFunc(list, func(a, b attachment) int {
+			return cmp.Or(a.distance-b.distance, a.spec.Object().Created.Compare(b.spec.Object().Created))
+		})
+	}
+	return all
 }
 
-func (c conversion) apply(o *frame.Object, t frame.Target) {
-	spec := o.Key("spec")
-	if t.Gateway != nil {
-		t.Gateway.From = append(t.Gateway.From, o.Field)
-	}
-	if o.Kind == "ClientTrafficPolicy" {
-		c.clientTraffic(spec)
-	}
-	if t.Section != "" && o.Kind != "ClientTrafficPolicy" {
-		spec.Key("targetRefs").Differs("it now holds for the whole target, and not only for the section %s", t.Section)
-	}
-	for _, r := range c.Routes() {
-		if r != t.Route && !slices.Contains(r.Gateways, t.Gateway) {
-			continue
+// reach returns the rules of a route that lie within a target of a policy.
+func reach(policy *frame.Object, t frame.Target, r *frame.Route) (rules []*frame.Rule, distance int) {
+	const wider = "it now holds for all of %s, and not only for the section %s"
+	if r == t.Route {
+		rules = slices.DeleteFunc(slices.Clone(r.Rules), func(rule *frame.Rule) bool { return rule.Name == nil || string(*rule.Name) != t.Section })
+		if len(rules) > 0 {
+			return rules, onRule
 		}
-		if r == t.Route {
-			if o.Kind == "SecurityPolicy" && slices.ContainsFunc(r.Gateways, secured) {
-				spec.Key("targetRefs").Differs("the SecurityPolicy of the Gateway now applies as well")
+		if t.Section != "" {
+			policy.Get("spec.targetRefs").Differs(wider, r.Source, t.Section)
+		}
+		return r.Rules, onRoute
+	}
+	for i, g := range r.Gateways {
+		switch section := r.Parents[i].SectionName; {
+		case g != t.Gateway:
+		case t.Section == "":
+			return r.Rules, onGateway
+		case section == nil || string(*section) == t.Section:
+			if policy.Kind != "ClientTrafficPolicy" && (section == nil || len(r.Parents) > 1) {
+				policy.Get("spec.targetRefs").Differs(wider, "its routes", t.Section)
 			}
-			r.From = append(r.From, o.Field)
-		}
-		switch {
-		case o.Kind == "SecurityPolicy":
-			c.security(o, r)
-		case o.Kind == "BackendTrafficPolicy" && r.Kind == "HTTPRoute":
-			c.backendTraffic(o, r)
+			return r.Rules, onListener
 		}
 	}
+	return nil, 0
 }
 
-func secured(g *frame.Gateway) bool {
-	return slices.ContainsFunc(g.From, func(f frame.Field) bool { return f.Object().Kind == "SecurityPolicy" })
-}
+// layers are the specs of the policies that are in force for a rule, the nearest first.
+type layers []frame.Field
 
-func (c conversion) filters(r *frame.Route, rule *frame.Rule) {
-	for _, e := range rule.Extensions {
-		o := c.Find(e.Kind, r.Source.Namespace, e.Name)
-		if o == nil || e.Kind != "HTTPRouteFilter" {
+// inForce leaves out what Envoy Gateway does: the nearest policy replaces all others, unless it merges with that of its Gateway.
+func inForce(all []attachment) (specs layers) {
+	for i, a := range all {
+		if i > 0 && a.distance < onListener {
 			continue
 		}
-		e.Field.Use()
-		rule.From = append(rule.From, o.Field)
-		if f := o.Get("spec.directResponse"); f.Exists() {
-			f.Get("body.type").Use()
-			rule.Policies = append(rule.Policies, c.Policy(f, o.Name, frame.Map{"respond": withoutEmpty(frame.Map{
-				"status": cmp.Or(f.Key("statusCode").Int(), 200), "body": f.Get("body.inline").Text(), "contentType": f.Key("contentType").Text(),
-			})}))
+		if specs = append(specs, a.spec); a.spec.Key("mergeType").Text() == "" {
+			break
 		}
 	}
+	return specs
+}
+
+// get returns a field of the nearest policy that has it.
+func (l layers) get(path string) frame.Field {
+	return l[max(0, slices.IndexFunc(l, func(spec frame.Field) bool { return spec.Get(path).Exists() }))].Get(path)
+}
+
+// granted returns the namespace of a reference. If Envoy Gateway refuses the reference, it closes and reports false.
+func (c conversion) granted(ref frame.Field, kind string) (namespace string, ok bool) {
+	from, name := ref.Object(), ref.Key("name").Text()
+	ref.Key("group").Use()
+	ref.Key("kind").Use()
+	namespace = cmp.Or(ref.Key("namespace").Text(), from.Namespace)
+	if ok = c.Granted(from, kind, namespace, name); !ok {
+		ref.Close("no ReferenceGrant in the input lets a %s of namespace %s name %s %s/%s; add it", from.Kind, from.Namespace, kind, namespace, name)
+	}
+	return namespace, ok
+}
+
+// secretKey copies nothing from a Secret that the policy may not read.
+func (c conversion) secretKey(ref frame.Field, key string) []frame.Value {
+	if namespace, ok := c.granted(ref, "Secret"); ok {
+		return []frame.Value{{Namespace: namespace, Secret: ref.Key("name").Text(), Key: key}}
+	}
+	return nil
 }
 
 func withoutEmpty(m frame.Map) frame.Map {
@@ -138,29 +193,11 @@ func withoutEmpty(m frame.Map) frame.Map {
 	return m
 }
 
-// backend replaces a reference to a Backend of the route's namespace. The frame closes any other.
-func (c conversion) backend(r *frame.Route, rule *frame.Rule, ref *gatewayv1.BackendObjectReference) {
-	namespace := r.Source.Namespace
-	o := c.Find("Backend", namespace, string(ref.Name))
-	if o == nil || ref.Kind == nil || *ref.Kind != "Backend" || ref.Namespace != nil && string(*ref.Namespace) != namespace || len(o.Get("spec.endpoints").Items()) != 1 {
-		return
+// leaveOut notes the fields that only tune Envoy's connections.
+func leaveOut(spec frame.Field, paths string) {
+	for path := range strings.FieldsSeq(paths) {
+		if f := spec.Get(path); f.Exists() {
+			f.Note("it tunes the connections of Envoy, and is left out")
+		}
 	}
-	rule.From = append(rule.From, o.Field)
-	endpoint := o.Get("spec.endpoints").Items()[0]
-	port := cmp.Or(endpoint.Get("ip.port").Int(), endpoint.Get("fqdn.port").Int())
-	host := cmp.Or(endpoint.Get("ip.address").Text(), endpoint.Get("fqdn.hostname").Text())
-	ports := []frame.Map{{"port": port}}
-	spec := frame.Map{"ports": ports}
-	address, err := netip.ParseAddr(host)
-	if err != nil {
-		spec["type"], spec["externalName"] = "ExternalName", host
-	}
-	service := snapshot.Key{Namespace: namespace, Name: c.Add(o, "v1", "Service", namespace, o.Name+"-backend", frame.Map{"spec": spec})}
-	if err == nil {
-		c.Add(o, "discovery.k8s.io/v1", "EndpointSlice", namespace, service.Name, frame.Map{
-			"labels": frame.Map{"kubernetes.io/service-name": service.Name}, "addressType": map[bool]string{true: "IPv4", false: "IPv6"}[address.Is4()],
-			"ports": ports, "endpoints": []frame.Map{{"addresses": []string{host}}},
-		})
-	}
-	*ref = c.Backend(namespace, service.Name, port).BackendObjectReference
 }

@@ -61,11 +61,15 @@ func (c *Conversion) Find(kind, namespace, name string) *Object {
 
 // Granted reports whether a ReferenceGrant of the input lets an object refer to another, or whether none is needed.
 func (c *Conversion) Granted(from *Object, kind, namespace, name string) bool {
+	var group string
+	if at := slices.IndexFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == kind }); at >= 0 {
+		group = c.product.Kinds[at].Group
+	}
 	return from.Namespace == namespace || slices.ContainsFunc(c.Objects("ReferenceGrant"), func(g *Object) bool {
 		return g.Namespace == namespace && slices.ContainsFunc(g.Get("spec.from").Items(), func(f Field) bool {
-			return f.Key("kind").text() == from.Kind && f.Key("namespace").text() == from.Namespace
+			return f.Key("group").text() == from.Group && f.Key("kind").text() == from.Kind && f.Key("namespace").text() == from.Namespace
 		}) && slices.ContainsFunc(g.Get("spec.to").Items(), func(f Field) bool {
-			return f.Key("kind").text() == kind && cmp.Or(f.Key("name").text(), name) == name
+			return f.Key("group").text() == group && f.Key("kind").text() == kind && cmp.Or(f.Key("name").text(), name) == name
 		})
 	})
 }

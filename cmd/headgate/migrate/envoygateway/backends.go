@@ -1,0 +1,135 @@
+package envoygateway
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/cmd/headgate/migrate/frame"
+	"headgate/gateway/snapshot"
+)
+
+func (c conversion) filters(r *frame.Route, rule *frame.Rule) {
+	for _, e := range rule.Extensions {
+		o := c.Find(e.Kind, r.Source.Namespace, e.Name)
+		if o == nil || e.Kind != "HTTPRouteFilter" {
+			continue
+		}
+		e.Field.Use()
+		rule.From = append(rule.From, o.Field)
+		if f := o.Get("spec.directResponse"); f.Exists() {
+			rule.Policies = append(rule.Policies, c.Policy(f, o.Name, frame.Map{"respond": withoutEmpty(frame.Map{
+				"status": cmp.Or(f.Key("statusCode").Int(), 200), "body": c.body(f.Key("body")), "contentType": f.Key("contentType").Text(),
+			})}))
+		}
+	}
+}
+
+// body reads the text of an answer, which is inline or in a ConfigMap.
+func (c conversion) body(f frame.Field) string {
+	f.Key("type").Use()
+	ref := f.Key("valueRef")
+	if !ref.Exists() {
+		return f.Key("inline").Text()
+	}
+	if o := c.Find("ConfigMap", f.Object().Namespace, ref.Key("name").Text()); o != nil {
+		data := o.Key("data")
+		if keys := data.Keys(); len(keys) == 1 || slices.Contains(keys, "response.body") {
+			ref.Use()
+			return data.Key(keys[max(0, slices.Index(keys, "response.body"))]).Text()
+		}
+	}
+	ref.Differs("the input lacks this ConfigMap or its key response.body, so the text is left out")
+	return ""
+}
+
+func namespaceOf(r *frame.Route, ref gatewayv1.BackendObjectReference) string {
+	return string(*cmp.Or(ref.Namespace, new(gatewayv1.Namespace(r.Source.Namespace))))
+}
+
+// backend replaces a reference to a Backend that the route may name. The frame closes any other.
+func (c conversion) backend(r *frame.Route, rule *frame.Rule, ref *gatewayv1.BackendObjectReference) {
+	namespace := namespaceOf(r, *ref)
+	if ref.Kind == nil || *ref.Kind != "Backend" || !c.Granted(r.Source, "Backend", namespace, string(ref.Name)) {
+		return
+	}
+	if service, ok := c.serviceFor(rule, namespace, string(ref.Name)); ok {
+		*ref = service
+	}
+}
+
+// serviceFor makes a Service from a Backend with one endpoint.
+func (c conversion) serviceFor(rule *frame.Rule, namespace, name string) (ref gatewayv1.BackendObjectReference, ok bool) {
+	o := c.Find("Backend", namespace, name)
+	if o == nil || len(o.Get("spec.endpoints").Items()) != 1 {
+		return ref, false
+	}
+	rule.From = append(rule.From, o.Field)
+	endpoint := o.Get("spec.endpoints").Items()[0]
+	number := cmp.Or(endpoint.Get("ip.port").Int(), endpoint.Get("fqdn.port").Int())
+	host := cmp.Or(endpoint.Get("ip.address").Text(), endpoint.Get("fqdn.hostname").Text())
+	if f := o.Get("spec.type"); f.Peek() == "Endpoints" {
+		f.Use()
+	}
+	port := withoutEmpty(frame.Map{"port": number, "appProtocol": appProtocol(o.Key("spec"))})
+	spec := frame.Map{"ports": []frame.Map{port}}
+	address, err := netip.ParseAddr(host)
+	if err != nil {
+		spec["type"], spec["externalName"] = "ExternalName", host
+	}
+	service := snapshot.Key{Namespace: namespace, Name: c.Add(o, "v1", "Service", namespace, o.Name+"-backend", frame.Map{"spec": spec})}
+	if err == nil {
+		c.Add(o, "discovery.k8s.io/v1", "EndpointSlice", namespace, service.Name, frame.Map{
+			"labels": frame.Map{"kubernetes.io/service-name": service.Name}, "addressType": map[bool]string{true: "IPv4", false: "IPv6"}[address.Is4()],
+			"ports": spec["ports"], "endpoints": []frame.Map{{"addresses": []string{host}}},
+		})
+	}
+	c.verify(o, service, number, endpoint.Get("fqdn.hostname").Text())
+	return c.Backend(namespace, service.Name, number).BackendObjectReference, true
+}
+
+func appProtocol(spec frame.Field) string {
+	h2c := slices.Contains(spec.Key("appProtocols").Texts(), "gateway.envoyproxy.io/h2c")
+	if f := spec.Get("tls.insecureSkipVerify"); spec.Key("tls").Exists() && f.Bool() {
+		if sni := spec.Get("tls.sni"); sni.Exists() || h2c {
+			sni.Differs("a backend that is not verified gets HTTP/1.1, and no server name of your choice")
+		}
+		return "https"
+	}
+	if h2c {
+		return "kubernetes.io/h2c"
+	}
+	return ""
+}
+
+// verify gives the new Service the BackendTLSPolicy that names the Backend, or else one made from its tls.
+func (c conversion) verify(backend *frame.Object, service snapshot.Key, port int, host string) {
+	for _, p := range c.Objects("BackendTLSPolicy") {
+		if p.Namespace == backend.Namespace && slices.ContainsFunc(p.Get("spec.targetRefs").Items(), func(t frame.Field) bool {
+			return t.Key("kind").Peek() == "Backend" && t.Key("name").Peek() == backend.Name
+		}) {
+			c.Add(backend, p.APIVersion, p.Kind, p.Namespace, service.Name, frame.Map{"spec": frame.Map{
+				"targetRefs": []frame.Map{{"group": "", "kind": "Service", "name": service.Name}}, "validation": p.Get("spec.validation").Peek(),
+			}})
+			return
+		}
+	}
+	f := backend.Get("spec.tls")
+	if !f.Exists() {
+		return
+	}
+	if f.Key("wellKnownCACertificates").Use(); f.Key("insecureSkipVerify").Bool() {
+		return
+	}
+	var ca gatewayv1.LocalObjectReference
+	if refs := f.Key("caCertificateRefs").Items(); len(refs) > 0 {
+		refs[0].Decode(&ca)
+	}
+	if name := cmp.Or(f.Key("sni").Text(), host); name != "" {
+		c.BackendTLS(f, service, port, ca, name)
+	} else {
+		f.Close("headgate verifies a backend by its name; write sni")
+	}
+}

@@ -1,0 +1,170 @@
+package envoygateway
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/cmd/headgate/migrate/frame"
+)
+
+func (c conversion) clientTraffic(spec frame.Field, t frame.Target) {
+	leaveOut(spec, "tcpKeepalive http2 tls.alpnProtocols connection.bufferLimit connection.maxAcceptPerSocketEvent")
+	if f := spec.Key("http3"); f.Exists() {
+		f.Note("clients use HTTP/2; with OpenResty, listeners.http3 offers HTTP/3")
+	}
+	if f := spec.Get("tls.minVersion"); f.Text() == "1.3" {
+		c.Set(f, "tls.protocols", "TLSv1.3")
+	} else if f.Text() == "1.0" || f.Text() == "1.1" {
+		f.Differs("headgate wants TLS 1.2 unless tls.protocols says otherwise")
+	}
+	if f := spec.Get(trustedCIDRs); f.Exists() {
+		c.Set(f, "trustedProxies", f.Texts()...)
+		c.Set(f, "useForwardedHeaders", "true")
+	}
+	for _, f := range otherDetections(spec) {
+		f.Differs("headgate sees the address of the proxy in front of it, until headgate.yaml names that in trustedProxies and says how it tells the client's")
+	}
+	if f := spec.Get("tls.clientValidation"); f.Exists() {
+		c.clientValidation(f, t)
+	}
+}
+
+const trustedCIDRs = "clientIPDetection.xForwardedFor.trustedCIDRs"
+
+// otherDetections returns the ways to find a client's address that name no trusted networks, and so are not converted.
+func otherDetections(spec frame.Field) (all []frame.Field) {
+	for _, path := range []string{"clientIPDetection.xForwardedFor.numTrustedHops", "clientIPDetection.customHeader", "proxyProtocol", "enableProxyProtocol"} {
+		if f := spec.Get(path); f.Peek() == false || f.Peek() == 0.0 {
+			f.Use()
+		} else if f.Exists() {
+			all = append(all, f)
+		}
+	}
+	return all
+}
+
+// seesOnlyProxy reports whether Envoy knew the addresses of a Gateway's clients, and headgate will not.
+func seesOnlyProxy(g *frame.Gateway) bool {
+	return slices.ContainsFunc(g.From, func(f frame.Field) bool {
+		return f.Object().Kind == "ClientTrafficPolicy" && len(otherDetections(f.Key("spec"))) > 0
+	})
+}
+
+func (c conversion) clientValidation(f frame.Field, t frame.Target) {
+	spec, validation := &t.Gateway.Spec, &gatewayv1.FrontendTLSValidation{}
+	if f.Key("optional").Bool() {
+		validation.Mode = gatewayv1.AllowInsecureFallback
+	}
+	for _, ref := range f.Key("caCertificateRefs").Items() {
+		kind, name := cmp.Or(ref.Key("kind").Text(), "Secret"), ref.Key("name").Text()
+		switch namespace, ok := c.granted(ref, kind); {
+		case !ok:
+			return
+		case namespace == t.Gateway.Namespace:
+		case kind == "Secret": // a grant for Gateways would also give them its private key
+			name = c.Secret(ref, t.Gateway.Namespace, name, map[string][]frame.Value{"ca.crt": c.secretKey(ref, "ca.crt")})
+		default:
+			ref.Close("copy this %s into the namespace of the Gateway", kind)
+			return
+		}
+		validation.CACertificateRefs = append(validation.CACertificateRefs, gatewayv1.ObjectReference{Kind: gatewayv1.Kind(kind), Name: gatewayv1.ObjectName(name)})
+	}
+	spec.TLS = cmp.Or(spec.TLS, &gatewayv1.GatewayTLSConfig{})
+	at := slices.IndexFunc(spec.Listeners, func(l gatewayv1.Listener) bool { return string(l.Name) == t.Section })
+	switch {
+	case len(validation.CACertificateRefs) == 0, spec.TLS.Frontend != nil:
+		f.Close("only one clientValidation of a Gateway is converted, and it needs caCertificateRefs")
+	case slices.ContainsFunc(spec.Listeners, func(l gatewayv1.Listener) bool {
+		return l.Protocol == gatewayv1.TLSProtocolType && (at < 0 || string(l.Name) == t.Section)
+	}):
+		f.Close("Gateway API asks for client certificates only on HTTPS listeners; move those for TLS to another Gateway")
+	case at < 0:
+		spec.TLS.Frontend = &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: validation}}
+	default:
+		port := spec.Listeners[at].Port
+		spec.TLS.Frontend = &gatewayv1.FrontendTLSConfig{PerPort: []gatewayv1.TLSPortConfig{{Port: port, TLS: gatewayv1.TLSConfig{Validation: validation}}}}
+		if slices.ContainsFunc(spec.Listeners, func(l gatewayv1.Listener) bool { return l.Port == port && string(l.Name) != t.Section }) {
+			f.Differs("all listeners of port %d now ask for a certificate", port)
+		}
+	}
+}
+
+// proxy converts the Service that the EnvoyProxy of a Gateway, or else that of its class, describes.
+func (c conversion) proxy(g *frame.Gateway) {
+	if g.Source == nil {
+		return
+	}
+	var specs layers
+	add := func(ref frame.Field, namespace string) {
+		if o := c.Find("EnvoyProxy", namespace, ref.Key("name").Text()); o != nil {
+			specs, g.From = append(specs, o.Key("spec")), append(g.From, o.Field)
+		}
+	}
+	add(g.Source.Get("spec.infrastructure.parametersRef"), g.Namespace)
+	if class := c.Find("GatewayClass", "", string(g.Spec.GatewayClassName)); class != nil {
+		add(class.Get("spec.parametersRef"), class.Get("spec.parametersRef.namespace").Text())
+	}
+	if len(specs) == 0 {
+		return
+	}
+	const service = "provider.kubernetes.envoyService."
+	if f := specs.get(service + "type"); f.Text() == "ClusterIP" {
+		f.Differs("the Gateway was reachable only inside the cluster; give the copy an address that is as private")
+	}
+	if f := specs.get(service + "patch"); f.Get("value.spec.loadBalancerSourceRanges").Exists() || len(f.Key("value").Items()) > 0 {
+		f.Close("this patch may restrict access; write loadBalancerSourceRanges in envoyService")
+	}
+	if f := specs.get(service + "loadBalancerSourceRanges"); len(f.Items()) > 0 {
+		c.sourceRanges(f, g)
+	}
+	addresses := specs.get(service+"loadBalancerIP").Text() + "," + annotate(g, specs.get(service+"annotations"))
+	if len(g.Spec.Addresses) > 0 {
+		return
+	}
+	for _, text := range slices.Compact(slices.Sorted(strings.FieldsSeq(strings.ReplaceAll(addresses, ",", " ")))) {
+		if _, err := netip.ParseAddr(text); err == nil {
+			g.Spec.Addresses = append(g.Spec.Addresses, gatewayv1.GatewaySpecAddress{Value: text})
+		}
+	}
+}
+
+// annotate keeps the annotations of external-dns, and returns the values of those that choose an address.
+func annotate(g *frame.Gateway, annotations frame.Field) (addresses string) {
+	for _, name := range annotations.Keys() {
+		switch f := annotations.Key(name); {
+		case strings.HasSuffix(name, "source-ranges"):
+			f.Close("it restricts access; write loadBalancerSourceRanges in envoyService")
+		case strings.Contains(name, "internal") && f.Text() != "false", strings.EqualFold(f.Text(), "internal"):
+			f.Differs("the load balancer may have been private; give the copy an address that is as private")
+		case frame.AsksForAddress(name):
+			addresses += "," + f.Text()
+		case strings.HasPrefix(name, "external-dns"):
+			in := cmp.Or(g.Spec.Infrastructure, &gatewayv1.GatewayInfrastructure{})
+			if g.Spec.Infrastructure = in; in.Annotations == nil {
+				in.Annotations = map[gatewayv1.AnnotationKey]gatewayv1.AnnotationValue{}
+			}
+			key := gatewayv1.AnnotationKey(name)
+			in.Annotations[key] = cmp.Or(in.Annotations[key], gatewayv1.AnnotationValue(f.Text()))
+		}
+	}
+	return addresses
+}
+
+// sourceRanges are about the connection, while clients is about the address that a trusted proxy names.
+func (c conversion) sourceRanges(f frame.Field, g *frame.Gateway) {
+	if slices.ContainsFunc(c.Objects("ClientTrafficPolicy"), func(o *frame.Object) bool { return o.Key("spec").Get(trustedCIDRs).Exists() }) {
+		f.Close("with trusted proxies, headgate judges the client and not the connection; restrict the address in a firewall")
+		return
+	}
+	policy := c.PolicyIn(g.Namespace, f, f.Object().Name, frame.Map{"clients": frame.Map{"allow": f.Texts()}})
+	g.Policies = append(g.Policies, policy)
+	for _, r := range c.Routes() {
+		if !r.HTTP() && slices.Contains(r.Gateways, g) {
+			r.Policies = append(r.Policies, policy) // the frame closes it
+		}
+	}
+}

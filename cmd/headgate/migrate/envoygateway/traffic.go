@@ -1,0 +1,179 @@
+package envoygateway
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/cmd/headgate/migrate/frame"
+)
+
+func (c conversion) backendTraffic(specs layers, r *frame.Route, rule *frame.Rule) {
+	for _, spec := range specs {
+		leaveOut(spec, "tcpKeepalive connection.bufferLimit")
+	}
+	annotate := func(from frame.Field, name, value string) {
+		if slices.ContainsFunc(rule.From, func(f frame.Field) bool { return f.Object().Kind == "Backend" }) {
+			rule.From[0].Key("backendRefs").Differs("balancing and health checks are not converted for a Backend")
+			return
+		}
+		for _, b := range rule.BackendRefs {
+			namespace := namespaceOf(r, b.BackendObjectReference)
+			if c.Granted(r.Source, "Service", namespace, string(b.Name)) && (b.Kind == nil || *b.Kind == "Service") {
+				c.AnnotateService(from, namespace, string(b.Name), "headgate.io/"+name, value)
+			}
+		}
+	}
+	balance(specs.get("loadBalancer"), r, rule, annotate)
+	healthCheck(specs.get("healthCheck.active"), annotate)
+	if !r.HTTP() {
+		return
+	}
+	if r.Kind == "HTTPRoute" {
+		timing(specs, rule)
+	}
+	out := frame.Map{}
+	for _, name := range []string{"compression", "compressor"} {
+		if f := specs.get(name); len(f.Items()) > 0 {
+			f.Note("answers are compressed with gzip")
+			out["compress"] = true
+		}
+	}
+	if f := specs.get("requestBuffer.limit"); f.Exists() && strings.HasSuffix(fmt.Sprint(f.Peek()), "i") {
+		out["proxy"] = frame.Map{"maxBodySize": f.Text() + "B", "bufferRequests": true}
+	}
+	if all := append(limits(specs.get("rateLimit.local"), ""), limits(specs.get("rateLimit.global"), "group")...); len(all) > 0 {
+		out["limits"] = all
+	}
+	nearest := specs[0].Object()
+	if f := specs.get("responseOverride"); f.Exists() {
+		if pages := c.pages(f); len(pages) > 0 {
+			out["pages"] = frame.Map{"configMap": c.Add(f.Object(), "v1", "ConfigMap", nearest.Namespace, f.Object().Name+"-pages", frame.Map{"data": pages})}
+		}
+	}
+	if len(out) > 0 {
+		rule.Policies = append(rule.Policies, c.Policy(specs[0], nearest.Name, out))
+	}
+}
+
+func timing(specs layers, rule *frame.Rule) {
+	if f := specs.get("timeout.http.requestTimeout"); f.Text() != "" {
+		rule.Timeouts = cmp.Or(rule.Timeouts, &gatewayv1.HTTPRouteTimeouts{})
+		rule.Timeouts.Request = cmp.Or(rule.Timeouts.Request, frame.Duration(f.Duration()))
+	}
+	f := specs.get("retry")
+	if !f.Exists() {
+		return
+	}
+	var codes []int
+	if !f.Get("retryOn.httpStatusCodes").Decode(&codes) {
+		f.Note("headgate retries failed connections by default, and no statuses")
+		return
+	}
+	f.Get("retryOn.triggers").Use()
+	attempts := 2
+	if f.Key("numRetries").Exists() {
+		attempts = f.Key("numRetries").Int()
+	}
+	if rule.Retry == nil && len(rule.BackendRefs) > 0 && attempts > 0 {
+		rule.SetRetry(f, attempts, codes)
+	}
+}
+
+// annotator gives the Services of a rule an annotation of headgate.
+type annotator func(from frame.Field, name, value string)
+
+func balance(f frame.Field, r *frame.Route, rule *frame.Rule, annotate annotator) {
+	if !f.Exists() {
+		return
+	}
+	method := map[string]string{"RoundRobin": "round_robin", "LeastRequest": "p2c", "Random": "random"}[f.Key("type").Text()]
+	switch hash := f.Key("consistentHash"); {
+	case method != "":
+		annotate(f, "load-balance", method)
+	case hash.Key("type").Text() == "Cookie" && r.HTTP():
+		hash.Note("headgate binds clients to pods by a cookie of its own")
+		rule.SessionPersistence = cmp.Or(rule.SessionPersistence, &gatewayv1.SessionPersistence{})
+	default:
+		f.Differs("the pods take turns; to keep a client on one pod, write sessionPersistence, or sessionAffinity in the Service")
+	}
+	if window := f.Get("slowStart.window"); window.Exists() {
+		annotate(window, "slow-start", window.Text())
+	}
+}
+
+// healthCheck spells out the defaults of Envoy Gateway.
+func healthCheck(f frame.Field, annotate annotator) {
+	if kind := f.Key("type").Peek(); kind != "HTTP" && kind != "TCP" {
+		return
+	}
+	annotate(f, "health-check", strings.ToLower(f.Key("type").Text()))
+	interval := max(time.Second, cmp.Or(f.Key("interval").Duration(), 3*time.Second).Truncate(time.Second))
+	annotate(f, "health-check-interval", fmt.Sprint(interval.Seconds(), "s"))
+	annotate(f, "health-check-timeout", string(*frame.Duration(min(interval, time.Minute, cmp.Or(f.Key("timeout").Duration(), time.Second)))))
+	annotate(f, "health-check-fall", strconv.Itoa(cmp.Or(f.Key("unhealthyThreshold").Int(), 3)))
+	annotate(f, "health-check-rise", strconv.Itoa(cmp.Or(f.Key("healthyThreshold").Int(), 1)))
+	if http := f.Key("http"); http.Exists() {
+		annotate(f, "health-check-path", http.Key("path").Text())
+		annotate(f, "health-check-status", cmp.Or(strings.Join(http.Key("expectedStatuses").Texts(), ","), "200"))
+		if host := http.Key("hostname").Text(); host != "" {
+			annotate(f, "health-check-host", host)
+		}
+		if http.Key("method").Peek() == "GET" {
+			http.Key("method").Use()
+		}
+	}
+}
+
+func limits(f frame.Field, scope string) (all []frame.Map) {
+	for _, rule := range f.Key("rules").Items() {
+		f.Object().Get("spec.rateLimit.type").Use()
+		selectors := rule.Key("clientSelectors").Items()
+		requests, per := rule.Get("limit.requests").Int(), strings.ToLower(rule.Get("limit.unit").Text())
+		switch {
+		case requests < 1 || per == "year" || len(selectors) > 1 || len(selectors) == 1 && !eachAddress(selectors[0]):
+			rule.Differs("this limit is left out; headgate counts the requests of each address or consumer, for a month at most")
+			continue
+		case len(selectors) == 0:
+			rule.Key("limit").Differs("each address now gets this many requests, and not all clients together")
+		}
+		all = append(all, withoutEmpty(frame.Map{"requests": requests, "per": per, "scope": scope}))
+	}
+	return all
+}
+
+func eachAddress(selector frame.Field) bool {
+	return len(selector.Keys()) == 1 && selector.Get("sourceCIDR.type").Text() == "Distinct" && strings.HasSuffix(selector.Get("sourceCIDR.value").Text(), "/0")
+}
+
+// pages returns the keys of the ConfigMap for the block pages. The first override of a status counts.
+func (c conversion) pages(f frame.Field) map[string]string {
+	pages := map[string]string{}
+	for _, item := range f.Items() {
+		response := item.Key("response")
+		media, _, _ := strings.Cut(response.Key("contentType").Text(), ";")
+		ending, body := map[string]string{"text/html": ".html", "application/json": ".json"}[media], c.body(response.Key("body"))
+		if ending == "" || body == "" {
+			item.Differs("only a body of text/html or application/json replaces an error")
+			continue
+		}
+		for _, code := range item.Get("match.statusCodes").Items() {
+			code.Key("type").Use()
+			status, start := code.Key("value").Text(), code.Get("range.start").Int()
+			if end := code.Get("range.end").Int(); start%100 == 0 && end == start+99 {
+				status = fmt.Sprint(start/100, "xx")
+			}
+			if len(status) != 3 || !slices.Contains([]byte("45"), status[0]) {
+				code.Differs("a page is for one status from 400 to 599, or for 400 to 499, or for 500 to 599")
+			} else if pages[status[:1]+"xx"+ending] == "" {
+				pages[status+ending] = cmp.Or(pages[status+ending], body)
+			}
+		}
+	}
+	return pages
+}
