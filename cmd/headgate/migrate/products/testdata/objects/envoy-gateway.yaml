@@ -68,7 +68,7 @@ kind: SecurityPolicy
 metadata: {name: jwt}
 spec:
   targetRefs: [{kind: HTTPRoute, name: jwt}]
-  jwt: {providers: [{name: idp, issuer: "https://idp.guard.test", audiences: [shop], remoteJWKS: {uri: "https://127.0.0.1:9001/keys"}, claimToHeaders: [{claim: sub, header: X-User}]}]}
+  jwt: {providers: [{name: idp, issuer: "https://idp.guard.test", audiences: [shop], remoteJWKS: {uri: "https://idp.guard.test/keys"}, claimToHeaders: [{claim: sub, header: X-User}]}]}
   authorization: {rules: [{action: Allow, principal: {jwt: {provider: idp, scopes: [read]}}}]}
 ---
 #= HTTPRoute shop/scopes-headgate: not-converted
@@ -79,7 +79,7 @@ kind: SecurityPolicy
 metadata: {name: scopes}
 spec:
   targetRefs: [{kind: HTTPRoute, name: scopes}]
-  jwt: {providers: [{name: idp, issuer: "https://idp.guard.test", audiences: [shop], remoteJWKS: {uri: "https://127.0.0.1:9001/keys"}, claimToHeaders: [{claim: sub, header: X-User}]}]}
+  jwt: {providers: [{name: idp, issuer: "https://idp.guard.test", audiences: [shop], remoteJWKS: {uri: "https://idp.guard.test/keys"}, claimToHeaders: [{claim: sub, header: X-User}]}]}
   authorization: {rules: [{action: Allow, principal: {jwt: {provider: idp, scopes: [read, write]}}}]}
 ---
 #= EdgePolicy shop/login: "groups":["staff"]
@@ -93,7 +93,7 @@ metadata: {name: login}
 spec:
   targetRefs: [{kind: HTTPRoute, name: login}]
   oidc: {provider: {issuer: "https://idp.guard.test"}, clientID: shop, clientSecret: {name: login}, cookieNames: {idToken: id}}
-  jwt: {providers: [{name: idp, issuer: "https://idp.guard.test", audiences: [shop], remoteJWKS: {uri: "https://127.0.0.1:9001/keys"}, claimToHeaders: [{claim: sub, header: X-User}], extractFrom: {cookies: [id]}}]}
+  jwt: {providers: [{name: idp, issuer: "https://idp.guard.test", audiences: [shop], remoteJWKS: {uri: "https://idp.guard.test/keys"}, claimToHeaders: [{claim: sub, header: X-User}], extractFrom: {cookies: [id]}}]}
   authorization: {rules: [{action: Allow, principal: {jwt: {provider: idp, claims: [{name: groups, valueType: StringArray, values: [staff]}]}}}]}
 ---
 #= HTTPRoute shop/two-headgate: not-converted
@@ -105,7 +105,7 @@ metadata: {name: two}
 spec:
   targetRefs: [{kind: HTTPRoute, name: two}]
   oidc: {provider: {issuer: "https://idp.guard.test"}, clientID: shop, clientSecret: {name: login}, cookieNames: {idToken: id}}
-  jwt: {providers: [{name: idp, issuer: "https://idp.guard.test", audiences: [shop], remoteJWKS: {uri: "https://127.0.0.1:9001/keys"}, claimToHeaders: [{claim: sub, header: X-User}]}]}
+  jwt: {providers: [{name: idp, issuer: "https://idp.guard.test", audiences: [shop], remoteJWKS: {uri: "https://idp.guard.test/keys"}, claimToHeaders: [{claim: sub, header: X-User}]}]}
 ---
 #= HTTPRoute shop/behind: would judge the address of the proxy
 {apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: hops}, spec: {gatewayClassName: eg, listeners: [{name: http, protocol: HTTP, port: 80}]}}
