@@ -153,6 +153,17 @@ func (h *host) authorize(rule *frame.Rule, ofHost, ofRoute frame.Field) {
 	h.askServer(rule, server)
 }
 
+func (c *converter) asksGlobalServer() bool {
+	return c.authorization.Exists() && !c.authorization.Get("authPolicy.disabled").Bool()
+}
+
+// askGlobalServer is for the routes that cannot name a server of their own.
+func (c *converter) askGlobalServer(rule *frame.Rule) {
+	if c.asksGlobalServer() {
+		c.askServer(rule, c.authorization)
+	}
+}
+
 const noContext = "ExternalAuth sends no context, and the server may decide by it; have the server decide by host and path, and remove the field"
 
 func (c *converter) askServer(rule *frame.Rule, server frame.Field) {

@@ -58,6 +58,16 @@ func convert(conversion *frame.Conversion) {
 	for _, delegation := range c.Objects(kindDelegation) {
 		delegation.Get("spec.delegations").Use() // the frame writes a ReferenceGrant where one is needed
 	}
+	for _, r := range c.Routes() { // the copies of routes of Gateway API
+		for _, rule := range r.Rules {
+			if r.HTTP() {
+				c.askGlobalServer(rule)
+			}
+		}
+		if r.Kind == "GRPCRoute" && c.asksGlobalServer() {
+			r.Source.Get("spec.rules").Close("globalExtAuth applies to it, and a GRPCRoute has no ExternalAuth filter; write an HTTPRoute")
+		}
+	}
 	hosts := c.convertProxies()
 	for _, ingress := range c.Ingresses() {
 		c.convertIngress(ingress)

@@ -29,6 +29,8 @@ func (c *converter) delegate(hosts []*host) {
 		g := c.Gateway(name)
 		// A mistake in one HTTPProxy must not close the Gateway, so the policy comes from no field.
 		g.Policies = append(g.Policies, c.PolicyIn(g.Namespace, frame.Field{}, g.Name+"-paths", frame.Map{"delegate": entries[name]}))
+		c.Step("Give Gateway " + g.Namespace + "/" + g.Name + " an address of its own: add a pool to headgate.yaml that assigns addresses to its namespace. " +
+			"Its teams are confined to their paths only there. On a shared address, an older Ingress or Gateway of a team takes the whole host.")
 	}
 }
 

@@ -50,7 +50,5 @@ func (c *converter) convertPath(rule *frame.Rule, ingress *frame.Object) {
 	if c.headersOfIngresses {
 		editHeaders(rule, c.requestHeaders, c.responseHeaders, variablesOf(ingress.Namespace, rule.BackendRefs))
 	}
-	if c.authorization.Exists() && !c.authorization.Get("authPolicy.disabled").Bool() {
-		c.askServer(rule, c.authorization)
-	}
+	c.askGlobalServer(rule)
 }

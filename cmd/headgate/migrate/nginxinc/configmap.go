@@ -9,12 +9,18 @@ import (
 
 // findConfigMap takes the one that the controller's flag names, the entries of the Helm chart, or the one that the manifests of the product have.
 func (c *converter) findConfigMap() frame.Field {
-	names := []string{"nginx-config"}
+	namespace, name := "", "nginx-config"
 	for _, workload := range c.Workloads() {
 		for _, container := range workload.Get("spec.template.spec.containers").Items() {
 			for _, arg := range container.Get("args").Texts() {
 				if key, has := strings.CutPrefix(strings.TrimLeft(arg, "-"), "nginx-configmaps="); has {
-					names = []string{key[strings.LastIndexByte(key, '/')+1:]}
+					if namespace, name = reference(workload.Namespace, key); strings.HasPrefix(namespace, "$") {
+						namespace = workload.Namespace
+					}
+					if configMap := c.Find("ConfigMap", namespace, name); configMap != nil {
+						return configMap.Get("data")
+					}
+					container.Get("args").Differs("ConfigMap %s/%s is not in the input, and its snippets may restrict access; add it, and convert again", namespace, name)
 				}
 			}
 		}
@@ -22,7 +28,7 @@ func (c *converter) findConfigMap() frame.Field {
 	for _, configMap := range c.Objects("ConfigMap") {
 		// Many applications keep files for an nginx of their own under that name.
 		isFile := func(key string) bool { return strings.Contains(key, ".") }
-		if data := configMap.Get("data"); slices.Contains(names, configMap.Name) && !slices.ContainsFunc(data.Keys(), isFile) {
+		if data := configMap.Get("data"); configMap.Name == name && !slices.ContainsFunc(data.Keys(), isFile) {
 			return data
 		}
 	}

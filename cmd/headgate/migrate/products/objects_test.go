@@ -53,6 +53,7 @@ func convertedTexts(t *testing.T, manifests string) map[string]string {
 	for _, m := range result.Manifests {
 		texts[m.Kind+" "+m.Namespace+"/"+m.Name] = report.Compact(m.Map())
 	}
+	texts["plan"] = fmt.Sprint(result.Steps)
 	for source, verdict := range result.Verdicts {
 		texts[source.String()] = fmt.Sprint("is ", verdict.Verdict, verdict.Findings)
 	}

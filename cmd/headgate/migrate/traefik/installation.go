@@ -64,22 +64,29 @@ func (t *translation) readInstallations() {
 			t.installations = slices.DeleteFunc(t.installations, func(other *installation) bool { return other == in })
 		}
 	}
-	if len(t.installations) == 0 {
-		for _, values := range t.Values() {
-			in := named(values.Object(), values, ofChart())
-			in.addValues(values)
-			in.files = append(in.files, values.Get("providers.file.content").YAML())
-			for _, volume := range values.Get("volumes").Items() {
-				t.readFiles(in, volume.Get("name").Text())
-			}
-		}
-		for _, in := range t.installations {
-			in.readEntryPoints(in.exposedByChart)
+	runs := len(t.installations) > 0
+	for _, own := range t.Values() {
+		layers := t.readValues(own)
+		if t.values = append(t.values, layers...); !runs {
+			t.readChart(named(own.Object(), own, ofChart()), layers)
 		}
 	}
 	for i, in := range t.installations {
+		if !runs {
+			in.readEntryPoints(in.exposedByChart)
+		}
 		if i > 0 {
 			in.gateway = in.name
+		}
+	}
+}
+
+func (t *translation) readChart(in *installation, layers []frame.Field) {
+	for _, values := range layers {
+		in.addValues(values)
+		t.readFile(in, values.Get("providers.file.content"))
+		for _, volume := range values.Get("volumes").Items() {
+			t.readFiles(in, volume.Get("name").Text())
 		}
 	}
 }
@@ -111,25 +118,6 @@ func (t *translation) readWorkload(in *installation, o *frame.Object) bool {
 	}
 	in.readEntryPoints(func(e *entryPoint) { e.exposedByServices(services, ports) })
 	return len(in.entryPoints) > 0
-}
-
-// readFiles reads the static and the dynamic configuration in a mounted ConfigMap.
-func (t *translation) readFiles(in *installation, configMap string) {
-	o := t.Find("ConfigMap", in.namespace, configMap)
-	if o == nil {
-		return
-	}
-	for _, name := range o.Get("data").Keys() {
-		switch f := o.Get("data").Key(name); {
-		case strings.HasSuffix(name, ".toml"):
-			f.Note("TOML is not read; write it as YAML, and convert again")
-		case !strings.HasSuffix(name, ".yaml") && !strings.HasSuffix(name, ".yml"):
-		case f.YAML().Get("entryPoints").Exists() || f.YAML().Get("entrypoints").Exists():
-			in.flatten("", f.YAML())
-		default:
-			in.files = append(in.files, f.YAML())
-		}
-	}
 }
 
 var addressPort = regexp.MustCompile(`(\d+)(?:/(\w+))?$`)
@@ -282,9 +270,9 @@ func (t *translation) configure(in *installation) {
 		}
 	}
 	for _, file := range in.files {
-		for _, key := range []string{"http.routers", "tcp.routers", "udp.routers", "tls"} {
+		for _, key := range []string{"http.routers", "tcp.routers", "udp.routers", "tls.certificates", "tls.stores"} {
 			if f := file.Get(key); f.Exists() {
-				f.Note("of the file provider only middlewares are converted; write this as objects of Traefik, and convert again")
+				f.Note("of the file provider only middlewares and TLS options are converted; write this as objects of Traefik, and convert again")
 			}
 		}
 	}

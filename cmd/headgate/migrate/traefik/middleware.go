@@ -34,6 +34,11 @@ type step struct {
 	*move
 }
 
+// admits reports whether the step lets all requests for these hosts pass. No host means any.
+func (st *step) admits(hosts ...string) bool {
+	return len(st.only) == 0 || len(hosts) > 0 && !slices.ContainsFunc(hosts, func(host string) bool { return !slices.Contains(st.only, host) })
+}
+
 type header struct{ name, value string }
 
 // definition is a middleware of the cluster or of a file.
@@ -113,10 +118,8 @@ func (t *translation) named(in *installation, text string, at frame.Field) (step
 func (t *translation) middleware(s scope, name, namespace string, at frame.Field, within []string) []*step {
 	var d definition
 	if plain, isFile := strings.CutSuffix(name, "@file"); isFile || s.file && !strings.Contains(name, "@") {
-		for _, file := range s.files {
-			if spec := file.Get("http.middlewares").Key(plain); spec.Exists() {
-				d = definition{plain, spec.Object().Namespace, spec, spec}
-			}
+		if spec := s.inFiles("http.middlewares", plain); spec.Exists() {
+			d = definition{plain, spec.Object().Namespace, spec, spec}
 		}
 		name, s = plain+"@file", scope{installation: s.installation, file: true}
 	}
@@ -135,6 +138,11 @@ func (t *translation) middleware(s scope, name, namespace string, at frame.Field
 	if t.steps[id] == nil {
 		t.steps[id] = []*step{t.read(s, d)}
 		t.steps[id] = append(t.steps[id], t.referenced(s, d.spec.Get("chain.middlewares"), append(within, id))...)
+		if s.file {
+			d.spec.Get("chain.middlewares").Texts()
+			d.spec.Get("forwardAuth.authResponseHeaders").Texts()
+			closeUnread(d.spec)
+		}
 	}
 	return t.steps[id]
 }

@@ -28,7 +28,7 @@ func (t *translation) addRule(route *frame.Route, c rule.Claim[target], scheme s
 		out.Policies = append(out.Policies, t.Policy(to.router.from, to.source.Name+"-clients", frame.Map{"clients": clients}))
 	}
 	for _, st := range to.steps {
-		if len(st.only) > 0 && !slices.Contains(st.only, c.Host.Name) {
+		if !st.admits(c.Host.Name) {
 			to.router.from.Close("allowedHosts of its middleware does not list the host")
 		}
 	}

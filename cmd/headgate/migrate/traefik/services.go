@@ -175,18 +175,24 @@ func (t *translation) connect(s scope, key snapshot.Key, port int, schemeAt, tra
 		}
 	}
 	for _, name := range []string{"forwardingTimeouts", "maxIdleConnsPerHost", "disableHTTP2"} {
-		transport.Get(name).Use()
+		if f := transport.Get(name); f.Exists() {
+			f.Note("the keys below upstreams in headgate.yaml decide this; only a responseHeaderTimeout of over a minute is converted")
+		}
 	}
 	serverName := cmp.Or(transport.Get("serverName").Text(), external)
 	var ca gatewayv1.LocalObjectReference
 	if name := cmp.Or(transport.Get("rootCAsSecrets").Texts()...); name != "" {
 		ca = gatewayv1.LocalObjectReference{Kind: "Secret", Name: gatewayv1.ObjectName(name)}
 	}
+	if all := transport.Get("rootCAsSecrets"); len(all.Items()) > 1 {
+		all.Differs("only the first Secret is trusted; put all authorities into it")
+	}
 	switch {
 	case scheme == "h2c":
 		t.AppProtocol(schemeAt, key.Namespace, key.Name, port, "kubernetes.io/h2c")
 	case scheme != "https" && (scheme != "" || port != 443):
 	case insecure:
+		schemeAt.Note("the certificate of the backend is not verified; write a BackendTLSPolicy to verify it")
 		t.AppProtocol(schemeAt, key.Namespace, key.Name, port, "https")
 	default:
 		t.BackendTLS(schemeAt, key, port, ca, serverName)

@@ -16,8 +16,8 @@ type routerTLS struct {
 	secret      snapshot.Key
 	resolver    string
 	passthrough bool
-	// option is the TLSOption that it names.
-	option *frame.Object
+	// option is the spec of the TLSOption that it names.
+	option frame.Field
 }
 
 // certificate is a Secret with the hosts that it is named for. Traefik offers each for all routers.
@@ -34,7 +34,7 @@ func (t *translation) readTLS(s scope, f frame.Field) *routerTLS {
 	f.Get("store").Use()   // there is only the default one
 	f.Get("domains").Use() // each host gets a certificate of its own
 	if name, namespace := f.Get("options.name").Text(), f.Get("options.namespace").Text(); name != "" && name != "default" {
-		tls.option = t.find(s, "TLSOption", name, namespace, f.Get("options"))
+		tls.option = t.findOption(s, name, namespace, f.Get("options"))
 	}
 	return tls
 }
@@ -45,12 +45,57 @@ func (t *translation) readIngressTLS(in *installation, o *frame.Object) *routerT
 		o.Annotation(name).Use()
 	}
 	if name := options.Text(); name != "" && name != "default" {
-		tls.option = t.find(scope{installation: in}, "TLSOption", name, "", options)
+		tls.option = t.findOption(scope{installation: in}, name, "", options)
 	}
 	if !annotation(o, "router.tls").Bool() && tls.resolver == "" && !options.Exists() {
 		return nil
 	}
 	return tls
+}
+
+// findOption also finds the TLS options of files, and those that the chart makes. It closes if there is none.
+func (t *translation) findOption(s scope, name, namespace string, at frame.Field) frame.Field {
+	if plain, isFile := strings.CutSuffix(name, "@file"); isFile && s.inFiles("tls.options", plain).Exists() {
+		return s.inFiles("tls.options", plain)
+	}
+	for _, values := range slices.Backward(t.values) {
+		own := values.Object().Namespace
+		for _, key := range values.Get("tlsOptions").Keys() {
+			if name == normalize(own+"-"+key)+"@kubernetescrd" || name == key && cmp.Or(namespace, s.namespace) == own {
+				return values.Get("tlsOptions").Key(key)
+			}
+		}
+	}
+	if o := t.find(s, "TLSOption", name, namespace, at); o != nil {
+		return o.Get("spec")
+	}
+	return frame.Field{}
+}
+
+// optionsFor returns the TLS options that the routers of a host name. Where they disagree Traefik takes the default, so that comes last.
+func (t *translation) optionsFor(e *entryPoint, host string, routers []*router) (options []frame.Field) {
+	var shared frame.Field
+	if named := e.option("http.tls.options"); named.value != "" && named.value != "default" {
+		shared = t.findOption(scope{installation: e.installation}, named.value, "", named.from)
+	}
+	byDefault := host == ""
+	for _, r := range routers {
+		option := shared
+		if r.tls != nil && r.tls.option.Exists() {
+			option = r.tls.option
+		}
+		if byDefault = byDefault || r.tls != nil && !r.tls.option.Exists() || !option.Exists(); option.Exists() &&
+			!slices.ContainsFunc(options, func(f frame.Field) bool { return f.Object() == option.Object() && f.Path() == option.Path() }) {
+			options = append(options, option)
+		}
+	}
+	if len(routers) == 0 && shared.Exists() {
+		options = append(options, shared)
+	}
+	if byDefault || len(routers) == 0 || len(options) != 1 {
+		options = append(options, t.defaults(e.installation, "TLSOption", "tlsOptions", "tls.options")...)
+	}
+	return options
 }
 
 // secretFor prefers the Secret that is named for the host to one whose Certificate covers it.
@@ -77,25 +122,19 @@ func (t *translation) secretFor(host string) snapshot.Key {
 
 // secure completes the listener for a host, and returns the fields that decide about its handshake.
 func (t *translation) secure(l *frame.Listener, e *entryPoint, host string, routers []*router) (from []frame.Field) {
-	var options []frame.Field
 	resolver := e.option("http.tls.certresolver").value
+	routers = slices.DeleteFunc(slices.Clone(routers), func(r *router) bool {
+		return !slices.ContainsFunc(r.matches, func(m rule.Match) bool { return m.Host.Includes(host) && (m.Host.Name != "" || host == "") })
+	})
 	for _, r := range routers {
-		if r.tls != nil && slices.ContainsFunc(r.matches, func(m rule.Match) bool { return m.Host.Includes(host) && (m.Host.Name != "" || host == "") }) {
-			if resolver = cmp.Or(r.tls.resolver, resolver); r.tls.option != nil {
-				options = append(options, r.tls.option.Get("spec"))
-			}
+		if r.tls != nil {
+			resolver = cmp.Or(r.tls.resolver, resolver)
 		}
 	}
-	if named := e.option("http.tls.options"); options == nil && named.value != "" && named.value != "default" {
-		if o := t.find(scope{installation: e.installation}, "TLSOption", named.value, "", named.from); o != nil {
-			options = append(options, o.Get("spec"))
-		}
+	if named := e.option("http.tls.options"); named.value != "" {
 		from = append(from, named.from)
 	}
-	if options == nil {
-		options = t.defaults(e.installation, "TLSOption", "tlsOptions", "tls.options")
-	}
-	for _, f := range options {
+	for _, f := range t.optionsFor(e, host, routers) {
 		from = append(from, f)
 		t.readOption(l, f)
 	}
@@ -118,7 +157,7 @@ func (t *translation) defaults(in *installation, kind, inValues, inFile string) 
 			all = append(all, o.Get("spec"))
 		}
 	}
-	for _, values := range t.Values() {
+	for _, values := range t.values {
 		all = append(all, values.Get(inValues+".default"))
 	}
 	for _, file := range in.files {
@@ -136,6 +175,10 @@ func (t *translation) readOption(l *frame.Listener, f frame.Field) {
 		if f.Get(key).Exists() {
 			f.Get(key).Note("the keys below tls in headgate.yaml decide this for all hosts")
 		}
+	}
+	if f.Object().Kind != "TLSOption" {
+		f.Get("labels").Use() // the chart puts them on the object
+		defer closeUnread(f)
 	}
 	secrets, namespace := f.Get("clientAuth.secretNames").Texts(), f.Object().Namespace
 	switch kind := f.Get("clientAuth.clientAuthType"); {

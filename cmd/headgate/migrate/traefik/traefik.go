@@ -57,6 +57,10 @@ type translation struct {
 	// lists are settings whose values add up.
 	lists  map[string]*list
 	routes []*frame.Route
+	// values are those of all Helm releases.
+	values []frame.Field
+	// unreadable are the files that close all routes.
+	unreadable []frame.Field
 }
 
 type list struct {
@@ -88,6 +92,9 @@ func convert(c *frame.Conversion) {
 		t.configure(in)
 	}
 	t.addRoutes()
+	for _, r := range c.Routes() {
+		r.From = append(r.From, t.unreadable...)
+	}
 	for _, key := range slices.Sorted(maps.Keys(t.lists)) {
 		c.Set(t.lists[key].from, key, t.lists[key].values...)
 	}
