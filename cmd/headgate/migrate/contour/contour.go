@@ -78,7 +78,7 @@ func convert(conversion *frame.Conversion) {
 
 func table() []frame.Row {
 	return []frame.Row{
-		{From: "HTTPProxy, `includes`", To: "an HTTPRoute in each namespace, and [`delegate`](policies.md#delegate-paths-to-teams) on the Gateway", Note: "A cycle, or an include that is missing, closes its paths. Orphans are listed. Header conditions of an include do not confine a team"},
+		{From: "HTTPProxy, `includes`", To: "an HTTPRoute in each namespace, and [`delegate`](policies.md#delegate-paths-to-teams) on the Gateway", Note: "A cycle, or an include that is missing, closes its paths. Orphans are listed. Header conditions of an include do not confine a team. Teams are confined only if the Gateway has an address of its own"},
 		{From: "`ingressClassName`", To: "a Gateway for each class"},
 		{From: "`prefix`, `exact`, `regex`", To: "path matches", Note: "A prefix matches whole segments: `/app` no longer matches `/apple`, unless that would change its checks. `/app/` also matches `/app`"},
 		{From: "`header`, `queryParameter`", To: "matches", Note: "`notpresent` and `treatMissingAsEmpty` close, unless another route has the opposite condition"},

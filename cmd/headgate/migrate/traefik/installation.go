@@ -84,6 +84,7 @@ func (t *translation) readInstallations() {
 func (t *translation) readChart(in *installation, layers []frame.Field) {
 	for _, values := range layers {
 		in.addValues(values)
+		in.get("providers.file.content")
 		t.readFile(in, values.Get("providers.file.content"))
 		for _, volume := range values.Get("volumes").Items() {
 			t.readFiles(in, volume.Get("name").Text())

@@ -101,7 +101,12 @@ func (o options) addArguments(list frame.Field) {
 func (o options) addEnvironment(list frame.Field) {
 	for _, variable := range list.Items() {
 		if name, found := strings.CutPrefix(variable.Get("name").Text(), "TRAEFIK_"); found {
-			o[strings.ReplaceAll(strings.ToLower(name), "_", ".")] = &option{value: variable.Get("value").Text(), from: variable}
+			key, value := strings.ReplaceAll(strings.ToLower(name), "_", "."), variable.Get("value").Text()
+			if from := variable.Get("valueFrom"); from.Exists() && (strings.HasSuffix(key, ".middlewares") || strings.HasSuffix(key, ".tls.options")) {
+				value = "unknown" // no such object is found
+				from.Close("it is not read; write the value itself, and convert again")
+			}
+			o[key] = &option{value: value, from: variable}
 		}
 	}
 }

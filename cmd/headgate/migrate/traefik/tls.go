@@ -142,6 +142,10 @@ func (t *translation) secure(l *frame.Listener, e *entryPoint, host string, rout
 		if name := f.Get("defaultCertificate.secretName").Text(); name != "" {
 			t.Gateway(l.Gateway).DefaultCertificate = snapshot.Key{Namespace: f.Object().Namespace, Name: name}
 		}
+		if more := f.Get("certificates"); len(more.Items()) > 0 && t.secretFor(host).Name == "" {
+			more.Differs("these certificates are not offered; name the Secret of each host in its route")
+			from = append(from, more)
+		}
 	}
 	if l.Secret = t.secretFor(host); l.Secret.Name == "" && resolver != "" {
 		l.ACME = true

@@ -43,8 +43,8 @@ func table() []frame.Row {
 		{From: "`errors`, `inFlightReq`, `grpcWeb`", To: "nothing", Note: "The route is served without them"},
 		{From: "plugins, `digestAuth`, `passTLSClientCert`", To: "a closed route"},
 		{From: "TraefikService, ServersTransport", To: "weights, mirrors, BackendTLSPolicy, `appProtocol`", Note: "`failover` and `highestRandomWeight` close"},
-		{From: "TLSOption, TLSStore", To: "the Gateway", Note: "Hosts that demand client certificates get a Gateway of their own"},
-		{From: "entry points, certificate resolvers", To: "listeners, `trustedProxies`, `acme`", Note: "From the Deployment or the Helm values. Without them, the defaults of the chart are assumed"},
+		{From: "TLSOption, TLSStore", To: "the Gateway", Note: "Hosts that demand client certificates get a Gateway of their own, and routes of Gateway API on such a listener close. Also from the Helm values and from files"},
+		{From: "entry points, certificate resolvers", To: "listeners, `trustedProxies`, `acme`", Note: "From the Deployment or the Helm values. Without them, the defaults of the chart are assumed. A file in TOML closes all routes if it may restrict them"},
 	}
 }
 
