@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -26,7 +27,11 @@ type routers struct {
 	kernelOnly atomic.Pointer[map[netip.Addr]bool] // never nil
 	changed    chan struct{}                       // capacity 1: Path may give other answers
 	waiting    *atomic.Bool                        // see rehash.waiting
-	announcing bool                                // only the speaker's goroutine uses it
+	rejoined   func(since time.Time) bool          // see rehash.rejoined
+	away       atomic.Bool                         // all sessions have ended, and nothing is announced until this host has rejoined
+
+	mu     sync.Mutex // guards wanted, and orders the calls of bgp.Announce
+	wanted []netip.Addr
 }
 
 func (p *Process) openRouters() {
@@ -88,8 +93,27 @@ func (r *routers) signal() {
 
 // Announce implements speaker.Routers.
 func (r *routers) Announce(addresses []netip.Addr) {
-	r.announcing = len(addresses) > 0
-	r.bgp.Announce(addresses)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.wanted = slices.Clone(addresses); !r.away.Load() {
+		r.bgp.Announce(addresses)
+	}
+}
+
+func (r *routers) setAway(away bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.away.Store(away); away {
+		r.bgp.Announce(nil)
+	} else {
+		r.bgp.Announce(r.wanted)
+	}
+}
+
+func (r *routers) announcing() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.wanted) > 0
 }
 
 // Path implements speaker.Routers.
@@ -97,7 +121,7 @@ func (r *routers) Path(a netip.Addr) speaker.Path {
 	hosts := r.plan.Load().Hosts(a)
 	return speaker.Path{
 		Refusal: (*r.loopback.refusals.Load())[a], Excluded: hosts != nil && !slices.Contains(hosts, r.host),
-		Connected: r.bgp.Reaches(a) && !r.waiting.Load(), KernelOnly: (*r.kernelOnly.Load())[a],
+		Connected: r.bgp.Reaches(a) && !r.waiting.Load() && !r.away.Load(), KernelOnly: (*r.kernelOnly.Load())[a],
 	}
 }
 
@@ -115,14 +139,32 @@ func (r *routers) setServices(v *served) {
 	}
 }
 
+// run follows the sessions. A host that has lost them all may have been cut off from its group, too. It would reset the connections of the
+// other hosts if the routers sent it packets before it is back in the ring.
 func (r *routers) run(ctx context.Context) error {
+	var since time.Time // zero without a session
 	for {
+		var again <-chan time.Time
+		if r.away.Load() && !since.IsZero() {
+			again = time.After(joinCheck)
+		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-r.bgp.Changed():
-			r.signal()
+		case <-again:
 		}
+		switch up := r.bgp.Established(); {
+		case up && since.IsZero():
+			since = time.Now()
+		case !up && !since.IsZero():
+			since = time.Time{}
+			r.setAway(!r.alone)
+		}
+		if r.away.Load() && !since.IsZero() && r.rejoined(since) {
+			r.setAway(false)
+		}
+		r.signal()
 	}
 }
 
@@ -157,7 +199,7 @@ func (p *Process) serve(vip string, servers []speaker.Server) {
 // runSpeaker asks the routers to keep the routes that no other host has taken over, until the next start.
 func (p *Process) runSpeaker(ctx context.Context) error {
 	err := p.speaker.Run(ctx)
-	if p.routers.announcing {
+	if p.routers.announcing() {
 		p.bgp.KeepRoutes()
 	}
 	return err

@@ -43,7 +43,7 @@ func (p *Process) openRehash() {
 			Host: p.host, Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), Shared: r.share, Log: p.log.With("component", "flows"),
 		})
 	}
-	p.rehash, p.routers.waiting = r, &r.waiting
+	p.rehash, p.routers.waiting, p.routers.rejoined = r, &r.waiting, r.rejoined
 }
 
 // look makes run read members and addresses again. It does not block, and may be called on nil.
@@ -133,6 +133,16 @@ func (r *rehash) join(by time.Time) (joined bool) {
 	r.waiting.Store(false)
 	r.p.routers.signal()
 	return true
+}
+
+// rejoined reports that a host whose sessions are back may announce again. Alone in its ring, it first listens for heartbeats.
+func (r *rehash) rejoined(since time.Time) bool {
+	s, waited := r.status(), time.Since(since)
+	if s == nil || s.Error != "" || len(s.Unreachable) > 0 || waited > joinLimit {
+		return true
+	}
+	listen := max(time.Second, time.Duration(r.p.config.VIP.Heartbeat)*time.Duration(r.p.config.VIP.Misses))
+	return r.tunnel.Prepared() && (s.Hosts > 1 || waited > listen)
 }
 
 func (r *rehash) plan() flows.Plan {
