@@ -143,11 +143,13 @@ func (l *Link) Run(ctx context.Context, failed func()) error {
 			l.send(s.periodic(now))
 			l.publish()
 		}
-		// The deadline is never over already: after a pause of this process, waiting packets are read before the router is judged.
+		// After a pause of this process, a read can time out although packets wait. So the router is judged only by a read that began
+		// after the detection time, and whose deadline was not over already.
+		began := time.Now()
 		_ = l.in.SetReadDeadline(time.Now().Add(max(time.Until(s.wake()), time.Millisecond))) // it only fails once ctx has ended
 		n, err := in.Read(buffer)
 		// Other errors are ICMP messages about earlier packets.
-		if err == nil && l.receive(buffer[:n]) || errors.Is(err, os.ErrDeadlineExceeded) && s.expire(time.Now()) {
+		if err == nil && l.receive(buffer[:n]) || errors.Is(err, os.ErrDeadlineExceeded) && s.expire(began) {
 			failed()
 		}
 	}
