@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -55,14 +57,41 @@ func TestFlapsAndRestarts(t *testing.T) {
 
 		b.stop()
 		a.routed(t, vip4, a.Host4)
+		deleted := deletions(t, r)
 		b.start(t, both...)
 		shared()
+		if routes := deleted(); slices.Contains(routes, vip4) || slices.Contains(routes, vip6) {
+			t.Errorf("while a host joined, the router had no route for a moment: it deleted %v", routes)
+		}
 
 		r.Stop(t)
 		a.until(t, "the session is down", func() bool { return !a.Reaches(vip4) })
 		r.Start(t)
 		shared()
 	})
+}
+
+// deletions watches the router's kernel. The function that it returns ends that, and lists the destinations of the routes that were deleted.
+func deletions(t *testing.T, r *lab.Router) func() []netip.Addr {
+	updates, done := make(chan netlink.RouteUpdate), make(chan struct{})
+	if err := r.Namespace.Do(func() error { return netlink.RouteSubscribe(updates, done) }); err != nil {
+		t.Fatal(err)
+	}
+	return func() (deleted []netip.Addr) {
+		last := &netlink.Route{Dst: netlink.NewIPNet(netip.MustParseAddr("192.0.2.99").AsSlice()), Type: syscall.RTN_BLACKHOLE}
+		if err := r.Namespace.Netlink().RouteAdd(last); err != nil {
+			t.Fatal(err)
+		}
+		end := sync.OnceFunc(func() { close(done) })
+		for u := range updates {
+			if u.Dst.IP.Equal(last.Dst.IP) {
+				end()
+			} else if u.Type == syscall.RTM_DELROUTE {
+				deleted = append(deleted, netip.MustParseAddr(u.Dst.IP.String()))
+			}
+		}
+		return deleted
+	}
 }
 
 func TestAttributesAndManyAddresses(t *testing.T) {
@@ -89,6 +118,7 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 		internal.stop()
 
 		// New attributes, another peer and other hosts leave the session alone.
+		drops := external.session().Drops
 		external.announces.Communities, external.peer.Hosts = []peering.Community{"64512:200"}, []string{external.Host4.String(), "edge9"}
 		plan := external.plan()
 		plan.Peers = append(plan.Peers, external.peer)
@@ -104,8 +134,7 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 			external.Announce(addresses)
 			external.until(t, fmt.Sprint(len(addresses), " routes"), func() bool { return len(r.Routes(t)) == len(addresses) })
 		}
-		before := external.session()
-		if before.Drops != 0 || len(external.Status().Sessions) != 2 {
+		if external.session().Drops != drops || len(external.Status().Sessions) != 2 {
 			t.Errorf("after the new plan: %+v", external.Status())
 		}
 		external.peer.HoldTime = time.Minute

@@ -123,7 +123,7 @@ func (r *Router) Start(t testing.TB) {
 		r.run(t, "bird.ctl", "/usr/sbin/bird", "-f", "-c", r.configure(t, "bird", birdConfig), "-s", r.path("bird.ctl"))
 		return
 	}
-	r.runFRR(t, "zebra", "", "-s", "16777216")
+	r.runFRR(t, "zebra", "", "-s", "16777216", "--v6-rr-semantics") // without it, zebra deletes an IPv6 route before it adds the changed one
 	if slices.ContainsFunc(r.Neighbors, func(n Neighbor) bool { return n.BFD }) {
 		r.runFRR(t, "bfdd", bfddConfig, "--bfdctl", r.path("bfdd.sock"))
 	}
