@@ -20,11 +20,19 @@ import (
 	"headgate/vip/ndp"
 )
 
+// says repeats a command until it prints a text: a host may hear of a change later than the router.
 func says(t *testing.T, h *lab.Host, want string, command ...string) {
 	t.Helper()
-	if out, _ := h.Command(t, command...); !strings.Contains(out, want) {
-		t.Errorf("%s on %s lacks %q:\n%s", command, h.Name, want, out)
-	}
+	out := ""
+	defer func() {
+		if !strings.Contains(out, want) {
+			t.Log(out)
+		}
+	}()
+	netns.Eventually(t, lab.Patience, h.Name+" says: "+want, func() bool {
+		out, _ = h.Command(t, command...)
+		return strings.Contains(out, want)
+	})
 }
 
 func healthy(t *testing.T, l *lab.Lab) {
@@ -120,9 +128,10 @@ func failures(t *testing.T, proxy *lab.Proxy) {
 		load.unharmed(t, "the end of: "+fault.name)
 		load.stop(t)
 	}
-	if text, _ := os.ReadFile(calls); !strings.Contains(string(text), "shared MASTER") || !strings.Contains(string(text), "shared FAULT") {
-		t.Errorf("the hook heard:\n%s", text)
-	}
+	netns.Eventually(t, lab.Patience, "the hook has heard MASTER and FAULT", func() bool {
+		text, _ := os.ReadFile(calls)
+		return strings.Contains(string(text), "shared MASTER") && strings.Contains(string(text), "shared FAULT")
+	})
 	a.KillProxy(t)
 	b.KillProxy(t)
 	l.AwaitRoutes(t, both)
