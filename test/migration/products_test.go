@@ -78,10 +78,13 @@ func converted(t *testing.T, namespace string, texts ...[]byte) []byte {
 		files.Add(fmt.Sprint(i, ".yaml"), text)
 	}
 	r, err := convert.Run(t.Context(), input, convert.Options{
-		Products: products.All(), Gateway: snapshot.Key{Namespace: namespace}, Restore: files.Read(input), Now: time.Now(),
+		Products: products.All(), Gateway: snapshot.Key{Namespace: namespace}, Restore: files.Read(input), Now: time.Now(), WithSecrets: true,
 	})
 	product.Must(t, err)
-	return r.Objects
+	if bytes.Contains(r.Objects, []byte("s3cret")) {
+		t.Errorf("the objects of %s show the value of a Secret", namespace)
+	}
+	return append(r.Objects, r.Secrets...)
 }
 
 func backendsOf(t *testing.T, objects string) (manifests string) {
@@ -120,6 +123,9 @@ func askConverted(t *testing.T, address, line string) (wrong string) {
 	request, err := http.NewRequestWithContext(t.Context(), words[0], words[1], nil)
 	product.Must(t, err)
 	request.URL.Host, request.Close = address, true
+	if password, has := request.URL.User.Password(); has {
+		request.SetBasicAuth(request.URL.User.Username(), password)
+	}
 	for _, header := range words[2:] {
 		name, value, _ := strings.Cut(header, ":")
 		request.Header.Add(name, value)

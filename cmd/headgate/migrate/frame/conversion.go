@@ -230,6 +230,14 @@ func (c *Conversion) SecretData(namespace, name string) (map[string]string, bool
 	return data, found
 }
 
+// SecretLabel returns a label of a Secret, or "".
+func (c *Conversion) SecretLabel(namespace, name, label string) string {
+	if o := c.in.Secret(snapshot.Key{Namespace: namespace, Name: name}); o != nil {
+		return o.Labels[label]
+	}
+	return ""
+}
+
 // Step adds a step to the plan, before the objects are applied.
 func (c *Conversion) Step(text string, commands ...string) {
 	at := slices.IndexFunc(c.Steps, func(s report.Step) bool { return s.Text == text })
