@@ -137,6 +137,8 @@ func (m *migration) weigh(o *frame.Manifest, f lint.Finding) {
 		if slices.ContainsFunc(m.Result.Secrets, func(s frame.Secret) bool { return strings.Contains(f.Message, s.Name) }) {
 			return // the plan makes it
 		}
+	case strings.Contains(f.Message, " is an old version "): // the input has it, so its cluster serves it
+		finding.Level = report.Alike
 	case reason == "NotAllowedByListeners": // a warning only if the labels of the namespace are unknown
 		finding.Level = report.Alike
 	default:

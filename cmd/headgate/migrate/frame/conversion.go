@@ -134,26 +134,29 @@ func (c *Conversion) Values() []Field {
 		return c.values
 	}
 	c.values = []Field{}
-	add := func(chart string, values ...Field) {
+	add := func(chart string, elsewhere Field, values ...Field) {
 		chart, _, _ = strings.Cut(chart[strings.LastIndexByte(chart, '/')+1:], ".tgz")
 		if !slices.Contains(c.product.Charts, chart) {
 			return
 		}
+		if len(elsewhere.Items()) > 0 && len(c.Workloads()) == 0 {
+			elsewhere.Differs("these values of the chart are not read, and may restrict access; add their files, or the output of 'helm template', to the input")
+		}
 		c.values = append(c.values, values[max(0, slices.IndexFunc(values, Field.Exists))].YAML())
 	}
 	for _, o := range c.Objects("HelmRelease") {
-		add(cmp.Or(o.Get("spec.chart.spec.chart").text(), o.Get("spec.chartRef.name").text()), o.Get("spec.values"))
+		add(cmp.Or(o.Get("spec.chart.spec.chart").text(), o.Get("spec.chartRef.name").text()), o.Get("spec.valuesFrom"), o.Get("spec.values"))
 	}
 	for _, o := range append(c.Objects("HelmChart"), c.Objects("HelmChartConfig")...) {
 		chart := o.Get("spec.chart").text()
 		if chart == "" || strings.Contains(chart, "/static/charts/") { // k3s names its own charts with their versions
 			chart = o.Name
 		}
-		add(chart, o.Get("spec.valuesContent"), o.Get("spec.values"))
+		add(chart, o.Get("spec.valuesSecrets"), o.Get("spec.valuesContent"), o.Get("spec.values"))
 	}
 	for _, o := range c.Objects("Application") {
 		for _, source := range append(o.Get("spec.sources").Items(), o.Get("spec.source")) {
-			add(source.Key("chart").text(), source.Get("helm.valuesObject"), source.Get("helm.values"))
+			add(source.Key("chart").text(), source.Get("helm.valueFiles"), source.Get("helm.valuesObject"), source.Get("helm.values"))
 		}
 	}
 	return c.values

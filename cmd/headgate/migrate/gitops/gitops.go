@@ -136,11 +136,15 @@ func (f *Files) readDocument(name string, linesBefore int, document []byte, u us
 		if json.Unmarshal(raw.JSON, &manifest) != nil {
 			continue // Split has found a mapping
 		}
+		f.inlineValues(name, manifest, u)
 		o := frame.NewObject(raw.Origin, manifest, cmp.Or(u.fallback, f.Namespace))
 		for _, p := range u.patches {
 			o = f.patch(o, p, u)
 		}
 		o.Namespace = cmp.Or(u.namespace, o.Namespace)
+		if u.rewired != "" && (o.Kind == "Gateway" || slices.Contains(frame.RouteKinds(), o.Kind)) {
+			o.Get("metadata.name").Close("the replacements or transformers of %s may attach a policy to it; give the output of 'kubectl kustomize'", u.rewired)
+		}
 		if !o.Annotation(frame.FromAnnotation).Exists() && f.routes(o.Kind) {
 			f.noteStandIns(string(raw.JSON))
 		}

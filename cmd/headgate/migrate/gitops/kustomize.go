@@ -15,6 +15,7 @@ import (
 
 	"headgate/cmd/headgate/migrate/frame"
 	"headgate/cmd/headgate/migrate/report"
+	"headgate/gateway/snapshot"
 	"headgate/sync/source/manifests"
 )
 
@@ -29,6 +30,8 @@ type use struct {
 	variables           map[string]string
 	// patches has the innermost first.
 	patches []patch
+	// rewired is a kustomization that changes policies in a way that is not followed, or "".
+	rewired string
 	// above are the folders on the way here, against cycles.
 	above []string
 }
@@ -45,6 +48,10 @@ type kustomization struct {
 	Patches, PatchesJSON6902                []patch
 	PatchesStrategicMerge                   []string
 	Replacements, Transformers              []any
+	ConfigMapGenerator                      []struct {
+		Name  string
+		Files []string
+	}
 
 	Path, TargetNamespace string
 	PostBuild             struct {
@@ -203,9 +210,11 @@ func (f *Files) enter(name string, u use) (found bool) {
 func (f *Files) apply(folder string, k kustomization, u use) {
 	u.namespace = cmp.Or(u.namespace, k.Namespace)
 	own := f.patchesOf(folder, k)
+	u.rewired = cmp.Or(u.rewired, f.rewires(folder, k))
 	for _, entry := range k.Components { // their patches are for the resources here
 		if file := f.kustomizationIn(path.Join(folder, entry)); file != "" {
-			own = append(own, f.patchesOf(path.Dir(file), f.parse(file, u.variables))...)
+			component := f.parse(file, u.variables)
+			own, u.rewired = append(own, f.patchesOf(path.Dir(file), component)...), cmp.Or(u.rewired, f.rewires(path.Dir(file), component))
 		}
 	}
 	if k.Kind != "Component" {
@@ -219,6 +228,23 @@ func (f *Files) apply(folder string, k kustomization, u use) {
 			f.say(report.Different, cmp.Or(f.kustomizationIn(folder), folder), "the input lacks %s, which may restrict access; give that, too", entry)
 		}
 	}
+}
+
+// rewires returns the file of a kustomization whose replacements or transformers name a kind of policy, or "". They may set its target.
+func (f *Files) rewires(folder string, k kustomization) string {
+	for _, entry := range slices.Concat(k.Replacements, k.Transformers) {
+		file, _ := entry.(string) // a transformer is a path or a text
+		text := file + "\n" + report.Compact(entry)
+		if fields, is := entry.(frame.Map); is {
+			file, _ = fields["path"].(string)
+		}
+		for _, found := range kindLine.FindAllStringSubmatch(text+"\n"+string(f.content[path.Join(folder, file)]), -1) {
+			if _, policy := snapshot.ForeignKind("", found[1]); policy {
+				return f.kustomizationIn(folder)
+			}
+		}
+	}
+	return ""
 }
 
 func (f *Files) patchesOf(folder string, k kustomization) []patch {
@@ -246,7 +272,7 @@ func nearest(uses []use) []use {
 		})
 	})
 	key := func(u use) string {
-		return report.Compact([]any{u.root, u.namespace, u.fallback, u.variables, u.patches})
+		return report.Compact([]any{u.rewired == "", u.root, u.namespace, u.fallback, u.variables, u.patches})
 	}
 	slices.SortStableFunc(kept, func(a, b use) int { return cmp.Compare(key(a), key(b)) })
 	return kept
