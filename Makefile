@@ -73,7 +73,7 @@ test-matrix: ## run the variants that `make test` leaves out: kernel 6.12, all f
 	$(PLAIN) go test -vet=off -count=1 -timeout 30m ./test/acme -run TestThreeHosts -names 500
 	$(PLAIN) go test -vet=off -count=1 ./test/rehash -run TestConnectionsSurvive/one -hosts 16
 	$(PLAIN) go test -vet=off -v -count=1 -timeout 30m ./test/ansible -skip Linter -newest
-	@$(MAKE) test-boot TESTS='RPM|OpenResty'
+	@$(MAKE) test-boot TESTS='RPM|OpenResty|Certificates'
 	@$(MAKE) test-boot DEBIAN=13
 	@$(MAKE) test-boot FROM=0.1 TESTS=TestUpgrade
 	@$(MAKE) test-traefik
