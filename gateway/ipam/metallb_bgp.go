@@ -160,7 +160,7 @@ func (m *MetalLB) password(in *snapshot.BGPPeer) (peering.Password, error) {
 }
 
 func secretOf(s *snapshot.Snapshot, key snapshot.Key) *snapshot.Secret {
-	if at, found := slices.BinarySearchFunc(s.Secrets, key, func(o *snapshot.Secret, key snapshot.Key) int { return o.Key.Compare(key) }); found {
+	if at, found := slices.BinarySearchFunc(s.Secrets, key, func(o *snapshot.Secret, key snapshot.Key) int { return o.Compare(key) }); found {
 		return s.Secrets[at]
 	}
 	return nil

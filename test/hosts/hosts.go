@@ -25,8 +25,10 @@ import (
 
 // The last bytes of addresses. The test process has the first two.
 const (
-	Ours, Second, VIP = 1, 2, 100
-	firstHost         = 11
+	Ours      = 1
+	Second    = 2
+	VIP       = 100
+	firstHost = 11
 )
 
 var labs atomic.Uint32 //nolint:gochecknoglobals // the labs of a process need different networks

@@ -22,7 +22,7 @@ import (
 	"headgate/test/product"
 )
 
-var silent = log.New(io.Discard, "", 0) //nolint:forbidigo // pebble takes no other
+var silent = log.New(io.Discard, "", 0) //nolint:forbidigo,gochecknoglobals // pebble takes no other
 
 // Hurry keeps pebble from pausing before each check, and from reusing one. Call it before the tests run.
 func Hurry() {

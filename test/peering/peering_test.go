@@ -74,7 +74,7 @@ func (h *host) start(t *testing.T, addresses ...netip.Addr) {
 	h.Within = h.namespace.Do
 	h.Configure(h.plan())
 	h.Announce(addresses)
-	ctx, cancel := context.WithCancel(context.Background())
+	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
 	var running sync.WaitGroup
 	running.Go(func() { _ = h.Run(ctx) })
 	h.stop = func() { cancel(); running.Wait() }

@@ -37,7 +37,7 @@ func establish(t *testing.T, holdTime time.Duration) (*Speaker, router) {
 		Advertisements: []peering.Advertisement{{Ranges: peering.Ranges{{First: vip, Last: vip}}, From: peering.All}},
 	})
 	s.Announce([]netip.Addr{vip})
-	ctx, cancel := context.WithCancel(context.Background())
+	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
 	var running sync.WaitGroup
 	running.Go(func() { _ = s.Run(ctx) })
 	t.Cleanup(func() { cancel(); running.Wait() })

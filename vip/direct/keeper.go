@@ -234,7 +234,7 @@ func (k *Keeper) scan(services []*forward.Service) {
 	for _, s := range services {
 		flows, err := k.Flows(s.Key)
 		if err != nil {
-			k.Log.Warn("cannot read the connections of a port with direct return; a failover may cut some", "port", s.Key.String(), "err", err)
+			k.Log.Warn("cannot read the connections of a port with direct return; a failover may cut some", "port", s.String(), "err", err)
 			continue
 		}
 		for some := range slices.Chunk(flows, batch) {

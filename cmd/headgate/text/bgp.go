@@ -41,7 +41,7 @@ func BGPStatus(w io.Writer, s vipclient.BGP) error {
 	}
 	fmt.Fprintln(t, "\nPREFIX\tPEERS\tATTRIBUTES")
 	for _, r := range s.Routes[:min(len(s.Routes), mostRoutes)] {
-		fmt.Fprintf(t, "%s\t%s\t%s\n", r.Prefix, strings.Join(r.Peers, ", "), cmp.Or(r.Attributes.String(), "-"))
+		fmt.Fprintf(t, "%s\t%s\t%s\n", r.Prefix, strings.Join(r.Peers, ", "), cmp.Or(r.String(), "-"))
 	}
 	if len(s.Routes) > mostRoutes {
 		fmt.Fprintf(t, "and %d more; -o json lists all\n", len(s.Routes)-mostRoutes)

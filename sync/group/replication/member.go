@@ -41,8 +41,10 @@ func (r *Replicator) startMember(ctx context.Context, running *sync.WaitGroup, n
 }
 
 func (m *member) trouble() string {
-	if err := cmp.Or(m.pushErr, m.pullErr); err != nil {
-		return err.Error()
+	for _, err := range []error{m.pushErr, m.pullErr} {
+		if err != nil {
+			return err.Error()
+		}
 	}
 	return ""
 }

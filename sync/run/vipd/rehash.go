@@ -198,7 +198,7 @@ func (r *rehash) problems() (list []string) {
 
 // route tells the rules which addresses BGP announces. Pods behind the routers' interface reply to those through the routers.
 // auto is the default of vip.snat.
-func (p *placement) route(s site, auto bool) {
+func (p *placement) route(s site, auto bool) { //nolint:revive // flag-parameter: a setting
 	for _, a := range slices.SortedFunc(maps.Keys(p.modes), netip.Addr.Compare) {
 		if p.modes[a].BGP() {
 			p.network.Routed = append(p.network.Routed, a)

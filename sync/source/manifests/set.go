@@ -66,9 +66,10 @@ func (s Set) Redacted() (string, error) {
 	var out []byte
 	for _, t := range s.texts {
 		var object any = json.RawMessage(t.json)
-		if t.id.kind == "Secret" {
+		switch t.id.kind {
+		case "Secret":
 			object = redactSecret(t)
-		} else if t.id.kind == "BGPPeer" {
+		case "BGPPeer":
 			object = redactPeer(t)
 		}
 		document, err := kyaml.Marshal(object)

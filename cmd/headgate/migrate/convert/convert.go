@@ -171,7 +171,7 @@ func (m *migration) publish() (*Report, error) {
 	hider, restore := m.in.Hider(), cmp.Or(m.Restore, strings.NewReplacer()).Replace
 	public := func(text string) string { return restore(hider.Replace(text)) }
 	var whole any
-	out := &Report{Services: m.Result.Services}
+	out := &Report{Services: m.Services}
 	if err := json.Unmarshal([]byte(report.Compact(m.report)), &whole); err != nil {
 		return nil, fmt.Errorf("write the report: %w", err)
 	}
@@ -196,7 +196,7 @@ func (m *migration) publish() (*Report, error) {
 
 // secrets returns the new ones whose values the input has.
 func (m *migration) secrets() (all []*frame.Manifest) {
-	for _, s := range m.Result.Secrets {
+	for _, s := range m.Secrets {
 		if manifest := s.Manifest(m.in); manifest != nil {
 			all = append(all, manifest)
 		}

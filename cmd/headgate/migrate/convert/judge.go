@@ -134,7 +134,7 @@ func (m *migration) weigh(o *frame.Manifest, f lint.Finding) {
 			m.say(report.Alike, "the input", "it lacks Services, Secrets or ConfigMaps that routes name; they are assumed to exist")
 			return
 		}
-		if slices.ContainsFunc(m.Result.Secrets, func(s frame.Secret) bool { return strings.Contains(f.Message, s.Name) }) {
+		if slices.ContainsFunc(m.Secrets, func(s frame.Secret) bool { return strings.Contains(f.Message, s.Name) }) {
 			return // the plan makes it
 		}
 	case strings.Contains(f.Message, " is an old version "): // the input has it, so its cluster serves it

@@ -47,7 +47,7 @@ func (m *migration) plan() {
 
 func (m *migration) planSecrets() {
 	var lines []string
-	for _, s := range m.Result.Secrets {
+	for _, s := range m.Secrets {
 		switch line := copyCommand(s); {
 		case m.WithSecrets && s.Manifest(m.in) != nil:
 			lines = append([]string{report.Kubectl("", "apply", "-f", "secrets.yaml")}, lines...)
@@ -84,13 +84,13 @@ func copyCommand(s frame.Secret) string {
 }
 
 func (m *migration) servicesToChange() []snapshot.Key {
-	return slices.SortedFunc(maps.Keys(m.Result.Services), snapshot.Key.Compare)
+	return slices.SortedFunc(maps.Keys(m.Services), snapshot.Key.Compare)
 }
 
 func (m *migration) planServices() {
 	var lines []string
 	for _, key := range m.servicesToChange() {
-		change := m.Result.Services[key]
+		change := m.Services[key]
 		args := []string{"annotate", "--overwrite", "service", key.Name}
 		for _, name := range slices.Sorted(maps.Keys(change.Annotations)) {
 			args = append(args, name+"="+change.Annotations[name])
@@ -111,12 +111,12 @@ func (m *migration) planServices() {
 // changedServices applies the commands of planServices. A Service of the output is changed in place, and needs none.
 func (m *migration) changedServices() (all []frame.Map) {
 	for _, key := range m.servicesToChange() {
-		change := m.Result.Services[key]
+		change := m.Services[key]
 		same := func(namespace, name string) bool { return namespace == key.Namespace && name == key.Name }
 		if at := slices.IndexFunc(m.Manifests, func(o *frame.Manifest) bool { return o.Kind == "Service" && same(o.Namespace, o.Name) }); at >= 0 {
 			maps.Copy(m.Manifests[at].Annotations, change.Annotations)
 			setProtocols(m.Manifests[at].Body, change)
-			delete(m.Result.Services, key)
+			delete(m.Services, key)
 			continue
 		}
 		for _, o := range m.in.Objects("Service") {

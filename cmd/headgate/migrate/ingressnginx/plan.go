@@ -34,7 +34,7 @@ func (m *migration) plan() {
 }
 
 func (m *migration) planSideBySide() {
-	m.step(Step{"Let headgate read the cluster, and make a kubeconfig with a token of its ServiceAccount (docs/start/first-cluster.md).", []string{
+	m.step(Step{Text: "Let headgate read the cluster, and make a kubeconfig with a token of its ServiceAccount (docs/start/first-cluster.md).", Lines: []string{
 		"kubectl apply -f rbac.yaml", report.Kubectl("headgate-system", "create", "token", m.name, "--duration=8760h"),
 	}}, Step{})
 	start := Step{Text: "Start headgate on each edge host. ingress-nginx still gets all requests."}
@@ -52,8 +52,8 @@ func (m *migration) planSideBySide() {
 	}
 	start.Lines = append(start.Lines, "install -m 640 -g headgate KUBECONFIG /etc/headgate/kubeconfig", "install -m 644 headgate.yaml /etc/headgate/headgate.yaml",
 		"headgate doctor", "systemctl enable --now headgate && systemctl restart headgate-vip", "headgate status --wait")
-	m.step(start, Step{"Stop headgate on each edge host once it gets no more requests.", []string{"systemctl disable --now headgate headgate-vip headgate-proxy headgate-stream"}})
-	m.step(Step{"Ask both gateways the same, and go on when you accept every difference. Lower the TTL of the DNS names now if you will change them.", []string{
+	m.step(start, Step{Text: "Stop headgate on each edge host once it gets no more requests.", Lines: []string{"systemctl disable --now headgate headgate-vip headgate-proxy headgate-stream"}})
+	m.step(Step{Text: "Ask both gateways the same, and go on when you accept every difference. Lower the TTL of the DNS names now if you will change them.", Lines: []string{
 		"headgate compare --old " + shell.Word(m.oldAddress()) + " --new " + shell.Word(m.withPorts(m.newAddress())),
 	}}, Step{})
 }
@@ -132,8 +132,8 @@ func (m *migration) planMove() {
 	patch := func(spec object) []string {
 		return []string{report.Kubectl(s.Namespace, "patch", "service", s.Name, "--type", "merge", "-p", report.Compact(object{"spec": spec}))}
 	}
-	m.step(Step{text, patch(take)},
-		Step{"If headgate has " + addresses + ": remove it from vip.addresses, restart headgate-vip on each host, and return it to the Service.", patch(restore)})
+	m.step(Step{Text: text, Lines: patch(take)},
+		Step{Text: "If headgate has " + addresses + ": remove it from vip.addresses, restart headgate-vip on each host, and return it to the Service.", Lines: patch(restore)})
 }
 
 // addressPatches returns the changes of spec that take the outer addresses of a Service away, and those that bring them back.

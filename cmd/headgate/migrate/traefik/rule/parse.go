@@ -60,7 +60,7 @@ func either(expr ast.Expr) ([]Match, error) {
 	case *ast.CallExpr:
 		return call(e)
 	}
-	return nil, errors.New("it has something other than matchers, &&, || and !")
+	return nil, errors.New("it has something other than matchers and the operators !, && and ||")
 }
 
 // negation applies De Morgan's laws.
