@@ -112,8 +112,10 @@ func (c conversion) proxy(g *frame.Gateway) {
 		return
 	}
 	const service = "provider.kubernetes.envoyService."
-	if f := specs.get(service + "type"); f.Text() == "ClusterIP" {
-		f.Differs("the Gateway was reachable only inside the cluster; give the copy an address that is as private")
+	if f := specs.get(service + "patch").Get("value.spec.type"); f.Text() == "ClusterIP" || specs.get(service+"type").Text() == "ClusterIP" {
+		// Other Gateways may override the same EnvoyProxy, so the finding belongs to this one.
+		g.Source.Get("spec.listeners").Close("its EnvoyProxy makes its Service a ClusterIP, so it is reachable only inside the cluster, and its copy is on the edge; " +
+			"keep its routes on Envoy Gateway, or write type: LoadBalancer and the clients' loadBalancerSourceRanges into envoyService in the input, and convert again")
 	}
 	if f := specs.get(service + "patch"); f.Get("value.spec.loadBalancerSourceRanges").Exists() || len(f.Key("value").Items()) > 0 {
 		f.Close("this patch may restrict access; write loadBalancerSourceRanges in envoyService")
