@@ -50,11 +50,20 @@ func (t *translation) readRoutes(o *frame.Object) {
 	}
 }
 
-// parse leaves a router without matches if Traefik ignores it, too.
+// restricts reports whether the router has middlewares that may refuse clients. No other router may then get its requests.
+func (r *router) restricts() bool {
+	return guarded(r.steps) || slices.ContainsFunc(r.steps, func(st *step) bool { return !st.admits() }) ||
+		r.source.Kind == "IngressRouteTCP" && len(r.from.Get("middlewares").Items()) > 0
+}
+
+// parse needs the steps. A rule that cannot be read is left without matches, unless it restricts access.
 func (r *router) parse(text string, priority int) {
 	var err error
 	if r.matches, err = rule.Parse(text); errors.Is(err, rule.ErrTooLarge) {
 		r.matches = []rule.Match{{Vague: "so many alternatives"}}
+	} else if err != nil && r.restricts() {
+		r.matches = rule.Widen(text)
+		r.from.Close("its middlewares may restrict access, so all that its rule may mean is closed; correct the rule, and convert again: %v", err)
 	} else if err != nil {
 		r.from.Differs("its rule is left out: %v", err)
 	}
@@ -69,9 +78,6 @@ func (t *translation) readIngressRoute(s scope, o *frame.Object) {
 	}
 	for _, f := range o.Get("spec.routes").Items() {
 		r := &router{source: o, from: f, tls: tls, matches: []rule.Match{{}}}
-		if o.Kind != "IngressRouteUDP" {
-			r.parse(f.Get("match").Text(), f.Get("priority").Int())
-		}
 		for _, key := range []string{"kind", "syntax", "observability"} {
 			f.Get(key).Use()
 		}
@@ -81,7 +87,12 @@ func (t *translation) readIngressRoute(s scope, o *frame.Object) {
 		} else if list := f.Get("middlewares"); len(list.Items()) > 0 {
 			list.Close("a route for streams can limit neither clients nor connections; use a Service of type LoadBalancer with loadBalancerSourceRanges")
 		}
-		if r.service.internal {
+		if o.Kind != "IngressRouteUDP" {
+			r.parse(f.Get("match").Text(), f.Get("priority").Int())
+		}
+		if r.service.internal && r.restricts() && len(entryPoints) > 0 {
+			f.Close("it protects Traefik's own pages, and no other rule may get its requests; remove it if they may, and see headgate dashboard")
+		} else if r.service.internal {
 			f.Note("it leads to Traefik's own pages, and is left out; see headgate dashboard")
 			continue
 		}

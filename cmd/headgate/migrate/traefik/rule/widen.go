@@ -1,0 +1,61 @@
+package rule
+
+import (
+	"regexp"
+	"strings"
+)
+
+// Widen returns at least the requests that a rule may mean, even if Parse refuses it. A part that cannot be read matches all requests
+// for the hosts that it names.
+func Widen(text string) (all []Match) {
+	text = strings.TrimSpace(text)
+	if matches, err := Parse(text); err == nil {
+		return matches
+	}
+	if left, right, found := cutOutside(text, "||"); found {
+		return append(Widen(left), Widen(right)...)
+	}
+	if left, right, found := cutOutside(text, "&&"); found {
+		first := Widen(left)
+		if met, err := both(first, Widen(right)); err == nil {
+			return met
+		}
+		return first
+	}
+	if inner, found := strings.CutPrefix(text, "("); found {
+		return Widen(strings.TrimSuffix(inner, ")"))
+	}
+	for _, call := range hostCall.FindAllStringSubmatch(text, -1) {
+		for _, name := range strings.FieldsFunc(call[1], func(r rune) bool { return strings.ContainsRune("`'\", ", r) }) {
+			all = append(all, namedHost(name)...)
+		}
+	}
+	if len(all) == 0 || strings.Contains(text, "!") {
+		return []Match{{}}
+	}
+	return all
+}
+
+// hostCall accepts any quotes, and a parenthesis that is not closed.
+var hostCall = regexp.MustCompile("(?i)\\bHost(?:Header|SNI)?\\(([\\w.*`'\", -]+)(?:\\)|$|&)")
+
+// cutOutside cuts at the first operator that is neither in quotes nor in parentheses.
+func cutOutside(text, operator string) (left, right string, found bool) {
+	depth, quote := 0, rune(0)
+	for i, r := range text {
+		switch {
+		case r == quote:
+			quote = 0
+		case quote != 0:
+		case r == '`' || r == '"' || r == '\'':
+			quote = r
+		case r == '(':
+			depth++
+		case r == ')':
+			depth--
+		case depth <= 0 && strings.HasPrefix(text[i:], operator):
+			return text[:i], text[i+len(operator):], true
+		}
+	}
+	return text, "", false
+}
