@@ -54,6 +54,7 @@ func convertedTexts(t *testing.T, manifests string) map[string]string {
 		texts[m.Kind+" "+m.Namespace+"/"+m.Name] = report.Compact(m.Map())
 	}
 	texts["plan"] = fmt.Sprint(result.Steps)
+	texts["findings"] = fmt.Sprint(result.Findings)
 	for source, verdict := range result.Verdicts {
 		texts[source.String()] = fmt.Sprint("is ", verdict.Verdict, verdict.Findings)
 	}

@@ -92,9 +92,7 @@ func (t *translation) forwardAuth(st *step, s scope, d definition, f frame.Field
 	if len(claims) > 0 {
 		server["claims"], spec["forward"] = claims, forward
 	}
-	for _, key := range []string{"trustForwardHeader", "preserveLocationHeader", "headerField", "maxResponseBodySize", "maxBodySize", "addAuthCookiesToResponse"} {
-		f.Get(key).Use()
-	}
+	listTuning(f)
 	for _, key := range []string{"forwardBody", "preserveRequestMethod"} {
 		if f.Get(key).Bool() {
 			f.Get(key).Close("the server is asked with GET and without the body; write an ExternalAuth filter")
@@ -110,6 +108,24 @@ func (t *translation) forwardAuth(st *step, s scope, d definition, f frame.Field
 		pattern.Close("clients could forge these headers; list them in authResponseHeaders, and convert again")
 	}
 	return spec
+}
+
+// listTuning lists the fields of forwardAuth that are left out, and that decide nothing about access.
+func listTuning(f frame.Field) {
+	for _, pair := range [][2]string{
+		{"trustForwardHeader", "trustedProxies and useForwardedHeaders in headgate.yaml decide whose X-Forwarded headers are believed"},
+		{"preserveLocationHeader", "let the server redirect to absolute URLs"},
+		{"headerField", "list the header in authResponseHeaders if the backend needs it"},
+		{"maxResponseBodySize", "an EdgePolicy has no such setting"},
+		{"maxBodySize", "the server gets no body"},
+	} {
+		if field := f.Get(pair[0]); field.Text() != "" && field.Text() != "false" {
+			field.Note("it is left out; %s", pair[1])
+		}
+	}
+	if cookies := f.Get("addAuthCookiesToResponse"); len(cookies.Texts()) > 0 {
+		cookies.Differs("it is left out; check that sessions which the server renews with these cookies last")
+	}
 }
 
 // clusterName completes the name of a Service, because the DNS of an edge host has no search path for it.

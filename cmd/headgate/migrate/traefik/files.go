@@ -8,9 +8,40 @@ import (
 	"headgate/cmd/headgate/migrate/frame"
 )
 
+// notRead is said of configuration that is not in the input.
+const notRead = "this configuration is not read; if it gives an entry point middlewares, or demands client certificates, %s, and convert again"
+
+// readEnvFrom reads the variables of ConfigMaps, and lists those of other sources.
+func (t *translation) readEnvFrom(in *installation, list frame.Field) {
+	for _, ref := range list.Items() {
+		o := t.Find("ConfigMap", in.namespace, ref.Get("configMapRef.name").Text())
+		if o == nil {
+			ref.Differs(notRead, "write those variables into env")
+			continue
+		}
+		for _, name := range o.Get("data").Keys() {
+			if key, found := optionOf(ref.Get("prefix").Text() + name); found {
+				f := o.Get("data").Key(name)
+				in.options[key] = &option{value: f.Text(), from: f}
+			}
+		}
+	}
+}
+
 // readValues returns the values of a release in rising precedence: those of its ConfigMaps, and then its own.
 func (t *translation) readValues(own frame.Field) (all []frame.Field) {
 	release := own.Object()
+	keys := []string{"parameters", "fileParameters"}
+	if len(t.Workloads()) > 0 { // otherwise the frame lists them; the chart also makes TLSOptions, which no Deployment shows
+		keys = append(keys, "valueFiles")
+	}
+	for _, source := range append(release.Get("spec.sources").Items(), release.Get("spec.source")) {
+		for _, key := range keys {
+			if f := source.Key("helm").Key(key); len(f.Items()) > 0 && strings.HasPrefix(own.Path(), source.Path()+".") {
+				f.Differs(notRead, "write that into helm.valuesObject")
+			}
+		}
+	}
 	for _, ref := range release.Get("spec.valuesFrom").Items() {
 		o := t.Find("ConfigMap", release.Namespace, ref.Get("name").Text())
 		if o == nil || ref.Get("kind").Text() != "ConfigMap" || ref.Get("targetPath").Exists() {
@@ -23,9 +54,12 @@ func (t *translation) readValues(own frame.Field) (all []frame.Field) {
 }
 
 // readFiles reads the static and the dynamic configuration in a mounted ConfigMap. One file may have both.
-func (t *translation) readFiles(in *installation, configMap string) {
-	o := t.Find("ConfigMap", in.namespace, configMap)
+func (t *translation) readFiles(in *installation, configMap frame.Field) {
+	o := t.Find("ConfigMap", in.namespace, configMap.Text())
 	if o == nil {
+		if configMap.Exists() {
+			configMap.Differs(notRead, "add it to the input as ConfigMap "+configMap.Text())
+		}
 		return
 	}
 	for _, name := range o.Get("data").Keys() {

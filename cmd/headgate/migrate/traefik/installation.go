@@ -83,11 +83,12 @@ func (t *translation) readInstallations() {
 
 func (t *translation) readChart(in *installation, layers []frame.Field) {
 	for _, values := range layers {
+		t.readEnvFrom(in, values.Get("envFrom"))
 		in.addValues(values)
 		in.get("providers.file.content")
 		t.readFile(in, values.Get("providers.file.content"))
 		for _, volume := range values.Get("volumes").Items() {
-			t.readFiles(in, volume.Get("name").Text())
+			t.readFiles(in, volume.Get("name"))
 		}
 	}
 }
@@ -96,11 +97,15 @@ func (t *translation) readChart(in *installation, layers []frame.Field) {
 func (t *translation) readWorkload(in *installation, o *frame.Object) bool {
 	pod := in.from
 	for _, volume := range pod.Get("volumes").Items() {
-		t.readFiles(in, volume.Get("configMap.name").Text())
+		t.readFiles(in, volume.Get("configMap.name"))
+		for _, source := range volume.Get("projected.sources").Items() {
+			t.readFiles(in, source.Get("configMap.name"))
+		}
 	}
 	var ports []frame.Field
 	for _, container := range pod.Get("containers").Items() {
 		if strings.Contains(container.Get("image").Text(), "traefik") {
+			t.readEnvFrom(in, container.Get("envFrom"))
 			in.addEnvironment(container.Get("env"))
 			in.addArguments(container.Get("command"))
 			in.addArguments(container.Get("args"))

@@ -98,10 +98,16 @@ func (o options) addArguments(list frame.Field) {
 	}
 }
 
+// optionOf returns the option that a variable of the environment sets.
+func optionOf(variable string) (key string, found bool) {
+	name, found := strings.CutPrefix(variable, "TRAEFIK_")
+	return strings.ReplaceAll(strings.ToLower(name), "_", "."), found
+}
+
 func (o options) addEnvironment(list frame.Field) {
 	for _, variable := range list.Items() {
-		if name, found := strings.CutPrefix(variable.Get("name").Text(), "TRAEFIK_"); found {
-			key, value := strings.ReplaceAll(strings.ToLower(name), "_", "."), variable.Get("value").Text()
+		if key, found := optionOf(variable.Get("name").Text()); found {
+			value := variable.Get("value").Text()
 			if from := variable.Get("valueFrom"); from.Exists() && (strings.HasSuffix(key, ".middlewares") || strings.HasSuffix(key, ".tls.options")) {
 				value = "unknown" // no such object is found
 				from.Close("it is not read; write the value itself, and convert again")
