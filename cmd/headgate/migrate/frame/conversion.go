@@ -24,6 +24,8 @@ type Conversion struct {
 	classless bool
 	// values are the objects behind Values, once they were asked for.
 	values []Field
+	// unreadValues name further values that the input lacks. They close all routes.
+	unreadValues []Field
 }
 
 // Objects returns those of a kind, sorted by namespace and name.
@@ -139,8 +141,10 @@ func (c *Conversion) Values() []Field {
 		if !slices.Contains(c.product.Charts, chart) {
 			return
 		}
-		if len(elsewhere.Items()) > 0 && len(c.Workloads()) == 0 {
-			elsewhere.Differs("these values of the chart are not read, and may restrict access; add their files, or the output of 'helm template', to the input")
+		// The chart of a product without annotations sets up only its controller.
+		if slices.ContainsFunc(elsewhere.Items(), c.lacksValues) && len(c.Workloads()) == 0 && len(c.product.Annotations) > 0 {
+			c.unreadValues = append(c.unreadValues, elsewhere)
+			elsewhere.Close("these values of the chart are not read, and may restrict access; add their files, or the output of 'helm template', to the input")
 		}
 		c.values = append(c.values, values[max(0, slices.IndexFunc(values, Field.Exists))].YAML())
 	}
@@ -160,6 +164,11 @@ func (c *Conversion) Values() []Field {
 		}
 	}
 	return c.values
+}
+
+// lacksValues reports whether a reference to Helm values names anything but a ConfigMap of the input, which a product can read.
+func (c *Conversion) lacksValues(ref Field) bool {
+	return ref.Key("kind").text() != "ConfigMap" || ref.Key("targetPath").Exists() || c.Find("ConfigMap", ref.object.Namespace, ref.Key("name").text()) == nil
 }
 
 // found reports whether the input shows that the product is in use.
