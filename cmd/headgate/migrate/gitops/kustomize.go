@@ -258,7 +258,10 @@ func (f *Files) patchesOf(folder string, k kustomization) []patch {
 	}
 	for i, p := range all {
 		if name := path.Join(folder, p.Path); p.Path != "" {
-			all[i].Patch, f.uses[name] = string(f.content[name]), f.uses[name]
+			all[i].Patch = string(f.content[name])
+			if _, named := f.uses[name]; !named {
+				f.uses[name] = nil
+			}
 		}
 	}
 	return all
@@ -306,7 +309,7 @@ func patched(o *frame.Object, text string, p patch) (*frame.Object, error) {
 	content, fields := []byte(report.Compact(o.Peek())), frame.Map{}
 	switch {
 	case p.Target == nil && (err != nil || !bytes.HasPrefix(change, []byte("{"))), string(change) == "null":
-		return o, nil
+		return o, nil //nolint:nilerr // without a target, a text that cannot be read names no object
 	case err != nil:
 		return nil, err
 	case change[0] == '[':
