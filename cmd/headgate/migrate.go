@@ -97,6 +97,7 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 			return err
 		}
 	}
+	files.InlineValues(input)
 	report, err := convert.Run(cmd.Context(), input, f.Options)
 	if cluster.failure != nil {
 		return &exitError{exitUnreachable, cluster.failure}

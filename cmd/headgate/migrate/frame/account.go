@@ -143,7 +143,7 @@ func reaching(fields []Field) (all []*finding) {
 func (c *Conversion) account() {
 	reached, bySource := map[*Object]bool{}, map[*Object][]*Route{}
 	for _, r := range c.routes {
-		r.From = slices.Concat(r.From, c.unreadValues)
+		r.From = slices.Concat(r.From, c.unknown)
 		c.checkRules(r)
 		c.owners[r.Source], bySource[r.Source] = c, append(bySource[r.Source], r)
 		fields := append(r.fields(), r.Source.Field)

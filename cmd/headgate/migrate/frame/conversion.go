@@ -24,8 +24,8 @@ type Conversion struct {
 	classless bool
 	// values are the objects behind Values, once they were asked for.
 	values []Field
-	// unreadValues name further values that the input lacks. They close all routes.
-	unreadValues []Field
+	// unknown names configuration that could not be read. It closes all routes.
+	unknown []Field
 }
 
 // Objects returns those of a kind, sorted by namespace and name.
@@ -142,9 +142,9 @@ func (c *Conversion) Values() []Field {
 			return
 		}
 		// The chart of a product without annotations sets up only its controller.
-		if slices.ContainsFunc(elsewhere.Items(), c.lacksValues) && len(c.Workloads()) == 0 && len(c.product.Annotations) > 0 {
-			c.unreadValues = append(c.unreadValues, elsewhere)
-			elsewhere.Close("these values of the chart are not read, and may restrict access; add their files, or the output of 'helm template', to the input")
+		if len(elsewhere.Items()) > 0 && !c.Runs() && len(c.product.Annotations) > 0 {
+			c.CloseAll(elsewhere, "these values of the chart are not read, and may restrict access; add their files or ConfigMaps to the input, "+
+				"or give the output of 'helm template' in place of the release")
 		}
 		c.values = append(c.values, values[max(0, slices.IndexFunc(values, Field.Exists))].YAML())
 	}
@@ -166,9 +166,22 @@ func (c *Conversion) Values() []Field {
 	return c.values
 }
 
-// lacksValues reports whether a reference to Helm values names anything but a ConfigMap of the input, which a product can read.
-func (c *Conversion) lacksValues(ref Field) bool {
-	return ref.Key("kind").text() != "ConfigMap" || ref.Key("targetPath").Exists() || c.Find("ConfigMap", ref.object.Namespace, ref.Key("name").text()) == nil
+// Runs reports whether the input is a cluster in which the product runs. It then has all that Helm has made of the values.
+func (c *Conversion) Runs() bool { return c.in.Live && len(c.Workloads()) > 0 }
+
+// CloseAll closes all routes of the product. It is for configuration that may restrict any of them, and cannot be read.
+func (c *Conversion) CloseAll(at Field, format string, args ...any) {
+	at.Close(format, args...)
+	c.unknown = append(c.unknown, at)
+}
+
+// SecretKeys returns the keys of a Secret, and whether the input has it.
+func (c *Conversion) SecretKeys(namespace, name string) ([]string, bool) {
+	o := c.in.Secret(snapshot.Key{Namespace: namespace, Name: name})
+	if o == nil {
+		return nil, false
+	}
+	return append(o.Key("data").Keys(), o.Key("stringData").Keys()...), true
 }
 
 // found reports whether the input shows that the product is in use.

@@ -36,6 +36,13 @@ type Files struct {
 	// uses are the ways in which a file is deployed. A patch has an entry without any.
 	uses    map[string][]use
 	entered map[string]bool // folders with a kustomization that something names
+	places  map[*frame.Object]place
+}
+
+// place is where an object was read.
+type place struct {
+	file      string
+	variables map[string]string
 }
 
 // Add keeps a file.
@@ -51,6 +58,7 @@ func (f *Files) Add(name string, content []byte) {
 // Read adds the objects to in. Variables without a value get stand-ins, which the result turns back.
 func (f *Files) Read(in *frame.Input) *strings.Replacer {
 	f.in, f.uses, f.entered, f.used = in, map[string][]use{}, map[string]bool{}, map[string]bool{}
+	f.places = map[*frame.Object]place{}
 	f.chooseStandIns()
 	f.follow()
 	for _, name := range f.order {
@@ -136,7 +144,6 @@ func (f *Files) readDocument(name string, linesBefore int, document []byte, u us
 		if json.Unmarshal(raw.JSON, &manifest) != nil {
 			continue // Split has found a mapping
 		}
-		f.inlineValues(name, manifest, u)
 		o := frame.NewObject(raw.Origin, manifest, cmp.Or(u.fallback, f.Namespace))
 		for _, p := range u.patches {
 			o = f.patch(o, p, u)
@@ -148,6 +155,7 @@ func (f *Files) readDocument(name string, linesBefore int, document []byte, u us
 		if !o.Annotation(frame.FromAnnotation).Exists() && f.routes(o.Kind) {
 			f.noteStandIns(string(raw.JSON))
 		}
+		f.places[o] = place{name, u.variables}
 		f.in.Add(o)
 	}
 }

@@ -14,18 +14,20 @@ import (
 	"headgate/sync/source/manifests"
 )
 
-// inlineValues moves the Helm values that a release takes from other files into its manifest. References that it cannot follow stay.
-func (f *Files) inlineValues(file string, manifest frame.Map, u use) {
-	spec, _ := manifest["spec"].(frame.Map)
-	switch manifest["kind"] {
-	case "HelmRelease":
-		inline(spec, "valuesFrom", "values", func(ref any) []byte { return f.substitute(f.valuesInConfigMap(path.Dir(file), ref), u.variables) })
-	case "Application":
+// InlineValues moves the Helm values that releases take from files and ConfigMaps into their manifests. References that it cannot follow
+// stay. Call it when the input is whole, also that of a cluster.
+func (f *Files) InlineValues(in *frame.Input) {
+	for _, o := range in.Objects("HelmRelease") {
+		spec, _ := o.Key("spec").Peek().(frame.Map)
+		inline(spec, "valuesFrom", "values", func(ref any) []byte { return f.valuesInConfigMap(in, o, ref) })
+	}
+	for _, o := range in.Objects("Application") {
+		spec, _ := o.Key("spec").Peek().(frame.Map)
 		sources, _ := spec["sources"].([]any)
 		for _, source := range sources {
 			fields, _ := source.(frame.Map)
 			helm, _ := fields["helm"].(frame.Map)
-			inline(helm, "valueFiles", "valuesObject", func(ref any) []byte { return f.valueFile(file, ref) })
+			inline(helm, "valueFiles", "valuesObject", func(ref any) []byte { return f.valueFile(f.places[o].file, ref) })
 		}
 	}
 }
@@ -73,20 +75,36 @@ func (f *Files) valueFile(file string, ref any) []byte {
 	return nil
 }
 
-// valuesInConfigMap finds an entry of Flux's valuesFrom among the ConfigMaps that a folder has or generates.
-func (f *Files) valuesInConfigMap(folder string, entry any) []byte {
+// valuesInConfigMap finds an entry of Flux's valuesFrom beside its release, or else anywhere in the input.
+func (f *Files) valuesInConfigMap(in *frame.Input, release *frame.Object, entry any) []byte {
 	var ref struct{ Kind, Name, ValuesKey, TargetPath string }
 	if json.Unmarshal([]byte(report.Compact(entry)), &ref) != nil || ref.Kind != "ConfigMap" || ref.TargetPath != "" {
 		return nil
 	}
 	key := cmp.Or(ref.ValuesKey, "values.yaml")
+	if at, isFile := f.places[release]; isFile {
+		if text := f.valuesInFolder(path.Dir(at.file), ref.Name, key); text != nil {
+			return f.substitute(text, at.variables)
+		}
+	}
+	for _, o := range in.Objects("ConfigMap") {
+		if o.Namespace == release.Namespace && o.Name == ref.Name {
+			text, _ := o.Key("data").Key(key).Peek().(string)
+			return []byte(text)
+		}
+	}
+	return nil
+}
+
+// valuesInFolder searches the ConfigMaps that a folder has or generates.
+func (f *Files) valuesInFolder(folder, configMap, key string) []byte {
 	for _, generator := range f.parse(f.kustomizationIn(folder), nil).ConfigMapGenerator {
 		for _, source := range generator.Files {
 			name, file, renamed := strings.Cut(source, "=")
 			if !renamed {
 				name, file = path.Base(source), source
 			}
-			if generator.Name == ref.Name && name == key {
+			if generator.Name == configMap && name == key {
 				return f.content[path.Join(folder, file)]
 			}
 		}
@@ -98,7 +116,7 @@ func (f *Files) valuesInConfigMap(folder string, entry any) []byte {
 		objects, _ := manifests.Split(file, f.content[file]) // readDocument reports what matters
 		for _, raw := range objects {
 			var o struct{ Data map[string]string }
-			if raw.Kind == "ConfigMap" && raw.Key.Name == ref.Name && json.Unmarshal(raw.JSON, &o) == nil {
+			if raw.Kind == "ConfigMap" && raw.Key.Name == configMap && json.Unmarshal(raw.JSON, &o) == nil {
 				return []byte(o.Data[key])
 			}
 		}

@@ -1,26 +1,39 @@
 package traefik
 
 import (
-	"cmp"
+	"path"
 	"regexp"
+	"slices"
 	"strings"
 
 	"headgate/cmd/headgate/migrate/frame"
 )
 
-// notRead is said of configuration that is not in the input.
-const notRead = "this configuration is not read; if it gives an entry point middlewares, or demands client certificates, %s, and convert again"
+// lacks closes all routes because of configuration that is named, but cannot be read.
+func (t *translation) lacks(at frame.Field, remedy string) {
+	t.CloseAll(at, "this configuration is not read, and may give an entry point middlewares or demand client certificates; %s, and convert again", remedy)
+}
 
-// readEnvFrom reads the variables of ConfigMaps, and lists those of other sources.
+// readEnvFrom reads the variables of ConfigMaps. Of a Secret it needs to know that none of its variables is an option.
 func (t *translation) readEnvFrom(in *installation, list frame.Field) {
 	for _, ref := range list.Items() {
-		o := t.Find("ConfigMap", in.namespace, ref.Get("configMapRef.name").Text())
+		prefix := ref.Get("prefix").Text()
+		if secret := ref.Get("secretRef.name").Text(); secret != "" {
+			if keys, found := t.SecretKeys(in.namespace, secret); !found {
+				t.lacks(ref, "add Secret "+secret+" to the input, where its values may be empty")
+			} else if slices.ContainsFunc(keys, func(key string) bool { _, is := optionOf(prefix + key); return is }) {
+				t.lacks(ref, "move the variables that begin with TRAEFIK_ into env")
+			}
+			continue
+		}
+		configMap := ref.Get("configMapRef.name").Text()
+		o := t.Find("ConfigMap", in.namespace, configMap)
 		if o == nil {
-			ref.Differs(notRead, "write those variables into env")
+			t.lacks(ref, "add ConfigMap "+configMap+" to the input")
 			continue
 		}
 		for _, name := range o.Get("data").Keys() {
-			if key, found := optionOf(ref.Get("prefix").Text() + name); found {
+			if key, found := optionOf(prefix + name); found {
 				f := o.Get("data").Key(name)
 				in.options[key] = &option{value: f.Text(), from: f}
 			}
@@ -28,37 +41,71 @@ func (t *translation) readEnvFrom(in *installation, list frame.Field) {
 	}
 }
 
-// readValues returns the values of a release in rising precedence: those of its ConfigMaps, and then its own.
-func (t *translation) readValues(own frame.Field) (all []frame.Field) {
-	release := own.Object()
-	keys := []string{"parameters", "fileParameters"}
-	if len(t.Workloads()) > 0 { // otherwise the frame lists them; the chart also makes TLSOptions, which no Deployment shows
-		keys = append(keys, "valueFiles")
-	}
+// restrictingValue finds the values of the chart through which a restriction may come.
+var restrictingValue = regexp.MustCompile(`^(ports|providers|tlsOptions|env|volumes|extraObjects|globalArguments|additional|deployment\.additional)`)
+
+// checkParameters lists the single values that Argo CD sets.
+func (t *translation) checkParameters(values frame.Field) {
+	const remedy = "write it into helm.valuesObject"
+	release := values.Object()
 	for _, source := range append(release.Get("spec.sources").Items(), release.Get("spec.source")) {
-		for _, key := range keys {
-			if f := source.Key("helm").Key(key); len(f.Items()) > 0 && strings.HasPrefix(own.Path(), source.Path()+".") {
-				f.Differs(notRead, "write that into helm.valuesObject")
+		if t.Runs() || !strings.HasPrefix(values.Path(), source.Path()+".") {
+			continue
+		}
+		for _, f := range append(source.Get("helm.parameters").Items(), source.Get("helm.fileParameters").Items()...) {
+			if restrictingValue.MatchString(f.Get("name").Text()) {
+				t.lacks(f, remedy)
+			} else {
+				f.Differs("this value is not read; %s, and convert again", remedy)
 			}
 		}
 	}
-	for _, ref := range release.Get("spec.valuesFrom").Items() {
-		o := t.Find("ConfigMap", release.Namespace, ref.Get("name").Text())
-		if o == nil || ref.Get("kind").Text() != "ConfigMap" || ref.Get("targetPath").Exists() {
-			ref.Differs("these values are not read; if they give an entry point middlewares, or have tlsOptions, write that into spec.values, and convert again")
-			continue
-		}
-		all = append(all, o.Get("data").Key(cmp.Or(ref.Get("valuesKey").Text(), "values.yaml")).YAML())
-	}
-	return append(all, own)
 }
+
+// readVolumes reads the ConfigMaps among the volumes of a pod, and returns the mounts of its Secrets.
+func (t *translation) readVolumes(in *installation, volumes frame.Field, mounts []frame.Field) (secrets []frame.Field) {
+	for _, volume := range volumes.Items() {
+		secret := false
+		for _, source := range append(volume.Get("projected.sources").Items(), volume) {
+			t.readFiles(in, source.Get("configMap.name"))
+			secret = secret || source.Get("secret").Exists()
+		}
+		for _, mount := range mounts {
+			if secret && mount.Get("name").Text() == volume.Get("name").Text() {
+				secrets = append(secrets, mount)
+			}
+		}
+	}
+	return secrets
+}
+
+// checkSecrets takes the mounts of Secrets once the options are known. Those that lie elsewhere than the configuration hold certificates or users.
+func (t *translation) checkSecrets(in *installation, mounts []frame.Field) {
+	places := []string{"/etc/traefik/traefik.yaml"}
+	for _, key := range []string{"configfile", "providers.file.filename", "providers.file.directory"} {
+		if o := in.options[key]; o != nil && o.value != "" {
+			places = append(places, path.Join("/", o.value))
+		}
+	}
+	for _, mount := range mounts {
+		at := path.Join("/", mount.Get("mountPath").Text())
+		if defaultFile.MatchString(at) || slices.ContainsFunc(places, func(place string) bool {
+			return strings.Contains(place, "$") || strings.HasPrefix(place+"/", at+"/") || strings.HasPrefix(at, place+"/")
+		}) {
+			t.lacks(mount, "give the files of this Secret as a mounted ConfigMap")
+		}
+	}
+}
+
+// defaultFile finds the mounts in which Traefik looks for its static configuration by itself.
+var defaultFile = regexp.MustCompile(`/(traefik\.(ya?ml|toml)|\.config)$`)
 
 // readFiles reads the static and the dynamic configuration in a mounted ConfigMap. One file may have both.
 func (t *translation) readFiles(in *installation, configMap frame.Field) {
 	o := t.Find("ConfigMap", in.namespace, configMap.Text())
 	if o == nil {
 		if configMap.Exists() {
-			configMap.Differs(notRead, "add it to the input as ConfigMap "+configMap.Text())
+			t.lacks(configMap, "add ConfigMap "+configMap.Text()+" to the input")
 		}
 		return
 	}
@@ -95,8 +142,7 @@ var restricting = regexp.MustCompile(`(?is)clientAuth|entryPoints(\.|\]|:\s*\n\s
 // closeIfRestricting takes a file that cannot be read.
 func (t *translation) closeIfRestricting(file frame.Field) {
 	if text, _ := file.Peek().(string); restricting.MatchString(text) {
-		file.Close("it may give entry points middlewares, or demand client certificates; write it as plain YAML, and convert again")
-		t.unreadable = append(t.unreadable, file)
+		t.CloseAll(file, "it may give entry points middlewares, or demand client certificates; write it as plain YAML, and convert again")
 	}
 }
 

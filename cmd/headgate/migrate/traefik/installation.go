@@ -66,9 +66,8 @@ func (t *translation) readInstallations() {
 	}
 	runs := len(t.installations) > 0
 	for _, own := range t.Values() {
-		layers := t.readValues(own)
-		if t.values = append(t.values, layers...); !runs {
-			t.readChart(named(own.Object(), own, ofChart()), layers)
+		if t.checkParameters(own); !runs {
+			t.readChart(named(own.Object(), own, ofChart()), own)
 		}
 	}
 	for i, in := range t.installations {
@@ -81,37 +80,38 @@ func (t *translation) readInstallations() {
 	}
 }
 
-func (t *translation) readChart(in *installation, layers []frame.Field) {
-	for _, values := range layers {
-		t.readEnvFrom(in, values.Get("envFrom"))
-		in.addValues(values)
-		in.get("providers.file.content")
-		t.readFile(in, values.Get("providers.file.content"))
-		for _, volume := range values.Get("volumes").Items() {
+func (t *translation) readChart(in *installation, values frame.Field) {
+	t.readEnvFrom(in, values.Get("envFrom"))
+	in.addValues(values)
+	in.get("providers.file.content")
+	t.readFile(in, values.Get("providers.file.content"))
+	secrets := t.readVolumes(in, values.Get("deployment.additionalVolumes"), values.Get("additionalVolumeMounts").Items())
+	for _, volume := range values.Get("volumes").Items() {
+		if strings.EqualFold(volume.Get("type").Text(), "secret") {
+			secrets = append(secrets, volume)
+		} else {
 			t.readFiles(in, volume.Get("name"))
 		}
 	}
+	t.checkSecrets(in, secrets)
 }
 
 // readWorkload reports false for a program that has no entry point, such as traefik/whoami.
 func (t *translation) readWorkload(in *installation, o *frame.Object) bool {
 	pod := in.from
-	for _, volume := range pod.Get("volumes").Items() {
-		t.readFiles(in, volume.Get("configMap.name"))
-		for _, source := range volume.Get("projected.sources").Items() {
-			t.readFiles(in, source.Get("configMap.name"))
-		}
+	containers := slices.DeleteFunc(pod.Get("containers").Items(), func(f frame.Field) bool { return !strings.Contains(f.Get("image").Text(), "traefik") })
+	var ports, mounts []frame.Field
+	for _, container := range containers {
+		ports, mounts = append(ports, container.Get("ports").Items()...), append(mounts, container.Get("volumeMounts").Items()...)
 	}
-	var ports []frame.Field
-	for _, container := range pod.Get("containers").Items() {
-		if strings.Contains(container.Get("image").Text(), "traefik") {
-			t.readEnvFrom(in, container.Get("envFrom"))
-			in.addEnvironment(container.Get("env"))
-			in.addArguments(container.Get("command"))
-			in.addArguments(container.Get("args"))
-			ports = append(ports, container.Get("ports").Items()...)
-		}
+	secrets := t.readVolumes(in, pod.Get("volumes"), mounts)
+	for _, container := range containers {
+		t.readEnvFrom(in, container.Get("envFrom"))
+		in.addEnvironment(container.Get("env"))
+		in.addArguments(container.Get("command"))
+		in.addArguments(container.Get("args"))
 	}
+	t.checkSecrets(in, secrets)
 	labels := o.Get("spec.template.metadata.labels")
 	services := slices.DeleteFunc(slices.Clone(t.Objects("Service")), func(s *frame.Object) bool {
 		selector := s.Get("spec.selector")

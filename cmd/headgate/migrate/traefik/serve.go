@@ -63,6 +63,9 @@ func (e *entryPoint) takenByStream() bool {
 
 func (t *translation) serveRequests(e *entryPoint) {
 	if e.takenByStream() {
+		for _, r := range e.routers {
+			t.noteIdle(r, "a TCP router takes all connections of entry point %s", e.name)
+		}
 		e.routers = nil
 	}
 	l, scheme := frame.Listener{Port: e.port, Protocol: gatewayv1.HTTPProtocolType, Gateway: e.gatewayName()}, "http"
@@ -75,12 +78,15 @@ func (t *translation) serveRequests(e *entryPoint) {
 			own, outer := *r, e.option("http.middlewares")
 			own.steps = slices.Concat(t.named(e.installation, outer.value, outer.from), r.steps)
 			routers = append(routers, &own)
+		} else {
+			t.noteWrongScheme(r, e)
 		}
 	}
 	if r := e.redirection(); r != nil && e.port != 0 {
 		routers = append(routers, r)
 	}
 	byPriority(routers)
+	t.noteHidden(e, routers)
 	for _, c := range rule.Order(claimsOf(routers, scheme, e.port), alike) {
 		r, on := c.Target.router, l
 		if c.Takes != nil {

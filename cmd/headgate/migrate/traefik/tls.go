@@ -58,7 +58,7 @@ func (t *translation) findOption(s scope, name, namespace string, at frame.Field
 	if plain, isFile := strings.CutSuffix(name, "@file"); isFile && s.inFiles("tls.options", plain).Exists() {
 		return s.inFiles("tls.options", plain)
 	}
-	for _, values := range slices.Backward(t.values) {
+	for _, values := range slices.Backward(t.Values()) {
 		own := values.Object().Namespace
 		for _, key := range values.Get("tlsOptions").Keys() {
 			if name == normalize(own+"-"+key)+"@kubernetescrd" || name == key && cmp.Or(namespace, s.namespace) == own {
@@ -161,7 +161,7 @@ func (t *translation) defaults(in *installation, kind, inValues, inFile string) 
 			all = append(all, o.Get("spec"))
 		}
 	}
-	for _, values := range t.values {
+	for _, values := range t.Values() {
 		all = append(all, values.Get(inValues+".default"))
 	}
 	for _, file := range in.files {

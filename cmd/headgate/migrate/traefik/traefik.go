@@ -45,6 +45,7 @@ func table() []frame.Row {
 		{From: "TraefikService, ServersTransport", To: "weights, mirrors, BackendTLSPolicy, `appProtocol`", Note: "`failover` and `highestRandomWeight` close"},
 		{From: "TLSOption, TLSStore", To: "the Gateway", Note: "Hosts that demand client certificates get a Gateway of their own, and routes of Gateway API on such a listener close. Also from the Helm values and from files"},
 		{From: "entry points, certificate resolvers", To: "listeners, `trustedProxies`, `acme`", Note: "From the Deployment or the Helm values. Without them, the defaults of the chart are assumed. A file in TOML closes all routes if it may restrict them"},
+		{From: "configuration that is named, but not in the input", To: "closed routes", Note: "All routes close, since it may give an entry point middlewares: Helm values, `envFrom`, mounted ConfigMaps, and a Secret that is mounted where Traefik reads its configuration. In a cluster, the running Deployment stands for the values"},
 	}
 }
 
@@ -57,10 +58,8 @@ type translation struct {
 	// lists are settings whose values add up.
 	lists  map[string]*list
 	routes []*frame.Route
-	// values are those of all Helm releases.
-	values []frame.Field
-	// unreadable are the files that close all routes.
-	unreadable []frame.Field
+	// idle says why the routers of a source may get no requests.
+	idle map[*frame.Object][]string
 }
 
 type list struct {
@@ -76,7 +75,7 @@ func (t *translation) collect(from frame.Field, key string, values ...string) {
 }
 
 func convert(c *frame.Conversion) {
-	t := &translation{Conversion: c, steps: map[string][]*step{}, lists: map[string]*list{}}
+	t := &translation{Conversion: c, steps: map[string][]*step{}, lists: map[string]*list{}, idle: map[*frame.Object][]string{}}
 	t.readInstallations()
 	for _, r := range c.Routes() {
 		t.extend(r)
@@ -92,9 +91,7 @@ func convert(c *frame.Conversion) {
 		t.configure(in)
 	}
 	t.addRoutes()
-	for _, r := range c.Routes() {
-		r.From = append(r.From, t.unreadable...)
-	}
+	t.explainIdle()
 	for _, key := range slices.Sorted(maps.Keys(t.lists)) {
 		c.Set(t.lists[key].from, key, t.lists[key].values...)
 	}

@@ -1,10 +1,13 @@
-# Configuration that the input lacks is listed, and so are the fields of forwardAuth that are left out.
-#= findings: containers[0].envFrom[0]
-#= findings: volumes[0].configMap.name
-#= findings: volumes[2].projected.sources[0].configMap.name
-#= findings: spec.sources[0].helm.valueFiles
-#= findings: spec.source.helm.parameters
-#= HTTPRoute shop/app: "headgate.io/policies":"office,
+# Configuration that the input lacks closes the routes. The fields of forwardAuth that are left out are listed.
+#= IngressRoute shop/app: is closed
+#= IngressRoute shop/app: containers[0].envFrom[0]
+#= IngressRoute shop/app: add ConfigMap absent to
+#= IngressRoute shop/app: add ConfigMap projected to
+#= IngressRoute shop/app: containers[0].volumeMounts[0]
+#= IngressRoute shop/app: spec.sources[0].helm.valueFiles
+#= IngressRoute shop/app: spec.source.helm.parameters[1]
+#= findings: spec.source.helm.parameters[0]
+#= HTTPRoute shop/app: not-converted
 #= IngressRoute shop/app: trustForwardHeader
 #= IngressRoute shop/app: preserveLocationHeader
 #= IngressRoute shop/app: headerField
@@ -12,14 +15,16 @@
 #= IngressRoute shop/app: maxBodySize
 #= IngressRoute shop/app: addAuthCookiesToResponse
 {apiVersion: apps/v1, kind: Deployment, metadata: {name: traefik}, spec: {template: {spec: {
-  volumes: [{name: a, configMap: {name: absent}}, {name: b, emptyDir: {}}, {name: c, projected: {sources: [{configMap: {name: absent}}]}}],
-  containers: [{image: "traefik:v3", args: ["--entrypoints.web.address=:80"], envFrom: [{secretRef: {name: absent}}, {prefix: TRAEFIK_, configMapRef: {name: env}}]}]}}}}
+  volumes: [{name: a, configMap: {name: absent}}, {name: b, emptyDir: {}}, {name: c, projected: {sources: [{configMap: {name: projected}}]}},
+    {name: d, secret: {secretName: static}}],
+  containers: [{image: "traefik:v3", volumeMounts: [{name: d, mountPath: /etc/traefik}],
+    args: ["--entrypoints.web.address=:80"], envFrom: [{secretRef: {name: absent}}, {prefix: TRAEFIK_, configMapRef: {name: env}}]}]}}}}
 ---
 {apiVersion: v1, kind: ConfigMap, metadata: {name: env}, data: {ENTRYPOINTS_WEB_HTTP_MIDDLEWARES: shop-office@kubernetescrd}}
 ---
 {apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {name: files}, spec: {sources: [{chart: traefik, helm: {valueFiles: [$values/traefik.yaml]}}]}}
 ---
-{apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {name: parameters}, spec: {source: {chart: traefik, helm: {parameters: [{name: a, value: b}]}}}}
+{apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {name: parameters}, spec: {source: {chart: traefik, helm: {parameters: [{name: a, value: b}, {name: "additionalArguments[0]", value: b}]}}}}
 ---
 {apiVersion: traefik.io/v1alpha1, kind: Middleware, metadata: {name: office}, spec: {ipAllowList: {sourceRange: [10.0.0.0/8]}}}
 ---

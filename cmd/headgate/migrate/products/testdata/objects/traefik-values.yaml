@@ -16,15 +16,13 @@
 #= HTTPRoute shop/orphan-headgate: outer
 #= HTTPRoute shop/orphan-redirect: "scheme":"https"
 {apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: traefik}, spec: {chart: {spec: {chart: traefik}},
- valuesFrom: [{kind: ConfigMap, name: more}], values: {
-  ports: {web: {redirectTo: {port: websecure}}},
+ values: {
+  ports: {web: {redirectTo: {port: websecure}}, websecure: {middlewares: [shop-outer@kubernetescrd]}},
   tlsOptions: {staff: {labels: {a: b}, clientAuth: {clientAuthType: RequireAndVerifyClientCert, secretNames: [staff-ca]}}, odd: {onlyFriends: true}},
   providers: {file: {content: "{
     tls: {options: {plain: {minVersion: VersionTLS12}, ca: {clientAuth: {clientAuthType: RequireAndVerifyClientCert, caFiles: [/ca.pem]}}}},
     http: {middlewares: {both: {chain: {middlewares: [office]}}, office: {ipAllowList: {sourceRange: [10.0.0.0/8]}},
       odd: {ipAllowList: {sourceRange: [10.0.0.0/8], except: [10.1.0.0/16]}}}}}"}}}}}
----
-{apiVersion: v1, kind: ConfigMap, metadata: {name: more}, data: {values.yaml: "ports: {websecure: {middlewares: [shop-outer@kubernetescrd]}}"}}
 ---
 {apiVersion: traefik.io/v1alpha1, kind: Middleware, metadata: {name: outer}, spec: {ipAllowList: {sourceRange: [192.0.2.0/24]}}}
 ---
