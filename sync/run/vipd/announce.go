@@ -100,7 +100,7 @@ func (r *routers) Announce(addresses []netip.Addr) {
 	}
 }
 
-func (r *routers) setAway(away bool) {
+func (r *routers) setAway(away bool) { //nolint:revive // flag-parameter: the state of this host
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.away.Store(away); away {

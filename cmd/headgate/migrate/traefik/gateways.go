@@ -21,7 +21,7 @@ func (t *translation) ofGateways() *installation {
 }
 
 // entryPointAt finds it by the port of the container, which Traefik's listeners have, or by that of clients. It may return nil.
-func (in *installation) entryPointAt(port int, udp bool) *entryPoint {
+func (in *installation) entryPointAt(port int, udp bool) *entryPoint { //nolint:revive // flag-parameter: a fact about the route
 	for _, e := range in.entryPoints {
 		if e.port != 0 && e.udp == udp && (e.inner == port || e.port == port) {
 			return e
@@ -50,7 +50,7 @@ type extension struct {
 }
 
 // enter gives the route what the entry point of a listener does. If that redirects, it returns the route that takes the listener over.
-func (x *extension) enter(port int, protocol gatewayv1.ProtocolType, passthrough bool) *frame.Route {
+func (x *extension) enter(port int, protocol gatewayv1.ProtocolType, passthrough bool) *frame.Route { //nolint:revive // flag-parameter: a fact about the route
 	e := x.in.entryPointAt(port, protocol == gatewayv1.UDPProtocolType)
 	if e == nil {
 		e = &entryPoint{installation: x.in}
