@@ -29,11 +29,22 @@ type group struct {
 
 type host struct {
 	*Keeper
-	mu      sync.Mutex
-	wish    *forward.Direct
-	flows   []Flow
-	service *forward.Service
-	pins    *Pins
+	mu     sync.Mutex
+	wish   *forward.Direct
+	flows  []Flow
+	kernel kernel
+}
+
+// kernel is what a host has installed.
+type kernel struct {
+	direct *forward.Direct
+	pins   *Pins
+}
+
+func (h *host) installed() kernel {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.kernel
 }
 
 func (h *host) apply(change func()) {
@@ -41,8 +52,8 @@ func (h *host) apply(change func()) {
 	defer h.mu.Unlock()
 	change()
 	services := map[forward.Key]*forward.Service{key: {Key: key, Direct: h.wish}}
-	h.pins = h.Adapt(services, func(*forward.Service) Place { return Place{} })[key]
-	h.service = services[key]
+	h.kernel.pins = h.Adapt(services, func(*forward.Service) Place { return Place{} })[key]
+	h.kernel.direct = services[key].Direct
 	h.Installed()
 }
 
@@ -108,16 +119,16 @@ func TestPinsSpreadAndLastAsLongAsTheirFlows(t *testing.T) {
 			}
 		})
 		for _, wait := range []time.Duration{3 * time.Second, 2 * time.Minute} {
-			if pass(wait); b.pins == nil || len(b.pins.Nodes) != many || b.pins.Nodes[ClientBit-1] != left {
+			if pass(wait); b.installed().pins == nil || len(b.installed().pins.Nodes) != many || b.installed().pins.Nodes[ClientBit-1] != left {
 				t.Fatalf("after %s, the other host has %d pins", wait, b.Pinned())
 			}
 		}
 		a.apply(func() { a.wish, a.flows = nil, nil })
-		if a.service.Direct == nil || len(a.service.Direct.Nodes) > 0 {
-			t.Errorf("open connections lose their rules, or new ones use them: %+v", a.service.Direct)
+		if a.installed().direct == nil || len(a.installed().direct.Nodes) > 0 {
+			t.Errorf("open connections lose their rules, or new ones use them: %+v", a.installed().direct)
 		}
-		if pass(2 * time.Minute); a.Pinned()+b.Pinned() > 0 || b.pins != nil || a.service.Direct != nil || a.Word() != "" {
-			t.Errorf("something is left: %d and %d pins, %+v, %q", a.Pinned(), b.Pinned(), a.service.Direct, a.Word())
+		if pass(2 * time.Minute); a.Pinned()+b.Pinned() > 0 || b.installed().pins != nil || a.installed().direct != nil || a.Word() != "" {
+			t.Errorf("something is left: %d and %d pins, %+v, %q", a.Pinned(), b.Pinned(), a.installed().direct, a.Word())
 		}
 	})
 }
@@ -127,15 +138,15 @@ func TestAHostThatOffersNothingHoldsTheGroupBack(t *testing.T) {
 		g := &group{t: t, hosts: map[string]*host{}}
 		old, a := g.start("old", nil), g.start("a", &forward.Direct{})
 		pass(2 * time.Second)
-		if a.apply(func() { a.wish = to(ready) }); len(a.Verdicts()) > 0 || a.service.Direct != nil {
-			t.Errorf("a host that may be starting gives %+v and %+v", a.Verdicts(), a.service.Direct)
+		if a.apply(func() { a.wish = to(ready) }); len(a.Verdicts()) > 0 || a.installed().direct != nil {
+			t.Errorf("a host that may be starting gives %+v and %+v", a.Verdicts(), a.installed().direct)
 		}
 		if pass(2 * patience); !strings.Contains(a.Verdicts()[key].Obstacle, "edge host old does not offer it") {
 			t.Errorf("got %+v", a.Verdicts())
 		}
 		old.apply(func() { old.wish = to(ready) })
-		if pass(3 * time.Second); !a.Verdicts()[key].Ready || a.service.Direct == nil {
-			t.Errorf("got %+v and %+v", a.Verdicts(), a.service.Direct)
+		if pass(3 * time.Second); !a.Verdicts()[key].Ready || a.installed().direct == nil {
+			t.Errorf("got %+v and %+v", a.Verdicts(), a.installed().direct)
 		}
 	})
 }
