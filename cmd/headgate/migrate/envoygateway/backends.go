@@ -45,13 +45,9 @@ func (c conversion) body(f frame.Field) string {
 	return ""
 }
 
-func namespaceOf(r *frame.Route, ref gatewayv1.BackendObjectReference) string {
-	return string(*cmp.Or(ref.Namespace, new(gatewayv1.Namespace(r.Source.Namespace))))
-}
-
 // backend replaces a reference to a Backend that the route may name. The frame closes any other.
 func (c conversion) backend(r *frame.Route, rule *frame.Rule, ref *gatewayv1.BackendObjectReference) {
-	namespace := namespaceOf(r, *ref)
+	namespace := r.NamespaceOf(*ref)
 	if ref.Kind == nil || *ref.Kind != "Backend" || !c.Granted(r.Source, "Backend", namespace, string(ref.Name)) {
 		return
 	}

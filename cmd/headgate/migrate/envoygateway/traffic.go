@@ -23,7 +23,7 @@ func (c conversion) backendTraffic(specs layers, r *frame.Route, rule *frame.Rul
 			return
 		}
 		for _, b := range rule.BackendRefs {
-			namespace := namespaceOf(r, b.BackendObjectReference)
+			namespace := r.NamespaceOf(b.BackendObjectReference)
 			if c.Granted(r.Source, "Service", namespace, string(b.Name)) && (b.Kind == nil || *b.Kind == "Service") {
 				c.AnnotateService(from, namespace, string(b.Name), "headgate.io/"+name, value)
 			}

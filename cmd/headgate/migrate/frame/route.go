@@ -39,6 +39,11 @@ type Route struct {
 	named []snapshot.Key
 }
 
+// NamespaceOf returns the namespace of a backend, which is that of the route's source unless the reference names one.
+func (r *Route) NamespaceOf(ref gatewayv1.BackendObjectReference) string {
+	return string(*cmp.Or(ref.Namespace, new(gatewayv1.Namespace(r.Source.Namespace))))
+}
+
 // Rule is a rule of a Route. For gRPC its paths are /service/method.
 type Rule struct {
 	gatewayv1.HTTPRouteRule
@@ -69,6 +74,9 @@ type Listener struct {
 	// Gateway is the argument of Conversion.Gateway.
 	Gateway string
 }
+
+// IsHTTPS reports whether it speaks HTTP over TLS.
+func (l Listener) IsHTTPS() bool { return l.Protocol == gatewayv1.HTTPSProtocolType }
 
 // HTTP is port 80.
 func HTTP() Listener { return Listener{Port: 80, Protocol: gatewayv1.HTTPProtocolType} }

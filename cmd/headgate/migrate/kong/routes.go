@@ -113,11 +113,9 @@ func sharesHost(r, other *frame.Route) bool {
 	})
 }
 
-func isHTTPS(l frame.Listener) bool { return l.Protocol == gatewayv1.HTTPSProtocolType }
-
 // shareTLS serves an Ingress over https if another has a certificate for its host, as Kong does. That one would get its requests otherwise.
 func shareTLS(routes []*frame.Route) {
-	secure := slices.DeleteFunc(slices.Clone(routes), func(r *frame.Route) bool { return !slices.ContainsFunc(r.On, isHTTPS) })
+	secure := slices.DeleteFunc(slices.Clone(routes), func(r *frame.Route) bool { return !slices.ContainsFunc(r.On, frame.Listener.IsHTTPS) })
 	for _, r := range routes {
 		at := slices.IndexFunc(secure, func(other *frame.Route) bool { return sharesHost(r, other) })
 		if at >= 0 && len(r.On) == 1 {

@@ -50,7 +50,7 @@ func (c *converter) convertRules(route *frame.Route) (all []*rule) {
 // split gives each match a rule of its own where a path may be rewritten, or where an Ingress has several methods.
 func (c *converter) split(route *frame.Route, whole *frame.Rule) (parts []*frame.Rule) {
 	rewrites := route.Source.Annotation(prefix+"strip-path").Exists() || slices.ContainsFunc(whole.BackendRefs, func(b gatewayv1.HTTPBackendRef) bool {
-		service := c.Find("Service", namespaceOf(route, b), string(b.Name))
+		service := c.Find("Service", route.NamespaceOf(b.BackendObjectReference), string(b.Name))
 		return service != nil && service.Annotation(prefix+"path").Exists()
 	})
 	if len(whole.Matches) < 2 || !rewrites && route.Source.Kind != "Ingress" {
@@ -62,10 +62,6 @@ func (c *converter) split(route *frame.Route, whole *frame.Rule) (parts []*frame
 		parts = append(parts, part)
 	}
 	return parts
-}
-
-func namespaceOf(route *frame.Route, b gatewayv1.HTTPBackendRef) string {
-	return string(*cmp.Or(b.Namespace, new(gatewayv1.Namespace(route.Source.Namespace))))
 }
 
 func (r *rule) annotation(name string) frame.Field { return r.route.Source.Annotation(prefix + name) }
@@ -117,7 +113,7 @@ func (r *rule) findService() {
 	var settings []string
 	for _, b := range r.BackendRefs {
 		own := ""
-		if service := r.Find("Service", namespaceOf(r.route, b), string(b.Name)); service != nil {
+		if service := r.Find("Service", r.route.NamespaceOf(b.BackendObjectReference), string(b.Name)); service != nil {
 			r.service = cmp.Or(r.service, service)
 			for _, name := range service.Annotations(prefix) {
 				own += fmt.Sprintln(service.Namespace, name, service.Annotation(name).Peek())
@@ -182,7 +178,7 @@ func (r *rule) tuneBackend() {
 	}
 	for _, b := range r.BackendRefs {
 		if protocol != "" && b.Port != nil {
-			r.AppProtocol(field, namespaceOf(r.route, b), string(b.Name), int(*b.Port), protocol)
+			r.AppProtocol(field, r.route.NamespaceOf(b.BackendObjectReference), string(b.Name), int(*b.Port), protocol)
 		}
 	}
 }

@@ -137,7 +137,7 @@ func (in ingress) listen(r *frame.Route) {
 	ports := map[bool]frame.Field{false: in.ofServer("listen-ports"), true: in.ofServer("listen-ports-ssl")}
 	var on []frame.Listener
 	for _, l := range r.On {
-		field := ports[isHTTPS(l)]
+		field := ports[l.IsHTTPS()]
 		if !field.Exists() {
 			on = append(on, l)
 		}
@@ -159,7 +159,7 @@ func (in ingress) redirectStatus(r *frame.Route) int {
 	if old := in.master.Annotation("ingress.kubernetes.io/ssl-redirect"); old.Exists() && !in.master.Annotation(org+"ssl-redirect").Exists() {
 		withTLS = old
 	}
-	if behindProxy.Bool() && !slices.ContainsFunc(r.On, isHTTPS) {
+	if behindProxy.Bool() && !slices.ContainsFunc(r.On, frame.Listener.IsHTTPS) {
 		r.From = append(r.From, behindProxy)
 		behindProxy.Differs("it is for a load balancer that ends TLS, and the host is served over http; give it a certificate, and redirect with a filter")
 	}

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
-
 	"headgate/cmd/headgate/migrate/frame"
 )
 
@@ -100,7 +98,7 @@ func (s *server) finish() {
 
 // secure redirects to https. verifying is a location of the host that asks for client certificates, or nil.
 func (s *server) secure(r *frame.Route, verifying *location) {
-	status, hasTLS := s.redirect, slices.ContainsFunc(r.On, isHTTPS)
+	status, hasTLS := s.redirect, slices.ContainsFunc(r.On, frame.Listener.IsHTTPS)
 	if verifying != nil {
 		if r.From = append(r.From, verifying.verifies); !hasTLS {
 			verifying.verifies.Close("it asks for client certificates, and host %s has no TLS; give it a certificate", strings.Join(r.Hostnames, ""))
@@ -114,8 +112,6 @@ func (s *server) secure(r *frame.Route, verifying *location) {
 		s.RedirectToHTTPS(r, status)
 	}
 }
-
-func isHTTPS(l frame.Listener) bool { return l.Protocol == gatewayv1.HTTPSProtocolType }
 
 // literalStart finds what the paths of a pattern begin with, and perhaps one character more.
 var literalStart = regexp.MustCompile(`^\^/[\w/-]*`)
