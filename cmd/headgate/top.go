@@ -16,6 +16,7 @@ import (
 	"golang.org/x/term"
 
 	"headgate/cmd/headgate/text"
+	"headgate/internal/wakeup"
 	"headgate/sync/answers/overview"
 	"headgate/sync/answers/services"
 	"headgate/sync/api/admin"
@@ -150,10 +151,7 @@ func readTopKeys(in io.Reader, toggled chan<- struct{}, quit func()) {
 		case 'q', ctrlC, ctrlD:
 			return
 		case 'e':
-			select {
-			case toggled <- struct{}{}:
-			default:
-			}
+			wakeup.Send(toggled)
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/snapshot"
+	"headgate/internal/wakeup"
 	"headgate/sync/acme/dns01"
 	"headgate/sync/acme/replica"
 	"headgate/sync/acme/secrets"
@@ -83,14 +84,7 @@ func New(cfg Config) (*Manager, error) {
 	return m, nil
 }
 
-func (m *Manager) signal() { poke(m.wake) }
-
-func poke(signal chan struct{}) {
-	select {
-	case signal <- struct{}{}:
-	default:
-	}
-}
+func (m *Manager) signal() { wakeup.Send(m.wake) }
 
 // Want takes Result.Orders of each build. It does not block.
 func (m *Manager) Want(orders []claim.Order) {

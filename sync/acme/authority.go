@@ -17,6 +17,7 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 
 	"headgate/gateway/textfile"
+	"headgate/internal/wakeup"
 )
 
 const (
@@ -92,7 +93,7 @@ func (a *authority) doubt() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.err = cmp.Or(a.err, errStarting)
-	poke(a.doubts)
+	wakeup.Send(a.doubts)
 }
 
 func (a *authority) followClock(ctx context.Context, changed func()) {

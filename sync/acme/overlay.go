@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/internal/wakeup"
 	"headgate/sync/acme/replica"
 )
 
@@ -36,7 +37,7 @@ func (m *Manager) forwardChanges(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-m.cfg.Source.Changed():
-			poke(m.overlay.changed)
+			wakeup.Send(m.overlay.changed)
 		}
 	}
 }
@@ -109,7 +110,7 @@ func (o *overlay) restored() {
 	defer o.mu.Unlock()
 	if o.restoring {
 		o.restoring = false
-		poke(o.changed)
+		wakeup.Send(o.changed)
 	}
 }
 
@@ -139,11 +140,11 @@ func (m *Manager) publish() {
 	}
 	if !slices.Equal(issued, o.issued) {
 		o.issued, o.merged = issued, nil
-		poke(o.changed)
+		wakeup.Send(o.changed)
 	}
 	if !slices.Equal(problems, o.problems) {
 		o.problems = problems
-		poke(o.changed)
+		wakeup.Send(o.changed)
 	}
 }
 

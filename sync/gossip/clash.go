@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net/netip"
 	"time"
+
+	"headgate/internal/wakeup"
 )
 
 // If two hosts have one name, the younger process refuses to serve. memberlist alone would treat both as members.
@@ -57,8 +59,8 @@ func (g *Gossip) suspectClash(at netip.AddrPort) {
 		}
 	}
 	g.mu.Unlock()
-	poke(g.rivals)
-	poke(g.changed)
+	wakeup.Send(g.rivals)
+	wakeup.Send(g.changed)
 }
 
 // decideClash decides a clash with another process that has proven to know the secret.
@@ -76,8 +78,8 @@ func (g *Gossip) decideClash(r namesake) {
 	g.clash.asked, g.clash.refused, g.clash.message = 0, lost, message
 	g.mu.Unlock()
 	g.conditions.note(NameClash, r.address, message)
-	poke(g.rivals)
-	poke(g.changed)
+	wakeup.Send(g.rivals)
+	wakeup.Send(g.changed)
 }
 
 // loses gives opposite answers on the two sides. A process that has refused keeps refusing while the other serves, which also settles a tie
@@ -137,5 +139,5 @@ func (g *Gossip) forgetRival(at string) {
 	g.clash = clash{}
 	g.mu.Unlock()
 	g.conditions.clear(at, NameClash)
-	poke(g.changed)
+	wakeup.Send(g.changed)
 }

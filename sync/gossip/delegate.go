@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"headgate/internal/wakeup"
 )
 
 // delegate is what memberlist calls, often under its own lock: everything is copied, and nothing blocks.
@@ -66,7 +68,7 @@ func (d *delegate) NotifyLeave(n *memberlist.Node) {
 	d.g.mu.Lock()
 	delete(d.g.members, name)
 	d.g.mu.Unlock()
-	poke(d.g.changed)
+	wakeup.Send(d.g.changed)
 	if name != d.g.cfg.Host {
 		d.g.cfg.Log.Info("a host is gone", "host", name, "left", left)
 	}
@@ -76,7 +78,7 @@ func (d *delegate) set(m Member) {
 	d.g.mu.Lock()
 	d.g.members[m.Name] = m
 	d.g.mu.Unlock()
-	poke(d.g.changed)
+	wakeup.Send(d.g.changed)
 }
 
 func memberOf(n *memberlist.Node) Member {

@@ -22,6 +22,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"headgate/internal/wakeup"
 )
 
 // Config of a Gossip. Cluster, Host, Bind and Secrets must be given.
@@ -339,7 +341,7 @@ func (g *Gossip) SetMeta(meta []byte) error {
 	}
 	meta = slices.Clone(meta)
 	g.meta.Store(&meta)
-	poke(g.metaSet)
+	wakeup.Send(g.metaSet)
 	return nil
 }
 
@@ -356,10 +358,3 @@ func (g *Gossip) publishMeta(ctx context.Context) {
 }
 
 func (g *Gossip) age() time.Duration { return time.Since(g.begun) }
-
-func poke(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"headgate/internal/wakeup"
 )
 
 // Outcome is what a step of a rotation did on one host.
@@ -292,7 +294,7 @@ func (g *Gossip) change(step func(keyring) (keyring, error)) error {
 	g.ring.Store(&next)
 	g.cfg.OnKeys(slices.Clone(next.Secrets))
 	g.cfg.Log.Info("gossip keys changed", "uses", next.Secrets[0].ID(), "accepts", idList(next.Secrets))
-	poke(g.changed)
+	wakeup.Send(g.changed)
 	return nil
 }
 

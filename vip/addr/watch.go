@@ -13,6 +13,8 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
+
+	"headgate/internal/wakeup"
 )
 
 // eventBytes is the receive buffer of the subscription: some thousand addresses may come and go at once.
@@ -78,12 +80,7 @@ func (s *Set) listen() error {
 	}
 }
 
-func (s *Set) notify() {
-	select {
-	case s.changes <- struct{}{}:
-	default:
-	}
-}
+func (s *Set) notify() { wakeup.Send(s.changes) }
 
 // concerns reports whether an event affects our addresses. Apply's own changes do not: it takes an address out of the ledger before the event
 // is read, and additions are filtered out.

@@ -29,6 +29,7 @@ import (
 
 	"headgate/internal/rawio"
 	"headgate/internal/tick"
+	"headgate/internal/wakeup"
 )
 
 // Config of a Detector. Host, Keys and Listen must be given.
@@ -223,7 +224,7 @@ func (d *Detector) Publish(state []byte) error {
 	}
 	state = slices.Clone(state)
 	d.state.Store(&state)
-	poke(d.published)
+	wakeup.Send(d.published)
 	return nil
 }
 
@@ -332,7 +333,7 @@ func (d *Detector) do(f func(now time.Time)) {
 	}
 	j.asks = j.asks[:0]
 	if j.logged < len(j.out) {
-		poke(d.news)
+		wakeup.Send(d.news)
 	}
 	if j.hurry(now) {
 		d.deadline.Reset(time.Until(j.expected))
@@ -357,12 +358,5 @@ func (d *Detector) tell(e Event) {
 		log.Warn("detector lost: the other detectors still watch the host", "detector", string(e.Detector))
 	case Regained:
 		log.Info("detector regained", "detector", string(e.Detector))
-	}
-}
-
-func poke(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/internal/rawio"
+	"headgate/internal/wakeup"
 )
 
 const (
@@ -35,7 +36,7 @@ type link struct {
 // not use them, so such a detector is never reported as lost.
 func (d *Detector) AlsoUse(interfaces []string) {
 	d.moreLinks.Store(new(slices.Clone(interfaces)))
-	poke(d.linksSet)
+	wakeup.Send(d.linksSet)
 }
 
 // addLinks follows what AlsoUse wants. The lock is held.
@@ -176,18 +177,18 @@ func (d *Detector) watchLinks(ctx context.Context, changes chan struct{}) {
 	if err != nil {
 		d.cfg.Log.Warn("changes of interfaces are seen late", "err", err)
 		for pause(ctx, reopen) {
-			poke(changes)
+			wakeup.Send(changes)
 		}
 		return
 	}
-	poke(changes) // for a change before the subscription
+	wakeup.Send(changes) // for a change before the subscription
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
 	for ctx.Err() == nil {
 		if _, err := conn.Receive(); err != nil && ctx.Err() == nil && !pause(ctx, reopen) {
 			break
 		}
-		poke(changes)
+		wakeup.Send(changes)
 	}
 	if stop() {
 		_ = conn.Close()

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"headgate/internal/rawio"
+	"headgate/internal/wakeup"
 )
 
 // A session is a TCP connection of frames, each with two bytes of length and one packet. The accepting side sends a challenge at once. That is
@@ -251,7 +252,7 @@ func (d *Detector) welcome(ctx context.Context, s *session, proven func()) {
 	if d.runSession(ctx, s) == endedByMember {
 		d.do(func(time.Time) {
 			if r := d.members[s.host]; r != nil {
-				poke(r.ended)
+				wakeup.Send(r.ended)
 			}
 		})
 	}

@@ -27,6 +27,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"headgate/internal/wakeup"
 	"headgate/vip/addr"
 )
 
@@ -510,12 +511,7 @@ func (f *Flows) Run(ctx context.Context) error {
 	}
 }
 
-func (f *Flows) wakeUp() {
-	select {
-	case f.wake <- struct{}{}:
-	default:
-	}
-}
+func (f *Flows) wakeUp() { wakeup.Send(f.wake) }
 
 // next is how long it is to the next deadline.
 func (f *Flows) next() (time.Duration, bool) {

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"headgate/internal/wakeup"
 	"headgate/vip/ether"
 )
 
@@ -118,12 +119,7 @@ func (t *Tunnel) Prepared() bool { return t.joined.Load() && t.expected.Load() =
 // Status is nil while there is no tunnel.
 func (t *Tunnel) Status() *TunnelStatus { return t.status.Load() }
 
-func (t *Tunnel) wakeUp() {
-	select {
-	case t.wake <- struct{}{}:
-	default:
-	}
-}
+func (t *Tunnel) wakeUp() { wakeup.Send(t.wake) }
 
 // Run keeps the kernel equal to the plan until ctx ends, and leaves it as it is. Failures are in the status, and are tried again.
 func (t *Tunnel) Run(ctx context.Context) error {

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"headgate/internal/wakeup"
 	"headgate/vip/conntrack"
 )
 
@@ -72,22 +73,15 @@ func New(c Config) *Copier {
 }
 
 // Flush sends even the youngest flows, because an address may be about to move. It does not block.
-func (c *Copier) Flush() { signal(c.flush) }
+func (c *Copier) Flush() { wakeup.Send(c.flush) }
 
 // Taken reports that this host has become the owner of an address. It does not block.
-func (c *Copier) Taken() { signal(c.taken) }
+func (c *Copier) Taken() { wakeup.Send(c.taken) }
 
 // Reshared reports that Home has changed. It does not block.
 func (c *Copier) Reshared() {
 	c.reshared.Store(true)
-	signal(c.flush)
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
+	wakeup.Send(c.flush)
 }
 
 // Status is the state of the copies.

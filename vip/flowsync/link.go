@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"headgate/internal/wakeup"
 	"headgate/vip/conntrack"
 )
 
@@ -66,7 +67,7 @@ func (l *link) send(records []byte) {
 			l.abort(errors.New("it takes the copies too slowly"))
 		default:
 			l.queue = append(l.queue, records...)
-			signal(l.wake)
+			wakeup.Send(l.wake)
 		}
 	})
 }
@@ -142,7 +143,7 @@ func (l *link) read(conn net.Conn) error {
 		}
 		l.locked(func() { l.heard, l.fresh, l.inSync = time.Now(), l.fresh || first, l.inSync || answer[0] == opEnd })
 		if first {
-			signal(l.linked)
+			wakeup.Send(l.linked)
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"headgate/internal/wakeup"
 	"headgate/vip/conntrack"
 )
 
@@ -77,7 +78,7 @@ func (s *sender) run(ctx context.Context) {
 		next, busy := time.Now().Add(drainInterval), s.drain(0)
 		s.sweepIfDue(time.Now())
 		if !s.purgeIfDue(time.Now()) && !busy {
-			signal(idle)
+			wakeup.Send(idle)
 			if next = s.sweepAt; s.snapshotAt.Before(next) {
 				next = s.snapshotAt
 			}
@@ -97,7 +98,7 @@ func (s *sender) awaitEvents(ctx context.Context, idle <-chan struct{}, arrived 
 		if s.events.Wait(ctx) != nil { // as without a free descriptor: look again soon
 			pause(ctx, drainInterval)
 		}
-		signal(arrived)
+		wakeup.Send(arrived)
 	}
 }
 

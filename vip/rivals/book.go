@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"headgate/internal/wakeup"
 )
 
 // Conflict is the claim of somebody else on a watched address.
@@ -92,12 +94,7 @@ func (b *Book) Claim(ip netip.Addr, by net.HardwareAddr) {
 }
 
 // lookAgain withdraws an offered conflict that is no longer the newest.
-func (b *Book) lookAgain() {
-	select {
-	case b.wake <- struct{}{}:
-	default:
-	}
-}
+func (b *Book) lookAgain() { wakeup.Send(b.wake) }
 
 // Probe gives a channel that gets the first claimant of the address from now on, until stop is called.
 func (b *Book) Probe(ip netip.Addr) (answer <-chan net.HardwareAddr, stop func()) {

@@ -17,6 +17,7 @@ import (
 
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/internal/wakeup"
 )
 
 // patience bounds a request, and the wait for one that a plugin sends in the background.
@@ -59,10 +60,7 @@ func serve(answer response) *server {
 	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body) // a body that breaks off is compared as it is
 		s.last.Store(&message{method: r.Method, path: r.RequestURI, header: r.Header, body: string(body)})
-		select {
-		case s.asked <- struct{}{}:
-		default:
-		}
+		wakeup.Send(s.asked)
 		for name, value := range answer.Headers {
 			w.Header().Set(name, value)
 		}

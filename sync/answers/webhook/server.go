@@ -25,6 +25,7 @@ import (
 
 	"headgate/gateway/judge"
 	"headgate/gateway/snapshot"
+	"headgate/internal/wakeup"
 )
 
 const (
@@ -77,10 +78,7 @@ func New(c Config) *Server {
 func (s *Server) Passed(p Pass) {
 	s.court.pass.Store(&p)
 	s.keyring.take(s.config.Objects())
-	select {
-	case s.court.passed <- struct{}{}:
-	default:
-	}
+	wakeup.Send(s.court.passed)
 }
 
 // Run serves until ctx ends, and returns nil: a port that is taken must not end the daemon.

@@ -19,6 +19,7 @@ import (
 	"github.com/miekg/dns"
 
 	"headgate/gateway/snapshot"
+	"headgate/internal/wakeup"
 )
 
 // Bounds of the resolver; a zero in Config means these.
@@ -130,7 +131,7 @@ func (r *Resolver) Want(names []string) {
 	r.wanted = sorted
 	r.mu.Unlock()
 	if !same {
-		signal(r.wake)
+		wakeup.Send(r.wake)
 	}
 }
 
@@ -319,7 +320,7 @@ func (r *Resolver) publish(states map[string]*state) {
 	if before := r.published.Swap(&list); slices.Equal(*before, list) {
 		return
 	}
-	signal(r.changed)
+	wakeup.Send(r.changed)
 }
 
 // merge joins both families, sorted, without duplicates, at most maxAddresses.
@@ -332,13 +333,6 @@ func merge(v4, v6 []netip.Addr) []netip.Addr {
 
 func equal(a, b *snapshot.Resolution) bool {
 	return a.Name == b.Name && a.Err == b.Err && slices.Equal(a.Addresses, b.Addresses)
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // ParseServer reads one entry of the setting dns.servers: an IP address, or an IP address and a port

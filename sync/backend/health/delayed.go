@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"headgate/internal/wakeup"
 )
 
 const (
@@ -27,6 +29,6 @@ func (w *scheduler) publishDelayed(now time.Time) {
 	maps.DeleteFunc(w.delayedAt, func(_ string, at time.Time) bool { return now.Sub(at) > delayMemory })
 	if names := slices.Sorted(maps.Keys(w.delayedAt)); !slices.Equal(names, w.Delayed()) {
 		w.delayed.Store(&names)
-		signal(w.changed)
+		wakeup.Send(w.changed)
 	}
 }

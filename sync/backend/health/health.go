@@ -20,6 +20,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
+	"headgate/internal/wakeup"
 )
 
 const (
@@ -97,7 +98,7 @@ func (c *Checker) Want(checks []compose.Check) {
 	c.mu.Lock()
 	c.wanted = checks
 	c.mu.Unlock()
-	signal(c.wake)
+	wakeup.Send(c.wake)
 }
 
 // Changed signals that Verdicts or Delayed has changed.
@@ -453,12 +454,5 @@ func (w *scheduler) publish() {
 		return
 	}
 	w.published.Store(&verdicts)
-	signal(w.changed)
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
+	wakeup.Send(w.changed)
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
+
+	"headgate/internal/wakeup"
 )
 
 const (
@@ -43,12 +45,7 @@ func (r *Reader) Subscribe() (*Events, error) {
 func (e *Events) Close() { _ = e.conn.Close() } // nothing was written
 
 // Trigger asks for a pass. It never blocks.
-func (e *Events) Trigger() {
-	select {
-	case e.due <- struct{}{}:
-	default:
-	}
-}
+func (e *Events) Trigger() { wakeup.Send(e.due) }
 
 // Run calls pass at once, after changes and periodically, until ctx ends. A pass that returns false is repeated soon.
 func (e *Events) Run(ctx context.Context, pass func() bool) error {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"headgate/gateway/reach"
+	"headgate/internal/wakeup"
 )
 
 // Config sets the pace of a Prober. A zero field has its default.
@@ -158,12 +159,7 @@ func (p *Prober) enqueue(e *entry) {
 	p.signal()
 }
 
-func (p *Prober) signal() {
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
-}
+func (p *Prober) signal() { wakeup.Send(p.wake) }
 
 // next takes an entry from the queue; nil if none is due or too many rounds run.
 func (p *Prober) next() (*entry, []netip.AddrPort) {

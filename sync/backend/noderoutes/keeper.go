@@ -16,6 +16,7 @@ import (
 
 	"headgate/gateway/reach"
 	"headgate/internal/tick"
+	"headgate/internal/wakeup"
 	"headgate/sync/backend/hostnet"
 )
 
@@ -119,10 +120,7 @@ func (k *Keeper) set(d reach.Desired) uint64 {
 	k.desired, k.contact = d, time.Now()
 	k.received++
 	k.events.Trigger()
-	select {
-	case k.unsaved <- struct{}{}:
-	default:
-	}
+	wakeup.Send(k.unsaved)
 	return k.received
 }
 

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"headgate/gateway/reach"
+	"headgate/internal/wakeup"
 	"headgate/sync/backend/hostnet"
 	"headgate/sync/backend/nodeprobe"
 	"headgate/sync/backend/noderoutes"
@@ -83,12 +84,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 // Changed signals that another plan is due.
 func (k *Keeper) Changed() <-chan struct{} { return k.changed }
 
-func (k *Keeper) signal() {
-	select {
-	case k.changed <- struct{}{}:
-	default:
-	}
-}
+func (k *Keeper) signal() { wakeup.Send(k.changed) }
 
 func (k *Keeper) routesChanged() {
 	if !k.idle.Load() || len(k.routes.Observed().Routes) > 0 {

@@ -20,6 +20,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 	"headgate/internal/statefile"
+	"headgate/internal/wakeup"
 )
 
 const (
@@ -75,7 +76,7 @@ func (k *Keeper) Want(shared []*model.Shared, upstreams []*model.Upstream) {
 		fetch := s.Value.(provider.Provider).Fetch
 		k.wanted[fetch.ID] = fetch
 	}
-	signal(k.wake)
+	wakeup.Send(k.wake)
 }
 
 // Changed gets a value when Known has something new.
@@ -146,7 +147,7 @@ func (k *Keeper) adopt(ctx context.Context, running *sync.WaitGroup, jobs map[st
 			j = job{stop: stop, again: again}
 			running.Go(func() { k.keep(own, id, again) })
 		} else if mayHelp(j.fetch, fetch) {
-			signal(j.again)
+			wakeup.Send(j.again)
 		}
 		j.fetch = fetch
 		jobs[id] = j
@@ -176,7 +177,7 @@ func (k *Keeper) forget(wanted map[string]*provider.Fetch, unused map[string]tim
 			delete(k.known, id)
 			delete(unused, id)
 			if k.sorted = nil; p.Keys != nil {
-				signal(k.unsaved)
+				wakeup.Send(k.unsaved)
 			}
 		case !noted:
 			unused[id] = time.Now()
@@ -232,7 +233,7 @@ func (k *Keeper) record(fetch *provider.Fetch, found result, err error) {
 		k.log.Info("keys of identity provider fetched", "issuer", fetch.Issuer, "keys", len(after.Keys))
 	}
 	if renewed || !reflect.DeepEqual(before.Endpoints, after.Endpoints) {
-		signal(k.unsaved)
+		wakeup.Send(k.unsaved)
 	}
 }
 
@@ -246,7 +247,7 @@ func (k *Keeper) update(id string, change func(*snapshot.Provider)) (before, aft
 	after = before
 	if change(&after); !reflect.DeepEqual(before, after) {
 		k.known[id], k.sorted = new(after), nil
-		signal(k.changed)
+		wakeup.Send(k.changed)
 	}
 	return before, after
 }
@@ -260,12 +261,5 @@ func (k *Keeper) save() {
 	}
 	if err := statefile.Save(k.file, stored, 0o640); err != nil {
 		k.log.Error("last good keys of providers not saved", "err", err)
-	}
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }

@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"headgate/internal/wakeup"
 	"headgate/sync/nginx/luapush"
 )
 
@@ -355,8 +356,8 @@ func (p *Proxy) ours(m process) bool {
 func (p *Proxy) watch(m process, child *os.Process) {
 	p.master, p.child, p.known.Err = m, child, nil
 	p.publish()
-	poke(p.wake)
-	poke(p.changed)
+	wakeup.Send(p.wake)
+	wakeup.Send(p.changed)
 }
 
 // forget drops a dead master, and reaps it when it was our child.
@@ -366,13 +367,6 @@ func (p *Proxy) forget() {
 	}
 	p.master, p.child = process{}, nil
 	p.publish()
-}
-
-func poke(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // Run watches the master until ctx ends. In managed mode it restarts a master that died, and ends stray processes. At the end it stops the
@@ -416,7 +410,7 @@ func (p *Proxy) noteExit(m process) {
 		p.cfg.Log.Error("proxy master ended", "pid", m.pid)
 		p.forget()
 	}
-	poke(p.changed)
+	wakeup.Send(p.changed)
 }
 
 // The back-off of restarts.

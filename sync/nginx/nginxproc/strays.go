@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"headgate/internal/wakeup"
 )
 
 // Stray processes are left when a master or a daemon dies. So the search for them is frequent after a change of master, and then rare.
@@ -65,7 +67,7 @@ func (p *Proxy) endStrays(ctx context.Context) error {
 	if err != nil || len(lost) == 0 || !accepts(p.master) {
 		return err
 	}
-	defer poke(p.changed) // they may have taken a push
+	defer wakeup.Send(p.changed) // they may have taken a push
 	return p.endOrphansIf(ctx, func(o process) bool { return among(lost, o) })
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"headgate/gateway/luastate"
 	"headgate/internal/statefile"
+	"headgate/internal/wakeup"
 )
 
 // Config says where the log lies.
@@ -271,12 +272,7 @@ func (l *Log) apply(revision uint64, records []luastate.Record, e encoded, at in
 	l.revision = revision
 }
 
-func (l *Log) poke() {
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
-}
+func (l *Log) poke() { wakeup.Send(l.wake) }
 
 // Revision of the newest push; 0 when there is none.
 func (l *Log) Revision() uint64 {

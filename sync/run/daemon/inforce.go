@@ -9,6 +9,7 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/source/gatewayapi"
 	"headgate/gateway/source/ingress"
+	"headgate/internal/wakeup"
 	"headgate/sync/answers/webhook"
 	"headgate/sync/assemble"
 	"headgate/sync/config"
@@ -66,10 +67,7 @@ func (d *daemon) configure(c *reconcile.Config, f *inForce, builder *loopBuilder
 	c.Applied = func(p reconcile.Pass) {
 		saveIncluded()
 		d.ways.Applied()
-		select {
-		case d.loaded <- struct{}{}:
-		default:
-		}
+		wakeup.Send(d.loaded)
 		d.problems.Observe(p.Result.Problems)
 		kept := builder.LastGood()
 		d.lastGood.Keep(kept)

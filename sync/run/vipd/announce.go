@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"headgate/gateway/peering"
+	"headgate/internal/wakeup"
 	"headgate/sync/config"
 	"headgate/vip/bgp"
 	"headgate/vip/speaker"
@@ -84,12 +85,7 @@ func (r *routers) setPlan(plan peering.Plan) {
 	r.signal()
 }
 
-func (r *routers) signal() {
-	select {
-	case r.changed <- struct{}{}:
-	default:
-	}
-}
+func (r *routers) signal() { wakeup.Send(r.changed) }
 
 // Announce implements speaker.Routers.
 func (r *routers) Announce(addresses []netip.Addr) {

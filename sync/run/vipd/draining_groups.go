@@ -7,6 +7,7 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
+	"headgate/internal/wakeup"
 	"headgate/vip/speaker"
 )
 
@@ -34,10 +35,7 @@ func (k *drainer) setGroups(groups []speaker.VIP, services map[forward.Key]*forw
 		}
 	}
 	if old := k.current.Swap(next); !maps.Equal(old.interfaces, next.interfaces) {
-		select {
-		case k.regrouped <- struct{}{}:
-		default:
-		}
+		wakeup.Send(k.regrouped)
 	}
 }
 

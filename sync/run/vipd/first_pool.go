@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 
+	"headgate/internal/wakeup"
 	"headgate/sync/api/vipclient"
 	"headgate/sync/host/socket"
 )
@@ -20,10 +21,7 @@ func (p *Process) serveStartOver(w http.ResponseWriter, _ *http.Request) {
 		return
 	}
 	socket.WriteJSON(w, http.StatusOK, vipclient.Done{Message: "the VIP process starts over"})
-	select {
-	case p.startOver <- struct{}{}:
-	default:
-	}
+	wakeup.Send(p.startOver)
 }
 
 func (p *Process) awaitStartOver(ctx context.Context) error {

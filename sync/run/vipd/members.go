@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"headgate/internal/tick"
+	"headgate/internal/wakeup"
 	"headgate/sync/gossip"
 	"headgate/vip/detect"
 	"headgate/vip/direct"
@@ -77,12 +78,7 @@ func (m *members) notifyOf() {
 }
 
 // reword has the metadata published again. It does not block.
-func (m *members) reword() {
-	select {
-	case m.reworded <- struct{}{}:
-	default:
-	}
-}
+func (m *members) reword() { wakeup.Send(m.reworded) }
 
 // memberOf parses a host's metadata. Its detector listens on its gossip address.
 func memberOf(g gossip.Member, standard uint16) member {

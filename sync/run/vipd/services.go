@@ -18,6 +18,7 @@ import (
 	"headgate/gateway/forward"
 	"headgate/gateway/peering"
 	"headgate/internal/tick"
+	"headgate/internal/wakeup"
 	"headgate/sync/backend/hostnet"
 	"headgate/sync/stream/forwarding"
 	"headgate/vip/direct"
@@ -136,10 +137,7 @@ func (s *services) pass(ctx context.Context, at *placement) {
 	if next.mayOutdate(old) {
 		s.outdated.Store(true)
 	}
-	select {
-	case s.changed <- struct{}{}:
-	default:
-	}
+	wakeup.Send(s.changed)
 	known := old.problems()
 	for _, problem := range next.problems() {
 		if !slices.Contains(known, problem) {

@@ -14,6 +14,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"headgate/internal/wakeup"
 )
 
 // Config says how to watch. The zero value works, and settles at once.
@@ -138,10 +140,7 @@ func (w *Watch) changed(path string) {
 	if path != "" && !w.sought.Load().concerns(path) {
 		return
 	}
-	select {
-	case w.signal <- struct{}{}:
-	default:
-	}
+	wakeup.Send(w.signal)
 }
 
 // Writing reports whether a program has begun to write a followed file and has not closed it yet. It needs no privileges, but does not

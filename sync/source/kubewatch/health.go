@@ -19,6 +19,8 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/client-go/rest"
+
+	"headgate/internal/wakeup"
 )
 
 const (
@@ -218,12 +220,7 @@ func (b *observedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (h *health) look() {
-	select {
-	case h.nudge <- struct{}{}:
-	default:
-	}
-}
+func (h *health) look() { wakeup.Send(h.nudge) }
 
 func (h *health) contact() {
 	h.mu.Lock()

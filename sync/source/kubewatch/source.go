@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"headgate/gateway/snapshot"
+	"headgate/internal/wakeup"
 	"headgate/sync/source/folderwatch"
 )
 
@@ -382,12 +383,7 @@ func (s *Source) signalFrom() {
 	}
 }
 
-func (s *Source) signal() {
-	select {
-	case s.changed <- struct{}{}:
-	default:
-	}
-}
+func (s *Source) signal() { wakeup.Send(s.changed) }
 
 func (s *Source) stopAll() {
 	for _, one := range s.sessions() {

@@ -16,6 +16,7 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/internal/statefile"
 	"headgate/internal/tick"
+	"headgate/internal/wakeup"
 )
 
 // Source is what is guarded.
@@ -184,7 +185,7 @@ func (g *Guard) Accept() Report {
 	}
 	g.filter.Accept()
 	g.logChanges(time.Now(), before, g.filter.Report())
-	signal(g.changed)
+	wakeup.Send(g.changed)
 	return before
 }
 
@@ -197,7 +198,7 @@ func (g *Guard) SetLimits(limits Limits, maxAge time.Duration) {
 	if maxAge <= 0 {
 		g.tooOld = false
 	}
-	signal(g.changed)
+	wakeup.Send(g.changed)
 }
 
 // Condition is what a Guard reports on itself.
@@ -237,11 +238,11 @@ func (g *Guard) Run(ctx context.Context) error {
 			g.save()
 			return nil
 		case <-g.config.Source.Changed():
-			signal(g.changed)
+			wakeup.Send(g.changed)
 		case now := <-look:
 			look = tick.After(checkPeriod)
 			if out, _ := g.pass(now); out != g.lastGiven() {
-				signal(g.changed)
+				wakeup.Send(g.changed)
 			}
 			g.askAgain(now)
 			if now.Sub(g.savedAt) >= savePeriod && g.worthSaving() {
@@ -306,11 +307,4 @@ func (g *Guard) save() {
 		return
 	}
 	g.saved, g.saveFailed = next, false
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"headgate/gateway/snapshot"
+	"headgate/internal/wakeup"
 )
 
 // fakeSource is a source that the test edits.
@@ -52,7 +53,7 @@ func (s *fakeSource) edit(f func()) {
 	s.mu.Lock()
 	f()
 	s.mu.Unlock()
-	signal(s.changed)
+	wakeup.Send(s.changed)
 	synctest.Wait()
 }
 

@@ -30,6 +30,7 @@ import (
 	"time"
 
 	"headgate/gateway/snapshot"
+	"headgate/internal/wakeup"
 	"headgate/sync/source/folderwatch"
 )
 
@@ -289,10 +290,7 @@ func (s *Source) scan(now time.Time) {
 		return
 	}
 	s.latest.Store(next)
-	select {
-	case s.changed <- struct{}{}:
-	default:
-	}
+	wakeup.Send(s.changed)
 }
 
 // assemble joins the files into one snapshot: of two definitions, the first by folder and file name is served, and the second is its draft.

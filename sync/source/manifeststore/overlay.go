@@ -9,6 +9,7 @@ import (
 
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/internal/wakeup"
 	"headgate/sync/source/manifests"
 )
 
@@ -114,12 +115,7 @@ func (o *Overlay) Run(ctx context.Context) error {
 	}
 }
 
-func (o *Overlay) signal() {
-	select {
-	case o.changed <- struct{}{}:
-	default:
-	}
-}
+func (o *Overlay) signal() { wakeup.Send(o.changed) }
 
 // Changed gets a value after Snapshot began to return something else.
 func (o *Overlay) Changed() <-chan struct{} { return o.changed }

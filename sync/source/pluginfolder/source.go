@@ -13,6 +13,7 @@ import (
 
 	"headgate/gateway/snapshot"
 	"headgate/internal/statefile"
+	"headgate/internal/wakeup"
 	"headgate/sync/source/folderwatch"
 	"headgate/sync/source/pluginfile"
 )
@@ -59,12 +60,7 @@ func New(c Config) *Source {
 // Changed gets a value after Snapshot began to return something else.
 func (s *Source) Changed() <-chan struct{} { return s.changed }
 
-func (s *Source) signal() {
-	select {
-	case s.changed <- struct{}{}:
-	default:
-	}
-}
+func (s *Source) signal() { wakeup.Send(s.changed) }
 
 // Snapshot is complete when that below is, and the folder has been looked at.
 func (s *Source) Snapshot() (*snapshot.Snapshot, bool) {

@@ -14,6 +14,7 @@ import (
 	"headgate/gateway/edgepolicy"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/source/gatewayapi"
+	"headgate/internal/wakeup"
 )
 
 const (
@@ -82,12 +83,7 @@ func (w *Writer) StatusChanged(kind string, key snapshot.Key) {
 	}
 }
 
-func (g *gatewayWriter) poke() {
-	select {
-	case g.changed <- struct{}{}:
-	default:
-	}
-}
+func (g *gatewayWriter) poke() { wakeup.Send(g.changed) }
 
 func (g *gatewayWriter) lookAtAll() {
 	g.all.Store(true)

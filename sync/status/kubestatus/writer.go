@@ -30,6 +30,7 @@ import (
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/source/gatewayapi"
+	"headgate/internal/wakeup"
 	"headgate/sync/status/programmed"
 )
 
@@ -236,12 +237,7 @@ func (w *Writer) Leader() (identity string, mine bool) { return w.leader.state()
 // Identity is the name of this process among the hosts.
 func (w *Writer) Identity() string { return w.config.Identity }
 
-func (w *Writer) signal() {
-	select {
-	case w.wake <- struct{}{}:
-	default:
-	}
-}
+func (w *Writer) signal() { wakeup.Send(w.wake) }
 
 // Run takes part in the election and writes while elected, until ctx ends; it returns nil then. It must run at most once.
 // It begins with the first Update for which there is a client. At the end the Lease is released.

@@ -14,6 +14,7 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/internal/tick"
+	"headgate/internal/wakeup"
 	"headgate/sync/host/socket"
 )
 
@@ -62,17 +63,10 @@ func (c *Client) Set(ctx context.Context, d forward.Desired) {
 	c.desired = &d
 	tried := c.tried
 	c.mu.Unlock()
-	signal(c.wake)
+	wakeup.Send(c.wake)
 	select {
 	case <-tried:
 	case <-ctx.Done():
-	}
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }
 
@@ -170,7 +164,7 @@ func (c *Client) takeVerdicts(lines []line) {
 	defer c.mu.Unlock()
 	if !maps.Equal(verdicts, c.verdicts) {
 		c.verdicts = verdicts
-		signal(c.changed)
+		wakeup.Send(c.changed)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/internal/statefile"
+	"headgate/internal/wakeup"
 )
 
 // Kernel is what a Server hands the services to.
@@ -119,10 +120,7 @@ func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		s.desired, s.version = d, rand.Text()
-		select {
-		case s.changes() <- struct{}{}:
-		default:
-		}
+		wakeup.Send(s.changes())
 		s.Kernel.Apply(context.WithoutCancel(r.Context()), d)
 	}
 	w.Header().Set(versionHeader, s.version)

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"headgate/internal/wakeup"
 	"headgate/sync/host/socket"
 )
 
@@ -148,10 +149,7 @@ func (r *relay) handler(loaded chan<- struct{}, stop func()) http.Handler {
 			return
 		}
 		status(w, request)
-		select {
-		case loaded <- struct{}{}:
-		default:
-		}
+		wakeup.Send(loaded)
 	})
 	mux.HandleFunc("POST /v1/stop", func(w http.ResponseWriter, request *http.Request) {
 		status(w, request)

@@ -21,6 +21,7 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/internal/statefile"
 	"headgate/internal/tick"
+	"headgate/internal/wakeup"
 	"headgate/sync/stream/relay"
 )
 
@@ -103,7 +104,7 @@ func (k *Keeper) Apply(ctx context.Context, m *model.Model) {
 	addTLS(&t, m, before.Table)
 	if before.fromDisk || !reflect.DeepEqual(before.asked, t) { // cheaper than encoding: unchanged names and keys are the same slices
 		k.want = desire(t)
-		signal(k.wake)
+		wakeup.Send(k.wake)
 	}
 	tried, answers := k.want.tried, k.failures == 0
 	k.mu.Unlock()
@@ -113,13 +114,6 @@ func (k *Keeper) Apply(ctx context.Context, m *model.Model) {
 		case <-ctx.Done():
 		case <-time.After(applyPatience):
 		}
-	}
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }
 
@@ -231,7 +225,7 @@ func (k *Keeper) note(want *desired, status relay.Status, err error) {
 	}
 	if !maps.Equal(troubles, k.troubles) {
 		k.troubles = troubles
-		signal(k.changed)
+		wakeup.Send(k.changed)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/internal/wakeup"
 	"headgate/sync/config"
 )
 
@@ -127,10 +128,7 @@ func (e *Exporter) take(ctx context.Context) {
 		}
 	}
 	if len(e.queue) >= min(settings.BatchSize, settings.QueueSize) {
-		select {
-		case e.full <- struct{}{}:
-		default:
-		}
+		wakeup.Send(e.full)
 	}
 }
 
