@@ -1,5 +1,6 @@
 // Package textfile reads text as people save it: in UTF-8 or UTF-16, with any line ends and with byte order marks. It also splits PEM
-// into blocks, and rewords the errors of YAML and JSON parsers. Any such text may hold a secret, so no error of this package quotes it.
+// into blocks, rewords the errors of YAML and JSON parsers, and makes text printable. Any such text may hold a secret, so no error of
+// this package quotes it.
 package textfile
 
 import (

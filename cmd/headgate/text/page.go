@@ -4,7 +4,8 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"unicode"
+
+	"headgate/gateway/textfile"
 )
 
 // page collects lines that begin with a label.
@@ -16,12 +17,7 @@ type page struct {
 }
 
 func (p *page) line(label, format string, args ...any) {
-	text := strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) {
-			return p.control
-		}
-		return r
-	}, fmt.Sprintf(format, args...))
+	text := textfile.Printable(fmt.Sprintf(format, args...), p.control)
 	p.text.WriteString(strings.TrimRight(fmt.Sprintf("%-*s %s", p.labelWidth, label, text), " ") + "\n")
 }
 

@@ -16,8 +16,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
-	"unicode"
 
+	"headgate/gateway/textfile"
 	"headgate/sync/api/vipclient"
 	"headgate/sync/config"
 	"headgate/sync/nginx/nginxproc"
@@ -192,10 +192,5 @@ func (r *run) fail(fix, format string, args ...any) { r.add(Fail, fix, fmt.Sprin
 func (r *run) path(name string) string { return filepath.Join(r.Host.Root, name) }
 
 func oneLine(text string) string {
-	return strings.Map(func(c rune) rune {
-		if unicode.IsControl(c) {
-			return ' '
-		}
-		return c
-	}, strings.ReplaceAll(strings.TrimSpace(text), "\n", "; "))
+	return textfile.Printable(strings.ReplaceAll(strings.TrimSpace(text), "\n", "; "), ' ')
 }

@@ -5,12 +5,12 @@ import (
 	"encoding/json"
 	"slices"
 	"strings"
-	"unicode"
 
 	"headgate/gateway/filter"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/redact"
+	"headgate/gateway/textfile"
 )
 
 // object is one as luastate.Redacted writes it.
@@ -221,10 +221,5 @@ func edits(before, after filter.Settings) []string {
 
 // printable keeps what users wrote from playing with the terminal.
 func printable(text string) string {
-	return strings.Map(func(c rune) rune {
-		if unicode.IsControl(c) {
-			return '\uFFFD'
-		}
-		return c
-	}, text)
+	return textfile.Printable(text, '\uFFFD')
 }

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	"headgate/gateway/problem"
 	"headgate/gateway/reach"
+	"headgate/gateway/textfile"
 )
 
 // Status describes the host at one time. `headgate status -o json` prints it, so fields are only ever added.
@@ -308,12 +308,7 @@ func (s Status) Degraded() []string {
 // text.
 func OneLine(text string) string {
 	const most = 400
-	text = strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) {
-			return ' '
-		}
-		return r
-	}, strings.ReplaceAll(text, "\n", "; "))
+	text = textfile.Printable(strings.ReplaceAll(text, "\n", "; "), ' ')
 	if runes := []rune(text); len(runes) > most {
 		return string(runes[:most]) + "… (all of it: -o json)"
 	}
