@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"headgate/gateway/peering"
+	"headgate/internal/wakeup"
 	"headgate/vip/bfd"
 )
 
@@ -108,7 +109,8 @@ func (p *peer) attempt(ctx context.Context) error {
 	return s.run(ctx)
 }
 
-// watchPath keeps BFD running from the source address. It outlives sessions, because some routers accept none before BFD is up.
+// watchPath keeps BFD running from the source address. It outlives sessions, because some routers accept none before BFD is up. It outlives
+// ctx until run returns: FRR takes the end of BFD for a failure, and then drops the routes of a session that has not closed yet.
 func (p *peer) watchPath(ctx context.Context, source netip.Addr) error {
 	if source == p.status().Source {
 		return nil
@@ -119,8 +121,8 @@ func (p *peer) watchPath(ctx context.Context, source netip.Addr) error {
 			return err
 		}
 		p.stopBFD()
-		p.stopBFD = start(ctx, func(ctx context.Context) {
-			if err := link.Run(ctx, func() { signal(p.pathDown) }); err != nil && ctx.Err() == nil {
+		p.stopBFD = start(context.WithoutCancel(ctx), func(ctx context.Context) {
+			if err := link.Run(ctx, func() { wakeup.Send(p.pathDown) }); err != nil && ctx.Err() == nil {
 				p.log.Error("BFD has stopped", "err", err)
 			}
 		})
@@ -145,7 +147,7 @@ func (p *peer) up(s *session) {
 	})
 	p.refusedAt = time.Time{}
 	p.log.Info("BGP session established", "address", p.Address.Addr(), "asn", s.asn)
-	signal(p.speaker.changed)
+	wakeup.Send(p.speaker.changed)
 }
 
 // down records a failure, and logs it unless it is the same as before.
@@ -171,7 +173,7 @@ func (p *peer) down(ctx context.Context, err error, level slog.Level) {
 		}
 	})
 	if was.Established {
-		signal(p.speaker.changed)
+		wakeup.Send(p.speaker.changed)
 	}
 	if was.Fault != f.kind {
 		p.log.Log(ctx, level, "BGP session down", "address", p.Address.Addr(), "reason", f.kind, "err", f.message)

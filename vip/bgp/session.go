@@ -15,6 +15,7 @@ import (
 	packet "github.com/osrg/gobgp/v4/pkg/packet/bgp"
 
 	"headgate/gateway/peering"
+	"headgate/internal/wakeup"
 )
 
 const (
@@ -103,7 +104,6 @@ func (s *session) speak(ctx context.Context, ended <-chan error, refresh <-chan 
 
 // leave ends the session in order. Without a NOTIFICATION, a router with graceful restart keeps the routes.
 func (s *session) leave(ended <-chan error) {
-	s.peer.stopBFD()
 	if s.peer.GracefulRestart == 0 || !s.peer.speaker.keepRoutes.Load() {
 		s.notify(packet.BGP_ERROR_CEASE, packet.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, nil)
 	}
@@ -121,7 +121,7 @@ func (s *session) listen(refresh chan struct{}) error {
 		}
 		switch message.(type) {
 		case *packet.BGPRouteRefresh:
-			signal(refresh)
+			wakeup.Send(refresh)
 		case *packet.BGPOpen:
 			return s.refuse(packet.NewMessageError(packet.BGP_ERROR_FSM_ERROR, 0, nil, "a second OPEN"))
 		}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"headgate/gateway/peering"
+	"headgate/internal/wakeup"
 )
 
 // Speaker holds the sessions of one host. Its methods may be called from any goroutine.
@@ -55,8 +56,8 @@ func New(host string, log *slog.Logger) *Speaker {
 // Configure replaces the plan. Only the sessions of peers whose settings or password have changed start anew.
 func (s *Speaker) Configure(plan peering.Plan) {
 	s.want(func(w *wanted) { w.plan = plan })
-	signal(s.configured)
-	signal(s.changed)
+	wakeup.Send(s.configured)
+	wakeup.Send(s.changed)
 }
 
 // Announce replaces the set of addresses that this host announces. It never blocks. Addresses that the plan does not select are ignored.
@@ -70,7 +71,7 @@ func (s *Speaker) want(change func(*wanted)) {
 	change(&s.wanted)
 	s.wanted.revision++
 	for _, p := range s.peers {
-		signal(p.outdated)
+		wakeup.Send(p.outdated)
 	}
 }
 
@@ -78,13 +79,6 @@ func (s *Speaker) current() (wanted, []*peer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.wanted, s.peers
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // Flush waits until the TCP of every established peer has acknowledged the updates of all earlier calls. Routers change their forwarding
