@@ -192,7 +192,7 @@ func TestFaultsAreToldApart(t *testing.T) {
 		}
 		ao.until(t, "TCP-AO fails", func() bool {
 			s := ao.session()
-			return s.Fault == peering.WrongPassword || strings.Contains(s.Message, "TCP-AO")
+			return s.Fault == peering.WrongPassword || s.Fault == peering.LocalError && strings.Contains(s.Message, "remove tcpAO")
 		})
 		writePassword(t, wrong, "sesame")
 		cases[0].host.routed(t, vip4, cases[0].host.Host4)

@@ -55,16 +55,19 @@ func sign(fd int, p peering.Peer, password peering.Password) error {
 	name, option, key := "TCP MD5", unix.TCP_MD5SIG, any(md5Key(p.Address.Addr(), password))
 	if p.AO != (peering.AO{}) {
 		const addKey = 38 // TCP_AO_ADD_KEY
-		name, option, key = "TCP-AO (Linux 6.7 with CONFIG_TCP_AO)", addKey, aoKey(p.Address.Addr(), p.AO, password)
+		name, option, key = "TCP-AO", addKey, aoKey(p.Address.Addr(), p.AO, password)
 	}
 	value, err := binary.Append(nil, binary.NativeEndian, key)
 	if err == nil {
 		err = unix.SetsockoptString(fd, unix.IPPROTO_TCP, option, string(value))
 	}
-	if err != nil {
-		return failf(peering.LocalError, "this kernel does not offer %s: %v", name, err)
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, unix.ENOPROTOOPT) && p.AO != (peering.AO{}):
+		return failf(peering.LocalError, "this kernel has no TCP-AO, which needs Linux 6.7 with CONFIG_TCP_AO: remove tcpAO from the peer, and set TCP MD5 on the router")
 	}
-	return nil
+	return failf(peering.LocalError, "the kernel refuses the key for %s: %v", name, err)
 }
 
 // sockaddr is struct __kernel_sockaddr_storage.
