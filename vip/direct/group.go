@@ -146,12 +146,7 @@ func (k *Keeper) followMembers(metadata map[string]string, now time.Time) (due [
 		}
 	}
 	for name, text := range metadata {
-		m, word := k.members[name], ""
-		for w := range strings.FieldsSeq(text) {
-			if strings.HasPrefix(w, wordPrefix) {
-				word = w
-			}
-		}
+		m, word := k.members[name], wordIn(text)
 		if m == nil {
 			m, k.changed = &member{}, true
 			k.members[name] = m
@@ -164,6 +159,33 @@ func (k *Keeper) followMembers(metadata map[string]string, now time.Time) (due [
 		}
 	}
 	return due
+}
+
+func wordIn(metadata string) string {
+	for w := range strings.FieldsSeq(metadata) {
+		if strings.HasPrefix(w, wordPrefix) {
+			return w
+		}
+	}
+	return ""
+}
+
+// Informed reports that the kernel has the pins of all members. Until then, this host may send an open connection to the wrong node.
+func (k *Keeper) Informed() bool {
+	metadata := k.Members()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for key, p := range k.ports {
+		if p.installedPins != k.book.pins(key) {
+			return false
+		}
+	}
+	for name, text := range metadata {
+		if m, word := k.members[name], wordIn(text); len(k.ports) > 0 && word != "" && (m == nil || m.heard != word) {
+			return false
+		}
+	}
+	return true
 }
 
 // ask gets all that is new from a member.

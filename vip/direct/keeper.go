@@ -18,6 +18,7 @@ import (
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/internal/tick"
+	"headgate/internal/wakeup"
 )
 
 const (
@@ -65,10 +66,11 @@ type port struct {
 	wish *forward.Direct // nil: it is no longer asked for
 	on   bool
 	// adapted is what Adapt has returned, and installed what the kernel has. Each is nil if it has no rules for direct return.
-	adapted, installed *forward.Service
-	scans              int // that are due, even without pins
-	urgent             bool
-	doubted            time.Time // since when a member does not offer it
+	adapted, installed         *forward.Service
+	adaptedPins, installedPins *Pins
+	scans                      int // that are due, even without pins
+	urgent                     bool
+	doubted                    time.Time // since when a member does not offer it
 }
 
 // Keeper holds the state of direct return on one host. Its methods are safe for concurrent use.
@@ -94,12 +96,7 @@ func New(c Config) *Keeper {
 }
 
 // Wake has the members looked at. It does not block.
-func (k *Keeper) Wake() {
-	select {
-	case k.wake <- struct{}{}:
-	default:
-	}
-}
+func (k *Keeper) Wake() { wakeup.Send(k.wake) }
 
 // Inherit takes over the ports that an earlier process has left in the kernel. It comes before the first Adapt.
 func (k *Keeper) Inherit(ports map[forward.Key]*Pins) {
@@ -147,7 +144,8 @@ func (k *Keeper) Adapt(services map[forward.Key]*forward.Service, place func(*fo
 		default:
 			p.adapted = nil
 		}
-		services[key], pins[key] = &s, k.book.pins(key)
+		p.adaptedPins = k.book.pins(key)
+		services[key], pins[key] = &s, p.adaptedPins
 	}
 	return pins
 }
@@ -160,7 +158,7 @@ func (k *Keeper) Installed() {
 		if p.adapted != nil && (p.installed == nil || !p.installed.Direct.Equal(p.adapted.Direct) || p.installed.Affinity != p.adapted.Affinity) {
 			p.scans, p.urgent = scansAfterChange, true
 		}
-		p.installed = p.adapted
+		p.installed, p.installedPins = p.adapted, p.adaptedPins
 	}
 	k.Wake()
 }

@@ -25,6 +25,7 @@ type group struct {
 	t     *testing.T
 	mu    sync.Mutex
 	hosts map[string]*host
+	slow  time.Duration // the hosts that start next wait so long for each answer
 }
 
 type host struct {
@@ -66,7 +67,7 @@ func (g *group) others(but string) map[string]*host {
 }
 
 func (g *group) start(name string, wish *forward.Direct) *host {
-	h := &host{wish: wish}
+	h, slow := &host{wish: wish}, g.slow
 	h.Keeper = New(Config{
 		Members: func() map[string]string {
 			metadata := map[string]string{}
@@ -76,6 +77,7 @@ func (g *group) start(name string, wish *forward.Direct) *host {
 			return metadata
 		},
 		Ask: func(_ context.Context, name string, question []byte) ([]byte, error) {
+			time.Sleep(slow) // the clock of the bubble
 			answer, err := g.others("")[name].Answer(question)
 			if len(answer) > 32<<10 {
 				g.t.Errorf("an answer has %d bytes", len(answer))
@@ -129,6 +131,25 @@ func TestPinsSpreadAndLastAsLongAsTheirFlows(t *testing.T) {
 		}
 		if pass(2 * time.Minute); a.Pinned()+b.Pinned() > 0 || b.installed().pins != nil || a.installed().direct != nil || a.Word() != "" {
 			t.Errorf("something is left: %d and %d pins, %+v, %q", a.Pinned(), b.Pinned(), a.installed().direct, a.Word())
+		}
+	})
+}
+
+func TestANewHostIsInformedOnceItsKernelHasThePins(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := &group{t: t, hosts: map[string]*host{}}
+		a := g.start("a", to(left))
+		a.apply(func() { a.wish, a.flows = to(ready), []Flow{{1, left, time.Hour}} })
+		pass(2 * time.Second)
+		g.slow = time.Second / 3
+		b := g.start("b", to(ready))
+		for waited := time.Duration(0); !b.Informed(); waited += time.Millisecond {
+			if pass(time.Millisecond); waited > patience {
+				t.Fatal("it is never informed")
+			}
+		}
+		if pins := b.installed().pins; pins == nil || pins.Nodes[1] != left {
+			t.Errorf("it is informed with the pins %v", pins)
 		}
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"headgate/internal/tick"
+	"headgate/internal/wakeup"
 	"headgate/vip/flows"
 	"headgate/vip/nat"
 	"headgate/vip/speaker"
@@ -51,10 +52,7 @@ func (r *rehash) look() {
 	if r == nil {
 		return
 	}
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
+	wakeup.Send(r.wake)
 }
 
 // expect reports that the hosts that announce an address are changing.
@@ -127,13 +125,16 @@ func (r *rehash) join(by time.Time) (joined bool) {
 		return true
 	}
 	listening := slices.ContainsFunc(r.p.speaker.Status().VIPs, func(v speaker.VIPStatus) bool { return v.Mode.BGP() && v.State == speaker.Init })
-	if (listening || !r.tunnel.Prepared()) && time.Now().Before(by) {
+	if (listening || !r.prepared()) && time.Now().Before(by) {
 		return false
 	}
 	r.waiting.Store(false)
 	r.p.routers.signal()
 	return true
 }
+
+// prepared reports that this host would cut no connection of another one.
+func (r *rehash) prepared() bool { return r.tunnel.Prepared() && r.p.services.direct.Informed() }
 
 // rejoined reports that a host whose sessions are back may announce again. Alone in its ring, it first listens for heartbeats.
 func (r *rehash) rejoined(since time.Time) bool {
@@ -142,7 +143,7 @@ func (r *rehash) rejoined(since time.Time) bool {
 		return true
 	}
 	listen := max(time.Second, time.Duration(r.p.config.VIP.Heartbeat)*time.Duration(r.p.config.VIP.Misses))
-	return r.tunnel.Prepared() && (s.Hosts > 1 || waited > listen)
+	return r.prepared() && (s.Hosts > 1 || waited > listen)
 }
 
 func (r *rehash) plan() flows.Plan {
