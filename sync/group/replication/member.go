@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"headgate/internal/wakeup"
 	"headgate/sync/gossip"
 	"headgate/sync/group"
 )
@@ -33,8 +34,8 @@ func (r *Replicator) startMember(ctx context.Context, running *sync.WaitGroup, n
 		missed: make(chan struct{}, 1), behind: make(chan struct{}, 1), back: make(chan struct{}, 1),
 	}
 	ctx, m.stop = context.WithCancel(ctx)
-	signal(m.missed)
-	signal(m.behind)
+	wakeup.Send(m.missed)
+	wakeup.Send(m.behind)
 	running.Go(func() { r.push(ctx, m) })
 	running.Go(func() { r.pull(ctx, m) })
 	return m

@@ -12,12 +12,13 @@ import (
 	"time"
 
 	"headgate/internal/tick"
+	"headgate/internal/wakeup"
 	"headgate/sync/group"
 )
 
 const (
-	// The proxy is asked every idleInterval, every watchInterval if it may have limits of the group, and once a round while it has records.
-	idleInterval, watchInterval = 2 * time.Second, time.Second / 2
+	// The proxy is asked every idleInterval, or once a round while it has records or may have limits of the group.
+	idleInterval = 2 * time.Second
 	// A round grows with the group, so that a host sends and gets at most 33 messages a second.
 	shortestRound, roundPerHost = 200 * time.Millisecond, 30 * time.Millisecond
 	// activeFor is how long a host counts as busy after its last record.
@@ -88,10 +89,8 @@ func (r *Replicator) Run(ctx context.Context) error {
 	var active, taken time.Time
 	for {
 		interval := idleInterval
-		if time.Since(active) < activeFor {
+		if time.Since(active) < activeFor || r.cfg.InGroup() && r.cfg.MayCount() {
 			interval = r.round()
-		} else if r.cfg.InGroup() && r.cfg.MayCount() {
-			interval = watchInterval
 		}
 		select {
 		case <-ctx.Done():
@@ -165,10 +164,10 @@ func (r *Replicator) enqueue(queue *pending, records []record, dropped uint64) {
 	r.counts.DroppedRecords += dropped
 	for _, m := range r.others {
 		if started {
-			signal(m.behind)
+			wakeup.Send(m.behind)
 		}
 		if missed {
-			signal(m.missed)
+			wakeup.Send(m.missed)
 		}
 	}
 }
@@ -181,7 +180,7 @@ func (r *Replicator) broadcast(message []byte, dropped int) {
 		select {
 		case m.messages <- message:
 		default:
-			signal(m.missed)
+			wakeup.Send(m.missed)
 		}
 	}
 }
@@ -232,17 +231,9 @@ func (r *Replicator) receive(ctx context.Context, q question, records []byte) {
 	}
 	r.mu.Unlock()
 	if q.Missed {
-		signal(from.back)
+		wakeup.Send(from.back)
 	}
 	if len(records) > 0 && r.cfg.Proxy.PutRecords(ctx, records, max(2, busy)) != nil || q.Missed {
-		signal(from.behind)
-	}
-}
-
-// signal never blocks. Nothing happens to a nil channel.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
+		wakeup.Send(from.behind)
 	}
 }

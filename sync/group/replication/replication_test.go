@@ -147,6 +147,17 @@ func TestSixteenHostsSendLittle(t *testing.T) {
 	})
 }
 
+// Until then, each host lets a client use the whole burst.
+func TestTheFirstCountOfAnIdleHostArrivesWithinARound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t, 2)
+		n.hosts["0"].count(rate, "client", 1)
+		if n.pass(shortestRound); n.hosts["1"].knows("client") != 1 {
+			t.Error("it has not arrived")
+		}
+	})
+}
+
 func TestAPartitionLosesRatesButNoQuotas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 3)
@@ -192,7 +203,7 @@ func TestManyKeys(t *testing.T) {
 			}
 		}
 		a.count(rate, "heavy", 1000)
-		if n.pass(watchInterval); b.knows("heavy") != 1000 {
+		if n.pass(shortestRound); b.knows("heavy") != 1000 {
 			t.Error("the first message lacks the heaviest client")
 		}
 		n.pass(10 * time.Second)
