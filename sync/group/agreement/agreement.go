@@ -28,6 +28,8 @@ const (
 	maxNames = 5
 	// olderRelease stands for the version of a host that does not tell it.
 	olderRelease = "an older release"
+	// noAnswer stands for the state of a host whose daemon has not answered for as long as settled. Its proxy goes on serving.
+	noAnswer = "its daemon does not answer"
 )
 
 // Config connects a Comparer.
@@ -52,8 +54,11 @@ type Difference struct {
 // String returns a sentence.
 func (d Difference) String() string {
 	hosts, items := strings.Join(d.Hosts, ", "), strings.Join(d.Items, ", ")
-	if d.Part == Version {
+	switch {
+	case d.Part == Version:
 		return fmt.Sprintf("the version on %s differs from this host's: %s", hosts, items)
+	case items == noAnswer:
+		return fmt.Sprintf("the daemon on %s does not answer, so the served state there may be outdated", hosts)
 	}
 	subject := map[Part]string{
 		Configuration: "the configuration on %s differs", Manifests: "the applied manifests on %s differ", State: "the served state on %s differs",
@@ -85,9 +90,12 @@ type member struct {
 	told       bool // it has the current summary
 	pause      time.Duration
 	retry      time.Time
-	summary    *summary // nil while it is not known
+	summary    *summary  // nil while it is not known
+	silent     time.Time // since when; zero while it answers
 	mismatches map[place]*mismatch
 }
+
+func (m *member) staysSilent() bool { return !m.silent.IsZero() && time.Since(m.silent) >= settled }
 
 // Comparer is the part of one host. Its methods may be called from any goroutine.
 type Comparer struct {
@@ -209,7 +217,12 @@ func (c *Comparer) tell(ctx context.Context, name string, m *member) {
 		m.retry = time.Now().Add(m.pause)
 	}
 	if errors.Is(err, gossip.ErrOlderRelease) {
-		a.Head.Summary = &summary{Version: olderRelease}
+		a.Head.Summary, err = &summary{Version: olderRelease}, nil
+	}
+	if err == nil {
+		m.silent = time.Time{}
+	} else if m.silent.IsZero() {
+		m.silent = time.Now()
 	}
 	c.learn(m, a.Head.Summary)
 }
@@ -263,7 +276,7 @@ func (c *Comparer) Handler() http.Handler {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		m := c.member(q.Head.From)
-		m.retry, a.Head.Summary = time.Time{}, c.summary
+		m.retry, m.silent, a.Head.Summary = time.Time{}, time.Time{}, c.summary
 		c.learn(m, q.Head.Summary)
 		return a
 	})
@@ -274,7 +287,7 @@ func (c *Comparer) Differences() (compared int, list []Difference) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, m := range c.others {
-		if m.summary != nil {
+		if m.summary != nil || m.staysSilent() {
 			compared++
 		}
 	}
@@ -295,6 +308,9 @@ func (c *Comparer) Differences() (compared int, list []Difference) {
 }
 
 func (m *member) difference(part Part) (d Difference, differs bool) {
+	if part == State && m.staysSilent() {
+		return Difference{Part: part, Items: []string{noAnswer}}, true
+	}
 	places, more := m.firstPlaces(part)
 	names := []string{}
 	for _, p := range places {

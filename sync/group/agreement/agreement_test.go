@@ -3,6 +3,7 @@ package agreement
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -23,6 +24,8 @@ type host struct {
 	other *host
 	asked atomic.Int32
 	older atomic.Bool
+	// down is set while its daemon is.
+	down atomic.Bool
 
 	mu      sync.Mutex
 	version string
@@ -79,6 +82,9 @@ func (h *host) Ask(_ context.Context, _ string, text []byte) ([]byte, error) {
 	if h.other.asked.Add(1); h.other.older.Load() || h.older.Load() {
 		return nil, gossip.ErrOlderRelease
 	}
+	if h.other.down.Load() || h.down.Load() {
+		return nil, errors.New("its daemon does not run")
+	}
 	w := httptest.NewRecorder()
 	h.other.Handler().ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(text)))
 	return w.Body.Bytes(), nil
@@ -133,6 +139,23 @@ func TestAHostThatIsStuckIsFoundWhileTheOtherNeverRests(t *testing.T) {
 			pass(time.Second)
 		}
 		a.says(t, "the served state on b differs from this host's: host 7")
+	})
+}
+
+// Its proxy goes on serving the old state, and it keeps its VIPs.
+func TestAHostWhoseDaemonIsDownIsNamedOnceItMissesAChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newPair(t)
+		b.down.Store(true)
+		pass(time.Minute)
+		a.says(t, "")
+		a.set("host 7", "2")
+		pass(20 * time.Second)
+		a.says(t, "the daemon on b does not answer, so the served state there may be outdated")
+		b.set("host 7", "2")
+		b.down.Store(false)
+		pass(20 * time.Second)
+		a.says(t, "")
 	})
 }
 
