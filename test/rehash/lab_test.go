@@ -17,11 +17,12 @@ import (
 	"time"
 
 	"headgate/test/netns"
+	"headgate/test/product"
 	"headgate/vip/conntrack"
 	"headgate/vip/flows"
 )
 
-const patience = 30 * time.Second
+const patience = product.Patience
 
 // firewall is stateful, and opens what the manual says.
 const firewall = `table inet filter {
@@ -125,7 +126,7 @@ func (l *lab) machine(network, number int) *netns.Namespace {
 // echo serves proxyPort. TCP begins with the name, and UDP answers with it and the sender's address.
 func (l *lab) echo(n *netns.Namespace, name string, addresses []netip.Addr) {
 	l.check(n.Do(func() error {
-		listener, err := new(net.ListenConfig).Listen(l.Context(), "tcp", fmt.Sprint(":", proxyPort))
+		listener, err := (&net.ListenConfig{KeepAlive: -1}).Listen(l.Context(), "tcp", fmt.Sprint(":", proxyPort))
 		if err != nil {
 			return err
 		}
@@ -217,7 +218,7 @@ func (l *lab) introduce(ring int) {
 		l.ask(h, order{Hosts: others})
 	}
 	for _, h := range l.running() {
-		netns.Eventually(l, patience, fmt.Sprintf("%s has a ring of %d hosts, and sends its copies", h.Name, ring), func() bool {
+		product.Until(l, fmt.Sprintf("%s has a ring of %d hosts, and sends its copies", h.Name, ring), func() bool {
 			r := l.ask(h, order{})
 			inSync := 0
 			for _, other := range r.Copies.Hosts {
@@ -246,7 +247,7 @@ func (l *lab) route(hosts ...*host) {
 		l.ask(h, order{Unsettle: true})
 	}
 	for _, h := range l.running() {
-		netns.Eventually(l, patience, h.Name+" expects a rehash", func() bool { return l.ask(h, order{}).Prepared })
+		product.Until(l, h.Name+" expects a rehash", func() bool { return l.ask(h, order{}).Prepared })
 	}
 	l.shell(l.router, strings.Join(script, "\n"))
 }
@@ -292,11 +293,11 @@ func (f *flow) String() string {
 
 func (f *flow) isUDP() bool { return f.LocalAddr().Network() == "udp" }
 
-// open begins so many flows of each family. local is the first port of the client, or 0 for any.
-func (l *lab) open(network string, port uint16, count, local int) (all []*flow) {
+// dial makes so many sockets of each family. local is the first port of the client, or 0 for any.
+func (l *lab) dial(network string, port uint16, count, local int) (all []*flow) {
 	l.Helper()
 	for i := range 2 * count {
-		f, dialer := new(flow), net.Dialer{Timeout: patience}
+		f, dialer := new(flow), net.Dialer{Timeout: patience, KeepAlive: -1}
 		if local > 0 {
 			dialer.LocalAddr = &net.TCPAddr{Port: local + i}
 		}
@@ -305,6 +306,20 @@ func (l *lab) open(network string, port uint16, count, local int) (all []*flow) 
 			return err
 		}))
 		l.Cleanup(func() { _ = f.Close() })
+		all = append(all, f)
+	}
+	return all
+}
+
+// open is dial, and waits for the first answer on each flow.
+func (l *lab) open(network string, port uint16, count, local int) []*flow {
+	l.Helper()
+	return l.greet(l.dial(network, port, count, local))
+}
+
+func (l *lab) greet(all []*flow) []*flow {
+	l.Helper()
+	for _, f := range all {
 		var err error
 		if f.isUDP() {
 			f.server, err = f.query()
@@ -314,7 +329,6 @@ func (l *lab) open(network string, port uint16, count, local int) (all []*flow) 
 		if err != nil {
 			l.fail("at its start", f, err)
 		}
-		all = append(all, f)
 	}
 	return all
 }

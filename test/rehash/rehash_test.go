@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/test/netns"
+	"headgate/test/product"
 	"headgate/vip/conntrack"
 	"headgate/vip/flows"
 )
@@ -94,8 +95,8 @@ func TestConnectionsSurvive(t *testing.T) {
 			l.awaitCopies(all)
 			first.kill()
 			first.Down(t, "eth0")
-			l.route(l.running()...)
 			l.introduce(o.hosts - 1)
+			l.route(l.running()...)
 			for _, f := range all {
 				switch err := f.use(); {
 				case !strings.HasPrefix(f.server, first.Name):
@@ -121,7 +122,7 @@ func TestSteadyState(t *testing.T) {
 	between := func() int { return l.packets("searched") + l.packets("forwarded") }
 	// A retransmission may change the hash of a flow on these links, so each assertion gets several rounds.
 	quiet := func(what string, all []*flow, count func() int) {
-		netns.Eventually(t, patience, what, func() bool {
+		product.Until(t, what, func() bool {
 			before := count()
 			l.use(what, all)
 			return count() == before
@@ -144,7 +145,7 @@ func TestSteadyState(t *testing.T) {
 			t.Fatalf("%v: want its end, got %v", f, err)
 		}
 	}
-	netns.Eventually(t, patience, "one host remembers each closed connection", func() bool {
+	product.Until(t, "one host remembers each closed connection", func() bool {
 		const timeWait = 7
 		entries, closed := 0, 0
 		for _, h := range l.all {
@@ -186,6 +187,25 @@ func TestReusedPorts(t *testing.T) {
 	}
 }
 
+// After a rehash, a host cannot tell its own handshakes from connections that it remembers. Another host that remembers their ports must
+// not swallow their packets.
+func TestHandshakesDuringARehash(t *testing.T) {
+	t.Parallel()
+	const port = 20000
+	l := newLab(t, options{hosts: 3, subnets: 1})
+	l.start(l.all...)
+	for i, h := range l.all[:2] { // two ports are remembered by the first, two by both, and two by the second
+		l.route(h)
+		l.closeAtServer(h, l.open("tcp", proxyPort, 2, port+2*i))
+	}
+	l.route(l.all[2])
+	l.shell(l.client, fmt.Sprintf("nft 'table inet slow { chain out { type filter hook output priority 0; tcp dport %d tcp flags != syn drop; }; }'", proxyPort))
+	all := l.dial("tcp", proxyPort, 3, port)
+	l.route(l.all[2])
+	l.shell(l.client, "nft delete table inet slow")
+	l.use("after the handshake", l.greet(all))
+}
+
 // closeAtServer leaves connections in TIME_WAIT at their host, and nowhere at the client.
 func (l *lab) closeAtServer(h *host, all []*flow) {
 	for _, f := range all {
@@ -194,7 +214,7 @@ func (l *lab) closeAtServer(h *host, all []*flow) {
 		_, err = io.Copy(io.Discard, f)
 		l.check(errors.Join(err, f.Close()))
 	}
-	netns.Eventually(l, patience, "the connections have ended", func() bool {
+	product.Until(l, "the connections have ended", func() bool {
 		return l.shell(l.client, "ss -Htan") == "" && strings.Count(l.shell(h.Namespace, "ss -Htan state time-wait"), "\n") == len(all)
 	})
 }
@@ -205,6 +225,7 @@ func TestTheTunnelIsForMembers(t *testing.T) {
 	l.start(l.all...)
 	l.route(l.all...)
 	target, member := l.all[0], l.all[1]
+	early := l.packets("refused") // probes of a host that was not known yet
 	for i, from := range []struct {
 		*netns.Namespace
 		port int
@@ -217,7 +238,7 @@ func TestTheTunnelIsForMembers(t *testing.T) {
 			_, err = conn.Write([]byte("not from the tunnel"))
 			return errors.Join(err, conn.Close())
 		}))
-		netns.Eventually(t, patience, "the packet is refused", func() bool { return l.packets("refused") == i+1 })
+		product.Until(t, "the packet is refused", func() bool { return l.packets("refused") == early+i+1 })
 	}
 
 	// Source ranges hold for what a member passes on, too. This one has lost its own rules for services.
@@ -231,7 +252,7 @@ func TestTheTunnelIsForMembers(t *testing.T) {
 		_, err = conn.Write([]byte("from outside the ranges"))
 		return errors.Join(err, conn.Close())
 	}))
-	netns.Eventually(t, patience, "the datagram is denied", func() bool {
+	product.Until(t, "the datagram is denied", func() bool {
 		return strings.Contains(l.shell(target.Namespace, fmt.Sprintf("nft list counter ip headgate_services udp/%s/%d/denied", target.Shared[0], guardedPort)), "packets 1 ")
 	})
 	if n := l.tracked(target, func(f conntrack.Flow) bool { return f.Protocol == unix.IPPROTO_UDP }); n > 0 {
@@ -249,16 +270,33 @@ func TestFirewallReloads(t *testing.T) {
 	all := l.open("tcp", proxyPort, 2, 0)
 	l.route(h)
 	l.use("before the reload", all)
-	l.shell(h.Namespace, "nft list ruleset >"+h.Settings+".nft")
+	l.shell(h.Namespace, "(echo flush ruleset; nft list ruleset) >"+h.Settings+".nft")
 	l.shell(l.machine(0, 99), "nft -f "+h.Settings+".nft")
 	for _, damage := range []string{"nft flush ruleset; nft -f " + h.Settings + ".nft", "nft flush ruleset", "ip link del " + flows.TunnelName} {
+		// Without its rules, the host would answer a delayed acknowledgement with a reset.
+		product.Until(t, "the client has acknowledged everything", func() bool {
+			return !strings.Contains(l.shell(l.all[1].Namespace, "ss -Htni"), "unacked:")
+		})
 		l.shell(h.Namespace, damage)
-		netns.Eventually(t, patience, "the tunnel is back after "+damage, func() bool {
+		product.Until(t, "the tunnel is back after "+damage, func() bool {
 			return strings.Count(l.shell(h.Namespace, "nft list tables"), "headgate_ring") == 2 &&
 				strings.Count(l.shell(h.Namespace, "ip neigh show nud permanent"), flows.TunnelName) == 4
 		})
+		l.introduce(len(l.all))
 		l.use("after "+damage, all)
 	}
+}
+
+// While its process is stopped, nobody writes the table of a host again. The tunnel must then take nothing, not even the probes of a member.
+func TestAFlushClosesTheTunnel(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, options{hosts: 2, subnets: 1})
+	l.start(l.all...)
+	l.all[0].kill()
+	l.introduce(2)
+	l.shell(l.all[0].Namespace, "nft flush ruleset")
+	l.introduce(1)
+	l.start(l.all[0])
 }
 
 func TestABlockedTunnelIsReported(t *testing.T) {
@@ -266,7 +304,7 @@ func TestABlockedTunnelIsReported(t *testing.T) {
 	l := newLab(t, options{hosts: 2, subnets: 1})
 	l.start(l.all...)
 	l.shell(l.all[1].Namespace, "nft insert rule inet filter input udp dport 7948 drop")
-	netns.Eventually(t, patience, "the other host is unreachable", func() bool {
+	product.Until(t, "the other host is unreachable", func() bool {
 		s := l.ask(l.all[0], order{}).Tunnel
 		return s.Hosts == 1 && slices.Equal(s.Unreachable, []string{l.all[1].Name})
 	})

@@ -9,8 +9,11 @@ import (
 	"net/netip"
 	"os"
 
+	rawnetlink "github.com/mdlayher/netlink"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"headgate/vip/tcfilter"
 )
 
 // TunnelName is that of the VXLAN interface.
@@ -24,6 +27,8 @@ const (
 	overheadIPv6 = 40 + 8 + 8 + 14
 	// The tunnel sends from privileged ports, so that the users of a member cannot write into it.
 	firstSourcePort, lastSourcePort = 992, 1023
+	// guarded is the packet mark of what has passed the guard of the tunnel's port. The packet inside inherits it.
+	guarded = Exempt
 )
 
 // tunnelAddress is the same on all hosts, in a block that RFC 3927 reserves. Probes ask for it. Without an address, even a loose reverse
@@ -62,6 +67,9 @@ func openDevice(self hostID, listen netip.AddrPort, with []family) (int, error) 
 		}
 		link = want
 	}
+	if err := requireGuard(link.Attrs().Index); err != nil {
+		return 0, fmt.Errorf("%s: %w", TunnelName, err)
+	}
 	// Clients' packets arrive here against their reverse path. The table lets only those in that go to a shared address.
 	settings := map[string]string{"ipv4/conf/%s/rp_filter": "2", "ipv4/conf/%s/forwarding": "1", "ipv6/conf/%s/force_forwarding": "1", "ipv6/conf/%s/accept_ra": "0"}
 	for _, fam := range with {
@@ -80,6 +88,16 @@ func openDevice(self hostID, listen netip.AddrPort, with []family) (int, error) 
 		return 0, fmt.Errorf("bring up %s on UDP port %d (vip.flowPort): %w", TunnelName, listen.Port(), err)
 	}
 	return link.Attrs().Index, nil
+}
+
+// requireGuard closes the tunnel while its table is missing, as after "nft flush ruleset".
+func requireGuard(index int) error {
+	conn, err := rawnetlink.Dial(unix.NETLINK_ROUTE, nil)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	return tcfilter.Add(conn, index, tcfilter.DropUnmarked(guarded))
 }
 
 // deviceIntact reports that the interface of this index is up, and that its reverse path filter is not strict.

@@ -18,6 +18,7 @@ const (
 	// searchHops plus the hosts that remain, the first one included, is a packet on its way round the ring.
 	searchHops = 64
 	// copiedHops plus that number is one that a host has answered already. Only the host with its connection must do so, too.
+	// That may be the first host, which cannot tell its own handshake from a connection that it remembers.
 	copiedHops = 96
 	// directHops is a packet for the host at which its flow was found.
 	directHops = 128
@@ -89,12 +90,12 @@ func (r ringRules) write() {
 	add(fromOutside(), goTo("unknown"))
 }
 
-// writeGuard lets only the kernels of members write into the tunnel.
+// writeGuard lets only the kernels of members write into the tunnel. The interface takes only what has got the mark here.
 func (r ringRules) writeGuard() {
 	add := r.hook("guard", nftables.ChainHookInput, Priority)
 	ours := slices.Concat(protocol(unix.IPPROTO_UDP), ports(destinationPort, r.listen.Port(), r.listen.Port()))
 	from := []expr.Any{&expr.Payload{DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.address.offset - r.address.length, Len: r.address.length}}
-	add(ours, ports(sourcePort, firstSourcePort, lastSourcePort), from, inside(membersSet), accept())
+	add(ours, ports(sourcePort, firstSourcePort, lastSourcePort), from, inside(membersSet), setMark(guarded), accept())
 	add(ours, count(refusedCounter), drop())
 }
 
@@ -119,7 +120,7 @@ func (r ringRules) writeSending() {
 	add = r.named("onward")
 	add(setMark(0))
 	add(r.hops(searchHops+1, searchHops+MaxTunnelHosts), r.dup(r.ahead(1)))
-	add(r.hops(copiedHops+2, copiedHops+MaxTunnelHosts), r.dup(r.ahead(1)))
+	add(r.hops(copiedHops+1, copiedHops+MaxTunnelHosts), r.dup(r.ahead(1)))
 }
 
 // writeArriving writes what comes before connection tracking.
@@ -207,10 +208,10 @@ func (r ringRules) writeKnown() {
 		}
 	}
 	tell(accept())
-	for left := 2; left <= len(r.ring); left++ {
+	for left := 1; left < len(r.ring); left++ {
 		share(r.hopsAre(searchHops+left), r.send(copiedHops+left-1, r.ahead(1)), r.writeHops(searchHops+left), accept())
 	}
-	share(r.hops(copiedHops+2, copiedHops+MaxTunnelHosts), r.dup(r.ahead(1)))
+	share(r.hops(copiedHops+1, copiedHops+MaxTunnelHosts), r.dup(r.ahead(1)))
 	share(accept())
 
 	add := r.named("known")

@@ -2,19 +2,16 @@ package noderoutes
 
 import (
 	"crypto/rand"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
-	"slices"
 
-	rawnetlink "github.com/mdlayher/netlink"
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"headgate/sync/backend/hostnet"
+	"headgate/vip/tcfilter"
 )
 
 // The bytes that VXLAN adds to a packet.
@@ -66,8 +63,10 @@ func (k *kernel) configure(link *netlink.Vxlan, below *netlink.LinkAttrs) error 
 			return fmt.Errorf("set the alias: %w", err)
 		}
 	}
-	if err := k.dropIncoming(link); err != nil {
-		return fmt.Errorf("block incoming packets (kernel modules sch_ingress and cls_bpf): %w", err)
+	// A VXLAN device accepts frames from anybody, on all addresses of the host, and this host faces the internet. Nothing is lost: the nodes
+	// reply outside the tunnel.
+	if err := tcfilter.Add(k.raw, link.Index, tcfilter.DropAll()); err != nil {
+		return err
 	}
 	if link.Flags&net.FlagUp == 0 {
 		if err := k.Netlink.LinkSetUp(link); err != nil {
@@ -75,32 +74,4 @@ func (k *kernel) configure(link *netlink.Vxlan, below *netlink.LinkAttrs) error 
 		}
 	}
 	return nil
-}
-
-// dropIncoming makes the tunnel one-way. A VXLAN device accepts frames from anybody, on all addresses of the host, and this host faces
-// the internet. Nothing is lost: the nodes reply outside the tunnel. Unlike an nftables rule, the filter survives a firewall's reload.
-// It equals: tc filter add dev DEVICE ingress bpf da bytecode '1,6 0 0 2'.
-func (k *kernel) dropIncoming(link *netlink.Vxlan) error {
-	const parent, priority = 0xffff0000, 1
-	err := k.Netlink.QdiscAdd(&netlink.Ingress{QdiscAttrs: netlink.QdiscAttrs{LinkIndex: link.Index, Handle: parent, Parent: netlink.HANDLE_INGRESS}})
-	if err != nil && !errors.Is(err, unix.EEXIST) {
-		return err
-	}
-	program, err := binary.Append(nil, binary.NativeEndian, unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: uint32(netlink.TC_ACT_SHOT)})
-	if err != nil {
-		return err
-	}
-	options := nl.NewRtAttr(nl.TCA_OPTIONS, nil)
-	options.AddRtAttr(nl.TCA_BPF_OPS_LEN, nl.Uint16Attr(1))
-	options.AddRtAttr(nl.TCA_BPF_OPS, program)
-	options.AddRtAttr(nl.TCA_BPF_FLAGS, nl.Uint32Attr(nl.TCA_BPF_FLAG_ACT_DIRECT))
-	head := nl.TcMsg{Ifindex: int32(link.Index), Handle: 1, Parent: parent, Info: netlink.MakeHandle(priority, nl.Swap16(unix.ETH_P_ALL))}
-	_, err = k.raw.Execute(rawnetlink.Message{
-		Header: rawnetlink.Header{Type: unix.RTM_NEWTFILTER, Flags: rawnetlink.Request | rawnetlink.Acknowledge | rawnetlink.Create | rawnetlink.Excl},
-		Data:   slices.Concat(head.Serialize(), nl.NewRtAttr(nl.TCA_KIND, nl.ZeroTerminated("bpf")).Serialize(), options.Serialize()),
-	})
-	if errors.Is(err, unix.EEXIST) {
-		return nil
-	}
-	return err
 }

@@ -1,0 +1,67 @@
+// Package tcfilter filters what an interface receives, with tc. Unlike an nftables rule, such a filter survives the reload of a firewall.
+package tcfilter
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	rawnetlink "github.com/mdlayher/netlink"
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+)
+
+// DropAll returns a program that passes nothing.
+func DropAll() []unix.SockFilter {
+	return []unix.SockFilter{{Code: unix.BPF_RET | unix.BPF_K, K: uint32(netlink.TC_ACT_SHOT)}}
+}
+
+// DropUnmarked returns a program that passes only the packets whose mark has one of these bits.
+func DropUnmarked(bits uint32) []unix.SockFilter {
+	const packetMark = 0xfffff000 + 20 // SKF_AD_OFF + SKF_AD_MARK
+	return append([]unix.SockFilter{
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: packetMark},
+		{Code: unix.BPF_JMP | unix.BPF_JSET | unix.BPF_K, K: bits, Jf: 1},
+		{Code: unix.BPF_RET | unix.BPF_K, K: uint32(netlink.TC_ACT_OK)},
+	}, DropAll()...)
+}
+
+// Add gives an interface a program of classic BPF, unless it has one. conn is of NETLINK_ROUTE. It equals:
+//
+//	tc qdisc add dev DEVICE ingress; tc filter add dev DEVICE ingress bpf da bytecode PROGRAM
+func Add(conn *rawnetlink.Conn, index int, program []unix.SockFilter) error {
+	const ingress, priority = 0xffff0000, 1
+	code, err := binary.Append(nil, binary.NativeEndian, program)
+	if err != nil {
+		return err
+	}
+	options := nl.NewRtAttr(nl.TCA_OPTIONS, nil)
+	options.AddRtAttr(nl.TCA_BPF_OPS_LEN, nl.Uint16Attr(uint16(len(program))))
+	options.AddRtAttr(nl.TCA_BPF_OPS, code)
+	options.AddRtAttr(nl.TCA_BPF_FLAGS, nl.Uint32Attr(nl.TCA_BPF_FLAG_ACT_DIRECT))
+	qdisc := nl.TcMsg{Ifindex: int32(index), Handle: ingress, Parent: netlink.HANDLE_INGRESS}
+	filter := nl.TcMsg{Ifindex: int32(index), Handle: 1, Parent: ingress, Info: netlink.MakeHandle(priority, nl.Swap16(unix.ETH_P_ALL))}
+	if err = create(conn, unix.RTM_NEWQDISC, qdisc.Serialize(), kind("ingress")); err == nil {
+		err = create(conn, unix.RTM_NEWTFILTER, filter.Serialize(), kind("bpf"), options.Serialize())
+	}
+	if err != nil {
+		return fmt.Errorf("filter incoming packets (kernel modules sch_ingress and cls_bpf): %w", err)
+	}
+	return nil
+}
+
+func kind(name string) []byte { return nl.NewRtAttr(nl.TCA_KIND, nl.ZeroTerminated(name)).Serialize() }
+
+// create accepts an object that exists.
+func create(conn *rawnetlink.Conn, what rawnetlink.HeaderType, parts ...[]byte) error {
+	_, err := conn.Execute(rawnetlink.Message{
+		Header: rawnetlink.Header{Type: what, Flags: rawnetlink.Request | rawnetlink.Acknowledge | rawnetlink.Create | rawnetlink.Excl},
+		Data:   slices.Concat(parts...),
+	})
+	if errors.Is(err, unix.EEXIST) {
+		return nil
+	}
+	return err
+}
