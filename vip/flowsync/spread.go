@@ -31,6 +31,8 @@ const (
 // ledger is what the hosts have told each other about spread flows.
 type ledger struct {
 	homed atomic.Int64 // the open ones whose home is this host, at the last sweep
+	// ending is held from reading the state of an entry to changing it: two hosts report the two FINs of a connection at the same moment.
+	ending sync.Mutex
 
 	mu    sync.Mutex // guards flows
 	flows map[conntrack.Key]entry
@@ -103,6 +105,8 @@ func (c *Copier) takeSpread(table *conntrack.Table, op byte, f conntrack.Flow) e
 		return err
 	}
 	c.spread.close(f, now)
+	c.spread.ending.Lock()
+	defer c.spread.ending.Unlock()
 	held, found := table.Find(f.Key)
 	if !found || !held.Marked || held.Source != f.Source || held.State != 0 && held.State < conntrack.Established {
 		return nil // the client has used its port again
