@@ -227,7 +227,15 @@ func (b *Builder) nodesOf(s *model.Stream) (nodes []forward.Peer, obstacle strin
 	}
 	pods := make([]model.Peer, 0, len(out.backend.Endpoints))
 	for _, e := range out.backend.Endpoints {
-		address, why := b.nodeAddress(e)
+		node := b.nodeNamed(e.Node)
+		if node == nil {
+			obstacle = fmt.Sprintf("the node of the endpoint %s is not known: name it in the EndpointSlice, and let headgate read Nodes (headgate rbac)", e.Address.Addr())
+			if e.Node == "" {
+				return nil, obstacle
+			}
+			continue // the pods of a deleted Node stay listed for a while, which must not end direct return for the others
+		}
+		address, why := b.nodeAddress(node, e)
 		if why != "" {
 			return nil, why
 		}
@@ -236,20 +244,26 @@ func (b *Builder) nodesOf(s *model.Stream) (nodes []forward.Peer, obstacle strin
 			Address: netip.AddrPortFrom(address, 0), Draining: e.Draining, Down: down[e.Address.Addr()] || down[address] || state != nil && state.Dead,
 		})
 	}
+	if len(pods) == 0 {
+		return nil, obstacle
+	}
 	return forward.NodesOf(pods, s.Address.Addr()), ""
 }
 
-func (b *Builder) nodeAddress(e reach.Endpoint) (a netip.Addr, obstacle string) {
+func (b *Builder) nodeNamed(name string) *snapshot.Node {
 	all := b.inputs.last.Nodes
-	at, found := slices.BinarySearchFunc(all, e.Node, func(n *snapshot.Node, name string) int { return cmp.Compare(n.Name, name) })
-	if !found {
-		return a, fmt.Sprintf("the node of the endpoint %s is not known: name it in the EndpointSlice, and let headgate read Nodes (headgate rbac)", e.Address.Addr())
+	if at, found := slices.BinarySearchFunc(all, name, func(n *snapshot.Node, name string) int { return cmp.Compare(n.Name, name) }); found {
+		return all[at]
 	}
+	return nil
+}
+
+func (b *Builder) nodeAddress(node *snapshot.Node, e reach.Endpoint) (a netip.Addr, obstacle string) {
 	var probed []netip.Addr
 	if state := b.ways.Nodes[e.Node]; state != nil {
 		probed = state.Addresses[:]
 	}
-	for _, a := range slices.Concat(probed, all[at].InternalIPs, all[at].ExternalIPs) {
+	for _, a := range slices.Concat(probed, node.InternalIPs, node.ExternalIPs) {
 		if why := b.refuse.Refuse(a); a.Is4() == e.Address.Addr().Is4() && forward.Routable(a) && (why == reach.Allowed || why == reach.APIServer) {
 			return a, ""
 		}

@@ -50,7 +50,14 @@ func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 	c.equal(c.build().Direct.Ports[smtp].Nodes, "[{10.0.0.2:0 1}]")
 	c.endpoints("x", "x", "{port: 25}", "{addresses: [10.1.0.1], nodeName: n1, "+terminating+"}")
 	c.equal(c.build().Direct.Ports[smtp].Nodes, "[{10.0.0.1:0 1}]")
-	c.endpoints("x", "x", "{port: 25}", "{addresses: [10.1.0.1]}")
+	// The pods of a deleted Node stay in the EndpointSlice for a while. That must not end direct return for the other nodes.
+	c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: {Ready: true}})
+	c.endpoints("x", "x", "{port: 25}", "{addresses: [10.1.0.1], nodeName: n1}, {addresses: [10.1.0.4], nodeName: deleted}")
+	c.expect("x .1:25")
+	c.equal(c.build().Direct.Ports[smtp].Nodes, "[{10.0.0.1:0 1}]")
+	c.endpoints("x", "x", "{port: 25}", "{addresses: [10.1.0.4], nodeName: deleted}")
+	c.expect("x .1:25", "the node of the endpoint 10.1.0.4 is not known")
+	c.endpoints("x", "x", "{port: 25}", "{addresses: [10.1.0.1]}, {addresses: [10.1.0.2], nodeName: n2}")
 	c.expect("x .1:25", "the node of the endpoint 10.1.0.1 is not known")
 }
 
