@@ -309,6 +309,10 @@ func notTried(t *testing.T, s *site) {
 		t.Errorf("b must connect to the ports that it knows, and to no other: %v, %+v", err, figures[onlyAtA.Key])
 	}
 
+	a.sh(t, "nft 'add table inet own; add chain inet own out { type filter hook output priority 0; policy drop; }; add rule inet own out ct state != untracked accept; add rule inet own out meta l4proto 58 accept'")
+	a.doctor(t, "fail b cannot connect to 192.0.2.120:3 (refused)… -> if the port has direct return, accept untracked packets in the nftables chain inet own out", "fail …nothing listens")
+	a.sh(t, "nft delete table inet own")
+
 	// After a planned move, the old owner keeps the addresses.
 	s.Serve(t, s.services...)
 	a.Order(t, "drain", vipclient.Order{})

@@ -23,10 +23,11 @@ const (
 // Hook is where a chain sees packets.
 type Hook int
 
-// The hooks: the ports of processes are behind Input, and the services in the kernel behind Forward.
+// The hooks: the ports of processes are behind Input, the services in the kernel behind Forward, and those with direct return behind Output.
 const (
 	Input Hook = iota + 1
 	Forward
+	Output
 )
 
 // The families, as nft names them.
@@ -88,7 +89,7 @@ func (c Chain) Sees(a netip.Addr) bool {
 
 // Closed lists the chains of a hook that drop by default. Forward chains that accept the connections of services are left out.
 func (all Chains) Closed(h Hook) Chains {
-	return all.where(func(c Chain) bool { return c.hook == h && c.drops && (h == Input || !c.table.admits) })
+	return all.where(func(c Chain) bool { return c.hook == h && c.drops && (h != Forward || !c.table.admits) })
 }
 
 // Suspects lists the chains that may have dropped a packet: the closed ones, and those that drop by port.

@@ -24,7 +24,7 @@ func readLegacy(ctx context.Context, family string) (Chains, error) {
 	if err != nil {
 		return nil, fmt.Errorf("run %s: %w", path, err)
 	}
-	chains := Chains{{table: t, name: "INPUT", hook: Input}, {table: t, name: "FORWARD", hook: Forward}}
+	chains := Chains{{table: t, name: "INPUT", hook: Input}, {table: t, name: "FORWARD", hook: Forward}, {table: t, name: "OUTPUT", hook: Output}}
 	for line := range strings.Lines(string(text)) {
 		switch words := strings.Fields(line); {
 		case len(words) < 2:

@@ -43,7 +43,7 @@ func ReadNFTables(rest func()) (chains Chains, err error) {
 	err = errors.Join(list(unix.NFT_MSG_GETCHAIN, func(t *table, a nfnetlink.Attributes) {
 		name := a.At(unix.NFTA_CHAIN_NAME).Text()
 		t.recognize(name)
-		hook := map[uint64]Hook{unix.NF_INET_LOCAL_IN: Input, unix.NF_INET_FORWARD: Forward}[a.At(unix.NFTA_CHAIN_HOOK).At(unix.NFTA_HOOK_HOOKNUM).Number()]
+		hook := map[uint64]Hook{unix.NF_INET_LOCAL_IN: Input, unix.NF_INET_FORWARD: Forward, unix.NF_INET_LOCAL_OUT: Output}[a.At(unix.NFTA_CHAIN_HOOK).At(unix.NFTA_HOOK_HOOKNUM).Number()]
 		if hook != 0 && a.At(unix.NFTA_CHAIN_TYPE).Text() == "filter" {
 			chains = append(chains, Chain{t, name, hook, a.At(unix.NFTA_CHAIN_POLICY).Number() == verdictDrop})
 		}

@@ -88,8 +88,11 @@ func (r *run) forwardHook(ctx context.Context) {
 		r.warn(closed.Admit(), "forwarded packets are dropped by default, and no rule accepts those of TCP and UDP services: %s", some(closed))
 	}
 	if len(dead) > 0 {
-		r.fail("headgate explain tcp://"+dead[0].Address.String()+" names the pods, and headgate reach shows how they are reached",
-			"%s, and no forward chain of this host has dropped a packet: the pods do not accept it, or their replies do not come back", dead.failure())
+		fix := "headgate explain tcp://" + dead[0].Address.String() + " names the pods, and headgate reach shows how they are reached"
+		if closed := chains.Closed(firewall.Output); len(closed) > 0 {
+			fix = "if the port has direct return, accept untracked packets in " + some(closed) + ", where outgoing packets are dropped by default; otherwise " + fix
+		}
+		r.fail(fix, "%s, and no forward chain of this host has dropped a packet: the pods do not accept it, or their replies do not come back", dead.failure())
 	}
 }
 
