@@ -51,8 +51,12 @@ Exit codes:
 			if err != nil {
 				return &exitError{exitUnreachable, err}
 			}
-			if s.Lacks(c) {
-				s.Problems = append(s.Problems, "the VIP process does not have the peers of the configuration yet: headgate reload")
+			process, err := vipclient.Ask(cmd.Context(), vipclient.PathsOf(c))
+			if err != nil {
+				return &exitError{exitUnreachable, err}
+			}
+			if what, fix := process.UnappliedBGP(c); what != "" {
+				s.Problems = append(s.Problems, what+": "+fix)
 			}
 			return printWithFaults(cmd, as, s, text.BGPStatus, len(s.Problems))
 		},

@@ -30,8 +30,11 @@ func (r *run) bgp(ctx context.Context) {
 	case err != nil && !plan.Empty():
 		r.warn("run headgate doctor as root; after an upgrade, systemctl restart headgate-vip", "the BGP sessions are not known: %v", err)
 		return
-	case s.Lacks(r.Config):
-		r.fail("headgate reload", "the VIP process does not have the BGP peers of the configuration yet")
+	case err == nil:
+		process, err := vipclient.Ask(ctx, vipclient.PathsOf(r.Config))
+		if what, fix := process.UnappliedBGP(r.Config); err == nil && what != "" {
+			r.fail(fix, "%s", what)
+		}
 	}
 	if len(plan.Peers) > 0 && len(plan.PeersOf(host)) == 0 {
 		r.warn("add "+host+" to the hosts of a peer in bgp.peers", "no BGP peer is for this host")

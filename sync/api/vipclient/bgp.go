@@ -7,6 +7,7 @@ import (
 
 	"headgate/gateway/peering"
 	"headgate/sync/config"
+	"headgate/vip/speaker"
 )
 
 // BGPPath answers a GET with BGP. A POST makes the process read the key bgp again.
@@ -24,9 +25,26 @@ type BGP struct {
 // AskBGP is like Ask.
 func AskBGP(ctx context.Context, p Paths) (BGP, error) { return get[BGP](ctx, p, BGPPath) }
 
-// Lacks reports whether the configuration has a peer for this host that the process does not have.
-func (b BGP) Lacks(c config.Config) bool {
-	return slices.ContainsFunc(c.Peering().PeersOf(b.Host), func(p peering.Peer) bool {
-		return !slices.ContainsFunc(b.Sessions, func(s peering.Session) bool { return s.Peer == p.Name && s.Address == p.Address.Addr() })
+// UnappliedBGP says what the process lacks of the key bgp, and which command applies that. Both are empty if it lacks nothing.
+func (s Status) UnappliedBGP(c config.Config) (what, fix string) {
+	const restart = "systemctl restart headgate-vip"
+	plan, running := c.Peering(), map[string]speaker.Mode{}
+	for _, v := range s.VIPs {
+		running[v.Name] = v.Mode
+	}
+	for _, g := range c.VIP.All() {
+		if mode, is := g.Mode(plan), running[g.Name]; (mode == peering.All) != (is == speaker.ByAll) || (mode == peering.Owner) != (is == speaker.ByOwner) {
+			return "the VIP process does not announce " + g.Name + " as bgp.advertisements says", restart
+		}
+	}
+	lacksPeer := slices.ContainsFunc(plan.PeersOf(string(s.Host)), func(p peering.Peer) bool {
+		return !slices.ContainsFunc(s.BGP, func(s peering.Session) bool { return s.Peer == p.Name && s.Address == p.Address.Addr() })
 	})
+	switch {
+	case !lacksPeer:
+		return "", ""
+	case s.RoutesOnly:
+		return "the VIP process was started before VIPs or pools were configured, so it has no BGP peers", restart
+	}
+	return "the VIP process does not have the BGP peers of the configuration yet", "headgate reload"
 }

@@ -41,7 +41,7 @@ func (d *daemon) reconfiguration(next config.Config, i included) admin.Reconfigu
 		r.Reload = append(r.Reload, includeDirKey)
 	}
 	if now.compat.file.KeepsModes(next) != nil {
-		r.RestartVIP = append(r.RestartVIP, advertisementsKey)
+		bgpAwaitsRestart(&r)
 	}
 	d.restartsForPools(next, &r)
 	return r
@@ -70,8 +70,8 @@ func (d *daemon) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	d.keepAccepted()
 	if !before.config.SharesAddresses() {
 		r.RestartVIP = sharePools(ctx, f.config, r.RestartVIP)
-	} else if d.reloadBGP(ctx, f.config) && !slices.Contains(r.RestartVIP, advertisementsKey) {
-		r.RestartVIP = append(r.RestartVIP, advertisementsKey)
+	} else if d.reloadBGP(ctx, f.config) {
+		bgpAwaitsRestart(&r)
 	}
 	r.Done = true
 	d.log.Info("configuration reloaded", "keys", r.Reload, "restart", r.Restart, "restartVip", r.RestartVIP)

@@ -1,0 +1,42 @@
+package vipclient
+
+import (
+	"net/netip"
+	"testing"
+
+	"headgate/gateway/peering"
+	"headgate/sync/config"
+	"headgate/vip/speaker"
+)
+
+func TestUnappliedBGP(t *testing.T) {
+	const reload, restart = "headgate reload", "systemctl restart headgate-vip"
+	session := []peering.Session{{Peer: "tor", Address: netip.MustParseAddr("10.0.0.1")}}
+	process := func(mode speaker.Mode, sessions []peering.Session) (s Status) {
+		s.VIPs, s.BGP = []speaker.VIPStatus{{Name: "web", Mode: mode}}, sessions
+		return s
+	}
+	all, onlyPools := config.BGPAdvertisement{}, config.BGPAdvertisement{Pools: []string{"public"}}
+	for name, c := range map[string]struct {
+		running Status
+		written config.BGPAdvertisement
+		want    string
+	}{
+		"in force":               {process(speaker.ByAll, session), all, ""},
+		"in force for the owner": {process(speaker.ByOwner, session), config.BGPAdvertisement{From: "owner"}, ""},
+		"a new peer":             {process(speaker.ByAll, nil), all, reload},
+		"a first peer for pools": {process(speaker.ByARP, nil), onlyPools, reload},
+		"from ARP to BGP":        {process(speaker.ByARP, nil), all, restart},
+		"from BGP to ARP":        {process(speaker.ByAll, session), onlyPools, restart},
+		"from the owner to all":  {process(speaker.ByOwner, session), all, restart},
+		"a new VIP":              {Status{BGP: session}, all, restart},
+		"started too early":      {Status{RoutesOnly: true}, onlyPools, restart},
+	} {
+		file := config.Default()
+		file.VIP.Groups = []config.VIPGroup{{Name: "web", Addresses: []string{"192.0.2.10"}}}
+		file.BGP = config.BGP{ASN: 1, Peers: []config.BGPPeer{{Name: "tor", Address: "10.0.0.1", ASN: 2}}, Advertisements: []config.BGPAdvertisement{c.written}}
+		if what, fix := c.running.UnappliedBGP(file); fix != c.want {
+			t.Errorf("%s: %q and %q, want %q", name, what, fix, c.want)
+		}
+	}
+}
