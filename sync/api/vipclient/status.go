@@ -162,7 +162,7 @@ func (s Status) weak() []string {
 	}
 	if s.Gossip != nil {
 		for _, c := range s.Gossip.Conditions {
-			list = append(list, c.Message)
+			list = append(list, c.Peer+": "+c.Message)
 		}
 	}
 	return list

@@ -86,7 +86,7 @@ func broken() vipclient.Status {
 	s.Detectors = append(s.Detectors, detect.MemberStatus{Host: "edge9", Address: netip.MustParseAddrPort("10.0.0.19:7947")})
 	s.Strangers = []detect.Stranger{{Detector: detect.UDP, From: "10.0.0.99:1", Count: 3, Last: moment(), Reason: "made with a key that this host does not have"}}
 	s.Gossip.Clash = "another host is called edge1"
-	s.Gossip.Conditions = []gossip.Condition{{Kind: gossip.WrongKey, Message: "10.0.0.12 has another key"}}
+	s.Gossip.Conditions = []gossip.Condition{{Kind: gossip.WrongKey, Peer: "10.0.0.12", Message: "it has another key"}}
 	s.Degraded = s.Faults()
 	return s
 }
