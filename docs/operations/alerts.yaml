@@ -17,8 +17,8 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "This host knows no owner of {{ $labels.vip }}. Run headgate vip status."}
       - alert: HeadgateVIPNotOnOneHost
-        # A host that is not scraped may be the owner.
-        expr: sum by (vip) (headgate_vip_active) > 1 or (sum by (vip) (headgate_vip_active) == 0 unless on () up{job="headgate"} == 0)
+        # With ECMP, all healthy hosts have the VIP. A host that is not scraped may be the owner.
+        expr: (sum by (vip) (headgate_vip_active) > 1 unless on (vip) headgate_vip_ecmp == 1) or (sum by (vip) (headgate_vip_active) == 0 unless on () up{job="headgate"} == 0)
         for: 30s
         labels: {severity: critical}
         annotations: {summary: "{{ $value }} hosts own {{ $labels.vip }}. Run headgate vip status on each host."}
@@ -107,6 +107,21 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "The member {{ $labels.peer }} is not heard. Run headgate vip status."}
+      - alert: HeadgateHostsDiffer
+        # Long enough for an upgrade of one host after the other.
+        expr: headgate_group_differing_hosts > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "Other hosts differ from this one in their {{ $labels.part }}. Run headgate status."}
+      - alert: HeadgateCountsNotShared
+        expr: headgate_group_hosts_behind > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Limits and sessions are not shared with {{ $value }} hosts of the group. Run headgate status."}
+      - alert: HeadgateFlowTableFull
+        expr: increase(headgate_vip_unrecorded_packets_total[10m]) > 0
+        labels: {severity: warning}
+        annotations: {summary: "A port with direct return has too many flows, so a change of nodes may cut connections. Run headgate services."}
       - alert: HeadgateBGPSessionDown
         expr: headgate_bgp_session_up == 0 or headgate_bgp_bfd_up == 0
         for: 2m

@@ -28,6 +28,7 @@ var situations = map[string][]sign{
 	"all is well": {
 		{"", `up{job="headgate"} 1; up{job="other"} 0; headgate_unit_up{unit="vip"} 1`},
 		{"", `headgate_vip_active{instance="a",vip="web"} 1; headgate_vip_active{instance="b",vip="web"} 0`},
+		{"", `headgate_vip_active{instance="a",vip="ecmp"} 1; headgate_vip_active{instance="b",vip="ecmp"} 1; headgate_vip_ecmp{instance="a",vip="ecmp"} 1`},
 		{"", `headgate_build_certificate_expiry_timestamp_seconds{certificate="@acme/a.test"} 300000; headgate_acme_certificates{state="pending"} 1`},
 		{"", `headgate_vip_proxy_ready{instance="without-vips"} 0`},
 		{"", `headgate_proxy_requests_total{status="404"} 0+99; headgate_proxy_requests_total{status="502"} 0+1`},
@@ -36,7 +37,7 @@ var situations = map[string][]sign{
 	"all is wrong": {
 		{"UnitDown", `headgate_unit_up{unit="vip"} 0; headgate_unit_up{unit="proxy"} 0`},
 		{"VIPWithoutOwner", `headgate_vip_owned 0`},
-		{"VIPNotOnOneHost", `headgate_vip_active{instance="a",vip="twice"} 1; headgate_vip_active{instance="b",vip="twice"} 1`},
+		{"VIPNotOnOneHost", `headgate_vip_active{instance="a",vip="twice"} 1; headgate_vip_active{instance="b",vip="twice"} 1; headgate_vip_ecmp{instance="a",vip="twice"} 0`},
 		{"VIPNotOnOneHost", `headgate_vip_active{instance="a",vip="nowhere"} 0; up{job="headgate"} 1`},
 		{"ProxyNotReady", `headgate_vip_proxy_ready{instance="a"} 0`},
 		{"ProxyNotReporting", `headgate_proxy_up 0`},
@@ -56,6 +57,9 @@ var situations = map[string][]sign{
 		{"UpstreamUnhealthy", `headgate_proxy_upstream_panic 1`},
 		{"RetryBudgetUsedUp", `headgate_proxy_retries_denied_total 0+1`},
 		{"MemberNotHeard", `headgate_vip_peer_alive 0`},
+		{"HostsDiffer", `headgate_group_differing_hosts{part="configuration"} 1; headgate_group_differing_hosts{part="version"} 0`},
+		{"CountsNotShared", `headgate_group_hosts_behind 1`},
+		{"FlowTableFull", `headgate_vip_unrecorded_packets_total 0+1`},
 		{"BGPSessionDown", `headgate_bgp_session_up 0; headgate_bgp_bfd_up 0`},
 		{"SpansDropped", `headgate_tracing_dropped_total 0+1`},
 	},

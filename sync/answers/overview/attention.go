@@ -110,6 +110,9 @@ func hostAdvice() []advice {
 func vipAdvice() []advice {
 	return []advice{
 		{"has no owner", Critical, "headgate vip status"},
+		{"no host announces", Critical, "headgate vip status"},
+		{"reaches no router", Critical, "headgate bgp status"},
+		{"BGP peer ", Warning, "headgate bgp status"},
 		{"'headgate undrain'", Warning, "headgate undrain"},
 		{"'headgate reach'", Warning, "headgate reach"},
 		{"the proxy of this host", Warning, "headgate status"},

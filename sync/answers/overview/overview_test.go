@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"flag"
+	"fmt"
 	"os"
 	"slices"
 	"testing"
@@ -77,6 +78,22 @@ func TestRemedies(t *testing.T) {
 		if got := Of(f).Attention; len(got) != 1 || got[0].Remedy != want {
 			t.Errorf("got %+v, want %q", got, want)
 		}
+	}
+}
+
+func TestAVIPThatNoRouterKnowsIsCritical(t *testing.T) {
+	f := healthy()
+	f.Group.Status.Status = speaker.Status{Host: "edge-1", Ready: true, VIPs: []speaker.VIPStatus{
+		{Name: "192.0.2.10", Mode: speaker.ByAll, State: speaker.Backup},
+		{Name: "192.0.2.11", Mode: speaker.ByOwner, State: speaker.Active, Owner: "edge-1", Unrouted: true},
+	}}
+	f.Group.Degraded = append(f.Group.Faults(), "BGP peer tor: the port is closed")
+	var got []string
+	for _, a := range Of(f).Attention {
+		got = append(got, fmt.Sprint(a.Severity == Critical, " ", a.Remedy))
+	}
+	if want := []string{"true headgate vip status", "true headgate bgp status", "false headgate bgp status"}; !slices.Equal(got, want) {
+		t.Errorf("got %q of %q", got, f.Group.Degraded)
 	}
 }
 

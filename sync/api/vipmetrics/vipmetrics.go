@@ -43,6 +43,7 @@ func metricList() []metric {
 	vip, peer := []string{"vip"}, []string{"peer"}
 	return append([]metric{
 		{"headgate_vip_active", "1 while this host owns the VIP.", gauge, vip, each(func(v speaker.VIPStatus) float64 { return truth(v.State == speaker.Active) })},
+		{"headgate_vip_ecmp", "1 if all healthy hosts own the VIP at once, and announce it by BGP.", gauge, vip, each(func(v speaker.VIPStatus) float64 { return truth(v.Mode == speaker.ByAll) })},
 		{"headgate_vip_owned", "1 while this host knows an owner of the VIP, itself or another host.", gauge, vip, each(func(v speaker.VIPStatus) float64 { return truth(v.Owner != "") })},
 		{"headgate_vip_able", "1 while this host could take the VIP, apart from the state of its proxy.", gauge, vip, each(func(v speaker.VIPStatus) float64 { return truth(v.Able) })},
 		{"headgate_vip_term", "Highest term that is known of the VIP; it rises with each change of owner.", gauge, vip, each(func(v speaker.VIPStatus) float64 { return float64(v.Term) })},
