@@ -106,7 +106,14 @@ spec:
                             type: string
                             nullable: true
                           audiences:
-                            description: "The claim aud of a token must have one of these. Required."
+                            description: "The claim aud of a token must have one of these. It is required unless optionalClaims has aud."
+                            type: array
+                            nullable: true
+                            items:
+                              type: string
+                              nullable: true
+                          optionalClaims:
+                            description: "The claims that a token may lack. One without exp never expires. With aud and no audiences, the issuer's tokens for any service pass. Values: aud, exp, sub."
                             type: array
                             nullable: true
                             items:

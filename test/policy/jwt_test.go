@@ -123,6 +123,8 @@ func TestJWTClaimsAndPlaces(t *testing.T) {
 	for name, methods := range map[string]string{
 		"shop":   "{jwt: {issuer: other, audiences: [shop], secret: keys}}, {jwt: {issuer: app, audiences: [shop, store], secret: keys}}",
 		"admin":  "{jwt: {issuer: app, audiences: [admin], secret: keys}}",
+		"any":    "{jwt: {issuer: app, optionalClaims: [aud, exp, sub], secret: keys}}",
+		"lax":    "{jwt: {issuer: app, audiences: [shop], optionalClaims: [aud], secret: keys}}",
 		"header": "{jwt: {issuer: app, audiences: [shop], secret: keys, from: X-Token}}",
 		"cookie": `{jwt: {issuer: app, audiences: [shop], secret: keys, from: "cookie:token"}}`,
 	} {
@@ -159,6 +161,16 @@ func TestJWTClaimsAndPlaces(t *testing.T) {
 	} {
 		s.refusesJWT(withJWT("/shop", refused), why)
 	}
+
+	bare := sign(jwtClaims{"aud": nil, "exp": nil, "sub": nil})
+	s.await(withJWT("/any", bare), "web")
+	s.expect(withJWT("/any", sign(jwtClaims{"aud": "other"})), "web")
+	s.refusesJWT(withJWT("/any", sign(jwtClaims{"exp": time.Now().Unix() - 5})), "the token has expired")
+	s.refusesJWT(withJWT("/any", sign(jwtClaims{"exp": "never"})), "the token has no expiry")
+	s.refusesJWT(withJWT("/any", sign(jwtClaims{"iss": nil})), "the token is from another issuer")
+	s.await(withJWT("/lax", sign(jwtClaims{"aud": nil})), "web")
+	s.refusesJWT(withJWT("/lax", sign(jwtClaims{"aud": "other"})), "the token is for another audience")
+	s.refusesJWT(withJWT("/lax", bare), "the token has no expiry")
 
 	s.expect(get("/header", "X-Token: "+token), "web")
 	s.refusesJWT(get("/header", "X-Token: "+token, "X-Token: other"), "the request has more than one token")

@@ -61,6 +61,10 @@ var blocks = []block{
 		}},
 	{name: "hmac", spec: "authenticate: [{hmac: {secret: hook, style: github}}]", admits: hasRightPassword, header: signatureOfNoBody,
 		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: hook}, stringData: {secret: 0123456789abcdef-right}}"},
+	{name: "optionalClaims", admits: hasRightPassword,
+		spec:    "authenticate: [{jwt: {issuer: app, audiences: [shop], optionalClaims: [aud, exp, sub], secret: issuer, from: X-Token}}]",
+		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: issuer}, stringData: {a.hmac: " + tokenKey + "}}",
+		header:  func(c credential) string { return "X-Token: " + bareTokenOf(c) }},
 }
 
 func signatureOfNoBody(c credential) string {

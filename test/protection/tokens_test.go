@@ -10,7 +10,15 @@ const tokenKey = "a-key-of-the-test-with-over-32-bytes"
 
 // tokenOf returns a valid token, one for another audience, or an expired one. Bad signatures would get the office a 429.
 func tokenOf(c credential) string {
-	claims := fmt.Sprintf(`{"iss": "app", "sub": "ann", "aud": %q, "exp": %s}`, either(c == wrong, "other", "shop"), either(c == revoked, "1", "4102444800"))
+	return sign(fmt.Sprintf(`{"iss": "app", "sub": "ann", "aud": %q, "exp": %s}`, either(c == wrong, "other", "shop"), either(c == revoked, "1", "4102444800")))
+}
+
+// bareTokenOf has no claim beside iss, except the one that makes it invalid: a claim that may be missing still counts if it is there.
+func bareTokenOf(c credential) string {
+	return sign(`{"iss": "app"` + either(c == wrong, `, "aud": "other"`, "") + either(c == revoked, `, "exp": 1`, "") + "}")
+}
+
+func sign(claims string) string {
 	signer, _ := jose.NewSigner(jose.SigningKey{Algorithm: jose.HS256, Key: []byte(tokenKey)}, nil) // none of this fails with such a key
 	signed, _ := signer.Sign([]byte(claims))
 	token, _ := signed.CompactSerialize()

@@ -3,6 +3,7 @@ package jwt
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"headgate/gateway/filter"
@@ -20,7 +21,8 @@ const (
 // Spec is the method as users write it.
 type Spec struct {
 	Issuer    string   `json:"issuer" required:"true" doc:"The claim iss of the tokens, exactly. Without jwksURL and secret, the keys are found by OpenID discovery at this URL."`
-	Audiences []string `json:"audiences" required:"true" doc:"The claim aud of a token must have one of these."`
+	Audiences []string `json:"audiences" doc:"The claim aud of a token must have one of these. It is required unless optionalClaims has aud."`
+	Optional  []string `json:"optionalClaims" enum:"aud,exp,sub" doc:"The claims that a token may lack. One without exp never expires. With aud and no audiences, the issuer's tokens for any service pass."`
 	KeysURL   string   `json:"jwksURL" doc:"The URL of the keys, for an issuer without discovery. It is https, or http to NAME.NAMESPACE.svc."`
 	Secret    string   `json:"secret" doc:"A Secret with the keys, under names that end in .pem (public keys), .json (a JWK Set) or .hmac (a shared secret). Nothing is fetched then."`
 	From      string   `json:"from" default:"Authorization" doc:"The header with the token, or cookie:NAME. In Authorization the token must follow the word Bearer."`
@@ -30,7 +32,8 @@ type Spec struct {
 // Conf has either Header or Cookie.
 type Conf struct {
 	Issuer    string   `json:"issuer" show:"plain"`
-	Audiences []string `json:"audiences" show:"plain"`
+	Audiences []string `json:"audiences,omitzero" show:"plain"`
+	Optional  []string `json:"optionalClaims,omitzero" show:"plain"`
 	// Header is in lower case.
 	Header string `json:"header,omitzero" show:"plain"`
 	Cookie string `json:"cookie,omitzero" show:"plain"`
@@ -42,10 +45,10 @@ type Conf struct {
 
 // Read checks the method at b.
 func Read(b *filter.Block, s *Spec) *Conf {
-	c := &Conf{Issuer: s.Issuer, Audiences: s.Audiences}
+	c := &Conf{Issuer: s.Issuer, Audiences: s.Audiences, Optional: slices.Compact(slices.Sorted(slices.Values(s.Optional)))}
 	c.Source = provider.Read(b, provider.Spec{Issuer: s.Issuer, KeysURL: s.KeysURL, Secret: s.Secret, CA: s.CA})
-	if len(s.Audiences) == 0 {
-		b.Refuse(".audiences", "the list is empty, and tokens for other services must not pass; write the claim aud of the tokens")
+	if len(s.Audiences) == 0 && (s.Audiences != nil || !slices.Contains(s.Optional, "aud")) {
+		b.Refuse(".audiences", "the list is missing or empty, and tokens for other services must not pass; write the claim aud of the tokens")
 	}
 	b.AtMost(".audiences", len(s.Audiences), maxAudiences)
 	for i, audience := range s.Audiences {
@@ -79,6 +82,7 @@ func (c Conf) Describe() filter.Settings {
 	return filter.Settings{}.
 		Add("issuer", c.Issuer, "").
 		Add("audiences", strings.Join(c.Audiences, ", "), "").
+		Add("optionalClaims", strings.Join(c.Optional, ", "), "").
 		Add("from", c.Header+filter.Either(c.Cookie == "", "", cookiePrefix+c.Cookie), bearerHeader).
 		Secret("keys", filter.HashPrefix+c.Provider)
 }

@@ -105,11 +105,12 @@ function _M.new(pdk)
     end
 
     --- Verify a token. It may yield. The claims come first, because they cost much less.
-    -- @tparam table audiences a list, of which the token must name one
+    -- @tparam table|nil audiences a list, of which the token must name one
+    -- @tparam table|nil optional the set of claims that it may lack
     -- @return the claims; or nil, a fixed text that says why not, and a status: 401, 429 or 503
-    function self.verify(provider, text, audiences, r)
+    function self.verify(provider, text, audiences, r, optional)
         local parsed, why = token.parse(text)
-        why = why or token.refusal(parsed.claims, provider.issuer, audiences, ngx.now())
+        why = why or token.refusal(parsed.claims, provider.issuer, audiences, ngx.now(), optional)
         if why then
             return nil, why, 401
         end

@@ -57,20 +57,26 @@ end
 
 _M.OTHER_ISSUER = "the token is from another issuer"
 
---- @tparam number now seconds since 1970
+local NONE = {}
+
+--- @tparam table|nil audiences nil admits any
+-- @tparam number now seconds since 1970
+-- @tparam table|nil optional the set of those claims among aud, exp and sub that may be missing
 -- @treturn string|nil why the claims are refused
-function _M.refusal(claims, issuer, audiences, now)
+function _M.refusal(claims, issuer, audiences, now, optional)
+    optional = optional or NONE
+    local aud, exp, sub = claims.aud, claims.exp, claims.sub
     if claims.iss ~= issuer then
         return _M.OTHER_ISSUER
-    elseif not is_for(claims.aud, audiences) then
+    elseif audiences and not is_for(aud, audiences) and not (optional.aud and aud == nil) then
         return "the token is for another audience"
-    elseif not is_time(claims.exp) then
+    elseif not is_time(exp) and not (optional.exp and exp == nil) then
         return "the token has no expiry"
-    elseif now >= claims.exp then
+    elseif exp and now >= exp then
         return "the token has expired"
     elseif claims.nbf ~= nil and not (is_time(claims.nbf) and claims.nbf <= now + LEEWAY) then
         return "the token is not valid yet"
-    elseif type(claims.sub) ~= "string" or claims.sub == "" then
+    elseif (type(sub) ~= "string" or sub == "") and not (optional.sub and sub == nil) then
         return "the token has no subject"
     end
     return nil

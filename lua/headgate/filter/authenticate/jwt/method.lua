@@ -51,7 +51,14 @@ function _M.new(pdk)
             route.credentials[conf.header] = true
         end
         conf.bearer = conf.header == "authorization"
-        local parts = { conf.provider, conf.header or "", unpack(conf.audiences) }
+        local optional = conf.optionalClaims or {}
+        conf.optional = {}
+        for _, claim in ipairs(optional) do
+            conf.optional[claim] = true
+        end
+        local parts = {
+            conf.provider, conf.header or "", table.concat(optional), unpack(conf.audiences or {}),
+        }
         for i, part in ipairs(parts) do
             parts[i] = #part .. ":" .. part
         end
@@ -68,9 +75,11 @@ function _M.new(pdk)
             return nil, { status = 503 }
         end
         local token = text:sub((scheme_end or 0) + 1)
-        local claims, why, status = providers.verify(issuer, token, conf.audiences, r)
+        local claims, why, status =
+            providers.verify(issuer, token, conf.audiences, r, conf.optional)
         if claims then
-            verified:set(key, ANY_PUSH, { text = text, claims = claims, ends = claims.exp },
+            local ends = claims.exp or math.huge
+            verified:set(key, ANY_PUSH, { text = text, claims = claims, ends = ends },
                 REMEMBERED_SECONDS, 2 * #text)
             return claims
         end
