@@ -55,6 +55,8 @@ type Options struct {
 	SharedConfigMaps []snapshot.Key
 	// Policies apply to all Ingresses and routes of their namespaces.
 	Policies []edgepolicy.Default `json:",omitempty"`
+	// OwnNamespace is that of headgate. Its Gateways are the administrator's.
+	OwnNamespace string `json:",omitempty"`
 	// ErrorBackend is the Service for the error pages of objects that name none; the zero value means the gateway's own pages.
 	ErrorBackend snapshot.Key
 	// Listeners stand in the model, sorted.

@@ -152,8 +152,7 @@ func (a *attaching) confineIngress(hosts []claim.Host) []claim.Host {
 	refused := func(name model.HostName) bool {
 		why := hostWithheld(a.confiners, a.v.Meta.Namespace, name)
 		if why != "" {
-			a.problems = append(a.problems, a.v.Problem(a.v.Object.RulesField(), problem.PathNotDelegated, fmt.Sprintf(
-				"%s, and an Ingress needs the whole host; write an HTTPRoute for the delegated paths; until then the Ingress is not served on %s", why, name)))
+			a.problems = append(a.problems, needsWholeHost(a.v, why, name))
 		}
 		return why != ""
 	}
@@ -161,6 +160,32 @@ func (a *attaching) confineIngress(hosts []claim.Host) []claim.Host {
 		hosts[i].Aliases = slices.DeleteFunc(slices.Clone(hosts[i].Aliases), func(alias claim.Alias) bool { return refused(alias.Name) })
 	}
 	return slices.DeleteFunc(hosts, func(host claim.Host) bool { return refused(host.Name) })
+}
+
+func needsWholeHost(ingress *version, why string, name model.HostName) problem.Problem {
+	return ingress.Problem(ingress.Object.RulesField(), problem.PathNotDelegated, fmt.Sprintf(
+		"%s, and an Ingress needs the whole host; write an HTTPRoute for the delegated paths; until then the Ingress is not served on %s", why, name))
+}
+
+// withheldFrom says why an Ingress, which may be nil, loses a host to a route whatever its age, or returns "". Only the Gateways of
+// headgate's own namespace count, or anybody could take any host. The last valid version of a policy holds while it is being corrected.
+func (b *Builder) withheldFrom(ingress, route *version, host model.HostKey) string {
+	if ingress == nil {
+		return ""
+	}
+	var refs []claim.PolicyRef
+	if at, found := claim.FindHost(route.Hosts, host); found {
+		refs = route.Hosts[at].Policies
+	} else if at := slices.IndexFunc(route.Streams, func(s claim.Stream) bool { return s.Listener == host.Listener }); at >= 0 {
+		refs = route.Streams[at].Policies
+	}
+	var policies []*edgepolicy.Policy
+	for _, ref := range refs {
+		if p := b.memory.policies[ref.Key]; p != nil && ref.By.Namespace == b.options.OwnNamespace && ref.Namespace != ingress.Meta.Namespace {
+			policies = append(policies, p)
+		}
+	}
+	return hostWithheld(policies, ingress.Meta.Namespace, host.Name)
 }
 
 // hostWithheld says why a namespace may not have a whole host, or returns "". What has no host name gets only the names that nobody has.

@@ -2,11 +2,13 @@ package compose_test
 
 import (
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
 	"headgate/gateway/compose/composetest"
 	"headgate/gateway/edgepolicy"
+	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/source/gatewayapi"
 )
@@ -125,4 +127,37 @@ func TestATeamAnswersNoChallengeOutsideItsPaths(t *testing.T) {
 	onListener("/blog")
 	w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {/blog: [a], /.well-known: [a]}}]")
 	onListener(challenge, "/blog")
+}
+
+func TestTheAdministratorsGatewayKeepsADelegatedHostFromOlderIngresses(t *testing.T) {
+	for _, c := range []struct {
+		name, own, host, namespace string
+		kept                       bool
+	}{
+		{"a team", "p", "x.example", "a", true},
+		{"a wildcard of a team", "p", "'*.example'", "a", true},
+		{"a stranger", "p", "x.example", "b", true},
+		{"the namespace of the policy", "p", "x.example", "p", false},
+		{"anybody's Gateway", "headgate-system", "x.example", "a", false},
+	} {
+		w := newDelegatedWorld(t, "paths")
+		w.Options.OwnNamespace, w.Options.Addresses.Pools = c.own, nil // without a pool, the Gateway shares the address of Ingresses
+		w.Spec("Ingress "+c.namespace+"/old", "ingressClassName: headgate", "rules: [{host: "+c.host+", http: {paths: [{path: /, pathType: Prefix, backend: "+appPort+"}]}}]")
+		w.teamRoute("HTTPRoute pay/r", "x.example", "{path: {value: /blog/pay}}")
+		keeps := func(step string, want bool) {
+			t.Helper()
+			r := w.Build()
+			got := slices.ContainsFunc(r.Model.Gateways.Ports, func(p *model.Port) bool { return p.Kept["x.example"] != "" })
+			if problems := string(composetest.Problems(r)); got != want || want && c.host == "x.example" && !strings.Contains(problems, "an Ingress needs the whole host") {
+				t.Errorf("%s, %s: the route keeps its host: %t\n%s", c.name, step, got, problems)
+			}
+		}
+		keeps("at first", c.kept)
+		w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {blog: [a]}}]")
+		keeps("while the policy is invalid", c.kept)
+		w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {/: [a, b, pay]}}]")
+		keeps("with all paths delegated", false)
+		w.Spec("EdgePolicy p/paths", teamPaths)
+		keeps("at last", c.kept)
+	}
 }

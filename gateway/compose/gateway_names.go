@@ -158,10 +158,11 @@ func (c *nameContest) decide(port *model.Port) {
 		return
 	}
 	route := c.oldestRoute(id)
-	switch {
-	case route == nil:
+	if route == nil {
 		return
-	case ingress != nil && !route.Meta.Created.Before(ingress.Meta.Created):
+	}
+	switch notDelegated := c.withheldFrom(ingress, route, c.name.On(id)); {
+	case ingress != nil && notDelegated == "" && !route.Meta.Created.Before(ingress.Meta.Created):
 		c.tellRoutes(port, id, ingress)
 		r := rivalry{winner: model.HostKey{Name: written}, loser: c.name.On(id), port: port.Address.Port(), verified: c.verifiedOn(id)}
 		if written != c.name {
@@ -171,7 +172,11 @@ func (c *nameContest) decide(port *model.Port) {
 		return
 	case ingress != nil && written == c.name:
 		c.rivals = append(c.rivals, rivalry{winner: c.name.On(id), loser: model.HostKey{Name: written}, verified: c.verifiedOn(id)})
-		c.problems = append(c.problems, ingress.Problem(ingress.Object.RulesField(), problem.HostConflict, c.belongsTo(route, port)))
+		lost := ingress.Problem(ingress.Object.RulesField(), problem.HostConflict, c.belongsTo(route, port))
+		if notDelegated != "" {
+			lost = needsWholeHost(ingress, notDelegated, c.name)
+		}
+		c.problems = append(c.problems, lost)
 		c.tellPassedThrough(port, id, ingress)
 	}
 	c.keep = append(c.keep, keptName{port.Address, c.name, id, route.Meta.Created})

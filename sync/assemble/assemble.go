@@ -282,6 +282,7 @@ func Build(c config.Config) compose.Options {
 		RedirectStatus:         c.HTTP.RedirectCode,
 		SharedConfigMaps:       objectKeys(c.SharedConfigMaps...),
 		Policies:               defaultPolicies(c.Policies),
+		OwnNamespace:           c.Status.LeaseNamespace,
 		ErrorBackend:           objectKeys(c.ErrorBackend)[0],
 		NoCountries:            filter.Either(c.GeoIPDatabase == "", "the edge host has no GeoIP database; have the administrator set geoipDatabase", ""),
 	})

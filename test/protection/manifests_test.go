@@ -34,6 +34,9 @@ func (w *world) documents() []document {
 		add(w.domain, 0, fmt.Sprintf("{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {namespace: %s, name: site}, stringData: {tls.crt: %q, tls.key: %q}}",
 			w.namespaces[0], certificatePEM(pki().server), keyPEM(pki().server)))
 	}
+	if w.delegated != nil {
+		add(w.domain+" paths", 0, w.delegationPolicy())
+	}
 	for _, o := range w.objects {
 		add(o.id(), o.age, w.render(o))
 		for _, f := range where(o.filters, func(f *filter) bool { return f.policy != "" }) {
@@ -98,6 +101,9 @@ func annotations(o *object) (text string) {
 	}
 	if o.canary {
 		maps.Copy(all, pairs("canary", "true", "canary-by-header", "X-Beta", "canary-weight", "30"))
+	}
+	if o.delegated != nil {
+		all["headgate.io/policies"] = strings.TrimPrefix(all["headgate.io/policies"]+", paths", ", ")
 	}
 	if o.kind == ingress && o.hasPatterns() {
 		all["use-regex"] = "true"

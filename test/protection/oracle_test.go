@@ -37,6 +37,9 @@ func (s scene) judge(q request, got outcome, seen tally) string {
 		return "the sign-in redirect names a host that the request was not routed by: " + got.location
 	}
 	routed := nginxReading.read(q.target)
+	if why := s.trespass(q, routed, got, seen); why != "" {
+		return why
+	}
 	refusedBy := s.mustRefuse(q, routed)
 	if refusedBy != nil {
 		seen[refusedBy.name+" refuses"]++

@@ -47,7 +47,7 @@ func isFocused(seed uint64) bool { return seed >= focusedSeeds && seed < policyS
 
 // The low bits of the seeds choose the settings: see settingsOf.
 var fixedPlans = []plan{{folder, 1, 96, false}, {folder, 10, 48, false}, {folder, focusedSeeds + 2433, 16, false}, {cluster, 21, 20, false},
-	{folder, policySeeds, 4 * len(blocks), false}}
+	{folder, policySeeds, 4*len(blocks) + delegatingWorlds, false}}
 
 func TestProtectedPathsStayProtected(t *testing.T) {
 	product.LookAt(t)
@@ -68,7 +68,7 @@ func TestProtectedPathsStayProtected(t *testing.T) {
 		for _, p := range fixedPlans {
 			try(p)
 		}
-		var checks []string
+		checks := []string{"delegate"}
 		for _, f := range where(filters, func(f *filter) bool { return f.admits != nil }) {
 			checks = append(checks, f.name)
 		}

@@ -185,12 +185,17 @@ func matches(pattern, path string) bool {
 // routeRules tries the HTTPRoutes of one host name after the other. Of equal matches, the oldest and then the first wins.
 func routeRules(q request, path string, edge *object, byName ...[]*object) (best choice) {
 	score := func(r rule) int { return r.rank()*4 + either(r.method != "", 2, 0) + either(r.beta, 1, 0) }
+	var refused []choice
 	for _, objects := range byName {
 		for _, o := range objects {
 			for _, r := range o.rules {
 				fits := r.match == regex && matches("^(?:"+r.path+")$", path) || r.matchesPlainly(path)
-				if fits && cmp.Or(r.method, q.method) == q.method && (q.beta || !r.beta) && (best.object == nil || score(r) > score(best.rule)) {
-					best = choice{object: o, rule: r, neighbours: []*object{edge}}
+				switch c := (choice{object: o, rule: r, neighbours: []*object{edge}}); {
+				case !fits || cmp.Or(r.method, q.method) != q.method || r.beta && !q.beta:
+				case edge.withholds(o.namespace, r.path):
+					refused = append(refused, c)
+				case best.object == nil || score(r) > score(best.rule):
+					best = c
 				}
 			}
 		}
@@ -198,7 +203,7 @@ func routeRules(q request, path string, edge *object, byName ...[]*object) (best
 			break
 		}
 	}
-	return best
+	return best.besideRefused(refused)
 }
 
 // turnsHost reports whether an Ingress has the paths of its host read as regular expressions.

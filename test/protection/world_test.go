@@ -32,6 +32,8 @@ type object struct {
 	// wide: a Secret admits the former member, a ReferenceGrant names the backend, a Gateway admits routes of all namespaces, a policy
 	// has an exception.
 	wide bool
+	// delegated are the only paths that a Gateway lets the other namespace serve; nil: all.
+	delegated []string
 
 	mistake  *mistake
 	step     int // when this version was written
@@ -88,6 +90,7 @@ type world struct {
 	block      *block    // that of its policies, or nil
 	ofPolicies []*filter // are drawn beside the others
 	quotaUsed  int       // see withinQuota
+	delegated  []string  // those of its Gateway
 	inFolder   bool
 	objects    []*object
 	born, step int
@@ -108,13 +111,16 @@ func newWorld(seed uint64, number int, source sourceKind) *world {
 	}
 	if seed >= policySeeds {
 		w.usePolicy(&blocks[number/4%len(blocks)])
+		if number%(4*len(blocks)+delegatingWorlds) >= 4*len(blocks) {
+			w.delegate()
+		}
 	}
 	for _, namespace := range w.namespaces {
 		w.objects = append(w.objects, &object{kind: secret, namespace: namespace, name: "staff", wide: true},
 			&object{kind: secret, namespace: namespace, name: "clients", wide: true})
 	}
 	if slices.Contains(w.kinds, httpRoute) {
-		edge := &object{kind: gateway, namespace: w.namespaces[0], name: "edge", hosts: []string{"*." + w.domain}, wide: !w.oneIn(5)}
+		edge := &object{kind: gateway, namespace: w.namespaces[0], name: "edge", hosts: []string{"*." + w.domain}, wide: !w.oneIn(5) || w.delegated != nil, delegated: w.delegated}
 		if w.oneIn(4) {
 			edge.filters = w.withFilter(nil, gateway, onObject)
 		}
@@ -143,7 +149,10 @@ func (w *world) routing() []*object {
 
 func (w *world) create() {
 	w.born++
-	o := &object{kind: pick(w, w.kinds...), namespace: w.namespaces[w.IntN(5)/4], name: fmt.Sprintf("o%d", w.born), age: w.born, step: w.step, otherClass: w.oneIn(20)}
+	o := &object{kind: pick(w, w.kinds...), namespace: w.namespaces[w.IntN(5)/either(w.delegated == nil, 4, 3)], name: fmt.Sprintf("o%d", w.born), age: w.born, step: w.step, otherClass: w.oneIn(20)}
+	if w.delegated != nil && w.born == 2 {
+		o.namespace = w.namespaces[1]
+	}
 	o.hosts = w.drawHosts(o.kind)
 	// Many sites have an open "/" that gets whatever slips past a protected rule.
 	site := w.born == 1 && !w.oneIn(4)
@@ -237,6 +246,8 @@ func (w *world) drawBackends(o *object) []string {
 	switch {
 	case o.canary:
 		return []string{o.namespace + "/canary"}
+	case w.delegated != nil && o.namespace == w.namespaces[1]: // see trespass
+		return []string{o.namespace + "/web"}
 	case w.oneIn(25):
 		return []string{o.namespace + "/missing"}
 	case o.kind == httpRoute && w.oneIn(6):
