@@ -98,6 +98,7 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 		}
 	}
 	files.InlineValues(input)
+	files.AddLoneValues(input, f.Products)
 	report, err := convert.Run(cmd.Context(), input, f.Options)
 	if cluster.failure != nil {
 		return &exitError{exitUnreachable, cluster.failure}

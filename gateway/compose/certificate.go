@@ -13,6 +13,9 @@ import (
 
 const tlsSecretType, opaqueSecretType = "kubernetes.io/tls", "Opaque"
 
+// ReadsSecretType reports whether Secrets of a type are read from a cluster.
+func ReadsSecretType(name string) bool { return name == tlsSecretType || name == opaqueSecretType }
+
 // certificate is what a TLS Secret holds. Of the parsed leaf only this is kept: at 5,000 certificates the rest takes 8 MB.
 type certificate struct {
 	model *model.Certificate
@@ -25,7 +28,7 @@ type certificate struct {
 // parseCertificate reads a TLS Secret. The error names the key of the Secret and what to write, and never
 // holds any of its bytes.
 func parseCertificate(s *snapshot.Secret) (*certificate, error) {
-	if s.Type != tlsSecretType && s.Type != opaqueSecretType {
+	if !ReadsSecretType(s.Type) {
 		return nil, fmt.Errorf("the Secret has type %q; write type %s", s.Type, tlsSecretType)
 	}
 	pair, err := pki.ParsePair(s.Data)

@@ -108,11 +108,15 @@ func (h *host) verifyTokens(rule *frame.Rule, policy frame.Field) {
 // readProvider returns nil if it has closed the provider.
 func (h *host) readProvider(provider frame.Field, name string) frame.Map {
 	issuer, audiences := provider.Get("issuer").Text(), provider.Get("audiences").Texts()
-	if issuer == "" || len(audiences) == 0 {
-		provider.Close("headgate checks the issuer and the audience of every token; add issuer and audiences")
+	if issuer == "" {
+		provider.Close("headgate checks the issuer of every token; add issuer")
 		return nil
 	}
-	jwt, remote := frame.Map{"issuer": issuer, "audiences": audiences}, provider.Get("remoteJWKS")
+	// Envoy demands only the claims that it compares.
+	jwt, remote := frame.Map{"issuer": issuer, "optionalClaims": []string{"aud", "exp", "sub"}}, provider.Get("remoteJWKS")
+	if len(audiences) > 0 {
+		jwt["audiences"], jwt["optionalClaims"] = audiences, []string{"exp", "sub"}
+	}
 	if local := provider.Get("localJWKS"); local.Exists() {
 		keys := frame.Value{Namespace: h.root.Namespace, Secret: local.Get("secretName").Text(), Key: local.Get("key").Text()}
 		jwt["secret"] = h.Secret(local, h.root.Namespace, name, map[string][]frame.Value{"keys.json": {keys}})
@@ -136,11 +140,12 @@ func (h *host) authorize(rule *frame.Rule, ofHost, ofRoute frame.Field) {
 	if ofHost.Get("extensionRef.name").Text() != "" {
 		server = ofHost
 	}
-	disabled := false
-	for _, policy := range []frame.Field{server.Get("authPolicy"), ofHost.Get("authPolicy"), ofRoute} {
-		if policy.Peek() != nil {
-			disabled = policy.Get("disabled").Bool()
-		}
+	disabled := h.authorization.Get("authPolicy.disabled").Bool()
+	if ofHost.Exists() { // even without an authPolicy, it turns the global server on
+		disabled = ofHost.Get("authPolicy.disabled").Bool()
+	}
+	if ofRoute.Exists() {
+		disabled = ofRoute.Get("disabled").Bool()
 	}
 	if disabled || !server.Exists() {
 		ofRoute.Use()
@@ -183,7 +188,7 @@ func (c *converter) askServer(rule *frame.Rule, server frame.Field) {
 		auth.ExternalAuthProtocol, auth.HTTPAuthConfig = gatewayv1.HTTPRouteExternalAuthHTTPProtocol, &gatewayv1.HTTPAuthConfig{
 			Path:                   settings.Get("pathPrefix").Text(),
 			AllowedRequestHeaders:  exactNames(settings.Get("allowedAuthorizationHeaders")),
-			AllowedResponseHeaders: exactNames(settings.Get("allowedUpstreamHeaders")),
+			AllowedResponseHeaders: frame.OnlyHeaders(exactNames(settings.Get("allowedUpstreamHeaders"))),
 		}
 	} else {
 		auth.ExternalAuthProtocol, auth.GRPCAuthConfig = gatewayv1.HTTPRouteExternalAuthGRPCProtocol, &gatewayv1.GRPCAuthConfig{}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
@@ -126,7 +127,7 @@ func (h *host) settleConditions() {
 		withSlash := r.conditions
 		withSlash.path += "/"
 		if r.kind == byPrefix && r.path != "" && byKey[withSlash.key()] != nil {
-			r.kind = byExact // all that is left to it of whole segments
+			r.kind, r.narrowed = byExact, r.path // all that is left to it of whole segments
 		}
 		for i, v := range r.values {
 			opposite := r.conditions
@@ -137,6 +138,57 @@ func (h *host) settleConditions() {
 			}
 		}
 	}
+}
+
+// keepBarePaths leaves /a to the route that has it in Contour, if the prefix /a/ has other checks. That prefix would take it.
+func (h *host) keepBarePaths() {
+	routes := slices.DeleteFunc(h.routes(), func(r *route) bool { return r.replaced })
+	for _, r := range routes {
+		bare, hasSlash := strings.CutSuffix(r.path, "/")
+		// Contour adds /a itself to a prefix that is replaced.
+		if r.kind != byPrefix || !hasSlash || bare == "" || r.field.Get("pathRewritePolicy").Exists() {
+			continue
+		}
+		outer := outerRoute(routes, bare)
+		if outer == nil || outer.kind != byPrefix || outer.checks() == r.checks() {
+			continue
+		}
+		exact := *outer
+		exact.kind, exact.path, exact.narrowed = byExact, bare, cmp.Or(outer.path, "/")
+		routes = append(routes, &exact)
+		for _, m := range h.members {
+			if slices.Contains(m.routes, outer) {
+				m.routes = append(m.routes, &exact)
+			}
+		}
+	}
+}
+
+// outerRoute returns the route without further conditions that gets a path, or nil.
+func outerRoute(routes []*route, path string) (found *route) {
+	for _, r := range routes {
+		switch {
+		case r.values != nil:
+		case r.kind == byExact && r.path == path:
+			return r
+		case r.kind == byRegex:
+			if matches, _ := regexp.MatchString("^(?:"+r.path+")$", path); matches { // the judge reports a wrong one
+				return r
+			}
+		case r.kind == byPrefix && strings.HasPrefix(path, r.path) && (found == nil || len(r.path) > len(found.path)):
+			found = r
+		}
+	}
+	return found
+}
+
+// checks is the same for routes that admit the same clients.
+func (r *route) checks() string {
+	text := strconv.FormatBool(r.broken)
+	for _, key := range []string{"ipAllowPolicy", "ipDenyPolicy", "jwtVerificationPolicy", "authPolicy", "directResponsePolicy"} {
+		text += fmt.Sprint(key, r.field.Get(key).Peek())
+	}
+	return text
 }
 
 func (c conditions) match() gatewayv1.HTTPRouteMatch {

@@ -10,6 +10,8 @@ const (
 	prefix = group + "/"
 
 	kindProxy, kindDelegation, kindExtension, kindConfiguration = "HTTPProxy", "TLSCertificateDelegation", "ExtensionService", "ContourConfiguration"
+	// kindDeployment has the configuration for the Gateway provisioner.
+	kindDeployment = "ContourDeployment"
 
 	// toHTTPS is the status of Envoy's redirect.
 	toHTTPS = 301
@@ -26,9 +28,11 @@ func Product() frame.Product {
 				"spec.loadBalancerPolicy", "spec.timeoutPolicy", "spec.circuitBreakerPolicy",
 			}},
 			{Group: group, Kind: kindConfiguration, Resource: "contourconfigurations", Tunes: []string{"spec"}},
+			{Group: group, Kind: kindDeployment, Resource: "contourdeployments", Tunes: []string{"spec"}},
 		},
 		Controllers: []string{prefix}, Classes: []string{"contour"}, Images: []string{"/contour:", "/contour@"}, Charts: []string{"contour"},
-		Annotations: []string{prefix}, Tunes: []string{prefix + "max-*", prefix + "num-retries", prefix + "per-try-timeout"},
+		GuardingValues: []string{"configInline", "existingConfigMap"},
+		Annotations:    []string{prefix}, Tunes: []string{prefix + "max-*", prefix + "num-retries", prefix + "per-try-timeout"},
 		Convert: convert, Table: table(),
 	}
 }
@@ -78,9 +82,9 @@ func convert(conversion *frame.Conversion) {
 
 func table() []frame.Row {
 	return []frame.Row{
-		{From: "HTTPProxy, `includes`", To: "an HTTPRoute in each namespace, and [`delegate`](policies.md#delegate-paths-to-teams) on the Gateway", Note: "A cycle, or an include that is missing, closes its paths. Orphans are listed. Header conditions of an include do not confine a team. Teams are confined only if the Gateway has an address of its own"},
+		{From: "HTTPProxy, `includes`", To: "an HTTPRoute in each namespace, and [`delegate`](policies.md#delegate-paths-to-teams) on the Gateway", Note: "A cycle, or an include that is missing, closes its paths. Orphans are listed. Header conditions of an include do not confine a team. A wildcard also matches names with further labels"},
 		{From: "`ingressClassName`", To: "a Gateway for each class"},
-		{From: "`prefix`, `exact`, `regex`", To: "path matches", Note: "A prefix matches whole segments: `/app` no longer matches `/apple`, unless that would change its checks. `/app/` also matches `/app`"},
+		{From: "`prefix`, `exact`, `regex`", To: "path matches", Note: "A prefix `/app` also gets a pattern for `/apple`, unless it is replaced or delegated. `/app/` also matches `/app`, unless that would change its checks"},
 		{From: "`header`, `queryParameter`", To: "matches", Note: "`notpresent` and `treatMissingAsEmpty` close, unless another route has the opposite condition"},
 		{From: "`services`: `weight`, `mirror`, `protocol`, `validation`", To: "`backendRefs`, `RequestMirror`, `appProtocol`, BackendTLSPolicy", Note: "`h2` without `validation` becomes HTTP/1.1 over TLS"},
 		{From: "`pathRewritePolicy`, `requestRedirectPolicy`, `directResponsePolicy`", To: "`URLRewrite`, `RequestRedirect`, `respond`"},
@@ -91,12 +95,12 @@ func table() []frame.Row {
 		{From: "`clientValidation`", To: "`tls.frontend` of a Gateway", Note: "`crlSecret` and `skipClientCertValidation` close. Backends do not get the certificate"},
 		{From: "`tcpproxy`", To: "TLSRoute", Note: "With `passthrough`, or behind a listener that terminates TLS"},
 		{From: "`ipAllowPolicy`, `ipDenyPolicy`", To: "`clients`"},
-		{From: "`jwtProviders`", To: "`authenticate.jwt`", Note: "A provider without `issuer` or `audiences` closes"},
+		{From: "`jwtProviders`", To: "`authenticate.jwt`", Note: "A provider without `issuer` closes"},
 		{From: "`authorization`, `globalExtAuth`, ExtensionService", To: "`ExternalAuth` over gRPC or HTTP", Note: "`context` closes. `failOpen` is not kept"},
 		{From: "`rateLimitPolicy`", To: "`limits`", Note: "A local limit counts for each client. Global limits are listed"},
 		{From: "`cookieRewritePolicies`, `internalRedirectPolicy`, `slowStartPolicy`", To: "listed"},
 		{From: "annotations of Ingresses", To: "redirects, `timeouts`, `retry`, certificates of other namespaces"},
 		{From: "annotations of Services", To: "`appProtocol`, `max-requests`, `max-requests-per-peer`"},
-		{From: "`contour.yaml`, ContourConfiguration, `--root-namespaces`", To: "`headgate.yaml`, and filters of each rule"},
+		{From: "`contour.yaml`, ContourConfiguration, ContourDeployment, `--root-namespaces`", To: "`headgate.yaml`, and filters of each rule", Note: "All routes close if a Deployment names a configuration that the files lack"},
 	}
 }

@@ -18,9 +18,8 @@ type host struct {
 	// gateway is "" for the product's own.
 	gateway string
 	// from are the fields of the root that concern all routes of the host.
-	from     []frame.Field
-	members  []*member
-	prefixes []frame.StringPrefix
+	from    []frame.Field
+	members []*member
 	// used has the paths of the checks of the root that some route keeps.
 	used map[string]bool
 }
@@ -41,6 +40,8 @@ type route struct {
 	namespace string
 	// broken is set for an include, and replaced if a later route has the same conditions.
 	broken, replaced bool
+	// narrowed is the prefix as it was written, if the route has become an exact one.
+	narrowed string
 }
 
 // A tree in which each HTTPProxy includes the next one twice doubles at every level.
@@ -71,6 +72,9 @@ func (c *converter) convertProxies() (hosts []*host) {
 		h.convert()
 	}
 	for _, proxy := range c.Objects(kindProxy) {
+		if status := proxy.Get("status.currentStatus"); status.Peek() == "invalid" {
+			status.Differs("Contour calls it invalid, so the copy may serve what Contour does not; correct what its status says, or delete it")
+		}
 		if !c.included[proxy] && !proxy.Get("spec.virtualhost").Exists() {
 			gatewayOf(proxy)
 			proxy.Get("spec").Differs("no root HTTPProxy in the input includes it, so it has no host name and is not converted; add its root to the input, or delete it")
@@ -101,14 +105,13 @@ func (h *host) convert() {
 			h.from = append(h.from, h.root.Get("spec").Key(key))
 		}
 	}
+	if strings.HasPrefix(h.name, "*") {
+		h.spec.Get("fqdn").Note("the wildcard also matches names with further labels")
+	}
 	secure := h.secureListener()
 	h.include(&member{proxy: h.root}, nil)
 	h.settleConditions()
-	for _, r := range h.routes() {
-		if r.kind == byPrefix && !r.replaced {
-			h.prefixes = append(h.prefixes, r.asPrefix())
-		}
-	}
+	h.keepBarePaths()
 	if h.root.Get("spec.tcpproxy").Exists() {
 		h.convertTCP(secure)
 	}
@@ -175,9 +178,9 @@ func (h *host) addRoutes(m *member, secure *frame.Listener) {
 			continue
 		}
 		if insecure := r.field.Get("permitInsecure").Bool(); secure != nil && (!insecure || h.alwaysSecure) {
-			redirected = append(redirected, h.rules(r)...)
+			redirected = append(redirected, h.rule(m, r))
 		} else {
-			direct = append(direct, h.rules(r)...)
+			direct = append(direct, h.rule(m, r))
 		}
 	}
 	name := ""

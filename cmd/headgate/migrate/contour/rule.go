@@ -2,7 +2,7 @@ package contour
 
 import (
 	"cmp"
-	"fmt"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -14,36 +14,21 @@ import (
 	"headgate/gateway/units"
 )
 
-// rules converts a route. The second rule, if there is one, has the paths that continue its prefix within a segment.
-func (h *host) rules(r *route) []*frame.Rule {
+// rule converts a route of a member.
+func (h *host) rule(m *member, r *route) *frame.Rule {
 	rule := &frame.Rule{From: []frame.Field{r.field}}
 	rule.Matches = []gatewayv1.HTTPRouteMatch{r.match()}
 	if !r.broken {
 		h.fill(rule, r)
 	}
-	if r.kind != byPrefix {
-		return []*frame.Rule{rule}
+	switch {
+	case r.kind != byPrefix && r.narrowed != r.path || strings.HasSuffix(r.path, "/"):
+	case r.namespace != h.root.Namespace && r.path == m.conditions.path:
+		r.field.Differs("%s", frame.PrefixDiffers(r.path, "go to other rules", "a namespace is confined to whole segments"))
+	default:
+		rule.StringPrefix = r.path
 	}
-	return h.WithContinuation(rule, r.asPrefix(), h.prefixes)
-}
-
-func (r *route) asPrefix() frame.StringPrefix {
-	return frame.StringPrefix{Path: r.path, Namespace: r.namespace, Checks: r.restrictions(), Conditional: r.values != nil}
-}
-
-// restrictions is the same for routes that admit the same clients. A field that is unknown counts as a restriction.
-func (r *route) restrictions() string {
-	harmless := []string{
-		"conditions", "services", "enableWebsockets", "permitInsecure", "timeoutPolicy", "retryPolicy", "healthCheckPolicy", "loadBalancerPolicy", "pathRewritePolicy",
-		"requestHeadersPolicy", "responseHeadersPolicy", "cookieRewritePolicies", "rateLimitPolicy", "internalRedirectPolicy", "requestRedirectPolicy",
-	}
-	text := ""
-	for _, key := range r.field.Keys() {
-		if !slices.Contains(harmless, key) {
-			text += fmt.Sprint(key, r.field.Key(key).Peek())
-		}
-	}
-	return text
+	return rule
 }
 
 func (h *host) fill(rule *frame.Rule, r *route) {
@@ -77,7 +62,7 @@ func (h *host) fill(rule *frame.Rule, r *route) {
 // newPath replaces what the route has matched.
 func (r *route) newPath(replacement string) *gatewayv1.HTTPPathModifier {
 	if r.kind != byPrefix {
-		return frame.ReplacePath(replacement)
+		return frame.ReplacePath(replacement + strings.TrimPrefix(r.path, cmp.Or(r.narrowed, r.path)))
 	}
 	return frame.ReplacePrefix(replacement)
 }
@@ -88,8 +73,10 @@ func (r *route) rewrite(rule *frame.Rule) {
 	for _, item := range r.field.Get("pathRewritePolicy.replacePrefix").Items() {
 		replacements[item.Get("prefix").Text()] = item.Get("replacement").Text()
 	}
-	if replacement := cmp.Or(replacements[cmp.Or(r.path, "/")], replacements[""]); replacement != "" {
-		rule.Rewrite().Path = r.newPath(replacement)
+	if replacement := cmp.Or(replacements[cmp.Or(r.narrowed, r.path, "/")], replacements[""]); replacement != "" {
+		if rule.Rewrite().Path = r.newPath(replacement); cmp.Or(r.path, "/") == "/" && !strings.HasSuffix(replacement, "/") {
+			r.field.Get("pathRewritePolicy").Differs("Envoy turns /a into %sa, and headgate into %[1]s/a; end the replacement with a slash", replacement)
+		}
 	}
 }
 
@@ -114,6 +101,7 @@ func (r *route) redirect(field frame.Field) gatewayv1.HTTPRouteFilter {
 }
 
 func (h *host) tune(rule *frame.Rule, field frame.Field) {
+	h.noteAffinityCookie(field)
 	limitTime(rule, field.Get("timeoutPolicy.response"))
 	idle := field.Get("timeoutPolicy.idle")
 	if d, set := timeout(idle); set {
@@ -133,6 +121,16 @@ func (h *host) tune(rule *frame.Rule, field frame.Field) {
 			statuses = append(statuses, status.Int())
 		}
 		retry(rule, policy.Get("count"), policy.Get("perTryTimeout"), retriedCodes(on, conditions, statuses))
+	}
+}
+
+// noteAffinityCookie takes a rewrite of Contour's own cookie that asks for what the cookie of headgate has anyway.
+func (h *host) noteAffinityCookie(route frame.Field) {
+	usual := frame.Map{"name": "X-Contour-Session-Affinity", "pathRewrite": frame.Map{"value": "/"}, "sameSite": "Lax", "secure": h.spec.Get("tls").Exists()}
+	for _, policy := range route.Get("cookieRewritePolicies").Items() {
+		if !slices.ContainsFunc(policy.Keys(), func(key string) bool { return !reflect.DeepEqual(policy.Key(key).Peek(), usual[key]) }) {
+			policy.Note("the session cookie of headgate has these attributes")
+		}
 	}
 }
 

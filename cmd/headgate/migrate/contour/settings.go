@@ -1,6 +1,7 @@
 package contour
 
 import (
+	"reflect"
 	"slices"
 	"strings"
 
@@ -27,7 +28,11 @@ func (c *converter) readSettings() {
 		}
 	}
 	for _, values := range c.Values() {
+		if own := values.Get("existingConfigMap"); own.Text() != "" && files == nil && !c.Runs() {
+			c.CloseAll(own, "this ConfigMap is not in the input, and its globalExtAuth may restrict access; add it")
+		}
 		files = append(files, values.Get("configInline"))
+		c.ChartExposure(values, values.Get("envoy.service"))
 	}
 	for _, file := range files {
 		c.readConfiguration(file, func(inFile, _ string) frame.Field { return file.Get(inFile) })
@@ -38,8 +43,14 @@ func (c *converter) readSettings() {
 			}
 		}
 	}
+	var specs []frame.Field
 	for _, resource := range c.Objects(kindConfiguration) {
-		spec := resource.Get("spec")
+		specs = append(specs, resource.Get("spec"))
+	}
+	for _, resource := range c.Objects(kindDeployment) {
+		specs = append(specs, resource.Get("spec.runtimeSettings"))
+	}
+	for _, spec := range specs {
 		c.readConfiguration(spec, func(_, inResource string) frame.Field { return spec.Get(inResource) })
 		c.rootNamespaces = append(c.rootNamespaces, spec.Get("httpproxy.rootNamespaces").Texts()...)
 		if proxyProtocol := spec.Get("envoy.listener.useProxyProtocol"); proxyProtocol.Bool() {
@@ -48,9 +59,20 @@ func (c *converter) readSettings() {
 	}
 	for _, workload := range c.Workloads() {
 		for _, container := range workload.Get("spec.template.spec.containers").Items() {
-			c.readFlags(container.Get("args"))
+			if strings.Contains(container.Get("image").Text(), "envoy") { // the controller's own Service is always a ClusterIP
+				c.Exposure(workload)
+			}
+			args := container.Get("args")
+			if c.readFlags(args); len(files)+len(specs) == 0 && !c.Runs() && slices.ContainsFunc(args.Texts(), namesConfiguration) {
+				c.CloseAll(args, "the configuration that they name is not in the input, and its globalExtAuth may restrict access; add it")
+			}
 		}
 	}
+}
+
+func namesConfiguration(arg string) bool {
+	name, _, _ := strings.Cut(arg, "=")
+	return name == "-c" || name == "--config-path" || name == "--contour-config-name"
 }
 
 func (c *converter) readFlags(field frame.Field) {
@@ -75,7 +97,11 @@ func (c *converter) behindProxy(field frame.Field, key string) {
 func (c *converter) readConfiguration(whole frame.Field, get func(inFile, inResource string) frame.Field) {
 	c.alwaysSecure = get("disablePermitInsecure", "httpproxy.disablePermitInsecure").Bool() || c.alwaysSecure
 	if auth := whole.Get("globalExtAuth"); len(auth.Keys()) > 0 {
-		c.authorization = auth
+		if first := c.authorization; !first.Exists() {
+			c.authorization = auth
+		} else if auth.Use(); !reflect.DeepEqual(first.Peek(), auth.Peek()) {
+			c.CloseAll(auth, "%s has another server, and nothing says which routes each one checks; give the files of one installation at a time", first.Object())
+		}
 	}
 	if whole.Get("policy").Exists() {
 		c.requestHeaders, c.responseHeaders = get("policy.request-headers", "policy.requestHeaders"), get("policy.response-headers", "policy.responseHeaders")

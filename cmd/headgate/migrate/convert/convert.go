@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"headgate/cmd/headgate/migrate/report"
 	"headgate/cmd/headgate/migrate/settings"
 	"headgate/gateway/snapshot"
+	"headgate/sync/assemble"
 	"headgate/sync/source/rbac"
 )
 
@@ -94,8 +96,10 @@ func Run(ctx context.Context, in *frame.Input, o Options) (*Report, error) {
 	if err := m.file.Override(o.Set); err != nil {
 		return nil, err
 	}
+	edge := assemble.Build(m.file.Config)
 	m.Result = frame.Convert(in, o.Products, frame.Options{
-		Gateway: o.Gateway, GatewayClass: o.GatewayClass, Controller: cmp.Or(m.file.ControllerNames...), TakeOver: o.TakeOver,
+		Gateway: o.Gateway, OwnNamespace: m.file.Status.LeaseNamespace, GatewayClass: o.GatewayClass, Controller: cmp.Or(m.file.ControllerNames...),
+		TakeOver: o.TakeOver, WithSecrets: o.WithSecrets, Listeners: edge.Listeners, HostPorts: edge.HostPorts,
 		Set: func(key, origin string, values ...string) bool {
 			return slices.ContainsFunc(o.Set, func(pair string) bool { return strings.HasPrefix(pair, key+"=") }) || m.file.Derive(key, origin, values...)
 		},
@@ -126,6 +130,7 @@ func (m *migration) reviewInput() {
 	}) {
 		m.say(report.Alike, "ingress-nginx", "headgate serves its Ingresses as they are; run 'headgate migrate ingress-nginx' for them")
 	}
+	m.findSharedHosts()
 	charts := 0
 	for _, o := range m.in.Objects("HelmRelease") {
 		if o.Origin != "" && slices.ContainsFunc(o.Get("spec.values").Keys(), func(key string) bool {
@@ -136,6 +141,23 @@ func (m *migration) reviewInput() {
 	}
 	if charts > 0 && !m.in.Live {
 		m.say(report.Different, "Helm releases", "the values of %d ask for routes, which only their charts can write; read the cluster to convert these, too", charts)
+	}
+}
+
+// findSharedHosts names the Ingresses that headgate may serve already, and that would meet a converted route on one address.
+func (m *migration) findSharedHosts() {
+	converted := map[string]bool{}
+	for _, v := range m.Verdicts {
+		for _, host := range v.Hosts {
+			converted[host] = m.WhyPool == ""
+		}
+	}
+	for _, o := range m.Others {
+		for _, rule := range o.Get("spec.rules").Items() {
+			if host, _ := rule.Get("host").Peek().(string); converted[host] && slices.Contains([]string{"nginx", m.file.IngressClass}, frame.ClassOf(o)) {
+				m.say(report.Different, o.String(), "a converted route has its host %s, and one address serves only one of the two; give the Gateway an address of its own", host)
+			}
+		}
 	}
 }
 
@@ -158,8 +180,15 @@ func (m *migration) sumUp() {
 		r.Products = append(r.Products, p.Name)
 	}
 	r.Routes = []report.Route{}
-	for _, v := range m.Verdicts {
-		r.Routes = append(r.Routes, *v)
+	for _, source := range slices.SortedFunc(maps.Keys(m.Verdicts), func(a, b *frame.Object) int { return cmp.Compare(a.String(), b.String()) }) {
+		v := m.Verdicts[source]
+		if !m.Uncounted[source] {
+			r.Routes = append(r.Routes, *v)
+			continue
+		}
+		for _, f := range v.Findings {
+			m.say(f.Level, strings.TrimSuffix(source.String()+", "+f.Subject, ", "), "%s", f.Message)
+		}
 	}
 	r.Summary = report.Summarize(r.Routes)
 	r.Summary.Others, r.ServedWhole = len(m.Others), 100*r.Summary.Alike/max(1, r.Summary.Total())
@@ -183,7 +212,7 @@ func (m *migration) publish() (*Report, error) {
 		return nil, err
 	}
 	out.Config, out.Roles = []byte(public(string(config))), m.roles()
-	if m.NeedsPool {
+	if m.WhyPool != "" {
 		out.Config = append(out.Config, "\n# Each Gateway needs an address of its own, and is not served without one:\n"+
 			"# loadBalancer: {pools: [{name: "+frame.Pool+", addresses: [192.0.2.20-192.0.2.29]}]}\n"...)
 	}

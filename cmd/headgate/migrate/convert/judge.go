@@ -14,6 +14,7 @@ import (
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/sync/answers/lint"
+	"headgate/sync/config"
 )
 
 // judge lints the output beside the objects that it names. Each Gateway is built by itself, as it will have its own address.
@@ -32,7 +33,11 @@ func (m *migration) judge(ctx context.Context) {
 			name := fmt.Sprint("output-", i)
 			byFile[name], files = o, append(files, lint.File{Name: name, Content: []byte(report.Compact(withoutAddress(o)))})
 		}
-		for _, f := range lint.Run(ctx, files, lint.Options{Config: m.file.Config, GatewayClass: m.GatewayClass}, m.Now).Findings {
+		edge := m.file.Config
+		if gateway.OwnAddress != "" {
+			edge.LoadBalancer.Pools = []config.Pool{{Name: frame.Pool, Addresses: []string{"198.51.100.1/32"}}}
+		}
+		for _, f := range lint.Run(ctx, files, lint.Options{Config: edge, GatewayClass: m.GatewayClass}, m.Now).Findings {
 			if o := byFile[f.File]; o != nil {
 				m.weigh(o, f)
 			}
@@ -80,6 +85,9 @@ func (m *migration) named() (files []lint.File) {
 	for _, key := range slices.SortedFunc(maps.Keys(secrets), snapshot.Key.Compare) {
 		if _, usable := m.in.SecretData(key); usable {
 			add(m.in.Secret(key).Copy())
+		}
+		if o := m.in.Secret(key); o != nil && !frame.IsReadable(o) {
+			m.say(report.NotServed, o.String(), "headgate reads only the types Opaque and kubernetes.io/tls, so its routes are closed; create it again with one of these")
 		}
 	}
 	for _, k := range frame.Kinds(m.Options.Products) {

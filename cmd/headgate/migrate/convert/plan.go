@@ -18,31 +18,53 @@ func (m *migration) step(text string, lines ...string) {
 }
 
 func (m *migration) plan() {
-	if m.NeedsPool {
-		m.say(report.Alike, "headgate.yaml", "add the pool %s, as its last comment shows: on one address, the routes of a private Gateway would become public", frame.Pool)
+	if m.WhyPool != "" {
+		m.say(report.Alike, "headgate.yaml", "add the pool %s, as its last comment shows: %s", frame.Pool, m.WhyPool)
 	}
-	m.step("Install the CRDs of Gateway API, if the cluster lacks them, and then the kind EdgePolicy and the roles.",
-		"headgate crd | kubectl apply -f -", "kubectl apply -f rbac.yaml")
+	crds := "Install the CRDs of Gateway API, if the cluster lacks them"
+	if fields := m.experimentalFields(); fields != nil {
+		crds = "Install the experimental CRDs of Gateway API, for the standard ones lack " + strings.Join(fields, " and ")
+	}
+	m.step(crds+" (docs/start/first-gateway.md). Add the kind EdgePolicy and the roles, and make a kubeconfig with the token (docs/start/first-cluster.md).",
+		"headgate crd | kubectl apply -f -", "kubectl apply -f rbac.yaml", report.Kubectl("headgate-system", "create", "token", "headgate", "--duration=8760h"))
 	m.step("On each edge host, add your addresses to headgate.yaml, install it with the kubeconfig, and start headgate.",
-		"install -m 644 headgate.yaml /etc/headgate/headgate.yaml", "headgate doctor", "systemctl enable --now headgate-vip headgate")
+		"install -m 640 -g headgate KUBECONFIG /etc/headgate/kubeconfig", "install -m 644 headgate.yaml /etc/headgate/headgate.yaml",
+		"headgate doctor", "systemctl enable --now headgate && systemctl restart headgate-vip")
 	m.report.Plan = append(m.report.Plan, m.Steps...)
 	m.planSecrets()
 	m.planServices()
-	apply := report.Kubectl("", "apply", "-f", "objects.yaml")
+	// kubectl goes on after an object that is refused. If that is a protected route, an open one would get its requests.
+	apply := report.Kubectl("", "apply", "--dry-run=server", "-f", "objects.yaml") + " && " + report.Kubectl("", "apply", "-f", "objects.yaml")
 	if m.TakeOver {
-		m.step("Move the clients. These objects ask for the addresses of the old gateway, and external-dns reads them. Give headgate those "+
-			"addresses in a pool once the old gateway has let them go, or delete the old routes so that their records move.", apply, "headgate status --wait")
+		text := "Move the clients. external-dns now reads the new routes, if its sources include their kinds, such as gateway-httproute. " +
+			"Delete the old routes so that their records move, or change the records yourself."
+		if m.HasAddresses {
+			text += " The Gateways ask for the addresses of the old ones: give headgate those in a pool once the old gateway has let them go."
+		}
+		m.step(text, apply, "headgate status --wait")
 	} else {
 		m.step("Apply the objects beside the old ones. No client is affected: they take no address of the old gateway, and external-dns passes over them.",
 			apply, "headgate status --wait")
 		m.step("Compare the answers of both gateways.", "headgate compare objects.yaml --old OLD-ADDRESS --new NEW-ADDRESS")
-		m.step("Move the clients: run this command again with --take-over --force, and follow its plan. Without external-dns, change the DNS records yourself.")
+		m.step("Move the clients: run this command again with --take-over --force, and follow its plan.")
 	}
 	m.step("When the old gateway gets no more requests, delete its routes and policies, and then the gateway.")
 	m.report.WayBack = []report.Step{
 		{Text: "Apply the old routes again if you have deleted them, and give the old gateway its addresses and DNS records back."},
 		{Text: "When headgate gets no more requests, delete the new objects.", Lines: []string{report.Kubectl("", "delete", "-f", "objects.yaml")}},
 	}
+}
+
+// experimentalFields lists those of the routes that the standard channel of Gateway API lacks.
+func (m *migration) experimentalFields() (used []string) {
+	for _, field := range []string{"externalAuth", "retry", "sessionPersistence"} {
+		if slices.ContainsFunc(m.Manifests, func(o *frame.Manifest) bool {
+			return slices.Contains(frame.RouteKinds(), o.Kind) && strings.Contains(report.Compact(o.Body), `"`+field+`":`)
+		}) {
+			used = append(used, field)
+		}
+	}
+	return used
 }
 
 func (m *migration) planSecrets() {
@@ -80,7 +102,8 @@ func copyCommand(s frame.Secret) string {
 		}
 		command += " " + shell.Word("--from-file="+key+"=") + "<(" + strings.Join(parts, "; echo; ") + ")"
 	}
-	return command
+	// It can be repeated, and leaves no values in an annotation.
+	return command + " --dry-run=client -o yaml | kubectl apply --server-side -f -"
 }
 
 func (m *migration) servicesToChange() []snapshot.Key {

@@ -3,11 +3,13 @@ package envoygateway
 import (
 	"cmp"
 	"net/netip"
+	"regexp"
 	"slices"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/cmd/headgate/migrate/frame"
+	"headgate/cmd/headgate/migrate/report"
 	"headgate/gateway/snapshot"
 )
 
@@ -27,8 +29,19 @@ func (c conversion) filters(r *frame.Route, rule *frame.Rule) {
 	}
 }
 
-// body reads the text of an answer, which is inline or in a ConfigMap.
-func (c conversion) body(f frame.Field) string {
+// variable finds the command operators that Envoy replaces in the values of headers.
+var variable = regexp.MustCompile(`%[A-Z][A-Z_]+(\([^)]*\))?(:\d+)?%`)
+
+func listVariables(r *frame.Route, rule *frame.Rule) {
+	if found := variable.FindString(report.Compact(rule.Filters)); found != "" {
+		r.Source.Get("metadata.name").Differs("headgate sends %s as it is written; remove that header, or write a fixed value", found)
+	}
+}
+
+func (c conversion) body(f frame.Field) string { return c.text(f, "response.body") }
+
+// text reads one that is inline, or under a key of a ConfigMap.
+func (c conversion) text(f frame.Field, key string) string {
 	f.Key("type").Use()
 	ref := f.Key("valueRef")
 	if !ref.Exists() {
@@ -36,12 +49,12 @@ func (c conversion) body(f frame.Field) string {
 	}
 	if o := c.Find("ConfigMap", f.Object().Namespace, ref.Key("name").Text()); o != nil {
 		data := o.Key("data")
-		if keys := data.Keys(); len(keys) == 1 || slices.Contains(keys, "response.body") {
+		if keys := data.Keys(); len(keys) == 1 || slices.Contains(keys, key) {
 			ref.Use()
-			return data.Key(keys[max(0, slices.Index(keys, "response.body"))]).Text()
+			return data.Key(keys[max(0, slices.Index(keys, key))]).Text()
 		}
 	}
-	ref.Differs("the input lacks this ConfigMap or its key response.body, so the text is left out")
+	ref.Differs("the input lacks this ConfigMap or its key %s, so the text is left out", key)
 	return ""
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"headgate/cmd/headgate/migrate/frame"
+	"headgate/cmd/headgate/migrate/report"
 )
 
 // Product describes Envoy Gateway.
@@ -18,8 +19,10 @@ func Product() frame.Product {
 		Name: "Envoy Gateway", Command: "envoy-gateway", Controllers: []string{"gateway.envoyproxy.io/"}, Classes: []string{"eg", "envoy"}, Convert: convert,
 		Kinds: []frame.Kind{
 			kind("EnvoyProxy", "envoyproxies", "spec"), kind("BackendTrafficPolicy", "backendtrafficpolicies", "spec"),
-			kind("ClientTrafficPolicy", "clienttrafficpolicies", "spec.timeout spec.connection spec.http1 spec.healthCheck spec.tls.ciphers spec.tls.ecdhCurves spec.tls.session"),
-			kind("SecurityPolicy", "securitypolicies", "spec.cors spec.oidc.forwardAccessToken spec.oidc.cookieNames spec.oidc.cookieConfig spec.oidc.cookieDomain"),
+			kind("ClientTrafficPolicy", "clienttrafficpolicies", `spec.timeout spec.connection spec.http1 spec.healthCheck spec.tls.ciphers spec.tls.ecdhCurves spec.tls.session
+				spec.headers.enableEnvoyHeaders spec.headers.disableRateLimitHeaders spec.headers.requestID spec.headers.preserveXRequestID spec.headers.lateResponseHeaders.addIfAbsent`),
+			kind("SecurityPolicy", "securitypolicies", `spec.cors spec.oidc.forwardAccessToken spec.oidc.forwardIDToken spec.oidc.cookieNames spec.oidc.denyRedirect
+				spec.oidc.defaultTokenTTL spec.oidc.defaultRefreshTokenTTL spec.oidc.refreshToken spec.oidc.disableTokenEncryption spec.extAuth.timeout`),
 			kind("HTTPRouteFilter", "httproutefilters", ""), kind("Backend", "backends", "spec.appProtocols"),
 			kind("EnvoyExtensionPolicy", "envoyextensionpolicies", ""), kind("EnvoyPatchPolicy", "envoypatchpolicies", ""),
 		},
@@ -28,13 +31,15 @@ func Product() frame.Product {
 			{From: "EnvoyProxy `envoyService`", To: "`addresses`, annotations of external-dns, `clients`", Note: "pods, logs and telemetry are left out"},
 			{From: "BackendTrafficPolicy `timeout`, `retry`, `compression`, `requestBuffer`", To: "`timeouts`, `retry`, `compress`, `proxy`"},
 			{From: "BackendTrafficPolicy `loadBalancer`, `healthCheck.active`", To: "annotations of the Service, `sessionPersistence`", Note: "hashes of addresses and headers are listed"},
-			{From: "BackendTrafficPolicy `rateLimit`", To: "`limits`", Note: "each address counts for itself; other selectors are listed"},
+			{From: "BackendTrafficPolicy `rateLimit`", To: "`limits`", Note: "each address counts for itself; other selectors are listed. A limit of 0 closes"},
+			{From: "BackendTrafficPolicy `faultInjection`", To: "listed", Note: "an `abort` of all requests closes"},
 			{From: "BackendTrafficPolicy `responseOverride`", To: "`pages`", Note: "HTML and JSON; redirects and new statuses are listed"},
-			{From: "ClientTrafficPolicy `tls.minVersion`, `trustedCIDRs`", To: "headgate.yaml", Note: "other ways to find the client's address close the rules on addresses"},
+			{From: "ClientTrafficPolicy `timeout`, `tls.minVersion`; `lateResponseHeaders`", To: "headgate.yaml; a filter"},
+			{From: "ClientTrafficPolicy `trustedCIDRs`, `numTrustedHops: 1`", To: "`trustedProxies`", Note: "one hop becomes the private networks. Rules on addresses close unless their Gateway has the `trustedCIDRs` that headgate.yaml gets"},
 			{From: "ClientTrafficPolicy `clientValidation`", To: "`tls.frontend` of the Gateway", Note: "a second one for a Gateway closes"},
-			{From: "SecurityPolicy `basicAuth`, `apiKeyAuth`, `oidc`, `jwt`", To: "`authenticate`, `forward`", Note: "`jwt` closes without audiences, or beside `oidc` unless it reads the ID token"},
-			{From: "SecurityPolicy `extAuth`, `cors`", To: "ExternalAuth, CORS", Note: "`extAuth` closes a GRPCRoute"},
-			{From: "SecurityPolicy `authorization`", To: "`clients`, `allow`", Note: "rules on headers, and denials by more than addresses, close"},
+			{From: "SecurityPolicy `basicAuth`, `apiKeyAuth`, `oidc`, `jwt`", To: "`authenticate`, `forward`", Note: "the policy of a route replaces that of its Gateway. `jwt` closes without an issuer, or beside `oidc` unless it reads the ID token"},
+			{From: "SecurityPolicy `extAuth`, `cors`", To: "ExternalAuth, CORS", Note: "`extAuth` closes a GRPCRoute. `recomputeRoute` closes if a route matches a header that the server may set"},
+			{From: "SecurityPolicy `authorization`", To: "`clients`, `allow`", Note: "rules on headers or paths, several scopes, and denials by more than addresses close"},
 			{From: "HTTPRouteFilter `directResponse`", To: "`respond`", Note: "other filters close"},
 			{From: "Backend with one endpoint", To: "a Service, a BackendTLSPolicy"},
 			{From: "EnvoyExtensionPolicy, EnvoyPatchPolicy", To: "closed"},
@@ -42,14 +47,21 @@ func Product() frame.Product {
 	}
 }
 
-type conversion struct{ *frame.Conversion }
+type conversion struct {
+	*frame.Conversion
+	// trusted is the value of trustedProxies in headgate.yaml.
+	trusted []string
+	// applied has the policies that are in force for a rule.
+	applied map[*frame.Object]bool
+}
 
 func convert(all *frame.Conversion) {
-	c := conversion{all}
+	c := conversion{Conversion: all, applied: map[*frame.Object]bool{}}
+	c.trusted = c.trustedProxies()
 	for _, o := range c.Objects("EnvoyProxy") {
 		o.Key("spec").Note("what configures the pods, logs and telemetry of Envoy is left out")
 	}
-	c.attach("ClientTrafficPolicy")
+	clients := c.attach("ClientTrafficPolicy")
 	c.attach("EnvoyExtensionPolicy")
 	c.attach("EnvoyPatchPolicy")
 	for _, g := range c.Gateways() {
@@ -66,6 +78,17 @@ func convert(all *frame.Conversion) {
 				c.backendTraffic(specs, r, rule)
 			}
 			c.secure(security[rule], r, rule)
+			if len(clients[rule]) > 0 && r.HTTP() {
+				lateHeaders(clients[rule][0].spec.Get("headers.lateResponseHeaders"), rule)
+			}
+			listVariables(r, rule)
+		}
+	}
+	for _, kind := range []string{"BackendTrafficPolicy", "SecurityPolicy"} {
+		for _, o := range c.Objects(kind) {
+			if !c.applied[o] && len(c.Targets(o)) > 0 {
+				o.Key("spec").Note("it is in force for no route, because each has a nearer policy")
+			}
 		}
 	}
 }
@@ -81,6 +104,8 @@ const (
 	onRoute
 	onListener
 	onGateway
+	// onNothing is for a section that does not exist. Such a policy replaces no other.
+	onNothing
 )
 
 // attach returns the policies of a kind that reach each rule: the nearest first, and then the oldest.
@@ -96,6 +121,8 @@ func (c conversion) attach(kind string) map[*frame.Rule][]attachment {
 				t.Route.From = append(t.Route.From, o.Field)
 			} else if t.Gateway.From = append(t.Gateway.From, o.Field); kind == "ClientTrafficPolicy" {
 				c.clientTraffic(o.Key("spec"), t)
+			} else if kind == "SecurityPolicy" {
+				o.Get("spec.targetRefs").Note("it is converted for each route of the input; a route that you add to the copy of the Gateway must name the EdgePolicy itself")
 			}
 			for _, r := range c.Routes() {
 				rules, distance := reach(o, t, r)
@@ -117,7 +144,7 @@ func (c conversion) attach(kind string) map[*frame.Rule][]attachment {
 
 // reach returns the rules of a route that lie within a target of a policy.
 func reach(policy *frame.Object, t frame.Target, r *frame.Route) (rules []*frame.Rule, distance int) {
-	const wider = "it now holds for all of %s, and not only for the section %s"
+	const wider = "it holds for all of %s, and not only for the section %s"
 	if r == t.Route {
 		rules = slices.DeleteFunc(slices.Clone(r.Rules), func(rule *frame.Rule) bool { return rule.Name == nil || string(*rule.Name) != t.Section })
 		if len(rules) > 0 {
@@ -125,6 +152,7 @@ func reach(policy *frame.Object, t frame.Target, r *frame.Route) (rules []*frame
 		}
 		if t.Section != "" {
 			policy.Get("spec.targetRefs").Differs(wider, r.Source, t.Section)
+			return r.Rules, onNothing
 		}
 		return r.Rules, onRoute
 	}
@@ -191,6 +219,13 @@ func withoutEmpty(m frame.Map) frame.Map {
 		}
 	}
 	return m
+}
+
+// asUsual marks a field as converted if its value asks for what headgate does anyway.
+func asUsual(f frame.Field, values ...any) {
+	if slices.ContainsFunc(values, func(value any) bool { return report.Compact(value) == report.Compact(f.Peek()) }) {
+		f.Use()
+	}
 }
 
 // leaveOut notes the fields that only tune Envoy's connections.

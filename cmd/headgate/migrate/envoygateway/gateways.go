@@ -11,52 +11,9 @@ import (
 	"headgate/cmd/headgate/migrate/frame"
 )
 
-func (c conversion) clientTraffic(spec frame.Field, t frame.Target) {
-	leaveOut(spec, "tcpKeepalive http2 tls.alpnProtocols connection.bufferLimit connection.maxAcceptPerSocketEvent")
-	if f := spec.Key("http3"); f.Exists() {
-		f.Note("clients use HTTP/2; with OpenResty, listeners.http3 offers HTTP/3")
-	}
-	if f := spec.Get("tls.minVersion"); f.Text() == "1.3" {
-		c.Set(f, "tls.protocols", "TLSv1.3")
-	} else if f.Text() == "1.0" || f.Text() == "1.1" {
-		f.Differs("headgate wants TLS 1.2 unless tls.protocols says otherwise")
-	}
-	if f := spec.Get(trustedCIDRs); f.Exists() {
-		c.Set(f, "trustedProxies", f.Texts()...)
-		c.Set(f, "useForwardedHeaders", "true")
-	}
-	for _, f := range otherDetections(spec) {
-		f.Differs("headgate sees the address of the proxy in front of it, until headgate.yaml names that in trustedProxies and says how it tells the client's")
-	}
-	if f := spec.Get("tls.clientValidation"); f.Exists() {
-		c.clientValidation(f, t)
-	}
-}
-
-const trustedCIDRs = "clientIPDetection.xForwardedFor.trustedCIDRs"
-
-// otherDetections returns the ways to find a client's address that name no trusted networks, and so are not converted.
-func otherDetections(spec frame.Field) (all []frame.Field) {
-	for _, path := range []string{"clientIPDetection.xForwardedFor.numTrustedHops", "clientIPDetection.customHeader", "proxyProtocol", "enableProxyProtocol"} {
-		if f := spec.Get(path); f.Peek() == false || f.Peek() == 0.0 {
-			f.Use()
-		} else if f.Exists() {
-			all = append(all, f)
-		}
-	}
-	return all
-}
-
-// seesOnlyProxy reports whether Envoy knew the addresses of a Gateway's clients, and headgate will not.
-func seesOnlyProxy(g *frame.Gateway) bool {
-	return slices.ContainsFunc(g.From, func(f frame.Field) bool {
-		return f.Object().Kind == "ClientTrafficPolicy" && len(otherDetections(f.Key("spec"))) > 0
-	})
-}
-
 func (c conversion) clientValidation(f frame.Field, t frame.Target) {
 	spec, validation := &t.Gateway.Spec, &gatewayv1.FrontendTLSValidation{}
-	if f.Key("optional").Bool() {
+	if asUsual(f.Key("mode"), "RequireAndVerify"); f.Key("optional").Bool() {
 		validation.Mode = gatewayv1.AllowInsecureFallback
 	}
 	for _, ref := range f.Key("caCertificateRefs").Items() {
@@ -88,7 +45,7 @@ func (c conversion) clientValidation(f frame.Field, t frame.Target) {
 		port := spec.Listeners[at].Port
 		spec.TLS.Frontend = &gatewayv1.FrontendTLSConfig{PerPort: []gatewayv1.TLSPortConfig{{Port: port, TLS: gatewayv1.TLSConfig{Validation: validation}}}}
 		if slices.ContainsFunc(spec.Listeners, func(l gatewayv1.Listener) bool { return l.Port == port && string(l.Name) != t.Section }) {
-			f.Differs("all listeners of port %d now ask for a certificate", port)
+			f.Differs("all listeners of port %d ask for a certificate", port)
 		}
 	}
 }
@@ -110,6 +67,11 @@ func (c conversion) proxy(g *frame.Gateway) {
 	}
 	if len(specs) == 0 {
 		return
+	}
+	for _, name := range []string{"backendTLS", "bootstrap", "filterOrder"} {
+		if f := specs.get(name); f.Exists() {
+			f.Differs("it is not converted")
+		}
 	}
 	const service = "provider.kubernetes.envoyService."
 	if f := specs.get(service + "patch").Get("value.spec.type"); f.Text() == "ClusterIP" || specs.get(service+"type").Text() == "ClusterIP" {
@@ -158,7 +120,7 @@ func annotate(g *frame.Gateway, annotations frame.Field) (addresses string) {
 
 // sourceRanges are about the connection, while clients is about the address that a trusted proxy names.
 func (c conversion) sourceRanges(f frame.Field, g *frame.Gateway) {
-	if slices.ContainsFunc(c.Objects("ClientTrafficPolicy"), func(o *frame.Object) bool { return o.Key("spec").Get(trustedCIDRs).Exists() }) {
+	if c.trusted != nil {
 		f.Close("with trusted proxies, headgate judges the client and not the connection; restrict the address in a firewall")
 		return
 	}

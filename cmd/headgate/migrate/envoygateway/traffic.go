@@ -8,15 +8,20 @@ import (
 	"strings"
 	"time"
 
+	"k8s.io/apimachinery/pkg/api/resource"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/cmd/headgate/migrate/frame"
+	"headgate/gateway/units"
 )
 
 func (c conversion) backendTraffic(specs layers, r *frame.Route, rule *frame.Rule) {
 	for _, spec := range specs {
-		leaveOut(spec, "tcpKeepalive connection.bufferLimit")
+		c.applied[spec.Object()] = true
+		leaveOut(spec, "tcpKeepalive connection.bufferLimit timeout.http.connectionIdleTimeout timeout.http.maxConnectionDuration")
+		asUsual(spec.Key("useClientProtocol"), false)
 	}
+	c.setTimeout(specs.get("timeout.tcp.connectTimeout"), time.Hour, "upstreams.connectTimeout")
 	annotate := func(from frame.Field, name, value string) {
 		if slices.ContainsFunc(rule.From, func(f frame.Field) bool { return f.Object().Kind == "Backend" }) {
 			rule.From[0].Key("backendRefs").Differs("balancing and health checks are not converted for a Backend")
@@ -37,6 +42,11 @@ func (c conversion) backendTraffic(specs layers, r *frame.Route, rule *frame.Rul
 	if r.Kind == "HTTPRoute" {
 		timing(specs, rule)
 	}
+	if f := specs.get("faultInjection.abort"); f.Exists() {
+		if share, given := f.Key("percentage").Peek().(float64); !given || share >= 100 {
+			f.Close("it refuses all requests; write respond in an EdgePolicy")
+		}
+	}
 	out := frame.Map{}
 	for _, name := range []string{"compression", "compressor"} {
 		if f := specs.get(name); len(f.Items()) > 0 {
@@ -44,13 +54,14 @@ func (c conversion) backendTraffic(specs layers, r *frame.Route, rule *frame.Rul
 			out["compress"] = true
 		}
 	}
-	if f := specs.get("requestBuffer.limit"); f.Exists() && strings.HasSuffix(fmt.Sprint(f.Peek()), "i") {
-		out["proxy"] = frame.Map{"maxBodySize": f.Text() + "B", "bufferRequests": true}
-	}
-	if all := append(limits(specs.get("rateLimit.local"), ""), limits(specs.get("rateLimit.global"), "group")...); len(all) > 0 {
-		out["limits"] = all
+	if proxy := proxyBlock(specs); len(proxy) > 0 {
+		out["proxy"] = proxy
 	}
 	nearest := specs[0].Object()
+	if all := append(limits(specs.get("rateLimit.local"), ""), limits(specs.get("rateLimit.global"), "group")...); len(all) > 0 {
+		// Each route counts for itself, and so needs a policy of its own.
+		rule.Policies = append(rule.Policies, c.PolicyIn(r.Source.Namespace, specs[0], r.Source.Name+"-limits", frame.Map{"limits": all}))
+	}
 	if f := specs.get("responseOverride"); f.Exists() {
 		if pages := c.pages(f); len(pages) > 0 {
 			out["pages"] = frame.Map{"configMap": c.Add(f.Object(), "v1", "ConfigMap", nearest.Namespace, f.Object().Name+"-pages", frame.Map{"data": pages})}
@@ -61,28 +72,72 @@ func (c conversion) backendTraffic(specs layers, r *frame.Route, rule *frame.Rul
 	}
 }
 
+func proxyBlock(specs layers) frame.Map {
+	proxy := frame.Map{}
+	if f := specs.get("requestBuffer.limit"); f.Exists() {
+		if size, err := resource.ParseQuantity(f.Text()); err == nil && size.Value() > 0 {
+			proxy["maxBodySize"], proxy["bufferRequests"] = units.Size(size.Value()), true
+		} else {
+			f.Differs("it is not a size such as 4Mi, so bodies have no limit")
+		}
+	}
+	if f := specs.get("timeout.http.streamIdleTimeout"); f.Text() != "" {
+		const longest = 24 * time.Hour
+		proxy["idleTimeout"] = units.Duration(min(max(cmp.Or(f.Duration(), longest).Round(time.Second), time.Second), longest))
+	}
+	return proxy
+}
+
 func timing(specs layers, rule *frame.Rule) {
 	if f := specs.get("timeout.http.requestTimeout"); f.Text() != "" {
 		rule.Timeouts = cmp.Or(rule.Timeouts, &gatewayv1.HTTPRouteTimeouts{})
 		rule.Timeouts.Request = cmp.Or(rule.Timeouts.Request, frame.Duration(f.Duration()))
 	}
-	f := specs.get("retry")
-	if !f.Exists() {
-		return
+	asUsual(specs.get("timeout.http.maxStreamDuration"), "0s")
+	if f := specs.get("retry"); f.Exists() {
+		retry(f, rule)
 	}
-	var codes []int
-	if !f.Get("retryOn.httpStatusCodes").Decode(&codes) {
-		f.Note("headgate retries failed connections by default, and no statuses")
-		return
-	}
-	f.Get("retryOn.triggers").Use()
-	attempts := 2
+}
+
+// retry spells out the defaults of Envoy Gateway. The rule's own retry goes first.
+func retry(f frame.Field, rule *frame.Rule) {
+	codes, attempts := retriedStatuses(f.Key("retryOn")), 2
 	if f.Key("numRetries").Exists() {
 		attempts = f.Key("numRetries").Int()
 	}
-	if rule.Retry == nil && len(rule.BackendRefs) > 0 && attempts > 0 {
-		rule.SetRetry(f, attempts, codes)
+	timeout, backoff := f.Get("perRetry.timeout").Duration(), f.Get("perRetry.backOff.baseInterval").Duration()
+	if longest := f.Get("perRetry.backOff.maxInterval"); longest.Exists() {
+		longest.Note("the pause between attempts does not grow")
 	}
+	switch {
+	case rule.Retry != nil || len(rule.BackendRefs) == 0:
+	case attempts == 0 || len(codes) == 0 && timeout == 0: // retry would make the rule buffer all bodies
+		f.Note("headgate retries failed connections by default, and no statuses")
+	default:
+		if rule.SetRetry(f.Key("numRetries"), attempts, codes); backoff > 0 {
+			rule.Retry.Backoff = frame.Duration(backoff)
+		}
+		if timeout > 0 {
+			rule.Timeouts = cmp.Or(rule.Timeouts, &gatewayv1.HTTPRouteTimeouts{})
+			rule.Timeouts.BackendRequest = cmp.Or(rule.Timeouts.BackendRequest, frame.Duration(timeout))
+		}
+	}
+}
+
+func retriedStatuses(on frame.Field) (codes []int) {
+	var listed []int
+	if !on.Key("httpStatusCodes").Decode(&listed) {
+		listed = []int{503}
+	}
+	triggers := on.Key("triggers").Texts()
+	if triggers == nil {
+		return listed
+	}
+	byTrigger := map[string][]int{"retriable-status-codes": listed, "gateway-error": {502, 503, 504}, "5xx": {500, 501, 502, 503, 504}, "retriable-4xx": {409}}
+	for _, trigger := range triggers {
+		codes = append(codes, byTrigger[trigger]...)
+	}
+	return slices.Compact(slices.Sorted(slices.Values(codes)))
 }
 
 // annotator gives the Services of a rule an annotation of headgate.
@@ -136,11 +191,14 @@ func limits(f frame.Field, scope string) (all []frame.Map) {
 		selectors := rule.Key("clientSelectors").Items()
 		requests, per := rule.Get("limit.requests").Int(), strings.ToLower(rule.Get("limit.unit").Text())
 		switch {
+		case requests == 0 && rule.Get("limit.requests").Exists():
+			rule.Close("a limit of 0 refuses requests; write clients or allow in an EdgePolicy")
+			continue
 		case requests < 1 || per == "year" || len(selectors) > 1 || len(selectors) == 1 && !eachAddress(selectors[0]):
 			rule.Differs("this limit is left out; headgate counts the requests of each address or consumer, for a month at most")
 			continue
 		case len(selectors) == 0:
-			rule.Key("limit").Differs("each address now gets this many requests, and not all clients together")
+			rule.Key("limit").Differs("each address gets this many requests, and not all clients together")
 		}
 		all = append(all, withoutEmpty(frame.Map{"requests": requests, "per": per, "scope": scope}))
 	}
@@ -156,6 +214,7 @@ func (c conversion) pages(f frame.Field) map[string]string {
 	pages := map[string]string{}
 	for _, item := range f.Items() {
 		response := item.Key("response")
+		asUsual(item.Key("source"), "All")
 		media, _, _ := strings.Cut(response.Key("contentType").Text(), ";")
 		ending, body := map[string]string{"text/html": ".html", "application/json": ".json"}[media], c.body(response.Key("body"))
 		if ending == "" || body == "" {

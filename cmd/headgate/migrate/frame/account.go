@@ -118,6 +118,11 @@ func (p *Policy) checks() bool {
 	return slices.ContainsFunc(strings.Fields("clients maintenance authenticate allow plugins"), func(block string) bool { return p.Spec[block] != nil })
 }
 
+// guards reports whether a rule may refuse a client.
+func (r *Route) guards(rule *Rule) bool {
+	return rule.closed || rule.Has(gatewayv1.HTTPRouteFilterExternalAuth) || slices.ContainsFunc(slices.Concat(r.Policies, rule.Policies), (*Policy).checks)
+}
+
 func (r *Route) fields() []Field { return append(slices.Clone(r.From), fieldsOf(r.Policies)...) }
 
 func (r *Rule) fields() []Field { return append(slices.Clone(r.From), fieldsOf(r.Policies)...) }
@@ -176,6 +181,7 @@ func (c *Conversion) account() {
 		c.closeRules(r, bySource[r.Source])
 	}
 	c.closeTwins()
+	c.continuePrefixes()
 	for _, o := range c.sources {
 		if _, judged := c.Verdicts[o]; judged || c.kindOf(o) == nil && c.owners[o] != c {
 			continue
@@ -238,14 +244,11 @@ func (f *finding) shown(under *Object) report.Finding {
 
 // closeTwins closes an open rule that has the host and match of a protected one. The copies are all of one age, so the open one might win.
 func (c *Conversion) closeTwins() {
-	guarded := func(r *Route, rule *Rule) bool {
-		return rule.closed || rule.Has(gatewayv1.HTTPRouteFilterExternalAuth) || slices.ContainsFunc(slices.Concat(r.Policies, rule.Policies), (*Policy).checks)
-	}
 	protected := map[string]*Route{}
 	for _, r := range c.routes {
 		for _, rule := range r.Rules {
 			for _, key := range r.requestsOf(rule) {
-				if guarded(r, rule) {
+				if r.guards(rule) {
 					protected[key] = cmp.Or(protected[key], r)
 				}
 			}
@@ -254,7 +257,7 @@ func (c *Conversion) closeTwins() {
 	for _, r := range c.routes {
 		for _, rule := range r.Rules {
 			for _, key := range r.requestsOf(rule) {
-				if other := protected[key]; other != nil && other != r && !guarded(r, rule) && !rule.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
+				if other := protected[key]; other != nil && other != r && !r.guards(rule) && !rule.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
 					rule.closed = true
 					c.Verdicts[r.Source].Judge(report.Finding{Level: report.Closed, Message: fmt.Sprintf("%s has the same host and match, and restricts access; remove one of the two", other.Source)})
 				}
@@ -275,9 +278,31 @@ func (r *Route) requestsOf(rule *Rule) (keys []string) {
 	for i, parent := range r.Parents {
 		for _, host := range hosts {
 			for _, m := range matches {
-				keys = append(keys, report.Compact([]any{r.Gateways[i].layout.Key, parent.SectionName, parent.Port, host, m, rule.methods}))
+				keys = append(keys, report.Compact([]any{r.Gateways[i].layout.Key, parent.SectionName, parent.Port, host, normal(m), rule.methods}))
 			}
 		}
 	}
 	return keys
+}
+
+// PathOf returns the path of a match, with the defaults of Gateway API.
+func PathOf(m gatewayv1.HTTPRouteMatch) (gatewayv1.PathMatchType, string) {
+	path := cmp.Or(m.Path, &gatewayv1.HTTPPathMatch{})
+	return *cmp.Or(path.Type, new(gatewayv1.PathMatchPathPrefix)), *cmp.Or(path.Value, new("/"))
+}
+
+// normal spells a match in the same way as all that have its meaning.
+func normal(m gatewayv1.HTTPRouteMatch) (words []string) {
+	kind, value := PathOf(m)
+	if kind == gatewayv1.PathMatchPathPrefix {
+		value = strings.TrimSuffix(value, "/")
+	}
+	for _, h := range m.Headers {
+		words = append(words, fmt.Sprint("header ", strings.ToLower(string(h.Name)), " ", *cmp.Or(h.Type, new(gatewayv1.HeaderMatchExact)), " ", h.Value))
+	}
+	for _, q := range m.QueryParams {
+		words = append(words, fmt.Sprint("query ", q.Name, " ", *cmp.Or(q.Type, new(gatewayv1.QueryParamMatchExact)), " ", q.Value))
+	}
+	slices.Sort(words)
+	return append(words, string(kind), value, report.Compact(m.Method))
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/gateway/compose"
 	"headgate/gateway/snapshot"
 )
 
@@ -94,6 +95,25 @@ func (c *Conversion) Secret(from Field, namespace, name string, keys map[string]
 		c.Secrets = append(c.Secrets, Secret{snapshot.Key{Namespace: namespace, Name: name}, from.object, keys})
 	}
 	return name
+}
+
+// ReadableSecret returns the name of a Secret that headgate can read. That is a copy of some keys, unless the input shows that its type
+// is Opaque or that of TLS.
+func (c *Conversion) ReadableSecret(from Field, secret snapshot.Key, keys ...string) string {
+	if o := c.in.Secret(secret); o != nil && IsReadable(o) {
+		return secret.Name
+	}
+	values := map[string][]Value{}
+	for _, key := range keys {
+		values[key] = []Value{{Secret: secret.Name, Key: key}}
+	}
+	return c.Secret(from, secret.Namespace, secret.Name, values)
+}
+
+// IsReadable reports whether the daemon reads a Secret from a cluster.
+func IsReadable(secret *Object) bool {
+	name := secret.Key("type").text()
+	return name == "" || compose.ReadsSecretType(name)
 }
 
 // Manifest returns the Secret with its values, or nil if the input lacks one of them.

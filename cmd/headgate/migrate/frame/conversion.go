@@ -166,8 +166,34 @@ func (c *Conversion) Values() []Field {
 	return c.values
 }
 
+// Installs reports whether the input is a cluster, or has a workload or a release of a product.
+func (in *Input) Installs(p Product) bool {
+	p.Annotations = nil // without them, Values reports nothing
+	c := &Conversion{run: &run{in: in}, product: p}
+	return in.Live || len(c.Workloads())+len(c.Values()) > 0
+}
+
+// addChartObjects completes files. An object that they have wins.
+func (c *Conversion) addChartObjects() {
+	if c.in.Live || c.product.ChartObjects == nil {
+		return
+	}
+	for _, values := range c.Values() {
+		release := values.object
+		namespace := cmp.Or(release.Get("spec.targetNamespace").text(), release.Get("spec.destination.namespace").text(), release.Namespace)
+		for _, manifest := range c.product.ChartObjects(values) {
+			if o := NewObject(release.Origin, Plain(manifest), namespace); c.Find(o.Kind, o.Namespace, o.Name) == nil {
+				c.in.Add(o)
+			}
+		}
+	}
+}
+
 // Runs reports whether the input is a cluster in which the product runs. It then has all that Helm has made of the values.
 func (c *Conversion) Runs() bool { return c.in.Live && len(c.Workloads()) > 0 }
+
+// OwnNamespace is the one whose Gateways keep delegated hosts against older Ingresses.
+func (c *Conversion) OwnNamespace() string { return c.options.OwnNamespace }
 
 // CloseAll closes all routes of the product. It is for configuration that may restrict any of them, and cannot be read.
 func (c *Conversion) CloseAll(at Field, format string, args ...any) {
@@ -253,6 +279,12 @@ func (c *Conversion) SecretData(namespace, name string) (map[string]string, bool
 		}
 	}
 	return data, found
+}
+
+// Disclose reports whether an object may show a value of a Secret that is a mere name, such as the issuer of tokens.
+func (c *Conversion) Disclose(value string) bool {
+	c.in.disclosed[value] = c.options.WithSecrets
+	return c.options.WithSecrets
 }
 
 // SecretLabel returns a label of a Secret, or "".

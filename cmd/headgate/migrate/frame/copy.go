@@ -129,6 +129,16 @@ func (c *Conversion) copyRule(r *Route, f Field) *Rule {
 			Field{f.object, part.path, Map{name: part.value}}.Decode(&rule.HTTPRouteRule)
 		}
 	}
+	for i := range rule.BackendRefs {
+		rule.BackendRefs[i].Filters = slices.DeleteFunc(rule.BackendRefs[i].Filters, func(filter gatewayv1.HTTPRouteFilter) bool {
+			ref := filter.ExtensionRef
+			foreign := ref != nil && ref.Group != policyGroup
+			if foreign {
+				f.Key("backendRefs").Close("the filter %s %s of a backend is not converted, and may restrict access; move it to the rule", ref.Kind, ref.Name)
+			}
+			return foreign
+		})
+	}
 	rule.eachBackend(func(b *gatewayv1.BackendObjectReference) {
 		if isService(b) {
 			r.named = append(r.named, serviceOf(r, b))

@@ -36,6 +36,14 @@ func As[T ~string](texts []string) (all []T) {
 	return all
 }
 
+// OnlyHeaders returns the allowedResponseHeaders of an ExternalAuth that copies no others. To Gateway API, an empty list means all.
+func OnlyHeaders(names []string) []string {
+	if len(names) == 0 {
+		return []string{"X-None"}
+	}
+	return names
+}
+
 // SetRetry has a rule retry failed connections and some statuses. from has the number of attempts.
 func (r *Rule) SetRetry(from Field, attempts int, codes []int) {
 	const most = 8
@@ -44,6 +52,10 @@ func (r *Rule) SetRetry(from Field, attempts int, codes []int) {
 	}
 	r.Retry = &gatewayv1.HTTPRouteRetry{Attempts: new(min(attempts, most))}
 	for _, code := range codes {
+		if code < 400 || code > 599 {
+			from.Differs("status %d is not retried; headgate retries only 400 to 599", code)
+			continue
+		}
 		r.Retry.Codes = append(r.Retry.Codes, gatewayv1.HTTPRouteRetryStatusCode(code))
 	}
 }

@@ -2,6 +2,7 @@ package frame
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -35,6 +36,8 @@ type Gateway struct {
 	sets   []*Object
 	layout gateways.Layout
 	routes []*Route
+	// secrets are those of the listeners that were made, by port, protocol and host.
+	secrets map[string]snapshot.Key
 }
 
 // Gateway returns the Gateway for the listeners that name it; "" is the usual one. It is written if it has a route.
@@ -43,7 +46,10 @@ func (c *Conversion) Gateway(name string) *Gateway {
 	if at >= 0 {
 		return c.gateways[at]
 	}
-	g := &Gateway{label: name, Namespace: c.options.Gateway.Namespace, Name: cmp.Or(c.options.Gateway.Name, c.product.Command), Annotations: map[string]string{}}
+	g := &Gateway{
+		label: name, Namespace: c.options.Gateway.Namespace, Name: cmp.Or(c.options.Gateway.Name, c.product.Command),
+		Annotations: map[string]string{}, secrets: map[string]snapshot.Key{},
+	}
 	if name != "" {
 		g.Name += "-" + name
 	}
@@ -56,6 +62,7 @@ func (c *Conversion) Gateways() []*Gateway { return slices.Clone(c.gateways) }
 
 // attach names the Gateways, and gives each route its parents among them.
 func (c *Conversion) attach() {
+	c.dropRefusedListeners()
 	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return len(r.Rules) == 0 || len(r.On)+len(r.Parents) == 0 })
 	c.eachListener(func(_ *Route, _ Listener, _ string, _ *Gateway) {}) // it makes the Gateways
 	renamed := map[*Object]string{}
@@ -117,6 +124,10 @@ func (c *Conversion) listen(r *Route, l Listener, host string, g *Gateway) {
 	case l.Passthrough:
 		g.layout.Listen(l.Port, l.Protocol, host, gateways.Passthrough())
 	case l.Secret.Name != "":
+		at := fmt.Sprint(l.Port, l.Protocol, host)
+		if g.secrets[at] = cmp.Or(g.secrets[at], l.Secret); g.secrets[at] != l.Secret {
+			r.Source.Get("metadata.name").Note("Secret %s is not used, because another route has given its listener the certificate %s", l.Secret, g.secrets[at])
+		}
 		g.layout.Listen(l.Port, l.Protocol, host, terminate(l.Protocol, l.Secret))
 	case l.ACME && host != "":
 		key := "acme.domains"
@@ -182,6 +193,9 @@ func (c *Conversion) writeGateway(g *Gateway) {
 		spec := Plain(set.Key("spec").value)
 		spec["parentRef"] = Map{"namespace": g.Namespace, "name": g.Name}
 		c.inherit(add(set.Kind, set.Namespace, c.renamed[set], spec), set)
+	}
+	for _, part := range c.Manifests[first:] {
+		m.OwnAddress = cmp.Or(m.OwnAddress, c.whyOwnAddress(part))
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/base64"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -24,6 +25,8 @@ type Object struct {
 	Origin  string
 	Labels  map[string]string
 	Created time.Time
+	// Doubt says why the cluster may have other content. It is for kinds that mostly configure applications, and counts once a product reads the object.
+	Doubt string
 
 	// used has the fields that are converted, and entered those above them.
 	used, entered map[string]bool
@@ -97,15 +100,15 @@ type Input struct {
 	objects map[id]*Object
 	sorted  map[string][]*Object // by kind; filled on demand
 	secrets map[snapshot.Key]*Object
-	// lent are the lines of Secrets that a product has seen.
-	lent map[string]bool
+	// lent are the lines of Secrets that a product has seen, and disclosed those that the output may show.
+	lent, disclosed map[string]bool
 }
 
 // NewInput keeps the objects of Kinds(products), and Secrets.
 func NewInput(products []Product) *Input {
 	return &Input{
 		Unreadable: map[string]string{}, Versions: map[string]string{}, kinds: Kinds(products), objects: map[id]*Object{}, sorted: map[string][]*Object{},
-		secrets: map[snapshot.Key]*Object{}, lent: map[string]bool{},
+		secrets: map[snapshot.Key]*Object{}, lent: map[string]bool{}, disclosed: map[string]bool{},
 	}
 }
 
@@ -150,8 +153,14 @@ func (o *Object) twin(other *Object, of Kind) {
 	at := Field{object: o, path: "metadata.name"}
 	notes := func(x *Object) string { return report.Compact(x.Get("metadata.annotations").value) }
 	_, policy := snapshot.ForeignKind(o.APIVersion, o.Kind)
+	differs := func(name string) bool {
+		return productOf(name) != nil && o.Annotation(name).text() != other.Annotation(name).text()
+	}
 	switch {
+	case o.Kind == "Service" && slices.ContainsFunc(append(o.Annotations(""), other.Annotations("")...), differs):
+		at.Close(message, other.Origin)
 	case slices.Contains([]string{"Deployment", "DaemonSet", "Namespace", "ConfigMap", "Certificate", "Service", "Application", "HelmRelease"}, o.Kind):
+		o.Doubt = fmt.Sprintf(message, other.Origin)
 	case o.Group == snapshot.GatewayGroup && !slices.Contains(RouteKinds(), o.Kind), slices.Contains(of.Tunes, "spec"):
 		at.Differs(message, other.Origin)
 	case policy, notes(o) != notes(other), o.Kind != "Ingress":
@@ -224,7 +233,7 @@ func (in *Input) Hider() *strings.Replacer {
 	}
 	var pairs []string
 	for _, line := range slices.Backward(slices.Sorted(maps.Keys(in.lent))) { // a line goes before its own beginning
-		if len(line) >= shortest && !strings.Contains(public.String(), line) {
+		if len(line) >= shortest && !in.disclosed[line] && !strings.Contains(public.String(), line) {
 			pairs = append(pairs, line, "HIDDEN")
 		}
 	}

@@ -28,6 +28,8 @@ type Manifest struct {
 	// From is the object that it was made from, or nil. Routes are the objects whose verdicts depend on it.
 	From   *Object
 	Routes []*Object
+	// OwnAddress says why a Gateway cannot be served on the addresses of the edge hosts, or is "".
+	OwnAddress string
 
 	addressed bool // a Gateway that asks for an address
 }

@@ -25,8 +25,14 @@ type Product struct {
 	Classes []string
 	// Images are parts of the names of its images, and Charts the names of its Helm charts.
 	Images, Charts []string
+	// GuardingValues are the prefixes of the charts' values through which a restriction may come.
+	GuardingValues []string
+	// ReadsSourceRanges is set if Convert reads those of its load balancers itself.
+	ReadsSourceRanges bool
 	// Annotations are the prefixes of its annotations. Tunes names those that restrict no access; "*" at the end matches any rest.
 	Annotations, Tunes []string
+	// ChartObjects, if set, returns the manifests that its chart makes of the values. Files lack them.
+	ChartObjects func(values Field) []Map
 	// Convert reads the objects, and adds or changes routes.
 	Convert func(*Conversion)
 	// Table is what the documentation says of the conversion.

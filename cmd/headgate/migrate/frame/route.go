@@ -49,6 +49,9 @@ type Rule struct {
 	gatewayv1.HTTPRouteRule
 	Policies []*Policy
 	From     []Field
+	// StringPrefix is set if the product compares the path of the matches as a string, so that /admin also matches /admin.php.
+	// It is that path as the product has it.
+	StringPrefix string
 	// Extensions are the ExtensionRef filters of a copied rule. Each closes the rule unless its Field is used.
 	Extensions []Extension
 
@@ -126,8 +129,8 @@ func (c *Conversion) AddRoute(r *Route) *Route {
 // Routes returns the copies of the input's routes, and those that were added.
 func (c *Conversion) Routes() []*Route { return slices.Clone(c.routes) }
 
-// RedirectToHTTPS takes a finished route off its HTTP listeners, and adds one there that redirects its matches.
-func (c *Conversion) RedirectToHTTPS(r *Route, status int) {
+// RedirectToHTTPS takes a finished route off its HTTP listeners, and adds one there that redirects its matches. It returns the latter.
+func (c *Conversion) RedirectToHTTPS(r *Route, status int) *Route {
 	to := &Route{Source: r.Source, Name: cmp.Or(r.Name, r.Source.Name) + "-to-https", Hostnames: r.Hostnames}
 	r.On = slices.DeleteFunc(slices.Clone(r.On), func(l Listener) bool {
 		if l.Protocol == gatewayv1.HTTPProtocolType {
@@ -136,11 +139,12 @@ func (c *Conversion) RedirectToHTTPS(r *Route, status int) {
 		return l.Protocol == gatewayv1.HTTPProtocolType
 	})
 	for _, rule := range r.Rules {
-		to.Rules = append(to.Rules, &Rule{HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: rule.Matches, Filters: []gatewayv1.HTTPRouteFilter{ToHTTPS(status)}}})
+		to.Rules = append(to.Rules, &Rule{HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: rule.Matches, Filters: []gatewayv1.HTTPRouteFilter{ToHTTPS(status)}}, StringPrefix: rule.StringPrefix})
 	}
 	if len(to.On) > 0 {
 		c.AddRoute(to)
 	}
+	return to
 }
 
 // HTTP reports whether the route is for requests, and not for streams.
@@ -224,14 +228,20 @@ func GRPCRules(rules []gatewayv1.HTTPRouteRule) []gatewayv1.GRPCRouteRule {
 		for _, m := range r.Matches {
 			path := cmp.Or(m.Path, Prefix("/").Path)
 			parts := grpcPath.FindStringSubmatch(*cmp.Or(path.Value, new("/")))
-			if parts == nil || len(m.Headers)+len(m.QueryParams) > 0 || path.Type != nil && *path.Type == gatewayv1.PathMatchExact && parts[2] == "" {
+			if parts == nil || m.Method != nil || len(m.QueryParams) > 0 || path.Type != nil && *path.Type == gatewayv1.PathMatchExact && parts[2] == "" {
 				return nil
 			}
 			method := &gatewayv1.GRPCMethodMatch{Service: &parts[1]}
-			if everything = everything || parts[1] == ""; parts[2] != "" {
+			if everything = everything || parts[1] == "" && len(m.Headers) == 0; parts[2] != "" {
 				method.Method = &parts[2]
+			} else if parts[1] == "" {
+				method = nil
 			}
-			rule.Matches = append(rule.Matches, gatewayv1.GRPCRouteMatch{Method: method})
+			match := gatewayv1.GRPCRouteMatch{Method: method}
+			for _, h := range m.Headers {
+				match.Headers = append(match.Headers, gatewayv1.GRPCHeaderMatch{Type: (*gatewayv1.GRPCHeaderMatchType)(h.Type), Name: gatewayv1.GRPCHeaderName(h.Name), Value: h.Value})
+			}
+			rule.Matches = append(rule.Matches, match)
 		}
 		if everything {
 			rule.Matches = nil

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"headgate/cmd/headgate/migrate/report"
+	"headgate/gateway/compose"
+	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 )
 
@@ -13,10 +15,17 @@ import (
 type Options struct {
 	// Gateway is the one that is made for routes that had none. Without a name it is called after its product.
 	Gateway snapshot.Key
+	// OwnNamespace is that of headgate.
+	OwnNamespace string
 	// GatewayClass is the class of all Gateways, and Controller its controllerName.
 	GatewayClass, Controller string
 	// TakeOver gives the copies the addresses of the originals, and shows them to external-dns.
 	TakeOver bool
+	// WithSecrets is set if the person has asked for the values of Secrets.
+	WithSecrets bool
+	// Listeners and HostPorts are those of the edge hosts.
+	Listeners []model.Listener
+	HostPorts []compose.HostPort
 	// Set writes a key of headgate.yaml, and reports whether the value is valid.
 	Set func(key, origin string, values ...string) bool
 }
@@ -33,10 +42,14 @@ type Result struct {
 	Steps    []report.Step
 	Services map[snapshot.Key]*ServiceChange
 	Secrets  []Secret
+	// Uncounted has the sources with a verdict that are no routes of applications, such as a Deployment that redirects.
+	Uncounted map[*Object]bool
 	// Others are the Ingresses and routes that none of the products serves.
 	Others []*Object
-	// HasAddresses is set if an original Gateway asks for an address, and NeedsPool if a copy asks for Pool.
-	HasAddresses, NeedsPool bool
+	// HasAddresses is set if an original Gateway asks for an address.
+	HasAddresses bool
+	// WhyPool is "" unless a Gateway asks for Pool.
+	WhyPool string
 }
 
 // run is what the conversions of all products share.
@@ -57,14 +70,14 @@ type run struct {
 // Convert converts the objects of those products that the input shows. It changes the marks in the input, so call it once.
 func Convert(in *Input, products []Product, o Options) *Result {
 	r := &run{
-		Result: Result{Verdicts: map[*Object]*report.Route{}, Services: map[snapshot.Key]*ServiceChange{}},
+		Result: Result{Verdicts: map[*Object]*report.Route{}, Uncounted: map[*Object]bool{}, Services: map[snapshot.Key]*ServiceChange{}},
 		in:     in, options: o, owners: map[*Object]*Conversion{}, names: map[id]string{}, renamed: map[*Object]string{},
 		settings: map[string]*wish{}, grants: map[grant][][2]string{},
 	}
 	var found []*Conversion
 	for _, p := range products {
 		c := &Conversion{run: r, product: p, classless: len(products) == 1 && len(p.Annotations) > 0}
-		if c.found() {
+		if c.addChartObjects(); c.found() {
 			found, r.Products = append(found, c), append(r.Products, p)
 			c.claimIngresses()
 		}
@@ -73,8 +86,11 @@ func Convert(in *Input, products []Product, o Options) *Result {
 		c.classless = len(c.product.Annotations) > 0
 		c.claimIngresses()
 		c.copyGatewayAPI()
+		c.listSingleValues()
 		c.product.Convert(c)
-		c.attach()
+		if c.attach(); !c.product.ReadsSourceRanges {
+			c.keepSourceRanges()
+		}
 		c.grantWishes()
 		c.account()
 		for _, g := range c.gateways {
@@ -101,6 +117,9 @@ func (r *run) finish() {
 			r.leaveOut(o)
 			continue
 		}
+		if o.Doubt != "" && o.Touched() && o.Kind != "Service" {
+			o.Get("metadata.name").Differs("%s", o.Doubt)
+		}
 		for _, f := range o.findings {
 			if f.listed {
 				continue
@@ -118,8 +137,12 @@ func (r *run) finish() {
 	}
 	all := slices.DeleteFunc(slices.Clone(r.Manifests), func(m *Manifest) bool { return m.Kind != "Gateway" })
 	for _, m := range all {
-		if len(all) > 1 && !m.addressed {
-			m.Annotations[PoolAnnotation], r.NeedsPool = Pool, true
+		why := m.OwnAddress
+		if len(all) > 1 {
+			why = "on one address, the routes of a private Gateway would become public"
+		}
+		if why != "" && !m.addressed {
+			m.Annotations[PoolAnnotation], r.WhyPool = Pool, why
 		}
 	}
 	class := id{snapshot.GatewayGroup, "GatewayClass", "", r.options.GatewayClass}

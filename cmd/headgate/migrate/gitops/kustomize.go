@@ -10,7 +10,9 @@ import (
 	"strings"
 
 	jsonpatch "gopkg.in/evanphx/json-patch.v4"
+	appsv1 "k8s.io/api/apps/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/strategicpatch"
 	"sigs.k8s.io/yaml"
 
 	"headgate/cmd/headgate/migrate/frame"
@@ -48,6 +50,7 @@ type kustomization struct {
 	Patches, PatchesJSON6902                []patch
 	PatchesStrategicMerge                   []string
 	Replacements, Transformers              []any
+	HelmCharts, HelmChartInflationGenerator []chart
 	ConfigMapGenerator                      []struct {
 		Name  string
 		Files []string
@@ -209,6 +212,7 @@ func (f *Files) enter(name string, u use) (found bool) {
 
 func (f *Files) apply(folder string, k kustomization, u use) {
 	u.namespace = cmp.Or(u.namespace, k.Namespace)
+	f.addCharts(folder, k, u)
 	own := f.patchesOf(folder, k)
 	u.rewired = cmp.Or(u.rewired, f.rewires(folder, k))
 	for _, entry := range k.Components { // their patches are for the resources here
@@ -281,7 +285,7 @@ func nearest(uses []use) []use {
 	return kept
 }
 
-// patch applies a JSON patch, or a merge patch as Kustomize does to custom resources: lists are replaced.
+// patch applies a JSON patch, or a merge patch. As in Kustomize, that replaces the lists of custom resources.
 func (f *Files) patch(o *frame.Object, p patch, u use) *frame.Object {
 	if t := p.Target; t != nil {
 		named, err := regexp.MatchString("^(?:"+cmp.Or(t.Name, ".*")+")$", o.Name)
@@ -290,13 +294,18 @@ func (f *Files) patch(o *frame.Object, p patch, u use) *frame.Object {
 			return o
 		}
 	}
-	if !f.routes(o.Kind) && o.Kind != "Service" || o.Touched() {
+	if !f.in.Reads(o.Kind) || o.Touched() {
 		return o
 	}
 	for _, text := range separator.Split(string(f.substitute([]byte(p.Patch), u.variables)), -1) {
 		next, err := patched(o, text, p)
 		if err != nil {
-			o.Get("metadata.name").Close("a patch of Kustomize cannot be applied to it; give the output of 'kubectl kustomize'")
+			const message = "a patch of Kustomize cannot be applied to it; give the output of 'kubectl kustomize'"
+			if f.routes(o.Kind) || o.Kind == "Service" {
+				o.Get("metadata.name").Close(message)
+			} else {
+				o.Doubt = message
+			}
 			return o
 		}
 		o = next
@@ -325,7 +334,7 @@ func patched(o *frame.Object, text string, p patch) (*frame.Object, error) {
 		if fields["$patch"] == "delete" {
 			return frame.NewObject(o.Origin, frame.Map{}, ""), nil
 		}
-		if content, err = jsonpatch.MergePatch(content, change); err == nil {
+		if content, err = merged(o.Kind, content, change); err == nil {
 			content, err = jsonpatch.MergePatch(content, []byte(report.Compact(frame.Map{"kind": o.Kind, "apiVersion": o.APIVersion, "metadata": frame.Map{"name": o.Name}})))
 		}
 	}
@@ -334,4 +343,15 @@ func patched(o *frame.Object, text string, p patch) (*frame.Object, error) {
 		err = json.Unmarshal(content, &manifest)
 	}
 	return frame.NewObject(o.Origin, manifest, o.Namespace), err
+}
+
+// merged joins the containers of a workload by their names.
+func merged(kind string, content, change []byte) ([]byte, error) {
+	switch kind {
+	case "Deployment":
+		return strategicpatch.StrategicMergePatch(content, change, appsv1.Deployment{})
+	case "DaemonSet":
+		return strategicpatch.StrategicMergePatch(content, change, appsv1.DaemonSet{})
+	}
+	return jsonpatch.MergePatch(content, change)
 }

@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	keyAuth, basicAuth, acl, rateLimiting = "key-auth", "basic-auth", "acl", "rate-limiting"
+	keyAuth, basicAuth, jwt, acl, rateLimiting = "key-auth", "basic-auth", "jwt", "acl", "rate-limiting"
 
-	missingPlugin = "a plugin that it names is not in the input, and may restrict access; add it"
+	missingPlugin = "a plugin that it names may restrict access, and the input lacks it, or its ReferenceGrant if it is in another namespace; add them"
 )
 
 // onlyTunes reports whether a type of plugin restricts no access.
@@ -27,10 +27,14 @@ func peek(field frame.Field) string {
 	return text
 }
 
-// findPlugin takes NAME or NAMESPACE:NAME, and returns nil for one that is missing.
-func (c *converter) findPlugin(namespace, name string) *frame.Object {
+// findPlugin takes NAME or NAMESPACE:NAME, and returns nil for one that is missing or not granted.
+func (c *converter) findPlugin(from *frame.Object, name string) *frame.Object {
+	namespace := from.Namespace
 	if other, rest, is := strings.Cut(name, ":"); is {
 		namespace, name = other, rest
+	}
+	if !c.Granted(from, kindPlugin, namespace, name) {
+		return nil
 	}
 	return cmp.Or(c.Find(kindPlugin, namespace, name), c.Find(kindClusterPlugin, "", name))
 }
@@ -38,31 +42,22 @@ func (c *converter) findPlugin(namespace, name string) *frame.Object {
 // pluginsOf has nil for each plugin that is missing. It marks nothing.
 func (c *converter) pluginsOf(o *frame.Object) (all []*frame.Object) {
 	for _, name := range list(peek(o.Annotation(prefix + "plugins"))) {
-		all = append(all, c.findPlugin(o.Namespace, name))
+		all = append(all, c.findPlugin(o, name))
 	}
 	return all
 }
 
-// class is that of the rule's installation. A route of Gateway API does not name it.
-func (r *rule) class() string {
-	var classes []string
-	for _, o := range r.Objects("IngressClass") {
-		if strings.Contains(peek(o.Get("spec.controller")), prefix) {
-			classes = append(classes, o.Name)
-		}
-	}
-	if len(classes) != 1 {
-		classes = []string{usualClass}
-	}
-	return cmp.Or(frame.ClassOf(r.route.Source), classes[0])
+// isForeign reports whether an object is known to belong to another installation.
+func (r *rule) isForeign(o *frame.Object) bool {
+	class := frame.ClassOf(o)
+	return class != "" && r.class != "" && class != r.class
 }
 
 // choosePlugins lets those of the route replace those of the Service, and these the global ones.
 func (r *rule) choosePlugins() {
 	r.plugins = map[string]*frame.Object{}
 	r.choose(r.at, slices.DeleteFunc(r.Objects(kindClusterPlugin), func(o *frame.Object) bool {
-		own, other := frame.ClassOf(r.route.Source), frame.ClassOf(o)
-		return o.Labels["global"] != "true" || own != "" && other != "" && own != other
+		return o.Labels["global"] != "true" || r.isForeign(o)
 	}))
 	for _, o := range []*frame.Object{r.service, r.route.Source} {
 		if o == nil {
@@ -73,11 +68,11 @@ func (r *rule) choosePlugins() {
 		for _, e := range r.Extensions {
 			if o != r.service && e.Group == group && e.Kind == kindPlugin {
 				e.Field.Use()
-				field, plugins = r.at, append(plugins, r.findPlugin(o.Namespace, e.Name))
+				field, plugins = r.at, append(plugins, r.findPlugin(o, e.Name))
 			}
 		}
 		r.choose(field, plugins)
-		r.named = append(r.named, plugins...)
+		r.named, r.own = append(r.named, plugins...), plugins
 	}
 }
 
@@ -94,13 +89,15 @@ func (r *rule) choose(field frame.Field, plugins []*frame.Object) {
 			continue
 		}
 		kind := o.Key("plugin").Text()
-		shared := o.Labels["global"] != "true" && slices.ContainsFunc(r.Objects(kindConsumer), func(consumer *frame.Object) bool {
-			return frame.ClassOf(consumer) == r.class() && slices.Contains(r.pluginsOf(consumer), o)
+		shared := o.Labels["global"] != "true" && slices.ContainsFunc(append(r.Objects(kindConsumer), r.Objects(kindGroup)...), func(consumer *frame.Object) bool {
+			return !r.isForeign(consumer) && slices.Contains(r.pluginsOf(consumer), o)
 		})
 		switch {
 		case shared && onlyTunes(kind): // Kong runs it only for that consumer
 		case shared:
 			r.close(field, "%s holds only for the consumers that name it, which is not converted", o)
+		case o.Kind == kindClusterPlugin && r.plugins[kind] != o && (r.isForeign(o) || frame.ClassOf(o) == "" && r.plugins[kind] != nil):
+			r.close(field, "Kong may not load %s, because it lacks the route's class; write that into its annotation kubernetes.io/ingress.class", o)
 		case chosen[kind] != nil && chosen[kind] != o:
 			r.close(field, "%s and %s are of the same type; remove one", chosen[kind], o)
 		default:
@@ -112,7 +109,7 @@ func (r *rule) choose(field frame.Field, plugins []*frame.Object) {
 
 func (r *rule) applyPlugins() {
 	converters := map[string]func(frame.Field){
-		keyAuth: r.askKey, basicAuth: r.askPassword, acl: r.admitGroups, "ip-restriction": r.admitAddresses, rateLimiting: r.limitRate,
+		keyAuth: r.askKey, basicAuth: r.askPassword, jwt: r.askToken, acl: r.admitGroups, "ip-restriction": r.admitAddresses, rateLimiting: r.limitRate,
 		"cors": r.allowOrigins, "proxy-cache": r.cache, "request-size-limiting": r.limitSize, "request-termination": r.terminate, "redirect": r.redirect,
 		"request-transformer": r.transformRequest, "response-transformer": r.transformResponse,
 	}
@@ -129,6 +126,8 @@ func (r *rule) applyPlugins() {
 		case convert != nil:
 			convert(o.Key("config"))
 			listRest(o)
+		case kind == "prometheus":
+			o.Note("headgate has metrics of its own for each route")
 		case onlyTunes(kind):
 			o.Differs("the plugin %s is left out; headgate.yaml has the settings for logs, metrics, traces and request IDs", kind)
 		default:

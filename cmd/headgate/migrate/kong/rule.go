@@ -18,29 +18,34 @@ type rule struct {
 	*converter
 	*frame.Rule
 	route *frame.Route
+	// class is that of its installation, or "" if that is unknown.
+	class string
 	// at takes the findings that are about this rule alone.
 	at frame.Field
 	// service is the first backend that the input has, or nil.
 	service *frame.Object
-	// plugins has the one that counts of each type, and named all that the route and its Service name.
-	plugins map[string]*frame.Object
-	named   []*frame.Object
+	// plugins has the one that counts of each type, named all that the route and its Service name, and own those of the route.
+	plugins    map[string]*frame.Object
+	named, own []*frame.Object
 	// spec is the rule's EdgePolicy, and proxy a block of it.
 	spec, proxy frame.Map
 	// checks is the same for rules that admit the same clients.
 	checks string
 }
 
-func (c *converter) convertRules(route *frame.Route) (all []*rule) {
+// rulesOf records which plugins the rules name, because that decides where those of consumers hold.
+func (c *converter) rulesOf(route *frame.Route) (all []*rule) {
 	originals := route.Rules
 	route.Rules = nil
 	for _, original := range originals {
 		for _, part := range c.split(route, original) {
-			r := &rule{converter: c, Rule: part, route: route, at: route.Source.Get("metadata.name"), spec: frame.Map{}, proxy: frame.Map{}}
+			r := &rule{converter: c, Rule: part, route: route, class: c.classOf(route), at: route.Source.Get("metadata.name"), spec: frame.Map{}, proxy: frame.Map{}}
 			if len(part.From) > 0 {
 				r.at = part.From[0]
 			}
-			r.convert()
+			r.findService()
+			r.choosePlugins()
+			c.attached[r.class] = append(c.attached[r.class], r.named...)
 			all, route.Rules = append(all, r), append(route.Rules, part)
 		}
 	}
@@ -57,7 +62,7 @@ func (c *converter) split(route *frame.Route, whole *frame.Rule) (parts []*frame
 		return []*frame.Rule{whole}
 	}
 	for i := range whole.Matches {
-		part := &frame.Rule{HTTPRouteRule: *whole.DeepCopy(), From: slices.Clone(whole.From), Extensions: whole.Extensions}
+		part := &frame.Rule{HTTPRouteRule: *whole.DeepCopy(), From: slices.Clone(whole.From), Extensions: whole.Extensions, StringPrefix: whole.StringPrefix}
 		part.Name, part.Matches = nil, part.Matches[i:i+1]
 		parts = append(parts, part)
 	}
@@ -81,8 +86,6 @@ func (r *rule) close(field frame.Field, format string, args ...any) {
 }
 
 func (r *rule) convert() {
-	r.findService()
-	r.choosePlugins()
 	if !r.route.HTTP() {
 		for kind, plugin := range r.plugins {
 			if !onlyTunes(kind) {
@@ -91,6 +94,11 @@ func (r *rule) convert() {
 			r.From = append(r.From, plugin.Field)
 		}
 		return
+	}
+	for _, name := range []string{prefix + "snis", prefix + "override", "plugins.konghq.com", group} { // the frame closes them
+		if r.route.Source.Annotation(name).Exists() || r.service != nil && r.service.Annotation(name).Exists() {
+			r.checks += r.route.Source.String()
+		}
 	}
 	r.rewritePath()
 	r.tuneBackend()
@@ -113,8 +121,11 @@ func (r *rule) findService() {
 	var settings []string
 	for _, b := range r.BackendRefs {
 		own := ""
-		if service := r.Find("Service", r.route.NamespaceOf(b.BackendObjectReference), string(b.Name)); service != nil {
-			r.service = cmp.Or(r.service, service)
+		if service := r.Find("Service", r.route.NamespaceOf(b.BackendObjectReference), string(b.Name)); service == nil {
+			r.at.Note("the input lacks Service %s; if its annotations name plugins, add it and convert again", b.Name)
+		} else {
+			r.service, r.From = cmp.Or(r.service, service), append(r.From, service.Get("metadata.name"))
+			noteIgnored(service, routeAnnotations)
 			for _, name := range service.Annotations(prefix) {
 				own += fmt.Sprintln(service.Namespace, name, service.Annotation(name).Peek())
 				if service != r.service { // the first one answers for it
@@ -131,11 +142,7 @@ func (r *rule) findService() {
 
 func (r *rule) rewritePath() {
 	strip, base := r.annotation("strip-path").Bool(), strings.TrimSuffix(r.ofService("path").Text(), "/")
-	path := frame.Prefix("/").Path
-	if len(r.Matches) > 0 {
-		path = cmp.Or(r.Matches[0].Path, path)
-	}
-	kind, kept := *cmp.Or(path.Type, new(gatewayv1.PathMatchPathPrefix)), *cmp.Or(path.Value, new("/"))
+	kind, kept := frame.PathOf(append(slices.Clone(r.Matches), gatewayv1.HTTPRouteMatch{})[0])
 	if base == "" && (!strip || kept == "/") || r.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
 		return
 	}

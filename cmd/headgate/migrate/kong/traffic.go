@@ -16,14 +16,26 @@ import (
 	"headgate/gateway/units"
 )
 
-func (r *rule) limitRate(config frame.Field) { r.addLimits(config, frame.Map{}) }
+// limitRate lists the counters that several routes share in Kong: that of a global plugin, and that of a Service.
+func (r *rule) limitRate(config frame.Field) {
+	if !slices.Contains(r.own, config.Object()) {
+		counter := [2]*frame.Object{config.Object()}
+		if slices.Contains(r.named, config.Object()) {
+			counter[1] = r.service
+		}
+		if r.counters[counter] = cmp.Or(r.counters[counter], r.route.Source); r.counters[counter] != r.route.Source {
+			config.Object().Key("plugin").Differs("each Ingress or route counts for itself; to count them together, name one EdgePolicy with limits in all")
+		}
+	}
+	r.addLimits(config, frame.Map{})
+}
 
 // addLimits adds a limit for each period, with the fields of common.
 func (r *rule) addLimits(config frame.Field, common frame.Map) {
 	switch by := config.Key("limit_by"); by.Text() {
 	case "", "consumer", "credential":
-		if r.plugins[keyAuth] != nil || r.plugins[basicAuth] != nil {
-			common["by"] = "consumer"
+		if r.methods() > 0 {
+			common["by"] = r.consumerClaim()
 		}
 	case "ip":
 	default:
@@ -32,8 +44,16 @@ func (r *rule) addLimits(config frame.Field, common frame.Map) {
 	if policy := config.Key("policy").Text(); policy == "redis" || policy == "cluster" {
 		common["scope"] = "group"
 	}
-	config.Key("fault_tolerant").Bool() // there is no store that could fail
-	config.Key("hide_client_headers").Bool()
+	for _, name := range config.Keys() { // the hosts count without a store
+		if strings.HasPrefix(name, "redis") || name == "fault_tolerant" || name == "sync_rate" {
+			config.Key(name).Use()
+		}
+	}
+	if field := config.Key("hide_client_headers"); field.Bool() {
+		field.Differs("clients get the headers RateLimit-Limit, RateLimit-Remaining and RateLimit-Reset")
+	} else {
+		field.Note("clients get the headers RateLimit-*, and not X-RateLimit-*")
+	}
 	limits, _ := r.spec["limits"].([]frame.Map)
 	for period := range strings.FieldsSeq("second minute hour day month") {
 		if requests := config.Key(period).Int(); requests > 0 {
@@ -58,6 +78,7 @@ func (r *rule) allowOrigins(config frame.Field) {
 	if len(origins) < len(orAll("origins")) {
 		config.Key("origins").Differs("regular expressions and origins without a scheme are left out; write them as https://*.example.com")
 	}
+	config.Key("methods").Note("preflight requests get 204 instead of 200")
 	cors := &gatewayv1.HTTPCORSFilter{
 		AllowOrigins: frame.As[gatewayv1.CORSOrigin](origins), MaxAge: int32(config.Key("max_age").Int()),
 		AllowMethods:  frame.As[gatewayv1.HTTPMethodWithWildcard](orAll("methods")),

@@ -73,7 +73,7 @@ func (l *location) act(holder frame.Field) {
 			own.BackendRefs[0].Filters, own.BackendRefs[0].Weight = own.Filters, new(int32(split.Get("weight").Int()))
 		}
 		l.Matches, l.BackendRefs, l.From = own.Matches, append(l.BackendRefs, own.BackendRefs...), append(l.From, own.From...)
-		l.SessionPersistence, own.Rule = cmp.Or(l.SessionPersistence, own.SessionPersistence), l.Rule
+		l.SessionPersistence, l.Retry, own.Rule = cmp.Or(l.SessionPersistence, own.SessionPersistence), cmp.Or(l.Retry, own.Retry), l.Rule
 		*l = own
 	}
 }
@@ -181,6 +181,7 @@ func (l *location) readUpstream(backend gatewayv1.HTTPBackendRef, upstream frame
 	}
 	l.speak(backend, tls, grpc)
 	l.balance(backend, upstream.Get)
+	l.retry(func(rest string) frame.Field { return upstream.Get("next-upstream" + rest) })
 	for _, pair := range [][2]string{
 		{"client-max-body-size", "client_max_body_size"}, {"read-timeout", "proxy_read_timeout"}, {"send-timeout", "proxy_send_timeout"}, {"buffer-size", "proxy_buffer_size"},
 	} {

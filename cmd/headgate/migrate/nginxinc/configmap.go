@@ -7,39 +7,6 @@ import (
 	"headgate/cmd/headgate/migrate/frame"
 )
 
-// findConfigMap takes the one that the controller's flag names, the entries of the Helm chart, or the one that the manifests of the product have.
-func (c *converter) findConfigMap() frame.Field {
-	namespace, name := "", "nginx-config"
-	for _, workload := range c.Workloads() {
-		for _, container := range workload.Get("spec.template.spec.containers").Items() {
-			for _, arg := range container.Get("args").Texts() {
-				if key, has := strings.CutPrefix(strings.TrimLeft(arg, "-"), "nginx-configmaps="); has {
-					if namespace, name = reference(workload.Namespace, key); strings.HasPrefix(namespace, "$") {
-						namespace = workload.Namespace
-					}
-					if configMap := c.Find("ConfigMap", namespace, name); configMap != nil {
-						return configMap.Get("data")
-					}
-					container.Get("args").Differs("ConfigMap %s/%s is not in the input, and its snippets may restrict access; add it, and convert again", namespace, name)
-				}
-			}
-		}
-	}
-	for _, configMap := range c.Objects("ConfigMap") {
-		// Many applications keep files for an nginx of their own under that name.
-		isFile := func(key string) bool { return strings.Contains(key, ".") }
-		if data := configMap.Get("data"); configMap.Name == name && !slices.ContainsFunc(data.Keys(), isFile) {
-			return data
-		}
-	}
-	for _, values := range c.Values() {
-		if entries := values.Get("controller.config.entries"); entries.Exists() {
-			return entries
-		}
-	}
-	return frame.Field{}
-}
-
 // isDefault reports whether an entry of the ConfigMap is the default of the annotation of that name.
 func isDefault(key string) bool {
 	return strings.HasPrefix(key, "hsts") || slices.Contains([]string{
@@ -47,8 +14,7 @@ func isDefault(key string) bool {
 	}, key)
 }
 
-func (c *converter) readConfigMap() {
-	c.defaults = c.findConfigMap()
+func (c *converter) readConfigMap(entries frame.Field) {
 	plain := map[string]string{
 		"ssl-ciphers": "tls.ciphers", "keepalive-requests": "http.keepAliveRequests", "proxy-protocol": "listeners.proxyProtocol", "server-tokens": "headers.serverTokens",
 	}
@@ -56,8 +22,8 @@ func (c *converter) readConfigMap() {
 		"proxy-connect-timeout": "upstreams.connectTimeout", "proxy-read-timeout": "upstreams.readTimeout", "proxy-send-timeout": "upstreams.sendTimeout",
 		"keepalive-timeout": "http.keepAliveTimeout",
 	}
-	for _, key := range c.defaults.Keys() {
-		switch field := c.defaults.Key(key); {
+	for _, key := range entries.Keys() {
+		switch field := entries.Key(key); {
 		case isDefault(key):
 		case key == "proxy-protocol" || key == "server-tokens":
 			c.Set(field, plain[key], strings.ToLower(field.Text()))
@@ -86,10 +52,14 @@ func (c *converter) readConfigMap() {
 	}
 }
 
-// globalCode are the entries that put directives around all routes.
-func (c *converter) globalCode() (fields []frame.Field) {
-	for _, key := range []string{"http-snippets", "main-template", "ingress-template", "virtualserver-template"} {
-		if field := c.defaults.Key(key); field.Exists() {
+// globalCode returns the entries that put directives around all routes of an object.
+func (c *converter) globalCode(o *frame.Object) (fields []frame.Field) {
+	keys := []string{"main-template", "http-snippets", "ingress-template", "virtualserver-template"}
+	if o.Kind == kindTransport {
+		keys = []string{"main-template", "stream-snippets", "transportserver-template"}
+	}
+	for _, key := range keys {
+		if field := c.defaultsOf(o).Key(key); field.Exists() {
 			fields = append(fields, field)
 		}
 	}

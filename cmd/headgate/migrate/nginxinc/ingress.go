@@ -47,7 +47,7 @@ func (in ingress) inherited(name string) frame.Field {
 // orDefault replaces a missing field by the entry of the ConfigMap.
 func (c *converter) orDefault(field frame.Field, name string) frame.Field {
 	if !field.Exists() && isDefault(name) {
-		return c.defaults.Key(name)
+		return c.defaultsOf(field.Object()).Key(name)
 	}
 	return field
 }
@@ -72,7 +72,7 @@ func (c *converter) convertIngresses() {
 			}
 			key := hostOf{in.master, name}
 			if servers[key] == nil {
-				servers[key] = &server{converter: c}
+				servers[key] = &server{converter: c, root: in.master}
 				order = append(order, servers[key])
 			}
 			in.convertRoute(r, servers[key])
@@ -98,7 +98,7 @@ func (c *converter) readMaster(master *frame.Object) {
 
 // joinMaster gives a minion the listeners of its master, and returns that. Without one, it closes the minion and returns the minion.
 func (c *converter) joinMaster(r *frame.Route, host string) *frame.Object {
-	master := c.owners[host]
+	master := c.ownerOf(r.Source, host)
 	if master == nil || mergeableType(master) != "master" {
 		r.Source.Annotation(org + "mergeable-ingress-type").Close("no master of its host is in the input, and that may restrict access; add it")
 		return r.Source
@@ -119,16 +119,24 @@ func (c *converter) joinMaster(r *frame.Route, host string) *frame.Object {
 func (in ingress) convertRoute(r *frame.Route, s *server) {
 	in.listen(r)
 	s.redirect = in.redirectStatus(r)
+	secure := slices.IndexFunc(r.On, frame.Listener.IsHTTPS)
+	if secure >= 0 && r.On[secure].Port != frame.HTTPS("", "").Port {
+		s.httpsPort = r.On[secure].Port
+	}
 	p := part{route: r}
 	for _, rule := range r.Rules {
 		l := &location{converter: in.converter, Rule: rule, of: in.own}
-		p.locations, p.paths = append(p.locations, l), append(p.paths, in.convertPath(l))
+		l.StringPrefix = in.convertPath(l)
+		if seconds, directives := in.hsts(); directives != nil && (in.ofServer("hsts-behind-proxy").Bool() || secure >= 0) {
+			l.setHSTS(seconds, directives...)
+		}
+		p.locations = append(p.locations, l)
 	}
 	if root := in.ofServer("app-root"); root.Text() != "" && len(s.parts) == 0 {
 		l := &location{converter: in.converter, Rule: &frame.Rule{From: []frame.Field{root}}, of: in.own}
 		l.Matches = []gatewayv1.HTTPRouteMatch{frame.Exact("/")}
 		l.redirect(root, root.Text(), found)
-		p.locations, p.paths = slices.Insert(p.locations, 0, l), slices.Insert(p.paths, 0, "")
+		p.locations = slices.Insert(p.locations, 0, l)
 	}
 	s.parts = append(s.parts, p)
 }
@@ -203,6 +211,7 @@ func (in ingress) convertPath(l *location) (prefix string) {
 	for _, backend := range l.BackendRefs {
 		in.convertBackend(l, backend)
 	}
+	l.retry(func(rest string) frame.Field { return in.inherited("proxy-next-upstream" + rest) })
 	if target := in.own.Annotation(org + "rewrite-target"); target.Text() != "" {
 		l.rewrite(target, target.Text())
 	}
@@ -278,17 +287,22 @@ func (in ingress) editHeaders(l *location) {
 		}
 		l.addResponseHeader(added, strings.TrimSpace(name), strings.TrimSpace(value))
 	}
+}
+
+// hsts returns no directives if it is off.
+func (in ingress) hsts() (seconds int, directives []string) {
 	const month = 30 * 24 * 60 * 60
-	seconds, directives := month, []string{"preload"}
+	seconds, directives = month, []string{"preload"}
 	if age := in.ofServer("hsts-max-age"); age.Exists() {
 		seconds = age.Int()
 	}
 	if in.ofServer("hsts-include-subdomains").Bool() {
 		directives = []string{"includeSubDomains", "preload"}
 	}
-	if in.ofServer("hsts-behind-proxy").Bool(); in.ofServer("hsts").Bool() { // browsers heed it only over https
-		l.setHSTS(seconds, directives...)
+	if in.ofServer("hsts-behind-proxy").Bool(); !in.ofServer("hsts").Bool() {
+		return 0, nil
 	}
+	return seconds, directives
 }
 
 func (in ingress) restrict(l *location) {
@@ -316,7 +330,7 @@ func (in ingress) restrict(l *location) {
 	}
 	l.limitRate(in.own.Name+"-limit", rateLimit{
 		rate: in.inherited("limit-req-rate"), key: in.inherited("limit-req-key"), burst: in.inherited("limit-req-burst"), dryRun: in.inherited("limit-req-dry-run"),
-		status: in.inherited("limit-req-reject-code"),
+		status: in.inherited("limit-req-reject-code"), scale: in.inherited("limit-req-scale"),
 		harmless: []frame.Field{
 			in.inherited("limit-req-zone-size"), in.inherited("limit-req-log-level"), in.inherited("limit-req-no-delay"), in.inherited("limit-req-delay"),
 		},

@@ -12,6 +12,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/cmd/headgate/migrate/frame"
+	"headgate/gateway/snapshot"
 	"headgate/gateway/units"
 )
 
@@ -27,11 +28,13 @@ type location struct {
 	maxBody, headerBuffer string
 	idle                  time.Duration
 	tuned                 frame.Field
-	// checks is the same for locations that admit the same clients.
-	checks string
-	// verifies is the policy that asks for client certificates, and gateway the one that does so. It is "" for the usual one.
-	verifies frame.Field
-	gateway  string
+	// beforeRegexes is the prefix if it goes before regular expressions; with wasRegex, only before later ones.
+	beforeRegexes string
+	wasRegex      bool
+	// verifies is the policy that asks for client certificates.
+	verifies  frame.Field
+	authority snapshot.Key
+	mode      gatewayv1.FrontendValidationModeType
 }
 
 // from returns a field, and has the findings about it reach the rule.
@@ -44,12 +47,11 @@ func (l *location) from(field frame.Field) frame.Field {
 
 // check gives the rule a policy in the namespace of a field.
 func (l *location) check(field frame.Field, name string, spec frame.Map) {
-	l.Policies, l.checks = append(l.Policies, l.Policy(field, name, spec)), l.checks+fmt.Sprint(spec)
+	l.Policies = append(l.Policies, l.Policy(field, name, spec))
 }
 
 // close is for what restricts access and cannot be converted.
 func (l *location) close(field frame.Field, format string, args ...any) {
-	l.checks += field.Path()
 	l.from(field).Close(format, args...)
 }
 
@@ -97,6 +99,7 @@ func (l *location) rewrite(field frame.Field, target string) {
 		l.Rewrite().Path = frame.ReplacePath(target)
 	case from != nil && to != nil && to[2] == strconv.Itoa(1+strings.Count(from[2], "(/")):
 		l.Matches[0].Path, l.pattern = frame.Prefix(cmp.Or(from[1], "/")).Path, ""
+		l.beforeRegexes, l.wasRegex = from[1]+"/", true
 		field.Note("the regular expression becomes the prefix %s, in which letter case counts", cmp.Or(from[1], "/"))
 		l.replacePrefix(cmp.Or(to[1], "/"))
 	default:
@@ -198,6 +201,26 @@ func (l *location) balance(backend gatewayv1.HTTPBackendRef, get func(name strin
 	}
 	if most := get("max-conns"); most.Int() > 0 {
 		l.annotate(most, backend, "max-requests-per-peer", most.Text())
+	}
+}
+
+// retry reads proxy_next_upstream. get takes the rest of a name. Both proxies try another pod after an error or a time-out anyway.
+func (l *location) retry(get func(rest string) frame.Field) {
+	on, tries := get(""), get("-tries")
+	var codes []int
+	for word := range strings.FieldsSeq(on.Text()) {
+		if code, err := strconv.Atoi(strings.TrimPrefix(word, "http_")); err == nil {
+			codes = append(codes, code)
+		} else if word != "error" && word != "timeout" && word != "invalid_header" {
+			on.Differs("%s is not converted; a request whose connection fails is sent to another pod", word)
+		}
+	}
+	if limit, _ := parseTime(get("-timeout").Text()); limit > 0 {
+		get("-timeout").Differs("only the number of tries is limited")
+	}
+	const usualTries = 3 // nginx has no limit
+	if n := tries.Int(); codes != nil || n > 0 {
+		l.SetRetry(tries, cmp.Or(n, usualTries)-1, codes)
 	}
 }
 

@@ -2,6 +2,9 @@
 package nginxinc
 
 import (
+	"maps"
+	"slices"
+
 	"headgate/cmd/headgate/migrate/frame"
 )
 
@@ -28,7 +31,7 @@ func Product() frame.Product {
 			{Group: group, Kind: kindGlobal, Resource: "globalconfigurations"},
 		},
 		Controllers: []string{org + "ingress-controller"}, Images: []string{"nginx/nginx-ingress", "nginxinc/kubernetes-ingress", "/nginx-plus-ingress"},
-		Classes: []string{"nginx"}, Charts: []string{"nginx-ingress"},
+		Classes: []string{usualClass}, Charts: []string{"nginx-ingress"}, GuardingValues: []string{"controller.config", "controller.customConfigMap"},
 		Annotations: []string{org, plus, "appprotect.f5.com/", "appprotectdos.f5.com/"},
 		Tunes: []string{
 			org + "proxy-*", org + "limit-req-*", org + "hsts*", org + "add-header*", org + "custom-http-errors", org + "use-cluster-ip", org + "ssl-ciphers",
@@ -41,26 +44,31 @@ func Product() frame.Product {
 // converter is the work on one installation.
 type converter struct {
 	*frame.Conversion
-	// defaults are the entries of the ConfigMap.
-	defaults frame.Field
-	// owners has the object that the controller serves each host from.
-	owners map[string]*frame.Object
+	// configMaps has the entries for the class of each controller, and classes are those that objects name.
+	configMaps map[string]frame.Field
+	classes    []string
+	// owners has the object that a controller serves each host from.
+	owners map[site]*frame.Object
 }
 
 func convert(conversion *frame.Conversion) {
 	c := &converter{Conversion: conversion}
-	c.readConfigMap()
+	c.findInstallations()
+	for _, class := range slices.Sorted(maps.Keys(c.configMaps)) {
+		c.readConfigMap(c.configMaps[class])
+	}
 	c.settleHosts()
 	c.convertIngresses()
 	c.convertVirtualServers()
-	for _, server := range c.Objects(kindTransport) {
+	for _, server := range slices.DeleteFunc(c.Objects(kindTransport), rejected) {
 		c.convertTransportServer(server)
 	}
 }
 
 func table() []frame.Row {
 	return []frame.Row{
-		{From: "paths, `path-regex`", To: "matches", Note: "A prefix matches whole segments: `/app` no longer matches `/apple`, unless that would change its checks. Regular expressions keep their order"},
+		{From: "paths, `path-regex`", To: "matches", Note: "A prefix `/app` also gets a pattern for `/apple`, unless it is replaced. Regular expressions keep their order"},
+		{From: "`ingressClassName`", To: "a Gateway for each class, with the defaults of its ConfigMap"},
 		{From: "`mergeable-ingress-type`", To: "a route for each minion, with the TLS, checks and defaults of its master", Note: "A minion without a master closes, and so does an object whose host an older one has"},
 		{From: "`rewrites`, `rewrite-target`, `app-root`", To: "`URLRewrite`, `RequestRedirect`", Note: "A target with groups closes, unless it only replaces a prefix"},
 		{From: "`ssl-redirect`, `redirect-to-https`, `http-redirect-code`, `listen-ports`, `listen-ports-ssl`", To: "listeners and redirects"},
@@ -68,13 +76,15 @@ func table() []frame.Row {
 		{From: "`client-max-body-size`, `proxy-read-timeout`, `proxy-send-timeout`, `proxy-buffer-size`", To: "`proxy`", Note: "The default limit of 1 MiB for bodies is not added"},
 		{From: "`ssl-services`, `grpc-services`, `websocket-services`", To: "`appProtocol`"},
 		{From: "`lb-method`, `max-fails`, `fail-timeout`, `max-conns`, `sticky-cookie-services`", To: "annotations of the Service, `sessionPersistence`", Note: "Hashing is listed"},
+		{From: "`proxy-next-upstream`, `proxy-next-upstream-tries`", To: "`retry`"},
 		{From: "`basic-auth-secret`, `limit-req-*`", To: "`authenticate.basic`, `limits`", Note: "A limit by anything but the address is listed"},
 		{From: "`location-snippets`, `server-snippets`", To: "filters and policies", Note: "Only headers, sizes, timeouts and a list of `allow` before `deny all`. Any other directive closes"},
 		{From: "Policy: `accessControl`, `rateLimit`, `basicAuth`, `apiKey`, `externalAuth`", To: "`clients`, `limits`, `authenticate`", Note: "API keys in the query are not read"},
 		{From: "Policy: `cors`, `hsts`, `ingressMTLS`, `egressMTLS`", To: "filters, `tls.frontend`, BackendTLSPolicy", Note: "A revocation list closes. A client certificate for backends is listed"},
 		{From: "Policy: `jwt`, `oidc`, `waf`; `jwt-key`; App Protect", To: "closed", Note: "They name no issuer; write [`jwt`](authentication.md#json-web-tokens) or [`oidc`](login.md) yourself"},
+		{From: "Secrets of the types `nginx.org/htpasswd`, `nginx.org/apikey` and `nginx.org/ca`", To: "copies of the type Opaque", Note: "The plan has the commands"},
 		{From: "VirtualServer, VirtualServerRoute", To: "HTTPRoutes with `pass`, `proxy`, `redirect`, `return`, `splits` and `matches`", Note: "Negated conditions and `routeSelector` close. `errorPages` are listed"},
 		{From: "TransportServer, GlobalConfiguration", To: "TCPRoute, UDPRoute, TLSRoute"},
-		{From: "the ConfigMap", To: "`headgate.yaml`, and defaults of the annotations"},
+		{From: "the ConfigMap", To: "`headgate.yaml`, and defaults of the annotations", Note: "All routes close if a Deployment names one that the files lack"},
 	}
 }

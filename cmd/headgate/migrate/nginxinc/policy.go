@@ -62,7 +62,7 @@ func (l *location) applyType(key string, specs []frame.Field) {
 		for _, s := range specs {
 			l.limitRate(s.Object().Name, rateLimit{
 				rate: l.from(s).Get("rate"), key: s.Get("key"), burst: s.Get("burst"), dryRun: s.Get("dryRun"), status: s.Get("rejectCode"), condition: s.Get("condition"),
-				harmless: []frame.Field{s.Get("zoneSize"), s.Get("logLevel"), s.Get("noDelay"), s.Get("delay")},
+				scale: s.Get("scale"), harmless: []frame.Field{s.Get("zoneSize"), s.Get("logLevel"), s.Get("noDelay"), s.Get("delay")},
 			})
 		}
 	case "basicAuth":
@@ -92,9 +92,6 @@ func (l *location) applyType(key string, specs []frame.Field) {
 		if spec.Use(); spec.Get("enable").Bool() {
 			l.close(spec, noWAF)
 		}
-	case "cache", "ingressClassName":
-	default:
-		l.checks += key
 	}
 }
 
@@ -115,8 +112,17 @@ func (l *location) authenticate(field frame.Field, name, method string, spec fra
 	l.check(field, name, frame.Map{"authenticate": []frame.Map{{method: spec}}})
 }
 
+// secret reads the name of a Secret. The controller demands types of its own, such as nginx.org/ca, so the result is mostly a copy.
+func (l *location) secret(name frame.Field, keys ...string) snapshot.Key {
+	key := snapshot.Key{Namespace: name.Object().Namespace, Name: name.Text()}
+	if key.Name != "" {
+		key.Name = l.ReadableSecret(name, key, keys...)
+	}
+	return key
+}
+
 func (l *location) askPassword(secret, realm frame.Field, name string) {
-	basic := frame.Map{"secret": secret.Text()}
+	basic := frame.Map{"secret": l.secret(secret, "htpasswd").Name}
 	if realm.Text() != "" {
 		basic["realm"] = realm.Text()
 	}
@@ -124,9 +130,15 @@ func (l *location) askPassword(secret, realm frame.Field, name string) {
 }
 
 func (l *location) askKey(spec frame.Field) {
+	secret := spec.Get("clientSecret")
+	clients, _ := l.SecretKeys(spec.Object().Namespace, secret.Text())
+	if clients == nil {
+		l.close(spec, "Secret %s must be copied, and the input lacks it or its keys; add it, or read the cluster", secret.Text())
+		return
+	}
 	var methods []frame.Map
 	for _, header := range spec.Get("suppliedIn.header").Texts() {
-		methods = append(methods, frame.Map{"apiKey": frame.Map{"secret": spec.Get("clientSecret").Text(), "from": header}})
+		methods = append(methods, frame.Map{"apiKey": frame.Map{"secret": l.secret(secret, clients...).Name, "from": header}})
 	}
 	if methods == nil {
 		l.close(spec, "headgate reads API keys from headers only; add one to suppliedIn")
@@ -187,9 +199,9 @@ func (l *location) verifyClients(spec frame.Field) {
 	switch mode {
 	case "off":
 	case "optional", "optional_no_ca":
-		l.verifies, l.gateway = spec, l.VerifyingGateway("", secret, gatewayv1.AllowInsecureFallback)
+		l.verifies, l.authority, l.mode = spec, l.secret(spec.Get("clientCertSecret"), "ca.crt"), gatewayv1.AllowInsecureFallback
 	default:
-		l.verifies, l.gateway = spec, l.VerifyingGateway("", secret, gatewayv1.AllowValidOnly)
+		l.verifies, l.authority, l.mode = spec, l.secret(spec.Get("clientCertSecret"), "ca.crt"), gatewayv1.AllowValidOnly
 	}
 }
 
@@ -197,25 +209,25 @@ func (l *location) verifyBackends(spec frame.Field) {
 	if certificate := spec.Get("tlsSecret"); certificate.Text() != "" {
 		certificate.Differs("backends get no client certificate; write it into spec.tls.backend of the Gateway, which then shows it to all its backends")
 	}
-	ca, name := spec.Get("trustedCertSecret").Text(), spec.Get("sslName").Text()
+	ca, name := spec.Get("trustedCertSecret"), spec.Get("sslName").Text()
 	for _, key := range []string{"verifyDepth", "protocols", "sessionReuse", "ciphers", "serverName"} {
 		if field := spec.Get(key); field.Exists() {
 			field.Note("headgate's own settings for TLS to backends apply")
 		}
 	}
-	if !spec.Get("verifyServer").Bool() {
+	if ca.Text(); !spec.Get("verifyServer").Bool() {
 		return
 	}
 	for _, backend := range l.BackendRefs {
 		namespace, service := l.namespaceOf(backend), string(backend.Name)
-		l.VerifyBackend(spec, snapshot.Key{Namespace: namespace, Name: service}, int(*backend.Port), snapshot.Key{Namespace: spec.Object().Namespace, Name: ca}, cmp.Or(name, service+"."+namespace+".svc"))
+		l.VerifyBackend(spec, snapshot.Key{Namespace: namespace, Name: service}, int(*backend.Port), l.secret(ca, "ca.crt"), cmp.Or(name, service+"."+namespace+".svc"))
 	}
 }
 
 // rateLimit has the fields of a limit, which annotations and policies name differently.
 type rateLimit struct {
-	rate, key, burst, dryRun, status, condition frame.Field
-	harmless                                    []frame.Field
+	rate, key, burst, dryRun, status, condition, scale frame.Field
+	harmless                                           []frame.Field
 }
 
 var (
@@ -251,6 +263,9 @@ func (l *location) limitRate(name string, limit rateLimit) {
 	if status != 0 && status != 429 {
 		limit.status.Differs("requests over the limit get 429")
 	}
-	spec := frame.Map{"limits": []frame.Map{{"requests": requests, "per": map[string]string{"s": "second", "m": "minute"}[parts[2]]}}}
-	l.Policies = append(l.Policies, l.Policy(limit.rate, name, spec))
+	entry := frame.Map{"requests": requests, "per": map[string]string{"s": "second", "m": "minute"}[parts[2]]}
+	if limit.scale.Bool() { // the controller divides the rate among its pods
+		entry["scope"] = "group"
+	}
+	l.Policies = append(l.Policies, l.Policy(limit.rate, name, frame.Map{"limits": []frame.Map{entry}}))
 }

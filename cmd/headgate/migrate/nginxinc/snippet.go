@@ -40,7 +40,7 @@ func (l *location) convertSnippet(field frame.Field) {
 		clients["deny"] = deny
 	}
 	if len(clients) > 0 {
-		l.Policies, l.checks = append(l.Policies, l.PolicyIn(l.of.Namespace, field, l.of.Name+"-clients", frame.Map{"clients": clients})), l.checks+field.Text()
+		l.Policies = append(l.Policies, l.PolicyIn(l.of.Namespace, field, l.of.Name+"-clients", frame.Map{"clients": clients}))
 	}
 }
 
@@ -55,6 +55,7 @@ func (l *location) convertDirective(field frame.Field, d nginxsyntax.Directive) 
 	case n == 1 && slices.Contains([]string{"client_max_body_size", "proxy_read_timeout", "proxy_send_timeout", "proxy_buffer_size"}, d.Name):
 		l.tune(field, d.Name, d.Args[0])
 	case slices.Contains([]string{"proxy_http_version", "proxy_buffering", "proxy_buffers", "proxy_busy_buffers_size", "proxy_connect_timeout", "proxy_request_buffering"}, d.Name):
+		field.Note("the directive %s in line %d is left out; headgate's own setting applies", d.Name, d.Line)
 	case strings.HasPrefix(d.Name, "gzip") || strings.HasPrefix(d.Name, "proxy_cache") || strings.HasSuffix(d.Name, "_timeout") || strings.HasSuffix(d.Name, "_log") || d.Name == "expires":
 		field.Differs("the directive %s in line %d is not converted", d.Name, d.Line)
 	default:

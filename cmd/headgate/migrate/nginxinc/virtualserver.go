@@ -13,14 +13,13 @@ import (
 // virtualServer is the work on a VirtualServer and its VirtualServerRoutes.
 type virtualServer struct {
 	server
-	root *frame.Object
-	on   []frame.Listener
+	on []frame.Listener
 }
 
 func (c *converter) convertVirtualServers() {
 	reached := map[*frame.Object]bool{}
-	for _, root := range c.Objects(kindServer) {
-		v := &virtualServer{server: server{converter: c}, root: root}
+	for _, root := range slices.DeleteFunc(c.Objects(kindServer), rejected) {
+		v := &virtualServer{server: server{converter: c, root: root}}
 		v.listen()
 		own := v.newPart(root, nil)
 		for _, route := range root.Get("spec.routes").Items() {
@@ -35,8 +34,13 @@ func (c *converter) convertVirtualServers() {
 		}
 		for _, p := range v.parts {
 			c.AddRoute(p.route)
+			for _, upstream := range p.route.Source.Get("spec.upstreams").Items() {
+				if upstream.Get("service").Unread() != nil {
+					upstream.Note("no action names it")
+				}
+			}
 		}
-		if owner := c.owners[root.Get("spec.host").Text()]; owner != root {
+		if owner := c.ownerOf(root, root.Get("spec.host").Text()); owner != root {
 			root.Get("spec.host").Close(lostHost, owner)
 		}
 		v.finish()
@@ -90,10 +94,10 @@ func (v *virtualServer) delegate(own *part, route frame.Field) *frame.Object {
 	namespace, name := reference(v.root.Namespace, route.Get("route").Text())
 	child, path := v.Find(kindServerRoute, namespace, name), route.Get("path").Text()
 	leaves := func(sub frame.Field) bool { return !strings.HasPrefix(sub.Get("path").Text(), path) }
-	if child == nil || child.Get("spec.host").Text() != v.root.Get("spec.host").Text() || slices.ContainsFunc(child.Get("spec.subroutes").Items(), leaves) {
-		l, prefix := v.newLocation(own, route, route)
-		l.close(route, "VirtualServerRoute %s/%s is not in the input, or has another host or a path outside of this one; add or correct it", namespace, name)
-		own.locations, own.paths = append(own.locations, l), append(own.paths, prefix)
+	if child == nil || rejected(child) || child.Get("spec.host").Text() != v.root.Get("spec.host").Text() || slices.ContainsFunc(child.Get("spec.subroutes").Items(), leaves) {
+		l := v.newLocation(own, route)
+		l.close(route, "VirtualServerRoute %s/%s is not in the input, is rejected, or has another host or a path outside of this one; add or correct it", namespace, name)
+		own.locations = append(own.locations, l)
 		return nil
 	}
 	child.Get("spec.ingressClassName").Text()
@@ -105,9 +109,9 @@ func (v *virtualServer) delegate(own *part, route frame.Field) *frame.Object {
 	return child
 }
 
-// newLocation reads the path of a route, and returns it if it is a prefix.
-func (v *virtualServer) newLocation(p *part, route, outer frame.Field) (l *location, prefix string) {
-	l = &location{converter: v.converter, Rule: &frame.Rule{From: []frame.Field{route}}, of: p.route.Source}
+// newLocation reads the path of a route.
+func (v *virtualServer) newLocation(p *part, route frame.Field) *location {
+	l := &location{converter: v.converter, Rule: &frame.Rule{From: []frame.Field{route}}, of: p.route.Source}
 	path := route.Get("path").Text()
 	switch rest := strings.TrimSpace(strings.TrimLeft(path, "=~*")); {
 	case strings.HasPrefix(path, "~*"):
@@ -117,13 +121,13 @@ func (v *virtualServer) newLocation(p *part, route, outer frame.Field) (l *locat
 	case strings.HasPrefix(path, "="):
 		l.Matches = []gatewayv1.HTTPRouteMatch{frame.Exact(rest)}
 	default:
-		prefix = cmp.Or(strings.TrimSpace(strings.TrimPrefix(path, "^~")), "/")
-		l.Matches = []gatewayv1.HTTPRouteMatch{frame.Prefix(prefix)}
+		l.StringPrefix = cmp.Or(strings.TrimSpace(strings.TrimPrefix(path, "^~")), "/")
+		l.Matches = []gatewayv1.HTTPRouteMatch{frame.Prefix(l.StringPrefix)}
 	}
 	if strings.HasPrefix(path, "^~") {
-		outer.Get("path").Differs("regular expressions go before this prefix")
+		l.beforeRegexes = l.StringPrefix
 	}
-	return l, prefix
+	return l
 }
 
 // convertRoute adds a location for each of the matches of a route, and one for the other requests. A subroute inherits from outer.
@@ -136,7 +140,7 @@ func (v *virtualServer) convertRoute(p *part, route, outer frame.Field) {
 	}
 	previous := -1
 	for _, holder := range append(route.Get("matches").Items(), route) {
-		l, prefix := v.newLocation(p, route, outer)
+		l := v.newLocation(p, route)
 		conditions := holder.Get("conditions").Items()
 		for _, condition := range conditions {
 			l.addCondition(condition)
@@ -150,7 +154,7 @@ func (v *virtualServer) convertRoute(p *part, route, outer frame.Field) {
 		l.applyPolicies(policyRefs(v.root.Get("spec.policies")), policyRefs(inherited("policies")))
 		l.convertSnippet(v.orDefault(v.root.Get("spec.server-snippets"), "server-snippets"))
 		l.convertSnippet(v.orDefault(inherited("location-snippets"), "location-snippets"))
-		p.locations, p.paths = append(p.locations, l), append(p.paths, prefix)
+		p.locations = append(p.locations, l)
 	}
 }
 
@@ -182,7 +186,7 @@ func (c *converter) portOf(name frame.Field) int {
 func (c *converter) convertTransportServer(o *frame.Object) {
 	spec := o.Get("spec")
 	spec.Get("ingressClassName").Text()
-	r, on := &frame.Route{Source: o, Kind: "TLSRoute"}, frame.Listener{Port: 443, Protocol: gatewayv1.TLSProtocolType}
+	r, on := &frame.Route{Source: o, Kind: "TLSRoute", From: c.globalCode(o)}, frame.Listener{Port: 443, Protocol: gatewayv1.TLSProtocolType, Gateway: c.gatewayOf(o)}
 	if host := spec.Get("host").Text(); host != "" {
 		r.Hostnames = []string{host}
 	}

@@ -4,7 +4,8 @@ import (
 	"bytes"
 	"fmt"
 	"strings"
-	"unicode"
+
+	"headgate/gateway/textfile"
 )
 
 const wayBack = "The way back, from the step that you have reached"
@@ -27,12 +28,7 @@ func (f Finding) label() string {
 
 // Printable keeps text of the input from beginning a line or reaching the terminal.
 func Printable(text string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) {
-			return '?'
-		}
-		return r
-	}, text)
+	return textfile.Printable(text, '?')
 }
 
 type text struct{ bytes.Buffer }

@@ -16,11 +16,16 @@ func (t *translation) lacks(at frame.Field, remedy string) {
 
 // readEnvFrom reads the variables of ConfigMaps. Of a Secret it needs to know that none of its variables is an option.
 func (t *translation) readEnvFrom(in *installation, list frame.Field) {
+	lacks := func(ref frame.Field, remedy string) {
+		if !in.flags {
+			t.lacks(ref, remedy)
+		}
+	}
 	for _, ref := range list.Items() {
 		prefix := ref.Get("prefix").Text()
 		if secret := ref.Get("secretRef.name").Text(); secret != "" {
 			if keys, found := t.SecretKeys(in.namespace, secret); !found {
-				t.lacks(ref, "add Secret "+secret+" to the input, where its values may be empty")
+				lacks(ref, "add Secret "+secret+" to the input, where its values may be empty")
 			} else if slices.ContainsFunc(keys, func(key string) bool { _, is := optionOf(prefix + key); return is }) {
 				t.lacks(ref, "move the variables that begin with TRAEFIK_ into env")
 			}
@@ -29,7 +34,7 @@ func (t *translation) readEnvFrom(in *installation, list frame.Field) {
 		configMap := ref.Get("configMapRef.name").Text()
 		o := t.Find("ConfigMap", in.namespace, configMap)
 		if o == nil {
-			t.lacks(ref, "add ConfigMap "+configMap+" to the input")
+			lacks(ref, "add ConfigMap "+configMap+" to the input")
 			continue
 		}
 		for _, name := range o.Get("data").Keys() {
@@ -41,58 +46,46 @@ func (t *translation) readEnvFrom(in *installation, list frame.Field) {
 	}
 }
 
-// restrictingValue finds the values of the chart through which a restriction may come.
-var restrictingValue = regexp.MustCompile(`^(ports|providers|tlsOptions|env|volumes|extraObjects|globalArguments|additional|deployment\.additional)`)
-
-// checkParameters lists the single values that Argo CD sets.
-func (t *translation) checkParameters(values frame.Field) {
-	const remedy = "write it into helm.valuesObject"
-	release := values.Object()
-	for _, source := range append(release.Get("spec.sources").Items(), release.Get("spec.source")) {
-		if t.Runs() || !strings.HasPrefix(values.Path(), source.Path()+".") {
-			continue
-		}
-		for _, f := range append(source.Get("helm.parameters").Items(), source.Get("helm.fileParameters").Items()...) {
-			if restrictingValue.MatchString(f.Get("name").Text()) {
-				t.lacks(f, remedy)
-			} else {
-				f.Differs("this value is not read; %s, and convert again", remedy)
-			}
-		}
-	}
+// unread is the mount of a Secret, or of a ConfigMap that the input lacks.
+type unread struct {
+	mount  frame.Field
+	remedy string
 }
 
-// readVolumes reads the ConfigMaps among the volumes of a pod, and returns the mounts of its Secrets.
-func (t *translation) readVolumes(in *installation, volumes frame.Field, mounts []frame.Field) (secrets []frame.Field) {
+// readVolumes reads the ConfigMaps among the volumes of a pod, and returns the mounts that it cannot read.
+func (t *translation) readVolumes(in *installation, volumes frame.Field, mounts []frame.Field) (all []unread) {
 	for _, volume := range volumes.Items() {
-		secret := false
 		for _, source := range append(volume.Get("projected.sources").Items(), volume) {
-			t.readFiles(in, source.Get("configMap.name"))
-			secret = secret || source.Get("secret").Exists()
-		}
-		for _, mount := range mounts {
-			if secret && mount.Get("name").Text() == volume.Get("name").Text() {
-				secrets = append(secrets, mount)
+			remedy := t.readFiles(in, source.Get("configMap.name"))
+			if source.Get("secret").Exists() {
+				remedy = giveSecret
+			}
+			for _, mount := range mounts {
+				if remedy != "" && mount.Get("name").Text() == volume.Get("name").Text() {
+					all = append(all, unread{mount, remedy})
+				}
 			}
 		}
 	}
-	return secrets
+	return all
 }
 
-// checkSecrets takes the mounts of Secrets once the options are known. Those that lie elsewhere than the configuration hold certificates or users.
-func (t *translation) checkSecrets(in *installation, mounts []frame.Field) {
-	places := []string{"/etc/traefik/traefik.yaml"}
+const giveSecret = "give the files of this Secret as a mounted ConfigMap"
+
+// checkMounts runs once the options are known. What lies elsewhere than the configuration holds certificates, users or plugins.
+func (t *translation) checkMounts(in *installation, mounts []unread) {
+	places := []string{"/etc/traefik/traefik.yaml", "/etc/traefik/dynamic"} // the second is the chart's
 	for _, key := range []string{"configfile", "providers.file.filename", "providers.file.directory"} {
 		if o := in.options[key]; o != nil && o.value != "" {
 			places = append(places, path.Join("/", o.value))
 		}
 	}
-	for _, mount := range mounts {
-		at := path.Join("/", mount.Get("mountPath").Text())
+	for _, m := range mounts {
+		at := path.Join("/", m.mount.Get("mountPath").Text())
 		if defaultFile.MatchString(at) || slices.ContainsFunc(places, func(place string) bool {
-			return strings.Contains(place, "$") || strings.HasPrefix(place+"/", at+"/") || strings.HasPrefix(at, place+"/")
+			return at == "/" || strings.Contains(place+at, "$") || strings.HasPrefix(place+"/", at+"/") || strings.HasPrefix(at, place+"/")
 		}) {
-			t.lacks(mount, "give the files of this Secret as a mounted ConfigMap")
+			t.lacks(m.mount, m.remedy)
 		}
 	}
 }
@@ -101,13 +94,14 @@ func (t *translation) checkSecrets(in *installation, mounts []frame.Field) {
 var defaultFile = regexp.MustCompile(`/(traefik\.(ya?ml|toml)|\.config)$`)
 
 // readFiles reads the static and the dynamic configuration in a mounted ConfigMap. One file may have both.
-func (t *translation) readFiles(in *installation, configMap frame.Field) {
+// It says what to do if the input lacks it.
+func (t *translation) readFiles(in *installation, configMap frame.Field) (remedy string) {
+	if !configMap.Exists() {
+		return ""
+	}
 	o := t.Find("ConfigMap", in.namespace, configMap.Text())
 	if o == nil {
-		if configMap.Exists() {
-			t.lacks(configMap, "add ConfigMap "+configMap.Text()+" to the input")
-		}
-		return
+		return "add ConfigMap " + configMap.Text() + " to the input"
 	}
 	for _, name := range o.Get("data").Keys() {
 		switch f := o.Get("data").Key(name); {
@@ -118,6 +112,7 @@ func (t *translation) readFiles(in *installation, configMap frame.Field) {
 			t.readFile(in, f)
 		}
 	}
+	return ""
 }
 
 func (t *translation) readFile(in *installation, text frame.Field) {

@@ -68,7 +68,7 @@ func (x *extension) enter(port int, protocol gatewayv1.ProtocolType, passthrough
 	}
 	if x.redirects[e] == nil {
 		out := &frame.Rule{From: []frame.Field{r.from}}
-		apply(out, r.steps, branches(r.steps, rule.Match{}, "http", e.port)[0], "http")
+		apply(out, r.steps, r.chain(rule.Match{}).branches(rule.Match{}, "http", e.port)[0], "http")
 		x.redirects[e] = x.AddRoute(&frame.Route{Source: x.route.Source, Name: x.route.Source.Name + "-redirect", Hostnames: x.route.Hostnames, Rules: []*frame.Rule{out}})
 	}
 	return x.redirects[e]
@@ -78,7 +78,9 @@ func (x *extension) closeForClientCertificates(e *entryPoint) {
 	if named := e.option("http.tls.options"); named.value != "" {
 		x.route.From = append(x.route.From, named.from)
 	}
-	for _, f := range x.optionsFor(e, "", nil) {
+	options := x.optionsFor(e, "", nil)
+	x.noteVersions(options)
+	for _, f := range options {
 		if f.Get("clientAuth").Exists() && f.Get("clientAuth.clientAuthType").Peek() != "NoClientCert" {
 			x.route.Source.Get("spec.parentRefs").Close("%s asks for client certificates on its listener; write tls.frontend into the Gateway", f.Object())
 		}
@@ -161,7 +163,7 @@ func extendRule(out *frame.Rule, steps []*step, scheme string) {
 			path := out.Matches[0].Path
 			m.Path, plain = rule.NewPath(rule.Element, *path.Value), path.Type == nil || *path.Type == "PathPrefix"
 		}
-		all := branches(steps, m, scheme, map[string]int{"http": 80, "https": 443}[scheme])
+		all := chain{steps, out.From[0], true}.branches(m, scheme, map[string]int{"http": 80, "https": 443}[scheme])
 		if plain && len(all) == 1 && !out.Has("URLRewrite") && !out.Has("RequestRedirect") {
 			only = all[0]
 		} else {

@@ -99,6 +99,7 @@ func readCORS(f frame.Field) *gatewayv1.HTTPCORSFilter {
 		patterns.Differs("these origins are not allowed; list them in the CORS filter, where https://*.example.com is possible")
 	}
 	if len(cors.AllowOrigins) > 0 {
+		f.Get("accessControlAllowOriginList").Note("a preflight request gets 204, before any check")
 		return cors
 	}
 	if len(cors.AllowMethods)+len(cors.AllowHeaders) > 0 {

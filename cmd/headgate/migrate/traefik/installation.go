@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"headgate/cmd/headgate/migrate/frame"
 )
@@ -17,6 +18,8 @@ type installation struct {
 	// from is missing if the installation is not in the input, so that the defaults of the chart are assumed.
 	from    frame.Field
 	assumed bool
+	// flags is set if it has any. Traefik then takes no option from the environment.
+	flags bool
 	// gateway is "" for the first one.
 	gateway     string
 	entryPoints []*entryPoint
@@ -66,8 +69,10 @@ func (t *translation) readInstallations() {
 	}
 	runs := len(t.installations) > 0
 	for _, own := range t.Values() {
-		if t.checkParameters(own); !runs {
+		if !runs {
 			t.readChart(named(own.Object(), own, ofChart()), own)
+			t.ChartExposure(own, own.Get("service"))
+			t.ChartExposure(own, own.Get("service.spec"))
 		}
 	}
 	for i, in := range t.installations {
@@ -81,19 +86,20 @@ func (t *translation) readInstallations() {
 }
 
 func (t *translation) readChart(in *installation, values frame.Field) {
+	in.flags = true
 	t.readEnvFrom(in, values.Get("envFrom"))
 	in.addValues(values)
 	in.get("providers.file.content")
 	t.readFile(in, values.Get("providers.file.content"))
-	secrets := t.readVolumes(in, values.Get("deployment.additionalVolumes"), values.Get("additionalVolumeMounts").Items())
+	mounts := t.readVolumes(in, values.Get("deployment.additionalVolumes"), values.Get("additionalVolumeMounts").Items())
 	for _, volume := range values.Get("volumes").Items() {
 		if strings.EqualFold(volume.Get("type").Text(), "secret") {
-			secrets = append(secrets, volume)
-		} else {
-			t.readFiles(in, volume.Get("name"))
+			mounts = append(mounts, unread{volume, giveSecret})
+		} else if remedy := t.readFiles(in, volume.Get("name")); remedy != "" {
+			mounts = append(mounts, unread{volume, remedy})
 		}
 	}
-	t.checkSecrets(in, secrets)
+	t.checkMounts(in, mounts)
 }
 
 // readWorkload reports false for a program that has no entry point, such as traefik/whoami.
@@ -104,25 +110,16 @@ func (t *translation) readWorkload(in *installation, o *frame.Object) bool {
 	for _, container := range containers {
 		ports, mounts = append(ports, container.Get("ports").Items()...), append(mounts, container.Get("volumeMounts").Items()...)
 	}
-	secrets := t.readVolumes(in, pod.Get("volumes"), mounts)
+	others := t.readVolumes(in, pod.Get("volumes"), mounts)
 	for _, container := range containers {
+		in.flags = slices.ContainsFunc(container.Get("args").Items(), func(arg frame.Field) bool { return strings.HasPrefix(arg.Text(), "--") })
 		t.readEnvFrom(in, container.Get("envFrom"))
 		in.addEnvironment(container.Get("env"))
 		in.addArguments(container.Get("command"))
 		in.addArguments(container.Get("args"))
 	}
-	t.checkSecrets(in, secrets)
-	labels := o.Get("spec.template.metadata.labels")
-	services := slices.DeleteFunc(slices.Clone(t.Objects("Service")), func(s *frame.Object) bool {
-		selector := s.Get("spec.selector")
-		return s.Namespace != o.Namespace || len(selector.Keys()) == 0 ||
-			slices.ContainsFunc(selector.Keys(), func(key string) bool { return selector.Key(key).Peek() != labels.Key(key).Peek() })
-	})
-	inner := func(s *frame.Object) bool { return cmp.Or(s.Get("spec.type").Text(), "ClusterIP") == "ClusterIP" }
-	if outer := slices.DeleteFunc(slices.Clone(services), inner); len(outer) > 0 {
-		services = outer
-	}
-	in.readEntryPoints(func(e *entryPoint) { e.exposedByServices(services, ports) })
+	t.checkMounts(in, others)
+	in.readEntryPoints(func(e *entryPoint) { e.exposedByServices(t.Exposure(o), ports) })
 	return len(in.entryPoints) > 0
 }
 
@@ -267,6 +264,9 @@ func (t *translation) configure(in *installation) {
 			t.collect(trusted.from, "trustedProxies", networks(trusted.list())...)
 			if way[0] == "forwardedheaders" {
 				t.collect(trusted.from, way[1], "true")
+				if !e.terminates() {
+					trusted.from.Note("a redirect to https also answers a proxy that has ended TLS itself, which is a loop; let such a proxy use port 443")
+				}
 			} else {
 				trusted.from.Note("if all connections begin with a PROXY header, set %s; unlike Traefik, headgate then demands one", way[1])
 			}
@@ -274,6 +274,9 @@ func (t *translation) configure(in *installation) {
 		if on := e.option("http3.enabled"); on.on() || e.option("http3").on() {
 			t.collect(in.from, "listeners.http3", "true")
 		}
+	}
+	if wait := in.get("serverstransport.forwardingtimeouts.responseheadertimeout"); wait.value != "" {
+		t.waitForBackends(wait)
 	}
 	for _, file := range in.files {
 		for _, key := range []string{"http.routers", "tcp.routers", "udp.routers", "tls.certificates", "tls.stores"} {
@@ -284,6 +287,19 @@ func (t *translation) configure(in *installation) {
 	}
 	if keys := in.unread(); len(keys) > 0 && !in.assumed {
 		in.from.Note("these options of Traefik are not converted: %s", strings.Join(keys, ", "))
+	}
+}
+
+// waitForBackends takes a time, or a number of seconds, of which 0 is no limit.
+func (t *translation) waitForBackends(wait *option) {
+	text := wait.value
+	if _, err := strconv.Atoi(text); err == nil {
+		text += "s"
+	}
+	if d, err := time.ParseDuration(text); err == nil && d == 0 {
+		t.collect(wait.from, readTimeout, "576h")
+	} else if d > time.Minute {
+		t.collect(wait.from, readTimeout, string(*frame.Duration(d)))
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"headgate/cmd/headgate/migrate/frame"
+	"headgate/gateway/units"
 )
 
 // step is what one middleware does.
@@ -21,6 +22,8 @@ type step struct {
 	// guards is set if it may refuse requests, which includes all that is not understood.
 	guards bool
 	policy *frame.Policy
+	// asks is set if the policy shows the request to a server.
+	asks bool
 	// request and response are edits of headers. An empty value removes one.
 	request, response []header
 	// secure are further edits of responses over TLS.
@@ -163,13 +166,15 @@ func (t *translation) read(s scope, d definition) *step {
 		readHeaders(st, f)
 	case "addPrefix", "stripPrefix", "stripPrefixRegex", "replacePath", "replacePathRegex", "redirectScheme", "redirectRegex":
 		st.move = readMove(kind, f)
-		st.guards = st.move == nil
+		if st.guards = st.move == nil; !st.guards {
+			st.rewrites = !strings.HasPrefix(kind, "redirect")
+		}
 	case "ipAllowList", "ipWhiteList":
 		st.guards, spec = true, allowList(s, f)
 	case "basicAuth":
 		st.guards, spec = true, t.basicAuth(st, d, f)
 	case "forwardAuth":
-		st.guards, spec = true, t.forwardAuth(st, s, d, f)
+		st.guards, st.asks, spec = true, true, t.forwardAuth(st, s, d, f)
 	case "rateLimit":
 		spec = rateLimit(f)
 	case "buffering":
@@ -208,15 +213,18 @@ func rateLimit(f frame.Field) frame.Map {
 		f.Use()
 		return nil
 	}
-	per, length := "second", time.Second
-	if period >= time.Minute || average < period.Seconds() {
+	// A client may send the requests of one period at once, so that must hold its burst.
+	per, length, burst := "second", time.Second, f.Get("burst")
+	if period >= time.Minute || average < period.Seconds()*float64(max(1, burst.Int())) {
 		per, length = "minute", time.Minute
 	}
 	if average < period.Minutes() {
 		per, length = "hour", time.Hour
 	}
 	requests := max(1, int(math.Round(average*float64(length)/float64(period))))
-	if burst := f.Get("burst"); max(1, burst.Int()) != requests {
+	if burst.Int() > requests {
+		burst.Differs("a client may send only the %d requests of one %s at once", requests, per)
+	} else if max(1, burst.Int()) < requests {
 		burst.Note("a client may send the %d requests of one %s at once", requests, per)
 	}
 	source := f.Get("sourceCriterion")
@@ -235,7 +243,7 @@ func rateLimit(f frame.Field) frame.Map {
 func buffering(f frame.Field) frame.Map {
 	proxy := frame.Map{"bufferRequests": true}
 	if size := f.Get("maxRequestBodyBytes").Int(); size > 0 {
-		proxy["maxBodySize"] = strconv.Itoa(size)
+		proxy["maxBodySize"] = units.Size(int64(size))
 	}
 	if size := f.Get("maxResponseBodyBytes"); size.Int() > 0 {
 		size.Differs("responses have no limit")

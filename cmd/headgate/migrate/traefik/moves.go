@@ -20,6 +20,8 @@ type move struct {
 	paths, hosts []string
 	// needsHost is set if a part of the host's name decides, too.
 	needsHost bool
+	// rewrites is set unless it redirects.
+	rewrites bool
 	// adds is the prefix that it adds.
 	adds string
 }
@@ -54,6 +56,8 @@ func toScheme(scheme, port string, status int) *move {
 
 func usualPort(scheme string) string { return map[string]string{"http": "80", "https": "443"}[scheme] }
 
+const noReplacedPath = "the backend does not get the header X-Replaced-Path"
+
 // readMove returns nil, and closes, if the middleware cannot be converted: it may be what keeps clients from a path.
 func readMove(kind string, f frame.Field) *move {
 	switch kind {
@@ -63,6 +67,7 @@ func readMove(kind string, f frame.Field) *move {
 		prefix := f.Get("prefix").Text()
 		return &move{adds: prefix, run: func(r *request) { r.path = rooted(prefix + r.path) }}
 	case "replacePath":
+		f.Get("path").Note(noReplacedPath)
 		path := f.Get("path").Text()
 		return &move{run: func(r *request) { r.path = rooted(path) }}
 	case "stripPrefix":
@@ -77,6 +82,7 @@ func readMove(kind string, f frame.Field) *move {
 	}
 	replacement := f.Get("replacement").Text()
 	if kind == "replacePathRegex" {
+		f.Get("replacement").Note(noReplacedPath)
 		return withPatterns(f, []string{f.Get("regex").Text()}, func(re *regexp.Regexp, r *request) bool {
 			r.path = rooted(re.ReplaceAllString(r.path, replacement))
 			return true
@@ -158,6 +164,8 @@ type piece struct {
 	effect
 	// loose is set if Traefik rewrites these paths in a way that no filter can.
 	loose bool
+	// mark is the literal at which it was found, and sample one of its paths.
+	mark, sample string
 }
 
 // The samples, which no literal is expected to equal.
@@ -241,14 +249,14 @@ func (s *survey) explore() bool {
 			if !e.whole {
 				e.path = strings.TrimSuffix(e.path, "/"+sampleText)
 			}
-			s.pieces = append(s.pieces, piece{paths: rule.NewPath(rule.Element, base), effect: e})
+			s.pieces = append(s.pieces, piece{paths: rule.NewPath(rule.Element, base), effect: e, mark: mark, sample: first})
 			if !s.known(first, second) || !e.whole && strings.ContainsAny(e.path, "?#") {
 				return false
 			}
 		}
 		for _, path := range []string{rooted(base), base + "/"} {
 			if !s.known(path) {
-				s.pieces = append(s.pieces, piece{paths: rule.NewPath(rule.Exact, path), effect: effect{request: s.run(path), whole: true}})
+				s.pieces = append(s.pieces, piece{paths: rule.NewPath(rule.Exact, path), effect: effect{request: s.run(path), whole: true}, mark: mark, sample: path})
 			}
 		}
 	}
@@ -268,7 +276,7 @@ func (s *survey) stray(paths rule.Path, sample, mark string) {
 		r.path = own.path
 	}
 	r.path = rooted(strings.ReplaceAll(r.path, sampleText, ""))
-	s.pieces = append(s.pieces, piece{paths, effect{request: r, whole: true}, r.status == 0})
+	s.pieces = append(s.pieces, piece{paths, effect{request: r, whole: true}, r.status == 0, mark, sample})
 }
 
 // branch is a part of a match with the effect that the steps have on it.
@@ -277,19 +285,27 @@ type branch struct {
 	effect
 }
 
+// chain is the middlewares of a rule.
+type chain struct {
+	steps []*step
+	from  frame.Field
+	// restricts is set if no other rule may get its requests.
+	restricts bool
+}
+
 // branches splits a match by what the steps do to it, the most specific part first. Where that fails, it closes.
-func branches(steps []*step, m rule.Match, scheme string, port int) (all []branch) {
-	s := &survey{steps: steps, start: request{scheme: scheme, host: m.Host.Name, port: strconv.Itoa(port)}}
+func (c chain) branches(m rule.Match, scheme string, port int) (all []branch) {
+	s := &survey{steps: c.steps, start: request{scheme: scheme, host: m.Host.Name, port: strconv.Itoa(port)}}
 	if s.start.port == usualPort(scheme) {
 		s.start.port = ""
 	}
-	moves := slices.DeleteFunc(slices.Clone(steps), func(st *step) bool { return st.move == nil })
+	moves := slices.DeleteFunc(slices.Clone(c.steps), func(st *step) bool { return st.move == nil })
 	if !m.Host.IsExact() {
 		s.start.host = sampleHost + strings.TrimPrefix(m.Host.Name, "*")
 		for _, st := range moves {
 			for _, host := range st.hosts {
 				if part, found := m.Meet(rule.Match{Host: rule.Host{Name: host}}); found {
-					all = append(all, branches(steps, part, scheme, port)...)
+					all = append(all, c.branches(part, scheme, port)...)
 				}
 			}
 		}
@@ -303,16 +319,38 @@ func branches(steps []*step, m rule.Match, scheme string, port int) (all []branc
 	for _, p := range slices.Backward(s.pieces) {
 		part, found := m.Meet(rule.Match{Path: p.paths})
 		covers := rule.Match{Path: p.paths}.Covers(m)
-		if found && p.loose && covers && m.Path.IsTail() && !guarded(steps) {
-			return all // nobody means /apis by /api, and strips only /api
-		}
-		if found && !p.loose {
-			if all = append(all, branch{part, p.effect}); covers {
-				break
+		switch {
+		case !found:
+		case !p.loose:
+			if all = append(all, branch{part, c.withQuery(s, p)}); covers {
+				return all
 			}
+		case !p.paths.IsTail():
+			c.from.Differs("a path that has %s behind its beginning is not rewritten there; begin the regular expression with ^", p.mark)
+		case covers && m.Path.IsTail() && !c.restricts:
+			c.from.Differs("%s", frame.PrefixDiffers(p.mark, "go to other rules", frame.WholeSegments))
+			return all
+		default:
+			c.from.Differs("%s", frame.PrefixDiffers(p.mark, "keep the prefix", frame.WholeSegments))
 		}
 	}
 	return all
+}
+
+// withQuery returns the effect of a piece. The pattern of a redirect sees the query, which a filter keeps unless its path ends in "?".
+func (c chain) withQuery(s *survey, p piece) effect {
+	if p.status == 0 || !p.whole {
+		return p.effect
+	}
+	switch plain, asked := s.run(p.sample), s.run(p.sample+"?"+sampleText); {
+	case plain.path != p.path:
+		c.from.Note("a path that only contains %s is redirected to %s", p.mark, p.path)
+	case asked.status == 0:
+		c.from.Note("%s is redirected with a query, too", p.sample)
+	case asked.path == plain.path && !strings.ContainsAny(p.path, "?#"):
+		p.path += "?"
+	}
+	return p.effect
 }
 
 func guarded(steps []*step) bool {

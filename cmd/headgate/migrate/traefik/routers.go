@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -33,6 +34,25 @@ func annotation(o *frame.Object, name string) frame.Field {
 		}
 	}
 	return o.Annotation(annotationPrefix + name)
+}
+
+// The annotations that Traefik reads, and those whose author may have meant to restrict access.
+var (
+	readAnnotation  = regexp.MustCompile(`(?i)/(router|service)\.`)
+	checkAnnotation = regexp.MustCompile(`(?i)/.*(auth|list|allow|deny|source|cert|secur|snippet|middleware|entry-?points)`)
+)
+
+// noteIgnored lists the annotations of Traefik 1, and those of other products behind Traefik's prefix.
+func noteIgnored(o *frame.Object) {
+	for _, name := range o.Annotations(annotationPrefix) {
+		switch {
+		case readAnnotation.MatchString(name):
+		case checkAnnotation.MatchString(name):
+			o.Annotation(name).Close("Traefik 2 and 3 ignore it, but it may be meant to restrict access; remove it, or write a Middleware")
+		default:
+			o.Annotation(name).Note("Traefik 2 and 3 ignore it")
+		}
+	}
 }
 
 func (t *translation) readRoutes(o *frame.Object) {
@@ -76,12 +96,14 @@ func (t *translation) readIngressRoute(s scope, o *frame.Object) {
 	if f := o.Get("spec.tls"); f.Exists() {
 		tls = t.readTLS(s, f)
 	}
+	t.Uncounted[o] = len(o.Get("spec.routes").Items()) > 0 // if all lead to Traefik's own pages
 	for _, f := range o.Get("spec.routes").Items() {
 		r := &router{source: o, from: f, tls: tls, matches: []rule.Match{{}}}
 		for _, key := range []string{"kind", "syntax", "observability"} {
 			f.Get(key).Use()
 		}
 		r.service = t.readServices(s, f.Get("services").Items(), 0)
+		t.Uncounted[o] = t.Uncounted[o] && r.service.internal
 		if o.Kind == "IngressRoute" {
 			r.steps = append(t.referenced(s, f.Get("middlewares"), nil), r.service.steps...)
 		} else if list := f.Get("middlewares"); len(list.Items()) > 0 {
@@ -111,12 +133,21 @@ func (t *translation) readIngressRoute(s scope, o *frame.Object) {
 	}
 }
 
+func (in *installation) pathMatcher(matcher, path string) string {
+	if in.get("providers.kubernetesingress.strictprefixmatching").on() && matcher == "PathPrefix" && path != "/" {
+		path = strings.TrimSuffix(path, "/")
+		return fmt.Sprintf("(Path(%q) || PathPrefix(%q))", path, path+"/")
+	}
+	return fmt.Sprintf("%s(%q)", matcher, path)
+}
+
 // readIngress writes the rules as Traefik does, because their length is their priority.
 func (t *translation) readIngress(in *installation, o *frame.Object) {
 	named, middlewares := annotation(o, "router.entrypoints"), annotation(o, "router.middlewares")
 	entryPoints, steps := in.selected(commaList(named.Text()), named), t.named(in, middlewares.Text(), middlewares)
 	priority, ownMatcher, tls := annotation(o, "router.priority").Int(), annotation(o, "router.pathmatcher").Text(), t.readIngressTLS(in, o)
 	annotation(o, "router.rulesyntax").Use()
+	noteIgnored(o)
 	add := func(f, backend frame.Field) *router {
 		r := &router{source: o, from: f, tls: tls, service: t.readIngressBackend(in, o.Namespace, backend)}
 		r.steps = slices.Concat(steps, r.service.steps)
@@ -142,12 +173,9 @@ func (t *translation) readIngress(in *installation, o *frame.Object) {
 				parts = append(parts, fmt.Sprintf("Host(%q)", name))
 			}
 			if path := f.Get("path").Text(); path != "" || name == "" {
-				parts = append(parts, fmt.Sprintf("%s(%q)", matcher, cmp.Or(path, "/")))
+				parts = append(parts, in.pathMatcher(matcher, cmp.Or(path, "/")))
 			}
-			r := add(f, f.Get("backend"))
-			if r.parse(strings.Join(parts, " && "), priority); in.get("providers.kubernetesingress.strictprefixmatching").on() {
-				r.matches = slices.DeleteFunc(r.matches, func(m rule.Match) bool { return m.Path.IsTail() })
-			}
+			add(f, f.Get("backend")).parse(strings.Join(parts, " && "), priority)
 		}
 	}
 	for _, f := range o.Get("spec.tls").Items() {

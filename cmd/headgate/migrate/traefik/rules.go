@@ -28,7 +28,12 @@ func (t *translation) addRule(route *frame.Route, c rule.Claim[target], scheme s
 		out.Policies = append(out.Policies, t.Policy(to.router.from, to.source.Name+"-clients", frame.Map{"clients": clients}))
 	}
 	for _, st := range to.steps {
-		if !st.admits(c.Host.Name) {
+		switch {
+		case st.admits(c.Host.Name):
+		case c.Host.IsExact():
+			out.BackendRefs, out.Filters = nil, nil
+			to.router.from.Note("%s gets 500 as before, because allowedHosts of a middleware does not list it", c.Host.Name)
+		default:
 			to.router.from.Close("allowedHosts of its middleware does not list the host")
 		}
 	}
@@ -77,10 +82,15 @@ func (b branch) newPath() (*gatewayv1.HTTPPathModifier, bool) {
 func apply(out *frame.Rule, steps []*step, b branch, scheme string) bool {
 	path, possible := b.newPath()
 	if b.status != 0 {
-		steps, out.BackendRefs, out.Filters, out.Policies, out.SessionPersistence = steps[:b.stop+1], nil, nil, nil, nil
+		steps, out.BackendRefs, out.Filters, out.SessionPersistence = steps[:b.stop+1], nil, nil, nil
 	}
 	var request, response []header
-	for _, st := range steps {
+	for i, st := range steps {
+		if st.asks && path != nil && b.status == 0 && slices.ContainsFunc(steps[:i], func(earlier *step) bool { return earlier.move != nil && earlier.rewrites }) {
+			out.From[0].Close("its authentication server would judge the path before it is rewritten; put forwardAuth first, and convert again")
+		} else if st.asks && len(request) > 0 {
+			out.From[0].Note("its authentication server gets the headers before they are changed")
+		}
 		if out.From = append(out.From, st.from); scheme == "https" {
 			response = slices.Concat(st.secure, response)
 		}
@@ -88,11 +98,11 @@ func apply(out *frame.Rule, steps []*step, b branch, scheme string) bool {
 		request = slices.DeleteFunc(append(request, st.request...), func(h header) bool {
 			return slices.ContainsFunc(st.identity, func(name string) bool { return strings.EqualFold(name, h.name) })
 		})
+		if st.policy != nil && (b.status == 0 || st.guards) && !slices.Contains(out.Policies, st.policy) {
+			out.Policies = append(out.Policies, st.policy)
+		}
 		if b.status != 0 {
 			continue
-		}
-		if st.policy != nil && !slices.Contains(out.Policies, st.policy) {
-			out.Policies = append(out.Policies, st.policy)
 		}
 		if st.cors != nil && !out.Has(gatewayv1.HTTPRouteFilterCORS) {
 			out.Filters = append(out.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterCORS, CORS: st.cors})

@@ -83,7 +83,7 @@ func (t *translation) serveRequests(e *entryPoint) {
 		}
 	}
 	if r := e.redirection(); r != nil && e.port != 0 {
-		routers = append(routers, r)
+		routers, t.Uncounted[r.source] = append(routers, r), true
 	}
 	byPriority(routers)
 	t.noteHidden(e, routers)
@@ -96,8 +96,24 @@ func (t *translation) serveRequests(e *entryPoint) {
 		if scheme == "https" {
 			from = t.secure(&on, e, c.Host.Name, routers)
 		}
-		t.addRule(t.routeFor(r.source, "", c.Host.Name, on, from), c, scheme)
+		t.addRule(t.routeFor(r.source, t.kindFor(c), c.Host.Name, on, from), c, scheme)
 	}
+}
+
+// kindFor makes a GRPCRoute of a rule for the Content-Type of gRPC. That speaks HTTP/2 to a port on which other rules speak HTTP/1.
+func (t *translation) kindFor(c rule.Claim[target]) string {
+	to := c.Target
+	if len(to.service.h2c) > 0 && (rule.Match{Path: c.Path}).Covers(rule.Match{}) && c.Method == "" && len(c.Query) == 0 &&
+		slices.ContainsFunc(c.Headers, func(h rule.Condition) bool { return strings.Contains(h.Value, "application/grpc") }) &&
+		!slices.ContainsFunc(to.steps, func(st *step) bool { return st.move != nil || st.cors != nil }) {
+		return "GRPCRoute"
+	}
+	for _, p := range to.service.h2c {
+		if t.AppProtocol(to.router.from, p.Namespace, p.Name, p.port, "kubernetes.io/h2c"); t.plain[p] {
+			to.router.from.Differs("all routes to port %d of Service %s speak HTTP/2, because it has one appProtocol; give the Service a second port for this rule", p.port, p.Key)
+		}
+	}
+	return ""
 }
 
 // claimsOf lists what the routers ask for, the highest priority first.
@@ -110,17 +126,46 @@ func claimsOf(routers []*router, scheme string, port int) (claims []rule.Claim[t
 			}
 		}
 	}
-	for _, r := range routers {
+	for i, r := range routers {
 		for _, m := range r.matches {
-			if m.Vague != "" {
-				r.from.Close("Gateway API cannot match by %s", m.Vague)
-			}
-			for _, b := range branches(r.steps, m, scheme, port) {
+			m = r.review(m, routers[i+1:])
+			for _, b := range r.chain(m).branches(m, scheme, port) {
 				claims = append(claims, claimsFor(target{r, b.effect, r.clientsOf(m), strings.Join(m.Refused, ",")}, b.Match, hosts)...)
 			}
 		}
 	}
 	return claims
+}
+
+// review says in what Gateway API reads a match otherwise. It returns a wider one where that must be closed.
+func (r *router) review(m rule.Match, lower []*router) rule.Match {
+	if m.NotMethod {
+		all := m
+		if all.Method = ""; r.restricts() && slices.ContainsFunc(lower, func(other *router) bool {
+			return !other.restricts() && slices.ContainsFunc(other.matches, func(open rule.Match) bool {
+				both, found := open.Meet(all)
+				return found && both.Method == ""
+			})
+		}) {
+			r.from.Close("methods that Gateway API lacks, such as PROPFIND, would reach an open rule; name the methods of that rule, and convert again")
+			return all
+		}
+		r.from.Note("it does not get the methods that Gateway API lacks, such as PROPFIND")
+	}
+	if m.Vague != "" {
+		r.from.Close("Gateway API cannot match by %s", m.Vague)
+	}
+	if m.Host.IsWider() {
+		r.from.Note("it gets all names below %s that have no route, at any depth", m.Host.Name[2:])
+	}
+	if kind, path := m.Path.Written(); kind == rule.Element && !m.Path.Has(path) {
+		r.from.Note("it also gets %s, unless another rule has that path", path)
+	}
+	return m
+}
+
+func (r *router) chain(m rule.Match) chain {
+	return chain{r.steps, r.from, r.restricts() || m.Clients != "" || len(m.Refused) > 0}
 }
 
 // clientsOf joins the alternatives of a rule that differ only in ClientIP.
@@ -190,7 +235,7 @@ func (t *translation) serveStreams(e *entryPoint) {
 // routeFor returns the route of a source for one host on one listener.
 func (t *translation) routeFor(source *frame.Object, kind, host string, l frame.Listener, from []frame.Field) *frame.Route {
 	for _, r := range t.routes {
-		if r.Source == source && r.On[0] == l && cmp.Or(r.Hostnames...) == host {
+		if r.Source == source && r.Kind == kind && r.On[0] == l && cmp.Or(r.Hostnames...) == host {
 			return r
 		}
 	}
@@ -198,8 +243,26 @@ func (t *translation) routeFor(source *frame.Object, kind, host string, l frame.
 	return t.routes[len(t.routes)-1]
 }
 
+// followTLS gives a Gateway that asks for client certificates the plain routes of its hosts, too, because a name has one address.
+func (t *translation) followTLS() {
+	for _, plain := range slices.Clone(t.routes) {
+		for _, secure := range slices.Clone(t.routes) {
+			host, l := cmp.Or(secure.Hostnames...), plain.On[0]
+			base, verifies := t.verifying[secure.On[0].Gateway]
+			if !verifies || base != l.Gateway || l.Protocol != gatewayv1.HTTPProtocolType || !(rule.Host{Name: cmp.Or(plain.Hostnames...)}).Includes(host) {
+				continue
+			}
+			l.Gateway = secure.On[0].Gateway
+			if own := t.routeFor(plain.Source, plain.Kind, cmp.Or(plain.Hostnames...), l, plain.From); own.Rules == nil {
+				own.Rules = plain.Rules
+			}
+		}
+	}
+}
+
 // addRoutes joins the routes of a source that differ only in their listeners, and then those that differ only in their hosts.
 func (t *translation) addRoutes() {
+	t.followTLS()
 	join := func(try func(into, r *frame.Route) bool) {
 		var kept []*frame.Route
 		for _, r := range t.routes {

@@ -20,8 +20,15 @@ type service struct {
 	session *gatewayv1.SessionPersistence
 	// steps are its middlewares, and stand for the objects that it was read from.
 	steps []*step
+	// h2c are the backends that speak HTTP/2 without TLS.
+	h2c []servicePort
 	// internal is set for Traefik's own pages.
 	internal bool
+}
+
+type servicePort struct {
+	snapshot.Key
+	port int
 }
 
 // readServices flattens a weighted list. depth counts the TraefikServices that lead to it.
@@ -42,7 +49,7 @@ func (t *translation) readServices(s scope, items []frame.Field, depth int) *ser
 			all.shares = append(all.shares, share*weight(f)/max(1, total))
 		}
 		all.backends, all.mirrors, all.steps = append(all.backends, one.backends...), append(all.mirrors, one.mirrors...), append(all.steps, one.steps...)
-		all.session, all.internal = cmp.Or(all.session, one.session), one.internal && len(items) == 1
+		all.session, all.h2c, all.internal = cmp.Or(all.session, one.session), append(all.h2c, one.h2c...), one.internal && len(items) == 1
 		if len(items) > 1 && (len(f.Get("middlewares").Items()) > 0 || f.Get("passHostHeader").Peek() == false) {
 			f.Differs("its middlewares and its Host apply to all backends of the rule")
 		}
@@ -60,6 +67,9 @@ func (t *translation) readService(s scope, f frame.Field, depth int) *service {
 	}
 	if f.Get("kind").Text() == "TraefikService" || strings.Contains(name, "@") {
 		if f.Get("port").Use(); strings.HasSuffix(name, "@internal") {
+			if name == "noop@internal" {
+				f.Note("a request that no middleware answers gets 500 instead of 418")
+			}
 			return &service{internal: name != "noop@internal"}
 		}
 		return t.readTraefikService(s, t.find(s, "TraefikService", name, namespace, f), depth)
@@ -85,7 +95,7 @@ func (t *translation) readService(s scope, f frame.Field, depth int) *service {
 	}
 	s.namespace = namespace
 	out.session, out.steps = sticky(f.Get("sticky.cookie"), f.Get("sticky.cookie.name")), t.referenced(s, f.Get("middlewares"), nil)
-	out.steps = append(out.steps, t.connect(s, key, port, f.Get("scheme"), f.Get("serversTransport"), f.Get("passHostHeader"))...)
+	t.connect(out, s, servicePort{key, port}, f.Get("scheme"), f.Get("serversTransport"), f.Get("passHostHeader"))
 	return out
 }
 
@@ -105,7 +115,9 @@ func (t *translation) readTraefikService(s scope, o *frame.Object, depth int) *s
 		out = t.readService(s, mirroring, depth+1)
 		for _, f := range mirroring.Get("mirrors").Items() {
 			percent := int32(f.Get("percent").Int())
-			for _, b := range t.readService(s, f, depth+1).backends {
+			to := t.readService(s, f, depth+1)
+			out.h2c = append(out.h2c, to.h2c...)
+			for _, b := range to.backends {
 				mirror := &gatewayv1.HTTPRequestMirrorFilter{BackendRef: b.BackendObjectReference, Percent: &percent}
 				out.mirrors = append(out.mirrors, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestMirror, RequestMirror: mirror})
 			}
@@ -119,7 +131,7 @@ func sticky(on, name frame.Field) *gatewayv1.SessionPersistence {
 	if !on.Exists() || on.Peek() == "false" {
 		return nil
 	}
-	on.Note("sessions start anew, with a cookie of the browser's session; sessionPersistence needs the experimental CRDs")
+	on.Note("sessions start anew, with a cookie of the browser's session that is HttpOnly; sessionPersistence needs the experimental CRDs")
 	session := &gatewayv1.SessionPersistence{Type: new(gatewayv1.CookieBasedSessionPersistence)}
 	if name.Text() != "" {
 		session.SessionName = new(name.Text())
@@ -143,13 +155,15 @@ func (t *translation) readIngressBackend(in *installation, namespace string, f f
 	}
 	of("service.nativelb").Use()
 	out.session, out.steps = sticky(of("service.sticky.cookie"), of("service.sticky.cookie.name")), t.named(in, of("service.middlewares").Text(), of("service.middlewares"))
-	out.steps = append(out.steps, t.connect(scope{installation: in}, key, port, of("service.serversscheme"), of("service.serverstransport"), of("service.passhostheader"))...)
+	t.connect(out, scope{installation: in}, servicePort{key, port}, of("service.serversscheme"), of("service.serverstransport"), of("service.passhostheader"))
 	return out
 }
 
+const noALPN = "headgate speaks HTTP/1.1 to a backend with TLS, and does not ask it for HTTP/2; write a GRPCRoute for gRPC"
+
 // connect converts how Traefik speaks to a port of a Service.
-func (t *translation) connect(s scope, key snapshot.Key, port int, schemeAt, transportAt, passHost frame.Field) (steps []*step) {
-	scheme, external := schemeAt.Text(), ""
+func (t *translation) connect(out *service, s scope, to servicePort, schemeAt, transportAt, passHost frame.Field) {
+	key, port, scheme, external := to.Key, to.port, schemeAt.Text(), ""
 	if o := t.Find("Service", key.Namespace, key.Name); o != nil {
 		external = o.Get("spec.externalName").Text()
 		for _, p := range o.Get("spec.ports").Items() {
@@ -162,40 +176,68 @@ func (t *translation) connect(s scope, key snapshot.Key, port int, schemeAt, tra
 		schemeAt.Close("Traefik does not serve Service %s, because allowExternalNameServices is off", key)
 	}
 	if passHost.Exists() && !passHost.Bool() {
-		steps = append(steps, &step{from: passHost, request: []header{{"Host", cmp.Or(external, key.Name+"."+key.Namespace+".svc")}}})
+		passHost.Note("Host is the name of the Service, and not the address of a pod")
+		out.steps = append(out.steps, &step{from: passHost, request: []header{{"Host", cmp.Or(external, key.Name+"."+key.Namespace+".svc")}}})
 	}
 	transport, insecure := schemeAt.Key("none"), s.get("serverstransport.insecureskipverify").on() || s.assumed
 	if name := transportAt.Text(); name != "" {
 		if o := t.find(s, "ServersTransport", name, "", transportAt); o != nil {
 			transport, insecure = o.Get("spec"), o.Get("spec.insecureSkipVerify").Bool()
-			steps = append(steps, &step{from: o.Field})
-			if wait := transport.Get("forwardingTimeouts.responseHeaderTimeout").Duration(); wait > time.Minute {
-				steps[len(steps)-1].policy = t.Policy(o.Field, o.Name, frame.Map{"proxy": frame.Map{"idleTimeout": *frame.Duration(wait)}})
-			}
+			out.steps = append(out.steps, &step{from: o.Field, policy: t.patience(o)})
 		}
 	}
 	for _, name := range []string{"forwardingTimeouts", "maxIdleConnsPerHost", "disableHTTP2"} {
 		if f := transport.Get(name); f.Exists() {
-			f.Note("the keys below upstreams in headgate.yaml decide this; only a responseHeaderTimeout of over a minute is converted")
+			f.Note("the keys below upstreams in headgate.yaml decide this; only a responseHeaderTimeout of 0 or over a minute is converted")
 		}
 	}
 	serverName := cmp.Or(transport.Get("serverName").Text(), external)
-	var ca gatewayv1.LocalObjectReference
-	if name := cmp.Or(transport.Get("rootCAsSecrets").Texts()...); name != "" {
-		ca = gatewayv1.LocalObjectReference{Kind: "Secret", Name: gatewayv1.ObjectName(name)}
-	}
-	if all := transport.Get("rootCAsSecrets"); len(all.Items()) > 1 {
-		all.Differs("only the first Secret is trusted; put all authorities into it")
+	ca := authorityOf(transport)
+	if own := transport.Get("certificatesSecrets"); len(own.Items()) > 0 {
+		own.Differs("the backend gets no client certificate; name one for all backends in tls.backend of the Gateway")
 	}
 	switch {
 	case scheme == "h2c":
-		t.AppProtocol(schemeAt, key.Namespace, key.Name, port, "kubernetes.io/h2c")
+		out.h2c = []servicePort{to}
 	case scheme != "https" && (scheme != "" || port != 443):
+		t.plain[to] = true
 	case insecure:
 		schemeAt.Note("the certificate of the backend is not verified; write a BackendTLSPolicy to verify it")
+		schemeAt.Note(noALPN)
 		t.AppProtocol(schemeAt, key.Namespace, key.Name, port, "https")
 	default:
+		schemeAt.Note(noALPN)
 		t.BackendTLS(schemeAt, key, port, ca, serverName)
 	}
-	return steps
+}
+
+// patience returns the policy for a ServersTransport that waits longer than headgate does, or nil.
+func (t *translation) patience(o *frame.Object) *frame.Policy {
+	f := o.Get("spec.forwardingTimeouts.responseHeaderTimeout")
+	wait := cmp.Or(f.Duration(), 24*time.Hour)
+	if !f.Exists() || wait <= time.Minute {
+		return nil
+	}
+	return t.Policy(o.Field, o.Name, frame.Map{"proxy": frame.Map{"idleTimeout": *frame.Duration(wait)}})
+}
+
+// authorityOf returns the first one that a ServersTransport trusts.
+func authorityOf(transport frame.Field) gatewayv1.LocalObjectReference {
+	var all []gatewayv1.LocalObjectReference
+	add := func(kind gatewayv1.Kind, name frame.Field) {
+		if name.Text() == "" {
+			return
+		}
+		if all = append(all, gatewayv1.LocalObjectReference{Kind: kind, Name: gatewayv1.ObjectName(name.Text())}); len(all) > 1 {
+			name.Differs("only %s %s is trusted; put all authorities into it", all[0].Kind, all[0].Name)
+		}
+	}
+	for _, f := range transport.Get("rootCAsSecrets").Items() {
+		add("Secret", f)
+	}
+	for _, f := range transport.Get("rootCAs").Items() {
+		add("Secret", f.Get("secret"))
+		add("ConfigMap", f.Get("configMap"))
+	}
+	return cmp.Or(all...)
 }

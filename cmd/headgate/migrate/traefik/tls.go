@@ -2,6 +2,8 @@ package traefik
 
 import (
 	"cmp"
+	"crypto/x509"
+	"encoding/pem"
 	"slices"
 	"strings"
 
@@ -98,7 +100,7 @@ func (t *translation) optionsFor(e *entryPoint, host string, routers []*router) 
 	return options
 }
 
-// secretFor prefers the Secret that is named for the host to one whose Certificate covers it.
+// secretFor prefers the Secret that is named for the host to one that covers it.
 func (t *translation) secretFor(host string) snapshot.Key {
 	_, parent, _ := strings.Cut(host, ".")
 	for _, c := range t.certificates {
@@ -107,17 +109,33 @@ func (t *translation) secretFor(host string) snapshot.Key {
 		}
 	}
 	for _, c := range t.certificates {
-		names := slices.Clone(c.hosts)
-		for _, o := range t.Objects("Certificate") {
-			if o.Namespace == c.secret.Namespace && o.Get("spec.secretName").Text() == c.secret.Name {
-				names = append(names, o.Get("spec.dnsNames").Texts()...)
-			}
-		}
+		names := append(t.namesIn(c.secret), c.hosts...)
 		if slices.Contains(names, host) || slices.Contains(names, "*."+parent) {
 			return c.secret
 		}
 	}
 	return snapshot.Key{}
+}
+
+// namesIn returns the hosts of the certificate in a Secret, if the input has that or its Certificate.
+func (t *translation) namesIn(secret snapshot.Key) []string {
+	names, known := t.names[secret]
+	if known {
+		return names
+	}
+	data, _ := t.SecretData(secret.Namespace, secret.Name)
+	if block, _ := pem.Decode([]byte(data["tls.crt"])); block != nil {
+		if leaf, err := x509.ParseCertificate(block.Bytes); err == nil {
+			names = leaf.DNSNames
+		}
+	}
+	for _, o := range t.Objects("Certificate") {
+		if o.Namespace == secret.Namespace && o.Get("spec.secretName").Text() == secret.Name {
+			names = append(names, o.Get("spec.dnsNames").Texts()...)
+		}
+	}
+	t.names[secret] = slices.Clip(names)
+	return t.names[secret]
 }
 
 // secure completes the listener for a host, and returns the fields that decide about its handshake.
@@ -134,24 +152,38 @@ func (t *translation) secure(l *frame.Listener, e *entryPoint, host string, rout
 	if named := e.option("http.tls.options"); named.value != "" {
 		from = append(from, named.from)
 	}
-	for _, f := range t.optionsFor(e, host, routers) {
+	options := t.optionsFor(e, host, routers)
+	t.noteVersions(options)
+	for _, f := range options {
 		from = append(from, f)
 		t.readOption(l, f)
 	}
+	var unknown []frame.Field
 	for _, f := range t.defaults(e.installation, "TLSStore", "tlsStore", "") {
 		if name := f.Get("defaultCertificate.secretName").Text(); name != "" {
 			t.Gateway(l.Gateway).DefaultCertificate = snapshot.Key{Namespace: f.Object().Namespace, Name: name}
 		}
-		if more := f.Get("certificates"); len(more.Items()) > 0 && t.secretFor(host).Name == "" {
-			more.Differs("these certificates are not offered; name the Secret of each host in its route")
-			from = append(from, more)
+		for _, more := range f.Get("certificates").Items() {
+			key := snapshot.Key{Namespace: f.Object().Namespace, Name: more.Get("secretName").Text()}
+			if !slices.ContainsFunc(t.certificates, func(c certificate) bool { return c.secret == key }) {
+				t.certificates = append(t.certificates, certificate{secret: key})
+			}
+			if len(t.namesIn(key)) == 0 {
+				unknown = append(unknown, more)
+			}
 		}
 	}
-	if l.Secret = t.secretFor(host); l.Secret.Name == "" && resolver != "" {
+	if l.Secret = t.secretFor(host); l.Secret.Name != "" {
+		return from
+	}
+	for _, more := range unknown {
+		more.Differs("the hosts of this certificate are unknown, so it is not offered; add its Secret or its Certificate to the input")
+	}
+	if resolver != "" {
 		l.ACME = true
 		t.readResolver(e.installation, "certificatesresolvers."+resolver+".acme.")
 	}
-	return from
+	return append(from, unknown...)
 }
 
 // defaults returns the specs with the name default: of objects, of the chart's values and of files.
@@ -170,10 +202,32 @@ func (t *translation) defaults(in *installation, kind, inValues, inFile string) 
 	return slices.DeleteFunc(all, func(f frame.Field) bool { return !f.Exists() })
 }
 
+// noteVersions takes the options of a host.
+func (t *translation) noteVersions(options []frame.Field) {
+	before := len(t.modern)
+	for _, f := range options {
+		if version := f.Get("minVersion"); version.Text() == "VersionTLS13" {
+			t.modern = append(t.modern, version)
+		}
+	}
+	t.anyOlder = t.anyOlder || len(options) == 0 || len(t.modern) < before+len(options)
+}
+
+// settleVersions demands TLS 1.3 if all hosts do.
+func (t *translation) settleVersions() {
+	for _, version := range t.modern {
+		if t.anyOlder {
+			version.Differs("TLS 1.2 is offered, too; tls.protocols of headgate.yaml holds for all hosts")
+		} else {
+			t.Set(version, "tls.protocols", "TLSv1.3")
+		}
+	}
+}
+
 // readOption moves a listener that demands client certificates to another Gateway, because a Gateway does so for a whole port.
 func (t *translation) readOption(l *frame.Listener, f frame.Field) {
-	if version := f.Get("minVersion"); version.Text() == "VersionTLS13" {
-		version.Differs("TLS 1.2 is offered, too; tls.protocols of headgate.yaml holds for all hosts")
+	if version := f.Get("minVersion"); version.Text() == "VersionTLS10" || version.Text() == "VersionTLS11" {
+		version.Differs("clients need TLS 1.2; tls.protocols of headgate.yaml can admit older ones for all hosts")
 	}
 	for key := range strings.FieldsSeq("maxVersion cipherSuites curvePreferences sniStrict alpnProtocols disableSessionTickets preferServerCipherSuites") {
 		if f.Get(key).Exists() {
@@ -190,7 +244,9 @@ func (t *translation) readOption(l *frame.Listener, f frame.Field) {
 	case kind.Text() != "RequireAndVerifyClientCert" || len(secrets) == 0 || l.Protocol != gatewayv1.HTTPSProtocolType:
 		kind.Close("only RequireAndVerifyClientCert with secretNames is converted, and only for HTTPS")
 	default:
-		l.Gateway = strings.TrimPrefix(l.Gateway+"-"+namespace+"-"+secrets[0], "-")
+		base := l.Gateway
+		l.Gateway = strings.TrimPrefix(base+"-"+namespace+"-"+secrets[0], "-")
+		t.verifying[l.Gateway] = base
 		g, validation := t.Gateway(l.Gateway), &gatewayv1.FrontendTLSValidation{}
 		g.Namespace = namespace
 		for _, name := range secrets {

@@ -19,6 +19,9 @@ type Match struct {
 	// Vague names a matcher that was left out, so that the set is too large.
 	Vague string
 
+	// NotMethod is set if Method stands for a negated one. The methods that Gateway API lacks, such as PROPFIND, are then in no match.
+	NotMethod bool
+
 	// These two are settled when the host is known.
 	vagueHost bool
 	notHosts  []Host
@@ -43,6 +46,11 @@ func (h Host) IsExact() bool { return h.Name != "" && h.Name[0] != '*' }
 // Includes reports whether Gateway API gives h the requests for another name or wildcard.
 func (h Host) Includes(name string) bool {
 	return h.Name == name || !h.IsExact() && strings.HasSuffix(name, strings.TrimPrefix(h.Name, "*"))
+}
+
+// IsWider reports whether it is a wildcard that Gateway API gives more names than Traefik does.
+func (h Host) IsWider() bool {
+	return strings.HasPrefix(h.Name, "*") && !h.takes(Host{Name: "a-1.b" + h.Name[1:]})
 }
 
 // takes is what Traefik says to the same question.
@@ -77,7 +85,7 @@ func (m Match) Meet(other Match) (both Match, found bool) {
 		both.Vague = "ClientIP twice"
 	}
 	both.Refused, both.notHosts = slices.Concat(m.Refused, other.Refused), slices.Concat(m.notHosts, other.notHosts)
-	both.vagueHost = m.vagueHost || other.vagueHost
+	both.vagueHost, both.NotMethod = m.vagueHost || other.vagueHost, m.NotMethod || other.NotMethod
 	return both, path && headers && query
 }
 
@@ -129,7 +137,7 @@ func (m Match) complement() (all []Match) {
 	case m.Method != "":
 		for method := range strings.FieldsSeq("GET HEAD POST PUT PATCH DELETE OPTIONS CONNECT TRACE") {
 			if method != m.Method {
-				all = append(all, Match{Method: method})
+				all = append(all, Match{Method: method, NotMethod: true})
 			}
 		}
 	case len(m.Headers)+len(m.Query) > 0 || m.Vague != "":

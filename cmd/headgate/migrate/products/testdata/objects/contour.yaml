@@ -8,6 +8,7 @@
 #= HTTPProxy ct/thief: no TLSCertificateDelegation
 #= tls.protocols: TLSv1.3
 #= EdgePolicy edge/contour-paths: {"host":"includes.contour.test","paths":{"/":["ci-root"],"/app":["ci-root"],"/blog":["ci-blog","ci-root"]}}
+#= EdgePolicy edge/contour-paths: {"host":"thief.contour.test","paths":{"/":["ct"]}}
 #= HTTPProxy ci-blog/blog: includes itself
 #= HTTPProxy ci-blog/orphan: is notServed
 apiVersion: projectcontour.io/v1
@@ -85,3 +86,21 @@ kind: HTTPProxy
 metadata: {name: orphan, namespace: ci-blog}
 spec:
   routes: [{services: [{name: orphan, port: 80}]}]
+---
+#= HTTPProxy ct/sticky: is alike
+#= HTTPProxy ct/strict: is different
+{apiVersion: projectcontour.io/v1, kind: HTTPProxy, metadata: {name: sticky, namespace: ct}, spec: {virtualhost: {fqdn: sticky.test, tls: {secretName: site}}, routes: [
+  {services: [{name: web, port: 80}], loadBalancerPolicy: {strategy: Cookie}, cookieRewritePolicies: [{name: X-Contour-Session-Affinity, secure: true}]}]}}
+---
+{apiVersion: projectcontour.io/v1, kind: HTTPProxy, metadata: {name: strict, namespace: ct}, spec: {virtualhost: {fqdn: strict.test}, routes: [
+  {services: [{name: web, port: 80}], loadBalancerPolicy: {strategy: Cookie}, cookieRewritePolicies: [{name: X-Contour-Session-Affinity, sameSite: Strict}]}]}}
+---
+#= HTTPRoute ct/door: "http":{"allowedResponseHeaders":["X-None"]}
+apiVersion: projectcontour.io/v1
+kind: HTTPProxy
+metadata: {name: door, namespace: ct}
+spec:
+  virtualhost: {fqdn: door.contour.test, tls: {secretName: site}, authorization: {extensionRef: {name: door}, serviceType: http}}
+  routes: [{services: [{name: web, port: 80}]}]
+---
+{apiVersion: projectcontour.io/v1alpha1, kind: ExtensionService, metadata: {name: door, namespace: ct}, spec: {protocol: http/1.1, services: [{name: door, port: 80}]}}

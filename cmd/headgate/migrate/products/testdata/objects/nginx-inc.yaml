@@ -6,8 +6,8 @@ metadata: {name: nginx-config}
 data: {client-max-body-size: 8m, proxy-read-timeout: 1m 30s, server-snippets: "deny 198.51.100.7;"}
 ---
 #= HTTPRoute shop/partners-to-https: "scheme":"https"
-#= HTTPRoute shop/partners: "name":"nginx-inc-shop-clients"
-#= EdgePolicy shop/partners-users: {"basic":{"realm":"Partners","secret":"users"}}
+#= HTTPRoute shop/partners: "name":"nginx-inc-shop-clients-headgate"
+#= EdgePolicy shop/partners-users: {"basic":{"realm":"Partners","secret":"users-headgate"}}
 #= EdgePolicy shop/partners-limit: {"per":"second","requests":10}
 #= Ingress shop/partners: is alike
 apiVersion: networking.k8s.io/v1
@@ -50,3 +50,11 @@ apiVersion: k8s.nginx.org/v1
 kind: TransportServer
 metadata: {name: dns}
 spec: {listener: {name: dns, protocol: UDP}, upstreams: [{name: dns, service: coredns, port: 53}], action: {pass: dns}}
+---
+#= Ingress shop/events: the directive proxy_buffering in line 1 is left out
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: events, annotations: {nginx.org/location-snippets: "proxy_buffering off;"}}
+spec:
+  ingressClassName: nginx
+  rules: [{host: events.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]

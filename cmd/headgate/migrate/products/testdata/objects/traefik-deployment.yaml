@@ -7,7 +7,7 @@
 #= IngressRoute shop/circle: is closed
 #= HTTPRoute shop/lax: "name":"traefik-shop-staff-ca"
 #= BackendTLSPolicy shop/vault: "hostname":"vault.test"
-#= IngressRoute shop/transport: only the first
+#= IngressRoute shop/transport: only Secret one is trusted
 #= IngressRoute shop/transport: forwardingTimeouts
 #= HTTPRoute shop/app: is closed
 {apiVersion: apps/v1, kind: Deployment, metadata: {name: traefik}, spec: {template: {spec: {volumes: [{name: c, configMap: {name: static}}],

@@ -17,8 +17,8 @@
 {apiVersion: apps/v1, kind: Deployment, metadata: {name: traefik}, spec: {template: {spec: {
   volumes: [{name: a, configMap: {name: absent}}, {name: b, emptyDir: {}}, {name: c, projected: {sources: [{configMap: {name: projected}}]}},
     {name: d, secret: {secretName: static}}],
-  containers: [{image: "traefik:v3", volumeMounts: [{name: d, mountPath: /etc/traefik}],
-    args: ["--entrypoints.web.address=:80"], envFrom: [{secretRef: {name: absent}}, {prefix: TRAEFIK_, configMapRef: {name: env}}]}]}}}}
+  containers: [{image: "traefik:v3", volumeMounts: [{name: d, mountPath: /etc/traefik}, {name: a, mountPath: /traefik.yml}, {name: c, mountPath: /rules}],
+    env: [{name: TRAEFIK_ENTRYPOINTS_WEB_ADDRESS, value: ":80"}, {name: TRAEFIK_PROVIDERS_FILE_DIRECTORY, value: /rules}], envFrom: [{secretRef: {name: absent}}, {prefix: TRAEFIK_, configMapRef: {name: env}}]}]}}}}
 ---
 {apiVersion: v1, kind: ConfigMap, metadata: {name: env}, data: {ENTRYPOINTS_WEB_HTTP_MIDDLEWARES: shop-office@kubernetescrd}}
 ---

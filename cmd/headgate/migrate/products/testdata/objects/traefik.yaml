@@ -10,7 +10,7 @@
 #= TLSRoute shop/vault: "hostnames":["vault.test"]
 #= UDPRoute shop/dns: "port":53
 #= TCPRoute shop/db: not-converted
-#= IngressRoute shop/shop: is alike
+#= IngressRoute shop/shop: is different[{different spec.routes[0] paths such as /apix
 #= IngressRoute shop/login: is alike
 #= Ingress shop/wiki: is alike
 #= acme.email: ops@example.com

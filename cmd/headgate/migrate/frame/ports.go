@@ -1,0 +1,95 @@
+package frame
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/model"
+)
+
+// schemeOf is "" for TCP and UDP, which the kernel forwards.
+func schemeOf(protocol gatewayv1.ProtocolType) model.Scheme {
+	return map[gatewayv1.ProtocolType]model.Scheme{
+		gatewayv1.HTTPProtocolType: model.HTTP, gatewayv1.HTTPSProtocolType: model.HTTPS, gatewayv1.TLSProtocolType: model.HTTPS,
+	}[protocol]
+}
+
+// reservedBy names the setting that keeps a port for the edge hosts, or is "".
+func (r *run) reservedBy(port int) string {
+	at := slices.IndexFunc(r.options.HostPorts, func(p compose.HostPort) bool { return int(p.Port) == port })
+	if at < 0 {
+		return ""
+	}
+	return r.options.HostPorts[at].Setting
+}
+
+// refusal says why a listener can be opened on no address, or is "".
+func (r *run) refusal(port int, protocol gatewayv1.ProtocolType) string {
+	if r.reservedBy(port) == "" || schemeOf(protocol) == "" {
+		return ""
+	}
+	return fmt.Sprintf("%s on port %d is left out, because the edge hosts need that port themselves (%s); write another port, or change that setting with --set",
+		protocol, port, r.reservedBy(port))
+}
+
+// dropRefusedListeners takes the routes off the listeners that headgate would refuse. That opens nothing: the whole port is not served.
+func (c *Conversion) dropRefusedListeners() {
+	refused := func(l gatewayv1.Listener) bool { return c.refusal(int(l.Port), l.Protocol) != "" }
+	for _, r := range c.routes {
+		lose := func(port int, protocol gatewayv1.ProtocolType) bool {
+			why := c.refusal(port, protocol)
+			if why != "" {
+				r.Source.Get("metadata.name").Differs("%s", why)
+			}
+			return why != ""
+		}
+		r.On = slices.DeleteFunc(slices.Clone(r.On), func(l Listener) bool { return lose(l.Port, l.Protocol) })
+		for i, ref := range slices.Backward(slices.Clone(r.Parents)) {
+			own := slices.DeleteFunc(slices.Clone(r.Gateways[i].Spec.Listeners), func(l gatewayv1.Listener) bool {
+				return ref.Kind != nil && *ref.Kind != "Gateway" || !Attaches(ref, l) || r.HTTP() == (schemeOf(l.Protocol) == "" || l.Protocol == gatewayv1.TLSProtocolType)
+			})
+			if len(own) > 0 && len(slices.DeleteFunc(own, func(l gatewayv1.Listener) bool { return lose(int(l.Port), l.Protocol) })) == 0 {
+				r.Parents, r.Gateways = slices.Delete(slices.Clone(r.Parents), i, i+1), slices.Delete(slices.Clone(r.Gateways), i, i+1)
+			}
+		}
+	}
+	for _, g := range c.gateways {
+		for i, l := range g.Spec.Listeners {
+			if refused(l) {
+				g.Source.Get("spec.listeners").Items()[i].Note("%s", c.refusal(int(l.Port), l.Protocol))
+			}
+		}
+		if !slices.ContainsFunc(g.Spec.Listeners, refused) {
+			continue
+		}
+		if g.Spec.Listeners = slices.DeleteFunc(g.Spec.Listeners, refused); len(g.Spec.Listeners)+len(g.sets) == 0 {
+			c.gateways = slices.DeleteFunc(slices.Clone(c.gateways), func(other *Gateway) bool { return other == g })
+		}
+	}
+}
+
+// Attaches reports whether a reference to a Gateway includes one of its listeners.
+func Attaches(ref gatewayv1.ParentReference, l gatewayv1.Listener) bool {
+	return *cmp.Or(ref.SectionName, &l.Name) == l.Name && *cmp.Or(ref.Port, &l.Port) == l.Port
+}
+
+// whyOwnAddress names a listener of a Gateway or ListenerSet that cannot be opened on the addresses of the edge hosts, or is "".
+func (r *run) whyOwnAddress(m *Manifest) string {
+	for _, f := range (Field{value: m.Body["spec"]}).Key("listeners").Items() {
+		port, protocol := f.Key("port").Int(), gatewayv1.ProtocolType(f.Key("protocol").Text())
+		setting := r.reservedBy(port)
+		for _, l := range r.options.Listeners {
+			if int(l.Address.Port()) == port && l.Scheme != schemeOf(protocol) && (protocol != gatewayv1.UDPProtocolType || l.HTTP3) {
+				setting = "listeners." + string(l.Scheme)
+			}
+		}
+		if setting != "" {
+			return fmt.Sprintf("%s %s/%s needs an address of its own for %s on port %d, which the edge hosts use themselves (%s)", m.Kind, m.Namespace, m.Name, protocol, port, setting)
+		}
+	}
+	return ""
+}
