@@ -2,76 +2,96 @@ package migration
 
 import (
 	"bytes"
-	"cmp"
 	"fmt"
-	"net"
-	"net/http"
-	"net/http/httptest"
 	"path/filepath"
 	"regexp"
-	"strconv"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/rogpeppe/go-internal/txtar"
+	"sigs.k8s.io/yaml"
 
 	"headgate/cmd/headgate/migrate/convert"
 	"headgate/cmd/headgate/migrate/frame"
 	"headgate/cmd/headgate/migrate/gitops"
 	"headgate/cmd/headgate/migrate/products"
+	"headgate/cmd/headgate/migrate/report"
 	"headgate/gateway/snapshot"
+	"headgate/sync/source/manifests"
 	"headgate/test/product"
 )
 
-// TestConvertedObjectsAnswerAsDocumented serves all cases of testdata with one proxy, each on an address of its own. A case has
-// in.yaml with one Gateway, and requests over http, one on a line:
+// TestConvertedObjectsAnswerAsDocumented converts each case of testdata, and serves the result. A case PRODUCT/NAME.txtar has the
+// namespace PRODUCT-NAME, and these parts:
 //
-//	METHOD URL [Header:value]... => STATUS [backend=NAME] [path=PATH] [request.Header=value] [response.Header=value]
+//	in.yaml       the input. $JWKS stands for the keys of the tokens, as JSON.
+//	requests      one on a line; see request.
+//	certificates  lines "[NAMESPACE/]NAME [HOST]...". Each is a Secret with a certificate of the common name NAME. Without hosts it
+//	              is an authority, which is in ca.crt of a Secret and of a ConfigMap. The one named "backends" signs for the backends.
 //
-// The test makes the Services that routes name. The port 9001 of 127.0.0.1 answers, too.
+// The test makes the Services that the result names; see startEcho. The port 9001 of 127.0.0.1 answers, too. Cases that ask for
+// the same headgate.yaml share a proxy, so a case with settings of its own costs the start of one.
 func TestConvertedObjectsAnswerAsDocumented(t *testing.T) {
-	files, err := filepath.Glob("testdata/*/*.txtar")
-	product.Must(t, err)
-	startEcho(t, "127.0.0.1:9001", "fixed")
-	var addresses, objects, requests []string
-	for i, file := range files {
-		parts := map[string][]byte{}
-		for _, f := range txtar.Parse([]byte(product.Read(t, file))).Files {
-			parts[f.Name] = f.Data
-		}
-		namespace, address := fmt.Sprint("case-", i), fmt.Sprint("127.1.0.", i+1)
-		text := converted(t, namespace, parts["in.yaml"])
-		if again := converted(t, namespace, parts["in.yaml"], text); !bytes.Equal(text, again) {
-			t.Errorf("%s: a second run beside the first one's output gives other objects", file)
-		}
-		text = gatewayClass.ReplaceAll(text, nil)
-		text = bytes.ReplaceAll(text, []byte("  gatewayClassName:"), []byte("  addresses: [{value: "+address+"}]\n  gatewayClassName:"))
-		addresses, objects, requests = append(addresses, address+":80"), append(objects, string(text)), append(requests, string(parts["requests"]))
-	}
-	g := product.NewGateway(t, fmt.Sprintf("listeners: {http: [%s], https: [%s]}", strings.Join(addresses, ", "), product.FreeAddress(t)))
-	g.Write("all.yaml", append(objects, backendsOf(t, strings.Join(objects, "")),
-		"{apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: headgate}, spec: {controllerName: headgate.io/ingress}}")...)
-	g.Start()
-	g.Settle(t)
-	for i, file := range files {
-		for line := range strings.Lines(requests[i]) {
-			if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
-				if wrong := askConverted(t, addresses[i], line); wrong != "" {
-					t.Errorf("%s: %s:%s", file, line, wrong)
+	startEcho(t, "127.0.0.1:9001", snapshot.Key{Name: "fixed"})
+	for _, cases := range bySettings(readCases(t, "*", "127.0.0.1")) {
+		t.Run(cases[0].namespace, func(t *testing.T) {
+			serve(t, cases)
+			for _, c := range cases {
+				for _, r := range c.requests {
+					if wrong := r.ask(t, c.addressOf(t, r), r.answer); wrong != "" {
+						t.Errorf("%s: %s:%s", c.file, r.line, wrong)
+					}
+					if !c.reports(r.reported) {
+						t.Errorf("%s: %s: the report has only %v", c.file, r.line, c.findings)
+					}
 				}
 			}
-		}
+		})
 	}
 }
 
-var (
-	gatewayClass = regexp.MustCompile(`---\napiVersion: .*\nkind: GatewayClass\n(?:[^-].*\n)+`)
-	ownNamespace = regexp.MustCompile(`(?m)^  namespace: (.*)$`)
-	backendRef   = regexp.MustCompile(`name: ([\w-]+),?\s+(?:namespace: ([\w-]+),?\s+)?port: (\d+)`)
-)
+// example is a case with its conversion.
+type example struct {
+	file, namespace string
+	requests        []request
+	input           []manifests.Raw
+	// objects are for headgate. services are those that they name, before the plan changes them.
+	objects, settings string
+	services          []service
+	findings          []report.Finding
+	// gateways has the address of each by its name, and that of the first for "".
+	gateways map[string]string
+}
 
-func converted(t *testing.T, namespace string, texts ...[]byte) []byte {
+// readCases takes the cases whose folder matches a pattern. Their backends listen on the address pods.
+func readCases(t *testing.T, folder, pods string) (all []*example) {
+	files, err := filepath.Glob("testdata/" + folder + "/*.txtar")
+	product.Must(t, err)
+	for i, file := range files {
+		name := strings.TrimSuffix(strings.TrimPrefix(file, "testdata/"), ".txtar")
+		c, parts := &example{file: file, namespace: strings.ReplaceAll(name, "/", "-"), gateways: map[string]string{}}, map[string]string{}
+		for _, f := range txtar.Parse([]byte(product.Read(t, file))).Files {
+			parts[f.Name] = string(f.Data)
+		}
+		input := []byte(strings.ReplaceAll(parts["in.yaml"], "$JWKS", keySet(t)) + certificates(t, parts["certificates"]))
+		r := converted(t, c.namespace, input)
+		if again := converted(t, c.namespace, input, r.Objects, r.Secrets); !bytes.Equal(r.Objects, again.Objects) || !bytes.Equal(r.Secrets, again.Secrets) {
+			t.Errorf("%s: a second run beside the first one's output gives other objects", file)
+		}
+		c.input, c.requests, c.settings, c.findings = split(t, file, input), readRequests(parts["requests"]), settingsOf(t, r), r.Findings
+		for _, route := range r.Routes {
+			c.findings = append(c.findings, route.Findings...)
+		}
+		c.services = servicesOf(t, c, split(t, file, r.Objects), pods)
+		c.assemble(t, r, fmt.Sprintf("127.1.%d.", i))
+		all = append(all, c)
+	}
+	return all
+}
+
+func converted(t *testing.T, namespace string, texts ...[]byte) *convert.Report {
 	t.Helper()
 	files, input := &gitops.Files{Namespace: namespace}, frame.NewInput(products.All())
 	for i, text := range texts {
@@ -84,63 +104,109 @@ func converted(t *testing.T, namespace string, texts ...[]byte) []byte {
 	if bytes.Contains(r.Objects, []byte("s3cret")) {
 		t.Errorf("the objects of %s show the value of a Secret", namespace)
 	}
-	return append(r.Objects, r.Secrets...)
+	return r
 }
 
-func backendsOf(t *testing.T, objects string) (manifests string) {
-	made := map[string]bool{}
-	for document := range strings.SplitSeq(objects, "---\n") {
-		for _, ref := range backendRef.FindAllStringSubmatch(document, -1) {
-			s := product.Service{Name: ref[1], Namespace: cmp.Or(ref[2], ownNamespace.FindStringSubmatch(document)[1])}
-			s.Port, _ = strconv.Atoi(ref[3])
-			if key := s.Namespace + "/" + s.Name; !made[key] && !strings.Contains(objects, "kind: Service\nmetadata:\n  name: "+s.Name+"\n") {
-				made[key], manifests = true, manifests+s.At(startEcho(t, "127.0.0.1:0", s.Name))
+func split(t *testing.T, file string, text []byte) []manifests.Raw {
+	objects, fault := manifests.Split(file, text)
+	if fault != nil {
+		t.Fatalf("%s: %s", fault.Origin, fault.Message)
+	}
+	return objects
+}
+
+// manifest returns an object of the case, with its namespace.
+func (c *example) manifest(t *testing.T, o manifests.Raw) *frame.Object {
+	var fields frame.Map
+	product.Must(t, yaml.Unmarshal(o.JSON, &fields))
+	return frame.NewObject(o.Origin, fields, c.namespace)
+}
+
+var (
+	gatewayClass = regexp.MustCompile(`---\napiVersion: .*\nkind: GatewayClass\n(?:[^-].*\n)+`)
+	gatewayStart = regexp.MustCompile(`\nkind: Gateway\nmetadata:\n  name: (.*)\n(?:  .*\n)*spec:\n`)
+	poolRequest  = regexp.MustCompile(`.*` + frame.PoolAnnotation + `.*\n`)
+)
+
+// assemble gives each Gateway an address that begins with network, and adds the Secrets, ConfigMaps and Services.
+func (c *example) assemble(t *testing.T, r *convert.Report, network string) {
+	text := poolRequest.ReplaceAllString(gatewayClass.ReplaceAllString(string(r.Objects), ""), "")
+	c.objects = gatewayStart.ReplaceAllStringFunc(text, func(start string) string {
+		address := fmt.Sprint(network, len(c.gateways)+1)
+		if c.gateways[gatewayStart.FindStringSubmatch(start)[1]] = address; len(c.gateways) == 1 {
+			c.gateways[""] = address
+		}
+		return start + "  addresses: [{value: " + address + "}]\n"
+	}) + string(r.Secrets)
+	for _, o := range c.input {
+		if o.Kind == "Secret" || o.Kind == "ConfigMap" || o.Kind == "ReferenceGrant" || o.Kind == "BackendTLSPolicy" || o.Kind == "Namespace" {
+			c.objects += document(t, c.manifest(t, o).Copy())
+		}
+	}
+	for _, s := range c.services {
+		c.objects += s.manifests(t, r.Services[s.key()])
+	}
+}
+
+func document(t *testing.T, object any) string {
+	text, err := yaml.Marshal(object)
+	product.Must(t, err)
+	return "---\n" + string(text)
+}
+
+// settingsOf returns the keys of headgate.yaml that hold for a folder of manifests, too.
+func settingsOf(t *testing.T, r *convert.Report) string {
+	var keys frame.Map
+	product.Must(t, yaml.Unmarshal(r.Config, &keys))
+	delete(keys, "kubeconfig")
+	delete(keys, "status")
+	return document(t, keys)
+}
+
+// reports takes "LEVEL: WORDS", or nothing.
+func (c *example) reports(text string) bool {
+	level, words, _ := strings.Cut(text, ": ")
+	return text == "" || slices.ContainsFunc(c.findings, func(f report.Finding) bool { return string(f.Level) == level && strings.Contains(f.Message, words) })
+}
+
+func bySettings(cases []*example) (groups [][]*example) {
+	index := map[string]int{}
+	for _, c := range cases {
+		if _, known := index[c.settings]; !known {
+			index[c.settings], groups = len(groups), append(groups, nil)
+		}
+		groups[index[c.settings]] = append(groups[index[c.settings]], c)
+	}
+	return groups
+}
+
+// serve starts one headgate for cases with the same settings.
+func serve(t *testing.T, cases []*example) *product.Gateway {
+	objects := []string{"{apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: headgate}, spec: {controllerName: headgate.io/ingress}}"}
+	var plain, secure []string
+	for _, c := range cases {
+		objects = append(objects, c.objects)
+		for name, address := range c.gateways {
+			if name != "" {
+				plain, secure = append(plain, address+":80"), append(secure, address+":443")
 			}
 		}
 	}
-	return manifests
+	settings := map[string]any{"listeners": frame.Map{}, "upstreams": frame.Map{}}
+	product.Must(t, yaml.Unmarshal([]byte(cases[0].settings), &settings))
+	listeners, upstreams := settings["listeners"].(frame.Map), settings["upstreams"].(frame.Map)
+	listeners["http"], listeners["https"], upstreams["allowLoopback"], upstreams["allow"] = plain, secure, true, []string{podAddress + "/32"}
+	g := product.NewGateway(t, strings.TrimPrefix(document(t, settings), "---\n"))
+	g.Write("all.yaml", objects...)
+	g.Start()
+	g.Settle(t)
+	return g
 }
 
-// startEcho reports each request in the headers of its answer.
-func startEcho(t *testing.T, address, name string) string {
-	listener, err := net.Listen("tcp", address)
-	product.Must(t, err)
-	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Echo-Backend", name)
-		w.Header().Set("Echo-Path", r.RequestURI)
-		for header, values := range r.Header {
-			w.Header()["Echo-Request-"+header] = values
-		}
-	})}}
-	server.Start()
-	t.Cleanup(server.Close)
-	return listener.Addr().String()
-}
-
-func askConverted(t *testing.T, address, line string) (wrong string) {
-	asked, wanted, _ := strings.Cut(line, " => ")
-	words := strings.Fields(asked)
-	request, err := http.NewRequestWithContext(t.Context(), words[0], words[1], nil)
-	product.Must(t, err)
-	request.URL.Host, request.Close = address, true
-	if password, has := request.URL.User.Password(); has {
-		request.SetBasicAuth(request.URL.User.Username(), password)
+func (c *example) addressOf(t *testing.T, r request) string {
+	address := c.gateways[r.options["gateway"]]
+	if address == "" {
+		t.Fatalf("%s: %s: the Gateways are %v", c.file, r.line, c.gateways)
 	}
-	for _, header := range words[2:] {
-		name, value, _ := strings.Cut(header, ":")
-		request.Header.Add(name, value)
-	}
-	response, err := new(http.Transport).RoundTrip(request)
-	if err != nil {
-		return " " + err.Error()
-	}
-	defer response.Body.Close()
-	response.Header.Set("Status", strconv.Itoa(response.StatusCode))
-	header := strings.NewReplacer("response.", "", "request.", "Echo-Request-", "backend", "Echo-Backend", "path", "Echo-Path")
-	for want := range strings.FieldsSeq("status=" + wanted) {
-		if name, value, _ := strings.Cut(want, "="); response.Header.Get(header.Replace(name)) != value {
-			wrong += fmt.Sprintf(" %s is %q", name, response.Header.Get(header.Replace(name)))
-		}
-	}
-	return wrong
+	return address
 }

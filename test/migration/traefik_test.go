@@ -4,23 +4,26 @@ package migration
 
 import (
 	"fmt"
+	"net/url"
 	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
-	"github.com/rogpeppe/go-internal/txtar"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"headgate/cmd/headgate/migrate/frame"
+	"headgate/gateway/snapshot"
 	"headgate/test/cluster/harness"
 	"headgate/test/product"
 )
 
-// TestBesideTheRealTraefik gives testdata/traefik/routing.txtar to Traefik through an API server, and its conversion to headgate.
+// TestBesideTheRealTraefik gives each case of testdata/traefik to Traefik through an API server, and its conversion to headgate.
+// Traefik must give the answers that the case expects, and `headgate compare` must find no other difference than those it names.
 func TestBesideTheRealTraefik(t *testing.T) {
-	binary, err := exec.LookPath("traefik")
-	if err != nil {
-		t.Fatal("there is no traefik on the PATH; run make test-traefik")
-	}
-	files := txtar.Parse([]byte(product.Read(t, "testdata/traefik/routing.txtar"))).Files
 	cluster := harness.Start(t)
 	for kind := range strings.FieldsSeq("IngressRoute IngressRouteTCP IngressRouteUDP Middleware MiddlewareTCP TraefikService ServersTransport ServersTransportTCP TLSOption TLSStore") {
 		plural := strings.ToLower(kind) + "s"
@@ -29,45 +32,123 @@ func TestBesideTheRealTraefik(t *testing.T) {
   versions: [{name: v1alpha1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]}}`, plural, kind))
 		cluster.AwaitResource(t, "traefik.io/v1alpha1", plural)
 	}
-	// An API server refuses endpoints on loopback.
-	const pods, before, after = "192.0.2.77", "127.1.1.1:80", "127.1.1.2:80"
-	product.Must(t, exec.Command("ip", "address", "replace", pods+"/32", "dev", "lo").Run())
-	var services []string
-	for _, name := range []string{"web", "api"} {
-		services = append(services, product.Service{Name: name, Namespace: "default", Port: 80}.At(startEcho(t, pods+":0", name)))
+	product.Must(t, exec.Command("ip", "address", "replace", podAddress+"/32", "dev", "lo").Run())
+	for _, cases := range bySettings(readCases(t, "traefik", podAddress)) {
+		t.Run(cases[0].namespace, func(t *testing.T) {
+			g := serve(t, cases)
+			for _, c := range cases {
+				t.Run(c.namespace, func(t *testing.T) {
+					startTraefik(t, cluster, c)
+					for _, r := range c.requests {
+						if wrong := r.ask(t, traefikAddress, r.before); wrong != "" {
+							t.Errorf("Traefik: %s:%s", r.line, wrong)
+						}
+					}
+					compare(t, g, c)
+				})
+			}
+		})
 	}
-	for _, text := range append(services, string(files[0].Data)) {
-		cluster.Apply(t, text)
-	}
-	traefik := exec.Command(binary, "--global.checkNewVersion=false", "--global.sendAnonymousUsage=false", "--entryPoints.web.address="+before, "--providers.kubernetesCRD")
-	traefik.Env = []string{"KUBECONFIG=" + cluster.KubeconfigPath}
-	product.Run(t, traefik, t.TempDir())
-	product.Until(t, "Traefik serves", func() bool { return askConverted(t, before, "GET http://shop.traefik.test/ => 200") == "" })
+}
 
-	g := product.NewGateway(t, fmt.Sprintf("listeners: {http: [%s], https: [%s]}", after, product.FreeAddress(t)))
-	objects := string(converted(t, "default", files[0].Data))
-	g.Write("all.yaml", objects, backendsOf(t, objects))
-	g.Start()
-	g.Settle(t)
-	var log strings.Builder
-	for line := range strings.Lines(string(files[1].Data)) {
-		if strings.HasSuffix(line, "=> 500\n") { // headgate closes it, and Traefik lacks the plugin
-			continue
-		}
-		if wrong := askConverted(t, before, strings.TrimSpace(line)); wrong != "" {
-			t.Errorf("Traefik: %s%s", line, wrong)
-		}
-		words := strings.Fields(line)
-		host, path, _ := strings.Cut(strings.TrimPrefix(words[1], "http://"), "/")
-		fmt.Fprintf(&log, "{\"method\":%q,\"host\":%q,\"path\":%q}\n", words[0], host, "/"+path)
+const traefikAddress = "127.2.0.1"
+
+// chartArguments are those of a Traefik that the case does not describe.
+const chartArguments = `--entryPoints.web.address=:80 --entryPoints.websecure.address=:443 --entryPoints.websecure.http.tls=true
+	--providers.kubernetesCRD.allowCrossNamespace=true --serversTransport.insecureSkipVerify=true`
+
+// startTraefik runs Traefik with the arguments of the case's Deployment, and waits until both providers have delivered.
+func startTraefik(t *testing.T, cluster *harness.Cluster, c *example) {
+	binary, err := exec.LookPath("traefik")
+	if err != nil {
+		t.Fatal("there is no traefik on the PATH; run make test-traefik")
 	}
-	product.Replace(t, g.Path("access.log"), log.String())
-	ignored := "body"
-	for name := range strings.FieldsSeq("X-Forwarded-Server X-Forwarded-Scheme X-Scheme X-Request-Id Cdn-Loop Accept-Encoding") {
+	dir, args, namespaces, objects := t.TempDir(), strings.Fields(chartArguments), []string{c.namespace}, ""
+	for _, raw := range append(split(t, "markers", []byte(markers)), c.input...) {
+		switch o := c.manifest(t, raw); o.Kind {
+		case "Deployment":
+			args = o.Get("spec.template.spec.containers").Items()[0].Get("args").Texts()
+		case "Service":
+		default:
+			namespaces, objects = append(namespaces, o.Namespace), objects+document(t, o.Copy())
+			for name, text := range filesOf(o) {
+				product.Replace(t, filepath.Join(dir, name), text)
+			}
+		}
+	}
+	for _, s := range c.services {
+		objects = strings.ReplaceAll(objects, s.Name+"."+s.Namespace+".svc:80", s.echo.String()) // the cluster has no DNS
+		namespaces, objects = append(namespaces, s.Namespace), objects+s.manifests(t, nil)
+	}
+	for _, ref := range plainBackend.FindAllStringSubmatch(objects, -1) { // those of hidden rules, which the conversion leaves out
+		if key := (snapshot.Key{Namespace: c.namespace, Name: ref[1]}); !slices.ContainsFunc(c.services, func(s service) bool { return s.key() == key }) {
+			own := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}, Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 80}}}}
+			objects += service{own, startEcho(t, podAddress+":0", key)}.manifests(t, nil)
+		}
+	}
+	namespaces = slices.Compact(slices.Sorted(slices.Values(namespaces)))
+	for _, name := range namespaces {
+		cluster.Apply(t, "{apiVersion: v1, kind: Namespace, metadata: {name: "+name+"}}")
+	}
+	cluster.Apply(t, objects)
+	for i, arg := range args {
+		args[i] = strings.NewReplacer(".address=:", ".address="+traefikAddress+":", "=/config", "="+dir).Replace(arg)
+	}
+	cmd := exec.Command(binary, append(args, "--global.checkNewVersion=false", "--global.sendAnonymousUsage=false", "--entryPoints.traefik.address="+traefikAddress+":8080",
+		"--providers.providersThrottleDuration=10ms", "--providers.kubernetesCRD.namespaces="+strings.Join(namespaces, ","), "--providers.kubernetesIngress.namespaces="+strings.Join(namespaces, ","))...)
+	cmd.Env = []string{"KUBECONFIG=" + cluster.KubeconfigPath}
+	product.Run(t, cmd, dir)
+	for _, r := range readRequests("GET http://objects:8080/ => 418\nGET http://ingresses:8080/ => 200") {
+		product.Until(t, "Traefik serves "+r.url, func() bool { return r.ask(t, traefikAddress, r.answer) == "" })
+	}
+}
+
+var plainBackend = regexp.MustCompile(`name: ([\w-]+)\s+port:\s+(?:number: )?80\n`)
+
+// markers are routes on the entry point that Traefik keeps for itself.
+const markers = `
+apiVersion: traefik.io/v1alpha1
+kind: IngressRoute
+metadata: {name: marker}
+spec: {entryPoints: [traefik], routes: [{match: 'Host("objects")', services: [{name: noop@internal, kind: TraefikService}]}]}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: marker, annotations: {traefik.ingress.kubernetes.io/router.entrypoints: traefik}}
+spec: {rules: [{host: ingresses, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: marker, port: {number: 80}}}}]}}]}
+`
+
+// filesOf returns those of the file provider, which are in the ConfigMap "files".
+func filesOf(o *frame.Object) map[string]string {
+	if o.Kind != "ConfigMap" || o.Name != "files" {
+		return nil
+	}
+	return o.Get("data").TextMap()
+}
+
+// compare sends the requests that an access log can describe, and whose answers the case calls alike. It would use up a rate limit.
+func compare(t *testing.T, g *product.Gateway, c *example) {
+	logs := map[[2]string]string{}
+	for _, r := range c.requests {
+		u, err := url.Parse(r.url)
+		product.Must(t, err)
+		if r.before == r.answer && r.reported == "" && r.answer != "refused" && r.method != "UDP" && len(r.headers)+len(r.options) == 0 && u.User == nil && !strings.Contains(r.url, "limited") {
+			at := [2]string{u.Scheme, u.Port()}
+			logs[at] += fmt.Sprintf("{\"method\":%q,\"host\":%q,\"path\":%q}\n", r.method, u.Hostname(), u.RequestURI())
+		}
+	}
+	// Traefik's own 404 has nosniff, and it varies even by the encoding of an empty body. It takes the port from Host, where compare writes none.
+	ignored := "body,header:X-Content-Type-Options,header:Vary"
+	for name := range strings.FieldsSeq("Host X-Forwarded-Port X-Forwarded-Server X-Forwarded-Scheme X-Scheme X-Request-Id Cdn-Loop Accept-Encoding") {
 		ignored += ",header:Echo-Request-" + name
 	}
-	compare := g.Command("compare", "--old", "http://"+before, "--new", "http://"+after, "--access-log", g.Path("access.log"), "--methods", "GET,POST", "--rate", "500", "--ignore", ignored)
-	if out, err := compare.CombinedOutput(); err != nil {
-		t.Errorf("%v\n%s", err, out)
+	for at, log := range logs {
+		product.Replace(t, g.Path("access.log"), log)
+		address := func(host string) string { return at[0] + "://" + strings.TrimSuffix(host+":"+at[1], ":") }
+		cmd := g.Command("compare", "--old", address(traefikAddress), "--new", address(c.gateways[""]), "--access-log", g.Path("access.log"),
+			"--methods", "GET,HEAD,POST,PUT,DELETE,OPTIONS", "--rate", "500", "--ignore", ignored)
+		if out, err := cmd.Output(); err != nil {
+			t.Errorf("%v\n%s", err, out)
+		}
 	}
 }

@@ -1,0 +1,228 @@
+package migration
+
+import (
+	"bufio"
+	"cmp"
+	"crypto/tls"
+	"encoding/json"
+	"io"
+	"log"
+	"maps"
+	"net"
+	"net/http"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"headgate/cmd/headgate/migrate/frame"
+	"headgate/gateway/snapshot"
+	"headgate/sync/source/manifests"
+	"headgate/test/product"
+)
+
+// podAddress is for backends that an API server knows, because it refuses endpoints on loopback.
+const podAddress = "192.0.2.77"
+
+// service is a Service whose ports all lead to one echo.
+type service struct {
+	*corev1.Service
+	echo netip.AddrPort
+}
+
+func (s service) key() snapshot.Key { return snapshot.Key{Namespace: s.Namespace, Name: s.Name} }
+
+var (
+	backendRef = regexp.MustCompile(`"name":"([\w-]+)",(?:"namespace":"([\w-]+)",)?"port":(\d+)`)
+	serviceURL = regexp.MustCompile(`://([\w-]+)\.([\w-]+)\.svc[\w.]*(?::(\d+))?`)
+)
+
+// servicesOf starts the backends that the output names. A Service of the input keeps its ports.
+func servicesOf(t *testing.T, c *example, output []manifests.Raw, pods string) (all []service) {
+	written, made := map[snapshot.Key]*corev1.Service{}, map[snapshot.Key]*corev1.Service{}
+	for _, o := range slices.Concat(c.input, output) {
+		if s := new(corev1.Service); o.Kind == "Service" {
+			product.Must(t, json.Unmarshal(o.JSON, s))
+			s.Namespace = cmp.Or(s.Namespace, c.namespace)
+			written[service{Service: s}.key()] = s
+		}
+	}
+	for _, o := range output {
+		if o.Kind == "Gateway" || o.Kind == "ListenerSet" {
+			continue
+		}
+		for _, ref := range append(backendRef.FindAllStringSubmatch(string(o.JSON), -1), serviceURL.FindAllStringSubmatch(string(o.JSON), -1)...) {
+			key := snapshot.Key{Namespace: cmp.Or(ref[2], o.Key.Namespace), Name: ref[1]}
+			if key.Name == frame.ClosedPolicy { // a closed route for streams names it
+				continue
+			}
+			number, _ := strconv.Atoi(cmp.Or(ref[3], "80"))
+			port := corev1.ServicePort{Name: "tcp-" + strconv.Itoa(number), Port: int32(number), Protocol: corev1.ProtocolTCP}
+			if o.Kind == "UDPRoute" {
+				port.Name, port.Protocol = "udp-"+strconv.Itoa(number), corev1.ProtocolUDP
+			}
+			made[key] = cmp.Or(made[key], &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}})
+			if ports := &made[key].Spec.Ports; !slices.Contains(*ports, port) {
+				*ports = append(*ports, port)
+			}
+		}
+	}
+	for _, o := range output {
+		if o.Kind == "Service" { // it has its endpoints
+			delete(made, o.Key)
+			delete(written, o.Key)
+		}
+	}
+	for key, s := range written {
+		if len(s.Spec.Ports) == 0 && made[key] != nil {
+			s.Spec.Ports = made[key].Spec.Ports
+		}
+		made[key] = s
+	}
+	for _, key := range slices.SortedFunc(maps.Keys(made), snapshot.Key.Compare) {
+		all = append(all, service{made[key], startEcho(t, pods+":0", key)})
+	}
+	return all
+}
+
+// manifests returns the Service and its EndpointSlice. change may be nil.
+func (s service) manifests(t *testing.T, change *frame.ServiceChange) string {
+	own, change := s.DeepCopy(), cmp.Or(change, &frame.ServiceChange{})
+	own.APIVersion, own.Kind = "v1", "Service"
+	for name, value := range change.Annotations {
+		metav1.SetMetaDataAnnotation(&own.ObjectMeta, name, value)
+	}
+	slice := discoveryv1.EndpointSlice{
+		TypeMeta:    metav1.TypeMeta{APIVersion: "discovery.k8s.io/v1", Kind: "EndpointSlice"},
+		ObjectMeta:  metav1.ObjectMeta{Namespace: s.Namespace, Name: s.Name, Labels: map[string]string{discoveryv1.LabelServiceName: s.Name}},
+		AddressType: discoveryv1.AddressTypeIPv4,
+		Endpoints:   []discoveryv1.Endpoint{{Addresses: []string{s.echo.Addr().String()}, Conditions: discoveryv1.EndpointConditions{Ready: new(true), Serving: new(true)}}},
+	}
+	for i, p := range own.Spec.Ports {
+		if protocol := change.AppProtocols[int(p.Port)]; protocol != "" {
+			own.Spec.Ports[i].AppProtocol = &protocol
+		}
+		slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{Name: &p.Name, Protocol: new(cmp.Or(p.Protocol, corev1.ProtocolTCP)), Port: new(int32(s.echo.Port()))})
+	}
+	return document(t, own) + document(t, slice)
+}
+
+// startEcho starts a backend that reports each request in the headers of its answer. On one port it speaks HTTP/1 and HTTP/2, with
+// and without TLS, and answers datagrams with its name. Its certificate has the common name backend-NAME, and is valid for its
+// names in the cluster and for *.backend.test. It has the keys of the tokens at /jwks.json, and is an OpenID provider as far as discovery goes.
+// The header "Answer-NAME: 403" of a
+// request chooses the status, which makes it a server for external authorization.
+func startEcho(t *testing.T, address string, key snapshot.Key) netip.AddrPort {
+	var listener net.Listener
+	var datagrams net.PacketConn
+	product.Eventually(t, func() (err error) { // the port may be taken for UDP
+		listener, err = net.Listen("tcp", address)
+		product.Must(t, err)
+		if datagrams, err = net.ListenPacket("udp", listener.Addr().String()); err != nil {
+			_ = listener.Close()
+		}
+		return err
+	})
+	name := key.Name + "." + key.Namespace + ".svc"
+	config := &tls.Config{
+		Certificates: []tls.Certificate{*product.Issue(t, authority(t, "backends"), "backend-"+key.Name, key.Name, name, name+".cluster.local", "*.backend.test")},
+		ClientAuth:   tls.RequestClientCert, NextProtos: []string{"h2", "http/1.1"},
+	}
+	server := &http.Server{Handler: echo(key.Name, keySet(t)), Protocols: new(http.Protocols), ErrorLog: log.New(io.Discard, "", 0)} //nolint:forbidigo // refused handshakes are expected
+	server.Protocols.SetHTTP1(true)
+	server.Protocols.SetHTTP2(true)
+	server.Protocols.SetUnencryptedHTTP2(true)
+	go func() { _ = server.Serve(listenToEither(listener, config)) }() // it ends with Close
+	go func() {
+		for {
+			_, client, err := datagrams.ReadFrom(make([]byte, 256))
+			if err != nil {
+				return
+			}
+			_, _ = datagrams.WriteTo([]byte(key.Name), client)
+		}
+	}()
+	t.Cleanup(func() { _, _ = server.Close(), datagrams.Close() })
+	return netip.MustParseAddrPort(listener.Addr().String())
+}
+
+func echo(name, keys string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		for header, value := range map[string]string{"Backend": name, "Path": r.RequestURI, "Host": r.Host, "Protocol": r.Proto} {
+			w.Header().Set("Echo-"+header, value)
+		}
+		for header, values := range r.Header {
+			w.Header()["Echo-Request-"+header] = values
+		}
+		if r.TLS != nil {
+			w.Header().Set("Echo-BackendTLS", cmp.Or(r.TLS.ServerName, "-"))
+			for _, c := range r.TLS.PeerCertificates {
+				w.Header().Add("Echo-BackendClient", c.Subject.CommonName)
+			}
+		}
+		if status, err := strconv.Atoi(r.Header.Get("Answer-" + name)); err == nil {
+			w.WriteHeader(status)
+		}
+		if strings.HasSuffix(r.URL.Path, "/jwks.json") {
+			_, _ = io.WriteString(w, keys)
+		}
+		if issuer := "http://" + r.Host; r.URL.Path == "/.well-known/openid-configuration" {
+			_ = json.NewEncoder(w).Encode(map[string]string{
+				"issuer": issuer, "jwks_uri": issuer + "/jwks.json", "authorization_endpoint": "https://login.backend.test/", "token_endpoint": issuer + "/token",
+			})
+		}
+	}
+}
+
+// eitherListener accepts connections with and without TLS.
+type eitherListener struct {
+	net.Listener
+	ready  chan net.Conn
+	closed chan struct{}
+}
+
+// listenToEither waits for the first byte of each connection by itself, because proxies open spare ones.
+func listenToEither(inner net.Listener, config *tls.Config) net.Listener {
+	const handshake = 0x16
+	l := eitherListener{inner, make(chan net.Conn), make(chan struct{})}
+	go func() {
+		defer close(l.closed)
+		for conn, err := inner.Accept(); err == nil; conn, err = inner.Accept() {
+			go func() {
+				reader := bufio.NewReader(conn)
+				var peeked net.Conn = peekedConn{conn, reader}
+				if first, err := reader.Peek(1); err == nil && first[0] == handshake {
+					peeked = tls.Server(peeked, config)
+				}
+				select {
+				case l.ready <- peeked:
+				case <-l.closed:
+					_ = conn.Close()
+				}
+			}()
+		}
+	}()
+	return l
+}
+
+func (l eitherListener) Accept() (net.Conn, error) {
+	select {
+	case conn := <-l.ready:
+		return conn, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+type peekedConn struct {
+	net.Conn
+	reader *bufio.Reader
+}
+
+func (c peekedConn) Read(p []byte) (int, error) { return c.reader.Read(p) }

@@ -1,0 +1,191 @@
+package migration
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/test/product"
+)
+
+// request is a line of a case. Single quotes keep spaces within a word.
+//
+//	METHOD URL [Header:value]... [OPTION=value]... => ANSWER [| ANSWER OF THE OLD GATEWAY [| LEVEL: WORDS]]
+//
+// The URL may be https and have a port, which is how TCP and TLS routes are asked. The method UDP sends a datagram to udp://HOST:PORT.
+// In the URL and in headers, jwt{CLAIMS} is a token with these claims as JSON, and forged{CLAIMS} one with the signature of another
+// key. In Authorization it gets the word Bearer. The options are:
+//
+//	gateway=NAME  the Gateway, if it is not the first one
+//	body=TEXT     the body
+//	from=ADDRESS  the client's address, in 127.0.0.0/8
+//	sni=NAME      the name in the handshake, if it is not the host; it may be empty
+//	tls=1.2       the only version that the client offers
+//	client=NAME   the authority that has signed the client's certificate
+//
+// An answer is a status, or "refused" if there is none, and then any of:
+//
+//	backend=NAME path=PATH host=HOST request.Header=value  what the backend has got
+//	protocol=HTTP/2.0 backendTLS=SNI backendClient=NAME    how it has got that; without SNI, backendTLS is "-"
+//	response.Header=value body=TEXT
+//	certificate=NAME tls=1.3                               the common name and the version that the client sees
+//
+// The last part demands a finding of that level in the report, with these words.
+type request struct {
+	line, method, url string
+	headers           []string
+	options           map[string]string
+
+	answer, before, reported string
+}
+
+var word = regexp.MustCompile(`(?:[^\s']|'[^']*')+`)
+
+func words(text string) (all []string) {
+	for _, w := range word.FindAllString(text, -1) {
+		all = append(all, strings.ReplaceAll(w, "'", ""))
+	}
+	return all
+}
+
+func readRequests(text string) (all []request) {
+	for line := range strings.Lines(text) {
+		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+			continue
+		}
+		asked, answers, _ := strings.Cut(line, " => ")
+		parts, w := append(strings.Split(answers, " | "), "", ""), words(asked)
+		r := request{line: line, method: w[0], url: w[1], options: map[string]string{}, answer: parts[0], before: cmp.Or(parts[1], parts[0]), reported: parts[2]}
+		for _, one := range w[2:] {
+			if name, value, found := strings.Cut(one, "="); found && !strings.Contains(name, ":") {
+				r.options[name] = value
+			} else {
+				r.headers = append(r.headers, one)
+			}
+		}
+		all = append(all, r)
+	}
+	return all
+}
+
+// ask sends the request to an address, and says in what the answer differs from the wanted one.
+func (r request) ask(t *testing.T, address, wanted string) (wrong string) {
+	var got func(name string) string
+	var err error
+	_ = product.Poll(product.Patience, func() error { // the last answer is judged below
+		got, err = r.send(t, address)
+		if err == nil && claims.MatchString(r.line) && got("status") == "503" && !strings.HasPrefix(wanted, "503") {
+			return errors.New("the keys are still being fetched")
+		}
+		return nil
+	})
+	switch {
+	case err != nil && wanted == "refused":
+		return ""
+	case err != nil:
+		return " " + err.Error()
+	}
+	for _, want := range words("status=" + wanted) {
+		if name, value, _ := strings.Cut(want, "="); got(name) != value {
+			wrong += fmt.Sprintf(" %s is %q", name, got(name))
+		}
+	}
+	return wrong
+}
+
+// send returns the parts of the answer by their names.
+func (r request) send(t *testing.T, address string) (func(name string) string, error) {
+	ctx, cancel := context.WithTimeout(t.Context(), product.Patience)
+	defer cancel()
+	out, err := http.NewRequestWithContext(ctx, r.method, withTokens(t, r.url), strings.NewReader(r.options["body"]))
+	product.Must(t, err)
+	if r.method == "UDP" {
+		return sendDatagram(net.JoinHostPort(address, out.URL.Port()))
+	}
+	if password, has := out.URL.User.Password(); has {
+		out.SetBasicAuth(out.URL.User.Username(), password)
+	}
+	for _, header := range r.headers {
+		name, value, _ := strings.Cut(header, ":")
+		if name == "Authorization" && strings.HasSuffix(value, "}") {
+			value = "Bearer " + value
+		}
+		out.Header.Add(name, withTokens(t, value))
+	}
+	dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(cmp.Or(r.options["from"], "127.0.0.1"))}}
+	dial := func(ctx context.Context, network, target string) (net.Conn, error) {
+		_, port, _ := net.SplitHostPort(target)
+		return dialer.DialContext(ctx, network, net.JoinHostPort(address, port))
+	}
+	transport := &http.Transport{DisableKeepAlives: true, DialContext: dial}
+	transport.DialTLSContext = func(ctx context.Context, network, target string) (net.Conn, error) {
+		conn, err := dial(ctx, network, target)
+		if err != nil {
+			return nil, err
+		}
+		return tls.Client(conn, r.tlsConfig(t, out.URL.Hostname())), nil
+	}
+	response, err := transport.RoundTrip(out)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = response.Body.Close() }()
+	return partsOf(response)
+}
+
+var versions = map[string]uint16{"1.0": tls.VersionTLS10, "1.1": tls.VersionTLS11, "1.2": tls.VersionTLS12, "1.3": tls.VersionTLS13}
+
+func (r request) tlsConfig(t *testing.T, host string) *tls.Config {
+	version := versions[r.options["tls"]]
+	config := &tls.Config{ServerName: host, MinVersion: version, MaxVersion: version, InsecureSkipVerify: true} // the answer names the certificate
+	if name, given := r.options["sni"]; given {
+		config.ServerName = name
+	}
+	if name := r.options["client"]; name != "" {
+		own := product.Issue(t, authority(t, name), "client", "client.test")
+		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return own, nil }
+	}
+	return config
+}
+
+func partsOf(response *http.Response) (func(name string) string, error) {
+	body, err := io.ReadAll(response.Body)
+	parts := map[string]string{"status": strconv.Itoa(response.StatusCode), "body": strings.TrimSpace(string(body))}
+	if state := response.TLS; state != nil {
+		parts["certificate"], parts["tls"] = state.PeerCertificates[0].Subject.CommonName, strings.TrimPrefix(tls.VersionName(state.Version), "TLS ")
+	}
+	return func(name string) string {
+		if header, is := strings.CutPrefix(name, "response."); is {
+			return strings.Join(response.Header.Values(header), ",")
+		}
+		return cmp.Or(parts[name], strings.Join(response.Header.Values("Echo-"+strings.Replace(name, ".", "-", 1)), ","))
+	}, err
+}
+
+// sendDatagram gives an answer the status 200.
+func sendDatagram(address string) (func(name string) string, error) {
+	conn, err := net.Dial("udp", address)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = conn.Close() }()
+	if _, err := conn.Write([]byte("who")); err != nil {
+		return nil, err
+	}
+	answer := make([]byte, 256)
+	_ = conn.SetReadDeadline(time.Now().Add(product.Patience)) // a closed port is reported at once
+	n, err := conn.Read(answer)
+	return func(name string) string {
+		return map[string]string{"status": "200", "backend": string(answer[:n])}[name]
+	}, err
+}
