@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"headgate/test/product"
+	"headgate/test/seed"
 )
 
 // from is the header by which a trusted proxy names a client.
@@ -23,8 +24,7 @@ func TestSourceRanges(t *testing.T) {
 	t.Parallel()
 	g := start(t, trusting)
 	const allow, white, deny = "allowlist-source-range", "whitelist-source-range", "denylist-source-range"
-	n := 0
-	for name, c := range map[string]struct {
+	cases := map[string]struct {
 		pairs []string
 		want  map[string]string // client address → answer
 	}{
@@ -46,12 +46,11 @@ func TestSourceRanges(t *testing.T) {
 			[]string{allow, "10.0.0.0/8", "force-ssl-redirect", "true"}, map[string]string{"10.0.0.1": "308", "11.0.0.1": "308"},
 		},
 		"a profile of its own": {[]string{allow, "10.0.0.0/8", "proxy-body-size", "20m"}, map[string]string{"10.0.0.1": "200 echo", "11.0.0.1": "403"}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			outer := g.t
-			g.t = t
-			defer func() { g.t = outer }()
-			n++ // an Ingress of its own: no good version of another case stands in
+	}
+	for n, name := range seed.Keys(t, cases) {
+		g.scene(name, func(*testing.T) {
+			c := cases[name]
+			// An Ingress of its own: no good version of another case stands in.
 			g.apply(join(g.service("echo"), ingress(fmt.Sprintf("guarded-%d", n), "guarded.test", "/", "Prefix", "echo", annotations(c.pairs...))))
 			for address, want := range c.want {
 				g.wants("http://guarded.test/x", want, from(address))

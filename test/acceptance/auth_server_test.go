@@ -10,6 +10,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"headgate/test/seed"
 )
 
 // authServer answers as the client's headers say: "Verdict" is the status (401 without it) or "hang", each "Reply" a header, each "Large"
@@ -65,8 +67,8 @@ func runAuthCases(t *testing.T, extra string, cases map[string]func(*gateway, *a
 	t.Helper()
 	g := start(t, extra)
 	server := g.startAuthServer("auth", httptest.NewServer)
-	for name, run := range cases {
-		g.scene(name, func(*testing.T) { run(g, server) })
+	for _, name := range seed.Keys(t, cases) {
+		g.scene(name, func(*testing.T) { cases[name](g, server) })
 	}
 }
 

@@ -24,7 +24,7 @@ import (
 func TestBalancing(t *testing.T) {
 	t.Parallel()
 	g := start(t, "")
-	for name, run := range map[string]func(*testing.T, *gateway){
+	g.scenes(map[string]func(*testing.T, *gateway){
 		"S01 a sticky cookie leads back to its pod":         stickyCookie,
 		"S02 attributes of a sticky cookie":                 cookieAttributes,
 		"S05 a sticky cookie is Secure over https":          cookieSecure,
@@ -37,14 +37,7 @@ func TestBalancing(t *testing.T) {
 		"E07 another pod answers for one that cannot":       nextUpstream,
 		"S15 a backend over TLS is verified":                verifiedBackend,
 		"a Service chooses the algorithm":                   serviceAlgorithm,
-	} {
-		t.Run(name, func(t *testing.T) {
-			outer := g.t
-			g.t = t
-			defer func() { g.t = outer }()
-			run(t, g)
-		})
-	}
+	})
 }
 
 // pods is a Service NAME:80 with a slice of its own for each of its pods.
@@ -310,7 +303,7 @@ func peerHost(t *testing.T, g *gateway) {
 	rule := func(name, vhost string, more ...string) string {
 		return ingress(name, name+".test", "/", "Prefix", "echo", annotations(append([]string{"upstream-vhost", vhost}, more...)...))
 	}
-	before := g.reloads()
+	before := g.clear()
 	g.apply(join(rule("fixed", "upstreamvhost.bar.com"), rule("named", "$service_name.$namespace.svc:$service_port"), rule("bad", "$remote_addr"),
 		ingress("usual", "usual.test", "/", "Prefix", "echo"), g.service("echo")))
 	for name, want := range map[string]string{"fixed": "upstreamvhost.bar.com", "named": "echo.default.svc:80", "usual": "usual.test"} {
@@ -442,7 +435,7 @@ func nextUpstream(t *testing.T, g *gateway) {
 }
 
 func serviceAlgorithm(t *testing.T, g *gateway) {
-	before := g.reloads()
+	before := g.clear()
 	for _, algorithm := range []string{"least_conn", "p2c", "ewma", "random", "round_robin"} {
 		g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc"),
 			g.pods("svc", fmt.Sprintf(`, annotations: {headgate.io/load-balance: %q}`, algorithm), "pod1", "pod2")))

@@ -6,15 +6,6 @@ import (
 	"testing"
 )
 
-// scene runs a subtest whose failures the gateway's helpers report.
-func (g *gateway) scene(name string, run func(t *testing.T)) {
-	g.owner.Run(name, func(t *testing.T) {
-		g.t = t
-		defer func() { g.t = g.owner }()
-		run(t)
-	})
-}
-
 // awaitProblem waits for a problem of an Ingress.
 func (g *gateway) awaitProblem(ingress, reason, text string) {
 	g.t.Helper()

@@ -59,14 +59,7 @@ func core() map[string]func(*testing.T, *gateway) {
 func TestCore(t *testing.T) {
 	t.Parallel()
 	g := start(t, "takeOverIngressNginx: true\nhsts: {enabled: true}\n")
-	for name, run := range core() {
-		t.Run(name, func(t *testing.T) {
-			outer := g.t
-			g.t = t
-			defer func() { g.t = outer }()
-			run(t, g)
-		})
-	}
+	g.scenes(core())
 }
 
 func prefixElements(_ *testing.T, g *gateway) {
@@ -266,7 +259,7 @@ spec: {ports: [{name: web, port: 80}]}
 `
 	one := slice("s1", "svc", g.expand(endpoint("pod1", "")))
 	two := slice("s2", "svc", g.expand(endpoint("pod2", "")))
-	before := g.reloads()
+	before := g.clear()
 	g.apply(join(rules, service, one))
 	g.wants("http://h.test/", "200 pod1")
 	g.apply(join(rules, service, one, two))
@@ -284,6 +277,13 @@ spec: {ports: [{name: web, port: 80}]}
 	if after := g.reloads(); after != before {
 		t.Errorf("endpoint changes caused %v reloads, want none", after-before)
 	}
+}
+
+// clear removes the objects of the case before, which may cost a reload, and returns the number of reloads after that.
+func (g *gateway) clear() float64 {
+	g.t.Helper()
+	g.apply("")
+	return g.reloads()
 }
 
 // reloads sums the daemon's counter of reloads over its reasons.
@@ -396,7 +396,7 @@ func certificates(t *testing.T, g *gateway) {
 		ingress("mismatch", "mismatch.test", "/", "Prefix", "echo", tlsSection("one", "mismatch.test")),
 		ingress("plain", "plain.test", "/", "Prefix", "echo"),
 		g.service("echo"), tlsSecret(t, "wild", "wild", "*.foo.com"))
-	before := g.reloads()
+	before := g.clear()
 	shows := func(host, want string) {
 		t.Helper()
 		if a := g.wants("https://"+host+"/", "200 echo"); a.leaf != want {

@@ -29,14 +29,7 @@ func field() map[string]func(*testing.T, *gateway) {
 func TestField(t *testing.T) {
 	t.Parallel()
 	g := start(t, "takeOverIngressNginx: true\n")
-	for name, run := range field() {
-		t.Run(name, func(t *testing.T) {
-			outer := g.t
-			g.t = t
-			defer func() { g.t = outer }()
-			run(t, g)
-		})
-	}
+	g.scenes(field())
 }
 
 // A path with access control that is written as a regular expression stays closed, whatever the other paths of the host are.

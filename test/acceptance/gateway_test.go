@@ -21,6 +21,7 @@ import (
 
 	"headgate/sync/api/admin"
 	"headgate/test/product"
+	"headgate/test/seed"
 )
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate, "testcollector")) }
@@ -43,6 +44,22 @@ func start(t *testing.T, extra string, variables ...string) *gateway {
 	g.Start()
 	g.Await(t, "the daemon is ready", func(s admin.Status) bool { return s.Ready })
 	return g
+}
+
+// scene runs a subtest whose failures the gateway's helpers report.
+func (g *gateway) scene(name string, run func(t *testing.T)) {
+	g.owner.Run(name, func(t *testing.T) {
+		g.t = t
+		defer func() { g.t = g.owner }()
+		run(t)
+	})
+}
+
+// scenes runs cases one after the other. The seed sets their order, so a case that depends on the one before fails in each run or in none.
+func (g *gateway) scenes(cases map[string]func(*testing.T, *gateway)) {
+	for _, name := range seed.Keys(g.owner, cases) {
+		g.scene(name, func(t *testing.T) { cases[name](t, g) })
+	}
 }
 
 // apply replaces the manifests of the case, and returns once they are in force.

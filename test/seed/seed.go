@@ -3,8 +3,10 @@
 package seed
 
 import (
+	"maps"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -34,6 +36,14 @@ func Of(tb testing.TB) uint64 {
 func Rand(tb testing.TB) *rand.Rand {
 	tb.Helper()
 	return rand.New(rand.NewPCG(Of(tb), 0))
+}
+
+// Keys returns those of a map in an order that the seed sets. Cases that share a server range over it, not over the map.
+func Keys[V any](tb testing.TB, cases map[string]V) []string {
+	tb.Helper()
+	keys := slices.Sorted(maps.Keys(cases))
+	Rand(tb).Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
+	return keys
 }
 
 // Duration draws a duration from zero up to, but not including, limit.
