@@ -19,7 +19,7 @@ if grep -qsx 'VERSION_CODENAME=trixie' /etc/os-release; then luajit=luajit; fi
 test_packages=(
   gcc libc6-dev util-linux shellcheck
   "$luajit" lua-check lua-busted wrk valgrind
-  haproxy libnginx-mod-stream keepalived nftables iptables
+  haproxy libnginx-mod-stream keepalived nftables iptables ipvsadm
   libnginx-mod-http-modsecurity modsecurity-crs libnginx-mod-http-brotli-filter
   ansible-core ansible-lint openssh-client
   systemd-container mmdebstrap debian-archive-keyring lintian dpkg-dev createrepo-c gpg gpg-agent

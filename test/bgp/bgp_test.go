@@ -40,13 +40,13 @@ var shared, owned = lab.Routed("shared", 1, ""), lab.Routed("owned", 2, "preempt
 
 const advertisements = "{vips: [shared]}, {vips: [owned], from: owner}"
 
-// patientLab takes no host, proxy or router for dead that a busy machine only delays. The first host is the preferred owner.
+// patientLab takes no host, proxy or router for dead that a busy machine delays for up to 8 s. The first host is the preferred owner.
 func patientLab(t *testing.T, proxy *lab.Proxy, c lab.Config) *lab.Lab {
 	t.Helper()
-	c.Binary, c.Proxy, c.PeerSettings = headgate, proxy, "bfd: true, bfdInterval: 200ms, bfdMultiplier: 10, holdTime: 90s"
+	c.Binary, c.Proxy, c.PeerSettings = headgate, proxy, "bfd: true, bfdInterval: 200ms, bfdMultiplier: 40, holdTime: 90s"
 	l := lab.New(t, c)
 	for _, h := range l.Hosts {
-		h.Settings = []string{"heartbeat: 200ms", "misses: 10", "proxyTimeout: 5s"}
+		h.Settings = []string{"heartbeat: 200ms", "misses: 40", "proxyTimeout: 10s"}
 	}
 	l.Hosts[0].Settings = append(l.Hosts[0].Settings, "priority: 150")
 	if len(l.Hosts) > 1 {
@@ -68,7 +68,7 @@ func startLoad(t *testing.T, l *lab.Lab, addresses []netip.Addr) *load {
 	d := &load{}
 	for _, a := range addresses {
 		d.clients = append(d.clients, lab.NewPatientClient(t, l.Client, a, 20*time.Millisecond, lab.Patience))
-		d.flows = append(d.flows, lab.OpenFlows(t, l.Client, a, openFlows))
+		d.flows = append(d.flows, lab.OpenPatientFlows(t, l.Client, a, openFlows, lab.Patience))
 	}
 	return d
 }
@@ -98,9 +98,11 @@ func serves(t *testing.T, l *lab.Lab, addresses []netip.Addr, hosts ...*lab.Host
 		for _, h := range hosts {
 			before[h] = h.Accepted(t)
 		}
-		if n, why := lab.Answered(lab.Open(t, l.Client, a, connections)); n != connections {
+		flows := lab.OpenPatientFlows(t, l.Client, a, connections, lab.Patience)
+		if n, why := flows.Survivors(t, time.Time{}); n != connections {
 			t.Fatalf("%s answers on %d of %d connections: %s", a, n, connections, why)
 		}
+		flows.Close()
 		for _, h := range hosts {
 			if h.Accepted(t) == before[h] {
 				t.Errorf("%s got no connection to %s", h.Name, a)

@@ -2,6 +2,7 @@ package bgp
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -15,6 +16,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/sync/api/vipclient"
 	"headgate/test/netns"
+	"headgate/test/product"
 	"headgate/test/vip/lab"
 	"headgate/vip/arp"
 	"headgate/vip/ndp"
@@ -23,28 +25,21 @@ import (
 // says repeats a command until it prints a text: a host may hear of a change later than the router.
 func says(t *testing.T, h *lab.Host, want string, command ...string) {
 	t.Helper()
-	out := ""
-	defer func() {
-		if !strings.Contains(out, want) {
-			t.Log(out)
-		}
-	}()
-	netns.Eventually(t, lab.Patience, h.Name+" says: "+want, func() bool {
-		out, _ = h.Command(t, command...)
-		return strings.Contains(out, want)
+	product.Mentions(t, want, func() string {
+		out, _ := h.Command(t, command...)
+		return out
 	})
 }
 
 func healthy(t *testing.T, l *lab.Lab) {
 	t.Helper()
-	var degraded []string
-	defer func() {
-		if len(degraded) > 0 {
-			t.Log(degraded)
-		}
-	}()
 	for _, h := range l.Hosts {
-		netns.Eventually(t, lab.Patience, h.Name+" is not degraded", func() bool { degraded = h.Status(t).Degraded; return len(degraded) == 0 })
+		product.Eventually(t, func() error {
+			if degraded := h.Status(t).Degraded; len(degraded) > 0 {
+				return fmt.Errorf("%s is degraded: %q", h.Name, degraded)
+			}
+			return nil
+		})
 	}
 }
 
@@ -128,7 +123,7 @@ func failures(t *testing.T, proxy *lab.Proxy) {
 		load.unharmed(t, "the end of: "+fault.name)
 		load.stop(t)
 	}
-	netns.Eventually(t, lab.Patience, "the hook has heard MASTER and FAULT", func() bool {
+	product.Until(t, "the hook has heard MASTER and FAULT", func() bool {
 		text, _ := os.ReadFile(calls)
 		return strings.Contains(string(text), "shared MASTER") && strings.Contains(string(text), "shared FAULT")
 	})
@@ -191,7 +186,7 @@ func arpAndPools(t *testing.T, proxy *lab.Proxy) {
 
 	web := lab.Web("")[0].Addrs()
 	for _, address := range web {
-		netns.Eventually(t, lab.Patience, "the VIP of ARP is answered", func() bool { return answered(t, pods.Namespace, address) })
+		product.Until(t, "the VIP of ARP is answered", func() bool { return answered(t, pods.Namespace, address) })
 	}
 	serves(t, l, web)
 	l.AwaitRoutes(t, web)
@@ -208,7 +203,7 @@ func arpAndPools(t *testing.T, proxy *lab.Proxy) {
 
 	l.Serve(t)
 	l.AwaitRoutes(t, pooled)
-	netns.Eventually(t, lab.Patience, "the service addresses are removed", func() bool {
+	product.Until(t, "the service addresses are removed", func() bool {
 		return !slices.ContainsFunc(b.Namespace.Addresses(t, "lo"), func(p netip.Prefix) bool { return slices.Contains(pooled, p.Addr()) })
 	})
 }
@@ -226,6 +221,7 @@ func loneRestart(t *testing.T, proxy *lab.Proxy, router lab.Software) {
 	l.Settled(t)
 	healthy(t, l)
 	load.unharmed(t, "the start")
+	load.stop(t)
 	a.Order(t, "release", vipclient.Order{VIP: "shared"})
 	l.AwaitRoutes(t, shared.Addrs()) // the routes are those of the new process
 }

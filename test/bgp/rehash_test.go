@@ -8,7 +8,7 @@ import (
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/sync/api/vipclient"
-	"headgate/test/netns"
+	"headgate/test/product"
 	"headgate/test/vip/lab"
 )
 
@@ -28,8 +28,8 @@ func servicesSurvive(t *testing.T, proxy *lab.Proxy) {
 		services = append(services, lab.Service(model.TCP, address, 5432, pod), lab.Service(model.UDP, address, 53, pod))
 	}
 	var flows []*lab.Flow
-	// step checks the open flows once the router has acted, and opens more.
-	step := func(after string, owner *lab.Host, all ...*lab.Host) {
+	// survive checks the open flows once the router has acted.
+	survive := func(after string, owner *lab.Host, all ...*lab.Host) {
 		t.Helper()
 		l.AwaitRoutes(t, shared.Addrs(), all...)
 		l.AwaitRoutes(t, owned.Addrs(), owner)
@@ -39,6 +39,11 @@ func servicesSurvive(t *testing.T, proxy *lab.Proxy) {
 				t.Fatalf("after %s, %s to %s: the pod saw %s, and now %s: %v", after, f.LocalAddr().Network(), f.RemoteAddr(), source, f.Source, err)
 			}
 		}
+	}
+	// step also opens more.
+	step := func(after string, owner *lab.Host, all ...*lab.Host) {
+		t.Helper()
+		survive(after, owner, all...)
 		for _, s := range slices.Repeat(services, 3) {
 			f, err := lab.Dial(t.Context(), l.Client, netip.AddrPort{}, s.Key)
 			if err != nil {
@@ -53,7 +58,7 @@ func servicesSurvive(t *testing.T, proxy *lab.Proxy) {
 	l.Start(t)
 	l.Serve(t, services...)
 	for _, h := range l.Hosts {
-		netns.Eventually(t, lab.Patience, h.Name+" has a ring of three", func() bool {
+		product.Until(t, h.Name+" has a ring of three", func() bool {
 			s := h.Status(t).Tunnel
 			return s != nil && s.Hosts == 3
 		})
@@ -68,7 +73,7 @@ func servicesSurvive(t *testing.T, proxy *lab.Proxy) {
 	a.StartVIP(t)
 	step("a restart", a, a, b, c)
 
-	netns.Eventually(t, lab.Patience, "the other hosts have all flows", func() bool {
+	product.Until(t, "the other hosts have all flows", func() bool {
 		for _, f := range flows { // UDP is copied once it has lasted
 			_ = f.Ask(t.Context())
 		}
@@ -76,5 +81,18 @@ func servicesSurvive(t *testing.T, proxy *lab.Proxy) {
 	})
 	l.LAN.Cut(t, a.Namespace, lab.Interface)
 	a.KillBoth(t)
+	survive("a death", b, b, c)
+	// Heartbeats are so patient here that the tunnel misses the dead host first. Until they do, too, new flows get the address of their host.
+	l.Settled(t)
+	product.Until(t, "both hosts use the service address again", func() bool {
+		return !slices.ContainsFunc(slices.Repeat(services, 8), func(s forward.Service) bool {
+			f, err := lab.Dial(t.Context(), l.Client, netip.AddrPort{}, s.Key)
+			if err != nil {
+				t.Fatalf("after a death, %s: %v", s.Key, err)
+			}
+			t.Cleanup(func() { _ = f.Close() })
+			return f.Source.Addr() != s.Address.Addr()
+		})
+	})
 	step("a death", b, b, c)
 }

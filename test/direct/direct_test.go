@@ -52,6 +52,24 @@ func addNodes(t *testing.T, l *lab.Lab, numbers ...int) map[int]*lab.Pods {
 	return nodes
 }
 
+// useIPVS has a node serve the addresses as kube-proxy does in IPVS mode with strictARP. Debian's kernels, under make test-kernel, have IPVS.
+func useIPVS(t *testing.T, node *netns.Namespace, number int) {
+	if _, err := node.Shell("ipvsadm -L -n"); err != nil {
+		t.Logf("IPVS is not tested: %v", err)
+		return
+	}
+	node.Sysctl(t, "net/ipv4/conf/all/arp_ignore", "1")
+	node.Sysctl(t, "net/ipv4/conf/all/arp_announce", "2")
+	rules := ""
+	for address, pod := range map[netip.Addr]netip.Addr{pool4: lab.Address4(number), pool6: lab.Address6(number)} {
+		node.AddAddress(t, "lo", netip.PrefixFrom(address, address.BitLen()))
+		for _, transport := range []string{"-t", "-u"} {
+			rules += fmt.Sprintf("-A %s %s -s rr\n-a %[1]s %[2]s -r %s -m\n", transport, netip.AddrPortFrom(address, port), netip.AddrPortFrom(pod, lab.PodPort))
+		}
+	}
+	shell(t, node, "nft flush chain inet node in; ipvsadm --restore <<END\n%sEND", rules)
+}
+
 func shell(t *testing.T, n *netns.Namespace, format string, args ...any) string {
 	t.Helper()
 	out, err := n.Shell(fmt.Sprintf(format, args...))

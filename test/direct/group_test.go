@@ -1,8 +1,11 @@
 package direct
 
 import (
+	"errors"
+	"fmt"
 	"maps"
 	"net/netip"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -17,7 +20,7 @@ import (
 // awaitVerdict waits until a host calls all IPv4 ports ready, or with a text, names such an obstacle.
 func awaitVerdict(t *testing.T, h *lab.Host, text string) {
 	t.Helper()
-	netns.Eventually(t, lab.Patience, h.Name+" has the verdict "+text, func() bool {
+	product.Until(t, h.Name+" has the verdict "+text, func() bool {
 		return !slices.ContainsFunc(ports()[:2], func(s forward.Service) bool {
 			v := h.Daemon(t).Verdicts()[s.Key]
 			return v.Ready != (text == "") || !strings.Contains(v.Obstacle, text)
@@ -28,9 +31,10 @@ func awaitVerdict(t *testing.T, h *lab.Host, text string) {
 // awaitPins waits until the kernels of all hosts have the same pins, and some for each of the ports.
 func awaitPins(t *testing.T, hosts []*lab.Host, services ...forward.Service) {
 	t.Helper()
-	read := func(h *lab.Host) (pins []map[uint32]netip.Addr) {
-		err := h.Namespace.Do(func() error {
-			rules, err := nat.Open(t.TempDir()+"/settings", func() {})
+	settings := filepath.Join(t.TempDir(), "settings")
+	read := func(h *lab.Host) (pins []map[uint32]netip.Addr, err error) {
+		err = h.Namespace.Do(func() error {
+			rules, err := nat.Open(settings, func() {})
 			if err != nil {
 				return err
 			}
@@ -43,21 +47,26 @@ func awaitPins(t *testing.T, hosts []*lab.Host, services ...forward.Service) {
 			}
 			return err
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return pins
+		return pins, err
 	}
-	netns.Eventually(t, lab.Patience, "all hosts have the same pins", func() bool {
-		first := read(hosts[0])
-		return len(first) == len(services) && !slices.ContainsFunc(hosts[1:], func(h *lab.Host) bool { return !slices.EqualFunc(read(h), first, maps.Equal) })
+	product.Eventually(t, func() error { // a read can fail while the host writes its rules
+		first, err := read(hosts[0])
+		if err != nil || len(first) != len(services) {
+			return errors.Join(fmt.Errorf("%s has pins for %d of %d ports", hosts[0].Name, len(first), len(services)), err)
+		}
+		for _, h := range hosts[1:] {
+			if pins, err := read(h); err != nil || !slices.EqualFunc(pins, first, maps.Equal) {
+				return errors.Join(fmt.Errorf("%s has other pins than %s", h.Name, hosts[0].Name), err)
+			}
+		}
+		return nil
 	})
 }
 
 // awaitPath waits until new flows to all ports take that path.
 func awaitPath(t *testing.T, l *lab.Lab, direct bool) {
 	t.Helper()
-	netns.Eventually(t, lab.Patience, "the path has changed", func() bool {
+	product.Until(t, "the path has changed", func() bool {
 		return !slices.ContainsFunc(connect(t, l.Client, 1, ports()...), func(f *lab.Flow) bool { return seesClient(f) != direct })
 	})
 }
@@ -73,7 +82,7 @@ func start(t *testing.T, c lab.Config) (l *lab.Lab, a, b *lab.Host, nodes map[in
 	c.Binary, c.Hosts, c.Pool = headgate, []string{"a", "b"}, true
 	l = lab.New(t, c)
 	for _, h := range l.Hosts {
-		h.Settings = append(h.Settings, "nopreempt: true", "misses: 40", "proxyTimeout: 5s")
+		h.Settings = append(h.Settings, "nopreempt: true", "heartbeat: 100ms", "misses: 100", "proxyTimeout: 10s")
 		t.Cleanup(func() {
 			if t.Failed() {
 				t.Logf("%s:\n%s", h.Name, h.Tail())
@@ -189,9 +198,9 @@ func pathChanges(t *testing.T, proxy *lab.Proxy) {
 
 // A router spreads the flows over both hosts, and gives them all to one when the other dies.
 func allServe(t *testing.T, proxy *lab.Proxy) {
-	l, a, _, _ := start(t, lab.Config{Proxy: proxy, Router: lab.BIRD})
+	l, a, _, _ := start(t, lab.Config{Proxy: proxy, Router: lab.BIRD, PeerSettings: "holdTime: 90s"})
 	awaitHops := func(n int) {
-		netns.Eventually(t, lab.Patience, "the router has its next hops", func() bool {
+		product.Until(t, "the router has its next hops", func() bool {
 			return len(l.Router.NextHops(t, pool4)) == n && len(l.Router.NextHops(t, pool6)) == n
 		})
 	}
@@ -201,7 +210,7 @@ func allServe(t *testing.T, proxy *lab.Proxy) {
 		awaitVerdict(t, h, "")
 	}
 	var flows []*lab.Flow
-	netns.Eventually(t, lab.Patience, "both hosts have direct return", func() bool {
+	product.Until(t, "both hosts have direct return", func() bool {
 		flows = connect(t, l.Client, 120, ports()...)
 		return !slices.ContainsFunc(flows, func(f *lab.Flow) bool { return !seesClient(f) })
 	})

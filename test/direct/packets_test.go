@@ -21,6 +21,7 @@ func TestPackets(t *testing.T) {
 	t.Parallel()
 	l := lab.New(t, lab.Config{})
 	nodes, edge, router, client := addNodes(t, l, 50, 51, 52), l.Join(t, 1), l.Client, netns.New(t)
+	useIPVS(t, nodes[51].Namespace, 51)
 	edge.AddAddress(t, lab.Interface, netip.PrefixFrom(pool4, 32))
 	edge.AddAddress(t, lab.Interface, netip.PrefixFrom(pool6, 128))
 	netns.Veth(t, netns.End{Namespace: router, Interface: "out"}, netns.End{Namespace: client, Interface: "out"})
@@ -78,8 +79,15 @@ func TestPackets(t *testing.T) {
 	}
 
 	// Connections stay with a node that leaves, and UDP flows go. After that, most flows are off their hash.
-	serve(ports(51, 52))
 	left := slices.DeleteFunc(slices.Clone(flows), func(f *lab.Flow) bool { return !isUDP(f) || nodeOf(f) != 50 })
+	for _, f := range left { // a question that was repeated has a second answer, which must be read before the node leaves
+		push := func() { nodes[50].PushTo(f, "end") }
+		push()
+		if err := f.Await(t.Context(), push, func(line string) bool { return line == "end" }); err != nil {
+			t.Fatal(err)
+		}
+	}
+	serve(ports(51, 52))
 	flows = slices.DeleteFunc(flows, func(f *lab.Flow) bool { return slices.Contains(left, f) })
 	stay(t, "the nodes have changed", flows)
 	for _, f := range slices.Concat(left, connect(t, client, 4, ports()...)) {
@@ -148,6 +156,18 @@ func TestPackets(t *testing.T) {
 	stay(t, "the rules were saved and loaded", flows)
 	rules.Intact() // the next change writes over them
 
+	refused := func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		_, err := lab.Dial(ctx, client, netip.AddrPort{}, ports()[0].Key)
+		return err != nil
+	}
+	shell(t, edge, "nft 'add table ip ban; add chain ip ban in { type filter hook prerouting priority raw; }; add rule ip ban in ip saddr 198.51.100.2 drop'")
+	if !refused() {
+		t.Error("a banned client can connect")
+	}
+	shell(t, edge, "nft delete table ip ban")
+
 	serve(changed(ports(51, 52), func(s *forward.Service) {
 		s.Restricted, s.Sources = true, []netip.Prefix{netip.PrefixFrom(s.Address.Addr(), 24).Masked()}
 		if s.Address.Addr().Is6() {
@@ -157,7 +177,7 @@ func TestPackets(t *testing.T) {
 	connect(t, router, 1, ports()...)
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	if _, err := lab.Dial(ctx, client, netip.AddrPort{}, ports()[0].Key); err == nil || flows[0].Ask(ctx) == nil {
+	if flows[0].Ask(ctx) == nil || !refused() {
 		t.Error("a client outside the source ranges is answered")
 	}
 }

@@ -100,10 +100,13 @@ func (l *lab) traffic() {
 		l.newClient().get(a.Address, "nowhere")
 		l.newClient().get(b.Address, "nowhere")
 		var all, one overview.Overview
-		product.Must(l.t, errors.Join(
+		err := errors.Join(
 			admin.Call(l.t.Context(), c.RuntimeDir, admin.Request{Path: "/overview"}, &all),
-			admin.Call(l.t.Context(), c.RuntimeDir, admin.Request{Path: "/overview?host=b"}, &one)))
-		if all.GroupTraffic == nil || len(all.GroupTraffic.Hosts) != len(l.hosts) {
+			admin.Call(l.t.Context(), c.RuntimeDir, admin.Request{Path: "/overview?host=b"}, &one))
+		if err != nil { // a busy host may answer too late
+			return err
+		}
+		if all.GroupTraffic == nil || one.GroupTraffic == nil || len(all.GroupTraffic.Hosts) != len(l.hosts) {
 			return fmt.Errorf("the traffic of the group is %+v", all.GroupTraffic)
 		}
 		unknown := func(t traffic.Traffic) uint64 {

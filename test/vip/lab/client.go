@@ -300,6 +300,13 @@ type Damage struct {
 	First   string // error
 }
 
+func (d Damage) String() string {
+	if d.Failed == 0 {
+		return fmt.Sprintf("none of %d failed", d.Attempts)
+	}
+	return fmt.Sprintf("%d of %d failed in %s (%d with an error, the first with %q)", d.Failed, d.Attempts, d.Outage.Round(time.Millisecond), d.Refused, d.First)
+}
+
 // Assess sums attempts up.
 func Assess(attempts []Attempt) Damage {
 	d := Damage{Attempts: len(attempts)}
@@ -347,6 +354,7 @@ type Flows struct {
 	dead  []string   // why, one for each that is cut
 	asked map[int]time.Time
 	n     int
+	limit time.Duration // of an answer
 }
 
 const (
@@ -359,7 +367,13 @@ const (
 // OpenFlows opens n connections from a namespace to port 80 of an address. They are closed when the test ends.
 func OpenFlows(t testing.TB, from *netns.Namespace, ip netip.Addr, n int) *Flows {
 	t.Helper()
-	f := &Flows{stop: make(chan struct{}), asked: map[int]time.Time{}, n: n}
+	return OpenPatientFlows(t, from, ip, n, flowLimit)
+}
+
+// OpenPatientFlows is OpenFlows with more time for each answer, which a busy proxy may need.
+func OpenPatientFlows(t testing.TB, from *netns.Namespace, ip netip.Addr, n int, limit time.Duration) *Flows {
+	t.Helper()
+	f := &Flows{stop: make(chan struct{}), asked: map[int]time.Time{}, n: n, limit: limit}
 	conns := Open(t, from, ip, n)
 	t.Cleanup(f.Close)
 	for i, conn := range conns {
@@ -398,7 +412,7 @@ func Open(t testing.TB, from *netns.Namespace, ip netip.Addr, n int) []net.Conn 
 func Answered(conns []net.Conn) (int, string) {
 	answered, why := 0, ""
 	for _, conn := range conns {
-		if err := ask(conn); err == nil {
+		if err := ask(conn, flowLimit); err == nil {
 			answered++
 		} else if why == "" {
 			why = err.Error()
@@ -425,7 +439,7 @@ func (f *Flows) run(i int, conn net.Conn) {
 	defer ticker.Stop()
 	for {
 		began := time.Now()
-		if err := ask(conn); err != nil {
+		if err := ask(conn, f.limit); err != nil {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			f.dead = append(f.dead, err.Error())
@@ -443,8 +457,8 @@ func (f *Flows) run(i int, conn net.Conn) {
 }
 
 // ask sends one request and reads to the end of the answer, which has no more than one packet.
-func ask(conn net.Conn) error {
-	if err := conn.SetDeadline(time.Now().Add(flowLimit)); err != nil {
+func ask(conn net.Conn, limit time.Duration) error {
+	if err := conn.SetDeadline(time.Now().Add(limit)); err != nil {
 		return err
 	}
 	if _, err := conn.Write([]byte("GET / HTTP/1.1\r\nHost: lab.test\r\n\r\n")); err != nil {
@@ -462,7 +476,7 @@ func ask(conn net.Conn) error {
 // counts those that live. The text is why the first one was cut.
 func (f *Flows) Survivors(t testing.TB, since time.Time) (int, string) {
 	t.Helper()
-	for deadline := time.Now().Add(2 * flowLimit); ; rest() {
+	for deadline := time.Now().Add(2 * f.limit); ; rest() {
 		f.mu.Lock()
 		alive, dead := 0, len(f.dead)
 		for _, at := range f.asked {

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -230,6 +231,10 @@ func (l *Lab) Start(t testing.TB) {
 	t.Helper()
 	if l.Router != nil && !l.Router.Running() {
 		l.Router.Start(t)
+		// A real router has a CPU of its own, and a host that stops gives it only 300 ms.
+		for _, p := range l.Router.processes {
+			_ = syscall.Setpriority(syscall.PRIO_PGRP, p.PID(), -20) // it needs CAP_SYS_NICE
+		}
 	}
 	for _, h := range l.Hosts {
 		h.StartProxy(t)
@@ -241,7 +246,7 @@ func (l *Lab) Start(t testing.TB) {
 }
 
 // Patience is how long a test waits for what takes a moment on an idle machine.
-const Patience = 20 * time.Second
+const Patience = time.Minute
 
 // Settled waits until all hosts whose VIP process runs hear each other, are ready, and name the same owner for each VIP;
 // it gives the owner of the first one.

@@ -272,12 +272,14 @@ func (f *Flow) Survives(ctx context.Context, p *Pods, word string) error {
 
 // Await reads until a line is the wanted one, and calls repeat whenever a datagram seems lost.
 func (f *Flow) Await(ctx context.Context, repeat func(), is func(string) bool) error {
-	for deadline := time.Now().Add(Patience); ; {
+	for line, deadline := "", time.Now().Add(Patience); ; {
 		_ = f.SetReadDeadline(time.Now().Add(200 * time.Millisecond)) // the read fails, too
-		switch line, err := f.lines.ReadString('\n'); {
+		part, err := f.lines.ReadString('\n')                         // a time-out can divide a line
+		switch line += part; {
 		case err == nil && is(strings.TrimSpace(line)):
 			return nil
 		case err == nil:
+			line = ""
 		case !errors.Is(err, os.ErrDeadlineExceeded) || ctx.Err() != nil || time.Now().After(deadline):
 			return err
 		case f.udp:
