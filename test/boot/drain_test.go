@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"io"
 	"net/http"
 	"strings"
 	"sync"
@@ -40,8 +39,8 @@ func (p *pair) open(t *testing.T, n int) []openRequest {
 // ends reads the rest of the answer, which must be whole.
 func (o openRequest) ends(t *testing.T) {
 	t.Helper()
-	word, err := io.ReadAll(o.response.Body)
-	if err != nil || o.response.StatusCode != http.StatusOK || string(word) != backendWord {
+	word, err := readHeld(o.response)
+	if err != nil || o.response.StatusCode != http.StatusOK || word != backendWord {
 		t.Errorf("a request that was open during the drain got %d %q, %v", o.response.StatusCode, word, err)
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/netip"
@@ -150,8 +149,12 @@ func (p *pair) ways() map[string]way {
 // servesPool waits until the host has the addresses of the pool, and each way works.
 func (p *pair) servesPool(t *testing.T, at *host) {
 	t.Helper()
+	iface := "host0"
+	if p.router != nil {
+		iface = "lo"
+	}
 	product.Within(t, bootLimit, func() error {
-		if out := at.must(t, "ip -brief address show dev host0"); !strings.Contains(out, balancerAddress) || !strings.Contains(out, gatewayAddress) {
+		if out := at.must(t, "ip -brief address show dev "+iface); !strings.Contains(out, balancerAddress) || !strings.Contains(out, gatewayAddress) {
 			return fmt.Errorf("%s has only %s", at.name, out)
 		}
 		errs := []error{askUDP(balancerAddress + ":53")}
@@ -187,7 +190,7 @@ func (p *pair) finish(t *testing.T, open map[string]*http.Response) {
 	t.Helper()
 	p.pod.let(t, len(open))
 	for name, response := range open {
-		if body, err := io.ReadAll(response.Body); errors.Join(err, response.Body.Close()) != nil || string(body) != backendWord {
+		if body, err := readHeld(response); err != nil || body != backendWord {
 			t.Errorf("the open request by %s got %q, %v", name, body, err)
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	viplab "headgate/test/vip/lab"
 )
 
 // sharedAddress is the VIP of the two hosts.
@@ -22,6 +24,7 @@ type pair struct {
 
 	pristine [2]string      // kernelState before the installation
 	roots    *x509.CertPool // of the Gateway
+	router   *viplab.Router // nil until the hosts announce by BGP
 }
 
 func TestTwoHostsShareAnAddress(t *testing.T) {
@@ -91,6 +94,10 @@ func (h *host) has(t *testing.T) bool {
 // settled waits until the VIP is at the host, and there alone, and both say that all is well.
 func (p *pair) settled(t *testing.T, at *host) {
 	t.Helper()
+	if p.router != nil {
+		p.allAnnounce(t)
+		return
+	}
 	eventually(t, bootLimit, "the VIP at "+at.name+" alone", func() bool {
 		for _, h := range p.hosts {
 			if _, err := h.run(t.Context(), "headgate", "vip", "status"); err != nil || h.has(t) != (h == at) {

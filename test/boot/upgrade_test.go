@@ -26,7 +26,7 @@ func TestUpgradeOfAPair(t *testing.T) {
 	startUDPEcho(t)
 	p.configure(t, oldVersion)
 	owner, other := p.hosts[0], p.hosts[1]
-	install := "apt-get -y -qq install /repo/headgate_" + newVersion + "_*.deb"
+	install := installNew()
 	const (
 		plain = "%s && headgate status --wait"
 		// The test holds connections open, for which drain would wait in vain.
@@ -50,6 +50,8 @@ func TestUpgradeOfAPair(t *testing.T) {
 		}},
 	})
 }
+
+func installNew() string { return "apt-get -y -qq install /repo/headgate_" + newVersion + "_*.deb" }
 
 // releaseServes starts both hosts, with TCP services where the release can serve them. Every conffile is edited.
 func (p *pair) releaseServes(t *testing.T) {

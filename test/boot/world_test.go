@@ -13,6 +13,7 @@ import (
 
 	"k8s.io/client-go/tools/clientcmd"
 
+	"headgate/bench/load"
 	"headgate/test/cluster/harness"
 	"headgate/test/netns"
 )
@@ -62,24 +63,39 @@ func (b *backend) let(t *testing.T, n int) {
 		select {
 		case b.release <- struct{}{}:
 		case <-time.After(bootLimit):
-			t.Fatal("no request waits for its second part")
+			t.Error("no request waits for its second part") // its reader says why
+			return
 		}
 	}
 }
+
+// filler is sent between the two parts. The proxy ends an answer after 60 s of silence, and on a busy machine an upgrade takes longer.
+const filler = "."
 
 // hold answers in two parts, which together are backendWord.
 func (b *backend) hold(w http.ResponseWriter, r *http.Request) {
 	const first = len(backendWord) / 2
 	w.Header().Set("Source", r.RemoteAddr)
-	_, _ = io.WriteString(w, backendWord[:first]) // a client that left is not told
-	if err := http.NewResponseController(w).Flush(); err != nil {
-		return // likewise
+	for text := backendWord[:first]; ; text = filler {
+		_, _ = io.WriteString(w, text) // a client that left is not told
+		if err := http.NewResponseController(w).Flush(); err != nil {
+			return // likewise
+		}
+		select {
+		case <-b.release:
+			_, _ = io.WriteString(w, backendWord[first:]) // likewise
+			return
+		case <-r.Context().Done():
+			return
+		case <-time.After(30 * time.Second):
+		}
 	}
-	select {
-	case <-b.release:
-		_, _ = io.WriteString(w, backendWord[first:]) // likewise
-	case <-r.Context().Done():
-	}
+}
+
+// readHeld reads an answer of hold to its end, and leaves the filler out.
+func readHeld(response *http.Response) (string, error) {
+	body, err := io.ReadAll(response.Body)
+	return strings.ReplaceAll(string(body), filler, ""), errors.Join(err, response.Body.Close())
 }
 
 // startBackend answers on the lab's network until the test ends.
@@ -95,6 +111,13 @@ func startBackend(t *testing.T) *backend {
 	}
 	answers := http.NewServeMux()
 	answers.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Upgrade") != "" {
+			if conn, err := load.AcceptUpgrade(w); err == nil {
+				_, _ = io.Copy(conn, conn) // until the client leaves
+				_ = conn.Close()
+			}
+			return
+		}
 		_, _ = io.Copy(io.Discard, r.Body)    // likewise
 		_, _ = io.WriteString(w, backendWord) // a client that left is not told
 	})
