@@ -108,6 +108,9 @@ func newCPULab(t testing.TB, b *bench) *cpuLab {
 	l.edge.Start(t)
 	l.useOneCore()
 	l.client, l.node = l.host(clientNumber), l.host(podNumber)
+	// With direct return, the pod's machine takes the packets as its own. What kube-proxy does on a node is no work of the edge.
+	l.node.Sysctl(l, "net/ipv4/conf/all/arp_ignore", "1")
+	l.node.Sysctl(l, "net/ipv4/conf/all/arp_announce", "2")
 	l.startPod(l.node)
 	return l
 }
@@ -187,6 +190,7 @@ func (l *cpuLab) report(ways []way, rounds int, added func(way, work string) fig
 	for _, r := range [][2]string{
 		{"kernel", "kernel / best other proxy"}, {"kernel" + lessIdle, lessIdleName},
 		{"direct_return", "direct return / best other proxy"}, {"direct_return" + lessIdle, lessIdleName},
+		{"nftables_fwd", "one rule with fwd / best other proxy"},
 	} {
 		row(r[1], func(work workload) string {
 			best := min(added("nginx_stream", work.key).Median, added("haproxy", work.key).Median, added("go_splice", work.key).Median)

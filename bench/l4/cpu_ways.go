@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -36,6 +37,7 @@ func (l *cpuLab) startWays() []way {
 	ways := []way{
 		{key: "kernel_alone", name: "headgate, kernel, one host", command: l.kernel},
 		{key: "nftables", name: "two nftables rules", command: l.nftables},
+		{key: "nftables_fwd", name: "one nftables rule with fwd", command: l.handOver, address: netip.AddrPortFrom(lab.Address4(122), lab.PodPort)},
 		{key: "process", name: "headgate, process", command: l.process},
 		{key: "nginx_stream", name: "nginx stream", command: l.nginx},
 		{key: "haproxy", name: "HAProxy", command: l.haproxy},
@@ -45,7 +47,7 @@ func (l *cpuLab) startWays() []way {
 	}
 	const firstNumber = 60
 	for i := range ways {
-		ways[i].address = netip.AddrPortFrom(lab.Address4(firstNumber+i), servicePort)
+		ways[i].address = cmp.Or(ways[i].address, netip.AddrPortFrom(lab.Address4(firstNumber+i), servicePort))
 		host := l.host(firstNumber + i)
 		// The kernel writes conntrack events in all namespaces while the pair listens in its own. On a machine of its own, this host would write none.
 		host.Sysctl(l, "net/netfilter/nf_conntrack_events", "0")
@@ -63,9 +65,6 @@ const pairWays = 2
 func (l *cpuLab) startPair() []way {
 	owner, translated := l.edge.Hosts[0], lab.Service(model.TCP, lab.Address4(120), servicePort, podNumber)
 	direct := lab.WithDirectReturn(lab.Service(model.TCP, lab.Address4(121), lab.PodPort, podNumber))
-	// The pod's machine takes the packets as its own. What kube-proxy does on a node is no work of the edge.
-	l.node.Sysctl(l, "net/ipv4/conf/all/arp_ignore", "1")
-	l.node.Sysctl(l, "net/ipv4/conf/all/arp_announce", "2")
 	l.node.AddAddress(l, "lo", netip.PrefixFrom(direct.Address.Addr(), 32))
 	l.edge.Serve(l, translated, direct)
 	l.edge.Gather(l, owner)
@@ -133,6 +132,16 @@ table ip bench {
   chain source { type nat hook postrouting priority srcnat; snat to %s; }
 }
 `, address.Port(), l.pod, address.Addr())}
+}
+
+// handOver is the least that direct return costs: the extra way through the Ethernet. It neither chooses a node, nor remembers flows.
+func (l *cpuLab) handOver(dir string, address netip.AddrPort) []string {
+	l.node.AddAddress(l, "lo", netip.PrefixFrom(address.Addr(), 32))
+	return []string{"sh", "-ec", `ip address add "$1" dev "$2"; nft -f "$0"; exec sleep infinity`, l.file(dir, "rules.nft", `
+table netdev bench {
+  chain hand_over { type filter hook ingress device %[1]s priority 0; ip daddr %s fwd ip to %s device %[1]s; }
+}
+`, lab.Interface, address.Addr(), l.pod.Addr()), address.Addr().String(), lab.Interface}
 }
 
 func (l *cpuLab) process(dir string, address netip.AddrPort) []string {

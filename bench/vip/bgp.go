@@ -91,7 +91,11 @@ func usageOf(t testing.TB, l *lab.Lab) usage {
 func (b *bench) groupSizes(t testing.TB) {
 	t.Helper()
 	for _, size := range b.plan.sizes {
-		b.inLab(t, func(t testing.TB) { b.figures.groups = append(b.figures.groups, b.groupOf(t, size)) })
+		b.inLab(t, func(t testing.TB) {
+			g := b.groupOf(t, size)
+			b.figures.groups = append(b.figures.groups, g)
+			t.Logf("bgp_groups: %+v", g)
+		})
 	}
 }
 

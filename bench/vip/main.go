@@ -69,7 +69,7 @@ func main() {
 			flags.IntVar(&p.load.hogs, "hogs", p.load.hogs, "`number` of processes that want all of the CPU meanwhile; 0: a soak")
 			flags.IntVar(&p.load.quota, "quota", p.load.quota, "`percent` of one CPU that the first host gets meanwhile; 0: no limit")
 			flags.StringVar(&p.router, "router", p.router, "`software` of the BGP router: frr or bird; empty: no BGP")
-			flags.Func("hosts", "`sizes` of the groups in bgp_groups, such as 2,16", p.setSizes)
+			flags.Func("hosts", "`sizes` of the groups in bgp_groups and group_limits, such as 2,16", p.setSizes)
 			flags.StringVar(&p.events, "events", "", "`regular expression` of the events to play, such as ^bgp_all/; empty: all")
 		},
 		Run: func(ctx context.Context, _ *stage.Stage, out io.Writer) error {

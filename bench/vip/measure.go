@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"regexp"
+	"slices"
 	"testing"
 	"time"
 
@@ -37,6 +38,7 @@ type figures struct {
 	ours, theirs *side
 	routed       []*side
 	groups       []group
+	limits       []limits
 	starts       []float64 // ms
 	moves        moves
 	flaps        int
@@ -104,6 +106,9 @@ func (b *bench) play(t testing.TB) {
 	if b.plan.router != "" && b.wanted.MatchString("bgp_groups") {
 		b.groupSizes(t)
 	}
+	if b.wanted.MatchString("group_limits") {
+		b.groupLimits(t)
+	}
 	if b.wanted.MatchString("false_failovers") {
 		b.inLab(t, b.underLoad)
 	}
@@ -142,6 +147,15 @@ func (b *bench) keepalived(t testing.TB) {
 func (b *bench) playEvents(t testing.TB, l *lab.Lab, c contender, into *side, repeats int) {
 	t.Helper()
 	r := &round{plan: b.plan, lab: l, side: into, contender: c, kernel: l.Watch(t)}
+	events := slices.DeleteFunc(r.events(), func(e event) bool {
+		if into.bgp {
+			return !b.wanted.MatchString(into.name + "/" + e.key)
+		}
+		return !b.wanted.MatchString(e.key) || stage.Quick() && into.name == "keepalived" && e.tedious
+	})
+	if len(events) == 0 {
+		return
+	}
 	if k, ok := c.(*keepalived); ok {
 		k.kernel = r.kernel
 	}
@@ -155,14 +169,7 @@ func (b *bench) playEvents(t testing.TB, l *lab.Lab, c contender, into *side, re
 	r.clients = []*lab.Client{
 		lab.NewClient(t, l.Client, lab.Web4(), time.Millisecond), lab.NewClient(t, l.Client, lab.Web6(), 2*time.Millisecond),
 	}
-	for _, e := range r.events() {
-		key := e.key
-		if into.bgp {
-			key = into.name + "/" + key
-		}
-		if !b.wanted.MatchString(key) || stage.Quick() && into.name == "keepalived" && e.tedious {
-			continue
-		}
+	for _, e := range events {
 		for range repeats {
 			r.play(t, e)
 		}
@@ -308,6 +315,7 @@ func (r *round) look(t testing.TB, key string, began time.Time, least time.Durat
 	o := r.side.of(key)
 	four, six := lab.Assess(all[0]), lab.Assess(all[1])
 	o.four, o.six = append(o.four, four), append(o.six, six)
+	t.Logf("%s/%s: IPv4 %s; IPv6 %s", r.side.name, key, four, six)
 	if !r.side.bgp { // there all hosts have the address
 		o.dual = append(o.dual, max(r.kernel.Shares(t, lab.Web4(), began).Several, r.kernel.Shares(t, lab.Web6(), began).Several))
 	}

@@ -110,6 +110,9 @@ under %d CPU hogs for %s                       moves: %d; verdicts against livin
 	if err := reportBGP(out, f, result); err != nil {
 		return err
 	}
+	if err := reportLimits(out, f, result); err != nil {
+		return err
+	}
 	return figure.Result(out, result) //nolint:wrapcheck // the writer's own words
 }
 

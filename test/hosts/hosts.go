@@ -38,13 +38,13 @@ type Lab struct {
 	Dir string
 	LAN *netns.LAN
 
-	t       *testing.T
+	t       testing.TB
 	number  byte
 	started []*Host
 }
 
 // New makes the Ethernet, without hosts.
-func New(t *testing.T) *Lab {
+func New(t testing.TB) *Lab {
 	t.Helper()
 	l := &Lab{t: t, number: byte(labs.Add(1)), Dir: product.PublicDir(t), LAN: netns.NewLAN(t)}
 	end, name := netns.New(t), fmt.Sprint("lab", l.number)
@@ -83,7 +83,7 @@ type Host struct {
 	Address netip.Addr
 	Network *netns.Namespace
 
-	t *testing.T
+	t testing.TB
 }
 
 // Start starts a group that shares the VIP, or one host that has that address. settings are further top-level keys.

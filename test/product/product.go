@@ -29,6 +29,9 @@ const binaryVariable = "HEADGATE_TEST_BINARY"
 // Binary returns the path of headgate. TestMain must have asked for it.
 func Binary() string { return os.Getenv(binaryVariable) }
 
+// Use sets Binary, for a program that has no TestMain.
+func Use(path string) error { return os.Setenv(binaryVariable, path) }
+
 // Isolate is for TestMain, and returns its exit code. It builds the programs while modules can still be fetched, and then calls
 // run as [netns.Isolate] does.
 func Isolate(run func() int, programs ...string) int {

@@ -1,0 +1,182 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"headgate/bench/figure"
+	"headgate/sync/api/admin"
+	"headgate/test/hosts"
+	"headgate/test/product"
+)
+
+// The limits of the group, and for how many seconds clients exceed the rate.
+const groupRate, groupQuota, rateSeconds = 100, 2000, 6
+
+// limits is how exactly a group counts for clients that spread their requests over all its hosts. Each figure is relative to what one
+// host would give.
+type limits struct {
+	Hosts int `json:"hosts"`
+	// Twice and Tenfold are for clients that send that multiple of the rate.
+	Twice   rated `json:"rate_twice"`
+	Tenfold rated `json:"rate_tenfold"`
+	// Known is the lowest count of a quota on any host, one second after the last request.
+	Known float64 `json:"quota_known"`
+	// Admitted is what a client gets that sends half of its quota each second.
+	Admitted float64 `json:"quota_admitted"`
+}
+
+// rated are the admitted requests: in the first second, in which the burst is used, after it, and in all.
+type rated struct {
+	First float64 `json:"first_second"`
+	Later float64 `json:"later"`
+	All   float64 `json:"all"`
+}
+
+// limitedGroup has real daemons, because the counts travel through them.
+type limitedGroup struct {
+	testing.TB
+	hosts  []*hosts.Host
+	client http.Client
+}
+
+// groupLimits measures the smallest group and the largest, but at most of 8 hosts: more daemons and proxies overload two cores.
+func (b *bench) groupLimits(t testing.TB) {
+	t.Helper()
+	product.Must(t, product.Use(b.plan.headgate))
+	const most = 8
+	for _, size := range slices.Compact([]int{min(slices.Min(b.plan.sizes), most), min(slices.Max(b.plan.sizes), most)}) {
+		b.inLab(t, func(t testing.TB) { b.figures.limits = append(b.figures.limits, startLimitedGroup(t, size).measure()) })
+	}
+}
+
+func startLimitedGroup(t testing.TB, size int) *limitedGroup {
+	t.Helper()
+	l := hosts.New(t)
+	pod := l.Listen(hosts.Ours, 0)
+	go func() { _ = http.Serve(pod, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})) }()
+	g := &limitedGroup{TB: t, hosts: l.Start(size, "trustedProxies: [10.77.0.0/16]\nuseForwardedHeaders: true")}
+	g.client = http.Client{Timeout: product.Patience, Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
+	t.Cleanup(g.client.CloseIdleConnections)
+	for _, h := range g.hosts {
+		h.Write("site.yaml", product.Class("edge"), product.Service{Name: "app"}.At(pod.Addr().String()),
+			limitedSite("rate", groupRate, "second"), limitedSite("quota", groupQuota, "month"))
+	}
+	for _, h := range g.hosts {
+		h.Settle(t)
+		h.Await(t, "it knows the others", func(s admin.Status) bool { return s.Group.Compared == size-1 && len(s.Group.Replication.Behind) == 0 })
+	}
+	return g
+}
+
+func limitedSite(name string, requests int, per string) string {
+	return fmt.Sprintf(`{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: %[1]s}, spec: {limits: [{requests: %d, per: %s, scope: group}]}}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: %[1]s, annotations: {headgate.io/policies: %[1]s}}
+spec:
+  ingressClassName: edge
+  rules: [{host: %[1]s.example.com, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]
+`, name, requests, per)
+}
+
+// measure begins in an idle group, whose hosts look for counts least often.
+func (g *limitedGroup) measure() limits {
+	pause(g, 3*time.Second)
+	l := limits{Hosts: len(g.hosts)}
+	var clients sync.WaitGroup
+	clients.Go(func() { l.Twice = g.rate("198.18.0.1", 2*groupRate) })
+	clients.Go(func() { l.Tenfold = g.rate("198.18.0.2", 10*groupRate) })
+	clients.Go(func() { l.Known = g.known("198.18.0.3") })
+	clients.Wait()
+	l.Admitted = ratio(sum(g.send("quota", "198.18.0.4", groupQuota/2, 3)), groupQuota)
+	return l
+}
+
+func (g *limitedGroup) rate(client string, perSecond int) rated {
+	admitted := g.send("rate", client, perSecond, rateSeconds)
+	return rated{ratio(admitted[0], 2*groupRate), ratio(sum(admitted[1:]), (rateSeconds-1)*groupRate), ratio(sum(admitted), (rateSeconds+1)*groupRate)}
+}
+
+func (g *limitedGroup) known(client string) float64 {
+	sent := sum(g.send("quota", client, groupQuota/10, 1))
+	<-time.After(time.Second)
+	counts := make([]int, len(g.hosts))
+	var asking sync.WaitGroup
+	for i, h := range g.hosts {
+		asking.Go(func() {
+			_, left := g.get(h, "quota", client)
+			counts[i] = groupQuota - left - 1
+		})
+	}
+	asking.Wait()
+	return ratio(slices.Min(counts), sent)
+}
+
+// send asks the hosts in turn, without waiting for answers. It returns how many requests of each second were admitted.
+func (g *limitedGroup) send(site, client string, perSecond, seconds int) []int {
+	passed, began := make([]bool, perSecond*seconds), time.Now()
+	var requests sync.WaitGroup
+	for i := range passed {
+		<-time.After(time.Until(began.Add(time.Duration(i) * time.Second / time.Duration(perSecond))))
+		requests.Go(func() { passed[i], _ = g.get(g.hosts[i%len(g.hosts)], site, client) })
+	}
+	requests.Wait()
+	admitted := make([]int, seconds)
+	for i, ok := range passed {
+		if ok {
+			admitted[i/perSecond]++
+		}
+	}
+	return admitted
+}
+
+func (g *limitedGroup) get(h *hosts.Host, site, client string) (admitted bool, left int) {
+	request, _ := http.NewRequestWithContext(g.Context(), http.MethodGet, "http://"+h.Address.String(), nil) // the URL is valid
+	request.Host = site + ".example.com"
+	request.Header.Set("X-Forwarded-For", client)
+	response, err := g.client.Do(request)
+	if err != nil {
+		g.Error(err)
+		return false, 0
+	}
+	defer func() { _ = response.Body.Close() }()
+	_, _ = io.Copy(io.Discard, response.Body) // so that the connection is kept
+	if left, err = strconv.Atoi(response.Header.Get("RateLimit-Remaining")); err != nil {
+		g.Errorf("%s answers %s without RateLimit-Remaining", h.Name, response.Status)
+	}
+	return response.StatusCode == http.StatusOK, left
+}
+
+func sum(counts []int) (total int) {
+	for _, n := range counts {
+		total += n
+	}
+	return total
+}
+
+func ratio(got, want int) float64 { return figure.Round(float64(got)/float64(want), 2) }
+
+func reportLimits(out io.Writer, f *figures, result map[string]any) error {
+	if len(f.limits) == 0 {
+		return nil
+	}
+	result["group_limits"] = f.limits
+	if _, err := fmt.Fprintf(out, "\nlimits of a group, relative to one host; of a rate of %d a second: the first second / the next %d / all\n", groupRate, rateSeconds-1); err != nil {
+		return err
+	}
+	var table figure.Table
+	table.Row("hosts", "2 × the rate", "10 × the rate", "quota known after 1 s", "quota used up in 2 s")
+	cell := func(r rated) string { return fmt.Sprintf("%.2f / %.2f / %.2f", r.First, r.Later, r.All) }
+	for _, l := range f.limits {
+		table.Row(strconv.Itoa(l.Hosts), cell(l.Twice), cell(l.Tenfold), fmt.Sprintf("%.2f", l.Known), fmt.Sprintf("%.2f", l.Admitted))
+	}
+	return table.Write(out)
+}
