@@ -28,7 +28,7 @@ RANDOM_PACKAGES = $$(git grep -lE '"(headgate/test/seed|pgregory.net/rapid)"' --
 FAST_PACKAGES = $$(go list ./... | grep -vE '^headgate/test/' ) ./test/arch/...
 
 .PHONY: help run build package test test-boot test-kernel test-matrix test-traefik test-conformance test-cache-suite test-random-long test-chaos-long test-protection-long check lint go-lint unit arch lua-lint lua-test shell-lint generate \
-	generate-check vulncheck tidy-check testcluster testflannel testcollector testprovider deps clean fuzz bench-cpu bench-propagation bench-gateway \
+	generate-check vulncheck tidy-check testcluster testflannel testcollector testprovider testconformance deps clean fuzz bench-cpu bench-propagation bench-gateway \
 	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-idle bench-reach bench-l4 bench-soak bench-websockets bench-regex bench-webhook bench-policies
 
 help: ## print this list
@@ -46,7 +46,6 @@ package: ## build dist/headgate_<version>_{amd64,arm64}.{deb,rpm}; the same byte
 	@packaging/build.sh
 
 test: ## run every test; installs and builds what is missing (root, Debian)
-	@scripts/install-deps.sh test
 	@scripts/test-all.sh
 
 test-conformance: ## run the official suite of Gateway API (root; TESTS=quick or REGEX; UPDATE=1 rewrites docs/conformance)
@@ -73,7 +72,7 @@ test-matrix: ## run the variants that `make test` leaves out: kernel 6.12, all f
 	$(PLAIN) go test -vet=off -count=1 -timeout 30m ./test/acme -run TestThreeHosts -names 500
 	$(PLAIN) go test -vet=off -count=1 ./test/rehash -run TestConnectionsSurvive/one -hosts 16
 	$(PLAIN) go test -vet=off -v -count=1 -timeout 30m ./test/ansible -skip Linter -newest
-	@$(MAKE) test-boot TESTS='RPM|OpenResty|Certificates'
+	@$(MAKE) test-boot TESTS='RPM|OpenResty|Certificates|BGP'
 	@$(MAKE) test-boot DEBIAN=13
 	@$(MAKE) test-boot FROM=0.1 TESTS=TestUpgrade
 	@$(MAKE) test-traefik
@@ -167,6 +166,9 @@ testcollector: ## build bin/testcollector, the real OTLP receiver of the tests
 
 testprovider: ## build bin/testprovider, the real OpenID provider of the tests
 	@test/testprovider/build.sh
+
+testconformance: ## build bin/testconformance, the official suite of Gateway API
+	@test/testconformance/build.sh
 
 bench-cpu: ## measure CPU time and latency a request beside static nginx and HAProxy (root; QUICK=1: short; FEATURES=1: cost of annotations)
 	@scripts/install-deps.sh test

@@ -12,11 +12,6 @@ raced='^\./test/(cli|cli/endtoend|cluster|detect|netns|script)$'
 quiet='^\./test/(vip|detect|conformance)$'
 longest=(./test/{boot,cni,chaos,cluster,nginx,cli,hostile,acceptance,ansible,protection})
 
-all=$(go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | sed 's/^headgate/./') || exit
-mapfile -t computing < <(grep -E "$pure" <<<"$all")
-mapfile -t units < <(grep -vE "$pure|^\./test/" <<<"$all")
-mapfile -t waiting < <({ printf '%s\n' "${longest[@]}"; grep '^\./test/' <<<"$all"; } | grep -vE "$pure|$quiet" | awk '!seen[$0]++')
-
 times=$(mktemp -d)
 trap 'rm -rf "$times"' EXIT
 exec > >(tee --ignore-interrupts "$times/output") 2>&1
@@ -25,18 +20,23 @@ export GORACE=atexit_sleep_ms=0 # a second for each process otherwise
 seed=${HEADGATE_TEST_SEED:-1}
 # The flags of `make build`, so that the tree is compiled twice and no more: with them, and with the race detector.
 plain=(env CGO_ENABLED=0 GOFLAGS='-trimpath -buildvcs=false')
-test=(go test -vet=off -count=1 -shuffle="${seed/random/on}" -timeout 40m -parallel 4 -exec "'$PWD/scripts/timed.sh' '$times/packages' .")
+# Compiler and linker take a third less CPU time if they seldom collect garbage. What is tested collects as usual.
+export GOGC=off GOMEMLIMIT=1500MiB
+usual=(env -u GOGC -u GOMEMLIMIT)
+test=(go test -vet=off -count=1 -shuffle="${seed/random/on}" -timeout 40m -parallel 4 -exec "${usual[*]} '$PWD/scripts/timed.sh' '$times/packages' .")
 # It acts only within one session where the kernel has autogroups, so nothing here may start a new one.
 low=(nice -n 10)
+# Linters hold more than the limit above.
+analysing=("${low[@]}" env -u GOMEMLIMIT GOGC=300)
 
 stage() { scripts/timed.sh "$times/stages" "$@"; }
 # background is "&", but Ctrl-C still ends the command.
 background() { (trap - INT QUIT && "$@") & }
 
 compute() {
-  stage lint "${low[@]}" make --keep-going lint
-  stage 'pure packages' "${low[@]}" "${plain[@]}" GOGC=400 "${test[@]}" "${computing[@]}"
-  stage 'Lua, go.mod, vulnerabilities' "${low[@]}" make --keep-going lua-test tidy-check vulncheck
+  stage lint "${analysing[@]}" make --keep-going lint
+  stage 'pure packages' "${low[@]}" "${plain[@]}" "${test[@]}" "${computing[@]}"
+  stage 'Lua, go.mod, vulnerabilities' "${analysing[@]}" make --keep-going lua-test tidy-check vulncheck
 }
 
 race_units() {
@@ -49,33 +49,55 @@ package() {
     echo "$1" >>"$times/failed"
 }
 
+# The kernel's tests keep one core busy, and no load makes them late. They start near the end, to fill the last step.
+kernel() {
+  read -r <"$times/near-the-end"
+  if [ "$(dpkg --print-architecture)" = amd64 ]; then
+    stage kernel make test-kernel
+  else
+    echo "skipped: the tests under Debian's kernel run only on amd64"
+  fi
+}
+
 two_at_a_time() (
   background race_units
   for name in "${waiting[@]}"; do
+    [ "$name" != "${waiting[-20]}" ] || echo >"$times/near-the-end"
     while [ "$(jobs -rp | wc -l)" -ge 2 ]; do wait -n; done
     background package "$name"
   done
   wait
 )
 
-stage build make build testcluster testflannel testcollector testprovider || exit
-stage 'generated files' make generate-check # alone: it rewrites files that the other stages read
+background stage 'Debian and npm packages' "${usual[@]}" make deps
+installer=$!
+stage build make build
+built=$?
+wait "$installer" && [ "$built" = 0 ] || exit
+
+all=$(go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | sed 's/^headgate/./') || exit
+mapfile -t computing < <(grep -E "$pure" <<<"$all")
+mapfile -t units < <(grep -vE "$pure|^\./test/" <<<"$all")
+mapfile -t waiting < <({ printf '%s\n' "${longest[@]}"; grep '^\./test/' <<<"$all"; } | grep -vE "$pure|$quiet" | awk '!seen[$0]++')
+
+# It rewrites files of the main module, so only other modules are built beside it.
+background stage 'generated files' make generate-check
+generator=$!
+stage 'build of what tests need' make testcluster testflannel testcollector testprovider testconformance || exit
+wait "$generator"
 stage 'build with the race detector' go list -race -export -f '{{""}}' "${units[@]}" ./test/cluster/harness || exit
 
-if [ "$(dpkg --print-architecture)" = amd64 ]; then
-  background stage kernel make test-kernel
-  kernel=$!
-else
-  echo "skipped: the tests under Debian's kernel run only on amd64"
-fi
+mkfifo "$times/near-the-end"
+background kernel
+guest=$!
 background compute
 compilers=$!
 two_at_a_time
 wait "$compilers"
 
 (background package ./test/detect && package ./test/vip && wait)
-stage conformance make test-conformance TESTS="$([ "${CI:-}" = true ] && echo all || echo quick)"
-[ -z "${kernel:-}" ] || wait "$kernel" # a plain wait would wait for tee, too
+stage conformance "${usual[@]}" make test-conformance TESTS="$([ "${CI:-}" = true ] && echo all || echo quick)"
+wait "$guest" # a plain wait would wait for tee, too
 
 table() { awk '{ printf "%6d s %6d s  ", $1, $2; $1 = $2 = $3 = ""; print substr($0, 4) }'; }
 printf '\n  wall      CPU    stage\n' && table <"$times/stages"
