@@ -14,6 +14,7 @@ func TestComplaints(t *testing.T) {
 	write(t, filepath.Join(dir, "run", "error.log"), `[error] 7#7: *1 connect() failed (111: Connection refused)
 [alert] 7#7: worker process 8 exited on signal 11
 [crit] 7#7: *2 SSL_do_handshake() failed (SSL: error:0A00006C:SSL routines::bad key share)
+[crit] 7#7: *2 connect() to unix:/run/retry.sock failed (2: No such file or directory), context: ngx.timer
 [crit] 7#7: *3 open() "/x" failed
 `)
 	write(t, filepath.Join(dir, "error-2.log"), "[error] 7#7: *1 lua entry thread aborted: runtime error\nstack traceback:\n")

@@ -64,6 +64,10 @@ func complains(line string) bool {
 	if strings.Contains(line, "[crit]") && strings.Contains(line, "SSL_do_handshake() failed") {
 		return false
 	}
+	// A master that stops removes its sockets, which a worker in the middle of its self-test (spare_try.lua) learns only afterwards.
+	if strings.Contains(line, "/retry.sock failed (2: ") {
+		return false
+	}
 	for _, mark := range []string{"[alert]", "[emerg]", "[crit]", "lua entry thread aborted", "failed to run", "stack traceback"} {
 		if strings.Contains(line, mark) {
 			return true

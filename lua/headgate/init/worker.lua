@@ -409,7 +409,7 @@ _M.explained = explain.echo({ ngx = ngx, encode = cjson.encode })
 
 local spare = spare_try.new({
     path = config.retry_socket, api = ngx_balancer, tcp = ngx.socket.tcp, now = steady,
-    log = function(...) ngx.log(ngx.NOTICE, ...) end,
+    exiting = ngx.worker.exiting, log = function(...) ngx.log(ngx.NOTICE, ...) end,
 })
 --- balancer_by_lua of the pool of spare_try.lua.
 _M.balance_retry = spare.balance
@@ -617,9 +617,7 @@ function _M.start()
         if group then
             group:flush()
         end
-        if not premature then
-            spare.tick()
-        end
+        spare.tick()
     end)
     if not ok then
         ngx.log(ngx.ERR, "the timer of the worker: ", err)

@@ -52,15 +52,16 @@ end
 
 --- Make the detector, which balancer.lua reads.
 -- @tparam table o path: of retry.sock, with "unix:"; api: ngx.balancer; tcp: ngx.socket.tcp;
---   now: monotonic seconds; log: function(message)
+--   now: monotonic seconds; exiting: ngx.worker.exiting; log: function(message)
 -- @treturn table given: whether nginx grants the try; tick(): to be called each second where a
 --   request may wait; balance(): the balancer phase of the pool that leads to retry.sock
 function _M.new(o)
     local own = { given = true }
     local due = 0
 
-    function own.tick(premature)
-        if premature or o.now() < due then
+    function own.tick()
+        -- A master that stops removes the socket, and nginx would log that as critical.
+        if o.exiting() or o.now() < due then
             return
         end
         local given = ask(o.tcp, o.path)

@@ -1,7 +1,7 @@
 local spare_try = require "headgate.upstream.spare_try"
 
 describe("spare try", function()
-    local time, asked, answers, logged
+    local time, asked, answers, logged, exiting
 
     --- A server whose connections give the lines of answers one by one.
     local function tcp()
@@ -24,12 +24,12 @@ describe("spare try", function()
     local function new()
         return spare_try.new({
             path = "unix:/run/retry.sock", tcp = tcp, now = function() return time end, api = {},
-            log = function() logged = logged + 1 end,
+            log = function() logged = logged + 1 end, exiting = function() return exiting end,
         })
     end
 
     before_each(function()
-        time, asked, answers, logged = 100, 0, nil, 0
+        time, asked, answers, logged, exiting = 100, 0, nil, 0, false
     end)
 
     local ANSWER = { "HTTP/1.1 204 No Content", "Tries: unix:/run/retry.sock", "" }
@@ -58,6 +58,12 @@ describe("spare try", function()
         spare.tick()
         assert.is_true(spare.given)
         assert.same({ 2, 1 }, { asked, logged })
+    end)
+
+    it("does not ask in a worker that is ending", function()
+        exiting = true
+        new().tick()
+        assert.equal(0, asked)
     end)
 
     it("asks again until it has seen it", function()
