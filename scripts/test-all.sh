@@ -106,6 +106,6 @@ printf '\n%d min %d s in all\n' $((SECONDS / 60)) $((SECONDS % 60))
 awk '$3 != 0' "$times/stages" | cut -d' ' -f4- >>"$times/failed"
 [ -s "$times/failed" ] || exit 0
 # The logs of a failed test are long, and CI may show only the end.
-grep -aE '^ *(--- FAIL|[a-z0-9_]+_test\.go:[0-9]+: )' "$times/output" | grep -av ': 0 of [0-9]* requests failed' | cut -c1-250 | sed -n 1,60p
+grep -aE '^ *(--- FAIL|[a-z0-9_]+\.go:[0-9]+: )|\[(crit|alert|emerg)\]' "$times/output" | grep -av ': 0 of [0-9]* requests failed' | cut -c1-250 | sed -n 1,60p
 sed 's/^/FAILED: /' "$times/failed"
 exit 1
