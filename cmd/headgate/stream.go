@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/sync/assemble"
+	"headgate/sync/run/fdstore"
 	"headgate/sync/stream/relay"
 	"headgate/sync/stream/relaytls"
 )
@@ -31,7 +32,7 @@ protocol, retries or an access log. 'headgate services' shows its connections.`,
 starts it when it is needed.
 
 After an upgrade of headgate, the process switches to the new binary once the new daemon has read the cluster, and keeps all
-connections. Stopping or restarting the process closes its connections.`,
+connections. So does a restart by systemd. Stopping the process closes them.`,
 		Example: `  ExecStart=/usr/bin/headgate stream run`,
 		Args:    cobra.NoArgs,
 		RunE:    serveAs(proxyUnit(), runStream),
@@ -72,6 +73,12 @@ func runStream(cmd *cobra.Command, _ []string) error {
 	}
 	if waits, _ := cmd.Flags().GetBool(waitForDaemon); !waits {
 		config.TableFile = paths.Streams
+	}
+	if fdstore.Available() {
+		config.Keep = fdstore.Put
+		if config.Kept, err = fdstore.Take(); err != nil {
+			return failed(err)
+		}
 	}
 	config.Binary, _ = os.Executable() // without it, there are no upgrades
 	runtime.GOMAXPROCS(config.Loops + 1)

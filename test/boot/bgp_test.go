@@ -166,24 +166,22 @@ func (p *pair) secondHost(t *testing.T) {
 	}
 }
 
-// restartUnits drains a host only for the stream process, whose restart closes its connections.
+// restartUnits drains no host.
 func (p *pair) restartUnits(t *testing.T) {
 	for _, h := range p.hosts {
 		done := p.underTCPLoad(t)
 		during(t, sharedAddress, "restarts on "+h.name, func() {
-			for _, unit := range []string{"headgate", "headgate-vip"} {
+			for _, unit := range []string{"headgate", "headgate-vip", "headgate-stream"} {
 				h.must(t, "systemctl restart "+unit+" && headgate status --wait")
 				p.allAnnounce(t)
 			}
 		})
 		done()
 	}
-	for _, script := range []string{"systemctl restart headgate-proxy", "headgate drain --wait 1s && systemctl restart headgate-stream && headgate undrain"} {
-		during(t, sharedAddress, script, func() {
-			p.hosts[0].must(t, script+" && headgate status --wait")
-			p.allAnnounce(t)
-		})
-	}
+	during(t, sharedAddress, "a restart of the proxy", func() {
+		p.hosts[0].must(t, "systemctl restart headgate-proxy && headgate status --wait")
+		p.allAnnounce(t)
+	})
 }
 
 // rehash opens connections of each kind at one host, and then has the router send all their packets to the other one.

@@ -6,6 +6,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/netip"
@@ -127,6 +128,29 @@ func (p *pair) pool(t *testing.T) {
 	p.hosts[0].must(t, "systemctl restart headgate")
 	p.servesPool(t, p.hosts[0])
 	p.finish(t, open)
+}
+
+// restartStream: a restart fails no request, while a stop leaves neither a connection nor a process behind.
+func (p *pair) restartStream(t *testing.T) {
+	h, done := p.hosts[0], p.underTCPLoad(t)
+	for range 2 {
+		before := h.mainPID(t, "headgate-stream")
+		h.must(t, "systemctl restart headgate-stream && headgate status --wait")
+		if h.mainPID(t, "headgate-stream") == before {
+			t.Error("the same process runs")
+		}
+	}
+	done()
+
+	open := p.hold(t, "TLS")
+	h.must(t, "systemctl stop headgate-stream")
+	if body, err := readHeld(open["TLS"]); !errors.Is(err, io.ErrUnexpectedEOF) {
+		t.Errorf("after the stop, the open request got %q, %v", body, err)
+	}
+	h.says(t, "grep -qsa 'stream.tl[s]' /proc/[0-9]*/cmdline || echo none", "none")
+	h.must(t, "systemctl start headgate-stream && headgate status --wait")
+	p.settled(t, h)
+	p.servesPool(t, h)
 }
 
 // way leads to the backend through an address of the pool.

@@ -45,6 +45,7 @@ func TestTwoHostsShareAnAddress(t *testing.T) {
 		{"kill -9 of the VIP process", p.kill},
 		{"networkd configures anew", p.networkd},
 		{"a load balancer and a Gateway", p.pool},
+		{"restart and stop of the stream process", p.restartStream},
 		{"reboot", p.rebootOwner},
 		{"power cut", p.powerCut},
 		{"removal", p.removed},

@@ -17,21 +17,30 @@ import (
 // second process starts.
 type folder struct{ Lock, Control, Intake int }
 
-func openFolder(dir string) (folder, error) {
+// open takes the lock, and opens the sockets that the folder lacks.
+func (f folder) open(dir string) (folder, error) {
 	lock, err := socket.Claim(filepath.Join(dir, lockFile))
 	if err != nil {
 		return folder{}, err
 	}
-	var f folder
 	var errs [4]error
 	f.Lock, errs[0] = unix.FcntlInt(lock.Fd(), unix.F_DUPFD_CLOEXEC, 0)
-	f.Intake, errs[1] = listenUnix(filepath.Join(dir, passthroughSocket), unix.SOCK_SEQPACKET)
-	f.Control, errs[2] = listenUnix(filepath.Join(dir, controlSocket), unix.SOCK_STREAM)
+	f.Intake, errs[1] = listenUnix(filepath.Join(dir, passthroughSocket), unix.SOCK_SEQPACKET, f.Intake)
+	f.Control, errs[2] = listenUnix(filepath.Join(dir, controlSocket), unix.SOCK_STREAM, f.Control)
 	errs[3] = lock.Close()
 	return f, errors.Join(errs[:]...)
 }
 
-func listenUnix(path string, kind int) (int, error) {
+// listenUnix returns kept if callers can still reach it at the path. A restart must repair a socket whose file is gone.
+func listenUnix(path string, kind, kept int) (int, error) {
+	if kept != noFD {
+		name, _ := unix.Getsockname(kept) // nil after an error
+		_, err := os.Lstat(path)
+		if at, ok := name.(*unix.SockaddrUnix); ok && at.Name == path && err == nil {
+			return kept, nil
+		}
+		closeFD(kept)
+	}
 	_ = os.Remove(path) // of a dead process; if it stays, bind says so
 	fd, err := unix.Socket(unix.AF_UNIX, kind|socketFlags, 0)
 	if err == nil {

@@ -2,11 +2,13 @@ package relay
 
 import (
 	"bufio"
+	"context"
 	"encoding/json"
 	"io"
 	"log/slog"
 	"net"
 	"net/netip"
+	"sync"
 	"testing"
 	"time"
 
@@ -22,17 +24,30 @@ type lab struct {
 }
 
 func startRelay(t *testing.T, maxConnections int) lab {
-	l, ready, ended := lab{t, t.TempDir()}, make(chan struct{}), make(chan error, 1)
-	go func() {
-		ended <- Run(t.Context(), Config{Dir: l.dir, Loops: 2, TLSArgs: []string{asChild}, MaxConnections: maxConnections, Ready: func() { close(ready) }, Log: slog.New(slog.DiscardHandler)})
-	}()
+	l := lab{t, t.TempDir()}
+	l.run(Config{MaxConnections: maxConnections})
+	return l
+}
+
+// run starts a relay, which ends with stop or with the test.
+func (l lab) run(c Config) (stop func()) {
+	ready, ended := make(chan struct{}), make(chan error, 1)
+	c.Dir, c.Loops, c.TLSArgs, c.Ready, c.Log = l.dir, 2, []string{asChild}, func() { close(ready) }, slog.New(slog.DiscardHandler)
+	ctx, cancel := context.WithCancel(l.Context())
+	go func() { ended <- Run(ctx, c) }()
 	select {
 	case <-ready:
 	case err := <-ended:
-		t.Fatal(err)
+		l.Fatal(err)
 	}
-	t.Cleanup(func() { l.check(<-ended) })
-	return l
+	stop = sync.OnceFunc(func() {
+		cancel()
+		if err := <-ended; err != nil {
+			l.Error(err)
+		}
+	})
+	l.Cleanup(stop)
+	return stop
 }
 
 func (l lab) check(err error) {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"log/slog"
@@ -35,6 +36,9 @@ type Config struct {
 	Version string
 	// TLSArgs make the running binary call relaytls.Serve with its standard input.
 	TLSArgs []string
+	// Keep stores copies of descriptors by key when Run ends; may be nil. A process that gets them as Kept goes on with all connections.
+	Keep func(map[int]int) error
+	Kept map[int]int
 	// Ready is called once the table is served; may be nil.
 	Ready func()
 	Log   *slog.Logger
@@ -47,7 +51,7 @@ func Capacity() int {
 	return int(min(limit.Cur, 1<<20)) * 2 / 5
 }
 
-// Run serves until ctx ends or Stop is called; then all connections are closed.
+// Run serves until ctx ends or Stop is called; then all connections are closed, unless Config.Keep holds them.
 func Run(ctx context.Context, c Config) error {
 	r, err := newRelay(c)
 	if err != nil {
@@ -76,31 +80,50 @@ func Run(ctx context.Context, c Config) error {
 	r.halt()
 	err = g.Wait()
 	r.access.flush(r.log)
+	if err == nil && c.Keep != nil {
+		lost := r.leave(c.Keep)
+		if lost == nil {
+			return nil
+		}
+		r.log.Error("the connections are closed, even if this is a restart", "err", lost)
+	}
 	return errors.Join(err, os.RemoveAll(filepath.Join(c.Dir, passthroughSocket)), os.RemoveAll(filepath.Join(c.Dir, controlSocket)))
 }
 
-// begin continues where the previous binary has stopped, or else serves the stored table.
+// begin continues where the previous binary or process has stopped, or else serves the stored table.
 func (r *relay) begin(c Config) error {
-	inherited, err := r.inherit()
-	if err != nil {
-		return err
-	}
-	if !inherited {
-		if r.folder, err = openFolder(c.Dir); err != nil {
+	switch number, upgraded := os.LookupEnv(stateVariable); {
+	case upgraded:
+		if err := r.inherit(number); err != nil {
+			return fmt.Errorf("take over from the previous binary: %w", err)
+		}
+	case len(c.Kept) > 0:
+		if err := r.resume(c.Dir, c.Kept); err != nil {
+			return fmt.Errorf("take over from the previous process (the next start does without its connections): %w", err)
+		}
+	default:
+		if err := r.serveStored(c); err != nil {
 			return err
-		}
-		table, err := os.ReadFile(c.TableFile)
-		if err == nil {
-			err = r.load(table)
-		}
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			r.log.Error("the stored streams cannot be used: none is served until the daemon sends them", "file", c.TableFile, "err", err)
 		}
 	}
 	for _, l := range r.loops {
 		if err := l.watch(r.folder.Intake, unix.EPOLLIN|unix.EPOLLEXCLUSIVE, intake(r.folder.Intake)); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+func (r *relay) serveStored(c Config) (err error) {
+	if r.folder, err = (folder{noFD, noFD, noFD}).open(c.Dir); err != nil {
+		return err
+	}
+	table, err := os.ReadFile(c.TableFile)
+	if err == nil {
+		err = r.load(table)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		r.log.Error("the stored streams cannot be used: none is served until the daemon sends them", "file", c.TableFile, "err", err)
 	}
 	return nil
 }

@@ -30,8 +30,9 @@ const (
 // stateVariable names the descriptor of the state.
 const stateVariable = "RELAY_STATE_FD"
 
-// state is all that the next binary needs to go on with the open sockets.
+// state is all that the next binary or process needs to go on with the open sockets. A new descriptor in it needs a line in renumber.
 type state struct {
+	Format     string // "" from release 0.2
 	Upgrades   int
 	Table      []byte
 	Folder     folder
@@ -65,21 +66,35 @@ func (r *relay) upgrade(ctx context.Context, binary string) error {
 	if !slices.Contains(strings.Fields(string(formats)), StateFormat) {
 		return errors.New("the new binary cannot take over connections; restart the stream process")
 	}
-	fd, err := unix.MemfdCreate("relay-state", 0)
-	if err != nil {
-		return fmt.Errorf("save the state: %w", err)
-	}
-	file := os.NewFile(uintptr(fd), "state")
-	defer func() { _ = file.Close() }() // in memory
-
 	defer r.pause()()
 	r.access.flush(r.log)
-	if err := json.NewEncoder(file).Encode(r.save()); err != nil {
-		return fmt.Errorf("save the state: %w", err)
+	file, err := r.save().write()
+	if err != nil {
+		return err
 	}
+	defer func() { _ = file.Close() }() // in memory
 	r.setDescriptorFlags(0)
 	defer r.setDescriptorFlags(unix.FD_CLOEXEC)
-	return unix.Exec(binary, os.Args, append(os.Environ(), stateVariable+"="+strconv.Itoa(fd)))
+	return unix.Exec(binary, os.Args, append(os.Environ(), stateVariable+"="+strconv.Itoa(int(file.Fd()))))
+}
+
+// write returns a file in memory, which stays open across execve.
+func (s *state) write() (*os.File, error) {
+	fd, err := unix.MemfdCreate("relay-state", 0)
+	if err != nil {
+		return nil, fmt.Errorf("save the state: %w", err)
+	}
+	file := os.NewFile(uintptr(fd), "state")
+	if err := json.NewEncoder(file).Encode(s); err != nil {
+		return nil, errors.Join(fmt.Errorf("save the state: %w", err), file.Close())
+	}
+	return file, nil
+}
+
+// readState closes the descriptor.
+func readState(fd int) (*state, error) {
+	file, s := os.NewFile(uintptr(fd), "state"), new(state)
+	return s, errors.Join(json.NewDecoder(io.NewSectionReader(file, 0, math.MaxInt64)).Decode(s), file.Close())
 }
 
 func (r *relay) setDescriptorFlags(flags int) {
@@ -88,8 +103,8 @@ func (r *relay) setDescriptorFlags(flags int) {
 	}
 }
 
-func (r *relay) save() state {
-	out := state{Upgrades: r.upgrades + 1, Table: r.encoded, Folder: r.folder, Listeners: map[int]port{}, Children: r.child.pids}
+func (r *relay) save() *state {
+	out := &state{Format: StateFormat, Upgrades: r.upgrades + 1, Table: r.encoded, Folder: r.folder, Listeners: map[int]port{}, Children: r.child.pids}
 	saved := map[*service]*serviceState{}
 	of := func(s *service) *serviceState {
 		if saved[s] == nil {
@@ -135,31 +150,25 @@ func (s *service) save() *serviceState {
 	return out
 }
 
-// inherit takes over from the previous binary, if there was one.
-func (r *relay) inherit() (bool, error) {
-	number, found := os.LookupEnv(stateVariable)
-	if !found {
-		return false, nil
-	}
+// inherit takes over from the previous binary. number is the value of stateVariable.
+func (r *relay) inherit(number string) error {
 	fd, err := strconv.Atoi(number)
 	if err != nil {
-		return false, fmt.Errorf("%s: %w", stateVariable, err)
+		return fmt.Errorf("%s: %w", stateVariable, err)
 	}
-	file := os.NewFile(uintptr(fd), "state")
-	var from state
-	err = errors.Join(json.NewDecoder(io.NewSectionReader(file, 0, math.MaxInt64)).Decode(&from), file.Close(), os.Unsetenv(stateVariable))
-	if err == nil {
-		err = r.restore(from)
+	from, err := readState(fd)
+	if err = errors.Join(err, os.Unsetenv(stateVariable)); err != nil {
+		return err
 	}
-	if err != nil {
-		return false, fmt.Errorf("take over from the previous binary: %w", err)
+	if err := r.restore(from); err != nil {
+		return err
 	}
 	r.log.Info("upgraded; all connections go on")
-	return true, nil
+	return nil
 }
 
 // restore watches all sockets again. epoll then reports what has happened to them meanwhile.
-func (r *relay) restore(from state) error {
+func (r *relay) restore(from *state) error {
 	r.upgrades, r.folder, r.child.pids = from.Upgrades, from.Folder, from.Children
 	var errs []error
 	for fd, p := range from.Listeners {

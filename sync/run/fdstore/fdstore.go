@@ -1,0 +1,124 @@
+// Package fdstore leaves open descriptors with systemd for the next process of the same unit (FDSTORE in sd_notify(3)). systemd keeps
+// them across a restart and closes them at a stop, so a process need not know why it ends.
+//
+// systemd names each stored descriptor in the environment of the next process, which limits them to some thousands. So it gets only a few
+// Unix sockets, the carriers, in which the descriptors wait as unread messages.
+package fdstore
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+
+	"github.com/coreos/go-systemd/v22/activation"
+	"golang.org/x/sys/unix"
+)
+
+const (
+	socketVariable = "NOTIFY_SOCKET"
+	name           = "carrier"
+	// perMessage is SCM_MAX_FD. The text of a message has the key of each descriptor, in keyBytes.
+	perMessage, keyBytes = 253, 4
+)
+
+// Available reports whether systemd runs this process.
+func Available() bool { return os.Getenv(socketVariable) != "" }
+
+// Put stores copies of descriptors under keys of 32 bits. A carrier holds about 20,000, and FileDescriptorStoreMax= counts the carriers.
+func Put(fds map[int]int) error {
+	var carriers []int
+	defer func() { closeAll(carriers) }()
+	for keys := slices.Collect(maps.Keys(fds)); len(keys) > 0; {
+		pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+		if err != nil {
+			return fmt.Errorf("create a socket for the descriptors: %w", err)
+		}
+		carriers = append(carriers, pair[0])
+		keys, err = fill(pair[1], keys, fds)
+		if err = errors.Join(err, unix.Close(pair[1])); err != nil {
+			return fmt.Errorf("send descriptors: %w", err)
+		}
+	}
+	// Without FDPOLL=0, systemd drops a socket whose other end is closed.
+	return notify("FDSTORE=1\nFDPOLL=0", unix.UnixRights(carriers...))
+}
+
+// fill sends descriptors until the socket is full, and returns the keys of the others.
+func fill(socket int, keys []int, fds map[int]int) ([]int, error) {
+	for some := range slices.Chunk(keys, perMessage) {
+		var text []byte
+		var rights []int
+		for _, key := range some {
+			text, rights = binary.NativeEndian.AppendUint32(text, uint32(key)), append(rights, fds[key])
+		}
+		err := unix.Sendmsg(socket, text, unix.UnixRights(rights...), nil, unix.MSG_DONTWAIT)
+		if errors.Is(err, unix.EAGAIN) {
+			break
+		}
+		if err != nil {
+			return nil, err
+		}
+		keys = keys[len(some):]
+	}
+	return keys, nil
+}
+
+// Take empties the store, and returns what the previous process has put there. The descriptors have new numbers, and the caller closes them.
+func Take() (map[int]int, error) { return unload(activation.Files(true)) }
+
+func unload(carriers []*os.File) (map[int]int, error) {
+	fds := map[int]int{}
+	if len(carriers) == 0 {
+		return fds, nil
+	}
+	errs := []error{notify("FDSTOREREMOVE=1", nil)} // first, so that no later process meets the same error
+	for _, carrier := range carriers {
+		errs = append(errs, empty(int(carrier.Fd()), fds), carrier.Close())
+	}
+	return fds, errors.Join(errs...)
+}
+
+func empty(socket int, into map[int]int) error {
+	text, control := make([]byte, keyBytes*perMessage), make([]byte, unix.CmsgSpace(4*perMessage))
+	for {
+		n, controlLength, _, _, err := unix.Recvmsg(socket, text, control, unix.MSG_DONTWAIT|unix.MSG_CMSG_CLOEXEC)
+		if err != nil {
+			return fmt.Errorf("receive descriptors: %w", err)
+		}
+		if n == 0 {
+			return nil
+		}
+		var rights []int
+		if messages, _ := unix.ParseSocketControlMessage(control[:controlLength]); len(messages) > 0 {
+			rights, _ = unix.ParseUnixRights(&messages[0]) // they are counted below
+		}
+		if len(rights)*keyBytes != n {
+			closeAll(rights)
+			return fmt.Errorf("receive descriptors: %w", unix.EMFILE)
+		}
+		for i, fd := range rights {
+			into[int(int32(binary.NativeEndian.Uint32(text[i*keyBytes:])))] = fd
+		}
+	}
+}
+
+// notify is sd_notify with descriptors, which go-systemd lacks.
+func notify(state string, rights []byte) error {
+	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err == nil {
+		err = errors.Join(unix.Sendmsg(fd, []byte(state+"\nFDNAME="+name), rights, &unix.SockaddrUnix{Name: os.Getenv(socketVariable)}, 0), unix.Close(fd))
+	}
+	if err != nil {
+		return fmt.Errorf("notify systemd: %w", err)
+	}
+	return nil
+}
+
+func closeAll(fds []int) {
+	for _, fd := range fds {
+		_ = unix.Close(fd) // nothing is buffered
+	}
+}

@@ -1,0 +1,77 @@
+package fdstore
+
+import (
+	"maps"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/test/product"
+)
+
+// test/boot has the real systemd.
+func TestDescriptorsKeepTheirKeys(t *testing.T) {
+	path := filepath.Join(product.PublicDir(t), "notify")
+	t.Setenv(socketVariable, path)
+	systemd, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path})
+	product.Must(t, err)
+	defer systemd.Close()
+	hears := func(want string) (files []*os.File) {
+		text, control := make([]byte, 256), make([]byte, 2048)
+		n, controlLength, _, _, err := systemd.ReadMsgUnix(text, control)
+		if err != nil || !strings.HasPrefix(string(text[:n]), want) {
+			t.Fatalf("systemd got %q, %v", text[:n], err)
+		}
+		messages, _ := unix.ParseSocketControlMessage(control[:controlLength])
+		for i := range messages {
+			fds, _ := unix.ParseUnixRights(&messages[i])
+			for _, fd := range fds {
+				files = append(files, os.NewFile(uintptr(fd), name))
+			}
+		}
+		return files
+	}
+
+	var ends [2]int // for reading and for writing
+	product.Must(t, unix.Pipe2(ends[:], unix.O_CLOEXEC))
+	put := map[int]int{}
+	for key := -2; key < 3*perMessage; key++ {
+		put[key] = ends[key&1]
+	}
+	product.Must(t, Put(put))
+	closeAll(ends[:])
+
+	taken, err := unload(hears("FDSTORE=1"))
+	product.Must(t, err)
+	defer closeAll(slices.Collect(maps.Values(taken)))
+	hears("FDSTOREREMOVE=1")
+	for key := range put {
+		fd, found := taken[key]
+		if flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFL, 0); !found || err != nil || flags&unix.O_ACCMODE != key&1 {
+			t.Fatalf("key %d: found %t, flags %#x, %v", key, found, flags, err)
+		}
+	}
+}
+
+func TestAFullCarrierLeavesTheRestToTheNext(t *testing.T) {
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+	product.Must(t, err)
+	product.Must(t, unix.SetsockoptInt(pair[1], unix.SOL_SOCKET, unix.SO_SNDBUF, 1))
+	put, taken := map[int]int{}, map[int]int{}
+	for key := range 8 * perMessage {
+		put[key] = unix.Stderr
+	}
+	rest, err := fill(pair[1], slices.Sorted(maps.Keys(put)), put)
+	product.Must(t, err)
+	closeAll(pair[1:])
+	product.Must(t, empty(pair[0], taken))
+	closeAll(append(slices.Collect(maps.Values(taken)), pair[0]))
+	if len(taken) == 0 || len(rest) == 0 || rest[0] != len(taken) || len(taken)+len(rest) != len(put) {
+		t.Errorf("of %d descriptors, %d have arrived and %d are left", len(put), len(taken), len(rest))
+	}
+}

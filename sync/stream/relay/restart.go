@@ -1,0 +1,85 @@
+package relay
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+)
+
+// stateKey is that of the state among the kept descriptors. The key of all others is their number in the process that has left them.
+const stateKey = -2
+
+// leave gives the state and all sockets to keep. The loops have ended. The next process takes the lock itself.
+func (r *relay) leave(keep func(map[int]int) error) error {
+	defer r.pause()()
+	saved := r.save()
+	saved.Upgrades, saved.Children, saved.Folder.Lock = 0, nil, noFD
+	file, err := saved.write()
+	if err != nil {
+		return err
+	}
+	fds := map[int]int{stateKey: int(file.Fd())}
+	for fd := range r.descriptors() {
+		fds[fd] = fd
+	}
+	delete(fds, r.folder.Lock)
+	return errors.Join(keep(fds), file.Close())
+}
+
+// resume goes on with what the previous process has left.
+func (r *relay) resume(dir string, kept map[int]int) error {
+	fd, found := kept[stateKey]
+	if !found {
+		return errors.New("its state is missing")
+	}
+	from, err := readState(fd)
+	if err != nil {
+		return err
+	}
+	if from.Format != StateFormat {
+		return fmt.Errorf("its state has the format %q, and this binary reads %q", from.Format, StateFormat)
+	}
+	if missing := from.renumber(kept); missing > 0 {
+		return fmt.Errorf("%d of its sockets are missing", missing)
+	}
+	if from.Folder, err = from.Folder.open(dir); err != nil {
+		return err
+	}
+	if err := r.restore(from); err != nil {
+		return err
+	}
+	r.log.Info("restarted; all connections go on")
+	return nil
+}
+
+// renumber replaces each descriptor by the number that it has in this process, and counts those that have none.
+func (s *state) renumber(kept map[int]int) (missing int) {
+	now := func(before int) int {
+		fd, found := kept[before]
+		if found {
+			return fd
+		}
+		if before != noFD {
+			missing++
+		}
+		return noFD
+	}
+	s.Folder.Control, s.Folder.Intake = now(s.Folder.Control), now(s.Folder.Intake)
+	listeners := map[int]port{}
+	for fd, p := range s.Listeners {
+		listeners[now(fd)] = p
+	}
+	s.Listeners = listeners
+	for i, d := range s.Deliveries {
+		s.Deliveries[i] = delivery(now(int(d)))
+	}
+	for _, saved := range s.Services {
+		for _, c := range slices.Concat(saved.Connections, saved.Securing) {
+			c.Front.FD, c.Back.FD = now(c.Front.FD), now(c.Back.FD)
+		}
+		for _, u := range saved.Sessions {
+			u.FD = now(u.FD)
+		}
+	}
+	return missing
+}

@@ -1,0 +1,51 @@
+package relay
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/gateway/model"
+)
+
+func TestARestartKeepsConnections(t *testing.T) {
+	l, c := lab{t, t.TempDir()}, Config{MaxConnections: 100}
+	c.Keep = func(fds map[int]int) (err error) {
+		c.Kept = map[int]int{}
+		for key, fd := range fds {
+			if c.Kept[key], err = unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	stop := l.run(c)
+	tcp, udp := l.stream(model.TCP, l.pod("a")), l.stream(model.UDP, l.udpPod("a"))
+	l.load(tcp, udp)
+	connection, session := l.dial(tcp), l.dial(udp)
+	l.expect(connection, "", "a\n")
+	l.expect(session, "1", "a1")
+
+	stop()
+	meanwhile := l.dial(tcp)
+	_, err := io.WriteString(connection, "sent meanwhile")
+	l.check(err)
+	stop = l.run(c)
+	l.expect(connection, "", "sent meanwhile")
+	l.expect(meanwhile, "", "a\n")
+	l.expect(session, "2", "a2")
+
+	l.check(os.Remove(filepath.Join(l.dir, controlSocket)))
+	stop()
+	c.Keep = nil
+	stop = l.run(c)
+	l.expect(connection, "again", "again")
+	l.await("the socket is back, and the counters go on", func(got []StreamStatus) bool { return got[0].Active == 2 && got[1].Connections == 1 })
+
+	stop()
+	l.expect(connection, "", "")
+	l.expect(l.dial(tcp), "", "")
+}
