@@ -52,7 +52,7 @@ func (r *productReader) read(ctx context.Context, kubeconfig string, kinds []fra
 			r.input.Add(frame.NewObject("", frame.Plain(o.Object), ""))
 			return nil
 		})
-		if optional := []string{"Certificate", "HelmRelease", "Application", "EndpointSlice", "Namespace"}; apierrors.IsForbidden(err) && slices.Contains(optional, k.Kind) {
+		if optional := []string{"Certificate", "HelmRelease", "OCIRepository", "Application", "EndpointSlice", "Namespace"}; apierrors.IsForbidden(err) && slices.Contains(optional, k.Kind) {
 			r.forbidden(k.Resource)
 		} else if err != nil {
 			return &exitError{exitUnreachable, fmt.Errorf("read %s: %w", k.Resource, err)}

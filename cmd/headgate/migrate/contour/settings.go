@@ -49,6 +49,9 @@ func (c *converter) readSettings() {
 	}
 	for _, resource := range c.Objects(kindDeployment) {
 		specs = append(specs, resource.Get("spec.runtimeSettings"))
+		if f := resource.Get("spec.envoy.networkPublishing.type"); f.Peek() == "ClusterIPService" {
+			c.CloseAll(f, "Contour is reachable only inside the cluster, and headgate is on the edge; leave this object out of the input, with its Gateways")
+		}
 	}
 	for _, spec := range specs {
 		c.readConfiguration(spec, func(_, inResource string) frame.Field { return spec.Get(inResource) })

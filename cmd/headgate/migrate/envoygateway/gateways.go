@@ -59,6 +59,8 @@ func (c conversion) proxy(g *frame.Gateway) {
 	add := func(ref frame.Field, namespace string) {
 		if o := c.Find("EnvoyProxy", namespace, ref.Key("name").Text()); o != nil {
 			specs, g.From = append(specs, o.Key("spec")), append(g.From, o.Field)
+		} else if ref.Key("kind").Peek() == "EnvoyProxy" {
+			g.Source.Get("spec.listeners").Close("EnvoyProxy %s/%s is not in the input, and may keep the Gateway private; add it", namespace, ref.Key("name").Text())
 		}
 	}
 	add(g.Source.Get("spec.infrastructure.parametersRef"), g.Namespace)
@@ -74,10 +76,10 @@ func (c conversion) proxy(g *frame.Gateway) {
 		}
 	}
 	const service = "provider.kubernetes.envoyService."
-	if f := specs.get(service + "patch").Get("value.spec.type"); f.Text() == "ClusterIP" || specs.get(service+"type").Text() == "ClusterIP" {
+	if frame.IsPrivate(specs.get(service+"patch").Get("value.spec"), "") || specs.get(service+"type").Text() == "ClusterIP" || specs.get(service+"loadBalancerClass").Text() == "tailscale" {
 		// Other Gateways may override the same EnvoyProxy, so the finding belongs to this one.
-		g.Source.Get("spec.listeners").Close("its EnvoyProxy makes its Service a ClusterIP, so it is reachable only inside the cluster, and its copy is on the edge; " +
-			"keep its routes on Envoy Gateway, or write type: LoadBalancer and the clients' loadBalancerSourceRanges into envoyService in the input, and convert again")
+		g.Source.Get("spec.listeners").Close("its EnvoyProxy makes it reachable only inside the cluster or a tailnet, and its copy is on the edge; " +
+			"keep its routes on Envoy Gateway, or write a plain LoadBalancer and the clients' loadBalancerSourceRanges into envoyService in the input, and convert again")
 	}
 	if f := specs.get(service + "patch"); f.Get("value.spec.loadBalancerSourceRanges").Exists() || len(f.Key("value").Items()) > 0 {
 		f.Close("this patch may restrict access; write loadBalancerSourceRanges in envoyService")
@@ -98,12 +100,11 @@ func (c conversion) proxy(g *frame.Gateway) {
 
 // annotate keeps the annotations of external-dns, and returns the values of those that choose an address.
 func annotate(g *frame.Gateway, annotations frame.Field) (addresses string) {
+	frame.ListInternal(annotations)
 	for _, name := range annotations.Keys() {
 		switch f := annotations.Key(name); {
 		case strings.HasSuffix(name, "source-ranges"):
 			f.Close("it restricts access; write loadBalancerSourceRanges in envoyService")
-		case strings.Contains(name, "internal") && f.Text() != "false", strings.EqualFold(f.Text(), "internal"):
-			f.Differs("the load balancer may have been private; give the copy an address that is as private")
 		case frame.AsksForAddress(name):
 			addresses += "," + f.Text()
 		case strings.HasPrefix(name, "external-dns"):

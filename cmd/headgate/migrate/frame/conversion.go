@@ -24,7 +24,7 @@ type Conversion struct {
 	classless bool
 	// values are the objects behind Values, once they were asked for.
 	values []Field
-	// unknown names configuration that could not be read. It closes all routes.
+	// unknown names configuration that could not be read or converted. Its findings reach all routes.
 	unknown []Field
 }
 
@@ -138,7 +138,9 @@ func (c *Conversion) Values() []Field {
 	c.values = []Field{}
 	add := func(chart string, elsewhere Field, values ...Field) {
 		chart, _, _ = strings.Cut(chart[strings.LastIndexByte(chart, '/')+1:], ".tgz")
-		if !slices.Contains(c.product.Charts, chart) {
+		key, wraps := c.product.Wrappers[chart]
+		wraps = wraps && hasPart(report.Compact(elsewhere.object.value), c.product.Charts) // other charts may have its name
+		if !wraps && !slices.Contains(c.product.Charts, chart) {
 			return
 		}
 		// The chart of a product without annotations sets up only its controller.
@@ -146,10 +148,14 @@ func (c *Conversion) Values() []Field {
 			c.CloseAll(elsewhere, "these values of the chart are not read, and may restrict access; add their files or ConfigMaps to the input, "+
 				"or give the output of 'helm template' in place of the release")
 		}
-		c.values = append(c.values, values[max(0, slices.IndexFunc(values, Field.Exists))].YAML())
+		own := values[max(0, slices.IndexFunc(values, Field.Exists))].YAML()
+		if wraps {
+			own = own.Key(key)
+		}
+		c.values = append(c.values, own)
 	}
 	for _, o := range c.Objects("HelmRelease") {
-		add(cmp.Or(o.Get("spec.chart.spec.chart").text(), o.Get("spec.chartRef.name").text()), o.Get("spec.valuesFrom"), o.Get("spec.values"))
+		add(c.chartOf(o), o.Get("spec.valuesFrom"), o.Get("spec.values"))
 	}
 	for _, o := range append(c.Objects("HelmChart"), c.Objects("HelmChartConfig")...) {
 		chart := o.Get("spec.chart").text()
@@ -164,6 +170,17 @@ func (c *Conversion) Values() []Field {
 		}
 	}
 	return c.values
+}
+
+// chartOf returns the name or the URL of a HelmRelease's chart.
+func (c *Conversion) chartOf(release *Object) string {
+	ref := release.Get("spec.chartRef")
+	name := ref.Key("name").text()
+	source := c.Find("OCIRepository", cmp.Or(ref.Key("namespace").text(), release.Namespace), name)
+	if source != nil && !slices.Contains(c.product.Charts, name) {
+		return source.Get("spec.url").text()
+	}
+	return cmp.Or(release.Get("spec.chart.spec.chart").text(), name)
 }
 
 // Installs reports whether the input is a cluster, or has a workload or a release of a product.

@@ -159,7 +159,7 @@ func (o *Object) twin(other *Object, of Kind) {
 	switch {
 	case o.Kind == "Service" && slices.ContainsFunc(append(o.Annotations(""), other.Annotations("")...), differs):
 		at.Close(message, other.Origin)
-	case slices.Contains([]string{"Deployment", "DaemonSet", "Namespace", "ConfigMap", "Certificate", "Service", "Application", "HelmRelease"}, o.Kind):
+	case slices.Contains([]string{"Deployment", "DaemonSet", "Namespace", "ConfigMap", "Certificate", "Service", "Application", "HelmRelease", "OCIRepository"}, o.Kind):
 		o.Doubt = fmt.Sprintf(message, other.Origin)
 	case o.Group == snapshot.GatewayGroup && !slices.Contains(RouteKinds(), o.Kind), slices.Contains(of.Tunes, "spec"):
 		at.Differs(message, other.Origin)

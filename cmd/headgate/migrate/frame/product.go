@@ -25,6 +25,8 @@ type Product struct {
 	Classes []string
 	// Images are parts of the names of its images, and Charts the names of its Helm charts.
 	Images, Charts []string
+	// Wrappers are charts that include one of Charts, each with the key that holds its values.
+	Wrappers map[string]string
 	// GuardingValues are the prefixes of the charts' values through which a restriction may come.
 	GuardingValues []string
 	// ReadsSourceRanges is set if Convert reads those of its load balancers itself.
@@ -68,6 +70,7 @@ func Kinds(products []Product) []Kind {
 		Kind{Group: "apps", Kind: "DaemonSet", Resource: "daemonsets"},
 		Kind{Group: "cert-manager.io", Kind: "Certificate", Resource: "certificates"},
 		Kind{Group: "helm.toolkit.fluxcd.io", Kind: "HelmRelease", Resource: "helmreleases"},
+		Kind{Group: "source.toolkit.fluxcd.io", Kind: "OCIRepository", Resource: "ocirepositories"},
 		Kind{Group: "helm.cattle.io", Kind: "HelmChart", Resource: "helmcharts"},
 		Kind{Group: "helm.cattle.io", Kind: "HelmChartConfig", Resource: "helmchartconfigs"},
 		Kind{Group: "argoproj.io", Kind: "Application", Resource: "applications"},

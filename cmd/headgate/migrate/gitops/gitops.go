@@ -113,7 +113,7 @@ func (f *Files) matters(content []byte) bool {
 // routes reports whether objects of a kind decide how requests are served.
 func (f *Files) routes(kind string) bool {
 	return f.in.Reads(kind) && !slices.Contains(strings.Fields(
-		"ConfigMap Deployment DaemonSet Service EndpointSlice Namespace Certificate HelmRelease HelmChart HelmChartConfig Application"), kind)
+		"ConfigMap Deployment DaemonSet Service EndpointSlice Namespace Certificate HelmRelease OCIRepository HelmChart HelmChartConfig Application"), kind)
 }
 
 // readFile reads each document by itself, so that a template or a mistake costs only that one.

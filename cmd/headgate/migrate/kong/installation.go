@@ -28,7 +28,7 @@ func (c *converter) readInstallations() {
 		if _, listens := settings["proxy_listen"]; listens && peek(settings["proxy_listen"]) != "off" || settings["database"].Exists() && !listens {
 			c.readSettings(settings)
 			for _, s := range c.Exposure(o) {
-				c.readSourceRanges(s.Key("spec"))
+				c.readSourceRanges(s.Field)
 			}
 		}
 	}
@@ -72,13 +72,13 @@ func (c *converter) readSettings(settings map[string]frame.Field) {
 	c.trustsProxy = true
 }
 
-// readSourceRanges takes the spec of the proxy's Service.
+// readSourceRanges takes the proxy's Service, or the values that describe it.
 func (c *converter) readSourceRanges(service frame.Field) {
-	switch ranges := service.Key("loadBalancerSourceRanges"); {
-	case len(ranges.Items()) == 0:
-	case c.trustsProxy || len(c.sourceRanges) > 0:
-		c.CloseAll(ranges, "it is not converted beside trusted_ips or a second list; restrict the address in a firewall, and remove it from the input")
-	default:
-		c.sourceRanges = []*frame.Policy{c.Policy(ranges, "kong-clients", frame.Map{"clients": frame.Map{"allow": ranges.Texts()}})}
+	for _, ranges := range frame.SourceRangesIn(service) {
+		if c.trustsProxy || len(c.sourceRanges) > 0 {
+			c.CloseAll(ranges, "it is not converted beside trusted_ips or a second list; restrict the address in a firewall, and remove it from the input")
+			return
+		}
+		c.sourceRanges = []*frame.Policy{c.Policy(ranges, "kong-clients", frame.Map{"clients": frame.Map{"allow": frame.NetworksOf(ranges)}})}
 	}
 }

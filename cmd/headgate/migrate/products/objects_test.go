@@ -15,7 +15,7 @@ import (
 )
 
 // TestWrittenObjects covers what a request over http cannot show. In the input, a line "#= KIND NAMESPACE/NAME: TEXT" demands a text
-// in the JSON of an object of the output, or in the verdict of one of the input.
+// in the JSON of an object of the output, or in the verdict of one of the input. A line "..." separates inputs.
 func TestWrittenObjects(t *testing.T) {
 	files, _ := filepath.Glob("testdata/objects/*.yaml")
 	if len(files) == 0 {
@@ -26,11 +26,13 @@ func TestWrittenObjects(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got := convertedTexts(t, string(text))
-		for line := range strings.Lines(string(text)) {
-			demand, is := strings.CutPrefix(strings.TrimSpace(line), "#= ")
-			if name, want, _ := strings.Cut(demand, ": "); is && !strings.Contains(got[name], want) {
-				t.Errorf("%s: %s lacks %s:\n%s", file, name, want, got[name])
+		for input := range strings.SplitSeq(string(text), "\n...\n") {
+			got := convertedTexts(t, input)
+			for line := range strings.Lines(input) {
+				demand, is := strings.CutPrefix(strings.TrimSpace(line), "#= ")
+				if name, want, _ := strings.Cut(demand, ": "); is && !strings.Contains(got[name], want) {
+					t.Errorf("%s, %.60q: %s lacks %s:\n%s", file, input, name, want, got[name])
+				}
 			}
 		}
 	}

@@ -30,6 +30,12 @@ func (in *installation) entryPointAt(port int, udp bool) *entryPoint { //nolint:
 	return nil
 }
 
+// hides reports whether a listener is on an entry point that clients cannot reach.
+func (in *installation) hides(l gatewayv1.Listener) bool {
+	return !in.assumed && !in.from.Get("hostNetwork").Bool() && in.entryPointAt(int(l.Port), l.Protocol == gatewayv1.UDPProtocolType) == nil &&
+		slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool { return e.inner == int(l.Port) })
+}
+
 // outerPort returns the port that clients use.
 func (in *installation) outerPort(port gatewayv1.PortNumber, udp bool) gatewayv1.PortNumber {
 	if e := in.entryPointAt(int(port), udp); e != nil {
@@ -99,6 +105,11 @@ func (x *extension) enterParent(ref gatewayv1.ParentReference, g *frame.Gateway)
 		g.Spec.Listeners[j].Port = port
 		forRequests := l.Protocol == gatewayv1.HTTPProtocolType || l.Protocol == gatewayv1.HTTPSProtocolType
 		if ref.SectionName != nil && *ref.SectionName != l.Name || ref.Port != nil && *ref.Port != port || forRequests != x.route.HTTP() {
+			continue
+		}
+		if x.in.hides(l) {
+			x.route.Source.Get("spec.parentRefs").Differs("listener %s cannot be reached from outside the cluster, so nothing is served there", l.Name)
+			whole = false
 			continue
 		}
 		one := ref

@@ -23,6 +23,8 @@ type installation struct {
 	// gateway is "" for the first one.
 	gateway     string
 	entryPoints []*entryPoint
+	// private has the additional Services of the chart that clients outside cannot reach.
+	private map[string]bool
 	// files are the documents of the file provider.
 	files []frame.Field
 }
@@ -59,7 +61,7 @@ func (t *translation) readInstallations() {
 				return in
 			}
 		}
-		t.installations = append(t.installations, &installation{options: defaults, name: o.Name, namespace: o.Namespace, from: from})
+		t.installations = append(t.installations, &installation{options: defaults, private: map[string]bool{}, name: o.Name, namespace: o.Namespace, from: from})
 		return t.installations[len(t.installations)-1]
 	}
 	for _, o := range t.Workloads() {
@@ -89,6 +91,10 @@ func (t *translation) readChart(in *installation, values frame.Field) {
 	in.flags = true
 	t.readEnvFrom(in, values.Get("envFrom"))
 	in.addValues(values)
+	others := values.Get("service.additionalServices")
+	for _, name := range others.Keys() {
+		in.private[strings.ToLower(name)] = frame.IsPrivate(others.Key(name), "") || frame.IsPrivate(others.Key(name).Key("spec"), "")
+	}
 	in.get("providers.file.content")
 	t.readFile(in, values.Get("providers.file.content"))
 	mounts := t.readVolumes(in, values.Get("deployment.additionalVolumes"), values.Get("additionalVolumeMounts").Items())
@@ -140,7 +146,7 @@ func (in *installation) readEntryPoints(expose func(*entryPoint)) {
 func (in *installation) exposedByChart(e *entryPoint) {
 	exposed := e.option("expose").on()
 	for _, service := range in.below("entrypoints." + e.name + ".expose") {
-		if e.option("expose."+service).on() && !exposed {
+		if e.option("expose."+service).on() && !exposed && !in.private[service] {
 			exposed, e.service = true, in.name+"-"+service
 		}
 	}
@@ -238,6 +244,9 @@ func (in *installation) selected(names []string, field frame.Field) (found []*en
 		case !slices.Contains(found, in.entryPoints[i]):
 			found = append(found, in.entryPoints[i])
 		}
+	}
+	if len(found) == 0 && !slices.Contains(names, "traefik") { // that one is for Traefik's own pages
+		field.Differs("clients outside the cluster reach none of its entry points")
 	}
 	return found
 }
