@@ -23,7 +23,7 @@ func (h *host) addBackends(rule *frame.Rule, r *route) {
 		if service.Get("mirror").Bool() {
 			mirror := &gatewayv1.HTTPRequestMirrorFilter{BackendRef: backend.BackendObjectReference}
 			if percent := service.Get("weight").Int(); percent > 0 {
-				mirror.Percent = new(int32(percent))
+				mirror.Percent = new(int32(min(percent, 100)))
 			}
 			rule.Filters = append(rule.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestMirror, RequestMirror: mirror})
 			continue
@@ -44,11 +44,11 @@ func (c *converter) backend(service frame.Field) gatewayv1.HTTPBackendRef {
 
 // weightOf is nil while no Service has a weight. Once one has, those without get no requests.
 func weightOf(service frame.Field, all []frame.Field) *int32 {
-	weight := service.Get("weight").Int()
+	weight := frame.Weight(service, all)
 	if len(all) == 1 || !slices.ContainsFunc(all, func(s frame.Field) bool { return s.Get("weight").Int() > 0 && !s.Get("mirror").Bool() }) {
 		return nil
 	}
-	return new(int32(weight))
+	return weight
 }
 
 func portKey(namespace string, backend gatewayv1.HTTPBackendRef) string {

@@ -3,6 +3,7 @@ package frame
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"regexp"
 	"slices"
 	"strings"
@@ -98,6 +99,8 @@ func (c *Conversion) checkRules(r *Route) {
 			key := serviceOf(r, &b.BackendObjectReference)
 			if b.Port == nil {
 				at.Close("the backend %s has no port", b.Name)
+			} else if *b.Port < 0 || *b.Port > math.MaxUint16 {
+				at.Close("the backend %s has the port %d; write 1 to 65535", b.Name, *b.Port)
 			}
 			if service := c.Find("Service", key.Namespace, key.Name); service != nil {
 				for _, name := range service.Annotations("") {

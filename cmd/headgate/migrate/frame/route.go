@@ -110,6 +110,9 @@ func (c *Conversion) Policy(from Field, name string, spec Map) *Policy {
 // PolicyIn makes an EdgePolicy in another namespace.
 func (c *Conversion) PolicyIn(namespace string, from Field, name string, spec Map) *Policy {
 	namespace = cmp.Or(namespace, c.options.Gateway.Namespace)
+	if limits, has := spec["limits"].([]Map); has {
+		spec["limits"] = validLimits(from, limits)
+	}
 	at := slices.IndexFunc(c.policies, func(p *Policy) bool {
 		return p.Namespace == namespace && p.Name == name && report.Compact(p.Spec) == report.Compact(spec)
 	})

@@ -3,6 +3,7 @@ package frame
 import (
 	"cmp"
 	"maps"
+	"math"
 	"slices"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
@@ -129,7 +130,7 @@ func policyFilter(name string) gatewayv1.HTTPRouteFilter {
 func (c *Conversion) finished(r *Route, rule *Rule) gatewayv1.HTTPRouteRule {
 	out := &Rule{HTTPRouteRule: *rule.DeepCopy()}
 	out.BackendRefs = slices.DeleteFunc(out.BackendRefs, func(b gatewayv1.HTTPBackendRef) bool {
-		return !isService(&b.BackendObjectReference) || b.Port == nil || *b.Port == 0
+		return !isService(&b.BackendObjectReference) || b.Port == nil || *b.Port < 1 || *b.Port > math.MaxUint16
 	})
 	if !r.HTTP() && (rule.closed || len(out.BackendRefs) == 0) { // the CRDs want a backend
 		out.BackendRefs = []gatewayv1.HTTPBackendRef{c.Backend(r.Source.Namespace, ClosedPolicy, 1)}

@@ -56,8 +56,8 @@ func (r *rule) addLimits(config frame.Field, common frame.Map) {
 	}
 	limits, _ := r.spec["limits"].([]frame.Map)
 	for period := range strings.FieldsSeq("second minute hour day month") {
-		if requests := config.Key(period).Int(); requests > 0 {
-			limit := frame.Map{"requests": requests, "per": period}
+		if requests := config.Key(period); requests.Exists() {
+			limit := frame.Map{"requests": requests.Int(), "per": period}
 			maps.Copy(limit, common)
 			limits = append(limits, limit)
 			r.spec["limits"] = limits

@@ -70,7 +70,7 @@ func (l *location) act(holder frame.Field) {
 		own.Rule = &frame.Rule{}
 		own.Matches = slices.Clone(l.Matches)
 		if own.pass(split.Get("action")); own.BackendRefs != nil {
-			own.BackendRefs[0].Filters, own.BackendRefs[0].Weight = own.Filters, new(int32(split.Get("weight").Int()))
+			own.BackendRefs[0].Filters, own.BackendRefs[0].Weight = own.Filters, frame.Weight(split, splits)
 		}
 		l.Matches, l.BackendRefs, l.From = own.Matches, append(l.BackendRefs, own.BackendRefs...), append(l.From, own.From...)
 		l.SessionPersistence, l.Retry, own.Rule = cmp.Or(l.SessionPersistence, own.SessionPersistence), cmp.Or(l.Retry, own.Retry), l.Rule

@@ -114,7 +114,7 @@ func (t *translation) readTraefikService(s scope, o *frame.Object, depth int) *s
 	case mirroring.Exists():
 		out = t.readService(s, mirroring, depth+1)
 		for _, f := range mirroring.Get("mirrors").Items() {
-			percent := int32(f.Get("percent").Int())
+			percent := int32(min(max(0, f.Get("percent").Int()), 100))
 			to := t.readService(s, f, depth+1)
 			out.h2c = append(out.h2c, to.h2c...)
 			for _, b := range to.backends {
