@@ -35,7 +35,7 @@ func (m *migration) judge(ctx context.Context) {
 		}
 		edge := m.file.Config
 		if gateway.OwnAddress != "" {
-			edge.LoadBalancer.Pools = []config.Pool{{Name: frame.Pool, Addresses: []string{"198.51.100.1/32"}}}
+			edge.LoadBalancer.Pools = []config.Pool{{Name: frame.Pool, Addresses: []string{"198.51.100.0/24"}}} // the Gateways that lint assumes take addresses, too
 		}
 		for _, f := range lint.Run(ctx, files, lint.Options{Config: edge, GatewayClass: m.GatewayClass}, m.Now).Findings {
 			if o := byFile[f.File]; o != nil {
@@ -128,10 +128,15 @@ func secretsIn(value any, key, namespace string, found map[snapshot.Key]bool) {
 // absent finds the messages on objects that do not exist.
 var absent = regexp.MustCompile(`there is no (Secret|Service|ConfigMap)|does not exist|tls\.crt is missing`)
 
+// standIn finds a Gateway that lint assumes in place of a missing parent.
+var standIn = regexp.MustCompile(`Gateway \S+/assumed-\d+`)
+
 // weigh adds a problem of the build to the verdicts that depend on its object.
 func (m *migration) weigh(o *frame.Manifest, f lint.Finding) {
 	finding := report.Finding{Level: report.NotServed, Subject: fmt.Sprintf("the new %s %s/%s", o.Kind, o.Namespace, o.Name), Message: problem.Text(f.Field, f.Message)}
 	switch reason := problem.Reason(f.Reason); {
+	case strings.HasPrefix(f.Field, "spec.parentRefs") && standIn.MatchString(f.Message):
+		return // that parent is judged in its own build
 	case f.Severity == lint.Error, reason == "RefNotPermitted", reason == problem.PortNotFound, reason == problem.PolicyNotShared:
 	case reason == problem.PolicyNotFound && strings.Contains(f.Message, frame.ClosedPolicy), strings.Contains(f.Message, "/"+frame.ClosedPolicy),
 		reason == problem.PolicyNotReady, reason == "NoValidCACertificate", reason == problem.UnresolvedExternalName,

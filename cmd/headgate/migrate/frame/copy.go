@@ -35,6 +35,7 @@ func (c *Conversion) copyGatewayAPI() {
 		if c.ownsGateway(o) {
 			c.owners[o] = c
 			g := &Gateway{Source: o, Namespace: o.Namespace, Name: o.Name, From: []Field{o.Field}, Annotations: map[string]string{}}
+			g.listeners = map[*Object][]gatewayv1.Listener{}
 			o.Key("spec").Decode(&g.Spec)
 			c.gateways = append(c.gateways, g)
 		}
@@ -43,6 +44,9 @@ func (c *Conversion) copyGatewayAPI() {
 		if g, _ := c.parent(o, o.Get("spec.parentRef")); g != nil {
 			c.owners[o], g.sets, g.From = c, append(g.sets, o), append(g.From, o.Field)
 			o.Key("spec").Use()
+			var listeners []gatewayv1.Listener
+			o.Get("spec.listeners").Decode(&listeners)
+			g.listeners[o] = listeners
 		}
 	}
 	for _, kind := range RouteKinds() {

@@ -32,10 +32,12 @@ type Gateway struct {
 	From               []Field
 	Annotations        map[string]string
 
-	label  string // the argument of Conversion.Gateway
-	sets   []*Object
-	layout gateways.Layout
-	routes []*Route
+	label string // the argument of Conversion.Gateway
+	sets  []*Object
+	// listeners has those of each of the sets.
+	listeners map[*Object][]gatewayv1.Listener
+	layout    gateways.Layout
+	routes    []*Route
 	// secrets are those of the listeners that were made, by port, protocol and host.
 	secrets map[string]snapshot.Key
 }
@@ -59,6 +61,17 @@ func (c *Conversion) Gateway(name string) *Gateway {
 
 // Gateways returns the copies of the input's Gateways, and those that were made.
 func (c *Conversion) Gateways() []*Gateway { return slices.Clone(c.gateways) }
+
+// ListenersOf returns those of the Gateway or ListenerSet that a parent of a route names. The caller may change their fields.
+func (g *Gateway) ListenersOf(r *Route, ref gatewayv1.ParentReference) []gatewayv1.Listener {
+	for _, set := range g.sets {
+		if ref.Kind != nil && string(*ref.Kind) == set.Kind && string(ref.Name) == set.Name &&
+			string(*cmp.Or(ref.Namespace, new(gatewayv1.Namespace(r.Source.Namespace)))) == set.Namespace {
+			return g.listeners[set]
+		}
+	}
+	return g.Spec.Listeners
+}
 
 // attach names the Gateways, and gives each route its parents among them.
 func (c *Conversion) attach() {
@@ -191,6 +204,7 @@ func (c *Conversion) writeGateway(g *Gateway) {
 	m.Routes = sourcesOf(g.routes)
 	for _, set := range g.sets {
 		spec := Plain(set.Key("spec").value)
+		spec["listeners"] = g.listeners[set]
 		spec["parentRef"] = Map{"namespace": g.Namespace, "name": g.Name}
 		c.inherit(add(set.Kind, set.Namespace, c.renamed[set], spec), set)
 	}

@@ -38,7 +38,6 @@ func (r *run) refusal(port int, protocol gatewayv1.ProtocolType) string {
 
 // dropRefusedListeners takes the routes off the listeners that headgate would refuse. That opens nothing: the whole port is not served.
 func (c *Conversion) dropRefusedListeners() {
-	refused := func(l gatewayv1.Listener) bool { return c.refusal(int(l.Port), l.Protocol) != "" }
 	for _, r := range c.routes {
 		lose := func(port int, protocol gatewayv1.ProtocolType) bool {
 			why := c.refusal(port, protocol)
@@ -49,27 +48,35 @@ func (c *Conversion) dropRefusedListeners() {
 		}
 		r.On = slices.DeleteFunc(slices.Clone(r.On), func(l Listener) bool { return lose(l.Port, l.Protocol) })
 		for i, ref := range slices.Backward(slices.Clone(r.Parents)) {
-			own := slices.DeleteFunc(slices.Clone(r.Gateways[i].Spec.Listeners), func(l gatewayv1.Listener) bool {
-				return ref.Kind != nil && *ref.Kind != "Gateway" || !Attaches(ref, l) || r.HTTP() == (schemeOf(l.Protocol) == "" || l.Protocol == gatewayv1.TLSProtocolType)
+			own := slices.DeleteFunc(slices.Clone(r.Gateways[i].ListenersOf(r, ref)), func(l gatewayv1.Listener) bool {
+				return !Attaches(ref, l) || r.HTTP() == (schemeOf(l.Protocol) == "" || l.Protocol == gatewayv1.TLSProtocolType)
 			})
 			if len(own) > 0 && len(slices.DeleteFunc(own, func(l gatewayv1.Listener) bool { return lose(int(l.Port), l.Protocol) })) == 0 {
 				r.Parents, r.Gateways = slices.Delete(slices.Clone(r.Parents), i, i+1), slices.Delete(slices.Clone(r.Gateways), i, i+1)
 			}
 		}
 	}
-	for _, g := range c.gateways {
-		for i, l := range g.Spec.Listeners {
-			if refused(l) {
-				g.Source.Get("spec.listeners").Items()[i].Note("%s", c.refusal(int(l.Port), l.Protocol))
-			}
-		}
-		if !slices.ContainsFunc(g.Spec.Listeners, refused) {
-			continue
-		}
-		if g.Spec.Listeners = slices.DeleteFunc(g.Spec.Listeners, refused); len(g.Spec.Listeners)+len(g.sets) == 0 {
-			c.gateways = slices.DeleteFunc(slices.Clone(c.gateways), func(other *Gateway) bool { return other == g })
+	c.gateways = slices.DeleteFunc(c.gateways, func(g *Gateway) bool {
+		g.sets = slices.DeleteFunc(g.sets, func(set *Object) bool {
+			g.listeners[set] = c.withoutRefused(set, g.listeners[set])
+			return len(g.listeners[set]) == 0
+		})
+		before := len(g.Spec.Listeners)
+		g.Spec.Listeners = c.withoutRefused(g.Source, g.Spec.Listeners)
+		return before > 0 && len(g.Spec.Listeners)+len(g.sets) == 0
+	})
+}
+
+// withoutRefused takes the listeners of a Gateway or ListenerSet of the input.
+func (r *run) withoutRefused(source *Object, listeners []gatewayv1.Listener) (kept []gatewayv1.Listener) {
+	for i, l := range listeners {
+		if why := r.refusal(int(l.Port), l.Protocol); why != "" {
+			source.Get("spec.listeners").Items()[i].Note("%s", why)
+		} else {
+			kept = append(kept, l)
 		}
 	}
+	return kept
 }
 
 // Attaches reports whether a reference to a Gateway includes one of its listeners.

@@ -99,10 +99,10 @@ func (x *extension) enterParent(ref gatewayv1.ParentReference, g *frame.Gateway)
 		ref.Port = new(x.in.outerPort(*ref.Port, x.route.Kind == "UDPRoute"))
 	}
 	var kept []gatewayv1.ParentReference
-	whole := true
-	for j, l := range g.Spec.Listeners {
+	whole, listeners := true, g.ListenersOf(x.route, ref)
+	for j, l := range listeners {
 		port := x.in.outerPort(l.Port, l.Protocol == gatewayv1.UDPProtocolType)
-		g.Spec.Listeners[j].Port = port
+		listeners[j].Port = port
 		forRequests := l.Protocol == gatewayv1.HTTPProtocolType || l.Protocol == gatewayv1.HTTPSProtocolType
 		if ref.SectionName != nil && *ref.SectionName != l.Name || ref.Port != nil && *ref.Port != port || forRequests != x.route.HTTP() {
 			continue
@@ -144,7 +144,7 @@ func (t *translation) extend(r *frame.Route) {
 		return to != nil
 	})
 	for i, ref := range r.Parents {
-		if slices.ContainsFunc(r.Gateways[i].Spec.Listeners, func(l gatewayv1.Listener) bool {
+		if slices.ContainsFunc(r.Gateways[i].ListenersOf(r, ref), func(l gatewayv1.Listener) bool {
 			return ref.SectionName != nil && *ref.SectionName == l.Name && l.Protocol == gatewayv1.HTTPProtocolType
 		}) {
 			scheme = "http"
