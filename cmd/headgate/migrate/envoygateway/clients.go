@@ -36,10 +36,33 @@ func (c conversion) clientTraffic(spec frame.Field, t frame.Target) {
 	} else {
 		asUsual(f, "DropHeader")
 	}
+	usualRequests(spec, t.Gateway)
 	c.clientTimeouts(spec.Get("timeout.http"))
 	c.trust(spec)
 	if f := spec.Get("tls.clientValidation"); f.Exists() {
 		c.clientValidation(f, t)
+	}
+}
+
+// usualRequests reads the settings that ask for requests as headgate passes them on.
+func usualRequests(spec frame.Field, g *frame.Gateway) {
+	for path := range strings.FieldsSeq("http1.enableTrailers http1.preserveHeaderCase headers.enableEnvoyHeaders headers.disableRateLimitHeaders") {
+		asUsual(spec.Get(path), false)
+	}
+	asUsual(spec.Get("headers.requestID"), "PreserveOrGenerate")
+	asUsual(spec.Get("headers.preserveXRequestID"), true)
+	if f := spec.Get("path.disableMergeSlashes"); f.Peek() == true {
+		f.Note("the backend gets all slashes, but headgate merges them to choose the rule")
+	}
+	for _, header := range spec.Get("headers.earlyRequestHeaders.set").Items() {
+		name, _ := header.Key("name").Peek().(string)
+		if strings.EqualFold(name, "X-Real-IP") && header.Key("value").Peek() == "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%" {
+			header.Use()
+		}
+	}
+	verifies := spec.Get("tls.clientValidation").Exists() || g.Spec.TLS != nil
+	if f := spec.Get("headers.xForwardedClientCert"); f.Exists() && !verifies && f.Key("mode").Peek() != "AlwaysForwardOnly" {
+		f.Note("without client certificates, Envoy only removes this header; so does headgate, unless it comes from one of trustedProxies")
 	}
 }
 

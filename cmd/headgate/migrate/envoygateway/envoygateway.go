@@ -28,7 +28,7 @@ func Product() frame.Product {
 		},
 		Table: []frame.Row{
 			{From: "Gateway, routes", To: "copies of headgate's class", Note: "a policy's reference to another namespace closes unless the input has its ReferenceGrant"},
-			{From: "EnvoyProxy `envoyService`", To: "`addresses`, annotations of external-dns, `clients`", Note: "pods, logs and telemetry are left out"},
+			{From: "EnvoyProxy `envoyService`", To: "`addresses`, annotations of external-dns, `clients`", Note: "pods, logs and telemetry are left out. One that is named, but not in the input, closes"},
 			{From: "BackendTrafficPolicy `timeout`, `retry`, `compression`, `requestBuffer`", To: "`timeouts`, `retry`, `compress`, `proxy`"},
 			{From: "BackendTrafficPolicy `loadBalancer`, `healthCheck.active`", To: "annotations of the Service, `sessionPersistence`", Note: "hashes of addresses and headers are listed"},
 			{From: "BackendTrafficPolicy `rateLimit`", To: "`limits`", Note: "each address counts for itself; other selectors are listed. A limit of 0 closes"},
@@ -36,13 +36,14 @@ func Product() frame.Product {
 			{From: "BackendTrafficPolicy `responseOverride`", To: "`pages`", Note: "HTML and JSON; redirects and new statuses are listed"},
 			{From: "ClientTrafficPolicy `timeout`, `tls.minVersion`; `lateResponseHeaders`", To: "headgate.yaml; a filter"},
 			{From: "ClientTrafficPolicy `trustedCIDRs`, `numTrustedHops: 1`", To: "`trustedProxies`", Note: "one hop becomes the private networks. Rules on addresses close unless their Gateway has the `trustedCIDRs` that headgate.yaml gets"},
+			{From: "ClientTrafficPolicy `disableMergeSlashes`, `requestID: PreserveOrGenerate`, an early `X-Real-IP`", To: "nothing", Note: "headgate does this anyway. `xForwardedClientCert` closes beside client certificates, or with `AlwaysForwardOnly`"},
 			{From: "ClientTrafficPolicy `clientValidation`", To: "`tls.frontend` of the Gateway", Note: "a second one for a Gateway closes"},
 			{From: "SecurityPolicy `basicAuth`, `apiKeyAuth`, `oidc`, `jwt`", To: "`authenticate`, `forward`", Note: "the policy of a route replaces that of its Gateway. `jwt` closes without an issuer, or beside `oidc` unless it reads the ID token"},
 			{From: "SecurityPolicy `extAuth`, `cors`", To: "ExternalAuth, CORS", Note: "`extAuth` closes a GRPCRoute. `recomputeRoute` closes if a route matches a header that the server may set"},
 			{From: "SecurityPolicy `authorization`", To: "`clients`, `allow`", Note: "rules on headers or paths, several scopes, and denials by more than addresses close"},
 			{From: "HTTPRouteFilter `directResponse`", To: "`respond`", Note: "other filters close"},
 			{From: "Backend with one endpoint", To: "a Service, a BackendTLSPolicy"},
-			{From: "EnvoyExtensionPolicy, EnvoyPatchPolicy", To: "closed"},
+			{From: "EnvoyExtensionPolicy, EnvoyPatchPolicy", To: "closed", Note: "a patch that only tunes a compressor is left out"},
 		},
 	}
 }
@@ -64,6 +65,9 @@ func convert(all *frame.Conversion) {
 	clients := c.attach("ClientTrafficPolicy")
 	c.attach("EnvoyExtensionPolicy")
 	c.attach("EnvoyPatchPolicy")
+	for _, o := range c.Objects("EnvoyPatchPolicy") {
+		compressorPatches(o.Key("spec"))
+	}
 	for _, g := range c.Gateways() {
 		c.proxy(g)
 	}

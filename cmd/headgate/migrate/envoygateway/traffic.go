@@ -3,6 +3,7 @@ package envoygateway
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -69,6 +70,23 @@ func (c conversion) backendTraffic(specs layers, r *frame.Route, rule *frame.Rul
 	}
 	if len(out) > 0 {
 		rule.Policies = append(rule.Policies, c.Policy(specs[0], nearest.Name, out))
+	}
+}
+
+// ofCompressor finds a JSONPath that ends at the settings of a compressor.
+var ofCompressor = regexp.MustCompile(`http_filters\[\?\(@\.name ?== ?["']envoy\.filters\.http\.compressor[.\w]*["']\)\]\.typed_config$`)
+
+// compressorPatches reads the patches of an EnvoyPatchPolicy that only tune compression. The frame closes for any other.
+func compressorPatches(spec frame.Field) {
+	asUsual(spec.Key("type"), "JSONPatch")
+	spec.Key("priority").Use()
+	for _, patch := range spec.Key("jsonPatches").Items() {
+		operation := patch.Key("operation")
+		path, _ := operation.Key("jsonPath").Peek().(string)
+		kind, typed := operation.Get("value.@type").Peek().(string) // another type would make it another filter
+		if ofCompressor.MatchString(path) && !operation.Key("from").Exists() && (!typed || strings.HasSuffix(kind, ".Compressor")) {
+			patch.Note("it tunes a compressor of Envoy; answers are compressed with gzip")
+		}
 	}
 }
 

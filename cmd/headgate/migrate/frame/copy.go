@@ -22,7 +22,7 @@ func (c *Conversion) ownsGateway(o *Object) bool {
 	if owner := c.owners[o]; owner != nil {
 		return owner == c
 	}
-	return owns || !known && !hasPart(class, strings.Fields("cilium istio nginx traefik kong contour headgate gateway-api gke")) &&
+	return owns || !known && !hasPart(class, strings.Fields("cilium istio nginx traefik kong contour headgate gateway-api gke kgateway agentgateway")) &&
 		slices.ContainsFunc(c.product.Kinds, func(k Kind) bool {
 			_, attaches := snapshot.ForeignKind(k.Group+"/v1", k.Kind)
 			return attaches && len(c.Objects(k.Kind)) > 0
