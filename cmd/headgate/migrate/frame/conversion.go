@@ -180,6 +180,9 @@ func (c *Conversion) chartOf(release *Object) string {
 	if source != nil && !slices.Contains(c.product.Charts, name) {
 		return source.Get("spec.url").text()
 	}
+	if ref.Exists() && slices.Contains(c.product.Charts, release.Name) {
+		return release.Name
+	}
 	return cmp.Or(release.Get("spec.chart.spec.chart").text(), name)
 }
 

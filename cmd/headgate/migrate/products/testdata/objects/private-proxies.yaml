@@ -99,3 +99,9 @@
 {apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: g}, spec: {gatewayClassName: eg, listeners: [{name: h, protocol: HTTP, port: 80}], infrastructure: {parametersRef: {group: gateway.envoyproxy.io, kind: EnvoyProxy, name: p}}}}
 ---
 {apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: w}, spec: {parentRefs: [{name: g}], rules: [{backendRefs: [{name: w, port: 80}]}]}}
+...
+# Without its source, the name of the release stands for the chart.
+#= IngressRoute shop/w: is closed
+{apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: traefik}, spec: {chartRef: {kind: OCIRepository, name: traefik-chart}, values: {service: {type: ClusterIP}}}}
+---
+{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: w}, spec: {entryPoints: [web], routes: [{match: "Host(`a.test`)", services: [{name: w, port: 80}]}]}}
