@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"regexp"
 	"slices"
+	"strings"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
@@ -141,4 +142,26 @@ func (c conversion) verify(backend *frame.Object, service snapshot.Key, port int
 	} else {
 		f.Close("headgate verifies a backend by its name; write sni")
 	}
+}
+
+// listBackendTLS lists backendTLS of an EnvoyProxy, as a difference for the rules that may speak TLS to a backend or to a filter's server.
+func (c conversion) listBackendTLS(r *frame.Route, rule *frame.Rule) {
+	for _, g := range r.Gateways {
+		for _, from := range g.From {
+			if f := from.Get("spec.backendTLS"); f.Exists() {
+				if f.Note("it is left out; it concerns only backends with TLS"); c.maySpeakTLS(rule) {
+					r.Source.Get("metadata.name").Differs("backendTLS of %s is not converted", f.Object())
+				}
+			}
+		}
+	}
+}
+
+// maySpeakTLS reports whether a rule has a Backend, or a name that a BackendTLSPolicy has among its targets.
+func (c conversion) maySpeakTLS(rule *frame.Rule) bool {
+	written := report.Compact(rule.HTTPRouteRule)
+	return slices.ContainsFunc(rule.From, func(f frame.Field) bool { return f.Object().Kind == "Backend" }) ||
+		slices.ContainsFunc(c.Objects("BackendTLSPolicy"), func(p *frame.Object) bool {
+			return slices.ContainsFunc(p.Get("spec.targetRefs").Items(), func(t frame.Field) bool { return strings.Contains(written, report.Compact(t.Key("name").Peek())) })
+		})
 }

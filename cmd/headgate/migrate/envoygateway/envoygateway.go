@@ -86,6 +86,7 @@ func convert(all *frame.Conversion) {
 				lateHeaders(clients[rule][0].spec.Get("headers.lateResponseHeaders"), rule)
 			}
 			listVariables(r, rule)
+			c.listBackendTLS(r, rule)
 		}
 	}
 	for _, kind := range []string{"BackendTrafficPolicy", "SecurityPolicy"} {

@@ -70,7 +70,7 @@ func (c conversion) proxy(g *frame.Gateway) {
 	if len(specs) == 0 {
 		return
 	}
-	for _, name := range []string{"backendTLS", "bootstrap", "filterOrder"} {
+	for _, name := range []string{"bootstrap", "filterOrder"} {
 		if f := specs.get(name); f.Exists() {
 			f.Differs("it is not converted")
 		}
