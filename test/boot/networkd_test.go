@@ -21,16 +21,21 @@ func (p *pair) networkd(t *testing.T) {
 		l := startLoad(t, sharedAddress)
 		l.await(t, askers)
 		before, moves := owner.removals(t), owner.moves(t)
-		owner.must(t, c.script)
-		owner.must(t, "networkctl status host0 | grep -q 'State: routable (configured)'")
-		l.await(t, afterwards)
+		removes, taken := strings.HasPrefix(c.what, "networkctl"), 0
+		for range 4 { // a removal leaves no line in the log if it meets a refresh of the address, which adds it again
+			owner.must(t, c.script)
+			owner.says(t, "networkctl status host0", "State: routable (configured)")
+			l.await(t, afterwards)
+			if taken = owner.removals(t) - before; taken > 0 || !removes {
+				break
+			}
+		}
 		p.settled(t, owner)
 		if failed := l.stop(t, c.what); failed > 0 {
 			t.Errorf("%s: %d requests failed", c.what, failed)
 		}
-		taken := owner.removals(t) - before
 		t.Logf("%s: networkd took the VIP off %d times", c.what, taken)
-		if strings.HasPrefix(c.what, "networkctl") && taken == 0 {
+		if removes && taken == 0 {
 			t.Errorf("%s: networkd left the VIP alone: nothing was tried", c.what)
 		}
 		if now := owner.moves(t); now != moves {
