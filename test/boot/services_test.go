@@ -118,6 +118,10 @@ func (p *pair) addPool(t *testing.T) {
 		h.write(t, "/etc/headgate/manifests/pooled.yaml", fmt.Sprintf(pooledObjects,
 			pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: vault.Certificate().Raw}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
 	}
+	// Only the owner gets requests, and the other host's reload for the new ports may end many seconds later. 0.2 has no status --wait.
+	for _, h := range p.hosts {
+		h.says(t, "headgate explain http://"+gatewayAddress+":81/ && headgate status && ss -Hltn", gatewayAddress+":993")
+	}
 	p.servesPool(t, p.hosts[0])
 }
 
