@@ -10,16 +10,21 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
-
-	"headgate/test/product"
 )
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
 
 // test/boot has the real systemd.
 func TestDescriptorsKeepTheirKeys(t *testing.T) {
-	path := filepath.Join(product.PublicDir(t), "notify")
+	path := filepath.Join(t.TempDir(), "notify")
 	t.Setenv(socketVariable, path)
 	systemd, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path})
-	product.Must(t, err)
+	must(t, err)
 	defer systemd.Close()
 	hears := func(want string) (files []*os.File) {
 		text, control := make([]byte, 256), make([]byte, 2048)
@@ -38,16 +43,16 @@ func TestDescriptorsKeepTheirKeys(t *testing.T) {
 	}
 
 	var ends [2]int // for reading and for writing
-	product.Must(t, unix.Pipe2(ends[:], unix.O_CLOEXEC))
+	must(t, unix.Pipe2(ends[:], unix.O_CLOEXEC))
 	put := map[int]int{}
 	for key := -2; key < 3*perMessage; key++ {
 		put[key] = ends[key&1]
 	}
-	product.Must(t, Put(put))
+	must(t, Put(put))
 	closeAll(ends[:])
 
 	taken, err := unload(hears("FDSTORE=1"))
-	product.Must(t, err)
+	must(t, err)
 	defer closeAll(slices.Collect(maps.Values(taken)))
 	hears("FDSTOREREMOVE=1")
 	for key := range put {
@@ -60,16 +65,16 @@ func TestDescriptorsKeepTheirKeys(t *testing.T) {
 
 func TestAFullCarrierLeavesTheRestToTheNext(t *testing.T) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
-	product.Must(t, err)
-	product.Must(t, unix.SetsockoptInt(pair[1], unix.SOL_SOCKET, unix.SO_SNDBUF, 1))
+	must(t, err)
+	must(t, unix.SetsockoptInt(pair[1], unix.SOL_SOCKET, unix.SO_SNDBUF, 1))
 	put, taken := map[int]int{}, map[int]int{}
 	for key := range 8 * perMessage {
 		put[key] = unix.Stderr
 	}
 	rest, err := fill(pair[1], slices.Sorted(maps.Keys(put)), put)
-	product.Must(t, err)
+	must(t, err)
 	closeAll(pair[1:])
-	product.Must(t, empty(pair[0], taken))
+	must(t, empty(pair[0], taken))
 	closeAll(append(slices.Collect(maps.Values(taken)), pair[0]))
 	if len(taken) == 0 || len(rest) == 0 || rest[0] != len(taken) || len(taken)+len(rest) != len(put) {
 		t.Errorf("of %d descriptors, %d have arrived and %d are left", len(put), len(taken), len(rest))
