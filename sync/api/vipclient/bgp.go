@@ -3,6 +3,7 @@ package vipclient
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"headgate/gateway/peering"
@@ -12,6 +13,9 @@ import (
 
 // BGPPath answers a GET with BGP. A POST makes the process read the key bgp again.
 const BGPPath = "/v1/bgp"
+
+// ServiceGroupPrefix begins the names of the VIP groups that the process makes for the addresses of pools.
+const ServiceGroupPrefix = "services-"
 
 // BGP is what `headgate bgp status -o json` prints.
 type BGP struct {
@@ -35,6 +39,13 @@ func (s Status) UnappliedBGP(c config.Config) (what, fix string) {
 	for _, g := range c.VIP.All() {
 		if mode, is := g.Mode(plan), running[g.Name]; (mode == peering.All) != (is == speaker.ByAll) || (mode == peering.Owner) != (is == speaker.ByOwner) {
 			return "the VIP process does not announce " + g.Name + " as bgp.advertisements says", restart
+		}
+		delete(running, g.Name)
+	}
+	for _, v := range s.VIPs {
+		// An empty plan proves nothing: the caller may have named only the runtime folder of the process, and not its file.
+		if !plan.Empty() && running[v.Name].BGP() && !strings.HasPrefix(v.Name, ServiceGroupPrefix) {
+			return "the VIP process still has the VIP " + v.Name + ", which is no longer configured", restart
 		}
 	}
 	lacksPeer := slices.ContainsFunc(plan.PeersOf(string(s.Host)), func(p peering.Peer) bool {

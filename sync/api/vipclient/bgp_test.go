@@ -40,3 +40,26 @@ func TestUnappliedBGP(t *testing.T) {
 		}
 	}
 }
+
+func TestUnappliedBGPAfterAVIPIsRemoved(t *testing.T) {
+	file := config.Default()
+	file.BGP = config.BGP{ASN: 1, Peers: []config.BGPPeer{{Name: "new", Address: "10.0.0.1", ASN: 2}}}
+	for _, c := range []struct {
+		running speaker.VIPStatus
+		want    string
+	}{
+		{speaker.VIPStatus{Name: "web", Mode: speaker.ByAll}, "systemctl restart headgate-vip"},
+		{speaker.VIPStatus{Name: "web", Mode: speaker.ByOwner}, "systemctl restart headgate-vip"},
+		{speaker.VIPStatus{Name: "web", Mode: speaker.ByARP}, "headgate reload"},
+		{speaker.VIPStatus{Name: "services-ecmp-ipv4", Mode: speaker.ByAll}, "headgate reload"},
+	} {
+		var s Status
+		s.VIPs = []speaker.VIPStatus{c.running}
+		if what, fix := s.UnappliedBGP(file); fix != c.want {
+			t.Errorf("%s by %q: %q and %q, want %q", c.running.Name, c.running.Mode, what, fix, c.want)
+		}
+		if what, _ := s.UnappliedBGP(config.Default()); what != "" {
+			t.Errorf("%s by %q, asked without the file: %q", c.running.Name, c.running.Mode, what)
+		}
+	}
+}

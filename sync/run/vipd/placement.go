@@ -16,6 +16,7 @@ import (
 	"headgate/gateway/ipam"
 	"headgate/gateway/peering"
 	"headgate/gateway/reach"
+	"headgate/sync/api/vipclient"
 	"headgate/sync/config"
 	"headgate/vip/nat"
 	"headgate/vip/speaker"
@@ -37,12 +38,12 @@ func groupName(a netip.Addr, plan peering.Plan) string {
 	case peering.All: // nothing is to be spread over owners
 		name = fmt.Sprintf("ecmp-ipv%d", family)
 	default:
-		return "services-" + name
+		return vipclient.ServiceGroupPrefix + name
 	}
 	if hosts := plan.Hosts(a); hosts != nil { // a host announces all addresses of a group, or none
 		name += fmt.Sprintf("-%08x", crc32.ChecksumIEEE([]byte(strings.Join(hosts, " "))))
 	}
-	return "services-" + name
+	return vipclient.ServiceGroupPrefix + name
 }
 
 // site describes the networks around this host.
