@@ -24,6 +24,8 @@ type Conversion struct {
 	classless bool
 	// values are the objects behind Values, once they were asked for.
 	values []Field
+	// replaced has the Services that take the place of a private one, by the namespace and name of its release.
+	replaced map[string][]*Object
 	// unknown names configuration that could not be read or converted. Its findings reach all routes.
 	unknown []Field
 }
@@ -200,9 +202,8 @@ func (c *Conversion) addChartObjects() {
 	}
 	for _, values := range c.Values() {
 		release := values.object
-		namespace := cmp.Or(release.Get("spec.targetNamespace").text(), release.Get("spec.destination.namespace").text(), release.Namespace)
 		for _, manifest := range c.product.ChartObjects(values) {
-			if o := NewObject(release.Origin, Plain(manifest), namespace); c.Find(o.Kind, o.Namespace, o.Name) == nil {
+			if o := NewObject(release.Origin, Plain(manifest), targetNamespace(release)); c.Find(o.Kind, o.Namespace, o.Name) == nil {
 				c.in.Add(o)
 			}
 		}

@@ -30,14 +30,57 @@ func (c *Conversion) Exposure(proxy *Object) []*Object {
 }
 
 // ChartExposure is Exposure for the values of a chart. service is the part of them that describes the proxy's Service.
-func (c *Conversion) ChartExposure(values, service Field) {
+func (c *Conversion) ChartExposure(values, service Field) []*Object {
 	if c.Runs() {
-		return
-	}
-	if IsPrivate(service, "LoadBalancer") {
-		c.closePrivate(service, values)
+		return nil
 	}
 	c.unknown = append(c.unknown, ListInternal(service.Key("annotations"))...)
+	if !IsPrivate(service, "LoadBalancer") {
+		return nil
+	}
+	services, ports := c.ReplaceService(values), map[string]bool{}
+	for _, s := range services {
+		for _, p := range s.Get("spec.ports").Items() {
+			ports[p.Key("port").text()] = true
+		}
+	}
+	if !ports["80"] || !ports["443"] {
+		c.closePrivate(service, values)
+	}
+	return services
+}
+
+// ReplaceService is for a chart whose own Service is private. It returns the public ones of the input that select the chart's proxy,
+// and makes their source ranges count.
+func (c *Conversion) ReplaceService(values Field) []*Object {
+	release, namespace := releaseName(values.object), targetNamespace(values.object)
+	labels := map[string][]string{
+		"app.kubernetes.io/name":      {cmp.Or(values.Key("nameOverride").text(), c.product.Charts[0])},
+		"app.kubernetes.io/instance":  {release, cmp.Or(values.Key("instanceLabelOverride").text(), release+"-"+namespace)},
+		"app.kubernetes.io/component": {"app", "envoy"}, // of Kong and Contour
+	}
+	services := slices.DeleteFunc(c.Objects("Service"), func(s *Object) bool {
+		selector := s.Get("spec.selector")
+		return s.Namespace != namespace || IsPrivate(s.Key("spec"), "ClusterIP") || sideService.MatchString(s.Name) || !selector.Key("app.kubernetes.io/name").Exists() ||
+			slices.ContainsFunc(selector.Keys(), func(key string) bool { return !slices.Contains(labels[key], selector.Key(key).text()) })
+	})
+	for _, s := range services {
+		c.unknown = append(c.unknown, ListInternal(s.Get("metadata.annotations"))...)
+	}
+	c.replaced[values.object.Namespace+"/"+values.object.Name] = services
+	return services
+}
+
+func releaseName(release *Object) string {
+	name := release.Name
+	if target := release.Get("spec.targetNamespace").text(); target != "" && release.Kind == "HelmRelease" {
+		name = target + "-" + name
+	}
+	return cmp.Or(release.Get("spec.releaseName").text(), release.Get("spec.source.helm.releaseName").text(), name)
+}
+
+func targetNamespace(release *Object) string {
+	return cmp.Or(release.Get("spec.targetNamespace").text(), release.Get("spec.destination.namespace").text(), release.Namespace)
 }
 
 // IsPrivate reports whether only the cluster or a tailnet gets through a Service. It takes the spec, or what a chart makes that of.
@@ -49,7 +92,8 @@ func IsPrivate(service Field, defaultType string) bool {
 // ListInternal lists and returns the annotations of a Service that ask a cloud for an internal load balancer.
 func ListInternal(annotations Field) (all []Field) {
 	for _, name := range annotations.Keys() {
-		if f := annotations.Key(name); strings.Contains(name, "internal") && f.text() != "false" || strings.EqualFold(f.text(), "internal") {
+		asks := strings.Contains(name, "internal") && !strings.HasPrefix(name, "external-dns")
+		if f := annotations.Key(name); asks && f.text() != "false" || strings.EqualFold(f.text(), "internal") {
 			f.Differs("the load balancer may have been private; give the copy an address that is as private")
 			all = append(all, f)
 		}
@@ -64,10 +108,13 @@ func (c *Conversion) closePrivate(service, pods Field) {
 	}
 }
 
+// HasHostPorts reports whether a pod's spec, or the values of a chart, give clients some ports of the node, but not all.
+func HasHostPorts(f Field) bool { return onHost(f, "") && f.Key("hostNetwork").value != true }
+
 // onHost finds a port of the node for clients in a pod, or in the values of a chart. key is that of the field.
 func onHost(f Field, key string) bool {
 	switch {
-	case key == "metrics", f.Key("name").text() == "metrics", f.Key("hostIP").text() == "127.0.0.1":
+	case sideService.MatchString("-" + key), sideService.MatchString("-"+f.Key("name").text()) && f.Key("containerPort").Exists(), f.Key("hostIP").text() == "127.0.0.1":
 		return false
 	case key == "hostNetwork", key == "hostPort", key == "useHostPort":
 		port, _ := f.value.(float64)

@@ -92,6 +92,11 @@ func (c *Conversion) balancers() map[string][]Field {
 	for _, values := range c.Values() {
 		name := values.object.Namespace + "/" + values.object.Name // k3s has two objects for one release
 		all[name] = append(all[name], SourceRangesIn(values)...)
+		for _, s := range c.replaced[name] {
+			if all[s.String()] = SourceRangesIn(s.Field); len(all[name]) == 0 {
+				delete(all, name)
+			}
+		}
 		if len(values.Get("service.additionalServices").Keys()) > 0 {
 			all["additional"] = nil
 		}

@@ -76,7 +76,7 @@ func Convert(in *Input, products []Product, o Options) *Result {
 	}
 	var found []*Conversion
 	for _, p := range products {
-		c := &Conversion{run: r, product: p, classless: len(products) == 1 && len(p.Annotations) > 0}
+		c := &Conversion{run: r, product: p, replaced: map[string][]*Object{}, classless: len(products) == 1 && len(p.Annotations) > 0}
 		if c.addChartObjects(); c.found() {
 			found, r.Products = append(found, c), append(r.Products, p)
 			c.claimIngresses()

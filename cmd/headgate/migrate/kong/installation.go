@@ -41,7 +41,11 @@ func (c *converter) readInstallations() {
 			settings[strings.ToLower(name)] = values.Key("env").Key(name)
 		}
 		c.readSettings(settings)
-		c.ChartExposure(values, values.Key("proxy"))
+		if values.Get("deployment.kong.enabled").Peek() != false { // a release may have only the controller
+			for _, s := range c.ChartExposure(values, values.Key("proxy")) {
+				c.readSourceRanges(s.Field)
+			}
+		}
 		c.readSourceRanges(values.Key("proxy"))
 		if field := values.Key("extraObjects"); strings.Contains(report.Compact(field.Peek()), kindClusterPlugin) {
 			c.CloseAll(field, "the chart makes a %s, which may restrict all routes; move it into the input, or read the cluster", kindClusterPlugin)

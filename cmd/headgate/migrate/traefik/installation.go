@@ -23,8 +23,9 @@ type installation struct {
 	// gateway is "" for the first one.
 	gateway     string
 	entryPoints []*entryPoint
-	// private has the additional Services of the chart that clients outside cannot reach.
-	private map[string]bool
+	// private has the Services of the chart that clients outside cannot reach. services take the place of the default one.
+	private  map[string]bool
+	services []*frame.Object
 	// files are the documents of the file provider.
 	files []frame.Field
 }
@@ -73,8 +74,6 @@ func (t *translation) readInstallations() {
 	for _, own := range t.Values() {
 		if !runs {
 			t.readChart(named(own.Object(), own, ofChart()), own)
-			t.ChartExposure(own, own.Get("service"))
-			t.ChartExposure(own, own.Get("service.spec"))
 		}
 	}
 	for i, in := range t.installations {
@@ -91,6 +90,7 @@ func (t *translation) readChart(in *installation, values frame.Field) {
 	in.flags = true
 	t.readEnvFrom(in, values.Get("envFrom"))
 	in.addValues(values)
+	t.readExposure(in, values)
 	others := values.Get("service.additionalServices")
 	for _, name := range others.Keys() {
 		in.private[strings.ToLower(name)] = frame.IsPrivate(others.Key(name), "") || frame.IsPrivate(others.Key(name).Key("spec"), "")
@@ -106,6 +106,19 @@ func (t *translation) readChart(in *installation, values frame.Field) {
 		}
 	}
 	t.checkMounts(in, mounts)
+}
+
+// readExposure lets the frame close all routes of a private Traefik, unless clients have another way to some entry points.
+func (t *translation) readExposure(in *installation, values frame.Field) {
+	for _, service := range []frame.Field{values.Get("service"), values.Get("service.spec")} {
+		if frame.IsPrivate(service, "") {
+			in.services = t.ReplaceService(values)
+			in.private["default"] = len(in.services) > 0 && !values.Get("hostNetwork").Bool() || frame.HasHostPorts(values)
+		}
+		if !in.private["default"] {
+			t.ChartExposure(values, service)
+		}
+	}
 }
 
 // readWorkload reports false for a program that has no entry point, such as traefik/whoami.
@@ -144,7 +157,7 @@ func (in *installation) readEntryPoints(expose func(*entryPoint)) {
 }
 
 func (in *installation) exposedByChart(e *entryPoint) {
-	exposed := e.option("expose").on()
+	exposed := e.option("expose").on() && !in.private["default"]
 	for _, service := range in.below("entrypoints." + e.name + ".expose") {
 		if e.option("expose."+service).on() && !exposed && !in.private[service] {
 			exposed, e.service = true, in.name+"-"+service
@@ -154,17 +167,22 @@ func (in *installation) exposedByChart(e *entryPoint) {
 	port, _ := strconv.Atoi(e.option("exposedport").value)
 	if e.port = onHost; exposed {
 		e.port = cmp.Or(port, e.inner)
+	} else if len(in.services) > 0 {
+		e.exposedByServices(in.services, nil, e.name)
 	}
 }
 
-func (e *entryPoint) exposedByServices(services []*frame.Object, containerPorts []frame.Field) {
-	targets := []string{strconv.Itoa(e.inner)}
+func (e *entryPoint) exposedByServices(services []*frame.Object, containerPorts []frame.Field, portNames ...string) {
+	targets := append([]string{strconv.Itoa(e.inner)}, portNames...)
 	for _, p := range containerPorts {
 		if p.Get("containerPort").Int() == e.inner {
 			targets, e.port = append(targets, p.Get("name").Text()), cmp.Or(p.Get("hostPort").Int(), e.port)
 		}
 	}
 	for i, s := range services {
+		if frame.IsPrivate(s.Key("spec"), "ClusterIP") && frame.HasHostPorts(e.from) {
+			continue
+		}
 		for _, p := range s.Get("spec.ports").Items() {
 			if slices.Contains(targets, cmp.Or(p.Get("targetPort").Text(), p.Get("port").Text())) && (p.Get("protocol").Text() == "UDP") == e.udp {
 				if e.port = p.Get("port").Int(); i > 0 && (e.port == 80 || e.port == 443 || strings.Contains(s.Name, "internal")) {
@@ -319,7 +337,7 @@ func networks(list []string) (all []string) {
 		case strings.Contains(text, "/"):
 		case strings.Contains(text, ":"):
 			text += "/128"
-		default:
+		case strings.Contains(text, "."):
 			text += "/32"
 		}
 		all = append(all, text)
