@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"headgate/cmd/headgate/migrate/report"
+	"headgate/gateway/annotations"
 )
 
 // The largest weight of a backend, and the largest limits of an EdgePolicy.
@@ -48,4 +49,20 @@ func validLimits(from Field, limits []Map) (valid []Map) {
 		lowest[counted]["requests"] = min(max(1, requests), most)
 	}
 	return valid
+}
+
+// checkNetworks closes a policy with a malformed network, and turns it into a valid one that admits nobody.
+func checkNetworks(from Field, spec Map) {
+	written := Field{value: Plain(spec)}
+	entries := append(written.Get("clients.allow").Items(), written.Get("clients.deny").Items()...)
+	for _, rule := range written.Key("allow").Items() {
+		entries = append(entries, rule.Key("clients").Items()...)
+	}
+	for _, entry := range entries {
+		if _, err := annotations.ParseNetwork(entry.text()); err != nil {
+			from.Close("%q is not a network; write one such as 10.0.0.0/8, and convert again", entry.text())
+			delete(spec, "allow")
+			spec["clients"] = Map{"deny": []string{"0.0.0.0/0", "::/0"}}
+		}
+	}
 }

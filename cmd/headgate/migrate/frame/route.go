@@ -110,6 +110,7 @@ func (c *Conversion) Policy(from Field, name string, spec Map) *Policy {
 // PolicyIn makes an EdgePolicy in another namespace.
 func (c *Conversion) PolicyIn(namespace string, from Field, name string, spec Map) *Policy {
 	namespace = cmp.Or(namespace, c.options.Gateway.Namespace)
+	checkNetworks(from, spec)
 	if limits, has := spec["limits"].([]Map); has {
 		spec["limits"] = validLimits(from, limits)
 	}
