@@ -139,7 +139,7 @@ func (m *migration) weigh(o *frame.Manifest, f lint.Finding) {
 		return // that parent is judged in its own build
 	case f.Severity == lint.Error, reason == "RefNotPermitted", reason == problem.PortNotFound, reason == problem.PolicyNotShared:
 	case reason == problem.PolicyNotFound && strings.Contains(f.Message, frame.ClosedPolicy), strings.Contains(f.Message, "/"+frame.ClosedPolicy),
-		reason == problem.PolicyNotReady, reason == "NoValidCACertificate", reason == problem.UnresolvedExternalName,
+		reason == problem.PolicyNotReady, reason == problem.CertificateNotIssued, reason == "NoValidCACertificate", reason == problem.UnresolvedExternalName,
 		reason == problem.NoMatchingParent && strings.Contains(f.Message, "is assumed"):
 		return // reported already, or only the running daemon can tell
 	case reason == problem.BackendNotFound, reason == problem.SecretNotFound, reason != problem.PolicyNotFound && absent.MatchString(f.Message):
@@ -157,6 +157,11 @@ func (m *migration) weigh(o *frame.Manifest, f lint.Finding) {
 	default:
 		finding.Level = report.Different
 	}
+	for _, l := range specOf(o).Key("listeners").Items() {
+		if finding.Level == report.NotServed && strings.HasPrefix(f.Field, l.Path()) {
+			m.loseListener(o, l, finding)
+		}
+	}
 	routes := o.Routes
 	if o.Kind == "Gateway" && (f.Severity != lint.Error || strings.HasPrefix(f.Field, "spec.listeners[")) {
 		routes = nil
@@ -169,4 +174,31 @@ func (m *migration) weigh(o *frame.Manifest, f lint.Finding) {
 	if len(routes) == 0 {
 		m.say(finding.Level, finding.Subject, "%s", finding.Message)
 	}
+}
+
+func specOf(o *frame.Manifest) frame.Field {
+	return frame.NewObject("", o.Map(), o.Namespace).Key("spec")
+}
+
+// loseListener gives the finding on a refused listener to its routes. One that does not name the listener may have others.
+func (m *migration) loseListener(parent *frame.Manifest, l frame.Field, finding report.Finding) {
+	port := l.Key("port").Int()
+	for _, o := range m.Manifests {
+		spec := specOf(o)
+		for _, ref := range spec.Key("parentRefs").Items() {
+			switch section := ref.Key("sectionName").Text(); {
+			case ref.Key("name").Text() != parent.Name, cmp.Or(ref.Key("namespace").Text(), o.Namespace) != parent.Namespace:
+			case section == l.Key("name").Text():
+				m.Verdicts[o.From].Judge(finding)
+			case section == "" && cmp.Or(ref.Key("port").Int(), port) == port && overlaps(spec.Key("hostnames").Texts(), l.Key("hostname").Text()):
+				m.Verdicts[o.From].Judge(report.Finding{Level: report.Different, Subject: finding.Subject, Message: finding.Message})
+			}
+		}
+	}
+}
+
+// overlaps reports whether a route and a listener have a host in common.
+func overlaps(hosts []string, listener string) bool {
+	covers := func(a, b string) bool { return a == b || strings.HasPrefix(a, "*") && strings.HasSuffix(b, a[1:]) }
+	return len(hosts) == 0 || listener == "" || slices.ContainsFunc(hosts, func(host string) bool { return covers(host, listener) || covers(listener, host) })
 }

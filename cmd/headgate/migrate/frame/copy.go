@@ -37,6 +37,7 @@ func (c *Conversion) copyGatewayAPI() {
 			g := &Gateway{Source: o, Namespace: o.Namespace, Name: o.Name, From: []Field{o.Field}, Annotations: map[string]string{}}
 			g.listeners = map[*Object][]gatewayv1.Listener{}
 			o.Key("spec").Decode(&g.Spec)
+			dropCoreGroup(g.Spec.Listeners)
 			c.gateways = append(c.gateways, g)
 		}
 	}
@@ -46,6 +47,7 @@ func (c *Conversion) copyGatewayAPI() {
 			o.Key("spec").Use()
 			var listeners []gatewayv1.Listener
 			o.Get("spec.listeners").Decode(&listeners)
+			dropCoreGroup(listeners)
 			g.listeners[o] = listeners
 		}
 	}
@@ -57,6 +59,17 @@ func (c *Conversion) copyGatewayAPI() {
 		}
 	}
 	c.closeForOtherPolicies()
+}
+
+// dropCoreGroup removes a spelling of the Secrets' group that Traefik accepts, and Gateway API does not.
+func dropCoreGroup(listeners []gatewayv1.Listener) {
+	for _, l := range listeners {
+		for i, ref := range cmp.Or(l.TLS, &gatewayv1.ListenerTLSConfig{}).CertificateRefs {
+			if ref.Group != nil && *ref.Group == "core" {
+				l.TLS.CertificateRefs[i].Group = nil
+			}
+		}
+	}
 }
 
 // parent returns the Gateway behind a reference and the object that it names, or nil.

@@ -142,6 +142,8 @@ func (c *Conversion) listen(r *Route, l Listener, host string, g *Gateway) {
 			r.Source.Get("metadata.name").Note("Secret %s is not used, because another route has given its listener the certificate %s", l.Secret, g.secrets[at])
 		}
 		g.layout.Listen(l.Port, l.Protocol, host, terminate(l.Protocol, l.Secret))
+	case l.ACME && host != "" && !c.ordersCertificates():
+		r.Source.Get("metadata.name").Differs("it gets the default certificate, because ACME needs a valid email address; give --set acme.email=ADDRESS")
 	case l.ACME && host != "":
 		key := "acme.domains"
 		if strings.HasPrefix(host, "*") {
@@ -150,6 +152,12 @@ func (c *Conversion) listen(r *Route, l Listener, host string, g *Gateway) {
 		c.Set(r.Source.Get("metadata.name"), key, host)
 		g.layout.Listen(l.Port, l.Protocol, host, nil)
 	}
+}
+
+// ordersCertificates reports whether headgate.yaml gets the address that turns ACME on.
+func (c *Conversion) ordersCertificates() bool {
+	w := cmp.Or(c.settings["acme.email"], &wish{values: []string{"missing"}}) // only --set gets past this value
+	return c.options.Set("acme.email", w.from.origin(), w.values...)
 }
 
 // terminate spells the mode out for the protocol TLS, whose CRD wants that.

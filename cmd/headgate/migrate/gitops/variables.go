@@ -16,6 +16,7 @@ var (
 	variableName = regexp.MustCompile(`\$\{([A-Za-z_]\w*)`)
 	ofAddress    = regexp.MustCompile(`(?i)(^|_)(IPS?|IPV4|VIP|ADDR|ADDRESS)(_|$)`)
 	ofNetwork    = regexp.MustCompile(`(?i)CIDR|SUBNET|(^|_)(NETWORK|RANGE)S?(_|$)`)
+	ofEmail      = regexp.MustCompile(`(?i)MAIL(_ADDRESS)?$`)
 	ofPort       = regexp.MustCompile(`(?i)(^|_)PORT$`)
 )
 
@@ -45,6 +46,8 @@ func (f *Files) chooseStandIns() {
 // standIn has a fixed width, so that none is the beginning of another. The addresses are those for benchmarks (RFC 2544).
 func standIn(name string, n int) string {
 	switch {
+	case ofEmail.MatchString(name):
+		return fmt.Sprintf("xvar%04dx@example.com", n)
 	case ofNetwork.MatchString(name):
 		return fmt.Sprintf("198.19.%d.%d/32", 100+n/100, 100+n%100)
 	case ofAddress.MatchString(name):
