@@ -56,7 +56,7 @@ func usualRequests(spec frame.Field, g *frame.Gateway) {
 	}
 	for _, header := range spec.Get("headers.earlyRequestHeaders.set").Items() {
 		name, _ := header.Key("name").Peek().(string)
-		if strings.EqualFold(name, "X-Real-IP") && header.Key("value").Peek() == "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%" {
+		if isRealIP(name, header.Key("value").Peek()) {
 			header.Use()
 		}
 	}
@@ -64,6 +64,23 @@ func usualRequests(spec frame.Field, g *frame.Gateway) {
 	if f := spec.Get("headers.xForwardedClientCert"); f.Exists() && !verifies && f.Key("mode").Peek() != "AlwaysForwardOnly" {
 		f.Note("without client certificates, Envoy only removes this header; so does headgate, unless it comes from one of trustedProxies")
 	}
+}
+
+// isRealIP finds the header with the client's address that headgate sends anyway.
+func isRealIP(name string, value any) bool {
+	return strings.EqualFold(name, "X-Real-IP") && value == "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%"
+}
+
+// dropRealIP removes that header from a rule's filter, and the filter if it does nothing else.
+func dropRealIP(rule *frame.Rule) {
+	rule.Filters = slices.DeleteFunc(rule.Filters, func(filter gatewayv1.HTTPRouteFilter) bool {
+		f := filter.RequestHeaderModifier
+		if f == nil {
+			return false
+		}
+		f.Set = slices.DeleteFunc(f.Set, func(h gatewayv1.HTTPHeader) bool { return isRealIP(string(h.Name), h.Value) })
+		return len(f.Set)+len(f.Add)+len(f.Remove) == 0
+	})
 }
 
 func (c conversion) clientTimeouts(http frame.Field) {
@@ -131,6 +148,9 @@ func (c conversion) trust(spec frame.Field) {
 			f.Note("a proxy inside the cluster may reach headgate from the address of its node; then add the nodes to trustedProxies")
 		case strings.HasSuffix(f.Path(), trustedHops) && f.Peek() == 1.0 && strings.Join(c.trusted, " ") == privateNetworks:
 			f.Note("Envoy trusts any sender's X-Forwarded-For, and headgate that of private addresses, for all that it serves; write the networks of your proxy into trustedProxies")
+		case strings.HasSuffix(f.Path(), "Protocol"):
+			f.Differs("connections with a PROXY header fail; if all have one, set listeners.proxyProtocol and trustedProxies, which is not possible on a Gateway's own address")
+			continue
 		default:
 			f.Differs("headgate sees the address of the proxy in front of it, until headgate.yaml names that in trustedProxies and says how it tells the client's")
 			continue

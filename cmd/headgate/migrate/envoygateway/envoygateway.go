@@ -36,7 +36,8 @@ func Product() frame.Product {
 			{From: "BackendTrafficPolicy `responseOverride`", To: "`pages`", Note: "HTML and JSON; redirects and new statuses are listed"},
 			{From: "ClientTrafficPolicy `timeout`, `tls.minVersion`; `lateResponseHeaders`", To: "headgate.yaml; a filter"},
 			{From: "ClientTrafficPolicy `trustedCIDRs`, `numTrustedHops: 1`", To: "`trustedProxies`", Note: "one hop becomes the private networks. Rules on addresses close unless their Gateway has the `trustedCIDRs` that headgate.yaml gets"},
-			{From: "ClientTrafficPolicy `disableMergeSlashes`, `requestID: PreserveOrGenerate`, an early `X-Real-IP`", To: "nothing", Note: "headgate does this anyway. `xForwardedClientCert` closes beside client certificates, or with `AlwaysForwardOnly`"},
+			{From: "ClientTrafficPolicy `disableMergeSlashes`, `requestID: PreserveOrGenerate`, `X-Real-IP` with the client's address, also in a filter", To: "nothing", Note: "headgate does this anyway. `xForwardedClientCert` closes beside client certificates, or with `AlwaysForwardOnly`"},
+			{From: "ClientTrafficPolicy `proxyProtocol`", To: "listed", Note: "`listeners.proxyProtocol` is never optional, and does not apply to a Gateway's own address"},
 			{From: "ClientTrafficPolicy `clientValidation`", To: "`tls.frontend` of the Gateway", Note: "a second one for a Gateway closes"},
 			{From: "SecurityPolicy `basicAuth`, `apiKeyAuth`, `oidc`, `jwt`", To: "`authenticate`, `forward`", Note: "the policy of a route replaces that of its Gateway. `jwt` closes without an issuer, or beside `oidc` unless it reads the ID token"},
 			{From: "SecurityPolicy `extAuth`, `cors`", To: "ExternalAuth, CORS", Note: "`extAuth` closes a GRPCRoute. `recomputeRoute` closes if a route matches a header that the server may set"},
@@ -85,6 +86,7 @@ func convert(all *frame.Conversion) {
 			if len(clients[rule]) > 0 && r.HTTP() {
 				lateHeaders(clients[rule][0].spec.Get("headers.lateResponseHeaders"), rule)
 			}
+			dropRealIP(rule)
 			listVariables(r, rule)
 			c.listBackendTLS(r, rule)
 		}
