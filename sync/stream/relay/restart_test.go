@@ -1,6 +1,8 @@
 package relay
 
 import (
+	"encoding/json"
+	"errors"
 	"io"
 	"os"
 	"path/filepath"
@@ -40,12 +42,24 @@ func TestARestartKeepsConnections(t *testing.T) {
 
 	l.check(os.Remove(filepath.Join(l.dir, controlSocket)))
 	stop()
-	c.Keep = nil
 	stop = l.run(c)
 	l.expect(connection, "again", "again")
 	l.await("the socket is back, and the counters go on", func(got []StreamStatus) bool { return got[0].Active == 2 && got[1].Connections == 1 })
 
+	// Meanwhile the daemon changes the stored table, and then removes it.
+	stop()
+	c.TableFile, tcp.Peers = filepath.Join(l.dir, "streams.json"), peersAt(l.pod("b"))
+	table, err := json.Marshal(Table{Streams: []Stream{tcp}})
+	l.check(errors.Join(err, os.WriteFile(c.TableFile, table, 0o600)))
+	stop = l.run(c)
+	l.expect(l.dial(tcp), "", "b\n")
+	stop()
+	l.check(os.Remove(c.TableFile))
+	c.Keep = nil
+	stop = l.run(c)
+	l.expect(l.dial(tcp), "", "")
+	l.expect(connection, "still", "still")
+
 	stop()
 	l.expect(connection, "", "")
-	l.expect(l.dial(tcp), "", "")
 }

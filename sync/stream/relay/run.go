@@ -91,7 +91,7 @@ func Run(ctx context.Context, c Config) error {
 }
 
 // begin continues where the previous binary or process has stopped, or else serves the stored table.
-func (r *relay) begin(c Config) error {
+func (r *relay) begin(c Config) (err error) {
 	switch number, upgraded := os.LookupEnv(stateVariable); {
 	case upgraded:
 		if err := r.inherit(number); err != nil {
@@ -101,10 +101,12 @@ func (r *relay) begin(c Config) error {
 		if err := r.resume(c.Dir, c.Kept); err != nil {
 			return fmt.Errorf("take over from the previous process (the next start does without its connections): %w", err)
 		}
+		r.loadStored(c.TableFile)
 	default:
-		if err := r.serveStored(c); err != nil {
+		if r.folder, err = (folder{noFD, noFD, noFD}).open(c.Dir); err != nil {
 			return err
 		}
+		r.loadStored(c.TableFile)
 	}
 	for _, l := range r.loops {
 		if err := l.watch(r.folder.Intake, unix.EPOLLIN|unix.EPOLLEXCLUSIVE, intake(r.folder.Intake)); err != nil {
@@ -114,18 +116,18 @@ func (r *relay) begin(c Config) error {
 	return nil
 }
 
-func (r *relay) serveStored(c Config) (err error) {
-	if r.folder, err = (folder{noFD, noFD, noFD}).open(c.Dir); err != nil {
-		return err
+// loadStored serves the stored table, which is newer than that of the previous process if the daemon has changed it in between.
+func (r *relay) loadStored(file string) {
+	table, err := os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) && file != "" && len(r.listed) > 0 {
+		table, err = []byte("{}"), nil // the file goes with the last stream
 	}
-	table, err := os.ReadFile(c.TableFile)
 	if err == nil {
 		err = r.load(table)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		r.log.Error("the stored streams cannot be used: none is served until the daemon sends them", "file", c.TableFile, "err", err)
+		r.log.Error("the stored streams cannot be used: they are not served until the daemon sends them", "file", file, "err", err)
 	}
-	return nil
 }
 
 // maintain does all that is not traffic, until ctx ends.

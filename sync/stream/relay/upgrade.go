@@ -64,7 +64,7 @@ func (r *relay) upgrade(ctx context.Context, binary string) error {
 		return fmt.Errorf("try the new binary: %w", err)
 	}
 	if !slices.Contains(strings.Fields(string(formats)), StateFormat) {
-		return errors.New("the new binary cannot take over connections; restart the stream process")
+		return errors.New("the new binary cannot take over connections; stop the stream process, and start it again")
 	}
 	defer r.pause()()
 	r.access.flush(r.log)
