@@ -10,7 +10,7 @@ concurrent=(-run '^Test(ManySecretsAtOnceEqualOneByOne|Run)$' ./gateway/compose 
 raced='^\./test/(cli|cli/endtoend|cluster|detect|netns|script)$'
 # These depend on real heartbeats, or have time-outs that may not be raised.
 quiet='^\./test/(vip|detect|conformance)$'
-longest=(./test/{boot,cni,chaos,cluster,nginx,cli,hostile,acceptance,ansible,protection})
+longest=(./test/{cni,chaos,cluster,nginx,cli,hostile,acceptance,ansible,protection})
 
 times=$(mktemp -d)
 trap 'rm -rf "$times"' EXIT
@@ -78,7 +78,7 @@ wait "$installer" && [ "$built" = 0 ] || exit
 all=$(go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | sed 's/^headgate/./') || exit
 mapfile -t computing < <(grep -E "$pure" <<<"$all")
 mapfile -t units < <(grep -vE "$pure|^\./test/" <<<"$all")
-mapfile -t waiting < <({ printf '%s\n' "${longest[@]}"; grep '^\./test/' <<<"$all"; } | grep -vE "$pure|$quiet" | awk '!seen[$0]++')
+mapfile -t waiting < <({ printf '%s\n' "${longest[@]}"; grep '^\./test/' <<<"$all"; } | grep -vE "$pure|$quiet|/boot$" | awk '!seen[$0]++')
 
 # It rewrites files of the main module, so only other modules are built beside it.
 background stage 'generated files' make generate-check
@@ -92,6 +92,8 @@ background kernel
 guest=$!
 background compute
 compilers=$!
+# Each unit of a booted host gets as much CPU time as this whole session, so that tests beside them would time out.
+package ./test/boot
 two_at_a_time
 wait "$compilers"
 

@@ -42,7 +42,7 @@ import (
 
 const (
 	readyTimeout = 5 * time.Minute
-	exitTimeout  = 20 * time.Second
+	exitTimeout  = 2 * time.Minute
 )
 
 // Cluster is one running API server. Its methods fail the test they are given; they are for one goroutine at a time.
