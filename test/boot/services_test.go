@@ -151,10 +151,18 @@ func (p *pair) restartStream(t *testing.T) {
 	if body, err := readHeld(open["TLS"]); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("after the stop, the open request got %q, %v", body, err)
 	}
-	h.says(t, "grep -qsa 'stream.tl[s]' /proc/[0-9]*/cmdline || echo none", "none")
+	h.hasNoTLSChild(t)
 	h.must(t, "systemctl start headgate-stream && headgate status --wait")
 	p.settled(t, h)
 	p.servesPool(t, h)
+}
+
+// tlsChildren prints the PIDs of the stream process's children.
+const tlsChildren = "grep -lsa 'stream.tl[s]' /proc/[0-9]*/cmdline | cut -d/ -f3"
+
+func (h *host) hasNoTLSChild(t *testing.T) {
+	t.Helper()
+	eventually(t, bootLimit, "the TLS child of "+h.name+" to end", func() bool { return h.must(t, tlsChildren) == "" })
 }
 
 // way leads to the backend through an address of the pool.
@@ -243,7 +251,8 @@ func (p *pair) holdCopied(t *testing.T) map[string]*http.Response {
 func (p *pair) removed(t *testing.T) {
 	for i, h := range p.hosts {
 		p.servesPool(t, h)
-		h.must(t, "dpkg --remove headgate")
+		h.must(t, "kill -STOP $("+tlsChildren+") && dpkg --remove headgate") // such a child does not end by itself
+		h.hasNoTLSChild(t)
 		if now := h.must(t, kernelState); now != p.pristine[i] {
 			t.Errorf("%s is left with:\n%s\nBefore the installation it had:\n%s", h.name, now, p.pristine[i])
 		}
