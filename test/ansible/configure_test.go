@@ -25,6 +25,7 @@ const onlyConfigure = `- hosts: edge
 const (
 	secretKey    = "c2VjcmV0LWtleS1vZi10aGUtdGVzdC0wMTIzNDU2Nzg="
 	secretToken  = "token-of-the-test"
+	bgpPassword  = "password-of-the-router"
 	metricsToken = "with-which-prometheus-scrapes-in-the-test"
 )
 
@@ -50,10 +51,20 @@ func edge(t *testing.T) *site {
 	return s
 }
 
+// addBGP has the VIPs announced to a router.
+func (s *site) addBGP() {
+	file := filepath.Join(s.dir, "edge1", "bgp.password")
+	s.vars["edge_bgp_passwords"] = map[string]string{file: bgpPassword}
+	s.vars["edge_bgp"] = map[string]any{
+		"asn": 64512, "peers": []map[string]any{{"address": "192.0.2.1", "asn": 64500, "passwordFile": file}}, "advertisements": []map[string]any{{"from": "all"}},
+	}
+}
+
 func TestTheRoleWritesWhatHeadgateAccepts(t *testing.T) {
 	s := edge(t)
 	s.vars["edge_metrics_listen"], s.vars["edge_metrics_allow"] = "0.0.0.0:9789", []string{"10.0.0.0/24"}
 	s.vars["edge_metrics_token"], s.vars["edge_metrics_ingress_nginx"] = metricsToken, true
+	s.addBGP()
 	dry := s.play("configure.yml", "--limit", "edge1", "--check", "--diff")
 	s.succeeds(dry)
 	if left, _ := os.ReadDir(filepath.Join(s.dir, "edge1")); len(left) != 0 {
@@ -61,19 +72,19 @@ func TestTheRoleWritesWhatHeadgateAccepts(t *testing.T) {
 	}
 	first := s.play("configure.yml", "--limit", "edge1", "--diff", "-vvv")
 	s.succeeds(first)
-	for _, secret := range []string{secretKey, secretToken, metricsToken} {
+	for _, secret := range []string{secretKey, secretToken, metricsToken, bgpPassword} {
 		if strings.Contains(dry.text+first.text, secret) {
 			t.Errorf("the output shows %q:\n%s", secret, first.text)
 		}
 	}
 	s.accepted("edge1")
 	written := product.Read(t, filepath.Join(s.dir, "edge1", "headgate.yaml"))
-	for _, part := range []string{"0.0.0.0:9789", "ingressNginx: true", "name: ci", fmt.Sprintf("%x", sha256.Sum256([]byte(metricsToken)))} {
+	for _, part := range []string{"0.0.0.0:9789", "ingressNginx: true", "name: ci", "asn: 64500", fmt.Sprintf("%x", sha256.Sum256([]byte(metricsToken)))} {
 		if !strings.Contains(written, part) {
 			t.Errorf("no %q in:\n%s", part, written)
 		}
 	}
-	s.modes(map[string]os.FileMode{"headgate.yaml": 0o644, "kubeconfig": 0o640, "gossip.key": 0o640})
+	s.modes(map[string]os.FileMode{"headgate.yaml": 0o644, "kubeconfig": 0o640, "gossip.key": 0o640, "bgp.password": 0o640})
 
 	again := s.play("configure.yml", "--limit", "edge1")
 	s.succeeds(again)
@@ -152,6 +163,8 @@ func TestAChangeRestartsWhatReadsIt(t *testing.T) {
 	}
 	change("a key of the daemon's start", "metrics", map[string]any{"listen": product.FreeAddress(t)}, "headgate")
 	set("metrics", map[string]any{"listen": ""})
+	s.addBGP()
+	change("a change from ARP to BGP", "maxBodySize", "9MiB", "headgate-vip")
 	change("a key of the VIP process", "vip", map[string]any{"priority": 90}, "headgate-vip")
 	s.vars["edge_gossip_key"] = "YW5vdGhlci1zZWNyZXQta2V5LW9mLXRoZS10ZXN0LTAxMjM0NTY="
 	change("the key of gossip", "maxBodySize", "9MiB", "headgate-vip")

@@ -71,3 +71,20 @@ test("two hosts share VIPs", async ({ page, gateway, second }) => {
   await follow(page, "1 of 1 ready");
   await expect(row(page, "db-1")).toContainText("up");
 });
+
+test("a BGP session says why it is down", async ({ page, gateway }) => {
+  gateway.configure({
+    vip: { addresses: ["198.51.100.10"], realtime: false, proxyTimeout: "10s" },
+    bgp: { asn: 64512, peers: [{ name: "tor", address: "192.0.2.2", asn: 64500 }], advertisements: [{ from: "all" }] },
+  });
+  await gateway.start();
+  gateway.startVip();
+  await gateway.signIn(page);
+  await follow(page, "VIPs");
+  await eventually(async () => {
+    await hurry(page);
+    const shown = await card(page, "BGP sessions of this host").allInnerTexts();
+    expect(shown.join()).toMatch(/tor \(192\.0\.2\.2, AS 64500\)\s*down.*179/s);
+  });
+  await look(page, "bgp");
+});
