@@ -286,9 +286,11 @@ func (p *pair) reloadBGP(t *testing.T) {
 		}
 		edit("from: all", "from: owner")
 		h.says(t, "headgate reload || true", "restart headgate-vip")
-		p.allAnnounce(t)
+		h.says(t, "! headgate bgp status", "restart headgate-vip")
+		p.announcedBy(t, p.hosts[:]...)
 
 		edit("", "")
+		p.allAnnounce(t)
 		h.must(t, "echo other >/etc/headgate/bgp.password && headgate reload")
 		p.announcedBy(t, p.hosts[1])
 		h.says(t, "headgate bgp status || true", "WrongPassword")
