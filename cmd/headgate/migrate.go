@@ -8,10 +8,10 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"headgate/cmd/headgate/migrate/convert"
-	"headgate/cmd/headgate/migrate/frame"
-	"headgate/cmd/headgate/migrate/gitops"
-	"headgate/cmd/headgate/migrate/products"
+	"headgate/migrate/convert"
+	"headgate/migrate/frame"
+	"headgate/migrate/gitops"
+	"headgate/migrate/products"
 )
 
 func newMigrate() *cobra.Command {

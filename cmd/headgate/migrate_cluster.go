@@ -13,8 +13,8 @@ import (
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/rest"
 
-	"headgate/cmd/headgate/migrate/ingressnginx"
 	"headgate/gateway/snapshot"
+	"headgate/migrate/ingressnginx"
 	"headgate/sync/source/kubewatch"
 )
 

@@ -14,9 +14,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/client-go/kubernetes"
 
-	"headgate/cmd/headgate/migrate/ingresses"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/source/ingress"
+	"headgate/migrate/ingresses"
 	"headgate/sync/config"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/manifests"

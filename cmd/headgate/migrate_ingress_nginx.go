@@ -5,8 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/headgate/migrate/ingressnginx"
 	"headgate/cmd/headgate/reference"
+	"headgate/migrate/ingressnginx"
 )
 
 type ingressNginxFlags struct {

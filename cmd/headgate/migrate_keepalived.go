@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/headgate/migrate/keepalived"
+	"headgate/migrate/keepalived"
 )
 
 type keepalivedFlags struct {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/cmd/headgate/migrate/metallb"
+	"headgate/migrate/metallb"
 	"headgate/sync/source/manifests"
 )
 

@@ -12,9 +12,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/discovery"
 
-	"headgate/cmd/headgate/migrate/frame"
-	"headgate/cmd/headgate/migrate/report"
 	"headgate/gateway/snapshot"
+	"headgate/migrate/frame"
+	"headgate/migrate/report"
 )
 
 // productReader adds the objects of a cluster to the input of a conversion.

@@ -10,7 +10,7 @@ import (
 // order lists the folders from top to bottom. A package belongs to the longest entry that contains it, and imports only from
 // that entry and from later ones.
 var order = strings.Fields(`
-	cmd
+	cmd migrate
 
 	sync/run sync/answers sync/assemble sync/acme sync/reconcile sync/status sync/source sync/stream sync/backend sync/nginx sync/telemetry
 	sync/api sync/group sync/gossip sync/config sync/host
@@ -26,8 +26,8 @@ var order = strings.Fields(`
 // apart lists the imports that are refused although the order allows them.
 var apart = map[string]string{
 	// Printing and migration ask no cluster.
-	"cmd/headgate/text":    "k8s.io",
-	"cmd/headgate/migrate": "k8s.io/client-go",
+	"cmd/headgate/text": "k8s.io",
+	"migrate":           "k8s.io/client-go",
 	// A source knows neither another source nor what is made of its claims.
 	"gateway/source": "gateway/source gateway/plan gateway/nginxconf gateway/compose gateway/luastate",
 	// The output depends on the model alone.
@@ -44,15 +44,15 @@ var apart = map[string]string{
 
 // libraries says which folders may import a library. An unlisted one is refused.
 var libraries = map[string]string{
-	"k8s.io/api":              "sync/acme/secrets cmd sync/answers sync/status sync/source gateway/compose/composetest gateway/source gateway/snapshot",
-	"k8s.io/apimachinery":     "sync/acme/secrets cmd sync/answers sync/status sync/source gateway/compose/composetest gateway/source gateway/snapshot gateway/ipam",
-	"sigs.k8s.io/gateway-api": "cmd sync/answers sync/status sync/source gateway/source gateway/filter gateway/snapshot",
+	"k8s.io/api":              "sync/acme/secrets cmd migrate sync/answers sync/status sync/source gateway/compose/composetest gateway/source gateway/snapshot",
+	"k8s.io/apimachinery":     "sync/acme/secrets cmd migrate sync/answers sync/status sync/source gateway/compose/composetest gateway/source gateway/snapshot gateway/ipam",
+	"sigs.k8s.io/gateway-api": "cmd migrate sync/answers sync/status sync/source gateway/source gateway/filter gateway/snapshot",
 	"k8s.io/client-go":        "sync/acme/secrets cmd sync/answers/check sync/answers/bundle sync/status/kubestatus sync/source/kubewatch",
 	"k8s.io/klog":             "sync/source/kubewatch",
 	"sigs.k8s.io/json":        "sync/source/manifests",
-	"sigs.k8s.io/yaml":        "cmd sync/source gateway/compose/composetest gateway/filter/blocktest",
-	"gopkg.in/evanphx":        "cmd/headgate/migrate/gitops",
-	"go.yaml.in/yaml":         "cmd sync/source/manifests sync/config",
+	"sigs.k8s.io/yaml":        "cmd migrate sync/source gateway/compose/composetest gateway/filter/blocktest",
+	"gopkg.in/evanphx":        "migrate/gitops",
+	"go.yaml.in/yaml":         "cmd migrate sync/source/manifests sync/config",
 
 	"github.com/coreos/go-systemd":        "cmd sync/run sync/nginx/nginxproc",
 	"github.com/go-jose/go-jose":          "gateway/webkey",
@@ -81,7 +81,7 @@ var libraries = map[string]string{
 
 // The pure folders only compute, and import none of the impure packages.
 const (
-	pure   = "cmd/headgate/text cmd/headgate/migrate cmd/headgate/scrapeconfig sync/source/rbac vip/election gateway"
+	pure   = "cmd/headgate/text migrate cmd/headgate/scrapeconfig sync/source/rbac vip/election gateway"
 	impure = "log log/slog math/rand math/rand/v2 net net/http os os/exec os/signal syscall"
 )
 

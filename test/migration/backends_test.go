@@ -21,8 +21,8 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"headgate/cmd/headgate/migrate/frame"
 	"headgate/gateway/snapshot"
+	"headgate/migrate/frame"
 	"headgate/sync/source/manifests"
 	"headgate/test/product"
 )

@@ -12,7 +12,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"headgate/cmd/headgate/migrate/frame"
+	"headgate/migrate/frame"
 	"headgate/test/product"
 )
 

@@ -13,12 +13,12 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 	"sigs.k8s.io/yaml"
 
-	"headgate/cmd/headgate/migrate/convert"
-	"headgate/cmd/headgate/migrate/frame"
-	"headgate/cmd/headgate/migrate/gitops"
-	"headgate/cmd/headgate/migrate/products"
-	"headgate/cmd/headgate/migrate/report"
 	"headgate/gateway/snapshot"
+	"headgate/migrate/convert"
+	"headgate/migrate/frame"
+	"headgate/migrate/gitops"
+	"headgate/migrate/products"
+	"headgate/migrate/report"
 	"headgate/sync/source/manifests"
 	"headgate/test/product"
 )

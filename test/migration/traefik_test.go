@@ -15,8 +15,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"headgate/cmd/headgate/migrate/frame"
 	"headgate/gateway/snapshot"
+	"headgate/migrate/frame"
 	"headgate/test/cluster/harness"
 	"headgate/test/product"
 )

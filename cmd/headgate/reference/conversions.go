@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"strings"
 
-	converted "headgate/cmd/headgate/migrate/products"
+	converted "headgate/migrate/products"
 )
 
 // howto finds the links of the tables that name a how-to without its folder.

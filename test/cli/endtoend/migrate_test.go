@@ -14,7 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"headgate/cmd/headgate/migrate/ingressnginx"
+	"headgate/migrate/ingressnginx"
 	"headgate/test/cluster/harness"
 	"headgate/test/product"
 )

@@ -1,0 +1,242 @@
+package contour
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/migrate/frame"
+)
+
+// restrict gives a rule its checks. Those of a route replace those of the host, so each rule names its own.
+func (h *host) restrict(rule *frame.Rule, r *route) {
+	h.filterAddresses(rule, r.field)
+	h.limitRate(rule, r.field)
+	h.verifyTokens(rule, r.field.Get("jwtVerificationPolicy"))
+	h.authorize(rule, h.spec.Get("authorization"), r.field.Get("authPolicy"))
+}
+
+// noteOverridden marks the checks of the host that no route has kept. Behind a tcpproxy they stay unread, which closes it.
+func (h *host) noteOverridden() {
+	if h.root.Get("spec.tcpproxy").Exists() {
+		return
+	}
+	for _, provider := range h.spec.Get("jwtProviders").Items() {
+		if !h.used[provider.Path()] {
+			provider.Note("no route requires it")
+		}
+	}
+	for _, key := range []string{"authorization", "ipAllowPolicy", "ipDenyPolicy", "rateLimitPolicy"} {
+		if field := h.spec.Get(key); field.Exists() && !h.used[field.Path()] {
+			field.Note("every route overrides it")
+		}
+	}
+}
+
+// keep notes that a rule is made from a field.
+func (h *host) keep(rule *frame.Rule, field frame.Field) {
+	if rule.From = append(rule.From, field); field.Object() == h.root {
+		h.used[field.Path()] = true
+	}
+}
+
+func (h *host) filterAddresses(rule *frame.Rule, holder frame.Field) {
+	if len(holder.Get("ipAllowPolicy").Items())+len(holder.Get("ipDenyPolicy").Items()) == 0 {
+		holder = h.spec
+	}
+	for _, pair := range [][2]string{{"ipAllowPolicy", "allow"}, {"ipDenyPolicy", "deny"}} {
+		field := holder.Get(pair[0])
+		var networks []string
+		for _, item := range field.Items() {
+			item.Get("source").Text() // at the edge, the peer is the client
+			networks = append(networks, item.Get("cidr").Text())
+		}
+		if networks != nil {
+			h.keep(rule, field)
+			rule.Policies = append(rule.Policies, h.Policy(field, holder.Object().Name+"-clients", frame.Map{"clients": frame.Map{pair[1]: networks}}))
+		}
+	}
+}
+
+func (h *host) limitRate(rule *frame.Rule, route frame.Field) {
+	local, ofHost := route.Get("rateLimitPolicy.local"), h.spec.Get("rateLimitPolicy")
+	if !local.Exists() {
+		local = ofHost.Get("local")
+		h.keep(rule, ofHost)
+	}
+	for _, global := range []frame.Field{route.Get("rateLimitPolicy.global"), ofHost.Get("global")} {
+		if global.Exists() && !global.Get("disabled").Bool() {
+			global.Differs("headgate asks no rate limit service, so this limit does not apply; write limits in an EdgePolicy")
+		}
+	}
+	if local.Exists() {
+		limit := frame.Map{"requests": local.Get("requests").Int(), "per": local.Get("unit").Text()}
+		local.Differs("the limit counts for each client address instead of all together, has no burst, and answers a plain 429")
+		rule.Policies = append(rule.Policies, h.Policy(local, local.Object().Name+"-limit", frame.Map{"limits": []frame.Map{limit}}))
+	}
+}
+
+func (h *host) verifyTokens(rule *frame.Rule, policy frame.Field) {
+	required, providers := policy.Get("require").Text(), h.spec.Get("jwtProviders").Items()
+	if policy.Get("disabled").Bool() && required == "" {
+		return
+	}
+	at := slices.IndexFunc(providers, func(p frame.Field) bool {
+		name, isDefault := p.Get("name").Text(), p.Get("default").Bool()
+		return required == "" && isDefault || required != "" && name == required
+	})
+	if at < 0 {
+		if required != "" {
+			policy.Close("%s has no such provider; add it to jwtProviders", h.root)
+		}
+		return
+	}
+	provider := providers[at]
+	h.keep(rule, provider)
+	if !provider.Get("forwardJWT").Bool() {
+		frame.SetHeader(rule.RequestHeaders(), "Authorization", "")
+	}
+	name := h.root.Name + "-" + strings.ToLower(provider.Get("name").Text())
+	if jwt := h.readProvider(provider, name); jwt != nil {
+		rule.Policies = append(rule.Policies, h.Policy(provider, name, frame.Map{"authenticate": []frame.Map{{"jwt": jwt}}}))
+	}
+}
+
+// readProvider returns nil if it has closed the provider.
+func (h *host) readProvider(provider frame.Field, name string) frame.Map {
+	issuer, audiences := provider.Get("issuer").Text(), provider.Get("audiences").Texts()
+	if issuer == "" {
+		provider.Close("headgate checks the issuer of every token; add issuer")
+		return nil
+	}
+	// Envoy demands only the claims that it compares.
+	jwt, remote := frame.Map{"issuer": issuer, "optionalClaims": []string{"aud", "exp", "sub"}}, provider.Get("remoteJWKS")
+	if len(audiences) > 0 {
+		jwt["audiences"], jwt["optionalClaims"] = audiences, []string{"exp", "sub"}
+	}
+	if local := provider.Get("localJWKS"); local.Exists() {
+		keys := frame.Value{Namespace: h.root.Namespace, Secret: local.Get("secretName").Text(), Key: local.Get("key").Text()}
+		jwt["secret"] = h.Secret(local, h.root.Namespace, name, map[string][]frame.Value{"keys.json": {keys}})
+		return jwt
+	}
+	jwt["jwksURL"] = remote.Get("uri").Text()
+	for _, key := range []string{"timeout", "cacheDuration", "dnsLookupFamily"} {
+		if field := remote.Get(key); field.Exists() {
+			field.Note("headgate fetches the keys in the background")
+		}
+	}
+	if validation := remote.Get("validation"); validation.Exists() {
+		validation.Differs("the server of the keys is verified with the authorities of the edge host; to use others, put them into a ConfigMap and name it in jwt.ca")
+	}
+	return jwt
+}
+
+// authorize asks the server of the host, or else the global one.
+func (h *host) authorize(rule *frame.Rule, ofHost, ofRoute frame.Field) {
+	server := h.authorization
+	if ofHost.Get("extensionRef.name").Text() != "" {
+		server = ofHost
+	}
+	disabled := h.authorization.Get("authPolicy.disabled").Bool()
+	if ofHost.Exists() { // even without an authPolicy, it turns the global server on
+		disabled = ofHost.Get("authPolicy.disabled").Bool()
+	}
+	if ofRoute.Exists() {
+		disabled = ofRoute.Get("disabled").Bool()
+	}
+	if disabled || !server.Exists() {
+		ofRoute.Use()
+		return
+	}
+	h.keep(rule, ofHost)
+	if context := ofRoute.Get("context"); len(context.Keys()) > 0 {
+		context.Close(noContext)
+	}
+	h.askServer(rule, server)
+}
+
+func (c *converter) asksGlobalServer() bool {
+	return c.authorization.Exists() && !c.authorization.Get("authPolicy.disabled").Bool()
+}
+
+// askGlobalServer is for the routes that cannot name a server of their own.
+func (c *converter) askGlobalServer(rule *frame.Rule) {
+	if c.asksGlobalServer() {
+		c.askServer(rule, c.authorization)
+	}
+}
+
+const noContext = "ExternalAuth sends no context, and the server may decide by it; have the server decide by host and path, and remove the field"
+
+func (c *converter) askServer(rule *frame.Rule, server frame.Field) {
+	rule.From = append(rule.From, server)
+	ref := server.Get("extensionRef")
+	ref.Get("apiVersion").Text()
+	key := keyIn(cmp.Or(ref.Get("namespace").Text(), server.Object().Namespace), cmp.Or(ref.Get("name").Text(), server.Get("extensionService").Text()))
+	extension := c.Find(kindExtension, key.Namespace, key.Name)
+	if extension == nil || extension.Get("spec.services").Items() == nil {
+		server.Close("ExtensionService %s is not in the input, or has no services; add it", key)
+		return
+	}
+	rule.From = append(rule.From, extension.Field)
+	auth := &gatewayv1.HTTPExternalAuthFilter{BackendRef: c.extensionBackend(extension.Get("spec"), server)}
+	if server.Get("serviceType").Text() == "http" {
+		settings := server.Get("httpSettings")
+		auth.ExternalAuthProtocol, auth.HTTPAuthConfig = gatewayv1.HTTPRouteExternalAuthHTTPProtocol, &gatewayv1.HTTPAuthConfig{
+			Path:                   settings.Get("pathPrefix").Text(),
+			AllowedRequestHeaders:  exactNames(settings.Get("allowedAuthorizationHeaders")),
+			AllowedResponseHeaders: frame.OnlyHeaders(exactNames(settings.Get("allowedUpstreamHeaders"))),
+		}
+	} else {
+		auth.ExternalAuthProtocol, auth.GRPCAuthConfig = gatewayv1.HTTPRouteExternalAuthGRPCProtocol, &gatewayv1.GRPCAuthConfig{}
+	}
+	if body := server.Get("withRequestBody"); body.Peek() != nil {
+		size := cmp.Or(body.Get("maxRequestBytes").Int(), 1024)
+		auth.ForwardBody = &gatewayv1.ForwardBodyConfig{MaxSize: uint16(min(size, math.MaxUint16))}
+		if body.Get("packAsBytes").Bool() || body.Get("allowPartialMessage").Bool() || size > math.MaxUint16 {
+			body.Differs("the server gets whole bodies of up to %d bytes, and larger ones are refused with 413", auth.ForwardBody.MaxSize)
+		}
+	}
+	if context := server.Get("authPolicy.context"); len(context.Keys()) > 0 {
+		context.Close(noContext)
+	}
+	if open := server.Get("failOpen"); open.Bool() {
+		open.Differs("requests get 500 while the server does not answer")
+	}
+	if wait := server.Get("responseTimeout"); wait.Exists() {
+		wait.Note("headgate waits 10 s for the server")
+	}
+	// The server sees the request before any filter changes it.
+	rule.Filters = slices.Insert(rule.Filters, 0, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterExternalAuth, ExternalAuth: auth})
+}
+
+func (c *converter) extensionBackend(spec, server frame.Field) gatewayv1.BackendObjectReference {
+	services := spec.Get("services").Items()
+	services[0].Get("weight").Int()
+	for _, further := range services[1:] {
+		further.Differs("ExternalAuth asks one Service, the first of the list")
+	}
+	spec.Get("protocolVersion").Text() // there is only v3
+	backend, protocol := c.backend(services[0]), cmp.Or(spec.Get("protocol").Text(), "h2")
+	switch {
+	case protocol == "http/1.1":
+		protocol = map[bool]string{true: "tls"}[spec.Get("validation").Exists()]
+	case server.Get("serviceType").Text() != "http": // a gRPC server gets HTTP/2 anyway
+		protocol = map[string]string{"h2": "tls"}[protocol]
+	}
+	c.speak(spec, backend, protocol)
+	return backend.BackendObjectReference
+}
+
+// exactNames leaves patterns unread, which closes: a client could forge a header that the server is meant to set.
+func exactNames(field frame.Field) (names []string) {
+	for _, item := range field.Items() {
+		if item.Get("ignoreCase").Bool(); item.Get("exact").Exists() {
+			names = append(names, item.Get("exact").Text())
+		}
+	}
+	return names
+}

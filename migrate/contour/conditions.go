@@ -1,0 +1,248 @@
+package contour
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/migrate/frame"
+)
+
+// conditions are those of a route together with those of the includes above it.
+type conditions struct {
+	// path is "" for the root. A prefix is compared as a string in Contour.
+	path   string
+	kind   pathKind
+	values []condition
+}
+
+type pathKind uint8
+
+const (
+	byPrefix pathKind = iota
+	byExact
+	byRegex
+)
+
+// condition is on a header or a query parameter.
+type condition struct {
+	field frame.Field
+	query bool
+	name  string
+	// exact is set if pattern matches nothing else.
+	pattern, exact string
+	// orMissing lets a negated condition hold without the header, too.
+	negated, orMissing bool
+}
+
+var slashes = regexp.MustCompile(`//+`)
+
+// and adds a list of conditions.
+func (c conditions) and(list frame.Field) conditions {
+	c.values = slices.Clone(c.values)
+	paths := 0
+	for _, item := range list.Items() {
+		for kind, key := range []string{"prefix", "exact", "regex"} {
+			text := item.Get(key).Text()
+			if text == "" {
+				continue
+			}
+			if paths++; paths > 1 || text[0] != '/' {
+				item.Close("Contour takes one path for each list of conditions, and it must begin with a slash")
+				continue
+			}
+			if c.kind = pathKind(kind); c.kind == byRegex {
+				c.path = regexp.QuoteMeta(c.path)
+			}
+			c.path = slashes.ReplaceAllString(c.path+text, "/")
+		}
+		if header := item.Get("header"); header.Exists() {
+			c.values = append(c.values, readCondition(condition{field: header, name: header.Get("name").Text()}))
+		}
+		if parameter := item.Get("queryParameter"); parameter.Exists() {
+			c.values = append(c.values, readCondition(condition{field: parameter, name: parameter.Get("name").Text(), query: true}))
+		}
+	}
+	return c
+}
+
+func readCondition(c condition) condition {
+	flags, orMissing := "", c.field.Get("treatMissingAsEmpty").Bool()
+	if c.field.Get("ignoreCase").Bool() {
+		flags = "(?i)"
+	}
+	for _, form := range [][2]string{{"exact", "%s"}, {"notexact", "%s"}, {"contains", ".*%s.*"}, {"notcontains", ".*%s.*"}, {"prefix", "%s.*"}, {"suffix", ".*%s"}} {
+		if text := c.field.Get(form[0]).Text(); text != "" {
+			c.pattern, c.negated = flags+fmt.Sprintf(form[1], regexp.QuoteMeta(text)), strings.HasPrefix(form[0], "not")
+			if c.orMissing = c.negated && orMissing; form[0] == "exact" && flags == "" {
+				c.exact = text
+			}
+		}
+	}
+	switch present, absent, regex := c.field.Get("present").Bool(), c.field.Get("notpresent").Bool(), c.field.Get("regex").Text(); {
+	case regex != "":
+		c.pattern = regex
+	case present || absent:
+		c.pattern, c.negated, c.orMissing = ".*", absent, absent
+	case c.pattern == "":
+		c.field.Close("the condition compares nothing; write exact, contains, regex or present")
+		c.pattern = ".*"
+	}
+	return c
+}
+
+// key is the same for conditions that match the same requests.
+func (c conditions) key() string {
+	var values []string
+	for _, v := range c.values {
+		values = append(values, fmt.Sprint(v.query, strings.ToLower(v.name), " ", v.pattern, v.negated, v.orMissing))
+	}
+	slices.Sort(values)
+	return fmt.Sprint(c.kind, cmp.Or(c.path, "/"), slices.Compact(values))
+}
+
+// settleConditions does what depends on the other routes of the host.
+func (h *host) settleConditions() {
+	routes, byKey := h.routes(), map[string]*route{}
+	for _, r := range routes {
+		earlier := byKey[r.key()]
+		switch {
+		case earlier == nil:
+		case r.broken:
+			r.replaced = true
+			continue
+		default:
+			if earlier.replaced = true; !earlier.broken {
+				earlier.field.Note("%s of %s has the same conditions, and Contour serves that one", r.field.Path(), r.field.Object())
+			}
+		}
+		byKey[r.key()] = r
+	}
+	for _, r := range routes {
+		withSlash := r.conditions
+		withSlash.path += "/"
+		if r.kind == byPrefix && r.path != "" && byKey[withSlash.key()] != nil {
+			r.kind, r.narrowed = byExact, r.path // all that is left to it of whole segments
+		}
+		for i, v := range r.values {
+			opposite := r.conditions
+			opposite.values = slices.Clone(r.values)
+			opposite.values[i].negated, opposite.values[i].orMissing = false, false
+			if v.orMissing && !r.replaced && byKey[opposite.key()] == nil {
+				v.field.Close("Gateway API cannot match a missing header; add a route with the opposite condition, which then goes first")
+			}
+		}
+	}
+}
+
+// keepBarePaths leaves /a to the route that has it in Contour, if the prefix /a/ has other checks. That prefix would take it.
+func (h *host) keepBarePaths() {
+	routes := slices.DeleteFunc(h.routes(), func(r *route) bool { return r.replaced })
+	for _, r := range routes {
+		bare, hasSlash := strings.CutSuffix(r.path, "/")
+		// Contour adds /a itself to a prefix that is replaced.
+		if r.kind != byPrefix || !hasSlash || bare == "" || r.field.Get("pathRewritePolicy").Exists() {
+			continue
+		}
+		outer := outerRoute(routes, bare)
+		if outer == nil || outer.kind != byPrefix || outer.checks() == r.checks() {
+			continue
+		}
+		exact := *outer
+		exact.kind, exact.path, exact.narrowed = byExact, bare, cmp.Or(outer.path, "/")
+		routes = append(routes, &exact)
+		for _, m := range h.members {
+			if slices.Contains(m.routes, outer) {
+				m.routes = append(m.routes, &exact)
+			}
+		}
+	}
+}
+
+// outerRoute returns the route without further conditions that gets a path, or nil.
+func outerRoute(routes []*route, path string) (found *route) {
+	for _, r := range routes {
+		switch {
+		case r.values != nil:
+		case r.kind == byExact && r.path == path:
+			return r
+		case r.kind == byRegex:
+			if matches, _ := regexp.MatchString("^(?:"+r.path+")$", path); matches { // the judge reports a wrong one
+				return r
+			}
+		case r.kind == byPrefix && strings.HasPrefix(path, r.path) && (found == nil || len(r.path) > len(found.path)):
+			found = r
+		}
+	}
+	return found
+}
+
+// checks is the same for routes that admit the same clients.
+func (r *route) checks() string {
+	text := strconv.FormatBool(r.broken)
+	for _, key := range []string{"ipAllowPolicy", "ipDenyPolicy", "jwtVerificationPolicy", "authPolicy", "directResponsePolicy"} {
+		text += fmt.Sprint(key, r.field.Get(key).Peek())
+	}
+	return text
+}
+
+func (c conditions) match() gatewayv1.HTTPRouteMatch {
+	m := frame.Prefix(cmp.Or(strings.TrimSuffix(c.path, "/"), "/"))
+	switch c.kind {
+	case byExact:
+		m = frame.Exact(c.path)
+	case byRegex:
+		m = frame.Regex(c.path)
+	case byPrefix:
+	}
+	// Only the first match on a name counts, so those of one name become one regular expression.
+	for values := slices.DeleteFunc(slices.Clone(c.values), func(v condition) bool { return v.orMissing }); len(values) > 0; {
+		first := values[0]
+		var same []condition
+		values = slices.DeleteFunc(values, func(v condition) bool {
+			if v.query == first.query && (v.name == first.name || !v.query && strings.EqualFold(v.name, first.name)) {
+				same = append(same, v)
+				return true
+			}
+			return false
+		})
+		addValue(&m, same)
+	}
+	return m
+}
+
+func addValue(m *gatewayv1.HTTPRouteMatch, same []condition) {
+	first := same[0]
+	name, value, isExact := first.name, cmp.Or(first.exact, first.pattern), first.exact != "" && len(same) == 1
+	if len(same) > 1 || first.negated {
+		value = ""
+		for _, v := range same {
+			value += map[bool]string{false: "(?=", true: "(?!"}[v.negated] + "(?:" + v.pattern + ")$)"
+		}
+		value += ".*"
+	}
+	if name == ":authority" {
+		name = "Host"
+	}
+	switch {
+	case first.query:
+		m.QueryParams = append(m.QueryParams, gatewayv1.HTTPQueryParamMatch{Name: gatewayv1.HTTPHeaderName(name), Value: value})
+		if !isExact {
+			m.QueryParams[len(m.QueryParams)-1].Type = new(gatewayv1.QueryParamMatchRegularExpression)
+		}
+	case name == ":method" && isExact:
+		m.Method = new(gatewayv1.HTTPMethod(value))
+	case strings.HasPrefix(name, ":"):
+		first.field.Close("of the pseudo-headers, a match can compare :authority, and :method exactly")
+	default:
+		m.Headers = append(m.Headers, gatewayv1.HTTPHeaderMatch{Name: gatewayv1.HTTPHeaderName(name), Value: value})
+		if !isExact {
+			m.Headers[len(m.Headers)-1].Type = new(gatewayv1.HeaderMatchRegularExpression)
+		}
+	}
+}

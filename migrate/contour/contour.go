@@ -1,0 +1,106 @@
+// Package contour converts Contour's HTTPProxies, Ingresses and configuration. It is pure.
+package contour
+
+import (
+	"headgate/migrate/frame"
+)
+
+const (
+	group  = "projectcontour.io"
+	prefix = group + "/"
+
+	kindProxy, kindDelegation, kindExtension, kindConfiguration = "HTTPProxy", "TLSCertificateDelegation", "ExtensionService", "ContourConfiguration"
+	// kindDeployment has the configuration for the Gateway provisioner.
+	kindDeployment = "ContourDeployment"
+
+	// toHTTPS is the status of Envoy's redirect.
+	toHTTPS = 301
+)
+
+// Product describes Contour.
+func Product() frame.Product {
+	return frame.Product{
+		Name: "Contour", Command: "contour",
+		Kinds: []frame.Kind{
+			{Group: group, Kind: kindProxy, Resource: "httpproxies", Routes: true, Tunes: tunes()},
+			{Group: group, Kind: kindDelegation, Resource: "tlscertificatedelegations"},
+			{Group: group, Kind: kindExtension, Resource: "extensionservices", Tunes: []string{
+				"spec.loadBalancerPolicy", "spec.timeoutPolicy", "spec.circuitBreakerPolicy",
+			}},
+			{Group: group, Kind: kindConfiguration, Resource: "contourconfigurations", Tunes: []string{"spec"}},
+			{Group: group, Kind: kindDeployment, Resource: "contourdeployments", Tunes: []string{"spec"}},
+		},
+		Controllers: []string{prefix}, Classes: []string{"contour"}, Images: []string{"/contour:", "/contour@"}, Charts: []string{"contour"},
+		GuardingValues: []string{"configInline", "existingConfigMap"},
+		Annotations:    []string{prefix}, Tunes: []string{prefix + "max-*", prefix + "num-retries", prefix + "per-try-timeout"},
+		Convert: convert, Table: table(),
+	}
+}
+
+func tunes() []string {
+	return []string{
+		"spec.virtualhost.corsPolicy", "spec.virtualhost.rateLimitPolicy", "spec.tcpproxy.loadBalancerPolicy", "spec.tcpproxy.healthCheckPolicy",
+		"spec.tcpproxy.services.healthPort", "spec.routes.timeoutPolicy", "spec.routes.retryPolicy", "spec.routes.healthCheckPolicy",
+		"spec.routes.loadBalancerPolicy", "spec.routes.rateLimitPolicy", "spec.routes.cookieRewritePolicies", "spec.routes.internalRedirectPolicy",
+		"spec.routes.services.healthPort", "spec.routes.services.cookieRewritePolicies", "spec.routes.services.slowStartPolicy",
+	}
+}
+
+// converter is the work on one installation.
+type converter struct {
+	*frame.Conversion
+	settings
+	// included are the HTTPProxies that a root reaches.
+	included map[*frame.Object]bool
+	// ownProtocol has the ports, as "namespace/name:port", whose protocol an HTTPProxy sets. That overrides the annotations of the Service.
+	ownProtocol map[string]bool
+}
+
+func convert(conversion *frame.Conversion) {
+	c := &converter{Conversion: conversion, included: map[*frame.Object]bool{}, ownProtocol: map[string]bool{}}
+	c.readSettings()
+	for _, delegation := range c.Objects(kindDelegation) {
+		delegation.Get("spec.delegations").Use() // the frame writes a ReferenceGrant where one is needed
+	}
+	for _, r := range c.Routes() { // the copies of routes of Gateway API
+		for _, rule := range r.Rules {
+			if r.HTTP() {
+				c.askGlobalServer(rule)
+			}
+		}
+		if r.Kind == "GRPCRoute" && c.asksGlobalServer() {
+			r.Source.Get("spec.rules").Close("globalExtAuth applies to it, and a GRPCRoute has no ExternalAuth filter; write an HTTPRoute")
+		}
+	}
+	hosts := c.convertProxies()
+	for _, ingress := range c.Ingresses() {
+		c.convertIngress(ingress)
+	}
+	c.readServices()
+	c.delegate(hosts)
+}
+
+func table() []frame.Row {
+	return []frame.Row{
+		{From: "HTTPProxy, `includes`", To: "an HTTPRoute in each namespace, and [`delegate`](policies.md#delegate-paths-to-teams) on the Gateway", Note: "A cycle, or an include that is missing, closes its paths. Orphans are listed. Header conditions of an include do not confine a team. A wildcard also matches names with further labels"},
+		{From: "`ingressClassName`", To: "a Gateway for each class"},
+		{From: "`prefix`, `exact`, `regex`", To: "path matches", Note: "A prefix `/app` also gets a pattern for `/apple`, unless it is replaced or delegated. `/app/` also matches `/app`, unless that would change its checks"},
+		{From: "`header`, `queryParameter`", To: "matches", Note: "`notpresent` and `treatMissingAsEmpty` close, unless another route has the opposite condition"},
+		{From: "`services`: `weight`, `mirror`, `protocol`, `validation`", To: "`backendRefs`, `RequestMirror`, `appProtocol`, BackendTLSPolicy", Note: "`h2` without `validation` becomes HTTP/1.1 over TLS"},
+		{From: "`pathRewritePolicy`, `requestRedirectPolicy`, `directResponsePolicy`", To: "`URLRewrite`, `RequestRedirect`, `respond`"},
+		{From: "`requestHeadersPolicy`, `responseHeadersPolicy`, `corsPolicy`", To: "header modifiers, `CORS`", Note: "A header with a variable of Envoy is removed. An origin may have a wildcard, but no other regular expression"},
+		{From: "`timeoutPolicy`, `retryPolicy`", To: "`timeouts`, `retry`, `proxy.idleTimeout`", Note: "Envoy's default of 15 s for a whole response is not added"},
+		{From: "`healthCheckPolicy`, `loadBalancerPolicy`", To: "annotations of the Service, `sessionPersistence`", Note: "`RequestHash` and `healthPort` are listed"},
+		{From: "`tls`, `permitInsecure`, TLSCertificateDelegation", To: "listeners, a redirect with 301, ReferenceGrants", Note: "TLS versions of one host are listed"},
+		{From: "`clientValidation`", To: "`tls.frontend` of a Gateway", Note: "`crlSecret` and `skipClientCertValidation` close. Backends do not get the certificate"},
+		{From: "`tcpproxy`", To: "TLSRoute", Note: "With `passthrough`, or behind a listener that terminates TLS"},
+		{From: "`ipAllowPolicy`, `ipDenyPolicy`", To: "`clients`"},
+		{From: "`jwtProviders`", To: "`authenticate.jwt`", Note: "A provider without `issuer` closes"},
+		{From: "`authorization`, `globalExtAuth`, ExtensionService", To: "`ExternalAuth` over gRPC or HTTP", Note: "`context` closes. `failOpen` is not kept"},
+		{From: "`rateLimitPolicy`", To: "`limits`", Note: "A local limit counts for each client. Global limits are listed"},
+		{From: "`cookieRewritePolicies`, `internalRedirectPolicy`, `slowStartPolicy`", To: "listed"},
+		{From: "annotations of Ingresses", To: "redirects, `timeouts`, `retry`, certificates of other namespaces"},
+		{From: "annotations of Services", To: "`appProtocol`, `max-requests`, `max-requests-per-peer`"},
+		{From: "`contour.yaml`, ContourConfiguration, ContourDeployment, `--root-namespaces`", To: "`headgate.yaml`, and filters of each rule", Note: "All routes close if a Deployment names a configuration that the files lack"},
+	}
+}

@@ -1,0 +1,60 @@
+package contour
+
+import (
+	"regexp"
+	"strconv"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/migrate/frame"
+)
+
+// envoyVariable finds what Envoy would fill in for each request.
+var envoyVariable = regexp.MustCompile(`%(REQ\([^)]*\)(:\d+)?|(CONTOUR|DOWNSTREAM|UPSTREAM|RESPONSE|TLS)_\w+|HOSTNAME|PROTOCOL)%`)
+
+// variablesOf fills in Contour's own variables. Those of a Service are known only if there is just one.
+func variablesOf(namespace string, backends []gatewayv1.HTTPBackendRef) *strings.Replacer {
+	pairs := []string{"%CONTOUR_NAMESPACE%", namespace}
+	if len(backends) == 1 && backends[0].Port != nil {
+		pairs = append(pairs, "%CONTOUR_SERVICE_NAME%", string(backends[0].Name), "%CONTOUR_SERVICE_PORT%", strconv.Itoa(int(*backends[0].Port)))
+	}
+	return strings.NewReplacer(pairs...)
+}
+
+// editHeaders adds two header policies to a rule. They replace what it does to the same headers.
+func editHeaders(rule *frame.Rule, request, response frame.Field, variables *strings.Replacer) {
+	eachEdit(request, variables, func(name, value string) {
+		switch {
+		case !strings.EqualFold(name, "Host"):
+			frame.SetHeader(rule.RequestHeaders(), name, value)
+		case value != "" && rule.BackendRefs != nil:
+			rule.Rewrite().Hostname = new(gatewayv1.PreciseHostname(value))
+		}
+	})
+	eachEdit(response, variables, func(name, value string) { frame.SetHeader(rule.ResponseHeaders(), name, value) })
+}
+
+// eachEdit gives "" as the value of a header that is to be removed. An HTTPProxy has a list below set, and the configuration a mapping.
+func eachEdit(policy frame.Field, variables *strings.Replacer, edit func(name, value string)) {
+	set := func(name string, field frame.Field) {
+		value := variables.Replace(field.Text())
+		if envoyVariable.MatchString(value) {
+			field.Differs("a value cannot have variables, so the header %s is not set, and what a client sends under that name is removed", name)
+			value = ""
+		}
+		edit(name, value)
+	}
+	if _, isList := policy.Get("set").Peek().([]any); isList {
+		for _, item := range policy.Get("set").Items() {
+			set(item.Get("name").Text(), item.Get("value"))
+		}
+	} else {
+		for _, name := range policy.Get("set").Keys() {
+			set(name, policy.Get("set").Key(name))
+		}
+	}
+	for _, name := range policy.Get("remove").Texts() {
+		edit(name, "")
+	}
+}

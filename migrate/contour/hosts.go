@@ -1,0 +1,206 @@
+package contour
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"headgate/migrate/frame"
+)
+
+// host is a root HTTPProxy with all that it includes.
+type host struct {
+	*converter
+	root *frame.Object
+	// spec is its virtualhost.
+	spec frame.Field
+	name string
+	// gateway is "" for the product's own.
+	gateway string
+	// from are the fields of the root that concern all routes of the host.
+	from    []frame.Field
+	members []*member
+	// used has the paths of the checks of the root that some route keeps.
+	used map[string]bool
+}
+
+// member is an HTTPProxy at one place in the tree of includes.
+type member struct {
+	proxy *frame.Object
+	// conditions are those of the includes that lead to it, and via are those includes.
+	conditions conditions
+	via        []frame.Field
+	routes     []*route
+}
+
+// route is an entry of spec.routes, or an include that leads nowhere.
+type route struct {
+	field frame.Field
+	conditions
+	namespace string
+	// broken is set for an include, and replaced if a later route has the same conditions.
+	broken, replaced bool
+	// narrowed is the prefix as it was written, if the route has become an exact one.
+	narrowed string
+}
+
+// A tree in which each HTTPProxy includes the next one twice doubles at every level.
+const maxMembers = 1000
+
+func (c *converter) convertProxies() (hosts []*host) {
+	for _, proxy := range c.Objects(kindProxy) {
+		if spec := proxy.Get("spec.virtualhost"); spec.Exists() {
+			hosts = append(hosts, &host{
+				converter: c, root: proxy, spec: spec, name: strings.ToLower(spec.Get("fqdn").Text()), gateway: gatewayOf(proxy), used: map[string]bool{},
+			})
+		}
+	}
+	for _, h := range hosts {
+		twin := slices.IndexFunc(hosts, func(other *host) bool { return other != h && other.name == h.name && other.gateway == h.gateway })
+		switch fqdn := h.spec.Get("fqdn"); {
+		case twin >= 0:
+			fqdn.Close("%s has the same host name, so Contour serves neither; remove one of them", hosts[twin].root)
+		case c.rootNamespaces != nil && !slices.Contains(c.rootNamespaces, h.root.Namespace):
+			fqdn.Close("the namespace is not among Contour's root namespaces, so Contour does not serve the host")
+		}
+	}
+	for _, h := range hosts {
+		if h.name == "" {
+			h.root.Get("spec").Close("the virtualhost has no fqdn, so Contour does not serve it")
+			continue
+		}
+		h.convert()
+	}
+	for _, proxy := range c.Objects(kindProxy) {
+		if status := proxy.Get("status.currentStatus"); status.Peek() == "invalid" {
+			status.Differs("Contour calls it invalid, so the copy may serve what Contour does not; correct what its status says, or delete it")
+		}
+		if !c.included[proxy] && !proxy.Get("spec.virtualhost").Exists() {
+			gatewayOf(proxy)
+			proxy.Get("spec").Differs("no root HTTPProxy in the input includes it, so it has no host name and is not converted; add its root to the input, or delete it")
+		}
+	}
+	return hosts
+}
+
+// gatewayOf keeps the classes of several installations apart, for one of them may be private.
+func gatewayOf(proxy *frame.Object) string {
+	class := cmp.Or(proxy.Annotation(prefix+"ingress.class").Text(), proxy.Annotation("kubernetes.io/ingress.class").Text(), proxy.Get("spec.ingressClassName").Text())
+	if class == "contour" {
+		return ""
+	}
+	return strings.TrimPrefix(class, "contour-")
+}
+
+func (h *host) convert() {
+	// Routes can override these, so they are in the From of the rules that they apply to.
+	ofRules := []string{"authorization", "jwtProviders", "ipAllowPolicy", "ipDenyPolicy", "rateLimitPolicy"}
+	for _, key := range h.spec.Keys() {
+		if !slices.Contains(ofRules, key) {
+			h.from = append(h.from, h.spec.Key(key))
+		}
+	}
+	for _, key := range h.root.Get("spec").Keys() {
+		if !slices.Contains([]string{"virtualhost", "routes", "includes", "tcpproxy"}, key) {
+			h.from = append(h.from, h.root.Get("spec").Key(key))
+		}
+	}
+	if strings.HasPrefix(h.name, "*") {
+		h.spec.Get("fqdn").Note("the wildcard also matches names with further labels")
+	}
+	secure := h.secureListener()
+	h.include(&member{proxy: h.root}, nil)
+	h.settleConditions()
+	h.keepBarePaths()
+	if h.root.Get("spec.tcpproxy").Exists() {
+		h.convertTCP(secure)
+	}
+	for _, m := range h.members {
+		h.addRoutes(m, secure)
+	}
+	h.noteOverridden()
+}
+
+// include adds a member behind those that it includes. That is the order in which Contour lets routes replace each other.
+func (h *host) include(m *member, above []*frame.Object) {
+	h.included[m.proxy], above = true, append(slices.Clip(above), m.proxy)
+	gatewayOf(m.proxy) // the root decides
+	var seen []string
+	for _, include := range m.proxy.Get("spec.includes").Items() {
+		namespace, name := cmp.Or(include.Get("namespace").Text(), m.proxy.Namespace), include.Get("name").Text()
+		child, all := h.Find(kindProxy, namespace, name), m.conditions.and(include.Get("conditions"))
+		key := all.key()
+		switch {
+		case key != m.conditions.key() && slices.Contains(seen, key):
+			include.Note("an earlier include has the same conditions, so Contour ignores this one")
+			continue
+		case all.kind != m.conditions.kind:
+			include.Close("an include may have no exact or regex condition, so Contour ignores it")
+		case child == nil:
+			include.Close("HTTPProxy %s/%s is not in the input; add it, or remove the include", namespace, name)
+		case slices.Contains(above, child):
+			include.Close("%s includes itself this way; remove the include", child)
+		case child.Get("spec.virtualhost").Exists():
+			include.Close("%s has a virtualhost, and Contour includes no root; remove the include", child)
+		case len(h.members)+len(above) > maxMembers:
+			include.Close("the host has more than %d includes; split it", maxMembers)
+		default:
+			seen = append(seen, key)
+			h.include(&member{proxy: child, conditions: all, via: append(slices.Clip(m.via), include)}, above)
+			continue
+		}
+		m.routes = append(m.routes, &route{field: include, conditions: all, namespace: m.proxy.Namespace, broken: true})
+	}
+	for _, field := range m.proxy.Get("spec.routes").Items() {
+		m.routes = append(m.routes, &route{field: field, conditions: m.conditions.and(field.Get("conditions")), namespace: m.proxy.Namespace})
+	}
+	h.members = append(h.members, m)
+}
+
+func (h *host) routes() (all []*route) {
+	for _, m := range h.members {
+		all = append(all, m.routes...)
+	}
+	return all
+}
+
+// addRoutes writes the routes of a member: one for those that need TLS, and one for the others.
+func (h *host) addRoutes(m *member, secure *frame.Listener) {
+	plain := frame.HTTP()
+	plain.Gateway = h.gateway
+	on := []frame.Listener{plain}
+	if secure != nil && !h.root.Get("spec.tcpproxy").Exists() {
+		on = append(on, *secure)
+	}
+	var redirected, direct []*frame.Rule
+	for _, r := range m.routes {
+		if r.replaced {
+			continue
+		}
+		if insecure := r.field.Get("permitInsecure").Bool(); secure != nil && (!insecure || h.alwaysSecure) {
+			redirected = append(redirected, h.rule(m, r))
+		} else {
+			direct = append(direct, h.rule(m, r))
+		}
+	}
+	name := ""
+	add := func(rules []*frame.Rule) *frame.Route {
+		return h.AddRoute(&frame.Route{
+			Source: m.proxy, Name: name, Hostnames: []string{h.name}, On: slices.Clone(on), Rules: rules, From: slices.Concat(h.from, m.via),
+		})
+	}
+	switch {
+	case redirected == nil:
+	case len(on) == 1: // TLS goes to the tcpproxy
+		for _, rule := range redirected {
+			rule.Filters, rule.BackendRefs, rule.Policies = append(rule.Filters[:0], frame.ToHTTPS(toHTTPS)), nil, nil
+		}
+		direct = append(direct, redirected...)
+	default:
+		h.RedirectToHTTPS(add(redirected), toHTTPS)
+		name = m.proxy.Name + "-insecure"
+	}
+	if direct != nil {
+		add(direct)
+	}
+}

@@ -1,0 +1,54 @@
+package contour
+
+import (
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/migrate/frame"
+	"headgate/migrate/ingresses"
+)
+
+func (c *converter) convertIngress(ingress *frame.Object) {
+	annotation := func(name string) frame.Field { return ingress.Annotation(prefix + name) }
+	annotation("websocket-routes").Text() // they always work
+	limitVersions(annotation("tls-minimum-protocol-version"), annotation("tls-maximum-protocol-version"))
+	gateway, certificates := gatewayOf(ingress), annotation("tls-cert-namespace")
+	certificates.Text()
+	ingresses.Convert(c.Conversion, ingress, func(r *frame.Route) {
+		for i := range r.On {
+			l := &r.On[i]
+			if l.Gateway = gateway; l.Secret.Name != "" && certificates.Text() != "" {
+				l.Secret = c.delegated(certificates, keyIn(certificates.Text(), l.Secret.Name))
+			}
+		}
+		for _, rule := range r.Rules {
+			c.convertPath(rule, ingress)
+		}
+		switch allowHTTP := ingress.Annotation("kubernetes.io/ingress.allow-http"); {
+		case ingress.Annotation("ingress.kubernetes.io/force-ssl-redirect").Text() == "true":
+			c.RedirectToHTTPS(r, toHTTPS)
+		case allowHTTP.Text() != "false":
+		case len(r.On) == 1:
+			allowHTTP.Close("a host of the Ingress has no TLS either, so Contour does not serve it")
+		default:
+			r.On = slices.DeleteFunc(r.On, func(l frame.Listener) bool { return l.Protocol == gatewayv1.HTTPProtocolType })
+		}
+	})
+}
+
+func (c *converter) convertPath(rule *frame.Rule, ingress *frame.Object) {
+	kind, path := rule.From[0].Get("pathType").Text(), rule.From[0].Get("path").Text()
+	if kind != "Prefix" && kind != "Exact" && strings.ContainsAny(path, "^+*[]%") {
+		rule.Matches = []gatewayv1.HTTPRouteMatch{frame.Regex(path)}
+	}
+	limitTime(rule, ingress.Annotation(prefix+"response-timeout"))
+	if on := ingress.Annotation(prefix + "retry-on"); on.Text() != "" {
+		retry(rule, ingress.Annotation(prefix+"num-retries"), ingress.Annotation(prefix+"per-try-timeout"), retriedCodes(on, list(on.Text()), nil))
+	}
+	if c.headersOfIngresses {
+		editHeaders(rule, c.requestHeaders, c.responseHeaders, variablesOf(ingress.Namespace, rule.BackendRefs))
+	}
+	c.askGlobalServer(rule)
+}

@@ -1,0 +1,222 @@
+package contour
+
+import (
+	"cmp"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/units"
+	"headgate/migrate/frame"
+)
+
+// rule converts a route of a member.
+func (h *host) rule(m *member, r *route) *frame.Rule {
+	rule := &frame.Rule{From: []frame.Field{r.field}}
+	rule.Matches = []gatewayv1.HTTPRouteMatch{r.match()}
+	if !r.broken {
+		h.fill(rule, r)
+	}
+	switch {
+	case r.kind != byPrefix && r.narrowed != r.path || strings.HasSuffix(r.path, "/"):
+	case r.namespace != h.root.Namespace && r.path == m.conditions.path:
+		r.field.Differs("%s", frame.PrefixDiffers(r.path, "go to other rules", "a namespace is confined to whole segments"))
+	default:
+		rule.StringPrefix = r.path
+	}
+	return rule
+}
+
+func (h *host) fill(rule *frame.Rule, r *route) {
+	field := r.field
+	field.Get("enableWebsockets").Bool() // they always work
+	h.convertCORS(rule)
+	h.restrict(rule, r)
+	switch redirect, direct := field.Get("requestRedirectPolicy"), field.Get("directResponsePolicy"); {
+	case redirect.Exists():
+		rule.Filters = append(rule.Filters, r.redirect(redirect))
+	case direct.Exists():
+		answer := frame.Map{"status": direct.Get("statusCode").Int()}
+		if body := direct.Get("body").Text(); body != "" {
+			answer["body"] = body
+		}
+		rule.Policies = append(rule.Policies, h.Policy(direct, field.Object().Name+"-answer", frame.Map{"respond": answer}))
+	default:
+		h.addBackends(rule, r)
+		r.rewrite(rule)
+		h.tune(rule, field)
+	}
+	variables := variablesOf(r.namespace, rule.BackendRefs)
+	editHeaders(rule, h.requestHeaders, h.responseHeaders, variables)
+	editHeaders(rule, field.Get("requestHeadersPolicy"), field.Get("responseHeadersPolicy"), variables)
+	rule.From = append(rule.From, h.requestHeaders, h.responseHeaders)
+	if h.spec.Get("tls.clientValidation.forwardClientCertificate").Exists() { // the backend trusts it
+		frame.SetHeader(rule.RequestHeaders(), "X-Forwarded-Client-Cert", "")
+	}
+}
+
+// newPath replaces what the route has matched.
+func (r *route) newPath(replacement string) *gatewayv1.HTTPPathModifier {
+	if r.kind != byPrefix {
+		return frame.ReplacePath(replacement + strings.TrimPrefix(r.path, cmp.Or(r.narrowed, r.path)))
+	}
+	return frame.ReplacePrefix(replacement)
+}
+
+// rewrite takes the replacement for the prefix that the includes have added up to, or else the one for all prefixes.
+func (r *route) rewrite(rule *frame.Rule) {
+	replacements := map[string]string{}
+	for _, item := range r.field.Get("pathRewritePolicy.replacePrefix").Items() {
+		replacements[item.Get("prefix").Text()] = item.Get("replacement").Text()
+	}
+	if replacement := cmp.Or(replacements[cmp.Or(r.narrowed, r.path, "/")], replacements[""]); replacement != "" {
+		if rule.Rewrite().Path = r.newPath(replacement); cmp.Or(r.path, "/") == "/" && !strings.HasSuffix(replacement, "/") {
+			r.field.Get("pathRewritePolicy").Differs("Envoy turns /a into %sa, and headgate into %[1]s/a; end the replacement with a slash", replacement)
+		}
+	}
+}
+
+func (r *route) redirect(field frame.Field) gatewayv1.HTTPRouteFilter {
+	const found = 302
+	to := &gatewayv1.HTTPRequestRedirectFilter{StatusCode: new(cmp.Or(field.Get("statusCode").Int(), found))}
+	if scheme := field.Get("scheme").Text(); scheme != "" {
+		to.Scheme = &scheme
+	}
+	if name := field.Get("hostname").Text(); name != "" {
+		to.Hostname = new(gatewayv1.PreciseHostname(name))
+	}
+	if port := field.Get("port").Int(); port != 0 {
+		to.Port = new(gatewayv1.PortNumber(port))
+	}
+	if path := field.Get("path").Text(); path != "" {
+		to.Path = frame.ReplacePath(path)
+	} else if replacement := field.Get("prefix").Text(); replacement != "" {
+		to.Path = r.newPath(replacement)
+	}
+	return gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestRedirect, RequestRedirect: to}
+}
+
+func (h *host) tune(rule *frame.Rule, field frame.Field) {
+	h.noteAffinityCookie(field)
+	limitTime(rule, field.Get("timeoutPolicy.response"))
+	idle := field.Get("timeoutPolicy.idle")
+	if d, set := timeout(idle); set {
+		rule.Policies = append(rule.Policies, h.Policy(idle, field.Object().Name+"-idle", frame.Map{"proxy": frame.Map{"idleTimeout": longest(d)}}))
+	}
+	if kept := field.Get("timeoutPolicy.idleConnection"); kept.Exists() {
+		kept.Note("upstreamKeepAlive.timeout sets that for all backends")
+	}
+	if policy := field.Get("retryPolicy"); policy.Exists() {
+		on := policy.Get("retryOn")
+		conditions := on.Texts()
+		if conditions == nil {
+			conditions = []string{"5xx"}
+		}
+		var statuses []int
+		for _, status := range policy.Get("retriableStatusCodes").Items() {
+			statuses = append(statuses, status.Int())
+		}
+		retry(rule, policy.Get("count"), policy.Get("perTryTimeout"), retriedCodes(on, conditions, statuses))
+	}
+}
+
+// noteAffinityCookie takes a rewrite of Contour's own cookie that asks for what the cookie of headgate has anyway.
+func (h *host) noteAffinityCookie(route frame.Field) {
+	usual := frame.Map{"name": "X-Contour-Session-Affinity", "pathRewrite": frame.Map{"value": "/"}, "sameSite": "Lax", "secure": h.spec.Get("tls").Exists()}
+	for _, policy := range route.Get("cookieRewritePolicies").Items() {
+		if !slices.ContainsFunc(policy.Keys(), func(key string) bool { return !reflect.DeepEqual(policy.Key(key).Peek(), usual[key]) }) {
+			policy.Note("the session cookie of headgate has these attributes")
+		}
+	}
+}
+
+// timeout reads a time of Contour. It is 0 for "infinity"; "0s" means that it is not set.
+func timeout(field frame.Field) (d time.Duration, set bool) {
+	if text := field.Text(); text == "" || text == "infinity" || text == "infinite" {
+		return 0, text != ""
+	}
+	d = field.Duration()
+	return d, d > 0
+}
+
+// longest writes a timeout for a setting that cannot be turned off.
+func longest(d time.Duration) string { return units.Duration(cmp.Or(d, 24*time.Hour)) }
+
+func limitTime(rule *frame.Rule, field frame.Field) {
+	if d, set := timeout(field); set {
+		rule.Timeouts = &gatewayv1.HTTPRouteTimeouts{Request: frame.Duration(d)}
+	}
+}
+
+func retriedCodes(field frame.Field, conditions []string, retriable []int) (codes []int) {
+	for _, on := range conditions {
+		switch on {
+		case "5xx":
+			codes = append(codes, 500, 501, 502, 503, 504)
+		case "gateway-error":
+			codes = append(codes, 502, 503, 504)
+		case "retriable-4xx":
+			codes = append(codes, 409)
+		case "retriable-status-codes":
+			codes = append(codes, retriable...)
+		case "reset", "reset-before-request", "connect-failure", "refused-stream": // always retried
+		default:
+			field.Differs("only statuses, timeouts and failed connections are retried")
+		}
+	}
+	slices.Sort(codes)
+	return slices.Compact(codes)
+}
+
+// retry follows limitTime.
+func retry(rule *frame.Rule, count, perTry frame.Field, codes []int) {
+	attempts := cmp.Or(count.Int(), 1)
+	if d, set := timeout(perTry); set && d > 0 {
+		rule.Timeouts = cmp.Or(rule.Timeouts, &gatewayv1.HTTPRouteTimeouts{})
+		if whole := rule.Timeouts.Request; whole != nil {
+			limit, _ := time.ParseDuration(string(*whole)) // frame.Duration wrote it
+			d = min(d, cmp.Or(limit, d))
+		}
+		rule.Timeouts.BackendRequest = frame.Duration(d)
+	}
+	if attempts < 0 {
+		count.Note("a request whose connection fails is still sent to another pod")
+		return
+	}
+	rule.SetRetry(count, attempts, codes)
+}
+
+// The forms of an origin that Gateway API has, too.
+var (
+	anySubdomain = regexp.MustCompile(`^\^?(https?://)\(?(?:\.|\[[^\]]+\])[*+]\)?\\\.((?:[a-z0-9-]|\\\.)+(?::\d+)?)\$?$`)
+	plainOrigin  = regexp.MustCompile(`^(\*|https?://[\w.-]+(:\d+)?)$`)
+)
+
+func (h *host) convertCORS(rule *frame.Rule) {
+	field := h.spec.Get("corsPolicy")
+	if !field.Exists() {
+		return
+	}
+	cors := &gatewayv1.HTTPCORSFilter{MaxAge: int32(field.Get("maxAge").Duration() / time.Second)}
+	for _, item := range field.Get("allowOrigin").Items() {
+		origin := item.Text()
+		if parts := anySubdomain.FindStringSubmatch(origin); parts != nil {
+			origin = parts[1] + "*." + strings.ReplaceAll(parts[2], `\`, "")
+		} else if !plainOrigin.MatchString(origin) {
+			item.Differs("an origin cannot be a regular expression, so this one is not allowed; list the origins, or write a wildcard such as https://*.example.com")
+			continue
+		}
+		cors.AllowOrigins = append(cors.AllowOrigins, gatewayv1.CORSOrigin(origin))
+	}
+	cors.AllowMethods = frame.As[gatewayv1.HTTPMethodWithWildcard](field.Get("allowMethods").Texts())
+	cors.AllowHeaders = frame.As[gatewayv1.HTTPHeaderName](field.Get("allowHeaders").Texts())
+	cors.ExposeHeaders = frame.As[gatewayv1.HTTPHeaderName](field.Get("exposeHeaders").Texts())
+	if field.Get("allowCredentials").Bool() {
+		cors.AllowCredentials = new(true)
+	}
+	rule.Filters = append(rule.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterCORS, CORS: cors})
+}

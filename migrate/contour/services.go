@@ -1,0 +1,198 @@
+package contour
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/migrate/frame"
+)
+
+func (h *host) addBackends(rule *frame.Rule, r *route) {
+	services := r.field.Get("services").Items()
+	if services == nil {
+		r.field.Close("the route has neither services nor a redirect nor a direct response, so Contour does not serve it")
+	}
+	for _, service := range services {
+		backend := h.backend(service)
+		h.speak(service, backend, service.Get("protocol").Text())
+		if service.Get("mirror").Bool() {
+			mirror := &gatewayv1.HTTPRequestMirrorFilter{BackendRef: backend.BackendObjectReference}
+			if percent := service.Get("weight").Int(); percent > 0 {
+				mirror.Percent = new(int32(min(percent, 100)))
+			}
+			rule.Filters = append(rule.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestMirror, RequestMirror: mirror})
+			continue
+		}
+		var own frame.Rule
+		own.BackendRefs = []gatewayv1.HTTPBackendRef{backend}
+		editHeaders(&own, service.Get("requestHeadersPolicy"), service.Get("responseHeadersPolicy"), variablesOf(r.namespace, own.BackendRefs))
+		backend.Filters, backend.Weight = own.Filters, weightOf(service, services)
+		rule.BackendRefs = append(rule.BackendRefs, backend)
+	}
+	h.balance(rule, r.field, "http")
+}
+
+// backend reads name and port of an entry of services.
+func (c *converter) backend(service frame.Field) gatewayv1.HTTPBackendRef {
+	return c.Backend(service.Object().Namespace, service.Get("name").Text(), service.Get("port").Int())
+}
+
+// weightOf is nil while no Service has a weight. Once one has, those without get no requests.
+func weightOf(service frame.Field, all []frame.Field) *int32 {
+	weight := frame.Weight(service, all)
+	if len(all) == 1 || !slices.ContainsFunc(all, func(s frame.Field) bool { return s.Get("weight").Int() > 0 && !s.Get("mirror").Bool() }) {
+		return nil
+	}
+	return weight
+}
+
+func portKey(namespace string, backend gatewayv1.HTTPBackendRef) string {
+	return fmt.Sprintf("%s/%s:%d", namespace, backend.Name, *backend.Port)
+}
+
+// speak sets the protocol of a backend. holder has the fields protocol and validation.
+func (c *converter) speak(holder frame.Field, backend gatewayv1.HTTPBackendRef, protocol string) {
+	namespace, name, port := holder.Object().Namespace, string(backend.Name), int(*backend.Port)
+	if protocol == "" {
+		protocol, _ = c.annotatedProtocol(namespace, name, port)
+	}
+	validation := holder.Get("validation")
+	switch {
+	case protocol != "tls" && protocol != "h2":
+		if validation.Exists() {
+			validation.Note("Contour ignores it for a backend without TLS")
+		}
+	case validation.Exists():
+		names := validation.Get("subjectNames").Texts()
+		if first := validation.Get("subjectName").Text(); first != "" && !slices.Contains(names, first) {
+			names = slices.Insert(names, 0, first)
+		}
+		c.VerifyBackend(validation, keyIn(namespace, name), port, c.secret(validation.Get("caSecret")), names...)
+		protocol = map[string]string{"h2": "h2c"}[protocol] // the policy adds TLS
+	}
+	c.ownProtocol[portKey(namespace, backend)] = true
+	c.setProtocol(holder.Get("protocol"), namespace, name, port, protocol)
+}
+
+func (c *converter) setProtocol(field frame.Field, namespace, name string, port int, protocol string) {
+	switch protocol {
+	case "":
+	case "h2c":
+		c.AppProtocol(field, namespace, name, port, "kubernetes.io/h2c")
+	case "h2", "tls":
+		if c.AppProtocol(field, namespace, name, port, "https"); protocol == "h2" {
+			field.Differs("the backend gets HTTP/1.1 over TLS; for HTTP/2, give it a BackendTLSPolicy and the appProtocol kubernetes.io/h2c")
+		}
+	default:
+		field.Close("the protocol is unknown; write h2, h2c or tls")
+	}
+}
+
+// annotatedProtocol finds the annotation of a Service that lists a port by number or name.
+func (c *converter) annotatedProtocol(namespace, name string, port int) (protocol string, annotation frame.Field) {
+	service := c.Find("Service", namespace, name)
+	if service == nil {
+		return "", annotation
+	}
+	names := []string{strconv.Itoa(port)}
+	for _, p := range service.Get("spec.ports").Items() {
+		if p.Get("port").Int() == port {
+			names = append(names, p.Get("name").Text())
+		}
+	}
+	for _, one := range []string{"h2", "h2c", "tls"} {
+		field := service.Annotation(prefix + "upstream-protocol." + one)
+		if slices.ContainsFunc(list(field.Text()), func(listed string) bool { return slices.Contains(names, listed) }) {
+			protocol, annotation = one, field
+		}
+	}
+	return protocol, annotation
+}
+
+// readServices converts the annotations of the backends of all routes.
+func (c *converter) readServices() {
+	for _, r := range c.Routes() {
+		for _, rule := range r.Rules {
+			for _, backend := range rule.BackendRefs {
+				namespace, name := r.Source.Namespace, string(backend.Name)
+				if backend.Namespace != nil {
+					namespace = string(*backend.Namespace)
+				}
+				service := c.Find("Service", namespace, name)
+				if service == nil || backend.Port == nil {
+					continue
+				}
+				if protocol, field := c.annotatedProtocol(namespace, name, int(*backend.Port)); !c.ownProtocol[portKey(namespace, backend)] {
+					c.setProtocol(field, namespace, name, int(*backend.Port), protocol)
+				}
+				for _, pair := range [][2]string{{"max-requests", "max-requests"}, {"per-host-max-connections", "max-requests-per-peer"}} {
+					if field := service.Annotation(prefix + pair[0]); field.Int() > 0 {
+						c.AnnotateService(field, namespace, name, "headgate.io/"+pair[1], field.Text())
+					}
+				}
+			}
+		}
+	}
+}
+
+// balance reads the balancing and the health check of a route or a tcpproxy. check is "http" or "tcp".
+func (c *converter) balance(rule *frame.Rule, holder frame.Field, check string) {
+	annotate := func(field frame.Field, name, value string) {
+		for _, backend := range rule.BackendRefs {
+			c.AnnotateService(field, holder.Object().Namespace, string(backend.Name), "headgate.io/"+name, value)
+		}
+	}
+	switch policy := holder.Get("loadBalancerPolicy"); policy.Get("strategy").Text() {
+	case "WeightedLeastRequest":
+		annotate(policy, "load-balance", "p2c")
+	case "Random":
+		annotate(policy, "load-balance", "random")
+	case "Cookie":
+		rule.SessionPersistence = &gatewayv1.SessionPersistence{}
+	case "RequestHash":
+		policy.Differs("a route cannot hash requests, so its pods take turns; to keep a client on one pod, write sessionPersistence, or sessionAffinity in the Service")
+	}
+	health := holder.Get("healthCheckPolicy")
+	if health.Peek() == nil {
+		return
+	}
+	if check == "http" {
+		annotate(health, "health-check-path", cmp.Or(health.Get("path").Text(), "/"))
+		annotate(health, "health-check-status", expectedStatuses(health))
+		if name := health.Get("host").Text(); name != "" {
+			annotate(health, "health-check-host", name)
+		}
+		if slices.ContainsFunc(holder.Get("services").Items(), c.speaksTLS) {
+			check = "https"
+		}
+	}
+	annotate(health, "health-check", check)
+	interval := cmp.Or(health.Get("intervalSeconds").Int(), 10)
+	annotate(health, "health-check-interval", fmt.Sprint(interval, "s"))
+	annotate(health, "health-check-timeout", fmt.Sprint(min(cmp.Or(health.Get("timeoutSeconds").Int(), 2), interval, 60), "s"))
+	for _, pair := range [][2]string{{"unhealthyThresholdCount", "health-check-fall"}, {"healthyThresholdCount", "health-check-rise"}} {
+		if n := health.Get(pair[0]).Int(); n > 0 { // the defaults are the same
+			annotate(health, pair[1], strconv.Itoa(n))
+		}
+	}
+}
+
+func (c *converter) speaksTLS(service frame.Field) bool {
+	annotated, _ := c.annotatedProtocol(service.Object().Namespace, service.Get("name").Text(), service.Get("port").Int())
+	protocol := cmp.Or(service.Get("protocol").Text(), annotated)
+	return protocol == "tls" || protocol == "h2"
+}
+
+// expectedStatuses converts ranges that exclude their end.
+func expectedStatuses(health frame.Field) string {
+	var ranges []string
+	for _, r := range health.Get("expectedStatuses").Items() {
+		ranges = append(ranges, fmt.Sprintf("%d-%d", r.Get("start").Int(), r.Get("end").Int()-1))
+	}
+	return cmp.Or(strings.Join(ranges, ","), "200")
+}

@@ -1,0 +1,144 @@
+package contour
+
+import (
+	"reflect"
+	"slices"
+	"strings"
+
+	"headgate/migrate/frame"
+)
+
+// settings are the parts of Contour's configuration that change routes.
+type settings struct {
+	alwaysSecure   bool
+	rootNamespaces []string
+	// authorization is for the hosts without their own.
+	authorization frame.Field
+	// The default header policies, and whether Ingresses get them.
+	requestHeaders, responseHeaders frame.Field
+	headersOfIngresses              bool
+}
+
+// readSettings reads the file, wherever it is, and the custom resource. They spell most keys differently.
+func (c *converter) readSettings() {
+	var files []frame.Field
+	for _, configMap := range c.Objects("ConfigMap") {
+		if file := configMap.Get("data").Key("contour.yaml"); file.Exists() {
+			files = append(files, file.YAML())
+		}
+	}
+	for _, values := range c.Values() {
+		if own := values.Get("existingConfigMap"); own.Text() != "" && files == nil && !c.Runs() {
+			c.CloseAll(own, "this ConfigMap is not in the input, and its globalExtAuth may restrict access; add it")
+		}
+		files = append(files, values.Get("configInline"))
+		c.ChartExposure(values, values.Get("envoy.service"))
+	}
+	for _, file := range files {
+		c.readConfiguration(file, func(inFile, _ string) frame.Field { return file.Get(inFile) })
+		// The header policies and the server are read for each rule.
+		for _, key := range slices.DeleteFunc(file.Keys(), func(key string) bool { return key == "policy" || key == "globalExtAuth" }) {
+			for _, field := range file.Key(key).Unread() {
+				field.Differs("it is not converted")
+			}
+		}
+	}
+	var specs []frame.Field
+	for _, resource := range c.Objects(kindConfiguration) {
+		specs = append(specs, resource.Get("spec"))
+	}
+	for _, resource := range c.Objects(kindDeployment) {
+		specs = append(specs, resource.Get("spec.runtimeSettings"))
+		if f := resource.Get("spec.envoy.networkPublishing.type"); f.Peek() == "ClusterIPService" {
+			c.CloseAll(f, "Contour is reachable only inside the cluster, and headgate is on the edge; leave this object out of the input, with its Gateways")
+		}
+	}
+	for _, spec := range specs {
+		c.readConfiguration(spec, func(_, inResource string) frame.Field { return spec.Get(inResource) })
+		c.rootNamespaces = append(c.rootNamespaces, spec.Get("httpproxy.rootNamespaces").Texts()...)
+		if proxyProtocol := spec.Get("envoy.listener.useProxyProtocol"); proxyProtocol.Bool() {
+			c.behindProxy(proxyProtocol, "listeners.proxyProtocol")
+		}
+	}
+	for _, workload := range c.Workloads() {
+		for _, container := range workload.Get("spec.template.spec.containers").Items() {
+			if strings.Contains(container.Get("image").Text(), "envoy") { // the controller's own Service is always a ClusterIP
+				c.Exposure(workload)
+			}
+			args := container.Get("args")
+			if c.readFlags(args); len(files)+len(specs) == 0 && !c.Runs() && slices.ContainsFunc(args.Texts(), namesConfiguration) {
+				c.CloseAll(args, "the configuration that they name is not in the input, and its globalExtAuth may restrict access; add it")
+			}
+		}
+	}
+}
+
+func namesConfiguration(arg string) bool {
+	name, _, _ := strings.Cut(arg, "=")
+	return name == "-c" || name == "--config-path" || name == "--contour-config-name"
+}
+
+func (c *converter) readFlags(field frame.Field) {
+	args := field.Texts()
+	for i, arg := range args {
+		switch name, value, joined := strings.Cut(arg, "="); name {
+		case "--root-namespaces":
+			if !joined && i+1 < len(args) {
+				value = args[i+1]
+			}
+			c.rootNamespaces = append(c.rootNamespaces, list(value)...)
+		case "--use-proxy-protocol":
+			c.behindProxy(field, "listeners.proxyProtocol")
+		}
+	}
+}
+
+func (c *converter) behindProxy(field frame.Field, key string) {
+	field.Differs("Envoy runs behind a load balancer; if headgate does too, set trustedProxies and %s, or address lists will check the load balancer", key)
+}
+
+func (c *converter) readConfiguration(whole frame.Field, get func(inFile, inResource string) frame.Field) {
+	c.alwaysSecure = get("disablePermitInsecure", "httpproxy.disablePermitInsecure").Bool() || c.alwaysSecure
+	if auth := whole.Get("globalExtAuth"); len(auth.Keys()) > 0 {
+		if first := c.authorization; !first.Exists() {
+			c.authorization = auth
+		} else if auth.Use(); !reflect.DeepEqual(first.Peek(), auth.Peek()) {
+			c.CloseAll(auth, "%s has another server, and nothing says which routes each one checks; give the files of one installation at a time", first.Object())
+		}
+	}
+	if whole.Get("policy").Exists() {
+		c.requestHeaders, c.responseHeaders = get("policy.request-headers", "policy.requestHeaders"), get("policy.response-headers", "policy.responseHeaders")
+		c.headersOfIngresses = whole.Get("policy.applyToIngress").Bool()
+	}
+	if version := get("tls.minimum-protocol-version", "envoy.listener.tls.minimumProtocolVersion"); version.Text() == "1.3" {
+		c.Set(version, "tls.protocols", "TLSv1.3")
+	}
+	if secret := get("tls.fallback-certificate", "httpproxy.fallbackCertificate"); secret.Get("name").Text() != "" {
+		c.Set(secret, "defaultCertificate", secret.Get("namespace").Text()+"/"+secret.Get("name").Text())
+	}
+	if hops := get("network.num-trusted-hops", "envoy.network.numTrustedHops"); hops.Int() > 0 {
+		c.behindProxy(hops, "useForwardedHeaders")
+	}
+	for _, t := range [][3]string{
+		{"connect-timeout", "connectTimeout", "upstreams.connectTimeout"},
+		{"stream-idle-timeout", "streamIdleTimeout", "upstreams.readTimeout"},
+		{"connection-idle-timeout", "connectionIdleTimeout", "http.keepAliveTimeout"},
+	} {
+		field := get("timeouts."+t[0], "envoy.timeouts."+t[1])
+		if d, set := timeout(field); set {
+			c.Set(field, t[2], longest(d))
+		}
+	}
+	ownProcess := []string{
+		"incluster", "kubeconfig", "kubernetesClientQPS", "kubernetesClientBurst", "server", "xdsServer", "gateway", "leaderelection", "debug", "health", "metrics",
+		"envoy-service-name", "envoy-service-namespace", "ingress-status-address", "ingress", "enableExternalNameService", "featureFlags",
+	}
+	for _, key := range whole.Keys() {
+		if slices.Contains(ownProcess, key) || strings.HasPrefix(key, "accesslog-") || key == "json-fields" {
+			whole.Key(key).Note("it changes no answer")
+		}
+	}
+}
+
+// list splits a text at commas.
+func list(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }

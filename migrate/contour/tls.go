@@ -1,0 +1,139 @@
+package contour
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/snapshot"
+	"headgate/migrate/frame"
+)
+
+// keyIn reads "name" or "namespace/name".
+func keyIn(namespace, text string) snapshot.Key {
+	if other, name, qualified := strings.Cut(text, "/"); qualified {
+		return snapshot.Key{Namespace: other, Name: name}
+	}
+	return snapshot.Key{Namespace: namespace, Name: text}
+}
+
+// secret reads the name of a Secret. It is the zero value if the object may not use it.
+func (c *converter) secret(field frame.Field) snapshot.Key {
+	return c.delegated(field, keyIn(field.Object().Namespace, field.Text()))
+}
+
+// delegated keeps the frame from granting a Secret that its owner has not delegated.
+func (c *converter) delegated(field frame.Field, secret snapshot.Key) snapshot.Key {
+	user := field.Object().Namespace
+	if secret.Namespace == user {
+		return secret
+	}
+	for _, delegation := range c.Objects(kindDelegation) {
+		for _, item := range delegation.Get("spec.delegations").Items() {
+			targets := item.Get("targetNamespaces").Texts()
+			if delegation.Namespace == secret.Namespace && item.Get("secretName").Text() == secret.Name && (slices.Contains(targets, "*") || slices.Contains(targets, user)) {
+				return secret
+			}
+		}
+	}
+	field.Close("no TLSCertificateDelegation in the input gives Secret %s to namespace %s; add it", secret, user)
+	return snapshot.Key{}
+}
+
+// secureListener returns nil for a host without TLS.
+func (h *host) secureListener() *frame.Listener {
+	tls := h.spec.Get("tls")
+	if tls.Peek() == nil {
+		return nil
+	}
+	l := frame.HTTPS("", "")
+	l.Passthrough = tls.Get("passthrough").Bool()
+	switch isTCP := h.root.Get("spec.tcpproxy").Exists(); {
+	case isTCP:
+		l.Protocol = gatewayv1.TLSProtocolType
+	case l.Passthrough:
+		tls.Close("passthrough needs a tcpproxy, so Contour does not serve the host over TLS")
+		l.Passthrough = false
+	}
+	if name := tls.Get("secretName"); name.Text() != "" && !l.Passthrough {
+		l.Secret = h.secret(name)
+	}
+	limitVersions(tls.Get("minimumProtocolVersion"), tls.Get("maximumProtocolVersion"))
+	if fallback := tls.Get("enableFallbackCertificate"); fallback.Bool() {
+		fallback.Differs("a client that sends no server name does not reach a listener with a host name")
+	}
+	if validation := tls.Get("clientValidation"); validation.Exists() && l.Protocol == gatewayv1.HTTPSProtocolType {
+		h.verifyClients(validation)
+	}
+	l.Gateway = h.gateway
+	return &l
+}
+
+func limitVersions(lowest, highest frame.Field) {
+	const message = "all hosts offer the same versions of TLS; set them with tls.protocols"
+	if lowest.Text() == "1.3" {
+		lowest.Differs(message)
+	}
+	if highest.Text() == "1.2" {
+		highest.Differs(message)
+	}
+}
+
+// verifyClients moves the host to a Gateway that asks for certificates. It leaves crlSecret unread, which closes.
+func (h *host) verifyClients(field frame.Field) {
+	if field.Get("crlOnlyVerifyLeafCert").Bool(); field.Get("skipClientCertValidation").Bool() || field.Get("caSecret").Text() == "" {
+		field.Close("headgate verifies client certificates itself, and passes none on; name their authority in caSecret, without skipClientCertValidation")
+		return
+	}
+	if forward := field.Get("forwardClientCertificate"); forward.Exists() {
+		forward.Differs("backends do not get the certificate, and X-Forwarded-Client-Cert is removed from requests")
+	}
+	mode := gatewayv1.AllowValidOnly
+	if field.Get("optionalClientCertificate").Bool() {
+		mode = gatewayv1.AllowInsecureFallback
+	}
+	if ca := h.secret(field.Get("caSecret")); ca.Name != "" {
+		h.gateway = h.VerifyingGateway(h.gateway, ca, mode)
+	}
+}
+
+// convertTCP follows the includes of a tcpproxy to the one that has the Services.
+func (h *host) convertTCP(secure *frame.Listener) {
+	if secure == nil {
+		h.root.Get("spec.tcpproxy").Close("a tcpproxy needs tls.secretName or tls.passthrough, so Contour does not serve it")
+		return
+	}
+	out := &frame.Route{Source: h.root, Kind: "TLSRoute", Hostnames: []string{h.name}, On: []frame.Listener{*secure}, From: []frame.Field{h.spec}}
+	rule, visited := &frame.Rule{}, []*frame.Object{}
+	field := h.root.Get("spec.tcpproxy")
+	for field.Get("services").Items() == nil {
+		visited, out.From = append(visited, out.Source), append(out.From, field)
+		include := field.Get("include")
+		if !include.Exists() {
+			include = field.Get("includes")
+		}
+		child := h.Find(kindProxy, cmp.Or(include.Get("namespace").Text(), out.Source.Namespace), include.Get("name").Text())
+		if child == nil || slices.Contains(visited, child) || child.Get("spec.virtualhost").Exists() {
+			field.Close("it has no services, and its include is missing from the input, a root, or part of a cycle")
+			break
+		}
+		gatewayOf(child)
+		h.included[child], out.Source, field = true, child, child.Get("spec.tcpproxy")
+	}
+	services := field.Get("services").Items()
+	for _, service := range services {
+		backend := h.backend(service)
+		if protocol := service.Get("protocol"); protocol.Text() == "tls" && !service.Get("validation").Exists() {
+			protocol.Close("headgate speaks TLS to the backend of a TLSRoute only if it can verify it; add validation")
+		} else if protocol.Text() == "tls" {
+			h.speak(service, backend, "tls")
+		}
+		backend.Weight = weightOf(service, services)
+		rule.BackendRefs = append(rule.BackendRefs, backend)
+	}
+	h.balance(rule, field, "tcp")
+	rule.From, out.Rules = []frame.Field{field}, []*frame.Rule{rule}
+	h.AddRoute(out)
+}

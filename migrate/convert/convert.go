@@ -1,0 +1,246 @@
+// Package convert runs the frame, has the build of the daemon judge what it has made, and writes the files and the report of
+// `headgate migrate`. It reads neither files nor a cluster.
+package convert
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"headgate/gateway/snapshot"
+	"headgate/migrate/frame"
+	"headgate/migrate/report"
+	"headgate/migrate/settings"
+	"headgate/sync/assemble"
+	"headgate/sync/source/rbac"
+)
+
+// Options are the choices of the person who migrates.
+type Options struct {
+	// Products are those to look for.
+	Products []frame.Product
+	// Gateway is the one for routes that had none. By default it is in headgate-system, and called after its product.
+	Gateway      snapshot.Key
+	GatewayClass string
+	// Set holds key=value for headgate.yaml. It wins over what is derived.
+	Set                   []string
+	TakeOver, WithSecrets bool
+	// Restore turns the stand-ins of variables back. It may be nil.
+	Restore *strings.Replacer
+	// Now is the time at which certificates are judged.
+	Now time.Time
+}
+
+// Report is the result of Run. Findings and Routes begin with what needs a person most.
+type Report struct {
+	Products []string       `json:"products"`
+	Summary  report.Summary `json:"summary"`
+	// ServedWhole is the percentage of the routes that are alike, rounded down.
+	ServedWhole int              `json:"servedWhole"`
+	Findings    []report.Finding `json:"findings"`
+	Routes      []report.Route   `json:"routes"`
+	Settings    []report.Setting `json:"settings"`
+	Plan        []report.Step    `json:"plan"`
+	WayBack     []report.Step    `json:"wayBack"`
+
+	// These are the contents of objects.yaml, secrets.yaml, headgate.yaml and rbac.yaml. Secrets is empty without Options.WithSecrets.
+	Objects, Secrets, Config, Roles []byte `json:"-"`
+	// Services has what the plan changes in those of the cluster.
+	Services map[snapshot.Key]*frame.ServiceChange `json:"-"`
+}
+
+// Ready reports whether nothing needs a person.
+func (r *Report) Ready() bool {
+	return report.Decisions(r.Findings) == 0 && r.Summary.Alike == r.Summary.Total()
+}
+
+// Page returns the report as people read it.
+func (r *Report) Page() *report.Page {
+	s, noun := r.Summary, "routes"
+	if s.Total() == 1 {
+		noun = "route"
+	}
+	counts := fmt.Sprintf("%d closed, %d not served, %d different, %d alike", s.Closed, s.NotServed, s.Different, s.Alike)
+	if s.Others > 0 {
+		counts += fmt.Sprintf("; %d more of other controllers", s.Others)
+	}
+	share := fmt.Sprintf("%d of %d %s served whole (%d%%)", s.Alike, s.Total(), noun, r.ServedWhole)
+	return &report.Page{
+		From: strings.Join(r.Products, ", "), Installation: share, Title: share, Noun: "Routes", Counts: counts,
+		Summary: s, Findings: r.Findings, Routes: r.Routes, Settings: r.Settings, Plan: r.Plan, WayBack: r.WayBack,
+	}
+}
+
+// migration is one call of Run.
+type migration struct {
+	Options
+	*frame.Result
+	in      *frame.Input
+	file    settings.File
+	changed []frame.Map // Services
+	report  Report
+}
+
+// Run fails if the input has none of the products, or if the options are wrong.
+func Run(ctx context.Context, in *frame.Input, o Options) (*Report, error) {
+	o.GatewayClass, o.Gateway.Namespace = cmp.Or(o.GatewayClass, "headgate"), cmp.Or(o.Gateway.Namespace, "headgate-system")
+	m := &migration{Options: o, in: in, file: settings.New()}
+	m.file.Derive("kubeconfig", "where 'headgate init' puts the credentials of the edge host", "/etc/headgate/kubeconfig")
+	m.file.Derive("status.enabled", "only the new objects have the class of headgate, so no status of the old gateway is overwritten", "true")
+	if err := m.file.Override(o.Set); err != nil {
+		return nil, err
+	}
+	edge := assemble.Build(m.file.Config)
+	m.Result = frame.Convert(in, o.Products, frame.Options{
+		Gateway: o.Gateway, OwnNamespace: m.file.Status.LeaseNamespace, GatewayClass: o.GatewayClass, Controller: cmp.Or(m.file.ControllerNames...),
+		TakeOver: o.TakeOver, WithSecrets: o.WithSecrets, Listeners: edge.Listeners, HostPorts: edge.HostPorts,
+		Set: func(key, origin string, values ...string) bool {
+			return slices.ContainsFunc(o.Set, func(pair string) bool { return strings.HasPrefix(pair, key+"=") }) || m.file.Derive(key, origin, values...)
+		},
+	})
+	m.reviewInput()
+	if len(m.Result.Products) == 0 {
+		return nil, m.nothingFound()
+	}
+	m.report.Settings = m.file.Finish()
+	m.changed = m.changedServices()
+	m.judge(ctx)
+	m.plan()
+	m.sumUp()
+	return m.publish()
+}
+
+func (m *migration) say(level report.Level, subject, format string, args ...any) {
+	f := report.Finding{Level: level, Subject: subject, Message: fmt.Sprintf(format, args...)}
+	if !slices.ContainsFunc(m.Findings, func(other report.Finding) bool { return other.Subject == f.Subject && other.Message == f.Message }) {
+		m.Findings = append(m.Findings, f)
+	}
+}
+
+// reviewInput names what else serves or makes routes.
+func (m *migration) reviewInput() {
+	if slices.ContainsFunc(m.Others, func(o *frame.Object) bool {
+		return o.Kind == "Ingress" && (frame.ClassOf(o) == "nginx" || len(o.Annotations("nginx.ingress.kubernetes.io/")) > 0)
+	}) {
+		m.say(report.Alike, "ingress-nginx", "headgate serves its Ingresses as they are; run 'headgate migrate ingress-nginx' for them")
+	}
+	m.findSharedHosts()
+	charts := 0
+	for _, o := range m.in.Objects("HelmRelease") {
+		if o.Origin != "" && slices.ContainsFunc(o.Get("spec.values").Keys(), func(key string) bool {
+			return slices.Contains([]string{"ingress", "route", "routes", "httproute", "ingressroute"}, strings.ToLower(key))
+		}) {
+			charts++
+		}
+	}
+	if charts > 0 && !m.in.Live {
+		m.say(report.Different, "Helm releases", "the values of %d ask for routes, which only their charts can write; read the cluster to convert these, too", charts)
+	}
+}
+
+// findSharedHosts names the Ingresses that headgate may serve already, and that would meet a converted route on one address.
+func (m *migration) findSharedHosts() {
+	converted := map[string]bool{}
+	for _, v := range m.Verdicts {
+		for _, host := range v.Hosts {
+			converted[host] = m.WhyPool == ""
+		}
+	}
+	for _, o := range m.Others {
+		for _, rule := range o.Get("spec.rules").Items() {
+			if host, _ := rule.Get("host").Peek().(string); converted[host] && slices.Contains([]string{"nginx", m.file.IngressClass}, frame.ClassOf(o)) {
+				m.say(report.Different, o.String(), "a converted route has its host %s, and one address serves only one of the two; give the Gateway an address of its own", host)
+			}
+		}
+	}
+}
+
+func (m *migration) nothingFound() error {
+	var names []string
+	for _, p := range m.Options.Products {
+		names = append(names, p.Name)
+	}
+	text := "the input has nothing of " + strings.Join(names, ", ")
+	all := slices.Concat(m.in.Findings, m.Findings)
+	for _, f := range all[:min(len(all), 5)] {
+		text += "\n" + report.Printable(f.Subject+": "+f.Message)
+	}
+	return errors.New(text)
+}
+
+func (m *migration) sumUp() {
+	r := &m.report
+	for _, p := range m.Result.Products {
+		r.Products = append(r.Products, p.Name)
+	}
+	r.Routes = []report.Route{}
+	for _, source := range slices.SortedFunc(maps.Keys(m.Verdicts), func(a, b *frame.Object) int { return cmp.Compare(a.String(), b.String()) }) {
+		v := m.Verdicts[source]
+		if !m.Uncounted[source] {
+			r.Routes = append(r.Routes, *v)
+			continue
+		}
+		for _, f := range v.Findings {
+			m.say(f.Level, strings.TrimSuffix(source.String()+", "+f.Subject, ", "), "%s", f.Message)
+		}
+	}
+	r.Summary = report.Summarize(r.Routes)
+	r.Summary.Others, r.ServedWhole = len(m.Others), 100*r.Summary.Alike/max(1, r.Summary.Total())
+	r.Findings = report.Sorted(append(append([]report.Finding{}, m.in.Findings...), m.Findings...))
+}
+
+// publish writes the files. All that leaves passes through here, loses the values of Secrets, and gets its variables back.
+func (m *migration) publish() (*Report, error) {
+	hider, restore := m.in.Hider(), cmp.Or(m.Restore, strings.NewReplacer()).Replace
+	public := func(text string) string { return restore(hider.Replace(text)) }
+	var whole any
+	out := &Report{Services: m.Services}
+	if err := json.Unmarshal([]byte(report.Compact(m.report)), &whole); err != nil {
+		return nil, fmt.Errorf("write the report: %w", err)
+	}
+	if err := json.Unmarshal([]byte(report.Compact(mapTexts(whole, public))), out); err != nil {
+		return nil, fmt.Errorf("write the report: %w", err)
+	}
+	config, err := m.file.Text("'headgate migrate' for " + strings.Join(out.Products, ", "))
+	if err != nil {
+		return nil, err
+	}
+	out.Config, out.Roles = []byte(public(string(config))), m.roles()
+	if m.WhyPool != "" {
+		out.Config = append(out.Config, "\n# Each Gateway needs an address of its own, and is not served without one:\n"+
+			"# loadBalancer: {pools: [{name: "+frame.Pool+", addresses: [192.0.2.20-192.0.2.29]}]}\n"...)
+	}
+	if out.Objects, err = documents(m.Manifests, public); err != nil || !m.WithSecrets {
+		return out, err
+	}
+	out.Secrets, err = documents(m.secrets(), restore)
+	return out, err
+}
+
+// secrets returns the new ones whose values the input has.
+func (m *migration) secrets() (all []*frame.Manifest) {
+	for _, s := range m.Secrets {
+		if manifest := s.Manifest(m.in); manifest != nil {
+			all = append(all, manifest)
+		}
+	}
+	return all
+}
+
+func (m *migration) roles() []byte {
+	options, command := rbac.From(m.file.Config), "headgate rbac --config headgate.yaml --gateway-api"
+	options.GatewayAPI = true
+	if slices.ContainsFunc(m.Manifests, func(o *frame.Manifest) bool {
+		spec, _ := o.Body["spec"].(frame.Map)
+		return o.Kind == "Gateway" && spec["infrastructure"] != nil
+	}) {
+		options.GatewayServices, command = true, command+" --gateway-services"
+	}
+	return rbac.YAML(options, command)
+}

@@ -1,0 +1,204 @@
+package convert
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+	"headgate/migrate/frame"
+	"headgate/migrate/report"
+	"headgate/sync/answers/lint"
+	"headgate/sync/config"
+)
+
+// judge lints the output beside the objects that it names. Each Gateway is built by itself, as it will have its own address.
+func (m *migration) judge(ctx context.Context) {
+	beside := m.named()
+	for _, gateway := range m.Manifests {
+		if gateway.Kind != "Gateway" {
+			continue
+		}
+		files, byFile := slices.Clone(beside), map[string]*frame.Manifest{}
+		for i, o := range m.Manifests {
+			isRoute := slices.Contains(frame.RouteKinds(), o.Kind)
+			if o.Kind == "Gateway" && o != gateway || isRoute && !slices.Contains(gateway.Routes, o.From) {
+				continue
+			}
+			name := fmt.Sprint("output-", i)
+			byFile[name], files = o, append(files, lint.File{Name: name, Content: []byte(report.Compact(withoutAddress(o)))})
+		}
+		edge := m.file.Config
+		if gateway.OwnAddress != "" {
+			edge.LoadBalancer.Pools = []config.Pool{{Name: frame.Pool, Addresses: []string{"198.51.100.0/24"}}} // the Gateways that lint assumes take addresses, too
+		}
+		for _, f := range lint.Run(ctx, files, lint.Options{Config: edge, GatewayClass: m.GatewayClass}, m.Now).Findings {
+			if o := byFile[f.File]; o != nil {
+				m.weigh(o, f)
+			}
+		}
+	}
+}
+
+// withoutAddress is for judging without the pools, which only the administrator knows.
+func withoutAddress(o *frame.Manifest) frame.Map {
+	if o.Kind != "Gateway" {
+		return o.Map()
+	}
+	bare := *o
+	bare.Annotations = maps.Clone(o.Annotations)
+	maps.DeleteFunc(bare.Annotations, func(name, _ string) bool { return name == frame.PoolAnnotation || frame.AsksForAddress(name) })
+	whole := bare.Map()
+	spec, _ := whole["spec"].(frame.Map)
+	delete(spec, "addresses")
+	delete(spec, "infrastructure")
+	return whole
+}
+
+// named returns the objects of the input that the output may depend on.
+func (m *migration) named() (files []lint.File) {
+	words, secrets := map[string]bool{}, map[snapshot.Key]bool{}
+	for _, o := range m.Manifests {
+		mapTexts(o.Map(), func(text string) string {
+			for _, word := range strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune("/,: ", r) }) {
+				first, _, _ := strings.Cut(word, ".") // of a URL
+				words[word], words[first] = true, true
+			}
+			return text
+		})
+		secretsIn(o.Map(), "", o.Namespace, secrets)
+	}
+	add := func(manifest frame.Map) {
+		files = append(files, lint.File{Name: fmt.Sprint("input-", len(files)), Content: []byte(report.Compact(manifest))})
+	}
+	for _, service := range m.changed { // the first of two counts
+		add(service)
+	}
+	for _, s := range m.secrets() {
+		add(s.Map())
+	}
+	for _, key := range slices.SortedFunc(maps.Keys(secrets), snapshot.Key.Compare) {
+		if _, usable := m.in.SecretData(key); usable {
+			add(m.in.Secret(key).Copy())
+		}
+		if o := m.in.Secret(key); o != nil && !frame.IsReadable(o) {
+			m.say(report.NotServed, o.String(), "headgate reads only the types Opaque and kubernetes.io/tls, so its routes are closed; create it again with one of these")
+		}
+	}
+	for _, k := range frame.Kinds(m.Options.Products) {
+		_, policy := snapshot.ForeignKind(k.Group+"/v1", k.Kind)
+		always := policy || k.Kind == "ReferenceGrant" || k.Kind == "BackendTLSPolicy"
+		for _, o := range m.in.Objects(k.Kind) {
+			if o.Group == k.Group && (always || words[o.Name] && slices.Contains([]string{"Service", "ConfigMap", "Namespace", "EdgePolicy"}, k.Kind)) {
+				add(o.Copy())
+			}
+		}
+	}
+	return files
+}
+
+// secretsIn collects the Secrets that a part of a manifest names. key is that of the part.
+func secretsIn(value any, key, namespace string, found map[snapshot.Key]bool) {
+	switch value := value.(type) {
+	case frame.Map:
+		name, _ := value["name"].(string)
+		other, _ := value["namespace"].(string)
+		if strings.Contains(strings.ToLower(key), "certificateref") && value["kind"] != "ConfigMap" {
+			found[snapshot.Key{Namespace: cmp.Or(other, namespace), Name: name}] = true
+		}
+		for key, inner := range value {
+			secretsIn(inner, key, namespace, found)
+		}
+	case []any:
+		for _, inner := range value {
+			secretsIn(inner, key, namespace, found)
+		}
+	case string:
+		if key == "secret" {
+			found[snapshot.Key{Namespace: namespace, Name: value}] = true
+		}
+	}
+}
+
+// absent finds the messages on objects that do not exist.
+var absent = regexp.MustCompile(`there is no (Secret|Service|ConfigMap)|does not exist|tls\.crt is missing`)
+
+// standIn finds a Gateway that lint assumes in place of a missing parent.
+var standIn = regexp.MustCompile(`Gateway \S+/assumed-\d+`)
+
+// weigh adds a problem of the build to the verdicts that depend on its object.
+func (m *migration) weigh(o *frame.Manifest, f lint.Finding) {
+	finding := report.Finding{Level: report.NotServed, Subject: fmt.Sprintf("the new %s %s/%s", o.Kind, o.Namespace, o.Name), Message: problem.Text(f.Field, f.Message)}
+	switch reason := problem.Reason(f.Reason); {
+	case strings.HasPrefix(f.Field, "spec.parentRefs") && standIn.MatchString(f.Message):
+		return // that parent is judged in its own build
+	case f.Severity == lint.Error, reason == "RefNotPermitted", reason == problem.PortNotFound, reason == problem.PolicyNotShared:
+	case reason == problem.PolicyNotFound && strings.Contains(f.Message, frame.ClosedPolicy), strings.Contains(f.Message, "/"+frame.ClosedPolicy),
+		reason == problem.PolicyNotReady, reason == problem.CertificateNotIssued, reason == "NoValidCACertificate", reason == problem.UnresolvedExternalName,
+		reason == problem.NoMatchingParent && strings.Contains(f.Message, "is assumed"):
+		return // reported already, or only the running daemon can tell
+	case reason == problem.BackendNotFound, reason == problem.SecretNotFound, reason != problem.PolicyNotFound && absent.MatchString(f.Message):
+		if finding.Level = report.Alike; !m.in.Live {
+			m.say(report.Alike, "the input", "it lacks Services, Secrets or ConfigMaps that routes name; they are assumed to exist")
+			return
+		}
+		if slices.ContainsFunc(m.Secrets, func(s frame.Secret) bool { return strings.Contains(f.Message, s.Name) }) {
+			return // the plan makes it
+		}
+	case strings.Contains(f.Message, " is an old version "): // the input has it, so its cluster serves it
+		finding.Level = report.Alike
+	case reason == "NotAllowedByListeners": // a warning only if the labels of the namespace are unknown
+		finding.Level = report.Alike
+	default:
+		finding.Level = report.Different
+	}
+	for _, l := range specOf(o).Key("listeners").Items() {
+		if finding.Level == report.NotServed && strings.HasPrefix(f.Field, l.Path()) {
+			m.loseListener(o, l, finding)
+		}
+	}
+	routes := o.Routes
+	if o.Kind == "Gateway" && (f.Severity != lint.Error || strings.HasPrefix(f.Field, "spec.listeners[")) {
+		routes = nil
+	} else if len(routes) == 0 && m.Verdicts[o.From] != nil {
+		routes = []*frame.Object{o.From}
+	}
+	for _, source := range routes {
+		m.Verdicts[source].Judge(finding)
+	}
+	if len(routes) == 0 {
+		m.say(finding.Level, finding.Subject, "%s", finding.Message)
+	}
+}
+
+func specOf(o *frame.Manifest) frame.Field {
+	return frame.NewObject("", o.Map(), o.Namespace).Key("spec")
+}
+
+// loseListener gives the finding on a refused listener to its routes. One that does not name the listener may have others.
+func (m *migration) loseListener(parent *frame.Manifest, l frame.Field, finding report.Finding) {
+	port := l.Key("port").Int()
+	for _, o := range m.Manifests {
+		spec := specOf(o)
+		for _, ref := range spec.Key("parentRefs").Items() {
+			switch section := ref.Key("sectionName").Text(); {
+			case ref.Key("name").Text() != parent.Name, cmp.Or(ref.Key("namespace").Text(), o.Namespace) != parent.Namespace:
+			case section == l.Key("name").Text():
+				m.Verdicts[o.From].Judge(finding)
+			case section == "" && cmp.Or(ref.Key("port").Int(), port) == port && overlaps(spec.Key("hostnames").Texts(), l.Key("hostname").Text()):
+				m.Verdicts[o.From].Judge(report.Finding{Level: report.Different, Subject: finding.Subject, Message: finding.Message})
+			}
+		}
+	}
+}
+
+// overlaps reports whether a route and a listener have a host in common.
+func overlaps(hosts []string, listener string) bool {
+	covers := func(a, b string) bool { return a == b || strings.HasPrefix(a, "*") && strings.HasSuffix(b, a[1:]) }
+	return len(hosts) == 0 || listener == "" || slices.ContainsFunc(hosts, func(host string) bool { return covers(host, listener) || covers(listener, host) })
+}

@@ -1,0 +1,178 @@
+package convert
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"headgate/gateway/shell"
+	"headgate/gateway/snapshot"
+	"headgate/migrate/frame"
+	"headgate/migrate/report"
+)
+
+func (m *migration) step(text string, lines ...string) {
+	m.report.Plan = append(m.report.Plan, report.Step{Text: text, Lines: lines})
+}
+
+func (m *migration) plan() {
+	if m.WhyPool != "" {
+		m.say(report.Alike, "headgate.yaml", "add the pool %s, as its last comment shows: %s", frame.Pool, m.WhyPool)
+	}
+	crds := "Install the CRDs of Gateway API, if the cluster lacks them"
+	if fields := m.experimentalFields(); fields != nil {
+		crds = "Install the experimental CRDs of Gateway API, for the standard ones lack " + strings.Join(fields, " and ")
+	}
+	m.step(crds+" (docs/start/first-gateway.md). Add the kind EdgePolicy and the roles, and make a kubeconfig with the token (docs/start/first-cluster.md).",
+		"headgate crd | kubectl apply -f -", "kubectl apply -f rbac.yaml", report.Kubectl("headgate-system", "create", "token", "headgate", "--duration=8760h"))
+	m.step("On each edge host, add your addresses to headgate.yaml, install it with the kubeconfig, and start headgate.",
+		"install -m 640 -g headgate KUBECONFIG /etc/headgate/kubeconfig", "install -m 644 headgate.yaml /etc/headgate/headgate.yaml",
+		"headgate doctor", "systemctl enable --now headgate && systemctl restart headgate-vip")
+	m.report.Plan = append(m.report.Plan, m.Steps...)
+	m.planSecrets()
+	m.planServices()
+	// kubectl goes on after an object that is refused. If that is a protected route, an open one would get its requests.
+	apply := report.Kubectl("", "apply", "--dry-run=server", "-f", "objects.yaml") + " && " + report.Kubectl("", "apply", "-f", "objects.yaml")
+	if m.TakeOver {
+		text := "Move the clients. external-dns now reads the new routes, if its sources include their kinds, such as gateway-httproute. " +
+			"Delete the old routes so that their records move, or change the records yourself."
+		if m.HasAddresses {
+			text += " The Gateways ask for the addresses of the old ones: give headgate those in a pool once the old gateway has let them go."
+		}
+		m.step(text, apply, "headgate status --wait")
+	} else {
+		m.step("Apply the objects beside the old ones. No client is affected: they take no address of the old gateway, and external-dns passes over them.",
+			apply, "headgate status --wait")
+		m.step("Compare the answers of both gateways.", "headgate compare objects.yaml --old OLD-ADDRESS --new NEW-ADDRESS")
+		m.step("Move the clients: run this command again with --take-over --force, and follow its plan.")
+	}
+	m.step("When the old gateway gets no more requests, delete its routes and policies, and then the gateway.")
+	m.report.WayBack = []report.Step{
+		{Text: "Apply the old routes again if you have deleted them, and give the old gateway its addresses and DNS records back."},
+		{Text: "When headgate gets no more requests, delete the new objects.", Lines: []string{report.Kubectl("", "delete", "-f", "objects.yaml")}},
+	}
+}
+
+// experimentalFields lists those of the routes that the standard channel of Gateway API lacks.
+func (m *migration) experimentalFields() (used []string) {
+	for _, field := range []string{"externalAuth", "retry", "sessionPersistence"} {
+		if slices.ContainsFunc(m.Manifests, func(o *frame.Manifest) bool {
+			return slices.Contains(frame.RouteKinds(), o.Kind) && strings.Contains(report.Compact(o.Body), `"`+field+`":`)
+		}) {
+			used = append(used, field)
+		}
+	}
+	return used
+}
+
+func (m *migration) planSecrets() {
+	var lines []string
+	for _, s := range m.Secrets {
+		switch line := copyCommand(s); {
+		case m.WithSecrets && s.Manifest(m.in) != nil:
+			lines = append([]string{report.Kubectl("", "apply", "-f", "secrets.yaml")}, lines...)
+		case line == "":
+			m.say(report.Different, "Secret "+s.String(), "it is made from values that no output shows; give --with-secrets, and apply secrets.yaml")
+		default:
+			lines = append(lines, line)
+		}
+	}
+	if len(lines) > 0 {
+		m.step("Create the Secrets that headgate needs in another form; the commands are for bash. They are copies, so repeat this when the originals change.", slices.Compact(lines)...)
+	}
+}
+
+// copyCommand makes a Secret from others without showing a value. It gives "" if a value is in none.
+func copyCommand(s frame.Secret) string {
+	command := report.Kubectl(s.Namespace, "create", "secret", "generic", s.Name)
+	for _, key := range slices.Sorted(maps.Keys(s.Keys)) {
+		var parts []string
+		for _, v := range s.Keys[key] {
+			switch {
+			case v.Hidden != "":
+				return ""
+			case v.Secret != "":
+				field := "jsonpath={.data." + strings.ReplaceAll(v.Key, ".", `\.`) + "}"
+				parts = append(parts, report.Kubectl(cmp.Or(v.Namespace, s.Namespace), "get", "secret", v.Secret, "-o", field)+" | base64 -d")
+			default:
+				parts = append(parts, "printf %s "+shell.Word(v.Text))
+			}
+		}
+		command += " " + shell.Word("--from-file="+key+"=") + "<(" + strings.Join(parts, "; echo; ") + ")"
+	}
+	// It can be repeated, and leaves no values in an annotation.
+	return command + " --dry-run=client -o yaml | kubectl apply --server-side -f -"
+}
+
+func (m *migration) servicesToChange() []snapshot.Key {
+	return slices.SortedFunc(maps.Keys(m.Services), snapshot.Key.Compare)
+}
+
+func (m *migration) planServices() {
+	var lines []string
+	for _, key := range m.servicesToChange() {
+		change := m.Services[key]
+		args := []string{"annotate", "--overwrite", "service", key.Name}
+		for _, name := range slices.Sorted(maps.Keys(change.Annotations)) {
+			args = append(args, name+"="+change.Annotations[name])
+		}
+		if len(change.Annotations) > 0 {
+			lines = append(lines, report.Kubectl(key.Namespace, args...))
+		}
+		for _, port := range slices.Sorted(maps.Keys(change.AppProtocols)) {
+			patch := fmt.Sprintf(`{"spec":{"ports":[{"port":%d,"appProtocol":%q}]}}`, port, change.AppProtocols[port])
+			lines = append(lines, report.Kubectl(key.Namespace, "patch", "service", key.Name, "-p", patch))
+		}
+	}
+	if len(lines) > 0 {
+		m.step("headgate reads balancing, health checks and protocols from the Services. Write these there, or into their manifests.", lines...)
+	}
+}
+
+// changedServices applies the commands of planServices. A Service of the output is changed in place, and needs none.
+func (m *migration) changedServices() (all []frame.Map) {
+	for _, key := range m.servicesToChange() {
+		change := m.Services[key]
+		same := func(namespace, name string) bool { return namespace == key.Namespace && name == key.Name }
+		if at := slices.IndexFunc(m.Manifests, func(o *frame.Manifest) bool { return o.Kind == "Service" && same(o.Namespace, o.Name) }); at >= 0 {
+			maps.Copy(m.Manifests[at].Annotations, change.Annotations)
+			setProtocols(m.Manifests[at].Body, change)
+			delete(m.Services, key)
+			continue
+		}
+		for _, o := range m.in.Objects("Service") {
+			if same(o.Namespace, o.Name) {
+				all = append(all, Changed(o.Copy(), change))
+			}
+		}
+	}
+	return all
+}
+
+// Changed gives a Service what the plan asks for, in place.
+func Changed(service frame.Map, change *frame.ServiceChange) frame.Map {
+	meta, _ := service["metadata"].(frame.Map) // it has a name
+	annotations, _ := meta["annotations"].(frame.Map)
+	if annotations == nil {
+		annotations = frame.Map{}
+	}
+	for name, value := range change.Annotations {
+		annotations[name] = value
+	}
+	meta["annotations"] = annotations
+	setProtocols(service, change)
+	return service
+}
+
+func setProtocols(service frame.Map, change *frame.ServiceChange) {
+	spec, _ := service["spec"].(frame.Map)
+	ports, _ := spec["ports"].([]any)
+	for _, entry := range ports {
+		port, _ := entry.(frame.Map)
+		if number, _ := port["port"].(float64); change.AppProtocols[int(number)] != "" {
+			port["appProtocol"] = change.AppProtocols[int(number)]
+		}
+	}
+}

@@ -1,0 +1,94 @@
+package convert
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"headgate/migrate/frame"
+	"headgate/migrate/report"
+)
+
+// firstKeys go before all others, in the order in which people write them.
+const firstKeys = `apiVersion group kind metadata type name namespace sectionName labels annotations spec gatewayClassName parentRefs hostnames
+	protocol port hostname key operator matches path filters backendRefs from shareWith clients authenticate allow issuer requests per`
+
+// otherType finds the texts that Kubernetes, which reads YAML 1.1, would take for booleans or numbers.
+var otherType = regexp.MustCompile(`(?i)^(y|n|yes|no|on|off|[-+]?[0-9][0-9_]*(:[0-5]?[0-9])+)$`)
+
+// documents writes manifests. public is applied to each value.
+func documents(all []*frame.Manifest, public func(string) string) ([]byte, error) {
+	var b bytes.Buffer
+	for _, m := range all {
+		b.WriteString("---\n")
+		encoder := yaml.NewEncoder(&b)
+		encoder.SetIndent(2)
+		root := node(m.Map(), public)
+		if err := errors.Join(encoder.Encode(root), encoder.Close()); err != nil {
+			return nil, fmt.Errorf("write %s %s: %w", m.Kind, m.Name, err)
+		}
+	}
+	return b.Bytes(), nil
+}
+
+// node puts a short list or mapping of plain values on one line.
+func node(value any, public func(string) string) *yaml.Node {
+	n := &yaml.Node{Kind: yaml.ScalarNode}
+	switch value := value.(type) {
+	case frame.Map:
+		n.Kind = yaml.MappingNode
+		order := strings.Fields(firstKeys)
+		rank := func(key string) uint { return uint(slices.Index(order, key)) } // -1 becomes the highest
+		for _, key := range slices.SortedFunc(maps.Keys(value), func(a, b string) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a, b)) }) {
+			inner := node(value[key], public)
+			if key == "annotations" || key == "labels" || key == "spec" || key == "data" || key == "stringData" {
+				inner.Style &^= yaml.FlowStyle
+			}
+			n.Content = append(n.Content, node(key, public), inner)
+		}
+	case []any:
+		n.Kind = yaml.SequenceNode
+		for _, item := range value {
+			n.Content = append(n.Content, node(item, public))
+		}
+	case string:
+		if n.Tag, n.Value = "!!str", public(value); otherType.MatchString(n.Value) {
+			n.Style = yaml.DoubleQuotedStyle
+		}
+		return n
+	default:
+		n.Value = public(report.Compact(value))
+		return n
+	}
+	const longest = 80
+	if len(report.Compact(value)) <= longest && !slices.ContainsFunc(n.Content, func(inner *yaml.Node) bool {
+		return inner.Kind != yaml.ScalarNode || strings.ContainsAny(inner.Value, "{\n")
+	}) {
+		n.Style = yaml.FlowStyle
+	}
+	return n
+}
+
+// mapTexts changes each text in what JSON has decoded.
+func mapTexts(value any, change func(string) string) any {
+	switch value := value.(type) {
+	case frame.Map:
+		for key, inner := range value {
+			value[key] = mapTexts(inner, change)
+		}
+	case []any:
+		for i, inner := range value {
+			value[i] = mapTexts(inner, change)
+		}
+	case string:
+		return change(value)
+	}
+	return value
+}

@@ -1,0 +1,167 @@
+package envoygateway
+
+import (
+	"cmp"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/snapshot"
+	"headgate/migrate/frame"
+	"headgate/migrate/report"
+)
+
+func (c conversion) filters(r *frame.Route, rule *frame.Rule) {
+	for _, e := range rule.Extensions {
+		o := c.Find(e.Kind, r.Source.Namespace, e.Name)
+		if o == nil || e.Kind != "HTTPRouteFilter" {
+			continue
+		}
+		e.Field.Use()
+		rule.From = append(rule.From, o.Field)
+		if f := o.Get("spec.directResponse"); f.Exists() {
+			rule.Policies = append(rule.Policies, c.Policy(f, o.Name, frame.Map{"respond": withoutEmpty(frame.Map{
+				"status": cmp.Or(f.Key("statusCode").Int(), 200), "body": c.body(f.Key("body")), "contentType": f.Key("contentType").Text(),
+			})}))
+		}
+	}
+}
+
+// variable finds the command operators that Envoy replaces in the values of headers.
+var variable = regexp.MustCompile(`%[A-Z][A-Z_]+(\([^)]*\))?(:\d+)?%`)
+
+func listVariables(r *frame.Route, rule *frame.Rule) {
+	if found := variable.FindString(report.Compact(rule.Filters)); found != "" {
+		r.Source.Get("metadata.name").Differs("headgate sends %s as it is written; remove that header, or write a fixed value", found)
+	}
+}
+
+func (c conversion) body(f frame.Field) string { return c.text(f, "response.body") }
+
+// text reads one that is inline, or under a key of a ConfigMap.
+func (c conversion) text(f frame.Field, key string) string {
+	f.Key("type").Use()
+	ref := f.Key("valueRef")
+	if !ref.Exists() {
+		return f.Key("inline").Text()
+	}
+	if o := c.Find("ConfigMap", f.Object().Namespace, ref.Key("name").Text()); o != nil {
+		data := o.Key("data")
+		if keys := data.Keys(); len(keys) == 1 || slices.Contains(keys, key) {
+			ref.Use()
+			return data.Key(keys[max(0, slices.Index(keys, key))]).Text()
+		}
+	}
+	ref.Differs("the input lacks this ConfigMap or its key %s, so the text is left out", key)
+	return ""
+}
+
+// backend replaces a reference to a Backend that the route may name. The frame closes any other.
+func (c conversion) backend(r *frame.Route, rule *frame.Rule, ref *gatewayv1.BackendObjectReference) {
+	namespace := r.NamespaceOf(*ref)
+	if ref.Kind == nil || *ref.Kind != "Backend" || !c.Granted(r.Source, "Backend", namespace, string(ref.Name)) {
+		return
+	}
+	if service, ok := c.serviceFor(rule, namespace, string(ref.Name)); ok {
+		*ref = service
+	}
+}
+
+// serviceFor makes a Service from a Backend with one endpoint.
+func (c conversion) serviceFor(rule *frame.Rule, namespace, name string) (ref gatewayv1.BackendObjectReference, ok bool) {
+	o := c.Find("Backend", namespace, name)
+	if o == nil || len(o.Get("spec.endpoints").Items()) != 1 {
+		return ref, false
+	}
+	rule.From = append(rule.From, o.Field)
+	endpoint := o.Get("spec.endpoints").Items()[0]
+	number := cmp.Or(endpoint.Get("ip.port").Int(), endpoint.Get("fqdn.port").Int())
+	host := cmp.Or(endpoint.Get("ip.address").Text(), endpoint.Get("fqdn.hostname").Text())
+	if f := o.Get("spec.type"); f.Peek() == "Endpoints" {
+		f.Use()
+	}
+	port := withoutEmpty(frame.Map{"port": number, "appProtocol": appProtocol(o.Key("spec"))})
+	spec := frame.Map{"ports": []frame.Map{port}}
+	address, err := netip.ParseAddr(host)
+	if err != nil {
+		spec["type"], spec["externalName"] = "ExternalName", host
+	}
+	service := snapshot.Key{Namespace: namespace, Name: c.Add(o, "v1", "Service", namespace, o.Name+"-backend", frame.Map{"spec": spec})}
+	if err == nil {
+		c.Add(o, "discovery.k8s.io/v1", "EndpointSlice", namespace, service.Name, frame.Map{
+			"labels": frame.Map{"kubernetes.io/service-name": service.Name}, "addressType": map[bool]string{true: "IPv4", false: "IPv6"}[address.Is4()],
+			"ports": spec["ports"], "endpoints": []frame.Map{{"addresses": []string{host}}},
+		})
+	}
+	c.verify(o, service, number, endpoint.Get("fqdn.hostname").Text())
+	return c.Backend(namespace, service.Name, number).BackendObjectReference, true
+}
+
+func appProtocol(spec frame.Field) string {
+	h2c := slices.Contains(spec.Key("appProtocols").Texts(), "gateway.envoyproxy.io/h2c")
+	if f := spec.Get("tls.insecureSkipVerify"); spec.Key("tls").Exists() && f.Bool() {
+		if sni := spec.Get("tls.sni"); sni.Exists() || h2c {
+			sni.Differs("a backend that is not verified gets HTTP/1.1, and no server name of your choice")
+		}
+		return "https"
+	}
+	if h2c {
+		return "kubernetes.io/h2c"
+	}
+	return ""
+}
+
+// verify gives the new Service the BackendTLSPolicy that names the Backend, or else one made from its tls.
+func (c conversion) verify(backend *frame.Object, service snapshot.Key, port int, host string) {
+	for _, p := range c.Objects("BackendTLSPolicy") {
+		if p.Namespace == backend.Namespace && slices.ContainsFunc(p.Get("spec.targetRefs").Items(), func(t frame.Field) bool {
+			return t.Key("kind").Peek() == "Backend" && t.Key("name").Peek() == backend.Name
+		}) {
+			c.Add(backend, p.APIVersion, p.Kind, p.Namespace, service.Name, frame.Map{"spec": frame.Map{
+				"targetRefs": []frame.Map{{"group": "", "kind": "Service", "name": service.Name}}, "validation": p.Get("spec.validation").Peek(),
+			}})
+			return
+		}
+	}
+	f := backend.Get("spec.tls")
+	if !f.Exists() {
+		return
+	}
+	if f.Key("wellKnownCACertificates").Use(); f.Key("insecureSkipVerify").Bool() {
+		return
+	}
+	var ca gatewayv1.LocalObjectReference
+	if refs := f.Key("caCertificateRefs").Items(); len(refs) > 0 {
+		refs[0].Decode(&ca)
+	}
+	if name := cmp.Or(f.Key("sni").Text(), host); name != "" {
+		c.BackendTLS(f, service, port, ca, name)
+	} else {
+		f.Close("headgate verifies a backend by its name; write sni")
+	}
+}
+
+// listBackendTLS lists backendTLS of an EnvoyProxy, as a difference for the rules that may speak TLS to a backend or to a filter's server.
+func (c conversion) listBackendTLS(r *frame.Route, rule *frame.Rule) {
+	for _, g := range r.Gateways {
+		for _, from := range g.From {
+			if f := from.Get("spec.backendTLS"); f.Exists() {
+				if f.Note("it is left out; it concerns only backends with TLS"); c.maySpeakTLS(rule) {
+					r.Source.Get("metadata.name").Differs("backendTLS of %s is not converted", f.Object())
+				}
+			}
+		}
+	}
+}
+
+// maySpeakTLS reports whether a rule has a Backend, or a name that a BackendTLSPolicy has among its targets.
+func (c conversion) maySpeakTLS(rule *frame.Rule) bool {
+	written := report.Compact(rule.HTTPRouteRule)
+	return slices.ContainsFunc(rule.From, func(f frame.Field) bool { return f.Object().Kind == "Backend" }) ||
+		slices.ContainsFunc(c.Objects("BackendTLSPolicy"), func(p *frame.Object) bool {
+			return slices.ContainsFunc(p.Get("spec.targetRefs").Items(), func(t frame.Field) bool { return strings.Contains(written, report.Compact(t.Key("name").Peek())) })
+		})
+}

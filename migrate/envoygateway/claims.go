@@ -1,0 +1,216 @@
+package envoygateway
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"headgate/migrate/frame"
+)
+
+// tokens returns the policy for oidc and jwt, or nil.
+func (c conversion) tokens(spec frame.Field, r *frame.Route) frame.Map {
+	var methods []frame.Map
+	login, forward := spec.Key("oidc"), frame.Map{}
+	if login.Exists() {
+		methods = append(methods, c.oidc(login))
+	}
+	if f := spec.Get("jwt.optional"); f.Exists() && f.Bool() {
+		f.Differs("requests without a token are refused")
+	}
+	if f := spec.Get("jwt.failOpen"); f.Bool() {
+		f.Differs("requests without a valid token are refused")
+	}
+	for i, p := range spec.Get("jwt.providers").Items() {
+		p.Key("name").Use()
+		if login.Exists() {
+			acceptIDToken(p, login)
+		} else {
+			methods = append(methods, c.jwt(p)...)
+		}
+		own := frame.Map{}
+		for _, pair := range p.Key("claimToHeaders").Items() {
+			own[pair.Key("header").Text()] = pair.Key("claim").Text()
+		}
+		if i > 0 && !maps.Equal(own, forward) {
+			p.Close("the claims of all providers go into the same headers; give them the same claimToHeaders")
+		}
+		forward = own
+		c.recompute(p, r, slices.Collect(maps.Keys(own)))
+	}
+	if len(methods) == 0 {
+		return nil
+	}
+	if len(forward) == 0 {
+		return frame.Map{"authenticate": methods}
+	}
+	return frame.Map{"authenticate": methods, "forward": forward}
+}
+
+func (c conversion) oidc(f frame.Field) frame.Map {
+	id := []frame.Value{{Text: f.Key("clientID").Text()}}
+	if ref := f.Key("clientIDRef"); ref.Exists() {
+		id = c.secretKey(ref, "client-id")
+	}
+	secret := c.secret(f, "-oidc", map[string][]frame.Value{"clientID": id, "clientSecret": c.secretKey(f.Key("clientSecret"), "client-secret")})
+	f.Key("redirectURL").Note("register https://HOST/.headgate/callback at the provider; browsers are sent there with 303, and the logout is at /.headgate/logout")
+	f.Key("logoutPath").Use()
+	for _, name := range []string{"forwardAccessToken", "passThroughAuthHeader", "disableTokenEncryption"} {
+		asUsual(f.Key(name), false)
+	}
+	asUsual(f.Key("refreshToken"), true)
+	for _, name := range []string{"cookieConfig", "cookieDomain", "csrfTokenTTL"} {
+		if cookies := f.Key(name); cookies.Exists() {
+			cookies.Note("headgate has cookies of its own, for each host")
+		}
+	}
+	for _, name := range []string{"authorizationEndpoint", "tokenEndpoint", "endSessionEndpoint"} {
+		if endpoint := f.Key("provider").Key(name); endpoint.Exists() {
+			endpoint.Note("headgate finds it by discovery at the issuer")
+		}
+	}
+	return frame.Map{"oidc": withoutEmpty(frame.Map{"issuer": f.Get("provider.issuer").Text(), "secret": secret, "scopes": f.Key("scopes").Texts()})}
+}
+
+// acceptIDToken covers a provider that only reads the ID token of the login, whose claims the method oidc has anyway.
+func acceptIDToken(p, login frame.Field) {
+	cookies, audiences := p.Get("extractFrom.cookies").Texts(), p.Key("audiences").Texts()
+	p.Key("remoteJWKS").Use()
+	if !slices.Equal(cookies, []string{login.Get("cookieNames.idToken").Text()}) || p.Key("issuer").Text() != login.Get("provider.issuer").Text() ||
+		len(audiences) > 0 && !slices.Contains(audiences, login.Key("clientID").Text()) {
+		p.Close("beside oidc, a provider is converted only if it reads the cookie of the ID token, with the same issuer, and with clientID as its audience")
+	}
+}
+
+// jwt returns a method for each place of the token. Envoy demands neither an expiry nor a subject.
+func (c conversion) jwt(p frame.Field) (methods []frame.Map) {
+	audiences, optional := p.Key("audiences").Texts(), []string{"exp", "sub"}
+	if audiences == nil {
+		optional = append([]string{"aud"}, optional...)
+	}
+	method := withoutEmpty(frame.Map{"issuer": p.Key("issuer").Text(), "audiences": audiences, "optionalClaims": optional, "jwksURL": p.Get("remoteJWKS.uri").Text()})
+	leaveOut(p, "remoteJWKS.cacheDuration remoteJWKS.failedRefetchDuration")
+	if keys := c.text(p.Key("localJWKS"), "jwks"); keys != "" {
+		method["secret"] = c.secret(p, "-keys", map[string][]frame.Value{"jwks.json": {{Text: keys}}})
+	}
+	if method["issuer"] == nil || method["jwksURL"] == nil && method["secret"] == nil {
+		p.Close("headgate needs issuer, and either remoteJWKS.uri or the keys of localJWKS")
+		return nil
+	}
+	from := p.Key("extractFrom")
+	var places []string
+	for _, header := range from.Key("headers").Items() {
+		name, prefix := header.Key("name").Text(), header.Key("valuePrefix").Text()
+		if places = append(places, name); prefix != map[bool]string{true: "Bearer "}[strings.EqualFold(name, "Authorization")] {
+			header.Differs("the token follows the word Bearer in Authorization, and stands alone in any other header")
+		}
+	}
+	for _, name := range from.Key("cookies").Texts() {
+		places = append(places, "cookie:"+name)
+	}
+	if from.Key("params").Exists() {
+		from.Key("params").Differs("a token in the query is not read, so such requests get 401")
+	}
+	if !from.Exists() {
+		from.Note("a token in the query parameter access_token is not read")
+	}
+	if len(places) == 0 && from.Exists() {
+		from.Close("headgate reads tokens from headers and cookies; name one")
+	}
+	if len(places) == 0 {
+		return []frame.Map{{"jwt": method}}
+	}
+	for _, place := range places {
+		method["from"] = place
+		methods = append(methods, frame.Map{"jwt": maps.Clone(method)})
+	}
+	return methods
+}
+
+// authorization adds the blocks clients and allow to a policy. Denials come first there, which never admits more than the order of rules.
+func (c conversion) authorization(f frame.Field, r *frame.Route, out frame.Map) {
+	var deny, networks []string
+	var allow []frame.Map
+	onlyNetworks := true
+	for _, rule := range f.Key("rules").Items() {
+		rule.Key("name").Use()
+		own := rule.Get("principal.clientCIDRs").Texts()
+		if len(own) > 0 && slices.ContainsFunc(r.Gateways, c.misjudges) {
+			rule.Close("headgate may find another address for a client than Envoy does; give all Gateways the same trustedCIDRs in a ClientTrafficPolicy, and no other detection")
+		}
+		if rule.Key("action").Text() == "Allow" {
+			entry := admission(rule, own)
+			allow, networks, onlyNetworks = append(allow, entry), append(networks, own...), onlyNetworks && len(entry) == 1 && len(own) > 0
+			continue
+		}
+		if deny = append(deny, own...); len(own) == 0 {
+			rule.Close("a rule that denies is converted only if it has nothing but clientCIDRs")
+		} else if len(allow) > 0 {
+			rule.Key("action").Differs("it also denies the clients that an earlier rule allows")
+		}
+	}
+	switch {
+	case f.Key("defaultAction").Text() == "Allow":
+		networks = nil
+	case len(allow) == 0:
+		deny = []string{"0.0.0.0/0", "::/0"}
+	case !onlyNetworks:
+		out["allow"], networks = allow, nil
+	}
+	if clients := withoutEmpty(frame.Map{"allow": networks, "deny": deny}); len(clients) > 0 {
+		out["clients"] = clients
+	}
+}
+
+// admission returns an entry of the block allow.
+func admission(rule frame.Field, networks []string) frame.Map {
+	methods := rule.Get("operation.methods").Texts()
+	if slices.Contains(methods, "GET") && !slices.Contains(methods, "HEAD") {
+		rule.Get("operation.methods").Differs("headgate takes GET to include HEAD")
+	}
+	entry := withoutEmpty(frame.Map{"clients": networks, "methods": methods})
+	if f := rule.Get("principal.jwt"); f.Exists() {
+		entry["claims"] = claims(f)
+	} else if len(entry) == 0 {
+		rule.Close("only rules with methods, clientCIDRs or jwt are converted")
+	}
+	return entry
+}
+
+// claims tells the providers of a policy apart by issuer and audiences.
+func claims(f frame.Field) map[string][]string {
+	all, providers := map[string][]string{}, f.Object().Get("spec.jwt.providers").Items()
+	at := slices.IndexFunc(providers, func(p frame.Field) bool { return p.Key("name").Text() == f.Key("provider").Text() })
+	if at < 0 {
+		f.Close("jwt.providers of this policy lacks its provider")
+		return all
+	}
+	issuer, audiences := providers[at].Key("issuer").Text(), providers[at].Key("audiences").Texts()
+	all["iss"] = []string{issuer}
+	for i, other := range providers {
+		if i == at || other.Key("issuer").Text() != issuer {
+			continue
+		}
+		theirs := other.Key("audiences").Texts()
+		if all["aud"] = audiences; len(audiences)*len(theirs) == 0 || slices.ContainsFunc(theirs, func(a string) bool { return slices.Contains(audiences, a) }) {
+			f.Close("headgate tells providers apart by issuer and audiences; give those with the same issuer distinct audiences")
+			delete(all, "aud")
+		}
+	}
+	if scopes := f.Key("scopes").Texts(); len(scopes) > 1 {
+		f.Key("scopes").Close("a rule of headgate cannot demand several scopes at once")
+	} else if len(scopes) == 1 {
+		all["scope"] = scopes
+	}
+	for _, claim := range f.Key("claims").Items() {
+		claim.Key("valueType").Use()
+		name, values := claim.Key("name").Text(), claim.Key("values").Texts()
+		if all[name] != nil || name == "scope" || name == "scp" || name == "email" && strings.Contains(strings.Join(values, ""), "*") {
+			claim.Close("headgate would admit more: it has one list for each claim, splits scopes at spaces, and reads * in email as any address")
+		} else if name == "email" {
+			claim.Differs("the address counts only if the token has email_verified, and its case is ignored")
+		}
+		all[name] = values
+	}
+	return all
+}

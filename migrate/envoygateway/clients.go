@@ -1,0 +1,203 @@
+package envoygateway
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/migrate/frame"
+	"headgate/migrate/report"
+)
+
+const (
+	trustedCIDRs, trustedHops = "clientIPDetection.xForwardedFor.trustedCIDRs", "clientIPDetection.xForwardedFor.numTrustedHops"
+
+	privateNetworks = "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 fc00::/7"
+)
+
+// clientTraffic converts a ClientTrafficPolicy for one of its targets.
+func (c conversion) clientTraffic(spec frame.Field, t frame.Target) {
+	leaveOut(spec, "tcpKeepalive http2 tls.alpnProtocols connection.bufferLimit connection.maxAcceptPerSocketEvent timeout.tcp.tlsHandshakeTimeout timeout.tcp.connectionInspectionTimeout")
+	if f := spec.Key("http3"); f.Exists() {
+		f.Note("clients use HTTP/2; with OpenResty, listeners.http3 offers HTTP/3")
+	}
+	if f := spec.Get("tls.minVersion"); f.Text() == "1.3" {
+		c.Set(f, "tls.protocols", "TLSv1.3")
+	} else if f.Text() == "1.0" || f.Text() == "1.1" {
+		f.Differs("headgate wants TLS 1.2 unless tls.protocols says otherwise")
+	}
+	asUsual(spec.Get("tls.maxVersion"), "1.3", "Auto")
+	asUsual(spec.Get("path.escapedSlashesAction"), "KeepUnchanged")
+	if f := spec.Get("headers.withUnderscoresAction"); f.Peek() == "Allow" {
+		c.Set(f, "headers.underscores", "true")
+		f.Use()
+	} else {
+		asUsual(f, "DropHeader")
+	}
+	usualRequests(spec, t.Gateway)
+	c.clientTimeouts(spec.Get("timeout.http"))
+	c.trust(spec)
+	if f := spec.Get("tls.clientValidation"); f.Exists() {
+		c.clientValidation(f, t)
+	}
+}
+
+// usualRequests reads the settings that ask for requests as headgate passes them on.
+func usualRequests(spec frame.Field, g *frame.Gateway) {
+	for path := range strings.FieldsSeq("http1.enableTrailers http1.preserveHeaderCase headers.enableEnvoyHeaders headers.disableRateLimitHeaders") {
+		asUsual(spec.Get(path), false)
+	}
+	asUsual(spec.Get("headers.requestID"), "PreserveOrGenerate")
+	asUsual(spec.Get("headers.preserveXRequestID"), true)
+	if f := spec.Get("path.disableMergeSlashes"); f.Peek() == true {
+		f.Note("the backend gets all slashes, but headgate merges them to choose the rule")
+	}
+	for _, header := range spec.Get("headers.earlyRequestHeaders.set").Items() {
+		name, _ := header.Key("name").Peek().(string)
+		if isRealIP(name, header.Key("value").Peek()) {
+			header.Use()
+		}
+	}
+	verifies := spec.Get("tls.clientValidation").Exists() || g.Spec.TLS != nil
+	if f := spec.Get("headers.xForwardedClientCert"); f.Exists() && !verifies && f.Key("mode").Peek() != "AlwaysForwardOnly" {
+		f.Note("without client certificates, Envoy only removes this header; so does headgate, unless it comes from one of trustedProxies")
+	}
+}
+
+// isRealIP finds the header with the client's address that headgate sends anyway.
+func isRealIP(name string, value any) bool {
+	return strings.EqualFold(name, "X-Real-IP") && value == "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%"
+}
+
+// dropRealIP removes that header from a rule's filter, and the filter if it does nothing else.
+func dropRealIP(rule *frame.Rule) {
+	rule.Filters = slices.DeleteFunc(rule.Filters, func(filter gatewayv1.HTTPRouteFilter) bool {
+		f := filter.RequestHeaderModifier
+		if f == nil {
+			return false
+		}
+		f.Set = slices.DeleteFunc(f.Set, func(h gatewayv1.HTTPHeader) bool { return isRealIP(string(h.Name), h.Value) })
+		return len(f.Set)+len(f.Add)+len(f.Remove) == 0
+	})
+}
+
+func (c conversion) clientTimeouts(http frame.Field) {
+	c.setTimeout(http.Key("idleTimeout"), longestTimeout, "http.keepAliveTimeout")
+	c.setTimeout(http.Key("streamIdleTimeout"), longestTimeout, "upstreams.readTimeout", "upstreams.sendTimeout")
+	if f := http.Key("requestHeadersReceivedTimeout"); f.Duration() > 0 {
+		c.setTimeout(f, longestTimeout, "http.headerTimeout")
+	}
+	if f := http.Key("requestReceivedTimeout"); f.Duration() > 0 { // headgate has no limit either
+		f.Note("headgate limits each pause in a request to this time, and not the whole request")
+		c.setTimeout(f, time.Hour, "clientBodyTimeout")
+	}
+}
+
+// longestTimeout is what headgate.yaml accepts for most.
+const longestTimeout = 576 * time.Hour
+
+// setTimeout asks for keys of headgate.yaml, in whole seconds. To Envoy, 0 means no limit.
+func (c conversion) setTimeout(f frame.Field, longest time.Duration, keys ...string) {
+	if f.Text() == "" {
+		return
+	}
+	d := (f.Duration() + time.Second - 1).Truncate(time.Second)
+	if d <= 0 || d > longest {
+		d = longest
+	}
+	for _, key := range keys {
+		c.Set(f, key, string(*frame.Duration(d)))
+	}
+}
+
+// trustedProxies returns the networks for headgate.yaml, which has one list for all Gateways. Envoy's one trusted hop is any sender.
+// The private networks stand in for it, unless that would cost another Gateway or product its rules on addresses.
+func (c conversion) trustedProxies() []string {
+	var behindOne []*frame.Gateway
+	for _, o := range c.Objects("ClientTrafficPolicy") {
+		for _, t := range c.Targets(o) {
+			if f := o.Key("spec").Get(trustedCIDRs); f.Exists() {
+				return f.Texts()
+			}
+			if o.Key("spec").Get(trustedHops).Peek() == 1.0 {
+				behindOne = append(behindOne, t.Gateway)
+			}
+		}
+	}
+	uses := func(kind, field string) bool {
+		return slices.ContainsFunc(c.Objects(kind), func(o *frame.Object) bool { return strings.Contains(report.Compact(o.Peek()), `"`+field+`"`) })
+	}
+	others := slices.ContainsFunc(c.Gateways(), func(g *frame.Gateway) bool { return !slices.Contains(behindOne, g) })
+	if len(behindOne) == 0 || len(c.Products) > 1 || uses("EnvoyProxy", "loadBalancerSourceRanges") || others && uses("SecurityPolicy", "clientCIDRs") {
+		return nil
+	}
+	return strings.Fields(privateNetworks)
+}
+
+// trust converts the way in which Envoy finds the address of a client.
+func (c conversion) trust(spec frame.Field) {
+	for _, f := range append(otherDetections(spec), spec.Get(trustedCIDRs)) {
+		networks := c.trusted
+		switch {
+		case !f.Exists():
+			continue
+		case strings.HasSuffix(f.Path(), trustedCIDRs):
+			networks = f.Texts()
+			f.Note("a proxy inside the cluster may reach headgate from the address of its node; then add the nodes to trustedProxies")
+		case strings.HasSuffix(f.Path(), trustedHops) && f.Peek() == 1.0 && strings.Join(c.trusted, " ") == privateNetworks:
+			f.Note("Envoy trusts any sender's X-Forwarded-For, and headgate that of private addresses, for all that it serves; write the networks of your proxy into trustedProxies")
+		case strings.HasSuffix(f.Path(), "Protocol"):
+			f.Differs("connections with a PROXY header fail; if all have one, set listeners.proxyProtocol and trustedProxies, which is not possible on a Gateway's own address")
+			continue
+		default:
+			f.Differs("headgate sees the address of the proxy in front of it, until headgate.yaml names that in trustedProxies and says how it tells the client's")
+			continue
+		}
+		c.Set(f, "trustedProxies", networks...)
+		c.Set(f, "useForwardedHeaders", "true")
+	}
+}
+
+// otherDetections returns the ways to find a client's address that name no trusted networks.
+func otherDetections(spec frame.Field) (all []frame.Field) {
+	for _, path := range []string{trustedHops, "clientIPDetection.customHeader", "proxyProtocol", "enableProxyProtocol"} {
+		if f := spec.Get(path); f.Peek() == false || f.Peek() == 0.0 {
+			f.Use()
+		} else if f.Exists() {
+			all = append(all, f)
+		}
+	}
+	return all
+}
+
+// misjudges reports whether headgate may find other addresses for the clients of a Gateway than Envoy did.
+func (c conversion) misjudges(g *frame.Gateway) bool {
+	agrees := c.trusted == nil
+	for _, f := range g.From {
+		if f.Object().Kind != "ClientTrafficPolicy" {
+			continue
+		}
+		own := f.Key("spec").Get(trustedCIDRs).Texts()
+		if len(otherDetections(f.Key("spec"))) > 0 || own != nil && !slices.Equal(own, c.trusted) {
+			return true
+		}
+		agrees = agrees || own != nil
+	}
+	return !agrees
+}
+
+// lateHeaders changes the headers of a rule's answers after its own filter has.
+func lateHeaders(f frame.Field, rule *frame.Rule) {
+	for _, name := range f.Key("remove").Texts() {
+		frame.SetHeader(rule.ResponseHeaders(), name, "")
+	}
+	for _, header := range f.Key("set").Items() {
+		frame.SetHeader(rule.ResponseHeaders(), header.Key("name").Text(), header.Key("value").Text())
+	}
+	for _, header := range f.Key("add").Items() {
+		filter := rule.ResponseHeaders()
+		filter.Add = append(filter.Add, gatewayv1.HTTPHeader{Name: gatewayv1.HTTPHeaderName(header.Key("name").Text()), Value: header.Key("value").Text()})
+	}
+}

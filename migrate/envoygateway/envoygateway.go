@@ -1,0 +1,245 @@
+// Package envoygateway converts the policies, filters and backends of Envoy Gateway. The frame has copied its Gateways and routes.
+package envoygateway
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"headgate/migrate/frame"
+	"headgate/migrate/report"
+)
+
+// Product describes Envoy Gateway.
+func Product() frame.Product {
+	kind := func(name, resource, tunes string) frame.Kind {
+		return frame.Kind{Group: "gateway.envoyproxy.io", Kind: name, Resource: resource, Tunes: strings.Fields(tunes)}
+	}
+	return frame.Product{
+		Name: "Envoy Gateway", Command: "envoy-gateway", Controllers: []string{"gateway.envoyproxy.io/"}, Classes: []string{"eg", "envoy"}, Convert: convert,
+		Kinds: []frame.Kind{
+			kind("EnvoyProxy", "envoyproxies", "spec"), kind("BackendTrafficPolicy", "backendtrafficpolicies", "spec"),
+			kind("ClientTrafficPolicy", "clienttrafficpolicies", `spec.timeout spec.connection spec.http1 spec.healthCheck spec.tls.ciphers spec.tls.ecdhCurves spec.tls.session
+				spec.headers.enableEnvoyHeaders spec.headers.disableRateLimitHeaders spec.headers.requestID spec.headers.preserveXRequestID spec.headers.lateResponseHeaders.addIfAbsent`),
+			kind("SecurityPolicy", "securitypolicies", `spec.cors spec.oidc.forwardAccessToken spec.oidc.forwardIDToken spec.oidc.cookieNames spec.oidc.denyRedirect
+				spec.oidc.defaultTokenTTL spec.oidc.defaultRefreshTokenTTL spec.oidc.refreshToken spec.oidc.disableTokenEncryption spec.extAuth.timeout`),
+			kind("HTTPRouteFilter", "httproutefilters", ""), kind("Backend", "backends", "spec.appProtocols"),
+			kind("EnvoyExtensionPolicy", "envoyextensionpolicies", ""), kind("EnvoyPatchPolicy", "envoypatchpolicies", ""),
+		},
+		Table: []frame.Row{
+			{From: "Gateway, routes", To: "copies of headgate's class", Note: "a policy's reference to another namespace closes unless the input has its ReferenceGrant"},
+			{From: "EnvoyProxy `envoyService`", To: "`addresses`, annotations of external-dns, `clients`", Note: "pods, logs and telemetry are left out. One that is named, but not in the input, closes"},
+			{From: "BackendTrafficPolicy `timeout`, `retry`, `compression`, `requestBuffer`", To: "`timeouts`, `retry`, `compress`, `proxy`"},
+			{From: "BackendTrafficPolicy `loadBalancer`, `healthCheck.active`", To: "annotations of the Service, `sessionPersistence`", Note: "hashes of addresses and headers are listed"},
+			{From: "BackendTrafficPolicy `rateLimit`", To: "`limits`", Note: "each address counts for itself; other selectors are listed. A limit of 0 closes"},
+			{From: "BackendTrafficPolicy `faultInjection`", To: "listed", Note: "an `abort` of all requests closes"},
+			{From: "BackendTrafficPolicy `responseOverride`", To: "`pages`", Note: "HTML and JSON; redirects and new statuses are listed"},
+			{From: "ClientTrafficPolicy `timeout`, `tls.minVersion`; `lateResponseHeaders`", To: "headgate.yaml; a filter"},
+			{From: "ClientTrafficPolicy `trustedCIDRs`, `numTrustedHops: 1`", To: "`trustedProxies`", Note: "one hop becomes the private networks. Rules on addresses close unless their Gateway has the `trustedCIDRs` that headgate.yaml gets"},
+			{From: "ClientTrafficPolicy `disableMergeSlashes`, `requestID: PreserveOrGenerate`, `X-Real-IP` with the client's address, also in a filter", To: "nothing", Note: "headgate does this anyway. `xForwardedClientCert` closes beside client certificates, or with `AlwaysForwardOnly`"},
+			{From: "ClientTrafficPolicy `proxyProtocol`", To: "listed", Note: "`listeners.proxyProtocol` is never optional, and does not apply to a Gateway's own address"},
+			{From: "ClientTrafficPolicy `clientValidation`", To: "`tls.frontend` of the Gateway", Note: "a second one for a Gateway closes"},
+			{From: "SecurityPolicy `basicAuth`, `apiKeyAuth`, `oidc`, `jwt`", To: "`authenticate`, `forward`", Note: "the policy of a route replaces that of its Gateway. `jwt` closes without an issuer, or beside `oidc` unless it reads the ID token"},
+			{From: "SecurityPolicy `extAuth`, `cors`", To: "ExternalAuth, CORS", Note: "`extAuth` closes a GRPCRoute. `recomputeRoute` closes if a route matches a header that the server may set"},
+			{From: "SecurityPolicy `authorization`", To: "`clients`, `allow`", Note: "rules on headers or paths, several scopes, and denials by more than addresses close"},
+			{From: "HTTPRouteFilter `directResponse`", To: "`respond`", Note: "other filters close"},
+			{From: "Backend with one endpoint", To: "a Service, a BackendTLSPolicy"},
+			{From: "EnvoyExtensionPolicy, EnvoyPatchPolicy", To: "closed", Note: "a patch that only tunes a compressor is left out"},
+		},
+	}
+}
+
+type conversion struct {
+	*frame.Conversion
+	// trusted is the value of trustedProxies in headgate.yaml.
+	trusted []string
+	// applied has the policies that are in force for a rule.
+	applied map[*frame.Object]bool
+}
+
+func convert(all *frame.Conversion) {
+	c := conversion{Conversion: all, applied: map[*frame.Object]bool{}}
+	c.trusted = c.trustedProxies()
+	for _, o := range c.Objects("EnvoyProxy") {
+		o.Key("spec").Note("what configures the pods, logs and telemetry of Envoy is left out")
+	}
+	clients := c.attach("ClientTrafficPolicy")
+	c.attach("EnvoyExtensionPolicy")
+	c.attach("EnvoyPatchPolicy")
+	for _, o := range c.Objects("EnvoyPatchPolicy") {
+		compressorPatches(o.Key("spec"))
+	}
+	for _, g := range c.Gateways() {
+		c.proxy(g)
+	}
+	traffic, security := c.attach("BackendTrafficPolicy"), c.attach("SecurityPolicy")
+	for _, r := range c.Routes() {
+		for _, rule := range r.Rules {
+			c.filters(r, rule)
+			for i := range rule.BackendRefs {
+				c.backend(r, rule, &rule.BackendRefs[i].BackendObjectReference)
+			}
+			if specs := inForce(traffic[rule]); len(specs) > 0 {
+				c.backendTraffic(specs, r, rule)
+			}
+			c.secure(security[rule], r, rule)
+			if len(clients[rule]) > 0 && r.HTTP() {
+				lateHeaders(clients[rule][0].spec.Get("headers.lateResponseHeaders"), rule)
+			}
+			dropRealIP(rule)
+			listVariables(r, rule)
+			c.listBackendTLS(r, rule)
+		}
+	}
+	for _, kind := range []string{"BackendTrafficPolicy", "SecurityPolicy"} {
+		for _, o := range c.Objects(kind) {
+			if !c.applied[o] && len(c.Targets(o)) > 0 {
+				o.Key("spec").Note("it is in force for no route, because each has a nearer policy")
+			}
+		}
+	}
+}
+
+// attachment is a policy that reaches a rule. The lower its distance, the more exactly it names the rule.
+type attachment struct {
+	spec     frame.Field
+	distance int
+}
+
+const (
+	onRule = iota
+	onRoute
+	onListener
+	onGateway
+	// onNothing is for a section that does not exist. Such a policy replaces no other.
+	onNothing
+)
+
+// attach returns the policies of a kind that reach each rule: the nearest first, and then the oldest.
+func (c conversion) attach(kind string) map[*frame.Rule][]attachment {
+	all := map[*frame.Rule][]attachment{}
+	for _, o := range c.Objects(kind) {
+		targets := c.Targets(o)
+		if len(targets) == 0 {
+			o.Key("spec").Differs("the input has none of its targets, so it is not converted")
+		}
+		for _, t := range targets {
+			if t.Gateway == nil {
+				t.Route.From = append(t.Route.From, o.Field)
+			} else if t.Gateway.From = append(t.Gateway.From, o.Field); kind == "ClientTrafficPolicy" {
+				c.clientTraffic(o.Key("spec"), t)
+			} else if kind == "SecurityPolicy" {
+				o.Get("spec.targetRefs").Note("it is converted for each route of the input; a route that you add to the copy of the Gateway must name the EdgePolicy itself")
+			}
+			for _, r := range c.Routes() {
+				rules, distance := reach(o, t, r)
+				for _, rule := range rules {
+					if !slices.ContainsFunc(all[rule], func(a attachment) bool { return a.spec.Object() == o }) {
+						all[rule] = append(all[rule], attachment{o.Key("spec"), distance})
+					}
+				}
+			}
+		}
+	}
+	for _, list := range all {
+		slices.SortStableFunc(list, func(a, b attachment) int {
+			return cmp.Or(a.distance-b.distance, a.spec.Object().Created.Compare(b.spec.Object().Created))
+		})
+	}
+	return all
+}
+
+// reach returns the rules of a route that lie within a target of a policy.
+func reach(policy *frame.Object, t frame.Target, r *frame.Route) (rules []*frame.Rule, distance int) {
+	const wider = "it holds for all of %s, and not only for the section %s"
+	if r == t.Route {
+		rules = slices.DeleteFunc(slices.Clone(r.Rules), func(rule *frame.Rule) bool { return rule.Name == nil || string(*rule.Name) != t.Section })
+		if len(rules) > 0 {
+			return rules, onRule
+		}
+		if t.Section != "" {
+			policy.Get("spec.targetRefs").Differs(wider, r.Source, t.Section)
+			return r.Rules, onNothing
+		}
+		return r.Rules, onRoute
+	}
+	for i, g := range r.Gateways {
+		switch section := r.Parents[i].SectionName; {
+		case g != t.Gateway:
+		case t.Section == "":
+			return r.Rules, onGateway
+		case section == nil || string(*section) == t.Section:
+			if policy.Kind != "ClientTrafficPolicy" && (section == nil || len(r.Parents) > 1) {
+				policy.Get("spec.targetRefs").Differs(wider, "its routes", t.Section)
+			}
+			return r.Rules, onListener
+		}
+	}
+	return nil, 0
+}
+
+// layers are the specs of the policies that are in force for a rule, the nearest first.
+type layers []frame.Field
+
+// inForce leaves out what Envoy Gateway does: the nearest policy replaces all others, unless it merges with that of its Gateway.
+func inForce(all []attachment) (specs layers) {
+	for i, a := range all {
+		if i > 0 && a.distance < onListener {
+			continue
+		}
+		if specs = append(specs, a.spec); a.spec.Key("mergeType").Text() == "" {
+			break
+		}
+	}
+	return specs
+}
+
+// get returns a field of the nearest policy that has it.
+func (l layers) get(path string) frame.Field {
+	return l[max(0, slices.IndexFunc(l, func(spec frame.Field) bool { return spec.Get(path).Exists() }))].Get(path)
+}
+
+// granted returns the namespace of a reference. If Envoy Gateway refuses the reference, it closes and reports false.
+func (c conversion) granted(ref frame.Field, kind string) (namespace string, ok bool) {
+	from, name := ref.Object(), ref.Key("name").Text()
+	ref.Key("group").Use()
+	ref.Key("kind").Use()
+	namespace = cmp.Or(ref.Key("namespace").Text(), from.Namespace)
+	if ok = c.Granted(from, kind, namespace, name); !ok {
+		ref.Close("no ReferenceGrant in the input lets a %s of namespace %s name %s %s/%s; add it", from.Kind, from.Namespace, kind, namespace, name)
+	}
+	return namespace, ok
+}
+
+// secretKey copies nothing from a Secret that the policy may not read.
+func (c conversion) secretKey(ref frame.Field, key string) []frame.Value {
+	if namespace, ok := c.granted(ref, "Secret"); ok {
+		return []frame.Value{{Namespace: namespace, Secret: ref.Key("name").Text(), Key: key}}
+	}
+	return nil
+}
+
+func withoutEmpty(m frame.Map) frame.Map {
+	for name, value := range m {
+		if list, is := value.([]string); value == "" || is && len(list) == 0 {
+			delete(m, name)
+		}
+	}
+	return m
+}
+
+// asUsual marks a field as converted if its value asks for what headgate does anyway.
+func asUsual(f frame.Field, values ...any) {
+	if slices.ContainsFunc(values, func(value any) bool { return report.Compact(value) == report.Compact(f.Peek()) }) {
+		f.Use()
+	}
+}
+
+// leaveOut notes the fields that only tune Envoy's connections.
+func leaveOut(spec frame.Field, paths string) {
+	for path := range strings.FieldsSeq(paths) {
+		if f := spec.Get(path); f.Exists() {
+			f.Note("it tunes the connections of Envoy, and is left out")
+		}
+	}
+}

@@ -1,0 +1,135 @@
+package envoygateway
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/migrate/frame"
+)
+
+func (c conversion) clientValidation(f frame.Field, t frame.Target) {
+	spec, validation := &t.Gateway.Spec, &gatewayv1.FrontendTLSValidation{}
+	if asUsual(f.Key("mode"), "RequireAndVerify"); f.Key("optional").Bool() {
+		validation.Mode = gatewayv1.AllowInsecureFallback
+	}
+	for _, ref := range f.Key("caCertificateRefs").Items() {
+		kind, name := cmp.Or(ref.Key("kind").Text(), "Secret"), ref.Key("name").Text()
+		switch namespace, ok := c.granted(ref, kind); {
+		case !ok:
+			return
+		case namespace == t.Gateway.Namespace:
+		case kind == "Secret": // a grant for Gateways would also give them its private key
+			name = c.Secret(ref, t.Gateway.Namespace, name, map[string][]frame.Value{"ca.crt": c.secretKey(ref, "ca.crt")})
+		default:
+			ref.Close("copy this %s into the namespace of the Gateway", kind)
+			return
+		}
+		validation.CACertificateRefs = append(validation.CACertificateRefs, gatewayv1.ObjectReference{Kind: gatewayv1.Kind(kind), Name: gatewayv1.ObjectName(name)})
+	}
+	spec.TLS = cmp.Or(spec.TLS, &gatewayv1.GatewayTLSConfig{})
+	at := slices.IndexFunc(spec.Listeners, func(l gatewayv1.Listener) bool { return string(l.Name) == t.Section })
+	switch {
+	case len(validation.CACertificateRefs) == 0, spec.TLS.Frontend != nil:
+		f.Close("only one clientValidation of a Gateway is converted, and it needs caCertificateRefs")
+	case slices.ContainsFunc(spec.Listeners, func(l gatewayv1.Listener) bool {
+		return l.Protocol == gatewayv1.TLSProtocolType && (at < 0 || string(l.Name) == t.Section)
+	}):
+		f.Close("Gateway API asks for client certificates only on HTTPS listeners; move those for TLS to another Gateway")
+	case at < 0:
+		spec.TLS.Frontend = &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: validation}}
+	default:
+		port := spec.Listeners[at].Port
+		spec.TLS.Frontend = &gatewayv1.FrontendTLSConfig{PerPort: []gatewayv1.TLSPortConfig{{Port: port, TLS: gatewayv1.TLSConfig{Validation: validation}}}}
+		if slices.ContainsFunc(spec.Listeners, func(l gatewayv1.Listener) bool { return l.Port == port && string(l.Name) != t.Section }) {
+			f.Differs("all listeners of port %d ask for a certificate", port)
+		}
+	}
+}
+
+// proxy converts the Service that the EnvoyProxy of a Gateway, or else that of its class, describes.
+func (c conversion) proxy(g *frame.Gateway) {
+	if g.Source == nil {
+		return
+	}
+	var specs layers
+	add := func(ref frame.Field, namespace string) {
+		if o := c.Find("EnvoyProxy", namespace, ref.Key("name").Text()); o != nil {
+			specs, g.From = append(specs, o.Key("spec")), append(g.From, o.Field)
+		} else if ref.Key("kind").Peek() == "EnvoyProxy" {
+			g.Source.Get("spec.listeners").Close("EnvoyProxy %s/%s is not in the input, and may keep the Gateway private; add it", namespace, ref.Key("name").Text())
+		}
+	}
+	add(g.Source.Get("spec.infrastructure.parametersRef"), g.Namespace)
+	if class := c.Find("GatewayClass", "", string(g.Spec.GatewayClassName)); class != nil {
+		add(class.Get("spec.parametersRef"), class.Get("spec.parametersRef.namespace").Text())
+	}
+	if len(specs) == 0 {
+		return
+	}
+	for _, name := range []string{"bootstrap", "filterOrder"} {
+		if f := specs.get(name); f.Exists() {
+			f.Differs("it is not converted")
+		}
+	}
+	const service = "provider.kubernetes.envoyService."
+	if frame.IsPrivate(specs.get(service+"patch").Get("value.spec"), "") || specs.get(service+"type").Text() == "ClusterIP" || specs.get(service+"loadBalancerClass").Text() == "tailscale" {
+		// Other Gateways may override the same EnvoyProxy, so the finding belongs to this one.
+		g.Source.Get("spec.listeners").Close("its EnvoyProxy makes it reachable only inside the cluster or a tailnet, and its copy is on the edge; " +
+			"keep its routes on Envoy Gateway, or write a plain LoadBalancer and the clients' loadBalancerSourceRanges into envoyService in the input, and convert again")
+	}
+	if f := specs.get(service + "patch"); f.Get("value.spec.loadBalancerSourceRanges").Exists() || len(f.Key("value").Items()) > 0 {
+		f.Close("this patch may restrict access; write loadBalancerSourceRanges in envoyService")
+	}
+	if f := specs.get(service + "loadBalancerSourceRanges"); len(f.Items()) > 0 {
+		c.sourceRanges(f, g)
+	}
+	addresses := specs.get(service+"loadBalancerIP").Text() + "," + annotate(g, specs.get(service+"annotations"))
+	if len(g.Spec.Addresses) > 0 {
+		return
+	}
+	for _, text := range slices.Compact(slices.Sorted(strings.FieldsSeq(strings.ReplaceAll(addresses, ",", " ")))) {
+		if _, err := netip.ParseAddr(text); err == nil {
+			g.Spec.Addresses = append(g.Spec.Addresses, gatewayv1.GatewaySpecAddress{Value: text})
+		}
+	}
+}
+
+// annotate keeps the annotations of external-dns, and returns the values of those that choose an address.
+func annotate(g *frame.Gateway, annotations frame.Field) (addresses string) {
+	frame.ListInternal(annotations)
+	for _, name := range annotations.Keys() {
+		switch f := annotations.Key(name); {
+		case strings.HasSuffix(name, "source-ranges"):
+			f.Close("it restricts access; write loadBalancerSourceRanges in envoyService")
+		case frame.AsksForAddress(name):
+			addresses += "," + f.Text()
+		case strings.HasPrefix(name, "external-dns"):
+			in := cmp.Or(g.Spec.Infrastructure, &gatewayv1.GatewayInfrastructure{})
+			if g.Spec.Infrastructure = in; in.Annotations == nil {
+				in.Annotations = map[gatewayv1.AnnotationKey]gatewayv1.AnnotationValue{}
+			}
+			key := gatewayv1.AnnotationKey(name)
+			in.Annotations[key] = cmp.Or(in.Annotations[key], gatewayv1.AnnotationValue(f.Text()))
+		}
+	}
+	return addresses
+}
+
+// sourceRanges are about the connection, while clients is about the address that a trusted proxy names.
+func (c conversion) sourceRanges(f frame.Field, g *frame.Gateway) {
+	if c.trusted != nil {
+		f.Close("with trusted proxies, headgate judges the client and not the connection; restrict the address in a firewall")
+		return
+	}
+	policy := c.PolicyIn(g.Namespace, f, f.Object().Name, frame.Map{"clients": frame.Map{"allow": f.Texts()}})
+	g.Policies = append(g.Policies, policy)
+	for _, r := range c.Routes() {
+		if !r.HTTP() && slices.Contains(r.Gateways, g) {
+			r.Policies = append(r.Policies, policy) // the frame closes it
+		}
+	}
+}

@@ -1,0 +1,243 @@
+package envoygateway
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/migrate/frame"
+)
+
+// secure applies the policies that are in force for a rule. Where that depends on the listener or on their age, which files do not
+// show, the checks of all add up.
+func (c conversion) secure(all []attachment, r *frame.Route, rule *frame.Rule) {
+	specs := inForce(all)
+	for i, a := range slices.Backward(all) {
+		merged := slices.ContainsFunc(specs, func(spec frame.Field) bool { return spec.Object() == a.spec.Object() })
+		if !merged && len(specs) == 1 && all[0].distance < min(a.distance, onListener) {
+			continue
+		}
+		c.applied[a.spec.Object()] = true
+		if i > 0 && (!merged || slices.ContainsFunc(strings.Fields("basicAuth apiKeyAuth jwt oidc extAuth authorization"), func(block string) bool {
+			return a.spec.Key(block).Exists() && specs[0].Key(block).Exists()
+		})) {
+			r.Source.Get("metadata.name").Differs("the checks of %s apply beside those of %s", a.spec.Object(), specs[0].Object())
+		}
+		for _, block := range c.checks(a.spec, r) {
+			rule.Policies = append(rule.Policies, c.Policy(a.spec, a.spec.Object().Name, block))
+		}
+		if f := a.spec.Key("extAuth"); f.Exists() && r.HTTP() {
+			c.external(f, r, rule)
+		}
+	}
+	if len(specs) > 0 && specs.get("cors").Exists() {
+		cors(specs.get("cors"), r, rule)
+	}
+}
+
+// checks returns a policy for each method of authentication, because a client must pass all of them.
+func (c conversion) checks(spec frame.Field, r *frame.Route) (policies []frame.Map) {
+	if f := spec.Key("basicAuth"); f.Exists() {
+		secret := c.secret(f, "-users", map[string][]frame.Value{"auth": c.secretKey(f.Key("users"), ".htpasswd")})
+		policies = append(policies, identify([]frame.Map{{"basic": frame.Map{"secret": secret}}}, f.Key("forwardUsernameHeader")))
+	}
+	if f := spec.Key("apiKeyAuth"); f.Exists() {
+		policies = append(policies, identify(c.apiKeys(f), f.Key("forwardClientIDHeader")))
+	}
+	if token := c.tokens(spec, r); token != nil {
+		policies = append(policies, token)
+	}
+	policies = slices.DeleteFunc(policies, func(p frame.Map) bool { return p == nil })
+	if f := spec.Key("authorization"); f.Exists() {
+		if len(policies) == 0 {
+			policies = []frame.Map{{}}
+		}
+		c.authorization(f, r, policies[len(policies)-1])
+	}
+	return slices.DeleteFunc(policies, func(p frame.Map) bool { return len(p) == 0 })
+}
+
+// secret makes no Secret if a reference was refused, which has closed.
+func (c conversion) secret(f frame.Field, ending string, keys map[string][]frame.Value) string {
+	for _, values := range keys {
+		if values == nil {
+			return frame.ClosedPolicy
+		}
+	}
+	return c.Secret(f, f.Object().Namespace, f.Object().Name+ending, keys)
+}
+
+func identify(methods []frame.Map, header frame.Field) frame.Map {
+	if len(methods) == 0 {
+		return nil
+	}
+	out := frame.Map{"authenticate": methods}
+	if name := header.Text(); name != "" {
+		out["forward"] = frame.Map{name: "sub"}
+	}
+	return out
+}
+
+func (c conversion) apiKeys(f frame.Field) (methods []frame.Map) {
+	var headers []string
+	for _, from := range f.Key("extractFrom").Items() {
+		headers = append(headers, from.Key("headers").Texts()...)
+		if from.Key("params").Exists() || from.Key("cookies").Exists() {
+			from.Differs("headgate takes an API key only from a header")
+		}
+	}
+	if slices.Contains(headers, "Authorization") {
+		f.Key("extractFrom").Note("in Authorization, the key must follow the word Bearer")
+	}
+	if !f.Key("sanitize").Bool() {
+		f.Key("sanitize").Differs("the backend does not get the key")
+	}
+	var clients []string
+	for _, ref := range f.Key("credentialRefs").Items() {
+		if namespace, _ := c.granted(ref, "Secret"); namespace != f.Object().Namespace {
+			ref.Close("an EdgePolicy reads only the Secrets of its namespace; copy this one there")
+			continue
+		}
+		own, _ := c.SecretKeys(f.Object().Namespace, ref.Key("name").Text())
+		if slices.ContainsFunc(own, func(client string) bool { return slices.Contains(clients, client) }) {
+			ref.Close("an earlier Secret has one of its clients, and headgate would admit both keys; remove one")
+		}
+		clients = append(clients, own...)
+		for _, header := range headers {
+			methods = append(methods, frame.Map{"apiKey": frame.Map{"secret": ref.Key("name").Text(), "from": header}})
+		}
+	}
+	if len(methods) == 0 {
+		f.Close("headgate needs a Secret in credentialRefs, and a header in extractFrom")
+	}
+	return methods
+}
+
+func cors(f frame.Field, r *frame.Route, rule *frame.Rule) {
+	if r.Kind != "HTTPRoute" {
+		r.Source.Get("metadata.name").Differs("only an HTTPRoute has the filter CORS, so that of %s is left out", f.Object())
+		return
+	}
+	f.Key("allowOrigins").Note("preflight requests get 204 instead of 200")
+	filter := &gatewayv1.HTTPCORSFilter{
+		AllowOrigins: frame.As[gatewayv1.CORSOrigin](f.Key("allowOrigins").Texts()), AllowMethods: frame.As[gatewayv1.HTTPMethodWithWildcard](f.Key("allowMethods").Texts()),
+		AllowHeaders: frame.As[gatewayv1.HTTPHeaderName](f.Key("allowHeaders").Texts()), ExposeHeaders: frame.As[gatewayv1.HTTPHeaderName](f.Key("exposeHeaders").Texts()),
+		MaxAge: int32(f.Key("maxAge").Duration().Seconds()),
+	}
+	if f.Key("allowCredentials").Bool() {
+		filter.AllowCredentials = new(true)
+	}
+	if !rule.Has(gatewayv1.HTTPRouteFilterCORS) {
+		rule.Filters = append(rule.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterCORS, CORS: filter})
+	}
+}
+
+func (c conversion) external(f frame.Field, r *frame.Route, rule *frame.Rule) {
+	server, headers := f.Key("http"), f.Key("headersToExtAuth").Texts()
+	filter := &gatewayv1.HTTPExternalAuthFilter{ExternalAuthProtocol: "HTTP", HTTPAuthConfig: &gatewayv1.HTTPAuthConfig{
+		Path: server.Key("path").Text(), AllowedRequestHeaders: headers, AllowedResponseHeaders: server.Key("headersToBackend").Texts(),
+	}}
+	if !server.Exists() {
+		server, filter = f.Key("grpc"), &gatewayv1.HTTPExternalAuthFilter{ExternalAuthProtocol: "GRPC", GRPCAuthConfig: &gatewayv1.GRPCAuthConfig{AllowedRequestHeaders: headers}}
+	}
+	if http := filter.HTTPAuthConfig; http != nil {
+		c.recompute(f, r, http.AllowedResponseHeaders)
+		http.AllowedResponseHeaders = frame.OnlyHeaders(http.AllowedResponseHeaders)
+	} else if field := f.Key("recomputeRoute"); field.Bool() {
+		field.Close("headgate chooses the rule once, and a gRPC server may change any header and the query; remove it if no match depends on them")
+	}
+	if size := f.Get("bodyToExtAuth.maxRequestBytes"); size.Int() > 0 {
+		if filter.ForwardBody = (&gatewayv1.ForwardBodyConfig{MaxSize: uint16(min(size.Int(), math.MaxUint16))}); size.Int() > math.MaxUint16 {
+			size.Differs("a body of more than %d bytes gets 413", math.MaxUint16)
+		}
+	}
+	if timeout := f.Key("timeout"); timeout.Duration() > authTimeout {
+		timeout.Differs("headgate waits %s for the server", authTimeout)
+	} else if timeout.Exists() {
+		timeout.Note("headgate waits %s for the server", authTimeout)
+	}
+	asUsual(f.Key("includeRouteMetadata"), false)
+	if f.Key("failOpen").Bool() {
+		f.Key("failOpen").Differs("requests fail while the server does not answer")
+	}
+	if status := f.Key("statusOnError"); status.Exists() {
+		status.Note("headgate chooses the status with which it refuses requests while the server does not answer")
+	}
+	ref := append(server.Key("backendRefs").Items(), server.Key("backendRef"))[0]
+	kind, name := cmp.Or(ref.Key("kind").Text(), "Service"), ref.Key("name").Text()
+	namespace, ok := c.granted(ref, kind)
+	if !ok {
+		return
+	}
+	filter.BackendRef = c.Backend(namespace, name, ref.Key("port").Int()).BackendObjectReference
+	if ok = kind == "Service" && name != ""; kind == "Backend" {
+		filter.BackendRef, ok = c.serviceFor(rule, namespace, name)
+	}
+	switch {
+	case !ok:
+		f.Close("its server is neither a Service nor a Backend with one endpoint")
+	case r.Kind == "GRPCRoute":
+		r.Source.Get("metadata.name").Close("a GRPCRoute has no filter ExternalAuth for %s", f.Object())
+	default:
+		c.keepRefused(r.Source.Namespace, namespace, filter.BackendRef.Name)
+		rule.Filters = append([]gatewayv1.HTTPRouteFilter{{Type: gatewayv1.HTTPRouteFilterExternalAuth, ExternalAuth: filter}}, rule.Filters...)
+	}
+}
+
+// authTimeout is that of the filter ExternalAuth.
+const authTimeout = 10 * time.Second
+
+// recompute reads recomputeRoute below f. Envoy then matches the request again, which changes nothing unless a route of the same
+// Gateway matches one of the new headers.
+func (c conversion) recompute(f frame.Field, r *frame.Route, headers []string) {
+	field := f.Key("recomputeRoute")
+	if !field.Bool() {
+		return
+	}
+	for _, other := range c.Routes() {
+		if !slices.ContainsFunc(other.Gateways, func(g *frame.Gateway) bool { return slices.Contains(r.Gateways, g) }) && len(other.Gateways)*len(r.Gateways) > 0 {
+			continue
+		}
+		for _, name := range append(matchedHeaders(other.Source), "Host") {
+			if slices.ContainsFunc(headers, func(header string) bool { return strings.EqualFold(header, name) }) {
+				field.Close("headgate chooses the rule once, and %s matches the header %s; give that route a host or path of its own", other.Source, name)
+			}
+		}
+	}
+}
+
+func matchedHeaders(route *frame.Object) (names []string) {
+	for _, rule := range route.Get("spec.rules").Items() {
+		for _, match := range rule.Key("matches").Items() {
+			for _, header := range match.Key("headers").Items() {
+				names = append(names, header.Key("name").Text())
+			}
+		}
+	}
+	return names
+}
+
+// keepRefused closes the rules that name a server without a grant. The filter ExternalAuth needs one for all routes of its namespace,
+// and that would admit these references, too.
+func (c conversion) keepRefused(from, namespace string, server gatewayv1.ObjectName) {
+	for _, r := range c.Routes() {
+		if r.Source.Namespace != from || c.Granted(r.Source, "Service", namespace, string(server)) {
+			continue
+		}
+		for _, rule := range r.Source.Get("spec.rules").Items() {
+			refs := rule.Key("backendRefs").Items()
+			for _, filter := range rule.Key("filters").Items() {
+				refs = append(refs, filter.Get("requestMirror.backendRef"), filter.Get("externalAuth.backendRef"))
+			}
+			for _, ref := range refs {
+				if ref.Key("name").Peek() == string(server) && ref.Key("namespace").Peek() == namespace {
+					ref.Close("no ReferenceGrant in the input lets it name Service %s/%s, and the new one is meant only for authentication", namespace, server)
+				}
+			}
+		}
+	}
+}

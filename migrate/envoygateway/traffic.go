@@ -1,0 +1,256 @@
+package envoygateway
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/resource"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/units"
+	"headgate/migrate/frame"
+)
+
+func (c conversion) backendTraffic(specs layers, r *frame.Route, rule *frame.Rule) {
+	for _, spec := range specs {
+		c.applied[spec.Object()] = true
+		leaveOut(spec, "tcpKeepalive connection.bufferLimit timeout.http.connectionIdleTimeout timeout.http.maxConnectionDuration")
+		asUsual(spec.Key("useClientProtocol"), false)
+	}
+	c.setTimeout(specs.get("timeout.tcp.connectTimeout"), time.Hour, "upstreams.connectTimeout")
+	annotate := func(from frame.Field, name, value string) {
+		if slices.ContainsFunc(rule.From, func(f frame.Field) bool { return f.Object().Kind == "Backend" }) {
+			rule.From[0].Key("backendRefs").Differs("balancing and health checks are not converted for a Backend")
+			return
+		}
+		for _, b := range rule.BackendRefs {
+			namespace := r.NamespaceOf(b.BackendObjectReference)
+			if c.Granted(r.Source, "Service", namespace, string(b.Name)) && (b.Kind == nil || *b.Kind == "Service") {
+				c.AnnotateService(from, namespace, string(b.Name), "headgate.io/"+name, value)
+			}
+		}
+	}
+	balance(specs.get("loadBalancer"), r, rule, annotate)
+	healthCheck(specs.get("healthCheck.active"), annotate)
+	if !r.HTTP() {
+		return
+	}
+	if r.Kind == "HTTPRoute" {
+		timing(specs, rule)
+	}
+	if f := specs.get("faultInjection.abort"); f.Exists() {
+		if share, given := f.Key("percentage").Peek().(float64); !given || share >= 100 {
+			f.Close("it refuses all requests; write respond in an EdgePolicy")
+		}
+	}
+	out := frame.Map{}
+	for _, name := range []string{"compression", "compressor"} {
+		if f := specs.get(name); len(f.Items()) > 0 {
+			f.Note("answers are compressed with gzip")
+			out["compress"] = true
+		}
+	}
+	if proxy := proxyBlock(specs); len(proxy) > 0 {
+		out["proxy"] = proxy
+	}
+	nearest := specs[0].Object()
+	if all := append(limits(specs.get("rateLimit.local"), ""), limits(specs.get("rateLimit.global"), "group")...); len(all) > 0 {
+		// Each route counts for itself, and so needs a policy of its own.
+		rule.Policies = append(rule.Policies, c.PolicyIn(r.Source.Namespace, specs[0], r.Source.Name+"-limits", frame.Map{"limits": all}))
+	}
+	if f := specs.get("responseOverride"); f.Exists() {
+		if pages := c.pages(f); len(pages) > 0 {
+			out["pages"] = frame.Map{"configMap": c.Add(f.Object(), "v1", "ConfigMap", nearest.Namespace, f.Object().Name+"-pages", frame.Map{"data": pages})}
+		}
+	}
+	if len(out) > 0 {
+		rule.Policies = append(rule.Policies, c.Policy(specs[0], nearest.Name, out))
+	}
+}
+
+// ofCompressor finds a JSONPath that ends at the settings of a compressor.
+var ofCompressor = regexp.MustCompile(`http_filters\[\?\(@\.name ?== ?["']envoy\.filters\.http\.compressor[.\w]*["']\)\]\.typed_config$`)
+
+// compressorPatches reads the patches of an EnvoyPatchPolicy that only tune compression. The frame closes for any other.
+func compressorPatches(spec frame.Field) {
+	asUsual(spec.Key("type"), "JSONPatch")
+	spec.Key("priority").Use()
+	for _, patch := range spec.Key("jsonPatches").Items() {
+		operation := patch.Key("operation")
+		path, _ := operation.Key("jsonPath").Peek().(string)
+		kind, typed := operation.Get("value.@type").Peek().(string) // another type would make it another filter
+		if ofCompressor.MatchString(path) && !operation.Key("from").Exists() && (!typed || strings.HasSuffix(kind, ".Compressor")) {
+			patch.Note("it tunes a compressor of Envoy; answers are compressed with gzip")
+		}
+	}
+}
+
+func proxyBlock(specs layers) frame.Map {
+	proxy := frame.Map{}
+	if f := specs.get("requestBuffer.limit"); f.Exists() {
+		if size, err := resource.ParseQuantity(f.Text()); err == nil && size.Value() > 0 {
+			proxy["maxBodySize"], proxy["bufferRequests"] = units.Size(size.Value()), true
+		} else {
+			f.Differs("it is not a size such as 4Mi, so bodies have no limit")
+		}
+	}
+	if f := specs.get("timeout.http.streamIdleTimeout"); f.Text() != "" {
+		const longest = 24 * time.Hour
+		proxy["idleTimeout"] = units.Duration(min(max(cmp.Or(f.Duration(), longest).Round(time.Second), time.Second), longest))
+	}
+	return proxy
+}
+
+func timing(specs layers, rule *frame.Rule) {
+	if f := specs.get("timeout.http.requestTimeout"); f.Text() != "" {
+		rule.Timeouts = cmp.Or(rule.Timeouts, &gatewayv1.HTTPRouteTimeouts{})
+		rule.Timeouts.Request = cmp.Or(rule.Timeouts.Request, frame.Duration(f.Duration()))
+	}
+	asUsual(specs.get("timeout.http.maxStreamDuration"), "0s")
+	if f := specs.get("retry"); f.Exists() {
+		retry(f, rule)
+	}
+}
+
+// retry spells out the defaults of Envoy Gateway. The rule's own retry goes first.
+func retry(f frame.Field, rule *frame.Rule) {
+	codes, attempts := retriedStatuses(f.Key("retryOn")), 2
+	if f.Key("numRetries").Exists() {
+		attempts = f.Key("numRetries").Int()
+	}
+	timeout, backoff := f.Get("perRetry.timeout").Duration(), f.Get("perRetry.backOff.baseInterval").Duration()
+	if longest := f.Get("perRetry.backOff.maxInterval"); longest.Exists() {
+		longest.Note("the pause between attempts does not grow")
+	}
+	switch {
+	case rule.Retry != nil || len(rule.BackendRefs) == 0:
+	case attempts == 0 || len(codes) == 0 && timeout == 0: // retry would make the rule buffer all bodies
+		f.Note("headgate retries failed connections by default, and no statuses")
+	default:
+		if rule.SetRetry(f.Key("numRetries"), attempts, codes); backoff > 0 {
+			rule.Retry.Backoff = frame.Duration(backoff)
+		}
+		if timeout > 0 {
+			rule.Timeouts = cmp.Or(rule.Timeouts, &gatewayv1.HTTPRouteTimeouts{})
+			rule.Timeouts.BackendRequest = cmp.Or(rule.Timeouts.BackendRequest, frame.Duration(timeout))
+		}
+	}
+}
+
+func retriedStatuses(on frame.Field) (codes []int) {
+	var listed []int
+	if !on.Key("httpStatusCodes").Decode(&listed) {
+		listed = []int{503}
+	}
+	triggers := on.Key("triggers").Texts()
+	if triggers == nil {
+		return listed
+	}
+	byTrigger := map[string][]int{"retriable-status-codes": listed, "gateway-error": {502, 503, 504}, "5xx": {500, 501, 502, 503, 504}, "retriable-4xx": {409}}
+	for _, trigger := range triggers {
+		codes = append(codes, byTrigger[trigger]...)
+	}
+	return slices.Compact(slices.Sorted(slices.Values(codes)))
+}
+
+// annotator gives the Services of a rule an annotation of headgate.
+type annotator func(from frame.Field, name, value string)
+
+func balance(f frame.Field, r *frame.Route, rule *frame.Rule, annotate annotator) {
+	if !f.Exists() {
+		return
+	}
+	method := map[string]string{"RoundRobin": "round_robin", "LeastRequest": "p2c", "Random": "random"}[f.Key("type").Text()]
+	switch hash := f.Key("consistentHash"); {
+	case method != "":
+		annotate(f, "load-balance", method)
+	case hash.Key("type").Text() == "Cookie" && r.HTTP():
+		hash.Note("headgate binds clients to pods by a cookie of its own")
+		rule.SessionPersistence = cmp.Or(rule.SessionPersistence, &gatewayv1.SessionPersistence{})
+	default:
+		f.Differs("the pods take turns; to keep a client on one pod, write sessionPersistence, or sessionAffinity in the Service")
+	}
+	if window := f.Get("slowStart.window"); window.Exists() {
+		annotate(window, "slow-start", window.Text())
+	}
+}
+
+// healthCheck spells out the defaults of Envoy Gateway.
+func healthCheck(f frame.Field, annotate annotator) {
+	if kind := f.Key("type").Peek(); kind != "HTTP" && kind != "TCP" {
+		return
+	}
+	annotate(f, "health-check", strings.ToLower(f.Key("type").Text()))
+	interval := max(time.Second, cmp.Or(f.Key("interval").Duration(), 3*time.Second).Truncate(time.Second))
+	annotate(f, "health-check-interval", fmt.Sprint(interval.Seconds(), "s"))
+	annotate(f, "health-check-timeout", string(*frame.Duration(min(interval, time.Minute, cmp.Or(f.Key("timeout").Duration(), time.Second)))))
+	annotate(f, "health-check-fall", strconv.Itoa(cmp.Or(f.Key("unhealthyThreshold").Int(), 3)))
+	annotate(f, "health-check-rise", strconv.Itoa(cmp.Or(f.Key("healthyThreshold").Int(), 1)))
+	if http := f.Key("http"); http.Exists() {
+		annotate(f, "health-check-path", http.Key("path").Text())
+		annotate(f, "health-check-status", cmp.Or(strings.Join(http.Key("expectedStatuses").Texts(), ","), "200"))
+		if host := http.Key("hostname").Text(); host != "" {
+			annotate(f, "health-check-host", host)
+		}
+		if http.Key("method").Peek() == "GET" {
+			http.Key("method").Use()
+		}
+	}
+}
+
+func limits(f frame.Field, scope string) (all []frame.Map) {
+	for _, rule := range f.Key("rules").Items() {
+		f.Object().Get("spec.rateLimit.type").Use()
+		selectors := rule.Key("clientSelectors").Items()
+		requests, per := rule.Get("limit.requests").Int(), strings.ToLower(rule.Get("limit.unit").Text())
+		switch {
+		case requests == 0 && rule.Get("limit.requests").Exists():
+			rule.Close("a limit of 0 refuses requests; write clients or allow in an EdgePolicy")
+			continue
+		case requests < 1 || per == "year" || len(selectors) > 1 || len(selectors) == 1 && !eachAddress(selectors[0]):
+			rule.Differs("this limit is left out; headgate counts the requests of each address or consumer, for a month at most")
+			continue
+		case len(selectors) == 0:
+			rule.Key("limit").Differs("each address gets this many requests, and not all clients together")
+		}
+		all = append(all, withoutEmpty(frame.Map{"requests": requests, "per": per, "scope": scope}))
+	}
+	return all
+}
+
+func eachAddress(selector frame.Field) bool {
+	return len(selector.Keys()) == 1 && selector.Get("sourceCIDR.type").Text() == "Distinct" && strings.HasSuffix(selector.Get("sourceCIDR.value").Text(), "/0")
+}
+
+// pages returns the keys of the ConfigMap for the block pages. The first override of a status counts.
+func (c conversion) pages(f frame.Field) map[string]string {
+	pages := map[string]string{}
+	for _, item := range f.Items() {
+		response := item.Key("response")
+		asUsual(item.Key("source"), "All")
+		media, _, _ := strings.Cut(response.Key("contentType").Text(), ";")
+		ending, body := map[string]string{"text/html": ".html", "application/json": ".json"}[media], c.body(response.Key("body"))
+		if ending == "" || body == "" {
+			item.Differs("only a body of text/html or application/json replaces an error")
+			continue
+		}
+		for _, code := range item.Get("match.statusCodes").Items() {
+			code.Key("type").Use()
+			status, start := code.Key("value").Text(), code.Get("range.start").Int()
+			if end := code.Get("range.end").Int(); start%100 == 0 && end == start+99 {
+				status = fmt.Sprint(start/100, "xx")
+			}
+			if len(status) != 3 || !slices.Contains([]byte("45"), status[0]) {
+				code.Differs("a page is for one status from 400 to 599, or for 400 to 499, or for 500 to 599")
+			} else if pages[status[:1]+"xx"+ending] == "" {
+				pages[status+ending] = cmp.Or(pages[status+ending], body)
+			}
+		}
+	}
+	return pages
+}

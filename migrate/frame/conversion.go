@@ -1,0 +1,330 @@
+package frame
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/snapshot"
+	"headgate/migrate/report"
+)
+
+// Conversion is what one product reads from and writes to.
+type Conversion struct {
+	*run
+	product  Product
+	routes   []*Route
+	gateways []*Gateway
+	policies []*Policy
+	wishes   []*wish
+	// classless is set if the Ingresses that name no class are this product's.
+	classless bool
+	// values are the objects behind Values, once they were asked for.
+	values []Field
+	// replaced has the Services that take the place of a private one, by the namespace and name of its release.
+	replaced map[string][]*Object
+	// unknown names configuration that could not be read or converted. Its findings reach all routes.
+	unknown []Field
+}
+
+// Objects returns those of a kind, sorted by namespace and name.
+func (c *Conversion) Objects(kind string) []*Object {
+	return slices.DeleteFunc(c.in.Objects(kind), func(o *Object) bool {
+		named := slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == kind })
+		return named && c.kindOf(o) == nil
+	})
+}
+
+// kindOf returns nil for an object that is not of the product's own kinds.
+func (c *Conversion) kindOf(o *Object) *Kind {
+	at := slices.IndexFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == o.Kind && k.Group == o.Group })
+	if at < 0 {
+		return nil
+	}
+	return &c.product.Kinds[at]
+}
+
+// Find returns nil for an object that the input lacks.
+func (c *Conversion) Find(kind, namespace, name string) *Object {
+	for _, k := range slices.Concat(c.product.Kinds, c.in.kinds) {
+		if k.Kind != kind {
+			continue
+		}
+		if k.Cluster {
+			namespace = ""
+		}
+		if o := c.in.objects[id{k.Group, kind, namespace, name}]; o != nil {
+			return o
+		}
+	}
+	return nil
+}
+
+// Granted reports whether a ReferenceGrant of the input lets an object refer to another, or whether none is needed.
+func (c *Conversion) Granted(from *Object, kind, namespace, name string) bool {
+	var group string
+	if at := slices.IndexFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == kind }); at >= 0 {
+		group = c.product.Kinds[at].Group
+	}
+	return from.Namespace == namespace || slices.ContainsFunc(c.Objects("ReferenceGrant"), func(g *Object) bool {
+		return g.Namespace == namespace && slices.ContainsFunc(g.Get("spec.from").Items(), func(f Field) bool {
+			return f.Key("group").text() == from.Group && f.Key("kind").text() == from.Kind && f.Key("namespace").text() == from.Namespace
+		}) && slices.ContainsFunc(g.Get("spec.to").Items(), func(f Field) bool {
+			return f.Key("group").text() == group && f.Key("kind").text() == kind && cmp.Or(f.Key("name").text(), name) == name
+		})
+	})
+}
+
+func (c *Conversion) annotated(o *Object) bool {
+	return slices.ContainsFunc(o.Annotations(""), func(name string) bool { return hasPrefix(name, c.product.Annotations) })
+}
+
+// ownsClass also reports whether the input has the class.
+func (c *Conversion) ownsClass(kind, name string) (owns, known bool) {
+	if class := c.Find(kind, "", name); class != nil {
+		return hasPrefix(cmp.Or(class.Get("spec.controller").text(), class.Get("spec.controllerName").text()), c.product.Controllers), true
+	}
+	return slices.Contains(c.product.Classes, name) || slices.ContainsFunc(c.product.Classes, func(class string) bool {
+		return slices.Contains(strings.Split(name, "-"), class)
+	}), false
+}
+
+// ClassOf returns the class that an Ingress names, or "".
+func ClassOf(ingress *Object) string {
+	return cmp.Or(ingress.Get("spec.ingressClassName").text(), ingress.Annotation("kubernetes.io/ingress.class").text())
+}
+
+// Ingresses returns those that the product serves.
+func (c *Conversion) Ingresses() []*Object {
+	var byDefault string
+	for _, class := range c.Objects("IngressClass") {
+		if class.Annotation("ingressclass.kubernetes.io/is-default-class").text() == "true" {
+			byDefault = class.Name
+		}
+	}
+	return slices.DeleteFunc(c.Objects("Ingress"), func(o *Object) bool {
+		class := cmp.Or(ClassOf(o), byDefault)
+		owns, known := c.ownsClass("IngressClass", class)
+		switch owner := c.owners[o]; {
+		case owner != nil, isSolver(o):
+			return owner != c
+		case known:
+			return !owns
+		case len(o.Annotations("nginx.ingress.kubernetes.io/")) > 0 && !c.annotated(o): // the class "nginx" has two products
+			return !owns || strings.Contains(class, "nginx")
+		case strings.Contains(class, "nginx") && !c.annotated(o):
+			return !owns || len(c.Workloads())+len(c.Values()) == 0 && !slices.ContainsFunc(c.Objects("Ingress"), c.annotated)
+		}
+		return !owns && !c.annotated(o) && (class != "" || !c.classless)
+	})
+}
+
+// isSolver finds what cert-manager keeps only while a challenge lasts.
+func isSolver(o *Object) bool { return o.Labels["acme.cert-manager.io/http01-solver"] == "true" }
+
+// Workloads returns the Deployments and DaemonSets that run the product. Their unread fields are not listed.
+func (c *Conversion) Workloads() []*Object {
+	return slices.DeleteFunc(append(c.Objects("Deployment"), c.Objects("DaemonSet")...), func(o *Object) bool {
+		return !slices.ContainsFunc(o.Get("spec.template.spec.containers").Items(), func(f Field) bool { return hasPart(f.Key("image").text(), c.product.Images) })
+	})
+}
+
+// Values returns the values of the product's Helm releases. Their unread fields are not listed.
+func (c *Conversion) Values() []Field {
+	if c.values != nil {
+		return c.values
+	}
+	c.values = []Field{}
+	add := func(chart string, elsewhere Field, values ...Field) {
+		chart, _, _ = strings.Cut(chart[strings.LastIndexByte(chart, '/')+1:], ".tgz")
+		key, wraps := c.product.Wrappers[chart]
+		wraps = wraps && hasPart(report.Compact(elsewhere.object.value), c.product.Charts) // other charts may have its name
+		if !wraps && !slices.Contains(c.product.Charts, chart) {
+			return
+		}
+		// The chart of a product without annotations sets up only its controller.
+		if len(elsewhere.Items()) > 0 && !c.Runs() && len(c.product.Annotations) > 0 {
+			c.CloseAll(elsewhere, "these values of the chart are not read, and may restrict access; add their files or ConfigMaps to the input, "+
+				"or give the output of 'helm template' in place of the release")
+		}
+		own := values[max(0, slices.IndexFunc(values, Field.Exists))].YAML()
+		if wraps {
+			own = own.Key(key)
+		}
+		c.values = append(c.values, own)
+	}
+	for _, o := range c.Objects("HelmRelease") {
+		add(c.chartOf(o), o.Get("spec.valuesFrom"), o.Get("spec.values"))
+	}
+	for _, o := range append(c.Objects("HelmChart"), c.Objects("HelmChartConfig")...) {
+		chart := o.Get("spec.chart").text()
+		if chart == "" || strings.Contains(chart, "/static/charts/") { // k3s names its own charts with their versions
+			chart = o.Name
+		}
+		add(chart, o.Get("spec.valuesSecrets"), o.Get("spec.valuesContent"), o.Get("spec.values"))
+	}
+	for _, o := range c.Objects("Application") {
+		for _, source := range append(o.Get("spec.sources").Items(), o.Get("spec.source")) {
+			add(source.Key("chart").text(), source.Get("helm.valueFiles"), source.Get("helm.valuesObject"), source.Get("helm.values"))
+		}
+	}
+	return c.values
+}
+
+// chartOf returns the name or the URL of a HelmRelease's chart.
+func (c *Conversion) chartOf(release *Object) string {
+	ref := release.Get("spec.chartRef")
+	name := ref.Key("name").text()
+	source := c.Find("OCIRepository", cmp.Or(ref.Key("namespace").text(), release.Namespace), name)
+	if source != nil && !slices.Contains(c.product.Charts, name) {
+		return source.Get("spec.url").text()
+	}
+	if ref.Exists() && slices.Contains(c.product.Charts, release.Name) {
+		return release.Name
+	}
+	return cmp.Or(release.Get("spec.chart.spec.chart").text(), name)
+}
+
+// Installs reports whether the input is a cluster, or has a workload or a release of a product.
+func (in *Input) Installs(p Product) bool {
+	p.Annotations = nil // without them, Values reports nothing
+	c := &Conversion{run: &run{in: in}, product: p}
+	return in.Live || len(c.Workloads())+len(c.Values()) > 0
+}
+
+// addChartObjects completes files. An object that they have wins.
+func (c *Conversion) addChartObjects() {
+	if c.in.Live || c.product.ChartObjects == nil {
+		return
+	}
+	for _, values := range c.Values() {
+		release := values.object
+		for _, manifest := range c.product.ChartObjects(values) {
+			if o := NewObject(release.Origin, Plain(manifest), targetNamespace(release)); c.Find(o.Kind, o.Namespace, o.Name) == nil {
+				c.in.Add(o)
+			}
+		}
+	}
+}
+
+// Runs reports whether the input is a cluster in which the product runs. It then has all that Helm has made of the values.
+func (c *Conversion) Runs() bool { return c.in.Live && len(c.Workloads()) > 0 }
+
+// OwnNamespace is the one whose Gateways keep delegated hosts against older Ingresses.
+func (c *Conversion) OwnNamespace() string { return c.options.OwnNamespace }
+
+// CloseAll closes all routes of the product. It is for configuration that may restrict any of them, and cannot be read.
+func (c *Conversion) CloseAll(at Field, format string, args ...any) {
+	at.Close(format, args...)
+	c.unknown = append(c.unknown, at)
+}
+
+// SecretKeys returns the keys of a Secret, and whether the input has it.
+func (c *Conversion) SecretKeys(namespace, name string) ([]string, bool) {
+	o := c.in.Secret(snapshot.Key{Namespace: namespace, Name: name})
+	if o == nil {
+		return nil, false
+	}
+	return append(o.Key("data").Keys(), o.Key("stringData").Keys()...), true
+}
+
+// found reports whether the input shows that the product is in use.
+func (c *Conversion) found() bool {
+	return slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return len(c.Objects(k.Kind)) > 0 }) ||
+		len(c.Ingresses())+len(c.Workloads())+len(c.Values()) > 0 || slices.ContainsFunc(c.Objects("Gateway"), c.ownsGateway)
+}
+
+// Port returns the number of a Service's port, which the field gives as a number or a name. An unknown name gives 0, and closes.
+func (c *Conversion) Port(namespace, service string, port Field) int {
+	name := port.Text()
+	if number, err := strconv.Atoi(name); err == nil {
+		return number
+	}
+	ports := c.portsOf(namespace, service)
+	for _, p := range ports {
+		if p.Key("name").text() == name || name == "" && len(ports) == 1 {
+			number, _ := strconv.Atoi(p.Key("port").text()) // the API server has checked it
+			return number
+		}
+	}
+	port.Close("Gateway API needs the number of the port %q; add Service %s/%s to the input", name, namespace, service)
+	return 0
+}
+
+func (c *Conversion) portsOf(namespace, service string) []Field {
+	if o := c.Find("Service", namespace, service); o != nil {
+		return o.Get("spec.ports").Items()
+	}
+	return nil
+}
+
+// Backend refers to a port of a Service. The frame adds the ReferenceGrant that it may need.
+func (c *Conversion) Backend(namespace, service string, port int) (ref gatewayv1.HTTPBackendRef) {
+	ref.Namespace, ref.Name, ref.Port = new(gatewayv1.Namespace(namespace)), gatewayv1.ObjectName(service), new(gatewayv1.PortNumber(port))
+	return ref
+}
+
+// BackendTLS writes the BackendTLSPolicy for a port of a Service. ca is a Secret or ConfigMap in the Service's namespace, by its kind
+// and name; without it, the authorities of the edge host count. The first name is the SNI, and any of them may be in the certificate.
+func (c *Conversion) BackendTLS(from Field, service snapshot.Key, port int, ca gatewayv1.LocalObjectReference, names ...string) {
+	target := Map{"group": "", "kind": "Service", "name": service.Name}
+	for _, p := range c.portsOf(service.Namespace, service.Name) {
+		if name := p.Key("name").text(); name != "" && p.Key("port").text() == strconv.Itoa(port) {
+			target["sectionName"] = name
+		}
+	}
+	validation := Map{"hostname": cmp.Or(cmp.Or(names...), service.Name+"."+service.Namespace+".svc"), "wellKnownCACertificates": "System"}
+	if ca.Name != "" {
+		delete(validation, "wellKnownCACertificates")
+		validation["caCertificateRefs"] = []gatewayv1.LocalObjectReference{ca}
+	}
+	if names = slices.Compact(names); len(names) > 1 {
+		var all []Map
+		for _, name := range names {
+			all = append(all, Map{"type": "Hostname", "hostname": name})
+		}
+		validation["subjectAltNames"] = all
+	}
+	c.Add(from.object, gatewayAPI, "BackendTLSPolicy", service.Namespace, service.Name, Map{"spec": Map{"targetRefs": []Map{target}, "validation": validation}})
+}
+
+// SecretData returns the keys of a Secret, if the input has it. Its values belong only into Value.Hidden.
+func (c *Conversion) SecretData(namespace, name string) (map[string]string, bool) {
+	data, found := c.in.SecretData(snapshot.Key{Namespace: namespace, Name: name})
+	for _, value := range data {
+		for line := range strings.Lines(value) {
+			c.in.lent[strings.TrimSpace(line)] = true
+		}
+	}
+	return data, found
+}
+
+// Disclose reports whether an object may show a value of a Secret that is a mere name, such as the issuer of tokens.
+func (c *Conversion) Disclose(value string) bool {
+	c.in.disclosed[value] = c.options.WithSecrets
+	return c.options.WithSecrets
+}
+
+// SecretLabel returns a label of a Secret, or "".
+func (c *Conversion) SecretLabel(namespace, name, label string) string {
+	if o := c.in.Secret(snapshot.Key{Namespace: namespace, Name: name}); o != nil {
+		return o.Labels[label]
+	}
+	return ""
+}
+
+// Step adds a step to the plan, before the objects are applied.
+func (c *Conversion) Step(text string, commands ...string) {
+	at := slices.IndexFunc(c.Steps, func(s report.Step) bool { return s.Text == text })
+	if at < 0 {
+		at, c.Steps = len(c.Steps), append(c.Steps, report.Step{Text: text})
+	}
+	for _, command := range commands {
+		if !slices.Contains(c.Steps[at].Lines, command) {
+			c.Steps[at].Lines = append(c.Steps[at].Lines, command)
+		}
+	}
+}

@@ -1,0 +1,284 @@
+package frame
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/snapshot"
+	"headgate/migrate/report"
+)
+
+const policyGroup = "headgate.io"
+
+// ownsGateway guesses by the product's policies if the input lacks the class.
+func (c *Conversion) ownsGateway(o *Object) bool {
+	class := o.Get("spec.gatewayClassName").text()
+	owns, known := c.ownsClass("GatewayClass", class)
+	if owner := c.owners[o]; owner != nil {
+		return owner == c
+	}
+	return owns || !known && !hasPart(class, strings.Fields("cilium istio nginx traefik kong contour headgate gateway-api gke kgateway agentgateway")) &&
+		slices.ContainsFunc(c.product.Kinds, func(k Kind) bool {
+			_, attaches := snapshot.ForeignKind(k.Group+"/v1", k.Kind)
+			return attaches && len(c.Objects(k.Kind)) > 0
+		})
+}
+
+// copyGatewayAPI copies the Gateways of the product's classes, and their routes.
+func (c *Conversion) copyGatewayAPI() {
+	for _, o := range c.Objects("Gateway") {
+		if c.ownsGateway(o) {
+			c.owners[o] = c
+			g := &Gateway{Source: o, Namespace: o.Namespace, Name: o.Name, From: []Field{o.Field}, Annotations: map[string]string{}}
+			g.listeners = map[*Object][]gatewayv1.Listener{}
+			o.Key("spec").Decode(&g.Spec)
+			dropCoreGroup(g.Spec.Listeners)
+			c.gateways = append(c.gateways, g)
+		}
+	}
+	for _, o := range c.Objects("ListenerSet") {
+		if g, _ := c.parent(o, o.Get("spec.parentRef")); g != nil {
+			c.owners[o], g.sets, g.From = c, append(g.sets, o), append(g.From, o.Field)
+			o.Key("spec").Use()
+			var listeners []gatewayv1.Listener
+			o.Get("spec.listeners").Decode(&listeners)
+			dropCoreGroup(listeners)
+			g.listeners[o] = listeners
+		}
+	}
+	for _, kind := range RouteKinds() {
+		for _, o := range c.Objects(kind) {
+			if !isSolver(o) {
+				c.copyRoute(o)
+			}
+		}
+	}
+	c.closeForOtherPolicies()
+}
+
+// dropCoreGroup removes a spelling of the Secrets' group that Traefik accepts, and Gateway API does not.
+func dropCoreGroup(listeners []gatewayv1.Listener) {
+	for _, l := range listeners {
+		for i, ref := range cmp.Or(l.TLS, &gatewayv1.ListenerTLSConfig{}).CertificateRefs {
+			if ref.Group != nil && *ref.Group == "core" {
+				l.TLS.CertificateRefs[i].Group = nil
+			}
+		}
+	}
+}
+
+// parent returns the Gateway behind a reference and the object that it names, or nil.
+func (c *Conversion) parent(of *Object, ref Field) (*Gateway, *Object) {
+	o := c.Find(cmp.Or(ref.Key("kind").text(), "Gateway"), cmp.Or(ref.Key("namespace").text(), of.Namespace), ref.Key("name").text())
+	for _, g := range c.gateways {
+		if o != nil && (g.Source == o || slices.Contains(g.sets, o)) {
+			return g, o
+		}
+	}
+	return nil, o
+}
+
+func (c *Conversion) copyRoute(o *Object) {
+	r, spec := &Route{Source: o, Kind: o.Kind}, o.Key("spec")
+	var others, missing []Field
+	for _, f := range spec.Key("parentRefs").Items() {
+		var ref gatewayv1.ParentReference
+		switch g, parent := c.parent(o, f); {
+		case g != nil:
+			f.Decode(&ref)
+			r.Parents, r.Gateways = append(r.Parents, ref), append(r.Gateways, g)
+		case parent == nil && cmp.Or(f.Key("kind").text(), "Gateway") == "Gateway":
+			missing = append(missing, f)
+		default:
+			others = append(others, f)
+		}
+	}
+	if len(r.Parents) == 0 && (c.in.Live || c.owners[o] != nil || !r.HTTP() || !c.claimsParent(o, missing)) {
+		return
+	}
+	c.owners[o] = c
+	for _, f := range others {
+		f.Note("this parent is not a Gateway of %s, so the copy leaves it out", c.product.Name)
+	}
+	for _, f := range missing {
+		if len(r.Parents) > 0 {
+			f.Note("the input lacks this Gateway, so the copy leaves it out")
+			continue
+		}
+		f.Differs("the input lacks this Gateway and what restricts access to it; the route gets new listeners on the ports 80 and 443")
+		r.On = []Listener{HTTP(), HTTPS("", "")}
+	}
+	r.Hostnames = spec.Key("hostnames").Texts()
+	for _, f := range spec.Key("rules").Items() {
+		r.Rules = append(r.Rules, c.copyRule(r, f))
+	}
+	if len(r.Rules) == 0 {
+		r.Rules = []*Rule{{}}
+	}
+	c.AddRoute(r)
+}
+
+// claimsParent reports whether a Gateway that the files lack, as when a chart makes it, seems to be the product's.
+func (c *Conversion) claimsParent(o *Object, missing []Field) bool {
+	rules := report.Compact(o.Get("spec.rules").value)
+	return slices.ContainsFunc(missing, func(f Field) bool {
+		owns, _ := c.ownsClass("", f.Key("name").text())
+		return owns || c.annotated(o) || slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return strings.Contains(rules, `"group":"`+k.Group+`"`) })
+	})
+}
+
+// copyRule leaves the ExtensionRef filters of other products unread.
+func (c *Conversion) copyRule(r *Route, f Field) *Rule {
+	rule := &Rule{From: []Field{f}}
+	for _, name := range f.Keys() {
+		switch part := f.Key(name); {
+		case name == "matches" && r.Kind == "GRPCRoute":
+			part.Use()
+			rule.methods = part.value
+		case name == "filters":
+			rule.copyFilters(part)
+		default:
+			Field{f.object, part.path, Map{name: part.value}}.Decode(&rule.HTTPRouteRule)
+		}
+	}
+	for i := range rule.BackendRefs {
+		rule.BackendRefs[i].Filters = slices.DeleteFunc(rule.BackendRefs[i].Filters, func(filter gatewayv1.HTTPRouteFilter) bool {
+			ref := filter.ExtensionRef
+			foreign := ref != nil && ref.Group != policyGroup
+			if foreign {
+				f.Key("backendRefs").Close("the filter %s %s of a backend is not converted, and may restrict access; move it to the rule", ref.Kind, ref.Name)
+			}
+			return foreign
+		})
+	}
+	rule.eachBackend(func(b *gatewayv1.BackendObjectReference) {
+		if isService(b) {
+			r.named = append(r.named, serviceOf(r, b))
+		}
+	})
+	return rule
+}
+
+func (r *Rule) copyFilters(list Field) {
+	for _, f := range list.Items() {
+		if ref := f.Key("extensionRef"); ref.Exists() && ref.Key("group").text() != policyGroup {
+			r.Extensions = append(r.Extensions, Extension{ref.Key("group").text(), ref.Key("kind").text(), ref.Key("name").text(), f})
+			continue
+		}
+		var filter gatewayv1.HTTPRouteFilter
+		if f.Decode(&filter) {
+			r.Filters = append(r.Filters, filter)
+		}
+	}
+}
+
+// eachBackend includes mirrors and authentication servers.
+func (r *Rule) eachBackend(visit func(*gatewayv1.BackendObjectReference)) {
+	for i := range r.BackendRefs {
+		visit(&r.BackendRefs[i].BackendObjectReference)
+	}
+	for _, f := range r.Filters {
+		if f.RequestMirror != nil {
+			visit(&f.RequestMirror.BackendRef)
+		}
+		if f.ExternalAuth != nil {
+			visit(&f.ExternalAuth.BackendRef)
+		}
+	}
+}
+
+func isService(b *gatewayv1.BackendObjectReference) bool {
+	return (b.Kind == nil || *b.Kind == "Service") && (b.Group == nil || *b.Group == "" || *b.Group == "core")
+}
+
+func serviceOf(r *Route, b *gatewayv1.BackendObjectReference) snapshot.Key {
+	return snapshot.Key{Namespace: cmp.Or(string(*cmp.Or(b.Namespace, new(gatewayv1.Namespace))), r.Source.Namespace), Name: string(b.Name)}
+}
+
+// Target is a Gateway or a route that a policy attaches to. Section is a listener or a rule, or "".
+type Target struct {
+	Gateway *Gateway
+	Route   *Route
+	Section string
+}
+
+// foreignPolicy reads a policy as the daemon does, or gives nil for another kind.
+func foreignPolicy(o *Object) *snapshot.ForeignPolicy {
+	kind, is := snapshot.ForeignKind(o.APIVersion, o.Kind)
+	if !is {
+		return nil
+	}
+	raw := kind.New()
+	_ = json.Unmarshal([]byte(report.Compact(o.Copy())), raw) // it takes any mapping
+	trimmed, _ := kind.Trim(raw)
+	policy, _ := trimmed.(*snapshot.ForeignPolicy)
+	return policy
+}
+
+// Targets returns the copies that a policy of snapshot.Products attaches to, and marks the fields that name them. One on a ListenerSet
+// is returned for its whole Gateway, and closes that if it restricts access.
+func (c *Conversion) Targets(o *Object) (all []Target) {
+	policy := foreignPolicy(o)
+	if policy == nil {
+		return nil
+	}
+	for _, name := range []string{"targetRef", "targetRefs", "targetSelectors"} {
+		o.Key("spec").Key(name).Use()
+	}
+	for _, t := range policy.Targets {
+		means := func(x *Object) bool {
+			return x != nil && x.Namespace == cmp.Or(t.Namespace, o.Namespace) && x.Namespace == o.Namespace && cmp.Or(t.Kind, x.Kind) == x.Kind &&
+				(t.Name == x.Name || t.Name == "" && t.Selects(x.Labels))
+		}
+		for _, g := range c.gateways {
+			onSet := slices.ContainsFunc(g.sets, means)
+			if onSet && policy.Restricts {
+				o.Get("spec.targetRefs").Close("a policy on a ListenerSet is not converted")
+			}
+			if means(g.Source) || onSet || g.Source != nil && t.Kind == "GatewayClass" && t.Name == string(g.Spec.GatewayClassName) {
+				all = append(all, Target{Gateway: g, Section: t.Section})
+			}
+		}
+		for _, r := range c.routes {
+			if means(r.Source) {
+				all = append(all, Target{Route: r, Section: t.Section})
+			}
+		}
+	}
+	return all
+}
+
+// closeForOtherPolicies covers the policies that the product does not read. They name the originals, and so would miss the copies.
+func (c *Conversion) closeForOtherPolicies() {
+	for _, o := range c.in.all() {
+		policy := foreignPolicy(o)
+		if policy == nil || c.kindOf(o) != nil {
+			continue
+		}
+		for _, t := range c.Targets(o) {
+			if policy.Restricts && !policy.Ignored {
+				o.Key("spec").Close("this policy of %s may restrict access, and is not converted", policy.Product)
+			} else {
+				o.Key("spec").Differs("this policy of %s is not converted", policy.Product)
+			}
+			if t.Route != nil {
+				t.Route.From = append(t.Route.From, o.Field)
+			} else {
+				t.Gateway.From = append(t.Gateway.From, o.Field)
+			}
+		}
+	}
+	for _, origin := range slices.Sorted(maps.Keys(c.in.Unreadable)) {
+		words := strings.FieldsFunc(c.in.Unreadable[origin], func(r rune) bool { return strings.ContainsRune(" \t\r\n\"',{}[]", r) })
+		for o, owner := range c.owners {
+			if owner == c && slices.Contains(words, o.Name) && slices.Contains(words, o.Kind) {
+				o.Get("metadata.name").Close("the policy in %s names it, and cannot be read", origin)
+			}
+		}
+	}
+}

@@ -1,0 +1,263 @@
+package frame
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/snapshot"
+	"headgate/migrate/gateways"
+	"headgate/migrate/report"
+)
+
+// PoolAnnotation and Pool give each of several Gateways an address of its own. On one address, a private one would become public.
+const (
+	PoolAnnotation = snapshot.ServicePrefix + "address-pool"
+	Pool           = "gateways"
+)
+
+// Gateway is a copy of one of the input, or one that the frame makes for the listeners of routes.
+type Gateway struct {
+	// Source is nil for one that is made.
+	Source          *Object
+	Namespace, Name string
+	Spec            gatewayv1.GatewaySpec
+	// DefaultCertificate serves the hosts that have none.
+	DefaultCertificate snapshot.Key
+	Policies           []*Policy
+	From               []Field
+	Annotations        map[string]string
+
+	label string // the argument of Conversion.Gateway
+	sets  []*Object
+	// listeners has those of each of the sets.
+	listeners map[*Object][]gatewayv1.Listener
+	layout    gateways.Layout
+	routes    []*Route
+	// secrets are those of the listeners that were made, by port, protocol and host.
+	secrets map[string]snapshot.Key
+}
+
+// Gateway returns the Gateway for the listeners that name it; "" is the usual one. It is written if it has a route.
+func (c *Conversion) Gateway(name string) *Gateway {
+	at := slices.IndexFunc(c.gateways, func(g *Gateway) bool { return g.Source == nil && g.label == name })
+	if at >= 0 {
+		return c.gateways[at]
+	}
+	g := &Gateway{
+		label: name, Namespace: c.options.Gateway.Namespace, Name: cmp.Or(c.options.Gateway.Name, c.product.Command),
+		Annotations: map[string]string{}, secrets: map[string]snapshot.Key{},
+	}
+	if name != "" {
+		g.Name += "-" + name
+	}
+	c.gateways = append(c.gateways, g)
+	return g
+}
+
+// Gateways returns the copies of the input's Gateways, and those that were made.
+func (c *Conversion) Gateways() []*Gateway { return slices.Clone(c.gateways) }
+
+// ListenersOf returns those of the Gateway or ListenerSet that a parent of a route names. The caller may change their fields.
+func (g *Gateway) ListenersOf(r *Route, ref gatewayv1.ParentReference) []gatewayv1.Listener {
+	for _, set := range g.sets {
+		if ref.Kind != nil && string(*ref.Kind) == set.Kind && string(ref.Name) == set.Name &&
+			string(*cmp.Or(ref.Namespace, new(gatewayv1.Namespace(r.Source.Namespace)))) == set.Namespace {
+			return g.listeners[set]
+		}
+	}
+	return g.Spec.Listeners
+}
+
+// attach names the Gateways, and gives each route its parents among them.
+func (c *Conversion) attach() {
+	c.dropRefusedListeners()
+	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return len(r.Rules) == 0 || len(r.On)+len(r.Parents) == 0 })
+	c.eachListener(func(_ *Route, _ Listener, _ string, _ *Gateway) {}) // it makes the Gateways
+	renamed := map[*Object]string{}
+	for _, g := range c.gateways {
+		g.Name, _ = c.name(id{snapshot.GatewayGroup, "Gateway", g.Namespace, g.Name}, nil)
+		g.layout.Key, renamed[g.Source] = snapshot.Key{Namespace: g.Namespace, Name: g.Name}, g.Name
+		for _, set := range g.sets {
+			renamed[set], _ = c.name(id{set.Group, set.Kind, set.Namespace, set.Name}, nil)
+		}
+	}
+	for _, r := range c.routes {
+		for i, ref := range r.Parents {
+			namespace := string(*cmp.Or(ref.Namespace, new(gatewayv1.Namespace(r.Source.Namespace))))
+			if o := c.Find(string(*cmp.Or(ref.Kind, new(gatewayv1.Kind("Gateway")))), namespace, string(ref.Name)); o != nil {
+				r.Parents[i].Name = gatewayv1.ObjectName(renamed[o])
+			}
+		}
+	}
+	maps.Copy(c.renamed, renamed)
+	c.eachListener(c.listen)
+	c.eachListener(c.listenByDefault)
+	c.eachListener(func(r *Route, l Listener, host string, g *Gateway) {
+		ref := g.layout.Attach(l.Port, l.Protocol, host, r.Source.Namespace)
+		if !slices.ContainsFunc(r.Parents, func(other gatewayv1.ParentReference) bool { return report.Compact(other) == report.Compact(ref) }) {
+			r.Parents, r.Gateways = append(r.Parents, *ref), append(r.Gateways, g)
+		}
+	})
+	for _, r := range c.routes {
+		for _, g := range r.Gateways {
+			g.routes = append(g.routes, r)
+		}
+	}
+	c.gateways = slices.DeleteFunc(c.gateways, func(g *Gateway) bool { return g.Source == nil && len(g.routes) == 0 })
+}
+
+func (c *Conversion) eachListener(visit func(r *Route, l Listener, host string, g *Gateway)) {
+	for _, r := range c.routes {
+		for _, l := range r.On {
+			hosts := r.Hostnames
+			if len(hosts) == 0 || !usesTLS(l) {
+				hosts = []string{""}
+			}
+			for _, host := range hosts {
+				visit(r, l, host, c.Gateway(l.Gateway))
+			}
+		}
+	}
+}
+
+func usesTLS(l Listener) bool {
+	return l.Protocol == gatewayv1.HTTPSProtocolType || l.Protocol == gatewayv1.TLSProtocolType
+}
+
+// listen adds the listeners that need no default certificate.
+func (c *Conversion) listen(r *Route, l Listener, host string, g *Gateway) {
+	switch {
+	case !usesTLS(l):
+		g.layout.Listen(l.Port, l.Protocol, "", nil)
+	case l.Passthrough:
+		g.layout.Listen(l.Port, l.Protocol, host, gateways.Passthrough())
+	case l.Secret.Name != "":
+		at := fmt.Sprint(l.Port, l.Protocol, host)
+		if g.secrets[at] = cmp.Or(g.secrets[at], l.Secret); g.secrets[at] != l.Secret {
+			r.Source.Get("metadata.name").Note("Secret %s is not used, because another route has given its listener the certificate %s", l.Secret, g.secrets[at])
+		}
+		g.layout.Listen(l.Port, l.Protocol, host, terminate(l.Protocol, l.Secret))
+	case l.ACME && host != "" && !c.ordersCertificates():
+		r.Source.Get("metadata.name").Differs("it gets the default certificate, because ACME needs a valid email address; give --set acme.email=ADDRESS")
+	case l.ACME && host != "":
+		key := "acme.domains"
+		if strings.HasPrefix(host, "*") {
+			key = "acme.wildcards"
+		}
+		c.Set(r.Source.Get("metadata.name"), key, host)
+		g.layout.Listen(l.Port, l.Protocol, host, nil)
+	}
+}
+
+// ordersCertificates reports whether headgate.yaml gets the address that turns ACME on.
+func (c *Conversion) ordersCertificates() bool {
+	w := cmp.Or(c.settings["acme.email"], &wish{values: []string{"missing"}}) // only --set gets past this value
+	return c.options.Set("acme.email", w.from.origin(), w.values...)
+}
+
+// terminate spells the mode out for the protocol TLS, whose CRD wants that.
+func terminate(protocol gatewayv1.ProtocolType, secret snapshot.Key) *gatewayv1.ListenerTLSConfig {
+	tls := gateways.Terminate(secret)
+	if protocol == gatewayv1.TLSProtocolType {
+		tls.Mode = new(gatewayv1.TLSModeTerminate)
+	}
+	return tls
+}
+
+func (c *Conversion) listenByDefault(_ *Route, l Listener, host string, g *Gateway) {
+	if g.layout.Covers(l.Port, l.Protocol, host) {
+		return
+	}
+	if g.DefaultCertificate.Name == "" {
+		g.DefaultCertificate = snapshot.Key{Namespace: g.Namespace, Name: "default-certificate"}
+		c.Step("Create the certificate for the hosts that name none. A listener has no self-signed one.",
+			report.Kubectl(g.Namespace, "create", "secret", "tls", g.DefaultCertificate.Name, "--cert", "CERTIFICATE", "--key", "KEY"))
+	}
+	if l.Protocol == gatewayv1.HTTPSProtocolType { // TLS may share its port, and then both cannot be without a host
+		host = ""
+	}
+	g.layout.Listen(l.Port, l.Protocol, host, terminate(l.Protocol, g.DefaultCertificate))
+}
+
+func (c *Conversion) writeGateway(g *Gateway) {
+	g.Spec.GatewayClassName = gatewayv1.ObjectName(c.options.GatewayClass)
+	add := func(kind, namespace, name string, spec any) *Manifest {
+		if kind == "ReferenceGrant" {
+			name, _ = c.name(id{snapshot.GatewayGroup, kind, namespace, name}, nil)
+		}
+		m := newManifest(g.Source, gatewayAPI, id{snapshot.GatewayGroup, kind, namespace, name}, Map{"spec": spec})
+		if g.Source == nil {
+			m.Annotations[FromAnnotation] = c.product.Name
+		}
+		c.Manifests = append(c.Manifests, m)
+		return m
+	}
+	first := len(c.Manifests)
+	if g.Source == nil {
+		g.layout.Write(g.Spec, func(kind, namespace, name string, spec any) { add(kind, namespace, name, spec) })
+	} else {
+		add("Gateway", g.Namespace, g.Name, g.Spec)
+	}
+	m := c.Manifests[first]
+	c.inherit(m, g.Source)
+	maps.Copy(m.Annotations, g.Annotations)
+	c.namePolicies(m, g.Policies, sourcesOf(g.routes))
+	c.nameReplaced(m, g.From, g.Policies)
+	c.holdAddresses(m)
+	m.Routes = sourcesOf(g.routes)
+	for _, set := range g.sets {
+		spec := Plain(set.Key("spec").value)
+		spec["listeners"] = g.listeners[set]
+		spec["parentRef"] = Map{"namespace": g.Namespace, "name": g.Name}
+		c.inherit(add(set.Kind, set.Namespace, c.renamed[set], spec), set)
+	}
+	for _, part := range c.Manifests[first:] {
+		m.OwnAddress = cmp.Or(m.OwnAddress, c.whyOwnAddress(part))
+	}
+}
+
+func sourcesOf(routes []*Route) (all []*Object) {
+	for _, r := range routes {
+		all = append(all, r.Source)
+	}
+	return slices.Compact(all)
+}
+
+// AsksForAddress reports whether an annotation or label chooses the address of a load balancer.
+func AsksForAddress(annotation string) bool {
+	return hasPrefix(annotation, []string{"lbipam.cilium.io/", "io.cilium/lb-ipam-", "metallb.io/", "metallb.universe.tf/", "kube-vip.io/", snapshot.ServicePrefix + "loadBalancerIPs"})
+}
+
+// holdAddresses leaves the addresses and the DNS names of a Gateway to the original until Options.TakeOver.
+func (c *Conversion) holdAddresses(m *Manifest) {
+	spec, _ := m.Body["spec"].(Map)
+	infrastructure, _ := spec["infrastructure"].(Map)
+	inner, _ := infrastructure["annotations"].(Map)
+	labels, _ := infrastructure["labels"].(Map)
+	if infrastructure["parametersRef"] != nil {
+		delete(infrastructure, "parametersRef")
+		if f := m.From.Get("spec.infrastructure.parametersRef"); c.Find(f.Key("kind").text(), m.Namespace, f.Key("name").text()) == nil {
+			f.Note("it is left out, and the input lacks the object that it names")
+		}
+	}
+	asks := spec["addresses"] != nil
+	for _, names := range [][]string{slices.Collect(maps.Keys(inner)), slices.Collect(maps.Keys(labels)), slices.Collect(maps.Keys(m.Annotations))} {
+		asks = asks || slices.ContainsFunc(names, AsksForAddress)
+	}
+	c.HasAddresses = c.HasAddresses || asks
+	if m.addressed = asks && c.options.TakeOver; !c.options.TakeOver {
+		delete(spec, "addresses")
+		maps.DeleteFunc(m.Annotations, func(name, _ string) bool { return AsksForAddress(name) })
+		maps.DeleteFunc(inner, func(name string, _ any) bool { return AsksForAddress(name) || strings.HasPrefix(name, "external-dns") })
+		maps.DeleteFunc(labels, func(name string, _ any) bool { return AsksForAddress(name) })
+	}
+	maps.DeleteFunc(infrastructure, func(_ string, part any) bool { return report.Compact(part) == "{}" })
+	if len(infrastructure) == 0 {
+		delete(spec, "infrastructure")
+	}
+}

@@ -1,0 +1,241 @@
+package frame
+
+import (
+	"cmp"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"headgate/gateway/snapshot"
+	"headgate/migrate/report"
+)
+
+// FromAnnotation names the origin of each object that a conversion writes. Such objects are not read again.
+const FromAnnotation = "migrate.headgate.io/from"
+
+// Object is an object of the input. Its Field is the whole manifest.
+type Object struct {
+	Field
+	APIVersion, Group, Kind, Namespace, Name string
+	// Origin is its file and line, or "" in a cluster.
+	Origin  string
+	Labels  map[string]string
+	Created time.Time
+	// Doubt says why the cluster may have other content. It is for kinds that mostly configure applications, and counts once a product reads the object.
+	Doubt string
+
+	// used has the fields that are converted, and entered those above them.
+	used, entered map[string]bool
+	findings      []*finding
+}
+
+// String gives kind, namespace and name.
+func (o *Object) String() string {
+	return o.Kind + " " + strings.TrimPrefix(o.Namespace+"/"+o.Name, "/")
+}
+
+// Annotation returns one annotation.
+func (o *Object) Annotation(name string) Field { return o.Get("metadata.annotations").Key(name) }
+
+// Annotations returns the full names of those that have a prefix, sorted.
+func (o *Object) Annotations(prefix string) []string {
+	return slices.DeleteFunc(o.Get("metadata.annotations").Keys(), func(name string) bool { return !strings.HasPrefix(name, prefix) })
+}
+
+// NewObject reads a manifest. One without a namespace gets the given one.
+func NewObject(origin string, manifest Map, namespace string) *Object {
+	o := &Object{Origin: origin, Labels: map[string]string{}, used: map[string]bool{}, entered: map[string]bool{}}
+	o.Field = Field{object: o, value: manifest}
+	meta := o.Key("metadata")
+	o.APIVersion, o.Kind, o.Name, o.Namespace = o.Key("apiVersion").text(), o.Key("kind").text(), meta.Key("name").text(), cmp.Or(meta.Key("namespace").text(), namespace)
+	if group, _, grouped := strings.Cut(o.APIVersion, "/"); grouped {
+		o.Group = group
+	}
+	o.Created, _ = time.Parse(time.RFC3339, meta.Key("creationTimestamp").text()) // files have none
+	for _, name := range meta.Key("labels").Keys() {
+		o.Labels[name] = meta.Key("labels").Key(name).text()
+	}
+	return o
+}
+
+// Touched reports whether any field was read, or has a finding.
+func (o *Object) Touched() bool { return o.entered[""] }
+
+// Copy returns the manifest with its namespace, for the caller to change.
+func (o *Object) Copy() Map {
+	manifest := Plain(o.value)
+	if meta, is := manifest["metadata"].(Map); is && o.Namespace != "" {
+		meta["namespace"] = o.Namespace
+	}
+	return manifest
+}
+
+// Plain turns a value into what JSON makes of it.
+func Plain(value any) Map {
+	out := Map{}
+	_ = json.Unmarshal([]byte(report.Compact(value)), &out) // callers pass structs and mappings
+	return out
+}
+
+type id struct{ group, kind, namespace, name string }
+
+// Input holds the objects for one conversion.
+type Input struct {
+	// Live is set if a cluster was read, so that what is missing does not exist.
+	Live bool
+	// FetchSecret returns a Secret of the cluster, or nil. It may be nil itself.
+	FetchSecret func(snapshot.Key) Map
+	// Findings are about the input itself.
+	Findings []report.Finding
+	// Unreadable has the texts of policies whose targets could not be read, by their origin. They close the routes that they mention.
+	Unreadable map[string]string
+	// Versions has the apiVersion that the cluster serves for each kind of Gateway API. Add fills in those that it sees.
+	Versions map[string]string
+
+	kinds   []Kind
+	objects map[id]*Object
+	sorted  map[string][]*Object // by kind; filled on demand
+	secrets map[snapshot.Key]*Object
+	// lent are the lines of Secrets that a product has seen, and disclosed those that the output may show.
+	lent, disclosed map[string]bool
+}
+
+// NewInput keeps the objects of Kinds(products), and Secrets.
+func NewInput(products []Product) *Input {
+	return &Input{
+		Unreadable: map[string]string{}, Versions: map[string]string{}, kinds: Kinds(products), objects: map[id]*Object{}, sorted: map[string][]*Object{},
+		secrets: map[snapshot.Key]*Object{}, lent: map[string]bool{}, disclosed: map[string]bool{},
+	}
+}
+
+// Reads reports whether objects of a kind, in any group, are kept.
+func (in *Input) Reads(kind string) bool {
+	return slices.ContainsFunc(in.kinds, func(k Kind) bool { return k.Kind == kind })
+}
+
+// Add keeps an object. Of two with the same name, the first one counts.
+func (in *Input) Add(o *Object) {
+	if o.Annotation(FromAnnotation).Exists() || o.Name == "" {
+		return
+	}
+	if key := (snapshot.Key{Namespace: o.Namespace, Name: o.Name}); o.Kind == "Secret" && o.Group == "" {
+		if in.secrets[key] == nil && !o.Key("sops").Exists() { // SOPS has encrypted the values
+			in.secrets[key] = o
+		}
+		return
+	}
+	at := slices.IndexFunc(in.kinds, func(k Kind) bool { return k.Group == o.Group && k.Kind == o.Kind })
+	if at < 0 {
+		return
+	}
+	if in.kinds[at].Cluster {
+		o.Namespace = ""
+	}
+	if o.Group == snapshot.GatewayGroup {
+		in.Versions[o.Kind] = cmp.Or(in.Versions[o.Kind], o.APIVersion)
+	}
+	key := id{o.Group, o.Kind, o.Namespace, o.Name}
+	if first := in.objects[key]; first == nil {
+		in.objects[key] = o
+		delete(in.sorted, o.Kind)
+	} else if o.Origin != "" && report.Compact(first.Copy()) != report.Compact(o.Copy()) {
+		first.twin(o, in.kinds[at])
+	}
+}
+
+// twin reports a second version of an object. That one may be the one that restricts access.
+func (o *Object) twin(other *Object, of Kind) {
+	const message = "it is also in %s, with other content; give each object once, as the cluster has it"
+	at := Field{object: o, path: "metadata.name"}
+	notes := func(x *Object) string { return report.Compact(x.Get("metadata.annotations").value) }
+	_, policy := snapshot.ForeignKind(o.APIVersion, o.Kind)
+	differs := func(name string) bool {
+		return productOf(name) != nil && o.Annotation(name).text() != other.Annotation(name).text()
+	}
+	switch {
+	case o.Kind == "Service" && slices.ContainsFunc(append(o.Annotations(""), other.Annotations("")...), differs):
+		at.Close(message, other.Origin)
+	case slices.Contains([]string{"Deployment", "DaemonSet", "Namespace", "ConfigMap", "Certificate", "Service", "Application", "HelmRelease", "OCIRepository"}, o.Kind):
+		o.Doubt = fmt.Sprintf(message, other.Origin)
+	case o.Group == snapshot.GatewayGroup && !slices.Contains(RouteKinds(), o.Kind), slices.Contains(of.Tunes, "spec"):
+		at.Differs(message, other.Origin)
+	case policy, notes(o) != notes(other), o.Kind != "Ingress":
+		at.Close(message, other.Origin)
+	default:
+		at.Differs(message, other.Origin)
+	}
+}
+
+// Objects returns those of a kind in all groups, sorted.
+func (in *Input) Objects(kind string) []*Object {
+	if _, known := in.sorted[kind]; !known {
+		var all []*Object
+		for key, o := range in.objects {
+			if key.kind == kind {
+				all = append(all, o)
+			}
+		}
+		slices.SortFunc(all, compareObjects)
+		in.sorted[kind] = all
+	}
+	return slices.Clone(in.sorted[kind])
+}
+
+func compareObjects(a, b *Object) int {
+	return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Group, b.Group))
+}
+
+func (in *Input) all() []*Object { return slices.SortedFunc(maps.Values(in.objects), compareObjects) }
+
+// Secret returns nil if the input lacks it.
+func (in *Input) Secret(key snapshot.Key) *Object {
+	if _, asked := in.secrets[key]; !asked && in.FetchSecret != nil {
+		if in.secrets[key] = nil; key.Name != "" {
+			if manifest := in.FetchSecret(key); manifest != nil {
+				in.secrets[key] = NewObject("", manifest, key.Namespace)
+			}
+		}
+	}
+	return in.secrets[key]
+}
+
+// SecretData also reports whether the input has the Secret, with real values.
+func (in *Input) SecretData(key snapshot.Key) (map[string]string, bool) {
+	o, data := in.Secret(key), map[string]string{}
+	if o == nil {
+		return nil, false
+	}
+	for _, name := range o.Key("data").Keys() {
+		value, err := base64.StdEncoding.DecodeString(o.Key("data").Key(name).text())
+		if err != nil { // a placeholder
+			return nil, false
+		}
+		data[name] = string(value)
+	}
+	for _, name := range o.Key("stringData").Keys() {
+		data[name] = o.Key("stringData").Key(name).text()
+	}
+	return data, true
+}
+
+// Hider replaces the values of Secrets that products have seen, unless other objects have them, too. Short ones would match by chance.
+func (in *Input) Hider() *strings.Replacer {
+	const shortest = 8
+	var public strings.Builder
+	for _, o := range in.objects {
+		if len(in.lent) > 0 {
+			public.WriteString(report.Compact(o.value))
+		}
+	}
+	var pairs []string
+	for _, line := range slices.Backward(slices.Sorted(maps.Keys(in.lent))) { // a line goes before its own beginning
+		if len(line) >= shortest && !in.disclosed[line] && !strings.Contains(public.String(), line) {
+			pairs = append(pairs, line, "HIDDEN")
+		}
+	}
+	return strings.NewReplacer(pairs...)
+}

@@ -1,0 +1,68 @@
+package frame
+
+import (
+	"maps"
+	"math"
+	"slices"
+
+	"headgate/gateway/annotations"
+	"headgate/migrate/report"
+)
+
+// The largest weight of a backend, and the largest limits of an EdgePolicy.
+const maxWeight, maxRate, maxQuota = 1_000_000, 1_000_000, 1_000_000_000
+
+// Weight reads the key weight of an entry of a list. If one in the list is too large for Gateway API, all shrink by the same factor.
+func Weight(entry Field, list []Field) *int32 {
+	own, largest := entry.Key("weight"), maxWeight
+	for _, other := range list {
+		largest = max(largest, other.Key("weight").Int())
+	}
+	if own.Int() < 0 {
+		own.Close("the weight is negative; write 0 or more")
+	}
+	return new(int32(min(maxWeight, math.Ceil(float64(max(0, own.Int()))*maxWeight/float64(largest)))))
+}
+
+// validLimits returns limits that an EdgePolicy accepts, and that admit no more than the given ones.
+func validLimits(from Field, limits []Map) (valid []Map) {
+	lowest := map[string]Map{}
+	for _, limit := range limits {
+		requests, _ := limit["requests"].(int)
+		most := maxQuota
+		if slices.Contains([]any{"second", "minute"}, limit["per"]) {
+			most = maxRate
+		}
+		if requests < 1 {
+			from.Close("a limit of %d admits no request; write 1 or more", requests)
+		} else if requests > most {
+			from.Differs("a client may send at most %d requests per %s", most, limit["per"])
+		}
+		limit = maps.Clone(limit)
+		delete(limit, "requests")
+		counted := report.Compact(limit)
+		if earlier, known := lowest[counted]["requests"].(int); known {
+			most = earlier
+		} else {
+			lowest[counted], valid = limit, append(valid, limit)
+		}
+		lowest[counted]["requests"] = min(max(1, requests), most)
+	}
+	return valid
+}
+
+// checkNetworks closes a policy with a malformed network, and turns it into a valid one that admits nobody.
+func checkNetworks(from Field, spec Map) {
+	written := Field{value: Plain(spec)}
+	entries := append(written.Get("clients.allow").Items(), written.Get("clients.deny").Items()...)
+	for _, rule := range written.Key("allow").Items() {
+		entries = append(entries, rule.Key("clients").Items()...)
+	}
+	for _, entry := range entries {
+		if _, err := annotations.ParseNetwork(entry.text()); err != nil {
+			from.Close("%q is not a network; write one such as 10.0.0.0/8, and convert again", entry.text())
+			delete(spec, "allow")
+			spec["clients"] = Map{"deny": []string{"0.0.0.0/0", "::/0"}}
+		}
+	}
+}

@@ -1,0 +1,132 @@
+package frame
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/migrate/report"
+)
+
+// continuePrefixes gives each Rule.StringPrefix a pattern for the paths that continue its last segment. Where no pattern can serve them
+// as before, the route is different, and a rule that restricts access answers them with 404, so that they reach no open one.
+func (c *Conversion) continuePrefixes() {
+	added := map[*Rule]*Rule{} // later, because the patterns are no rivals of each other
+	for _, r := range c.routes {
+		for _, rule := range r.Rules {
+			if rule.StringPrefix == "" || strings.HasSuffix(rule.StringPrefix, "/") {
+				continue
+			}
+			pattern, obstacle := c.continuation(r, rule)
+			more := &Rule{HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: rule.DeepCopy().Matches}, From: rule.From, closed: rule.closed}
+			for i := range more.Matches {
+				more.Matches[i].Path = Regex(pattern).Path
+			}
+			outcome := "go to other rules"
+			if obstacle == "" {
+				added[rule] = more
+				continue
+			} else if r.guards(rule) {
+				outcome, added[rule] = "get 404", more
+				more.Policies = append(slices.Clone(rule.Policies), c.PolicyIn(r.Source.Namespace, Field{}, "not-found", Map{"respond": Map{"status": 404}}))
+			}
+			c.Verdicts[r.Source].Judge(report.Finding{Level: report.Different, Message: PrefixDiffers(rule.StringPrefix, outcome, obstacle)})
+		}
+	}
+	for _, r := range c.routes {
+		for _, rule := range slices.Clone(r.Rules) {
+			if more := added[rule]; more != nil && more.Policies != nil {
+				r.Rules = append(r.Rules, more)
+			} else if more != nil {
+				rule.Matches = slices.Concat(rule.Matches, more.Matches)
+			}
+		}
+	}
+}
+
+// PrefixDiffers words the finding on a prefix that matches only whole segments after the conversion.
+func PrefixDiffers(prefix, outcome, obstacle string) string {
+	return fmt.Sprintf("paths such as %sx, which continue the last segment of the prefix, %s, because %s; if clients use one, give it a rule", prefix, outcome, obstacle)
+}
+
+// WholeSegments is the obstacle for a prefix that is replaced.
+const WholeSegments = "Gateway API replaces only whole segments"
+
+// continuation returns the pattern, and why it cannot be a further match of the rule. A pattern goes before all prefixes and shorter
+// patterns, so it must leave their paths alone.
+func (c *Conversion) continuation(r *Route, rule *Rule) (pattern, obstacle string) {
+	own := rule.StringPrefix
+	var longer, patterns []string
+	c.eachRival(r, func(other *Route, rival *Rule, m gatewayv1.HTTPRouteMatch) {
+		path := *m.Path.Value
+		rest, continues := strings.CutPrefix(path, own)
+		switch {
+		case *m.Path.Type == gatewayv1.PathMatchRegularExpression:
+			patterns = append(patterns, path)
+		case *m.Path.Type == gatewayv1.PathMatchExact || !continues || rest == "" || rest[0] == '/':
+		case m.Method != nil || len(m.Headers)+len(m.QueryParams) > 0 || !slices.Equal(r.Hostnames, other.Hostnames):
+			obstacle = "some requests for " + path + " belong to another rule"
+		case rival.StringPrefix == path && !strings.HasSuffix(path, "/"):
+			longer = append(longer, regexp.QuoteMeta(rest))
+		default:
+			longer = append(longer, regexp.QuoteMeta(strings.TrimSuffix(rest, "/"))+"(/|$)")
+		}
+	})
+	pattern = regexp.QuoteMeta(own)
+	if slices.Sort(longer); len(longer) > 0 {
+		pattern += "(?!" + strings.Join(slices.Compact(longer), "|") + ")"
+	}
+	pattern += "[^/].*"
+	for _, rival := range patterns {
+		if lead := LiteralPrefix(rival); len(rival) <= len(pattern) && (strings.HasPrefix(own, lead) || strings.HasPrefix(lead, own) && lead[len(own)] != '/') {
+			obstacle = "a pattern for them would go before " + rival
+		}
+	}
+	if slices.ContainsFunc(rule.Filters, replacesPrefix) {
+		obstacle = WholeSegments
+	}
+	return pattern, obstacle
+}
+
+// eachRival visits the matches with a path of all routes that have a Gateway and a host name in common with r.
+func (c *Conversion) eachRival(r *Route, visit func(*Route, *Rule, gatewayv1.HTTPRouteMatch)) {
+	for _, other := range c.routes {
+		if !slices.ContainsFunc(other.Gateways, func(g *Gateway) bool { return slices.Contains(r.Gateways, g) }) ||
+			len(r.Hostnames)+len(other.Hostnames) > 0 && !slices.ContainsFunc(other.Hostnames, func(host string) bool { return slices.Contains(r.Hostnames, host) }) {
+			continue
+		}
+		for _, rule := range other.Rules {
+			for _, m := range rule.Matches {
+				if m.Path != nil && m.Path.Value != nil {
+					if m.Path.Type == nil {
+						m.Path = Prefix(*m.Path.Value).Path
+					}
+					visit(other, rule, m)
+				}
+			}
+		}
+	}
+}
+
+// LiteralPrefix returns a text with which all paths of a pattern begin.
+func LiteralPrefix(pattern string) string {
+	re, err := regexp.Compile(pattern)
+	if err != nil { // only PCRE knows it
+		return ""
+	}
+	lead, _ := re.LiteralPrefix()
+	return lead
+}
+
+func replacesPrefix(f gatewayv1.HTTPRouteFilter) bool {
+	var path *gatewayv1.HTTPPathModifier
+	if f.URLRewrite != nil {
+		path = f.URLRewrite.Path
+	} else if f.RequestRedirect != nil {
+		path = f.RequestRedirect.Path
+	}
+	return path != nil && path.ReplacePrefixMatch != nil
+}

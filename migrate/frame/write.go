@@ -1,0 +1,206 @@
+package frame
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"slices"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/snapshot"
+	"headgate/migrate/gateways"
+	"headgate/migrate/report"
+)
+
+// The limits of the CRDs for one route.
+const (
+	MaxRules     = 16
+	maxHostnames = 16
+	maxMatches   = 64
+)
+
+// ClosedPolicy is the EdgePolicy that a closed rule names. It does not exist, so the rule answers 500. Unlike an invalid rule, the
+// admission webhook admits it, so that its requests cannot fall to an open one.
+const ClosedPolicy = "not-converted"
+
+// part is what becomes one object: rules with the policies that its annotation names.
+type part struct {
+	rules    []*Rule
+	policies []*Policy
+	matches  int
+}
+
+// split keeps within the limits. A filter cannot name a policy of another namespace, so such rules get a route of their own.
+func (r *Route) split() (parts []*part) {
+	uniform := !slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !slices.Equal(rule.Policies, r.Rules[0].Policies) })
+	for _, whole := range r.Rules {
+		var lifted []*Policy
+		if uniform || slices.ContainsFunc(whole.Policies, func(p *Policy) bool { return p.Namespace != r.Source.Namespace }) {
+			lifted = whole.Policies
+		}
+		for from := 0; from == 0 || from < len(whole.Matches); from += maxMatches {
+			rule := *whole
+			rule.Matches = whole.Matches[from:min(len(whole.Matches), from+maxMatches)]
+			if lifted != nil {
+				rule.Policies = nil
+			}
+			at := slices.IndexFunc(parts, func(p *part) bool {
+				return slices.Equal(p.policies, lifted) && len(p.rules) < MaxRules && p.matches+len(rule.Matches) <= 2*maxMatches-MaxRules
+			})
+			if at < 0 {
+				at, parts = len(parts), append(parts, &part{policies: lifted})
+			}
+			parts[at].rules, parts[at].matches = append(parts[at].rules, &rule), parts[at].matches+len(rule.Matches)
+		}
+	}
+	return parts
+}
+
+func (c *Conversion) writeRoute(r *Route) {
+	hosts := slices.Collect(slices.Chunk(r.Hostnames, maxHostnames))
+	if len(hosts) == 0 {
+		hosts = [][]string{nil}
+	}
+	for _, p := range r.split() {
+		for _, names := range hosts {
+			c.writePart(r, p, names)
+		}
+	}
+}
+
+func (c *Conversion) writePart(r *Route, p *part, hosts []string) {
+	at, sources := id{snapshot.GatewayGroup, cmp.Or(r.Kind, "HTTPRoute"), r.Source.Namespace, cmp.Or(r.Name, r.Source.Name)}, []*Object{r.Source}
+	var rules []gatewayv1.HTTPRouteRule
+	from := slices.Clone(r.From)
+	for _, rule := range p.rules {
+		rules, from = append(rules, c.finished(r, rule)), slices.Concat(from, rule.From, fieldsOf(rule.Policies))
+	}
+	spec := Map{"parentRefs": r.parentsFor(hosts), "rules": rules}
+	switch {
+	case at.kind == "GRPCRoute" && r.Source.Kind == at.kind:
+		spec["rules"] = copiedGRPC(p.rules, rules)
+	case at.kind == "GRPCRoute" && GRPCRules(rules) != nil:
+		spec["rules"] = GRPCRules(rules)
+	case at.kind == "GRPCRoute":
+		at.kind = "HTTPRoute"
+		for _, rule := range p.rules {
+			for _, b := range rule.BackendRefs {
+				key := serviceOf(r, &b.BackendObjectReference)
+				c.AppProtocol(r.Source.Get("metadata.name"), key.Namespace, key.Name, int(*cmp.Or(b.Port, new(gatewayv1.PortNumber))), "kubernetes.io/h2c")
+			}
+		}
+	case !r.HTTP():
+		spec["rules"] = []Map{{"backendRefs": rules[0].BackendRefs}}
+	}
+	if len(hosts) > 0 && at.kind != "TCPRoute" && at.kind != "UDPRoute" {
+		spec["hostnames"] = hosts
+	}
+	at.name, _ = c.name(at, nil)
+	m := newManifest(r.Source, gatewayAPI, at, Map{"spec": spec})
+	if r.Source.Kind == at.kind {
+		m.APIVersion = r.Source.APIVersion
+	}
+	dropDefaults(m)
+	c.inherit(m, r.Source)
+	maps.Copy(m.Annotations, r.Annotations)
+	c.holdDNS(m)
+	if policies := slices.Concat(r.Policies, p.policies); r.HTTP() {
+		c.namePolicies(m, policies, sources)
+	}
+	c.nameReplaced(m, from, slices.Concat(r.Policies, p.policies))
+	m.Routes, c.Manifests = sources, append(c.Manifests, m)
+}
+
+// parentsFor leaves out the listeners that were made for the other hosts of a route that is split.
+func (r *Route) parentsFor(hosts []string) []gatewayv1.ParentReference {
+	return slices.DeleteFunc(slices.Clone(r.Parents), func(ref gatewayv1.ParentReference) bool {
+		return len(r.On) > 0 && ref.SectionName != nil && slices.Contains(r.Hostnames, string(*ref.SectionName)) && !slices.Contains(hosts, string(*ref.SectionName))
+	})
+}
+
+func policyFilter(name string) gatewayv1.HTTPRouteFilter {
+	return gatewayv1.HTTPRouteFilter{
+		Type:         gatewayv1.HTTPRouteFilterExtensionRef,
+		ExtensionRef: &gatewayv1.LocalObjectReference{Group: policyGroup, Kind: snapshot.KindEdgePolicy, Name: gatewayv1.ObjectName(name)},
+	}
+}
+
+// finished returns the rule as it is written, and notes the grants that it needs.
+func (c *Conversion) finished(r *Route, rule *Rule) gatewayv1.HTTPRouteRule {
+	out := &Rule{HTTPRouteRule: *rule.DeepCopy()}
+	out.BackendRefs = slices.DeleteFunc(out.BackendRefs, func(b gatewayv1.HTTPBackendRef) bool {
+		return !isService(&b.BackendObjectReference) || b.Port == nil || *b.Port < 1 || *b.Port > math.MaxUint16
+	})
+	if !r.HTTP() && (rule.closed || len(out.BackendRefs) == 0) { // the CRDs want a backend
+		out.BackendRefs = []gatewayv1.HTTPBackendRef{c.Backend(r.Source.Namespace, ClosedPolicy, 1)}
+	}
+	out.eachBackend(func(b *gatewayv1.BackendObjectReference) {
+		key := serviceOf(r, b)
+		if key.Namespace == r.Source.Namespace {
+			b.Namespace = nil
+		} else if !slices.Contains(r.named, key) {
+			at := grant{key.Namespace, r.Source.Namespace}
+			c.grants[at] = append(c.grants[at], [2]string{cmp.Or(r.Kind, "HTTPRoute"), key.Name})
+		}
+	})
+	var first []gatewayv1.HTTPRouteFilter
+	if rule.closed && r.HTTP() {
+		first = append(first, policyFilter(ClosedPolicy))
+	}
+	for _, p := range rule.Policies {
+		first = append(first, policyFilter(c.use(p, r.Source.Namespace, []*Object{r.Source})))
+	}
+	out.Filters = append(first, out.Filters...)
+	return out.HTTPRouteRule
+}
+
+// copiedGRPC puts the original matches back. A GRPCRoute has neither time-outs nor retries.
+func copiedGRPC(from []*Rule, rules []gatewayv1.HTTPRouteRule) (all []Map) {
+	for i, rule := range rules {
+		rule.Timeouts, rule.Retry = nil, nil
+		if all = append(all, Plain(rule)); from[i].methods != nil {
+			all[i]["matches"] = from[i].methods
+		}
+	}
+	return all
+}
+
+// dropDefaults removes what an API server has filled in.
+func dropDefaults(m *Manifest) {
+	drop := func(list Field, defaults Map) {
+		for _, item := range list.Items() {
+			entries, _ := item.value.(Map)
+			maps.DeleteFunc(entries, func(name string, value any) bool { return report.Compact(value) == report.Compact(defaults[name]) })
+		}
+	}
+	spec := Field{value: m.Body["spec"]}
+	drop(spec.Key("parentRefs"), Map{"group": snapshot.GatewayGroup, "kind": "Gateway", "namespace": m.Namespace})
+	for _, rule := range spec.Key("rules").Items() {
+		defaults := Map{"group": "", "kind": "Service"}
+		if len(rule.Key("backendRefs").Items()) == 1 {
+			defaults["weight"] = 1
+		}
+		drop(rule.Key("backendRefs"), defaults)
+	}
+}
+
+// grant is the namespace of Services, and that of the routes that name them.
+type grant struct{ to, from string }
+
+func (r *run) writeGrants() {
+	for _, at := range slices.SortedFunc(maps.Keys(r.grants), func(a, b grant) int { return cmp.Or(cmp.Compare(a.to, b.to), cmp.Compare(a.from, b.from)) }) {
+		kinds, names := map[string]bool{}, map[string]bool{}
+		for _, pair := range r.grants[at] {
+			kinds[pair[0]], names[pair[1]] = true, true
+		}
+		if kinds["GRPCRoute"] { // it may have become one
+			kinds["HTTPRoute"] = true
+		}
+		for _, spec := range gateways.Grants(slices.Sorted(maps.Keys(kinds)), at.from, "Service", slices.Sorted(maps.Keys(names))) {
+			key := id{snapshot.GatewayGroup, "ReferenceGrant", at.to, "routes-of-" + at.from}
+			key.name, _ = r.name(key, nil)
+			r.Manifests = append(r.Manifests, newManifest(nil, gatewayAPI, key, Map{"spec": spec}))
+		}
+	}
+}

@@ -1,0 +1,125 @@
+package gitops
+
+import (
+	"cmp"
+	"encoding/json"
+	"path"
+	"strings"
+
+	jsonpatch "gopkg.in/evanphx/json-patch.v4"
+	"sigs.k8s.io/yaml"
+
+	"headgate/migrate/frame"
+	"headgate/migrate/report"
+	"headgate/sync/source/manifests"
+)
+
+// InlineValues moves the Helm values that releases take from files and ConfigMaps into their manifests. References that it cannot follow
+// stay. Call it when the input is whole, also that of a cluster.
+func (f *Files) InlineValues(in *frame.Input) {
+	for _, o := range in.Objects("HelmRelease") {
+		spec, _ := o.Key("spec").Peek().(frame.Map)
+		inline(spec, "valuesFrom", "values", func(ref any) []byte { return f.valuesInConfigMap(in, o, ref) })
+	}
+	for _, o := range in.Objects("Application") {
+		spec, _ := o.Key("spec").Peek().(frame.Map)
+		sources, _ := spec["sources"].([]any)
+		for _, source := range sources {
+			fields, _ := source.(frame.Map)
+			helm, _ := fields["helm"].(frame.Map)
+			inline(helm, "valueFiles", "valuesObject", func(ref any) []byte { return f.valueFile(f.places[o].file, ref) })
+		}
+	}
+}
+
+// inline merges the texts behind the list holder[from] into holder[to], as Helm does. Later ones win, and the holder's own over all.
+func inline(holder frame.Map, from, to string, find func(ref any) []byte) {
+	refs, _ := holder[from].([]any)
+	if len(refs) == 0 {
+		return
+	}
+	merged, missing := []byte("{}"), []any{}
+	merge := func(text []byte) bool {
+		layer, err := yaml.YAMLToJSON(text)
+		if err != nil || layer[0] != '{' {
+			return false
+		}
+		if layer, err = jsonpatch.MergePatch(merged, layer); err == nil {
+			merged = layer
+		}
+		return err == nil
+	}
+	for _, ref := range refs {
+		if !merge(find(ref)) {
+			missing = append(missing, ref)
+		}
+	}
+	own := report.Compact(holder[to])
+	if text, is := holder["values"].(string); is && holder[to] == nil {
+		own = text
+	}
+	if merge([]byte(own)) || own == "null" || own == "" {
+		holder[from], holder[to] = missing, frame.Plain(json.RawMessage(merged))
+	}
+}
+
+// valueFile finds Argo CD's $SOURCE/PATH, which begins at the root of the repository. Other paths are within the chart.
+func (f *Files) valueFile(file string, ref any) []byte {
+	text, _ := ref.(string)
+	_, wanted, _ := strings.Cut(text, "/")
+	for above := file; strings.HasPrefix(text, "$") && above != path.Dir(above); above = path.Dir(above) {
+		if content, found := f.content[path.Join(path.Dir(above), wanted)]; found {
+			return content
+		}
+	}
+	return nil
+}
+
+// valuesInConfigMap finds an entry of Flux's valuesFrom beside its release, or else anywhere in the input.
+func (f *Files) valuesInConfigMap(in *frame.Input, release *frame.Object, entry any) []byte {
+	var ref struct{ Kind, Name, ValuesKey, TargetPath string }
+	if json.Unmarshal([]byte(report.Compact(entry)), &ref) != nil || ref.Kind != "ConfigMap" || ref.TargetPath != "" {
+		return nil
+	}
+	key := cmp.Or(ref.ValuesKey, "values.yaml")
+	if at, isFile := f.places[release]; isFile {
+		if text := f.valuesInFolder(path.Dir(at.file), ref.Name, key); text != nil {
+			return f.substitute(text, at.variables)
+		}
+	}
+	for _, o := range in.Objects("ConfigMap") {
+		if o.Namespace == release.Namespace && o.Name == ref.Name {
+			text, _ := o.Key("data").Key(key).Peek().(string)
+			return []byte(text)
+		}
+	}
+	return nil
+}
+
+// valuesInFolder searches the ConfigMaps that a folder has or generates.
+func (f *Files) valuesInFolder(folder, configMap, key string) []byte {
+	for _, generator := range f.parse(f.kustomizationIn(folder), nil).ConfigMapGenerator {
+		for _, source := range generator.Files {
+			name, file, renamed := strings.Cut(source, "=")
+			if !renamed {
+				name, file = path.Base(source), source
+			}
+			if generator.Name == configMap && name == key {
+				return f.content[path.Join(folder, file)]
+			}
+		}
+	}
+	for _, file := range f.order {
+		if path.Dir(file) != folder {
+			continue
+		}
+		objects, _ := manifests.Split(file, f.content[file]) // readDocument reports what matters
+		for _, raw := range objects {
+			var o struct{ Data map[string]string }
+			if raw.Kind == "ConfigMap" && raw.Key.Name == configMap && json.Unmarshal(raw.JSON, &o) == nil {
+				return []byte(o.Data[key])
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,77 @@
+package ingresses
+
+import (
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+	"headgate/migrate/frame"
+)
+
+// Convert adds a route for each host of an Ingress of another product, and hands each to hook, which reads the annotations.
+// From[0] of a rule is the field of its path, or spec.defaultBackend.
+func Convert(c *frame.Conversion, o *frame.Object, hook func(*frame.Route)) {
+	in := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: o.Namespace, Name: o.Name}}}
+	o.Key("spec").Decode(&in.Spec)
+	t, claims := &translation{}, []*claim.Claim{}
+	t.Source.NewReader().Read(&snapshot.Snapshot{Ingresses: []*snapshot.Ingress{in}}, func(_ claim.Key, read *claim.Claim) {
+		claims = append(claims, read)
+		for _, p := range read.Problems {
+			if !p.Warning {
+				o.Key("spec").Close("%s: %s", p.Field, p.Message)
+			}
+		}
+	})
+	hosts := t.hosts(claims)
+	for _, h := range hosts {
+		r := &frame.Route{Source: o, On: []frame.Listener{frame.HTTP()}}
+		if len(hosts) > 1 {
+			r.Name = o.Name + "-" + h.label()
+		}
+		if h.name != model.AnyHost {
+			r.Hostnames = []string{string(h.name)}
+		}
+		if h.tls != nil {
+			r.On = append(r.On, frame.HTTPS(o.Namespace, h.secret.Name))
+		}
+		for _, p := range h.paths {
+			if rule := t.plainRule(c, o, p); rule != nil {
+				r.Rules = append(r.Rules, rule)
+			}
+		}
+		hook(c.AddRoute(r))
+	}
+	if slices.ContainsFunc(o.Annotations(""), func(name string) bool {
+		return strings.HasPrefix(name, "cert-manager.io/") || name == "kubernetes.io/tls-acme"
+	}) {
+		c.Step("The Certificates of cert-manager belong to their Ingresses. When you delete these, add --cascade=orphan, so that they are still renewed.")
+	}
+}
+
+// plainRule gives nil for a path that no request has.
+func (t *translation) plainRule(c *frame.Conversion, o *frame.Object, p path) *frame.Rule {
+	at, backend := o.Get("spec.defaultBackend"), o.Get("spec.defaultBackend")
+	if !p.IsFallback() {
+		at = o.Get("spec.rules").Items()[p.Rule].Get("http.paths").Items()[p.Index]
+		backend = at.Key("backend")
+	}
+	match := t.match(p)
+	if unmatchable.MatchString(*match.Value) {
+		at.Note("it is left out, because no request matches it")
+		return nil
+	}
+	rule := &frame.Rule{From: []frame.Field{at}}
+	rule.Matches = []gatewayv1.HTTPRouteMatch{{Path: match}}
+	if p.Backend.Invalid == "" {
+		port := int(p.Backend.PortNumber)
+		if port == 0 {
+			port = c.Port(o.Namespace, p.Backend.Service, backend.Get("service.port.name"))
+		}
+		rule.BackendRefs = append(rule.BackendRefs, c.Backend(o.Namespace, p.Backend.Service, port))
+	}
+	return rule
+}

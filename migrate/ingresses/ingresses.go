@@ -1,0 +1,166 @@
+// Package ingresses translates Ingresses into objects of Gateway API, for `headgate migrate ingress`. It reads them as the daemon does,
+// and lists whatever it cannot translate. A path that keeps clients out never becomes an open rule. The package is pure.
+package ingresses
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+	"sigs.k8s.io/yaml"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/snapshot"
+	"headgate/gateway/source/ingress"
+	"headgate/migrate/gateways"
+)
+
+// Options say what to read and what to write.
+type Options struct {
+	// Source reads the annotations. It does not select Ingresses.
+	Source ingress.Source
+	// Class lists the classes to select, with commas. With "", all Ingresses must have the same.
+	Class        string
+	Gateway      snapshot.Key
+	GatewayClass string
+}
+
+// NoClass stands for the class of an Ingress that names none.
+const NoClass = "-"
+
+// Migration is the result.
+type Migration struct {
+	Objects []Object `json:"objects"`
+	// Closed says which rules answer 500, Lost what else is not translated, and Notes what behaves a little differently.
+	Closed []string `json:"closed"`
+	Lost   []string `json:"lost"`
+	Notes  []string `json:"notes"`
+}
+
+// Object is a manifest.
+type Object struct {
+	APIVersion string   `json:"apiVersion"`
+	Kind       string   `json:"kind"`
+	Metadata   Metadata `json:"metadata"`
+	Spec       any      `json:"spec"`
+}
+
+// Metadata names an Object.
+type Metadata struct {
+	Namespace string `json:"namespace"`
+	Name      string `json:"name"`
+}
+
+// YAML writes the findings as comments, and then the objects.
+func (m *Migration) YAML() ([]byte, error) {
+	var out []byte
+	comment := func(title string, lines []string) {
+		if len(lines) > 0 {
+			out = fmt.Appendf(out, "# %s:\n", title)
+		}
+		for _, line := range lines {
+			out = fmt.Appendf(out, "#   %s\n", strings.Join(strings.Fields(line), " "))
+		}
+	}
+	comment("Closed: these rules answer 500 until you replace their ExtensionRef filter", m.Closed)
+	comment("Not translated", m.Lost)
+	comment("Different", m.Notes)
+	for _, o := range m.Objects {
+		text, err := yaml.Marshal(o)
+		if err != nil {
+			return nil, fmt.Errorf("write %s %s: %w", o.Kind, o.Metadata.Name, err)
+		}
+		out = append(append(out, "---\n"...), text...)
+	}
+	return out, nil
+}
+
+type translation struct {
+	Migration
+	Options
+	services map[snapshot.Key]*snapshot.Service
+	names    map[string]bool // of objects, with kind and namespace
+	policies map[string]bool // ports of Services that have one
+	layout   gateways.Layout
+	plain    gatewayv1.ParentReference // the listener for HTTP
+}
+
+// Translate needs the Services of the snapshot only for the numbers and names of their ports.
+func Translate(s *snapshot.Snapshot, o Options) (*Migration, error) {
+	t := &translation{
+		Migration: Migration{Closed: []string{}, Lost: []string{}, Notes: []string{}},
+		Options:   o, services: map[snapshot.Key]*snapshot.Service{}, names: map[string]bool{}, policies: map[string]bool{},
+	}
+	for _, service := range s.Services {
+		t.services[service.Key] = service
+	}
+	claims, err := t.read(s)
+	if err != nil {
+		return nil, err
+	}
+	hosts := t.hosts(claims)
+	t.addListeners(hosts)
+	t.writeGateway()
+	for _, h := range hosts {
+		t.writeRoutes(h)
+	}
+	for _, list := range []*[]string{&t.Closed, &t.Lost, &t.Notes} {
+		slices.Sort(*list)
+		*list = slices.Compact(*list)
+	}
+	return &t.Migration, nil
+}
+
+// read gives the claims of the selected Ingresses, the oldest first.
+func (t *translation) read(s *snapshot.Snapshot) ([]*claim.Claim, error) {
+	for _, f := range s.Faults {
+		if !f.Warning { // it may be the Ingress that protects a path
+			return nil, fmt.Errorf("%s: %s", f.Origin, f.Message)
+		}
+	}
+	chosen, classes := map[snapshot.Key]*snapshot.Ingress{}, map[string]bool{}
+	for _, in := range s.Ingresses {
+		if other := chosen[in.Key]; other != nil {
+			return nil, fmt.Errorf("%s and %s both define Ingress %s; remove one", other.Origin, in.Origin, in.Key)
+		}
+		class := cmp.Or(*cmp.Or(in.Spec.IngressClassName, new("")), in.Annotations[annotations.IngressClass], NoClass)
+		if classes[class] = true; t.Class == "" || slices.Contains(strings.Split(t.Class, ","), class) {
+			chosen[in.Key] = in
+		}
+	}
+	switch all := strings.Join(slices.Sorted(maps.Keys(classes)), ","); {
+	case len(classes) == 0:
+		return nil, errors.New("the input has no Ingress")
+	case len(chosen) == 0 || t.Class == "" && len(classes) > 1:
+		return nil, fmt.Errorf("the Ingresses have the classes %s; choose with --class those that belong on one Gateway", all)
+	}
+	var claims []*claim.Claim
+	sorted := slices.SortedFunc(maps.Values(chosen), func(a, b *snapshot.Ingress) int { return a.Compare(b.Key) })
+	t.Source.NewReader().Read(&snapshot.Snapshot{Ingresses: sorted}, func(key claim.Key, c *claim.Claim) {
+		claims = append(claims, c)
+		t.listUntranslated(c, chosen[key.Key])
+	})
+	slices.SortFunc(claims, claim.CompareAge)
+	return claims, nil
+}
+
+func report(list *[]string, c *claim.Claim, format string, args ...any) {
+	*list = append(*list, c.Key().String()+": "+fmt.Sprintf(format, args...))
+}
+
+// add appends an object, under another name if that one is taken.
+func (t *translation) add(kind, namespace, wanted string, spec any) {
+	const longest = 240 // of 253
+	wanted = strings.TrimRight(wanted[:min(len(wanted), longest)], ".-")
+	name := wanted
+	for n := 2; t.names[kind+"/"+namespace+"/"+name]; n++ {
+		name = fmt.Sprintf("%s-%d", wanted, n)
+	}
+	t.names[kind+"/"+namespace+"/"+name] = true
+	t.Objects = append(t.Objects, Object{gatewayv1.GroupVersion.String(), kind, Metadata{namespace, name}, spec})
+}

@@ -1,0 +1,107 @@
+package ingresses_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+	"sigs.k8s.io/yaml"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/filter/all"
+	"headgate/gateway/snapshot"
+	"headgate/migrate/ingresses"
+)
+
+// ingress takes pairs of annotation and value.
+func ingress(t *testing.T, name, host, path string, pairs ...string) *snapshot.Ingress {
+	t.Helper()
+	in := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}}, Annotations: map[string]string{}}
+	for i := 0; i < len(pairs); i += 2 {
+		name := pairs[i]
+		if !strings.Contains(name, "/") {
+			name = annotations.DefaultPrefix + "/" + name
+		}
+		in.Annotations[name] = pairs[i+1]
+	}
+	spec := fmt.Appendf(nil, `{tls: [{secretName: %s}], rules: [{host: %q, http: {paths: [{path: %q, backend: {service: {name: web, port: {number: 80}}}}]}}]}`, name, host, path)
+	if err := yaml.Unmarshal(spec, &in.Spec); err != nil {
+		t.Fatal(err)
+	}
+	return in
+}
+
+func translate(t *testing.T, all ...*snapshot.Ingress) *ingresses.Migration {
+	t.Helper()
+	m, err := ingresses.Translate(&snapshot.Snapshot{Ingresses: all}, ingresses.Options{Gateway: snapshot.Key{Namespace: "edge", Name: "public"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return m
+}
+
+func TestAccessControlNeverOpens(t *testing.T) {
+	for _, pairs := range [][]string{
+		{"whitelist-source-range", "10.0.0.0/8"}, {"denylist-source-range", "10.0.0.0/8"}, {"whitelist-source-range", "wrong"},
+		{"auth-type", "basic", "auth-secret", "users"}, {"auth-url", "http://auth.shop.svc/check"}, {"auth-tls-secret", "shop/ca"},
+		{"configuration-snippet", "deny all;"}, {"configuration-snippet", "access_by_lua_block { ngx.exit(403) }"},
+		{"server-snippet", "location /admin { return 403; }"}, {"enable-modsecurity", "true"}, {"headgate.io/policies", "login"},
+		{"ssl-passthrough", "true", "whitelist-source-range", "10.0.0.0/8"}, {"rewrite-target", "/public/$1/a"},
+	} {
+		guarded := ingress(t, "guarded", "a.test", "/", pairs...)
+		inputs := [][]*snapshot.Ingress{{guarded}, {guarded, ingress(t, "canary", "a.test", "/", "canary", "true", "canary-by-header", "A")}}
+		if pairs[0] != "rewrite-target" {
+			inputs = append(inputs, []*snapshot.Ingress{guarded, ingress(t, "twin", "a.test", "/")},
+				[]*snapshot.Ingress{guarded, ingress(t, "regex", "a.test", "/[a-z]", "use-regex", "true")})
+		}
+		for i, input := range inputs {
+			m := translate(t, input...)
+			open := len(m.Closed) == 0
+			for _, o := range m.Objects {
+				route, _ := o.Spec.(gatewayv1.HTTPRouteSpec)
+				open = open || o.Kind == "TLSRoute"
+				for _, rule := range route.Rules {
+					open = open || len(rule.Filters) == 0 || rule.Filters[0].ExtensionRef == nil
+				}
+			}
+			if open {
+				t.Errorf("%q, input %d: something is open", pairs, i)
+			}
+		}
+	}
+}
+
+func TestNoAnnotationIsDroppedSilently(t *testing.T) {
+	text := func(pairs ...string) string {
+		out, err := translate(t, ingress(t, "web", "a.test", "/", pairs...)).YAML()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(out)
+	}
+	// These do nothing alone, or their examples say what holds anyway.
+	const idle = "canary- cors- proxy-ssl- session-cookie- -redirect-code preserve-trailing-slash ssl-redirect x-forwarded-prefix"
+	plain := text()
+	for _, a := range all.Annotations() {
+		seen := text(a.Name, a.Example) != plain
+		for part := range strings.FieldsSeq(idle) {
+			seen = seen || strings.Contains(a.Name, part)
+		}
+		if !seen {
+			t.Errorf("%s is neither translated nor listed", a.Name)
+		}
+	}
+}
+
+func TestManyHostsGoIntoListenerSets(t *testing.T) {
+	var all []*snapshot.Ingress
+	for i := range 70 {
+		all = append(all, ingress(t, fmt.Sprint("web-", i), fmt.Sprintf("h%02d.test", i), "/"))
+	}
+	objects := translate(t, all...).Objects
+	set, last := objects[1], objects[len(objects)-1].Spec.(gatewayv1.HTTPRouteSpec).ParentRefs[1]
+	if n := len(set.Spec.(gatewayv1.ListenerSetSpec).Listeners); n != 7 || string(last.Name) != set.Metadata.Name || *last.SectionName != "h69.test" {
+		t.Errorf("%s has %d listeners, and the last route has the parent %+v", set.Metadata.Name, n, last)
+	}
+}

@@ -1,0 +1,221 @@
+package ingressnginx
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"headgate/gateway/snapshot"
+	"headgate/migrate/report"
+	"headgate/sync/config"
+)
+
+const program = "nginx-ingress-controller"
+
+// workload has the fields that Deployments and DaemonSets share.
+type workload struct {
+	metav1.ObjectMeta `json:"metadata"`
+	Spec              struct {
+		Replicas *int32                 `json:"replicas"`
+		Template corev1.PodTemplateSpec `json:"template"`
+	} `json:"spec"`
+}
+
+// controller is a workload that runs ingress-nginx.
+type controller struct {
+	snapshot.Key
+	kind, version string
+	replicas      int32
+	pod           corev1.PodTemplateSpec
+	// index is that of the controller's container.
+	index int
+	// flags has the arguments by name, with variables expanded. A switch without a value is "true".
+	flags map[string]string
+}
+
+func (c *controller) String() string { return c.kind + " " + c.Key.String() }
+
+func (c *controller) container() *corev1.Container { return &c.pod.Spec.Containers[c.index] }
+
+var (
+	officialImage = regexp.MustCompile(`(^|/)ingress-nginx/controller(-chroot)?([:@]|$)`)
+	imageVersion  = regexp.MustCompile(`:(?:v|nginx-)?([01]\.\d+\.\d+)[^/]*$`)
+	variable      = regexp.MustCompile(`\$\$|\$\([^)]+\)`)
+)
+
+// controller returns nil if the workload runs something else.
+func (w *workload) controller(ref Ref) *controller {
+	if _, valid := config.ParseKey(ref.Key.String()); !valid {
+		return nil
+	}
+	for i, container := range w.Spec.Template.Spec.Containers {
+		words := commandLine(container)
+		at := slices.IndexFunc(words, func(word string) bool {
+			return word == program || strings.HasPrefix(word, "/") && strings.HasSuffix(word, "/"+program)
+		})
+		if at < 0 && !officialImage.MatchString(container.Image) {
+			continue
+		}
+		c := &controller{Key: ref.Key, kind: ref.Kind, replicas: 1, pod: w.Spec.Template, index: i}
+		if w.Spec.Replicas != nil && *w.Spec.Replicas > 0 {
+			c.replicas = *w.Spec.Replicas
+		}
+		if found := imageVersion.FindStringSubmatch(container.Image); found != nil {
+			c.version = found[1]
+		}
+		c.flags = parseFlags(words[at+1:], environment(container, ref.Namespace))
+		return c
+	}
+	return nil
+}
+
+// commandLine also splits the script of a shell that starts the controller.
+func commandLine(c corev1.Container) []string {
+	var words []string
+	for _, word := range slices.Concat(c.Command, c.Args) {
+		if strings.HasPrefix(word, "-") || !strings.Contains(word, program+" ") {
+			words = append(words, word)
+			continue
+		}
+		script := strings.NewReplacer("\\\n", " ", `"`, "", "'", "").Replace(word)
+		words = append(words, strings.Fields(shellVariable.ReplaceAllString(script, "$$($1)"))...)
+	}
+	return words
+}
+
+var shellVariable = regexp.MustCompile(`\$\{?(\w+)\}?`)
+
+// environment has the variables that the manifest itself determines. Those from Secrets are never looked up.
+func environment(c corev1.Container, namespace string) map[string]string {
+	env := map[string]string{}
+	for _, v := range c.Env {
+		switch from := v.ValueFrom; {
+		case from == nil:
+			env[v.Name] = expand(v.Value, env)
+		case from.FieldRef != nil && from.FieldRef.FieldPath == "metadata.namespace":
+			env[v.Name] = namespace
+		default:
+			delete(env, v.Name)
+		}
+	}
+	return env
+}
+
+// expand replaces $(NAME) as the kubelet does: an unknown one stays, and $$ stands for $.
+func expand(text string, env map[string]string) string {
+	return variable.ReplaceAllStringFunc(text, func(found string) string {
+		if found == "$$" {
+			return "$"
+		}
+		if value, known := env[found[2:len(found)-1]]; known {
+			return value
+		}
+		return found
+	})
+}
+
+// parseFlags reads --name=value, --name value and --switch. The last one of a name counts.
+func parseFlags(words []string, env map[string]string) map[string]string {
+	flags, known := map[string]string{}, knownFlags()
+	for i := 0; i < len(words); i++ {
+		word := expand(words[i], env)
+		if !strings.HasPrefix(word, "-") {
+			continue
+		}
+		name, value, hasValue := strings.Cut(strings.TrimLeft(word, "-"), "=")
+		name, _, _ = strings.Cut(name, " ") // "--name value" in one word must not show the value
+		f, isKnown := known[name]
+		switch {
+		case hasValue:
+		case isKnown && !f.isSwitch && i+1 < len(words):
+			i++
+			value = expand(words[i], env)
+		default:
+			value = "true"
+		}
+		if name != "" {
+			flags[name] = value
+		}
+	}
+	return flags
+}
+
+// flag returns the value of a flag, or its default.
+func (c *controller) flag(name string) string {
+	if value, given := c.flags[name]; given {
+		return value
+	}
+	return map[string]string{
+		"ingress-class": defaultClass, "controller-class": defaultController, "annotations-prefix": "nginx.ingress.kubernetes.io",
+		"http-port": "80", "https-port": "443", "update-status": "true",
+	}[name]
+}
+
+func (c *controller) on(name string) bool { return isTrue(c.flag(name)) }
+
+func isTrue(text string) bool {
+	on, _ := strconv.ParseBool(text) // anything else counts as false
+	return on
+}
+
+func (c *controller) class() string { return c.flag("ingress-class") }
+
+// atLeast reports whether the controller is known to have version 1.minor or a later one.
+func (c *controller) atLeast(minor int) bool {
+	var own int
+	_, err := fmt.Sscanf(c.version, "1.%d", &own)
+	return err == nil && own >= minor
+}
+
+// choose finds the controller that name stands for.
+func (in *Input) choose(name string) (*controller, error) {
+	slices.SortFunc(in.controllers, func(a, b *controller) int { return Ref{a.kind, a.Key}.compare(Ref{b.kind, b.Key}) })
+	var fitting []*controller
+	var list strings.Builder
+	for _, c := range in.controllers {
+		full := strings.ToLower(c.kind) + "/" + c.Key.String()
+		if name == "" || name == c.Key.String() || strings.EqualFold(name, full) {
+			fitting = append(fitting, c)
+		}
+		fmt.Fprintf(&list, "\n  --controller %s    class %q", full, c.class())
+	}
+	switch {
+	case len(fitting) == 1:
+		return fitting[0], nil
+	case len(fitting) > 1:
+		return nil, fmt.Errorf("there are %d controllers; each needs edge hosts of its own, so choose one:%s", len(fitting), &list)
+	case len(in.controllers) > 0:
+		return nil, fmt.Errorf("there is no controller %q; choose one of these:%s", name, &list)
+	}
+	text := "found no Deployment or DaemonSet that runs /" + program + "; add its manifest, the output of 'helm get manifest', or --kubeconfig FILE"
+	for _, f := range slices.Concat(in.findings, in.faultFindings()) {
+		text += "\n  " + report.Printable(f.Subject+": "+f.Message)
+	}
+	return nil, errors.New(text)
+}
+
+// reviewPod reports what the pods of the controller have besides their flags.
+func (m *migration) reviewPod() {
+	for _, mount := range m.old.container().VolumeMounts {
+		if strings.Contains(mount.MountPath+"/", "/etc/nginx/") {
+			m.say(Different, m.old.String(), fmt.Sprintf(
+				"it mounts %q; templates, Lua plugins and other files of nginx are not carried over, so check what they do", mount.MountPath))
+		}
+	}
+	for i, c := range m.old.pod.Spec.Containers {
+		if i != m.old.index {
+			m.say(Alike, m.old.String(), fmt.Sprintf("the sidecar %q does not run on the edge hosts", c.Name))
+		}
+	}
+	for _, c := range m.in.controllers {
+		if c != m.old {
+			m.say(Alike, c.String(), fmt.Sprintf("this controller, of class %q, stays as it is; choose it with --controller to move it to other edge hosts", c.class()))
+		}
+	}
+}

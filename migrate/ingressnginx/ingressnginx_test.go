@@ -1,0 +1,328 @@
+package ingressnginx
+
+import (
+	"encoding/json"
+	"flag"
+	"math/rand/v2"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/rogpeppe/go-internal/txtar"
+
+	"headgate/migrate/report"
+	"headgate/migrate/settings"
+	"headgate/sync/config"
+)
+
+var update = flag.Bool("update", false, "rewrite the expected parts of testdata")
+
+func options() Options {
+	return Options{Now: time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC), Difference: func(name string) (string, bool) {
+		return map[string]string{"limit-rps": "Counted for each edge host."}[name], true
+	}}
+}
+
+// TestGoldens reads the files of each archive, except for those under want/. Lines of its comment give the options.
+func TestGoldens(t *testing.T) {
+	names, err := filepath.Glob("testdata/*.txtar")
+	if err != nil || len(names) == 0 {
+		t.Fatalf("no cases: %v", err)
+	}
+	for _, name := range names {
+		t.Run(filepath.Base(name), func(t *testing.T) {
+			archive, err := txtar.ParseFile(name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			want := string(txtar.Format(archive))
+			archive.Files = slices.DeleteFunc(archive.Files, func(f txtar.File) bool { return strings.HasPrefix(f.Name, "want/") })
+			report := migrateArchive(t, archive)
+			accepted(t, report)
+			discreet(t, report)
+			archive.Files = append(archive.Files, txtar.File{Name: "want/headgate.yaml", Data: report.Config}, txtar.File{Name: "want/report.txt", Data: report.Page().Text()})
+			if *update {
+				if err := os.WriteFile(name, txtar.Format(archive), 0o600); err != nil {
+					t.Fatal(err)
+				}
+			} else if diff := cmp.Diff(want, string(txtar.Format(archive))); diff != "" {
+				t.Errorf("(-want +got):\n%s", diff)
+			}
+		})
+	}
+}
+
+func migrateArchive(t *testing.T, archive *txtar.Archive) *Report {
+	t.Helper()
+	o, in, namespace := options(), NewInput(), "default"
+	for line := range strings.Lines(string(archive.Comment)) {
+		switch name, value, _ := strings.Cut(strings.TrimSpace(line), " "); name {
+		case "--controller":
+			o.Controller = value
+		case "--set":
+			o.Set = append(o.Set, value)
+		case "--namespace":
+			namespace = value
+		}
+	}
+	for _, f := range archive.Files {
+		in.AddFile(f.Name, f.Data, namespace)
+	}
+	report, err := Migrate(in, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return report
+}
+
+// accepted loads headgate.yaml as the daemon does.
+func accepted(t *testing.T, r *Report) config.Config {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "headgate.yaml")
+	if err := os.WriteFile(file, r.Config, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c, err := config.Load(file, nil, config.Source)
+	if err != nil {
+		t.Fatalf("%v\n%s", err, r.Config)
+	}
+	return c
+}
+
+// discreet looks for hunter2, which stands for every secret in the inputs, also in base64.
+func discreet(t *testing.T, r *Report) {
+	t.Helper()
+	page, err := r.Page().HTML()
+	if err != nil {
+		t.Fatal(err)
+	}
+	data, err := json.Marshal(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, output := range [][]byte{r.Config, r.Roles, r.Page().Text(), page, data} {
+		for line := range strings.Lines(string(output)) {
+			if strings.Contains(line, "hunter2") || strings.Contains(line, "aHVudGVyMg") {
+				t.Errorf("a secret is shown: %.400s", line)
+				break
+			}
+		}
+	}
+}
+
+// deployment has the container that the YAML of fields describes.
+func deployment(name, fields string) string {
+	return "---\n{apiVersion: apps/v1, kind: Deployment, metadata: {namespace: edge, name: " + name + "}, spec: {template: {spec: {containers: [{name: c, " + fields + "}]}}}}\n"
+}
+
+const plain = "args: [/nginx-ingress-controller]"
+
+func inputOf(text string) *Input {
+	in := NewInput()
+	in.AddFile("in.yaml", []byte(text), "default")
+	return in
+}
+
+func TestArguments(t *testing.T) {
+	const env = "env: [{name: NS, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}, {name: MAP, value: $(NS)/settings}], "
+	for fields, want := range map[string]string{
+		`args: [/nginx-ingress-controller, --configmap=$(NS)/settings]`:                                  "edge/settings",
+		`command: [/nginx-ingress-controller], args: [--profiling, --configmap, $(MAP)]`:                 "edge/settings",
+		`command: [/usr/bin/dumb-init, --, /nginx-ingress-controller, --configmap=a/b, --configmap=c/d]`: "c/d",
+		`command: [sh, -c, 'exec /nginx-ingress-controller -v 2 --configmap="${NS}/settings"']`:          "edge/settings",
+		`image: "mirror.test/ingress-nginx/controller:v1.15.1", args: [--configmap=$(MAP)]`:              "edge/settings",
+		`args: [/nginx-ingress-controller, --configmap=$$(NS)/$(OTHER)]`:                                 "$(NS)/$(OTHER)",
+	} {
+		c, err := inputOf(deployment("a", env+fields)).choose("")
+		if err != nil || c.flag("configmap") != want {
+			t.Errorf("%s: got %+v and %v, want %s", fields, c, err, want)
+		}
+	}
+}
+
+func TestChoosingAController(t *testing.T) {
+	others := deployment("f5", "image: nginx/nginx-ingress, args: [-nginx-configmaps=a/b]") + deployment("dns", "args: [--service, edge/nginx-ingress-controller]")
+	two := deployment("a", plain) + deployment("b", plain)
+	for _, c := range [][3]string{
+		{others, "", "found no Deployment or DaemonSet"},
+		{"kind: [", "", "in.yaml:1: this is not YAML"},
+		{two, "", "--controller deployment/edge/b"},
+		{two, "edge/c", `there is no controller "edge/c"`},
+		{two, "daemonset/edge/a", "there is no controller"},
+	} {
+		if _, err := inputOf(c[0]).choose(c[1]); err == nil || !strings.Contains(err.Error(), c[2]) {
+			t.Errorf("got %v, want %s", err, c[2])
+		}
+	}
+	for _, name := range []string{"edge/b", "Deployment/edge/b"} {
+		if c, err := inputOf(others + two).choose(name); err != nil || c.Name != "b" {
+			t.Errorf("%s: got %v and %v", name, c, err)
+		}
+	}
+}
+
+// A patch that is taken for the controller would lose its ConfigMap, and with it global authentication.
+func TestFilesThatAreNotTheWholeObjectsNeedAPerson(t *testing.T) {
+	base := [2]string{"base/controller.yaml", deployment("a", plain)}
+	for want, files := range map[string][][2]string{
+		"": {base, {"copy.yaml", base[1]}},
+		"base/controller.yaml:2: Deployment edge/a is also in patch.yaml:2": {{"patch.yaml", deployment("a", "image: ingress-nginx/controller")}, base},
+		"base/kustomization.yaml: the patches":                              {base, {"base/kustomization.yaml", "namespace: other"}, {"kustomization.yml", "resources: [base]"}},
+	} {
+		in := NewInput()
+		for _, file := range files {
+			in.AddFile(file[0], []byte(file[1]), "default")
+		}
+		r, err := Migrate(in, options())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if report.Decisions(r.Findings) != min(len(want), 1) || !strings.Contains(string(r.Page().Text()), want) {
+			t.Errorf("want %q:\n%s", want, r.Page().Text())
+		}
+	}
+}
+
+func TestAnIngressAboveTheRiskLevelIsDifferent(t *testing.T) {
+	for _, c := range []struct {
+		version, settings, annotation string
+		ignored                       bool
+	}{
+		{"1.15.1", "", `configuration-snippet: "more_set_headers 'A: b';"`, true},
+		{"1.11.5", "", `configuration-snippet: "more_set_headers 'A: b';"`, false},
+		{"1.15.1", "annotations-risk-level: critical", `configuration-snippet: "more_set_headers 'A: b';"`, false},
+		{"1.15.1", "", "server-alias: b.test", false},
+		{"1.11.5", "annotations-risk-level: Medium", "server-alias: b.test", true},
+	} {
+		r, err := Migrate(inputOf(deployment("a", `image: "ingress-nginx/controller:v`+c.version+`", args: [--configmap=edge/settings]`)+`---
+{apiVersion: v1, kind: ConfigMap, metadata: {namespace: edge, name: settings}, data: {allow-snippet-annotations: "true", `+c.settings+`}}
+---
+{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: a, annotations: {nginx.ingress.kubernetes.io/`+c.annotation+`}}, spec: {ingressClassName: nginx,
+  rules: [{host: a.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`), options())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if strings.Contains(string(r.Page().Text()), "ignores the whole Ingress") != c.ignored || (r.Summary.Alike == 0) != c.ignored {
+			t.Errorf("%+v:\n%s", c, r.Page().Text())
+		}
+	}
+}
+
+func TestSet(t *testing.T) {
+	o, want := options(), config.Default()
+	for key, value := range map[string]string{
+		"manifests": "/srv/a, /srv/b", "ingressClass": "123", "listeners.http": "[::1]:8080", "trustedProxies": "10.0.0.0/8", "reservedPorts": "22,9100",
+		"maxBodySize": "0", "upstreams.readTimeout": "5m", "status.enabled": "true", "vip.priority": "150", "metrics.listen": "",
+	} {
+		o.Set = append(o.Set, key+"="+value)
+		if err := want.Set(key, settings.SplitList(value)...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	r, err := Migrate(inputOf(deployment("a", plain)), o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want.TakeOverIngressNginx, want.Compat.IngressNginx.SameEndpoints = true, true
+	if changed := want.Changes(accepted(t, r)); len(changed) > 0 {
+		t.Errorf("these keys are not as set: %v\n%s", changed, r.Config)
+	}
+	for set, want := range map[string]string{
+		"vip": "write key=value", "vip.adresses=x": "unknown key", "vip.groups=x": "afterwards", "vip.priority=high": "not a number", "vip.priority=999": "out of range",
+	} {
+		o := options()
+		o.Set = []string{set}
+		if _, err := Migrate(inputOf(deployment("a", plain)), o); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %s", set, err, want)
+		}
+	}
+}
+
+func TestSecretsAreNeverShown(t *testing.T) {
+	text := deployment("a", `args: [/nginx-ingress-controller, --configmap=edge/settings, --maxmind-license-key=hunter2, "--maxmind-mirror hunter2",
+  --apiserver-host, "https://u:hunter2@api.test", --token, hunter2, --default-ssl-certificate=edge/tls]`) + `---
+{apiVersion: v1, kind: Secret, metadata: {namespace: edge, name: tls}, type: kubernetes.io/tls, data: {tls.crt: aHVudGVyMg==, tls.key: aHVudGVyMg==}}
+---
+{apiVersion: v1, kind: Secret, metadata: {name: users}, stringData: {auth: "admin hunter2"}}
+---
+{apiVersion: v1, kind: Secret, metadata: {name: mistyped}, data: {auth: hunter2}, hunter2: x}
+---
+{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: 80}]}}
+---
+{apiVersion: v1, kind: ConfigMap, metadata: {namespace: edge, name: headers}, data: {X-Token: "hunter2\n"}}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata: {namespace: edge, name: settings}
+data:
+  global-auth-url: "ftp://u:hunter2@auth.test/?key=hunter2"
+  global-auth-snippet: proxy_set_header X-Token hunter2; lua hunter2;
+  ssl-session-ticket-key: hunter2
+  main-snippet: env TOKEN=hunter2;
+  proxy-set-headers: edge/headers
+`
+	for i, annotations := range []string{
+		`auth-type: basic, P/auth-secret: users`, `auth-url: "http://u:hunter2@auth.test/?key=hunter2"`, `auth-url: "htp://u:hunter2@auth.test/ ?key=hunter2"`,
+		`configuration-snippet: 'proxy_set_header Authorization "Basic hunter2"; set_by_lua $a "hunter2";'`,
+		`configuration-snippet: 'if ($http_token != "hunter2") { return 403; } proxy_pass http://u:hunter2@other.test;'`,
+		`mirror-target: "gopher://u:hunter2@mirror.test"`, `permanent-redirect: "hunter2:hunter2@x?key=hunter2"`,
+	} {
+		name := string(rune('a' + i))
+		text += strings.ReplaceAll("---\n{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: "+name+", annotations: {P/"+annotations+"}}, spec: {ingressClassName: nginx, rules: [{host: "+
+			name+".test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}\n", "P/", "nginx.ingress.kubernetes.io/")
+	}
+	r, err := Migrate(inputOf(text), options())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(r.Ingresses) != 7 || r.Summary.NotServed == 0 {
+		t.Errorf("the input does not have the intended problems:\n%s", r.Page().Text())
+	}
+	discreet(t, r)
+}
+
+func TestInputCannotWriteMarkupOrControlTheTerminal(t *testing.T) {
+	in := NewInput()
+	in.AddFile("<img src=x>.yaml", []byte(deployment("a", `args: [/nginx-ingress-controller, "--<script>\e[2J"]`)+
+		`---
+{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: a}, spec: {ingressClassName: nginx, rules: [{host: "<script>"}]}}`), "default")
+	r, err := Migrate(in, options())
+	if err != nil {
+		t.Fatal(err)
+	}
+	page, err := r.Page().HTML()
+	if err != nil || !strings.Contains(string(page), "&lt;script&gt;") {
+		t.Fatalf("%v\n%s", err, page)
+	}
+	for _, markup := range []string{"<script", "<img", "<link", "url(", `href="http`} {
+		if strings.Contains(string(page), markup) {
+			t.Errorf("the page has %s", markup)
+		}
+	}
+	if strings.Contains(string(r.Page().Text()), "\x1b") {
+		t.Error("the text has an escape sequence")
+	}
+}
+
+func TestOutsideIsTheComplement(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	address := func(last int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, 0, byte(last)}) }
+	for range 100 {
+		var allowed []netip.Prefix
+		for range random.IntN(4) {
+			allowed = append(allowed, netip.PrefixFrom(address(random.IntN(256)), 24+random.IntN(9)).Masked())
+		}
+		blocked := outside(netip.MustParsePrefix("0.0.0.0/0"), allowed)
+		for last := range 256 {
+			has := func(network netip.Prefix) bool { return network.Contains(address(last)) }
+			if slices.ContainsFunc(allowed, has) == slices.ContainsFunc(blocked, has) {
+				t.Fatalf("%v is in both or neither of %v and %v", address(last), allowed, blocked)
+			}
+		}
+	}
+}

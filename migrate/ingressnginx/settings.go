@@ -1,0 +1,153 @@
+package ingressnginx
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"headgate/migrate/settings"
+	"headgate/sync/config"
+)
+
+// configure decides on the keys of headgate.yaml.
+func (m *migration) configure() error {
+	m.derive("kubeconfig", "where 'headgate init' puts the credentials of the edge host", "/etc/headgate/kubeconfig")
+	m.setNamespaces()
+	m.setClasses()
+	for _, pair := range [][2]string{
+		{"annotations-prefix", "annotationsPrefix"},
+		{"configmap", "compat.ingressNginx.configMap"},
+		{"tcp-services-configmap", "compat.ingressNginx.tcpServices"},
+		{"udp-services-configmap", "compat.ingressNginx.udpServices"},
+		{"default-ssl-certificate", "defaultCertificate"},
+		{"default-backend-service", "errorBackend"},
+	} {
+		if value := m.old.flags[pair[0]]; value != "" {
+			m.derive(pair[1], "--"+pair[0], value)
+		}
+	}
+	m.derive("compat.ingressNginx.sameEndpoints", "session cookies and upstream-hash-by pick the pods that ingress-nginx picks, so both can serve side by side", "true")
+	m.setByConfigMap()
+	m.setSharedConfigMaps()
+	m.setListeners()
+	m.setSourceRanges()
+	m.setStatus()
+	if err := m.override(); err != nil {
+		return err
+	}
+	m.setPublished()
+	m.report.Settings = m.file.Finish()
+	return nil
+}
+
+// derive writes a key. If headgate would refuse the value, it reports that instead, without the value.
+func (m *migration) derive(key, origin string, texts ...string) bool {
+	if !m.file.Derive(key, origin, texts...) {
+		why := "its value is not valid for headgate"
+		if strings.Contains(strings.Join(texts, ""), "$(") {
+			why = "its value has a variable that the manifest does not determine"
+		}
+		m.say(NotServed, origin, fmt.Sprintf("%s, so headgate.yaml lacks %s; give --set %[2]s=VALUE", why, key))
+		return false
+	}
+	return true
+}
+
+// setByConfigMap writes the keys for which the ConfigMap alone would give the wrong result.
+func (m *migration) setByConfigMap() {
+	const snippetsOffSince = 9
+	if m.knowsSettings() && m.setting("allow-snippet-annotations") == "" && m.old.atLeast(snippetsOffSince) {
+		m.derive("snippets", "ingress-nginx "+m.old.version+" runs no snippets of Ingresses without allow-snippet-annotations", string(config.IgnoreSnippets))
+	}
+	if workers := m.setting("worker-processes"); workers != "" && workers != "auto" {
+		m.derive("proxy.workerProcesses", "one worker per core; worker-processes of the ConfigMap was chosen for a pod", "0")
+	}
+}
+
+// setSharedConfigMaps lists the ConfigMaps that ingress-nginx reads across namespaces.
+func (m *migration) setSharedConfigMaps() {
+	var names, origins []string
+	for _, key := range []string{"add-headers", "proxy-set-headers"} {
+		if name, ok := config.ParseKey(m.setting(key)); ok && len(m.file.Namespaces) > 0 && !slices.Contains(m.file.Namespaces, name.Namespace) {
+			names, origins = append(names, name.String()), append(origins, key+" of the ConfigMap")
+		}
+	}
+	for _, ing := range m.all.Ingresses {
+		for _, r := range m.references(ing) {
+			allowed := r.annotation == "custom-headers" || m.crossesNamespaces()
+			if r.Kind == "ConfigMap" && r.Namespace != ing.Namespace && allowed && m.served(ing) {
+				names, origins = append(names, r.Key.String()), append(origins, "annotation "+r.annotation)
+			}
+		}
+	}
+	if len(names) > 0 {
+		m.derive("sharedConfigMaps", "named from other namespaces by "+strings.Join(unique(origins), ", "), unique(names)...)
+	}
+}
+
+// crossesNamespaces follows allow-cross-namespace-resources, which was on by default before version 1.12.
+func (m *migration) crossesNamespaces() bool {
+	const offSince = 12
+	if value := m.setting("allow-cross-namespace-resources"); value != "" {
+		return isTrue(value)
+	}
+	return m.old.version != "" && !m.old.atLeast(offSince)
+}
+
+func unique(texts []string) []string { return slices.Compact(slices.Sorted(slices.Values(texts))) }
+
+// setStatus gives the edge hosts of each controller a Lease and a ServiceAccount of their own.
+func (m *migration) setStatus() {
+	origin := "ingress-nginx writes the status of the Ingresses; the plan says when to turn this on"
+	if !m.old.on("update-status") {
+		origin = "--update-status=false"
+	}
+	m.derive("status.enabled", origin, "false")
+	if len(m.in.controllers) == 1 {
+		return
+	}
+	suffix := "-" + m.old.Namespace
+	if slices.ContainsFunc(m.in.controllers, func(c *controller) bool { return c != m.old && c.Namespace == m.old.Namespace }) {
+		suffix += "." + m.old.Name
+	}
+	m.name += suffix
+	m.derive("status.leaseName", "the cluster has several controllers, and the edge hosts of each need their own Lease", m.file.Status.LeaseName+suffix)
+}
+
+// setPublished does not take the address of the Service, which ends with ingress-nginx unless it becomes a VIP.
+func (m *migration) setPublished() {
+	if len(m.file.Publish.Addresses) > 0 {
+		return
+	}
+	if fixed := m.old.flag("publish-status-address"); fixed != "" {
+		m.derive("publish.addresses", "--publish-status-address", settings.SplitList(fixed)...)
+	} else if vips := m.vips(); len(vips) > 0 {
+		m.derive("publish.addresses", "the VIPs, in place of the addresses of ingress-nginx", vips...)
+	}
+}
+
+func (m *migration) vips() []string {
+	var all []string
+	for _, text := range m.file.VIP.Addresses {
+		address, _, _ := strings.Cut(text, "/")
+		all = append(all, address)
+	}
+	return all
+}
+
+// override applies Options.Set, and withdraws the findings that have asked for its keys.
+func (m *migration) override() error {
+	for _, pair := range m.Set {
+		key, _, _ := strings.Cut(pair, "=")
+		m.report.Findings = slices.DeleteFunc(m.report.Findings, func(f Finding) bool { return strings.Contains(f.Message, "give --set "+key+"=") })
+	}
+	return m.file.Override(m.Set)
+}
+
+func (m *migration) configText() ([]byte, error) {
+	text, err := m.file.Text(fmt.Sprintf("'headgate migrate ingress-nginx' for %s", m.old))
+	if m.file.AccessLog.Path == "" {
+		text = append(text, "\n# Unlike ingress-nginx, headgate logs no requests by default:\n# accessLog: {path: /var/log/headgate/access.log}\n"...)
+	}
+	return text, err
+}

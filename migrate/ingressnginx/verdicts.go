@@ -1,0 +1,271 @@
+package ingressnginx
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/compose"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+	"headgate/migrate/report"
+	"headgate/sync/assemble"
+	"headgate/sync/config"
+	"headgate/sync/config/compat"
+)
+
+// judge builds what the daemon would serve with the written configuration, and gives each Ingress its verdict.
+func (m *migration) judge() {
+	result := m.build()
+	problems := map[Ref][]problem.Problem{}
+	for _, p := range result.Problems {
+		ref := Ref{p.Object.Kind, snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}}
+		if slice, is := m.in.objects[ref.Kind][ref.Key].(*snapshot.EndpointSlice); is {
+			ref = Ref{"Service", slice.Service}
+		}
+		problems[ref] = append(problems[ref], p)
+	}
+	var listed []*snapshot.Ingress
+	taken := func(ing *snapshot.Ingress) bool {
+		_, found := slices.BinarySearchFunc(result.Served["Ingress"], ing.Key, snapshot.Key.Compare)
+		return found
+	}
+	for _, ing := range m.all.Ingresses {
+		if m.served(ing) || taken(ing) {
+			listed = append(listed, ing)
+		}
+	}
+	c := m.newComparison(listed, result)
+	for _, ing := range listed {
+		findings := m.fromProblems(ing, problems)
+		switch {
+		case !m.served(ing):
+			findings = []Finding{different("this controller does not serve it, but headgate would, because of its class; give it another class if it must not be served here")}
+		case !taken(ing) && len(findings) == 0:
+			findings = append(findings, Finding{Level: NotServed, Message: "headgate.yaml does not select its class or namespace"})
+		}
+		m.addVerdict(Ingress{Namespace: ing.Namespace, Name: ing.Name, Origin: ing.Origin, Hosts: hosts(ing)}, append(findings, c.differences(ing)...))
+	}
+	m.reportFaults()
+	m.reviewSettings(problems)
+	m.reviewDefaultBackend(listed)
+	m.countAnnotations(listed)
+	m.report.Summary = report.Summarize(m.report.Ingresses)
+	m.report.Summary.Others = len(m.all.Ingresses) - len(listed)
+}
+
+// build assumes that the edge hosts have ModSecurity, which the plan installs, and that regular expressions are valid: ingress-nginx
+// runs them with the same library.
+func (m *migration) build() *compose.Result {
+	s := *m.all
+	if namespaces := m.file.Namespaces; len(namespaces) > 0 {
+		s.Ingresses = slices.DeleteFunc(slices.Clone(s.Ingresses), func(o *snapshot.Ingress) bool { return !slices.Contains(namespaces, o.Namespace) })
+		s.Services = slices.DeleteFunc(slices.Clone(s.Services), func(o *snapshot.Service) bool { return !slices.Contains(namespaces, o.Namespace) })
+	}
+	applied := compat.Apply(m.file.Config, &s, compat.Kept{}, nil)
+	m.effective = applied.Config
+	options := assemble.Build(m.effective)
+	options.Firewall.HasModule, options.Firewall.HasCoreRules, options.Firewall.Block = true, true, m.effective.ModSecurity.Block
+	builder := compose.New(options)
+	result := builder.Build(&s, m.Now)
+	if len(result.UnknownRegexes) > 0 {
+		valid := map[string]string{}
+		for _, pattern := range result.UnknownRegexes {
+			valid[pattern] = ""
+		}
+		builder.LearnRegexes(valid)
+		result = builder.Build(&s, m.Now)
+	}
+	return assemble.WithProblems(result, applied.Problems)
+}
+
+func (m *migration) addVerdict(ing Ingress, findings []Finding) {
+	ing.Judge(findings...)
+	m.report.Ingresses = append(m.report.Ingresses, ing)
+}
+
+// fromProblems covers the Ingress and the objects that it names.
+func (m *migration) fromProblems(ing *snapshot.Ingress, problems map[Ref][]problem.Problem) []Finding {
+	var findings []Finding
+	references := m.references(ing)
+	for _, p := range problems[Ref{"Ingress", ing.Key}] {
+		f := m.finding(p)
+		at := slices.IndexFunc(references, func(r reference) bool {
+			return r.Kind == "Secret" && r.Namespace != ing.Namespace && p.Field == annotations.Field(m.prefixed(r.annotation))
+		})
+		if at >= 0 {
+			f.Lines = m.copySecret(ing, references[at])
+		}
+		findings = append(findings, f)
+	}
+	for _, r := range references {
+		for _, p := range problems[r.Ref] {
+			if r.Kind != "ConfigMap" { // those are about the controller's own
+				f := m.finding(p)
+				f.Subject = r.String()
+				findings = append(findings, f)
+			}
+		}
+	}
+	return findings
+}
+
+// copySecret writes the full name, which auth-tls-secret of ingress-nginx needs.
+func (m *migration) copySecret(ing *snapshot.Ingress, r reference) []string {
+	return []string{
+		report.Kubectl(r.Namespace, "get", "secret", r.Name, "-o", "json") + " | jq '.metadata |= {name}' | " + report.Kubectl(ing.Namespace, "create", "-f", "-"),
+		report.Kubectl(ing.Namespace, "annotate", "ingress", ing.Name, "--overwrite", m.prefixed(r.annotation)+"="+ing.Namespace+"/"+r.Name),
+	}
+}
+
+var namedObject = regexp.MustCompile(`\b(Service|Secret|ConfigMap) ([a-z0-9-]+)/([a-z0-9.-]*[a-z0-9])`)
+
+// finding rates a problem by whether ingress-nginx has it, too.
+func (m *migration) finding(p problem.Problem) Finding {
+	f := Finding{Level: NotServed, Message: problem.Text(p.Field, p.Message)}
+	if p.Warning {
+		f.Level = Different
+	}
+	switch p.Reason {
+	case problem.BackendNotFound, problem.SecretNotFound, problem.InvalidConfigMap:
+		if found := namedObject.FindStringSubmatch(p.Message); found != nil {
+			if ref := (Ref{found[1], snapshot.Key{Namespace: found[2], Name: found[3]}}); !m.in.seen[ref] {
+				return m.missing(ref)
+			}
+		}
+	case problem.PathConflict, problem.NoRules:
+		f.Level = Alike
+	case problem.UnknownAnnotation, problem.UnusedAnnotation, problem.TLSHostUnused, problem.UnusedAddress,
+		problem.CertificateMismatch, problem.CertificateExpired, problem.CertificateNotYetValid:
+		if p.Warning && p.Field != annotations.Field(m.prefixed("ssl-passthrough")) {
+			f.Level = Alike
+		}
+	default:
+	}
+	if f.Level != Alike && p.Object.Origin == "" {
+		f.Lines = []string{report.Kubectl(p.Object.Namespace, "edit", strings.ToLower(p.Object.Kind), p.Object.Name)}
+	}
+	return f
+}
+
+func (m *migration) missing(ref Ref) Finding {
+	consequence := "; ingress-nginx lacks it, too"
+	if !m.in.live || m.in.unread[ref.Kind] {
+		consequence = ", so what depends on it is not checked"
+	}
+	return Finding{Level: Alike, Message: ref.String() + " " + m.in.lacks(ref) + consequence}
+}
+
+// faultFindings lists the objects with a mistake, except for Ingresses.
+func (in *Input) faultFindings() []Finding {
+	var findings []Finding
+	for _, ref := range slices.SortedFunc(maps.Keys(in.faults), Ref.compare) {
+		for _, f := range in.faults[ref] {
+			if ref.Kind != "Ingress" {
+				findings = append(findings, Finding{Level: Different, Subject: f.Origin, Message: fmt.Sprintf("%s is left out: %s", ref, f.Message)})
+			}
+		}
+	}
+	return findings
+}
+
+func (m *migration) reportFaults() {
+	m.report.Findings = append(m.report.Findings, m.in.faultFindings()...)
+	for ref, faults := range m.in.faults {
+		if ref.Kind != "Ingress" {
+			continue
+		}
+		var findings []Finding
+		for _, f := range faults {
+			findings = append(findings, Finding{Level: NotServed, Message: f.Message})
+		}
+		m.addVerdict(Ingress{Namespace: ref.Namespace, Name: ref.Name, Origin: faults[0].Origin}, findings)
+	}
+}
+
+// missedKeys have no effect in headgate, and clients or administrators may notice.
+const missedKeys = `main-snippet stream-snippet modsecurity-snippet annotation-value-word-blocklist limit-conn-zone-variable
+	forwarded-host-header bind-address use-geoip2 enable-ocsp enable-syslog`
+
+// reviewSettings reports on the ConfigMaps and the Secret that the flags name.
+func (m *migration) reviewSettings(problems map[Ref][]problem.Problem) {
+	for _, key := range m.file.ConfigMaps() {
+		ref := Ref{"ConfigMap", key}
+		if !m.in.seen[ref] {
+			m.reportMissing(ref)
+			continue
+		}
+		for _, p := range problems[ref] {
+			f, name := m.finding(p), strings.TrimSuffix(strings.TrimPrefix(p.Field, "data["), "]")
+			missed := slices.Contains(strings.Fields(missedKeys), name) && m.setting(name) != "false"
+			switch {
+			case p.Reason == problem.OverriddenSetting:
+				continue // headgate.yaml says why
+			case p.Reason == problem.UnusedSetting && !missed:
+				f.Level, f.Lines = Alike, nil
+			case p.Reason == problem.InvalidConfigMap && f.Level == Alike:
+				f.Level, f.Message = Different, name+": "+f.Message
+			}
+			m.say(f.Level, ref.String(), f.Message, f.Lines...)
+		}
+	}
+	if key, named := config.ParseKey(m.file.DefaultCertificate); named {
+		for _, p := range problems[Ref{"Secret", key}] {
+			f := m.finding(p)
+			m.say(f.Level, "--default-ssl-certificate", f.Message, f.Lines...)
+		}
+	}
+}
+
+func (m *migration) reportMissing(ref Ref) {
+	if m.in.live && !m.in.unread[ref.Kind] {
+		m.say(Different, ref.String(), "it does not exist, which headgate reports as a problem; create it empty", report.Kubectl(ref.Namespace, "create", "configmap", ref.Name))
+		return
+	}
+	m.say(Different, ref.String(), "it is not in the input; headgate will read it, but this report lacks its settings, such as global authentication or ports; add it")
+}
+
+// reviewDefaultBackend covers the second job of --default-backend-service, which errorBackend does not have.
+func (m *migration) reviewDefaultBackend(listed []*snapshot.Ingress) {
+	const flag = "--default-backend-service"
+	key, named := config.ParseKey(m.old.flag(flag[2:]))
+	switch {
+	case !named:
+	case len(m.file.Namespaces) > 0 && !slices.Contains(m.file.Namespaces, key.Namespace):
+		m.say(Different, flag, "its namespace is not watched, so headgate sends its own error pages; move the Service into a watched one")
+	case !slices.ContainsFunc(listed, func(ing *snapshot.Ingress) bool { return ing.Spec.DefaultBackend != nil && len(ing.Spec.Rules) == 0 }):
+		port := "80"
+		if s := m.in.services[key]; s != nil && len(s.Spec.Ports) > 0 {
+			port = itoa(s.Spec.Ports[0].Port)
+		}
+		m.say(Different, flag, "it serves the error pages, but requests that match no rule get headgate's own 404; this Ingress sends it those for unknown hosts",
+			report.Kubectl(key.Namespace, "create", "ingress", "default-backend", "--class", m.className(), "--default-backend", key.Name+":"+port))
+	}
+}
+
+// className returns an IngressClass of the controller.
+func (m *migration) className() string {
+	if at := slices.IndexFunc(m.all.IngressClasses, m.owns); at >= 0 {
+		return m.all.IngressClasses[at].Name
+	}
+	return m.old.class()
+}
+
+func (m *migration) countAnnotations(listed []*snapshot.Ingress) {
+	counts := map[string]int{}
+	for _, ing := range listed {
+		for full := range ing.Annotations {
+			if name, ours := strings.CutPrefix(full, m.prefixed("")); ours {
+				counts[name]++
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(counts)) {
+		if difference, known := m.Difference(name); known {
+			m.report.Annotations = append(m.report.Annotations, report.Annotation{Name: name, Ingresses: counts[name], Difference: difference})
+		}
+	}
+}

@@ -1,0 +1,291 @@
+package kong
+
+import (
+	"cmp"
+	"crypto/sha1"
+	"encoding/base64"
+	"regexp"
+	"slices"
+	"strings"
+
+	"headgate/migrate/frame"
+)
+
+// consumer is a KongConsumer with its credentials.
+type consumer struct {
+	*frame.Object
+	// name is its username, unless that cannot be the key of a Secret.
+	name    string
+	keys    []frame.Value
+	groups  []string
+	signers []signer
+	// lost are the Secrets of the jwt credentials that cannot be used.
+	lost []string
+	// logins are lines of htpasswd. alias is set if one has another name than the consumer.
+	logins []frame.Value
+	alias  bool
+}
+
+const usernameHeader = "X-Consumer-Username"
+
+var secretKey = regexp.MustCompile(`^\w[-.\w]{0,200}$`)
+
+// consumersOf reads those of a class. Kong ignores all others.
+func (c *converter) consumersOf(class string) []*consumer {
+	if all, known := c.consumers[class]; known {
+		return all
+	}
+	var all []*consumer
+	for _, o := range c.Objects(kindConsumer) {
+		if frame.ClassOf(o) != class {
+			continue
+		}
+		user := &consumer{Object: o, name: o.Key("username").Text()}
+		if id := o.Key("custom_id"); id.Exists() {
+			id.Differs("backends do not get X-Consumer-Custom-ID")
+		}
+		if !secretKey.MatchString(user.name) || slices.ContainsFunc(all, func(other *consumer) bool { return other.name == user.name }) {
+			user.name = o.Namespace + "_" + o.Name
+			o.Key("username").Differs("it is missing, repeated or no valid key of a Secret, so the consumer is called %s", user.name)
+		}
+		for _, field := range o.Key("credentials").Items() {
+			if !c.readCredential(user, field) { // it may name a group that is denied
+				field.Differs("the input lacks this Secret, its type or a usable value, so the consumer is left out; add it, or read the cluster")
+				o.Key("credentials").Use()
+				user.keys, user.logins, user.signers = nil, nil, nil
+				break
+			}
+		}
+		all = append(all, user)
+	}
+	c.consumers[class] = all
+	return all
+}
+
+// readCredential reports whether the Secret is usable. The type decides, because the key of a jwt credential is public.
+func (c *converter) readCredential(user *consumer, field frame.Field) bool {
+	secret := field.Text()
+	data, known := c.SecretData(user.Namespace, secret)
+	switch kind := cmp.Or(c.SecretLabel(user.Namespace, secret, prefix+"credential"), data["kongCredType"]); kind {
+	case keyAuth:
+		user.keys = append(user.keys, frame.Value{Namespace: user.Namespace, Secret: secret, Key: "key"})
+		return data["key"] != "" && !strings.ContainsAny(data["key"], "\r\n") && data["ttl"] == ""
+	case basicAuth:
+		sum := sha1.Sum([]byte(data["password"])) // a salt would change the output with each run
+		user.logins = append(user.logins, frame.Value{Hidden: data["username"] + ":{SHA}" + base64.StdEncoding.EncodeToString(sum[:])})
+		user.alias = user.alias || data["username"] != user.name
+		return data["username"] != "" && data["password"] != "" && !strings.ContainsAny(data["username"], ":\r\n")
+	case jwt:
+		if s, usable := readSigner(data, frame.Value{Namespace: user.Namespace, Secret: secret}); usable {
+			user.signers = append(user.signers, s)
+		} else {
+			user.lost = append(user.lost, secret)
+		}
+		return true
+	case acl:
+		user.groups = append(user.groups, data["group"])
+		return data["group"] != ""
+	default:
+		return known && kind != ""
+	}
+}
+
+// admits applies the rule's acl, if it has one.
+func (r *rule) admits(user *consumer) bool {
+	if r.plugins[acl] == nil {
+		return true
+	}
+	config, member := r.plugins[acl].Key("config"), func(group string) bool { return slices.Contains(user.groups, group) }
+	allow, deny := config.Key("allow").Texts(), config.Key("deny").Texts()
+	return !slices.ContainsFunc(deny, member) && (slices.ContainsFunc(allow, member) || allow == nil && deny != nil)
+}
+
+// admitGroups only checks the plugin. Those that authenticate apply it.
+func (r *rule) admitGroups(config frame.Field) {
+	r.admits(&consumer{})
+	if hide := config.Key("hide_groups_header"); !hide.Bool() {
+		hide.Differs("backends do not get X-Consumer-Groups")
+	}
+	if r.methods() == 0 {
+		r.close(r.at, "its acl needs consumers, and only key-auth, basic-auth and jwt are converted")
+	}
+}
+
+// methods counts the plugins that find the consumer.
+func (r *rule) methods() int {
+	return len(slices.DeleteFunc([]string{keyAuth, basicAuth, jwt}, func(kind string) bool { return r.plugins[kind] == nil }))
+}
+
+// consumersWith returns those that have a credential for the rule's method, and applies their own plugins.
+func (r *rule) consumersWith(credential func(*consumer) bool) (all []*consumer) {
+	if r.class == "" {
+		r.close(r.at, "each of the classes %s has its own consumers, and it names none; convert one installation at a time", strings.Join(r.classes, ", "))
+		return nil
+	}
+	for _, user := range r.consumersOf(r.class) {
+		r.From = append(r.From, user.Field)
+		if user.Annotation(prefix + "plugins").Use(); credential(user) {
+			r.applyOwnPlugins(user)
+			all = append(all, user)
+		}
+		if r.plugins[jwt] != nil && len(user.lost) > 0 {
+			r.at.Differs("the jwt credential %s of %s is left out; it needs a key, and either a public key or a secret of 32 bytes or more", user.lost[0], user)
+		}
+	}
+	return all
+}
+
+// readPreflight needs no conversion beside cors, whose filter answers preflights before any check.
+func (r *rule) readPreflight(config frame.Field) {
+	if field := config.Key("run_on_preflight"); field.Exists() && !field.Bool() && r.plugins["cors"] == nil {
+		field.Differs("requests with the method OPTIONS need credentials, too; write except in the EdgePolicy")
+	}
+}
+
+func (r *rule) askKey(config frame.Field) {
+	keys, admitted := map[string][]frame.Value{}, []string{}
+	for _, user := range r.consumersWith(func(user *consumer) bool { return len(user.keys) > 0 }) {
+		if keys[user.name] = user.keys; r.admits(user) {
+			admitted = append(admitted, user.name)
+		}
+	}
+	if field := config.Key("key_in_header"); field.Exists() && !field.Bool() {
+		field.Close("headgate reads API keys from headers only")
+	}
+	if field := config.Key("key_in_query"); !field.Exists() || field.Bool() {
+		field.Differs("a key in the query is not read, so such requests get 401")
+	}
+	if field := config.Key("key_in_body"); field.Bool() {
+		field.Differs("a key in the body is not read, so such requests get 401")
+	}
+	if field := config.Key("hide_credentials"); !field.Bool() {
+		field.Note("backends do not get the key")
+	}
+	config.Key("realm").Text()
+	r.readPreflight(config)
+	headers := config.Key("key_names").Texts()
+	if headers == nil {
+		headers = []string{"apikey"}
+	}
+	if !r.identifies(len(admitted)) {
+		return
+	}
+	secret, methods := r.Secret(config, r.Gateway("").Namespace, r.class+"-keys", keys), []frame.Map{}
+	for _, header := range headers {
+		if methods = append(methods, frame.Map{"apiKey": frame.Map{"secret": secret, "from": header}}); strings.EqualFold(header, "Authorization") {
+			config.Key("key_names").Differs("in Authorization, the key must follow the word Bearer")
+		}
+	}
+	r.spec["authenticate"], r.spec["forward"] = methods, frame.Map{usernameHeader: "sub"}
+	if r.plugins[acl] != nil {
+		r.spec["allow"] = []frame.Map{{"claims": frame.Map{"sub": admitted}}}
+	}
+}
+
+// askPassword puts only those users into the Secret whom the acl admits, because their names are values of Secrets.
+func (r *rule) askPassword(config frame.Field) {
+	var logins []frame.Value
+	alias, name := false, r.class+"-users"
+	for _, user := range r.consumersWith(func(user *consumer) bool { return len(user.logins) > 0 }) {
+		if r.admits(user) {
+			logins, alias = append(logins, user.logins...), alias || user.alias
+		}
+	}
+	if field := config.Key("hide_credentials"); !field.Bool() {
+		field.Note("backends do not get the header Authorization")
+	}
+	realm := cmp.Or(config.Key("realm").Text(), "service")
+	if !r.identifies(len(logins)) {
+		return
+	}
+	if groups := r.plugins[acl]; groups != nil {
+		name += "-" + groups.Name
+		groups.Key("plugin").Note("with basic-auth, users of other groups get 401 instead of 403")
+	}
+	secret := r.Secret(config, r.Gateway("").Namespace, name, map[string][]frame.Value{"auth": logins})
+	r.spec["authenticate"] = []frame.Map{{"basic": frame.Map{"secret": secret, "realm": realm}}}
+	if alias {
+		r.loseUsernames(config)
+	} else {
+		r.spec["forward"] = frame.Map{usernameHeader: "sub"}
+	}
+}
+
+func (r *rule) loseUsernames(config frame.Field) {
+	config.Object().Key("plugin").Differs("some credentials have other names than their consumers; backends get no %s, and a consumer's own limit misses them", usernameHeader)
+	frame.SetHeader(r.RequestHeaders(), usernameHeader, "")
+}
+
+// consumerClaim is the claim that has the name of the consumer.
+func (r *rule) consumerClaim() string {
+	if r.plugins[jwt] != nil {
+		return "iss"
+	}
+	return "sub"
+}
+
+// identifies closes the rule unless it has one way to admit somebody. Backends trust Kong's headers, so no client may send them.
+func (r *rule) identifies(admitted int) bool {
+	switch {
+	case r.class == "": // it is closed
+	case r.methods() > 1:
+		r.close(r.at, "it has several of key-auth, basic-auth and jwt; write an EdgePolicy with authenticate")
+	case admitted == 0:
+		r.close(r.at, "the input has no KongConsumer of the class %s that it admits; add them with their Secrets, or read the cluster", r.class)
+	default:
+		for name := range strings.FieldsSeq("X-Consumer-ID X-Consumer-Custom-ID X-Consumer-Groups X-Credential-Identifier X-Anonymous-Consumer X-Authenticated-Groups") {
+			if name != "X-Credential-Identifier" || r.plugins[jwt] == nil { // forward sets it
+				frame.SetHeader(r.RequestHeaders(), name, "")
+			}
+		}
+		r.at.Note("backends get no X-Consumer-ID")
+		return true
+	}
+	return false
+}
+
+// applyOwnPlugins takes those of a consumer. One that a route or a Service names, too, holds only there.
+func (r *rule) applyOwnPlugins(user *consumer) {
+	field := user.Annotation(prefix + "plugins")
+	for _, o := range r.pluginsOf(user.Object) {
+		switch {
+		case o == nil:
+			field.Close(missingPlugin)
+		case o.Key("disabled").Bool():
+			o.Note("it is disabled, and is left out")
+		case slices.Contains(r.attached[r.class], o) && !slices.Contains(r.named, o):
+		case o.Key("plugin").Text() == rateLimiting:
+			r.From = append(r.From, o.Field)
+			r.addLimits(o.Key("config"), frame.Map{"claims": frame.Map{r.consumerClaim(): []string{user.name}}})
+			if listRest(o); r.plugins[rateLimiting] != nil {
+				field.Differs("the limit of a route applies beside this one, and is not replaced")
+			}
+		case onlyTunes(o.Key("plugin").Text()):
+			field.Differs("%s is not converted for one consumer", o)
+		default:
+			r.close(r.at, "%s of %s may restrict access, and is not converted for one consumer", o, user)
+		}
+	}
+}
+
+func (r *rule) admitAddresses(config frame.Field) {
+	clients := frame.Map{}
+	for _, key := range []string{"allow", "deny"} {
+		if addresses := config.Key(key).Texts(); addresses != nil {
+			clients[key] = addresses
+		}
+	}
+	for _, key := range []string{"status", "message"} {
+		if field := config.Key(key); field.Exists() {
+			field.Differs("refused clients get 403 with headgate's page")
+		}
+	}
+	if r.seesOnlyProxy {
+		config.Close("headgate would judge the address of the proxy in front of it; write that proxy's networks into trusted_ips")
+	}
+	if len(clients) == 0 {
+		config.Close("it has neither allow nor deny; write one")
+		return
+	}
+	r.spec["clients"] = clients
+}

@@ -1,0 +1,171 @@
+// Package kong converts the plugins, consumers and annotations of the Kong Ingress Controller. It is pure.
+package kong
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"headgate/migrate/frame"
+	"headgate/migrate/ingresses"
+)
+
+const (
+	group, prefix = "configuration.konghq.com", "konghq.com/"
+	usualClass    = "kong"
+
+	kindPlugin, kindClusterPlugin, kindConsumer, kindGroup = "KongPlugin", "KongClusterPlugin", "KongConsumer", "KongConsumerGroup"
+
+	// Kong reads these annotations only on routes, and those only on Services.
+	routeAnnotations   = "strip-path preserve-host protocols https-redirect-status-code methods snis host-aliases regex-priority regex-prefix rewrite request-buffering"
+	serviceAnnotations = "path protocol host-header client-cert connect-timeout read-timeout write-timeout retries upstream-policy"
+)
+
+// Product describes the controller.
+func Product() frame.Product {
+	return frame.Product{
+		Name: "Kong", Command: "kong",
+		Kinds: []frame.Kind{
+			{Group: group, Kind: kindPlugin, Resource: "kongplugins"},
+			{Group: group, Kind: kindClusterPlugin, Resource: "kongclusterplugins", Cluster: true},
+			{Group: group, Kind: kindConsumer, Resource: "kongconsumers"},
+			{Group: group, Kind: kindGroup, Resource: "kongconsumergroups"},
+			{Group: group, Kind: "TCPIngress", Resource: "tcpingresses", Routes: true},
+			{Group: group, Kind: "UDPIngress", Resource: "udpingresses", Routes: true},
+		},
+		Controllers: []string{"ingress-controllers.konghq.com/", prefix}, Classes: []string{usualClass},
+		Images: []string{"kong/kubernetes-ingress-controller"}, Charts: []string{"kong"}, Wrappers: map[string]string{"ingress": "gateway"},
+		GuardingValues: []string{"env", "proxy.type", "extraObjects", "gateway.env", "gateway.extraObjects"}, ReadsSourceRanges: true,
+		Annotations: []string{prefix, "plugins.konghq.com", group},
+		Tunes:       []string{prefix + "connect-timeout", prefix + "upstream-policy", prefix + "path-handling"},
+		Convert:     convert, Table: table(),
+	}
+}
+
+// converter is the work on all installations of Kong.
+type converter struct {
+	*frame.Conversion
+	// attached has the plugins that a route or its Service names, by class.
+	attached map[string][]*frame.Object
+	// consumers are by class, and are read when a route needs them.
+	consumers map[string][]*consumer
+	// counters has the first route for each limit, by the plugin and the Service that names it.
+	counters map[[2]*frame.Object]*frame.Object
+	// classes are those of the installations, as far as the input shows them.
+	classes []string
+	// sourceRanges is the policy for the load balancer's list, if it has one.
+	sourceRanges []*frame.Policy
+	// With trustsProxy, headgate learns the addresses of clients from a proxy, as Kong does. With seesOnlyProxy, only Kong does.
+	trustsProxy, seesOnlyProxy bool
+}
+
+func convert(conversion *frame.Conversion) {
+	c := &converter{
+		Conversion: conversion, attached: map[string][]*frame.Object{}, consumers: map[string][]*consumer{}, counters: map[[2]*frame.Object]*frame.Object{},
+	}
+	for _, g := range c.Gateways() {
+		for _, name := range []string{"gateway-unmanaged", "publish-service"} { // the controller's own records
+			g.Source.Annotation(prefix + name).Text()
+		}
+	}
+	for _, o := range c.Ingresses() {
+		ingresses.Convert(c.Conversion, o, matchIngress)
+	}
+	c.readInstallations()
+	c.findClasses()
+	routes := c.Routes()
+	var rules []*rule
+	for _, r := range routes {
+		c.prepare(r)
+		rules = append(rules, c.rulesOf(r)...)
+	}
+	for _, r := range rules {
+		r.convert()
+	}
+	keepPrecedence(rules)
+	shareTLS(routes)
+	for _, r := range routes {
+		c.requireHTTPS(r)
+	}
+}
+
+// findClasses goes by the IngressClasses, else by the Ingresses, else by the consumers.
+func (c *converter) findClasses() {
+	for _, o := range c.Objects("IngressClass") {
+		if strings.Contains(peek(o.Get("spec.controller")), prefix) {
+			c.classes = append(c.classes, o.Name)
+		}
+	}
+	for _, objects := range [][]*frame.Object{c.Ingresses(), c.Objects(kindConsumer)} {
+		if len(c.classes) > 0 {
+			break
+		}
+		for _, o := range objects {
+			if class := frame.ClassOf(o); class != "" && !slices.Contains(c.classes, class) {
+				c.classes = append(c.classes, class)
+			}
+		}
+	}
+}
+
+// classOf gives "" for a route that names none of several classes. Those of Gateway API never do.
+func (c *converter) classOf(r *frame.Route) string {
+	if own := frame.ClassOf(r.Source); own != "" || len(c.classes) > 1 {
+		return own
+	}
+	return cmp.Or(cmp.Or(c.classes...), usualClass)
+}
+
+// prepare converts what holds for a whole route. Each class gets a Gateway of its own, because one of them may be private.
+func (c *converter) prepare(r *frame.Route) {
+	if class := c.classOf(r); len(c.classes) > 1 && class != usualClass {
+		for i := range r.On {
+			r.On[i].Gateway = cmp.Or(class, "default")
+		}
+	}
+	if r.Source.Kind == "HTTPRoute" {
+		widenPatterns(r)
+	}
+	if r.HTTP() {
+		addAliases(r)
+	}
+	r.Policies = append(r.Policies, c.sourceRanges...)
+	noteIgnored(r.Source, serviceAnnotations)
+	if field := r.Source.Annotation(prefix + "response-buffering"); field.Exists() {
+		field.Note("headgate passes answers on as they arrive")
+	}
+}
+
+// noteIgnored takes the annotations that Kong does not read on an object of this kind.
+func noteIgnored(o *frame.Object, names string) {
+	o.Annotation(prefix + "tags").Use() // they label the entities of the admin API
+	for name := range strings.FieldsSeq(names) {
+		if field := o.Annotation(prefix + name); field.Exists() {
+			field.Note("Kong ignores it on this kind of object, so it is left out")
+		}
+	}
+}
+
+// list splits an annotation at its commas.
+func list(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
+
+func table() []frame.Row {
+	return []frame.Row{
+		{From: "`plugins` on Ingresses, routes and Services; `ExtensionRef` filters; global KongClusterPlugins", To: "an EdgePolicy and filters for each rule", Note: "Of each type the most specific plugin counts. One that is missing or unknown, that Kong may not load, or that has `configFrom`, `configPatches` or `ordering` closes"},
+		{From: "`key-auth`, `basic-auth`, KongConsumer", To: "`authenticate`, with a Secret in the namespace of `--gateway`", Note: "Keys in the query are not read. Passwords need `--with-secrets`. A consumer with a Secret that the input lacks is left out. `anonymous`, `consumerGroups` and several methods on one route close"},
+		{From: "`jwt`", To: "`authenticate`, with a method for each credential", Note: "At most 16. The `key` of a credential stands in the policy, which needs `--with-secrets`. Tokens in the query are not read. A secret has at least 32 bytes. `key_claim_name`, `secret_is_base64` and `maximum_expiration` close"},
+		{From: "`acl`, `ip-restriction`", To: "`allow`, `clients`", Note: "Groups become the names of their consumers"},
+		{From: "`rate-limiting`", To: "`limits`", Note: "A consumer's own limit applies beside that of the route. A consumer's plugin that may restrict access closes"},
+		{From: "`cors`, `redirect`, `request-transformer`, `response-transformer`", To: "filters", Note: "Only headers are transformed. Templates, `rename`, and changes of the query or the body close"},
+		{From: "`request-termination`, `request-size-limiting`, `proxy-cache`", To: "`respond`, `proxy`, `cache`"},
+		{From: "plugins for logs, metrics, traces and request IDs", To: "listed"},
+		{From: "`openid-connect` and all other plugins", To: "closed"},
+		{From: "paths, `host-aliases`; `regex-prefix`, `methods`, `headers.*` of Ingresses", To: "matches, host names", Note: "A rule closes if it would get requests that Kong gives to one with other checks, by `regex-priority` or otherwise. `snis`, `rewrite` and `override` close"},
+		{From: "several classes of Ingresses", To: "a Gateway for each"},
+		{From: "`trusted_ips`, `real_ip_header`; the proxy's `loadBalancerSourceRanges`", To: "headgate.yaml; `clients`", Note: "Trust in all addresses or in the PROXY protocol closes `ip-restriction`. A proxy of type ClusterIP, and nginx directives that may refuse clients, close all routes"},
+		{From: "`strip-path`, `path`, `preserve-host`, `host-header`", To: "`URLRewrite`", Note: "Rewriting the path of a regular expression closes"},
+		{From: "`protocols`, `https-redirect-status-code`", To: "listeners, and a redirect or 426"},
+		{From: "`protocol`, `read-timeout`, `write-timeout`, `retries`, `request-buffering`", To: "`appProtocol`, `proxy`, `retry`", Note: "The Services of one rule must have the same annotations"},
+		{From: "TCPIngress, UDPIngress, `upstream-policy`, `connect-timeout`", To: "listed"},
+	}
+}

@@ -1,0 +1,162 @@
+package kong
+
+import (
+	"cmp"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/migrate/frame"
+)
+
+var (
+	// patternSyntax leaves out the dot, which people mean as itself.
+	patternSyntax = regexp.MustCompile(`[*+?()[\]{}|\\^$]`)
+	hostName      = regexp.MustCompile(`^(\*\.)?[a-z0-9]([-.a-z0-9]*[a-z0-9])?$`)
+)
+
+// startsWith is the match for one of Kong's regular expressions, which it anchors only at the start.
+func startsWith(pattern string) *gatewayv1.HTTPPathMatch {
+	return frame.Regex("(?:" + pattern + ")(?s).*").Path
+}
+
+// contains is the same for the value of a header.
+func contains(pattern string) string { return ".*(?:" + pattern + ").*" }
+
+// marker is what a path begins with if it is a regular expression.
+func marker(ingress *frame.Object) string {
+	if field := ingress.Annotation(prefix + "regex-prefix"); field.Exists() {
+		return field.Text()
+	}
+	return "/~"
+}
+
+// matchIngress gives the rules of an Ingress the matches that Kong makes of its paths and annotations.
+func matchIngress(r *frame.Route) {
+	closeLostPatterns(r, marker(r.Source))
+	headers, methods := headerMatches(r.Source), methodsOf(r.Source)
+	for _, rule := range r.Rules {
+		match := gatewayv1.HTTPRouteMatch{Path: pathMatch(rule), Headers: headers}
+		if at := rule.From[0]; *match.Path.Type == gatewayv1.PathMatchPathPrefix && at.Key("pathType").Text() != "Prefix" {
+			rule.StringPrefix, _ = url.PathUnescape(at.Key("path").Text()) // no request has a path that cannot be decoded
+		}
+		rule.Matches = nil
+		for _, method := range methods {
+			match.Method = new(gatewayv1.HTTPMethod(method))
+			rule.Matches = append(rule.Matches, match)
+		}
+		if rule.Matches == nil {
+			rule.Matches = []gatewayv1.HTTPRouteMatch{match}
+		}
+	}
+}
+
+// pathMatch follows the controller, which makes an Exact or Prefix path a part of a regular expression without quoting it.
+func pathMatch(rule *frame.Rule) *gatewayv1.HTTPPathMatch {
+	at, plain := rule.From[0], rule.Matches[0].Path
+	path, kind := at.Key("path").Text(), at.Key("pathType").Text()
+	pattern, marked := strings.CutPrefix(path, marker(at.Object()))
+	switch special := patternSyntax.MatchString(path); {
+	case path == "":
+	case kind == "Prefix" && marked:
+		return startsWith(strings.TrimRight(pattern, "/") + "/")
+	case kind == "Prefix" && special:
+		path = strings.TrimRight(path, "/")
+		return startsWith(path + "$|" + regexp.QuoteMeta(path) + "/")
+	case kind == "Exact" && special:
+		return startsWith(path + "$")
+	case kind == "Exact":
+	case marked:
+		return startsWith(pattern)
+	case special:
+		at.Close("it is a regular expression before Kong 3 and with enableLegacyRegexDetection, and a plain prefix otherwise; write /~ before a regular expression")
+		if _, err := regexp.Compile(path); err == nil {
+			return startsWith(path)
+		}
+	}
+	return &gatewayv1.HTTPPathMatch{Type: plain.Type, Value: new(percentEncoded.ReplaceAllString(*plain.Value, "%$1"))}
+}
+
+// percentEncoded finds what was encoded a second time. Kong's paths are encoded already.
+var percentEncoded = regexp.MustCompile(`%25([[:xdigit:]]{2})`)
+
+// closeLostPatterns adds a closed rule for each regular expression that was left out because no plain path can look like it.
+func closeLostPatterns(r *frame.Route, marker string) {
+	for _, entry := range r.Source.Get("spec.rules").Items() {
+		for _, at := range entry.Get("http.paths").Items() {
+			if peek(entry.Key("host")) == strings.Join(r.Hostnames, "") && strings.HasPrefix(peek(at.Key("path")), marker) &&
+				!slices.ContainsFunc(r.Rules, func(rule *frame.Rule) bool { return rule.From[0].Path() == at.Path() }) {
+				at.Close("a regular expression with an element that is empty or only dots is not converted; write .{1} for a dot")
+				r.Rules = append(r.Rules, &frame.Rule{From: []frame.Field{at}, HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: []gatewayv1.HTTPRouteMatch{frame.Prefix("/")}}})
+			}
+		}
+	}
+}
+
+// methodsOf gives nil for all methods. An API server would refuse the whole route for one that Gateway API lacks.
+func methodsOf(ingress *frame.Object) []string {
+	field := ingress.Annotation(prefix + "methods")
+	methods := list(strings.ToUpper(field.Text()))
+	for _, method := range methods {
+		if !slices.Contains(strings.Fields("GET HEAD POST PUT DELETE CONNECT OPTIONS TRACE PATCH"), method) {
+			field.Close("Gateway API cannot match the method %s; remove it, or the annotation", method)
+			return nil
+		}
+	}
+	return methods
+}
+
+// headerMatches admits any of the values of a header, in any case.
+func headerMatches(o *frame.Object) (all []gatewayv1.HTTPHeaderMatch) {
+	separator := cmp.Or(o.Annotation(prefix+"headers-separator").Text(), ",")
+	for _, name := range o.Annotations(prefix + "headers.") {
+		text := o.Annotation(name).Text()
+		if text == "" {
+			continue
+		}
+		values := strings.Split(text, separator)
+		for i, value := range values {
+			value = strings.TrimSpace(value)
+			values[i] = regexp.QuoteMeta(value)
+			if pattern, is := strings.CutPrefix(value, "~*"); is && len(values) == 1 {
+				values[i] = contains(pattern)
+			}
+		}
+		all = append(all, gatewayv1.HTTPHeaderMatch{
+			Type: new(gatewayv1.HeaderMatchRegularExpression), Name: gatewayv1.HTTPHeaderName(strings.TrimPrefix(name, prefix+"headers.")),
+			Value: "(?i)(?:" + strings.Join(values, "|") + ")",
+		})
+	}
+	return all
+}
+
+// widenPatterns makes the regular expressions of an HTTPRoute match what they match in Kong.
+func widenPatterns(r *frame.Route) {
+	for _, rule := range r.Rules {
+		for i, m := range rule.Matches {
+			if kind, value := frame.PathOf(m); kind == gatewayv1.PathMatchRegularExpression {
+				rule.Matches[i].Path = startsWith(value)
+			}
+			for j, header := range m.Headers {
+				if header.Type != nil && *header.Type == gatewayv1.HeaderMatchRegularExpression {
+					m.Headers[j].Value = "(?i)" + contains(header.Value)
+				}
+			}
+		}
+	}
+}
+
+// addAliases also limits a route without a host to its aliases, as Kong does.
+func addAliases(r *frame.Route) {
+	field := r.Source.Annotation(prefix + "host-aliases")
+	for _, alias := range list(strings.ToLower(field.Text())) {
+		if !hostName.MatchString(alias) {
+			field.Close("Gateway API cannot match the host %s; write whole names, or a wildcard at the start", alias)
+		} else if !slices.Contains(r.Hostnames, alias) {
+			r.Hostnames = append(r.Hostnames, alias)
+		}
+	}
+}

@@ -1,0 +1,155 @@
+package kong
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"headgate/migrate/frame"
+)
+
+const (
+	keyAuth, basicAuth, jwt, acl, rateLimiting = "key-auth", "basic-auth", "jwt", "acl", "rate-limiting"
+
+	missingPlugin = "a plugin that it names may restrict access, and the input lacks it, or its ReferenceGrant if it is in another namespace; add them"
+)
+
+// onlyTunes reports whether a type of plugin restricts no access.
+func onlyTunes(kind string) bool {
+	return slices.Contains(strings.Fields(`rate-limiting cors proxy-cache correlation-id prometheus opentelemetry zipkin datadog statsd
+		file-log http-log tcp-log udp-log syslog loggly`), kind)
+}
+
+// peek reads a text, and marks nothing.
+func peek(field frame.Field) string {
+	text, _ := field.Peek().(string)
+	return text
+}
+
+// findPlugin takes NAME or NAMESPACE:NAME, and returns nil for one that is missing or not granted.
+func (c *converter) findPlugin(from *frame.Object, name string) *frame.Object {
+	namespace := from.Namespace
+	if other, rest, is := strings.Cut(name, ":"); is {
+		namespace, name = other, rest
+	}
+	if !c.Granted(from, kindPlugin, namespace, name) {
+		return nil
+	}
+	return cmp.Or(c.Find(kindPlugin, namespace, name), c.Find(kindClusterPlugin, "", name))
+}
+
+// pluginsOf has nil for each plugin that is missing. It marks nothing.
+func (c *converter) pluginsOf(o *frame.Object) (all []*frame.Object) {
+	for _, name := range list(peek(o.Annotation(prefix + "plugins"))) {
+		all = append(all, c.findPlugin(o, name))
+	}
+	return all
+}
+
+// isForeign reports whether an object is known to belong to another installation.
+func (r *rule) isForeign(o *frame.Object) bool {
+	class := frame.ClassOf(o)
+	return class != "" && r.class != "" && class != r.class
+}
+
+// choosePlugins lets those of the route replace those of the Service, and these the global ones.
+func (r *rule) choosePlugins() {
+	r.plugins = map[string]*frame.Object{}
+	r.choose(r.at, slices.DeleteFunc(r.Objects(kindClusterPlugin), func(o *frame.Object) bool {
+		return o.Labels["global"] != "true" || r.isForeign(o)
+	}))
+	for _, o := range []*frame.Object{r.service, r.route.Source} {
+		if o == nil {
+			continue
+		}
+		field, plugins := o.Annotation(prefix+"plugins"), r.pluginsOf(o)
+		field.Text()
+		for _, e := range r.Extensions {
+			if o != r.service && e.Group == group && e.Kind == kindPlugin {
+				e.Field.Use()
+				field, plugins = r.at, append(plugins, r.findPlugin(o, e.Name))
+			}
+		}
+		r.choose(field, plugins)
+		r.named, r.own = append(r.named, plugins...), plugins
+	}
+}
+
+// choose takes plugins of the same rank.
+func (r *rule) choose(field frame.Field, plugins []*frame.Object) {
+	chosen := map[string]*frame.Object{}
+	for _, o := range plugins {
+		if o == nil {
+			r.close(field, missingPlugin)
+			continue
+		}
+		if o.Key("disabled").Bool() {
+			o.Note("it is disabled, and is left out")
+			continue
+		}
+		kind := o.Key("plugin").Text()
+		shared := o.Labels["global"] != "true" && slices.ContainsFunc(append(r.Objects(kindConsumer), r.Objects(kindGroup)...), func(consumer *frame.Object) bool {
+			return !r.isForeign(consumer) && slices.Contains(r.pluginsOf(consumer), o)
+		})
+		switch {
+		case shared && onlyTunes(kind): // Kong runs it only for that consumer
+		case shared:
+			r.close(field, "%s holds only for the consumers that name it, which is not converted", o)
+		case o.Kind == kindClusterPlugin && r.plugins[kind] != o && (r.isForeign(o) || frame.ClassOf(o) == "" && r.plugins[kind] != nil):
+			r.close(field, "Kong may not load %s, because it lacks the route's class; write that into its annotation kubernetes.io/ingress.class", o)
+		case chosen[kind] != nil && chosen[kind] != o:
+			r.close(field, "%s and %s are of the same type; remove one", chosen[kind], o)
+		default:
+			chosen[kind] = o
+		}
+	}
+	maps.Copy(r.plugins, chosen)
+}
+
+func (r *rule) applyPlugins() {
+	converters := map[string]func(frame.Field){
+		keyAuth: r.askKey, basicAuth: r.askPassword, jwt: r.askToken, acl: r.admitGroups, "ip-restriction": r.admitAddresses, rateLimiting: r.limitRate,
+		"cors": r.allowOrigins, "proxy-cache": r.cache, "request-size-limiting": r.limitSize, "request-termination": r.terminate, "redirect": r.redirect,
+		"request-transformer": r.transformRequest, "response-transformer": r.transformResponse,
+	}
+	kinds := slices.Sorted(maps.Keys(r.plugins))
+	if at := slices.Index(kinds, "redirect"); at >= 0 { // it removes what others have made
+		kinds = append(slices.Delete(kinds, at, at+1), "redirect")
+	}
+	for _, kind := range kinds {
+		o := r.plugins[kind]
+		if r.From = append(r.From, o.Field); !onlyTunes(kind) && !strings.HasSuffix(kind, "-transformer") {
+			r.checks += o.String()
+		}
+		switch convert := converters[kind]; {
+		case convert != nil:
+			convert(o.Key("config"))
+			listRest(o)
+		case kind == "prometheus":
+			o.Note("headgate has metrics of its own for each route")
+		case onlyTunes(kind):
+			o.Differs("the plugin %s is left out; headgate.yaml has the settings for logs, metrics, traces and request IDs", kind)
+		default:
+			o.Close("the plugin %s has no equivalent, and may restrict access; write an EdgePolicy in its place", kind)
+		}
+	}
+}
+
+// listRest reports the settings of a plugin that were not read. What stays unread outside its config closes.
+func listRest(o *frame.Object) {
+	o.Key("instance_name").Text()
+	if field := o.Key("protocols"); field.Exists() && (!slices.Contains(field.Texts(), "http") || !slices.Contains(field.Texts(), "https")) {
+		field.Close("a policy holds for both http and https; list both, or remove the field")
+	}
+	for _, field := range o.Key("config").Unread() {
+		switch items, isList := field.Peek().([]any); {
+		case isList && len(items) == 0:
+		case onlyTunes(o.Key("plugin").Text()):
+			field.Differs("it is not converted")
+		default:
+			field.Close("it is not converted, and may restrict access")
+		}
+	}
+	o.Key("config").Use()
+}

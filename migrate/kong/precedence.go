@@ -1,0 +1,184 @@
+package kong
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/migrate/frame"
+)
+
+// selector is a match of a rule, for one host on one listener.
+type selector struct {
+	*rule
+	// gateway is nil for a route on new listeners. installation is its class, or else that of the route.
+	gateway                      *frame.Gateway
+	installation, listener, host string
+	kind                         gatewayv1.PathMatchType
+	// stem is what all of its paths begin with, and length that of the path as it is written.
+	stem, method              string
+	length, headers, priority int
+	// lost counts the conditions that are not converted, and so close the rule.
+	lost int
+}
+
+// keepPrecedence keeps requests from falling to a rule with other checks. Kong has one router for all Ingresses, routes and listeners,
+// and ranks matches otherwise than Gateway API.
+func keepPrecedence(rules []*rule) {
+	var all []selector
+	for _, r := range rules {
+		if r.route.HTTP() {
+			all = append(all, r.selectors()...)
+		}
+	}
+	for _, s := range slices.CompactFunc(slices.Clone(all), func(a, b selector) bool { return a.rule == b.rule }) {
+		s.refuseStem(all)
+	}
+	for _, guarded := range all {
+		for _, s := range all {
+			if guarded.checks == "" || guarded.checks == s.checks || len(s.BackendRefs) == 0 || !guarded.overlaps(s) ||
+				slices.Compare(guarded.rankInKong(s), s.rankInKong(guarded)) <= 0 {
+				continue
+			}
+			if !slices.ContainsFunc(all, func(twin selector) bool { return twin.replaces(guarded, s) }) {
+				s.at.Close("Kong gives some of its requests to %s, which restricts access, and Gateway API would not; "+
+					"make the matches distinct, or give both the same plugins", guarded.route.Source)
+			}
+		}
+	}
+}
+
+// refuseStem takes the one path that a prefix which ends in a slash gains, if Kong gives that path to a rule with other checks.
+func (s selector) refuseStem(all []selector) {
+	if !strings.HasSuffix(s.StringPrefix, "/") || s.stem == "/" || !slices.ContainsFunc(all, func(other selector) bool {
+		return other.checks != "" && other.checks != s.checks && other.overlaps(s) && other.stem != s.stem && other.reaches(s.stem)
+	}) {
+		return
+	}
+	match := s.Matches[0]
+	match.Path = frame.Exact(s.stem).Path
+	s.at.Differs("%s, without the last slash, gets 404; Kong gives it to a rule that restricts access", s.stem)
+	s.route.Rules = append(s.route.Rules, &frame.Rule{
+		HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: []gatewayv1.HTTPRouteMatch{match}}, From: s.From,
+		Policies: []*frame.Policy{s.Policy(s.at, "not-found", frame.Map{"respond": frame.Map{"status": 404}})},
+	})
+}
+
+func (r *rule) selectors() (all []selector) {
+	matches := r.Matches
+	if len(matches) == 0 {
+		matches = []gatewayv1.HTTPRouteMatch{{}}
+	}
+	lost := len(r.route.Source.Annotations(prefix + "snis"))
+	if o := r.route.Source; o.Kind != "Ingress" {
+		lost += len(o.Annotations(prefix+"methods")) + min(1, len(o.Annotations(prefix+"headers.")))
+	}
+	for _, s := range r.places() {
+		s.rule, s.lost, s.priority = r, lost, r.annotation("regex-priority").Int()
+		for _, m := range matches {
+			s.kind, s.stem = frame.PathOf(m)
+			s.length, s.headers, s.method = len(s.stem), len(m.Headers), string(*cmp.Or(m.Method, new(gatewayv1.HTTPMethod)))
+			if s.kind == gatewayv1.PathMatchRegularExpression {
+				s.stem = frame.LiteralPrefix(strings.Replace(s.stem, "(?:^", "(?:", 1))
+			}
+			all = append(all, s)
+		}
+	}
+	return all
+}
+
+// places returns a selector for each host and listener.
+func (r *rule) places() (all []selector) {
+	hosts := r.route.Hostnames
+	if len(hosts) == 0 {
+		hosts = []string{""}
+	}
+	for _, host := range hosts {
+		if len(r.route.On) > 0 { // shareTLS gives them the same listeners
+			all = append(all, selector{installation: r.class, host: host})
+		}
+		for i, ref := range r.route.Parents {
+			g := r.route.Gateways[i]
+			s := selector{gateway: g, installation: string(g.Spec.GatewayClassName), host: host}
+			if ref.Kind != nil && *ref.Kind != "Gateway" {
+				s.listener = string(ref.Name) + "/" + string(*cmp.Or(ref.SectionName, new(gatewayv1.SectionName)))
+				all = append(all, s)
+				continue
+			}
+			for _, l := range g.Spec.Listeners {
+				own := string(*cmp.Or(l.Hostname, new(gatewayv1.Hostname)))
+				if s.listener, s.host = string(l.Name), host; covers(host, own) {
+					s.host = own
+				}
+				if frame.Attaches(ref, l) && covers(own, s.host) {
+					all = append(all, s)
+				}
+			}
+		}
+	}
+	return all
+}
+
+// covers reports whether a host name, a wildcard or "" matches all that another one does.
+func covers(wider, host string) bool {
+	return wider == "" || wider == host || wider[0] == '*' && strings.HasSuffix(host, wider[1:])
+}
+
+// sharesHost reports whether the requests of a route may fall to another one.
+func sharesHost(r, other *frame.Route) bool {
+	return len(other.Hostnames) == 0 || slices.ContainsFunc(other.Hostnames, func(wider string) bool {
+		return slices.ContainsFunc(r.Hostnames, func(host string) bool { return covers(wider, host) })
+	})
+}
+
+// overlaps reports whether Kong may get a request that matches both. A Gateway may be of the installation of any Ingress.
+func (s selector) overlaps(other selector) bool {
+	return (s.installation == other.installation || (s.gateway == nil) != (other.gateway == nil)) &&
+		(covers(s.host, other.host) || covers(other.host, s.host)) && (s.method == other.method || s.method == "" || other.method == "") &&
+		(s.reaches(other.stem) || other.reaches(s.stem))
+}
+
+// reaches reports whether it may match a path.
+func (s selector) reaches(path string) bool {
+	switch {
+	case s.kind == gatewayv1.PathMatchExact:
+		return path == s.stem
+	case s.kind == gatewayv1.PathMatchRegularExpression || s.StringPrefix != "":
+		return strings.HasPrefix(path, s.stem)
+	}
+	return strings.HasPrefix(path+"/", strings.TrimSuffix(s.stem, "/")+"/")
+}
+
+// rankInKong is that of its default router. The more kinds of conditions a match has, the earlier it goes. An exact path is a regular
+// expression, and so is that part of a prefix which matches the prefix itself.
+func (s selector) rankInKong(rival selector) []int {
+	host, pattern, priority, length := s.host, 0, 0, len(s.stem)
+	if s.at.Path() == "spec.defaultBackend" {
+		host, length = "", 0
+	}
+	if s.kind != gatewayv1.PathMatchPathPrefix || s.priority > 0 && rival.kind != gatewayv1.PathMatchPathPrefix {
+		pattern, priority, length = 1, s.priority, 0
+	}
+	plainHost := min(1, len(host)) - strings.Count(host, "*")
+	return []int{min(1, len(host)) + min(1, len(s.method)) + min(1, s.headers) + s.lost, plainHost, s.headers, pattern, priority, length}
+}
+
+// rank is that of headgate.
+func (s selector) rank() []int {
+	host := len(s.host)
+	if s.host != "" && s.host[0] != '*' {
+		host = math.MaxInt
+	}
+	order := []gatewayv1.PathMatchType{gatewayv1.PathMatchPathPrefix, gatewayv1.PathMatchRegularExpression, gatewayv1.PathMatchExact}
+	return []int{host, slices.Index(order, s.kind), s.length, min(1, len(s.method)), s.headers}
+}
+
+// replaces reports whether it is the same match as guarded, and gets its requests on the listener of open.
+func (s selector) replaces(guarded, open selector) bool {
+	return s.rule == guarded.rule && s.kind == guarded.kind && s.stem == guarded.stem && s.method == guarded.method &&
+		s.gateway == open.gateway && s.listener == open.listener && (covers(s.host, guarded.host) || covers(s.host, open.host)) &&
+		slices.Compare(s.rank(), open.rank()) > 0
+}

@@ -1,0 +1,191 @@
+package kong
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/units"
+	"headgate/migrate/frame"
+)
+
+// rule is what Kong calls a route, with its service.
+type rule struct {
+	*converter
+	*frame.Rule
+	route *frame.Route
+	// class is that of its installation, or "" if that is unknown.
+	class string
+	// at takes the findings that are about this rule alone.
+	at frame.Field
+	// service is the first backend that the input has, or nil.
+	service *frame.Object
+	// plugins has the one that counts of each type, named all that the route and its Service name, and own those of the route.
+	plugins    map[string]*frame.Object
+	named, own []*frame.Object
+	// spec is the rule's EdgePolicy, and proxy a block of it.
+	spec, proxy frame.Map
+	// checks is the same for rules that admit the same clients.
+	checks string
+}
+
+// rulesOf records which plugins the rules name, because that decides where those of consumers hold.
+func (c *converter) rulesOf(route *frame.Route) (all []*rule) {
+	originals := route.Rules
+	route.Rules = nil
+	for _, original := range originals {
+		for _, part := range c.split(route, original) {
+			r := &rule{converter: c, Rule: part, route: route, class: c.classOf(route), at: route.Source.Get("metadata.name"), spec: frame.Map{}, proxy: frame.Map{}}
+			if len(part.From) > 0 {
+				r.at = part.From[0]
+			}
+			r.findService()
+			r.choosePlugins()
+			c.attached[r.class] = append(c.attached[r.class], r.named...)
+			all, route.Rules = append(all, r), append(route.Rules, part)
+		}
+	}
+	return all
+}
+
+// split gives each match a rule of its own where a path may be rewritten, or where an Ingress has several methods.
+func (c *converter) split(route *frame.Route, whole *frame.Rule) (parts []*frame.Rule) {
+	rewrites := route.Source.Annotation(prefix+"strip-path").Exists() || slices.ContainsFunc(whole.BackendRefs, func(b gatewayv1.HTTPBackendRef) bool {
+		service := c.Find("Service", route.NamespaceOf(b.BackendObjectReference), string(b.Name))
+		return service != nil && service.Annotation(prefix+"path").Exists()
+	})
+	if len(whole.Matches) < 2 || !rewrites && route.Source.Kind != "Ingress" {
+		return []*frame.Rule{whole}
+	}
+	for i := range whole.Matches {
+		part := &frame.Rule{HTTPRouteRule: *whole.DeepCopy(), From: slices.Clone(whole.From), Extensions: whole.Extensions, StringPrefix: whole.StringPrefix}
+		part.Name, part.Matches = nil, part.Matches[i:i+1]
+		parts = append(parts, part)
+	}
+	return parts
+}
+
+func (r *rule) annotation(name string) frame.Field { return r.route.Source.Annotation(prefix + name) }
+
+func (r *rule) ofService(name string) frame.Field {
+	if r.service == nil {
+		return frame.Field{}
+	}
+	return r.service.Annotation(prefix + name)
+}
+
+// close is for what restricts access and cannot be converted.
+func (r *rule) close(field frame.Field, format string, args ...any) {
+	r.checks += fmt.Sprint(field.Object(), field.Path())
+	r.From = append(r.From, field)
+	field.Close(format, args...)
+}
+
+func (r *rule) convert() {
+	if !r.route.HTTP() {
+		for kind, plugin := range r.plugins {
+			if !onlyTunes(kind) {
+				r.close(r.at, "plugins are not converted for a %s, and may restrict access", r.route.Kind)
+			}
+			r.From = append(r.From, plugin.Field)
+		}
+		return
+	}
+	for _, name := range []string{prefix + "snis", prefix + "override", "plugins.konghq.com", group} { // the frame closes them
+		if r.route.Source.Annotation(name).Exists() || r.service != nil && r.service.Annotation(name).Exists() {
+			r.checks += r.route.Source.String()
+		}
+	}
+	r.rewritePath()
+	r.tuneBackend()
+	r.applyPlugins()
+	if len(r.proxy) > 0 {
+		r.spec["proxy"] = r.proxy
+	}
+	source := r.route.Source
+	namespace, name := source.Namespace, source.Name
+	if r.spec["authenticate"] != nil { // the credentials of all namespaces must not be readable in this one
+		namespace, name = r.Gateway("").Namespace, namespace+"-"+name
+	}
+	if len(r.spec) > 0 {
+		r.Policies = append(r.Policies, r.PolicyIn(namespace, source.Get("metadata.name"), name, r.spec))
+	}
+}
+
+// findService demands the same annotations of all backends, because they become settings of the rule.
+func (r *rule) findService() {
+	var settings []string
+	for _, b := range r.BackendRefs {
+		own := ""
+		if service := r.Find("Service", r.route.NamespaceOf(b.BackendObjectReference), string(b.Name)); service == nil {
+			r.at.Note("the input lacks Service %s; if its annotations name plugins, add it and convert again", b.Name)
+		} else {
+			r.service, r.From = cmp.Or(r.service, service), append(r.From, service.Get("metadata.name"))
+			noteIgnored(service, routeAnnotations)
+			for _, name := range service.Annotations(prefix) {
+				own += fmt.Sprintln(service.Namespace, name, service.Annotation(name).Peek())
+				if service != r.service { // the first one answers for it
+					service.Annotation(name).Use()
+				}
+			}
+		}
+		settings = append(settings, own)
+	}
+	if len(slices.Compact(settings)) > 1 {
+		r.close(r.at, "its Services differ in their annotations for Kong; give them the same ones")
+	}
+}
+
+func (r *rule) rewritePath() {
+	strip, base := r.annotation("strip-path").Bool(), strings.TrimSuffix(r.ofService("path").Text(), "/")
+	kind, kept := frame.PathOf(append(slices.Clone(r.Matches), gatewayv1.HTTPRouteMatch{})[0])
+	if base == "" && (!strip || kept == "/") || r.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
+		return
+	}
+	if strip {
+		kept = ""
+	}
+	switch {
+	case kind == gatewayv1.PathMatchRegularExpression || r.Rewrite().Path != nil:
+		r.close(r.at, "strip-path and path are not converted with a regular expression or another rewrite; write a prefix and one URLRewrite")
+	case kind == gatewayv1.PathMatchExact:
+		r.Rewrite().Path = frame.ReplacePath(cmp.Or(base+kept, "/"))
+	default:
+		r.Rewrite().Path = frame.ReplacePrefix(cmp.Or(strings.TrimSuffix(base+kept, "/"), "/"))
+	}
+}
+
+func (r *rule) tuneBackend() {
+	if host, preserve := r.ofService("host-header").Text(), r.annotation("preserve-host"); preserve.Exists() && !preserve.Bool() {
+		if host == "" {
+			preserve.Differs("the backend gets the client's Host, and not its own address; write a hostname in URLRewrite")
+		} else if !r.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
+			r.Rewrite().Hostname = new(gatewayv1.PreciseHostname(host))
+		}
+	}
+	if idle := time.Duration(max(r.ofService("read-timeout").Int(), r.ofService("write-timeout").Int())) * time.Millisecond; idle > 0 {
+		r.proxy["idleTimeout"] = units.Duration(min(max(idle.Round(time.Second), time.Second), 24*time.Hour))
+	}
+	if buffer := r.annotation("request-buffering"); buffer.Exists() {
+		r.proxy["bufferRequests"] = buffer.Bool()
+	}
+	if retries := r.ofService("retries"); retries.Int() > 0 {
+		r.SetRetry(retries, retries.Int(), nil)
+	} else if retries.Exists() {
+		retries.Differs("headgate's own settings for retries apply")
+	}
+	field := r.ofService("protocol")
+	protocol := map[string]string{"https": "https", "grpc": "kubernetes.io/h2c"}[field.Text()]
+	if protocol == "" && field.Exists() && field.Text() != "http" {
+		field.Close("only http, https and grpc are converted; give the Service an appProtocol and a BackendTLSPolicy")
+	}
+	for _, b := range r.BackendRefs {
+		if protocol != "" && b.Port != nil {
+			r.AppProtocol(field, r.route.NamespaceOf(b.BackendObjectReference), string(b.Name), int(*b.Port), protocol)
+		}
+	}
+}

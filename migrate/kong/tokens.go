@@ -1,0 +1,99 @@
+package kong
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"headgate/gateway/webkey"
+	"headgate/migrate/frame"
+)
+
+// signer is a jwt credential.
+type signer struct {
+	issuer string
+	// file is the name under which a policy wants the key.
+	file string
+	key  frame.Value
+}
+
+// readSigner reports whether headgate accepts the key.
+func readSigner(data map[string]string, key frame.Value) (signer, bool) {
+	s := signer{issuer: data["key"], file: "key.pem", key: key}
+	s.key.Key = "rsa_public_key"
+	_, err := webkey.FromPEM([]byte(data[s.key.Key]))
+	if strings.HasPrefix(cmp.Or(data["algorithm"], "HS256"), "HS") {
+		s.file, s.key.Key = "key.hmac", "secret"
+		_, err = webkey.FromSecret([]byte(data[s.key.Key]))
+	}
+	return s, err == nil && s.issuer != "" && s.issuer != data["secret"]
+}
+
+// askToken gives each credential that the acl admits a method of its own, so that no consumer can sign for another.
+func (r *rule) askToken(config frame.Field) {
+	places, methods, alias := tokenPlaces(config), []frame.Map{}, false
+	users := slices.DeleteFunc(r.consumersWith(func(user *consumer) bool { return len(user.signers) > 0 }), func(user *consumer) bool { return !r.admits(user) })
+	r.readPreflight(config)
+	optional := []string{"aud", "sub"}
+	if !slices.Contains(config.Key("claims_to_verify").Texts(), "exp") {
+		optional = append(optional, "exp")
+		config.Key("claims_to_verify").Note("expired tokens are refused, although it lacks exp")
+	}
+	if claim := config.Key("key_claim_name"); cmp.Or(claim.Text(), "iss") != "iss" {
+		claim.Close("headgate finds the key by the claim iss; write an EdgePolicy with jwt")
+	}
+	if field := config.Key("maximum_expiration"); field.Int() > 0 {
+		field.Close("headgate does not limit how long a token is valid; remove it if that is acceptable")
+	}
+	if config.Key("realm").Text(); !r.identifies(len(users)) {
+		return
+	}
+	for _, user := range users {
+		for _, s := range user.signers {
+			if s.issuer != user.name && !r.Disclose(s.issuer) {
+				r.close(r.at, "its EdgePolicy must name the key of each jwt credential, which is the claim iss and a value of a Secret; give --with-secrets")
+				return
+			}
+			alias = alias || s.issuer != user.name
+			secret := r.Secret(config, r.Gateway("").Namespace, s.key.Namespace+"-"+s.key.Secret, map[string][]frame.Value{s.file: {s.key}})
+			for _, place := range places {
+				methods = append(methods, frame.Map{"jwt": frame.Map{"issuer": s.issuer, "optionalClaims": optional, "secret": secret, "from": place}})
+			}
+		}
+	}
+	if len(methods) == 0 || len(methods) > maxMethods {
+		r.close(r.at, "its credentials, headers and cookies make %d methods, and a policy has 1 to %d; issue the tokens from one provider", len(methods), maxMethods)
+		return
+	}
+	if groups := r.plugins[acl]; groups != nil {
+		groups.Key("plugin").Note("with jwt, consumers of other groups get 401 instead of 403")
+	}
+	forward := frame.Map{"X-Credential-Identifier": "iss", usernameHeader: "iss"}
+	if alias {
+		delete(forward, usernameHeader)
+		r.loseUsernames(config)
+	}
+	r.spec["authenticate"], r.spec["forward"] = methods, forward
+}
+
+// maxMethods is the limit of the block authenticate.
+const maxMethods = 16
+
+// tokenPlaces returns the values for jwt.from.
+func tokenPlaces(config frame.Field) []string {
+	if field := config.Key("uri_param_names"); len(field.Texts()) > 0 || !field.Exists() {
+		field.Differs("a token in the query is not read, so such requests get 401")
+	}
+	field := config.Key("header_names")
+	places := field.Texts()
+	if !field.Exists() {
+		places = []string{"Authorization"}
+	}
+	if slices.ContainsFunc(places, func(name string) bool { return !strings.EqualFold(name, "Authorization") }) {
+		field.Differs("outside Authorization, the token must stand without the word Bearer")
+	}
+	for _, name := range config.Key("cookie_names").Texts() {
+		places = append(places, "cookie:"+name)
+	}
+	return places
+}

@@ -1,0 +1,195 @@
+package kong
+
+import (
+	"cmp"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/units"
+	"headgate/migrate/frame"
+	"headgate/migrate/report"
+)
+
+// limitRate lists the counters that several routes share in Kong: that of a global plugin, and that of a Service.
+func (r *rule) limitRate(config frame.Field) {
+	if !slices.Contains(r.own, config.Object()) {
+		counter := [2]*frame.Object{config.Object()}
+		if slices.Contains(r.named, config.Object()) {
+			counter[1] = r.service
+		}
+		if r.counters[counter] = cmp.Or(r.counters[counter], r.route.Source); r.counters[counter] != r.route.Source {
+			config.Object().Key("plugin").Differs("each Ingress or route counts for itself; to count them together, name one EdgePolicy with limits in all")
+		}
+	}
+	r.addLimits(config, frame.Map{})
+}
+
+// addLimits adds a limit for each period, with the fields of common.
+func (r *rule) addLimits(config frame.Field, common frame.Map) {
+	switch by := config.Key("limit_by"); by.Text() {
+	case "", "consumer", "credential":
+		if r.methods() > 0 {
+			common["by"] = r.consumerClaim()
+		}
+	case "ip":
+	default:
+		by.Differs("the limit counts for each client address instead")
+	}
+	if policy := config.Key("policy").Text(); policy == "redis" || policy == "cluster" {
+		common["scope"] = "group"
+	}
+	for _, name := range config.Keys() { // the hosts count without a store
+		if strings.HasPrefix(name, "redis") || name == "fault_tolerant" || name == "sync_rate" {
+			config.Key(name).Use()
+		}
+	}
+	if field := config.Key("hide_client_headers"); field.Bool() {
+		field.Differs("clients get the headers RateLimit-Limit, RateLimit-Remaining and RateLimit-Reset")
+	} else {
+		field.Note("clients get the headers RateLimit-*, and not X-RateLimit-*")
+	}
+	limits, _ := r.spec["limits"].([]frame.Map)
+	for period := range strings.FieldsSeq("second minute hour day month") {
+		if requests := config.Key(period); requests.Exists() {
+			limit := frame.Map{"requests": requests.Int(), "per": period}
+			maps.Copy(limit, common)
+			limits = append(limits, limit)
+			r.spec["limits"] = limits
+		}
+	}
+}
+
+var plainOrigin = regexp.MustCompile(`^(\*|https?://[-.a-zA-Z0-9]+(:\d+)?)$`)
+
+func (r *rule) allowOrigins(config frame.Field) {
+	orAll := func(key string) []string {
+		if values := config.Key(key).Texts(); values != nil {
+			return values
+		}
+		return []string{"*"}
+	}
+	origins := slices.DeleteFunc(orAll("origins"), func(origin string) bool { return !plainOrigin.MatchString(origin) })
+	if len(origins) < len(orAll("origins")) {
+		config.Key("origins").Differs("regular expressions and origins without a scheme are left out; write them as https://*.example.com")
+	}
+	config.Key("methods").Note("preflight requests get 204 instead of 200")
+	cors := &gatewayv1.HTTPCORSFilter{
+		AllowOrigins: frame.As[gatewayv1.CORSOrigin](origins), MaxAge: int32(config.Key("max_age").Int()),
+		AllowMethods:  frame.As[gatewayv1.HTTPMethodWithWildcard](orAll("methods")),
+		AllowHeaders:  frame.As[gatewayv1.HTTPHeaderName](orAll("headers")),
+		ExposeHeaders: frame.As[gatewayv1.HTTPHeaderName](config.Key("exposed_headers").Texts()),
+	}
+	if config.Key("credentials").Bool() {
+		cors.AllowCredentials = new(true)
+	}
+	if len(origins) > 0 {
+		r.Filters = append(r.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterCORS, CORS: cors})
+	}
+}
+
+func (r *rule) cache(config frame.Field) {
+	const usualSeconds = 300
+	cache := frame.Map{"ttl": units.Duration(time.Duration(cmp.Or(config.Key("cache_ttl").Int(), usualSeconds)) * time.Second)}
+	if headers := config.Key("vary_headers").Texts(); headers != nil {
+		cache["keyHeaders"] = headers
+	}
+	config.Key("strategy").Text()
+	config.Key("content_type").Differs("answers of all media types are stored, and their Cache-Control counts")
+	r.spec["cache"] = cache
+}
+
+func (r *rule) limitSize(config frame.Field) {
+	const usualSize = 128
+	unit := map[string]int64{"": 1 << 20, "megabytes": 1 << 20, "kilobytes": 1 << 10, "bytes": 1}[config.Key("size_unit").Text()]
+	size := unit * int64(cmp.Or(config.Key("allowed_payload_size").Int(), usualSize))
+	if size <= 0 {
+		config.Close("it names no size; write a positive allowed_payload_size, in bytes, kilobytes or megabytes")
+		return
+	}
+	r.proxy["maxBodySize"] = units.Size(size)
+}
+
+// message is the block respond for one of Kong's own answers.
+func message(status int, text string) frame.Map {
+	return frame.Map{"status": status, "body": report.Compact(frame.Map{"message": text}), "contentType": "application/json"}
+}
+
+func (r *rule) terminate(config frame.Field) {
+	const unavailable = 503
+	status := cmp.Or(config.Key("status_code").Int(), unavailable)
+	usual := map[int]string{401: "Unauthorized", 404: "Not found", 405: "Method not allowed", 500: "An unexpected error occurred", 502: "Bad gateway", 503: "Service unavailable"}
+	respond := frame.Map{"status": status}
+	if text := cmp.Or(config.Key("message").Text(), usual[status]); text != "" {
+		respond = message(status, text)
+	}
+	if body, kind := config.Key("body").Text(), config.Key("content_type").Text(); body != "" {
+		respond["body"], respond["contentType"] = body, cmp.Or(kind, "application/json")
+	}
+	r.spec["respond"] = respond
+}
+
+var location = regexp.MustCompile(`^(https?)://([-.a-z0-9]+)(?::(\d{1,5}))?(/[^?#]*)?$`)
+
+func (r *rule) redirect(config frame.Field) {
+	const movedPermanently = 301
+	status, keepPath := cmp.Or(config.Key("status_code").Int(), movedPermanently), config.Key("keep_incoming_path").Bool()
+	parts := location.FindStringSubmatch(config.Key("location").Text())
+	if parts == nil {
+		config.Key("location").Close("a redirect takes a scheme, a host, a port and a path; write a URL without a query")
+		return
+	}
+	to := &gatewayv1.HTTPRequestRedirectFilter{Scheme: &parts[1], Hostname: new(gatewayv1.PreciseHostname(parts[2])), StatusCode: &status}
+	if port, err := strconv.Atoi(parts[3]); err == nil {
+		to.Port = new(gatewayv1.PortNumber(port))
+	}
+	if !keepPath {
+		to.Path = frame.ReplacePath(cmp.Or(parts[4], "/"))
+		config.Key("location").Note("the query of the request is kept")
+	}
+	r.BackendRefs, r.Retry = nil, nil
+	r.Filters = append(slices.DeleteFunc(r.Filters, func(f gatewayv1.HTTPRouteFilter) bool { return f.URLRewrite != nil || f.RequestRedirect != nil }),
+		gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestRedirect, RequestRedirect: to})
+}
+
+func (r *rule) transformRequest(config frame.Field) {
+	transform(config, r.RequestHeaders, func(host string) { r.Rewrite().Hostname = new(gatewayv1.PreciseHostname(host)) })
+}
+
+func (r *rule) transformResponse(config frame.Field) { transform(config, r.ResponseHeaders, nil) }
+
+// transform reads the changes of headers. Kong adds only a header that is missing, and replaces only one that is there. setHost may be nil.
+func transform(config frame.Field, filter func() *gatewayv1.HTTPHeaderFilter, setHost func(string)) {
+	named := func(verb, name string) bool {
+		return slices.ContainsFunc(config.Get(verb+".headers").Texts(), func(entry string) bool {
+			other, _, _ := strings.Cut(entry, ":")
+			return strings.EqualFold(other, name)
+		})
+	}
+	for verb := range strings.FieldsSeq("remove replace add append") {
+		field := config.Get(verb + ".headers")
+		for _, entry := range field.Texts() {
+			name, value, _ := strings.Cut(entry, ":")
+			switch value = strings.TrimSpace(value); {
+			case strings.Contains(value, "$(") || strings.Contains(value, "{vault:"):
+				field.Close("the value of %s has a template or a reference to a vault; write a fixed one", name)
+			case setHost != nil && strings.EqualFold(name, "Host") && value != "":
+				setHost(value)
+			case verb == "append":
+				filter().Add = append(filter().Add, gatewayv1.HTTPHeader{Name: gatewayv1.HTTPHeaderName(name), Value: value})
+			case verb == "replace" && !named("add", name) && setHost != nil:
+				field.Close("a filter would also set %s for clients that do not send it; if that is right, list it under add, too", name)
+			default:
+				if verb != "remove" && !named("remove", name) && (!named("add", name) || !named("replace", name)) {
+					field.Differs("%s is set whether or not it is there", name)
+				}
+				frame.SetHeader(filter(), name, value)
+			}
+		}
+	}
+}

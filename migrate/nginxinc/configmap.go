@@ -1,0 +1,73 @@
+package nginxinc
+
+import (
+	"slices"
+	"strings"
+
+	"headgate/migrate/frame"
+)
+
+// isDefault reports whether an entry of the ConfigMap is the default of the annotation of that name.
+func isDefault(key string) bool {
+	return strings.HasPrefix(key, "hsts") || slices.Contains([]string{
+		"proxy-hide-headers", "add-header", "ssl-redirect", "redirect-to-https", "http-redirect-code", "location-snippets", "server-snippets",
+	}, key)
+}
+
+func (c *converter) readConfigMap(entries frame.Field) {
+	plain := map[string]string{
+		"ssl-ciphers": "tls.ciphers", "keepalive-requests": "http.keepAliveRequests", "proxy-protocol": "listeners.proxyProtocol", "server-tokens": "headers.serverTokens",
+	}
+	times := map[string]string{
+		"proxy-connect-timeout": "upstreams.connectTimeout", "proxy-read-timeout": "upstreams.readTimeout", "proxy-send-timeout": "upstreams.sendTimeout",
+		"keepalive-timeout": "http.keepAliveTimeout",
+	}
+	for _, key := range entries.Keys() {
+		switch field := entries.Key(key); {
+		case isDefault(key):
+		case key == "proxy-protocol" || key == "server-tokens":
+			c.Set(field, plain[key], strings.ToLower(field.Text()))
+		case plain[key] != "":
+			c.Set(field, plain[key], field.Text())
+		case times[key] != "":
+			c.Set(field, times[key], timeText(field))
+		case key == "client-max-body-size":
+			c.Set(field, "httpRouteMaxBodySize", sizeText(field))
+		case key == "ssl-protocols":
+			c.Set(field, "tls.protocols", strings.Fields(field.Text())...)
+		case key == "set-real-ip-from":
+			c.Set(field, "trustedProxies", list(field.Text())...)
+		case key == "real-ip-header" && field.Text() != "proxy_protocol":
+			c.Set(field, "headers.realIP", "true")
+			c.Set(field, "headers.forwardedFor", field.Text())
+		case key == "lb-method" && algorithm(field) != "":
+			c.Set(field, "upstreams.loadBalance", algorithm(field))
+		case strings.HasSuffix(key, "-snippets") || strings.HasSuffix(key, "-template"):
+			field.Close("it may restrict access, and is not converted; write what it does as a policy or in headgate.yaml, and remove it from the input")
+		case changesNoAnswer(key):
+			field.Note("it changes no answer")
+		default:
+			field.Differs("it is not converted")
+		}
+	}
+}
+
+// globalCode returns the entries that put directives around all routes of an object.
+func (c *converter) globalCode(o *frame.Object) (fields []frame.Field) {
+	keys := []string{"main-template", "http-snippets", "ingress-template", "virtualserver-template"}
+	if o.Kind == kindTransport {
+		keys = []string{"main-template", "stream-snippets", "transportserver-template"}
+	}
+	for _, key := range keys {
+		if field := c.defaultsOf(o).Key(key); field.Exists() {
+			fields = append(fields, field)
+		}
+	}
+	return fields
+}
+
+func changesNoAnswer(key string) bool {
+	return slices.ContainsFunc([]string{
+		"log", "worker-", "hash-", "buffer", "temp-file", "zone", "resolver-", "otel-", "keepalive", "http2", "real-ip-", "ssl-dhparam", "ssl-prefer-", "usage-report",
+	}, func(part string) bool { return strings.Contains(key, part) })
+}

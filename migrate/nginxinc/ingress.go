@@ -1,0 +1,338 @@
+package nginxinc
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/migrate/frame"
+	"headgate/migrate/ingresses"
+)
+
+func mergeableType(o *frame.Object) string {
+	return o.Annotation(org + "mergeable-ingress-type").Text()
+}
+
+// ingress looks up the annotations of an Ingress. Its master is the Ingress itself unless it is a minion.
+type ingress struct {
+	*converter
+	own, master *frame.Object
+}
+
+// ofServer returns an annotation that a minion cannot set, or its default.
+func (in ingress) ofServer(name string) frame.Field {
+	if field := in.own.Annotation(org + name); in.own != in.master && field.Exists() {
+		field.Note("the controller ignores it on a minion")
+	}
+	return in.orDefault(in.master.Annotation(org+name), name)
+}
+
+// inherited returns an annotation of the Ingress, or else that of its master, or its default.
+func (in ingress) inherited(name string) frame.Field {
+	field, ofMaster := in.own.Annotation(org+name), in.master.Annotation(org+name)
+	if !field.Exists() {
+		return in.orDefault(ofMaster, name)
+	}
+	if ofMaster.Exists() {
+		ofMaster.Use()
+	}
+	return field
+}
+
+// orDefault replaces a missing field by the entry of the ConfigMap.
+func (c *converter) orDefault(field frame.Field, name string) frame.Field {
+	if !field.Exists() && isDefault(name) {
+		return c.defaultsOf(field.Object()).Key(name)
+	}
+	return field
+}
+
+func (c *converter) convertIngresses() {
+	type hostOf struct {
+		master *frame.Object
+		name   string
+	}
+	servers, order := map[hostOf]*server{}, []*server{}
+	for _, o := range c.Ingresses() {
+		if mergeableType(o) == "master" {
+			c.readMaster(o)
+			continue
+		}
+		ingresses.Convert(c.Conversion, o, func(r *frame.Route) {
+			in, name := ingress{c, o, o}, strings.Join(r.Hostnames, "")
+			if mergeableType(o) == "minion" {
+				in.master = c.joinMaster(r, name)
+			} else {
+				c.closeUnlessOwner(r)
+			}
+			key := hostOf{in.master, name}
+			if servers[key] == nil {
+				servers[key] = &server{converter: c, root: in.master}
+				order = append(order, servers[key])
+			}
+			in.convertRoute(r, servers[key])
+		})
+	}
+	for _, s := range order {
+		s.finish()
+	}
+}
+
+// readMaster marks the fields of a master, which has a host and no paths.
+func (c *converter) readMaster(master *frame.Object) {
+	master.Get("spec.ingressClassName").Text()
+	for _, entry := range master.Get("spec.tls").Items() {
+		entry.Use()
+	}
+	for _, rule := range master.Get("spec.rules").Items() {
+		if paths := rule.Get("http.paths"); len(paths.Items()) == 0 {
+			rule.Use()
+		}
+	}
+}
+
+// joinMaster gives a minion the listeners of its master, and returns that. Without one, it closes the minion and returns the minion.
+func (c *converter) joinMaster(r *frame.Route, host string) *frame.Object {
+	master := c.ownerOf(r.Source, host)
+	if master == nil || mergeableType(master) != "master" {
+		r.Source.Annotation(org + "mergeable-ingress-type").Close("no master of its host is in the input, and that may restrict access; add it")
+		return r.Source
+	}
+	r.On, r.From = []frame.Listener{frame.HTTP()}, append(r.From, master.Field)
+	for _, entry := range master.Get("spec.tls").Items() {
+		if slices.Contains(entry.Get("hosts").Texts(), host) && len(r.On) == 1 {
+			r.On = append(r.On, frame.HTTPS(master.Namespace, entry.Get("secretName").Text()))
+		}
+	}
+	for _, name := range master.Annotations("external-dns.") {
+		r.Annotations = maps.Collect(maps.All(r.Annotations))
+		r.Annotations[name] = master.Annotation(name).Text()
+	}
+	return master
+}
+
+func (in ingress) convertRoute(r *frame.Route, s *server) {
+	in.listen(r)
+	s.redirect = in.redirectStatus(r)
+	secure := slices.IndexFunc(r.On, frame.Listener.IsHTTPS)
+	if secure >= 0 && r.On[secure].Port != frame.HTTPS("", "").Port {
+		s.httpsPort = r.On[secure].Port
+	}
+	p := part{route: r}
+	for _, rule := range r.Rules {
+		l := &location{converter: in.converter, Rule: rule, of: in.own}
+		l.StringPrefix = in.convertPath(l)
+		if seconds, directives := in.hsts(); directives != nil && (in.ofServer("hsts-behind-proxy").Bool() || secure >= 0) {
+			l.setHSTS(seconds, directives...)
+		}
+		p.locations = append(p.locations, l)
+	}
+	if root := in.ofServer("app-root"); root.Text() != "" && len(s.parts) == 0 {
+		l := &location{converter: in.converter, Rule: &frame.Rule{From: []frame.Field{root}}, of: in.own}
+		l.Matches = []gatewayv1.HTTPRouteMatch{frame.Exact("/")}
+		l.redirect(root, root.Text(), found)
+		p.locations = slices.Insert(p.locations, 0, l)
+	}
+	s.parts = append(s.parts, p)
+}
+
+func (in ingress) listen(r *frame.Route) {
+	ports := map[bool]frame.Field{false: in.ofServer("listen-ports"), true: in.ofServer("listen-ports-ssl")}
+	var on []frame.Listener
+	for _, l := range r.On {
+		field := ports[l.IsHTTPS()]
+		if !field.Exists() {
+			on = append(on, l)
+		}
+		for _, text := range list(field.Text()) {
+			if l.Port, _ = strconv.Atoi(text); l.Port < 1 || l.Port > 65535 {
+				field.Close("it is not a list of ports; write numbers with commas between them")
+				continue
+			}
+			on = append(on, l)
+		}
+	}
+	if ports[true].Text(); on != nil {
+		r.On = on
+	}
+}
+
+func (in ingress) redirectStatus(r *frame.Route) int {
+	status, withTLS, behindProxy := cmp.Or(in.ofServer("http-redirect-code").Int(), movedPermanently), in.ofServer("ssl-redirect"), in.ofServer("redirect-to-https")
+	if old := in.master.Annotation("ingress.kubernetes.io/ssl-redirect"); old.Exists() && !in.master.Annotation(org+"ssl-redirect").Exists() {
+		withTLS = old
+	}
+	if behindProxy.Bool() && !slices.ContainsFunc(r.On, frame.Listener.IsHTTPS) {
+		r.From = append(r.From, behindProxy)
+		behindProxy.Differs("it is for a load balancer that ends TLS, and the host is served over http; give it a certificate, and redirect with a filter")
+	}
+	if withTLS.Exists() && !withTLS.Bool() && !behindProxy.Bool() {
+		return 0
+	}
+	return status
+}
+
+// convertPath returns the path if it is a prefix.
+func (in ingress) convertPath(l *location) (prefix string) {
+	path, kind := l.From[0].Get("path").Text(), l.From[0].Get("pathType").Text()
+	switch regex := in.own.Annotation(org + "path-regex"); {
+	case regex.Text() == "exact" && path != "":
+		l.Matches = []gatewayv1.HTTPRouteMatch{frame.Exact(path)}
+	case regex.Text() == "case_sensitive" && path != "":
+		l.matchRegex("", "^"+path)
+	case regex.Text() == "case_insensitive" && path != "":
+		l.matchRegex("(?i)", "^"+path)
+	case kind != "Exact":
+		prefix = cmp.Or(path, "/")
+	}
+	in.master.Annotation(org + "path-regex").Text() // minions do not inherit it
+	if len(l.Matches) == 0 {
+		l.Matches = []gatewayv1.HTTPRouteMatch{frame.Prefix("/")}
+	}
+	in.restrict(l)
+	in.editHeaders(l)
+	for _, name := range []string{"client-max-body-size", "proxy-read-timeout", "proxy-send-timeout", "proxy-buffer-size"} {
+		field := in.inherited(name)
+		l.tune(field, strings.ReplaceAll(name, "-", "_"), field.Text())
+	}
+	for _, name := range []string{
+		"proxy-connect-timeout", "proxy-buffering", "proxy-buffers", "proxy-busy-buffers-size", "proxy-max-temp-file-size", "client-body-buffer-size", "keepalive",
+		"upstream-zone-size", "server-tokens",
+	} {
+		if field := in.inherited(name); field.Exists() {
+			field.Note("headgate.yaml sets that for all routes")
+		}
+	}
+	for _, backend := range l.BackendRefs {
+		in.convertBackend(l, backend)
+	}
+	l.retry(func(rest string) frame.Field { return in.inherited("proxy-next-upstream" + rest) })
+	if target := in.own.Annotation(org + "rewrite-target"); target.Text() != "" {
+		l.rewrite(target, target.Text())
+	}
+	for _, field := range []frame.Field{in.ofServer("server-snippets"), in.inherited("location-snippets")} {
+		l.convertSnippet(field)
+	}
+	return prefix
+}
+
+// entryFor finds the entry of a Service in a list such as "serviceName=a rewrite=/;serviceName=b rewrite=/b", and returns its other words.
+func entryFor(field frame.Field, service string) []string {
+	for entry := range strings.SplitSeq(field.Text(), ";") {
+		if words := strings.Fields(entry); len(words) > 1 && words[0] == "serviceName="+service {
+			return words[1:]
+		}
+	}
+	return nil
+}
+
+func (in ingress) convertBackend(l *location, backend gatewayv1.HTTPBackendRef) {
+	service := string(backend.Name)
+	listing := func(name string) frame.Field {
+		if field := in.own.Annotation(org + name); slices.Contains(list(field.Text()), service) {
+			return field
+		}
+		return frame.Field{}
+	}
+	listing("websocket-services") // they always work
+	l.speak(backend, listing("ssl-services"), listing("grpc-services"))
+	l.balance(backend, in.inherited)
+	if words := entryFor(in.own.Annotation(org+"rewrites"), service); words != nil {
+		l.replacePrefix(strings.TrimPrefix(words[0], "rewrite="))
+	}
+	for _, edition := range []string{plus, org} {
+		field := in.own.Annotation(edition + "sticky-cookie-services")
+		if words := entryFor(field, service); words != nil {
+			var lifetime time.Duration
+			for _, word := range words {
+				if text, has := strings.CutPrefix(word, "expires="); has {
+					lifetime, _ = parseTime(text) // otherwise the cookie lasts for the session
+				}
+			}
+			l.keepSessions(field, lifetime)
+		}
+	}
+}
+
+func (l *location) keepSessions(field frame.Field, lifetime time.Duration) {
+	field.Note("the cookie gets a name and attributes of headgate's")
+	l.SessionPersistence = &gatewayv1.SessionPersistence{}
+	if lifetime > 0 {
+		l.SessionPersistence.AbsoluteTimeout = frame.Duration(lifetime)
+		l.SessionPersistence.CookieConfig = &gatewayv1.CookieConfig{LifetimeType: new(gatewayv1.PermanentCookieLifetimeType)}
+	}
+}
+
+func (in ingress) editHeaders(l *location) {
+	for _, name := range list(l.from(in.ofServer("proxy-hide-headers")).Text()) {
+		frame.SetHeader(l.ResponseHeaders(), name, "")
+	}
+	for _, field := range []frame.Field{in.master.Annotation(org + "proxy-set-headers"), in.own.Annotation(org + "proxy-set-headers")} {
+		for entry := range strings.SplitSeq(field.Text(), ",") {
+			if name, value, has := strings.Cut(entry, ":"); has { // a name alone passes the client's header on
+				l.setRequestHeader(field, strings.TrimSpace(name), strings.TrimSpace(value))
+			}
+		}
+	}
+	added := l.from(in.inherited("add-header"))
+	for entry := range strings.SplitSeq(added.Text(), ",") {
+		name, value, _ := strings.Cut(entry, ":")
+		if rest, always := strings.CutSuffix(strings.TrimSpace(value), "always"); always && strings.HasSuffix(strings.TrimSpace(rest), ":") {
+			value = strings.TrimSuffix(strings.TrimSpace(rest), ":")
+		}
+		l.addResponseHeader(added, strings.TrimSpace(name), strings.TrimSpace(value))
+	}
+}
+
+// hsts returns no directives if it is off.
+func (in ingress) hsts() (seconds int, directives []string) {
+	const month = 30 * 24 * 60 * 60
+	seconds, directives = month, []string{"preload"}
+	if age := in.ofServer("hsts-max-age"); age.Exists() {
+		seconds = age.Int()
+	}
+	if in.ofServer("hsts-include-subdomains").Bool() {
+		directives = []string{"includeSubDomains", "preload"}
+	}
+	if in.ofServer("hsts-behind-proxy").Bool(); !in.ofServer("hsts").Bool() {
+		return 0, nil
+	}
+	return seconds, directives
+}
+
+func (in ingress) restrict(l *location) {
+	named := func(o *frame.Object) (refs []policyRef) {
+		for _, edition := range []string{org, plus} {
+			field := o.Annotation(edition + "policies")
+			for _, text := range list(field.Text()) {
+				namespace, name := reference(o.Namespace, text)
+				refs = append(refs, policyRef{field, namespace, name})
+			}
+		}
+		return refs
+	}
+	l.applyPolicies(named(in.master), named(in.own))
+	if secret := in.inherited("basic-auth-secret"); secret.Text() != "" {
+		l.askPassword(secret, secret.Object().Annotation(org+"basic-auth-realm"), secret.Object().Name+"-users")
+	}
+	for _, o := range []*frame.Object{in.master, in.own} {
+		if key := o.Annotation(plus + "jwt-key"); key.Exists() {
+			l.close(key, noIssuer)
+		}
+		if waf := o.Annotation("appprotect.f5.com/app-protect-enable"); waf.Bool() {
+			l.close(waf, noWAF)
+		}
+	}
+	l.limitRate(in.own.Name+"-limit", rateLimit{
+		rate: in.inherited("limit-req-rate"), key: in.inherited("limit-req-key"), burst: in.inherited("limit-req-burst"), dryRun: in.inherited("limit-req-dry-run"),
+		status: in.inherited("limit-req-reject-code"), scale: in.inherited("limit-req-scale"),
+		harmless: []frame.Field{
+			in.inherited("limit-req-zone-size"), in.inherited("limit-req-log-level"), in.inherited("limit-req-no-delay"), in.inherited("limit-req-delay"),
+		},
+	})
+}

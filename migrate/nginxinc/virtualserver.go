@@ -1,0 +1,217 @@
+package nginxinc
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/migrate/frame"
+)
+
+// virtualServer is the work on a VirtualServer and its VirtualServerRoutes.
+type virtualServer struct {
+	server
+	on []frame.Listener
+}
+
+func (c *converter) convertVirtualServers() {
+	reached := map[*frame.Object]bool{}
+	for _, root := range slices.DeleteFunc(c.Objects(kindServer), rejected) {
+		v := &virtualServer{server: server{converter: c, root: root}}
+		v.listen()
+		own := v.newPart(root, nil)
+		for _, route := range root.Get("spec.routes").Items() {
+			if !route.Get("route").Exists() {
+				v.convertRoute(&own, route, route)
+			} else if child := v.delegate(&own, route); child != nil {
+				reached[child] = true
+			}
+		}
+		if own.locations != nil {
+			v.parts = slices.Insert(v.parts, 0, own)
+		}
+		for _, p := range v.parts {
+			c.AddRoute(p.route)
+			for _, upstream := range p.route.Source.Get("spec.upstreams").Items() {
+				if upstream.Get("service").Unread() != nil {
+					upstream.Note("no action names it")
+				}
+			}
+		}
+		if owner := c.ownerOf(root, root.Get("spec.host").Text()); owner != root {
+			root.Get("spec.host").Close(lostHost, owner)
+		}
+		v.finish()
+	}
+	for _, child := range c.Objects(kindServerRoute) {
+		if !reached[child] {
+			child.Get("spec").Differs("no VirtualServer in the input names it, so it is not converted; add that to the input, or delete it")
+		}
+	}
+}
+
+func (v *virtualServer) listen() {
+	spec := v.root.Get("spec")
+	spec.Get("ingressClassName").Text()
+	v.on = []frame.Listener{frame.HTTP()}
+	if tls := spec.Get("tls"); tls.Exists() {
+		v.on = append(v.on, frame.HTTPS(v.root.Namespace, tls.Get("secret").Text()))
+		tls.Get("redirect.basedOn").Text() // at the edge, both mean the scheme
+		if status := cmp.Or(tls.Get("redirect.code").Int(), movedPermanently); tls.Get("redirect.enable").Bool() {
+			v.redirect = status
+		}
+		if issuer := tls.Get("cert-manager"); issuer.Exists() {
+			issuer.Differs("the Certificate is deleted with the VirtualServer; write one of your own for the same Secret")
+		}
+	}
+	if custom := spec.Get("listener"); custom.Exists() {
+		all := v.on
+		v.on = nil
+		for _, l := range all {
+			if name := custom.Get(strings.ToLower(string(l.Protocol))); name.Exists() {
+				l.Port = v.portOf(name)
+				v.on = append(v.on, l)
+			}
+		}
+	}
+}
+
+// newPart begins the route of the VirtualServer, or of one of its VirtualServerRoutes.
+func (v *virtualServer) newPart(source *frame.Object, from []frame.Field) part {
+	spec := v.root.Get("spec")
+	for _, key := range spec.Keys() {
+		if key != "routes" && key != "upstreams" {
+			from = append(from, spec.Key(key))
+		}
+	}
+	return part{route: &frame.Route{Source: source, Hostnames: []string{spec.Get("host").Text()}, On: slices.Clone(v.on), From: from}}
+}
+
+// delegate converts the subroutes of a VirtualServerRoute, and returns that. If the controller would not serve it, it closes the path.
+func (v *virtualServer) delegate(own *part, route frame.Field) *frame.Object {
+	namespace, name := reference(v.root.Namespace, route.Get("route").Text())
+	child, path := v.Find(kindServerRoute, namespace, name), route.Get("path").Text()
+	leaves := func(sub frame.Field) bool { return !strings.HasPrefix(sub.Get("path").Text(), path) }
+	if child == nil || rejected(child) || child.Get("spec.host").Text() != v.root.Get("spec.host").Text() || slices.ContainsFunc(child.Get("spec.subroutes").Items(), leaves) {
+		l := v.newLocation(own, route)
+		l.close(route, "VirtualServerRoute %s/%s is not in the input, is rejected, or has another host or a path outside of this one; add or correct it", namespace, name)
+		own.locations = append(own.locations, l)
+		return nil
+	}
+	child.Get("spec.ingressClassName").Text()
+	p := v.newPart(child, []frame.Field{route})
+	for _, sub := range child.Get("spec.subroutes").Items() {
+		v.convertRoute(&p, sub, route)
+	}
+	v.parts = append(v.parts, p)
+	return child
+}
+
+// newLocation reads the path of a route.
+func (v *virtualServer) newLocation(p *part, route frame.Field) *location {
+	l := &location{converter: v.converter, Rule: &frame.Rule{From: []frame.Field{route}}, of: p.route.Source}
+	path := route.Get("path").Text()
+	switch rest := strings.TrimSpace(strings.TrimLeft(path, "=~*")); {
+	case strings.HasPrefix(path, "~*"):
+		l.matchRegex("(?i)", rest)
+	case strings.HasPrefix(path, "~"):
+		l.matchRegex("", rest)
+	case strings.HasPrefix(path, "="):
+		l.Matches = []gatewayv1.HTTPRouteMatch{frame.Exact(rest)}
+	default:
+		l.StringPrefix = cmp.Or(strings.TrimSpace(strings.TrimPrefix(path, "^~")), "/")
+		l.Matches = []gatewayv1.HTTPRouteMatch{frame.Prefix(l.StringPrefix)}
+	}
+	if strings.HasPrefix(path, "^~") {
+		l.beforeRegexes = l.StringPrefix
+	}
+	return l
+}
+
+// convertRoute adds a location for each of the matches of a route, and one for the other requests. A subroute inherits from outer.
+func (v *virtualServer) convertRoute(p *part, route, outer frame.Field) {
+	inherited := func(key string) frame.Field {
+		if outer.Get(key).Use(); route.Get(key).Exists() {
+			return route.Get(key)
+		}
+		return outer.Get(key)
+	}
+	previous := -1
+	for _, holder := range append(route.Get("matches").Items(), route) {
+		l := v.newLocation(p, route)
+		conditions := holder.Get("conditions").Items()
+		for _, condition := range conditions {
+			l.addCondition(condition)
+		}
+		// Gateway API goes by the kinds and the number of conditions.
+		if rank := l.rank(); previous >= 0 && rank > previous {
+			holder.Get("conditions").Differs("this match now goes before the one above it, for it has more conditions, or one on the method")
+		}
+		previous = l.rank()
+		l.act(holder)
+		l.applyPolicies(policyRefs(v.root.Get("spec.policies")), policyRefs(inherited("policies")))
+		l.convertSnippet(v.orDefault(v.root.Get("spec.server-snippets"), "server-snippets"))
+		l.convertSnippet(v.orDefault(inherited("location-snippets"), "location-snippets"))
+		p.locations = append(p.locations, l)
+	}
+}
+
+func policyRefs(field frame.Field) (refs []policyRef) {
+	for _, item := range field.Items() {
+		refs = append(refs, policyRef{item, cmp.Or(item.Get("namespace").Text(), field.Object().Namespace), item.Get("name").Text()})
+	}
+	return refs
+}
+
+// portOf finds a listener of the GlobalConfiguration.
+func (c *converter) portOf(name frame.Field) int {
+	for _, global := range c.Objects(kindGlobal) {
+		for _, listener := range global.Get("spec.listeners").Items() {
+			if listener.Get("name").Text() == name.Text() {
+				listener.Get("protocol").Text()
+				listener.Get("ssl").Bool()
+				if listener.Get("ipv4").Exists() || listener.Get("ipv6").Exists() {
+					name.Close("the listener is bound to one address, and a Gateway serves all of its own; give the route a Gateway with that address")
+				}
+				return listener.Get("port").Int()
+			}
+		}
+	}
+	name.Close("no GlobalConfiguration in the input has this listener; add it")
+	return 0
+}
+
+func (c *converter) convertTransportServer(o *frame.Object) {
+	spec := o.Get("spec")
+	spec.Get("ingressClassName").Text()
+	r, on := &frame.Route{Source: o, Kind: "TLSRoute", From: c.globalCode(o)}, frame.Listener{Port: 443, Protocol: gatewayv1.TLSProtocolType, Gateway: c.gatewayOf(o)}
+	if host := spec.Get("host").Text(); host != "" {
+		r.Hostnames = []string{host}
+	}
+	protocol, name := spec.Get("listener.protocol").Text(), spec.Get("listener.name")
+	if on.Passthrough = protocol == "TLS_PASSTHROUGH"; on.Passthrough {
+		name.Text()
+	} else if on.Port = c.portOf(name); on.Port == 0 {
+		return
+	}
+	switch secret := spec.Get("tls.secret").Text(); {
+	case on.Passthrough:
+	case secret != "":
+		on.Secret = frame.HTTPS(o.Namespace, secret).Secret
+		if r.Hostnames == nil {
+			r.Kind = "TCPRoute"
+		}
+	case protocol == "UDP":
+		r.Kind, r.Hostnames, on.Protocol = "UDPRoute", nil, gatewayv1.UDPProtocolType
+	default:
+		r.Kind, r.Hostnames, on.Protocol = "TCPRoute", nil, gatewayv1.TCPProtocolType
+	}
+	l := &location{converter: c, Rule: &frame.Rule{}, of: o}
+	if backend, upstream := l.upstream(spec.Get("action.pass")); upstream.Exists() {
+		l.BackendRefs = []gatewayv1.HTTPBackendRef{backend}
+	}
+	r.On, r.Rules = []frame.Listener{on}, []*frame.Rule{l.Rule}
+	c.AddRoute(r)
+}

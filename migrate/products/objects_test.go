@@ -1,0 +1,64 @@
+package products
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"sigs.k8s.io/yaml"
+
+	"headgate/gateway/snapshot"
+	"headgate/migrate/frame"
+	"headgate/migrate/report"
+)
+
+// TestWrittenObjects covers what a request over http cannot show. In the input, a line "#= KIND NAMESPACE/NAME: TEXT" demands a text
+// in the JSON of an object of the output, or in the verdict of one of the input. A line "..." separates inputs.
+func TestWrittenObjects(t *testing.T) {
+	files, _ := filepath.Glob("testdata/objects/*.yaml")
+	if len(files) == 0 {
+		t.Fatal("there is no input")
+	}
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for input := range strings.SplitSeq(string(text), "\n...\n") {
+			got := convertedTexts(t, input)
+			for line := range strings.Lines(input) {
+				demand, is := strings.CutPrefix(strings.TrimSpace(line), "#= ")
+				if name, want, _ := strings.Cut(demand, ": "); is && !strings.Contains(got[name], want) {
+					t.Errorf("%s, %.60q: %s lacks %s:\n%s", file, input, name, want, got[name])
+				}
+			}
+		}
+	}
+}
+
+func convertedTexts(t *testing.T, manifests string) map[string]string {
+	in := frame.NewInput(All())
+	for text := range strings.SplitSeq(manifests, "\n---\n") {
+		var manifest frame.Map
+		if err := yaml.Unmarshal([]byte(text), &manifest); err != nil {
+			t.Fatal(err)
+		}
+		in.Add(frame.NewObject("", manifest, "shop"))
+	}
+	texts := map[string]string{}
+	result := frame.Convert(in, All(), frame.Options{Gateway: snapshot.Key{Namespace: "edge"}, Set: func(key, _ string, values ...string) bool {
+		texts[key] = strings.Join(values, " ")
+		return true
+	}})
+	for _, m := range result.Manifests {
+		texts[m.Kind+" "+m.Namespace+"/"+m.Name] = report.Compact(m.Map())
+	}
+	texts["plan"] = fmt.Sprint(result.Steps)
+	texts["findings"] = fmt.Sprint(result.Findings)
+	for source, verdict := range result.Verdicts {
+		texts[source.String()] = fmt.Sprint("is ", verdict.Verdict, verdict.Findings)
+	}
+	return texts
+}

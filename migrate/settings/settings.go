@@ -1,0 +1,162 @@
+// Package settings collects the keys of the headgate.yaml that a migration writes, each with its origin. It is pure.
+package settings
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"headgate/gateway/redact"
+	"headgate/migrate/report"
+	"headgate/sync/config"
+)
+
+// File is a headgate.yaml. Config is what it says.
+type File struct {
+	config.Config
+	entries []entry
+}
+
+type entry struct {
+	key, origin string
+	texts       []string
+}
+
+// New returns a file without keys.
+func New() File { return File{Config: config.Default()} }
+
+// Derive writes a key, unless headgate would refuse the value.
+func (f *File) Derive(key, origin string, texts ...string) bool {
+	trial := f.Config
+	if err := trial.Set(key, texts...); err != nil || trial.Check() != nil {
+		return false
+	}
+	f.Config = trial
+	f.note(entry{key, origin, texts})
+	return true
+}
+
+func (f *File) note(e entry) {
+	if at := slices.IndexFunc(f.entries, func(other entry) bool { return other.key == e.key }); at >= 0 {
+		f.entries[at] = e
+	} else {
+		f.entries = append(f.entries, e)
+	}
+}
+
+// Finish marks the keys as written, and lists them for the report.
+func (f *File) Finish() (all []report.Setting) {
+	for _, e := range f.entries {
+		all = append(all, report.Setting{Key: e.key, Value: fmt.Sprint(f.Shown(e.key, redact.Blank)), Origin: e.origin})
+		f.Written = append(f.Written, e.key)
+	}
+	return all
+}
+
+// Override takes key=value, with lists separated by commas. The keys are checked together, because some need each other.
+func (f *File) Override(pairs []string) error {
+	keys := config.Keys()
+	for _, pair := range pairs {
+		key, value, found := strings.Cut(pair, "=")
+		at := slices.IndexFunc(keys, func(k config.Key) bool { return k.Name == key })
+		switch {
+		case !found:
+			return fmt.Errorf("--set %s: write key=value, such as --set vip.interface=eth0", key)
+		case at < 0:
+			return fmt.Errorf("--set %s: unknown key; 'headgate help keys' lists them", key)
+		case strings.Contains(keys[at].Values, "{"):
+			return fmt.Errorf("--set %s: its entries have fields; write it into headgate.yaml afterwards", key)
+		}
+		texts := []string{value}
+		if reflect.TypeOf(f.Value(key)).Kind() == reflect.Slice {
+			texts = SplitList(value)
+		}
+		if err := f.Set(key, texts...); err != nil {
+			return fmt.Errorf("--set %s: %w", key, err)
+		}
+		f.note(entry{key, "--set", texts})
+	}
+	if len(f.Manifests) > 0 || f.Standalone {
+		f.entries = slices.DeleteFunc(f.entries, func(s entry) bool { return s.key == "kubeconfig" || s.key == "namespaces" })
+		f.Kubeconfig, f.Namespaces = "", nil
+	}
+	if err := f.Check(); err != nil {
+		return fmt.Errorf("--set:\n%w", err)
+	}
+	return nil
+}
+
+// SplitList splits at commas, and leaves out empty entries.
+func SplitList(text string) []string {
+	var entries []string
+	for entry := range strings.SplitSeq(text, ",") {
+		if entry = strings.TrimSpace(entry); entry != "" {
+			entries = append(entries, entry)
+		}
+	}
+	return entries
+}
+
+// Text writes the file, with the origin of each key above it. by completes "Written by".
+func (f *File) Text(by string) ([]byte, error) {
+	root := &yaml.Node{Kind: yaml.MappingNode}
+	for _, s := range f.entries {
+		parent, path := root, strings.Split(s.key, ".")
+		for _, name := range path[:len(path)-1] {
+			parent = section(parent, name)
+		}
+		key := &yaml.Node{Kind: yaml.ScalarNode, Value: path[len(path)-1], HeadComment: s.origin}
+		parent.Content = append(parent.Content, key, valueNode(reflect.TypeOf(f.Value(s.key)), s.texts))
+	}
+	var b bytes.Buffer
+	fmt.Fprintf(&b, "# Written by %s.\n# The comment above each key is its origin.\n\n", by)
+	encoder := yaml.NewEncoder(&b)
+	encoder.SetIndent(2)
+	if err := errors.Join(encoder.Encode(root), encoder.Close()); err != nil {
+		return nil, fmt.Errorf("write headgate.yaml: %w", err)
+	}
+	if len(f.VIP.Addresses)+len(f.Publish.Addresses)+len(f.Gossip.Peers) == 0 {
+		b.WriteString(`
+# Only you know the edge hosts and the address that they share:
+# gossip: {members: [192.0.2.11, 192.0.2.12]}
+# vip: {interface: eth0, addresses: [192.0.2.10]}
+# publish: {addresses: [192.0.2.10]}
+`)
+	}
+	return b.Bytes(), nil
+}
+
+func section(parent *yaml.Node, name string) *yaml.Node {
+	for i := 0; i < len(parent.Content); i += 2 {
+		if parent.Content[i].Value == name {
+			return parent.Content[i+1]
+		}
+	}
+	inner := &yaml.Node{Kind: yaml.MappingNode}
+	parent.Content = append(parent.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: name}, inner)
+	return inner
+}
+
+func valueNode(of reflect.Type, texts []string) *yaml.Node {
+	const mostOnOneLine = 4
+	switch of.Kind() {
+	case reflect.Slice:
+		list := &yaml.Node{Kind: yaml.SequenceNode}
+		if len(texts) <= mostOnOneLine {
+			list.Style = yaml.FlowStyle
+		}
+		for _, text := range texts {
+			list.Content = append(list.Content, valueNode(of.Elem(), []string{text}))
+		}
+		return list
+	case reflect.Bool, reflect.Int:
+		return &yaml.Node{Kind: yaml.ScalarNode, Value: texts[0]}
+	default:
+		return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: texts[0]}
+	}
+}

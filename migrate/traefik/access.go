@@ -1,0 +1,141 @@
+package traefik
+
+import (
+	"cmp"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+
+	"headgate/migrate/frame"
+)
+
+func allowList(s scope, f frame.Field) frame.Map {
+	var trusted []string
+	for _, e := range s.entryPoints {
+		trusted = append(trusted, networks(e.option("forwardedheaders.trustedips").list())...)
+	}
+	// Without the proxies, their own address would be checked, and such a list often admits it.
+	strategy := f.Get("ipStrategy")
+	depth, excluded := strategy.Get("depth").Int(), networks(strategy.Get("excludedIPs").Texts())
+	switch untrusted := slices.ContainsFunc(excluded, func(network string) bool { return !slices.Contains(trusted, network) }); {
+	case depth > 1 || depth == 1 && len(trusted) == 0 || depth <= 0 && untrusted:
+		strategy.Close("headgate finds the client by the addresses of the proxies; list them all in forwardedHeaders.trustedIPs of the entry point, write depth: 1, and convert again")
+	case len(trusted) > 0 && depth <= 0 && len(excluded) == 0:
+		strategy.Note("for a request from one of trustedProxies, headgate checks the client that it names")
+	}
+	if status := f.Get("rejectStatusCode"); status.Int() != 0 && status.Int() != 403 {
+		status.Differs("other clients get 403")
+	}
+	ranges := f.Get("sourceRange").Texts()
+	if len(ranges) == 0 {
+		f.Close("Traefik does not serve a list without sourceRange")
+		return nil
+	}
+	return frame.Map{"clients": frame.Map{"allow": networks(ranges)}}
+}
+
+func (t *translation) basicAuth(st *step, d definition, f frame.Field) frame.Map {
+	secret := f.Get("secret").Text()
+	var lines []frame.Value
+	if data, _ := t.SecretData(d.namespace, secret); data["username"] != "" && data["password"] != "" {
+		lines = append(lines, frame.Value{Hidden: data["username"] + ":{PLAIN}" + data["password"]})
+	}
+	for _, user := range f.Get("users").Texts() { // in a file
+		lines = append(lines, frame.Value{Hidden: user})
+	}
+	if lines != nil {
+		secret = t.Secret(f, d.namespace, strings.ToLower(normalize(d.name))+"-users", map[string][]frame.Value{"auth": lines})
+	}
+	if secret == "" {
+		f.Close("it names no Secret")
+		return nil
+	}
+	if keep := f.Get("removeHeader"); !keep.Bool() {
+		keep.Note("the backend does not get the header Authorization")
+	}
+	spec := frame.Map{"authenticate": []frame.Map{{"basic": frame.Map{"secret": secret, "realm": cmp.Or(f.Get("realm").Text(), "traefik")}}}}
+	if name := f.Get("headerField").Text(); name != "" {
+		spec["forward"], st.identity = frame.Map{name: "sub"}, []string{name}
+	}
+	return spec
+}
+
+// notForwarded are the headers that the block forward of a policy refuses.
+var notForwarded = regexp.MustCompile(`(?i)^(authorization|cookie|host|x-request-id|x-real-ip|x-forwarded-(for|host|port|proto|scheme))$|_`)
+
+func (t *translation) forwardAuth(st *step, s scope, d definition, f frame.Field) frame.Map {
+	address, err := url.Parse(f.Get("address").Text())
+	if err != nil || address.Host == "" || address.User != nil {
+		f.Close("its address must be a URL without a password")
+		return nil
+	}
+	host := t.clusterName(strings.TrimSuffix(address.Hostname(), "."), cmp.Or(s.installation.namespace, d.namespace), d.namespace)
+	address.Host = strings.Replace(address.Host, address.Hostname(), host, 1)
+	server := frame.Map{"url": address.String(), "style": "forward-auth"}
+	if signIn := f.Get("authSigninURL").Text(); signIn != "" {
+		server["signIn"] = signIn
+	}
+	claims, forward := frame.Map{}, frame.Map{}
+	for _, item := range f.Get("authResponseHeaders").Items() {
+		switch name := item.Text(); {
+		case notForwarded.MatchString(name):
+			item.Differs("the backend does not get header %s from the server", name)
+			if strings.EqualFold(name, "Authorization") || strings.Contains(name, "_") {
+				st.request = append(st.request, header{name: name})
+			}
+		case claims[strings.ToLower(name)] == nil:
+			claims[strings.ToLower(name)], forward[name], st.identity = name, strings.ToLower(name), append(st.identity, name)
+		}
+	}
+	spec := frame.Map{"authenticate": []frame.Map{{"external": server}}}
+	if len(claims) > 0 {
+		server["claims"], spec["forward"] = claims, forward
+	}
+	listTuning(f)
+	for _, key := range []string{"forwardBody", "preserveRequestMethod"} {
+		if f.Get(key).Bool() {
+			f.Get(key).Close("the server is asked with GET and without the body; write an ExternalAuth filter")
+		}
+	}
+	if only := f.Get("authRequestHeaders"); len(only.Texts()) > 0 {
+		only.Note("the server gets all headers of the request")
+	}
+	if skip := f.Get("tls.insecureSkipVerify"); skip.Bool() && address.Scheme == "https" {
+		skip.Differs("the server's certificate is verified; name a ConfigMap with its authority in external.ca of the EdgePolicy")
+	}
+	if pattern := f.Get("authResponseHeadersRegex"); pattern.Text() != "" {
+		pattern.Close("clients could forge these headers; list them in authResponseHeaders, and convert again")
+	}
+	return spec
+}
+
+// listTuning lists the fields of forwardAuth that are left out, and that decide nothing about access.
+func listTuning(f frame.Field) {
+	for _, pair := range [][2]string{
+		{"trustForwardHeader", "trustedProxies and useForwardedHeaders in headgate.yaml decide whose X-Forwarded headers are believed"},
+		{"preserveLocationHeader", "let the server redirect to absolute URLs"},
+		{"headerField", "list the header in authResponseHeaders if the backend needs it"},
+		{"maxResponseBodySize", "an EdgePolicy has no such setting"},
+		{"maxBodySize", "the server gets no body"},
+	} {
+		if field := f.Get(pair[0]); field.Text() != "" && field.Text() != "false" {
+			field.Note("it is left out; %s", pair[1])
+		}
+	}
+	if cookies := f.Get("addAuthCookiesToResponse"); len(cookies.Texts()) > 0 {
+		cookies.Differs("it is left out; check that sessions which the server renews with these cookies last")
+	}
+}
+
+// clusterName completes the name of a Service, because the DNS of an edge host has no search path for it.
+func (t *translation) clusterName(host string, namespaces ...string) string {
+	switch service, namespace, dotted := strings.Cut(host, "."); {
+	case dotted && (slices.Contains(namespaces, namespace) || t.Find("Service", namespace, service) != nil):
+		return host + ".svc"
+	case dotted || strings.Contains(host, ":") || host == "localhost":
+		return host
+	}
+	found := slices.IndexFunc(namespaces, func(namespace string) bool { return t.Find("Service", namespace, host) != nil })
+	return host + "." + namespaces[max(0, found)] + ".svc"
+}

@@ -1,0 +1,185 @@
+package traefik
+
+import (
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/migrate/frame"
+	"headgate/migrate/traefik/rule"
+)
+
+// ofGateways returns the installation that serves Gateway API.
+func (t *translation) ofGateways() *installation {
+	if len(t.installations) == 0 {
+		t.assume("")
+	}
+	return t.installations[max(0, slices.IndexFunc(t.installations, func(in *installation) bool {
+		return in.get("providers.kubernetesgateway").on() || in.get("providers.kubernetesgateway.enabled").on()
+	}))]
+}
+
+// entryPointAt finds it by the port of the container, which Traefik's listeners have, or by that of clients. It may return nil.
+func (in *installation) entryPointAt(port int, udp bool) *entryPoint { //nolint:revive // flag-parameter: a fact about the route
+	for _, e := range in.entryPoints {
+		if e.port != 0 && e.udp == udp && (e.inner == port || e.port == port) {
+			return e
+		}
+	}
+	return nil
+}
+
+// hides reports whether a listener is on an entry point that clients cannot reach.
+func (in *installation) hides(l gatewayv1.Listener) bool {
+	return !in.assumed && !in.from.Get("hostNetwork").Bool() && in.entryPointAt(int(l.Port), l.Protocol == gatewayv1.UDPProtocolType) == nil &&
+		slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool { return e.inner == int(l.Port) })
+}
+
+// outerPort returns the port that clients use.
+func (in *installation) outerPort(port gatewayv1.PortNumber, udp bool) gatewayv1.PortNumber {
+	if e := in.entryPointAt(int(port), udp); e != nil {
+		return gatewayv1.PortNumber(e.port)
+	}
+	return port
+}
+
+// extension is the work on one route of Gateway API.
+type extension struct {
+	*translation
+	in    *installation
+	route *frame.Route
+	// outer are the middlewares of its entry points.
+	outer []*step
+	// redirects has a route for each entry point that redirects all requests.
+	redirects map[*entryPoint]*frame.Route
+}
+
+// enter gives the route what the entry point of a listener does. If that redirects, it returns the route that takes the listener over.
+func (x *extension) enter(port int, protocol gatewayv1.ProtocolType, passthrough bool) *frame.Route { //nolint:revive // flag-parameter: a fact about the route
+	e := x.in.entryPointAt(port, protocol == gatewayv1.UDPProtocolType)
+	if e == nil {
+		e = &entryPoint{installation: x.in}
+	}
+	if protocol == gatewayv1.HTTPSProtocolType || protocol == gatewayv1.TLSProtocolType && !passthrough {
+		x.closeForClientCertificates(e)
+	}
+	if !x.route.HTTP() {
+		return nil
+	}
+	r := e.redirection()
+	if r == nil || protocol != gatewayv1.HTTPProtocolType {
+		x.outer = append(x.outer, x.named(x.in, e.option("http.middlewares").value, e.option("http.middlewares").from)...)
+		return nil
+	}
+	if x.redirects[e] == nil {
+		out := &frame.Rule{From: []frame.Field{r.from}}
+		apply(out, r.steps, r.chain(rule.Match{}).branches(rule.Match{}, "http", e.port)[0], "http")
+		x.redirects[e] = x.AddRoute(&frame.Route{Source: x.route.Source, Name: x.route.Source.Name + "-redirect", Hostnames: x.route.Hostnames, Rules: []*frame.Rule{out}})
+	}
+	return x.redirects[e]
+}
+
+func (x *extension) closeForClientCertificates(e *entryPoint) {
+	if named := e.option("http.tls.options"); named.value != "" {
+		x.route.From = append(x.route.From, named.from)
+	}
+	options := x.optionsFor(e, "", nil)
+	x.noteVersions(options)
+	for _, f := range options {
+		if f.Get("clientAuth").Exists() && f.Get("clientAuth.clientAuthType").Peek() != "NoClientCert" {
+			x.route.Source.Get("spec.parentRefs").Close("%s asks for client certificates on its listener; write tls.frontend into the Gateway", f.Object())
+		}
+	}
+}
+
+// enterParent adds a parent to the route, or only those of its listeners that do not redirect.
+func (x *extension) enterParent(ref gatewayv1.ParentReference, g *frame.Gateway) {
+	if ref.Port != nil {
+		ref.Port = new(x.in.outerPort(*ref.Port, x.route.Kind == "UDPRoute"))
+	}
+	var kept []gatewayv1.ParentReference
+	whole, listeners := true, g.ListenersOf(x.route, ref)
+	for j, l := range listeners {
+		port := x.in.outerPort(l.Port, l.Protocol == gatewayv1.UDPProtocolType)
+		listeners[j].Port = port
+		forRequests := l.Protocol == gatewayv1.HTTPProtocolType || l.Protocol == gatewayv1.HTTPSProtocolType
+		if ref.SectionName != nil && *ref.SectionName != l.Name || ref.Port != nil && *ref.Port != port || forRequests != x.route.HTTP() {
+			continue
+		}
+		if x.in.hides(l) {
+			x.route.Source.Get("spec.parentRefs").Differs("listener %s cannot be reached from outside the cluster, so nothing is served there", l.Name)
+			whole = false
+			continue
+		}
+		one := ref
+		one.SectionName = &l.Name
+		if to := x.enter(int(port), l.Protocol, l.TLS != nil && l.TLS.Mode != nil && *l.TLS.Mode == gatewayv1.TLSModePassthrough); to != nil {
+			to.Parents, to.Gateways, whole = append(to.Parents, one), append(to.Gateways, g), false
+		} else {
+			kept = append(kept, one)
+		}
+	}
+	if whole {
+		kept = []gatewayv1.ParentReference{ref}
+	}
+	for _, one := range kept {
+		x.route.Parents, x.route.Gateways = append(x.route.Parents, one), append(x.route.Gateways, g)
+	}
+}
+
+// extend converts the middlewares that a route of Gateway API names in filters, behind those of its entry points.
+func (t *translation) extend(r *frame.Route) {
+	x, scheme := &extension{translation: t, in: t.ofGateways(), route: r, redirects: map[*entryPoint]*frame.Route{}}, "https"
+	parents, gateways := r.Parents, r.Gateways
+	r.Parents, r.Gateways = nil, nil
+	for i, ref := range parents {
+		x.enterParent(ref, gateways[i])
+	}
+	r.On = slices.DeleteFunc(r.On, func(l frame.Listener) bool {
+		to := x.enter(l.Port, l.Protocol, l.Passthrough)
+		if to != nil {
+			to.On = append(to.On, l)
+		}
+		return to != nil
+	})
+	for i, ref := range r.Parents {
+		if slices.ContainsFunc(r.Gateways[i].ListenersOf(r, ref), func(l gatewayv1.Listener) bool {
+			return ref.SectionName != nil && *ref.SectionName == l.Name && l.Protocol == gatewayv1.HTTPProtocolType
+		}) {
+			scheme = "http"
+		}
+	}
+	for _, out := range r.Rules {
+		steps := slices.Clone(x.outer)
+		for _, e := range out.Extensions {
+			if e.Kind == "Middleware" && strings.HasPrefix(e.Group, "traefik.") {
+				e.Field.Use()
+				steps = append(steps, t.middleware(scope{installation: x.in, namespace: r.Source.Namespace}, e.Name, "", e.Field, nil)...)
+			}
+		}
+		if slices.ContainsFunc(steps, func(st *step) bool { return !st.admits(r.Hostnames...) }) {
+			r.Source.Get("spec.hostnames").Close("allowedHosts of a middleware does not list all hosts of the route")
+		}
+		extendRule(out, steps, scheme)
+	}
+}
+
+func extendRule(out *frame.Rule, steps []*step, scheme string) {
+	var only branch
+	if slices.ContainsFunc(steps, func(st *step) bool { return st.move != nil }) {
+		var m rule.Match
+		plain := len(out.Matches) <= 1
+		if len(out.Matches) == 1 && out.Matches[0].Path != nil && out.Matches[0].Path.Value != nil {
+			path := out.Matches[0].Path
+			m.Path, plain = rule.NewPath(rule.Element, *path.Value), path.Type == nil || *path.Type == "PathPrefix"
+		}
+		all := chain{steps, out.From[0], true}.branches(m, scheme, map[string]int{"http": 80, "https": 443}[scheme])
+		if plain && len(all) == 1 && !out.Has("URLRewrite") && !out.Has("RequestRedirect") {
+			only = all[0]
+		} else {
+			out.From[0].Close("its middlewares do not treat all paths of the rule alike; write a rule with one PathPrefix for each")
+		}
+	}
+	apply(out, steps, only, scheme)
+}

@@ -1,0 +1,50 @@
+package traefik
+
+import (
+	"fmt"
+	"slices"
+
+	"headgate/migrate/traefik/rule"
+)
+
+// noteIdle keeps a reason why a router gets no requests on an entry point.
+func (t *translation) noteIdle(r *router, format string, args ...any) {
+	t.idle[r.source] = append(t.idle[r.source], fmt.Sprintf(format, args...))
+}
+
+func (t *translation) noteWrongScheme(r *router, e *entryPoint) {
+	const plain = "it does not ask for TLS, so Traefik gives it only plain HTTP on entry point %s, which is converted as HTTPS; %s"
+	switch {
+	case r.tls != nil:
+		t.noteIdle(r, "it asks for TLS, but entry point %s is converted as plain HTTP; name an entry point with TLS", e.name)
+	case r.source.Kind == "Ingress":
+		t.noteIdle(r, plain, e.name, "spec.tls only loads certificates, so set "+annotationPrefix+`router.tls to "true"`)
+	default:
+		t.noteIdle(r, plain, e.name, "add spec.tls")
+	}
+}
+
+// noteHidden takes the routers with the highest priority first.
+func (t *translation) noteHidden(e *entryPoint, routers []*router) {
+	for i, r := range routers {
+		for _, m := range r.matches {
+			if at := slices.IndexFunc(routers[:i], func(first *router) bool {
+				return first.source != r.source && slices.ContainsFunc(first.matches, func(other rule.Match) bool { return other.Covers(m) })
+			}); at >= 0 {
+				t.noteIdle(r, "on entry point %s, %s matches the same requests with the same or a higher priority, and gets them", e.name, routers[at].source)
+			}
+		}
+	}
+}
+
+// explainIdle gives the reasons to the sources of which no route was made.
+func (t *translation) explainIdle() {
+	for _, r := range t.Routes() {
+		delete(t.idle, r.Source)
+	}
+	for source, reasons := range t.idle {
+		for _, reason := range reasons {
+			source.Get("metadata.name").Differs("%s", reason)
+		}
+	}
+}

@@ -1,0 +1,358 @@
+package traefik
+
+import (
+	"cmp"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"headgate/migrate/frame"
+	"headgate/migrate/traefik/rule"
+)
+
+// move is a middleware that rewrites the path or redirects. Gateway API has no regular expressions for that, and one such filter
+// for a rule. So a chain is run on sample paths around each literal that it names, and each range that behaves alike gets a rule.
+type move struct {
+	run func(*request)
+	// paths and hosts are those literals.
+	paths, hosts []string
+	// needsHost is set if a part of the host's name decides, too.
+	needsHost bool
+	// rewrites is set unless it redirects.
+	rewrites bool
+	// adds is the prefix that it adds.
+	adds string
+}
+
+// request is one on its way through the middlewares.
+type request struct {
+	scheme, host, port, path string
+	// stripped is the value of X-Forwarded-Prefix.
+	stripped string
+	// status is set once it is redirected, by the step at the index stop.
+	status, stop int
+}
+
+func (r *request) url() string {
+	return r.scheme + "://" + strings.TrimSuffix(r.host+":"+r.port, ":") + r.path
+}
+
+func rooted(path string) string { return "/" + strings.TrimLeft(path, "/") }
+
+func redirectStatus(permanent bool) int { return map[bool]int{false: 302, true: 301}[permanent] }
+
+func toScheme(scheme, port string, status int) *move {
+	if port == usualPort(scheme) {
+		port = ""
+	}
+	return &move{run: func(r *request) {
+		if r.scheme != scheme || r.port != port {
+			r.scheme, r.port, r.status = scheme, port, status
+		}
+	}}
+}
+
+func usualPort(scheme string) string { return map[string]string{"http": "80", "https": "443"}[scheme] }
+
+const noReplacedPath = "the backend does not get the header X-Replaced-Path"
+
+// readMove returns nil, and closes, if the middleware cannot be converted: it may be what keeps clients from a path.
+func readMove(kind string, f frame.Field) *move {
+	switch kind {
+	case "redirectScheme":
+		return toScheme(cmp.Or(f.Get("scheme").Text(), "https"), f.Get("port").Text(), redirectStatus(f.Get("permanent").Bool()))
+	case "addPrefix":
+		prefix := f.Get("prefix").Text()
+		return &move{adds: prefix, run: func(r *request) { r.path = rooted(prefix + r.path) }}
+	case "replacePath":
+		f.Get("path").Note(noReplacedPath)
+		path := f.Get("path").Text()
+		return &move{run: func(r *request) { r.path = rooted(path) }}
+	case "stripPrefix":
+		f.Get("forceSlash").Use()
+		var patterns []string
+		for _, prefix := range f.Get("prefixes").Texts() {
+			patterns = append(patterns, regexp.QuoteMeta(strings.TrimSpace(prefix)))
+		}
+		return withPatterns(f, patterns, strip)
+	case "stripPrefixRegex":
+		return withPatterns(f, f.Get("regex").Texts(), strip)
+	}
+	replacement := f.Get("replacement").Text()
+	if kind == "replacePathRegex" {
+		f.Get("replacement").Note(noReplacedPath)
+		return withPatterns(f, []string{f.Get("regex").Text()}, func(re *regexp.Regexp, r *request) bool {
+			r.path = rooted(re.ReplaceAllString(r.path, replacement))
+			return true
+		})
+	}
+	status := redirectStatus(f.Get("permanent").Bool())
+	return withPatterns(f, []string{f.Get("regex").Text()}, func(re *regexp.Regexp, r *request) bool {
+		if to := re.ReplaceAllString(r.url(), replacement); to != r.url() {
+			r.redirect(to, status)
+		}
+		return true
+	})
+}
+
+func strip(re *regexp.Regexp, r *request) bool {
+	prefix := re.FindString(r.path)
+	rest, begins := strings.CutPrefix(r.path, prefix)
+	if begins = begins && prefix != ""; begins {
+		r.path, r.stripped = rooted(rest), prefix
+	}
+	return begins
+}
+
+// redirect leaves no scheme if the target is no URL.
+func (r *request) redirect(to string, status int) {
+	r.status = status
+	switch u, err := url.Parse(to); {
+	case err == nil && u.Host == "" && strings.HasPrefix(to, "/"):
+		r.path = to
+	case err == nil && u.Host != "" && usualPort(u.Scheme) != "":
+		_, rest, _ := strings.Cut(to, u.Host)
+		r.scheme, r.host, r.port, r.path = u.Scheme, u.Hostname(), u.Port(), rooted(rest)
+	default:
+		r.scheme = ""
+	}
+}
+
+// withPatterns applies the patterns in order, until apply returns true.
+func withPatterns(f frame.Field, patterns []string, apply func(*regexp.Regexp, *request) bool) *move {
+	m := &move{}
+	var compiled []*regexp.Regexp
+	for _, pattern := range patterns {
+		re, err := regexp.Compile(strings.TrimSpace(pattern))
+		if err != nil {
+			f.Close("the regular expression is invalid")
+			return nil
+		}
+		hosts, paths, anyHost, ok := rule.Landmarks(re)
+		if !ok {
+			f.Close("Gateway API replaces only a whole path or a literal prefix, and this regular expression asks for more; write a rule for each path")
+			return nil
+		}
+		compiled, m.hosts, m.paths, m.needsHost = append(compiled, re), append(m.hosts, hosts...), append(m.paths, paths...), m.needsHost || !anyHost
+	}
+	m.run = func(r *request) {
+		_ = slices.ContainsFunc(compiled, func(re *regexp.Regexp) bool { return apply(re, r) })
+	}
+	return m
+}
+
+// effect is what a chain does to a range of paths. In its request, path replaces the prefix from, or with whole all of the path.
+// The zero value changes nothing.
+type effect struct {
+	request
+	from  string
+	whole bool
+}
+
+func (e effect) on(path string) request {
+	if !e.whole {
+		e.path = rooted(e.path + strings.TrimPrefix(path, e.from))
+	}
+	return e.request
+}
+
+// piece is a range of paths with its effect.
+type piece struct {
+	paths rule.Path
+	effect
+	// loose is set if Traefik rewrites these paths in a way that no filter can.
+	loose bool
+	// mark is the literal at which it was found, and sample one of its paths.
+	mark, sample string
+}
+
+// The samples, which no literal is expected to equal.
+const (
+	sampleHost   = "k7q.w3z"
+	sampleText   = "k7q"
+	otherSamples = "/w3/Z9.j/"
+)
+
+// survey finds out what the steps do to the requests for one host at one port.
+type survey struct {
+	steps []*step
+	start request
+	// pieces are in rising precedence.
+	pieces []piece
+}
+
+// run leaves empty what the middlewares do not change, apart from the path.
+func (s *survey) run(path string) request {
+	r := s.start
+	r.path = path
+	for i, st := range s.steps {
+		if st.move == nil {
+			continue
+		}
+		if st.run(&r); r.status != 0 {
+			if r.stop, r.stripped = i, ""; r.host == s.start.host {
+				r.host = ""
+			}
+			return r
+		}
+	}
+	return request{path: r.path, stripped: r.stripped}
+}
+
+func (s *survey) known(paths ...string) bool {
+	return !slices.ContainsFunc(paths, func(path string) bool {
+		var e effect
+		for _, p := range s.pieces {
+			if p.paths.Has(path) && !p.loose {
+				e = p.effect
+			}
+		}
+		return e.on(path) != s.run(path)
+	})
+}
+
+// landmarks returns the literals of all steps as the client would write them, the shortest first.
+func (s *survey) landmarks() []string {
+	var marks []string
+	for _, st := range slices.Backward(s.steps) {
+		if st.move == nil {
+			continue
+		}
+		for _, later := range slices.Clone(marks) {
+			marks = append(marks, strings.TrimPrefix(later, strings.TrimSuffix(st.adds, "/")))
+			for _, own := range st.paths {
+				marks = append(marks, strings.TrimSuffix(own, "/")+later)
+			}
+		}
+		marks = append(marks, st.paths...)
+	}
+	marks = append(marks, "")
+	slices.SortFunc(marks, func(a, b string) int { return cmp.Or(len(a)-len(b), cmp.Compare(a, b)) })
+	return slices.Compact(marks)
+}
+
+// explore fills pieces. It reports false if some effect is none that a filter can have.
+func (s *survey) explore() bool {
+	s.pieces = []piece{{}}
+	for _, mark := range s.landmarks() {
+		base := strings.TrimSuffix(mark, "/")
+		if base != "" {
+			s.stray(rule.Deeper(mark), "/"+sampleText+mark, mark)
+		}
+		if base == mark && base != "" {
+			s.stray(rule.NewPath(rule.Tail, base), base+sampleText, mark)
+		}
+		if first, second := base+"/"+sampleText, base+otherSamples; !s.known(first, second) {
+			e := effect{request: s.run(first), from: base, whole: s.run(first) == s.run(second)}
+			if !e.whole {
+				e.path = strings.TrimSuffix(e.path, "/"+sampleText)
+			}
+			s.pieces = append(s.pieces, piece{paths: rule.NewPath(rule.Element, base), effect: e, mark: mark, sample: first})
+			if !s.known(first, second) || !e.whole && strings.ContainsAny(e.path, "?#") {
+				return false
+			}
+		}
+		for _, path := range []string{rooted(base), base + "/"} {
+			if !s.known(path) {
+				s.pieces = append(s.pieces, piece{paths: rule.NewPath(rule.Exact, path), effect: effect{request: s.run(path), whole: true}, mark: mark, sample: path})
+			}
+		}
+	}
+	return !slices.ContainsFunc(s.pieces, func(p piece) bool {
+		return p.status != 0 && (p.scheme == "" || strings.Contains(p.host, sampleText))
+	})
+}
+
+// stray looks at paths in which a literal is not a leading segment. Those that Traefik redirects go where the literal goes, and
+// so never reach the backend.
+func (s *survey) stray(paths rule.Path, sample, mark string) {
+	if s.known(sample) {
+		return
+	}
+	r := s.run(sample)
+	if own := s.run(mark); own.status != 0 {
+		r.path = own.path
+	}
+	r.path = rooted(strings.ReplaceAll(r.path, sampleText, ""))
+	s.pieces = append(s.pieces, piece{paths, effect{request: r, whole: true}, r.status == 0, mark, sample})
+}
+
+// branch is a part of a match with the effect that the steps have on it.
+type branch struct {
+	rule.Match
+	effect
+}
+
+// chain is the middlewares of a rule.
+type chain struct {
+	steps []*step
+	from  frame.Field
+	// restricts is set if no other rule may get its requests.
+	restricts bool
+}
+
+// branches splits a match by what the steps do to it, the most specific part first. Where that fails, it closes.
+func (c chain) branches(m rule.Match, scheme string, port int) (all []branch) {
+	s := &survey{steps: c.steps, start: request{scheme: scheme, host: m.Host.Name, port: strconv.Itoa(port)}}
+	if s.start.port == usualPort(scheme) {
+		s.start.port = ""
+	}
+	moves := slices.DeleteFunc(slices.Clone(c.steps), func(st *step) bool { return st.move == nil })
+	if !m.Host.IsExact() {
+		s.start.host = sampleHost + strings.TrimPrefix(m.Host.Name, "*")
+		for _, st := range moves {
+			for _, host := range st.hosts {
+				if part, found := m.Meet(rule.Match{Host: rule.Host{Name: host}}); found {
+					all = append(all, c.branches(part, scheme, port)...)
+				}
+			}
+		}
+	}
+	if !s.explore() || !m.Host.IsExact() && slices.ContainsFunc(moves, func(st *step) bool { return st.needsHost }) {
+		for _, st := range moves {
+			st.from.Close("Gateway API can replace the host, and the whole path or a prefix, only by fixed texts, and this asks for more")
+		}
+		return append(all, branch{Match: m})
+	}
+	for _, p := range slices.Backward(s.pieces) {
+		part, found := m.Meet(rule.Match{Path: p.paths})
+		covers := rule.Match{Path: p.paths}.Covers(m)
+		switch {
+		case !found:
+		case !p.loose:
+			if all = append(all, branch{part, c.withQuery(s, p)}); covers {
+				return all
+			}
+		case !p.paths.IsTail():
+			c.from.Differs("a path that has %s behind its beginning is not rewritten there; begin the regular expression with ^", p.mark)
+		case covers && m.Path.IsTail() && !c.restricts:
+			c.from.Differs("%s", frame.PrefixDiffers(p.mark, "go to other rules", frame.WholeSegments))
+			return all
+		default:
+			c.from.Differs("%s", frame.PrefixDiffers(p.mark, "keep the prefix", frame.WholeSegments))
+		}
+	}
+	return all
+}
+
+// withQuery returns the effect of a piece. The pattern of a redirect sees the query, which a filter keeps unless its path ends in "?".
+func (c chain) withQuery(s *survey, p piece) effect {
+	if p.status == 0 || !p.whole {
+		return p.effect
+	}
+	switch plain, asked := s.run(p.sample), s.run(p.sample+"?"+sampleText); {
+	case plain.path != p.path:
+		c.from.Note("a path that only contains %s is redirected to %s", p.mark, p.path)
+	case asked.status == 0:
+		c.from.Note("%s is redirected with a query, too", p.sample)
+	case asked.path == plain.path && !strings.ContainsAny(p.path, "?#"):
+		p.path += "?"
+	}
+	return p.effect
+}
+
+func guarded(steps []*step) bool {
+	return slices.ContainsFunc(steps, func(st *step) bool { return st.guards })
+}

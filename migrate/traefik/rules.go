@@ -1,0 +1,141 @@
+package traefik
+
+import (
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/migrate/frame"
+	"headgate/migrate/traefik/rule"
+)
+
+// addRule writes a claim, as a further match of a rule where it can.
+func (t *translation) addRule(route *frame.Route, c rule.Claim[target], scheme string) {
+	to := c.Target
+	out := &frame.Rule{From: []frame.Field{to.router.from}}
+	out.BackendRefs, out.Filters, out.SessionPersistence = to.service.backends, slices.Clone(to.service.mirrors), to.service.session
+	if to.clients+to.refused != "" {
+		clients := frame.Map{}
+		for key, list := range map[string]string{"allow": to.clients, "deny": to.refused} {
+			if list != "" {
+				clients[key] = networks(commaList(list))
+			}
+		}
+		to.router.from.Get("match").Differs("clients that ClientIP does not match get 403, and no other route")
+		out.Policies = append(out.Policies, t.Policy(to.router.from, to.source.Name+"-clients", frame.Map{"clients": clients}))
+	}
+	for _, st := range to.steps {
+		switch {
+		case st.admits(c.Host.Name):
+		case c.Host.IsExact():
+			out.BackendRefs, out.Filters = nil, nil
+			to.router.from.Note("%s gets 500 as before, because allowedHosts of a middleware does not list it", c.Host.Name)
+		default:
+			to.router.from.Close("allowedHosts of its middleware does not list the host")
+		}
+	}
+	byPrefix := apply(out, to.steps, branch{c.Match, to.effect}, scheme)
+	for _, known := range route.Rules {
+		if out.Matches = known.Matches; !byPrefix && reflect.DeepEqual(out, known) {
+			known.Matches = append(known.Matches, written(c.Match))
+			return
+		}
+	}
+	out.Matches = []gatewayv1.HTTPRouteMatch{written(c.Match)}
+	route.Rules = append(route.Rules, out)
+}
+
+func written(m rule.Match) gatewayv1.HTTPRouteMatch {
+	kind, path := m.Path.Written()
+	out := map[rule.Kind]func(string) gatewayv1.HTTPRouteMatch{rule.Exact: frame.Exact, rule.Element: frame.Prefix, rule.Pattern: frame.Regex}[kind](path)
+	if m.Method != "" {
+		out.Method = new(gatewayv1.HTTPMethod(m.Method))
+	}
+	kinds := map[bool]string{false: "Exact", true: "RegularExpression"}
+	for _, c := range m.Headers {
+		out.Headers = append(out.Headers, gatewayv1.HTTPHeaderMatch{Type: new(gatewayv1.HeaderMatchType(kinds[c.Regex])), Name: gatewayv1.HTTPHeaderName(c.Name), Value: c.Value})
+	}
+	for _, c := range m.Query {
+		out.QueryParams = append(out.QueryParams, gatewayv1.HTTPQueryParamMatch{Type: new(gatewayv1.QueryParamMatchType(kinds[c.Regex])), Name: gatewayv1.HTTPHeaderName(c.Name), Value: c.Value})
+	}
+	return out
+}
+
+// newPath returns nil if the path stays, and false if no filter can change the paths of the match so.
+func (b branch) newPath() (*gatewayv1.HTTPPathModifier, bool) {
+	switch kind, path := b.Path.Written(); {
+	case !b.whole && b.path == b.from:
+		return nil, true
+	case b.whole || kind == rule.Exact:
+		return &gatewayv1.HTTPPathModifier{Type: gatewayv1.FullPathHTTPPathModifier, ReplaceFullPath: new(b.on(path).path)}, true
+	case kind == rule.Element:
+		prefix := strings.TrimSuffix(b.on(strings.TrimSuffix(path, "/")+"/").path, "/")
+		return &gatewayv1.HTTPPathModifier{Type: gatewayv1.PrefixMatchHTTPPathModifier, ReplacePrefixMatch: new(rooted(prefix))}, true
+	}
+	return nil, false
+}
+
+// apply gives a rule the policies and filters of the steps. It reports whether they replace a prefix, which allows only one match.
+func apply(out *frame.Rule, steps []*step, b branch, scheme string) bool {
+	path, possible := b.newPath()
+	if b.status != 0 {
+		steps, out.BackendRefs, out.Filters, out.SessionPersistence = steps[:b.stop+1], nil, nil, nil
+	}
+	var request, response []header
+	for i, st := range steps {
+		if st.asks && path != nil && b.status == 0 && slices.ContainsFunc(steps[:i], func(earlier *step) bool { return earlier.move != nil && earlier.rewrites }) {
+			out.From[0].Close("its authentication server would judge the path before it is rewritten; put forwardAuth first, and convert again")
+		} else if st.asks && len(request) > 0 {
+			out.From[0].Note("its authentication server gets the headers before they are changed")
+		}
+		if out.From = append(out.From, st.from); scheme == "https" {
+			response = slices.Concat(st.secure, response)
+		}
+		response = slices.Concat(st.response, response) // the outer middleware has the last word
+		request = slices.DeleteFunc(append(request, st.request...), func(h header) bool {
+			return slices.ContainsFunc(st.identity, func(name string) bool { return strings.EqualFold(name, h.name) })
+		})
+		if st.policy != nil && (b.status == 0 || st.guards) && !slices.Contains(out.Policies, st.policy) {
+			out.Policies = append(out.Policies, st.policy)
+		}
+		if b.status != 0 {
+			continue
+		}
+		if st.cors != nil && !out.Has(gatewayv1.HTTPRouteFilterCORS) {
+			out.Filters = append(out.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterCORS, CORS: st.cors})
+		}
+		if st.retry != nil {
+			out.Retry = st.retry
+		}
+	}
+	edit(out.ResponseHeaders, response)
+	switch {
+	case !possible:
+		out.BackendRefs = nil
+		out.From[0].Key("rewrite").Differs("the prefix of a regular expression cannot be replaced, so the paths that only a regular expression can match get 500")
+	case b.status != 0:
+		out.Filters = append(out.Filters, b.redirectFilter(path))
+	default:
+		if b.stripped != "" {
+			request = append(request, header{"X-Forwarded-Prefix", b.stripped})
+		}
+		if edit(out.RequestHeaders, request); path != nil {
+			out.Rewrite().Path = path
+		}
+	}
+	return path != nil && path.ReplacePrefixMatch != nil
+}
+
+func (b branch) redirectFilter(path *gatewayv1.HTTPPathModifier) gatewayv1.HTTPRouteFilter {
+	to := &gatewayv1.HTTPRequestRedirectFilter{Scheme: &b.scheme, Path: path, StatusCode: &b.status}
+	if b.host != "" {
+		to.Hostname = new(gatewayv1.PreciseHostname(b.host))
+	}
+	if port, err := strconv.Atoi(b.port); err == nil {
+		to.Port = new(gatewayv1.PortNumber(port))
+	}
+	return gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestRedirect, RequestRedirect: to}
+}

@@ -1,0 +1,297 @@
+package traefik
+
+import (
+	"cmp"
+	"math"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/migrate/frame"
+	"headgate/migrate/traefik/rule"
+)
+
+// target is what happens to the requests of a claim. clients and refused are the networks of ClientIP, with commas between them.
+type target struct {
+	*router
+	effect
+	clients, refused string
+}
+
+func (x target) guarded() bool { return guarded(x.steps) || x.clients+x.refused != "" }
+
+// alike is true where Traefik does not say which of two routers wins, unless only one of them has checks.
+func alike(first, second target) bool {
+	return first == second || first.router != second.router && first.priority == second.priority && (!first.guarded() || second.guarded())
+}
+
+func byPriority(routers []*router) {
+	slices.SortStableFunc(routers, func(a, b *router) int {
+		open := map[bool]int{false: 1}
+		return cmp.Or(cmp.Compare(b.priority, a.priority), open[guarded(a.steps)]-open[guarded(b.steps)])
+	})
+}
+
+// redirection returns the router that an entry point adds, or nil.
+func (e *entryPoint) redirection() *router {
+	const prefix = "http.redirections.entrypoint."
+	to := e.option(prefix + "to")
+	if to.value == "" {
+		return nil
+	}
+	port := strings.TrimPrefix(to.value, ":")
+	for _, other := range e.entryPoints {
+		if strings.EqualFold(other.name, to.value) {
+			port = strconv.Itoa(other.port)
+		}
+	}
+	priority, _ := strconv.Atoi(e.option(prefix + "priority").value)
+	move := toScheme(cmp.Or(e.option(prefix+"scheme").value, "https"), port, redirectStatus(e.option(prefix+"permanent").value != "false"))
+	to.from.Object().Use() // it is the source of a route, but the rest of it is about running Traefik
+	return &router{source: to.from.Object(), from: to.from, matches: []rule.Match{{}}, priority: cmp.Or(priority, math.MaxInt), steps: []*step{{move: move}}, service: &service{}}
+}
+
+// takenByStream reports whether a TCP router gets all connections. On the ports of the web that is taken for a mistake.
+func (e *entryPoint) takenByStream() bool {
+	return e.port != 80 && e.port != 443 && slices.ContainsFunc(e.streams, func(r *router) bool {
+		return slices.ContainsFunc(r.matches, func(m rule.Match) bool { return m.Host.Name == "" })
+	})
+}
+
+func (t *translation) serveRequests(e *entryPoint) {
+	if e.takenByStream() {
+		for _, r := range e.routers {
+			t.noteIdle(r, "a TCP router takes all connections of entry point %s", e.name)
+		}
+		e.routers = nil
+	}
+	l, scheme := frame.Listener{Port: e.port, Protocol: gatewayv1.HTTPProtocolType, Gateway: e.gatewayName()}, "http"
+	if e.terminates() || e.port != 80 && slices.ContainsFunc(e.routers, func(r *router) bool { return r.tls != nil }) {
+		l.Protocol, scheme = gatewayv1.HTTPSProtocolType, "https"
+	}
+	var routers []*router
+	for _, r := range e.routers {
+		if (r.tls != nil || e.terminates()) == (scheme == "https") {
+			own, outer := *r, e.option("http.middlewares")
+			own.steps = slices.Concat(t.named(e.installation, outer.value, outer.from), r.steps)
+			routers = append(routers, &own)
+		} else {
+			t.noteWrongScheme(r, e)
+		}
+	}
+	if r := e.redirection(); r != nil && e.port != 0 {
+		routers, t.Uncounted[r.source] = append(routers, r), true
+	}
+	byPriority(routers)
+	t.noteHidden(e, routers)
+	for _, c := range rule.Order(claimsOf(routers, scheme, e.port), alike) {
+		r, on := c.Target.router, l
+		if c.Takes != nil {
+			r.from.Close("it would take requests of %s, which has a higher priority; make the two rules disjoint", c.Takes.source)
+		}
+		var from []frame.Field
+		if scheme == "https" {
+			from = t.secure(&on, e, c.Host.Name, routers)
+		}
+		t.addRule(t.routeFor(r.source, t.kindFor(c), c.Host.Name, on, from), c, scheme)
+	}
+}
+
+// kindFor makes a GRPCRoute of a rule for the Content-Type of gRPC. That speaks HTTP/2 to a port on which other rules speak HTTP/1.
+func (t *translation) kindFor(c rule.Claim[target]) string {
+	to := c.Target
+	if len(to.service.h2c) > 0 && (rule.Match{Path: c.Path}).Covers(rule.Match{}) && c.Method == "" && len(c.Query) == 0 &&
+		slices.ContainsFunc(c.Headers, func(h rule.Condition) bool { return strings.Contains(h.Value, "application/grpc") }) &&
+		!slices.ContainsFunc(to.steps, func(st *step) bool { return st.move != nil || st.cors != nil }) {
+		return "GRPCRoute"
+	}
+	for _, p := range to.service.h2c {
+		if t.AppProtocol(to.router.from, p.Namespace, p.Name, p.port, "kubernetes.io/h2c"); t.plain[p] {
+			to.router.from.Differs("all routes to port %d of Service %s speak HTTP/2, because it has one appProtocol; give the Service a second port for this rule", p.port, p.Key)
+		}
+	}
+	return ""
+}
+
+// claimsOf lists what the routers ask for, the highest priority first.
+func claimsOf(routers []*router, scheme string, port int) (claims []rule.Claim[target]) {
+	var hosts []rule.Host
+	for _, r := range routers {
+		for _, m := range r.matches {
+			if scheme == "https" && m.Host.IsExact() && !slices.Contains(hosts, m.Host) {
+				hosts = append(hosts, m.Host)
+			}
+		}
+	}
+	for i, r := range routers {
+		for _, m := range r.matches {
+			m = r.review(m, routers[i+1:])
+			for _, b := range r.chain(m).branches(m, scheme, port) {
+				claims = append(claims, claimsFor(target{r, b.effect, r.clientsOf(m), strings.Join(m.Refused, ",")}, b.Match, hosts)...)
+			}
+		}
+	}
+	return claims
+}
+
+// review says in what Gateway API reads a match otherwise. It returns a wider one where that must be closed.
+func (r *router) review(m rule.Match, lower []*router) rule.Match {
+	if m.NotMethod {
+		all := m
+		if all.Method = ""; r.restricts() && slices.ContainsFunc(lower, func(other *router) bool {
+			return !other.restricts() && slices.ContainsFunc(other.matches, func(open rule.Match) bool {
+				both, found := open.Meet(all)
+				return found && both.Method == ""
+			})
+		}) {
+			r.from.Close("methods that Gateway API lacks, such as PROPFIND, would reach an open rule; name the methods of that rule, and convert again")
+			return all
+		}
+		r.from.Note("it does not get the methods that Gateway API lacks, such as PROPFIND")
+	}
+	if m.Vague != "" {
+		r.from.Close("Gateway API cannot match by %s", m.Vague)
+	}
+	if m.Host.IsWider() {
+		r.from.Note("it gets all names below %s that have no route, at any depth", m.Host.Name[2:])
+	}
+	if kind, path := m.Path.Written(); kind == rule.Element && !m.Path.Has(path) {
+		r.from.Note("it also gets %s, unless another rule has that path", path)
+	}
+	return m
+}
+
+func (r *router) chain(m rule.Match) chain {
+	return chain{r.steps, r.from, r.restricts() || m.Clients != "" || len(m.Refused) > 0}
+}
+
+// clientsOf joins the alternatives of a rule that differ only in ClientIP.
+func (r *router) clientsOf(m rule.Match) string {
+	var all []string
+	for _, other := range r.matches {
+		if other.Covers(m) && slices.Equal(other.Refused, m.Refused) {
+			if other.Clients == "" {
+				return ""
+			}
+			all = append(all, other.Clients)
+		}
+	}
+	return cmp.Or(strings.Join(slices.Compact(all), ","), m.Clients)
+}
+
+// claimsFor repeats a claim for the hosts below it, which may have listeners of their own. Only GET is redirected with 301 and 302.
+func claimsFor(to target, m rule.Match, hosts []rule.Host) (claims []rule.Claim[target]) {
+	for _, host := range hosts {
+		if part, found := m.Meet(rule.Match{Host: host}); found && !m.Host.IsExact() {
+			claims = append(claims, claimsFor(to, part, nil)...)
+		}
+	}
+	if to.status != 0 && m.Method != "GET" {
+		if get, found := m.Meet(rule.Match{Method: "GET"}); found {
+			claims = append(claims, rule.Claim[target]{Match: get, Target: to})
+		}
+		to.status = map[int]int{301: 308, 302: 307}[to.status]
+	}
+	return append(claims, rule.Claim[target]{Match: m, Target: to})
+}
+
+func (t *translation) serveStreams(e *entryPoint) {
+	byPriority(e.streams)
+	var claims []rule.Claim[target]
+	for _, r := range e.streams {
+		for _, m := range r.matches {
+			if m.Clients != "" || len(m.Refused) > 0 || m.Vague != "" {
+				r.from.Close("a route for streams can match only by names and wildcards")
+			}
+			if m.Host.Name == "" && len(e.routers) > 0 || m.Host.Name != "" && r.tls == nil {
+				r.from.Differs("it is left out on port %d, where only a name in TLS can tell it from other routes", e.port)
+				continue
+			}
+			claims = append(claims, rule.Claim[target]{Match: rule.Match{Host: m.Host}, Target: target{router: r}})
+		}
+	}
+	for _, c := range rule.Order(claims, alike) {
+		r, kind, l := c.Target.router, "TCPRoute", frame.Listener{Port: e.port, Protocol: gatewayv1.TCPProtocolType, Gateway: e.gatewayName()}
+		var from []frame.Field
+		switch {
+		case e.udp:
+			kind, l.Protocol = "UDPRoute", gatewayv1.UDPProtocolType
+		case r.tls != nil && c.Host.Name != "":
+			kind, l.Protocol, l.Passthrough = "TLSRoute", gatewayv1.TLSProtocolType, r.tls.passthrough
+		case r.tls != nil && !r.tls.passthrough:
+			l.Protocol = gatewayv1.TLSProtocolType
+		}
+		if l.Protocol == gatewayv1.TLSProtocolType && !l.Passthrough {
+			from = t.secure(&l, e, c.Host.Name, e.streams)
+		}
+		route := t.routeFor(r.source, kind, c.Host.Name, l, from)
+		route.Rules = append(route.Rules, &frame.Rule{HTTPRouteRule: gatewayv1.HTTPRouteRule{BackendRefs: r.service.backends}, From: []frame.Field{r.from}})
+	}
+}
+
+// routeFor returns the route of a source for one host on one listener.
+func (t *translation) routeFor(source *frame.Object, kind, host string, l frame.Listener, from []frame.Field) *frame.Route {
+	for _, r := range t.routes {
+		if r.Source == source && r.Kind == kind && r.On[0] == l && cmp.Or(r.Hostnames...) == host {
+			return r
+		}
+	}
+	t.routes = append(t.routes, &frame.Route{Source: source, Kind: kind, Hostnames: strings.Fields(host), On: []frame.Listener{l}, From: from})
+	return t.routes[len(t.routes)-1]
+}
+
+// followTLS gives a Gateway that asks for client certificates the plain routes of its hosts, too, because a name has one address.
+func (t *translation) followTLS() {
+	for _, plain := range slices.Clone(t.routes) {
+		for _, secure := range slices.Clone(t.routes) {
+			host, l := cmp.Or(secure.Hostnames...), plain.On[0]
+			base, verifies := t.verifying[secure.On[0].Gateway]
+			if !verifies || base != l.Gateway || l.Protocol != gatewayv1.HTTPProtocolType || !(rule.Host{Name: cmp.Or(plain.Hostnames...)}).Includes(host) {
+				continue
+			}
+			l.Gateway = secure.On[0].Gateway
+			if own := t.routeFor(plain.Source, plain.Kind, cmp.Or(plain.Hostnames...), l, plain.From); own.Rules == nil {
+				own.Rules = plain.Rules
+			}
+		}
+	}
+}
+
+// addRoutes joins the routes of a source that differ only in their listeners, and then those that differ only in their hosts.
+func (t *translation) addRoutes() {
+	t.followTLS()
+	join := func(try func(into, r *frame.Route) bool) {
+		var kept []*frame.Route
+		for _, r := range t.routes {
+			if at := slices.IndexFunc(kept, func(into *frame.Route) bool {
+				return into.Source == r.Source && into.Kind == r.Kind && reflect.DeepEqual(into.Rules, r.Rules) && try(into, r)
+			}); at >= 0 {
+				kept[at].From = append(kept[at].From, r.From...)
+			} else {
+				kept = append(kept, r)
+			}
+		}
+		t.routes = kept
+	}
+	join(func(into, r *frame.Route) (same bool) {
+		if same = slices.Equal(into.Hostnames, r.Hostnames); same {
+			into.On = append(into.On, r.On...)
+		}
+		return same
+	})
+	join(func(into, r *frame.Route) (same bool) {
+		if same = slices.Equal(into.On, r.On) && len(into.Hostnames) > 0 && len(r.Hostnames) > 0; same {
+			into.Hostnames = append(into.Hostnames, r.Hostnames...)
+		}
+		return same
+	})
+	for _, r := range t.routes {
+		if !slices.ContainsFunc(r.Rules, func(out *frame.Rule) bool { return !out.Has(gatewayv1.HTTPRouteFilterRequestRedirect) }) {
+			r.Name = r.Source.Name + "-redirect"
+		}
+		t.AddRoute(r)
+	}
+}

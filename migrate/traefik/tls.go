@@ -1,0 +1,276 @@
+package traefik
+
+import (
+	"cmp"
+	"crypto/x509"
+	"encoding/pem"
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/gateway/snapshot"
+	"headgate/migrate/frame"
+	"headgate/migrate/traefik/rule"
+)
+
+type routerTLS struct {
+	secret      snapshot.Key
+	resolver    string
+	passthrough bool
+	// option is the spec of the TLSOption that it names.
+	option frame.Field
+}
+
+// certificate is a Secret with the hosts that it is named for. Traefik offers each for all routers.
+type certificate struct {
+	secret snapshot.Key
+	hosts  []string
+}
+
+func (t *translation) readTLS(s scope, f frame.Field) *routerTLS {
+	tls := &routerTLS{resolver: f.Get("certResolver").Text(), passthrough: f.Get("passthrough").Bool()}
+	if name := f.Get("secretName").Text(); name != "" {
+		tls.secret = snapshot.Key{Namespace: s.namespace, Name: name}
+	}
+	f.Get("store").Use()   // there is only the default one
+	f.Get("domains").Use() // each host gets a certificate of its own
+	if name, namespace := f.Get("options.name").Text(), f.Get("options.namespace").Text(); name != "" && name != "default" {
+		tls.option = t.findOption(s, name, namespace, f.Get("options"))
+	}
+	return tls
+}
+
+func (t *translation) readIngressTLS(in *installation, o *frame.Object) *routerTLS {
+	options, tls := annotation(o, "router.tls.options"), &routerTLS{resolver: annotation(o, "router.tls.certresolver").Text()}
+	for _, name := range o.Annotations(annotationPrefix + "router.tls.domains.") {
+		o.Annotation(name).Use()
+	}
+	if name := options.Text(); name != "" && name != "default" {
+		tls.option = t.findOption(scope{installation: in}, name, "", options)
+	}
+	if !annotation(o, "router.tls").Bool() && tls.resolver == "" && !options.Exists() {
+		return nil
+	}
+	return tls
+}
+
+// findOption also finds the TLS options of files, and those that the chart makes. It closes if there is none.
+func (t *translation) findOption(s scope, name, namespace string, at frame.Field) frame.Field {
+	if plain, isFile := strings.CutSuffix(name, "@file"); isFile && s.inFiles("tls.options", plain).Exists() {
+		return s.inFiles("tls.options", plain)
+	}
+	for _, values := range slices.Backward(t.Values()) {
+		own := values.Object().Namespace
+		for _, key := range values.Get("tlsOptions").Keys() {
+			if name == normalize(own+"-"+key)+"@kubernetescrd" || name == key && cmp.Or(namespace, s.namespace) == own {
+				return values.Get("tlsOptions").Key(key)
+			}
+		}
+	}
+	if o := t.find(s, "TLSOption", name, namespace, at); o != nil {
+		return o.Get("spec")
+	}
+	return frame.Field{}
+}
+
+// optionsFor returns the TLS options that the routers of a host name. Where they disagree Traefik takes the default, so that comes last.
+func (t *translation) optionsFor(e *entryPoint, host string, routers []*router) (options []frame.Field) {
+	var shared frame.Field
+	if named := e.option("http.tls.options"); named.value != "" && named.value != "default" {
+		shared = t.findOption(scope{installation: e.installation}, named.value, "", named.from)
+	}
+	byDefault := host == ""
+	for _, r := range routers {
+		option := shared
+		if r.tls != nil && r.tls.option.Exists() {
+			option = r.tls.option
+		}
+		if byDefault = byDefault || r.tls != nil && !r.tls.option.Exists() || !option.Exists(); option.Exists() &&
+			!slices.ContainsFunc(options, func(f frame.Field) bool { return f.Object() == option.Object() && f.Path() == option.Path() }) {
+			options = append(options, option)
+		}
+	}
+	if len(routers) == 0 && shared.Exists() {
+		options = append(options, shared)
+	}
+	if byDefault || len(routers) == 0 || len(options) != 1 {
+		options = append(options, t.defaults(e.installation, "TLSOption", "tlsOptions", "tls.options")...)
+	}
+	return options
+}
+
+// secretFor prefers the Secret that is named for the host to one that covers it.
+func (t *translation) secretFor(host string) snapshot.Key {
+	_, parent, _ := strings.Cut(host, ".")
+	for _, c := range t.certificates {
+		if slices.Contains(c.hosts, host) {
+			return c.secret
+		}
+	}
+	for _, c := range t.certificates {
+		names := append(t.namesIn(c.secret), c.hosts...)
+		if slices.Contains(names, host) || slices.Contains(names, "*."+parent) {
+			return c.secret
+		}
+	}
+	return snapshot.Key{}
+}
+
+// namesIn returns the hosts of the certificate in a Secret, if the input has that or its Certificate.
+func (t *translation) namesIn(secret snapshot.Key) []string {
+	names, known := t.names[secret]
+	if known {
+		return names
+	}
+	data, _ := t.SecretData(secret.Namespace, secret.Name)
+	if block, _ := pem.Decode([]byte(data["tls.crt"])); block != nil {
+		if leaf, err := x509.ParseCertificate(block.Bytes); err == nil {
+			names = leaf.DNSNames
+		}
+	}
+	for _, o := range t.Objects("Certificate") {
+		if o.Namespace == secret.Namespace && o.Get("spec.secretName").Text() == secret.Name {
+			names = append(names, o.Get("spec.dnsNames").Texts()...)
+		}
+	}
+	t.names[secret] = slices.Clip(names)
+	return t.names[secret]
+}
+
+// secure completes the listener for a host, and returns the fields that decide about its handshake.
+func (t *translation) secure(l *frame.Listener, e *entryPoint, host string, routers []*router) (from []frame.Field) {
+	resolver := e.option("http.tls.certresolver").value
+	routers = slices.DeleteFunc(slices.Clone(routers), func(r *router) bool {
+		return !slices.ContainsFunc(r.matches, func(m rule.Match) bool { return m.Host.Includes(host) && (m.Host.Name != "" || host == "") })
+	})
+	for _, r := range routers {
+		if r.tls != nil {
+			resolver = cmp.Or(r.tls.resolver, resolver)
+		}
+	}
+	if named := e.option("http.tls.options"); named.value != "" {
+		from = append(from, named.from)
+	}
+	options := t.optionsFor(e, host, routers)
+	t.noteVersions(options)
+	for _, f := range options {
+		from = append(from, f)
+		t.readOption(l, f)
+	}
+	var unknown []frame.Field
+	for _, f := range t.defaults(e.installation, "TLSStore", "tlsStore", "") {
+		if name := f.Get("defaultCertificate.secretName").Text(); name != "" {
+			t.Gateway(l.Gateway).DefaultCertificate = snapshot.Key{Namespace: f.Object().Namespace, Name: name}
+		}
+		for _, more := range f.Get("certificates").Items() {
+			key := snapshot.Key{Namespace: f.Object().Namespace, Name: more.Get("secretName").Text()}
+			if !slices.ContainsFunc(t.certificates, func(c certificate) bool { return c.secret == key }) {
+				t.certificates = append(t.certificates, certificate{secret: key})
+			}
+			if len(t.namesIn(key)) == 0 {
+				unknown = append(unknown, more)
+			}
+		}
+	}
+	if l.Secret = t.secretFor(host); l.Secret.Name != "" {
+		return from
+	}
+	for _, more := range unknown {
+		more.Differs("the hosts of this certificate are unknown, so it is not offered; add its Secret or its Certificate to the input")
+	}
+	if resolver != "" {
+		l.ACME = true
+		t.readResolver(e.installation, "certificatesresolvers."+resolver+".acme.")
+	}
+	return append(from, unknown...)
+}
+
+// defaults returns the specs with the name default: of objects, of the chart's values and of files.
+func (t *translation) defaults(in *installation, kind, inValues, inFile string) (all []frame.Field) {
+	for _, o := range t.Objects(kind) {
+		if o.Name == "default" {
+			all = append(all, o.Get("spec"))
+		}
+	}
+	for _, values := range t.Values() {
+		all = append(all, values.Get(inValues+".default"))
+	}
+	for _, file := range in.files {
+		all = append(all, file.Get(inFile+".default"))
+	}
+	return slices.DeleteFunc(all, func(f frame.Field) bool { return !f.Exists() })
+}
+
+// noteVersions takes the options of a host.
+func (t *translation) noteVersions(options []frame.Field) {
+	before := len(t.modern)
+	for _, f := range options {
+		if version := f.Get("minVersion"); version.Text() == "VersionTLS13" {
+			t.modern = append(t.modern, version)
+		}
+	}
+	t.anyOlder = t.anyOlder || len(options) == 0 || len(t.modern) < before+len(options)
+}
+
+// settleVersions demands TLS 1.3 if all hosts do.
+func (t *translation) settleVersions() {
+	for _, version := range t.modern {
+		if t.anyOlder {
+			version.Differs("TLS 1.2 is offered, too; tls.protocols of headgate.yaml holds for all hosts")
+		} else {
+			t.Set(version, "tls.protocols", "TLSv1.3")
+		}
+	}
+}
+
+// readOption moves a listener that demands client certificates to another Gateway, because a Gateway does so for a whole port.
+func (t *translation) readOption(l *frame.Listener, f frame.Field) {
+	if version := f.Get("minVersion"); version.Text() == "VersionTLS10" || version.Text() == "VersionTLS11" {
+		version.Differs("clients need TLS 1.2; tls.protocols of headgate.yaml can admit older ones for all hosts")
+	}
+	for key := range strings.FieldsSeq("maxVersion cipherSuites curvePreferences sniStrict alpnProtocols disableSessionTickets preferServerCipherSuites") {
+		if f.Get(key).Exists() {
+			f.Get(key).Note("the keys below tls in headgate.yaml decide this for all hosts")
+		}
+	}
+	if f.Object().Kind != "TLSOption" {
+		f.Get("labels").Use() // the chart puts them on the object
+		defer closeUnread(f)
+	}
+	secrets, namespace := f.Get("clientAuth.secretNames").Texts(), f.Object().Namespace
+	switch kind := f.Get("clientAuth.clientAuthType"); {
+	case kind.Text() == "NoClientCert" || !f.Get("clientAuth").Exists():
+	case kind.Text() != "RequireAndVerifyClientCert" || len(secrets) == 0 || l.Protocol != gatewayv1.HTTPSProtocolType:
+		kind.Close("only RequireAndVerifyClientCert with secretNames is converted, and only for HTTPS")
+	default:
+		base := l.Gateway
+		l.Gateway = strings.TrimPrefix(base+"-"+namespace+"-"+secrets[0], "-")
+		t.verifying[l.Gateway] = base
+		g, validation := t.Gateway(l.Gateway), &gatewayv1.FrontendTLSValidation{}
+		g.Namespace = namespace
+		for _, name := range secrets {
+			validation.CACertificateRefs = append(validation.CACertificateRefs, gatewayv1.ObjectReference{Kind: "Secret", Name: gatewayv1.ObjectName(name)})
+		}
+		g.Spec.TLS = &gatewayv1.GatewayTLSConfig{Frontend: &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: validation}}}
+	}
+}
+
+func (t *translation) readResolver(in *installation, prefix string) {
+	if email := in.get(prefix + "email"); email.value != "" {
+		t.Set(email.from, "acme.email", email.value)
+	}
+	if ca := in.get(prefix + "caserver"); ca.value != "" {
+		t.Set(ca.from, "acme.ca", ca.value)
+	}
+	switch dns, tls := in.get(prefix+"dnschallenge.provider"), in.get(prefix+"tlschallenge"); {
+	case dns.value == "cloudflare":
+		t.Set(dns.from, "acme.challenge", "dns-01")
+		t.Set(dns.from, "acme.dns.cloudflareTokenFile", "/etc/headgate/cloudflare-token")
+		t.Step("Put the API token of Cloudflare into /etc/headgate/cloudflare-token on each edge host, readable by the group headgate.")
+	case dns.value != "":
+		dns.from.Differs("names are checked on port 80; for this provider of DNS, write acme.dns.rfc2136 or acme.dns.hook")
+	case tls.on():
+		t.Set(tls.from, "acme.challenge", "tls-alpn-01")
+	}
+}

@@ -1,0 +1,121 @@
+// Package traefik converts the objects of Traefik 2 and 3. They become routers on entry points, as in Traefik, and each entry point
+// is then written as routes. It is pure.
+package traefik
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"headgate/gateway/snapshot"
+	"headgate/migrate/frame"
+)
+
+const (
+	annotationPrefix = "traefik.ingress.kubernetes.io/"
+	readTimeout      = "upstreams.readTimeout"
+)
+
+// Product describes Traefik.
+func Product() frame.Product {
+	p := frame.Product{
+		Name: "Traefik", Command: "traefik", Controllers: []string{"traefik.io/"}, Classes: []string{"traefik"},
+		Images: []string{"traefik:", "traefik@"}, Charts: []string{"traefik"}, Annotations: []string{annotationPrefix},
+		GuardingValues: strings.Fields("ports providers tlsOptions env volumes extraObjects globalArguments additional deployment.additional"),
+		ChartObjects:   chartObjects, Convert: convert, Table: table(),
+	}
+	for name := range strings.FieldsSeq("router.observability.* service.sticky.* service.n*") {
+		p.Tunes = append(p.Tunes, annotationPrefix+name)
+	}
+	balancing := strings.Fields("spec.routes.services.healthCheck spec.routes.services.passiveHealthCheck spec.routes.services.terminationDelay")
+	for _, group := range []string{"traefik.io", "traefik.containo.us"} {
+		for kind := range strings.FieldsSeq("IngressRoute IngressRouteTCP IngressRouteUDP Middleware MiddlewareTCP TraefikService ServersTransport TLSOption TLSStore") {
+			k := frame.Kind{Group: group, Kind: kind, Resource: strings.ToLower(kind) + "s", Routes: strings.HasPrefix(kind, "IngressRoute"), Tunes: balancing}
+			if kind == "ServersTransport" || kind == "TLSStore" {
+				k.Tunes = []string{"spec"}
+			}
+			p.Kinds = append(p.Kinds, k)
+		}
+	}
+	return p
+}
+
+func table() []frame.Row {
+	return []frame.Row{
+		{From: "IngressRoute, Ingress", To: "HTTPRoute", Note: "Rules of Traefik 2 and 3. `PathPrefix` `/api` also gets a pattern for `/apis`; where it is stripped, such paths are listed as different. Further matches keep the priorities. A negated header or host is not converted. Backends get a path as the client has spelled it"},
+		{From: "IngressRouteTCP, IngressRouteUDP", To: "TCPRoute, TLSRoute, UDPRoute", Note: "`ClientIP`, `ALPN` and a MiddlewareTCP close"},
+		{From: "`basicAuth`, `forwardAuth`, `ipAllowList`, `ClientIP`, `rateLimit`, `buffering`, `circuitBreaker`, `compress`", To: "EdgePolicy", Note: "Also in chains, entry points, `ExtensionRef` filters, and mounted YAML of the file provider"},
+		{From: "`headers`, `retry`, redirects, and middlewares for paths", To: "filters", Note: "A regular expression closes unless it replaces whole paths or literal prefixes"},
+		{From: "`errors`, `inFlightReq`, `grpcWeb`", To: "nothing", Note: "The route is served without them"},
+		{From: "annotations other than `router.*` and `service.*`", To: "nothing", Note: "Traefik 2 and 3 ignore them. One whose name suggests a check closes"},
+		{From: "plugins, `digestAuth`, `passTLSClientCert`", To: "a closed route"},
+		{From: "TraefikService, ServersTransport", To: "weights, mirrors, BackendTLSPolicy, `appProtocol`", Note: "`failover` and `highestRandomWeight` close. A rule for the `Content-Type` of gRPC with `scheme: h2c` becomes a GRPCRoute"},
+		{From: "TLSOption, TLSStore", To: "the Gateway", Note: "Hosts that demand client certificates get a Gateway of their own, and routes of Gateway API on such a listener close. Also from the Helm values and from files"},
+		{From: "entry points, certificate resolvers", To: "listeners, `trustedProxies`, `acme`", Note: "From the Deployment or the Helm values, which also give the chart's Gateway and `extraObjects`. Without them, the defaults of the chart are assumed. A file in TOML closes all routes if it may restrict them"},
+		{From: "configuration that is named, but not in the input", To: "closed routes", Note: "All routes close, since it may give an entry point middlewares: Helm values, `envFrom` of a Traefik without flags, and a ConfigMap or Secret that is mounted where Traefik reads its configuration. In a cluster, the running Deployment stands for the values"},
+	}
+}
+
+type translation struct {
+	*frame.Conversion
+	installations []*installation
+	// steps has each middleware that was read.
+	steps        map[string][]*step
+	certificates []certificate
+	// names has the hosts of the Secrets that were asked for.
+	names map[snapshot.Key][]string
+	// lists are settings whose values add up.
+	lists  map[string]*list
+	routes []*frame.Route
+	// verifying has, for each Gateway that asks for client certificates, the one beside which it stands.
+	verifying map[string]string
+	// plain has the ports of Services that some router speaks HTTP/1 to.
+	plain map[servicePort]bool
+	// modern are the fields that demand TLS 1.3, and anyOlder is set if some host admits less.
+	modern   []frame.Field
+	anyOlder bool
+	// idle says why the routers of a source may get no requests.
+	idle map[*frame.Object][]string
+}
+
+type list struct {
+	from   frame.Field
+	values []string
+}
+
+func (t *translation) collect(from frame.Field, key string, values ...string) {
+	if t.lists[key] == nil {
+		t.lists[key] = &list{from: from}
+	}
+	t.lists[key].values = slices.Compact(slices.Sorted(slices.Values(append(t.lists[key].values, values...))))
+}
+
+func convert(c *frame.Conversion) {
+	t := &translation{
+		Conversion: c, steps: map[string][]*step{}, lists: map[string]*list{}, idle: map[*frame.Object][]string{},
+		verifying: map[string]string{}, plain: map[servicePort]bool{}, names: map[snapshot.Key][]string{},
+	}
+	t.readInstallations()
+	for _, r := range c.Routes() {
+		t.extend(r)
+	}
+	for _, o := range slices.Concat(c.Objects("IngressRoute"), c.Objects("IngressRouteTCP"), c.Objects("IngressRouteUDP"), c.Ingresses()) {
+		t.readRoutes(o)
+	}
+	for _, in := range t.installations {
+		for _, e := range in.entryPoints {
+			t.serveRequests(e)
+			t.serveStreams(e)
+		}
+		t.configure(in)
+	}
+	t.addRoutes()
+	t.explainIdle()
+	t.settleVersions()
+	if t.lists[readTimeout] == nil {
+		c.Step("Traefik waits for a silent backend without limit, and headgate for 60s. If one needs longer, raise " + readTimeout + " in headgate.yaml, or give its rule timeouts.")
+	}
+	for _, key := range slices.Sorted(maps.Keys(t.lists)) {
+		c.Set(t.lists[key].from, key, t.lists[key].values...)
+	}
+}
