@@ -75,7 +75,7 @@ var libraries = map[string]string{
 	"github.com/yuin/gopher-lua/ast":      "sync/source/pluginfile", // and not the package above, which runs Lua
 	"github.com/yuin/gopher-lua/parse":    "sync/source/pluginfile",
 	"github.com/vishvananda/netlink":      "sync/answers sync/backend sync/nginx/nginxproc vip",
-	"golang.org/x":                        "cmd sync vip internal/rawio internal/tick",
+	"golang.org/x":                        "cmd migrate sync vip internal/rawio internal/tick",
 	"google.golang.org/protobuf":          "sync/telemetry/tracing sync/api/admin",
 }
 

@@ -18,7 +18,7 @@ func LookAt(tb testing.TB, folders ...string) {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	for _, name := range append([]string{"go.mod", "go.sum", "cmd", "gateway", "sync", "vip", "lua", "web/dist"}, folders...) {
+	for _, name := range append([]string{"go.mod", "go.sum", "cmd", "migrate", "gateway", "sync", "vip", "internal", "lua", "web/dist"}, folders...) {
 		if err := look(filepath.Join(root, name)); err != nil {
 			tb.Fatal(err)
 		}
