@@ -12,8 +12,8 @@ func (c conf) text(generation name) []byte {
 	c.main(w)
 	c.include(w, MainContext)
 	w.block(func() {
+		// multi_accept must stay off. With it, nginx does not rotate its workers, and one worker takes nearly all connections.
 		w.directive("worker_connections", number(c.settings.WorkerConnections))
-		w.lines("multi_accept on;")
 	}, "events")
 	w.block(func() {
 		c.lua(w, generation)

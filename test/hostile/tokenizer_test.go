@@ -236,7 +236,7 @@ func directiveNames() map[string][]string {
 	}
 	return map[string][]string{
 		"":       {"load_module", "user", "daemon", "worker_processes", "worker_rlimit_nofile", "pid", "error_log", "pcre_jit", "thread_pool", "events", "http"},
-		"events": {"worker_connections", "multi_accept"},
+		"events": {"worker_connections"},
 		"http": {"lua_package_path", "lua_package_cpath", "lua_shared_dict", "lua_regex_match_limit", "lua_malloc_trim", "lua_regex_cache_max_entries", "init_by_lua_block", "init_worker_by_lua_block",
 			"client_body_temp_path", "proxy_temp_path", "fastcgi_temp_path", "uwsgi_temp_path", "scgi_temp_path", "server_tokens", "sendfile", "request_pool_size", "limit_rate_after", "tcp_nopush", "tcp_nodelay",
 			"reset_timedout_connection", "keepalive_timeout", "keepalive_requests", "client_header_buffer_size", "client_header_timeout", "large_client_header_buffers",
