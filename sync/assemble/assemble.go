@@ -176,7 +176,6 @@ func Listeners(c config.Config) []model.Listener {
 func Served(listeners []model.Listener, can nginxproc.Features) []model.Listener {
 	served := slices.Clone(listeners)
 	for i, l := range served {
-		served[i].HTTP2 = l.HTTP2 && (l.Scheme == model.HTTPS || can.HTTP2Directive)
 		served[i].HTTP3 = l.HTTP3 && can.HTTP3
 	}
 	return served
