@@ -235,7 +235,7 @@ end
 
 --- Make the metatable of requests.
 -- @tparam table o ngx, get, body, re, response, config, state, router, upstreams, clients, bodies,
---   handover, append, header_list, find_header, country: see worker.lua
+--   handover, append, header_list, find_header, country: see init/parts/filtering.lua
 function _M.metatable(o)
     local request = { get = o.get, body_length = o.body, re = o.re, response = o.response }
     request.append, request.header_list = o.append, o.header_list

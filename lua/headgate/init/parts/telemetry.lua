@@ -1,0 +1,81 @@
+--- Creates the objects that observe requests: request IDs, metrics and, if enabled, the tracer.
+local ffi = require "ffi"
+local base = require "resty.core.base"
+
+local balancing = require "headgate.init.parts.balancing"
+local config = require "headgate.init.config"
+local core = require "headgate.init.parts.core"
+local metrics = require "headgate.telemetry.metrics"
+local request_fields = require "headgate.ffi.request_fields"
+local request_id = require "headgate.telemetry.request_id"
+local routing = require "headgate.init.parts.routing"
+local rule_hosts = require "headgate.route.matching.hosts"
+local traceparent = require "headgate.telemetry.traceparent"
+local tracing = require "headgate.telemetry.tracing"
+local traffic = require "headgate.telemetry.traffic"
+
+local ngx = ngx
+local dict = core.dict
+local steady = core.now
+local pause = core.yield
+local view = core.state
+local variables = core.variables
+local get = core.get
+local handed = core.handover
+local headers = core.headers
+local own_peers = balancing.peers
+local hosts = routing.hosts
+
+local own_ids = request_id.new({ set = variables.set, nginx = ffi.C })
+
+--- Seconds since the current request began, by the wall clock. From the functions behind
+-- ngx.now and ngx.req.start_time, which end in calls of a built-in (see variable.lua).
+local function request_age()
+    local seconds = ffi.C.ngx_http_lua_ffi_now()
+        - ffi.C.ngx_http_lua_ffi_req_start_time(base.get_request())
+    return seconds
+end
+
+--- When the current request began, likewise.
+local function request_start()
+    local seconds = ffi.C.ngx_http_lua_ffi_req_start_time(base.get_request())
+    return seconds
+end
+
+local on_a_listener = rule_hosts.label_finder({
+    dict = dict, state = view, hosts = hosts, now = steady,
+})
+
+--- Is the route or upstream of a metrics series still pushed?
+local function has_route(label)
+    local id = metrics.upstream_of(label)
+    if id then
+        return dict:get("upstream/" .. id) ~= nil
+    end
+    local host = hosts:get(metrics.host_of(label), view:stamp())
+    return host ~= nil and metrics.has_label(host, label)
+        or on_a_listener(metrics.host_of(label), label)
+end
+
+local own_metrics = metrics.new({
+    dict = ngx.shared.headgate_metrics, get = get, now = ngx.now,
+    numbers = variables, fields = request_fields, handover = handed,
+    age = request_age, peers = own_peers, exists = has_route,
+    traffic = config.metrics and traffic.new({ dict = ngx.shared.headgate_traffic, now = ngx.now }),
+    yield = pause,
+})
+
+local trace_ids = traceparent.generator()
+local tracer = config.tracing and tracing.new({
+    settings = config.tracing, dict = ngx.shared.headgate_traces, get = get, handover = handed,
+    req = ngx.req, ids = trace_ids, random = math.random, now = steady,
+    may_have = headers.may_have, append = variables.append, later = ngx.timer.at,
+    clock = tracing.clock, started = request_start, age = request_age,
+})
+
+return {
+    request_ids = own_ids,
+    metrics = own_metrics,
+    trace_ids = trace_ids,
+    tracer = tracer,
+}

@@ -1,0 +1,104 @@
+--- The phases after routing: running a route's filters, picking an endpoint, retrying, and the
+-- accounting at the end of a request.
+local ngx_balancer = require "ngx.balancer"
+
+local balancer = require "headgate.upstream.balancer"
+local balancing = require "headgate.init.parts.balancing"
+local calls = require "headgate.upstream.calls"
+local config = require "headgate.init.config"
+local core = require "headgate.init.parts.core"
+local filtering = require "headgate.init.parts.filtering"
+local framing = require "headgate.upstream.framing"
+local telemetry = require "headgate.init.parts.telemetry"
+local was_kept = require("headgate.ffi.peer").was_kept
+
+local ngx = ngx
+local view = core.state
+local get = core.get
+local handed = core.handover
+local status_now = core.status
+local own_peers = balancing.peers
+local upstreams = balancing.upstreams
+local own_tries = balancing.tries
+local own_cache = balancing.cache
+local spare = balancing.spare_try
+local own_metrics = telemetry.metrics
+local tracer = telemetry.tracer
+local own_bodies = filtering.bodies
+local own_filters = filtering.filters
+
+local _M = {}
+
+--- rewrite_by_lua after a failed try of a route with a backend policy.
+_M.retry = own_tries.retry
+
+--- balancer_by_lua of the pool of spare_try.lua.
+_M.balance_retry = spare.balance
+
+--- balancer_by_lua.
+_M.balance = balancer.new({
+    ngx = ngx, api = ngx_balancer, get = get, handover = handed, state = view,
+    upstreams = upstreams, spare = spare, policy_tries = own_tries, was_kept = was_kept,
+    claim = own_cache and own_cache.claim,
+})
+if tracer then
+    _M.balance = tracer.timed(_M.balance)
+end
+
+--- log_by_lua: the end of each request.
+function _M.log()
+    local id = handed.upstream()
+    local status = status_now()
+    if id then
+        own_peers:finished(id, status, get)
+    end
+    if config.metrics then
+        own_metrics:count(status)
+    end
+    if own_bodies then
+        own_bodies:leave()
+    end
+    if tracer then
+        tracer.finish(status)
+    end
+    handed.forget()
+end
+
+--- rewrite_by_lua and header_filter_by_lua of routes with filters, and their log_by_lua in explain.
+_M.run_steps = own_filters.run
+_M.filter_steps = own_filters.header
+_M.end_steps = own_filters.log
+
+--- body_filter_by_lua of routes with a filter that needs it.
+function _M.filter_body()
+    return own_filters.body() and ngx.ERROR or nil
+end
+
+--- server_rewrite_by_lua and log_by_lua of the server that passes on the proxy's own requests.
+_M.call, _M.end_call = calls.server({
+    ngx = ngx, get = get, state = view, upstreams = upstreams, peers = own_peers,
+    handover = handed, profiles = config.profiles, policy_tries = own_tries,
+})
+
+--- rewrite_by_lua of error pages: function(status).
+_M.error_page = own_filters.error
+
+--- rewrite_by_lua after a 500 of nginx, where a body may have outgrown its room.
+function _M.failed()
+    return ngx.exit(own_bodies:lacked_room() and 507 or 500)
+end
+
+--- log_by_lua of routes with filters.
+function _M.log_steps()
+    if config.log_phase then
+        _M.log()
+    end
+    own_filters.log()
+end
+
+--- header_filter_by_lua, where it is asked for.
+_M.check_answer = framing.new({
+    ngx = ngx, status = status_now, get = get, handover = handed,
+})
+
+return _M

@@ -1,0 +1,124 @@
+--- The start of a worker process, and the background work that it does once a second.
+local base = require "resty.core.base"
+
+local balancing = require "headgate.init.parts.balancing"
+local config = require "headgate.init.config"
+local core = require "headgate.init.parts.core"
+local errors = require "headgate.init.error_log"
+local heap = require "headgate.init.heap"
+local layout = require "headgate.ffi.layout"
+local load_number = require "headgate.init.load_number"
+local quic = require "headgate.listener.quic"
+local random = require "headgate.ffi.random"
+local siblings = require "headgate.control.siblings"
+local telemetry = require "headgate.init.parts.telemetry"
+
+local ngx = ngx
+local dict = core.dict
+local meta = core.meta
+local steady = core.now
+local pause = core.yield
+local own_report = core.report
+local own_counters = core.counters
+local view = core.state
+local variables = core.variables
+local group = core.group
+local own_peers = balancing.peers
+local upstreams = balancing.upstreams
+local spare = balancing.spare_try
+local own_ids = telemetry.request_ids
+local own_metrics = telemetry.metrics
+local trace_ids = telemetry.trace_ids
+local tracer = telemetry.tracer
+
+local _M = {}
+
+local shared_peers = ngx.shared.headgate_peers
+
+local own_heap = heap.new({
+    collect = collectgarbage, built = function() return view:decoded() end,
+})
+
+--- Is an upstream still pushed? If not, it is dropped from the cache: its runtime state is deleted,
+-- and the same upstream must get a new one if it comes back.
+local function pushed(id)
+    if dict:get("upstream/" .. id) then
+        return true
+    end
+    upstreams:forget(id)
+    return false
+end
+
+--- The background work of each second.
+local function tick()
+    own_heap:tick()
+    load_number.claim(meta, config.load)
+    own_peers:sweep(view:sweep() and pushed or nil, view.yield)
+    local now = steady()
+    local reaped = shared_peers:get("reaped")
+    -- The key has no TTL, which would follow the wall clock. It does no harm if two workers reap at
+    -- once.
+    if (not reaped or now - reaped >= 1) and shared_peers:safe_set("reaped", now) then
+        own_counters:reap(own_report.pid, siblings.new(io.open))
+    end
+end
+
+--- Check nginx's private structures. What needs one that differs stays off, and status shows that.
+local function check_structures()
+    for name, why in pairs(layout.check(base.get_request(), ngx.config.nginx_version)) do
+        own_report:failed("nginx/" .. name, why)
+        ngx.log(ngx.ERR, why)
+    end
+    if not layout.fits.variable then
+        variables.distrust()
+    end
+end
+
+--- init_worker_by_lua: start what each worker does beside requests.
+function _M.start()
+    own_report.pid = ngx.worker.pid()
+    own_report.generation = config.generation
+    own_metrics.pid = own_report.pid
+    math.randomseed(ngx.now() * 1000 + ngx.worker.pid())
+    own_ids.seed(random.bytes(16))
+    trace_ids.seed(random.bytes(24))
+    load_number.claim(meta, config.load)
+    own_counters:set_load(config.load)
+    if not own_counters:claim(own_report.pid, siblings.new(io.open)) then
+        ngx.log(ngx.WARN, "there are too many workers: this one counts its requests for itself")
+    end
+    own_heap:start()
+    ngx.timer.at(0, spare.tick)
+    local ok, err = ngx.timer.every(1, function(premature)
+        if not premature then
+            tick()
+        elseif config.http3 then
+            quic.leave()
+        end
+        own_report:write()
+        own_metrics:tick(premature)
+        if tracer then
+            tracer.flush()
+        end
+        if group then
+            group:flush()
+        end
+        spare.tick()
+    end)
+    if not ok then
+        ngx.log(ngx.ERR, "the timer of the worker: ", err)
+    end
+    check_structures()
+    view:refresh()
+    own_report:write()
+    -- One worker is enough. After a reload, its successor continues where it stopped.
+    if config.error_queue and ngx.worker.id() == 0 then
+        local queue = errors.new({
+            path = config.error_queue, write = function(text) io.stderr:write(text) end,
+            yield = pause,
+        })
+        ngx.timer.every(errors.SECONDS, function() queue:drain() end)
+    end
+end
+
+return _M
