@@ -11,7 +11,7 @@ import (
 
 	"headgate/cmd/headgate/scrapeconfig"
 	"headgate/sync/api/admin"
-	"headgate/sync/api/remotemetrics"
+	"headgate/sync/component/remotemetrics"
 )
 
 type scrapeFlags struct {

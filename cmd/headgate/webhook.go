@@ -12,8 +12,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"headgate/cmd/headgate/registration"
-	"headgate/sync/answers/webhook"
 	"headgate/sync/assemble"
+	"headgate/sync/component/webhook"
 	"headgate/sync/config"
 )
 

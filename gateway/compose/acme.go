@@ -119,7 +119,7 @@ func (h *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 		return id, hasTLS
 	}
 	h.order = &claim.Order{Name: name, Object: problem.ObjectOf(asker.served.Kind, asker.served.Meta), Field: asker.served.Object.RulesField()}
-	issued, _ := h.lookUp(claim.IssuedKey(name)) // sync/acme keeps only good ones
+	issued, _ := h.lookUp(claim.IssuedKey(name)) // sync/component/acme keeps only good ones
 	superseded := func(p problem.Problem) bool {
 		return p.Reason == problem.SecretNotFound || issued != nil && (p.Reason == problem.CertificateMismatch || p.Reason == problem.InvalidCertificate)
 	}

@@ -72,7 +72,7 @@ func (g *gatewayBuild) order(l *placedListener) {
 			continue
 		}
 		taken[name], g.seenSecrets[key] = true, struct{}{}
-		if cert, _ := g.readSecret(key); cert == nil { // sync/acme keeps only good ones
+		if cert, _ := g.readSecret(key); cert == nil { // sync/component/acme keeps only good ones
 			continue
 		}
 		if room -= 2*len(name) + len(`{"certificate":"@acme/","algorithm":"ECDSA","names":[""],"only":true},`); room < 0 {

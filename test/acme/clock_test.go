@@ -15,7 +15,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/sync/acme"
+	"headgate/sync/component/acme"
 	"headgate/sync/config"
 	"headgate/test/product"
 )

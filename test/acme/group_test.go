@@ -15,9 +15,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"headgate/sync/acme"
-	"headgate/sync/acme/replica"
 	"headgate/sync/api/admin"
+	"headgate/sync/component/acme"
+	"headgate/sync/component/acme/replica"
 	"headgate/test/cluster/harness"
 	"headgate/test/product"
 )

@@ -16,7 +16,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"headgate/sync/acme"
+	"headgate/sync/component/acme"
 	"headgate/test/product"
 )
 

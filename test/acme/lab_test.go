@@ -18,10 +18,10 @@ import (
 	"testing"
 	"time"
 
-	"headgate/sync/acme"
 	"headgate/sync/answers/certificates"
 	"headgate/sync/api"
 	"headgate/sync/api/admin"
+	"headgate/sync/component/acme"
 	"headgate/test/cluster/harness"
 	"headgate/test/hosts"
 	"headgate/test/pebble"

@@ -12,7 +12,7 @@ import (
 var order = strings.Fields(`
 	cmd migrate
 
-	sync/run sync/answers sync/assemble sync/acme sync/reconcile sync/status sync/source sync/stream sync/backend sync/nginx sync/telemetry
+	sync/run sync/answers sync/component sync/assemble sync/reconcile sync/status sync/source sync/stream sync/backend sync/nginx sync/telemetry
 	sync/api sync/group sync/gossip sync/config sync/host
 
 	vip vip/speaker vip/election
@@ -44,10 +44,10 @@ var apart = map[string]string{
 
 // libraries says which folders may import a library. An unlisted one is refused.
 var libraries = map[string]string{
-	"k8s.io/api":              "sync/acme/secrets cmd migrate sync/answers sync/status sync/source gateway/compose/composetest gateway/source gateway/snapshot",
-	"k8s.io/apimachinery":     "sync/acme/secrets cmd migrate sync/answers sync/status sync/source gateway/compose/composetest gateway/source gateway/snapshot gateway/ipam",
+	"k8s.io/api":              "sync/component/acme/secrets sync/component/webhook cmd migrate sync/answers sync/status sync/source gateway/compose/composetest gateway/source gateway/snapshot",
+	"k8s.io/apimachinery":     "sync/component/acme/secrets sync/component/webhook cmd migrate sync/answers sync/status sync/source gateway/compose/composetest gateway/source gateway/snapshot gateway/ipam",
 	"sigs.k8s.io/gateway-api": "cmd migrate sync/answers sync/status sync/source gateway/source gateway/filter gateway/snapshot",
-	"k8s.io/client-go":        "sync/acme/secrets cmd sync/answers/check sync/answers/bundle sync/status/kubestatus sync/source/kubewatch",
+	"k8s.io/client-go":        "sync/component/acme/secrets cmd sync/answers/check sync/answers/bundle sync/status/kubestatus sync/source/kubewatch",
 	"k8s.io/klog":             "sync/source/kubewatch",
 	"sigs.k8s.io/json":        "sync/source/manifests",
 	"sigs.k8s.io/yaml":        "cmd migrate sync/source gateway/compose/composetest gateway/filter/blocktest",
@@ -61,12 +61,12 @@ var libraries = map[string]string{
 	"github.com/google/renameio":          "internal/statefile",
 	"github.com/hashicorp/memberlist":     "sync/gossip",
 	"github.com/mdlayher":                 "sync/backend vip",
-	"github.com/libdns":                   "sync/acme/dns01",
-	"github.com/mholt/acmez":              "sync/acme",
-	"github.com/miekg/dns":                "sync/acme/dns01 sync/answers/check sync/backend/externalname",
+	"github.com/libdns":                   "sync/component/acme/dns01",
+	"github.com/mholt/acmez":              "sync/component/acme",
+	"github.com/miekg/dns":                "sync/component/acme/dns01 sync/answers/check sync/backend/externalname",
 	"github.com/oschwald":                 "sync/source/geoip",
 	"github.com/osrg/gobgp/v4/pkg/packet": "vip/bgp vip/bfd", // and not its server, which brings gRPC
-	"github.com/prometheus":               "sync/acme sync/run/vipd sync/answers/services sync/answers/webhook sync/api/admin sync/api/nginxmetrics sync/api/vipmetrics",
+	"github.com/prometheus":               "sync/component sync/run/vipd sync/answers/services sync/api/admin sync/api/nginxmetrics sync/api/vipmetrics",
 	"github.com/rogpeppe/go-internal":     "gateway/compose/composetest",
 	"github.com/spf13/cobra":              "cmd",
 	"github.com/spf13/pflag":              "cmd",

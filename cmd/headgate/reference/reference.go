@@ -16,12 +16,12 @@ import (
 	"headgate/gateway/filter/all"
 	"headgate/gateway/snippet"
 	"headgate/lua"
-	"headgate/sync/acme"
 	"headgate/sync/answers/services"
-	"headgate/sync/answers/webhook"
 	"headgate/sync/api/admin"
 	"headgate/sync/api/nginxmetrics"
 	"headgate/sync/api/vipmetrics"
+	"headgate/sync/component/acme"
+	"headgate/sync/component/webhook"
 	"headgate/sync/config"
 )
 

@@ -21,7 +21,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"headgate/gateway/snapshot"
-	"headgate/sync/answers/webhook"
+	"headgate/sync/component/webhook"
 )
 
 const (

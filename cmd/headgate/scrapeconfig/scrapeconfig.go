@@ -15,7 +15,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"headgate/gateway/textfile"
-	"headgate/sync/api/remotemetrics"
+	"headgate/sync/component/remotemetrics"
 )
 
 // Options are the flags of the command.

@@ -6,8 +6,8 @@ import (
 	"io/fs"
 	"os/exec"
 
-	"headgate/sync/acme"
-	"headgate/sync/acme/dns01"
+	"headgate/sync/component/acme"
+	"headgate/sync/component/acme/dns01"
 )
 
 // acmeFiles reads the files that acme names, and tells only of faults. The daemon needs most of them for an order, which may be months away.

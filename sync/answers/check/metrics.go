@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/sync/api/remotemetrics"
+	"headgate/sync/component/remotemetrics"
 )
 
 // remoteMetrics looks at the listener that Prometheus scrapes, if there is one.

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"headgate/gateway/snapshot"
-	"headgate/sync/source/pluginfolder"
+	"headgate/sync/component/pluginfolder"
 )
 
 // plugins parses the files in pluginDir. It says nothing if there are none.

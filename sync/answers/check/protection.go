@@ -13,6 +13,7 @@ import (
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/sync/assemble"
+	"headgate/sync/component/pluginfolder"
 	"headgate/sync/config"
 	"headgate/sync/config/compat"
 	"headgate/sync/host/account"
@@ -20,7 +21,6 @@ import (
 	"headgate/sync/source/lastgood"
 	"headgate/sync/source/manifests"
 	"headgate/sync/source/manifeststore"
-	"headgate/sync/source/pluginfolder"
 )
 
 // listTimeout bounds the reading of all objects of a cluster.

@@ -17,13 +17,13 @@ import (
 	"headgate/gateway/plan"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/sync/acme"
 	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
+	"headgate/sync/component/acme"
+	"headgate/sync/component/pluginfolder"
 	"headgate/sync/source/lastgood"
 	"headgate/sync/source/manifests"
 	"headgate/sync/source/manifeststore"
-	"headgate/sync/source/pluginfolder"
 )
 
 // Daemon is what can be asked while comparing.

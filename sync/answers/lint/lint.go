@@ -19,10 +19,10 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/sync/answers/routes"
 	"headgate/sync/assemble"
+	"headgate/sync/component/pluginfolder"
 	"headgate/sync/config"
 	"headgate/sync/config/compat"
 	"headgate/sync/source/manifests"
-	"headgate/sync/source/pluginfolder"
 )
 
 // Stdin is the name of the File that is standard input.

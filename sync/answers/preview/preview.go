@@ -16,16 +16,16 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/redact"
 	"headgate/lua"
-	"headgate/sync/acme"
 	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
+	"headgate/sync/component/acme"
+	"headgate/sync/component/pluginfolder"
 	"headgate/sync/config"
 	"headgate/sync/config/compat"
 	"headgate/sync/host/account"
 	"headgate/sync/nginx/defaultcert"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/source/manifests"
-	"headgate/sync/source/pluginfolder"
 )
 
 // Page is what was rendered.

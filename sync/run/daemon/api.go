@@ -11,8 +11,8 @@ import (
 	"headgate/sync/api"
 	"headgate/sync/api/admin"
 	"headgate/sync/api/audit"
-	"headgate/sync/api/remotemetrics"
 	"headgate/sync/api/spec"
+	"headgate/sync/component/remotemetrics"
 	"headgate/sync/gossip"
 )
 

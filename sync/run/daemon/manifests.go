@@ -11,10 +11,10 @@ import (
 	"headgate/sync/answers/apply"
 	"headgate/sync/answers/difference"
 	"headgate/sync/api/admin"
+	"headgate/sync/component/pluginfolder"
 	"headgate/sync/config"
 	"headgate/sync/source/lossguard"
 	"headgate/sync/source/manifeststore"
-	"headgate/sync/source/pluginfolder"
 	"headgate/sync/status/kubestatus"
 )
 

@@ -12,9 +12,9 @@ import (
 	"headgate/sync/api"
 	"headgate/sync/api/admin"
 	"headgate/sync/api/nginxmetrics"
-	"headgate/sync/api/remotemetrics"
 	"headgate/sync/api/vipclient"
 	"headgate/sync/api/vipmetrics"
+	"headgate/sync/component/remotemetrics"
 	"headgate/sync/config"
 	"headgate/sync/host/socket"
 )

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"headgate/gateway/snapshot"
-	"headgate/sync/acme/secrets"
 	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
+	"headgate/sync/component/acme/secrets"
 	"headgate/sync/config"
 	"headgate/sync/reconcile"
 	"headgate/sync/source/kubewatch"

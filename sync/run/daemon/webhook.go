@@ -5,9 +5,9 @@ import (
 	"net/netip"
 
 	"headgate/gateway/snapshot"
-	"headgate/sync/answers/webhook"
 	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
+	"headgate/sync/component/webhook"
 	"headgate/sync/config"
 )
 

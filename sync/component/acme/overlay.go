@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/internal/wakeup"
-	"headgate/sync/acme/replica"
+	"headgate/sync/component/acme/replica"
 )
 
 // overlay is what the loop gets of the records.

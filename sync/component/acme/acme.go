@@ -13,9 +13,9 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/snapshot"
 	"headgate/internal/wakeup"
-	"headgate/sync/acme/dns01"
-	"headgate/sync/acme/replica"
-	"headgate/sync/acme/secrets"
+	"headgate/sync/component/acme/dns01"
+	"headgate/sync/component/acme/replica"
+	"headgate/sync/component/acme/secrets"
 	"headgate/sync/config"
 )
 

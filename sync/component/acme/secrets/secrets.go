@@ -16,7 +16,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	typed "k8s.io/client-go/kubernetes/typed/core/v1"
 
-	"headgate/sync/acme/replica"
+	"headgate/sync/component/acme/replica"
 )
 
 const (

@@ -21,7 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/internal/statefile"
-	"headgate/sync/acme/replica"
+	"headgate/sync/component/acme/replica"
 )
 
 // challenges has this host answer the challenges that stand in the records, whichever host has ordered.

@@ -12,7 +12,7 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/pki"
-	"headgate/sync/acme/replica"
+	"headgate/sync/component/acme/replica"
 )
 
 // Managed is a name whose certificate ACME provides.

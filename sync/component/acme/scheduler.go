@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"headgate/sync/acme/replica"
+	"headgate/sync/component/acme/replica"
 )
 
 const (

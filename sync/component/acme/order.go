@@ -22,8 +22,8 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/pki"
-	"headgate/sync/acme/dns01"
-	"headgate/sync/acme/replica"
+	"headgate/sync/component/acme/dns01"
+	"headgate/sync/component/acme/replica"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
 )

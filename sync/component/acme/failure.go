@@ -13,7 +13,7 @@ import (
 
 	"github.com/mholt/acmez/v3/acme"
 
-	"headgate/sync/acme/dns01"
+	"headgate/sync/component/acme/dns01"
 	"headgate/sync/config"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"headgate/gateway/filter"
-	"headgate/sync/acme/replica"
+	"headgate/sync/component/acme/replica"
 	"headgate/sync/gossip"
 	"headgate/sync/host/socket"
 )

@@ -10,7 +10,7 @@ import (
 
 	"github.com/mholt/acmez/v3/acme"
 
-	"headgate/sync/acme/replica"
+	"headgate/sync/component/acme/replica"
 	"headgate/sync/config"
 )
 
