@@ -40,7 +40,7 @@ const bgpSettings = `bgp:
 // TestBGP takes two hosts from a release and ARP to this tree and BGP. The clients are behind a router from the start.
 func TestBGP(t *testing.T) {
 	variantOf(t, "the tests of test/bgp")
-	if *release == "0.1" || !kernelSince(t, 6, 5) {
+	if *release == "0.1" || *release == "0.2" && !kernelSince(t, 6, 5) {
 		t.Skip("it begins with TCP services: 0.1 has none, and 0.2 has none on Linux before 6.5")
 	}
 	if runApart(t) {

@@ -12,6 +12,7 @@ import (
 var releases = map[string]struct{ commit, version string }{
 	"0.1": {"db51b5235537a4ff5668c662ad70ac027d20f75a", "0.0.0+85.gdb51b5235537"},
 	"0.2": {"b0fddf53fa6caa53278034b58bcf822bc6efd429", "0.0.0+670.gb0fddf53fa6c"},
+	"0.3": {"97204fd189953042e4a4923c03c806bd392b6bc1", "0.3.0+1319.g97204fd18995"},
 }
 
 // buildPackages puts those of this tree and those of the release into the repository.

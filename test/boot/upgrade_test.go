@@ -63,7 +63,7 @@ func (p *pair) releaseServes(t *testing.T) {
 	}
 	serves(t, sharedAddress, bootLimit)
 	p.settled(t, p.hosts[0])
-	if *release == "0.1" || !kernelSince(t, 6, 5) {
+	if *release == "0.1" || *release == "0.2" && !kernelSince(t, 6, 5) {
 		t.Log("only the last upgrade has TCP load: 0.1 has no TCP services, and 0.2 has none on Linux before 6.5")
 		return
 	}
