@@ -27,6 +27,7 @@ RANDOM_PACKAGES = $$(git grep -lE '"(headgate/test/seed|pgregory.net/rapid)"' --
 # The fast level: every room, and of test/ what starts neither nginx nor an API server.
 FAST_PACKAGES = $$(go list ./... | grep -vE '^headgate/test/' ) ./test/arch/...
 
+.PHONY: test-integration test-system test-package need-root
 .PHONY: help run build package test test-boot test-kernel test-matrix test-traefik test-conformance test-cache-suite test-random-long test-chaos-long test-protection-long check lint go-lint unit arch lua-lint lua-test shell-lint generate \
 	generate-check vulncheck tidy-check testcluster testflannel testcollector testprovider testconformance deps clean fuzz bench-cpu bench-propagation bench-gateway \
 	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-idle bench-reach bench-l4 bench-soak bench-websockets bench-regex bench-webhook bench-policies
@@ -45,11 +46,33 @@ build: ## build bin/headgate
 package: ## build dist/headgate_<version>_{amd64,arm64}.{deb,rpm}; the same bytes wherever it is run (SIGNING_KEY=FILE signs them)
 	@packaging/build.sh
 
-test: ## run every test; installs and builds what is missing (root, Debian)
-	@scripts/test-all.sh
+# test/tiers/plan.go says what each of the three tiers runs. ONLY=REGEX picks some of its jobs.
+RUN_TIER = $(PLAIN) go run ./test/tiers -only '$(value ONLY)' $@
+
+test: ## run the unit tests, the Lua specs, the checks of the docs, and the binary with real nginx (no root needed)
+	@scripts/install-deps.sh test
+	@$(RUN_TIER)
+
+test-integration: need-root ## run the linters, the race detector, and the tests with an API server or a browser (root)
+	@scripts/install-deps.sh integration
+	@scripts/web-deps.sh
+	@$(RUN_TIER)
+
+test-system: need-root ## run the tests with booted hosts, several hosts and Debian's kernel (root, on an idle machine)
+	@scripts/install-deps.sh system
+	@scripts/web-deps.sh
+	@$(RUN_TIER)
+
+test-package: ## run one package with the seeds and flags of the tiers (PACKAGE=test/policy; TESTS=REGEX; RACE=1; FLAGS=…)
+	$(PLAIN) $(if $(RACE),CGO_ENABLED=1) go test -vet=off -v -count=1 -parallel 4 -timeout 30m $(if $(RACE),-race) \
+		-shuffle=$(subst random,on,$(or $(HEADGATE_TEST_SEED),1)) -run '$(value TESTS)' ./$(PACKAGE) $(FLAGS)
+
+need-root:
+	@[ "$$(id -u)" -eq 0 ] || { echo 'These tests need root. Run: sudo env "PATH=$$PATH" make $(MAKECMDGOALS)' >&2; exit 1; }
 
 test-conformance: ## run the official suite of Gateway API (root; TESTS=quick or REGEX; UPDATE=1 rewrites docs/conformance)
-	@scripts/install-deps.sh test
+	@scripts/install-deps.sh integration
+	@$(MAKE) testcluster testconformance
 	$(PLAIN) go test -vet=off -v -count=1 -timeout 30m ./test/conformance -tests '$(or $(TESTS),all)' -hosts $(or $(HOSTS),1) -suite-flags '$(FLAGS)' $(if $(UPDATE),-update)
 	$(if $(UPDATE),$(PLAIN) go generate ./test/conformance/...)
 
@@ -58,42 +81,44 @@ test-cache-suite: ## run npm's http-cache-tests against the response cache and p
 	$(PLAIN) go test -vet=off -v -count=1 ./test/policy -run TestCacheSuite -cache-suite '$(CURDIR)/build/http-cache-tests/node_modules/http-cache-tests'
 
 test-boot: ## boot hosts (systemd-nspawn), install the package and try what an administrator does (root; DEBIAN=13; FROM=0.1, the release to upgrade from; TESTS=REGEX)
-	@scripts/install-deps.sh test
+	@scripts/install-deps.sh system
 	@$(MAKE) testcluster
-	$(PLAIN) go test -vet=off -v -count=1 -timeout 40m ./test/boot -variants -run '$(TESTS)' $(if $(DEBIAN),-debian $(DEBIAN)) $(if $(FROM),-from $(FROM))
+	$(PLAIN) go test -vet=off -v -count=1 -timeout 40m -parallel 4 ./test/boot -variants -run '$(TESTS)' $(if $(DEBIAN),-debian $(DEBIAN)) $(if $(FROM),-from $(FROM))
 
 test-kernel: ## run the tests of the kernel side in qemu, under Debian's own kernel (KERNEL=6.12 for another; PACKAGES=REGEX, TESTS=REGEX)
-	@scripts/install-deps.sh test
+	@scripts/install-deps.sh system
 	@scripts/test-kernel.sh $(KERNEL)
 
-test-matrix: ## run the variants that `make test` leaves out: kernel 6.12, all firewalls, the newest Ansible, more of the rpm, Debian 13, release 0.1
+test-matrix: need-root testcluster ## run the variants that CI leaves out: kernel 6.12, all firewalls, the newest Ansible, more of the rpm, Debian 13, releases 0.1 and 0.2
 	@$(MAKE) test-kernel KERNEL=6.12
 	$(PLAIN) go test -vet=off -count=1 -timeout 30m ./test/doctor -run TestFirewalls -all-firewalls
 	$(PLAIN) go test -vet=off -count=1 -timeout 30m ./test/acme -run TestThreeHosts -names 500
 	$(PLAIN) go test -vet=off -count=1 ./test/rehash -run TestConnectionsSurvive/one -hosts 16
 	$(PLAIN) go test -vet=off -v -count=1 -timeout 30m ./test/ansible -skip Linter -newest
-	@$(MAKE) test-boot TESTS='RPM|OpenResty|Certificates|BGP'
+	@$(MAKE) test-boot FROM=0.2 TESTS='TestUpgrade|RPM|OpenResty|Certificates|BGP'
 	@$(MAKE) test-boot DEBIAN=13
 	@$(MAKE) test-boot FROM=0.1 TESTS=TestUpgrade
 	@$(MAKE) test-traefik
 
-test-traefik: ## compare a conversion with the real Traefik (root; needs traefik on the PATH, or micromamba)
+test-traefik: testcluster ## compare a conversion with the real Traefik (root; needs traefik on the PATH, or micromamba)
 	@command -v traefik >/dev/null || test -x bin/traefik/bin/traefik || micromamba create -y -p $(CURDIR)/bin/traefik -c conda-forge traefik || \
 		{ echo "put traefik on the PATH, or install micromamba, which fetches it" >&2; exit 1; }
 	PATH="$$PATH:$(CURDIR)/bin/traefik/bin" $(PLAIN) go test -vet=off -count=1 -tags traefik ./test/migration -run TestBesideTheRealTraefik
 
 test-random-long: ## run all packages with random tests with fresh seeds, ten times (root; ROUNDS=N)
-	@scripts/install-deps.sh test
+	@$(MAKE) deps testcluster testflannel testcollector testprovider
 	for _ in $$(seq $(or $(ROUNDS),10)); do \
 		HEADGATE_TEST_SEED=random RAPID_SEED=0 $(PLAIN) go test -vet=off -count=1 -shuffle=on -p 1 -timeout 40m $(RANDOM_PACKAGES); \
 	done
 
 test-chaos-long: ## kill random parts for five minutes under load (HEADGATE_CHAOS=20m for longer)
-	@scripts/install-deps.sh test
+	@scripts/install-deps.sh integration
+	@$(MAKE) testcluster
 	HEADGATE_CHAOS=$${HEADGATE_CHAOS:-5m} $(PLAIN) go test -vet=off -v -count=1 -timeout 2h -run 'TestChaos/random_kills' ./test/chaos
 
 test-protection-long: ## test with fresh seeds that protected paths stay protected, for an hour (root; FOR=10m for another time)
-	@scripts/install-deps.sh test
+	@scripts/install-deps.sh integration
+	@$(MAKE) testcluster
 	$(PLAIN) go test -vet=off -v -count=1 -timeout 0 ./test/protection -for $(or $(FOR),1h)
 
 check: lint lua-test unit ## run the fast levels: lint, unit, arch, Lua (warm: under two minutes)
@@ -101,8 +126,9 @@ check: lint lua-test unit ## run the fast levels: lint, unit, arch, Lua (warm: u
 lint: lua-lint shell-lint web-lint go-lint ## run golangci-lint, luacheck, shellcheck, tsc and Biome
 
 go-lint:
-	export $(PLAIN); lint="$$($(TOOL) -n golangci-lint) run --allow-parallel-runners"; status=0; \
+	export $(PLAIN) GOGC=300; lint="$$($(TOOL) -n golangci-lint) run --allow-parallel-runners"; status=0; \
 	$$lint ./... || status=1; \
+	scripts/lint-line-length.sh || status=1; \
 	for module in testflannel testcollector testprovider testconformance; do (cd test/$$module && $$lint --disable forbidigo ./...) || status=1; done; \
 	exit $$status
 
@@ -124,7 +150,7 @@ shell-lint:
 	shellcheck --severity=warning .ci/run $$(git ls-files -co --exclude-standard '*.sh')
 
 # Without -shuffle, Go skips packages whose inputs have not changed; without -race, it reuses what lint
-# has compiled. `make test` has both. Lint includes vet. -short: a fifth of the rounds of property tests.
+# has compiled. The tiers have both. Lint includes vet. -short: a fifth of the rounds of property tests.
 unit:
 	$(PLAIN) go test -vet=off -short $(FAST_PACKAGES)
 
@@ -171,19 +197,19 @@ testconformance: ## build bin/testconformance, the official suite of Gateway API
 	@test/testconformance/build.sh
 
 bench-cpu: ## measure CPU time and latency a request beside static nginx and HAProxy (root; QUICK=1: short; FEATURES=1: cost of annotations)
-	@scripts/install-deps.sh test
+	@scripts/install-deps.sh bench
 	@$(MAKE) build
 	$(PLAIN) go build -o bin/bench-cpu ./bench/cpu
 	@bin/bench-cpu $(if $(FEATURES),-features)
 
 bench-propagation: ## measure how fast a change in a real API server is served (root; QUICK=1: short)
-	@scripts/install-deps.sh test
+	@scripts/install-deps.sh bench
 	@$(MAKE) build testcluster
 	$(PLAIN) go build -o bin/bench-propagation ./bench/propagation
 	@bin/bench-propagation
 
 bench-gateway: ## measure changes among 5,000 HTTPRoutes, and a request beside one of an Ingress (root; QUICK=1: short)
-	@scripts/install-deps.sh test
+	@scripts/install-deps.sh bench
 	@$(MAKE) build testcluster
 	$(PLAIN) go build -o bin/bench-cpu ./bench/cpu
 	$(PLAIN) go build -o bin/bench-propagation ./bench/propagation
@@ -191,79 +217,79 @@ bench-gateway: ## measure changes among 5,000 HTTPRoutes, and a request beside o
 	@bin/bench-propagation -cpu bin/bench-gateway-cpu.txt -gateway "$$(go list -m -f '{{.Dir}}' sigs.k8s.io/gateway-api)/config/crd/standard"
 
 bench-policies: ## measure changes among 1,000 policies with 100,000 API keys (root; QUICK=1: short)
-	@scripts/install-deps.sh test
+	@scripts/install-deps.sh bench
 	@$(MAKE) build testcluster
 	$(PLAIN) go build -o bin/bench-propagation ./bench/propagation
 	@bin/bench-propagation -policies packaging/crd.yaml
 
 bench-webhook: ## measure how long the admission webhook takes among 10,000 Ingresses (root; QUICK=1: short)
-	@scripts/install-deps.sh test
+	@scripts/install-deps.sh bench
 	@$(MAKE) build testcluster
 	$(PLAIN) go build -o bin/bench-webhook ./bench/webhook
 	@bin/bench-webhook
 
 bench-churn: ## measure what clients notice while endpoints come and go (root; QUICK=1: short)
-	@scripts/install-deps.sh test
+	@scripts/install-deps.sh bench
 	@$(MAKE) build testcluster
 	$(PLAIN) go build -o bin/bench-churn ./bench/churn
 	@bin/bench-churn
 
 bench-rollout: ## measure failed requests during rollouts of a Deployment (root; QUICK=1: short)
-	@scripts/install-deps.sh test
+	@scripts/install-deps.sh bench
 	@$(MAKE) build testcluster
 	$(PLAIN) go build -o bin/bench-rollout ./bench/rollout
 	@bin/bench-rollout
 
 bench-restart: ## measure what clients notice of restarts and reloads (root; QUICK=1: short)
-	@scripts/install-deps.sh test
+	@scripts/install-deps.sh bench
 	@$(MAKE) build
 	$(PLAIN) go build -o bin/bench-restart ./bench/restart
 	@bin/bench-restart
 
 bench-scale: ## measure memory and times up to 50,000 routes (root; QUICK=1: short)
-	@scripts/install-deps.sh test
+	@scripts/install-deps.sh bench
 	@$(MAKE) build testcluster
 	$(PLAIN) go build -o bin/bench-scale ./bench/scale
 	@bin/bench-scale
 
 bench-vip: ## measure what clients notice of VIP failovers, beside keepalived (root; QUICK=1: short)
-	@scripts/install-deps.sh test
+	@scripts/install-deps.sh bench
 	@$(MAKE) build
 	$(PLAIN) go build -o bin/bench-vip ./bench/vip
 	@bin/bench-vip
 
 bench-idle: ## measure CPU time and wake-ups of an idle host of a pair (root; QUICK=1: short)
-	@scripts/install-deps.sh test
+	@scripts/install-deps.sh bench
 	@$(MAKE) build
 	$(PLAIN) go build -o bin/bench-idle ./bench/idle
 	@bin/bench-idle
 
 bench-reach: ## measure how fast a dead node or a blocked pod network is left (root; QUICK=1: short)
-	@scripts/install-deps.sh test
+	@scripts/install-deps.sh bench
 	@$(MAKE) build testcluster testflannel
 	$(PLAIN) go build -o bin/bench-reach ./bench/reach
 	@bin/bench-reach
 
 bench-l4: ## measure TCP services beside nginx stream, HAProxy and Go splice (root; QUICK=1: short)
-	@scripts/install-deps.sh test
+	@scripts/install-deps.sh bench
 	@$(MAKE) build
 	$(PLAIN) go build -o bin/bench-l4 ./bench/l4
 	@bin/bench-l4
 
 bench-soak: ## count failed requests and measure the growth of memory in 30 minutes of load and changes (root; QUICK=1: short)
-	@scripts/install-deps.sh test
+	@scripts/install-deps.sh bench
 	@$(MAKE) build testcluster
 	$(PLAIN) go build -o bin/bench-soak ./bench/soak
 	@bin/bench-soak
 
 bench-websockets: ## measure the memory for 100,000 idle WebSockets (root, 12 GiB free; QUICK=1: short)
-	@scripts/install-deps.sh test
+	@scripts/install-deps.sh bench
 	@$(MAKE) build
 	$(PLAIN) go build -o bin/bench-websockets ./bench/websockets
 	@bin/bench-websockets
 
 bench-regex: ## measure how long bad regular expressions hold a worker (root; QUICK=1: short; NGINX=path: another nginx)
-	@scripts/install-deps.sh test
+	@scripts/install-deps.sh bench
 	@$(MAKE) build
 	$(PLAIN) go build -o bin/bench-regex ./bench/regex
 	@bin/bench-regex
@@ -272,8 +298,8 @@ bench-dashboard: deps ## measure the first paint at 50,000 routes, and the cost 
 	@$(MAKE) build
 	@cd web && HEADGATE_TEST_BINARY="$(CURDIR)/bin/headgate" unshare --net sh -c 'ip link set lo up && node_modules/.bin/playwright test --project=bench'
 
-deps: ## install the Debian and npm packages of `make run` and `make test`
-	@scripts/install-deps.sh test
+deps: ## install the Debian and npm packages of all tests and benchmarks
+	@scripts/install-deps.sh all
 	@scripts/web-deps.sh
 
 clean: ## remove what was built

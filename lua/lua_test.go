@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"headgate/test/needs"
 )
 
 func TestWrite(t *testing.T) {
@@ -72,12 +74,7 @@ func TestBuild(t *testing.T) {
 // reload fails.
 func TestEveryFileCompiles(t *testing.T) {
 	luajit, err := exec.LookPath("luajit")
-	if err != nil {
-		if os.Getenv("CI") != "" {
-			t.Fatal(err)
-		}
-		t.Skipf("needs luajit: %v", err)
-	}
+	needs.OrSkip(t, err)
 	dir := t.TempDir()
 	if err := Write(dir); err != nil {
 		t.Fatal(err)

@@ -1,9 +1,13 @@
 #!/usr/bin/env bash
-# Installs the Debian packages that headgate needs on this machine. Idempotent:
-# with nothing missing it only looks and needs neither root nor the network.
+# Installs the Debian packages that one make target needs. If nothing is missing, it needs neither root nor the network.
+# An ordinary user installs through sudo; without sudo, the script prints the command for root.
 #
-#   scripts/install-deps.sh run    what `make run` needs: nginx with Lua, curl, openssl
-#   scripts/install-deps.sh test   that, and what `make test` and the benchmarks need on top
+#   scripts/install-deps.sh run           for `make run`: nginx with Lua, curl and openssl
+#   scripts/install-deps.sh test          for `make test`
+#   scripts/install-deps.sh integration   for `make test-integration`
+#   scripts/install-deps.sh system        for `make test-system`
+#   scripts/install-deps.sh bench         for the benchmarks
+#   scripts/install-deps.sh all
 set -euo pipefail
 
 root=$(cd "$(dirname "$0")/.." && pwd)
@@ -17,20 +21,20 @@ run_packages=(
 luajit=luajit2
 if grep -qsx 'VERSION_CODENAME=trixie' /etc/os-release; then luajit=luajit; fi
 test_packages=(
-  gcc libc6-dev util-linux shellcheck
-  "$luajit" lua-check lua-busted wrk valgrind
-  haproxy libnginx-mod-stream keepalived nftables iptables ipvsadm
+  "$luajit" lua-busted gcc libc6-dev
   libnginx-mod-http-modsecurity modsecurity-crs libnginx-mod-http-brotli-filter
+)
+integration_packages=(util-linux nftables shellcheck lua-check wrk valgrind haproxy chromium fonts-liberation prometheus)
+system_packages=(
+  iptables ipvsadm knot frr bird2 qemu-system-x86
   ansible-core ansible-lint openssh-client
   systemd-container mmdebstrap debian-archive-keyring lintian dpkg-dev createrepo-c gpg gpg-agent
-  qemu-system-x86
-  chromium fonts-liberation
-  prometheus knot frr bird2
 )
+bench_packages=(util-linux wrk valgrind haproxy libnginx-mod-stream keepalived nftables iptables ipvsadm frr bird2)
 # A Node from elsewhere brings its own npm, and conflicts with Debian's packages.
-command -v node >/dev/null || test_packages+=(nodejs)
-command -v npm >/dev/null || test_packages+=(npm)
-command -v kubectl >/dev/null || test_packages+=(kubernetes-client)
+command -v node >/dev/null || integration_packages+=(nodejs)
+command -v npm >/dev/null || integration_packages+=(npm)
+command -v kubectl >/dev/null || integration_packages+=(kubernetes-client)
 
 say() { printf 'install-deps: %s\n' "$*"; }
 die() { printf 'install-deps: %s\n' "$*" >&2; exit 1; }
@@ -107,13 +111,19 @@ stop_new() {
   done
 }
 
+packages=("${run_packages[@]}")
 case "${1:-}" in
-  run) packages=("${run_packages[@]}") ;;
-  test) packages=("${run_packages[@]}" "${test_packages[@]}") ;;
-  *) die "say what for: 'run' or 'test'" ;;
+  run) ;;
+  test) packages+=("${test_packages[@]}") ;;
+  integration) packages+=("${test_packages[@]}" "${integration_packages[@]}") ;;
+  system) packages+=("${test_packages[@]}" "${integration_packages[@]}" "${system_packages[@]}") ;;
+  bench) packages+=("${test_packages[@]}" "${bench_packages[@]}") ;;
+  all) packages+=("${test_packages[@]}" "${integration_packages[@]}" "${system_packages[@]}" "${bench_packages[@]}") ;;
+  *) die "name what to install for: run, test, integration, system, bench or all" ;;
 esac
 
-require_go
+# Only make needs Go. When root installs on behalf of a user, Go is often not on its PATH.
+[ -z "${MAKELEVEL:-}" ] || require_go
 require_debian
 
 missing=()
@@ -124,8 +134,15 @@ if [ ${#missing[@]} -eq 0 ]; then
   exit 0
 fi
 
-[ "$(id -u)" -eq 0 ] ||
-  die "packages are missing (${missing[*]}) and only root can install them: run this as root"
+if [ "$(id -u)" -ne 0 ]; then
+  say "these packages are missing: ${missing[*]}"
+  # sudo can ask for a password only on a terminal.
+  if command -v sudo >/dev/null && { sudo -n true 2>/dev/null || { [ -t 0 ] && sudo -v; }; }; then
+    exec sudo "$root/scripts/install-deps.sh" "$1"
+  fi
+  die "run this command as root, and then try again: $root/scripts/install-deps.sh $1"
+fi
+export PATH=$PATH:/usr/sbin:/sbin # dpkg needs them, and su does not add them
 
 new=()
 for name in nginx haproxy keepalived prometheus knot; do

@@ -40,6 +40,12 @@ if [ "${1:-}" = --in-guest ]; then
   exit "$status"
 fi
 
+if [ "$(dpkg --print-architecture)" != amd64 ]; then
+  echo "skipped: the tests under Debian's kernel run only on amd64"
+  [ "${CI:-}" != true ]
+  exit
+fi
+
 kernel=$(scripts/debian-kernel.sh "${1:-}")
 binaries=$(mktemp -d)
 trap 'rm -rf "$binaries"' EXIT

@@ -6,16 +6,13 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"headgate/test/needs"
 )
 
 // TestWhose: root stays root where nobody else can leave anything, and where nobody else could do the work.
 func TestWhose(t *testing.T) {
-	if os.Geteuid() != 0 {
-		if os.Getenv("CI") == "true" {
-			t.Fatal("CI runs the tests as root")
-		}
-		t.Skip("only root may become somebody else")
-	}
+	needs.OrSkip(t, needs.Root()) // only root may become somebody else
 	const somebody = 4711
 	folder := func(uid int) string {
 		dir := t.TempDir()

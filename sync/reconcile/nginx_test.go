@@ -29,6 +29,7 @@ import (
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/nginx/statelog"
+	"headgate/test/needs"
 )
 
 // site is a loop with a real nginx, its real Lua and a real state log. Routes have no backends: a
@@ -70,12 +71,7 @@ func (l *logText) String() string {
 func newSite(t *testing.T) *site {
 	t.Helper()
 	inst, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: os.Getenv("HEADGATE_TEST_PROXY")})
-	if err != nil {
-		if os.Getenv("CI") == "true" {
-			t.Fatal(err)
-		}
-		t.Skipf("no proxy on this machine: %v", err) // an editor's machine; CI has one
-	}
+	needs.OrSkip(t, err)
 	dir, err := os.MkdirTemp("", "hg") //nolint:usetesting // a socket's path has at most 107 bytes
 	if err != nil {
 		t.Fatal(err)

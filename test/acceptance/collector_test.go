@@ -29,7 +29,7 @@ func startCollector(t *testing.T) *collector {
 	t.Helper()
 	product.LookAt(t, "test/testcollector")
 	c := &collector{address: product.FreeAddress(t)}
-	cmd := exec.Command("../../bin/testcollector", c.address)
+	cmd := exec.Command(product.Program(t, "testcollector"), c.address)
 	cmd.Stdout, cmd.Stderr = &c.output, os.Stderr
 	input, err := cmd.StdinPipe()
 	if err == nil {

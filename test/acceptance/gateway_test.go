@@ -24,7 +24,7 @@ import (
 	"headgate/test/seed"
 )
 
-func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate, "testcollector")) }
+func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
 // gateway is one running headgate with its proxy.
 type gateway struct {

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/needs"
 	"headgate/test/product"
 )
 
@@ -14,6 +15,8 @@ func needDebianModule(t *testing.T, name string) {
 	if len(product.ProxyVariables()) > 0 {
 		t.Skipf("Debian's %s module fits Debian's nginx only, and HEADGATE_TEST_PROXY names another", name)
 	}
+	file := map[string]string{"ModSecurity": "ngx_http_modsecurity_module.so", "Brotli": "ngx_http_brotli_filter_module.so"}[name]
+	needs.OrSkip(t, needs.File("/usr/lib/nginx/modules/"+file, "make deps"))
 }
 
 // startInspecting serves crs.test with the Core Rule Set, base.test without it, and plain.test without ModSecurity.

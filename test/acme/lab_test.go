@@ -24,11 +24,13 @@ import (
 	"headgate/sync/component/acme"
 	"headgate/test/cluster/harness"
 	"headgate/test/hosts"
+	"headgate/test/needs"
 	"headgate/test/pebble"
 	"headgate/test/product"
 )
 
 func TestMain(m *testing.M) {
+	needs.OrSkipPackage(needs.Programs("/usr/sbin/knotd"))
 	pebble.Hurry()
 	harness.Main(m, product.Headgate)
 }

@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"headgate/test/ansible/newest"
+	"headgate/test/needs"
 	"headgate/test/product"
 )
 
@@ -29,14 +30,7 @@ func TestMain(m *testing.M) { product.Main(m, &binary) }
 func collections(t *testing.T, tools ...string) string {
 	t.Helper()
 	product.LookAt(t, "ansible")
-	for _, tool := range tools {
-		if _, err := exec.LookPath(tool); err != nil {
-			if os.Getenv("CI") == "true" {
-				t.Fatalf("%s is missing: scripts/install-deps.sh test installs it", tool)
-			}
-			t.Skipf("%s is missing: run scripts/install-deps.sh test", tool)
-		}
-	}
+	needs.OrSkip(t, needs.Programs(tools...))
 	dir := t.TempDir()
 	if err := os.CopyFS(filepath.Join(dir, "ansible_collections", "headgate", "edge"), os.DirFS("../../ansible")); err != nil {
 		t.Fatal(err)

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/needs"
 	"headgate/test/netns"
 	"headgate/test/product"
 	"headgate/test/vip/lab"
@@ -14,7 +15,10 @@ import (
 
 var headgate string
 
-func TestMain(m *testing.M) { product.Main(m, &headgate) }
+func TestMain(m *testing.M) {
+	needs.OrSkipPackage(needs.Programs("/usr/sbin/bird", "/usr/lib/frr/bgpd"))
+	product.Main(m, &headgate)
+}
 
 // TestBGP shares what the hosts serve between its tests.
 func TestBGP(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/needs"
 	"headgate/test/netns"
 	"headgate/test/product"
 )
@@ -184,11 +185,18 @@ func (h *host) boot(t *testing.T, l lab) {
 
 func (h *host) awaitBoot(t *testing.T) {
 	t.Helper()
-	eventually(t, bootLimit, h.name+" to boot", func() bool {
+	err := product.Poll(bootLimit, func() error {
 		out, _ := h.run(t.Context(), "systemctl", "is-system-running")
-		state := strings.TrimSpace(out)
-		return state == "running" || state == "degraded"
+		if state := strings.TrimSpace(out); state != "running" && state != "degraded" {
+			return fmt.Errorf("%s has not booted within %s: %s", h.name, bootLimit, state)
+		}
+		return nil
 	})
+	// Once headgate is installed, its units may be what holds up the boot.
+	if _, notInstalled := os.Stat(h.path("/usr/bin/headgate")); err != nil && notInstalled != nil {
+		needs.SetupTimedOut(t, err)
+	}
+	product.Must(t, err)
 }
 
 // leader is the host's PID 1, in our namespace; 0 when there is none.

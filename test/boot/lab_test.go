@@ -6,6 +6,7 @@ package boot
 import (
 	"bytes"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -20,12 +21,13 @@ import (
 
 	"headgate/test/ansible/newest"
 	"headgate/test/cluster/harness"
+	"headgate/test/needs"
 	"headgate/test/netns"
 )
 
 var (
 	debian   = flag.String("debian", "12", "the release of Debian that the hosts run: 12 or 13")
-	release  = flag.String("from", "0.2", "the release of headgate that is upgraded: 0.1 or 0.2")
+	release  = flag.String("from", "0.3", "the release of headgate that is upgraded: 0.1, 0.2 or 0.3")
 	variants = flag.Bool("variants", false, "also run the tests that repeat another one with the rpm or with OpenResty")
 )
 
@@ -42,7 +44,7 @@ func TestMain(m *testing.M) {
 	flag.Parse()
 	oldVersion, newVersion = releases[*release].version, os.Getenv("PACKAGE_VERSION")
 	if oldVersion == "" || suites[*debian] == "" {
-		fmt.Fprintf(os.Stderr, "-debian %s -from %s: write 12 or 13, and 0.1 or 0.2\n", *debian, *release)
+		fmt.Fprintf(os.Stderr, "-debian %s -from %s: write 12 or 13, and 0.1, 0.2 or 0.3\n", *debian, *release)
 		os.Exit(2)
 	}
 	if os.Getenv(labFolder) != "" {
@@ -52,13 +54,8 @@ func TestMain(m *testing.M) {
 }
 
 func prepareAndRun(m *testing.M) int {
-	if why := missing(); why != "" {
-		fmt.Fprintln(os.Stderr, "skipped:", why)
-		if os.Getenv("CI") == "true" {
-			return 1
-		}
-		return 0
-	}
+	needs.OrSkipPackage(needs.Root(), enoughTime(), needs.File("../../bin/testcluster", "make testcluster"),
+		needs.Programs("systemd-nspawn", "mmdebstrap", "dpkg-scanpackages", "createrepo_c", "ansible-playbook", "ssh", "ip", "gpg", "gpg-agent"))
 	dir, err := os.MkdirTemp("", "headgate-boot-")
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -73,17 +70,12 @@ func prepareAndRun(m *testing.M) int {
 	return m.Run()
 }
 
-// missing says why no host can be booted here; "" when it can.
-func missing() string {
-	if os.Geteuid() != 0 {
-		return "booting hosts needs root"
+// enoughTime returns an error under the default timeout of `go test`, which would kill the tests half-way.
+func enoughTime() error {
+	if flag.Lookup("test.timeout").Value.String() == (10 * time.Minute).String() {
+		return errors.New("booted hosts need more than the default timeout of go test: run `make test-boot`")
 	}
-	for _, tool := range []string{"systemd-nspawn", "mmdebstrap", "dpkg-scanpackages", "createrepo_c", "ansible-playbook", "ssh", "ip", "gpg", "gpg-agent"} {
-		if _, err := exec.LookPath(tool); err != nil {
-			return tool + " is not installed: scripts/install-deps.sh test"
-		}
-	}
-	return ""
+	return nil
 }
 
 // runApart runs the calling test beside the others, in a process with a network namespace and a lab of its own. In that process it

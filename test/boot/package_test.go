@@ -10,8 +10,8 @@ import (
 )
 
 // TestThePackageIsReproducible compares two builds of one version: from two folders, with another umask and time zone.
+// It is not parallel, so that it compiles before any host boots.
 func TestThePackageIsReproducible(t *testing.T) {
-	t.Parallel()
 	other := common.rebuild(t, newVersion, "umask 077; export TZ=Asia/Tokyo")
 	if err := shell(t.Context(), "", `cmp "$1" "$2"; cmp "$3" "$4"`, common.deb(newVersion), other.deb(newVersion), common.rpm(newVersion), other.rpm(newVersion)); err != nil {
 		t.Error(err)

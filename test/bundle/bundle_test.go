@@ -66,12 +66,6 @@ func forms(secret []byte) []string {
 }
 
 func TestNoSecretOfAWholeGatewayIsInItsBundle(t *testing.T) {
-	if _, err := os.Stat(product.Proxy()); err != nil {
-		if os.Getenv("CI") == "true" {
-			t.Fatal("nginx is missing, and CI skips nothing")
-		}
-		t.Skip("nginx is not installed")
-	}
 	selfSigned := func(name string) *tls.Certificate {
 		return product.Sign(t, nil, nil, &x509.Certificate{Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}, IsCA: true})
 	}

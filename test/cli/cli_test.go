@@ -25,6 +25,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"headgate/test/needs"
 	"headgate/test/product"
 )
 
@@ -62,7 +63,7 @@ func TestScripts(t *testing.T) {
 		Condition: func(cond string) (bool, error) {
 			if cond == "nginx" {
 				_, err := os.Stat(product.Proxy())
-				if err != nil && os.Getenv("CI") == "true" {
+				if err != nil && needs.InCI() {
 					return false, errors.New("nginx is missing, and CI skips nothing")
 				}
 				return err == nil, nil

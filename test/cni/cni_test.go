@@ -12,12 +12,14 @@ import (
 	"testing"
 
 	"headgate/test/cni/lab"
+	"headgate/test/needs"
 	"headgate/test/product"
 )
 
 var binary string
 
 func TestMain(m *testing.M) {
+	needs.OrSkipPackage(needs.Root(), needs.Programs("nft", "iptables"))
 	// A case waits for probes and time-outs more than half of its time, so two cores have room for three. -parallel overrides this.
 	_ = flag.Set("test.parallel", strconv.Itoa(max(3, runtime.GOMAXPROCS(0))))
 	product.Main(m, &binary)

@@ -43,8 +43,7 @@ func must(t *testing.T, err error) {
 
 func newLab(t *testing.T) *lab {
 	product.LookAt(t, "test/testconformance", "test/testcluster")
-	programs, err := product.Program(t.Context(), "testconformance")
-	must(t, err)
+	programs := product.Program(t, "testconformance")
 	l := &lab{lan: netns.NewLAN(t), programs: programs, headgate: filepath.Join(product.PublicDir(t), "headgate")}
 	must(t, product.Build(l.headgate))
 	must(t, os.RemoveAll(results))

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"testing"
 
+	"headgate/test/needs"
 	"headgate/test/netns"
 	"headgate/test/product"
 )
@@ -21,9 +22,7 @@ func TestMain(m *testing.M) { product.Main(m, &binary) }
 func TestInChromium(t *testing.T) {
 	netns.Require(t)
 	product.LookAt(t, "web/src", "web/tests", "web/playwright.config.ts", "web/package-lock.json")
-	if _, err := os.Stat("../../web/node_modules"); err != nil && os.Getenv("CI") != "true" {
-		t.Skip("Playwright is not installed: run `make deps`")
-	}
+	needs.OrSkip(t, needs.File("../../web/node_modules", "make deps"), needs.Programs("chromium"))
 	cmd := exec.Command("node_modules/.bin/playwright", "test", "--project=tests", "--output", t.TempDir(), "--grep", cmp.Or(os.Getenv("HEADGATE_TEST_GREP"), "."))
 	cmd.Dir, cmd.Env = "../../web", append(os.Environ(), "HEADGATE_TEST_BINARY="+binary)
 	// VIPs get namespaces of their own: Chromium cancels its requests whenever an address of its host changes.

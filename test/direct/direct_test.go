@@ -8,6 +8,7 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
+	"headgate/test/needs"
 	"headgate/test/netns"
 	"headgate/test/product"
 	"headgate/test/vip/lab"
@@ -15,7 +16,10 @@ import (
 
 var headgate string
 
-func TestMain(m *testing.M) { product.Main(m, &headgate) }
+func TestMain(m *testing.M) {
+	needs.OrSkipPackage(needs.Root(), needs.Programs("nft", "iptables", "ipvsadm"))
+	product.Main(m, &headgate)
+}
 
 const port = 5432
 

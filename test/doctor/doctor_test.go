@@ -18,13 +18,17 @@ import (
 
 	"headgate/sync/answers/check"
 	"headgate/sync/gossip"
+	"headgate/test/needs"
 	"headgate/test/netns"
 	"headgate/test/product"
 )
 
 var binary string
 
-func TestMain(m *testing.M) { product.Main(m, &binary) }
+func TestMain(m *testing.M) {
+	needs.OrSkipPackage(needs.Root(), needs.Programs("nft", "iptables"))
+	product.Main(m, &binary)
+}
 
 // edge is a host that shares the VIP.
 type edge struct {

@@ -8,7 +8,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"headgate/test/cluster/harness"
+	"headgate/test/needs"
+	"headgate/test/netns"
 	"headgate/test/product"
 )
 
@@ -39,8 +40,8 @@ spec: {controller: headgate.io/test}
 var shared *daemon
 
 func TestMain(m *testing.M) {
-	harness.NeedRoot()
 	os.Exit(product.Isolate(func() int {
+		needs.OrSkipPackage(netns.Isolated())
 		return product.Shared(m, func(tb testing.TB) {
 			shared = newDaemon(tb, sharedSettings)
 			shared.Start()

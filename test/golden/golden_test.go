@@ -26,6 +26,7 @@ import (
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/source/manifests"
 	"headgate/test/goldenconf"
+	"headgate/test/needs"
 	"headgate/test/product"
 )
 
@@ -125,12 +126,7 @@ func TestConfigurations(t *testing.T) {
 // TestNginxAccepts has the nginx of this machine judge the configuration of every case.
 func TestNginxAccepts(t *testing.T) {
 	found, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: os.Getenv("HEADGATE_TEST_PROXY")})
-	if err != nil {
-		if os.Getenv("CI") == "" {
-			t.Skipf("needs nginx with its Lua module: %v", err)
-		}
-		t.Fatal(err)
-	}
+	needs.OrSkip(t, err)
 	judged := map[string]bool{}
 	cases(t, func(t *testing.T, _ *composetest.Case, _ string, m *model.Model) {
 		config, err := nginxconf.Render(m, layout())

@@ -17,10 +17,14 @@ import (
 
 	"headgate/sync/api/admin"
 	"headgate/test/hosts"
+	"headgate/test/needs"
 	"headgate/test/product"
 )
 
-func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
+func TestMain(m *testing.M) {
+	needs.OrSkipPackage(needs.Root())
+	os.Exit(product.Isolate(m.Run, product.Headgate))
+}
 
 const (
 	podPort = 7000

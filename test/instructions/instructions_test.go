@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/needs"
 	"headgate/test/netns"
 	"headgate/test/product"
 )
@@ -38,7 +39,10 @@ const (
 
 var headgate string
 
-func TestMain(m *testing.M) { product.Main(m, &headgate) }
+func TestMain(m *testing.M) {
+	needs.OrSkipPackage(needs.Programs("valgrind", "wrk"))
+	product.Main(m, &headgate)
+}
 
 func TestAPlainRequestDoesNotGrow(t *testing.T) {
 	netns.Require(t)

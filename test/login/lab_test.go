@@ -18,11 +18,15 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/needs"
 	"headgate/test/netns"
 	"headgate/test/product"
 )
 
-func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate, "testprovider")) }
+func TestMain(m *testing.M) {
+	needs.OrSkipPackage(needs.Root())
+	os.Exit(product.Isolate(m.Run, product.Headgate, "testprovider"))
+}
 
 const (
 	vip = "192.0.2.10"

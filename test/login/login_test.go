@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"os"
 	"os/exec"
 	"strings"
 	"testing"
 	"time"
 
+	"headgate/test/needs"
 	"headgate/test/product"
 )
 
@@ -267,9 +267,7 @@ func (l *lab) balanced(t *testing.T) {
 // chromium leaves the VIP on the second host.
 func (l *lab) chromium(t *testing.T) {
 	product.LookAt(t, "web/tests", "web/playwright.config.ts", "web/package-lock.json")
-	if _, err := os.Stat("../../web/node_modules"); errors.Is(err, os.ErrNotExist) && os.Getenv("CI") != "true" {
-		t.Skip("Playwright is not installed: run `make deps`")
-	}
+	needs.OrSkip(t, needs.File("../../web/node_modules", "make deps"), needs.Programs("chromium"))
 	l.listen(t, "127.0.0.1:7001", func(w http.ResponseWriter, _ *http.Request) {
 		if err := l.retireFirst(); err != nil {
 			http.Error(w, fmt.Sprint(err), http.StatusInternalServerError)

@@ -10,10 +10,14 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/needs"
 	"headgate/test/product"
 )
 
-func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
+func TestMain(m *testing.M) {
+	needs.OrSkipPackage(needs.Programs("prometheus", "promtool"))
+	os.Exit(product.Isolate(m.Run, product.Headgate))
+}
 
 // host is a daemon with its proxy, and the address of metrics.remote.listen.
 type host struct {

@@ -8,33 +8,48 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // insideVariable marks the test binary that Isolate has started.
 const insideVariable = "HEADGATE_TEST_NETNS"
+
+// userNamespaceVariable marks the test binary that inUserNamespace has started.
+const userNamespaceVariable = "HEADGATE_TEST_USERNS"
+
+// Isolated is a check for package needs. It returns an error if Isolate could not make a namespace.
+func Isolated() error {
+	if !Inside() {
+		return errors.New("the test needs a network namespace: run it as root, or allow unprivileged user namespaces")
+	}
+	return nil
+}
 
 // Inside reports whether this process runs in the namespace that Isolate made.
 func Inside() bool { return os.Getenv(insideVariable) != "" }
 
 // Isolate is for TestMain, and returns its exit code. It starts the test binary again in a new network namespace, where it calls
 // run. The namespace has only loopback, with all of 10.244.0.0/16 local. Processes that are left in it at the end are killed.
-// Where no namespace can be made, as without root, Isolate calls run in place.
+// An ordinary user gets the rights for this from a user namespace. Where those are forbidden, Isolate calls run in place.
 func Isolate(run func() int) int {
 	if Inside() {
 		return run()
 	}
 	handle, err := unshare()
 	if err != nil {
-		return run()
+		return inUserNamespace(run)
 	}
 	namespace := os.NewFile(uintptr(handle), "network namespace")
 	defer func() { _ = namespace.Close() }()
 	code := 1
 	err = (&Namespace{handle: handle}).Do(func() (err error) {
-		code, err = runAgain()
+		const setup = `ip link set lo up && ip route add local 10.244.0.0/16 dev lo`
+		code, err = runAgain(setup, insideVariable, &syscall.SysProcAttr{})
 		return err
 	})
 	if err = errors.Join(err, killAllIn(namespace)); err != nil {
@@ -44,21 +59,49 @@ func Isolate(run func() int) int {
 	return code
 }
 
-// runAgain needs a locked thread, because Pdeathsig follows the thread that starts the child.
-func runAgain() (code int, err error) {
-	const setup = `ip link set lo up && ip route add local 10.244.0.0/16 dev lo && exec "$0" "$@"`
+// inUserNamespace starts the test binary again in a user namespace, with the same user ID and the capabilities that Isolate needs.
+func inUserNamespace(run func() int) int {
+	if os.Getenv(userNamespaceVariable) != "" {
+		return run() // a security module has withheld the capabilities
+	}
+	runtime.LockOSThread()
+	code, err := runAgain("true", userNamespaceVariable, &syscall.SysProcAttr{
+		Cloneflags:  syscall.CLONE_NEWUSER,
+		UidMappings: []syscall.SysProcIDMap{{ContainerID: os.Getuid(), HostID: os.Getuid(), Size: 1}},
+		GidMappings: []syscall.SysProcIDMap{{ContainerID: os.Getgid(), HostID: os.Getgid(), Size: 1}},
+		AmbientCaps: []uintptr{unix.CAP_SYS_ADMIN, unix.CAP_NET_ADMIN, unix.CAP_NET_RAW, unix.CAP_NET_BIND_SERVICE},
+	})
+	runtime.UnlockOSThread()
+	switch {
+	case errors.Is(err, errNotStarted):
+		return run()
+	case err != nil:
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	return code
+}
+
+var errNotStarted = errors.New("cannot start the test binary again")
+
+// runAgain runs a shell command and then the test binary, with the variable marker set. It needs a locked thread, because Pdeathsig
+// follows the thread that starts the child.
+func runAgain(setup, marker string, attributes *syscall.SysProcAttr) (code int, err error) {
 	self, err := os.Executable()
 	if err != nil {
 		return 0, err
 	}
-	cmd := exec.CommandContext(context.Background(), "/bin/sh", append([]string{"-c", setup, self}, os.Args[1:]...)...)
-	cmd.Env = append(os.Environ(), insideVariable+"=1")
+	script := setup + ` && exec "$0" "$@"`
+	cmd := exec.CommandContext(context.Background(), "/bin/sh", append([]string{"-c", script, self}, os.Args[1:]...)...)
+	cmd.Env = append(os.Environ(), marker+"=1")
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = attributes
+	cmd.SysProcAttr.Pdeathsig = syscall.SIGKILL
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT)
+	defer signal.Stop(signals)
 	if err := cmd.Start(); err != nil {
-		return 0, err
+		return 0, fmt.Errorf("%w: %w", errNotStarted, err)
 	}
 	go func() {
 		for s := range signals {

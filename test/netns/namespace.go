@@ -22,22 +22,18 @@ import (
 	"github.com/vishvananda/netlink"
 	kernel "github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"headgate/test/needs"
 )
 
-// Require skips the test where no network namespace can be made (it needs root, more exactly
-// CAP_SYS_ADMIN and CAP_NET_ADMIN), and says so. With CI=true in the environment it fails instead.
+// Require skips the test where no network namespace can be made. That takes root, or a TestMain that calls [Isolate].
 func Require(t testing.TB) {
 	t.Helper()
 	handle, err := unshare()
-	if err == nil {
-		_ = handle.Close()
-		return
+	if err != nil {
+		needs.OrSkip(t, fmt.Errorf("cannot make a network namespace, so run the test as root: %w", err))
 	}
-	why := fmt.Sprintf("no network namespaces here (run the test as root): %v", err)
-	if os.Getenv("CI") == "true" {
-		t.Fatal(why)
-	}
-	t.Skip(why)
+	_ = handle.Close()
 }
 
 // Namespace is one host of the small network. Its methods may be called from any goroutine.

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"headgate/test/needs"
 )
 
 // Fault is what happens to the frames that go one way, from one interface to another. The zero value
@@ -40,6 +42,7 @@ type direction struct{ from, to End }
 func NewSwitch(t testing.TB, seed uint64) *Switch {
 	t.Helper()
 	Require(t)
+	needs.OrSkip(t, os.NewSyscallError("access /dev/net/tun", unix.Access("/dev/net/tun", unix.R_OK|unix.W_OK)))
 	s := &Switch{ports: map[End]*port{}, faults: map[direction]Fault{}, dice: rand.New(rand.NewPCG(seed, seed))}
 	t.Cleanup(s.close)
 	return s

@@ -17,6 +17,7 @@ import (
 
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
+	"headgate/test/needs"
 	"headgate/test/product"
 )
 
@@ -247,6 +248,7 @@ type dpClock struct{ file string }
 // loaded before libc, for the clock of a machine belongs to everybody on it.
 func dpNewClock(t *testing.T) dpClock {
 	t.Helper()
+	needs.OrSkip(t, needs.Programs("cc"))
 	dir := t.TempDir()
 	library := filepath.Join(dir, "clock.so")
 	if out, err := exec.CommandContext(t.Context(), "cc", "-shared", "-fPIC", "-O1", "-o", library, "testdata/clock.c", "-ldl").CombinedOutput(); err != nil {

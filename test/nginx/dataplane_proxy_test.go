@@ -27,6 +27,7 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/lua"
 	"headgate/sync/nginx/nginxproc"
+	"headgate/test/needs"
 	"headgate/test/netns"
 	"headgate/test/product"
 )
@@ -74,12 +75,7 @@ var dpFind = sync.OnceValues(func() (nginxproc.Installation, error) {
 func dpInstallation(t *testing.T) nginxproc.Installation {
 	t.Helper()
 	found, err := dpFind()
-	if err != nil {
-		if os.Getenv("CI") == "" {
-			t.Skipf("these tests need nginx with its Lua module: %v", err)
-		}
-		t.Fatal(err)
-	}
+	needs.OrSkip(t, err)
 	return found
 }
 

@@ -4,13 +4,17 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/needs"
 	"headgate/test/product"
 	"headgate/test/vip/lab"
 )
 
 var binary string
 
-func TestMain(m *testing.M) { product.Main(m, &binary) }
+func TestMain(m *testing.M) {
+	needs.OrSkipPackage(needs.Programs("/usr/sbin/bird", "/usr/lib/frr/bgpd"))
+	product.Main(m, &binary)
+}
 
 func TestStatusAndDoctor(t *testing.T) {
 	t.Parallel()

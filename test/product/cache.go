@@ -18,7 +18,8 @@ func LookAt(tb testing.TB, folders ...string) {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	for _, name := range append([]string{"go.mod", "go.sum", "cmd", "migrate", "gateway", "sync", "vip", "internal", "lua", "web/dist"}, folders...) {
+	sources := []string{"go.mod", "go.sum", "cmd", "migrate", "gateway", "sync", "vip", "internal", "lua", "web/dist"}
+	for _, name := range append(sources, folders...) {
 		if err := look(filepath.Join(root, name)); err != nil {
 			tb.Fatal(err)
 		}

@@ -6,13 +6,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"testing"
 
+	"headgate/test/needs"
 	"headgate/test/netns"
 )
 
@@ -50,6 +50,12 @@ func Main(m *testing.M, path *string) {
 }
 
 func with(programs []string, run func() int) int {
+	needs.OrSkipPackage(needs.Programs(Proxy(), "ip"))
+	for _, name := range programs {
+		if name != Headgate && name != RacedHeadgate {
+			needs.OrSkipPackage(built(name))
+		}
+	}
 	dir, err := os.MkdirTemp("", "headgate-test-")
 	if err == nil {
 		defer func() { _ = os.RemoveAll(dir) }()
@@ -68,11 +74,10 @@ func with(programs []string, run func() int) int {
 func provide(name, path string) (err error) {
 	switch {
 	case name != Headgate && name != RacedHeadgate:
-		_, err = Program(context.Background(), name)
-		return err
+		return update(name)
 	case name == RacedHeadgate && race:
 		// By default, a program with the race detector sleeps for a second before it exits.
-		err = errors.Join(goBuild(path, nil, "-race"), os.Setenv("GORACE", "atexit_sleep_ms=0"))
+		err = errors.Join(goBuild(path, []string{"CGO_ENABLED=1"}, "-race", "-ldflags=-s -w"), os.Setenv("GORACE", "atexit_sleep_ms=0"))
 	case Binary() == "":
 		err = Build(path)
 	default:
@@ -98,19 +103,36 @@ func goBuild(path string, env []string, flags ...string) error {
 	return nil
 }
 
-// Program brings a program of the tests, such as bin/testcluster, up to date and returns its path.
-func Program(ctx context.Context, name string) (string, error) {
+// Program brings a program of the tests, such as bin/testcluster, up to date and returns its path. It skips the test if the program
+// was never built, because the first build takes longer than `go test` allows.
+func Program(tb testing.TB, name string) string {
+	tb.Helper()
+	root, err := root()
+	Must(tb, err)
+	needs.OrSkip(tb, built(name))
+	Must(tb, update(name))
+	return filepath.Join(root, "bin", name)
+}
+
+// built returns an error if a program of the tests was never built.
+func built(name string) error {
 	root, err := root()
 	if err != nil {
-		return "", err
+		return err
 	}
-	cmd := exec.CommandContext(ctx, filepath.Join(root, "test", name, "build.sh"))
-	var out Log
-	cmd.Stdout, cmd.Stderr = &out, io.MultiWriter(&out, os.Stderr)
-	if err := cmd.Run(); err != nil {
-		return "", fmt.Errorf("build %s: %w\n%s", name, err, &out)
+	return needs.File(filepath.Join(root, "bin", name), "make "+name)
+}
+
+// update builds a program of the tests again if its source has changed.
+func update(name string) error {
+	root, err := root()
+	if err != nil {
+		return err
 	}
-	return filepath.Join(root, "bin", name), nil
+	if out, err := exec.CommandContext(context.Background(), filepath.Join(root, "test", name, "build.sh")).CombinedOutput(); err != nil {
+		return fmt.Errorf("build %s: %w\n%s", name, err, out)
+	}
+	return nil
 }
 
 // Must fails the test at once if err is not nil.

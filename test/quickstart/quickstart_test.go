@@ -19,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/needs"
 	"headgate/test/product"
 )
 
@@ -38,12 +39,7 @@ type run struct {
 func start(t *testing.T, env ...string) *run {
 	t.Helper()
 	product.LookAt(t, "scripts", "examples")
-	if _, err := os.Stat(filepath.Join(root, "bin", "headgate")); err != nil {
-		if os.Getenv("CI") == "true" {
-			t.Fatal("bin/headgate is missing: `make test` builds it first")
-		}
-		t.Skip("bin/headgate is missing: run `make build`") // `go test ./...` alone must not build a binary
-	}
+	needs.OrSkip(t, needs.File(filepath.Join(root, "bin", "headgate"), "make build"), needs.Programs(product.Proxy()))
 	tmp, err := os.MkdirTemp("", "qs") //nolint:usetesting // t.TempDir is too long for the paths of unix sockets
 	if err != nil {
 		t.Fatal(err)

@@ -17,6 +17,7 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
+	"headgate/test/needs"
 	"headgate/vip/conntrack"
 	"headgate/vip/flows"
 	"headgate/vip/flowsync"
@@ -52,6 +53,7 @@ type report struct {
 func TestMain(m *testing.M) {
 	text := os.Getenv(hostVariable)
 	if text == "" {
+		needs.OrSkipPackage(needs.Programs("nft"))
 		os.Exit(m.Run())
 	}
 	p := new(process)

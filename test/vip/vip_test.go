@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/needs"
 	"headgate/test/netns"
 	"headgate/test/product"
 	"headgate/test/seed"
@@ -18,7 +19,10 @@ import (
 
 var headgate string
 
-func TestMain(m *testing.M) { product.Main(m, &headgate) }
+func TestMain(m *testing.M) {
+	needs.OrSkipPackage(needs.Root(), needs.Programs("nft", "iptables"))
+	product.Main(m, &headgate)
+}
 
 // TestVIP shares what the hosts serve between its tests.
 func TestVIP(t *testing.T) {

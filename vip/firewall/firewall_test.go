@@ -7,11 +7,13 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/needs"
 	"headgate/test/netns"
 )
 
 // test/doctor runs such commands on hosts with traffic, and has the real ufw and firewalld.
 func TestCommands(t *testing.T) {
+	needs.OrSkip(t, needs.Programs("nft", "iptables"))
 	const (
 		chain = "nft 'add table inet f; add chain inet f c { type filter hook %s priority 10; }; add rule inet f c %s'"
 		admit = "-I FORWARD -m connmark --mark 0x10000000/0x10000000 -j ACCEPT"

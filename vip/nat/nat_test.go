@@ -13,6 +13,7 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
+	"headgate/test/needs"
 	"headgate/test/netns"
 )
 
@@ -65,6 +66,7 @@ func variant(n int) map[forward.Key]*forward.Service {
 
 // Each change, also one across a restart, must give what a start from nothing gives. nft must be able to save and load that.
 func TestChangesEqualAFreshStart(t *testing.T) {
+	needs.OrSkip(t, needs.Programs("nft"))
 	inNamespace(t, func(shell func(string) string) {
 		file, n := filepath.Join(t.TempDir(), "settings"), &Network{Pooled: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, Returns: []Return{{}}}
 		run := func(variants ...int) []string {
@@ -93,6 +95,7 @@ func TestChangesEqualAFreshStart(t *testing.T) {
 
 // vip/flows goes on with an address after its process has lost the port, and after a restart.
 func TestKeptAddressesOutliveTheirServices(t *testing.T) {
+	needs.OrSkip(t, needs.Programs("nft"))
 	inNamespace(t, func(shell func(string) string) {
 		shell("nft 'add table ip headgate_flows; add set ip headgate_flows kept { type ipv4_addr; elements = { 192.0.2.2 }; }; " +
 			"add map ip headgate_flows old_owner { type ipv4_addr : ipv4_addr; elements = { 192.0.2.3 : 10.0.0.1 }; }'")

@@ -11,6 +11,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"headgate/sync/config"
+	"headgate/test/needs"
 )
 
 // The accounts of a host with the package, by numbers that nobody has.
@@ -21,12 +22,7 @@ const groups = "root:x:0:\nheadgate:x:4712:\nheadgate-proxy:x:4714:ann,headgate\
 // packaged is root on a host with the package.
 func packaged(t *testing.T) *run {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		if os.Getenv("CI") == "true" {
-			t.Fatal("CI runs the tests as root")
-		}
-		t.Skip("only root may look as somebody else")
-	}
+	needs.OrSkip(t, needs.Root()) // only root may look as somebody else
 	return subject(t, host(t, map[string]string{"etc/passwd": accounts, "etc/group": groups}))
 }
 

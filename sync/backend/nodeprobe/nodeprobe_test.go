@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"headgate/gateway/reach"
+	"headgate/test/needs"
 	"headgate/test/netns"
 )
 
@@ -131,6 +132,7 @@ func TestThousandSilentNodes(t *testing.T) {
 }
 
 func TestOutcomesOfARealKernel(t *testing.T) {
+	needs.OrSkip(t, needs.Programs("nft"))
 	lan, edge, node := netns.NewLAN(t), netns.New(t), netns.New(t)
 	lan.Join(t, edge, "eth0", netip.MustParsePrefix("10.50.0.2/24"), netip.MustParsePrefix("fd00::2/64"))
 	lan.Join(t, node, "eth0", netip.MustParsePrefix("10.50.0.11/24"), netip.MustParsePrefix("fd00::11/64"))

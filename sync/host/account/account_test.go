@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"headgate/test/needs"
 )
 
 // again tells the test binary that it was started by Again; its value is the exit code.
@@ -48,12 +50,7 @@ func somebody() Account {
 
 func asRoot(t *testing.T) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		if os.Getenv("CI") == "true" {
-			t.Fatal("CI runs the tests as root")
-		}
-		t.Skip("only root may become somebody else")
-	}
+	needs.OrSkip(t, needs.Root()) // only root may become somebody else
 }
 
 func TestAgainHasTheRightsOfTheAccountAlone(t *testing.T) {

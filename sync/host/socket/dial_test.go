@@ -8,17 +8,14 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"headgate/test/needs"
 )
 
 // asked is a socket of root's that answers, in a folder that everybody may enter.
 func asked(t *testing.T, h http.HandlerFunc) (p place, end func()) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		if os.Getenv("CI") == "true" {
-			t.Fatal("CI runs the tests as root")
-		}
-		t.Skip("only root may connect as somebody else")
-	}
+	needs.OrSkip(t, needs.Root()) // only root may connect as somebody else
 	p = newPlace(t)
 	for d := filepath.Dir(p.socket); d != "/" && d != os.TempDir(); d = filepath.Dir(d) {
 		if err := os.Chmod(d, 0o755); err != nil { //nolint:gosec // see above

@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/sync/nginx/luapush"
+	"headgate/test/needs"
 )
 
 // The smallest configuration that reports as the real one does: boot, generation, master, workers.
@@ -81,12 +82,7 @@ type bench struct {
 func newBench(t *testing.T) *bench {
 	t.Helper()
 	inst, err := Detect(t.Context(), Search{Binary: os.Getenv("HEADGATE_TEST_PROXY")})
-	if err != nil {
-		if os.Getenv("CI") == "true" {
-			t.Fatal(err)
-		}
-		t.Skipf("no proxy on this machine: %v", err) // an editor's machine; CI has one
-	}
+	needs.OrSkip(t, err)
 	dir, err := os.MkdirTemp("", "hg") //nolint:usetesting // a socket's path has at most 107 bytes
 	if err != nil {
 		t.Fatal(err)

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"headgate/test/needs"
 )
 
 // release is what is installed: another one is another folder in the cache.
@@ -56,7 +58,7 @@ func Folder(t *testing.T) string {
 	defer cancel()
 	if err := install(ctx, micromamba, dir); err != nil {
 		out, unreachable := exec.CommandContext(ctx, micromamba, "search", "--channel", "conda-forge", release).CombinedOutput()
-		if unreachable != nil || os.Getenv("CI") != "true" {
+		if unreachable != nil || !needs.InCI() {
 			t.Skipf("%s is not tested: %v\n%s", release, err, out)
 		}
 		t.Fatal(err)

@@ -18,6 +18,7 @@ import (
 	"testing"
 
 	"headgate/test/cluster/harness"
+	"headgate/test/needs"
 	"headgate/test/product"
 )
 
@@ -102,6 +103,7 @@ func newProvider(t *testing.T) (url string, authority []byte) {
 
 func TestTheWebhookWithKubectl(t *testing.T) {
 	t.Parallel()
+	needs.OrSkip(t, needs.Programs("kubectl"))
 	cluster := harness.Start(t)
 	cluster.InstallGatewayAPI(t, harness.Standard, "gatewayclasses", "gateways", "httproutes", "referencegrants")
 	broken := func(name string) string {

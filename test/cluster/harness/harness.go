@@ -37,6 +37,7 @@ import (
 	"k8s.io/client-go/restmapper"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"headgate/test/needs"
 	"headgate/test/product"
 )
 
@@ -103,8 +104,7 @@ func Start(t testing.TB, opts ...Option) *Cluster {
 	for _, opt := range opts {
 		opt(&o)
 	}
-	binary, err := product.Program(t.Context(), "testcluster")
-	product.Must(t, err)
+	binary := product.Program(t, "testcluster")
 	dir, err := os.MkdirTemp("", "testcluster-") //nolint:usetesting // the API server's unix paths must stay short, and a subtest's name is long
 	product.Must(t, err)
 	_, port, _ := net.SplitHostPort(product.FreeAddress(t)) // reserved while the server is stopped, too
@@ -161,6 +161,9 @@ func (c *Cluster) Resume(t testing.TB) {
 	}
 	args := append([]string{"--dir", c.dir, "--ephemeral"}, c.flags...)
 	p, fields, err := startProcess(c.binary, filepath.Join(c.dir, "testcluster.log"), args...)
+	if firstStart := c.URL == ""; firstStart && errors.Is(err, os.ErrDeadlineExceeded) {
+		needs.SetupTimedOut(t, fmt.Errorf("start API server: %w", err))
+	}
 	if err != nil {
 		t.Fatalf("start API server: %v", err)
 	}

@@ -141,8 +141,7 @@ func (l *Lab) binary(name string) string {
 	if path, built := binaries.Load(name); built {
 		return path.(string)
 	}
-	path, err := product.Program(l.t.Context(), name)
-	l.must(err)
+	path := product.Program(l.t, name)
 	binaries.Store(name, path)
 	return path
 }

@@ -150,7 +150,7 @@ func (r *Router) run(t testing.TB, socket string, argv ...string) {
 			return
 		}
 		if !p.Running() || time.Now().After(deadline) {
-			t.Fatalf("%s did not start (scripts/install-deps.sh test installs it):\n%s", r.software, p.Tail())
+			t.Fatalf("%s did not start (`make deps` installs it):\n%s", r.software, p.Tail())
 		}
 	}
 }

@@ -1,0 +1,144 @@
+package main
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// A tier is what one make target runs. Its stages run one after the other.
+type tier struct {
+	name   string
+	stages []stage
+}
+
+// A stage is a set of jobs that may share the machine. All its test binaries are built before its first job starts.
+type stage struct {
+	name string
+	// parallel is the number of jobs that run at a time.
+	parallel int
+	// essential means that the later stages cannot run if this one fails.
+	essential bool
+	// rerunSetup allows one rerun of a test that failed by needs.SetupTimedOut alone.
+	rerunSetup bool
+	jobs       []job
+}
+
+// These lists give each package its tier. Within a list, the slowest packages come first, so that no core idles at the end.
+// A package outside test/ needs no entry: it is a unit package of the first tier.
+const (
+	// First tier: one host, no root.
+	checksOfTheTree = "test/arch test/docs"
+	withNginx       = `test/nginx test/acceptance test/protection test/policy test/gateway test/replay test/upgrade test/golden
+		test/quickstart`
+	testSupport = "test/tiers test/product test/script test/seed test/goldenconf"
+
+	// Second tier. The race detector is only of use where the product runs inside the test, or is built by it.
+	integrationRaced = "test/cluster test/cli test/cli/endtoend"
+	integration      = `test/hostile test/dashboard test/migration test/api test/monitoring test/stream test/explain test/bundle
+		test/cli/terminal test/cluster/harness test/instructions`
+
+	// Third tier.
+	severalHosts = "test/cni test/chaos test/acme test/doctor test/login test/group test/rehash test/direct test/peering test/bgp"
+	kernelUnits  = `vip/flows vip/flowsync vip/nat vip/addr vip/arp vip/ndp vip/detect vip/firewall
+		sync/backend/hostnet sync/backend/nodeprobe sync/backend/noderoutes test/netns test/vip/lab`
+)
+
+// movedToIntegration returns the tests of first-tier packages that are too slow for it, or need more than it installs.
+func movedToIntegration() map[string]string {
+	return map[string]string{
+		"test/acceptance": "^TestTracing$",
+		"test/nginx":      "^TestPacketLoss$",
+	}
+}
+
+// withoutGoroutines matches the unit packages that only compute, and so gain nothing from the race detector.
+var withoutGoroutines = regexp.MustCompile(`^(gateway/.*|migrate/.*|cmd/headgate/(reference|text)|sync/(answers/difference|config.*)|` +
+	`vip/(election|speaker)|bench/(churn|cpu|figure|planning|propagation)|lua|web)$`)
+
+// allowedSkips matches the only reasons for which CI may skip a test: another make target runs it, or Debian 12's nginx cannot.
+var allowedSkips = regexp.MustCompile(`make test-(matrix|kernel|cache-suite)|has no HTTP/3`)
+
+// plan returns the tiers for a tree in which these packages have tests.
+func plan(packages []string) []tier {
+	units := slices.DeleteFunc(slices.Clone(packages), func(name string) bool {
+		return strings.HasPrefix(name, "test/") || slices.Contains(strings.Fields(kernelUnits), name)
+	})
+	return []tier{basicTier(units), integrationTier(units), systemTier()}
+}
+
+func basicTier(units []string) tier {
+	jobs := tests(append([]string{withNginx, testSupport}, units...)...)
+	for i := range jobs {
+		jobs[i].skip = movedToIntegration()[jobs[i].pkg]
+	}
+	return tier{name: "test", stages: []stage{
+		{name: "build", parallel: 1, essential: true, jobs: targets("build")},
+		{name: "architecture, docs and Lua specs", parallel: 2, jobs: append(targets("lua-test"), tests(checksOfTheTree)...)},
+		{name: "unit tests, and the binary with nginx", parallel: 3, jobs: jobs},
+	}}
+}
+
+func integrationTier(units []string) tier {
+	var moved []job
+	for _, j := range tests(append([]string{withNginx}, units...)...) {
+		if j.run = movedToIntegration()[j.pkg]; j.run != "" {
+			moved = append(moved, j)
+		}
+	}
+	concurrentUnits := append(raced(slices.DeleteFunc(slices.Clone(units), withoutGoroutines.MatchString)...),
+		job{pkg: "gateway/compose", race: true, run: "^TestManySecretsAtOnceEqualOneByOne$"},
+		job{pkg: "vip/speaker", race: true, run: "^TestRun$"})
+	return tier{name: "test-integration", stages: []stage{
+		{name: "build", parallel: 1, essential: true, jobs: targets("build testcluster testcollector testprovider testconformance")},
+		// This check rewrites files that the other jobs read.
+		{name: "generated files", parallel: 1, jobs: targets("generate-check")},
+		{name: "linters", parallel: 2, jobs: targets("go-lint", "vulncheck", "web-lint", "lua-lint", "shell-lint", "tidy-check")},
+		{
+			name: "API server, browser and race detector", parallel: 3,
+			jobs: slices.Concat(raced(integrationRaced), tests(integration), moved, concurrentUnits),
+		},
+		// The suite has timeouts that may not be raised, so it gets the machine to itself.
+		{name: "Gateway API conformance", parallel: 1, jobs: []job{{pkg: "test/conformance", flags: []string{"-tests=all"}}}},
+	}}
+}
+
+func systemTier() tier {
+	// Each emulated machine keeps one core busy. Its clock counts instructions, so that load cannot make its tests late.
+	emulated := targets("test-kernel PACKAGES=^test/", "test-kernel PACKAGES=^vip/", "test-kernel PACKAGES=^sync/")
+	return tier{name: "test-system", stages: []stage{
+		{name: "build", parallel: 1, essential: true, jobs: targets("build testcluster testflannel testprovider")},
+		// Each unit of a booted host gets as much CPU time as this whole run, so any test beside them would time out.
+		{name: "booted hosts", parallel: 1, rerunSetup: true, jobs: tests("test/boot")},
+		{name: "several hosts", parallel: 2, rerunSetup: true, jobs: append(tests("test/ansible", severalHosts), raced(kernelUnits)...)},
+		{name: "failover", parallel: 2, rerunSetup: true, jobs: append(tests("test/vip"), raced("test/detect")...)},
+		{name: "Debian's kernel in qemu", parallel: 2, jobs: emulated},
+	}}
+}
+
+// tests returns a job for each package in the lists, whose entries are separated by white space.
+func tests(lists ...string) []job {
+	var jobs []job
+	for pkg := range strings.FieldsSeq(strings.Join(lists, " ")) {
+		jobs = append(jobs, job{pkg: pkg})
+	}
+	return jobs
+}
+
+// raced is tests with the race detector.
+func raced(lists ...string) []job {
+	jobs := tests(lists...)
+	for i := range jobs {
+		jobs[i].race = true
+	}
+	return jobs
+}
+
+// targets returns a job for each call of make.
+func targets(calls ...string) []job {
+	var jobs []job
+	for _, arguments := range calls {
+		jobs = append(jobs, job{makeArguments: arguments})
+	}
+	return jobs
+}

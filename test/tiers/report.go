@@ -1,0 +1,68 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"time"
+)
+
+// CI may show only the last 60 lines of a run. These limits keep the failures within them.
+const (
+	failuresInDetail = 5
+	linesPerFailure  = 6
+	lineWidth        = 300
+)
+
+func (r result) progressLine() string {
+	verdict := "ok"
+	switch {
+	case r.failed():
+		verdict = "FAIL"
+	case r.passed == 0 && len(r.skips) > 0:
+		verdict = "SKIP"
+	}
+	return fmt.Sprintf("%-4s %4.0f s %4.0f s CPU  %s", verdict, r.wall.Seconds(), r.cpu.Seconds(), r.job)
+}
+
+// report prints the end of a run: skipped tests, flaky tests, failures and totals.
+func report(out io.Writer, results []result, took time.Duration) {
+	var skipped, flaky, details, further []string
+	var passed, failed int
+	for _, r := range results {
+		passed += r.passed
+		for _, s := range r.skips {
+			skipped = append(skipped, fmt.Sprintf("skipped: %s %s: %.*s\n", r.job, s.test, lineWidth, s.reason))
+		}
+		for _, test := range r.flaky {
+			flaky = append(flaky, fmt.Sprintf("FLAKY: %s %s passed only at a rerun, after its setup timed out: %s\n", r.job, test, r.log))
+		}
+		for _, f := range r.failures {
+			failed++
+			if len(details) < failuresInDetail {
+				details = append(details, describe(r, f))
+			} else {
+				further = append(further, strings.TrimSpace(r.job.String()+" "+f.test))
+			}
+		}
+	}
+	text := "\n" + strings.Join(skipped, "") + strings.Join(flaky, "") + strings.Join(details, "")
+	if len(further) > 0 {
+		text += fmt.Sprintf("\nALSO FAILED: %.2000s\n", strings.Join(further, ", "))
+	}
+	_, _ = fmt.Fprintf(out, "%s\n%s in all\n%d passed, %d failed, %d skipped\n", text, took.Round(time.Second), passed, failed, len(skipped))
+}
+
+func describe(r result, f failure) string {
+	lines := f.lines
+	if len(lines) > linesPerFailure {
+		// The first message is often the cause, and the last one is what ended the test.
+		const half = linesPerFailure / 2
+		lines = append(lines[:half:half], lines[len(lines)-half:]...)
+	}
+	text := fmt.Sprintf("\nFAILED: %s %s\n", r.job, f.test)
+	for _, line := range lines {
+		text += fmt.Sprintf("    %.*s\n", lineWidth, line)
+	}
+	return text + fmt.Sprintf("  log:   %s\n  rerun: %s\n", r.log, r.job.rerunCommand(f.test))
+}

@@ -1,0 +1,156 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"headgate/test/needs"
+)
+
+// A result is the outcome of one job.
+type result struct {
+	job       job
+	log       string
+	wall, cpu time.Duration
+
+	passed   int // tests and subtests
+	failures []failure
+	skips    []skip
+	flaky    []string // top-level tests that passed at their rerun
+}
+
+type failure struct {
+	test  string   // "" if the job failed outside any test
+	lines []string // the assertions that failed, or else the lines of the output that say most
+}
+
+type skip struct{ test, reason string }
+
+func (r result) failed() bool { return len(r.failures) > 0 }
+
+// readEvents fills the result from the output of `go tool test2json`. folder holds the source of the tests.
+func (r *result) readEvents(events []byte, folder string) error {
+	output := map[string][]string{}
+	var failed []string
+	for line := range bytes.Lines(events) {
+		var event struct{ Action, Test, Output string }
+		if err := json.Unmarshal(line, &event); err != nil {
+			return err
+		}
+		switch {
+		case event.Test == "":
+			if reason, found := strings.CutPrefix(event.Output, needs.PackageSkipped); found {
+				r.skips = append(r.skips, skip{test: "(all tests)", reason: strings.TrimSpace(reason)})
+			}
+		case event.Action == "output":
+			output[event.Test] = append(output[event.Test], event.Output)
+		case event.Action == "pass":
+			r.passed++
+		case event.Action == "fail":
+			failed = append(failed, event.Test)
+		case event.Action == "skip":
+			reason := assertions(strings.Join(output[event.Test], ""), folder)
+			r.skips = append(r.skips, skip{test: event.Test, reason: strings.Join(reason, " ")})
+		}
+	}
+	for _, test := range failed {
+		text := strings.Join(output[test], "")
+		lines := assertions(text, folder)
+		if len(lines) == 0 {
+			if slices.ContainsFunc(failed, func(other string) bool { return strings.HasPrefix(other, test+"/") }) {
+				continue // it failed only because its subtest did
+			}
+			lines = telltaleLines(text)
+		}
+		r.failures = append(r.failures, failure{test: test, lines: lines})
+	}
+	return nil
+}
+
+var (
+	// testMessage matches the first line that t.Log, t.Error or t.Skip prints.
+	testMessage = regexp.MustCompile(`^\s+(\w+\.go):(\d+): `)
+	logCall     = regexp.MustCompile(`\.Logf?\(`)
+	// harnessLog matches what the harnesses log on behalf of a test, so that the source line shows no call of Log.
+	harnessLog = regexp.MustCompile(`(its end|\.log|journal of \S+):$|: 0 of \d+ requests failed|in its own process|\[rapid\] draw`)
+)
+
+// assertions returns the messages in a test's output, without those that are known to be mere logs.
+func assertions(output, folder string) []string {
+	var found []string
+	lines := strings.Split(output, "\n")
+	for i, line := range lines {
+		position := testMessage.FindStringSubmatch(line)
+		if position == nil || harnessLog.MatchString(line) || logCall.MatchString(sourceLine(filepath.Join(folder, position[1]), position[2])) {
+			continue
+		}
+		message := strings.TrimSpace(line)
+		if strings.HasSuffix(message, ":") && i+1 < len(lines) {
+			message += " " + strings.TrimSpace(lines[i+1])
+		}
+		found = append(found, message)
+	}
+	// These name the cause, but are not messages of the testing package.
+	return append(crashOrScriptFailure.FindAllString(output, 2), found...)
+}
+
+// sourceLine returns "" for a file of another package.
+func sourceLine(file, number string) string {
+	text, _ := os.ReadFile(file)
+	lines := strings.Split(string(text), "\n")
+	if n, _ := strconv.Atoi(number); n >= 1 && n <= len(lines) {
+		return lines[n-1]
+	}
+	return ""
+}
+
+var (
+	crashOrScriptFailure = regexp.MustCompile(`(?m)^panic: .*|FAIL: \S+\.txtar:.*`)
+	firstSignOfFailure   = regexp.MustCompile(`^(panic: |fatal error: |\s*--- FAIL|(Failure|Error) (->|→)|\S+\.\w+:\d+:\d+: )`)
+)
+
+// telltaleLines picks a few lines of output that has no known structure: those from the first sign of a failure, or the last ones.
+func telltaleLines(output string) []string {
+	lines := strings.FieldsFunc(output, func(r rune) bool { return r == '\n' })
+	if first := slices.IndexFunc(lines, firstSignOfFailure.MatchString); first >= 0 {
+		return lines[first:min(first+linesPerFailure, len(lines))]
+	}
+	return lines[max(0, len(lines)-linesPerFailure):]
+}
+
+func (r *result) failUnexpectedSkips() {
+	for _, s := range r.skips {
+		if !allowedSkips.MatchString(s.reason) {
+			r.failures = append(r.failures, failure{test: s.test, lines: []string{"CI may not skip this test: " + s.reason}})
+		}
+	}
+}
+
+// testsWithOnlySetupTimeouts returns the top-level tests that have failed for no other reason, in any of their subtests.
+func (r result) testsWithOnlySetupTimeouts() []string {
+	var timedOut, faulty []string
+	for _, f := range r.failures {
+		for _, line := range f.lines {
+			if f.test != "" && strings.Contains(line, needs.SetupTimeout) {
+				timedOut = append(timedOut, topLevel(f.test))
+			} else {
+				faulty = append(faulty, topLevel(f.test))
+			}
+		}
+	}
+	slices.Sort(timedOut)
+	return slices.DeleteFunc(slices.Compact(timedOut), func(test string) bool { return slices.Contains(faulty, test) })
+}
+
+func (r *result) markFlaky(test string) {
+	r.failures = slices.DeleteFunc(r.failures, func(f failure) bool { return topLevel(f.test) == test })
+	r.flaky = append(r.flaky, test)
+	r.passed++
+}

@@ -1,0 +1,185 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// A runner builds and runs the jobs of stages.
+type runner struct {
+	root      string // the absolute path of the repository
+	logs      string // the folder of the log files, relative to root
+	skipsFail bool
+
+	printing sync.Mutex // guards out
+	out      io.Writer
+}
+
+// runStage returns the result of each job. An error means that the run itself cannot go on, for example after Ctrl-C.
+func (r *runner) runStage(ctx context.Context, s stage) ([]result, error) {
+	if len(s.jobs) == 0 {
+		return nil, nil
+	}
+	r.printf("\n== %s\n", s.name)
+	if err := os.MkdirAll(filepath.Join(r.root, r.logs), 0o755); err != nil {
+		return nil, err
+	}
+	// The binaries of a stage take some gigabytes, which is too much for a /tmp in memory.
+	binaries, err := os.MkdirTemp(filepath.Join(r.root, "build"), "test-binaries-")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = os.RemoveAll(binaries) }()
+	binaryOf := func(j job) string { return filepath.Join(binaries, j.fileName()+".test") }
+
+	results := make([]result, len(s.jobs))
+	started := time.Now()
+	forEach(ctx, s.jobs, runtime.NumCPU(), func(i int, j job) {
+		if j.pkg != "" {
+			results[i] = r.compile(ctx, j, binaryOf(j))
+		}
+	})
+	compiling := time.Since(started)
+	forEach(ctx, s.jobs, s.parallel, func(i int, j job) {
+		switch {
+		case j.pkg == "":
+			results[i] = r.runCommand(j, r.command(ctx, "make", strings.Fields(j.makeArguments)...))
+		case !results[i].failed():
+			results[i] = r.runTests(ctx, j, binaryOf(j), j.fileName())
+		}
+		r.printf("%s\n", results[i].progressLine())
+	})
+	forEach(ctx, s.jobs, 1, func(i int, j job) {
+		if s.rerunSetup {
+			r.rerunAfterSetupTimeouts(ctx, &results[i], binaryOf(j))
+		}
+	})
+	r.printf("== %s, of which %s to compile tests\n", time.Since(started).Round(time.Second), compiling.Round(time.Second))
+	return results, ctx.Err()
+}
+
+// forEach calls do for the jobs in their order, at most limit at a time, and waits for all calls.
+func forEach(ctx context.Context, jobs []job, limit int, do func(int, job)) {
+	var group errgroup.Group
+	group.SetLimit(limit)
+	for i, j := range jobs {
+		group.Go(func() error {
+			if ctx.Err() == nil {
+				do(i, j)
+			}
+			return nil
+		})
+	}
+	_ = group.Wait() // no call returns an error
+}
+
+func (r *runner) compile(ctx context.Context, j job, binary string) result {
+	cmd := r.command(ctx, "go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-o", binary, "./"+j.pkg)
+	// The compiler and the linker need a third less CPU time if they seldom collect garbage.
+	cmd.Env = append(cmd.Env, "GOGC=off", "GOMEMLIMIT=1500MiB")
+	if j.race {
+		cmd.Args = append(cmd.Args, "-race")
+		cmd.Env = append(cmd.Env, "CGO_ENABLED=1")
+	}
+	return r.runCommand(j, cmd)
+}
+
+// runCommand runs a command that is judged by its exit code alone.
+func (r *runner) runCommand(j job, cmd *exec.Cmd) result {
+	res, output, err := r.execute(j, cmd, j.fileName())
+	if err != nil {
+		res.failures = []failure{{lines: telltaleLines(string(output) + err.Error())}}
+	}
+	return res
+}
+
+func (r *runner) runTests(ctx context.Context, j job, binary, logName string) result {
+	cmd := r.command(ctx, binary, j.testFlags()...)
+	cmd.Dir = filepath.Join(r.root, j.pkg)
+	res, output, exitErr := r.execute(j, cmd, logName)
+
+	convert := r.command(ctx, "go", "tool", "test2json")
+	convert.Stdin = bytes.NewReader(output)
+	events, err := convert.Output()
+	if err == nil {
+		err = res.readEvents(events, cmd.Dir)
+	}
+	switch {
+	case err != nil:
+		res.failures = append(res.failures, failure{lines: []string{"read the output of the tests: " + err.Error()}})
+	case exitErr != nil && !res.failed():
+		res.failures = []failure{{lines: telltaleLines(string(output) + exitErr.Error())}}
+	case res.passed == 0 && len(res.skips) == 0 && !res.failed():
+		res.failures = []failure{{lines: []string{"the package ran no test"}}}
+	}
+	if r.skipsFail {
+		res.failUnexpectedSkips()
+	}
+	return res
+}
+
+// execute runs a command. Its output goes straight to the log file, so that one can watch a job that hangs.
+func (r *runner) execute(j job, cmd *exec.Cmd, logName string) (result, []byte, error) {
+	res := result{job: j, log: filepath.Join(r.logs, logName+".log")}
+	log, err := os.Create(filepath.Join(r.root, res.log))
+	if err != nil {
+		return res, nil, err
+	}
+	defer func() { _ = log.Close() }()
+	cmd.Stdout = log
+	cmd.Stderr = log
+	started := time.Now()
+	exitErr := cmd.Run()
+	res.wall = time.Since(started)
+	if state := cmd.ProcessState; state != nil {
+		res.cpu = state.UserTime() + state.SystemTime()
+	}
+	output, err := os.ReadFile(log.Name())
+	if err != nil {
+		return res, nil, err
+	}
+	return res, output, exitErr
+}
+
+// rerunAfterSetupTimeouts runs each test that failed only in its setup once more. A test that passes then is recorded as flaky.
+func (r *runner) rerunAfterSetupTimeouts(ctx context.Context, res *result, binary string) {
+	for _, test := range res.testsWithOnlySetupTimeouts() {
+		alone := res.job
+		alone.run = "^" + test + "$"
+		second := r.runTests(ctx, alone, binary, alone.fileName()+"-rerun-"+test)
+		r.printf("%s, rerun of %s: %s\n", second.progressLine(), test, second.log)
+		if !second.failed() && second.passed > 0 {
+			res.markFlaky(test)
+		}
+	}
+}
+
+func (r *runner) command(ctx context.Context, name string, arguments ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, name, arguments...)
+	cmd.Dir = r.root
+	cmd.Env = append(os.Environ(),
+		"HEADGATE_TEST_BINARY="+filepath.Join(r.root, "bin", "headgate"),
+		"GORACE=atexit_sleep_ms=0") // otherwise each process with the race detector sleeps for a second at its end
+	// SIGTERM lets a test remove the processes that it has started.
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.WaitDelay = 10 * time.Second
+	return cmd
+}
+
+func (r *runner) printf(format string, arguments ...any) {
+	r.printing.Lock()
+	defer r.printing.Unlock()
+	_, _ = fmt.Fprintf(r.out, format, arguments...)
+}

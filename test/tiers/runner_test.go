@@ -1,0 +1,88 @@
+package main
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"headgate/test/needs"
+)
+
+const samplePreamble = `package sample
+import ("os"; "testing")
+func firstRun() bool { return os.Mkdir("ran", 0o700) == nil }
+var _ testing.T
+`
+
+// Each case builds and runs a real package, and looks at the last 60 lines of the report.
+func TestReportOfAStage(t *testing.T) {
+	const timeout = `t.Fatal("` + needs.SetupTimeout + `no host")`
+	for name, c := range map[string]struct {
+		source string
+		want   []string
+	}{
+		"an assertion among logs": {
+			source: `func TestA(t *testing.T) { t.Run("b", func(t *testing.T) {
+				for range 100 { t.Log("noise") }
+				t.Error("got 200, want 401")
+				for range 100 { t.Log("noise") }
+			}) }`,
+			want: []string{
+				"FAILED: sample TestA/b\n    a_test.go:7: got 200, want 401\n  log:   build/logs/sample.log\n",
+				"rerun: make test-package PACKAGE=sample TESTS=TestA\n", "0 passed, 1 failed",
+			},
+		},
+		"many failures": {
+			source: `func TestA(t *testing.T) { for range 40 { t.Run("b", func(t *testing.T) { for range 40 { t.Error("x") } }) } }`,
+			want:   []string{"FAILED: sample TestA/b\n", "ALSO FAILED: sample TestA/b#05", "40 failed"},
+		},
+		"a panic":         {`func TestA(t *testing.T) { go panic("boom"); select {} }`, []string{"panic: boom", "1 failed"}},
+		"a compile error": {`func TestA(t *testing.T) { missing() }`, []string{"undefined: missing", "1 failed"}},
+		"nothing ran":     {`func TestMain(*testing.M) {}`, []string{"the package ran no test", "1 failed"}},
+		"a skip":          {`func TestA(t *testing.T) { t.Skip("no nginx") }`, []string{"CI may not skip", "no nginx", "1 failed"}},
+		"an allowed skip": {`func TestA(t *testing.T) { t.Skip("make test-matrix runs it") }`, []string{"0 failed, 1 skipped"}},
+		"one setup timeout": {
+			source: `func TestA(t *testing.T) { if firstRun() { ` + timeout + ` } }`,
+			want:   []string{"FLAKY: sample TestA", "1 passed, 0 failed"},
+		},
+		"two setup timeouts": {`func TestA(t *testing.T) { ` + timeout + ` }`, []string{"no host", "1 failed"}},
+		"a lost request beside a setup timeout": {
+			source: `func TestA(t *testing.T) { if firstRun() { t.Run("b", func(t *testing.T) { ` + timeout + ` }); t.Error("lost") } }`,
+			want:   []string{"lost", "2 failed"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			got := endOfReport(t, c.source)
+			for _, want := range c.want {
+				if !strings.Contains(got, want) {
+					t.Errorf("the report lacks %q:\n%s", want, got)
+				}
+			}
+		})
+	}
+}
+
+func endOfReport(t *testing.T, source string) string {
+	t.Helper()
+	r := &runner{root: t.TempDir(), logs: "build/logs", out: io.Discard, skipsFail: true}
+	if err := os.Mkdir(filepath.Join(r.root, "sample"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for name, text := range map[string]string{"go.mod": "module example\ngo 1.26\n", "sample/a_test.go": samplePreamble + source} {
+		if err := os.WriteFile(filepath.Join(r.root, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	results, err := r.runStage(t.Context(), stage{parallel: 1, rerunSetup: true, jobs: tests("sample")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	report(&out, results, 0)
+	const linesAfterTheReport = 3 // of this command and of make
+	lines := strings.SplitAfter(out.String(), "\n")
+	return strings.Join(lines[max(0, len(lines)-60+linesAfterTheReport):], "")
+}
