@@ -13,9 +13,15 @@ const (
 	metricsBytes = literal("64m")
 	// clientsBytes holds the peers of 60,000 client addresses that are bound to one.
 	clientsBytes = literal("16m")
-	// These three evict the least recently used entry. They hold 250,000 rate limit counters, 60,000 checked passwords and nonces,
-	// and about 60,000 answers of authentication servers.
-	limitsBytes   = literal("32m")
+	// storeBytes and storeIndexBytes hold the 900,000 entries that lua/headgate/shared/store.lua allows, at 128 and 64 bytes each.
+	// The kernel only provides the pages that are used.
+	storeBytes      = literal("128m")
+	storeIndexBytes = literal("64m")
+	// limitsBytes is where release 0.3 kept counters and bans. The store takes them over after an upgrade. The size must not
+	// change, because nginx empties a dict that is resized.
+	limitsBytes = literal("32m")
+	// These two are caches, and evict the least recently used entry. The first holds refreshed login sessions, and the second about
+	// 60,000 responses of authentication servers and digest nonces.
 	loginsBytes   = literal("8m")
 	verdictsBytes = literal("16m")
 )
@@ -35,6 +41,8 @@ func (c conf) lua(w *writer, generation name) {
 		"lua_shared_dict headgate_peers "+peersBytes+";",
 		"lua_shared_dict headgate_metrics "+metricsBytes+";",
 		"lua_shared_dict headgate_clients "+clientsBytes+";",
+		"lua_shared_dict headgate_store "+storeBytes+";",
+		"lua_shared_dict headgate_store_index "+storeIndexBytes+";",
 		"lua_shared_dict headgate_limits "+limitsBytes+";",
 		"lua_shared_dict headgate_logins "+loginsBytes+";",
 		"lua_shared_dict headgate_verdicts "+verdictsBytes+";",

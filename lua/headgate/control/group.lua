@@ -2,6 +2,7 @@
 -- host has missed (docs/internals/interfaces.md).
 local buffer = require "string.buffer"
 local client_address = require "headgate.upstream.affinity.client_address"
+local logout = require "headgate.filter.authenticate.oidc.logout"
 local rate = require "headgate.pdk.rate"
 local records = require "headgate.group.records"
 local tickets = require "headgate.listener.tickets"
@@ -14,7 +15,7 @@ local RECORDS_PER_YIELD = 100
 local PAGE_BYTES = 28 * 1024
 
 --- Make the handlers of PUT and GET /v1/group.
--- @tparam table o ngx, now, yield; group: see group/sender.lua
+-- @tparam table o ngx, now, yield; group: see group/sender.lua; stores: see shared/store.lua
 -- @tparam table reply see api.lua
 function _M.new(o, reply)
     local ngx, dict, quotas = o.ngx, o.group.dict, o.group.quotas
@@ -25,13 +26,15 @@ function _M.new(o, reply)
         local own = quotas and quotas:origin()
         for kind, key, text, a, b in records.each(reply.body() or "") do
             if kind == records.RATE then
-                rate.charge(shared.headgate_limits, key, { step = a, depth = b * 1000 }, o.now(),
-                    hosts)
+                local store = o.stores:open("rates", text)
+                rate.charge(store, key, { step = a, depth = b * 1000 }, o.now(), hosts)
             elseif kind == records.QUOTA and quotas then
                 file = text ~= "" and text or file
                 failure = quotas:merge(own, file, key, a, b, ngx.now()) or failure
             elseif kind == records.TICKET_KEY then
                 tickets.store(dict, text, a)
+            elseif kind == records.LOGIN and text ~= "" and logout.is_key(key) then
+                o.stores:open("logouts", text):set(key, true, a)
             elseif kind == records.LOGIN then
                 shared.headgate_logins:set(key, text, a)
             elseif kind == records.BINDING then

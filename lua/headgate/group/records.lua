@@ -7,12 +7,14 @@ local min, sub = math.min, string.sub
 local _M = {
     -- A proxy has begun with empty dicts. It goes to the daemon only.
     START = 0,
-    -- key: of the bucket; a: microseconds to add; b: the depth of the bucket in milliseconds.
+    -- key: of the bucket; a: microseconds to add; b: the depth of the bucket in milliseconds;
+    -- text: the namespace that owns the bucket. Release 0.3 leaves it empty, and ignores it.
     RATE = 1,
     -- key: 8 bytes; text: the file, or empty for that of the record before; a: the count of one
     -- host; b: the end of the period.
     QUOTA = 2,
-    -- Entries of shared dicts. text: the value; a: its seconds.
+    -- Entries of shared dicts. text: the value; a: its seconds. The value of a logout is its
+    -- namespace, or empty from release 0.3.
     TICKET_KEY = 3, LOGIN = 4, BINDING = 5,
 }
 

@@ -53,7 +53,8 @@ function _M:flush()
     self.rates, self.counts, self.gathered = {}, {}, 0
     for key, rate in pairs(rates) do
         if rate.cost > 0 then
-            records.put(out, records.RATE, key, "", ceil(rate.cost), ceil(rate.depth / 1000))
+            records.put(out, records.RATE, key, rate.namespace, ceil(rate.cost),
+                ceil(rate.depth / 1000))
         end
     end
     local origin = next(counts) and self.quotas:ensure_origin()
@@ -77,12 +78,12 @@ local function gather(self, into, key, entry)
 end
 
 --- Note that a bucket of pdk/rate.lua has risen or fallen by some microseconds.
-function _M:rate(key, cost, depth)
+function _M:rate(key, cost, depth, namespace)
     local rate = self.rates[key]
     if rate then
         rate.cost = rate.cost + cost
     else
-        gather(self, self.rates, key, { cost = cost, depth = depth })
+        gather(self, self.rates, key, { cost = cost, depth = depth, namespace = namespace })
     end
 end
 

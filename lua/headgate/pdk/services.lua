@@ -6,6 +6,7 @@ local forwarding = require "headgate.http.forwarding"
 local hmac = require "headgate.ffi.hmac"
 local in_flight = require "headgate.pdk.in_flight"
 local random = require "headgate.ffi.random"
+local store = require "headgate.shared.store"
 
 local _M = {}
 
@@ -16,7 +17,22 @@ local function new_signer(ngx)
     return hmac.new(meta:get("auth key") or fresh, ngx.hmac_sha1)
 end
 
---- @tparam table o ngx, get, now, random, config, state, counters, handover, group, builtin
+--- Make the stores behind pdk.store.
+-- @tparam table counters see shared/counters.lua
+function _M.new_stores(ngx, counters)
+    local shared = ngx.shared
+    return store.new({
+        entries = shared.headgate_store, index = shared.headgate_store_index,
+        previous = shared.headgate_limits, hash = new_signer(ngx), wall_clock = ngx.now,
+        lost_workers = function() return counters:losses() end,
+        overflow_counter = function(kind, namespace)
+            return filter_counters.new(shared.headgate_metrics, "store_overflows_total", kind,
+                namespace)
+        end,
+    })
+end
+
+--- @tparam table o ngx, get, now, random, config, state, counters, handover, group, builtin, stores
 function _M.new(o)
     local ngx, config = o.ngx, o.config
     local pdk = {
@@ -31,10 +47,13 @@ function _M.new(o)
         return o.state:kind("setting", build)
     end
 
+    function pdk.store(kind, owner)
+        return o.stores:open(kind, owner)
+    end
+
     function pdk.in_flight(name)
         return in_flight.new({
-            dict = ngx.shared.headgate_limits, counters = o.counters, place = o.handover.place,
-            now = o.now, name = name,
+            counters = o.counters, place = o.handover.place, now = o.now, name = name,
         })
     end
 

@@ -33,6 +33,9 @@ return {
         .. "count too many clients." },
     { "headgate_proxy_quota_errors_total", "counter", "",
         "Counts of quotas that are only in memory, because their file cannot be used." },
+    { "headgate_proxy_store_overflows_total", "counter", "kind, namespace",
+        "Entries, such as rate limit counters, that were evicted or refused because their "
+        .. "namespace had used up its share of the store." },
     { "headgate_proxy_breaker_opened_total", "counter", "policy, upstream",
         "Times that the breaker of a policy has opened." },
     { "headgate_proxy_breaker_refusals_total", "counter", "policy, upstream",

@@ -7,6 +7,7 @@ local limits = require "headgate.filter.limits.handler"
 local quota_files = require "headgate.shared.quota_files"
 local records = require "headgate.group.records"
 local sender = require "headgate.group.sender"
+local stores = require "spec.support.stores"
 local tickets = require "headgate.listener.tickets"
 
 describe("a group", function()
@@ -49,14 +50,15 @@ describe("a group", function()
     --- A proxy with one limit. Its files are those of its name.
     local function new_host(name, limit, levels)
         local files = quota_files.new(folder .. "/" .. name, levels)
-        local shared = { headgate_limits = new_dict() }
+        local own_stores = stores.new({ now = clock.now })
         local group = sender.new({
             dict = new_dict(), quotas = group_quotas.new(files, _G.ngx.md5_bin),
             now = clock.now, later = function() return true end,
         })
-        _G.ngx.shared = shared
-        local hooks = limits.new(setmetatable({ group = group, builtin = { quota_files = files } },
-            { __index = clock }))
+        local hooks = limits.new(setmetatable({
+            group = group, builtin = { quota_files = files },
+            store = function(kind, owner) return own_stores:open(kind, owner) end,
+        }, { __index = clock }))
         local conf = { list = { {
             policy = "shop/p", counters = "c", by = "address", group = true,
             requests = limit.requests, per = limit.per,
@@ -64,9 +66,9 @@ describe("a group", function()
         hooks.build(conf, {})
         local host, args, body = { group = group }, nil, nil
         local put, get = control.new({
-            now = clock.now, yield = function() end, group = group,
+            now = clock.now, yield = function() end, group = group, stores = own_stores,
             ngx = {
-                shared = shared, now = clock.now, header = {},
+                now = clock.now, header = {},
                 req = { get_uri_args = function() return args end },
                 print = function(text) body = text end,
             },

@@ -2,6 +2,7 @@ local fixture = require "spec.support.fixture"
 local in_flight = require "headgate.pdk.in_flight"
 local rate = require "headgate.pdk.rate"
 local shared_counters = require "headgate.shared.counters"
+local stores = require "spec.support.stores"
 
 describe("the rate limit", function()
     local dict
@@ -36,20 +37,21 @@ end)
 
 describe("the limit of requests in flight", function()
     it("counts over workers, and forgets only what a dead one held", function()
-        local dict, place = fixture.dict(), 0
+        local store = stores.new():open("requests", "shop")
+        local place = 0
         local shared = { dict = fixture.dict(), home = fixture.dict(), now = os.time }
         shared.dict.expire = function() end
         local function worker(pid)
             local counters = assert(shared_counters.open(shared))
             counters:claim(pid, function() return true end)
             return in_flight.new({
-                dict = dict, counters = counters, now = os.time,
+                counters = counters, now = os.time,
                 place = function() return place end,
             })
         end
         local function enter(w)
             place = place + 1
-            return w:enter("client", 2)
+            return w:enter(store, "client", 2)
         end
         local a, b = worker(1), worker(2)
         assert.same({ true, true, false }, { enter(a), enter(b), enter(a) })

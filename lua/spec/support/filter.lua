@@ -3,6 +3,7 @@ local filters = require "headgate.route.filters"
 local fixture = require "spec.support.fixture"
 local request = require "headgate.pdk.request"
 local services = require "headgate.pdk.services"
+local stores = require "spec.support.stores"
 
 local function nothing() end
 
@@ -76,6 +77,7 @@ return function(steps, o)
         },
     }
     env.builtin.tries = env.builtin.tries or {}
+    env.stores = stores.new()
     local pdk = services.new(env)
     function pdk.call(_, call)
         seen.calls[#seen.calls + 1] = call

@@ -41,7 +41,6 @@ end
 --- @treturn table get, verify and call
 function _M.new(pdk)
     local ngx, pushed = ngx, pdk.setting(build)
-    local limits = ngx.shared.headgate_limits
     local newest = rotation.new({
         ngx = ngx, dict = ngx.shared.headgate_verdicts, now = pdk.now, call = pdk.call,
         prepare = prepare,
@@ -55,8 +54,8 @@ function _M.new(pdk)
 
     --- Count a failure of a client.
     -- @treturn boolean it was within the limit
-    local function count(client)
-        return rate.take(limits, client, FAILURES, pdk.now())
+    local function count(store, client)
+        return rate.take(store, client, FAILURES, pdk.now())
     end
 
     --- @treturn boolean one of the keys has signed the token
@@ -75,20 +74,21 @@ function _M.new(pdk)
     end
 
     --- @return nothing if the signature is good, else why not and a status
-    local function check_signature(provider, parsed, r)
+    local function check_signature(provider, parsed, r, store)
         -- A client with IPv6 has a whole /64.
-        local client = "jwt " .. provider.keysID .. unmapped(r.get("binary_remote_addr")):sub(1, 8)
-        if not count(client) then
+        local client = "jwt " .. store.namespace .. " " .. provider.keysID
+            .. unmapped(r.get("binary_remote_addr")):sub(1, 8)
+        if not count(store, client) then
             return "too many invalid tokens came from this address", 429
         end
-        rate.give_back(limits, client, FAILURES)
+        rate.give_back(store, client, FAILURES)
         local list = newest.current(provider, r)
         local valid, tried = signed(parsed, list)
         if valid then
             return
         end
         for _ = 1, tried do
-            count(client)
+            count(store, client)
         end
         if tried == 0 or not parsed.header.kid then
             local renewed = newest.renewed(provider, r)
@@ -97,7 +97,7 @@ function _M.new(pdk)
             elseif not renewed[1] then
                 return "the keys of the issuer are not known yet", 503
             elseif tried == 0 then
-                count(client)
+                count(store, client)
                 return _M.UNKNOWN_KEY, 401
             end
         end
@@ -106,16 +106,18 @@ function _M.new(pdk)
 
     --- Verify a token. It may yield. The claims come first, because they cost much less.
     -- @tparam table|nil audiences a list, of which the token must name one
-    -- @tparam table|nil optional the set of claims that it may lack
+    -- @tparam table conf failures: the store that counts invalid tokens; optional: the set of
+    --   claims that the token may lack, or nil
     -- @return the claims; or nil, a fixed text that says why not, and a status: 401, 429 or 503
-    function self.verify(provider, text, audiences, r, optional)
+    function self.verify(provider, text, audiences, r, conf)
         local parsed, why = token.parse(text)
-        why = why or token.refusal(parsed.claims, provider.issuer, audiences, ngx.now(), optional)
+        why = why
+            or token.refusal(parsed.claims, provider.issuer, audiences, ngx.now(), conf.optional)
         if why then
             return nil, why, 401
         end
         local status
-        why, status = check_signature(provider, parsed, r)
+        why, status = check_signature(provider, parsed, r, conf.failures)
         if why then
             return nil, why, status
         end

@@ -65,12 +65,12 @@ describe("an nginx without threads", function()
                 decode_base64 = same, update_time = nothing, sleep = function(s) slept = s end,
             },
             now = function() return now end, get = nothing,
-            sign = tostring, dict = { get = nothing, set = nothing },
+            sign = tostring, store = function() return { get = nothing, set = nothing } end,
             hasher = { run = function(_, job) return job.check() end },
         })
         local r = { append = function(out) out:put("Basic ann:secret") end }
-        assert.equal(200, check({}, { ann = "$secret" }, r))
-        assert.equal(401, (check({ quoted_realm = "" }, { ann = "$other" }, r)))
+        assert.equal(200, check({ namespace = "n" }, { ann = "$secret" }, r))
+        assert.equal(401, (check({ quoted_realm = "", namespace = "n" }, { ann = "$other" }, r)))
         assert.equal(2, slept)
     end)
 end)
@@ -80,14 +80,14 @@ describe("an admitted header", function()
         local lookups, staff = 0, { ann = "right" }
         local check = basic.new({
             ngx = { decode_base64 = tostring }, now = function() return 0 end, sign = tostring,
-            dict = { get = function(_, key)
+            store = function()
                 lookups = lookups + 1
-                return key == "right\0right"
-            end },
+                return { get = function(_, key) return key == "n\0right\0right" end }
+            end,
         })
         local function ask(password, users, stamp)
             local r = { stamp = stamp, append = function(out) out:put("Basic ann:", password) end }
-            return check({ quoted_realm = "" }, users, r) .. " after " .. lookups
+            return check({ quoted_realm = "", namespace = "n" }, users, r) .. " after " .. lookups
         end
         assert.same({
             "200 after 1", "200 after 1", "401 after 2", "401 after 3", "401 after 4",
@@ -113,7 +113,7 @@ describe("basicauth", function()
         local hash = crypt.hash
         finally(function() crypt.hash = hash end)
         crypt.hash = function(text) return "{PLAIN}" .. text end
-        return run({ auth = { password = { users = users, realm = "r" } } }, {
+        return run({ auth = { password = { users = users, realm = "r", namespace = "n" } } }, {
             var = { http_authorization = "Basic ann:" .. password }, sent = { authorization = "x" },
             objects = { staff = { ann = "{PLAIN}right" } },
         })

@@ -12,17 +12,17 @@ local _M = {}
 -- nginx.conf declares it.
 local THREAD_POOL = "headgate_passwords"
 local RIGHT_SECONDS, WRONG_SECONDS = 3600, 60
--- Much shorter, so that a password in use stays among the recently used entries of the dict.
+-- How long a worker admits a header without looking into the store again.
 local REMEMBER_SECONDS = 60
 -- The cost of some hashes grows with the length of the password.
 local MAX_CREDENTIALS = 2048
 
---- @tparam table o ngx; get: reads variables of nginx; dict: shared; sign: function(text) gives a
---   keyed hash; hasher: see hasher.lua; now: function() seconds
+--- @tparam table o ngx; get: reads variables of nginx; store: pdk.store; sign: function(text) gives
+--   a keyed hash; hasher: see hasher.lua; now: function() seconds
 -- @treturn function function(rule, users, r) gives 200, nil and the user; or 401 and a challenge;
 --   or 500 or 503
 function _M.new(o)
-    local ngx, get, dict, sign = o.ngx, o.get, o.dict, o.sign
+    local ngx, get, sign = o.ngx, o.get, o.sign
     local admitted, sent = memory.new(o.now), buffer.new()
 
     local function credentials(header)
@@ -37,9 +37,9 @@ function _M.new(o)
     end
 
     --- Keyed hashes are compared, so the time that it takes reveals nothing.
-    local function judge(key, hash, stored)
+    local function judge(store, key, hash, stored)
         local right = sign(hash) == sign(stored)
-        dict:set(key, right, right and RIGHT_SECONDS or WRONG_SECONDS)
+        store:set(key, right, right and RIGHT_SECONDS or WRONG_SECONDS)
         return right
     end
 
@@ -58,17 +58,18 @@ function _M.new(o)
     end
 
     local function verify(rule, password, stored)
-        local key = sign(stored .. "\0" .. password)
-        local right = dict:get(key)
+        local store = o.store("passwords", rule.namespace)
+        local key = sign(rule.namespace .. "\0" .. stored .. "\0" .. password)
+        local right = store:get(key)
         if right ~= nil then
             return right
         end
         if sub(stored, 1, 1) == "{" then -- {SHA}, {SSHA} and {PLAIN} take a microsecond
-            return judge(key, crypt.hash(password, stored), stored)
+            return judge(store, key, crypt.hash(password, stored), stored)
         end
         return o.hasher:run({
             key = key, namespace = rule.namespace, client = get("binary_remote_addr"),
-            check = function() return judge(key, slow_hash(password, stored), stored) end,
+            check = function() return judge(store, key, slow_hash(password, stored), stored) end,
         })
     end
 

@@ -21,7 +21,8 @@ end
 local function new_checker(pdk)
     local ngx, lists = ngx, pdk.setting(build_users)
     local o = {
-        ngx = ngx, get = pdk.get, dict = ngx.shared.headgate_logins, sign = pdk.sign, now = pdk.now,
+        ngx = ngx, get = pdk.get, store = pdk.store, sign = pdk.sign, now = pdk.now,
+        dict = ngx.shared.headgate_verdicts, -- a client whose nonce was evicted just gets another
         hasher = hasher.new({
             semaphore = require "ngx.semaphore", spawn = function(f) return ngx.timer.at(0, f) end,
         }),

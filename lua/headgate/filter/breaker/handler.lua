@@ -19,10 +19,10 @@ local function backend_of(r)
 end
 
 function _M.new(pdk)
-    local ngx, dict = ngx, ngx.shared.headgate_limits
+    local ngx = ngx
     local hooks = {}
 
-    --- What is constant for one backend. Keys are short, as all in this dict (filter/ratelimit).
+    --- What is constant for one backend.
     local function circuit_of(conf, id)
         local circuit = conf.circuits[id]
         if not circuit then
@@ -40,7 +40,7 @@ function _M.new(pdk)
     local function too_many_failed(conf, circuit, step)
         local requests, failures = 0, 0
         for n = step - STEPS, step do
-            local both = dict:get(circuit.key .. n) or 0
+            local both = conf.store:get(circuit.key .. n) or 0
             requests, failures = requests + both % FAILURE, failures + floor(both / FAILURE)
         end
         return requests >= conf.minRequests and failures * 100 >= requests * conf.percent
@@ -48,9 +48,10 @@ function _M.new(pdk)
 
     local function count(conf, circuit, failed)
         local step = floor(pdk.now() / conf.step)
-        dict:incr(circuit.key .. step, failed and FAILURE + 1 or 1, 0, conf.step * (STEPS + 2))
+        conf.store:incr(circuit.key .. step, failed and FAILURE + 1 or 1, 0,
+            conf.step * (STEPS + 2))
         if failed and too_many_failed(conf, circuit, step)
-            and dict:add(circuit.open, pdk.now(), IDLE_SECONDS) then
+            and conf.store:add(circuit.open, pdk.now(), IDLE_SECONDS) then
             circuit.opened()
             ngx.log(ngx.WARN, "the breaker of policy ", conf.policy, " opens for ", circuit.id)
         end
@@ -58,25 +59,26 @@ function _M.new(pdk)
 
     local function decide(conf, circuit, failed)
         if failed then
-            dict:set(circuit.open, pdk.now(), IDLE_SECONDS)
+            conf.store:set(circuit.open, pdk.now(), IDLE_SECONDS)
             return
         end
         local step = floor(pdk.now() / conf.step)
         for n = step - STEPS, step do
-            dict:delete(circuit.key .. n)
+            conf.store:delete(circuit.key .. n)
         end
-        dict:delete(circuit.open)
+        conf.store:delete(circuit.open)
         ngx.log(ngx.NOTICE, "the breaker of policy ", conf.policy, " closes for ", circuit.id)
     end
 
-    local function end_trial(_, r)
+    local function end_trial(conf, r)
         if r.breaker_trial then
             r.breaker_trial = nil
-            dict:delete(r.breaker.trial)
+            conf.store:delete(r.breaker.trial)
         end
     end
 
     function hooks.build(conf)
+        conf.store = pdk.store("breakers", conf.policy)
         conf.circuits, conf.pause = {}, conf.pauseMs / 1000
         conf.step = conf.windowMs / 1000 / STEPS
     end
@@ -84,7 +86,7 @@ function _M.new(pdk)
     function hooks.choose(conf, r)
         local id = backend_of(r)
         local circuit = id and circuit_of(conf, id)
-        local opened = circuit and dict:get(circuit.open)
+        local opened = circuit and conf.store:get(circuit.open)
         local ends = opened and opened + conf.pause -- so an edit of the pause holds at once
         if r.explaining then
             r:note("policy " .. conf.policy .. ": the breaker is " .. (ends and "open" or "closed"))
@@ -96,7 +98,7 @@ function _M.new(pdk)
             return
         end
         -- A trial that hangs, or whose worker has died, is followed by another after a pause.
-        r.breaker_trial = ends <= pdk.now() and dict:add(circuit.trial, true, conf.pause)
+        r.breaker_trial = ends <= pdk.now() and conf.store:add(circuit.trial, true, conf.pause)
         if not r.breaker_trial then
             circuit.refused()
             r.breaker_wait = max(1, ceil(ends - pdk.now()))

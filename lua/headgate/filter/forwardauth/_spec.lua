@@ -61,7 +61,7 @@ describe("auth-url", function()
 
     local function ask(status, password, conf)
         conf = conf or {}
-        conf.password = password and { users = "staff", realm = "r" }
+        conf.password = password and { users = "staff", realm = "r", namespace = "n" }
         conf.external = {
             upstream = "server", method = "GET", target = "/?p=${uri}", timeoutMs = 1,
             headers = { { "X-Path", "at ${uri}" } }, copied = { "X-User" },

@@ -98,6 +98,7 @@ function _M.new(pdk)
         for _, limit in ipairs(conf.list) do
             limit.counter = rate.SECONDS[limit.per] and rates or quotas
             limit.namespace = limit.policy:match("^[^/]*")
+            limit.store = pdk.store("rates", limit.namespace)
             limit.refused = pdk.counter("limited_total", limit.by, limit.per, limit.policy)
             limit.holds = limit.claims and claims.matcher(limit.claims, route)
             if limit.by ~= "address" and limit.by ~= "sub" then

@@ -18,7 +18,7 @@ end
 
 --- Make the counter. It has the same functions as rate.lua.
 function _M.new(pdk)
-    local ngx, files, dict = ngx, pdk.builtin.quota_files, ngx.shared.headgate_limits
+    local ngx, files = ngx, pdk.builtin.quota_files
     local self, quiet_until, group = {}, 0, files and pdk.group
 
     --- The quota as the files want it.
@@ -40,11 +40,11 @@ function _M.new(pdk)
     local failed = pdk.counter("quota_errors_total")
 
     --- While the file fails, the quota holds by a count in memory on top of the stored one.
-    local function add_in_memory(quota, key, change, stored, now)
+    local function add_in_memory(store, quota, key, change, stored, now)
         key = key .. quota.ends
-        local count = dict:incr(key, change, 0, quota.ends - now + 1)
+        local count = store:incr(key, change, 0, quota.ends - now + 1)
         if count and (count < 0 or change > 0 and stored + count > quota.requests) then
-            dict:incr(key, -change)
+            store:incr(key, -change)
         end
         return count and stored + count - change or quota.requests
     end
@@ -68,7 +68,7 @@ function _M.new(pdk)
                 quiet_until = pdk.now() + LOG_SECONDS
                 ngx.log(ngx.ERR, "quotas are counted in memory, and a restart forgets that: ", err)
             end
-            count = add_in_memory(quota, key, change, count, now)
+            count = add_in_memory(limit.store, quota, key, change, count, now)
         end
         if shared and (change < 0 or count < quota.requests) then
             group:quota(quota.file, shared, count + change, quota.ends)

@@ -10,7 +10,6 @@ local _M = { SECONDS = { second = 1, minute = 60 } }
 local ROUNDING = 1e-6
 
 function _M.new(pdk)
-    local dict = ngx.shared.headgate_limits
     local self = {}
 
     --- Count a request.
@@ -20,7 +19,7 @@ function _M.new(pdk)
         local requests, seconds = limit.requests, _M.SECONDS[limit.per]
         limit.bucket = limit.bucket
             or rate.bucket(requests, seconds, requests - 1, limit.group and pdk.group)
-        local fits, ahead = rate.take(dict, key, limit.bucket, pdk.now())
+        local fits, ahead = rate.take(limit.store, key, limit.bucket, pdk.now())
         if not fits then
             local over = (ahead or requests) + 1 - requests
             return false, ceil(over * seconds / requests - ROUNDING)
@@ -30,7 +29,7 @@ function _M.new(pdk)
     end
 
     function self.give_back(limit, key)
-        rate.give_back(dict, key, limit.bucket)
+        rate.give_back(limit.store, key, limit.bucket)
     end
 
     return self

@@ -160,6 +160,7 @@ function _M.new(pdk)
             end
             entry.has, entry.late = has, has.header or has.body or has.log
             entry.title = "plugin " .. entry.name .. " of policy " .. entry.policy
+            entry.store = pdk.store("plugins", entry.policy)
             late[#late + 1] = entry.late and entry or nil
         end
         return {

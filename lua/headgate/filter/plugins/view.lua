@@ -236,7 +236,7 @@ local function add_response(method)
 end
 
 local function add_services(method, pdk)
-    local counters, http = ngx.shared.headgate_limits, calls.new(pdk)
+    local http = calls.new(pdk)
 
     method("call", "access", http.call)
     method("send", nil, http.send)
@@ -244,6 +244,7 @@ local function add_services(method, pdk)
     method("count", nil, function(s, key, amount, seconds)
         must(type(key) == "string", "the key is not a string")
         key = s.entry.title .. (#key > LONGEST_KEY and "#" .. pdk.sign(key) or ":" .. key)
+        local counters = s.entry.store
         if amount == nil then
             return counters:get(key) or 0
         end

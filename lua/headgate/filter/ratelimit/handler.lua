@@ -4,8 +4,7 @@ local rate = require "headgate.pdk.rate"
 
 local _M = {}
 
---- Keys stay below 52 bytes, so all entries of the dict have one size and any can replace another.
--- A changed rate starts with empty buckets.
+--- The rate is part of the key, so a changed rate starts with empty buckets.
 local function bucket_of(conf, requests, seconds, group)
     if not requests then
         return nil
@@ -29,10 +28,12 @@ local function explain(conf, r)
 end
 
 function _M.new(pdk)
-    local ngx, get, dict = ngx, pdk.get, ngx.shared.headgate_limits
+    local ngx, get = ngx, pdk.get
     local running = pdk.in_flight()
 
-    local function build(conf)
+    local function build(conf, route)
+        conf.rates = pdk.store("rates", route.made_by[2])
+        conf.requests = pdk.store("requests", route.made_by[2])
         conf.second = bucket_of(conf, conf.perSecond, 1, pdk.group)
         conf.minute = bucket_of(conf, conf.perMinute, 60, pdk.group)
     end
@@ -40,12 +41,12 @@ function _M.new(pdk)
     --- A request that one bucket refuses does not count in the other.
     local function within_rates(conf, client)
         local second, minute, now = conf.second, conf.minute, pdk.now()
-        if second and not rate.take(dict, second.prefix .. client, second, now) then
+        if second and not rate.take(conf.rates, second.prefix .. client, second, now) then
             return false
         end
-        if minute and not rate.take(dict, minute.prefix .. client, minute, now) then
+        if minute and not rate.take(conf.rates, minute.prefix .. client, minute, now) then
             if second then
-                rate.give_back(dict, second.prefix .. client, second)
+                rate.give_back(conf.rates, second.prefix .. client, second)
             end
             return false
         end
@@ -67,7 +68,8 @@ function _M.new(pdk)
         if not within_rates(conf, client) then
             return r:answer(conf.rateStatus or 503)
         end
-        if conf.inFlight and not running:enter(conf.zone .. " " .. client, conf.inFlight) then
+        if conf.inFlight
+            and not running:enter(conf.requests, conf.zone .. " " .. client, conf.inFlight) then
             return r:answer(conf.inFlightStatus or 503)
         end
     end

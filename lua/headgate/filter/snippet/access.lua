@@ -46,7 +46,8 @@ end
 --- @treturn function the hook limit
 -- @treturn function the hook log
 function _M.limits(pdk)
-    local ngx, dict, counters = ngx, ngx.shared.headgate_limits, {}
+    local ngx = ngx
+    local counters = {}
     for i = 1, COUNTERS do
         counters[i] = pdk.in_flight("in flight by rule " .. i)
     end
@@ -63,11 +64,12 @@ function _M.limits(pdk)
     end
 
     --- @treturn number|nil seconds to wait; nil if the request is over the limit
-    local function take(key, limit)
+    local function take(r, key, limit)
         local most = limit.undelayed + LONGEST_WAIT * limit.requests / limit.seconds
         limit.bucket = limit.bucket
             or rate.bucket(limit.requests, limit.seconds, min(limit.burst, most))
-        local fits, ahead = rate.take(dict, key, limit.bucket, pdk.now())
+        limit.store = limit.store or pdk.store("rates", r.route.made_by[2])
+        local fits, ahead = rate.take(limit.store, key, limit.bucket, pdk.now())
         return fits and (ahead - limit.undelayed) * limit.seconds / limit.requests or nil
     end
 
@@ -75,7 +77,7 @@ function _M.limits(pdk)
         local s, wait = r.snippet, 0
         for _, limit in ipairs(scope.rates or NONE) do
             local key = key_of(r, limit, seen)
-            local seconds = not key and 0 or take(key, limit)
+            local seconds = not key and 0 or take(r, key, limit)
             if not seconds then
                 return r:answer(scope.rateStatus or UNAVAILABLE)
             end
@@ -88,7 +90,8 @@ function _M.limits(pdk)
         for _, limit in ipairs(scope.inFlight or NONE) do
             local key = key_of(r, limit, seen)
             s.counted = (s.counted or 0) + 1
-            if key and not counters[s.counted]:enter(key, limit.requests) then
+            limit.store = limit.store or pdk.store("requests", r.route.made_by[2])
+            if key and not counters[s.counted]:enter(limit.store, key, limit.requests) then
                 return r:answer(scope.inFlightStatus or UNAVAILABLE)
             end
         end

@@ -12,6 +12,7 @@ local group_sender = require "headgate.group.sender"
 local handover = require "headgate.route.handover"
 local header_list = require "headgate.ffi.header_list"
 local load_number = require "headgate.init.load_number"
+local pdk = require "headgate.pdk.services"
 local quota_files = require "headgate.shared.quota_files"
 local report = require "headgate.control.report"
 local request_fields = require "headgate.ffi.request_fields"
@@ -87,6 +88,7 @@ return {
     report = own_report,
     counters = own_counters,
     state = view,
+    stores = pdk.new_stores(ngx, own_counters),
     settings = settings,
     client_lists = client_lists,
     variables = variables,

@@ -49,7 +49,7 @@ local for_pdk = {
     random = math.random, config = config, state = view, counters = own_counters, handover = handed,
     router = own_router, upstreams = upstreams, clients = client_lists, bodies = own_bodies,
     append = variables.append, header_list = headers.list, find_header = headers.find,
-    country = countries.finder(config.countries, steady), group = group,
+    country = countries.finder(config.countries, steady), group = group, stores = core.stores,
 }
 for_pdk.builtin = {
     tries = own_tries, sessions = sessions, backend_tls = backend_tls,

@@ -49,7 +49,7 @@ _M.control = control.new({
     ngx = ngx, dict = dict, meta = meta, config = config, encode = cjson.encode,
     decode = cjson.decode, now = steady, state = view, upstreams = upstreams, peers = own_peers,
     master_pid = process.get_master_pid, nginx_version = nginx_version(),
-    retired = retired, yield = pause, group = group,
+    retired = retired, yield = pause, group = group, stores = core.stores,
     traffic = ngx.shared.headgate_traffic, traces = ngx.shared.headgate_traces,
     siblings = function() return siblings.new(io.open) end,
     exposition = {

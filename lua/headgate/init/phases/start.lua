@@ -60,6 +60,7 @@ local function tick()
     -- once.
     if (not reaped or now - reaped >= 1) and shared_peers:safe_set("reaped", now) then
         own_counters:reap(own_report.pid, siblings.new(io.open))
+        core.stores:sweep()
     end
 end
 
@@ -97,6 +98,7 @@ function _M.start()
         end
         own_report:write()
         own_metrics:tick(premature)
+        core.stores:flush()
         if tracer then
             tracer.flush()
         end

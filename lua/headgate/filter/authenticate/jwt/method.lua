@@ -45,7 +45,8 @@ function _M.new(pdk)
     local verified = memory.new(pdk.now, MEMORY_BYTES)
     local hooks = { early = function() return true end, remembers = true }
 
-    function hooks.build(conf, route)
+    function hooks.build(conf, route, entry)
+        conf.failures = pdk.store("rates", entry.policy)
         if conf.header then -- the backend gets the token, so the cache must know of it
             route.credentials = route.credentials or {}
             route.credentials[conf.header] = true
@@ -75,8 +76,7 @@ function _M.new(pdk)
             return nil, { status = 503 }
         end
         local token = text:sub((scheme_end or 0) + 1)
-        local claims, why, status =
-            providers.verify(issuer, token, conf.audiences, r, conf.optional)
+        local claims, why, status = providers.verify(issuer, token, conf.audiences, r, conf)
         if claims then
             local ends = claims.exp or math.huge
             verified:set(key, ANY_PUSH, { text = text, claims = claims, ends = ends },

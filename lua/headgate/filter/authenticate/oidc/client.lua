@@ -151,7 +151,7 @@ function _M.new(o)
     --- Check an ID token (OpenID Connect Core, sections 3.1.3.7 and 12.2).
     -- @tparam table expected nonce at a login, and the earlier claims at a refresh
     local function identity(conf, provider, r, token, expected)
-        local all, why, status = providers.verify(provider, token or "", { conf.clientID }, r)
+        local all, why, status = providers.verify(provider, token or "", { conf.clientID }, r, conf)
         if not all then
             return nil, {
                 why = token and "the ID token is refused: " .. why or "the ID token is missing",

@@ -61,7 +61,7 @@ local function scopes_of(conf, provider)
     return conf.scopes or "openid email profile" .. (provider.offline and " offline_access" or "")
 end
 
---- @tparam table o client: see client.lua; providers: see provider.lua; limits: a shared dict; now
+--- @tparam table o client: see client.lua; providers: see provider.lua; now
 -- @treturn table begin(conf, r) and finish(confs, r), which answer
 function _M.new(o)
     local client = o.client
@@ -120,18 +120,19 @@ function _M.new(o)
                 status = code == "access_denied" and 403 or nil,
             }
         end
-        local address = "oidc " .. conf.id .. unmapped(r.get("binary_remote_addr")):sub(1, 8)
-        if not rate.take(o.limits, address, BAD_CODES, o.now()) then
+        local address = "oidc " .. conf.policy .. " " .. conf.id
+            .. unmapped(r.get("binary_remote_addr")):sub(1, 8)
+        if not rate.take(conf.failures, address, BAD_CODES, o.now()) then
             return nil, { why = "too many logins from this address have failed", status = 429 }
         end
-        rate.give_back(o.limits, address, BAD_CODES)
+        rate.give_back(conf.failures, address, BAD_CODES)
         local tokens, failure = client.redeem(conf, provider, r, {
             { "grant_type", "authorization_code" }, { "code", args.code },
             { "redirect_uri", page.origin(r) .. page.CALLBACK },
             { "code_verifier", attempt.verifier },
         })
         if failure then
-            rate.take(o.limits, address, BAD_CODES, o.now())
+            rate.take(conf.failures, address, BAD_CODES, o.now())
         end
         return tokens, failure
     end

@@ -9,6 +9,12 @@ local sessions = require "headgate.filter.authenticate.oidc.session"
 local _M = {}
 
 local DONE = "Logged out"
+local KEY_PREFIX = "oidc ended "
+
+--- Is this the key of a logout? Other hosts send logouts along with refreshed sessions.
+function _M.is_key(key)
+    return key:sub(1, #KEY_PREFIX) == KEY_PREFIX
+end
 
 --- Has the user asked for it? Another site, an image or a prefetch must not end a session.
 local function is_wanted(r)
@@ -19,14 +25,21 @@ local function is_wanted(r)
 end
 
 --- @tparam table o client: see client.lua; dict: shared; group: pdk.group
--- @treturn table ended(session), and answer(confs, r)
+-- @treturn table ended(conf, session), and answer(confs, r)
 function _M.new(o)
     local self = {}
 
     --- Has a session been ended in the group? A response that was still on its way can bring its
     -- cookie back.
-    function self.ended(session)
-        return o.dict:get("oidc ended " .. session.id)
+    function self.ended(conf, session)
+        local key = KEY_PREFIX .. session.id
+        -- The dict holds the logouts that workers and hosts of release 0.3 have seen.
+        if conf.logouts:get(key) or o.dict:get(key) then
+            return true
+        end
+        -- Fail closed: once logouts were dropped, any older session may be one of them.
+        local reset_at = conf.logouts:reset_at()
+        return reset_at ~= nil and session.began <= reset_at
     end
 
     --- @treturn string|false|nil where the browser goes on; false if the provider is down
@@ -38,9 +51,11 @@ function _M.new(o)
         end
         cookies.set(conf.cookie, r, "", 0)
         if session then
-            o.dict:set("oidc ended " .. session.id, true, conf.lifetime)
+            local key = KEY_PREFIX .. session.id
+            conf.logouts:set(key, true, conf.lifetime)
+            o.dict:set(key, true, conf.lifetime) -- where release 0.3 looks after a downgrade
             if o.group then
-                o.group:copy("LOGIN", "oidc ended " .. session.id, "", conf.lifetime)
+                o.group:copy("LOGIN", key, conf.logouts.namespace, conf.lifetime)
             end
         end
         local provider = o.client.reach(conf, r)

@@ -23,7 +23,9 @@ local DUE_SECONDS = 1
 -- The beginning of a sealed text is random, and short enough to be a key.
 local KEY_LENGTH = 16
 
-local function build(conf, _, entry)
+local function build(pdk, conf, entry)
+    conf.failures = pdk.store("rates", entry.policy)
+    conf.logouts = pdk.store("logouts", entry.policy)
     conf.policy, conf.secret = entry.policy, assert(base64url.decode(conf.key))
     conf.cookie = { name = cookies.SESSION .. conf.id, path = "/" }
     conf.hint = { name = "headgate-logout-" .. conf.id, path = page.LOGOUT }
@@ -42,7 +44,7 @@ end
 function _M.new(pdk)
     local o = {
         providers = providers.new(pdk), dict = ngx.shared.headgate_logins,
-        limits = ngx.shared.headgate_limits, now = pdk.now, group = pdk.group,
+        now = pdk.now, group = pdk.group,
         proxy = base64url.encode(pdk.sign("oidc proxy"):sub(1, 6)),
     }
     o.client = clients.new(o)
@@ -55,7 +57,7 @@ function _M.new(pdk)
     --- Open the session of a request, refresh it if it is due, and remember the header.
     local function open(conf, r, key)
         local session = sessions.read(conf, r)
-        if not session or logout.ended(session) then
+        if not session or logout.ended(conf, session) then
             return nil
         end
         local current = session
@@ -132,7 +134,8 @@ function _M.new(pdk)
 
     return {
         remembers = true,
-        build = build, early = always, identify = identify, sign_in = sign_in, refuse = refuse,
+        build = function(conf, _, entry) build(pdk, conf, entry) end,
+        early = always, identify = identify, sign_in = sign_in, refuse = refuse,
         clean = clean, serve = serve,
     }
 end

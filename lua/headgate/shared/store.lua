@@ -1,0 +1,304 @@
+--- The store holds the state that filters share between workers, such as rate limit buckets, bans,
+-- circuit breakers and logouts. Filters get it from pdk.store(kind, namespace).
+--
+-- It is used like a shared dict. The difference is what happens when memory runs out: a shared
+-- dict evicts anybody's entries, while here a namespace has a share (store_index.lua) and can only
+-- displace its own. Values are numbers or booleans. A key must be unique across namespaces, for
+-- example by containing the name of its policy.
+local store_index = require "headgate.shared.store_index"
+local tally = require "headgate.shared.tally"
+
+local LONGEST_KEY = store_index.LONGEST_KEY
+
+local _M = {}
+
+--- The kinds of entries. Each has its own capacity, so that a flood of wrong passwords cannot even
+-- displace the logouts of the same namespace. gateway/nginxconf sizes the dicts for the sum.
+--
+-- when_full says what happens to a new entry of a namespace that has used up its share:
+--   "evict": it replaces another entry of that namespace.
+--   "refuse": it is not stored, and the filter rejects the request.
+--   "reset": all entries of the namespace are dropped, and reset_at() tells the filter when.
+-- inherited: release 0.3 kept these entries in the dict headgate_limits.
+_M.KINDS = {
+    { name = "rates", capacity = 320000, when_full = "evict", inherited = true },
+    { name = "requests", capacity = 160000, when_full = "refuse", counts_requests = true },
+    { name = "plugins", capacity = 160000, when_full = "evict", inherited = true },
+    { name = "breakers", capacity = 40000, when_full = "evict", inherited = true },
+    { name = "passwords", capacity = 40000, when_full = "evict" },
+    { name = "logouts", capacity = 80000, when_full = "reset" },
+}
+
+local FULL = "the namespace has used up its share of the store"
+-- A worker records evictable entries in batches. Most buckets of rate limits have expired by then,
+-- and never cost any work in the index.
+local BATCH = 64
+-- More than one, so that the sweep keeps up with any rate of new entries.
+local SWEPT_PER_NEW_ENTRY = 3
+local SWEPT_PER_SECOND = 1000
+local MOST_SWEEP_ROUNDS = 10
+local FLUSHED_AT_ONCE = 20000
+
+local Store = {}
+local store_mt = { __index = Store }
+
+local function has_room(self)
+    local used, limit = self.account:usage()
+    return used < limit
+end
+
+local function record_evictable(self, key, tag)
+    local account = self.account
+    local used, limit = account:usage()
+    -- With nothing of its own to evict, a namespace must be refused new entries.
+    self.evicts = limit > 0
+    if used < limit then
+        account:sweep(SWEPT_PER_NEW_ENTRY)
+    elseif account:evict() then
+        self.count_overflow()
+    end
+    account:record(key, tag)
+end
+
+local function record_batch(all)
+    local tags, stores = all.batch_tags, all.batch_stores
+    for key, tag in pairs(tags) do
+        local _, current_tag = all.entries:get(key)
+        if current_tag == tag then
+            record_evictable(stores[key], key, tag)
+        end
+        tags[key] = nil
+        stores[key] = nil
+    end
+    all.batch_size = 0
+end
+
+local function refuse(self)
+    self.count_overflow()
+    if self.kind.when_full == "reset" then
+        self.all.index:safe_set(self.reset_time_key, self.all.wall_clock())
+        tally(self.all.index, self.resets_key)
+    end
+    return false, FULL
+end
+
+--- Create an entry, unless the key has one.
+local function create(self, key, value, seconds)
+    local all, entries = self.all, self.entries
+    if not self.evicts then
+        -- An entry that has just ended leaves its place to the new one.
+        if self.account:sweep(SWEPT_PER_NEW_ENTRY) == 0 and not has_room(self) then
+            return refuse(self)
+        end
+    end
+    local tag = math.random(store_index.TAGS - 1)
+    local ok, err = entries:safe_add(key, value, seconds, tag)
+    -- By itself, nginx only frees expired entries that are also the least recently used.
+    if err == "no memory" and entries:flush_expired(FLUSHED_AT_ONCE) > 0 then
+        ok, err = entries:safe_add(key, value, seconds, tag)
+    end
+    if err == "exists" then
+        return false, err
+    elseif not ok then
+        return refuse(self)
+    end
+    if self.kind.when_full ~= "evict" then
+        self.account:record(key, tag)
+        return true
+    end
+    all.batch_tags[key] = tag
+    all.batch_stores[key] = self
+    all.batch_size = all.batch_size + 1
+    if all.batch_size >= BATCH then
+        record_batch(all)
+    end
+    return true
+end
+
+--- Move an entry that a worker of release 0.3 has written, so that an upgrade lifts no ban.
+local function inherit(self, key, short_key)
+    local value = self.previous:get(key)
+    local seconds = value and self.previous:ttl(key)
+    if seconds and seconds > 0 then
+        create(self, short_key, value, seconds)
+        self.previous:delete(key)
+    end
+end
+
+--- Give the key under which an entry is stored. Filters use one key several times in a row.
+local function locate(self, key)
+    if #key <= LONGEST_KEY and not self.previous then
+        return key
+    end
+    if key ~= self.last_key then
+        self.last_key = key
+        self.last_short_key = #key <= LONGEST_KEY and key or self.all.hash(key)
+        if self.previous then
+            inherit(self, key, self.last_short_key)
+        end
+    end
+    return self.last_short_key
+end
+
+--- @return the value, or nil
+function Store:get(key)
+    local value = self.entries:get(locate(self, key))
+    return value
+end
+
+--- Store a value unless the key has one.
+-- @treturn boolean whether it was stored
+-- @treturn string|nil "exists", or why there is no room
+function Store:add(key, value, seconds)
+    key = locate(self, key)
+    if self.entries:get(key) ~= nil then
+        return false, "exists"
+    end
+    return create(self, key, value, seconds)
+end
+
+--- Store a value. The results are those of add().
+function Store:set(key, value, seconds)
+    key = locate(self, key)
+    local _, tag = self.entries:get(key)
+    if tag then
+        return self.entries:safe_set(key, value, seconds, tag)
+    end
+    local ok, err = create(self, key, value, seconds)
+    if err == "exists" then -- another worker wrote at the same moment, and counts as the later one
+        return true
+    end
+    return ok, err
+end
+
+--- Add to a number atomically. If initial is given, a missing entry starts from that value and
+-- expires after the given seconds.
+-- @treturn number|nil the new value
+-- @treturn string|nil why there is none
+function Store:incr(key, amount, initial, seconds)
+    key = locate(self, key)
+    local value, err = self.entries:incr(key, amount)
+    if value or not initial or err ~= "not found" then
+        return value, err
+    end
+    local created, why = create(self, key, initial + amount, seconds or 0)
+    if created then
+        return initial + amount
+    elseif why == "exists" then -- another worker was faster; its entry may already have expired
+        return self.entries:incr(key, amount) or initial + amount
+    end
+    return nil, why
+end
+
+--- Set the remaining lifetime of an entry. 0 means that it never expires.
+function Store:expire(key, seconds)
+    self.entries:expire(locate(self, key), seconds)
+end
+
+function Store:delete(key)
+    self.entries:delete(locate(self, key))
+end
+
+--- @treturn number|nil the Unix time at which the entries were last dropped for lack of room
+function Store:reset_at()
+    local time = self.all.index:get(self.reset_time_key)
+    return time
+end
+
+local Stores = {}
+
+--- Make the stores of all namespaces.
+-- @tparam table o entries, index: shared dicts; previous: the dict of release 0.3, or nil; hash:
+--   function(text) gives a short keyed hash; wall_clock: function() Unix seconds; lost_workers:
+--   function() gives a number that changes when a worker dies; overflow_counter: function(kind,
+--   namespace) gives a function that counts; kinds: replaces KINDS in tests
+function _M.new(o)
+    local self = setmetatable({
+        entries = o.entries, index = o.index, hash = o.hash, wall_clock = o.wall_clock,
+        lost_workers = o.lost_workers, overflow_counter = o.overflow_counter,
+        previous = o.previous and o.previous:get_keys(1)[1] and o.previous,
+        kinds = {}, opened = setmetatable({}, { __mode = "v" }),
+        batch_tags = {}, batch_stores = {}, batch_size = 0,
+    }, { __index = Stores })
+    for _, kind in ipairs(o.kinds or _M.KINDS) do
+        self.kinds[kind.name] = kind
+    end
+    return self
+end
+
+local function new_store(all, kind, namespace, name)
+    local resets_key = "resets " .. name
+    local function resets()
+        return kind.when_full == "reset" and all.index:get(resets_key) or 0
+    end
+    return setmetatable({
+        all = all, entries = all.entries, kind = kind, namespace = namespace,
+        evicts = kind.when_full == "evict", previous = kind.inherited and all.previous or false,
+        resets_key = resets_key, reset_time_key = "reset at " .. name,
+        count_overflow = all.overflow_counter(kind.name, namespace),
+        account = store_index.account({
+            entries = all.entries, index = all.index, name = name, kind = kind,
+            generation = kind.counts_requests and all.lost_workers or resets,
+        }),
+    }, store_mt)
+end
+
+--- Get the store of one namespace for one kind of entries.
+-- @tparam string kind a name from KINDS
+-- @tparam string owner a namespace, or an object in it, such as "shop/login"
+function Stores:open(kind, owner)
+    local namespace = owner:match("^[^/]*")
+    local name = kind .. "/" .. namespace
+    local store = self.opened[name]
+        or new_store(self, assert(self.kinds[kind], "no such kind of store"), namespace, name)
+    self.opened[name] = store
+    return store
+end
+
+local function stores_in_use(self)
+    local stores = {}
+    for _, key in ipairs(self.index:get_keys(0)) do
+        local kind, namespace = key:match("^(%l+)/(.*)$")
+        if self.kinds[kind] then
+            stores[#stores + 1] = self:open(kind, namespace)
+        end
+    end
+    return stores
+end
+
+--- Record this worker's new entries. Every worker calls it once a second.
+function Stores:flush()
+    record_batch(self)
+end
+
+--- Release the shares of namespaces whose traffic has ended. One worker calls it once a second.
+function Stores:sweep()
+    local stores = stores_in_use(self)
+    local items = math.ceil(SWEPT_PER_SECOND / math.max(1, #stores))
+    for _, store in ipairs(stores) do
+        for _ = 1, MOST_SWEEP_ROUNDS do
+            if store.account:sweep(items) < items / 2 then
+                break
+            end
+        end
+    end
+end
+
+--- Report the namespace that is closest to its limit, for each kind.
+-- @treturn table by kind: used, limit, and namespace unless the kind has no entries
+function Stores:usage()
+    local largest = {}
+    for name in pairs(self.kinds) do
+        local _, limit = self:open(name, "").account:usage()
+        largest[name] = { used = 0, limit = limit }
+    end
+    for _, store in ipairs(stores_in_use(self)) do
+        local used, limit = store.account:usage()
+        if used > largest[store.kind.name].used then
+            largest[store.kind.name] = { used = used, limit = limit, namespace = store.namespace }
+        end
+    end
+    return largest
+end
+
+return _M

@@ -1,0 +1,154 @@
+require "spec.support.openssl"
+local KINDS = require("headgate.shared.store").KINDS
+local fixture = require "spec.support.fixture"
+local in_flight = require "headgate.pdk.in_flight"
+local logouts = require "headgate.filter.authenticate.oidc.logout"
+local support = require "spec.support.stores"
+
+describe("the store", function()
+    local CAPACITY, SHARE = 1000, 800
+    local time, lost_workers, options, stores, overflows
+
+    local function now() return time end
+
+    before_each(function()
+        time = 1000
+        lost_workers = 0
+        options = {
+            now = now, kinds = {}, entries = support.dict(now, 2 * CAPACITY),
+            index = support.dict(now), lost_workers = function() return lost_workers end,
+        }
+        for i, kind in ipairs(KINDS) do
+            options.kinds[i] = setmetatable({ capacity = CAPACITY }, { __index = kind })
+        end
+        stores, overflows = support.new(options)
+    end)
+
+    local function flood(kind, namespace, entries, seconds)
+        local store = stores:open(kind, namespace)
+        for i = 1, entries do
+            store:incr(namespace .. time .. " " .. i, 1, 0, seconds or 60)
+        end
+        stores:flush()
+    end
+
+    it("fits into the dicts of nginx.conf", function()
+        local entries = 0
+        for _, kind in ipairs(KINDS) do
+            entries = entries + kind.capacity
+        end
+        assert.is_true(entries <= 800000, "raise storeBytes in gateway/nginxconf")
+    end)
+
+    for _, flooded in ipairs(KINDS) do
+        it("protects a neighbor from a flood of " .. flooded.name, function()
+            for _, kind in ipairs(KINDS) do
+                assert(stores:open(kind.name, "shop/policy"):set(kind.name, 7, 10))
+            end
+            flood(flooded.name, "noisy", 5 * CAPACITY)
+            flood(flooded.name, "shop", 100)
+            for _, kind in ipairs(KINDS) do
+                local store = stores:open(kind.name, "shop")
+                assert.equal(7, store:get(kind.name))
+                assert.is_nil(store:reset_at())
+            end
+            assert.is_nil(overflows[flooded.name .. "/shop"])
+            assert.is_true(overflows[flooded.name .. "/noisy"] > 0)
+        end)
+    end
+
+    it("enforces one share for all workers, and evicts short-lived entries first", function()
+        stores:open("plugins", "shop"):set("ban", 1, 3600)
+        for _ = 1, 32 do
+            stores:flush()
+            stores = support.new(options)
+            time = time + 1
+            flood("plugins", "shop", 100)
+        end
+        assert.same({ used = SHARE, limit = SHARE, namespace = "shop" }, stores:usage().plugins)
+        assert.equal(SHARE, #options.entries:get_keys())
+        assert.equal(1, stores:open("plugins", "shop"):get("ban"))
+    end)
+
+    it("reuses the room of expired entries", function()
+        for _ = 1, 10 do
+            flood("rates", "shop", SHARE / 2)
+            time = time + 61
+        end
+        assert.same({}, overflows)
+        stores:sweep()
+        assert.same({ used = 0, limit = SHARE }, stores:usage().rates)
+    end)
+
+    it("counts a key once, however often it expires or is overwritten", function()
+        local store = stores:open("rates", "shop")
+        for _ = 1, 50 do
+            time = time + 2
+            store:incr("client", 1, 0, 1)
+            store:set("client", 5, 1)
+            stores:flush()
+        end
+        assert.equal(1, stores:usage().rates.used)
+    end)
+
+    it("refuses a namespace while even the reserve is used up", function()
+        for _, namespace in ipairs({ "a", "b", "c", "late" }) do
+            flood("rates", namespace, CAPACITY)
+        end
+        local late = stores:open("rates", "late")
+        assert.is_nil((late:incr("client", 1, 0, 60)))
+        time = time + 61
+        stores:sweep()
+        assert.equal(1, late:incr("client", 1, 0, 60))
+    end)
+
+    it("keeps counts of running requests, and frees those of ended ones", function()
+        local store = stores:open("requests", "shop")
+        local request
+        local running = in_flight.new({
+            counters = fixture.counters(), now = now, place = function() return request end,
+        })
+        for i = 1, SHARE + 1 do
+            request = i
+            assert.equal(i <= SHARE, running:enter(store, i .. " ", 1))
+        end
+        for i = 2, SHARE do
+            request = i
+            running:leave()
+        end
+        stores:sweep()
+        assert.is_true(running:enter(store, "2 ", 1)) -- its count of zero was about to expire
+        time = time + 86400
+        stores:sweep()
+        assert.equal(2, stores:usage().requests.used)
+        request = 0
+        assert.is_false(running:enter(store, "1 ", 1))
+        assert.is_false(running:enter(store, "2 ", 1))
+        lost_workers = 1
+        stores:sweep()
+        assert.same({}, options.entries:get_keys())
+    end)
+
+    it("ends all older sessions of a namespace rather than forget a logout", function()
+        local logout = logouts.new({ dict = support.dict(now) })
+        local conf = { logouts = stores:open("logouts", "shop") }
+        local session = { id = "ann", began = time - 5 }
+        flood("logouts", "shop", SHARE)
+        assert.is_false(logout.ended(conf, session))
+        conf.logouts:set("oidc ended ann", true, 60)
+        assert.is_true(logout.ended(conf, session))
+        time = time + 1
+        flood("logouts", "shop", SHARE / 2)
+        assert.is_false(logout.ended(conf, { id = "bob", began = time }))
+    end)
+
+    it("takes over the entries of release 0.3 with their lifetimes", function()
+        local key = "plugin ban of policy shop/protect:banned 192.0.2.1"
+        options.previous = support.dict(now)
+        options.previous:safe_set(key, 3, 100)
+        local store = support.new(options):open("plugins", "shop")
+        assert.equal(4, store:incr(key, 1, 0, 3600))
+        time = time + 101
+        assert.is_nil(store:get(key))
+    end)
+end)
