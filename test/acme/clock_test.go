@@ -14,16 +14,11 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
-	"headgate/gateway/snapshot"
+	"headgate/sync/component"
 	"headgate/sync/component/acme"
 	"headgate/sync/config"
 	"headgate/test/product"
 )
-
-type noObjects struct{}
-
-func (noObjects) Changed() <-chan struct{}             { return nil }
-func (noObjects) Snapshot() (*snapshot.Snapshot, bool) { return &snapshot.Snapshot{}, true }
 
 // TestAClockThatJumps runs the manager inside the test, because the wall clock belongs to the whole machine.
 func TestAClockThatJumps(t *testing.T) {
@@ -32,14 +27,16 @@ func TestAClockThatJumps(t *testing.T) {
 	settings := config.ACME{Email: "ops@example.com", CA: l.ca.directory, CAFile: l.Path("ca.pem"), Challenge: config.DNS01, OrdersPerNamespace: 10}
 	settings.DNS.RFC2136 = config.RFC2136{Server: server.String(), KeyName: "headgate", KeyFile: l.Path("tsig.key"), Algorithm: "hmac-sha256"}
 	var offset atomic.Int64
-	m, err := acme.New(acme.Config{
-		ACME: settings, Host: "a", UserAgent: "test", Dir: t.TempDir(), Source: noObjects{}, Resolver: []netip.AddrPort{server}, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
+	log := slog.New(slog.NewTextHandler(t.Output(), nil))
+	m := acme.New(acme.Config{
+		ACME: settings, Host: "a", UserAgent: "test", Dir: t.TempDir(), Resolver: []netip.AddrPort{server}, Log: log,
 		SetTokens: func(context.Context, map[string]string) error { return nil },
 		Now:       func() time.Time { return time.Now().Add(time.Duration(offset.Load())) },
 	})
-	product.Must(t, err)
+	components := component.NewSet(log, component.Component{Name: "acme", Tasks: m.Tasks()})
+	components.Start(t.Context())
 	var running sync.WaitGroup
-	running.Go(func() { _ = m.Run(t.Context()) })
+	running.Go(func() { _ = components.Runner(component.StopFirst)(t.Context()) })
 	t.Cleanup(running.Wait)
 	var wanted []claim.Order
 	const decade = 10 * 365 * 24 * time.Hour

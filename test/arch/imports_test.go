@@ -12,7 +12,8 @@ import (
 var order = strings.Fields(`
 	cmd migrate
 
-	sync/run sync/answers sync/component sync/assemble sync/reconcile sync/status sync/source sync/stream sync/backend sync/nginx sync/telemetry
+	sync/run sync/component/webhook sync/answers sync/component
+	sync/assemble sync/reconcile sync/status sync/source sync/stream sync/backend sync/nginx sync/telemetry
 	sync/api sync/group sync/gossip sync/config sync/host
 
 	vip vip/speaker vip/election
@@ -44,10 +45,12 @@ var apart = map[string]string{
 
 // libraries says which folders may import a library. An unlisted one is refused.
 var libraries = map[string]string{
-	"k8s.io/api":              "sync/component/acme/secrets sync/component/webhook cmd migrate sync/answers sync/status sync/source gateway/compose/composetest gateway/source gateway/snapshot",
-	"k8s.io/apimachinery":     "sync/component/acme/secrets sync/component/webhook cmd migrate sync/answers sync/status sync/source gateway/compose/composetest gateway/source gateway/snapshot gateway/ipam",
+	"k8s.io/api": "sync/component cmd migrate sync/answers sync/status sync/source " +
+		"gateway/compose/composetest gateway/source gateway/snapshot",
+	"k8s.io/apimachinery": "sync/component cmd migrate sync/answers sync/status sync/source " +
+		"gateway/compose/composetest gateway/source gateway/snapshot gateway/ipam",
 	"sigs.k8s.io/gateway-api": "cmd migrate sync/answers sync/status sync/source gateway/source gateway/filter gateway/snapshot",
-	"k8s.io/client-go":        "sync/component/acme/secrets cmd sync/answers/check sync/answers/bundle sync/status/kubestatus sync/source/kubewatch",
+	"k8s.io/client-go":        "sync/component cmd sync/answers/check sync/answers/bundle sync/status/kubestatus sync/source/kubewatch",
 	"k8s.io/klog":             "sync/source/kubewatch",
 	"sigs.k8s.io/json":        "sync/source/manifests",
 	"sigs.k8s.io/yaml":        "cmd migrate sync/source gateway/compose/composetest gateway/filter/blocktest",
@@ -66,17 +69,18 @@ var libraries = map[string]string{
 	"github.com/miekg/dns":                "sync/component/acme/dns01 sync/answers/check sync/backend/externalname",
 	"github.com/oschwald":                 "sync/source/geoip",
 	"github.com/osrg/gobgp/v4/pkg/packet": "vip/bgp vip/bfd", // and not its server, which brings gRPC
-	"github.com/prometheus":               "sync/component sync/run/vipd sync/answers/services sync/api/admin sync/api/nginxmetrics sync/api/vipmetrics",
-	"github.com/rogpeppe/go-internal":     "gateway/compose/composetest",
-	"github.com/spf13/cobra":              "cmd",
-	"github.com/spf13/pflag":              "cmd",
-	"github.com/spf13/viper":              "sync/config",
-	"github.com/systemd/slog-journal":     "cmd",
-	"github.com/yuin/gopher-lua/ast":      "sync/source/pluginfile", // and not the package above, which runs Lua
-	"github.com/yuin/gopher-lua/parse":    "sync/source/pluginfile",
-	"github.com/vishvananda/netlink":      "sync/answers sync/backend sync/nginx/nginxproc vip",
-	"golang.org/x":                        "cmd migrate sync vip internal/rawio internal/tick",
-	"google.golang.org/protobuf":          "sync/telemetry/tracing sync/api/admin",
+	"github.com/prometheus": "sync/component sync/run/vipd sync/answers/services " +
+		"sync/api/admin sync/api/nginxmetrics sync/api/vipmetrics",
+	"github.com/rogpeppe/go-internal":  "gateway/compose/composetest",
+	"github.com/spf13/cobra":           "cmd",
+	"github.com/spf13/pflag":           "cmd",
+	"github.com/spf13/viper":           "sync/config",
+	"github.com/systemd/slog-journal":  "cmd",
+	"github.com/yuin/gopher-lua/ast":   "sync/source/pluginfile", // and not the package above, which runs Lua
+	"github.com/yuin/gopher-lua/parse": "sync/source/pluginfile",
+	"github.com/vishvananda/netlink":   "sync/answers sync/backend sync/nginx/nginxproc vip",
+	"golang.org/x":                     "cmd migrate sync vip internal/rawio internal/tick",
+	"google.golang.org/protobuf":       "sync/telemetry/tracing sync/api/admin",
 }
 
 // The pure folders only compute, and import none of the impure packages.

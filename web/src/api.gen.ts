@@ -573,6 +573,11 @@ export interface AdminCounts {
   unprogrammedGateways?: number;
 }
 
+export interface AdminFailedComponent {
+  name: string;
+  error: string;
+}
+
 export interface AdminGroup {
   compared: number;
   differences?: AgreementDifference[];
@@ -714,6 +719,7 @@ export interface AdminStatus {
   error?: string;
   forwarding?: string;
   refusedIncludes?: string[];
+  failedComponents?: AdminFailedComponent[];
   acme?: string[];
   rival?: string;
   tooLarge?: string[];

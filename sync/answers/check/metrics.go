@@ -38,7 +38,8 @@ func (r *run) scrapeAddress(a netip.AddrPort) {
 	held, _ := r.held() // reported with the listeners
 	isDaemon := func(commandLine string) bool { return strings.Contains(commandLine, " run ") }
 	if who := holderOf(a, held, isDaemon); who != nil && who.pid != 0 && !who.ours {
-		r.fail("write another port in metrics.remote.listen", "%s is taken by %s (PID %d), so the daemon cannot start", a, who.name, who.pid)
+		r.fail("write another port in metrics.remote.listen",
+			"%s is taken by %s (PID %d), so Prometheus cannot scrape this host", a, who.name, who.pid)
 	}
 }
 

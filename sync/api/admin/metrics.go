@@ -98,7 +98,7 @@ func single(value func(Status) float64) func(Status, func(string, float64)) {
 func truth(b bool) float64 { return map[bool]float64{true: 1}[b] }
 
 func metricList() []metric {
-	list := slices.Concat(daemonMetrics(), tracingMetrics(), groupMetrics())
+	list := slices.Concat(daemonMetrics(), componentMetrics(), tracingMetrics(), groupMetrics())
 	for _, m := range list {
 		if former := formerName(m.name); former != "" {
 			list = append(list, metric{former, aliasHelp + m.name + ".", m.kind, m.label, m.read})
@@ -221,6 +221,24 @@ func daemonMetrics() []metric {
 			}
 		}},
 	}
+}
+
+func componentMetrics() []metric {
+	return []metric{{
+		name:  "headgate_component_failures",
+		help:  "Current failures of a host feature, such as acme or webhook. A feature that works has no series.",
+		kind:  prometheus.GaugeValue,
+		label: "component",
+		read: func(s Status, set func(string, float64)) {
+			failures := map[string]float64{}
+			for _, c := range s.FailedComponents {
+				failures[c.Name]++
+			}
+			for name, count := range failures {
+				set(name, count)
+			}
+		},
+	}}
 }
 
 func unitsUp(s Status, set func(string, float64)) {

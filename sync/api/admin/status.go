@@ -52,6 +52,8 @@ type Status struct {
 	Forwarding string `json:"forwarding,omitempty"`
 	// RefusedIncludes says which files of proxy.includeDir are not in force, and why.
 	RefusedIncludes []string `json:"refusedIncludes,omitempty"`
+	// FailedComponents lists the host features that cannot start. The daemon keeps serving, and retries them.
+	FailedComponents []FailedComponent `json:"failedComponents,omitempty"`
 	// ACME says what is wrong with this host's part in ordering certificates.
 	ACME []string `json:"acme,omitempty"`
 	// Rival names another daemon that pushes to the same proxy; "" when there is none.
@@ -68,6 +70,12 @@ type Status struct {
 
 	Problems     []Problem     `json:"problems"`
 	Certificates []Certificate `json:"certificates"`
+}
+
+// FailedComponent is one failure of a host feature, such as a metrics port that is in use.
+type FailedComponent struct {
+	Name  string `json:"name"`
+	Error string `json:"error"`
 }
 
 // ConfigMap is what the ConfigMap of ingress-nginx contributes to the configuration.
@@ -289,6 +297,9 @@ func (s Status) Degraded() []string {
 		add(w.SeenMs > hungAfter.Milliseconds(), "worker %d hangs, and so do its connections: run `kill -KILL %[1]d`, and nginx replaces it", w.PID)
 	}
 	add(s.StateLog.Error != "", "the state log cannot be written: %s", s.StateLog.Error)
+	for _, c := range s.FailedComponents {
+		add(true, "component %s has failed and is being retried: %s", c.Name, c.Error)
+	}
 	for _, fault := range s.ACME {
 		add(true, "ACME: %s", fault)
 	}

@@ -1,22 +1,25 @@
 // Package acme orders and renews the certificates that gateway/compose asks for, together with the other edge hosts
-// (docs/design/0040-acme.md). acmez speaks the protocol. The daemon lays the certificates over its source as Secrets.
+// (docs/design/0040-acme.md). acmez speaks the protocol. A snapshot layer adds the certificates as Secrets.
 package acme
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"headgate/gateway/claim"
-	"headgate/gateway/snapshot"
 	"headgate/internal/wakeup"
+	"headgate/sync/component"
 	"headgate/sync/component/acme/dns01"
 	"headgate/sync/component/acme/replica"
 	"headgate/sync/component/acme/secrets"
 	"headgate/sync/config"
+	"headgate/sync/source/layers"
 )
 
 // Config is what a Manager works with. Everything without a note is required.
@@ -24,7 +27,6 @@ type Config struct {
 	config.ACME
 	// Host is this host's name in the group, and Dir the folder of its records.
 	Host, Dir string
-	Source    Source
 	// Group is nil if this host is alone, and Cluster if it reads none.
 	Group   Group
 	Cluster *secrets.Cluster
@@ -41,12 +43,6 @@ type Config struct {
 	Log *slog.Logger
 }
 
-// Source gives the objects below the certificates.
-type Source interface {
-	Changed() <-chan struct{}
-	Snapshot() (s *snapshot.Snapshot, complete bool)
-}
-
 // Manager is safe for concurrent use.
 type Manager struct {
 	cfg        Config
@@ -55,7 +51,8 @@ type Manager struct {
 	group      *group
 	challenges *challenges
 	overlay    overlay
-	wake       chan struct{} // capacity 1: a signal, not a queue
+	loadErr    atomic.Pointer[error] // why the records on disk could not be read; nil once they were
+	wake       chan struct{}         // capacity 1: a signal, not a queue
 
 	mu      sync.Mutex        // guards the rest
 	wanted  []claim.Order     // sorted by name
@@ -67,21 +64,50 @@ type Manager struct {
 	results map[string]uint64
 }
 
-// New reads the records of this host.
-func New(cfg Config) (*Manager, error) {
+// New returns a Manager that does nothing until its Tasks run.
+func New(cfg Config) *Manager {
 	m := &Manager{cfg: cfg, wake: make(chan struct{}, 1), running: map[string]string{}, results: map[string]uint64{}}
-	m.overlay.changed = make(chan struct{}, 1)
-	var err error
-	if m.ca, err = newAuthority(cfg); err != nil {
-		return nil, err
+	m.ca = newAuthority(cfg)
+	m.store = replica.New(cfg.Dir, cfg.Host, m.signal)
+	m.group = newGroup(cfg, m.store)
+	m.challenges = &challenges{store: m.store, setTokens: cfg.SetTokens, now: m.ca.now}
+	m.overlay.Notifier = layers.NewNotifier()
+	m.overlay.restoring = true
+	return m
+}
+
+// Tasks returns the Manager's background work. The tasks fail independently. For example, a host that cannot read acme.caFile orders
+// nothing, but still serves its certificates and receives renewed ones from the other hosts.
+func (m *Manager) Tasks() []component.Task {
+	tasks := []component.Task{
+		{Start: m.loadRecords},
+		{Run: m.schedule},
+		{
+			Start: func(context.Context) error { return m.ca.loadRoots(m.cfg.CAFile) },
+			Run: func(ctx context.Context) error {
+				m.ca.followClock(ctx, m.signal)
+				return nil
+			},
+		},
 	}
-	if m.store, err = replica.Open(cfg.Dir, cfg.Host, m.signal, cfg.Log); err != nil {
-		return nil, err
+	if m.cfg.Challenge == config.TLSALPN01 {
+		tasks = append(tasks, m.challenges.handshakeTask(m.cfg.Socket))
 	}
-	m.group, m.challenges = newGroup(cfg, m.store), &challenges{store: m.store, setTokens: cfg.SetTokens, now: m.ca.now}
-	m.overlay.restoring = len(m.store.All()) == 0
-	m.publish()
-	return m, nil
+	return tasks
+}
+
+func (m *Manager) loadRecords(context.Context) error {
+	if err := m.store.Load(m.cfg.Log); err != nil {
+		err = fmt.Errorf("%w; make it a folder that the daemon's user can read", err)
+		m.loadErr.Store(&err)
+		return err
+	}
+	m.loadErr.Store(nil)
+	if len(m.store.All()) > 0 {
+		m.publish()
+		m.overlay.restored()
+	}
+	return nil
 }
 
 func (m *Manager) signal() { wakeup.Send(m.wake) }
@@ -102,22 +128,13 @@ const (
 	leastPeriod = 100 * time.Millisecond
 )
 
-// Run works until ctx ends. An order that is under way then is left to the next host.
-func (m *Manager) Run(ctx context.Context) error {
+// schedule orders and replicates certificates until ctx ends. An order that is under way then is left to the next host.
+func (m *Manager) schedule(ctx context.Context) error {
 	var parts sync.WaitGroup
 	defer parts.Wait()
-	if m.cfg.Challenge == config.TLSALPN01 {
-		listener, err := listenForHandshakes(m.cfg.Socket)
-		if err != nil {
-			return err
-		}
-		parts.Go(func() { m.challenges.serveHandshakes(ctx, listener) })
-	}
 	if m.cfg.Cluster != nil {
 		parts.Go(func() { m.cfg.Cluster.Follow(ctx, m.store, m.signal) })
 	}
-	parts.Go(func() { m.forwardChanges(ctx) })
-	parts.Go(func() { m.ca.followClock(ctx, m.signal) })
 	s := &scheduler{Manager: m, orders: &parts, locks: map[string]seenLock{}, advice: map[string]advised{}}
 	for {
 		s.round(ctx)

@@ -35,6 +35,10 @@ type authority struct {
 	wall   func() time.Time
 	doubts chan struct{} // capacity 1: asks for a probe
 
+	transport *http.Transport
+	// rootsLoaded is set once the transport trusts acme.caFile. No request may be sent before that.
+	rootsLoaded atomic.Bool
+
 	mu       sync.Mutex // guards the rest
 	err      error
 	date     time.Time // of the CA, when this host's monotonic clock showed seen
@@ -43,19 +47,32 @@ type authority struct {
 	accounts sync.Mutex // lets one order at a time look for the account
 }
 
-func newAuthority(cfg Config) (*authority, error) {
+func newAuthority(cfg Config) *authority {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.MaxIdleConnsPerHost = maxOrders
-	if cfg.CAFile != "" {
-		roots, err := ReadRoots(cfg.CAFile)
-		if err != nil {
-			return nil, fmt.Errorf("acme.caFile: write a file with the CA's root certificate in PEM: %w", err)
-		}
-		transport.TLSClientConfig = &tls.Config{RootCAs: roots}
+	client := &acme.Client{
+		Directory:  cfg.Directory(),
+		UserAgent:  cfg.UserAgent,
+		HTTPClient: &http.Client{Transport: noteRefusals{transport}, Timeout: requestTimeout},
 	}
-	return &authority{wall: cfg.Now, doubts: make(chan struct{}, 1), err: errStarting, Client: &acme.Client{
-		Directory: cfg.Directory(), UserAgent: cfg.UserAgent, HTTPClient: &http.Client{Transport: noteRefusals{transport}, Timeout: requestTimeout},
-	}}, nil
+	return &authority{Client: client, transport: transport, wall: cfg.Now, doubts: make(chan struct{}, 1), err: errStarting}
+}
+
+// loadRoots makes the client trust the certificates in caFile, or the system's if caFile is "". While it fails, all orders wait.
+func (a *authority) loadRoots(caFile string) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if caFile != "" {
+		roots, err := ReadRoots(caFile)
+		if err != nil {
+			a.err = fmt.Errorf("acme.caFile: %w; save the CA's root certificate there in PEM format", err)
+			return a.err
+		}
+		a.transport.TLSClientConfig = &tls.Config{RootCAs: roots}
+	}
+	a.err = errStarting
+	a.rootsLoaded.Store(true)
+	return nil
 }
 
 // ReadRoots reads acme.caFile.

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/internal/statefile"
+	"headgate/sync/component"
 	"headgate/sync/component/acme/replica"
 )
 
@@ -117,6 +118,21 @@ func listenForHandshakes(path string) (*net.UnixListener, error) {
 		return nil, errors.Join(fmt.Errorf("open the socket of TLS-ALPN-01 to the proxy: %w", err), listener.Close())
 	}
 	return listener, nil
+}
+
+// handshakeTask serves TLS-ALPN-01 on a unix socket.
+func (c *challenges) handshakeTask(path string) component.Task {
+	var listener *net.UnixListener
+	return component.Task{
+		Start: func(context.Context) (err error) {
+			listener, err = listenForHandshakes(path)
+			return err
+		},
+		Run: func(ctx context.Context) error {
+			c.serveHandshakes(ctx, listener)
+			return nil
+		},
+	}
 }
 
 // serveHandshakes takes connections as the stream process does (sync/stream/relay/passthrough.go), because nginx cannot agree on

@@ -104,13 +104,16 @@ func (m *Manager) wants() string {
 	return filter.Hash(all)
 }
 
-// unlisted says why the Secrets are not known. Without them, this host would order what the cluster has.
+// unlisted says why the stored certificates, in the cluster or on disk, are not known. Until they are, this host orders nothing, because
+// duplicate orders use up the CA's rate limits.
 func (m *Manager) unlisted() error {
-	if m.cfg.Cluster == nil {
-		return nil
+	if m.cfg.Cluster != nil {
+		if listed, err := m.cfg.Cluster.Condition(); !listed {
+			return cmp.Or(err, errStarting)
+		}
 	}
-	if listed, err := m.cfg.Cluster.Condition(); !listed {
-		return cmp.Or(err, errStarting)
+	if err := m.loadErr.Load(); err != nil {
+		return *err
 	}
 	return nil
 }

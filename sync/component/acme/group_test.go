@@ -5,11 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"log/slog"
+	"os"
 	"testing"
 	"time"
 
 	"github.com/mholt/acmez/v3/acme"
 
+	"headgate/gateway/snapshot"
 	"headgate/sync/component/acme/replica"
 	"headgate/sync/config"
 )
@@ -34,13 +36,10 @@ func (l *link) Ask(ctx context.Context, _ string, text []byte) ([]byte, error) {
 func pair(t *testing.T, ofA, ofB string) (a, b *scheduler) {
 	t.Helper()
 	start := func(host, ca string) *scheduler {
-		m, err := New(Config{
+		m := New(Config{
 			ACME: config.ACME{CA: ca}, Host: host, Dir: t.TempDir(), Group: &link{}, Now: time.Now, Log: slog.New(slog.DiscardHandler),
 			SetTokens: func(context.Context, map[string]string) error { return nil },
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
 		m.Want(nil)
 		m.ca.err, m.group.began = nil, time.Now().Add(-time.Hour)
 		return &scheduler{Manager: m, locks: map[string]seenLock{}}
@@ -110,5 +109,31 @@ func TestAHostWithoutAProxyOrdersForTheOthers(t *testing.T) {
 	err := solver.Present(t.Context(), acme.Challenge{Type: acme.ChallengeTypeHTTP01, Token: "t", KeyAuthorization: "t.k"})
 	if err != nil || solver.unreached == nil || b.challenges.set["a.test/t"] != "t.k" {
 		t.Errorf("%v; noted: %v; b answers %v", err, solver.unreached, b.challenges.set)
+	}
+}
+
+func TestAHostThatCannotReadItsFilesServesTheCertificatesOfOthers(t *testing.T) {
+	a, b := pair(t, theCA, theCA)
+	a.store.Merge(issued(t, replica.State{Version: 1}))
+	if err := errors.Join(os.Remove(b.cfg.Dir), os.WriteFile(b.cfg.Dir, nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if b.loadRecords(t.Context()) == nil || b.wants() != "" {
+		t.Error("b offers to order although its folder cannot be read")
+	}
+	if b.ca.loadRoots(b.cfg.Dir) == nil {
+		t.Error("an empty acme.caFile is accepted")
+	}
+	b.exchange(t.Context())
+	b.round(t.Context())
+	if s, complete := b.overlay.Over(&snapshot.Snapshot{}); !complete || len(s.Secrets) != 1 {
+		t.Errorf("b serves %d certificates; complete: %t", len(s.Secrets), complete)
+	}
+
+	if err := errors.Join(os.Remove(b.cfg.Dir), b.loadRecords(t.Context()), b.store.Save(), b.unlisted()); err != nil {
+		t.Fatal(err)
+	}
+	if stored, err := replica.Read(b.cfg.Dir); len(stored) != 1 || stored[0].Leaf() == nil {
+		t.Errorf("%d records are stored after the repair: %v", len(stored), err)
 	}
 }

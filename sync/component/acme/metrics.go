@@ -6,8 +6,8 @@ import (
 	"headgate/sync/api/admin"
 )
 
-// MetricDocs describes the metrics for the reference page.
-func MetricDocs() []admin.MetricDoc {
+// metricDocs describes the metrics for the reference page.
+func metricDocs() []admin.MetricDoc {
 	return []admin.MetricDoc{
 		{Name: "headgate_acme_certificates", Kind: "gauge", Label: "state", Help: "Names whose certificates ACME provides, by state: valid, pending, failing. It needs acme.email."},
 		{Name: "headgate_acme_orders_total", Kind: "counter", Label: "result", Help: "Orders that this host has completed, by result: issued, failed."},
@@ -22,7 +22,7 @@ func (m *Manager) Collect(into chan<- prometheus.Metric) {
 	send := func(doc admin.MetricDoc, kind prometheus.ValueType, value float64, label string) {
 		into <- prometheus.MustNewConstMetric(prometheus.NewDesc(doc.Name, doc.Help, []string{doc.Label}, nil), kind, value, label)
 	}
-	docs, states := MetricDocs(), map[string]float64{Valid: 0, Pending: 0, Failing: 0}
+	docs, states := metricDocs(), map[string]float64{Valid: 0, Pending: 0, Failing: 0}
 	for _, d := range m.List() {
 		states[d.State]++
 	}

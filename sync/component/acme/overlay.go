@@ -2,7 +2,6 @@ package acme
 
 import (
 	"bytes"
-	"context"
 	"slices"
 	"strings"
 	"sync"
@@ -11,69 +10,40 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/internal/wakeup"
 	"headgate/sync/component/acme/replica"
+	"headgate/sync/source/layers"
 )
 
-// overlay is what the loop gets of the records.
+// overlay is the snapshot layer that adds each issued certificate as a Secret.
 type overlay struct {
-	changed chan struct{} // capacity 1: a signal, not a queue
+	*layers.Notifier
 
 	mu       sync.Mutex         // guards the rest
 	issued   []*snapshot.Secret // sorted
 	problems []problem.Problem
 	// restoring holds the loop back while a host without records fetches them: its proxy may still have their certificates.
 	restoring bool
-	// merged is base with issued; nil when that has changed.
-	base, merged *snapshot.Snapshot
+	// merged is the list below with issued inserted, or nil if issued has changed since. Most snapshots change only endpoints, and reuse it.
+	below, merged []*snapshot.Secret
 }
 
-// Changed implements the loop's Source.
-func (m *Manager) Changed() <-chan struct{} { return m.overlay.changed }
-
-func (m *Manager) forwardChanges(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-m.cfg.Source.Changed():
-			wakeup.Send(m.overlay.changed)
-		}
-	}
-}
-
-// Snapshot implements the loop's Source.
-func (m *Manager) Snapshot() (*snapshot.Snapshot, bool) {
-	base, complete := m.cfg.Source.Snapshot()
-	o := &m.overlay
+// Over implements layers.Layer.
+func (o *overlay) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if complete = complete && !o.restoring; !complete || len(o.issued) == 0 {
-		return base, complete
+	if len(o.issued) == 0 {
+		return base, !o.restoring
 	}
-	if o.merged == nil || base != o.base {
-		next := *base
-		if o.merged != nil && slices.Equal(base.Secrets, o.base.Secrets) {
-			next.Secrets = o.merged.Secrets
-		} else {
-			next.Secrets = over(base, o.issued).Secrets
-		}
-		o.base, o.merged = base, &next
+	if o.merged == nil || !slices.Equal(base.Secrets, o.below) {
+		o.below = base.Secrets
+		o.merged = over(base, o.issued).Secrets
 	}
-	return o.merged, true
+	next := *base
+	next.Secrets = o.merged
+	return &next, !o.restoring
 }
 
-// Over adds the certificates to objects that are built beside the loop. A nil Manager has none.
-func (m *Manager) Over(s *snapshot.Snapshot) *snapshot.Snapshot {
-	if m == nil {
-		return s
-	}
-	m.overlay.mu.Lock()
-	defer m.overlay.mu.Unlock()
-	return over(s, m.overlay.issued)
-}
-
-// ReadOver is Over for another process than the daemon, which reads its folder. With an error, it returns s.
+// ReadOver adds the certificates stored in dir to s, for commands that run outside the daemon. With an error, it returns s.
 func ReadOver(dir string, s *snapshot.Snapshot) (*snapshot.Snapshot, error) {
 	records, err := replica.Read(dir)
 	var issued []*snapshot.Secret
@@ -110,7 +80,7 @@ func (o *overlay) restored() {
 	defer o.mu.Unlock()
 	if o.restoring {
 		o.restoring = false
-		wakeup.Send(o.changed)
+		o.Notify()
 	}
 }
 
@@ -140,11 +110,11 @@ func (m *Manager) publish() {
 	}
 	if !slices.Equal(issued, o.issued) {
 		o.issued, o.merged = issued, nil
-		wakeup.Send(o.changed)
+		o.Notify()
 	}
 	if !slices.Equal(problems, o.problems) {
 		o.problems = problems
-		wakeup.Send(o.changed)
+		o.Notify()
 	}
 }
 

@@ -25,7 +25,7 @@ const (
 	pollPeriod = time.Second
 )
 
-// scheduler decides what is ordered when. It belongs to the goroutine of Run.
+// scheduler decides what is ordered when. It belongs to the goroutine of Manager.schedule.
 type scheduler struct {
 	*Manager
 	orders *sync.WaitGroup

@@ -83,9 +83,6 @@ func (m *Manager) describe(order claim.Order) Managed {
 
 // Faults says what is wrong with this host's part in ACME.
 func (m *Manager) Faults() []string {
-	if m == nil {
-		return nil
-	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.faults
@@ -130,6 +127,9 @@ func (m *Manager) Revoke(ctx context.Context, name string, reason int) error {
 	r := m.store.Get(name)
 	if r.Issued.CA != m.cfg.Directory() {
 		return fmt.Errorf("the certificate is from %s; set acme.ca to that first", r.Issued.CA)
+	}
+	if !m.ca.rootsLoaded.Load() {
+		return errors.New("the CA cannot be contacted until acme.caFile can be read; see headgate status")
 	}
 	key, err := pki.PrivateKey(r.Issued.Key)
 	if err != nil {

@@ -1,10 +1,11 @@
 // Package pluginfolder adds the plugins in the administrator's folder to the snapshots of a source, and follows their changes. A new
 // version is served once the proxy has loaded it on trial. A file with a mistake becomes a Fault, and its last good version stays, also
-// over a restart. The daemon puts it between the loss guard and the applied manifests.
+// over a restart. Component connects it to the daemon as a snapshot layer.
 package pluginfolder
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"maps"
 	"slices"
@@ -13,8 +14,8 @@ import (
 
 	"headgate/gateway/snapshot"
 	"headgate/internal/statefile"
-	"headgate/internal/wakeup"
 	"headgate/sync/source/folderwatch"
+	"headgate/sync/source/layers"
 	"headgate/sync/source/pluginfile"
 )
 
@@ -25,74 +26,35 @@ const (
 	quiet, patience = 60 * time.Millisecond, 500 * time.Millisecond
 )
 
-// Below gives the snapshots that get the plugins.
-type Below interface {
-	Changed() <-chan struct{}
-	Snapshot() (s *snapshot.Snapshot, complete bool)
-}
-
 // Config says what to read. All fields are required.
 type Config struct {
 	Path, StateDir string
-	Below          Below
 	Proxy          pluginfile.Loader
 	Logger         *slog.Logger
 }
 
-// Source is Config.Below with the plugins. Its methods may be called from any goroutine.
+// Source is the snapshot layer of the plugins. Its methods may be called from any goroutine.
 type Source struct {
+	*layers.Notifier
 	config  Config
-	changed chan struct{}      // capacity 1: a signal, not a queue
 	rescans chan chan struct{} // unbuffered; Run closes what it gets after its next look
 
-	mu           sync.Mutex // guards the rest
-	read         bool
-	plugins      []*snapshot.Plugin
-	faults       []snapshot.Fault
-	base, merged *snapshot.Snapshot // of the last call of Snapshot
+	mu      sync.Mutex // guards the rest
+	read    bool
+	plugins []*snapshot.Plugin
+	faults  []snapshot.Fault
 }
 
 // New makes a Source; it reads nothing before Run.
 func New(c Config) *Source {
-	return &Source{config: c, changed: make(chan struct{}, 1), rescans: make(chan chan struct{})}
+	return &Source{Notifier: layers.NewNotifier(), config: c, rescans: make(chan chan struct{})}
 }
 
-// Changed gets a value after Snapshot began to return something else.
-func (s *Source) Changed() <-chan struct{} { return s.changed }
-
-func (s *Source) signal() { wakeup.Send(s.changed) }
-
-// Snapshot is complete when that below is, and the folder has been looked at.
-func (s *Source) Snapshot() (*snapshot.Snapshot, bool) {
-	base, complete := s.config.Below.Snapshot()
+// Over implements layers.Layer. The result is complete after the first attempt to read the folder.
+func (s *Source) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !complete || !s.read {
-		return base, false
-	}
-	if base != s.base {
-		s.base, s.merged = base, base.WithPlugins(s.plugins, s.faults)
-	}
-	return s.merged, true
-}
-
-// Over returns base with the plugins.
-func (s *Source) Over(base *snapshot.Snapshot) *snapshot.Snapshot {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return base.WithPlugins(s.plugins, s.faults)
-}
-
-// Relay passes the changes from below on until ctx ends. It is apart from Run, so that they never wait for the proxy.
-func (s *Source) Relay(ctx context.Context) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-s.config.Below.Changed():
-			s.signal()
-		}
-	}
+	return base.WithPlugins(s.plugins, s.faults), s.read
 }
 
 // Run watches the folder until ctx ends. Nothing that it meets on disk ends it.
@@ -145,12 +107,14 @@ func (s *Source) publish(plugins []*snapshot.Plugin, faults []snapshot.Fault) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.read || !slices.Equal(plugins, s.plugins) || !slices.Equal(faults, s.faults) {
-		s.read, s.plugins, s.faults, s.base = true, plugins, faults, nil
-		s.signal()
+		s.read = true
+		s.plugins = plugins
+		s.faults = faults
+		s.Notify()
 	}
 }
 
-// Rescan returns once Snapshot has all that was written to the folder before the call, or with the error of ctx.
+// Rescan returns once the layer has everything that was written to the folder before the call. It fails if ctx ends first.
 func (s *Source) Rescan(ctx context.Context) error {
 	scanned := make(chan struct{})
 	select {
@@ -161,6 +125,6 @@ func (s *Source) Rescan(ctx context.Context) error {
 	case <-scanned:
 		return nil
 	case <-ctx.Done():
-		return ctx.Err()
+		return errors.New("the folder of plugins is being read")
 	}
 }

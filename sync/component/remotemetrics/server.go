@@ -1,5 +1,5 @@
 // Package remotemetrics is the https listener on which other machines scrape a host. It admits callers from allowed networks that
-// have a token of sync/api/access or a client certificate. It knows no metric; sync/run/daemon runs it.
+// have a token of sync/api/access or a client certificate. It knows no metric; Component connects it to the daemon.
 package remotemetrics
 
 import (
@@ -54,9 +54,7 @@ type Server struct {
 // Serve answers on l until ctx ends.
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	s.strangers.log, s.handshakes.log, s.callers.log = s.Log, s.Log, s.Log
-	if _, err := Describe(s.Settings()); err != nil {
-		s.Log.Warn("metrics cannot be scraped from other machines", "err", err)
-	}
+	s.Log.Info("metrics are served", "address", l.Addr().String())
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /metrics", s.Answer)
 	server := socket.NewServer(s.guard(mux))
@@ -69,6 +67,14 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return loadPair(s.Settings()) },
 	}
 	return socket.Run(ctx, tls.NewListener(netutil.LimitListener(allowList{l, s}, maxConnections), secure), server)
+}
+
+// checkFiles only reports broken certificate files. Each connection reads them again, and fails closed.
+func (s *Server) checkFiles(context.Context) error {
+	if err := CheckFiles(s.Settings()); err != nil {
+		return fmt.Errorf("metrics cannot be scraped from other machines: %w", err)
+	}
+	return nil
 }
 
 // allowList closes connections from other networks before it reads from them.

@@ -44,11 +44,11 @@ type court struct {
 	state   judge.State
 }
 
-func (c *court) run(ctx context.Context) {
+func (c *court) run(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
-			return
+			return nil
 		case <-c.passed:
 		}
 		c.turn <- struct{}{}
@@ -59,7 +59,7 @@ func (c *court) run(ctx context.Context) {
 		c.ready.Store(true)
 		select {
 		case <-ctx.Done():
-			return
+			return nil
 		case <-time.After(followPause):
 		}
 	}

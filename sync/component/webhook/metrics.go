@@ -19,8 +19,8 @@ const (
 	expiryHelp    = "When the CA of the webhook expires, in Unix time."
 )
 
-// MetricDocs describes the metrics for the reference page.
-func MetricDocs() []admin.MetricDoc {
+// metricDocs describes the metrics for the reference page.
+func metricDocs() []admin.MetricDoc {
 	return []admin.MetricDoc{
 		{Name: expiryName, Kind: "gauge", Help: expiryHelp},
 		{Name: readyName, Kind: "gauge", Help: readyHelp},

@@ -1,6 +1,6 @@
 // Package webhook is the validating admission webhook: it serves the verdicts of gateway/judge to the API server, and makes the keys and
 // the registration that `headgate webhook` stores in the cluster. It writes nothing to the cluster, and never changes what is served.
-// sync/run/daemon runs the Server.
+// Component connects the Server to the daemon.
 package webhook
 
 import (
@@ -15,7 +15,6 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -26,6 +25,7 @@ import (
 	"headgate/gateway/judge"
 	"headgate/gateway/snapshot"
 	"headgate/internal/wakeup"
+	"headgate/sync/host/socket"
 )
 
 const (
@@ -33,13 +33,10 @@ const (
 	maxBodyBytes = 7 << 20
 	// maxConnections keeps strangers from using up the daemon's descriptors.
 	maxConnections = 1024
-	// listenPause is the time between two attempts to get the port.
-	listenPause = 5 * time.Second
 )
 
 // Config is what a Server works with. All functions may be called from any goroutine.
 type Config struct {
-	Listen netip.AddrPort
 	// Secret holds the Keys, and File is where they are kept over a restart.
 	Secret snapshot.Key
 	File   string
@@ -81,26 +78,17 @@ func (s *Server) Passed(p Pass) {
 	wakeup.Send(s.court.passed)
 }
 
-// Run serves until ctx ends, and returns nil: a port that is taken must not end the daemon.
-func (s *Server) Run(ctx context.Context) error {
-	var following sync.WaitGroup
-	defer following.Wait()
-	following.Go(func() { s.court.run(ctx) })
+func (s *Server) restoreKeys(context.Context) error {
 	s.keyring.restore()
+	return nil
+}
+
+// checkClientCA only reports a broken file. The handshake reads the file again, and fails closed.
+func (s *Server) checkClientCA(context.Context) error {
 	if _, err := s.clientCAs(); err != nil {
-		s.config.Log.Error("the webhook admits no caller until its client CA can be read", "err", err)
+		return fmt.Errorf("the webhook rejects all callers until its client CA can be read: %w", err)
 	}
-	for logged := ""; ; {
-		if err := s.listenAndServe(ctx); err != nil && err.Error() != logged {
-			logged = err.Error()
-			s.config.Log.Error("the webhook is not served: free the port, or write another webhook.listen", "err", err)
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(listenPause):
-		}
-	}
+	return nil
 }
 
 // freeBind lets a host listen on a VIP that another one holds. The option of IPv4 also applies to IPv6.
@@ -110,11 +98,7 @@ func freeBind(_, _ string, c syscall.RawConn) error {
 	return errors.Join(controlErr, err)
 }
 
-func (s *Server) listenAndServe(ctx context.Context) error {
-	l, err := (&net.ListenConfig{Control: freeBind}).Listen(ctx, "tcp", s.config.Listen.String())
-	if err != nil {
-		return err
-	}
+func (s *Server) serve(ctx context.Context, l net.Listener) error {
 	s.config.Log.Info("the webhook is served", "address", l.Addr().String())
 	s.listening.Store(true)
 	defer s.listening.Store(false)
@@ -123,22 +107,7 @@ func (s *Server) listenAndServe(ctx context.Context) error {
 		ReadTimeout: timeoutSeconds * time.Second, WriteTimeout: 2 * timeoutSeconds * time.Second, MaxHeaderBytes: 16 << 10,
 		IdleTimeout: 2 * time.Minute, // the API server closes first, after 90 s
 	}
-	ended := make(chan error, 1) // so that the goroutine ends even when nobody reads
-	go func() {
-		ended <- server.Serve(tls.NewListener(netutil.LimitListener(l, maxConnections), &tls.Config{GetConfigForClient: s.handshake}))
-	}()
-	select {
-	case err := <-ended:
-		return err
-	case <-ctx.Done():
-	}
-	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-	defer cancel()
-	if server.Shutdown(grace) != nil {
-		_ = server.Close() // what still runs is cut off
-	}
-	<-ended
-	return nil
+	return socket.Run(ctx, tls.NewListener(netutil.LimitListener(l, maxConnections), &tls.Config{GetConfigForClient: s.handshake}), server)
 }
 
 func (s *Server) handshake(*tls.ClientHelloInfo) (*tls.Config, error) {

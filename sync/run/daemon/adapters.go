@@ -13,7 +13,7 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/sync/assemble"
 	"headgate/sync/backend/podreach"
-	"headgate/sync/component/acme"
+	"headgate/sync/component"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/reconcile"
 	"headgate/sync/stream/forwarding"
@@ -29,7 +29,7 @@ type loopBuilder struct {
 	kernel     *forwarding.Client // nil: nothing is forwarded
 	reach      reach.Options
 	compat     fromConfigMap
-	acme       *acme.Manager // nil while it is off
+	components *component.Set
 	observe    func(time.Duration)
 	log        *slog.Logger
 }
@@ -53,7 +53,7 @@ func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result
 	}
 	start := time.Now()
 	defer func() { b.observe(time.Since(start)) }()
-	return withACME(b.acme, b.compat.complete(b.planWays(b.Builder.Build(s, now), s, now)))
+	return b.components.AfterBuild(b.compat.complete(b.planWays(b.Builder.Build(s, now), s, now)))
 }
 
 // askedProxy implements judge.Proxy.

@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"encoding/json"
+	"maps"
 	"net/http"
 	"slices"
 
@@ -12,19 +13,17 @@ import (
 	"headgate/sync/api/admin"
 	"headgate/sync/api/audit"
 	"headgate/sync/api/spec"
-	"headgate/sync/component/remotemetrics"
-	"headgate/sync/gossip"
 )
 
 // Operations returns the table of the API, to be described. Its handlers have no daemon and cannot be called.
-func Operations() []api.Operation { return new(daemon).operations() }
+func Operations() []api.Operation { return (&daemon{components: componentsForDocs()}).operations() }
 
 // operations is the table of the API. Whatever makes a part of it may use d inside handlers only: see Operations.
 func (d *daemon) operations() []api.Operation {
 	return slices.Concat(
 		d.answerOperations(),
 		d.changeOperations(),
-		d.acmeOperations(),
+		d.components.Operations(),
 		d.apply.Operations(),
 		d.site.Operations(),
 		d.serviceOperations(),
@@ -63,16 +62,7 @@ func (d *daemon) adminRoutes() map[string]http.Handler {
 		"POST " + admin.ProgrammedPath: d.programmed,
 		"GET /v1/peers":                peers.Handler(d.control, d.upstreams), // an alias, but without pages
 	}
-	topics := map[gossip.Topic]http.Handler{
-		gossip.Records: d.others.replicator.Handler(), gossip.Summary: d.others.comparer.Handler(), gossip.Traffic: d.others.traffic.Handler(),
-	}
-	if d.acme != nil {
-		topics[gossip.ACME] = d.acme
-	}
-	for topic, handler := range topics {
-		routes["POST "+admin.TopicPath+string(topic)] = handler
-	}
-	routes["GET "+remotemetrics.TargetPath] = http.HandlerFunc(d.describeTarget)
+	maps.Copy(routes, d.components.Routes())
 	for _, o := range d.operations() {
 		if slices.Contains([]string{"/explain", "/reach", "/accept", "/reload", "/log-level"}, o.Path) {
 			routes[o.Method+" /v1"+o.Path] = d.api.Alias(o)

@@ -33,11 +33,9 @@ func (d *daemon) applied(ctx context.Context) (difference.Moment, error) {
 		Pointers: m.Applied.Pointers, Bodies: m.Applied.Bodies, Identities: difference.Identities(m.Identities),
 		Options: difference.Options{Options: options}, Layout: f.layout, IngressNginx: d.config.Compat.IngressNginx, Foresee: d.effective,
 		Resolutions: m.Resolutions, Verdicts: m.Verdicts, StateDir: d.config.StateDir, LastGood: d.paths.LastGood,
-		Providers: d.issuers.Known(), Manifests: d.config.Manifests, PluginDir: d.config.PluginDir, Objects: now.Objects,
+		Providers: d.issuers.Known(), Manifests: d.config.Manifests, Objects: now.Objects,
 	}
-	if d.acme != nil {
-		answer.ACMEDir = d.paths.ACME
-	}
+	d.addLayerFolders(&answer)
 	if r := now.Result; r != nil {
 		answer.Ways, answer.Streams, answer.Leases = r.Ways, r.Model.Streams, r.Leases
 		answer.RefusedPorts, answer.TakenUDP = r.RefusedPorts, r.TakenUDP

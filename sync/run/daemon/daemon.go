@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"net"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -24,9 +23,7 @@ import (
 	"headgate/sync/backend/health"
 	"headgate/sync/backend/podreach"
 	"headgate/sync/backend/providers"
-	"headgate/sync/component/acme"
-	"headgate/sync/component/pluginfolder"
-	"headgate/sync/component/webhook"
+	"headgate/sync/component"
 	"headgate/sync/config"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
@@ -34,8 +31,8 @@ import (
 	"headgate/sync/reconcile"
 	"headgate/sync/source/geoip"
 	"headgate/sync/source/lastgood"
+	"headgate/sync/source/layers"
 	"headgate/sync/source/lossguard"
-	"headgate/sync/source/manifeststore"
 	"headgate/sync/status/kubestatus"
 	"headgate/sync/status/programmed"
 	"headgate/sync/stream/forwarding"
@@ -44,7 +41,7 @@ import (
 	"headgate/sync/telemetry/traffic"
 )
 
-// daemon holds the components of one `headgate run`.
+// daemon holds the core of one `headgate run`. Optional features are not fields here: they are listed in components.go.
 type daemon struct {
 	bgpRead sync.Once
 
@@ -72,30 +69,25 @@ type daemon struct {
 	// nginxAs is the user that root runs nginx as; nil: as this process.
 	nginxAs *syscall.Credential
 
-	socket          *admin.Socket
-	metrics         *admin.Metrics
-	metricsListener net.Listener // nil when metrics are off
-	remoteListener  net.Listener // likewise, of metrics.remote
-	traffic         traffic.Meter
-	traces          *tracing.Exporter
+	socket  *admin.Socket
+	metrics *admin.Metrics
+	traffic traffic.Meter
+	traces  *tracing.Exporter
 
 	api    *api.Server
 	events *api.Events
 	trail  *audit.Trail
 	site   dashboard.Site
 	apply  apply.Service
-	// webhook and acme are nil while they are off.
-	acme    *acme.Manager
-	webhook *webhook.Server
+
+	components *component.Set
 
 	inventory  *inventory
 	programmed *programmed.Host
-	others     others
 
 	source   source
 	guard    *lossguard.Guard
-	plugins  *pluginfolder.Source
-	overlay  *manifeststore.Overlay
+	objects  *layers.Stack // what the loop reads: the source, behind the guard, with the layers of the components
 	geoip    *geoip.Keeper
 	resolver *externalname.Resolver
 	checker  *health.Checker
@@ -124,7 +116,7 @@ func makeDaemon(c config.Config, version string, log *slog.Logger) *daemon {
 	}
 }
 
-// open builds every component. After an error it closes what it has opened.
+// open builds every part of the daemon. After an error it closes what it has opened.
 func (d *daemon) open(ctx context.Context) error {
 	if err := d.build(ctx); err != nil {
 		return errors.Join(err, d.close())
@@ -142,9 +134,7 @@ func (d *daemon) build(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := d.openMetrics(ctx); err != nil {
-		return err
-	}
+	d.buildMetrics(ctx)
 	if d.source, err = newSource(d.config, d.base.Version, d.programmed, d.log); err != nil {
 		return err
 	}
@@ -161,13 +151,11 @@ func (d *daemon) build(ctx context.Context) error {
 	}
 	d.lastGood = lastgood.New(d.paths.LastGood, d.log.With("component", "lastgood"))
 	d.geoip = geoip.Open(geoip.Config{Database: d.config.GeoIPDatabase, Table: d.paths.Countries, Log: d.log.With("component", "geoip")})
-	if err := d.openACME(); err != nil {
-		return err
-	}
 	d.openDashboard(ctx)
-	d.openWebhook()
+	d.components = newComponents(d.componentHost())
+	d.components.RegisterMetrics(d.metrics)
+	d.objects = layers.NewStack(d.guard, d.components.Layers()...)
 	d.buildLoop(ctx, binary)
-	d.buildOthers()
 	d.buildAPI()
 	return nil
 }
@@ -214,7 +202,7 @@ func (d *daemon) buildLoop(ctx context.Context, binary string) {
 	d.inForce.Store(f)
 	builder := &loopBuilder{
 		Builder: compose.New(f.options), apiServers: d.source.apiServers, edge: &edgeHosts{socket: vipclient.PathsOf(d.config).Socket},
-		acme: d.acme, observe: d.metrics.ObserveBuild, log: d.log,
+		components: d.components, observe: d.metrics.ObserveBuild, log: d.log,
 	}
 	kept := d.lastGood.Load()
 	if kept.Classless == nil { // as former versions leave it: all that was served may stay served
@@ -223,7 +211,8 @@ func (d *daemon) buildLoop(ctx context.Context, binary string) {
 	builder.Remember(kept)
 	d.explain = newExplainService(d, f.layout)
 	c := reconcile.Config{
-		Source: d.objects(), Resolver: d.resolver, Providers: d.issuers, Checker: d.checks(), Secrets: d.source.secrets, ConfigMaps: d.source.configMaps,
+		Source: d.objects, Resolver: d.resolver, Providers: d.issuers, Checker: d.checks(),
+		Secrets: d.source.secrets, ConfigMaps: d.source.configMaps,
 		Proxy: d.proxy, Ports: d.proxy, StateLog: d.stateLog,
 		Control: timedControl{d.control, d.metrics.ObservePush}, AppliedFile: d.paths.Applied, Log: d.log.With("component", "reconcile"),
 	}
@@ -289,7 +278,6 @@ func (d *daemon) close() error {
 	if d.stateLog != nil {
 		errs = append(errs, d.stateLog.Close())
 	}
-	errs = append(errs, d.closeMetrics())
 	if d.site.Listener != nil {
 		d.site.Listener.Close()
 	}

@@ -11,7 +11,7 @@ import (
 	"headgate/gateway/source/ingress"
 	"headgate/internal/wakeup"
 	"headgate/sync/assemble"
-	"headgate/sync/component/webhook"
+	"headgate/sync/component"
 	"headgate/sync/config"
 	"headgate/sync/reconcile"
 	"headgate/sync/status/kubestatus"
@@ -71,17 +71,11 @@ func (d *daemon) configure(c *reconcile.Config, f *inForce, builder *loopBuilder
 		d.problems.Observe(p.Result.Problems)
 		kept := builder.LastGood()
 		d.lastGood.Keep(kept)
-		if d.webhook != nil {
-			d.webhook.Passed(webhook.Pass{
-				Options: &f.options, StrictPathTypes: f.config.Webhook.StrictPathTypes, Result: p.Result, Objects: p.Objects, Classless: kept.Classless,
-			})
-		}
 		d.inventory.outline.Store(nil)
 		d.inventory.history.Ports(time.Now(), p.Result.Model.Streams)
-		if d.acme != nil {
-			d.acme.Want(p.Result.Orders)
-		}
-		d.overlay.Applied(p.Result.Problems)
+		d.components.AfterSync(component.Sync{
+			Config: &f.config, Options: &f.options, Objects: p.Objects, Result: p.Result, Classless: kept.Classless,
+		})
 		gateways := gatewayapi.StatusesOf(p.Result.Report)
 		d.programmed.Set(programmed.Applied{Statuses: gateways, Leases: p.Result.Leases, VIPs: f.options.VIPs})
 		d.source.afterPass(kubestatus.Desired{

@@ -132,7 +132,8 @@ func (d *daemon) listPods(ctx context.Context, in podsQuery) (Pods, error) {
 
 func (d *daemon) listCertificates(_ context.Context, in api.Paging) (api.Page[certificates.Certificate], error) {
 	r, _ := d.listed()
-	page := api.Paginate(in, certificates.WithManaged(certificates.List(r.Model, d.machine.Certificate.NotAfter), d.acme.List()), certificates.Use.Text)
+	all := certificates.WithManaged(certificates.List(r.Model, d.machine.Certificate.NotAfter), d.managedCertificates())
+	page := api.Paginate(in, all, certificates.Use.Text)
 	return api.Described(page, func(u certificates.Use) certificates.Certificate { return u.Describe(r.Problems) }), nil
 }
 

@@ -11,27 +11,35 @@ import (
 	"headgate/sync/answers/apply"
 	"headgate/sync/answers/difference"
 	"headgate/sync/api/admin"
-	"headgate/sync/component/pluginfolder"
+	"headgate/sync/component"
 	"headgate/sync/config"
 	"headgate/sync/source/lossguard"
 	"headgate/sync/source/manifeststore"
 	"headgate/sync/status/kubestatus"
 )
 
-// openManifests lays the plugins and the applied manifests over what the loss guard lets through.
+// openManifests reads the manifests of `headgate apply`. An error stops the daemon: continuing without them would remove their routes.
 func (d *daemon) openManifests() error {
 	store, err := manifeststore.Open(d.config.StateDir)
 	if err != nil {
 		return err
 	}
-	d.plugins = pluginfolder.New(pluginfolder.Config{
-		Path: d.config.PluginDir, StateDir: d.config.StateDir, Below: d.guard, Proxy: d.control, Logger: d.log.With("component", "plugins"),
-	})
-	d.overlay = manifeststore.NewOverlay(store, d.plugins)
 	d.apply = apply.New(apply.Config{
-		Manifests: d.overlay, Compare: d.tryOut, Proxy: d.control, Allowed: func() bool { return d.inForce.Load().config.AllowApply },
+		Manifests: manifeststore.NewOverlay(store),
+		Compare:   d.tryOut,
+		Proxy:     d.control,
+		Allowed:   func() bool { return d.inForce.Load().config.AllowApply },
 	})
 	return nil
+}
+
+// appliedManifests is the component that adds the manifests of `headgate apply` to every snapshot.
+func appliedManifests(h *component.Host) component.Component {
+	return component.Component{
+		Name:      "applied-manifests",
+		Layer:     h.Manifests,
+		AfterSync: func(run component.Sync) { h.Manifests.Applied(run.Result.Problems) },
+	}
 }
 
 // tryOut builds objects beside the loop, and compares the result with what is served.
@@ -40,7 +48,7 @@ func (d *daemon) tryOut(ctx context.Context, objects *snapshot.Snapshot) (differ
 	if err != nil {
 		return difference.Report{}, nil, withStatus(http.StatusServiceUnavailable, err)
 	}
-	return moment.Compare(ctx, d.acme.Over(objects), d.control)
+	return moment.Compare(ctx, d.objects.PreviewAbove(d.apply.Manifests, objects), d.control)
 }
 
 // newStandalone is the source of a host that serves applied manifests only.

@@ -11,6 +11,7 @@ import (
 	"headgate/sync/answers/overview"
 	"headgate/sync/api"
 	"headgate/sync/api/vipclient"
+	"headgate/sync/component"
 	"headgate/sync/telemetry/traffic"
 )
 
@@ -45,7 +46,8 @@ func (d *daemon) overview(ctx context.Context, q overviewQuery) (overview.Overvi
 		return table.Closed(key)
 	}
 	top := cmp.Or(q.Routes, defaultRoutes)
-	together, err := d.others.traffic.Traffic(ctx, top, q.Host)
+	groupTraffic, _ := component.Find[*traffic.Group](d.components) // this component is never off
+	together, err := groupTraffic.Traffic(ctx, top, q.Host)
 	if err != nil {
 		return overview.Overview{}, api.Errorf(http.StatusBadRequest, "host: %v", err)
 	}

@@ -51,8 +51,8 @@ func WithListeners(ctx context.Context, c config.Config, version string, use fun
 		d.paths.ErrorLog = filepath.Join(d.paths.ProxyDir, "error.log")
 	}
 	return runPrivately(ctx, c, version, listen, func(ctx context.Context, d *daemon) error {
-		if err := d.plugins.Rescan(ctx); err != nil { // now the proxy can try them
-			return err
+		if pending := d.components.CatchUp(ctx); len(pending) > 0 { // the proxy runs now, so it can load plugins
+			return fmt.Errorf("%s: %w", pending[0], ctx.Err())
 		}
 		s, _, err := d.loop.CatchUp(ctx)
 		if err == nil {

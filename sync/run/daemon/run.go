@@ -13,6 +13,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
+	"headgate/sync/component"
 	"headgate/sync/config"
 	"headgate/sync/host/stages"
 	"headgate/sync/run/notify"
@@ -57,13 +58,14 @@ func Run(ctx context.Context, c config.Config, o Options) error {
 // run starts everything and stops it in this order, each stage once the one before has ended:
 //
 //  1. the loop, so that nobody touches the proxy any more, and the word to systemd that we are stopping;
-//  2. the status writer, which may take the addresses out of the Ingresses and needs the source for that, and the webhook;
+//  2. the status writer, which may take the addresses out of the Ingresses and needs the source for that;
 //  3. what the loop works with: the source and its guard, the resolver, the health checks, the state log (a last fsync), the last good versions;
 //  4. the proxy, which goes on serving until here and, unless told otherwise, beyond;
-//  5. the admin socket, the dashboard and the metrics, so that a stop that hangs can be looked into.
+//  5. the admin socket and the dashboard, so that a stop that hangs can be looked into.
 //
-// An error of one of them stops all, in the same order.
+// An error in one of these parts stops all of them, in the same order. Components choose their own stage, and never stop the daemon.
 func (d *daemon) run(ctx context.Context) error {
+	d.components.Start(ctx)
 	g, first := errgroup.WithContext(ctx)
 	second, endSecond := context.WithCancel(context.WithoutCancel(ctx))
 	third, endThird := context.WithCancel(context.WithoutCancel(ctx))
@@ -71,12 +73,12 @@ func (d *daemon) run(ctx context.Context) error {
 	fifth, endFifth := context.WithCancel(context.WithoutCancel(ctx))
 	defer endFifth()
 	stages.Go(first, g, endSecond, d.loop.Run, d.followCountries, d.meterTraffic, d.notifySystemd, d.settleMemory,
-		d.others.replicator.Run, d.others.comparer.Run)
-	stages.Go(second, g, endThird, d.traces.Run, d.source.writer, d.serveWebhook)
-	stages.Go(third, g, endFourth, d.source.run, d.guard.Run, d.plugins.Run, d.plugins.Relay, d.overlay.Run, d.runACME,
+		d.components.Runner(component.StopFirst))
+	stages.Go(second, g, endThird, d.traces.Run, d.source.writer, d.components.Runner(component.StopBeforeSources))
+	stages.Go(third, g, endFourth, d.source.run, d.guard.Run, d.objects.Run, d.components.Runner(component.StopWithSources),
 		d.resolver.Run, d.issuers.Run, d.checker.Run, d.ways.Run, d.kernel.Run, d.stateLog.Run, d.lastGood.Run)
 	stages.Go(fourth, g, endFifth, d.proxy.Run, d.runRelay)
-	stages.Go(fifth, g, func() {}, d.serveMetrics, d.serveRemoteMetrics, d.serveAdmin, d.serveDashboard)
+	stages.Go(fifth, g, func() {}, d.components.Runner(component.StopLast), d.serveAdmin, d.serveDashboard)
 	err := g.Wait()
 	if closeErr := d.close(); err == nil {
 		err = closeErr

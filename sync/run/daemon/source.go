@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
-	"headgate/sync/component/acme/secrets"
+	"headgate/sync/component"
 	"headgate/sync/config"
 	"headgate/sync/reconcile"
 	"headgate/sync/source/kubewatch"
@@ -46,10 +46,8 @@ type source struct {
 	rescan func(context.Context) error
 	// secrets and configMaps read those that Ingresses name; nil where all are read.
 	secrets, configMaps reconcile.Named
-	// client is nil without a cluster.
-	client secrets.Client
-	// lookup reads one of those once; nil likewise.
-	lookup func(ctx context.Context, kind string, key snapshot.Key) snapshot.Object
+	// cluster is nil unless the source is a cluster.
+	cluster *component.Cluster
 }
 
 // guarded puts the guard in front of what is read.
@@ -132,8 +130,7 @@ func newCluster(c config.Config, version string, host *programmed.Host, log *slo
 		relist:     cluster.Relist,
 		secrets:    cluster,
 		configMaps: cluster.ConfigMaps(),
-		lookup:     cluster.Lookup,
-		client:     cluster.Client,
+		cluster:    &component.Cluster{Client: cluster.Client, Lookup: cluster.Lookup, APIServers: cluster.APIServers},
 
 		setControllers: cluster.SetControllers,
 	}

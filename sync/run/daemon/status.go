@@ -37,11 +37,10 @@ func (d *daemon) statusAt(loop reconcile.Status) admin.Status {
 	base.Source = d.source.health()
 	base.ConfigMap = d.configMapStatus()
 	base.RefusedIncludes = d.inForce.Load().included.refused
-	base.ACME = d.acme.Faults()
 	base.Reach = d.ways.Summary()
 	base.Forwarding = d.kernel.Trouble()
 	base.Tracing = admin.Tracing(d.traces.Stats())
-	base.Group = d.groupStatus()
+	d.components.Status(&base)
 	reports := assemble.Reports{Loop: loop, Process: d.proxy.Condition(), LogRevision: d.stateLog.Revision(), Checks: d.checker.Stats(), Guard: d.guard.Condition()}
 	if reports.Loop.LastKnownGood && reports.LogRevision == reports.Loop.Proxy.Revision {
 		reports.Logged = d.logged()
@@ -116,7 +115,7 @@ func (d *daemon) awaitStatus(ctx context.Context) admin.Status {
 		}
 	}
 	add(d.source.rescan != nil && d.source.rescan(ctx) != nil, "the folders of manifests are being read, or a file in them is still being written")
-	add(d.plugins.Rescan(ctx) != nil, "the folder of plugins is being read")
+	pending = append(pending, d.components.CatchUp(ctx)...)
 	loop, left, err := d.loop.CatchUp(ctx)
 	add(err != nil, "a sync run is under way")
 	add(left != "", left)

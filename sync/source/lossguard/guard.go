@@ -3,7 +3,7 @@
 // confirms the loss, or when the administrator accepts it. After ten minutes they are released anyway, because pod addresses are reused. No
 // reading confirms a loss of everything. A loss without a fault is passed on at once.
 //
-// The guard also tracks the age of the last good reading. sync/run/daemon runs it, and the loop reads Snapshot after Changed.
+// The guard also tracks the age of the last good reading. The daemon puts it between the source and the layers (sync/source/layers).
 package lossguard
 
 import (
@@ -17,17 +17,12 @@ import (
 	"headgate/internal/statefile"
 	"headgate/internal/tick"
 	"headgate/internal/wakeup"
+	"headgate/sync/source/layers"
 )
-
-// Source is what is guarded.
-type Source interface {
-	Changed() <-chan struct{}
-	Snapshot() (s *snapshot.Snapshot, complete bool)
-}
 
 // Config says what to guard. Everything without a note is required.
 type Config struct {
-	Source Source
+	Source layers.Source
 	// Signs returns the state of the source. It is called often.
 	Signs func() Signs
 	// Relist asks the source to be read as a whole once more; nil: it does so by itself from time to time.

@@ -209,7 +209,7 @@ func (o *Overlay) Commit(d *Draft) error {
 		}
 	}
 	o.state.Store(&d.next)
-	o.signal()
+	o.Notify()
 	return nil
 }
 
@@ -222,7 +222,7 @@ func (o *Overlay) WhatIf(text []byte) (*snapshot.Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	served := o.Over(base)
+	served := o.Store.Over(base)
 	m := record{Version: Version{Name: "what-if", Time: time.Now()}, Text: string(text)}.parse()
 	for _, object := range alsoIn(served, m.objects) {
 		kind, _ := snapshot.KindNamed(object.Kind)

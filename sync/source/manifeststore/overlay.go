@@ -9,15 +9,9 @@ import (
 
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/internal/wakeup"
+	"headgate/sync/source/layers"
 	"headgate/sync/source/manifests"
 )
-
-// Source gives the objects below the applied ones.
-type Source interface {
-	Changed() <-chan struct{}
-	Snapshot() (s *snapshot.Snapshot, complete bool)
-}
 
 // Over returns base with the applied objects.
 func (s *Store) Over(base *snapshot.Snapshot) *snapshot.Snapshot { return s.state.Load().over(base) }
@@ -85,56 +79,38 @@ func patch(base *snapshot.Snapshot, objects []manifests.Object, faults []snapsho
 	return &next
 }
 
-// Overlay is the Source of the loop, and the only way to change a Store.
+// Overlay is the snapshot layer of the applied manifests, and the only way to change a Store.
 type Overlay struct {
 	*Store
-	below   Source
-	changed chan struct{} // capacity 1: a signal, not a queue
+	*layers.Notifier
 
-	mu            sync.Mutex
-	base, merged  *snapshot.Snapshot // as the loop took them last; nil before the first complete one
-	given, served *state
-	waiting       map[string]bool // manifests with settings that wait for a reload
-	passed        chan struct{}   // closed and replaced when served or waiting changes
+	mu      sync.Mutex         // guards the fields below
+	base    *snapshot.Snapshot // the objects below this layer when the loop last read it; nil before that
+	given   uint64             // the version of the layer that the loop has read
+	served  uint64             // the version that the proxy serves
+	waiting map[string]bool    // manifests with settings that wait for a reload
+	passed  chan struct{}      // closed and replaced when served or waiting changes
 }
 
-// NewOverlay lays a store over a source.
-func NewOverlay(s *Store, below Source) *Overlay {
-	return &Overlay{Store: s, below: below, changed: make(chan struct{}, 1), passed: make(chan struct{})}
+// NewOverlay returns the layer of a Store.
+func NewOverlay(s *Store) *Overlay {
+	return &Overlay{Store: s, Notifier: layers.NewNotifier(), passed: make(chan struct{})}
 }
 
-// Run passes the changes of the source on until ctx ends.
-func (o *Overlay) Run(ctx context.Context) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-o.below.Changed():
-			o.signal()
-		}
-	}
+// Over implements layers.Layer. The result is always complete, because Open has read all manifests.
+func (o *Overlay) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
+	return o.Store.Over(base), true
 }
 
-func (o *Overlay) signal() { wakeup.Send(o.changed) }
-
-// Changed gets a value after Snapshot began to return something else.
-func (o *Overlay) Changed() <-chan struct{} { return o.changed }
-
-// Snapshot is for the loop only. It is complete when that of the source is.
-func (o *Overlay) Snapshot() (*snapshot.Snapshot, bool) {
-	base, complete := o.below.Snapshot()
-	if !complete {
-		return base, false
-	}
+// Track implements layers.Tracker. Later changes of manifests are checked against base.
+func (o *Overlay) Track(base *snapshot.Snapshot, version uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if current := o.state.Load(); base != o.base || current != o.given {
-		o.base, o.given, o.merged = base, current, current.over(base)
-	}
-	return o.merged, true
+	o.base = base
+	o.given = version
 }
 
-// Applied is called by the loop when the proxy serves the last Snapshot, but for its problems.
+// Applied is called by the loop when the proxy serves the version that was tracked last.
 func (o *Overlay) Applied(problems []problem.Problem) {
 	waiting := map[string]bool{}
 	for _, p := range problems {
@@ -157,7 +133,7 @@ func (o *Overlay) AwaitServed(ctx context.Context, name string) bool {
 		o.mu.Lock()
 		served, waits, passed := o.served, o.waiting[name], o.passed
 		o.mu.Unlock()
-		if served == o.state.Load() && !waits {
+		if served == o.Version() && !waits {
 			return true
 		}
 		select {

@@ -9,6 +9,7 @@ import (
 
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/sync/source/layers"
 )
 
 type fixed struct{ s snapshot.Snapshot }
@@ -23,18 +24,25 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func open(t *testing.T, dir string) (*Overlay, *snapshot.Snapshot) {
+// stacked is an Overlay on an empty source. Snapshot reads it as the loop does.
+type stacked struct {
+	*Overlay
+	*layers.Stack
+}
+
+func open(t *testing.T, dir string) (stacked, *snapshot.Snapshot) {
 	t.Helper()
 	store, err := Open(dir)
 	must(t, err)
-	o := NewOverlay(store, &fixed{})
+	overlay := NewOverlay(store)
+	o := stacked{overlay, layers.NewStack(&fixed{}, overlay)}
 	s, _ := o.Snapshot()
 	return o, s
 }
 
 var shop = Request{Name: "shop"}
 
-func put(o *Overlay, port int) error {
+func put(o stacked, port int) error {
 	d, err := o.Put(shop, fmt.Appendf(nil, "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: %d}]}}", port))
 	if err != nil {
 		return err

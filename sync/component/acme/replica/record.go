@@ -1,5 +1,5 @@
 // Package replica holds this host's copy of what the edge hosts know about ACME: accounts, certificates, and orders that are under way or
-// have failed. Copies are merged in any order and give the same result (docs/design/0040-acme.md). sync/component/acme decides what to order.
+// have failed. Copies are merged in any order and give the same result (docs/design/0040-acme.md). Package acme decides what to order.
 package replica
 
 import (

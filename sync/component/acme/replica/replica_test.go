@@ -15,8 +15,8 @@ import (
 
 func open(t *testing.T, dir, host string) *Store {
 	t.Helper()
-	s, err := Open(dir, host, func() {}, slog.New(slog.DiscardHandler))
-	if err != nil {
+	s := New(dir, host, func() {})
+	if err := s.Load(slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
 	}
 	return s

@@ -29,10 +29,17 @@ type Store struct {
 	records []*Record  // sorted, and replaced as a whole
 }
 
-// Open reads the files of dir. A damaged one is set aside, and comes back from another host or is ordered again. It needs no disk that
-// can be written.
-func Open(dir, host string, changed func(), log *slog.Logger) (*Store, error) {
-	records, err := readAll(dir, func(path string) (*Record, error) {
+// New returns an empty Store for the folder dir. Call Load to read the folder.
+func New(dir, host string, changed func()) *Store {
+	return &Store{dir: dir, host: host, changed: changed, unsaved: map[string]bool{}}
+}
+
+// Load merges the files of the folder into the Store. A damaged file is set aside; its record comes back from another host or is ordered
+// again. Load also works on a read-only disk.
+func (s *Store) Load(log *slog.Logger) error {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	records, err := readAll(s.dir, func(path string) (*Record, error) {
 		r, err := statefile.Load(path, Parse)
 		if err != nil {
 			log.Warn("a record of ACME is lost on this host", "err", err)
@@ -40,9 +47,18 @@ func Open(dir, host string, changed func(), log *slog.Logger) (*Store, error) {
 		return r, nil
 	})
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return &Store{dir: dir, host: host, changed: changed, unsaved: map[string]bool{}, records: records}, nil
+	// Other hosts may have sent records while the folder could not be read.
+	for _, received := range s.All() {
+		if at, found := find(records, received.Name); found {
+			records[at] = merge(records[at], received)
+		} else {
+			records = slices.Insert(records, at, received)
+		}
+	}
+	s.replace(records)
+	return nil
 }
 
 // Read returns the records of a Store that another process has, sorted by name. It changes nothing.

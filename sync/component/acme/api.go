@@ -1,0 +1,59 @@
+package acme
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+
+	"headgate/sync/api"
+	"headgate/sync/api/vipclient"
+)
+
+type managedInput struct {
+	Name string `path:"name" doc:"The host name, as the list has it."`
+}
+
+type revokeInput struct {
+	managedInput
+	Body struct {
+		// Reason is unspecified, keyCompromise, superseded or cessationOfOperation.
+		Reason string `json:"reason,omitempty"`
+	}
+}
+
+// operations returns ACME's part of the API. m is nil while ACME is off; the operations then respond with 404 for every name.
+func operations(m *Manager) []api.Operation {
+	return []api.Operation{
+		api.Write("renewCertificate", "POST /acme/certificates/{name}/renew",
+			"Order the certificate of a name now. It does not wait for the CA.", m.handleRenew),
+		api.Write("revokeCertificate", "POST /acme/certificates/{name}/revoke",
+			"Revoke the certificate of a name, and order another one.", m.handleRevoke),
+	}
+}
+
+func (m *Manager) handleRenew(ctx context.Context, in managedInput) (vipclient.Done, error) {
+	if err := m.Renew(ctx, in.Name); err != nil {
+		return vipclient.Done{}, apiError(err)
+	}
+	return vipclient.Done{Message: in.Name + " is ordered: see headgate certificates"}, nil
+}
+
+func (m *Manager) handleRevoke(ctx context.Context, in revokeInput) (vipclient.Done, error) {
+	reason, known := Reasons()[cmp.Or(in.Body.Reason, "unspecified")]
+	if !known {
+		return vipclient.Done{}, api.Errorf(http.StatusBadRequest,
+			"the reason is not known: write unspecified, keyCompromise, superseded or cessationOfOperation")
+	}
+	if err := m.Revoke(ctx, in.Name, reason); err != nil {
+		return vipclient.Done{}, apiError(err)
+	}
+	return vipclient.Done{Message: "the certificate of " + in.Name + " is revoked, and is served until the next one is there"}, nil
+}
+
+func apiError(err error) error {
+	if errors.Is(err, ErrUnknown) {
+		return api.Errorf(http.StatusNotFound, "%v", err)
+	}
+	return api.Errorf(http.StatusConflict, "%v", err)
+}

@@ -1,0 +1,86 @@
+package acme
+
+import (
+	"net/http"
+	"net/netip"
+	"slices"
+	"time"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose"
+	"headgate/gateway/problem"
+	"headgate/sync/api/admin"
+	"headgate/sync/assemble"
+	"headgate/sync/component"
+	"headgate/sync/component/acme/secrets"
+	"headgate/sync/gossip"
+)
+
+// topic carries certificates and challenges between hosts.
+const topic gossip.Topic = "acme"
+
+// Component connects ACME to the daemon. Setting acme.email turns it on. Its Service is the *Manager.
+func Component(h *component.Host) component.Component {
+	if !h.Config.ACME.Enabled() || h.Private {
+		return component.Component{Name: "acme", Operations: operations(nil), MetricDocs: metricDocs()}
+	}
+	m := New(configOf(h))
+	return component.Component{
+		Name:       "acme",
+		Tasks:      m.Tasks(),
+		Stop:       component.StopWithSources,
+		Layer:      &m.overlay,
+		AfterBuild: m.addProblems,
+		AfterSync:  func(run component.Sync) { m.Want(run.Result.Orders) },
+		Status:     func(s *admin.Status) { s.ACME = m.Faults() },
+		Metrics:    m,
+		MetricDocs: metricDocs(),
+		Operations: operations(m),
+		Topics:     map[gossip.Topic]http.Handler{topic: m},
+		Service:    m,
+	}
+}
+
+func configOf(h *component.Host) Config {
+	cfg := Config{
+		ACME:      h.Config.ACME,
+		Host:      h.Name,
+		Dir:       h.Paths.ACME,
+		SetTokens: h.Proxy.SetTokens,
+		Socket:    h.Paths.ACMESocket,
+		Resolver:  h.Config.DNS.Servers,
+		Addresses: func() []netip.Addr { return publicAddresses(h) },
+		UserAgent: "headgate/" + h.Version,
+		Now:       time.Now,
+		Log:       h.Log.With("component", "acme"),
+	}
+	if h.Config.InGroup() {
+		cfg.Group = h.Channel(topic)
+	}
+	if h.Cluster != nil {
+		cfg.Cluster = secrets.New(cfg.SecretNamespace, h.Cluster.Client)
+	}
+	return cfg
+}
+
+// publicAddresses returns the addresses that a hostname's DNS record may point to in order to reach this gateway.
+func publicAddresses(h *component.Host) []netip.Addr {
+	own, _ := assemble.OwnAddresses() // the addresses only select a hint in an error message
+	options := h.CurrentOptions()
+	all := slices.Concat(own, options.VIPs, options.PublicAddresses)
+	if r := h.Loop().Result; r != nil && r.Model.Gateways != nil {
+		all = append(all, r.Model.Gateways.Addresses...)
+	}
+	return all
+}
+
+// addProblems reports failed orders on the objects that requested the certificates. It removes the problems of the layer's own Secrets,
+// because users cannot see or edit those.
+func (m *Manager) addProblems(r *compose.Result) *compose.Result {
+	ofIssuedSecret := func(p problem.Problem) bool { return p.Object.Namespace == claim.IssuedNamespace }
+	if slices.ContainsFunc(r.Problems, ofIssuedSecret) {
+		r = new(*r)
+		r.Problems = slices.DeleteFunc(slices.Clone(r.Problems), ofIssuedSecret)
+	}
+	return assemble.WithProblems(r, m.Problems())
+}

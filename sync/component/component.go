@@ -1,0 +1,94 @@
+// Package component is the interface between the daemon and its host features, such as ACME and the admission webhook. Each feature is a
+// folder below this one, with a function that takes the Host and returns a Component. sync/run/daemon/components.go lists these functions.
+//
+// The daemon keeps serving traffic when a component fails: the Set reports the failure in `headgate status` and retries. See "Add a host
+// feature" in CONTRIBUTING.md for an example, and docs/design/0046-host-components.md for the reasons.
+package component
+
+import (
+	"context"
+	"net/http"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/snapshot"
+	"headgate/sync/api"
+	"headgate/sync/api/admin"
+	"headgate/sync/config"
+	"headgate/sync/gossip"
+	"headgate/sync/source/layers"
+)
+
+// Component describes what one feature adds to the daemon. Only Name is required. A feature that is turned off sets only the fields that
+// do not depend on the configuration: Name, Operations, Routes and MetricDocs.
+//
+// The function that returns a Component must not read files, open ports or call the functions of the Host. That work belongs in a Task.
+type Component struct {
+	// Name identifies the component in the status, the log and the metrics. Example: "acme".
+	Name string
+	// Tasks are the component's background work. Each task fails and restarts independently of the others.
+	Tasks []Task
+	// Stop says when the tasks are stopped during shutdown.
+	Stop Stage
+
+	// Layer adds objects to every snapshot.
+	Layer layers.Layer
+	// AfterBuild can return a modified copy of a build result, for example with more problems. It must not block.
+	AfterBuild func(*compose.Result) *compose.Result
+	// AfterSync is called when the proxy has accepted a build result. It must not block.
+	AfterSync func(Sync)
+	// CatchUp waits until the component has seen all changes made before the call. `headgate status --wait` calls it. If ctx ends
+	// first, the error says what is still pending.
+	CatchUp func(context.Context) error
+
+	// Status fills in the component's fields of the status. It is called every second and must not block.
+	Status func(*admin.Status)
+	// Metrics are included in every scrape.
+	Metrics admin.Collector
+	// MetricDocs describe the metrics for the reference page.
+	MetricDocs []admin.MetricDoc
+	// Operations are added to the API under /api/v1.
+	Operations []api.Operation
+	// Routes are served on the admin socket only. The keys are patterns of http.ServeMux.
+	Routes map[string]http.Handler
+	// Topics handle the requests that this component sends from other hosts through Host.Channel.
+	Topics map[gossip.Topic]http.Handler
+	// Service is a value that the daemon's own API handlers can look up with Find.
+	Service any
+}
+
+// Task is a piece of background work. If Start or Run returns an error, the Set reports it, pauses, and begins again with Start. Operators
+// read the error, so it should name the setting and the fix.
+type Task struct {
+	// Start, if set, acquires what Run needs, such as a port or a file. It must return quickly.
+	Start func(context.Context) error
+	// Run, if set, works until ctx ends and releases what Start has acquired. It is called once after each successful Start.
+	Run func(context.Context) error
+}
+
+// Stage is a step of the daemon's shutdown. A stage begins when the previous one has finished.
+type Stage int
+
+const (
+	// StopFirst stops a component together with the reconcile loop. It is the default.
+	StopFirst Stage = iota
+	// StopBeforeSources is for a component that reads objects while it finishes its last requests.
+	StopBeforeSources
+	// StopWithSources is for a component that provides objects. The proxy is still running in this stage.
+	StopWithSources
+	// StopLast is for a component that helps to diagnose a shutdown that hangs.
+	StopLast
+)
+
+// Sync describes a sync run that has succeeded. Components must not modify it.
+type Sync struct {
+	// Config is the configuration of the run.
+	Config *config.Config
+	// Options are derived from Config. The pointer changes only when the configuration does.
+	Options *compose.Options
+	// Objects are the input of the build.
+	Objects *snapshot.Snapshot
+	// Result is what the proxy serves now.
+	Result *compose.Result
+	// Classless lists the Ingresses that are served although they have no class, sorted.
+	Classless []snapshot.Key
+}

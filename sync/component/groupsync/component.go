@@ -1,0 +1,67 @@
+// Package groupsync is the component that makes the hosts of a group act as one gateway. It connects three protocols to the daemon:
+// sync/group/replication shares rate limits and sessions, sync/group/agreement finds differences between the hosts, and
+// sync/telemetry/traffic adds up their traffic. See docs/design/0045-one-group.md.
+package groupsync
+
+import (
+	"net/http"
+
+	"headgate/sync/api/admin"
+	"headgate/sync/component"
+	"headgate/sync/config"
+	"headgate/sync/gossip"
+	"headgate/sync/group/agreement"
+	"headgate/sync/group/replication"
+	"headgate/sync/telemetry/traffic"
+)
+
+// Hosts of other releases use the same topics, so the names must not change.
+const (
+	replicationTopic gossip.Topic = "records"
+	agreementTopic   gossip.Topic = "summary"
+	trafficTopic     gossip.Topic = "traffic"
+)
+
+// Component always runs, because a reload can add the host to a group. Its Service is the *traffic.Group.
+func Component(h *component.Host) component.Component {
+	replicator := replication.New(replication.Config{
+		Host:     h.Name,
+		Channel:  h.Channel(replicationTopic),
+		Proxy:    h.Proxy,
+		InGroup:  h.InGroup,
+		MayCount: func() bool { return mayHaveGroupLimits(h) },
+		Log:      h.Log.With("component", "replication"),
+	})
+	comparer := agreement.New(agreement.Config{
+		Host:    h.Name,
+		Channel: h.Channel(agreementTopic),
+		Facts:   func() agreement.Facts { return facts(h) },
+		Stamp:   func() any { return stampOf(h) },
+	})
+	groupTraffic := &traffic.Group{Meter: h.Traffic, Host: h.Name, Channel: h.Channel(trafficTopic)}
+	return component.Component{
+		Name:  "group",
+		Tasks: []component.Task{{Run: replicator.Run}, {Run: comparer.Run}},
+		Status: func(s *admin.Status) {
+			if h.InGroup() {
+				s.Group.Compared, s.Group.Differences = comparer.Differences()
+				s.Group.Replication = replicator.Statistics()
+			}
+		},
+		Topics: map[gossip.Topic]http.Handler{
+			replicationTopic: replicator.Handler(),
+			agreementTopic:   comparer.Handler(),
+			trafficTopic:     groupTraffic.Handler(),
+		},
+		Service: groupTraffic,
+	}
+}
+
+// mayHaveGroupLimits reports whether any route can have a rate limit or quota that is counted across the group.
+func mayHaveGroupLimits(h *component.Host) bool {
+	if h.CurrentConfig().LimitScope == config.GroupScope {
+		return true
+	}
+	objects := h.Loop().Objects
+	return objects != nil && len(objects.EdgePolicies) > 0
+}

@@ -1,0 +1,98 @@
+package component
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+
+	"k8s.io/client-go/kubernetes"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/judge"
+	"headgate/gateway/snapshot"
+	"headgate/sync/api/access"
+	"headgate/sync/api/admin"
+	"headgate/sync/api/vipclient"
+	"headgate/sync/assemble"
+	"headgate/sync/config"
+	"headgate/sync/gossip"
+	"headgate/sync/group"
+	"headgate/sync/nginx/luapush"
+	"headgate/sync/reconcile"
+	"headgate/sync/source/manifeststore"
+	"headgate/sync/telemetry/traffic"
+)
+
+// Host is what the daemon offers to its components. Tasks and hooks may use it from any goroutine.
+//
+// The generator of the reference pages builds all components with a Host in which only Log is set.
+type Host struct {
+	// Name is this host's name in its group.
+	Name string
+	// Version is the version of headgate.
+	Version string
+	// Private is true in the temporary gateway of a command such as `headgate explain`. It must not contact other machines.
+	Private bool
+	Log     *slog.Logger
+	Paths   assemble.Paths
+	Machine assemble.Machine
+
+	// Config is the configuration at the daemon's start. Use it for keys that need a restart.
+	Config config.Config
+	// CurrentConfig returns the configuration after the last reload. Do not modify the result.
+	CurrentConfig func() *config.Config
+	// CurrentOptions returns the build options derived from CurrentConfig. Do not modify the result.
+	CurrentOptions func() *compose.Options
+
+	// Loop returns the state of the reconcile loop, including the last build result.
+	Loop func() reconcile.Status
+	// NewestObjects returns the objects of the source with all layers applied. It waits neither for the loop nor for the loss guard.
+	// The result is complete after the first call of Component.AfterSync.
+	NewestObjects func() *snapshot.Snapshot
+	// Manifests are those stored by `headgate apply`.
+	Manifests *manifeststore.Overlay
+	// Cluster is nil if the daemon reads no cluster.
+	Cluster *Cluster
+
+	// Proxy is the client of nginx's control socket.
+	Proxy *luapush.Client
+	// Validator asks nginx whether it would accept a regular expression or a setting.
+	Validator judge.Proxy
+	Traffic   *traffic.Meter
+	Metrics   *admin.Metrics
+	// Tokens checks the bearer tokens of the API.
+	Tokens *access.Keyring
+}
+
+// Cluster gives access to the Kubernetes API server.
+type Cluster struct {
+	// Client returns nil until the daemon has a connection.
+	Client func() kubernetes.Interface
+	// Lookup reads a Secret or ConfigMap that is not watched.
+	Lookup func(ctx context.Context, kind string, key snapshot.Key) snapshot.Object
+	// APIServers returns the addresses of the API servers.
+	APIServers func() []netip.Addr
+}
+
+// InGroup reports whether this host is configured as a member of a group. A reload can change the result.
+func (h *Host) InGroup() bool {
+	return !h.Private && h.CurrentConfig().InGroup()
+}
+
+// Channel returns a channel to the handlers of a topic on the other hosts (see Component.Topics). The channel has no members while this
+// host is not in a group.
+func (h *Host) Channel(topic gossip.Topic) group.Channel {
+	return channel{Group: vipclient.Group{Paths: vipclient.PathsOf(h.Config), Topic: topic}, host: h}
+}
+
+type channel struct {
+	vipclient.Group
+	host *Host
+}
+
+func (c channel) Members(ctx context.Context) ([]string, error) {
+	if !c.host.InGroup() {
+		return nil, nil
+	}
+	return c.Group.Members(ctx)
+}

@@ -1,0 +1,53 @@
+package remotemetrics
+
+import (
+	"net/http"
+
+	"headgate/sync/api"
+	"headgate/sync/component"
+	"headgate/sync/config"
+	"headgate/sync/host/socket"
+)
+
+// Component connects the listener to the daemon. Setting metrics.remote.listen turns it on.
+func Component(h *component.Host) component.Component {
+	c := component.Component{Name: "remote-metrics", Routes: map[string]http.Handler{"GET " + TargetPath: targetHandler(h)}}
+	address := h.Config.Metrics.Remote.Listen
+	if address == "" {
+		return c
+	}
+	server := &Server{
+		Settings: func() config.RemoteMetrics { return currentSettings(h) },
+		Keyring:  h.Tokens,
+		Answer:   h.Metrics.AnswerForHost,
+		Log:      h.Log.With("component", "metrics"),
+	}
+	port := component.TCPServer{Key: "metrics.remote.listen", Address: address, Serve: server.Serve}
+	c.Tasks = []component.Task{port.Task(), {Start: server.checkFiles}}
+	c.Stop = component.StopLast
+	return c
+}
+
+// currentSettings fills in the host's default certificate if the configuration sets none.
+func currentSettings(h *component.Host) config.RemoteMetrics {
+	settings := h.CurrentConfig().Metrics.Remote
+	if settings.CertificateFile == "" {
+		settings.CertificateFile = h.Machine.Certificate.Certificate
+		settings.KeyFile = h.Machine.Certificate.Key
+	}
+	return settings
+}
+
+// targetHandler serves `headgate scrape-config`.
+func targetHandler(h *component.Host) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		target, err := Describe(currentSettings(h))
+		if err != nil {
+			api.WriteError(w, api.Errorf(http.StatusConflict, "%v", err))
+			return
+		}
+		target.Host = h.Name
+		target.IngressNginx = h.CurrentConfig().Metrics.IngressNginx
+		socket.WriteJSON(w, http.StatusOK, target)
+	}
+}

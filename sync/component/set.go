@@ -1,0 +1,158 @@
+package component
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"net/http"
+	"sync"
+
+	"headgate/gateway/compose"
+	"headgate/sync/api"
+	"headgate/sync/api/admin"
+	"headgate/sync/source/layers"
+)
+
+// Set holds the components of one daemon. It runs their tasks and calls their hooks, in the order of the list.
+type Set struct {
+	components  []Component
+	supervisors []*supervisor
+}
+
+// NewSet starts nothing. Call Start, and then run the Runner of every stage.
+func NewSet(log *slog.Logger, components ...Component) *Set {
+	s := &Set{components: components}
+	for _, c := range components {
+		for _, task := range c.Tasks {
+			s.supervisors = append(s.supervisors, &supervisor{task: task, component: c.Name, stage: c.Stop, log: log.With("component", c.Name)})
+		}
+	}
+	return s
+}
+
+// Start tries once to start each task. When it returns, every port is either open or reported as failed.
+func (s *Set) Start(ctx context.Context) {
+	for _, task := range s.supervisors {
+		task.start(ctx)
+	}
+}
+
+// Runner returns a function that runs the tasks of one stage until ctx ends. The function never returns an error, because a component
+// must not stop the daemon.
+func (s *Set) Runner(stage Stage) func(context.Context) error {
+	return func(ctx context.Context) error {
+		var running sync.WaitGroup
+		for _, task := range s.supervisors {
+			if task.stage == stage {
+				running.Go(func() { task.run(ctx) })
+			}
+		}
+		<-ctx.Done()
+		running.Wait()
+		return nil
+	}
+}
+
+// Status adds the failed tasks and each component's own fields to a status.
+func (s *Set) Status(status *admin.Status) {
+	for _, task := range s.supervisors {
+		if message := task.failure.Load(); message != nil {
+			status.FailedComponents = append(status.FailedComponents, admin.FailedComponent{Name: task.component, Error: *message})
+		}
+	}
+	for _, c := range s.components {
+		if c.Status != nil {
+			c.Status(status)
+		}
+	}
+}
+
+// Layers returns the layers of all components, the lowest first.
+func (s *Set) Layers() (all []layers.Layer) {
+	for _, c := range s.components {
+		if c.Layer != nil {
+			all = append(all, c.Layer)
+		}
+	}
+	return all
+}
+
+// AfterBuild passes a build result through all components.
+func (s *Set) AfterBuild(result *compose.Result) *compose.Result {
+	for _, c := range s.components {
+		if c.AfterBuild != nil {
+			result = c.AfterBuild(result)
+		}
+	}
+	return result
+}
+
+// AfterSync reports a successful sync run to all components.
+func (s *Set) AfterSync(run Sync) {
+	for _, c := range s.components {
+		if c.AfterSync != nil {
+			c.AfterSync(run)
+		}
+	}
+}
+
+// CatchUp waits for all components, and returns what was still pending when ctx ended.
+func (s *Set) CatchUp(ctx context.Context) (pending []string) {
+	for _, c := range s.components {
+		if c.CatchUp == nil {
+			continue
+		}
+		if err := c.CatchUp(ctx); err != nil {
+			pending = append(pending, err.Error())
+		}
+	}
+	return pending
+}
+
+// RegisterMetrics includes the metrics of all components in every scrape.
+func (s *Set) RegisterMetrics(metrics *admin.Metrics) {
+	for _, c := range s.components {
+		if c.Metrics != nil {
+			metrics.Include(func(context.Context) admin.Collector { return c.Metrics })
+		}
+	}
+}
+
+// MetricDocs describes the metrics of all components.
+func (s *Set) MetricDocs() (all []admin.MetricDoc) {
+	for _, c := range s.components {
+		all = append(all, c.MetricDocs...)
+	}
+	return all
+}
+
+// Operations returns the API operations of all components.
+func (s *Set) Operations() (all []api.Operation) {
+	for _, c := range s.components {
+		all = append(all, c.Operations...)
+	}
+	return all
+}
+
+// Routes returns all handlers for the admin socket. They include the topics, because the VIP process delivers the requests of other
+// hosts to that socket.
+func (s *Set) Routes() map[string]http.Handler {
+	routes := map[string]http.Handler{}
+	for _, c := range s.components {
+		maps.Copy(routes, c.Routes)
+		for topic, handler := range c.Topics {
+			routes["POST "+admin.TopicPath+string(topic)] = handler
+		}
+	}
+	return routes
+}
+
+// Find returns the Component.Service of type T. found is false if that component is turned off.
+func Find[T any](s *Set) (service T, found bool) {
+	for _, c := range s.components {
+		if service, found = c.Service.(T); found {
+			break
+		}
+	}
+	return service, found
+}

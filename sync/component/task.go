@@ -1,0 +1,94 @@
+package component
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"headgate/internal/tick"
+)
+
+// retryInterval is the pause before a failed task starts again. A start is cheap, so the pause does not grow.
+const retryInterval = 2 * time.Second
+
+// supervisor runs one Task and restarts it after a failure.
+type supervisor struct {
+	task      Task
+	component string
+	stage     Stage
+	log       *slog.Logger
+	failure   atomic.Pointer[string] // nil while the task works
+}
+
+func (s *supervisor) start(ctx context.Context) {
+	if s.task.Start != nil {
+		if err := s.task.Start(ctx); err != nil {
+			s.fail(err)
+			return
+		}
+	}
+	if s.failure.Swap(nil) != nil {
+		s.log.Info("the component has started after a failure")
+	}
+}
+
+// fail records an error. An error that repeats is logged only once.
+func (s *supervisor) fail(err error) {
+	message := err.Error()
+	if previous := s.failure.Swap(&message); previous == nil || *previous != message {
+		s.log.Error("the component has failed and is being retried", "err", err)
+	}
+}
+
+// run continues after the first call of start. It returns when the task has finished or ctx has ended.
+func (s *supervisor) run(ctx context.Context) {
+	for {
+		if s.failure.Load() == nil {
+			if s.task.Run == nil {
+				return
+			}
+			err := s.task.Run(ctx)
+			if err == nil || ctx.Err() != nil {
+				return
+			}
+			s.fail(err)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.After(retryInterval):
+			s.start(ctx)
+		}
+	}
+}
+
+// TCPServer describes a component's TCP port.
+type TCPServer struct {
+	// Key is the configuration key that sets Address, for error messages. Example: "webhook.listen".
+	Key     string
+	Address string
+	// Options can set socket options.
+	Options net.ListenConfig
+	// Serve handles connections until ctx ends.
+	Serve func(context.Context, net.Listener) error
+}
+
+// Task returns a task that opens the port and serves it.
+func (s TCPServer) Task() Task {
+	var listener net.Listener
+	return Task{
+		Start: func(ctx context.Context) (err error) {
+			if listener, err = s.Options.Listen(ctx, "tcp", s.Address); err != nil {
+				return fmt.Errorf("%w; free the port, or set %s to a free address of this host and restart the daemon", err, s.Key)
+			}
+			return nil
+		},
+		Run: func(ctx context.Context) error {
+			defer listener.Close()
+			return s.Serve(ctx, listener)
+		},
+	}
+}

@@ -1,0 +1,86 @@
+package daemon
+
+import (
+	"log/slog"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/snapshot"
+	"headgate/sync/answers/difference"
+	"headgate/sync/api/admin"
+	"headgate/sync/component"
+	"headgate/sync/component/acme"
+	"headgate/sync/component/groupsync"
+	"headgate/sync/component/pluginfolder"
+	"headgate/sync/component/remotemetrics"
+	"headgate/sync/component/webhook"
+	"headgate/sync/config"
+	"headgate/sync/reconcile"
+)
+
+// newComponents is the list of host features. Their snapshot layers are applied in this order: for example, a plugin installed with
+// `headgate apply` replaces a plugin of the same name from the folder.
+func newComponents(h *component.Host) *component.Set {
+	return component.NewSet(h.Log,
+		localMetrics(h),
+		remotemetrics.Component(h),
+		webhook.Component(h),
+		pluginfolder.Component(h),
+		appliedManifests(h),
+		acme.Component(h),
+		groupsync.Component(h),
+	)
+}
+
+// componentsForDocs returns components that can describe their API operations and metrics, but cannot run.
+func componentsForDocs() *component.Set {
+	return newComponents(&component.Host{Log: slog.New(slog.DiscardHandler)})
+}
+
+// ComponentMetricDocs describes the metrics of all components for the reference page.
+func ComponentMetricDocs() []admin.MetricDoc { return componentsForDocs().MetricDocs() }
+
+// componentHost returns what components may use of the daemon. The loop and the layer stack are built after the components, so the
+// functions look them up when they are called.
+func (d *daemon) componentHost() *component.Host {
+	return &component.Host{
+		Name:           d.hostName(),
+		Version:        d.base.Version,
+		Private:        d.private,
+		Log:            d.log,
+		Paths:          d.paths,
+		Machine:        d.machine,
+		Config:         d.config,
+		CurrentConfig:  func() *config.Config { return &d.inForce.Load().config },
+		CurrentOptions: func() *compose.Options { return &d.inForce.Load().options },
+		Loop:           func() reconcile.Status { return d.loop.Status() },
+		NewestObjects:  d.newestObjects,
+		Manifests:      d.apply.Manifests,
+		Cluster:        d.source.cluster,
+		Proxy:          d.control,
+		Validator:      askedProxy{d.control, d},
+		Traffic:        &d.traffic,
+		Metrics:        d.metrics,
+		Tokens:         d.site.Keyring,
+	}
+}
+
+func (d *daemon) newestObjects() *snapshot.Snapshot {
+	objects, _ := d.source.objects.Snapshot() // complete after the first sync run
+	return d.objects.Preview(objects)
+}
+
+// managedCertificates returns the certificates that this gateway orders itself, for `headgate certificates`.
+func (d *daemon) managedCertificates() []acme.Managed {
+	if manager, enabled := component.Find[*acme.Manager](d.components); enabled {
+		return manager.List()
+	}
+	return nil
+}
+
+// addLayerFolders tells `headgate diff` where the layers keep their objects. The command reads them in its own process.
+func (d *daemon) addLayerFolders(answer *difference.Answer) {
+	answer.PluginDir = d.config.PluginDir
+	if _, enabled := component.Find[*acme.Manager](d.components); enabled {
+		answer.ACMEDir = d.paths.ACME
+	}
+}
