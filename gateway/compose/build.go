@@ -53,6 +53,8 @@ type Options struct {
 	RedirectStatus int
 	// SharedConfigMaps may be named from any namespace.
 	SharedConfigMaps []snapshot.Key
+	// RequireReferenceGrants makes an ExternalName or a URL need a ReferenceGrant to name a Service of another namespace.
+	RequireReferenceGrants bool `json:",omitzero"`
 	// Policies apply to all Ingresses and routes of their namespaces.
 	Policies []edgepolicy.Default `json:",omitempty"`
 	// OwnNamespace is that of headgate. Its Gateways are the administrator's.

@@ -14,37 +14,20 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// maxAliases is how many Services of type ExternalName may stand in a row before one of the cluster.
-const maxAliases = 8
-
-// serviceOfName reads a name that the DNS of the cluster may have for a Service: NAME.NAMESPACE[.svc[.DOMAIN]]. It returns the zero key for
-// any other. The name is certain to be meant so if it ends in ".svc" or ".svc.cluster.local".
-func serviceOfName(host string) (key snapshot.Key, certain bool) {
-	labels := strings.SplitN(host, ".", 4)
-	if len(labels) < 2 || len(labels) > 2 && labels[2] != "svc" {
-		return snapshot.Key{}, false
-	}
-	return snapshot.Key{Namespace: labels[1], Name: labels[0]}, len(labels) == 3 || len(labels) == 4 && labels[3] == "cluster.local"
-}
-
-// serviceMeantBy returns the Service that a name stands for, which need not exist. A name that is not certain counts only if DNS says that it
-// does not know it: else anybody could make a Service answer in the place of auth.eu.svc.example.com.
+// serviceMeantBy is snapshot.ServiceMeantBy with the latest response from DNS.
 func (b *Builder) serviceMeantBy(name string) (snapshot.Key, bool) {
-	key, certain := serviceOfName(name)
-	answer := b.inputs.answers[name]
-	return key, certain || key != snapshot.Key{} && answer != nil && answer.Unknown && len(answer.Addresses) == 0
-}
-
-// externalNameOf returns the name in a Service of type ExternalName, in the form in which it is resolved.
-func externalNameOf(s *snapshot.Service) string {
-	return strings.ToLower(strings.TrimSuffix(s.ExternalName, "."))
+	return snapshot.ServiceMeantBy(name, b.inputs.answers[name])
 }
 
 // servicesBehind lists a Service and those that it may lead to as an ExternalName, whatever DNS says.
 func (h *hostBuild) servicesBehind(key snapshot.Key) []snapshot.Key {
 	keys := []snapshot.Key{key}
-	for s := h.inputs.services[key]; s != nil && s.Type == snapshot.ServiceExternalName && len(keys) <= maxAliases; s = h.inputs.services[key] {
-		if key, _ = serviceOfName(externalNameOf(s)); key == (snapshot.Key{}) {
+	for range snapshot.MaxAliases {
+		s := h.inputs.services[key]
+		if s == nil || s.Type != snapshot.ServiceExternalName {
+			break
+		}
+		if key, _ = snapshot.ServiceOfName(s.ExternalHost()); key == (snapshot.Key{}) {
 			break
 		}
 		keys, h.seenServices = append(keys, key), append(h.seenServices, key)
@@ -56,9 +39,16 @@ func (h *hostBuild) servicesBehind(key snapshot.Key) []snapshot.Key {
 // know. The upstream keeps its ID, and so counts for the namespace that asked for it. If the way is barred, no Service is left.
 func (u *upstreamBuild) followAliases() {
 	for u.service != nil && u.service.Type == snapshot.ServiceExternalName && u.ref.policy != byURL {
-		name := externalNameOf(u.service)
+		name := u.service.ExternalHost()
 		key, meant := u.serviceMeantBy(name)
 		if !meant || key == u.options.Dashboard.Service {
+			return
+		}
+		if !u.mayFollow(key) {
+			if _, certain := snapshot.ServiceOfName(name); !certain {
+				u.names = append(u.names, name)
+			}
+			u.service = nil
 			return
 		}
 		u.followed = append(u.followed, key)
@@ -66,7 +56,7 @@ func (u *upstreamBuild) followAliases() {
 		if target == nil {
 			return
 		}
-		if _, certain := serviceOfName(name); !certain {
+		if _, certain := snapshot.ServiceOfName(name); !certain {
 			u.names = append(u.names, name)
 		}
 		port, reason, why := u.portAt(target)
@@ -80,10 +70,25 @@ func (u *upstreamBuild) followAliases() {
 	}
 }
 
+// mayFollow reports whether the alias may lead to a Service. If not, it reports the missing ReferenceGrant.
+func (u *upstreamBuild) mayFollow(target snapshot.Key) bool {
+	if !u.options.RequireReferenceGrants {
+		return true
+	}
+	u.followed = append(u.followed, keyOfGrants(target.Namespace))
+	from := aliasesIn(u.service.Namespace)
+	if u.inputs.granted(from, target) {
+		return true
+	}
+	u.noteService(problem.RefNotPermitted, grantMissing(target)+"; "+grantAdvice(from, target)+"; until then its paths answer 503")
+	return false
+}
+
 // portAt gives the port of the Service that an alias leads to, or says why it cannot be used.
 func (u *upstreamBuild) portAt(target *snapshot.Service) (uint16, problem.Reason, string) {
-	if len(u.aliases) == maxAliases {
-		return 0, problem.InvalidExternalName, fmt.Sprintf("more than %d Services of type ExternalName lead to one another; write the name of one that has endpoints", maxAliases)
+	if len(u.aliases) == snapshot.MaxAliases {
+		return 0, problem.InvalidExternalName, fmt.Sprintf(
+			"more than %d Services of type ExternalName lead to one another; write the name of one that has endpoints", snapshot.MaxAliases)
 	}
 	if f := foreign.Closing(foreign.OfService(target), ""); f != nil && !snapshot.IgnoresForeign(target.Annotations) {
 		return 0, problem.ClosedForProtection, fmt.Sprintf(`%s; write another name, or accept that risk with %s: "true" there`, f.Why(), snapshot.IgnoreForeign)
@@ -125,7 +130,7 @@ func (u *upstreamBuild) fromExternalName() {
 	if answer.Err != "" {
 		message := fmt.Sprintf("%q does not resolve: %s; its paths answer 503; write a name that the DNS servers (dns.servers) resolve: /etc/hosts is not read",
 			name, answer.Err)
-		if key, certain := serviceOfName(name); certain {
+		if key, certain := snapshot.ServiceOfName(name); certain {
 			message = fmt.Sprintf("%q names Service %s, which does not exist; its paths answer 503; create it, in a namespace that headgate reads, or correct the name", name, key)
 		}
 		if len(answer.Addresses) > 0 {

@@ -34,6 +34,9 @@ func (h *hostBuild) addFilters(c *candidate, r *model.Route) string {
 	if why := h.addPolicies(c, r); why != "" {
 		return why
 	}
+	if why := h.withholdIdentity(c, r); why != "" {
+		return why
+	}
 	h.addDelivery(c, r)
 	why := h.dialect.finish(c, r)
 	r.Profile.Steps = len(r.Filters) > 0

@@ -144,7 +144,7 @@ func (h *ingressBuild) canaryOf(c, main *candidate, r *model.Route) (canary.Cana
 		return canary.Canary{}, false
 	}
 	service, port := h.canaryService(c)
-	if service == nil {
+	if service == nil || h.withhold(c, r, h.forgeriesFor(r, service.Key)) != "" {
 		return canary.Canary{}, false
 	}
 	balancing := withWrittenPort(canaryBalancing(c, main), c.path.Backend, port)

@@ -33,6 +33,8 @@ type inputs struct {
 	configMaps map[snapshot.Key]*snapshot.ConfigMap
 	// protected counts the objects that have a Service behind a protected path.
 	protected map[snapshot.Key]int
+	// trusted counts, for each Service, the objects that send it an identity header.
+	trusted map[snapshot.Key]map[identityHeader]int
 	stateShares
 	served servedKeys
 
@@ -72,6 +74,8 @@ type entry struct {
 	// checks identifies what the newest version asks of all its paths, and protected are the Services behind those that have a check.
 	checks    string
 	protected []snapshot.Key
+	// trusted is what the object contributes to inputs.trusted.
+	trusted map[trustedHeader]struct{}
 	// state is what it takes of the proxy's memory, as far as it was counted, and share what it gets of that.
 	state stateSize
 	share fairshare.Verdict
@@ -141,6 +145,7 @@ func (b *Builder) takeIn(s *snapshot.Snapshot) {
 		in.dirtyServices[keyOfName(key.Name)] = struct{}{}
 	})
 	in.takeProviders(s.Providers)
+	in.takeGrants(s.ReferenceGrants)
 	b.takeVerdicts(s.Verdicts)
 	b.takePolicies(s)
 	b.takePlugins(s)
@@ -194,6 +199,7 @@ func (in *inputs) forget(e *entry) {
 	in.unlink(e)
 	in.count(e, stateSize{})
 	in.countProtected(e, nil)
+	in.countTrusted(e, nil)
 	delete(in.unsettled, e)
 	delete(in.withPatterns, e)
 	delete(in.standIns, e)
@@ -243,6 +249,7 @@ func (b *Builder) settle() {
 		b.notes.set("claim", e.parsed.Key().String(), problems)
 		in.count(e, sizeOf(e.served))
 		in.countProtected(e, b.protectedServices(e))
+		in.countTrusted(e, b.trustedHeaders(e))
 		e.keepShare()
 		if e.state.served == 0 {
 			b.giveShare(e, fairshare.Served)

@@ -276,20 +276,11 @@ func (b *Builder) protectedServices(e *entry) (services []snapshot.Key) {
 		return nil
 	}
 	for _, v := range slices.Compact([]*version{e.served, e.newest}) {
-		add := func(p *claim.Path) {
-			if p != nil && p.Backend.Service != "" && (v.Canary != nil || len(v.Policies) > 0 || b.checks(e, p) != "") {
-				services = appendChanged(services, snapshot.Key{Namespace: cmp.Or(p.Backend.Namespace, v.Meta.Namespace), Name: p.Backend.Service})
+		v.eachBackendPath(func(p *claim.Path) {
+			if v.Canary != nil || len(v.Policies) > 0 || b.checks(e, p) != "" {
+				services = appendChanged(services, v.serviceOf(p.Backend))
 			}
-		}
-		for i := range v.Hosts {
-			host := &v.Hosts[i]
-			if add(host.Fallback); i > 0 && sharesPaths(host.Paths, v.Hosts[i-1].Paths) {
-				continue
-			}
-			for k := range host.Paths {
-				add(&host.Paths[k])
-			}
-		}
+		})
 	}
 	return sortedUnique(services, snapshot.Key.Compare)
 }

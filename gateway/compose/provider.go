@@ -49,7 +49,7 @@ func (w *filterWorld) Server(url *claim.URL, setting claim.Setting) (model.Upstr
 	b := &remoteBuild{hostBuild: w.hostBuild, version: w.c.version, field: setting.Field, url: url}
 	var id model.UpstreamID
 	var why string
-	if service, certain := serviceOfName(url.Host); certain {
+	if service, certain := snapshot.ServiceOfName(url.Host); certain {
 		id, why = b.inCluster(service)
 	} else {
 		id, why = b.outside(url.Host)

@@ -39,7 +39,7 @@ func (b *remoteBuild) find() (to model.Remote, why string) {
 		host = strings.ReplaceAll(host, model.HostOfRequest, string(name))
 	}
 	to.Host = host
-	if service, certain := serviceOfName(to.Host); certain {
+	if service, certain := snapshot.ServiceOfName(to.Host); certain {
 		to.Upstream, why = b.inCluster(service)
 	} else if !b.atGatewayPort() || !b.dialect.hasName(model.HostName(to.Host)) {
 		to.Upstream, why = b.outside(to.Host)
@@ -65,6 +65,13 @@ func (b *remoteBuild) useUpstream(ref upstreamRef) model.UpstreamID {
 }
 
 func (b *remoteBuild) inCluster(key snapshot.Key) (model.UpstreamID, string) {
+	// A URL without a field is not the object's own. It comes from the administrator's configuration, as globalAuth.url does.
+	if b.options.RequireReferenceGrants && b.field != "" && key.Namespace != b.version.Meta.Namespace {
+		b.seenServices = append(b.seenServices, keyOfGrants(key.Namespace))
+		if from := referrer(b.version.Kind, b.version.Meta.Namespace); !b.inputs.granted(from, key) {
+			return "", b.fail(problem.RefNotPermitted, grantMissing(key), grantAdvice(from, key))
+		}
+	}
 	b.seenServices = append(b.seenServices, key)
 	service := b.inputs.services[key]
 	if service == nil {

@@ -2,7 +2,6 @@ package compose
 
 import (
 	"fmt"
-	"slices"
 
 	"headgate/gateway/claim"
 	"headgate/gateway/filter/errorpages"
@@ -14,7 +13,7 @@ import (
 
 // replaceSnippet puts a filter in the place of the one that the routes of an object share.
 func replaceSnippet(r *model.Route, f snippet.Filter) {
-	r.Filters = append(slices.DeleteFunc(slices.Clone(r.Filters), func(other model.Filter) bool { return other.Kind() == f.Kind() }), f)
+	r.Filters = append(withoutKind(r.Filters, f.Kind()), f)
 }
 
 // answerWithoutBackend lets the snippets of a path answer although its Service is missing, as is usual for an Ingress that only

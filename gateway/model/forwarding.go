@@ -13,7 +13,7 @@ import (
 // Left alone is what clients of common APIs send themselves (Authorization, X-Auth-Token, X-Auth-Key, X-Auth-User, X-Auth-Email),
 // and what is signed, so that backends check it (Cf-Access-Jwt-Assertion, X-Goog-Iap-Jwt-Assertion, X-Amzn-Oidc-Data).
 func ForwardingHeaders() []string {
-	return []string{
+	return append([]string{
 		// RFC 7239, and its forerunners.
 		"Forwarded", "Forwarded-For", "Forwarded-For-IP", "X-Forward-For", "X-Forwarded", "X-Forwarded-By", "X-Forwarded-Server", "X-Forwarded-Client-IP",
 		"X-Forwarded-For-Original", "X-Forwarded-Host-Original", "X-Forwarded-Proto-Original", "X-Vercel-Forwarded-For",
@@ -29,6 +29,12 @@ func ForwardingHeaders() []string {
 		"X-Remote-IP", "X-Remote-Addr", "Remote-Addr", "X-ProxyUser-IP", "Proxy-Client-IP", "WL-Proxy-Client-IP", "CF-Connecting-IP", "CF-Connecting-IPv6",
 		"CF-Pseudo-IPv4", "Fastly-Client-IP", "Fly-Client-IP", "X-Azure-ClientIP", "X-Azure-SocketIP", "X-AppEngine-User-IP", "X-Envoy-External-Address",
 		"X-Envoy-Internal", "X-Nf-Client-Connection-IP", "CloudFront-Viewer-Address",
+	}, identityHeaders()...)
+}
+
+// identityHeaders are the ForwardingHeaders that name a user or a client certificate.
+func identityHeaders() []string {
+	return []string{
 		// Who it is, by a proxy that asked it to log in.
 		"X-Forwarded-User", "X-Forwarded-Email", "X-Forwarded-Groups", "X-Forwarded-Preferred-Username", "X-Forwarded-Access-Token",
 		"X-Auth-Request-User", "X-Auth-Request-Email", "X-Auth-Request-Groups", "X-Auth-Request-Preferred-Username", "X-Auth-Request-Access-Token",
@@ -55,4 +61,11 @@ var forwardingPrefix = regexp.MustCompile(`(?i)^(x-(forwarded|auth-request|webau
 func IsForwardingHeader(name string) bool {
 	return forwardingPrefix.MatchString(name) && HeaderVariable(name) == "" ||
 		slices.ContainsFunc(ForwardingHeaders(), func(listed string) bool { return strings.EqualFold(listed, name) })
+}
+
+// IsIdentityHeader reports whether backends commonly take a request header for the name of a user, or for a client certificate.
+func IsIdentityHeader(name string) bool {
+	const returnAddress = "X-Auth-Request-Redirect" // tells oauth2-proxy where to go after a login, and names nobody
+	isName := func(listed string) bool { return strings.EqualFold(listed, name) }
+	return !isName(returnAddress) && slices.ContainsFunc(identityHeaders(), isName)
 }

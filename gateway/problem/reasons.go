@@ -79,6 +79,8 @@ const (
 	BackendNotFound Reason = "BackendNotFound"
 	// PortNotFound: a backend's service has no such TCP port.
 	PortNotFound Reason = "PortNotFound"
+	// RefNotPermitted: a reference into another namespace lacks a ReferenceGrant. Gateway API uses the same word.
+	RefNotPermitted Reason = "RefNotPermitted"
 	// InvalidExternalName: spec.externalName of a service is not a DNS name.
 	InvalidExternalName Reason = "InvalidExternalName"
 	// UnresolvedExternalName: spec.externalName of a service does not resolve.

@@ -163,6 +163,9 @@ func gatewayKinds() []Kind {
 	for i := range kinds {
 		k := &kinds[i]
 		k.Group, k.Version, k.Custom, k.Feature = GatewayGroup, "v1", true, GatewayAPI
+		if k.Name == "ReferenceGrant" {
+			k.Feature = ReferenceGrants
+		}
 	}
 	kinds[0].Feature = GatewayClasses
 	return append(kinds, foreignKinds()...)

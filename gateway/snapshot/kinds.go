@@ -113,6 +113,7 @@ const (
 	MetalLBPools    Feature = "MetalLBPools"    // address pools from the objects of MetalLB
 	MetalLBBGP      Feature = "MetalLBBGP"      // announcing those pools by BGP
 	GatewayClasses  Feature = "GatewayClasses"  // noticing that Gateway API is in use
+	ReferenceGrants Feature = "ReferenceGrants" // also read whenever Gateways are
 	GatewayAPI      Feature = "GatewayAPI"      // Gateways and their routes
 	ForeignPolicies Feature = "ForeignPolicies" // noticing the policies of other products
 	EdgePolicies    Feature = "EdgePolicies"    // headgate's own policies

@@ -279,6 +279,7 @@ func Build(c config.Config) compose.Options {
 
 		AllowedResponseHeaders: c.AllowedResponseHeaders,
 		RedirectStatus:         c.HTTP.RedirectCode,
+		RequireReferenceGrants: c.Upstreams.RequireReferenceGrants,
 		SharedConfigMaps:       objectKeys(c.SharedConfigMaps...),
 		Policies:               defaultPolicies(c.Policies),
 		OwnNamespace:           c.Status.LeaseNamespace,

@@ -182,6 +182,8 @@ type Upstreams struct {
 	Allow         []netip.Prefix `mapstructure:"allow"`
 	Deny          []netip.Prefix `mapstructure:"deny"`
 
+	RequireReferenceGrants bool `mapstructure:"requireReferenceGrants"`
+
 	LoadBalance     string `mapstructure:"loadBalance"`
 	ServiceUpstream bool   `mapstructure:"serviceUpstream"`
 

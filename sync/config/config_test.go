@@ -116,6 +116,7 @@ func TestGoodValues(t *testing.T) {
 			c.Upstreams.EjectTime, c.Upstreams.EjectMaxTime = Duration(time.Second), Duration(time.Second)
 		}},
 		{"guardLoosePaths: true", func(c *Config) { c.GuardLoosePaths = true }},
+		{"upstreams: {requireReferenceGrants: true}", func(c *Config) { c.Upstreams.RequireReferenceGrants = true }},
 		{"upstreams: {strictAnswers: true}", func(c *Config) { c.Upstreams.StrictAnswers = true }},
 		{"modsecurity: {block: true, required: true}", func(c *Config) { c.ModSecurity = ModSecurity{Block: true, Required: true} }},
 		{"metrics: {requests: false}", func(c *Config) { c.Metrics.Requests = false }},

@@ -9,5 +9,8 @@ func (c Config) Features() []snapshot.Feature {
 	if c.Reach.Routes {
 		features = append(features, snapshot.PodBlocks)
 	}
+	if c.Upstreams.RequireReferenceGrants { // the grants are needed even if there is no GatewayClass
+		features = append(features, snapshot.ReferenceGrants)
+	}
 	return append(features, c.LoadBalancer.features()...)
 }

@@ -110,6 +110,9 @@ func generalKeys() []Key {
 		{"upstreams.allowLoopback", "true or false", "Allow upstream addresses in 127.0.0.0/8 and ::1. Only for development.", "", ByReload},
 		{"upstreams.allow", "list of CIDRs", "Upstream addresses that are allowed even if a built-in rule or upstreams.deny refuses them.", "[169.254.10.0/24]", ByReload},
 		{"upstreams.deny", "list of CIDRs", "Upstream addresses to refuse, in addition to loopback, link-local and multicast addresses, the VIPs, the addresses of this host and of the API server, and the gateway's ports on other edge hosts.", "[10.96.0.0/12]", ByReload},
+		{"upstreams.requireReferenceGrants", "true or false",
+			"Require a ReferenceGrant when an ExternalName Service, or a URL such as auth-url, names a Service of another namespace. " +
+				"Apply the output of headgate rbac again before you turn this on.", "true", ByRestart},
 		{"upstreams.loadBalance", "round_robin, least_conn, p2c, ewma, random", "How an endpoint is picked. The annotation load-balance of a Service or Ingress takes precedence.", "", ByReload},
 		{"upstreams.serviceUpstream", "true or false", "Send requests to the addresses of Services instead of their endpoints (service-upstream).", "", ByReload},
 		{"upstreams.connectTimeout", "1ms–1h", "Longest time to connect to an endpoint (proxy-connect-timeout).", "", ByReload},

@@ -3,6 +3,7 @@
 package forward
 
 import (
+	"cmp"
 	"maps"
 	"regexp"
 	"slices"
@@ -69,6 +70,18 @@ func read(b *filter.Block, spec *Spec) {
 	b.Add(Filter{List: []Entry{entry}})
 }
 
+// NoClaim takes the place of the claim for a header that is only removed. A policy cannot name such a claim.
+const NoClaim = ""
+
+// Removing returns a filter that removes headers from the client's request, and sets none.
+func Removing(origin filter.Origin, names []string) Filter {
+	entry := Entry{Origin: origin}
+	for _, name := range names {
+		entry.Headers = append(entry.Headers, [2]string{name, NoClaim})
+	}
+	return Filter{List: []Entry{entry}}
+}
+
 func (Filter) Kind() string { return "forward" }
 
 // Behind implements filter.Merger.
@@ -81,7 +94,7 @@ func (f Filter) Describe() (all filter.Settings) {
 	for _, e := range f.List {
 		var headers []string
 		for _, pair := range e.Headers {
-			headers = append(headers, pair[0]+": "+pair[1])
+			headers = append(headers, pair[0]+": "+cmp.Or(pair[1], "(removed)"))
 		}
 		all = all.Add("forward of "+e.Policy, strings.Join(headers, ", "), "")
 	}

@@ -5,6 +5,7 @@ package snippet
 import (
 	"encoding/json"
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -46,6 +47,8 @@ type Filter struct {
 	// SetsHeaders is set if the program changes the headers of requests.
 	SetsHeaders bool         `json:"-"`
 	Tuning      model.Tuning `json:"-"`
+	// RequestHeaders are the rules that give a request header a value, anywhere in the program.
+	RequestHeaders []model.HeaderRule `json:"-"`
 	// Statuses have error pages, and Intercept says whether the errors of peers get them.
 	Statuses  []int        `json:"-"`
 	Intercept model.Toggle `json:"-"`
@@ -59,7 +62,22 @@ func New(t *snippet.Result) Filter {
 	return Filter{
 		Program: program, ID: filter.Hash(program), Summary: r.Summary, Restricts: r.Restricts, Everywhere: r.Everywhere, Routes: r.Routes,
 		SetsHeaders: len(r.Program.Paths.Send)+len(r.Program.Paths.Input) > 0, Tuning: t.Tuning, Statuses: t.Statuses, Intercept: t.Intercept,
+		RequestHeaders: append(requestHeaders(&r.Program.Server), requestHeaders(&r.Program.Paths)...),
 	}
+}
+
+// requestHeaders collects the rules that give a request header a value, in a scope and in those nested in it.
+func requestHeaders(scope *model.Scope) []model.HeaderRule {
+	rules := slices.DeleteFunc(slices.Concat(scope.Input, scope.Send), func(rule model.HeaderRule) bool { return rule.Value == "" })
+	for _, action := range scope.Actions {
+		if action.Then != nil {
+			rules = append(rules, requestHeaders(action.Then)...)
+		}
+	}
+	for i := range scope.Locations {
+		rules = append(rules, requestHeaders(&scope.Locations[i].Scope)...)
+	}
+	return rules
 }
 
 func (Filter) Kind() string       { return "rules" }

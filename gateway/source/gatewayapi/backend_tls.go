@@ -1,7 +1,6 @@
 package gatewayapi
 
 import (
-	"cmp"
 	"fmt"
 	"net/netip"
 	"regexp"
@@ -44,7 +43,7 @@ type policyClient struct {
 // backendTLS returns the TLS of the policy for a resolved backend, or nil if there is none. With invalid, nothing may be sent to it.
 func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.ServicePort) (_ *model.BackendTLS, invalid string) {
 	service := snapshot.Key{Namespace: backend.Namespace, Name: backend.Service}
-	policy := cmp.Or(ctx.oldestPolicy(service, port.Name), ctx.oldestPolicy(service, ""))
+	policy := ctx.policyBehindAliases(service, port)
 	if policy == nil {
 		if foreign := ctx.foreignPolicy(service, port.Name); foreign != nil {
 			return nil, fmt.Sprintf("BackendTLSPolicy %s cannot be used", foreign.Key)

@@ -74,6 +74,40 @@ func TestPrecedenceOfPolicies(t *testing.T) {
 	}
 }
 
+func TestExternalNameHonoursThePolicyOfItsTarget(t *testing.T) {
+	s := newScene(t)
+	s.edge(webListener)
+	s.ruleToApp("HTTPRoute", "")
+	s.Spec("Service b/vault", "ports: [{name: api, port: 443, targetPort: 8443}]")
+	aliasOf := func(name string) {
+		s.Spec("Service a/app", "type: ExternalName", "externalName: "+name, "ports: [{port: 80, targetPort: 8443}]")
+	}
+	policyOfVault := func(validation string) {
+		s.Spec("BackendTLSPolicy b/vault", "targetRefs: [{kind: Service, name: vault, sectionName: api}]", "validation: {"+validation+"}")
+	}
+	expectName := func(when string, want model.HostName) {
+		t.Helper()
+		if all := s.Build().Model.Shared; len(all) != 1 || string(all[0].Value.(delivery.TLS).ServerName) != string(want) {
+			t.Errorf("%s: the backend is not verified as %s", when, want)
+		}
+	}
+
+	aliasOf("vault.b.svc")
+	policyOfVault("hostname: vault.example, wellKnownCACertificates: System")
+	expectName("only the target has a policy", "vault.example")
+	s.policyOfApp("alias", "", bySystem)
+	expectName("both Services have a policy", "vault.example")
+
+	aliasOf("vault.b")
+	expectName("the name may be a public one", "app.example")
+	s.Snapshot = new(*s.Snapshot)
+	s.Snapshot.Resolutions = []*snapshot.Resolution{{Name: "vault.b", Err: "no such name", Unknown: true}}
+	expectName("DNS does not know the name", "vault.example")
+
+	policyOfVault("hostname: vault.example")
+	s.expect("upstreams =")
+}
+
 func TestInvalidSettingsOfRules(t *testing.T) {
 	s := newScene(t)
 	s.edge(webListener)

@@ -14,6 +14,7 @@ const (
 	grantsIn        = "grants in"      // a namespace, as the name of the key
 	foreignIn       = "foreign in"     // likewise: the policies of other products
 	policiesOf      = "policies of"    // a Service
+	resolutionOf    = "resolution of"  // a DNS name, as the name of the key
 	gatewaysOf      = "gateways of"    // a Service: those that route to it
 	defaultGateways = "default ones"   // without a key
 	regexVerdicts   = "regex verdicts" // without a key

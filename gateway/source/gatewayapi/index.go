@@ -76,6 +76,9 @@ func (x *index) takeIn(s *snapshot.Snapshot) {
 		return
 	}
 	eachKey(kindService, last.Services, s.Services, x.changed)
+	snapshot.EachChange(last.Resolutions, s.Resolutions, keyOfResolution, func(key snapshot.Key, _, _ *snapshot.Resolution) {
+		x.changed(resolutionOf, key)
+	})
 	eachKey(kindConfigMap, last.ConfigMaps, s.ConfigMaps, x.changed)
 	eachKey(kindNamespace, last.Namespaces, s.Namespaces, x.changed)
 	eachKey(kindSecret, last.Secrets, s.Secrets, func(kind string, key snapshot.Key) {

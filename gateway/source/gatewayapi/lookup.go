@@ -62,12 +62,9 @@ func (l *lookup) permitted(fromKind, fromNamespace, toKind string, to snapshot.K
 		return true
 	}
 	l.dependOn(grantsIn, snapshot.Key{Name: to.Namespace})
-	from := gatewayv1.ReferenceGrantFrom{Group: snapshot.GatewayGroup, Kind: gatewayv1.Kind(fromKind), Namespace: gatewayv1.Namespace(fromNamespace)}
-	covers := func(t gatewayv1.ReferenceGrantTo) bool {
-		return t.Group == "" && string(t.Kind) == toKind && (t.Name == nil || string(*t.Name) == to.Name)
-	}
+	from := snapshot.Referrer{Group: snapshot.GatewayGroup, Kind: fromKind, Namespace: fromNamespace}
 	for grant := range l.index.grants[to.Namespace] {
-		if slices.Contains(grant.Spec.From, from) && slices.ContainsFunc(grant.Spec.To, covers) {
+		if grant.Permits(from, toKind, to.Name) {
 			return true
 		}
 	}

@@ -119,7 +119,7 @@ func (t *tables) reportStatuses(changed func(string, snapshot.Key)) {
 // withheld reports whether the objects of a kind stay out of snapshots. Half a list could let a request fall through to a route
 // without authentication, and a route without its policies would be open, or send plain text to a backend. t.mu is held.
 func (t *tables) withheld(kind snapshot.Kind) bool {
-	if kind.Feature != snapshot.GatewayAPI {
+	if kind.Feature != snapshot.GatewayAPI && kind.Feature != snapshot.ReferenceGrants {
 		return false
 	}
 	return !t.known[kind.Name] || strings.HasSuffix(kind.Name, "Route") && slices.ContainsFunc(t.kinds, t.holdsRoutesBack)

@@ -1,0 +1,47 @@
+package snapshot
+
+import (
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+)
+
+// MaxAliases is the longest chain of ExternalName Services that may lead to a Service with endpoints.
+const MaxAliases = 8
+
+// ServiceOfName parses a cluster DNS name of the form NAME.NAMESPACE[.svc[.DOMAIN]], and returns the zero key for any other name.
+// The result is certain if the name ends in ".svc" or ".svc.cluster.local". A name such as "web.shop" could also be a public one.
+func ServiceOfName(host string) (key Key, certain bool) {
+	labels := strings.SplitN(host, ".", 4)
+	if len(labels) < 2 || len(labels) > 2 && labels[2] != "svc" {
+		return Key{}, false
+	}
+	return Key{Namespace: labels[1], Name: labels[0]}, len(labels) == 3 || len(labels) == 4 && labels[3] == "cluster.local"
+}
+
+// ServiceMeantBy returns the Service that a DNS name stands for. The Service need not exist, and answer may be nil.
+// A name that is not certain counts only after DNS has reported it as unknown. Otherwise anybody could create a Service that
+// takes the place of a real server such as auth.eu.svc.example.com.
+func ServiceMeantBy(name string, answer *Resolution) (Key, bool) {
+	key, certain := ServiceOfName(name)
+	return key, certain || key != Key{} && answer != nil && answer.Unknown && len(answer.Addresses) == 0
+}
+
+// ExternalHost returns spec.externalName in the form in which it is resolved: in lower case and without a final dot.
+func (s *Service) ExternalHost() string {
+	return strings.ToLower(strings.TrimSuffix(s.ExternalName, "."))
+}
+
+// Referrer stands for the objects of one kind in one namespace, as an entry in spec.from of a ReferenceGrant does.
+type Referrer struct{ Group, Kind, Namespace string }
+
+// Permits reports whether the grant allows a reference to an object of the core API group in the grant's own namespace.
+func (g *ReferenceGrant) Permits(r Referrer, toKind, toName string) bool {
+	from := gatewayv1.ReferenceGrantFrom{
+		Group: gatewayv1.Group(r.Group), Kind: gatewayv1.Kind(r.Kind), Namespace: gatewayv1.Namespace(r.Namespace),
+	}
+	return slices.Contains(g.Spec.From, from) && slices.ContainsFunc(g.Spec.To, func(to gatewayv1.ReferenceGrantTo) bool {
+		return to.Group == "" && string(to.Kind) == toKind && (to.Name == nil || string(*to.Name) == toName)
+	})
+}

@@ -1,0 +1,69 @@
+package gatewayapi
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"headgate/gateway/snapshot"
+)
+
+// policyBehindAliases returns the BackendTLSPolicy for a port of a Service, or nil. If the Service is an ExternalName for another
+// Service of the cluster, the policies along that chain count too. Within a namespace the first policy wins. The policy of a later
+// namespace replaces it, because the owner of a Service decides how its pods are contacted.
+func (c *routeContext) policyBehindAliases(key snapshot.Key, port *snapshot.ServicePort) *snapshot.BackendTLSPolicy {
+	var chosen *snapshot.BackendTLSPolicy
+	for range snapshot.MaxAliases + 1 {
+		policy := cmp.Or(c.oldestPolicy(key, port.Name), c.oldestPolicy(key, ""))
+		if policy != nil && (chosen == nil || chosen.Namespace != policy.Namespace) {
+			chosen = policy
+		}
+		target := c.aliasTarget(c.service(key))
+		if target == nil {
+			break
+		}
+		key = target.Key
+		port = portOfTarget(target, cmp.Or(port.TargetNumber, port.Number))
+		c.services = append(c.services, key) // the target's policy lists this Gateway in its status
+	}
+	return chosen
+}
+
+// aliasTarget returns the Service that an ExternalName Service leads to, or nil.
+func (l *lookup) aliasTarget(alias *snapshot.Service) *snapshot.Service {
+	if alias == nil || alias.Type != snapshot.ServiceExternalName {
+		return nil
+	}
+	name := alias.ExternalHost()
+	key, meant := snapshot.ServiceMeantBy(name, l.resolution(name))
+	if !meant {
+		return nil
+	}
+	return l.service(key)
+}
+
+// resolution returns what DNS has said about a name, or nil if it has not been asked yet.
+func (l *lookup) resolution(name string) *snapshot.Resolution {
+	l.dependOn(resolutionOf, snapshot.Key{Name: name})
+	all := l.index.last.Resolutions
+	at, found := slices.BinarySearchFunc(all, name, func(r *snapshot.Resolution, name string) int { return strings.Compare(r.Name, name) })
+	if !found {
+		return nil
+	}
+	return all[at]
+}
+
+func keyOfResolution(r *snapshot.Resolution) snapshot.Key { return snapshot.Key{Name: r.Name} }
+
+// portOfTarget finds the TCP port that an alias connects to. The number may be that of the Service or that of its pods.
+func portOfTarget(target *snapshot.Service, number uint16) *snapshot.ServicePort {
+	for i := range target.Ports {
+		if port := &target.Ports[i]; port.Protocol == "TCP" && port.Number == number {
+			return port
+		}
+	}
+	if port := target.PortWithTarget(number, "", "TCP"); port != nil && target.Type != snapshot.ServiceExternalName {
+		return port
+	}
+	return &snapshot.ServicePort{Number: number}
+}

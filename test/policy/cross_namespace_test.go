@@ -1,0 +1,95 @@
+package policy_test
+
+import (
+	"fmt"
+	"testing"
+
+	"headgate/cmd/headgate/echo"
+)
+
+// aliasOf replaces the site's Service "web" with an ExternalName for the Service "web" of another site.
+func (s *site) aliasOf(owner *site) {
+	s.t.Helper()
+	s.apply("service-web", "{kind: Service, metadata: {name: web}, spec: {type: ExternalName, externalName: web."+owner.namespace+".svc}}")
+}
+
+// grantTo lets objects of one kind in another site's namespace refer to the Service "web".
+func (s *site) grantTo(other *site, group, kind string) {
+	s.t.Helper()
+	s.apply("grant", fmt.Sprintf(`{kind: ReferenceGrant, metadata: {name: web},
+ spec: {from: [{group: %q, kind: %s, namespace: %s}], to: [{group: "", kind: Service, name: web}]}}`, group, kind, other.namespace))
+}
+
+func TestExternalNameCarriesNoForgedIdentity(t *testing.T) {
+	t.Parallel()
+	const login = "authenticate: [{apiKey: {secret: keys}}], forward: {X-User: sub}"
+	owner := newSite(t)
+	guest := newSite(t)
+	owner.secret("keys", "ann", apiKeyOf("ann"))
+	owner.policy("login", login+", shareWith: ["+guest.namespace+"]")
+	owner.ingress("app", "/", "login")
+
+	guest.aliasOf(owner)
+	guest.secret("keys", "root", apiKeyOf("root"))
+	guest.policy("login", login)
+	guest.ingress("open", "/", "")
+	guest.ingress("own", "/own", "login")
+	guest.ingress("shared", "/shared", owner.namespace+"/login")
+	guest.ingress("snippet", "/snippet", "", "configuration-snippet", "proxy_set_header X-User root; proxy_set_header Remote-User root;")
+	guest.gateway("")
+	guest.route("modifier", "", `{backendRefs: [{name: web, port: 80}], filters: [{type: RequestHeaderModifier,
+ requestHeaderModifier: {set: [{name: X-User, value: root}, {name: Remote-User, value: root}, {name: X-Team, value: blog}]}}]}`)
+	modified := get("http://" + guest.routeHost + "/")
+
+	guest.backendGot(guest.await(get("/", "X-User: root", "X-Team: blog"), "web"), "X-User", "", "X-Team", "blog")
+	guest.backendGot(guest.await(get("/own", withAPIKey("root")), "web"), "X-User", "")
+	guest.backendGot(guest.await(get("/shared", withAPIKey("ann"), "X-User: root"), "web"), "X-User", "ann")
+	guest.backendGot(guest.await(get("/snippet"), "web"), "X-User", "", "Remote-User", "")
+	guest.backendGot(guest.await(modified, "web"), "X-User", "", "Remote-User", "", "X-Team", "blog")
+	guest.reports("snippet", "create a ReferenceGrant")
+
+	// The application still trusts the header while its policy is broken.
+	owner.remove("secret-keys")
+	guest.backendGot(guest.await(get("/", "X-User: root"), "web"), "X-User", "")
+
+	owner.grantTo(guest, "", "Service")
+	guest.backendGot(guest.await(get("/own", withAPIKey("root")), "web"), "X-User", "root")
+	guest.backendGot(guest.await(modified, "web"), "Remote-User", "root")
+}
+
+func TestReferenceGrantsCanBeRequired(t *testing.T) {
+	t.Parallel()
+	d := newDaemon(t, "upstreams: {allowLoopback: true, requireReferenceGrants: true}\nglobalAuth: {url: http://auth.platform.svc/}\n")
+	platform := d.site(t)
+	platform.namespace = "platform"
+	platform.backend("auth", echo.Handler{Name: "auth"})
+	owner := d.site(t)
+	owner.ingress("app", "/", "")
+	aliasing := d.site(t)
+	aliasing.aliasOf(owner)
+	aliasing.ingress("app", "/", "")
+	asking := d.site(t)
+	url := "http://web." + owner.namespace + ".svc/"
+	asking.ingress("annotation", "/annotation", "", "auth-url", url)
+	asking.policy("external", "authenticate: [{external: {url: "+url+"}}]")
+	asking.ingress("policy", "/policy", "external")
+	d.Start()
+
+	owner.await(get("/"), "web") // the administrator's globalAuth needs no grant
+	aliasing.expect(get("/"), "503")
+	aliasing.reports("web", "RefNotPermitted")
+	asking.expect(get("/annotation"), "503")
+	asking.reports("annotation", `{group: "networking.k8s.io", kind: Ingress`)
+
+	owner.grantTo(aliasing, "", "Service")
+	aliasing.await(get("/"), "web")
+
+	owner.grantTo(asking, "networking.k8s.io", "Ingress")
+	asking.await(get("/annotation"), "web")
+	asking.expect(get("/policy"), "503")
+	aliasing.expect(get("/"), "503")
+
+	owner.grantTo(asking, "headgate.io", "EdgePolicy")
+	asking.await(get("/policy"), "web")
+	asking.expect(get("/annotation"), "503")
+}
