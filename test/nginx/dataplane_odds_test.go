@@ -1,13 +1,9 @@
 package nginx_test
 
 import (
-	"encoding/binary"
 	"fmt"
 	"net/http"
 	"net/netip"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -17,7 +13,6 @@ import (
 
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
-	"headgate/test/needs"
 	"headgate/test/product"
 )
 
@@ -149,7 +144,7 @@ func TestClockJumps(t *testing.T) {
 		if begun.status != http.StatusAccepted {
 			t.Fatalf("%d %s", begun.status, begun.body)
 		}
-		clock.jump(t, jump)
+		clock.Jump(t, jump)
 		peer.release()
 		dpWant(t, []<-chan dpEnd{held}, 200)
 		p.waitInFlight(0)
@@ -181,7 +176,7 @@ func TestClockJumpsWhilePeersAreOut(t *testing.T) {
 		p.do(dpGet())
 	}
 	for _, jump := range []time.Duration{20 * time.Hour, -48 * time.Hour} {
-		clock.jump(t, jump)
+		clock.Jump(t, jump)
 		old := p.workerPIDs()
 		p.model.Settings.WorkerConnections++
 		p.reload()
@@ -204,7 +199,7 @@ func TestClockJumpsWhilePeersAreOut(t *testing.T) {
 		p.do(dpGet())
 	}
 	short.is(dpAnswers)
-	clock.jump(t, -48*time.Hour)
+	clock.Jump(t, -48*time.Hour)
 	old := p.workerPIDs()
 	p.model.Settings.WorkerConnections++
 	p.reload()
@@ -234,45 +229,19 @@ func TestClockJumpsKeepClients(t *testing.T) {
 	afRound(p, clients)
 	p.change(func(u *model.Upstream) { u.Peers = afPeers(backends) })
 	for _, jump := range []time.Duration{20 * time.Hour, -48 * time.Hour, 2 * time.Hour} {
-		clock.jump(t, jump)
+		clock.Jump(t, jump)
 		if _, moved := afRound(p, clients); moved != 0 {
 			t.Errorf("a jump by %s moved %d of 60 clients", jump, moved)
 		}
 	}
 }
 
-// dpClock is the clock of the day as nginx sees it.
-type dpClock struct{ file string }
-
-// dpNewClock makes nginx, when it is started after this, read a clock that the test can put on or back: a library that is
-// loaded before libc, for the clock of a machine belongs to everybody on it.
-func dpNewClock(t *testing.T) dpClock {
+// dpNewClock returns the wall clock of every nginx that the test starts from now on.
+func dpNewClock(t *testing.T) *product.Clock {
 	t.Helper()
-	needs.OrSkip(t, needs.Programs("cc"))
-	dir := t.TempDir()
-	library := filepath.Join(dir, "clock.so")
-	if out, err := exec.CommandContext(t.Context(), "cc", "-shared", "-fPIC", "-O1", "-o", library, "testdata/clock.c", "-ldl").CombinedOutput(); err != nil {
-		t.Fatalf("build a clock: %v\n%s", err, out)
+	clock := product.NewClock(t)
+	for name, value := range clock.Variables {
+		t.Setenv(name, value)
 	}
-	c := dpClock{filepath.Join(dir, "offset")}
-	product.Must(t, os.WriteFile(c.file, make([]byte, 8), 0o600))
-	t.Setenv("LD_PRELOAD", library)
-	t.Setenv("HEADGATE_TEST_CLOCK", c.file)
-	return c
-}
-
-// jump puts the clock on, or back.
-func (c dpClock) jump(t *testing.T, by time.Duration) {
-	t.Helper()
-	f, err := os.OpenFile(c.file, os.O_RDWR, 0)
-	product.Must(t, err)
-	defer f.Close()
-	var b [8]byte
-	if _, err := f.ReadAt(b[:], 0); err != nil {
-		t.Fatal(err)
-	}
-	binary.NativeEndian.PutUint64(b[:], binary.NativeEndian.Uint64(b[:])+uint64(by/time.Second))
-	if _, err := f.WriteAt(b[:], 0); err != nil {
-		t.Fatal(err)
-	}
+	return clock
 }

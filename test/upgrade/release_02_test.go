@@ -32,9 +32,15 @@ loadBalancer: {pools: [{name: lan, addresses: [192.0.2.20-192.0.2.29]}]}
 
 func newHost02(t *testing.T) host {
 	t.Helper()
+	return newHostWithVIP(t, release02, "")
+}
+
+// newHostWithVIP has settings02, further settings, and the state of a sample that was written with those.
+func newHostWithVIP(t *testing.T, sample, settings string) host {
+	t.Helper()
 	key := filepath.Join(t.TempDir(), "gossip.key")
 	product.Must(t, os.WriteFile(key, read(t, release02+"/gossip.key"), 0o600))
-	h := newHost(t, release02, fmt.Sprintf(settings02, key))
+	h := newHost(t, sample, fmt.Sprintf(settings02, key)+settings)
 	product.Must(t, os.Chmod(h.stored("gossip.keyring"), 0o600))
 	copyOf := func(manifest string) string { // it is named after the path
 		sum := sha256.Sum256([]byte(manifest))
@@ -84,7 +90,11 @@ func TestRelease02KeepsGoodVersionsAddressesAndCredentials(t *testing.T) {
 // After a reboot, the VIP process and the stream process have only their files until the daemon has its cluster.
 func TestRelease02IsServedWithoutADaemon(t *testing.T) {
 	t.Parallel()
-	h := newHost02(t)
+	newHost02(t).servesWithoutADaemon(t)
+}
+
+func (h host) servesWithoutADaemon(t *testing.T) {
+	t.Helper()
 	product.Must(t, os.MkdirAll(filepath.Join(h.RuntimeDir, "proxy"), 0o750))
 	for _, process := range []string{"vip", "stream"} {
 		product.RunWith(t, h.network.Start, h.Command(process, "run"), h.Dir)

@@ -9,10 +9,16 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// The sample was written by the binary of release 0.2, from a real API server, and must never be regenerated.
-func TestTheStoreOfRelease02IsRead(t *testing.T) {
-	st := &store{dir: "../../../test/upgrade/testdata/0.2/gateway-api", log: slog.New(slog.DiscardHandler)}
-	k := st.load("https://127.0.0.1:44413", func(string) bool { return true })
+// The samples were written by the binaries of the releases, from a real API server, and must never be regenerated.
+func TestTheStoresOfReleasesAreRead(t *testing.T) {
+	for release, server := range map[string]string{"0.2": "https://127.0.0.1:44413", "0.3": "https://127.0.0.1:31329"} {
+		t.Run(release, func(t *testing.T) { readStoreOfRelease(t, release, server) })
+	}
+}
+
+func readStoreOfRelease(t *testing.T, release, server string) {
+	st := &store{dir: "../../../test/upgrade/testdata/" + release + "/gateway-api", log: slog.New(slog.DiscardHandler)}
+	k := st.load(server, func(string) bool { return true })
 	for name := range strings.FieldsSeq("GatewayClass Gateway ListenerSet HTTPRoute GRPCRoute TLSRoute TCPRoute UDPRoute ReferenceGrant BackendTLSPolicy Namespace") {
 		kind, _ := snapshot.KindNamed(name)
 		if objects := slices.Collect(kind.All(k.lists)); !k.known[name] || len(objects) == 0 || objects[0].Metadata().Name == "" {

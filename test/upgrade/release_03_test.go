@@ -1,0 +1,167 @@
+package upgrade
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+
+	"headgate/sync/component/acme/replica"
+	"headgate/sync/component/acme/secrets"
+	"headgate/sync/component/webhook"
+	"headgate/test/product"
+)
+
+// release03 is the state of the host of release02 after it had run release 0.3, with the manifests of both samples.
+//
+// The host had a plugin, an nginx directive and a GeoIP database, and could reach an ACME CA and an identity provider. A user logged
+// in (the file cookie), a response was cached, and 127.0.0.1 used two of the three requests of its quota. The folders secrets and
+// gateway-api, and webhook.json, come from a daemon with a real API server. The default certificate is left out, as for 0.2.
+const release03 = "testdata/0.3"
+
+// recorded03 is a time shortly after the sample was written, when its cookie, JWT, quota and cached response were valid.
+var recorded03 = time.Date(2026, time.December, 28, 13, 12, 0, 0, time.UTC)
+
+const settings03 = `
+proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2, binary: DIR/nginx, includeDir: DIR}
+pluginDir: DIR/plugins
+geoipDatabase: DIR/countries.mmdb
+acme: {email: ops@example.com, ca: "https://127.0.0.1:14000/dir"}
+`
+
+// newHost03 can reach neither the CA nor the provider, and its plugin, directive and database are damaged. So whatever it serves
+// comes from the stored files.
+func newHost03(t *testing.T) host {
+	t.Helper()
+	dir := product.PublicDir(t)
+	for _, folder := range []string{"/plugins", "/server"} {
+		product.Must(t, os.Mkdir(dir+folder, 0o755))
+	}
+	for _, file := range []string{"/plugins/hello.lua", "/server/own.conf", "/countries.mmdb"} {
+		product.Must(t, os.WriteFile(dir+file, []byte("damaged {"), 0o644))
+	}
+
+	clock := product.NewClock(t)
+	clock.Jump(t, time.Until(recorded03))
+	wrapper := "#!/bin/sh\n"
+	for name, value := range clock.Variables {
+		wrapper += fmt.Sprintf("export %s='%s'\n", name, value)
+	}
+	product.Must(t, os.WriteFile(dir+"/nginx", []byte(wrapper+"exec "+product.Proxy()+` "$@"`), 0o755))
+
+	h := newHostWithVIP(t, release03, strings.ReplaceAll(settings03, "DIR", dir))
+	_, err := h.network.Shell("chmod -R a+rwX " + h.stored("bodies/*")) // git keeps no owner, and the workers may be another user
+	product.Must(t, err)
+	return h
+}
+
+func TestRelease03IsServedWithoutASource(t *testing.T) {
+	t.Parallel()
+	h := newHost03(t)
+	h.start(t)
+	h.await(t, `it listed 21 routes`, "status")
+	h.await(t, `serves +16 hosts`, "status")
+	h.servesSample03(t)
+}
+
+func TestRelease03KeepsSessionsQuotasCertificatesAndGoodVersions(t *testing.T) {
+	t.Parallel()
+	h := newHost03(t)
+	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(release02+"/manifests")))
+	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(release03+"/manifests")))
+	product.Must(t, os.Remove(h.stored("state.log"))) // so that all that is served was built now
+	h.start(t)
+	h.await(t, `serves +16 hosts, 21 routes`, "status")
+	h.await(t, `acme.example.com +ACME, valid +CN=Pebble`, "certificates")
+	h.await(t, `name: note`, "get", "note")
+	h.Settle(t)
+	h.servesSample03(t)
+	if got := h.curl(t, "--oauth2-bearer", line03(t, "token"), "http://127.0.0.1:9792/api/v1/problems"); !strings.Contains(got, "Conflict") {
+		t.Errorf("the token gets %q", got)
+	}
+}
+
+func TestRelease03IsServedWithoutADaemon(t *testing.T) {
+	t.Parallel()
+	newHostWithVIP(t, release03, "").servesWithoutADaemon(t)
+}
+
+func (h host) servesSample03(t *testing.T) {
+	t.Helper()
+	h.servesSample02(t)
+	expect := func(want, url string, options ...string) {
+		t.Helper()
+		options = append(options, "--include", "--connect-to", ":80:"+h.HTTP, "--connect-to", ":443:"+h.HTTPS, url)
+		if got := h.curl(t, options...); !strings.Contains(got, want) {
+			t.Errorf("GET %s: want %q in:\n%s", url, want, got)
+		}
+	}
+	expect("200 OK", "http://login.example.com/", "--cookie", line03(t, "cookie"))
+	expect("error: 401", "http://login.example.com/", "--data", "x")
+	expect("200 OK", "http://jwt.example.com/", "--oauth2-bearer", line03(t, "jwt"))
+	expect("error: 401", "http://jwt.example.com/")
+	expect("200 OK", "http://quota.example.com/third")
+	expect("error: 429", "http://quota.example.com/fourth")
+	expect("200 OK", "http://country.example.com/", "--interface", "192.0.2.1")
+	expect("error: 403", "http://country.example.com/")
+	expect("X-Cache-Status: HIT", "http://cache.example.com/stored")
+	expect("\r\nhello", "http://plugin.example.com/")
+	expect("X-Own: kept", "http://kept.test/")
+	expect("issuer: CN=Pebble", "https://acme.example.com/", "--insecure", "--verbose")
+}
+
+func line03(t *testing.T, name string) string {
+	t.Helper()
+	return strings.TrimSpace(string(read(t, release03+"/"+name)))
+}
+
+// A new host has no files, and takes the account and the certificates from the cluster.
+func TestACMESecretsOfRelease03AreRead(t *testing.T) {
+	// kubectl has saved a List, and the API server sends a SecretList.
+	list := strings.Replace(line03(t, "secrets/acme.json"), `"List"`, `"SecretList"`, 1)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = fmt.Fprint(w, list)
+	}))
+	t.Cleanup(server.Close)
+	client := kubernetes.NewForConfigOrDie(&rest.Config{Host: server.URL})
+	store := replica.New(t.TempDir(), "edge2", func() {})
+	cluster := secrets.New("headgate-acme", func() kubernetes.Interface { return client })
+	var following sync.WaitGroup
+	following.Go(func() { cluster.Follow(t.Context(), store, func() {}) })
+	t.Cleanup(following.Wait)
+
+	product.Until(t, "the account and the certificate are read", func() bool { return len(store.All()) == 2 })
+	issued := store.Get("acme.example.com").Issued
+	_, err := tls.X509KeyPair(issued.Chain, issued.Key)
+	product.Must(t, err)
+	if len(store.Get("account https://127.0.0.1:14000/dir").Issued.Key) == 0 {
+		t.Error("the account has lost its key")
+	}
+}
+
+func TestWebhookKeysOfRelease03AreRead(t *testing.T) {
+	var secret corev1.Secret
+	product.Must(t, json.Unmarshal(read(t, release03+"/secrets/webhook.json"), &secret))
+	for _, text := range [][]byte{secret.Data[webhook.SecretKey], read(t, release03+"/state/webhook.json")} {
+		keys, err := webhook.ParseKeys(text)
+		product.Must(t, err)
+		for _, generation := range []webhook.Generation{keys.Previous, keys.Current, keys.Next} {
+			_, err := x509.ParseCertificate(generation.Certificate)
+			if err != nil || generation.Path == "" || keys.Address != "127.0.0.1:9443" {
+				t.Errorf("the keys for %q are incomplete: %v", keys.Address, err)
+			}
+		}
+	}
+}
