@@ -32,7 +32,7 @@ func httpSettings(c config.Config) *model.HTTPSettings {
 		RealIP: h.RealIP, ClientHeader: h.ForwardedFor, FullForwardedFor: h.FullForwardedFor, NoRequestID: !h.GenerateRequestID,
 		RequestHeaders: parseAll(h.Request, model.ParseFormatHeader),
 
-		LogFormat: format, LogEscape: c.AccessLog.Escape, Gzip: compression(c.Gzip), Brotli: compression(c.Brotli),
+		LogFormat: format, LogEscape: c.AccessLog.Escape, Gzip: compression(c.Gzip), Brotli: compression(config.Gzip(c.Brotli)),
 		TLS: model.TLSSettings{
 			Protocols: t.Protocols, Ciphers: t.Ciphers, Curves: t.Curves, BufferBytes: int64(t.BufferSize),
 			SessionCacheBytes: int64(t.SessionCacheSize), SessionTimeout: time.Duration(t.SessionTimeout), SessionTickets: t.SessionTickets,
@@ -41,7 +41,7 @@ func httpSettings(c config.Config) *model.HTTPSettings {
 	}
 }
 
-func compression(c config.Compression) model.Compression {
+func compression(c config.Gzip) model.Compression {
 	if !c.Enabled {
 		return model.Compression{}
 	}

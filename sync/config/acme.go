@@ -13,40 +13,79 @@ import (
 
 // ACME orders and renews certificates; an empty Email turns it off.
 type ACME struct {
-	Email              string    `mapstructure:"email"`
-	CA                 string    `mapstructure:"ca"`
-	CAFile             string    `mapstructure:"caFile"`
-	Profile            string    `mapstructure:"profile"`
-	EAB                EAB       `mapstructure:"eab"`
-	Challenge          Challenge `mapstructure:"challenge"`
-	Domains            []string  `mapstructure:"domains"`
-	Namespaces         []string  `mapstructure:"namespaces"`
-	Wildcards          []string  `mapstructure:"wildcards"`
-	OrdersPerNamespace int       `mapstructure:"ordersPerNamespace"`
-	SecretNamespace    string    `mapstructure:"secretNamespace"`
-	DNS                ACMEDNS   `mapstructure:"dns"`
+	// Turns on [certificates from ACME](../howto/certificates.md), and accepts the CA's terms of service. The CA gets this address.
+	Email string `mapstructure:"email" values:"email address" example:"ops@example.com" change:"restart"`
+
+	// The CA: Let's Encrypt, its staging environment, or the directory of another one. After a change all certificates are ordered
+	// again.
+	CA string `mapstructure:"ca" default:"letsencrypt" values:"letsencrypt, staging or an https URL" change:"restart" show:"plain"`
+
+	// PEM file with the root that verifies the CA's own server; empty: the system's.
+	CAFile string `mapstructure:"caFile" values:"absolute path" example:"/etc/headgate/acme-root.pem" change:"restart" show:"plain"`
+
+	// The profile that the CA is asked for; empty: its default. Let's Encrypt's shortlived gives six days.
+	Profile string `mapstructure:"profile" values:"name" example:"shortlived" change:"restart" show:"plain"`
+
+	EAB EAB `mapstructure:"eab"`
+
+	// How the CA checks a name: on port 80, on port 443, or in DNS.
+	Challenge Challenge `mapstructure:"challenge" default:"http-01" values:"http-01, tls-alpn-01, dns-01" change:"restart" show:"plain"`
+
+	// Hosts at or below these get a certificate without the annotation, unless they name a Secret.
+	Domains []string `mapstructure:"domains" values:"list of domains" example:"[example.com]" change:"restart" show:"plain"`
+
+	// So do the hosts of these namespaces.
+	Namespaces []string `mapstructure:"namespaces" values:"list of namespaces" example:"[shop]" change:"restart" show:"plain"`
+
+	// The only wildcards that may be ordered. Each also serves the hosts that it covers. They need acme.dns.
+	Wildcards []string `mapstructure:"wildcards" values:"list of wildcards" example:"[\"*.apps.example.com\"]" change:"restart" show:"plain"`
+
+	// How many new names one namespace may order in three hours. Renewals do not count.
+	OrdersPerNamespace int `mapstructure:"ordersPerNamespace" default:"100" range:"1–100000" change:"restart"`
+
+	// Where account and certificates are stored in a cluster. headgate rbac lets the hosts write all Secrets there, so keep nothing else
+	// in it.
+	SecretNamespace string `mapstructure:"secretNamespace" default:"headgate-acme" values:"namespace" change:"restart" show:"plain"`
+
+	DNS ACMEDNS `mapstructure:"dns"`
 }
 
 // EAB binds the account to one that the CA knows (RFC 8555 section 7.3.4).
 type EAB struct {
-	KeyID   string `mapstructure:"keyID"`
-	KeyFile string `mapstructure:"keyFile"`
+	// External account binding: the key ID that the CA has given you.
+	KeyID string `mapstructure:"keyID" values:"text" example:"kid-1" change:"restart"`
+
+	// File with the HMAC key of that binding, in base64url.
+	KeyFile string `mapstructure:"keyFile" values:"absolute path" example:"/etc/headgate/acme-eab.key" change:"restart" show:"plain"`
 }
 
 // ACMEDNS says how TXT records are written. At most one of RFC2136, CloudflareTokenFile and Hook is set.
 type ACMEDNS struct {
-	Domains             []string `mapstructure:"domains"`
-	RFC2136             RFC2136  `mapstructure:"rfc2136"`
-	CloudflareTokenFile string   `mapstructure:"cloudflareTokenFile"`
-	Hook                string   `mapstructure:"hook"`
+	// Names at or below these are checked by dns-01, whatever acme.challenge says.
+	Domains []string `mapstructure:"domains" values:"list of domains" example:"[internal.example.com]" change:"restart" show:"plain"`
+
+	RFC2136 RFC2136 `mapstructure:"rfc2136"`
+
+	// File with an API token of Cloudflare that has Zone:Read and DNS:Edit.
+	CloudflareTokenFile string `mapstructure:"cloudflareTokenFile" values:"absolute path" example:"/etc/headgate/cloudflare.token" change:"restart" show:"plain"`
+
+	// A program that changes DNS. Its arguments are present or cleanup, the name of the TXT record, and its value.
+	Hook string `mapstructure:"hook" values:"absolute path" example:"/etc/headgate/dns-hook" change:"restart" show:"plain" perHost:"true"`
 }
 
 // RFC2136 is a name server that takes signed updates.
 type RFC2136 struct {
-	Server    string `mapstructure:"server"`
-	KeyName   string `mapstructure:"keyName"`
-	KeyFile   string `mapstructure:"keyFile"`
-	Algorithm string `mapstructure:"algorithm"`
+	// The name server that takes dynamic updates.
+	Server string `mapstructure:"server" values:"address:port" example:"192.0.2.53:53" change:"restart" show:"plain"`
+
+	// The name of its TSIG key.
+	KeyName string `mapstructure:"keyName" values:"name" example:"headgate" change:"restart" show:"plain"`
+
+	// File with the secret of that key, in base64.
+	KeyFile string `mapstructure:"keyFile" values:"absolute path" example:"/etc/headgate/tsig.key" change:"restart" show:"plain"`
+
+	// The algorithm of that key.
+	Algorithm string `mapstructure:"algorithm" default:"hmac-sha256" values:"hmac-sha1, -sha224, -sha256, -sha384, -sha512" change:"restart" show:"plain"`
 }
 
 // Challenge is how the CA checks a name.
@@ -58,13 +97,6 @@ const (
 	TLSALPN01 Challenge = "tls-alpn-01"
 	DNS01     Challenge = "dns-01"
 )
-
-func acmeDefaults() ACME {
-	return ACME{
-		CA: "letsencrypt", Challenge: HTTP01, OrdersPerNamespace: 100, SecretNamespace: "headgate-acme",
-		DNS: ACMEDNS{RFC2136: RFC2136{Algorithm: "hmac-sha256"}},
-	}
-}
 
 // Enabled reports whether certificates are ordered.
 func (a ACME) Enabled() bool { return a.Email != "" }
@@ -118,7 +150,6 @@ func (v *checker) acme(a ACME) {
 			v.fail(key, "%q is not a namespace: write a name such as shop", namespace)
 		}
 	}
-	within(v, "acme.ordersPerNamespace", a.OrdersPerNamespace, 1, 100_000)
 	v.acmeDNS(a)
 }
 

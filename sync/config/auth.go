@@ -8,16 +8,37 @@ import (
 
 // GlobalAuth is the external authentication of every Ingress that has none of its own. Values are written as in annotations.
 type GlobalAuth struct {
-	URL                 string   `mapstructure:"url"`
-	Method              string   `mapstructure:"method"`
-	SignIn              string   `mapstructure:"signin"`
-	SignInRedirectParam string   `mapstructure:"signinRedirectParam"`
-	ResponseHeaders     []string `mapstructure:"responseHeaders"`
-	RequestRedirect     string   `mapstructure:"requestRedirect"`
-	CacheKey            string   `mapstructure:"cacheKey"`
-	CacheDuration       string   `mapstructure:"cacheDuration"`
-	AlwaysSetCookie     bool     `mapstructure:"alwaysSetCookie"`
-	Snippet             string   `mapstructure:"snippet"`
+	// Authentication server for every Ingress without auth-url, unless it has enable-global-auth: "false"; empty: none. Written as the
+	// annotation auth-url.
+	URL string `mapstructure:"url" values:"URL" example:"http://oauth2-proxy.auth.svc:4180/oauth2/auth" show:"url"`
+
+	// As the annotation auth-method, for globalAuth.url.
+	Method string `mapstructure:"method" values:"HTTP method" example:"GET" show:"plain"`
+
+	// As the annotation auth-signin, for globalAuth.url.
+	SignIn string `mapstructure:"signin" values:"URL" example:"https://auth.example.com/oauth2/start" show:"url"`
+
+	// As the annotation auth-signin-redirect-param, for globalAuth.url.
+	SignInRedirectParam string `mapstructure:"signinRedirectParam" values:"parameter name" example:"rd" show:"plain"`
+
+	// As the annotation auth-response-headers, for globalAuth.url.
+	ResponseHeaders []string `mapstructure:"responseHeaders" values:"list of header names" example:"[X-Auth-Request-User]" show:"plain"`
+
+	// As the annotation auth-request-redirect, for globalAuth.url.
+	RequestRedirect string `mapstructure:"requestRedirect" values:"text with variables" example:"$request_uri" show:"url"`
+
+	// As the annotation auth-cache-key, for globalAuth.url.
+	CacheKey string `mapstructure:"cacheKey" values:"text with variables" example:"$http_authorization$request_uri" show:"plain"`
+
+	// As the annotation auth-cache-duration, for globalAuth.url.
+	CacheDuration string `mapstructure:"cacheDuration" values:"statuses and times" example:"200 202 401 5m" show:"plain"`
+
+	// As the annotation auth-always-set-cookie, for globalAuth.url.
+	AlwaysSetCookie bool `mapstructure:"alwaysSetCookie"`
+
+	// As the annotation auth-snippet, for globalAuth.url.
+	Snippet string `mapstructure:"snippet" values:"proxy_set_header directives"`
+
 	// Closed is set if a ConfigMap asks for an authentication that cannot be read. The paths that need it answer 503.
 	Closed bool `mapstructure:"-"`
 }
@@ -67,8 +88,4 @@ func (v *checker) access(c *Config) {
 		}
 	}
 	v.each("noAuthLocations", c.NoAuthLocations, urlPath, "a path prefix: write one that begins with '/' and has no spaces")
-	within(v, "limitReqStatusCode", c.LimitReqStatusCode, 400, 599)
-	within(v, "limitConnStatusCode", c.LimitConnStatusCode, 400, 599)
-	oneOf(v, "limitScope", c.LimitScope, HostScope, GroupScope)
-	oneOf(v, "snippets", c.Snippets, TranslateSnippets, IgnoreSnippets)
 }

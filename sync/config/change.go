@@ -54,5 +54,5 @@ func fieldIndex(t reflect.Type, tag string) int {
 			return i
 		}
 	}
-	panic("config: no field has the key " + tag) // a test holds Keys and Config equal
+	panic("config: no field has the key " + tag)
 }

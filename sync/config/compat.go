@@ -14,10 +14,17 @@ type Compat struct {
 
 // IngressNginx names the ConfigMaps of ingress-nginx, each as "namespace/name"; "" means none.
 type IngressNginx struct {
-	ConfigMap   string `mapstructure:"configMap"`
-	TCPServices string `mapstructure:"tcpServices"`
-	UDPServices string `mapstructure:"udpServices"`
-	// SameEndpoints binds clients to the endpoints that ingress-nginx picks.
+	// The ConfigMap of ingress-nginx (its flag --configmap). It is watched, and its keys apply wherever this file says nothing.
+	ConfigMap string `mapstructure:"configMap" values:"namespace/name" example:"ingress-nginx/ingress-nginx-controller" change:"restart" show:"plain"`
+
+	// The ConfigMap of TCP ports of ingress-nginx (its flag --tcp-services-configmap), watched.
+	TCPServices string `mapstructure:"tcpServices" values:"namespace/name" example:"ingress-nginx/tcp-services" change:"restart" show:"plain"`
+
+	// The ConfigMap of UDP ports of ingress-nginx (its flag --udp-services-configmap), watched.
+	UDPServices string `mapstructure:"udpServices" values:"namespace/name" example:"ingress-nginx/udp-services" change:"restart" show:"plain"`
+
+	// Pick the pods that ingress-nginx picks for upstream-hash-by, and set session cookies that it understands, so that
+	// [both can serve side by side](../operations/health-and-balancing.md#beside-ingress-nginx).
 	SameEndpoints bool `json:",omitzero" mapstructure:"sameEndpoints"`
 }
 

@@ -10,7 +10,6 @@ package config
 import (
 	"net/netip"
 	"slices"
-	"time"
 )
 
 // DefaultFile is read when --config names no other file.
@@ -19,104 +18,172 @@ const DefaultFile = "/etc/headgate/headgate.yaml"
 // EnvPrefix begins the name of every environment variable that is read: HEADGATE_PROXY_MODE is proxy.mode.
 const EnvPrefix = "HEADGATE"
 
-// Config is the administrator's configuration, complete and checked. Keys lists what each field means.
+// Config is the administrator's configuration, complete and checked. Each field declares one key, as described at [Key].
 type Config struct {
-	Kubeconfig string   `mapstructure:"kubeconfig"`
-	Manifests  []string `mapstructure:"manifests"`
-	Namespaces []string `mapstructure:"namespaces"`
-	Standalone bool     `mapstructure:"standalone"`
-	AllowApply bool     `mapstructure:"allowApply"`
+	// Credentials of the cluster to read. The folder is watched: a renewed file is used without a restart. This, manifests or standalone
+	// is needed.
+	Kubeconfig string `mapstructure:"kubeconfig" values:"path of a file" example:"/etc/headgate/kubeconfig" change:"restart" show:"plain" perHost:"true"`
 
-	IngressClass             string   `mapstructure:"ingressClass"`
-	ControllerNames          []string `mapstructure:"controllerNames"`
-	TakeOverIngressNginx     bool     `mapstructure:"takeOverIngressNginx"`
-	WatchIngressWithoutClass bool     `mapstructure:"watchIngressWithoutClass"`
-	AnnotationsPrefix        string   `mapstructure:"annotationsPrefix"`
+	// Folders of Kubernetes objects in YAML or JSON, watched. A relative path starts at the working directory.
+	Manifests []string `mapstructure:"manifests" values:"list of folders" example:"[/etc/headgate/manifests]" change:"restart" show:"plain" perHost:"true"`
 
+	// With kubeconfig: only objects of these namespaces are read; empty means all.
+	Namespaces []string `mapstructure:"namespaces" values:"list of namespaces" example:"[shop, blog]" change:"restart" show:"plain"`
+
+	// Read neither a cluster nor a folder: serve only the manifests that headgate apply or the API stores on this host.
+	Standalone bool `mapstructure:"standalone" change:"restart"`
+
+	// Accept headgate apply, delete and rollback, and the same through the API. If false, the manifests that are stored already stay
+	// served.
+	AllowApply bool `mapstructure:"allowApply" default:"true"`
+
+	// Value of the annotation kubernetes.io/ingress.class that selects an Ingress without spec.ingressClassName.
+	IngressClass string `mapstructure:"ingressClass" default:"headgate" values:"name" show:"plain"`
+
+	// An Ingress is served if its IngressClass has one of these values in spec.controller, and a Gateway if its GatewayClass has one in
+	// spec.controllerName.
+	ControllerNames []string `mapstructure:"controllerNames" default:"headgate.io/ingress" values:"list of domain/path" show:"plain"`
+
+	// Also serve what ingress-nginx serves: controller k8s.io/ingress-nginx and the class annotation "nginx".
+	TakeOverIngressNginx bool `mapstructure:"takeOverIngressNginx"`
+
+	// Also serve Ingresses that name no class. Without this, a default IngressClass of headgate only covers Ingresses that are created
+	// after it.
+	WatchIngressWithoutClass bool `mapstructure:"watchIngressWithoutClass"`
+
+	// Prefix of the annotations that are read.
+	AnnotationsPrefix string `mapstructure:"annotationsPrefix" default:"nginx.ingress.kubernetes.io" values:"DNS name" show:"plain"`
+
+	// Serve paths although [annotations or policies of other products](other-products.md) restrict access to them. Everybody can then
+	// reach those paths.
 	IgnoreForeignAccessControl bool `mapstructure:"ignoreForeignAccessControl"`
 
 	Compat Compat `mapstructure:"compat"`
 
 	Listeners Listeners `mapstructure:"listeners"`
-	Proxy     Proxy     `mapstructure:"proxy"`
+	Proxy     Proxy     `mapstructure:"proxy" perHost:"true"`
 
-	TrustedProxies         []netip.Prefix `mapstructure:"trustedProxies"`
-	UseForwardedHeaders    bool           `mapstructure:"useForwardedHeaders"`
-	AllowedResponseHeaders []string       `mapstructure:"allowedResponseHeaders"`
-	SharedConfigMaps       []string       `mapstructure:"sharedConfigMaps"`
-	ErrorBackend           string         `mapstructure:"errorBackend"`
-	SSLRedirect            bool           `mapstructure:"sslRedirect"`
-	NoTLSRedirectLocations []string       `mapstructure:"noTLSRedirectLocations"`
-	GuardLoosePaths        bool           `mapstructure:"guardLoosePaths"`
-	HSTS                   HSTS           `mapstructure:"hsts"`
-	ModSecurity            ModSecurity    `mapstructure:"modsecurity"`
-	GeoIPDatabase          string         `mapstructure:"geoipDatabase"`
-	DefaultCertificate     string         `mapstructure:"defaultCertificate"`
-	MaxBodySize            Size           `mapstructure:"maxBodySize"`
-	HTTPRouteMaxBodySize   Size           `mapstructure:"httpRouteMaxBodySize"`
-	ClientBodyTimeout      Duration       `mapstructure:"clientBodyTimeout"`
+	// Networks whose X-Forwarded-* headers are trusted if useForwardedHeaders is on, and whose PROXY headers are trusted with
+	// listeners.proxyProtocol. An empty list trusts nobody.
+	TrustedProxies []netip.Prefix `mapstructure:"trustedProxies" values:"list of CIDRs" example:"[10.0.0.0/8]" show:"plain"`
+
+	// Trust the X-Forwarded-* headers of trustedProxies.
+	UseForwardedHeaders bool `mapstructure:"useForwardedHeaders"`
+
+	// Headers that the annotation custom-headers may set. Paths that ask for another one answer 503.
+	AllowedResponseHeaders []string `mapstructure:"allowedResponseHeaders" values:"list of header names" example:"[X-Frame-Options, Content-Security-Policy]" show:"plain"`
+
+	// ConfigMaps that annotations of every namespace may name. Others can be named only from their own namespace.
+	SharedConfigMaps []string `mapstructure:"sharedConfigMaps" values:"list of namespace/name" example:"[edge/security-headers]" show:"plain"`
+
+	// Service that serves the pages of custom-http-errors for Ingresses without default-backend. Its namespace must be watched.
+	ErrorBackend string `mapstructure:"errorBackend" values:"namespace/name" example:"edge/error-pages" show:"plain"`
+
+	// Redirect http to https (308) for hosts with TLS. An annotation can change it for an Ingress.
+	SSLRedirect bool `mapstructure:"sslRedirect" default:"true"`
+
+	// Paths that are never redirected to https.
+	NoTLSRedirectLocations []string `mapstructure:"noTLSRedirectLocations" default:"/.well-known/acme-challenge" values:"list of path prefixes" show:"plain"`
+
+	// Answer 400 where a path would meet a further check if letter case and a trailing slash did not count: /ADMIN beside a protected
+	// /admin. Turn it on for backends that route so, such as Express and ASP.NET. A more specific rule that matches the slash still gets
+	// it.
+	GuardLoosePaths bool `mapstructure:"guardLoosePaths"`
+
+	HSTS        HSTS        `mapstructure:"hsts"`
+	ModSecurity ModSecurity `mapstructure:"modsecurity"`
+
+	// Database of countries in the MMDB format, for the countries in an EdgePolicy. A replaced file is picked up. Empty: a policy that
+	// names a country closes its routes.
+	GeoIPDatabase string `mapstructure:"geoipDatabase" values:"absolute path" example:"/var/lib/GeoIP/GeoLite2-Country.mmdb" change:"restart" perHost:"true"`
+
+	// TLS Secret for names that have no certificate of their own; empty: a self-signed one, generated once and kept in stateDir.
+	DefaultCertificate string `mapstructure:"defaultCertificate" values:"namespace/name" example:"headgate-system/default-tls" change:"restart" show:"plain"`
+
+	// Largest request body (413 above it); 0 means no limit. An annotation can change it for an Ingress.
+	MaxBodySize Size `mapstructure:"maxBodySize" default:"1MiB" range:"0–1024GiB"`
+
+	// Largest request body for HTTPRoutes, to which maxBodySize does not apply; 0 means no limit.
+	HTTPRouteMaxBodySize Size `mapstructure:"httpRouteMaxBodySize" range:"0–1024GiB"`
+
+	// Longest pause between two reads of a request body (408 after it). If the body is passed on as it arrives (gRPC,
+	// proxy-request-buffering: off), the limit is at least a minute, and at least proxy-read-timeout and proxy-send-timeout.
+	ClientBodyTimeout Duration `mapstructure:"clientBodyTimeout" default:"60s" values:"1s–1h, whole seconds"`
 
 	HTTP              HTTP            `mapstructure:"http"`
 	Headers           Headers         `mapstructure:"headers"`
 	TLS               TLS             `mapstructure:"tls"`
-	Gzip              Compression     `mapstructure:"gzip"`
-	Brotli            Compression     `mapstructure:"brotli"`
+	Gzip              Gzip            `mapstructure:"gzip"`
+	Brotli            Brotli          `mapstructure:"brotli"`
 	Block             Block           `mapstructure:"block"`
 	UpstreamKeepAlive KeepAlive       `mapstructure:"upstreamKeepAlive"`
 	IngressDefaults   IngressDefaults `mapstructure:"ingressDefaults"`
 
-	Policies []DefaultPolicy `mapstructure:"policies"`
+	// EdgePolicies for all Ingresses and routes of some namespaces. use is namespace/name, and needs no shareWith. namespaces may
+	// contain *; without any, all are meant. While a policy is missing, these routes are closed.
+	Policies []DefaultPolicy `mapstructure:"policies" values:"list of {use, namespaces}" example:"[{use: platform/base, namespaces: [team-*]}]" show:"plain"`
 
-	GlobalAuth          GlobalAuth `mapstructure:"globalAuth"`
-	NoAuthLocations     []string   `mapstructure:"noAuthLocations"`
-	LimitReqStatusCode  int        `mapstructure:"limitReqStatusCode"`
-	LimitConnStatusCode int        `mapstructure:"limitConnStatusCode"`
-	LimitScope          LimitScope `mapstructure:"limitScope"`
+	GlobalAuth GlobalAuth `mapstructure:"globalAuth"`
 
-	Snippets       SnippetMode    `mapstructure:"snippets"`
+	// Rules whose path begins with one of these need no authentication (auth-url, auth-type, globalAuth). The path of the rule counts,
+	// not that of the request.
+	NoAuthLocations []string `mapstructure:"noAuthLocations" default:"/.well-known/acme-challenge" values:"list of path prefixes" show:"plain"`
+
+	// Status for requests over limit-rps or limit-rpm.
+	LimitReqStatusCode int `mapstructure:"limitReqStatusCode" default:"503" range:"400–599"`
+
+	// Status for requests over limit-connections.
+	LimitConnStatusCode int `mapstructure:"limitConnStatusCode" default:"503" range:"400–599"`
+
+	// Whether each host counts limit-rps and limit-rpm for itself, or all hosts of the group count together. The limits of a policy have
+	// a scope of their own.
+	LimitScope LimitScope `mapstructure:"limitScope" default:"host" enum:"host, group" show:"plain"`
+
+	// Whether configuration-snippet, server-snippet and modsecurity-snippet are translated. An ignored snippet that restricts access
+	// closes its paths (503).
+	Snippets SnippetMode `mapstructure:"snippets" default:"translate" enum:"translate, ignore" show:"plain"`
+
 	GlobalSnippets GlobalSnippets `mapstructure:"globalSnippets"`
 
 	Publish      Publish      `mapstructure:"publish"`
 	Upstreams    Upstreams    `mapstructure:"upstreams"`
-	Reach        Reach        `mapstructure:"reach"`
+	Reach        Reach        `mapstructure:"reach" perHost:"true"`
 	Status       Status       `mapstructure:"status"`
-	DNS          DNS          `mapstructure:"dns"`
-	HealthChecks HealthChecks `mapstructure:"healthChecks"`
+	DNS          DNS          `mapstructure:"dns" perHost:"true"`
+	HealthChecks HealthChecks `mapstructure:"healthChecks" perHost:"true"`
 	LossGuard    LossGuard    `mapstructure:"lossGuard"`
 	Metrics      Metrics      `mapstructure:"metrics"`
 	AccessLog    AccessLog    `mapstructure:"accessLog"`
 	Tracing      Tracing      `mapstructure:"tracing"`
 
-	LoadBalancer  LoadBalancer `mapstructure:"loadBalancer"`
-	ReservedPorts []int        `mapstructure:"reservedPorts"`
+	LoadBalancer LoadBalancer `mapstructure:"loadBalancer"`
+
+	// Ports of the edge host's own programs. An entry of tcp-services or udp-services for such a port is served on the VIPs only, so
+	// that the host stays reachable. A Gateway gets no HTTP, HTTPS or TLS listener on it. The ports of headgate are always reserved.
+	ReservedPorts []int `mapstructure:"reservedPorts" default:"22" values:"list of ports" example:"[22, 9100]" show:"plain"`
 
 	Dashboard Dashboard `mapstructure:"dashboard"`
 	ACME      ACME      `mapstructure:"acme"`
 	Webhook   Webhook   `mapstructure:"webhook"`
 
-	Gossip Gossip `mapstructure:"gossip"`
+	Gossip Gossip `mapstructure:"gossip" perHost:"true"`
 	VIP    VIP    `mapstructure:"vip"`
-	BGP    BGP    `mapstructure:"bgp"`
+	BGP    BGP    `mapstructure:"bgp" perHost:"true"`
 
-	PluginDir  string    `mapstructure:"pluginDir"`
-	StateDir   string    `mapstructure:"stateDir"`
-	RuntimeDir string    `mapstructure:"runtimeDir"`
-	Log        Log       `mapstructure:"log"`
-	Reconcile  Reconcile `mapstructure:"reconcile"`
+	// Folder of Lua plugins, one file NAME.lua for each. Changes of the files are served at once. It need not exist.
+	PluginDir string `mapstructure:"pluginDir" default:"/etc/headgate/plugins" values:"absolute path" change:"restart" show:"plain" perHost:"true"`
+
+	// Files that must survive a reboot: the state log, the default certificate, first-seen times and last good versions of manifests.
+	StateDir string `mapstructure:"stateDir" default:"/var/lib/headgate" values:"absolute path" change:"restart" show:"plain" perHost:"true"`
+
+	// Sockets, nginx.conf, pid and temporary files.
+	RuntimeDir string `mapstructure:"runtimeDir" default:"/run/headgate" values:"absolute path, at most 80 bytes" change:"restart" show:"plain" perHost:"true"`
+
+	Log       Log       `mapstructure:"log" perHost:"true"`
+	Reconcile Reconcile `mapstructure:"reconcile" perHost:"true"`
 
 	// Written lists the keys that were set, even to their defaults. Load fills it only where a ConfigMap could set them, too.
 	Written []string `mapstructure:"-"`
-}
-
-// Listeners are the addresses that the proxy accepts on; no address stands in both lists.
-type Listeners struct {
-	HTTP  []netip.AddrPort `mapstructure:"http"`
-	HTTPS []netip.AddrPort `mapstructure:"https"`
-	HTTP2 bool             `mapstructure:"http2"`
-	HTTP3 bool             `mapstructure:"http3"`
-	H2C   bool             `mapstructure:"h2c"`
-
-	ProxyProtocol bool `mapstructure:"proxyProtocol"`
 }
 
 // LimitScope says who counts the rates of annotations.
@@ -128,160 +195,88 @@ const (
 	GroupScope LimitScope = "group"
 )
 
-// ProxyMode says who runs nginx.
-type ProxyMode string
-
-// The proxy modes: External is a unit of its own that systemd runs, Managed a child of the daemon.
-const (
-	External ProxyMode = "external"
-	Managed  ProxyMode = "managed"
-)
-
-// Proxy describes the nginx or OpenResty that serves.
-type Proxy struct {
-	Mode              ProxyMode `mapstructure:"mode"`
-	StopWithDaemon    bool      `mapstructure:"stopWithDaemon"`
-	Binary            string    `mapstructure:"binary"`
-	Modules           []string  `mapstructure:"modules"`
-	LuaPath           string    `mapstructure:"luaPath"`
-	LuaCPath          string    `mapstructure:"luaCPath"`
-	User              string    `mapstructure:"user"`
-	WorkerProcesses   int       `mapstructure:"workerProcesses"`
-	WorkerConnections int       `mapstructure:"workerConnections"`
-	StateMemory       Size      `mapstructure:"stateMemory"`
-	IncludeDir        string    `mapstructure:"includeDir"`
-	BodySpace         Size      `mapstructure:"bodySpace"`
-	CacheSpace        Size      `mapstructure:"cacheSpace"`
-}
-
 // ModSecurity applies to the paths that ask for it.
 type ModSecurity struct {
-	Block    bool `mapstructure:"block"`
+	// Refuse the requests that ModSecurity finds on paths with enable-modsecurity, instead of only logging them.
+	Block bool `mapstructure:"block"`
+
+	// Answer 503 on paths with enable-modsecurity if the module or its rules are not installed, instead of serving them uninspected.
 	Required bool `mapstructure:"required"`
 }
 
 // HSTS is the Strict-Transport-Security header (RFC 6797).
 type HSTS struct {
-	Enabled           bool     `mapstructure:"enabled"`
-	MaxAge            Duration `mapstructure:"maxAge"`
-	IncludeSubdomains bool     `mapstructure:"includeSubdomains"`
-	Preload           bool     `mapstructure:"preload"`
+	// Send Strict-Transport-Security on https answers of hosts with TLS, or with a valid defaultCertificate.
+	Enabled bool `mapstructure:"enabled" default:"true"`
+
+	// max-age of the header.
+	MaxAge Duration `mapstructure:"maxAge" default:"31536000s" values:"0s–315360000s, whole seconds"`
+
+	// Add includeSubDomains to the header.
+	IncludeSubdomains bool `mapstructure:"includeSubdomains" default:"true"`
+
+	// Add preload to the header.
+	Preload bool `mapstructure:"preload"`
 }
 
 // Publish is what is published about where the edge is.
 type Publish struct {
-	Addresses   []string `mapstructure:"addresses"`
-	ClearOnStop bool     `mapstructure:"clearOnStop"`
-	HTTPPort    int      `mapstructure:"httpPort"`
-	HTTPSPort   int      `mapstructure:"httpsPort"`
-}
+	// Written to status.loadBalancer of every served Ingress.
+	Addresses []string `mapstructure:"addresses" values:"list of IP addresses or DNS names" example:"[192.0.2.10, edge.example.com]" show:"plain" perHost:"true"`
 
-// Upstreams says which addresses may be proxied to, and how where no annotation says otherwise.
-type Upstreams struct {
-	AllowLoopback bool           `mapstructure:"allowLoopback"`
-	Allow         []netip.Prefix `mapstructure:"allow"`
-	Deny          []netip.Prefix `mapstructure:"deny"`
+	// Remove the addresses from the status when the daemon stops. Off by default, so that a restart does not make DNS flap.
+	ClearOnStop bool `mapstructure:"clearOnStop"`
 
-	RequireReferenceGrants bool `mapstructure:"requireReferenceGrants"`
+	// Port that clients use for http, if something in front forwards it to another port of a listener; 0 means the port of the listener.
+	// Backends get it as X-Forwarded-Port.
+	HTTPPort int `mapstructure:"httpPort" range:"0–65535" example:"80"`
 
-	LoadBalance     string `mapstructure:"loadBalance"`
-	ServiceUpstream bool   `mapstructure:"serviceUpstream"`
-
-	ConnectTimeout Duration `mapstructure:"connectTimeout"`
-	SendTimeout    Duration `mapstructure:"sendTimeout"`
-	ReadTimeout    Duration `mapstructure:"readTimeout"`
-
-	StrictAnswers bool `mapstructure:"strictAnswers"`
-
-	NextUpstream        string   `mapstructure:"nextUpstream"`
-	NextUpstreamTries   int      `mapstructure:"nextUpstreamTries"`
-	NextUpstreamTimeout Duration `mapstructure:"nextUpstreamTimeout"`
-	RetryBudget         string   `mapstructure:"retryBudget"`
-	RetryNonIdempotent  bool     `mapstructure:"retryNonIdempotent"`
-
-	Eject         bool     `mapstructure:"eject"`
-	EjectFailures int      `mapstructure:"ejectFailures"`
-	EjectTime     Duration `mapstructure:"ejectTime"`
-	EjectMaxTime  Duration `mapstructure:"ejectMaxTime"`
+	// Port that clients use for https. It appears in redirects, unless it is 443, and in X-Forwarded-Port. If a listener has this port,
+	// each listener reports its own.
+	HTTPSPort int `mapstructure:"httpsPort" default:"443" range:"1–65535"`
 }
 
 // Status says who writes status.loadBalancer and Events, and under which Lease.
 type Status struct {
-	Enabled        bool   `mapstructure:"enabled"`
-	LeaseNamespace string `mapstructure:"leaseNamespace"`
-	LeaseName      string `mapstructure:"leaseName"`
-}
+	// Write status and Events to the cluster. Of the hosts that share the Lease, one does it.
+	Enabled bool `mapstructure:"enabled" default:"true" change:"restart"`
 
-// DNS resolves ExternalNames.
-type DNS struct {
-	Servers []netip.AddrPort `mapstructure:"servers"`
-}
+	// Namespace of the Lease that elects the writer. Its Gateways keep delegated hosts against older Ingresses.
+	LeaseNamespace string `mapstructure:"leaseNamespace" default:"headgate-system" values:"namespace" change:"restart" show:"plain"`
 
-// HealthChecks says how active health checks are run; what is checked and how, annotations say.
-type HealthChecks struct {
-	Concurrency int `mapstructure:"concurrency"`
+	// Name of that Lease.
+	LeaseName string `mapstructure:"leaseName" default:"edge-status" values:"name" change:"restart" show:"plain"`
 }
 
 // LossGuard says which mass deletion is held back, and when the served state is too old.
 type LossGuard struct {
-	Share   int      `mapstructure:"share"` // percent
-	Minimum int      `mapstructure:"minimum"`
-	Window  Duration `mapstructure:"window"`
-	Hold    Duration `mapstructure:"hold"`
-	MaxAge  Duration `mapstructure:"maxAge"` // 0: any age
-}
+	// Percentage of routes, endpoints, services or secrets that must disappear, while the connection to the source is unstable, before
+	// the loss is doubted. The old objects are then still served, and headgate status reports it.
+	Share int `mapstructure:"share" default:"50" range:"1–100"`
 
-// AccessLogFormat is how a line of the access log looks.
-type AccessLogFormat string
+	// A loss of fewer objects than this is never doubted.
+	Minimum int `mapstructure:"minimum" default:"10" range:"1–1000000"`
 
-// The formats: Combined is ingress-nginx's, JSONLines one object a line.
-const (
-	Combined  AccessLogFormat = "combined"
-	JSONLines AccessLogFormat = "json"
-)
+	// Period in which that many objects must disappear.
+	Window Duration `mapstructure:"window" default:"5s" range:"100ms–10m"`
 
-// AccessLog is a line for each request; an empty Path writes none.
-type AccessLog struct {
-	Path   string          `mapstructure:"path"`
-	Format AccessLogFormat `mapstructure:"format"`
+	// Longest time for which the old objects are still served. It ends earlier when they come back, when a complete reading of the
+	// source confirms the loss, or with headgate accept. The limit is 10m, because the cluster gives the addresses of old pods to new
+	// ones.
+	Hold Duration `mapstructure:"hold" default:"600s" range:"1s–10m"`
 
-	Template string   `mapstructure:"template"`
-	Escape   string   `mapstructure:"escape"`
-	Skip     []string `mapstructure:"skip"`
-	Disabled bool     `mapstructure:"disabled"`
-}
-
-// LogLevel is the least severe level that is written.
-type LogLevel string
-
-// The log levels.
-const (
-	Debug LogLevel = "debug"
-	Info  LogLevel = "info"
-	Warn  LogLevel = "warn"
-	Error LogLevel = "error"
-)
-
-// LogFormat is how a line of the log looks.
-type LogFormat string
-
-// The log formats. Journal writes fields to systemd's journal.
-const (
-	Text    LogFormat = "text"
-	JSON    LogFormat = "json"
-	Journal LogFormat = "journal"
-)
-
-// Log says what is logged and how.
-type Log struct {
-	Level  LogLevel  `mapstructure:"level"`
-	Format LogFormat `mapstructure:"format"`
+	// Maximum age of the last successful reading of the source. An older state is still served, but headgate status reports that it is
+	// too old. 0s: any age.
+	MaxAge Duration `mapstructure:"maxAge" default:"86400s" values:"0s, or 1m–8760h"`
 }
 
 // Reconcile says how bursts of changes coalesce.
 type Reconcile struct {
-	Window   Duration `mapstructure:"window"`
-	MaxDelay Duration `mapstructure:"maxDelay"`
+	// Changes within this time after the first one are applied together.
+	Window Duration `mapstructure:"window" default:"20ms" range:"1ms–1s"`
+
+	// Longest time that a change waits while others follow.
+	MaxDelay Duration `mapstructure:"maxDelay" default:"100ms" values:"window–10s"`
 }
 
 // Host is what the defaults depend on, and what a configuration may not ask of this host. The zero value is a
@@ -300,62 +295,4 @@ func (h Host) defaults() Config {
 		c.Listeners.HTTPS = slices.DeleteFunc(c.Listeners.HTTPS, is6)
 	}
 	return c
-}
-
-// Default gives the configuration of an empty file. It has no source: Load asks for one.
-func Default() Config { return withHTTPDefaults(generalDefaults()) }
-
-func generalDefaults() Config {
-	return Config{
-		AllowApply:        true,
-		IngressClass:      "headgate",
-		ControllerNames:   []string{"headgate.io/ingress"},
-		AnnotationsPrefix: "nginx.ingress.kubernetes.io",
-		Listeners: Listeners{
-			HTTP:  []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:80"), netip.MustParseAddrPort("[::]:80")},
-			HTTPS: []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:443"), netip.MustParseAddrPort("[::]:443")},
-			HTTP2: true,
-		},
-		Proxy:                  Proxy{Mode: External, WorkerConnections: 16384, StateMemory: 32 * MiB, BodySpace: 8 * GiB, CacheSpace: 4 * GiB, IncludeDir: "/etc/headgate/nginx"},
-		SSLRedirect:            true,
-		NoTLSRedirectLocations: []string{"/.well-known/acme-challenge"},
-		NoAuthLocations:        []string{"/.well-known/acme-challenge"},
-		LimitReqStatusCode:     503,
-		LimitConnStatusCode:    503,
-		LimitScope:             HostScope,
-		Snippets:               TranslateSnippets,
-		HSTS:                   HSTS{Enabled: true, MaxAge: Duration(31536000 * time.Second), IncludeSubdomains: true},
-		MaxBodySize:            MiB,
-		ClientBodyTimeout:      Duration(time.Minute),
-		Publish:                Publish{HTTPSPort: 443},
-		Upstreams: Upstreams{
-			LoadBalance:    "round_robin",
-			ConnectTimeout: Duration(5 * time.Second), SendTimeout: Duration(60 * time.Second), ReadTimeout: Duration(60 * time.Second),
-			NextUpstream: "error timeout", NextUpstreamTries: 3, RetryBudget: "20%",
-			Eject: true, EjectFailures: 3, EjectTime: Duration(5 * time.Second), EjectMaxTime: Duration(300 * time.Second),
-		},
-		Reach:        defaultReach(),
-		Status:       Status{Enabled: true, LeaseNamespace: "headgate-system", LeaseName: "edge-status"},
-		Metrics:      Metrics{Listen: "127.0.0.1:9790", Requests: true},
-		Dashboard:    Dashboard{Listen: "127.0.0.1:9792"},
-		ACME:         acmeDefaults(),
-		Webhook:      Webhook{Secret: "headgate-system/headgate-webhook", StrictPathTypes: true},
-		AccessLog:    AccessLog{Format: Combined, Escape: "default"},
-		Tracing:      defaultTracing(),
-		HealthChecks: HealthChecks{Concurrency: 512},
-		LossGuard: LossGuard{
-			Share: 50, Minimum: 10, Window: Duration(5 * time.Second), Hold: Duration(10 * time.Minute), MaxAge: Duration(24 * time.Hour),
-		},
-
-		LoadBalancer:  LoadBalancer{Class: "headgate.io/load-balancer", PerNamespace: 1000},
-		ReservedPorts: []int{22},
-
-		Gossip:     defaultGossip(),
-		VIP:        defaultVIP(),
-		PluginDir:  "/etc/headgate/plugins",
-		StateDir:   "/var/lib/headgate",
-		RuntimeDir: "/run/headgate",
-		Log:        Log{Level: Info, Format: Text},
-		Reconcile:  Reconcile{Window: Duration(20 * time.Millisecond), MaxDelay: Duration(100 * time.Millisecond)},
-	}
 }

@@ -4,7 +4,6 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -347,34 +346,6 @@ func TestSources(t *testing.T) {
 	}
 	if _, err := Load("", []Override{{"--manifests", "manifests", []string{"/m"}}}, Source); err != nil {
 		t.Errorf("no default file, but --manifests: %v", err)
-	}
-}
-
-// TestKeys holds the table for people equal to the struct that is decoded.
-func TestKeys(t *testing.T) {
-	var fields []string
-	var walk func(reflect.Type, string)
-	walk = func(section reflect.Type, prefix string) {
-		for i := range section.NumField() {
-			f := section.Field(i)
-			name := prefix + f.Tag.Get("mapstructure")
-			if isSection(f.Type) {
-				walk(f.Type, name+".")
-				continue
-			}
-			if name != prefix+notAKey && !strings.HasPrefix(f.Name, "Former") {
-				fields = append(fields, name)
-			}
-		}
-	}
-	walk(reflect.TypeFor[Config](), "")
-	if diff := cmp.Diff(fields, keyNames()); diff != "" {
-		t.Errorf("fields of Config (-) and Keys (+):\n%s", diff)
-	}
-	for _, k := range Keys() {
-		if k.Doc == "" || k.Values == "" {
-			t.Errorf("%s: Doc or Values is empty", k.Name)
-		}
 	}
 }
 

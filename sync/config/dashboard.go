@@ -13,10 +13,20 @@ import (
 
 // Dashboard is the listener of the dashboard and the API; an empty Listen turns it off.
 type Dashboard struct {
-	Listen  string  `mapstructure:"listen"`
-	URL     string  `mapstructure:"url"` // an origin, as browsers write it
-	Service string  `mapstructure:"service"`
-	Tokens  []Token `mapstructure:"tokens"`
+	// The dashboard and the API; both ask for credentials. "" turns the listener off, and port 0 takes a free one. While the port is in
+	// use the daemon runs without it.
+	Listen string `mapstructure:"listen" default:"127.0.0.1:9792" values:"loopback address:port" change:"restart" show:"plain" perHost:"true"`
+
+	// Where a proxy publishes the dashboard. Requests for any other name than this one and loopback are refused.
+	URL string `mapstructure:"url" values:"https URL" example:"https://edge1.example.com" show:"url" perHost:"true"` // an origin, as browsers write it
+
+	// Service that leads to the dashboard of this host, for an Ingress that publishes it. The host of dashboard.url is then reserved for
+	// this namespace.
+	Service string `mapstructure:"service" values:"namespace/name" example:"headgate-system/dashboard" show:"plain" perHost:"true"`
+
+	// Tokens for the API, beside those of headgate token create. role is metrics, viewer or admin. sha256 is the hash of a random token
+	// of at least 32 characters; shorter ones are refused.
+	Tokens []Token `mapstructure:"tokens" values:"list of {name, role, sha256}" example:"[{name: terraform, role: admin, sha256: 9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08}]" perHost:"true"`
 }
 
 // Token lets a program use the API. The configuration holds only its hash.

@@ -3,7 +3,6 @@ package config
 import (
 	"maps"
 	"slices"
-	"strings"
 	"testing"
 )
 
@@ -13,10 +12,5 @@ func TestCommonLeavesOutDefaultsAndKeysOfTheHost(t *testing.T) {
 	c.SSLRedirect, c.VIP.Addresses, c.Namespaces = false, []string{"192.0.2.10"}, []string{}
 	if got := slices.Sorted(maps.Keys(c.Common())); !slices.Equal(got, []string{"sslRedirect", "vip.addresses"}) {
 		t.Errorf("the keys are %q", got)
-	}
-	for name := range strings.FieldsSeq(hostKeys) {
-		if !strings.HasSuffix(name, ".") && !slices.Contains(keyNames(), name) {
-			t.Errorf("%s is not a key", name)
-		}
 	}
 }

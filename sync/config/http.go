@@ -4,96 +4,194 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
-	"time"
 
 	"headgate/gateway/model"
 )
 
 // HTTP holds the limits and behaviour of all HTTP listeners.
 type HTTP struct {
-	HeaderBufferSize      Size     `mapstructure:"headerBufferSize"`
-	LargeHeaderBuffers    int      `mapstructure:"largeHeaderBuffers"`
-	LargeHeaderBufferSize Size     `mapstructure:"largeHeaderBufferSize"`
-	HeaderTimeout         Duration `mapstructure:"headerTimeout"`
-	KeepAliveTimeout      Duration `mapstructure:"keepAliveTimeout"`
-	KeepAliveRequests     int      `mapstructure:"keepAliveRequests"`
-	MaxConcurrentStreams  int      `mapstructure:"maxConcurrentStreams"`
-	RedirectCode          int      `mapstructure:"redirectCode"`
+	// Buffer that each request header is first read into.
+	HeaderBufferSize Size `mapstructure:"headerBufferSize" range:"1KiB–16MiB"`
+
+	// Number of large buffers that the headers of one request may fill.
+	LargeHeaderBuffers int `mapstructure:"largeHeaderBuffers" range:"1–1024"`
+
+	// Size of a large buffer, and so the longest request line (414 above it) or header line (400). Raise it for large tokens and
+	// cookies.
+	LargeHeaderBufferSize Size `mapstructure:"largeHeaderBufferSize" range:"1KiB–16MiB"`
+
+	// Longest time for a client to send its request headers.
+	HeaderTimeout Duration `mapstructure:"headerTimeout" range:"1s–576h"`
+
+	// How long an idle connection of a client stays open; 0s closes it after each request.
+	KeepAliveTimeout Duration `mapstructure:"keepAliveTimeout" range:"0s–576h"`
+
+	// Requests over one connection of a client.
+	KeepAliveRequests int `mapstructure:"keepAliveRequests" values:"1 or more"`
+
+	// Parallel requests over one HTTP/2 connection.
+	MaxConcurrentStreams int `mapstructure:"maxConcurrentStreams" range:"1–100000"`
+
+	// Status of redirects to https and of from-to-www-redirect.
+	RedirectCode int `mapstructure:"redirectCode" default:"308" enum:"301, 302, 307, 308"`
 }
 
 // Headers says which headers are passed on, set and removed for all hosts.
 type Headers struct {
-	Request           []string `mapstructure:"request"`
-	Response          []string `mapstructure:"response"`
-	Hide              []string `mapstructure:"hide"`
-	Underscores       bool     `mapstructure:"underscores"`
-	IgnoreInvalid     bool     `mapstructure:"ignoreInvalid"`
-	ServerTokens      bool     `mapstructure:"serverTokens"`
-	BackendServer     bool     `mapstructure:"backendServer"`
-	GenerateRequestID bool     `mapstructure:"generateRequestID"`
-	OriginalURI       bool     `mapstructure:"originalURI"`
-	RealIP            bool     `mapstructure:"realIP"`
-	ForwardedFor      string   `mapstructure:"forwardedFor"`
-	FullForwardedFor  bool     `mapstructure:"fullForwardedFor"`
+	// Headers for every request to a backend. They replace those of the client, of headgate and of an Ingress; an empty value removes
+	// one. Values may contain [variables](ingress-nginx-compatibility.md#variables).
+	Request []string `mapstructure:"request" values:"list of \"Name: value\"" example:"[\"X-Request-Start: t=${msec}\"]" show:"header"`
+
+	// Headers for every response, written like headers.request. They replace those of the backend; an Ingress can replace them.
+	Response []string `mapstructure:"response" values:"list of \"Name: value\"" example:"[\"X-Frame-Options: DENY\"]" show:"header"`
+
+	// Headers to remove from the responses of backends. Server also removes the proxy's own.
+	Hide []string `mapstructure:"hide" values:"list of header names" example:"[X-Powered-By, Server]" show:"plain"`
+
+	// Pass on request headers with "_" in their names. Look-alikes of trusted headers, such as X_Forwarded_For, are still dropped.
+	Underscores bool `mapstructure:"underscores"`
+
+	// Drop request headers whose names have other characters than letters, digits and "-".
+	IgnoreInvalid bool `mapstructure:"ignoreInvalid" default:"true"`
+
+	// Show the version of nginx in the Server header and on error pages.
+	ServerTokens bool `mapstructure:"serverTokens"`
+
+	// Pass on the Server header of backends.
+	BackendServer bool `mapstructure:"backendServer"`
+
+	// Send backends a random X-Request-ID if the client sent none.
+	GenerateRequestID bool `mapstructure:"generateRequestID" default:"true"`
+
+	// Send backends the request target as X-Original-URI.
+	OriginalURI bool `mapstructure:"originalURI"`
+
+	// Take the client's address from headers.forwardedFor of trustedProxies, even without useForwardedHeaders.
+	RealIP bool `mapstructure:"realIP"`
+
+	// Header in which trustedProxies name the client.
+	ForwardedFor string `mapstructure:"forwardedFor" values:"header name" example:"CF-Connecting-IP" show:"plain"`
+
+	// With useForwardedHeaders: append a trusted proxy's address to its X-Forwarded-For, instead of sending only the client's.
+	FullForwardedFor bool `mapstructure:"fullForwardedFor"`
 }
 
 // TLS applies to the handshakes of all clients.
 type TLS struct {
-	Protocols          []string `mapstructure:"protocols"`
-	Ciphers            string   `mapstructure:"ciphers"`
-	Curves             string   `mapstructure:"curves"`
-	SessionCache       bool     `mapstructure:"sessionCache"`
-	SessionCacheSize   Size     `mapstructure:"sessionCacheSize"`
-	SessionTimeout     Duration `mapstructure:"sessionTimeout"`
-	SessionTickets     bool     `mapstructure:"sessionTickets"`
-	BufferSize         Size     `mapstructure:"bufferSize"`
-	RejectUnknownNames bool     `mapstructure:"rejectUnknownNames"`
+	// Versions that clients may use. With OpenSSL 3, the first two also need @SECLEVEL=0 in tls.ciphers.
+	Protocols []string `mapstructure:"protocols" values:"list of TLSv1, TLSv1.1, TLSv1.2, TLSv1.3" show:"plain"`
+
+	// Ciphers up to TLS 1.2, for hosts without the annotation ssl-ciphers.
+	Ciphers string `mapstructure:"ciphers" values:"OpenSSL cipher list" show:"plain"`
+
+	// Curves for the key exchange.
+	Curves string `mapstructure:"curves" values:"auto, or names with \":\" between them" example:"X25519:prime256v1" show:"plain"`
+
+	// Let clients resume sessions from a cache that the workers share.
+	SessionCache bool `mapstructure:"sessionCache" default:"true"`
+
+	// Size of that cache; 1MiB holds about 4,000 sessions.
+	SessionCacheSize Size `mapstructure:"sessionCacheSize" range:"1MiB–1GiB"`
+
+	// How long a session can be resumed.
+	SessionTimeout Duration `mapstructure:"sessionTimeout" range:"1s–168h"`
+
+	// Let clients resume sessions with tickets, on any host of the group. The key changes every hour in a group, and at each reload of a
+	// single host. They stay off while any host asks for client certificates.
+	SessionTickets bool `mapstructure:"sessionTickets"`
+
+	// Buffer for sending. A smaller one costs more CPU, and shortens the time to the first byte on slow links.
+	BufferSize Size `mapstructure:"bufferSize" range:"1KiB–1MiB"`
+
+	// End handshakes without a name, or for a name that no rule has, instead of showing the default certificate.
+	RejectUnknownNames bool `mapstructure:"rejectUnknownNames"`
 }
 
-// Compression is gzip or Brotli for the responses of all hosts.
-type Compression struct {
-	Enabled   bool     `mapstructure:"enabled"`
-	Level     int      `mapstructure:"level"`
-	MinLength Size     `mapstructure:"minLength"`
-	Types     []string `mapstructure:"types"`
+// Gzip compresses the responses of all hosts.
+type Gzip struct {
+	// Compress responses with gzip for clients that accept it.
+	Enabled bool `mapstructure:"enabled"`
+
+	// Higher levels save bytes and cost CPU.
+	Level int `mapstructure:"level" default:"1" range:"1–9"`
+
+	// Responses with a smaller Content-Length are not compressed.
+	MinLength Size `mapstructure:"minLength" default:"256B" range:"0–1GiB"`
+
+	// Types that are compressed besides text/html.
+	Types []string `mapstructure:"types" values:"list of media types, or *" show:"plain"`
+}
+
+// Brotli has the same fields as Gzip, with other ranges and defaults.
+type Brotli struct {
+	// Compress responses with Brotli for clients that accept it. Needs the package libnginx-mod-http-brotli-filter; without it, headgate
+	// check warns.
+	Enabled bool `mapstructure:"enabled"`
+
+	// Higher levels save bytes and cost CPU.
+	Level int `mapstructure:"level" default:"4" range:"1–11"`
+
+	// Responses with a smaller Content-Length are not compressed.
+	MinLength Size `mapstructure:"minLength" default:"20B" range:"0–1GiB"`
+
+	// Types that are compressed besides text/html.
+	Types []string `mapstructure:"types" values:"list of media types, or *" show:"plain"`
 }
 
 // Block names the requests that get 403 on every host.
 type Block struct {
-	CIDRs      []netip.Prefix `mapstructure:"cidrs"`
-	UserAgents []string       `mapstructure:"userAgents"`
-	Referers   []string       `mapstructure:"referers"`
+	// Clients that get 403 on every host, whatever an Ingress allows.
+	CIDRs []netip.Prefix `mapstructure:"cidrs" values:"list of CIDRs, at most 8000" example:"[203.0.113.0/24]" show:"plain"`
+
+	// Values of User-Agent that get 403 on every host. A pattern is a whole value in any case, ~ and a regular expression, or ~* and one
+	// that ignores case.
+	UserAgents []string `mapstructure:"userAgents" values:"list of patterns" example:"[\"~*badbot\"]" show:"plain"`
+
+	// Values of Referer that get 403 on every host, written like block.userAgents.
+	Referers []string `mapstructure:"referers" values:"list of patterns" show:"plain"`
 }
 
 // KeepAlive bounds the idle connections to peers.
 type KeepAlive struct {
-	Connections int      `mapstructure:"connections"`
-	Requests    int      `mapstructure:"requests"`
-	Time        Duration `mapstructure:"time"`
-	Timeout     Duration `mapstructure:"timeout"`
+	// Idle connections to endpoints that a worker keeps in each of its 64 pools; 0 keeps none.
+	Connections int `mapstructure:"connections" range:"0–2048"`
+
+	// Requests over one connection to an endpoint.
+	Requests int `mapstructure:"requests" values:"1 or more"`
+
+	// Age after which a connection to an endpoint gets no more requests.
+	Time Duration `mapstructure:"time" range:"1s–576h"`
+
+	// How long an idle connection to an endpoint is kept.
+	Timeout Duration `mapstructure:"timeout" range:"1s–576h"`
 }
 
 const compressedTypes = `application/atom+xml application/javascript application/x-javascript application/json application/rss+xml
 	application/vnd.ms-fontobject application/x-font-ttf application/x-web-app-manifest+json application/xhtml+xml application/xml
 	font/opentype image/svg+xml image/x-icon text/css text/javascript text/plain text/x-component`
 
-func withHTTPDefaults(c Config) Config {
+// setSharedDefaults sets the defaults that have no tag, because they are declared elsewhere: the model needs them without a Config, too.
+func setSharedDefaults(c *Config) {
 	d := model.DefaultHTTP()
-	c.HTTP = HTTP{
-		HeaderBufferSize: Size(d.HeaderBufferBytes), LargeHeaderBuffers: d.LargeHeaderBuffers, LargeHeaderBufferSize: Size(d.LargeHeaderBufferBytes),
-		HeaderTimeout: Duration(d.HeaderTimeout), KeepAliveTimeout: Duration(d.KeepAliveTimeout), KeepAliveRequests: d.KeepAliveRequests,
-		MaxConcurrentStreams: d.MaxConcurrentStreams, RedirectCode: 308,
+	c.HTTP.HeaderBufferSize = Size(d.HeaderBufferBytes)
+	c.HTTP.LargeHeaderBuffers = d.LargeHeaderBuffers
+	c.HTTP.LargeHeaderBufferSize = Size(d.LargeHeaderBufferBytes)
+	c.HTTP.HeaderTimeout = Duration(d.HeaderTimeout)
+	c.HTTP.KeepAliveTimeout = Duration(d.KeepAliveTimeout)
+	c.HTTP.KeepAliveRequests = d.KeepAliveRequests
+	c.HTTP.MaxConcurrentStreams = d.MaxConcurrentStreams
+	c.Headers.ForwardedFor = d.ClientHeader
+	c.TLS.Protocols = d.TLS.Protocols
+	c.TLS.Ciphers = d.TLS.Ciphers
+	c.TLS.Curves = d.TLS.Curves
+	c.TLS.SessionCacheSize = Size(d.TLS.SessionCacheBytes)
+	c.TLS.SessionTimeout = Duration(d.TLS.SessionTimeout)
+	c.TLS.BufferSize = Size(d.TLS.BufferBytes)
+	c.UpstreamKeepAlive = KeepAlive{
+		Connections: d.Pool.Connections, Requests: d.Pool.Requests, Time: Duration(d.Pool.Time), Timeout: Duration(d.Pool.Timeout),
 	}
-	c.Headers = Headers{IgnoreInvalid: true, GenerateRequestID: true, ForwardedFor: d.ClientHeader}
-	c.TLS = TLS{
-		Protocols: d.TLS.Protocols, Ciphers: d.TLS.Ciphers, Curves: d.TLS.Curves, SessionCache: true,
-		SessionCacheSize: Size(d.TLS.SessionCacheBytes), SessionTimeout: Duration(d.TLS.SessionTimeout), BufferSize: Size(d.TLS.BufferBytes),
-	}
-	c.Gzip = Compression{Level: 1, MinLength: 256, Types: strings.Fields(compressedTypes)}
-	c.Brotli = Compression{Level: 4, MinLength: 20, Types: strings.Fields(compressedTypes)}
-	c.UpstreamKeepAlive = KeepAlive{Connections: d.Pool.Connections, Requests: d.Pool.Requests, Time: Duration(d.Pool.Time), Timeout: Duration(d.Pool.Timeout)}
-	c.IngressDefaults = usualIngress()
-	return c
+	c.Gzip.Types = strings.Fields(compressedTypes)
+	c.Brotli.Types = strings.Fields(compressedTypes)
 }
 
 // With these bounds, everything that is pushed as one object stays below 1 MiB.
@@ -102,33 +200,19 @@ const (
 	maxListBytes = 32 << 10
 )
 
-// MaxKeepAliveConnections bounds what nginx allocates for each of its pools when it starts.
-const MaxKeepAliveConnections = 2048
-
 func (v *checker) listenerSettings(c *Config) {
-	const second, month, most = Duration(time.Second), Duration(576 * time.Hour), 1<<31 - 1
-	within(v, "http.headerBufferSize", c.HTTP.HeaderBufferSize, KiB, 16*MiB)
-	within(v, "http.largeHeaderBuffers", c.HTTP.LargeHeaderBuffers, 1, 1024)
-	within(v, "http.largeHeaderBufferSize", c.HTTP.LargeHeaderBufferSize, KiB, 16*MiB)
-	within(v, "http.headerTimeout", c.HTTP.HeaderTimeout, second, month)
-	within(v, "http.keepAliveTimeout", c.HTTP.KeepAliveTimeout, 0, month)
+	const most = 1<<31 - 1
 	within(v, "http.keepAliveRequests", c.HTTP.KeepAliveRequests, 1, most)
-	within(v, "http.maxConcurrentStreams", c.HTTP.MaxConcurrentStreams, 1, 100_000)
-	oneOf(v, "http.redirectCode", fmt.Sprint(c.HTTP.RedirectCode), "301", "302", "307", "308")
-	within(v, "upstreamKeepAlive.connections", c.UpstreamKeepAlive.Connections, 0, MaxKeepAliveConnections)
 	within(v, "upstreamKeepAlive.requests", c.UpstreamKeepAlive.Requests, 1, most)
-	within(v, "upstreamKeepAlive.time", c.UpstreamKeepAlive.Time, second, month)
-	within(v, "upstreamKeepAlive.timeout", c.UpstreamKeepAlive.Timeout, second, month)
 	v.globalHeaders(&c.Headers)
 	v.handshakes(&c.TLS)
-	v.compression("gzip", &c.Gzip, 9)
-	v.compression("brotli", &c.Brotli, 11)
+	v.entries("gzip.types", c.Gzip.Types, model.CheckMediaType)
+	v.entries("brotli.types", c.Brotli.Types, model.CheckMediaType)
 	v.networks("block.cidrs", c.Block.CIDRs)
 	v.entries("block.userAgents", c.Block.UserAgents, errorOf(model.ParseTextPattern))
 	v.entries("block.referers", c.Block.Referers, errorOf(model.ParseTextPattern))
 	v.entries("accessLog.skip", c.AccessLog.Skip, errorOf(model.ParseTextPattern))
 	v.accept("accessLog.template", errorOf(model.ParseLogFormat)(c.AccessLog.Template))
-	oneOf(v, "accessLog.escape", c.AccessLog.Escape, "default", "json", "none")
 	v.ingressDefaults(&c.IngressDefaults)
 }
 
@@ -171,15 +255,6 @@ func (v *checker) handshakes(t *TLS) {
 	}
 	v.accept("tls.ciphers", errorOf(model.ParseCiphers)(t.Ciphers))
 	v.accept("tls.curves", model.CheckCurves(t.Curves))
-	within(v, "tls.sessionCacheSize", t.SessionCacheSize, MiB, GiB)
-	within(v, "tls.sessionTimeout", t.SessionTimeout, Duration(time.Second), Duration(168*time.Hour))
-	within(v, "tls.bufferSize", t.BufferSize, KiB, MiB)
-}
-
-func (v *checker) compression(key string, c *Compression, highest int) {
-	within(v, key+".level", c.Level, 1, highest)
-	within(v, key+".minLength", c.MinLength, 0, GiB)
-	v.entries(key+".types", c.Types, model.CheckMediaType)
 }
 
 func (v *checker) networks(key string, list []netip.Prefix) {

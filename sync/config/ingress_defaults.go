@@ -13,41 +13,34 @@ import (
 
 // IngressDefaults apply to every Ingress that lacks the annotation in the tag.
 type IngressDefaults struct {
-	AllowlistSourceRange        []netip.Prefix `mapstructure:"allowlistSourceRange" annotation:"allowlist-source-range"`
-	DenylistSourceRange         []netip.Prefix `mapstructure:"denylistSourceRange" annotation:"denylist-source-range"`
+	AllowlistSourceRange        []netip.Prefix `mapstructure:"allowlistSourceRange" annotation:"allowlist-source-range" show:"plain"`
+	DenylistSourceRange         []netip.Prefix `mapstructure:"denylistSourceRange" annotation:"denylist-source-range" show:"plain"`
 	ForceSSLRedirect            bool           `mapstructure:"forceSSLRedirect" annotation:"force-ssl-redirect"`
 	PreserveTrailingSlash       bool           `mapstructure:"preserveTrailingSlash" annotation:"preserve-trailing-slash"`
 	UsePortInRedirects          bool           `mapstructure:"usePortInRedirects" annotation:"use-port-in-redirects"`
 	RelativeRedirects           bool           `mapstructure:"relativeRedirects" annotation:"relative-redirects"`
-	AppRoot                     string         `mapstructure:"appRoot" annotation:"app-root"`
-	CustomHTTPErrors            []int          `mapstructure:"customHTTPErrors" annotation:"custom-http-errors"`
+	AppRoot                     string         `mapstructure:"appRoot" annotation:"app-root" show:"url"`
+	CustomHTTPErrors            []int          `mapstructure:"customHTTPErrors" annotation:"custom-http-errors" show:"plain"`
 	DisableProxyInterceptErrors bool           `mapstructure:"disableProxyInterceptErrors" annotation:"disable-proxy-intercept-errors"`
-	ClientBodyBufferSize        Size           `mapstructure:"clientBodyBufferSize" annotation:"client-body-buffer-size"`
+	ClientBodyBufferSize        Size           `mapstructure:"clientBodyBufferSize" annotation:"client-body-buffer-size" default:"8KiB"`
 	ProxyBuffering              bool           `mapstructure:"proxyBuffering" annotation:"proxy-buffering"`
-	ProxyRequestBuffering       bool           `mapstructure:"proxyRequestBuffering" annotation:"proxy-request-buffering"`
-	ProxyBufferSize             Size           `mapstructure:"proxyBufferSize" annotation:"proxy-buffer-size"`
-	ProxyBuffersNumber          int            `mapstructure:"proxyBuffersNumber" annotation:"proxy-buffers-number"`
+	ProxyRequestBuffering       bool           `mapstructure:"proxyRequestBuffering" annotation:"proxy-request-buffering" default:"true"`
+	ProxyBufferSize             Size           `mapstructure:"proxyBufferSize" annotation:"proxy-buffer-size" default:"32KiB"`
+	ProxyBuffersNumber          int            `mapstructure:"proxyBuffersNumber" annotation:"proxy-buffers-number" default:"4"`
 	ProxyBusyBuffersSize        Size           `mapstructure:"proxyBusyBuffersSize" annotation:"proxy-busy-buffers-size"`
-	ProxyMaxTempFileSize        Size           `mapstructure:"proxyMaxTempFileSize" annotation:"proxy-max-temp-file-size"`
-	ProxyHTTPVersion            string         `mapstructure:"proxyHTTPVersion" annotation:"proxy-http-version"`
-	ProxyCookieDomain           string         `mapstructure:"proxyCookieDomain" annotation:"proxy-cookie-domain"`
-	ProxyCookiePath             string         `mapstructure:"proxyCookiePath" annotation:"proxy-cookie-path"`
-	ProxyRedirectFrom           string         `mapstructure:"proxyRedirectFrom" annotation:"proxy-redirect-from"`
-	ProxyRedirectTo             string         `mapstructure:"proxyRedirectTo" annotation:"proxy-redirect-to"`
+	ProxyMaxTempFileSize        Size           `mapstructure:"proxyMaxTempFileSize" annotation:"proxy-max-temp-file-size" default:"1GiB"`
+	ProxyHTTPVersion            string         `mapstructure:"proxyHTTPVersion" annotation:"proxy-http-version" default:"1.1" show:"plain"`
+	ProxyCookieDomain           string         `mapstructure:"proxyCookieDomain" annotation:"proxy-cookie-domain" show:"plain"`
+	ProxyCookiePath             string         `mapstructure:"proxyCookiePath" annotation:"proxy-cookie-path" show:"plain"`
+	ProxyRedirectFrom           string         `mapstructure:"proxyRedirectFrom" annotation:"proxy-redirect-from" show:"url"`
+	ProxyRedirectTo             string         `mapstructure:"proxyRedirectTo" annotation:"proxy-redirect-to" show:"url"`
 	LimitRate                   int            `mapstructure:"limitRate" annotation:"limit-rate"`
 	LimitRateAfter              int            `mapstructure:"limitRateAfter" annotation:"limit-rate-after"`
-	UpstreamHashBy              string         `mapstructure:"upstreamHashBy" annotation:"upstream-hash-by"`
+	UpstreamHashBy              string         `mapstructure:"upstreamHashBy" annotation:"upstream-hash-by" show:"plain"`
 	UpstreamHashBySubset        bool           `mapstructure:"upstreamHashBySubset" annotation:"upstream-hash-by-subset"`
-	UpstreamHashBySubsetSize    int            `mapstructure:"upstreamHashBySubsetSize" annotation:"upstream-hash-by-subset-size"`
+	UpstreamHashBySubsetSize    int            `mapstructure:"upstreamHashBySubsetSize" annotation:"upstream-hash-by-subset-size" default:"3"`
 	EnableModSecurity           bool           `mapstructure:"enableModSecurity" annotation:"enable-modsecurity"`
 	EnableOWASPCoreRules        bool           `mapstructure:"enableOWASPCoreRules" annotation:"enable-owasp-core-rules"`
-}
-
-func usualIngress() IngressDefaults {
-	return IngressDefaults{
-		ClientBodyBufferSize: 8 * KiB, ProxyRequestBuffering: true, ProxyBufferSize: 32 * KiB, ProxyBuffersNumber: 4,
-		ProxyMaxTempFileSize: GiB, ProxyHTTPVersion: "1.1", UpstreamHashBySubsetSize: 3,
-	}
 }
 
 // each visits the fields with their keys and annotations.
@@ -63,7 +56,7 @@ func (d IngressDefaults) each(visit func(key, annotation string, value any)) {
 func (d IngressDefaults) Annotations() annotations.Defaults {
 	values := map[string]string{}
 	d.each(func(_, name string, value any) { values[name] = annotationText(name, value) })
-	usualIngress().each(func(_, name string, value any) {
+	Default().IngressDefaults.each(func(_, name string, value any) {
 		if values[name] == annotationText(name, value) {
 			delete(values, name)
 		}
@@ -84,29 +77,26 @@ func annotationText(name string, value any) string {
 		return strconv.FormatInt(int64(v), 10)
 	case bool:
 		if strings.HasSuffix(name, "-buffering") {
-			return map[bool]string{true: "on", false: "off"}[v]
+			if v {
+				return "on"
+			}
+			return "off"
 		}
 	}
 	return fmt.Sprint(value)
 }
 
-func ingressDefaultKeys() []Key {
-	var keys []Key
-	IngressDefaults{}.each(func(key, annotation string, value any) {
-		values := "as the annotation"
-		switch value.(type) {
-		case []netip.Prefix:
-			values = "list of CIDRs"
-		case []int:
-			values = "list of statuses"
-		case Size:
-			values = "size"
-		case bool:
-			values = "true or false"
-		}
-		keys = append(keys, Key{key, values, "Applies to every Ingress without the annotation " + annotation + ".", "", ByReload})
-	})
-	return keys
+// annotationValues describes the values of a field of IngressDefaults.
+func annotationValues(field reflect.Type) string {
+	switch field {
+	case reflect.TypeFor[[]netip.Prefix]():
+		return "list of CIDRs"
+	case reflect.TypeFor[[]int]():
+		return "list of statuses"
+	case reflect.TypeFor[Size]():
+		return "size"
+	}
+	return "as the annotation"
 }
 
 func (v *checker) ingressDefaults(d *IngressDefaults) {

@@ -1,15 +1,44 @@
 package config
 
-import "slices"
+import (
+	"cmp"
+	_ "embed"
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+)
 
-// Key describes one key of the configuration for people: the reference page, hints, --set and the flags.
+// Key is one key of the configuration. Each key is declared in one place: as a field of Config, or of one of its sections.
+//
+//	// Maximum connections of one worker.
+//	WorkerConnections int `mapstructure:"workerConnections" default:"16384" range:"64–1048576"`
+//
+// The comment is the key's description in the reference; run `make generate` after you change it. These are the tags:
+//
+//	mapstructure  the name in the file
+//	default       the default, written as for --set; without the tag it is the zero value
+//	range         the lowest and highest value, which Load enforces
+//	enum          the allowed values, which Load enforces
+//	values        a description of the values, for a key that validate.go checks instead
+//	example       a value in YAML, if the default is not a useful example
+//	change        the Change, if a reload is not enough
+//	show          plain, url or header; without it, a text is hidden in output because it may be a secret
+//	perHost       true if the value may differ between the hosts of a group; on a section, it covers all keys in it
 type Key struct {
-	Name    string // "proxy.mode"
-	Values  string // what may be written
-	Doc     string // one or two sentences
-	Example string // a line of YAML; "" repeats the default
-	// Change is how a change of the value comes into force.
-	Change Change
+	Name    string // such as "proxy.mode"
+	Values  string // the allowed values, in words
+	Example string
+	Change  Change
+
+	index        []int // the way from Config to the field
+	defaultValue reflect.Value
+	low, high    reflect.Value // not valid if the key has no range
+	enum         []string
+	show         string
+	perHost      bool
 }
 
 // Change is how a changed value comes into force.
@@ -23,229 +52,117 @@ const (
 	ByVIPRestart Change = "restart of headgate-vip"
 )
 
-// Keys lists every key in the order of the reference page. A test holds it equal to the fields of Config.
-func Keys() []Key {
-	keys := generalKeys()
-	return slices.Insert(keys, slices.IndexFunc(keys, func(k Key) bool { return k.Name == "policies" }), httpKeys()...)
+// Keys lists every key, in the order of the fields.
+func Keys() []Key { return slices.Clone(declared()) }
+
+// Default returns the configuration of an empty file. It has no source of objects, so Load asks for one.
+func Default() Config {
+	var c Config
+	for _, k := range declared() {
+		if to := k.in(&c); to.Kind() == reflect.Slice {
+			to.Set(reflect.AppendSlice(to, k.defaultValue)) // a copy, which the caller may change
+		} else {
+			to.Set(k.defaultValue)
+		}
+	}
+	setSharedDefaults(&c)
+	return c
 }
 
-func generalKeys() []Key {
-	return []Key{
-		{"kubeconfig", "path of a file", "Credentials of the cluster to read. The folder is watched: a renewed file is used without a restart. This, manifests or standalone is needed.", "/etc/headgate/kubeconfig", ByRestart},
-		{"manifests", "list of folders", "Folders of Kubernetes objects in YAML or JSON, watched. A relative path starts at the working directory.", "[/etc/headgate/manifests]", ByRestart},
-		{"namespaces", "list of namespaces", "With kubeconfig: only objects of these namespaces are read; empty means all.", "[shop, blog]", ByRestart},
-		{"standalone", "true or false", "Read neither a cluster nor a folder: serve only the manifests that headgate apply or the API stores on this host.", "", ByRestart},
-		{"allowApply", "true or false", "Accept headgate apply, delete and rollback, and the same through the API. If false, the manifests that are stored already stay served.", "", ByReload},
-		{"ingressClass", "name", "Value of the annotation kubernetes.io/ingress.class that selects an Ingress without spec.ingressClassName.", "", ByReload},
-		{"controllerNames", "list of domain/path", "An Ingress is served if its IngressClass has one of these values in spec.controller, and a Gateway if its GatewayClass has one in spec.controllerName.", "", ByReload},
-		{"takeOverIngressNginx", "true or false", "Also serve what ingress-nginx serves: controller k8s.io/ingress-nginx and the class annotation \"nginx\".", "", ByReload},
-		{"watchIngressWithoutClass", "true or false", "Also serve Ingresses that name no class. Without this, a default IngressClass of headgate only covers Ingresses that are created after it.", "", ByReload},
-		{"annotationsPrefix", "DNS name", "Prefix of the annotations that are read.", "", ByReload},
-		{"ignoreForeignAccessControl", "true or false", "Serve paths although [annotations or policies of other products](other-products.md) restrict access to them. Everybody can then reach those paths.", "", ByReload},
-		{"compat.ingressNginx.configMap", "namespace/name", "The ConfigMap of ingress-nginx (its flag --configmap). It is watched, and its keys apply wherever this file says nothing.", "ingress-nginx/ingress-nginx-controller", ByRestart},
-		{"compat.ingressNginx.tcpServices", "namespace/name", "The ConfigMap of TCP ports of ingress-nginx (its flag --tcp-services-configmap), watched.", "ingress-nginx/tcp-services", ByRestart},
-		{"compat.ingressNginx.udpServices", "namespace/name", "The ConfigMap of UDP ports of ingress-nginx (its flag --udp-services-configmap), watched.", "ingress-nginx/udp-services", ByRestart},
-		{"compat.ingressNginx.sameEndpoints", "true or false", "Pick the pods that ingress-nginx picks for upstream-hash-by, and set session cookies that it understands, so that [both can serve side by side](../operations/health-and-balancing.md#beside-ingress-nginx).", "", ByReload},
-		{"listeners.http", "list of address:port", "Where the proxy accepts http. 0.0.0.0 is all of IPv4, [::] all of IPv6.", "", ByReload},
-		{"listeners.https", "list of address:port", "Where the proxy accepts https.", "", ByReload},
-		{"listeners.http2", "true or false", "Offer HTTP/2 on the https listeners.", "", ByReload},
-		{"listeners.http3", "true or false", "Offer HTTP/3 on the https listeners, over UDP on the same ports: firewalls must allow it. Needs OpenResty 1.27.1 or newer, or an nginx built with HTTP/3; any other proxy serves HTTP/1.1 and HTTP/2 only, and headgate check warns.", "", ByReload},
-		{"listeners.h2c", "true or false", "Also accept HTTP/2 without TLS on the http listeners, from clients that begin with it, such as gRPC clients. A port that a Gateway uses always accepts it.", "", ByReload},
-		{"listeners.proxyProtocol", "true or false", "Expect a header of the PROXY protocol (version 1 or 2) on every TCP connection to these listeners. It names the client only if the connection comes from trustedProxies. Destination port 443 counts as https.", "", ByReload},
-		{"proxy.mode", "external, managed", "external: systemd runs the proxy (headgate-proxy.service). managed: the daemon starts and supervises it, for development and tests.", "", ByRestart},
-		{"proxy.stopWithDaemon", "true or false", "managed only: stop the proxy when the daemon stops. Otherwise the proxy keeps serving, and the next daemon takes it over.", "", ByRestart},
-		{"proxy.binary", "absolute path", "The nginx or OpenResty to run. Empty: OpenResty if it is installed, else nginx. If the other one is installed later, the running one is kept until the next boot. A change also needs a restart of headgate-proxy.", "/usr/sbin/nginx", ByRestart},
-		{"proxy.modules", "list of absolute paths", "Dynamic modules to load, ndk before lua; empty: detected.", "[/usr/lib/nginx/modules/ndk_http_module.so, /usr/lib/nginx/modules/ngx_http_lua_module.so]", ByRestart},
-		{"proxy.luaPath", "Lua search path", "lua_package_path with lua-resty-core and lua-resty-lrucache; empty: detected.", "/usr/share/lua/5.1/?.lua", ByRestart},
-		{"proxy.luaCPath", "Lua search path", "lua_package_cpath with cjson; empty: detected.", "/usr/lib/x86_64-linux-gnu/lua/5.1/?.so", ByRestart},
-		{"proxy.user", "user name", "User of the proxy's workers when the master runs as root; empty: the distribution's.", "www-data", ByRestart},
-		{"proxy.workerProcesses", "0–1024", "Number of nginx workers; 0 means one per core.", "", ByReload},
-		{"proxy.workerConnections", "64–1048576", "Maximum connections of one worker, to clients and upstreams together.", "", ByReload},
-		{"proxy.stateMemory", "1MiB–16GiB", "Shared memory for the pushed state (routes, endpoints, certificates). 10,000 hosts with 50,000 routes take about 10MiB. It grows automatically when the state needs more, and returns to this size when the proxy is restarted.", "", ByReload},
-		{"proxy.includeDir", "absolute path", "Folder of nginx directives of your own, in its folders main, http, server and location. They are read at the start and by a reload.", "", ByReload},
-		{"proxy.bodySpace", "1MiB–1024GiB", "Disk space in stateDir for request bodies that are incomplete or wait for a backend. A body that does not fit gets 507; other requests are served. A host that uses half of the space leaves the rest to others. Bodies up to 64 KiB are never refused. A body of unknown length counts as 1 MiB at first, and then as it grows. No further large body is accepted while less than a twentieth of the disk is free; with metrics.requests off, that may be the only bound on the sum.", "", ByReload},
-		{"proxy.cacheSpace", "16MiB–1024GiB", "Disk space in stateDir for the response cache. The namespaces that use the cache get equal shares of it. An answer that is larger than a 256th of the space is not stored.", "", ByReload},
-		{"trustedProxies", "list of CIDRs", "Networks whose X-Forwarded-* headers are trusted if useForwardedHeaders is on, and whose PROXY headers are trusted with listeners.proxyProtocol. An empty list trusts nobody.", "[10.0.0.0/8]", ByReload},
-		{"useForwardedHeaders", "true or false", "Trust the X-Forwarded-* headers of trustedProxies.", "", ByReload},
-		{"allowedResponseHeaders", "list of header names", "Headers that the annotation custom-headers may set. Paths that ask for another one answer 503.", "[X-Frame-Options, Content-Security-Policy]", ByReload},
-		{"sharedConfigMaps", "list of namespace/name", "ConfigMaps that annotations of every namespace may name. Others can be named only from their own namespace.", "[edge/security-headers]", ByReload},
-		{"errorBackend", "namespace/name", "Service that serves the pages of custom-http-errors for Ingresses without default-backend. Its namespace must be watched.", "edge/error-pages", ByReload},
-		{"sslRedirect", "true or false", "Redirect http to https (308) for hosts with TLS. An annotation can change it for an Ingress.", "", ByReload},
-		{"noTLSRedirectLocations", "list of path prefixes", "Paths that are never redirected to https.", "", ByReload},
-		{"guardLoosePaths", "true or false", "Answer 400 where a path would meet a further check if letter case and a trailing slash did not count: /ADMIN beside a protected /admin. Turn it on for backends that route so, such as Express and ASP.NET. A more specific rule that matches the slash still gets it.", "", ByReload},
-		{"hsts.enabled", "true or false", "Send Strict-Transport-Security on https answers of hosts with TLS, or with a valid defaultCertificate.", "", ByReload},
-		{"hsts.maxAge", "0s–315360000s, whole seconds", "max-age of the header.", "", ByReload},
-		{"hsts.includeSubdomains", "true or false", "Add includeSubDomains to the header.", "", ByReload},
-		{"hsts.preload", "true or false", "Add preload to the header.", "", ByReload},
-		{"modsecurity.block", "true or false", "Refuse the requests that ModSecurity finds on paths with enable-modsecurity, instead of only logging them.", "", ByReload},
-		{"modsecurity.required", "true or false", "Answer 503 on paths with enable-modsecurity if the module or its rules are not installed, instead of serving them uninspected.", "", ByReload},
-		{"geoipDatabase", "absolute path", "Database of countries in the MMDB format, for the countries in an EdgePolicy. A replaced file is picked up. Empty: a policy that names a country closes its routes.", "/var/lib/GeoIP/GeoLite2-Country.mmdb", ByRestart},
-		{"defaultCertificate", "namespace/name", "TLS Secret for names that have no certificate of their own; empty: a self-signed one, generated once and kept in stateDir.", "headgate-system/default-tls", ByRestart},
-		{"maxBodySize", "0–1024GiB", "Largest request body (413 above it); 0 means no limit. An annotation can change it for an Ingress.", "", ByReload},
-		{"httpRouteMaxBodySize", "0–1024GiB", "Largest request body for HTTPRoutes, to which maxBodySize does not apply; 0 means no limit.", "", ByReload},
-		{"clientBodyTimeout", "1s–1h, whole seconds", "Longest pause between two reads of a request body (408 after it). If the body is passed on as it arrives (gRPC, proxy-request-buffering: off), the limit is at least a minute, and at least proxy-read-timeout and proxy-send-timeout.", "", ByReload},
-		{"policies", "list of {use, namespaces}", "EdgePolicies for all Ingresses and routes of some namespaces. use is namespace/name, and needs no shareWith. namespaces may contain *; without any, all are meant. While a policy is missing, these routes are closed.", "[{use: platform/base, namespaces: [team-*]}]", ByReload},
-		{"globalAuth.url", "URL", "Authentication server for every Ingress without auth-url, unless it has enable-global-auth: \"false\"; empty: none. Written as the annotation auth-url.", "http://oauth2-proxy.auth.svc:4180/oauth2/auth", ByReload},
-		{"globalAuth.method", "HTTP method", "As the annotation auth-method, for globalAuth.url.", "GET", ByReload},
-		{"globalAuth.signin", "URL", "As the annotation auth-signin, for globalAuth.url.", "https://auth.example.com/oauth2/start", ByReload},
-		{"globalAuth.signinRedirectParam", "parameter name", "As the annotation auth-signin-redirect-param, for globalAuth.url.", "rd", ByReload},
-		{"globalAuth.responseHeaders", "list of header names", "As the annotation auth-response-headers, for globalAuth.url.", "[X-Auth-Request-User]", ByReload},
-		{"globalAuth.requestRedirect", "text with variables", "As the annotation auth-request-redirect, for globalAuth.url.", "$request_uri", ByReload},
-		{"globalAuth.cacheKey", "text with variables", "As the annotation auth-cache-key, for globalAuth.url.", "$http_authorization$request_uri", ByReload},
-		{"globalAuth.cacheDuration", "statuses and times", "As the annotation auth-cache-duration, for globalAuth.url.", "200 202 401 5m", ByReload},
-		{"globalAuth.alwaysSetCookie", "true or false", "As the annotation auth-always-set-cookie, for globalAuth.url.", "", ByReload},
-		{"globalAuth.snippet", "proxy_set_header directives", "As the annotation auth-snippet, for globalAuth.url.", "", ByReload},
-		{"noAuthLocations", "list of path prefixes", "Rules whose path begins with one of these need no authentication (auth-url, auth-type, globalAuth). The path of the rule counts, not that of the request.", "", ByReload},
-		{"limitReqStatusCode", "400–599", "Status for requests over limit-rps or limit-rpm.", "", ByReload},
-		{"limitConnStatusCode", "400–599", "Status for requests over limit-connections.", "", ByReload},
-		{"limitScope", "host, group", "Whether each host counts limit-rps and limit-rpm for itself, or all hosts of the group count together. The limits of a policy have a scope of their own.", "", ByReload},
-		{"snippets", "translate, ignore", "Whether configuration-snippet, server-snippet and modsecurity-snippet are translated. An ignored snippet that restricts access closes its paths (503).", "", ByReload},
-		{"globalSnippets.http", "nginx directives", "The map, geo, limit_req_zone and limit_conn_zone directives that snippets refer to, as in http-snippet of ingress-nginx.", "", ByReload},
-		{"globalSnippets.server", "nginx directives", "Translated as part of the server-snippet of every Ingress.", "", ByReload},
-		{"globalSnippets.location", "nginx directives", "Translated as part of the configuration-snippet of every Ingress.", "", ByReload},
-		{"publish.addresses", "list of IP addresses or DNS names", "Written to status.loadBalancer of every served Ingress.", "[192.0.2.10, edge.example.com]", ByReload},
-		{"publish.clearOnStop", "true or false", "Remove the addresses from the status when the daemon stops. Off by default, so that a restart does not make DNS flap.", "", ByReload},
-		{"publish.httpPort", "0–65535", "Port that clients use for http, if something in front forwards it to another port of a listener; 0 means the port of the listener. Backends get it as X-Forwarded-Port.", "80", ByReload},
-		{"publish.httpsPort", "1–65535", "Port that clients use for https. It appears in redirects, unless it is 443, and in X-Forwarded-Port. If a listener has this port, each listener reports its own.", "", ByReload},
-		{"upstreams.allowLoopback", "true or false", "Allow upstream addresses in 127.0.0.0/8 and ::1. Only for development.", "", ByReload},
-		{"upstreams.allow", "list of CIDRs", "Upstream addresses that are allowed even if a built-in rule or upstreams.deny refuses them.", "[169.254.10.0/24]", ByReload},
-		{"upstreams.deny", "list of CIDRs", "Upstream addresses to refuse, in addition to loopback, link-local and multicast addresses, the VIPs, the addresses of this host and of the API server, and the gateway's ports on other edge hosts.", "[10.96.0.0/12]", ByReload},
-		{"upstreams.requireReferenceGrants", "true or false",
-			"Require a ReferenceGrant when an ExternalName Service, or a URL such as auth-url, names a Service of another namespace. " +
-				"Apply the output of headgate rbac again before you turn this on.", "true", ByRestart},
-		{"upstreams.loadBalance", "round_robin, least_conn, p2c, ewma, random", "How an endpoint is picked. The annotation load-balance of a Service or Ingress takes precedence.", "", ByReload},
-		{"upstreams.serviceUpstream", "true or false", "Send requests to the addresses of Services instead of their endpoints (service-upstream).", "", ByReload},
-		{"upstreams.connectTimeout", "1ms–1h", "Longest time to connect to an endpoint (proxy-connect-timeout).", "", ByReload},
-		{"upstreams.sendTimeout", "1ms–576h", "Longest pause between two writes of a request to an endpoint (proxy-send-timeout).", "", ByReload},
-		{"upstreams.readTimeout", "1ms–576h", "Longest pause between two reads of an answer from an endpoint (proxy-read-timeout).", "", ByReload},
-		{"upstreams.strictAnswers", "true or false", "Refuse answers that nginx would pass on without framing: a status below 200 that nobody asked for gets 502, and after an answer that is not HTTP the connection is closed. Turn it on if a proxy or CDN in front shares HTTP/1.1 connections among tenants who do not trust each other. It costs about 2 % of CPU.", "", ByReload},
-		{"upstreams.nextUpstream", "conditions of proxy_next_upstream", "When a request is sent to another endpoint (proxy-next-upstream); off means never.", "error timeout http_502", ByReload},
-		{"upstreams.nextUpstreamTries", "0–100", "Maximum number of endpoints that a request is sent to; 0 means all (proxy-next-upstream-tries).", "", ByReload},
-		{"upstreams.nextUpstreamTimeout", "0s–1h", "How long after its start a request may still be sent to another endpoint; 0s means no limit (proxy-next-upstream-timeout).", "", ByReload},
-		{"upstreams.retryBudget", "1%–100%, or off", "Maximum number of retries per hundred requests to an upstream; a few per second are always allowed. A Service can override it (headgate.io/retry-budget).", "", ByReload},
-		{"upstreams.retryNonIdempotent", "true or false", "Add non_idempotent to upstreams.nextUpstream: POST, LOCK and PATCH may reach two endpoints.", "", ByReload},
-		{"upstreams.eject", "true or false", "Passive health checks: an endpoint that fails several times in a row gets no requests for a while. A Service can override this (headgate.io/eject) and the next three keys.", "", ByReload},
-		{"upstreams.ejectFailures", "1–1000", "Number of failures in a row after which an endpoint is ejected.", "", ByReload},
-		{"upstreams.ejectTime", "100ms–1h", "Length of the first ejection of an endpoint; each further one is twice as long.", "", ByReload},
-		{"upstreams.ejectMaxTime", "ejectTime–24h", "Longest ejection of an endpoint.", "", ByReload},
-		{"reach.mode", "auto, pod, nodeport, service", "Where requests are sent. auto: to pods where they answer, otherwise to the NodePort. pod: always to pods. nodeport: to the NodePort of nodes. service: to the ClusterIP, for hosts that are nodes or run kube-proxy. A Service can override it (headgate.io/reach).", "", ByReload},
-		{"reach.routes", "true or false", "Let the VIP process add routes to the pods of nodes that this host has no route to. Routes that others made are never changed.", "", ByRestart},
-		{"reach.vxlan", "true or false", "Join flannel's VXLAN to reach nodes that are behind a router. Needs reach.routes.", "", ByReload},
-		{"reach.vxlanPort", "1–65535", "UDP port of flannel's VXLAN (Backend.Port in its net-conf.json).", "", ByReload},
-		{"reach.podCIDRs", "list of networks", "The pod networks of the cluster: no route is added to anything else. Empty: whatever the cluster assigns to its nodes, unless this host uses it otherwise.", "[10.244.0.0/16]", ByReload},
-		{"reach.watchNodes", "true or false", "Notice within 5 s that a node on the same link has died. This costs up to one ARP request or neighbor solicitation per second for each node with served pods: turn it off if the switch limits their rate.", "", ByReload},
-		{"reach.probeInterval", "100ms–10m", "Time between two TCP probes of a node's pods. While a result is in doubt, probes follow each other faster.", "", ByRestart},
-		{"reach.connectTimeout", "10ms–1m", "How long a connection to a pod or NodePort may take before a new one is tried. After 8 of these, upstreams.connectTimeout applies. Raise it if a round trip to the nodes takes more than 100 ms.", "", ByReload},
-		{"reach.drain", "100ms–24h", "How long a route stays after the last endpoint behind it has left the upstreams, so that running requests can end.", "", ByReload},
-		{"status.enabled", "true or false", "Write status and Events to the cluster. Of the hosts that share the Lease, one does it.", "", ByRestart},
-		{"status.leaseNamespace", "namespace", "Namespace of the Lease that elects the writer. Its Gateways keep delegated hosts against older Ingresses.", "", ByRestart},
-		{"status.leaseName", "name", "Name of that Lease.", "", ByRestart},
-		{"dns.servers", "list of address or address:port", "Servers that resolve the names of ExternalName Services; empty: those of /etc/resolv.conf.", "[10.0.0.53]", ByRestart},
-		{"healthChecks.concurrency", "1–65536", "Maximum number of active health checks that run at the same time for one namespace; all namespaces together can have twice as many. If all of them wait for time-outs, further checks are late (headgate_health_late_seconds).", "", ByRestart},
-		{"lossGuard.share", "1–100", "Percentage of routes, endpoints, services or secrets that must disappear, while the connection to the source is unstable, before the loss is doubted. The old objects are then still served, and headgate status reports it.", "", ByReload},
-		{"lossGuard.minimum", "1–1000000", "A loss of fewer objects than this is never doubted.", "", ByReload},
-		{"lossGuard.window", "100ms–10m", "Period in which that many objects must disappear.", "", ByReload},
-		{"lossGuard.hold", "1s–10m", "Longest time for which the old objects are still served. It ends earlier when they come back, when a complete reading of the source confirms the loss, or with headgate accept. The limit is 10m, because the cluster gives the addresses of old pods to new ones.", "", ByReload},
-		{"lossGuard.maxAge", "0s, or 1m–8760h", "Maximum age of the last successful reading of the source. An older state is still served, but headgate status reports that it is too old. 0s: any age.", "", ByReload},
-		{"metrics.listen", "loopback address:port", "Prometheus metrics, read-only, under /metrics; \"\" turns them off.", "", ByRestart},
-		{"metrics.requests", "true or false", "Count requests by host, Ingress, service, method and status, with their times (headgate_proxy_…). This costs the proxy about 4 % of CPU per request. Nothing is counted if metrics.listen and metrics.remote.listen are empty.", "", ByReload},
-		{"metrics.ingressNginx", "true or false", "Also export metrics under the names of ingress-nginx (nginx_ingress_controller_…), for its dashboards and alerts. This doubles the size of a scrape, and costs requests nothing.", "", ByReload},
-		{"metrics.remote.listen", "address:port", "The metrics of the whole host over https, for callers with a token or a client certificate. Empty: off. headgate scrape-config prints what Prometheus needs.", "192.0.2.11:9789", ByRestart},
-		{"metrics.remote.allow", "list of CIDRs", "The networks that may connect to metrics.remote.listen. Pods often arrive with the address of their node.", "[10.0.0.0/24]", ByReload},
-		{"metrics.remote.certificateFile", "absolute path", "PEM file with the certificate chain of metrics.remote.listen, read for each connection; empty: the self-signed default certificate.", "/etc/headgate/metrics.crt", ByReload},
-		{"metrics.remote.keyFile", "absolute path", "PEM file with the key of that certificate.", "/etc/headgate/metrics.key", ByReload},
-		{"metrics.remote.clientCAFile", "absolute path", "PEM file with the authorities whose client certificates are accepted in place of a token, read for each scrape.", "/etc/headgate/metrics-clients.crt", ByReload},
-		{"accessLog.path", "absolute path", "File of the access log, in an existing folder; empty: no access log. In the built-in formats it never contains queries, cookies or credentials. The proxy reopens it on SIGUSR1.", "/var/log/headgate/access.log", ByReload},
-		{"accessLog.format", "combined, json", "combined: the default format of ingress-nginx, without queries. json: one object per line.", "", ByReload},
-		{"accessLog.template", "text with variables", "A format of your own, in place of accessLog.format, with these [variables](ingress-nginx-compatibility.md#variables). $request and $request_uri contain the query.", "$remote_addr $host $status $request_time", ByReload},
-		{"accessLog.escape", "default, json, none", "How the values in accessLog.template are escaped.", "", ByReload},
-		{"accessLog.skip", "list of patterns", "Request targets that are not logged, written like block.userAgents.", "[/healthz]", ByReload},
-		{"accessLog.disabled", "true or false", "Write no access log although accessLog.path is set.", "", ByReload},
-		{"tracing.endpoint", "http or https URL", "OTLP/HTTP receiver of the spans; a URL without a path gets /v1/traces. Empty: nothing is traced.", "http://127.0.0.1:4318", ByReload},
-		{"tracing.headersFile", "absolute path", "File with headers for the receiver, such as credentials: one 'Name: value' per line. It is read for each export.", "/etc/headgate/otlp-headers", ByReload},
-		{"tracing.caFile", "absolute path", "PEM file with the authorities that verify an https receiver; empty: those of the system.", "/etc/headgate/otlp-ca.pem", ByReload},
-		{"tracing.serviceName", "one line of text", "service.name of the spans.", "", ByReload},
-		{"tracing.operationName", "one line of text", "Name of the span of a request, as in the annotation opentelemetry-operation-name; empty: the method and the path of the rule.", "$request_method $service_name", ByReload},
-		{"tracing.allRoutes", "true or false", "Trace Ingresses without the annotation enable-opentelemetry, and requests that match no route.", "", ByReload},
-		{"tracing.trustIncoming", "true or false", "Continue the trace in the client's traceparent. Otherwise every request begins a new one. An annotation can change it for an Ingress.", "", ByReload},
-		{"tracing.parentBased", "true or false", "Follow the sampled flag of a trusted traceparent instead of tracing.share.", "", ByReload},
-		{"tracing.share", "0%–100%", "Share of the requests that is sampled when they arrive.", "", ByReload},
-		{"tracing.errors", "true or false", "Also export requests that were not sampled and end with a status of 500 or above.", "", ByReload},
-		{"tracing.slow", "0s, or 1ms–1h", "Also export requests that were not sampled and take at least this long, except tunnels such as WebSockets; 0s: none.", "2s", ByReload},
-		{"tracing.maxPerSecond", "1–100000", "Most requests per second, nginx worker and namespace that are exported beyond tracing.share, for each reason: the client's flag, an error, slowness.", "", ByReload},
-		{"tracing.exemplars", "true or false", "While tracing is on, offer /metrics as OpenMetrics, with trace IDs on the buckets of request durations.", "", ByReload},
-		{"tracing.queueSize", "1–262144", "Most requests whose spans wait for the receiver, about 1 KiB each. Further ones are dropped and counted.", "", ByReload},
-		{"tracing.batchSize", "1–4096", "Most requests in one export.", "", ByReload},
-		{"tracing.interval", "10ms–1m", "Time between two exports, unless a batch is full earlier.", "", ByReload},
-		{"tracing.propagateUnsampled", "true or false", "Also give a traceparent to requests that have none and are not sampled, so that backends do not sample them. Each request pays for the header.", "", ByReload},
-		{"loadBalancer.class", "name", "A Service of type LoadBalancer is served if its spec.loadBalancerClass has this value.", "", ByReload},
-		{"loadBalancer.withoutClass", "true or false", "Also serve Services of type LoadBalancer that name no class. Those that have an address from another controller are left alone, unless it is in a pool.", "", ByReload},
-		{"loadBalancer.directReturn", "true or false", "Let the pods of Services with externalTrafficPolicy: Local see the addresses of clients, where the nodes are on a link of all edge hosts; the same on all hosts. `headgate init` turns it on.", "", ByReload},
-		{"loadBalancer.pools", "list of {name, addresses, …}", "Addresses for Services of type LoadBalancer, as CIDRs or ranges; the same on all hosts. Without a pool, no such Service is served; to stop serving those that have an address, write []. Further fields: interface, autoAssign, avoidBuggyIPs, priority, namespaces, namespaceSelectors, serviceSelectors. The first pool needs the roles of headgate rbac. The first namespaceSelectors need the roles and a restart.", "[{name: lan, addresses: [192.0.2.20-192.0.2.29]}]", ByReload},
-		{"loadBalancer.metallbNamespace", "namespace", "Also use the IPAddressPools of MetalLB in this namespace that an L2Advertisement or a [BGPAdvertisement](bgp.md#the-objects-of-metallb) selects.", "metallb-system", ByRestart},
-		{"loadBalancer.perNamespace", "1–65536", "How many Services of one namespace get addresses. Lowering it takes no address away.", "", ByReload},
-		{"reservedPorts", "list of ports", "Ports of the edge host's own programs. An entry of tcp-services or udp-services for such a port is served on the VIPs only, so that the host stays reachable. A Gateway gets no HTTP, HTTPS or TLS listener on it. The ports of headgate are always reserved.", "[22, 9100]", ByReload},
-		{"dashboard.listen", "loopback address:port", "The dashboard and the API; both ask for credentials. \"\" turns the listener off, and port 0 takes a free one. While the port is in use the daemon runs without it.", "", ByRestart},
-		{"dashboard.url", "https URL", "Where a proxy publishes the dashboard. Requests for any other name than this one and loopback are refused.", "https://edge1.example.com", ByReload},
-		{"dashboard.service", "namespace/name", "Service that leads to the dashboard of this host, for an Ingress that publishes it. The host of dashboard.url is then reserved for this namespace.", "headgate-system/dashboard", ByReload},
-		{"dashboard.tokens", "list of {name, role, sha256}", "Tokens for the API, beside those of headgate token create. role is metrics, viewer or admin. sha256 is the hash of a random token of at least 32 characters; shorter ones are refused.", "[{name: terraform, role: admin, sha256: 9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08}]", ByReload},
-		{"acme.email", "email address", "Turns on [certificates from ACME](../howto/certificates.md), and accepts the CA's terms of service. The CA gets this address.", "ops@example.com", ByRestart},
-		{"acme.ca", "letsencrypt, staging or an https URL", "The CA: Let's Encrypt, its staging environment, or the directory of another one. After a change all certificates are ordered again.", "", ByRestart},
-		{"acme.caFile", "absolute path", "PEM file with the root that verifies the CA's own server; empty: the system's.", "/etc/headgate/acme-root.pem", ByRestart},
-		{"acme.profile", "name", "The profile that the CA is asked for; empty: its default. Let's Encrypt's shortlived gives six days.", "shortlived", ByRestart},
-		{"acme.eab.keyID", "text", "External account binding: the key ID that the CA has given you.", "kid-1", ByRestart},
-		{"acme.eab.keyFile", "absolute path", "File with the HMAC key of that binding, in base64url.", "/etc/headgate/acme-eab.key", ByRestart},
-		{"acme.challenge", "http-01, tls-alpn-01, dns-01", "How the CA checks a name: on port 80, on port 443, or in DNS.", "", ByRestart},
-		{"acme.domains", "list of domains", "Hosts at or below these get a certificate without the annotation, unless they name a Secret.", "[example.com]", ByRestart},
-		{"acme.namespaces", "list of namespaces", "So do the hosts of these namespaces.", "[shop]", ByRestart},
-		{"acme.wildcards", "list of wildcards", "The only wildcards that may be ordered. Each also serves the hosts that it covers. They need acme.dns.", "[\"*.apps.example.com\"]", ByRestart},
-		{"acme.ordersPerNamespace", "1–100000", "How many new names one namespace may order in three hours. Renewals do not count.", "", ByRestart},
-		{"acme.secretNamespace", "namespace", "Where account and certificates are stored in a cluster. headgate rbac lets the hosts write all Secrets there, so keep nothing else in it.", "", ByRestart},
-		{"acme.dns.domains", "list of domains", "Names at or below these are checked by dns-01, whatever acme.challenge says.", "[internal.example.com]", ByRestart},
-		{"acme.dns.rfc2136.server", "address:port", "The name server that takes dynamic updates.", "192.0.2.53:53", ByRestart},
-		{"acme.dns.rfc2136.keyName", "name", "The name of its TSIG key.", "headgate", ByRestart},
-		{"acme.dns.rfc2136.keyFile", "absolute path", "File with the secret of that key, in base64.", "/etc/headgate/tsig.key", ByRestart},
-		{"acme.dns.rfc2136.algorithm", "hmac-sha1, -sha224, -sha256, -sha384, -sha512", "The algorithm of that key.", "", ByRestart},
-		{"acme.dns.cloudflareTokenFile", "absolute path", "File with an API token of Cloudflare that has Zone:Read and DNS:Edit.", "/etc/headgate/cloudflare.token", ByRestart},
-		{"acme.dns.hook", "absolute path", "A program that changes DNS. Its arguments are present or cleanup, the name of the TXT record, and its value.", "/etc/headgate/dns-hook", ByRestart},
-		{"webhook.listen", "address:port", "Where the daemon serves the [admission webhook](../howto/admission-webhook.md); \"\" turns it off. It needs kubeconfig. Write the same VIP on all hosts: a host need not hold it to listen on it. Gateways and tcp-services cannot have its port on the hosts' addresses.", "\"192.0.2.10:9443\"", ByRestart},
-		{"webhook.secret", "namespace/name", "The Secret in which headgate webhook install stores the webhook's CA and secret path for all hosts. The registration has the same name.", "", ByRestart},
-		{"webhook.clientCA", "path of a file", "Authorities in PEM. If set, a caller of the webhook needs a client certificate from one of them. The file is read for each connection.", "/etc/headgate/webhook-clients.crt", ByRestart},
-		{"webhook.strictPathTypes", "true or false", "The webhook and headgate lint refuse Ingress paths of type Exact or Prefix with other characters than letters, digits and /._- as ingress-nginx does. It does not change what is served.", "", ByReload},
-		{"gossip.group", "name", "Name of the group of hosts that share VIPs; the same on all members. Hosts of another group are refused. Release 0.2 only knows its former name, gossip.cluster, which still works.", "", ByVIPRestart},
-		{"gossip.host", "name", "Name of this host, unique in the group; empty: the host name, up to its first dot.", "edge1", ByVIPRestart},
-		{"gossip.listen", "address:port", "Address for gossip, TCP and UDP. With 0.0.0.0 or [::], the other hosts are given the address that leads to the first member.", "10.0.0.11:7946", ByVIPRestart},
-		{"gossip.members", "list of address or DNS name, with or without :port", "The hosts of the group. The list may include this host, so that all hosts can have the same list. Empty: there are no other hosts. Release 0.2 only knows its former name, gossip.peers, which still works.", "[10.0.0.11, 10.0.0.12]", ByVIPRestart},
-		{"gossip.keyFile", "absolute path", "File with the secret that all hosts share, mode 0600 or 0640 ('headgate gossip genkey' writes one). It encrypts gossip and authenticates heartbeats. Required with gossip.members.", "", ByVIPRestart},
-		{"gossip.mtu", "1280–9216", "Smallest MTU between the hosts, in bytes; lower it for overlay networks.", "", ByVIPRestart},
-		{"vip.interface", "interface", "Interface for the VIPs.", "eth0", ByVIPRestart},
-		{"vip.addresses", "list of address or address/prefix", "VIPs. Each one has its own owner; among hosts with the same priority they are spread. With a prefix length, such as 203.0.113.10/29, a VIP brings the route to its network, and the interface needs no other address there. Without one, the host needs an address in that network. Addresses that should move together go into vip.groups.", "[192.0.2.10, \"2001:db8::10\"]", ByVIPRestart},
-		{"vip.groups", "list of {name, addresses, interface, priority, nopreempt, preemptDelay}", "VIPs of several addresses that move together, or that need other settings. What an entry leaves out is taken from vip. An entry must have the same name on all hosts.", "[{name: web, addresses: [192.0.2.11, \"2001:db8::11\"], priority: 150}]", ByVIPRestart},
-		{"vip.routed", "list of {to, via}", "Blocks of service addresses that the router sends to a VIP. Their addresses move with that VIP, and are not announced. The same on all hosts.", "[{to: 198.51.100.0/28, via: 192.0.2.10}]", ByVIPRestart},
-		{"vip.priority", "1–254", "The ready host with the highest priority owns a VIP.", "", ByVIPRestart},
-		{"vip.nopreempt", "true or false", "Leave a VIP where it is when a host with a higher priority comes back.", "", ByVIPRestart},
-		{"vip.preemptDelay", "0s–1h", "How long a better host must be ready before it gets the VIP back. The move refuses no connection.", "", ByVIPRestart},
-		{"vip.listen", "address:port", "Address for heartbeats of the other hosts, TCP and UDP. With 0.0.0.0 or [::], the address that gossip announces is used.", "", ByVIPRestart},
-		{"vip.heartbeat", "0s, or 10ms–10s", "Time between two heartbeats. 0s: 50ms under a real-time scheduler, else 100ms.", "", ByVIPRestart},
-		{"vip.misses", "2–100", "Number of missed heartbeats after which a host counts as silent.", "", ByVIPRestart},
-		{"vip.linkHeartbeat", "true or false", "Also send heartbeats as Ethernet broadcasts on the VIPs' interfaces (EtherType 0x88B5). Firewalls and lost IP addresses do not stop them.", "", ByVIPRestart},
-		{"vip.realtime", "true or false", "Run the VIP process under SCHED_RR, so that a busy host is not taken for a dead one. If that is not permitted, the process logs it and runs without.", "", ByVIPRestart},
-		{"vip.proxyTimeout", "20ms–10s", "Time without an answer after which the proxy counts as hung and its VIPs move. A pause that is 25ms shorter is always tolerated. It is ten times as long while its workers get no CPU.", "", ByVIPRestart},
-		{"vip.keepFlows", "0s–24h", "How long open connections continue through the old owner after a planned move, if the kernel supports it; 0s: they are cut.", "", ByVIPRestart},
-		{"vip.flowPort", "0–65535", "TCP port on which the hosts copy the connections of TCP and UDP services to each other, and UDP port of their tunnel with BGP; the same on all hosts. 0: neither, and a failover cuts some connections.", "", ByVIPRestart},
-		{"vip.snat", "auto, vip or host", "Source address that pods see of connections that the kernel forwards. vip: the address that the client connected to; connections survive a failover, but the nodes must route that address to its owner. host: an address of this host; a failover cuts them. auto: vip if that address is in a network of the interface towards the pod, else host.", "", ByVIPRestart},
-		{"vip.notify", "list: program and arguments", "Program to run at each change of state, without a shell. It gets four more arguments, as from keepalived: INSTANCE, the VIP's name, MASTER, BACKUP, FAULT or STOP, and the priority.", "[/usr/local/bin/vip-changed]", ByVIPRestart},
-		{"vip.metricsListen", "loopback address:port", "Prometheus metrics of the VIP process, under /metrics; \"\" turns them off.", "", ByVIPRestart},
-		{"bgp.asn", "1–4294967294", "The ASN of this host in its [BGP](bgp.md) sessions, unless a peer has a localASN.", "64512", ByReload},
-		{"bgp.routerID", "IPv4 address", "The BGP identifier, which must differ between hosts; empty: an IPv4 address of the interface towards the peer, or one made from the host's name.", "10.0.0.11", ByReload},
-		{"bgp.peers", "list of {address, asn, …}", "The [routers](bgp.md#peers). A reload only restarts the sessions of peers that have changed.", "[{address: 10.0.0.1, asn: 64500, bfd: true}]", ByReload},
-		{"bgp.advertisements", "list of {vips, pools, from, …}", "The [VIPs and pools that are announced by BGP](bgp.md#advertisements), from all healthy hosts or from their owner. All others are announced by ARP. Changing that for a configured VIP needs a restart of headgate-vip.", "[{from: all}]", ByReload},
-		{"pluginDir", "absolute path", "Folder of Lua plugins, one file NAME.lua for each. Changes of the files are served at once. It need not exist.", "", ByRestart},
-		{"stateDir", "absolute path", "Files that must survive a reboot: the state log, the default certificate, first-seen times and last good versions of manifests.", "", ByRestart},
-		{"runtimeDir", "absolute path, at most 80 bytes", "Sockets, nginx.conf, pid and temporary files.", "", ByRestart},
-		{"log.level", "debug, info, warn, error", "Lowest level that is logged.", "", ByReload},
-		{"log.format", "text, json, journal", "Format of log lines; journal writes structured fields to systemd's journal.", "", ByRestart},
-		{"reconcile.window", "1ms–1s", "Changes within this time after the first one are applied together.", "", ByReload},
-		{"reconcile.maxDelay", "window–10s", "Longest time that a change waits while others follow.", "", ByReload},
+// descriptions holds the comments of the fields by key, since a program cannot read its own comments.
+//
+//go:embed descriptions.gen.json
+var descriptions []byte
+
+// Description returns what the key means, in a few sentences of Markdown.
+func (k Key) Description() string {
+	var byKey map[string]string
+	_ = json.Unmarshal(descriptions, &byKey) // a test checks the file
+	return byKey[k.Name]
+}
+
+// in returns the key's field in c.
+func (k Key) in(c *Config) reflect.Value { return reflect.ValueOf(c).Elem().FieldByIndex(k.index) }
+
+//nolint:gochecknoglobals // the tags are parsed once, and the result never changes
+var declared = sync.OnceValue(func() []Key { return keysOf(reflect.TypeFor[Config](), Key{}) })
+
+// keysOf returns the keys of a section and of the sections in it. parent has the section's name, index and perHost.
+func keysOf(section reflect.Type, parent Key) []Key {
+	var keys []Key
+	for f := range section.Fields() {
+		name := f.Tag.Get("mapstructure")
+		k := Key{
+			Name:    strings.TrimPrefix(parent.Name+"."+name, "."),
+			index:   slices.Concat(parent.index, f.Index),
+			perHost: parent.perHost || f.Tag.Get("perHost") == "true",
+		}
+		switch {
+		case name == notAKey || strings.HasPrefix(f.Name, "Former"): // see renamed.go
+		case isSection(f.Type):
+			keys = append(keys, keysOf(f.Type, k)...)
+		default:
+			keys = append(keys, withTags(k, f))
+		}
 	}
+	return keys
+}
+
+func withTags(k Key, f reflect.StructField) Key {
+	k.Values = cmp.Or(f.Tag.Get("values"), f.Tag.Get("range"), f.Tag.Get("enum"))
+	if f.Type.Kind() == reflect.Bool {
+		k.Values = "true or false"
+	} else if f.Tag.Get("annotation") != "" {
+		k.Values = annotationValues(f.Type)
+	}
+	k.Example = f.Tag.Get("example")
+	k.Change = cmp.Or(Change(f.Tag.Get("change")), ByReload)
+	k.show = f.Tag.Get("show")
+	k.defaultValue = tagValue(f, f.Tag.Get("default"))
+	if bounds, found := f.Tag.Lookup("range"); found {
+		low, high, _ := strings.Cut(bounds, "–")
+		k.low = tagValue(f, low)
+		k.high = tagValue(f, high)
+	}
+	if allowed, found := f.Tag.Lookup("enum"); found {
+		k.enum = splitList(allowed)
+	}
+	return k
+}
+
+// tagValue parses text as a value of the field's type. A mistake in a tag is a bug, which any test of this package reveals.
+func tagValue(f reflect.StructField, text string) reflect.Value {
+	value := reflect.New(f.Type).Elem()
+	if text == "" {
+		return value
+	}
+	texts := []string{text}
+	if f.Type.Kind() == reflect.Slice {
+		texts = splitList(text)
+	}
+	if err := setValue(value, texts); err != nil {
+		panic(fmt.Sprintf("config: a tag of the field %s is invalid: %v", f.Name, err))
+	}
+	return value
+}
+
+// Highest returns the upper bound of a key that has a range.
+func Highest(key string) int { return int(keyNamed(key).high.Int()) }
+
+// keyNamed returns the zero Key for an unknown name.
+func keyNamed(name string) Key {
+	for _, k := range declared() {
+		if k.Name == name {
+			return k
+		}
+	}
+	return Key{}
+}
+
+func keyNames() []string {
+	var names []string
+	for _, k := range declared() {
+		names = append(names, k.Name)
+	}
+	return names
 }

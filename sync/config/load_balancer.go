@@ -12,12 +12,29 @@ import (
 
 // LoadBalancer says which Services of type LoadBalancer are served, and at which addresses.
 type LoadBalancer struct {
-	Class            string `mapstructure:"class"`
-	WithoutClass     bool   `mapstructure:"withoutClass"`
-	DirectReturn     bool   `mapstructure:"directReturn"`
-	Pools            []Pool `mapstructure:"pools"` // nil if the key is not written
-	MetalLBNamespace string `mapstructure:"metallbNamespace"`
-	PerNamespace     int    `mapstructure:"perNamespace"`
+	// A Service of type LoadBalancer is served if its spec.loadBalancerClass has this value.
+	Class string `mapstructure:"class" default:"headgate.io/load-balancer" values:"name" show:"plain"`
+
+	// Also serve Services of type LoadBalancer that name no class. Those that have an address from another controller are left alone,
+	// unless it is in a pool.
+	WithoutClass bool `mapstructure:"withoutClass"`
+
+	// Let the pods of Services with externalTrafficPolicy: Local see the addresses of clients, where the nodes are on a link of all edge
+	// hosts; the same on all hosts. `headgate init` turns it on.
+	DirectReturn bool `mapstructure:"directReturn"`
+
+	// Addresses for Services of type LoadBalancer, as CIDRs or ranges; the same on all hosts. Without a pool, no such Service is served;
+	// to stop serving those that have an address, write []. Further fields: interface, autoAssign, avoidBuggyIPs, priority, namespaces,
+	// namespaceSelectors, serviceSelectors. The first pool needs the roles of headgate rbac. The first namespaceSelectors need the roles
+	// and a restart.
+	Pools []Pool `mapstructure:"pools" values:"list of {name, addresses, …}" example:"[{name: lan, addresses: [192.0.2.20-192.0.2.29]}]" show:"plain"` // nil if the key is not written
+
+	// Also use the IPAddressPools of MetalLB in this namespace that an L2Advertisement or a
+	// [BGPAdvertisement](bgp.md#the-objects-of-metallb) selects.
+	MetalLBNamespace string `mapstructure:"metallbNamespace" values:"namespace" example:"metallb-system" change:"restart" show:"plain"`
+
+	// How many Services of one namespace get addresses. Lowering it takes no address away.
+	PerNamespace int `mapstructure:"perNamespace" default:"1000" range:"1–65536"`
 }
 
 // Pool is an ipam.Pool as it is written.
@@ -65,7 +82,6 @@ var loadBalancerClass = regexp.MustCompile(`^([a-z0-9.-]+/)?[A-Za-z0-9][\w.-]*$`
 func (v *checker) loadBalancer(c *Config) {
 	l := &c.LoadBalancer
 	v.match("loadBalancer.class", l.Class, loadBalancerClass, "a class: write one such as headgate.io/load-balancer")
-	within(v, "loadBalancer.perNamespace", l.PerNamespace, 1, 65536)
 	if name := l.MetalLBNamespace; name != "" {
 		v.match("loadBalancer.metallbNamespace", name, dnsLabel, "a namespace: write one such as metallb-system")
 		if len(c.Namespaces) > 0 && !slices.Contains(c.Namespaces, name) {

@@ -8,19 +8,38 @@ import (
 // Metrics says where Prometheus metrics are served; an empty Listen turns the listener on loopback off. Requests reports whether the
 // proxy counts requests for them.
 type Metrics struct {
-	Listen       string        `mapstructure:"listen"`
-	Requests     bool          `mapstructure:"requests"`
-	IngressNginx bool          `mapstructure:"ingressNginx"`
-	Remote       RemoteMetrics `mapstructure:"remote"`
+	// Prometheus metrics, read-only, under /metrics; "" turns them off.
+	Listen string `mapstructure:"listen" default:"127.0.0.1:9790" values:"loopback address:port" change:"restart" show:"plain" perHost:"true"`
+
+	// Count requests by host, Ingress, service, method and status, with their times (headgate_proxy_…). This costs the proxy about 4 %
+	// of CPU per request. Nothing is counted if metrics.listen and metrics.remote.listen are empty.
+	Requests bool `mapstructure:"requests" default:"true"`
+
+	// Also export metrics under the names of ingress-nginx (nginx_ingress_controller_…), for its dashboards and alerts. This doubles the
+	// size of a scrape, and costs requests nothing.
+	IngressNginx bool `mapstructure:"ingressNginx"`
+
+	Remote RemoteMetrics `mapstructure:"remote"`
 }
 
 // RemoteMetrics is the listener for other machines; an empty Listen turns it off.
 type RemoteMetrics struct {
-	Listen          string         `mapstructure:"listen"`
-	Allow           []netip.Prefix `mapstructure:"allow"`
-	CertificateFile string         `mapstructure:"certificateFile"`
-	KeyFile         string         `mapstructure:"keyFile"`
-	ClientCAFile    string         `mapstructure:"clientCAFile"`
+	// The metrics of the whole host over https, for callers with a token or a client certificate. Empty: off. headgate scrape-config
+	// prints what Prometheus needs.
+	Listen string `mapstructure:"listen" values:"address:port" example:"192.0.2.11:9789" change:"restart" show:"plain" perHost:"true"`
+
+	// The networks that may connect to metrics.remote.listen. Pods often arrive with the address of their node.
+	Allow []netip.Prefix `mapstructure:"allow" values:"list of CIDRs" example:"[10.0.0.0/24]" show:"plain"`
+
+	// PEM file with the certificate chain of metrics.remote.listen, read for each connection; empty: the self-signed default
+	// certificate.
+	CertificateFile string `mapstructure:"certificateFile" values:"absolute path" example:"/etc/headgate/metrics.crt" show:"plain"`
+
+	// PEM file with the key of that certificate.
+	KeyFile string `mapstructure:"keyFile" values:"absolute path" example:"/etc/headgate/metrics.key" show:"plain"`
+
+	// PEM file with the authorities whose client certificates are accepted in place of a token, read for each scrape.
+	ClientCAFile string `mapstructure:"clientCAFile" values:"absolute path" example:"/etc/headgate/metrics-clients.crt" show:"plain"`
 }
 
 // CountsRequests reports whether requests are to be counted, and a listener serves the counts.

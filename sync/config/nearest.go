@@ -6,14 +6,6 @@ import (
 	"headgate/gateway/spelling"
 )
 
-func keyNames() []string {
-	names := make([]string, 0, len(Keys()))
-	for _, k := range Keys() {
-		names = append(names, k.Name)
-	}
-	return names
-}
-
 // hint gives ": did you mean …?" when one of the candidates is near, else "".
 func hint(word string, candidates []string) string {
 	best, distance := "", len(word)/3+1

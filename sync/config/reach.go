@@ -2,35 +2,41 @@ package config
 
 import (
 	"net/netip"
-	"time"
 
 	"headgate/gateway/model"
 )
 
 // Reach says how this host gets to the pods.
 type Reach struct {
-	Mode           model.ReachMode `mapstructure:"mode"`
-	Routes         bool            `mapstructure:"routes"`
-	VXLAN          bool            `mapstructure:"vxlan"`
-	VXLANPort      int             `mapstructure:"vxlanPort"`
-	PodCIDRs       []netip.Prefix  `mapstructure:"podCIDRs"`
-	WatchNodes     bool            `mapstructure:"watchNodes"`
-	ProbeInterval  Duration        `mapstructure:"probeInterval"`
-	ConnectTimeout Duration        `mapstructure:"connectTimeout"`
-	Drain          Duration        `mapstructure:"drain"`
-}
+	// Where requests are sent. auto: to pods where they answer, otherwise to the NodePort. pod: always to pods. nodeport: to the
+	// NodePort of nodes. service: to the ClusterIP, for hosts that are nodes or run kube-proxy. A Service can override it
+	// (headgate.io/reach).
+	Mode model.ReachMode `mapstructure:"mode" default:"auto" enum:"auto, pod, nodeport, service" show:"plain"`
 
-func defaultReach() Reach {
-	return Reach{
-		Mode: model.ReachAuto, Routes: true, VXLAN: true, VXLANPort: 8472, WatchNodes: true, ProbeInterval: Duration(10 * time.Second),
-		ConnectTimeout: Duration(500 * time.Millisecond), Drain: Duration(time.Minute),
-	}
-}
+	// Let the VIP process add routes to the pods of nodes that this host has no route to. Routes that others made are never changed.
+	Routes bool `mapstructure:"routes" default:"true" change:"restart"`
 
-func (v *checker) reach(r *Reach) {
-	oneOf(v, "reach.mode", r.Mode, model.ReachModes()...)
-	within(v, "reach.vxlanPort", r.VXLANPort, 1, 65535)
-	within(v, "reach.probeInterval", r.ProbeInterval, Duration(100*time.Millisecond), Duration(10*time.Minute))
-	within(v, "reach.connectTimeout", r.ConnectTimeout, Duration(10*time.Millisecond), Duration(time.Minute))
-	within(v, "reach.drain", r.Drain, Duration(100*time.Millisecond), Duration(24*time.Hour))
+	// Join flannel's VXLAN to reach nodes that are behind a router. Needs reach.routes.
+	VXLAN bool `mapstructure:"vxlan" default:"true"`
+
+	// UDP port of flannel's VXLAN (Backend.Port in its net-conf.json).
+	VXLANPort int `mapstructure:"vxlanPort" default:"8472" range:"1–65535"`
+
+	// The pod networks of the cluster: no route is added to anything else. Empty: whatever the cluster assigns to its nodes, unless this
+	// host uses it otherwise.
+	PodCIDRs []netip.Prefix `mapstructure:"podCIDRs" values:"list of networks" example:"[10.244.0.0/16]" show:"plain"`
+
+	// Notice within 5 s that a node on the same link has died. This costs up to one ARP request or neighbor solicitation per second for
+	// each node with served pods: turn it off if the switch limits their rate.
+	WatchNodes bool `mapstructure:"watchNodes" default:"true"`
+
+	// Time between two TCP probes of a node's pods. While a result is in doubt, probes follow each other faster.
+	ProbeInterval Duration `mapstructure:"probeInterval" default:"10s" range:"100ms–10m" change:"restart"`
+
+	// How long a connection to a pod or NodePort may take before a new one is tried. After 8 of these, upstreams.connectTimeout applies.
+	// Raise it if a round trip to the nodes takes more than 100 ms.
+	ConnectTimeout Duration `mapstructure:"connectTimeout" default:"500ms" range:"10ms–1m"`
+
+	// How long a route stays after the last endpoint behind it has left the upstreams, so that running requests can end.
+	Drain Duration `mapstructure:"drain" default:"60s" range:"100ms–24h"`
 }

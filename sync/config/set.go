@@ -12,8 +12,9 @@ import (
 const notAKey = "-"
 
 // Set gives a key of Keys a value that is written as in the file: the entries of a list, or else one text. Check looks at its range.
-func (c *Config) Set(key string, texts ...string) error {
-	to := field(c, key)
+func (c *Config) Set(key string, texts ...string) error { return setValue(field(c, key), texts) }
+
+func setValue(to reflect.Value, texts []string) error {
 	if to.Kind() != reflect.Slice {
 		return setScalar(to, strings.Join(texts, " "))
 	}

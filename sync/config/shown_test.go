@@ -2,7 +2,6 @@ package config
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
@@ -10,11 +9,6 @@ import (
 )
 
 func TestOnlyHarmlessKeysAreShown(t *testing.T) {
-	for key := range strings.FieldsSeq(harmlessKeys) {
-		if !slices.Contains(keyNames(), key) {
-			t.Errorf("there is no key %s", key)
-		}
-	}
 	for _, key := range keyNames() {
 		c := Default()
 		if Harmless(key) || key == "dashboard.tokens" || key == "vip.routed" || c.Set(key, "https://a.test/?key=hunter2") != nil || key == "vip.notify" {

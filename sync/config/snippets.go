@@ -17,9 +17,14 @@ const (
 
 // GlobalSnippets are the administrator's snippets. They are translated whatever the SnippetMode.
 type GlobalSnippets struct {
-	HTTP     string `mapstructure:"http"`
-	Server   string `mapstructure:"server"`
-	Location string `mapstructure:"location"`
+	// The map, geo, limit_req_zone and limit_conn_zone directives that snippets refer to, as in http-snippet of ingress-nginx.
+	HTTP string `mapstructure:"http" values:"nginx directives"`
+
+	// Translated as part of the server-snippet of every Ingress.
+	Server string `mapstructure:"server" values:"nginx directives"`
+
+	// Translated as part of the configuration-snippet of every Ingress.
+	Location string `mapstructure:"location" values:"nginx directives"`
 }
 
 // snippetErrors refuses what would be lost, or would close every Ingress. It is not part of validate: a ConfigMap's snippets are

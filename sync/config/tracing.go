@@ -13,31 +13,59 @@ import (
 
 // Tracing says which requests are traced, and where their spans go.
 type Tracing struct {
-	Endpoint      string   `mapstructure:"endpoint"`
-	HeadersFile   string   `mapstructure:"headersFile"`
-	CAFile        string   `mapstructure:"caFile"`
-	ServiceName   string   `mapstructure:"serviceName"`
-	OperationName string   `mapstructure:"operationName"`
-	AllRoutes     bool     `mapstructure:"allRoutes"`
-	TrustIncoming bool     `mapstructure:"trustIncoming"`
-	ParentBased   bool     `mapstructure:"parentBased"`
-	Share         string   `mapstructure:"share"`
-	Errors        bool     `mapstructure:"errors"`
-	Slow          Duration `mapstructure:"slow"`
-	MaxPerSecond  int      `mapstructure:"maxPerSecond"`
-	Exemplars     bool     `mapstructure:"exemplars"`
-	QueueSize     int      `mapstructure:"queueSize"`
-	BatchSize     int      `mapstructure:"batchSize"`
-	Interval      Duration `mapstructure:"interval"`
+	// OTLP/HTTP receiver of the spans; a URL without a path gets /v1/traces. Empty: nothing is traced.
+	Endpoint string `mapstructure:"endpoint" values:"http or https URL" example:"http://127.0.0.1:4318" show:"url"`
 
+	// File with headers for the receiver, such as credentials: one 'Name: value' per line. It is read for each export.
+	HeadersFile string `mapstructure:"headersFile" values:"absolute path" example:"/etc/headgate/otlp-headers" show:"plain"`
+
+	// PEM file with the authorities that verify an https receiver; empty: those of the system.
+	CAFile string `mapstructure:"caFile" values:"absolute path" example:"/etc/headgate/otlp-ca.pem" show:"plain"`
+
+	// service.name of the spans.
+	ServiceName string `mapstructure:"serviceName" default:"headgate" values:"one line of text" show:"plain"`
+
+	// Name of the span of a request, as in the annotation opentelemetry-operation-name; empty: the method and the path of the rule.
+	OperationName string `mapstructure:"operationName" values:"one line of text" example:"$request_method $service_name" show:"plain"`
+
+	// Trace Ingresses without the annotation enable-opentelemetry, and requests that match no route.
+	AllRoutes bool `mapstructure:"allRoutes" default:"true"`
+
+	// Continue the trace in the client's traceparent. Otherwise every request begins a new one. An annotation can change it for an
+	// Ingress.
+	TrustIncoming bool `mapstructure:"trustIncoming" default:"true"`
+
+	// Follow the sampled flag of a trusted traceparent instead of tracing.share.
+	ParentBased bool `mapstructure:"parentBased" default:"true"`
+
+	// Share of the requests that is sampled when they arrive.
+	Share string `mapstructure:"share" default:"1%" values:"0%–100%"`
+
+	// Also export requests that were not sampled and end with a status of 500 or above.
+	Errors bool `mapstructure:"errors" default:"true"`
+
+	// Also export requests that were not sampled and take at least this long, except tunnels such as WebSockets; 0s: none.
+	Slow Duration `mapstructure:"slow" values:"0s, or 1ms–1h" example:"2s"`
+
+	// Most requests per second, nginx worker and namespace that are exported beyond tracing.share, for each reason: the client's flag,
+	// an error, slowness.
+	MaxPerSecond int `mapstructure:"maxPerSecond" default:"100" range:"1–100000"`
+
+	// While tracing is on, offer /metrics as OpenMetrics, with trace IDs on the buckets of request durations.
+	Exemplars bool `mapstructure:"exemplars" default:"true"`
+
+	// Most requests whose spans wait for the receiver, about 1 KiB each. Further ones are dropped and counted.
+	QueueSize int `mapstructure:"queueSize" default:"16384" range:"1–262144"`
+
+	// Most requests in one export.
+	BatchSize int `mapstructure:"batchSize" default:"512" range:"1–4096"`
+
+	// Time between two exports, unless a batch is full earlier.
+	Interval Duration `mapstructure:"interval" default:"1s" range:"10ms–1m"`
+
+	// Also give a traceparent to requests that have none and are not sampled, so that backends do not sample them. Each request pays for
+	// the header.
 	PropagateUnsampled bool `mapstructure:"propagateUnsampled"`
-}
-
-func defaultTracing() Tracing {
-	return Tracing{
-		ServiceName: "headgate", AllRoutes: true, TrustIncoming: true, ParentBased: true, Share: "1%", Errors: true, MaxPerSecond: 100,
-		Exemplars: true, QueueSize: 16384, BatchSize: 512, Interval: Duration(time.Second),
-	}
 }
 
 var (
@@ -74,10 +102,6 @@ func (v *checker) tracing(t *Tracing) {
 	if t.Slow != 0 {
 		within(v, "tracing.slow", t.Slow, Duration(time.Millisecond), Duration(time.Hour))
 	}
-	within(v, "tracing.maxPerSecond", t.MaxPerSecond, 1, 100000)
-	within(v, "tracing.queueSize", t.QueueSize, 1, 262144)
-	within(v, "tracing.batchSize", t.BatchSize, 1, 4096)
-	within(v, "tracing.interval", t.Interval, Duration(10*time.Millisecond), Duration(time.Minute))
 }
 
 // collector never quotes the value, which may hold a password.

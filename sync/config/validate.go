@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"headgate/gateway/annotations"
-	"headgate/gateway/model"
 )
 
 // What names may look like. Values that reach nginx.conf (paths, the user) are kept to bytes that mean
@@ -54,9 +53,11 @@ func (v *checker) each(key string, values []string, pattern *regexp.Regexp, want
 	}
 }
 
+const outOfRange = "%v is out of range: write a value from %v to %v"
+
 func within[T int | Size | Duration](v *checker, key string, value, low, high T) {
 	if value < low || value > high {
-		v.fail(key, "%v is out of range: write a value from %v to %v", value, low, high)
+		v.fail(key, outOfRange, value, low, high)
 	}
 }
 
@@ -74,6 +75,7 @@ func oneOf[T ~string](v *checker, key string, value T, allowed ...T) {
 // (port 53 of a name server, absolute manifest paths).
 func validate(c *Config) []*FieldError {
 	v := &checker{}
+	v.declaredValues(c)
 	v.sources(c)
 	v.classes(c)
 	v.compat(&c.Compat.IngressNginx)
@@ -84,10 +86,8 @@ func validate(c *Config) []*FieldError {
 	v.access(c)
 	v.publish(&c.Publish)
 	v.upstreams(&c.Upstreams)
-	v.reach(&c.Reach)
 	v.status(&c.Status)
 	v.dns(&c.DNS)
-	within(v, "healthChecks.concurrency", c.HealthChecks.Concurrency, 1, 65536)
 	v.lossGuard(&c.LossGuard)
 	v.metrics(&c.Metrics)
 	v.remoteMetrics(c)
@@ -101,11 +101,21 @@ func validate(c *Config) []*FieldError {
 	v.loadBalancer(c)
 	v.bgp(c)
 	v.directories(c)
-	oneOf(v, "log.level", c.Log.Level, Debug, Info, Warn, Error)
-	oneOf(v, "log.format", c.Log.Format, Text, JSON, Journal)
-	within(v, "reconcile.window", c.Reconcile.Window, Duration(time.Millisecond), Duration(time.Second))
 	within(v, "reconcile.maxDelay", c.Reconcile.MaxDelay, c.Reconcile.Window, Duration(10*time.Second))
 	return v.errs
+}
+
+// declaredValues checks each key that has a tag range or enum.
+func (v *checker) declaredValues(c *Config) {
+	for _, k := range declared() {
+		value := k.in(c)
+		if k.enum != nil {
+			oneOf(v, k.Name, fmt.Sprint(value), k.enum...)
+		}
+		if k.low.IsValid() && (value.Int() < k.low.Int() || value.Int() > k.high.Int()) {
+			v.fail(k.Name, outOfRange, value, k.low, k.high)
+		}
+	}
 }
 
 func (v *checker) sources(c *Config) {
@@ -180,7 +190,6 @@ func (h Host) lacks(c *Config) []*FieldError {
 }
 
 func (v *checker) proxy(p *Proxy) {
-	oneOf(v, "proxy.mode", p.Mode, External, Managed)
 	if p.StopWithDaemon && p.Mode == External {
 		v.fail("proxy.stopWithDaemon", "true needs proxy.mode managed: an external proxy is stopped by systemd")
 	}
@@ -198,12 +207,7 @@ func (v *checker) proxy(p *Proxy) {
 	if p.User != "" {
 		v.match("proxy.user", p.User, userName, "a user name: write one such as www-data")
 	}
-	within(v, "proxy.workerProcesses", p.WorkerProcesses, 0, 1024)
-	within(v, "proxy.workerConnections", p.WorkerConnections, 64, 1<<20)
-	within(v, "proxy.stateMemory", p.StateMemory, MiB, 16*GiB)
 	v.match("proxy.includeDir", p.IncludeDir, safePath, "an absolute path of letters, digits and ._+-: write one such as /etc/headgate/nginx")
-	within(v, "proxy.bodySpace", p.BodySpace, MiB, 1024*GiB)
-	within(v, "proxy.cacheSpace", p.CacheSpace, 16*MiB, 1024*GiB)
 }
 
 func (v *checker) http(c *Config) {
@@ -224,8 +228,6 @@ func (v *checker) http(c *Config) {
 			v.fail("defaultCertificate", "%q does not name a Secret: write namespace/name", c.DefaultCertificate)
 		}
 	}
-	within(v, "maxBodySize", c.MaxBodySize, 0, 1024*GiB)
-	within(v, "httpRouteMaxBodySize", c.HTTPRouteMaxBodySize, 0, 1024*GiB)
 	within(v, "clientBodyTimeout", c.ClientBodyTimeout, Duration(time.Second), Duration(time.Hour))
 	if time.Duration(c.ClientBodyTimeout)%time.Second != 0 {
 		v.fail("clientBodyTimeout", "%s is not in whole seconds: write one such as 60s", c.ClientBodyTimeout)
@@ -243,27 +245,15 @@ func (v *checker) publish(p *Publish) {
 		}
 		v.match(key, a, dnsName, "an IP address or a DNS name in lower case, without a port: write one such as 192.0.2.10")
 	}
-	within(v, "publish.httpPort", p.HTTPPort, 0, 65535)
-	within(v, "publish.httpsPort", p.HTTPSPort, 1, 65535)
 }
 
 func (v *checker) upstreams(u *Upstreams) {
-	oneOf(v, "upstreams.loadBalance", model.Algorithm(u.LoadBalance),
-		model.RoundRobin, model.LeastConnections, model.PowerOfTwo, model.EWMA, model.Random)
-	const longest = 576 * time.Hour // nginx counts milliseconds in 31 bits
-	within(v, "upstreams.connectTimeout", u.ConnectTimeout, Duration(time.Millisecond), Duration(time.Hour))
-	within(v, "upstreams.sendTimeout", u.SendTimeout, Duration(time.Millisecond), Duration(longest))
-	within(v, "upstreams.readTimeout", u.ReadTimeout, Duration(time.Millisecond), Duration(longest))
 	if _, _, err := annotations.ParseNextUpstream(u.NextUpstream); err != nil {
 		v.fail("upstreams.nextUpstream", "%v", err)
 	}
-	within(v, "upstreams.nextUpstreamTries", u.NextUpstreamTries, 0, 100)
-	within(v, "upstreams.nextUpstreamTimeout", u.NextUpstreamTimeout, 0, Duration(time.Hour))
 	if _, err := annotations.ParseRetryBudget(u.RetryBudget); err != nil {
 		v.fail("upstreams.retryBudget", "%v", err)
 	}
-	within(v, "upstreams.ejectFailures", u.EjectFailures, 1, 1000)
-	within(v, "upstreams.ejectTime", u.EjectTime, Duration(100*time.Millisecond), Duration(time.Hour))
 	within(v, "upstreams.ejectMaxTime", u.EjectMaxTime, u.EjectTime, Duration(24*time.Hour))
 }
 
@@ -281,18 +271,13 @@ func (v *checker) dns(d *DNS) {
 }
 
 func (v *checker) lossGuard(g *LossGuard) {
-	const maxHold, year = 10 * time.Minute, 8760 * time.Hour
-	within(v, "lossGuard.share", g.Share, 1, 100)
-	within(v, "lossGuard.minimum", g.Minimum, 1, 1_000_000)
-	within(v, "lossGuard.window", g.Window, Duration(100*time.Millisecond), Duration(maxHold))
-	within(v, "lossGuard.hold", g.Hold, Duration(time.Second), Duration(maxHold))
+	const year = 8760 * time.Hour
 	if g.MaxAge != 0 {
 		within(v, "lossGuard.maxAge", g.MaxAge, Duration(time.Minute), Duration(year))
 	}
 }
 
 func (v *checker) accessLog(a *AccessLog) {
-	oneOf(v, "accessLog.format", a.Format, Combined, JSONLines)
 	if a.Path != "" {
 		v.match("accessLog.path", a.Path, safePath, "an absolute path of letters, digits and ._+-: write one such as /var/log/headgate/access.log")
 	}

@@ -16,12 +16,26 @@ import (
 
 // Gossip says with whom this host shares VIPs.
 type Gossip struct {
-	Cluster string         `mapstructure:"group"`
-	Host    string         `mapstructure:"host"` // "": see Name
-	Listen  netip.AddrPort `mapstructure:"listen"`
-	Peers   []string       `mapstructure:"members"`
-	KeyFile string         `mapstructure:"keyFile"`
-	MTU     int            `mapstructure:"mtu"` // bytes
+	// Name of the group of hosts that share VIPs; the same on all members. Hosts of another group are refused. Release 0.2 only knows
+	// its former name, gossip.cluster, which still works.
+	Cluster string `mapstructure:"group" default:"headgate" values:"name" change:"restart of headgate-vip" show:"plain"`
+
+	// Name of this host, unique in the group; empty: the host name, up to its first dot.
+	Host string `mapstructure:"host" values:"name" example:"edge1" change:"restart of headgate-vip" show:"plain"`
+
+	// Address for gossip, TCP and UDP. With 0.0.0.0 or [::], the other hosts are given the address that leads to the first member.
+	Listen netip.AddrPort `mapstructure:"listen" default:"0.0.0.0:7946" values:"address:port" example:"10.0.0.11:7946" change:"restart of headgate-vip" show:"plain"`
+
+	// The hosts of the group. The list may include this host, so that all hosts can have the same list. Empty: there are no other hosts.
+	// Release 0.2 only knows its former name, gossip.peers, which still works.
+	Peers []string `mapstructure:"members" values:"list of address or DNS name, with or without :port" example:"[10.0.0.11, 10.0.0.12]" change:"restart of headgate-vip" show:"plain"`
+
+	// File with the secret that all hosts share, mode 0600 or 0640 ('headgate gossip genkey' writes one). It encrypts gossip and
+	// authenticates heartbeats. Required with gossip.members.
+	KeyFile string `mapstructure:"keyFile" default:"/etc/headgate/gossip.key" values:"absolute path" change:"restart of headgate-vip" show:"plain"`
+
+	// Smallest MTU between the hosts, in bytes; lower it for overlay networks.
+	MTU int `mapstructure:"mtu" default:"1500" range:"1280–9216" change:"restart of headgate-vip"`
 
 	// The former names of two keys; see renamed. Load moves their values to the fields above.
 	FormerGroup   string   `mapstructure:"cluster"`
@@ -30,25 +44,70 @@ type Gossip struct {
 
 // VIP says which addresses the hosts share, and how.
 type VIP struct {
-	Interface    string        `mapstructure:"interface"`
-	Addresses    []string      `mapstructure:"addresses"`
-	Groups       []VIPGroup    `mapstructure:"groups"`
-	Routed       []RoutedBlock `mapstructure:"routed"`
-	Priority     int           `mapstructure:"priority"`
-	NoPreempt    bool          `mapstructure:"nopreempt"`
-	PreemptDelay Duration      `mapstructure:"preemptDelay"`
+	// Interface for the VIPs.
+	Interface string `mapstructure:"interface" values:"interface" example:"eth0" change:"restart of headgate-vip" show:"plain" perHost:"true"`
 
-	Listen        netip.AddrPort `mapstructure:"listen"`
-	Heartbeat     Duration       `mapstructure:"heartbeat"` // 0: by the scheduler
-	Misses        int            `mapstructure:"misses"`
-	LinkHeartbeat bool           `mapstructure:"linkHeartbeat"`
-	Realtime      bool           `mapstructure:"realtime"`
-	ProxyTimeout  Duration       `mapstructure:"proxyTimeout"`
-	KeepFlows     Duration       `mapstructure:"keepFlows"` // 0: not kept
-	FlowPort      int            `mapstructure:"flowPort"`  // 0: flows are not copied
-	SNAT          string         `mapstructure:"snat"`
-	Notify        []string       `mapstructure:"notify"`
-	MetricsListen string         `mapstructure:"metricsListen"`
+	// VIPs. Each one has its own owner; among hosts with the same priority they are spread. With a prefix length, such as
+	// 203.0.113.10/29, a VIP brings the route to its network, and the interface needs no other address there. Without one, the host
+	// needs an address in that network. Addresses that should move together go into vip.groups.
+	Addresses []string `mapstructure:"addresses" values:"list of address or address/prefix" example:"[192.0.2.10, \"2001:db8::10\"]" change:"restart of headgate-vip" show:"plain"`
+
+	// VIPs of several addresses that move together, or that need other settings. What an entry leaves out is taken from vip. An entry
+	// must have the same name on all hosts.
+	Groups []VIPGroup `mapstructure:"groups" values:"list of {name, addresses, interface, priority, nopreempt, preemptDelay}" example:"[{name: web, addresses: [192.0.2.11, \"2001:db8::11\"], priority: 150}]" change:"restart of headgate-vip" show:"plain" perHost:"true"`
+
+	// Blocks of service addresses that the router sends to a VIP. Their addresses move with that VIP, and are not announced. The same on
+	// all hosts.
+	Routed []RoutedBlock `mapstructure:"routed" values:"list of {to, via}" example:"[{to: 198.51.100.0/28, via: 192.0.2.10}]" change:"restart of headgate-vip"`
+
+	// The ready host with the highest priority owns a VIP.
+	Priority int `mapstructure:"priority" default:"100" range:"1–254" change:"restart of headgate-vip" perHost:"true"`
+
+	// Leave a VIP where it is when a host with a higher priority comes back.
+	NoPreempt bool `mapstructure:"nopreempt" change:"restart of headgate-vip" perHost:"true"`
+
+	// How long a better host must be ready before it gets the VIP back. The move refuses no connection.
+	PreemptDelay Duration `mapstructure:"preemptDelay" default:"10s" range:"0s–1h" change:"restart of headgate-vip" perHost:"true"`
+
+	// Address for heartbeats of the other hosts, TCP and UDP. With 0.0.0.0 or [::], the address that gossip announces is used.
+	Listen netip.AddrPort `mapstructure:"listen" default:"0.0.0.0:7947" values:"address:port" change:"restart of headgate-vip" show:"plain" perHost:"true"`
+
+	// Time between two heartbeats. 0s: 50ms under a real-time scheduler, else 100ms.
+	Heartbeat Duration `mapstructure:"heartbeat" values:"0s, or 10ms–10s" change:"restart of headgate-vip"`
+
+	// Number of missed heartbeats after which a host counts as silent.
+	Misses int `mapstructure:"misses" default:"3" range:"2–100" change:"restart of headgate-vip"`
+
+	// Also send heartbeats as Ethernet broadcasts on the VIPs' interfaces (EtherType 0x88B5). Firewalls and lost IP addresses do not
+	// stop them.
+	LinkHeartbeat bool `mapstructure:"linkHeartbeat" default:"true" change:"restart of headgate-vip"`
+
+	// Run the VIP process under SCHED_RR, so that a busy host is not taken for a dead one. If that is not permitted, the process logs it
+	// and runs without.
+	Realtime bool `mapstructure:"realtime" default:"true" change:"restart of headgate-vip" perHost:"true"`
+
+	// Time without an answer after which the proxy counts as hung and its VIPs move. A pause that is 25ms shorter is always tolerated.
+	// It is ten times as long while its workers get no CPU.
+	ProxyTimeout Duration `mapstructure:"proxyTimeout" default:"100ms" range:"20ms–10s" change:"restart of headgate-vip"`
+
+	// How long open connections continue through the old owner after a planned move, if the kernel supports it; 0s: they are cut.
+	KeepFlows Duration `mapstructure:"keepFlows" default:"300s" range:"0s–24h" change:"restart of headgate-vip"`
+
+	// TCP port on which the hosts copy the connections of TCP and UDP services to each other, and UDP port of their tunnel with BGP; the
+	// same on all hosts. 0: neither, and a failover cuts some connections.
+	FlowPort int `mapstructure:"flowPort" default:"7948" range:"0–65535" change:"restart of headgate-vip"`
+
+	// Source address that pods see of connections that the kernel forwards. vip: the address that the client connected to; connections
+	// survive a failover, but the nodes must route that address to its owner. host: an address of this host; a failover cuts them. auto:
+	// vip if that address is in a network of the interface towards the pod, else host.
+	SNAT string `mapstructure:"snat" default:"auto" values:"auto, vip or host" change:"restart of headgate-vip" show:"plain"`
+
+	// Program to run at each change of state, without a shell. It gets four more arguments, as from keepalived: INSTANCE, the VIP's
+	// name, MASTER, BACKUP, FAULT or STOP, and the priority.
+	Notify []string `mapstructure:"notify" values:"list: program and arguments" example:"[/usr/local/bin/vip-changed]" change:"restart of headgate-vip" perHost:"true"`
+
+	// Prometheus metrics of the VIP process, under /metrics; "" turns them off.
+	MetricsListen string `mapstructure:"metricsListen" default:"127.0.0.1:9791" values:"loopback address:port" change:"restart of headgate-vip" show:"plain" perHost:"true"`
 }
 
 // The values of VIP.SNAT: the source address that pods see of connections that the kernel forwards.
@@ -66,20 +125,6 @@ type VIPGroup struct {
 	Priority     int      `mapstructure:"priority"`
 	NoPreempt    bool     `mapstructure:"nopreempt"`
 	PreemptDelay Duration `mapstructure:"preemptDelay"`
-}
-
-func defaultGossip() Gossip {
-	return Gossip{
-		Cluster: "headgate", Listen: netip.MustParseAddrPort("0.0.0.0:7946"), KeyFile: "/etc/headgate/gossip.key", MTU: 1500,
-	}
-}
-
-func defaultVIP() VIP {
-	return VIP{
-		Priority: 100, PreemptDelay: Duration(10 * time.Second), Listen: netip.MustParseAddrPort("0.0.0.0:7947"), Misses: 3,
-		LinkHeartbeat: true, Realtime: true, ProxyTimeout: Duration(100 * time.Millisecond), KeepFlows: Duration(5 * time.Minute),
-		MetricsListen: "127.0.0.1:9791", FlowPort: 7948, SNAT: SNATAuto,
-	}
 }
 
 // Name is the name of this host: the one that is set, or the host name up to its first dot.
@@ -212,7 +257,6 @@ func (v *checker) gossip(g *Gossip) {
 		}
 	}
 	v.match("gossip.keyFile", g.KeyFile, safePath, "an absolute path of letters, digits and ._+-: write one such as /etc/headgate/gossip.key")
-	within(v, "gossip.mtu", g.MTU, 1280, 9216)
 }
 
 func (v *checker) port(key string, a netip.AddrPort, standard uint16) {
@@ -223,8 +267,6 @@ func (v *checker) port(key string, a netip.AddrPort, standard uint16) {
 
 func (v *checker) vip(c *Config) {
 	p := &c.VIP
-	within(v, "vip.priority", p.Priority, 1, 254)
-	within(v, "vip.preemptDelay", p.PreemptDelay, 0, Duration(time.Hour))
 	v.port("vip.listen", p.Listen, 7947)
 	if p.Listen == c.Gossip.Listen {
 		v.fail("vip.listen", "%s is gossip.listen already: write another port", p.Listen)
@@ -232,10 +274,6 @@ func (v *checker) vip(c *Config) {
 	if p.Heartbeat != 0 {
 		within(v, "vip.heartbeat", p.Heartbeat, Duration(10*time.Millisecond), Duration(10*time.Second))
 	}
-	within(v, "vip.misses", p.Misses, 2, 100)
-	within(v, "vip.proxyTimeout", p.ProxyTimeout, Duration(20*time.Millisecond), Duration(10*time.Second))
-	within(v, "vip.keepFlows", p.KeepFlows, 0, Duration(24*time.Hour))
-	within(v, "vip.flowPort", p.FlowPort, 0, 65535)
 	if !slices.Contains([]string{SNATAuto, SNATVIP, SNATHost}, p.SNAT) {
 		v.fail("vip.snat", "%q is unknown: write auto, vip or host", p.SNAT)
 	}

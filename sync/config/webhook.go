@@ -8,10 +8,22 @@ import (
 
 // Webhook is the admission webhook; an empty Listen turns it off.
 type Webhook struct {
-	Listen          string `mapstructure:"listen"`
-	Secret          string `mapstructure:"secret"`
-	ClientCA        string `mapstructure:"clientCA"`
-	StrictPathTypes bool   `mapstructure:"strictPathTypes"`
+	// Where the daemon serves the [admission webhook](../howto/admission-webhook.md); "" turns it off. It needs kubeconfig. Write the
+	// same VIP on all hosts: a host need not hold it to listen on it. Gateways and tcp-services cannot have its port on the hosts'
+	// addresses.
+	Listen string `mapstructure:"listen" values:"address:port" example:"\"192.0.2.10:9443\"" change:"restart" show:"plain" perHost:"true"`
+
+	// The Secret in which headgate webhook install stores the webhook's CA and secret path for all hosts. The registration has the same
+	// name.
+	Secret string `mapstructure:"secret" default:"headgate-system/headgate-webhook" values:"namespace/name" change:"restart" show:"plain"`
+
+	// Authorities in PEM. If set, a caller of the webhook needs a client certificate from one of them. The file is read for each
+	// connection.
+	ClientCA string `mapstructure:"clientCA" values:"path of a file" example:"/etc/headgate/webhook-clients.crt" change:"restart" show:"plain" perHost:"true"`
+
+	// The webhook and headgate lint refuse Ingress paths of type Exact or Prefix with other characters than letters, digits and /._- as
+	// ingress-nginx does. It does not change what is served.
+	StrictPathTypes bool `mapstructure:"strictPathTypes" default:"true"`
 }
 
 // Address is Listen, parsed; ok is false while the webhook is off.

@@ -108,7 +108,7 @@ The last column says how to apply a change: 'headgate reload' (systemctl reload 
 |---|---|---|---|---|
 `, "`"+config.DefaultFile+"`")
 	for _, k := range config.Keys() {
-		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s |\n", k.Name, cell(k.Values), code(defaultOf(k.Name)), cell(k.Doc), k.Change)
+		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s |\n", k.Name, cell(k.Values), code(defaultOf(k.Name)), cell(k.Description()), k.Change)
 	}
 	b.WriteString("\n## Examples\n\nKeys whose default value is not a useful example:\n\n```yaml\n")
 	for _, k := range config.Keys() {

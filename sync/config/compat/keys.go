@@ -187,7 +187,8 @@ func backendKeys() []Key {
 		sets("proxy-http-version", "ingressDefaults.proxyHTTPVersion", verbatim),
 		sets("proxy-next-upstream", "upstreams.nextUpstream", verbatim),
 		sets("retry-non-idempotent", "upstreams.retryNonIdempotent", boolean).but("Not for an Ingress with its own proxy-next-upstream."),
-		sets("upstream-keepalive-connections", "upstreamKeepAlive.connections", atMost(config.MaxKeepAliveConnections)).
+		sets("upstream-keepalive-connections", "upstreamKeepAlive.connections",
+			atMost(config.Highest("upstreamKeepAlive.connections"))).
 			but("Counts for each of 64 pools, up to 2048."),
 		sets("upstream-keepalive-requests", "upstreamKeepAlive.requests", verbatim),
 		sets("upstream-keepalive-time", "upstreamKeepAlive.time", duration),

@@ -1,0 +1,82 @@
+package config
+
+import "net/netip"
+
+// Upstreams says which addresses may be proxied to, and how where no annotation says otherwise.
+type Upstreams struct {
+	// Allow upstream addresses in 127.0.0.0/8 and ::1. Only for development.
+	AllowLoopback bool `mapstructure:"allowLoopback"`
+
+	// Upstream addresses that are allowed even if a built-in rule or upstreams.deny refuses them.
+	Allow []netip.Prefix `mapstructure:"allow" values:"list of CIDRs" example:"[169.254.10.0/24]" show:"plain"`
+
+	// Upstream addresses to refuse, in addition to loopback, link-local and multicast addresses, the VIPs, the addresses of this host
+	// and of the API server, and the gateway's ports on other edge hosts.
+	Deny []netip.Prefix `mapstructure:"deny" values:"list of CIDRs" example:"[10.96.0.0/12]" show:"plain"`
+
+	// Require a ReferenceGrant when an ExternalName Service, or a URL such as auth-url, names a Service of another namespace.
+	// Apply the output of headgate rbac again before you turn this on.
+	RequireReferenceGrants bool `mapstructure:"requireReferenceGrants" example:"true" change:"restart"`
+
+	// How an endpoint is picked. The annotation load-balance of a Service or Ingress takes precedence.
+	LoadBalance string `mapstructure:"loadBalance" default:"round_robin" enum:"round_robin, least_conn, p2c, ewma, random" show:"plain"`
+
+	// Send requests to the addresses of Services instead of their endpoints (service-upstream).
+	ServiceUpstream bool `mapstructure:"serviceUpstream"`
+
+	// Longest time to connect to an endpoint (proxy-connect-timeout).
+	ConnectTimeout Duration `mapstructure:"connectTimeout" default:"5s" range:"1ms–1h"`
+
+	// Longest pause between two writes of a request to an endpoint (proxy-send-timeout).
+	SendTimeout Duration `mapstructure:"sendTimeout" default:"60s" range:"1ms–576h"`
+
+	// Longest pause between two reads of an answer from an endpoint (proxy-read-timeout).
+	ReadTimeout Duration `mapstructure:"readTimeout" default:"60s" range:"1ms–576h"`
+
+	// Refuse answers that nginx would pass on without framing: a status below 200 that nobody asked for gets 502, and after an answer
+	// that is not HTTP the connection is closed. Turn it on if a proxy or CDN in front shares HTTP/1.1 connections among tenants who do
+	// not trust each other. It costs about 2 % of CPU.
+	StrictAnswers bool `mapstructure:"strictAnswers"`
+
+	// When a request is sent to another endpoint (proxy-next-upstream); off means never.
+	NextUpstream string `mapstructure:"nextUpstream" default:"error timeout" values:"conditions of proxy_next_upstream" example:"error timeout http_502" show:"plain"`
+
+	// Maximum number of endpoints that a request is sent to; 0 means all (proxy-next-upstream-tries).
+	NextUpstreamTries int `mapstructure:"nextUpstreamTries" default:"3" range:"0–100"`
+
+	// How long after its start a request may still be sent to another endpoint; 0s means no limit (proxy-next-upstream-timeout).
+	NextUpstreamTimeout Duration `mapstructure:"nextUpstreamTimeout" range:"0s–1h"`
+
+	// Maximum number of retries per hundred requests to an upstream; a few per second are always allowed. A Service can override it
+	// (headgate.io/retry-budget).
+	RetryBudget string `mapstructure:"retryBudget" default:"20%" values:"1%–100%, or off"`
+
+	// Add non_idempotent to upstreams.nextUpstream: POST, LOCK and PATCH may reach two endpoints.
+	RetryNonIdempotent bool `mapstructure:"retryNonIdempotent"`
+
+	// Passive health checks: an endpoint that fails several times in a row gets no requests for a while. A Service can override this
+	// (headgate.io/eject) and the next three keys.
+	Eject bool `mapstructure:"eject" default:"true"`
+
+	// Number of failures in a row after which an endpoint is ejected.
+	EjectFailures int `mapstructure:"ejectFailures" default:"3" range:"1–1000"`
+
+	// Length of the first ejection of an endpoint; each further one is twice as long.
+	EjectTime Duration `mapstructure:"ejectTime" default:"5s" range:"100ms–1h"`
+
+	// Longest ejection of an endpoint.
+	EjectMaxTime Duration `mapstructure:"ejectMaxTime" default:"300s" values:"ejectTime–24h"`
+}
+
+// DNS resolves ExternalNames.
+type DNS struct {
+	// Servers that resolve the names of ExternalName Services; empty: those of /etc/resolv.conf.
+	Servers []netip.AddrPort `mapstructure:"servers" values:"list of address or address:port" example:"[10.0.0.53]" change:"restart" show:"plain"`
+}
+
+// HealthChecks says how active health checks are run; what is checked and how, annotations say.
+type HealthChecks struct {
+	// Maximum number of active health checks that run at the same time for one namespace; all namespaces together can have twice as
+	// many. If all of them wait for time-outs, further checks are late (headgate_health_late_seconds).
+	Concurrency int `mapstructure:"concurrency" default:"512" range:"1–65536" change:"restart"`
+}
