@@ -16,18 +16,18 @@ func newAccept() *cobra.Command {
 		Short: "Confirm a mass deletion, and stop serving the old objects",
 		Long: `accept confirms that many objects were deleted on purpose, so that this host stops serving them.
 
-If the cluster or folder suddenly lists far fewer routes or endpoints while the connection to it is unstable, the daemon
-keeps serving the old ones, and 'headgate status' reports DEGRADED (see lossGuard in the configuration). That ends when
-the objects come back, when a complete listing confirms the deletion, after lossGuard.hold, or with this command.
-An empty listing confirms nothing.
+If many routes or endpoints vanish while the connection to the cluster is unstable, the daemon suspects a fault. It
+keeps serving the old objects, and 'headgate status' reports DEGRADED (see lossGuard in the configuration). It stops
+doing so when the objects come back, when a complete and non-empty listing confirms the deletion, when lossGuard.hold
+has passed, or when you run this command.
 
 Each host has its own daemon: run the command on each of them.
 
 Exit codes:
-  0  accepted, or there was no such loss; it is printed
+  0  accepted, or there was no such loss; see the output
   1  the daemon cannot do it; the reason is printed
-  2  the daemon does not answer, or this user has no access to it
-  3  wrong usage or configuration`,
+  2  the daemon does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
 		Example: `  headgate status | head -3
   headgate accept`,
 		Args: cobra.NoArgs,

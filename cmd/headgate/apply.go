@@ -26,8 +26,8 @@ const exitCodesOfChanges = `
 Exit codes:
   0  the proxy serves the change, or there was nothing to change
   1  refused; or stored, but not yet confirmed by the proxy; the reason is printed
-  2  the daemon does not answer, or this user has no access to it
-  3  wrong usage or configuration`
+  2  the daemon does not respond, or this user has no access to it
+  3  invalid usage or configuration`
 
 // changeFlags are those of apply, delete and rollback.
 type changeFlags struct {
@@ -114,14 +114,15 @@ func newApply() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "apply [NAME] -f FILE",
 		Short: "Store a manifest on this host and serve it",
-		Long: `apply sends a file of Kubernetes objects to the daemon of this host, which stores it under NAME, by default the
-name of the file without its extension. It replaces the manifest of that name: objects that the file no longer has are removed.
+		Long: `apply sends a file of Kubernetes objects to the daemon on this host. The daemon stores it under NAME, which defaults
+to the file name without its extension. If a manifest with that name exists, it is replaced, and objects that are
+missing from the new file are removed.
 
 The file is checked as a whole, together with everything else that is served. If it has a mistake, nothing changes.
 Otherwise apply prints what changed, and returns when the proxy serves it. 'headgate rollback' undoes it.
 
-This works beside a cluster or a folder, and without either (standalone in the configuration). Nothing is sent to the
-cluster or to other hosts: run the command on each host.
+You can use apply in addition to a cluster or a folder, or on its own (set standalone in the configuration). Nothing
+is sent to the cluster or to other hosts, so run the command on each host.
 
 A file whose name ends in .lua is a plugin, and is stored under that name. Only root and the daemon's user may change one.` + exitCodesOfChanges,
 		Example: `  headgate apply -f shop.yaml
@@ -181,8 +182,8 @@ func newRollback() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rollback NAME",
 		Short: "Serve an earlier version of an applied manifest",
-		Long: `rollback applies an earlier version of a manifest again, with its Secrets, also after 'headgate delete'. That makes
-a new version, so a second rollback undoes the first. The last 10 versions are kept.` + exitCodesOfChanges,
+		Long: `rollback restores an earlier version of a manifest, including its Secrets. It also works after 'headgate delete'. A
+rollback creates a new version, so a second rollback undoes the first. The last 10 versions are kept.` + exitCodesOfChanges,
 		Example: `  headgate rollback shop
   headgate get shop --history
   headgate rollback shop --to 3`,

@@ -31,10 +31,10 @@ UPSTREAM is namespace/service/port. It ends with # and some letters if several I
 differently. A unique prefix is enough, such as namespace/service.
 
 Exit codes:
-  0  shown
-  1  there is no such upstream, or the proxy does not answer; it is printed
-  2  the daemon does not answer, or this user has no access to it
-  3  wrong usage or configuration`,
+  0  success
+  1  there is no such upstream, or the proxy does not respond; see the output
+  2  the daemon does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
 		Example: `  headgate backends
   headgate backends shop/web
   headgate backends shop/web/80 -o json | jq '.peers[] | select(.ejectedMs > 0)'`,

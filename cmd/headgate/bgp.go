@@ -30,15 +30,15 @@ func newBGPStatus() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the state of each peer, and the routes that this host announces",
-		Long: `status shows the session with each peer, why it is down if it is, and the routes that the peers have been sent.
-DROPS counts the sessions that were lost. BFD shows how soon the router notices the death of this host.
-'headgate vip status' says why an address is not announced.
+		Long: `status shows the BGP session with each peer, and the routes that were sent to it. For a session that is down, it shows
+the reason. DROPS counts lost sessions. BFD is the time that the router needs to detect a failure of this host. To see
+why an address is not announced, run 'headgate vip status'.
 
 Exit codes:
   0  no faults, or BGP is not configured
   1  a session or its BFD is down, or routes cannot be sent; the reason is printed
-  2  the VIP process does not answer, or this user has no access to it
-  3  wrong usage or configuration`,
+  2  the VIP process does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
 		Example: `  headgate bgp status
   headgate bgp status -o json | jq -r '.routes[].prefix'`,
 		Args: cobra.NoArgs,

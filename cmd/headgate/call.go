@@ -15,8 +15,8 @@ const exitCodesOfCalls = `
 Exit codes:
   0  done
   1  the daemon refused; the reason is printed
-  2  the daemon does not answer, or this user has no access to it
-  3  wrong usage or configuration`
+  2  the daemon does not respond, or this user has no access to it
+  3  invalid usage or configuration`
 
 // callAPI sends a request to the daemon of this host. An error has an exit code.
 func callAPI[T any](cmd *cobra.Command, r admin.Request) (answer T, err error) {

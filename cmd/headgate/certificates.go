@@ -19,16 +19,17 @@ const certificateExitCodes = `
 Exit codes:
   0  done
   1  refused; the reason is printed
-  2  the daemon does not answer, or this user has no access to it
-  3  wrong usage or configuration`
+  2  the daemon does not respond, or this user has no access to it
+  3  invalid usage or configuration`
 
 func newCertificates() *cobra.Command {
 	output := textOutput
 	cmd := &cobra.Command{
 		Use:   "certificates",
 		Short: "List the certificates, and renew or revoke those from ACME",
-		Long: `certificates lists the certificates that this host serves, with their names, issuer and end. For those from ACME it shows the next
-renewal. Names that still wait for one, or whose orders fail, come first, with the reason.` + certificateExitCodes,
+		Long: `certificates lists the certificates that this host serves, with their hostnames, issuer and expiry date. For ACME
+certificates, it also shows the next renewal. Hostnames whose certificate is pending or has failed are listed first,
+with the reason.` + certificateExitCodes,
 		Example: `  headgate certificates
   headgate certificates -o json | jq '.items[] | select(.acme.state == "failing")'`,
 		Args: cobra.NoArgs,

@@ -23,7 +23,7 @@ func newCheck() *cobra.Command {
   - privileges, folders and their modes, disk space, limits of open files
   - the kubeconfig and when its credentials expire, the API server with its version and clock, and each permission
   - the manifests, and the name servers
-  - which paths this version closes, because their access control cannot be served
+  - which paths fail closed with this version, because their access control cannot be enforced
 
 'headgate doctor' tests all of this and the network around the host, too.
 
@@ -32,7 +32,7 @@ Nothing is changed, and no secret is shown. Run it as the daemon's user: other u
 Exit codes:
   0  no check failed; there may be warnings
   1  a check failed
-  3  wrong usage`,
+  3  invalid usage`,
 		Example: `  headgate check
   headgate check --config ./headgate.yaml
   headgate check -o json | jq '.lines[] | select(.verdict == "fail")'`,

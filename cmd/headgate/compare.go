@@ -48,10 +48,10 @@ For a line without a host, the objects say which hosts lead to its upstream; oth
 The requests reach your applications, each at least three times, and without a body.
 
 Exit codes:
-  0  the answers are alike
-  1  answers differ
-  2  a gateway or the cluster does not answer, or the comparison was interrupted
-  3  wrong usage, a file that cannot be read, or no request to send`
+  0  the responses match
+  1  the responses differ
+  2  a gateway or the cluster does not respond, or the comparison was interrupted
+  3  invalid usage, a file that cannot be read, or no request to send`
 
 func newCompare() *cobra.Command {
 	f := &compareFlags{output: textOutput}

@@ -17,7 +17,7 @@ A folder of manifests and 'headgate apply' take the same objects without this de
 
 Exit codes:
   0  printed
-  3  wrong usage`,
+  3  invalid usage`,
 		Example: "  headgate crd | kubectl apply -f -",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

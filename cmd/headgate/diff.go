@@ -20,14 +20,15 @@ hosts, paths, upstreams, endpoints and certificates would be added (+), changed 
 reloaded and why, and which problems would appear or disappear. Each detail names the annotation, field or configuration
 key that sets it. Nothing is changed. Of keys, passwords and header values, diff only says that they differ.
 
-The folders take the place of the daemon's cluster or folders; what 'headgate apply' has stored stays.
-Regular expressions are checked by the running proxy. Addresses of ExternalName Services come from the daemon.
+The folders replace the daemon's cluster or folders in the comparison. Manifests stored with 'headgate apply' are
+still included. The running proxy validates regular expressions, and the daemon supplies the addresses of ExternalName
+Services.
 
 Exit codes:
   0  nothing would change
-  1  something would change; it is printed
-  2  the daemon does not answer, or this user has no access to it
-  3  wrong usage or configuration, or a folder that cannot be read`,
+  1  something would change; see the output
+  2  the daemon does not respond, or this user has no access to it
+  3  invalid usage or configuration, or a folder that cannot be read`,
 		Example: `  headgate diff --manifests ./site
   headgate diff --manifests ./site -o json | jq '.reloads'`,
 		Args: cobra.NoArgs,

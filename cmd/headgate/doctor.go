@@ -28,7 +28,7 @@ Run it as root: other users cannot run all checks.
 Exit codes:
   0  no check failed; there may be warnings
   1  a check failed
-  3  wrong usage`,
+  3  invalid usage`,
 		Example: `  headgate doctor
   headgate doctor -o json | jq -r '.lines[] | select(.verdict == "fail") | .message + " -> " + .fix'`,
 	}, check.Doctor)

@@ -19,13 +19,13 @@ func newDrain() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "drain",
 		Short: "Move all VIPs away from this host, for maintenance",
-		Long: `drain moves all VIPs of this host to other hosts, without refusing a connection, and waits until they are there. As long as
-another host can serve them, this host takes none, also after a restart of the VIP process. 'headgate undrain'
-or a reboot ends that.
+		Long: `drain moves all VIPs from this host to other hosts, and waits until they have taken over. No connection is refused. A
+drained host takes a VIP only if no other host can serve it. The host stays drained until you run 'headgate undrain'
+or reboot it, even if the VIP process restarts.
 
-Then it waits until the open connections have ended, for at most --wait, and shows how many are left. Until then
-the new owner forwards them to this host, if the kernel supports it (vip.keepFlows). The host is drained even if some are
-left.` + exitCodesOfVIPCommands,
+drain then waits up to --wait for open connections to close, and prints how many are left. If the kernel supports it,
+the new owner forwards these connections to this host (vip.keepFlows). The host counts as drained even if connections
+are left.` + exitCodesOfVIPCommands,
 		Example: `  headgate drain && systemctl restart headgate-proxy && headgate undrain
   headgate drain --wait 0s`,
 		Args: cobra.NoArgs,

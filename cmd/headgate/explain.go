@@ -31,23 +31,25 @@ func newExplain() *cobra.Command {
 		Long: `explain shows how a request is routed: listener, Gateway, host, rule, Ingress or route, Service, endpoints, certificate and filters.
 If the request gets an error, it shows why, with the known problems of the objects involved. The result comes first.
 
-The running daemon passes the question to the proxy, so the answer is the proxy's own: the request runs through its
-parser and its router, as HTTP/1.1, but is not sent to any backend. With --manifests, explain starts a
-private proxy for the folder, asks it, and stops it again. Nobody else can reach that proxy, and nothing is left behind.
+The result comes from the running proxy, which parses and routes the request as HTTP/1.1 but does not send it to a
+backend. With --manifests, explain starts a temporary proxy for that folder instead. Nobody else can connect to that
+proxy, and it leaves no files behind.
 
-Path and query of the URL are sent as written. A Host header (-H) replaces the host of the URL,
-and a Content-Length counts even without a body. --client matters for trustedProxies and lists of client addresses.
+The path and query are sent exactly as you write them. A Host header (-H) overrides the hostname in the URL, and a
+Content-Length header applies even without a body. --client sets the client IP, which matters for trustedProxies and
+IP allow-lists.
 
-Gateways with different addresses may serve the same host. explain picks one and names the others; --address chooses.
+Several Gateways may serve the same hostname on different addresses. explain picks one and lists the others. Use
+--address to choose.
 
 With tcp://HOST:PORT or udp://HOST:PORT, it shows the service on that port, how it is forwarded, its source ranges and endpoints.
 HOST is resolved if the answer depends on its address. Nothing is sent to the service.
 
 Exit codes:
-  0  a backend answers, or the client is redirected
-  1  the gateway answers with an error, or --manifests could not be served
-  2  the daemon or the proxy does not answer, or this user has no access
-  3  wrong usage or configuration`,
+  0  the request reaches a backend, or is redirected
+  1  the gateway returns an error, or --manifests could not be served
+  2  the daemon or the proxy does not respond, or this user has no access
+  3  invalid usage or configuration`,
 		Example: `  headgate explain https://shop.example.com/cart
   headgate explain http://192.0.2.10/ -H 'Host: shop.example.com' -X POST -H 'Content-Length: 5000000'
   headgate explain https://shop.example.com/ --manifests ./site

@@ -17,17 +17,17 @@ func newGateways() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "gateways [NAMESPACE[/NAME]]",
 		Short: "List the Gateways with their addresses, listeners and routes",
-		Long: `gateways asks the running daemon of this host for the Gateways of its classes, and shows why a listener or a route is not
-served. This host computes that status itself, so the command also works for manifests.
+		Long: `gateways lists the Gateways that this host is responsible for, and shows why a listener or a route is not served. The
+daemon computes this status itself, so the command also works without a cluster.
 
 Routes that are not served come first. Without an argument, the text shows 20 routes of each Gateway. Manifests that name a
 missing class or parent are not listed here: 'headgate status' reports them.
 
 Exit codes:
-  0  shown
+  0  success
   1  there is no such Gateway, or the daemon has not read its source yet
-  2  the daemon does not answer, or this user has no access to it
-  3  wrong usage or configuration`,
+  2  the daemon does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
 		Example: `  headgate gateways
   headgate gateways infra/edge
   headgate gateways -o json | jq '.gateways[].routes[]? | select(.state != "serving")'`,

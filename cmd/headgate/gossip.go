@@ -38,7 +38,7 @@ file to all hosts, and name it in the configuration (gossip.keyFile). An existin
 Exit codes:
   0  written
   1  the file cannot be written
-  3  wrong usage`,
+  3  invalid usage`,
 		Example: `  headgate gossip genkey --out /etc/headgate/gossip.key
   headgate gossip genkey | ssh edge2 'umask 077; cat > /etc/headgate/gossip.key'`,
 		Args: cobra.NoArgs,
@@ -68,9 +68,9 @@ are printed first. A key is shown by its ID, which reveals nothing about it.
 
 Exit codes:
   0  no faults
-  1  there is a fault; it is printed
-  2  the VIP process does not answer, or this user has no access to it
-  3  wrong usage or configuration`,
+  1  there is a fault; see the output
+  2  the VIP process does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
 		Example: `  headgate gossip status
   headgate gossip status -o json | jq '.conditions[] | .kind + " " + .peer + ": " + .message'`,
 		Args: cobra.NoArgs,
@@ -105,9 +105,10 @@ func newGossipRotate() *cobra.Command {
 		Long: `rotate-key creates a new secret and distributes it in three steps: all members accept it, then all use it, then they stop
 accepting the old one. If a member cannot take it, nothing changes. The command prints what each host did.
 
-If a configured member is down, the old secret stays accepted, and that host fetches the new one when it comes back. Then run
-rotate-key --finish. A host that is still down at that time is refused afterwards, and both sides report it. To bring it back, copy
-the file gossip.keyring from the state directory of another host to it, as its gossip.keyFile.
+If a member is down, the other members keep accepting the old secret, and the member fetches the new one when it comes
+back. Then run rotate-key --finish. A host that is still down at that point is rejected afterwards, and both sides
+report it. To bring it back, copy gossip.keyring from another host's state directory, and use it as that host's
+gossip.keyFile.
 
 Each host keeps its secrets in gossip.keyring in its state directory, and ignores gossip.keyFile until somebody
 changes it. A new host needs a copy of that keyring as its gossip.keyFile.
@@ -117,9 +118,9 @@ hosts, remove gossip.keyring, and restart the VIP process.
 
 Exit codes:
   0  the new key is in use on all members
-  1  the key was not rotated, or a host lacks the new one; it is printed
-  2  the VIP process does not answer, or this user has no access to it
-  3  wrong usage or configuration`,
+  1  the key was not rotated, or a host lacks the new one; see the output
+  2  the VIP process does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
 		Example: `  headgate gossip rotate-key
   headgate gossip rotate-key --finish`,
 		Args: cobra.NoArgs,

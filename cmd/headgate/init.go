@@ -151,8 +151,9 @@ func newInit() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "init",
 		Short: "Write the first configuration of this host",
-		Long: `init writes a short, commented configuration. On a terminal it asks for everything that no flag gives; without a terminal it
-lists the missing flags. It overwrites an edited configuration only with --force, and then keeps a backup.
+		Long: `init writes a short configuration file with comments. In a terminal, it prompts for the values that you have not
+passed as flags. Otherwise it lists the missing flags. It overwrites an edited configuration only with --force, and
+keeps a backup.
 
 With a VIP it also creates the group's secret (gossip.key, mode 0640), and prints the 'headgate join' command for the
 next host. That command contains the secret: whoever reads it can take the VIPs.
@@ -165,7 +166,7 @@ standard error. init does not contact the cluster: 'headgate doctor' does.
 Exit codes:
   0  written
   1  not written; the reason is printed
-  3  wrong usage, or an invalid answer`,
+  3  invalid usage, or an invalid answer`,
 		Example: `  headgate init
   headgate init --kubeconfig /etc/headgate/kubeconfig > rbac.yaml
   headgate init --api-server https://10.0.0.1:6443 --token-file /etc/headgate/token --ca /etc/headgate/ca.crt \

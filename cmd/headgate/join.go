@@ -32,16 +32,17 @@ func newJoin() *cobra.Command {
 the VIPs, and its SECRET. Whoever has the string can take the VIPs: treat it as a password. With -, join reads it from standard
 input, so that it does not appear in the list of processes or in the shell's history.
 
-join writes the same files as init, under the same rules. The string does not contain what differs between hosts: --interface and
---kubeconfig (or --api-server with --token-file and --ca, --manifests, or --standalone). On a terminal, join asks for them.
-It does contain the group's BGP routers, without their passwords; --bgp-peer replaces them on a host in another subnet.
+join writes the same files as init. The string does not contain the settings that differ between hosts, so pass
+--interface and a source of objects: --kubeconfig, --api-server with --token-file and --ca, --manifests, or
+--standalone. In a terminal, join prompts for them. The string does contain the group's BGP routers, but not their
+passwords. On a host in another subnet, override them with --bgp-peer.
 
 --show prints the string on a host that is already set up.
 
 Exit codes:
   0  written, or shown
   1  not written; the reason is printed
-  3  wrong usage, or an invalid string or answer`,
+  3  invalid usage, or an invalid string or answer`,
 		Example: `  ssh edge1 headgate join --show | ssh edge2 headgate join - --kubeconfig /etc/headgate/kubeconfig
   headgate join headgate-join-1.… --interface eth0 --kubeconfig /root/headgate.kubeconfig`,
 		Args: cobra.MaximumNArgs(1),

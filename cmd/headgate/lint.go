@@ -33,12 +33,15 @@ func newLint() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "lint [FILE...]",
 		Short: "Check Ingresses, routes, Gateways and policies as the admission webhook would, without a cluster",
-		Long: `lint gives the verdicts of the admission webhook for files and folders of manifests, with file and line. Without a
-file, or for -, it reads standard input. What would be closed or left out is an error. The rest is a warning, and so is
-a Service, Secret, policy or grant that the files do not hold. The objects count as created in the order of the files.
+		Long: `lint validates manifests as the admission webhook would, and prints each finding with its file and line. Use it in CI.
+It reads files and folders, or standard input if you pass none or -. A mistake that would make headgate reject
+requests or ignore part of an object is an error. Other findings are warnings, including references to a Service,
+Secret, policy or ReferenceGrant that is not in the files. In a conflict, the object that comes first in the files
+counts as older.
 
-Give the configuration of the edge hosts for their exact verdicts. Without one, the Ingress classes headgate and nginx are
-judged. Ingresses without a class always are, and a Gateway that the files do not hold is assumed to admit its routes.
+Pass the edge hosts' configuration with --config to get exactly their results. Without it, lint checks the Ingress
+classes headgate and nginx. It always checks Ingresses without a class. If a route's Gateway is not in the files, lint
+assumes that the Gateway accepts the route.
 
 If nginx with Lua is installed, lint starts it on unix sockets to check regular expressions and cipher lists.
 Otherwise a note says what was not checked.
@@ -46,7 +49,7 @@ Otherwise a note says what was not checked.
 Exit codes:
   0  no errors; there may be warnings
   1  there are errors, or with --strict: warnings
-  3  wrong usage or configuration, or an input that cannot be read`,
+  3  invalid usage or configuration, or an input that cannot be read`,
 		Example: `  headgate lint ingress.yaml deploy/
   helm template shop ./chart -n shop | headgate lint -n shop
   headgate lint --config headgate.yaml -o github deploy/`,

@@ -31,8 +31,8 @@ the command does the same for the VIP process, which keeps the level until it re
 Exit codes:
   0  printed, or set
   1  the process cannot do it; the reason is printed
-  2  the process does not answer, or this user has no access to it
-  3  wrong usage or configuration`,
+  2  the process does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
 		Example: `  headgate log-level
   headgate log-level debug
   headgate log-level --process vip debug`,

@@ -38,10 +38,10 @@ ingress-nginx, MetalLB and keepalived have commands of their own. It writes thes
 What restricts access and cannot be converted closes its route. From a cluster it reads only the Secrets that the objects name.
 
 Exit codes:
-  0  written, and nothing needs a person
-  1  written; a route is closed, not served or different, or a setting needs a person
+  0  the files were written; no manual changes are needed
+  1  the files were written, but a route is closed, not served or different, or a setting needs a manual change
   2  the cluster cannot be read, or the files cannot be written
-  3  wrong usage, an unreadable file, or none of the products is found`,
+  3  invalid usage, an unreadable file, or none of the products is found`,
 		Example: `  headgate migrate --kubeconfig ~/.kube/config
   headgate migrate --var DOMAIN=example.com ./cluster
   headgate migrate ingress-nginx --kubeconfig ~/.kube/config

@@ -36,13 +36,13 @@ func newMigrateIngress() *cobra.Command {
 		Long: `ingress reads Ingresses and their Services from files; - is standard input. Without files it reads the configured cluster.
 It prints a Gateway and its routes, and changes nothing. Comments list what Gateway API cannot express.
 
-A path with access control becomes a rule that answers 500, never an open one. Give all Ingresses of a host at once: one that is
-missing cannot protect its paths.
+Access control fails closed: a protected path becomes a rule that returns 500. Pass all Ingresses of a hostname
+together, because the command cannot know that a missing Ingress protects a path.
 
 Exit codes:
   0  everything is translated
   1  something is closed or not translated, or the Ingresses cannot be read
-  3  wrong usage, or a file cannot be read`,
+  3  invalid usage, or a file cannot be read`,
 		Example: `  kubectl get ingresses,services -A -o yaml | headgate migrate ingress - > routes.yaml
   headgate migrate ingress --kubeconfig ~/.kube/config --class nginx --gateway edge/public`,
 		RunE: f.run,

@@ -28,14 +28,15 @@ and folders, or from standard input (-). Files win over the cluster. It changes 
                   no counterpart; the plan, and the way back. It is also printed
   report.html     the same as one page that loads nothing
 
-The verdicts come from the objects alone; 'headgate compare' asks the running gateways. No output holds a value of a Secret.
-From a cluster it reads the Secrets of type kubernetes.io/tls, and others only if the controller or one of its Ingresses names them.
+The report is based only on the objects. To test the running gateways, use 'headgate compare'. No output contains the
+value of a Secret. From a cluster, the command reads all Secrets of type kubernetes.io/tls, and other Secrets only if
+the controller or one of its Ingresses references them.
 
 Exit codes:
-  0  written, and nothing needs a person
-  1  written; an Ingress is not served or different, or a setting needs a person
+  0  the files were written; no manual changes are needed
+  1  the files were written, but an Ingress is not served or different, or a setting needs a manual change
   2  the cluster cannot be read, or the files cannot be written
-  3  wrong usage, an unreadable file, no controller, or several without --controller`,
+  3  invalid usage, an unreadable file, no controller, or several without --controller`,
 		Example: `  headgate migrate ingress-nginx --kubeconfig ~/.kube/config
   helm get manifest -n ingress-nginx ingress-nginx | headgate migrate ingress-nginx -n ingress-nginx - ./apps
   headgate migrate ingress-nginx ./cluster --controller ingress-internal/controller --out internal

@@ -37,7 +37,7 @@ the instances of a vrrp_sync_group become one entry. Translate the file of each 
 Exit codes:
   0  translated; read the messages on standard error
   1  there is no VIP in the file, or it cannot be read or written
-  3  wrong usage`,
+  3  invalid usage`,
 		Example: `  headgate migrate keepalived /etc/keepalived/keepalived.conf
   headgate migrate keepalived /etc/keepalived/keepalived.conf --member 10.0.0.11 --member 10.0.0.12 --out vip.yaml
   ssh edge2 cat /etc/keepalived/keepalived.conf | headgate migrate keepalived - --config-id edge2`,

@@ -38,7 +38,7 @@ func newPluginNew() *cobra.Command {
 Exit codes:
   0  the files are written
   1  a file exists already, or cannot be written
-  3  wrong usage`,
+  3  invalid usage`,
 		Example: `  headgate plugin new tenant`,
 		Args:    named("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -67,7 +67,7 @@ takes only the keys under proxy from the configuration. /usr/share/doc/headgate/
 Exit codes:
   0  all cases pass
   1  a case fails, the plugin has a mistake, or nginx cannot be started
-  3  wrong usage, or the cases cannot be read`,
+  3  invalid usage, or the cases cannot be read`,
 		Example: `  headgate plugin test tenant.lua
   headgate plugin test /usr/share/headgate/plugins/*.lua`,
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -104,10 +104,10 @@ func newProxyBootstrap() *cobra.Command {
 	return commandOf(daemonUnit(), &cobra.Command{
 		Use:   "bootstrap",
 		Short: "Write the nginx.conf that nginx starts with (for ExecStartPre)",
-		Long: `bootstrap writes the configuration that nginx needs to start, unless there is one that nginx accepts. It uses the one that was
-applied last, so that a host serves the last known good state even if the cluster cannot be reached and no daemon runs. If there was none,
-it writes one without listeners, which waits for the daemon. It also removes sockets that a killed nginx left behind. If the
-configuration of headgate has a mistake, bootstrap uses the one that the daemon accepted last.`,
+		Long: `bootstrap writes an nginx.conf, unless a valid one exists. It restores the configuration that was applied last, so
+that the host serves the last known state even without the cluster or the daemon. On a new host, it writes one without
+listeners, and nginx waits for the daemon. It also removes sockets that a killed nginx has left behind. If
+headgate.yaml is invalid, bootstrap uses the version that the daemon accepted last.`,
 		Example: `  ExecStartPre=+/usr/bin/setpriv --reuid=headgate --regid=headgate --init-groups --inh-caps=+net_bind_service \
       --ambient-caps=+net_bind_service /usr/bin/headgate proxy bootstrap`,
 	}, bootstrap)
@@ -160,8 +160,8 @@ func newProxyStart() *cobra.Command {
 	return proxyCommand(&cobra.Command{
 		Use:   "start",
 		Short: "Start nginx in the background (for ExecStart)",
-		Long: `start starts nginx and returns once it serves. If there are workers whose master was killed, they serve until then, and hand
-their listeners over: no connection is refused.`,
+		Long: `start starts nginx, and returns when it is serving. If workers of a killed master process are still running, they keep
+serving until then and hand over their listening sockets, so no connection is refused.`,
 		Example: `  ExecStart=/usr/bin/headgate proxy start`,
 	}, func(cmd *cobra.Command, u *unitProxy) error {
 		// The daemon's nginx -t creates these folders at each boot, so their repair is not logged.
@@ -254,7 +254,7 @@ nginx or one of its modules was upgraded. Run it as root.
 Exit codes:
   0  done, or nginx does not run
   1  not done, and the old one keeps serving; the reason is printed
-  3  wrong usage or configuration`,
+  3  invalid usage or configuration`,
 		Example: `  headgate proxy upgrade`,
 	}, upgrade)
 	asUser := cmd.RunE

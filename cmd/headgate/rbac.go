@@ -29,10 +29,10 @@ func newRBAC() *cobra.Command {
 		Long: `rbac prints a ServiceAccount and the smallest roles with which headgate works under the given configuration,
 ready for kubectl apply. Each rule has its reason beside it.
 
-Without namespaces, the roles apply to the whole cluster. With them (--namespaces, or the key of the configuration),
-there is a Role in each namespace, and headgate can read nothing in any other; the configuration must then list the
-same ones. IngressClasses and nodes belong to no namespace and keep small ClusterRoles. With status.enabled
-false, headgate gets no permission to write. defaultCertificate and the webhook each add one Secret by name.
+By default, the roles apply to the whole cluster. With --namespaces or the key namespaces, rbac prints a Role for each
+listed namespace, and headgate cannot read any other. The configuration must then list the same namespaces.
+IngressClasses and Nodes still need small ClusterRoles. With status.enabled set to false, headgate gets no write
+permission. defaultCertificate and the webhook each add access to one Secret.
 
 For Gateway API, the default roles only allow reading GatewayClasses. --gateway-api and --gateway-services each add a role,
 which stays in the cluster when the others are applied again.
@@ -41,7 +41,7 @@ which stays in the cluster when the others are applied again.
 
 Exit codes:
   0  printed
-  3  wrong usage or configuration`,
+  3  invalid usage or configuration`,
 		Example: `  headgate rbac | kubectl apply -f -
   headgate rbac --gateway-api | kubectl apply -f -
   headgate rbac --namespaces shop,blog | kubectl apply -f -

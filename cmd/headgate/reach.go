@@ -31,10 +31,10 @@ the answer to one node or Service. Methods:
   none      the pods cannot be reached
 
 Exit codes:
-  0  shown
-  1  there is no such node or Service, or the daemon has not read the cluster yet; it is printed
-  2  the daemon does not answer, or this user has no access to it
-  3  wrong usage or configuration`,
+  0  success
+  1  there is no such node or Service, or the daemon has not read the cluster yet; see the output
+  2  the daemon does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
 		Example: `  headgate reach
   headgate reach shop/web
   headgate reach -o json | jq '.nodes[] | select(.state == "down")'`,

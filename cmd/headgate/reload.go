@@ -19,22 +19,22 @@ func newReload() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "reload",
 		Short: "Apply a changed configuration to the running daemon",
-		Long: `reload makes the daemon read its configuration file again, with the variables and flags that it was started with. It
-returns when the changes are in force and the proxy serves them. If the configuration has a mistake, or nginx does
-not accept it, it is refused: the exit code is 1, the reason is printed, and everything stays as it was.
+		Long: `reload makes the daemon read its configuration file again, with the environment variables and flags that it was
+started with. The command returns when the proxy is serving the changes. If the configuration is invalid or nginx
+rejects it, nothing changes, the reason is printed, and the exit code is 1.
 
 reload also reads the nginx directives in proxy.includeDir. A file that is refused keeps its last good version, and all else is applied.
 
-Some keys cannot be changed in a running daemon. reload lists them, and they keep their old value until the daemon is restarted, which drops no
-request either. The table of keys (/usr/share/doc/headgate/reference/configuration.md) shows which ones need that.
+Some keys need a restart of the daemon, which does not drop any request. reload lists these keys, and they keep their
+old values until the restart. /usr/share/doc/headgate/reference/configuration.md shows which keys they are.
 
 The VIP process reads its keys when it starts. A restart hands the VIPs over and takes them back.
 
 Exit codes:
-  0  everything that can be changed is in force; keys that need a restart are listed
-  1  refused: nothing is changed, or all but the files of proxy.includeDir that are listed
-  2  the daemon does not answer, or this user has no access to it
-  3  wrong usage or configuration`,
+  0  the changes were applied; keys that need a restart are listed
+  1  the configuration was rejected; or it was applied, except for the listed files of proxy.includeDir
+  2  the daemon does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
 		Example: `  headgate reload
   headgate reload --dry-run
   headgate reload -o json | jq -r '.restart[]'`,

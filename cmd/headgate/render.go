@@ -37,7 +37,7 @@ if there is no nginx.
 Exit codes:
   0  rendered; there may be problems
   1  not rendered, or with --strict: there are problems other than warnings
-  3  wrong usage or configuration`,
+  3  invalid usage or configuration`,
 		Example: `  headgate render --manifests ./site --out /tmp/out
   headgate render --manifests ./site --strict >/dev/null      a check for CI
   headgate render --manifests ./site -o json | jq .problems`,

@@ -25,7 +25,7 @@ Started as root, it switches to the user who owns runtimeDir or stateDir, and ca
 Exit codes:
   0  stopped by a signal
   1  something failed; the reason is printed
-  3  wrong usage or configuration`,
+  3  invalid usage or configuration`,
 		Example: `  headgate run --kubeconfig /etc/headgate/kubeconfig
   headgate run --manifests ./site --proxy-mode managed --stop-proxy-with-daemon \
       --set listeners.http=127.0.0.1:8080 --set listeners.https=127.0.0.1:8443 \

@@ -24,14 +24,14 @@ PODS counts ready endpoints and all endpoints. OPEN and TOTAL count connections 
 address ('headgate vip status'). Methods:
 
   kernel   the kernel forwards the packets; connections can survive a failover
-  direct   the kernel hands the packets to nodes, which answer the clients themselves (direct return)
+  direct   the kernel hands the packets to nodes, which reply to the clients (direct server return)
   process  the stream process proxies the connections
 
 Exit codes:
-  0  shown
+  0  success
   1  there is no such service, or the daemon has not read its source yet
-  2  the daemon does not answer, or this user has no access to it
-  3  wrong usage or configuration`,
+  2  the daemon does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
 		Example: `  headgate services
   headgate services shop/postgres
   headgate services -o json | jq '.services[] | select(.state != "serving")'`,

@@ -23,24 +23,23 @@ func newStatus() *cobra.Command {
 the one that the proxy acknowledged, each worker, the VIP process and the stream process, the last reload and its
 reason, the state log, and every problem of an object with what to change. Faults are printed first.
 
-The status is ok only if the daemon and the proxy work, the VIP process and the stream process answer if
-they are needed, the kernel forwards the TCP and UDP services, every VIP has an owner and could move
-here, and all processes are of the version of this binary. A problem affects only the object that it names,
-so problems alone do not make the status degraded. Nor do a drain or the faults of other hosts: 'headgate vip
+The status is ok only if all required processes respond and run the version of this binary, the kernel forwards the
+TCP and UDP services, and every VIP has an owner and could fail over to this host. A problem affects only one object,
+so problems alone do not make the status degraded. A drain and the faults of other hosts do not either; 'headgate vip
 status' shows those.
 
 In a group, status also names each host whose version, configuration, applied manifests or served state has differed
 from this host's for some seconds. That does not make the status degraded either.
 
-With --wait, the daemon reads its folders again and applies all that it has received. The command returns once
-every worker, the kernel and the stream process have that state, and the status is ok. It also waits for a
-daemon that is starting. When the time is over, it prints what is still missing.
+With --wait, the daemon rereads its folders and applies all pending changes. The command returns when every worker,
+the kernel and the stream process have those changes, and the status is ok. It also waits for a daemon that is still
+starting. After a timeout, it prints what is missing.
 
 Exit codes:
   0  no faults
   1  degraded: the gateway cannot do all of its work; the reason is printed
-  2  the daemon does not answer, or this user has no access to it
-  3  wrong usage or configuration`,
+  2  the daemon does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
 		Example: `  headgate status
   headgate status --wait && headgate undrain
   headgate status --wait=30s

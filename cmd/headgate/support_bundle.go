@@ -33,7 +33,7 @@ Run it as root: other users cannot collect everything. The file has mode 0600.
 Exit codes:
   0  written
   1  not written; the reason is printed
-  3  wrong usage or configuration`,
+  3  invalid usage or configuration`,
 		Example: `  headgate support-bundle
   headgate support-bundle --out /tmp/edge1.tar.gz && tar -tzf /tmp/edge1.tar.gz`,
 		Args: cobra.NoArgs,

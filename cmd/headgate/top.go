@@ -53,10 +53,10 @@ Keys: e switches between the busiest routes and those with the most errors, q qu
 With --once or -o json, or without a terminal, it prints once.
 
 Exit codes:
-  0  shown
+  0  success
   1  the daemon refused; the reason is printed
-  2  the daemon does not answer, or this user has no access to it
-  3  wrong usage or configuration`,
+  2  the daemon does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
 		Example: `  headgate top
   headgate top --once --errors
   headgate top --host edge2

@@ -51,8 +51,8 @@ It needs the capabilities NET_ADMIN and NET_RAW, and SYS_NICE for the real-time 
 
 Exit codes:
   0  stopped by a signal
-  1  something failed; it is printed
-  3  wrong usage or configuration`,
+  1  something failed; see the output
+  3  invalid usage or configuration`,
 		Example: `  headgate vip run --config /etc/headgate/headgate.yaml
   headgate vip run --set vip.interface=eth0 --set vip.addresses=192.0.2.10`,
 		Args: cobra.NoArgs,
@@ -120,8 +120,8 @@ The term of a VIP rises with each new owner. Faults are printed first.
 Exit codes:
   0  no faults
   1  degraded; the reason is printed
-  2  the VIP process does not answer, or this user has no access to it
-  3  wrong usage or configuration`,
+  2  the VIP process does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
 		Example: `  headgate vip status
   headgate vip status --watch
   headgate vip status -o json | jq '.vips[] | {name, owner, term}'`,
@@ -187,8 +187,8 @@ const exitCodesOfVIPCommands = `
 Exit codes:
   0  done
   1  not done; the reason is printed
-  2  the VIP process does not answer, or this user has no access to it
-  3  wrong usage or configuration`
+  2  the VIP process does not respond, or this user has no access to it
+  3  invalid usage or configuration`
 
 func newVIPMove() *cobra.Command {
 	return vipCommand(&cobra.Command{
@@ -260,9 +260,10 @@ func newVIPCleanup() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cleanup",
 		Short: "Remove the VIPs from this host after its VIP process died (for ExecStopPost)",
-		Long: `cleanup removes the addresses that a dead VIP process left in the kernel, where they would expire after two seconds.
-Open requests get that time to finish (with vip.keepFlows: 0s they are cut). If no other host could take the addresses, cleanup
-leaves them for the next start, so that a restart loses nothing. It does nothing while the process runs.
+		Long: `cleanup removes the addresses that a crashed VIP process has left in the kernel. They would otherwise expire after two
+seconds, and open requests get that long to finish (unless vip.keepFlows is 0s). If no other host can take the
+addresses, cleanup leaves them in place, so that a restart causes no outage. It does nothing while the VIP process is
+running.
 
 The routes to pods and the rules of TCP and UDP services stay, because traffic uses them.
 --routes removes them and all addresses at once; the package does that when it is removed.`,

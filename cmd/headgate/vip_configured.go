@@ -15,7 +15,7 @@ func newVIPConfigured() *cobra.Command {
 
 Exit codes:
   0  a VIP is configured, or the configuration is invalid ('headgate check' validates it)
-  1  there is none; that is printed`,
+  1  no VIP is configured`,
 		Example: `  ExecCondition=/usr/bin/headgate vip configured`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -21,8 +21,8 @@ const webhookExitCodes = `
 
 Exit codes:
   0  the API server has called the webhook, and got a verdict
-  1  it has not, or the cluster cannot be read or written
-  3  wrong usage or configuration`
+  1  the API server could not call the webhook, or the cluster cannot be read or written
+  3  invalid usage or configuration`
 
 type webhookFlags struct {
 	kubeconfig, address, policy string
@@ -80,12 +80,13 @@ func newWebhookInstall() *cobra.Command {
 	cmd := f.command(&cobra.Command{
 		Use:   "install",
 		Short: "Register the webhook in the cluster, or print the registration",
-		Long: `install makes a CA and a secret path, stores both objects, and waits until the API server gets an answer. Run again, it
-keeps the keys, and the address and failure policy unless a flag gives new ones. With namespaces in the configuration,
-only those are checked.
+		Long: `install creates a CA and a secret URL path, stores both objects in the cluster, and waits until the API server can
+reach the webhook. If you run it again, it keeps the keys. It also keeps the address and the failure policy, unless
+you pass new ones. If the configuration sets namespaces, only objects in those namespaces are validated.
 
-With the failure policy Ignore, objects are stored unchecked while the webhook does not answer. With Fail, nobody can then
-create or change an EdgePolicy, or an Ingress, route or Gateway of any controller. Fail is only set once the webhook has answered.
+The failure policy decides what happens while the webhook is unreachable. With Ignore, objects are stored without
+validation. With Fail, nobody can create or change an EdgePolicy, Ingress, route or Gateway, even for another
+controller. install sets Fail only after the webhook has responded.
 
 --print writes both objects with new keys to standard output, and asks no cluster. Keep that output secret.` + webhookExitCodes,
 		Example: `  headgate webhook install
@@ -235,9 +236,9 @@ func newWebhookUninstall() *cobra.Command {
 		Long: `uninstall deletes the ValidatingWebhookConfiguration and the Secret. It needs no edge host.
 
 Exit codes:
-  0  both are gone
+  0  both objects were deleted
   1  the cluster cannot be read or written
-  3  wrong usage or configuration`,
+  3  invalid usage or configuration`,
 		Example: `  headgate webhook uninstall`,
 	}, func(cmd *cobra.Command, c config.Config) error {
 		cluster, err := f.open(cmd, c)
