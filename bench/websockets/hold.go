@@ -59,7 +59,11 @@ func echoOnce(conn net.Conn, size int) {
 }
 
 func (s share) open(ctx context.Context, message []byte, kept chan<- net.Conn) error {
-	host, port := s.name()+".test", map[bool]string{false: "80", true: "443"}[s.TLS]
+	port := "80"
+	if s.TLS {
+		port = "443"
+	}
+	host := s.name() + ".test"
 	conn, err := (&net.Dialer{KeepAlive: -1}).DialContext(ctx, "tcp", net.JoinHostPort(s.address(), port))
 	if err != nil {
 		return fmt.Errorf("connect: %w", err)

@@ -53,7 +53,11 @@ type row struct {
 }
 
 func (r *row) key() string {
-	return fmt.Sprintf("%s_%d_bytes_%s", r.scheme, r.message, map[bool]string{true: "4k", false: "default"}[r.small])
+	buffer := "default"
+	if r.small {
+		buffer = "4k"
+	}
+	return fmt.Sprintf("%s_%d_bytes_%s", r.scheme, r.message, buffer)
 }
 
 func measure(ctx context.Context, _ *stage.Stage, p plan) ([]*row, error) {

@@ -31,9 +31,9 @@ type compareFlags struct {
 	output                output
 }
 
-const compareHelp = `compare sends the same requests to two gateways of any make, and shows how their answers differ, grouped by cause and object.
-It compares status, redirects, certificate, cookies' attributes, headers and bodies. It asks the old gateway twice: what
-varies between those answers is noise. Built-in error pages, self-signed placeholder certificates and headers such as Date
+const compareHelp = `compare sends the same requests to any two gateways, and shows how their responses differ, grouped by cause and object.
+It compares status, redirects, certificate, cookies' attributes, headers and bodies. It asks the old gateway twice, and ignores
+whatever varies between those responses. Built-in error pages, self-signed placeholder certificates and headers such as Date
 and Server do not count.
 
 ADDRESS is an IP address or a name, with the ports 80 and 443. Write other ports as 192.0.2.10:30080,30443, and a single

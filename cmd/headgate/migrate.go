@@ -35,7 +35,8 @@ ingress-nginx, MetalLB and keepalived have commands of their own. It writes thes
                   plan, and the way back. It is also printed
   report.html     the same as one page that loads nothing
 
-What restricts access and cannot be converted closes its route. From a cluster it reads only the Secrets that the objects name.
+If access control cannot be converted, the route fails closed and returns an error.
+From a cluster, migrate reads only the Secrets that the objects reference.
 
 Exit codes:
   0  the files were written; no manual changes are needed

@@ -20,17 +20,23 @@ func (c conf) tracing(w *writer) {
 	if !t.Enabled {
 		return
 	}
-	boolean := map[bool]literal{true: "true", false: "false"}
 	w.lines("tracing = {")
 	w.depth++
-	c.assignValue(w, "all_routes", boolean[t.AllRoutes])
-	c.assignValue(w, "trust", boolean[t.TrustIncoming])
-	c.assignValue(w, "parent_based", boolean[t.ParentBased])
-	c.assignValue(w, "unsampled", boolean[t.PropagateUnsampled])
+	c.assignValue(w, "all_routes", luaBoolean(t.AllRoutes))
+	c.assignValue(w, "trust", luaBoolean(t.TrustIncoming))
+	c.assignValue(w, "parent_based", luaBoolean(t.ParentBased))
+	c.assignValue(w, "unsampled", luaBoolean(t.PropagateUnsampled))
 	c.assignValue(w, "per_million", number(t.PerMillion))
-	c.assignValue(w, "errors", boolean[t.Errors])
+	c.assignValue(w, "errors", luaBoolean(t.Errors))
 	c.assignValue(w, "slow_ms", number(t.Slow.Milliseconds()))
 	c.assignValue(w, "per_second", number(t.MaxPerSecond))
 	w.depth--
 	w.lines("},")
+}
+
+func luaBoolean(value bool) literal { //nolint:revive // flag-parameter: the boolean is the value to convert
+if value {
+return "true"
+}
+return "false"
 }

@@ -78,7 +78,11 @@ func (b block) addHeader(d directive) error {
 	}
 	rule.Always = len(d.Args) == 3
 	b.scope.Add = append(b.scope.Add, rule)
-	b.summarize("add response header %s%s", shown(rule), map[bool]string{false: " (not to errors)"}[rule.Always])
+	remark := ""
+	if !rule.Always {
+		remark = " (not to errors)"
+	}
+	b.summarize("add response header %s%s", shown(rule), remark)
 	return nil
 }
 

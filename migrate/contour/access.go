@@ -51,7 +51,7 @@ func (h *host) filterAddresses(rule *frame.Rule, holder frame.Field) {
 		field := holder.Get(pair[0])
 		var networks []string
 		for _, item := range field.Items() {
-			item.Get("source").Text() // at the edge, the peer is the client
+			item.Get("source").AcceptText() // at the edge, the peer is the client
 			networks = append(networks, item.Get("cidr").Text())
 		}
 		if networks != nil {
@@ -62,7 +62,8 @@ func (h *host) filterAddresses(rule *frame.Rule, holder frame.Field) {
 }
 
 func (h *host) limitRate(rule *frame.Rule, route frame.Field) {
-	local, ofHost := route.Get("rateLimitPolicy.local"), h.spec.Get("rateLimitPolicy")
+	local := route.Get("rateLimitPolicy.local")
+	ofHost := h.spec.Get("rateLimitPolicy")
 	if !local.Exists() {
 		local = ofHost.Get("local")
 		h.keep(rule, ofHost)
@@ -80,12 +81,14 @@ func (h *host) limitRate(rule *frame.Rule, route frame.Field) {
 }
 
 func (h *host) verifyTokens(rule *frame.Rule, policy frame.Field) {
-	required, providers := policy.Get("require").Text(), h.spec.Get("jwtProviders").Items()
+	required := policy.Get("require").Text()
+	providers := h.spec.Get("jwtProviders").Items()
 	if policy.Get("disabled").Bool() && required == "" {
 		return
 	}
 	at := slices.IndexFunc(providers, func(p frame.Field) bool {
-		name, isDefault := p.Get("name").Text(), p.Get("default").Bool()
+		name := p.Get("name").Text()
+		isDefault := p.Get("default").Bool()
 		return required == "" && isDefault || required != "" && name == required
 	})
 	if at < 0 {
@@ -107,13 +110,15 @@ func (h *host) verifyTokens(rule *frame.Rule, policy frame.Field) {
 
 // readProvider returns nil if it has closed the provider.
 func (h *host) readProvider(provider frame.Field, name string) frame.Map {
-	issuer, audiences := provider.Get("issuer").Text(), provider.Get("audiences").Texts()
+	issuer := provider.Get("issuer").Text()
+	audiences := provider.Get("audiences").Texts()
 	if issuer == "" {
 		provider.Close("headgate checks the issuer of every token; add issuer")
 		return nil
 	}
 	// Envoy demands only the claims that it compares.
-	jwt, remote := frame.Map{"issuer": issuer, "optionalClaims": []string{"aud", "exp", "sub"}}, provider.Get("remoteJWKS")
+	jwt := frame.Map{"issuer": issuer, "optionalClaims": []string{"aud", "exp", "sub"}}
+	remote := provider.Get("remoteJWKS")
 	if len(audiences) > 0 {
 		jwt["audiences"], jwt["optionalClaims"] = audiences, []string{"exp", "sub"}
 	}
@@ -174,7 +179,7 @@ const noContext = "ExternalAuth sends no context, and the server may decide by i
 func (c *converter) askServer(rule *frame.Rule, server frame.Field) {
 	rule.From = append(rule.From, server)
 	ref := server.Get("extensionRef")
-	ref.Get("apiVersion").Text()
+	ref.Get("apiVersion").AcceptText()
 	key := keyIn(cmp.Or(ref.Get("namespace").Text(), server.Object().Namespace), cmp.Or(ref.Get("name").Text(), server.Get("extensionService").Text()))
 	extension := c.Find(kindExtension, key.Namespace, key.Name)
 	if extension == nil || extension.Get("spec.services").Items() == nil {
@@ -191,7 +196,8 @@ func (c *converter) askServer(rule *frame.Rule, server frame.Field) {
 			AllowedResponseHeaders: frame.OnlyHeaders(exactNames(settings.Get("allowedUpstreamHeaders"))),
 		}
 	} else {
-		auth.ExternalAuthProtocol, auth.GRPCAuthConfig = gatewayv1.HTTPRouteExternalAuthGRPCProtocol, &gatewayv1.GRPCAuthConfig{}
+		auth.ExternalAuthProtocol = gatewayv1.HTTPRouteExternalAuthGRPCProtocol
+		auth.GRPCAuthConfig = &gatewayv1.GRPCAuthConfig{}
 	}
 	if body := server.Get("withRequestBody"); body.Peek() != nil {
 		size := cmp.Or(body.Get("maxRequestBytes").Int(), 1024)
@@ -215,15 +221,19 @@ func (c *converter) askServer(rule *frame.Rule, server frame.Field) {
 
 func (c *converter) extensionBackend(spec, server frame.Field) gatewayv1.BackendObjectReference {
 	services := spec.Get("services").Items()
-	services[0].Get("weight").Int()
+	services[0].Get("weight").AcceptInt()
 	for _, further := range services[1:] {
 		further.Differs("ExternalAuth asks one Service, the first of the list")
 	}
-	spec.Get("protocolVersion").Text() // there is only v3
-	backend, protocol := c.backend(services[0]), cmp.Or(spec.Get("protocol").Text(), "h2")
+	spec.Get("protocolVersion").AcceptText() // there is only v3
+	backend := c.backend(services[0])
+	protocol := cmp.Or(spec.Get("protocol").Text(), "h2")
 	switch {
 	case protocol == "http/1.1":
-		protocol = map[bool]string{true: "tls"}[spec.Get("validation").Exists()]
+		protocol = ""
+		if spec.Get("validation").Exists() {
+			protocol = "tls"
+		}
 	case server.Get("serviceType").Text() != "http": // a gRPC server gets HTTP/2 anyway
 		protocol = map[string]string{"h2": "tls"}[protocol]
 	}
@@ -234,7 +244,8 @@ func (c *converter) extensionBackend(spec, server frame.Field) gatewayv1.Backend
 // exactNames leaves patterns unread, which closes: a client could forge a header that the server is meant to set.
 func exactNames(field frame.Field) (names []string) {
 	for _, item := range field.Items() {
-		if item.Get("ignoreCase").Bool(); item.Get("exact").Exists() {
+		item.Get("ignoreCase").AcceptBool()
+		if item.Get("exact").Exists() {
 			names = append(names, item.Get("exact").Text())
 		}
 	}

@@ -72,7 +72,8 @@ func (c conditions) and(list frame.Field) conditions {
 }
 
 func readCondition(c condition) condition {
-	flags, orMissing := "", c.field.Get("treatMissingAsEmpty").Bool()
+	flags := ""
+	orMissing := c.field.Get("treatMissingAsEmpty").Bool()
 	if c.field.Get("ignoreCase").Bool() {
 		flags = "(?i)"
 	}
@@ -88,7 +89,9 @@ func readCondition(c condition) condition {
 	case regex != "":
 		c.pattern = regex
 	case present || absent:
-		c.pattern, c.negated, c.orMissing = ".*", absent, absent
+		c.pattern = ".*"
+		c.negated = absent
+		c.orMissing = absent
 	case c.pattern == "":
 		c.field.Close("the condition compares nothing; write exact, contains, regex or present")
 		c.pattern = ".*"
@@ -108,7 +111,8 @@ func (c conditions) key() string {
 
 // settleConditions does what depends on the other routes of the host.
 func (h *host) settleConditions() {
-	routes, byKey := h.routes(), map[string]*route{}
+	routes := h.routes()
+	byKey := map[string]*route{}
 	for _, r := range routes {
 		earlier := byKey[r.key()]
 		switch {
@@ -132,7 +136,8 @@ func (h *host) settleConditions() {
 		for i, v := range r.values {
 			opposite := r.conditions
 			opposite.values = slices.Clone(r.values)
-			opposite.values[i].negated, opposite.values[i].orMissing = false, false
+			opposite.values[i].negated = false
+			opposite.values[i].orMissing = false
 			if v.orMissing && !r.replaced && byKey[opposite.key()] == nil {
 				v.field.Close("Gateway API cannot match a missing header; add a route with the opposite condition, which then goes first")
 			}
@@ -218,11 +223,17 @@ func (c conditions) match() gatewayv1.HTTPRouteMatch {
 
 func addValue(m *gatewayv1.HTTPRouteMatch, same []condition) {
 	first := same[0]
-	name, value, isExact := first.name, cmp.Or(first.exact, first.pattern), first.exact != "" && len(same) == 1
+	name := first.name
+	value := cmp.Or(first.exact, first.pattern)
+	isExact := first.exact != "" && len(same) == 1
 	if len(same) > 1 || first.negated {
 		value = ""
 		for _, v := range same {
-			value += map[bool]string{false: "(?=", true: "(?!"}[v.negated] + "(?:" + v.pattern + ")$)"
+			lookahead := "(?="
+			if v.negated {
+				lookahead = "(?!"
+			}
+			value += lookahead + "(?:" + v.pattern + ")$)"
 		}
 		value += ".*"
 	}

@@ -127,8 +127,10 @@ func (h *host) include(m *member, above []*frame.Object) {
 	gatewayOf(m.proxy) // the root decides
 	var seen []string
 	for _, include := range m.proxy.Get("spec.includes").Items() {
-		namespace, name := cmp.Or(include.Get("namespace").Text(), m.proxy.Namespace), include.Get("name").Text()
-		child, all := h.Find(kindProxy, namespace, name), m.conditions.and(include.Get("conditions"))
+		namespace := cmp.Or(include.Get("namespace").Text(), m.proxy.Namespace)
+		name := include.Get("name").Text()
+		child := h.Find(kindProxy, namespace, name)
+		all := m.conditions.and(include.Get("conditions"))
 		key := all.key()
 		switch {
 		case key != m.conditions.key() && slices.Contains(seen, key):
@@ -193,7 +195,9 @@ func (h *host) addRoutes(m *member, secure *frame.Listener) {
 	case redirected == nil:
 	case len(on) == 1: // TLS goes to the tcpproxy
 		for _, rule := range redirected {
-			rule.Filters, rule.BackendRefs, rule.Policies = append(rule.Filters[:0], frame.ToHTTPS(toHTTPS)), nil, nil
+			rule.Filters = append(rule.Filters[:0], frame.ToHTTPS(toHTTPS))
+			rule.BackendRefs = nil
+			rule.Policies = nil
 		}
 		direct = append(direct, redirected...)
 	default:

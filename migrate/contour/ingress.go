@@ -12,10 +12,11 @@ import (
 
 func (c *converter) convertIngress(ingress *frame.Object) {
 	annotation := func(name string) frame.Field { return ingress.Annotation(prefix + name) }
-	annotation("websocket-routes").Text() // they always work
+	annotation("websocket-routes").AcceptText() // they always work
 	limitVersions(annotation("tls-minimum-protocol-version"), annotation("tls-maximum-protocol-version"))
-	gateway, certificates := gatewayOf(ingress), annotation("tls-cert-namespace")
-	certificates.Text()
+	gateway := gatewayOf(ingress)
+	certificates := annotation("tls-cert-namespace")
+	certificates.AcceptText()
 	ingresses.Convert(c.Conversion, ingress, func(r *frame.Route) {
 		for i := range r.On {
 			l := &r.On[i]
@@ -39,7 +40,8 @@ func (c *converter) convertIngress(ingress *frame.Object) {
 }
 
 func (c *converter) convertPath(rule *frame.Rule, ingress *frame.Object) {
-	kind, path := rule.From[0].Get("pathType").Text(), rule.From[0].Get("path").Text()
+	kind := rule.From[0].Get("pathType").Text()
+	path := rule.From[0].Get("path").Text()
 	if kind != "Prefix" && kind != "Exact" && strings.ContainsAny(path, "^+*[]%") {
 		rule.Matches = []gatewayv1.HTTPRouteMatch{frame.Regex(path)}
 	}

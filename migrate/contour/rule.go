@@ -33,7 +33,7 @@ func (h *host) rule(m *member, r *route) *frame.Rule {
 
 func (h *host) fill(rule *frame.Rule, r *route) {
 	field := r.field
-	field.Get("enableWebsockets").Bool() // they always work
+	field.Get("enableWebsockets").AcceptBool() // they always work
 	h.convertCORS(rule)
 	h.restrict(rule, r)
 	switch redirect, direct := field.Get("requestRedirectPolicy"), field.Get("directResponsePolicy"); {

@@ -57,7 +57,9 @@ func portKey(namespace string, backend gatewayv1.HTTPBackendRef) string {
 
 // speak sets the protocol of a backend. holder has the fields protocol and validation.
 func (c *converter) speak(holder frame.Field, backend gatewayv1.HTTPBackendRef, protocol string) {
-	namespace, name, port := holder.Object().Namespace, string(backend.Name), int(*backend.Port)
+	namespace := holder.Object().Namespace
+	name := string(backend.Name)
+	port := int(*backend.Port)
 	if protocol == "" {
 		protocol, _ = c.annotatedProtocol(namespace, name, port)
 	}
@@ -108,7 +110,8 @@ func (c *converter) annotatedProtocol(namespace, name string, port int) (protoco
 	for _, one := range []string{"h2", "h2c", "tls"} {
 		field := service.Annotation(prefix + "upstream-protocol." + one)
 		if slices.ContainsFunc(list(field.Text()), func(listed string) bool { return slices.Contains(names, listed) }) {
-			protocol, annotation = one, field
+			protocol = one
+			annotation = field
 		}
 	}
 	return protocol, annotation
@@ -119,7 +122,8 @@ func (c *converter) readServices() {
 	for _, r := range c.Routes() {
 		for _, rule := range r.Rules {
 			for _, backend := range rule.BackendRefs {
-				namespace, name := r.Source.Namespace, string(backend.Name)
+				namespace := r.Source.Namespace
+				name := string(backend.Name)
 				if backend.Namespace != nil {
 					namespace = string(*backend.Namespace)
 				}

@@ -83,7 +83,8 @@ func limitVersions(lowest, highest frame.Field) {
 
 // verifyClients moves the host to a Gateway that asks for certificates. It leaves crlSecret unread, which closes.
 func (h *host) verifyClients(field frame.Field) {
-	if field.Get("crlOnlyVerifyLeafCert").Bool(); field.Get("skipClientCertValidation").Bool() || field.Get("caSecret").Text() == "" {
+	field.Get("crlOnlyVerifyLeafCert").AcceptBool()
+	if field.Get("skipClientCertValidation").Bool() || field.Get("caSecret").Text() == "" {
 		field.Close("headgate verifies client certificates itself, and passes none on; name their authority in caSecret, without skipClientCertValidation")
 		return
 	}
@@ -106,10 +107,12 @@ func (h *host) convertTCP(secure *frame.Listener) {
 		return
 	}
 	out := &frame.Route{Source: h.root, Kind: "TLSRoute", Hostnames: []string{h.name}, On: []frame.Listener{*secure}, From: []frame.Field{h.spec}}
-	rule, visited := &frame.Rule{}, []*frame.Object{}
+	rule := &frame.Rule{}
+	visited := []*frame.Object{}
 	field := h.root.Get("spec.tcpproxy")
 	for field.Get("services").Items() == nil {
-		visited, out.From = append(visited, out.Source), append(out.From, field)
+		visited = append(visited, out.Source)
+		out.From = append(out.From, field)
 		include := field.Get("include")
 		if !include.Exists() {
 			include = field.Get("includes")

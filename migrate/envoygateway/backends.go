@@ -91,8 +91,12 @@ func (c conversion) serviceFor(rule *frame.Rule, namespace, name string) (ref ga
 	}
 	service := snapshot.Key{Namespace: namespace, Name: c.Add(o, "v1", "Service", namespace, o.Name+"-backend", frame.Map{"spec": spec})}
 	if err == nil {
+		family := "IPv6"
+		if address.Is4() {
+			family = "IPv4"
+		}
 		c.Add(o, "discovery.k8s.io/v1", "EndpointSlice", namespace, service.Name, frame.Map{
-			"labels": frame.Map{"kubernetes.io/service-name": service.Name}, "addressType": map[bool]string{true: "IPv4", false: "IPv6"}[address.Is4()],
+			"labels": frame.Map{"kubernetes.io/service-name": service.Name}, "addressType": family,
 			"ports": spec["ports"], "endpoints": []frame.Map{{"addresses": []string{host}}},
 		})
 	}

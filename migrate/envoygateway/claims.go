@@ -11,7 +11,8 @@ import (
 // tokens returns the policy for oidc and jwt, or nil.
 func (c conversion) tokens(spec frame.Field, r *frame.Route) frame.Map {
 	var methods []frame.Map
-	login, forward := spec.Key("oidc"), frame.Map{}
+	login := spec.Key("oidc")
+	forward := frame.Map{}
 	if login.Exists() {
 		methods = append(methods, c.oidc(login))
 	}
@@ -74,7 +75,8 @@ func (c conversion) oidc(f frame.Field) frame.Map {
 
 // acceptIDToken covers a provider that only reads the ID token of the login, whose claims the method oidc has anyway.
 func acceptIDToken(p, login frame.Field) {
-	cookies, audiences := p.Get("extractFrom.cookies").Texts(), p.Key("audiences").Texts()
+	cookies := p.Get("extractFrom.cookies").Texts()
+	audiences := p.Key("audiences").Texts()
 	p.Key("remoteJWKS").Use()
 	if !slices.Equal(cookies, []string{login.Get("cookieNames.idToken").Text()}) || p.Key("issuer").Text() != login.Get("provider.issuer").Text() ||
 		len(audiences) > 0 && !slices.Contains(audiences, login.Key("clientID").Text()) {
@@ -84,7 +86,8 @@ func acceptIDToken(p, login frame.Field) {
 
 // jwt returns a method for each place of the token. Envoy demands neither an expiry nor a subject.
 func (c conversion) jwt(p frame.Field) (methods []frame.Map) {
-	audiences, optional := p.Key("audiences").Texts(), []string{"exp", "sub"}
+	audiences := p.Key("audiences").Texts()
+	optional := []string{"exp", "sub"}
 	if audiences == nil {
 		optional = append([]string{"aud"}, optional...)
 	}
@@ -100,8 +103,14 @@ func (c conversion) jwt(p frame.Field) (methods []frame.Map) {
 	from := p.Key("extractFrom")
 	var places []string
 	for _, header := range from.Key("headers").Items() {
-		name, prefix := header.Key("name").Text(), header.Key("valuePrefix").Text()
-		if places = append(places, name); prefix != map[bool]string{true: "Bearer "}[strings.EqualFold(name, "Authorization")] {
+		name := header.Key("name").Text()
+		prefix := header.Key("valuePrefix").Text()
+		places = append(places, name)
+		usualPrefix := ""
+		if strings.EqualFold(name, "Authorization") {
+			usualPrefix = "Bearer "
+		}
+		if prefix != usualPrefix {
 			header.Differs("the token follows the word Bearer in Authorization, and stands alone in any other header")
 		}
 	}
@@ -140,7 +149,9 @@ func (c conversion) authorization(f frame.Field, r *frame.Route, out frame.Map) 
 		}
 		if rule.Key("action").Text() == "Allow" {
 			entry := admission(rule, own)
-			allow, networks, onlyNetworks = append(allow, entry), append(networks, own...), onlyNetworks && len(entry) == 1 && len(own) > 0
+			allow = append(allow, entry)
+			networks = append(networks, own...)
+			onlyNetworks = onlyNetworks && len(entry) == 1 && len(own) > 0
 			continue
 		}
 		if deny = append(deny, own...); len(own) == 0 {
@@ -155,7 +166,8 @@ func (c conversion) authorization(f frame.Field, r *frame.Route, out frame.Map) 
 	case len(allow) == 0:
 		deny = []string{"0.0.0.0/0", "::/0"}
 	case !onlyNetworks:
-		out["allow"], networks = allow, nil
+		out["allow"] = allow
+		networks = nil
 	}
 	if clients := withoutEmpty(frame.Map{"allow": networks, "deny": deny}); len(clients) > 0 {
 		out["clients"] = clients
@@ -179,13 +191,15 @@ func admission(rule frame.Field, networks []string) frame.Map {
 
 // claims tells the providers of a policy apart by issuer and audiences.
 func claims(f frame.Field) map[string][]string {
-	all, providers := map[string][]string{}, f.Object().Get("spec.jwt.providers").Items()
+	all := map[string][]string{}
+	providers := f.Object().Get("spec.jwt.providers").Items()
 	at := slices.IndexFunc(providers, func(p frame.Field) bool { return p.Key("name").Text() == f.Key("provider").Text() })
 	if at < 0 {
 		f.Close("jwt.providers of this policy lacks its provider")
 		return all
 	}
-	issuer, audiences := providers[at].Key("issuer").Text(), providers[at].Key("audiences").Texts()
+	issuer := providers[at].Key("issuer").Text()
+	audiences := providers[at].Key("audiences").Texts()
 	all["iss"] = []string{issuer}
 	for i, other := range providers {
 		if i == at || other.Key("issuer").Text() != issuer {
@@ -204,7 +218,8 @@ func claims(f frame.Field) map[string][]string {
 	}
 	for _, claim := range f.Key("claims").Items() {
 		claim.Key("valueType").Use()
-		name, values := claim.Key("name").Text(), claim.Key("values").Texts()
+		name := claim.Key("name").Text()
+		values := claim.Key("values").Texts()
 		if all[name] != nil || name == "scope" || name == "scp" || name == "email" && strings.Contains(strings.Join(values, ""), "*") {
 			claim.Close("headgate would admit more: it has one list for each claim, splits scopes at spaces, and reads * in email as any address")
 		} else if name == "email" {

@@ -72,7 +72,8 @@ func convert(all *frame.Conversion) {
 	for _, g := range c.Gateways() {
 		c.proxy(g)
 	}
-	traffic, security := c.attach("BackendTrafficPolicy"), c.attach("SecurityPolicy")
+	traffic := c.attach("BackendTrafficPolicy")
+	security := c.attach("SecurityPolicy")
 	for _, r := range c.Routes() {
 		for _, rule := range r.Rules {
 			c.filters(r, rule)
@@ -201,7 +202,8 @@ func (l layers) get(path string) frame.Field {
 
 // granted returns the namespace of a reference. If Envoy Gateway refuses the reference, it closes and reports false.
 func (c conversion) granted(ref frame.Field, kind string) (namespace string, ok bool) {
-	from, name := ref.Object(), ref.Key("name").Text()
+	from := ref.Object()
+	name := ref.Key("name").Text()
 	ref.Key("group").Use()
 	ref.Key("kind").Use()
 	namespace = cmp.Or(ref.Key("namespace").Text(), from.Namespace)

@@ -12,12 +12,14 @@ import (
 )
 
 func (c conversion) clientValidation(f frame.Field, t frame.Target) {
-	spec, validation := &t.Gateway.Spec, &gatewayv1.FrontendTLSValidation{}
+	spec := &t.Gateway.Spec
+	validation := &gatewayv1.FrontendTLSValidation{}
 	if asUsual(f.Key("mode"), "RequireAndVerify"); f.Key("optional").Bool() {
 		validation.Mode = gatewayv1.AllowInsecureFallback
 	}
 	for _, ref := range f.Key("caCertificateRefs").Items() {
-		kind, name := cmp.Or(ref.Key("kind").Text(), "Secret"), ref.Key("name").Text()
+		kind := cmp.Or(ref.Key("kind").Text(), "Secret")
+		name := ref.Key("name").Text()
 		switch namespace, ok := c.granted(ref, kind); {
 		case !ok:
 			return
@@ -58,7 +60,8 @@ func (c conversion) proxy(g *frame.Gateway) {
 	var specs layers
 	add := func(ref frame.Field, namespace string) {
 		if o := c.Find("EnvoyProxy", namespace, ref.Key("name").Text()); o != nil {
-			specs, g.From = append(specs, o.Key("spec")), append(g.From, o.Field)
+			specs = append(specs, o.Key("spec"))
+			g.From = append(g.From, o.Field)
 		} else if ref.Key("kind").Peek() == "EnvoyProxy" {
 			g.Source.Get("spec.listeners").Close("EnvoyProxy %s/%s is not in the input, and may keep the Gateway private; add it", namespace, ref.Key("name").Text())
 		}

@@ -137,12 +137,14 @@ func cors(f frame.Field, r *frame.Route, rule *frame.Rule) {
 }
 
 func (c conversion) external(f frame.Field, r *frame.Route, rule *frame.Rule) {
-	server, headers := f.Key("http"), f.Key("headersToExtAuth").Texts()
+	server := f.Key("http")
+	headers := f.Key("headersToExtAuth").Texts()
 	filter := &gatewayv1.HTTPExternalAuthFilter{ExternalAuthProtocol: "HTTP", HTTPAuthConfig: &gatewayv1.HTTPAuthConfig{
 		Path: server.Key("path").Text(), AllowedRequestHeaders: headers, AllowedResponseHeaders: server.Key("headersToBackend").Texts(),
 	}}
 	if !server.Exists() {
-		server, filter = f.Key("grpc"), &gatewayv1.HTTPExternalAuthFilter{ExternalAuthProtocol: "GRPC", GRPCAuthConfig: &gatewayv1.GRPCAuthConfig{AllowedRequestHeaders: headers}}
+		server = f.Key("grpc")
+		filter = &gatewayv1.HTTPExternalAuthFilter{ExternalAuthProtocol: "GRPC", GRPCAuthConfig: &gatewayv1.GRPCAuthConfig{AllowedRequestHeaders: headers}}
 	}
 	if http := filter.HTTPAuthConfig; http != nil {
 		c.recompute(f, r, http.AllowedResponseHeaders)
@@ -168,7 +170,8 @@ func (c conversion) external(f frame.Field, r *frame.Route, rule *frame.Rule) {
 		status.Note("headgate chooses the status with which it refuses requests while the server does not answer")
 	}
 	ref := append(server.Key("backendRefs").Items(), server.Key("backendRef"))[0]
-	kind, name := cmp.Or(ref.Key("kind").Text(), "Service"), ref.Key("name").Text()
+	kind := cmp.Or(ref.Key("kind").Text(), "Service")
+	name := ref.Key("name").Text()
 	namespace, ok := c.granted(ref, kind)
 	if !ok {
 		return

@@ -119,11 +119,13 @@ func timing(specs layers, rule *frame.Rule) {
 
 // retry spells out the defaults of Envoy Gateway. The rule's own retry goes first.
 func retry(f frame.Field, rule *frame.Rule) {
-	codes, attempts := retriedStatuses(f.Key("retryOn")), 2
+	codes := retriedStatuses(f.Key("retryOn"))
+	attempts := 2
 	if f.Key("numRetries").Exists() {
 		attempts = f.Key("numRetries").Int()
 	}
-	timeout, backoff := f.Get("perRetry.timeout").Duration(), f.Get("perRetry.backOff.baseInterval").Duration()
+	timeout := f.Get("perRetry.timeout").Duration()
+	backoff := f.Get("perRetry.backOff.baseInterval").Duration()
 	if longest := f.Get("perRetry.backOff.maxInterval"); longest.Exists() {
 		longest.Note("the pause between attempts does not grow")
 	}
@@ -207,7 +209,8 @@ func limits(f frame.Field, scope string) (all []frame.Map) {
 	for _, rule := range f.Key("rules").Items() {
 		f.Object().Get("spec.rateLimit.type").Use()
 		selectors := rule.Key("clientSelectors").Items()
-		requests, per := rule.Get("limit.requests").Int(), strings.ToLower(rule.Get("limit.unit").Text())
+		requests := rule.Get("limit.requests").Int()
+		per := strings.ToLower(rule.Get("limit.unit").Text())
 		switch {
 		case requests == 0 && rule.Get("limit.requests").Exists():
 			rule.Close("a limit of 0 refuses requests; write clients or allow in an EdgePolicy")
@@ -241,7 +244,8 @@ func (c conversion) pages(f frame.Field) map[string]string {
 		}
 		for _, code := range item.Get("match.statusCodes").Items() {
 			code.Key("type").Use()
-			status, start := code.Key("value").Text(), code.Get("range.start").Int()
+			status := code.Key("value").Text()
+			start := code.Get("range.start").Int()
 			if end := code.Get("range.end").Int(); start%100 == 0 && end == start+99 {
 				status = fmt.Sprint(start/100, "xx")
 			}

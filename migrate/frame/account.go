@@ -1,10 +1,7 @@
 package frame
 
 import (
-	"cmp"
-	"fmt"
 	"math"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -12,72 +9,6 @@ import (
 
 	"headgate/migrate/report"
 )
-
-var indexes = regexp.MustCompile(`\[\d+\]`)
-
-// tuned returns the paths of an object that restrict no access.
-func (c *Conversion) tuned(o *Object) (paths []string) {
-	if k := c.kindOf(o); k != nil {
-		paths = slices.Clone(k.Tunes)
-	}
-	for _, name := range o.Annotations("") {
-		if slices.ContainsFunc(c.product.Tunes, func(known string) bool {
-			start, open := strings.CutSuffix(known, "*")
-			return name == known || open && strings.HasPrefix(name, start)
-		}) {
-			paths = append(paths, o.Annotation(name).path)
-		}
-	}
-	return paths
-}
-
-// listUnread makes a finding of each field that nobody has read, and decides which of them close.
-func (c *Conversion) listUnread(o *Object) {
-	tuned, source := c.tuned(o), c.owners[o] == c || c.kindOf(o) != nil
-	var walk func(f Field)
-	walk = func(f Field) {
-		path, parts := indexes.ReplaceAllString(f.path, ""), f.Items()
-		for _, name := range f.Keys() {
-			parts = append(parts, f.Key(name))
-		}
-		_, isMap := f.value.(Map)
-		_, isList := f.value.([]any)
-		mixed := slices.ContainsFunc(tuned, func(t string) bool { return t != path && below(t, path) })
-		switch {
-		case o.used[f.path] || f.value == nil || f.value == "" || isList && len(parts) == 0:
-		case (isMap || isList) && (o.entered[f.path] || mixed || f.path == "spec"):
-			for _, part := range parts {
-				walk(part)
-			}
-		default:
-			f.say(undecided, "it is not converted")
-		}
-	}
-	for _, name := range o.Keys() {
-		if source && !o.used[""] && !slices.Contains([]string{"apiVersion", "kind", "metadata", "status"}, name) {
-			walk(o.Key(name))
-		}
-	}
-	for _, name := range o.Annotations("") {
-		switch f, other := o.Annotation(name), productOf(name); {
-		case hasPrefix(name, c.product.Annotations):
-			walk(f)
-		case other == nil || !source || o.Kind == "Gateway" || o.used[f.path] || f.text() == "":
-		case other.Has(other.Annotations, name) || other.Has(other.Snippets, name):
-			f.Close("it is for %s, may restrict access, and is not converted", other.Name)
-		default:
-			f.Note("it is for %s, and is left out", other.Name)
-		}
-	}
-	for _, f := range o.findings {
-		if f.level != undecided {
-			continue
-		}
-		if f.level = report.Different; !slices.ContainsFunc(tuned, func(t string) bool { return below(indexes.ReplaceAllString(f.at.path, ""), t) }) {
-			f.level, f.message = report.Closed, f.message+", and may restrict access"
-		}
-	}
-}
 
 // checkRules adds the annotations of backends to From, and closes what cannot be written.
 func (c *Conversion) checkRules(r *Route) {
@@ -147,13 +78,29 @@ func reaching(fields []Field) (all []*finding) {
 	return all
 }
 
-// account lists what nobody has read, closes the rules that this reaches, and gives each source its findings.
+// account finishes a conversion. It reports the unread fields, closes the rules that depend on them, and gives each source its verdict.
 func (c *Conversion) account() {
-	reached, bySource := map[*Object]bool{}, map[*Object][]*Route{}
+	routesOf := map[*Object][]*Route{}
 	for _, r := range c.routes {
 		r.From = slices.Concat(r.From, c.unknown)
 		c.checkRules(r)
-		c.owners[r.Source], bySource[r.Source] = c, append(bySource[r.Source], r)
+		c.owners[r.Source] = c
+		routesOf[r.Source] = append(routesOf[r.Source], r)
+	}
+	reached := c.reachedObjects()
+	c.reviewInput(reached)
+	for _, r := range c.routes {
+		c.closeRules(r, routesOf[r.Source])
+	}
+	c.closeOpenDuplicates()
+	c.continuePrefixes()
+	c.judgeSourcesWithoutRoutes(reached)
+}
+
+// reachedObjects returns the input objects that contribute to a route or a Gateway.
+func (c *Conversion) reachedObjects() map[*Object]bool {
+	reached := map[*Object]bool{}
+	for _, r := range c.routes {
 		fields := append(r.fields(), r.Source.Field)
 		for _, rule := range r.Rules {
 			fields = append(fields, rule.fields()...)
@@ -167,6 +114,11 @@ func (c *Conversion) account() {
 			reached[f.object] = true
 		}
 	}
+	return reached
+}
+
+// reviewInput reports the unused objects and unread fields, and collects the objects that ask for routes.
+func (c *Conversion) reviewInput(reached map[*Object]bool) {
 	for _, o := range c.in.all() {
 		k := c.kindOf(o)
 		asksForRoutes := k != nil && k.Routes || c.owners[o] == c && o.Kind != "Gateway" && o.Kind != "ListenerSet"
@@ -180,13 +132,11 @@ func (c *Conversion) account() {
 			c.sources = append(c.sources, o)
 		}
 	}
-	for _, r := range c.routes {
-		c.closeRules(r, bySource[r.Source])
-	}
-	c.closeTwins()
-	c.continuePrefixes()
+}
+
+func (c *Conversion) judgeSourcesWithoutRoutes(reached map[*Object]bool) {
 	for _, o := range c.sources {
-		if _, judged := c.Verdicts[o]; judged || c.kindOf(o) == nil && c.owners[o] != c {
+		if _, judged := c.Verdicts[o]; judged || !c.converts(o) {
 			continue
 		}
 		c.judge(o, o.findings)
@@ -196,7 +146,8 @@ func (c *Conversion) account() {
 	}
 }
 
-// closeRules takes all routes of the same source, too.
+// closeRules closes the rules of r that a closing finding applies to. siblings are all routes that were made from the same source.
+// A finding on the source that belongs to none of their rules applies to the whole route.
 func (c *Conversion) closeRules(r *Route, siblings []*Route) {
 	all := reaching(r.fields())
 	for _, f := range r.Source.findings {
@@ -215,7 +166,8 @@ func (c *Conversion) closeRules(r *Route, siblings []*Route) {
 	whole := slices.ContainsFunc(all, closes)
 	for _, rule := range r.Rules {
 		own := reaching(rule.fields())
-		rule.closed, all = whole || slices.ContainsFunc(own, closes), append(all, own...)
+		rule.closed = whole || slices.ContainsFunc(own, closes)
+		all = append(all, own...)
 	}
 	c.judge(r.Source, all)
 	v := c.Verdicts[r.Source]
@@ -243,69 +195,4 @@ func (f *finding) shown(under *Object) report.Finding {
 		return report.Finding{Level: f.level, Subject: at.path, Message: f.message}
 	}
 	return report.Finding{Level: f.level, Subject: at.origin(), Message: f.message}
-}
-
-// closeTwins closes an open rule that has the host and match of a protected one. The copies are all of one age, so the open one might win.
-func (c *Conversion) closeTwins() {
-	protected := map[string]*Route{}
-	for _, r := range c.routes {
-		for _, rule := range r.Rules {
-			for _, key := range r.requestsOf(rule) {
-				if r.guards(rule) {
-					protected[key] = cmp.Or(protected[key], r)
-				}
-			}
-		}
-	}
-	for _, r := range c.routes {
-		for _, rule := range r.Rules {
-			for _, key := range r.requestsOf(rule) {
-				if other := protected[key]; other != nil && other != r && !r.guards(rule) && !rule.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
-					rule.closed = true
-					c.Verdicts[r.Source].Judge(report.Finding{Level: report.Closed, Message: fmt.Sprintf("%s has the same host and match, and restricts access; remove one of the two", other.Source)})
-				}
-			}
-		}
-	}
-}
-
-// requestsOf returns a key for each listener, host and match of a rule.
-func (r *Route) requestsOf(rule *Rule) (keys []string) {
-	matches, hosts := rule.Matches, r.Hostnames
-	if len(matches) == 0 {
-		matches = []gatewayv1.HTTPRouteMatch{Prefix("/")}
-	}
-	if len(hosts) == 0 {
-		hosts = []string{""}
-	}
-	for i, parent := range r.Parents {
-		for _, host := range hosts {
-			for _, m := range matches {
-				keys = append(keys, report.Compact([]any{r.Gateways[i].layout.Key, parent.SectionName, parent.Port, host, normal(m), rule.methods}))
-			}
-		}
-	}
-	return keys
-}
-
-// PathOf returns the path of a match, with the defaults of Gateway API.
-func PathOf(m gatewayv1.HTTPRouteMatch) (gatewayv1.PathMatchType, string) {
-	path := cmp.Or(m.Path, &gatewayv1.HTTPPathMatch{})
-	return *cmp.Or(path.Type, new(gatewayv1.PathMatchPathPrefix)), *cmp.Or(path.Value, new("/"))
-}
-
-// normal spells a match in the same way as all that have its meaning.
-func normal(m gatewayv1.HTTPRouteMatch) (words []string) {
-	kind, value := PathOf(m)
-	if kind == gatewayv1.PathMatchPathPrefix {
-		value = strings.TrimSuffix(value, "/")
-	}
-	for _, h := range m.Headers {
-		words = append(words, fmt.Sprint("header ", strings.ToLower(string(h.Name)), " ", *cmp.Or(h.Type, new(gatewayv1.HeaderMatchExact)), " ", h.Value))
-	}
-	for _, q := range m.QueryParams {
-		words = append(words, fmt.Sprint("query ", q.Name, " ", *cmp.Or(q.Type, new(gatewayv1.QueryParamMatchExact)), " ", q.Value))
-	}
-	slices.Sort(words)
-	return append(words, string(kind), value, report.Compact(m.Method))
 }

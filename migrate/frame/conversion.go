@@ -320,7 +320,8 @@ func (c *Conversion) SecretLabel(namespace, name, label string) string {
 func (c *Conversion) Step(text string, commands ...string) {
 	at := slices.IndexFunc(c.Steps, func(s report.Step) bool { return s.Text == text })
 	if at < 0 {
-		at, c.Steps = len(c.Steps), append(c.Steps, report.Step{Text: text})
+		at = len(c.Steps)
+		c.Steps = append(c.Steps, report.Step{Text: text})
 	}
 	for _, command := range commands {
 		if !slices.Contains(c.Steps[at].Lines, command) {

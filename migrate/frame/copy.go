@@ -84,14 +84,16 @@ func (c *Conversion) parent(of *Object, ref Field) (*Gateway, *Object) {
 }
 
 func (c *Conversion) copyRoute(o *Object) {
-	r, spec := &Route{Source: o, Kind: o.Kind}, o.Key("spec")
+	r := &Route{Source: o, Kind: o.Kind}
+	spec := o.Key("spec")
 	var others, missing []Field
 	for _, f := range spec.Key("parentRefs").Items() {
 		var ref gatewayv1.ParentReference
 		switch g, parent := c.parent(o, f); {
 		case g != nil:
 			f.Decode(&ref)
-			r.Parents, r.Gateways = append(r.Parents, ref), append(r.Gateways, g)
+			r.Parents = append(r.Parents, ref)
+			r.Gateways = append(r.Gateways, g)
 		case parent == nil && cmp.Or(f.Key("kind").text(), "Gateway") == "Gateway":
 			missing = append(missing, f)
 		default:

@@ -38,7 +38,8 @@ func (c *Conversion) ChartExposure(values, service Field) []*Object {
 	if !IsPrivate(service, "LoadBalancer") {
 		return nil
 	}
-	services, ports := c.ReplaceService(values), map[string]bool{}
+	services := c.ReplaceService(values)
+	ports := map[string]bool{}
 	for _, s := range services {
 		for _, p := range s.Get("spec.ports").Items() {
 			ports[p.Key("port").text()] = true
@@ -53,7 +54,8 @@ func (c *Conversion) ChartExposure(values, service Field) []*Object {
 // ReplaceService is for a chart whose own Service is private. It returns the public ones of the input that select the chart's proxy,
 // and makes their source ranges count.
 func (c *Conversion) ReplaceService(values Field) []*Object {
-	release, namespace := releaseName(values.object), targetNamespace(values.object)
+	release := releaseName(values.object)
+	namespace := targetNamespace(values.object)
 	labels := map[string][]string{
 		"app.kubernetes.io/name":      {cmp.Or(values.Key("nameOverride").text(), c.product.Charts[0])},
 		"app.kubernetes.io/instance":  {release, cmp.Or(values.Key("instanceLabelOverride").text(), release+"-"+namespace)},

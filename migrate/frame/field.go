@@ -16,8 +16,10 @@ import (
 	"headgate/migrate/report"
 )
 
-// Field is a place in an object of the input. Reading its value marks it as converted; moving to it does not. A field that is missing
-// gives zero values. One of the wrong type does too, and counts as not converted.
+// Field is a position in an input object, such as spec.rules[0].host.
+//
+// Reading the value (Text, Int, Bool) marks the field as converted. Navigating to it (Get, Key, Items) does not. The report lists all
+// fields that no converter has read. A missing field yields zero values. So does a field of the wrong type, which is also reported.
 type Field struct {
 	object *Object
 	path   string
@@ -85,13 +87,27 @@ func (f Field) Use() {
 	if f.object == nil {
 		return
 	}
-	f.object.used[f.path], f.object.entered[""] = true, true
+	f.object.used[f.path] = true
+	f.object.entered[""] = true
 	for i, r := range f.path {
 		if r == '.' || r == '[' {
 			f.object.entered[f.path[:i]] = true
 		}
 	}
 }
+
+// AcceptText marks a field as converted although the output does not depend on its value. Unlike Use, it still reports a value of the
+// wrong type. For example, a switch for WebSockets needs no counterpart, because headgate always allows them.
+func (f Field) AcceptText() { _ = f.Text() }
+
+// AcceptTexts is AcceptText for a list.
+func (f Field) AcceptTexts() { _ = f.Texts() }
+
+// AcceptBool is AcceptText for a boolean.
+func (f Field) AcceptBool() { _ = f.Bool() }
+
+// AcceptInt is AcceptText for a whole number.
+func (f Field) AcceptInt() { _ = f.Int() }
 
 // Unread returns the settings below a mapping that nobody has read. It is for the objects whose fields the frame does not list itself.
 func (f Field) Unread() (all []Field) {
@@ -122,7 +138,8 @@ func (f Field) text() string {
 
 // Text also spells numbers and booleans.
 func (f Field) Text() string {
-	switch f.Use(); f.value.(type) {
+	f.Use()
+	switch f.value.(type) {
 	case Map, []any:
 		f.unfit("a text")
 	}

@@ -43,7 +43,10 @@ type Gateway struct {
 }
 
 // Gateway returns the Gateway for the listeners that name it; "" is the usual one. It is written if it has a route.
-func (c *Conversion) Gateway(name string) *Gateway {
+func (c *Conversion) Gateway(name string) *Gateway { return c.ensureGateway(name) }
+
+// ensureGateway creates the Gateway with this label, unless it exists.
+func (c *Conversion) ensureGateway(name string) *Gateway {
 	at := slices.IndexFunc(c.gateways, func(g *Gateway) bool { return g.Source == nil && g.label == name })
 	if at >= 0 {
 		return c.gateways[at]
@@ -77,11 +80,12 @@ func (g *Gateway) ListenersOf(r *Route, ref gatewayv1.ParentReference) []gateway
 func (c *Conversion) attach() {
 	c.dropRefusedListeners()
 	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return len(r.Rules) == 0 || len(r.On)+len(r.Parents) == 0 })
-	c.eachListener(func(_ *Route, _ Listener, _ string, _ *Gateway) {}) // it makes the Gateways
+	c.createGateways()
 	renamed := map[*Object]string{}
 	for _, g := range c.gateways {
 		g.Name, _ = c.name(id{snapshot.GatewayGroup, "Gateway", g.Namespace, g.Name}, nil)
-		g.layout.Key, renamed[g.Source] = snapshot.Key{Namespace: g.Namespace, Name: g.Name}, g.Name
+		g.layout.Key = snapshot.Key{Namespace: g.Namespace, Name: g.Name}
+		renamed[g.Source] = g.Name
 		for _, set := range g.sets {
 			renamed[set], _ = c.name(id{set.Group, set.Kind, set.Namespace, set.Name}, nil)
 		}
@@ -100,7 +104,8 @@ func (c *Conversion) attach() {
 	c.eachListener(func(r *Route, l Listener, host string, g *Gateway) {
 		ref := g.layout.Attach(l.Port, l.Protocol, host, r.Source.Namespace)
 		if !slices.ContainsFunc(r.Parents, func(other gatewayv1.ParentReference) bool { return report.Compact(other) == report.Compact(ref) }) {
-			r.Parents, r.Gateways = append(r.Parents, *ref), append(r.Gateways, g)
+			r.Parents = append(r.Parents, *ref)
+			r.Gateways = append(r.Gateways, g)
 		}
 	})
 	for _, r := range c.routes {
@@ -109,6 +114,15 @@ func (c *Conversion) attach() {
 		}
 	}
 	c.gateways = slices.DeleteFunc(c.gateways, func(g *Gateway) bool { return g.Source == nil && len(g.routes) == 0 })
+}
+
+// createGateways creates each Gateway that a listener of a route refers to.
+func (c *Conversion) createGateways() {
+	for _, r := range c.routes {
+		for _, l := range r.On {
+			c.ensureGateway(l.Gateway)
+		}
+	}
 }
 
 func (c *Conversion) eachListener(visit func(r *Route, l Listener, host string, g *Gateway)) {

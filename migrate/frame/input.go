@@ -205,7 +205,8 @@ func (in *Input) Secret(key snapshot.Key) *Object {
 
 // SecretData also reports whether the input has the Secret, with real values.
 func (in *Input) SecretData(key snapshot.Key) (map[string]string, bool) {
-	o, data := in.Secret(key), map[string]string{}
+	o := in.Secret(key)
+	data := map[string]string{}
 	if o == nil {
 		return nil, false
 	}

@@ -110,7 +110,8 @@ func (c *Conversion) keepSourceRanges() {
 	var lists []Field
 	alike := c.settings["trustedProxies"] == nil
 	for _, own := range c.balancers() {
-		lists, alike = append(lists, own...), alike && len(own) > 0
+		lists = append(lists, own...)
+		alike = alike && len(own) > 0
 	}
 	if len(lists) == 0 || len(c.gateways) == 0 {
 		return

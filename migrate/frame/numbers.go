@@ -14,7 +14,8 @@ const maxWeight, maxRate, maxQuota = 1_000_000, 1_000_000, 1_000_000_000
 
 // Weight reads the key weight of an entry of a list. If one in the list is too large for Gateway API, all shrink by the same factor.
 func Weight(entry Field, list []Field) *int32 {
-	own, largest := entry.Key("weight"), maxWeight
+	own := entry.Key("weight")
+	largest := maxWeight
 	for _, other := range list {
 		largest = max(largest, other.Key("weight").Int())
 	}
@@ -44,7 +45,8 @@ func validLimits(from Field, limits []Map) (valid []Map) {
 		if earlier, known := lowest[counted]["requests"].(int); known {
 			most = earlier
 		} else {
-			lowest[counted], valid = limit, append(valid, limit)
+			lowest[counted] = limit
+			valid = append(valid, limit)
 		}
 		lowest[counted]["requests"] = min(max(1, requests), most)
 	}

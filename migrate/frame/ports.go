@@ -52,7 +52,8 @@ func (c *Conversion) dropRefusedListeners() {
 				return !Attaches(ref, l) || r.HTTP() == (schemeOf(l.Protocol) == "" || l.Protocol == gatewayv1.TLSProtocolType)
 			})
 			if len(own) > 0 && len(slices.DeleteFunc(own, func(l gatewayv1.Listener) bool { return lose(int(l.Port), l.Protocol) })) == 0 {
-				r.Parents, r.Gateways = slices.Delete(slices.Clone(r.Parents), i, i+1), slices.Delete(slices.Clone(r.Gateways), i, i+1)
+				r.Parents = slices.Delete(slices.Clone(r.Parents), i, i+1)
+				r.Gateways = slices.Delete(slices.Clone(r.Gateways), i, i+1)
 			}
 		}
 	}
@@ -87,7 +88,8 @@ func Attaches(ref gatewayv1.ParentReference, l gatewayv1.Listener) bool {
 // whyOwnAddress names a listener of a Gateway or ListenerSet that cannot be opened on the addresses of the edge hosts, or is "".
 func (r *run) whyOwnAddress(m *Manifest) string {
 	for _, f := range (Field{value: m.Body["spec"]}).Key("listeners").Items() {
-		port, protocol := f.Key("port").Int(), gatewayv1.ProtocolType(f.Key("protocol").Text())
+		port := f.Key("port").Int()
+		protocol := gatewayv1.ProtocolType(f.Key("protocol").Text())
 		setting := r.reservedBy(port)
 		for _, l := range r.options.Listeners {
 			if int(l.Address.Port()) == port && l.Scheme != schemeOf(protocol) && (protocol != gatewayv1.UDPProtocolType || l.HTTP3) {

@@ -30,7 +30,8 @@ func (c *Conversion) continuePrefixes() {
 				added[rule] = more
 				continue
 			} else if r.guards(rule) {
-				outcome, added[rule] = "get 404", more
+				outcome = "get 404"
+				added[rule] = more
 				more.Policies = append(slices.Clone(rule.Policies), c.PolicyIn(r.Source.Namespace, Field{}, "not-found", Map{"respond": Map{"status": 404}}))
 			}
 			c.Verdicts[r.Source].Judge(report.Finding{Level: report.Different, Message: PrefixDiffers(rule.StringPrefix, outcome, obstacle)})

@@ -1,6 +1,14 @@
-// Package frame converts the objects of another gateway into those of Gateway API and EdgePolicies. A Product says what its fields
-// mean, and the frame keeps the rules that hold for all: a field that nobody has read is listed, and closes its routes unless it is
-// known to restrict nothing; no value of a Secret is shown; the output can be applied beside the input. The package is pure.
+// Package frame is the framework of the converters behind `headgate migrate`. It turns the objects of another gateway, such as
+// Traefik, into Gateway API objects and EdgePolicies. It only computes: cmd/headgate reads the input and writes the files.
+//
+// Each converter is a [Product], which reads the input through [Field] and describes routes and policies. The framework then enforces
+// the rules that all converters share:
+//
+//   - A field that the converter has not read appears in the report. Its routes fail closed, unless the field is known to be harmless.
+//   - No value of a Secret appears in the report.
+//   - The output can be applied while the old gateway is still running.
+//
+// Start with run.go. unread.go finds the unread fields, account.go decides which routes fail closed, and write.go creates the output.
 package frame
 
 import (

@@ -118,7 +118,8 @@ func (c *Conversion) PolicyIn(namespace string, from Field, name string, spec Ma
 		return p.Namespace == namespace && p.Name == name && report.Compact(p.Spec) == report.Compact(spec)
 	})
 	if at < 0 {
-		at, c.policies = len(c.policies), append(c.policies, &Policy{Namespace: namespace, Name: name, Spec: spec})
+		at = len(c.policies)
+		c.policies = append(c.policies, &Policy{Namespace: namespace, Name: name, Spec: spec})
 	}
 	c.policies[at].from = append(c.policies[at].from, from)
 	return c.policies[at]
@@ -184,7 +185,8 @@ func Duration(d time.Duration) *gatewayv1.Duration {
 	d = min(d, 99999*time.Hour)
 	for i, unit := range []time.Duration{time.Hour, time.Minute, time.Second, time.Millisecond} {
 		if d >= unit {
-			text, d = text+fmt.Sprint(int64(d/unit), []string{"h", "m", "s", "ms"}[i]), d%unit
+			text = text + fmt.Sprint(int64(d/unit), []string{"h", "m", "s", "ms"}[i])
+			d = d % unit
 		}
 	}
 	return new(gatewayv1.Duration(cmp.Or(text, "0s")))
@@ -228,7 +230,8 @@ var grpcPath = regexp.MustCompile(`^/(?:([A-Za-z_]\w*(?:\.[A-Za-z_]\w*)*)(?:/([A
 func GRPCRules(rules []gatewayv1.HTTPRouteRule) []gatewayv1.GRPCRouteRule {
 	var all []gatewayv1.GRPCRouteRule
 	for _, r := range rules {
-		rule, everything := gatewayv1.GRPCRouteRule{Name: r.Name, SessionPersistence: r.SessionPersistence}, false
+		rule := gatewayv1.GRPCRouteRule{Name: r.Name, SessionPersistence: r.SessionPersistence}
+		everything := false
 		for _, m := range r.Matches {
 			path := cmp.Or(m.Path, Prefix("/").Path)
 			parts := grpcPath.FindStringSubmatch(*cmp.Or(path.Value, new("/")))

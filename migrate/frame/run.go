@@ -78,7 +78,8 @@ func Convert(in *Input, products []Product, o Options) *Result {
 	for _, p := range products {
 		c := &Conversion{run: r, product: p, replaced: map[string][]*Object{}, classless: len(products) == 1 && len(p.Annotations) > 0}
 		if c.addChartObjects(); c.found() {
-			found, r.Products = append(found, c), append(r.Products, p)
+			found = append(found, c)
+			r.Products = append(r.Products, p)
 			c.claimIngresses()
 		}
 	}
@@ -142,7 +143,8 @@ func (r *run) finish() {
 			why = "on one address, the routes of a private Gateway would become public"
 		}
 		if why != "" && !m.addressed {
-			m.Annotations[PoolAnnotation], r.WhyPool = Pool, why
+			m.Annotations[PoolAnnotation] = Pool
+			r.WhyPool = why
 		}
 	}
 	class := id{snapshot.GatewayGroup, "GatewayClass", "", r.options.GatewayClass}

@@ -28,7 +28,8 @@ func (c *Conversion) VerifyingGateway(base string, ca snapshot.Key, mode gateway
 	if mode == gatewayv1.AllowInsecureFallback {
 		label += "-optional"
 	}
-	g, ref := c.Gateway(label), gatewayv1.ObjectReference{Kind: "Secret", Name: gatewayv1.ObjectName(ca.Name)}
+	g := c.Gateway(label)
+	ref := gatewayv1.ObjectReference{Kind: "Secret", Name: gatewayv1.ObjectName(ca.Name)}
 	if ca.Namespace != g.Namespace {
 		ref.Namespace = new(gatewayv1.Namespace(ca.Namespace))
 		c.Add(nil, gatewayAPI, "ReferenceGrant", ca.Namespace, ca.Name, Map{"spec": gateways.Grants([]string{"Gateway"}, g.Namespace, "Secret", []string{ca.Name})[0]})

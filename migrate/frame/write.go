@@ -49,7 +49,8 @@ func (r *Route) split() (parts []*part) {
 				return slices.Equal(p.policies, lifted) && len(p.rules) < MaxRules && p.matches+len(rule.Matches) <= 2*maxMatches-MaxRules
 			})
 			if at < 0 {
-				at, parts = len(parts), append(parts, &part{policies: lifted})
+				at = len(parts)
+				parts = append(parts, &part{policies: lifted})
 			}
 			parts[at].rules, parts[at].matches = append(parts[at].rules, &rule), parts[at].matches+len(rule.Matches)
 		}
@@ -70,7 +71,8 @@ func (c *Conversion) writeRoute(r *Route) {
 }
 
 func (c *Conversion) writePart(r *Route, p *part, hosts []string) {
-	at, sources := id{snapshot.GatewayGroup, cmp.Or(r.Kind, "HTTPRoute"), r.Source.Namespace, cmp.Or(r.Name, r.Source.Name)}, []*Object{r.Source}
+	at := id{snapshot.GatewayGroup, cmp.Or(r.Kind, "HTTPRoute"), r.Source.Namespace, cmp.Or(r.Name, r.Source.Name)}
+	sources := []*Object{r.Source}
 	var rules []gatewayv1.HTTPRouteRule
 	from := slices.Clone(r.From)
 	for _, rule := range p.rules {
@@ -190,7 +192,8 @@ type grant struct{ to, from string }
 
 func (r *run) writeGrants() {
 	for _, at := range slices.SortedFunc(maps.Keys(r.grants), func(a, b grant) int { return cmp.Or(cmp.Compare(a.to, b.to), cmp.Compare(a.from, b.from)) }) {
-		kinds, names := map[string]bool{}, map[string]bool{}
+		kinds := map[string]bool{}
+		names := map[string]bool{}
 		for _, pair := range r.grants[at] {
 			kinds[pair[0]], names[pair[1]] = true, true
 		}

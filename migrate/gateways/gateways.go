@@ -69,7 +69,8 @@ func (y *Layout) Listen(port int, protocol gatewayv1.ProtocolType, host string, 
 			l.Name += gatewayv1.SectionName("-" + Label(host))
 		}
 	}
-	y.listeners, y.users = append(y.listeners, l), append(y.users, nil)
+	y.listeners = append(y.listeners, l)
+	y.users = append(y.users, nil)
 }
 
 // Covers reports whether a listener would get the requests for a host.
@@ -89,7 +90,8 @@ func (y *Layout) find(port int, protocol gatewayv1.ProtocolType, host string) in
 			return i
 		}
 		if name = cmp.Or(name, "*"); name[0] == '*' && strings.HasSuffix(host, name[1:]) && len(name) > longest {
-			best, longest = i, len(name)
+			best = i
+			longest = len(name)
 		}
 	}
 	return best

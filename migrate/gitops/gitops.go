@@ -57,7 +57,10 @@ func (f *Files) Add(name string, content []byte) {
 
 // Read adds the objects to in. Variables without a value get stand-ins, which the result turns back.
 func (f *Files) Read(in *frame.Input) *strings.Replacer {
-	f.in, f.uses, f.entered, f.used = in, map[string][]use{}, map[string]bool{}, map[string]bool{}
+	f.in = in
+	f.uses = map[string][]use{}
+	f.entered = map[string]bool{}
+	f.used = map[string]bool{}
 	f.places = map[*frame.Object]place{}
 	f.chooseStandIns()
 	f.follow()
@@ -118,7 +121,8 @@ func (f *Files) routes(kind string) bool {
 
 // readFile reads each document by itself, so that a template or a mistake costs only that one.
 func (f *Files) readFile(name string, u use) {
-	content, line := f.substitute(f.content[name], u.variables), 0
+	content := f.substitute(f.content[name], u.variables)
+	line := 0
 	ends := append(separator.FindAllIndex(content, -1), []int{len(content), len(content)})
 	start := 0
 	for _, end := range ends {

@@ -98,7 +98,8 @@ func (f *Files) follow() {
 		f.each(word, func(file string, raw manifests.Raw) {
 			var o struct{ Spec kustomization }
 			if _ = json.Unmarshal(raw.JSON, &o); raw.Kind == kind && cmp.Or(o.Spec.Path, o.Spec.Source.Path) != "" { // it keeps what fits
-				roots, files = append(roots, o.Spec), append(files, file)
+				roots = append(roots, o.Spec)
+				files = append(files, file)
 			}
 		})
 	}
@@ -128,7 +129,8 @@ func (f *Files) follow() {
 
 // readSettings takes the variables of the ConfigMaps that Flux names. One with several values is left open.
 func (f *Files) readSettings(roots []kustomization) {
-	known, disputed := map[string]string{}, map[string]bool{}
+	known := map[string]string{}
+	disputed := map[string]bool{}
 	named := func(name string) bool {
 		return slices.ContainsFunc(roots, func(k kustomization) bool {
 			return slices.Contains(k.PostBuild.SubstituteFrom, struct{ Kind, Name string }{"ConfigMap", name})
@@ -315,7 +317,8 @@ func (f *Files) patch(o *frame.Object, p patch, u use) *frame.Object {
 
 func patched(o *frame.Object, text string, p patch) (*frame.Object, error) {
 	change, err := yaml.YAMLToJSON([]byte(text))
-	content, fields := []byte(report.Compact(o.Peek())), frame.Map{}
+	content := []byte(report.Compact(o.Peek()))
+	fields := frame.Map{}
 	switch {
 	case p.Target == nil && (err != nil || !bytes.HasPrefix(change, []byte("{"))), string(change) == "null":
 		return o, nil //nolint:nilerr // without a target, a text that cannot be read names no object

@@ -38,7 +38,8 @@ func inline(holder frame.Map, from, to string, find func(ref any) []byte) {
 	if len(refs) == 0 {
 		return
 	}
-	merged, missing := []byte("{}"), []any{}
+	merged := []byte("{}")
+	missing := []any{}
 	merge := func(text []byte) bool {
 		layer, err := yaml.YAMLToJSON(text)
 		if err != nil || layer[0] != '{' {
@@ -102,7 +103,8 @@ func (f *Files) valuesInFolder(folder, configMap, key string) []byte {
 		for _, source := range generator.Files {
 			name, file, renamed := strings.Cut(source, "=")
 			if !renamed {
-				name, file = path.Base(source), source
+				name = path.Base(source)
+				file = source
 			}
 			if generator.Name == configMap && name == key {
 				return f.content[path.Join(folder, file)]

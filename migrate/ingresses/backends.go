@@ -67,7 +67,8 @@ func (t *translation) secure(p path) {
 	}
 	t.policies[key] = true
 	tls := cmp.Or(p.Settings.PeerTLS, &claim.PeerTLS{})
-	name, ca := cmp.Or(string(tls.Name), service+"."+namespace+".svc"), cmp.Or(tls.Secret, service+"-ca")
+	name := cmp.Or(string(tls.Name), service+"."+namespace+".svc")
+	ca := cmp.Or(tls.Secret, service+"-ca")
 	report(&t.Lost, p.of, "a BackendTLSPolicy always verifies; create ConfigMap %s with the ca.crt that has signed the name %s", ca, name)
 	if tls.Secret != "" {
 		report(&t.Lost, p.of, "proxy-ssl-secret: a client certificate goes into spec.tls.backend of the Gateway, for all its backends")
@@ -108,7 +109,9 @@ func (p path) canaryOf(main path) bool {
 // withCanaries gives the rule its weights, and puts a rule before it for each header or cookie.
 func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule) []gatewayv1.HTTPRouteRule {
 	var rules []gatewayv1.HTTPRouteRule
-	own, total, left := slices.Clone(main.BackendRefs), 0, 0
+	own := slices.Clone(main.BackendRefs)
+	total := 0
+	left := 0
 	when := func(kind gatewayv1.HeaderMatchType, name, value string, to ...gatewayv1.HTTPBackendRef) {
 		rules = append(rules, gatewayv1.HTTPRouteRule{Filters: main.Filters, BackendRefs: to, Matches: []gatewayv1.HTTPRouteMatch{{
 			Path: main.Matches[0].Path, Headers: []gatewayv1.HTTPHeaderMatch{{Type: &kind, Name: gatewayv1.HTTPHeaderName(name), Value: value}},
@@ -118,7 +121,8 @@ func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule
 		if !other.canaryOf(p) || len(own) == 0 {
 			continue
 		}
-		c, inherited := other.of.Canary, path{&claim.Path{Backend: other.Backend, Settings: p.Settings}, other.of}
+		c := other.of.Canary
+		inherited := path{&claim.Path{Backend: other.Backend, Settings: p.Settings}, other.of}
 		backend, why := t.backend(inherited)
 		if why != "" {
 			report(&t.Lost, other.of, "%s", why)
@@ -141,7 +145,8 @@ func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule
 		}
 		if c.Weight > 0 {
 			if total == 0 {
-				total, left = min(c.Total, maxWeight), min(c.Total, maxWeight)
+				total = min(c.Total, maxWeight)
+				left = min(c.Total, maxWeight)
 			}
 			weight := max(1, min(c.Weight, c.Total)*total/c.Total)
 			left = max(0, left-weight)

@@ -55,7 +55,8 @@ func (t *translation) headers(p path) []gatewayv1.HTTPRouteFilter {
 	request, _ := model.FilterOf[headers.Request](p.Filters.List)
 	var f gatewayv1.HTTPHeaderFilter
 	for _, h := range request.Set {
-		name, value := h[0], h[1]
+		name := h[0]
+		value := h[1]
 		if strings.Contains(value, "$") {
 			report(&t.Lost, p.of, "header %s: a filter cannot fill in variables", name)
 		} else {

@@ -17,7 +17,8 @@ import (
 func Convert(c *frame.Conversion, o *frame.Object, hook func(*frame.Route)) {
 	in := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: o.Namespace, Name: o.Name}}}
 	o.Key("spec").Decode(&in.Spec)
-	t, claims := &translation{}, []*claim.Claim{}
+	t := &translation{}
+	claims := []*claim.Claim{}
 	t.Source.NewReader().Read(&snapshot.Snapshot{Ingresses: []*snapshot.Ingress{in}}, func(_ claim.Key, read *claim.Claim) {
 		claims = append(claims, read)
 		for _, p := range read.Problems {
@@ -54,7 +55,8 @@ func Convert(c *frame.Conversion, o *frame.Object, hook func(*frame.Route)) {
 
 // plainRule gives nil for a path that no request has.
 func (t *translation) plainRule(c *frame.Conversion, o *frame.Object, p path) *frame.Rule {
-	at, backend := o.Get("spec.defaultBackend"), o.Get("spec.defaultBackend")
+	at := o.Get("spec.defaultBackend")
+	backend := o.Get("spec.defaultBackend")
 	if !p.IsFallback() {
 		at = o.Get("spec.rules").Items()[p.Rule].Get("http.paths").Items()[p.Index]
 		backend = at.Key("backend")

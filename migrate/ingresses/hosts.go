@@ -98,7 +98,8 @@ func (h *host) readTLS(c *claim.Claim) {
 		}
 	}
 	if named != nil && h.secret.Name == "" {
-		h.tls, h.secret = c, snapshot.Key{Namespace: c.Meta.Namespace, Name: named.Secret}
+		h.tls = c
+		h.secret = snapshot.Key{Namespace: c.Meta.Namespace, Name: named.Secret}
 	}
 }
 
@@ -131,7 +132,9 @@ func (t *translation) applyToHost(h *host) {
 
 func (h *host) alias(c *claim.Claim, a claim.Alias) *host {
 	other := *h
-	other.name, other.secret.Name, other.passed = a.Name, "", nil
+	other.name = a.Name
+	other.secret.Name = ""
+	other.passed = nil
 	if other.readTLS(c); other.secret.Name == "" {
 		other.secret = h.secret
 	}

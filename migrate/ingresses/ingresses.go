@@ -123,7 +123,8 @@ func (t *translation) read(s *snapshot.Snapshot) ([]*claim.Claim, error) {
 			return nil, fmt.Errorf("%s: %s", f.Origin, f.Message)
 		}
 	}
-	chosen, classes := map[snapshot.Key]*snapshot.Ingress{}, map[string]bool{}
+	chosen := map[snapshot.Key]*snapshot.Ingress{}
+	classes := map[string]bool{}
 	for _, in := range s.Ingresses {
 		if other := chosen[in.Key]; other != nil {
 			return nil, fmt.Errorf("%s and %s both define Ingress %s; remove one", other.Origin, in.Origin, in.Key)

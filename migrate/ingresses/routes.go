@@ -31,7 +31,9 @@ func (t *translation) writeRoutes(h *host) {
 	grpc := t.fitsGRPC(h, routes)
 	plain := gatewayv1.CommonRouteSpec{ParentRefs: []gatewayv1.ParentReference{t.plain}}
 	for _, r := range routes {
-		namespace, name, on := r.of.Meta.Namespace, r.of.Meta.Name, plain
+		namespace := r.of.Meta.Namespace
+		name := r.of.Meta.Name
+		on := plain
 		if len(r.of.Hosts) > 1 || r.of.Hosts[0].Name != h.name {
 			name += "-" + h.label()
 		}
@@ -84,7 +86,8 @@ func (t *translation) routesOf(h *host) []*route {
 			return r.of == p.of && r.onlyHTTPS == onlyHTTPS && len(r.rules)+len(rules) <= frame.MaxRules
 		})
 		if at < 0 {
-			at, routes = len(routes), append(routes, &route{of: p.of, onlyHTTPS: onlyHTTPS})
+			at = len(routes)
+			routes = append(routes, &route{of: p.of, onlyHTTPS: onlyHTTPS})
 		}
 		r := routes[at]
 		r.rules = append(r.rules, rules...)

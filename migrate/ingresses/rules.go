@@ -64,7 +64,8 @@ func (t *translation) match(p path) *gatewayv1.HTTPPathMatch {
 		value = withoutSlash(parts[1])
 		report(&t.Notes, p.of, "path %s becomes the prefix %s, which compares whole elements and is case-sensitive", p.Value, value)
 	default:
-		kind, value = gatewayv1.PathMatchRegularExpression, "(?i)(?:"+p.Value+").*"
+		kind = gatewayv1.PathMatchRegularExpression
+		value = "(?i)(?:" + p.Value + ").*"
 		report(&t.Notes, p.of, "path %s stays a regular expression, which now goes before longer prefixes", p.Value)
 	}
 	return &gatewayv1.HTTPPathMatch{Type: &kind, Value: &value}

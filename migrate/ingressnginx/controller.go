@@ -122,7 +122,8 @@ func expand(text string, env map[string]string) string {
 
 // parseFlags reads --name=value, --name value and --switch. The last one of a name counts.
 func parseFlags(words []string, env map[string]string) map[string]string {
-	flags, known := map[string]string{}, knownFlags()
+	flags := map[string]string{}
+	known := knownFlags()
 	for i := 0; i < len(words); i++ {
 		word := expand(words[i], env)
 		if !strings.HasPrefix(word, "-") {

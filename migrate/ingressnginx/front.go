@@ -137,7 +137,8 @@ func (m *migration) outerPorts(protocol corev1.Protocol, inner string) (ports []
 // setListeners takes the ports that clients use. --http-port and --https-port are those inside of the pod.
 func (m *migration) setListeners() {
 	for _, l := range [][2]string{{"http", "80"}, {"https", "443"}} {
-		scheme, usual := l[0], l[1]
+		scheme := l[0]
+		usual := l[1]
 		ports, known := m.outerPorts(corev1.ProtocolTCP, m.old.flag(scheme+"-port"))
 		origin := "the ports at which clients reach --" + scheme + "-port"
 		switch {

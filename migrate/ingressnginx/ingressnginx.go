@@ -111,7 +111,8 @@ func (m *migration) say(level Level, subject, message string, lines ...string) {
 // roles allow writing the status already, so that no later step needs other ones.
 func (m *migration) roles() []byte {
 	options := rbac.From(m.file.Config)
-	options.Status, options.Account.Name = true, m.name
+	options.Status = true
+	options.Account.Name = m.name
 	command := "headgate rbac --config headgate.yaml --set status.enabled=true"
 	if m.name != "headgate" {
 		command += fmt.Sprintf(" --service-account %s/%s", options.Account.Namespace, m.name)

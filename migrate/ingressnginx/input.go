@@ -113,7 +113,8 @@ func (in *Input) AddFile(name string, content []byte, namespace string) {
 		}
 		object, faults := raw.Read()
 		if faults = slices.DeleteFunc(faults, func(f snapshot.Fault) bool { return f.Warning }); len(faults) > 0 {
-			in.seen[ref], in.faults[ref] = true, faults
+			in.seen[ref] = true
+			in.faults[ref] = faults
 			continue
 		}
 		if err := in.add(ref, object, raw.JSON); err != nil {

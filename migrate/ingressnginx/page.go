@@ -28,7 +28,8 @@ const (
 
 // Page returns the report as people read it.
 func (r *Report) Page() *report.Page {
-	s, noun := r.Summary, "Ingresses"
+	s := r.Summary
+	noun := "Ingresses"
 	if s.Total() == 1 {
 		noun = "Ingress"
 	}

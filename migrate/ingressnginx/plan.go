@@ -138,10 +138,12 @@ func (m *migration) planMove() {
 
 // addressPatches returns the changes of spec that take the outer addresses of a Service away, and those that bring them back.
 func addressPatches(s *corev1.Service) (take, restore object) {
-	take, restore = object{"type": corev1.ServiceTypeClusterIP}, object{"type": s.Spec.Type}
+	take = object{"type": corev1.ServiceTypeClusterIP}
+	restore = object{"type": s.Spec.Type}
 	move := func(field string, value any) {
 		if !slices.Contains([]string{`""`, "null"}, report.Compact(value)) {
-			take[field], restore[field] = nil, value
+			take[field] = nil
+			restore[field] = value
 		}
 	}
 	move("externalIPs", s.Spec.ExternalIPs)

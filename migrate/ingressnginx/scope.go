@@ -69,7 +69,8 @@ func (m *migration) setClasses() {
 	origin := "--controller-class"
 	for _, class := range m.all.IngressClasses {
 		if m.owns(class) && !slices.Contains(names, class.Controller) {
-			names, origin = append(names, class.Controller), origin+", and that of the IngressClass that --ingress-class-by-name selects"
+			names = append(names, class.Controller)
+			origin = origin + ", and that of the IngressClass that --ingress-class-by-name selects"
 		}
 	}
 	if len(names) == 1 && names[0] == defaultController && m.old.class() == defaultClass {

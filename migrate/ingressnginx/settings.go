@@ -69,14 +69,16 @@ func (m *migration) setSharedConfigMaps() {
 	var names, origins []string
 	for _, key := range []string{"add-headers", "proxy-set-headers"} {
 		if name, ok := config.ParseKey(m.setting(key)); ok && len(m.file.Namespaces) > 0 && !slices.Contains(m.file.Namespaces, name.Namespace) {
-			names, origins = append(names, name.String()), append(origins, key+" of the ConfigMap")
+			names = append(names, name.String())
+			origins = append(origins, key+" of the ConfigMap")
 		}
 	}
 	for _, ing := range m.all.Ingresses {
 		for _, r := range m.references(ing) {
 			allowed := r.annotation == "custom-headers" || m.crossesNamespaces()
 			if r.Kind == "ConfigMap" && r.Namespace != ing.Namespace && allowed && m.served(ing) {
-				names, origins = append(names, r.Key.String()), append(origins, "annotation "+r.annotation)
+				names = append(names, r.Key.String())
+				origins = append(origins, "annotation "+r.annotation)
 			}
 		}
 	}

@@ -68,7 +68,9 @@ func (m *migration) build() *compose.Result {
 	applied := compat.Apply(m.file.Config, &s, compat.Kept{}, nil)
 	m.effective = applied.Config
 	options := assemble.Build(m.effective)
-	options.Firewall.HasModule, options.Firewall.HasCoreRules, options.Firewall.Block = true, true, m.effective.ModSecurity.Block
+	options.Firewall.HasModule = true
+	options.Firewall.HasCoreRules = true
+	options.Firewall.Block = m.effective.ModSecurity.Block
 	builder := compose.New(options)
 	result := builder.Build(&s, m.Now)
 	if len(result.UnknownRegexes) > 0 {
@@ -199,15 +201,18 @@ func (m *migration) reviewSettings(problems map[Ref][]problem.Problem) {
 			continue
 		}
 		for _, p := range problems[ref] {
-			f, name := m.finding(p), strings.TrimSuffix(strings.TrimPrefix(p.Field, "data["), "]")
+			f := m.finding(p)
+			name := strings.TrimSuffix(strings.TrimPrefix(p.Field, "data["), "]")
 			missed := slices.Contains(strings.Fields(missedKeys), name) && m.setting(name) != "false"
 			switch {
 			case p.Reason == problem.OverriddenSetting:
 				continue // headgate.yaml says why
 			case p.Reason == problem.UnusedSetting && !missed:
-				f.Level, f.Lines = Alike, nil
+				f.Level = Alike
+				f.Lines = nil
 			case p.Reason == problem.InvalidConfigMap && f.Level == Alike:
-				f.Level, f.Message = Different, name+": "+f.Message
+				f.Level = Different
+				f.Message = name + ": " + f.Message
 			}
 			m.say(f.Level, ref.String(), f.Message, f.Lines...)
 		}

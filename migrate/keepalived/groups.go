@@ -62,7 +62,8 @@ func (t *translator) groups() []*group {
 		iface string
 	}
 	sets := t.membership()
-	byKey, taken := map[key]*group{}, map[netip.Addr]Place{}
+	byKey := map[key]*group{}
+	taken := map[netip.Addr]Place{}
 	var all []*group
 	for n, i := range t.instances {
 		set, member := sets[i]
@@ -81,7 +82,8 @@ func (t *translator) groups() []*group {
 				continue
 			case g == nil:
 				g = &group{iface: k.iface}
-				byKey[k], all = g, append(all, g)
+				byKey[k] = g
+				all = append(all, g)
 			}
 			if !slices.Contains(g.from, i) {
 				g.from = append(g.from, i)
@@ -107,7 +109,8 @@ func (t *translator) free(taken map[netip.Addr]Place, a address, i *instance) bo
 
 // membership gives the number of the vrrp_sync_group of each instance that is in one.
 func (t *translator) membership() map[*instance]int {
-	sets, named := map[*instance]int{}, map[string]*instance{}
+	sets := map[*instance]int{}
+	named := map[string]*instance{}
 	for _, i := range t.instances {
 		named[i.name] = i
 	}

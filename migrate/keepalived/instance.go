@@ -159,7 +159,8 @@ func (t *translator) preemptDelay(i *instance, s *statement) {
 		return
 	}
 	d := time.Duration(seconds * float64(time.Second)).Round(time.Millisecond)
-	i.delay, i.delayed = &d, s.place
+	i.delay = &d
+	i.delayed = s.place
 }
 
 // preemption does what keepalived does with an instance that starts as MASTER: nopreempt and preempt_delay do not count.

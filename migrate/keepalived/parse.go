@@ -122,11 +122,13 @@ func split(text string) (words []string, mistake string) {
 			if end == len(rest) {
 				return nil, `a double quote (") without its partner: close it`
 			}
-			words, text = append(words, rest[:end]), rest[end+1:]
+			words = append(words, rest[:end])
+			text = rest[end+1:]
 			continue
 		}
 		end := upTo(text, " \t\r\"")
-		words, text = append(words, text[:end]), text[end:]
+		words = append(words, text[:end])
+		text = text[end:]
 	}
 }
 

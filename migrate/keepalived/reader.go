@@ -54,7 +54,9 @@ type reader struct {
 
 func newReader(o Options) *reader {
 	r := &reader{id: o.ID, include: o.Include, params: map[string]string{"_HASH": "#", "_BANG": "!"}}
-	r.budget.bytes, r.budget.expanded, r.budget.files = MaxBytes, maxExpanded, maxFiles
+	r.budget.bytes = MaxBytes
+	r.budget.expanded = maxExpanded
+	r.budget.files = maxFiles
 	return r
 }
 
@@ -225,7 +227,9 @@ func (r *reader) work(queue []line, file string, depth int) error {
 // expand replaces the first parameter, and gives the lines that are to be worked on instead; nil when there is none.
 func (r *reader) expand(at Place, text string) ([]line, error) {
 	for _, found := range parameter.FindAllStringSubmatchIndex(text, -1) {
-		start, end, name := found[0], found[1], ""
+		start := found[0]
+		end := found[1]
+		name := ""
 		if found[2] >= 0 {
 			name = text[found[2]:found[3]]
 		} else {

@@ -52,7 +52,9 @@ func (c *converter) consumersOf(class string) []*consumer {
 			if !c.readCredential(user, field) { // it may name a group that is denied
 				field.Differs("the input lacks this Secret, its type or a usable value, so the consumer is left out; add it, or read the cluster")
 				o.Key("credentials").Use()
-				user.keys, user.logins, user.signers = nil, nil, nil
+				user.keys = nil
+				user.logins = nil
+				user.signers = nil
 				break
 			}
 		}
@@ -95,8 +97,10 @@ func (r *rule) admits(user *consumer) bool {
 	if r.plugins[acl] == nil {
 		return true
 	}
-	config, member := r.plugins[acl].Key("config"), func(group string) bool { return slices.Contains(user.groups, group) }
-	allow, deny := config.Key("allow").Texts(), config.Key("deny").Texts()
+	config := r.plugins[acl].Key("config")
+	member := func(group string) bool { return slices.Contains(user.groups, group) }
+	allow := config.Key("allow").Texts()
+	deny := config.Key("deny").Texts()
 	return !slices.ContainsFunc(deny, member) && (slices.ContainsFunc(allow, member) || allow == nil && deny != nil)
 }
 
@@ -143,7 +147,8 @@ func (r *rule) readPreflight(config frame.Field) {
 }
 
 func (r *rule) askKey(config frame.Field) {
-	keys, admitted := map[string][]frame.Value{}, []string{}
+	keys := map[string][]frame.Value{}
+	admitted := []string{}
 	for _, user := range r.consumersWith(func(user *consumer) bool { return len(user.keys) > 0 }) {
 		if keys[user.name] = user.keys; r.admits(user) {
 			admitted = append(admitted, user.name)
@@ -161,7 +166,7 @@ func (r *rule) askKey(config frame.Field) {
 	if field := config.Key("hide_credentials"); !field.Bool() {
 		field.Note("backends do not get the key")
 	}
-	config.Key("realm").Text()
+	config.Key("realm").AcceptText()
 	r.readPreflight(config)
 	headers := config.Key("key_names").Texts()
 	if headers == nil {
@@ -170,7 +175,8 @@ func (r *rule) askKey(config frame.Field) {
 	if !r.identifies(len(admitted)) {
 		return
 	}
-	secret, methods := r.Secret(config, r.Gateway("").Namespace, r.class+"-keys", keys), []frame.Map{}
+	secret := r.Secret(config, r.Gateway("").Namespace, r.class+"-keys", keys)
+	methods := []frame.Map{}
 	for _, header := range headers {
 		if methods = append(methods, frame.Map{"apiKey": frame.Map{"secret": secret, "from": header}}); strings.EqualFold(header, "Authorization") {
 			config.Key("key_names").Differs("in Authorization, the key must follow the word Bearer")
@@ -185,10 +191,12 @@ func (r *rule) askKey(config frame.Field) {
 // askPassword puts only those users into the Secret whom the acl admits, because their names are values of Secrets.
 func (r *rule) askPassword(config frame.Field) {
 	var logins []frame.Value
-	alias, name := false, r.class+"-users"
+	alias := false
+	name := r.class + "-users"
 	for _, user := range r.consumersWith(func(user *consumer) bool { return len(user.logins) > 0 }) {
 		if r.admits(user) {
-			logins, alias = append(logins, user.logins...), alias || user.alias
+			logins = append(logins, user.logins...)
+			alias = alias || user.alias
 		}
 	}
 	if field := config.Key("hide_credentials"); !field.Bool() {

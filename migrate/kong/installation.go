@@ -17,7 +17,8 @@ var guardingDirective = regexp.MustCompile(`^nginx_(http|proxy|location|stream|s
 // readInstallations looks for what restricts all routes, in the pods of the proxy and in the values of its chart.
 func (c *converter) readInstallations() {
 	for _, o := range append(c.Objects("Deployment"), c.Objects("DaemonSet")...) {
-		pod, settings := o.Get("spec.template"), map[string]frame.Field{}
+		pod := o.Get("spec.template")
+		settings := map[string]frame.Field{}
 		for _, container := range pod.Get("spec.containers").Items() {
 			for _, variable := range container.Key("env").Items() {
 				if name, is := strings.CutPrefix(peek(variable.Key("name")), "KONG_"); is {
@@ -64,7 +65,8 @@ func (c *converter) readSettings(settings map[string]frame.Field) {
 	if !has {
 		return
 	}
-	networks, header := list(peek(trusted)), cmp.Or(peek(settings["real_ip_header"]), "X-Real-IP")
+	networks := list(peek(trusted))
+	header := cmp.Or(peek(settings["real_ip_header"]), "X-Real-IP")
 	if len(networks) == 0 || header == "proxy_protocol" || slices.ContainsFunc(networks, func(n string) bool { return strings.HasSuffix(n, "/0") }) {
 		trusted.Differs("headgate sees the address of a proxy in front of it, until trustedProxies of headgate.yaml names its networks")
 		c.seesOnlyProxy = true

@@ -65,7 +65,7 @@ func convert(conversion *frame.Conversion) {
 	}
 	for _, g := range c.Gateways() {
 		for _, name := range []string{"gateway-unmanaged", "publish-service"} { // the controller's own records
-			g.Source.Annotation(prefix + name).Text()
+			g.Source.Annotation(prefix + name).AcceptText()
 		}
 	}
 	for _, o := range c.Ingresses() {

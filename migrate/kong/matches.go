@@ -37,7 +37,8 @@ func marker(ingress *frame.Object) string {
 // matchIngress gives the rules of an Ingress the matches that Kong makes of its paths and annotations.
 func matchIngress(r *frame.Route) {
 	closeLostPatterns(r, marker(r.Source))
-	headers, methods := headerMatches(r.Source), methodsOf(r.Source)
+	headers := headerMatches(r.Source)
+	methods := methodsOf(r.Source)
 	for _, rule := range r.Rules {
 		match := gatewayv1.HTTPRouteMatch{Path: pathMatch(rule), Headers: headers}
 		if at := rule.From[0]; *match.Path.Type == gatewayv1.PathMatchPathPrefix && at.Key("pathType").Text() != "Prefix" {
@@ -56,8 +57,10 @@ func matchIngress(r *frame.Route) {
 
 // pathMatch follows the controller, which makes an Exact or Prefix path a part of a regular expression without quoting it.
 func pathMatch(rule *frame.Rule) *gatewayv1.HTTPPathMatch {
-	at, plain := rule.From[0], rule.Matches[0].Path
-	path, kind := at.Key("path").Text(), at.Key("pathType").Text()
+	at := rule.From[0]
+	plain := rule.Matches[0].Path
+	path := at.Key("path").Text()
+	kind := at.Key("pathType").Text()
 	pattern, marked := strings.CutPrefix(path, marker(at.Object()))
 	switch special := patternSyntax.MatchString(path); {
 	case path == "":

@@ -31,7 +31,8 @@ func peek(field frame.Field) string {
 func (c *converter) findPlugin(from *frame.Object, name string) *frame.Object {
 	namespace := from.Namespace
 	if other, rest, is := strings.Cut(name, ":"); is {
-		namespace, name = other, rest
+		namespace = other
+		name = rest
 	}
 	if !c.Granted(from, kindPlugin, namespace, name) {
 		return nil
@@ -63,8 +64,9 @@ func (r *rule) choosePlugins() {
 		if o == nil {
 			continue
 		}
-		field, plugins := o.Annotation(prefix+"plugins"), r.pluginsOf(o)
-		field.Text()
+		field := o.Annotation(prefix + "plugins")
+		plugins := r.pluginsOf(o)
+		field.AcceptText()
 		for _, e := range r.Extensions {
 			if o != r.service && e.Group == group && e.Kind == kindPlugin {
 				e.Field.Use()
@@ -72,7 +74,8 @@ func (r *rule) choosePlugins() {
 			}
 		}
 		r.choose(field, plugins)
-		r.named, r.own = append(r.named, plugins...), plugins
+		r.named = append(r.named, plugins...)
+		r.own = plugins
 	}
 }
 
@@ -138,7 +141,7 @@ func (r *rule) applyPlugins() {
 
 // listRest reports the settings of a plugin that were not read. What stays unread outside its config closes.
 func listRest(o *frame.Object) {
-	o.Key("instance_name").Text()
+	o.Key("instance_name").AcceptText()
 	if field := o.Key("protocols"); field.Exists() && (!slices.Contains(field.Texts(), "http") || !slices.Contains(field.Texts(), "https")) {
 		field.Close("a policy holds for both http and https; list both, or remove the field")
 	}

@@ -155,12 +155,18 @@ func (s selector) reaches(path string) bool {
 // rankInKong is that of its default router. The more kinds of conditions a match has, the earlier it goes. An exact path is a regular
 // expression, and so is that part of a prefix which matches the prefix itself.
 func (s selector) rankInKong(rival selector) []int {
-	host, pattern, priority, length := s.host, 0, 0, len(s.stem)
+	host := s.host
+	pattern := 0
+	priority := 0
+	length := len(s.stem)
 	if s.at.Path() == "spec.defaultBackend" {
-		host, length = "", 0
+		host = ""
+		length = 0
 	}
 	if s.kind != gatewayv1.PathMatchPathPrefix || s.priority > 0 && rival.kind != gatewayv1.PathMatchPathPrefix {
-		pattern, priority, length = 1, s.priority, 0
+		pattern = 1
+		priority = s.priority
+		length = 0
 	}
 	plainHost := min(1, len(host)) - strings.Count(host, "*")
 	return []int{min(1, len(host)) + min(1, len(s.method)) + min(1, s.headers) + s.lost, plainHost, s.headers, pattern, priority, length}

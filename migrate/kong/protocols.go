@@ -32,9 +32,11 @@ func shareTLS(routes []*frame.Route) {
 
 // httpsStatus returns what a route answers over http if it demands https, or else 0. Kong serves a route for http over https, too.
 func httpsStatus(r *frame.Route) int {
-	names, status := list(r.Source.Annotation(prefix+"protocols").Text()), upgradeRequired
+	names := list(r.Source.Annotation(prefix + "protocols").Text())
+	status := upgradeRequired
 	if r.Source.Annotation("ingress.kubernetes.io/force-ssl-redirect").Bool() {
-		names, status = []string{"https"}, found
+		names = []string{"https"}
+		status = found
 	}
 	if own := r.Source.Annotation(prefix + "https-redirect-status-code").Int(); slices.Contains([]int{301, 302, 307, 308, upgradeRequired}, own) {
 		status = own
@@ -50,7 +52,8 @@ func (c *converter) requireHTTPS(r *frame.Route) {
 	if !r.HTTP() {
 		return
 	}
-	field, status := r.Source.Annotation(prefix+"protocols"), httpsStatus(r)
+	field := r.Source.Annotation(prefix + "protocols")
+	status := httpsStatus(r)
 	if status == 0 {
 		return
 	}
@@ -58,7 +61,8 @@ func (c *converter) requireHTTPS(r *frame.Route) {
 	if len(r.On) > 0 {
 		to.On, r.On = r.On[:1], r.On[1:]
 	}
-	parents, gateways := r.Parents, r.Gateways
+	parents := r.Parents
+	gateways := r.Gateways
 	if r.Kind == "GRPCRoute" || slices.ContainsFunc(parents, func(ref gatewayv1.ParentReference) bool { return ref.Kind != nil && *ref.Kind != "Gateway" }) {
 		field.Close("it is not converted for gRPC and ListenerSets; name only HTTPS listeners, and remove the annotation")
 		return

@@ -46,7 +46,8 @@ func (c *converter) rulesOf(route *frame.Route) (all []*rule) {
 			r.findService()
 			r.choosePlugins()
 			c.attached[r.class] = append(c.attached[r.class], r.named...)
-			all, route.Rules = append(all, r), append(route.Rules, part)
+			all = append(all, r)
+			route.Rules = append(route.Rules, part)
 		}
 	}
 	return all
@@ -63,7 +64,8 @@ func (c *converter) split(route *frame.Route, whole *frame.Rule) (parts []*frame
 	}
 	for i := range whole.Matches {
 		part := &frame.Rule{HTTPRouteRule: *whole.DeepCopy(), From: slices.Clone(whole.From), Extensions: whole.Extensions, StringPrefix: whole.StringPrefix}
-		part.Name, part.Matches = nil, part.Matches[i:i+1]
+		part.Name = nil
+		part.Matches = part.Matches[i : i+1]
 		parts = append(parts, part)
 	}
 	return parts
@@ -107,7 +109,8 @@ func (r *rule) convert() {
 		r.spec["proxy"] = r.proxy
 	}
 	source := r.route.Source
-	namespace, name := source.Namespace, source.Name
+	namespace := source.Namespace
+	name := source.Name
 	if r.spec["authenticate"] != nil { // the credentials of all namespaces must not be readable in this one
 		namespace, name = r.Gateway("").Namespace, namespace+"-"+name
 	}
@@ -141,7 +144,8 @@ func (r *rule) findService() {
 }
 
 func (r *rule) rewritePath() {
-	strip, base := r.annotation("strip-path").Bool(), strings.TrimSuffix(r.ofService("path").Text(), "/")
+	strip := r.annotation("strip-path").Bool()
+	base := strings.TrimSuffix(r.ofService("path").Text(), "/")
 	kind, kept := frame.PathOf(append(slices.Clone(r.Matches), gatewayv1.HTTPRouteMatch{})[0])
 	if base == "" && (!strip || kept == "/") || r.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
 		return

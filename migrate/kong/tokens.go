@@ -23,7 +23,8 @@ func readSigner(data map[string]string, key frame.Value) (signer, bool) {
 	s.key.Key = "rsa_public_key"
 	_, err := webkey.FromPEM([]byte(data[s.key.Key]))
 	if strings.HasPrefix(cmp.Or(data["algorithm"], "HS256"), "HS") {
-		s.file, s.key.Key = "key.hmac", "secret"
+		s.file = "key.hmac"
+		s.key.Key = "secret"
 		_, err = webkey.FromSecret([]byte(data[s.key.Key]))
 	}
 	return s, err == nil && s.issuer != "" && s.issuer != data["secret"]
@@ -31,7 +32,9 @@ func readSigner(data map[string]string, key frame.Value) (signer, bool) {
 
 // askToken gives each credential that the acl admits a method of its own, so that no consumer can sign for another.
 func (r *rule) askToken(config frame.Field) {
-	places, methods, alias := tokenPlaces(config), []frame.Map{}, false
+	places := tokenPlaces(config)
+	methods := []frame.Map{}
+	alias := false
 	users := slices.DeleteFunc(r.consumersWith(func(user *consumer) bool { return len(user.signers) > 0 }), func(user *consumer) bool { return !r.admits(user) })
 	r.readPreflight(config)
 	optional := []string{"aud", "sub"}
@@ -45,7 +48,8 @@ func (r *rule) askToken(config frame.Field) {
 	if field := config.Key("maximum_expiration"); field.Int() > 0 {
 		field.Close("headgate does not limit how long a token is valid; remove it if that is acceptable")
 	}
-	if config.Key("realm").Text(); !r.identifies(len(users)) {
+	config.Key("realm").AcceptText()
+	if !r.identifies(len(users)) {
 		return
 	}
 	for _, user := range users {

@@ -99,7 +99,7 @@ func (r *rule) cache(config frame.Field) {
 	if headers := config.Key("vary_headers").Texts(); headers != nil {
 		cache["keyHeaders"] = headers
 	}
-	config.Key("strategy").Text()
+	config.Key("strategy").AcceptText()
 	config.Key("content_type").Differs("answers of all media types are stored, and their Cache-Control counts")
 	r.spec["cache"] = cache
 }
@@ -138,7 +138,8 @@ var location = regexp.MustCompile(`^(https?)://([-.a-z0-9]+)(?::(\d{1,5}))?(/[^?
 
 func (r *rule) redirect(config frame.Field) {
 	const movedPermanently = 301
-	status, keepPath := cmp.Or(config.Key("status_code").Int(), movedPermanently), config.Key("keep_incoming_path").Bool()
+	status := cmp.Or(config.Key("status_code").Int(), movedPermanently)
+	keepPath := config.Key("keep_incoming_path").Bool()
 	parts := location.FindStringSubmatch(config.Key("location").Text())
 	if parts == nil {
 		config.Key("location").Close("a redirect takes a scheme, a host, a port and a path; write a URL without a query")

@@ -13,7 +13,9 @@ import (
 func portable(peers []*snapshot.BGPPeer) (list []*snapshot.BGPPeer) {
 	for _, p := range peers {
 		bare := *p
-		bare.Password, bare.PasswordSecret, bare.NodeSelectors = nil, "", nil
+		bare.Password = nil
+		bare.PasswordSecret = ""
+		bare.NodeSelectors = nil
 		list = append(list, &bare)
 	}
 	return list

@@ -74,7 +74,8 @@ func (m *Migration) withOldConfig(s snapshot.Snapshot) snapshot.Snapshot {
 
 func (old *oldConfig) addPools(s *snapshot.Snapshot, named func(string) snapshot.Meta) {
 	for _, p := range old.Pools {
-		meta, only := named(p.Name), snapshot.PoolSelection{Pools: []string{p.Name}}
+		meta := named(p.Name)
+		only := snapshot.PoolSelection{Pools: []string{p.Name}}
 		s.IPAddressPools = append(s.IPAddressPools, &snapshot.IPAddressPool{
 			Meta: meta, Addresses: p.Addresses, Manual: p.AutoAssign != nil && !*p.AutoAssign, AvoidBuggyIPs: p.AvoidBuggyIPs,
 		})

@@ -14,11 +14,16 @@ import (
 
 // addCondition narrows the match of a location. nginx compares values in any letter case.
 func (l *location) addCondition(field frame.Field) {
-	m, value := &l.Matches[0], field.Get("value").Text()
+	m := &l.Matches[0]
+	value := field.Get("value").Text()
 	pattern := "(?i)" + regexp.QuoteMeta(value)
 	if regex, is := strings.CutPrefix(value, "~"); is {
 		rest, anyCase := strings.CutPrefix(regex, "*")
-		pattern = map[bool]string{true: "(?i)"}[anyCase] + ".*(?:" + rest + ").*"
+		flags := ""
+		if anyCase {
+			flags = "(?i)"
+		}
+		pattern = flags + ".*(?:" + rest + ").*"
 	}
 	header := func(name, pattern string) {
 		if slices.ContainsFunc(m.Headers, func(h gatewayv1.HTTPHeaderMatch) bool { return strings.EqualFold(string(h.Name), name) }) {
@@ -47,7 +52,8 @@ func (l *location) addCondition(field frame.Field) {
 
 // rank is greater for the match that goes first among those of one path.
 func (l *location) rank() int {
-	m, method := l.Matches[0], 0
+	m := l.Matches[0]
+	method := 0
 	if m.Method != nil {
 		method = 1
 	}
@@ -56,7 +62,8 @@ func (l *location) rank() int {
 
 // act reads the action or the splits of a route or a match.
 func (l *location) act(holder frame.Field) {
-	action, splits := holder.Get("action"), holder.Get("splits").Items()
+	action := holder.Get("action")
+	splits := holder.Get("splits").Items()
 	switch redirect, answer := action.Get("redirect"), action.Get("return"); {
 	case redirect.Exists():
 		l.redirect(redirect, redirect.Get("url").Text(), cmp.Or(redirect.Get("code").Int(), movedPermanently))
@@ -72,8 +79,12 @@ func (l *location) act(holder frame.Field) {
 		if own.pass(split.Get("action")); own.BackendRefs != nil {
 			own.BackendRefs[0].Filters, own.BackendRefs[0].Weight = own.Filters, frame.Weight(split, splits)
 		}
-		l.Matches, l.BackendRefs, l.From = own.Matches, append(l.BackendRefs, own.BackendRefs...), append(l.From, own.From...)
-		l.SessionPersistence, l.Retry, own.Rule = cmp.Or(l.SessionPersistence, own.SessionPersistence), cmp.Or(l.Retry, own.Retry), l.Rule
+		l.Matches = own.Matches
+		l.BackendRefs = append(l.BackendRefs, own.BackendRefs...)
+		l.From = append(l.From, own.From...)
+		l.SessionPersistence = cmp.Or(l.SessionPersistence, own.SessionPersistence)
+		l.Retry = cmp.Or(l.Retry, own.Retry)
+		own.Rule = l.Rule
 		*l = own
 	}
 }
@@ -136,7 +147,8 @@ func (l *location) upstream(name frame.Field) (gatewayv1.HTTPBackendRef, frame.F
 
 // pass reads an action that sends requests to an upstream.
 func (l *location) pass(action frame.Field) {
-	proxy, name := action.Get("proxy"), action.Get("pass")
+	proxy := action.Get("proxy")
+	name := action.Get("pass")
 	if proxy.Exists() {
 		name = proxy.Get("upstream")
 	}
@@ -161,7 +173,7 @@ func (l *location) pass(action frame.Field) {
 		frame.SetHeader(l.ResponseHeaders(), hidden, "")
 	}
 	for _, header := range proxy.Get("responseHeaders.add").Items() {
-		header.Get("always").Bool() // errors get it either way
+		header.Get("always").AcceptBool() // errors get it either way
 		l.addResponseHeader(header, header.Get("name").Text(), header.Get("value").Text())
 	}
 	for _, key := range []string{"responseHeaders.pass", "responseHeaders.ignore"} {
@@ -197,7 +209,11 @@ func (l *location) readUpstream(backend gatewayv1.HTTPBackendRef, upstream frame
 		l.keepSessions(cookie, lifetime)
 	}
 	if health := upstream.Get("healthCheck"); health.Get("enable").Bool() {
-		l.annotate(health, backend, "health-check", map[bool]string{false: "http", true: "https"}[tls.Exists()])
+		scheme := "http"
+		if tls.Exists() {
+			scheme = "https"
+		}
+		l.annotate(health, backend, "health-check", scheme)
 		l.annotate(health, backend, "health-check-path", cmp.Or(health.Get("path").Text(), "/"))
 		l.annotate(health, backend, "health-check-interval", cmp.Or(timeText(health.Get("interval")), "5s"))
 		l.annotate(health, backend, "health-check-fall", cmp.Or(health.Get("fails").Text(), "1"))

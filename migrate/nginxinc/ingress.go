@@ -34,7 +34,8 @@ func (in ingress) ofServer(name string) frame.Field {
 
 // inherited returns an annotation of the Ingress, or else that of its master, or its default.
 func (in ingress) inherited(name string) frame.Field {
-	field, ofMaster := in.own.Annotation(org+name), in.master.Annotation(org+name)
+	field := in.own.Annotation(org + name)
+	ofMaster := in.master.Annotation(org + name)
 	if !field.Exists() {
 		return in.orDefault(ofMaster, name)
 	}
@@ -57,14 +58,16 @@ func (c *converter) convertIngresses() {
 		master *frame.Object
 		name   string
 	}
-	servers, order := map[hostOf]*server{}, []*server{}
+	servers := map[hostOf]*server{}
+	order := []*server{}
 	for _, o := range c.Ingresses() {
 		if mergeableType(o) == "master" {
 			c.readMaster(o)
 			continue
 		}
 		ingresses.Convert(c.Conversion, o, func(r *frame.Route) {
-			in, name := ingress{c, o, o}, strings.Join(r.Hostnames, "")
+			in := ingress{c, o, o}
+			name := strings.Join(r.Hostnames, "")
 			if mergeableType(o) == "minion" {
 				in.master = c.joinMaster(r, name)
 			} else {
@@ -85,7 +88,7 @@ func (c *converter) convertIngresses() {
 
 // readMaster marks the fields of a master, which has a host and no paths.
 func (c *converter) readMaster(master *frame.Object) {
-	master.Get("spec.ingressClassName").Text()
+	master.Get("spec.ingressClassName").AcceptText()
 	for _, entry := range master.Get("spec.tls").Items() {
 		entry.Use()
 	}
@@ -103,7 +106,8 @@ func (c *converter) joinMaster(r *frame.Route, host string) *frame.Object {
 		r.Source.Annotation(org + "mergeable-ingress-type").Close("no master of its host is in the input, and that may restrict access; add it")
 		return r.Source
 	}
-	r.On, r.From = []frame.Listener{frame.HTTP()}, append(r.From, master.Field)
+	r.On = []frame.Listener{frame.HTTP()}
+	r.From = append(r.From, master.Field)
 	for _, entry := range master.Get("spec.tls").Items() {
 		if slices.Contains(entry.Get("hosts").Texts(), host) && len(r.On) == 1 {
 			r.On = append(r.On, frame.HTTPS(master.Namespace, entry.Get("secretName").Text()))
@@ -142,10 +146,14 @@ func (in ingress) convertRoute(r *frame.Route, s *server) {
 }
 
 func (in ingress) listen(r *frame.Route) {
-	ports := map[bool]frame.Field{false: in.ofServer("listen-ports"), true: in.ofServer("listen-ports-ssl")}
+	httpPorts := in.ofServer("listen-ports")
+	httpsPorts := in.ofServer("listen-ports-ssl")
 	var on []frame.Listener
 	for _, l := range r.On {
-		field := ports[l.IsHTTPS()]
+		field := httpPorts
+		if l.IsHTTPS() {
+			field = httpsPorts
+		}
 		if !field.Exists() {
 			on = append(on, l)
 		}
@@ -157,13 +165,16 @@ func (in ingress) listen(r *frame.Route) {
 			on = append(on, l)
 		}
 	}
-	if ports[true].Text(); on != nil {
+	httpsPorts.AcceptText()
+	if on != nil {
 		r.On = on
 	}
 }
 
 func (in ingress) redirectStatus(r *frame.Route) int {
-	status, withTLS, behindProxy := cmp.Or(in.ofServer("http-redirect-code").Int(), movedPermanently), in.ofServer("ssl-redirect"), in.ofServer("redirect-to-https")
+	status := cmp.Or(in.ofServer("http-redirect-code").Int(), movedPermanently)
+	withTLS := in.ofServer("ssl-redirect")
+	behindProxy := in.ofServer("redirect-to-https")
 	if old := in.master.Annotation("ingress.kubernetes.io/ssl-redirect"); old.Exists() && !in.master.Annotation(org+"ssl-redirect").Exists() {
 		withTLS = old
 	}
@@ -179,7 +190,8 @@ func (in ingress) redirectStatus(r *frame.Route) int {
 
 // convertPath returns the path if it is a prefix.
 func (in ingress) convertPath(l *location) (prefix string) {
-	path, kind := l.From[0].Get("path").Text(), l.From[0].Get("pathType").Text()
+	path := l.From[0].Get("path").Text()
+	kind := l.From[0].Get("pathType").Text()
 	switch regex := in.own.Annotation(org + "path-regex"); {
 	case regex.Text() == "exact" && path != "":
 		l.Matches = []gatewayv1.HTTPRouteMatch{frame.Exact(path)}
@@ -190,7 +202,7 @@ func (in ingress) convertPath(l *location) (prefix string) {
 	case kind != "Exact":
 		prefix = cmp.Or(path, "/")
 	}
-	in.master.Annotation(org + "path-regex").Text() // minions do not inherit it
+	in.master.Annotation(org + "path-regex").AcceptText() // minions do not inherit it
 	if len(l.Matches) == 0 {
 		l.Matches = []gatewayv1.HTTPRouteMatch{frame.Prefix("/")}
 	}
@@ -292,14 +304,16 @@ func (in ingress) editHeaders(l *location) {
 // hsts returns no directives if it is off.
 func (in ingress) hsts() (seconds int, directives []string) {
 	const month = 30 * 24 * 60 * 60
-	seconds, directives = month, []string{"preload"}
+	seconds = month
+	directives = []string{"preload"}
 	if age := in.ofServer("hsts-max-age"); age.Exists() {
 		seconds = age.Int()
 	}
 	if in.ofServer("hsts-include-subdomains").Bool() {
 		directives = []string{"includeSubDomains", "preload"}
 	}
-	if in.ofServer("hsts-behind-proxy").Bool(); !in.ofServer("hsts").Bool() {
+	in.ofServer("hsts-behind-proxy").AcceptBool()
+	if !in.ofServer("hsts").Bool() {
 		return 0, nil
 	}
 	return seconds, directives

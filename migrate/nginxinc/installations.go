@@ -31,7 +31,8 @@ func (c *converter) findInstallations() {
 	for _, configMap := range c.Objects("ConfigMap") {
 		// Many applications keep files for an nginx of their own under that name.
 		isFile := func(key string) bool { return strings.Contains(key, ".") }
-		data, class := configMap.Get("data"), cmp.Or(cmp.Or(slices.Collect(maps.Keys(c.configMaps))...), usualClass)
+		data := configMap.Get("data")
+		class := cmp.Or(cmp.Or(slices.Collect(maps.Keys(c.configMaps))...), usualClass)
 		if configMap.Name == "nginx-config" && len(c.configMaps) < 2 && !c.configMaps[class].Exists() && !slices.ContainsFunc(data.Keys(), isFile) && !c.Runs() {
 			c.configMaps[class] = data
 		}

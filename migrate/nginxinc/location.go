@@ -61,7 +61,8 @@ func (l *location) matchRegex(flags, pattern string) {
 	inner, anchored := strings.CutPrefix(pattern, "^")
 	switch whole, ends := strings.CutSuffix(inner, "$"); {
 	case strings.Contains(withoutGroups(pattern), "|"):
-		inner, anchored = "(?:"+pattern+").*", false
+		inner = "(?:" + pattern + ").*"
+		anchored = false
 	case ends && !strings.HasSuffix(whole, `\`):
 		inner = whole
 	case !strings.HasSuffix(strings.TrimSuffix(inner, ")"), ".*"):
@@ -93,13 +94,16 @@ var (
 
 // rewrite replaces the whole path. A target with a group must come to replacing a prefix.
 func (l *location) rewrite(field frame.Field, target string) {
-	from, to := restInGroup.FindStringSubmatch(l.pattern), endsInGroup.FindStringSubmatch(target)
+	from := restInGroup.FindStringSubmatch(l.pattern)
+	to := endsInGroup.FindStringSubmatch(target)
 	switch {
 	case !strings.ContainsAny(target, "$?"):
 		l.Rewrite().Path = frame.ReplacePath(target)
 	case from != nil && to != nil && to[2] == strconv.Itoa(1+strings.Count(from[2], "(/")):
-		l.Matches[0].Path, l.pattern = frame.Prefix(cmp.Or(from[1], "/")).Path, ""
-		l.beforeRegexes, l.wasRegex = from[1]+"/", true
+		l.Matches[0].Path = frame.Prefix(cmp.Or(from[1], "/")).Path
+		l.pattern = ""
+		l.beforeRegexes = from[1] + "/"
+		l.wasRegex = true
 		field.Note("the regular expression becomes the prefix %s, in which letter case counts", cmp.Or(from[1], "/"))
 		l.replacePrefix(cmp.Or(to[1], "/"))
 	default:
@@ -121,7 +125,8 @@ func (l *location) setRequestHeader(field frame.Field, name, value string) {
 		"host": {"$host", "$http_host"}, "x-real-ip": {"$remote_addr"}, "x-forwarded-for": {"$proxy_add_x_forwarded_for", "$remote_addr"},
 		"x-forwarded-proto": {"$scheme"}, "x-forwarded-host": {"$host", "$http_host"}, "x-forwarded-port": {"$server_port"},
 	}
-	lower, bare := strings.ToLower(name), strings.NewReplacer("{", "", "}", "").Replace(value)
+	lower := strings.ToLower(name)
+	bare := strings.NewReplacer("{", "", "}", "").Replace(value)
 	switch {
 	case lower == "connection" || lower == "upgrade" || slices.Contains(usual[lower], bare) || bare == "$http_"+strings.ReplaceAll(lower, "-", "_"):
 	case strings.Contains(value, "$"):
@@ -206,7 +211,8 @@ func (l *location) balance(backend gatewayv1.HTTPBackendRef, get func(name strin
 
 // retry reads proxy_next_upstream. get takes the rest of a name. Both proxies try another pod after an error or a time-out anyway.
 func (l *location) retry(get func(rest string) frame.Field) {
-	on, tries := get(""), get("-tries")
+	on := get("")
+	tries := get("-tries")
 	var codes []int
 	for word := range strings.FieldsSeq(on.Text()) {
 		if code, err := strconv.Atoi(strings.TrimPrefix(word, "http_")); err == nil {

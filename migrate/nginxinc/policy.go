@@ -37,10 +37,11 @@ func (l *location) applyPolicies(ofServer, own []policyRef) {
 				l.close(ref.field, "Policy %s/%s is not in the input; add it", ref.namespace, ref.name)
 				continue
 			}
-			policy.Get("spec.ingressClassName").Text()
+			policy.Get("spec.ingressClassName").AcceptText()
 			for _, key := range policy.Get("spec").Keys() {
 				if !slices.Contains(replaced, key) {
-					replaced, byType[key] = append(replaced, key), nil
+					replaced = append(replaced, key)
+					byType[key] = nil
 				}
 				types, byType[key] = append(types, key), append(byType[key], policy.Get("spec").Key(key))
 			}
@@ -54,7 +55,8 @@ func (l *location) applyPolicies(ofServer, own []policyRef) {
 
 // applyType leaves an unknown type unread, which closes. Of most types, only the first policy counts.
 func (l *location) applyType(key string, specs []frame.Field) {
-	spec, name := l.from(specs[0]), specs[0].Object().Name
+	spec := l.from(specs[0])
+	name := specs[0].Object().Name
 	switch key {
 	case "accessControl":
 		l.controlAccess(specs)
@@ -80,7 +82,7 @@ func (l *location) applyType(key string, specs []frame.Field) {
 				directives = append(directives, directive)
 			}
 		}
-		spec.Get("behindProxy").Bool() // browsers heed it only over https
+		spec.Get("behindProxy").AcceptBool() // browsers heed it only over https
 		l.setHSTS(spec.Get("maxAge").Int(), directives...)
 	case "ingressMTLS":
 		l.verifyClients(spec)
@@ -164,7 +166,7 @@ func (l *location) askServer(spec frame.Field) {
 		return
 	}
 	spec.Get("authServicePorts").Use()
-	spec.Get("sslVerify").Bool() // it has no effect without TLS
+	spec.Get("sslVerify").AcceptBool() // it has no effect without TLS
 	external := frame.Map{"url": fmt.Sprintf("http://%s.%s.svc:%d%s", service, namespace, ports[0].Int(), spec.Get("authURI").Text())}
 	if signIn := spec.Get("authSigninURI"); signIn.Exists() {
 		signIn.Differs("clients that are not signed in get 401; add a route for %s to the server, and write its URL into external.signIn",
@@ -189,7 +191,8 @@ func (l *location) allowOrigins(spec frame.Field) {
 
 // verifyClients leaves crlFileName unread, which closes.
 func (l *location) verifyClients(spec frame.Field) {
-	mode, secret := spec.Get("verifyClient").Text(), snapshot.Key{Namespace: spec.Object().Namespace, Name: spec.Get("clientCertSecret").Text()}
+	mode := spec.Get("verifyClient").Text()
+	secret := snapshot.Key{Namespace: spec.Object().Namespace, Name: spec.Get("clientCertSecret").Text()}
 	if data, _ := l.SecretData(secret.Namespace, secret.Name); data["ca.crl"] != "" {
 		spec.Close("its Secret has a revocation list, and a Gateway checks none; serve the host from an Ingress with auth-tls-secret")
 	}
@@ -209,17 +212,20 @@ func (l *location) verifyBackends(spec frame.Field) {
 	if certificate := spec.Get("tlsSecret"); certificate.Text() != "" {
 		certificate.Differs("backends get no client certificate; write it into spec.tls.backend of the Gateway, which then shows it to all its backends")
 	}
-	ca, name := spec.Get("trustedCertSecret"), spec.Get("sslName").Text()
+	ca := spec.Get("trustedCertSecret")
+	name := spec.Get("sslName").Text()
 	for _, key := range []string{"verifyDepth", "protocols", "sessionReuse", "ciphers", "serverName"} {
 		if field := spec.Get(key); field.Exists() {
 			field.Note("headgate's own settings for TLS to backends apply")
 		}
 	}
-	if ca.Text(); !spec.Get("verifyServer").Bool() {
+	ca.AcceptText()
+	if !spec.Get("verifyServer").Bool() {
 		return
 	}
 	for _, backend := range l.BackendRefs {
-		namespace, service := l.namespaceOf(backend), string(backend.Name)
+		namespace := l.namespaceOf(backend)
+		service := string(backend.Name)
 		l.VerifyBackend(spec, snapshot.Key{Namespace: namespace, Name: service}, int(*backend.Port), l.secret(ca, "ca.crt"), cmp.Or(name, service+"."+namespace+".svc"))
 	}
 }
@@ -240,9 +246,12 @@ func (l *location) limitRate(name string, limit rateLimit) {
 		return
 	}
 	for _, field := range limit.harmless {
-		field.Text() // no request waits, and there are no zones
+		field.AcceptText() // no request waits, and there are no zones
 	}
-	parts, burst, status, key := rateForm.FindStringSubmatch(strings.ToLower(limit.rate.Text())), limit.burst.Int(), limit.status.Int(), limit.key.Text()
+	parts := rateForm.FindStringSubmatch(strings.ToLower(limit.rate.Text()))
+	burst := limit.burst.Int()
+	status := limit.status.Int()
+	key := limit.key.Text()
 	switch {
 	case limit.dryRun.Bool():
 		limit.dryRun.Note("the limit refuses nothing, and is left out")

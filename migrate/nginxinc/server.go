@@ -111,7 +111,8 @@ func (s *server) finish() {
 
 // secure redirects to https. verifying is a location of the host that asks for client certificates, or nil.
 func (s *server) secure(r *frame.Route, verifying *location) {
-	status, hasTLS := s.redirect, slices.ContainsFunc(r.On, frame.Listener.IsHTTPS)
+	status := s.redirect
+	hasTLS := slices.ContainsFunc(r.On, frame.Listener.IsHTTPS)
 	gateway := s.gatewayOf(s.root)
 	if verifying != nil {
 		if r.From = append(r.From, verifying.verifies); !hasTLS {
@@ -150,7 +151,8 @@ func separateSlashes(all []*location) {
 // an earlier expression.
 func shieldPrefixes(all []*location) {
 	for i, l := range all {
-		guard, rivals := regexp.QuoteMeta(l.beforeRegexes), all
+		guard := regexp.QuoteMeta(l.beforeRegexes)
+		rivals := all
 		for _, p := range all { // ^~ counts only for the longest prefix
 			if rest, longer := strings.CutPrefix(p.StringPrefix, l.beforeRegexes); longer && rest != "" && !l.wasRegex {
 				guard += "(?!" + regexp.QuoteMeta(rest) + ")"

@@ -54,11 +54,11 @@ func (c *converter) convertVirtualServers() {
 
 func (v *virtualServer) listen() {
 	spec := v.root.Get("spec")
-	spec.Get("ingressClassName").Text()
+	spec.Get("ingressClassName").AcceptText()
 	v.on = []frame.Listener{frame.HTTP()}
 	if tls := spec.Get("tls"); tls.Exists() {
 		v.on = append(v.on, frame.HTTPS(v.root.Namespace, tls.Get("secret").Text()))
-		tls.Get("redirect.basedOn").Text() // at the edge, both mean the scheme
+		tls.Get("redirect.basedOn").AcceptText() // at the edge, both mean the scheme
 		if status := cmp.Or(tls.Get("redirect.code").Int(), movedPermanently); tls.Get("redirect.enable").Bool() {
 			v.redirect = status
 		}
@@ -92,7 +92,8 @@ func (v *virtualServer) newPart(source *frame.Object, from []frame.Field) part {
 // delegate converts the subroutes of a VirtualServerRoute, and returns that. If the controller would not serve it, it closes the path.
 func (v *virtualServer) delegate(own *part, route frame.Field) *frame.Object {
 	namespace, name := reference(v.root.Namespace, route.Get("route").Text())
-	child, path := v.Find(kindServerRoute, namespace, name), route.Get("path").Text()
+	child := v.Find(kindServerRoute, namespace, name)
+	path := route.Get("path").Text()
 	leaves := func(sub frame.Field) bool { return !strings.HasPrefix(sub.Get("path").Text(), path) }
 	if child == nil || rejected(child) || child.Get("spec.host").Text() != v.root.Get("spec.host").Text() || slices.ContainsFunc(child.Get("spec.subroutes").Items(), leaves) {
 		l := v.newLocation(own, route)
@@ -100,7 +101,7 @@ func (v *virtualServer) delegate(own *part, route frame.Field) *frame.Object {
 		own.locations = append(own.locations, l)
 		return nil
 	}
-	child.Get("spec.ingressClassName").Text()
+	child.Get("spec.ingressClassName").AcceptText()
 	p := v.newPart(child, []frame.Field{route})
 	for _, sub := range child.Get("spec.subroutes").Items() {
 		v.convertRoute(&p, sub, route)
@@ -170,8 +171,8 @@ func (c *converter) portOf(name frame.Field) int {
 	for _, global := range c.Objects(kindGlobal) {
 		for _, listener := range global.Get("spec.listeners").Items() {
 			if listener.Get("name").Text() == name.Text() {
-				listener.Get("protocol").Text()
-				listener.Get("ssl").Bool()
+				listener.Get("protocol").AcceptText()
+				listener.Get("ssl").AcceptBool()
 				if listener.Get("ipv4").Exists() || listener.Get("ipv6").Exists() {
 					name.Close("the listener is bound to one address, and a Gateway serves all of its own; give the route a Gateway with that address")
 				}
@@ -185,14 +186,16 @@ func (c *converter) portOf(name frame.Field) int {
 
 func (c *converter) convertTransportServer(o *frame.Object) {
 	spec := o.Get("spec")
-	spec.Get("ingressClassName").Text()
-	r, on := &frame.Route{Source: o, Kind: "TLSRoute", From: c.globalCode(o)}, frame.Listener{Port: 443, Protocol: gatewayv1.TLSProtocolType, Gateway: c.gatewayOf(o)}
+	spec.Get("ingressClassName").AcceptText()
+	r := &frame.Route{Source: o, Kind: "TLSRoute", From: c.globalCode(o)}
+	on := frame.Listener{Port: 443, Protocol: gatewayv1.TLSProtocolType, Gateway: c.gatewayOf(o)}
 	if host := spec.Get("host").Text(); host != "" {
 		r.Hostnames = []string{host}
 	}
-	protocol, name := spec.Get("listener.protocol").Text(), spec.Get("listener.name")
+	protocol := spec.Get("listener.protocol").Text()
+	name := spec.Get("listener.name")
 	if on.Passthrough = protocol == "TLS_PASSTHROUGH"; on.Passthrough {
-		name.Text()
+		name.AcceptText()
 	} else if on.Port = c.portOf(name); on.Port == 0 {
 		return
 	}
@@ -204,9 +207,13 @@ func (c *converter) convertTransportServer(o *frame.Object) {
 			r.Kind = "TCPRoute"
 		}
 	case protocol == "UDP":
-		r.Kind, r.Hostnames, on.Protocol = "UDPRoute", nil, gatewayv1.UDPProtocolType
+		r.Kind = "UDPRoute"
+		r.Hostnames = nil
+		on.Protocol = gatewayv1.UDPProtocolType
 	default:
-		r.Kind, r.Hostnames, on.Protocol = "TCPRoute", nil, gatewayv1.TCPProtocolType
+		r.Kind = "TCPRoute"
+		r.Hostnames = nil
+		on.Protocol = gatewayv1.TCPProtocolType
 	}
 	l := &location{converter: c, Rule: &frame.Rule{}, of: o}
 	if backend, upstream := l.upstream(spec.Get("action.pass")); upstream.Exists() {

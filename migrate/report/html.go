@@ -119,7 +119,8 @@ func commandBlock(lines []string) []*html.Node {
 }
 
 func (f Finding) node() *html.Node {
-	color, sentence := string(f.Level), element("p", f.Message)
+	color := string(f.Level)
+	sentence := element("p", f.Message)
 	if f.Level == Alike {
 		color = "dim"
 	}

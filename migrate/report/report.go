@@ -68,7 +68,8 @@ type Route struct {
 // Judge adds the findings whose messages are new, and sets the verdict.
 func (r *Route) Judge(findings ...Finding) {
 	all := Sorted(slices.Concat(r.Findings, findings))
-	r.Findings, r.Verdict = nil, Alike
+	r.Findings = nil
+	r.Verdict = Alike
 	for _, f := range all {
 		if !slices.ContainsFunc(r.Findings, func(other Finding) bool {
 			return other.Message == f.Message && (r.Kind == "" || other.Subject == f.Subject)

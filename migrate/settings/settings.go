@@ -83,7 +83,8 @@ func (f *File) Override(pairs []string) error {
 	}
 	if len(f.Manifests) > 0 || f.Standalone {
 		f.entries = slices.DeleteFunc(f.entries, func(s entry) bool { return s.key == "kubeconfig" || s.key == "namespaces" })
-		f.Kubeconfig, f.Namespaces = "", nil
+		f.Kubeconfig = ""
+		f.Namespaces = nil
 	}
 	if err := f.Check(); err != nil {
 		return fmt.Errorf("--set:\n%w", err)
@@ -106,7 +107,8 @@ func SplitList(text string) []string {
 func (f *File) Text(by string) ([]byte, error) {
 	root := &yaml.Node{Kind: yaml.MappingNode}
 	for _, s := range f.entries {
-		parent, path := root, strings.Split(s.key, ".")
+		parent := root
+		path := strings.Split(s.key, ".")
 		for _, name := range path[:len(path)-1] {
 			parent = section(parent, name)
 		}

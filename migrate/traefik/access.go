@@ -17,7 +17,8 @@ func allowList(s scope, f frame.Field) frame.Map {
 	}
 	// Without the proxies, their own address would be checked, and such a list often admits it.
 	strategy := f.Get("ipStrategy")
-	depth, excluded := strategy.Get("depth").Int(), networks(strategy.Get("excludedIPs").Texts())
+	depth := strategy.Get("depth").Int()
+	excluded := networks(strategy.Get("excludedIPs").Texts())
 	switch untrusted := slices.ContainsFunc(excluded, func(network string) bool { return !slices.Contains(trusted, network) }); {
 	case depth > 1 || depth == 1 && len(trusted) == 0 || depth <= 0 && untrusted:
 		strategy.Close("headgate finds the client by the addresses of the proxies; list them all in forwardedHeaders.trustedIPs of the entry point, write depth: 1, and convert again")
@@ -56,7 +57,8 @@ func (t *translation) basicAuth(st *step, d definition, f frame.Field) frame.Map
 	}
 	spec := frame.Map{"authenticate": []frame.Map{{"basic": frame.Map{"secret": secret, "realm": cmp.Or(f.Get("realm").Text(), "traefik")}}}}
 	if name := f.Get("headerField").Text(); name != "" {
-		spec["forward"], st.identity = frame.Map{name: "sub"}, []string{name}
+		spec["forward"] = frame.Map{name: "sub"}
+		st.identity = []string{name}
 	}
 	return spec
 }
@@ -90,7 +92,8 @@ func (t *translation) forwardAuth(st *step, s scope, d definition, f frame.Field
 	}
 	spec := frame.Map{"authenticate": []frame.Map{{"external": server}}}
 	if len(claims) > 0 {
-		server["claims"], spec["forward"] = claims, forward
+		server["claims"] = claims
+		spec["forward"] = forward
 	}
 	listTuning(f)
 	for _, key := range []string{"forwardBody", "preserveRequestMethod"} {

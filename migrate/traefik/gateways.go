@@ -99,7 +99,8 @@ func (x *extension) enterParent(ref gatewayv1.ParentReference, g *frame.Gateway)
 		ref.Port = new(x.in.outerPort(*ref.Port, x.route.Kind == "UDPRoute"))
 	}
 	var kept []gatewayv1.ParentReference
-	whole, listeners := true, g.ListenersOf(x.route, ref)
+	whole := true
+	listeners := g.ListenersOf(x.route, ref)
 	for j, l := range listeners {
 		port := x.in.outerPort(l.Port, l.Protocol == gatewayv1.UDPProtocolType)
 		listeners[j].Port = port
@@ -115,7 +116,9 @@ func (x *extension) enterParent(ref gatewayv1.ParentReference, g *frame.Gateway)
 		one := ref
 		one.SectionName = &l.Name
 		if to := x.enter(int(port), l.Protocol, l.TLS != nil && l.TLS.Mode != nil && *l.TLS.Mode == gatewayv1.TLSModePassthrough); to != nil {
-			to.Parents, to.Gateways, whole = append(to.Parents, one), append(to.Gateways, g), false
+			to.Parents = append(to.Parents, one)
+			to.Gateways = append(to.Gateways, g)
+			whole = false
 		} else {
 			kept = append(kept, one)
 		}
@@ -124,14 +127,17 @@ func (x *extension) enterParent(ref gatewayv1.ParentReference, g *frame.Gateway)
 		kept = []gatewayv1.ParentReference{ref}
 	}
 	for _, one := range kept {
-		x.route.Parents, x.route.Gateways = append(x.route.Parents, one), append(x.route.Gateways, g)
+		x.route.Parents = append(x.route.Parents, one)
+		x.route.Gateways = append(x.route.Gateways, g)
 	}
 }
 
 // extend converts the middlewares that a route of Gateway API names in filters, behind those of its entry points.
 func (t *translation) extend(r *frame.Route) {
-	x, scheme := &extension{translation: t, in: t.ofGateways(), route: r, redirects: map[*entryPoint]*frame.Route{}}, "https"
-	parents, gateways := r.Parents, r.Gateways
+	x := &extension{translation: t, in: t.ofGateways(), route: r, redirects: map[*entryPoint]*frame.Route{}}
+	scheme := "https"
+	parents := r.Parents
+	gateways := r.Gateways
 	r.Parents, r.Gateways = nil, nil
 	for i, ref := range parents {
 		x.enterParent(ref, gateways[i])

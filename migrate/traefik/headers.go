@@ -37,7 +37,8 @@ func readHeaders(st *step, f frame.Field) {
 			st.response = append(st.response, h)
 		}
 	}
-	development, hosts := f.Get("isDevelopment").Bool(), f.Get("allowedHosts").Texts()
+	development := f.Get("isDevelopment").Bool()
+	hosts := f.Get("allowedHosts").Texts()
 	sts := header{"Strict-Transport-Security", "max-age=" + strconv.Itoa(f.Get("stsSeconds").Int()) + when("stsIncludeSubdomains", "; includeSubDomains") + when("stsPreload", "; preload")}
 	switch forced := f.Get("forceSTSHeader").Bool(); {
 	case development || f.Get("stsSeconds").Int() <= 0:
@@ -51,7 +52,8 @@ func readHeaders(st *step, f frame.Field) {
 		st.move = toScheme("https", "", redirectStatus(permanent))
 	}
 	if !development {
-		st.only, st.guards = hosts, len(hosts) > 0
+		st.only = hosts
+		st.guards = len(hosts) > 0
 	}
 	// headgate learns host and scheme from trustedProxies alone.
 	f.Get("hostsProxyHeaders").Use()

@@ -160,7 +160,8 @@ func (in *installation) exposedByChart(e *entryPoint) {
 	exposed := e.option("expose").on() && !in.private["default"]
 	for _, service := range in.below("entrypoints." + e.name + ".expose") {
 		if e.option("expose."+service).on() && !exposed && !in.private[service] {
-			exposed, e.service = true, in.name+"-"+service
+			exposed = true
+			e.service = in.name + "-" + service
 		}
 	}
 	onHost, _ := strconv.Atoi(e.option("hostport").value)

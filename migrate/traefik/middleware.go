@@ -124,14 +124,16 @@ func (t *translation) middleware(s scope, name, namespace string, at frame.Field
 		if spec := s.inFiles("http.middlewares", plain); spec.Exists() {
 			d = definition{plain, spec.Object().Namespace, spec, spec}
 		}
-		name, s = plain+"@file", scope{installation: s.installation, file: true}
+		name = plain + "@file"
+		s = scope{installation: s.installation, file: true}
 	}
 	if d.name == "" {
 		o := t.find(s, "Middleware", name, namespace, at)
 		if o == nil {
 			return []*step{{from: at, guards: true}}
 		}
-		d, s = definition{o.Name, o.Namespace, o.Field, o.Get("spec")}, scope{installation: s.installation, namespace: o.Namespace}
+		d = definition{o.Name, o.Namespace, o.Field, o.Get("spec")}
+		s = scope{installation: s.installation, namespace: o.Namespace}
 	}
 	id := s.name + " " + s.namespace + "/" + d.name
 	if slices.Contains(within, id) {
@@ -142,8 +144,8 @@ func (t *translation) middleware(s scope, name, namespace string, at frame.Field
 		t.steps[id] = []*step{t.read(s, d)}
 		t.steps[id] = append(t.steps[id], t.referenced(s, d.spec.Get("chain.middlewares"), append(within, id))...)
 		if s.file {
-			d.spec.Get("chain.middlewares").Texts()
-			d.spec.Get("forwardAuth.authResponseHeaders").Texts()
+			d.spec.Get("chain.middlewares").AcceptTexts()
+			d.spec.Get("forwardAuth.authResponseHeaders").AcceptTexts()
 			closeUnread(d.spec)
 		}
 	}
@@ -208,7 +210,8 @@ func (t *translation) read(s scope, d definition) *step {
 }
 
 func rateLimit(f frame.Field) frame.Map {
-	average, period := float64(f.Get("average").Int()), cmp.Or(f.Get("period").Duration(), time.Second)
+	average := float64(f.Get("average").Int())
+	period := cmp.Or(f.Get("period").Duration(), time.Second)
 	if average <= 0 {
 		f.Use()
 		return nil
@@ -216,10 +219,12 @@ func rateLimit(f frame.Field) frame.Map {
 	// A client may send the requests of one period at once, so that must hold its burst.
 	per, length, burst := "second", time.Second, f.Get("burst")
 	if period >= time.Minute || average < period.Seconds()*float64(max(1, burst.Int())) {
-		per, length = "minute", time.Minute
+		per = "minute"
+		length = time.Minute
 	}
 	if average < period.Minutes() {
-		per, length = "hour", time.Hour
+		per = "hour"
+		length = time.Hour
 	}
 	requests := max(1, int(math.Round(average*float64(length)/float64(period))))
 	if burst.Int() > requests {

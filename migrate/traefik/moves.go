@@ -41,7 +41,12 @@ func (r *request) url() string {
 
 func rooted(path string) string { return "/" + strings.TrimLeft(path, "/") }
 
-func redirectStatus(permanent bool) int { return map[bool]int{false: 302, true: 301}[permanent] }
+func redirectStatus(permanent bool) int { //nolint:revive // flag-parameter: the boolean is the value to convert
+	if permanent {
+		return 301
+	}
+	return 302
+}
 
 func toScheme(scheme, port string, status int) *move {
 	if port == usualPort(scheme) {
@@ -49,7 +54,9 @@ func toScheme(scheme, port string, status int) *move {
 	}
 	return &move{run: func(r *request) {
 		if r.scheme != scheme || r.port != port {
-			r.scheme, r.port, r.status = scheme, port, status
+			r.scheme = scheme
+			r.port = port
+			r.status = status
 		}
 	}}
 }
@@ -101,7 +108,8 @@ func strip(re *regexp.Regexp, r *request) bool {
 	prefix := re.FindString(r.path)
 	rest, begins := strings.CutPrefix(r.path, prefix)
 	if begins = begins && prefix != ""; begins {
-		r.path, r.stripped = rooted(rest), prefix
+		r.path = rooted(rest)
+		r.stripped = prefix
 	}
 	return begins
 }
@@ -135,7 +143,10 @@ func withPatterns(f frame.Field, patterns []string, apply func(*regexp.Regexp, *
 			f.Close("Gateway API replaces only a whole path or a literal prefix, and this regular expression asks for more; write a rule for each path")
 			return nil
 		}
-		compiled, m.hosts, m.paths, m.needsHost = append(compiled, re), append(m.hosts, hosts...), append(m.paths, paths...), m.needsHost || !anyHost
+		compiled = append(compiled, re)
+		m.hosts = append(m.hosts, hosts...)
+		m.paths = append(m.paths, paths...)
+		m.needsHost = m.needsHost || !anyHost
 	}
 	m.run = func(r *request) {
 		_ = slices.ContainsFunc(compiled, func(re *regexp.Regexp) bool { return apply(re, r) })

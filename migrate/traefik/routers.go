@@ -143,9 +143,13 @@ func (in *installation) pathMatcher(matcher, path string) string {
 
 // readIngress writes the rules as Traefik does, because their length is their priority.
 func (t *translation) readIngress(in *installation, o *frame.Object) {
-	named, middlewares := annotation(o, "router.entrypoints"), annotation(o, "router.middlewares")
-	entryPoints, steps := in.selected(commaList(named.Text()), named), t.named(in, middlewares.Text(), middlewares)
-	priority, ownMatcher, tls := annotation(o, "router.priority").Int(), annotation(o, "router.pathmatcher").Text(), t.readIngressTLS(in, o)
+	named := annotation(o, "router.entrypoints")
+	middlewares := annotation(o, "router.middlewares")
+	entryPoints := in.selected(commaList(named.Text()), named)
+	steps := t.named(in, middlewares.Text(), middlewares)
+	priority := annotation(o, "router.priority").Int()
+	ownMatcher := annotation(o, "router.pathmatcher").Text()
+	tls := t.readIngressTLS(in, o)
 	annotation(o, "router.rulesyntax").Use()
 	noteIgnored(o)
 	add := func(f, backend frame.Field) *router {

@@ -16,7 +16,9 @@ import (
 func (t *translation) addRule(route *frame.Route, c rule.Claim[target], scheme string) {
 	to := c.Target
 	out := &frame.Rule{From: []frame.Field{to.router.from}}
-	out.BackendRefs, out.Filters, out.SessionPersistence = to.service.backends, slices.Clone(to.service.mirrors), to.service.session
+	out.BackendRefs = to.service.backends
+	out.Filters = slices.Clone(to.service.mirrors)
+	out.SessionPersistence = to.service.session
 	if to.clients+to.refused != "" {
 		clients := frame.Map{}
 		for key, list := range map[string]string{"allow": to.clients, "deny": to.refused} {
@@ -54,12 +56,23 @@ func written(m rule.Match) gatewayv1.HTTPRouteMatch {
 	if m.Method != "" {
 		out.Method = new(gatewayv1.HTTPMethod(m.Method))
 	}
-	kinds := map[bool]string{false: "Exact", true: "RegularExpression"}
 	for _, c := range m.Headers {
-		out.Headers = append(out.Headers, gatewayv1.HTTPHeaderMatch{Type: new(gatewayv1.HeaderMatchType(kinds[c.Regex])), Name: gatewayv1.HTTPHeaderName(c.Name), Value: c.Value})
+		kind := gatewayv1.HeaderMatchExact
+		if c.Regex {
+			kind = gatewayv1.HeaderMatchRegularExpression
+		}
+		out.Headers = append(out.Headers, gatewayv1.HTTPHeaderMatch{
+			Type: &kind, Name: gatewayv1.HTTPHeaderName(c.Name), Value: c.Value,
+		})
 	}
 	for _, c := range m.Query {
-		out.QueryParams = append(out.QueryParams, gatewayv1.HTTPQueryParamMatch{Type: new(gatewayv1.QueryParamMatchType(kinds[c.Regex])), Name: gatewayv1.HTTPHeaderName(c.Name), Value: c.Value})
+		kind := gatewayv1.QueryParamMatchExact
+		if c.Regex {
+			kind = gatewayv1.QueryParamMatchRegularExpression
+		}
+		out.QueryParams = append(out.QueryParams, gatewayv1.HTTPQueryParamMatch{
+			Type: &kind, Name: gatewayv1.HTTPHeaderName(c.Name), Value: c.Value,
+		})
 	}
 	return out
 }
@@ -82,7 +95,10 @@ func (b branch) newPath() (*gatewayv1.HTTPPathModifier, bool) {
 func apply(out *frame.Rule, steps []*step, b branch, scheme string) bool {
 	path, possible := b.newPath()
 	if b.status != 0 {
-		steps, out.BackendRefs, out.Filters, out.SessionPersistence = steps[:b.stop+1], nil, nil, nil
+		steps = steps[:b.stop+1]
+		out.BackendRefs = nil
+		out.Filters = nil
+		out.SessionPersistence = nil
 	}
 	var request, response []header
 	for i, st := range steps {

@@ -30,8 +30,13 @@ func alike(first, second target) bool {
 
 func byPriority(routers []*router) {
 	slices.SortStableFunc(routers, func(a, b *router) int {
-		open := map[bool]int{false: 1}
-		return cmp.Or(cmp.Compare(b.priority, a.priority), open[guarded(a.steps)]-open[guarded(b.steps)])
+		switch {
+		case a.priority != b.priority || guarded(a.steps) == guarded(b.steps):
+			return cmp.Compare(b.priority, a.priority)
+		case guarded(a.steps):
+			return -1
+		}
+		return 1
 	})
 }
 
@@ -68,9 +73,11 @@ func (t *translation) serveRequests(e *entryPoint) {
 		}
 		e.routers = nil
 	}
-	l, scheme := frame.Listener{Port: e.port, Protocol: gatewayv1.HTTPProtocolType, Gateway: e.gatewayName()}, "http"
+	l := frame.Listener{Port: e.port, Protocol: gatewayv1.HTTPProtocolType, Gateway: e.gatewayName()}
+	scheme := "http"
 	if e.terminates() || e.port != 80 && slices.ContainsFunc(e.routers, func(r *router) bool { return r.tls != nil }) {
-		l.Protocol, scheme = gatewayv1.HTTPSProtocolType, "https"
+		l.Protocol = gatewayv1.HTTPSProtocolType
+		scheme = "https"
 	}
 	var routers []*router
 	for _, r := range e.routers {
@@ -83,12 +90,14 @@ func (t *translation) serveRequests(e *entryPoint) {
 		}
 	}
 	if r := e.redirection(); r != nil && e.port != 0 {
-		routers, t.Uncounted[r.source] = append(routers, r), true
+		routers = append(routers, r)
+		t.Uncounted[r.source] = true
 	}
 	byPriority(routers)
 	t.noteHidden(e, routers)
 	for _, c := range rule.Order(claimsOf(routers, scheme, e.port), alike) {
-		r, on := c.Target.router, l
+		r := c.Target.router
+		on := l
 		if c.Takes != nil {
 			r.from.Close("it would take requests of %s, which has a higher priority; make the two rules disjoint", c.Takes.source)
 		}
@@ -218,9 +227,12 @@ func (t *translation) serveStreams(e *entryPoint) {
 		var from []frame.Field
 		switch {
 		case e.udp:
-			kind, l.Protocol = "UDPRoute", gatewayv1.UDPProtocolType
+			kind = "UDPRoute"
+			l.Protocol = gatewayv1.UDPProtocolType
 		case r.tls != nil && c.Host.Name != "":
-			kind, l.Protocol, l.Passthrough = "TLSRoute", gatewayv1.TLSProtocolType, r.tls.passthrough
+			kind = "TLSRoute"
+			l.Protocol = gatewayv1.TLSProtocolType
+			l.Passthrough = r.tls.passthrough
 		case r.tls != nil && !r.tls.passthrough:
 			l.Protocol = gatewayv1.TLSProtocolType
 		}
@@ -247,7 +259,8 @@ func (t *translation) routeFor(source *frame.Object, kind, host string, l frame.
 func (t *translation) followTLS() {
 	for _, plain := range slices.Clone(t.routes) {
 		for _, secure := range slices.Clone(t.routes) {
-			host, l := cmp.Or(secure.Hostnames...), plain.On[0]
+			host := cmp.Or(secure.Hostnames...)
+			l := plain.On[0]
 			base, verifies := t.verifying[secure.On[0].Gateway]
 			if !verifies || base != l.Gateway || l.Protocol != gatewayv1.HTTPProtocolType || !(rule.Host{Name: cmp.Or(plain.Hostnames...)}).Includes(host) {
 				continue

@@ -33,7 +33,8 @@ type servicePort struct {
 
 // readServices flattens a weighted list. depth counts the TraefikServices that lead to it.
 func (t *translation) readServices(s scope, items []frame.Field, depth int) *service {
-	all, total := &service{}, 0.0
+	all := &service{}
+	total := 0.0
 	weight := func(f frame.Field) float64 {
 		if !f.Get("weight").Exists() {
 			return 1
@@ -48,8 +49,12 @@ func (t *translation) readServices(s scope, items []frame.Field, depth int) *ser
 		for _, share := range one.shares {
 			all.shares = append(all.shares, share*weight(f)/max(1, total))
 		}
-		all.backends, all.mirrors, all.steps = append(all.backends, one.backends...), append(all.mirrors, one.mirrors...), append(all.steps, one.steps...)
-		all.session, all.h2c, all.internal = cmp.Or(all.session, one.session), append(all.h2c, one.h2c...), one.internal && len(items) == 1
+		all.backends = append(all.backends, one.backends...)
+		all.mirrors = append(all.mirrors, one.mirrors...)
+		all.steps = append(all.steps, one.steps...)
+		all.session = cmp.Or(all.session, one.session)
+		all.h2c = append(all.h2c, one.h2c...)
+		all.internal = one.internal && len(items) == 1
 		if len(items) > 1 && (len(f.Get("middlewares").Items()) > 0 || f.Get("passHostHeader").Peek() == false) {
 			f.Differs("its middlewares and its Host apply to all backends of the rule")
 		}
@@ -61,7 +66,8 @@ func (t *translation) readServices(s scope, items []frame.Field, depth int) *ser
 }
 
 func (t *translation) readService(s scope, f frame.Field, depth int) *service {
-	name, namespace := f.Get("name").Text(), cmp.Or(f.Get("namespace").Text(), s.namespace)
+	name := f.Get("name").Text()
+	namespace := cmp.Or(f.Get("namespace").Text(), s.namespace)
 	for _, key := range []string{"nativeLB", "nodePortLB", "responseForwarding"} {
 		f.Get(key).Use()
 	}
@@ -77,7 +83,8 @@ func (t *translation) readService(s scope, f frame.Field, depth int) *service {
 	if !t.mayRefer(s, namespace, f) {
 		return &service{}
 	}
-	key, port := snapshot.Key{Namespace: namespace, Name: name}, t.Port(namespace, name, f.Get("port"))
+	key := snapshot.Key{Namespace: namespace, Name: name}
+	port := t.Port(namespace, name, f.Get("port"))
 	out := &service{backends: []gatewayv1.HTTPBackendRef{t.Backend(namespace, name, port)}, shares: []float64{1}}
 	if f.Object().Kind == "IngressRouteTCP" || f.Object().Kind == "IngressRouteUDP" {
 		if proxy := f.Get("proxyProtocol"); proxy.Exists() {
@@ -140,7 +147,8 @@ func sticky(on, name frame.Field) *gatewayv1.SessionPersistence {
 }
 
 func (t *translation) readIngressBackend(in *installation, namespace string, f frame.Field) *service {
-	key, at := snapshot.Key{Namespace: namespace, Name: f.Get("service.name").Text()}, f.Get("service.port.number")
+	key := snapshot.Key{Namespace: namespace, Name: f.Get("service.name").Text()}
+	at := f.Get("service.port.number")
 	if !at.Exists() {
 		at = f.Get("service.port.name")
 	}
@@ -179,7 +187,8 @@ func (t *translation) connect(out *service, s scope, to servicePort, schemeAt, t
 		passHost.Note("Host is the name of the Service, and not the address of a pod")
 		out.steps = append(out.steps, &step{from: passHost, request: []header{{"Host", cmp.Or(external, key.Name+"."+key.Namespace+".svc")}}})
 	}
-	transport, insecure := schemeAt.Key("none"), s.get("serverstransport.insecureskipverify").on() || s.assumed
+	transport := schemeAt.Key("none")
+	insecure := s.get("serverstransport.insecureskipverify").on() || s.assumed
 	if name := transportAt.Text(); name != "" {
 		if o := t.find(s, "ServersTransport", name, "", transportAt); o != nil {
 			transport, insecure = o.Get("spec"), o.Get("spec.insecureSkipVerify").Bool()

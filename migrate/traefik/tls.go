@@ -42,7 +42,8 @@ func (t *translation) readTLS(s scope, f frame.Field) *routerTLS {
 }
 
 func (t *translation) readIngressTLS(in *installation, o *frame.Object) *routerTLS {
-	options, tls := annotation(o, "router.tls.options"), &routerTLS{resolver: annotation(o, "router.tls.certresolver").Text()}
+	options := annotation(o, "router.tls.options")
+	tls := &routerTLS{resolver: annotation(o, "router.tls.certresolver").Text()}
 	for _, name := range o.Annotations(annotationPrefix + "router.tls.domains.") {
 		o.Annotation(name).Use()
 	}
@@ -238,7 +239,8 @@ func (t *translation) readOption(l *frame.Listener, f frame.Field) {
 		f.Get("labels").Use() // the chart puts them on the object
 		defer closeUnread(f)
 	}
-	secrets, namespace := f.Get("clientAuth.secretNames").Texts(), f.Object().Namespace
+	secrets := f.Get("clientAuth.secretNames").Texts()
+	namespace := f.Object().Namespace
 	switch kind := f.Get("clientAuth.clientAuthType"); {
 	case kind.Text() == "NoClientCert" || !f.Get("clientAuth").Exists():
 	case kind.Text() != "RequireAndVerifyClientCert" || len(secrets) == 0 || l.Protocol != gatewayv1.HTTPSProtocolType:
@@ -247,7 +249,8 @@ func (t *translation) readOption(l *frame.Listener, f frame.Field) {
 		base := l.Gateway
 		l.Gateway = strings.TrimPrefix(base+"-"+namespace+"-"+secrets[0], "-")
 		t.verifying[l.Gateway] = base
-		g, validation := t.Gateway(l.Gateway), &gatewayv1.FrontendTLSValidation{}
+		g := t.Gateway(l.Gateway)
+		validation := &gatewayv1.FrontendTLSValidation{}
 		g.Namespace = namespace
 		for _, name := range secrets {
 			validation.CACertificateRefs = append(validation.CACertificateRefs, gatewayv1.ObjectReference{Kind: "Secret", Name: gatewayv1.ObjectName(name)})

@@ -146,7 +146,10 @@ func (v *checker) acme(a ACME) {
 	v.domains("acme.wildcards", a.Wildcards, "*.")
 	for _, namespace := range append([]string{a.SecretNamespace}, a.Namespaces...) {
 		if _, ok := ParseKey(namespace + "/a"); !ok {
-			key := map[bool]string{true: "acme.secretNamespace", false: "acme.namespaces"}[namespace == a.SecretNamespace]
+			key := "acme.namespaces"
+			if namespace == a.SecretNamespace {
+				key = "acme.secretNamespace"
+			}
 			v.fail(key, "%q is not a namespace: write a name such as shop", namespace)
 		}
 	}

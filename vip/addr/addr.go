@@ -291,7 +291,8 @@ type changes struct {
 }
 
 func (c *changes) add(w placed) {
-	c.added, c.fresh = append(c.added, w.String()), append(c.fresh, w)
+	c.added = append(c.added, w.String())
+	c.fresh = append(c.fresh, w)
 }
 
 func (c changes) tell(log *slog.Logger) {
@@ -567,12 +568,14 @@ func (s *Set) drop(old []entry, keep map[entry]bool, have inventory, changed *ch
 	for i, e := range old {
 		for _, p := range have.byIP[e.IP] {
 			if e.names(p) && !keep[p.entry()] {
-				listed, ofListed = append(listed, p), append(ofListed, i)
+				listed = append(listed, p)
+				ofListed = append(ofListed, i)
 			}
 		}
 		if have.partial && !keepsAt(keep, e) {
 			// It may exist without being listed. Removing a missing one is not an error.
-			unlisted, ofUnlisted = append(unlisted, e.asKernel()), append(ofUnlisted, i)
+			unlisted = append(unlisted, e.asKernel())
+			ofUnlisted = append(ofUnlisted, i)
 		}
 	}
 	faults := make([]error, len(old))

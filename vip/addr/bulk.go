@@ -136,9 +136,11 @@ func errorOf(data []byte) error {
 // addressRequest is what netlink.Handle's AddrAdd, AddrReplace and AddrDel send.
 func addressRequest(kind, flags int, a *netlink.Addr) *nl.NetlinkRequest {
 	r := nl.NewNetlinkRequest(kind, flags)
-	ip, family := a.IP.To4(), nl.FAMILY_V4
+	ip := a.IP.To4()
+	family := nl.FAMILY_V4
 	if ip == nil {
-		ip, family = a.IP.To16(), nl.FAMILY_V6
+		ip = a.IP.To16()
+		family = nl.FAMILY_V6
 	}
 	bits, _ := a.Mask.Size()
 	head := nl.NewIfAddrmsg(family)

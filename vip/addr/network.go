@@ -64,10 +64,12 @@ func (s *Set) Hold(iface string) error {
 func (s *Set) hold(l Link, there others) error {
 	own := netip.PrefixFrom(holder(l.HardwareAddr), linkLocalBits)
 	held := slices.Contains(there[l.Index], own)
-	kind, flags := unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_EXCL
+	kind := unix.RTM_NEWADDR
+	flags := unix.NLM_F_CREATE | unix.NLM_F_EXCL
 	switch {
 	case held && there.outward(l.Index):
-		kind, flags = unix.RTM_DELADDR, 0
+		kind = unix.RTM_DELADDR
+		flags = 0
 	case l.Name == loopback || there.haveIPv4(l.Index):
 		return nil
 	}
@@ -173,7 +175,8 @@ func (n network) route(source netip.Addr) *nl.NetlinkRequest {
 	m := nl.NewRtMsg()
 	m.Scope, m.Family, m.Dst_len = unix.RT_SCOPE_LINK, unix.AF_INET, uint8(n.prefix.Bits()) //nolint:gosec // ≤ 128
 	if source.Is6() {
-		m.Scope, m.Family = unix.RT_SCOPE_UNIVERSE, unix.AF_INET6
+		m.Scope = unix.RT_SCOPE_UNIVERSE
+		m.Family = unix.AF_INET6
 	}
 	r.AddData(m)
 	r.AddData(nl.NewRtAttr(unix.RTA_DST, n.prefix.Addr().AsSlice()))

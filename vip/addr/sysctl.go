@@ -105,7 +105,8 @@ func (r rule) enforce() (Sysctl, bool) {
 		return s, false
 	}
 	if s.Have = have; err != nil {
-		s.Have, s.Err = "unknown", err
+		s.Have = "unknown"
+		s.Err = err
 		return s, true
 	}
 	if slices.Contains(r.good, have) {
@@ -117,7 +118,9 @@ func (r rule) enforce() (Sysctl, bool) {
 	s.Changed = true
 	if s.Have, s.Err = r.effective(); s.Err == nil && !slices.Contains(r.good, s.Have) {
 		// The setting for all interfaces is higher, and is not ours to lower.
-		s.Key, s.path, s.Changed = dotted(r.also), r.also, false
+		s.Key = dotted(r.also)
+		s.path = r.also
+		s.Changed = false
 		s.Err = errors.New("the higher value of all and the interface counts")
 	}
 	return s, true

@@ -74,9 +74,11 @@ func Open(ctx context.Context, local netip.Addr, peer peering.Peer) (*Link, erro
 func filter(to netip.AddrPort) []unix.SockFilter {
 	const networkHeader = 0xfff00000 // SKF_NET_OFF
 	// The data of a raw socket begins at the IP header with IPv4, and after it with IPv6.
-	findUDP, hopLimit := unix.SockFilter{Code: unix.BPF_LDX | unix.BPF_IMM}, uint32(networkHeader+7)
+	findUDP := unix.SockFilter{Code: unix.BPF_LDX | unix.BPF_IMM}
+	hopLimit := uint32(networkHeader + 7)
 	if to.Addr().Is4() {
-		findUDP, hopLimit = unix.SockFilter{Code: unix.BPF_LDX | unix.BPF_B | unix.BPF_MSH}, networkHeader+8
+		findUDP = unix.SockFilter{Code: unix.BPF_LDX | unix.BPF_B | unix.BPF_MSH}
+		hopLimit = networkHeader + 8
 	}
 	least := uint32(255)
 	if to.Port() == MultihopPort {
@@ -117,9 +119,13 @@ func Control(set func(fd int) error) func(string, string, syscall.RawConn) error
 
 // MarkAsControl gives a socket's packets the class of network control (DSCP CS6), and the hop limit that GTSM checks (RFC 5082).
 func MarkAsControl(fd int, local netip.Addr) error {
-	level, hopLimit, class := unix.IPPROTO_IPV6, unix.IPV6_UNICAST_HOPS, unix.IPV6_TCLASS
+	level := unix.IPPROTO_IPV6
+	hopLimit := unix.IPV6_UNICAST_HOPS
+	class := unix.IPV6_TCLASS
 	if local.Is4() {
-		level, hopLimit, class = unix.IPPROTO_IP, unix.IP_TTL, unix.IP_TOS
+		level = unix.IPPROTO_IP
+		hopLimit = unix.IP_TTL
+		class = unix.IP_TOS
 	}
 	return errors.Join(unix.SetsockoptInt(fd, level, hopLimit, 255), unix.SetsockoptInt(fd, level, class, 0xc0))
 }

@@ -92,7 +92,9 @@ func (s *session) accepts(h packet.BFDHeader) bool {
 
 // receive takes an accepted packet, and reports whether the path has failed. A router that turns BFD off is no failure (RFC 5882 section 3.2).
 func (s *session) receive(h packet.BFDHeader, now time.Time) (failed bool) {
-	s.remote, s.heard, s.polling = h, now, s.polling && !h.Final
+	s.remote = h
+	s.heard = now
+	s.polling = s.polling && !h.Final
 	switch {
 	case h.State == packet.StateAdminDown:
 		s.enter(packet.StateDown, packet.DiagnosticNeighborSignaledSessionDown)
@@ -113,7 +115,8 @@ func (s *session) expire(now time.Time) (failed bool) {
 		return false
 	}
 	failed = s.state == packet.StateUp
-	s.heard, s.remote = time.Time{}, packet.BFDHeader{RequiredMinRxInterval: 1}
+	s.heard = time.Time{}
+	s.remote = packet.BFDHeader{RequiredMinRxInterval: 1}
 	s.enter(packet.StateDown, packet.DiagnosticControlDetectionTimeExpired)
 	return failed
 }

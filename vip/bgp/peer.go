@@ -140,10 +140,16 @@ func (p *peer) change(f func()) {
 
 func (p *peer) up(s *session) {
 	p.change(func() {
-		p.conn, p.revision = s.conn, 0
+		p.conn = s.conn
+		p.revision = 0
 		p.carried = slices.DeleteFunc(slices.Clone(s.families), func(f peering.Family) bool { return s.nextHops[f] == nil })
-		p.state.Established, p.state.Since, p.state.Fault, p.state.Message = true, time.Now(), "", ""
-		p.state.ASN, p.state.Families, p.state.HoldSeconds = s.asn, s.families, int(s.holdTime/time.Second)
+		p.state.Established = true
+		p.state.Since = time.Now()
+		p.state.Fault = ""
+		p.state.Message = ""
+		p.state.ASN = s.asn
+		p.state.Families = s.families
+		p.state.HoldSeconds = int(s.holdTime / time.Second)
 	})
 	p.refusedAt = time.Time{}
 	p.log.Info("BGP session established", "address", p.Address.Addr(), "asn", s.asn)
@@ -167,9 +173,15 @@ func (p *peer) down(ctx context.Context, err error, level slog.Level) {
 	}
 	p.change(func() {
 		p.conn, p.carried, p.sent = nil, nil, nil
-		p.state.Fault, p.state.Message, p.state.Unsent, p.state.Families, p.state.HoldSeconds = f.kind, f.message, "", nil, 0
+		p.state.Fault = f.kind
+		p.state.Message = f.message
+		p.state.Unsent = ""
+		p.state.Families = nil
+		p.state.HoldSeconds = 0
 		if was.Established {
-			p.state.Established, p.state.Since, p.state.Drops = false, time.Now(), was.Drops+1
+			p.state.Established = false
+			p.state.Since = time.Now()
+			p.state.Drops = was.Drops + 1
 		}
 	})
 	if was.Established {

@@ -67,7 +67,8 @@ func (s *session) run(ctx context.Context) error {
 	}
 	s.established = true
 	s.peer.up(s)
-	ended, refresh := make(chan error, 1), make(chan struct{}, 1)
+	ended := make(chan error, 1)
+	refresh := make(chan struct{}, 1)
 	reading.Go(func() { ended <- s.listen(refresh) })
 	return s.speak(ctx, ended, refresh)
 }

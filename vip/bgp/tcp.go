@@ -74,9 +74,11 @@ func sign(fd int, p peering.Peer, password peering.Password) error {
 type sockaddr [128]byte
 
 func sockaddrOf(a netip.Addr) (s sockaddr) {
-	family, offset := uint16(unix.AF_INET6), 8
+	family := uint16(unix.AF_INET6)
+	offset := 8
 	if a.Is4() {
-		family, offset = unix.AF_INET, 4
+		family = unix.AF_INET
+		offset = 4
 	}
 	binary.NativeEndian.PutUint16(s[:], family)
 	copy(s[offset:], a.AsSlice())
@@ -114,7 +116,8 @@ func aoKey(peer netip.Addr, ao peering.AO, password peering.Password) tcpAOAdd {
 	case peering.AES128CMAC:
 		algorithm = "cmac(aes128)"
 	case peering.HMACSHA256:
-		algorithm, k.MACLength = "hmac(sha256)", 16
+		algorithm = "hmac(sha256)"
+		k.MACLength = 16
 	}
 	copy(k.Algorithm[:], algorithm)
 	k.KeyLength = uint8(copy(k.Key[:], password))

@@ -87,14 +87,16 @@ func (s *session) announcements(routes, known map[netip.Prefix]peering.Attribute
 	for _, prefixes := range alike {
 		family := peering.FamilyOf(prefixes[0].Addr())
 		for chunk := range slices.Chunk(prefixes, prefixesPerUpdate) {
-			attributes, plain := s.pathAttributes(routes[chunk[0]]), nlri(chunk)
+			attributes := s.pathAttributes(routes[chunk[0]])
+			plain := nlri(chunk)
 			// The constructors only refuse invalid addresses and empty lists.
 			if hops := s.nextHops[family]; hops[0].Is4() {
 				nextHop, _ := packet.NewPathAttributeNextHop(hops[0])
 				attributes = append(attributes, nextHop)
 			} else {
 				reach, _ := packet.NewPathAttributeMpReachNLRI(wireFamily(family), plain, hops...)
-				attributes, plain = append(attributes, reach), nil
+				attributes = append(attributes, reach)
+				plain = nil
 			}
 			slices.SortFunc(attributes, func(a, b packet.PathAttributeInterface) int { return cmp.Compare(a.GetType(), b.GetType()) })
 			messages = append(messages, packet.NewBGPUpdateMessage(nil, attributes, plain))

@@ -99,7 +99,8 @@ func decode(m nfnetlink.Message) Flow {
 }
 
 func ends(family uint8, tuple nfnetlink.Attributes) (from, to netip.AddrPort) {
-	ips, ports := tuple.At(tupleIP), tuple.At(tupleProto)
+	ips := tuple.At(tupleIP)
+	ports := tuple.At(tupleProto)
 	source, _ := netip.AddrFromSlice(ips.At(sourceKind(family)))
 	destination, _ := netip.AddrFromSlice(ips.At(sourceKind(family) + 1))
 	return netip.AddrPortFrom(source, uint16(ports.At(protoSource).Number())), netip.AddrPortFrom(destination, uint16(ports.At(protoDestination).Number()))

@@ -326,7 +326,8 @@ func (d *Detector) do(f func(now time.Time)) {
 	if d.stopped {
 		return
 	}
-	now, j := time.Now(), d.judge
+	now := time.Now()
+	j := d.judge
 	f(now)
 	for _, a := range j.asks {
 		d.sendTo(a.host, outgoing{kind: challenge, nonce: a.nonce, to: a.host})

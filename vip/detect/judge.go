@@ -126,7 +126,8 @@ func (j *judge) watch(members []Member) {
 }
 
 func (j *judge) addOptional(d Via) {
-	j.detectors, j.optional = append(j.detectors, d), append(j.optional, d)
+	j.detectors = append(j.detectors, d)
+	j.optional = append(j.optional, d)
 	for _, p := range j.members {
 		p.ears[d] = &detectorState{DetectorStatus: DetectorStatus{Detector: d}}
 	}
@@ -205,8 +206,11 @@ func (j *judge) prove(now time.Time, from *member, incarnation uint64) {
 		from.earlier = append(from.earlier, from.incarnation)
 		from.earlier = from.earlier[max(0, len(from.earlier)-keptIncarnations):]
 	}
-	from.incarnation, from.ended, from.suspected = incarnation, false, false
-	from.state, from.stateCounter = nil, 0
+	from.incarnation = incarnation
+	from.ended = false
+	from.suspected = false
+	from.state = nil
+	from.stateCounter = 0
 	for _, e := range from.ears {
 		e.counter = 0
 	}
@@ -235,7 +239,9 @@ func (j *judge) takeBack(now time.Time, from *member) {
 }
 
 func (j *judge) revive(now time.Time, from *member, e Event) {
-	from.verdict, from.since, from.reason = Up, now, e.Reason
+	from.verdict = Up
+	from.since = now
+	from.reason = e.Reason
 	for _, detectorState := range from.ears {
 		detectorState.Lost = false
 	}
@@ -333,8 +339,11 @@ func (j *judge) leave(now time.Time, from *member) {
 }
 
 func (j *judge) bury(now time.Time, p *member, e Event) {
-	p.verdict, p.since, p.reason = e.Kind, now, e.Reason
-	p.asked, p.doubted = time.Time{}, false
+	p.verdict = e.Kind
+	p.since = now
+	p.reason = e.Reason
+	p.asked = time.Time{}
+	p.doubted = false
 	j.emit(now, p, e)
 }
 
@@ -429,7 +438,8 @@ func later(a, b time.Time) time.Time {
 func (j *judge) challenge(now time.Time, p *member) {
 	if p.asked.IsZero() || now.Sub(p.asked) > nonceLife/2 {
 		_, _ = rand.Read(p.nonce[:]) // never fails (crypto/rand)
-		p.asked, p.sent = now, time.Time{}
+		p.asked = now
+		p.sent = time.Time{}
 	}
 	if now.Sub(p.sent) < j.interval/challengesPerInterval {
 		return
@@ -451,7 +461,9 @@ func (j *judge) hearSelf(now time.Time, p packet) {
 
 // selfClash reports that another process has proven to bear our name.
 func (j *judge) selfClash(now time.Time) {
-	j.mirror.Host, j.mirror.incarnation, j.mirror.asked = j.self, j.incarnation, time.Time{}
+	j.mirror.Host = j.self
+	j.mirror.incarnation = j.incarnation
+	j.mirror.asked = time.Time{}
 	j.clash(now, &j.mirror, "another process bears the name of this host: give each host a name of its own")
 }
 
@@ -464,7 +476,10 @@ func (j *judge) clash(now time.Time, p *member, reason string) {
 }
 
 func (j *judge) emit(now time.Time, p *member, e Event) {
-	e.Host, e.At, e.Incarnation, e.State = p.Host, now, p.incarnation, p.state
+	e.Host = p.Host
+	e.At = now
+	e.Incarnation = p.incarnation
+	e.State = p.state
 	j.queue(e)
 }
 

@@ -153,7 +153,8 @@ func frame(to, from net.HardwareAddr, payload []byte) []byte {
 }
 
 func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
-	via, reply := linkVia(l.name), func(message outgoing) { d.sendLink(l, message) }
+	via := linkVia(l.name)
+	reply := func(message outgoing) { d.sendLink(l, message) }
 	buffer := make([]byte, ethernetHeader+maxPacket+1)
 	for ctx.Err() == nil {
 		n, err := conn.Read(buffer)

@@ -140,7 +140,8 @@ func (d *Detector) dial(ctx context.Context, p Member) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.host, s.dialed = p.Host, true
+	s.host = p.Host
+	s.dialed = true
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // unblocks the handshake
 	defer stop()
 	if err := d.introduce(s); err != nil {
@@ -184,7 +185,8 @@ func (d *Detector) awaitAnswer(s *session, nonce [nonceBytes]byte) error {
 			return fmt.Errorf("handshake: %w", err)
 		}
 		if p.kind == answer && p.nonce == nonce && p.to == d.cfg.Host && (s.host == "" || p.from == s.host) {
-			s.host, s.incarnation = p.from, p.incarnation
+			s.host = p.from
+			s.incarnation = p.incarnation
 			return nil
 		}
 	}

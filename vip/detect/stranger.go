@@ -65,7 +65,8 @@ func (s *strangers) note(n Stranger, now time.Time) {
 		return
 	}
 	if now.Sub(s.since) >= strangerLog {
-		s.since, s.lines = now, 0
+		s.since = now
+		s.lines = 0
 	}
 	k.logged = now
 	if s.lines++; s.lines <= strangerBurst {
@@ -83,7 +84,8 @@ func (s *strangers) find(n Stranger, now time.Time) *known {
 		oldest := slices.MinFunc(s.known, func(a, b *known) int { return a.Last.Compare(b.Last) })
 		s.known = slices.DeleteFunc(s.known, func(k *known) bool { return k == oldest })
 	}
-	n.First, n.Count = now, 0
+	n.First = now
+	n.Count = 0
 	k := &known{Stranger: n}
 	s.known = append(s.known, k)
 	return k

@@ -112,7 +112,8 @@ type limiter struct {
 
 func (l *limiter) allow(now time.Time) bool {
 	if now.Sub(l.since) >= time.Second {
-		l.since, l.count = now, 0
+		l.since = now
+		l.count = 0
 	}
 	l.count++
 	return l.count <= answersPerSecond

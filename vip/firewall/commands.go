@@ -109,11 +109,15 @@ func (all Chains) Open(openings []Opening) string {
 }
 
 func (s *script) open(c Chain, o span) {
-	everybody, nftFamily, richFamily := o.From.IsUnspecified(), ipv4, "ipv4"
+	everybody := o.From.IsUnspecified()
+	nftFamily := ipv4
+	richFamily := "ipv4"
 	if o.From.Is6() {
-		nftFamily, richFamily = ipv6, "ipv6"
+		nftFamily = ipv6
+		richFamily = "ipv6"
 	}
-	nftMatch, iptablesMatch := o.Protocol+" dport "+o.ports("-"), "-p "+o.Protocol+" --dport "+o.ports(":")
+	nftMatch := o.Protocol + " dport " + o.ports("-")
+	iptablesMatch := "-p " + o.Protocol + " --dport " + o.ports(":")
 	zone := ""
 	if name := c.table.zones[o.Interface]; name != "" {
 		zone = " --zone=" + shell.Word(name)

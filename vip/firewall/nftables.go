@@ -92,7 +92,8 @@ func (all Chains) note(t *table, chain string, r rule) {
 
 // parseExpressions counts "ct status" as a match of our connections: firewalld accepts them by "ct status dnat".
 func parseExpressions(expressions nfnetlink.Attributes) (r rule) {
-	mark, byInterface := binary.NativeEndian.AppendUint32(nil, conntrack.Mark), false
+	mark := binary.NativeEndian.AppendUint32(nil, conntrack.Mark)
+	byInterface := false
 	for _, e := range expressions.All {
 		data := e.At(unix.NFTA_EXPR_DATA)
 		switch e.At(unix.NFTA_EXPR_NAME).Text() {
@@ -114,13 +115,15 @@ func parseExpressions(expressions nfnetlink.Attributes) (r rule) {
 			byInterface = data.At(unix.NFTA_META_KEY).Number() == unix.NFT_META_IIFNAME
 		case "cmp":
 			if byInterface {
-				r.iface, byInterface = data.At(unix.NFTA_CMP_DATA).At(unix.NFTA_DATA_VALUE).Text(), false
+				r.iface = data.At(unix.NFTA_CMP_DATA).At(unix.NFTA_DATA_VALUE).Text()
+				byInterface = false
 			}
 		case "ct":
 			key := data.At(unix.NFTA_CT_KEY).Number()
 			r.ours = r.ours || key == unix.NFT_CT_STATUS || key == unix.NFT_CT_MARK
 		case "payload":
-			base, size := data.At(unix.NFTA_PAYLOAD_BASE).Number(), data.At(unix.NFTA_PAYLOAD_LEN).Number()
+			base := data.At(unix.NFTA_PAYLOAD_BASE).Number()
+			size := data.At(unix.NFTA_PAYLOAD_LEN).Number()
 			r.ports = r.ports || base == unix.NFT_PAYLOAD_TRANSPORT_HEADER && size == 2
 			r.addresses = r.addresses || base == unix.NFT_PAYLOAD_NETWORK_HEADER && size > 1
 		case "match":

@@ -201,7 +201,8 @@ func (f *Flows) put(fam family, some map[netip.Addr]target) bool {
 	if !f.tables[fam.name] && len(f.of(fam)) == 0 {
 		return false
 	}
-	old, now := map[netip.Addr]target{}, time.Now()
+	old := map[netip.Addr]target{}
+	now := time.Now()
 	for vip := range some {
 		if t := f.forwarded[vip]; t.until.After(now) {
 			old[vip] = t
@@ -375,7 +376,8 @@ func (f *Flows) guardsOf(fam family) map[netip.Addr]time.Time {
 func guardTill(until time.Time) time.Time { return until.Add(slack + time.Until(until)) }
 
 func (f *Flows) guard(fam family, some []addr.Address) error {
-	old, guards := map[netip.Addr]time.Time{}, map[netip.Addr]time.Time{}
+	old := map[netip.Addr]time.Time{}
+	guards := map[netip.Addr]time.Time{}
 	for _, a := range some {
 		needed := f.kept[a.IP].Add(slack)
 		if a.IP.Is4() != fam.isIPv4() || !f.guards[a.IP].Before(needed) {

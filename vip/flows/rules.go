@@ -70,7 +70,8 @@ const wordBytes = 4
 // bytes encodes the target for the map: the address, the interface index in host byte order, and the hop limits of packets and of copies, each
 // in the first byte of a register. The limit of copies is 0 if other hosts do not understand them.
 func (t target) bytes() []byte {
-	limit, copies := byte(MaxHops+1), byte(0)
+	limit := byte(MaxHops + 1)
+	copies := byte(0)
 	if t.ring.Hosts > 0 {
 		limit = byte(t.ring.Hosts + 1) //nolint:gosec // at most MaxHosts
 	}
@@ -84,7 +85,8 @@ func (t target) bytes() []byte {
 
 // parseTarget decodes the result of bytes, or that of an older release without hop limits. addressBytes is the length of an address.
 func parseTarget(b []byte, addressBytes int) (target, bool) {
-	older, length := addressBytes+wordBytes, addressBytes+4*wordBytes
+	older := addressBytes + wordBytes
+	length := addressBytes + 4*wordBytes
 	if addressBytes == 0 || len(b) != older && len(b) != length {
 		return target{}, false
 	}
@@ -138,7 +140,11 @@ func parseTarget(b []byte, addressBytes int) (target, bool) {
 func (fam family) rules(conn *nftables.Conn, table *nftables.Table) {
 	// A rule may only go to a chain that the transaction has added already.
 	chain := func(name string) *nftables.Chain { return conn.AddChain(&nftables.Chain{Table: table, Name: name}) }
-	away, duplicate, remembered, copied, unknown := chain("away"), chain("copy"), chain("remembered"), chain("copied"), chain("unknown")
+	away := chain("away")
+	duplicate := chain("copy")
+	remembered := chain("remembered")
+	copied := chain("copied")
+	unknown := chain("unknown")
 	place := Priority
 	arriving := conn.AddChain(&nftables.Chain{
 		Table: table, Name: "arriving", Type: nftables.ChainTypeFilter,
@@ -147,7 +153,8 @@ func (fam family) rules(conn *nftables.Conn, table *nftables.Table) {
 	add := func(chain *nftables.Chain, parts ...[]expr.Any) {
 		conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: slices.Concat(parts...)})
 	}
-	accept, drop := accept(), drop()
+	accept := accept()
+	drop := drop()
 	add(away, fam.shorten())
 	add(away, fam.hops(2, lowHops), fam.moved(), []expr.Any{&expr.Counter{}}, fam.duplicate(), drop)
 	add(duplicate, fam.shorten())

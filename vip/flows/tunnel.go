@@ -219,7 +219,8 @@ func (t *Tunnel) meet(hosts []Host, now time.Time) {
 		if p := t.peers[id]; h.Alive && !p.Alive {
 			p.since, p.stirred = now, now
 		}
-		members[id], t.peers[id].Host = true, h
+		members[id] = true
+		t.peers[id].Host = h
 	}
 	maps.DeleteFunc(t.peers, func(id hostID, p *peer) bool {
 		return !members[id] && (p.Name != "" || now.Sub(t.started) > namelessGrace)
@@ -306,7 +307,8 @@ func (t *Tunnel) withdraw() {
 }
 
 func (t *Tunnel) publish(now time.Time) {
-	s, joined := &TunnelStatus{Hosts: 1, Packets: t.packets}, t.written != nil
+	s := &TunnelStatus{Hosts: 1, Packets: t.packets}
+	joined := t.written != nil
 	if t.err != nil {
 		s.Error = t.err.Error()
 	}

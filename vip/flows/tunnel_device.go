@@ -153,10 +153,12 @@ func (r remote) route(fam family) *netlink.Route {
 }
 
 func (r remote) add(with []family) error {
-	faults, mtu := []error{netlink.NeighSet(r.entry())}, r.mtu()
+	faults := []error{netlink.NeighSet(r.entry())}
+	mtu := r.mtu()
 	for _, fam := range with {
 		route := r.route(fam)
-		route.MTU, route.MTULock = mtu, true
+		route.MTU = mtu
+		route.MTULock = true
 		faults = append(faults, netlink.NeighSet(r.neighbor(fam)), netlink.RouteReplace(route))
 	}
 	if err := errors.Join(faults...); err != nil {

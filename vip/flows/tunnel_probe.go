@@ -95,7 +95,8 @@ func (t *Tunnel) hear(s sign, now time.Time) {
 			p.inRing, p.probed = true, time.Time{} // it waits to hear that
 		}
 	case !p.inRing:
-		p.includesUs, p.stirred = s.includesUs, now
+		p.includesUs = s.includesUs
+		p.stirred = now
 	default:
 		if p.includesUs = s.includesUs; !p.includesUs && p.misses == 0 { // it has started again
 			p.probed = time.Time{}
@@ -117,7 +118,8 @@ func (t *Tunnel) probe(now time.Time) time.Time {
 	next := now.Truncate(probeInterval).Add(probeInterval)
 	for id, p := range t.peers {
 		if !p.due().After(now) {
-			p.probed, p.misses = now, p.misses+1
+			p.probed = now
+			p.misses = p.misses + 1
 			_ = t.socket.Send(probeFrame(t.self, id, p)) // it counts as a miss
 		}
 		if p.due().Before(next) {

@@ -201,7 +201,8 @@ func (r ringRules) writeUnknown() {
 // writeKnown writes the chains of packets that may be this host's.
 func (r ringRules) writeKnown() {
 	// The hop limit tells which host has begun the search.
-	tell, share := r.named("tell"), r.named("share")
+	tell := r.named("tell")
+	share := r.named("share")
 	for left := 1; left < len(r.ring); left++ {
 		for _, hops := range []int{searchHops + left, copiedHops + left} {
 			tell(r.hopsAre(hops), r.send(noticeHops, r.ahead(left)), r.writeHops(hops), accept())

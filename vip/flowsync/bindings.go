@@ -55,7 +55,8 @@ func (c *Copier) newsOf(bindings []conntrack.Flow, arrived map[conntrack.Key]net
 ) (records []byte, sent map[conntrack.Key]sentBinding) {
 	sent = make(map[conntrack.Key]sentBinding, len(bindings))
 	for _, b := range bindings {
-		told, left := old[b.Key], time.Duration(b.TimeoutSeconds)*time.Second
+		told := old[b.Key]
+		left := time.Duration(b.TimeoutSeconds) * time.Second
 		if peer, copied := arrived[b.Key]; copied && peer == b.Peer && c.Spread(b.Service.Addr()) {
 			told = sentBinding{b.Peer, now.Add(left)}
 		} else if told.peer != b.Peer || told.expires.Sub(now) < left-left/10-2*time.Second { // seconds are rounded

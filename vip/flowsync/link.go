@@ -83,7 +83,8 @@ func (l *link) restart(cause error) {
 
 func (l *link) run(ctx context.Context) {
 	for more := true; more; {
-		err, wait := l.session(ctx), retryInterval
+		err := l.session(ctx)
+		wait := retryInterval
 		l.locked(func() { l.abort, l.queue, l.fresh, l.inSync, l.err = nil, nil, false, false, err })
 		if l.status().Error != "" {
 			wait = time.Second

@@ -65,8 +65,10 @@ func (c *Copier) receive(ctx context.Context, plain net.Conn, host string) error
 		return err
 	}
 	defer table.Close()
-	conn, r := tls.Server(plain, config), receiver{Copier: c, host: host, table: table}
-	input, answered := bufio.NewReader(conn), time.Now()
+	conn := tls.Server(plain, config)
+	r := receiver{Copier: c, host: host, table: table}
+	input := bufio.NewReader(conn)
+	answered := time.Now()
 	_ = conn.SetDeadline(answered.Add(silenceLimit)) // if it is closed, the read fails
 	var record [recordBytes]byte
 	for {
@@ -114,7 +116,8 @@ func (r *receiver) take(op byte, f conntrack.Flow) error {
 	switch op {
 	case opCover:
 		if r.covered == nil {
-			r.covered, r.listed = map[netip.Addr]bool{}, map[conntrack.Key]bool{}
+			r.covered = map[netip.Addr]bool{}
+			r.listed = map[conntrack.Key]bool{}
 		}
 		r.covered[f.Service.Addr()] = r.fromOwner(f)
 	case opPut:
@@ -134,7 +137,8 @@ func (r *receiver) take(op byte, f conntrack.Flow) error {
 			return r.table.DeleteCopy(f.Key)
 		}
 	case opEnd:
-		covered, listed := r.covered, r.listed
+		covered := r.covered
+		listed := r.listed
 		if r.covered, r.listed = nil, nil; covered != nil {
 			return r.table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool {
 				return covered[f.Service.Addr()] && f.Movable() && !listed[f.Key] && r.fromOwner(f)

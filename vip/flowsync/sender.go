@@ -75,7 +75,8 @@ func (s *sender) run(ctx context.Context) {
 		case <-arrived:
 		case <-timer.C:
 		}
-		next, busy := time.Now().Add(drainInterval), s.drain(0)
+		next := time.Now().Add(drainInterval)
+		busy := s.drain(0)
 		s.sweepIfDue(time.Now())
 		if !s.purgeIfDue(time.Now()) && !busy {
 			wakeup.Send(idle)
@@ -205,7 +206,8 @@ func (s *sender) sweepIfDue(now time.Time) {
 	}
 	if err := errors.Join(s.sweep(carried, now), s.sweepSpread(fresh, now)); err != nil {
 		s.Log.Error("connections are not copied completely", "err", err)
-		s.records, s.snapshotAt = nil, s.sweepAt
+		s.records = nil
+		s.snapshotAt = s.sweepAt
 		for _, l := range fresh {
 			l.restart(err)
 		}
@@ -219,11 +221,13 @@ func (s *sender) sweepIfDue(now time.Time) {
 
 // sweep sends the flows whose copies are missing or about to expire, and deletes the copies of those that have ended.
 func (s *sender) sweep(carried map[netip.Addr]bool, now time.Time) error {
-	old, mark := s.copies, conntrack.Mark|conntrack.Active
+	old := s.copies
+	mark := conntrack.Mark | conntrack.Active
 	if s.thorough {
 		mark = conntrack.Mark
 	}
-	s.copies, s.thorough = make(map[conntrack.Key]time.Time, len(old)), false
+	s.copies = make(map[conntrack.Key]time.Time, len(old))
+	s.thorough = false
 	// A listing takes 20 ms even if it is empty: the kernel visits each bucket of its table.
 	if !slices.Contains(slices.Collect(maps.Values(carried)), true) {
 		return nil

@@ -155,7 +155,8 @@ func (s *sender) putSpread(f conntrack.Flow, now time.Time) {
 
 // sendHome leaves a closing connection to its home. If that is out of reach, this host keeps it.
 func (s *sender) sendHome(f conntrack.Flow, now time.Time) {
-	op, home := byte(opClosed), s.Home(f.Source.Port())
+	op := byte(opClosed)
+	home := s.Home(f.Source.Port())
 	if f.Open() {
 		op = opFIN
 	}
@@ -188,7 +189,8 @@ func (s *sender) sweepSpread(fresh []*link, now time.Time) error {
 	}
 	var snapshot []byte
 	var renewed []conntrack.Flow
-	listed, homed := map[conntrack.Key]bool{}, int64(0)
+	listed := map[conntrack.Key]bool{}
+	homed := int64(0)
 	err := s.table.List(conntrack.Mark|conntrack.Active, func(f conntrack.Flow) {
 		if _, young := s.young[f.Key]; young || !s.Spread(f.Service.Addr()) || !worthCopying(f) {
 			return
@@ -231,10 +233,13 @@ func (s *sender) sweepSpread(fresh []*link, now time.Time) error {
 // renewSpread sends a flow whose copies are missing, or would expire too soon. It reports whether the entry of this host needs their time-out.
 func (s *sender) renewSpread(f conntrack.Flow, now time.Time) bool {
 	e, known := s.spread.find(f)
-	left, own := e.expires.Sub(now), timeoutOf(f)
-	wanted, short := own, time.Minute
+	left := e.expires.Sub(now)
+	own := timeoutOf(f)
+	wanted := own
+	short := time.Minute
 	if f.Protocol == unix.IPPROTO_TCP {
-		wanted, short = spreadLifetime, unacknowledged-time.Minute
+		wanted = spreadLifetime
+		short = unacknowledged - time.Minute
 	}
 	switch {
 	case known && e.closing, known && (left-own).Abs() < tolerance: // a packet would have changed the time-out

@@ -54,7 +54,8 @@ var errKey = errors.New("the other host has another gossip key")
 
 // secure configures both ends of TLS. The key pair is derived from the shared key, so only hosts that know it can sign a handshake.
 func secure(keys [][]byte) (*tls.Config, error) {
-	private, template := ed25519.NewKeyFromSeed(keys[0]), &x509.Certificate{}
+	private := ed25519.NewKeyFromSeed(keys[0])
+	template := &x509.Certificate{}
 	certificate, err := x509.CreateCertificate(rand.Reader, template, template, private.Public(), private)
 	if err != nil {
 		return nil, err

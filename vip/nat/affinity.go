@@ -63,7 +63,8 @@ func (t *table) endRemember() {
 // unbind forgets the clients of peers that the service no longer has. The slots must be in the kernel already.
 func (t *table) unbind(s *forward.Service) error {
 	var elements [2][]nftables.SetElement
-	peerOf, peers := map[string]string{}, map[string]bool{}
+	peerOf := map[string]string{}
+	peers := map[string]bool{}
 	for i, set := range affinityMaps(s) {
 		var err error
 		if elements[i], err = t.conn.GetSetElements(t.set(set)); err != nil {
@@ -74,7 +75,8 @@ func (t *table) unbind(s *forward.Service) error {
 		}
 	}
 	for _, p := range s.Peers {
-		ip, port := string(p.Address.Addr().AsSlice()), string(bigEndian(p.Address.Port()))
+		ip := string(p.Address.Addr().AsSlice())
+		port := string(bigEndian(p.Address.Port()))
 		peers[ip+port], peers[port] = true, true // a client may come between the two listings
 	}
 	for i, set := range affinityMaps(s) {

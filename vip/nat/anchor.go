@@ -39,7 +39,8 @@ func (t *table) hold(services map[forward.Key]*forward.Service, n *Network) erro
 			return err
 		}
 	}
-	sets, shared := map[string]map[string]bool{kernelSet: {}, kernelSet + anyAddress: {}, vipSet: {}}, map[netip.Addr]bool{}
+	sets := map[string]map[string]bool{kernelSet: {}, kernelSet + anyAddress: {}, vipSet: {}}
+	shared := map[netip.Addr]bool{}
 	for i, a := range slices.Concat(n.VIPs, n.Pooled) {
 		if shared[a] = true; i < len(n.VIPs) && t.has(a) {
 			sets[vipSet][string(a.AsSlice())] = true

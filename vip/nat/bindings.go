@@ -34,7 +34,8 @@ func Bindings(s *forward.Service, rest func()) (map[netip.Addr]Binding, error) {
 		return nil, err
 	}
 	defer reader.Close()
-	t, all := table{family: familyOf(s), rest: rest, reader: reader}, map[netip.Addr]Binding{}
+	t := table{family: familyOf(s), rest: rest, reader: reader}
+	all := map[netip.Addr]Binding{}
 	read := func(key, e nfnetlink.Attributes) {
 		client, _ := netip.AddrFromSlice(key)
 		peer, value := all[client].Peer, valueOf(e)
@@ -82,7 +83,8 @@ func Rebind(s *forward.Service, list []Rebinding, rest func()) (err error) {
 			}
 			key := r.Client.AsSlice()
 			if value := halves(r.From)[i]; value != nil {
-				old, keys = append(old, nftables.SetElement{Key: key, Val: value}), append(keys, nftables.SetElement{Key: key})
+				old = append(old, nftables.SetElement{Key: key, Val: value})
+				keys = append(keys, nftables.SetElement{Key: key})
 			}
 			next = append(next, nftables.SetElement{Key: key, Val: halves(r.To)[i], Timeout: s.Affinity})
 		}

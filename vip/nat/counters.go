@@ -69,7 +69,8 @@ func Figures(rest func()) (map[forward.Key]forward.Figures, error) {
 }
 
 func withCounter(f forward.Figures, what string, counter nfnetlink.Attributes) forward.Figures {
-	packets, bytes := counter.At(unix.NFTA_COUNTER_PACKETS).Number(), counter.At(unix.NFTA_COUNTER_BYTES).Number()
+	packets := counter.At(unix.NFTA_COUNTER_PACKETS).Number()
+	bytes := counter.At(unix.NFTA_COUNTER_BYTES).Number()
 	switch what {
 	case "connections":
 		f.Connections = packets

@@ -203,7 +203,9 @@ func (p directPort) writeKnown() {
 // writeUnknown writes the chain that picks a node. It returns for clients on this host, and for flows that began on the other path.
 func (p directPort) writeUnknown() {
 	const confirmed = 1 << 3 // IPS_CONFIRMED
-	rule, send, leave := p.rules("direct"), goTo(p.named("send")), part{&expr.Verdict{Kind: expr.VerdictReturn}}
+	rule := p.rules("direct")
+	send := goTo(p.named("send"))
+	leave := part{&expr.Verdict{Kind: expr.VerdictReturn}}
 	rule(anyBit(ct(expr.CtKeySTATUS), confirmed), leave)
 	rule(local(source, expr.CmpOpEq), leave)
 	rule(p.flowHash(p.sender()))
@@ -232,7 +234,8 @@ func (p directPort) writeUnknown() {
 
 // writeError writes the chain that finds the node whose packet an ICMP error quotes.
 func (p directPort) writeError() {
-	rule, handOver := p.rules("error"), goTo(p.named("hand_over"))
+	rule := p.rules("error")
+	handOver := goTo(p.named("hand_over"))
 	for _, q := range p.quotes(p.Key) {
 		hashes := []part{p.flowHash(q.receiver)}
 		if p.Affinity > 0 {

@@ -57,7 +57,8 @@ func (t *table) writePins(s *forward.Service) {
 	if pins == state.pins {
 		return
 	}
-	old, next := cmp.Or(state.pins, &direct.Pins{}).Nodes, cmp.Or(pins, &direct.Pins{}).Nodes
+	old := cmp.Or(state.pins, &direct.Pins{}).Nodes
+	next := cmp.Or(pins, &direct.Pins{}).Nodes
 	var deleted, added []nftables.SetElement
 	for hash, node := range old {
 		if next[hash] != node {
@@ -84,7 +85,8 @@ func (t *table) openDirect(k forward.Key) *directState {
 	for mark, node := range nodes {
 		state.marks[node] = mark
 	}
-	t.direct[k], t.err = state, cmp.Or(t.err, err)
+	t.direct[k] = state
+	t.err = cmp.Or(t.err, err)
 	t.addSet(&nftables.Set{Name: name(k, nodesMap), KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: t.address})
 	t.addSet(&nftables.Set{Name: name(k, pinsMap), KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: nftables.TypeMark})
 	t.conn.FlushSet(t.set(name(k, pinsMap)))
@@ -143,7 +145,8 @@ func IsOpen(k forward.Key, f direct.Flow) bool {
 
 // DirectPorts lists the ports that have rules for direct return in the kernel, each with its pins.
 func (r *Rules) DirectPorts() (map[forward.Key]*direct.Pins, error) {
-	ports, errs := map[forward.Key]*direct.Pins{}, []error(nil)
+	ports := map[forward.Key]*direct.Pins{}
+	errs := []error(nil)
 	for _, t := range r.tables {
 		var keys []forward.Key
 		errs = append(errs, t.list(unix.NFT_MSG_GETSET, func(a nfnetlink.Attributes) {
@@ -153,7 +156,8 @@ func (r *Rules) DirectPorts() (map[forward.Key]*direct.Pins, error) {
 		}))
 		for _, key := range keys {
 			pins, err := t.flowsIn(key, pinsMap)
-			ports[key], errs = &direct.Pins{Nodes: map[uint32]netip.Addr{}}, append(errs, err)
+			ports[key] = &direct.Pins{Nodes: map[uint32]netip.Addr{}}
+			errs = append(errs, err)
 			for _, p := range pins {
 				ports[key].Nodes[p.Hash] = p.Node
 			}
@@ -164,7 +168,8 @@ func (r *Rules) DirectPorts() (map[forward.Key]*direct.Pins, error) {
 
 // CanCopy says why the kernel cannot hand packets of that address's family to nodes. It leaves nothing behind.
 func CanCopy(like netip.Addr) error {
-	f, conn := familyOf(&forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(like, 0)}}), new(nftables.Conn)
+	f := familyOf(&forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(like, 0)}})
+	conn := new(nftables.Conn)
 	t := conn.AddTable(&nftables.Table{Family: f.table.Family, Name: "headgate_trial"})
 	conn.AddRule(&nftables.Rule{Table: t, Chain: conn.AddChain(&nftables.Chain{Table: t, Name: "trial"}), Exprs: append(constant(like.AsSlice()...), &expr.Dup{RegAddr: first})})
 	conn.DelTable(t)

@@ -40,7 +40,8 @@ func (t *table) writeDirectHooks() {
 		return
 	}
 	t.unhookDirect()
-	t.directChanged, t.directUnhooked = false, false
+	t.directChanged = false
+	t.directUnhooked = false
 	known, errors, copies := directHooks()
 	if len(t.direct) == 0 {
 		t.conn.DelSet(t.set(directMap))
@@ -50,7 +51,8 @@ func (t *table) writeDirectHooks() {
 	t.chain(known)(dispatch(t.key(destination), directMap))
 	t.writeErrorHook(t.chain(errors))
 
-	rule, priority := t.chain(copies), meta(expr.MetaKeyPRIORITY, first)
+	rule := t.chain(copies)
+	priority := meta(expr.MetaKeyPRIORITY, first)
 	rule(compare(priority, expr.CmpOpNeq, native(copied)...), compare(priority, expr.CmpOpNeq, native(mayFragment)...), accept())
 	if t.unspecified.Is4() {
 		const checksumAt = 10 // the newest kernels skip this rule: they let none write the flags

@@ -55,10 +55,13 @@ func (p *passage) note(offered, passed uint64, now time.Time) {
 		p.inARow = 0
 	}
 	if blocked > p.blocked {
-		p.inARow, p.blocked, p.last = p.inARow+blocked-p.blocked, blocked, now
+		p.inARow = p.inARow + blocked - p.blocked
+		p.blocked = blocked
+		p.last = now
 	}
 	if passed > p.passed {
 		p.inARow = 0
 	}
-	p.offered, p.passed = offered, passed
+	p.offered = offered
+	p.passed = passed
 }

@@ -48,7 +48,8 @@ func StoppedPorts() ([]netip.AddrPort, error) {
 	defer reader.Close()
 	var found []netip.AddrPort
 	for _, f := range families() {
-		t, blocked := table{family: f, rest: func() {}, reader: reader}, map[uint64]bool{}
+		t := table{family: f, rest: func() {}, reader: reader}
+		blocked := map[uint64]bool{}
 		err := errors.Join(
 			t.elements(offeredPorts, func(key, _ nfnetlink.Attributes) { blocked[key.Number()] = true }),
 			t.elements(passedPorts, func(key, _ nfnetlink.Attributes) { delete(blocked, key.Number()) }))

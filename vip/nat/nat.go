@@ -117,10 +117,12 @@ func (r *Rules) Apply(services map[forward.Key]*forward.Service, n *Network) err
 
 func (r *Rules) apply(i int, services map[forward.Key]*forward.Service, n *Network) error {
 	t := r.tables[i]
-	needed, forwards := slices.ContainsFunc(n.Pooled, t.has), false
+	needed := slices.ContainsFunc(n.Pooled, t.has)
+	forwards := false
 	for key, s := range services {
 		if t.has(key.Address.Addr()) {
-			needed, forwards = true, forwards || !s.Local
+			needed = true
+			forwards = forwards || !s.Local
 		}
 		if s.Local {
 			t.keep(key.Address.Addr())
@@ -129,7 +131,8 @@ func (r *Rules) apply(i int, services map[forward.Key]*forward.Service, n *Netwo
 	// Connections of a service that has changed to a process are still forwarded.
 	forwards = forwards || needed && (r.forwards[i] || !r.changes.Guards[i].equal(guard{}))
 	stale := r.network[i] != n || r.forwards[i] != forwards || needed != (t.conn != nil)
-	r.network[i], r.forwards[i] = n, forwards
+	r.network[i] = n
+	r.forwards[i] = forwards
 	switch {
 	case !needed && !stale:
 		return nil
@@ -154,7 +157,8 @@ func (t *table) keep(addresses ...netip.Addr) {
 
 // configure writes all but the services. Forwarding is turned on only once the rules restrict it.
 func (r *Rules) configure(i int, n *Network) error {
-	t, next := r.tables[i], r.changes
+	t := r.tables[i]
+	next := r.changes
 	fresh := t.conn == nil
 	if fresh {
 		if err := t.open(); err != nil {
@@ -162,10 +166,15 @@ func (r *Rules) configure(i int, n *Network) error {
 		}
 	}
 	t.fillAddresses(n)
-	routed, spread, unanswered := t.runs(n, n.Routed), t.runs(n, n.Spread), t.runs(n, n.Unanswered)
+	routed := t.runs(n, n.Routed)
+	spread := t.runs(n, n.Spread)
+	unanswered := t.runs(n, n.Unanswered)
 	respread := fresh || !slices.Equal(t.spread, spread)
 	if respread || !slices.Equal(t.returns, n.Returns) || !slices.Equal(t.routed, routed) || !slices.Equal(t.unanswered, unanswered) {
-		t.returns, t.routed, t.spread, t.unanswered = n.Returns, routed, spread, unanswered
+		t.returns = n.Returns
+		t.routed = routed
+		t.spread = spread
+		t.unanswered = unanswered
 		t.writeMovable()
 		t.writeSource(n.Returns)
 	}
@@ -177,7 +186,8 @@ func (r *Rules) configure(i int, n *Network) error {
 		}
 	}
 	if respread || !t.guard.equal(next.Guards[i]) || !slices.Equal(t.sourceRouted, routing.networks) {
-		t.guard, t.sourceRouted = next.Guards[i], routing.networks
+		t.guard = next.Guards[i]
+		t.sourceRouted = routing.networks
 		t.writeMarks()
 		t.writeForward(t.guard)
 	}
@@ -201,7 +211,8 @@ func (r *Rules) configure(i int, n *Network) error {
 }
 
 func (t *table) fillAddresses(n *Network) {
-	pooled, shared := map[string]bool{}, map[string]bool{}
+	pooled := map[string]bool{}
+	shared := map[string]bool{}
 	for i, a := range slices.Concat(n.Pooled, n.VIPs) {
 		if !t.has(a) {
 			continue

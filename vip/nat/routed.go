@@ -105,7 +105,8 @@ func sorted(kind uint32) part {
 func (t *table) writeSort() {
 	const confirmed = 1 << 3 // IPS_CONFIRMED
 	rule := t.chain(&nftables.Chain{Name: sortChain})
-	back, tracked := part{&expr.Verdict{Kind: expr.VerdictReturn}}, anyBit(ct(expr.CtKeySTATUS), confirmed)
+	back := part{&expr.Verdict{Kind: expr.VerdictReturn}}
+	tracked := anyBit(ct(expr.CtKeySTATUS), confirmed)
 	rule(ours(), mark(0), back)
 	rule(tracked, protocol(unix.IPPROTO_TCP), back) // its socket knows better
 	rule(tracked, mark(0), back)

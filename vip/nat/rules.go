@@ -197,7 +197,8 @@ func (t *table) writeTranslation() {
 // to this host.
 func (t *table) writeSource(returns []Return) {
 	rule := t.hook("source", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource-10)
-	service, masquerade := ct(expr.CtKeyDST), part{&expr.Masq{}}
+	service := ct(expr.CtKeyDST)
+	masquerade := part{&expr.Masq{}}
 	t.report(rule, openEvents, ours(), syn(expr.CmpOpEq))
 	rule(ours(), local(source, expr.CmpOpEq), masquerade)
 	// The bit says that the flow goes to a shared address. A set lookup of the original destination, as the library encodes it, would

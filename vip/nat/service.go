@@ -178,13 +178,15 @@ func (t *table) writePick(s *forward.Service) []string {
 		rule(count(name(s.Key, "connections")), accept())
 		return nil
 	}
-	slots, peer := slotsName(s), nftables.MustConcatSetType(t.address, nftables.TypeInetService)
+	slots := slotsName(s)
+	peer := nftables.MustConcatSetType(t.address, nftables.TypeInetService)
 	sets := []string{slots}
 	t.addSet(&nftables.Set{Name: slots, KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: peer, Size: 2 * uint32(s.SlotCount())})
 	t.conn.FlushSet(t.set(slots))
 	t.writeSlots(s, nil)
 
-	client, hash := t.ip(source, first), append(t.slotHash(s, t.sender(), s.SlotCount()), meta(expr.MetaKeyPRIORITY, first)...)
+	client := t.ip(source, first)
+	hash := append(t.slotHash(s, t.sender(), s.SlotCount()), meta(expr.MetaKeyPRIORITY, first)...)
 	transport := protocol(protocolOf(s.Key))
 	dnat := part{&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(t.table.Family), RegAddrMin: first, RegProtoMin: t.second()}}
 	rule(count(name(s.Key, "connections")), markFlow(conntrack.Mark))

@@ -102,7 +102,8 @@ func (s switches) turnAll(links []net.Interface, value string) error {
 	var errs []error
 	var restore [][2]string
 	for _, l := range append([]net.Interface{{Name: "default"}}, links...) {
-		router, advertisements := s.conf+l.Name+"/forwarding", s.conf+l.Name+"/accept_ra"
+		router := s.conf + l.Name + "/forwarding"
+		advertisements := s.conf + l.Name + "/accept_ra"
 		restore = append(restore, [2]string{router, sysctl(router)})
 		if sysctl(advertisements) == "1" {
 			restore = append(restore, [2]string{advertisements, "1"})
@@ -122,7 +123,8 @@ func (r *Rules) SettingsChanged() bool {
 		if !r.forwards[i] || r.network[i] == nil {
 			continue
 		}
-		s, links := t.switches(), r.network[i].Links
+		s := t.switches()
+		links := r.network[i].Links
 		isOff := !s.needed(guard{}, links).equal(guard{})
 		if isOff || !s.needed(t.guard, links).equal(t.guard) || sysctl(liberalKey) == "0" || t.sourceRoutingChanged(r.network[i]) {
 			return true

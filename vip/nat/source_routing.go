@@ -78,7 +78,8 @@ func (s *sourceRouting) wantJumps(rules []netlink.Rule) {
 		switch {
 		case jump == nil && !needed[r.Priority]:
 			jump = netlink.NewRule()
-			jump.Family, jump.Priority = r.Family, r.Priority-1
+			jump.Family = r.Family
+			jump.Priority = r.Priority - 1
 		case jump != nil && needed[r.Priority]:
 			jump.Goto = r.Priority
 			s.want(*jump, requestMark)
@@ -99,7 +100,9 @@ func sourceOf(r netlink.Rule) netip.Prefix {
 }
 
 func (s *sourceRouting) want(twin netlink.Rule, mark uint32) {
-	twin.Src, twin.Mark, twin.Protocol = nil, mark, twinProtocol
+	twin.Src = nil
+	twin.Mark = mark
+	twin.Protocol = twinProtocol
 	at := slices.IndexFunc(s.stale, func(r netlink.Rule) bool {
 		return r.Mark == mark && r.Priority == twin.Priority && r.Table == twin.Table && r.Goto == twin.Goto &&
 			r.Dst.String() == twin.Dst.String() && r.SuppressPrefixlen == twin.SuppressPrefixlen

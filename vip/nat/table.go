@@ -64,8 +64,11 @@ type table struct {
 
 // open takes over what the kernel has, and begins the transaction that writes the frame.
 func (t *table) open() error {
-	t.services, t.members = map[forward.Key]installed{}, map[string]map[string]bool{}
-	t.direct, t.directChanged, t.directUnhooked = map[forward.Key]*directState{}, false, false
+	t.services = map[forward.Key]installed{}
+	t.members = map[string]map[string]bool{}
+	t.direct = map[forward.Key]*directState{}
+	t.directChanged = false
+	t.directUnhooked = false
 	err := errors.Join(
 		t.list(unix.NFT_MSG_GETCHAIN, func(a nfnetlink.Attributes) {
 			if key, _, ok := parseName(a.At(unix.NFTA_CHAIN_NAME).Text()); ok {
@@ -100,7 +103,10 @@ func (t *table) close() {
 	if t.conn != nil {
 		_ = t.conn.CloseLasting() // nothing is buffered
 	}
-	t.conn, t.weight, t.err, t.remember = nil, 0, nil, nil
+	t.conn = nil
+	t.weight = 0
+	t.err = nil
+	t.remember = nil
 }
 
 // tableAttribute names the table in all kinds of messages, and tableHandle is NFTA_TABLE_HANDLE.

@@ -166,7 +166,8 @@ func Text(kind uint16, text string) Attributes { return Attribute(kind, append([
 // All lists kinds and values.
 func (a Attributes) All(yield func(uint16, Attributes) bool) {
 	for len(a) >= unix.NLA_HDRLEN {
-		n, kind := int(binary.NativeEndian.Uint16(a)), binary.NativeEndian.Uint16(a[2:])&^(unix.NLA_F_NESTED|unix.NLA_F_NET_BYTEORDER)
+		n := int(binary.NativeEndian.Uint16(a))
+		kind := binary.NativeEndian.Uint16(a[2:]) &^ (unix.NLA_F_NESTED | unix.NLA_F_NET_BYTEORDER)
 		if n < unix.NLA_HDRLEN || n > len(a) || !yield(kind, a[unix.NLA_HDRLEN:n]) {
 			return
 		}

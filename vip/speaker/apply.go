@@ -22,7 +22,8 @@ func (m *machine) reconcile(now time.Time) {
 
 // pass applies the desired addresses if they have changed or need a refresh, and reports whether it did.
 func (m *machine) pass(now time.Time) bool {
-	desired, lifetime := m.desired(), m.wantedLifetime()
+	desired := m.desired()
+	lifetime := m.wantedLifetime()
 	changed := m.tried == nil || !sameAddresses(desired, m.tried) || lifetime != m.triedLifetime
 	// A step shortly before the time of a refresh does it, which saves a wake-up.
 	due := m.failed || len(desired) > 0 && !now.Before(m.appliedAt.Add(lifetime/(refreshes+1)))
@@ -103,7 +104,9 @@ func (m *machine) apply(now time.Time, desired []Address, lifetime time.Duration
 		m.refused(now, err)
 		return
 	}
-	m.fresh, m.lifetime, m.appliedAt = false, lifetime, now
+	m.fresh = false
+	m.lifetime = lifetime
+	m.appliedAt = now
 	for _, u := range m.vipStates {
 		if u.state == Active {
 			u.refusals = 0
@@ -114,7 +117,7 @@ func (m *machine) apply(now time.Time, desired []Address, lifetime time.Duration
 
 // refused gives up the VIPs whose addresses the kernel did not accept. The others stay.
 func (m *machine) refused(now time.Time, err error) {
-	m.relink = true
+	m.linksStale = true
 	held, heldErr := m.Kernel.Held()
 	if heldErr != nil {
 		m.Log.Error("the kernel's addresses cannot be read", "err", heldErr)
@@ -129,7 +132,7 @@ func (m *machine) refused(now time.Time, err error) {
 		}
 		u.refusals++
 		pause := min(refusalPause<<min(u.refusals-1, 8), maxRefusalPause)
-		m.letGo(u, now, change{to: Backup, reason: KernelRefused, detail: err.Error()})
+		m.giveUp(u, now, change{to: Backup, reason: KernelRefused, detail: err.Error()})
 		u.blocked = now.Add(pause)
 	}
 	m.Log.Error("the kernel did not accept all address changes", "err", err)
@@ -170,7 +173,7 @@ func (m *machine) finish(now time.Time) {
 	}
 	for _, u := range m.vipStates {
 		if u.state == Active {
-			m.letGo(u, now, change{to: Backup, reason: Stopped, detail: "nobody took it over in time"})
+			m.giveUp(u, now, change{to: Backup, reason: Stopped, detail: "nobody took it over in time"})
 		}
 	}
 	m.updateServers(now)
@@ -207,7 +210,8 @@ func (m *machine) message(now time.Time) *message {
 	for _, u := range m.vipStates {
 		e := entry{ID: u.id, Claim: m.claim(u), Able: m.obstacle(u, now) == "", Priority: u.priority(), Term: u.highestTerm()}
 		if u.state == Active {
-			e.Term, e.Manual = u.term, u.offer.manual
+			e.Term = u.term
+			e.Manual = u.offer.manual
 			if u.offer.to != "" {
 				e.Offered = hostID(u.offer.to)
 			}
@@ -248,8 +252,8 @@ func (m *machine) next(now time.Time) time.Time {
 	if !m.settled {
 		sooner(m.settleAt)
 	}
-	if now.Before(m.graceTill) {
-		sooner(m.graceTill)
+	if now.Before(m.graceUntil) {
+		sooner(m.graceUntil)
 	}
 	if len(m.tried) > 0 {
 		sooner(later(m.appliedAt.Add(m.lifetime/refreshes), m.retryAt))

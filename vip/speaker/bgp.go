@@ -70,9 +70,11 @@ func (m *machine) readPaths(u *vipState) {
 		if all.Refusal == "" {
 			all.Refusal = p.Refusal
 		}
-		all.Excluded, all.Connected = all.Excluded && p.Excluded, all.Connected || p.Connected
+		all.Excluded = all.Excluded && p.Excluded
+		all.Connected = all.Connected || p.Connected
 		if p.KernelOnly {
-			all.KernelOnly, u.bgp.kernelOnly = true, append(u.bgp.kernelOnly, a.IP)
+			all.KernelOnly = true
+			u.bgp.kernelOnly = append(u.bgp.kernelOnly, a.IP)
 		}
 	}
 	u.bgp.path = all
@@ -129,7 +131,8 @@ func (m *machine) advertise(now time.Time) {
 			if e < u.bgp.extent {
 				u.bgp.withdrawn = now
 			}
-			u.bgp.extent, m.readvertise = e, true
+			u.bgp.extent = e
+			m.readvertise = true
 		}
 	}
 	if !m.readvertise && m.advertised != nil {

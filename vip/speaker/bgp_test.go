@@ -34,7 +34,7 @@ func (r *simRouters) serve(vip string, servers []Server) { r.servers[vip] = serv
 
 func (r *simRouters) set(down bool) {
 	r.down = down
-	r.host.command(func(m *machine) { m.relink = true })
+	r.host.command(func(m *machine) { m.linksStale = true })
 }
 
 func (h *simHost) announces(a netip.Addr) bool {

@@ -69,7 +69,8 @@ func (m *machine) owning(u *vipState, which func(*member) bool) (*member, *entry
 			continue
 		}
 		if best == nil || e.Term > claimed.Term || e.Term == claimed.Term && better(u, p, e, best.host, claimed.Priority) {
-			best, claimed = p, e
+			best = p
+			claimed = e
 		}
 	}
 	return best, claimed

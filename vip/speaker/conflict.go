@@ -57,7 +57,8 @@ func (m *machine) probedEarly(u *vipState, now time.Time) bool {
 	}
 	u.early.owner = "" // it is used only once
 	if e.token != 0 {
-		u.probe, u.early.token = probing{e.token}, 0
+		u.probe = probing{e.token}
+		u.early.token = 0
 	}
 	return e.free && m.stillFree(u, now)
 }
@@ -104,7 +105,7 @@ func (m *machine) own(hardware net.HardwareAddr) bool {
 // stillFree checks again what may have changed during a probe.
 func (m *machine) stillFree(u *vipState, now time.Time) bool {
 	owner, _ := m.strongest(u)
-	_, turn := m.turn(u, now)
+	_, turn := m.claimDelay(u, now)
 	// Of two hosts that probe at once, the better one goes on. Its message may just have arrived.
 	u.probe.token = m.token
 	first := !m.claimedByOther(u, now)
@@ -212,7 +213,7 @@ func (m *machine) checked(u *vipState, now time.Time, r probeResult) {
 	if p != nil {
 		c.member = p.host
 	}
-	m.letGo(u, now, c)
+	m.giveUp(u, now, c)
 	u.occupant, u.nextProbe = hardware, now.Add(probePause)
 }
 

@@ -29,30 +29,32 @@ func (m *machine) decideActive(u *vipState, now time.Time) {
 			if why == ProxyNotReady {
 				c.detail = m.health.Reason
 			}
-			m.letGo(u, now, c)
+			m.giveUp(u, now, c)
 			return
 		}
 	} else {
 		u.conflictSince = time.Time{}
 	}
 	if why := m.obstacle(u, now); why != "" && !u.released {
-		m.letGo(u, now, change{to: Backup, reason: LinkDown, detail: why})
+		m.giveUp(u, now, change{to: Backup, reason: LinkDown, detail: why})
 		return
 	}
 	if !u.checkAt.IsZero() && !now.Before(u.checkAt) && u.check.token == 0 {
 		u.checkAt, u.check = time.Time{}, m.startProbe(u)
 	}
 	if !m.health.Ready {
-		m.evacuation(u, now)
+		m.evacuate(u, now)
 		return
 	}
-	u.unready, u.evacuation = time.Time{}, evacuation{}
+	u.unready = time.Time{}
+	u.evacuation = evacuation{}
 	m.updateOffer(u, now)
 }
 
-// yields returns why this owner gives way to another owner, or "". The lower term gives way at once. An owner with the weaker claim does so as
-// soon as it hears of us. If it stays, it cannot hear us, and rank decides. It may not know of us at all, and then only we can end the
-// conflict.
+// yields settles a conflict between two owners. It returns the reason for which this host gives up the VIP, or "" if it keeps it.
+//
+// The owner with the lower term gives up at once. If the rival has the weaker claim but keeps the VIP, it cannot hear this host. The
+// rank then decides. If the rival still stays, it may not know of this host at all, and only this host can end the conflict.
 func (m *machine) yields(u *vipState, rival *member, claimed *entry, now time.Time) Reason {
 	better := better(u, rival, claimed, m.Host, u.priority())
 	switch {
@@ -70,7 +72,8 @@ func (m *machine) yields(u *vipState, rival *member, claimed *entry, now time.Ti
 		return "" // it will give the VIP up once it sees that we answer
 	}
 	if u.conflictSince.IsZero() || u.conflictHost != rival.host {
-		u.conflictSince, u.conflictHost = now, rival.host
+		u.conflictSince = now
+		u.conflictHost = rival.host
 		u.scheduleAnnounces(now, 0) // a neighbour may have heard the other owner last
 	}
 	switch stays := now.Sub(u.conflictSince); {
@@ -89,12 +92,14 @@ type evacuation struct {
 	alone bool      // at first no host could
 }
 
-// evacuation hands over a VIP whose proxy cannot serve. The VIP is first offered to a host that can, for a short time, so that the address is
+// evacuate hands over a VIP whose proxy cannot serve. The VIP is first offered to a host that can, for a short time, so that the address is
 // never without an owner. While no host can, the VIP stays. Without an owner clients would time out instead of being refused, and a proxy that
 // was wrongly judged hung, as all proxies of a busy machine may be, would stop serving.
-func (m *machine) evacuation(u *vipState, now time.Time) {
+func (m *machine) evacuate(u *vipState, now time.Time) {
 	if u.unready.IsZero() {
-		u.unready, u.offer, u.evacuation = now, offer{}, evacuation{}
+		u.unready = now
+		u.offer = offer{}
+		u.evacuation = evacuation{}
 	}
 	to := election.Owner(election.Policy{VIP: u.Name}, m.candidates(u, now), "")
 	if to == "" {
@@ -112,19 +117,20 @@ func (m *machine) evacuation(u *vipState, now time.Time) {
 	case passed < 0:
 	case u.offer.to != to: // make an offer first, however late it is
 		u.offer = offer{to: to, at: now}
-	case now.Sub(u.offer.at) >= evacuationTimeout && !m.fading(to, now):
-		m.letGo(u, now, change{to: Backup, reason: ProxyNotReady, detail: m.health.Reason})
+	case now.Sub(u.offer.at) >= evacuationTimeout && !m.missesBeats(to, now):
+		m.giveUp(u, now, change{to: Backup, reason: ProxyNotReady, detail: m.health.Reason})
 	}
 }
 
 // keepUnserved keeps a VIP that no host can serve, unless it must be given up.
 func (m *machine) keepUnserved(u *vipState, now time.Time) {
-	u.offer, u.evacuation = offer{}, evacuation{alone: true}
+	u.offer = offer{}
+	u.evacuation = evacuation{alone: true}
 	switch {
 	case u.released:
-		m.letGo(u, now, change{to: Backup, reason: Released, detail: "no other host can serve it"})
+		m.giveUp(u, now, change{to: Backup, reason: Released, detail: "no other host can serve it"})
 	case m.health.Why == Forbidden, m.health.Why == Dead && m.unheard() && now.Sub(u.unready) >= evacuationTimeout:
-		m.letGo(u, now, change{to: Backup, reason: ProxyNotReady, detail: m.health.Reason})
+		m.giveUp(u, now, change{to: Backup, reason: ProxyNotReady, detail: m.health.Reason})
 	}
 }
 
@@ -138,8 +144,8 @@ func (m *machine) unheard() bool {
 	return false
 }
 
-// fading reports whether a live host has missed heartbeats, and may soon be judged silent.
-func (m *machine) fading(host election.Host, now time.Time) bool {
+// missesBeats reports whether a live host has missed heartbeats, and may soon be judged silent.
+func (m *machine) missesBeats(host election.Host, now time.Time) bool {
 	p := m.members[host]
 	return p != nil && !p.quiet.IsZero() && now.Sub(p.quiet) < earlyLasts
 }
@@ -168,7 +174,7 @@ func (m *machine) updateOffer(u *vipState, now time.Time) {
 	case to == m.Host || to == "":
 		u.offer = offer{}
 		if u.released {
-			m.letGo(u, now, change{to: Backup, reason: Released, detail: "no other host can serve it"})
+			m.giveUp(u, now, change{to: Backup, reason: Released, detail: "no other host can serve it"})
 		}
 	case u.offer.to != to:
 		u.offer = offer{to: to, at: now, manual: to == u.wanted}
@@ -179,7 +185,8 @@ func (m *machine) updateOffer(u *vipState, now time.Time) {
 			u.skipped = map[election.Host]time.Time{}
 		}
 		u.skipped[to] = now.Add(skipPause)
-		u.wanted, u.offer = "", offer{}
+		u.wanted = ""
+		u.offer = offer{}
 		m.updateOffer(u, now)
 	}
 }
@@ -188,8 +195,8 @@ func ready(candidates []election.Candidate, host election.Host) bool {
 	return slices.ContainsFunc(candidates, func(c election.Candidate) bool { return c.Host == host && c.Ready })
 }
 
-// letGo ends this host's ownership of a VIP.
-func (m *machine) letGo(u *vipState, now time.Time, c change) {
+// giveUp ends this host's ownership of a VIP.
+func (m *machine) giveUp(u *vipState, now time.Time, c change) {
 	// Nobody else has the VIP, so its next owner needs no probe. A host that was stalled, or whose link was down, cannot know that.
 	if c.member == "" && c.reason != Stalled && c.reason != LinkDown {
 		u.freed = freed{u.term, now, m.Host}
@@ -203,7 +210,10 @@ func (m *machine) decideBackup(u *vipState, now time.Time) {
 	owner, claimed := m.strongest(u)
 	able := m.health.Ready && m.obstacle(u, now) == "" && m.stopping.IsZero()
 	if owner != nil {
-		u.freeSince, u.probe, u.nextProbe, u.occupant = time.Time{}, probing{}, time.Time{}, nil
+		u.freeSince = time.Time{}
+		u.probe = probing{}
+		u.nextProbe = time.Time{}
+		u.occupant = nil
 		if able && claimed.Offered == hostID(m.Host) {
 			c := change{to: Active, reason: HandedOver, member: owner.host}
 			if !owner.state.Ready {
@@ -213,7 +223,7 @@ func (m *machine) decideBackup(u *vipState, now time.Time) {
 			u.sticky = claimed.Manual
 		} else if able && m.ownerIgnoresUs(u, owner, now) {
 			m.take(u, now, change{to: Active, reason: OwnerUnready, member: owner.host, detail: "it offers it to nobody"})
-		} else if able && !u.Mode.BGP() && !now.Before(m.graceTill) {
+		} else if able && !u.Mode.BGP() && !now.Before(m.graceUntil) {
 			m.probeEarly(u, owner, now)
 		}
 		return
@@ -221,12 +231,12 @@ func (m *machine) decideBackup(u *vipState, now time.Time) {
 	if u.freeSince.IsZero() {
 		u.freeSince = now
 	}
-	if !able || now.Before(m.graceTill) {
+	if !able || now.Before(m.graceUntil) {
 		u.probe = probing{}
 		return
 	}
-	wait, turn := m.turn(u, now)
-	if !turn || now.Before(u.freeSince.Add(wait)) {
+	wait, isCandidate := m.claimDelay(u, now)
+	if !isCandidate || now.Before(u.freeSince.Add(wait)) {
 		return
 	}
 	free := m.vacancy(u, now)
@@ -246,20 +256,20 @@ func (m *machine) decideBackup(u *vipState, now time.Time) {
 
 // ownerIgnoresUs reports that the owner cannot serve the VIP, and does not hear that this host, the next in rank, can.
 func (m *machine) ownerIgnoresUs(u *vipState, owner *member, now time.Time) bool {
-	wait, turn := m.turn(u, now)
-	if owner.state.Ready || !turn {
+	wait, isCandidate := m.claimDelay(u, now)
+	if owner.state.Ready || !isCandidate {
 		u.ownerUnready = time.Time{}
 		return false
 	}
 	if u.ownerUnready.IsZero() {
 		u.ownerUnready = now
 	}
-	return now.Sub(u.ownerUnready) >= ownerOfferTimeout+wait && !now.Before(m.graceTill)
+	return now.Sub(u.ownerUnready) >= ownerOfferTimeout+wait && !now.Before(m.graceUntil)
 }
 
-// turn returns how long this host waits before it takes a free VIP, and whether it is a candidate. The best one does not wait, and each next
-// one waits claimStep longer.
-func (m *machine) turn(u *vipState, now time.Time) (time.Duration, bool) {
+// claimDelay returns how long this host waits before it takes a free VIP, and whether it is a candidate. The best candidate does not
+// wait, and each further one waits claimStep longer.
+func (m *machine) claimDelay(u *vipState, now time.Time) (time.Duration, bool) {
 	ranked := election.Rank(u.Name, m.candidates(u, now))
 	at := slices.IndexFunc(ranked, func(c election.Candidate) bool { return c.Host == m.Host })
 	return time.Duration(at) * claimStep, at >= 0
@@ -292,7 +302,8 @@ func (m *machine) vacancy(u *vipState, now time.Time) vacancy {
 	f := vacancy{change: change{to: Active, reason: OwnerSilent, member: owner.host, detail: owner.reason}, probe: true, contest: lasts}
 	// After a speaker has crashed, its kernel answers until the address expires. Any later answer is from another machine.
 	if owner.proven && now.Sub(owner.since) < lasts+kernelMargin {
-		f.reason, f.probe = OwnerCrashed, false
+		f.reason = OwnerCrashed
+		f.probe = false
 	}
 	return f
 }

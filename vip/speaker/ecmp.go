@@ -64,7 +64,7 @@ func (m *machine) decideShared(u *vipState, now time.Time) {
 	}
 	switch {
 	case u.state == Active && !stays && (c.reason != HandedOver || now.Sub(u.bgp.leaving) >= leaveDelay):
-		m.letGo(u, now, c)
+		m.giveUp(u, now, c)
 	case u.state == Backup && stays && m.stopping.IsZero() && (m.health.Ready || u.bgp.path.KernelOnly):
 		m.join(u, now)
 	default:
@@ -79,11 +79,14 @@ func (m *machine) withdrawal(u *vipState, now time.Time) (c change, stays bool) 
 	case u.released:
 		c.reason = Released
 	case why != "":
-		c.reason, c.detail = LinkDown, why
+		c.reason = LinkDown
+		c.detail = why
 	case !m.health.Ready && !m.servesUnready(u):
-		c.reason, c.detail = ProxyNotReady, m.health.Reason
+		c.reason = ProxyNotReady
+		c.detail = m.health.Reason
 	case m.servedAbove(u, m.standing(u)):
-		c.reason, c.detail = HandedOver, "other hosts announce it"
+		c.reason = HandedOver
+		c.detail = "other hosts announce it"
 	default:
 		return c, true
 	}

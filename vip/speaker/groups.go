@@ -53,13 +53,13 @@ func (m *machine) setGroups(now time.Time, groups []VIP, unproven func(Address) 
 	for _, v := range vips {
 		if u := m.groupVIP(v, now); !slices.Equal(u.Addresses, v.Addresses) {
 			u.Addresses, u.texts, m.wanted = v.Addresses, newVIPState(v).texts, nil
-			m.relink = true
+			m.linksStale = true
 		}
 	}
 	m.vipStates = slices.DeleteFunc(m.vipStates, func(u *vipState) bool {
 		gone := u.group != nil && !slices.ContainsFunc(groups, func(v VIP) bool { return v.Name == u.Name })
 		if gone && u.state == Active {
-			m.letGo(u, now, change{to: Backup, reason: Released, detail: "it has no address left"})
+			m.giveUp(u, now, change{to: Backup, reason: Released, detail: "it has no address left"})
 		}
 		if gone {
 			m.setServers(u, nil)
@@ -99,7 +99,8 @@ func (m *machine) groupVIP(v VIP, now time.Time) *vipState {
 		}
 	}
 	if m.settled {
-		u.state, u.reason = Backup, Started
+		u.state = Backup
+		u.reason = Started
 	}
 	m.vipStates = append(m.vipStates, u)
 	return u
@@ -117,8 +118,11 @@ func (m *machine) regroup(u *vipState) {
 		}
 	}
 	fresh := newVIPState(u.VIP)
-	u.interfaces, u.texts, u.bare = fresh.interfaces, append([]string{}, fresh.texts...), fresh.bare
-	m.wanted, m.relink = nil, true
+	u.interfaces = fresh.interfaces
+	u.texts = append([]string{}, fresh.texts...)
+	u.bare = fresh.bare
+	m.wanted = nil
+	m.linksStale = true
 }
 
 func (m *machine) probePending(u *vipState, now time.Time) {
@@ -134,7 +138,8 @@ func (m *machine) probePending(u *vipState, now time.Time) {
 
 // probedPending admits the addresses for which nobody answers, or only one of our hosts.
 func (m *machine) probedPending(u *vipState, now time.Time, r probeResult) {
-	g, before := u.group, len(u.Addresses)
+	g := u.group
+	before := len(u.Addresses)
 	g.pause = min(max(probePause, g.pause*3/2), maxForeignPause)
 	g.probe, g.probeAt = probing{}, now.Add(g.pause)
 	clear(g.pending)

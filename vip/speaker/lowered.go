@@ -16,7 +16,8 @@ func (s *Speaker) LowerPriority(ctx context.Context, why string) error {
 }
 
 func (m *machine) lower(why string) {
-	was, is := m.lowered != "", why != ""
+	was := m.lowered != ""
+	is := why != ""
 	m.lowered = why
 	switch {
 	case was == is:

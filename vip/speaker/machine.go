@@ -45,9 +45,9 @@ type machine struct {
 	retryAt   time.Time
 	// triedLifetime belongs to tried.
 	triedLifetime time.Duration
-	relink        bool // the links must be read again
+	linksStale    bool // the links must be read again
 	stepped       time.Time
-	graceTill     time.Time // nothing is claimed before this, because events may still be queued
+	graceUntil    time.Time // nothing is claimed before this, because events may still be queued
 	stalls        uint64
 
 	advertised  []netip.Addr // as last passed to Routers; nil before the first time
@@ -78,15 +78,18 @@ func lackedBy(held []Address) func(Address) bool {
 	return func(a Address) bool { return !there[place{a.IP, a.Interface}] }
 }
 
-func (m *machine) setHealth(h Health) { m.known, m.health = true, h }
+func (m *machine) setHealth(h Health) {
+	m.known = true
+	m.health = h
+}
 
-func (m *machine) kernelChanged() { m.dirty, m.relink = true, true }
+func (m *machine) kernelChanged() { m.dirty, m.linksStale = true, true }
 
 // step decides and acts, and returns the latest time for the next step.
 func (m *machine) step(now time.Time) time.Time {
 	m.stall(now)
-	if m.relink {
-		m.relink = false
+	if m.linksStale {
+		m.linksStale = false
 		m.readLinks()
 	}
 	m.settle(now)

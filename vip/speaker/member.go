@@ -48,7 +48,10 @@ func (p *member) hear(now time.Time, m *message, text []byte) (*message, bool) {
 			clear(p.claiming)
 		}
 	}
-	p.state, p.text, p.err, p.older = m, text, "", !m.Ring
+	p.state = m
+	p.text = text
+	p.err = ""
+	p.older = !m.Ring
 	p.markAlive(now)
 	for _, e := range m.Entries {
 		note(p.able, e.ID, now, func() bool { return p.can(&e) })
@@ -74,7 +77,10 @@ func (p *member) can(e *entry) bool {
 
 func (p *member) markAlive(now time.Time) {
 	if !p.alive {
-		p.alive, p.proven, p.since, p.reason = true, false, now, ""
+		p.alive = true
+		p.proven = false
+		p.since = now
+		p.reason = ""
 	}
 }
 
@@ -83,7 +89,8 @@ func (p *member) markDead(now time.Time, reason string) {
 	if p.alive {
 		p.since = now
 	}
-	p.alive, p.reason = false, reason
+	p.alive = false
+	p.reason = reason
 	clear(p.able)
 	clear(p.claiming)
 }

@@ -93,7 +93,8 @@ func (m *machine) heard(now time.Time, p *member, text []byte) {
 // learn compares the state of a member with the one before.
 func (m *machine) learn(now time.Time, p *member, old *message) {
 	for _, u := range m.vipStates {
-		before, after := old.find(u.id), p.state.find(u.id)
+		before := old.find(u.id)
+		after := p.state.find(u.id)
 		if after == nil {
 			continue
 		}

@@ -193,7 +193,8 @@ type reader struct {
 
 func (r *reader) take(n int) []byte {
 	if len(r.rest) < n {
-		r.fault, r.rest = true, nil
+		r.fault = true
+		r.rest = nil
 		return make([]byte, n)
 	}
 	taken := r.rest[:n]
@@ -210,7 +211,8 @@ func (r *reader) failed() bool { return r.fault }
 func (r *reader) uvarint(most uint64) uint64 {
 	v, n := binary.Uvarint(r.rest)
 	if n <= 0 || v > most {
-		r.fault, r.rest = true, nil
+		r.fault = true
+		r.rest = nil
 		return 0
 	}
 	r.rest = r.rest[n:]
@@ -251,7 +253,9 @@ func decode(text []byte) (*message, error) {
 func (r *reader) entry(successors []uint32) entry {
 	e := entry{ID: r.u32()}
 	bits := r.byte()
-	e.Claim, e.Able, e.Manual = claimState(bits&entryClaim), bits&entryAble != 0, bits&entryManual != 0
+	e.Claim = claimState(bits & entryClaim)
+	e.Able = bits&entryAble != 0
+	e.Manual = bits&entryManual != 0
 	if number := int(bits >> entrySuccessor); number > len(successors) {
 		r.fault = true
 	} else if number > 0 {

@@ -54,9 +54,11 @@ func (o *owners) note(s *Status) {
 		}
 		if known.host != v.Owner {
 			o.changes = append(o.changes, known.change(s, v))
-			known.host, known.since = v.Owner, s.Time
+			known.host = v.Owner
+			known.since = s.Time
 		}
-		known.settled, known.round = v.State != Init, o.round
+		known.settled = v.State != Init
+		known.round = o.round
 		v.OwnerSince = known.since
 	}
 	if len(o.byVIP) > len(s.VIPs) {

@@ -44,7 +44,8 @@ func (p probe) ask(ctx context.Context, wire Wire) probeResult {
 			lock.Lock()
 			defer lock.Unlock()
 			if err != nil {
-				result.err, result.failed = err, append(result.failed, a)
+				result.err = err
+				result.failed = append(result.failed, a)
 			}
 			if answered {
 				result.answers = append(result.answers, answer{a, hardware})

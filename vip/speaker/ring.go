@@ -82,7 +82,8 @@ func (m *machine) updateRing(u *vipState, now time.Time) {
 	if u.shared && (holders == nil) == (u.sharing == nil) && slices.Equal(holders, u.sharing) {
 		return
 	}
-	u.sharing, u.shared = holders, true
+	u.sharing = holders
+	u.shared = true
 	m.Share(u.Name, holders)
 }
 

@@ -1,20 +1,20 @@
-// Package speaker owns VIPs: it turns what members, the proxy and the kernel say into addresses that are on or off on
-// this host. All of it is decided in one goroutine by a state machine (Init, Backup, Active for each VIP) that reads
-// no clock of its own, so that the simulation of its tests runs the very code that a host runs. It knows neither
-// netlink nor sockets: the kernel, the wire and the members are interfaces that sync/run/vipd fills.
+// Package speaker is the state machine that decides which VIPs this host serves. It runs in the VIP process.
 //
-// The rules, in short:
+// Its inputs are the heartbeats of the other members, the health of the proxy, and events from the kernel. Its outputs are addresses,
+// announcements and this host's own heartbeat. sync/run/vipd connects all of these through interfaces. The machine runs in one
+// goroutine and never reads a clock, so the simulation in the tests runs exactly the code that a host runs.
 //
-//   - A VIP has one owner, and the owner alone decides to give it away: it offers the VIP to a successor, which takes
-//     it (address on, announced, reported) before the owner lets go. No connection is refused.
-//   - Whoever takes a VIP does it with a higher term than any it has heard of. Of two owners the lower term lets go
-//     at once; equal terms are resolved by rank.
-//   - A VIP whose owner fell silent is taken only when nobody answers a probe for it (RFC 5227). The probe begins when
-//     the owner is quiet, so that the verdict does not have to wait for it. A crash that is proven, or the owner's own
-//     word that it let go, needs no probe.
-//   - The kernel forgets an address that this goroutine no longer refreshes. While no member could take over, it
-//     remembers it for a minute, and a stop leaves it there for the next start to adopt.
-//   - A VIP of BGP is announced to routers instead, by its owner or by all healthy hosts (see Mode), and only while the proxy can serve it.
+// Each VIP is in the state Init, Backup or Active. Start reading at step in machine.go, and then decide.go. The rules are:
+//
+//   - A VIP has one owner, and only the owner starts a planned move. It offers the VIP to a successor, and gives it up after the
+//     successor has added and announced the address. So no connection is refused.
+//   - Each new owner uses a term (a counter) that is higher than any it has seen. If two hosts own a VIP, the one with the lower term
+//     gives it up at once. With equal terms, the rank in the election decides.
+//   - If the owner's heartbeats stop, another host takes the VIP only if nobody responds to an ARP probe for it (RFC 5227). The probe
+//     starts before the owner counts as failed, so it adds no delay. No probe is needed after a proven crash or a release.
+//   - Addresses expire in the kernel unless this goroutine refreshes them. While no other member could take over, their lifetime is a
+//     minute, and a stopping process leaves them for the next start.
+//   - With BGP, the owner or all healthy hosts (see Mode) announce the VIP to routers, but only while their proxy can serve it.
 package speaker
 
 import (
@@ -319,7 +319,7 @@ func (s *Speaker) Run(ctx context.Context) error {
 		case <-s.config.KernelChanged:
 			s.machine.kernelChanged()
 		case <-s.config.RoutersChanged:
-			s.machine.relink = true
+			s.machine.linksStale = true
 		case r := <-s.results:
 			s.machine.probed(time.Now(), r)
 		case c := <-s.commands:

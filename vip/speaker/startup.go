@@ -10,7 +10,9 @@ import (
 
 // begin reads the addresses that the previous run left.
 func (m *machine) begin(now time.Time) {
-	m.started, m.stepped, m.relink = now, now, true
+	m.started = now
+	m.stepped = now
+	m.linksStale = true
 	m.beginWait(now)
 	held, err := m.Kernel.Held()
 	if err != nil {
@@ -32,7 +34,8 @@ func (m *machine) begin(now time.Time) {
 // probe.
 func (m *machine) beginWait(now time.Time) {
 	const spread = 150 // ms
-	m.settled, m.settleAt = false, now
+	m.settled = false
+	m.settleAt = now
 	if m.Members > 0 {
 		h := fnv.New32a()
 		_, _ = h.Write([]byte(m.Host)) // documented never to fail
@@ -54,7 +57,7 @@ func (m *machine) settle(now time.Time) {
 			ready++
 		}
 	}
-	if ready < m.Members && now.Before(m.settleAt) || now.Before(m.graceTill) {
+	if ready < m.Members && now.Before(m.settleAt) || now.Before(m.graceUntil) {
 		return
 	}
 	m.settled = true
@@ -92,7 +95,7 @@ func (m *machine) stall(now time.Time) {
 	const slept = maxSleep + 100*time.Millisecond
 	const grace = 100 * time.Millisecond
 	if now.Sub(m.stepped) > slept {
-		m.graceTill = now.Add(grace)
+		m.graceUntil = now.Add(grace)
 	}
 	if len(m.tried) == 0 || now.Sub(m.appliedAt) < m.lifetime {
 		return
@@ -106,7 +109,7 @@ func (m *machine) stall(now time.Time) {
 	}
 	for _, u := range m.vipStates {
 		if u.state == Active {
-			m.letGo(u, now, why)
+			m.giveUp(u, now, why)
 		}
 	}
 	m.beginWait(now)

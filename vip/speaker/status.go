@@ -111,7 +111,9 @@ func (m *machine) snapshot(now time.Time) Status {
 		p := m.members[name]
 		status := MemberStatus{Host: p.host, Alive: p.alive, Since: p.since, Reason: p.reason, Crashed: p.proven, Error: p.err}
 		if p.state != nil {
-			status.Ready, status.Draining, status.Leaving = p.state.Ready, p.state.Draining, p.state.Leaving
+			status.Ready = p.state.Ready
+			status.Draining = p.state.Draining
+			status.Leaving = p.state.Leaving
 		}
 		s.Members = append(s.Members, status)
 	}

@@ -117,7 +117,9 @@ func (m *machine) change(u *vipState, now time.Time, c change) {
 	if c.to == Active {
 		t.Term = u.term
 	}
-	u.state, u.since, u.reason = c.to, now, c.reason
+	u.state = c.to
+	u.since = now
+	u.reason = c.reason
 	m.wanted = nil
 	if t.From == Active && (c.reason == HandedOver || u.Mode.BGP()) {
 		u.drainUntil = now.Add(m.KeepFlows)

@@ -216,10 +216,12 @@ func (u *vipState) contest(now time.Time, d time.Duration) {
 func (u *vipState) announceDue(now time.Time) bool {
 	due := !u.defend.IsZero() && !now.Before(u.defend) || !now.Before(u.nextRepeat(now))
 	for len(u.announces) > 0 && !now.Before(u.announces[0]) {
-		u.announces, due = u.announces[1:], true
+		u.announces = u.announces[1:]
+		due = true
 	}
 	if due {
-		u.defend, u.announced = time.Time{}, now
+		u.defend = time.Time{}
+		u.announced = now
 	}
 	return due
 }
@@ -245,17 +247,31 @@ func (u *vipState) nextAnnounce(now time.Time) time.Time {
 
 // want notes that the administrator wants the VIP moved.
 func (u *vipState) want(to election.Host, now time.Time) {
-	u.wanted, u.wantedAt = to, now
+	u.wanted = to
+	u.wantedAt = now
 	delete(u.skipped, to)
 }
 
 // reset resets the state of owning and claiming.
 func (u *vipState) reset() {
-	u.sticky, u.wanted, u.offer, u.announces = false, "", offer{}, nil
-	u.contested, u.defend, u.checkAt, u.conflictSince, u.unready = time.Time{}, time.Time{}, time.Time{}, time.Time{}, time.Time{}
-	u.probe, u.check, u.early = probing{}, probing{}, early{}
+	u.sticky = false
+	u.wanted = ""
+	u.offer = offer{}
+	u.announces = nil
+	u.contested = time.Time{}
+	u.defend = time.Time{}
+	u.checkAt = time.Time{}
+	u.conflictSince = time.Time{}
+	u.unready = time.Time{}
+	u.probe = probing{}
+	u.check = probing{}
+	u.early = early{}
 	u.skipped = nil
-	u.freeSince, u.nextProbe, u.pause, u.occupant, u.ownerUnready = time.Time{}, time.Time{}, 0, nil, time.Time{}
+	u.freeSince = time.Time{}
+	u.nextProbe = time.Time{}
+	u.pause = 0
+	u.occupant = nil
+	u.ownerUnready = time.Time{}
 	u.evacuation = evacuation{}
 	u.held = false
 }

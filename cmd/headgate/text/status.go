@@ -70,8 +70,11 @@ func (p *statusPage) source(s admin.Status) {
 }
 
 // choose is the conditional operator for strings.
-func choose(yes bool, ifSo, ifNot string) string {
-	return map[bool]string{true: ifSo, false: ifNot}[yes]
+func choose(yes bool, ifSo, ifNot string) string { //nolint:revive // flag-parameter: the boolean is the value to convert
+	if yes {
+		return ifSo
+	}
+	return ifNot
 }
 
 func (p *statusPage) revision(s admin.Status) {

@@ -61,12 +61,16 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 
 func (f Filter) Describe() filter.Settings {
 	kib := func(bytes int64) string { return strconv.FormatFloat(float64(bytes)/1024, 'f', -1, 64) }
+	scope := "host"
+	if f.Group {
+		scope = "group"
+	}
 	return filter.Settings{}.
 		Add("limit-rps", strconv.Itoa(f.PerSecond), "0").
 		Add("limit-rpm", strconv.Itoa(f.PerMinute), "0").
 		Add("limit-burst-multiplier", strconv.Itoa(f.BurstMultiplier), "5").
 		Add("limit-connections", strconv.Itoa(f.InFlight), "0").
-		Add("limitScope", map[bool]string{false: "host", true: "group"}[f.Group], "host").
+		Add("limitScope", scope, "host").
 		Add("limitReqStatusCode", filter.Number(f.RateStatus, "503"), "503").
 		Add("limitConnStatusCode", filter.Number(f.InFlightStatus, "503"), "503").
 		Add("limit-rate", kib(f.BytesPerSecond), "0").

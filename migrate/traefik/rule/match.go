@@ -80,12 +80,16 @@ func (m Match) Meet(other Match) (both Match, found bool) {
 	both.Path, path = m.Path.meet(other.Path)
 	both.Headers, headers = meetConditions(m.Headers, other.Headers, strings.EqualFold)
 	both.Query, query = meetConditions(m.Query, other.Query, func(a, b string) bool { return a == b })
-	both.Method, both.Clients, both.Vague = cmp.Or(m.Method, other.Method), cmp.Or(m.Clients, other.Clients), cmp.Or(m.Vague, other.Vague)
+	both.Method = cmp.Or(m.Method, other.Method)
+	both.Clients = cmp.Or(m.Clients, other.Clients)
+	both.Vague = cmp.Or(m.Vague, other.Vague)
 	if other.Clients != "" && other.Clients != both.Clients {
 		both.Vague = "ClientIP twice"
 	}
-	both.Refused, both.notHosts = slices.Concat(m.Refused, other.Refused), slices.Concat(m.notHosts, other.notHosts)
-	both.vagueHost, both.NotMethod = m.vagueHost || other.vagueHost, m.NotMethod || other.NotMethod
+	both.Refused = slices.Concat(m.Refused, other.Refused)
+	both.notHosts = slices.Concat(m.notHosts, other.notHosts)
+	both.vagueHost = m.vagueHost || other.vagueHost
+	both.NotMethod = m.NotMethod || other.NotMethod
 	return both, path && headers && query
 }
 
@@ -155,7 +159,8 @@ func (m Match) settleHost() (Match, bool) {
 	case len(m.notHosts) > 0:
 		m.Vague = "a negated host"
 	}
-	m.vagueHost, m.notHosts = false, nil
+	m.vagueHost = false
+	m.notHosts = nil
 	return m, !excluded || !m.Host.IsExact()
 }
 

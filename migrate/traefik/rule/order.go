@@ -28,7 +28,8 @@ func Order[T any](claims []Claim[T], alike func(first, second T) bool) []Claim[T
 	for _, c := range slices.Clone(o.claims) {
 		if kind, text := c.Path.Written(); kind == Element && !c.Path.Has(text) {
 			extra := c
-			extra.Path, extra.place = NewPath(Exact, text), math.MaxInt
+			extra.Path = NewPath(Exact, text)
+			extra.place = math.MaxInt
 			o.separate(&extra, c.rank(), nil)
 		}
 	}
@@ -73,7 +74,8 @@ func (o *ordering[T]) add(c Claim[T]) {
 		}
 		if _, stolen := steals(&c, c.rank(), first); stolen && !alike {
 			if rest, done := c.Path.without(first.Path); done && !rest.covers(c.Path) {
-				c.Path, i = rest, -1
+				c.Path = rest
+				i = -1
 			}
 		}
 	}

@@ -134,9 +134,11 @@ func single(matcher, arg string) ([]Match, error) {
 		}
 		return hostsOf(arg)
 	case "path", "pathprefix":
-		kind, end := Start, ""
+		kind := Start
+		end := ""
 		if matcher == "path" {
-			kind, end = Exact, "$"
+			kind = Exact
+			end = "$"
 		}
 		if variable.MatchString(arg) {
 			return pathsOf("^" + fromTemplate(arg, "[^/]+") + end)

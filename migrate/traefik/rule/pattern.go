@@ -228,7 +228,8 @@ func Landmarks(re *regexp.Regexp) (hosts, paths []string, anyHost, ok bool) {
 			text = rest
 		}
 		at := strings.IndexByte(text+"/", '/')
-		host, path := strings.TrimRight(text[:at], gaps), strings.TrimRight(text[at:], anything+some)
+		host := strings.TrimRight(text[:at], gaps)
+		path := strings.TrimRight(text[at:], anything+some)
 		if name, _, _ := strings.Cut(host, ":"); hostName.MatchString(name) && (host == text[:at] || strings.Contains(name, ".")) {
 			hosts = append(hosts, name)
 		} else if host != "" {

@@ -41,7 +41,8 @@ var hostCall = regexp.MustCompile("(?i)\\bHost(?:Header|SNI)?\\(([\\w.*`'\", -]+
 
 // cutOutside cuts at the first operator that is neither in quotes nor in parentheses.
 func cutOutside(text, operator string) (left, right string, found bool) {
-	depth, quote := 0, rune(0)
+	depth := 0
+	quote := rune(0)
 	for i, r := range text {
 		switch {
 		case r == quote:

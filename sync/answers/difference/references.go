@@ -94,7 +94,6 @@ func (p profiles) describe(name string) filter.Settings {
 // words list the same names for every profile. What is left out follows from other annotations: the cap of bodies, that there is
 // an upstream-vhost, and how long clients may pause.
 func (p profiles) words(of model.Profile) filter.Settings {
-	onOff := map[bool]string{true: "on", false: "off"}
 	protocol := strings.ToUpper(string(cmp.Or(of.Protocol, model.ProtocolHTTP)))
 	if of.Protocol == model.ProtocolFastCGI {
 		protocol = "FCGI"
@@ -102,7 +101,10 @@ func (p profiles) words(of model.Profile) filter.Settings {
 	if of.AutoHTTP {
 		protocol = "AUTO_HTTP"
 	}
-	version := map[bool]string{true: "1.0", false: "1.1"}[of.HTTP10]
+	version := "1.1"
+	if of.HTTP10 {
+		version = "1.0"
+	}
 	size := of.BufferKiB()
 	settings := filter.Settings{
 		{Name: "backend-protocol", Value: protocol},
@@ -113,8 +115,8 @@ func (p profiles) words(of model.Profile) filter.Settings {
 		{Name: "modsecurity.block", Value: strconv.FormatBool(of.Firewall.Block)},
 		{Name: "modsecurity-transaction-id", Value: string(of.Firewall.TransactionID)},
 		{Name: "proxy-http-version", Value: version},
-		{Name: "proxy-buffering", Value: onOff[of.Buffering]},
-		{Name: "proxy-request-buffering", Value: onOff[!of.RequestUnbuffered]},
+		{Name: "proxy-buffering", Value: onOff(of.Buffering)},
+		{Name: "proxy-request-buffering", Value: onOff(!of.RequestUnbuffered)},
 		{Name: "proxy-next-upstream", Value: annotations.NextUpstream(of.RetryOn, of.RetryNonIdempotent)},
 		{Name: "client-body-buffer-size", Value: fmt.Sprintf("%dk", cmp.Or(of.BodyBuffer, 8))},
 		{Name: "proxy-buffer-size", Value: fmt.Sprintf("%dk", size)},
@@ -136,7 +138,6 @@ func compression(of model.Profile) string {
 }
 
 func (p profiles) identity(id model.IdentityID) filter.Settings {
-	onOff := map[bool]string{true: "on", false: "off"}
 	i, known := p.identities[id]
 	if !known {
 		i.Content = string(id) // an older daemon does not say more
@@ -147,10 +148,10 @@ func (p profiles) identity(id model.IdentityID) filter.Settings {
 	}
 	return filter.Settings{
 		{Name: "proxy-ssl-secret", Value: secret},
-		{Name: "proxy-ssl-verify", Value: onOff[i.Verify]},
+		{Name: "proxy-ssl-verify", Value: onOff(i.Verify)},
 		{Name: "proxy-ssl-verify-depth", Value: strconv.Itoa(int(max(1, i.Depth)))},
 		{Name: "proxy-ssl-name", Value: string(i.Name)},
-		{Name: "proxy-ssl-server-name", Value: onOff[i.ServerName]},
+		{Name: "proxy-ssl-server-name", Value: onOff(i.ServerName)},
 		{Name: "proxy-ssl-protocols", Value: cmp.Or(strings.Join(i.Protocols, " "), "TLSv1.2 TLSv1.3")},
 		{Name: "proxy-ssl-ciphers", Value: cmp.Or(i.Ciphers, "DEFAULT")},
 	}
@@ -170,4 +171,11 @@ func (p profiles) parameters(id model.FastCGIID) filter.Settings {
 		params = append(params, param.Name+"="+value)
 	}
 	return filter.Settings{{Name: "fastcgi-index", Value: f.Index}, {Name: "parameters of FastCGI", Value: strings.Join(params, " ")}}
+}
+
+func onOff(on bool) string { //nolint:revive // flag-parameter: the boolean is the value to convert
+	if on {
+		return "on"
+	}
+	return "off"
 }

@@ -95,7 +95,12 @@ func single(value func(Status) float64) func(Status, func(string, float64)) {
 }
 
 // truth is 1 or 0.
-func truth(b bool) float64 { return map[bool]float64{true: 1}[b] }
+func truth(b bool) float64 { //nolint:revive // flag-parameter: the boolean is the value to convert
+	if b {
+		return 1
+	}
+	return 0
+}
 
 func metricList() []metric {
 	list := slices.Concat(daemonMetrics(), componentMetrics(), tracingMetrics(), groupMetrics())

@@ -22,7 +22,12 @@ type metric struct {
 	read func(s vipclient.Status, set func(value float64, labels ...string))
 }
 
-func truth(b bool) float64 { return map[bool]float64{true: 1}[b] }
+func truth(b bool) float64 { //nolint:revive // flag-parameter: the boolean is the value to convert
+	if b {
+		return 1
+	}
+	return 0
+}
 
 // single makes the read of a metric without a label.
 func single(value func(vipclient.Status) float64) func(vipclient.Status, func(float64, ...string)) {

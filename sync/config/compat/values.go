@@ -107,8 +107,12 @@ func isOn(value string) bool {
 func either(ifOn, ifOff string) converter {
 	return func(value string, _ map[string]string) ([]string, error) {
 		on, err := parseBool(value)
-		if word := map[bool]string{true: ifOn, false: ifOff}[on]; err == nil && word != "" {
-			return []string{word}, nil
+		chosen := ifOff
+		if on {
+			chosen = ifOn
+		}
+		if err == nil && chosen != "" {
+			return []string{chosen}, nil
 		}
 		return nil, err
 	}

@@ -87,7 +87,11 @@ func (r *record) spans(m *model.Model, operationName string) []span {
 		pick.attributes.text("headgate.upstream", r.Upstream)
 		pick.attributes.text("headgate.try.reason", reason)
 		if !t.peer.IsValid() {
-			pick.fail(map[bool]string{true: "no_peer", false: "retry_refused"}[i == 0])
+			reason := "retry_refused"
+			if i == 0 {
+				reason = "no_peer"
+			}
+			pick.fail(reason)
 			spans = append(spans, pick)
 			continue
 		}

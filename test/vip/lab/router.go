@@ -176,7 +176,10 @@ func (r *Router) Show(t testing.TB, prefix netip.Prefix) string {
 	t.Helper()
 	argv := []string{"/usr/sbin/birdc", "-s", r.path("bird.ctl"), "show", "route", "all", prefix.String()}
 	if r.software == FRR {
-		family := map[bool]string{true: "ipv4", false: "ipv6"}[prefix.Addr().Is4()]
+		family := "ipv6"
+		if prefix.Addr().Is4() {
+			family = "ipv4"
+		}
 		argv = []string{"vtysh", "--vty_socket", r.machine.dir, "-d", "bgpd", "-c", "show bgp " + family + " unicast " + prefix.String()}
 	}
 	out, _ := exec.CommandContext(t.Context(), argv[0], argv[1:]...).CombinedOutput() //nolint:gosec // an unknown prefix is an error, too

@@ -1,0 +1,79 @@
+package frame
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/migrate/report"
+)
+
+// closeOpenDuplicates closes an unprotected rule that has the same host and match as a protected one. All converted routes are created
+// at the same time, so the unprotected rule might win the conflict.
+func (c *Conversion) closeOpenDuplicates() {
+	protected := map[string]*Route{}
+	for _, r := range c.routes {
+		for _, rule := range r.Rules {
+			for _, key := range r.requestsOf(rule) {
+				if r.guards(rule) {
+					protected[key] = cmp.Or(protected[key], r)
+				}
+			}
+		}
+	}
+	for _, r := range c.routes {
+		for _, rule := range r.Rules {
+			for _, key := range r.requestsOf(rule) {
+				if other := protected[key]; other != nil && other != r && !r.guards(rule) && !rule.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
+					rule.closed = true
+					c.Verdicts[r.Source].Judge(report.Finding{Level: report.Closed, Message: fmt.Sprintf("%s has the same host and match, and restricts access; remove one of the two", other.Source)})
+				}
+			}
+		}
+	}
+}
+
+// requestsOf returns a key for each listener, host and match of a rule.
+func (r *Route) requestsOf(rule *Rule) (keys []string) {
+	matches := rule.Matches
+	hosts := r.Hostnames
+	if len(matches) == 0 {
+		matches = []gatewayv1.HTTPRouteMatch{Prefix("/")}
+	}
+	if len(hosts) == 0 {
+		hosts = []string{""}
+	}
+	for i, parent := range r.Parents {
+		for _, host := range hosts {
+			for _, m := range matches {
+				keys = append(keys, report.Compact([]any{r.Gateways[i].layout.Key, parent.SectionName, parent.Port, host, normal(m), rule.methods}))
+			}
+		}
+	}
+	return keys
+}
+
+// PathOf returns the path of a match, with the defaults of Gateway API.
+func PathOf(m gatewayv1.HTTPRouteMatch) (gatewayv1.PathMatchType, string) {
+	path := cmp.Or(m.Path, &gatewayv1.HTTPPathMatch{})
+	return *cmp.Or(path.Type, new(gatewayv1.PathMatchPathPrefix)), *cmp.Or(path.Value, new("/"))
+}
+
+// normal spells a match in the same way as all that have its meaning.
+func normal(m gatewayv1.HTTPRouteMatch) (parts []string) {
+	kind, value := PathOf(m)
+	if kind == gatewayv1.PathMatchPathPrefix {
+		value = strings.TrimSuffix(value, "/")
+	}
+	for _, h := range m.Headers {
+		parts = append(parts, fmt.Sprint("header ", strings.ToLower(string(h.Name)), " ", *cmp.Or(h.Type, new(gatewayv1.HeaderMatchExact)), " ", h.Value))
+	}
+	for _, q := range m.QueryParams {
+		parts = append(parts, fmt.Sprint("query ", q.Name, " ", *cmp.Or(q.Type, new(gatewayv1.QueryParamMatchExact)), " ", q.Value))
+	}
+	slices.Sort(parts)
+	return append(parts, string(kind), value, report.Compact(m.Method))
+}

@@ -1,0 +1,104 @@
+package frame
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"headgate/migrate/report"
+)
+
+var indexes = regexp.MustCompile(`\[\d+\]`)
+
+// listUnread reports each field of an object that the converter has not read, and decides which of those make routes fail closed.
+func (c *Conversion) listUnread(o *Object) {
+	harmless := c.harmlessPaths(o)
+	if c.converts(o) && !o.used[""] {
+		for _, name := range o.Keys() {
+			if !slices.Contains([]string{"apiVersion", "kind", "metadata", "status"}, name) {
+				reportUnread(o.Key(name), harmless)
+			}
+		}
+	}
+	for _, name := range o.Annotations("") {
+		if hasPrefix(name, c.product.Annotations) {
+			reportUnread(o.Annotation(name), harmless)
+		} else if c.converts(o) && o.Kind != "Gateway" {
+			reportForeignAnnotation(o, name)
+		}
+	}
+	for _, f := range o.findings {
+		if f.level == undecided {
+			f.decideLevel(harmless)
+		}
+	}
+}
+
+// converts reports whether the whole object is input of this conversion. Of other objects, such as Services, only annotations count.
+func (c *Conversion) converts(o *Object) bool { return c.owners[o] == c || c.kindOf(o) != nil }
+
+// harmlessPaths returns the fields and annotations of an object that are known not to restrict access.
+func (c *Conversion) harmlessPaths(o *Object) (paths []string) {
+	if k := c.kindOf(o); k != nil {
+		paths = slices.Clone(k.Tunes)
+	}
+	for _, name := range o.Annotations("") {
+		matches := func(pattern string) bool {
+			prefix, isWildcard := strings.CutSuffix(pattern, "*")
+			return name == pattern || isWildcard && strings.HasPrefix(name, prefix)
+		}
+		if slices.ContainsFunc(c.product.Tunes, matches) {
+			paths = append(paths, o.Annotation(name).path)
+		}
+	}
+	return paths
+}
+
+// reportUnread reports f as a whole if nothing in it was read. Otherwise it reports the unread fields inside f.
+func reportUnread(f Field, harmless []string) {
+	children := f.Items()
+	for _, name := range f.Keys() {
+		children = append(children, f.Key(name))
+	}
+	_, isMap := f.value.(Map)
+	_, isList := f.value.([]any)
+	isEmpty := f.value == nil || f.value == "" || isList && len(children) == 0
+	if isEmpty || f.object.used[f.path] {
+		return
+	}
+	path := indexes.ReplaceAllString(f.path, "")
+	partlyHarmless := slices.ContainsFunc(harmless, func(h string) bool { return h != path && below(h, path) })
+	partlyRead := f.object.entered[f.path]
+	if (isMap || isList) && (partlyRead || partlyHarmless || f.path == "spec") {
+		for _, child := range children {
+			reportUnread(child, harmless)
+		}
+		return
+	}
+	f.say(undecided, "it is not converted")
+}
+
+// reportForeignAnnotation reports an unread annotation that belongs to a third product.
+func reportForeignAnnotation(o *Object, name string) {
+	f := o.Annotation(name)
+	other := productOf(name)
+	if other == nil || o.used[f.path] || f.text() == "" {
+		return
+	}
+	if other.Has(other.Annotations, name) || other.Has(other.Snippets, name) {
+		f.Close("it is for %s, may restrict access, and is not converted", other.Name)
+	} else {
+		f.Note("it is for %s, and is left out", other.Name)
+	}
+}
+
+// decideLevel makes the finding close its routes, unless its field is known to be harmless.
+func (f *finding) decideLevel(harmless []string) {
+	path := indexes.ReplaceAllString(f.at.path, "")
+	if slices.ContainsFunc(harmless, func(h string) bool { return below(path, h) }) {
+		f.level = report.Different
+		return
+	}
+	f.level = report.Closed
+	f.message += ", and may restrict access"
+}
