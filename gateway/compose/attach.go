@@ -149,7 +149,8 @@ func (a *attaching) combine(refs []claim.PolicyRef) *claim.Attached {
 			out.Names = append(out.Names, ref.String())
 		}
 		if out.Closed = cmp.Or(out.Closed, why); p != nil {
-			blocks = blocks.Add(slices.DeleteFunc(slices.Clone(p.blocks), func(b edgepolicy.Block) bool { return b.Check && !first }))
+			attached := edgepolicy.AttachedBy(ref, p.blocks)
+			blocks = blocks.Add(slices.DeleteFunc(attached, func(b edgepolicy.Block) bool { return b.Check && !first }))
 		}
 	}
 	if out.Closed == "" {

@@ -220,8 +220,8 @@ func resolveAll(env *filter.Env, asked []filter.Filter) (resolved []filter.Filte
 			f, err = resolver.Resolve(env)
 			first = cmp.Or(first, err)
 		}
-		if f != nil {
-			resolved = append(resolved, f)
+		if f != nil && first == nil {
+			resolved = append(resolved, filter.StoreIfLarge(env, f))
 		}
 	}
 	return resolved, first

@@ -3,6 +3,7 @@ package edgepolicy
 import (
 	"slices"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/filter"
 	"headgate/gateway/model"
 )
@@ -19,6 +20,29 @@ func (c Combination) Add(blocks []Block) Combination {
 		c = append(c, b)
 	}
 	return c
+}
+
+// AttachedBy returns a copy of the blocks of a policy whose checks know their owner: the object that has the reference.
+func AttachedBy(ref claim.PolicyRef, blocks []Block) []Block {
+	blocks = slices.Clone(blocks)
+	var owner filter.Owner
+	switch ref.By.Kind {
+	case "":
+		owner = filter.OwnerConfiguration
+	case "Gateway":
+		owner = filter.OwnerGateway
+	case "ListenerSet":
+		owner = filter.OwnerListenerSet
+	default:
+		return blocks
+	}
+	for i, b := range blocks {
+		blocks[i].Filters = make([]filter.Filter, len(b.Filters))
+		for k, f := range b.Filters {
+			blocks[i].Filters[k] = filter.WithOwner(f, owner)
+		}
+	}
+	return blocks
 }
 
 // Filters gives one filter of each kind.

@@ -34,9 +34,39 @@ func ReadsBlock[Spec any](name string, read func(*Block, *Spec)) BlockReader {
 // Origin says which policy a filter, or an entry of one, comes from. Pushed values embed it.
 type Origin struct {
 	// Policy is "namespace/name".
-	Policy string `json:"policy" show:"plain"`
+	Policy string `json:"policy" show:"plain" stored:"no"`
 	// Except is set for checks only. Lua passes the entry to r:exempt.
 	Except []Exception `json:"except,omitzero"`
+	// Owner is set for checks only. It decides when the check runs.
+	Owner Owner `json:"owner,omitzero" stored:"no"`
+	// Stored names the shared value that holds the entry, if it is large (see StoreIfLarge). Encode then writes only that name, and the
+	// fields with the tag stored:"no". A field that Fit sets needs this tag.
+	Stored string `json:"-"`
+}
+
+// Owner says who has attached a policy to a route. The checks of the configuration run first, and those of the route last.
+type Owner uint8
+
+// lua/headgate/route/access.lua has the same numbers. The route is the zero value, which is not pushed.
+const (
+	OwnerRoute Owner = iota
+	OwnerConfiguration
+	OwnerGateway
+	OwnerListenerSet
+)
+
+// String names the owner for people.
+func (o Owner) String() string {
+	switch o {
+	case OwnerConfiguration:
+		return "the configuration"
+	case OwnerGateway:
+		return "the Gateway"
+	case OwnerListenerSet:
+		return "the ListenerSet"
+	default:
+		return "the route"
+	}
 }
 
 // Exception names requests that the checks of a policy let through. They must match all of its fields.

@@ -47,7 +47,14 @@ func appendValue(buf []byte, v reflect.Value) []byte {
 
 func appendStruct(buf []byte, v reflect.Value) []byte {
 	buf = append(buf, '{')
+	stored := storedName(v)
+	if stored != "" {
+		buf = AppendText(append(buf, `"stored":`...), stored)
+	}
 	for _, f := range Fields(v.Type()) {
+		if stored != "" && !f.inReference {
+			continue
+		}
 		value := v.FieldByIndex(f.index)
 		if f.omitZero && (value.IsZero() || value.Kind() == reflect.Slice && value.Len() == 0) {
 			continue
@@ -72,6 +79,7 @@ type Field struct {
 
 	index            []int
 	omitZero, quoted bool
+	inReference      bool // see Origin.Stored
 }
 
 var fieldsOfTypes sync.Map //nolint:gochecknoglobals // a cache of what never changes, needed for every filter of every route
@@ -84,7 +92,10 @@ func Fields(t reflect.Type) []Field {
 	var fields []Field
 	for _, f := range reflect.VisibleFields(t) {
 		if name, options, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" && name != "-" {
-			fields = append(fields, Field{name, f.Tag.Get("show"), f.Type, f.Index, strings.Contains(options, "omitzero"), strings.Contains(options, "string")})
+			fields = append(fields, Field{
+				Name: name, Show: f.Tag.Get("show"), Type: f.Type, index: f.Index, inReference: f.Tag.Get("stored") == "no",
+				omitZero: strings.Contains(options, "omitzero"), quoted: strings.Contains(options, "string"),
+			})
 		}
 	}
 	fieldsOfTypes.Store(t, fields)

@@ -50,7 +50,12 @@ func Describe(pointer string, body []byte, o References) []Part {
 	case strings.HasPrefix(pointer, clientsPointer):
 		return []Part{{Settings: describeClients(strings.TrimPrefix(pointer, "setting/"), f, "addresses", "all addresses but")}}
 	case sharedAt(pointer) != nil:
-		return []Part{{Settings: readAs(sharedAt(pointer).Zero, body).Describe()}}
+		value := readAs(sharedAt(pointer).Zero, body)
+		settings := value.Describe()
+		for _, origin := range filter.Origins(value) {
+			settings = settings.Add("except of "+origin.Policy, origin.Exceptions(), "")
+		}
+		return []Part{{Settings: settings}}
 	case pointer == settingsPointer:
 		return []Part{{Settings: describeSettings(f)}}
 	}

@@ -39,5 +39,8 @@ func describeSettings(f fields) filter.Settings {
 	w := filter.Settings{}.Add("publish.httpsPort", filter.Number(read[int64](f, fieldRedirectPort), "443"), "443")
 	w = describeGlobalRules(w, f)
 	w = w.Add("noTLSRedirectLocations", strings.Join(read[[]string](f, fieldNoTLSRedirect), " "), "")
+	for _, name := range read[[]string](f, fieldLoginHosts) {
+		w = w.Add("login cookies on "+filter.Either(name == "", "all hosts", name), "withheld from backends", "")
+	}
 	return w.Add("defaultCertificate", read[string](f, fieldDefaultCertificate), "")
 }

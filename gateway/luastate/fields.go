@@ -21,6 +21,8 @@ const (
 	fieldUnavailable = "unavailable"
 	fieldGuarded     = "guarded"
 	fieldStepped     = "stepped"
+	fieldStored      = "stored"
+	fieldLoginHosts  = "loginHosts"
 	fieldSteps       = "steps"
 	fieldOptional    = "optional"
 	fieldClients     = "clients"

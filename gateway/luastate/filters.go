@@ -22,16 +22,32 @@ func encodeFilters(j *jsonWriter, filters []model.Filter) {
 			j.field(f.Kind())
 			j.buf = filter.Append(j.buf, f)
 		}
+		if slices.ContainsFunc(filters, func(f model.Filter) bool { return filter.HasStored(f) }) {
+			// An older worker would take a reference for an empty check. It closes a route with a step that it does not know.
+			j.field(fieldStored).object(func() {})
+		}
 	})
 }
 
 func describeFilters(pushed fields) (s filter.Settings) {
 	exceptions := map[string][]string{} // by policy; each of its checks repeats them
+	owners := map[string]filter.Owner{}
+	noteOwner := func(o filter.Origin) {
+		if o.Owner != filter.OwnerRoute {
+			owners[o.Policy] = o.Owner
+		}
+	}
 	for _, name := range slices.Sorted(maps.Keys(pushed)) {
 		if at := slices.IndexFunc(all.Kinds(), func(k filter.Kind) bool { return k.Name() == name }); at >= 0 {
-			f := readAs(all.Kinds()[at].Zero, pushed[name])
+			copied, references := splitReferences(pushed[name])
+			for _, reference := range references {
+				s = s.Secret(all.Kinds()[at].Policy.Name+" of "+reference.Policy, filter.HashPrefix+reference.Name)
+				noteOwner(reference.Origin)
+			}
+			f := readAs(all.Kinds()[at].Zero, copied)
 			s = append(s, f.Describe()...)
 			for _, o := range filter.Origins(f) {
+				noteOwner(o)
 				if text := o.Exceptions(); text != "" && !slices.Contains(exceptions[o.Policy], text) {
 					exceptions[o.Policy] = append(exceptions[o.Policy], text)
 				}
@@ -41,7 +57,36 @@ func describeFilters(pushed fields) (s filter.Settings) {
 	for _, policy := range slices.Sorted(maps.Keys(exceptions)) {
 		s = s.Add("except of "+policy, strings.Join(exceptions[policy], "; "), "")
 	}
+	for _, policy := range slices.Sorted(maps.Keys(owners)) {
+		s = s.Add("policy "+policy+" is attached by", owners[policy].String(), "")
+	}
 	return s
+}
+
+// reference stands in a route for an entry of a large check, which is described as an object of its own (filter.StoreIfLarge).
+type reference struct {
+	filter.Origin
+	Name string `json:"stored"`
+}
+
+// splitReferences returns a pushed filter without its references, and one reference for each policy that has some.
+func splitReferences(body []byte) (copied []byte, references []reference) {
+	var check struct {
+		List []json.RawMessage `json:"list"`
+	}
+	_ = json.Unmarshal(body, &check) // other filters have no such list
+	check.List = slices.DeleteFunc(check.List, func(entry json.RawMessage) bool {
+		var r reference
+		if json.Unmarshal(entry, &r) != nil || r.Name == "" {
+			return false
+		}
+		references = append(references, r)
+		return true
+	})
+	if len(references) == 0 {
+		return body, nil
+	}
+	return filter.Encode(check), slices.CompactFunc(references, func(a, b reference) bool { return a.Policy == b.Policy })
 }
 
 // readAs reads a body into the type of zero.
@@ -64,6 +109,9 @@ func sharedObject(s *model.Shared) *Object {
 func sharedAt(pointer string) *filter.Shared {
 	if name, is := strings.CutPrefix(pointer, sharedPointer); is {
 		for _, kind := range all.Kinds() {
+			if prefix := filter.StoredPrefix(kind.Name()); strings.HasPrefix(name, prefix) {
+				return &filter.Shared{Prefix: prefix, Zero: kind.Zero}
+			}
 			if at := slices.IndexFunc(kind.Shared, func(s filter.Shared) bool { return strings.HasPrefix(name, s.Prefix) }); at >= 0 {
 				return &kind.Shared[at]
 			}

@@ -47,7 +47,7 @@ var bodyMarks = marks{ //nolint:gochecknoglobals // never changed, and needed fo
 	ListenerPointer:    object("authorities", marks{"certificates": object("certificate algorithm names", nil)}),
 	PortPointer:        object("", marks{"listeners": harmlessValues, "kept": harmlessValues}),
 	PortsPointer:       object("addresses ports", nil),
-	settingsPointer: object("noTLSRedirect defaultCertificate userAgents referers unlogged hiddenHeaders",
+	settingsPointer: object("noTLSRedirect defaultCertificate userAgents referers unlogged hiddenHeaders loginHosts",
 		marks{"admitted": object("ipv6", nil), "setHeaders": headerLines}),
 }
 

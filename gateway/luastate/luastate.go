@@ -44,12 +44,13 @@ type Encoder struct {
 	shared       section[model.Shared]
 	gateways     gatewaySection
 	pages        pagedHosts
+	logins       loginHosts
 	last         State
 }
 
 // NewEncoder returns an encoder that remembers nothing yet.
 func NewEncoder() *Encoder {
-	return &Encoder{profiles: newProfileNames(model.Profile{}), pages: pagedHosts{}}
+	return &Encoder{profiles: newProfileNames(model.Profile{}), pages: pagedHosts{}, logins: loginHosts{}}
 }
 
 // Encode turns m into its objects. Equal models give equal states. Where a model breaks its promise
@@ -67,6 +68,7 @@ func (e *Encoder) Encode(m *model.Model) State {
 	e.certificates.encode(&c, m.Certificates, certificateBefore, certificateObject)
 	rules := newRuleEncoding(e.pages, e.profiles)
 	e.hosts.encode(&c, m.Hosts, hostBefore, func(h *model.Host) *Object {
+		e.logins.update(h)
 		if h.Listener == "" {
 			return newObject(HostPointer(h), hostBody(h, e.profiles))
 		}
@@ -81,7 +83,7 @@ func (e *Encoder) Encode(m *model.Model) State {
 	e.clients.encode(&c, m.Clients, clientsBefore, clientsObject)
 	e.shared.encode(&c, m.Shared, sharedBefore, sharedObject)
 	c.more = e.gateways.encode(m.Gateways) || c.more
-	settings := newObject(settingsPointer, encodeSettings(m.Settings))
+	settings := newObject(settingsPointer, encodeSettings(m.Settings, e.logins.names(m.Hosts)))
 	if old := e.last.Find(settingsPointer); old == nil || old.Hash != settings.Hash {
 		c.replaced = append(c.replaced, replacement{old, settings})
 	} else {

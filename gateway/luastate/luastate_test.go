@@ -120,10 +120,10 @@ func TestBodies(t *testing.T) {
 		}
 	}
 	settings := model.Settings{RedirectPort: 8443, NoTLSRedirectPrefixes: []string{"/x"}, DefaultCertificate: "d/c"}
-	if got := string(encodeSettings(settings)); got != `{"redirectPort":8443,"noTLSRedirect":["/x"],"defaultCertificate":"d/c"}` {
+	if got := string(encodeSettings(settings, nil)); got != `{"redirectPort":8443,"noTLSRedirect":["/x"],"defaultCertificate":"d/c"}` {
 		t.Error(got)
 	}
-	if got := string(encodeSettings(model.Settings{RedirectPort: 443})); got != `{}` {
+	if got := string(encodeSettings(model.Settings{RedirectPort: 443}, nil)); got != `{}` {
 		t.Error(got)
 	}
 }

@@ -4,8 +4,8 @@ import "headgate/gateway/model"
 
 // encodeSettings writes what Lua needs of the settings; nginx.conf holds the rest:
 //
-//	{"redirectPort" (left out for 443), "noTLSRedirect": [path prefix], "defaultCertificate": id}
-func encodeSettings(s model.Settings) []byte {
+//	{"redirectPort" (left out for 443), "noTLSRedirect": [path prefix], "defaultCertificate": id, "loginHosts": [name]}
+func encodeSettings(s model.Settings, logins []model.HostName) []byte {
 	var j jsonWriter
 	j.object(func() {
 		if s.RedirectPort != 443 && s.RedirectPort != 0 {
@@ -15,6 +15,9 @@ func encodeSettings(s model.Settings) []byte {
 			j.field(fieldNoTLSRedirect).array(len(s.NoTLSRedirectPrefixes), func(i int) {
 				j.text(s.NoTLSRedirectPrefixes[i])
 			})
+		}
+		if len(logins) > 0 {
+			j.field(fieldLoginHosts).array(len(logins), func(i int) { j.text(string(logins[i])) })
 		}
 		encodeGlobalRules(&j, s.Rules)
 		if s.DefaultCertificate != "" {

@@ -86,5 +86,12 @@ func TestChecksOfPoliciesAddUp(t *testing.T) {
 		if _, merges := k.Zero.(filter.Merger); k.Policy.Name != "" && k.Access != filter.Open && !merges {
 			t.Errorf("the block %s is a check, and its filter has no method Behind", k.Policy.Name)
 		}
+		if k.Policy.Name == "" || k.Access == filter.Open {
+			continue
+		}
+		// The proxy splits this list by the owners of its entries, and would drop any other field.
+		if !filter.IsPolicyCheck(k.Zero) || string(filter.Encode(k.Zero)) != `{"list":[]}` {
+			t.Errorf("the block %s is a check, so its filter must push only a field List whose entries embed filter.Origin", k.Policy.Name)
+		}
 	}
 }

@@ -41,7 +41,7 @@ type Entry struct {
 	filter.Origin
 	Methods []Method `json:"methods"`
 	// Heirs are the policies below this one that read its claims, because they have none of their own.
-	Heirs []string `json:"heirs,omitzero" show:"plain"`
+	Heirs []string `json:"heirs,omitzero" show:"plain" stored:"no"`
 }
 
 func read(b *filter.Block, specs *[]Spec) {
@@ -110,6 +110,9 @@ func (f Filter) ReadsBody() bool { return f.has(func(m Method) bool { return m.H
 
 // HashesPasswords implements filter.Hasher.
 func (f Filter) HashesPasswords() bool { return f.has(func(m Method) bool { return m.Basic != nil }) }
+
+// HasLogin reports whether a method gives browsers a session cookie.
+func (f Filter) HasLogin() bool { return f.has(func(m Method) bool { return m.OIDC != nil }) }
 
 func (f Filter) has(wanted func(Method) bool) bool {
 	return slices.ContainsFunc(f.List, func(e Entry) bool { return slices.ContainsFunc(e.Methods, wanted) })

@@ -14,7 +14,6 @@ import (
 	"headgate/gateway/problem"
 )
 
-// Each route of a policy carries its claims.
 const (
 	// MaxNames bounds the claims of one mapping.
 	MaxNames      = 16

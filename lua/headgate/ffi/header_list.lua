@@ -62,11 +62,12 @@ function _M.new(o)
     end
 
     -- $http_ variables hide that a header was sent twice, and take "_" for "-".
-    local function find(name)
+    -- make may be span.of, where a text will do in place of a string.
+    local function find(name, make)
         local _, n = list()
         local first, count = search(name, n, 0, nil, 0)
         local value = first and headers[first].value
-        return value and ffi.string(value.data, value.len), count
+        return value and (make or ffi.string)(value.data, value.len), count
     end
 
     return { list = list, may_have = may_have, find = find }

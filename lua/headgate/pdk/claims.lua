@@ -45,6 +45,38 @@ local function verified(claims)
     end
 end
 
+-- All routes of a large policy share its lists of values (route/stored_checks.lua). These caches
+-- let them share the sets that are made of those lists, too.
+local WEAK_KEYS = { __mode = "k" }
+local sets = setmetatable({}, WEAK_KEYS)
+local unions = setmetatable({}, WEAK_KEYS)
+
+--- @tparam table list the name of a claim, followed by its values
+local function set_of(list)
+    if not sets[list] then
+        local set = {}
+        for i = 2, #list do
+            set[list[1] == "email" and lower(list[i]) or list[i]] = true
+        end
+        sets[list] = set
+    end
+    return sets[list]
+end
+
+local function union(a, b)
+    unions[a] = unions[a] or setmetatable({}, WEAK_KEYS)
+    if not unions[a][b] then
+        local both = {}
+        for _, set in ipairs({ a, b }) do
+            for value in pairs(set) do
+                both[value] = true
+            end
+        end
+        unions[a][b] = both
+    end
+    return unions[a][b]
+end
+
 --- @tparam table|nil values the only ones that matter, as a set
 local function record(route, name, values)
     local named = route.named_claims or {}
@@ -53,10 +85,11 @@ local function record(route, name, values)
         named[name] = true
         return
     end
-    named[name] = named[name] or {}
-    for value in pairs(values) do
-        named[name][value] = true
+    if not named[name] then
+        named[name] = values -- routes share this set, so it is never changed
+        return
     end
+    named[name] = union(named[name], values)
 end
 
 local function escape(character)
@@ -129,10 +162,8 @@ end
 function _M.matcher(conditions, route)
     local holds = function(claims) return claims ~= nil end
     for _, list in ipairs(conditions) do
-        local name, wanted = list[1], {}
-        for i = 2, #list do
-            wanted[name == "email" and lower(list[i]) or list[i]] = true
-        end
+        local name = list[1]
+        local wanted = set_of(list)
         record(route, name, name ~= "email" and wanted or nil)
         holds = condition(holds, name, wanted)
     end

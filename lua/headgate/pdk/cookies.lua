@@ -2,7 +2,10 @@
 -- and take only the first match.
 local find, sub = string.find, string.sub
 
-local _M = {}
+local _M = {
+    --- The name of every session cookie of a login begins with this, or with "__Host-" and this.
+    SESSION = "headgate-session-",
+}
 
 local NONE = {}
 local SPACE, TAB = string.byte(" \t", 1, 2)
@@ -39,6 +42,18 @@ function _M.values(header, name)
         end
     end
     return values or NONE
+end
+
+--- @treturn string|nil the header without the session cookies of all policies; nil if none is left
+function _M.without_sessions(header)
+    local kept = {}
+    for cookie in _M.each(header) do
+        local from = cookie:match("^__Host%-()") or 1
+        if sub(cookie, from, from + #_M.SESSION - 1) ~= _M.SESSION then
+            kept[#kept + 1] = cookie
+        end
+    end
+    return kept[1] and table.concat(kept, "; ")
 end
 
 return _M

@@ -1,5 +1,5 @@
 --- The methods of r, the request that the hooks of filters get. docs/internals/pdk.md describes
--- them. r.phase (route/request.lua) and r.runner (route/filters.lua) are private.
+-- them. r.phase (route/guarded.lua) and r.runner (route/filters.lua) are private.
 local admits = require("headgate.http.address_list").admits
 local exceptions = require "headgate.pdk.exceptions"
 local forwarded_host = require "headgate.http.forwarded_host"
@@ -68,7 +68,12 @@ local function add_readers(request, o)
     end
 
     function request:exempt(entry)
-        return entry.except ~= nil and exceptions.cover(entry, self)
+        if not entry.except then
+            return false
+        elseif not self.step then -- route/access.lua has not decided yet
+            return exceptions.find(entry, self) ~= nil
+        end
+        return self.exemptions ~= nil and self.exemptions[entry.policy] ~= nil
     end
 
     --- The filter authenticate stores claims under the names of their policies.
@@ -99,9 +104,13 @@ local function add_readers(request, o)
         end
     end
 
+    function request:hosts()
+        return o.router:chain(self.host)
+    end
+
     function request:routes_with_paths(filter)
         local routes = {}
-        for _, host in ipairs((o.router:chain(self.host))) do
+        for _, host in ipairs((self:hosts())) do
             local own = host["own " .. filter] -- see route/own_paths.lua
             if own then
                 table.move(own.routes, 1, #own.routes, #routes + 1, routes)
@@ -217,7 +226,9 @@ local function add_answers(request, o)
     end
 
     function request:restart(path, carried)
-        self.runner.leave(carried, self.removed)
+        if not self.runner.leave(self, carried) then
+            return false
+        end
         ngx.exec(path, self.get("args"))
         return true
     end
@@ -228,8 +239,14 @@ local function add_answers(request, o)
         return hook and hook(self)
     end
 
-    function request:divert(id, target)
-        return self.phase.divert(self, id, target)
+    function request:divert(destination)
+        return self.runner.divert(self, destination)
+    end
+
+    --- pdk.call sends only calls that have this permit.
+    function request:permit(call, purpose, destination)
+        call.permitted = self.runner.permits(self, purpose, destination)
+        return call.permitted
     end
 end
 
@@ -239,6 +256,7 @@ end
 function _M.metatable(o)
     local request = { get = o.get, body_length = o.body, re = o.re, response = o.response }
     request.append, request.header_list = o.append, o.header_list
+    request.find_header = o.find_header
     add_readers(request, o)
     add_changes(request, o)
     add_answers(request, o)

@@ -33,15 +33,25 @@ function _M.new_stores(ngx, counters)
 end
 
 --- @tparam table o ngx, get, now, random, config, state, counters, handover, group, builtin, stores
+--   and, in specs, send, which replaces the HTTP client
 function _M.new(o)
     local ngx, config = o.ngx, o.config
     local pdk = {
         get = o.get, now = o.now, random = o.random, sign = new_signer(ngx), builtin = o.builtin,
-        call = client.new({ tcp = ngx.socket.tcp, now = o.now, socket = config.calls_socket }),
         odd_headers = config.odd_headers, trusts_headers = config.trusts_headers, group = o.group,
     }
 
     pdk.reserved = forwarding.reserved(config.forwarding or {})
+
+    local send = o.send
+        or client.new({ tcp = ngx.socket.tcp, now = o.now, socket = config.calls_socket })
+
+    function pdk.call(upstream, call)
+        if not call.permitted then
+            return nil, "the call has no permit; see r:permit in docs/internals/pdk.md"
+        end
+        return send(upstream, call)
+    end
 
     function pdk.setting(build)
         return o.state:kind("setting", build)

@@ -38,6 +38,22 @@ local function path_of(target)
     return before(before(target, "?"), "#")
 end
 
+_M.decode = decode
+
+--- The path of an encoded target, decoded and with single slashes.
+function _M.decoded_path(target)
+    return (gsub("/" .. decode(path_of(target)), "//+", "/"))
+end
+
+--- The decoded path that nginx is about to send to the peer, whichever filter has set it.
+function _M.final_path(r)
+    local target = r.explaining and r.get("headgate_target") or ""
+    if target == "" then
+        target = match(r.get("hg_pool") or "", "/.*")
+    end
+    return target and _M.decoded_path(target) or (gsub(r.get("uri"), "//+", "/"))
+end
+
 --- Has nginx resolved "." or ".." in the path of a request?
 -- @param target $request_uri, or its path
 -- @param path $uri

@@ -1,4 +1,6 @@
 --- Fills a text with values of the request (model.Template).
+local withheld = require("headgate.pdk.credentials").withheld
+
 local concat, gmatch, huge = table.concat, string.gmatch, math.huge
 
 local _M = {}
@@ -26,6 +28,13 @@ local OWN = {
         return value
     end,
 }
+
+--- A policy withholds the password, but the name of the user is no secret.
+function OWN.remote_user(r)
+    local encoded = (withheld(r, "authorization") or ""):match("^[Bb][Aa][Ss][Ii][Cc] +(%S+)")
+    local user = encoded and (r.phase.ngx.decode_base64(encoded) or ""):match("^([^:]*):")
+    return user or r.get("remote_user")
+end
 
 for name, at in pairs({ namespace = 2, ingress_name = 3, service_name = 4, service_port = 5 }) do
     OWN[name] = function(r) return r.route.made_by[at] end

@@ -1,15 +1,23 @@
 --- Runs the filters of a route, such as CORS or authentication; on the wire they are its "steps".
--- The router sends requests of such routes into a location with three more phases, unless it can
--- run all their filters itself. Other requests never come here. docs/internals/pdk.md describes the
--- hooks.
+-- A request with filters takes this path:
+--
+--   1. entry.lua removes forged identity headers and withholds credentials.
+--   2. The hooks "first" may respond without a backend, for example with a redirect.
+--   3. access.lua runs the checks: those of the configuration, the Gateway, and the route.
+--   4. The hooks "choose" and "send" pick the backend and change the request.
+--   5. exit.lua compares the checks that the request has passed with its final target.
+--
+-- From step 2 on, the request is in a location with three more Lua phases, unless the router can
+-- run all its filters itself. docs/internals/pdk.md describes the hooks.
+local access = require "headgate.route.access"
+local exit = require "headgate.route.exit"
 local filter_list = require "headgate.route.filter_list"
+local plans = require "headgate.route.plan"
 
 local _M = {}
 
-local HOOKS = {
-    "first", "limit", "access", "choose", "send", "error", "received", "header", "body", "log",
-    "refuses", "arrived", "ready",
-}
+-- Stands in r.step after exit.lua has refused a request, which then counts as not checked at all.
+local REFUSED_AT_EXIT = { owner = 0, position = 0 }
 
 --- Make the hooks of all filters.
 -- @tparam table pdk see pdk/services.lua
@@ -23,59 +31,50 @@ function _M.load(pdk)
     return kinds
 end
 
---- Chain a hook behind others. Closures instead of a list: LuaJIT compiles short loops badly.
-local function chain(before, hook, conf)
-    if not before then
-        return function(r) return hook(conf, r) or false end
+--- Send the responses that come before all checks. None of them reaches a backend.
+-- @treturn boolean|nil true if the request was answered
+local function answered_before_checks(r, plan)
+    local route = r.route
+    if plan.arrived and plan.arrived(r) or plan.first and plan.first(r) then
+        return true
     end
-    return function(r) return before(r) or hook(conf, r) or false end
-end
-
---- Make one function for each hook that the filters of a route have. An unknown filter raises an
--- error, because it may be a check.
-local function make_plan(kinds, route)
-    local plan, known = { early = true }, {}
-    for _, kind in ipairs(kinds) do
-        local conf, hooks = route.steps[kind.name], kind.hooks
-        if conf and (not kind.part or conf[kind.part]) then
-            known[kind.name] = true
-            conf = hooks.build and hooks.build(conf, route) or conf
-            plan.judges_clients = plan.judges_clients or conf.judges_clients
-            plan.early = plan.early and hooks.early and hooks.early(conf) or false
-            for _, name in ipairs(HOOKS) do
-                plan[name] = hooks[name] and chain(plan[name], hooks[name], conf) or plan[name]
-            end
-        end
-    end
-    for name in pairs(route.steps) do
-        if not known[name] then
-            error("unknown step " .. name, 0)
-        end
-    end
-    return plan
-end
-
---- @treturn boolean|nil true if the request was answered
-local function refused(r, plan)
-    local phase, route = r.phase, r.route
-    if plan.first and plan.first(r)
-        or route.to_https and r.listener ~= "https"
-        and phase.redirected(route.to_https, r.get("host"), r.path, r.listener, r.stamp) then
+    if route.to_https and r.listener ~= "https"
+        and r.phase.redirected(route.to_https, r.get("host"), r.path, r.listener, r.stamp) then
         return true
     end
     if route.maxBody and r.body_length() > route.maxBody then
         return r:answer(413)
     end
-    if plan.limit and not r.is_page and plan.limit(r) then
+end
+
+local function refuse_at_exit(r)
+    r.step = REFUSED_AT_EXIT
+    r:note("a filter has changed the path or the method, so the except of a policy no longer holds")
+    return r:answer(403)
+end
+
+--- Let another upstream send the error page of a request.
+-- @tparam table destination see exit.permits()
+-- @treturn boolean true if the request was sent there, or was answered by a check
+local function divert(r, destination)
+    -- An error may come before the checks, as with a snippet's "return 404". The outer checks
+    -- must then decide before a Service of the route gets the request.
+    local needs_outer_checks = not (r.step or destination.protected or destination.of_administrator)
+    if needs_outer_checks and access.run(r, access.ROUTE - 1) then
         return true
     end
-    if not plan.judges_clients then
-        local admitted = r:admitted()
-        if not admitted then
-            return r:answer(admitted == nil and 503 or 403)
-        end
-    end
-    return plan.access and plan.access(r)
+    return exit.permits(r, "error_page", destination)
+        and r.phase.divert(r, destination.id, destination.target)
+end
+
+--- Give a request that is routed again what its earlier route has found out.
+local function resume(r, earlier)
+    r.restarted = true
+    r.carried = earlier.state
+    r.removed = earlier.removed
+    r.withheld = earlier.withheld
+    r.sent_cookies = earlier.sent_cookies
+    r.earlier_step = earlier.step
 end
 
 --- Read a body of unknown length, so that the router can refuse it: after the balancer's refusal,
@@ -91,20 +90,21 @@ local function measure_body(r)
 end
 
 --- @tparam table o kinds: of load(); place: see handover.lua; state; report; exit: ngx.exit;
---   metatable: of pdk/request.lua; unknown: the header filter of other requests, or nil
--- @treturn table begin(r) and run_early(r), for the router; and the phases run(), error(status),
---   header(), body() and log()
+--   metatable: of pdk/request.lua; unknown: the header filter of other requests, or nil;
+--   odd_headers: see entry.lua
+-- @treturn table begin(r), enter(r) and run_early(r), for the router; and the phases run(),
+--   error(status), header(), body() and log()
 function _M.new(o)
     local place, request_mt = o.place, o.metatable
     -- Not ngx.ctx, which ngx.exec and error_page clear.
     local requests, carried = {}, {}
-    local self = {}
+    local self = { permits = exit.permits, divert = divert }
 
     --- @treturn table|false false if this worker cannot run the filters
     local function plan_of(r)
         local route = r.route
         if route.plan == nil then
-            local ok, plan = pcall(make_plan, o.kinds, route)
+            local ok, plan = pcall(plans.build, o.kinds, route, o.odd_headers)
             route.plan = ok and plan
             if not ok then
                 o.report:failed("host/" .. (r.host.id or r.host.name), tostring(plan))
@@ -120,7 +120,7 @@ function _M.new(o)
     end
 
     --- @tparam table r host, route, path, captures, stamp, listener, explaining; phase: what
-    --   request.lua lends to filters
+    --   guarded.lua lends to filters
     -- @treturn boolean false if this worker cannot run the filters
     function self.begin(r)
         if not plan_of(r) then
@@ -131,12 +131,20 @@ function _M.new(o)
         if left then
             carried[at] = nil
             -- It may be left from an earlier request that never arrived.
-            if r.phase.ngx.req.is_internal() then
-                r.restarted, r.carried, r.removed = true, left.state, left.removed
+            if r.phase.ngx.req.is_internal() and r.phase.get("hg_id") == left.request_id then
+                resume(r, left)
             end
         end
         r.runner, requests[at] = self, setmetatable(r, request_mt)
         return true
+    end
+
+    --- Remove what no filter may read from a request that has begun.
+    function self.enter(r)
+        local enter = r.route.plan.enter
+        if enter then
+            enter(r)
+        end
     end
 
     --- Prepare the filters of some routes of a host.
@@ -174,7 +182,7 @@ function _M.new(o)
     local function run(r, usual)
         local phase, route = r.phase, r.route
         local plan = route.plan
-        if plan.arrived and plan.arrived(r) or refused(r, plan) then
+        if answered_before_checks(r, plan) or access.run(r, access.ROUTE) then
             return
         end
         if route.origin then
@@ -190,7 +198,11 @@ function _M.new(o)
         end
         phase.forward(r.host, route, r.captures, r.path, r.listener, r.stamp, r)
         r.forwarded = true
-        if not (plan.send and plan.send(r)) and plan.ready then
+        local answered = plan.send and plan.send(r) -- perhaps by the Service of an error page
+        if not answered and not exit.permits(r, "backend") then
+            return refuse_at_exit(r)
+        end
+        if not answered and plan.ready then
             plan.ready(r)
         end
         if not r.cache then -- there nginx writes the headers itself, and only for a miss
@@ -254,9 +266,20 @@ function _M.new(o)
     end
 
     --- End the filters of a request that goes to another route.
-    function self.leave(state, removed)
+    -- @param state becomes r.carried there
+    -- @treturn boolean false if the request must stay
+    function self.leave(r, state)
+        if not exit.permits(r, "restart") then
+            return false
+        end
         self.log()
-        carried[place()] = { state = state, removed = removed }
+        -- The request may never arrive, so nothing here may point into its memory.
+        carried[place()] = {
+            state = state, removed = r.removed, withheld = r.withheld,
+            sent_cookies = r.sent_cookies and tostring(r.sent_cookies),
+            step = r.step or r.earlier_step, request_id = r.get("hg_id"),
+        }
+        return true
     end
 
     return self

@@ -17,7 +17,7 @@ local function has_rule(router, host, path)
     return (paths.exact or NONE)[path] or (paths.prefix or NONE)[PATH]
 end
 
---- @tparam table o ngx, router, path, note: as for request.lua
+--- @tparam table o ngx, router, path (ffi/variable.lua), and for explain, note
 -- @treturn function function(host) answers the request and returns true if it is a health check;
 --   host is that of any name, or nil
 function _M.new(o)

@@ -9,9 +9,10 @@ local function covers(exception, target, o)
     local r = {
         path = fixture.text(o.path or target:match("^[^?]*")), route = o.route or { steps = {} },
         get = function(name) return o[name] end,
-        pin_host = function() o.pinned = true end,
+        hosts = function() return {} end,
     }
-    return exceptions.cover({ policy = "n/p", except = { { path = "/other" }, exception } }, r)
+    local entry = { policy = "n/p", except = { { path = "/other" }, exception } }
+    return exceptions.find(entry, r) ~= nil
 end
 
 describe("the except of a policy", function()
@@ -49,10 +50,8 @@ describe("the except of a policy", function()
         assert.is_false(covers(public, "/public/a../admin", { route = route }))
     end)
 
-    it("compares the host that the request was routed by, and pins it", function()
-        local o = {}
-        assert.is_true(covers({ host = "a.test" }, "/", o))
-        assert.is_true(o.pinned)
+    it("compares the host that the request was routed by", function()
+        assert.is_true(covers({ host = "a.test" }, "/"))
         assert.is_true(covers({ host = "*.a.test" }, "/", { host = "b.c.a.test" }))
         for _, host in ipairs({ "a.test", "ba.test", "admin.test#.a.test" }) do
             assert.is_false(covers({ host = "*.a.test" }, "/", { host = host }), host)
@@ -65,6 +64,6 @@ describe("the except of a policy", function()
         assert.is_false(covers(reading, "/admin"))
         assert.is_false(covers(reading, "/public", { request_method = "POST" }))
         assert.is_false(covers(reading, "/public", { http_x_http_method_override = "DELETE" }))
-        assert.is_false(covers(reading, "/public", { arg__method = "DELETE" }))
+        assert.is_false(covers(reading, "/public", { args = "%5Fmethod=DELETE" }))
     end)
 end)

@@ -1,6 +1,10 @@
+local backend = require "headgate.route.backend"
 local balancer = require "headgate.upstream.balancer"
 local fixture = require "spec.support.fixture"
+local guarded = require "headgate.route.guarded"
 local request = require "headgate.route.request"
+local responses = require "headgate.route.responses"
+local rewrite_target = require "headgate.route.rewrite_target"
 local router = require "headgate.route.router"
 local split = require "headgate.route.split"
 
@@ -27,28 +31,44 @@ local function run(o)
     if o.before then
         handed.give(o.before)
     end
-    request.new({
+    local function get(name) return o.var[name] end
+    local settings = { get = function() return o.settings end }
+    local context = {
         ngx = ngx, state = {
             stamp = function() return o.stamp or 1 end,
             refresh = function() o.stamp = o.pushed end,
             committed = function() return o.revision or 1 end,
-        }, report = fixture.report(),
+        },
         router = {
             host = function(_, name) out.host = name return o.host, o.broken end,
             match = function() return o.route, o.captures, o.err end,
             rest = function() return o.rest end,
         },
+        variables = {
+            get = get, set = function(name, value) o.var[name] = value end,
+            path = function() return o.var.uri, true end,
+            body = function() return tonumber(o.var.content_length) or 0 end,
+        },
+        config = {
+            profiles = { known = true }, streaming = { known = true },
+            own_headers = { known = true }, access_log = o.logged,
+        },
+        headers = {
+            remove_forged = function(prefixes_only) out.distrusted = not prefixes_only end,
+            set_request_id = function() out.identified = true end, write = function() end,
+        },
+        responses = responses.new({ ngx = ngx, get = get, settings = settings }),
+        handover = handed, metrics = o.metrics,
+    }
+    local own_backend = backend.new(context, {
         upstreams = o.upstreams or { get = function() return o.upstream end },
-        settings = { get = function() return o.settings end },
-        profiles = { known = true }, random = o.random, peers = o.peers,
-        path = function() return o.var.uri, true end,
-        get = function(name) return o.var[name] end, handover = handed, logged = o.logged,
-        set = function(name, value) o.var[name] = value end,
-        identify = function() out.identified = true end, metrics = o.metrics,
-        body = function() return tonumber(o.var.content_length) or 0 end, bodies = o.bodies,
-        streaming = { known = true }, own_headers = { known = true },
-        distrust = function(prefixes_only) out.distrusted = not prefixes_only end,
-        clients = { get = function(_, name) return o.lists[name] end },
+        random = o.random, peers = o.peers, bodies = o.bodies,
+        rewrite_target = rewrite_target.new({ ngx = ngx, get = get }),
+    })
+    local clients = { get = function(_, name) return o.lists[name] end }
+    request.new(context, {
+        backend = own_backend, settings = settings, report = fixture.report(),
+        guarded = guarded.new(context, { backend = own_backend, clients = clients }),
     })(o.scheme or "http")
     out.upstream, out.label = handed.upstream(), handed.label()
     out.location = ngx.header.Location

@@ -78,11 +78,11 @@ return function(steps, o)
     }
     env.builtin.tries = env.builtin.tries or {}
     env.stores = stores.new()
-    local pdk = services.new(env)
-    function pdk.call(_, call)
+    function env.send(_, call)
         seen.calls[#seen.calls + 1] = call
         return o.answer
     end
+    local pdk = services.new(env)
     local runner = filters.new({
         kinds = filters.load(pdk), metatable = request.metatable(env), place = env.handover.place,
         state = env.state, exit = ngx.exit,
@@ -104,10 +104,12 @@ return function(steps, o)
     local route = { steps = steps, backend = "main", made_by = { "Ingress", "n", "i", "s", "80" } }
     for _ = 1, o.requests or 1 do
         seen.backend = nil
-        runner.begin({
+        local r = {
             host = { name = "a.test" }, route = route, path = fixture.text(o.var.uri),
             listener = "http", phase = phase,
-        })
+        }
+        runner.begin(r)
+        runner.enter(r)
         runner.run()
         if o.error then
             runner.error(o.error)

@@ -329,6 +329,7 @@ func impliedBy() map[string]string {
 		`.*\.To\.Profile`:          "the backend of a filter",
 		`.*\.Edits\.List.*`:        "the summary and the ID of the edits",
 		`.*\.Origin\.Except`:       "the other checks of the same policy",
+		`.*\.Origin\.Owner`:        "the other checks of the same policy",
 		`.*\.Program`:              "the ID of the program",
 		`.*\.From\[[34]\]`:         "the name of the upstream",
 		`.*\.Profile\.Cache`:       "the filter of that name",

@@ -24,12 +24,12 @@ describe("allow", function()
     end)
 
     it("takes a method that the backend may replace for none", function()
-        for _, name in ipairs({ "http_x_http_method_override", "arg__method" }) do
+        for _, name in ipairs({ "http_x_http_method_override", "args" }) do
             for want, rule in pairs({
                 [403] = { methods = { "POST" } }, [200] = { clients = { all = true } },
             }) do
                 local seen = run({ allow = { list = { policy(rule) } } },
-                    { var = { request_method = "POST", [name] = "DELETE" } })
+                    { var = { request_method = "POST", [name] = "_method=DELETE" } })
                 assert.equal(want, seen.backend and 200 or seen.status, name)
             end
         end

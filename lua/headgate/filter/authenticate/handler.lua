@@ -66,7 +66,8 @@ local function admit(entry, way, claims, r)
     if not name then
         r.unnamed, name = true, way.label .. "\0" .. way.unique()
     end
-    r[entry.policy], r[way], r.claims = claims, true, claims
+    r[entry.policy] = claims
+    r.claims = claims
     r.identity = r.identity and r.identity .. name or name
 end
 
@@ -88,7 +89,7 @@ end
 
 --- Answer a request that no method of a policy admits. A client that has sent wrong credentials is
 -- told so, and is not sent to a login page.
-local function refuse(conf, entry, failures, r)
+local function refuse(entry, failures, r)
     for _, way in ipairs(entry.ways) do
         if way.hooks.sign_in and not failed_otherwise(failures, way)
             and way.hooks.sign_in(way.conf, r, failures[way]) then
@@ -105,7 +106,6 @@ local function refuse(conf, entry, failures, r)
             add_new(challenges, challenge)
         end
     end
-    conf.clean(r) -- a wrong key may be the right one for something else
     for _, challenge in ipairs(challenges) do
         r.response.add("WWW-Authenticate", challenge)
     end
@@ -114,7 +114,7 @@ end
 
 --- Try a method, and then those behind it.
 -- @treturn boolean|nil true if the request was answered
-local function try(conf, entry, way, failures, r)
+local function try(entry, way, failures, r)
     local claims, failure = way.hooks.identify(way.conf, r)
     if claims == true then
         return true
@@ -125,9 +125,9 @@ local function try(conf, entry, way, failures, r)
         failures[way] = failure
     end
     if way.next then
-        return try(conf, entry, way.next, failures, r)
+        return try(entry, way.next, failures, r)
     end
-    return refuse(conf, entry, failures or NONE, r)
+    return refuse(entry, failures or NONE, r)
 end
 
 local function explain(conf, r)
@@ -143,15 +143,10 @@ local function explain(conf, r)
     end
 end
 
-local function nothing() end
-
 --- Add the optional hooks of a method to the chains of the route.
 local function join(conf, way)
     local hooks, own = way.hooks, way.conf
     conf.early = conf.early and hooks.early and hooks.early(own) or false
-    if hooks.clean then
-        conf.clean = chain(conf.clean, function(r) hooks.clean(own, r, r[way]) end)
-    end
     if hooks.header then
         conf.header = chain(conf.header, function(r) hooks.header(own, r) end)
     end
@@ -168,11 +163,11 @@ function _M.new(pdk)
     end
 
     --- A method of a later release raises an error, which closes the route.
-    local function new_way(pushed, route, entry)
+    local function new_way(pushed, route, entry, owner)
         local name, own = next(pushed)
         local method = methods[name] or error("unknown method of authentication", 0)
         if method.build then
-            method.build(own, route, entry)
+            method.build(own, route, entry, owner)
         end
         return {
             hooks = method, conf = own, title = METHODS[name].title, unique = unique,
@@ -181,13 +176,13 @@ function _M.new(pdk)
         }
     end
 
-    function hooks.build(pushed, route)
+    function hooks.build(pushed, route, owner)
         local conf = { list = pushed.list, early = true }
-        route.claims_from = {}
+        route.claims_from = route.claims_from or {}
         for _, entry in ipairs(conf.list) do
             local ways = {}
             for i, method in ipairs(entry.methods) do
-                ways[i] = new_way(method, route, entry)
+                ways[i] = new_way(method, route, entry, owner)
                 if i > 1 then
                     ways[i - 1].next = ways[i]
                 end
@@ -199,10 +194,9 @@ function _M.new(pdk)
             end
             local first = assert(ways[1])
             conf.check = chain(conf.check, function(r)
-                return not r:exempt(entry) and try(conf, entry, first, nil, r)
+                return not r:exempt(entry) and try(entry, first, nil, r)
             end)
         end
-        conf.clean = conf.clean or nothing
         return conf
     end
 
@@ -222,10 +216,7 @@ function _M.new(pdk)
         if r.explaining then
             return explain(conf, r)
         end
-        if conf.check(r) then
-            return true
-        end
-        conf.clean(r)
+        return conf.check(r)
     end
 
     function hooks.header(conf, r)

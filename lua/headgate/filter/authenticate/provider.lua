@@ -35,6 +35,7 @@ local function prepare(endpoint, r, asked)
     -- A kept connection may have been closed, and a code or a refresh token is good only once.
     request.body, request.keepalive = asked.body, nil
     request.timeout = asked.timeout or request.timeout
+    r:permit(request, "own_request")
     return upstream, request
 end
 

@@ -4,6 +4,7 @@
 local buffer = require "string.buffer"
 local crypt = require "headgate.filter.basicauth.crypt"
 local memory = require "headgate.pdk.memory"
+local withheld = require("headgate.pdk.credentials").withheld
 
 local find, lower, match, sub = string.find, string.lower, string.match, string.sub
 
@@ -91,7 +92,13 @@ function _M.new(o)
     end
 
     return function(rule, users, r)
-        r.append(sent:reset(), "http_authorization", MAX_CREDENTIALS)
+        local header = withheld(r, "authorization")
+        sent:reset()
+        if not header then
+            r.append(sent, "http_authorization", MAX_CREDENTIALS)
+        elseif #header <= MAX_CREDENTIALS then
+            sent:put(header)
+        end
         local key = sign(sent)
         -- Another Secret, or another version of this one, has another table of users.
         local known = admitted:get(key, r.stamp)

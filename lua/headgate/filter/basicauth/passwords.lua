@@ -28,25 +28,31 @@ local function new_checker(pdk)
         }),
     }
     local check_basic, check_digest = basic.new(o), digest.new(o)
-    return function(rule, r)
-        local users = lists:get(rule.users, r.stamp)
+    local function users_of(rule, r)
+        return (lists:get(rule.users, r.stamp))
+    end
+    local function check(rule, r)
+        local users = users_of(rule, r)
         if not users then
             return 503
         end
         return (rule.digest and check_digest or check_basic)(rule, users, r)
     end
+    return check, users_of
 end
 
 -- A worker has one queue for slow hashes, whoever asks.
-local owner, checker
+local owner, checker, user_finder
 
 --- @treturn function function(rule, r) gives a status; with 401 a challenge; and with 200 of basic
 --   authentication the user as its third result
+-- @treturn function function(rule, r) gives the stored hashes by user, or nil if they are missing
 function _M.checker(pdk)
     if owner ~= pdk then
-        owner, checker = pdk, new_checker(pdk)
+        owner = pdk
+        checker, user_finder = new_checker(pdk)
     end
-    return checker
+    return checker, user_finder
 end
 
 return _M

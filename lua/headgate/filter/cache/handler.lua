@@ -25,6 +25,17 @@ local function name_of(namespace, hash)
     return ffi.string(packed, ffi.sizeof(packed)) .. namespace
 end
 
+--- The headers of a request with its withheld credentials, by which a check may tell users apart.
+local function sent_headers(r)
+    local all = headers.all(r)
+    if r.withheld then
+        for name, value in pairs(r.withheld) do
+            all[name] = value
+        end
+    end
+    return all
+end
+
 --- Make a function that adds up the counts of counters for a second, so that hits need not take the
 -- lock of the metrics.
 local function new_batch()
@@ -73,7 +84,7 @@ function _M.new(pdk)
 
     function hooks.arrived(conf, r)
         r.cache = { -- with all fields of a hit, so that it never grows
-            conf = conf, before = conf.compares and headers.all(r), replaced = false,
+            conf = conf, before = conf.compares and sent_headers(r), replaced = false,
             url = false, variant = false, only = false, id = false, withheld = false,
         }
     end

@@ -59,8 +59,7 @@ function _M.new(pdk)
     end
 
     function hooks.error(conf, r)
-        if not conf.upstream or not conf.intercepts[r.status]
-            or conf.guarded and not r.forwarded then
+        if not conf.upstream or not conf.intercepts[r.status] then
             return false
         end
         -- Or nginx would store it first, even one that was refused for its size.
@@ -69,7 +68,10 @@ function _M.new(pdk)
         end
         describe(r, r.status)
         local args = get("args") or ""
-        return r:divert(conf.upstream, args == "" and "/" or "/?" .. args)
+        return r:divert({
+            id = conf.upstream, target = args == "" and "/" or "/?" .. args,
+            protected = conf.guarded, of_administrator = not conf.standby,
+        })
     end
 
     return hooks

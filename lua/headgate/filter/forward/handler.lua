@@ -1,10 +1,9 @@
---- Tells the backend who the client is (forward.Filter). The backend trusts these headers, so what
--- the client has sent under their names is removed first: also on exempt paths, where the claim is
--- absent, and before an error page is asked for.
+--- Tells the backend who the client is (forward.Filter). The backend trusts these headers, so they
+-- are declared as identity headers: what a client sends under their names is removed at the entry.
 local claims = require "headgate.pdk.claims"
+local credentials = require "headgate.pdk.credentials"
 local encode = require("headgate.pdk.text").encode
 local ffi = require "ffi"
-local headers = require "headgate.pdk.headers"
 local CONTROLS = require("headgate.pdk.http").head.CONTROLS
 
 local C, byte, gsub, ipairs = ffi.C, string.byte, string.gsub, ipairs
@@ -39,11 +38,8 @@ local function nothing() end
 
 --- Chain the work for one header behind that for others. LuaJIT compiles short loops badly.
 local function add(conf, entry, name, read)
-    local req, clear, set = ngx.req, conf.clear, conf.set
-    function conf.clear()
-        clear()
-        req.clear_header(name)
-    end
+    local req = ngx.req
+    local set = conf.set
     function conf.set(r)
         set(r)
         local value = not r:exempt(entry) and read(r:claims_of(entry))
@@ -53,25 +49,16 @@ local function add(conf, entry, name, read)
     end
 end
 
-function _M.new(pdk)
+function _M.new()
     local hooks = {}
 
     function hooks.build(conf, route)
-        local names = {}
-        conf.clear, conf.set = nothing, nothing
+        conf.set = nothing
         for _, entry in ipairs(conf.list) do
             for _, header in ipairs(entry.headers) do
                 add(conf, entry, header[1], claims.reader(header[2], route))
-                names[#names + 1] = header[1]:lower()
+                credentials.declare_identity(route, header[1]:lower(), "policy")
             end
-        end
-        conf.reserved = pdk.odd_headers and headers.reserved(names)
-    end
-
-    function hooks.first(conf)
-        conf.clear()
-        if conf.reserved then
-            headers.clear_lookalikes(ngx.req, conf.reserved)
         end
     end
 

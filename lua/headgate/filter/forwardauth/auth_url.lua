@@ -135,6 +135,7 @@ function _M.new(pdk)
             return nil, request
         end
         request.head = question.head(rule.sent, request, r)
+        r:permit(request, "check")
         local answer, err = pdk.call(upstream, request)
         local status = answer and answer.status or 0
         if status >= (rule.relays and 500 or 300) and status ~= 401 and status ~= 403 then

@@ -8,6 +8,7 @@
 --   result(check, answer)    raises an error, or gives response (edits of headers), and either
 --                             admitted, request (edits) and query, or status and body
 local read_body = require("headgate.pdk.body").whole
+local credentials = require "headgate.pdk.credentials"
 local over_grpc = require "headgate.filter.forwardauth.ext_authz_grpc"
 local headers = require "headgate.pdk.headers"
 local over_http = require "headgate.filter.forwardauth.ext_authz_http"
@@ -128,6 +129,7 @@ function _M.new(pdk)
         asked.headers["cdn-loop"] = upstream.outside and get("hg_loop") or nil
         local request = http.request(check.to, asked.method, asked.target, asked.headers)
         request.body, request.repeatable = asked.body, true
+        r:permit(request, "check")
         local answer = must(pdk.call(upstream, request))
         if request.through and answer.status == 502 then -- nginx repeats no POST by itself
             answer = must(pdk.call(upstream, request))
@@ -147,7 +149,7 @@ function _M.new(pdk)
             headers.clear_lookalikes(ngx.req, headers.reserved(dashed))
         end
         for _, edit in ipairs(result.request) do
-            if allowed(edit) then
+            if allowed(edit) and not credentials.holds_identity(r, edit[2]:lower()) then
                 headers.change(r, edit[1], edit[2], edit[3])
             end
         end

@@ -2,13 +2,16 @@
 -- combines its result with that of the filter basicauth as nginx's "satisfy" does. Only an explicit
 -- 200 admits a request.
 local auth_url = require "headgate.filter.forwardauth.auth_url"
-local headers = require "headgate.pdk.headers"
+local credentials = require "headgate.pdk.credentials"
 
 local _M = {
     part = "external", ignored = { "timeoutMs", "keepalive", "cache", "signIn", "alwaysCookie" },
 }
 
 local NONE = {}
+local CHECK_ID = "auth-url"
+-- A server may replace these, but what the client sends in them is not a forged identity.
+local CLIENT_HEADERS = { authorization = true, cookie = true }
 
 --- The same server is another check if it is asked about another object.
 function _M.checks(rule, route, describe)
@@ -44,7 +47,7 @@ local function authenticate(conf, r, server)
     if conf.password and status ~= (conf.any and 401 or 200) then
         return status, { r.password_challenge }
     end
-    local result = server.check(conf.external, r)
+    local result = credentials.with_disclosed(r, CHECK_ID, server.check, conf.external)
     r.auth = result
     if status == 401 and (result.status == 401 or result.status == 403) then
         return 401, { r.password_challenge, unpack(result.challenges or NONE) }
@@ -56,26 +59,30 @@ function _M.new(pdk)
     local ngx, server = ngx, auth_url.new(pdk)
     local hooks = {}
 
-    function hooks.build(conf)
+    function hooks.build(conf, route, owner)
         conf.judges_clients = conf.any
         auth_url.build(conf.external)
-        conf.reserved = pdk.odd_headers and headers.reserved(conf.external.dashed)
+        for _, name in ipairs(conf.external.dashed) do
+            if not CLIENT_HEADERS[name] then
+                credentials.declare_identity(route, name, "server")
+                -- The server still gets the client's value, which may be a token that it replaces.
+                credentials.declare_credential(route, name, { id = CHECK_ID, owner = owner })
+            end
+        end
     end
 
-    --- The backend trusts the copied headers, so the client's are removed in any case.
+    --- Give the backend the headers of the server's response, in place of any others.
     local function admit(conf, r)
         if conf.password then
             ngx.req.clear_header("Authorization")
         end
-        for _, name in ipairs(conf.external.dashed) do
-            ngx.req.clear_header(name)
-        end
-        if conf.reserved then
-            headers.clear_lookalikes(ngx.req, conf.reserved)
-        end
-        for i, value in ipairs(r.auth and r.auth.copied or NONE) do
-            if value ~= "" then
-                ngx.req.set_header(conf.external.copied[i], value)
+        local values = r.auth and r.auth.copied or NONE
+        for i, name in ipairs(conf.external.dashed) do
+            if not credentials.holds_identity(r, name) then
+                ngx.req.clear_header(name)
+                if (values[i] or "") ~= "" then
+                    ngx.req.set_header(conf.external.copied[i], values[i])
+                end
             end
         end
     end

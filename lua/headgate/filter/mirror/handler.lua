@@ -130,6 +130,7 @@ function _M.new(pdk)
         return head.finish()
     end
 
+    --- @return the call, and its target as a string or a string.buffer
     local function copy_for(conf, r)
         local method = ngx.req.get_method()
         if not conf.to then
@@ -137,12 +138,13 @@ function _M.new(pdk)
                 method = method, host = conf.host, head = head_of(conf, r, method), tls = conf.tls,
                 timeout = SECONDS, keepalive = KEEPALIVE, wanted = WANTED,
                 streamed = false, conf = false, upstream = false, -- so that the table need not grow
-            }
+            }, asked
         end
         headers.apply(r, conf.after)
         local all = headers.all(r)
         all["cdn-loop"] = get("hg_loop")
-        return http.request(conf.to, method, target.of(r, conf.path), all)
+        local path = target.of(r, conf.path)
+        return http.request(conf.to, method, path, all), path
     end
 
     --- @treturn boolean|nil true if the copy waits for a body that is streamed
@@ -150,7 +152,11 @@ function _M.new(pdk)
         if get("hg_loop") == "" then
             return finish(conf, {}, "it leads back to the gateway")
         end
-        local copy, length = copy_for(conf, r), conf.body and r.body_length() or 0
+        local copy, path = copy_for(conf, r)
+        if not r:permit(copy, "copy", { id = conf.upstream, target = path }) then
+            return finish(conf, copy, "their target needs a check that they were exempt from")
+        end
+        local length = conf.body and r.body_length() or 0
         -- The client of a stream may wait for an answer before it ends its body.
         copy.streamed = r:streams() and (length < 0 or length > READ_AHEAD)
         if length ~= 0 and not copy.streamed then

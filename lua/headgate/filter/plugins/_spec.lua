@@ -171,7 +171,7 @@ describe("plugins", function()
             _G.ngx.timer.at = function() return true end -- nothing is ever delivered
             local send = calls.new({}).send
             local function anything() return {} end
-            local r = { refresh = anything, get = anything, upstream = anything }
+            local r = { refresh = anything, get = anything, upstream = anything, permit = anything }
             local function accepted(policy)
                 local use = { endpoints = { url = { to = {}, host = "h", target = "/" } } }
                 local n = 0

@@ -83,6 +83,7 @@ function _M.new(pdk)
         local method = options.method or options.body and "POST" or "GET"
         local request = http.request(endpoint.to, method, target_of(endpoint, options), fields)
         request.body, request.timeout = options.body, options.timeout or SECONDS
+        r:permit(request, "own_request")
         return upstream, request
     end
 

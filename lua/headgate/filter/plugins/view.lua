@@ -4,6 +4,7 @@
 local budget = require "headgate.filter.plugins.budget"
 local calls = require "headgate.filter.plugins.calls"
 local cookies = require "headgate.pdk.cookies"
+local credentials = require "headgate.pdk.credentials"
 local headers = require "headgate.pdk.headers"
 local whole_body = require("headgate.pdk.body").whole
 
@@ -115,7 +116,9 @@ local function add_readers(method)
         local key = key_of(name)
         local value, count = s.r:header(key)
         if not value then
-            return nil
+            local disclosed = s.hook == "access" and s.r.withheld
+                and credentials.may_disclose(s.r, key)
+            return disclosed and headers.joined(key, s.r.withheld[key]) or nil
         end
         decides_by(s, key)
         if count > 1 then
@@ -185,6 +188,7 @@ local function add_changes(method, pdk)
             and not (path .. "/"):find("/%.%.?[/;]"),
             "the path must begin with /, and have neither control characters nor dot segments")
         s.r:set_path(path)
+        s.r.path_set_by_plugin = true -- the checks of the new path do not apply
     end)
 
     method("set_query", "access", function(s, query)

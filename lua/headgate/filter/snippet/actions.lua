@@ -81,6 +81,9 @@ local function disputed(r, scope, claimed_holds)
     if does == "reroutes" and claimed.doubted then
         r:note("a rule depends on a header that only trusted proxies may send")
         return r:answer(FORBIDDEN)
+    elseif does == "reroutes" and claimed.secret then
+        r:note("a rewrite depends on a credential that a policy withholds")
+        return r:answer(FORBIDDEN)
     elseif does then
         return (claimed_holds or claimed.doubted) and enter(r, scope) or nil
     elseif not claimed_holds then

@@ -1,6 +1,10 @@
---- Keeps the values of the headers that forwarding.lua has removed. Bans see them; backends,
--- authentication servers and responses do not. So a request with such a header has a second set of
--- variables, r.snippet.claimed, with the values that the client sent.
+--- Lets bans see the headers that were removed from a request: forged ones, and credentials.
+-- Backends, authentication servers and responses must not see them. So a request with such a header
+-- has a second set of variables, r.snippet.claimed, with the values that the client sent:
+--
+--   doubted  a value is forged, so it may get the request refused, but never admitted
+--   secret   a value is a credential, so no rewrite may reveal anything about it
+local credentials = require "headgate.pdk.credentials"
 local header_variable = require("headgate.pdk.text").header_variable
 
 local _M = {}
@@ -9,23 +13,34 @@ local NONE = {}
 
 --- Begin the second set of variables, if the program reads a header that was removed.
 -- @tparam table program of scopes.prepare
--- @tparam boolean doubted there are trusted proxies, so these headers must not admit this client
-function _M.begin(r, program, doubted)
-    local s, values = r.snippet, nil
-    for header, value in pairs(r.removed or NONE) do
+-- @tparam boolean has_trusted_proxies only those may send the headers that describe a client
+function _M.begin(r, program, has_trusted_proxies)
+    local claimed = { values = {} }
+
+    local function add(header, value, is_credential)
         local name = header_variable(header)
         -- That filter writes these headers itself.
         local replaced = r.route.steps.client_certificate and name:find("^http_ssl_client_")
-        if program.kept[name] and not replaced then
-            values = values or {}
-            values[name] = value
+        if not program.kept[name] or replaced then
+            return
         end
+        claimed.values[name] = value
+        claimed.secret = claimed.secret or is_credential
+        claimed.doubted = claimed.doubted or credentials.identity_setter(r.route, header) ~= nil
+            or has_trusted_proxies and not is_credential
     end
-    if values then
-        for name, value in pairs(s.values) do
-            values[name] = values[name] or value
+
+    for header, value in pairs(r.removed or NONE) do
+        add(header, value, false)
+    end
+    for header in pairs(r.withheld or NONE) do
+        add(header, credentials.withheld(r, header), true)
+    end
+    if next(claimed.values) then
+        for name, value in pairs(r.snippet.values) do
+            claimed.values[name] = claimed.values[name] or value
         end
-        s.claimed = { values = values, doubted = doubted }
+        r.snippet.claimed = claimed
     end
 end
 

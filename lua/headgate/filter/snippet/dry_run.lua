@@ -90,7 +90,9 @@ end
 function _M.refuses(route, conf, r, doubted)
     local served, path = r.served, r.path
     isolate(r)
-    r.carried, r.removed = served.carried, served.removed
+    r.carried = served.carried
+    r.removed = served.removed
+    r.withheld = served.withheld
     r.client_certificate = (served.route.steps or NONE).client_certificate
         and (r.get("ssl_client_verify") or "NONE") ~= "NONE"
     r.snippet = {

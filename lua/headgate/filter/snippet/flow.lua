@@ -147,8 +147,10 @@ local function fetch_page(r)
     end
     local args = r.get("args") or ""
     s.diverted = not route.unavailable and not route.pool and not route.rewrite
-        and route.backend and pcall(ngx.req.discard_body) and r:divert(route.backend,
-            encode(r.path, "[^%w/._~-]") .. (args == "" and "" or "?" .. args))
+        and route.backend and pcall(ngx.req.discard_body) and r:divert({
+            id = route.backend,
+            target = encode(r.path, "[^%w/._~-]") .. (args == "" and "" or "?" .. args),
+        })
     return s.diverted
 end
 

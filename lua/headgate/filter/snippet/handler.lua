@@ -11,6 +11,7 @@
 local access = require "headgate.filter.snippet.access"
 local actions = require "headgate.filter.snippet.actions"
 local claims = require "headgate.filter.snippet.claims"
+local credentials = require "headgate.pdk.credentials"
 local flow = require "headgate.filter.snippet.flow"
 local headers = require "headgate.filter.snippet.headers"
 local dry_run = require "headgate.filter.snippet.dry_run"
@@ -46,10 +47,33 @@ local function build(conf, route)
     for status in ((route.steps.error_pages or NONE).statuses or ""):gmatch("%d+") do
         intercepts[tonumber(status)] = true
     end
-    -- The filter forwardauth replaces these; a rule must not bring back what the client sent.
+    -- The server of auth-url may replace Authorization, and rules must then read its value.
     conf.replaced = {}
     for i, name in ipairs(((route.steps.auth or NONE).external or NONE).copied or NONE) do
         conf.replaced[i] = text.header_variable(name)
+    end
+end
+
+--- The variables that keep the value that they had before the checks. Identity headers are not
+-- among them, so $http_x_user is the verified user as soon as there is one.
+local function saved_variables(conf, route)
+    if not conf.saved then
+        conf.saved = {}
+        for name, read in pairs(conf.program.kept) do
+            local header = (name:match("^http_(.*)") or ""):gsub("_", "-")
+            conf.saved[name] = not credentials.identity_setter(route, header) and read or nil
+        end
+    end
+    return conf.saved
+end
+
+--- The target that proxy_pass sends to the backend, or nil.
+local function target_of(_, r)
+    local scope = r.snippet and r.snippet.scope or NONE
+    local pool = r.route.pool
+    local target = scope.target and scope.target(r) or ""
+    if target:sub(1, 1) == "/" and (not pool or pool:find("https", 1, true)) then
+        return text.encode(target, actions.UNSAFE)
     end
 end
 
@@ -58,7 +82,7 @@ function _M.checks() end
 
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get
-    local hooks = { build = build, access = access.check }
+    local hooks = { build = build, access = access.check, target = target_of }
     hooks.limit, hooks.log = access.limits(pdk)
 
     function hooks.first(conf, r)
@@ -66,10 +90,10 @@ function _M.new(pdk)
         for _, line in ipairs(r.explaining and conf.summary or NONE) do
             r:note(line)
         end
-        for name, read in pairs(conf.program.kept) do
+        for name, read in pairs(saved_variables(conf, r.route)) do
             s.values[name] = s.values[name] or read(r) or ""
         end
-        if r.removed and not s.claimed then
+        if (r.removed or r.withheld) and not s.claimed then
             claims.begin(r, conf.program, pdk.trusts_headers)
         end
         if conf.restricts then
@@ -77,10 +101,11 @@ function _M.new(pdk)
         end
         s.authorization = conf.pages and get("http_authorization") or nil
         r.intercepts, r.is_page = conf.program.intercepts, s.page
-        if flow.route(conf, r) then
-            return true
-        end
-        headers.each(r, s.scope, "input", headers.input)
+        return flow.route(conf, r)
+    end
+
+    function hooks.prepare(_, r)
+        headers.each(r, r.snippet.scope, "input", headers.input)
     end
 
     function hooks.refuses(conf, r)
@@ -95,14 +120,13 @@ function _M.new(pdk)
     end
 
     function hooks.send(conf, r)
-        local s, pool = state_of(conf, r), r.route.pool
+        local s = state_of(conf, r)
         for _, name in ipairs(conf.replaced) do
             s.values[name] = nil
         end
         headers.each(r, s.scope, "send", headers.send)
-        local target = s.scope.target and s.scope.target(r) or ""
-        if target:sub(1, 1) == "/" and (not pool or pool:find("https", 1, true)) then
-            target = text.encode(target, actions.UNSAFE)
+        local target = target_of(conf, r)
+        if target then
             ngx.var.hg_pool = get("hg_pool"):match("^[^/]*") .. target
             if r.explaining then
                 ngx.var.headgate_target = target

@@ -1,4 +1,5 @@
 --- Applies model.HeaderRule to requests and responses.
+local identity_setter = require("headgate.pdk.credentials").identity_setter
 local set_header = require("headgate.pdk.headers").set
 local text = require "headgate.pdk.text"
 
@@ -55,12 +56,14 @@ local function applies(r, rule)
         and (not rule.types or rule.types[_M.media_type(get("content_type"))])
 end
 
---- Change a header as if the client had sent it so.
+--- Change a header as if the client had sent it so. A client cannot set the headers of forward.
 function _M.input(r, rule)
     local req, value = ngx.req, value_of(r, rule)
     for _, name in ipairs(applies(r, rule) and names(rule, req.get_headers) or NONE) do
-        set_header(r, name, value)
-        r.snippet.values[header_variable(name)] = value or ""
+        if identity_setter(r.route, lower(name)) ~= "policy" then
+            set_header(r, name, value)
+            r.snippet.values[header_variable(name)] = value or ""
+        end
     end
 end
 

@@ -62,7 +62,7 @@ for_pdk.builtin = {
 local own_filters = filters.new({
     place = handed.place, state = view, report = own_report, exit = ngx.exit,
     kinds = filters.load(pdk.new(for_pdk)), metatable = filter_request.metatable(for_pdk),
-    unknown = own_cache and own_cache.header,
+    unknown = own_cache and own_cache.header, odd_headers = config.odd_headers,
 })
 
 return {

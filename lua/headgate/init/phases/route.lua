@@ -5,6 +5,7 @@ local base = require "resty.core.base"
 
 local acme = require "headgate.listener.acme"
 local ambiguity = require "headgate.route.protection.ambiguity"
+local backend = require "headgate.route.backend"
 local balancing = require "headgate.init.parts.balancing"
 local config = require "headgate.init.config"
 local connection = require "headgate.ffi.connection"
@@ -13,12 +14,15 @@ local explain = require "headgate.route.explain"
 local filtering = require "headgate.init.parts.filtering"
 local forwarding = require "headgate.http.forwarding"
 local global_rules = require "headgate.route.global_rules"
+local guarded = require "headgate.route.guarded"
 local h2c = require "headgate.listener.h2c"
 local handover = require "headgate.route.handover"
 local last_request = require "headgate.listener.last_request"
 local passthrough = require "headgate.listener.passthrough"
 local request = require "headgate.route.request"
 local request_head = require "headgate.http.request_head"
+local responses = require "headgate.route.responses"
+local rewrite_target = require "headgate.route.rewrite_target"
 local routing = require "headgate.init.parts.routing"
 local telemetry = require "headgate.init.parts.telemetry"
 
@@ -50,7 +54,7 @@ local own_filters = filtering.filters
 
 local _M = {}
 
-local distrust = forwarding.new({
+local remove_forged = forwarding.new({
     names = config.forwarding, get = get, clear = ngx.req.clear_header, list = headers.list,
     trusts = config.trusts,
 })
@@ -65,21 +69,34 @@ _M.set_headers = global_rules.header_filter(for_rules)
 
 --- Make a request phase: that of clients, or that of explain, which brings some parts of its own.
 local function new_route(o)
-    local route = request.new({
-        ngx = ngx, state = view, settings = settings, report = own_report,
-        profiles = config.profiles, random = math.random, re_find = find_or_refuse,
-        router = o.router, upstreams = o.upstreams, clients = o.clients, peers = o.peers,
-        metrics = o.metrics, get = get, handover = o.handover, identify = own_ids.set,
-        misdirected = config.passthrough and passthrough.misdirected,
-        logged = config.access_log, hsts = config.hsts, distrust = distrust,
-        body = variables.body, bodies = o.bodies, streaming = config.streaming,
-        own_headers = config.own_headers, sent = o.sent, filters = own_filters, note = o.note,
-        trace = o.trace, hang_up = o.hang_up, set = variables.set, head = o.head,
-        plain_steps = o.plain_steps,
-        path = variables.path, loose = config.loose_paths, ambiguous = o.ambiguous,
-        ambiguity = ambiguity.new({
-            router = o.unwatched or o.router, filters = own_filters, loose = config.loose_paths,
+    local context = {
+        ngx = ngx, variables = variables, config = config, state = view,
+        router = o.router, handover = o.handover, metrics = o.metrics, explain = o.explain,
+        responses = responses.new({
+            ngx = ngx, get = get, settings = settings, re_find = find_or_refuse,
         }),
+        headers = {
+            remove_forged = remove_forged, find = headers.find, set_request_id = own_ids.set,
+            write = o.head or function() end,
+        },
+    }
+    local own_ambiguity = ambiguity.new({
+        router = o.unwatched or o.router, filters = own_filters, loose = config.loose_paths,
+    })
+    local own_backend = backend.new(context, {
+        upstreams = o.upstreams, random = math.random, peers = o.peers, bodies = o.bodies,
+        rewrite_target = rewrite_target.new({
+            ngx = ngx, get = get, re_find = find_or_refuse, sent = o.sent,
+        }),
+    })
+    local own_guarded = guarded.new(context, {
+        filters = own_filters, backend = own_backend, ambiguity = own_ambiguity,
+        clients = o.clients, plain_steps = o.plain_steps,
+    })
+    local route = request.new(context, {
+        backend = own_backend, guarded = own_guarded, ambiguity = own_ambiguity,
+        settings = settings, report = own_report, hang_up = o.hang_up, trace = o.trace,
+        misdirected = config.passthrough and passthrough.misdirected,
     })
     return regex_runs.timed(global_rules.around(route, for_rules, o.refused))
 end
@@ -111,10 +128,10 @@ _M.explain = explain.phase({
     var = ngx.var,
     route = new_route({
         router = watched.router, upstreams = watched.upstreams, clients = watched.clients,
-        unwatched = whole_router, ambiguous = watched.ambiguous,
+        unwatched = whole_router, explain = watched,
         -- Explained requests have no log phase, which would clear what was handed over.
         handover = handover.new({ get_request = base.get_request }),
-        sent = function(target) ngx.var.headgate_target = target end, note = watched.note,
+        sent = function(target) ngx.var.headgate_target = target end,
         refused = watched.refused, hang_up = function() return ngx.exit(ngx.HTTP_FORBIDDEN) end,
     }),
 })

@@ -8,6 +8,7 @@ local own_paths = require "headgate.route.own_paths"
 local regexes = require "headgate.route.regexes"
 local sessions = require "headgate.upstream.affinity.sessions"
 local split = require "headgate.route.split"
+local stored_checks = require "headgate.route.stored_checks"
 
 local match, move, sort = string.match, table.move, table.sort
 local ipairs, pairs = ipairs, pairs
@@ -81,6 +82,7 @@ end
 local function build_page(o, host, decoded)
     local routes, page = {}, {}
     for i, pushed in ipairs(decoded.routes) do
+        stored_checks.resolve(o, pushed)
         local route = o.route(host.name, pushed)
         routes[i] = o.whole and route or inlined(route)
     end
@@ -212,6 +214,10 @@ end
 function _M.builder(o)
     return own_paths.adding(function(decoded, id, previous)
         if not decoded.rules and not decoded.pages then
+            for _, pushed in ipairs(decoded.routes or NONE) do
+                stored_checks.resolve(o, pushed)
+            end
+            stored_checks.resolve(o, decoded.rest)
             return o.other(decoded, id, previous)
         end
         local name, listener = match(id, "^([^/]*)/(.*)$")

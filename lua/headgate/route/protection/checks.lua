@@ -18,6 +18,8 @@ local BANS = "bans"
 local function text(value, ignored)
     if type(value) ~= "table" then
         return format("%q", tostring(value))
+    elseif value.stored then
+        return value.stored -- a hash of the content: see route/stored_checks.lua
     end
     local parts = {}
     for key, inner in pairs(value) do
@@ -29,7 +31,9 @@ end
 
 --- Make function(conf, route), which gives the texts of the checks of one filter of order.lua.
 local function checks_of(filter)
-    local ignored, own, part = {}, filter.handler.checks, filter.handler.part
+    local ignored = { owner = true } -- a policy is the same check, whoever has attached it
+    local own = filter.handler.checks
+    local part = filter.handler.part
     for _, field in ipairs(filter.ignored or NONE) do
         ignored[field] = true
     end

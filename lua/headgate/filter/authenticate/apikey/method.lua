@@ -1,6 +1,7 @@
 --- Admits the consumers of a Secret by their API keys (apikey.Conf).
 local clone = require "table.clone"
 local consumers = require "headgate.filter.authenticate.apikey.consumers"
+local credentials = require "headgate.pdk.credentials"
 local crypto = require "headgate.pdk.crypto"
 
 local _M = { title = "an API key" }
@@ -9,24 +10,27 @@ local MAX_KNOWN = 4096
 local NO_KEY, BEARER, SPACE = "", "bearer ", string.byte(" ")
 
 -- The Secrets of a route share the digest of the request that was last seen.
-local last_request, last_header, last_digest
+local last_request, last_header, last_value, last_digest
 
 --- @treturn string|false NO_KEY if none was sent; false if the header was sent twice
 local function digest_of(conf, r)
-    if r ~= last_request or conf.key ~= last_header then
-        local key, count = r:header(conf.key)
+    local value, count = credentials.read(r, conf.key)
+    if r ~= last_request or conf.key ~= last_header or value ~= last_value then
+        local key = value
         if key and conf.bearer then
             key = key:sub(1, #BEARER):lower() == BEARER and key:sub(#BEARER + 1)
             key = key and key:byte() == SPACE and key:match("^ +(.*)") or key
         end
         last_digest = count <= 1 and (key and key ~= "" and crypto.digest("sha256", key) or NO_KEY)
-        last_request, last_header = r, conf.key
+        last_request = r
+        last_header = conf.key
+        last_value = value
     end
     return last_digest
 end
 
 function _M.new(pdk)
-    local ngx, pages = ngx, pdk.setting(consumers.build)
+    local pages = pdk.setting(consumers.build)
     local hooks = { early = function() return true end, remembers = true }
     -- Claims by settings and digest, until the next push.
     local known, count, stamp = {}, 0, nil
@@ -46,17 +50,7 @@ function _M.new(pdk)
         return claims
     end
 
-    function hooks.build(conf)
-        conf.template = { sub = "", iss = conf.issuer }
-        for _, pair in ipairs(conf.claims or {}) do
-            conf.template[pair[1]] = pair[2]
-        end
-        conf.key = conf.from:lower()
-        conf.bearer = conf.key == "authorization"
-        conf.challenge = conf.bearer and "Bearer" or 'APIKey header="' .. conf.from .. '"'
-    end
-
-    function hooks.identify(conf, r)
+    local function find_consumer(conf, r)
         local digest = digest_of(conf, r)
         if digest == NO_KEY then
             return nil
@@ -70,16 +64,34 @@ function _M.new(pdk)
         return look_up(conf, digest, r)
     end
 
-    function hooks.refuse(conf, _, status)
-        return status or 401, status ~= 503 and conf.challenge or nil
+    function hooks.build(conf, route, entry, owner)
+        conf.template = { sub = "", iss = conf.issuer }
+        for _, pair in ipairs(conf.claims or {}) do
+            conf.template[pair[1]] = pair[2]
+        end
+        conf.key = conf.from:lower()
+        conf.bearer = conf.key == "authorization"
+        conf.challenge = conf.bearer and "Bearer" or 'APIKey header="' .. conf.from .. '"'
+        credentials.declare_credential(route, conf.key, {
+            id = entry.policy, owner = owner,
+            -- Authorization may be meant for the backend, unless it holds one of these keys.
+            recognizes = conf.bearer and function(r)
+                local claims, status = find_consumer(conf, r)
+                return claims or status == 503
+            end,
+        })
     end
 
-    --- Neither the backend nor the access log gets a key. Authorization may be meant for the
-    -- backend, unless it was the key.
-    function hooks.clean(conf, _, admitted)
-        if admitted or not conf.bearer then
-            ngx.req.clear_header(conf.key)
+    function hooks.identify(conf, r)
+        local claims, status = find_consumer(conf, r)
+        if claims then
+            credentials.withhold(r, conf.key) -- a snippet may have set the header after the entry
         end
+        return claims, status
+    end
+
+    function hooks.refuse(conf, _, status)
+        return status or 401, status ~= 503 and conf.challenge or nil
     end
 
     return hooks

@@ -1,18 +1,39 @@
 --- Admits the users of a Secret by their passwords (basic.Conf).
+local credentials = require "headgate.pdk.credentials"
 local passwords = require "headgate.filter.basicauth.passwords"
 
 local _M = { title = "a password" }
 
 function _M.new(pdk)
-    local ngx, check = ngx, passwords.checker(pdk)
-    local hooks = { build = passwords.build, early = function() return true end }
+    local check, users_of = passwords.checker(pdk)
+    local hooks = { early = function() return true end }
+
+    function hooks.build(conf, route, entry, owner)
+        passwords.build(conf)
+        local is_own_route = entry.policy:match("^[^/]*") == route.made_by[2]
+
+        -- Authorization may be meant for the backend: if it names a user that the policy does not
+        -- know, or if the policy's own namespace has exempted the path.
+        local function recognizes(r)
+            local user = r.get("remote_user")
+            if not user or is_own_route and r:exempt(entry) then
+                return false
+            end
+            local users = users_of(conf, r)
+            return not users or users[user] ~= nil
+        end
+        credentials.declare_credential(route, "authorization",
+            { id = entry.policy, owner = owner, recognizes = recognizes })
+    end
 
     function hooks.identify(conf, r)
-        if (r.get("http_authorization") or ""):sub(1, #"basic "):lower() ~= "basic " then
+        local header = credentials.read(r, "authorization") or ""
+        if header:sub(1, #"basic "):lower() ~= "basic " then
             return nil
         end
         local status, _, user = check(conf, r)
         if status == 200 then
+            credentials.withhold(r, "authorization") -- a snippet may have set it after the entry
             return { sub = user, iss = conf.issuer }
         end
         return nil, status
@@ -21,12 +42,6 @@ function _M.new(pdk)
     function hooks.refuse(conf, _, status)
         status = status or 401
         return status, status == 401 and "Basic realm=" .. conf.quoted_realm or nil
-    end
-
-    function hooks.clean(_, _, admitted)
-        if admitted then
-            ngx.req.clear_header("Authorization")
-        end
     end
 
     return hooks

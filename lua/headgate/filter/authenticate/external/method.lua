@@ -1,6 +1,7 @@
 --- Lets a server decide, as auth-url does, and makes claims of the headers of its answer
 -- (external.Conf).
 local auth_url = require "headgate.filter.forwardauth.auth_url"
+local credentials = require "headgate.pdk.credentials"
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
 local relayed = require("headgate.filter.forwardauth.ext_authz").relayed
 
@@ -34,7 +35,8 @@ function _M.new(pdk)
     local ngx, server = ngx, auth_url.new(pdk)
     local hooks = {}
 
-    function hooks.build(conf)
+    function hooks.build(conf, _, entry)
+        conf.policy = entry.policy
         auth_url.build(conf.server, conf.verified)
         for _, name in ipairs(conf.claims) do
             conf.asks_verified = conf.asks_verified or name == "email_verified"
@@ -45,7 +47,7 @@ function _M.new(pdk)
         r:pin_host()
         -- Such a server expects a resolved path, and may exempt all that begins with /public/.
         local result = conf.server.relays and has_dot_segments(r.get("request_uri"), r.get("uri"))
-            and AMBIGUOUS or server.check(conf.server, r)
+            and AMBIGUOUS or credentials.with_disclosed(r, conf.policy, server.check, conf.server)
         r.external = r.external or {}
         r.external[conf] = result
         if result.status == 200 then

@@ -4,6 +4,8 @@
 --   signatures  the candidates, as bytes
 --   prefix      what is signed before the body
 --   time        when it was signed, in seconds since 1970; nil if the style has no time
+local credentials = require "headgate.pdk.credentials"
+
 local _M = {}
 
 -- A sender that rotates its secret signs with each.
@@ -14,7 +16,7 @@ local function from_hex(digits)
 end
 
 local function only(r, name)
-    local value, count = r:header(name)
+    local value, count = credentials.read(r, name)
     return value and count == 1 and value
 end
 

@@ -1,4 +1,5 @@
 --- Admits requests with a signed JSON Web Token (jwt.Conf), and answers others as RFC 6750 says.
+local credentials = require "headgate.pdk.credentials"
 local crypto = require "headgate.pdk.crypto"
 local in_place = require("headgate.pdk.text").in_place
 local memory = require "headgate.pdk.memory"
@@ -89,6 +90,9 @@ function _M.new(pdk)
 
     function hooks.identify(conf, r)
         local text, count = sent(conf, r)
+        if not text and conf.header then -- another check may use the same header
+            text, count = credentials.withheld(r, conf.header)
+        end
         if count > 1 then
             return nil, SENT_TWICE
         elseif not text or #text == 0 then

@@ -2,7 +2,6 @@
 require "spec.support.openssl"
 local cjson = require "cjson.safe"
 local clients = require "headgate.filter.authenticate.oidc.client"
-local cookies = require "headgate.filter.authenticate.oidc.cookies"
 local fixture = require "spec.support.fixture"
 local parser = require "headgate.pdk.cookies"
 local refreshes = require "headgate.filter.authenticate.oidc.refresh"
@@ -51,7 +50,7 @@ describe("the cookies of a login", function()
             local values, others = reference(header)
             local got = parser.values(header, NAME)
             if #got ~= #values or table.concat(got, ";") ~= table.concat(values, ";")
-                or cookies.without_sessions(header) ~= others then
+                or parser.without_sessions(header) ~= others then
                 error(("seed %d: %q"):format(SEED, header))
             end
             found = found + #values

@@ -2,8 +2,8 @@
 -- docs/design/0033-login.md gives the reasons.
 local base64url = require "headgate.filter.authenticate.base64url"
 local clients = require "headgate.filter.authenticate.oidc.client"
-local cookies = require "headgate.filter.authenticate.oidc.cookies"
-local in_place = require("headgate.pdk.text").in_place
+local cookies = require "headgate.pdk.cookies"
+local credentials = require "headgate.pdk.credentials"
 local logins = require "headgate.filter.authenticate.oidc.login"
 local logouts = require "headgate.filter.authenticate.oidc.logout"
 local memory = require "headgate.pdk.memory"
@@ -23,7 +23,7 @@ local DUE_SECONDS = 1
 -- The beginning of a sealed text is random, and short enough to be a key.
 local KEY_LENGTH = 16
 
-local function build(pdk, conf, entry)
+local function prepare(pdk, conf, entry)
     conf.failures = pdk.store("rates", entry.policy)
     conf.logouts = pdk.store("logouts", entry.policy)
     conf.policy, conf.secret = entry.policy, assert(base64url.decode(conf.key))
@@ -31,6 +31,12 @@ local function build(pdk, conf, entry)
     conf.hint = { name = "headgate-logout-" .. conf.id, path = page.LOGOUT }
     conf.scope = conf.key .. conf.id .. conf.policy
     conf.marker = conf.id:sub(-6) .. "=" -- a shorter text is found sooner, and open() is exact
+end
+
+--- The key under which a worker remembers a Cookie header, or nil if it has no session of a login.
+local function memory_key(conf, header)
+    local _, last = header:find(conf.marker, 1, true)
+    return last and header:sub(last + 1, last + KEY_LENGTH)
 end
 
 local function always()
@@ -50,9 +56,6 @@ function _M.new(pdk)
     o.client = clients.new(o)
     local login, logout, refresh = logins.new(o), logouts.new(o), refreshes.new(o)
     local admitted = memory.new(pdk.now)
-    -- The request that was admitted last, and its other cookies. One more field would make the
-    -- table of each request grow.
-    local last_request, last_rest
 
     --- Open the session of a request, refresh it if it is due, and remember the header.
     local function open(conf, r, key)
@@ -68,7 +71,8 @@ function _M.new(pdk)
                 return current and current.claims -- each request with this cookie gets the new one
             end
         end
-        local header, now = r.get("http_cookie"), ngx.now()
+        local header = tostring(r.sent_cookies)
+        local now = ngx.now()
         local seconds = min(REMEMBER_SECONDS, session.began + conf.lifetime - now,
             refresh.due(session) > now and refresh.due(session) - now or DUE_SECONDS)
         admitted:set(key, r.stamp, {
@@ -79,35 +83,40 @@ function _M.new(pdk)
     end
 
     local function identify(conf, r)
-        local header = r.get("http_cookie", in_place)
-        if not header then
+        local header = r.sent_cookies
+        local key = header and memory_key(conf, header)
+        if not key then
             return nil
         end
-        local _, last = header:find(conf.marker, 1, true)
-        if not last then
-            return nil
-        end
-        local key = header:sub(last + 1, last + KEY_LENGTH)
         local known = admitted:get(key, r.stamp)
         if known and known.scope == conf.scope
             and header == known.header and known.host == r.get("host")
             and known.scheme == r:scheme() then
-            last_request, last_rest = r, known.rest
             return known.claims
         end
         return open(conf, r, key)
     end
 
-    --- Keep all session cookies from the backend.
-    local function clean(_, r)
-        if r == last_request then
-            ngx.req.set_header("Cookie", last_rest)
+    --- Move the session cookies from the request to r.sent_cookies. A header that this worker has
+    -- admitted before need not be parsed again.
+    local function withhold_sessions(conf, r)
+        local header = credentials.cookies_with_session(r.find_header)
+        if not header then
             return
         end
-        local header = r.get("http_cookie", in_place)
-        if header and header:find(cookies.SESSION, 1, true) then
+        local key = memory_key(conf, header)
+        local known = key and admitted:get(key, r.stamp)
+        if known and header == known.header then
+            ngx.req.set_header("Cookie", known.rest)
+        else
             ngx.req.set_header("Cookie", cookies.without_sessions(tostring(header)))
         end
+        r.sent_cookies = header
+    end
+
+    local function build(conf, route, entry)
+        prepare(pdk, conf, entry)
+        route.withhold_sessions = function(r) withhold_sessions(conf, r) end -- for route/entry.lua
     end
 
     local function sign_in(conf, r)
@@ -134,9 +143,8 @@ function _M.new(pdk)
 
     return {
         remembers = true,
-        build = function(conf, _, entry) build(pdk, conf, entry) end,
-        early = always, identify = identify, sign_in = sign_in, refuse = refuse,
-        clean = clean, serve = serve,
+        build = build, early = always, identify = identify, sign_in = sign_in, refuse = refuse,
+        serve = serve,
     }
 end
 

@@ -1,0 +1,37 @@
+package compose_test
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"testing"
+
+	"headgate/gateway/luastate"
+)
+
+func TestALargePolicyIsPushedOnce(t *testing.T) {
+	var claims, rules []string
+	for claim := range 16 {
+		var values []string
+		for value := range 256 {
+			values = append(values, fmt.Sprintf("value-%02d-%091d", claim, value))
+		}
+		claims = append(claims, fmt.Sprintf("c%d: [%s]", claim, strings.Join(values, ", ")))
+	}
+	for host := range 1000 {
+		rules = append(rules, fmt.Sprintf("{host: h%d.example, http: {paths: [{path: /, pathType: Prefix, backend: %s}]}}", host, appPort))
+	}
+	w := newPolicyWorld(t)
+	w.Spec("EdgePolicy a/large", "allow: [{claims: {"+strings.Join(claims, ", ")+"}}]")
+	w.named("Ingress a/many", "large", "ingressClassName: headgate, rules: ["+strings.Join(rules, ", ")+"]")
+
+	var size, copies, references int
+	for _, object := range luastate.NewEncoder().Encode(w.Build().Model).Objects() {
+		size += len(object.Body)
+		copies += bytes.Count(object.Body, fmt.Appendf(nil, "value-00-%091d", 0))
+		references += bytes.Count(object.Body, []byte(`"stored":"check-allow-`))
+	}
+	if copies != 1 || references != 1000 || size > 1<<20 {
+		t.Errorf("the state has %d copies, %d references and %d bytes; want 1, 1000 and at most 1 MiB", copies, references, size)
+	}
+}

@@ -1,0 +1,94 @@
+package filter
+
+import "reflect"
+
+// A check of a policy is a struct with a field List, whose entries embed Origin. Usually each route of the policy is pushed with a copy of
+// those entries. A large check is pushed once instead, and the routes get references to it, which lua/headgate/route/stored_checks.lua
+// resolves. Filters notice nothing of this, neither in Go nor in Lua.
+
+// maxCopiedBytes is the size up to which a check is copied into each route. Workers of release 0.3 close a route that has references, so
+// ordinary checks must stay below it.
+const maxCopiedBytes = 2048
+
+// StoredPrefix begins the names under which the large checks of a kind are pushed.
+func StoredPrefix(kind string) string { return "check-" + kind + "-" }
+
+// StoreIfLarge shares the resolved check of one policy if it is large. It returns the check for the routes of the policy.
+func StoreIfLarge(w World, check Filter) Filter {
+	if !IsPolicyCheck(check) {
+		return check
+	}
+	body := Encode(check)
+	if len(body) <= maxCopiedBytes {
+		return check
+	}
+	name := StoredPrefix(check.Kind()) + Hash(body)
+	w.Share(name, func() any { return check })
+	return withOrigins(check, func(o *Origin) { o.Stored = name })
+}
+
+// Inlined undoes StoreIfLarge, so that a route can be described on its own.
+func Inlined(f Filter) Filter {
+	return withOrigins(f, func(o *Origin) { o.Stored = "" })
+}
+
+// HasStored reports whether a filter is pushed with references.
+func HasStored(f any) bool {
+	list := entriesOf(reflect.ValueOf(f))
+	for i := 0; list.IsValid() && i < list.Len(); i++ {
+		if storedName(list.Index(i)) != "" {
+			return true
+		}
+	}
+	return false
+}
+
+// WithOwner returns a check whose entries say who has attached their policy.
+func WithOwner(check Filter, owner Owner) Filter {
+	return withOrigins(check, func(o *Origin) { o.Owner = owner })
+}
+
+// policyEntry is a pointer to a struct that embeds Origin.
+type policyEntry interface{ editOrigin() *Origin }
+
+func (o *Origin) editOrigin() *Origin { return o }
+
+// entriesOf returns the field List of a check of a policy, and the zero Value for any other filter.
+func entriesOf(f reflect.Value) reflect.Value {
+	if f.Kind() != reflect.Struct {
+		return reflect.Value{}
+	}
+	list := f.FieldByName("List")
+	if list.Kind() != reflect.Slice || !reflect.PointerTo(list.Type().Elem()).Implements(reflect.TypeFor[policyEntry]()) {
+		return reflect.Value{}
+	}
+	return list
+}
+
+// IsPolicyCheck reports whether a filter has the shape that the functions of this file need.
+func IsPolicyCheck(f Filter) bool { return entriesOf(reflect.ValueOf(f)).IsValid() }
+
+// withOrigins returns a copy of a check in which the Origin of each entry is edited. Any other filter is returned as it is.
+func withOrigins(f Filter, edit func(*Origin)) Filter {
+	if !IsPolicyCheck(f) {
+		return f
+	}
+	edited := reflect.New(reflect.TypeOf(f)).Elem()
+	edited.Set(reflect.ValueOf(f))
+	list := entriesOf(edited)
+	list.Set(reflect.AppendSlice(reflect.Zero(list.Type()), list))
+	for i := range list.Len() {
+		edit(list.Index(i).Addr().Interface().(policyEntry).editOrigin())
+	}
+	return edited.Interface().(Filter)
+}
+
+// storedName returns Origin.Stored of an entry in a list, and "" for any other struct.
+func storedName(v reflect.Value) string {
+	if v.CanAddr() && v.CanInterface() {
+		if entry, is := v.Addr().Interface().(policyEntry); is {
+			return entry.editOrigin().Stored
+		}
+	}
+	return ""
+}

@@ -1,0 +1,51 @@
+package luastate
+
+import (
+	"slices"
+
+	"headgate/gateway/filter/authenticate"
+	"headgate/gateway/model"
+)
+
+// loginHosts are the hosts to which browsers may send the session cookie of a login. The proxy removes that cookie on all routes of their
+// names, including the routes of other namespaces (lua/headgate/route/protection/login_hosts.lua).
+type loginHosts map[model.HostKey]struct{}
+
+// maxLoginHosts keeps the list well below MaxValueBytes. With more names, the cookie is removed on all hosts.
+const maxLoginHosts = 1000
+
+// update notes a host that is new or has changed.
+func (l loginHosts) update(h *model.Host) {
+	if slices.ContainsFunc(h.Routes, mayHaveLogin) {
+		l[h.Key()] = struct{}{}
+	} else {
+		delete(l, h.Key())
+	}
+}
+
+// mayHaveLogin is also true for a closed route with a policy. Browsers keep their cookies while a policy is broken or missing.
+func mayHaveLogin(r *model.Route) bool {
+	if len(r.Policies) == 0 {
+		return false
+	}
+	methods, _ := model.FilterOf[authenticate.Filter](r.Filters)
+	return r.Unavailable != "" || methods.HasLogin()
+}
+
+// names forgets the hosts that are gone, and returns the sorted names of the others.
+func (l loginHosts) names(hosts []*model.Host) []model.HostName {
+	var names []model.HostName
+	for key := range l {
+		at, found := model.FindHost(hosts, key)
+		if !found {
+			delete(l, key)
+			continue
+		}
+		names = append(names, hosts[at].Name)
+		if len(names) > maxLoginHosts {
+			return []model.HostName{model.AnyHost}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}

@@ -1,0 +1,140 @@
+--- Keeps sensitive request headers away from filters, variables and backends.
+--
+-- A check does not remove such a header itself. It declares the header in its hook "build", and
+-- route/entry.lua removes it before any filter runs. There are two kinds:
+--
+--   identity header   The backend trusts it, so a value from the client is forged. Example: X-User.
+--   credential        The client proves who it is with it. Example: X-Api-Key. Its value moves to
+--                     r.withheld, where checks find it.
+--
+-- All header names in this module are in lower case.
+local cookies = require "headgate.pdk.cookies"
+local span = require "headgate.ffi.span"
+
+local _M = {}
+
+local NONE = {}
+
+--- Declare a header that only the gateway may set on a route.
+-- @tparam string setter "policy" for the block forward, or "server" for an authentication server
+function _M.declare_identity(route, name, setter)
+    route.identity_headers = route.identity_headers or {}
+    if route.identity_headers[name] ~= "policy" then
+        route.identity_headers[name] = setter
+    end
+end
+
+--- @treturn string|nil the setter that was declared for an identity header
+function _M.identity_setter(route, name)
+    return (route.identity_headers or NONE)[name]
+end
+
+--- Has an earlier policy put a verified identity into a header? Later checks must not replace it.
+function _M.holds_identity(r, name)
+    return _M.identity_setter(r.route, name) == "policy" and r:header(name) ~= nil
+end
+
+--- Declare a header that carries the credential of a check.
+-- @tparam table check id: the name of its policy or filter; owner: the third argument of "build";
+--   recognizes: an optional function(r) for a header that may also be meant for the backend, such
+--   as Authorization. The header is then withheld only if the function returns true.
+function _M.declare_credential(route, name, check)
+    route.credential_headers = route.credential_headers or {}
+    route.credential_headers[name] = route.credential_headers[name] or {}
+    table.insert(route.credential_headers[name], check)
+end
+
+--- @treturn string|nil the first value of a withheld header
+-- @treturn number how often the client sent it
+local function withheld(r, name)
+    local value = r.withheld and r.withheld[name]
+    if type(value) == "table" then
+        return value[1], #value
+    end
+    return value or nil, value and 1 or 0
+end
+_M.withheld = withheld
+
+--- Read a credential, whether or not it has been withheld.
+-- @return as r:header()
+function _M.read(r, name)
+    local value, count = withheld(r, name)
+    if not value then
+        value, count = r:header(name)
+    end
+    return value, count
+end
+
+--- Move a header from the request to r.withheld, unless that has been done.
+function _M.withhold(r, name)
+    if r.withheld and r.withheld[name] then
+        return
+    end
+    local value, count = r:header(name)
+    if value then
+        r.withheld = r.withheld or {}
+        r.withheld[name] = count == 1 and value or ngx.req.get_headers(0)[name]
+        ngx.req.clear_header(name)
+    end
+end
+
+--- May the running check pass a withheld header on to a server or a plugin? It may if the header
+-- is its own, or belongs to an owner further inside: a route cannot hide anything from its Gateway.
+-- @tparam string|nil id of the running check, as for declare_credential()
+function _M.may_disclose(r, name, id)
+    local checks = (r.route.credential_headers or NONE)[name]
+    if not checks or not r.step then
+        return false
+    end
+    for _, check in ipairs(checks) do
+        if check.id ~= id and check.owner <= r.step.owner then
+            return false
+        end
+    end
+    return true
+end
+
+--- Call ask(conf, r) while the request has the withheld headers that a check may disclose.
+-- ask may yield, but must not end the request.
+-- @return the result of ask
+function _M.with_disclosed(r, id, ask, conf)
+    if not r.withheld then
+        return ask(conf, r)
+    end
+    local restored = {}
+    for name, value in pairs(r.withheld) do
+        if _M.may_disclose(r, name, id) and not r:header(name) then
+            ngx.req.set_header(name, value)
+            restored[#restored + 1] = name
+        end
+    end
+    local ok, result = pcall(ask, conf, r)
+    for _, name in ipairs(restored) do -- also after an error, which may lead to an error page
+        ngx.req.clear_header(name)
+    end
+    return ok and result or error(result, 0)
+end
+
+--- Read the Cookie header if it contains the session of a login. $http_cookie is of no use here:
+-- nginx may cache its value, and would then show the session to filters after it was removed.
+-- @tparam function find_header see ffi/header_list.lua
+-- @return text (span.lua), or nil
+function _M.cookies_with_session(find_header)
+    local header, count = find_header("cookie", span.of)
+    if count > 1 then
+        header = table.concat(ngx.req.get_headers(0).cookie, "; ")
+    end
+    return header and header:find(cookies.SESSION, 1, true) and header or nil
+end
+
+--- Remove the sessions of all logins from the Cookie header.
+-- @return text: the header as the client sent it; nil if it had no session
+function _M.remove_sessions(find_header)
+    local header = _M.cookies_with_session(find_header)
+    if header then
+        ngx.req.set_header("Cookie", cookies.without_sessions(tostring(header)))
+    end
+    return header
+end
+
+return _M

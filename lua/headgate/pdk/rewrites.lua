@@ -1,0 +1,149 @@
+--- Runs the rules of a host backwards: which paths can a client request to reach a given path of a
+-- Service? exceptions.lua needs this, because a rewrite can send an exempt path and a checked one
+-- to the same place.
+--
+-- Each rule is reduced to a mapping of one literal prefix to another. For example, the path
+-- "/api(/|$)(.*)" with "rewrite-target: /v1/$2" becomes { from = "/api", to = "/v1/" }. The rest of
+-- a regular expression is taken to match anything, which can only cause more checks.
+local decoded_path = require("headgate.pdk.target").decoded_path
+
+local _M = {}
+
+local NONE = {}
+
+--- The text that all matches of a regular expression begin with. A single "." counts as a dot,
+-- because authors rarely escape it in paths such as /robots.txt.
+local function literal_prefix(pattern)
+    local top_level = pattern:gsub("\\.", ""):gsub("%[.-%]", ""):gsub("%b()", "")
+    if top_level:find("|", 1, true) then
+        return ""
+    end
+    local plain = pattern:gsub("^%(%?%-?i%)", ""):gsub("^%^", ""):gsub("\\([./_-])", "%1")
+    local prefix, following = plain:match("^([^\\^$*+?()[{]*)(.?)")
+    return following:find("[*+?{]") and prefix:sub(1, -2) or prefix
+end
+
+--- @treturn string|nil what the rewritten paths of a route begin with; nil if it does not rewrite
+-- @treturn boolean|nil true if that is the whole path
+local function replacement(route)
+    local filter = route.steps and route.steps.rewrite
+    if filter and filter.path then
+        return decoded_path(filter.path.to), filter.path.prefix == nil
+    elseif not route.rewrite then
+        return nil
+    end
+    local literal = "/"
+    for _, part in ipairs(route.rewrite) do
+        if type(part) == "number" then
+            return (literal:gsub("//+", "/")), false
+        end
+        literal = literal .. part
+        if part:find("?", 1, true) then
+            break
+        end
+    end
+    return (literal:match("^[^?]*"):gsub("//+", "/")), true
+end
+
+--- "shop/web" for the upstream "shop/web/80#hash".
+function _M.service_of(upstream)
+    return upstream:match("^[^/]*/[^/]*") or upstream
+end
+
+--- The upstreams of a route. A closed route has none, but its source still names the Service.
+local function upstreams_of(route)
+    if route.unavailable ~= true then
+        return route.backends or { route.backend }
+    elseif route.source then
+        return { route.source[2] .. "/" .. route.source[4] }
+    end
+    local namespace, service = (route.label or ""):match("\n([^/\n]*)/[^\n]*\n([^\n]*)")
+    return { namespace and namespace .. "/" .. service }
+end
+
+local function policies_of(route)
+    local policies = {}
+    for _, conf in pairs(route.steps or NONE) do
+        for _, entry in ipairs(conf.list or NONE) do
+            if entry.except then
+                policies[entry.policy] = true
+            end
+        end
+    end
+    return policies
+end
+
+--- Call visit(type, path, route) for each rule of a host, be it one of Ingresses or of a Gateway.
+local function each_rule(host, visit)
+    if host.listener then
+        for _, rule in ipairs(host) do
+            for _, route in ipairs(rule.variants or { rule.route }) do
+                visit(rule.type, rule.path, route)
+            end
+        end
+        return
+    end
+    for _, paths in ipairs({ host.paths, host.paths.elder }) do
+        for _, kind in ipairs({ "exact", "prefix" }) do
+            for path, place in pairs(paths[kind] or NONE) do
+                visit(kind, path, host[place])
+            end
+        end
+    end
+    for _, regex in ipairs(host.paths.regex or NONE) do
+        visit("regex", regex[1], host[regex[2]])
+    end
+end
+
+--- The mappings of a host, by Service. They are made when an exempt request first needs them.
+local function mappings_of(host)
+    if host.mappings then
+        return host.mappings
+    end
+    local by_service = {}
+    each_rule(host, function(kind, path, route)
+        local from = kind == "regex" and literal_prefix(path) or path
+        local to, whole = replacement(route)
+        local mapping = {
+            from = from, to = (to or from):lower(), whole = whole or not to and kind == "exact",
+            rewrites = to ~= nil, policies = policies_of(route), closed = route.unavailable == true,
+        }
+        for _, upstream in ipairs(upstreams_of(route)) do
+            local service = _M.service_of(upstream)
+            by_service[service] = by_service[service] or {}
+            table.insert(by_service[service], mapping)
+        end
+    end)
+    host.mappings = by_service
+    return by_service
+end
+
+--- @treturn string|nil the path that a mapping turns into the target
+local function invert(mapping, target)
+    local to = mapping.to
+    if target:sub(1, #to):lower() ~= to or mapping.whole and #target > #to then
+        return nil
+    elseif not mapping.rewrites then
+        return target
+    end
+    return ((mapping.from .. "/" .. target:sub(#to + 1)):gsub("//+", "/"))
+end
+
+--- List the paths that lead to a target through rules with a policy, or through closed rules.
+-- @tparam table hosts of r:hosts()
+-- @tparam string target a decoded path, as the upstream gets it
+-- @treturn table list of { path, prefix }; prefix is the part of the path that the rule spells out
+function _M.sources(hosts, policy, upstream, target)
+    local sources = {}
+    for _, host in ipairs(hosts) do
+        for _, mapping in ipairs(mappings_of(host)[_M.service_of(upstream)] or NONE) do
+            local path = (mapping.policies[policy] or mapping.closed) and invert(mapping, target)
+            if path then
+                sources[#sources + 1] = { path = path, prefix = mapping.from }
+            end
+        end
+    end
+    return sources
+end
+
+return _M

@@ -1,0 +1,121 @@
+--- Runs the checks of a route in the order of their owners: the configuration, the Gateway, the
+-- ListenerSet, and then the route. All checks of one owner finish before the next owner's begin.
+--
+-- The checks form a linked list of steps. This module records in the request what exit.lua needs:
+--
+--   r.step        nil or false before the checks; then the step that is running or has refused the
+--                 request; PASSED after the last one
+--   r.exemptions  by policy, the exception that lifts its checks; nil if there is none
+--   r.exempt_path the path at the backend for which these exceptions were granted
+local chain = require "headgate.route.chain"
+local exceptions = require "headgate.pdk.exceptions"
+
+--- The numbers of the owners are those of filter.Owner in Go.
+local _M = { CONFIGURATION = 1, ROUTE = 4 }
+
+local PASSED = { owner = math.huge, position = math.huge }
+_M.PASSED = PASSED
+
+local function check_address_list(_, r)
+    local admitted = r:admitted()
+    if not admitted then
+        return r:answer(admitted == nil and 503 or 403)
+    end
+end
+
+--- Wrap a hook "limit" for requests that a snippet's error_page has restarted. As in nginx, such a
+-- request skips the limits of annotations. It skips those of a policy only if it has passed them.
+local function unless_counted(filter, position)
+    local limit = filter.hooks.limit
+    return function(conf, r)
+        if r.is_page then
+            local passed_before = r.earlier_step and r.earlier_step.position > position
+            if passed_before or not filter.of_policy then
+                return false
+            end
+        end
+        return limit(conf, r)
+    end
+end
+
+--- Chain one hook of all filters of an owner to a step.
+local function add_hooks(step, filters, name)
+    for _, filter in ipairs(filters) do
+        local hook = filter.owner == step.owner and filter.hooks[name]
+        if hook then
+            hook = name == "limit" and unless_counted(filter, step.position) or hook
+            step.run = chain(step.run, hook, filter.conf)
+        end
+    end
+end
+
+--- Make the steps of a route. Each owner has two: its limits, and then its other checks.
+-- @tparam table filters see plan.lua
+-- @tparam number|nil list_owner the owner of the route's address list, if that is to be checked
+-- @treturn table the first step
+function _M.build(filters, list_owner)
+    local first = PASSED
+    for owner = _M.ROUTE, _M.CONFIGURATION, -1 do
+        local limits = { owner = owner, position = 2 * owner }
+        add_hooks(limits, filters, "prepare")
+        add_hooks(limits, filters, "limit")
+
+        local checks = { owner = owner, position = 2 * owner + 1 }
+        if owner == list_owner then
+            checks.run = chain(nil, check_address_list)
+        end
+        add_hooks(checks, filters, "access")
+
+        for _, step in ipairs({ checks, limits }) do
+            if step.run then
+                step.next = first
+                first = step
+            end
+        end
+    end
+    return first
+end
+
+--- Decide whether a policy's except covers a request. This happens once, before the first check, so
+-- all checks of the policy agree, whatever a filter changes later.
+function _M.decide_exemption(entry, r)
+    local exception, lost_by_rewrite = exceptions.find(entry, r)
+    if exception then
+        r.exemptions = r.exemptions or {}
+        r.exemptions[entry.policy] = exception
+        r.exempt_path = r.exempt_path or exception.path and exceptions.planned_target(r)
+        if exception.host then
+            r:pin_host()
+        end
+        if r.explaining then
+            r:note("the except of EdgePolicy " .. entry.policy .. " lifts its checks")
+        end
+    elseif lost_by_rewrite and r.explaining then
+        r:note("the except of EdgePolicy " .. entry.policy .. " does not apply, because the path "
+            .. "is rewritten to " .. exceptions.planned_target(r) .. ", which checked requests can "
+            .. "reach too; add that path to except if it is public")
+    end
+end
+
+local function run_from(step, r, last_owner)
+    r.step = step
+    if step.owner > last_owner then
+        return false
+    end
+    if step.run(r) then
+        return true
+    end
+    return run_from(step.next, r, last_owner)
+end
+
+--- Run the checks of all owners up to last_owner.
+-- @treturn boolean true if a check has responded to the request
+function _M.run(r, last_owner)
+    local plan = r.route.plan
+    if plan.decide_exemptions then
+        plan.decide_exemptions(r)
+    end
+    return run_from(plan.first_step, r, last_owner)
+end
+
+return _M

@@ -1,0 +1,71 @@
+--- The last step of the router's phase. It writes down where a request goes, for proxy_pass and for
+-- the balancer, and moves the request to the location of its profile.
+local pool_for = require("headgate.upstream.balancer").pool
+
+local find = string.find
+local gsub = string.gsub
+
+local _M = {}
+
+--- The argument of proxy_pass: the pool, and perhaps the target of the request.
+local function proxy_pass(pool, target)
+    return target and pool .. target or pool
+end
+
+--- @tparam table context see request.lua
+-- @treturn function function(route, upstream, id, target, r, policy)
+function _M.new(context)
+    local ngx = context.ngx
+    local var = ngx.var
+    local get = context.variables.get
+    local set = context.variables.set
+    local profiles = context.config.profiles
+    local has_access_log = context.config.access_log
+    local handover = context.handover
+    local answer = context.responses.answer
+
+    --- The Host header for peers, with $host filled in.
+    local function peer_host(text)
+        if not find(text, "$", 1, true) then
+            return text
+        end
+        return (gsub(text, "%$host", function() return get("host") end))
+    end
+
+    --- @tparam string|nil target of the request to the peer, where nginx would write another one
+    -- @tparam string|nil policy see balancer.lua
+    return function(route, upstream, id, target, r, policy)
+        handover.give(id)
+        if has_access_log then
+            set("headgate_upstream", id)
+        end
+        if policy then
+            set("headgate_policy", policy)
+            upstream.runtime.policies = true
+        end
+        if route.cookiePath then
+            var.headgate_cookie_path = route.cookiePath
+        end
+        if route.peerHost then
+            var.headgate_peer_host = peer_host(route.peerHost)
+        end
+        local profile = route.profile
+        if r or not profile then
+            set("hg_pool", proxy_pass(pool_for(upstream, route.pool), target))
+            return
+        end
+        -- A profile may be missing between a reload and the push that follows it: the default one
+        -- serves then, if it speaks the same protocol.
+        if not profiles[profile] then
+            if route.pool then
+                return answer(503)
+            end
+            set("hg_pool", proxy_pass(upstream.pool, target))
+            return
+        end
+        set("hg_pool", proxy_pass(pool_for(upstream, route.pool), target))
+        return ngx.exec("@" .. profile)
+    end
+end
+
+return _M
