@@ -51,21 +51,17 @@ metadata: {name: named}
 spec: {parentRefs: [{name: edge, sectionName: any}], hostnames: [a.gateway.example.com, b.gateway.example.com], rules: [{backendRefs: [{name: app, port: 80}]}]}
 `
 
-// TestOneHost follows the how-to, and then goes through what may happen to a certificate.
+// TestOneHost orders certificates with the smallest configuration, and then goes through what may happen to a certificate.
 func TestOneHost(t *testing.T) {
-	l, blocks := newLab(t, 0), product.Howto(t, "certificates.md", "yaml")
-	if lines := strings.Count(blocks[0]+blocks[1], "\n"); lines > 10 {
-		t.Errorf("the how-to needs %d lines", lines)
-	}
+	l := newLab(t, 0)
 	advised := time.Now().Add(240 * time.Hour).UTC().Truncate(time.Second)
 	l.ca.on(advicePath, func(w http.ResponseWriter) bool {
 		w.Header().Set("Content-Type", "application/json")
 		fmt.Fprintf(w, `{"suggestedWindow": {"start": %q, "end": %q}}`, advised.Format(time.RFC3339), advised.Add(time.Hour).Format(time.RFC3339))
 		return true
 	})
-	h := l.startHosts(1, blocks[0])[0]
-	_, annotation, _ := strings.Cut(blocks[1], "{")
-	annotation = strings.TrimSuffix(annotation, "}\n")
+	h := l.startHosts(1, "acme:\n  email: ops@example.com\n")[0]
+	const annotation = `headgate.io/acme: "true"`
 	const guarded = `, nginx.ingress.kubernetes.io/force-ssl-redirect: "true", nginx.ingress.kubernetes.io/whitelist-source-range: 192.0.2.1/32` +
 		`, nginx.ingress.kubernetes.io/from-to-www-redirect: "true"`
 	objects := []string{ingress("shop", annotation, "shop.example.com"), ingress("guarded", annotation+guarded, "guarded.example.com"), gateway}
@@ -185,10 +181,16 @@ func failingAuthority(l *lab, served *x509.Certificate) {
 	l.answers(h.Address, "https://shop.example.com/", "200 app")
 }
 
-// TestDNS follows the second part of the how-to, with hosts from the administrator's lists.
+// TestDNS uses DNS-01 challenges, for hosts from the administrator's lists.
 func TestDNS(t *testing.T) {
 	l := newLab(t, 0)
-	settings := strings.NewReplacer("192.0.2.53", l.Address(ours).String(), "/etc/headgate", l.Dir).Replace(product.Howto(t, "certificates.md", "yaml")[2])
+	settings := fmt.Sprintf(`acme:
+  email: ops@example.com
+  wildcards: ["*.apps.example.com"]
+  dns:
+    domains: [internal.example.com]
+    rfc2136: {server: "%s:53", keyName: headgate, keyFile: %s/tsig.key}
+`, l.Address(ours), l.Dir)
 	h := l.startHosts(1, settings+"  domains: [example.com]\n  ordersPerNamespace: 3")[0]
 	own := strings.Replace(ingress("own", "", "own.example.com"), "spec: {", "spec: {tls: [{hosts: [own.example.com], secretName: of-cert-manager}], ", 1)
 	objects := []string{

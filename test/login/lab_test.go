@@ -1,4 +1,4 @@
-// Package login runs docs/howto/login.md on two edge hosts that share a VIP, against the OpenID provider of zitadel/oidc: with Chromium
+// Package login tests the login on two edge hosts that share a VIP, against the OpenID provider of zitadel/oidc: with Chromium
 // (web/tests/login.browser.ts), and with a client that can do what no browser would.
 package login
 
@@ -52,12 +52,12 @@ type counts struct{ Logins, Refreshes, Reuses, Revocations, Logouts int }
 
 func newLab(t *testing.T) *lab {
 	netns.Require(t)
-	product.LookAt(t, "test/testprovider", "docs/howto")
+	product.LookAt(t, "test/testprovider")
 	lan, l := netns.NewLAN(t), &lab{client: netns.New(t)}
 	l.client.Sysctl(t, "net/ipv6/conf/default/disable_ipv6", "1") // Chromium cancels its requests whenever an address appears
 	lan.Join(t, l.client, "eth0", netip.MustParsePrefix("192.0.2.200/24"))
 	l.startBackend(t)
-	manifests := append(howto(t), otherObjects(t, l.startProvider(t))...)
+	manifests := objects(t, l.startProvider(t))
 
 	key := make([]byte, 32)
 	_, _ = rand.Read(key) // it never fails
@@ -88,17 +88,9 @@ useForwardedHeaders: %t`,
 	return l
 }
 
-// howto returns the manifests of the page, with the provider of the test.
-func howto(t *testing.T) (manifests []string) {
-	replace := strings.NewReplacer("CLIENT-ID", "edge", "CLIENT-SECRET", fmt.Sprintf("%q", clientSecret), `"https://id.example.com"`, `"`+issuer+`", ca: provider`)
-	for _, block := range product.Howto(t, "login.md", "yaml") {
-		manifests = append(manifests, replace.Replace(block))
-	}
-	return manifests
-}
-
-func otherObjects(t *testing.T, ca string) []string {
+func objects(t *testing.T, ca string) []string {
 	return []string{
+		strings.NewReplacer("ISSUER", issuer, "CLIENT-SECRET", clientSecret).Replace(product.Read(t, "testdata/wiki.yaml")),
 		product.Class("headgate"), product.Service{Name: "wiki", Namespace: "wiki"}.At(backendAddress),
 		product.Service{Name: "web", Namespace: "platform"}.At(backendAddress),
 		product.TLSSecret("wiki-tls, namespace: wiki", product.Issue(t, nil, "wiki", "wiki.example.com")),

@@ -1,5 +1,5 @@
-// Package migration follows docs/howto/from-ingress-nginx.md with a real API server, 60 Ingresses, and a plain nginx in place of
-// ingress-nginx. It takes its commands from the page, and fails on one that it does not know.
+// Package migration tests the converters, and a move from ingress-nginx under load: with a real API server, 60 Ingresses, and a plain
+// nginx in place of ingress-nginx. test/howto runs the commands of the migration guides.
 package migration
 
 import (
@@ -19,7 +19,7 @@ import (
 	"headgate/test/product"
 )
 
-// The addresses of the page.
+// The addresses of the two gateways.
 const (
 	oldAddress = "192.0.2.50"
 	newAddress = "192.0.2.10"
@@ -28,9 +28,8 @@ const (
 func TestMain(m *testing.M) { harness.Main(m, product.Headgate) }
 
 func TestTheMoveFromIngressNginx(t *testing.T) {
-	product.LookAt(t, "docs/howto")
 	if !netns.Inside() {
-		t.Fatal("no network namespace could be made, and the addresses of the page must not be added to this machine")
+		t.Fatal("no network namespace could be made, and the addresses of the gateways must not be added to this machine")
 	}
 	for _, address := range []string{oldAddress, newAddress} {
 		if out, err := exec.Command("ip", "address", "replace", address+"/32", "dev", "lo").CombinedOutput(); err != nil {
@@ -38,32 +37,33 @@ func TestTheMoveFromIngressNginx(t *testing.T) {
 		}
 	}
 	site := startSite(t)
-	r := &reader{t: t, page: product.Read(t, "../../docs/howto/from-ingress-nginx.md"), cluster: harness.Start(t), old: startOldGateway(t, site), edge: product.NewGateway(t, "")}
-	r.cluster.Apply(t, controller+site.manifests)
+	r := &operator{t: t, cluster: harness.Start(t), old: startOldGateway(t, site), edge: product.NewGateway(t, "")}
+	r.cluster.Apply(t, product.Read(t, "testdata/controller.yaml")+site.manifests)
 	load := startClients(t, oldAddress)
 	load.moveTo(t, oldAddress)
 
-	r.expect(r.follow("1. Read the installation"), "60 Ingresses: 60 alike")
-	r.follow("2. Run side by side")
+	report := r.headgate(0, "migrate", "ingress-nginx", "--kubeconfig", r.cluster.KubeconfigPath, "--set", "publish.addresses="+newAddress)
+	r.expect(report, "60 Ingresses: 60 alike")
+	r.install()
 	// Over http and https: two paths for a prefix and four for a regular expression, then one logged path of each Ingress.
-	r.expect(r.follow("3. Compare"), "280: 280 alike, 0 different", "120: 120 alike, 0 different", "header X-Nonce")
+	r.expect(r.compare(), "280: 280 alike, 0 different", "120: 120 alike, 0 different", "header X-Nonce")
 	r.findsADifference()
 	if addresses := r.published(); len(addresses) > 0 {
 		t.Errorf("headgate wrote %v into the status while it ran side by side", addresses)
 	}
 
 	r.setStatus("false", "true")
-	r.follow("4. Move")
+	r.restart()
 	product.Until(t, "the status names headgate", func() bool { return slices.Equal(r.published(), []string{newAddress}) })
 	load.moveTo(t, newAddress)
 
 	// The way back. headgate restarts while it still has the clients.
 	r.setStatus("true", "false")
-	r.run("systemctl restart headgate")
+	r.restart()
 	load.moveTo(t, oldAddress)
 
 	load.moveTo(t, newAddress)
-	r.follow("5. Remove ingress-nginx")
+	r.old.stop()
 	load.moveTo(t, newAddress)
 	load.stop()
 	t.Logf("%d of %d requests failed; by gateway: %v", len(load.failures), load.sent, load.answered)
@@ -72,80 +72,49 @@ func TestTheMoveFromIngressNginx(t *testing.T) {
 	}
 }
 
-// reader does what the page says. Its working directory is that of the edge host.
-type reader struct {
+// operator carries out the migration. Its working directory is that of the edge host.
+type operator struct {
 	t       *testing.T
-	page    string
 	cluster *harness.Cluster
 	old     oldGateway
 	edge    *product.Gateway
 }
 
-var shellBlock = regexp.MustCompile("(?s)```sh\n(.*?)```")
-
-// follow runs the commands of a section, and returns their output.
-func (r *reader) follow(heading string) (output string) {
-	r.t.Helper()
-	_, section, _ := strings.Cut(r.page, "\n## "+heading+"\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-	blocks := shellBlock.FindAllStringSubmatch(section, -1)
-	if len(blocks) == 0 {
-		r.t.Fatalf("the page has no commands under %q", heading)
-	}
-	for _, block := range blocks {
-		for line := range strings.Lines(block[1]) {
-			output += r.run(strings.TrimSpace(line))
-		}
-	}
-	return output
+// install starts headgate with the generated roles and configuration.
+func (r *operator) install() {
+	edge := r.edge
+	r.cluster.Apply(r.t, product.Read(r.t, edge.Path("headgate-migration/rbac.yaml")))
+	product.Replace(r.t, edge.Config, product.Read(r.t, edge.Path("headgate-migration/headgate.yaml")))
+	// The file stays as it was written. The environment says what is different on a host without the package.
+	edge.Env = append(edge.Env, "HEADGATE_PROXY_MODE=managed", "HEADGATE_PROXY_WORKERPROCESSES=2",
+		"HEADGATE_KUBECONFIG="+r.cluster.ServiceAccountKubeconfig(r.t, "headgate-system", "headgate"),
+		"HEADGATE_STATEDIR="+edge.StateDir, "HEADGATE_RUNTIMEDIR="+edge.RuntimeDir,
+		"HEADGATE_LISTENERS_HTTP="+newAddress+":80", "HEADGATE_LISTENERS_HTTPS="+newAddress+":443")
+	edge.Start()
+	r.t.Cleanup(r.stopProxy)
+	edge.Settle(r.t)
+	r.headgate(0, "status", "--wait")
 }
 
-// run runs headgate itself, and does in its own way what kubectl, install and systemctl would.
-func (r *reader) run(line string) string {
-	t, edge, words := r.t, r.edge, strings.Fields(line)
-	t.Helper()
-	switch line {
-	case "kubectl apply -f headgate-migration/rbac.yaml":
-		r.cluster.Apply(t, product.Read(t, edge.Path(words[3])))
-	case "install -m 640 -g headgate headgate.kubeconfig /etc/headgate/kubeconfig":
-		edge.Env = append(edge.Env, "HEADGATE_KUBECONFIG="+r.cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"))
-	case "install -m 644 headgate-migration/headgate.yaml /etc/headgate/headgate.yaml":
-		product.Replace(t, edge.Config, product.Read(t, edge.Path(words[3])))
-		// The file stays as it was written. The environment says what is different on a host without the package.
-		edge.Env = append(edge.Env, "HEADGATE_PROXY_MODE=managed", "HEADGATE_PROXY_WORKERPROCESSES=2",
-			"HEADGATE_STATEDIR="+edge.StateDir, "HEADGATE_RUNTIMEDIR="+edge.RuntimeDir,
-			"HEADGATE_LISTENERS_HTTP="+newAddress+":80", "HEADGATE_LISTENERS_HTTPS="+newAddress+":443")
-	case "headgate doctor": // It judges the machine and its units, which test/doctor and test/boot set up.
-	case "systemctl enable --now headgate-vip headgate":
-		edge.Start()
-		t.Cleanup(r.stopProxy)
-		edge.Settle(t)
-	case "systemctl restart headgate":
-		edge.Stop()
-		edge.Start()
-		edge.Settle(t)
-	case "kubectl -n ingress-nginx logs deployment/ingress-nginx-controller --tail 10000 > access.log":
-		// Only the lines of the clients, which the first comparison would otherwise multiply.
-		lines := slices.DeleteFunc(slices.Collect(strings.Lines(product.Read(t, r.old.accessLog))), func(l string) bool { return strings.Contains(l, "headgate-compare") })
-		product.Replace(t, edge.Path("access.log"), strings.Join(lines, ""))
-	case "kubectl -n ingress-nginx scale deployment ingress-nginx-controller --replicas 0":
-		r.old.stop()
-	default:
-		if words[0] != "headgate" {
-			t.Fatalf("the page says %q, which this test does not know", line)
-		}
-		return r.headgate(0, words[1:]...)
-	}
-	return ""
+func (r *operator) restart() {
+	r.edge.Stop()
+	r.edge.Start()
+	r.edge.Settle(r.t)
+}
+
+// compare returns the output of two comparisons: with paths from the rules, and with paths from the old gateway's access log.
+func (r *operator) compare() string {
+	product.Replace(r.t, r.edge.Path("access.log"), product.Read(r.t, r.old.accessLog))
+	return r.headgate(0, "compare", "--old", oldAddress, "--new", newAddress, "--class", "nginx") +
+		r.headgate(0, "compare", "--old", oldAddress, "--new", newAddress, "--access-log", "access.log")
 }
 
 // headgate runs a command that must exit with the code, and returns its standard output.
-func (r *reader) headgate(code int, args ...string) string {
+func (r *operator) headgate(code int, args ...string) string {
 	r.t.Helper()
 	cmd := r.edge.Command(args...)
 	switch args[0] {
 	case "migrate": // It runs where there is no headgate.yaml yet.
-		args[slices.Index(args, "~/.kube/config")] = r.cluster.KubeconfigPath
 		cmd.Args = append(cmd.Args[:1], args...)
 	case "compare":
 		cmd.Args = append(cmd.Args, "--rate", "2000", "--timeout", product.Patience.String())
@@ -163,13 +132,13 @@ func (r *reader) headgate(code int, args ...string) string {
 }
 
 // stopProxy ends the nginx that has outlived its daemons, as under systemd.
-func (r *reader) stopProxy() {
+func (r *operator) stopProxy() {
 	r.edge.Stop()
 	r.edge.Start("--stop-proxy-with-daemon")
 	r.edge.Settle(r.t)
 }
 
-func (r *reader) expect(output string, texts ...string) {
+func (r *operator) expect(output string, texts ...string) {
 	r.t.Helper()
 	for _, text := range texts {
 		if !strings.Contains(output, text) {
@@ -179,7 +148,7 @@ func (r *reader) expect(output string, texts ...string) {
 }
 
 // findsADifference adds an Ingress that the old gateway lacks, so that its first server answers. The clients do not ask for it.
-func (r *reader) findsADifference() {
+func (r *operator) findsADifference() {
 	t := r.t
 	t.Helper()
 	r.cluster.Apply(t, kind{name: "plain", annotations: "nginx.ingress.kubernetes.io/temporal-redirect: https://example.test/"}.ingress(ofEachKind))
@@ -198,7 +167,7 @@ func (r *reader) findsADifference() {
 	}
 }
 
-func (r *reader) published() (addresses []string) {
+func (r *operator) published() (addresses []string) {
 	in, err := r.cluster.Client.NetworkingV1().Ingresses("shop").Get(r.t.Context(), "plain0", metav1.GetOptions{})
 	product.Must(r.t, err)
 	for _, entry := range in.Status.LoadBalancer.Ingress {
@@ -208,7 +177,7 @@ func (r *reader) published() (addresses []string) {
 }
 
 // setStatus edits status.enabled in headgate.yaml.
-func (r *reader) setStatus(from, to string) {
+func (r *operator) setStatus(from, to string) {
 	r.t.Helper()
 	text := product.Read(r.t, r.edge.Config)
 	key := regexp.MustCompile(`(?m)^(status:.*\n(?:\s*#.*\n)*\s+enabled: )` + from)

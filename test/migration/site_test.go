@@ -18,57 +18,6 @@ import (
 	"headgate/test/product"
 )
 
-// controller is ingress-nginx as its chart installs it. No pod runs: startOldGateway stands in for it.
-const controller = `
-apiVersion: v1
-kind: Namespace
-metadata: {name: ingress-nginx}
----
-apiVersion: v1
-kind: Namespace
-metadata: {name: shop}
----
-apiVersion: networking.k8s.io/v1
-kind: IngressClass
-metadata: {name: nginx}
-spec: {controller: k8s.io/ingress-nginx}
----
-apiVersion: v1
-kind: ConfigMap
-metadata: {namespace: ingress-nginx, name: ingress-nginx-controller}
-data: {hide-headers: X-Powered-By}
----
-apiVersion: v1
-kind: Service
-metadata: {namespace: ingress-nginx, name: ingress-nginx-controller}
-spec:
-  type: LoadBalancer
-  loadBalancerIP: ` + oldAddress + `
-  externalTrafficPolicy: Local
-  selector: {app.kubernetes.io/name: ingress-nginx}
-  ports: [{name: http, port: 80, targetPort: http}, {name: https, port: 443, targetPort: https}]
----
-apiVersion: apps/v1
-kind: Deployment
-metadata: {namespace: ingress-nginx, name: ingress-nginx-controller}
-spec:
-  selector: {matchLabels: {app.kubernetes.io/name: ingress-nginx}}
-  template:
-    metadata: {labels: {app.kubernetes.io/name: ingress-nginx}}
-    spec:
-      containers:
-        - name: controller
-          image: ingress-nginx/controller:v1.15.1
-          args:
-            - /nginx-ingress-controller
-            - --publish-service=$(POD_NAMESPACE)/ingress-nginx-controller
-            - --controller-class=k8s.io/ingress-nginx
-            - --ingress-class=nginx
-            - --configmap=$(POD_NAMESPACE)/ingress-nginx-controller
-          env: [{name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}]
-          ports: [{name: http, containerPort: 80}, {name: https, containerPort: 443}]
-`
-
 // kind is a kind of Ingress, what ingress-nginx makes of it, and a request of a client. Each has a Service of its name.
 type kind struct {
 	name, subdomain, annotations, path string

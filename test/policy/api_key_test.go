@@ -37,11 +37,10 @@ func apiKeyOf(consumer string) string { return "the-api-key-of-" + consumer }
 
 func withAPIKey(consumer string) string { return "X-Api-Key: " + apiKeyOf(consumer) }
 
-func TestHowToRequireAPIKeys(t *testing.T) {
+func TestAPIKeysWithPlans(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	page := strings.Join(product.Howto(t, "api-keys.md", "yaml"), "---\n")
-	s.apply("page", strings.NewReplacer("namespace: shop", "namespace: $NAMESPACE", "api.example.com", "$HOST").Replace(page))
+	s.apply("api", product.Read(t, "testdata/api-keys.yaml"))
 	const acme, globex = "X-Api-Key: 3f9c1e7a52b84d06a1c7e93b5d2f8a40c6e1b7d9f3a5c824", "x-api-key: b71d4c0e9a2f6385d1e7c4b90a3f5e8216d9c7b4a0e3f158"
 
 	s.backendGot(s.await(get("/orders", globex, "X-Plan: partner"), "web"), "X-Consumer", "globex", "X-Plan", "free", "X-Api-Key", "")

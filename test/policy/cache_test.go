@@ -120,7 +120,7 @@ func newCacheSite(t *testing.T) *cacheSite {
 func TestCache(t *testing.T) {
 	t.Parallel()
 	s := newCacheSite(t)
-	t.Run("the how-to", s.followsTheHowTo)
+	t.Run("hits and purges", s.hitsAndPurges)
 	t.Run("lifetimes", s.keepsLifetimes)
 	t.Run("what is not stored", s.storesNothingPrivate)
 	t.Run("users", s.keepsUsersApart)
@@ -133,10 +133,10 @@ func TestCache(t *testing.T) {
 	t.Run("a new master", s.survivesItsMaster)
 }
 
-func (s *cacheSite) followsTheHowTo(t *testing.T) {
-	page := strings.ReplaceAll(product.Howto(t, "caching.md", "yaml")[0], "shop.example.com", "shop.test")
+func (s *cacheSite) hitsAndPurges(t *testing.T) {
+	manifests := product.Read(t, "testdata/cached-shop.yaml")
 	generation := s.Status(t).Proxy.Generation
-	s.Write("howto.yaml", page)
+	s.Write("cached-shop.yaml", manifests)
 	s.Settle(t)
 	c := s.client(t, "shop")
 	first := c.stores("/")
@@ -153,7 +153,7 @@ func (s *cacheSite) followsTheHowTo(t *testing.T) {
 		return c.send(request{url: "http://" + s.Metrics + "/metrics", via: http.DefaultTransport}).body
 	})
 
-	s.Write("howto.yaml", strings.Replace(page, "version: 1", "version: 2", 1))
+	s.Write("cached-shop.yaml", strings.Replace(manifests, "version: 1", "version: 2", 1))
 	if s.Settle(t).Proxy.Generation != generation {
 		t.Error("nginx was reloaded")
 	}

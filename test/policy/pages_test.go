@@ -78,12 +78,10 @@ func TestPages(t *testing.T) {
 	s.shows(get("/?404"), "404", "own", "Retry-After: 7")
 }
 
-func TestTheHowTosOnPagesAndLimits(t *testing.T) {
+func TestPagesTogetherWithLimits(t *testing.T) {
 	t.Parallel()
 	s, key := newSite(t), strings.Repeat("key", 12)
-	for _, page := range []string{"pages-and-settings", "limit-clients"} {
-		s.apply(page, strings.ReplaceAll(product.Howto(t, page+".md", "yaml")[0], "namespace: shop", "namespace: $NAMESPACE"))
-	}
+	s.apply("policies", product.Read(t, "testdata/pages-and-limits.yaml"))
 	s.secret("free-users", "ann", key)
 	s.ingress("web", "/", "site, api")
 	s.await(get("/"), "401")

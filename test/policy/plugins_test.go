@@ -32,22 +32,21 @@ func TestPluginCommands(t *testing.T) {
 		}
 		return string(out)
 	}
-	commands := strings.Split(product.Howto(t, "plugins.md", "sh")[0], "\n")
-	run(0, strings.Fields(commands[0])[1:]...)
+	run(0, "plugin", "new", "tenant")
 	printed(t, run(1, "plugin", "new", "tenant.lua"), "tenant.lua exists already")
 
 	product.Must(t, os.CopyFS(dir, os.DirFS("../../examples/plugins")))
 	product.Must(t, os.CopyFS(dir, os.DirFS("testdata/plugins")))
-	product.Replace(t, filepath.Join(dir, "howto.lua"), product.Howto(t, "plugins.md", "lua")[0])
-	product.Replace(t, filepath.Join(dir, "howto.test.yaml"), product.Howto(t, "plugins.md", "yaml")[0])
-	printed(t, run(0, append(strings.Fields(commands[1])[1:], "howto.lua", "interface.lua", "ban.lua", "banner.lua", "audit.lua")...), "29 passed, 0 failed")
+	output := run(0, "plugin", "test", "tenant.lua", "metered.lua", "interface.lua", "ban.lua", "banner.lua", "audit.lua")
+	printed(t, output, "29 passed, 0 failed")
 
-	product.Replace(t, filepath.Join(dir, "howto.lua"), `return { access = function(r) r:respond(r.nothing) end }`)
-	printed(t, run(1, "plugin", "test", "howto.lua"), "FAIL howto: the header is required", "response: status is 500, expected 400", "howto.lua:1: there is no r.nothing")
-	product.Replace(t, filepath.Join(dir, "howto.lua"), "local http = require 'resty.http'\nreturn { log = http.log }")
-	printed(t, run(1, "plugin", "test", "howto.lua"), "howto.lua:1: there is no global require")
-	product.Replace(t, filepath.Join(dir, "howto.test.yaml"), "- {name: a, expcet: {}}")
-	printed(t, run(3, "plugin", "test", "howto.lua"), `unknown field "expcet"`)
+	product.Replace(t, filepath.Join(dir, "metered.lua"), `return { access = function(r) r:respond(r.nothing) end }`)
+	printed(t, run(1, "plugin", "test", "metered.lua"),
+		"FAIL metered: the header is required", "response: status is 500, expected 400", "metered.lua:1: there is no r.nothing")
+	product.Replace(t, filepath.Join(dir, "metered.lua"), "local http = require 'resty.http'\nreturn { log = http.log }")
+	printed(t, run(1, "plugin", "test", "metered.lua"), "metered.lua:1: there is no global require")
+	product.Replace(t, filepath.Join(dir, "metered.test.yaml"), "- {name: a, expcet: {}}")
+	printed(t, run(3, "plugin", "test", "metered.lua"), `unknown field "expcet"`)
 }
 
 // pluginSite has a daemon of its own, because it counts reloads and restarts.
@@ -96,7 +95,7 @@ func TestPlugins(t *testing.T) {
 
 	s.versions()
 	s.applied()
-	s.howto()
+	s.countsPerPolicy()
 	s.requests()
 	if now := s.Status(t).Reloads; !maps.Equal(now, reloads) {
 		t.Errorf("reloads: %v, at first %v", now, reloads)
@@ -166,21 +165,21 @@ func (s pluginSite) applied() {
 	s.expect(get("/applied"), "202")
 }
 
-func (s pluginSite) howto() {
-	s.install("tenant", product.Howto(s.t, "plugins.md", "lua")[0])
-	s.apply("howto", strings.Replace(product.Howto(s.t, "plugins.md", "yaml")[1], "namespace: shop", "namespace: $NAMESPACE", 1))
-	s.ingress("howto", "/howto", "tenants")
+func (s pluginSite) countsPerPolicy() {
+	s.install("tenant", product.Read(s.t, "testdata/plugins/metered.lua"))
+	s.policy("tenants", "plugins: [{name: tenant, config: {perMinute: 2}}]")
+	s.ingress("metered", "/metered", "tenants")
 	s.policy("other", "plugins: [{name: tenant, config: {perMinute: 1}}], except: [{path: /other/open}]")
 	s.ingress("other", "/other", "other")
 	s.use("wrong", "name: tenant, config: {perMinut: 1}")
 	for _, want := range []string{"web", "web", "429"} { // whichever worker answers
-		s.expect(get("/howto", "X-Tenant: acme"), want)
+		s.expect(get("/metered", "X-Tenant: acme"), want)
 	}
 	s.expect(get("/other", "X-Tenant: acme"), "web")
 	s.expect(get("/other/open"), "web")
 	s.expect(get("/wrong", "X-Tenant: acme"), "503")
 	s.reports("wrong", "spec.plugins[0].config.perMinut")
-	printed(s.t, s.Output("explain", "http://"+s.host+"/howto"), "plugin tenant of policy "+s.namespace+"/tenants")
+	printed(s.t, s.Output("explain", "http://"+s.host+"/metered"), "plugin tenant of policy "+s.namespace+"/tenants")
 }
 
 // requests covers what happens while a plugin waits, and what only the router's short way could lose.

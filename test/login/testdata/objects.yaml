@@ -1,4 +1,4 @@
-# Beside those of docs/howto/login.md: a host with two logins and a public rest, a wildcard, a client with a wrong secret,
+# In addition to wiki.yaml: a host with two logins and a public rest, a wildcard, a client with a wrong secret,
 # and paths that change or store the answers of their backend.
 apiVersion: v1
 kind: Secret
