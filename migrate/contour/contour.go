@@ -82,7 +82,12 @@ func convert(conversion *frame.Conversion) {
 
 func table() []frame.Row {
 	return []frame.Row{
-		{From: "HTTPProxy, `includes`", To: "an HTTPRoute in each namespace, and [`delegate`](policies.md#delegate-paths-to-teams) on the Gateway", Note: "A cycle, or an include that is missing, closes its paths. Orphans are listed. Header conditions of an include do not confine a team. A wildcard also matches names with further labels"},
+		{
+			From: "HTTPProxy, `includes`",
+			To:   "an HTTPRoute in each namespace, and [`delegate`](../reference/policies.md#delegate-paths-to-teams) on the Gateway",
+			Note: "A cycle, or an include that is missing, closes its paths. Orphans are listed. " +
+				"Header conditions of an include do not confine a team. A wildcard also matches names with further labels",
+		},
 		{From: "`ingressClassName`", To: "a Gateway for each class"},
 		{From: "`prefix`, `exact`, `regex`", To: "path matches", Note: "A prefix `/app` also gets a pattern for `/apple`, unless it is replaced or delegated. `/app/` also matches `/app`, unless that would change its checks"},
 		{From: "`header`, `queryParameter`", To: "matches", Note: "`notpresent` and `treatMissingAsEmpty` close, unless another route has the opposite condition"},

@@ -17,6 +17,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/markdown"
 	"headgate/test/product"
 )
 
@@ -53,38 +54,9 @@ func pages(t *testing.T) []page {
 	return all
 }
 
-// block is a fenced block: its language, its text without indentation, and where it begins.
-type block struct {
-	language, text string
-	line           int
-}
-
-var fence = regexp.MustCompile("^( *)```(.*)$")
-
-// split parts a page into its fenced blocks and the rest.
-func split(text string) (blocks []block, rest string) {
-	var outside strings.Builder
-	var open *block
-	indent := ""
-	for i, line := range strings.Split(text, "\n") {
-		found := fence.FindStringSubmatch(line)
-		switch {
-		case found != nil && open == nil:
-			open, indent = &block{language: strings.TrimSpace(found[2]), line: i + 1}, found[1]
-		case found != nil:
-			blocks, open = append(blocks, *open), nil
-		case open != nil:
-			open.text += strings.TrimPrefix(line, indent) + "\n"
-		default:
-			outside.WriteString(line + "\n")
-		}
-	}
-	return blocks, outside.String()
-}
-
 func TestSplit(t *testing.T) {
-	blocks, rest := split("a\n```sh\nx\n```\nb\n- c\n  ```yaml\n  k: v\n    w: z\n  ```\n")
-	want := []block{{"sh", "x\n", 2}, {"yaml", "k: v\n  w: z\n", 7}}
+	blocks, rest := markdown.Split("a\n```sh\nx\n```\nb\n- c\n  ```yaml\n  k: v\n    w: z\n  ```\n")
+	want := []markdown.Block{{Language: "sh", Text: "x\n", Line: 2}, {Language: "yaml", Text: "k: v\n  w: z\n", Line: 7}}
 	if !slices.Equal(blocks, want) || rest != "a\nb\n- c\n\n" {
 		t.Errorf("%+v and %q", blocks, rest)
 	}
@@ -144,11 +116,11 @@ func TestEveryCommandExistsWithItsFlags(t *testing.T) {
 		if strings.HasPrefix(p.text, "<!-- Generated") {
 			continue // made of the commands themselves
 		}
-		blocks, rest := split(p.text)
+		blocks, rest := markdown.Split(p.text)
 		var lines []string
 		for _, b := range blocks {
-			if b.language == "sh" || b.language == "console" {
-				lines = append(lines, strings.Split(strings.ReplaceAll(b.text, "\\\n", " "), "\n")...)
+			if b.Language == "sh" || b.Language == "console" {
+				lines = append(lines, strings.Split(strings.ReplaceAll(b.Text, "\\\n", " "), "\n")...)
 			}
 		}
 		for _, s := range span.FindAllStringSubmatch(rest, -1) {
@@ -246,15 +218,15 @@ func TestMistakesInCommandsAreFound(t *testing.T) {
 func TestEveryConfigurationIsAccepted(t *testing.T) {
 	count := 0
 	for _, p := range pages(t) {
-		blocks, _ := split(p.text)
+		blocks, _ := markdown.Split(p.text)
 		for _, b := range blocks {
-			first, _, _ := strings.Cut(b.text, "\n")
-			if b.language != "yaml" || !strings.HasPrefix(first, "#") || !strings.Contains(first, "headgate.yaml") {
+			first, _, _ := strings.Cut(b.Text, "\n")
+			if b.Language != "yaml" || !strings.HasPrefix(first, "#") || !strings.Contains(first, "headgate.yaml") {
 				continue
 			}
 			count++
-			if out, err := accept(t, b.text); err != nil {
-				t.Errorf("%s:%d: %v\n%s", p.path, b.line, err, out)
+			if out, err := accept(t, b.Text); err != nil {
+				t.Errorf("%s:%d: %v\n%s", p.path, b.Line, err, out)
 			}
 		}
 	}
@@ -280,8 +252,6 @@ func accept(t *testing.T, text string) (string, error) {
 var (
 	link    = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	heading = regexp.MustCompile(`(?m)^#+ +(.+?) *$`)
-	// dropped is what an anchor leaves out of its heading.
-	dropped = regexp.MustCompile(`[^\p{L}\p{N}\- _]`)
 )
 
 func TestLinksLeadToPagesAndHeadings(t *testing.T) {
@@ -290,7 +260,7 @@ func TestLinksLeadToPagesAndHeadings(t *testing.T) {
 		all[p.path] = p.text
 	}
 	for name, text := range all {
-		_, rest := split(text)
+		_, rest := markdown.Split(text)
 		for _, m := range link.FindAllStringSubmatch(rest, -1) {
 			target, anchor, _ := strings.Cut(m[1], "#")
 			if strings.Contains(target, "://") || strings.HasPrefix(target, "mailto:") {
@@ -310,10 +280,10 @@ func TestLinksLeadToPagesAndHeadings(t *testing.T) {
 }
 
 func anchors(text string) []string {
-	_, rest := split(text)
+	_, rest := markdown.Split(text)
 	var list []string
 	for _, m := range heading.FindAllStringSubmatch(rest, -1) {
-		list = append(list, strings.ReplaceAll(dropped.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-"))
+		list = append(list, markdown.Anchor(m[1]))
 	}
 	return list
 }
