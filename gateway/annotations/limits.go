@@ -16,7 +16,7 @@ func limitFamily() []Annotation {
 	return []Annotation{{
 		Name: "max-requests-per-peer",
 		Doc: "Maximum number of requests in flight to one endpoint, from this host. An endpoint that has reached it is skipped. If all have " +
-			"reached it, requests wait (see queue) or get 503.",
+			"reached it, requests wait (see queue) or get 503. It also limits the idle keepalive connections to the endpoint.",
 		Values:  NumberValues(1, mostRequestsPerPeer),
 		Default: "no limit",
 		Example: "100",
@@ -27,7 +27,7 @@ func limitFamily() []Annotation {
 		}),
 	}, {
 		Name:    "queue",
-		Doc:     "Maximum number of requests, in each worker of nginx, that wait until an endpoint has fewer than max-requests-per-peer in flight.",
+		Doc:     "Maximum number of requests on this host that wait, in order of arrival, for an endpoint below max-requests-per-peer.",
 		Values:  NumberValues(0, mostQueued),
 		Default: "0: 503 at once",
 		Example: "200",

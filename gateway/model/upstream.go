@@ -123,7 +123,7 @@ const (
 type Limits struct {
 	// PeerRequests bounds the requests in flight to one peer, over all workers of this proxy.
 	PeerRequests uint32
-	// Queue is how many requests may wait, in each worker, for a peer below its bound; 0 answers 503 at once.
+	// Queue is how many requests may wait, in all workers together, for a peer below its bound; 0 answers 503 at once.
 	Queue uint32
 	// QueueTimeout is how long one waits; 0 means 1 s.
 	QueueTimeout time.Duration

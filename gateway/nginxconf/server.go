@@ -64,7 +64,7 @@ const refusedPage = literal("error_page 502 = @headgate_refused;")
 
 // refusedRetry restores the original error. When the balancer refuses a retry, nginx always answers 502
 // (ngx_http_upstream_connect, NGX_BUSY), so the balancer marks the refusals that followed a timeout (TIMED_OUT in Lua), and those
-// of a body that is too large (TOO_LARGE).
+// of a body that is too large (TOO_LARGE). After a response whose status asked for the retry, the mark holds that status.
 func refusedRetry(w *writer) {
 	w.lines(
 		`if ($headgate_peer ~ "t-$") {`,
@@ -73,8 +73,11 @@ func refusedRetry(w *writer) {
 		`if ($headgate_peer ~ "l-$") {`,
 		"    return 413;",
 		"}",
-		"return 502;",
 	)
+	for _, status := range []literal{"403", "404", "429", "500", "503"} {
+		w.lines(`if ($headgate_peer ~ "`+status+`-$") {`, "    return "+status+";", "}")
+	}
+	w.lines("return 502;")
 }
 
 // cookieHeader sends the cookie of a sticky session. Without one its value is empty, and nginx omits the header. A level with an

@@ -20,7 +20,8 @@ local DIGITS = "^%d+$"
 
 --- Start applying.
 -- @tparam table o dict: state, meta: the small dict, revision: the number to commit (nil: whatever
---   the commit says), committed: true when the commit came in an earlier part; crc32: function
+--   the commit says), committed: true when the commit came in an earlier part; crc32: function;
+--   on_replace: nil, or function(pointer, old_hash, new_hash), called before an object changes
 -- @treturn table
 function _M.new(o)
     return setmetatable({
@@ -29,6 +30,7 @@ function _M.new(o)
         revision = o.revision,
         committed = o.committed or false,
         crc32 = o.crc32,
+        on_replace = o.on_replace,
         change = 0, -- of the checksum
         added = {},
         pointed = false,
@@ -97,7 +99,11 @@ operations[record.POINTER] = function(self, key, value)
     if not self.dict:ttl("body/" .. value) then
         return nil, "record", "pointer " .. key .. " to a body that was not sent"
     end
-    count(self, -1, key, self.dict:get(key))
+    local previous = self.dict:get(key)
+    if self.on_replace and previous and previous ~= value then
+        self.on_replace(key, previous, value)
+    end
+    count(self, -1, key, previous)
     local ok, err = self.dict:safe_set(key, value)
     if not ok then
         count(self, 1, key, self.dict:get(key))

@@ -60,6 +60,7 @@ function _M.new(o, reply)
         local step = apply.new({
             dict = dict, meta = meta, revision = push.revision, crc32 = ngx.crc32_long,
             committed = push.part > 1 and meta:get("revision") == push.revision,
+            on_replace = o.on_replace,
         })
         local ok, kind, err = step:all(body)
         if step.committed then

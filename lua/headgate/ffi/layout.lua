@@ -162,7 +162,8 @@ local GROUPS = {
     },
     {
         name = "upstream", check = check_upstream,
-        without = "routes with timeouts, retry or a BackendTLSPolicy answer 500",
+        without = "routes with timeouts, retry or a BackendTLSPolicy answer 500, "
+            .. "and hung endpoints are detected only when clients give up",
     },
     { name = "cache", check = check_cache, without = "no answer is cached" },
     {

@@ -77,6 +77,20 @@ function _M.new(context, o)
         return ok, retry_after
     end
 
+    --- Send "Connection: close" if the connection will not be kept (upstream/limited_tries.lua).
+    -- The peer then closes first, and TIME_WAIT blocks no source port of this host.
+    -- @treturn boolean the header is set
+    local function announce_close(runtime, r)
+        if not runtime:exceeds_keepalive_share() or get("headgate_connection") ~= "" then
+            return false
+        end
+        var.headgate_connection = "close"
+        if r then
+            r.connection = true
+        end
+        return true
+    end
+
     --- Send a request on to a backend of its route.
     -- @tparam table|nil r the request of filters.lua, which is in its profile already
     function self.forward(host, route, captures, path, scheme, stamp, r)
@@ -126,11 +140,12 @@ function _M.new(context, o)
         -- Write the request. With filters, guarded.lua and filters.lua take care of the headers.
         local target = route.rewrite and not (r and r.keeps_path)
             and rewrite_target(route, captures, path) or nil
+        local closes = upstream.runtime.limited and announce_close(upstream.runtime, r)
         local usual = r and r.usual
         if not r then
             usual = remove_forged(scheme ~= "forwarded" and not own_headers[route.profile or ""])
             set_request_id()
-            write_head(usual)
+            write_head(not closes and usual)
         end
         if metrics and not usual and not handover.upstream() then
             metrics:opened()
@@ -139,9 +154,12 @@ function _M.new(context, o)
             route = for_unknown_length(route)
         end
         local policy = route.policy
-        -- A route of Gateway API has no field for how long a WebSocket may be silent.
-        if not usual and host.listener and (get("headgate_upgrade") or "") ~= "" then
-            policy = OF_TUNNEL .. (policy or "")
+        -- Gateway API has no field for how long a WebSocket or an event stream may be silent.
+        if host.listener then
+            handover.allow_event_stream()
+            if not usual and (get("headgate_upgrade") or "") ~= "" then
+                policy = OF_TUNNEL .. (policy or "")
+            end
         end
         return dispatch(route, upstream, id, target, r, policy)
     end

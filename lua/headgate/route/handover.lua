@@ -16,6 +16,7 @@ function _M.new(o)
     local get_request = o.get_request
     -- Only strings are stored, so a stale entry never keeps a deleted object alive.
     local upstreams, labels = {}, {}
+    local event_streams = {}
 
     -- Not a tail call: see variable.lua.
     local function place()
@@ -29,9 +30,17 @@ function _M.new(o)
         set_label = function(label) labels[place()] = label end,
         upstream = function() return upstreams[place()] end,
         label = function() return labels[place()] end,
+        -- If the response is a stream of server-sent events, it gets a long read timeout.
+        allow_event_stream = function() event_streams[place()] = true end,
+        -- Both tables by place, for upstream/open_requests.lua.
+        upstreams = upstreams,
+        event_streams = event_streams,
         forget = function()
             local at = place()
             upstreams[at], labels[at] = nil, nil
+            if event_streams[at] then
+                event_streams[at] = nil
+            end
         end,
     }
 end

@@ -5,6 +5,10 @@
 -- A counter has one part for each worker. Only that worker writes it, and always as an absolute
 -- value, so it cannot drift. Other workers clear the parts of one that died. A counter belongs to a
 -- key, and goes to another key if nobody renews it for ten minutes.
+--
+-- There are two mappings. The base page has the first 256 workers; its layout must not change,
+-- because workers of older releases use it during an upgrade. The extension page has the further
+-- workers, and one free-form record for each counter.
 local ffi = require "ffi"
 
 local C, cast, tonumber = ffi.C, ffi.cast, tonumber
@@ -17,30 +21,44 @@ void *mmap(void *addr, size_t length, int prot, int flags, int fd, long offset);
 ]])
 
 -- sys/mman.h of Linux.
-local PROT_READ_WRITE, MAP_SHARED_ANONYMOUS = 3, 0x21
--- Workers of all loads that still run: a machine may have 64 of each, and some old loads.
-local SLOTS = 256
+local PROT_READ_WRITE, MAP_SHARED_ANONYMOUS_NORESERVE = 3, 0x4021
+-- Each running worker has a slot. Slots come in banks, of which the first is in the base page.
+-- Nine banks hold nine generations of 256 workers.
+local BANK_SLOTS, BANKS = 256, 9
+local SLOTS = BANK_SLOTS * BANKS
 local COUNTERS = 32768
--- Names this layout: workers with other Lua files may have another one.
-local PAGE = "page/2/256/32768"
--- Words of the head.
+local BANK_SIZE = COUNTERS * BANK_SLOTS
+local RECORD_BYTES = 128
+-- The keys name the layouts: workers with other Lua files may have other ones.
+local BASE_PAGE, EXTENSION_PAGE = "page/2/256/32768", "extension/1/2048/32768"
+-- The 32-bit fields at the start of the base page.
 local EVENTS, USED_SLOTS, STAMP, LOSSES, LOAD = 0, 1, 2, 3, 4
-local HEAD_WORDS = 16
-local WORD = 2 ^ 32
-local BYTES = 4 * (HEAD_WORDS + COUNTERS + COUNTERS * SLOTS)
+local USED_EXTENSION_SLOTS = 10
+local HEAD_FIELDS = 16
+local UINT32_RANGE = 2 ^ 32
+local BASE_BYTES = 4 * (HEAD_FIELDS + COUNTERS + BANK_SIZE)
+local EXTENSION_BYTES = RECORD_BYTES * COUNTERS + 4 * BANK_SIZE * (BANKS - 1)
 local KEEP_SECONDS = 600
 -- A counter is reused later than its key expires, because another worker may just have read that.
 local REST_SECONDS = 60
 local PROBES = 64
 local TAKE_OVER_SECONDS = 10
 
-local function map()
-    local page = C.mmap(nil, BYTES, PROT_READ_WRITE, MAP_SHARED_ANONYMOUS, -1, 0)
-    local address = tonumber(cast("intptr_t", page))
-    if address == -1 then
-        return nil, "mmap of " .. BYTES .. " bytes: errno " .. ffi.errno()
+--- Find a page that an earlier load of the configuration has mapped, or map it.
+local function map(home, key, bytes)
+    local address = home:get(key)
+    if not address then
+        local page = C.mmap(nil, bytes, PROT_READ_WRITE, MAP_SHARED_ANONYMOUS_NORESERVE, -1, 0)
+        address = tonumber(cast("intptr_t", page))
+        if address == -1 then
+            return nil, "mmap of " .. bytes .. " bytes: errno " .. ffi.errno()
+        end
+        local ok, err = home:safe_set(key, address)
+        if not ok then
+            return nil, err
+        end
     end
-    return address
+    return cast("char *", cast("intptr_t", address))
 end
 
 --- Open the page, in the master. Pages of memory are only used as they are written: 1 KiB a
@@ -52,34 +70,42 @@ end
 -- @treturn[2] nil
 -- @treturn[2] string error
 function _M.open(o)
-    local address = o.home:get(PAGE)
-    if not address then
-        local ok, err
-        address, err = map()
-        if not address then
-            return nil, err
-        end
-        ok, err = o.home:safe_set(PAGE, address)
-        if not ok then
-            return nil, err
-        end
+    local base, err = map(o.home, BASE_PAGE, BASE_BYTES)
+    if not base then
+        return nil, err
+    end
+    local extension
+    extension, err = map(o.home, EXTENSION_PAGE, EXTENSION_BYTES)
+    if not extension then
+        return nil, err
     end
     -- The keys "cells" and "cell/…" are shared with workers of older releases.
     o.home:safe_add("cells", 0)
-    local words = cast("uint32_t *", cast("intptr_t", address))
+    local head = cast("uint32_t *", base)
+    local banks = { [0] = cast("int32_t *", head + HEAD_FIELDS + COUNTERS) }
+    local further_banks = cast("int32_t *", extension + RECORD_BYTES * COUNTERS)
+    for bank = 1, BANKS - 1 do
+        banks[bank] = further_banks + (bank - 1) * BANK_SIZE
+    end
     return setmetatable({
         dict = o.dict, home = o.home, now = o.now, random = o.random,
-        head = words, seen = words + HEAD_WORDS,
-        counts = cast("int32_t *", words + HEAD_WORDS + COUNTERS), slot = nil,
+        head = head, seen = head + HEAD_FIELDS, banks = banks, records = extension,
+        slot = nil,
+        unpublished = {}, -- this worker's parts, by counter, while it has no slot
     }, mt)
+end
+
+--- The parts that belong to a slot. That of a counter has the index counter * BANK_SLOTS.
+local function parts_of(self, slot)
+    return self.banks[math.floor(slot / BANK_SLOTS)] + slot % BANK_SLOTS
 end
 
 local function clear(self, slot)
     local counters = math.min(self.home:get("cells") or 0, COUNTERS)
-    for n = 0, counters - 1 do
-        local at = n * SLOTS + slot
-        if self.counts[at] ~= 0 then
-            self.counts[at] = 0
+    local parts = parts_of(self, slot)
+    for counter = 0, counters - 1 do
+        if parts[counter * BANK_SLOTS] ~= 0 then
+            parts[counter * BANK_SLOTS] = 0
             self.head[LOSSES] = self.head[LOSSES] + 1
         end
     end
@@ -99,22 +125,52 @@ end
 -- @tparam function alive function(pid) reports whether there is such a worker
 -- @treturn boolean false when all are taken: this worker then counts for itself only
 function _M:claim(pid, alive)
+    self.pid = pid
     self:reap(pid, alive)
+    return self:ensure_slot()
+end
+
+local function take_free_slot(self)
     for slot = 0, SLOTS - 1 do
-        if self.home:safe_add("slot/" .. slot, pid) then
+        if self.home:safe_add("slot/" .. slot, self.pid) then
             self.slot = slot
-            if slot >= self.head[USED_SLOTS] then
-                self.head[USED_SLOTS] = slot + 1
+            self.own_parts = parts_of(self, slot)
+            for counter, count in pairs(self.unpublished) do
+                self:set(counter, count)
             end
+            self.unpublished = {}
             return true
         end
     end
     return false
 end
 
+--- Take a slot if this worker has none yet, and make sure that sums include it. Call it every
+-- second: two workers that start at once may overwrite each other's number of used slots.
+-- @treturn boolean this worker has a slot
+function _M:ensure_slot()
+    if not self.slot and not take_free_slot(self) then
+        return false
+    end
+    local in_base = math.min(self.slot + 1, BANK_SLOTS)
+    local in_extension = self.slot + 1 - in_base
+    if self.head[USED_SLOTS] < in_base then
+        self.head[USED_SLOTS] = in_base
+    end
+    if self.head[USED_EXTENSION_SLOTS] < in_extension then
+        self.head[USED_EXTENSION_SLOTS] = in_extension
+    end
+    return true
+end
+
+--- How many slots were ever in use. They are numbered from 0.
+function _M:slots()
+    return self.head[USED_SLOTS] + self.head[USED_EXTENSION_SLOTS]
+end
+
 --- Clear and give back the slots of workers that died.
 function _M:reap(pid, alive)
-    for slot = 0, SLOTS - 1 do
+    for slot = 0, math.max(self:slots(), BANK_SLOTS) - 1 do
         local owner = self.home:get("slot/" .. slot)
         if owner and (owner == pid and self.slot ~= slot or not alive(owner))
             and take_over(self, slot, owner, pid) then
@@ -127,19 +183,43 @@ end
 -- @tparam number counter of find()
 -- @tparam number count
 function _M:set(counter, count)
-    local slot = self.slot
-    if slot then
-        self.counts[counter * SLOTS + slot] = count
+    if self.slot then
+        self.own_parts[counter * BANK_SLOTS] = count
+    else
+        self.unpublished[counter] = count
     end
+end
+
+--- One worker's part of a counter.
+function _M:part(counter, slot)
+    return parts_of(self, slot)[counter * BANK_SLOTS]
+end
+
+local function sum_of_bank(bank, counter, slots)
+    local from = counter * BANK_SLOTS
+    local sum = 0
+    for i = from, from + slots - 1 do
+        sum = sum + bank[i]
+    end
+    return sum
 end
 
 --- The sum of all workers.
 function _M:sum(counter)
-    local counts, from, sum = self.counts, counter * SLOTS, 0
-    for i = from, from + self.head[USED_SLOTS] - 1 do
-        sum = sum + counts[i]
+    local sum = sum_of_bank(self.banks[0], counter, self.head[USED_SLOTS])
+    local further = self.head[USED_EXTENSION_SLOTS]
+    for bank = 1, math.ceil(further / BANK_SLOTS) do
+        sum = sum + sum_of_bank(self.banks[bank], counter, math.min(further, BANK_SLOTS))
+        further = further - BANK_SLOTS
     end
-    return sum
+    return self.slot and sum or sum + (self.unpublished[counter] or 0)
+end
+
+--- The record of a counter: 128 bytes, zero at first, that any worker may read and write. No lock
+-- protects them, so they only suit estimates.
+-- @treturn cdata a pointer
+function _M:record(counter)
+    return self.records + counter * RECORD_BYTES
 end
 
 --- Make what this worker wrote visible before it reads what others write: without it two workers
@@ -159,9 +239,15 @@ local function free_counter(self, now)
         local counter = (start + i) % COUNTERS
         if self.seen[counter] + KEEP_SECONDS + REST_SECONDS < now and self:sum(counter) == 0
             and self.dict:safe_add("taken/" .. counter, true, TAKE_OVER_SECONDS) then
+            ffi.fill(self:record(counter), RECORD_BYTES)
             return counter
         end
     end
+end
+
+--- Has any worker given this key a counter?
+function _M:exists(key)
+    return self.dict:get("cell/" .. key) ~= nil
 end
 
 --- Find the counter of a key, or give it one. Call it again within ten minutes to keep it.
@@ -221,7 +307,7 @@ end
 
 --- @tparam number n a stamp; its low 32 bits are kept
 function _M:set_stamp(n)
-    self.head[STAMP] = n % WORD
+    self.head[STAMP] = n % UINT32_RANGE
 end
 
 return _M

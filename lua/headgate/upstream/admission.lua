@@ -1,32 +1,37 @@
---- Admits requests to an upstream with limits. The balancer cannot wait, so the router does. A
--- request is admitted while the peers together have capacity, waits in a short queue of this
--- worker, or is refused. The circuit breaker refuses at once.
-local ceil, max, min = math.ceil, math.max, math.min
+--- Enforces the concurrency limits of an upstream, across all workers. A request is admitted while
+-- the peers together have capacity. Otherwise it waits in the queue (queue.lua) or is refused.
+-- This runs in the router's phase, because the balancer phase cannot wait.
+local queue = require "headgate.upstream.queue"
+
+local ceil, huge, max, min = math.ceil, math.huge, math.max, math.min
 
 local _M = {}
 local mt = { __index = _M }
 
 -- Limits of gateway/model.
 local DEFAULT_QUEUE_MS = 1000
--- A request that ends in this worker wakes a waiting one. Those of other workers are noticed by
--- polling.
-local POLL_SECONDS = 0.01
+-- Workers cannot wake each other. So the oldest waiting request of each worker polls for capacity,
+-- and does so faster as it gets near the front of the queue.
+local FAST_POLL_SECONDS, SLOW_POLL_SECONDS = 0.001, 0.01
+-- The other waiting requests only check whether their client is still connected.
+local CLIENT_POLL_SECONDS = 0.5
 
---- @tparam table runtime see runtime.lua
--- @tparam table o counters, now, semaphore: ngx.semaphore
+--- @tparam table|nil runtime see runtime.lua
+-- @tparam table o counters, dict, now, semaphore, client_closed: see peers.lua
 function _M.new(runtime, o)
     return setmetatable({
-        runtime = runtime, counters = o.counters, now = o.now, semaphores = o.semaphore,
-        running = 0, queued = 0, line = {}, bounded = false,
+        runtime = runtime, counters = o.counters, now = o.now, client_closed = o.client_closed,
+        running = 0, queue = queue.new(runtime and runtime.id or "", o), bounded = false,
     }, mt)
 end
 
 --- Apply the pushed limits.
 -- @tparam table limits {peer, queue, queueMs, requests}
 function _M:configure(limits)
-    self.per_peer, self.most = limits.peer, limits.requests
-    self.places = limits.queue or 0
-    self.seconds = (limits.queueMs or DEFAULT_QUEUE_MS) / 1000
+    self.per_peer = limits.peer
+    self.max_requests = limits.requests
+    self.queue_size = limits.queue or 0
+    self.queue_timeout = (limits.queueMs or DEFAULT_QUEUE_MS) / 1000
     self.bounded = (limits.peer or limits.requests) ~= nil
 end
 
@@ -43,96 +48,109 @@ local function set_running(self, n)
     end
 end
 
-local function set_queued(self, n)
-    self.queued = n
-    if self.line.counter then
-        self.counters:set(self.line.counter, n)
+--- How many requests may be in flight. Those that are stuck on an ejected peer take no capacity
+-- from the healthy peers.
+local function capacity(self)
+    local limit = self.max_requests or huge
+    if not self.per_peer then
+        return limit
     end
+    local runtime = self.runtime
+    runtime:look()
+    return min(limit, self.per_peer * max(1, runtime.open) + runtime:load_of_unavailable())
 end
 
---- Count a request, unless the total would exceed the bound.
-local function try(self, bound)
+--- Admit a request if there is capacity, without waiting and regardless of the queue.
+-- @treturn boolean true: leave() must follow
+function _M:try_enter()
     set_running(self, self.running + 1)
     self.counters:fence()
-    if total(self) <= bound then
+    if total(self) <= capacity(self) then
         return true
     end
     set_running(self, self.running - 1)
     return false
 end
 
---- The capacity of all peers together.
-local function room(self)
-    self.runtime:look()
-    return self.per_peer * max(1, self.runtime.open)
+--- Admit this worker's oldest waiting request if there is capacity for it and for all before it.
+-- @treturn boolean
+-- @treturn number seconds after which to check again
+local function take_turn(self)
+    local limit = capacity(self)
+    local ahead, oldest_ticket = self.queue:ahead()
+    local free = limit - total(self)
+    self.queue:yield_to(free > 0 and oldest_ticket or nil)
+    return ahead < free and self:try_enter(),
+        min(SLOW_POLL_SECONDS, FAST_POLL_SECONDS * max(1, ahead / limit))
 end
 
-local function wait(self)
-    self.semaphore = self.semaphore or self.semaphores.new(0)
-    local deadline, most = self.now() + self.seconds, self.most or math.huge
-    repeat
-        -- A time-out is not a failure here: it is time to look again.
-        self.semaphore:wait(max(0.001, min(POLL_SECONDS, deadline - self.now())))
-        if try(self, min(most, room(self))) then
-            return true
+--- @treturn string "admitted", "timeout" or "client closed"
+local function wait(self, waiter)
+    while not self.client_closed() do
+        self.queue:drop_abandoned()
+        local pause = CLIENT_POLL_SECONDS
+        if self.queue.first == waiter then
+            local admitted
+            admitted, pause = take_turn(self)
+            if admitted then
+                return "admitted"
+            end
         end
-    until self.now() >= deadline
-    return false
+        local left = waiter.deadline - self.now()
+        if left <= 0 then
+            return "timeout"
+        end
+        waiter.semaphore:wait(max(FAST_POLL_SECONDS, min(pause, left)))
+    end
+    return "client closed"
 end
 
 local function wait_in_queue(self)
-    if self.queued >= self.places then
-        self.runtime:note("overflowed")
-        return false
+    self.queue:drop_abandoned()
+    local waiter = self.queue:join(self.queue_size, self.now() + self.queue_timeout)
+    local outcome = "full"
+    if waiter then
+        outcome = wait(self, waiter)
+        self.queue:remove(waiter)
     end
-    set_queued(self, self.queued + 1)
-    local ok = wait(self)
-    set_queued(self, self.queued - 1)
-    if not ok then
+    if outcome == "full" or outcome == "timeout" then
         self.runtime:note("overflowed")
     end
-    return ok
+    return outcome == "admitted"
 end
 
---- Let a request in, now or after a while. It may yield.
--- @treturn[1] boolean true: leave() must follow when it ended
--- @treturn[2] boolean false: 503
+--- Admit a request, now or after a wait in the queue. It may yield.
+-- @treturn[1] boolean true: leave() must follow when the request has ended
+-- @treturn[2] boolean false: the request gets 503
 -- @treturn[2] number after how many seconds the client may try again
 function _M:enter()
-    local most = self.most
-    if most and total(self) >= most then
-        self.runtime:note("broken")
-        return false, 1
-    end
-    if not self.per_peer then
-        if try(self, most) then
+    local at_limit = self.max_requests and total(self) >= self.max_requests
+    if not at_limit then
+        -- A new request never takes capacity that a waiting one needs.
+        local waiting = self:waiting()
+        if (waiting == 0 or total(self) + waiting < capacity(self)) and self:try_enter() then
             return true
         end
+    end
+    if at_limit or not self.per_peer then
         self.runtime:note("broken")
         return false, 1
-    end
-    -- A new request never overtakes a waiting one.
-    if self.queued == 0 and try(self, min(most or math.huge, room(self))) then
-        return true
     end
     if wait_in_queue(self) then
         return true
     end
-    return false, max(1, ceil(self.seconds))
+    return false, max(1, ceil(self.queue_timeout))
 end
 
---- A request that was let in ended.
+--- An admitted request has ended.
 function _M:leave()
     set_running(self, self.running - 1)
-    if self.queued > 0 then
-        self.semaphore:post(1)
-    end
+    self.queue:wake()
 end
 
---- How many wait, in all workers.
+--- How many requests wait, in all workers.
 function _M:waiting()
-    local counter = self.line.counter
-    return counter and self.counters:sum(counter) or self.queued
+    return self.queue:total()
 end
 
 return _M

@@ -37,9 +37,14 @@ local CONTENT_TOO_LARGE = 413
 local ENDINGS = {
     [GATEWAY_TIMEOUT] = TIMED_OUT .. REFUSED, [CONTENT_TOO_LARGE] = TOO_LARGE .. REFUSED,
 }
-local STATUSES = {
-    [TIMED_OUT .. REFUSED] = GATEWAY_TIMEOUT, [TOO_LARGE .. REFUSED] = CONTENT_TOO_LARGE,
-}
+-- The statuses for which nginx can retry. refusedRetry in gateway/nginxconf has the same list.
+for _, status in ipairs({ 403, 404, 429, 500, 503 }) do
+    ENDINGS[status] = status .. REFUSED
+end
+local STATUSES = {}
+for status, ending in pairs(ENDINGS) do
+    STATUSES[ending] = status
+end
 -- This many refused connections of a request do not count as tries. Without a limit, 2000 refusing
 -- peers would block the worker for seconds.
 local FREE_TRIES = 8
@@ -99,7 +104,7 @@ end
 
 --- nginx reports 502 whenever the balancer refuses a try, even after a timeout. Correct that.
 function _M.real_status(get, status)
-    return status == BAD_GATEWAY and STATUSES[sub(get("headgate_peer"), -2)] or status
+    return status == BAD_GATEWAY and STATUSES[get("headgate_peer"):match("%w*%-$")] or status
 end
 
 local function make(algorithm, peers, previous, opts)
@@ -222,17 +227,17 @@ end
 --- Read a policy: "connect,send,read,tries,total", times in milliseconds; then ",1" if the
 -- connect time-out must not be shortened.
 -- @treturn table tries; connect, send, read, total in seconds, nil for nginx's own or no bound;
---   patient: true or nil
+--   full_connect_timeout: true or nil
 function _M.parse_policy(text)
     if text:sub(1, 1) == _M.OF_TUNNEL then
         local own = _M.parse_policy(text:sub(2))
         return {
             connect = own.connect or CONNECT, tries = own.tries, total = own.total,
             send = math.max(own.send or 0, TUNNEL), read = math.max(own.read or 0, TUNNEL),
-            patient = own.patient,
+            full_connect_timeout = own.full_connect_timeout,
         }
     end
-    local connect, send, read, tries, total, patient =
+    local connect, send, read, tries, total, full_connect_timeout =
         text:match("^(%d+),(%d+),(%d+),(%d+),?(%d*),?(1?)$")
     if not tries then
         return DEFAULT_POLICY
@@ -241,7 +246,8 @@ function _M.parse_policy(text)
     return {
         connect = tonumber(connect) / 1000, send = tonumber(send) / 1000,
         read = tonumber(read) / 1000, tries = tonumber(tries),
-        total = total > 0 and total / 1000 or nil, patient = patient == "1" or nil,
+        total = total > 0 and total / 1000 or nil,
+        full_connect_timeout = full_connect_timeout == "1" or nil,
     }
 end
 
@@ -315,14 +321,14 @@ end
 --- The short connect time-out of an upstream, if the route allows another try after it.
 local function reconnect_of(upstream, policy)
     local short = upstream.reconnect
-    return short and policy.tries > 1 and not policy.patient
+    return short and policy.tries > 1 and not policy.full_connect_timeout
         and short < min(policy.connect or CONNECT, policy.total or huge) and short
 end
 
 --- Make the function of the balancer phase.
 -- @tparam table o ngx, api: ngx.balancer; get: reads variables of nginx; handover: see
 --   handover.lua; state, upstreams; spare: see spare_try.lua; policy_tries: see delivery/, or nil;
---   was_kept: see ffi/peer.lua; claim: see cached.lua, or nil
+--   was_kept: see ffi/peer.lua; claim: see cached.lua, or nil; limited_tries: see that file
 -- @treturn function
 function _M.new(o)
     local ngx, get, api = o.ngx, o.get, o.api
@@ -358,11 +364,14 @@ function _M.new(o)
         end
         if runtime.tracked then
             ngx.var.headgate_peer = runtime:mark(peer, mark or get("headgate_peer") or "")
+            if runtime.limited then
+                o.limited_tries.picked(runtime, peer)
+            end
         end
     end
 
     --- Give up. nginx answers 502 for this code, and 500 for any other. An error_page of
-    -- nginx.conf turns it into 504 or 413.
+    -- nginx.conf turns it into the status of the last try, or into 413.
     local function refuse(mark, status)
         ngx.var.headgate_peer = mark .. (ENDINGS[status] or REFUSED)
         return ngx.exit(BUSY)
@@ -381,12 +390,15 @@ function _M.new(o)
         if not peer then
             return
         end
+        if runtime.bounded then
+            o.limited_tries.first_try()
+        end
         local short = upstream.reconnect and reconnect_of(upstream, policy)
         if short or policy.connect then
             api.set_timeouts(short or policy.connect, policy.send, policy.read)
         end
         -- Grant one more try at a time, and only while the budget has one. Without a try left,
-        -- nginx passes the real error on; a try that is refused later always ends in 502.
+        -- nginx passes the peer's response on. A retry that is refused later keeps only the status.
         if runtime:began() and (policy.tries > 1 and upstream.count > 1 or not spare.given)
             or short then
             api.set_more_tries(1)

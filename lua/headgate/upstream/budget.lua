@@ -1,11 +1,16 @@
---- Limits the retries of an upstream to a share of its requests, plus a minimum per second, so that
--- they cannot multiply an overload. Each worker computes the share from its own requests. The
--- minimum is counted in a shared dict, which only failing requests touch.
+--- The retry budget of an upstream. It limits retries to a share of the requests, plus a minimum
+-- per second, so that they cannot multiply an overload. With the default of 20 %, each request
+-- earns a credit of 0.2, and each retry costs 1.
 --
--- nginx must know before a try whether another may follow, or the client gets 502 instead of the
--- real error. So a retry is promised first, and paid for when it is made. While requests fail, a
--- promise reserves its expected cost. Otherwise, thousands of requests that wait for a timeout
--- would all be promised the same few retries.
+-- All workers use one account in shared memory. They update it without a lock, so an update is
+-- lost now and then; the error does not add up, because the credit is capped every second. While
+-- nothing is retried the account is inactive, and each worker only counts its own requests.
+--
+-- nginx must know before a try whether another may follow, because it discards the failed response
+-- before it asks for the next peer. So a retry is promised first, and paid for when it is made.
+-- While more requests fail than the budget covers, a promise reserves its expected cost. Otherwise,
+-- thousands of requests that wait for a timeout would all be promised the same few retries.
+local ffi = require "ffi"
 local tally = require "headgate.shared.tally"
 
 local floor, max, min = math.floor, math.max, math.min
@@ -13,114 +18,135 @@ local floor, max, min = math.floor, math.max, math.min
 local _M = {}
 local mt = { __index = _M }
 
+-- It must fit into a record of shared/counters.lua. Workers of different releases share it during
+-- an upgrade, so add new fields at the end.
+local ACCOUNT = ffi.typeof([[struct {
+    double second, requests;           /* the current second, and its requests */
+    double credit, reserved;           /* retries that are free, and set aside for promises */
+    double promised, used;             /* recent promises and retries; halved each second */
+    double min_reserved, min_used;     /* of this second's minimum */
+    bool active;
+}]])
+local ACCOUNT_POINTER = ffi.typeof("$ *", ACCOUNT)
+
 -- RetryBudget of gateway/model.
 local DEFAULT_PERCENT, DEFAULT_MIN = 20, 3
--- Below this, the number of used promises counts as zero.
-local NOTHING = 0.01
+-- The account becomes inactive when its recent retries have decayed below this.
+local NEGLIGIBLE = 0.01
+-- The failure rate is estimated from at least this many requests, so that one failure is not 100 %.
+local MIN_SAMPLE = 10
 
--- Defaults, which most budgets never change.
-_M.rate, _M.least, _M.unlimited = DEFAULT_PERCENT / 100, DEFAULT_MIN, false
-_M.second, _M.credit, _M.aside, _M.promised, _M.used = 0, 0, 0, 0, 0
-_M.least_promised, _M.least_used, _M.least_gone = 0, 0, false
+--- Stands in place of a peer's address in the key of the account, and in events (ejections.lua).
+_M.NAME = "retries"
 
 --- @tparam table o dict: shared; now: function() monotonic seconds
 -- @tparam string id of the upstream
--- @tparam number requests that there were before any retry was asked for
--- @tparam number since when they were counted
+-- @tparam number requests that this worker has sent so far
+-- @tparam number since when it began to count them
 function _M.new(o, id, requests, since)
-    return setmetatable({
-        shared = o, id = id, requests = requests, calm = true, calm_from = since,
+    local self = setmetatable({
+        shared = o, id = id, account = ACCOUNT(), unreported = requests, unreported_since = since,
     }, mt)
+    self:configure(nil)
+    return self
+end
+
+--- Keep the account in a shared record. Until then, this worker has an account of its own.
+function _M:share(record)
+    self.account = ffi.cast(ACCOUNT_POINTER, record)
 end
 
 --- Apply the pushed budget.
 -- @tparam table|nil pushed {unlimited} or {percent, min}
 function _M:configure(pushed)
-    if not pushed and self.rate == _M.rate and self.least == _M.least and not self.unlimited then
-        return
-    end
     pushed = pushed or {}
     self.unlimited = pushed.unlimited == true
-    if self.unlimited and not self.calm then
-        self.calm, self.calm_from, self.requests = true, self.shared.now(), 0
-    end
     self.rate = (pushed.percent or DEFAULT_PERCENT) / 100
-    self.least = pushed.min or DEFAULT_MIN
+    self.minimum = pushed.min or DEFAULT_MIN
 end
 
---- At the first retry after a quiet time, turn the requests so far into credit. Until then they are
--- only counted, which is cheaper.
-local function wake(self)
-    local now = self.shared.now()
-    local a_second = self.requests / max(1, now - self.calm_from)
-    local most = max(1, self.rate * a_second)
-    self.credit = min(self.credit + self.rate * self.requests, most)
-    self.calm, self.second, self.requests, self.promised = false, floor(now), a_second, a_second
-    self.least_promised, self.least_used, self.least_gone = 0, 0, false
-end
-
-local function turn(self, second)
+local function begin_second(self, second)
+    local account = self.account
+    local decay = 2 ^ min(second - account.second, 64)
+    account.second = second
+    account.promised = account.promised / decay
+    account.used = account.used / decay
+    if account.used < NEGLIGIBLE then
+        account.credit = account.credit + account.reserved
+        account.reserved = 0
+        account.active = false
+    end
     -- Saved credit is capped at what one second of requests earns.
-    local most = max(1, self.rate * self.requests)
-    for _ = 1, min(second - self.second, 16) do
-        self.promised, self.used = self.promised / 2, self.used / 2
+    local earned = account.active and self.rate * account.requests or 0
+    account.credit = min(account.credit, max(1, earned))
+    account.requests = 0
+    account.min_reserved = 0
+    account.min_used = 0
+end
+
+local function earn(self, requests)
+    local account = self.account
+    account.requests = account.requests + requests
+    account.credit = account.credit + self.rate * requests
+end
+
+--- Move the account to the current second, and add one second's worth of the requests that this
+-- worker has counted while the account was inactive.
+local function update(self)
+    local account = self.account
+    local now = self.shared.now()
+    if floor(now) > account.second then
+        begin_second(self, floor(now))
     end
-    if self.used < NOTHING then
-        self.credit, self.aside, self.used = self.credit + self.aside, 0, 0
-        self.calm, self.calm_from = true, self.shared.now()
+    if self.unreported > 0 then
+        local per_second = self.unreported / max(1, now - self.unreported_since)
+        earn(self, per_second)
+        account.promised = account.promised + per_second
+        self.unreported = 0
     end
-    self.credit = min(self.credit, most)
-    self.second, self.requests = second, 0
-    self.least_promised, self.least_used, self.least_gone = 0, 0, false
+    self.unreported_since = now
 end
 
 --- Count a request.
 -- @treturn boolean one retry is promised
 function _M:began()
-    self.requests = self.requests + 1
-    if self.calm then
+    if self.unlimited or not self.account.active then
+        self.unreported = self.unreported + 1
         return true
     end
-    local second = floor(self.shared.now())
-    if second ~= self.second then
-        turn(self, second)
-        self.requests = 1
-    end
-    self.credit = self.credit + self.rate
+    update(self)
+    earn(self, 1)
     return self:promise()
 end
 
 --- Promise a retry.
 -- @treturn boolean
 function _M:promise()
-    if self.calm then
+    local account = self.account
+    if self.unlimited or not account.active then
         return true
     end
-    local cost = self.used > 0 and min(1, self.used / max(1, self.promised)) or 0
-    if self.credit >= 1 then
-        self.credit, self.aside = self.credit - cost, self.aside + cost
-    elseif self.least_gone or self.least_promised >= self.least then
-        return false
+    local failure_rate = min(1, account.used / max(MIN_SAMPLE, account.promised))
+    local cost = failure_rate > self.rate and failure_rate or 0
+    if account.credit >= 1 then
+        account.credit = account.credit - cost
+        account.reserved = account.reserved + cost
+    elseif max(account.min_used, account.min_reserved) < self.minimum then
+        account.min_reserved = account.min_reserved + cost
     else
-        self.least_promised = self.least_promised + cost
+        return false
     end
-    self.promised = self.promised + 1
+    account.promised = account.promised + 1
     return true
 end
 
-local function spend_least(self)
-    local name = "retry/" .. self.id .. "/" .. self.second
-    local n = tally(self.shared.dict, name, 2)
-    if not n then
-        -- The dict is full: this worker counts for itself.
-        n = self.least_used + 1
-        self.least_used = n
-    end
-    if n > self.least then
-        self.least_gone = true
-        return false
-    end
-    return true
+--- The minimum is small, so it is counted exactly, in the dict, unless that is full.
+local function spend_minimum(self)
+    local account = self.account
+    local used = tally(self.shared.dict, "retry/" .. self.id .. "/" .. account.second, 2)
+        or account.min_used + 1
+    account.min_used = used
+    return used <= self.minimum
 end
 
 --- Pay for a retry.
@@ -129,25 +155,17 @@ function _M:spend()
     if self.unlimited then
         return true
     end
-    local second = floor(self.shared.now())
-    if self.calm then
-        wake(self)
-    elseif second ~= self.second then
-        turn(self, second)
-        if self.calm then
-            wake(self)
-        end
+    local account = self.account
+    update(self)
+    account.used = account.used + 1
+    account.active = true
+    if account.reserved + account.credit < 1 then
+        return spend_minimum(self)
     end
-    self.used = self.used + 1
-    if self.aside >= 1 then
-        self.aside = self.aside - 1
-        return true
-    end
-    if self.credit >= 1 then
-        self.credit = self.credit - 1
-        return true
-    end
-    return spend_least(self)
+    local from_reserve = min(1, account.reserved)
+    account.reserved = account.reserved - from_reserve
+    account.credit = account.credit - (1 - from_reserve)
+    return true
 end
 
 return _M

@@ -2,6 +2,9 @@
 -- of its ejection. Events are numbered keys, and the last number is in shared memory. A worker
 -- reads that number at each pick (1 ns) and the keys only after a change, so the next request
 -- already knows of another worker's ejection.
+--
+-- Failures in a row are counted in the dict, too, and a success in any worker must reset them. To
+-- keep successes cheap, workers report them only for peers that an event has asked them to watch.
 local CLOCK_JUMP = require "headgate.shared.clock_jump"
 local tally = require "headgate.shared.tally"
 
@@ -13,6 +16,8 @@ local mt = { __index = _M }
 -- Consecutive failures are forgotten this long after the first of them.
 local FAILURE_SECONDS = 600
 local EVENT_SECONDS = 60
+-- After a failure, workers watch the peer for this long, and then until their next success.
+local WATCH_SECONDS = 5
 local MAX_EVENTS = 256
 -- A back-off grows by up to this share, so that peers that fell together do not return together.
 local JITTER = 0.2
@@ -26,6 +31,38 @@ function _M.new(o)
     }, mt)
 end
 
+--- Tell all workers that something about a key has changed. They learn it from news().
+function _M:publish(key)
+    local n = tally(self.dict, "events")
+    if n then
+        self.dict:safe_set("event/" .. n, key, EVENT_SECONDS)
+        self.counters:set_events(n)
+    end
+end
+
+--- Ask all workers to report the successes of a peer.
+function _M:watch(key)
+    if self.dict:safe_set("watch/" .. key, self.now() + WATCH_SECONDS, FAILURE_SECONDS) then
+        self:publish(key)
+    end
+end
+
+--- @treturn number|nil until when a peer is watched, or was last
+function _M:watched_until(key)
+    return (self.dict:get("watch/" .. key))
+end
+
+--- Note that a watched peer has just responded to a client, so it does not hang.
+function _M:note_response(key)
+    self.dict:safe_set("responded/" .. key, self.now(), EVENT_SECONDS)
+end
+
+function _M:responded_since(key, time)
+    -- Each worker caches the clock, so another worker's time may be a little behind.
+    local clock_skew = 0.1
+    return (self.dict:get("responded/" .. key) or -math.huge) >= time - clock_skew
+end
+
 --- Failures in a row of a peer, and whether they are too old to count.
 local function failures_of(self, key)
     local n, begun = self.dict:get("failures/" .. key)
@@ -34,16 +71,20 @@ end
 
 --- Count a failure.
 -- @tparam string key of the peer
--- @treturn number failures in a row, of all workers that saw one; 1 when they cannot be counted
+-- @treturn number failures in a row, of all workers; 1 when they cannot be counted
 function _M:failure(key)
     local dict, name, _, old = self.dict, "failures/" .. key, failures_of(self, key)
     if old then
         dict:delete(name)
     end
+    -- Renew the watch a second early, so that no worker stops watching just before this failure.
+    if (self:watched_until(key) or 0) < self.now() + 1 then
+        self:watch(key)
+    end
     return tally(dict, name, FAILURE_SECONDS, floor(self.now())) or 1
 end
 
---- A worker that saw a failure saw a success.
+--- Reset the failures in a row.
 function _M:success(key)
     self.dict:delete("failures/" .. key)
 end
@@ -55,14 +96,6 @@ end
 function _M:back_off(times, policy)
     local doublings = math.min(times - 1, MAX_DOUBLINGS)
     return math.min(policy.base * 2 ^ doublings, policy.max) * (1 + JITTER * self.random())
-end
-
-local function publish(self, key)
-    local n = tally(self.dict, "events")
-    if n then
-        self.dict:safe_set("event/" .. n, key, EVENT_SECONDS)
-        self.counters:set_events(n)
-    end
 end
 
 --- How often a peer was ejected recently. The count ends after a long healthy time.
@@ -95,9 +128,16 @@ function _M:eject(key, policy, now)
     dict:safe_set("times/" .. key, times, remembered + CLOCK_JUMP, ceil(now + remembered))
     dict:delete("failures/" .. key)
     if ok then
-        publish(self, key)
+        self:publish(key)
     end
     return until_when, times
+end
+
+--- Keep an ejected peer out for longer. This does not count as another ejection.
+function _M:extend(key, until_when)
+    if self.dict:safe_set("ejected/" .. key, until_when, until_when - self.now() + CLOCK_JUMP) then
+        self:publish(key)
+    end
 end
 
 --- Until when a peer is out, if it is.
@@ -123,7 +163,7 @@ function _M:history(key)
 end
 
 --- Read what happened since the last call.
--- @tparam function each function(key), called for each peer that was ejected
+-- @tparam function each function(key), called for each key that was published
 -- @treturn boolean false when events are missing: look at every peer
 function _M:news(each)
     local last = self.dict:get("events") or 0

@@ -1,5 +1,6 @@
 --- Holds the runtime state of all upstreams of this worker (runtime.lua), the ejections and
 -- counters that the workers share, and their periodic upkeep.
+local BUDGET = require("headgate.upstream.budget").NAME
 local ejections = require "headgate.upstream.ejections"
 local base = require "headgate.upstream.runtime"
 require "headgate.upstream.runtime.describe"
@@ -14,7 +15,7 @@ local _M = {
     TOO_LARGE = requests.TOO_LARGE, NO_HTTP = requests.NO_HTTP,
 }
 local mt = { __index = _M }
-local key_of, known_of, put_out = base.key_of, base.known_of, base.put_out
+local known_of = base.known_of
 local NO_HTTP, NONE = requests.NO_HTTP, base.NONE
 
 -- Counters must be renewed at least every ten minutes (shared/counters.lua).
@@ -22,14 +23,25 @@ local RENEW_SECONDS = 60
 -- A worker may have 10,000 upstreams, each of which takes locks of dicts: others run in between.
 local RENEWED_PER_YIELD = 100
 
+local function nothing() end
+local function one() return 1 end
+
 --- @tparam table o dict: shared; counters: see shared/counters.lua; now: function() monotonic
---   seconds; random: as math.random; log: function(...); semaphore: ngx.semaphore
+--   seconds; random: as math.random; log: function(...); semaphore: ngx.semaphore. Optional are
+--   workers: ngx.worker.count; get: reads variables of nginx; client_closed: function() reports
+--   whether the current client has left; lacks_ports: see source_ports.lua; on_abandoned:
+--   function(runtime, peer, get), called when a client has left before the peer's response
 -- @treturn table
 function _M.new(o)
     local self = {
         dict = o.dict, counters = o.counters, now = o.now, random = o.random, log = o.log,
         semaphore = o.semaphore, any_counted = false, runtimes = {}, renewed = o.now(),
         reported = {},
+        workers = o.workers or one,
+        get = o.get or nothing,
+        client_closed = o.client_closed or nothing,
+        lacks_ports = o.lacks_ports or nothing,
+        on_abandoned = o.on_abandoned or nothing,
         ejections = ejections.new({
             dict = o.dict, counters = o.counters, now = o.now, random = o.random,
         }),
@@ -54,40 +66,40 @@ end
 -- @treturn table with ready, draining: new lists of the tables of its peers
 function _M:runtime(id, decoded)
     local own = self.runtimes[id]
-    local fresh = own == nil
-    if fresh then
+    if not own then
         -- The four that every upstream needs: a fifth would double the table.
         own = setmetatable({ id = id, ready = NONE, requests = 0, since = self.now() }, self.class)
         self.runtimes[id] = own
     end
-    own:update(decoded, fresh)
+    own:update(decoded)
     return own
 end
 
---- Read again who is ejected.
+--- Read the shared state of every peer again, because this worker has missed events.
 function _M:look_at_all()
     for _, own in pairs(self.runtimes) do
         for _, peers in ipairs({ own.ready, own.draining }) do
             for _, p in ipairs(peers) do
-                local until_when = self.ejections:ejected(key_of(own, p))
-                if until_when ~= p.until_when then
-                    p.until_when = until_when
-                end
+                own:refresh_peer(p)
             end
         end
+        own:join_budget()
         own:settle()
     end
 end
 
---- Apply the ejections of other workers.
+--- Apply what other workers have published: ejections, peers to watch, and retry budgets.
 function _M:read_news()
     local complete = self.ejections:news(function(key)
         local id, address = ejections.split(key)
         local own = self.runtimes[id]
+        if own and address == BUDGET then
+            own:join_budget()
+            return
+        end
         local p = own and known_of(own)[address]
-        local until_when = p and self.ejections:ejected(key)
-        if until_when and until_when ~= p.until_when then
-            put_out(own, p, until_when)
+        if p and not p.gone and own:refresh_peer(p) then
+            own:settle()
         end
     end)
     if not complete then
@@ -100,6 +112,10 @@ end
 -- @tparam number status
 -- @tparam function get reads variables of nginx
 function _M:finished(id, status, get)
+    -- Another worker may have seen the peer fail while this request was in flight.
+    if self.counters:events() ~= self.ejections.seen then
+        self:read_news()
+    end
     local own = self.runtimes[id]
     if own and (own.attentive or status >= own.alarm or status == NO_HTTP) then
         requests.finish(own, status, get)
@@ -131,6 +147,7 @@ end
 -- @tparam function exists function(id) reports whether the upstream is still pushed; nil: unchanged
 -- @tparam function yield lets others run
 function _M:sweep(exists, yield)
+    self.counters:ensure_slot()
     if self.counters:events() ~= self.ejections.seen then
         self:read_news()
     end

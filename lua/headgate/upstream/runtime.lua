@@ -15,17 +15,23 @@ _M.class = runtime
 
 -- From here on nginx may have made the answer itself; lower statuses are answers of peers.
 local OWN_STATUS = 500
+-- nginx's status of a request whose client left before the response.
+local CLIENT_CLOSED = 499
+_M.CLIENT_CLOSED = CLIENT_CLOSED
 -- 10,000 hosts have 50,000 peers, and most never change. So defaults live in metatables.
 -- spec/route/memory_spec.lua limits the memory.
 local NONE = {}
 local peer_mt = { __index = {
-    mine = 0, weight = 1, gone = false, down = false, full = false, failing = false,
+    mine = 0, weight = 1, gone = false, down = false, full = false, watched = false,
 } }
 -- All upstreams without limits share this one, which admits every request.
 local OPEN = admission.new(nil, {})
 runtime.ready, runtime.draining = NONE, NONE
 runtime.out, runtime.slow, runtime.full, runtime.admission = NONE, NONE, NONE, OPEN
-runtime.failing, runtime.counted, runtime.open, runtime.alarm = 0, 0, 0, OWN_STATUS
+runtime.watched, runtime.counted, runtime.open = 0, 0, 0
+-- The lowest status at which the log phase must look at a request.
+runtime.alarm = CLIENT_CLOSED
+runtime.unavailable = NONE
 runtime.panic, runtime.limited, runtime.bounded, runtime.placed = false, false, false, false
 runtime.tracked, runtime.busy, runtime.attentive, runtime.policies = false, false, false, false
 runtime.reserve = false
@@ -91,7 +97,8 @@ end
 --- At most half of the peers are ejected. Beyond that all are used (panic mode): a shared
 -- dependency or the network has probably failed, and the rest would be overloaded.
 -- @tparam boolean reserve there are others that can serve in place of all of these
-local function settle_list(peers, reserve)
+-- @tparam table|false available a set, which gets the peers that are neither ejected nor down
+local function settle_list(peers, reserve, available)
     local up, out = usable(peers), 0
     for i = 1, #peers do
         local p = peers[i]
@@ -106,23 +113,42 @@ local function settle_list(peers, reserve)
         local away = p.until_when ~= nil and not panic or p.down and (up > 0 or reserve)
         set(p, "blocked", away or p.full)
         open = open + (away and 0 or 1)
+        if available and not away then
+            available[p] = true
+        end
     end
     return panic and out > 0, open
 end
 
 --- Decide again which peers are blocked, after something happened to one of them.
 function runtime:settle()
-    local panic, open = settle_list(self.ready, self.reserve)
-    local panic_draining, open_draining = settle_list(self.draining, false)
+    local available = self.admission ~= OPEN and {} -- only admission.lua needs it
+    local panic, open = settle_list(self.ready, self.reserve, available)
     if #self.ready == 0 or self.reserve and open == 0 then
-        panic, open = panic_draining, open_draining
+        panic, open = settle_list(self.draining, false, available)
+    else
+        settle_list(self.draining, false, false)
     end
     set(self, "panic", panic)
-    -- Only admission.lua reads it.
-    if self.admission ~= OPEN then
+    if available then
         self.open = open
+        self.unavailable = {}
+        for _, p in pairs(_M.known_of(self)) do
+            if not available[p] then
+                table.insert(self.unavailable, p)
+            end
+        end
     end
     self:list_busy()
+end
+
+--- The requests in flight to peers that get no new ones: ejected, down, draining or removed peers.
+function runtime:load_of_unavailable()
+    local sum = 0
+    for i = 1, #self.unavailable do
+        sum = sum + self.registry.load(self.unavailable[i])
+    end
+    return sum
 end
 
 --- List the peers that the clock or other workers will change.
@@ -146,7 +172,7 @@ end
 --- May the log phase leave at once when a request succeeded?
 function runtime:watch_ends()
     set(self, "attentive", self.tracked or self.counted > 0 or self.admission.running > 0
-        or self.failing > 0 or self.observer ~= nil)
+        or self.watched > 0 or self.observer ~= nil)
 end
 
 local function come_back(self, p)
@@ -222,12 +248,40 @@ function runtime:look()
     end
 end
 
+--- Begin or stop reporting the successes of a peer to the other workers (ejections.lua).
+function runtime:set_watched(p, watched)
+    if p.watched ~= watched then
+        p.watched = watched
+        self.watched = self.watched + (watched and 1 or -1)
+        self:watch_ends()
+    end
+end
+
+--- Read what other workers have published about a peer.
+-- @treturn boolean its ejection has changed, so settle() must follow
+function runtime:refresh_peer(p)
+    local shared = self.registry.ejections
+    local key = key_of(self, p)
+    local until_when = shared:ejected(key)
+    if until_when then
+        local changed = until_when ~= p.until_when
+        p.until_when = until_when
+        self:set_watched(p, false)
+        return changed
+    end
+    local watched_until = shared:watched_until(key)
+    if watched_until and watched_until ~= p.watched_until then
+        p.watched_until = watched_until
+        p.response_wanted = true
+        self:set_watched(p, true)
+    end
+    return false
+end
+
 --- Eject a peer until a given time.
 function _M.put_out(self, p, until_when)
     p.until_when = until_when
-    if p.failing then
-        p.failing, self.failing = false, self.failing - 1
-    end
+    self:set_watched(p, false)
     self:settle()
 end
 
@@ -239,7 +293,7 @@ end
 
 --- Is nothing in flight?
 function runtime:idle()
-    return self.counted <= 0 and self.admission.running <= 0 and self.admission.queued <= 0
+    return self.counted <= 0 and self.admission.running <= 0 and not self.admission.queue.first
 end
 
 return _M

@@ -70,13 +70,40 @@ describe("shared counters", function()
         assert.equal(2, b:sum(counter))
     end)
 
-    it("tell a worker without a slot that there is none", function()
-        for i = 1, 256 do
-            worker(i)
+    it("have slots for nine generations, and give a later worker the next free one", function()
+        local first = worker(1)
+        local counter = first:find("x")
+        for slot = 1, 2302 do
+            home:safe_set("slot/" .. slot, slot + 1)
         end
-        local c = open()
-        assert.is_false(c:claim(257, always))
-        assert.is_nil(c:find("new"))
+        worker(2304):set(counter, 2)
+        assert.equal(2, first:sum(counter))
+        local late = open()
+        assert.is_false(late:claim(2305, always))
+        assert.is_nil(late:find("new"))
+        late:set(counter, 5)
+        assert.equal(7, late:sum(counter))
+        first:reap(1, function(pid) return pid ~= 2304 end)
+        assert.is_true(late:ensure_slot())
+        assert.equal(5, first:sum(counter))
+    end)
+
+    it("keep the layout that workers of release 0.3 use", function()
+        local ffi = require "ffi"
+        local own = worker(1)
+        own:find("first")
+        local counter = own:find("x")
+        own:set(counter, 3)
+        local page = ffi.cast("int32_t *", ffi.cast("intptr_t", home:get("page/2/256/32768")))
+        local parts = page + 16 + 32768 + counter * 256
+        assert.equal(3, parts[0])
+        for slot = 1, 299 do
+            home:safe_set("slot/" .. slot, slot + 1)
+        end
+        parts[255] = 4
+        worker(301):set(counter, 10)
+        assert.equal(256, page[1]) -- an old worker reads this many parts
+        assert.equal(17, own:sum(counter))
     end)
 
     it("belong to a key while it is renewed", function()

@@ -121,6 +121,7 @@ function _M.worker(proxy, o)
     local worker = peers.new({
         dict = proxy.dict, counters = own_counters, now = proxy.clock.now,
         random = function() return 0 end, semaphore = semaphores(proxy),
+        get = o.get, lacks_ports = o.lacks_ports, client_closed = o.client_closed,
         log = function(...) proxy.logged[#proxy.logged + 1] = table.concat({ ... }) end,
     })
     worker.pid = pid

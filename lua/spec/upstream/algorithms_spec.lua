@@ -124,6 +124,23 @@ describe("random", function()
     end)
 end)
 
+describe("slow start", function()
+    for _, name in ipairs({ "round_robin", "random", "least_conn", "p2c", "ewma" }) do
+        for _, load in ipairs({ 0, 2 }) do
+            it("holds with " .. name .. " while old peers have " .. load .. " requests", function()
+                local list = crowd.pods(4)
+                for i = 1, 3 do
+                    list[i].load = load
+                end
+                list[4].share = 0.1
+                local algorithm = require("headgate.upstream.algorithm." .. name)
+                local got = counts(algorithm.new(list, nil, crowd.options()), 31000)
+                assert.near(1000, got[list[4].address], 250)
+            end)
+        end
+    end
+end)
+
 describe("least_conn", function()
     it("picks the least loaded for its weight", function()
         local list = peers({ { "a", 1 }, { "b", 4 }, { "c", 1 } })

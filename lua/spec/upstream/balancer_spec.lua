@@ -57,6 +57,7 @@ describe("balancer", function()
             api = api, state = { stamp = function() return 1 end },
             upstreams = { get = function() return upstream end, last = function() end },
             spare = { given = not o.no_spare }, was_kept = function() return o.kept end,
+            limited_tries = { first_try = function() end, picked = function() end },
         })()
         return calls
     end
@@ -65,6 +66,17 @@ describe("balancer", function()
     local function essence(calls)
         return { calls.peer, calls.more or 0, calls.exit }
     end
+
+    it("keeps the status of a response whose retry it refuses", function()
+        local u = build({ peers = { "a:1", "b:1" }, budget = { percent = 0, min = 0 } }, "u")
+        for _, status in ipairs({ 403, 404, 429, 500, 502, 503, 504 }) do
+            local calls = run(u, {
+                failed = "next", status = status, addr = "a:1 : ", header_time = "0.001 : ",
+            })
+            assert.equal(BUSY, calls.exit)
+            assert.equal(status, balancer.real_status(fixture.reader(calls.var), 502))
+        end
+    end)
 
     it("builds upstreams", function()
         local u = build({ peers = { "a:1", "b:1" }, draining = { "c:1" } }, "abc")

@@ -1,4 +1,5 @@
 local peers_fixture = require "spec.support.peers_fixture"
+local slow_start = require "headgate.upstream.slow_start"
 
 local open, reader = peers_fixture.open, peers_fixture.reader
 
@@ -288,6 +289,7 @@ describe("peers", function()
             local w = worker()
             local runtime = w:runtime("u", SLOW)
             assert.is_nil(runtime.ready[1].share)
+            slow_start.record(proxy.dict, "u", SLOW, MORE, clock.at)
             runtime = w:runtime("u", MORE)
             runtime:look()
             local c = runtime.ready[3]
@@ -320,6 +322,7 @@ describe("peers", function()
             local w = worker()
             w:runtime("u", MORE)
             w:runtime("u", SLOW)
+            slow_start.record(proxy.dict, "u", SLOW, MORE, clock.at)
             local runtime = w:runtime("u", MORE)
             runtime:look()
             assert.equal(0.1, runtime.ready[3].share)
@@ -463,7 +466,7 @@ describe("peers", function()
             assert.same({ false, 3 }, { admit(runtime) })
             assert.is_true(clock.at - before >= 2.5 and clock.at - before < 2.6)
             assert.equal(1, runtime.counts.overflowed)
-            assert.equal(0, runtime.admission.queued)
+            assert.equal(0, runtime.admission:waiting())
         end)
 
         it("have room only at peers that may be picked", function()

@@ -43,6 +43,22 @@ describe("breaker", function()
         assert.same({ breaker_opened_total = 1, breaker_refusals_total = 1 }, pdk.counts)
     end)
 
+    it("counts a client that gives up only if the endpoint hangs", function()
+        local hangs = false
+        pdk.builtin.hang_detector = { is_hung = function() return hangs end }
+        local function give_up()
+            for _ = 1, 4 do
+                _G.ngx.status = 499
+                hooks.log(conf, begin())
+            end
+        end
+        give_up()
+        assert.same({ 200 }, ask(200))
+        hangs = true
+        give_up()
+        assert.same({ "wait 30" }, ask(200))
+    end)
+
     it("forgets what is older than the window", function()
         ask(500, 500, 500)
         pdk.time = pdk.time + 12

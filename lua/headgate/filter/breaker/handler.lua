@@ -7,7 +7,7 @@ local _M = {}
 -- The request goes on as if the backend had no endpoints, so default-backend and error pages can
 -- still answer.
 local NO_UPSTREAM = "breaker is open"
-local SERVER_ERROR, UNAVAILABLE = 500, 503
+local CLIENT_CLOSED, SERVER_ERROR, UNAVAILABLE = 499, 500, 503
 -- The window moves in this many steps. One number holds the requests of a step, and its failures
 -- times FAILURE.
 local STEPS, FAILURE = 5, 2 ^ 27
@@ -109,27 +109,42 @@ function _M.new(pdk)
         end
     end
 
+    local function reached_backend(r)
+        return r.breaker and r.forwarded and not r.cache_only and r.breaker.id == backend_of(r)
+    end
+
+    local function record(conf, r, failed)
+        r.breaker_counted = true
+        if r.breaker_trial then
+            decide(conf, r.breaker, failed)
+        else
+            count(conf, r.breaker, failed)
+        end
+    end
+
     -- Not at the end of the request: a download or a WebSocket may last for hours.
     function hooks.header(conf, r)
         if r.breaker_wait and ngx.status == UNAVAILABLE then
             ngx.header["Retry-After"] = r.breaker_wait
         end
-        local circuit = r.breaker
-        local last = circuit and r.forwarded and not r.cache_only and circuit.id == backend_of(r)
+        local last = reached_backend(r)
             and tonumber(match(pdk.get("upstream_status") or "", "%d+$"))
         if last then
             -- r.status is set if an error page, perhaps of another upstream, is sent instead.
-            local failed = r:real_status(r.status or last) >= SERVER_ERROR
-            if r.breaker_trial then
-                decide(conf, circuit, failed)
-            else
-                count(conf, circuit, failed)
-            end
+            record(conf, r, r:real_status(r.status or last) >= SERVER_ERROR)
         end
         end_trial(conf, r)
     end
 
-    hooks.log = end_trial
+    -- A client that gives up counts as a failure only if a probe has found the endpoint hung.
+    -- Otherwise any client could open the breaker by aborting its requests.
+    function hooks.log(conf, r)
+        if not r.breaker_counted and ngx.status == CLIENT_CLOSED and reached_backend(r)
+            and pdk.builtin.hang_detector:is_hung(r.breaker.id, pdk.get) then
+            record(conf, r, true)
+        end
+        end_trial(conf, r)
+    end
 
     return hooks
 end

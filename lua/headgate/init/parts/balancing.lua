@@ -1,5 +1,6 @@
 --- Creates the objects that send a request to a backend: upstreams and the runtime state of their
 -- endpoints, sticky sessions, retries and the response cache.
+local cjson = require "cjson.safe"
 local ffi = require "ffi"
 local ngx_balancer = require "ngx.balancer"
 local semaphore = require "ngx.semaphore"
@@ -14,11 +15,20 @@ local cached = require "headgate.upstream.cached"
 local config = require "headgate.init.config"
 local connection = require "headgate.ffi.connection"
 local core = require "headgate.init.parts.core"
+local filter_counters = require "headgate.telemetry.filter_counters"
+local hang_detector = require "headgate.upstream.hang_detector"
+local limited_tries = require "headgate.upstream.limited_tries"
+local open_requests = require "headgate.upstream.open_requests"
 local peers = require "headgate.upstream.peers"
+local probe = require "headgate.upstream.probe"
 local route_sessions = require "headgate.upstream.affinity.sessions"
+local slow_start = require "headgate.upstream.slow_start"
+local source_ports = require "headgate.upstream.source_ports"
 local span = require "headgate.ffi.span"
 local spare_try = require "headgate.upstream.spare_try"
+local tally = require "headgate.shared.tally"
 local tries = require "headgate.upstream.policy.tries"
+local try_options = require "headgate.ffi.try_options"
 
 local ngx = ngx
 local steady = core.now
@@ -29,10 +39,49 @@ local get = core.get
 local handed = core.handover
 local group = core.group
 
+--- Count a connection that found no source port, for the metrics and for `headgate status`.
+local function report_port_error(id)
+    filter_counters.new(ngx.shared.headgate_metrics, "source_port_errors_total", id)()
+    tally(core.meta, "source port errors")
+    core.meta:safe_set("source port error at", ngx.time())
+    core.meta:safe_set("source port error upstream", id)
+end
+
+local detector
 local own_peers = peers.new({
     dict = ngx.shared.headgate_peers, counters = own_counters, now = steady, random = math.random,
     semaphore = semaphore, log = function(...) ngx.log(ngx.NOTICE, ...) end,
+    workers = ngx.worker.count, get = get, client_closed = connection.closed,
+    lacks_ports = source_ports.new({ now = steady, report = report_port_error }),
+    on_abandoned = function(runtime, peer, read) detector:suspect(runtime, peer, read) end,
 })
+detector = hang_detector.new({
+    peers = own_peers, ngx = ngx, semaphore = semaphore,
+    send = function(address, target) return probe.send(ngx.socket.tcp, address, target) end,
+})
+local requests = open_requests.new({
+    handover = handed, peers = own_peers, hang_detector = detector,
+    sleep = function(seconds) ngx.sleep(seconds) end,
+})
+
+--- Start the timer that looks after long requests. Call it when a worker starts.
+local function start()
+    local ok, err = ngx.timer.every(1, function(exiting)
+        if exiting then
+            return requests.drain()
+        end
+        requests.tick()
+        detector:tick()
+    end)
+    if not ok then
+        ngx.log(ngx.ERR, "cannot start the timer that detects hung endpoints: ", err)
+    end
+end
+
+local function report_unsupported(consequence)
+    core.report:failed("nginx/limits", "this build of nginx has other structures than headgate "
+        .. "knows, so " .. consequence .. ": upgrade headgate, or install a supported nginx")
+end
 
 --- ngx.crc32_long for a text (span.lua).
 local function crc32(text)
@@ -65,6 +114,14 @@ local spare = spare_try.new({
 })
 
 return {
+    start = start,
+    hang_detector = detector,
+    limited_tries = limited_tries.new({
+        get = get, options = try_options, unsupported = report_unsupported,
+    }),
+    on_replace = slow_start.push_observer({
+        state = core.dict, dict = ngx.shared.headgate_peers, decode = cjson.decode, now = steady,
+    }),
     peers = own_peers,
     upstreams = upstreams,
     sessions = sessions,

@@ -56,6 +56,7 @@ for_pdk.builtin = {
     upstream = function() return upstreams:get(handed.upstream(), view:stamp()) end,
     own_route = function(name, call, r) return own_route.find(for_pdk, name, call, r) end,
     authorities = config.authorities, session_name = connection.session_name,
+    hang_detector = balancing.hang_detector,
     quota_files = own_quotas,
     cookie_mark = cookie.mark_of, cookie_is_for = cookie.is_for, cache = own_cache,
 }

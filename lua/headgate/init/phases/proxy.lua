@@ -39,7 +39,7 @@ _M.balance_retry = spare.balance
 _M.balance = balancer.new({
     ngx = ngx, api = ngx_balancer, get = get, handover = handed, state = view,
     upstreams = upstreams, spare = spare, policy_tries = own_tries, was_kept = was_kept,
-    claim = own_cache and own_cache.claim,
+    claim = own_cache and own_cache.claim, limited_tries = balancing.limited_tries,
 })
 if tracer then
     _M.balance = tracer.timed(_M.balance)

@@ -110,6 +110,7 @@ function _M.start()
     if not ok then
         ngx.log(ngx.ERR, "the timer of the worker: ", err)
     end
+    balancing.start()
     check_structures()
     view:refresh()
     own_report:write()

@@ -102,7 +102,7 @@ end
 function _M:pick(ctx)
     local draws = self.draws
     local a = draws:pick(ctx)
-    local b = a and draws:pick(ctx, a)
+    local b = a and draws:challenger(ctx, a)
     if b and cost(self, b) < cost(self, a) then
         return b
     end

@@ -1,6 +1,7 @@
 --- Picks the peer with the fewest requests in flight for its weight. Equal peers take turns as in
 -- round_robin, so that the first peer does not serve a quiet upstream alone.
 local eligible = require "headgate.upstream.algorithm.eligible"
+local weighted_random = require "headgate.upstream.algorithm.random"
 
 local _M = {}
 local mt = { __index = _M }
@@ -16,15 +17,23 @@ function _M.new(peers, previous, options)
         self.weighted = self.weighted or p.weight ~= peers[1].weight
         self.turn[p.address] = known[p.address] or 0
     end
+    self.draws = weighted_random.new(peers, nil, options)
     self.last = options.random(#peers) - 1
     return setmetatable(self, mt)
 end
 
 --- Requests in flight for what the peer can take; nil when it may not be picked.
 local function value(self, peer, ctx)
-    if eligible(peer, ctx) then
-        return self.load(peer) / (peer.weight * (peer.share or 1))
+    if not eligible(peer, ctx) then
+        return nil
     end
+    local load = self.load(peer)
+    if peer.share then
+        -- Count the new request, too. Otherwise an idle peer in slow start would always win.
+        load = (load + 1) / peer.share - 1
+        self.saw_slow_start = true
+    end
+    return load / peer.weight
 end
 
 local function pick_equal(self, ctx, width)
@@ -81,11 +90,17 @@ end
 
 function _M:pick(ctx)
     local n = #self.peers
-    if n <= WINDOW then
-        return look(self, ctx, n)
+    self.saw_slow_start = false
+    -- All peers in the window may be blocked.
+    local best = n > WINDOW and look(self, ctx, WINDOW) or look(self, ctx, n)
+    if self.saw_slow_start then
+        -- Under light load a peer in slow start never wins, so it gets its share by a random draw.
+        local drawn = self.draws:pick(ctx)
+        if drawn and drawn.share and self.load(drawn) == 0 then
+            return drawn
+        end
     end
-    -- All that were looked at may be out.
-    return look(self, ctx, WINDOW) or look(self, ctx, n)
+    return best
 end
 
 return _M

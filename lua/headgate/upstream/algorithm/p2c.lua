@@ -15,7 +15,7 @@ end
 function _M:pick(ctx)
     local draws, load = self.draws, self.load
     local a = draws:pick(ctx)
-    local b = a and draws:pick(ctx, a)
+    local b = a and draws:challenger(ctx, a)
     if not b then
         return a
     end

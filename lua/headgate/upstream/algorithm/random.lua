@@ -85,4 +85,15 @@ function _M:pick(ctx, except)
     return draw_exactly(self, ctx, except)
 end
 
+--- Draw the second candidate of p2c and ewma. A peer in slow start is idle and would win most
+-- comparisons, so it may challenge the first candidate only as often as its share says.
+-- @treturn table|nil
+function _M:challenger(ctx, first)
+    local second = self:pick(ctx, first)
+    if second and second.share and self.random() * (first.share or 1) >= second.share then
+        return nil
+    end
+    return second
+end
+
 return _M

@@ -138,7 +138,7 @@ function _M.new(o)
     -- Not nginx's page, which would lead here again.
     local function fail(status, d)
         return d and d.request and d.request:error_page(status)
-            or respond(ngx, status, BODIES[status], "text/plain; charset=utf-8")
+            or respond(ngx, status, BODIES[status] or status .. "\n", "text/plain; charset=utf-8")
     end
     self.fail = fail
 

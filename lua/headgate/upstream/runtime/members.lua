@@ -2,6 +2,8 @@
 local admission = require "headgate.upstream.admission"
 local budget = require "headgate.upstream.budget"
 local ejections = require "headgate.upstream.ejections"
+local keepalive_share = require("headgate.upstream.limited_tries").keepalive_share
+local slow_start = require "headgate.upstream.slow_start"
 local base = require "headgate.upstream.runtime"
 
 local new_table = require "table.new"
@@ -11,7 +13,7 @@ local _M = {}
 local runtime = base.class
 local by_address, key_of, known_of, set = base.by_address, base.key_of, base.known_of, base.set
 local LEAST_SHARE, NONE, OPEN = base.LEAST_SHARE, base.NONE, base.OPEN
-local OWN_STATUS = base.OWN_STATUS
+local CLIENT_CLOSED = base.CLIENT_CLOSED
 
 -- Ejection of gateway/model.
 local DEFAULT_FAILURES, DEFAULT_BASE_MS, DEFAULT_MAX_MS = 3, 5000, 300000
@@ -23,26 +25,26 @@ local function read_ejection(pushed)
     for _, s in ipairs(pushed.statuses or {}) do
         statuses = statuses or {}
         statuses[s] = true
-        alarm = min(alarm or OWN_STATUS, s)
+        alarm = min(alarm or CLIENT_CLOSED, s)
     end
     return {
         off = pushed.off == true, failures = pushed.failures or DEFAULT_FAILURES,
         base = (pushed.baseMs or DEFAULT_BASE_MS) / 1000,
         max = (pushed.maxMs or DEFAULT_MAX_MS) / 1000, statuses = statuses,
-    }, alarm or OWN_STATUS
+    }, alarm or CLIENT_CLOSED
 end
 
 runtime.ejection = read_ejection({})
 
 local function ejection_of(pushed)
     if not pushed then
-        return runtime.ejection, OWN_STATUS
+        return runtime.ejection, CLIENT_CLOSED
     end
     return read_ejection(pushed)
 end
 
 --- A table for a peer: the one that there was, or a new one.
-local function peer_of(self, known, address, fresh)
+local function peer_of(self, known, address)
     local p = known[address]
     if p and not p.gone then
         return p
@@ -55,15 +57,18 @@ local function peer_of(self, known, address, fresh)
         known[address] = p
     end
     -- Without any event, no peer was ever ejected.
-    local until_when = registry.counters:events() ~= 0
-        and registry.ejections:ejected(key_of(self, p)) or nil
-    if until_when then
-        p.until_when = until_when
-    end
-    if self.slow_start then
-        self:new_peer(p, fresh)
+    if registry.counters:events() ~= 0 then
+        self:refresh_peer(p)
     end
     return p
+end
+
+local function begin_slow_start(self, p)
+    local added_at = slow_start.added_at(self.registry.dict, self.id, p.address)
+    if added_at and added_at > (p.slow_from or 0) then
+        p.slow_from = added_at
+        p.share = LEAST_SHARE
+    end
 end
 
 --- The peers of a list that was pushed.
@@ -71,16 +76,18 @@ end
 -- @tparam table|nil weights nil: all are 1
 -- @tparam table known by address: peers that there were, and from now on these
 -- @tparam table kept by address: gets these
--- @tparam boolean fresh the whole upstream is new to this worker
-local function list_of(self, addresses, weights, known, kept, fresh)
+local function list_of(self, addresses, weights, known, kept)
     if not addresses or #addresses == 0 then
         return NONE
     end
     local list = new_table(#addresses, 0)
     for i, address in ipairs(addresses) do
-        local p = peer_of(self, known, address, fresh)
+        local p = peer_of(self, known, address)
         set(p, "weight", weights and weights[i] or 1)
         set(p, "down", false)
+        if self.slow_start then
+            begin_slow_start(self, p)
+        end
         kept[address] = p
         list[i] = p
     end
@@ -93,10 +100,8 @@ local function forget(self, known, kept)
     for address, p in pairs(known) do
         if not kept[address] then
             p.gone, p.until_when, p.share, p.slow_from = true, nil, nil, nil
-            if p.failing then
-                p.failing, self.failing = false, self.failing - 1
-            end
-            if p.mine <= 0 then
+            self:set_watched(p, false)
+            if self.registry.load(p) <= 0 then
                 known[address] = nil
             else
                 left = true
@@ -120,6 +125,21 @@ local function place(counters, holder, key, count)
     end
 end
 
+--- Connect the retry budget to the account that all workers share. The worker that opens the
+-- account tells the others, because their requests earn credit, too.
+local function share_budget(self)
+    local counters = self.registry.counters
+    local key = ejections.key(self.id, budget.NAME)
+    local existed = counters:exists(key)
+    local counter = counters:find(key)
+    if counter then
+        self.budget:share(counters:record(counter))
+        if not existed then
+            self.registry.ejections:publish(key)
+        end
+    end
+end
+
 --- Find the counters in which requests are counted for all workers.
 function _M.find_counters(self)
     local counters, a = self.registry.counters, self.admission
@@ -131,7 +151,13 @@ function _M.find_counters(self)
     end
     if a ~= OPEN then
         place(counters, a, a.bounded and self.id or nil, a.running)
-        place(counters, a.line, a.places > 0 and ejections.key(self.id, "queue") or nil, a.queued)
+        for name, field in pairs({ queue = a.queue.length, ticket = a.queue.oldest }) do
+            local key = a.queue_size > 0 and ejections.key(self.id, name) or nil
+            place(counters, field, key, field.value)
+        end
+    end
+    if self.budget then
+        share_budget(self)
     end
 end
 
@@ -139,8 +165,19 @@ end
 function _M.budget_of(self)
     if not self.budget then
         self.budget = budget.new(self.registry, self.id, self.requests, self.since)
+        self.budget:configure(self.pushed_budget)
+        share_budget(self)
     end
     return self.budget
+end
+
+--- Use the shared retry budget if another worker has begun to.
+function runtime:join_budget()
+    local counters = self.registry.counters
+    if not self.budget and counters:events() ~= 0
+        and counters:exists(ejections.key(self.id, budget.NAME)) then
+        _M.budget_of(self)
+    end
 end
 
 local function limit(self, limits)
@@ -153,14 +190,17 @@ local function limit(self, limits)
     end
     self.admission:configure(limits)
     self.peer_limit, self.limited = limits.peer, limits.peer ~= nil
+    self.keepalive_share = limits.peer and keepalive_share(limits.peer, self.registry.workers())
     self.bounded = self.admission.bounded
 end
 
-function runtime:update(decoded, fresh)
+function runtime:update(decoded)
     local known, kept = self.known or by_address(self), {}
-    if decoded.budget or self.budget then
-        _M.budget_of(self):configure(decoded.budget)
+    set(self, "pushed_budget", decoded.budget)
+    if self.budget then
+        self.budget:configure(decoded.budget)
     end
+    self:join_budget()
     local ejection, alarm = ejection_of(decoded.ejection)
     set(self, "ejection", ejection)
     set(self, "alarm", alarm)
@@ -169,8 +209,8 @@ function runtime:update(decoded, fresh)
     limit(self, decoded.limits)
     -- This is never reset, because a counted request may still be running.
     self.registry.any_counted = self.registry.any_counted or self.tracked or self.bounded
-    self.ready = list_of(self, decoded.peers, decoded.weights, known, kept, fresh)
-    set(self, "draining", list_of(self, decoded.draining, nil, known, kept, fresh))
+    self.ready = list_of(self, decoded.peers, decoded.weights, known, kept)
+    set(self, "draining", list_of(self, decoded.draining, nil, known, kept))
     set(self, "reserve", decoded.reserve == true and #self.draining > 0)
     for _, address in ipairs(decoded.down or NONE) do
         if kept[address] then
@@ -184,21 +224,6 @@ function runtime:update(decoded, fresh)
     _M.find_counters(self)
     set(self, "known", (self.tracked or left) and known or nil)
     self:settle()
-end
-
---- Begin the slow start of a new peer. Workers share the start time in a dict, because each decodes
--- the upstream only when it first needs it.
--- @tparam boolean fresh the whole upstream is new to this worker, which cannot tell new peers from
---   old ones
-function runtime:new_peer(p, fresh)
-    local dict, name = self.registry.dict, "new/" .. key_of(self, p)
-    if not fresh then
-        dict:safe_add(name, self.registry.now(), self.slow_start)
-    end
-    local from = dict:get(name)
-    if from then
-        p.slow_from, p.share = from, LEAST_SHARE
-    end
 end
 
 return _M

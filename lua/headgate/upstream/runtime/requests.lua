@@ -9,7 +9,11 @@ local ceil, tonumber = math.ceil, tonumber
 local _M = {}
 local runtime = base.class
 local key_of, known_of, put_out = base.key_of, base.known_of, base.put_out
-local OWN_STATUS = base.OWN_STATUS
+local CLIENT_CLOSED, OWN_STATUS = base.CLIENT_CLOSED, base.OWN_STATUS
+
+local BAD_GATEWAY = 502
+-- Response headers that are older than this do not show that the peer still responds.
+local RECENT_SECONDS = 1
 
 -- nginx treats anything that is not HTTP as an HTTP/0.9 response, and logs it with this status.
 local NO_HTTP = 9
@@ -64,6 +68,11 @@ function runtime:leave(p)
     end
 end
 
+--- Does this worker have more requests to an upstream with limits than it may keep connections?
+function runtime:exceeds_keepalive_share()
+    return self.admission.running > self.keepalive_share * self.open
+end
+
 --- The first try of a request.
 -- @treturn boolean a retry is promised
 function runtime:began()
@@ -111,10 +120,22 @@ end
 --- The last element of a variable of nginx's upstream ("0.001, - : ").
 local function last_of(list)
     local last
-    for word in gmatch(list or "", "[^%s,]+") do
-        last = word ~= ":" and word or last
+    for element in gmatch(list or "", "[^%s,]+") do
+        last = element ~= ":" and element or last
     end
     return last
+end
+
+--- The peer of the current request's last try, if it had one.
+function runtime:last_peer(get)
+    return known_of(self)[last_of(get("upstream_addr")) or ""]
+end
+
+--- Did the last try fail because this host had no source port for it?
+local function lacked_port(self, p, status)
+    local registry = self.registry
+    return status == BAD_GATEWAY and last_of(registry.get("upstream_connect_time")) == "-"
+        and registry.lacks_ports(self.id, p)
 end
 
 --- Did the peer fail? A response fails only by its status. Without response headers, the connection
@@ -124,15 +145,16 @@ local function is_failure(self, status, header_time)
     return statuses and statuses[status] or not tonumber(last_of(header_time) or "")
 end
 
-local function eject(self, p)
+--- Eject a peer in all workers.
+-- @tparam string reason completes "endpoint … of …" in the log
+function runtime:eject(p, reason)
     local registry = self.registry
     local now = registry.now()
     local until_when, times = registry.ejections:eject(key_of(self, p), self.ejection, now)
     if times then
         self:note("ejections")
-        registry.log("endpoint ", p.address, " of ", self.id, " failed ", self.ejection.failures,
-            " times in a row: ejected for ", ceil((until_when - now) * 1000), " ms (", times,
-            " of late)")
+        registry.log("endpoint ", p.address, " of ", self.id, " ", reason, ": ejected for ",
+            ceil((until_when - now) * 1000), " ms (", times, " of late)")
     end
     put_out(self, p, until_when)
 end
@@ -141,12 +163,9 @@ local function count_failure(self, p)
     if self.ejection.off or p.until_when then
         return
     end
-    if not p.failing then
-        p.failing, self.failing = true, self.failing + 1
-        self:watch_ends()
-    end
+    self:set_watched(p, true)
     if self.registry.ejections:failure(key_of(self, p)) >= self.ejection.failures then
-        eject(self, p)
+        self:eject(p, "failed " .. self.ejection.failures .. " times in a row")
     end
 end
 
@@ -189,7 +208,7 @@ function runtime:failed(address, status, header_time, mark)
         self:leave(known[counted])
     end
     local p = known[address or ""]
-    if p and is_failure(self, status, header_time) then
+    if p and is_failure(self, status, header_time) and not lacked_port(self, p, status) then
         count_failure(self, p)
         if self.observer then
             self.observer:observe(p, 0, true)
@@ -198,31 +217,56 @@ function runtime:failed(address, status, header_time, mark)
     return admitted and _M.ADMITTED or ""
 end
 
-local function count_success(self, p)
-    if p.failing then
-        p.failing, self.failing = false, self.failing - 1
-        self:watch_ends()
-        self.registry.ejections:success(key_of(self, p))
+--- @tparam number age seconds since the response headers arrived
+local function count_success(self, p, age)
+    if not p.watched then
+        return
+    end
+    local registry = self.registry
+    local key = key_of(self, p)
+    registry.ejections:success(key)
+    if p.response_wanted and age < RECENT_SECONDS then
+        p.response_wanted = false
+        registry.ejections:note_response(key)
+    end
+    if registry.now() >= (p.watched_until or 0) then
+        self:set_watched(p, false)
     end
 end
 
---- How a request of the proxy's own ended (upstream/client.lua): function(self, peer).
-runtime.unreachable, runtime.answered = count_failure, count_success
+--- A request of the proxy's own (upstream/client.lua) could not connect to a peer.
+function runtime:unreachable(p)
+    if not self.registry.lacks_ports(self.id, p) then
+        count_failure(self, p)
+    end
+end
 
---- See how the last try of a request ended.
-local function judge(self, p, status, get)
-    local answered = tonumber(last_of(get("upstream_header_time")) or "")
+--- A request of the proxy's own got a response.
+function runtime:answered(p)
+    count_success(self, p, 0)
+end
+
+--- Record how the last try of a request ended.
+local function record_outcome(self, p, status, get)
+    local header_time = tonumber(last_of(get("upstream_header_time")) or "")
+    -- Without a response, 500 means that nginx itself lacked something, such as a socket.
+    if not header_time and (status == OWN_STATUS or lacked_port(self, p, status)) then
+        return
+    end
     local statuses = self.ejection.statuses
-    local failed = statuses and statuses[status] or not answered and status >= OWN_STATUS
+    local failed = statuses and statuses[status] or not header_time and status >= OWN_STATUS
         or status == NO_HTTP
+    local observer = self.observer
+    local seconds = (observer or p.watched)
+        and tonumber(last_of(get("upstream_response_time")) or "")
     if failed then
         count_failure(self, p)
-    elseif answered then
-        count_success(self, p)
+    elseif header_time then
+        count_success(self, p, (seconds or header_time) - header_time)
+    elseif status == CLIENT_CLOSED then
+        self.registry.on_abandoned(self, p, get)
     end
-    local observer = self.observer
-    local seconds = observer and tonumber(last_of(get("upstream_response_time")) or "")
-    if seconds then
+    if observer and seconds then
         -- An overloaded peer that answers 503 at once must not look fast.
         observer:observe(p, seconds, failed or status >= OWN_STATUS)
     end
@@ -241,9 +285,9 @@ function _M.finish(self, status, get)
     if admitted then
         self.admission:leave()
     end
-    local p = not refused and known[last_of(get("upstream_addr")) or ""]
+    local p = not refused and self:last_peer(get)
     if p then
-        judge(self, p, status, get)
+        record_outcome(self, p, status, get)
     end
     if not self.tracked then
         self:watch_ends()

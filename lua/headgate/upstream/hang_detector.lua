@@ -1,0 +1,236 @@
+--- Ejects peers that accept connections but no longer respond (docs/design/0050-balancing.md).
+--
+-- A request without a response proves nothing: it may be a long poll, or its client may have left
+-- on purpose. So it only makes its peer a suspect, and the suspect gets a probe (probe.lua). The
+-- peer is hung if it responds neither to the probe nor to any client in the meantime. A hung peer
+-- is ejected if another peer of the upstream responds to the same probe.
+local base = require "headgate.upstream.runtime"
+local probe = require "headgate.upstream.probe"
+
+local key_of = base.key_of
+
+local _M = {}
+local mt = { __index = _M }
+
+-- All workers together check a suspect once in each period of this length.
+local INTERVAL_SECONDS = 2
+-- A check has three stages: the suspect is probed alone, then other peers are probed as well, and
+-- then the suspect gets extra time. So it must be at least twice as slow as another peer.
+local ALONE_SECONDS, COMPARE_SECONDS, EXTRA_SECONDS = 0.5, 1, 0.5
+local COMPARED_PEERS = 3
+-- A hung peer is checked again this long before its ejection ends. If it still hangs, it stays out
+-- for EXTEND_SECONDS from then, so that no client is needed to find that out.
+local RECHECK_SECONDS, EXTEND_SECONDS = 5, 6
+-- How long the circuit breaker may rely on the result of a check.
+local VERDICT_SECONDS = 5
+-- Checks that run at the same time in one worker. Each takes a timer and a few connections.
+local MAX_CHECKS, MAX_CHECKS_PER_UPSTREAM = 32, 4
+
+--- @tparam table o peers: see peers.lua; ngx; semaphore: ngx.semaphore; send: function(address,
+--   target), see probe.lua
+function _M.new(o)
+    return setmetatable({
+        peers = o.peers, ngx = o.ngx, semaphore = o.semaphore, send = o.send,
+        upstreams = {}, running = 0,
+    }, mt)
+end
+
+--- The pending work for one upstream: the target of each suspect's probe, and the suspects in the
+-- order in which they were reported.
+local function work_of(self, runtime)
+    local work = self.upstreams[runtime]
+    if not work then
+        work = { targets = {}, order = {}, hung = {}, running = 0 }
+        self.upstreams[runtime] = work
+    end
+    return work
+end
+
+local function schedule(work, peer, target)
+    if not work.targets[peer] then
+        work.targets[peer] = target
+        work.order[#work.order + 1] = peer
+    end
+end
+
+local function add_suspect(self, runtime, peer, get)
+    local work = work_of(self, runtime)
+    schedule(work, peer, work.targets[peer] or probe.target(get))
+end
+
+local function may_eject(runtime)
+    return not runtime.ejection.off and #runtime.ready + #runtime.draining > 1
+end
+
+--- Report a peer that has left a request without a response.
+-- @tparam function get reads the variables of that request
+function _M:suspect(runtime, peer, get)
+    if may_eject(runtime) then
+        add_suspect(self, runtime, peer, get)
+    end
+end
+
+--- For the circuit breaker, when a client has left before the response: is the peer of that
+-- request known to hang? The question makes the peer a suspect, even if it cannot be ejected.
+-- @tparam string id of the upstream
+-- @treturn boolean
+function _M:is_hung(id, get)
+    local runtime = self.peers.runtimes[id]
+    local peer = runtime and runtime:last_peer(get)
+    if not peer then
+        return false
+    end
+    add_suspect(self, runtime, peer, get)
+    local found_at = self.peers.dict:get("hung/" .. key_of(runtime, peer))
+    return found_at ~= nil and self.peers.now() - found_at < VERDICT_SECONDS
+end
+
+--- Send a probe, which counts against the concurrency limits like any request. A peer at its limit
+-- is not probed: it may be merely busy, and it gets no further requests anyway.
+local function send_within_limits(self, runtime, peer, target)
+    if not runtime.bounded then
+        return self.send(peer.address, target)
+    end
+    local result = "skipped"
+    if runtime.admission:try_enter() then
+        if runtime:enter(peer) then
+            result = self.send(peer.address, target)
+            runtime:leave(peer)
+        end
+        runtime.admission:leave()
+    end
+    return result
+end
+
+--- Probe some other peers in the background.
+-- @treturn table whose field `responded` becomes true as soon as one of them does
+local function probe_others(self, runtime, suspect, target)
+    local others = {}
+    for _, peers in ipairs({ runtime.ready, runtime.draining }) do
+        for _, peer in ipairs(peers) do
+            if peer ~= suspect and not peer.blocked and not peer.until_when then
+                others[#others + 1] = peer
+            end
+        end
+    end
+    local outcome = { responded = false }
+    for _ = 1, math.min(COMPARED_PEERS, #others) do
+        local peer = table.remove(others, math.floor(self.peers.random() * #others) + 1)
+        self.ngx.thread.spawn(function()
+            if send_within_limits(self, runtime, peer, target) == "responded" then
+                outcome.responded = true
+            end
+        end)
+    end
+    return outcome
+end
+
+--- @treturn boolean the peer hangs
+-- @treturn boolean|nil another peer has responded to the same probe
+local function examine(self, runtime, peer, target)
+    local cleared = self.semaphore.new(0)
+    self.ngx.thread.spawn(function()
+        if send_within_limits(self, runtime, peer, target) ~= "timeout" then
+            cleared:post(1)
+        end
+    end)
+    if cleared:wait(ALONE_SECONDS) then
+        return false
+    end
+    local ejections = self.peers.ejections
+    local watched_since = self.peers.now()
+    ejections:watch(key_of(runtime, peer))
+    local others = may_eject(runtime) and probe_others(self, runtime, peer, target)
+    if cleared:wait(COMPARE_SECONDS) then
+        return false
+    end
+    local other_responded = others and others.responded
+    if cleared:wait(EXTRA_SECONDS) then
+        return false
+    end
+    return not ejections:responded_since(key_of(runtime, peer), watched_since), other_responded
+end
+
+local function check(self, runtime, work, peer, target)
+    local peers = self.peers
+    local key = key_of(runtime, peer)
+    local period = math.floor(peers.now() / INTERVAL_SECONDS)
+    if peer.gone or peer.until_when and peer.until_when - peers.now() > RECHECK_SECONDS
+        or not peers.dict:safe_add("probe/" .. key .. "/" .. period, true, INTERVAL_SECONDS) then
+        return
+    end
+    local hangs, other_responded = examine(self, runtime, peer, target)
+    work.hung[peer] = nil
+    if not hangs then
+        peers.dict:delete("hung/" .. key)
+        return
+    end
+    peers.dict:safe_set("hung/" .. key, peers.now(), VERDICT_SECONDS)
+    runtime:look()
+    if other_responded and not peer.gone then
+        work.hung[peer] = target
+        if peer.until_when then
+            local until_when = math.max(peer.until_when, peers.now() + EXTEND_SECONDS)
+            peers.ejections:extend(key, until_when)
+            base.put_out(runtime, peer, until_when)
+        else
+            runtime:eject(peer, "does not respond to a probe, while other endpoints do")
+        end
+    end
+end
+
+--- A timer that checks suspects of one upstream. It ends after a check that took long, so that an
+-- upstream with many hung peers cannot keep the timers from the other upstreams.
+local function run_checks(_, self, runtime, work)
+    local deadline = self.peers.now() + 1
+    while work.order[1] and self.peers.now() < deadline and not self.ngx.worker.exiting() do
+        local peer = table.remove(work.order, 1)
+        local ok, err = pcall(check, self, runtime, work, peer, work.targets[peer])
+        work.targets[peer] = nil
+        if not ok then
+            self.ngx.log(self.ngx.ERR, "failed to run the probe of ", peer.address, ": ", err)
+        end
+    end
+    work.running = work.running - 1
+    self.running = self.running - 1
+end
+
+local function start_checks(self, runtime, work)
+    local timers = math.min(#work.order, MAX_CHECKS_PER_UPSTREAM - work.running,
+        MAX_CHECKS - self.running)
+    for _ = 1, timers do
+        if self.ngx.timer.at(0, run_checks, self, runtime, work) then
+            work.running = work.running + 1
+            work.started_at = self.peers.now()
+            self.running = self.running + 1
+        end
+    end
+end
+
+--- Start the checks that are due. Call it once a second.
+function _M:tick()
+    local due = {}
+    for runtime, work in pairs(self.upstreams) do
+        for peer, target in pairs(work.hung) do
+            if peer.until_when and self.peers.runtimes[runtime.id] == runtime then
+                schedule(work, peer, target)
+            else
+                work.hung[peer] = nil
+            end
+        end
+        if work.order[1] then
+            due[#due + 1] = runtime
+        elseif work.running == 0 then
+            self.upstreams[runtime] = nil
+        end
+    end
+    -- If timers are scarce, the upstream that has waited longest goes first.
+    table.sort(due, function(a, b)
+        return (self.upstreams[a].started_at or 0) < (self.upstreams[b].started_at or 0)
+    end)
+    for _, runtime in ipairs(due) do
+        start_checks(self, runtime, self.upstreams[runtime])
+    end
+end
+
+return _M

@@ -1,0 +1,79 @@
+--- Once a second, looks at the requests that this worker has open at peers. This does what would
+-- otherwise need a timer or a header filter in every request, at no cost for the short ones:
+--
+-- * A request that has no response yet makes its peer a suspect for hang_detector.lua.
+-- * A stream of server-sent events on an HTTPRoute gets a longer read timeout.
+-- * A response that has begun ends when its client leaves, also on an upstream with limits.
+local known_of = require("headgate.upstream.runtime").known_of
+local proxied = require "headgate.ffi.proxied_requests"
+local try_options = require "headgate.ffi.try_options"
+
+local _M = {}
+
+local SUSPECT_AFTER_MS = 1000
+-- As long as a WebSocket may be silent (balancer.lua).
+local EVENT_STREAM_TIMEOUT_MS = 3600 * 1000
+
+local function is_event_stream(request)
+    local content_type = proxied.variable(request, "sent_http_content_type") or ""
+    return content_type:lower():match("^[^;%s]*") == "text/event-stream"
+end
+
+--- @tparam table o handover; peers; hang_detector; sleep: ngx.sleep
+-- @treturn table with tick() and drain()
+function _M.new(o)
+    local upstreams = o.handover.upstreams
+    -- By request: true until its response is known; then, for an event stream, its read deadline.
+    local streams = o.handover.event_streams
+    local self = {}
+
+    local function report_silence(request, id)
+        local runtime = o.peers.runtimes[id]
+        local peer = runtime and known_of(runtime)[proxied.peer_address(request)]
+        if peer then
+            o.hang_detector:suspect(runtime, peer, function(name)
+                return proxied.variable(request, name)
+            end)
+        end
+    end
+
+    --- nginx sets the route's own timeout again whenever data arrives, so this is repeated.
+    local function extend_event_stream(request, place)
+        if streams[place] == true and not is_event_stream(request) then
+            streams[place] = nil
+        elseif streams[place] ~= proxied.read_deadline(request) then
+            proxied.extend_read_timeout(request, EVENT_STREAM_TIMEOUT_MS)
+            streams[place] = proxied.read_deadline(request)
+        end
+    end
+
+    --- @treturn boolean some request is an event stream, or may still become one
+    function self.tick()
+        local any_stream = false
+        for _, place in ipairs(proxied.list(upstreams)) do
+            local request = proxied.at(place)
+            if proxied.has_response(request) then
+                try_options.resume_client_abort(request)
+                if streams[place] then
+                    extend_event_stream(request, place)
+                end
+            elseif proxied.age_ms(request) >= SUSPECT_AFTER_MS then
+                report_silence(request, upstreams[place])
+            end
+            any_stream = any_stream or streams[place] ~= nil
+        end
+        return any_stream
+    end
+
+    --- After a reload, nginx runs no more periodic timers in the old worker. This keeps ticking
+    -- until that worker's last event stream has ended.
+    function self.drain()
+        while self.tick() do
+            o.sleep(1)
+        end
+    end
+
+    return self
+end
+
+return _M

@@ -1,0 +1,74 @@
+--- Sends the probe with which hang_detector.lua checks whether a peer still responds. The content
+-- of the response does not matter: a 404, a TLS alert or a closed connection all show that the
+-- application is running. Accepting the connection does not, because the kernel does that.
+local _M = {}
+
+-- Longer than the detector waits for the result.
+local TIMEOUT_MS = 3000
+-- The connection preface and an empty SETTINGS frame (RFC 9113 section 3.4).
+local HTTP2 = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" .. "\0\0\0\4\0\0\0\0\0"
+-- An FCGI_GET_VALUES record that asks for one value. It runs no script.
+local FASTCGI = "\1\9\0\0\0\17\0\0" .. "\15\0FCGI_MPXS_CONNS"
+-- Not "OPTIONS *", which many servers handle without calling the application.
+local HTTP1 = "OPTIONS / HTTP/1.1\r\nHost: %s\r\nUser-Agent: headgate-probe\r\n"
+    .. "Connection: close\r\n\r\n"
+
+--- Describe how to talk to the peers of a request.
+-- @tparam function get reads the request's variables
+-- @treturn table protocol: "http", "https", "grpc", "grpcs" or "fastcgi"; host
+function _M.target(get)
+    local host = get("headgate_peer_host") or ""
+    if host == "" then
+        host = get("host") or ""
+    end
+    return {
+        -- Pools have names such as "07_http__" and "headgate_grpcs_unkept".
+        protocol = (get("hg_pool") or ""):match("^%w+_(%l+)") or "http",
+        host = host:match("^[%w_.:%[%]-]+$") or "localhost",
+    }
+end
+
+local function message(target)
+    if target.protocol == "fastcgi" then
+        return FASTCGI
+    elseif target.protocol == "grpc" or target.protocol == "grpcs" then
+        return HTTP2
+    end
+    return HTTP1:format(target.host)
+end
+
+--- @treturn string|nil the error that ended the exchange
+local function exchange(socket, target)
+    if target.protocol == "https" or target.protocol == "grpcs" then
+        local server_name = target.host:match("^[%d.-]*%a[%w.-]*")
+        local ok, err = socket:sslhandshake(false, server_name, false)
+        if not ok then
+            return err
+        end
+    end
+    local sent, err = socket:send(message(target))
+    if not sent then
+        return err
+    end
+    return select(2, socket:receiveany(4096))
+end
+
+--- Probe a peer over a new connection. It yields.
+-- @tparam function tcp ngx.socket.tcp
+-- @tparam string address such as "10.0.0.1:80"
+-- @tparam table target of target()
+-- @treturn string "responded", "timeout", or "failed" if no connection could be made
+function _M.send(tcp, address, target)
+    local ip, port = address:match("^(.*):(%d+)$")
+    local socket = tcp()
+    socket:settimeout(TIMEOUT_MS)
+    local connected, err = socket:connect(ip, tonumber(port))
+    if not connected then
+        return err == "timeout" and "timeout" or "failed"
+    end
+    err = exchange(socket, target)
+    socket:close()
+    return err == "timeout" and "timeout" or "responded"
+end
+
+return _M

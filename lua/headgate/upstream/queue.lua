@@ -1,0 +1,156 @@
+--- The request queue of one upstream: first come, first served, across all workers.
+--
+-- A waiting request draws a ticket number from a shared dict and stays in a list of its own worker.
+-- Each worker publishes the length of that list and its oldest ticket in shared counters, from
+-- which every worker can estimate how many requests are ahead of its own. If a worker dies, its
+-- counters are cleared, and so its requests leave the queue.
+local tally = require "headgate.shared.tally"
+
+local max, min = math.max, math.min
+
+local _M = {}
+local mt = { __index = _M }
+
+-- Tickets run from 1 to this number and then wrap around. 0 means that a worker has no ticket.
+local TICKETS = 2 ^ 30
+-- A request that does not use its turn for this long is skipped: its worker is probably stuck.
+local STALL_SECONDS = 0.25
+-- A waiter that is still listed this long after its deadline was terminated by nginx.
+local ABANDONED_SECONDS = 1
+
+--- @tparam string id of the upstream
+-- @tparam table o counters; dict: shared; now: function() monotonic seconds; semaphore:
+--   ngx.semaphore
+-- @treturn table with length and oldest, each {value, counter}; runtime/members.lua assigns their
+--   shared counters
+function _M.new(id, o)
+    return setmetatable({
+        shared = o,
+        ticket_key = "ticket/" .. id,
+        length = { value = 0 },
+        oldest = { value = 0 },
+    }, mt)
+end
+
+local function publish(self, field, value)
+    field.value = value
+    if field.counter then
+        self.shared.counters:set(field.counter, value)
+    end
+end
+
+--- How many tickets were drawn from `earlier` to `later`; negative if their order is the reverse.
+local function distance(earlier, later)
+    return (later - earlier + TICKETS / 2) % TICKETS - TICKETS / 2
+end
+
+--- How many requests wait in all workers together.
+function _M:total()
+    local counter = self.length.counter
+    return counter and self.shared.counters:sum(counter) or self.length.value
+end
+
+--- Add a request to the end of the queue, unless `limit` requests are waiting already.
+-- @treturn table|nil the waiter, with ticket, deadline and semaphore
+function _M:join(limit, deadline)
+    if self:total() >= limit then
+        return nil
+    end
+    -- Count first and check again, because another worker may be adding a request right now.
+    publish(self, self.length, self.length.value + 1)
+    self.shared.counters:fence()
+    if self:total() > limit then
+        publish(self, self.length, self.length.value - 1)
+        return nil
+    end
+    local waiter = {
+        -- If the dict is full, all tickets are equal, and only each worker's own order is kept.
+        ticket = (tally(self.shared.dict, self.ticket_key) or 0) % TICKETS + 1,
+        deadline = deadline,
+        semaphore = self.shared.semaphore.new(0),
+        previous = self.last,
+    }
+    if self.last then
+        self.last.next = waiter
+    else
+        self.first = waiter
+        publish(self, self.oldest, waiter.ticket)
+    end
+    self.last = waiter
+    return waiter
+end
+
+--- Make the oldest request of this worker check whether it may go on.
+function _M:wake()
+    if self.first then
+        self.first.semaphore:post(1)
+    end
+end
+
+--- Take a request out of the queue, wherever it stands.
+function _M:remove(waiter)
+    if waiter.removed then
+        return
+    end
+    waiter.removed = true
+    if waiter.next then
+        waiter.next.previous = waiter.previous
+    else
+        self.last = waiter.previous
+    end
+    if waiter.previous then
+        waiter.previous.next = waiter.next
+    else
+        self.first = waiter.next
+        publish(self, self.oldest, self.first and self.first.ticket or 0)
+        self:wake()
+    end
+    publish(self, self.length, self.length.value - 1)
+end
+
+--- Remove requests that ended without leaving the queue, so that they cannot block it.
+function _M:drop_abandoned()
+    while self.first and self.shared.now() > self.first.deadline + ABANDONED_SECONDS do
+        self:remove(self.first)
+    end
+end
+
+--- Estimate how many requests of other workers are ahead of this worker's oldest one. The estimate
+-- is never too low, and it is 0 for the oldest request of the host.
+-- @treturn number
+-- @treturn number|nil the oldest ticket among them
+function _M:ahead()
+    local counters = self.shared.counters
+    if not (self.oldest.counter and self.length.counter) then
+        return 0
+    end
+    local requests, widest_gap = 0, 0
+    local oldest, still_stalled
+    for slot = 0, counters:slots() - 1 do
+        local ticket = counters:part(self.oldest.counter, slot)
+        local gap = ticket ~= 0 and distance(ticket, self.first.ticket) or 0
+        if gap > 0 and self.stalled and distance(ticket, self.stalled) >= 0 then
+            still_stalled = self.stalled
+        elseif gap > 0 then
+            requests = requests + counters:part(self.length.counter, slot)
+            oldest = gap > widest_gap and ticket or oldest
+            widest_gap = max(widest_gap, gap)
+        end
+    end
+    self.stalled = still_stalled
+    return min(requests, widest_gap), oldest
+end
+
+--- Note that capacity is being left unused for a ticket of another worker, or (nil) that none is.
+-- If it remains the same ticket for too long, ahead() stops counting that worker.
+function _M:yield_to(ticket)
+    local now = self.shared.now()
+    if ticket ~= self.yielding_to then
+        self.yielding_to = ticket
+        self.yielding_since = now
+    elseif ticket and now - self.yielding_since >= STALL_SECONDS then
+        self.stalled = ticket
+    end
+end
+
+return _M

@@ -1,0 +1,68 @@
+--- Detects that a connection failed because this host has no source port left for the peer. nginx
+-- reports that like a refused connection, but the peer is not at fault and must not be ejected.
+local ffi = require "ffi"
+
+local C = ffi.C
+
+local _M = {}
+
+pcall(ffi.cdef, [[
+int headgate_ports_socket(int family, int type, int protocol) __asm__("socket");
+int headgate_ports_connect(int fd, const void *address, uint32_t length) __asm__("connect");
+int headgate_ports_close(int fd) __asm__("close");
+int headgate_ports_parse(int family, const char *text, void *address) __asm__("inet_pton");
+]])
+
+-- Constants of Linux. The offset is that of the IP address in sockaddr_in or sockaddr_in6.
+local IPV4 = { family = 2, offset = 4, size = 16 }
+local IPV6 = { family = 10, offset = 8, size = 28 }
+local SOCK_STREAM, SOCK_DGRAM, SOCK_NONBLOCK = 1, 2, 0x800
+local EADDRNOTAVAIL = 99
+-- The kernel searches all ports before it gives up, so a shortage is remembered for this long.
+local REMEMBER_SECONDS = 1
+
+--- Begin to connect, and close the socket at once.
+-- @treturn number|nil errno
+local function connect_error(address, socket_type)
+    local ip, port = address:match("^%[?(.-)%]?:(%d+)$")
+    local version = ip and ip:find(":", 1, true) and IPV6 or IPV4
+    local sockaddr = ffi.new("uint8_t[?]", version.size)
+    if not ip or C.headgate_ports_parse(version.family, ip, sockaddr + version.offset) ~= 1 then
+        return nil
+    end
+    ffi.cast("uint16_t *", sockaddr)[0] = version.family
+    sockaddr[2] = math.floor(tonumber(port) / 256)
+    sockaddr[3] = tonumber(port) % 256
+    local fd = C.headgate_ports_socket(version.family, socket_type + SOCK_NONBLOCK, 0)
+    if fd < 0 then
+        return nil
+    end
+    local errno = C.headgate_ports_connect(fd, sockaddr, version.size) ~= 0 and ffi.errno() or nil
+    C.headgate_ports_close(fd)
+    return errno
+end
+
+--- A host without any source address for the peer gets the same error, but for UDP as well.
+local function has_no_port(address)
+    return connect_error(address, SOCK_STREAM) == EADDRNOTAVAIL
+        and connect_error(address, SOCK_DGRAM) ~= EADDRNOTAVAIL
+end
+
+--- @tparam table o now: function() monotonic seconds; report: function(id of the upstream), called
+--   for each connection that lacked a port
+-- @treturn function function(id, peer), to be called after a connection to the peer could not be
+--   opened. It returns true if the source ports are exhausted.
+function _M.new(o)
+    return function(id, peer)
+        if o.now() >= (peer.no_ports_until or 0) then
+            if not has_no_port(peer.address) then
+                return false
+            end
+            peer.no_ports_until = o.now() + REMEMBER_SECONDS
+        end
+        o.report(id)
+        return true
+    end
+end
+
+return _M

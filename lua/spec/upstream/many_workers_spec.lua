@@ -1,0 +1,148 @@
+-- Balancing must give the same results however the requests are spread over the workers.
+local crowd = require "spec.support.crowd"
+local peers_fixture = require "spec.support.peers_fixture"
+
+local FOUR = { peers = { "a:1", "b:1", "c:1", "d:1" } }
+local QUEUED = { peers = { "a:1" }, limits = { peer = 1, queue = 5, queueMs = 2000 } }
+local FAILURE = peers_fixture.reader({
+    upstream_addr = "a:1", upstream_header_time = "-", upstream_connect_time = "-",
+})
+local SUCCESS = peers_fixture.reader({ upstream_addr = "a:1", upstream_header_time = "0.001" })
+
+--- @treturn table a proxy with `runtimes`, one for each worker, and any(), which draws one of them
+local function start(workers, pushed, options)
+    local proxy = peers_fixture.proxy()
+    local random = crowd.random()
+    proxy.runtimes = {}
+    for i = 1, workers do
+        proxy.runtimes[i] = peers_fixture.worker(proxy, options):runtime("u", pushed)
+    end
+    function proxy.any()
+        return proxy.runtimes[random(workers)]
+    end
+    return proxy
+end
+
+for _, workers in ipairs({ 1, 64 }) do
+    describe("with " .. workers .. " workers", function()
+        it("only failures in a row eject, however far apart they are", function()
+            local proxy = start(workers, FOUR)
+            for round = 1, 100 do
+                proxy.any().registry:finished("u", 502, FAILURE)
+                proxy.any().registry:finished("u", 502, FAILURE)
+                proxy.clock.at = proxy.clock.at + round % 9
+                proxy.any().registry:finished("u", 200, SUCCESS)
+            end
+            assert.same({}, proxy.logged)
+            for _ = 1, 3 do
+                proxy.any().registry:finished("u", 502, FAILURE)
+            end
+            assert.equal(1, #proxy.logged)
+        end)
+
+        --- Send 1,000 requests in 10 s, of which every nth fails once.
+        local function retries(nth)
+            local proxy = start(workers, FOUR)
+            local made, broken_promises = 0, 0
+            for i = 1, 1000 do
+                proxy.clock.at = proxy.clock.at + 0.01
+                local runtime = proxy.any()
+                runtime:look()
+                if runtime:began() and i % nth == 0 then
+                    local allowed = runtime:retry()
+                    made = made + (allowed and 1 or 0)
+                    broken_promises = broken_promises + (allowed and 0 or 1)
+                end
+            end
+            assert.equal(0, broken_promises)
+            return made
+        end
+
+        it("the retry budget allows its share and no more", function()
+            assert.equal(100, retries(10))
+            assert.near(230, retries(1), 10)
+        end)
+
+        it("the queue has one size and one order", function()
+            local proxy = start(workers, QUEUED)
+            local waiting = {}
+            for _ = 1, 100 do
+                local queue = proxy.any().admission.queue
+                local waiter = queue:join(5, math.huge)
+                waiting[#waiting + 1] = waiter and { queue = queue, waiter = waiter }
+            end
+            assert.equal(5, #waiting)
+            for turn, served in ipairs(waiting) do
+                for i = turn, #waiting do
+                    local queue = waiting[i].queue
+                    assert.equal(i == turn, queue.first == waiting[i].waiter and queue:ahead() == 0)
+                end
+                served.queue:remove(served.waiter)
+            end
+        end)
+
+        it("requests that are stuck on an ejected peer leave the others their capacity", function()
+            local proxy = start(workers, { peers = { "a:1", "b:1" }, limits = { peer = 1 } })
+            local stuck = proxy.any()
+            assert.is_true(stuck.admission:enter() and stuck:enter(stuck.ready[1]))
+            stuck:eject(stuck.ready[1], "hangs")
+            assert.is_true(proxy.any().admission:enter())
+            assert.is_false((proxy.any().admission:enter()))
+        end)
+    end)
+end
+
+describe("the queue", function()
+    it("skips the requests of a worker that is stuck", function()
+        local proxy = start(2, QUEUED)
+        proxy.runtimes[1].admission.queue:join(5, math.huge)
+        local before = proxy.clock.at
+        assert.is_true(proxy.runtimes[2].admission:enter())
+        assert.near(0.25, proxy.clock.at - before, 0.01)
+    end)
+
+    it("keeps its order when the tickets wrap around", function()
+        local proxy = start(2, QUEUED)
+        proxy.dict:safe_set("ticket/u", 2 ^ 30 - 2)
+        for i, runtime in ipairs(proxy.runtimes) do
+            runtime.admission.queue:join(5, math.huge)
+            assert.equal(i - 1, (runtime.admission.queue:ahead()))
+        end
+    end)
+
+    it("drops a request whose client has left", function()
+        local closed = false
+        local proxy = start(1, QUEUED, { client_closed = function() return closed end })
+        local admission = proxy.any().admission
+        admission:enter()
+        proxy.on_wait = function()
+            closed = true
+            admission:leave()
+        end
+        assert.is_false((admission:enter()))
+        assert.same({ 0, 0 }, { admission.running, admission:waiting() })
+    end)
+end)
+
+describe("a peer", function()
+    it("is not blamed when the host lacks source ports or sockets", function()
+        local proxy = start(1, FOUR, { get = FAILURE, lacks_ports = function() return true end })
+        local runtime = proxy.any()
+        for _ = 1, 3 do
+            runtime.registry:finished("u", 502, FAILURE)
+            runtime.registry:finished("u", 500, FAILURE)
+            runtime:failed("a:1", 502, "- : ", "")
+            runtime:unreachable(runtime.ready[1])
+        end
+        assert.same({}, proxy.logged)
+    end)
+
+    it("costs the log phase nothing once it has recovered", function()
+        local proxy = start(1, FOUR)
+        local runtime = proxy.any()
+        runtime.registry:finished("u", 502, FAILURE)
+        proxy.clock.at = proxy.clock.at + 6
+        runtime.registry:finished("u", 200, SUCCESS)
+        assert.is_false(runtime.attentive)
+    end)
+end)
