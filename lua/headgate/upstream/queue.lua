@@ -14,7 +14,7 @@ local mt = { __index = _M }
 -- Tickets run from 1 to this number and then wrap around. 0 means that a worker has no ticket.
 local TICKETS = 2 ^ 30
 -- A request that does not use its turn for this long is skipped: its worker is probably stuck.
-local STALL_SECONDS = 0.25
+local STALL_SECONDS = 0.5
 -- A waiter that is still listed this long after its deadline was terminated by nginx.
 local ABANDONED_SECONDS = 1
 

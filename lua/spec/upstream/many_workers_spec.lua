@@ -98,7 +98,7 @@ describe("the queue", function()
         proxy.runtimes[1].admission.queue:join(5, math.huge)
         local before = proxy.clock.at
         assert.is_true(proxy.runtimes[2].admission:enter())
-        assert.near(0.25, proxy.clock.at - before, 0.01)
+        assert.near(0.5, proxy.clock.at - before, 0.01)
     end)
 
     it("keeps its order when the tickets wrap around", function()

@@ -1,0 +1,206 @@
+package balancing_test
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"headgate/test/needs"
+	"headgate/test/netns"
+	"headgate/test/product"
+)
+
+func onlyFailuresInARowEject(s *site) {
+	s.serve(`headgate.io/eject-statuses: "503"`, s.pod(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/fail" {
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+	}))
+	clients := s.clients(15)
+	for i := 0; i < len(clients); i += 3 {
+		clients[i].get("/fail")
+		clients[i+1].get("/fail")
+		s.await("failures", 2)
+		clients[i+2].get("/")
+		s.await("failures", 0)
+	}
+	s.expect("ejections", s.count("ejections"), 0)
+	for _, c := range clients[:3] {
+		c.get("/fail")
+	}
+	s.await("ejections", 1)
+}
+
+const retryOn503 = "nginx.ingress.kubernetes.io/proxy-next-upstream: error http_503"
+
+func retryBudgetIsShared(s *site) {
+	var seen sync.Map
+	handler := func(w http.ResponseWriter, r *http.Request) {
+		_, isRetry := seen.LoadOrStore(r.URL.Path, true)
+		if r.URL.Path == "/fail" || !isRetry && strings.HasSuffix(r.URL.Path, "9") {
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+	}
+	pods := []*pod{s.pod(handler), s.pod(handler)}
+	s.ingressAnnotations = retryOn503
+	s.serve("", pods...)
+	clients := s.clients(32)
+	const requests = 320
+	began := time.Now()
+	for i := range requests {
+		s.expect("a tenth of the first tries fails", clients[i%len(clients)].get(fmt.Sprint("/", i)), 200)
+	}
+	var all sync.WaitGroup
+	for _, c := range clients {
+		all.Go(func() {
+			for range requests / len(clients) {
+				s.expect("every try fails", c.get("/fail"), 503)
+			}
+		})
+	}
+	all.Wait()
+	retries := float64(pods[0].requests.Load() + pods[1].requests.Load() - 2*requests)
+	allowed := 0.2*2*requests + 3*(time.Since(began).Seconds()+2)
+	if retries > 1.1*allowed || retries < 0.25*requests {
+		s.t.Errorf("%.0f retries, where the budget allows %.0f", retries, allowed)
+	}
+}
+
+func slowStartHoldsForAnUnusedUpstream(s *site) {
+	pods := []*pod{s.pod(respond), s.pod(respond), s.pod(respond), s.pod(respond)}
+	const annotations = "headgate.io/slow-start: 1h, headgate.io/load-balance: least_conn"
+	s.serve(annotations, pods[:3]...)
+	s.serve(annotations, pods...)
+	for _, c := range s.clients(31) {
+		for range 20 {
+			s.expect("a request", c.get("/"), 200)
+		}
+	}
+	if got := pods[3].requests.Load(); got == 0 || got > 50 {
+		s.t.Errorf("the new pod got %d of 620 requests, want about 20", got)
+	}
+}
+
+// try sends a request over a new connection, and waits only briefly. It returns the status, or 0 and leaves the request open.
+func (s *site) try(path string) (*client, int) {
+	c := s.client()
+	_ = c.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
+	status := c.get(path)
+	if status != 0 {
+		_ = c.Close()
+	}
+	return c, status
+}
+
+func hungPodIsEjected(s *site, clientsAbort bool) {
+	hung := s.pod(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/recovered" {
+			s.hang(w, r)
+		}
+	})
+	hung.ignoresProbes.Store(true)
+	s.ingressAnnotations = `nginx.ingress.kubernetes.io/proxy-read-timeout: "3600"`
+	s.serve("", hung, s.pod(respond), s.pod(respond))
+	began := time.Now()
+	product.Until(s.t, "the hung pod is ejected", func() bool {
+		if c, _ := s.try("/"); clientsAbort {
+			_ = c.Close()
+		}
+		return s.count("ejections") > 0
+	})
+	s.t.Logf("ejected after %s and %d probes", time.Since(began), hung.probes.Load())
+
+	last := s.count("ejectedMs")
+	product.Until(s.t, "a further probe extends the ejection", func() bool {
+		before := last
+		last = s.count("ejectedMs")
+		return last > before+500
+	})
+	c := s.client()
+	requests := hung.requests.Load()
+	for range 6 {
+		s.expect("a request during the ejection", c.get("/recovered"), 200)
+	}
+	s.expect("requests to the ejected pod", int(hung.requests.Load()-requests), 0)
+	if clientsAbort {
+		hung.ignoresProbes.Store(false)
+		product.Until(s.t, "the pod gets requests again", func() bool {
+			return c.get("/recovered") == 200 && hung.requests.Load() > requests
+		})
+	}
+}
+
+func longPollsAndAbortsEjectNobody(s *site) {
+	polled := s.pod(s.hang)
+	s.addBreaker()
+	s.serve("", polled, s.pod(s.hang))
+	for _, c := range s.clients(8) {
+		c.send("/poll")
+	}
+	product.Until(s.t, "the pod was probed several times", func() bool {
+		c, status := s.try("/poll")
+		_ = c.Close()
+		s.expect("the status of a long poll", status, 0)
+		return polled.probes.Load() >= 4
+	})
+	s.expect("ejections", s.count("ejections"), 0)
+}
+
+func podThatServesClientsIsNotEjected(s *site) {
+	busy := s.pod(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/poll" {
+			s.hang(w, r)
+		}
+	})
+	busy.ignoresProbes.Store(true)
+	s.serve("", busy, s.pod(respond))
+	c := s.clients(1)[0]
+	product.Until(s.t, "the pod has a long poll", func() bool {
+		s.try("/poll")
+		return busy.inFlight.Load() > 0
+	})
+	product.Until(s.t, "the pod was probed several times", func() bool {
+		return c.get("/") == 200 && c.get("/") == 200 && busy.probes.Load() >= 3
+	})
+	s.expect("ejections", s.count("ejections"), 0)
+}
+
+func breakerOpensForAHungService(s *site) {
+	hung := s.pod(s.hang)
+	hung.ignoresProbes.Store(true)
+	s.addBreaker()
+	s.serve("", hung)
+	product.Until(s.t, "the breaker opens", func() bool {
+		c, status := s.try("/")
+		_ = c.Close()
+		return status == 503
+	})
+}
+
+// This test changes the package's network namespace, so it must not run in parallel with others.
+func TestExhaustedSourcePortsEjectNobody(t *testing.T) {
+	needs.OrSkip(t, netns.Isolated())
+	s := startGateway(t, 2, "").site(t, "ports")
+	s.ProxyIsKilled = true // nginx logs each failed connect() as critical
+	s.serve("", s.pod(acceptWebSocket))
+	clients := s.clients(14)
+
+	const portRange = "/proc/sys/net/ipv4/ip_local_port_range"
+	original := product.Read(t, portRange)
+	product.Must(t, os.WriteFile(portRange, []byte("61000 61007"), 0))
+	defer func() { product.Must(t, os.WriteFile(portRange, []byte(original), 0)) }()
+	statuses := map[int]int{}
+	for _, c := range clients {
+		statuses[c.openWebSocket()]++
+	}
+	s.expect("open WebSockets", statuses[101], 8)
+	s.expect("failed WebSockets", statuses[502], 6)
+	product.Mentions(t, `headgate_proxy_source_port_errors_total{upstream="ports/web/80"} 6`, func() string {
+		return s.control("/v1/metrics")
+	})
+	s.expect("ejections and failures", s.count("ejections")+s.count("failures"), 0)
+}

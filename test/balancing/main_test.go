@@ -1,0 +1,44 @@
+// Package balancing_test checks limits, the queue, ejection, retries, slow start and the circuit breaker with the real binary and nginx.
+// Each scenario runs with one worker and with 64, and must give the same result. Its clients are spread over all workers.
+package balancing_test
+
+import (
+	"fmt"
+	"os"
+	"sync"
+	"testing"
+
+	"headgate/test/product"
+)
+
+func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
+
+func TestBalancing(t *testing.T) {
+	scenarios := map[string]func(*site){
+		"queue-order":      queueServesInOrderOfArrival,
+		"queue-load":       queueServesEverybodyUnderLoad,
+		"aborts":           abortedRequestsStillCount,
+		"aborted-stream":   abortedStreamFreesItsCapacity,
+		"idle-connections": idleConnectionsStayWithinTheLimit,
+		"failures":         onlyFailuresInARowEject,
+		"retries":          retryBudgetIsShared,
+		"slow-start":       slowStartHoldsForAnUnusedUpstream,
+		"hung-waiting":     func(s *site) { hungPodIsEjected(s, false) },
+		"hung-aborting":    func(s *site) { hungPodIsEjected(s, true) },
+		"long-polls":       longPollsAndAbortsEjectNobody,
+		"ignored-probes":   podThatServesClientsIsNotEjected,
+		"breaker":          breakerOpensForAHungService,
+	}
+	for _, workers := range []int{1, 64} {
+		t.Run(fmt.Sprint(workers, "-workers"), func(t *testing.T) {
+			g := startGateway(t, workers, "")
+			var all sync.WaitGroup // the scenarios mostly wait, so they all run at once
+			for name, scenario := range scenarios {
+				all.Go(func() {
+					t.Run(name, func(t *testing.T) { scenario(g.site(t, name)) })
+				})
+			}
+			all.Wait()
+		})
+	}
+}

@@ -1,0 +1,109 @@
+package balancing_test
+
+import (
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/fcgi"
+	"sync"
+	"testing"
+
+	"headgate/test/product"
+)
+
+// The pod is ejected only if its healthy sibling understands the probe.
+func TestHungPodsOfOtherProtocols(t *testing.T) {
+	t.Parallel()
+	g := startGateway(t, 2, "")
+	var all sync.WaitGroup
+	for i, protocol := range []string{"HTTPS", "GRPC", "GRPCS", "FCGI"} {
+		all.Go(func() {
+			t.Run(protocol, func(t *testing.T) {
+				hung := listen(t) // the kernel accepts its connections, and nobody reads them
+				healthy := listen(t)
+				go serveProtocol(healthy, protocol, product.Issue(t, nil, "pod", "pod.test"))
+				s := g.site(t, fmt.Sprint("protocol-", i))
+				s.ingressAnnotations = "nginx.ingress.kubernetes.io/backend-protocol: " + protocol
+				s.serve("", &pod{address: hung.Addr().String()}, &pod{address: healthy.Addr().String()})
+				product.Mentions(t, fmt.Sprintf("endpoint %s of %s/web/80 does not respond", hung.Addr(), s.name), func() string {
+					c, _ := s.try("/")
+					_ = c.Close()
+					return product.ErrorLogs(g.Dir)
+				})
+				s.expect("ejections", s.count("ejections"), 1)
+			})
+		})
+	}
+	all.Wait()
+}
+
+func listen(t *testing.T) net.Listener {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	product.Must(t, err)
+	t.Cleanup(func() { _ = listener.Close() })
+	return listener
+}
+
+// serveProtocol returns when the listener is closed.
+func serveProtocol(listener net.Listener, protocol string, certificate *tls.Certificate) {
+	server := &http.Server{Handler: http.HandlerFunc(respond), TLSConfig: &tls.Config{Certificates: []tls.Certificate{*certificate}}}
+	switch protocol {
+	case "FCGI":
+		_ = fcgi.Serve(listener, server.Handler)
+	case "GRPC":
+		server.Protocols = &http.Protocols{}
+		server.Protocols.SetUnencryptedHTTP2(true)
+		_ = server.Serve(listener)
+	default:
+		_ = server.ServeTLS(listener, "", "")
+	}
+}
+
+func TestEventStreamsOfHTTPRoutesOutliveTheReadTimeout(t *testing.T) {
+	t.Parallel()
+	s := startGateway(t, 2, "upstreams: {allowLoopback: true, readTimeout: 4s}").site(t, "events")
+	next := make(chan struct{}, 2)
+	p := s.pod(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "text/"+r.URL.RawQuery+"; charset=utf-8")
+		_ = http.NewResponseController(w).Flush()
+		if r.URL.Path != "/stream" {
+			s.hang(w, r)
+			return
+		}
+		for range cap(next) {
+			s.respondAfter(next)(w, r)
+			_, _ = io.WriteString(w, "data: x\n\n")
+			_ = http.NewResponseController(w).Flush()
+		}
+	})
+	_, port, _ := net.SplitHostPort(s.HTTP)
+	const header = "{apiVersion: gateway.networking.k8s.io/v1, "
+	s.Write("route.yaml",
+		header+"kind: GatewayClass, metadata: {name: edge}, spec: {controllerName: headgate.io/ingress}}",
+		header+`kind: Gateway, metadata: {name: edge, namespace: events},
+ spec: {gatewayClassName: edge, listeners: [{name: http, protocol: HTTP, hostname: route.test, port: `+port+`}]}}`,
+		header+`kind: HTTPRoute, metadata: {name: web, namespace: events},
+ spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}]}]}}`)
+	s.serve("", p)
+	open := func(host, path string) *client {
+		before := p.requests.Load()
+		c := s.client()
+		c.host = host
+		c.send(path, "Accept: text/event-stream")
+		s.awaitRequests(p, int(before)+1)
+		return c
+	}
+
+	// The other two responses begin later than each silence of the stream, so their end shows that the timeout has passed.
+	stream := open("route.test", "/stream?event-stream")
+	s.expect("another silent response", open("route.test", "/?plain").status(), 0)
+	s.reload(t)
+	next <- struct{}{}
+	s.expect("a silent event stream of an Ingress", open("events.test", "/?event-stream").status(), 0)
+	next <- struct{}{}
+	if status, body := stream.receive(); status != 200 || body != "data: x\n\ndata: x\n\n" {
+		t.Errorf("the event stream: %d %q", status, body)
+	}
+}

@@ -1,0 +1,255 @@
+package balancing_test
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"headgate/test/product"
+)
+
+// acceptsPerTurn is how many connections an nginx worker accepts before the next worker gets its turn.
+const acceptsPerTurn = 16
+
+type gateway struct {
+	*product.Gateway
+	workers  int
+	settings string
+	reloads  int
+	dialing  sync.Mutex // one site at a time spreads its clients
+}
+
+func startGateway(t *testing.T, workers int, settings string) *gateway {
+	settings += fmt.Sprintf("\nproxy: {mode: managed, stopWithDaemon: true, workerProcesses: %d, workerConnections: 2048}", workers)
+	g := &gateway{Gateway: product.NewGateway(t, settings), workers: workers, settings: settings}
+	g.Write("class.yaml", product.Class("edge"))
+	g.Start()
+	g.Settle(t)
+	return g
+}
+
+// reload starts a new generation of workers.
+func (g *gateway) reload(t *testing.T) {
+	g.reloads++
+	g.Configure(fmt.Sprintf("%s\nhttp: {keepAliveRequests: %d}", g.settings, 2000+g.reloads))
+	product.Must(t, g.Command("reload").Run())
+	g.Settle(t)
+}
+
+// site is a namespace with the Service "web" and the host name NAME.test.
+type site struct {
+	*gateway
+	t    *testing.T
+	name string
+	// ingressAnnotations are entries of a YAML flow mapping.
+	ingressAnnotations string
+}
+
+func (g *gateway) site(t *testing.T, name string) *site { return &site{gateway: g, t: t, name: name} }
+
+// serve routes the site's host to the pods, through a Service with these annotations.
+func (s *site) serve(annotations string, pods ...*pod) {
+	service := product.Service{Name: "web", Namespace: s.name, Annotations: annotations}
+	documents := []string{service.At(), fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress,
+ metadata: {name: web, namespace: %[1]s, annotations: {%[2]s}}, spec: {ingressClassName: edge, rules: [{host: %[1]s.test,
+ http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, s.name, s.ingressAnnotations)}
+	for i, p := range pods {
+		documents = append(documents, service.Slice(fmt.Sprint("pod-", i), p.address))
+	}
+	s.Write(s.name+".yaml", documents...)
+	s.Settle(s.t)
+}
+
+func (s *site) addBreaker() {
+	s.ingressAnnotations = "headgate.io/policies: breaker"
+	s.Write(s.name+"-policy.yaml", `{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy,
+ metadata: {name: breaker, namespace: `+s.name+`}, spec: {breaker: {window: 5m, pause: 1h}}}`)
+}
+
+// control reads a page of the proxy's control socket.
+func (s *site) control(path string) string {
+	c := s.connect("unix", s.RuntimeDir+"/proxy/control.sock")
+	defer c.Close()
+	c.send(path)
+	_, body := c.receive()
+	return body
+}
+
+// count adds up a numeric field of the proxy's report on the site's upstream, such as "queued" or "ejections".
+func (s *site) count(field string) (sum int) {
+	report := s.control("/v1/peers?upstream=" + s.name + "/web/80")
+	parts := strings.Split(report, `"`+field+`":`)
+	if len(parts) == 1 {
+		s.t.Fatalf("no %s in %s", field, report)
+	}
+	for _, part := range parts[1:] {
+		n, err := strconv.Atoi(part[:strings.IndexAny(part, ",}")])
+		product.Must(s.t, err)
+		sum += n
+	}
+	return sum
+}
+
+func (s *site) await(field string, want int) {
+	s.t.Helper()
+	product.Until(s.t, fmt.Sprint(field, " is ", want), func() bool { return s.count(field) == want })
+}
+
+func (s *site) expect(what string, got, want int) {
+	s.t.Helper()
+	if got != want {
+		s.t.Errorf("%s: got %d, want %d", what, got, want)
+	}
+}
+
+// client is one connection, and so belongs to one worker.
+type client struct {
+	net.Conn
+	reader *bufio.Reader
+	host   string
+}
+
+func (s *site) connect(network, address string) *client {
+	conn, err := net.Dial(network, address)
+	product.Must(s.t, err)
+	s.t.Cleanup(func() { _ = conn.Close() })
+	product.Must(s.t, conn.SetDeadline(time.Now().Add(product.Patience)))
+	return &client{Conn: conn, reader: bufio.NewReader(conn), host: s.name + ".test"}
+}
+
+func (s *site) client() *client { return s.connect("tcp", s.HTTP) }
+
+// clients opens connections to n different workers, as far as there are so many.
+func (s *site) clients(n int) []*client {
+	s.dialing.Lock()
+	defer s.dialing.Unlock()
+	var list []*client
+	for i := 1; len(list) < n; i++ {
+		c := s.client()
+		stranger := client{Conn: c.Conn, reader: c.reader, host: "unknown.test"}
+		stranger.get("/") // waits until a worker has accepted the connection
+		if s.workers == 1 || i%acceptsPerTurn == 0 {
+			list = append(list, c)
+		} else {
+			_ = c.Close()
+		}
+	}
+	return list
+}
+
+// send writes a request. An error shows when the response is read.
+func (c *client) send(path string, headers ...string) {
+	_, _ = fmt.Fprintf(c, "GET %s HTTP/1.1\r\n%s\r\n\r\n", path, strings.Join(append(headers, "Host: "+c.host), "\r\n"))
+}
+
+// receive returns the status 0 if there is no complete response.
+func (c *client) receive() (status int, body string) {
+	response, err := http.ReadResponse(c.reader, nil)
+	if err != nil {
+		return 0, err.Error()
+	}
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	if err != nil {
+		return 0, err.Error()
+	}
+	return response.StatusCode, string(text)
+}
+
+func (c *client) status() int {
+	status, _ := c.receive()
+	return status
+}
+
+func (c *client) get(path string) int {
+	c.send(path)
+	return c.status()
+}
+
+func (c *client) openWebSocket() int {
+	c.send("/", "Upgrade: websocket", "Connection: upgrade")
+	return c.status()
+}
+
+// pod is a backend that counts what it gets. It answers probes at once, unless ignoresProbes is set.
+type pod struct {
+	address                                       string
+	requests, probes, inFlight, peak, connections atomic.Int32
+	ignoresProbes                                 atomic.Bool
+}
+
+func (s *site) pod(handler http.HandlerFunc) *pod {
+	p := &pod{}
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.UserAgent() == "headgate-probe" {
+			p.probes.Add(1)
+			if p.ignoresProbes.Load() {
+				s.hang(w, r)
+			}
+			return
+		}
+		now := p.inFlight.Add(1)
+		defer p.inFlight.Add(-1)
+		for peak := p.peak.Load(); now > peak; peak = p.peak.Load() {
+			p.peak.CompareAndSwap(peak, now)
+		}
+		p.requests.Add(1)
+		handler(w, r)
+	}))
+	server.Config.ConnState = func(_ net.Conn, state http.ConnState) {
+		switch state {
+		case http.StateNew:
+			p.connections.Add(1)
+		case http.StateClosed:
+			p.connections.Add(-1)
+		}
+	}
+	server.Start()
+	s.t.Cleanup(server.Close)
+	p.address = server.Listener.Addr().String()
+	return p
+}
+
+func (s *site) awaitRequests(p *pod, n int) {
+	s.t.Helper()
+	product.Until(s.t, fmt.Sprint("the pod has got ", n, " requests"), func() bool { return int(p.requests.Load()) >= n })
+}
+
+func respond(http.ResponseWriter, *http.Request) {}
+
+// hang sends nothing until the proxy closes the connection.
+func (s *site) hang(_ http.ResponseWriter, r *http.Request) {
+	select {
+	case <-r.Context().Done():
+	case <-s.t.Context().Done():
+	}
+}
+
+// respondAfter waits for the channel, whether or not the proxy is still there.
+func (s *site) respondAfter(release <-chan struct{}) http.HandlerFunc {
+	return func(http.ResponseWriter, *http.Request) {
+		select {
+		case <-release:
+		case <-s.t.Context().Done():
+		}
+	}
+}
+
+func acceptWebSocket(w http.ResponseWriter, _ *http.Request) {
+	conn, _, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		return
+	}
+	defer conn.Close()
+	_, _ = io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: upgrade\r\n\r\n")
+	_, _ = io.Copy(io.Discard, conn)
+}
