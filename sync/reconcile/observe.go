@@ -19,6 +19,9 @@ func (l *Loop) observe(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
+	if errors.Is(err, luapush.ErrFull) {
+		return // it still serves what was applied
+	}
 	if err != nil {
 		if !l.stale && l.now.Synced {
 			l.log.Warn("proxy does not answer", "err", err)
@@ -94,6 +97,9 @@ func (l *Loop) state(ctx context.Context) (luapush.State, error) {
 	defer cancel()
 	s, err := l.cfg.Control.State(ctx)
 	l.now.ProxyErr = err
+	if errors.Is(err, luapush.ErrFull) {
+		return s, err // the host stays ready, so that a load balancer in front does not pass the overload on to the others
+	}
 	if err != nil && l.why != nil {
 		l.now.ProxyErr = l.why
 	}

@@ -32,11 +32,8 @@ function _M.new(o)
             return ngx.exit(400)
         end
         socket:settimeout(IDLE_MS)
-        local connections = o.exposition.connections
-        local dropped = connections().dropped
         local answer = o.config.listeners ~= 0 and ACCEPTED
-        while answer and (o.meta:get("revision") or 0) > 0 and not retired()
-            and connections().dropped == dropped and can_accept() do
+        while answer and (o.meta:get("revision") or 0) > 0 and not retired() and can_accept() do
             answer = socket:send(answer) and socket:receive(1)
         end
         return ngx.exit(ngx.OK)

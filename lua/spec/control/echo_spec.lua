@@ -49,7 +49,8 @@ describe("an echo", function()
         assert.equal(ACCEPTED .. "a", answers({ revision = 1 }, reset))
     end)
 
-    it("ends when nginx has dropped a connection", function()
-        assert.equal(ACCEPTED .. "a", answers({ revision = 1 }, function(p) p.dropped = 4 end))
+    it("goes on when nginx has dropped a connection, because a full proxy is alive", function()
+        assert.equal(answers({ revision = 1 }, function() end),
+            answers({ revision = 1 }, function(p) p.dropped = 4 end))
     end)
 end)

@@ -28,6 +28,8 @@ type Config struct {
 	Pusher string
 	// Timeout bounds each request, a part of a push included; 0 means 5 s.
 	Timeout time.Duration
+	// FailFastWhenFull makes a call return ErrFull at once. By default, it keeps trying until Timeout.
+	FailFastWhenFull bool
 }
 
 // Client speaks to one control socket. It is safe for concurrent use.
@@ -36,6 +38,8 @@ type Client struct {
 	pusher  string
 	timeout time.Duration
 	http    *http.Client
+
+	failFastWhenFull bool
 }
 
 // These limits keep a faulty proxy from using up the daemon's memory.
@@ -53,16 +57,17 @@ func New(c Config) *Client {
 		c.Pusher = randomName()
 	}
 	return &Client{
-		socket:  c.Socket,
-		pusher:  c.Pusher,
-		timeout: c.Timeout,
+		socket:           c.Socket,
+		pusher:           c.Pusher,
+		timeout:          c.Timeout,
+		failFastWhenFull: c.FailFastWhenFull,
 		http: &http.Client{
 			CheckRedirect: socket.NoRedirect,
 			Transport: &http.Transport{
 				DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 					ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 					defer cancel()
-					return socket.Dial(ctx, c.Socket)
+					return dialWatched(ctx, c.Socket)
 				},
 				// nginx closes after each answer. The pool would hold only the unused connections of cancelled
 				// requests, and a worker cannot end while it has one.
@@ -100,7 +105,7 @@ func (c *Client) call(ctx context.Context, req request) (answer, error) {
 	defer cancel()
 	var refused answer // what is known when the time is up
 	for {
-		a, err := c.once(ctx, req)
+		a, err := c.retryWhileFull(ctx, req)
 		switch {
 		case err != nil && refused.status != 0 && ctx.Err() != nil:
 			return refused, nil

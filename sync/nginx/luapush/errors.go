@@ -23,6 +23,9 @@ var (
 	ErrMemory = errors.New("the proxy's state memory is full")
 	// ErrUnreachable: no proxy answers on the control socket, or it stopped answering midway.
 	ErrUnreachable = errors.New("the proxy's control socket does not answer")
+	// ErrFull: a worker accepted the connection and closed it unread, which it does when all its connections are in use.
+	// The proxy is alive and has kept its state.
+	ErrFull = errors.New("the proxy is running, but has no free connection: reduce the load or raise proxy.workerConnections")
 )
 
 // Refused is an answer other than success.

@@ -54,7 +54,7 @@ const (
 )
 
 func newProxyCheck(c config.Config, log *slog.Logger) *proxyCheck {
-	client := luapush.New(luapush.Config{Socket: assemble.PathsOf(c).ControlSocket, Timeout: questionLimit})
+	client := luapush.New(luapush.Config{Socket: assemble.PathsOf(c).ControlSocket, Timeout: questionLimit, FailFastWhenFull: true})
 	p := &proxyCheck{
 		log: log, state: client.State, close: client.Close, timeout: time.Duration(c.VIP.ProxyTimeout), look: diagnose,
 		every: tick.Every, veto: func() string { return "" },
@@ -163,6 +163,9 @@ func await(ctx context.Context, answers <-chan answer, limit time.Duration) (a a
 
 func (p *proxyCheck) judge(a answer) speaker.Health {
 	switch {
+	case errors.Is(a.err, luapush.ErrFull):
+		// Moving the VIP would cut every connection of this host, and bring the same load to the next one.
+		return speaker.Health{Ready: true, Reason: "the proxy is running, but has no free connection"}
 	case errors.Is(a.err, luapush.ErrUnreachable):
 		return speaker.Health{Why: speaker.Dead, Reason: "nobody answers on the proxy's control socket"}
 	case a.err != nil:

@@ -1,0 +1,65 @@
+package luapush
+
+import (
+	"bufio"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+// acceptEach listens on a socket, and closes each connection after handle has returned.
+func acceptEach(t *testing.T, handle func(listener net.Listener, conn net.Conn)) string {
+	path := filepath.Join(t.TempDir(), "s")
+	listener, err := net.Listen("unix", path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = listener.Close() })
+	go func() {
+		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
+			handle(listener, conn)
+			_ = conn.Close()
+		}
+	}()
+	return path
+}
+
+func TestFullIsNotDead(t *testing.T) {
+	path := acceptEach(t, func(net.Listener, net.Conn) {})
+	client := New(Config{Socket: path, FailFastWhenFull: true, Timeout: time.Minute})
+	for range 300 { // the close races with the write of the request
+		if _, err := client.State(t.Context()); !errors.Is(err, ErrFull) || errors.Is(err, ErrUnreachable) {
+			t.Fatalf("got %v, want only ErrFull", err)
+		}
+	}
+}
+
+func TestDeadIsNotFull(t *testing.T) {
+	for name, handle := range map[string]func(net.Listener, net.Conn){
+		"the proxy is killed": func(listener net.Listener, _ net.Conn) { _ = listener.Close() },
+		"each worker crashes": func(_ net.Listener, conn net.Conn) { _, _ = http.ReadRequest(bufio.NewReader(conn)) },
+	} {
+		if _, err := New(Config{Socket: acceptEach(t, handle)}).State(t.Context()); !errors.Is(err, ErrUnreachable) {
+			t.Errorf("%s: got %v, want ErrUnreachable", name, err)
+		}
+	}
+}
+
+func TestCallWaitsForRoom(t *testing.T) {
+	var tries atomic.Int32
+	path := acceptEach(t, func(_ net.Listener, conn net.Conn) {
+		if tries.Add(1) > 2*dropsOfAFullProxy {
+			_, _ = http.ReadRequest(bufio.NewReader(conn))
+			_, _ = io.WriteString(conn, "HTTP/1.0 200 OK\r\n\r\n"+`{"revision": 7}`)
+		}
+	})
+	state, err := New(Config{Socket: path, Timeout: time.Minute}).State(t.Context())
+	if err != nil || state.Revision != 7 {
+		t.Errorf("revision %d, error %v", state.Revision, err)
+	}
+}
