@@ -30,7 +30,7 @@ FAST_PACKAGES = $$(go list ./... | grep -vE '^headgate/test/' ) ./test/arch/...
 .PHONY: test-integration test-system test-package need-root
 .PHONY: help run build package test test-boot test-kernel test-matrix test-traefik test-conformance test-cache-suite test-random-long test-chaos-long test-protection-long check lint go-lint unit arch lua-lint lua-test shell-lint generate \
 	generate-check vulncheck tidy-check testcluster testflannel testcollector testprovider testconformance deps clean fuzz bench-cpu bench-propagation bench-gateway \
-	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-idle bench-reach bench-l4 bench-soak bench-websockets bench-regex bench-webhook bench-policies
+	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-idle bench-reach bench-l4 bench-soak bench-websockets bench-overload bench-regex bench-webhook bench-policies
 
 help: ## print this list
 	@awk -F ':[^#]*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -281,6 +281,12 @@ bench-soak: ## count failed requests and measure the growth of memory in 30 minu
 	@$(MAKE) build testcluster
 	$(PLAIN) go build -o bin/bench-soak ./bench/soak
 	@bin/bench-soak
+
+bench-overload: ## measure what other Services notice of a hung one and of slow clients, beside HAProxy (root; QUICK=1: short)
+	@scripts/install-deps.sh bench
+	@$(MAKE) build
+	$(PLAIN) go build -o bin/bench-overload ./bench/overload
+	@bin/bench-overload
 
 bench-websockets: ## measure the memory for 100,000 idle WebSockets (root, 12 GiB free; QUICK=1: short)
 	@scripts/install-deps.sh bench

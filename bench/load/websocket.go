@@ -33,7 +33,9 @@ func AcceptUpgrade(w http.ResponseWriter) (net.Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("accept a WebSocket: %w", err)
 	}
-	if _, err := io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n"); err != nil {
+	const response = "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n" +
+		"Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n\r\n" // for the key that Upgrade sends; HAProxy checks it
+	if _, err := io.WriteString(conn, response); err != nil {
 		return nil, errors.Join(fmt.Errorf("accept a WebSocket: %w", err), conn.Close())
 	}
 	return conn, nil

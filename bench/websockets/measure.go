@@ -21,7 +21,8 @@ import (
 )
 
 // perHolder are the WebSockets of one process, and of one worker. Each takes two files, and two of a worker's 16,384 connections.
-const perHolder = 7500
+// A worker admits WebSockets up to 80 % of those.
+const perHolder = 6400
 
 const ingressText = `---
 apiVersion: networking.k8s.io/v1

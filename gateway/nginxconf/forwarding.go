@@ -17,6 +17,11 @@ func forwardingHeaders() []name {
 // forwardingSwitches says what forwarding.lua removes, and whether anybody may send it.
 func (c conf) forwardingSwitches(w *writer) {
 	assignNames(w, "forwarding", forwardingHeaders())
+	var trusted []name
+	for _, network := range c.settings.TrustedProxies {
+		trusted = append(trusted, name(network.Masked().String()))
+	}
+	assignNames(w, "trusted_proxies", trusted)
 	if c.trusts() {
 		w.lines("trusts = true,")
 	}

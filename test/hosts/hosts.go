@@ -37,6 +37,8 @@ var labs atomic.Uint32 //nolint:gochecknoglobals // the labs of a process need d
 type Lab struct {
 	Dir string
 	LAN *netns.LAN
+	// Proxy and VIP are further keys of those sections, such as "workerProcesses: 4". A test may replace them before Start.
+	Proxy, VIP string
 
 	t       testing.TB
 	number  byte
@@ -47,6 +49,8 @@ type Lab struct {
 func New(t testing.TB) *Lab {
 	t.Helper()
 	l := &Lab{t: t, number: byte(labs.Add(1)), Dir: product.PublicDir(t), LAN: netns.NewLAN(t)}
+	l.Proxy = "workerProcesses: 1"
+	l.VIP = "heartbeat: 200ms, misses: 15, proxyTimeout: 5s" // so that a busy machine moves no VIP
 	end, name := netns.New(t), fmt.Sprint("lab", l.number)
 	l.LAN.Join(t, end, name)
 	here, err := os.Open("/proc/thread-self/ns/net") // the main thread may be in another one
@@ -82,6 +86,7 @@ type Host struct {
 	Name    string
 	Address netip.Addr
 	Network *netns.Namespace
+	VIPLog  *product.Log // of its VIP process; nil for a single host
 
 	t testing.TB
 }
@@ -94,22 +99,23 @@ func (l *Lab) Start(count int, settings string) []*Host {
 	}
 	for i := range count {
 		h := &Host{t: l.t, Name: string(rune('a' + i)), Address: l.Address(firstHost + byte(i)), Network: netns.New(l.t)}
-		group := fmt.Sprintf("vip: {interface: eth0, addresses: [%s], nopreempt: true, heartbeat: 200ms, misses: 15, proxyTimeout: 5s}\n"+
-			"gossip: {host: %s, listen: \"%s:7946\", members: [%s], keyFile: %s}\n", l.Address(VIP), h.Name, h.Address, strings.Join(members, ", "), l.Path("gossip.key"))
+		group := fmt.Sprintf("vip: {interface: eth0, addresses: [%s], nopreempt: true, %s}\n"+
+			"gossip: {host: %s, listen: \"%s:7946\", members: [%s], keyFile: %s}\n",
+			l.Address(VIP), l.VIP, h.Name, h.Address, strings.Join(members, ", "), l.Path("gossip.key"))
 		if count == 1 {
 			h.Address, group = l.Address(VIP), ""
 		}
 		l.LAN.Join(l.t, h.Network, "eth0", netip.PrefixFrom(h.Address, 24))
 		h.Gateway = product.NewGateway(l.t, fmt.Sprintf(`listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
-proxy: {mode: managed, stopWithDaemon: %t, workerProcesses: 1}
+proxy: {mode: managed, stopWithDaemon: %t, %s}
 reach: {mode: pod}
-%s%s`, count == 1, group, settings))
+%s%s`, count == 1, l.Proxy, group, settings))
 		if count > 1 {
 			l.t.Cleanup(h.StopProxy)
 		}
 		h.StartDaemon()
 		if count > 1 {
-			product.RunWith(l.t, h.Network.Start, h.Command("vip", "run"), l.t.TempDir())
+			h.VIPLog = product.RunWith(l.t, h.Network.Start, h.Command("vip", "run"), l.t.TempDir())
 		}
 		l.started = append(l.started, h)
 	}

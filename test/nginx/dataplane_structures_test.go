@@ -17,16 +17,18 @@ func TestOtherStructuresTurnFeaturesOff(t *testing.T) {
 	p := dpServeUpstream(t, &model.Upstream{Peers: dpWirePeers(dpNewWirePeer(t, dpAnswers))}, nil)
 	for _, c := range []struct{ file, field, want string }{
 		{"structures", "", ""},
-		{"structures", "headgate_request *data;\n    headgate_event", "cache connection upstream"},
-		{"structures", "int64_t sent;", "cache connection upstream"},
-		{"structures", "uintptr_t number,", "cache connection upstream"},
-		{"structures", "headgate_text src,", "cache connection upstream"},
-		{"structures", "void *handler, *data, *next;", "cache cleanup upstream"},
-		{"structures", "uintptr_t index;", "cache upstream"},
-		{"structures", "struct { uintptr_t key,", "cache upstream"},
+		{"structures", "headgate_request *data;\n    headgate_event", "cache connection overload upstream"},
+		{"structures", "int64_t sent;", "cache connection overload upstream"},
+		{"structures", "uintptr_t number,", "cache connection overload upstream"},
+		{"structures", "headgate_text src,", "cache connection overload upstream"},
+		{"structures", "void *handler, *data, *next;", "cache cleanup overload upstream"},
+		{"structures", "uintptr_t index;", "cache overload upstream"},
+		{"structures", "struct { uintptr_t key,", "cache overload upstream"},
 		{"structures", "int64_t valid_sec, updating_sec", "cache"},
 		{"structures", "headgate_text etag,", "cache"},
 		{"structures", "uint16_t before_etag", "cache"},
+		{"structures", "void *modules[3]", "overload"},
+		{"structures", "int flags;", "overload"},
 		{"variable", "uint32_t bits;", "variable"},
 	} {
 		file := fmt.Sprintf("%s/headgate/ffi/%s.lua", p.layout.LuaDir, c.file)

@@ -39,8 +39,9 @@ const (
 		test/bundle test/cli/terminal test/cluster/harness test/instructions`
 
 	// Third tier.
-	severalHosts = "test/cni test/chaos test/acme test/doctor test/login test/group test/rehash test/direct test/peering test/bgp"
-	kernelUnits  = `vip/flows vip/flowsync vip/nat vip/addr vip/arp vip/ndp vip/detect vip/firewall
+	severalHosts = `test/cni test/chaos test/acme test/doctor test/login test/group test/rehash test/direct test/peering test/bgp
+		test/overload`
+	kernelUnits = `vip/flows vip/flowsync vip/nat vip/addr vip/arp vip/ndp vip/detect vip/firewall
 		sync/backend/hostnet sync/backend/nodeprobe sync/backend/noderoutes test/netns test/vip/lab`
 )
 

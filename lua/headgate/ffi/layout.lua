@@ -16,6 +16,7 @@ const char *ngx_proxy_protocol_read(void *connection, const char *from, const ch
 headgate_pool *headgate_create_pool(size_t size, void *log) __asm__("ngx_create_pool");
 void headgate_destroy_pool(void *pool) __asm__("ngx_destroy_pool");
 headgate_buffer *ngx_create_temp_buf(void *pool, size_t size);
+void ngx_reusable_connection(void *connection, uintptr_t reusable);
 intptr_t ngx_http_file_cache_new(void *request);
 void ngx_http_file_cache_create_key(void *request);
 intptr_t ngx_http_file_cache_set_header(void *request, void *buffer);
@@ -37,8 +38,11 @@ local NATIVE_H2C = 1025001
 --- Which groups of structures are as declared. All are false until check() has run.
 _M.fits = {
     variable = false, connection = false, cleanup = false, upstream = false, cache = false,
-    h2c = false,
+    h2c = false, overload = false,
 }
+
+--- For connection_table.lua; valid if fits.overload is true.
+_M.table_shape = ffi.new("headgate_table_shape")
 
 local fits, words, entry_words = _M.fits, false, false
 
@@ -145,6 +149,34 @@ local function check_h2c(r)
     return as_declared
 end
 
+--- Find the stand-in connection in the worker's table, which gives the size of an entry. Then have
+-- nginx mark it as reusable for a moment, which shows the flag and the counter for that.
+local function check_overload(r)
+    if not fits.upstream then
+        return false
+    end
+    local cycle = C.ngx_cycle
+    local c = r.connection
+    local slot = c.read - cycle.read_events
+    if slot <= 0 or slot >= cycle.connection_n or cycle.write_events + slot ~= c.write
+        or c.log.account ~= 0 or C.ngx_event_accept == nil then
+        return false
+    end
+    local socket = _M.socket(c)
+    local flags_before = socket.flags
+    local count_before = cycle.reusable_connections_n
+    C.ngx_reusable_connection(c, 1)
+    local flag = bit.bxor(socket.flags, flags_before)
+    local counted = cycle.reusable_connections_n == count_before + 1
+    C.ngx_reusable_connection(c, 0)
+
+    local connection_bytes = (cast("char *", c) - cycle.connections) / slot
+    _M.table_shape.connection_bytes = connection_bytes
+    _M.table_shape.socket_offset = words * ffi.sizeof(WORDS)
+    _M.table_shape.reusable_flag = flag
+    return counted and flag ~= 0 and connection_bytes % ffi.sizeof(WORDS) == 0
+end
+
 -- Later groups build on earlier ones.
 local GROUPS = {
     {
@@ -166,6 +198,10 @@ local GROUPS = {
             .. "and hung endpoints are detected only when clients give up",
     },
     { name = "cache", check = check_cache, without = "no answer is cached" },
+    {
+        name = "overload", check = check_overload,
+        without = "one hung Service or slow client can use up all connections",
+    },
     {
         name = "h2c", check = check_h2c, before = NATIVE_H2C,
         without = "HTTP/2 without TLS is refused",

@@ -2,6 +2,7 @@
 -- the FFI last, which in the state of the phases may be suspended or freed. These have no others.
 local ffi = require "ffi"
 local hooks = require "headgate.ffi.hooks"
+require "headgate.ffi.layout" -- declares the structures that INTERFACE uses
 local structures = require "headgate.ffi.structures"
 
 local C = ffi.C
@@ -18,6 +19,11 @@ typedef struct {
     void *verify, *tolerate;
 } headgate_hooks;
 typedef struct { void (*set)(const char *keys, int bytes); void *choose; } headgate_tickets;
+typedef struct {
+    int (*install)(headgate_table_shape *shape, const char *trusted);
+    void (*schedule)(void);
+    int closed;
+} headgate_reclaim;
 ]]
 
 pcall(ffi.cdef, INTERFACE .. [[
@@ -32,9 +38,10 @@ const char *lua_tolstring(void *state, int index, size_t *length);
 
 --- @tparam function define function(declarations, address) fills the structure at the address
 -- @tparam string structure its name in INTERFACE
+-- @tparam function|nil helper is copied as well, and becomes the third argument of define
 -- @treturn function gives the structure. The first call fills it, and it lasts as long as the
 --   worker.
-function _M.loader(define, structure)
+function _M.loader(define, structure, helper)
     local loaded, failure
 
     local function load()
@@ -44,7 +51,11 @@ function _M.loader(define, structure)
         assert(C.luaL_loadbuffer(state, code, #code, structure) == 0, "out of memory")
         C.lua_pushstring(state, structures .. INTERFACE)
         C.lua_pushnumber(state, tonumber(ffi.cast("uintptr_t", ffi.cast("void *", made))))
-        if C.lua_pcall(state, 2, 0, 0) ~= 0 then
+        if helper then
+            code = string.dump(helper)
+            assert(C.luaL_loadbuffer(state, code, #code, structure) == 0, "out of memory")
+        end
+        if C.lua_pcall(state, helper and 3 or 2, 0, 0) ~= 0 then
             failure = ffi.string(C.lua_tolstring(state, -1, nil))
             return nil
         end

@@ -6,10 +6,20 @@ typedef struct headgate_request headgate_request;
 typedef struct { size_t len; const char *data; } headgate_text;
 
 /* ngx_log_t, whole */
-typedef struct { uintptr_t level, file, connection, rest[7]; } headgate_log;
+typedef struct {
+    uintptr_t level, file, connection;
+    /* nginx's disk_full_time, which it only compares with the current time. A negative value is
+       therefore harmless, and holds the account of connection_table.lua. */
+    int64_t account;
+    void *handler;
+    struct { void *connection, *request; } *context; /* only in the log of an HTTP client */
+    void *rest[4];
+} headgate_log;
 /* ngx_pool_t */
-typedef struct { void *last, *end, *next, *failed, *max, *current, *chain, *large, *cleanup, *log; }
-    headgate_pool;
+typedef struct {
+    void *last, *end, *next, *failed, *max, *current, *chain, *large, *cleanup;
+    headgate_log *log;
+} headgate_pool;
 /* ngx_buf_t */
 typedef struct { unsigned char *pos, *last; int64_t file[2]; unsigned char *start; }
     headgate_buffer;
@@ -19,6 +29,10 @@ typedef struct {
     headgate_log *log, new_log[1];
     void *log_use_stderr, *files, *free_connections;
     uintptr_t free_connection_n;
+    void *modules[3], *reusable_connections_queue[2];
+    uintptr_t reusable_connections_n, before_connection_n[38], connection_n, files_n;
+    char *connections;
+    struct headgate_event *read_events, *write_events;
 } headgate_cycle;
 /* ngx_event_t, whole */
 typedef struct headgate_event {
@@ -58,7 +72,10 @@ typedef struct {
     headgate_buffer *buffer;
     void *queue[2];
     uintptr_t number, start_time, requests;
+    int flags;
 } headgate_socket;
+/* What layout.lua measures about the table of connections, because it depends on the build */
+typedef struct { int connection_bytes, socket_offset, reusable_flag; } headgate_table_shape;
 
 /* ngx_peer_connection_t */
 typedef struct {
@@ -75,7 +92,7 @@ typedef struct { uintptr_t status, response_time, connect_time, header_time; } h
 struct headgate_request {
     uint32_t signature;
     headgate_connection *connection;
-    void *before_cache[6], **cache;
+    void *before_handler[5], *write_event_handler, **cache;
     struct { void *handlers[2]; headgate_peer peer; } *upstream;
     struct { char *first; uintptr_t count, size; } *states;
     headgate_pool *pool;
@@ -103,4 +120,6 @@ typedef struct { void *handler, *data, *next; } headgate_cleanup;
 extern headgate_cycle *ngx_cycle;
 extern struct { char *root; } ngx_event_timer_rbtree;
 headgate_cleanup *ngx_http_cleanup_add(void *request, size_t size);
+void ngx_event_accept(headgate_event *listening);
+int headgate_inet_pton(int family, const char *text, void *address) __asm__("inet_pton");
 ]]

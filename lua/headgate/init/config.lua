@@ -19,6 +19,7 @@ local _M = {
     request_rules = false, odd_headers = false, route_variables = false, -- see global_rules.lua
     reserved = nil, -- host and namespace of the published dashboard: see reserved.lua
     forwarding = {}, -- names of headers that only trusted proxies may send, in lower case
+    trusted_proxies = {}, -- their CIDRs
     trusts = false, -- some proxy in front is trusted
     trusts_headers = false, -- and may send those headers
     body_space = nil, body_folder = nil, body_most = nil, -- see bodies.lua

@@ -3,6 +3,7 @@
 -- upstream/balancer.lua.
 local ADMITTED = require("headgate.upstream.peers").ADMITTED
 local OF_TUNNEL = require("headgate.upstream.balancer").OF_TUNNEL
+local OVERLOAD_RETRY = require("headgate.overload.shedding").RETRY_AFTER
 local for_large_body = require("headgate.route.matching.hosts").for_large_body
 local new_dispatch = require("headgate.route.dispatch").new
 local split = require "headgate.route.split"
@@ -42,6 +43,7 @@ function _M.new(context, o)
     local remove_forged = context.headers.remove_forged
     local set_request_id = context.headers.set_request_id
     local write_head = context.headers.write
+    local has_room = context.shedding and context.shedding.admit_to_backend
     local upstreams = o.upstreams
     local rewrite_target = o.rewrite_target
     local peers = o.peers
@@ -123,6 +125,9 @@ function _M.new(context, o)
         end
 
         -- Apply the limits of the gateway and of the upstream.
+        if has_room and not has_room(id) and lack_backend(r, OVERLOAD_RETRY) then
+            return
+        end
         if upstream.outside and not count_hop() then
             return answer(508, nil, r)
         end

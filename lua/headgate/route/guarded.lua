@@ -1,5 +1,6 @@
 --- Serves the requests that cannot go straight to a backend: their route is closed, has filters or
 -- an address list, or their URL is ambiguous. request.lua keeps all other requests away from here.
+local OVERLOAD_RETRY = require("headgate.overload.shedding").RETRY_AFTER
 local admits = require("headgate.http.address_list").admits
 local remove_sessions = require("headgate.pdk.credentials").remove_sessions
 local span = require "headgate.ffi.span"
@@ -29,6 +30,7 @@ function _M.new(context, o)
     local set_request_id = context.headers.set_request_id
     local find_header = context.headers.find
     local explain = context.explain
+    local has_room = context.shedding and context.shedding.admit_to_filters
     local filters = o.filters
     local ambiguity = o.ambiguity
     local forward = o.backend.forward
@@ -118,9 +120,17 @@ function _M.new(context, o)
         return false
     end
 
+    --- Do too many requests of this route's Service already wait in filters?
+    local function overloaded(host, route)
+        local backend = route.backend or route.backends and route.backends[1]
+        return has_room and not has_room(backend or host.name)
+    end
+
     return function(host, route, captures, path, scheme, stamp, doubtful)
         if route.closings and router:closing(route, path) then
             return answer(503)
+        elseif (route.steps or route.own) and overloaded(host, route) then
+            return answer(503, OVERLOAD_RETRY)
         elseif route.steps then
             return enter_filters(new_request(host, route, captures, path, scheme, stamp), doubtful)
         elseif route.own then

@@ -13,6 +13,7 @@
 --   state      the pushed state (shared/state.lua)
 --   router     see router.lua
 --   handover   see handover.lua
+--   shedding   see overload/shedding.lua; nil for requests that are never shed
 --   responses  see responses.lua
 --   headers    remove_forged (http/forwarding.lua), find (ffi/header_list.lua), set_request_id, and
 --              write (http/request_head.lua)

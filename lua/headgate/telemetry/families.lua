@@ -58,6 +58,11 @@ return {
     { "headgate_proxy_connections_dropped_total", "counter", "",
         "Connections that were closed at once because a worker had no room for them "
         .. "(proxy.workerConnections)." },
+    { "headgate_proxy_overload_refusals_total", "counter", "service",
+        "Requests that got 503 because their Service held too many connections of a nearly full "
+        .. "worker." },
+    { "headgate_proxy_overload_closed_total", "counter", "",
+        "Client connections without a complete request that a nearly full worker has closed." },
     { "headgate_proxy_websockets", "gauge", "",
         "Requests for another protocol (WebSocket) that are open." },
     { "headgate_proxy_workers", "gauge", "",

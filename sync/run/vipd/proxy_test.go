@@ -61,7 +61,7 @@ func TestProxyHealth(t *testing.T) {
 		"starved":          {fakeProxy{state: serving(), after: 350 * time.Millisecond}, starved, speaker.Health{Ready: true, Reason: "the proxy serves a complete revision"}, 350 * time.Millisecond},
 		"starved too long": {fakeProxy{after: -1}, starved, speaker.Health{Why: speaker.Silent, Reason: "the proxy says nothing for 100ms"}, time.Second},
 		"full": {
-			fakeProxy{err: luapush.ErrFull}, hung, speaker.Health{Ready: true, Reason: "the proxy is running, but has no free connection"},
+			fakeProxy{err: luapush.ErrFull}, hung, speaker.Health{Ready: true, Reason: "the proxy is running, but has no free connection"}, 0,
 		},
 		"dead":        {fakeProxy{err: fmt.Errorf("dial: %w", luapush.ErrUnreachable)}, hung, speaker.Health{Why: speaker.Dead, Reason: "nobody answers on the proxy's control socket"}, 0},
 		"no revision": {fakeProxy{state: luapush.State{Workers: []luapush.Worker{{PID: 1}}}}, hung, speaker.Health{Why: speaker.Dead, Reason: "the proxy has no complete revision yet"}, 0},

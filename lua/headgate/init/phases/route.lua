@@ -18,6 +18,7 @@ local guarded = require "headgate.route.guarded"
 local h2c = require "headgate.listener.h2c"
 local handover = require "headgate.route.handover"
 local last_request = require "headgate.listener.last_request"
+local overload = require "headgate.init.parts.overload"
 local passthrough = require "headgate.listener.passthrough"
 local request = require "headgate.route.request"
 local request_head = require "headgate.http.request_head"
@@ -70,7 +71,7 @@ _M.set_headers = global_rules.header_filter(for_rules)
 --- Make a request phase: that of clients, or that of explain, which brings some parts of its own.
 local function new_route(o)
     local context = {
-        ngx = ngx, variables = variables, config = config, state = view,
+        ngx = ngx, variables = variables, config = config, state = view, shedding = o.shedding,
         router = o.router, handover = o.handover, metrics = o.metrics, explain = o.explain,
         responses = responses.new({
             ngx = ngx, get = get, settings = settings, re_find = find_or_refuse,
@@ -103,7 +104,7 @@ end
 
 --- server_rewrite_by_lua: function(scheme).
 _M.route = last_request.around(new_route({
-    router = by_listener(own_router), hang_up = connection.hang_up,
+    router = by_listener(own_router), hang_up = connection.hang_up, shedding = overload.shedding,
     upstreams = upstreams, clients = client_lists, handover = handed,
     peers = own_peers, metrics = config.metrics and own_metrics or nil, bodies = own_bodies,
     trace = tracer and tracer.begin, plain_steps = config.plain_steps,

@@ -8,6 +8,7 @@ local errors = require "headgate.init.error_log"
 local heap = require "headgate.init.heap"
 local layout = require "headgate.ffi.layout"
 local load_number = require "headgate.init.load_number"
+local overload = require "headgate.init.parts.overload"
 local quic = require "headgate.listener.quic"
 local random = require "headgate.ffi.random"
 local siblings = require "headgate.control.siblings"
@@ -52,6 +53,7 @@ end
 --- The background work of each second.
 local function tick()
     own_heap:tick()
+    overload.tick()
     load_number.claim(meta, config.load)
     own_peers:sweep(view:sweep() and pushed or nil, view.yield)
     local now = steady()
@@ -112,6 +114,7 @@ function _M.start()
     end
     balancing.start()
     check_structures()
+    overload.start()
     view:refresh()
     own_report:write()
     -- One worker is enough. After a reload, its successor continues where it stopped.

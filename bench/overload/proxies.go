@@ -1,0 +1,109 @@
+package main
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"headgate/bench/edge"
+	"headgate/bench/stage"
+	"headgate/test/hosts"
+	"headgate/test/netns"
+	"headgate/test/overload/flood"
+	"headgate/test/product"
+)
+
+const (
+	headgateName     = "headgate"
+	haproxyName      = "HAProxy"
+	tunedHAProxyName = "HAProxy, tuned"
+)
+
+// startHeadgate starts a pair of hosts that share the VIP, with the default failure detection.
+func (b *bench) startHeadgate(t testing.TB) {
+	notify := b.lab.Path("notify")
+	product.Must(t, os.WriteFile(notify, []byte("#!/bin/sh\necho \"$3\" >>\"$0.log\"\n"), 0o700))
+	b.lab.VIP = fmt.Sprintf("notify: [%q]", notify)
+	b.lab.Proxy = fmt.Sprintf("workerProcesses: %d, workerConnections: %d", b.workers, b.plan.connections/b.workers)
+	limits := fmt.Sprintf(`headgate.io/max-requests-per-peer: "%d", headgate.io/queue: "200", headgate.io/queue-timeout: 3s`, podLimit)
+	application := flood.Application{Name: queued, Backend: b.pod.address, ServiceAnnotations: limits}
+	b.pair = b.lab.Start(2, "")
+	for _, host := range b.pair {
+		host.Write("site.yaml", b.site.Manifests(), application.Manifests())
+		// Give the proxy the priority that its systemd unit gives it. HAProxy inherits the same from this process.
+		master := host.Settle(t).Proxy.MasterPID
+		for _, pid := range append(product.Children(t, master), master) {
+			product.Must(t, stage.Put(pid, stage.First))
+		}
+	}
+	b.lab.AwaitGroup()
+	b.lab.MoveVIP(b.pair[0])
+}
+
+// disturbances returns how often a host has taken the VIP or reloaded nginx so far.
+func (b *bench) disturbances(t testing.TB) (moves, reloads int) {
+	if b.pair == nil {
+		return 0, 0
+	}
+	for _, host := range b.pair {
+		reloads += int(edge.Reloads(host.Status(t)))
+	}
+	return strings.Count(product.Read(t, b.lab.Path("notify.log")), "MASTER"), reloads
+}
+
+// haproxyConfig gives HAProxy the same capacity and timeouts as headgate. Its maxconn counts only the clients' connections.
+func (b *bench) haproxyConfig(certificate string) string {
+	maxconn := b.plan.connections / 2
+	var perClient, perService string
+	if b.proxy == tunedHAProxyName {
+		perService = fmt.Sprint("maxconn ", maxconn*3/4)
+		perClient = fmt.Sprint(`stick-table type ip size 1k expire 1m store conn_cur
+    tcp-request connection track-sc0 src
+    tcp-request connection reject if { sc0_conn_cur gt `, maxconn*7/8, " }")
+	}
+	return fmt.Sprintf(`global
+    nbthread %d
+    maxconn %d
+defaults
+    mode http
+    timeout connect 5s
+    timeout client 60s
+    timeout server 60s
+frontend edge
+    bind :80
+    bind :443 ssl crt %s alpn h2,http/1.1
+    %s
+    use_backend %%[req.hdr(host)]
+backend hung.test
+    timeout queue 10ms
+    server pod %s %s
+backend healthy.test
+    server pod %s
+backend queued.test
+    timeout queue 3s
+    server pod %s maxconn %d
+`, b.workers, maxconn, certificate, perClient, b.site.HungAddress, perService, b.site.HealthyAddress, b.pod.address, podLimit)
+}
+
+// startHAProxy starts one host that has the address of the VIP.
+func (b *bench) startHAProxy(t testing.TB) {
+	certificate := product.Issue(t, nil, "edge", "healthy.test")
+	product.Replace(t, b.lab.Path("edge.pem"), string(product.CertificatePEM(certificate))+string(product.KeyPEM(certificate)))
+	product.Replace(t, b.lab.Path("haproxy.cfg"), b.haproxyConfig(b.lab.Path("edge.pem")))
+	network := netns.New(t)
+	b.lab.LAN.Join(t, network, "eth0", netip.PrefixFrom(b.lab.Address(hosts.VIP), 24))
+	log := &product.Log{}
+	cmd := exec.CommandContext(t.Context(), "haproxy", "-db", "-f", b.lab.Path("haproxy.cfg"))
+	cmd.Stderr = log
+	product.Must(t, network.Start(cmd))
+	t.Cleanup(func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+		if t.Failed() {
+			t.Logf("HAProxy: %s", log)
+		}
+	})
+}

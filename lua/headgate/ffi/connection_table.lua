@@ -1,0 +1,196 @@
+--- Reads a worker's table of connections: how many are in use, for what, and by whom.
+--
+-- A request is assigned to an account, which is a number that stands for a Service. The number is
+-- stored in the log structure of the request's connection. nginx shares that structure with every
+-- connection that it opens for the request, so those belong to the same account, and nothing has
+-- to be cleaned up when the request ends. See docs/design/0046-overload.md.
+--
+-- This function is also copied to the Lua state of reclaim.lua, so it has no upvalues and no ngx.
+-- @param shape the sizes and flags that layout.lua has measured
+-- @tparam string trusted the CIDRs of the trusted proxies, separated by spaces
+return function(shape, trusted)
+    local bit = require "bit"
+    local ffi = require "ffi"
+    local C, band, cast = ffi.C, bit.band, ffi.cast
+
+    local CONNECTION = ffi.typeof("headgate_connection *")
+    local SOCKET = ffi.typeof("headgate_socket *")
+    local REQUEST = ffi.typeof("headgate_request *")
+    local BYTES = ffi.typeof("char *")
+    local FAMILY = ffi.typeof("uint16_t *")
+    local AF_UNIX, AF_INET, AF_INET6 = 1, 2, 10
+    -- nginx declares the flags idle, reusable, close and shared in this order.
+    local REUSABLE = shape.reusable_flag
+    local IDLE = REUSABLE / 2
+    local SHARED = REUSABLE * 4
+    -- A client that has received no more than this is still waiting for its response.
+    local INTERIM_BYTES = #"HTTP/1.1 100 Continue\r\n\r\n"
+
+    local cycle = C.ngx_cycle
+    local limit = tonumber(cycle.connection_n)
+    -- A client IP with more slow connections than this is the first to lose them.
+    local slow_per_client = limit / 16
+
+    local _M = { limit = limit }
+
+    --- The connections in use, without those of idle clients, which nginx itself closes on demand.
+    function _M.busy()
+        local available = tonumber(cycle.free_connection_n + cycle.reusable_connections_n)
+        return limit - available
+    end
+
+    --- @return the connection in a slot of the table
+    -- @return its later fields
+    local function at(slot)
+        local start = cast(BYTES, cycle.connections) + slot * shape.connection_bytes
+        return cast(CONNECTION, start), cast(SOCKET, start + shape.socket_offset)
+    end
+    _M.at = at
+
+    --- @treturn string 4 or 16 bytes, or none if the text is not an IP address
+    local function parse_address(text)
+        local bytes = ffi.new("char[16]")
+        if C.headgate_inet_pton(AF_INET, text, bytes) == 1 then
+            return ffi.string(bytes, 4)
+        end
+        return C.headgate_inet_pton(AF_INET6, text, bytes) == 1 and ffi.string(bytes, 16) or ""
+    end
+
+    local function in_network(address, network, bits)
+        local whole = math.floor(bits / 8)
+        if #address ~= #network or address:sub(1, whole) ~= network:sub(1, whole) then
+            return false
+        end
+        local difference = bit.bxor(address:byte(whole + 1) or 0, network:byte(whole + 1) or 0)
+        return bit.rshift(difference, 8 - bits % 8) == 0
+    end
+
+    function _M.is_trusted(client_ip)
+        local address = parse_address(client_ip)
+        for network, bits in trusted:gmatch("(%S+)/(%d+)") do
+            if in_network(address, parse_address(network), tonumber(bits)) then
+                return true
+            end
+        end
+        return false
+    end
+
+    local function ip_of(c)
+        local text = ffi.string(c.addr_text.data, c.addr_text.len)
+        return text
+    end
+
+    --- Classify the connection in a slot.
+    -- @treturn string|nil one of these; nil for a free slot, an idle client or an internal socket:
+    --   "pooled"      to a backend, and kept for a later request
+    --   "backend"     to a backend, and in use
+    --   "incomplete"  from a client that has no admitted request, as during the TLS handshake
+    --   "receiving"   from a client that may still owe a part of a request: a body, or HTTP/2
+    --   "client"      from any other client
+    local function kind_of(slot)
+        local c, socket = at(slot)
+        if c.fd == -1 or band(socket.flags, REUSABLE) ~= 0 then
+            return nil
+        elseif c.io.listening == nil then
+            return band(socket.flags, IDLE) ~= 0 and "pooled" or "backend"
+        elseif c.sockaddr == nil or cast(FAMILY, c.sockaddr)[0] == AF_UNIX then
+            return nil
+        elseif band(socket.flags, SHARED) ~= 0 then
+            return "client" -- HTTP/3, whose socket belongs to all of its clients
+        elseif c.log.account >= 0 then
+            return "incomplete"
+        end
+        local request = cast(REQUEST, c.log.context.request)
+        if request == nil then
+            return "receiving" -- HTTP/2, where each stream has a log of its own
+        elseif request.write_event_handler == nil then
+            return "incomplete" -- the headers of a further request on a keep-alive connection
+        end
+        return band(c.read.flags, C.HEADGATE_TIMER_SET) ~= 0 and "receiving" or "client"
+    end
+    _M.kind_of = kind_of
+
+    local function add_to_account(accounts, slot)
+        local log = at(slot).log
+        if log.account >= 0 then
+            return
+        end
+        local number = -tonumber(log.account)
+        local account = accounts[number]
+        if not account then
+            account = { total = 0, waiting = 0, clients = {} }
+            accounts[number] = account
+        end
+        -- For HTTP/2, this is the stand-in connection of the request's stream.
+        local client = cast(CONNECTION, log.context.connection)
+        local ip = ip_of(client)
+        account.total = account.total + 1
+        account.clients[ip] = (account.clients[ip] or 0) + 1
+        if client.sent <= INTERIM_BYTES then
+            account.waiting = account.waiting + 1
+        end
+    end
+
+    --- Sort the slots of one client IP that no backend is working for.
+    local function add_slow_client(census, ip, slots)
+        local excessive = #slots > slow_per_client and not _M.is_trusted(ip)
+        if excessive then
+            census.slow_clients[ip] = #slots
+        end
+        for _, slot in ipairs(slots) do
+            if excessive then
+                table.insert(census.excess, slot)
+            elseif kind_of(slot) == "incomplete" then
+                table.insert(census.incomplete, slot)
+            else
+                add_to_account(census.accounts, slot)
+            end
+        end
+    end
+
+    --- Go through the whole table. This is too slow to do for each request.
+    -- @treturn table with these fields:
+    --   accounts      by number: total connections, those that are waiting for a response, and
+    --                 clients, which is the total by client IP
+    --   slow_clients  the number of slow connections of each client IP that has too many
+    --   excess        the slots of those connections
+    --   incomplete    the slots of other clients that have no admitted request
+    --   pooled        the slots of idle connections to backends
+    function _M.census()
+        local census = {
+            accounts = {}, slow_clients = {}, excess = {}, incomplete = {}, pooled = {},
+        }
+        local has_backend = {} -- by the number of a client's connection
+        local maybe_slow = {}
+        for slot = 0, limit - 1 do
+            local kind = kind_of(slot)
+            if kind == "backend" then
+                has_backend[tonumber(at(slot).log.connection)] = true
+                add_to_account(census.accounts, slot)
+            elseif kind == "client" then
+                add_to_account(census.accounts, slot)
+            elseif kind == "pooled" then
+                table.insert(census.pooled, slot)
+            elseif kind then
+                table.insert(maybe_slow, slot)
+            end
+        end
+        local by_ip = {}
+        for _, slot in ipairs(maybe_slow) do
+            local c = at(slot)
+            if has_backend[tonumber(c.log.connection)] then
+                add_to_account(census.accounts, slot)
+            else
+                local ip = ip_of(c)
+                by_ip[ip] = by_ip[ip] or {}
+                table.insert(by_ip[ip], slot)
+            end
+        end
+        for ip, slots in pairs(by_ip) do
+            add_slow_client(census, ip, slots)
+        end
+        return census
+    end
+
+    return _M
+end

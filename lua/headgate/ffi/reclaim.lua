@@ -1,0 +1,164 @@
+--- Makes room in a worker that is nearly full, by closing connections that do no useful work.
+--
+-- A client that never completes its request reaches no phase of nginx, so this code runs just
+-- before nginx accepts a connection. The function is copied to another Lua state (native.lua), so
+-- it has no upvalues and no ngx.
+-- @tparam function open_table that of connection_table.lua
+return function(interface, exports, open_table)
+    local bit = require "bit"
+    local ffi = require "ffi"
+    local C, cast = ffi.C, ffi.cast
+    require("jit.opt").start("-fuse") -- see init/compiler.lua
+
+    ffi.cdef(interface .. [[
+    extern volatile uintptr_t ngx_current_msec;
+    void ngx_rbtree_insert(void *tree, void *node);
+    int shutdown(int fd, int how);
+    ]])
+    exports = cast("headgate_reclaim *", exports)
+
+    -- Shares of the worker's connections. Closing must start well below 15/16: from there on,
+    -- nginx closes clients that have sent nothing yet, even if it has only just accepted them.
+    local START_SHARE = 7 / 8
+    local SPARED_SHARE = 1 / 32 -- the newest incomplete requests, which are probably just arriving
+    local MAX_CLOSED_AT_ONCE = 32
+    local CANDIDATES_LIFETIME_MS = 1000
+    local USUAL_HEADER_TIMEOUT_MS = 60000
+    local SHUT_RDWR = 2
+
+    local connections, start_at
+    local candidates = {}
+    local next_candidate = 1
+    local listed_at = 0
+    local calls_since_listing = 0
+
+    local function has_timer(event)
+        return bit.band(event.flags, C.HEADGATE_TIMER_SET) ~= 0
+    end
+
+    --- Milliseconds until nginx would give up on a connection; an estimate for HTTP/2.
+    local function time_left(slot)
+        local c, socket = connections.at(slot)
+        local deadline = socket.start_time + USUAL_HEADER_TIMEOUT_MS
+        if has_timer(c.read) then
+            deadline = c.read.timer.key
+        end
+        return tonumber(deadline) - listed_at
+    end
+
+    --- Append the oldest of some slots to the candidates, and leave out the newest `spared`.
+    local function add_candidates(slots, spared)
+        local limit = connections.limit
+        local keys = {}
+        for i, slot in ipairs(slots) do
+            keys[i] = time_left(slot) * limit + slot -- plain numbers sort much faster than tables
+        end
+        table.sort(keys)
+        for i = 1, math.min(#keys - spared, limit - start_at) do
+            local slot = keys[i] % limit
+            local _, socket = connections.at(slot)
+            table.insert(candidates, {
+                slot = slot, kind = connections.kind_of(slot),
+                number = tonumber(socket.number), requests = tonumber(socket.requests),
+            })
+        end
+    end
+
+    local function list_candidates()
+        local census = connections.census()
+        local spared = math.ceil(connections.limit * SPARED_SHARE)
+        candidates = {}
+        next_candidate = 1
+        listed_at = tonumber(C.ngx_current_msec)
+        calls_since_listing = 0
+        add_candidates(census.excess, spared)
+        if #candidates == 0 then
+            add_candidates(census.pooled, 0)
+            add_candidates(census.incomplete, spared)
+        end
+    end
+
+    --- Close a candidate, unless it has made progress since it was listed.
+    -- @treturn boolean whether it was closed
+    local function close(candidate)
+        local c, socket = connections.at(candidate.slot)
+        if connections.kind_of(candidate.slot) ~= candidate.kind
+            or socket.number ~= candidate.number or socket.requests ~= candidate.requests then
+            return false
+        end
+        if candidate.kind == "pooled" then
+            -- Let it time out right now, so that no request can take it from the pool any more.
+            c.read.flags = bit.bor(c.read.flags, C.HEADGATE_TIMED_OUT)
+            c.read.handler(c.read)
+        else
+            -- nginx sees this as a client that has left, and cleans up in its usual way.
+            C.shutdown(c.fd, SHUT_RDWR)
+            exports.closed = exports.closed + 1
+        end
+        return true
+    end
+
+    local function make_room()
+        local needed = math.min(connections.busy() - start_at, MAX_CLOSED_AT_ONCE)
+        if needed <= 0 then
+            return
+        end
+        -- A worker may be full of useful work. It must not search in vain for each new connection.
+        calls_since_listing = calls_since_listing + 1
+        local may_search = #candidates > 0 or calls_since_listing > connections.limit / 256
+        if may_search and not candidates[next_candidate]
+            or C.ngx_current_msec - listed_at > CANDIDATES_LIFETIME_MS then
+            list_candidates()
+        end
+        while needed > 0 and candidates[next_candidate] do
+            if close(candidates[next_candidate]) then
+                needed = needed - 1
+            end
+            next_candidate = next_candidate + 1
+        end
+    end
+
+    --- An error that left a callback would end the worker.
+    local function make_room_safely()
+        local ok, err = pcall(make_room)
+        if not ok then
+            io.stderr:write("headgate: ", tostring(err), "\n")
+        end
+    end
+
+    local function on_accept(event)
+        make_room_safely()
+        C.ngx_event_accept(event)
+    end
+    jit.off(on_accept) -- compiled code must not call what may call back
+
+    local timer = ffi.new("headgate_event")
+    timer.handler = make_room_safely
+    timer.log = C.ngx_cycle.log
+
+    --- Make room after the current turn of the event loop. This is for requests that arrive on
+    -- existing connections; closing may run Lua, which a phase must not cause.
+    exports.schedule = function()
+        if not has_timer(timer) then
+            timer.flags = C.HEADGATE_TIMER_SET
+            timer.timer.key = C.ngx_current_msec
+            C.ngx_rbtree_insert(C.ngx_event_timer_rbtree, timer.timer)
+        end
+    end
+
+    --- Hook into every listening socket. Returns the number of busy connections above which
+    -- closing starts.
+    exports.install = function(shape, trusted)
+        connections = open_table(shape, ffi.string(trusted))
+        start_at = math.floor(connections.limit * START_SHARE)
+        local hook = cast("void (*)(headgate_event *)", on_accept)
+        for slot = 0, connections.limit - 1 do
+            local c = connections.at(slot)
+            if c.fd ~= -1 and cast("void *", c.read.handler) == cast("void *", C.ngx_event_accept)
+            then
+                c.read.handler = hook
+            end
+        end
+        return start_at
+    end
+end

@@ -1,0 +1,59 @@
+--- Gives the phases access to the connections of their worker, for overload protection.
+local ffi = require "ffi"
+local get_request = require("resty.core.base").get_request
+
+local layout = require "headgate.ffi.layout"
+local native = require "headgate.ffi.native"
+local open_table = require "headgate.ffi.connection_table"
+local reclaim = require "headgate.ffi.reclaim"
+
+local cast = ffi.cast
+
+local _M = {}
+
+local REQUEST = ffi.typeof("headgate_request *")
+
+local load_reclaim = native.loader(reclaim, "headgate_reclaim", open_table)
+
+--- Start reclaiming connections. Call this once in each worker, after layout.check().
+-- @tparam string trusted the CIDRs of the trusted proxies, separated by spaces
+-- @treturn table|nil the functions of connection_table.lua and those below; nil if this build of
+--   nginx has unknown structures
+function _M.open(trusted)
+    if not layout.fits.overload then
+        return nil
+    end
+    local connections = open_table(layout.table_shape, trusted)
+    local reclaimer = load_reclaim()
+    local reclaim_above = reclaimer.install(layout.table_shape, trusted)
+
+    --- Assign the current request and its connections to an account, a number from 1 up.
+    function connections.assign(account)
+        local c = cast(REQUEST, get_request()).connection
+        c.log.account = -account
+        c.pool.log.account = -account -- for HTTP/2, the log of the real connection
+    end
+
+    --- Take the current request out of its account.
+    function connections.unassign()
+        cast(REQUEST, get_request()).connection.log.account = 0
+    end
+
+    --- Close idle and slow connections soon, if the worker is nearly full.
+    function connections.make_room()
+        if connections.busy() > reclaim_above then
+            reclaimer.schedule()
+        end
+    end
+
+    --- The number of client connections that were closed since the last call.
+    function connections.take_closed()
+        local closed = reclaimer.closed
+        reclaimer.closed = 0
+        return closed
+    end
+
+    return connections
+end
+
+return _M

@@ -1,0 +1,55 @@
+--- Creates the overload protection: load shedding, and the report on who uses the connections.
+local cjson = require "cjson.safe"
+
+local config = require "headgate.init.config"
+local core = require "headgate.init.parts.core"
+local filter_counters = require "headgate.telemetry.filter_counters"
+local shedding = require "headgate.overload.shedding"
+local usage = require "headgate.overload.usage"
+local worker_connections = require "headgate.ffi.worker_connections"
+
+local metrics = ngx.shared.headgate_metrics
+
+local _M = {}
+
+local refusal_counters = {}
+
+local function count_refusal(service)
+    refusal_counters[service] = refusal_counters[service]
+        or filter_counters.new(metrics, "overload_refusals_total", service)
+    refusal_counters[service]()
+end
+
+_M.shedding = shedding.new({
+    now = core.now, count_refusal = count_refusal,
+    client_ip = function() return core.get("remote_addr") end,
+})
+
+_M.usage = usage.new({
+    meta = core.meta, encode = cjson.encode, decode = cjson.decode, now = core.now,
+    worker = ngx.worker, shedding = _M.shedding,
+    count_closed = filter_counters.new(metrics, "overload_closed_total"),
+})
+
+local connections
+
+--- The work of each second. After a reload, the new worker with the same number reports instead.
+function _M.tick()
+    if connections and not core.retired() then
+        _M.usage.publish(connections)
+    end
+end
+
+--- Turn the protection on in this worker, after nginx's structures have been checked.
+function _M.start()
+    if not ngx.worker.id() then
+        return -- a helper process of nginx, such as the cache manager
+    end
+    connections = worker_connections.open(table.concat(config.trusted_proxies, " "))
+    if connections then
+        _M.shedding.start(connections)
+    end
+    _M.tick()
+end
+
+return _M

@@ -1,0 +1,91 @@
+--- Publishes how many connections each worker uses, and for whom. `headgate status`, `headgate top`
+-- and the metrics show the fullest worker, because each worker has a limit of its own.
+local _M = {}
+
+local KEY = "connections/"
+-- A census is only worth its cost in a worker that is at least this full.
+local NAME_USERS_FROM = 0.5
+local CENSUS_SECONDS = 5
+local MAX_USERS = 3
+local REMEMBER_SHEDDING_SECONDS = 60
+
+local function largest_users(census)
+    local used_by = {}
+    local function add(name, used)
+        used_by[name] = (used_by[name] or 0) + used
+    end
+    for _, usage in pairs(census.accounts) do
+        add("Service " .. usage.service, usage.total)
+        if usage.dominant_client then
+            add("client " .. usage.dominant_client, usage.clients[usage.dominant_client])
+        end
+    end
+    for ip, used in pairs(census.slow_clients) do
+        add("client " .. ip, used)
+    end
+    add("incomplete requests", #census.incomplete)
+
+    local users = {}
+    for name, used in pairs(used_by) do
+        if used >= census.busy / 20 then
+            table.insert(users, { name = name, used = used })
+        end
+    end
+    table.sort(users, function(a, b)
+        return a.used > b.used or a.used == b.used and a.name < b.name
+    end)
+    return { unpack(users, 1, math.min(#users, MAX_USERS)) }
+end
+
+--- @tparam table o meta: a shared dict; encode, decode: JSON; now: function() monotonic seconds;
+--   worker: ngx.worker; shedding: see shedding.lua; count_closed: function(amount)
+function _M.new(o)
+    local self = {}
+    local closed_at = -math.huge
+
+    --- Publish the figures of this worker. Call this once a second.
+    -- @tparam table connections see ffi/worker_connections.lua
+    function self.publish(connections)
+        local closed = connections.take_closed()
+        if closed > 0 then
+            closed_at = o.now()
+            o.count_closed(closed)
+        end
+        local shed_at = math.max(closed_at, o.shedding.refused_at or -math.huge)
+        local report = {
+            used = connections.busy(), limit = connections.limit, users = {},
+            refused = o.now() - shed_at < REMEMBER_SHEDDING_SECONDS,
+        }
+        if report.used >= NAME_USERS_FROM * report.limit then
+            local census = o.shedding.census(CENSUS_SECONDS)
+            report.used = math.max(0, report.used - #census.pooled) -- they give way on demand
+            report.users = largest_users(census)
+        end
+        o.meta:safe_set(KEY .. o.worker.id(), o.encode(report))
+    end
+
+    --- @treturn table|nil used, limit and users (a list of name and used) of the fullest worker,
+    --   and refused: whether any worker has shed load in the last minute
+    function self.fullest()
+        local fullest
+        local refused = false
+        for id = 0, o.worker.count() - 1 do
+            local text = o.meta:get(KEY .. id)
+            local report = text and o.decode(text)
+            if report then
+                refused = refused or report.refused
+                if not fullest or report.used > fullest.used then
+                    fullest = report
+                end
+            end
+        end
+        if fullest then
+            fullest.refused = refused
+        end
+        return fullest
+    end
+
+    return self
+end
+
+return _M

@@ -1,0 +1,113 @@
+// Package overload_test offers a real proxy more connections than it has, and checks what its other users notice.
+package overload_test
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"os"
+	"testing"
+
+	"headgate/test/needs"
+	"headgate/test/overload/flood"
+	"headgate/test/product"
+)
+
+func TestMain(m *testing.M) {
+	needs.OrSkipPackage(needs.Root())
+	os.Exit(product.Isolate(m.Run, product.Headgate))
+}
+
+const (
+	// connections is proxy.workerConnections.
+	connections = 512
+	floodIP     = "127.0.0.7"
+	neighbourIP = "127.0.0.8"
+)
+
+// edge is a gateway that serves a flood.Site.
+type edge struct {
+	*product.Gateway
+	site *flood.Site
+}
+
+func startEdge(t *testing.T, workers int, settings string) edge {
+	proxy := fmt.Sprintf("proxy: {mode: managed, stopWithDaemon: true, workerProcesses: %d, workerConnections: %d}\n", workers, connections)
+	e := edge{site: flood.NewSite(t, "127.0.0.1")}
+	e.Gateway = product.NewGateway(t, proxy+settings)
+	e.Write("site.yaml", e.site.Manifests())
+	e.Start()
+	e.Settle(t)
+	return e
+}
+
+func (e edge) client(protocol flood.Protocol, ip string) flood.Client {
+	if protocol == flood.HTTP1 {
+		return flood.Client{Proxy: e.HTTP, Protocol: protocol, SourceIP: ip}
+	}
+	return flood.Client{Proxy: e.HTTPS, Protocol: protocol, SourceIP: ip}
+}
+
+func (e edge) metrics() string {
+	response, err := (&http.Client{Timeout: product.Patience}).Get("http://" + e.Metrics + "/metrics")
+	if err != nil {
+		return err.Error()
+	}
+	defer func() { _ = response.Body.Close() }()
+	text, _ := io.ReadAll(response.Body)
+	return string(text)
+}
+
+func mustGet(t *testing.T, c flood.Client, application string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), product.Patience)
+	defer cancel()
+	if err := c.Get(ctx, application); err != nil {
+		t.Fatalf("a request to %s from %s: %v", application, c.SourceIP, err)
+	}
+}
+
+// inSteps adds clients in small groups, while a neighbour's requests must succeed.
+func inSteps(t *testing.T, neighbour flood.Client, clients int, add func(count int)) {
+	t.Helper()
+	const group = 8
+	for range clients / group {
+		add(group)
+		mustGet(t, neighbour, flood.Healthy)
+	}
+}
+
+// expectUndisturbed opens WebSockets. Its result checks that they still work, that a change is applied, and that nginx was not
+// reloaded.
+func (e edge) expectUndisturbed(t *testing.T, neighbour flood.Client, webSockets int) (check func()) {
+	reloads := e.Status(t).Reloads
+	open, err := neighbour.OpenWebSockets(t.Context(), webSockets)
+	product.Must(t, err)
+	return func() {
+		t.Helper()
+		e.Write("new.yaml", flood.Application{Name: "new", Backend: e.site.HealthyAddress}.Manifests())
+		if now := e.Settle(t).Reloads; !maps.Equal(now, reloads) {
+			t.Errorf("the reloads went from %v to %v", reloads, now)
+		}
+		mustGet(t, neighbour, "new")
+		if cut := open.CheckAndClose(); cut > 0 {
+			t.Errorf("%d of %d WebSockets were cut", cut, webSockets)
+		}
+	}
+}
+
+// floodHung sends requests that end up at the hung backend, and checks that each either waits there or is shed.
+func (e edge) floodHung(t *testing.T, c flood.Client, application string, requests int) {
+	t.Helper()
+	var f flood.Flood
+	// The neighbour has the same IP address, as it would behind NAT.
+	inSteps(t, c, requests, func(count int) { f.Request(t.Context(), c, application, count) })
+	product.Until(t, "each request waits or has a response", func() bool {
+		return e.site.Waiting.Load()+f.Shed.Load()+f.Failed.Load() >= int64(requests)
+	})
+	if f.Failed.Load() > 0 || f.Shed.Load() == 0 {
+		t.Errorf("%d requests got 503 with Retry-After, and %d failed otherwise", f.Shed.Load(), f.Failed.Load())
+	}
+}

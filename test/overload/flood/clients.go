@@ -1,0 +1,133 @@
+package flood
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"time"
+
+	"headgate/bench/load"
+	"headgate/test/product"
+)
+
+// Protocol is how clients talk to the proxy.
+type Protocol string
+
+// The protocols.
+const (
+	HTTP1 Protocol = "http1"
+	TLS   Protocol = "tls"   // HTTP/1.1 over TLS
+	HTTP2 Protocol = "http2" // over TLS
+)
+
+// ErrShed is a response with status 503 and Retry-After.
+var ErrShed = errors.New("503 with Retry-After")
+
+// Client says how clients reach the proxy.
+type Client struct {
+	Proxy    string // "address:port"
+	Protocol Protocol
+	SourceIP string // "" lets the kernel choose
+}
+
+// Dial opens a connection, and completes the TLS handshake if the protocol has one.
+func (c Client) Dial(ctx context.Context) (net.Conn, error) {
+	dialer := &net.Dialer{Timeout: product.Patience}
+	if c.SourceIP != "" {
+		dialer.LocalAddr = &net.TCPAddr{IP: net.ParseIP(c.SourceIP)}
+	}
+	if c.Protocol == HTTP1 {
+		return dialer.DialContext(ctx, "tcp", c.Proxy)
+	}
+	config := &tls.Config{InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519}}
+	if c.Protocol == HTTP2 {
+		config.NextProtos = []string{"h2"}
+	}
+	return (&tls.Dialer{NetDialer: dialer, Config: config}).DialContext(ctx, "tcp", c.Proxy)
+}
+
+// Session is one keep-alive connection, which is opened again when the proxy has closed it.
+type Session struct {
+	transport *http.Transport
+	scheme    string
+}
+
+// NewSession opens no connection yet. The caller closes the result.
+func (c Client) NewSession() Session {
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return c.Dial(ctx) }
+	transport := &http.Transport{DialContext: dial, DialTLSContext: dial, MaxConnsPerHost: 1, ForceAttemptHTTP2: c.Protocol == HTTP2}
+	if c.Protocol == HTTP1 {
+		return Session{transport, "http"}
+	}
+	return Session{transport, "https"}
+}
+
+// Close closes the connection.
+func (s Session) Close() { s.transport.CloseIdleConnections() }
+
+// Get sends a request to an application, and returns an error unless the status is 200.
+func (s Session) Get(ctx context.Context, application string) error {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, s.scheme+"://"+application+".test/", nil)
+	if err != nil {
+		return err
+	}
+	response, err := s.transport.RoundTrip(request)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = response.Body.Close() }()
+	_, err = io.Copy(io.Discard, response.Body)
+	switch {
+	case response.StatusCode == http.StatusServiceUnavailable && response.Header.Get("Retry-After") != "":
+		return ErrShed
+	case response.StatusCode != http.StatusOK:
+		return fmt.Errorf("status %d", response.StatusCode)
+	}
+	return err
+}
+
+// Get sends a request over a new connection, which is the hardest case for a full proxy.
+func (c Client) Get(ctx context.Context, application string) error {
+	session := c.NewSession()
+	defer session.Close()
+	return session.Get(ctx, application)
+}
+
+// WebSockets are open connections to the healthy application.
+type WebSockets []net.Conn
+
+// OpenWebSockets opens them one by one. After an error, it returns those that it has opened.
+func (c Client) OpenWebSockets(ctx context.Context, count int) (WebSockets, error) {
+	if c.Protocol == HTTP2 {
+		c.Protocol = TLS
+	}
+	var open WebSockets
+	for range count {
+		conn, err := c.Dial(ctx)
+		if err != nil {
+			return open, err
+		}
+		_ = conn.SetDeadline(time.Now().Add(product.Patience))
+		if err := load.Upgrade(conn, Healthy+".test"); err != nil {
+			return open, errors.Join(err, conn.Close())
+		}
+		open = append(open, conn)
+	}
+	return open, nil
+}
+
+// CheckAndClose returns how many of the WebSockets no longer carried a message.
+func (w WebSockets) CheckAndClose() (cut int) {
+	for _, conn := range w {
+		_ = conn.SetDeadline(time.Now().Add(product.Patience))
+		if load.Echo(conn, []byte("ping")) != nil {
+			cut++
+		}
+		_ = conn.Close()
+	}
+	return cut
+}

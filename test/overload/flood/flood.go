@@ -1,0 +1,90 @@
+package flood
+
+import (
+	"context"
+	"errors"
+	"io"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// What slow clients send before they fall silent.
+const (
+	PartialHeaders = "GET / HTTP/1.1\r\nHost: healthy.test\r\n"
+	PartialBody    = "POST / HTTP/1.1\r\nHost: healthy.test\r\nContent-Length: 100\r\n\r\nx"
+	// PartialHandshake is the start of a TLS record. Send it to the TLS port with the protocol HTTP1.
+	PartialHandshake = "\x16\x03\x01\x02\x00\x01"
+	// PartialHTTP2 is the preface, empty SETTINGS, and a HEADERS frame without END_HEADERS.
+	PartialHTTP2 = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + "\x00\x00\x00\x04\x00\x00\x00\x00\x00" + "\x00\x00\x01\x01\x00\x00\x00\x00\x01\x82"
+)
+
+const streamsPerConnection = 50
+
+// Flood is a number of clients that each try to hold a connection of the proxy.
+type Flood struct {
+	// RetryAfter is how long a client waits after the proxy has turned it away; 0 means that it gives up.
+	RetryAfter time.Duration
+
+	// Shed counts the responses with 503 and Retry-After. Failed counts all other attempts that the proxy has ended.
+	Shed, Failed atomic.Int64
+
+	clients sync.WaitGroup
+}
+
+// Request adds clients that send a request to an application and wait for the response. They run until ctx ends.
+func (f *Flood) Request(ctx context.Context, c Client, application string, count int) {
+	var shared Session
+	for i := range count {
+		if c.Protocol != HTTP2 || i%streamsPerConnection == 0 {
+			shared = c.NewSession()
+			context.AfterFunc(ctx, shared.Close)
+		}
+		session := shared
+		f.add(ctx, func() error { return session.Get(ctx, application) })
+	}
+}
+
+// Stall adds clients that send some bytes and then nothing more. They run until ctx ends.
+func (f *Flood) Stall(ctx context.Context, c Client, bytes string, count int) {
+	for range count {
+		f.add(ctx, func() error {
+			conn, err := c.Dial(ctx)
+			if err != nil {
+				return err
+			}
+			defer func() { _ = conn.Close() }()
+			defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+			if _, err = io.WriteString(conn, bytes); err == nil {
+				_, err = io.Copy(io.Discard, conn)
+			}
+			return err
+		})
+	}
+}
+
+// Wait returns when all clients have ended.
+func (f *Flood) Wait() { f.clients.Wait() }
+
+func (f *Flood) add(ctx context.Context, attempt func() error) {
+	f.clients.Go(func() {
+		for {
+			err := attempt()
+			switch {
+			case ctx.Err() != nil:
+				return
+			case errors.Is(err, ErrShed):
+				f.Shed.Add(1)
+			default:
+				f.Failed.Add(1)
+			}
+			if f.RetryAfter == 0 {
+				return
+			}
+			select {
+			case <-ctx.Done():
+			case <-time.After(f.RetryAfter):
+			}
+		}
+	})
+}

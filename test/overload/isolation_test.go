@@ -1,0 +1,185 @@
+package overload_test
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"headgate/test/overload/flood"
+	"headgate/test/product"
+)
+
+func TestHungService(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		protocol          flood.Protocol
+		workers, requests int
+	}{
+		{flood.HTTP1, 4, 4 * connections},
+		{flood.TLS, 1, connections},
+		{flood.HTTP2, 1, 2 * connections}, // a stream takes one connection, not two
+	} {
+		t.Run(string(c.protocol), func(t *testing.T) {
+			t.Parallel()
+			e := startEdge(t, c.workers, "")
+			defer e.expectUndisturbed(t, e.client(c.protocol, neighbourIP), 5)()
+			e.floodHung(t, e.client(c.protocol, floodIP), flood.Hung, c.requests)
+			if waiting := e.site.Waiting.Load(); waiting < int64(c.requests/4) {
+				t.Errorf("only %d requests were admitted: one Service may use most of the host", waiting)
+			}
+			product.Mentions(t, `headgate_proxy_overload_refusals_total{service="hung/hung"}`, e.metrics)
+		})
+	}
+}
+
+func TestHungServiceBesideALargerHealthyOne(t *testing.T) {
+	t.Parallel()
+	e := startEdge(t, 1, "")
+	client := e.client(flood.HTTP1, floodIP)
+	defer e.expectUndisturbed(t, client, connections/4)()
+	e.floodHung(t, client, flood.Hung, connections)
+}
+
+func TestHungAuthenticationServer(t *testing.T) {
+	t.Parallel()
+	e := startEdge(t, 1, "")
+	e.Write("login.yaml", flood.Application{
+		Name: "login", Backend: e.site.HungAddress,
+		IngressAnnotations: "nginx.ingress.kubernetes.io/auth-url: http://login.login.svc.cluster.local/",
+	}.Manifests())
+	e.Settle(t)
+	e.floodHung(t, e.client(flood.HTTP1, floodIP), "login", connections)
+}
+
+func TestSlowClients(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name     string
+		protocol flood.Protocol
+		bytes    string
+	}{
+		{"silent", flood.HTTP1, ""},
+		{"headers", flood.HTTP1, flood.PartialHeaders},
+		{"second request", flood.HTTP1, flood.PartialHeaders + "\r\n" + flood.PartialHeaders},
+		{"body", flood.HTTP1, flood.PartialBody},
+		{"handshake", flood.TLS, flood.PartialHandshake},
+		{"headers over TLS", flood.TLS, flood.PartialHeaders},
+		{"HTTP2", flood.HTTP2, flood.PartialHTTP2},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			e := startEdge(t, 1, "")
+			neighbour := e.client(c.protocol, neighbourIP)
+			defer e.expectUndisturbed(t, neighbour, 5)()
+			finishOlderRequest := beginRequest(t, e.client(flood.HTTP1, neighbourIP), flood.PartialHeaders)
+
+			slow := e.client(c.protocol, floodIP)
+			if c.bytes == flood.PartialHandshake {
+				slow.Protocol = flood.HTTP1
+			}
+			var f flood.Flood
+			inSteps(t, neighbour, 2*connections, func(count int) { f.Stall(t.Context(), slow, c.bytes, count) })
+			product.Until(t, "the excess connections are closed", func() bool { return f.Failed.Load() >= connections })
+			finishOlderRequest("\r\n")
+			if c.bytes != "" { // nginx closes silent clients by itself
+				product.Mentions(t, "\nheadgate_proxy_overload_closed_total ", e.metrics)
+			}
+		})
+	}
+}
+
+// beginRequest sends the start of a request. Its result sends the rest, and expects status 200.
+func beginRequest(t *testing.T, c flood.Client, start string) (finish func(rest string)) {
+	conn, err := c.Dial(t.Context())
+	product.Must(t, err)
+	t.Cleanup(func() { _ = conn.Close() })
+	_, err = io.WriteString(conn, start)
+	product.Must(t, err)
+	return func(rest string) {
+		t.Helper()
+		const want = "HTTP/1.1 200"
+		_, _ = io.WriteString(conn, rest) // the read fails too
+		if got, err := io.ReadAll(io.LimitReader(conn, int64(len(want)))); string(got) != want {
+			t.Fatalf("a slow request from %s got %q, error %v", c.SourceIP, got, err)
+		}
+	}
+}
+
+func TestSlowClientsFromManyAddresses(t *testing.T) {
+	t.Parallel()
+	e := startEdge(t, 1, "")
+	var f flood.Flood
+	address := 0
+	inSteps(t, e.client(flood.HTTP1, neighbourIP), 2*connections, func(count int) {
+		address++
+		f.Stall(t.Context(), e.client(flood.HTTP1, fmt.Sprint("127.0.1.", address)), flood.PartialHeaders, count)
+	})
+}
+
+func TestTrustedProxyHasNoLimitByAddress(t *testing.T) {
+	t.Parallel()
+	e := startEdge(t, 1, `trustedProxies: ["2001:db8::/32", 127.0.0.8/29]`)
+	proxy := e.client(flood.HTTP1, "127.0.0.9")
+	var uploads []func(string)
+	for range connections / 2 {
+		uploads = append(uploads, beginRequest(t, proxy, flood.PartialBody))
+	}
+	var f flood.Flood
+	inSteps(t, proxy, connections, func(count int) { f.Stall(t.Context(), e.client(flood.HTTP1, floodIP), flood.PartialBody, count) })
+	for _, finish := range uploads {
+		finish(strings.Repeat("x", 99))
+	}
+}
+
+// A burst leaves many idle connections to its backend. They must not keep another Service from using the worker.
+func TestPooledConnectionsGiveWay(t *testing.T) {
+	t.Parallel()
+	const burst = connections / 3
+	e := startEdge(t, 1, "")
+	var arrived atomic.Int64
+	complete := make(chan struct{})
+	backend := flood.Serve(t, "127.0.0.1", func(http.ResponseWriter, *http.Request) {
+		if arrived.Add(1) == burst {
+			close(complete)
+		}
+		<-complete
+	})
+	e.Write("burst.yaml", flood.Application{Name: "burst", Backend: backend}.Manifests())
+	e.Settle(t)
+	client := e.client(flood.HTTP1, neighbourIP)
+	var f flood.Flood
+	f.Request(t.Context(), client, "burst", burst)
+	f.Wait()
+
+	open, err := client.OpenWebSockets(t.Context(), connections)
+	defer open.CheckAndClose()
+	if percent := 100 * 2 * len(open) / connections; percent < 75 || err == nil || !strings.Contains(err.Error(), "503") {
+		t.Errorf("WebSockets could use %d %% of the connections, and the next one got: %v", percent, err)
+	}
+}
+
+func TestConnectionsSpreadOverWorkers(t *testing.T) {
+	t.Parallel()
+	const workers = 16
+	const webSockets = workers * connections / 8 // four times what one worker can hold
+	e := startEdge(t, workers, "")
+	open, err := e.client(flood.HTTP1, neighbourIP).OpenWebSockets(t.Context(), webSockets)
+	defer open.CheckAndClose()
+	product.Must(t, err)
+	var files []int
+	sum := 0
+	for _, pid := range product.Children(t, e.Status(t).Proxy.MasterPID) {
+		entries, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
+		product.Must(t, err)
+		files = append(files, len(entries))
+		sum += len(entries)
+	}
+	if slices.Max(files) > sum/workers*3/2 {
+		t.Errorf("a worker has over 1.5 times the mean of open files: %v", files)
+	}
+}

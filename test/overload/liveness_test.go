@@ -1,0 +1,77 @@
+package overload_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"headgate/sync/api/admin"
+	"headgate/sync/nginx/luapush"
+	"headgate/test/hosts"
+	"headgate/test/overload/flood"
+	"headgate/test/product"
+)
+
+func TestFullHostKeepsItsVIP(t *testing.T) {
+	t.Parallel()
+	lab := hosts.New(t)
+	lab.Proxy = fmt.Sprint("workerProcesses: 1, workerConnections: ", connections)
+	site := flood.NewSite(t, lab.Address(hosts.Ours).String())
+	pair := lab.Start(2, "")
+	for _, host := range pair {
+		host.Write("site.yaml", site.Manifests())
+		host.Settle(t)
+	}
+	lab.AwaitGroup()
+	owner := pair[0]
+	lab.MoveVIP(owner)
+	client := flood.Client{Proxy: lab.Address(hosts.VIP).String() + ":80", Protocol: flood.HTTP1}
+	product.Eventually(t, func() error { return client.Get(t.Context(), flood.Healthy) })
+	healthChanges := func() int { return strings.Count(owner.VIPLog.String(), "the proxy's health changed") }
+	changesBefore := healthChanges()
+	e := edge{owner.Gateway, site}
+	defer e.expectUndisturbed(t, client, 5)()
+
+	e.floodHung(t, client, flood.Hung, connections)
+
+	// Clients cannot take the reserve. Use it up through the control socket, whose connections are never reclaimed.
+	owner.ProxyIsKilled = true // nginx logs an alert for each connection that it drops
+	reloads := owner.Status(t).Reloads
+	filling, release := context.WithCancel(t.Context())
+	defer release()
+	socket := filepath.Join(owner.RuntimeDir, "proxy", "control.sock")
+	control := luapush.New(luapush.Config{Socket: socket, FailFastWhenFull: true})
+	product.Until(t, "the worker is full", func() bool {
+		occupy(filling, socket)
+		_, err := control.State(t.Context())
+		return errors.Is(err, luapush.ErrFull)
+	})
+	status := owner.Await(t, "the daemon reports a full proxy", func(s admin.Status) bool {
+		occupy(filling, socket)
+		return strings.Contains(s.Proxy.Error, luapush.ErrFull.Error())
+	})
+	if !status.Ready || !maps.Equal(status.Reloads, reloads) {
+		t.Errorf("ready: %t; the reloads went from %v to %v", status.Ready, reloads, status.Reloads)
+	}
+	if healthChanges() != changesBefore {
+		t.Errorf("the VIP process took the proxy for dead:\n%s", owner.VIPLog)
+	}
+}
+
+// occupy holds some more connections to a unix socket until ctx ends.
+func occupy(ctx context.Context, socket string) {
+	for range 16 {
+		if conn, err := net.Dial("unix", socket); err == nil {
+			context.AfterFunc(ctx, func() { _ = conn.Close() })
+			if _, err := io.WriteString(conn, flood.PartialHeaders); err != nil {
+				return
+			}
+		}
+	}
+}
