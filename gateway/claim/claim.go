@@ -96,14 +96,12 @@ func FindHost(hosts []Host, key model.HostKey) (at int, found bool) {
 
 // Problem makes a problem about a field of the object that is not served as written.
 func (c *Claim) Problem(field string, reason problem.Reason, message string) problem.Problem {
-	return problem.Problem{Object: problem.ObjectOf(c.Kind, c.Meta), Field: field, Reason: reason, Message: message}
+	return problem.New(problem.ObjectOf(c.Kind, c.Meta), field, reason, message)
 }
 
 // Warning makes a problem about a field of an object that is served nevertheless.
 func (c *Claim) Warning(field string, reason problem.Reason, message string) problem.Problem {
-	p := c.Problem(field, reason, message)
-	p.Warning = true
-	return p
+	return c.Problem(field, reason, message).AsWarning()
 }
 
 // CompareAge puts the oldest claim first. Claims of the same age are ordered by kind, then by descending key, as ingress-nginx

@@ -88,4 +88,6 @@ type ListenerFaults struct {
 	// Certificate and Authority name a reference that cannot be used. NoAuthority is set if none of the bundles can.
 	Certificate, Authority string
 	NoAuthority            bool
+	// MissingSecret is set if Certificate is about a Secret that does not exist, or has no certificate yet.
+	MissingSecret problem.Ref
 }

@@ -213,24 +213,33 @@ func (a *attaching) lookUp(ref claim.PolicyRef) (_ *resolvedPolicy, why string) 
 
 // report says who has named a policy, if that is not the object itself.
 func (a *attaching) report(ref claim.PolicyRef, reason problem.Reason, message string) {
-	field, meanwhile := ref.Field, "the paths answer 503"
+	field := ref.Field
 	switch {
 	case ref.By.Kind == "":
 		field, message = a.v.Object.RulesField(), "the gateway's configuration names a policy: "+message
 	case ref.By != a.v.Key():
 		field, message = "spec.parentRefs", ref.By.String()+" names a policy: "+message
 	}
+	p := a.v.Problem(field, reason, message).Until(a.outcome())
+	if reason == problem.PolicyNotFound {
+		p = p.WaitsFor(snapshot.KindEdgePolicy, ref.Key)
+	}
+	a.problems = append(a.problems, p)
+}
+
+// outcome is what happens to the traffic of the object while one of its policies cannot be served.
+func (a *attaching) outcome() problem.Outcome {
 	switch {
 	case a.v.Canary != nil:
-		meanwhile = "the canary gets no requests"
+		return problem.CanaryUnused
 	case len(a.v.Streams) > 0:
-		meanwhile = "connections are refused"
+		return problem.ConnectionsRefused
 	case a.v.Derived && !strings.HasSuffix(a.v.Kind, "Route"):
-		meanwhile = "its routes are closed"
+		return problem.RoutesClosed
 	case a.v.Derived:
-		meanwhile = "the requests fail"
+		return problem.RequestsFail
 	}
-	a.problems = append(a.problems, a.v.Problem(field, reason, message+"; until then "+meanwhile))
+	return problem.PathsClosed
 }
 
 // stream refuses the connections of a TCPRoute, UDPRoute or TLSRoute under a policy with checks, which need to see requests.

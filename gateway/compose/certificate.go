@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -73,4 +74,13 @@ func (c *certificate) shownNames() string {
 		text += ", …"
 	}
 	return problem.Quote(text)
+}
+
+// missingCertificate returns problem.Problem.Missing for a Secret without a usable certificate. parseErr is nil if the Secret does
+// not exist. One without tls.crt also counts as missing, because cert-manager may be about to fill it.
+func missingCertificate(key snapshot.Key, parseErr error) problem.Ref {
+	if parseErr == nil || errors.Is(parseErr, pki.ErrNoCertificate) {
+		return problem.Ref{Kind: "Secret", Key: key}
+	}
+	return problem.Ref{}
 }

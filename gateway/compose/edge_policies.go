@@ -156,11 +156,12 @@ func (b *Builder) resolvePolicy(key snapshot.Key, last *resolvedPolicy) (*resolv
 		p.newest = edgepolicy.Read(list[at], all.Kinds())
 	}
 	p.status.Served = b.choosePolicyVersion(p.newest)
-	meanwhile := closesItsRoutes
+	outcome := problem.PolicyClosed
 	if p.status.Served != nil {
-		meanwhile = "; until then the last good version of the policy is served"
+		outcome = problem.LastGoodPolicyServed
 	}
-	problems := withMeanwhile(slices.Clone(p.newest.Problems), meanwhile)
+	problems := slices.Clone(p.newest.Problems)
+	updateErrors(problems, func(p problem.Problem) problem.Problem { return p.Until(outcome) })
 	p.status.Invalid = firstError(problems)
 
 	h := &hostBuild{Builder: b, dialect: policyDialect{}, shares: map[upstreamRef]shared{}}
@@ -173,8 +174,6 @@ func (b *Builder) resolvePolicy(key snapshot.Key, last *resolvedPolicy) (*resolv
 	p.out = new(h.output(&model.Host{}))
 	return p, append(problems, h.problems...)
 }
-
-const closesItsRoutes = "; until then the routes of the policy are closed"
 
 // choosePolicyVersion returns nil if no version can be served.
 func (b *Builder) choosePolicyVersion(newest *edgepolicy.Policy) *edgepolicy.Policy {
@@ -205,7 +204,12 @@ func (h *hostBuild) resolveBlocks(p *resolvedPolicy) {
 		if firstError(h.problems[reported:]).Reason == "" {
 			h.problems = append(h.problems, v.Problem("spec."+block.Name, problem.InvalidPolicy, err.Error()))
 		}
-		withMeanwhile(h.problems[reported:], filter.Either(block.Check, closesItsRoutes, "; until then the routes of the policy are served without "+block.Name))
+		updateErrors(h.problems[reported:], func(p problem.Problem) problem.Problem {
+			if block.Check {
+				return p.Until(problem.PolicyClosed)
+			}
+			return p.UntilThen(problem.LeftOut, "the routes of the policy are served without "+block.Name)
+		})
 		closed = closed || block.Check
 	}
 	if closed {
@@ -227,14 +231,13 @@ func resolveAll(env *filter.Env, asked []filter.Filter) (resolved []filter.Filte
 	return resolved, first
 }
 
-// withMeanwhile says in place, for each error, what is served.
-func withMeanwhile(problems []problem.Problem, meanwhile string) []problem.Problem {
-	for i := range problems {
-		if !problems[i].Warning {
-			problems[i].Message += meanwhile
+// updateErrors replaces, in place, each problem that is not a warning.
+func updateErrors(problems []problem.Problem, update func(problem.Problem) problem.Problem) {
+	for i, p := range problems {
+		if !p.Warning {
+			problems[i] = update(p)
 		}
 	}
-	return problems
 }
 
 // firstError returns the zero value if there are only warnings.

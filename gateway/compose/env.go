@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
 	"headgate/gateway/filter"
 	"headgate/gateway/luastate"
@@ -38,13 +39,18 @@ func (w *filterWorld) Tune(p *claim.Proxying) { w.tuneProxying(w.env.Route, p) }
 func (w *filterWorld) Secret(ref claim.Ref, setting claim.Setting, content string) (*snapshot.Secret, error) {
 	namespace := w.c.version.Meta.Namespace
 	key := ref.In(namespace)
+	if !annotations.IsObjectName(key.Name) { // it may be the credential itself, so it is neither printed nor sent to the API server
+		return nil, w.env.Refuse(setting, problem.InvalidSecret,
+			"the value is not the name of a Secret; create a Secret with "+content+", and write its name here")
+	}
 	if key.Namespace != namespace {
 		return nil, w.env.Refuse(setting, problem.InvalidAnnotation, fmt.Sprintf("Secret %s is in another namespace; copy it into namespace %s and write its name", key, namespace))
 	}
 	w.seenSecrets, w.peerSecretKeys = append(w.seenSecrets, key), append(w.peerSecretKeys, key)
 	switch secret := w.inputs.secrets[key]; {
 	case secret == nil || secret.Type == tlsSecretType: // nothing bounds the number of those
-		return nil, w.env.Refuse(setting, problem.SecretNotFound, fmt.Sprintf("there is no Secret %s of type Opaque; create it with %s", key, content))
+		why := fmt.Sprintf("there is no Secret %s of type Opaque; create it with %s", problem.SecretName(key), content)
+		return nil, w.env.RefuseMissing(setting, problem.SecretNotFound, problem.Ref{Kind: "Secret", Key: key}, why)
 	case secret.Draft != nil:
 		return nil, w.env.Refuse(setting, problem.ClosedForProtection, fmt.Sprintf("Secret %s cannot be used: %s", key, snapshot.HasDraft))
 	default:
@@ -64,7 +70,7 @@ func (w *filterWorld) ConfigMap(ref claim.Ref, setting claim.Setting) (*snapshot
 		why = fmt.Sprintf("it is too large; write at most %d bytes", claim.MaxConfigMapBytes)
 	}
 	if why != "" {
-		return nil, w.env.RefuseConfigMap(key, setting, why)
+		return nil, w.refuseConfigMap(key, setting, why)
 	}
 	return configMap, nil
 }
@@ -76,9 +82,22 @@ func (w *filterWorld) LargeConfigMap(ref claim.Ref, setting claim.Setting) (*sna
 		why = "it is too large; write at most 64 KiB"
 	}
 	if why != "" {
-		return nil, w.env.RefuseConfigMap(key, setting, why)
+		return nil, w.refuseConfigMap(key, setting, why)
 	}
 	return configMap, nil
+}
+
+// refuseConfigMap closes the paths that need a ConfigMap. If creating the ConfigMap would fix that, the problem says so.
+func (w *filterWorld) refuseConfigMap(key snapshot.Key, setting claim.Setting, why string) error {
+	err := w.env.RefuseConfigMap(key, setting, why)
+	if w.mayReadConfigMap(key) && w.inputs.configMaps[key] == nil {
+		w.problems[len(w.problems)-1].Missing = problem.Ref{Kind: "ConfigMap", Key: key}
+	}
+	return err
+}
+
+func (w *filterWorld) mayReadConfigMap(key snapshot.Key) bool {
+	return key.Namespace == w.c.version.Meta.Namespace || slices.Contains(w.options.SharedConfigMaps, key)
 }
 
 // OptionalConfigMap serves the paths as older releases did, which read no ConfigMaps.
@@ -88,7 +107,8 @@ func (w *filterWorld) OptionalConfigMap(ref claim.Ref, setting claim.Setting) (*
 	}
 	key := ref.In(w.c.version.Meta.Namespace)
 	if _, why, allowed := w.findConfigMap(key); !allowed {
-		w.env.Warn(setting, problem.InvalidConfigMap, fmt.Sprintf("%s: ConfigMap %s cannot be used: %s; until then the paths are served without it", setting.Title, key, why))
+		message := fmt.Sprintf("%s: ConfigMap %s cannot be used: %s", setting.Title, key, why)
+		w.Report(w.c.version.Warning(setting.Field, problem.InvalidConfigMap, message).Until(problem.ServedWithout))
 		return nil, nil
 	}
 	return w.ConfigMap(ref, setting)
@@ -96,7 +116,7 @@ func (w *filterWorld) OptionalConfigMap(ref claim.Ref, setting claim.Setting) (*
 
 // findConfigMap says why a ConfigMap cannot be used, and whether the administrator has allowed it: by the roles, or by sharedConfigMaps.
 func (w *filterWorld) findConfigMap(key snapshot.Key) (_ *snapshot.ConfigMap, why string, allowed bool) {
-	if key.Namespace != w.c.version.Meta.Namespace && !slices.Contains(w.options.SharedConfigMaps, key) {
+	if !w.mayReadConfigMap(key) {
 		return nil, "it is in another namespace; copy it, or have the administrator add it to sharedConfigMaps", false
 	}
 	w.seenConfigMaps = appendChanged(w.seenConfigMaps, key)
@@ -106,7 +126,7 @@ func (w *filterWorld) findConfigMap(key snapshot.Key) (_ *snapshot.ConfigMap, wh
 	case found.Unreadable != "":
 		return nil, found.Unreadable, !found.Forbidden
 	default:
-		return found, "", true
+		return found.Bounded(), "", true // those from manifests arrive whole
 	}
 }
 

@@ -137,7 +137,9 @@ func (u *upstreamBuild) fromExternalName() {
 			message = fmt.Sprintf("%q does not resolve any more: %s; the last good addresses stay in use", name, answer.Err)
 		}
 		u.noteService(problem.UnresolvedExternalName, message)
-		u.problems[len(u.problems)-1].Warning = len(answer.Addresses) > 0
+		if p := &u.problems[len(u.problems)-1]; len(answer.Addresses) > 0 {
+			*p = p.AsWarning().WithEffect(problem.LastGood)
+		}
 	}
 	u.addExternal(answer.Addresses, port)
 }
@@ -161,7 +163,5 @@ func (u *upstreamBuild) addExternal(addresses []netip.Addr, port uint16) {
 }
 
 func (u *upstreamBuild) noteService(reason problem.Reason, message string) {
-	u.problems = append(u.problems, problem.Problem{
-		Object: problem.ObjectOf("Service", &u.service.Meta), Field: "spec.externalName", Reason: reason, Message: message,
-	})
+	u.problems = append(u.problems, problem.New(problem.ObjectOf("Service", &u.service.Meta), "spec.externalName", reason, message))
 }

@@ -288,7 +288,9 @@ func (b *Builder) gapProblems(name model.HostName, gaps []gap) []problem.Problem
 		}
 		for _, v := range authors {
 			one := v.Problem(v.Object.RulesField(), reason, what)
-			one.Warning = !g.closed
+			if !g.closed {
+				one = one.AsWarning()
+			}
 			problems[one] = struct{}{}
 		}
 	}

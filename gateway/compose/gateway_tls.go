@@ -22,6 +22,9 @@ func (g *gatewayBuild) readCertificates(l *placedListener, f *claim.ListenerFaul
 	for _, key := range l.Certificates {
 		g.seenSecrets[key] = struct{}{}
 		cert, err := g.readSecret(key)
+		if cert == nil || err != nil {
+			f.MissingSecret = missingCertificate(key, err)
+		}
 		switch {
 		case cert == nil && err == nil:
 			f.Certificate = fmt.Sprintf("there is no Secret %s; create it with type %s", key, tlsSecretType)

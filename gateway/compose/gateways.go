@@ -175,15 +175,21 @@ func (g *gatewayBuild) place(l *placedListener) claim.ListenerFaults {
 }
 
 func (g *gatewayBuild) reportFaults(c *claim.PortListener, f claim.ListenerFaults) {
-	report := func(field string, reason problem.Reason, message string) {
-		if message != "" {
-			g.problems = append(g.problems, problem.Problem{Object: c.Owner, Field: c.Field + field, Reason: reason, Message: message, Warning: !f.Closed})
+	report := func(field string, reason problem.Reason, message string, missing problem.Ref) {
+		if message == "" {
+			return
 		}
+		p := problem.New(c.Owner, c.Field+field, reason, message)
+		p.Missing = missing
+		if !f.Closed {
+			p = p.AsWarning()
+		}
+		g.problems = append(g.problems, p)
 	}
-	report(".port", problem.PortConflict, cmp.Or(f.Port, f.Protocol, f.PortInPart))
-	report(".hostname", problem.HostConflict, f.Host)
-	report(".tls.certificateRefs", problem.InvalidCertificate, f.Certificate)
-	report("", problem.InvalidCertificate, f.Authority)
+	report(".port", problem.PortConflict, cmp.Or(f.Port, f.Protocol, f.PortInPart), problem.Ref{})
+	report(".hostname", problem.HostConflict, f.Host, problem.Ref{})
+	report(".tls.certificateRefs", problem.InvalidCertificate, f.Certificate, f.MissingSecret)
+	report("", problem.InvalidCertificate, f.Authority, problem.Ref{})
 }
 
 // assemble makes the parts of the model.

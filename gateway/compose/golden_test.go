@@ -6,11 +6,13 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"regexp"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 
 	"headgate/gateway/compose/composetest"
+	"headgate/gateway/problem"
 )
 
 var update = flag.Bool("update", false, "rewrite the goldens")
@@ -31,6 +33,7 @@ func TestGoldens(t *testing.T) {
 				dir := c.Steps[i].Dir
 				compare(t, c, dir+"model", composetest.Dump(r))
 				compare(t, c, dir+"problems", composetest.Problems(r))
+				checkEffects(t, r.Problems)
 			}
 			if *update {
 				if err := os.WriteFile(name, c.Bytes(), 0o644); err != nil {
@@ -60,5 +63,26 @@ func compare(t *testing.T, c *composetest.Case, file string, got []byte) {
 	}
 	if !bytes.Equal(c.File(file), got) {
 		t.Errorf("%s differs (-want +got):\n%s", file, cmp.Diff(string(c.File(file)), string(got)))
+	}
+}
+
+var (
+	saysFailure  = regexp.MustCompile(`(answers?|gets?) 50[03]|503 answers|are closed|requests fail|connections are refused`)
+	saysLastGood = regexp.MustCompile(`until then the last good version|meanwhile the last valid`)
+	saysMissing  = regexp.MustCompile(`there is no (Secret|Service|EdgePolicy) `)
+)
+
+// checkEffects makes sure that the fields of a problem tell the code what its message tells people.
+func checkEffects(t *testing.T, problems []problem.Problem) {
+	t.Helper()
+	for _, p := range problems {
+		fails := p.Effect == problem.Refused || p.Effect == problem.NoBackend
+		wrong := p.Warning && fails || !p.Warning && !fails && saysFailure.MatchString(p.Message)
+		if saysLastGood.MatchString(p.Message) {
+			wrong = p.Effect != problem.LastGood
+		}
+		if wrong || saysMissing.MatchString(p.Message) && p.Missing.IsZero() {
+			t.Errorf("effect %q and missing object %v do not fit %s", p.Effect, p.Missing, p)
+		}
 	}
 }

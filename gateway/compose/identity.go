@@ -51,17 +51,18 @@ func (h *hostBuild) identify(c *candidate, r *model.Route, ref upstreamRef) stri
 
 func (h *hostBuild) notePeerSecret(c *candidate, key snapshot.Key, last *KeptSecret, err error) {
 	field := c.version.Object.Setting("proxy-ssl-secret").Field
-	reason, message := problem.InvalidCertificate, fmt.Sprintf("Secret %s cannot be used: %v", key, err)
+	p := c.version.Problem(field, problem.InvalidCertificate, fmt.Sprintf("Secret %s cannot be used: %v", key, err))
+	p.Missing = missingCertificate(key, err)
 	if errors.Is(err, errNoSecret) {
-		reason = problem.SecretNotFound
-		message = fmt.Sprintf("there is no Secret %s of type %s or Opaque; create it with tls.crt and tls.key, with ca.crt, or with all three",
-			key, tlsSecretType)
+		p = c.version.Problem(field, problem.SecretNotFound, fmt.Sprintf(
+			"there is no Secret %s of type %s or Opaque; create it with tls.crt and tls.key, with ca.crt, or with all three",
+			key, tlsSecretType)).WaitsFor("Secret", key)
 	}
 	if last != nil {
-		h.problems = append(h.problems, c.version.Warning(field, reason, message+"; until then its last good version is used"))
+		h.problems = append(h.problems, p.AsWarning().UntilThen(problem.LastGood, "its last good version is used"))
 		return
 	}
-	h.problems = append(h.problems, c.version.Problem(field, reason, message+"; until then the paths that need it answer 503"))
+	h.problems = append(h.problems, p.UntilThen(problem.Refused, "the paths that need it answer 503"))
 }
 
 // identity makes the identity of a route, once for each host.

@@ -76,7 +76,7 @@ func (h *ingressBuild) listCanary(c candidate) {
 	case len(list) > 0 && list[len(list)-1].entry == c.entry: // it names the path twice
 	case len(list) == maxCanaries:
 		h.problems = append(h.problems, c.version.Problem(c.fields().Whole, problem.TooManyPaths,
-			fmt.Sprintf("the path has %d older canaries, so this one gets no requests; remove some", maxCanaries)))
+			fmt.Sprintf("the path has %d older canaries, so this one gets no requests; remove some", maxCanaries)).WithEffect(problem.LeftOut))
 	default:
 		h.canaries[key] = append(list, c)
 	}
@@ -135,12 +135,14 @@ func (h *ingressBuild) addCanaries(main *candidate, r *model.Route) {
 func (h *ingressBuild) canaryOf(c, main *candidate, r *model.Route) (canary.Canary, bool) {
 	if c.version.Canary.Restricted && main.admitsAll() {
 		h.problems = append(h.problems, c.version.Problem(c.fields().Whole, problem.Unsupported, fmt.Sprintf(
-			"a canary cannot restrict access, and %s does not; move the snippet or annotation there; until then the canary gets no requests", main.version.Key())))
+			"a canary cannot restrict access, and %s does not; move the snippet or annotation there",
+			main.version.Key())).Until(problem.CanaryUnused))
 		return canary.Canary{}, false
 	}
 	if !hasPolicies(main.version.policyGuards, c.version.policyGuards) {
 		h.problems = append(h.problems, c.version.Problem(c.fields().Whole, problem.ClosedForProtection, fmt.Sprintf(
-			"a canary gets only the policies of %s, which lacks one that this one names; name it there, too; until then the canary gets no requests", main.version.Key())))
+			"a canary gets only the policies of %s, which lacks one that this one names; name it there, too",
+			main.version.Key())).Until(problem.CanaryUnused))
 		return canary.Canary{}, false
 	}
 	service, port := h.canaryService(c)
@@ -164,7 +166,6 @@ func (h *ingressBuild) canaryOf(c, main *candidate, r *model.Route) (canary.Cana
 
 // canaryService finds the backend of a canary, or reports why there is none and returns nil.
 func (h *ingressBuild) canaryService(c *candidate) (*snapshot.Service, uint16) {
-	const meanwhile = "; until then the canary gets no requests"
 	if c.path.Backend.Invalid != "" {
 		return nil, 0
 	}
@@ -172,13 +173,14 @@ func (h *ingressBuild) canaryService(c *candidate) (*snapshot.Service, uint16) {
 	h.seenServices = append(h.seenServices, key)
 	service := h.inputs.services[key]
 	if service == nil {
-		h.problems = append(h.problems, c.version.Problem(c.fields().Service, problem.BackendNotFound,
-			fmt.Sprintf("there is no Service %s; create it or write the name of one that exists%s", key, meanwhile)))
+		p := c.version.Problem(c.fields().Service, problem.BackendNotFound,
+			fmt.Sprintf("there is no Service %s; create it or write the name of one that exists", key))
+		h.problems = append(h.problems, p.WaitsFor("Service", key).Until(problem.CanaryUnused))
 		return nil, 0
 	}
 	port, why := findPort(service, c.path.Backend)
 	if why != "" {
-		h.problems = append(h.problems, c.version.Problem(c.fields().Port, problem.PortNotFound, why+meanwhile))
+		h.problems = append(h.problems, c.version.Problem(c.fields().Port, problem.PortNotFound, why).Until(problem.CanaryUnused))
 		return nil, 0
 	}
 	if h.foreignGuard(c, key) != "" {

@@ -39,7 +39,8 @@ func (h *ingressBuild) authorityOf(v *version) *authority {
 	h.seenSecrets, h.peerSecretKeys = append(h.seenSecrets, key), append(h.peerSecretKeys, key)
 	src := h.inputs.secrets[key]
 	if src == nil {
-		h.refuseCertificates(v, problem.SecretNotFound, fmt.Sprintf("there is no Secret %s; create it with the key ca.crt", key))
+		message := fmt.Sprintf("there is no Secret %s; create it with the key ca.crt", problem.SecretName(key))
+		h.problems = append(h.problems, clientCAProblem(v, problem.SecretNotFound, message).WaitsFor("Secret", key))
 		return nil
 	}
 	if src.Draft != nil {
@@ -55,6 +56,9 @@ func (h *ingressBuild) authorityOf(v *version) *authority {
 }
 
 func (h *ingressBuild) refuseCertificates(v *version, reason problem.Reason, message string) {
-	field := v.Object.Setting("auth-tls-secret").Field
-	h.problems = append(h.problems, v.Problem(field, reason, message+"; until then the paths answer 503"))
+	h.problems = append(h.problems, clientCAProblem(v, reason, message))
+}
+
+func clientCAProblem(v *version, reason problem.Reason, message string) problem.Problem {
+	return v.Problem(v.Object.Setting("auth-tls-secret").Field, reason, message).Until(problem.PathsClosed)
 }

@@ -71,7 +71,10 @@ func (h *ingressBuild) servedInCleartext(c *candidate, r *model.Route) bool {
 func (h *ingressBuild) closeForNeighbour(c *candidate, asker *version) string {
 	why := fmt.Sprintf("%s has host %q ask all clients for a certificate (%s), and these cannot be verified",
 		asker.Key(), h.name, asker.Object.Setting("auth-tls-secret").Name)
-	h.problems = append(h.problems, c.version.Problem(c.version.Object.RulesField(), problem.HostConflict,
-		why+"; requests over https get 503; fix the problems of that object, or use another host"))
+	p := c.version.Problem(c.version.Object.RulesField(), problem.HostConflict,
+		why+"; requests over https get 503; fix the problems of that object, or use another host")
+	// The webhook must admit this object: it may be the solver that cert-manager needs in order to fill the neighbour's Secret.
+	secret := asker.Listener.ClientCertificates.Secret.In(asker.Meta.Namespace)
+	h.problems = append(h.problems, p.WithEffect(problem.Refused).WaitsFor("Secret", secret))
 	return why
 }

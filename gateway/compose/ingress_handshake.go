@@ -144,5 +144,5 @@ func (h *ingressBuild) ignoreCiphers(v *version, reason problem.Reason, message 
 	if v.Listener.Ciphers.List == "" {
 		setting = "ssl-prefer-server-ciphers"
 	}
-	h.problems = append(h.problems, v.Warning(v.Object.Setting(setting).Field, reason, message+"; until then this setting is ignored"))
+	h.problems = append(h.problems, v.Warning(v.Object.Setting(setting).Field, reason, message).Until(problem.SettingIgnored))
 }

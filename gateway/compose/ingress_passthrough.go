@@ -47,7 +47,7 @@ func (h *ingressBuild) choosePassthrough(candidates []candidate, routes []*model
 			reason, why = problem.Unsupported, h.bypassed(e, candidates)
 		}
 		if why != "" {
-			h.problems = append(h.problems, v.Problem(v.Object.Setting("ssl-passthrough").Field, reason, why+"; until then this setting is ignored"))
+			h.problems = append(h.problems, v.Problem(v.Object.Setting("ssl-passthrough").Field, reason, why).Until(problem.SettingIgnored))
 			continue
 		}
 		c := &candidates[root]

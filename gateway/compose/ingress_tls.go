@@ -149,7 +149,7 @@ func (h *ingressBuild) certificateOf(c tlsClaim) model.CertificateID {
 	case cert == nil && err == nil:
 		h.problems = append(h.problems, c.version.Warning(field, problem.SecretNotFound, fmt.Sprintf(
 			"there is no Secret %s; host %q is served with the default certificate; create the Secret with type %s",
-			key, h.name, tlsSecretType)))
+			problem.SecretName(key), h.name, tlsSecretType)).WaitsFor("Secret", key))
 		return ""
 	case cert != nil && !cert.covers(h.name):
 		h.problems = append(h.problems, c.version.Warning(field, problem.CertificateMismatch, fmt.Sprintf(

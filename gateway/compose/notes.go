@@ -94,11 +94,24 @@ func faultProblems(faults []snapshot.Fault) []problem.Problem {
 			reason = problem.InvalidPlugin
 		}
 		problems = append(problems, problem.Problem{
-			Object:  problem.Object{Kind: cmp.Or(f.Kind, "File"), Namespace: f.Key.Namespace, Name: f.Key.Name, Origin: f.Origin},
-			Reason:  reason,
-			Message: f.Message,
-			Warning: f.Warning,
+			Object:      problem.Object{Kind: cmp.Or(f.Kind, "File"), Namespace: f.Key.Namespace, Name: f.Key.Name, Origin: f.Origin},
+			Reason:      reason,
+			Message:     f.Message,
+			Warning:     f.Warning,
+			Effect:      effectOfFault(f),
+			Consequence: f.Consequence,
 		})
 	}
 	return problems
+}
+
+// effectOfFault is about the unreadable input itself. The routes that close because of it have problems of their own.
+func effectOfFault(f snapshot.Fault) problem.Effect {
+	switch {
+	case f.Warning:
+		return problem.Served
+	case f.LastGood:
+		return problem.LastGood
+	}
+	return problem.LeftOut
 }

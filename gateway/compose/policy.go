@@ -289,20 +289,20 @@ func (b *Builder) takeServicePolicy(key snapshot.Key, service *snapshot.Service)
 		delete(b.memory.services, key)
 		last = nil
 	}
-	meanwhile := "; until then the Service is balanced as if it had no annotations of ours"
 	b.servicePolicies[key] = nil
 	if last != nil {
 		b.servicePolicies[key] = last.values
-		meanwhile = "; until then its last good annotations hold"
 	}
 	var problems []problem.Problem
 	for _, f := range faults {
-		p := problem.Problem{
-			Object: problem.ObjectOf("Service", &service.Meta), Field: annotations.Field(f.Name), Message: f.Message, Warning: true,
-			Reason: f.Kind.Reason(),
-		}
-		if f.Kind == annotations.Invalid {
-			p.Warning, p.Message = false, p.Message+meanwhile
+		p := problem.New(problem.ObjectOf("Service", &service.Meta), annotations.Field(f.Name), f.Kind.Reason(), f.Message)
+		switch {
+		case f.Kind != annotations.Invalid:
+			p = p.AsWarning()
+		case last != nil:
+			p = p.UntilThen(problem.LastGood, "its last good annotations hold")
+		default:
+			p = p.UntilThen(problem.LeftOut, "the Service is balanced as if it had no annotations of ours")
 		}
 		problems = append(problems, p)
 	}

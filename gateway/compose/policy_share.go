@@ -47,8 +47,9 @@ func (b *Builder) sharePolicies(namespace string) {
 		}
 		var noRoom problem.Problem
 		if sum > b.policyRoom && len(p.shared)+len(p.clients) > 0 {
-			noRoom = problem.Problem{Object: problem.ObjectOf(snapshot.KindEdgePolicy, &object.Meta), Field: "spec", Reason: problem.TooManySettings, Message: fmt.Sprintf(
-				"the keys, pages and lists of the policies of namespace %s take more than %s, and the oldest are served; write fewer%s", namespace, units.Size(b.policyRoom), closesItsRoutes)}
+			noRoom = problem.New(problem.ObjectOf(snapshot.KindEdgePolicy, &object.Meta), "spec", problem.TooManySettings, fmt.Sprintf(
+				"the keys, pages and lists of the policies of namespace %s take more than %s, and the oldest are served; write fewer",
+				namespace, units.Size(b.policyRoom))).Until(problem.PolicyClosed)
 			problems = append(problems, noRoom)
 		}
 		if p.noRoom != noRoom {

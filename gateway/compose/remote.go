@@ -75,8 +75,10 @@ func (b *remoteBuild) inCluster(key snapshot.Key) (model.UpstreamID, string) {
 	b.seenServices = append(b.seenServices, key)
 	service := b.inputs.services[key]
 	if service == nil {
-		return "", b.fail(problem.BackendNotFound, fmt.Sprintf("the URL names Service %s, which does not exist", key),
+		why := b.fail(problem.BackendNotFound, fmt.Sprintf("the URL names Service %s, which does not exist", key),
 			"create it, in a namespace that headgate reads, or correct the URL")
+		b.found[len(b.found)-1].Missing = problem.Ref{Kind: "Service", Key: key}
+		return "", why
 	}
 	backend := claim.Backend{PortNumber: b.url.Port}
 	port, why := findPortOf(service, backend, "TCP")

@@ -140,7 +140,7 @@ func (h *hostBuild) resolve(c *candidate) (upstreamRef, bool, string) {
 	if service == nil {
 		why := fmt.Sprintf("there is no Service %s", key)
 		h.problems = append(h.problems, c.version.Problem(c.fields().Service, problem.BackendNotFound,
-			why+"; the path answers 503; create the Service or write the name of one that exists"))
+			why+"; the path answers 503; create the Service or write the name of one that exists").WaitsFor("Service", key))
 		return upstreamRef{}, false, why
 	}
 	port, why := findPort(service, ref)

@@ -20,6 +20,7 @@ func (h *hostBuild) resolveOrStandby(c *candidate) (ref upstreamRef, cookie bool
 		return ref, false, why
 	}
 	h.problems[reported].Message = fmt.Sprintf("%s; Service %s answers instead", why, ref.service)
+	h.problems[reported].Effect = problem.Served
 	return ref, false, ""
 }
 
@@ -44,7 +45,8 @@ func (h *hostBuild) firstPort(c *candidate, key snapshot.Key, setting claim.Sett
 			}
 		}
 	}
-	h.problems = append(h.problems, c.version.Warning(setting.Field, problem.BackendNotFound, fmt.Sprintf(
-		"%s: there is no Service %s with a TCP port; create it; until then the paths are served without it", setting.Title, key)))
+	message := fmt.Sprintf("%s: there is no Service %s with a TCP port; create it", setting.Title, key)
+	p := c.version.Warning(setting.Field, problem.BackendNotFound, message)
+	h.problems = append(h.problems, p.WaitsFor("Service", key).Until(problem.ServedWithout))
 	return upstreamRef{}, false
 }

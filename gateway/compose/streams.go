@@ -200,7 +200,8 @@ func (s *streamBuild) backendOf(e *entry, c *claim.Stream) (*snapshot.Service, u
 	s.services[key] = struct{}{}
 	service := s.inputs.services[key]
 	if service == nil {
-		s.report(e, c, problem.BackendNotFound, "Service %s does not exist; create it"+meanwhile, key)
+		p := e.served.Problem(c.Field, problem.BackendNotFound, fmt.Sprintf("Service %s does not exist; create it"+meanwhile, key))
+		s.problems = append(s.problems, p.WaitsFor("Service", key))
 		return nil, 0
 	}
 	// Without our header, pods would believe one that a client sends.

@@ -79,11 +79,12 @@ func (b *Builder) serveCertificate(key snapshot.Key, now time.Time) (*model.Cert
 	cert, err := b.readSecret(key)
 	src := b.inputs.secrets[key]
 	note := func(field string, reason problem.Reason, message string) []problem.Problem {
-		return []problem.Problem{{Object: problem.ObjectOf("Secret", &src.Meta), Field: field, Reason: reason, Message: message, Warning: err == nil}}
+		return []problem.Problem{problem.New(problem.ObjectOf("Secret", &src.Meta), field, reason, message).AsWarning()}
 	}
 	if err != nil {
-		return b.keep(key), note("data", problem.InvalidCertificate, err.Error()+
-			"; until then the last good certificate is served, or the default one if there is none")
+		p := problem.New(problem.ObjectOf("Secret", &src.Meta), "data", problem.InvalidCertificate, err.Error())
+		p = p.UntilThen(problem.LastGood, "the last good certificate is served, or the default one if there is none")
+		return b.keep(key), []problem.Problem{p}
 	}
 	delete(b.kept, key)
 	switch from, until := cert.begin, cert.end; {
@@ -127,6 +128,7 @@ func (b *Builder) chooseDefault() {
 			Message: fmt.Sprintf("there is no Secret %s; a generated certificate is the default; create the Secret with type %s",
 				wanted, tlsSecretType),
 			Warning: true,
+			Missing: problem.Ref{Kind: "Secret", Key: key},
 		}})
 		if b.hasDefault {
 			b.hasDefault = false

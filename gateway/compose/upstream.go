@@ -207,6 +207,7 @@ func (u *upstreamBuild) fromSlices() {
 		if message := refused.message(); message != "" {
 			u.problems = append(u.problems, problem.Problem{
 				Object: problem.ObjectOf("EndpointSlice", &slice.Meta), Field: "endpoints", Reason: problem.AddressRefused, Message: message,
+				Effect: problem.LeftOut,
 			})
 		}
 		if at := slices.IndexFunc(slice.Endpoints, func(e snapshot.Endpoint) bool { return len(e.Addresses) > 1 }); at >= 0 {

@@ -156,9 +156,10 @@ func (b *Builder) chooseVersion(e *entry) []problem.Problem {
 	if e.closed == "" {
 		e.closed = b.rulesHeldBack(e.served)
 	}
-	for i := range problems {
-		if p := &problems[i]; !p.Warning || p.Reason != problem.InvalidAnnotation {
-			p.Message += e.meanwhile(p.Reason)
+	for i, p := range problems {
+		invalidatesVersion := p.Reason == problem.InvalidRegex || p.Reason == problem.InvalidAnnotation && !p.Warning
+		if invalidatesVersion && !e.served.Derived {
+			problems[i] = p.Until(e.outcome())
 		}
 	}
 	return problems
@@ -174,22 +175,17 @@ func (b *Builder) newestOf(e *entry) *version {
 	return e.parsed
 }
 
-// meanwhile says what is served while the version has a problem that keeps it from being served.
-func (e *entry) meanwhile(r problem.Reason) string {
-	if r != problem.InvalidAnnotation && r != problem.InvalidRegex {
-		return ""
-	}
+// outcome says what is served while the newest version of an Ingress is invalid.
+func (e *entry) outcome() problem.Outcome {
 	switch {
-	case e.served == nil || e.served.Derived:
-		return ""
 	case e.served.Meta != e.parsed.Meta:
-		return "; until then the last good version of the " + e.parsed.Kind + " is served"
+		return problem.LastGoodServed
 	case e.served.Canary != nil:
-		return "; until then the canary gets no requests"
+		return problem.CanaryUnused
 	case e.closed != "":
-		return "; until then its paths answer 503"
+		return problem.ObjectClosed
 	}
-	return "; until then 503 answers whatever begins as the path does before its first special character"
+	return problem.RegexClosed
 }
 
 // accepted reports whether the proxy has accepted every regex of the version.

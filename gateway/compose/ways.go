@@ -93,7 +93,10 @@ func (u *upstreamBuild) noteWays(c reach.Choice, nodePorts int) {
 	p := problem.Problem{Object: problem.ObjectOf("Service", &u.service.Meta), Reason: problem.NoNodePort, Warning: true}
 	switch b := u.backend; {
 	case len(c.Unreached) > 0:
-		p.Reason, p.Warning, p.Message = problem.PodsUnreachable, !c.AllDown, u.unreachedMessage(c)
+		p = problem.New(p.Object, "", problem.PodsUnreachable, u.unreachedMessage(c))
+		if !c.AllDown {
+			p = p.AsWarning()
+		}
 	case b.Mode != model.ReachNodePort:
 		return
 	case b.NodePort == 0:

@@ -120,13 +120,11 @@ func (b *Block) Refuse(field, format string, args ...any) {
 
 // Warn reports a field that the policy is served in spite of.
 func (b *Block) Warn(field, message string) {
-	p := b.problem(field, problem.DoubtfulInput, message)
-	p.Warning = true
-	b.Problems = append(b.Problems, p)
+	b.Problems = append(b.Problems, b.problem(field, problem.DoubtfulInput, message).AsWarning())
 }
 
 func (b *Block) problem(field string, reason problem.Reason, message string) problem.Problem {
-	return problem.Problem{Object: problem.ObjectOf(snapshot.KindEdgePolicy, b.Policy), Field: b.Field + field, Reason: reason, Message: message}
+	return problem.New(problem.ObjectOf(snapshot.KindEdgePolicy, b.Policy), b.Field+field, reason, message)
 }
 
 // Setting names a field in the problems that Resolve finds.

@@ -86,12 +86,18 @@ func (e *Env) Warn(s claim.Setting, reason problem.Reason, message string) {
 
 // Refuse reports a setting that closes the paths, and returns the error for Resolve.
 func (e *Env) Refuse(s claim.Setting, reason problem.Reason, why string) error {
+	return e.RefuseMissing(s, reason, problem.Ref{}, why)
+}
+
+// RefuseMissing is Refuse for a setting that references a missing object.
+func (e *Env) RefuseMissing(s claim.Setting, reason problem.Reason, missing problem.Ref, why string) error {
 	why = s.Title + ": " + why
-	meanwhile := "; until then the paths answer 503"
-	if e.Path == nil {
-		meanwhile = "" // that depends on the block, and gateway/compose says it
+	p := e.Claim.Problem(s.Field, reason, why)
+	p.Missing = missing
+	if e.Path != nil { // for a policy, the outcome depends on the block, and gateway/compose adds it
+		p = p.Until(problem.PathsClosed)
 	}
-	e.Report(e.Claim.Problem(s.Field, reason, why+meanwhile))
+	e.Report(p)
 	return errors.New(why)
 }
 

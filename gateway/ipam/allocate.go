@@ -192,10 +192,12 @@ func (a *allocator) assign(r *request) {
 		return
 	}
 	message := err.Error()
+	p := r.Problem(r.Addresses.Field, problem.AllocationFailed, message)
 	if len(r.held) > 0 {
-		message += fmt.Sprintf("; until then it keeps %v", Addresses(r.held))
+		p = p.UntilThen(problem.LastGood, fmt.Sprintf("it keeps %v", Addresses(r.held)))
 	}
-	a.problems, r.done = append(a.problems, r.Problem(r.Addresses.Field, problem.AllocationFailed, message)), true
+	a.problems = append(a.problems, p)
+	r.done = true
 }
 
 func (a *allocator) grant(r *request, chosen []model.ServiceAddress) {

@@ -55,7 +55,7 @@ func (m *MetalLB) Outdated(old, next *snapshot.Snapshot) bool {
 }
 
 func (m *MetalLB) report(kind string, object *snapshot.Meta, reason problem.Reason, message string) {
-	m.Problems = append(m.Problems, problem.Problem{Object: problem.ObjectOf(kind, object), Field: "spec", Reason: reason, Message: message})
+	m.Problems = append(m.Problems, problem.New(problem.ObjectOf(kind, object), "spec", reason, message))
 }
 
 // addPool announces a pool by ARP if an L2Advertisement selects it, and else by BGP.

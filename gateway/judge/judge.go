@@ -115,8 +115,8 @@ func (j *Judge) Review(ctx context.Context, s State, c Change, now time.Time) Ve
 	verdict.Built = after
 	subject := problem.ObjectOf(c.Kind.Name, c.New.Metadata())
 	verdict.Problems = compare(
-		weigh(append(touched(before, after, subject), j.pathTypeProblems(before, c.Old)...)),
-		weigh(append(touched(after, before, subject), j.pathTypeProblems(after, c.New)...)), subject)
+		classify(append(touched(before, after, subject), j.pathTypeProblems(before, c.Old)...)),
+		classify(append(touched(after, before, subject), j.pathTypeProblems(after, c.New)...)), subject)
 	return verdict
 }
 
@@ -183,7 +183,7 @@ func (j *Judge) All(ctx context.Context, s *snapshot.Snapshot, now time.Time) (V
 	for _, in := range s.Ingresses {
 		problems = append(problems, j.pathTypeProblems(r, in)...)
 	}
-	verdict.Problems = weigh(problems)
+	verdict.Problems = classify(problems)
 	return verdict, r
 }
 

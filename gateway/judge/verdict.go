@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strings"
 
 	"headgate/gateway/compose"
 	"headgate/gateway/problem"
@@ -28,8 +27,8 @@ func (v *Verdict) note(unchecked string) {
 	}
 }
 
-// weigh sorts problems in place, and makes warnings of those that are no reason to refuse.
-func weigh(problems []problem.Problem) []problem.Problem {
+// classify sorts problems in place, and makes warnings of those that are no reason to refuse.
+func classify(problems []problem.Problem) []problem.Problem {
 	kinds := Kinds()
 	for i := range problems {
 		p := &problems[i]
@@ -44,9 +43,6 @@ func weigh(problems []problem.Problem) []problem.Problem {
 	return problems
 }
 
-// absent tells a missing object, or a Secret that is not filled yet, from a wrong one where both have the same reason.
-var absent = regexp.MustCompile(`there is no Secret |: it does not exist|: tls\.crt is missing`)
-
 // waitsForAnother reports whether a problem ends when another object is created. Helm, cert-manager and kubectl do that in any order.
 func waitsForAnother(p problem.Problem) bool {
 	switch p.Reason {
@@ -55,12 +51,8 @@ func waitsForAnother(p problem.Problem) bool {
 		problem.PluginNotFound, "RefNotPermitted",
 		"NoValidCACertificate": // it follows from the problems of the single references
 		return true
-	case problem.InvalidConfigMap, problem.InvalidCertificate, "InvalidCertificateRef", "InvalidClientCertificateRef", "InvalidCACertificateRef":
-		return absent.MatchString(p.Message)
-	case problem.HostConflict: // another Ingress of the host lacks its auth-tls-secret, which cert-manager may need this one to issue
-		return strings.Contains(p.Message, "and these cannot be verified")
 	default:
-		return false
+		return !p.Missing.IsZero()
 	}
 }
 
@@ -101,7 +93,9 @@ func compare(before, after []problem.Problem, subject problem.Object) []problem.
 	for _, detail := range []func(problem.Problem) problem.Problem{
 		func(p problem.Problem) problem.Problem { return p },
 		func(p problem.Problem) problem.Problem { p.Field = ""; return p },
-		func(p problem.Problem) problem.Problem { p.Message = ""; return p },
+		func(p problem.Problem) problem.Problem {
+			return problem.Problem{Object: p.Object, Field: p.Field, Reason: p.Reason, Warning: p.Warning}
+		},
 	} {
 		identity := func(p problem.Problem) problem.Problem {
 			p.Object.UID = ""

@@ -24,6 +24,9 @@ const (
 	minRSABits    = 2048 // OpenSSL at its usual security level 2 refuses less
 )
 
+// ErrNoCertificate is wrapped by the error of ParsePair if tls.crt is missing or empty.
+var ErrNoCertificate = errors.New("is missing")
+
 var errKindOfKey = errors.New("holds a kind of key that cannot be served; write an RSA, ECDSA or Ed25519 key")
 
 // Pair is a chain of certificates and the private key of the first.
@@ -72,7 +75,7 @@ func parseChain(data []byte) ([]*x509.Certificate, error) {
 	const wanted = "the certificate chain in PEM, the leaf first"
 	switch {
 	case len(data) == 0:
-		return nil, errors.New("is missing; write " + wanted)
+		return nil, fmt.Errorf("%w; write %s", ErrNoCertificate, wanted)
 	case len(data) > maxChainBytes:
 		return nil, fmt.Errorf("has %d bytes; write at most %d", len(data), maxChainBytes)
 	}

@@ -1,5 +1,8 @@
-// Package problem describes what is wrong with an object and what its author should write instead. Sources and gateway/compose
-// find problems; sync/status/kubestatus publishes them. The package holds data only.
+// Package problem describes what is wrong with an object, what that means for traffic, and how to fix it.
+//
+// The sources and gateway/compose find problems, and sync/status publishes them as Events and conditions. The Message of a
+// problem is for people only. Code that acts on a problem, such as `headgate check`, the admission webhook and the converters,
+// reads the fields Reason, Effect and Missing, so that any message can be reworded safely. test/arch enforces this.
 package problem
 
 import (
@@ -24,7 +27,43 @@ type Problem struct {
 	Message string
 	// Warning is true when the object is served anyway.
 	Warning bool
+	// Effect is what happens to traffic until the problem is fixed.
+	Effect Effect
+	// Consequence is the end of Message that puts the effect into words, such as "; until then the paths answer 503". It may be empty.
+	Consequence string
+	// Missing is the referenced object that does not exist, or has no usable content yet. It is zero for all other problems.
+	Missing Ref
 }
+
+// New returns an error with the usual effect of its reason.
+func New(object Object, field string, reason Reason, message string) Problem {
+	return Problem{Object: object, Field: field, Reason: reason, Message: message, Effect: reason.usualEffect()}
+}
+
+// AsWarning returns the problem as one that does not keep the object from being served.
+func (p Problem) AsWarning() Problem {
+	p.Warning = true
+	p.Effect = Served
+	return p
+}
+
+// WaitsFor returns the problem with Missing set.
+func (p Problem) WaitsFor(kind string, key snapshot.Key) Problem {
+	p.Missing = Ref{Kind: kind, Key: key}
+	return p
+}
+
+// Cause returns the message without its consequence, for places where no traffic is served.
+func (p Problem) Cause() string { return strings.TrimSuffix(p.Message, p.Consequence) }
+
+// Ref identifies an object that need not exist.
+type Ref struct {
+	Kind string
+	Key  snapshot.Key
+}
+
+// IsZero reports whether the reference is empty.
+func (r Ref) IsZero() bool { return r.Kind == "" }
 
 // Object names the object that a Problem is about.
 type Object struct {
@@ -73,6 +112,10 @@ func Compare(a, b Problem) int {
 		cmp.Compare(a.Field, b.Field),
 		cmp.Compare(a.Reason, b.Reason),
 		cmp.Compare(a.Message, b.Message),
+		cmp.Compare(a.Effect, b.Effect),
+		cmp.Compare(a.Consequence, b.Consequence),
+		cmp.Compare(a.Missing.Kind, b.Missing.Kind),
+		a.Missing.Key.Compare(b.Missing.Key),
 	)
 }
 

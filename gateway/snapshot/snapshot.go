@@ -298,4 +298,8 @@ type Fault struct {
 	Key     Key    // as far as known
 	Message string // what is wrong and what to write instead
 	Warning bool   // true: nothing is left out because of it, such as an old API version that was converted
+	// LastGood is set if an earlier version of the input is kept in its place.
+	LastGood bool `json:",omitempty"`
+	// Consequence is the end of Message that says what is served meanwhile. It may be empty.
+	Consequence string `json:",omitempty"`
 }

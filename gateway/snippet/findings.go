@@ -36,7 +36,7 @@ func (x *translation) report() {
 	closes := false
 	for _, failed := range x.failures {
 		s := failed.src
-		f := Finding{Source: s.name, Global: s.global, Message: failed.err.Error()}
+		f := Finding{Source: s.name, Global: s.global, Message: failed.err.Error(), Cause: failed.err.Error()}
 		switch {
 		case errors.As(failed.err, new(remark)):
 			f.Remark = true
@@ -59,7 +59,7 @@ func (x *translation) ignore(s source) bool {
 		return false
 	}
 	const off = "snippets are turned off (snippets: ignore, or allow-snippet-annotations); write annotations instead"
-	f := Finding{Source: s.name, Message: off + servedWithout}
+	f := Finding{Source: s.name, Message: off + servedWithout, Cause: off}
 	if s.restricts {
 		f.Closes, f.Message = true, off+closed
 	}

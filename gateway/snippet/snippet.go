@@ -51,6 +51,8 @@ type Finding struct {
 	Source  string
 	Global  bool
 	Message string
+	// Cause is Message without the part that says what is served meanwhile.
+	Cause string
 	// Closes: the paths must answer 503. Invalid: the last good version should be served. Remark: nothing was lost.
 	Closes, Invalid, Remark bool
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -39,7 +38,7 @@ func (m *migration) judge(ctx context.Context) {
 		}
 		for _, f := range lint.Run(ctx, files, lint.Options{Config: edge, GatewayClass: m.GatewayClass}, m.Now).Findings {
 			if o := byFile[f.File]; o != nil {
-				m.weigh(o, f)
+				m.addFinding(o, f)
 			}
 		}
 	}
@@ -125,32 +124,25 @@ func secretsIn(value any, key, namespace string, found map[snapshot.Key]bool) {
 	}
 }
 
-// absent finds the messages on objects that do not exist.
-var absent = regexp.MustCompile(`there is no (Secret|Service|ConfigMap)|does not exist|tls\.crt is missing`)
-
-// standIn finds a Gateway that lint assumes in place of a missing parent.
-var standIn = regexp.MustCompile(`Gateway \S+/assumed-\d+`)
-
-// weigh adds a problem of the build to the verdicts that depend on its object.
-func (m *migration) weigh(o *frame.Manifest, f lint.Finding) {
+// addFinding adds a problem of the build to the verdicts that depend on its object.
+func (m *migration) addFinding(o *frame.Manifest, f lint.Finding) {
 	finding := report.Finding{Level: report.NotServed, Subject: fmt.Sprintf("the new %s %s/%s", o.Kind, o.Namespace, o.Name), Message: problem.Text(f.Field, f.Message)}
 	switch reason := problem.Reason(f.Reason); {
-	case strings.HasPrefix(f.Field, "spec.parentRefs") && standIn.MatchString(f.Message):
+	case f.Missing.Kind == "Gateway", f.Missing.Kind == "ListenerSet":
 		return // that parent is judged in its own build
 	case f.Severity == lint.Error, reason == "RefNotPermitted", reason == problem.PortNotFound, reason == problem.PolicyNotShared:
-	case reason == problem.PolicyNotFound && strings.Contains(f.Message, frame.ClosedPolicy), strings.Contains(f.Message, "/"+frame.ClosedPolicy),
-		reason == problem.PolicyNotReady, reason == problem.CertificateNotIssued, reason == "NoValidCACertificate", reason == problem.UnresolvedExternalName,
-		reason == problem.NoMatchingParent && strings.Contains(f.Message, "is assumed"):
+	case f.Missing.Key.Name == frame.ClosedPolicy, reason == problem.PolicyNotReady, reason == problem.CertificateNotIssued,
+		reason == "NoValidCACertificate", reason == problem.UnresolvedExternalName:
 		return // reported already, or only the running daemon can tell
-	case reason == problem.BackendNotFound, reason == problem.SecretNotFound, reason != problem.PolicyNotFound && absent.MatchString(f.Message):
+	case reason == problem.BackendNotFound, reason == problem.SecretNotFound, reason != problem.PolicyNotFound && !f.Missing.IsZero():
 		if finding.Level = report.Alike; !m.in.Live {
 			m.say(report.Alike, "the input", "it lacks Services, Secrets or ConfigMaps that routes name; they are assumed to exist")
 			return
 		}
-		if slices.ContainsFunc(m.Secrets, func(s frame.Secret) bool { return strings.Contains(f.Message, s.Name) }) {
+		if slices.ContainsFunc(m.Secrets, func(s frame.Secret) bool { return f.Missing == problem.Ref{Kind: "Secret", Key: s.Key} }) {
 			return // the plan makes it
 		}
-	case strings.Contains(f.Message, " is an old version "): // the input has it, so its cluster serves it
+	case reason == problem.DoubtfulInput && f.Field == "": // an old API version: the input has it, so its cluster serves it
 		finding.Level = report.Alike
 	case reason == "NotAllowedByListeners": // a warning only if the labels of the namespace are unknown
 		finding.Level = report.Alike

@@ -257,8 +257,9 @@ func (m *migration) reviewFront() {
 		m.say(level, f.subject(), "with externalTrafficPolicy: Cluster, ingress-nginx usually sees the addresses of nodes; headgate sees those of the clients, in source ranges, limits and X-Forwarded-For")
 	}
 	if m.effective.Listeners.ProxyProtocol && !slices.Contains(m.file.Written, "listeners.proxyProtocol") {
-		m.say(Different, "use-proxy-protocol", "headgate expects the PROXY protocol, too, and refuses clients that connect directly; "+
-			"give --set listeners.proxyProtocol=true if the load balancer in front stays, and false if it goes")
+		m.askFor("listeners.proxyProtocol", Different, "use-proxy-protocol",
+			"headgate expects the PROXY protocol, too, and refuses clients that connect directly; "+
+				"give --set listeners.proxyProtocol=true if the load balancer in front stays, and false if it goes")
 	}
 	m.reviewPorts("tcp-services-configmap", corev1.ProtocolTCP)
 	m.reviewPorts("udp-services-configmap", corev1.ProtocolUDP)

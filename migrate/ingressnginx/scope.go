@@ -105,7 +105,8 @@ func (m *migration) setNamespaces() {
 		}
 		if len(names) == 0 {
 			m.derive("namespaces", "the controller's own namespace, because "+selector+" matches none", m.old.Namespace)
-			m.say(NotServed, selector, "it matches no Namespace of the input; add the Namespaces to it, or give --set namespaces=NAME,NAME")
+			m.askFor("namespaces", NotServed, selector,
+				"it matches no Namespace of the input; add the Namespaces to it, or give --set namespaces=NAME,NAME")
 			return
 		}
 		m.derive("namespaces", "the namespaces that "+selector+" matches now", names...)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/migrate/report"
 	"headgate/migrate/settings"
 	"headgate/sync/config"
 )
@@ -47,7 +48,7 @@ func (m *migration) derive(key, origin string, texts ...string) bool {
 		if strings.Contains(strings.Join(texts, ""), "$(") {
 			why = "its value has a variable that the manifest does not determine"
 		}
-		m.say(NotServed, origin, fmt.Sprintf("%s, so headgate.yaml lacks %s; give --set %[2]s=VALUE", why, key))
+		m.askFor(key, NotServed, origin, fmt.Sprintf("%s, so headgate.yaml lacks %s; give --set %[2]s=VALUE", why, key))
 		return false
 	}
 	return true
@@ -137,11 +138,16 @@ func (m *migration) vips() []string {
 	return all
 }
 
+// askFor adds a finding that the user resolves by giving a configuration key with --set.
+func (m *migration) askFor(key string, level report.Level, subject, message string) {
+	m.report.Findings = append(m.report.Findings, Finding{Level: level, Subject: subject, Message: message, Setting: key})
+}
+
 // override applies Options.Set, and withdraws the findings that have asked for its keys.
 func (m *migration) override() error {
 	for _, pair := range m.Set {
 		key, _, _ := strings.Cut(pair, "=")
-		m.report.Findings = slices.DeleteFunc(m.report.Findings, func(f Finding) bool { return strings.Contains(f.Message, "give --set "+key+"=") })
+		m.report.Findings = slices.DeleteFunc(m.report.Findings, func(f Finding) bool { return key != "" && f.Setting == key })
 	}
 	return m.file.Override(m.Set)
 }

@@ -3,7 +3,6 @@ package ingressnginx
 import (
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -123,8 +122,6 @@ func (m *migration) copySecret(ing *snapshot.Ingress, r reference) []string {
 	}
 }
 
-var namedObject = regexp.MustCompile(`\b(Service|Secret|ConfigMap) ([a-z0-9-]+)/([a-z0-9.-]*[a-z0-9])`)
-
 // finding rates a problem by whether ingress-nginx has it, too.
 func (m *migration) finding(p problem.Problem) Finding {
 	f := Finding{Level: NotServed, Message: problem.Text(p.Field, p.Message)}
@@ -133,10 +130,8 @@ func (m *migration) finding(p problem.Problem) Finding {
 	}
 	switch p.Reason {
 	case problem.BackendNotFound, problem.SecretNotFound, problem.InvalidConfigMap:
-		if found := namedObject.FindStringSubmatch(p.Message); found != nil {
-			if ref := (Ref{found[1], snapshot.Key{Namespace: found[2], Name: found[3]}}); !m.in.seen[ref] {
-				return m.missing(ref)
-			}
+		if ref := (Ref{p.Missing.Kind, p.Missing.Key}); !p.Missing.IsZero() && !m.in.seen[ref] {
+			return m.missing(ref)
 		}
 	case problem.PathConflict, problem.NoRules:
 		f.Level = Alike

@@ -35,6 +35,8 @@ type Finding struct {
 	Message string `json:"message"`
 	// Lines are shell commands that deal with it.
 	Lines []string `json:"lines,omitempty"`
+	// Setting is the configuration key that the finding asks for. Giving that key with --set withdraws the finding.
+	Setting string `json:"-"`
 }
 
 // Sorted puts the worst findings first, in place.

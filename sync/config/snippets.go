@@ -32,8 +32,8 @@ type GlobalSnippets struct {
 func (c Config) snippetErrors() []*FieldError {
 	v, s := &checker{}, c.GlobalSnippets
 	for _, f := range (snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}).Check() {
-		if why, _, _ := strings.Cut(f.Message, "; until then"); !f.Remark {
-			v.fail("globalSnippets."+strings.TrimSuffix(f.Source, "-snippet"), "%s", why)
+		if !f.Remark {
+			v.fail("globalSnippets."+strings.TrimSuffix(f.Source, "-snippet"), "%s", f.Cause)
 		}
 	}
 	return v.errs

@@ -79,8 +79,7 @@ func configuration(ctx context.Context, proxy config.Proxy, dir string) (config.
 func mistakeIn(problems []problem.Problem, dir string) error {
 	for _, p := range problems {
 		if p.Reason == problem.InvalidPlugin {
-			message, _, _ := strings.Cut(p.Message, "; until")
-			return fmt.Errorf("%s: %s", strings.TrimPrefix(p.Object.Origin, dir+"/"), message)
+			return fmt.Errorf("%s: %s", strings.TrimPrefix(p.Object.Origin, dir+"/"), p.Cause())
 		}
 	}
 	return nil

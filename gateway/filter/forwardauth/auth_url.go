@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/filter"
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
 )
 
 // maxTimeout is how long ingress-nginx waits for an authentication server.
@@ -80,7 +81,10 @@ func NewServer(url *claim.URL, signIn string) (_ *Server, err error) {
 func (s Server) Resolve(env *filter.Env) (*Server, error) {
 	to, problems, err := env.Remote(s.URL, s.URLSetting)
 	for _, p := range problems {
-		p.Message = s.URLSetting.Title + ": " + p.Message + filter.Either(err != nil && env.Path != nil, "; until then the paths answer 503", "")
+		p.Message = s.URLSetting.Title + ": " + p.Message
+		if err != nil && env.Path != nil {
+			p = p.Until(problem.PathsClosed)
+		}
 		env.Report(p)
 	}
 	if err != nil {

@@ -96,7 +96,10 @@ func (f *Filter) resolveURL(env *filter.Env) (usable bool) {
 			"the URL leads back to this gateway; write NAME.NAMESPACE.svc of the Service that is to get the copies"))
 	}
 	for _, p := range problems {
-		env.Warn(f.Setting, p.Reason, p.Message+filter.Either(p.Warning, "", "; until then requests are not mirrored"))
+		if !p.Warning {
+			p = p.AsWarning().Until(problem.NotMirrored)
+		}
+		env.Report(p)
 	}
 	if err != nil || to.Upstream == "" {
 		return false

@@ -70,7 +70,12 @@ func joinBundles(bundles []policyBundle) (all []byte, first *fault) {
 		case b.otherKind:
 			first = cmp.Or(first, newFault(field, gatewayv1.BackendTLSPolicyReasonInvalidKind, wrongKind(b.ref.Group, b.ref.Kind, "ConfigMap or Secret")))
 		case why != "":
-			first = cmp.Or(first, newFault(field, gatewayv1.BackendTLSPolicyReasonInvalidCACertificateRef, fmt.Sprintf("%s %s cannot be used: %s", b.ref.Kind, b.key, why)))
+			message := fmt.Sprintf("%s %s cannot be used: %s", b.ref.Kind, b.key, why)
+			f := newFault(field, gatewayv1.BackendTLSPolicyReasonInvalidCACertificateRef, message)
+			if b.secret == nil && b.configMap == nil {
+				f = f.waitsFor(string(b.ref.Kind), b.key)
+			}
+			first = cmp.Or(first, f)
 		default:
 			all = append(all, some...)
 		}

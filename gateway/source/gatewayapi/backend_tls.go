@@ -188,7 +188,8 @@ func (l *lookup) missedTarget(p *snapshot.BackendTLSPolicy, field string, ref ga
 	key, section := snapshot.Key{Namespace: p.Namespace, Name: safeName(ref.Name)}, string(value(ref.SectionName, ""))
 	service := l.service(key)
 	if service == nil {
-		return newFault(field, gatewayv1.PolicyReasonTargetNotFound, fmt.Sprintf("there is no Service %s; create it, or name another one", key))
+		message := fmt.Sprintf("there is no Service %s; create it, or name another one", key)
+		return newFault(field, gatewayv1.PolicyReasonTargetNotFound, message).waitsFor(kindService, key)
 	}
 	if section != "" && !slices.ContainsFunc(service.Ports, func(port snapshot.ServicePort) bool { return port.Name == section }) {
 		return newFault(field, gatewayv1.PolicyReasonTargetNotFound,

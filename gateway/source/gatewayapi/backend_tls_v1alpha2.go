@@ -13,7 +13,10 @@ func asWritten(p *snapshot.BackendTLSPolicy, f *fault) *fault {
 	}
 	names := strings.NewReplacer("spec.targetRefs[0]", "spec.targetRef", "spec.validation", "spec.tls",
 		"caCertificateRefs", "caCertRefs", "wellKnownCACertificates", "wellKnownCACerts")
-	return newFault(names.Replace(f.field), f.reason, names.Replace(f.message))
+	renamed := *f
+	renamed.field = names.Replace(f.field)
+	renamed.message = names.Replace(f.message)
+	return &renamed
 }
 
 // isForeign reports whether a policy names a Service of another namespace, which only v1alpha2 and unreadable manifests can.

@@ -55,7 +55,9 @@ func (c *routeContext) backend(field string, ref gatewayv1.BackendObjectReferenc
 	c.services = append(c.services, key)
 	service, number := c.service(key), value(ref.Port, 0)
 	if service == nil {
-		return fail(gatewayv1.RouteReasonBackendNotFound, fmt.Sprintf("there is no Service %s; create it, or name another one", key))
+		message := fmt.Sprintf("there is no Service %s; create it, or name another one", key)
+		c.addUnresolved(newFault(field, gatewayv1.RouteReasonBackendNotFound, message).waitsFor(kindService, key))
+		return claim.Backend{Invalid: message}, nil
 	}
 	if number < 1 || number > math.MaxUint16 {
 		return fail(gatewayv1.RouteReasonBackendNotFound, fmt.Sprintf("port is missing or out of range; write the number of a port of Service %s", key))
@@ -85,7 +87,10 @@ func (c *routeContext) backend(field string, ref gatewayv1.BackendObjectReferenc
 
 // unresolved makes ResolvedRefs false.
 func (c *routeContext) unresolved(field string, reason gatewayv1.RouteConditionReason, message string) {
-	f := newFault(field, reason, message)
+	c.addUnresolved(newFault(field, reason, message))
+}
+
+func (c *routeContext) addUnresolved(f *fault) {
 	addProblems(c.claim, f)
 	if c.faults.unresolved == nil {
 		c.faults.unresolved = f

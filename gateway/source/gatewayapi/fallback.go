@@ -87,6 +87,7 @@ func (f *fallback) joinProblems(served, newest []problem.Problem) []problem.Prob
 			p.Message = "in " + ServedRules(f.to) + ": " + p.Message
 		case inNewest:
 			p.Message += "; meanwhile " + f.String()
+			p.Effect = problem.LastGood
 		}
 		all = append(all, p)
 	}

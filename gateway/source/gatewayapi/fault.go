@@ -16,6 +16,26 @@ const maxMessageBytes = 1024
 // fault is why a condition does not hold. It becomes that condition and a problem, with the same reason. nil means no fault.
 type fault struct {
 	field, reason, message string
+	// missing becomes problem.Problem.Missing.
+	missing problem.Ref
+	// stillServed is set if the object goes on serving in spite of the fault.
+	stillServed bool
+}
+
+// waitsFor records the missing object that causes the fault, and returns the fault.
+func (f *fault) waitsFor(kind string, key snapshot.Key) *fault {
+	f.missing = problem.Ref{Kind: kind, Key: key}
+	return f
+}
+
+// problemOf converts the fault into a problem of a claim.
+func (f *fault) problemOf(c *claim.Claim) problem.Problem {
+	p := c.Problem(f.field, problem.Reason(f.reason), f.message)
+	p.Missing = f.missing
+	if f.stillServed {
+		p.Effect = problem.Served
+	}
+	return p
 }
 
 func newFault[R ~string](field string, reason R, message string) *fault {
@@ -33,7 +53,7 @@ func (f *fault) String() string {
 func addProblems(c *claim.Claim, faults ...*fault) {
 	for _, f := range faults {
 		if f != nil {
-			c.Problems = append(c.Problems, c.Problem(f.field, problem.Reason(f.reason), f.message))
+			c.Problems = append(c.Problems, f.problemOf(c))
 		}
 	}
 }

@@ -134,6 +134,7 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 		c.Addresses, c.Gateway = addresses, &claim.Gateway{}
 		if g.refused != nil {
 			g.refused.message += "; until then the Gateway goes on serving on its addresses"
+			g.refused.stillServed = true
 		}
 	}
 	_, g.unresolved = l.checkClientCertificate(o)

@@ -152,7 +152,7 @@ func (l *lookup) clientBundle(field, namespace string, ref gatewayv1.ObjectRefer
 	if why := l.lacksGrant(KindGateway, namespace, key.Kind, key.Key); why != "" {
 		return bundle, newFault(field, gatewayv1.ListenerReasonRefNotPermitted, why)
 	}
-	why := "it does not exist, or has no key ca.crt; write the certificates of the authorities there, in PEM"
+	var why string // stays empty if the object is missing or has no ca.crt
 	if key.Kind == kindSecret {
 		if secret := l.secret(key.Key); secret != nil && secret.Draft != nil {
 			why = snapshot.HasDraft
@@ -162,13 +162,19 @@ func (l *lookup) clientBundle(field, namespace string, ref gatewayv1.ObjectRefer
 	} else if configMap := l.configMap(key.Key); configMap != nil && configMap.Draft != nil {
 		why = snapshot.HasDraft
 	} else if configMap != nil {
-		bundle.PEM, why = configMap.Data["ca.crt"], cmp.Or(configMap.Unreadable, why)
+		bundle.PEM = configMap.Data["ca.crt"]
+		why = configMap.Unreadable
 		if configMap.TooLarge {
 			why = "it is too large; write only the authorities of the clients into ca.crt"
 		}
 	}
-	if bundle.PEM == "" {
-		return bundle, newFault(field, gatewayv1.ListenerReasonInvalidCACertificateRef, fmt.Sprintf("%s cannot be used: %s", key, why))
+	if bundle.PEM != "" {
+		return bundle, nil
 	}
-	return bundle, nil
+	const absent = "it does not exist, or has no key ca.crt; write the certificates of the authorities there, in PEM"
+	f := newFault(field, gatewayv1.ListenerReasonInvalidCACertificateRef, fmt.Sprintf("%s cannot be used: %s", key, cmp.Or(why, absent)))
+	if why == "" {
+		f = f.waitsFor(key.Kind, key.Key)
+	}
+	return bundle, f
 }

@@ -77,7 +77,7 @@ func orphan(kind string, meta *snapshot.Meta, f *fault) *claim.Claim {
 	}
 	c := newClaim(kind, meta)
 	c.Object = object{kind: kind, orphan: true}
-	c.Problems = []problem.Problem{c.Warning(f.field, problem.Reason(f.reason), f.message)}
+	c.Problems = []problem.Problem{f.problemOf(c).AsWarning().WithEffect(problem.LeftOut)}
 	return c
 }
 

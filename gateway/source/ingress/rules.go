@@ -73,7 +73,7 @@ func (in *parser) readPath(rule, index int, src *networkingv1.HTTPIngressPath) (
 	p := in.newPath(claim.Position{Rule: rule, Index: index}, cmp.Or(src.Path, "/"))
 	if why := invalidPath(p.Value); why != "" {
 		if p.Value[0] != '/' || !in.restricted() {
-			in.note(in.Problem(pathField(p.Position)+".path", problem.InvalidPath, why+"; the path is not served"))
+			in.note(in.Problem(pathField(p.Position)+".path", problem.InvalidPath, why+"; the path is not served").WithEffect(problem.LeftOut))
 			return claim.Path{}, false
 		}
 		in.note(in.Problem(pathField(p.Position)+".path", problem.InvalidPath, why+"; until then 503 answers whatever begins as the path does, for it is not open to everybody"))

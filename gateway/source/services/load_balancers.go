@@ -86,7 +86,7 @@ func claimOf(s *snapshot.Service) *claim.Claim {
 		field, transport := fmt.Sprintf("spec.ports[%d]", i), model.Transport(strings.ToLower(port.Protocol))
 		if transport != model.TCP && transport != model.UDP {
 			c.Problems = append(c.Problems, c.Problem(field, problem.Unsupported, fmt.Sprintf("port %d is not served, because its protocol is %s; write TCP or UDP",
-				port.Number, problem.Quote(port.Protocol))))
+				port.Number, problem.Quote(port.Protocol))).WithEffect(problem.LeftOut))
 			continue
 		}
 		c.Streams = append(c.Streams, claim.Stream{
@@ -126,7 +126,8 @@ func readWish(c *claim.Claim, s *snapshot.Service) {
 	wish := c.Addresses
 	fail := func(field string, err error) {
 		wish.Unreadable = true
-		c.Problems = append(c.Problems, c.Problem(field, problem.AllocationFailed, err.Error()+"; until then its addresses stay as they are"))
+		p := c.Problem(field, problem.AllocationFailed, err.Error())
+		c.Problems = append(c.Problems, p.UntilThen(problem.LastGood, "its addresses stay as they are"))
 	}
 	var values annotations.Values
 	for _, a := range annotations.OfAddresses() {

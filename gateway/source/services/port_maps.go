@@ -80,17 +80,17 @@ func (r *portReader) claimOf(in *snapshot.ConfigMap) *claim.Claim {
 	if in.TooLarge || in.Unreadable != "" {
 		data = before
 		c.Problems = append(c.Problems, c.Problem("", problem.InvalidConfigMap,
-			cmp.Or(in.Unreadable, "it is too large; write at most 64 KiB")+"; until then its ports stay as they were"))
+			cmp.Or(in.Unreadable, "it is too large; write at most 64 KiB")).UntilThen(problem.LastGood, "its ports stay as they were"))
 	}
 	good := map[string]string{}
 	for _, port := range slices.Sorted(maps.Keys(data)) {
 		value := data[port]
 		stream, err := parseEntry(port, value)
 		if err != nil {
-			p := c.Problem(stream.Field, problem.InvalidConfigMap, err.Error())
+			p := c.Problem(stream.Field, problem.InvalidConfigMap, err.Error()).WithEffect(problem.LeftOut)
 			value = before[port]
 			if stream, err = parseEntry(port, value); err == nil {
-				p.Message += "; until then its last good value holds"
+				p = p.UntilThen(problem.LastGood, "its last good value holds")
 			}
 			c.Problems = append(c.Problems, p)
 		}

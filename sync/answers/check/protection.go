@@ -3,8 +3,8 @@ package check
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -38,34 +38,58 @@ func (r *run) protection(ctx context.Context) {
 		r.warn("", "it is not known which paths would be closed: %v", err)
 		return
 	}
-	listed := 0
-	for _, p := range result.Problems {
-		closes := p.Reason == problem.InvalidAnnotation && !p.Warning && strings.HasSuffix(p.Message, "its paths answer 503")
-		closes = closes || p.Reason == problem.AllocationFailed && p.Object.Kind == "Gateway" // it may ask for a pool of MetalLB or Cilium
-		closes = closes || slices.Contains([]problem.Reason{problem.PolicyNotFound, problem.PolicyNotShared, problem.InvalidPolicy}, p.Reason)
-		if closes || slices.Contains([]problem.Reason{problem.ClosedForProtection, problem.ForeignAccessControl, problem.ProtectionNotInForce}, p.Reason) {
-			listed++
-			r.warn("edit "+p.Object.String(), "%s: %s", p.Object, p.Message)
-		}
+	closed := closures(result)
+	for _, p := range closed {
+		r.warn("edit "+p.Object.String(), "%s: %s", p.Object, p.Message)
 	}
 	for _, s := range result.Model.Streams {
 		if s.Listener != "" && len(defaults.AllowlistSourceRange)+len(defaults.DenylistSourceRange) > 0 {
 			r.ok("%s %s/%s on %s admits only clients that the default source ranges allow", s.Kind, s.Namespace, s.Name, s.Address)
 		}
 	}
-	if listed == 0 {
+	if len(closed) == 0 {
 		r.ok("no path is closed by a mistake, a conflict or the access control of another product")
 	}
 }
 
-// build makes the model as the daemon would after a restart.
-func (r *run) build(ctx context.Context) (_ *compose.Result, defaults config.IngressDefaults, err error) {
-	c, s := r.Config, &snapshot.Snapshot{}
-	if c.Kubeconfig != "" {
-		if s, err = r.readCluster(ctx); err != nil {
-			return nil, defaults, err
+// closures returns the problems that make the gateway reject requests, or that leave a check unenforced.
+func closures(result *compose.Result) (found []problem.Problem) {
+	explained := map[problem.Object]bool{}
+	for _, p := range result.Problems {
+		// A Gateway may ask for a pool of MetalLB or Cilium that headgate does not have.
+		withoutAddress := p.Reason == problem.AllocationFailed && p.Object.Kind == "Gateway"
+		if p.Effect == problem.Refused || p.Reason == problem.ProtectionNotInForce || withoutAddress {
+			found = append(found, p)
+		}
+		if p.Effect == problem.Refused || p.Effect == problem.NoBackend {
+			explained[problem.Object{Kind: p.Object.Kind, Namespace: p.Object.Namespace, Name: p.Object.Name}] = true
 		}
 	}
+	// A route can also close without a problem of its own, for example under a broken snippet of the configuration.
+	for _, host := range result.Model.Hosts {
+		for _, route := range host.Routes {
+			object := problem.Object{Kind: route.Source.Kind, Namespace: route.Source.Namespace, Name: route.Source.Name}
+			if route.Unavailable != "" && !explained[object] {
+				explained[object] = true
+				message := fmt.Sprintf("path %s is closed: %s", problem.Quote(route.Match.Path.Value), route.Unavailable)
+				found = append(found, problem.New(object, "", problem.ClosedForProtection, message))
+			}
+		}
+	}
+	return found
+}
+
+// build makes the model as the daemon would after a restart.
+func (r *run) build(ctx context.Context) (_ *compose.Result, defaults config.IngressDefaults, err error) {
+	if r.Config.Kubeconfig != "" {
+		return r.buildFromCluster(ctx)
+	}
+	return r.buildFrom(ctx, &snapshot.Snapshot{})
+}
+
+// buildFrom adds the manifests, plugins and last good versions of this host to a snapshot, and builds the model.
+func (r *run) buildFrom(ctx context.Context, s *snapshot.Snapshot) (_ *compose.Result, defaults config.IngressDefaults, err error) {
+	c := r.Config
 	var kept compose.Kept
 	var values compat.Kept
 	err = account.AsOwner(func() error {
@@ -102,28 +126,53 @@ func (r *run) build(ctx context.Context) (_ *compose.Result, defaults config.Ing
 	return result, c.IngressDefaults, nil
 }
 
-// readCluster lists once what the daemon watches.
-func (r *run) readCluster(ctx context.Context) (*snapshot.Snapshot, error) {
+// buildFromCluster reads what the daemon would watch. Password files, client CAs and ConfigMaps are read only by name, so it
+// builds again until it has all those that the objects reference.
+func (r *run) buildFromCluster(ctx context.Context) (_ *compose.Result, defaults config.IngressDefaults, err error) {
 	c := r.Config
 	source, err := kubewatch.New(kubewatch.Config{
 		Kubeconfig: c.Kubeconfig, Namespaces: c.Namespaces, Version: r.Version, Features: c.Features(), ConfigMaps: c.ConfigMaps(), Controllers: c.ControllerNames,
 	})
 	if err != nil {
-		return nil, err
+		return nil, defaults, err
 	}
 	var running sync.WaitGroup
 	defer running.Wait()
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	running.Go(func() { _ = source.Run(ctx) }) // it returns nil
+	var secrets, configMaps []snapshot.Key
 	for {
-		if s, complete := source.Snapshot(); complete {
-			return s, nil
+		hasSecrets := source.Want(secrets)
+		hasConfigMaps := source.ConfigMaps().Want(configMaps)
+		s, complete := source.Snapshot()
+		if !complete || !hasSecrets || !hasConfigMaps {
+			select {
+			case <-source.Changed():
+				continue
+			case <-ctx.Done():
+				return nil, defaults, errors.New("the API server has not listed all objects in time")
+			}
 		}
-		select {
-		case <-source.Changed():
-		case <-ctx.Done():
-			return nil, errors.New("the API server has not listed all objects in time")
+		result, defaults, err := r.buildFrom(ctx, s)
+		if err != nil {
+			return nil, defaults, err
+		}
+		known := len(secrets) + len(configMaps)
+		secrets = appendNew(secrets, slices.Concat(result.PeerSecrets, result.CertificateSecrets))
+		configMaps = appendNew(configMaps, result.ConfigMaps)
+		if len(secrets)+len(configMaps) == known {
+			return result, defaults, nil
 		}
 	}
+}
+
+// appendNew appends the keys that a list does not have yet.
+func appendNew(list, keys []snapshot.Key) []snapshot.Key {
+	for _, key := range keys {
+		if !slices.Contains(list, key) {
+			list = append(list, key)
+		}
+	}
+	return list
 }

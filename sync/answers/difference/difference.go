@@ -122,7 +122,7 @@ func compareObjects(ctx context.Context, a Answer, s *snapshot.Snapshot, daemon 
 	c.reloads(p, desired)
 	c.pushes(ctx, p.Delta, desired.State, c.references(ctx, desired, result.Model.Settings.DefaultProfile))
 	report.Pushes = append(report.Pushes, PortChanges(a.Streams, result.Model.Streams)...)
-	c.problems(result.Problems)
+	c.problems(result.Problems, result.Orders)
 	c.noteOrders(objects, result.Orders)
 	return report, result, nil
 }
@@ -319,18 +319,31 @@ func bodiesOf(s luastate.State) map[string][]byte {
 	return bodies
 }
 
-func (c *comparison) problems(now []problem.Problem) {
-	have := map[admin.Problem]admin.Problem{}
-	for _, p := range c.answer.Problems {
-		// Only the daemon finds these.
-		if r := problem.Reason(p.Reason); r != problem.NodeUnreachable && r != problem.RouteRefused && !acme.IsOfAnOrder(r, p.Message) {
-			have[identity(p)] = p
-		}
+// foundOnlyByDaemon reports whether a problem comes from the daemon's probes or ACME orders, which a build does not repeat.
+func foundOnlyByDaemon(p admin.Problem, orders []claim.Order) bool {
+	switch problem.Reason(p.Reason) {
+	case problem.NodeUnreachable, problem.RouteRefused, problem.CertificateNotRenewed:
+		return true
+	case problem.CertificateNotIssued:
+		return slices.ContainsFunc(orders, func(o claim.Order) bool {
+			return o.Object.Kind == p.Kind && o.Object.Namespace == p.Namespace && o.Object.Name == p.Name && o.Field == p.Field
+		})
+	default:
+		return false
 	}
+}
+
+func (c *comparison) problems(now []problem.Problem, orders []claim.Order) {
 	want := map[admin.Problem]admin.Problem{}
 	for _, p := range now {
 		if told := assemble.Problem(p); p.Object.Namespace != claim.IssuedNamespace { // the daemon tells of the order instead
 			want[identity(told)] = told
+		}
+	}
+	have := map[admin.Problem]admin.Problem{}
+	for _, p := range c.answer.Problems {
+		if _, stays := want[identity(p)]; stays || !foundOnlyByDaemon(p, orders) {
+			have[identity(p)] = p
 		}
 	}
 	c.report.Problems.New = missing(want, have)

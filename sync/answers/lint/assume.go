@@ -26,12 +26,21 @@ type assumptions struct {
 	listeners map[string]snapshot.Key // the assumed Gateway for each listener that routes name
 	ports     gatewayv1.PortNumber
 	warnings  []problem.Problem
+	// parents has the missing parent behind each reference that points at an assumed Gateway.
+	parents map[reference]problem.Ref
+}
+
+// reference is a field of an object, such as spec.parentRefs[0] of a route.
+type reference struct {
+	object problem.Object
+	field  string
 }
 
 // assume adds our classes to s, and a Gateway that admits everything for each parent that is missing. Without them, nothing of a
 // chart would be judged.
 func assume(s *snapshot.Snapshot, c config.Config, gatewayClass string) *assumptions {
 	a := &assumptions{Snapshot: s, config: c, listeners: map[string]snapshot.Key{}, ports: firstAssumedPort}
+	a.parents = map[reference]problem.Ref{}
 	controller := cmp.Or(c.ControllerNames...)
 	a.add("IngressClass", &snapshot.IngressClass{Meta: clusterWide(c.IngressClass), Controller: controller})
 	if c.TakeOverIngressNginx {
@@ -99,8 +108,10 @@ func (a *assumptions) standIn(child problem.Object, field string, ref gatewayv1.
 		ref.Group != nil && *ref.Group != snapshot.GatewayGroup {
 		return snapshot.Key{}, false
 	}
+	missing := problem.Ref{Kind: parent.Kind, Key: parent.Key}
+	a.parents[reference{child, field}] = missing
 	a.warnings = append(a.warnings, problem.Problem{
-		Object: child, Field: field, Reason: problem.NoMatchingParent, Warning: true,
+		Object: child, Field: field, Reason: problem.NoMatchingParent, Warning: true, Missing: missing,
 		Message: fmt.Sprintf("the files have no %s, so it is assumed to admit the %s; add its manifest to check that", parent, child.Kind),
 	})
 	written := fmt.Sprintln(parent, protocol, valueOf(ref.SectionName), valueOf(ref.Port))
@@ -151,6 +162,7 @@ func (a *assumptions) apply(problems []problem.Problem) []problem.Problem {
 			p.Warning = p.Warning || labelsUnknown && slices.ContainsFunc(a.Gateways, selectsNamespaces)
 		default:
 		}
+		p.Missing = cmp.Or(p.Missing, a.parents[reference{p.Object, p.Field}])
 		a.warnings = append(a.warnings, p)
 	}
 	return a.warnings

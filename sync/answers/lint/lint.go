@@ -83,6 +83,8 @@ type Finding struct {
 	Field     string   `json:"field,omitempty"`
 	Reason    string   `json:"reason"`
 	Message   string   `json:"message"`
+	// Missing is the referenced object that the files lack, if that is the cause.
+	Missing problem.Ref `json:"-"`
 }
 
 // Run judges the objects as if they were created in the order of the files.
@@ -92,6 +94,7 @@ func Run(ctx context.Context, files []File, o Options, now time.Time) Report {
 	effective := compat.Apply(o.Config, s, compat.Kept{}, nil)
 	c := effective.Config
 	c.WatchIngressWithoutClass = true // the default class of the cluster is not known
+	invalidValues := checkSchemas(s)  // before assume rewrites the references to missing parents
 	assumed := assume(s, c, o.GatewayClass)
 	settings := judge.Config{Options: assemble.Build(c), StrictPathTypes: c.Webhook.StrictPathTypes}
 	verdict, built := judge.New(settings).All(ctx, s, now)
@@ -107,7 +110,7 @@ func Run(ctx context.Context, files []File, o Options, now time.Time) Report {
 	r := Report{Findings: []Finding{}, Notes: []string{}}
 	r.count(s, built)
 	r.Notes = append(r.Notes, verdict.Unchecked...)
-	r.add(files, assumed.apply(verdict.Problems))
+	r.add(files, addSchemaProblems(assumed.apply(verdict.Problems), invalidValues, built))
 	if o.Checks {
 		r.Paths = routes.CheckedPaths(built, func(route *model.Route) bool { return slices.Contains(judge.Kinds(), route.Source.Kind) })
 	}
@@ -179,7 +182,7 @@ func (r *Report) add(files []File, problems []problem.Problem) {
 		}
 		f := Finding{
 			File: file.Name, Line: lines[file.Name].Of(first, p.Field), Template: templateAt(file.Content, first), Severity: Error,
-			Field: p.Field, Reason: string(p.Reason), Message: p.Message,
+			Field: p.Field, Reason: string(p.Reason), Message: p.Message, Missing: p.Missing,
 		}
 		if p.Object.Name != "" {
 			f.Kind, f.Namespace, f.Name = p.Object.Kind, p.Object.Namespace, p.Object.Name

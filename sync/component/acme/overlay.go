@@ -3,7 +3,6 @@ package acme
 import (
 	"bytes"
 	"slices"
-	"strings"
 	"sync"
 
 	"headgate/gateway/claim"
@@ -118,13 +117,6 @@ func (m *Manager) publish() {
 	}
 }
 
-const notIssued = "there is no certificate for "
-
-// IsOfAnOrder reports whether a problem is one of Manager.Problems, which no build finds.
-func IsOfAnOrder(reason problem.Reason, message string) bool {
-	return reason == problem.CertificateNotRenewed || reason == problem.CertificateNotIssued && strings.HasPrefix(message, notIssued)
-}
-
 func (m *Manager) findProblems() (found []problem.Problem) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -135,7 +127,7 @@ func (m *Manager) findProblems() (found []problem.Problem) {
 			continue
 		}
 		p := problem.Problem{Object: order.Object, Field: order.Field, Warning: true, Reason: problem.CertificateNotIssued}
-		p.Message = notIssued + r.Name + ": " + why
+		p.Message = "there is no certificate for " + r.Name + ": " + why
 		if r.Leaf() != nil {
 			p.Reason = problem.CertificateNotRenewed
 			p.Message = "the certificate for " + r.Name + " ends on " + stamp(r.Leaf().NotAfter) + " and is not renewed: " + why

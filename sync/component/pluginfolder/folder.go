@@ -128,7 +128,10 @@ func (f *folder) content() (plugins []*snapshot.Plugin, faults []snapshot.Fault)
 			plugins, meanwhile = append(plugins, p), "; the last good version of the plugin is still served"
 		}
 		if one.mistake != nil {
-			faults = append(faults, snapshot.Fault{Origin: one.mistake.Place(), Kind: "Plugin", Key: snapshot.Key{Name: name}, Message: one.mistake.Message + meanwhile})
+			faults = append(faults, snapshot.Fault{
+				Origin: one.mistake.Place(), Kind: "Plugin", Key: snapshot.Key{Name: name},
+				Message: one.mistake.Message + meanwhile, Consequence: meanwhile, LastGood: one.served() != nil,
+			})
 		}
 	}
 	return plugins, faults

@@ -259,7 +259,7 @@ func (r *reading) overlay(k Kept) config.Config {
 }
 
 func (r *Result) fail(key, format string, args ...any) {
-	p := problem.Problem{Object: r.object, Reason: problem.InvalidConfigMap, Message: fmt.Sprintf(format, args...)}
+	p := problem.New(r.object, "", problem.InvalidConfigMap, fmt.Sprintf(format, args...)).WithEffect(problem.LeftOut)
 	if key != "" {
 		p.Field = "data[" + key + "]"
 	}

@@ -66,6 +66,7 @@ func (r *reading) keepPorts(last []*snapshot.ConfigMap) {
 			r.Problems = append(r.Problems, problem.Problem{
 				Object: problem.ObjectOf("ConfigMap", &found.Meta), Reason: problem.InvalidConfigMap,
 				Message: "it cannot be read: " + why + "; until then its last ports are served",
+				Effect:  problem.LastGood,
 			})
 		}
 	}

@@ -81,6 +81,7 @@ func (r *reading) over(before parsed) parsed {
 		for i := range r.faults {
 			if len(before.objects) > 0 {
 				r.faults[i].Message += "; the objects the file last held are still served"
+				r.faults[i].LastGood = true
 			}
 		}
 		return parsed{objects: before.objects, drafts: r.draftsOver(before, before.objects), faults: r.faults, ignored: before.ignored}
@@ -108,6 +109,7 @@ func (r *reading) over(before parsed) parsed {
 			f := &r.faults[i]
 			if f.Kind == o.id.kind && f.Key == o.id.key && !f.Warning {
 				f.Message += roleOf(o.id.kind).meanwhile()
+				f.LastGood = roleOf(o.id.kind) != grants && roleOf(o.id.kind) != closes
 			}
 		}
 	}

@@ -257,6 +257,7 @@ func (k *Keeper) Problems(s *snapshot.Snapshot) []problem.Problem {
 	var problems []problem.Problem
 	for key, why := range k.troubles {
 		problems = append(problems, problem.Problem{
+			Effect: problem.LeftOut,
 			Object: objectOf(key, s), Reason: problem.StreamNotServed, Message: fmt.Sprintf("%s is not served on this edge host: %s", key.Place(), why),
 		})
 	}

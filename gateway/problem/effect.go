@@ -1,0 +1,107 @@
+package problem
+
+// Effect is what a problem does to the traffic of its object.
+type Effect uint8
+
+const (
+	// Served means that traffic flows in spite of the problem.
+	Served Effect = iota
+	// LastGood means that an earlier, valid version is served in place of the broken one.
+	LastGood
+	// LeftOut means that the broken part is ignored, such as a path that an older object owns. The rest is served.
+	LeftOut
+	// NoBackend means that requests fail because there is nowhere to send them, for example while a Service is missing.
+	NoBackend
+	// Refused means that the gateway fails closed: it rejects requests although their backend may be healthy.
+	Refused
+)
+
+// String returns the name of the effect, such as "last good".
+func (e Effect) String() string {
+	return [...]string{"served", "last good", "left out", "no backend", "refused"}[e]
+}
+
+// usualEffect is the effect of an error unless the code that reports it sets another. An unlisted reason counts as Refused, so
+// that `headgate check` shows a new kind of error rather than hiding it.
+func (r Reason) usualEffect() Effect {
+	switch r {
+	case BackendNotFound, PortNotFound, InvalidBackend, InvalidExternalName, UnresolvedExternalName, AddressRefused, PodsUnreachable:
+		return NoBackend
+	case UnreadableInput, ClassNotFound, NoRules, InvalidHost, HostConflict, PathConflict, PortConflict, CanaryUnmatched,
+		UnusedAnnotation, TooManyPorts, AllocationFailed, InvalidPool, InvalidBGP, NoMatchingParent,
+		"NotAllowedByListeners", "NoMatchingListenerHostname", "NotAllowed", "TargetNotFound", "Conflicted":
+		return LeftOut
+	default:
+		return Refused
+	}
+}
+
+// Outcome is an effect together with the part of the traffic that it applies to.
+type Outcome uint8
+
+// The common outcomes. The method describe has the effect and the wording of each.
+const (
+	PathsClosed Outcome = iota
+	ObjectClosed
+	RequestsFail
+	RoutesClosed
+	PolicyClosed
+	RegexClosed
+	ConnectionsRefused
+	LastGoodServed
+	LastGoodPolicyServed
+	CanaryUnused
+	SettingIgnored
+	ServedWithout
+	NotMirrored
+)
+
+// describe returns the effect of an outcome, and its wording for an object of the given kind.
+func (o Outcome) describe(kind string) (Effect, string) {
+	switch o {
+	case PathsClosed:
+		return Refused, "the paths answer 503"
+	case ObjectClosed:
+		return Refused, "its paths answer 503"
+	case RequestsFail:
+		return Refused, "the requests fail"
+	case RoutesClosed:
+		return Refused, "its routes are closed"
+	case PolicyClosed:
+		return Refused, "the routes of the policy are closed"
+	case RegexClosed:
+		return Refused, "503 answers whatever begins as the path does before its first special character"
+	case ConnectionsRefused:
+		return Refused, "connections are refused"
+	case LastGoodServed:
+		return LastGood, "the last good version of the " + kind + " is served"
+	case LastGoodPolicyServed:
+		return LastGood, "the last good version of the policy is served"
+	case CanaryUnused:
+		return LeftOut, "the canary gets no requests"
+	case SettingIgnored:
+		return LeftOut, "this setting is ignored"
+	case ServedWithout:
+		return LeftOut, "the paths are served without it"
+	case NotMirrored:
+		return LeftOut, "requests are not mirrored"
+	}
+	panic("problem: unknown outcome")
+}
+
+// Until sets the effect of the problem, and ends its message with the matching "; until then …".
+func (p Problem) Until(o Outcome) Problem { return p.UntilThen(o.describe(p.Object.Kind)) }
+
+// UntilThen is like Until, for an outcome that needs its own wording.
+func (p Problem) UntilThen(effect Effect, wording string) Problem {
+	p.Effect = effect
+	p.Consequence = "; until then " + wording
+	p.Message += p.Consequence
+	return p
+}
+
+// WithEffect sets the effect of a problem whose message already describes it.
+func (p Problem) WithEffect(effect Effect) Problem {
+	p.Effect = effect
+	return p
+}

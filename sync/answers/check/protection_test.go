@@ -1,0 +1,45 @@
+package check
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func TestProtectionListsEveryClosedPath(t *testing.T) {
+	const site = `{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: headgate}, spec: {controller: headgate.io/ingress}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: app}, spec: {ports: [{port: 80}]}}
+---
+{apiVersion: v1, kind: Secret, metadata: {name: garbled}, stringData: {auth: garbled, ca.crt: garbled}}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: shop, annotations: {%s}}
+spec:
+  ingressClassName: headgate
+  rules: [{host: shop.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]
+`
+	const closed, open = "Ingress default/shop…503", "ok no path is closed"
+	for written, want := range map[string]string{
+		"@auth-type: basic, @auth-secret: garbled":            closed,
+		"@auth-type: basic, @auth-secret: absent":             closed,
+		"@auth-tls-secret: default/garbled":                   closed,
+		"@auth-tls-secret: default/absent":                    closed,
+		"@auth-url: 'http://absent.default.svc/'":             closed,
+		"@configuration-snippet: 'auth_jwt shop;'":            closed,
+		"@whitelist-source-range: office":                     closed,
+		"@custom-headers: absent":                             closed,
+		"@backend-protocol: HTTPS, @proxy-ssl-secret: absent": closed,
+		"@mirror-target: 'http://absent.default.svc/'":        open,
+		"@whitelist-source-range: 192.0.2.0/24":               open,
+	} {
+		t.Run(written, func(t *testing.T) {
+			manifest := "---\n" + fmt.Sprintf(site, strings.ReplaceAll(written, "@", "nginx.ingress.kubernetes.io/"))
+			r := subject(t, t.TempDir())
+			r.Config.Manifests = []string{host(t, map[string]string{"site.yaml": manifest})}
+			r.protection(t.Context())
+			says(t, r, want)
+		})
+	}
+}

@@ -1,0 +1,77 @@
+package lint
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/judge"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// The API server validates an object before the admission webhook sees it, so gateway/judge tolerates values such as port 99999.
+// Files have passed no API server. This file makes up for that with the rules in schema_rules.go.
+
+// schemaCheck walks the spec of one object.
+type schemaCheck struct {
+	rules    map[string]valueRule
+	object   problem.Object
+	problems []problem.Problem
+}
+
+// checkSchemas returns a problem for each value of an Ingress, Gateway or route that the API server would refuse.
+func checkSchemas(s *snapshot.Snapshot) (problems []problem.Problem) {
+	for _, name := range judge.Kinds() {
+		kind, _ := snapshot.KindNamed(name)
+		rules := rulesFor(name)
+		for o := range kind.All(s) {
+			var parsed struct{ Spec any }
+			if text, err := json.Marshal(o); err != nil || json.Unmarshal(text, &parsed) != nil {
+				continue // cannot happen: the object was decoded from JSON
+			}
+			c := schemaCheck{rules: rules, object: problem.ObjectOf(name, o.Metadata())}
+			c.walk("spec", name, "spec", parsed.Spec)
+			problems = append(problems, c.problems...)
+		}
+	}
+	return problems
+}
+
+// walk checks a value and all that it contains. For the field spec.rules[0].name, parent is "rules[]" and name is "name".
+func (c *schemaCheck) walk(field, parent, name string, value any) {
+	if rule := c.rules[parent+"."+name]; rule != nil && value != nil {
+		if advice := rule(value); advice != "" {
+			c.problems = append(c.problems, problem.New(c.object, field, problem.UnreadableInput, "the API server refuses this value; "+advice))
+		}
+	}
+	switch value := value.(type) {
+	case map[string]any:
+		for _, key := range slices.Sorted(maps.Keys(value)) {
+			c.walk(field+"."+key, name, key, value[key])
+		}
+	case []any:
+		for i, item := range value {
+			c.walk(fmt.Sprintf("%s[%d]", field, i), parent, name+"[]", item)
+		}
+	}
+}
+
+// addSchemaProblems adds the invalid values of our own objects, unless the build has already refused the same field.
+func addSchemaProblems(problems, invalid []problem.Problem, built *compose.Result) []problem.Problem {
+	ofBuild := problems
+	for _, p := range invalid {
+		key := snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}
+		_, ours := slices.BinarySearchFunc(built.Served[p.Object.Kind], key, snapshot.Key.Compare)
+		reported := slices.ContainsFunc(ofBuild, func(other problem.Problem) bool {
+			return !other.Warning && other.Object == p.Object && (strings.HasPrefix(p.Field, other.Field) || strings.HasPrefix(other.Field, p.Field))
+		})
+		if ours && !reported {
+			problems = append(problems, p)
+		}
+	}
+	return problems
+}

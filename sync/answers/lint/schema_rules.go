@@ -1,0 +1,241 @@
+package lint
+
+import (
+	"fmt"
+	"math"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"headgate/gateway/snapshot"
+)
+
+// valueRule checks one JSON value. It returns what to write instead, or "" for a valid value. It never quotes the value, which
+// may be a credential.
+type valueRule func(value any) (advice string)
+
+// fieldRule applies a rule to some fields. Each field is written as the last two steps of its path, such as "backendRefs[].port".
+type fieldRule struct {
+	rule   valueRule
+	fields string
+}
+
+// rulesFor returns the rules of a kind by field.
+func rulesFor(kind string) map[string]valueRule {
+	var list []fieldRule
+	switch kind {
+	case snapshot.KindEdgePolicy: // gateway/edgepolicy is stricter than the CRD
+	case "Ingress":
+		list = ingressRules()
+	case "TLSRoute", "TCPRoute", "UDPRoute":
+		list = append(gatewayRules(), fieldRule{maxEntries(1024), "spec.hostnames"})
+	default:
+		list = append(gatewayRules(), fieldRule{maxEntries(16), "spec.hostnames"}, fieldRule{routeRules, "spec.rules"})
+	}
+	rules := map[string]valueRule{}
+	for _, entry := range list {
+		for field := range strings.FieldsSeq(entry.fields) {
+			rules[field] = entry.rule
+		}
+	}
+	return rules
+}
+
+func ingressRules() []fieldRule {
+	return []fieldRule{
+		{ingressHost, "rules[].host"},
+		{hostName, "tls[].hosts[]"},
+		{dnsName, "spec.ingressClassName tls[].secretName"},
+		{dnsLabel, "service.name"},
+		{portName, "port.name"},
+		{ingressPath, "http.paths[]"},
+	}
+}
+
+// gatewayRules are those of Gateway API. A test compares their bounds with the CRDs of the version in go.mod.
+func gatewayRules() []fieldRule {
+	references := func(field string) string {
+		const all = `backendRef.* backendRefs[].* parentRef.* parentRefs[].* certificateRefs[].* caCertificateRefs[].*
+			clientCertificateRef.* extensionRef.* parametersRef.* kinds[].*`
+		return strings.ReplaceAll(all, "*", field)
+	}
+	return []fieldRule{
+		{between(1, math.MaxUint16), references("port") + " listeners[].port perPort[].port requestRedirect.port"},
+		{between(0, 1_000_000), "backendRefs[].weight"},
+		{between(0, 100), "requestMirror.percent"},
+		{between(400, 599), "retry.codes[]"},
+		{between(0, math.MaxInt32), "fraction.numerator"},
+		{between(1, math.MaxInt32), "fraction.denominator cors.maxAge retry.attempts"},
+
+		{maxEntries(8), "allowedRoutes.kinds infrastructure.labels"},
+		{maxEntries(9), "cors.allowMethods"},
+		{maxEntries(16), `spec.addresses rules[].backendRefs rules[].filters backendRefs[].filters matches[].headers matches[].queryParams
+			requestHeaderModifier.add requestHeaderModifier.set requestHeaderModifier.remove
+			responseHeaderModifier.add responseHeaderModifier.set responseHeaderModifier.remove
+			validation.caCertificateRefs infrastructure.annotations tls.options`},
+		{maxEntries(32), "spec.parentRefs"},
+		{maxEntries(64), `spec.listeners rules[].matches tls.certificateRefs frontend.perPort cors.allowOrigins cors.allowHeaders
+			cors.exposeHeaders grpc.allowedHeaders http.allowedHeaders http.allowedResponseHeaders`},
+
+		{length(1, 63), references("kind")},
+		{length(0, 128), "sessionPersistence.sessionName"},
+		{length(0, 253), references("group") + " addresses[].type addresses[].value"},
+		{length(1, 253), references("name") + " spec.gatewayClassName cors.allowOrigins[]"},
+		{length(1, 255), "listeners[].protocol"},
+		{length(1, 256), "add[].name set[].name headers[].name queryParams[].name cors.allowHeaders[] cors.exposeHeaders[]"},
+		{length(0, 1024), "path.value path.replaceFullPath path.replacePrefixMatch method.service method.method http.path"},
+		{length(1, 1024), "queryParams[].value"},
+		{length(1, 4096), "add[].value set[].value headers[].value"},
+
+		{hostName, "spec.hostnames[] listeners[].hostname"},
+		{dnsName, "listeners[].name rules[].name parentRefs[].sectionName requestRedirect.hostname urlRewrite.hostname"},
+		{dnsLabel, references("namespace")},
+		{duration, "timeouts.request timeouts.backendRequest retry.backoff sessionPersistence.absoluteTimeout"},
+		{oneOf("GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH"), "matches[].method"},
+		{oneOf("All", "None"), "spec.defaultScope spec.useDefaultGateways"},
+		{backendPort, "rules[].backendRefs[] requestMirror.backendRef externalAuth.backendRef"},
+		{routePath, "matches[].path"},
+	}
+}
+
+func between(low, high int) valueRule {
+	return func(value any) string {
+		if n := as[float64](value); n < float64(low) || n > float64(high) {
+			return fmt.Sprintf("write a number from %d to %d", low, high)
+		}
+		return ""
+	}
+}
+
+// maxEntries bounds a list or a mapping.
+func maxEntries(limit int) valueRule {
+	return func(value any) string {
+		if len(as[[]any](value))+len(as[map[string]any](value)) > limit {
+			return fmt.Sprintf("write at most %d entries", limit)
+		}
+		return ""
+	}
+}
+
+func length(low, high int) valueRule {
+	return func(value any) string {
+		if n := len([]rune(as[string](value))); n < low || n > high {
+			return fmt.Sprintf("write %d to %d characters", low, high)
+		}
+		return ""
+	}
+}
+
+// oneOf checks only strings: the method of a GRPCRoute is a mapping.
+func oneOf(allowed ...string) valueRule {
+	return func(value any) string {
+		if text, isText := value.(string); isText && !slices.Contains(allowed, text) {
+			return "write one of " + strings.Join(allowed, ", ")
+		}
+		return ""
+	}
+}
+
+func dnsLabel(value any) string {
+	if len(validation.IsDNS1123Label(as[string](value))) > 0 {
+		return `write at most 63 lower-case letters, digits and "-"`
+	}
+	return ""
+}
+
+func dnsName(value any) string {
+	if len(validation.IsDNS1123Subdomain(as[string](value))) > 0 {
+		return `write at most 253 lower-case letters, digits, "-" and "."`
+	}
+	return ""
+}
+
+func hostName(value any) string {
+	if dnsName(strings.TrimPrefix(as[string](value), "*.")) != "" {
+		return "write a host name in lower case, such as shop.example.com or *.example.com"
+	}
+	return ""
+}
+
+func ingressHost(value any) string {
+	if _, err := netip.ParseAddr(as[string](value)); err == nil {
+		return "write a host name instead of an IP address, or leave the host out"
+	}
+	return hostName(value)
+}
+
+func portName(value any) string {
+	if len(validation.IsValidPortName(as[string](value))) > 0 {
+		return `write a port name of at most 15 lower-case letters, digits and "-", or use the field number`
+	}
+	return ""
+}
+
+var durationSyntax = regexp.MustCompile(`^(\d{1,5}(ms|[hms])){1,4}$`)
+
+func duration(value any) string {
+	if !durationSyntax.MatchString(as[string](value)) {
+		return "write whole numbers with the units h, m, s or ms, such as 1m30s"
+	}
+	return ""
+}
+
+func backendPort(value any) string {
+	ref := as[map[string]any](value)
+	isService := as[string](ref["group"]) == "" && (ref["kind"] == nil || ref["kind"] == "Service")
+	if isService && ref["port"] == nil {
+		return "add the port of the Service"
+	}
+	return ""
+}
+
+// routeRules checks the list of rules of an HTTPRoute or GRPCRoute.
+func routeRules(value any) string {
+	const maxRules, maxMatches = 16, 128
+	matches := 0
+	for _, rule := range as[[]any](value) {
+		matches += len(as[[]any](as[map[string]any](rule)["matches"]))
+	}
+	if len(as[[]any](value)) > maxRules || matches > maxMatches {
+		return fmt.Sprintf("write at most %d rules with %d matches in total, and move the others to another route", maxRules, maxMatches)
+	}
+	return ""
+}
+
+var (
+	unnormalizedPath = regexp.MustCompile(`//|/\.\.?(/|$)|%2[fF]`)
+	// uriPath has the characters of RFC 3986 section 3.3.
+	uriPath = regexp.MustCompile(`^(%[[:xdigit:]]{2}|[\w/.~:@!$&'()*+,;=-])*$`)
+)
+
+const normalizePath = `write the path without "//", "%2F", and the segments "." and ".."`
+
+func ingressPath(value any) string {
+	path := as[map[string]any](value)
+	if path["pathType"] != "ImplementationSpecific" && unnormalizedPath.MatchString(as[string](path["path"])) {
+		return normalizePath
+	}
+	return ""
+}
+
+func routePath(value any) string {
+	path := as[map[string]any](value)
+	switch text := as[string](path["value"]); {
+	case path["type"] == "RegularExpression":
+		return ""
+	case unnormalizedPath.MatchString(text):
+		return normalizePath
+	case !uriPath.MatchString(text):
+		return "percent-encode the special characters of the path, or write type: RegularExpression"
+	}
+	return ""
+}
+
+// as returns a JSON value as a T, or the zero value if it has another type.
+func as[T any](value any) T {
+	typed, _ := value.(T)
+	return typed
+}

@@ -1,0 +1,95 @@
+package arch
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// mayReadMessages are the places that format a message, or parse one that nginx or net/http has written.
+const mayReadMessages = `test bench gateway/problem/problem.go sync/nginx/nginxproc/conf.go sync/nginx/includes/accept.go
+	sync/answers/check/proxy.go sync/component/remotemetrics`
+
+// Messages are for people, and must be free to change. Code reads Reason, Effect and Missing of a problem.
+func TestNoCodeMatchesOnAMessage(t *testing.T) {
+	for _, f := range files(t, isGo) {
+		if strings.HasSuffix(f.path, "_test.go") || inAny(f.path, mayReadMessages) || !strings.Contains(f.text, ".Message") {
+			continue
+		}
+		for _, line := range messageMatches(t, f.text) {
+			t.Errorf("%s:%d: decides by the text of a message; add a field that says what you need", f.path, line)
+		}
+	}
+}
+
+func TestMessageMatches(t *testing.T) {
+	for statement, want := range map[string]int{
+		`_ = strings.HasSuffix(p.Message, "503")`:            1,
+		`_ = absent.MatchString(strings.ToLower(p.Message))`: 1,
+		`_ = p.Message == "closed"`:                          1,
+		`text := p.Message; _ = strings.Contains(text, "x")`: 1,
+		`switch p.Message {}`:                                1,
+		`_ = p.Message == "" || p.Message == other.Message`:  0,
+		`_ = slices.Contains(shown, p.Message)`:              0,
+	} {
+		if got := messageMatches(t, "package x\nfunc f() {"+statement+"}"); len(got) != want {
+			t.Errorf("%s: %d findings, want %d", statement, len(got), want)
+		}
+	}
+}
+
+var (
+	stringSearch = regexp.MustCompile(`^strings\.(Contains|Has|Cut|Index|LastIndex|Split|EqualFold|TrimPrefix|TrimSuffix)`)
+	regexpSearch = regexp.MustCompile(`^(Match|Find(All)?)String`)
+)
+
+// messageMatches returns the lines of a Go file that search a field called Message, or compare it with a literal.
+func messageMatches(t *testing.T, source string) (lines []int) {
+	t.Helper()
+	fset := token.NewFileSet()
+	parsed, err := parser.ParseFile(fset, "", source, parser.SkipObjectResolution)
+	if err != nil {
+		t.Fatal(err)
+	}
+	copies := map[string]bool{} // variables of the current function that hold a message
+	var isMessage func(ast.Expr) bool
+	isMessage = func(e ast.Expr) bool {
+		switch e := e.(type) {
+		case *ast.SelectorExpr:
+			return e.Sel.Name == "Message" || e.Sel.Name == "Consequence"
+		case *ast.Ident:
+			return copies[e.Name]
+		case *ast.CallExpr:
+			return strings.HasPrefix(selector(e.Fun), "strings.") && slices.ContainsFunc(e.Args, isMessage)
+		}
+		return false
+	}
+	for node := range ast.Preorder(parsed) {
+		matches := false
+		switch n := node.(type) {
+		case *ast.FuncDecl:
+			clear(copies)
+		case *ast.AssignStmt:
+			if name, is := n.Lhs[0].(*ast.Ident); is && isMessage(n.Rhs[0]) {
+				copies[name.Name] = true
+			}
+		case *ast.CallExpr:
+			method, is := n.Fun.(*ast.SelectorExpr)
+			searches := is && (stringSearch.MatchString(selector(method)) || regexpSearch.MatchString(method.Sel.Name))
+			matches = searches && slices.ContainsFunc(n.Args, isMessage)
+		case *ast.BinaryExpr:
+			literal, is := n.Y.(*ast.BasicLit)
+			matches = (n.Op == token.EQL || n.Op == token.NEQ) && isMessage(n.X) && is && literal.Value != `""`
+		case *ast.SwitchStmt:
+			matches = isMessage(n.Tag)
+		}
+		if matches {
+			lines = append(lines, fset.Position(node.Pos()).Line)
+		}
+	}
+	return lines
+}
