@@ -1,24 +1,23 @@
 package annotations
 
 import (
-	"fmt"
+	"errors"
 	"strings"
 
 	"headgate/gateway/claim"
-	"headgate/gateway/model"
 )
 
 // ConfigMapValues documents a Reference to a ConfigMap.
 const ConfigMapValues = "name or namespace/name of a ConfigMap in the namespace of the Ingress, or of one in sharedConfigMaps"
 
-// ParseRef reads "name" or "namespace/name".
+// ParseRef reads "name" or "namespace/name". The error does not quote the value, which may be the content of a Secret.
 func ParseRef(value string) (claim.Ref, error) {
 	namespace, name, both := strings.Cut(strings.TrimSpace(value), "/")
 	if !both {
 		namespace, name = "", namespace
 	}
 	if !IsObjectName(name) || both && !IsObjectName(namespace) {
-		return claim.Ref{}, fmt.Errorf("%s is not the name of an object; write name or namespace/name", model.QuoteWord(value))
+		return claim.Ref{}, errors.New("the value is not the name of an object; write name or namespace/name")
 	}
 	return claim.Ref{Namespace: namespace, Name: name}, nil
 }

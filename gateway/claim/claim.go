@@ -49,6 +49,8 @@ type Claim struct {
 	Gateway *Gateway
 	// Clients are the only addresses that the paths and streams are open to; nil means all.
 	Clients *model.Clients
+	// OnlyDenyList is set if Clients comes from a deny-list, without an allow-list.
+	OnlyDenyList bool
 	// Guards identifies all other access control, and is "" without any. A last good version with other guards is not served.
 	Guards string
 	// Policies are those that the object names for all its paths.

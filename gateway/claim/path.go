@@ -44,6 +44,8 @@ type Path struct {
 	Guards string
 	// Withdrawn is set by gateway/compose on the paths of a last good version that the newest one lacks.
 	Withdrawn bool
+	// Yields is set by gateway/compose, and becomes model.Route.Yields.
+	Yields *model.Prefixes
 }
 
 // Position says where a path stands in its object. It orders the paths of one claim, and Object turns it into a field name.

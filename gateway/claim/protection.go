@@ -7,6 +7,20 @@ import (
 	"headgate/gateway/model"
 )
 
+// Strength ranks access control by whom it keeps out. A weaker check is no substitute for a stronger one.
+type Strength uint8
+
+const (
+	// Unchecked means that there is no check.
+	Unchecked Strength = iota
+	// Limits admits every client, as a rate limit does.
+	Limits
+	// Bans admits an unknown client, and refuses some clients or requests, as a deny-list does.
+	Bans
+	// Selects admits only known clients, as a login or an allow-list does.
+	Selects
+)
+
 // Protects reports whether one of the paths has a check. Naming a policy counts as one, because nobody knows what it will contain.
 func (c *Claim) Protects(p *Path) bool {
 	return len(c.Policies) > 0 || p.Filters.OfPolicies().Guards != "" || c.ProtectsItself(p)

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/compose/protection"
 	"headgate/gateway/edgepolicy"
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/respond"
@@ -56,7 +57,8 @@ func (b *Builder) attachPolicies(e *entry) (problems []problem.Problem) {
 }
 
 // attach returns nil for a version without policies.
-func (b *Builder) attach(v *version) *attaching {
+func (b *Builder) attach(written *version) *attaching {
+	v := b.withTargetingPolicies(written)
 	var defaults []claim.PolicyRef
 	if len(v.Hosts) > 0 || slices.ContainsFunc(v.Streams, func(s claim.Stream) bool { return s.On == claim.OnGateway }) {
 		defaults = edgepolicy.Defaults(b.options.Policies, v.Meta.Namespace)
@@ -85,7 +87,10 @@ func (b *Builder) attach(v *version) *attaching {
 	if len(v.Hosts)+len(v.Streams) == 0 { // a Gateway gets the problems of its own references
 		a.combine(v.Policies)
 	}
-	a.v = &version{Claim: &c, patterns: v.patterns, lookalikes: v.lookalikes, written: v, policyGuards: a.guards, confiners: a.confiners, noSolvers: a.noSolvers}
+	a.v = &version{
+		Claim: &c, patterns: v.patterns, lookalikes: v.lookalikes,
+		written: written, policyGuards: a.guards, confiners: a.confiners, noSolvers: a.noSolvers,
+	}
 	slices.SortFunc(a.problems, problem.Compare)
 	a.problems = slices.Compact(a.problems)
 	return a
@@ -142,7 +147,7 @@ func (a *attaching) combine(refs []claim.PolicyRef) *claim.Attached {
 		out.Mentions = append(out.Mentions, ref.String())
 		first := !slices.Contains(out.Policies, ref.Key)
 		if first && (p == nil || p.status.Served.Checks()) {
-			out.Guards += ref.String() + filter.Either(p == nil || p.status.Served.Selects, "", forAll) + endOfGuard
+			out.Guards += protection.Entry(ref.String(), p.strength())
 		}
 		if first && ref.Invalid == "" {
 			out.Policies = append(out.Policies, ref.Key)
@@ -158,32 +163,6 @@ func (a *attaching) combine(refs []claim.PolicyRef) *claim.Attached {
 	}
 	a.guards, a.closed = cmp.Or(a.guards, out.Guards), cmp.Or(a.closed, out.Closed)
 	return out
-}
-
-// In claim.Attached.Guards, endOfGuard follows each policy. forAll stands before it if the policy selects no clients.
-const (
-	endOfGuard = ";"
-	forAll     = " for all"
-)
-
-// admitsAll reports whether some guards, or the checks of a route, are none or only policies that select no clients.
-func admitsAll(checks string) bool {
-	for one := range strings.SplitAfterSeq(checks, endOfGuard) {
-		if one != "" && !strings.HasSuffix(one, forAll+endOfGuard) {
-			return false
-		}
-	}
-	return true
-}
-
-// hasPolicies reports whether the guards of some policies are among those of others.
-func hasPolicies(guards, wanted string) bool {
-	for one := range strings.SplitAfterSeq(wanted, endOfGuard) {
-		if !strings.Contains(endOfGuard+guards, endOfGuard+one) {
-			return false
-		}
-	}
-	return true
 }
 
 // lookUp returns a policy that can be served, or reports why there is none.
@@ -217,6 +196,9 @@ func (a *attaching) report(ref claim.PolicyRef, reason problem.Reason, message s
 	switch {
 	case ref.By.Kind == "":
 		field, message = a.v.Object.RulesField(), "the gateway's configuration names a policy: "+message
+	case ref.By.Kind == snapshot.KindEdgePolicy:
+		field = a.v.Object.RulesField()
+		message = "a policy targets this object, its Gateway or its backend, and targets are not supported: " + message
 	case ref.By != a.v.Key():
 		field, message = "spec.parentRefs", ref.By.String()+" names a policy: "+message
 	}

@@ -77,11 +77,38 @@ func (a *attaching) confineRules(host *claim.Host) {
 		for i := range paths {
 			if by, path := withheld(all, namespace, extentOf(&paths[i].Match)); path != "" {
 				a.refuseMatch(&paths[i], by, path, host.Name)
+			} else {
+				a.yieldInnerPaths(&paths[i], all)
 			}
 		}
 		a.lists[key] = paths
 	}
 	host.Paths = a.lists[key]
+}
+
+// maxYieldsBytes keeps a rule with its model.Route.Yields within one record of the proxy.
+const maxYieldsBytes = 128 << 10
+
+// yieldInnerPaths notes the paths of other namespaces that a prefix encloses. Gateway API ranks host names above paths, so without
+// this the owner of "/" on shop.example.com would take the requests for /pay from a route for *.example.com.
+func (a *attaching) yieldInnerPaths(p *claim.Path, all []delegation) {
+	if p.Exact || p.Regex {
+		return
+	}
+	var inner model.Prefixes
+	for _, d := range all {
+		inner = append(inner, d.WithheldBelow(a.v.Meta.Namespace, p.Value)...)
+	}
+	inner = sortedUnique(inner, strings.Compare)
+	switch {
+	case inner.Size() > maxYieldsBytes:
+		p.Unreadable = cmp.Or(p.Unreadable, "the prefix encloses too many paths that are delegated to other namespaces")
+		tooWide := a.v.Problem(a.v.Object.PathFields(p.Position).Match, problem.PathNotDelegated,
+			p.Unreadable+"; write a longer prefix, or an exact host name")
+		a.problems = append(a.problems, tooWide.Until(problem.RequestsFail))
+	case len(inner) > 0:
+		p.Yields = &inner
+	}
 }
 
 // isUnknown reports whether nobody can say what a policy delegates.

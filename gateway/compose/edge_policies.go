@@ -23,6 +23,8 @@ type edgePolicies struct {
 	byKey map[snapshot.Key]*resolvedPolicy
 	// users also has the keys of policies that do not exist.
 	users map[snapshot.Key]map[*entry]struct{}
+	// targets has edgepolicy.Policy.Closes by namespace and name. It is empty unless somebody has written targetRefs.
+	targets map[string]map[string][]snapshot.PolicyTarget
 	// sizes are those of the values that policies share, by namespace and name.
 	sizes map[string]map[string]int64
 	// unread says why the cluster's policies cannot be read, or is "".
@@ -45,6 +47,14 @@ type resolvedPolicy struct {
 	out     *hostOutput
 	// providers are among shared. They are fetched while no route uses the policy, too, so that its status says whether it will work.
 	providers map[string]*model.Shared
+}
+
+// strength assumes the strictest check for a policy that cannot be served, which is nil.
+func (p *resolvedPolicy) strength() claim.Strength {
+	if p == nil {
+		return claim.Selects
+	}
+	return p.status.Served.Strength
 }
 
 // sameForUsers reports whether the paths of its users would come out the same. Both may be nil.
@@ -85,6 +95,7 @@ func (b *Builder) takePolicies(s *snapshot.Snapshot) {
 			b.inputs.markPolicy(key)
 		}
 	}
+	b.takeTargetedParents(s)
 	unread := ""
 	for _, u := range s.Unread {
 		if u.Kind == snapshot.KindEdgePolicy {
@@ -115,6 +126,7 @@ func (b *Builder) resolvePolicies() {
 		store(&namespaces, key.Namespace, struct{}{})
 		last, u := b.policies.byKey[key], policyUnit(key)
 		next, problems := b.resolvePolicy(key, last)
+		b.setTargets(key, next)
 		var out *hostOutput
 		if delete(b.policies.byKey, key); next != nil {
 			out = next.out

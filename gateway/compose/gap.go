@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"iter"
 	"slices"
-	"strings"
 
+	"headgate/gateway/compose/protection"
 	"headgate/gateway/filter/clientcertificate"
 	"headgate/gateway/model"
 )
@@ -49,7 +49,7 @@ type gap struct {
 
 // comparison finds the gaps of one host.
 type comparison struct {
-	common    string // the checks of the configuration
+	baseline  protection.Baseline
 	listeners []model.Listener
 	served    []rule
 	closings  map[*model.Route][]model.Closing
@@ -120,14 +120,14 @@ func (c *comparison) reached(served []rule, s *rule, h *hidden, i int) iter.Seq[
 func (c *comparison) judge(r, s *rule, h *hidden) (found, closed bool) {
 	why := h.why
 	switch {
-	case len(r.Backends) == 0 || r.Checks == s.Checks || strings.HasSuffix(s.Checks, endOfGuard) && hasPolicies(r.Checks, s.Checks):
+	case len(r.Backends) == 0 || protection.Satisfies(r.Checks, s.Checks):
 		return false, false
 	case r.Withdrawn:
 		return true, true
-	case why == byWithdrawn || s.Checks == c.common || r.narrowerThan(s) || h.sameMatch && !r.match.Equal(s.match):
+	case why == byWithdrawn || s.Checks == c.baseline.Checks || r.narrowerThan(s) || h.sameMatch && !r.match.Equal(s.match):
 		return false, false
 	}
-	unchecked := r.Checks == "" || admitsAll(r.Checks) && !admitsAll(s.Checks)
+	unchecked := c.baseline.Weaker(r.Route, s.Route)
 	return true, why == byConflict && unchecked && len(c.uncheckedPorts(r, h.port)) > 0 && r.Source.Namespace == s.Source.Namespace
 }
 
@@ -180,7 +180,11 @@ func (c *comparison) close(r *rule, h *hidden, i int, closing []int) {
 
 // skip notes a rule that there is no time to compare.
 func (c *comparison) skip(s *rule, why hiddenBy) {
-	if c.skipped[""] = s; why == byConflict && s.Checks != c.common {
+	c.skipped[""] = s
+	if why != byConflict || s.Checks == c.baseline.Checks {
+		return
+	}
+	if known := c.skipped[s.Source.Namespace]; known == nil || !c.baseline.Weaker(s.Route, known.Route) {
 		c.skipped[s.Source.Namespace] = s
 	}
 }
@@ -192,7 +196,7 @@ func (c *comparison) closeForSkipped() {
 		if r.Withdrawn {
 			s = c.skipped[""]
 		}
-		if s != nil && len(r.Backends) > 0 && (r.Withdrawn || r.Checks == "") {
+		if s != nil && len(r.Backends) > 0 && (r.Withdrawn || c.baseline.Weaker(r.Route, s.Route)) {
 			c.whole[r.Route], c.gaps = s.Source, append(c.gaps, gap{r.Route, s.Route, true})
 		}
 	}

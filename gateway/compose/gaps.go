@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/compose/protection"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -147,7 +148,8 @@ func (b *Builder) closeHost(host *model.Host, rivals []rivalry) {
 		next = last
 	} else {
 		c := comparison{
-			common: b.commonChecks, listeners: b.options.Listeners, served: rulesOf(key, host.Routes),
+			baseline:  protection.Baseline{Checks: b.commonChecks, Policies: b.options.Policies},
+			listeners: b.options.Listeners, served: rulesOf(key, host.Routes),
 			closings: map[*model.Route][]model.Closing{}, whole: map[*model.Route]model.Source{}, skipped: map[string]*rule{},
 		}
 		for _, h := range b.hiddenBy(host, c.served, next.rivals) {
@@ -240,7 +242,7 @@ func (b *Builder) withClosings(host *model.Host, c *comparison) *model.Host {
 	for i, r := range host.Routes {
 		if by, whole := c.whole[r]; whole {
 			closed.Routes[i] = &model.Route{
-				Match: r.Match, Variant: r.Variant, Rule: r.Rule, Checks: r.Checks, Profile: b.profile, Source: r.Source,
+				Match: r.Match, Variant: r.Variant, Rule: r.Rule, Checks: r.Checks, Profile: b.profile, Source: r.Source, Yields: r.Yields,
 				Unavailable: fmt.Sprintf("%s restricts access to its requests, and it lacks that check", keyOfSource(by)),
 			}
 		} else if c.closings[r] != nil {
@@ -281,6 +283,8 @@ func (b *Builder) gapProblems(name model.HostName, gaps []gap) []problem.Problem
 		switch {
 		case g.served.Withdrawn:
 			authors, what = authors[:1], what+" by a rule of its last good version; fix its other problems; until then they get 503"
+		case g.closed && g.served.Checks != "":
+			what += " and has only weaker checks; write the access control there, or take the path or host out of it; until then they get 503"
 		case g.closed:
 			what += " and checks nothing; write the access control there, or take the path or host out of it; until then they get 503"
 		default:

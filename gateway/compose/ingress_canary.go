@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/compose/protection"
 	"headgate/gateway/filter/canary"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
@@ -35,9 +36,10 @@ func (c *candidate) canaryKey() canaryKey {
 	return key
 }
 
-// admitsAll reports whether the Ingress of a path has no check, or only limits.
-func (c *candidate) admitsAll() bool {
-	return c.version.Guards == "" && c.entry.clients == nil && admitsAll(c.version.policyGuards)
+// admitsStrangers reports whether the Ingress of a path has no check, or only limits and deny-lists.
+func (c *candidate) admitsStrangers() bool {
+	hasAllowList := c.entry.clients != nil && !c.version.OnlyDenyList
+	return c.version.Guards == "" && !hasAllowList && protection.StrengthOf(c.version.policyGuards) < claim.Selects
 }
 
 // indexOf returns the index by host that a served entry belongs in.
@@ -122,7 +124,7 @@ func (h *ingressBuild) addCanaries(main *candidate, r *model.Route) {
 			h.problems = append(h.problems, c.version.Warning(c.fields().Whole, problem.PathConflict,
 				"the weights of the canaries of this path add up to more than 100 %, so they share all requests in proportion; lower them"))
 		}
-		if c.version.Canary.Guarded && main.admitsAll() {
+		if c.version.Canary.Guarded && main.admitsStrangers() {
 			h.problems = append(h.problems, c.version.Warning(c.fields().Whole, problem.UnusedAnnotation, fmt.Sprintf(
 				"access control on a canary has no effect, and %s has none; move these annotations there", main.version.Key())))
 		}
@@ -133,13 +135,13 @@ func (h *ingressBuild) addCanaries(main *candidate, r *model.Route) {
 }
 
 func (h *ingressBuild) canaryOf(c, main *candidate, r *model.Route) (canary.Canary, bool) {
-	if c.version.Canary.Restricted && main.admitsAll() {
+	if c.version.Canary.Restricted && main.admitsStrangers() {
 		h.problems = append(h.problems, c.version.Problem(c.fields().Whole, problem.Unsupported, fmt.Sprintf(
 			"a canary cannot restrict access, and %s does not; move the snippet or annotation there",
 			main.version.Key())).Until(problem.CanaryUnused))
 		return canary.Canary{}, false
 	}
-	if !hasPolicies(main.version.policyGuards, c.version.policyGuards) {
+	if !protection.Includes(main.version.policyGuards, c.version.policyGuards) {
 		h.problems = append(h.problems, c.version.Problem(c.fields().Whole, problem.ClosedForProtection, fmt.Sprintf(
 			"a canary gets only the policies of %s, which lacks one that this one names; name it there, too",
 			main.version.Key())).Until(problem.CanaryUnused))

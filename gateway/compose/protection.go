@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/compose/protection"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -58,7 +59,11 @@ func (b *Builder) checksOf(v *version) string {
 	if checks == "" || checks == b.commonChecks {
 		return checks
 	}
-	return v.Meta.Namespace + "/" + checks // the names of Secrets are those of a namespace
+	checks = v.Meta.Namespace + "/" + checks // the names of Secrets are those of a namespace
+	if v.OnlyDenyList && v.Withheld == "" && (v.Guards == "" || v.Guards == b.restrictions.Guards) {
+		return protection.Entry(checks, claim.Bans)
+	}
+	return checks
 }
 
 func identifyChecks(guards, withheld string, clients *model.Clients) string {
@@ -169,7 +174,7 @@ func (c *cover) paths(was, now []claim.Path) (both []claim.Path) {
 	lacksCheck := func(p *claim.Path) bool {
 		old := before[c.newest.KeyOf(p)]
 		return c.newest.Protects(p) && (old == nil || p.Guards != "" && p.Guards != old.Guards || p.Filters.Unserved != "" && old.Filters.Unserved == "" ||
-			!hasPolicies(old.Filters.OfPolicies().Guards, p.Filters.OfPolicies().Guards))
+			!protection.Includes(old.Filters.OfPolicies().Guards, p.Filters.OfPolicies().Guards))
 	}
 	var closed []claim.Path
 	for i := range now {
@@ -200,7 +205,7 @@ func closedPath(p claim.Path, why string) claim.Path {
 	}
 	return claim.Path{
 		Position: p.Position, Match: p.Match, Guards: p.Guards, Filters: filters, Settings: &claim.Settings{},
-		Backend: claim.Backend{Invalid: why}, Broken: why,
+		Backend: claim.Backend{Invalid: why}, Broken: why, Yields: p.Yields,
 	}
 }
 

@@ -128,6 +128,7 @@ func (h *ruleBuild) part(object objectName, host model.HostKey, e *entry, paths 
 		routes, filterBytes := h.ruleRoutes(e, paths[:n])
 		for _, r := range routes {
 			r.Rule, r.Checks, r.Withdrawn = uint16(paths[0].Rule+1), h.checks(e, &paths[0]), paths[0].Withdrawn
+			r.Yields = paths[0].Yields
 			if r.Checks != h.commonChecks {
 				part.protected++
 			}

@@ -23,7 +23,7 @@ const (
 // ruleCost is what the variants of one match take of that room.
 func ruleCost(variants []*model.Route, filterBytes int) int64 {
 	m := variants[0].Match
-	cost := len(variants) + (len(m.Path.Value)+len(m.When.String())+filterBytes)/bytesPerCost
+	cost := len(variants) + (len(m.Path.Value)+len(m.When.String())+filterBytes+variants[0].Yields.Size())/bytesPerCost
 	if m.Path.Type == model.PathRegex && (m.When != nil || !model.Joins(m.Path.Value)) {
 		cost += slowRegexCost
 	}

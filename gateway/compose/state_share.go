@@ -94,7 +94,7 @@ func hostSize(v *version, host *claim.Host) stateSize {
 		// The path may stand there in quotes and again as the path of a cookie.
 		size.served += int64(perRoute + 4*len(p.Value) + 2*len(p.Filters.Rewrite.Text) + p.Filters.Bytes)
 		size.closed += int64(closed + 2*len(p.Value))
-		conditions := int64(4 * len(p.When.String()))
+		conditions := int64(4*len(p.When.String()) + p.Yields.Size())
 		size.served, size.closed = size.served+conditions, size.closed+conditions
 	}
 	return size

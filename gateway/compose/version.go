@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/compose/protection"
 	"headgate/gateway/edgepolicy"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
@@ -38,7 +39,7 @@ func (v *version) hasGuards() bool { return v.Guards+v.policyGuards != "" }
 func (v *version) namedGuards() string {
 	guards := v.Guards
 	for _, ref := range v.Policies {
-		guards += ref.String() + ref.Invalid + endOfGuard
+		guards += protection.Entry(ref.String()+ref.Invalid, claim.Selects)
 	}
 	return guards
 }

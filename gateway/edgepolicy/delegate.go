@@ -1,6 +1,7 @@
 package edgepolicy
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -94,13 +95,19 @@ func (d *Delegation) Withholds(namespace string, e Extent) string {
 	if e.Exact || e.Yields {
 		return ""
 	}
-	first := ""
+	return cmp.Or(d.WithheldBelow(namespace, own)...)
+}
+
+// WithheldBelow lists, sorted, the prefixes below a path that the namespace may not serve.
+func (d *Delegation) WithheldBelow(namespace, path string) (prefixes []string) {
+	below := strings.TrimSuffix(path, "/") + "/"
 	for inner, namespaces := range d.Paths {
-		if strings.HasPrefix(inner, own+"/") && !matchesAny(namespaces, namespace) && (first == "" || inner < first) {
-			first = inner
+		if strings.HasPrefix(inner, below) && !matchesAny(namespaces, namespace) {
+			prefixes = append(prefixes, inner)
 		}
 	}
-	return first
+	slices.Sort(prefixes)
+	return prefixes
 }
 
 // PathsOf lists the prefixes that a namespace may serve.

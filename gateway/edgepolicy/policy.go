@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/filter"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -33,8 +34,11 @@ type Policy struct {
 	// guards identifies the checks as they are written, valid or not. unknown is set if a mistake may hide another one.
 	guards  string
 	unknown bool
-	// Selects is set if a check admits some clients and not others.
-	Selects bool
+	// Strength is that of the strongest check.
+	Strength claim.Strength
+	// Closes lists the objects that the policy targets in the way of other products, with a field such as targetRefs. That is not
+	// supported, but the author believes them to be protected, so they fail closed.
+	Closes []snapshot.PolicyTarget
 }
 
 // Block is one feature of a policy.
@@ -72,7 +76,8 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 		}
 	}
 	empty := len(spec) == 0
-	refuseTargets(frame, spec)
+	targets := filter.NewBlock(&object.Meta, "spec")
+	refuseTargets(targets, spec)
 	frame.RefuseUnknown(spec, names)
 	switch {
 	case empty:
@@ -83,6 +88,11 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	}
 	p.take(frame.Outcome)
 	p.checkObject()
+	mayRestrict := p.Checks() || len(p.Delegate) > 0 || p.unknown
+	p.take(targets.Outcome)
+	if mayRestrict && p.unknown {
+		p.Closes = object.AllTargets()
+	}
 	text, _ := json.Marshal(guards) // it was read from JSON
 	p.guards = filter.Hash(text)
 	return p
@@ -107,11 +117,24 @@ func refuseTargets(b *filter.Block, spec map[string]any) {
 func (p *Policy) readBlock(kind *filter.Kind, written any) {
 	b, check := filter.NewBlock(&p.Meta, "spec."+kind.Policy.Name), kind.Access != filter.Open
 	if check {
-		b.Origin.Except, p.Selects = p.Except, p.Selects || !kind.AdmitsAll
+		b.Origin.Except = p.Except
 	}
 	kind.Policy.Read(b, written)
+	p.Strength = max(p.Strength, strengthOf(kind, b))
 	p.Blocks = append(p.Blocks, Block{kind.Policy.Name, check, b.Filters})
 	p.take(b.Outcome)
+}
+
+func strengthOf(kind *filter.Kind, b *filter.Block) claim.Strength {
+	switch {
+	case kind.Access == filter.Open:
+		return claim.Unchecked
+	case kind.AdmitsAll:
+		return claim.Limits
+	case b.AdmitsStrangers:
+		return claim.Bans
+	}
+	return claim.Selects
 }
 
 func (p *Policy) take(o *filter.Outcome) {

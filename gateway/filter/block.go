@@ -92,6 +92,8 @@ type Outcome struct {
 	Problems []problem.Problem
 	// Invalid is set by the first error. Unknown is set by one that may hide a misplaced or misspelled check.
 	Invalid, Unknown bool
+	// AdmitsStrangers is set by a check that an unknown client can pass as it is written, such as a deny-list.
+	AdmitsStrangers bool
 }
 
 // NewBlock begins a block of a policy.

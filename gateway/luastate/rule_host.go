@@ -16,6 +16,7 @@ const (
 	fieldRuleHeaders = "headers"
 	fieldRuleQuery   = "query"
 	fieldRuleVague   = "vague"
+	fieldRuleYields  = "yields"
 	fieldRuleTo      = "to"
 
 	fieldInvalid = "invalid"
@@ -25,7 +26,7 @@ const (
 // rulesBody writes routes of a host of a Gateway's listener, in their order of precedence:
 //
 //	{"routes": [route], "rules": [{"type", "path", "regex": as in hostBody, "method", "headers": [value], "query": [value],
-//	 "vague": true, "to": [n], "weights": [w]}]}
+//	 "vague": true, "yields": [prefix], "to": [n], "weights": [w]}]}
 //
 // A value is [name, model.ValueType, text], and for a regex also what is run. Lua that does not know "rules" finds no path here.
 // The name of the host is left out, so that all hosts of a route share one body.
@@ -64,6 +65,9 @@ func encodeRule(j *jsonWriter, variants []*model.Route, routes *routeList) {
 		encodeConditions(j, m.When)
 		if m.Vague {
 			j.yes(fieldRuleVague)
+		}
+		if yields := variants[0].Yields; yields != nil {
+			j.field(fieldRuleYields).array(len(*yields), func(i int) { j.text((*yields)[i]) })
 		}
 		j.field(fieldRuleTo).array(len(variants), func(i int) { j.number(int64(routes.add(variants[i]))) })
 		if len(variants) > 1 {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"strconv"
+	"strings"
 
 	"headgate/gateway/filter"
 	"headgate/gateway/model"
@@ -15,6 +16,7 @@ type readRule struct {
 	match   model.Match
 	variant model.Variant
 	route   fields
+	yields  []string
 }
 
 // readRules gives the rules of a host and of its pages in their order, and none for a host of Ingresses.
@@ -28,7 +30,7 @@ func readRules(host fields, load func(pointer string) fields) []readRule {
 	}
 	routes := read[[]fields](host, fieldRoutes)
 	for _, rule := range read[[]fields](host, fieldRuleList) {
-		one := readRule{match: readMatch(rule)}
+		one := readRule{match: readMatch(rule), yields: read[[]string](rule, fieldRuleYields)}
 		weights := read[[]uint32](rule, fieldWeights)
 		for i, n := range read[[]int](rule, fieldRuleTo) {
 			if len(weights) > 0 {
@@ -81,6 +83,7 @@ func describeRuleHost(host fields, o References) []Part {
 			weight = strconv.FormatUint(uint64(r.variant.Weight), 10)
 		}
 		settings := filter.Settings(describeRoute(r.route, o)).Add("weight", weight, "").Add("stands in for a broken match", filter.OnOff(r.match.Vague), "off")
+		settings = settings.Add("delegated to other namespaces", strings.Join(r.yields, ", "), "")
 		for i := range settings {
 			if s := &settings[i]; s.Name == "proxy-body-size" {
 				s.Name, s.Default = "httpRouteMaxBodySize", true // no route can set it

@@ -114,3 +114,17 @@ func (r *Route) RuleField() string {
 	}
 	return "spec.rules[" + strconv.Itoa(int(r.Rule)-1) + "]"
 }
+
+// Prefixes is a sorted list of path prefixes. Routes hold it by pointer, because nearly all of them have none.
+type Prefixes []string
+
+// Size is an upper bound of the bytes that the list takes as JSON. The list may be nil.
+func (p *Prefixes) Size() (size int) {
+	if p == nil {
+		return 0
+	}
+	for _, prefix := range *p {
+		size += 2*len(prefix) + len(`"",`)
+	}
+	return size
+}

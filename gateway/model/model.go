@@ -224,6 +224,9 @@ type Route struct {
 	// Policies are the EdgePolicies that apply, or would if the route were not closed: "namespace/name", the nearest last. They are for
 	// people, and are not pushed.
 	Policies []string `json:",omitempty"`
+	// Yields lists the prefixes within the match that a policy delegates to other namespaces. Their rules for those prefixes go
+	// first, even if they are on a less specific host name of the listener.
+	Yields *Prefixes `json:",omitempty"`
 	// Closings name the requests that the route must not serve.
 	Closings []Closing `json:",omitempty"`
 	// Checks identifies the access control that the newest version of the object asks for, and is "" without any. Withdrawn is set if

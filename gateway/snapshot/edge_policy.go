@@ -25,6 +25,16 @@ type EdgePolicy struct {
 	Spec json.RawMessage
 	// Misplaced are the unknown fields beside spec.
 	Misplaced []string `json:",omitempty"`
+	// Targets are read from fields such as targetRefs, which only the policies of other products have.
+	Targets []PolicyTarget `json:",omitempty"`
+}
+
+// AllTargets returns Targets together with those of the draft.
+func (p *EdgePolicy) AllTargets() []PolicyTarget {
+	if draft, has := p.Draft.(*EdgePolicy); has {
+		return slices.Concat(p.Targets, draft.Targets)
+	}
+	return p.Targets
 }
 
 // fromEdgePolicy takes any mapping: the CRD keeps unknown fields, so that a misplaced check is noticed.
@@ -39,5 +49,8 @@ func fromEdgePolicy(in *rawPolicy) (*EdgePolicy, error) {
 			out.Misplaced = append(out.Misplaced, field)
 		}
 	}
+	fields, _ := (*in)["spec"].(map[string]any)
+	kind := PolicyKind{onServices: true, onIngresses: true}
+	out.Targets = append(kind.targets(fields), kind.targets(*in)...)
 	return out, nil
 }

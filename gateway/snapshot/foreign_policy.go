@@ -125,17 +125,8 @@ func (k PolicyKind) read(product string, in rawPolicy) *ForeignPolicy {
 			spec[field] = in[field]
 		}
 	}
-	for _, field := range slices.Sorted(maps.Keys(spec)) {
-		if !namesTargets(field, spec[field]) {
-			continue
-		}
-		for _, entry := range asList(spec[field]) {
-			if t, ok := k.target(field, entry); ok {
-				out.Targets = append(out.Targets, t)
-			}
-		}
-		delete(spec, field)
-	}
+	out.Targets = k.targets(spec)
+	maps.DeleteFunc(spec, namesTargets)
 	for _, field := range []string{"selector", "workloadSelector"} {
 		if name := selectedGateway(spec[field]); name != "" {
 			out.Targets = append(out.Targets, PolicyTarget{Kind: "Gateway", Name: name})
@@ -144,6 +135,21 @@ func (k PolicyKind) read(product string, in rawPolicy) *ForeignPolicy {
 	}
 	out.Restricts = k.restricts(spec)
 	return out
+}
+
+// targets reads the references and selectors in the fields of a spec.
+func (k PolicyKind) targets(spec map[string]any) (found []PolicyTarget) {
+	for _, field := range slices.Sorted(maps.Keys(spec)) {
+		if !namesTargets(field, spec[field]) {
+			continue
+		}
+		for _, entry := range asList(spec[field]) {
+			if t, ok := k.target(field, entry); ok {
+				found = append(found, t)
+			}
+		}
+	}
+	return found
 }
 
 // selectedGateway returns the name of the Gateway whose pods a selector of workloads names, or "".
@@ -194,6 +200,8 @@ func (k PolicyKind) target(field string, entry any) (PolicyTarget, bool) {
 	ref := decodeLeniently[struct{ Group, Kind, Namespace, Name, SectionName string }](entry)
 	t := PolicyTarget{Kind: targetKind(ref.Kind), Namespace: ref.Namespace, Name: ref.Name, Section: ref.SectionName}
 	switch ofGatewayAPI := strings.HasPrefix(ref.Group, "gateway.net"); {
+	case strings.EqualFold(ref.Kind, "Ingress") && k.onIngresses:
+		t.Kind = "Ingress"
 	case ref.Kind == "Service" && k.onServices:
 		t.Kind, t.Section = ref.Kind, ""
 	case t.Kind == "" && ref.Kind != "" && !ofGatewayAPI, ref.Group == "networking.istio.io": // Istio has a Gateway of its own

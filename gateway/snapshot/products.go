@@ -31,6 +31,8 @@ type PolicyKind struct {
 	restricts func(spec map[string]any) bool
 	// onServices is set if the product's gateway enforces policies that target a Service. For others, that is left to a mesh.
 	onServices bool
+	// onIngresses is set if a target may be an Ingress.
+	onIngresses bool
 }
 
 // IngressNginx is the name of the product whose annotations headgate serves on Ingresses.
@@ -142,7 +144,10 @@ func gatewayControllers() []Product {
 		Name: "GKE", Prefixes: strings.Fields("cloud.google.com/ beta.cloud.google.com/ networking.gke.io/"),
 		Warnings: []string{"load-balancer-type"}, OfServices: []string{"backend-config"},
 		Policies: []PolicyKind{
-			{"networking.gke.io/v1", "GCPBackendPolicy", "gcpbackendpolicies", mentions(`"iap" securitypolicy`), true},
+			{
+				APIVersion: "networking.gke.io/v1", Kind: "GCPBackendPolicy", Resource: "gcpbackendpolicies",
+				restricts: mentions(`"iap" securitypolicy`), onServices: true,
+			},
 			kind("networking.gke.io/v1", "GCPAuthzPolicy", "gcpauthzpolicies", all),
 			kind("networking.gke.io/v1", "GCPTrafficExtension", "gcptrafficextensions", all),
 		},

@@ -1,6 +1,7 @@
 package envoygateway
 
 import (
+	"encoding/json"
 	"maps"
 	"slices"
 	"strings"
@@ -84,6 +85,23 @@ func acceptIDToken(p, login frame.Field) {
 	}
 }
 
+// keySetValue lets the reports show a JSON Web Key Set only if it certainly holds nothing but public keys.
+func keySetValue(text string) frame.Value {
+	var set map[string][]map[string]any
+	if err := json.Unmarshal([]byte(text), &set); err != nil {
+		return frame.Value{Hidden: text}
+	}
+	public := strings.Fields("kty kid use key_ops alg n e crv x y x5c x5t x5t#S256 x5u")
+	for _, key := range slices.Concat(slices.Collect(maps.Values(set))...) {
+		for member := range key {
+			if !slices.Contains(public, member) {
+				return frame.Value{Hidden: text}
+			}
+		}
+	}
+	return frame.Value{Text: text}
+}
+
 // jwt returns a method for each place of the token. Envoy demands neither an expiry nor a subject.
 func (c conversion) jwt(p frame.Field) (methods []frame.Map) {
 	audiences := p.Key("audiences").Texts()
@@ -94,7 +112,7 @@ func (c conversion) jwt(p frame.Field) (methods []frame.Map) {
 	method := withoutEmpty(frame.Map{"issuer": p.Key("issuer").Text(), "audiences": audiences, "optionalClaims": optional, "jwksURL": p.Get("remoteJWKS.uri").Text()})
 	leaveOut(p, "remoteJWKS.cacheDuration remoteJWKS.failedRefetchDuration")
 	if keys := c.text(p.Key("localJWKS"), "jwks"); keys != "" {
-		method["secret"] = c.secret(p, "-keys", map[string][]frame.Value{"jwks.json": {{Text: keys}}})
+		method["secret"] = c.secret(p, "-keys", map[string][]frame.Value{"jwks.json": {keySetValue(keys)}})
 	}
 	if method["issuer"] == nil || method["jwksURL"] == nil && method["secret"] == nil {
 		p.Close("headgate needs issuer, and either remoteJWKS.uri or the keys of localJWKS")

@@ -37,3 +37,30 @@ func TestATeamCannotLeaveItsDelegatedPaths(t *testing.T) {
 	owner.remove("policy-paths")
 	owner.await(get(site+"/blog"), "500")
 }
+
+func TestADelegatedPathWinsOverAMoreSpecificHostName(t *testing.T) {
+	t.Parallel()
+	owner, storefront, pay := newSite(t), newSite(t), newSite(t)
+	storefront.backend("web", echo.Handler{Name: "storefront"})
+	pay.backend("web", echo.Handler{Name: "pay"})
+	_, port, _ := net.SplitHostPort(owner.HTTP)
+	host := "shop.eu." + owner.routeHost
+	owner.policy("paths", fmt.Sprintf("delegate: [{host: %s, paths: {/: [%s], /pay: [%s], /bills: [%[3]s]}}]",
+		host, storefront.namespace, pay.namespace))
+	owner.apply("gateway", fmt.Sprintf(`{kind: Gateway, metadata: {name: edge, annotations: {headgate.io/policies: paths}},
+ spec: {gatewayClassName: headgate, listeners: [{name: http, protocol: HTTP, port: %s, hostname: "*.%s",
+ allowedRoutes: {namespaces: {from: All}}}]}}`, port, owner.routeHost))
+	route := func(hosts, matches string) string {
+		return fmt.Sprintf(`{kind: HTTPRoute, metadata: {name: site}, spec: {parentRefs: [{name: edge, namespace: %s}], hostnames: [%s],
+ rules: [{matches: [%s], backendRefs: [{name: web, port: 80}]}]}}`, owner.namespace, hosts, matches)
+	}
+	owner.apply("route", route(`"*.eu.`+owner.routeHost+`"`, "{path: {value: /}}"))
+	owner.await(get("http://"+host+"/"), "web")
+	storefront.apply("route", route(host, "{path: {value: /}}"))
+	owner.await(get("http://"+host+"/"), "storefront")
+	pay.apply("route", route("", "{path: {value: /pay}}, {path: {type: RegularExpression, value: '/bills/[0-9]+'}}"))
+	owner.await(get("http://"+host+"/pay"), "pay")
+	for path, want := range map[string]string{"/pay/card": "pay", "/bills/7": "pay", "/bills/x": "storefront", "/payment": "storefront"} {
+		owner.expect(get("http://"+host+path), want)
+	}
+}

@@ -65,6 +65,9 @@ func readRule(b *filter.Block, spec Spec) Rule {
 	case spec.Methods != nil && len(spec.Methods) == 0:
 		b.Refuse(".methods", "the list is empty; write methods such as [GET], or remove the field")
 	}
+	if spec.Claims == nil && spec.Clients == nil {
+		b.AdmitsStrangers = true
+	}
 	b.AtMost(".methods", len(spec.Methods), maxMethods)
 	rule := Rule{Claims: claims.Read(b, ".claims", spec.Claims), Clients: clients.ReadList(b, ".clients", spec.Clients)}
 	for i, method := range spec.Methods {

@@ -44,6 +44,7 @@ func read(b *filter.Block, spec *Spec) {
 	if spec.Allow == nil && spec.Deny == nil {
 		b.Refuse("", "the block is empty; write allow or deny")
 	}
+	b.AdmitsStrangers = spec.Allow == nil
 	b.Add(Filter{List: []Entry{{Origin: b.Origin, Allow: ReadList(b, ".allow", spec.Allow), Deny: ReadList(b, ".deny", spec.Deny)}}})
 }
 

@@ -99,6 +99,9 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 	}
 	in.checkPeerSecret()
 	in.Clients = reader.Clients(&in.values)
+	if ranges := in.values.SourceRanges; in.Clients != nil && ranges != nil {
+		in.OnlyDenyList = ranges.Allow == nil && ranges.Whitelist == nil
+	}
 	in.Guards = reader.Guards(in.src.Annotations)
 }
 

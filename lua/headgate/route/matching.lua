@@ -161,7 +161,8 @@ local function own_rule(host, path)
     return place and { type = "exact", path = path, route = host[place] }
 end
 
-local function find_rule(self, host, path)
+--- The place of the rule that wins within one host name, or nil.
+local function best_place(self, host, path)
     local place = host.exact and first(self, host, look_up(host.exact, path))
     if not place then
         place = host.prefix and by_prefix(self, host, path) or first(self, host, host.root)
@@ -169,14 +170,59 @@ local function find_rule(self, host, path)
             place = by_regex(self, host, path, place)
         end
     end
+    return place
+end
+
+local UNREADABLE = "the rules of a less specific host name cannot be read"
+
+--- The shortest of the sorted prefixes that a path lies below, or nil.
+local function prefix_of(prefixes, path)
+    for i = 1, #prefixes do
+        local n = #prefixes[i]
+        if (n == #path or path:byte(n + 1) == SLASH) and path:sub(1, n) == prefixes[i] then
+            return prefixes[i]
+        end
+    end
+    return nil
+end
+
+--- A prefix such as "/" may enclose paths that a policy delegates to other namespaces, such as
+-- "/pay" (model.Route.Yields). Their rules go first, even on a less specific host name.
+-- @treturn table|nil the rule that takes the request from the given one
+local function delegated_rule(self, host, path, rule)
+    local other, broken = wider(self, host)
+    local prefix = (other or broken) and prefix_of(rule.yields, path)
+    while prefix and other do
+        local place = best_place(self, other, path)
+        local found = place and other[place]
+        if found and found.namespace ~= rule.namespace
+            and (found.type ~= "prefix" or #found.path >= #prefix) then
+            return found.yields and delegated_rule(self, other, path, found)
+                or other.vague and stand_in(self, other, path, found, place) or found
+        end
+        other, broken = wider(self, other)
+    end
+    if prefix and broken then
+        self.failure = UNREADABLE
+    end
+    return nil
+end
+
+local function find_rule(self, host, path)
+    local place = best_place(self, host, path)
     local rule = place and host[place]
     if not rule then
         local other, broken = wider(self, host)
         if broken then
-            self.failure = "the rules of a less specific host name cannot be read"
+            self.failure = UNREADABLE
         end
         rule = other and (other.paths.exact and own_rule(other, path)
             or find_rule(self, other, path))
+    elseif rule.yields then
+        local delegated = delegated_rule(self, host, path, rule)
+        if delegated then
+            return delegated
+        end
     end
     return host.vague and stand_in(self, host, path, rule, place) or rule
 end

@@ -66,6 +66,9 @@ local function build_rule(rule, variants, namespace)
         type = rule.type, path = rule.path, namespace = namespace, route = variants[1],
     }
     built.holds, built.vague = conditions.compile(rule), rule.vague
+    if rule.yields then
+        built.yields = rule.yields
+    end
     if rule.type == "regex" then
         built.regex = rule.regex
     end
@@ -231,7 +234,8 @@ function _M.builder(o)
             build_indexes(host, host.pages or { build_page(o, host, decoded) })
         end
         -- Most hosts send everything to one place: their requests read two tables less.
-        host.only = host.root == 1 and not host[1].holds and host[1].route or nil
+        host.only = host.root == 1 and not host[1].holds and not host[1].yields and host[1].route
+            or nil
         return host
     end)
 end

@@ -32,7 +32,8 @@ local function respell(host, path, all)
     local function add(index, n)
         for _, key in ipairs(keys_of(index or NONE, sub(text, 1, n))) do
             all[#all + 1] = key .. sub(path, n + 1)
-            settled = settled or not host[index[key]].holds
+            local rule = host[index[key]]
+            settled = settled or not (rule.holds or rule.yields)
         end
     end
     for _, place in ipairs(host.vague or NONE) do

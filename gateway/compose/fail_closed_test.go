@@ -1,0 +1,101 @@
+package compose_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"headgate/gateway/compose/composetest"
+	"headgate/gateway/edgepolicy"
+	"headgate/gateway/snapshot"
+)
+
+func TestAWeakerCheckDoesNotWinAProtectedPath(t *testing.T) {
+	const denyList = "denylist-source-range: 198.51.100.7"
+	for name, c := range map[string]struct {
+		ofConfiguration, ofWinner, ofLoser string
+		annotations                        []string // of the winner
+		want                               string
+	}{
+		"a deny-list of the configuration":   {"ban", "", "keys", nil, "/ closed"},
+		"an allow-list of the configuration": {"office", "", "keys", nil, "/ closed"},
+		"a deny-list of the winner":          {"", "ban", "keys", nil, "/ closed"},
+		"a deny-list in an annotation":       {"", "", "keys", []string{denyList}, "/ closed"},
+		"a list of methods":                  {"", "reads", "keys", nil, "/ closed"},
+		"a limit against a deny-list":        {"", "rate", "ban", nil, "/ closed"},
+		"an allow-list of the winner":        {"", "office", "keys", nil, "/ clients:a/office"},
+		"a loser without checks of its own":  {"ban", "", "", nil, "/ clients:a/ban"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newPolicyWorld(t)
+			if c.ofConfiguration != "" {
+				w.Options.Policies = []edgepolicy.Default{{Use: snapshot.Key{Namespace: "a", Name: c.ofConfiguration}}}
+			}
+			w.Apply("Secret a/keys", someKeys)
+			w.Spec("EdgePolicy a/keys", withKeys)
+			w.Spec("EdgePolicy a/office", officeOnly)
+			w.Spec("EdgePolicy a/ban", "clients: {deny: [198.51.100.7]}")
+			w.Spec("EdgePolicy a/reads", "allow: [{methods: [GET]}]")
+			w.Spec("EdgePolicy a/rate", "limits: [{requests: 10, per: second}]")
+			w.ingress("a/winner", "/", c.ofWinner, c.annotations...)
+			w.ingress("a/loser", "/", c.ofLoser)
+			w.serves(c.want)
+		})
+	}
+}
+
+func TestThePolicyWithTargetsClosesThem(t *testing.T) {
+	w := newPolicyWorld(t)
+	w.gateway("")
+	w.ingress("a/i", "/i", "")
+	w.Spec("HTTPRoute a/r", "parentRefs: [{name: edge}]", "rules: [{matches: [{path: {value: /r}}], "+toApp+"}]")
+	for _, c := range []struct{ targets, ingress, route string }{
+		{"targetRefs: [{group: networking.k8s.io, kind: Ingress, name: i}]", "/i closed", "/r"},
+		{"targetRef: {kind: HTTPRoute, name: r}", "/i", "/r closed"},
+		{"targetrefs: [{name: i}]", "/i closed", "/r"},
+		{"targetRefs: [{kind: Gateway, name: edge}]", "/i", "/r closed"},
+		{"targetRefs: [{kind: Gateway, name: edge, sectionName: tcp}]", "/i", "/r"},
+		{"targetSelectors: [{kind: HTTPRoute}]", "/i", "/r closed"},
+		{"targetSelectors: [{kind: HTTPRoute, matchLabels: {team: other}}]", "/i", "/r"},
+		{"targetRefs: [{kind: Service, name: app}]", "/i closed", "/r closed"},
+	} {
+		t.Log(c.targets)
+		w.Spec("EdgePolicy a/p", officeOnly, c.targets)
+		w.serves(c.ingress, c.route)
+	}
+	w.reports("a policy targets this object")
+
+	// Neither a policy without a check nor one of another namespace closes anything.
+	w.Spec("EdgePolicy a/p", "compress: true", "targetRefs: [{kind: Ingress, name: i}]")
+	w.Spec("EdgePolicy b/p", officeOnly, "targetRefs: [{kind: Ingress, namespace: a, name: i}]")
+	w.serves("/i", "/r")
+}
+
+func TestACredentialInThePlaceOfASecretNameIsNotPrinted(t *testing.T) {
+	for _, value := range []string{"whsec_ExampleOnly", "f00dfacef00dfacef00dfacef00dface"} {
+		w := newPolicyWorld(t)
+		for i, method := range []string{"hmac: {style: stripe, ", "apiKey: {", "basic: {", "oidc: {issuer: 'https://id.example', "} {
+			w.Spec(fmt.Sprint("EdgePolicy a/p", i), "authenticate: [{"+method+"secret: "+value+"}}]")
+		}
+		w.ingress("a/policy", "/a", "p0")
+		w.ingress("a/users", "/b", "", "auth-type: basic", "auth-secret: "+value)
+		w.ingress("a/ca", "/c", "", "auth-tls-secret: "+value)
+		r := w.serves("/a closed", "/b closed", "/c closed")
+		shown := string(composetest.Problems(r))
+		for _, route := range r.Model.Hosts[0].Routes {
+			shown += route.Unavailable + "\n"
+		}
+		if strings.Contains(shown, value) {
+			t.Errorf("the value is printed:\n%s", shown)
+		}
+	}
+}
+
+func TestPagesAreBoundedWhateverTheirSource(t *testing.T) {
+	w := newPolicyWorld(t)
+	w.Apply("ConfigMap a/pages", "data: {404.html: "+strings.Repeat("x", 66_000)+"}")
+	w.Spec("EdgePolicy a/p", "pages: {configMap: pages}")
+	w.ingress("a/i", "/", "p")
+	w.serves("/")
+	w.reports("it is too large; write at most 64 KiB")
+}

@@ -1,0 +1,93 @@
+package protection
+
+import (
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/edgepolicy"
+	"headgate/gateway/model"
+)
+
+// The access control of a route is identified by a string, model.Route.Checks. It has one entry for each policy with a check,
+// followed by one for the object's own annotations or filters:
+//
+//	infra/blocklist for most;shop/login;shop/1f3a…
+//
+// Equal strings mean equal checks. The strings never leave the daemon.
+const (
+	separator  = ";"
+	limitsMark = " for all" + separator
+	bansMark   = " for most" + separator
+)
+
+// Entry returns the part of model.Route.Checks that stands for one named set of checks.
+func Entry(name string, strength claim.Strength) string {
+	switch strength {
+	case claim.Limits:
+		return name + limitsMark
+	case claim.Bans:
+		return name + bansMark
+	default:
+		return name + separator
+	}
+}
+
+// StrengthOf returns the strength of the strongest entry.
+func StrengthOf(checks string) claim.Strength {
+	strongest := claim.Unchecked
+	for entry := range strings.SplitAfterSeq(checks, separator) {
+		switch {
+		case entry == "":
+		case strings.HasSuffix(entry, limitsMark):
+			strongest = max(strongest, claim.Limits)
+		case strings.HasSuffix(entry, bansMark):
+			strongest = max(strongest, claim.Bans)
+		default:
+			return claim.Selects
+		}
+	}
+	return strongest
+}
+
+// Includes reports whether checks has every entry of wanted.
+func Includes(checks, wanted string) bool {
+	for entry := range strings.SplitAfterSeq(wanted, separator) {
+		if !strings.Contains(separator+checks, separator+entry) {
+			return false
+		}
+	}
+	return true
+}
+
+// Satisfies reports whether a request that has passed checks has certainly passed wanted, too.
+func Satisfies(checks, wanted string) bool {
+	return checks == wanted || strings.HasSuffix(wanted, separator) && Includes(checks, wanted)
+}
+
+// Baseline is the access control that the gateway's configuration gives to every route.
+type Baseline struct {
+	// Checks identifies the default source ranges, the global authentication and the global snippets.
+	Checks   string
+	Policies []edgepolicy.Default
+}
+
+// Weaker reports whether one route keeps fewer kinds of clients out than another of its namespace. The baseline applies to both
+// anyway, so it cannot make up for a login or a list that only the other route has.
+func (b Baseline) Weaker(route, other *model.Route) bool {
+	if StrengthOf(route.Checks) < StrengthOf(other.Checks) {
+		return true
+	}
+	wanted := StrengthOf(b.ownChecks(other))
+	return wanted > claim.Limits && StrengthOf(b.ownChecks(route)) < wanted
+}
+
+// ownChecks returns the checks of a route without the baseline.
+func (b Baseline) ownChecks(route *model.Route) string {
+	checks := strings.TrimSuffix(route.Checks, b.Checks)
+	for _, ref := range edgepolicy.Defaults(b.Policies, route.Source.Namespace) { // their entries come first, in this order
+		for _, mark := range []string{separator, limitsMark, bansMark} {
+			checks = strings.TrimPrefix(checks, ref.String()+mark)
+		}
+	}
+	return checks
+}

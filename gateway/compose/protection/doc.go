@@ -1,0 +1,2 @@
+// Package protection compares the access control of routes.
+package protection

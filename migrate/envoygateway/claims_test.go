@@ -1,0 +1,17 @@
+package envoygateway
+
+import "testing"
+
+func TestOnlyPublicKeysAreShownInReports(t *testing.T) {
+	for keys, shown := range map[string]bool{
+		`{"keys": [{"kty": "RSA", "n": "AQAB", "e": "AQAB"}]}`:       true,
+		`{"keys": [{"kty": "oct", "k": "c2hhcmVk"}]}`:                false,
+		`{"keys": [{"kty": "EC", "x": "AA", "y": "AA", "d": "AA"}]}`: false,
+		`{"kty": "oct", "k": "c2hhcmVk"}`:                            false,
+		`not JSON`:                                                   false,
+	} {
+		if got := keySetValue(keys); (got.Text != "") != shown || got.Text+got.Hidden != keys {
+			t.Errorf("%s: got %+v", keys, got)
+		}
+	}
+}
