@@ -3,6 +3,7 @@
 local ffi = require "ffi"
 
 local cast, floor, WORDS = ffi.cast, math.floor, ffi.typeof("const int *")
+local BYTES = ffi.typeof("unsigned char *") -- a span cannot hold a pointer to const
 
 local _M = {}
 
@@ -67,7 +68,7 @@ function _M.new(o)
         local _, n = list()
         local first, count = search(name, n, 0, nil, 0)
         local value = first and headers[first].value
-        return value and (make or ffi.string)(value.data, value.len), count
+        return value and (make or ffi.string)(cast(BYTES, value.data), value.len), count
     end
 
     return { list = list, may_have = may_have, find = find }

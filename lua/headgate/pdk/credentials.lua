@@ -80,10 +80,11 @@ end
 
 --- May the running check pass a withheld header on to a server or a plugin? It may if the header
 -- is its own, or belongs to an owner further inside: a route cannot hide anything from its Gateway.
+-- A header of the block forward is never passed on, because the client's value is forged.
 -- @tparam string|nil id of the running check, as for declare_credential()
 function _M.may_disclose(r, name, id)
     local checks = (r.route.credential_headers or NONE)[name]
-    if not checks or not r.step then
+    if not checks or not r.step or _M.identity_setter(r.route, name) == "policy" then
         return false
     end
     for _, check in ipairs(checks) do
