@@ -22,7 +22,10 @@ return function(interface, exports, open_table)
     local START_SHARE = 7 / 8
     local SPARED_SHARE = 1 / 32 -- the newest incomplete requests, which are probably just arriving
     local MAX_CLOSED_AT_ONCE = 32
-    local CANDIDATES_LIFETIME_MS = 1000
+    local CANDIDATES_LIFETIME_MS = 10000
+    -- close() cannot see that an HTTP/2 upload has ended and reached its backend in the meantime.
+    local RECEIVING_LIFETIME_MS = 1000
+    local SAMPLE_SIZE = 128
     local USUAL_HEADER_TIMEOUT_MS = 60000
     local SHUT_RDWR = 2
 
@@ -46,6 +49,26 @@ return function(interface, exports, open_table)
         return tonumber(deadline) - listed_at
     end
 
+    --- Return about `count` of the smallest numbers, in order. Sorting all of them would stall
+    -- the worker for several milliseconds, so a sample decides which ones are small enough.
+    local function smallest(numbers, count)
+        local step = math.max(1, math.floor(#numbers / SAMPLE_SIZE))
+        local sample = {}
+        for i = 1, #numbers, step do
+            table.insert(sample, numbers[i])
+        end
+        table.sort(sample)
+        local largest = sample[math.ceil(count / step)] or -math.huge
+        local result = {}
+        for _, number in ipairs(numbers) do
+            if number <= largest then
+                table.insert(result, number)
+            end
+        end
+        table.sort(result)
+        return result
+    end
+
     --- Append the oldest of some slots to the candidates, and leave out the newest `spared`.
     local function add_candidates(slots, spared)
         local limit = connections.limit
@@ -53,9 +76,10 @@ return function(interface, exports, open_table)
         for i, slot in ipairs(slots) do
             keys[i] = time_left(slot) * limit + slot -- plain numbers sort much faster than tables
         end
-        table.sort(keys)
-        for i = 1, math.min(#keys - spared, limit - start_at) do
-            local slot = keys[i] % limit
+        local count = math.min(#keys - spared, limit - start_at)
+        local oldest = smallest(keys, count)
+        for i = 1, math.min(#oldest, count) do
+            local slot = oldest[i] % limit
             local _, socket = connections.at(slot)
             table.insert(candidates, {
                 slot = slot, kind = connections.kind_of(slot),
@@ -106,8 +130,10 @@ return function(interface, exports, open_table)
         -- A worker may be full of useful work. It must not search in vain for each new connection.
         calls_since_listing = calls_since_listing + 1
         local may_search = #candidates > 0 or calls_since_listing > connections.limit / 256
-        if may_search and not candidates[next_candidate]
-            or C.ngx_current_msec - listed_at > CANDIDATES_LIFETIME_MS then
+        local first = candidates[next_candidate]
+        local lifetime = first and first.kind == "receiving" and RECEIVING_LIFETIME_MS
+            or CANDIDATES_LIFETIME_MS
+        if may_search and not first or C.ngx_current_msec - listed_at > lifetime then
             list_candidates()
         end
         while needed > 0 and candidates[next_candidate] do
