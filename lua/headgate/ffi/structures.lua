@@ -92,7 +92,7 @@ typedef struct { uintptr_t status, response_time, connect_time, header_time; } h
 struct headgate_request {
     uint32_t signature;
     headgate_connection *connection;
-    void *before_handler[5], *write_event_handler, **cache;
+    void *before_handlers[4], *read_event_handler, *write_event_handler, **cache;
     struct { void *handlers[2]; headgate_peer peer; } *upstream;
     struct { char *first; uintptr_t count, size; } *states;
     headgate_pool *pool;

@@ -36,8 +36,6 @@ local FIELDS = ffi.typeof("uintptr_t *")
 local POINTER = ffi.typeof("void *")
 local SMALLEST_POINTER = 4096
 
--- Indexes of read_event_handler and write_event_handler in headgate_request.before_cache.
-local ON_READ, ON_WRITE = 4, 5
 -- ngx_http_upstream_t has the pointer to its configuration among this many fields.
 local UPSTREAM_FIELDS = 64
 -- In ngx_http_upstream_conf_t, a run of flags begins with `buffering` and ends before the pointer
@@ -84,10 +82,9 @@ function _M.ignore_client_abort()
     if configuration[flag] == 0 then
         -- nginx has installed its handlers already. It reads the flag again after a streamed body.
         configuration[flag] = 1
-        local handlers = request.before_cache
-        abort_handler = abort_handler or handlers[ON_READ]
-        handlers[ON_READ] = cast(POINTER, C.ngx_http_request_empty_handler)
-        handlers[ON_WRITE] = handlers[ON_READ]
+        abort_handler = abort_handler or request.read_event_handler
+        request.read_event_handler = cast(POINTER, C.ngx_http_request_empty_handler)
+        request.write_event_handler = request.read_event_handler
     end
     return true
 end
@@ -108,9 +105,9 @@ end
 --- Undo ignore_client_abort(), and have nginx check whether the client has left in the meantime.
 -- @param request see proxied_requests.lua
 function _M.resume_client_abort(request)
-    local handlers = request.before_cache
-    if abort_handler and handlers[ON_READ] == cast(POINTER, C.ngx_http_request_empty_handler) then
-        handlers[ON_READ] = abort_handler
+    if abort_handler
+        and request.read_event_handler == cast(POINTER, C.ngx_http_request_empty_handler) then
+        request.read_event_handler = abort_handler
         post(request.connection.read)
     end
 end
