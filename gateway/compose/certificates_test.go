@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"headgate/gateway/compose/internal/certs"
+	"headgate/gateway/compose/internal/core"
 	"headgate/gateway/model"
 	"headgate/gateway/pki"
 	"headgate/gateway/snapshot"
@@ -55,7 +57,7 @@ func tlsSecret(name string, key crypto.Signer, before, after time.Duration, host
 	der := must(x509.CreateCertificate(rand.Reader, template, template, key.Public(), key))
 	return &snapshot.Secret{
 		Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "n", Name: name}},
-		Type: tlsSecretType,
+		Type: core.TLSSecretType,
 		Data: snapshot.SecretData{
 			"tls.crt": pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
 			"tls.key": pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(key))}),
@@ -80,12 +82,12 @@ func TestParseCertificateKinds(t *testing.T) {
 		[]byte("-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n"),
 		pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: must(x509.MarshalECPrivateKey(ecKey))})...)
 	for _, s := range []*snapshot.Secret{pkcs1, sec1, tlsSecret("p8", rsaKey, time.Hour, time.Hour, "a.example")} {
-		c, err := parseCertificate(s)
+		c, err := certs.Parse(s)
 		if err != nil {
 			t.Errorf("%s: %v", s.Name, err)
 			continue
 		}
-		if _, err := x509.ParsePKCS8PrivateKey(c.model.Key); err != nil {
+		if _, err := x509.ParsePKCS8PrivateKey(c.Model.Key); err != nil {
 			t.Errorf("%s: the key in the model is not PKCS #8: %v", s.Name, err)
 		}
 	}
@@ -106,7 +108,7 @@ func TestParseCertificateRefuses(t *testing.T) {
 		"write only certificat": keyInChain,
 		"cannot be read":        torn,
 	} {
-		_, err := parseCertificate(s)
+		_, err := certs.Parse(s)
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: error %v, want one with %q", s.Name, err, want)
 		}
@@ -118,12 +120,12 @@ func TestParseCertificateRefuses(t *testing.T) {
 
 func TestCovers(t *testing.T) {
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
-	c := must(parseCertificate(tlsSecret("c", key, time.Hour, time.Hour, "a.example", "*.B.example")))
+	c := must(certs.Parse(tlsSecret("c", key, time.Hour, time.Hour, "a.example", "*.B.example")))
 	for name, want := range map[model.HostName]bool{
 		"a.example": true, "b.example": false, "x.b.example": true, "x.y.b.example": false,
 		"*.b.example": true, "*.a.example": false, "*.example": false, "": false,
 	} {
-		if got := c.covers(name); got != want {
+		if got := c.Covers(name); got != want {
 			t.Errorf("covers(%q) = %v", name, got)
 		}
 	}
@@ -136,8 +138,8 @@ func FuzzParseCertificate(f *testing.F) {
 	f.Add([]byte("-----BEGIN CERTIFICATE-----\n-----END CERTIFICATE-----\n"), []byte("-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n"))
 	f.Add([]byte(nil), []byte(nil))
 	f.Fuzz(func(t *testing.T, crt, key []byte) {
-		c, err := parseCertificate(&snapshot.Secret{Type: tlsSecretType, Data: snapshot.SecretData{"tls.crt": crt, "tls.key": key}})
-		if err == nil && (len(c.model.Chain) == 0 || len(c.model.Key) == 0) {
+		c, err := certs.Parse(&snapshot.Secret{Type: core.TLSSecretType, Data: snapshot.SecretData{"tls.crt": crt, "tls.key": key}})
+		if err == nil && (len(c.Model.Chain) == 0 || len(c.Model.Key) == 0) {
 			t.Error("a certificate without chain or key was accepted")
 		}
 	})
@@ -156,13 +158,13 @@ func TestPEMAsPeopleSaveIt(t *testing.T) {
 		"UTF-16": func(text string) string { return "\xfe\xff\x00" + strings.Join(strings.Split(text, ""), "\x00") },
 	} {
 		two := []byte(save(leaf) + save(leaf))
-		s := &snapshot.Secret{Type: tlsSecretType, Data: snapshot.SecretData{
+		s := &snapshot.Secret{Type: core.TLSSecretType, Data: snapshot.SecretData{
 			"tls.crt": two, "tls.key": []byte(save(private)), "ca.crt": two, "ca.crl": []byte(save(crl) + save(crl)),
 		}}
-		if c, err := parseCertificate(s); err != nil || len(c.model.Chain) != 2 {
+		if c, err := certs.Parse(s); err != nil || len(c.Model.Chain) != 2 {
 			t.Errorf("%s: the chain is not read whole: %v", name, err)
 		}
-		if a, err := parseAuthority(s); err != nil || a.ca != leaf+leaf || a.crl != crl+crl {
+		if a, err := certs.ParseAuthority(s); err != nil || a.CA != leaf+leaf || a.CRL != crl+crl {
 			t.Errorf("%s: the CAs and revocation lists are not read whole: %v", name, err)
 		}
 	}
@@ -170,7 +172,7 @@ func TestPEMAsPeopleSaveIt(t *testing.T) {
 		t.Errorf("a revocation list in DER: %v", err)
 	}
 	clean.Data["tls.crt"] = []byte(leaf + strings.Replace(leaf, "MI", "hunter2!", 1))
-	if _, err := parseCertificate(clean); err == nil || !strings.Contains(err.Error(), "damaged") {
+	if _, err := certs.Parse(clean); err == nil || !strings.Contains(err.Error(), "damaged") {
 		t.Errorf("a damaged intermediate: %v", err)
 	}
 }

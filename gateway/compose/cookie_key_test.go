@@ -7,7 +7,6 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
-	"headgate/gateway/snapshot"
 	"headgate/gateway/source/ingress"
 )
 
@@ -38,7 +37,7 @@ func TestCookieKey(t *testing.T) {
 	if k := cookie("balanced", uid).Key; k != "" {
 		t.Errorf("a balanced cookie has the key %q", k)
 	}
-	if manifest := cookie("persistent", "").Key; manifest == key || manifest != cookieKey(&snapshot.Meta{Key: snapshot.Key{Namespace: "n", Name: "s"}}) {
+	if manifest := cookie("persistent", "").Key; manifest == key || manifest != cookie("persistent", "n/s").Key {
 		t.Errorf("without a UID: %q", manifest)
 	}
 }

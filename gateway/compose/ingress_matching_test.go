@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/urlmatch"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -226,7 +227,7 @@ func TestClosedRegexOutlivesGarbage(t *testing.T) {
 				}
 			}
 			check(b)
-			check(b.Renew(b.options))
+			check(b.Renew(b.state.Options))
 			restarted := New(Options{Sources: ourIngresses()})
 			restarted.Remember(b.LastGood())
 			check(restarted)
@@ -311,13 +312,14 @@ func goesBefore(open, closed *snapshot.Ingress, path string) bool {
 	a, b := open.Spec.Rules[0].HTTP.Paths[0], closed.Spec.Rules[0].HTTP.Paths[0]
 	older := cmp.Or(open.Created.Compare(closed.Created), closed.Compare(open.Key)) < 0
 	return (*a.PathType == exactPath && strings.EqualFold(a.Path, path)) || len(a.Path) > len(b.Path) || (len(a.Path) == len(b.Path) && a.Path > b.Path) ||
-		(withoutSlash(a.Path) == withoutSlash(b.Path) && (older || *b.PathType == exactPath && !strings.EqualFold(b.Path, path))) || (older && open.Namespace != closed.Namespace) ||
-		len(a.Path) >= len(literalBeginning(b.Path)) && strings.Count(b.Path, "(") > strings.Count(b.Path, ")")
+		(urlmatch.WithoutSlash(a.Path) == urlmatch.WithoutSlash(b.Path) &&
+			(older || *b.PathType == exactPath && !strings.EqualFold(b.Path, path))) || (older && open.Namespace != closed.Namespace) ||
+		len(a.Path) >= len(urlmatch.LiteralPrefix(b.Path)) && strings.Count(b.Path, "(") > strings.Count(b.Path, ")")
 }
 
 // keeps reports whether an older Ingress of another namespace has the path: no regular expression takes it from there.
 func keeps(older, closed *snapshot.Ingress, path string) bool {
-	prefix := withoutSlash(older.Spec.Rules[0].HTTP.Paths[0].Path)
+	prefix := urlmatch.WithoutSlash(older.Spec.Rules[0].HTTP.Paths[0].Path)
 	return older.Namespace != closed.Namespace && claim.CompareAge(&claim.Claim{Meta: &older.Meta}, &claim.Claim{Meta: &closed.Meta}) < 0 &&
 		(prefix == "/" || strings.HasPrefix(strings.ToLower(path)+"/", strings.ToLower(prefix)+"/"))
 }
@@ -349,7 +351,7 @@ func TestRegexIsServedAfterRenew(t *testing.T) {
 	api := anIngress("a/api", 1, prefixPath, "/v[0-9]+", "use-regex", "true")
 	b := New(Options{Sources: ourIngresses()})
 	buildIngresses(b, api)
-	if got := answers(buildIngresses(b.Renew(b.options), api), "/v2"); got != "a/api" {
+	if got := answers(buildIngresses(b.Renew(b.state.Options), api), "/v2"); got != "a/api" {
 		t.Errorf("GET /v2: %s, want a/api", got)
 	}
 }

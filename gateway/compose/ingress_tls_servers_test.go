@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"headgate/gateway/claim"
-	"headgate/gateway/model"
+	"headgate/gateway/compose/internal/ingresshost"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/source/ingress"
@@ -34,34 +34,13 @@ func TestServersAreShared(t *testing.T) {
 			t.Errorf("%d servers, denied %q; want %d, %q", len(r.Model.HostTLS.Servers), got, servers, denied)
 		}
 	}
-	add("a", maxServers+1)
-	check(list, maxServers, "i32")
-	check(list[1:], maxServers, "")
+	add("a", ingresshost.MaxServers+1)
+	check(list, ingresshost.MaxServers, "i32")
+	check(list[1:], ingresshost.MaxServers, "")
 	for _, namespace := range []string{"b", "c", "d"} {
-		add(namespace, maxServers)
+		add(namespace, ingresshost.MaxServers)
 	}
 	add("e", 1)
-	check(list[1:], maxServersOfAll, "i128") // the last of d, not the only one of e
+	check(list[1:], ingresshost.MaxServersOfAll, "i128") // the last of d, not the only one of e
 	check(nil, 0, "")
-}
-
-func TestServersBoundProfiles(t *testing.T) {
-	wishes := map[string]map[model.Profile]int{}
-	ask := func(namespace string, first, count uint16) {
-		wishes[namespace] = map[model.Profile]int{}
-		for n := range count {
-			wishes[namespace][model.Profile{BufferSize: first + n}] = 1
-		}
-	}
-	for n := range 200 {
-		ask(fmt.Sprint(n), 0, 20)
-	}
-	if got := profilesBesideServers(wishes, maxServersOfAll); got < 20 {
-		t.Errorf("namespaces with the same 20 profiles get %d", got)
-	}
-	ask("a", 1000, maxProfiles)
-	ask("b", 2000, maxProfiles)
-	if got := profilesBesideServers(wishes, maxServers); got < 20 || (20+2*got)*(1+maxServers) > maxLocations {
-		t.Errorf("beside two greedy namespaces, each gets %d", got)
-	}
 }

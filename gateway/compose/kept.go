@@ -1,17 +1,17 @@
 package compose
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 
-	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/certs"
+	"headgate/gateway/compose/internal/upstream"
 	"headgate/gateway/ipam"
 	"headgate/gateway/snapshot"
 )
 
-// Kept is what a Builder remembers and could not compute again from a snapshot: it is to be kept over a restart of the daemon, lest
-// an object that is broken by then is served worse than before. Lists are sorted by key; the parts of one that did not change are the same pointers.
+// Kept is what a Builder remembers and cannot compute from a snapshot. The daemon stores it, so that a broken object is served in
+// the same way after a restart. The lists are sorted by key, and an unchanged entry keeps its pointer.
 type Kept struct {
 	snapshot.Kept
 	// Services are the versions whose annotations hold in place of newer, broken ones.
@@ -25,41 +25,14 @@ type Kept struct {
 	Leases []ipam.Lease `json:",omitempty"`
 }
 
-// KeptService is the last good version of a Service whose annotations are broken.
-type KeptService struct {
-	snapshot.Key
-	UID         string
-	Annotations map[string]string
-}
-
-// KeptSecret is the last good version of a Secret for TLS, in PEM. It is never changed once it is made.
-type KeptSecret struct {
-	snapshot.Key
-	Certificate []byte   `json:",omitempty"`
-	PrivateKey  KeptData `json:",omitempty"`
-	CA          []byte   `json:",omitempty"`
-	// Verified is the newest version before that had authorities, for one that has none any more.
-	Verified *KeptSecret `json:",omitempty"`
-}
-
-// secret returns a Secret that holds the parts, so that they can be read again.
-func (k *KeptSecret) secret() *snapshot.Secret {
-	data := snapshot.SecretData{"tls.crt": k.Certificate, "tls.key": k.PrivateKey, "ca.crt": k.CA}
-	return &snapshot.Secret{Meta: snapshot.Meta{Key: k.Key}, Type: tlsSecretType, Data: data}
-}
-
-func sortedSecrets(secrets map[snapshot.Key]*KeptSecret) []*KeptSecret {
-	return slices.SortedFunc(maps.Values(secrets), func(a, b *KeptSecret) int { return a.Compare(b.Key) })
-}
-
-// KeptData is a private key. It is written in the clear by JSON, and by nothing else.
-type KeptData []byte
-
-// String implements fmt.Stringer.
-func (KeptData) String() string { return "[redacted]" }
-
-// GoString implements fmt.GoStringer.
-func (KeptData) GoString() string { return "[redacted]" }
+type (
+	// KeptService is the last good version of a Service whose annotations are broken.
+	KeptService = upstream.KeptService
+	// KeptSecret is the last good version of a Secret for TLS.
+	KeptSecret = certs.KeptSecret
+	// KeptData is a private key, which only JSON writes in the clear.
+	KeptData = certs.KeptData
+)
 
 // Equal reports whether both hold the same pointers.
 func (k Kept) Equal(o Kept) bool {
@@ -67,78 +40,49 @@ func (k Kept) Equal(o Kept) bool {
 		slices.Equal(k.Certificates, o.Certificates) && slices.EqualFunc(k.Leases, o.Leases, ipam.Lease.Equal)
 }
 
-// LastGood gives what is to be kept over a restart of the daemon.
+// LastGood returns what must survive a restart of the daemon.
 func (b *Builder) LastGood() Kept {
-	var versions []*version
-	for e := range b.inputs.standIns {
-		id := e.parsed.id()
-		if v := cmp.Or(b.memory.lastGood[id], b.memory.regexes[id]); v != nil && v != e.parsed { // see stillClosing for the second
-			versions = append(versions, v)
-		}
+	k := Kept{
+		Kept:         b.intake.Kept(),
+		Services:     b.upstreams.Kept(),
+		PeerSecrets:  b.certs.Kept(),
+		Certificates: certs.SortedSecrets(b.placement.Gateways.Kept),
+		Leases:       b.placement.Leases,
 	}
-	k := Kept{Kept: b.keepVersions(versions), PeerSecrets: sortedSecrets(b.memory.peers), Certificates: sortedSecrets(b.gateways.kept), Leases: b.memory.leases}
-	k.EdgePolicies = b.keptPolicies()
-	for key, last := range b.memory.services {
-		if last.of != b.inputs.services[key] {
-			k.Services = append(k.Services, last.kept)
-		}
-	}
-	slices.SortFunc(k.Services, func(a, b *KeptService) int { return a.Compare(b.Key) })
+	k.EdgePolicies = b.policies.Kept()
 	return k
 }
 
-// Remember gives back what LastGood gave before a restart. It is called before the first Build. What is invalid by the
-// present options is forgotten.
+// Remember restores what LastGood returned before a restart. Call it before the first Build. It drops the versions that are invalid
+// under the present options.
 func (b *Builder) Remember(k Kept) {
-	b.memory.leases = k.Leases
-	b.rememberCertificates(k.Certificates)
-	b.rememberPolicies(k.EdgePolicies)
-	for _, v := range b.restoreVersions(k.Kept) {
-		b.rememberRegexes(v)
-		if v.Withheld == "" {
-			b.memory.lastGood[v.id()] = v
-		}
-	}
-	for _, v := range k.Services {
-		if values, readable, _ := b.readService(v.Annotations); readable {
-			b.memory.services[v.Key] = &servicePolicy{kept: v, values: values}
-		}
-	}
-	for _, v := range k.PeerSecrets {
-		if secret := restorePeerSecret(v); secret != nil {
-			b.memory.peers[v.Key] = secret
-		}
-	}
+	b.placement.Leases = k.Leases
+	b.certs.Remember(k.Certificates, k.PeerSecrets)
+	b.policies.Remember(k.EdgePolicies)
+	b.intake.Remember(k.Kept)
+	b.upstreams.Remember(k.Services)
 }
 
-// keepVersions has each source store its versions, sorted by key, and its own memory.
-func (b *Builder) keepVersions(versions []*version) snapshot.Kept {
-	byKind := map[string][]*claim.Claim{}
-	for _, v := range versions {
-		byKind[v.Kind] = append(byKind[v.Kind], v.Claim)
-	}
-	var kept snapshot.Kept
-	for kind, reader := range b.readers {
-		slices.SortFunc(byKind[kind], func(x, y *claim.Claim) int { return x.Meta.Compare(y.Meta.Key) })
-		reader.Keep(byKind[kind], &kept)
-	}
-	return kept
+// Renew returns a Builder for a changed configuration. It remembers all that b remembers, and its first Build computes everything
+// again. b is not changed, so the caller can go back to it.
+//
+// OwnAddresses, APIServers and EdgeAddresses are taken from b instead of o, because RefuseAddresses keeps those of b up to date.
+func (b *Builder) Renew(o Options) *Builder {
+	o.OwnAddresses = b.state.Options.OwnAddresses
+	o.APIServers = b.state.Options.APIServers
+	o.EdgeAddresses = b.state.Options.EdgeAddresses
+	next := New(o)
+	next.inherit(b)
+	return next
 }
 
-// restoreVersions has each source read its versions again, and leaves out those that have become invalid.
-func (b *Builder) restoreVersions(kept snapshot.Kept) []*version {
-	var versions []*version
-	for _, reader := range b.readers {
-		for _, c := range reader.Restore(kept) {
-			if c.Invalid == "" {
-				versions = append(versions, newVersion(c))
-			}
-		}
-	}
-	return versions
-}
-
-// standsFor reports whether a remembered version may stand for the present Service: not for another one of its name.
-func (p *servicePolicy) standsFor(uid string) bool {
-	return p != nil && (p.kept.UID == "" || uid == "" || p.kept.UID == uid)
+// inherit copies all that a build takes from earlier builds. Everything else in a Builder is only a cache.
+func (b *Builder) inherit(from *Builder) {
+	b.state.RegexVerdicts = maps.Clone(from.state.RegexVerdicts)
+	b.certs.Inherit(from.certs)
+	b.upstreams.Inherit(from.upstreams)
+	b.routing.Inherit(from.routing)
+	b.policies.Inherit(from.policies)
+	b.intake.Inherit(from.intake)
+	b.placement.Inherit(from.placement)
 }

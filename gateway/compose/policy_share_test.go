@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/gateway/compose/internal/attach"
 	"headgate/gateway/snapshot"
 )
 
@@ -17,7 +18,7 @@ func TestTheValuesOfANamespacesPoliciesAreBounded(t *testing.T) {
 		}
 	}
 	b := New(Options{})
-	b.policyRoom = rangeBytes
+	b.state.PolicyBytes = attach.RangeBytes
 	all := []*snapshot.EdgePolicy{policy("n", "a", 1, 1), policy("n", "b", 2, 2), policy("n", "c", 3, 2), policy("n-2", "a", 1, 3)}
 	for _, c := range []struct {
 		policies []*snapshot.EdgePolicy

@@ -9,6 +9,7 @@ import (
 
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"headgate/gateway/compose/internal/core"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -74,7 +75,7 @@ func TestProfilesOfANamespaceAreLimited(t *testing.T) {
 	free, usual := tuned("n", "f", 2023, "proxy-body-size", "8m"), tuned("n", "g", 2023, "proxy-read-timeout", "9", size, "16k")
 	old := tuned("n", "z", 2010, size, "256k")
 	builder := New(Options{Sources: ourIngresses(), DefaultMaxBodyBytes: 1 << 20})
-	builder.mostProfiles = 2
+	builder.state.NamespaceProfiles = 2
 	for _, step := range []struct {
 		what         string
 		ingresses    []*snapshot.Ingress
@@ -96,7 +97,7 @@ func TestProfilesOfANamespaceAreLimited(t *testing.T) {
 // TestProfilesOfAllAreShared: where namespaces ask for more than there is room for, the modest one gets all of it.
 func TestProfilesOfAllAreShared(t *testing.T) {
 	builder := New(Options{Sources: ourIngresses()})
-	builder.profileRoom = 4
+	builder.state.TotalProfiles = 4
 	all := []*snapshot.Ingress{tuned("m", "shop", 2026, "proxy-buffer-size", "64k")}
 	for i := range 5 {
 		all = append(all, tuned("n", fmt.Sprint("i", i), 2001+i, "proxy-buffer-size", fmt.Sprintf("%dk", 96+i)))
@@ -128,7 +129,7 @@ func TestIdentitiesOfANamespaceAreLimited(t *testing.T) {
 	secret.Key = snapshot.Key{Namespace: "n", Name: "peers"}
 	s.Secrets = []*snapshot.Secret{&secret}
 	builder := New(Options{Sources: ourIngresses()})
-	builder.mostProfiles = 3
+	builder.state.NamespaceProfiles = 3
 	r := builder.Build(s, testNow)
 	served, told := servedAndTold(r)
 	if len(strings.Fields(served)) != 3 || len(strings.Fields(told)) != 2 || len(r.Model.Identities) != 3 || len(r.Model.Profiles) != 3 {
@@ -147,10 +148,11 @@ func TestManyProfilesCostLittle(t *testing.T) {
 	builder := New(Options{Sources: ourIngresses()})
 	r := builder.Build(tunedWorld(append(all, good)...), testNow)
 	served, told := servedAndTold(r)
-	if n, m := len(strings.Fields(served)), len(strings.Fields(told)); n != maxProfiles+1 || m != len(all)-maxProfiles || !strings.Contains(served, "good") {
+	if n, m := len(strings.Fields(served)),
+		len(strings.Fields(told)); n != core.MaxProfiles+1 || m != len(all)-core.MaxProfiles || !strings.Contains(served, "good") {
 		t.Errorf("%d served, %d told", n, m)
 	}
-	if n := len(r.Model.Profiles); n != maxProfiles+1 {
+	if n := len(r.Model.Profiles); n != core.MaxProfiles+1 {
 		t.Errorf("%d profiles", n)
 	}
 	if slices.Contains(r.Model.Profiles, model.Profile{}) {
@@ -160,8 +162,8 @@ func TestManyProfilesCostLittle(t *testing.T) {
 	cost := func(of []*snapshot.Ingress) (whole, change float64) {
 		worlds := []*snapshot.Snapshot{tunedWorld(append(slices.Clone(of), good)...), tunedWorld(append(slices.Clone(of), tuned("m", "good", 2026))...)}
 		worlds[1].Services, worlds[1].IngressClasses = worlds[0].Services, worlds[0].IngressClasses // which did not change
-		whole = testing.AllocsPerRun(1, func() { New(builder.options).Build(worlds[0], testNow) })
-		b, n := New(builder.options), 0
+		whole = testing.AllocsPerRun(1, func() { New(builder.state.Options).Build(worlds[0], testNow) })
+		b, n := New(builder.state.Options), 0
 		b.Build(worlds[0], testNow)
 		change = testing.AllocsPerRun(4, func() {
 			n++

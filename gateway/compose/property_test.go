@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/core"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/source/ingress"
@@ -272,13 +273,14 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			w.edit(t, certificates)
 		}
 		b := New(options)
-		b.mostProfiles = pick(t, "mostProfiles", 1, 2, maxProfiles)
-		b.rooms = rooms{
-			hostRoom:    pick(t, "hostRoom", b.hostRoom, 800, 300),
-			stateRoom:   pick(t, "stateRoom", b.stateRoom, 12_000, 6_000, 3_000),
-			peerRoom:    pick(t, "peerRoom", b.peerRoom, 5, 2),
-			slowRoom:    pick(t, "slowRoom", b.slowRoom, 0),
-			profileRoom: pick(t, "profileRoom", b.profileRoom, 3, 1),
+		b.state.Capacity = core.Capacity{
+			NamespaceProfiles: pick(t, "mostProfiles", 1, 2, core.MaxProfiles),
+			PolicyBytes:       b.state.PolicyBytes,
+			HostBytes:         pick(t, "hostRoom", b.state.HostBytes, 800, 300),
+			StateBytes:        pick(t, "stateRoom", b.state.StateBytes, 12_000, 6_000, 3_000),
+			TotalPeers:        pick(t, "peerRoom", b.state.TotalPeers, 5, 2),
+			SlowRegexes:       pick(t, "slowRoom", b.state.SlowRegexes, 0),
+			TotalProfiles:     pick(t, "profileRoom", b.state.TotalProfiles, 3, 1),
 		}
 		for range rapid.IntRange(1, 25).Draw(t, "steps") {
 			for range rapid.IntRange(0, 4).Draw(t, "edits") {
@@ -287,8 +289,8 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			now := testNow.Add(time.Duration(rapid.IntRange(-2, 2).Draw(t, "day")) * 24 * time.Hour)
 			s := w.snapshot()
 			scratch := New(options)
-			scratch.memory, scratch.mostProfiles, scratch.rooms = b.memory.clone(), b.mostProfiles, b.rooms
-			scratch.restoreVersions(b.keepVersions(nil)) // what the sources remember
+			scratch.state.Capacity = b.state.Capacity
+			scratch.inherit(b)
 			got, want := b.Build(s, now), scratch.Build(s, now)
 			requireEqual(t, got, want)
 			w.judge(t, got.Checks)

@@ -9,6 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"headgate/gateway/compose/internal/core"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
@@ -199,8 +200,8 @@ func TestPropertyWhatIsDroppedOpensNothing(t *testing.T) {
 			all = append(all, onHost(tuned("n", fmt.Sprint("i", i), 2001+i, annotations...), "h.example", own...))
 		}
 		enough, little := New(Options{Sources: ourIngresses()}), New(Options{Sources: ourIngresses()})
-		little.hostRoom = rapid.Int64Range(300, 4000).Draw(t, "room")
-		little.slowRoom = rapid.SampledFrom([]int64{little.slowRoom, 2}).Draw(t, "slow")
+		little.state.HostBytes = rapid.Int64Range(300, 4000).Draw(t, "room")
+		little.state.SlowRegexes = rapid.SampledFrom([]int64{little.state.SlowRegexes, 2}).Draw(t, "slow")
 		whole := buildAccepted(enough, tunedWorld(all...)).Model.Hosts[0]
 		part := buildAccepted(little, tunedWorld(all...)).Model.Hosts[0]
 		for range 30 {
@@ -236,7 +237,7 @@ func TestSlowRegexesAreFew(t *testing.T) {
 			shop = shop || route.Source.Namespace == "m" && route.Unavailable == ""
 		}
 	}
-	if slow > maxSlowRegexes || slow < maxSlowRegexes/2 || !shop || toldOf(r, problem.TooManyPaths) == "" {
+	if slow > core.MaxSlowRegexes || slow < core.MaxSlowRegexes/2 || !shop || toldOf(r, problem.TooManyPaths) == "" {
 		t.Errorf("%d are run one by one, the other namespace's is served: %v, told %q", slow, shop, toldOf(r, problem.TooManyPaths))
 	}
 }
@@ -267,7 +268,7 @@ func TestTheStateIsShared(t *testing.T) {
 		all = append(all, tuned("n", fmt.Sprintf("i%02d", i), 2001+i/2))
 	}
 	builder := New(Options{Sources: ourIngresses()})
-	builder.stateRoom = 60_000
+	builder.state.StateBytes = 60_000
 	r := builder.Build(tunedWorld(all...), testNow)
 	served, _ := servedAndTold(r)
 	told := toldOf(r, problem.TooManyPaths)
@@ -313,7 +314,7 @@ func TestPeersAreShared(t *testing.T) {
 		return strings.Join(counts, " ")
 	}
 	builder := New(Options{Sources: ourIngresses()})
-	builder.peerRoom = 106
+	builder.state.TotalPeers = 106
 	r := builder.Build(world(50, "$host", "$request_uri", "$remote_addr", "$host$request_uri"), testNow)
 	if got, told := peers(r), toldOf(r, problem.TooManyEndpoints); got != "3 25 25 25 25" || told != "n/s" && told != "n/s n/s n/s n/s" {
 		t.Errorf("peers %s, told %q", got, told)

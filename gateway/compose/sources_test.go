@@ -17,7 +17,8 @@ import (
 // routeSource is a second source. Its objects are claims that the test sets; nil deletes one.
 type routeSource map[snapshot.Key]*claim.Claim
 
-func (routeSource) Kind() string              { return "Route" }
+func (routeSource) Kind() string { return "Route" }
+
 func (s routeSource) NewReader() claim.Reader { return s }
 
 func (s routeSource) Read(_ *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
@@ -29,8 +30,10 @@ func (s routeSource) Read(_ *snapshot.Snapshot, change func(claim.Key, *claim.Cl
 }
 
 func (routeSource) Owns(_, _ *claim.Claim) (bool, []problem.Problem) { return true, nil }
-func (routeSource) Keep([]*claim.Claim, *snapshot.Kept)              {}
-func (routeSource) Restore(snapshot.Kept) []*claim.Claim             { return nil }
+
+func (routeSource) Keep([]*claim.Claim, *snapshot.Kept) {}
+
+func (routeSource) Restore(snapshot.Kept) []*claim.Claim { return nil }
 
 type routeObject struct{ claim.Object }
 

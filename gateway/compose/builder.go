@@ -1,0 +1,158 @@
+// Package compose turns a snapshot of Kubernetes objects into the model that headgate serves, and a list of problems.
+//
+// The packages in gateway/source translate each Ingress, route, Gateway and Service into a claim. This package combines the claims
+// with the Services, Secrets and policies that they reference, and settles the conflicts between them. sync/reconcile calls it for
+// every change; `headgate lint`, `headgate check` and the admission webhook call it to see what would be served.
+//
+// A build never fails as a whole: a broken object gets a problem, and the others are served. It does no I/O, reads no clock and logs
+// nothing. It is incremental: objects are compared by pointer, and only the hosts and upstreams that a change affects are built again.
+//
+// Builder.Build shows the order of the stages. Each is a package below internal:
+//
+//	intake       finds the changes, and chooses the version of each object to serve
+//	attach       resolves EdgePolicies, and attaches them to paths
+//	ingresshost  builds the hosts of Ingresses
+//	rulehost     builds the hosts of HTTPRoutes and GRPCRoutes
+//	routing      makes a single route, for both of them
+//	placement    gives addresses and ports to Gateways and LoadBalancer Services
+//	l4           builds the TCP and UDP streams
+//	conflict     settles conflicts between hosts, and closes what they would leave unprotected
+//	upstream     fills in the peers of the upstreams in use
+//	certs        parses Secrets, and collects the certificates in use
+//
+// The stages share a core.State. New shows which stage may call which.
+package compose
+
+import (
+	"iter"
+	"slices"
+	"time"
+
+	"headgate/gateway/compose/internal/attach"
+	"headgate/gateway/compose/internal/certs"
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/conflict"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/compose/internal/ingresshost"
+	"headgate/gateway/compose/internal/intake"
+	"headgate/gateway/compose/internal/l4"
+	"headgate/gateway/compose/internal/placement"
+	"headgate/gateway/compose/internal/routing"
+	"headgate/gateway/compose/internal/rulehost"
+	"headgate/gateway/compose/internal/upstream"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// Builder builds one model after another. Between builds it keeps the results for unchanged objects, the last good versions, and
+// what the daemon has told it about the proxy and the host. It is not safe for concurrent use.
+type Builder struct {
+	state *core.State
+
+	certs     *certs.Stage
+	upstreams *upstream.Stage
+	routing   *routing.Stage
+	policies  *attach.Stage
+	intake    *intake.Stage
+	ingresses *ingresshost.Stage
+	rules     *rulehost.Stage
+	placement *placement.Stage
+	streams   *l4.Stage
+	conflicts *conflict.Stage
+}
+
+// New returns a Builder that has seen no snapshot yet.
+func New(o Options) *Builder {
+	b := &Builder{state: core.New(o)}
+	b.certs = certs.New(b.state)
+	b.upstreams = upstream.New(b.state)
+	b.routing = routing.New(b.state, b.certs, b.upstreams)
+	b.policies = attach.New(b.state, b.routing)
+	b.intake = intake.New(b.state, b.certs, b.upstreams, b.routing, b.policies)
+	b.ingresses = ingresshost.New(b.state, b.certs, b.routing)
+	b.rules = rulehost.New(b.state, b.routing)
+	b.placement = placement.New(b.state, b.certs, b.upstreams, b.policies, b.ingresses, b.rules)
+	b.streams = l4.New(b.state, b.upstreams, b.ingresses, b.placement)
+	b.conflicts = conflict.New(b.state, b.policies, b.ingresses, b.rules, b.placement)
+	return b
+}
+
+// Build translates a snapshot. The time only decides whether a certificate is reported as expired or not yet valid.
+func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
+	if first := b.state.Presize(s); first {
+		b.intake.Reserve(len(s.Ingresses))
+		collection.Reserve(&b.ingresses.Hosts, len(s.Ingresses))
+	}
+
+	// Find out what has changed, and which version of each changed object to serve.
+	b.placement.TakePools(s) // it compares with the previous snapshot, which Read replaces
+	b.intake.Read(s)
+	b.policies.Resolve()
+	b.intake.ChooseVersions()
+	b.intake.LimitMemory()
+	b.certs.ParseAhead()
+
+	// Build the hosts, listeners and streams. Addresses come first, because no route may send requests to them.
+	b.placement.AllocateAddresses()
+	touched := b.buildHosts()
+	if changed := b.placement.PlaceListeners(touched); changed {
+		b.conflicts.NoteListeners()
+	}
+	if places := b.streams.Build(); places != nil {
+		b.conflicts.NoteTLSRoutes(places)
+	}
+
+	// Settle the conflicts between them.
+	b.conflicts.AssignHostNames(touched)
+	b.conflicts.ListOrders(touched)
+	b.conflicts.CloseGaps(touched)
+
+	// Add the upstreams and certificates that they use.
+	b.upstreams.Build()
+	b.certs.Collect(now)
+
+	b.intake.ForgetRegexes()
+	b.routing.ForgetUnused()
+	r := b.result(s)
+	if len(r.UnknownRegexes) == 0 { // otherwise an object that may reference a Secret is still waiting for the proxy
+		b.certs.ForgetUnused()
+	}
+	return r
+}
+
+// buildHosts builds the hosts that the changes affect, and returns those whose objects may have changed.
+func (b *Builder) buildHosts() []model.HostKey {
+	touched := make([]model.HostKey, 0, len(b.state.Inputs.DirtyHosts))
+	for name := range b.state.Inputs.DirtyHosts {
+		touched = append(touched, model.HostKey{Name: name})
+	}
+	b.routing.MarkDependents()
+	touched = slices.AppendSeq(touched, b.buildMarkedHosts())
+
+	// Only now is it known how much of nginx.conf each namespace asks for. A host whose share changes is built a second time.
+	rebuild := func() { b.buildMarkedHosts() }
+	b.ingresses.LimitServers(rebuild)
+	b.routing.LimitProfiles(len(b.ingresses.HostTLS().Servers), b.units, rebuild)
+	return touched
+}
+
+// buildMarkedHosts returns the hosts of Gateway listeners that it has built.
+func (b *Builder) buildMarkedHosts() iter.Seq[model.HostKey] {
+	backends := routing.BackendCache{}
+	b.ingresses.Build(backends)
+	return b.rules.Build(backends)
+}
+
+// units yields all hosts of Ingresses and all routes that have been built.
+func (b *Builder) units(yield func(core.Unit, *routing.Output) bool) {
+	for name, host := range b.ingresses.Hosts {
+		if !yield(core.Unit{Host: name}, &host.Output) {
+			return
+		}
+	}
+	for name, out := range b.rules.Outputs {
+		if !yield(core.Unit{Object: name}, out) {
+			return
+		}
+	}
+}

@@ -1,0 +1,59 @@
+package compose
+
+import (
+	"net/netip"
+
+	"headgate/gateway/compose/internal/placement"
+	"headgate/gateway/forward"
+	"headgate/gateway/reach"
+)
+
+// A build does no I/O, so the daemon tells the Builder what only nginx, the host and the network know. Each of these methods takes
+// effect in the next build.
+
+// LearnRegexes takes the proxy's verdict on the patterns of Result.UnknownRegexes: "" if a pattern compiles, otherwise the error.
+func (b *Builder) LearnRegexes(verdicts map[string]string) { b.intake.LearnRegexes(verdicts) }
+
+// RejectProfile records that `nginx -t` refused a profile, and why. The routes of the profile then return 503 and get the problem
+// ConfigRejected. The call is ignored for the default profile, whose name is "", and if Options.ProfileName is nil.
+func (b *Builder) RejectProfile(profileName, why string) {
+	b.RejectProfileOfChanges(profileName, why)
+	for u := range b.units {
+		b.state.Inputs.MarkUnit(u)
+	}
+}
+
+// RejectProfileOfChanges is a cheaper RejectProfile that affects only the hosts that are built again anyway. It is for a Builder whose
+// model is not served, such as that of the webhook.
+func (b *Builder) RejectProfileOfChanges(profileName, why string) {
+	b.routing.RejectProfileOfChanges(profileName, why)
+}
+
+// RefuseAddresses replaces Options.OwnAddresses, APIServers and EdgeAddresses, which can change while the daemon runs.
+func (b *Builder) RefuseAddresses(own, apiServers, edge []netip.Addr) {
+	b.placement.RefuseAddresses(own, apiServers, edge)
+}
+
+// DenyList returns the addresses that no request is sent to. The pointer changes only when the list does.
+func (b *Builder) DenyList() *reach.List { return b.state.Denied }
+
+// RefusePorts replaces the addresses on which this host cannot listen, each with its reason. Listeners that need them are closed.
+func (b *Builder) RefusePorts(why map[netip.AddrPort]string) { b.placement.RefusePorts(why) }
+
+// TakenPort describes another program that uses the address of a UDP listener.
+type TakenPort = placement.TakenPort
+
+// ReportTakenUDP replaces the ports of Result.UDPPorts that other programs on this host use. They are reported as problems.
+func (b *Builder) ReportTakenUDP(taken map[netip.AddrPort]TakenPort) {
+	b.placement.ReportTakenUDP(taken)
+}
+
+// UseWays sets how the pods of each node are reached. It reports whether the next build may have another result.
+func (b *Builder) UseWays(t *reach.Table, ofNodes []reach.Problem) bool {
+	return b.upstreams.UseWays(t, ofNodes)
+}
+
+// UseDirectVerdicts sets which ports the hosts can serve with direct server return. The map must not change afterwards.
+func (b *Builder) UseDirectVerdicts(verdicts map[forward.Key]forward.Verdict) {
+	b.streams.UseDirectVerdicts(verdicts)
+}

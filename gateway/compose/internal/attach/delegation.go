@@ -1,0 +1,175 @@
+package attach
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/protection"
+	"headgate/gateway/compose/internal/urlmatch"
+	"headgate/gateway/compose/internal/versions"
+	"headgate/gateway/edgepolicy"
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// delegators lists the policies that confine the namespace of the object. One that cannot be served closes its paths anyway.
+func (a *attacher) delegators(ofGateway []claim.PolicyRef) (policies []*edgepolicy.Policy) {
+	for _, ref := range slices.Concat(a.defaults, ofGateway, a.v.Policies) {
+		if p := a.policies.byKey[ref.Key]; p != nil && p.status.Served != nil && len(p.status.Served.Delegate) > 0 &&
+			ref.Namespace != a.v.Meta.Namespace {
+			policies = append(policies, p.status.Served)
+		}
+	}
+	return policies
+}
+
+// confineRules closes the matches of a route that leave its paths. Like any match that cannot be read, they then take no requests from
+// other namespaces, and still keep those that they protect from the more open rules of their own.
+func (a *attacher) confineRules(host *claim.Host) {
+	all := protection.DelegationsOn(a.delegators(host.Policies), host.Name)
+	namespace := a.v.Meta.Namespace
+	_, challenges := protection.Withheld(all, namespace, edgepolicy.Extent{Path: urlmatch.ACMEChallenges})
+	if challenges != "" || slices.ContainsFunc(slices.Concat(a.defaults, host.Policies), a.isUnknown) {
+		a.noSolvers = append(a.noSolvers, host.HostKey)
+	}
+	if all == nil {
+		return
+	}
+	var entries strings.Builder
+	for _, d := range all {
+		entries.WriteString(d.Policy.String() + " " + d.Host + " ")
+	}
+	key := [2]any{firstOf(host.Paths), entries.String()}
+	if a.lists[key] == nil {
+		paths := slices.Clone(host.Paths)
+		for i := range paths {
+			if by, path := protection.Withheld(all, namespace, protection.ExtentOf(&paths[i].Match)); path != "" {
+				a.refuseMatch(&paths[i], by, path, host.Name)
+			} else {
+				a.yieldInnerPaths(&paths[i], all)
+			}
+		}
+		a.lists[key] = paths
+	}
+	host.Paths = a.lists[key]
+}
+
+// maxYieldsBytes keeps a rule with its model.Route.Yields within one record of the proxy.
+const maxYieldsBytes = 128 << 10
+
+// yieldInnerPaths notes the paths of other namespaces that a prefix encloses. Gateway API ranks host names above paths, so without
+// this the owner of "/" on shop.example.com would take the requests for /pay from a route for *.example.com.
+func (a *attacher) yieldInnerPaths(p *claim.Path, all []protection.Delegated) {
+	if p.Exact || p.Regex {
+		return
+	}
+	var inner model.Prefixes
+	for _, d := range all {
+		inner = append(inner, d.WithheldBelow(a.v.Meta.Namespace, p.Value)...)
+	}
+	inner = collection.SortedUnique(inner, strings.Compare)
+	switch {
+	case inner.Size() > maxYieldsBytes:
+		p.Unreadable = cmp.Or(p.Unreadable, "the prefix encloses too many paths that are delegated to other namespaces")
+		tooWide := a.v.Problem(a.v.Object.PathFields(p.Position).Match, problem.PathNotDelegated,
+			p.Unreadable+"; write a longer prefix, or an exact host name")
+		a.problems = append(a.problems, tooWide.Until(problem.RequestsFail))
+	case len(inner) > 0:
+		p.Yields = &inner
+	}
+}
+
+// isUnknown reports whether nobody can say what a policy delegates.
+func (a *attacher) isUnknown(ref claim.PolicyRef) bool {
+	p := a.policies.byKey[ref.Key]
+	return p == nil || p.status.Served == nil && p.newest.Invalid
+}
+
+func (a *attacher) refuseMatch(p *claim.Path, by protection.Delegated, path string, host model.HostName) {
+	why := by.Refusal(a.v.Meta.Namespace, path)
+	advice := ""
+	switch own := by.PathsOf(a.v.Meta.Namespace); {
+	case len(own) > 0:
+		const most = 8
+		advice = "write a path below " + strings.Join(own[:min(len(own), most)], " or ")
+		if p.Regex {
+			advice += ", as a prefix or as a regular expression in RE2 syntax that begins with it and a slash"
+		}
+	case host == model.AnyHost || host.Wildcard():
+		advice = "write the host names of the route"
+	default:
+		advice = "take the host out of the route"
+	}
+	p.Unreadable = cmp.Or(p.Unreadable, why)
+	a.problems = append(a.problems, a.v.Problem(a.v.Object.PathFields(p.Position).Match, problem.PathNotDelegated,
+		why+"; "+advice+", or have the namespace added to spec.delegate of the policy; until then the match is not served"))
+}
+
+// confineIngress takes from an Ingress the host names and aliases of which its namespace may not serve every path. An Ingress takes a
+// whole host from routes, and changes the paths of the other Ingresses there.
+func (a *attacher) confineIngress(hosts []claim.Host) []claim.Host {
+	a.confiners = a.delegators(nil)
+	if a.confiners == nil {
+		return hosts
+	}
+	refused := func(name model.HostName) bool {
+		why := protection.HostWithheld(a.confiners, a.v.Meta.Namespace, name)
+		if why != "" {
+			a.problems = append(a.problems, NeedsWholeHost(a.v, why, name))
+		}
+		return why != ""
+	}
+	for i := range hosts {
+		hosts[i].Aliases = slices.DeleteFunc(slices.Clone(hosts[i].Aliases), func(alias claim.Alias) bool { return refused(alias.Name) })
+	}
+	return slices.DeleteFunc(hosts, func(host claim.Host) bool { return refused(host.Name) })
+}
+
+// NeedsWholeHost is the problem of an Ingress whose namespace may not serve every path of a host.
+func NeedsWholeHost(ingress *versions.Version, why string, name model.HostName) problem.Problem {
+	return ingress.Problem(ingress.Object.RulesField(), problem.PathNotDelegated, fmt.Sprintf(
+		"%s, and an Ingress needs the whole host; write an HTTPRoute for the delegated paths; until then the Ingress is not served on %s",
+		why, name))
+}
+
+// WithheldFrom says why an Ingress, which may be nil, loses a host to a route whatever its age, or returns "". Only the Gateways of
+// headgate's own namespace count, or anybody could take any host. The last valid version of a policy holds while it is being corrected.
+func (st *Stage) WithheldFrom(ingress, route *versions.Version, host model.HostKey) string {
+	if ingress == nil {
+		return ""
+	}
+	var refs []claim.PolicyRef
+	if at, found := claim.FindHost(route.Hosts, host); found {
+		refs = route.Hosts[at].Policies
+	} else if at := slices.IndexFunc(route.Streams, func(s claim.Stream) bool { return s.Listener == host.Listener }); at >= 0 {
+		refs = route.Streams[at].Policies
+	}
+	var policies []*edgepolicy.Policy
+	for _, ref := range refs {
+		if p := st.lastPolicies[ref.Key]; p != nil && ref.By.Namespace == st.Options.OwnNamespace && ref.Namespace != ingress.Meta.Namespace {
+			policies = append(policies, p)
+		}
+	}
+	return protection.HostWithheld(policies, ingress.Meta.Namespace, host.Name)
+}
+
+// confineStream says why the connections of a TLSRoute are refused, or returns "". The gateway sees none of their paths.
+func (a *attacher) confineStream(s *claim.Stream) string {
+	policies := a.delegators(s.Policies)
+	for _, name := range s.ServerNames {
+		if by, path := protection.Withheld(protection.DelegationsOn(policies, urlmatch.HostOfServerName(name)),
+			a.v.Meta.Namespace, edgepolicy.WholeHost()); path != "" {
+			why := by.Refusal(a.v.Meta.Namespace, path)
+			a.problems = append(a.problems, a.v.Problem(filter.Either(name == model.AnyServerName, "spec", "spec.hostnames"),
+				problem.PathNotDelegated, fmt.Sprintf(
+					"%s, and a %s needs the whole host; write an HTTPRoute, or another host name; until then connections are refused", why, a.v.Kind)))
+			return why
+		}
+	}
+	return ""
+}

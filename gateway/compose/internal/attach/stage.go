@@ -1,0 +1,48 @@
+package attach
+
+import (
+	"maps"
+
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/compose/internal/routing"
+	"headgate/gateway/edgepolicy"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// Stage holds the resolved EdgePolicies.
+type Stage struct {
+	*core.State
+	routing *routing.Stage
+
+	policies edgePolicies
+	// lastPolicies has the newest valid version of each policy.
+	lastPolicies map[snapshot.Key]*edgepolicy.Policy
+	providers    collection.Catalog[string, model.Shared]
+}
+
+// New returns the stage as it is before the first build.
+func New(state *core.State, routes *routing.Stage) *Stage {
+	st := &Stage{
+		State:        state,
+		routing:      routes,
+		lastPolicies: map[snapshot.Key]*edgepolicy.Policy{},
+		providers:    collection.NewCatalog[string, model.Shared](),
+	}
+	routes.PolicyValues = st.valuesOf
+	return st
+}
+
+// Inherit copies the last good policies from the stage of another builder.
+func (st *Stage) Inherit(from *Stage) {
+	st.lastPolicies = maps.Clone(from.lastPolicies)
+}
+
+// Providers returns the identity providers whose keys the daemon must fetch, sorted.
+func (st *Stage) Providers() []*model.Shared { return st.providers.Sorted() }
+
+func (st *Stage) valuesOf(policy snapshot.Key) (map[string]*model.Shared, map[model.ClientsID]*model.Clients) {
+	p := st.policies.byKey[policy]
+	return p.shared, p.clients
+}

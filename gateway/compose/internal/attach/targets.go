@@ -1,0 +1,152 @@
+package attach
+
+import (
+	"cmp"
+	"slices"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/versions"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// An EdgePolicy applies to the objects that reference it. The policies of other products work the other way round, with a field
+// such as targetRefs. An EdgePolicy with such a field is invalid, and its targets are treated as if they referenced it, so they
+// fail closed. A policy can target only objects of its own namespace.
+
+// setTargets records the targets of a policy, which is nil if it was deleted.
+func (st *Stage) setTargets(key snapshot.Key, p *resolvedPolicy) {
+	var targets []snapshot.PolicyTarget
+	if p != nil {
+		targets = p.newest.Closes
+	}
+	ofNamespace := st.policies.targets[key.Namespace]
+	if slices.Equal(ofNamespace[key.Name], targets) {
+		return
+	}
+	if len(targets) > 0 {
+		collection.Store(&ofNamespace, key.Name, targets)
+		collection.Store(&st.policies.targets, key.Namespace, ofNamespace)
+	} else if delete(ofNamespace, key.Name); len(ofNamespace) == 0 {
+		delete(st.policies.targets, key.Namespace)
+	}
+	st.unsettleTargets(key.Namespace)
+}
+
+// takeTargetedParents looks at targets again if a Gateway or ListenerSet has changed: a selector may now match its labels.
+func (st *Stage) takeTargetedParents(s *snapshot.Snapshot) {
+	for namespace := range st.policies.targets {
+		if last := st.Inputs.Last; !slices.Equal(last.Gateways, s.Gateways) || !slices.Equal(last.ListenerSets, s.ListenerSets) {
+			st.unsettleTargets(namespace)
+		}
+	}
+}
+
+// unsettleTargets marks the objects of a namespace, and all routes, since they may attach to one of its Gateways.
+func (st *Stage) unsettleTargets(namespace string) {
+	for key, e := range st.Inputs.Entries {
+		if key.Namespace == namespace || e.Parsed.Derived {
+			st.Inputs.Unsettled[e] = struct{}{}
+		}
+	}
+}
+
+// withTargetingPolicies returns a version that also references the policies that target it, its backends or its listeners.
+func (st *Stage) withTargetingPolicies(v *versions.Version) *versions.Version {
+	if len(st.policies.targets) == 0 || len(v.Hosts) == 0 && !v.Derived {
+		return v
+	}
+	c := *v.Claim
+	c.Policies = slices.Concat(c.Policies, st.policiesTargeting(v.Key(), ""))
+	for _, service := range backendServices(v.Claim) {
+		c.Policies = append(c.Policies, st.policiesTargeting(claim.Key{Kind: "Service", Key: service}, "")...)
+	}
+	byListener := map[model.ListenerID][]claim.PolicyRef{} // hosts share their paths only if they share this list
+	onListener := func(id model.ListenerID, referenced []claim.PolicyRef) []claim.PolicyRef {
+		if _, known := byListener[id]; !known && id != "" {
+			byListener[id] = append(slices.Clip(referenced), st.policiesTargetingListener(id)...)
+		}
+		return byListener[id]
+	}
+	c.Hosts = slices.Clone(c.Hosts)
+	for i, host := range c.Hosts {
+		c.Hosts[i].Policies = onListener(host.Listener, host.Policies)
+	}
+	c.Streams = slices.Clone(c.Streams)
+	for i, stream := range c.Streams {
+		c.Streams[i].Policies = onListener(stream.Listener, stream.Policies)
+	}
+	targeted := *v
+	targeted.Claim = &c
+	return &targeted
+}
+
+// backendServices lists the Services that the paths of a claim send requests to.
+func backendServices(c *claim.Claim) (services []snapshot.Key) {
+	add := func(backend claim.Backend) {
+		services = collection.AppendChanged(services, snapshot.Key{Namespace: cmp.Or(backend.Namespace, c.Meta.Namespace), Name: backend.Service})
+	}
+	for _, host := range c.Hosts {
+		for i := range host.Paths {
+			add(host.Paths[i].Backend)
+		}
+		if host.Fallback != nil {
+			add(host.Fallback.Backend)
+		}
+	}
+	return collection.SortedUnique(services, snapshot.Key.Compare)
+}
+
+// policiesTargetingListener also looks at the Gateway of a ListenerSet.
+func (st *Stage) policiesTargetingListener(id model.ListenerID) []claim.PolicyRef {
+	source, listener := id.Owner()
+	owner := versions.KeyOfSource(source)
+	refs := st.policiesTargeting(owner, listener)
+	sets := st.Inputs.Last.ListenerSets
+	if at, found := slices.BinarySearchFunc(sets, owner.Key, (*snapshot.ListenerSet).Compare); found && owner.Kind == "ListenerSet" {
+		parent := sets[at].Spec.ParentRef
+		gateway := snapshot.Key{Namespace: owner.Namespace, Name: string(parent.Name)}
+		if parent.Namespace != nil {
+			gateway.Namespace = string(*parent.Namespace)
+		}
+		refs = append(refs, st.policiesTargeting(claim.Key{Kind: "Gateway", Key: gateway}, listener)...)
+	}
+	return refs
+}
+
+// policiesTargeting returns a reference to each policy that targets an object. If listener is set, the policies for the object's
+// other listeners are left out.
+func (st *Stage) policiesTargeting(object claim.Key, listener string) (refs []claim.PolicyRef) {
+	matches := func(t snapshot.PolicyTarget) bool {
+		switch {
+		case t.Kind != object.Kind && (t.Kind != "" || object.Kind == "Service"),
+			t.Namespace != "" && t.Namespace != object.Namespace,
+			t.Section != "" && listener != "" && t.Section != listener:
+			return false
+		case t.Name != "":
+			return t.Name == object.Name
+		}
+		return st.selects(t, object)
+	}
+	for name, targets := range st.policies.targets[object.Namespace] {
+		if slices.ContainsFunc(targets, matches) {
+			key := snapshot.Key{Namespace: object.Namespace, Name: name}
+			refs = append(refs, claim.PolicyRef{Key: key, By: claim.Key{Kind: snapshot.KindEdgePolicy, Key: key}})
+		}
+	}
+	slices.SortFunc(refs, func(x, y claim.PolicyRef) int { return x.Compare(y.Key) })
+	return refs
+}
+
+// selects applies a label selector. The snapshot has no labels of Ingresses and Services, so all of those count as selected.
+func (st *Stage) selects(selector snapshot.PolicyTarget, object claim.Key) bool {
+	kind, _ := snapshot.KindNamed(object.Kind)
+	switch o := kind.Find(st.Inputs.Last, object.Key).(type) {
+	case *snapshot.Gateway:
+		return selector.Selects(o.Labels)
+	case interface{ Marked() *snapshot.Marks }:
+		return selector.Selects(o.Marked().Labels)
+	}
+	return true
+}

@@ -1,0 +1,52 @@
+package certs
+
+import (
+	"bytes"
+	"maps"
+	"slices"
+
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/snapshot"
+)
+
+// KeptSecret is the last good version of a Secret for TLS, in PEM. It is never changed once it is made.
+type KeptSecret struct {
+	snapshot.Key
+	Certificate []byte   `json:",omitempty"`
+	PrivateKey  KeptData `json:",omitempty"`
+	CA          []byte   `json:",omitempty"`
+	// Verified is the newest version before that had authorities, for one that has none any more.
+	Verified *KeptSecret `json:",omitempty"`
+}
+
+// secret returns a Secret that holds the parts, so that they can be read again.
+func (k *KeptSecret) secret() *snapshot.Secret {
+	data := snapshot.SecretData{"tls.crt": k.Certificate, "tls.key": k.PrivateKey, "ca.crt": k.CA}
+	return &snapshot.Secret{Meta: snapshot.Meta{Key: k.Key}, Type: core.TLSSecretType, Data: data}
+}
+
+func (k *KeptSecret) same(o *KeptSecret) bool {
+	return bytes.Equal(k.Certificate, o.Certificate) && bytes.Equal(k.CA, o.CA) && bytes.Equal(k.PrivateKey, o.PrivateKey)
+}
+
+// WithCA gives the newest version that has authorities, or nil.
+func (k *KeptSecret) WithCA() *KeptSecret {
+	if k == nil || len(k.CA) > 0 {
+		return k
+	}
+	return k.Verified
+}
+
+// SortedSecrets returns the values of a map, sorted by key.
+func SortedSecrets(secrets map[snapshot.Key]*KeptSecret) []*KeptSecret {
+	return slices.SortedFunc(maps.Values(secrets), func(a, b *KeptSecret) int { return a.Compare(b.Key) })
+}
+
+// KeptData is a private key. It is written in the clear by JSON, and by nothing else.
+type KeptData []byte
+
+// String implements fmt.Stringer.
+func (KeptData) String() string { return "[redacted]" }
+
+// GoString implements fmt.GoStringer.
+func (KeptData) GoString() string { return "[redacted]" }

@@ -1,0 +1,75 @@
+package certs
+
+import (
+	"maps"
+	"time"
+
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// Stage holds the parsed Secrets and their last good versions.
+type Stage struct {
+	*core.State
+
+	secrets Cache[*Certificate]
+	// lastCertificates has the newest valid certificate of each Secret.
+	lastCertificates map[snapshot.Key]*Certificate
+	// certificateUsers counts the hosts and listeners that serve each Secret. The default certificate counts as one user.
+	certificateUsers map[snapshot.Key]int
+	hasDefault       bool // the default certificate is counted among the users
+	// placeholders stands in the model for broken Secrets, and tells the proxy to keep the certificate that it has.
+	placeholders        map[snapshot.Key]*model.Certificate
+	certificates        []*model.Certificate
+	certificatesChanged bool
+	// Between these two moments, no certificate becomes valid or expires.
+	checkedFrom, checkedUntil time.Time
+	settings                  model.Settings
+
+	// peerSecrets are those for TLS to backends, and lastPeerSecrets their newest valid versions.
+	peerSecrets     Cache[*KeptSecret]
+	lastPeerSecrets map[snapshot.Key]*KeptSecret
+	// PeerSecretUsers counts the users of each Secret that is read by name: for TLS to backends, or for authentication.
+	PeerSecretUsers map[snapshot.Key]int
+}
+
+// New returns the stage as it is before the first build.
+func New(state *core.State) *Stage {
+	return &Stage{
+		State:               state,
+		secrets:             Cache[*Certificate]{},
+		lastCertificates:    map[snapshot.Key]*Certificate{},
+		certificateUsers:    map[snapshot.Key]int{},
+		placeholders:        map[snapshot.Key]*model.Certificate{},
+		certificatesChanged: true,
+		peerSecrets:         Cache[*KeptSecret]{},
+		lastPeerSecrets:     map[snapshot.Key]*KeptSecret{},
+		PeerSecretUsers:     map[snapshot.Key]int{},
+	}
+}
+
+// Inherit copies the last good versions from the stage of another builder.
+func (st *Stage) Inherit(from *Stage) {
+	st.lastCertificates = maps.Clone(from.lastCertificates)
+	st.lastPeerSecrets = maps.Clone(from.lastPeerSecrets)
+}
+
+// AddTo sets the certificates of a model, and its settings, which name the default certificate only if it exists.
+func (st *Stage) AddTo(m *model.Model) {
+	m.Settings = st.settings
+	m.Certificates = st.certificates
+}
+
+// Kept returns the last good versions of the Secrets for TLS to backends, which must survive a restart.
+func (st *Stage) Kept() []*KeptSecret { return SortedSecrets(st.lastPeerSecrets) }
+
+// Remember restores the last good versions after a restart, and drops those that have become invalid.
+func (st *Stage) Remember(ofListeners, ofBackends []*KeptSecret) {
+	st.rememberCertificates(ofListeners)
+	for _, kept := range ofBackends {
+		if secret := restorePeerSecret(kept); secret != nil {
+			st.lastPeerSecrets[kept.Key] = secret
+		}
+	}
+}

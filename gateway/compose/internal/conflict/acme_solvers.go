@@ -1,0 +1,206 @@
+package conflict
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/compose/internal/l4"
+	"headgate/gateway/compose/internal/urlmatch"
+	"headgate/gateway/compose/internal/versions"
+	"headgate/gateway/model"
+)
+
+const (
+	challengePort = 80
+	// These bound the copies of routes, which no namespace is charged for.
+	maxSolverListeners = 4
+	maxSolvers         = 16
+)
+
+func (c *nameContest) pathsOf(e *core.Entry) *claim.Host {
+	return e.Served.Host(model.HostKey{Name: c.name})
+}
+
+// placeSolvers adds the solvers of the name to the listeners that get its challenges.
+func (c *nameContest) placeSolvers() {
+	last := c.solverHosts[c.name]
+	var next map[model.ListenerID]*model.Host
+	if _, has := c.ingresses.SolverNames[c.name]; has && c.names.from != nil {
+		for _, port := range c.names.from.Ports {
+			if port.Scheme != model.HTTP || !port.Shared && port.Address.Port() != challengePort || len(next) == maxSolverListeners {
+				continue
+			}
+			id := c.listenerOn(port)
+			if host := c.withSolvers(id, last[id]); host != nil {
+				collection.Store(&next, id, host)
+			}
+		}
+	}
+	delete(c.solverHosts, c.name)
+	if next != nil {
+		c.solverHosts[c.name] = next
+	}
+	for _, id := range slices.AppendSeq(slices.Collect(maps.Keys(last)), maps.Keys(next)) {
+		key := c.name.On(id)
+		if _, joined := c.ChangedHosts[key]; joined || last[id] != next[id] {
+			c.ChangedHosts[key] = c.builtHost(key)
+		}
+	}
+}
+
+// listenerOn returns the listener of a port that gets the name, or "". It reports nothing.
+func (c *nameContest) listenerOn(port *model.Port) model.ListenerID {
+	id, _ := (&nameContest{Stage: c.Stage, name: c.name}).amongGateways(port)
+	return id
+}
+
+// withSolvers returns the host of a listener with the solvers that it admits, or nil without any. It returns last if that is the same.
+func (c *nameContest) withSolvers(id model.ListenerID, last *model.Host) *model.Host {
+	var own, added []*model.Route
+	if r := c.rules.Hosts[c.name.On(id)]; r != nil {
+		own = r.Host.Routes
+	}
+	admitted := c.solverNamespaces(id)
+	for _, e := range c.Inputs.ByHost[c.name] {
+		for _, p := range c.pathsOf(e).Paths {
+			if !admitted[e.Served.Meta.Namespace] || !urlmatch.IsSolver(p) || len(added) == maxSolvers {
+				continue
+			}
+			if r := c.solverRoute(e, p.Value); r != nil && !c.hasExactRule(id, r.Match.Path) {
+				added = append(added, r)
+			}
+		}
+	}
+	if added == nil {
+		return nil
+	}
+	return collection.ReuseIfEqual(last, &model.Host{Name: c.name, Listener: id, Routes: append(added, own...)})
+}
+
+// solverRoute returns the route of the Ingress, with its own checks, for exactly that path. It is nil if the path has none that
+// can be moved.
+func (c *nameContest) solverRoute(e *core.Entry, path string) *model.Route {
+	rewrites := func(f model.Inline) bool { _, is := f.(model.RewritePath); return is }
+	for _, r := range c.ingresses.Hosts[c.name].Host.Routes {
+		// Another Ingress of the host may have made a regular expression of the path.
+		same := r.Match.Path.Value == path ||
+			r.Match.Path.Type == model.PathRegex && strings.Contains(r.Match.Path.Value, path[len("/.well-known"):])
+		if same && versions.KeyOfSource(r.Source) == e.Served.Key() && !r.Withdrawn && !slices.ContainsFunc(r.Inline, rewrites) {
+			exact := *r
+			exact.Match = model.Match{Path: model.PathMatch{Type: model.PathExact, Value: path}}
+			return &exact
+		}
+	}
+	return nil
+}
+
+// hasExactRule reports whether a route of the listener has that very path for the name. It keeps it.
+func (c *nameContest) hasExactRule(id model.ListenerID, path model.PathMatch) bool {
+	for pattern := range model.ServerNamePatterns(string(c.name)) {
+		r := c.rules.Hosts[urlmatch.HostOfServerName(pattern).On(id)]
+		if r != nil && slices.ContainsFunc(r.Routes, func(r *model.Route) bool { return r.Match.Path == path }) {
+			return true
+		}
+	}
+	return false
+}
+
+// solverNamespaces are those of the routes that serve the name on a listener, or over TLS on its Gateway, and that of the Gateway.
+// Without such a route there are none. A route that is confined to other paths does not count for its own namespace.
+func (c *nameContest) solverNamespaces(id model.ListenerID) map[string]bool {
+	if id == "" {
+		return nil
+	}
+	n := &c.names
+	namespaces := map[string]bool{}
+	gateway := n.listeners[id].gateway
+	for _, port := range n.from.Ports {
+		other := c.listenerOn(port)
+		if other != id && (port.Scheme == model.HTTP || n.listeners[other].gateway != gateway) {
+			continue
+		}
+		routes, host := c.servingRoutes(other)
+		for _, route := range routes {
+			namespaces[gateway.Namespace] = true
+			if !slices.Contains(route.NoSolvers, host.On(other)) {
+				namespaces[route.Meta.Namespace] = true
+			}
+		}
+	}
+	return namespaces
+}
+
+// servingRoutes returns the routes of a listener that have the most specific host name for the name, and that host name.
+func (c *nameContest) servingRoutes(id model.ListenerID) (routes []*versions.Version, host model.HostName) {
+	for pattern := range model.ServerNamePatterns(string(c.name)) {
+		host = urlmatch.HostOfServerName(pattern)
+		if r := c.rules.Hosts[host.On(id)]; r != nil {
+			for _, part := range r.Parts {
+				routes = append(routes, part.Version)
+			}
+			return routes, host
+		}
+		if e := c.names.places[l4.RoutePlace{Listener: id, Name: cmp.Or(host, model.AnyServerName)}]; e != nil {
+			return []*versions.Version{e.Served}, host
+		}
+	}
+	return nil, model.AnyHost
+}
+
+// pastSolvers returns the Ingress that competes with a listener for the name: the oldest that is more than a solver which the listener
+// admits, or the one that the solvers have displaced. Without one, it returns nil and keeps the name for the listener.
+func (c *nameContest) pastSolvers(port *model.Port, id model.ListenerID, oldest *versions.Version) *versions.Version {
+	if _, has := c.ingresses.SolverNames[c.name]; !has || id == "" {
+		return oldest
+	}
+	// The routes must not get a name that another Ingress would have without the solver.
+	routes, host := c.servingRoutes(id)
+	displaced, alias := c.displaced()
+	if routes == nil || host != c.name && displaced != nil || host == model.AnyHost && c.ingresses.Hosts[model.AnyHost] != nil {
+		return oldest
+	}
+	first := slices.MinFunc(routes, func(a, b *versions.Version) int { return a.Meta.Created.Compare(b.Meta.Created) })
+	if displaced != nil && !slices.ContainsFunc(c.Inputs.ByHost[c.name], c.isMoreThanSolver) {
+		if !first.Meta.Created.Before(displaced.Meta.Created) {
+			return displaced
+		}
+		if alias != nil && !alias.Redirect {
+			c.rivals = append(c.rivals, core.HostConflict{Winner: c.name.On(id), Loser: model.HostKey{Name: alias.Of}, Verified: c.verifiedOn(id)})
+		}
+	}
+	admitted := c.solverNamespaces(id)
+	for _, e := range c.Inputs.ByHost[c.name] {
+		if !admitted[e.Served.Meta.Namespace] || c.isMoreThanSolver(e) {
+			return e.Served
+		}
+	}
+	c.keep = append(c.keep, keptName{port.Address, c.name, id, first.Meta.Created})
+	return nil
+}
+
+func (c *nameContest) isMoreThanSolver(e *core.Entry) bool {
+	asked := c.pathsOf(e)
+	return asked.Fallback != nil || slices.ContainsFunc(asked.Paths, func(p claim.Path) bool { return !urlmatch.IsSolver(p) })
+}
+
+// displaced returns the Ingress that would serve the name if none had a rule for it, or nil. alias is set if it has that very name as one.
+func (c *nameContest) displaced() (v *versions.Version, alias *core.AliasClaim) {
+	for _, a := range c.Inputs.ByAlias[c.name] {
+		if c.ingresses.RefuseAlias(a) == "" {
+			return a.Entry.Served, &a
+		}
+	}
+	wildcard, _ := urlmatch.WildcardOf(c.name)
+	if c.ingresses.Hosts[wildcard] == nil {
+		return nil, nil
+	}
+	if entries := c.Inputs.ByHost[wildcard]; len(entries) > 0 {
+		return entries[0].Served, nil
+	}
+	return c.Inputs.ByAlias[wildcard][0].Entry.Served, nil
+}

@@ -1,0 +1,256 @@
+package conflict
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/compose/internal/ingresshost"
+	"headgate/gateway/compose/internal/protection"
+	"headgate/gateway/compose/internal/routing"
+	"headgate/gateway/compose/internal/urlmatch"
+	"headgate/gateway/compose/internal/versions"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// closedHost is a host with its gaps closed, and what it was made from.
+type closedHost struct {
+	from   []*model.Host
+	rivals []core.HostConflict
+	host   *model.Host
+	gaps   []protection.Gap
+}
+
+// CloseGaps is the last step for hosts. It compares what each is about to serve with the protected rules that it hides, and closes the
+// difference.
+func (st *Stage) CloseGaps(touched []model.HostKey) {
+	g := &st.Gaps
+	if !g.Changed && len(touched)+len(st.ChangedHosts) == 0 {
+		return
+	}
+	g.Changed = false
+	watched := map[model.HostKey][]core.HostConflict{}
+	for key := range g.Suspects {
+		watched[key] = nil
+	}
+	for _, rivals := range g.Conflicts {
+		for _, r := range rivals {
+			if _, suspect := g.Suspects[r.Winner]; !suspect && r.Verified == "" && !st.hasOwnChecks(r.Loser) {
+				continue // as for most hosts during a migration
+			}
+			watched[r.Winner] = append(watched[r.Winner], r)
+			for _, wider := range st.widerHosts(r.Winner) {
+				if r.Winner.Listener != "" { // the other requests of a rule's host go on to wider ones
+					r.Name = r.Winner.Name
+					watched[wider.Key()] = append(watched[wider.Key()], r)
+				}
+			}
+		}
+	}
+	for key := range st.closedHosts {
+		if _, still := watched[key]; !still || st.builtHost(key) == nil {
+			delete(st.closedHosts, key)
+			st.ChangedHosts[key] = st.builtHost(key)
+			st.AllProblems.Set("gaps", key.Text(), nil)
+		}
+	}
+	for key, rivals := range watched {
+		if host := st.builtHost(key); host != nil {
+			st.closeHost(host, rivals)
+		}
+	}
+}
+
+// hasOwnChecks reports whether a route of a host has more checks than those of the configuration.
+func (st *Stage) hasOwnChecks(key model.HostKey) bool {
+	if r := st.rules.Hosts[key]; r != nil {
+		return r.Protected > 0
+	}
+	return st.ingressHost(key).Protected
+}
+
+// builtHost returns a host as it is before CloseGaps, or nil.
+func (st *Stage) builtHost(key model.HostKey) *model.Host {
+	if host := st.solverHosts[key.Name][key.Listener]; host != nil {
+		return host
+	}
+	if r := st.rules.Hosts[key]; r != nil {
+		return r.Host
+	}
+	return st.ingressHost(key).Host
+}
+
+// ingressHost returns what was built for a host of Ingresses, and the zero value for any other.
+func (st *Stage) ingressHost(key model.HostKey) ingresshost.Built {
+	if out := st.ingresses.Hosts[key.Name]; out != nil && key.Listener == "" {
+		return *out
+	}
+	return ingresshost.Built{}
+}
+
+// widerHosts lists the hosts that would get the requests for a name without it, in that order.
+func (st *Stage) widerHosts(key model.HostKey) (hosts []*model.Host) {
+	name := key.Name
+	listener := key.Listener
+	_, parent, _ := strings.Cut(string(name), ".")
+	for pattern := range model.ServerNamePatterns(string(name)) {
+		wider := urlmatch.HostOfServerName(pattern)
+		if wider == name || listener == "" && wider != model.AnyHost && (name.Wildcard() || string(wider) != "*."+parent) {
+			continue
+		}
+		if host := st.builtHost(wider.On(listener)); host != nil {
+			hosts = append(hosts, host)
+		}
+	}
+	return hosts
+}
+
+func (st *Stage) closeHost(host *model.Host, rivals []core.HostConflict) {
+	slices.SortFunc(rivals, func(x, y core.HostConflict) int {
+		return cmp.Or(x.Winner.Compare(y.Winner), x.Loser.Compare(y.Loser), cmp.Compare(x.Port, y.Port),
+			cmp.Compare(x.By.String(), y.By.String()))
+	})
+	key := host.Key()
+	next := &closedHost{from: append(st.widerHosts(key), host, st.ingressHost(key).Lost), rivals: slices.Compact(rivals), host: host}
+	for _, r := range next.rivals {
+		next.from = append(next.from, st.builtHost(r.Winner), st.builtHost(r.Loser))
+	}
+	last := st.closedHosts[key]
+	if last != nil && slices.Equal(last.from, next.from) && slices.Equal(last.rivals, next.rivals) {
+		next = last
+	} else {
+		served := protection.RulesOf(key, host.Routes)
+		baseline := protection.Baseline{Checks: st.CommonChecks, Policies: st.Options.Policies}
+		found := protection.FindGaps(served, st.hiddenBy(host, served, next.rivals), baseline, st.Options.Listeners)
+		next.host = st.withClosings(host, found)
+		next.gaps = found.Gaps
+	}
+	if _, rebuilt := st.ChangedHosts[key]; rebuilt || last == nil && next.host != host || last != nil && last.host != next.host {
+		st.ChangedHosts[key] = next.host
+	}
+	st.closedHosts[key] = next
+	st.AllProblems.Set("gaps", key.Text(), st.gapProblems(host.Name, next.gaps))
+}
+
+// hiddenBy lists all that a host may hide.
+func (st *Stage) hiddenBy(host *model.Host, served []protection.Rule, rivals []core.HostConflict) (all []protection.Hidden) {
+	lost := protection.RulesOf(host.Key(), cmp.Or(st.ingressHost(host.Key()).Lost, &model.Host{}).Routes)
+	for i := range lost { // each by itself, for they may have one path
+		all = append(all, protection.Hidden{Rules: lost[i : i+1], Why: protection.ByConflict, SameMatch: true})
+	}
+	withdrawn := func(r protection.Rule) bool { return r.Withdrawn }
+	if slices.ContainsFunc(served, withdrawn) {
+		rules := slices.DeleteFunc(slices.Clone(served), withdrawn)
+		wider := st.widerHosts(host.Key())
+		// A request tries all wider hosts of a listener, but only one host of Ingresses.
+		for ; len(wider) > 0 && (host.Listener != "" || len(rules) == 0); wider = wider[1:] {
+			for _, r := range slices.DeleteFunc(protection.RulesOf(wider[0].Key(), wider[0].Routes), withdrawn) {
+				r.Place = len(served)
+				rules = append(rules, r)
+			}
+		}
+		all = append(all, protection.Hidden{Rules: rules, Why: protection.ByWithdrawn})
+	}
+	if host.Listener != "" {
+		for _, i := range protection.Duplicates(host.Routes, st.CommonChecks) {
+			all = append(all, protection.Hidden{Rules: served[i : i+1], Why: protection.ByRight, SameMatch: true})
+		}
+	}
+	for _, r := range rivals {
+		loser := st.builtHost(r.Loser)
+		if loser == nil {
+			continue
+		}
+		h := protection.Hidden{Rules: protection.RulesOf(r.Loser, loser.Routes), Name: r.Name, Port: r.Port, Why: protection.ByConflict}
+		if r.Verified != "" && r.Verified == r.Winner.Listener {
+			h.Why = protection.ByRight
+		}
+		for i := 0; r.Verified != "" && r.Verified == r.Loser.Listener && i < len(h.Rules); i++ {
+			h.Rules[i].Route = new(*h.Rules[i].Route)
+			h.Rules[i].Checks += "client certificate"
+		}
+		if r.By.Kind != "" {
+			h.Rules = slices.DeleteFunc(h.Rules, func(s protection.Rule) bool { return versions.KeyOfSource(s.Source) != r.By })
+		}
+		if winner := st.builtHost(r.Winner); winner != host && winner != nil {
+			h.Before = protection.RulesOf(r.Winner, winner.Routes)
+		}
+		all = append(all, h)
+	}
+	return all
+}
+
+// withClosings returns the host itself if nothing is closed.
+func (st *Stage) withClosings(host *model.Host, c protection.Findings) *model.Host {
+	if len(c.Closings)+len(c.Whole) == 0 {
+		return host
+	}
+	closed := *host
+	closed.Routes = slices.Clone(host.Routes)
+	for i, r := range host.Routes {
+		if by, whole := c.Whole[r]; whole {
+			closed.Routes[i] = &model.Route{
+				Match: r.Match, Variant: r.Variant, Rule: r.Rule, Checks: r.Checks, Profile: st.DefaultProfile, Source: r.Source, Yields: r.Yields,
+				Unavailable: fmt.Sprintf("%s restricts access to its requests, and it lacks that check", versions.KeyOfSource(by)),
+			}
+		} else if c.Closings[r] != nil {
+			closed.Routes[i] = new(*r)
+			closed.Routes[i].Closings = c.Closings[r]
+		}
+	}
+	// The host of a listener is pushed in pages, that of Ingresses in one record.
+	if len(c.Closings) > 0 && host.Listener == "" && routing.BytesOf(closed.Routes, st.DefaultProfile) > st.HostBytes {
+		for r, closings := range c.Closings {
+			c.Whole[r] = closings[0].For
+		}
+		clear(c.Closings)
+		return st.withClosings(host, c)
+	}
+	return &closed
+}
+
+// gapProblems reports to both authors, once for each pair of objects.
+func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []problem.Problem {
+	type pair struct {
+		served, protected claim.Key
+		closed            bool
+	}
+	first := map[pair]protection.Gap{}
+	for _, g := range slices.Backward(gaps) {
+		first[pair{versions.KeyOfSource(g.Served.Source), versions.KeyOfSource(g.Protected.Source), g.Closed}] = g
+	}
+	problems := map[problem.Problem]struct{}{}
+	for p, g := range first {
+		served := st.Inputs.Entries[p.served].Parsed
+		protected := st.Inputs.Entries[p.protected].Parsed
+		what := fmt.Sprintf("%s restricts access to %s on host %q, but %s gets those requests",
+			p.protected, problem.Quote(g.Protected.Match.Path.Value), name, p.served)
+		authors := []*versions.Version{served, protected}
+		reason := problem.ClosedForProtection
+		switch {
+		case g.Served.Withdrawn:
+			authors = authors[:1]
+			what = what + " by a rule of its last good version; fix its other problems; until then they get 503"
+		case g.Closed && g.Served.Checks != "":
+			what += " and has only weaker checks; write the access control there, or take the path or host out of it; until then they get 503"
+		case g.Closed:
+			what += " and checks nothing; write the access control there, or take the path or host out of it; until then they get 503"
+		default:
+			reason = problem.ProtectionNotInForce
+			what = what + ", so that check is not in force; write it there, or take the path or host out of it"
+		}
+		for _, v := range authors {
+			one := v.Problem(v.Object.RulesField(), reason, what)
+			if !g.Closed {
+				one = one.AsWarning()
+			}
+			problems[one] = struct{}{}
+		}
+	}
+	return slices.SortedFunc(maps.Keys(problems), problem.Compare)
+}

@@ -1,0 +1,331 @@
+package conflict
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/attach"
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/compose/internal/l4"
+	"headgate/gateway/compose/internal/placement"
+	"headgate/gateway/compose/internal/urlmatch"
+	"headgate/gateway/compose/internal/versions"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// maxShadowed is how many matches of one host have their routes told.
+const maxShadowed = 16
+
+// hostNames settles who gets a host name on a port that Gateways share with Ingresses or with each other. The proxy prefers
+// Ingresses, and then the most specific listener. Where that would take a name from an older route, model.Port.Kept says so.
+type hostNames struct {
+	// What all names were last settled for.
+	from      *model.Gateways
+	listeners map[model.ListenerID]listenerOwner
+	places    map[l4.RoutePlace]*core.Entry
+	stale     bool
+
+	contested []*model.Port
+	kept      map[model.HostName][]keptName // has each name with a conflict
+	model     *model.Gateways               // from, with the kept names
+}
+
+type listenerOwner struct {
+	problem.Object
+	field   string
+	created time.Time
+	gateway snapshot.Key
+}
+
+type keptName struct {
+	port     netip.AddrPort
+	name     model.HostName
+	listener model.ListenerID
+	since    time.Time
+}
+
+// NoteListeners finds the ports with several owners after the listeners have been placed again.
+func (st *Stage) NoteListeners() {
+	owners := map[model.ListenerID]listenerOwner{}
+	for _, s := range st.placement.Gateways.Slots.OfProxy() {
+		for _, l := range s.Listeners {
+			owner := st.Inputs.Entries[claim.Key{Kind: l.Owner.Kind, Key: snapshot.Key{Namespace: l.Owner.Namespace, Name: l.Owner.Name}}]
+			owners[l.ID] = listenerOwner{l.Owner, l.Field, cmp.Or(owner, l.Gateway).Parsed.Meta.Created, l.Gateway.Parsed.Meta.Key}
+		}
+	}
+	n := &st.names
+	if n.from == st.placement.Gateways.Model && maps.Equal(n.listeners, owners) {
+		return
+	}
+	n.from = st.placement.Gateways.Model
+	n.listeners = owners
+	n.stale = true
+	n.contested = nil
+	if n.kept == nil {
+		n.kept = map[model.HostName][]keptName{}
+	}
+	for _, port := range cmp.Or(n.from, &model.Gateways{}).Ports {
+		namespaces := map[string]bool{}
+		for _, id := range port.Listeners {
+			namespaces[owners[id].gateway.Namespace] = true
+		}
+		if port.Shared || len(namespaces) > 1 {
+			n.contested = append(n.contested, port)
+		}
+	}
+}
+
+// NoteTLSRoutes records the server names of TLSRoutes after the streams have been built again.
+func (st *Stage) NoteTLSRoutes(places map[l4.RoutePlace]*core.Entry) {
+	maps.DeleteFunc(places, func(at l4.RoutePlace, _ *core.Entry) bool { return at.Name == "" })
+	st.names.stale = st.names.stale || !maps.Equal(st.names.places, places)
+	st.names.places = places
+}
+
+// AssignHostNames looks at the hosts whose objects have changed, and at all if that can affect others.
+func (st *Stage) AssignHostNames(touched []model.HostKey) {
+	n := &st.names
+	if len(n.contested)+len(st.ingresses.SolverNames)+len(st.solverHosts) == 0 && !n.stale {
+		return
+	}
+	touched = slices.AppendSeq(touched, maps.Keys(st.ChangedHosts))
+	wide := func(k model.HostKey) bool { return k.Name == model.AnyHost || k.Name.Wildcard() }
+	if n.stale || slices.ContainsFunc(touched, wide) {
+		for name := range st.ingresses.SolverNames {
+			touched = append(touched, model.HostKey{Name: name})
+		}
+	}
+	if n.stale || slices.ContainsFunc(touched, func(k model.HostKey) bool { return k.Listener == "" && wide(k) }) {
+		touched = slices.AppendSeq(touched, maps.Keys(st.rules.Hosts))
+		for name := range n.kept {
+			touched = append(touched, model.HostKey{Name: name})
+		}
+		for at := range n.places {
+			touched = append(touched, model.HostKey{Name: urlmatch.HostOfServerName(at.Name)})
+		}
+	}
+	done := map[model.HostName]bool{}
+	for _, key := range touched {
+		if !done[key.Name] {
+			done[key.Name] = true
+			st.settleName(key.Name)
+		}
+	}
+	if n.stale {
+		n.model = collection.ReuseIfEqual(n.model, n.withKept())
+		n.stale = false
+	}
+}
+
+// nameContest is the work on one name.
+type nameContest struct {
+	*Stage
+	name     model.HostName
+	keep     []keptName
+	rivals   []core.HostConflict
+	problems []problem.Problem
+}
+
+func (st *Stage) settleName(name model.HostName) {
+	n := &st.names
+	c := nameContest{Stage: st, name: name}
+	c.placeSolvers()
+	for _, port := range n.contested {
+		c.decide(port)
+	}
+	n.stale = n.stale || !slices.Equal(n.kept[name], c.keep)
+	delete(n.kept, name)
+	if len(c.keep)+len(c.problems) > 0 {
+		n.kept[name] = c.keep
+	}
+	st.Gaps.SetConflicts("names", name, c.rivals)
+	st.AllProblems.Set("names", string(name), c.problems)
+}
+
+func (c *nameContest) decide(port *model.Port) {
+	id, keep := c.amongGateways(port)
+	ingress, written := c.ingressOn(port)
+	if ingress != nil {
+		if ingress = c.pastSolvers(port, id, ingress); ingress == nil {
+			return
+		}
+	}
+	// The proxy does not know the names of TLSRoutes, and would leave them to an Ingress without a host.
+	keep = keep || port.Shared && id == port.Listeners[model.AnyHost] && c.ingresses.Hosts[model.AnyHost] != nil && c.tlsRoute(id) != nil
+	if ingress == nil && !keep {
+		return
+	}
+	route := c.oldestRoute(id)
+	if route == nil {
+		return
+	}
+	switch notDelegated := c.policies.WithheldFrom(ingress, route, c.name.On(id)); {
+	case ingress != nil && notDelegated == "" && !route.Meta.Created.Before(ingress.Meta.Created):
+		c.warnRoutes(port, id, ingress)
+		r := core.HostConflict{Winner: model.HostKey{Name: written}, Loser: c.name.On(id), Port: port.Address.Port(), Verified: c.verifiedOn(id)}
+		if written != c.name {
+			r.Name = c.name
+		}
+		c.rivals = append(c.rivals, r)
+		return
+	case ingress != nil && written == c.name:
+		c.rivals = append(c.rivals, core.HostConflict{Winner: c.name.On(id), Loser: model.HostKey{Name: written}, Verified: c.verifiedOn(id)})
+		lost := ingress.Problem(ingress.Object.RulesField(), problem.HostConflict, c.belongsTo(route, port))
+		if notDelegated != "" {
+			lost = attach.NeedsWholeHost(ingress, notDelegated, c.name)
+		}
+		c.problems = append(c.problems, lost)
+		c.warnOfPassthrough(port, id, ingress)
+	}
+	c.keep = append(c.keep, keptName{port.Address, c.name, id, route.Meta.Created})
+}
+
+// warnOfPassthrough warns both authors if a TLSRoute has won the name of a protected host. The proxy sees none of its requests, so it
+// cannot close only those that the Ingress protects.
+func (c *nameContest) warnOfPassthrough(port *model.Port, id model.ListenerID, ingress *versions.Version) {
+	route := c.tlsRoute(id)
+	if route == nil || !c.hasOwnChecks(model.HostKey{Name: c.name}) {
+		return
+	}
+	what := fmt.Sprintf("an Ingress restricts access to host %q, but %s gets its connections on port %d, so that check is not in force; "+
+		"check clients in the backend, or take the host out of the route", c.name, route.Key(), port.Address.Port())
+	for _, v := range []*versions.Version{ingress, route} {
+		c.problems = append(c.problems, v.Warning(v.Object.RulesField(), problem.ProtectionNotInForce, what))
+	}
+}
+
+// verifiedOn returns the listener if it admits only clients with a certificate, and else "".
+func (c *nameContest) verifiedOn(id model.ListenerID) model.ListenerID {
+	if l := c.placement.Gateways.Placed[id]; l != nil && l.Clients != nil && !l.Clients.Optional {
+		return id
+	}
+	return ""
+}
+
+func (c *nameContest) belongsTo(route *versions.Version, port *model.Port) string {
+	return fmt.Sprintf("%s on port %d belongs to the older %s; write another host name, or remove one of the two",
+		c.name, port.Address.Port(), route.Key())
+}
+
+// amongGateways returns the listener that gets the name, and whether there is a more specific one. Within one namespace, the most
+// specific listener always wins.
+func (c *nameContest) amongGateways(port *model.Port) (winner model.ListenerID, kept bool) {
+	var namespaces []string
+	var since time.Time
+	owners := c.names.listeners
+	for pattern := range model.ServerNamePatterns(string(c.name)) {
+		id := port.Listeners[urlmatch.HostOfServerName(pattern)]
+		if id == "" || slices.Contains(namespaces, owners[id].gateway.Namespace) {
+			continue
+		}
+		namespaces = append(namespaces, owners[id].gateway.Namespace)
+		if winner == "" {
+			winner = id
+			since = owners[id].created
+			continue
+		}
+		if route, loser := c.oldestRoute(id), owners[winner]; route != nil && route.Meta.Created.Before(since) &&
+			route.Meta.Namespace != loser.Namespace && route != c.oldestRoute(winner) {
+			c.problems = append(c.problems, problem.Problem{
+				Object: loser.Object, Field: loser.field + ".hostname", Reason: problem.HostConflict, Message: c.belongsTo(route, port), Warning: true,
+			})
+			c.rivals = append(c.rivals, core.HostConflict{
+				Winner: c.name.On(id), Loser: c.name.On(winner), Verified: cmp.Or(c.verifiedOn(id), c.verifiedOn(winner)),
+			})
+			winner = id
+			since = route.Meta.Created
+			kept = true
+		}
+	}
+	return winner, kept
+}
+
+// ingressOn returns the oldest Ingress that would serve the name, or nil, and the host by which it would.
+func (c *nameContest) ingressOn(port *model.Port) (*versions.Version, model.HostName) {
+	name := c.name
+	if _, parent, found := strings.Cut(string(name), "."); found && c.ingresses.Hosts[name] == nil {
+		name = model.HostName("*." + parent)
+	}
+	switch in := &c.Inputs; {
+	case !port.Shared || c.ingresses.Hosts[name] == nil:
+		return nil, ""
+	case len(in.ByHost[name]) > 0:
+		return in.ByHost[name][0].Served, name
+	default:
+		return in.ByAlias[name][0].Entry.Served, name
+	}
+}
+
+func (c *nameContest) tlsRoute(id model.ListenerID) *versions.Version {
+	if e := c.names.places[l4.RoutePlace{Listener: id, Name: cmp.Or(c.name, model.AnyServerName)}]; e != nil {
+		return e.Served
+	}
+	return nil
+}
+
+// oldestRoute returns nil if no route of the listener has the very name.
+func (c *nameContest) oldestRoute(id model.ListenerID) *versions.Version {
+	if host := c.rules.Hosts[c.name.On(id)]; host != nil {
+		return host.Oldest()
+	}
+	return c.tlsRoute(id)
+}
+
+// warnRoutes warns those whose name an older Ingress has, as it happens during a migration.
+func (c *nameContest) warnRoutes(port *model.Port, id model.ListenerID, ingress *versions.Version) {
+	routes := []*versions.Version{c.oldestRoute(id)}
+	if host := c.rules.Hosts[c.name.On(id)]; host != nil {
+		for _, r := range host.Order[:min(len(host.Order), maxShadowed)] {
+			routes = collection.AppendChanged(routes, r.Part.Version)
+		}
+	}
+	for _, route := range routes {
+		c.problems = append(c.problems, route.Warning("spec.hostnames", problem.HostConflict, fmt.Sprintf(
+			"%s serves %s on port %d of the edge hosts, and goes first; remove the host there, or give the Gateway an address of its own",
+			ingress.Key(), c.name, port.Address.Port())))
+	}
+}
+
+// withKept adds the names of the oldest routes to their ports, as many as fit into one pushed object.
+func (n *hostNames) withKept() *model.Gateways {
+	byPort := map[netip.AddrPort][]keptName{}
+	for _, list := range n.kept {
+		for _, k := range list {
+			byPort[k.port] = append(byPort[k.port], k)
+		}
+	}
+	if len(byPort) == 0 {
+		return n.from
+	}
+	m := *n.from
+	m.Ports = slices.Clone(m.Ports)
+	for i, port := range m.Ports {
+		list := byPort[port.Address]
+		room := 2 * placement.MaxPortNameBytes
+		if len(list) == 0 {
+			continue
+		}
+		for name, id := range port.Listeners {
+			room -= placement.NameBytes(name, id)
+		}
+		slices.SortFunc(list, func(x, y keptName) int { return cmp.Or(x.since.Compare(y.since), cmp.Compare(x.name, y.name)) })
+		m.Ports[i] = new(*port)
+		m.Ports[i].Kept = map[model.HostName]model.ListenerID{}
+		for _, k := range list {
+			room -= placement.NameBytes(k.name, k.listener)
+			if room >= 0 {
+				m.Ports[i].Kept[k.name] = k.listener
+			}
+		}
+	}
+	return &m
+}

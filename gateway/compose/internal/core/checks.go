@@ -1,0 +1,112 @@
+package core
+
+import (
+	"cmp"
+	"fmt"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/protection"
+	"headgate/gateway/compose/internal/versions"
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// ChecksOfObject identifies the checks that hold for all paths of a version, and is "" without any.
+func (st *State) ChecksOfObject(v *versions.Version) string {
+	checks := identifyChecks(v.Guards, v.Withheld, v.Clients)
+	if checks == "" || checks == st.CommonChecks {
+		return checks
+	}
+	checks = v.Meta.Namespace + "/" + checks // the names of Secrets are those of a namespace
+	if v.OnlyDenyList && v.Withheld == "" && (v.Guards == "" || v.Guards == st.Restrictions.Guards) {
+		return protection.Entry(checks, claim.Bans)
+	}
+	return checks
+}
+
+func identifyChecks(guards, withheld string, clients *model.Clients) string {
+	if guards+withheld == "" && clients == nil {
+		return ""
+	}
+	return HashOfTexts(guards, withheld, string(cmp.Or(clients, &model.Clients{}).ID))
+}
+
+// ChecksOfPath is model.Route.Checks of a path. The names of policies mean the same in every namespace, and for every kind.
+func (st *State) ChecksOfPath(e *Entry, p *claim.Path) string {
+	return p.Filters.OfPolicies().Guards + st.ownChecks(e, p)
+}
+
+func (st *State) ownChecks(e *Entry, p *claim.Path) string {
+	own := p.Guards + p.Filters.Unserved
+	switch {
+	case !e.Served.Derived && (p.Broken != "" || e.Served.ProtectsItself(p) || e.Clients != nil):
+		return e.Checks
+	case !e.Served.Derived:
+		return ""
+	case own == "":
+		return st.CommonChecks
+	}
+	return e.Served.Meta.Namespace + "/" + own
+}
+
+// HashOfTexts returns the first 128 bits of a SHA-256 in hexadecimal.
+func HashOfTexts(texts ...string) string {
+	return filter.Hash(fmt.Appendf(nil, "%q", texts))
+}
+
+// CountProtected counts the Services behind the protected paths of an entry, in place of those that it had. Refused requests must not
+// reach them as requests for an error page.
+func (in *Inputs) CountProtected(e *Entry, services []snapshot.Key) {
+	for _, key := range services {
+		in.Protected[key]++
+		if in.Protected[key] == 1 {
+			in.DirtyServices[key] = struct{}{}
+		}
+	}
+	for _, key := range e.Protected {
+		in.Protected[key]--
+		if in.Protected[key] == 0 {
+			delete(in.Protected, key)
+			in.DirtyServices[key] = struct{}{}
+		}
+	}
+	e.Protected = services
+}
+
+// IdentityHeader is a request header that a check fills in for the backend.
+type IdentityHeader struct {
+	Name string // in lower case
+	// Source identifies the policy or the authentication server that provides the value.
+	Source string
+}
+
+// TrustedHeader says that a route sends an identity header to a Service, which is therefore assumed to trust it.
+type TrustedHeader struct {
+	Service snapshot.Key
+	IdentityHeader
+}
+
+// CountTrusted replaces what an object contributes to Inputs.Trusted.
+func (in *Inputs) CountTrusted(e *Entry, now map[TrustedHeader]struct{}) {
+	for t := range now {
+		if in.Trusted[t.Service] == nil {
+			collection.Store(&in.Trusted, t.Service, map[IdentityHeader]int{})
+		}
+		in.Trusted[t.Service][t.IdentityHeader]++
+		in.DirtyServices[KeyOfTrust(t.Service)] = struct{}{}
+	}
+	for t := range e.trusted {
+		counts := in.Trusted[t.Service]
+		counts[t.IdentityHeader]--
+		if counts[t.IdentityHeader] == 0 {
+			delete(counts, t.IdentityHeader)
+		}
+		if len(counts) == 0 {
+			delete(in.Trusted, t.Service)
+		}
+		in.DirtyServices[KeyOfTrust(t.Service)] = struct{}{}
+	}
+	e.trusted = now
+}

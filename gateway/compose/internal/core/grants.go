@@ -1,0 +1,54 @@
+package core
+
+import (
+	"fmt"
+	"slices"
+
+	"headgate/gateway/snapshot"
+)
+
+// This file applies ReferenceGrants to the references that name a Service by its DNS name: spec.externalName, and URLs such as
+// auth-url. The backendRefs of routes are checked in gateway/source/gatewayapi.
+
+// Referrer adds the API group to a kind and a namespace.
+func Referrer(kind, namespace string) snapshot.Referrer {
+	from := snapshot.Referrer{Kind: kind, Namespace: namespace}
+	for _, k := range snapshot.Kinds() {
+		if k.Name == kind {
+			from.Group = k.Group
+			break
+		}
+	}
+	return from
+}
+
+// AliasesIn is the referrer for the ExternalName Services of a namespace.
+func AliasesIn(namespace string) snapshot.Referrer {
+	return snapshot.Referrer{Kind: "Service", Namespace: namespace}
+}
+
+// GrantMissing explains a refused reference. It does not reveal whether the Service exists.
+func GrantMissing(service snapshot.Key) string {
+	return fmt.Sprintf("Service %s is in another namespace, and upstreams.requireReferenceGrants is on", service)
+}
+
+// GrantAdvice says how to get a reference permitted.
+func GrantAdvice(from snapshot.Referrer, service snapshot.Key) string {
+	return fmt.Sprintf("create a ReferenceGrant in namespace %s from {group: %q, kind: %s, namespace: %s} to Service %s",
+		service.Namespace, from.Group, from.Kind, from.Namespace, service.Name)
+}
+
+// TakeGrants marks the hosts, policies and upstreams that depend on a changed ReferenceGrant.
+func (in *Inputs) TakeGrants(now []*snapshot.ReferenceGrant) {
+	keyOf := func(g *snapshot.ReferenceGrant) snapshot.Key { return g.Key }
+	snapshot.EachChange(in.Last.ReferenceGrants, now, keyOf, func(key snapshot.Key, _, _ *snapshot.ReferenceGrant) {
+		in.DirtyServices[KeyOfGrants(key.Namespace)] = struct{}{}
+	})
+}
+
+// Granted reports whether a Service is in the referrer's namespace, or has been granted to it. The caller must record KeyOfGrants.
+func (in *Inputs) Granted(from snapshot.Referrer, service snapshot.Key) bool {
+	return from.Namespace == service.Namespace || slices.ContainsFunc(in.Last.ReferenceGrants, func(g *snapshot.ReferenceGrant) bool {
+		return g.Namespace == service.Namespace && g.Permits(from, "Service", service.Name)
+	})
+}

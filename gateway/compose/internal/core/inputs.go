@@ -1,0 +1,250 @@
+package core
+
+import (
+	"net/netip"
+	"slices"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/versions"
+	"headgate/gateway/fairshare"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// Inputs is the newest snapshot with its indexes, and the sets of things that must be built again because it has changed.
+type Inputs struct {
+	Last           *snapshot.Snapshot
+	Entries        map[claim.Key]*Entry
+	Services       map[snapshot.Key]*snapshot.Service
+	EndpointSlices map[snapshot.Key][]*snapshot.EndpointSlice // by service, sorted by key
+	Secrets        map[snapshot.Key]*snapshot.Secret
+	Resolutions    map[string]*snapshot.Resolution
+	Providers      map[string]*snapshot.Provider
+	Unhealthy      map[model.UpstreamID][]netip.AddrPort // peers that are down, sorted
+
+	// ByHost lists the objects that are served for a host, the oldest first.
+	ByHost map[model.HostName][]*Entry
+	// CanariesByHost does the same for canaries, which claim neither a host nor a path.
+	CanariesByHost map[model.HostName][]*Entry
+	// ByObject has the served objects whose hosts are those of listeners. They are in no other index.
+	ByObject map[versions.ObjectName]*Entry
+	// ByAlias lists who asks for a name as an alias, the oldest first.
+	ByAlias map[model.HostName][]AliasClaim
+	// ConfigMaps holds at least those that hosts name.
+	ConfigMaps map[snapshot.Key]*snapshot.ConfigMap
+	// Protected counts the objects that have a Service behind a protected path.
+	Protected map[snapshot.Key]int
+	// Trusted counts, for each Service, the objects that send it an identity header.
+	Trusted map[snapshot.Key]map[IdentityHeader]int
+	stateShares
+	Served servedKeys
+
+	// WithPatterns are the entries with regexes, and StandIns those of which an older version is served.
+	WithPatterns, StandIns map[*Entry]struct{}
+	// WithStreams are those with streams or addresses, ours or not.
+	WithStreams  map[*Entry]struct{}
+	DirtyStreams bool
+
+	// Unsettled has the objects whose version must be chosen again. The other sets hold what has changed in this build.
+	Unsettled      map[*Entry]struct{}
+	DirtyHosts     map[model.HostName]struct{}
+	DirtyWildcards map[model.HostName]struct{} // whose TLS may have changed
+	DirtyObjects   map[versions.ObjectName]struct{}
+	DirtyServices  map[snapshot.Key]struct{}
+	DirtyEndpoints map[snapshot.Key]struct{} // by Service; they change upstreams, but no host
+	DirtyNames     map[string]struct{}       // external names
+	DirtySecrets   map[snapshot.Key]struct{}
+	DirtyPolicies  map[snapshot.Key]struct{}
+}
+
+func (in *Inputs) linkAliases(e *Entry, host *claim.Host) {
+	for _, alias := range host.Aliases {
+		list := in.ByAlias[alias.Name]
+		at, _ := slices.BinarySearchFunc(list, e, func(a AliasClaim, e *Entry) int { return CompareAge(a.Entry, e) })
+		in.ByAlias[alias.Name] = slices.Insert(list, at, AliasClaim{alias, e, host.Name})
+		in.DirtyHosts[alias.Name] = struct{}{}
+	}
+}
+
+func (in *Inputs) unlinkAliases(e *Entry, host *claim.Host) {
+	for _, alias := range host.Aliases {
+		in.ByAlias[alias.Name] = slices.DeleteFunc(in.ByAlias[alias.Name], func(a AliasClaim) bool { return a.Entry == e })
+		if len(in.ByAlias[alias.Name]) == 0 {
+			delete(in.ByAlias, alias.Name)
+		}
+		in.DirtyHosts[alias.Name] = struct{}{}
+	}
+}
+
+// MarkAliases marks the aliases of all hosts that are to be built again.
+func (in *Inputs) MarkAliases() {
+	if len(in.ByAlias) == 0 {
+		return
+	}
+	var names []model.HostName
+	for name := range in.DirtyHosts {
+		for _, e := range in.ByHost[name] {
+			for _, alias := range e.Served.Host(model.HostKey{Name: name}).Aliases {
+				names = append(names, alias.Name)
+			}
+		}
+	}
+	for _, name := range names {
+		in.DirtyHosts[name] = struct{}{}
+	}
+}
+
+// indexOf returns the index by host that a served entry belongs in.
+func (in *Inputs) indexOf(e *Entry) map[model.HostName][]*Entry {
+	if e.Served.Canary != nil {
+		return in.CanariesByHost
+	}
+	return in.ByHost
+}
+
+// noteLender is called for each host that an object enters or leaves.
+func (in *Inputs) noteLender(e *Entry, name model.HostName) {
+	if name.Wildcard() && e.AsksForTLS() {
+		collection.Store(&in.DirtyWildcards, name, struct{}{})
+	}
+}
+
+// Forget takes an entry out of everything but the entries.
+func (in *Inputs) Forget(e *Entry) {
+	in.Unlink(e)
+	in.CountSize(e, stateSize{})
+	in.CountProtected(e, nil)
+	in.CountTrusted(e, nil)
+	delete(in.Unsettled, e)
+	delete(in.WithPatterns, e)
+	delete(in.StandIns, e)
+}
+
+// Classify puts a settled entry among those that are looked for.
+func (in *Inputs) Classify(e *Entry) {
+	standIn := e.Served != nil && e.Served.AsWritten() != e.Parsed
+	collection.Mark(in.StandIns, e, standIn)
+	collection.Mark(in.WithPatterns, e, e.Parsed.HasPatterns() || (standIn && e.Served.HasPatterns()))
+}
+
+// TakeSlice replaces one version of an EndpointSlice by another. Either may be nil.
+func (in *Inputs) TakeSlice(old, slice *snapshot.EndpointSlice) {
+	if old != nil {
+		list := slices.DeleteFunc(slices.Clone(in.EndpointSlices[old.Service]), func(s *snapshot.EndpointSlice) bool { return s == old })
+		if len(list) == 0 {
+			delete(in.EndpointSlices, old.Service)
+		} else {
+			in.EndpointSlices[old.Service] = list
+		}
+		in.DirtyEndpoints[old.Service] = struct{}{}
+	}
+	if slice != nil {
+		list := in.EndpointSlices[slice.Service]
+		at, _ := slices.BinarySearchFunc(list, slice.Key, func(s *snapshot.EndpointSlice, k snapshot.Key) int { return s.Compare(k) })
+		in.EndpointSlices[slice.Service] = slices.Insert(list, at, slice)
+		in.DirtyEndpoints[slice.Service] = struct{}{}
+	}
+}
+
+// Link puts a served object into its hosts, in the order of age.
+func (in *Inputs) Link(e *Entry) {
+	if e.Parsed.HasStreams() || e.Served.HasStreams() {
+		in.WithStreams[e] = struct{}{}
+		in.DirtyStreams = true
+	}
+	if e.Served == nil || e.Share == fairshare.Left {
+		return
+	}
+	if e.Served.HasRules() {
+		name := versions.ObjectNameOf(e.Served)
+		in.ByObject[name] = e
+		in.DirtyObjects[name] = struct{}{}
+		return
+	}
+	for i := range e.Served.Hosts {
+		name := e.Served.Hosts[i].Name
+		list := in.indexOf(e)[name]
+		at, _ := slices.BinarySearchFunc(list, e, CompareAge)
+		in.indexOf(e)[name] = slices.Insert(list, at, e)
+		in.DirtyHosts[name] = struct{}{}
+		in.linkAliases(e, &e.Served.Hosts[i])
+		in.noteLender(e, name)
+	}
+}
+
+// Unlink undoes Link, and marks the hosts that the object leaves.
+func (in *Inputs) Unlink(e *Entry) {
+	if _, linked := in.WithStreams[e]; linked {
+		delete(in.WithStreams, e)
+		in.DirtyStreams = true
+	}
+	if e.Served == nil {
+		return
+	}
+	if e.Served.HasRules() {
+		name := versions.ObjectNameOf(e.Served)
+		delete(in.ByObject, name)
+		in.DirtyObjects[name] = struct{}{}
+		return
+	}
+	for i := range e.Served.Hosts {
+		in.unlinkAliases(e, &e.Served.Hosts[i])
+		name := e.Served.Hosts[i].Name
+		in.noteLender(e, name)
+		list := slices.DeleteFunc(in.indexOf(e)[name], func(other *Entry) bool { return other == e })
+		if len(list) == 0 {
+			delete(in.indexOf(e), name)
+		} else {
+			in.indexOf(e)[name] = list
+		}
+		in.DirtyHosts[name] = struct{}{}
+	}
+}
+
+// TakeProviders marks the policies whose identity provider has new keys or a new state.
+func (in *Inputs) TakeProviders(now []*snapshot.Provider) {
+	keyOf := func(p *snapshot.Provider) snapshot.Key { return KeyOfProvider(p.ID) }
+	snapshot.EachChange(in.Last.Providers, now, keyOf, func(key snapshot.Key, _, p *snapshot.Provider) {
+		collection.PutOrDelete(in.Providers, key.Name, p)
+		in.DirtyServices[key] = struct{}{}
+	})
+}
+
+func newInputs() Inputs {
+	return Inputs{
+		Last:           &snapshot.Snapshot{},
+		Entries:        map[claim.Key]*Entry{},
+		Services:       map[snapshot.Key]*snapshot.Service{},
+		EndpointSlices: map[snapshot.Key][]*snapshot.EndpointSlice{},
+		Secrets:        map[snapshot.Key]*snapshot.Secret{},
+		Resolutions:    map[string]*snapshot.Resolution{},
+		Providers:      map[string]*snapshot.Provider{},
+		Unhealthy:      map[model.UpstreamID][]netip.AddrPort{},
+		ByHost:         map[model.HostName][]*Entry{},
+		ByObject:       map[versions.ObjectName]*Entry{},
+		ByAlias:        map[model.HostName][]AliasClaim{},
+		ConfigMaps:     map[snapshot.Key]*snapshot.ConfigMap{},
+		Protected:      map[snapshot.Key]int{},
+		WithPatterns:   map[*Entry]struct{}{},
+		WithStreams:    map[*Entry]struct{}{},
+		DirtyStreams:   true,
+		StandIns:       map[*Entry]struct{}{},
+		Unsettled:      map[*Entry]struct{}{},
+		DirtyHosts:     map[model.HostName]struct{}{},
+		DirtyObjects:   map[versions.ObjectName]struct{}{},
+		DirtyEndpoints: map[snapshot.Key]struct{}{},
+		DirtyServices:  map[snapshot.Key]struct{}{},
+		DirtyNames:     map[string]struct{}{},
+		DirtySecrets:   map[snapshot.Key]struct{}{},
+
+		CanariesByHost: map[model.HostName][]*Entry{},
+	}
+}
+
+// AliasClaim is an object's request for a further name of one of its hosts.
+type AliasClaim struct {
+	claim.Alias
+	Entry *Entry
+	Of    model.HostName
+}

@@ -1,0 +1,141 @@
+package core
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/edgepolicy"
+	"headgate/gateway/filter"
+	"headgate/gateway/ipam"
+	"headgate/gateway/model"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+)
+
+// Options are what the administrator's configuration says about the translation.
+type Options struct {
+	// Sources are the kinds of objects whose claims are served.
+	Sources []claim.Source
+	// AllowLoopback accepts loopback addresses as upstream addresses.
+	AllowLoopback bool
+	// Deny refuses more networks as upstream addresses; Allow makes exceptions (see reach.Config).
+	Deny, Allow []netip.Prefix
+	// OwnAddresses of this host, APIServers and VIPs are refused as upstream addresses.
+	OwnAddresses, APIServers, VIPs []netip.Addr
+	// EdgeAddresses are those of other edge hosts as they were found, PublicAddresses those of the configuration by which clients
+	// reach the gateway; both are refused at the GatewayPorts alone (see reach.Config).
+	EdgeAddresses, PublicAddresses []netip.Addr
+	GatewayPorts                   []uint16
+	// Settings stand in the model as they are, but for DefaultCertificate, which becomes "" when there is no
+	// such Secret, and DefaultProfile.BodyClass, which follows DefaultMaxBodyBytes.
+	Settings model.Settings
+	// AllowedResponseHeaders are the headers that objects may set from ConfigMaps.
+	AllowedResponseHeaders []string
+	// RedirectStatus is that of redirects to https, and from or to "www."; 0 means 308.
+	RedirectStatus int
+	// SharedConfigMaps may be named from any namespace.
+	SharedConfigMaps []snapshot.Key
+	// RequireReferenceGrants makes an ExternalName or a URL need a ReferenceGrant to name a Service of another namespace.
+	RequireReferenceGrants bool `json:",omitzero"`
+	// Policies apply to all Ingresses and routes of their namespaces.
+	Policies []edgepolicy.Default `json:",omitempty"`
+	// OwnNamespace is that of headgate. Its Gateways are the administrator's.
+	OwnNamespace string `json:",omitempty"`
+	// ErrorBackend is the Service for the error pages of objects that name none; the zero value means the gateway's own pages.
+	ErrorBackend snapshot.Key
+	// Listeners stand in the model, sorted.
+	Listeners []model.Listener
+	// Addresses are the pools for claims that ask for addresses. HostPorts are not forwarded from the hosts' own addresses.
+	Addresses ipam.Config
+	HostPorts []HostPort
+	// DirectReturn is the default for load balancers with externalTrafficPolicy: Local.
+	DirectReturn bool `json:",omitzero"`
+	// DefaultMaxBodyBytes caps request bodies; 0 means no limit.
+	DefaultMaxBodyBytes int64
+	// RuleMaxBodyBytes does so for HTTPRoutes.
+	RuleMaxBodyBytes int64 `json:",omitzero"`
+	// Defaults hold where neither object nor Service says anything.
+	Defaults Defaults
+	Firewall filter.FirewallOptions
+	// NoCountries is that of filter.Options.
+	NoCountries string     `json:",omitempty"`
+	ACME        claim.ACME `json:",omitzero"`
+	// Dashboard says how the daemon's own dashboard is published.
+	Dashboard Dashboard
+	// Reach is the mode of Services without an annotation. Reconnect is that of upstreams whose ways are probed (model.Upstream).
+	Reach     model.ReachMode
+	Reconnect time.Duration
+	// ProfileName is nginxconf.ProfileName; RejectProfile needs it to know a profile by its name.
+	ProfileName func(model.Profile) string
+}
+
+// DenyList makes the list of the addresses that no request is sent to.
+func (o Options) DenyList() *reach.List {
+	return reach.New(reach.Config{
+		AllowLoopback: o.AllowLoopback, Deny: o.Deny, Allow: o.Allow, Own: o.OwnAddresses, APIServers: o.APIServers,
+		VIPs: o.VIPs, Edge: slices.Concat(o.EdgeAddresses, o.PublicAddresses), GatewayPorts: o.GatewayPorts,
+	})
+}
+
+// RedirectStatusOrDefault returns RedirectStatus, or 308 if that is not set.
+func (o *Options) RedirectStatusOrDefault() int { return cmp.Or(o.RedirectStatus, redirectToHTTPS) }
+
+// Defaults are what the configuration says for upstreams and routes whose objects say nothing else. The zero value
+// is what ingress-nginx does by default, with the policies that the zero values of the model mean.
+type Defaults struct {
+	// Algorithm is "" for round robin. ConsistentHash is none that could be a default.
+	Algorithm model.Algorithm
+	Ejection  model.Ejection
+	Budget    model.RetryBudget
+	// ServiceUpstream sends requests to the addresses of Services instead of their endpoints.
+	ServiceUpstream bool
+	// SameEndpoints is model.Upstream.SameEndpoints of all upstreams with a cookie or a hash.
+	SameEndpoints bool `json:",omitzero"`
+	// Timeouts are 5 s, 60 s and 60 s where they are zero.
+	Timeouts model.Timeouts
+	// Retry.Tries is 3 where it is zero. Retry.NonIdempotent follows Settings.DefaultProfile.RetryNonIdempotent.
+	Retry model.Retry
+}
+
+// complete fills in what is zero.
+func (d Defaults) complete(p model.Profile) Defaults {
+	for _, t := range []struct {
+		value *time.Duration
+		unset time.Duration
+	}{{&d.Timeouts.Connect, connectTimeout}, {&d.Timeouts.Send, transferTimeout}, {&d.Timeouts.Read, transferTimeout}} {
+		if *t.value <= 0 {
+			*t.value = t.unset
+		}
+	}
+	if d.Retry.Tries <= 0 {
+		d.Retry.Tries = triesPerRequest
+	}
+	d.Retry.NonIdempotent = p.RetryNonIdempotent
+	if d.Algorithm == "" {
+		d.Algorithm = model.RoundRobin
+	}
+	return d
+}
+
+// What ingress-nginx does by default (proxy-connect-timeout, proxy-send-timeout, proxy-read-timeout,
+// proxy-next-upstream-tries).
+const (
+	connectTimeout  = 5 * time.Second
+	transferTimeout = 60 * time.Second
+	triesPerRequest = 3
+)
+
+// HostPort is a port that the edge hosts need on their own addresses.
+type HostPort struct {
+	Port uint16
+	// Setting is the key of the configuration that names it.
+	Setting string
+	// OnVIPs is set if they need it on the VIPs, too.
+	OnVIPs bool `json:",omitempty"`
+}
+
+// redirectToHTTPS is the default status of ingress-nginx (http-redirect-code).
+const redirectToHTTPS = 308

@@ -1,0 +1,80 @@
+package core
+
+import (
+	"maps"
+	"slices"
+
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/problem"
+)
+
+// ProblemSet keeps problems by what they were found in, such as one host, so that a part can be replaced.
+type ProblemSet struct {
+	by      map[scope][]problem.Problem
+	parts   map[problem.Problem]int // how many have each
+	changes map[problem.Problem]struct{}
+	sorted  []problem.Problem
+}
+
+// scope names what problems were found in.
+type scope struct {
+	step string // "claim", "host", "upstream", "certificates", "faults"
+	name string
+}
+
+func newProblemSet() ProblemSet {
+	return ProblemSet{by: map[scope][]problem.Problem{}, parts: map[problem.Problem]int{}}
+}
+
+func (n *ProblemSet) count(problems []problem.Problem, sign int) {
+	for _, p := range problems {
+		collection.Store(&n.changes, p, struct{}{})
+		n.parts[p] += sign
+		if n.parts[p] == 0 {
+			delete(n.parts, p)
+		}
+	}
+}
+
+// Set replaces the problems of one part.
+func (n *ProblemSet) Set(room, name string, problems []problem.Problem) {
+	key := scope{room, name}
+	if slices.Equal(n.by[key], problems) {
+		return
+	}
+	n.count(n.by[key], -1)
+	n.count(problems, 1)
+	if len(problems) == 0 {
+		delete(n.by, key)
+		return
+	}
+	n.by[key] = slices.Clone(problems)
+}
+
+// List gives all problems, sorted, none twice. The slice is not changed later.
+func (n *ProblemSet) List() []problem.Problem {
+	if len(n.changes) > 0 {
+		keys := slices.SortedFunc(maps.Keys(n.changes), errorsFirst)
+		n.sorted = collection.MergeSorted(n.sorted, keys, errorsFirst,
+			func(p problem.Problem) (problem.Problem, bool) { return p, n.parts[p] > 0 })
+		n.changes = nil
+		if len(n.sorted) == 0 {
+			n.sorted = nil
+		}
+	}
+	return n.sorted
+}
+
+// errorsFirst is problem.Compare, but tells an error from a warning with the same text.
+func errorsFirst(a, b problem.Problem) int {
+	switch order := problem.Compare(a, b); {
+	case order != 0 || a.Warning == b.Warning:
+		return order
+	case a.Warning:
+		return 1
+	}
+	return -1
+}
+
+// Changed reports whether problems were set or removed since the last call of ProblemSet.List.
+func (n *ProblemSet) Changed() bool { return len(n.changes) > 0 }

@@ -1,0 +1,52 @@
+package core
+
+import (
+	"fmt"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/urlmatch"
+	"headgate/gateway/compose/internal/versions"
+	"headgate/gateway/problem"
+	"headgate/gateway/redact"
+)
+
+// WhyUnmatchable says why a path cannot be matched as the regex that its object wants, or "".
+func (st *State) WhyUnmatchable(p *claim.Path) string {
+	if p.Unreadable != "" {
+		return p.Unreadable
+	}
+	if !p.Regex || p.Plain() {
+		return ""
+	}
+	switch verdict, known := st.RegexVerdicts[p.Value]; {
+	case !known:
+		return "the proxy has not yet checked the regular expression of the path"
+	case verdict != "":
+		return "the regular expression of the path is not accepted: " + verdict
+	}
+	return ""
+}
+
+// RegexesAccepted reports whether the proxy has accepted every regex of the version.
+func (st *State) RegexesAccepted(v *versions.Version) bool {
+	for _, pattern := range v.Regexes {
+		if verdict, known := st.RegexVerdicts[pattern]; !known || verdict != "" {
+			return false
+		}
+	}
+	return true
+}
+
+// RegexVerdict is a claim.RegexVerdict.
+func (st *State) RegexVerdict(pattern string) (why string, known bool) {
+	for _, form := range urlmatch.RegexForms(pattern) {
+		switch verdict, checked := st.RegexVerdicts[form]; {
+		case !checked:
+			return "the proxy has not yet checked the regular expressions of the match", false
+		case verdict != "":
+			return fmt.Sprintf("the regular expression %s is not accepted: %s", problem.Quote(redact.Pattern(pattern)),
+				redact.Verdict(pattern, verdict)), true
+		}
+	}
+	return "", true
+}

@@ -1,0 +1,95 @@
+package core
+
+import (
+	"slices"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/model"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+)
+
+// State is what all stages of one compose.Builder have in common.
+type State struct {
+	Options Options
+	Capacity
+	// Restrictions is the access control that the configuration gives to every route.
+	Restrictions claim.Restrictions
+	// CommonChecks is model.Route.Checks of a route that has only those restrictions.
+	CommonChecks string
+	// DefaultProfile is the nginx profile of the routes that ask for nothing else.
+	DefaultProfile model.Profile
+	// Denied lists the addresses that no request may be sent to.
+	Denied *reach.List
+	// RegexVerdicts has, for each regular expression that the proxy has compiled, its error or "".
+	RegexVerdicts map[string]string
+
+	Inputs      Inputs
+	AllProblems ProblemSet
+	// ChangedHosts has the hosts that differ from those of the previous model. A removed host is nil.
+	ChangedHosts map[model.HostKey]*model.Host
+	// Gaps collects the hosts that the stage conflict must check for protection gaps.
+	Gaps GapWatch
+	// Orders collects the names that need a certificate from ACME.
+	Orders Orders
+}
+
+// New returns the state before the first build.
+func New(o Options) *State {
+	profile := o.Settings.DefaultProfile
+	profile.BodyClass = model.ExactBody(o.DefaultMaxBodyBytes)
+	o.Listeners = SortedListeners(o.Listeners)
+	o.Defaults = o.Defaults.complete(profile)
+	restrictions := restrictionsOf(o.Sources)
+	return &State{
+		Options:        o,
+		Capacity:       capacityFor(o.Settings.StateMemoryBytes),
+		Restrictions:   restrictions,
+		CommonChecks:   identifyChecks(restrictions.Guards, restrictions.Withheld, restrictions.Clients),
+		DefaultProfile: profile,
+		Denied:         o.DenyList(),
+		RegexVerdicts:  map[string]string{},
+		Inputs:         newInputs(),
+		AllProblems:    newProblemSet(),
+		ChangedHosts:   map[model.HostKey]*model.Host{},
+		Gaps:           GapWatch{Suspects: map[model.HostKey]struct{}{}, Conflicts: map[scope][]HostConflict{}},
+	}
+}
+
+// Presize makes room in the large maps before the first build, and reports whether this is the first build. Growing the maps step
+// by step would take a tenth of its time.
+func (st *State) Presize(s *snapshot.Snapshot) bool {
+	in := &st.Inputs
+	if len(in.Entries)+len(in.Services)+len(in.EndpointSlices)+len(in.Secrets) > 0 {
+		return false
+	}
+	collection.Reserve(&in.Entries, len(s.Ingresses))
+	collection.Reserve(&in.Unsettled, len(s.Ingresses))
+	collection.Reserve(&in.ByHost, len(s.Ingresses))
+	collection.Reserve(&in.DirtyHosts, len(s.Ingresses))
+	collection.Reserve(&st.ChangedHosts, len(s.Ingresses))
+	collection.Reserve(&in.Services, len(s.Services))
+	collection.Reserve(&in.EndpointSlices, len(s.Services))
+	collection.Reserve(&in.DirtyServices, len(s.Services))
+	collection.Reserve(&in.DirtyEndpoints, len(s.Services))
+	collection.Reserve(&in.Secrets, len(s.Secrets))
+	collection.Reserve(&in.DirtySecrets, len(s.Secrets))
+	return true
+}
+
+// SortedListeners returns a copy that is sorted by address.
+func SortedListeners(in []model.Listener) []model.Listener {
+	out := slices.Clone(in)
+	slices.SortFunc(out, func(a, b model.Listener) int { return a.Address.Compare(b.Address) })
+	return out
+}
+
+func restrictionsOf(sources []claim.Source) claim.Restrictions {
+	for _, source := range sources {
+		if r, ok := source.(claim.Restricter); ok {
+			return r.Restrictions()
+		}
+	}
+	return claim.Restrictions{}
+}

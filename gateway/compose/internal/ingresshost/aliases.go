@@ -1,0 +1,138 @@
+package ingresshost
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/compose/internal/routing"
+	"headgate/gateway/compose/internal/versions"
+	"headgate/gateway/filter/redirect"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// chooseAlias returns the oldest claim that may have a name as an alias, or nil, and reports the others. rules are the objects that
+// have the name as a host.
+func (st *Stage) chooseAlias(name model.HostName, rules []*core.Entry) *core.AliasClaim {
+	var winner *core.AliasClaim
+	var problems []problem.Problem
+	var rivals []core.HostConflict
+	for _, a := range st.Inputs.ByAlias[name] {
+		why := ""
+		switch {
+		case a.Entry.Closed == core.NoRoomInState:
+		case name == st.Options.Dashboard.Host && st.Options.Dashboard.Excludes(a.Entry.Served):
+			why = "it is reserved for the dashboard of the gateway; write another name"
+		case len(rules) > 0:
+			why = fmt.Sprintf("%s has a rule for it; remove one of the two", rules[0].Served.Key())
+		case winner == nil:
+			if why = st.RefuseAlias(a); why == "" {
+				winner = &a
+			}
+		case winner.Of != a.Of || winner.Redirect != a.Redirect:
+			why = fmt.Sprintf("the older %s uses it for host %q; remove one of the two", winner.Entry.Served.Key(), winner.Of)
+		}
+		if why != "" {
+			problems = append(problems, aliasConflict(a, why))
+		}
+		if why != "" && !a.Redirect && !a.Withdrawn && a.Entry.Checks != "" {
+			rivals = append(rivals, core.HostConflict{Winner: model.HostKey{Name: name}, Loser: model.HostKey{Name: a.Of}, By: a.Entry.Served.Key()})
+		}
+	}
+	st.Gaps.SetConflicts("alias", name, rivals)
+	st.AllProblems.Set("alias", string(name), problems)
+	return winner
+}
+
+func aliasConflict(a core.AliasClaim, why string) problem.Problem {
+	name := "server-alias"
+	if a.Redirect {
+		name = "from-to-www-redirect"
+	}
+	setting := a.Entry.Served.Object.Setting(name)
+	return a.Entry.Served.Warning(setting.Field, problem.HostConflict, fmt.Sprintf(
+		"%s: the name %q is not used: %s", setting.Title, a.Name, why))
+}
+
+// RefuseAlias says why an object may not copy its host, or returns "".
+func (st *Stage) RefuseAlias(a core.AliasClaim) string {
+	if a.Redirect {
+		return ""
+	}
+	entries := st.Inputs.ByHost[a.Of]
+	if owner := entries[0].Served; owner.Meta.Namespace != a.Entry.Served.Meta.Namespace {
+		return fmt.Sprintf("host %q belongs to the older %s of another namespace; write a rule for the name instead", a.Of, owner.Key())
+	}
+	var others int64
+	for _, e := range entries {
+		if e != a.Entry {
+			others += core.HostSize(e.Served, e.Served.Host(model.HostKey{Name: a.Of})).Served - core.EmptyHostBytes
+		}
+	}
+	if others > core.AliasAllowance {
+		return fmt.Sprintf("other objects have too many paths on host %q; write rules for the name instead", a.Of)
+	}
+	return ""
+}
+
+// aliasRoutes holds the routes of one alias of each host.
+type aliasRoutes map[model.HostName][]*model.Route
+
+// share replaces each route that another alias of the host has, too. Most routes do not depend on the name.
+func (c aliasRoutes) share(of model.HostName, routes []*model.Route) []*model.Route {
+	other := c[of]
+	for i := range min(len(routes), len(other)) {
+		if reflect.DeepEqual(routes[i], other[i]) {
+			routes[i] = other[i]
+		}
+	}
+	if !slices.Equal(routes, other) {
+		c[of] = routes
+		return routes
+	}
+	return other
+}
+
+// buildAlias builds the host of h under another name.
+func (h *ingressBuild) buildAlias(a *core.AliasClaim, copies aliasRoutes) Built {
+	var out Built
+	if a.Redirect {
+		out = h.buildRedirectHost(a.Entry.Served)
+	} else {
+		h.alias = a.Name
+		h.withdrawn = a.Withdrawn
+		out = h.build()
+		out.Host.Routes = copies.share(h.Name, out.Host.Routes)
+	}
+	out.Host.Name = a.Name
+	namespace := a.Entry.Served.Meta.Namespace
+	own := h.stage.newIngressBuild(a.Name, nil)
+	own.entries = slices.DeleteFunc(slices.Clone(h.entries), func(e *core.Entry) bool { return e.Served.Meta.Namespace != namespace })
+	if certificate, _ := own.chooseCertificate(); certificate != "" {
+		out.Host.Certificate = certificate
+		out.Host.TLS = true
+		out.Host.HSTS = true
+	}
+	out.order = own.order
+	h.Problems = append(h.Problems, own.Problems...)
+	out.Secrets = collection.SortedUnique(append(own.SeenSecrets, out.Secrets...), snapshot.Key.Compare)
+	return out
+}
+
+// buildRedirectHost makes a host that redirects everything to the host of h.
+func (h *ingressBuild) buildRedirectHost(by *versions.Version) Built {
+	route := &model.Route{
+		Match:    model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/"}},
+		Filters:  []model.Filter{redirect.Filter{Status: h.Options.RedirectStatusOrDefault(), Host: h.Name}},
+		Timeouts: h.Options.Defaults.Timeouts, Retry: h.Options.Defaults.Retry, MaxBodyBytes: h.Options.DefaultMaxBodyBytes,
+		Profile: h.DefaultProfile,
+		Source:  model.Source{Kind: by.Kind, Namespace: by.Meta.Namespace, Name: by.Meta.Name},
+	}
+	route.Profile.Steps = true
+	host := &model.Host{Routes: []*model.Route{route}}
+	return Built{Output: routing.Output{Host: host, Profiles: []model.Profile{route.Profile}}}
+}

@@ -1,0 +1,211 @@
+package ingresshost
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/compose/internal/protection"
+	"headgate/gateway/compose/internal/routing"
+	"headgate/gateway/compose/internal/upstream"
+	"headgate/gateway/compose/internal/urlmatch"
+	"headgate/gateway/filter/canary"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+const (
+	// maxCanaries bounds the canaries of one path: each request is compared with all of them.
+	maxCanaries = 100
+	// defaultCookieName is what an empty model.Cookie.Name means.
+	defaultCookieName = "INGRESSCOOKIE"
+	markDigits        = 8
+)
+
+// canaryKey is what a canary and its main path have in common.
+type canaryKey struct {
+	namespace, path string
+	exact, fallback bool
+}
+
+func (c *candidate) canaryKey() canaryKey {
+	key := canaryKey{c.Version.Meta.Namespace, c.Path.Value, c.Path.Exact, c.Path.IsFallback()}
+	if !key.exact {
+		key.path = urlmatch.WithoutSlash(key.path)
+	}
+	return key
+}
+
+// admitsStrangers reports whether the Ingress of a path has no check, or only limits and deny-lists.
+func (c *candidate) admitsStrangers() bool {
+	hasAllowList := c.Entry.Clients != nil && !c.Version.OnlyDenyList
+	return c.Version.Guards == "" && !hasAllowList && protection.StrengthOf(c.Version.PolicyGuards) < claim.Selects
+}
+
+// matchCanaries indexes the canaries of the host by their paths, and reports those that have none of the served ones.
+func (h *ingressBuild) matchCanaries(served []candidate) {
+	entries := h.Inputs.CanariesByHost[h.Name]
+	if len(entries) == 0 {
+		return
+	}
+	h.canaries = map[canaryKey][]candidate{}
+	for _, e := range entries {
+		if e.Closed != "" || !h.RegexesAccepted(e.Served) {
+			continue
+		}
+		host := e.Served.Host(model.HostKey{Name: h.Name})
+		for i := range host.Paths {
+			h.listCanary(h.candidate(e, &host.Paths[i]))
+		}
+		if host.Fallback != nil {
+			h.listCanary(h.candidate(e, host.Fallback))
+		}
+	}
+	h.reportLoneCanaries(served)
+}
+
+func (h *ingressBuild) listCanary(c candidate) {
+	key := c.canaryKey()
+	switch list := h.canaries[key]; {
+	case len(list) > 0 && list[len(list)-1].Entry == c.Entry: // it names the path twice
+	case len(list) == maxCanaries:
+		h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Whole, problem.TooManyPaths,
+			fmt.Sprintf("the path has %d older canaries, so this one gets no requests; remove some", maxCanaries)).WithEffect(problem.LeftOut))
+	default:
+		h.canaries[key] = append(list, c)
+	}
+}
+
+// reportLoneCanaries reports the canaries that belong to none of the paths that are served.
+func (h *ingressBuild) reportLoneCanaries(served []candidate) {
+	mains := map[canaryKey]bool{}
+	for i := range served {
+		mains[served[i].canaryKey()] = true
+	}
+	var lone []problem.Problem
+	for key, list := range h.canaries {
+		if mains[key] {
+			continue
+		}
+		for _, c := range list {
+			lone = append(lone, c.Version.Problem(c.Fields().Match, problem.CanaryUnmatched, fmt.Sprintf(
+				"no other %s in namespace %s serves path %s (%s) of host %q, so this canary gets no requests; "+
+					"write the host, path and path type of the main %[1]s, and put the canary into its namespace",
+				c.Version.Kind, key.namespace, problem.Quote(c.Path.Value), typeName(c.Path), h.Name)))
+		}
+	}
+	slices.SortFunc(lone, problem.Compare)
+	h.Problems = append(h.Problems, lone...)
+}
+
+// addCanaries never closes the route: a canary that cannot be used is left out.
+func (h *ingressBuild) addCanaries(main *candidate, r *model.Route) {
+	if len(h.canaries) == 0 || r.Elsewhere() {
+		return
+	}
+	f := canary.Filter{Session: sessionName(main.Path.Settings.Balancing)}
+	const all = 1 + 1e-9 // allows for rounding
+	shares := 0.0
+	for _, c := range h.canaries[main.canaryKey()] {
+		one, usable := h.canaryOf(&c, main, r)
+		if !usable {
+			continue
+		}
+		f.List = append(f.List, one)
+		shares += float64(one.Weight) / float64(one.Total)
+		if shares > all && one.Weight > 0 {
+			h.Problems = append(h.Problems, c.Version.Warning(c.Fields().Whole, problem.PathConflict,
+				"the weights of the canaries of this path add up to more than 100 %, so they share all requests in proportion; lower them"))
+		}
+		if c.Version.Canary.Guarded && main.admitsStrangers() {
+			h.Problems = append(h.Problems, c.Version.Warning(c.Fields().Whole, problem.UnusedAnnotation, fmt.Sprintf(
+				"access control on a canary has no effect, and %s has none; move these annotations there", main.Version.Key())))
+		}
+	}
+	if len(f.List) > 0 {
+		r.Filters = append(r.Filters, f)
+	}
+}
+
+func (h *ingressBuild) canaryOf(c, main *candidate, r *model.Route) (canary.Canary, bool) {
+	if c.Version.Canary.Restricted && main.admitsStrangers() {
+		h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Whole, problem.Unsupported, fmt.Sprintf(
+			"a canary cannot restrict access, and %s does not; move the snippet or annotation there",
+			main.Version.Key())).Until(problem.CanaryUnused))
+		return canary.Canary{}, false
+	}
+	if !protection.Includes(main.Version.PolicyGuards, c.Version.PolicyGuards) {
+		h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Whole, problem.ClosedForProtection, fmt.Sprintf(
+			"a canary gets only the policies of %s, which lacks one that this one names; name it there, too",
+			main.Version.Key())).Until(problem.CanaryUnused))
+		return canary.Canary{}, false
+	}
+	service, port := h.canaryService(c)
+	if service == nil || h.Withhold(&c.ClaimedPath, r, h.ForgeriesFor(r, service.Key)) != "" {
+		return canary.Canary{}, false
+	}
+	balancing := routing.WithWrittenPort(canaryBalancing(c, main), c.Path.Backend, port)
+	choice := h.ChooseBalancing(balancing, service)
+	if choice.Cookie && main.matching != byPattern {
+		r.CookiePath = routing.CookiePath(main.Value)
+	}
+	ref := upstream.Ref{Service: service.Key, Port: port, Variant: choice.Variant}
+	h.UsedUpstreams = append(h.UsedUpstreams, ref)
+	one := canary.Canary{CanaryRule: c.Version.Canary.CanaryRule, Upstream: ref.ID()}
+	one.From = [5]string{c.Version.Kind, c.Version.Meta.Namespace, c.Version.Meta.Name, service.Name, strconv.Itoa(int(port))}
+	if name := sessionName(balancing); name != "" && !c.Version.Canary.IgnoreSessions {
+		one.Session = name
+		one.Mark = balancing.Cookie.Mark
+	}
+	return one, true
+}
+
+// canaryService finds the backend of a canary, or reports why there is none and returns nil.
+func (h *ingressBuild) canaryService(c *candidate) (*snapshot.Service, uint16) {
+	if c.Path.Backend.Invalid != "" {
+		return nil, 0
+	}
+	key := snapshot.Key{Namespace: c.Version.Meta.Namespace, Name: c.Path.Backend.Service}
+	h.SeenServices = append(h.SeenServices, key)
+	service := h.Inputs.Services[key]
+	if service == nil {
+		p := c.Version.Problem(c.Fields().Service, problem.BackendNotFound,
+			fmt.Sprintf("there is no Service %s; create it or write the name of one that exists", key))
+		h.Problems = append(h.Problems, p.WaitsFor("Service", key).Until(problem.CanaryUnused))
+		return nil, 0
+	}
+	port, why := upstream.FindPort(service, c.Path.Backend)
+	if why != "" {
+		h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Port, problem.PortNotFound, why).Until(problem.CanaryUnused))
+		return nil, 0
+	}
+	if h.ForeignGuard(&c.ClaimedPath, key) != "" {
+		return nil, 0
+	}
+	return service, port
+}
+
+// canaryBalancing adds the sticky cookie of the main path to the canary's own settings, and marks its values.
+func canaryBalancing(c, main *candidate) *claim.Balancing {
+	b := *cmp.Or(c.Path.Settings.Balancing, &claim.Balancing{})
+	if inherited := main.Path.Settings.Balancing; sessionName(inherited) != "" && !c.Version.Canary.IgnoreSessions {
+		b.Affinity = true
+		b.Cookie = inherited.Cookie
+	}
+	if b.Affinity {
+		b.Cookie.Mark = core.HashOfTexts(c.Version.Key().String())[:markDigits]
+	}
+	return &b
+}
+
+// sessionName is the name of the sticky cookie, or "" if there is none.
+func sessionName(b *claim.Balancing) string {
+	if b == nil || !b.Affinity {
+		return ""
+	}
+	return cmp.Or(b.Cookie.Name, defaultCookieName)
+}

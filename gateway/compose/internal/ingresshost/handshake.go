@@ -1,0 +1,159 @@
+package ingresshost
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+
+	"headgate/gateway/compose/internal/certs"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/compose/internal/versions"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// handshake is how the TLS handshake of one host differs from the default. All paths of a host share it, so only the namespace of
+// its oldest object may change it.
+type handshake struct {
+	askers    []*core.Entry        // those that ask for client certificates, the oldest first
+	verified  map[*core.Entry]bool // those of them whose authorities the server has
+	authority string               // see clientcertificate.Filter
+	request   *serverRequest       // nil for the default handshake
+}
+
+// serverRequest is the server that a host asks for, whether it gets it or not.
+type serverRequest struct {
+	server    *model.TLSServer
+	authority string
+	by        *versions.Version
+}
+
+// chooseHandshake settles what the objects of a host ask of its handshake.
+func (h *ingressBuild) chooseHandshake() {
+	trusted, verifier := h.chooseAuthority()
+	ciphers, author := h.chooseCiphers()
+	if verifier == nil && author == nil {
+		return
+	}
+	server := h.newServer(trusted, verifier, ciphers)
+	if why, rejected := h.Rejected[server.ID]; rejected && author != nil {
+		h.ignoreCiphers(author, problem.ConfigRejected, "nginx does not accept the TLS settings: "+why+"; check the list with 'openssl ciphers'")
+		if author = nil; verifier == nil {
+			return
+		}
+		server = h.newServer(trusted, verifier, model.Ciphers{})
+	}
+	if why, rejected := h.Rejected[server.ID]; rejected {
+		h.verifyNobody(problem.ConfigRejected, "nginx does not accept the Secret: "+why+"; check ca.crt and ca.crl")
+		return
+	}
+	h.handshake.request = &serverRequest{server, h.handshake.authority, cmp.Or(verifier, author)}
+	if h.stage.servers.denied[h.ServedName()] {
+		message := fmt.Sprintf("namespace %s asks for too many different client authorities and cipher lists (at most %d on "+
+			"%d hosts, and %d for "+
+			"all namespaces; each wildcard host counts as one); use the settings of an older host",
+			h.handshake.request.by.Meta.Namespace, MaxServers, maxServerHosts, MaxServersOfAll)
+		h.verifyNobody(problem.TooManySettings, message)
+		if author != nil {
+			h.ignoreCiphers(author, problem.TooManySettings, message)
+		}
+	}
+}
+
+func (h *ingressBuild) newServer(trusted *certs.Authority, verifier *versions.Version, ciphers model.Ciphers) *model.TLSServer {
+	s := &model.TLSServer{Ciphers: ciphers}
+	parts := []string{ciphers.List, strconv.FormatBool(ciphers.ClientOrder)}
+	if verifier != nil {
+		s.CA = trusted.CA
+		s.CRL = trusted.CRL
+		s.Depth = verifier.Listener.ClientCertificates.Depth
+		parts = append(parts, trusted.Hash, strconv.Itoa(s.Depth))
+	}
+	if name := h.ServedName(); name.Wildcard() {
+		parts = append(parts, string(name)) // nginx tries wildcards one by one, so each counts against the limit
+	}
+	s.ID = core.HashOfTexts(parts...)
+	return s
+}
+
+// mayNotChange says why a version may not change the handshake, or "".
+func (h *ingressBuild) mayNotChange(v *versions.Version) string {
+	switch oldest := h.entries[0].Served; {
+	case h.Name == model.AnyHost:
+		return "TLS settings need a host name; write one into each rule"
+	case oldest.Meta.Namespace != v.Meta.Namespace:
+		return fmt.Sprintf("the TLS handshake of host %q belongs to the namespace of %s, the oldest that names the host; "+
+			"write the same settings there, or use another host", h.Name, oldest.Key())
+	}
+	return ""
+}
+
+// chooseAuthority picks the oldest usable authority of those that may set one. Others are served if they name the same.
+func (h *ingressBuild) chooseAuthority() (trusted *certs.Authority, verifier *versions.Version) {
+	var named []*certs.Authority
+	for _, e := range h.entries {
+		if e.Served.Listener.ClientCertificates == nil {
+			continue
+		}
+		a := h.authorityOf(e.Served)
+		h.handshake.askers = append(h.handshake.askers, e)
+		named = append(named, a)
+		if trusted == nil && a != nil && h.mayNotChange(e.Served) == "" {
+			trusted = a
+			verifier = e.Served
+			h.handshake.authority = core.HashOfTexts(a.Secret.Namespace, a.Secret.Name)
+			h.handshake.verified = map[*core.Entry]bool{}
+		}
+	}
+	for i, e := range h.handshake.askers {
+		switch {
+		case named[i] == nil:
+		case trusted == nil:
+			h.refuseCertificates(e.Served, problem.HostConflict, h.mayNotChange(e.Served))
+		case named[i].Hash != trusted.Hash:
+			h.refuseCertificates(e.Served, problem.HostConflict, fmt.Sprintf(
+				"clients of host %q are verified with the authorities of %s; use the same ca.crt and ca.crl, or another host", h.Name, verifier.Key()))
+		default:
+			h.handshake.verified[e] = true
+		}
+	}
+	return trusted, verifier
+}
+
+func (h *ingressBuild) verifyNobody(reason problem.Reason, message string) {
+	for _, e := range h.handshake.askers {
+		if h.handshake.verified[e] {
+			h.refuseCertificates(e.Served, reason, message)
+		}
+	}
+	h.handshake.verified = nil
+}
+
+// chooseCiphers picks the oldest ciphers of those that may set them.
+func (h *ingressBuild) chooseCiphers() (ciphers model.Ciphers, author *versions.Version) {
+	for _, e := range h.entries {
+		v := e.Served
+		if v.Listener.Ciphers == (model.Ciphers{}) || v.Listener.Ciphers == ciphers {
+			continue
+		}
+		switch why := h.mayNotChange(v); {
+		case why != "":
+			h.ignoreCiphers(v, problem.HostConflict, why)
+		case author != nil:
+			h.ignoreCiphers(v, problem.HostConflict, fmt.Sprintf(
+				"the ciphers of host %q are set by %s, which is older; write the same", h.Name, author.Key()))
+		default:
+			ciphers = v.Listener.Ciphers
+			author = v
+		}
+	}
+	return ciphers, author
+}
+
+func (h *ingressBuild) ignoreCiphers(v *versions.Version, reason problem.Reason, message string) {
+	setting := "ssl-ciphers"
+	if v.Listener.Ciphers.List == "" {
+		setting = "ssl-prefer-server-ciphers"
+	}
+	h.Problems = append(h.Problems, v.Warning(v.Object.Setting(setting).Field, reason, message).Until(problem.SettingIgnored))
+}

@@ -1,0 +1,186 @@
+package ingresshost
+
+import (
+	"cmp"
+	"fmt"
+	"reflect"
+	"slices"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/compose/internal/routing"
+	"headgate/gateway/filter/snippet"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// ingressBuild is the work on one host of Ingresses. As in ingress-nginx, each of them can change the paths of the others.
+type ingressBuild struct {
+	routing.Builder
+	stage     *Stage
+	current   *candidate     // the path whose route is being made
+	entries   []*core.Entry  // the oldest first
+	alias     model.HostName // the name under which the host is served, if that is another
+	withdrawn bool           // only a last good version asks for that name
+	losses    []loss
+	regex     bool            // some paths are regexes
+	elders    bool            // and some are older ones that stay as they are
+	tls       hostWideSetting // of those that configure TLS
+	order     *claim.Order
+	handshake handshake
+	canaries  map[canaryKey][]candidate // the oldest first
+}
+
+func (st *Stage) newIngressBuild(name model.HostName, shares routing.BackendCache) *ingressBuild {
+	h := &ingressBuild{stage: st, entries: st.Inputs.ByHost[name]}
+	h.Builder = st.routing.NewBuilder(h, name, shares)
+	return h
+}
+
+// Build builds the marked hosts and their aliases.
+func (st *Stage) Build(shares routing.BackendCache) {
+	st.markBorrowers()
+	st.Inputs.MarkAliases()
+	copies := aliasRoutes{}
+	for name := range st.Inputs.DirtyHosts {
+		h := st.newIngressBuild(name, shares)
+		switch alias := st.chooseAlias(name, h.entries); {
+		case alias != nil:
+			h.matchCanaries(nil) // an alias has only those of its host
+			of := st.newIngressBuild(alias.Of, shares)
+			st.replaceHost(name, new(of.buildAlias(alias, copies)))
+			h.Problems = append(of.Problems, h.Problems...)
+		case len(h.entries) > 0:
+			st.replaceHost(name, new(h.build()))
+		default:
+			h.matchCanaries(nil)
+			st.replaceHost(name, nil)
+		}
+		st.AllProblems.Set("host", string(name), h.Problems)
+	}
+	collection.Reset(&st.Inputs.DirtyHosts)
+}
+
+// replaceHost puts a host in the place of its predecessor, whose pointer stays when nothing changed.
+func (st *Stage) replaceHost(name model.HostName, next *Built) {
+	key := model.HostKey{Name: name}
+	var order *claim.Order
+	var used *routing.Output
+	if next != nil {
+		next.Host.HSTS = next.Host.HSTS || st.strictTransport(next.Host)
+		order = next.order
+		used = &next.Output
+	}
+	st.servers.set(name, next)
+	st.Orders.Set(name, order)
+	st.notePassthrough(name, next)
+	st.noteSolvers(name)
+	withdrawn := func(r *model.Route) bool { return r.Withdrawn }
+	collection.Mark(st.Gaps.Suspects, key, next != nil && (next.Lost != nil || slices.ContainsFunc(next.Host.Routes, withdrawn)))
+	last := st.Hosts[name]
+	if next != nil {
+		if last != nil && reflect.DeepEqual(last.Host, next.Host) {
+			next.Host = last.Host
+		}
+		if last != nil && reflect.DeepEqual(last.Lost, next.Lost) {
+			next.Lost = last.Lost
+		}
+		st.Hosts[name] = next
+		st.routing.Use(core.Unit{Host: name}, used)
+	} else {
+		delete(st.Hosts, name)
+	}
+	if last != nil {
+		st.routing.Release(core.Unit{Host: name}, &last.Output, used)
+	}
+	switch {
+	case next == nil:
+		st.ChangedHosts[key] = nil
+	case last == nil || last.Host != next.Host:
+		st.ChangedHosts[key] = next.Host
+	}
+}
+
+// build assigns each path to its oldest Ingress, puts the paths into matching order, chooses the TLS settings, and makes the routes.
+func (h *ingressBuild) build() Built {
+	candidates := h.assignPaths()
+	candidates = h.withRoot(h.arrange(candidates))
+	host := &model.Host{Name: h.Name, Regex: h.regex}
+	beforeCertificate := len(h.Problems)
+	host.Certificate, host.TLS = h.chooseCertificate()
+	afterCertificate := len(h.Problems)
+	host.HSTS = host.TLS && !slices.ContainsFunc(candidates, func(c candidate) bool { return !h.tls.reaches(c.Entry) })
+	h.chooseHandshake()
+	h.matchCanaries(candidates)
+	host.Routes = make([]*model.Route, 0, len(candidates))
+	for i := range candidates {
+		c := &candidates[i]
+		h.current = c
+		r := h.Route(&c.ClaimedPath, model.Match{Path: h.match(c)}, h.inline(c))
+		r.Withdrawn = r.Withdrawn || h.withdrawn
+		host.Routes = append(host.Routes, r)
+	}
+	passed := h.choosePassthrough(candidates, host.Routes)
+	if passed != nil { // clients see the backend's certificate
+		h.order = nil
+		host.Passthrough = true
+		h.Problems = slices.Delete(h.Problems, beforeCertificate, afterCertificate)
+	}
+	h.shareHost(host, candidates)
+	host.Rest = h.restOf(host, candidates)
+	out := Built{Output: h.Done(host)}
+	out.order = h.order
+	out.server = h.handshake.request
+	out.passthrough = passed
+	out.Lost = h.lostPaths(candidates)
+	out.Protected = slices.ContainsFunc(host.Routes, func(r *model.Route) bool { return r.Checks != "" && r.Checks != h.CommonChecks })
+	return out
+}
+
+func (h *ingressBuild) ServedName() model.HostName { return cmp.Or(h.alias, h.Name) }
+
+func (h *ingressBuild) HasName(name model.HostName) bool { return name == h.ServedName() }
+
+// Finish adds what depends on the other objects of the host.
+func (h *ingressBuild) Finish(_ *routing.ClaimedPath, r *model.Route) string {
+	c := h.current
+	h.warnOfHostWideSnippet(c, r)
+	if why := h.requireCertificate(c, r); why != "" {
+		return why
+	}
+	h.addCanaries(c, r)
+	return ""
+}
+
+func (h *ingressBuild) warnOfHostWideSnippet(c *candidate, r *model.Route) {
+	f, _ := model.FilterOf[snippet.Filter](r.Filters)
+	if f.HostWide != "" && len(h.entries) > 1 {
+		warning := c.Version.Warning(f.HostWide, problem.HostConflict, fmt.Sprintf(
+			"the restrictions of this snippet hold only for the paths of this %s, and others serve host %q too; "+
+				"check that each has those that it needs",
+			c.Version.Kind, h.Name))
+		if !slices.Contains(h.Problems, warning) {
+			h.Problems = append(h.Problems, warning)
+		}
+	}
+}
+
+func (h *ingressBuild) inline(c *candidate) []model.Inline {
+	var filters []model.Inline
+	asked := c.Path.Filters
+	target := &asked.Rewrite
+	rewrites := c.matching == byPattern && c.Entry.Closed == "" && target.Text != ""
+	if rewrites && target.Origin != "" {
+		return []model.Inline{model.RewritePath{Origin: target.Origin, Parts: target.Parts}} // at once, as in ingress-nginx
+	}
+	if asked.ToHTTPS == claim.RedirectAlways || (asked.ToHTTPS == claim.RedirectWithTLS && h.tls.reaches(c.Entry)) {
+		filters = append(filters, model.RedirectHTTPS{
+			Status: h.Options.RedirectStatusOrDefault(), KeepTrailingSlash: asked.KeepTrailingSlash, WithPort: asked.RedirectWithPort,
+		})
+	}
+	if rewrites {
+		filters = append(filters, model.RewritePath{Parts: target.Parts})
+	}
+	return filters
+}

@@ -1,0 +1,32 @@
+package ingresshost
+
+import "headgate/gateway/compose/internal/core"
+
+// hostWideSetting holds the Ingresses that turn something on for a whole host, such as regular expressions or TLS. The setting
+// applies to their own namespaces and to younger objects, but never to the older paths of another namespace.
+type hostWideSetting struct {
+	oldest     *core.Entry
+	namespaces map[string]struct{}
+}
+
+func (i *hostWideSetting) add(e *core.Entry) {
+	if i.oldest == nil || core.CompareAge(e, i.oldest) < 0 {
+		i.oldest = e
+	}
+	if i.namespaces == nil {
+		i.namespaces = map[string]struct{}{}
+	}
+	i.namespaces[e.Parsed.Meta.Namespace] = struct{}{}
+}
+
+// any reports whether there is such an object.
+func (i *hostWideSetting) any() bool { return i.oldest != nil }
+
+// reaches reports whether it holds for the paths of e.
+func (i *hostWideSetting) reaches(e *core.Entry) bool {
+	if i.oldest == nil {
+		return false
+	}
+	_, same := i.namespaces[e.Parsed.Meta.Namespace]
+	return same || core.CompareAge(e, i.oldest) >= 0
+}

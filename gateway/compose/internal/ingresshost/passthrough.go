@@ -1,0 +1,133 @@
+package ingresshost
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/compose/internal/urlmatch"
+	"headgate/gateway/filter/inspection"
+	"headgate/gateway/filter/mirror"
+	"headgate/gateway/filter/ratelimit"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// Passthrough is where the TLS connections of a host go.
+type Passthrough struct {
+	Entry  *core.Entry
+	Stream claim.Stream
+}
+
+// choosePassthrough returns nil if TLS ends at the gateway. routes are those of the candidates.
+func (h *ingressBuild) choosePassthrough(candidates []candidate, routes []*model.Route) *Passthrough {
+	var chosen *Passthrough
+	for _, e := range h.entries {
+		v := e.Served
+		if !v.Listener.Passthrough {
+			continue
+		}
+		root := slices.IndexFunc(candidates, func(c candidate) bool { return c.Entry == e && c.Value == "/" && c.Path != v.Root })
+		reason := problem.HostConflict
+		why := h.mayNotPassThrough(e)
+		switch {
+		case why != "":
+		case !slices.ContainsFunc(h.Options.Listeners, func(l model.Listener) bool { return l.Scheme == model.HTTPS }):
+			reason = problem.UnusedAnnotation
+			why = "the gateway has no https listener; ask the administrator to set listeners.https"
+		case chosen != nil || root < 0 || routes[root].Elsewhere():
+			reason = problem.UnusedAnnotation
+			why = fmt.Sprintf(
+				"connections go to the backend of the path / of host %q, and this %s does not serve that path; add it, or remove the annotation",
+				h.Name, v.Kind)
+		default:
+			reason = problem.Unsupported
+			why = h.bypassed(e, candidates)
+		}
+		if why != "" {
+			h.Problems = append(h.Problems, v.Problem(v.Object.Setting("ssl-passthrough").Field, reason, why).Until(problem.SettingIgnored))
+			continue
+		}
+		c := &candidates[root]
+		chosen = &Passthrough{e, claim.Stream{
+			Field: c.Fields().Service, On: claim.OnHTTPS, Transport: model.TCP, ServerName: h.ServedName(),
+			Backend: c.Path.Backend, Options: claim.StreamOptions{Retry: true},
+		}}
+		backend := &chosen.Stream.Backend
+		backend.Invalid = cmp.Or(backend.Invalid, h.ForeignGuard(&c.ClaimedPath, snapshot.Key{
+			Namespace: v.Meta.Namespace, Name: backend.Service,
+		}))
+		h.warnOfUnseenRequests(c, candidates)
+	}
+	return chosen
+}
+
+// mayNotPassThrough says whom e would take the host from, or "".
+func (h *ingressBuild) mayNotPassThrough(e *core.Entry) string {
+	for _, older := range h.entries[:slices.Index(h.entries, e)] {
+		if h.Name != model.AnyHost && older.Served.Meta.Namespace != e.Served.Meta.Namespace {
+			return fmt.Sprintf("the older %s serves host %q, and would get no more TLS connections; write another host, or remove one of the two",
+				older.Served.Key(), h.Name)
+		}
+	}
+	return h.mayNotChange(e.Served)
+}
+
+// bypassed says which access control the passthrough of e would skip, or "". Other namespaces have no say: they have other
+// backends, and could else turn it off.
+func (h *ingressBuild) bypassed(e *core.Entry, candidates []candidate) string {
+	for _, c := range candidates {
+		switch other := c.Entry; {
+		case c.Version.Meta.Namespace != e.Served.Meta.Namespace || strings.HasPrefix(c.Path.Value, urlmatch.ACMEChallenges):
+		case c.Version.HasGuards() || other != e && other.Parsed.Withheld != "":
+			return fmt.Sprintf("%s controls access to host %q by what requests contain, and the gateway cannot see requests that "+
+				"it passes through; "+
+				"write backend-protocol: HTTPS instead, or let everybody in by removing that access control (for the global one, "+
+				"write enable-global-auth: \"false\")", c.Version.Key(), h.Name)
+		case other.Clients != nil && (e.Clients == nil || e.Clients.Within(other.Clients).ID != e.Clients.ID):
+			return fmt.Sprintf("%s has narrower source ranges for host %q, and the gateway cannot see the paths of requests that "+
+				"it passes through; "+
+				"write the same ranges here", c.Version.Key(), h.Name)
+		}
+	}
+	return ""
+}
+
+// warnOfUnseenRequests tells the authors of what needs to see requests that it applies to plain HTTP only.
+func (h *ingressBuild) warnOfUnseenRequests(root *candidate, candidates []candidate) {
+	v := root.Version
+	unseen := func(f model.Filter) bool {
+		return slices.Contains([]string{ratelimit.Filter{}.Kind(), inspection.Filter{}.Kind(), mirror.Filter{}.Kind()}, f.Kind())
+	}
+	if slices.ContainsFunc(root.Path.Filters.List, unseen) || len(h.canaries) > 0 {
+		h.Problems = append(h.Problems, v.Warning(v.Object.Setting("ssl-passthrough").Field, problem.UnusedAnnotation,
+			"rate limits, ModSecurity, mirrors and canaries do not apply to TLS that is passed through, so all connections reach the backend; "+
+				"write backend-protocol: HTTPS instead"))
+	}
+	told := map[*core.Entry]bool{}
+	for _, c := range candidates {
+		sameBackend := c.Version.Meta.Namespace == v.Meta.Namespace && c.Path.Backend == root.Path.Backend
+		if told[c.Entry] || sameBackend || c.Path == c.Version.Root || strings.HasPrefix(c.Path.Value, urlmatch.ACMEChallenges) {
+			continue
+		}
+		told[c.Entry] = true
+		h.Problems = append(h.Problems, c.Version.Warning(c.Fields().Whole, problem.HostConflict, fmt.Sprintf(
+			"TLS for host %q is passed through to the path / of %s, so other paths get plain HTTP only; write another host", h.Name, v.Key())))
+	}
+}
+
+// notePassthrough keeps the list of passthrough hosts, from which streams are composed. next is nil for a host that is gone.
+func (st *Stage) notePassthrough(name model.HostName, next *Built) {
+	if _, had := st.Passthroughs[name]; had {
+		delete(st.Passthroughs, name)
+		st.Inputs.DirtyStreams = true
+	}
+	if next != nil && next.passthrough != nil {
+		st.Passthroughs[name] = next.passthrough
+		st.Inputs.DirtyStreams = true
+	}
+}

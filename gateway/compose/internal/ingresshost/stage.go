@@ -1,0 +1,55 @@
+package ingresshost
+
+import (
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/certs"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/compose/internal/routing"
+	"headgate/gateway/model"
+)
+
+// Stage holds the hosts of Ingresses.
+type Stage struct {
+	*core.State
+	certs   *certs.Stage
+	routing *routing.Stage
+
+	Hosts map[model.HostName]*Built
+	// Passthroughs are the hosts whose TLS connections go to a backend undecrypted.
+	Passthroughs map[model.HostName]*Passthrough
+	// SolverNames are the hosts with a path that answers an ACME challenge.
+	SolverNames        map[model.HostName]struct{}
+	servers            tlsServers
+	defaultCertificate *certs.Certificate // nil if there is none, or it is the generated one
+}
+
+// New returns the stage as it is before the first build.
+func New(state *core.State, certificates *certs.Stage, routes *routing.Stage) *Stage {
+	return &Stage{
+		State:        state,
+		certs:        certificates,
+		routing:      routes,
+		Hosts:        map[model.HostName]*Built{},
+		Passthroughs: map[model.HostName]*Passthrough{},
+		SolverNames:  map[model.HostName]struct{}{},
+		servers:      newTLSServers(),
+	}
+}
+
+// Built is one host of Ingresses as it was built.
+type Built struct {
+	routing.Output
+	// server is nil for the default TLS handshake.
+	server *serverRequest
+	// order is nil unless ACME provides the certificate.
+	order *claim.Order
+	// passthrough is nil if TLS ends at the gateway.
+	passthrough *Passthrough
+	// Lost has the protected paths that an older object has won. It is nil for nearly all hosts.
+	Lost *model.Host
+	// Protected is set if a route has checks of its own.
+	Protected bool
+}
+
+// HostTLS returns the hosts that have a TLS handshake of their own, and the nginx servers for them.
+func (st *Stage) HostTLS() model.HostTLS { return st.servers.list }

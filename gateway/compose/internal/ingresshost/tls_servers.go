@@ -1,0 +1,129 @@
+package ingresshost
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/certs"
+	"headgate/gateway/model"
+)
+
+// nginx.conf repeats every profile in every server, so servers are bounded, and many of them leave less room for profiles.
+const (
+	MaxServers      = 32     // of one namespace
+	maxServerHosts  = 10_000 // of one namespace
+	MaxServersOfAll = 128
+)
+
+// tlsServers collects the hosts that have a handshake of their own.
+type tlsServers struct {
+	wanted      map[model.HostName]*serverRequest
+	denied      map[model.HostName]bool
+	authorities certs.Cache[*certs.Authority]
+	changed     bool
+	list        model.HostTLS
+}
+
+func newTLSServers() tlsServers {
+	return tlsServers{wanted: map[model.HostName]*serverRequest{}, authorities: certs.Cache[*certs.Authority]{}}
+}
+
+// set notes what a host asks for after it was built; out is nil if it was removed.
+func (s *tlsServers) set(name model.HostName, out *Built) {
+	if out != nil && out.server != nil {
+		s.wanted[name] = out.server
+		s.changed = true
+	} else if len(s.wanted) > 0 {
+		s.changed = s.changed || s.wanted[name] != nil || s.wanted[wildcardAbove(name)] != nil
+		delete(s.wanted, name)
+	}
+}
+
+func wildcardAbove(name model.HostName) model.HostName {
+	_, parent, _ := strings.Cut(string(name), ".")
+	return model.HostName("*." + parent)
+}
+
+// LimitServers decides which hosts get their server, and builds those again for which that has changed.
+func (st *Stage) LimitServers(rebuild func()) {
+	s := &st.servers
+	s.authorities.ForgetUnused(st.certs.PeerSecretUsers)
+	if !s.changed {
+		return
+	}
+	denied := s.overLimit()
+	for name := range s.wanted {
+		if denied[name] != s.denied[name] {
+			st.Inputs.DirtyHosts[name] = struct{}{}
+		}
+	}
+	s.denied = denied
+	rebuild() // they ask for the same as before
+	before := len(s.list.Servers)
+	s.list = st.listServers()
+	s.changed = false
+	if len(s.list.Servers) != before {
+		st.routing.ReviewProfiles()
+	}
+}
+
+// overLimit hands out servers in rounds: the oldest of each namespace, then the second oldest, and so on. It returns the hosts
+// that get none.
+func (s *tlsServers) overLimit() map[model.HostName]bool {
+	names := slices.SortedFunc(maps.Keys(s.wanted), func(x, y model.HostName) int {
+		return cmp.Or(claim.CompareAge(s.wanted[x].by.Claim, s.wanted[y].by.Claim), cmp.Compare(x, y))
+	})
+	var rounds [MaxServers][]model.HostName
+	denied := map[model.HostName]bool{}
+	hosts := map[string]int{}
+	ids := map[string][]string{}
+	for _, name := range names {
+		namespace := s.wanted[name].by.Meta.Namespace
+		id := s.wanted[name].server.ID
+		if len(ids[namespace]) < MaxServers && !slices.Contains(ids[namespace], id) {
+			ids[namespace] = append(ids[namespace], id)
+		}
+		if round := slices.Index(ids[namespace], id); round >= 0 && hosts[namespace] < maxServerHosts {
+			hosts[namespace]++
+			rounds[round] = append(rounds[round], name)
+		} else {
+			denied[name] = true
+		}
+	}
+	given := map[string]bool{}
+	for _, name := range slices.Concat(rounds[:]...) {
+		if id := s.wanted[name].server.ID; given[id] || len(given) < MaxServersOfAll {
+			given[id] = true
+		} else {
+			denied[name] = true
+		}
+	}
+	return denied
+}
+
+func (st *Stage) listServers() model.HostTLS {
+	hosts := map[model.HostName]model.TLSHost{}
+	servers := map[string]*model.TLSServer{}
+	wildcards := false
+	for name, asked := range st.servers.wanted {
+		if !st.servers.denied[name] {
+			hosts[name] = model.TLSHost{Name: name, Server: asked.server.ID, Authority: asked.authority, Source: asked.by.Source()}
+			servers[asked.server.ID] = asked.server
+			wildcards = wildcards || name.Wildcard()
+		}
+	}
+	if wildcards { // a host of its own inherits nothing from a wildcard
+		for name := range st.Hosts {
+			if above, covered := hosts[wildcardAbove(name)]; covered && hosts[name].Server == "" {
+				hosts[name] = model.TLSHost{Name: name, Source: above.Source}
+			}
+		}
+	}
+	return model.HostTLS{
+		Servers: slices.SortedFunc(maps.Values(servers), func(x, y *model.TLSServer) int { return cmp.Compare(x.ID, y.ID) }),
+		Hosts:   slices.SortedFunc(maps.Values(hosts), func(x, y model.TLSHost) int { return cmp.Compare(x.Name, y.Name) }),
+	}
+}

@@ -1,0 +1,63 @@
+package intake
+
+import (
+	"fmt"
+	"slices"
+
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/fairshare"
+	"headgate/gateway/problem"
+)
+
+// LimitMemory makes all objects fit into the proxy's memory; a full proxy would accept no more changes from anybody. If a
+// namespace asks for more than its fair share, the paths of its youngest objects return 503.
+func (st *Stage) LimitMemory() {
+	in := &st.Inputs
+	if !in.SizeChanged || in.TotalSize <= fairshare.Most(st.StateBytes) && in.OverQuota == 0 {
+		return
+	}
+	in.SizeChanged = false
+	entries := make([]*core.Entry, 0, len(in.Entries))
+	for _, e := range in.Entries {
+		if e.Size.Served > 0 {
+			entries = append(entries, e)
+		}
+	}
+	slices.SortFunc(entries, core.CompareAge)
+	items := make([]fairshare.Item, len(entries))
+	for n, e := range entries {
+		items[n] = fairshare.Item{Owner: e.Parsed.Meta.Namespace, Size: e.Size.Served, Closed: e.Size.Closed}
+	}
+	verdicts := fairshare.Divide(items, st.StateBytes)
+	in.OverQuota = 0
+	for n, e := range entries {
+		share := fairshare.Served
+		if verdicts != nil {
+			share = verdicts[n]
+		}
+		if share != fairshare.Served {
+			in.OverQuota++
+		}
+		st.giveShare(e, share)
+	}
+}
+
+func (st *Stage) giveShare(e *core.Entry, share fairshare.Verdict) {
+	if share == e.Share {
+		return
+	}
+	st.Inputs.Unlink(e)
+	e.Share = share
+	if e.Closed == core.NoRoomInState {
+		e.Closed = ""
+	}
+	e.KeepShare()
+	st.Inputs.Link(e)
+	var problems []problem.Problem
+	if share != fairshare.Served {
+		problems = []problem.Problem{e.Parsed.Problem(e.Parsed.Object.RulesField(), problem.TooManyPaths, fmt.Sprintf(
+			"the %s of namespace %s need more memory of the proxy than its share: write fewer hosts and paths, or have the administrator raise "+
+				"proxy.stateMemory; the oldest are served, and the paths of this one answer 503", e.Parsed.Object.Plural(), e.Parsed.Meta.Namespace))}
+	}
+	st.AllProblems.Set("state", e.Parsed.Key().String(), problems)
+}

@@ -1,0 +1,82 @@
+package intake
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/compose/internal/versions"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// protect makes sure that the served version opens nothing that the newest version protects. If a last good version is served, the
+// paths that only the newest one protects are added to it as closed paths.
+func (st *Stage) protect(e *core.Entry) []problem.Problem {
+	newest := e.Newest
+	e.Checks = cmp.Or(st.ChecksOfObject(newest), st.ChecksOfObject(e.Served))
+	if e.Served == newest {
+		if !newest.Derived && (newest.HasGuards() || newest.Withheld != "") {
+			e.Served = st.stillClosing(newest)
+		}
+		return nil
+	}
+	var closed []claim.Path
+	if e.Served.StandsInFor(newest) {
+		e.Clients = e.Clients.Within(newest.Clients)
+		e.Served, closed = e.Served.Covering(newest)
+	} else {
+		// The newest version is a draft, and may have lost paths to its mistake.
+		e.Served = newest.WithPathsOf(e.Served, anyPath)
+		e.Closed = versions.UnservedVersion
+		e.Clients = newest.Clients
+		return []problem.Problem{closedByMistake(e.Parsed, "its paths")}
+	}
+	if closed == nil {
+		return nil
+	}
+	what := "path " + problem.Quote(closed[0].Value)
+	if len(closed) > 1 {
+		what += fmt.Sprintf(" and %d more", len(closed)-1)
+	}
+	return []problem.Problem{closedByMistake(e.Parsed, what)}
+}
+
+func closedByMistake(v *versions.Version, what string) problem.Problem {
+	return v.Problem(v.Object.RulesField(), problem.ClosedForProtection, fmt.Sprintf(
+		"the newest version of the %s restricts access, and cannot be served; fix its other problems; until then requests for %s fail",
+		v.Kind, what))
+}
+
+// stillClosing gives what is closed of a version with access control that is not served. Where one of its regexes cannot be run,
+// nobody knows what it would match: what the regexes of the version before matched stays closed, too.
+func (st *Stage) stillClosing(v *versions.Version) *versions.Version {
+	if st.RegexesAccepted(v) {
+		st.rememberRegexes(v.AsWritten())
+		return v
+	}
+	if before := st.lastRegexes[v.ID()]; before != nil {
+		return v.WithPathsOf(before, func(p *claim.Path) bool { return p.Regex && !p.Plain() })
+	}
+	return v
+}
+
+func anyPath(*claim.Path) bool { return true }
+
+// protectedServices lists the backends of protected paths. Those of canaries count, because they get the checks of other paths.
+func (st *Stage) protectedServices(e *core.Entry) (services []snapshot.Key) {
+	if e.Served == nil {
+		return nil
+	}
+	for _, v := range slices.Compact([]*versions.Version{e.Served, e.Newest}) {
+		v.EachBackendPath(func(p *claim.Path) {
+			if v.Canary != nil || len(v.Policies) > 0 || st.ChecksOfPath(e, p) != "" {
+				services = collection.AppendChanged(services, v.ServiceOf(p.Backend))
+			}
+		})
+	}
+	return collection.SortedUnique(services, snapshot.Key.Compare)
+}

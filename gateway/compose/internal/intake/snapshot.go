@@ -1,0 +1,99 @@
+package intake
+
+import (
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/compose/internal/versions"
+	"headgate/gateway/snapshot"
+)
+
+// Read compares a snapshot with the last one, object by object, and marks what changed.
+func (st *Stage) Read(s *snapshot.Snapshot) {
+	in := &st.Inputs
+	for kind, reader := range st.readers {
+		st.takeClaims(kind, reader, s)
+	}
+	snapshot.EachChange(in.Last.Services, s.Services, keyOfService, func(key snapshot.Key, _, service *snapshot.Service) {
+		collection.PutOrDelete(in.Services, key, service)
+		st.upstreams.TakeService(key, service)
+		in.DirtyServices[key] = struct{}{}
+	})
+	snapshot.EachChange(in.Last.EndpointSlices, s.EndpointSlices, keyOfSlice, func(_ snapshot.Key, old, slice *snapshot.EndpointSlice) {
+		in.TakeSlice(old, slice)
+	})
+	snapshot.EachChange(in.Last.Secrets, s.Secrets, keyOfSecret, func(key snapshot.Key, _, secret *snapshot.Secret) {
+		collection.PutOrDelete(in.Secrets, key, secret)
+		if secret == nil {
+			st.certs.ForgetSecret(key)
+		}
+		in.DirtySecrets[key] = struct{}{}
+	})
+	st.certs.ForgetDeletedCertificates()
+	snapshot.EachChange(in.Last.ConfigMaps, s.ConfigMaps, keyOfConfigMap, func(key snapshot.Key, _, configMap *snapshot.ConfigMap) {
+		collection.PutOrDelete(in.ConfigMaps, key, configMap)
+		st.routing.MarkConfigMap(key)
+	})
+	snapshot.EachChange(in.Last.Resolutions, s.Resolutions, nameOfResolution, func(key snapshot.Key, _, answer *snapshot.Resolution) {
+		collection.PutOrDelete(in.Resolutions, key.Name, answer)
+		in.DirtyNames[key.Name] = struct{}{}
+		in.DirtyServices[core.KeyOfName(key.Name)] = struct{}{}
+	})
+	in.TakeProviders(s.Providers)
+	in.TakeGrants(s.ReferenceGrants)
+	st.upstreams.TakeHealth(s.Verdicts)
+	st.policies.TakePolicies(s)
+	st.policies.TakePlugins(s)
+	in.Last = s
+}
+
+// takeClaims takes in what has changed for one source.
+func (st *Stage) takeClaims(kind string, reader claim.Reader, s *snapshot.Snapshot) {
+	ownersChanged := reader.Read(s, func(key claim.Key, c *claim.Claim) { st.takeClaim(kind, key, c) })
+	if !ownersChanged {
+		return
+	}
+	for _, e := range st.Inputs.Entries {
+		if e.Source == kind {
+			st.Inputs.Unsettled[e] = struct{}{}
+		}
+	}
+}
+
+// takeClaim replaces the claim of an object; c is nil if the object was deleted.
+func (st *Stage) takeClaim(source string, key claim.Key, c *claim.Claim) {
+	in := &st.Inputs
+	old := in.Entries[key]
+	var next *core.Entry
+	if c != nil {
+		next = &core.Entry{Source: source, Parsed: versions.New(c), Ours: old != nil && old.Ours} // as inputs.served has it; settle decides
+		in.Unsettled[next] = struct{}{}
+	}
+	collection.PutOrDelete(in.Entries, key, next)
+	if old == nil {
+		return
+	}
+	in.Forget(old)
+	st.policies.SetUser(old, nil)
+	st.AllProblems.Set("state", key.String(), nil)
+	if id := old.Parsed.ID(); next == nil || next.Parsed.ID() != id {
+		delete(st.lastGood, id)
+		delete(st.lastRegexes, id)
+	}
+	if next == nil {
+		st.AllProblems.Set("claim", key.String(), nil)
+		if old.Ours {
+			in.Served.Set(key, false)
+		}
+	}
+}
+
+func keyOfService(o *snapshot.Service) snapshot.Key { return o.Key }
+
+func keyOfSlice(o *snapshot.EndpointSlice) snapshot.Key { return o.Key }
+
+func keyOfConfigMap(o *snapshot.ConfigMap) snapshot.Key { return o.Key }
+
+func keyOfSecret(o *snapshot.Secret) snapshot.Key { return o.Key }
+
+func nameOfResolution(o *snapshot.Resolution) snapshot.Key { return snapshot.Key{Name: o.Name} }

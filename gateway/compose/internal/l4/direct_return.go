@@ -1,0 +1,291 @@
+package l4
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/forward"
+	"headgate/gateway/ipam"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+)
+
+// DirectReturn says which ports hand their packets to nodes. It is not part of the model, because only the kernel needs it.
+type DirectReturn struct {
+	// Ports are those that ask for it, and whose nodes are known.
+	Ports map[forward.Key]*forward.Direct
+	// Obstacles say why ports that ask for it do not have it.
+	Obstacles map[forward.Key]string
+	// Addresses are those of each Service that need the ipMode VIP.
+	Addresses map[snapshot.Key][]netip.Addr
+}
+
+// UseDirectVerdicts sets what the VIP process has found out about the hosts, for the next Build. The map must not change afterwards.
+func (st *Stage) UseDirectVerdicts(verdicts map[forward.Key]forward.Verdict) {
+	st.directVerdicts = verdicts
+}
+
+// directRequest is one address of a Service that asks for direct return. The ipMode holds for all its ports.
+type directRequest struct {
+	entry   *core.Entry
+	service *snapshot.Service
+	address netip.Addr
+	streams []*model.Stream
+	// insists is set if an annotation asks for it.
+	insists bool
+	// sharers are the other objects on the address.
+	sharers []claim.Key
+}
+
+const (
+	policyField  = "spec.externalTrafficPolicy"
+	hiddenClient = "pods do not see the addresses of clients, although the policy is Local: "
+	oneSource    = "all clients share one source address, and with it the bans and limits of the application; "
+)
+
+// requestDirect notes the addresses of a load balancer that ask for direct return. It warns if pods expect the addresses of their
+// clients, and will not get them.
+func (s *streamBuild) requestDirect(e *core.Entry) {
+	service := s.Inputs.Services[e.Served.Meta.Key]
+	if e.Served.Kind != "Service" || service == nil || service.LoadBalancer == nil {
+		return
+	}
+	s.services[service.Key] = struct{}{}
+	var options claim.StreamOptions
+	if policy := s.upstreams.ServiceAnnotations[service.Key]; policy != nil {
+		options = policy.Stream
+	}
+	has := func(t model.Transport) bool {
+		return slices.ContainsFunc(e.Served.Streams, func(c claim.Stream) bool { return c.Transport == t })
+	}
+	warn := func(advice string) {
+		s.problems = append(s.problems, e.Served.Warning(policyField, problem.NoDirectReturn, hiddenClient+oneSource+advice))
+	}
+	switch proxied := has(model.TCP) && options.NeedProcess(); {
+	case !service.LocalTraffic && options.DirectReturn == claim.Yes:
+		s.problems = append(s.problems, e.Served.Warning(annotations.Field(annotations.DirectReturn), problem.UnusedAnnotation,
+			"direct return needs "+policyField+": Local; write that, or remove the annotation"))
+	case !service.LocalTraffic:
+	case proxied && options.SendProxy == 0:
+		warn("direct return cannot be combined with retries, the access log or the PROXY protocol: " +
+			"do without them, or set " + annotations.ProxyProtocol + ": v2")
+	case proxied && has(model.UDP):
+		warn("the PROXY protocol names them only on TCP ports; move the UDP ports to a Service with direct return")
+	case proxied:
+	case options.DirectReturn == claim.No || options.DirectReturn == claim.Unsaid && !s.Options.DirectReturn:
+		warn("set " + annotations.DirectReturn + `: "true", or write Cluster to end this warning`)
+	default:
+		s.addRequests(directRequest{entry: e, service: service, insists: options.DirectReturn == claim.Yes})
+	}
+}
+
+// addRequests adds one for each address that has ports.
+func (s *streamBuild) addRequests(template directRequest) {
+	served := template.entry.Served
+	for _, a := range ipam.Addresses(s.leases[served.Key()]) {
+		w := template
+		for _, c := range served.Streams {
+			stream := s.byKey[streamKey{address: netip.AddrPortFrom(a, c.Port), transport: c.Transport}]
+			if stream != nil && stream.Kind == served.Kind && stream.Namespace == served.Meta.Namespace && stream.Name == served.Meta.Name {
+				w.streams = append(w.streams, stream)
+			}
+		}
+		w.address = a
+		if len(w.streams) > 0 {
+			s.direct = append(s.direct, &w)
+		}
+	}
+}
+
+func (s *streamBuild) findSharers() {
+	if len(s.direct) == 0 {
+		return
+	}
+	owners := map[netip.Addr][]claim.Key{}
+	for _, l := range s.placement.Leases {
+		for _, a := range l.Served {
+			owners[a.Address] = append(owners[a.Address], l.Owner)
+		}
+	}
+	for _, w := range s.direct {
+		w.sharers = slices.DeleteFunc(slices.Clone(owners[w.address]), func(k claim.Key) bool { return k == w.entry.Served.Key() })
+	}
+}
+
+// directPlan is the work on one wish.
+type directPlan struct {
+	*directRequest
+	ports    map[forward.Key]*forward.Direct
+	obstacle string
+	ready    bool // all hosts can serve all its ports
+}
+
+// PlanDirectReturn runs in each build, because it depends on endpoints, nodes and verdicts.
+func (st *Stage) PlanDirectReturn() DirectReturn {
+	if len(st.built.direct) == 0 {
+		st.AllProblems.Set("direct", "", nil)
+		return DirectReturn{}
+	}
+	type lease struct {
+		owner   claim.Key
+		address netip.Addr
+	}
+	plans := make([]directPlan, len(st.built.direct))
+	possible := map[lease]bool{}
+	for i, w := range st.built.direct {
+		plans[i] = st.planRequest(w)
+		possible[lease{w.entry.Served.Key(), w.address}] = plans[i].obstacle == ""
+	}
+	out := DirectReturn{
+		Ports:     map[forward.Key]*forward.Direct{},
+		Obstacles: map[forward.Key]string{},
+		Addresses: map[snapshot.Key][]netip.Addr{},
+	}
+	var problems []problem.Problem
+	for _, p := range plans {
+		if at := slices.IndexFunc(p.sharers, func(k claim.Key) bool { return !possible[lease{k, p.address}] }); at >= 0 {
+			p.refuseSharing(p.sharers[at].String() + ", which has no direct return")
+		} else if slices.Contains(st.Options.VIPs, p.address) {
+			p.refuseSharing("the proxy")
+		}
+		if p.ready && !p.inStatus() && !st.Options.Addresses.ByStatus {
+			p.obstacle = cmp.Or(p.obstacle,
+				"nodes accept only an address with the ipMode VIP in the status of the Service, which headgate cannot write into a "+
+					"manifest: use kubeconfig")
+		}
+		out.add(p)
+		if p.obstacle != "" {
+			problems = append(problems, p.entry.Served.Warning(policyField, problem.NoDirectReturn,
+				fmt.Sprintf("%s%s is served without direct return, because %s", hiddenClient, p.address, p.obstacle)))
+		}
+	}
+	st.AllProblems.Set("direct", "", problems)
+	return out
+}
+
+func (p *directPlan) inStatus() bool {
+	return slices.Contains(p.service.LoadBalancer.Status.Direct, p.address)
+}
+
+func (p *directPlan) refuseSharing(with string) {
+	if !p.insists {
+		p.obstacle = cmp.Or(p.obstacle, fmt.Sprintf("it shares the address with %s, and kube-proxy in IPVS mode would take all its ports over: "+
+			`give the Service an address of its own, or in another mode set %s: "true"`, with, annotations.DirectReturn))
+	}
+}
+
+// add leaves the ipMode as it is while the hosts have not all answered.
+func (d DirectReturn) add(p directPlan) {
+	on := p.obstacle == "" && p.inStatus()
+	if on || p.obstacle == "" && p.ready {
+		d.Addresses[p.service.Key] = append(d.Addresses[p.service.Key], p.address)
+	}
+	for key, port := range p.ports {
+		port.On = on
+		d.Ports[key] = port
+	}
+	for _, s := range p.streams {
+		if !on {
+			d.Obstacles[forward.KeyOf(s)] = cmp.Or(p.obstacle,
+				"it waits for all edge hosts, and then for the ipMode VIP in the status of the Service")
+		}
+	}
+}
+
+func (st *Stage) planRequest(w *directRequest) directPlan {
+	p := directPlan{directRequest: w, ports: map[forward.Key]*forward.Direct{}, ready: true}
+	for _, s := range w.streams {
+		nodes, obstacle := st.nodesOf(s)
+		if obstacle != "" {
+			return directPlan{directRequest: w, obstacle: obstacle}
+		}
+		verdict := st.directVerdicts[forward.KeyOf(s)]
+		p.ports[forward.KeyOf(s)] = &forward.Direct{Nodes: nodes, ClusterIP: st.clusterIPFor(w)}
+		p.obstacle = cmp.Or(p.obstacle, verdict.Obstacle)
+		p.ready = p.ready && verdict.Ready
+	}
+	return p
+}
+
+// clusterIPFor prefers that of the API server: all nodes have had it for a long time, and one probe serves all Services.
+func (st *Stage) clusterIPFor(w *directRequest) netip.Addr {
+	for _, s := range []*snapshot.Service{st.Inputs.Services[snapshot.Key{Namespace: "default", Name: "kubernetes"}], w.service} {
+		if s == nil || w.address.Is6() {
+			continue
+		}
+		if at := slices.IndexFunc(s.ClusterIPs, netip.Addr.Is4); at >= 0 {
+			return s.ClusterIPs[at]
+		}
+	}
+	return netip.Addr{}
+}
+
+// nodesOf weighs the nodes of a stream by their pods. A pod that is not probed or not reachable from here counts: only its node must be.
+func (st *Stage) nodesOf(s *model.Stream) (nodes []forward.Peer, obstacle string) {
+	peers, backend := st.upstreams.EndpointsOf(s.Upstream)
+	if backend == nil {
+		return nil, ""
+	}
+	down := map[netip.Addr]bool{} // pods, or nodes whose NodePort is used
+	for _, p := range peers {
+		if p.Down {
+			down[p.Address.Addr()] = true
+		}
+	}
+	pods := make([]model.Peer, 0, len(backend.Endpoints))
+	for _, e := range backend.Endpoints {
+		node := st.nodeNamed(e.Node)
+		if node == nil {
+			obstacle = fmt.Sprintf("the node of the endpoint %s is not known: name it in the EndpointSlice, and let headgate "+
+				"read Nodes (headgate rbac)", e.Address.Addr())
+			if e.Node == "" {
+				return nil, obstacle
+			}
+			continue // the pods of a deleted Node stay listed for a while, which must not end direct return for the others
+		}
+		address, why := st.nodeAddress(node, e)
+		if why != "" {
+			return nil, why
+		}
+		state := st.upstreams.Ways.Nodes[e.Node]
+		pods = append(pods, model.Peer{
+			Address: netip.AddrPortFrom(address, 0), Draining: e.Draining,
+			Down: down[e.Address.Addr()] || down[address] || state != nil && state.Dead,
+		})
+	}
+	if len(pods) == 0 {
+		return nil, obstacle
+	}
+	return forward.NodesOf(pods, s.Address.Addr()), ""
+}
+
+func (st *Stage) nodeNamed(name string) *snapshot.Node {
+	all := st.Inputs.Last.Nodes
+	if at, found := slices.BinarySearchFunc(all, name, func(n *snapshot.Node, name string) int { return cmp.Compare(n.Name, name) }); found {
+		return all[at]
+	}
+	return nil
+}
+
+func (st *Stage) nodeAddress(node *snapshot.Node, e reach.Endpoint) (a netip.Addr, obstacle string) {
+	var probed []netip.Addr
+	if state := st.upstreams.Ways.Nodes[e.Node]; state != nil {
+		probed = state.Addresses[:]
+	}
+	for _, a := range slices.Concat(probed, node.InternalIPs, node.ExternalIPs) {
+		if why := st.Denied.Refuse(a); a.Is4() == e.Address.Addr().Is4() && forward.Routable(a) &&
+			(why == reach.Allowed || why == reach.APIServer) {
+			return a, ""
+		}
+	}
+	return a, fmt.Sprintf("node %s has no %s address that packets may be sent to: it is an edge host, lies in "+
+		"upstreams.deny, or names none in its status",
+		e.Node, snapshot.FamilyOf(e.Address.Addr()))
+}

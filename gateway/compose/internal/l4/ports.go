@@ -1,0 +1,145 @@
+package l4
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/compose/internal/placement"
+	"headgate/gateway/ipam"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// addressesOf lists where a stream is to be served.
+func (s *streamBuild) addressesOf(e *core.Entry, c *claim.Stream) []netip.AddrPort {
+	var addresses []netip.Addr
+	switch c.On {
+	case claim.OnHTTPS:
+		return s.httpsListeners()
+	case claim.OnAllocated:
+		addresses = ipam.Addresses(s.leases[e.Served.Key()])
+	case claim.OnListeners:
+		addresses = s.listenerAddresses(e, c)
+	case claim.OnGateway: // see composeRoute
+	}
+	var all []netip.AddrPort
+	for _, a := range addresses {
+		all = append(all, netip.AddrPortFrom(a, c.Port))
+	}
+	return all
+}
+
+func (s *streamBuild) httpsListeners() []netip.AddrPort {
+	var all []netip.AddrPort
+	for _, l := range s.Options.Listeners {
+		if l.Scheme == model.HTTPS {
+			all = append(all, l.Address)
+		}
+	}
+	return all
+}
+
+// listenerAddresses returns only the VIPs for a port that the hosts need: forwarding port 22 must not lock the administrator out.
+func (s *streamBuild) listenerAddresses(e *core.Entry, c *claim.Stream) []netip.Addr {
+	var addresses []netip.Addr
+	for _, l := range s.Options.Listeners {
+		addresses = collection.AppendChanged(addresses, l.Address.Addr())
+	}
+	at := slices.IndexFunc(s.Options.HostPorts, func(p core.HostPort) bool { return p.Port == c.Port })
+	if at < 0 {
+		return addresses
+	}
+	vips := slices.DeleteFunc(slices.Clone(s.Options.VIPs), func(vip netip.Addr) bool {
+		return s.Options.HostPorts[at].OnVIPs || !slices.ContainsFunc(addresses, func(a netip.Addr) bool { return placement.Overlapping(a, vip) })
+	})
+	if len(vips) == 0 {
+		s.report(e, c, problem.PortConflict,
+			"the edge hosts need port %d themselves (%s), and there is no VIP to serve it on; write another port",
+			c.Port, s.Options.HostPorts[at].Setting)
+	}
+	return vips
+}
+
+// portIsFree reports a problem if an older stream or a listener of the proxy has the port.
+func (s *streamBuild) portIsFree(e *core.Entry, c *claim.Stream, stream *model.Stream) bool {
+	address := stream.Address.Addr()
+	pooled := c.On == claim.OnAllocated && !slices.Contains(s.Options.VIPs, address)
+	key := keyOfStream(stream)
+	if s.byKey[key] == nil && c.On == claim.OnAllocated && !pooled { // a stream on all addresses has the configured VIPs, too
+		key.address = netip.AddrPortFrom(netip.PrefixFrom(address, 0).Masked().Addr(), c.Port)
+	}
+	if owner := s.byKey[key]; owner != nil {
+		reason := problem.PortConflict
+		what := fmt.Sprintf("%s://%s", stream.Transport, stream.Address)
+		if stream.ServerName != "" {
+			reason = problem.HostConflict
+			what = fmt.Sprintf("TLS for host %q", stream.ServerName)
+		}
+		s.report(e, c, reason, "%s belongs to %s %s/%s, the oldest that names it; write another, or remove one of the two",
+			what, owner.Kind, owner.Namespace, owner.Name)
+		return false
+	}
+	if owner := s.placement.Gateways.Slots.ListenerAt(stream, pooled); owner != "" &&
+		(c.On == claim.OnAllocated || c.On == claim.OnListeners) {
+		s.report(e, c, problem.PortConflict, "port %d/%s belongs to %s; write another port", c.Port, c.Transport, owner)
+		return false
+	}
+	if c.On == claim.OnHTTPS || pooled && stream.InKernel() { // the kernel takes the packets before any listener sees them
+		return true
+	}
+	for _, l := range s.Options.Listeners {
+		if l.Address.Port() != c.Port || !placement.Overlapping(l.Address.Addr(), address) || c.Transport == model.UDP && !l.HTTP3 {
+			continue
+		}
+		advice := "write another port"
+		if pooled {
+			advice += ", do without PROXY protocol, retries and access log, or have the administrator name single addresses in " +
+				"listeners." + string(l.Scheme)
+		}
+		s.report(e, c, problem.PortConflict, "the gateway serves %s on port %d/%s; %s", l.Scheme, c.Port, c.Transport, advice)
+		return false
+	}
+	return true
+}
+
+// What the streams of one namespace may take. A port counts once for each of its addresses, and a source range once for each port.
+const (
+	maxStreams      = 8192
+	maxSockets      = 256
+	maxSourceRanges = 65536
+	maxServerNames  = 65536
+	// splitStreams is what a port with several backends counts as: it has that many times the slots in the kernel.
+	splitStreams = 8
+)
+
+type streamShare struct{ streams, sockets, sourceRanges, serverNames int }
+
+func (s *streamBuild) withinShare(e *core.Entry, stream *model.Stream) bool {
+	used := s.used[stream.Namespace]
+	used.streams++
+	if len(stream.Backends) > 1 {
+		used.streams += splitStreams - 1
+	}
+	used.serverNames += len(stream.ServerNames)
+	used.sourceRanges += len(stream.Sources)
+	if !stream.InKernel() && stream.ServerName == "" {
+		used.sockets++
+	}
+	if used.streams <= maxStreams && used.sockets <= maxSockets && used.sourceRanges <= maxSourceRanges && used.serverNames <= maxServerNames {
+		s.used[stream.Namespace] = used
+		return true
+	}
+	s.overShare = e
+	ofRoutes := ""
+	if stream.Listener != "" {
+		ofRoutes = fmt.Sprintf(", and %d host names of TLSRoutes; a port with several backends counts as %d", maxServerNames, splitStreams)
+	}
+	s.problems = append(s.problems, e.Served.Problem(e.Served.Object.RulesField(), problem.TooManyPorts, fmt.Sprintf(
+		"not all ports are served: a namespace may have %d ports, %d of them with PROXY protocol, retries or access log, and %d source ranges "+
+			"over all ports%s; write fewer", maxStreams, maxSockets, maxSourceRanges, ofRoutes)))
+	return false
+}

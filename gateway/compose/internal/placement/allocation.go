@@ -1,0 +1,105 @@
+package placement
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/ipam"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// TakePools has the addresses allocated again if pools, namespaces or nodes differ from those of the previous snapshot.
+func (st *Stage) TakePools(next *snapshot.Snapshot) {
+	old := st.Inputs.Last
+	if st.MetalLB.Outdated(old, next) || !slices.Equal(old.Namespaces, next.Namespaces) || !slices.Equal(old.Nodes, next.Nodes) {
+		st.Inputs.DirtyStreams = true
+	}
+}
+
+// AllocateAddresses gives addresses to the entries that ask for them. It changes the deny-list, so it runs before hosts are built.
+func (st *Stage) AllocateAddresses() {
+	if !st.Inputs.DirtyStreams {
+		return
+	}
+	s := st.Inputs.Last
+	in := ipam.Input{
+		Config: st.Options.Addresses, Previous: st.Leases, Namespaces: s.Namespaces, VIPs: st.Options.VIPs, Reserved: st.reserved(),
+	}
+	metalLB := ipam.WithMetalLB(in.Pools, s, in.MetalLBNamespace)
+	in.Pools = metalLB.Pools
+	st.Gateways.Sites = map[claim.Key]*site{}
+	for _, e := range slices.SortedFunc(maps.Keys(st.Inputs.WithStreams), core.CompareAge) {
+		switch {
+		case e.Parsed.Addresses == nil:
+		case e.Ours && e.Parsed.Gateway != nil:
+			st.locate(e, &in)
+		case e.Ours:
+			in.Claims = append(in.Claims, e.Parsed.Claim)
+		default:
+			for _, a := range e.Parsed.Addresses.Status.Addresses {
+				in.Reserved[a] = e.Parsed.Key().String()
+			}
+		}
+	}
+	leases, problems := ipam.Allocate(in)
+	if !in.ByStatus && !slices.EqualFunc(leases, in.Previous, ipam.Lease.Equal) {
+		in.Previous = leases // addresses that were given up are free now, and no change of a status will cause another build
+		leases, problems = ipam.Allocate(in)
+	}
+	st.Leases = leases
+	st.MetalLB = metalLB
+	st.AllProblems.Set("addresses", "", append(st.takeLeases(leases, problems), metalLB.Problems...))
+
+	byAddress := map[netip.Addr]model.ServiceAddress{}
+	for _, l := range leases {
+		for _, a := range l.Served {
+			if !slices.Contains(st.Options.VIPs, a.Address) {
+				byAddress[a.Address] = a
+			}
+		}
+	}
+	addresses := slices.SortedFunc(maps.Values(byAddress), func(x, y model.ServiceAddress) int { return x.Address.Compare(y.Address) })
+	if !slices.Equal(addresses, st.ServiceAddresses) {
+		st.ServiceAddresses = addresses
+		st.renewDenyList()
+	}
+}
+
+const edgeHost = "an edge host"
+
+// reserved names the owners of addresses that a pool may cover by mistake.
+func (st *Stage) reserved() map[netip.Addr]string {
+	o := &st.Options
+	owners := map[netip.Addr]string{}
+	reserve := func(owner string, addresses ...netip.Addr) {
+		for _, a := range addresses {
+			owners[a] = owner
+		}
+	}
+	reserve(edgeHost, o.OwnAddresses...)
+	// The host also has the addresses of leases, until a moment after they have ended.
+	leased := slices.Clone(st.leasedHere)
+	for _, l := range st.Leases {
+		leased = append(leased, ipam.Addresses(l.Served)...)
+	}
+	st.leasedHere = nil
+	for _, a := range leased {
+		if owners[a] != "" {
+			st.leasedHere = append(st.leasedHere, a)
+			delete(owners, a)
+		}
+	}
+	reserve(edgeHost, slices.Concat(o.EdgeAddresses, o.PublicAddresses)...)
+	reserve("the API server", o.APIServers...)
+	for _, n := range st.Inputs.Last.Nodes {
+		reserve("node "+n.Name, slices.Concat(n.InternalIPs, n.ExternalIPs)...)
+	}
+	for _, vip := range o.VIPs {
+		delete(owners, vip)
+	}
+	return owners
+}

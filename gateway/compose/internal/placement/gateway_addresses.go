@@ -1,0 +1,150 @@
+package placement
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/ipam"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// site is where the listeners of a Gateway are opened.
+type site struct {
+	claim.Placement              // without Faults
+	served          []netip.Addr // unless everywhere
+	everywhere      bool         // on the addresses of the configured listeners
+	pooled          bool
+}
+
+// locate decides whether a Gateway is served on the hosts' addresses, and otherwise adds it to those who ask the pools.
+func (st *Stage) locate(e *core.Entry, in *ipam.Input) {
+	s := &site{}
+	asked := *e.Parsed.Addresses
+	st.Gateways.Sites[e.Parsed.Key()] = s
+	recorded := asked.Status.Addresses
+	leased := leasedTo(e.Parsed.Key(), in.Previous)
+	ofHosts := func(a netip.Addr) bool {
+		return !slices.Contains(leased, a) && (st.configured(a) || in.Reserved[a] == edgeHost)
+	}
+	// The status of a Gateway of our class is ours to replace, whoever wrote it. It may hold addresses that are no leases.
+	asked.Status = snapshot.AddressStatus{Ours: asked.Status.Ours,
+		Addresses: slices.DeleteFunc(slices.Clone(recorded), func(a netip.Addr) bool {
+			inPool := slices.ContainsFunc(in.Pools, func(p ipam.Pool) bool { return p.Contains(a) })
+			return st.bindable(a) || !slices.Contains(leased, a) && (!inPool || st.configured(a) || slices.Contains(st.Options.EdgeAddresses, a))
+		})}
+	hasLease := len(leased)+len(asked.Status.Addresses) > 0
+	switch {
+	case asked.Unreadable && !hasLease: // it keeps the VIPs that it has
+		s.served = slices.DeleteFunc(slices.Clone(recorded), func(a netip.Addr) bool { return !st.bindable(a) })
+		s.Addresses = s.served
+		return
+	case asked.Unreadable || asked.Pool != "":
+	case len(asked.Wanted) > 0 && !slices.ContainsFunc(asked.Wanted, func(a netip.Addr) bool { return !st.configured(a) }):
+		s.Addresses = asked.Wanted
+		s.served = slices.Compact(slices.SortedFunc(slices.Values(asked.Wanted), netip.Addr.Compare))
+		s.everywhere = slices.ContainsFunc(asked.Wanted, func(a netip.Addr) bool { return !st.bindable(a) })
+		return
+	case len(asked.Wanted) == 0 && !hasLease && (slices.ContainsFunc(recorded, ofHosts) || !in.Offers(e.Parsed.Claim)):
+		// A new pool does not move a Gateway that DNS may point to.
+		s.OnHosts = true
+		s.everywhere = true
+		return
+	}
+	s.pooled = true
+	s.AddressError = completeRequest(&asked, e.Parsed.Meta.Namespace)
+	if at := slices.IndexFunc(asked.Wanted, st.configured); at >= 0 && !asked.Unreadable {
+		asked.Unreadable = true
+		s.AddressError = fmt.Sprintf(
+			"%s belongs to the edge hosts; write only such addresses, or only a pool and its addresses", asked.Wanted[at])
+	}
+	c := *e.Parsed.Claim
+	c.Addresses = &asked
+	in.Claims = append(in.Claims, &c)
+}
+
+func leasedTo(owner claim.Key, leases []ipam.Lease) []netip.Addr {
+	if at := slices.IndexFunc(leases, func(l ipam.Lease) bool { return l.Owner == owner }); at >= 0 {
+		return ipam.Addresses(leases[at].Served)
+	}
+	return nil
+}
+
+// bindable reports whether the configuration names an address at which connections arrive.
+func (st *Stage) bindable(a netip.Addr) bool {
+	return slices.Contains(st.Options.VIPs, a) ||
+		!a.IsUnspecified() && slices.ContainsFunc(st.Options.Listeners, func(l model.Listener) bool { return l.Address.Addr() == a })
+}
+
+// configured also counts published addresses, which may be those of a router in front.
+func (st *Stage) configured(a netip.Addr) bool {
+	return st.bindable(a) || slices.Contains(st.Options.PublicAddresses, a)
+}
+
+// completeRequest sets the families, and says what is wrong with the wish. Gateways of one namespace that name the same addresses
+// share them.
+func completeRequest(asked *claim.Addresses, namespace string) string {
+	if len(asked.Wanted) == 0 {
+		asked.Families = []snapshot.Family{snapshot.IPv4, snapshot.IPv6}
+		asked.AnyFamily = true
+		return ""
+	}
+	if asked.SharingKey == "" {
+		asked.SharingKey = "\x00" + namespace
+	}
+	asked.Families = nil
+	for _, a := range asked.Wanted {
+		family := snapshot.FamilyOf(a)
+		if slices.Contains(asked.Families, family) {
+			asked.Unreadable = true
+			return fmt.Sprintf("%v cannot all be used; write one %s address of a pool, or only VIPs of the edge hosts", asked.Wanted, family)
+		}
+		asked.Families = append(asked.Families, family)
+	}
+	return ""
+}
+
+// takeLeases completes the sites from an allocation, and returns its problems together with theirs.
+func (st *Stage) takeLeases(leases []ipam.Lease, problems []problem.Problem) []problem.Problem {
+	for key, s := range st.Gateways.Sites {
+		if v := st.Inputs.Entries[key].Parsed; s.AddressError != "" {
+			problems = append(problems, v.Problem(v.Addresses.Field, problem.AllocationFailed, s.AddressError))
+		}
+	}
+	for _, l := range leases {
+		if s := st.Gateways.Sites[l.Owner]; s != nil {
+			s.Addresses, s.served = ipam.Addresses(l.Assigned), ipam.Addresses(l.Served)
+			s.Pending = slices.ContainsFunc(s.Addresses, func(a netip.Addr) bool { return !slices.Contains(s.served, a) })
+		}
+	}
+	for _, p := range problems {
+		s := st.Gateways.Sites[claim.Key{Kind: p.Object.Kind, Key: snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}}]
+		if s != nil && (p.Reason == problem.AllocationFailed || p.Reason == problem.ForeignStatus) {
+			s.AddressError = p.Message
+		}
+	}
+	return problems
+}
+
+// addressesAt lists where one port of a site is opened.
+func (st *Stage) addressesAt(s *site, port uint16) []netip.AddrPort {
+	var all []netip.AddrPort
+	if !s.everywhere {
+		for _, a := range s.served {
+			all = append(all, netip.AddrPortFrom(a, port))
+		}
+		return all
+	}
+	known := slices.ContainsFunc(st.Options.Listeners, func(l model.Listener) bool { return l.Address.Port() == port })
+	for _, l := range st.Options.Listeners { // sorted: an unspecified address is the first of its family
+		a := netip.AddrPortFrom(l.Address.Addr(), port)
+		if (!known || a == l.Address) && !slices.Contains(all, a) && !slices.Contains(all, model.AllAddresses(a)) {
+			all = append(all, a)
+		}
+	}
+	return all
+}

@@ -1,0 +1,293 @@
+package placement
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/certs"
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// Gateways are the listeners of Gateways in the last model. They compete for addresses and ports as streams do, so all are
+// placed again when one changes. A change of an HTTP route does not come here.
+type Gateways struct {
+	gatewayParts
+	Sites map[claim.Key]*site
+	Model *model.Gateways
+	// listeners are those of the model, and portNumbers their ports; both are nil without Gateways.
+	listeners   []model.Listener
+	portNumbers []uint16
+	hostTLS     bool // some host had a handshake of its own
+}
+
+type gatewayParts struct {
+	Placements map[snapshot.Key]*claim.Placement
+	Placed     map[model.ListenerID]*Listener // without closed ones
+	Slots      slots
+	// seenSecrets were looked at, and the certificates of pushed are in the model.
+	seenSecrets, pushed map[snapshot.Key]struct{}
+	Kept                map[snapshot.Key]*certs.KeptSecret // see Kept.Certificates
+	bundles             map[string]*clientBundle           // by their text
+	Refused             map[netip.AddrPort]string
+	Forwarded, UDP      []netip.AddrPort
+	Orders              []ListenerOrder
+	routeOrders         routeOrders
+}
+
+// Listener is a listener that has its ports.
+type Listener struct {
+	*claim.PortListener
+	Gateway      *core.Entry
+	Addresses    []netip.AddrPort
+	pooled       bool // they are from a pool
+	certificates []*model.Certificate
+	Served       *model.PortListener
+}
+
+// gatewayBuild is the work on all Gateways.
+type gatewayBuild struct {
+	*Stage
+	gatewayParts
+	leases   map[claim.Key][]model.ServiceAddress
+	joined   map[string]string // PEM by the ID of model.ClientAuthorities
+	shares   listenerShares
+	problems []problem.Problem
+}
+
+// RefusePorts says why this host cannot listen on some addresses. It replaces what was said before, and the next Build
+// closes the listeners of Gateways that need them.
+func (st *Stage) RefusePorts(why map[netip.AddrPort]string) {
+	if !maps.Equal(why, st.refusedPorts) {
+		st.refusedPorts = maps.Clone(why)
+		st.Inputs.DirtyStreams = true
+	}
+}
+
+// PlaceListeners gives the listeners their ports, those of the oldest Gateway first. It reports whether it had anything to do.
+func (st *Stage) PlaceListeners(touched []model.HostKey) bool {
+	in := &st.Inputs
+	out := &st.Gateways
+	hostTLS := len(st.ingresses.HostTLS().Servers) > 0
+	if len(out.Sites)+len(out.Placements) == 0 {
+		return false
+	}
+	changed := in.DirtyStreams || hostTLS != out.hostTLS || collection.Intersect(in.DirtySecrets, out.seenSecrets) ||
+		st.routeNamesChanged(touched)
+	if !changed {
+		return false
+	}
+	g := &gatewayBuild{Stage: st, shares: listenerShares{}, gatewayParts: gatewayParts{
+		Placements: map[snapshot.Key]*claim.Placement{}, Placed: map[model.ListenerID]*Listener{}, Slots: slots{},
+		seenSecrets: map[snapshot.Key]struct{}{}, pushed: map[snapshot.Key]struct{}{}, bundles: map[string]*clientBundle{},
+		Refused: map[netip.AddrPort]string{}, Kept: map[snapshot.Key]*certs.KeptSecret{}, routeOrders: routeOrders{},
+	}}
+	g.leases = map[claim.Key][]model.ServiceAddress{}
+	g.joined = map[string]string{}
+	for _, l := range st.Leases {
+		g.leases[l.Owner] = l.Served
+	}
+	for _, e := range slices.SortedFunc(maps.Keys(in.WithStreams), core.CompareAge) {
+		if s := out.Sites[e.Parsed.Key()]; s != nil {
+			g.placeGateway(e, s)
+		} else if e.Served != nil {
+			g.reserveStreams(e)
+		}
+	}
+	for key := range g.pushed {
+		st.certs.CountUsers(key, 1)
+	}
+	for key := range out.pushed {
+		st.certs.CountUsers(key, -1)
+	}
+	if len(g.Refused) == 0 {
+		g.Refused = nil
+	}
+	st.Orders.Stale = st.Orders.Stale || !slices.Equal(g.Orders, out.Orders)
+	out.gatewayParts = g.gatewayParts
+	out.hostTLS = hostTLS
+	in.DirtyStreams = true
+	g.assemble()
+	st.AllProblems.Set("listeners", "", g.problems)
+	return true
+}
+
+func (g *gatewayBuild) placeGateway(e *core.Entry, s *site) {
+	p := s.Placement
+	for i := range e.Parsed.Gateway.Listeners {
+		c := &e.Parsed.Gateway.Listeners[i]
+		faults := g.place(&Listener{PortListener: c, Gateway: e, Addresses: g.addressesAt(s, c.Port), pooled: s.pooled})
+		if faults == (claim.ListenerFaults{}) {
+			continue
+		}
+		if p.Faults == nil {
+			p.Faults = map[model.ListenerID]claim.ListenerFaults{}
+		}
+		p.Faults[c.ID] = faults
+		g.reportFaults(c, faults)
+	}
+	p.Overlapping = g.overlappingCertificates(e.Parsed.Gateway.Listeners)
+	key := e.Parsed.Meta.Key
+	g.Placements[key] = collection.ReuseIfEqual(g.Gateways.Placements[key], &p)
+}
+
+// place opens a listener on all of its addresses, or on none.
+func (g *gatewayBuild) place(l *Listener) claim.ListenerFaults {
+	f := claim.ListenerFaults{Closed: l.Closed}
+	l.Served = &model.PortListener{
+		ID: l.ID, Source: model.Source{Kind: l.Owner.Kind, Namespace: l.Owner.Namespace, Name: l.Owner.Name},
+		Closed: l.Closed, Stream: l.Protocol == claim.ListenTLS,
+	}
+	g.readCertificates(l, &f)
+	g.readAuthorities(l, &f)
+	if l.Served.Closed {
+		l.Served.Certificates = nil
+		l.Served.Clients = nil
+		l.certificates = nil
+	}
+	for _, a := range l.Addresses {
+		g.checkPort(l, a, &f)
+	}
+	if f.Port+f.Protocol+f.Host == "" {
+		f.Port = g.takeShare(l)
+	}
+	if f.Port+f.Protocol+f.Host != "" {
+		f.Closed = true
+		return f
+	}
+	for _, a := range l.Addresses {
+		g.Slots.add(l, a)
+		// It keeps its place although this host cannot serve it, so that all hosts settle conflicts alike.
+		if why := g.refusedHere(l, a); why != "" {
+			f.Port = why
+			f.Closed = true
+			l.Served.Closed = true
+		}
+	}
+	g.checkUDP(l, &f)
+	g.order(l)
+	for _, c := range l.Served.Certificates {
+		g.pushed[certs.KeyOf(c.ID)] = struct{}{}
+	}
+	if !l.Served.Closed {
+		g.Placed[l.ID] = l
+	}
+	return f
+}
+
+func (g *gatewayBuild) reportFaults(c *claim.PortListener, f claim.ListenerFaults) {
+	report := func(field string, reason problem.Reason, message string, missing problem.Ref) {
+		if message == "" {
+			return
+		}
+		p := problem.New(c.Owner, c.Field+field, reason, message)
+		p.Missing = missing
+		if !f.Closed {
+			p = p.AsWarning()
+		}
+		g.problems = append(g.problems, p)
+	}
+	report(".port", problem.PortConflict, cmp.Or(f.Port, f.Protocol, f.PortInPart), problem.Ref{})
+	report(".hostname", problem.HostConflict, f.Host, problem.Ref{})
+	report(".tls.certificateRefs", problem.InvalidCertificate, f.Certificate, f.MissingSecret)
+	report("", problem.InvalidCertificate, f.Authority, problem.Ref{})
+}
+
+// assemble makes the parts of the model.
+func (g *gatewayBuild) assemble() {
+	out := &g.Gateways
+	var m *model.Gateways
+	out.listeners = nil
+	if len(out.Sites) > 0 {
+		m = &model.Gateways{}
+		out.listeners = slices.Clone(g.Options.Listeners)
+		g.addPorts(m)
+		out.listeners = core.SortedListeners(out.listeners)
+		for _, s := range out.Sites {
+			if s.pooled {
+				m.Addresses = append(m.Addresses, s.served...)
+			}
+		}
+		slices.SortFunc(m.Addresses, netip.Addr.Compare)
+		m.Addresses = slices.Compact(m.Addresses)
+	}
+	out.Model = collection.ReuseIfEqual(out.Model, m)
+
+	var numbers []uint16
+	for _, l := range out.listeners {
+		if l.OpenedBy != "" && (l.Address.Addr().IsUnspecified() || g.bindable(l.Address.Addr())) {
+			numbers = append(numbers, l.Address.Port())
+		}
+	}
+	if !slices.Equal(numbers, out.portNumbers) {
+		out.portNumbers = numbers
+		g.renewDenyList()
+	}
+}
+
+func (g *gatewayBuild) addPorts(m *model.Gateways) {
+	listeners := map[model.ListenerID]*model.PortListener{}
+	for _, s := range g.Slots.OfProxy() {
+		configured := g.configuredAt(s.address)
+		port := &model.Port{
+			Address: s.address, Scheme: s.scheme, Shared: !s.pooled && configured >= 0, Listeners: map[model.HostName]model.ListenerID{},
+		}
+		open := false
+		for _, from := range g.Slots.overlapping(s.address, model.TCP, s.pooled) {
+			if from != s && !from.address.Addr().IsUnspecified() {
+				continue
+			}
+			for host, l := range from.Listeners {
+				port.Listeners[host] = l.ID
+				listeners[l.ID] = l.Served
+				open = open || !l.Served.Closed
+			}
+		}
+		m.Ports = append(m.Ports, port)
+		if open && g.refusedPorts[s.address] == "" {
+			g.listen(s, configured)
+		}
+	}
+	m.Listeners = slices.SortedFunc(maps.Values(listeners), func(x, y *model.PortListener) int { return cmp.Compare(x.ID, y.ID) })
+}
+
+// listen has the proxy accept the connections of a slot. A configured listener that will do saves a reload.
+func (g *gatewayBuild) listen(s *slot, configured int) {
+	out := &g.Gateways
+	if configured >= 0 && (!s.pooled || g.servesAnyAddress(g.Options.Listeners[configured], s.scheme)) {
+		l := &out.listeners[configured]
+		l.HTTP2 = l.HTTP2 || s.scheme == model.HTTP // for gRPC
+		return
+	}
+	some := func(has func(model.Listener) bool) bool { return slices.ContainsFunc(g.Options.Listeners, has) }
+	out.listeners = append(out.listeners, model.Listener{
+		Address: s.address, Scheme: s.scheme, OpenedBy: s.namespace,
+		HTTP2:         s.scheme == model.HTTP || !some(func(l model.Listener) bool { return l.Scheme == model.HTTPS && !l.HTTP2 }),
+		ProxyProtocol: !s.pooled && some(func(l model.Listener) bool { return l.ProxyProtocol }),
+	})
+}
+
+// servesAnyAddress reports whether nothing about a configured listener is meant for the hosts' addresses alone: a load balancer in
+// front, or handshakes that Ingresses have chosen for some names.
+func (g *gatewayBuild) servesAnyAddress(l model.Listener, scheme model.Scheme) bool {
+	published := g.Options.Settings.HTTPPort
+	if scheme == model.HTTPS {
+		published = g.Options.Settings.RedirectPort
+	}
+	return l.Scheme == scheme && !l.ProxyProtocol && (published == 0 || published == l.Address.Port()) &&
+		(scheme == model.HTTP || !g.Gateways.hostTLS)
+}
+
+// ModelListeners are the configured listeners, and those that Gateways need.
+func (st *Stage) ModelListeners() []model.Listener {
+	if st.Gateways.listeners != nil {
+		return st.Gateways.listeners
+	}
+	return st.Options.Listeners
+}

@@ -1,0 +1,186 @@
+package placement
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/ipam"
+	"headgate/gateway/model"
+)
+
+// slot is one port of one address, and who has it.
+type slot struct {
+	address netip.AddrPort
+	pooled  bool         // the address is from a pool, so the unspecified address does not stand for it
+	scheme  model.Scheme // "" if the proxy does not see the connections
+	// owner came first, from namespace.
+	owner, namespace string
+	Listeners        map[model.HostName]*Listener // nil for the stream of a Service
+	nameBytes        int
+}
+
+type portNumber struct {
+	number    uint16
+	transport model.Transport
+}
+
+type slots map[portNumber]map[netip.Addr]*slot
+
+// schemeOf is "" for the protocols that the proxy has no part in.
+func schemeOf(p claim.ListenerProtocol) model.Scheme {
+	if p == claim.ListenHTTP {
+		return model.HTTP
+	}
+	if p == claim.ListenHTTPS || p == claim.ListenTLS {
+		return model.HTTPS
+	}
+	return ""
+}
+
+func (l *Listener) transport() model.Transport {
+	if l.Protocol == claim.ListenUDP {
+		return model.UDP
+	}
+	return model.TCP
+}
+
+func (l *Listener) title() string {
+	return fmt.Sprintf("%s %s/%s (%s)", l.Owner.Kind, l.Owner.Namespace, l.Owner.Name, l.Field)
+}
+
+// open returns the slot at the address of s, which is s if there was none.
+func (all slots) open(s *slot, transport model.Transport) *slot {
+	key := portNumber{s.address.Port(), transport}
+	if all[key] == nil {
+		all[key] = map[netip.Addr]*slot{}
+	}
+	if all[key][s.address.Addr()] == nil {
+		all[key][s.address.Addr()] = s
+	}
+	return all[key][s.address.Addr()]
+}
+
+func (all slots) add(l *Listener, a netip.AddrPort) {
+	s := all.open(&slot{
+		address: a, pooled: l.pooled, scheme: schemeOf(l.Protocol), owner: l.title(), namespace: l.Owner.Namespace,
+		Listeners: map[model.HostName]*Listener{},
+	}, l.transport())
+	s.Listeners[l.Host] = l
+	s.nameBytes += l.nameBytes()
+}
+
+// overlapping lists the slots that would get some of the connections to a, sorted.
+//
+//nolint:revive // flag-parameter: see slot.own
+func (all slots) overlapping(a netip.AddrPort, transport model.Transport, own bool) []*slot {
+	var found []*slot
+	byAddress := all[portNumber{a.Port(), transport}]
+	if s := byAddress[a.Addr()]; s != nil {
+		found = append(found, s)
+	}
+	if own {
+		return found
+	}
+	for address, s := range byAddress {
+		if address != a.Addr() && !s.pooled && Overlapping(address, a.Addr()) {
+			found = append(found, s)
+		}
+	}
+	slices.SortFunc(found, compareSlots)
+	return found
+}
+
+// OfProxy lists the ports whose connections nginx accepts, sorted by address.
+func (all slots) OfProxy() []*slot {
+	var found []*slot
+	for _, byAddress := range all {
+		for _, s := range byAddress {
+			if s.scheme != "" {
+				found = append(found, s)
+			}
+		}
+	}
+	slices.SortFunc(found, compareSlots)
+	return found
+}
+
+func compareSlots(x, y *slot) int { return x.address.Compare(y.address) }
+
+// ListenerAt names the listener of a Gateway that has the port of a stream, or is "".
+func (all slots) ListenerAt(stream *model.Stream, own bool) string {
+	for _, s := range all.overlapping(stream.Address, stream.Transport, own) {
+		if s.Listeners != nil {
+			return s.owner
+		}
+	}
+	return ""
+}
+
+// reserveStreams keeps the ports of a Service or of a ConfigMap from younger Gateways.
+func (g *gatewayBuild) reserveStreams(e *core.Entry) {
+	for i := range e.Served.Streams {
+		c := &e.Served.Streams[i]
+		if c.On != claim.OnAllocated && c.On != claim.OnListeners {
+			continue
+		}
+		where := site{everywhere: c.On == claim.OnListeners, served: ipam.Addresses(g.leases[e.Served.Key()])}
+		for _, a := range g.addressesAt(&where, c.Port) {
+			own := !where.everywhere && !g.bindable(a.Addr())
+			if own || len(g.Slots.overlapping(a, c.Transport, own)) == 0 && g.configuredAt(a) < 0 {
+				g.Slots.open(&slot{address: a, pooled: own, owner: e.Served.Key().String()}, c.Transport)
+			}
+		}
+	}
+}
+
+// configuredAt returns the index of the configured listener that gets the connections to a, or -1.
+func (st *Stage) configuredAt(a netip.AddrPort) int {
+	for i, l := range slices.Backward(st.Options.Listeners) {
+		if l.Covers(a) {
+			return i
+		}
+	}
+	return -1
+}
+
+// checkPort notes why a listener cannot have its port at one of its addresses.
+func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, f *claim.ListenerFaults) {
+	const advice = "write another %s, or give this Gateway an address of its own"
+	scheme := schemeOf(l.Protocol)
+	// A socket on any address keeps a program from listening on all of them. Rules of the kernel for a VIP do not.
+	reserved := slices.IndexFunc(g.Options.HostPorts, func(p core.HostPort) bool { return p.Port == l.Port })
+	if reserved >= 0 && g.configuredAt(a) < 0 &&
+		(scheme != "" || !l.pooled && (g.Options.HostPorts[reserved].OnVIPs || !slices.Contains(g.Options.VIPs, a.Addr()))) {
+		f.Port = fmt.Sprintf("the edge hosts need port %d themselves (%s); write another port", l.Port, g.Options.HostPorts[reserved].Setting)
+	}
+	if at := g.configuredAt(a); at >= 0 && !l.pooled {
+		if c := g.Options.Listeners[at]; c.Scheme != scheme && (l.Protocol != claim.ListenUDP || c.HTTP3) {
+			f.Port = fmt.Sprintf("the edge hosts serve %s on port %d (listeners.%s); "+advice, c.Scheme, l.Port, c.Scheme, "port")
+		}
+	}
+	for _, s := range g.Slots.overlapping(a, l.transport(), l.pooled) {
+		switch other := s.Listeners[l.Host]; {
+		case s.Listeners == nil:
+			f.Port = fmt.Sprintf("port %d belongs to the older %s; "+advice, l.Port, s.owner, "port")
+		case s.scheme != scheme || scheme == "":
+			f.Protocol = fmt.Sprintf("port %d belongs to the older %s, and %s cannot share it; "+advice, l.Port, s.owner, l.Protocol, "port")
+		case other != nil:
+			f.Host = fmt.Sprintf("%s on port %d belongs to the older %s; "+advice, l.Host, l.Port, other.title(), "hostname")
+		case s.nameBytes+l.nameBytes() > MaxPortNameBytes:
+			f.Port = fmt.Sprintf("port %d has no room for more listeners; "+advice, l.Port, "port")
+		}
+	}
+}
+
+// Sharing returns, by host name, the listeners that have the port of l on one of its addresses.
+func (all slots) Sharing(l *Listener, a netip.Addr) map[model.HostName]*Listener {
+	return all[portNumber{l.Port, l.transport()}][a].Listeners
+}
+
+// Overlapping reports whether sockets on two addresses would compete, as those on 0.0.0.0 and 192.0.2.1 do.
+func Overlapping(a, b netip.Addr) bool {
+	return a == b || a.Is4() == b.Is4() && (a.IsUnspecified() || b.IsUnspecified())
+}

@@ -1,0 +1,108 @@
+package placement
+
+import (
+	"fmt"
+	"net/netip"
+
+	"headgate/gateway/model"
+)
+
+// What the listeners of one namespace may take. Each port number is a server in nginx.conf that repeats all profiles.
+const (
+	maxListeners         = 2048
+	maxListenerPorts     = 64
+	maxListenerSockets   = 256
+	maxListenerNameBytes = 192 << 10
+	maxListenerTLSBytes  = 16 << 20
+
+	// allNamespaces is how many times the ports and sockets of one namespace all of them may have together.
+	allNamespaces = 4
+	// MaxPortNameBytes keeps the names of two slots within one pushed object.
+	MaxPortNameBytes = 480 << 10
+)
+
+type listenerShare struct {
+	listeners, nameBytes, tlsBytes int
+	ports                          map[uint16]bool
+	sockets                        map[netip.AddrPort]bool
+	counted                        map[string]bool // IDs of certificates and authorities
+}
+
+// listenerShares are by namespace; "" has the sum.
+type listenerShares map[string]*listenerShare
+
+func (all listenerShares) of(namespace string) *listenerShare {
+	if all[namespace] == nil {
+		all[namespace] = &listenerShare{ports: map[uint16]bool{}, sockets: map[netip.AddrPort]bool{}, counted: map[string]bool{}}
+	}
+	return all[namespace]
+}
+
+func (l *Listener) nameBytes() int { return NameBytes(l.Host, l.ID) }
+
+// NameBytes is the size of one host name and its listener in the JSON of a port.
+func NameBytes(host model.HostName, id model.ListenerID) int {
+	return len(host) + len(id) + len(`"":"",`)
+}
+
+// tlsBytes are the sizes of what a listener needs in the proxy for TLS, by ID.
+func (l *Listener) tlsBytes() map[string]int {
+	sizes := map[string]int{}
+	for _, c := range l.certificates {
+		sizes[string(c.ID)] = len(c.Key)
+		for _, der := range c.Chain {
+			sizes[string(c.ID)] += len(der)
+		}
+	}
+	for _, c := range l.Served.Certificates {
+		for _, name := range c.Names {
+			sizes[string(l.ID)] += len(name)
+		}
+	}
+	if c := l.Served.Clients; c != nil {
+		sizes[c.ID] = len(c.PEM)
+	}
+	return sizes
+}
+
+func (s *listenerShare) hasRoomFor(a netip.AddrPort, shares int) bool {
+	return (s.ports[a.Port()] || len(s.ports) < shares*maxListenerPorts) && (s.sockets[a] || len(s.sockets) < shares*maxListenerSockets)
+}
+
+// takeShare counts a listener for the namespace of its object, or says why there is no room for it.
+func (g *gatewayBuild) takeShare(l *Listener) string {
+	own := g.shares.of(l.Owner.Namespace)
+	all := g.shares.of("")
+	sizes := l.tlsBytes()
+	tlsBytes := own.tlsBytes
+	for id, size := range sizes {
+		if !own.counted[id] {
+			tlsBytes += size
+		}
+	}
+	if own.listeners == maxListeners || own.nameBytes+l.nameBytes() > maxListenerNameBytes || tlsBytes > maxListenerTLSBytes {
+		return fmt.Sprintf("a namespace may have %d listeners, with %d KiB of names and %d MiB of certificates; remove some",
+			maxListeners, maxListenerNameBytes>>10, maxListenerTLSBytes>>20)
+	}
+	for _, a := range l.Addresses {
+		switch {
+		case schemeOf(l.Protocol) == "" || g.configuredAt(a) >= 0:
+		case !own.hasRoomFor(a, 1) || !all.hasRoomFor(a, allNamespaces):
+			return fmt.Sprintf("a namespace may open %d ports for HTTP, HTTPS and TLS, %d if each counts once for each address, "+
+				"and all together %d times "+
+				"as many; write a port that is open already", maxListenerPorts, maxListenerSockets, allNamespaces)
+		default:
+			own.ports[l.Port] = true
+			own.sockets[a] = true
+			all.ports[l.Port] = true
+			all.sockets[a] = true
+		}
+	}
+	own.listeners = own.listeners + 1
+	own.nameBytes = own.nameBytes + l.nameBytes()
+	own.tlsBytes = tlsBytes
+	for id := range sizes {
+		own.counted[id] = true
+	}
+	return ""
+}

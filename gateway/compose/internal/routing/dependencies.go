@@ -1,0 +1,96 @@
+package routing
+
+import (
+	"slices"
+
+	"headgate/gateway/compose/internal/certs"
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/snapshot"
+)
+
+// Use records which objects a unit was made from, and counts it as a user of its upstreams, certificates and profiles.
+func (st *Stage) Use(u core.Unit, out *Output) {
+	for _, key := range out.services {
+		st.unitsOfService.Add(key, u)
+	}
+	for _, key := range out.Secrets {
+		st.unitsOfSecret.Add(key, u)
+		collection.Mark(st.unlistedSecrets, key, !st.Inputs.ListsSecret(key))
+	}
+	for _, key := range out.configMaps {
+		st.unitsOfConfigMap.Add(key, u)
+	}
+	for _, ref := range out.upstreams {
+		st.upstreams.Use(ref, out.overlays[ref.Variant])
+	}
+	for _, key := range out.peerSecrets {
+		st.certs.PeerSecretUsers[key]++
+	}
+	st.allIdentities.Use(out.identities)
+	st.allFastCGI.Use(out.fastcgis)
+	st.allClients.Use(out.clients)
+	st.sharedValues.Use(out.shared)
+	st.profiles.use(out.Profiles)
+	st.requests.use(out.wanted)
+	if id := out.Host.Certificate; id != "" {
+		st.certs.CountUsers(certs.KeyOf(id), 1)
+	}
+}
+
+// Release undoes Use for the previous output of a unit. next is the output that has replaced it, or nil.
+func (st *Stage) Release(u core.Unit, out, next *Output) {
+	if next == nil {
+		next = &Output{}
+	}
+	release := func(hosts collection.Index[snapshot.Key, core.Unit], before, after []snapshot.Key) {
+		for _, key := range before {
+			if _, stays := slices.BinarySearchFunc(after, key, snapshot.Key.Compare); !stays {
+				hosts.Remove(key, u)
+			}
+		}
+	}
+	release(st.unitsOfService, out.services, next.services)
+	release(st.unitsOfSecret, out.Secrets, next.Secrets)
+	release(st.unitsOfConfigMap, out.configMaps, next.configMaps)
+	for _, ref := range out.upstreams {
+		st.upstreams.Release(ref)
+	}
+	for _, key := range out.peerSecrets {
+		st.certs.PeerSecretUsers[key]--
+		if st.certs.PeerSecretUsers[key] == 0 {
+			delete(st.certs.PeerSecretUsers, key)
+		}
+	}
+	st.allIdentities.Release(out.identities)
+	st.allFastCGI.Release(out.fastcgis)
+	st.allClients.Release(out.clients)
+	st.sharedValues.Release(out.shared)
+	st.profiles.unuse(out.Profiles)
+	st.requests.unuse(out.wanted)
+	if id := out.Host.Certificate; id != "" {
+		st.certs.CountUsers(certs.KeyOf(id), -1)
+	}
+}
+
+// MarkConfigMap marks the units that were made from a ConfigMap.
+func (st *Stage) MarkConfigMap(key snapshot.Key) { st.unitsOfConfigMap.Each(key, st.Inputs.MarkUnit) }
+
+// MarkDependents marks the hosts that changed Services and Secrets reach. Policies have been resolved by then.
+func (st *Stage) MarkDependents() {
+	st.EachDependent(func(u core.Unit) {
+		if _, isPolicy := u.Policy(); !isPolicy {
+			st.Inputs.MarkUnit(u)
+		}
+	})
+}
+
+// EachDependent visits the units that were made from a changed Service or Secret.
+func (st *Stage) EachDependent(visit func(core.Unit)) {
+	for key := range st.Inputs.DirtyServices {
+		st.unitsOfService.Each(key, visit)
+	}
+	for key := range st.Inputs.DirtySecrets {
+		st.unitsOfSecret.Each(key, visit)
+	}
+}

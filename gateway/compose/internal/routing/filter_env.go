@@ -1,0 +1,248 @@
+package routing
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/compose/internal/upstream"
+	"headgate/gateway/filter"
+	"headgate/gateway/luastate"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// filterWorld implements filter.World for one path. It notes each read in the host, which is built again when that object changes.
+type filterWorld struct {
+	*Builder
+	c   *ClaimedPath
+	env filter.Env
+}
+
+// Env returns the environment in which the filters of a path look up other objects.
+func (h *Builder) Env(c *ClaimedPath, r *model.Route) *filter.Env {
+	w := &filterWorld{Builder: h, c: c}
+	o := &h.Options
+	w.env = filter.Env{
+		World: w, Claim: c.Version.Claim, Path: c.Path, Route: r, OnStandby: c.onStandby, Memo: h.memo,
+		Options: filter.Options{
+			AllowedResponseHeaders: o.AllowedResponseHeaders, ErrorBackend: o.ErrorBackend, Firewall: o.Firewall, NoCountries: o.NoCountries,
+		},
+	}
+	return &w.env
+}
+
+func (w *filterWorld) Report(p problem.Problem) { w.Problems = append(w.Problems, p) }
+
+func (w *filterWorld) Tune(p *claim.Proxying) { w.tuneProxying(w.env.Route, p) }
+
+func (w *filterWorld) Secret(ref claim.Ref, setting claim.Setting, content string) (*snapshot.Secret, error) {
+	namespace := w.c.Version.Meta.Namespace
+	key := ref.In(namespace)
+	if !annotations.IsObjectName(key.Name) { // it may be the credential itself, so it is neither printed nor sent to the API server
+		return nil, w.env.Refuse(setting, problem.InvalidSecret,
+			"the value is not the name of a Secret; create a Secret with "+content+", and write its name here")
+	}
+	if key.Namespace != namespace {
+		return nil, w.env.Refuse(setting, problem.InvalidAnnotation, fmt.Sprintf(
+			"Secret %s is in another namespace; copy it into namespace %s and write its name", key, namespace))
+	}
+	w.SeenSecrets = append(w.SeenSecrets, key)
+	w.PeerSecretKeys = append(w.PeerSecretKeys, key)
+	switch secret := w.Inputs.Secrets[key]; {
+	case secret == nil || secret.Type == core.TLSSecretType: // nothing bounds the number of those
+		why := fmt.Sprintf("there is no Secret %s of type Opaque; create it with %s", problem.SecretName(key), content)
+		return nil, w.env.RefuseMissing(setting, problem.SecretNotFound, problem.Ref{Kind: "Secret", Key: key}, why)
+	case secret.Draft != nil:
+		return nil, w.env.Refuse(setting, problem.ClosedForProtection, fmt.Sprintf("Secret %s cannot be used: %s", key, snapshot.HasDraft))
+	default:
+		return secret, nil
+	}
+}
+
+// inUse reports whether a host names this version of a Secret.
+func (st *Stage) inUse(secret *snapshot.Secret) bool {
+	return st.Inputs.Secrets[secret.Key] == secret && st.certs.PeerSecretUsers[secret.Key] > 0
+}
+
+func (w *filterWorld) ConfigMap(ref claim.Ref, setting claim.Setting) (*snapshot.ConfigMap, error) {
+	key := ref.In(w.c.Version.Meta.Namespace)
+	configMap, why, _ := w.findConfigMap(key)
+	if why == "" && (configMap.TooLarge || encodedSize(configMap.Data) > claim.MaxConfigMapBytes) {
+		why = fmt.Sprintf("it is too large; write at most %d bytes", claim.MaxConfigMapBytes)
+	}
+	if why != "" {
+		return nil, w.refuseConfigMap(key, setting, why)
+	}
+	return configMap, nil
+}
+
+func (w *filterWorld) LargeConfigMap(ref claim.Ref, setting claim.Setting) (*snapshot.ConfigMap, error) {
+	key := ref.In(w.c.Version.Meta.Namespace)
+	configMap, why, _ := w.findConfigMap(key)
+	if why == "" && configMap.TooLarge {
+		why = "it is too large; write at most 64 KiB"
+	}
+	if why != "" {
+		return nil, w.refuseConfigMap(key, setting, why)
+	}
+	return configMap, nil
+}
+
+// refuseConfigMap closes the paths that need a ConfigMap. If creating the ConfigMap would fix that, the problem says so.
+func (w *filterWorld) refuseConfigMap(key snapshot.Key, setting claim.Setting, why string) error {
+	err := w.env.RefuseConfigMap(key, setting, why)
+	if w.mayReadConfigMap(key) && w.Inputs.ConfigMaps[key] == nil {
+		w.Problems[len(w.Problems)-1].Missing = problem.Ref{Kind: "ConfigMap", Key: key}
+	}
+	return err
+}
+
+func (w *filterWorld) mayReadConfigMap(key snapshot.Key) bool {
+	return key.Namespace == w.c.Version.Meta.Namespace || slices.Contains(w.Options.SharedConfigMaps, key)
+}
+
+// OptionalConfigMap serves the paths as older releases did, which read no ConfigMaps.
+func (w *filterWorld) OptionalConfigMap(ref claim.Ref, setting claim.Setting) (*snapshot.ConfigMap, error) {
+	if ref.Name == "" {
+		return nil, nil
+	}
+	key := ref.In(w.c.Version.Meta.Namespace)
+	if _, why, allowed := w.findConfigMap(key); !allowed {
+		message := fmt.Sprintf("%s: ConfigMap %s cannot be used: %s", setting.Title, key, why)
+		w.Report(w.c.Version.Warning(setting.Field, problem.InvalidConfigMap, message).Until(problem.ServedWithout))
+		return nil, nil
+	}
+	return w.ConfigMap(ref, setting)
+}
+
+// findConfigMap says why a ConfigMap cannot be used, and whether the administrator has allowed it: by the roles, or by sharedConfigMaps.
+func (w *filterWorld) findConfigMap(key snapshot.Key) (_ *snapshot.ConfigMap, why string, allowed bool) {
+	if !w.mayReadConfigMap(key) {
+		return nil, "it is in another namespace; copy it, or have the administrator add it to sharedConfigMaps", false
+	}
+	w.seenConfigMaps = collection.AppendChanged(w.seenConfigMaps, key)
+	switch found := w.Inputs.ConfigMaps[key]; {
+	case found == nil:
+		return nil, "it does not exist; create it", true
+	case found.Unreadable != "":
+		return nil, found.Unreadable, !found.Forbidden
+	default:
+		return found.Bounded(), "", true // those from manifests arrive whole
+	}
+}
+
+// encodedSize is what entries take as JSON, if they have no control characters but tabs.
+func encodedSize(data map[string]string) int {
+	size := 0
+	for key, value := range data {
+		size += len(`["",""],`) + len(key) + len(value) + strings.Count(value, `"`) + strings.Count(value, `\`) + 5*strings.Count(value, "\t")
+	}
+	return size
+}
+
+func (w *filterWorld) Backend(to claim.Callee) (model.UpstreamID, error) {
+	other := *w.c
+	other.Path = &claim.Path{Position: w.c.Path.Position, Backend: to.Backend, Settings: to.Settings}
+	ref, _, why := w.resolve(&other)
+	if why != "" {
+		return "", errors.New(why)
+	}
+	w.remoteUpstreams = append(w.remoteUpstreams, ref)
+	return ref.ID(), nil
+}
+
+func (w *filterWorld) FirstPort(key snapshot.Key, setting claim.Setting) (id model.UpstreamID, protected bool) {
+	ref, found := w.firstPort(w.c, key, setting)
+	if !found {
+		return "", false
+	}
+	w.UsedUpstreams = append(w.UsedUpstreams, ref)
+	own := w.servicesBehind(snapshot.Key{Namespace: w.c.Version.Meta.Namespace, Name: w.c.Path.Backend.Service})
+	return ref.ID(), slices.ContainsFunc(w.servicesBehind(key), func(k snapshot.Key) bool {
+		return w.Inputs.Protected[k] > 0 || slices.Contains(own, k)
+	})
+}
+
+func (w *filterWorld) Remote(url *claim.URL, setting claim.Setting) (model.Remote, []problem.Problem, error) {
+	b := &remoteBuild{Builder: w.Builder, version: w.c.Version, field: setting.Field, url: url}
+	to, why := b.find()
+	if why != "" {
+		return to, b.found, errors.New(why)
+	}
+	return to, b.found, nil
+}
+
+func (w *filterWorld) Share(name string, value func() any) {
+	collection.Store(&w.shared, name, cmp.Or(w.shared[name], w.sharedValues.Get(name)))
+	if w.shared[name] == nil {
+		w.shared[name] = &model.Shared{Name: name, Value: value()}
+	}
+}
+
+func (w *filterWorld) ShareClients(c *model.Clients) string { return luastate.ClientsName(w.OpenTo(c)) }
+
+// Plugin also keeps the profiles of usual routes in nginx.conf, with and without the phase for bodies. So the plugin can be installed, and
+// get that hook or lose it, without a reload.
+func (w *filterWorld) Plugin(name string) *snapshot.Plugin {
+	ingress := w.DefaultProfile
+	rule := ForFilters(w.ruleProfile())
+	ingress.Steps = true
+	rule.BodyFilter = true
+	withBody := ingress
+	withBody.BodyFilter = true
+	w.standing = []model.Profile{ingress, withBody, rule}
+	return w.Inputs.Last.Plugin(name)
+}
+
+func (w *filterWorld) Provider(id string) *snapshot.Provider {
+	w.SeenServices = append(w.SeenServices, core.KeyOfProvider(id))
+	return w.Inputs.Providers[id]
+}
+
+// Server sends calls to this gateway through its listener. The routes that a worker would find depend on the listener of the client's
+// request, so a tenant's Gateway could answer in the place of the provider. At the listener, the certificate proves who answers.
+func (w *filterWorld) Server(url *claim.URL, setting claim.Setting) (model.UpstreamID, []problem.Problem) {
+	b := &remoteBuild{Builder: w.Builder, version: w.c.Version, field: setting.Field, url: url}
+	var id model.UpstreamID
+	var why string
+	if service, certain := snapshot.ServiceOfName(url.Host); certain {
+		id, why = b.inCluster(service)
+	} else {
+		id, why = b.outside(url.Host)
+	}
+	switch {
+	case id != "" || why != "":
+	case url.TLS:
+		id = b.useUpstream(upstream.Ref{
+			Service: snapshot.Key{Namespace: b.version.Meta.Namespace, Name: url.Host}, Port: url.Port, Variant: core.ByURL, Own: true,
+		})
+	default:
+		b.fail(problem.AddressRefused, fmt.Sprintf("host %q of the URL is this gateway", url.Host), "write https://")
+	}
+	return id, b.found
+}
+
+// servicesBehind lists a Service and those that it may lead to as an ExternalName, whatever DNS says.
+func (h *Builder) servicesBehind(key snapshot.Key) []snapshot.Key {
+	keys := []snapshot.Key{key}
+	for range snapshot.MaxAliases {
+		s := h.Inputs.Services[key]
+		if s == nil || s.Type != snapshot.ServiceExternalName {
+			break
+		}
+		if key, _ = snapshot.ServiceOfName(s.ExternalHost()); key == (snapshot.Key{}) {
+			break
+		}
+		keys = append(keys, key)
+		h.SeenServices = append(h.SeenServices, key)
+	}
+	return keys
+}

@@ -1,0 +1,44 @@
+package routing
+
+import (
+	"fmt"
+	"slices"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// namePeerHost sets the Host that the peers of a route are asked for, or says why that cannot be.
+func (h *Builder) namePeerHost(c *ClaimedPath, r *model.Route) string {
+	if len(c.Path.Settings.PeerHost) == 0 {
+		return ""
+	}
+	var name model.HostName
+	if slices.ContainsFunc(c.Path.Settings.PeerHost, func(p claim.PeerHostPart) bool { return p.Field == claim.RequestHost }) {
+		name = h.dialect.ServedName()
+	}
+	fields := map[claim.PeerHostField]string{
+		claim.RequestHost: string(name), claim.RouteNamespace: r.Source.Namespace, claim.RouteName: r.Source.Name,
+		claim.RouteService: r.Source.Service, claim.RoutePort: r.Source.Port,
+	}
+	value := func(f claim.PeerHostField) string { return fields[f] }
+	manyNames := name == model.AnyHost || name.Wildcard()
+	if manyNames {
+		fields[claim.RequestHost] = "host" // any name will do for the check
+	}
+	host, err := c.Path.Settings.PeerHost.Of(value)
+	if err != nil {
+		setting := c.Version.Object.Setting("upstream-vhost")
+		h.Problems = append(h.Problems, c.Version.Problem(setting.Field, problem.InvalidAnnotation, fmt.Sprintf(
+			"%s: for %s it gives what is %v; until then the path answers 503", setting.Title, c.Fields().Whole, err)))
+		return "the Host for its backend is invalid"
+	}
+	if manyNames {
+		fields[claim.RequestHost] = model.HostOfRequest
+		host = c.Path.Settings.PeerHost.Text(value)
+	}
+	r.PeerHost = host
+	r.Profile.PeerHost = true
+	return ""
+}

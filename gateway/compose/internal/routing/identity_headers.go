@@ -1,0 +1,216 @@
+package routing
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/basicauth"
+	"headgate/gateway/filter/errorpages"
+	"headgate/gateway/filter/forward"
+	"headgate/gateway/filter/forwardauth"
+	"headgate/gateway/filter/headers"
+	"headgate/gateway/filter/mirror"
+	"headgate/gateway/filter/snippet"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// This file keeps forged identity headers away from a Service that another namespace reaches through an ExternalName.
+//
+// For example, shop/app is served with `forward: {X-User: sub}`, so it trusts X-User. A route in namespace blog that leads to
+// app.shop.svc has no such policy. Without this file it would pass on an X-User that a client, or the route's author, has made up.
+
+// maxWithheldHeaders bounds what the routes of one namespace can add to the size of a route in another.
+const maxWithheldHeaders = 64
+
+// IdentityHeadersOf lists the headers that some filters fill in. The filters need not be resolved.
+func IdentityHeadersOf[F model.Filter](filters []F) (all []core.IdentityHeader) {
+	add := func(source string, names ...string) {
+		for _, name := range names {
+			all = append(all, core.IdentityHeader{Name: strings.ToLower(name), Source: source})
+		}
+	}
+	for _, f := range filters {
+		switch f := any(f).(type) {
+		case forward.Filter:
+			for _, entry := range f.List {
+				for _, header := range entry.Headers {
+					if header[1] != forward.NoClaim {
+						add(entry.Policy, header[0])
+					}
+				}
+			}
+		case basicauth.Filter:
+			if server := f.External; server != nil && server.URL != nil {
+				add(fmt.Sprint(*server.URL), server.Copied...)
+			}
+		case forwardauth.Filter:
+			for _, check := range f.Checks {
+				add(fmt.Sprint(check.Callee.Backend, check.Prefix), check.Copied...)
+			}
+		}
+	}
+	return all
+}
+
+// forgeries are the identity headers that a route must not send to one Service.
+type forgeries struct {
+	target snapshot.Key
+	// ofClients would pass through from the client. ofRoute are set by the route's own filters. Both are sorted.
+	ofClients, ofRoute []string
+}
+
+// ForgeriesFor returns the zero value unless the backend is an ExternalName that enters another namespace without a ReferenceGrant.
+func (h *Builder) ForgeriesFor(r *model.Route, backend snapshot.Key) forgeries {
+	target, uninvited := h.uninvitedTarget(backend)
+	if !uninvited {
+		return forgeries{}
+	}
+	h.SeenServices = append(h.SeenServices, core.KeyOfTrust(target))
+	trusted := h.Inputs.Trusted[target]
+	isTrusted := map[string]bool{}
+	for header := range trusted {
+		isTrusted[header.Name] = true
+	}
+
+	var ofRoute []string
+	ofClients := maps.Clone(isTrusted)
+	for _, own := range IdentityHeadersOf(r.Filters) {
+		delete(ofClients, own.Name) // the route's own check removes the client's value
+		if isTrusted[asBackendsRead(own.Name)] && trusted[own] == 0 {
+			ofRoute = append(ofRoute, own.Name)
+		}
+	}
+	for _, rule := range headerRulesOf(r) {
+		name := asBackendsRead(rule.Name)
+		// With a check on the route, a variable may hold a verified identity, as in `proxy_set_header Remote-User $remote_user`.
+		mayBeVerified := r.Checks != "" && strings.Contains(string(rule.Value), "$")
+		if isTrusted[name] || model.IsIdentityHeader(name) && !mayBeVerified {
+			ofRoute = append(ofRoute, strings.ToLower(rule.Name))
+		}
+	}
+	return forgeries{target, slices.Sorted(maps.Keys(ofClients)), collection.SortedUnique(ofRoute, strings.Compare)}
+}
+
+// asBackendsRead normalizes a header name. Many backends do not tell X_User from X-User.
+func asBackendsRead(name string) string { return strings.ReplaceAll(strings.ToLower(name), "_", "-") }
+
+// headerRulesOf lists the request headers that the author of a route sets. Only the rules of snippets come with their values.
+func headerRulesOf(r *model.Route) []model.HeaderRule {
+	program, _ := model.FilterOf[snippet.Filter](r.Filters)
+	rules := slices.Clone(program.RequestHeaders)
+	modifier, _ := model.FilterOf[headers.Request](r.Filters)
+	for _, edit := range modifier.List {
+		if edit[0] != headers.Remove {
+			rules = append(rules, model.HeaderRule{Name: edit[1]})
+		}
+	}
+	return rules
+}
+
+// withholdIdentity protects the backend, the error pages and the mirrors of a route. It returns why the route must be closed, or "".
+func (h *Builder) withholdIdentity(c *ClaimedPath, r *model.Route) string {
+	if r.Elsewhere() {
+		return ""
+	}
+	why := h.Withhold(c, r, h.ForgeriesFor(r, c.Version.ServiceOf(c.Path.Backend)))
+	if pages, _ := model.FilterOf[errorpages.Filter](c.Path.Filters.List); pages.Service != "" {
+		// Error pages are often shared between namespaces. A Service that trusts no header must not cost the real backend its headers.
+		found := h.ForgeriesFor(r, c.Version.ServiceOf(claim.Backend{Service: pages.Service}))
+		if c.onStandby || len(h.Inputs.Trusted[found.target]) > 0 {
+			why = cmp.Or(why, h.Withhold(c, r, found))
+		}
+	}
+	h.withholdFromMirrors(c, r)
+	return why
+}
+
+// withholdFromMirrors leaves out a mirror that would get a header of the route, because copies are made before the last header edits.
+func (h *Builder) withholdFromMirrors(c *ClaimedPath, r *model.Route) {
+	mirrors, _ := model.FilterOf[mirror.Filter](r.Filters)
+	kept := slices.DeleteFunc(slices.Clone(mirrors.Copies), func(one mirror.Copy) bool {
+		found := h.ForgeriesFor(r, c.Version.ServiceOf(one.Callee.Backend))
+		if len(found.ofRoute) > 0 {
+			h.warnOfForgeries(c, found, "requests are not mirrored to it")
+			return true
+		}
+		return h.Withhold(c, r, found) != ""
+	})
+	switch len(kept) {
+	case len(mirrors.Copies):
+	case 0:
+		r.Filters = withoutKind(r.Filters, mirrors.Kind())
+	default:
+		mirrors.Copies = kept
+		r.Filters = append(withoutKind(r.Filters, mirrors.Kind()), mirrors)
+	}
+}
+
+// Withhold makes a route remove headers twice: when the request arrives, and after all other filters. It returns why it cannot, or "".
+func (h *Builder) Withhold(c *ClaimedPath, r *model.Route, found forgeries) string {
+	names := collection.SortedUnique(slices.Concat(found.ofClients, found.ofRoute), strings.Compare)
+	if len(names) == 0 {
+		return ""
+	}
+	if len(names) > maxWithheldHeaders {
+		why := fmt.Sprintf("Service %s of another namespace trusts more than %d identity headers", found.target, maxWithheldHeaders)
+		advice := core.GrantAdvice(core.AliasesIn(c.Version.Meta.Namespace), found.target)
+		h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Service, problem.RefNotPermitted, why+"; "+advice))
+		return why
+	}
+	if len(found.ofRoute) > 0 {
+		h.warnOfForgeries(c, found, "these headers are removed")
+	}
+	if len(found.ofClients) > 0 {
+		onArrival := forward.Removing(filter.Origin{Policy: "Service " + found.target.String()}, found.ofClients).Behind(r.Filters)
+		r.Filters = append(withoutKind(r.Filters, onArrival.Kind()), onArrival)
+	}
+	modifier, _ := model.FilterOf[headers.Request](r.Filters)
+	edits := slices.Clone(modifier.List)
+	for _, name := range names {
+		edits = append(edits, headers.Edit{headers.Remove, name, ""})
+	}
+	modifier.Edits = headers.NewEdits(edits)
+	r.Filters = append(withoutKind(r.Filters, modifier.Kind()), modifier)
+	return ""
+}
+
+func (h *Builder) warnOfForgeries(c *ClaimedPath, found forgeries, meanwhile string) {
+	advice := core.GrantAdvice(core.AliasesIn(c.Version.Meta.Namespace), found.target)
+	h.Problems = append(h.Problems, c.Version.Warning(c.Fields().Service, problem.RefNotPermitted, fmt.Sprintf(
+		"the route sets identity headers (%s) for Service %s of another namespace, so %s; %s",
+		strings.Join(found.ofRoute, ", "), found.target, meanwhile, advice)))
+}
+
+// withoutKind returns a copy, because routes share their lists of filters.
+func withoutKind(filters []model.Filter, kind string) []model.Filter {
+	return slices.DeleteFunc(slices.Clone(filters), func(f model.Filter) bool { return f.Kind() == kind })
+}
+
+// uninvitedTarget returns the Service at the end of a chain of ExternalName Services, if the chain enters another namespace
+// without a ReferenceGrant.
+func (h *Builder) uninvitedTarget(key snapshot.Key) (target snapshot.Key, uninvited bool) {
+	for range snapshot.MaxAliases {
+		alias := h.Inputs.Services[key]
+		if alias == nil || alias.Type != snapshot.ServiceExternalName {
+			break
+		}
+		h.SeenServices = append(h.SeenServices, core.KeyOfName(alias.ExternalHost()))
+		next, meant := h.upstreams.ServiceMeantBy(alias.ExternalHost())
+		if !meant {
+			return key, false // the chain ends outside the cluster
+		}
+		h.SeenServices = append(h.SeenServices, next, core.KeyOfGrants(next.Namespace))
+		uninvited = uninvited || !h.Inputs.Granted(core.AliasesIn(key.Namespace), next)
+		key = next
+	}
+	return key, uninvited
+}

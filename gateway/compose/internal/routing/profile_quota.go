@@ -1,0 +1,227 @@
+package routing
+
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/fairshare"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// profileRequest is a profile that an object asks for.
+type profileRequest struct {
+	profile model.Profile
+	by      *claim.Claim // the oldest of the host that does
+}
+
+// profileKey names a profile of a namespace.
+type profileKey struct {
+	namespace string
+	profile   model.Profile
+}
+
+// profileRequests counts the hosts that ask for each profile of a namespace, and holds the ones that it does not get.
+type profileRequests struct {
+	hosts   map[string]map[model.Profile]int
+	denied  map[profileKey]struct{}
+	over    map[string]struct{} // namespaces that do not get all
+	changed map[string]struct{} // namespaces of which a host was made again
+	most    int                 // that a namespace gets, when that was decided last
+}
+
+func newProfileRequests() profileRequests {
+	return profileRequests{
+		hosts: map[string]map[model.Profile]int{}, denied: map[profileKey]struct{}{}, over: map[string]struct{}{}, changed: map[string]struct{}{},
+	}
+}
+
+func (p *profileRequests) use(all []profileRequest) {
+	for _, w := range all {
+		p.changed[w.by.Meta.Namespace] = struct{}{}
+		if p.hosts[w.by.Meta.Namespace] == nil {
+			p.hosts[w.by.Meta.Namespace] = map[model.Profile]int{}
+		}
+		p.hosts[w.by.Meta.Namespace][w.profile]++
+	}
+}
+
+func (p *profileRequests) unuse(all []profileRequest) {
+	for _, w := range all {
+		p.changed[w.by.Meta.Namespace] = struct{}{}
+		of := p.hosts[w.by.Meta.Namespace]
+		of[w.profile]--
+		if of[w.profile] == 0 {
+			delete(of, w.profile)
+		}
+		if len(of) == 0 {
+			delete(p.hosts, w.by.Meta.Namespace)
+		}
+	}
+}
+
+// requestProfile notes that a route asks for a profile, and says why it does not get it, or "". Profiles that differ from the default
+// only in a common body cap or in having filters are few, and free.
+func (h *Builder) requestProfile(c *ClaimedPath, p model.Profile) string {
+	usual := p
+	usual.Steps = false
+	if p.BodyClass.Shared() || h.isConfiguredBody(p.BodyClass.Bytes()) {
+		usual.BodyClass = h.DefaultProfile.BodyClass
+	}
+	if usual == h.DefaultProfile {
+		return ""
+	}
+	namespace := c.Version.Meta.Namespace
+	key := profileKey{namespace, p}
+	at, known := h.wantedAt[key]
+	switch {
+	case !known:
+		collection.Store(&h.wantedAt, key, len(h.wanted))
+		h.wanted = append(h.wanted, profileRequest{p, c.Version.Claim})
+	case claim.CompareAge(c.Version.Claim, h.wanted[at].by) < 0:
+		h.wanted[at].by = c.Version.Claim
+	}
+	if _, denied := h.requests.denied[key]; !denied {
+		return ""
+	}
+	h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Whole, problem.TooManySettings, fmt.Sprintf(
+		"the annotations of namespace %s ask nginx for too many different combinations of protocol, TLS, buffers and retries "+
+			"(at most %d, and fewer "+
+			"where many namespaces ask for many): those of the oldest %[3]s are served, and this path answers 503; write the values that other "+
+			"%[3]s of the namespace have",
+		namespace, h.NamespaceProfiles, c.Version.Object.Plural())))
+	return "its namespace asks for too many different settings"
+}
+
+// LimitProfiles decides which profiles each namespace gets, marks the units for which that has changed, and calls rebuild.
+// servers is the number of additional nginx servers, each of which repeats all profiles.
+func (st *Stage) LimitProfiles(servers int, units iter.Seq2[core.Unit, *Output], rebuild func()) {
+	if len(st.requests.changed) == 0 {
+		return
+	}
+	if most := st.profileShare(servers); most != st.requests.most {
+		st.requests.most = most
+		st.ReviewProfiles()
+	}
+	for namespace := range st.requests.changed {
+		_, over := st.requests.over[namespace]
+		switch {
+		case len(st.requests.hosts[namespace]) > st.requests.most:
+			st.deny(units, namespace, oldestRequests(units, namespace)[st.requests.most:])
+		case over:
+			st.deny(units, namespace, nil)
+		}
+	}
+	rebuild() // what they ask for is the same as before
+	clear(st.requests.changed)
+}
+
+// ReviewProfiles makes the next LimitProfiles look at every namespace.
+func (st *Stage) ReviewProfiles() {
+	for namespace := range st.requests.hosts {
+		st.requests.changed[namespace] = struct{}{}
+	}
+}
+
+// profileShare is how many profiles a namespace gets.
+func (st *Stage) profileShare(servers int) int {
+	asked := make([]int64, 0, len(st.requests.hosts))
+	for _, profiles := range st.requests.hosts {
+		asked = append(asked, int64(min(len(profiles), st.NamespaceProfiles)))
+	}
+	most := min(st.NamespaceProfiles, profilesBesideServers(st.requests.hosts, servers))
+	return int(min(int64(most), fairshare.Level(asked, st.TotalProfiles)))
+}
+
+// oldestRequests lists the profiles of a namespace, those of the oldest objects first.
+func oldestRequests(units iter.Seq2[core.Unit, *Output], namespace string) []model.Profile {
+	oldest := map[model.Profile]*claim.Claim{}
+	for _, out := range units {
+		for _, w := range out.wanted {
+			if w.by.Meta.Namespace != namespace {
+				continue
+			}
+			if before := oldest[w.profile]; before == nil || claim.CompareAge(w.by, before) < 0 {
+				oldest[w.profile] = w.by
+			}
+		}
+	}
+	list := slices.Collect(maps.Keys(oldest))
+	slices.SortFunc(list, func(x, y model.Profile) int {
+		if order := claim.CompareAge(oldest[x], oldest[y]); order != 0 {
+			return order
+		}
+		return cmp.Compare(x.Name(), y.Name()) // of one object: the names of its Services make TLS identities differ
+	})
+	return list
+}
+
+// deny makes list the profiles that a namespace does not get.
+func (st *Stage) deny(units iter.Seq2[core.Unit, *Output], namespace string, list []model.Profile) {
+	changed := map[model.Profile]struct{}{}
+	next := map[profileKey]struct{}{}
+	for _, p := range list {
+		key := profileKey{namespace, p}
+		next[key] = struct{}{}
+		if _, already := st.requests.denied[key]; !already {
+			changed[p] = struct{}{}
+		}
+	}
+	for key := range st.requests.denied {
+		if _, stays := next[key]; key.namespace == namespace && !stays {
+			changed[key.profile] = struct{}{}
+			delete(st.requests.denied, key)
+		}
+	}
+	maps.Copy(st.requests.denied, next)
+	collection.Mark(st.requests.over, namespace, len(list) > 0)
+	if len(changed) == 0 {
+		return
+	}
+	for u, out := range units {
+		if slices.ContainsFunc(out.wanted, func(w profileRequest) bool {
+			_, is := changed[w.profile]
+			return is && w.by.Meta.Namespace == namespace
+		}) {
+			st.Inputs.MarkUnit(u)
+		}
+	}
+}
+
+// profilesBesideServers is how many profiles a namespace may have so that all stay within maxLocations. Namespaces that ask for the
+// same profile share its cost.
+func profilesBesideServers(wishes map[string]map[model.Profile]int, servers int) int {
+	if servers == 0 {
+		return core.MaxProfiles
+	}
+	users := map[model.Profile]int64{}
+	for _, profiles := range wishes {
+		for p := range profiles {
+			users[p]++
+		}
+	}
+	const whole = 1 << 20 // the cost of one profile
+	asked := make([]int64, 0, len(wishes))
+	for _, profiles := range wishes {
+		var cost int64
+		for p := range profiles {
+			cost += whole / users[p]
+		}
+		asked = append(asked, cost)
+	}
+	level := fairshare.Level(asked, whole*maxLocations/int64(1+servers))
+	return int(min(core.MaxProfiles, max(leastProfiles, level/whole)))
+}
+
+const (
+	// maxLocations bounds profiles times servers. Each takes nginx 1.22 about 0.6 ms to load, and a reload may take 10 s.
+	maxLocations = 8000
+	// leastProfiles is what servers leave to a namespace in any case.
+	leastProfiles = 8
+)

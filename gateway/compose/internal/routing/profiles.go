@@ -1,0 +1,109 @@
+package routing
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"headgate/gateway/filter/call"
+	"headgate/gateway/filter/delivery"
+	"headgate/gateway/model"
+)
+
+// profileCounts counts the hosts that use a profile: to look through 50,000 routes takes milliseconds.
+type profileCounts struct {
+	users map[model.Profile]*profileUsers
+	list  []model.Profile // nil when it must be made again
+	// standing and verified are counted as if a host used them.
+	standing, verified []model.Profile
+}
+
+type profileUsers struct {
+	name  string
+	hosts int
+}
+
+func newProfileCounts() profileCounts { return profileCounts{users: map[model.Profile]*profileUsers{}} }
+
+func (c *profileCounts) use(profiles []model.Profile) {
+	for _, p := range profiles {
+		if c.users[p] == nil {
+			c.users[p] = &profileUsers{name: p.Name()}
+			c.list = nil
+		}
+		c.users[p].hosts++
+	}
+}
+
+func (c *profileCounts) unuse(profiles []model.Profile) {
+	for _, p := range profiles {
+		c.users[p].hosts--
+		if c.users[p].hosts == 0 {
+			delete(c.users, p)
+			c.list = nil
+		}
+	}
+}
+
+// sorted gives the profiles in use by their names; never nil. The slice is not changed later.
+func (c *profileCounts) sorted() []model.Profile {
+	if c.list == nil {
+		c.list = slices.AppendSeq(make([]model.Profile, 0, len(c.users)), maps.Keys(c.users))
+		slices.SortFunc(c.list, func(a, b model.Profile) int { return cmp.Compare(c.users[a].name, c.users[b].name) })
+	}
+	return c.list
+}
+
+// wholeCallKiB holds what an HTTP/2 client may send before nginx reads it. A mirror can copy a gRPC call only from memory.
+const wholeCallKiB = 65
+
+// ForFilters gives the twin of a profile that can run any filter of a rule.
+func ForFilters(p model.Profile) model.Profile {
+	p.Steps = true
+	p.Filters = true
+	p.Tuning.Headers = true
+	if p.Streams() {
+		p.BodyBuffer = max(p.BodyBuffer, wholeCallKiB)
+	}
+	return p
+}
+
+// standingProfiles are in nginx.conf while there is a Gateway, so that no route or filter costs a reload.
+func (st *Stage) standingProfiles() []model.Profile {
+	h2c := st.ruleProfile()
+	buffered := st.ruleProfile()
+	h2c.Protocol = model.ProtocolGRPC
+	h2c.RequestUnbuffered = false
+	buffered.RequestUnbuffered = false
+	buffered.BodyMinutes = st.DefaultProfile.BodyMinutes
+	// Those of redirects, and of rules that need the whole body.
+	all := append([]model.Profile{ForFilters(st.DefaultProfile), ForFilters(buffered)}, supervisedTwins(ForFilters(buffered))...)
+	for _, p := range []model.Profile{st.ruleProfile(), h2c, st.grpcProfile()} {
+		all = append(all, supervisedTwins(ForFilters(p))...)
+		if all = append(all, ForFilters(p)); p != st.DefaultProfile {
+			all = append(all, p)
+		}
+	}
+	return append(all, call.Profiles()...)
+}
+
+// modelProfiles gives the profiles of all routes, and the standing ones.
+func (st *Stage) modelProfiles(gateways *model.Gateways) []model.Profile {
+	switch c, wanted := &st.profiles, gateways != nil; {
+	case wanted && c.standing == nil:
+		c.standing = st.standingProfiles()
+		c.use(c.standing)
+	case !wanted:
+		c.unuse(c.standing)
+		c.standing = nil
+	}
+	// Policies make calls over TLS without a Gateway, too.
+	if wanted := len(model.SharedWith(delivery.TLSPrefix, st.sharedValues.Sorted())) > 0; wanted && st.profiles.verified == nil {
+		st.profiles.verified = []model.Profile{call.VerifiedProfile()}
+		st.profiles.use(st.profiles.verified)
+	} else if !wanted {
+		st.profiles.unuse(st.profiles.verified)
+		st.profiles.verified = nil
+	}
+	return st.profiles.sorted()
+}

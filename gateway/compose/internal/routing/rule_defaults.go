@@ -1,0 +1,60 @@
+package routing
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+)
+
+// grpcSilence is how long a call of a GRPCRoute may send nothing: streams are often idle, and the route has no field for it.
+const grpcSilence = 24 * time.Hour
+
+// RuleDefaults lays what users of Gateway API expect under the settings of a rule.
+func (st *Stage) RuleDefaults(p *claim.Path) *claim.Settings {
+	settings := *p.Settings
+	proxying := *cmp.Or(p.Settings.Proxying, &claim.Proxying{})
+	settings.Proxying = &proxying
+	if p.GRPC {
+		proxying.Send = cmp.Or(proxying.Send, grpcSilence)
+		proxying.Read = cmp.Or(proxying.Read, grpcSilence)
+		proxying.MaxBody = new(int64) // the body is the whole stream
+		if proxying.Protocol == model.ProtocolHTTPS || proxying.Protocol == model.ProtocolGRPCS {
+			proxying.Protocol = model.ProtocolGRPCS
+		} else {
+			proxying.Protocol = model.ProtocolGRPC
+		}
+	}
+	if !(model.Profile{Protocol: proxying.Protocol}).Streams() && !needsWholeBody(p) {
+		proxying.RequestBuffering = new(false)
+	}
+	proxying.MaxBody = cmp.Or(proxying.MaxBody, &st.Options.RuleMaxBodyBytes)
+	return &settings
+}
+
+// needsWholeBody reports whether a retry or a filter keeps a rule from passing uploads on as they come.
+func needsWholeBody(p *claim.Path) bool {
+	if d := p.Settings.Delivery; d != nil && d.Retries != nil && d.Retries.Attempts > 0 {
+		return true
+	}
+	reads := func(f model.Filter) bool {
+		reader, is := f.(filter.BodyReader)
+		return is && reader.ReadsBody()
+	}
+	return slices.ContainsFunc(p.Filters.List, reads) || slices.ContainsFunc(p.Filters.OfPolicies().Filters, reads)
+}
+
+func (st *Stage) plainProfile(m claim.Match) model.Profile {
+	r := &model.Route{Profile: st.DefaultProfile, Timeouts: st.Options.Defaults.Timeouts}
+	(&Builder{Stage: st}).tune(r, st.RuleDefaults(&claim.Path{Match: m, Filters: &claim.Filters{}, Settings: &claim.Settings{}}))
+	return r.Profile
+}
+
+// ruleProfile is the profile of an HTTPRoute that asks for nothing.
+func (st *Stage) ruleProfile() model.Profile { return st.plainProfile(claim.Match{}) }
+
+// grpcProfile is that of such a GRPCRoute.
+func (st *Stage) grpcProfile() model.Profile { return st.plainProfile(claim.Match{GRPC: true}) }

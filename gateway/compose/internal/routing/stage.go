@@ -1,0 +1,105 @@
+package routing
+
+import (
+	"maps"
+	"slices"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/certs"
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/compose/internal/upstream"
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// Stage records what the routes of each unit were made from, and what they need in the model.
+type Stage struct {
+	*core.State
+	certs     *certs.Stage
+	upstreams *upstream.Stage
+
+	// PolicyValues returns what must be pushed for a route that uses a policy. The stage attach sets it.
+	PolicyValues func(snapshot.Key) (map[string]*model.Shared, map[model.ClientsID]*model.Clients)
+
+	// These lead from a changed object to the units to build again.
+	unitsOfService   collection.Index[snapshot.Key, core.Unit]
+	unitsOfConfigMap collection.Index[snapshot.Key, core.Unit]
+	unitsOfSecret    collection.Index[snapshot.Key, core.Unit]
+	// unlistedSecrets are referenced by hosts, and are missing or not of type kubernetes.io/tls.
+	unlistedSecrets map[snapshot.Key]struct{}
+
+	allIdentities collection.Catalog[model.IdentityID, model.Identity]
+	allFastCGI    collection.Catalog[model.FastCGIID, model.FastCGI]
+	allClients    collection.Catalog[model.ClientsID, model.Clients]
+	sharedValues  collection.Catalog[string, model.Shared]
+	memo          filter.Memo
+
+	profiles profileCounts
+	requests profileRequests
+	// Rejected has nginx's error for each profile or TLS server that it did not accept, by name.
+	Rejected map[string]string
+}
+
+// New returns the stage as it is before the first build.
+func New(state *core.State, certificates *certs.Stage, upstreams *upstream.Stage) *Stage {
+	return &Stage{
+		State:            state,
+		certs:            certificates,
+		upstreams:        upstreams,
+		unitsOfService:   collection.Index[snapshot.Key, core.Unit]{},
+		unitsOfConfigMap: collection.Index[snapshot.Key, core.Unit]{},
+		unitsOfSecret:    collection.Index[snapshot.Key, core.Unit]{},
+		unlistedSecrets:  map[snapshot.Key]struct{}{},
+		allIdentities:    collection.NewCatalog[model.IdentityID, model.Identity](),
+		allFastCGI:       collection.NewCatalog[model.FastCGIID, model.FastCGI](),
+		allClients:       collection.NewCatalog[model.ClientsID, model.Clients](),
+		sharedValues:     collection.NewCatalog[string, model.Shared](),
+		memo:             filter.Memo{},
+		profiles:         newProfileCounts(),
+		requests:         newProfileRequests(),
+		Rejected:         map[string]string{},
+	}
+}
+
+// Inherit copies the rejected profiles from the stage of another builder.
+func (st *Stage) Inherit(from *Stage) {
+	st.Rejected = maps.Clone(from.Rejected)
+}
+
+// AddTo sets the profiles of a model, and the values that its routes share. The model must have its Gateways already.
+func (st *Stage) AddTo(m *model.Model) {
+	m.Identities = st.allIdentities.Sorted()
+	m.FastCGI = st.allFastCGI.Sorted()
+	m.Clients = st.allClients.Sorted()
+	m.Shared = st.sharedValues.Sorted()
+	m.Profiles = st.modelProfiles(m.Gateways)
+}
+
+// ForgetUnused drops what filters have parsed from objects that no route uses any more.
+func (st *Stage) ForgetUnused() { st.memo.Forget(st.inUse) }
+
+// ConfigMaps returns the ConfigMaps that routes and policies reference, sorted.
+func (st *Stage) ConfigMaps() []snapshot.Key {
+	return slices.SortedFunc(maps.Keys(st.unitsOfConfigMap), snapshot.Key.Compare)
+}
+
+// RejectProfileOfChanges is RejectProfile for the hosts that are built again anyway. It is for a Builder whose model is not served.
+func (st *Stage) RejectProfileOfChanges(profileName, why string) {
+	if profileName != "" && st.Options.ProfileName != nil {
+		st.Rejected[profileName] = why
+	}
+}
+
+// CertificateSecrets is Result.CertificateSecrets.
+func (st *Stage) CertificateSecrets() []snapshot.Key {
+	maps.DeleteFunc(st.unlistedSecrets, func(key snapshot.Key, _ struct{}) bool { return st.unitsOfSecret[key] == nil })
+	keys := slices.Collect(maps.Keys(st.unlistedSecrets))
+	if id := st.Options.Settings.DefaultCertificate; id != "" && !st.Inputs.ListsSecret(certs.KeyOf(id)) {
+		keys = append(keys, certs.KeyOf(id))
+	}
+	return collection.SortedUnique(slices.DeleteFunc(keys, func(key snapshot.Key) bool {
+		return st.certs.PeerSecretUsers[key] > 0 || key.Namespace == claim.IssuedNamespace
+	}), snapshot.Key.Compare)
+}

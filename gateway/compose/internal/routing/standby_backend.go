@@ -1,0 +1,53 @@
+package routing
+
+import (
+	"fmt"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/upstream"
+	"headgate/gateway/filter/errorpages"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// resolveOrStandby is resolve, but takes the standby backend for a Service or port that does not exist.
+func (h *Builder) resolveOrStandby(c *ClaimedPath) (ref upstream.Ref, cookie bool, why string) {
+	reported := len(h.Problems)
+	if ref, cookie, why = h.resolve(c); why == "" || c.Path.Backend.Invalid != "" {
+		return ref, cookie, why
+	}
+	if ref, c.onStandby = h.standby(c); !c.onStandby {
+		return ref, false, why
+	}
+	h.Problems[reported].Message = fmt.Sprintf("%s; Service %s answers instead", why, ref.Service)
+	h.Problems[reported].Effect = problem.Served
+	return ref, false, ""
+}
+
+func (h *Builder) standby(c *ClaimedPath) (upstream.Ref, bool) {
+	asked, _ := model.FilterOf[errorpages.Filter](c.Path.Filters.List)
+	if asked.Service == "" {
+		return upstream.Ref{}, false
+	}
+	return h.firstPort(c, snapshot.Key{Namespace: c.Version.Meta.Namespace, Name: asked.Service}, asked.Setting)
+}
+
+// firstPort finds the first TCP port of a Service, or warns that there is none.
+func (h *Builder) firstPort(c *ClaimedPath, key snapshot.Key, setting claim.Setting) (upstream.Ref, bool) {
+	h.SeenServices = append(h.SeenServices, key)
+	if h.ForeignGuard(c, key) != "" {
+		return upstream.Ref{}, false
+	}
+	if service := h.Inputs.Services[key]; service != nil {
+		for _, port := range service.Ports {
+			if port.Protocol == "TCP" && port.Number != 0 {
+				return upstream.Ref{Service: key, Port: port.Number}, true
+			}
+		}
+	}
+	message := fmt.Sprintf("%s: there is no Service %s with a TCP port; create it", setting.Title, key)
+	p := c.Version.Warning(setting.Field, problem.BackendNotFound, message)
+	h.Problems = append(h.Problems, p.WaitsFor("Service", key).Until(problem.ServedWithout))
+	return upstream.Ref{}, false
+}

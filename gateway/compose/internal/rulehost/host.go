@@ -1,0 +1,222 @@
+package rulehost
+
+import (
+	"maps"
+	"reflect"
+	"slices"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/compose/internal/protection"
+	"headgate/gateway/compose/internal/routing"
+	"headgate/gateway/compose/internal/versions"
+	"headgate/gateway/model"
+)
+
+// Part is what one object has for one host of a Gateway's listener. Unlike Ingresses, such objects never change each other's
+// routes, and thousands may share a host. So each object is a unit of its own.
+type Part struct {
+	object  versions.ObjectName
+	host    model.HostKey
+	Version *versions.Version
+	routes  []rankedRoute // in the order of the object
+	cost    int64
+	// protected counts its routes that have checks of their own.
+	protected, withdrawn int
+	gone                 bool
+}
+
+// Host joins the parts of one host.
+type Host struct {
+	Parts map[versions.ObjectName]*Part
+	// The sums of those of the parts.
+	cost                 int64
+	Protected, withdrawn int
+	// Order has the routes of the last join by precedence, and moved those that have come or gone since.
+	Order, moved []*rankedRoute
+	Routes       []*model.Route // those of order; never changed in place
+	Host         *model.Host
+}
+
+// buildParts builds or removes the parts of an object. It notes their hosts, which must be joined again.
+func (st *Stage) buildParts(name versions.ObjectName, shares routing.BackendCache, toJoin map[model.HostKey]struct{}) {
+	h := &ruleBuild{stage: st}
+	h.Builder = st.routing.NewBuilder(h, "", shares)
+	var parts []*Part
+	var next *routing.Output
+	if e := st.Inputs.ByObject[name]; e != nil {
+		h.hosts = e.Served.Hosts
+		parts, next = h.parts(name, e)
+		st.routing.Use(core.Unit{Object: name}, next)
+	}
+	if last := st.Outputs[name]; last != nil {
+		st.routing.Release(core.Unit{Object: name}, last, next)
+	}
+	collection.PutOrDelete(st.Outputs, name, next)
+	for _, part := range st.ruleParts[name] {
+		st.Hosts[part.host].remove(part)
+		toJoin[part.host] = struct{}{}
+	}
+	for _, part := range parts {
+		if st.Hosts[part.host] == nil {
+			st.Hosts[part.host] = &Host{Parts: map[versions.ObjectName]*Part{}}
+		}
+		st.Hosts[part.host].add(part)
+		toJoin[part.host] = struct{}{}
+	}
+	st.ruleParts[name] = parts
+	if parts == nil {
+		delete(st.ruleParts, name)
+	}
+	st.AllProblems.Set("object", string(name), h.Problems)
+}
+
+// parts builds each list of paths once, and its hosts share the routes, unless those depend on the name of the host.
+func (h *ruleBuild) parts(object versions.ObjectName, e *core.Entry) ([]*Part, *routing.Output) {
+	all := &model.Host{}
+	parts := make([]*Part, 0, len(e.Served.Hosts))
+	for _, list := range versions.RuleLists(e.Served.Hosts) {
+		for i, host := range list.Hosts {
+			if i > 0 && !h.named {
+				parts = append(parts, parts[len(parts)-1].on(host))
+				continue
+			}
+			h.Name = host.Name
+			h.named = false
+			part := h.part(object, host, e, list.Paths)
+			for k := range part.routes {
+				all.Routes = append(all.Routes, part.routes[k].route)
+			}
+			parts = append(parts, part)
+		}
+	}
+	out := h.Done(all)
+	all.Routes = nil
+	return parts, &out
+}
+
+func (h *ruleBuild) part(object versions.ObjectName, host model.HostKey, e *core.Entry, paths []claim.Path) *Part {
+	part := &Part{object: object, host: host, Version: e.Served, routes: make([]rankedRoute, 0, len(paths))}
+	for len(paths) > 0 {
+		n := 1
+		for n < len(paths) && paths[n].Variant.Follows() {
+			n++
+		}
+		routes, filterBytes := h.ruleRoutes(e, paths[:n])
+		for _, r := range routes {
+			r.Rule, r.Checks, r.Withdrawn = uint16(paths[0].Rule+1), h.ChecksOfPath(e, &paths[0]), paths[0].Withdrawn
+			r.Yields = paths[0].Yields
+			if r.Checks != h.CommonChecks {
+				part.protected++
+			}
+			if r.Withdrawn {
+				part.withdrawn++
+			}
+			part.routes = append(part.routes, rankedRoute{r, part, rankOf(&paths[0].Match), len(part.routes)})
+		}
+		part.cost += ruleCost(routes, filterBytes)
+		paths = paths[n:]
+	}
+	if last := h.stage.Hosts[host]; last != nil && last.Parts[object] != nil {
+		part.keepUnchanged(last.Parts[object])
+	}
+	return part
+}
+
+// keepUnchanged takes over the pointers of equal routes, so that they are not encoded again.
+func (p *Part) keepUnchanged(last *Part) {
+	for i := range min(len(last.routes), len(p.routes)) {
+		if before := last.routes[i].route; reflect.DeepEqual(before, p.routes[i].route) {
+			p.routes[i].route = before
+		}
+	}
+}
+
+// on returns a part with the same routes for another host.
+func (p *Part) on(host model.HostKey) *Part {
+	other := *p
+	other.host = host
+	other.routes = slices.Clone(p.routes)
+	for i := range other.routes {
+		other.routes[i].Part = &other
+	}
+	return &other
+}
+
+func (r *Host) remove(part *Part) {
+	delete(r.Parts, part.object)
+	r.cost = r.cost - part.cost
+	r.Protected = r.Protected - part.protected
+	r.withdrawn = r.withdrawn - part.withdrawn
+	part.gone = true
+	r.move(part)
+}
+
+func (r *Host) add(part *Part) {
+	r.Parts[part.object] = part
+	r.cost = r.cost + part.cost
+	r.Protected = r.Protected + part.protected
+	r.withdrawn = r.withdrawn + part.withdrawn
+	r.move(part)
+}
+
+func (r *Host) move(part *Part) {
+	for i := range part.routes {
+		r.moved = append(r.moved, &part.routes[i])
+	}
+}
+
+// reorder searches the places of the moved routes. It only copies the pointers to the others, which are in no cache.
+func (r *Host) reorder() {
+	slices.SortFunc(r.moved, comparePrecedence)
+	size := len(r.Order)
+	for _, ranked := range r.moved {
+		if ranked.Part.gone {
+			size--
+		} else {
+			size++
+		}
+	}
+	order := make([]*rankedRoute, 0, size)
+	routes := make([]*model.Route, 0, size)
+	for _, ranked := range r.moved {
+		at, _ := slices.BinarySearchFunc(r.Order, ranked, comparePrecedence)
+		order = append(order, r.Order[:at]...)
+		routes = append(routes, r.Routes[:at]...)
+		if ranked.Part.gone {
+			at++
+		} else {
+			order = append(order, ranked)
+			routes = append(routes, ranked.route)
+		}
+		r.Order = r.Order[at:]
+		r.Routes = r.Routes[at:]
+	}
+	r.Order = append(order, r.Order...)
+	r.Routes = append(routes, r.Routes...)
+	r.moved = nil
+}
+
+// joinParts brings the changed parts of a host into the model.
+func (st *Stage) joinParts(key model.HostKey) {
+	r := st.Hosts[key]
+	r.reorder()
+	collection.Mark(st.Gaps.Suspects, key, r.withdrawn > 0 || r.Protected > 0 && protection.Duplicates(r.Routes, st.CommonChecks) != nil)
+	switch routes := st.shareRules(key, r); {
+	case len(r.Parts) == 0:
+		delete(st.Hosts, key)
+		st.ChangedHosts[key] = nil
+	case r.Host == nil || !slices.Equal(r.Host.Routes, routes):
+		r.Host = &model.Host{Name: key.Name, Listener: key.Listener, Routes: routes}
+		st.ChangedHosts[key] = r.Host
+	}
+}
+
+// Oldest returns nil for a host that is gone.
+func (r *Host) Oldest() *versions.Version {
+	if r == nil {
+		return nil
+	}
+	return slices.MinFunc(slices.Collect(maps.Values(r.Parts)), compareParts).Version
+}

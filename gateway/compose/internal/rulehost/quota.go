@@ -1,0 +1,105 @@
+package rulehost
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"headgate/gateway/compose/internal/routing"
+	"headgate/gateway/compose/internal/urlmatch"
+	"headgate/gateway/fairshare"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// The room of one host of a Gateway's listener bounds what a worker decodes at once, and what it may have to try for one request.
+// A plain route costs 1.
+const (
+	maxRuleCost  = 1 << 16
+	bytesPerCost = 512
+	// slowRegexCost is for a regular expression that may have to be run by itself.
+	slowRegexCost = 64
+)
+
+// ruleCost is what the variants of one match take of that room.
+func ruleCost(variants []*model.Route, filterBytes int) int64 {
+	m := variants[0].Match
+	cost := len(variants) + (len(m.Path.Value)+len(m.When.String())+filterBytes+variants[0].Yields.Size())/bytesPerCost
+	if m.Path.Type == model.PathRegex && (m.When != nil || !model.Joins(m.Path.Value)) {
+		cost += slowRegexCost
+	}
+	for _, v := range m.When.Values() {
+		cost++
+		if v.Type == model.ValueRegex {
+			cost += slowRegexCost
+		}
+	}
+	return int64(cost)
+}
+
+// shareRules gives the routes of a host. Of a namespace that asks for more than its share, each of the youngest objects becomes
+// one route that answers 503.
+func (st *Stage) shareRules(key model.HostKey, r *Host) []*model.Route {
+	short, problems := st.shortParts(key, r)
+	st.AllProblems.Set("rules", key.Text(), problems)
+	if short == nil {
+		return r.Routes
+	}
+	routes := make([]*model.Route, 0, len(r.Order))
+	for _, ranked := range r.Order {
+		switch part := ranked.Part; short[part] {
+		case fairshare.Served:
+			routes = append(routes, ranked.route)
+		case fairshare.Closed:
+			short[part] = fairshare.Left // it stands in the place of the strongest
+			routes = append(routes, &model.Route{
+				Match:       model.Match{Path: model.PathMatch{Type: model.PathBeginning, Value: part.beginning()}, Vague: true},
+				Unavailable: routing.NoRoomInHost, Checks: ranked.route.Checks, Profile: st.DefaultProfile, Source: part.Version.Source(),
+			})
+		case fairshare.Left:
+		}
+	}
+	return routes
+}
+
+// shortParts finds the parts that are not served.
+func (st *Stage) shortParts(key model.HostKey, r *Host) (map[*Part]fairshare.Verdict, []problem.Problem) {
+	if r.cost <= fairshare.Most(maxRuleCost) {
+		return nil, nil
+	}
+	parts := slices.SortedFunc(maps.Values(r.Parts), compareParts)
+	items := make([]fairshare.Item, len(parts))
+	for i, p := range parts {
+		items[i] = fairshare.Item{Owner: p.Version.Meta.Namespace, Size: p.cost, Closed: min(1, p.cost)}
+	}
+	short := map[*Part]fairshare.Verdict{}
+	var problems []problem.Problem
+	for i, verdict := range fairshare.Divide(items, maxRuleCost) {
+		if v := parts[i].Version; verdict != fairshare.Served {
+			short[parts[i]] = verdict
+			problems = append(problems, v.Problem(v.Object.RulesField(), problem.TooManyPaths, fmt.Sprintf(
+				"namespace %s has more matches or regular expressions on host %q than its share: write fewer, or use another host name; "+
+					"the oldest routes are served, and the requests of this one get 503", v.Meta.Namespace, key)))
+		}
+	}
+	return short, problems
+}
+
+// beginning is what all paths of a part begin with.
+func (p *Part) beginning() string {
+	var common string
+	for i, r := range p.routes {
+		path := r.route.Match.Path.Value
+		if r.route.Match.Path.Type == model.PathRegex {
+			path = urlmatch.CertainPrefix(path)
+		}
+		if i == 0 {
+			common = path
+		}
+		for !strings.HasPrefix(path, common) {
+			common = common[:len(common)-1]
+		}
+	}
+	return common
+}

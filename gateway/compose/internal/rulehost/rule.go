@@ -1,0 +1,178 @@
+package rulehost
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/compose/internal/routing"
+	"headgate/gateway/compose/internal/urlmatch"
+	"headgate/gateway/compose/internal/versions"
+	"headgate/gateway/filter"
+	"headgate/gateway/luastate"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+// maxRuleBytes bounds the filters of all backends of a rule, which must fit into one record of the proxy beside the match.
+const maxRuleBytes = luastate.MaxValueBytes / 2
+
+// ruleBuild is the work on one object with rules, for one of its hosts after the other.
+type ruleBuild struct {
+	routing.Builder
+	stage *Stage
+	hosts []claim.Host
+	named bool // servedName was asked for
+}
+
+func (h *ruleBuild) ServedName() model.HostName {
+	h.named = true
+	return h.Name
+}
+
+// HasName gives the same answer for all hosts of an object that has no such host, so they still share their routes.
+func (h *ruleBuild) HasName(name model.HostName) bool {
+	at, _ := claim.FindHost(h.hosts, name.BeforeListeners())
+	return at < len(h.hosts) && h.hosts[at].Name == name && name == h.ServedName()
+}
+
+// Finish gives a route with filters one of the standingProfiles, unless it checks passwords.
+func (h *ruleBuild) Finish(_ *routing.ClaimedPath, r *model.Route) string {
+	if len(r.Filters) > 0 {
+		r.Profile = routing.ForFilters(r.Profile)
+		r.Profile.Filters = !slices.ContainsFunc(r.Filters, func(f model.Filter) bool {
+			hasher, is := f.(filter.Hasher)
+			return is && hasher.HashesPasswords()
+		})
+	}
+	return ""
+}
+
+// ruleRoutes makes the routes of one match: one for each of its variants, or a single one that closes it. It also returns the size
+// of their filters.
+func (h *ruleBuild) ruleRoutes(e *core.Entry, variants []claim.Path) (routes []*model.Route, filterBytes int) {
+	p := &variants[0]
+	h.warnOfDroppedHeaders(e.Served, p)
+	match, why := h.ruleMatch(e.Served, p)
+	if why != "" {
+		return []*model.Route{h.stage.closedRule(e.Served, p, match, why)}, 0
+	}
+	routes = make([]*model.Route, len(variants))
+	for i := range variants {
+		routes[i] = h.ruleRoute(e, variants[i], match)
+		routes[i].Variant = variants[i].Variant
+	}
+	size := luastate.FiltersSize(routes)
+	if size > maxRuleBytes {
+		why = fmt.Sprintf("the filters of the rule take %d KiB for all its backends together; write at most %d KiB", size>>10, maxRuleBytes>>10)
+		h.Problems = append(h.Problems, e.Served.Problem(e.Served.Object.PathFields(p.Position).Whole, problem.TooManySettings, why))
+		return []*model.Route{h.stage.closedRule(e.Served, p, match, why)}, 0
+	}
+	return routes, size
+}
+
+// closedRule answers 500, or for gRPC 503, which clients take for UNAVAILABLE.
+func (st *Stage) closedRule(v *versions.Version, p *claim.Path, match model.Match, why string) *model.Route {
+	return &model.Route{
+		Match: match, Unavailable: why, Invalid: !p.GRPC, Profile: st.DefaultProfile, Source: v.Source(), Policies: p.Filters.OfPolicies().Names,
+	}
+}
+
+func (h *ruleBuild) ruleRoute(e *core.Entry, p claim.Path, match model.Match) *model.Route {
+	if why := cmp.Or(p.Broken, p.Filters.Invalid, p.Filters.OfPolicies().Closed, h.Restrictions.Withheld); why != "" {
+		return h.stage.closedRule(e.Served, &p, match, why)
+	}
+	p.Filters = h.stage.restricted(p.Filters)
+	p.Settings = h.RuleDefaults(&p)
+	r := h.Route(&routing.ClaimedPath{Entry: e, Version: e.Served, Path: &p, Value: p.Value}, match, nil)
+	if namespace := p.Backend.Namespace; namespace != "" && namespace != r.Source.Namespace {
+		r.Source.Service = namespace + "/" + r.Source.Service
+	}
+	if r.Unavailable == "" {
+		r.Clients = h.OpenTo(h.Restrictions.Clients)
+	} else {
+		r.Invalid = !p.GRPC && (r.Invalid || p.Backend.Invalid != "")
+	}
+	return r
+}
+
+// ruleMatch gives the match of a path. If a part of it cannot be run, it says why, and gives a vague match that does without that part.
+func (h *ruleBuild) ruleMatch(v *versions.Version, p *claim.Path) (m model.Match, why string) {
+	m = model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: p.Value}, When: p.When}
+	why = p.Unreadable
+	refused := func(pattern string) bool {
+		verdict := h.judgeRegex(v, p, pattern)
+		why = cmp.Or(why, verdict)
+		return verdict != ""
+	}
+	if slices.ContainsFunc(p.When.Values(), func(v model.ValueMatch) bool { return v.Type == model.ValueRegex }) {
+		m.When = &model.Conditions{
+			Method: p.When.Method, Headers: withoutRefused(p.When.Headers, refused), Query: withoutRefused(p.When.Query, refused),
+		}
+	}
+	switch {
+	case p.Exact:
+		m.Path.Type = model.PathExact
+	case !p.Regex:
+	case refused(p.Value) || why != "":
+		m.Path = model.PathMatch{Type: model.PathBeginning, Value: urlmatch.CertainPrefix(p.Value)}
+	default:
+		m.Path.Type = model.PathRegex
+	}
+	m.Vague = why != ""
+	return m, why
+}
+
+// warnOfDroppedHeaders reports matches on headers that nginx drops before any rule sees them.
+func (h *ruleBuild) warnOfDroppedHeaders(v *versions.Version, p *claim.Path) {
+	settings := h.Options.Settings.HTTP
+	if p.When == nil || settings != nil && settings.InvalidHeaders {
+		return
+	}
+	for _, header := range p.When.Headers {
+		setting := "headers.ignoreInvalid: false"
+		switch odd := strings.Trim(header.Name, "abcdefghijklmnopqrstuvwxyz0123456789-_"); {
+		case odd != "":
+		case strings.Contains(header.Name, "_") && (settings == nil || !settings.Underscores):
+			setting = "headers.underscores: true"
+		default:
+			continue
+		}
+		h.Problems = append(h.Problems, v.Warning(v.Object.PathFields(p.Position).Match+".headers", problem.DoubtfulInput, fmt.Sprintf(
+			"no request matches, because the gateway drops the header %s; use a name of letters, digits and \"-\", or have the administrator set %s",
+			problem.Quote(header.Name), setting)))
+	}
+}
+
+func withoutRefused(values []model.ValueMatch, refused func(pattern string) bool) []model.ValueMatch {
+	values = slices.Clone(values)
+	for i, v := range values {
+		if v.Type == model.ValueRegex && refused(v.Value) {
+			values[i] = model.ValueMatch{Name: v.Name, Type: model.ValuePresent}
+		}
+	}
+	return values
+}
+
+// judgeRegex says why a pattern of a match cannot be run, or returns "".
+func (h *ruleBuild) judgeRegex(v *versions.Version, p *claim.Path, pattern string) string {
+	why, known := h.RegexVerdict(pattern)
+	if known && why != "" {
+		h.Problems = append(h.Problems, v.Problem(v.Object.PathFields(p.Position).Match, problem.InvalidRegex,
+			why+"; write a PCRE; until then the requests that it may be meant for fail"))
+	}
+	return why
+}
+
+// restricted adds the administrator's access control to the filters of a rule.
+func (st *Stage) restricted(own *claim.Filters) *claim.Filters {
+	if len(st.Restrictions.Checks) == 0 {
+		return own
+	}
+	f := *own
+	f.List = slices.Concat(st.Restrictions.Checks, own.List)
+	return &f
+}

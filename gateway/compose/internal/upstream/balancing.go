@@ -1,0 +1,186 @@
+package upstream
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"reflect"
+	"slices"
+	"time"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// balancing is how one upstream is balanced and watched, and where its peers come from.
+type balancing struct {
+	upstream model.Upstream // without ID and Peers
+	// service takes the address of the Service for the only peer.
+	service bool
+	mode    model.ReachMode
+}
+
+// balancingOf joins what the configuration, the Service and the object say; the later wins. service may be nil, and so
+// may each of overs.
+func (st *Stage) balancingOf(service *snapshot.Service, overs ...*claim.Balancing) balancing {
+	d := &st.Options.Defaults
+	p := balancing{
+		upstream: model.Upstream{Algorithm: d.Algorithm, Ejection: d.Ejection, Budget: d.Budget},
+		service:  d.ServiceUpstream || st.Options.Reach == model.ReachService,
+		mode:     st.Options.Reach,
+	}
+	if service != nil {
+		p.upstream.ClientIP = service.ClientIP
+		p.apply(st.ServiceAnnotations[service.Key])
+	}
+	for _, over := range overs {
+		p.apply(over)
+	}
+	if c := p.upstream.Cookie; c != nil && c.Persistent && service != nil {
+		c.Key = cookieKey(&service.Meta)
+	}
+	// ingress-nginx forms subsets in the order of the EndpointSlices, which differs between its own pods.
+	u := &p.upstream
+	u.SameEndpoints = d.SameEndpoints && (u.Cookie != nil || len(u.Hash) > 0 && u.Subset == 0)
+	if !u.SameEndpoints {
+		u.Hash = addressAsText(u.Hash)
+	}
+	return p
+}
+
+// addressAsText hashes $binary_remote_addr as $remote_addr, so that clients keep their endpoints across upgrades.
+func addressAsText(parts []model.HashPart) []model.HashPart {
+	parts = slices.Clone(parts)
+	for i, part := range parts {
+		if part == (model.HashPart{Kind: model.HashVariable, Name: "binary_remote_addr"}) {
+			parts[i].Name = "remote_addr"
+		}
+	}
+	return parts
+}
+
+// cookieKey is what every host that reads the same cluster knows, and no client: made of the UID of the Service.
+// A manifest without one has only its name to give.
+func cookieKey(m *snapshot.Meta) string {
+	secret := m.UID
+	if secret == "" {
+		secret = m.String()
+	}
+	sum := sha256.Sum256([]byte("headgate sticky cookie " + secret))
+	return hex.EncodeToString(sum[:16])
+}
+
+// apply lays what annotations say over a policy.
+func (p *balancing) apply(a *claim.Balancing) {
+	if a == nil {
+		return
+	}
+	u := &p.upstream
+	if a.Algorithm != "" {
+		u.Algorithm = a.Algorithm
+	}
+	if len(a.Hash) > 0 {
+		u.Algorithm = model.ConsistentHash
+		u.Hash = a.Hash
+		u.Subset = a.Subset()
+		u.ClientIP = 0 // a client that is bound by its address would never be hashed
+	}
+	if a.Affinity {
+		cookie := a.Cookie
+		u.Cookie = &cookie
+	}
+	if a.Reach != "" {
+		p.mode = a.Reach
+		p.service = a.Reach == model.ReachService
+	}
+	if a.ServiceUpstream != nil {
+		p.service = *a.ServiceUpstream
+	}
+	if a.Limits != (model.Limits{}) {
+		u.Limits = usefulLimits(a.Limits)
+	}
+	if a.RetryBudget != (model.RetryBudget{}) {
+		u.Budget = a.RetryBudget
+	}
+	if a.SlowStart > 0 {
+		u.SlowStart = a.SlowStart
+	}
+	if a.Check != nil && a.Check.Protocol != "" {
+		check := *a.Check
+		if check.Protocol == model.ProtocolTCP {
+			check.Path = ""
+			check.Host = ""
+			check.Statuses = nil
+		}
+		u.Check = &check
+	}
+	u.Ejection = applyEjection(u.Ejection, a)
+}
+
+// usefulLimits leaves out a queue that nobody could stand in.
+func usefulLimits(l model.Limits) model.Limits {
+	if l.PeerRequests == 0 {
+		l.Queue = 0
+	}
+	if l.Queue == 0 {
+		l.QueueTimeout = 0
+	}
+	return l
+}
+
+// defaultEjectMax is what a zero model.Ejection.Max means.
+const defaultEjectMax = 300 * time.Second
+
+func applyEjection(e model.Ejection, a *claim.Balancing) model.Ejection {
+	if a.Eject != nil {
+		e.Off = !*a.Eject
+	}
+	if a.EjectFailures > 0 {
+		e.Failures = a.EjectFailures
+	}
+	if len(a.EjectStatuses) > 0 {
+		e.Statuses = a.EjectStatuses
+	}
+	if a.EjectTime > 0 {
+		e.Base = a.EjectTime
+	}
+	if a.EjectMaxTime > 0 {
+		e.Max = a.EjectMaxTime
+	}
+	// Either may come from another place than the other: what the annotation says holds.
+	if most := cmp.Or(e.Max, defaultEjectMax); e.Base > most {
+		if a.EjectTime > 0 {
+			e.Max = e.Base
+		} else {
+			e.Base = most
+		}
+	}
+	if e.Off {
+		return model.Ejection{Off: true}
+	}
+	return e
+}
+
+// variantName tells the policies of one service apart: "", or a hash of what the object says where that changes
+// anything. What configuration and Service say is not part of it: the upstream keeps its name, and the proxy the
+// state of its peers, when that changes.
+func variantName(over *claim.Balancing) string {
+	text, err := json.Marshal(over)
+	if err != nil {
+		panic("compose: a policy cannot be written: " + err.Error()) // every field of it can
+	}
+	sum := sha256.Sum256(text)
+	return hex.EncodeToString(sum[:4])
+}
+
+// VariantFor returns the name of the upstream variant that an object's annotations need, or "" if they change nothing for the Service.
+// pathCookie is set if that upstream has a sticky cookie whose path is that of the rule.
+func (st *Stage) VariantFor(service *snapshot.Service, over *claim.Balancing) (name string, pathCookie bool) {
+	own := st.balancingOf(service, over)
+	if !reflect.DeepEqual(own, st.balancingOf(service)) {
+		name = variantName(over)
+	}
+	return name, own.upstream.Cookie != nil && own.upstream.Cookie.Path == ""
+}

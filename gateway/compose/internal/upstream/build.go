@@ -1,0 +1,256 @@
+package upstream
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"reflect"
+	"slices"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+)
+
+// upstreamOutput is one upstream of the model, and what it was made from.
+type upstreamOutput struct {
+	ref      Ref
+	over     *claim.Balancing // what the objects say, where ref.policy is set
+	users    int              // hosts that send requests to it
+	upstream *model.Upstream
+	backend  *reach.Backend // nil where the peers are not endpoints
+	names    []string       // to be resolved
+	followed []snapshot.Key // the Services that ExternalNames have led to, existing or not
+	peers    int            // that it asks for
+}
+
+// buildMarked makes the upstreams again that changed inputs reach, and drops those that no host uses.
+func (st *Stage) buildMarked() {
+	maps.Copy(st.Inputs.DirtyEndpoints, st.Inputs.DirtyServices)
+	for key := range st.Inputs.DirtyEndpoints {
+		st.upstreamsOfService.Each(key, func(id model.UpstreamID) { st.dirtyUpstreams[id] = struct{}{} })
+	}
+	for name := range st.Inputs.DirtyNames {
+		st.upstreamsOfName.Each(name, func(id model.UpstreamID) { st.dirtyUpstreams[id] = struct{}{} })
+	}
+	for id := range st.dirtyUpstreams {
+		out := st.upstreams[id]
+		for _, name := range out.names {
+			st.upstreamsOfName.Remove(name, id)
+		}
+		for _, key := range out.followed {
+			if key != out.ref.Service {
+				st.upstreamsOfService.Remove(key, id)
+			}
+		}
+		if out.users == 0 {
+			st.peerShares.count(out, 0)
+			delete(st.upstreams, id)
+			st.upstreamsOfService.Remove(out.ref.Service, id)
+			st.AllProblems.Set("upstream", string(id), nil)
+			st.changedUpstreams[id] = nil
+			st.changedBackends[id] = nil
+			continue
+		}
+		st.buildUpstream(id, out)
+	}
+	collection.Reset(&st.dirtyUpstreams)
+	collection.Reset(&st.Inputs.DirtyServices)
+	collection.Reset(&st.Inputs.DirtyEndpoints)
+	collection.Reset(&st.Inputs.DirtyNames)
+}
+
+func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
+	u := &upstreamBuild{Stage: st, service: st.serviceOf(out.ref), ref: out.ref, id: id}
+	u.followAliases()
+	u.balancing = st.balancingOf(u.service, append(u.aliases, out.over)...)
+	u.build()
+	next := u.balancing.upstream
+	next.ID = id
+	next.Peers = u.sortedPeers()
+	next.Reserve = u.reserve
+	next.Outside = u.outside
+	st.peerShares.count(out, len(next.Peers))
+	u.limitPeers(&next)
+	u.setDown(&next)
+	if out.upstream == nil || !reflect.DeepEqual(out.upstream, &next) {
+		out.upstream = &next
+		st.changedUpstreams[id] = &next
+	}
+	if !out.backend.Equal(u.backend) {
+		out.backend = u.backend
+		st.changedBackends[id] = u.backend
+	}
+	out.names = u.names
+	out.followed = u.followed
+	for _, name := range out.names {
+		st.upstreamsOfName.Add(name, id)
+	}
+	for _, key := range out.followed {
+		st.upstreamsOfService.Add(key, id)
+	}
+	if out.ref.Variant != core.ByURL { // those are reported on the objects with the URL
+		st.AllProblems.Set("upstream", string(id), u.problems)
+	}
+}
+
+// upstreamBuild is the work on one upstream.
+type upstreamBuild struct {
+	*Stage
+	service   *snapshot.Service // nil while a host still refers to it that is about to change
+	ref       Ref
+	balancing balancing
+	id        model.UpstreamID
+	endpoints []reach.Endpoint
+	backend   *reach.Backend
+	peers     []model.Peer // an address may occur more than once
+	reserve   bool         // the endpoints stand in for the address of the Service
+	outside   bool         // some peers need not be pods
+	names     []string
+	followed  []snapshot.Key
+	aliases   []*claim.Balancing // annotations of the Services that have led to this one, the first of them last
+	problems  []problem.Problem
+}
+
+func (u *upstreamBuild) build() {
+	switch {
+	case u.service == nil:
+	case u.ref.Service == u.Options.Dashboard.Service && u.ref.Variant != core.ByURL:
+		u.fromDashboard()
+	case u.service.Type == snapshot.ServiceExternalName:
+		u.fromExternalName()
+	default:
+		if u.balancing.service && (!u.ref.ofStream() || u.balancing.mode == model.ReachService) {
+			u.fromService()
+		}
+		u.fromSlices()
+	}
+}
+
+// fromService takes the address of the Service itself for a peer. The endpoints serve where it has none, as in ingress-nginx, and
+// where nobody answers there: a host that is not a node of the cluster seldom reaches it.
+func (u *upstreamBuild) fromService() {
+	asker := "service-upstream"
+	if u.balancing.mode == model.ReachService {
+		asker = "the mode service"
+	}
+	at := slices.IndexFunc(u.service.ClusterIPs, u.ref.takes)
+	if at < 0 {
+		u.problems = append(u.problems, problem.Problem{
+			Object: problem.ObjectOf("Service", &u.service.Meta), Field: "spec.clusterIP", Reason: problem.UnusedAnnotation, Warning: true,
+			Message: asker + " asks for the address of the Service, and it has none; its endpoints are used; " +
+				"take " + asker + " back, or give the Service an address",
+		})
+		return
+	}
+	refused := Refusals{}
+	address := u.service.ClusterIPs[at] // the others are the same Service in another family (KEP-563)
+	if why := u.Denied.RefuseAt(netip.AddrPortFrom(address, u.ref.Port)); why != reach.Allowed {
+		refused[address] = why
+		u.problems = append(u.problems, problem.Problem{
+			Object: problem.ObjectOf("Service", &u.service.Meta), Field: "spec.clusterIP", Reason: problem.AddressRefused, Warning: true,
+			Message: asker + " asks for the address of the Service: " + refused.Message() + "; its endpoints are used",
+		})
+		return
+	}
+	u.addPeer(model.Peer{Address: netip.AddrPortFrom(address.Unmap(), u.ref.Port), Weight: 1})
+	u.reserve = true
+}
+
+// fromSlices merges all slices of the service; the port is found by its name (KEP-752).
+func (u *upstreamBuild) fromSlices() {
+	port := servicePort(u.service, u.ref.Port, u.ref.protocol())
+	if port == nil {
+		return
+	}
+	for _, slice := range u.Inputs.EndpointSlices[u.ref.Service] {
+		number, ok := slicePort(slice, port)
+		if !ok {
+			continue
+		}
+		u.outside = u.outside || slice.ByHand
+		refused := Refusals{}
+		u.endpoints = slices.Grow(u.endpoints, len(slice.Endpoints))
+		for i := range slice.Endpoints {
+			u.addEndpoint(slice, &slice.Endpoints[i], number, refused)
+		}
+		if message := refused.Message(); message != "" {
+			u.problems = append(u.problems, problem.Problem{
+				Object: problem.ObjectOf("EndpointSlice", &slice.Meta), Field: "endpoints", Reason: problem.AddressRefused, Message: message,
+				Effect: problem.LeftOut,
+			})
+		}
+		if at := slices.IndexFunc(slice.Endpoints, func(e snapshot.Endpoint) bool { return len(e.Addresses) > 1 }); at >= 0 {
+			u.problems = append(u.problems, problem.Problem{
+				Object: problem.ObjectOf("EndpointSlice", &slice.Meta), Field: "endpoints", Reason: problem.UnusedAddress, Warning: true,
+				Message: fmt.Sprintf("of the addresses of one endpoint only the first is used, such as %s and not %s; "+
+					"write an endpoint for each address",
+					slice.Endpoints[at].Addresses[0], slice.Endpoints[at].Addresses[1]),
+			})
+		}
+	}
+	u.choosePeers(port)
+}
+
+// addEndpoint takes ready endpoints, and those that still serve while they end. Of several addresses only the first has a
+// meaning (discovery/v1).
+func (u *upstreamBuild) addEndpoint(slice *snapshot.EndpointSlice, e *snapshot.Endpoint, port uint16, refused Refusals) {
+	ready := e.Ready || u.service.PublishNotReady && u.ref.ofStream() && !e.Terminating
+	draining := !ready && e.Serving && e.Terminating
+	if !ready && !draining {
+		return
+	}
+	if len(e.Addresses) == 0 || !u.ref.takes(e.Addresses[0]) {
+		return
+	}
+	address := e.Addresses[0]
+	if why := u.Denied.RefuseAt(netip.AddrPortFrom(address, port)); why != reach.Allowed {
+		refused[address] = why
+		return
+	}
+	u.endpoints = append(u.endpoints, reach.Endpoint{
+		Address: netip.AddrPortFrom(address.Unmap(), port), Node: e.Node, Pod: e.Pod, Draining: draining,
+		ByHand: slice.ByHand || !u.service.HasSelector, // anybody can write the controller's label
+	})
+}
+
+// Refusals collects addresses that the deny-list refuses.
+type Refusals map[netip.Addr]reach.Reason
+
+// Message lists the first few addresses with their reasons. It is "" if none was refused.
+func (r Refusals) Message() string {
+	const most = 3
+	var shown []string
+	for _, a := range slices.SortedFunc(maps.Keys(r), netip.Addr.Compare) {
+		if len(shown) == most {
+			shown = append(shown, fmt.Sprintf("and %d more", len(r)-most))
+			break
+		}
+		shown = append(shown, fmt.Sprintf("%s (%s)", a, r[a]))
+	}
+	if len(shown) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("no requests are sent to %s; write addresses of pods, or have the administrator allow them with upstreams.allow",
+		strings.Join(shown, ", "))
+}
+
+func (u *upstreamBuild) fromDashboard() {
+	if address := u.Options.Dashboard.Address; address.IsValid() {
+		u.addPeer(model.Peer{Address: address, Weight: 1})
+	}
+}
+
+// serviceOf returns the Service behind an upstream, or nil. The host of a URL is treated as one of type ExternalName.
+func (st *Stage) serviceOf(ref Ref) *snapshot.Service {
+	if ref.Variant != core.ByURL {
+		return st.Inputs.Services[ref.Service]
+	}
+	name := ref.Service.Name
+	return &snapshot.Service{Meta: snapshot.Meta{Key: core.KeyOfName(name)}, Type: snapshot.ServiceExternalName, ExternalName: name}
+}

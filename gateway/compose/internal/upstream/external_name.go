@@ -1,0 +1,157 @@
+package upstream
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/foreign"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+)
+
+// ServiceMeantBy is snapshot.ServiceMeantBy with the latest response from DNS.
+func (st *Stage) ServiceMeantBy(name string) (snapshot.Key, bool) {
+	return snapshot.ServiceMeantBy(name, st.Inputs.Resolutions[name])
+}
+
+// followAliases replaces a Service of type ExternalName by the Service of the cluster that it names, which the DNS of the host does not
+// know. The upstream keeps its ID, and so counts for the namespace that asked for it. If the way is barred, no Service is left.
+func (u *upstreamBuild) followAliases() {
+	for u.service != nil && u.service.Type == snapshot.ServiceExternalName && u.ref.Variant != core.ByURL {
+		name := u.service.ExternalHost()
+		key, meant := u.ServiceMeantBy(name)
+		if !meant || key == u.Options.Dashboard.Service {
+			return
+		}
+		if !u.mayFollow(key) {
+			if _, certain := snapshot.ServiceOfName(name); !certain {
+				u.names = append(u.names, name)
+			}
+			u.service = nil
+			return
+		}
+		u.followed = append(u.followed, key)
+		target := u.Inputs.Services[key]
+		if target == nil {
+			return
+		}
+		if _, certain := snapshot.ServiceOfName(name); !certain {
+			u.names = append(u.names, name)
+		}
+		port, reason, why := u.portAt(target)
+		if why != "" {
+			u.noteService(reason, why+"; until then its paths answer 503")
+			u.service = nil
+			return
+		}
+		u.aliases = slices.Insert(u.aliases, 0, u.ServiceAnnotations[u.service.Key])
+		u.service = target
+		u.ref.Service = key
+		u.ref.Port = port
+	}
+}
+
+// mayFollow reports whether the alias may lead to a Service. If not, it reports the missing ReferenceGrant.
+func (u *upstreamBuild) mayFollow(target snapshot.Key) bool {
+	if !u.Options.RequireReferenceGrants {
+		return true
+	}
+	u.followed = append(u.followed, core.KeyOfGrants(target.Namespace))
+	from := core.AliasesIn(u.service.Namespace)
+	if u.Inputs.Granted(from, target) {
+		return true
+	}
+	u.noteService(problem.RefNotPermitted, core.GrantMissing(target)+"; "+core.GrantAdvice(from, target)+"; until then its paths answer 503")
+	return false
+}
+
+// portAt gives the port of the Service that an alias leads to, or says why it cannot be used.
+func (u *upstreamBuild) portAt(target *snapshot.Service) (uint16, problem.Reason, string) {
+	if len(u.aliases) == snapshot.MaxAliases {
+		return 0, problem.InvalidExternalName, fmt.Sprintf(
+			"more than %d Services of type ExternalName lead to one another; write the name of one that has endpoints", snapshot.MaxAliases)
+	}
+	if f := foreign.Closing(foreign.OfService(target), ""); f != nil && !snapshot.IgnoresForeign(target.Annotations) {
+		return 0, problem.ClosedForProtection,
+			fmt.Sprintf(`%s; write another name, or accept that risk with %s: "true" there`, f.Why(), snapshot.IgnoreForeign)
+	}
+	port, why := findPortOrTarget(target, claim.Backend{PortNumber: u.externalPort()}, u.ref.protocol())
+	return port, problem.PortNotFound, why
+}
+
+// externalPort is the port at the host that the Service names.
+func (u *upstreamBuild) externalPort() uint16 {
+	if p := servicePort(u.service, u.ref.Port, u.ref.protocol()); p != nil && p.TargetNumber != 0 {
+		return p.TargetNumber
+	}
+	return u.ref.Port
+}
+
+func (u *upstreamBuild) fromExternalName() {
+	u.outside = true
+	port := u.externalPort()
+	name := strings.TrimSuffix(u.service.ExternalName, ".")
+	if a, err := netip.ParseAddr(name); err == nil {
+		u.addExternal([]netip.Addr{a}, port)
+		return
+	}
+	host, err := model.ParseHostName(name)
+	if err == nil && (host == model.AnyHost || host.Wildcard()) {
+		err = fmt.Errorf("%w: %q names no single host; write a DNS name", model.ErrHostName, name)
+	}
+	if err != nil {
+		u.noteService(problem.InvalidExternalName, err.Error()+"; its paths answer 503")
+		return
+	}
+	name = string(host)
+	u.names = append(u.names, name)
+	answer := u.Inputs.Resolutions[name]
+	if answer == nil {
+		return // not asked yet: the name stands in Result.ExternalNames
+	}
+	if answer.Err != "" {
+		message := fmt.Sprintf("%q does not resolve: %s; its paths answer 503; "+
+			"write a name that the DNS servers (dns.servers) resolve: /etc/hosts is not read",
+			name, answer.Err)
+		if key, certain := snapshot.ServiceOfName(name); certain {
+			message = fmt.Sprintf("%q names Service %s, which does not exist; its paths answer 503; "+
+				"create it, in a namespace that headgate reads, or correct the name", name, key)
+		}
+		if len(answer.Addresses) > 0 {
+			message = fmt.Sprintf("%q does not resolve any more: %s; the last good addresses stay in use", name, answer.Err)
+		}
+		u.noteService(problem.UnresolvedExternalName, message)
+		if p := &u.problems[len(u.problems)-1]; len(answer.Addresses) > 0 {
+			*p = p.AsWarning().WithEffect(problem.LastGood)
+		}
+	}
+	u.addExternal(answer.Addresses, port)
+}
+
+func (u *upstreamBuild) addExternal(addresses []netip.Addr, port uint16) {
+	refused := Refusals{}
+	for _, a := range addresses {
+		if !u.ref.takes(a) {
+			continue
+		}
+		own := u.ref.Own && u.Denied.IsEdge(a)
+		if why := u.Denied.RefuseAt(netip.AddrPortFrom(a, port)); why != reach.Allowed && !own {
+			refused[a] = why
+			continue
+		}
+		u.addPeer(model.Peer{Address: netip.AddrPortFrom(a.Unmap(), port), Weight: 1})
+	}
+	if message := refused.Message(); message != "" {
+		u.noteService(problem.AddressRefused, message)
+	}
+}
+
+func (u *upstreamBuild) noteService(reason problem.Reason, message string) {
+	u.problems = append(u.problems, problem.New(problem.ObjectOf("Service", &u.service.Meta), "spec.externalName", reason, message))
+}

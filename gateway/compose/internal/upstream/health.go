@@ -1,0 +1,135 @@
+package upstream
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+)
+
+// Check asks for active health checks of the peers of one upstream.
+type Check struct {
+	Upstream model.UpstreamID
+	Peers    []model.Peer // those of the model: not to be changed
+	Check    model.HealthCheck
+}
+
+// listChecks brings the list of checks up to date with the changed upstreams. It keeps the order of the model.
+func (st *Stage) listChecks() {
+	if len(st.changedUpstreams) == 0 {
+		return
+	}
+	st.checkList = collection.MergeSorted(st.checkList, slices.Sorted(maps.Keys(st.changedUpstreams)),
+		func(c Check, id model.UpstreamID) int { return c.Upstream.Compare(id) },
+		func(id model.UpstreamID) (Check, bool) {
+			if u := st.changedUpstreams[id]; u != nil && u.Check != nil {
+				return Check{id, u.Peers, *u.Check}, true
+			}
+			return Check{}, false
+		})
+	if len(st.checkList) == 0 {
+		st.checkList = nil
+	}
+}
+
+// TakeHealth marks the upstreams of which a peer went down or came back.
+func (st *Stage) TakeHealth(next []snapshot.Verdict) {
+	in := &st.Inputs
+	last := in.Last.Verdicts
+	if len(last) == len(next) && (len(next) == 0 || &last[0] == &next[0]) {
+		return
+	}
+	ill := map[model.UpstreamID][]netip.AddrPort{}
+	for _, v := range sortedVerdicts(next) {
+		if v.Down {
+			ill[model.UpstreamID(v.Upstream)] = append(ill[model.UpstreamID(v.Upstream)], v.Address)
+		}
+	}
+	mark := func(id model.UpstreamID) {
+		if st.upstreams[id] != nil && !slices.Equal(ill[id], in.Unhealthy[id]) {
+			st.dirtyUpstreams[id] = struct{}{}
+		}
+	}
+	for id := range ill {
+		mark(id)
+	}
+	for id := range in.Unhealthy {
+		mark(id)
+	}
+	in.Unhealthy = ill
+}
+
+func sortedVerdicts(list []snapshot.Verdict) []snapshot.Verdict {
+	compare := func(a, b snapshot.Verdict) int {
+		return cmp.Or(cmp.Compare(a.Upstream, b.Upstream), a.Address.Compare(b.Address))
+	}
+	if !slices.IsSortedFunc(list, compare) {
+		list = slices.Clone(list)
+		slices.SortStableFunc(list, compare)
+	}
+	return list
+}
+
+// setDown brings the verdicts into the peers of an upstream that asks for checks. When all that could get new requests are
+// down, its Service gets a problem: the proxy uses them anyway.
+func (u *upstreamBuild) setDown(out *model.Upstream) {
+	if out.Check == nil {
+		return // a verdict from before the check was taken away
+	}
+	ill := u.Inputs.Unhealthy[out.ID]
+	candidates := 0
+	downs := 0
+	for i := range out.Peers {
+		p := &out.Peers[i]
+		_, p.Down = slices.BinarySearchFunc(ill, p.Address, netip.AddrPort.Compare)
+		if !p.Draining {
+			candidates++
+			if p.Down {
+				downs++
+			}
+		}
+	}
+	if candidates == 0 || downs < candidates || u.service == nil {
+		return
+	}
+	u.problems = append(u.problems, problem.Problem{
+		Object: problem.ObjectOf("Service", &u.service.Meta), Reason: problem.AllPeersDown, Warning: true,
+		Message: fmt.Sprintf("the health check of %s fails for all of its endpoints, so all of them are used; fix the pods or the check", out.ID),
+	})
+}
+
+// checkOverTCP moves the health check of a UDP port to a TCP port of the same peers: that of the same number, or else the first.
+// It returns nil if there is none.
+func (u *upstreamBuild) checkOverTCP(check model.HealthCheck, peers []reach.Peer) *model.HealthCheck {
+	port := servicePort(u.service, u.ref.Port, "TCP")
+	for i := 0; port == nil && i < len(u.service.Ports); i++ {
+		port = servicePort(u.service, u.service.Ports[i].Number, "TCP")
+	}
+	if port == nil {
+		return nil
+	}
+	var ofPods uint16
+	for _, slice := range u.Inputs.EndpointSlices[u.ref.Service] {
+		if number, ok := slicePort(slice, port); ok {
+			ofPods = number
+		}
+	}
+	for _, p := range peers {
+		number := ofPods
+		if p.Way == reach.WayNodePort {
+			number = port.NodePort
+		}
+		if number == 0 || check.Port != 0 && check.Port != number {
+			return nil
+		}
+		check.Port = number
+	}
+	return &check
+}

@@ -1,0 +1,114 @@
+package upstream
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"headgate/gateway/fairshare"
+	"headgate/gateway/luastate"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+)
+
+const (
+	// fewPeers always fit into one record of the proxy.
+	fewPeers = 8_000
+	// policyBytes is more than an upstream takes beside its peers.
+	policyBytes = 64 << 10
+)
+
+// peerShares are the peers that upstreams ask for.
+type peerShares struct {
+	sum   int64
+	most  map[string]int64 // of an upstream, by namespace; none: as many as it has
+	moved bool             // sum has changed
+}
+
+func (p *peerShares) count(out *upstreamOutput, peers int) {
+	if change := int64(peers - out.peers); change != 0 {
+		p.sum += change
+		p.moved = true
+		out.peers = peers
+	}
+}
+
+// sharePeers gives namespaces fair shares where there are too many peers, and within a namespace the upstreams: each keeps some.
+func (st *Stage) sharePeers() {
+	p := &st.peerShares
+	if !p.moved || p.sum <= fairshare.Most(st.TotalPeers) && len(p.most) == 0 {
+		return
+	}
+	p.moved = false
+	of := map[string][]int64{}
+	sums := map[string]int64{}
+	for _, out := range st.upstreams {
+		namespace := out.ref.Service.Namespace
+		of[namespace] = append(of[namespace], int64(out.peers))
+		sums[namespace] += int64(out.peers)
+	}
+	share := fairshare.Level(slices.Collect(maps.Values(sums)), st.TotalPeers)
+	next := map[string]int64{}
+	for namespace, sum := range sums {
+		if sum > share {
+			next[namespace] = max(1, fairshare.Level(of[namespace], share))
+		}
+	}
+	for id, out := range st.upstreams {
+		if namespace := out.ref.Service.Namespace; next[namespace] != p.most[namespace] {
+			st.dirtyUpstreams[id] = struct{}{}
+		}
+	}
+	p.most = next
+	st.buildMarked() // what they ask for is the same as before
+}
+
+// limitPeers leaves peers out that the upstream has no room for: of those that get new requests, the last ones by address.
+func (u *upstreamBuild) limitPeers(next *model.Upstream) {
+	all := len(next.Peers)
+	most := all
+	if share, short := u.peerShares.most[u.ref.Service.Namespace]; short {
+		most = int(min(int64(most), share))
+	}
+	if most == all && all <= fewPeers {
+		return
+	}
+	slices.SortStableFunc(next.Peers, func(a, b model.Peer) int { return cmp.Compare(rank(a), rank(b)) })
+	most = min(most, fitting(next))
+	next.Peers = next.Peers[:most:most]
+	slices.SortFunc(next.Peers, func(a, b model.Peer) int { return a.Address.Compare(b.Address) })
+	if most == all || u.service == nil {
+		return
+	}
+	u.problems = append(u.problems, problem.Problem{
+		Object: problem.ObjectOf("Service", &u.service.Meta), Reason: problem.TooManyEndpoints, Warning: true,
+		Message: fmt.Sprintf("there is no room for all of its %d endpoints: %d of them get requests; spread them over several Services, "+
+			"or use service-upstream", all, most),
+	})
+}
+
+// rank puts those that end after the others.
+func rank(p model.Peer) int {
+	if p.Draining {
+		return 1
+	}
+	return 0
+}
+
+// fitting is how many of the peers fit into one record. Where they are checked, each may stand there twice: once as one that is down.
+func fitting(next *model.Upstream) int {
+	room := luastate.MaxValueBytes - policyBytes
+	times := 1
+	if next.Check != nil {
+		times = 2
+	}
+	for i := range next.Peers {
+		const quotes = 3
+		room -= times * (len(next.Peers[i].Address.String()) + quotes)
+		if room < 0 {
+			return i
+		}
+	}
+	return len(next.Peers)
+}

@@ -1,0 +1,139 @@
+package upstream
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+)
+
+// UseWays has peers chosen by a table from the next Build on, and reports whether that Build may give another result.
+func (st *Stage) UseWays(t *reach.Table, ofNodes []reach.Problem) bool {
+	var problems []problem.Problem
+	for _, p := range ofNodes {
+		reason := problem.NodeUnreachable
+		if p.Refused {
+			reason = problem.RouteRefused
+		}
+		problems = append(problems, problem.Problem{
+			Object: problem.ObjectOf("Node", &p.Node.Meta), Field: p.Field, Reason: reason, Message: p.Message, Warning: true,
+		})
+	}
+	st.AllProblems.Set("nodes", "", problems)
+	if t == st.Ways {
+		return st.AllProblems.Changed()
+	}
+	affects := t.Affects(st.Ways)
+	for _, backend := range st.backendList {
+		if affects(backend) {
+			st.dirtyUpstreams[backend.Upstream] = struct{}{}
+		}
+	}
+	st.Ways = t
+	return true
+}
+
+// choosePeers turns the endpoints into peers: pods or NodePorts.
+func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
+	s := u.service
+	slices.SortFunc(u.endpoints, reach.Endpoint.Compare)
+	u.backend = &reach.Backend{Endpoints: u.endpoints, Terms: reach.Terms{
+		Upstream: u.id, Mode: u.balancing.mode, NodePort: port.NodePort, Local: s.LocalTraffic,
+		PreferIPv6: len(s.Families) > 0 && s.Families[0] == snapshot.IPv6, UDP: u.ref.isUDP(),
+	}}
+	choice := u.Ways.Choose(u.backend)
+	u.peers = slices.Grow(u.peers, len(choice.Peers))
+	nodePorts := 0
+	probed := false
+	for _, p := range choice.Peers {
+		if p.Way == reach.WayNodePort {
+			if u.Denied.RefuseAt(p.Address) == reach.Gateway {
+				continue
+			}
+			nodePorts++
+		}
+		probed = probed || p.Way != reach.WayDirect
+		u.addPeer(model.Peer{Address: p.Address, Weight: p.Weight, Draining: p.Draining || u.reserve})
+	}
+	policy := &u.balancing.upstream
+	sticky := policy.Cookie != nil || policy.ClientIP > 0 || len(policy.Hash) > 0 // one lost SYN must not move a session
+	if nodePorts > 0 || probed && !sticky || u.reserve && len(choice.Peers) > 0 { // packets to a ClusterIP are often dropped
+		policy.Reconnect = u.Options.Reconnect
+	}
+	if policy.Check != nil && u.ref.isUDP() {
+		policy.Check = u.checkOverTCP(*policy.Check, choice.Peers)
+	}
+	if policy.Check == nil && s.HealthCheckNodePort != 0 && nodePorts > 0 && nodePorts == len(u.distinctPeers()) {
+		policy.Check = &model.HealthCheck{
+			Protocol: model.ProtocolHTTP, Port: s.HealthCheckNodePort, Path: "/healthz", Interval: 2 * time.Second, Rise: 1, Fall: 2,
+		}
+	}
+	if !u.reserve {
+		u.noteWays(choice, nodePorts)
+	}
+}
+
+func (u *upstreamBuild) noteWays(c reach.Choice, nodePorts int) {
+	p := problem.Problem{Object: problem.ObjectOf("Service", &u.service.Meta), Reason: problem.NoNodePort, Warning: true}
+	switch b := u.backend; {
+	case len(c.Unreached) > 0:
+		p = problem.New(p.Object, "", problem.PodsUnreachable, u.unreachedMessage(c))
+		if !c.AllDown {
+			p = p.AsWarning()
+		}
+	case b.Mode != model.ReachNodePort:
+		return
+	case b.NodePort == 0:
+		p.Field = "spec.ports"
+		p.Message = fmt.Sprintf("the mode nodeport asks for a NodePort, and port %d has none; its pods are used; "+
+			"%s, or annotate it with headgate.io/reach: pod",
+			u.ref.Port, u.nodePortAdvice())
+	case nodePorts == 0 && len(c.Peers) > 0:
+		p.Message = "the mode nodeport needs the addresses of the pods' nodes, and none is known; the pods are used; " +
+			"let headgate read Nodes (headgate rbac), or annotate the Service with headgate.io/reach: pod"
+	default:
+		return
+	}
+	u.problems = append(u.problems, p)
+}
+
+func (u *upstreamBuild) unreachedMessage(c reach.Choice) string {
+	const most = 3
+	nodes := strings.Join(c.Unreached[:min(len(c.Unreached), most)], ", ")
+	if len(c.Unreached) > most {
+		nodes += fmt.Sprintf(" and %d more nodes", len(c.Unreached)-most)
+	}
+	meanwhile := "they get no requests"
+	if c.AllDown {
+		meanwhile = "they are tried all the same"
+	}
+	pods := "let the edge hosts into the pod network (a route, firewalls, NetworkPolicies)"
+	if u.backend.Mode == model.ReachNodePort && u.backend.NodePort != 0 {
+		pods = "annotate the Service with headgate.io/reach: auto"
+	}
+	advice := "either " + pods + ", or " + u.nodePortAdvice()
+	if c.Rejected { // a NodePort leads to the same policy
+		advice = "a NetworkPolicy or a firewall rejects the connections: allow the addresses of the edge hosts there (ipBlock)"
+	}
+	return fmt.Sprintf("the edge host does not reach the pods of port %d on %s; %s; %s; `headgate reach` shows the probes",
+		u.ref.Port, nodes, meanwhile, advice)
+}
+
+func (u *upstreamBuild) nodePortAdvice() string {
+	b := u.backend
+	advice := "give the Service the type NodePort"
+	if b.NodePort != 0 {
+		advice = fmt.Sprintf("open NodePort %d to the edge hosts", b.NodePort)
+	} else if u.service.NoNodePorts {
+		advice = "set spec.allocateLoadBalancerNodePorts to true"
+	}
+	if b.Mode == model.ReachPod {
+		advice += " and annotate the Service with headgate.io/reach: auto"
+	}
+	return advice
+}

@@ -1,0 +1,79 @@
+package upstream
+
+import (
+	"cmp"
+	"net/netip"
+	"strconv"
+	"strings"
+
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// Ref names a port of a service and, where an object wants it balanced in another way, that way.
+type Ref struct {
+	Service snapshot.Key
+	Port    uint16
+	Variant string // see policyName and streamRef
+	// Own is set if the name of a URL may lead to this gateway.
+	Own bool
+}
+
+func (r Ref) isUDP() bool { return strings.HasPrefix(r.Variant, string(model.UDP)) }
+
+func (r Ref) ofStream() bool {
+	return r.isUDP() || strings.HasPrefix(r.Variant, string(model.TCP))
+}
+
+func (r Ref) protocol() string {
+	if r.isUDP() {
+		return "UDP"
+	}
+	return "TCP"
+}
+
+// takes reports whether an address is of a family that the upstream can use.
+func (r Ref) takes(a netip.Addr) bool {
+	other := "4"
+	if a.Unmap().Is4() {
+		other = "6"
+	}
+	return !r.ofStream() || !strings.HasSuffix(r.Variant, other)
+}
+
+// ID returns the name of the upstream in the model, such as "shop/web/80".
+func (r Ref) ID() model.UpstreamID {
+	id := r.Service.String() + "/" + strconv.Itoa(int(r.Port))
+	if r.Variant != "" {
+		id += "#" + r.Variant
+	}
+	if r.Own {
+		id += "-own"
+	}
+	return model.UpstreamID(id)
+}
+
+// CompareRefs orders references by Service, port and variant.
+func CompareRefs(a, b Ref) int {
+	return cmp.Or(a.Service.Compare(b.Service), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Variant, b.Variant), compareOwn(a, b))
+}
+
+func compareOwn(a, b Ref) int {
+	if a.Own == b.Own {
+		return 0
+	}
+	return a.ID().Compare(b.ID())
+}
+
+// StreamRef names the upstream of a stream. The kernel does not translate between families, so its upstreams have only one.
+func StreamRef(service snapshot.Key, port uint16, s *model.Stream) Ref {
+	ref := Ref{Service: service, Port: port, Variant: string(s.Transport)}
+	switch {
+	case !s.InKernel():
+	case s.Address.Addr().Is4():
+		ref.Variant += "4"
+	default:
+		ref.Variant += "6"
+	}
+	return ref
+}

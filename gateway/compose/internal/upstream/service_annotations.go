@@ -1,0 +1,100 @@
+package upstream
+
+import (
+	"slices"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// KeptService is the last good version of a Service whose annotations are broken.
+type KeptService struct {
+	snapshot.Key
+	UID         string
+	Annotations map[string]string
+}
+
+// serviceAnnotations are the last good annotations of a Service.
+type serviceAnnotations struct {
+	kept   *KeptService
+	values *claim.Balancing
+	of     *snapshot.Service // nil: remembered
+}
+
+// standsFor reports whether a remembered version may stand for the present Service: not for another one of its name.
+func (p *serviceAnnotations) standsFor(uid string) bool {
+	return p != nil && (p.kept.UID == "" || uid == "" || p.kept.UID == uid)
+}
+
+// readService reads annotations of a Service; readable is false when one of them is broken.
+func (st *Stage) readService(in map[string]string) (values *claim.Balancing, readable bool, faults []annotations.Fault) {
+	all, faults := st.serviceReader.Read(in)
+	broken := slices.ContainsFunc(faults, func(f annotations.Fault) bool { return f.Kind == annotations.Invalid })
+	return all.Balancing, !broken, faults
+}
+
+// TakeService reads the annotations of a Service that is new, changed or, when it is nil, gone.
+func (st *Stage) TakeService(key snapshot.Key, service *snapshot.Service) {
+	if service == nil || len(service.Annotations) == 0 {
+		delete(st.ServiceAnnotations, key)
+		delete(st.lastServices, key)
+		st.AllProblems.Set("service", key.String(), nil)
+		return
+	}
+	values, readable, faults := st.readService(service.Annotations)
+	last := st.lastServices[key]
+	switch {
+	case readable:
+		last = &serviceAnnotations{&KeptService{key, service.UID, service.Annotations}, values, service}
+		st.lastServices[key] = last
+	case !last.standsFor(service.UID):
+		delete(st.lastServices, key)
+		last = nil
+	}
+	st.ServiceAnnotations[key] = nil
+	if last != nil {
+		st.ServiceAnnotations[key] = last.values
+	}
+	var problems []problem.Problem
+	for _, f := range faults {
+		p := problem.New(problem.ObjectOf("Service", &service.Meta), annotations.Field(f.Name), f.Kind.Reason(), f.Message)
+		switch {
+		case f.Kind != annotations.Invalid:
+			p = p.AsWarning()
+		case last != nil:
+			p = p.UntilThen(problem.LastGood, "its last good annotations hold")
+		default:
+			p = p.UntilThen(problem.LeftOut, "the Service is balanced as if it had no annotations of ours")
+		}
+		problems = append(problems, p)
+	}
+	st.AllProblems.Set("service", key.String(), problems)
+}
+
+// LacksProxyProtocol reports whether the annotations of a Service are broken, and no last good ones say anything about the PROXY protocol.
+func (st *Stage) LacksProxyProtocol(service *snapshot.Service) bool {
+	last := st.lastServices[service.Key]
+	return last == nil || last.kept.Annotations[annotations.ProxyProtocol] == ""
+}
+
+// Kept returns the last good annotations that are in force in place of broken ones, sorted by Service.
+func (st *Stage) Kept() (kept []*KeptService) {
+	for key, last := range st.lastServices {
+		if last.of != st.Inputs.Services[key] {
+			kept = append(kept, last.kept)
+		}
+	}
+	slices.SortFunc(kept, func(a, b *KeptService) int { return a.Compare(b.Key) })
+	return kept
+}
+
+// Remember restores what Kept returned before a restart.
+func (st *Stage) Remember(kept []*KeptService) {
+	for _, service := range kept {
+		if values, readable, _ := st.readService(service.Annotations); readable {
+			st.lastServices[service.Key] = &serviceAnnotations{kept: service, values: values}
+		}
+	}
+}

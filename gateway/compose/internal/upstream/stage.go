@@ -1,0 +1,130 @@
+package upstream
+
+import (
+	"maps"
+	"slices"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/model"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+)
+
+// Stage holds the upstreams that routes and streams use.
+type Stage struct {
+	*core.State
+
+	upstreams map[model.UpstreamID]*upstreamOutput
+	// upstreamsOfService and upstreamsOfName lead from a changed Service or DNS name to the upstreams to build again.
+	upstreamsOfService collection.Index[snapshot.Key, model.UpstreamID]
+	upstreamsOfName    collection.Index[string, model.UpstreamID]
+	dirtyUpstreams     map[model.UpstreamID]struct{}
+	peerShares         peerShares
+	// Ways says how the pods of each node are reached.
+	Ways *reach.Table
+
+	serviceReader *annotations.Reader
+	// ServiceAnnotations has the annotations that are in force for each Service that has some.
+	ServiceAnnotations map[snapshot.Key]*claim.Balancing
+	lastServices       map[snapshot.Key]*serviceAnnotations
+
+	// These are the lists of the previous build, and the changes since. A removed entry is nil.
+	upstreamList     []*model.Upstream
+	backendList      []*reach.Backend
+	checkList        []Check
+	changedUpstreams map[model.UpstreamID]*model.Upstream
+	changedBackends  map[model.UpstreamID]*reach.Backend
+}
+
+// New returns the stage as it is before the first build.
+func New(state *core.State) *Stage {
+	return &Stage{
+		State:              state,
+		upstreams:          map[model.UpstreamID]*upstreamOutput{},
+		upstreamsOfService: collection.Index[snapshot.Key, model.UpstreamID]{},
+		upstreamsOfName:    collection.Index[string, model.UpstreamID]{},
+		dirtyUpstreams:     map[model.UpstreamID]struct{}{},
+		Ways:               &reach.Table{},
+		serviceReader:      annotations.NewServiceReader(),
+		ServiceAnnotations: map[snapshot.Key]*claim.Balancing{},
+		lastServices:       map[snapshot.Key]*serviceAnnotations{},
+		changedUpstreams:   map[model.UpstreamID]*model.Upstream{},
+		changedBackends:    map[model.UpstreamID]*reach.Backend{},
+	}
+}
+
+// Inherit copies the last good annotations of Services from the stage of another builder.
+func (st *Stage) Inherit(from *Stage) {
+	st.lastServices = maps.Clone(from.lastServices)
+}
+
+// Build builds the upstreams that are new or affected by a change, and drops those that nobody uses.
+func (st *Stage) Build() {
+	st.buildMarked()
+	st.sharePeers()
+
+	st.upstreamList = collection.Merge(st.upstreamList, st.changedUpstreams, func(u *model.Upstream) model.UpstreamID { return u.ID })
+	st.backendList = collection.Merge(st.backendList, st.changedBackends, func(b *reach.Backend) model.UpstreamID { return b.Upstream })
+	st.listChecks()
+	collection.Reset(&st.changedBackends)
+	collection.Reset(&st.changedUpstreams)
+}
+
+// AddTo sets the upstreams of a model.
+func (st *Stage) AddTo(m *model.Model) { m.Upstreams = st.upstreamList }
+
+// Backends returns the endpoints that the daemon must find a way to, sorted by upstream.
+func (st *Stage) Backends() []*reach.Backend { return st.backendList }
+
+// HealthChecks returns the active health checks that the daemon must run, sorted by upstream.
+func (st *Stage) HealthChecks() []Check { return st.checkList }
+
+// ExternalNames returns the DNS names that the daemon must resolve, sorted.
+func (st *Stage) ExternalNames() []string { return slices.Sorted(maps.Keys(st.upstreamsOfName)) }
+
+// Use adds a user to an upstream, which the next Build creates if it is new. over has the settings of ref.Variant.
+func (st *Stage) Use(ref Ref, over *claim.Balancing) {
+	id := ref.ID()
+	up := st.upstreams[id]
+	if up == nil {
+		up = &upstreamOutput{ref: ref, over: over}
+		st.upstreams[id] = up
+		st.upstreamsOfService.Add(ref.Service, id)
+		st.dirtyUpstreams[id] = struct{}{}
+	}
+	up.users++
+}
+
+// Release removes a user. The next Build drops an upstream without users.
+func (st *Stage) Release(ref Ref) {
+	up := st.upstreams[ref.ID()]
+	up.users--
+	if up.users == 0 {
+		st.dirtyUpstreams[ref.ID()] = struct{}{}
+	}
+}
+
+// MarkAll has all upstreams built again, and the routes that call a URL.
+func (st *Stage) MarkAll() {
+	for id, out := range st.upstreams {
+		if out.ref.Variant == core.ByURL {
+			st.Inputs.DirtyServices[core.KeyOfName(out.ref.Service.Name)] = struct{}{}
+		}
+		st.dirtyUpstreams[id] = struct{}{}
+	}
+}
+
+// HasPeers reports whether an upstream that is in use has somewhere to send traffic.
+func (st *Stage) HasPeers(id model.UpstreamID) bool { return len(st.upstreams[id].upstream.Peers) > 0 }
+
+// EndpointsOf returns the peers of an upstream, and the endpoints behind them. Both are nil unless the upstream has endpoints.
+func (st *Stage) EndpointsOf(id model.UpstreamID) ([]model.Peer, *reach.Backend) {
+	out := st.upstreams[id]
+	if out == nil || out.backend == nil {
+		return nil, nil
+	}
+	return out.upstream.Peers, out.backend
+}

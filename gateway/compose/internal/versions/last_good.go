@@ -1,0 +1,173 @@
+package versions
+
+import (
+	"cmp"
+	"slices"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/protection"
+)
+
+// StandsInFor reports whether v, for the clients of both, admits nobody on its paths whom the newer version refuses. Guards can replace
+// a list of clients (satisfy: any), so a list that comes in their place counts as a change.
+func (v *Version) StandsInFor(newer *Version) bool {
+	switch {
+	case newer.Withheld != "", newer.Redirects && !v.Redirects, v.Canary != nil && newer.Canary == nil:
+		return false
+	}
+	return v.NamedGuards() == newer.NamedGuards() || newer.NamedGuards() == "" && newer.Clients == nil
+}
+
+// Covering returns v with a closed path for each that the newest version protects and v does not, and those paths. It marks what the
+// newest version has withdrawn.
+func (v *Version) Covering(newest *Version) (*Version, []claim.Path) {
+	if v.Canary != nil { // it gets the checks of its main paths
+		return v, nil
+	}
+	c := cover{newest: newest.Claim, lists: map[[2]*claim.Path][]claim.Path{}}
+	if newest.Canary != nil {
+		c.newest = &claim.Claim{}
+	}
+	both := *v.Claim
+	both.Newest = nil
+	both.Hosts = make([]claim.Host, 0, len(v.Hosts))
+	for i := range v.Hosts {
+		both.Hosts = append(both.Hosts, c.host(&v.Hosts[i], cmp.Or(c.newest.Host(v.Hosts[i].HostKey), &claim.Host{})))
+	}
+	for i := range c.newest.Hosts {
+		if now := &c.newest.Hosts[i]; v.Host(now.HostKey) == nil {
+			if host := c.host(&claim.Host{HostKey: now.HostKey}, now); host.Paths != nil || host.Fallback != nil {
+				both.Hosts = append(both.Hosts, host)
+			}
+		}
+	}
+	if !c.changed {
+		return v, nil
+	}
+	slices.SortFunc(both.Hosts, func(a, b claim.Host) int { return a.Compare(b.HostKey) })
+	return v.changedTo(&both), c.closed
+}
+
+// cover is the work of covering.
+type cover struct {
+	newest *claim.Claim
+	// lists are the results so far, by the first paths of both versions. The hosts of a route share one list.
+	lists   map[[2]*claim.Path][]claim.Path
+	closed  []claim.Path
+	changed bool
+}
+
+func (c *cover) host(was, now *claim.Host) claim.Host {
+	first := func(paths []claim.Path) *claim.Path {
+		if len(paths) == 0 {
+			return nil
+		}
+		return &paths[0]
+	}
+	list := func(p *claim.Path) []claim.Path {
+		if p == nil {
+			return nil
+		}
+		return []claim.Path{*p}
+	}
+	key := [2]*claim.Path{first(was.Paths), first(now.Paths)}
+	if _, known := c.lists[key]; !known {
+		c.lists[key] = c.paths(was.Paths, now.Paths)
+	}
+	host := claim.Host{HostKey: was.HostKey, Paths: c.lists[key], Fallback: first(c.paths(list(was.Fallback), list(now.Fallback)))}
+	for _, alias := range was.Aliases {
+		alias.Withdrawn = !slices.Contains(now.Aliases, alias)
+		host.Aliases = append(host.Aliases, alias)
+		c.changed = c.changed || alias.Withdrawn
+	}
+	for _, alias := range now.Aliases {
+		if !alias.Redirect && !slices.Contains(was.Aliases, alias) && c.newest.ProtectsAny() {
+			host.Aliases = append(host.Aliases, alias)
+			c.changed = true
+		}
+	}
+	return host
+}
+
+func (c *cover) paths(was, now []claim.Path) (both []claim.Path) {
+	before := c.newest.ByMatch(was)
+	after := c.newest.ByMatch(now)
+	lacksCheck := func(p *claim.Path) bool {
+		old := before[c.newest.KeyOf(p)]
+		return c.newest.Protects(p) &&
+			(old == nil || p.Guards != "" && p.Guards != old.Guards || p.Filters.Unserved != "" && old.Filters.Unserved == "" ||
+				!protection.Includes(old.Filters.OfPolicies().Guards, p.Filters.OfPolicies().Guards))
+	}
+	var closed []claim.Path
+	for i := range now {
+		if p := &now[i]; after[c.newest.KeyOf(p)] == p && lacksCheck(p) {
+			closed = append(closed, closedPath(*p, UnservedVersion))
+		}
+	}
+	for _, p := range was {
+		switch next := after[c.newest.KeyOf(&p)]; {
+		case next == nil, p.Regex && !next.Regex:
+			p.Withdrawn = true
+			c.changed = true
+		case lacksCheck(next):
+			continue
+		case next.Regex && !p.Regex && c.newest.Protects(next): // it matches more now
+			p.Match = next.Match
+			c.changed = true
+		}
+		both = append(both, p)
+	}
+	c.closed, c.changed = append(c.closed, closed...), c.changed || closed != nil
+	return append(both, closed...)
+}
+
+// closedPath keeps of a path only where it is, and that it is protected.
+func closedPath(p claim.Path, why string) claim.Path {
+	filters := &claim.Filters{Unserved: p.Filters.Unserved}
+	if attached := p.Filters.Attached; attached != nil {
+		filters.Attached = &claim.Attached{Names: attached.Names, Guards: attached.Guards, Closed: why}
+	}
+	return claim.Path{
+		Position: p.Position, Match: p.Match, Guards: p.Guards, Filters: filters, Settings: &claim.Settings{},
+		Backend: claim.Backend{Invalid: why}, Broken: why, Yields: p.Yields,
+	}
+}
+
+// WithPathsOf adds some paths of an earlier version to one that is closed.
+func (v *Version) WithPathsOf(before *Version, wanted func(*claim.Path) bool) *Version {
+	if before.Canary != nil {
+		return v
+	}
+	both := *v.Claim
+	both.Hosts = slices.Clone(v.Hosts)
+	for _, was := range before.Hosts {
+		if protection.HostWithheld(v.Delegators, v.Meta.Namespace, was.Name) != "" {
+			continue
+		}
+		at, known := claim.FindHost(both.Hosts, was.HostKey)
+		if !known {
+			both.Hosts = slices.Insert(both.Hosts, at, claim.Host{HostKey: was.HostKey})
+		}
+		host := &both.Hosts[at]
+		present := v.ByMatch(host.Paths)
+		host.Paths = slices.Clone(host.Paths)
+		for _, p := range was.Paths {
+			if wanted(&p) && present[v.KeyOf(&p)] == nil {
+				host.Paths = append(host.Paths, closedPath(p, "an earlier version of the object had the path"))
+			}
+		}
+	}
+	return v.changedTo(&both)
+}
+
+// changedTo returns a version with other paths, and the same policies.
+func (v *Version) changedTo(c *claim.Claim) *Version {
+	next := New(c)
+	next.PolicyGuards = v.PolicyGuards
+	next.Delegators = v.Delegators
+	next.NoSolvers = v.NoSolvers
+	return next
+}
+
+// UnservedVersion is why a path is closed that only a broken version protects.
+const UnservedVersion = "the newest version of its object restricts access to it, and has a mistake"

@@ -1,0 +1,188 @@
+package versions
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/protection"
+	"headgate/gateway/compose/internal/urlmatch"
+	"headgate/gateway/edgepolicy"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// Version is a claim together with what is derived from it alone. It is never changed once it is made.
+type Version struct {
+	*claim.Claim
+	// Regexes are the regexes that only the proxy can judge.
+	Regexes []string
+	// Lookalikes are paths with special characters that the claim does not mean as regexes; those of a neighbour make them so.
+	Lookalikes []string
+	// NewestVersion is made of Claim.Newest.
+	NewestVersion *Version
+	// Written is set for a copy whose paths have their policies. PolicyGuards is "" unless one of those has a check, or cannot be served.
+	Written      *Version
+	PolicyGuards string
+	// Delegators are the policies whose delegated hosts an Ingress must keep out of.
+	Delegators []*edgepolicy.Policy
+	// NoSolvers are the hosts of a route where its namespace may not answer ACME challenges.
+	NoSolvers []model.HostKey
+}
+
+// EachBackendPath visits the paths that name a Service. Paths that several hosts share are visited once.
+func (v *Version) EachBackendPath(visit func(*claim.Path)) {
+	for i := range v.Hosts {
+		host := &v.Hosts[i]
+		if host.Fallback != nil && host.Fallback.Backend.Service != "" {
+			visit(host.Fallback)
+		}
+		if i > 0 && sharesPaths(host.Paths, v.Hosts[i-1].Paths) {
+			continue
+		}
+		for k := range host.Paths {
+			if host.Paths[k].Backend.Service != "" {
+				visit(&host.Paths[k])
+			}
+		}
+	}
+}
+
+// ServiceOf returns the key of the Service that one of the object's backends names.
+func (v *Version) ServiceOf(b claim.Backend) snapshot.Key {
+	return snapshot.Key{Namespace: cmp.Or(b.Namespace, v.Meta.Namespace), Name: b.Service}
+}
+
+// HasRules reports whether the object is an HTTPRoute or GRPCRoute with hosts, as opposed to an Ingress.
+func (v *Version) HasRules() bool { return len(v.Hosts) > 0 && v.Hosts[0].Listener != "" }
+
+// HasStreams reports whether the version, which may be nil, asks for TCP or UDP ports, or for addresses.
+func (v *Version) HasStreams() bool { return v != nil && (len(v.Streams) > 0 || v.Addresses != nil) }
+
+// AsWritten returns the version as it was before its policies were attached.
+func (v *Version) AsWritten() *Version { return cmp.Or(v.Written, v) }
+
+// HasGuards reports whether an Ingress checks what requests contain.
+func (v *Version) HasGuards() bool { return v.Guards+v.PolicyGuards != "" }
+
+// NamedGuards adds the names of its policies to Guards.
+func (v *Version) NamedGuards() string {
+	guards := v.Guards
+	for _, ref := range v.Policies {
+		guards += protection.Entry(ref.String()+ref.Invalid, claim.Selects)
+	}
+	return guards
+}
+
+func (v *Version) ID() ID {
+	if v.Meta.UID != "" {
+		return ID{v.Kind, v.Meta.UID}
+	}
+	return ID{v.Kind, v.Meta.String()}
+}
+
+// Source names the object in the model.
+func (v *Version) Source() model.Source {
+	return model.Source{Kind: v.Kind, Namespace: v.Meta.Namespace, Name: v.Meta.Name}
+}
+
+// HasPatterns reports whether the version has regular expressions for the proxy to check.
+func (v *Version) HasPatterns() bool { return len(v.Regexes)+len(v.Lookalikes) > 0 }
+
+// EachPattern visits those regular expressions.
+func (v *Version) EachPattern(visit func(string)) {
+	for _, list := range [][]string{v.Regexes, v.Lookalikes} {
+		for _, pattern := range list {
+			visit(pattern)
+		}
+	}
+}
+
+// New makes a version of a claim, and collects its regular expressions.
+func New(c *claim.Claim) *Version {
+	v := &Version{Claim: c}
+	if c.Newest != nil {
+		v.NewestVersion = New(c.Newest)
+	}
+	if c.Canary != nil { // its paths are compared with those of others, never run
+		if c.Canary.Pattern != "" {
+			v.Regexes = []string{c.Canary.Pattern}
+		}
+		return v
+	}
+	for _, pattern := range c.Patterns {
+		v.Regexes = append(v.Regexes, pattern.Text)
+	}
+	for _, pattern := range c.Unchecked {
+		v.Regexes = append(v.Regexes, urlmatch.RegexForms(pattern)...)
+	}
+	if v.HasRules() {
+		for _, list := range RuleLists(c.Hosts) {
+			v.Regexes = append(v.Regexes, rulePatterns(list.Paths)...)
+		}
+		v.Regexes = collection.SortedUnique(v.Regexes, strings.Compare)
+		return v
+	}
+	for i := range c.Hosts {
+		for j := range c.Hosts[i].Paths {
+			switch p := &c.Hosts[i].Paths[j]; {
+			case p.Unreadable != "" || p.Plain():
+			case p.Regex:
+				v.Regexes = append(v.Regexes, p.Value)
+			default:
+				v.Lookalikes = append(v.Lookalikes, p.Value)
+			}
+		}
+	}
+	return v
+}
+
+// ID distinguishes an object from its successor of the same name, where there are UIDs.
+type ID struct{ kind, id string }
+
+// ObjectName identifies an HTTPRoute or GRPCRoute. Such names sort by "namespace/name".
+type ObjectName string
+
+// ObjectNameOf returns the name of the version's object.
+func ObjectNameOf(v *Version) ObjectName { return ObjectName(v.Meta.String() + "\x00" + v.Kind) }
+
+// ruleList is a list of paths and the hosts that have it. A route may have 1,024 hosts, and mostly has one list for all.
+type ruleList struct {
+	Paths []claim.Path
+	Hosts []model.HostKey
+}
+
+// RuleLists groups hosts whose paths are the same in memory.
+func RuleLists(hosts []claim.Host) []ruleList {
+	var lists []ruleList
+	for i := range hosts {
+		paths := hosts[i].Paths
+		at := slices.IndexFunc(lists, func(l ruleList) bool { return sharesPaths(l.Paths, paths) })
+		if at < 0 {
+			at = len(lists)
+			lists = append(lists, ruleList{Paths: paths})
+		}
+		lists[at].Hosts = append(lists[at].Hosts, hosts[i].HostKey)
+	}
+	return lists
+}
+
+func sharesPaths(a, b []claim.Path) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }
+
+// rulePatterns lists what the proxy must check of the matches of some paths.
+func rulePatterns(paths []claim.Path) []string {
+	var patterns []string
+	for i := range paths {
+		for _, pattern := range paths[i].Regexes() {
+			patterns = append(patterns, urlmatch.RegexForms(pattern)...)
+		}
+	}
+	return patterns
+}
+
+// KeyOfSource returns the key of the object that a route comes from.
+func KeyOfSource(s model.Source) claim.Key {
+	return claim.Key{Kind: s.Kind, Key: snapshot.Key{Namespace: s.Namespace, Name: s.Name}}
+}

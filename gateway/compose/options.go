@@ -1,0 +1,25 @@
+package compose
+
+import (
+	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/compose/internal/routing"
+	"headgate/gateway/model"
+)
+
+type (
+	// Options are the parts of the gateway's configuration that a build depends on.
+	Options = core.Options
+	// Defaults apply to the routes and upstreams whose objects set nothing else.
+	Defaults = core.Defaults
+	// Dashboard lets one namespace publish the daemon's own dashboard.
+	Dashboard = core.Dashboard
+	// HostPort is a port that the edge hosts need for themselves, such as that of SSH.
+	HostPort = core.HostPort
+)
+
+// TuneProfile applies proxy settings to a profile in the same way as a build applies annotations.
+func TuneProfile(to *model.Profile, p *claim.Proxying) { routing.TuneProfile(to, p) }
+
+// ReadsSecretType reports whether Secrets of a type are read from a cluster.
+func ReadsSecretType(name string) bool { return core.ReadsSecretType(name) }

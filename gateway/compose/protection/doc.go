@@ -1,2 +1,0 @@
-// Package protection compares the access control of routes.
-package protection
