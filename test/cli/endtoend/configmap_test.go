@@ -50,3 +50,51 @@ func TestTheConfigMapInACluster(t *testing.T) {
 	// nginx answers before the daemon has seen it start, and the clean-up expects an orderly stop.
 	says("serving the last known good state", "status")
 }
+
+// Password files and ConfigMaps are read only by name. check must read them too, or it would report them as missing.
+func TestCheckReadsReferencedObjects(t *testing.T) {
+	t.Parallel()
+	cluster := harness.Start(t)
+	users := func(file string) string {
+		return "apiVersion: v1\nkind: Secret\nmetadata: {namespace: default, name: users}\nstringData: {auth: '" + file + "'}\n"
+	}
+	cluster.Apply(t, users("garbled")+`---
+apiVersion: v1
+kind: ServiceAccount
+metadata: {namespace: default, name: edge}
+---
+apiVersion: v1
+kind: Service
+metadata: {namespace: default, name: app}
+spec: {ports: [{port: 80}]}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata: {namespace: default, name: headers}
+---
+apiVersion: networking.k8s.io/v1
+kind: IngressClass
+metadata: {name: headgate}
+spec: {controller: headgate.io/ingress}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  namespace: default
+  name: app
+  annotations:
+    nginx.ingress.kubernetes.io/auth-type: basic
+    nginx.ingress.kubernetes.io/auth-secret: users
+    nginx.ingress.kubernetes.io/custom-headers: headers
+spec:
+  ingressClassName: headgate
+  rules: [{host: app.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]
+`)
+	g := start(t, cluster.ServiceAccountKubeconfig(t, "default", "edge"), "status: {enabled: false}")
+	cluster.Apply(t, g.Output("rbac", "--service-account", "default/edge"))
+	check := func() string { return g.Output("check") }
+	product.Mentions(t, "Secret default/users: line 1", check)
+	cluster.Apply(t, users("ann:{PLAIN}example"))
+	product.Mentions(t, "no path is closed", check)
+	g.answers("http://app.test/", http.StatusUnauthorized)
+}
