@@ -18,8 +18,8 @@ import (
 	"headgate/sync/source/layers"
 )
 
-// Component describes what one feature adds to the daemon. Only Name is required. A feature that is turned off sets only the fields that
-// do not depend on the configuration: Name, Operations, Routes and MetricDocs.
+// Component describes what one feature adds to the daemon. Only Name is required. A feature that is turned off has no tasks, layer or
+// hooks. It still sets Operations and MetricDocs, because the reference pages are generated from them.
 //
 // The function that returns a Component must not read files, open ports or call the functions of the Host. That work belongs in a Task.
 type Component struct {

@@ -116,7 +116,7 @@ func (g *Gossip) watchClash(ctx context.Context) {
 }
 
 func (g *Gossip) askRival(ctx context.Context, at string) {
-	who, a, err := g.exchange(ctx, at, request{Op: opHello})
+	who, a, err := g.introduce(ctx, at)
 	switch {
 	case ctx.Err() != nil:
 	case err == nil && who.Verdict == welcome && who.Host == g.cfg.Host && a.Instance != g.instance:

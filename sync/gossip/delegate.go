@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"bytes"
 	"encoding/binary"
 	"net/netip"
 	"time"
@@ -13,16 +14,19 @@ import (
 // delegate is what memberlist calls, often under its own lock: everything is copied, and nothing blocks.
 type delegate struct{ g *Gossip }
 
-// Metadata on the wire: a version, the instance, what SetMeta got.
+// Metadata on the wire: a version, the instance, what SetMeta got, and supportsTLS.
 const (
 	metaVersion = 1
 	metaHead    = 1 + 8
+	// supportsTLS is missing in release 0.3 and older. Those read the metadata as words, and skip the words that they do not know.
+	supportsTLS = " tls"
 )
 
 // NodeMeta implements memberlist.Delegate.
 func (d *delegate) NodeMeta(limit int) []byte {
 	b := binary.BigEndian.AppendUint64([]byte{metaVersion}, d.g.instance)
 	b = append(b, *d.g.meta.Load()...)
+	b = append(b, supportsTLS...)
 	return b[:min(len(b), limit)]
 }
 
@@ -31,7 +35,16 @@ func parseMeta(b []byte) []byte {
 	if len(b) < metaHead || b[0] != metaVersion {
 		return nil
 	}
-	return append([]byte{}, b[metaHead:]...)
+	return append([]byte{}, bytes.TrimSuffix(b[metaHead:], []byte(supportsTLS))...)
+}
+
+func processOf(n *memberlist.Node) process {
+	p := process{host: n.Name, address: addressOf(n).String()}
+	if len(n.Meta) >= metaHead && n.Meta[0] == metaVersion {
+		p.instance = binary.BigEndian.Uint64(n.Meta[1:])
+		p.legacy = !bytes.HasSuffix(n.Meta[metaHead:], []byte(supportsTLS))
+	}
+	return p
 }
 
 // NotifyMsg implements memberlist.Delegate: there are no such messages.
@@ -49,7 +62,7 @@ func (*delegate) MergeRemoteState([]byte, bool) {}
 // NotifyJoin implements memberlist.EventDelegate.
 func (d *delegate) NotifyJoin(n *memberlist.Node) {
 	m := memberOf(n)
-	d.set(m)
+	d.set(n)
 	if m.Name == d.g.cfg.Host {
 		return
 	}
@@ -60,13 +73,14 @@ func (d *delegate) NotifyJoin(n *memberlist.Node) {
 }
 
 // NotifyUpdate implements memberlist.EventDelegate.
-func (d *delegate) NotifyUpdate(n *memberlist.Node) { d.set(memberOf(n)) }
+func (d *delegate) NotifyUpdate(n *memberlist.Node) { d.set(n) }
 
 // NotifyLeave implements memberlist.EventDelegate.
 func (d *delegate) NotifyLeave(n *memberlist.Node) {
 	name, left := n.Name, n.State == memberlist.StateLeft
 	d.g.mu.Lock()
 	delete(d.g.members, name)
+	d.g.removeLink(name)
 	d.g.mu.Unlock()
 	wakeup.Send(d.g.changed)
 	if name != d.g.cfg.Host {
@@ -74,15 +88,16 @@ func (d *delegate) NotifyLeave(n *memberlist.Node) {
 	}
 }
 
-func (d *delegate) set(m Member) {
+func (d *delegate) set(n *memberlist.Node) {
 	d.g.mu.Lock()
-	d.g.members[m.Name] = m
+	d.g.members[n.Name] = memberOf(n)
+	d.g.setLink(processOf(n))
 	d.g.mu.Unlock()
 	wakeup.Send(d.g.changed)
 }
 
 func memberOf(n *memberlist.Node) Member {
-	return Member{Name: n.Name, Address: addressOf(n), Meta: parseMeta(n.Meta)}
+	return Member{Name: n.Name, Address: addressOf(n), Meta: parseMeta(n.Meta), LegacyProtocol: processOf(n).legacy}
 }
 
 func addressOf(n *memberlist.Node) netip.AddrPort {

@@ -2,7 +2,8 @@
 // secret and bound to the group's name. It keeps rejoining the configured hosts, rotates keys without a gap, and reports each host that it
 // cannot talk to, with the reason.
 //
-// It is for membership and small metadata. Fast failure detection is in vip/detect.
+// The same port carries the channel between hosts: Query sends a request to a member over mutual TLS 1.3.
+// Fast failure detection is in vip/detect.
 package gossip
 
 import (
@@ -54,6 +55,8 @@ type Config struct {
 	MTU int
 	// Lookup resolves the names of peers. nil: the system's resolver.
 	Lookup func(ctx context.Context, host string) ([]netip.Addr, error)
+	// Yield is called before each incoming TLS handshake, so that a process with real-time priority can limit its CPU use. It may be nil.
+	Yield func()
 	// Log takes what happens. nil: discarded.
 	Log *slog.Logger
 }
@@ -81,6 +84,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.OnKeys == nil {
 		c.OnKeys = func([]Secret) {}
+	}
+	if c.Yield == nil {
+		c.Yield = func() {}
 	}
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
@@ -145,6 +151,8 @@ type Member struct {
 	Address netip.AddrPort `json:"address"`
 	// Meta is what the host set by SetMeta.
 	Meta []byte `json:"meta,omitempty"`
+	// LegacyProtocol is true for a host of release 0.3 or older. Messages to and from it have no forward secrecy.
+	LegacyProtocol bool `json:"legacyProtocol,omitempty"`
 }
 
 // KnowsPolicies is a word in the Meta of the hosts whose release enforces EdgePolicies.
@@ -160,7 +168,8 @@ type Gossip struct {
 	keys       *memberlist.Keyring
 	ring       atomic.Pointer[keyring]
 	meta       atomic.Pointer[[]byte]
-	queries    atomic.Pointer[Answers]
+	queries    atomic.Pointer[QueryHandler]
+	channel    *channelServer
 	conditions *conditions
 
 	ringMu    sync.Mutex    // serialises changes of the ring
@@ -173,6 +182,7 @@ type Gossip struct {
 
 	mu      sync.Mutex // guards the rest
 	members map[string]Member
+	links   map[string]*link // one for each member
 	clash   clash
 }
 
@@ -193,7 +203,7 @@ func New(cfg Config) (*Gossip, error) {
 	g := &Gossip{
 		cfg: cfg, instance: binary.BigEndian.Uint64(random[:]), begun: time.Now(), conditions: newConditions(cfg.Log),
 		changed: make(chan struct{}, 1), metaSet: make(chan struct{}, 1), rivals: make(chan struct{}, 1), joined: make(chan struct{}),
-		members: map[string]Member{},
+		members: map[string]Member{}, links: map[string]*link{},
 	}
 	g.ring.Store(&ring)
 	g.meta.Store(&[]byte{})
@@ -224,12 +234,15 @@ func (g *Gossip) open() error {
 	conf := g.memberlistConfig(t)
 	conf.Logger = logger
 	g.address, err = g.advertised(context.Background(), t) //nolint:forbidigo // bounded, and New has none to pass on
-	if err == nil {
-		conf.AdvertiseAddr, conf.AdvertisePort = g.address.Addr().String(), int(g.address.Port())
-		t.start(g.conditions.note, g.serve)
-		g.list, err = memberlist.Create(conf)
-	}
 	if err != nil {
+		return errors.Join(err, t.Shutdown())
+	}
+	conf.AdvertiseAddr = g.address.Addr().String()
+	conf.AdvertisePort = int(g.address.Port())
+	g.channel = startChannelServer(g)
+	t.start(g.conditions.note, g.channel.handshake, g.serveLegacy)
+	if g.list, err = memberlist.Create(conf); err != nil {
+		g.channel.stop()
 		return errors.Join(err, t.Shutdown())
 	}
 	return nil
@@ -293,6 +306,8 @@ func (g *Gossip) Close() error {
 			}
 		}
 		err = g.list.Shutdown()
+		g.channel.stop()
+		g.removeAllLinks()
 	})
 	if err != nil {
 		return fmt.Errorf("gossip: %w", err)

@@ -2,20 +2,16 @@ package gossip
 
 import (
 	"context"
-	"crypto/rand"
-	"fmt"
-	"io"
+	"errors"
 	"math"
-	"net"
 	"net/netip"
-	"time"
 )
 
-// Caller is who says Hello without being a member.
+// Caller is the identity with which a client connects to a gossip port.
 type Caller struct {
 	Cluster string
 	Secret  Secret
-	// Host is for the peer's log: 1 to 63 printable characters that are not a host's name.
+	// Host has 1 to 63 printable characters. A caller that is not a member must not use a member's name.
 	Host string
 }
 
@@ -32,50 +28,14 @@ type Agreement struct {
 // Hello asks the gossip port at the address whether it has the same cluster and secret, and changes nothing there; a refusal
 // is noted by the peer as one of a host that joins would be. An error reports that the peer cannot be reached, or is not headgate.
 func Hello(ctx context.Context, c Caller, address netip.AddrPort) (Agreement, error) {
-	dialer := net.Dialer{Timeout: controlTimeout}
-	conn, err := dialer.DialContext(ctx, "tcp", address.String())
-	if err != nil {
-		return Agreement{}, fmt.Errorf("connect: %w", err)
-	}
-	defer func() { _ = conn.Close() }() // it was read
-	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
-	defer stop()
-	if err := conn.SetDeadline(time.Now().Add(controlTimeout)); err != nil {
-		return Agreement{}, fmt.Errorf("set a deadline: %w", err)
-	}
-	return c.converse(conn)
-}
-
-func (c Caller) converse(conn net.Conn) (Agreement, error) {
-	var random [2 * randomBytes]byte
-	if _, err := io.WriteString(conn, controlMagic); err != nil {
-		return Agreement{}, fmt.Errorf("write: %w", err)
-	}
-	if _, err := io.ReadFull(conn, random[:randomBytes]); err != nil {
-		return Agreement{}, fmt.Errorf("read what only a headgate sends: %w", err)
-	}
-	_, _ = rand.Read(random[randomBytes:]) // never fails (crypto/rand)
-	seal := newSealer(c.Secret, random[:randomBytes], random[randomBytes:])
-	us := greeting{Cluster: c.Cluster, Host: c.Host, KeyID: c.Secret.ID()}
-	// With the highest turn the peer sends us no secrets.
-	sealed, err := seal.seal(fromClient, us, request{Op: opHello, Turn: math.MaxUint64})
+	them, _, err := c.sendHello(ctx, address.String(), probe())
 	if err != nil {
 		return Agreement{}, err
 	}
-	if err := writeFrame(conn, envelope{Greeting: us, Random: random[randomBytes:], Sealed: sealed}); err != nil {
-		return Agreement{}, err
-	}
-	e, err := readFrame(conn)
-	if err != nil {
-		return Agreement{}, err
-	}
-	a := Agreement{Host: e.Greeting.Host, Cluster: e.Greeting.Cluster, KeyID: e.Greeting.KeyID}
-	switch e.Greeting.Verdict {
+	a := Agreement{Host: them.Host, Cluster: them.Cluster, KeyID: them.KeyID}
+	switch them.Verdict {
 	case welcome:
-		var sealedAnswer answer
-		err := seal.open(fromServer, e, &sealedAnswer)
-		a.Agrees = err == nil
-		return a, err
+		a.Agrees = true
 	case otherCluster:
 		a.Kind = OtherCluster
 	case unknownKey:
@@ -86,6 +46,25 @@ func (c Caller) converse(conn net.Conn) (Agreement, error) {
 		a.Kind = JoinFailed
 	}
 	return a, nil
+}
+
+// probe returns a hello that claims the newest possible keyring, so that the response contains no secrets.
+func probe() request { return request{Op: opHello, Turn: math.MaxUint64} }
+
+func (c Caller) greeting() greeting {
+	return greeting{Cluster: c.Cluster, Host: c.Host, KeyID: c.Secret.ID()}
+}
+
+// sendHello sends a hello to a host whose release is unknown. It does not try TLS first, because an old release would report that
+// connection as a fault. A current host ends the legacy attempt before the request is sent.
+func (c Caller) sendHello(ctx context.Context, address string, hello request) (greeting, answer, error) {
+	them, a, err := c.exchangeLegacy(ctx, address, hello)
+	if !errors.Is(err, errSupportsTLS) {
+		return them, a, err
+	}
+	client := newChannelClient(c, address, "")
+	defer client.close()
+	return client.exchange(ctx, hello)
 }
 
 // PeerAddress splits an entry of Config.Peers: an address or a DNS name, and its port, or the given one where it has none.

@@ -86,7 +86,7 @@ func (g *Gossip) join(ctx context.Context, at netip.AddrPort) {
 			g.conditions.clear(peer, Unreachable, JoinFailed)
 		}
 	}()
-	who, a, err := g.exchange(ctx, peer, request{Op: opHello})
+	who, a, err := g.introduce(ctx, peer)
 	switch {
 	case ctx.Err() != nil:
 		return

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 )
 
-// Topic says what a query is about. A release that does not know a topic says so.
+// Topic selects the handler of a query on the other host. It consists of up to 32 lower-case letters, digits and hyphens. Hosts of
+// different releases exchange topics, so a name never changes.
 type Topic operation
 
-// The topics. Their texts are on the wire.
+// The VIP process handles these topics itself. It delivers all others to the daemon, whose components declare their own.
 const (
 	// Holder is a question to the daemon of the host that holds a VIP.
 	Holder Topic = "query"
@@ -17,40 +19,37 @@ const (
 	Connect Topic = "connect"
 	// Direct asks a host which ports it can serve by direct return, and for their pins.
 	Direct Topic = "direct"
-	// ACME is a message between the daemons of two hosts, about their certificates.
-	ACME Topic = "acme"
-	// Records, Summary and Traffic are between daemons, too: sync/group/replication, sync/group/agreement and sync/telemetry/traffic.
-	Records Topic = "records"
-	Summary Topic = "summary"
-	Traffic Topic = "traffic"
 )
 
-// DaemonTopics are those that the VIP processes pass on between their daemons.
-func DaemonTopics() []Topic { return []Topic{ACME, Records, Summary, Traffic} }
+var topicPattern = regexp.MustCompile(`^[a-z0-9-]{1,32}$`)
 
-// ErrOlderRelease reports that a host does not know a topic. Its text is on the wire.
+func (t Topic) valid() bool { return topicPattern.MatchString(string(t)) && !operation(t).isControl() }
+
+// ForDaemon reports whether a component of the daemon may use the topic.
+func (t Topic) ForDaemon() bool { return t.valid() && t != Holder && t != Connect && t != Direct }
+
+// ErrOlderRelease reports that a host does not know a topic. Other releases compare its text, so the text must not change.
 var ErrOlderRelease = errors.New("it runs an older release: upgrade it, and restart headgate-vip")
 
-// MaxQueryBytes fits a frame after two rounds of base64.
+// MaxQueryBytes is the size limit of a query and of its response. It is what fits into a frame of the legacy protocol.
 const MaxQueryBytes = 32 << 10
 
-// Answers has a function for each topic. It has less than controlTimeout.
-type Answers map[Topic]func(question []byte) ([]byte, error)
+// QueryHandler responds to a query within three seconds. It returns ErrOlderRelease for a topic that it does not know.
+type QueryHandler func(topic Topic, question []byte) ([]byte, error)
 
-// HandleQueries sets what answers Query on this host.
-func (g *Gossip) HandleQueries(a Answers) { g.queries.Store(&a) }
+// HandleQueries sets the handler for the queries of other hosts.
+func (g *Gossip) HandleQueries(handler QueryHandler) { g.queries.Store(&handler) }
 
-// Query sends a question to a member, authenticated and encrypted. Question and answer may have MaxQueryBytes each, and 3 KiB for a
-// topic that release 0.2 knows. The text of an error stays the same from one attempt to the next.
+// Query sends a question to a member over the channel and returns the response. It does not retry. Both may have MaxQueryBytes, or 3 KiB
+// for a topic that release 0.2 knows. The text of an error stays the same from one attempt to the next.
 func (g *Gossip) Query(ctx context.Context, host string, topic Topic, question []byte) ([]byte, error) {
-	g.mu.Lock()
-	member, known := g.members[host]
-	g.mu.Unlock()
-	if !known {
-		return nil, errors.New("it is not a member of the gossip")
+	if !topic.valid() {
+		return nil, fmt.Errorf("%q is not a valid topic", string(topic))
 	}
-	them, a, err := g.exchange(ctx, member.Address.String(), request{Op: operation(topic), Payload: question})
+	them, a, err := g.send(ctx, host, request{Op: operation(topic), Payload: question})
 	switch {
+	case errors.Is(err, errNoMember):
+		return nil, err
 	case err != nil || them.Verdict != welcome:
 		g.cfg.Log.Debug("a query failed", "host", host, "verdict", string(them.Verdict), "err", err)
 		return nil, errors.New("it does not answer: see headgate gossip status")
@@ -62,20 +61,15 @@ func (g *Gossip) Query(ctx context.Context, host string, topic Topic, question [
 	return a.Payload, nil
 }
 
-func (g *Gossip) answerQuery(r request) answer {
-	answers := g.queries.Load()
-	if answers == nil {
-		return answer{Error: "it is starting"}
+func (g *Gossip) answerQuery(topic Topic, question []byte) ([]byte, error) {
+	handler := g.queries.Load()
+	switch {
+	case handler == nil:
+		return nil, errors.New("it is starting")
+	case !topic.valid():
+		return nil, ErrOlderRelease
 	}
-	handler := (*answers)[Topic(r.Op)]
-	if handler == nil {
-		return answer{Error: unknownOperation(r.Op).Error()}
-	}
-	payload, err := handler(r.Payload)
-	if err != nil {
-		return answer{Error: err.Error()}
-	}
-	return answer{Payload: payload}
+	return (*handler)(topic, question)
 }
 
 // unknownOperation has the same text in all releases.

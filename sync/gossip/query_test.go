@@ -11,7 +11,12 @@ func TestQueries(t *testing.T) {
 	s := NewSecret()
 	a := start(t, host{"a", s, nil})
 	b := start(t, host{"b", s, nil}, a)
-	b.HandleQueries(Answers{Holder: func(question []byte) ([]byte, error) { return append(question, '!'), nil }})
+	b.HandleQueries(func(topic Topic, question []byte) ([]byte, error) {
+		if topic != Holder {
+			return nil, ErrOlderRelease
+		}
+		return append(question, '!'), nil
+	})
 	netns.Eventually(t, patience, "an answer", func() bool {
 		answer, err := a.Query(t.Context(), "b", Holder, []byte("here"))
 		return err == nil && string(answer) == "here!"

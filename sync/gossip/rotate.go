@@ -42,8 +42,7 @@ var ErrRotation = errors.New("the key was not rotated")
 // comes back, as long as the old one is accepted; FinishRotation ends that. If a member cannot accept the new key, nothing
 // changes (ErrRotation, with the outcomes).
 //
-// The new secret travels under the present one. If that is known to somebody else, write a new secret file on all hosts
-// instead.
+// Anyone who has the present secret can join and receive the new one. After a leak, write a new secret file on all hosts instead.
 func (g *Gossip) RotateKey(ctx context.Context) (Rotation, error) {
 	if !g.rotating.TryLock() {
 		return Rotation{}, fmt.Errorf("%w: another rotation is under way", ErrRotation)
@@ -143,7 +142,7 @@ func (g *Gossip) onMembers(ctx context.Context, r request) ([]Outcome, bool) {
 }
 
 func (g *Gossip) onMember(ctx context.Context, m Member, r request) Outcome {
-	who, a, err := g.exchange(ctx, m.Address.String(), r)
+	who, a, err := g.send(ctx, m.Name, r)
 	o := Outcome{Host: m.Name}
 	switch {
 	case err != nil:
@@ -189,8 +188,6 @@ func (g *Gossip) perform(r request) answer {
 	var err error
 	switch r.Op {
 	case opHello:
-	case operation(Holder), operation(Connect), operation(Direct), operation(ACME), operation(Records), operation(Summary), operation(Traffic):
-		return g.answerQuery(r)
 	case opAdd:
 		var s Secret
 		if s, err = ParseSecret(r.Secret); err == nil {

@@ -12,18 +12,20 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// transport wraps that of memberlist. It reports packets and streams of another group with their sender, and diverts our control streams.
+// transport wraps that of memberlist. It reports packets and streams of another group with their sender, and takes out the connections
+// of the TLS channel and of the legacy protocol, which share the port.
 type transport struct {
 	*memberlist.NetTransport
-	label   string
-	note    func(Kind, string, string)
-	serve   func(net.Conn)
-	packets chan *memberlist.Packet
-	streams chan net.Conn
-	slots   chan struct{} // bounds the streams that are looked at, hence more than 1
-	done    chan struct{}
-	closing sync.Once
-	running sync.WaitGroup
+	label       string
+	note        func(Kind, string, string)
+	serveTLS    func(net.Conn)
+	serveLegacy func(net.Conn)
+	packets     chan *memberlist.Packet
+	streams     chan net.Conn
+	slots       chan struct{} // bounds the streams that are looked at, hence more than 1
+	done        chan struct{}
+	closing     sync.Once
+	running     sync.WaitGroup
 }
 
 const (
@@ -58,8 +60,10 @@ func bindError(cfg Config, err error) error {
 }
 
 // start begins to pass on what comes in.
-func (t *transport) start(note func(Kind, string, string), serve func(net.Conn)) {
-	t.note, t.serve = note, serve
+func (t *transport) start(note func(Kind, string, string), serveTLS, serveLegacy func(net.Conn)) {
+	t.note = note
+	t.serveTLS = serveTLS
+	t.serveLegacy = serveLegacy
 	t.running.Go(t.passPackets)
 	t.running.Go(t.passStreams)
 }
@@ -139,7 +143,7 @@ func (t *transport) passStreams() {
 // labelByte begins what memberlist sends under a label; the length and the label follow.
 const labelByte = 244
 
-// dispatch reads the first bytes of a stream, and passes it to memberlist or to the control handler.
+// dispatch reads the first bytes of a stream, and passes it to the handler of its protocol.
 func (t *transport) dispatch(conn net.Conn) {
 	finished := make(chan struct{})
 	defer close(finished)
@@ -155,8 +159,12 @@ func (t *transport) dispatch(conn net.Conn) {
 		_ = conn.Close() // a port scan, or a peer that went
 		return
 	}
-	if string(head) == controlMagic {
-		t.serve(conn)
+	if string(head) == legacyMagic {
+		t.serveLegacy(conn)
+		return
+	}
+	if head[0] == tlsHandshakeByte {
+		t.serveTLS(&peekedConn{Conn: conn, head: head})
 		return
 	}
 	if label := labelOf(head); label != t.label {
@@ -171,12 +179,12 @@ func (t *transport) dispatch(conn net.Conn) {
 	}
 }
 
-// readHead reads our magic, or a whole label.
+// readHead reads the first four bytes, or memberlist's whole label.
 func readHead(conn net.Conn) ([]byte, error) {
 	if err := conn.SetReadDeadline(time.Now().Add(lookTimeout)); err != nil {
 		return nil, fmt.Errorf("set a deadline: %w", err)
 	}
-	head := make([]byte, len(controlMagic))
+	head := make([]byte, len(legacyMagic))
 	if _, err := io.ReadFull(conn, head); err != nil {
 		return nil, fmt.Errorf("read: %w", err)
 	}

@@ -179,6 +179,13 @@ func TestAPairThatRestarts(t *testing.T) {
 	a, b, c := l.hosts[0], l.hosts[1], l.newClient()
 	l.clientAddresses()
 
+	t.Log("each host rotates the gossip key")
+	for _, h := range l.hosts {
+		h.Run("gossip", "rotate-key")
+		c.use(h.Address, 10)
+		c.isCountedBy(a, b)
+	}
+
 	t.Log("a daemon is away")
 	c.use(a.Address, 10)
 	a.Kill()

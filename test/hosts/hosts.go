@@ -113,6 +113,9 @@ reach: {mode: pod}
 		if count > 1 {
 			l.t.Cleanup(h.StopProxy)
 		}
+		if other := os.Getenv("HEADGATE_TEST_FIRST_HOST"); other != "" && i == 0 {
+			h.Binary = other // another release, to test a group in the middle of an upgrade
+		}
 		h.StartDaemon()
 		if count > 1 {
 			h.VIPLog = product.RunWith(l.t, h.Network.Start, h.Command("vip", "run"), l.t.TempDir())

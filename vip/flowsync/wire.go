@@ -1,14 +1,13 @@
 package flowsync
 
 import (
-	"crypto/ed25519"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
+	"crypto/x509/pkix"
 	"encoding/binary"
 	"errors"
 	"net/netip"
 
+	"headgate/internal/pinnedkey"
 	"headgate/vip/conntrack"
 )
 
@@ -54,15 +53,13 @@ var errKey = errors.New("the other host has another gossip key")
 
 // secure configures both ends of TLS. The key pair is derived from the shared key, so only hosts that know it can sign a handshake.
 func secure(keys [][]byte) (*tls.Config, error) {
-	private := ed25519.NewKeyFromSeed(keys[0])
-	template := &x509.Certificate{}
-	certificate, err := x509.CreateCertificate(rand.Reader, template, template, private.Public(), private)
+	certificate, err := pinnedkey.Certificate(keys[0], pkix.Name{})
 	if err != nil {
 		return nil, err
 	}
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, NextProtos: []string{"headgate-flows/1"}, SessionTicketsDisabled: true,
-		Certificates: []tls.Certificate{{Certificate: [][]byte{certificate}, PrivateKey: private}},
+		Certificates: []tls.Certificate{certificate},
 		// Names, dates and issuers mean nothing here: the public key is pinned.
 		ClientAuth: tls.RequireAnyClientCert, InsecureSkipVerify: true,
 		VerifyConnection: func(s tls.ConnectionState) error { return verify(s, keys) },
@@ -70,9 +67,8 @@ func secure(keys [][]byte) (*tls.Config, error) {
 }
 
 func verify(s tls.ConnectionState, keys [][]byte) error {
-	theirs, _ := s.PeerCertificates[0].PublicKey.(ed25519.PublicKey)
 	for _, key := range keys {
-		if theirs.Equal(ed25519.NewKeyFromSeed(key).Public()) {
+		if pinnedkey.Matches(s, key) {
 			return nil
 		}
 	}

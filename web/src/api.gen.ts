@@ -1112,6 +1112,7 @@ export interface GossipMember {
   name: string;
   address: string;
   meta?: string;
+  legacyProtocol?: boolean;
 }
 
 export interface GossipRetiredKeyID {

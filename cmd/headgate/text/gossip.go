@@ -20,6 +20,10 @@ func GossipStatus(w io.Writer, s gossip.Status) error {
 	}
 	p.line("host", "%s at %s, group %s", s.Host, s.Address, s.Cluster)
 	for _, m := range s.Members {
+		if m.LegacyProtocol {
+			p.line("member", "%s at %s (release 0.3 or older: messages have no forward secrecy until you upgrade it)", m.Name, m.Address)
+			continue
+		}
 		p.line("member", "%s at %s", m.Name, m.Address)
 	}
 	for i, id := range s.Keys {

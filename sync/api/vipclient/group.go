@@ -17,7 +17,7 @@ type Message struct {
 	Text  []byte       `json:"text"`
 }
 
-// Group implements acme.Group and group.Channel through the VIP process.
+// Group implements group.Channel through the VIP process.
 type Group struct {
 	Paths
 	Topic gossip.Topic

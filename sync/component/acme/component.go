@@ -22,7 +22,12 @@ const topic gossip.Topic = "acme"
 // Component connects ACME to the daemon. Setting acme.email turns it on. Its Service is the *Manager.
 func Component(h *component.Host) component.Component {
 	if !h.Config.ACME.Enabled() || h.Private {
-		return component.Component{Name: "acme", Operations: operations(nil), MetricDocs: metricDocs()}
+		return component.Component{
+			Name:       "acme",
+			Operations: operations(nil),
+			MetricDocs: metricDocs(),
+			Topics:     map[gossip.Topic]http.Handler{topic: http.HandlerFunc(serveDisabled)},
+		}
 	}
 	m := New(configOf(h))
 	return component.Component{

@@ -14,16 +14,12 @@ import (
 	"headgate/gateway/filter"
 	"headgate/sync/component/acme/replica"
 	"headgate/sync/gossip"
+	hostgroup "headgate/sync/group"
 	"headgate/sync/host/socket"
 )
 
-// Group reaches the daemons of the other edge hosts, over the authenticated and encrypted channel of their VIP processes.
-type Group interface {
-	// Members are those that are alive, without this host.
-	Members(context.Context) ([]string, error)
-	// Ask has the Manager of a member serve a request.
-	Ask(ctx context.Context, host string, request []byte) ([]byte, error)
-}
+// Group reaches the Managers of the other edge hosts.
+type Group = hostgroup.Channel
 
 // request asks for the digests alone if it is empty.
 type request struct {
@@ -52,6 +48,11 @@ func (m *Manager) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	socket.WriteJSON(w, http.StatusOK, m.answer(r.Context(), q))
+}
+
+// serveDisabled tells another host why this one does not take part in ACME.
+func serveDisabled(w http.ResponseWriter, _ *http.Request) {
+	socket.WriteJSON(w, http.StatusOK, answer{Error: "it has no acme.email, or its daemon needs a restart"})
 }
 
 func (m *Manager) answer(ctx context.Context, q request) (a answer) {

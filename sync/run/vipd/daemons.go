@@ -7,7 +7,6 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"slices"
 	"time"
 
 	"headgate/sync/api/admin"
@@ -27,7 +26,7 @@ const (
 func (p *Process) serveMessage(w http.ResponseWriter, r *http.Request) {
 	var m vipclient.Message
 	err := json.NewDecoder(io.LimitReader(r.Body, 2*gossip.MaxQueryBytes)).Decode(&m)
-	if err != nil || p.gossip == nil || !slices.Contains(gossip.DaemonTopics(), m.Topic) {
+	if err != nil || p.gossip == nil || !m.Topic.ForDaemon() {
 		http.Error(w, "there is no such host or topic", http.StatusBadRequest)
 		return
 	}
@@ -39,21 +38,26 @@ func (p *Process) serveMessage(w http.ResponseWriter, r *http.Request) {
 	socket.WriteJSON(w, http.StatusOK, a)
 }
 
-// withDaemonTopics adds the other end.
-func (p *Process) withDaemonTopics(ctx context.Context, answers gossip.Answers) gossip.Answers {
-	slots := make(chan struct{}, maxDeliveries)
-	for _, topic := range gossip.DaemonTopics() {
-		answers[topic] = func(text []byte) ([]byte, error) {
-			select {
-			case slots <- struct{}{}:
-				defer func() { <-slots }()
-				return p.deliver(ctx, topic, text)
-			default:
-				return nil, errors.New("its daemon is too slow: see systemctl status headgate there")
-			}
+// queryHandler responds to the queries of other hosts. It delivers every topic that it does not handle itself to the daemon.
+func (p *Process) queryHandler(ctx context.Context) gossip.QueryHandler {
+	deliveries := make(chan struct{}, maxDeliveries)
+	return func(topic gossip.Topic, question []byte) ([]byte, error) {
+		switch topic {
+		case gossip.Holder:
+			return p.answerAsHolder(ctx, question)
+		case gossip.Direct:
+			return p.services.direct.Answer(question)
+		case gossip.Connect:
+			return p.answerConnect(ctx, question)
+		}
+		select {
+		case deliveries <- struct{}{}:
+			defer func() { <-deliveries }()
+			return p.deliver(ctx, topic, question)
+		default:
+			return nil, errors.New("its daemon is too slow: see systemctl status headgate there")
 		}
 	}
-	return answers
 }
 
 func (p *Process) deliver(ctx context.Context, topic gossip.Topic, text []byte) ([]byte, error) {
@@ -63,8 +67,6 @@ func (p *Process) deliver(ctx context.Context, topic gossip.Topic, text []byte) 
 		Body: bytes.NewReader(text), Timeout: deliveryTimeout, Most: gossip.MaxQueryBytes,
 	})
 	switch {
-	case code == http.StatusNotFound && topic == gossip.ACME:
-		return nil, errors.New("it has no acme.email, or its daemon needs a restart")
 	case code == http.StatusNotFound:
 		return nil, gossip.ErrOlderRelease
 	case err != nil || code != http.StatusOK:

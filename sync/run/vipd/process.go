@@ -180,6 +180,7 @@ func (p *Process) openMembers() error {
 	// Two hosts with one name would mistake each other's messages for their own.
 	p.proxy.veto = func() string { return p.gossip.Clash() }
 	p.gossip, err = gossip.New(gossip.Config{
+		Yield:   p.throttle.yield,
 		Cluster: g.Cluster, Host: p.host, Bind: g.Listen, Peers: g.Peers, Secrets: secrets, Keyring: p.paths.Keyring,
 		MTU: g.MTU, JoinInterval: time.Second, OnKeys: keys.set, Log: p.log.With("component", "gossip"),
 	})
@@ -311,11 +312,7 @@ func (p *Process) Run(ctx context.Context) error {
 		runs = append(runs, p.proxyHealth, p.hooks.run, p.flows.run, p.addresses.Run, p.wire.run, p.notifySystemd)
 	}
 	if p.gossip != nil {
-		p.gossip.HandleQueries(p.withDaemonTopics(second, gossip.Answers{
-			gossip.Holder:  func(question []byte) ([]byte, error) { return p.answerAsHolder(second, question) },
-			gossip.Direct:  p.services.direct.Answer,
-			gossip.Connect: func(question []byte) ([]byte, error) { return p.answerConnect(second, question) },
-		}))
+		p.gossip.HandleQueries(p.queryHandler(second))
 		runs = append(runs, p.gossip.Run, p.detector.Run, p.members.run)
 	}
 	stages.Go(second, g, endThird, runs...)

@@ -1,0 +1,123 @@
+package gossip
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509/pkix"
+	"fmt"
+	"net"
+	"strings"
+
+	"headgate/internal/pinnedkey"
+)
+
+// The channel between hosts is HTTP/1.1 over mutual TLS 1.3 on the gossip port (docs/design/0047-host-channel.md). This file has both
+// sides of the handshake.
+//
+// Each side puts its greeting into the subject of its certificate, and checks the peer's key right after the handshake, before it sends or
+// reads any data. Aborting the handshake instead would keep the server from reporting which host has the wrong key.
+const (
+	channelLabel = "gossip channel" // derives the TLS key from a secret
+	controlPath  = "/v1/control"    // takes a request as JSON
+	topicPath    = "/v1/topics/"    // followed by a topic; takes any bytes
+	// tlsHandshakeByte is the first byte of every TLS connection (RFC 8446 section 5.1).
+	tlsHandshakeByte = 22
+)
+
+// refusedError reports that the other host has a different key or group.
+type refusedError struct{ greeting greeting }
+
+func (e *refusedError) Error() string { return fmt.Sprintf("refused (%s)", e.greeting.Verdict) }
+
+// channelConfig returns the TLS configuration of one side. The caller must check the peer with provesSecret.
+func channelConfig(secret Secret, us greeting) (*tls.Config, error) {
+	subject := pkix.Name{CommonName: us.Host, Organization: []string{us.Cluster}, SerialNumber: us.KeyID}
+	if us.Retired != "" {
+		subject.OrganizationalUnit = []string{us.Retired}
+	}
+	certificate, err := pinnedkey.Certificate(secret.Key(channelLabel), subject)
+	if err != nil {
+		return nil, err
+	}
+	return &tls.Config{
+		MinVersion:             tls.VersionTLS13,
+		Certificates:           []tls.Certificate{certificate},
+		ClientAuth:             tls.RequireAnyClientCert,
+		InsecureSkipVerify:     true, // there is no CA: the key is pinned
+		SessionTicketsDisabled: true,
+		VerifyConnection:       func(state tls.ConnectionState) error { return greetingOf(state).check() },
+	}, nil
+}
+
+// greetingOf reads the greeting from the peer's certificate.
+func greetingOf(state tls.ConnectionState) greeting {
+	subject := state.PeerCertificates[0].Subject // both sides require a certificate
+	return greeting{
+		Host:    subject.CommonName,
+		Cluster: strings.Join(subject.Organization, ","),
+		KeyID:   subject.SerialNumber,
+		Retired: strings.Join(subject.OrganizationalUnit, ","),
+	}
+}
+
+func provesSecret(state tls.ConnectionState, secret Secret) bool {
+	return pinnedkey.Matches(state, secret.Key(channelLabel))
+}
+
+// dialChannel returns a connection to a host that has proven to know the caller's secret and to be in its group. For any other host it
+// returns a *refusedError.
+func (c Caller) dialChannel(ctx context.Context, address string) (*tls.Conn, error) {
+	config, err := channelConfig(c.Secret, c.greeting())
+	if err != nil {
+		return nil, err
+	}
+	config.ServerName = c.Secret.ID() // during a rotation the server has two keys, and must present the one that we know
+	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
+	defer cancel()
+	tcp, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	if err != nil {
+		return nil, fmt.Errorf("connect: %w", err)
+	}
+	conn := tls.Client(tcp, config)
+	if err = conn.HandshakeContext(ctx); err == nil {
+		err = c.checkServer(conn.ConnectionState())
+	}
+	if err != nil {
+		_ = conn.Close() // no data was sent
+		return nil, err
+	}
+	return conn, nil
+}
+
+func (c Caller) checkServer(state tls.ConnectionState) error {
+	them := greetingOf(state)
+	switch {
+	case them.Cluster != c.Cluster:
+		them.Verdict = otherCluster
+	case them.Retired != "":
+		them.Verdict = retiredKeyed
+	case !provesSecret(state, c.Secret):
+		them.Verdict = unknownKey
+	default:
+		return nil
+	}
+	return &refusedError{them}
+}
+
+// serverConfig presents the key that the client asks for. If this host does not accept that key, it presents its own, so that the client
+// can report both key IDs.
+func (g *Gossip) serverConfig(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+	g.cfg.Yield()
+	ring := g.ring.Load()
+	secret, accepted := ring.byID(hello.ServerName)
+	if !accepted {
+		secret = ring.Secrets[0]
+	}
+	return channelConfig(secret, g.serverGreeting(ring, hello.ServerName))
+}
+
+// admitsClient reports whether the client of a connection is in this group and has a key that is valid now.
+func (g *Gossip) admitsClient(remoteAddress string, state tls.ConnectionState) bool {
+	proves := func(secret Secret) bool { return provesSecret(state, secret) }
+	return g.authenticate(hostOf(remoteAddress), greetingOf(state), proves).Verdict == welcome
+}

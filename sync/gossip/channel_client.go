@@ -1,0 +1,104 @@
+package gossip
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"time"
+)
+
+const (
+	// idleTimeout is how long an unused connection stays open. After that, an idle group has no connections.
+	idleTimeout = time.Minute
+	// maxIdleConnections covers the topics that usually talk to one host at the same time.
+	maxIdleConnections = 8
+)
+
+// channelClient sends requests to one host with one key, and keeps its connections open. It is safe for concurrent use.
+type channelClient struct {
+	caller    Caller
+	transport *http.Transport
+}
+
+// newChannelClient opens no connection yet. Unless host is "", the client sends nothing to a host with another name.
+func newChannelClient(caller Caller, address, host string) *channelClient {
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		conn, err := caller.dialChannel(ctx, address)
+		if err != nil {
+			return nil, err
+		}
+		if them := greetingOf(conn.ConnectionState()); host != "" && them.Host != host {
+			_ = conn.Close() // no data was sent
+			return nil, fmt.Errorf("host %q answers at %s", them.Host, address)
+		}
+		return conn, nil
+	}
+	return &channelClient{caller: caller, transport: &http.Transport{
+		DialTLSContext:      dial,
+		IdleConnTimeout:     idleTimeout,
+		MaxIdleConnsPerHost: maxIdleConnections,
+		DisableCompression:  true,
+	}}
+}
+
+// close closes the idle connections, and the others when their requests have finished.
+func (c *channelClient) close() { c.transport.CloseIdleConnections() }
+
+// exchange sends one request. If the host refuses our key or group, the error is nil and the greeting's verdict says why.
+func (c *channelClient) exchange(ctx context.Context, r request) (greeting, answer, error) {
+	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
+	defer cancel()
+	response, err := c.post(ctx, r)
+	if refused, ok := errors.AsType[*refusedError](err); ok {
+		return refused.greeting, answer{}, nil
+	}
+	if err != nil {
+		c.close() // a firewall that has forgotten this connection has probably forgotten the others, too
+		return greeting{}, answer{}, err
+	}
+	defer response.Body.Close()
+	them := greetingOf(*response.TLS)
+	them.Verdict = welcome
+	a, err := readAnswer(r.Op, response)
+	return them, a, err
+}
+
+// post uses POST, which net/http never repeats once it was sent. A repeated message could count requests twice in a rate limit.
+func (c *channelClient) post(ctx context.Context, r request) (*http.Response, error) {
+	path := topicPath + string(r.Op)
+	body := r.Payload
+	if r.Op.isControl() {
+		path = controlPath
+		body, _ = json.Marshal(r) // all its fields can be encoded
+	}
+	post, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://headgate"+path, bytes.NewReader(body))
+	if err != nil {
+		return nil, fmt.Errorf("make a request: %w", err)
+	}
+	return c.transport.RoundTrip(post)
+}
+
+func readAnswer(op operation, response *http.Response) (a answer, err error) {
+	body, err := io.ReadAll(io.LimitReader(response.Body, MaxQueryBytes+1))
+	switch {
+	case err != nil:
+		return a, fmt.Errorf("read the response: %w", err)
+	case len(body) > MaxQueryBytes:
+		a.Error = "its response is too large"
+	case response.StatusCode == http.StatusNotFound:
+		a.Error = unknownOperation(op).Error()
+	case response.StatusCode != http.StatusOK:
+		a.Error = cmp.Or(string(bytes.TrimSpace(body)), response.Status)
+	case op.isControl():
+		err = json.Unmarshal(body, &a)
+	default:
+		a.Payload = body
+	}
+	return a, err
+}

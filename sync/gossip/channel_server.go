@@ -1,0 +1,138 @@
+package gossip
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+)
+
+// channelServer serves the requests of other hosts. It is also the net.Listener of its own HTTP server: memberlist owns the port, and the
+// transport passes TLS connections to handshake.
+type channelServer struct {
+	gossip        *Gossip
+	server        *http.Server
+	authenticated chan net.Conn
+	closed        chan struct{}
+	closeOnce     sync.Once
+	running       sync.WaitGroup // the server and its connections
+}
+
+func startChannelServer(g *Gossip) *channelServer {
+	s := &channelServer{gossip: g, authenticated: make(chan net.Conn), closed: make(chan struct{})}
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST "+controlPath, s.serveControl)
+	mux.HandleFunc("POST "+topicPath+"{topic}", s.serveTopic)
+	s.server = &http.Server{
+		Handler:        s.requireValidKey(http.MaxBytesHandler(mux, MaxQueryBytes)),
+		ReadTimeout:    controlTimeout,
+		WriteTimeout:   controlTimeout,
+		IdleTimeout:    2 * idleTimeout, // the client closes first, so no request meets a closing connection
+		MaxHeaderBytes: 4 << 10,
+		ErrorLog:       slog.NewLogLogger(g.cfg.Log.Handler(), slog.LevelWarn),
+		ConnState:      s.countConnection,
+	}
+	s.running.Go(func() { _ = s.server.Serve(s) }) // it fails only when the listener is closed
+	return s
+}
+
+func (s *channelServer) countConnection(_ net.Conn, state http.ConnState) {
+	switch state {
+	case http.StateNew:
+		s.running.Add(1)
+	case http.StateClosed:
+		s.running.Done()
+	default:
+	}
+}
+
+// stop closes all connections and waits for the handlers.
+func (s *channelServer) stop() {
+	_ = s.server.Close() // closing the listener cannot fail
+	s.running.Wait()
+}
+
+// handshake passes a connection to the HTTP server if the client belongs to the group, and closes it otherwise.
+func (s *channelServer) handshake(tcp net.Conn) {
+	g := s.gossip
+	remote := tcp.RemoteAddr().String()
+	conn := tls.Server(tcp, &tls.Config{GetConfigForClient: g.serverConfig})
+	err := conn.SetDeadline(time.Now().Add(controlTimeout))
+	if err == nil {
+		err = conn.HandshakeContext(context.Background()) //nolint:forbidigo // the transport closes the connection at shutdown
+	}
+	if err != nil {
+		g.cfg.Log.Debug("a TLS handshake on the gossip port failed", "peer", hostOf(remote), "err", err)
+	} else if g.admitsClient(remote, conn.ConnectionState()) {
+		select {
+		case s.authenticated <- conn:
+			return
+		case <-s.closed:
+		}
+	}
+	_ = tcp.Close() // no data was sent
+}
+
+// requireValidKey checks the key again for each request, because a connection can outlive a key rotation.
+func (s *channelServer) requireValidKey(next http.Handler) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if !s.gossip.admitsClient(r.RemoteAddr, *r.TLS) {
+			w.Header().Set("Connection", "close")
+			http.Error(w, "it no longer accepts this gossip key: see headgate gossip status", http.StatusForbidden)
+			return
+		}
+		next.ServeHTTP(w, r)
+	}
+}
+
+func (s *channelServer) serveControl(w http.ResponseWriter, r *http.Request) {
+	var control request
+	if err := json.NewDecoder(r.Body).Decode(&control); err != nil {
+		http.Error(w, "the body is not a control request", http.StatusBadRequest)
+		return
+	}
+	reply(w, http.StatusOK, s.gossip.handleControl(hostOf(r.RemoteAddr), greetingOf(*r.TLS), control))
+}
+
+func (s *channelServer) serveTopic(w http.ResponseWriter, r *http.Request) {
+	question, err := io.ReadAll(r.Body)
+	if err != nil {
+		http.Error(w, "the request is incomplete or too large", http.StatusBadRequest)
+		return
+	}
+	payload, err := s.gossip.answerQuery(Topic(r.PathValue("topic")), question)
+	switch {
+	case errors.Is(err, ErrOlderRelease):
+		http.NotFound(w, r)
+	case err != nil:
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	default:
+		w.Header().Set("Content-Type", "application/octet-stream")
+		_, _ = w.Write(payload) // the client notices a lost response
+	}
+}
+
+// Accept implements net.Listener.
+func (s *channelServer) Accept() (net.Conn, error) {
+	select {
+	case conn := <-s.authenticated:
+		return conn, nil
+	case <-s.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+// Close implements net.Listener.
+func (s *channelServer) Close() error {
+	s.closeOnce.Do(func() { close(s.closed) })
+	return nil
+}
+
+// Addr implements net.Listener.
+func (s *channelServer) Addr() net.Addr { return net.TCPAddrFromAddrPort(s.gossip.address) }

@@ -1,0 +1,240 @@
+package gossip
+
+import (
+	"bytes"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/http/httptrace"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+)
+
+func echo(_ Topic, question []byte) ([]byte, error) { return question, nil }
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// echoPair returns two hosts with the same secret. They have not joined; b echoes queries.
+func echoPair(t *testing.T) (a, b *running) {
+	s := NewSecret()
+	a = start(t, host{name: "a", secret: s})
+	b = start(t, host{name: "b", secret: s})
+	b.HandleQueries(echo)
+	return a, b
+}
+
+// The metadata of a member of release 0.3, and of a current one.
+const (
+	legacyMeta  = "\x01instancevip=7947 policies"
+	currentMeta = legacyMeta + supportsTLS
+)
+
+// learn tells a host about a member, as memberlist does.
+func (r *running) learn(name string, at netip.AddrPort, meta string) {
+	(&delegate{r.Gossip}).NotifyUpdate(&memberlist.Node{Name: name, Addr: at.Addr().AsSlice(), Port: at.Port(), Meta: []byte(meta)})
+}
+
+// mockPort serves a loopback port, one connection at a time.
+func mockPort(t *testing.T, serve func(net.Conn)) netip.AddrPort {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	t.Cleanup(func() { _ = listener.Close() })
+	go func() {
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			serve(conn)
+			_ = conn.Close()
+		}
+	}()
+	return listener.Addr().(*net.TCPAddr).AddrPort()
+}
+
+// legacyPort is a port that knows only the legacy protocol. received lists the operations that reached it, decrypted with the secret.
+func legacyPort(t *testing.T, secret Secret, respond func([]byte, envelope) envelope) (at netip.AddrPort, received func() []operation) {
+	var mu sync.Mutex
+	var operations []operation
+	at = mockPort(t, func(conn net.Conn) {
+		if head, _ := readHead(conn); string(head) != legacyMagic {
+			return
+		}
+		_ = conn.SetDeadline(time.Time{})
+		random := make([]byte, randomBytes)
+		_, _ = conn.Write(random)
+		e, _ := readFrame(conn)
+		var r request
+		_ = newSealer(secret, random, e.Random).open(fromClient, e, &r)
+		mu.Lock()
+		operations = append(operations, r.Op)
+		mu.Unlock()
+		_ = writeFrame(conn, respond(random, e))
+	})
+	return at, func() []operation {
+		mu.Lock()
+		defer mu.Unlock()
+		return slices.Clone(operations)
+	}
+}
+
+// The key exchange is what keeps a recording secret when the gossip key leaks later.
+func TestQueriesUseOneConnectionWithAKeyExchangeForEachKey(t *testing.T) {
+	a, b := echoPair(t)
+	a.join(t.Context(), b.Address())
+	connections := map[net.Conn]int{}
+	ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) { connections[c.Conn]++ }})
+	largest := bytes.Repeat([]byte{0xff}, MaxQueryBytes)
+	const queries = 20
+	for range 2 {
+		for range queries {
+			if got, err := a.Query(ctx, "b", "example", largest); err != nil || !bytes.Equal(got, largest) {
+				t.Fatalf("%d bytes, %v", len(got), err)
+			}
+		}
+		if r, err := a.RotateKey(t.Context()); err != nil || !r.Finished {
+			t.Fatalf("%+v, %v", r, err)
+		}
+	}
+	for conn := range connections {
+		state := conn.(*tls.Conn).ConnectionState()
+		if state.Version != tls.VersionTLS13 || state.CurveID == 0 || state.DidResume {
+			t.Errorf("version %x, key exchange %s, resumed %t", state.Version, state.CurveID, state.DidResume)
+		}
+	}
+	// Two connections are usual. On a busy machine, net/http sometimes discards one.
+	if len(connections) < 2 || len(connections) > queries {
+		t.Errorf("%d connections for %d queries", len(connections), 2*queries)
+	}
+}
+
+func TestBadQueriesAreRejected(t *testing.T) {
+	a, b := echoPair(t)
+	a.learn("b", b.Address(), currentMeta)
+	a.learn("c", b.Address(), currentMeta)
+	for _, topic := range []Topic{"", "a/b", Topic(opRetire)} {
+		if _, err := a.Query(t.Context(), "b", topic, nil); err == nil || topic.ForDaemon() {
+			t.Errorf("the topic %q is accepted", topic)
+		}
+	}
+	if _, err := a.Query(t.Context(), "b", "example", make([]byte, MaxQueryBytes+1)); err == nil {
+		t.Error("a query above the size limit is accepted")
+	}
+	if _, err := a.Query(t.Context(), "c", "example", nil); err == nil {
+		t.Error("b answers a query for c")
+	}
+}
+
+func TestAnOpenConnectionEndsWithItsKey(t *testing.T) {
+	a, b := echoPair(t)
+	a.learn("b", b.Address(), currentMeta)
+	_, err := a.Query(t.Context(), "b", "example", nil)
+	must(t, err)
+	_, err = b.RotateKey(t.Context()) // b does not know a, so a keeps the old key
+	must(t, err)
+	if _, err := a.Query(t.Context(), "b", "example", nil); err == nil {
+		t.Error("b accepts a retired key")
+	}
+}
+
+// Names and key IDs are public, so they must not be enough for either side.
+func TestTheRightNamesWithAnotherKeyGetNoData(t *testing.T) {
+	a, b := echoPair(t)
+	config, err := channelConfig(NewSecret(), greeting{Cluster: "test", Host: "c", KeyID: a.Secrets()[0].ID()})
+	must(t, err)
+	config.ServerName = a.Secrets()[0].ID()
+
+	client, err := tls.Dial("tcp", b.Address().String(), config)
+	must(t, err)
+	defer client.Close()
+	_, _ = io.WriteString(client, "POST "+topicPath+"example HTTP/1.0\r\n\r\n")
+	if got, _ := io.ReadAll(client); len(got) > 0 || !b.has(WrongKey, `host "c"`) {
+		t.Errorf("the client gets %q; conditions: %v", got, b.Status().Conditions)
+	}
+
+	received := make(chan []byte, 1)
+	a.learn("c", mockPort(t, func(conn net.Conn) {
+		got, _ := io.ReadAll(tls.Server(conn, config))
+		received <- got
+	}), currentMeta)
+	_, err = a.Query(t.Context(), "c", "example", []byte("private"))
+	if got := <-received; err == nil || len(got) > 0 {
+		t.Errorf("the server gets %q; error: %v", got, err)
+	}
+}
+
+func TestTheLegacyProtocolIsOnlyForLegacyMembers(t *testing.T) {
+	a, b := echoPair(t)
+	at, received := legacyPort(t, a.Secrets()[0], func(random []byte, e envelope) envelope { return b.replyLegacy("a", random, e) })
+	a.learn("b", at, legacyMeta)
+
+	b.learn("a", a.Address(), legacyMeta)
+	if got, err := a.Query(t.Context(), "b", "example", []byte("x")); err != nil || string(got) != "x" {
+		t.Errorf("between legacy members: %q, %v", got, err)
+	}
+	b.learn("a", a.Address(), currentMeta)
+	if _, err := a.Query(t.Context(), "b", "example", nil); err == nil || !strings.Contains(err.Error(), "legacy") {
+		t.Errorf("a legacy query from a current member: %v", err)
+	}
+	a.learn("b", at, currentMeta)
+	if _, err := a.Query(t.Context(), "b", "other", nil); err == nil {
+		t.Error("a falls back after TLS has failed")
+	}
+	if want := []operation{opHello, "example", "example"}; !slices.Equal(received(), want) {
+		t.Errorf("sent in the legacy protocol: %q, want %q", received(), want)
+	}
+}
+
+func TestOutdatedMetadataCausesNoDowngrade(t *testing.T) {
+	a, b := echoPair(t)
+	a.learn("b", b.Address(), legacyMeta)
+	caller, hello := a.prepare(request{Op: opHello})
+	if _, _, err := caller.exchangeLegacy(t.Context(), b.Address().String(), hello); !errors.Is(err, errSupportsTLS) {
+		t.Errorf("two current hosts use the legacy protocol: %v", err)
+	}
+	_, err := a.Query(t.Context(), "b", "example", nil)
+	must(t, err)
+
+	// This port stands between the hosts, hides b's marker, and claims that b has accepted the request.
+	at, received := legacyPort(t, caller.Secret, func(random []byte, e envelope) envelope {
+		response := b.replyLegacy("a", append([]byte(tlsMarker), random[len(tlsMarker):]...), e)
+		response.Greeting.Verdict = welcome
+		return response
+	})
+	a.learn("b", at, legacyMeta)
+	_, queryErr := a.Query(t.Context(), "b", "example", []byte("private"))
+	_, rotationErr := a.RotateKey(t.Context())
+	if queryErr == nil || rotationErr == nil || !slices.Equal(slices.Compact(received()), []operation{opHello}) {
+		t.Errorf("sent in the legacy protocol: %q; errors: %v, %v", received(), queryErr, rotationErr)
+	}
+}
+
+func TestALegacyMemberMustAnswerAHelloAgainAfterAFailure(t *testing.T) {
+	a, b := echoPair(t)
+	responses := 0
+	at, received := legacyPort(t, a.Secrets()[0], func(random []byte, e envelope) envelope {
+		if responses++; responses > 2 {
+			return envelope{} // the old process has gone
+		}
+		return b.replyLegacy("a", random, e)
+	})
+	a.learn("b", at, legacyMeta)
+	for range 4 {
+		_, _ = a.Query(t.Context(), "b", "example", nil)
+	}
+	if want := []operation{opHello, "example", "example", opHello, opHello}; !slices.Equal(received(), want) {
+		t.Errorf("sent in the legacy protocol: %q, want %q", received(), want)
+	}
+}

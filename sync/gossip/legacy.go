@@ -1,0 +1,249 @@
+package gossip
+
+import (
+	"bytes"
+	"context"
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/rand"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"time"
+)
+
+// This file is the adapter for hosts of release 0.3 and older. Their protocol has no forward secrecy, so two current hosts never use it
+// with each other (docs/design/0047-host-channel.md). Each request has its own connection:
+//
+//	client: "HGK1"
+//	server: 16 random bytes
+//	client: frame{greeting, 16 random bytes, sealed request}
+//	server: frame{greeting, sealed answer; nothing sealed if the hosts have no common key}
+//
+// A frame is a two-byte length and an envelope as JSON. Sealing is AES-256-GCM, with a key that HKDF derives from the secret and both
+// random values. The greeting is authenticated but not encrypted.
+const (
+	legacyMagic = "HGK1"
+	legacyLabel = "gossip control"
+	randomBytes = 16
+	maxFrame    = 60 << 10
+	// tlsMarker begins the random bytes of a server that supports the TLS channel. Old clients ignore it. It cannot be removed in transit,
+	// because both sides derive the key from these bytes.
+	tlsMarker = "TLS3"
+)
+
+// errSupportsTLS reports that a request was not sent, and that the caller must use the TLS channel instead.
+var errSupportsTLS = errors.New("the host supports TLS")
+
+type envelope struct {
+	Greeting greeting `json:"greeting"`
+	Random   []byte   `json:"random,omitempty"`
+	Sealed   []byte   `json:"sealed,omitempty"`
+}
+
+// exchangeLegacy sends one request. The answer is authentic if the error is nil and the greeting's verdict is welcome.
+func (c Caller) exchangeLegacy(ctx context.Context, address string, r request) (greeting, answer, error) {
+	dialer := net.Dialer{Timeout: controlTimeout}
+	conn, err := dialer.DialContext(ctx, "tcp", address)
+	if err != nil {
+		return greeting{}, answer{}, fmt.Errorf("connect: %w", err)
+	}
+	defer conn.Close()
+	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	defer stop()
+	serverRandom, err := beginLegacy(conn)
+	if err != nil {
+		return greeting{}, answer{}, err
+	}
+
+	sent := envelope{Greeting: c.greeting(), Random: newRandom()}
+	seal := newSealer(c.Secret, serverRandom, sent.Random)
+	if sent.Sealed, err = seal.seal(fromClient, sent.Greeting, r); err != nil {
+		return greeting{}, answer{}, err
+	}
+	if err := writeFrame(conn, sent); err != nil {
+		return greeting{}, answer{}, err
+	}
+	received, err := readFrame(conn)
+	var a answer
+	if err == nil && received.Greeting.Verdict == welcome {
+		err = seal.open(fromServer, received, &a)
+	}
+	return received.Greeting, a, err
+}
+
+// beginLegacy returns the server's random bytes, or errSupportsTLS.
+func beginLegacy(conn net.Conn) ([]byte, error) {
+	if err := conn.SetDeadline(time.Now().Add(controlTimeout)); err != nil {
+		return nil, fmt.Errorf("set a deadline: %w", err)
+	}
+	if _, err := io.WriteString(conn, legacyMagic); err != nil {
+		return nil, fmt.Errorf("write: %w", err)
+	}
+	random := make([]byte, randomBytes)
+	if _, err := io.ReadFull(conn, random); err != nil {
+		return nil, fmt.Errorf("read what only a headgate sends: %w", err)
+	}
+	if bytes.HasPrefix(random, []byte(tlsMarker)) {
+		return nil, errSupportsTLS
+	}
+	return random, nil
+}
+
+func newRandom() []byte {
+	random := make([]byte, randomBytes)
+	_, _ = rand.Read(random) // never fails (crypto/rand)
+	return random
+}
+
+// serveLegacy responds to one request. The transport has already read legacyMagic.
+func (g *Gossip) serveLegacy(conn net.Conn) {
+	defer conn.Close()
+	if err := conn.SetDeadline(time.Now().Add(controlTimeout)); err != nil {
+		return
+	}
+	random := newRandom()
+	copy(random, tlsMarker)
+	if _, err := conn.Write(random); err != nil {
+		return // the client has gone, and will try again
+	}
+	peer := hostOf(conn.RemoteAddr().String())
+	e, err := readFrame(conn)
+	if err == nil {
+		err = writeFrame(conn, g.replyLegacy(peer, random, e))
+	}
+	if err != nil && !errors.Is(err, io.EOF) { // a current client disconnects when it sees the marker
+		g.cfg.Log.Debug("a request in the legacy protocol failed", "peer", peer, "err", err)
+	}
+}
+
+func (g *Gossip) replyLegacy(peer string, serverRandom []byte, e envelope) envelope {
+	var seal sealer
+	var r request
+	us := g.authenticate(peer, e.Greeting, func(secret Secret) bool {
+		seal = newSealer(secret, serverRandom, e.Random)
+		return len(e.Random) == randomBytes && seal.open(fromClient, e, &r) == nil
+	})
+	if us.Verdict != welcome {
+		return envelope{Greeting: us}
+	}
+	sealed, _ := seal.seal(fromServer, us, g.handleLegacy(peer, e.Greeting, r)) // all fields of an answer can be encoded
+	return envelope{Greeting: us, Sealed: sealed}
+}
+
+// handleLegacy accepts a hello from every host that has the key, because an old host needs it to join. Other requests must come from a
+// member that runs an old release.
+func (g *Gossip) handleLegacy(peer string, them greeting, r request) answer {
+	g.mu.Lock()
+	legacyMember := g.members[them.Host].LegacyProtocol
+	g.mu.Unlock()
+	if r.Op != opHello && !legacyMember {
+		return answer{Error: "it does not list this host as a member that needs the legacy protocol: see headgate gossip status there"}
+	}
+	if r.Op.isControl() {
+		return g.handleControl(peer, them, r)
+	}
+	payload, err := g.answerQuery(Topic(r.Op), r.Payload)
+	if errors.Is(err, ErrOlderRelease) {
+		err = unknownOperation(r.Op)
+	}
+	if err != nil {
+		return answer{Error: err.Error()}
+	}
+	return answer{Payload: payload}
+}
+
+func writeFrame(w io.Writer, e envelope) error {
+	b, err := json.Marshal(e)
+	if err != nil {
+		return fmt.Errorf("encode: %w", err)
+	}
+	if len(b) > maxFrame {
+		return fmt.Errorf("a frame of %d bytes", len(b))
+	}
+	if _, err := w.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(b))), b...)); err != nil {
+		return fmt.Errorf("write: %w", err)
+	}
+	return nil
+}
+
+func readFrame(r io.Reader) (envelope, error) {
+	var head [2]byte
+	if _, err := io.ReadFull(r, head[:]); err != nil {
+		return envelope{}, fmt.Errorf("read: %w", err)
+	}
+	length := int(binary.BigEndian.Uint16(head[:]))
+	if length > maxFrame {
+		return envelope{}, fmt.Errorf("a frame of %d bytes", length)
+	}
+	b := make([]byte, length)
+	if _, err := io.ReadFull(r, b); err != nil {
+		return envelope{}, fmt.Errorf("read: %w", err)
+	}
+	return parseEnvelope(b)
+}
+
+func parseEnvelope(b []byte) (envelope, error) {
+	var e envelope
+	if err := json.Unmarshal(b, &e); err != nil {
+		return envelope{}, errors.New("no frame of ours")
+	}
+	return e, e.Greeting.check()
+}
+
+// sealer is the key of one exchange. Each direction seals once, so fixed nonces are used once.
+type sealer struct{ aead cipher.AEAD }
+
+const (
+	fromClient byte = 1
+	fromServer byte = 2
+)
+
+func newSealer(s Secret, server, client []byte) sealer {
+	block, err := aes.NewCipher(s.derive(slices.Concat(server, client), legacyLabel))
+	if err != nil {
+		panic(err) // only for a key of another length
+	}
+	aead, err := cipher.NewGCM(block)
+	if err != nil {
+		panic(err) // only for a block cipher of another size
+	}
+	return sealer{aead}
+}
+
+func (s sealer) nonce(direction byte) []byte {
+	nonce := make([]byte, s.aead.NonceSize())
+	nonce[0] = direction
+	return nonce
+}
+
+func (s sealer) seal(direction byte, g greeting, content any) ([]byte, error) {
+	plain, err := json.Marshal(content)
+	if err != nil {
+		return nil, fmt.Errorf("encode: %w", err)
+	}
+	header, err := json.Marshal(g)
+	if err != nil {
+		return nil, fmt.Errorf("encode: %w", err)
+	}
+	return s.aead.Seal(nil, s.nonce(direction), plain, header), nil
+}
+
+func (s sealer) open(direction byte, e envelope, content any) error {
+	header, err := json.Marshal(e.Greeting)
+	if err != nil {
+		return fmt.Errorf("encode: %w", err)
+	}
+	plain, err := s.aead.Open(nil, s.nonce(direction), e.Sealed, header)
+	if err != nil {
+		return errors.New("what is sealed is not authentic")
+	}
+	if err := json.Unmarshal(plain, content); err != nil {
+		return fmt.Errorf("decode: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,117 @@
+package gossip
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+)
+
+var errNoMember = errors.New("it is not a member of the gossip")
+
+// process identifies one run of a member's VIP process, as the member's metadata describes it.
+type process struct {
+	host     string
+	address  string
+	instance uint64
+	legacy   bool
+}
+
+// link sends requests to one member, and chooses the protocol. A member that restarts gets a new link.
+type link struct {
+	process
+	// legacyConfirmed is true if the member gave an authentic response to the last request in the legacy protocol.
+	legacyConfirmed atomic.Bool
+
+	mu     sync.Mutex     // guards client
+	client *channelClient // nil before the first request
+}
+
+// send sends a request to a member. The answer is authentic if the error is nil and the greeting's verdict is welcome.
+func (g *Gossip) send(ctx context.Context, host string, r request) (greeting, answer, error) {
+	g.mu.Lock()
+	l := g.links[host]
+	g.mu.Unlock()
+	if l == nil {
+		return greeting{}, answer{}, errNoMember
+	}
+	caller, r := g.prepare(r)
+	if l.legacy {
+		them, a, err := l.sendLegacy(ctx, caller, r)
+		if !errors.Is(err, errSupportsTLS) { // otherwise the member was upgraded, and its new metadata is still on the way
+			return them, a, err
+		}
+	}
+	if Topic(r.Op) == Connect {
+		// `headgate doctor` checks firewalls, and an established connection would hide a port that is closed now.
+		client := newChannelClient(caller, l.address, l.host)
+		defer client.close()
+		return client.exchange(ctx, r)
+	}
+	return l.clientFor(caller).exchange(ctx, r)
+}
+
+// sendLegacy does not rely on the metadata alone, because gossip recorded before an upgrade can be replayed. The member must first answer
+// a hello, which contains no secret, and which only an old release with our key can answer.
+func (l *link) sendLegacy(ctx context.Context, caller Caller, r request) (greeting, answer, error) {
+	if !l.legacyConfirmed.Load() {
+		them, _, err := caller.exchangeLegacy(ctx, l.address, probe())
+		if err != nil || them.Verdict != welcome {
+			return them, answer{}, err
+		}
+		if them.Host != l.host {
+			return them, answer{}, fmt.Errorf("host %q answers at %s", them.Host, l.address)
+		}
+	}
+	them, a, err := caller.exchangeLegacy(ctx, l.address, r)
+	l.legacyConfirmed.Store(err == nil && them.Verdict == welcome && them.Host == l.host)
+	return them, a, err
+}
+
+// clientFor returns the client that uses the caller's key. After a rotation, it replaces the client of the old key.
+func (l *link) clientFor(caller Caller) *channelClient {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.client != nil {
+		if l.client.caller == caller {
+			return l.client
+		}
+		l.client.close()
+	}
+	l.client = newChannelClient(caller, l.address, l.host)
+	return l.client
+}
+
+func (l *link) close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.client != nil {
+		l.client.close()
+	}
+}
+
+// setLink keeps the existing link if it leads to the same process. The caller holds g.mu.
+func (g *Gossip) setLink(p process) {
+	if l := g.links[p.host]; l != nil && l.process == p {
+		return
+	}
+	g.removeLink(p.host)
+	g.links[p.host] = &link{process: p}
+}
+
+// removeLink closes the connections to a member. The caller holds g.mu.
+func (g *Gossip) removeLink(host string) {
+	if l := g.links[host]; l != nil {
+		l.close()
+		delete(g.links, host)
+	}
+}
+
+func (g *Gossip) removeAllLinks() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for host := range g.links {
+		g.removeLink(host)
+	}
+}
