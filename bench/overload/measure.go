@@ -3,11 +3,14 @@ package main
 import (
 	"context"
 	"fmt"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"headgate/bench/figure"
 	"headgate/bench/stage"
@@ -58,6 +61,11 @@ func measure(ctx context.Context, _ *stage.Stage, p plan) (r result, err error) 
 	if err := product.Use(p.headgate); err != nil {
 		return r, err
 	}
+	if err := growFileTable(2*p.connections + 1000); err != nil {
+		return r, err
+	}
+	// The neighbour shares this process with the flood, and would wait for each scan of the flood's goroutines.
+	debug.SetGCPercent(400)
 	for _, workers := range p.workers {
 		for _, proxy := range []string{headgateName, haproxyName, tunedHAProxyName} {
 			b := &bench{plan: p, proxy: proxy, workers: workers}
@@ -67,6 +75,16 @@ func measure(ctx context.Context, _ *stage.Stage, p plan) (r result, err error) 
 		}
 	}
 	return r, nil
+}
+
+// growFileTable makes room for so many open files now. Linux blocks new sockets while it enlarges the table of a process with
+// threads, which would count against the first proxy that is measured.
+func growFileTable(files int) error {
+	fd, err := unix.FcntlInt(uintptr(unix.Stderr), unix.F_DUPFD_CLOEXEC, files)
+	if err != nil {
+		return fmt.Errorf("the benchmark needs %d open files; raise ulimit -n: %w", files, err)
+	}
+	return unix.Close(fd)
 }
 
 func (b *bench) runInto(r *result) func(testing.TB) {
