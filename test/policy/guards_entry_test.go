@@ -29,11 +29,13 @@ func TestVariablesNeverHoldAForgedIdentity(t *testing.T) {
 	server := s.subdomainIngress("server", "/", "", "auth-url", s.serviceURL("auth"), "auth-response-headers", "X-User, X-Token",
 		"custom-http-errors", "401,404", "default-backend", "side",
 		"configuration-snippet", "set $early $http_x_user; proxy_set_header X-Early $early;")
+	both := s.subdomainIngress("both", "/", "api", "auth-url", s.serviceURL("side"), "auth-response-headers", "X-User")
 
 	forged := []string{withAPIKey("bob"), "X-User: forged"}
 	s.backendGot(s.await(get(typed, forged...), "web"), "Remote-User", "bob", "X-User", "bob")
 	s.backendGot(s.expect(get(typed+"/open", forged...), "web"), "Remote-User", "", "X-User", "")
 	s.backendGot(s.await(get(snippet+"/q", forged...), "web"), "X-User", "bob")
+	s.backendGot(s.expect(get(both, forged...), "web"), "X-User", "bob")
 	s.expect(get(ban, withAPIKey("bob")), "web")
 	s.expect(get(ban, forged...), "403")
 	s.expect(get(gate, forged...), "403")
@@ -144,6 +146,10 @@ func TestALoginCookieReachesNoOtherNamespace(t *testing.T) {
 		team.backendGot(team.expect(get(url, "Cookie: headgate-session-abc=sealed"), "web"), "Cookie", "")
 	}
 	team.backendGot(team.expect(get("https://"+owner.host+"/plain", cookies...), "web"), "Cookie", "a=1; b=2")
+	long := "a=" + strings.Repeat("1", 300) // the proxy reads long values without copying them
+	for _, url := range []string{"/plain", "/team/exempt"} {
+		team.backendGot(team.expect(get(url, "Cookie: headgate-session-abc=sealed; "+long), "web"), "Cookie", long)
+	}
 	team.await(get("/team/page", cookies...), "side")
 
 	// Browsers keep their sessions while the policy is missing.
