@@ -116,25 +116,26 @@ function _M.with_disclosed(r, id, ask, conf)
     return ok and result or error(result, 0)
 end
 
---- Read the Cookie header if it contains the session of a login. $http_cookie is of no use here:
--- nginx may cache its value, and would then show the session to filters after it was removed.
+--- Read the Cookie header before its sessions are removed. $http_cookie is of no use here: nginx
+-- may cache its value, and would then still show the sessions to filters.
 -- @tparam function find_header see ffi/header_list.lua
 -- @return text (span.lua), or nil
-function _M.cookies_with_session(find_header)
+function _M.cookie_header(find_header)
     local header, count = find_header("cookie", span.of)
     if count > 1 then
         header = table.concat(ngx.req.get_headers(0).cookie, "; ")
     end
-    return header and header:find(cookies.SESSION, 1, true) and header or nil
+    return header
 end
 
 --- Remove the sessions of all logins from the Cookie header.
 -- @return text: the header as the client sent it; nil if it had no session
 function _M.remove_sessions(find_header)
-    local header = _M.cookies_with_session(find_header)
-    if header then
-        ngx.req.set_header("Cookie", cookies.without_sessions(tostring(header)))
+    local header = _M.cookie_header(find_header)
+    if not header or not header:find(cookies.SESSION, 1, true) then
+        return nil
     end
+    ngx.req.set_header("Cookie", cookies.without_sessions(tostring(header)))
     return header
 end
 

@@ -56,6 +56,9 @@ function _M.new(pdk)
     o.client = clients.new(o)
     local login, logout, refresh = logins.new(o), logouts.new(o), refreshes.new(o)
     local admitted = memory.new(pdk.now)
+    -- The last request whose Cookie header was found in that memory, and its entry. One more field
+    -- would make the table of each request grow.
+    local last_request, last_known
 
     --- Open the session of a request, refresh it if it is due, and remember the header.
     local function open(conf, r, key)
@@ -82,16 +85,23 @@ function _M.new(pdk)
         return current.claims
     end
 
+    --- Was a remembered session opened for this login, host and scheme?
+    local function is_for(known, conf, r)
+        return known.scope == conf.scope and known.host == r.get("host")
+            and known.scheme == r:scheme()
+    end
+
     local function identify(conf, r)
+        if r == last_request and is_for(last_known, conf, r) then
+            return last_known.claims
+        end
         local header = r.sent_cookies
         local key = header and memory_key(conf, header)
         if not key then
             return nil
         end
         local known = admitted:get(key, r.stamp)
-        if known and known.scope == conf.scope
-            and header == known.header and known.host == r.get("host")
-            and known.scheme == r:scheme() then
+        if known and header == known.header and is_for(known, conf, r) then
             return known.claims
         end
         return open(conf, r, key)
@@ -100,18 +110,18 @@ function _M.new(pdk)
     --- Move the session cookies from the request to r.sent_cookies. A header that this worker has
     -- admitted before need not be parsed again.
     local function withhold_sessions(conf, r)
-        local header = credentials.cookies_with_session(r.find_header)
-        if not header then
-            return
-        end
-        local key = memory_key(conf, header)
+        local header = credentials.cookie_header(r.find_header)
+        local key = header and memory_key(conf, header)
         local known = key and admitted:get(key, r.stamp)
         if known and header == known.header then
             ngx.req.set_header("Cookie", known.rest)
-        else
-            ngx.req.set_header("Cookie", cookies.without_sessions(tostring(header)))
+            r.sent_cookies = header
+            last_request = r
+            last_known = known
+        elseif header then
+            -- A request that was routed again has brought its sessions along.
+            r.sent_cookies = credentials.remove_sessions(r.find_header) or r.sent_cookies
         end
-        r.sent_cookies = header
     end
 
     local function build(conf, route, entry)
