@@ -112,6 +112,8 @@ func systemTier() tier {
 		// Each unit of a booted host gets as much CPU time as this whole run, so any test beside them would time out.
 		{name: "booted hosts", parallel: 1, rerunSetup: true, jobs: tests("test/boot")},
 		{name: "several hosts", parallel: 2, rerunSetup: true, jobs: append(tests("test/ansible", severalHosts), raced(kernelUnits)...)},
+		// This package runs several edge hosts and API servers at a time by itself.
+		{name: "how-to guides", parallel: 1, rerunSetup: true, jobs: tests("test/howto")},
 		{name: "failover", parallel: 2, rerunSetup: true, jobs: append(tests("test/vip"), raced("test/detect")...)},
 		{name: "Debian's kernel in qemu", parallel: 2, jobs: emulated},
 	}}

@@ -1,0 +1,155 @@
+package howto
+
+import (
+	"crypto/ed25519"
+	"crypto/tls"
+	"encoding/base64"
+	"flag"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+
+	"headgate/test/cluster/harness"
+	"headgate/test/pebble"
+	"headgate/test/product"
+)
+
+// fixtures start the servers that a page expects the reader to have. Prerequisites that a shell can provide are in testdata/before.
+var fixtures = map[string]func(*host){
+	"authentication":      (*host).startAuthServers,
+	"certificates":        (*host).startCA,
+	"from-ingress-nginx":  (*host).startCluster,
+	"from-other-gateways": (*host).startClusterWithGatewayAPI,
+	"grpc-and-websockets": (*host).startGRPCServer,
+	"http3":               (*host).checkHTTP3Support,
+}
+
+// These addresses are assigned in testdata/host.sh and testdata/isolate.sh.
+const (
+	nameServer     = "127.0.0.1:53"
+	gatewayAddress = "192.0.2.10"
+	outsideAddress = "192.0.2.200"
+)
+
+// runWhoamiPod stands in for the image traefik/whoami. It does not return.
+func runWhoamiPod() {
+	flags := flag.NewFlagSet("whoami", flag.ExitOnError)
+	port := flags.String("port", "80", "")
+	name := flags.String("name", "", "")
+	_ = flags.Parse(os.Args[1:]) // it exits on an error
+	fmt.Println(http.ListenAndServe(net.JoinHostPort(os.Getenv("POD_IP"), *port), whoami(*name)))
+	os.Exit(1)
+}
+
+// whoami responds with the request that it received. On /echo it accepts a protocol upgrade, and then closes the connection.
+func whoami(name string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/echo" && r.Header.Get("Upgrade") == "websocket" {
+			if conn, _, err := http.NewResponseController(w).Hijack(); err == nil {
+				fmt.Fprint(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+				_ = conn.Close()
+			}
+			return
+		}
+		if name != "" {
+			fmt.Fprintln(w, "Name:", name)
+		}
+		fmt.Fprintf(w, "Hostname: web-0\nRemoteAddr: %s\n", r.RemoteAddr)
+		_ = r.Write(w)
+	}
+}
+
+// serve starts an HTTP server outside the edge host. With a certificate, it serves HTTPS.
+func (h *host) serve(address string, handler http.HandlerFunc, certificates ...tls.Certificate) {
+	var listener net.Listener
+	product.Must(h.t, h.outside.Do(func() (err error) {
+		listener, err = net.Listen("tcp", address)
+		return err
+	}))
+	if len(certificates) > 0 {
+		listener = tls.NewListener(listener, &tls.Config{Certificates: certificates})
+	}
+	server := &http.Server{Handler: handler, Protocols: new(http.Protocols)}
+	server.Protocols.SetHTTP1(true)
+	server.Protocols.SetUnencryptedHTTP2(true)
+	go func() { _ = server.Serve(listener) }() // it ends with Close
+	h.t.Cleanup(func() { _ = server.Close() })
+}
+
+// servePublicSite stands in for a site on the internet: the edge host resolves its name and trusts its certificate.
+func (h *host) servePublicSite(name string, handler http.HandlerFunc) {
+	authority := product.Issue(h.t, nil, "Test CA")
+	h.save("/etc/ssl/certs/ca-certificates.crt", string(product.CertificatePEM(authority)))
+	h.save("/etc/hosts", product.Read(h.t, "/etc/hosts")+outsideAddress+" "+name+"\n")
+	h.serve(outsideAddress+":443", handler, *product.Issue(h.t, authority, name, name))
+}
+
+// startCA puts pebble in the place of Let's Encrypt, so that the page runs with the default of acme.ca.
+func (h *host) startCA() {
+	pebble.Hurry()
+	pebble.ServeNames(h.t, nameServer, gatewayAddress)
+	ca := pebble.New(nameServer, 0)
+	h.servePublicSite("acme-v02.api.letsencrypt.org", func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/directory" {
+			r.URL.Path = "/dir"
+		}
+		ca.Handler.ServeHTTP(w, r)
+	})
+}
+
+// startAuthServers starts an authentication server that knows no session, and a token issuer. The reader gets a token in $TOKEN.
+func (h *host) startAuthServers() {
+	h.serve(":4180", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) })
+
+	const issuer = "https://id.example.com"
+	encode := base64.RawURLEncoding.EncodeToString
+	public, private, err := ed25519.GenerateKey(nil)
+	product.Must(h.t, err)
+	pebble.ServeNames(h.t, nameServer, outsideAddress)
+	h.servePublicSite("id.example.com", func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		if r.URL.Path == "/keys" {
+			fmt.Fprintf(w, `{"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": "1", "x": %q}]}`, encode(public))
+		} else {
+			fmt.Fprintf(w, `{"issuer": %q, "jwks_uri": %q}`, issuer, issuer+"/keys")
+		}
+	})
+	claims := fmt.Appendf(nil, `{"iss": %q, "aud": "shop", "sub": "ann", "exp": %d}`, issuer, time.Now().Add(time.Hour).Unix())
+	payload := encode([]byte(`{"alg": "EdDSA", "kid": "1"}`)) + "." + encode(claims)
+	h.env = append(h.env, "TOKEN="+payload+"."+encode(ed25519.Sign(private, []byte(payload))))
+}
+
+// startGRPCServer responds to every call with an empty message.
+func (h *host) startGRPCServer() {
+	h.serve(":50051", func(w http.ResponseWriter, r *http.Request) {
+		if r.ProtoMajor != 2 {
+			w.WriteHeader(http.StatusHTTPVersionNotSupported)
+			return
+		}
+		_, _ = io.Copy(io.Discard, r.Body)
+		w.Header().Set("Content-Type", "application/grpc")
+		_, _ = w.Write(make([]byte, 5))
+		_ = http.NewResponseController(w).Flush()
+		w.Header().Set(http.TrailerPrefix+"Grpc-Status", "0")
+	})
+}
+
+func (h *host) startClusterWithGatewayAPI() {
+	h.startCluster()
+	h.cluster.InstallGatewayAPI(h.t, harness.Standard)
+}
+
+// checkHTTP3Support leaves out the last step for a proxy such as the nginx of Debian 12. testdata/after then checks the fallback.
+func (h *host) checkHTTP3Support() {
+	options, err := exec.Command(product.Proxy(), "-V").CombinedOutput()
+	product.Must(h.t, err)
+	if !strings.Contains(string(options), "http_v3_module") {
+		h.unsupported = "2-verify-that-http3-is-offered"
+		h.env = append(h.env, "WITHOUT_HTTP3=1")
+	}
+}

@@ -1,0 +1,130 @@
+package howto
+
+import (
+	"flag"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"headgate/test/cluster/harness"
+	"headgate/test/needs"
+	"headgate/test/netns"
+	"headgate/test/product"
+)
+
+const (
+	pagesDir = "../../docs/howto/"
+	// scratchVariable is set by testdata/isolate.sh. It names a folder that disappears with the namespaces of one page.
+	scratchVariable = "HOWTO_SCRATCH"
+)
+
+var outputTimeout = flag.Duration("output-timeout", product.Patience, "how long to repeat a step whose output differs from the page")
+
+// sharedClusters lists pages that run one after the other on one cluster, because starting an API server costs more than a page does.
+// The pages of a list must have the same prerequisites, and all but the last may change only what testdata/reset.sh undoes.
+var sharedClusters = [][]string{
+	{"api-keys", "caching", "claims", "limit-clients", "pages-and-settings", "login", "authentication", "plugins"},
+	{"canaries", "client-certificates", "grpc-and-websockets", "snippets", "http3", "modsecurity", "nginx-directives", "policies"},
+}
+
+func TestMain(m *testing.M) {
+	if filepath.Base(os.Args[0]) == "whoami" {
+		runWhoamiPod()
+	}
+	harness.Main(m, product.Headgate, "testprovider")
+}
+
+// TestPages follows every guide in docs/howto. To run one guide and those that share its cluster, use -run TestPages/caching.
+func TestPages(t *testing.T) {
+	netns.Require(t)
+	needs.OrSkip(t, needs.Programs("kubectl", "jq", "bird", "keepalived"))
+	files, err := filepath.Glob(pagesDir + "*.md")
+	if len(files) == 0 {
+		t.Fatalf("no pages in %s: %v", pagesDir, err)
+	}
+	groups := slices.Clone(sharedClusters)
+	for _, file := range files {
+		name := strings.TrimSuffix(filepath.Base(file), ".md")
+		if !slices.Contains(slices.Concat(sharedClusters...), name) {
+			groups = append(groups, []string{name})
+		}
+	}
+	// A page spends much of its time waiting, so more pages than cores run at once.
+	slots := make(chan struct{}, min(2*runtime.GOMAXPROCS(0), 8))
+	var running sync.WaitGroup
+	for _, group := range groups {
+		name := strings.Join(group, ",")
+		slots <- struct{}{}
+		running.Go(func() {
+			defer func() { <-slots }()
+			t.Run(name, func(t *testing.T) {
+				if os.Getenv(scratchVariable) == "" {
+					rerunIsolated(t, name)
+				} else {
+					followPages(t, group)
+				}
+			})
+		})
+	}
+	running.Wait()
+}
+
+// rerunIsolated runs one subtest again in new namespaces. There a page can use port 443 and /etc/headgate without
+// touching this machine, and every process ends with the test.
+func rerunIsolated(t *testing.T, name string) {
+	product.LookAt(t, "docs/howto", "test/howto/testdata")
+	self, err := os.Executable()
+	product.Must(t, err)
+	cmd := exec.CommandContext(t.Context(), "unshare", "--net", "--mount", "--uts", "--pid", "--mount-proc", "--kill-child",
+		"bash", "testdata/isolate.sh", product.PublicDir(t),
+		self, "-test.v", "-test.run=^TestPages$/^"+name+"$", "-output-timeout="+outputTimeout.String())
+	runtime.LockOSThread() // Pdeathsig follows the thread that starts the child
+	defer runtime.UnlockOSThread()
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	output, err := cmd.CombinedOutput()
+	if err != nil || !strings.Contains(string(output), "--- PASS: TestPages/"+name) {
+		t.Fatalf("%v\n%s", err, output)
+	}
+	t.Logf("%s", output)
+}
+
+func TestEveryFixtureBelongsToAPage(t *testing.T) {
+	scripts, err := filepath.Glob("testdata/*/*.sh")
+	product.Must(t, err)
+	for _, script := range scripts {
+		readPage(t, strings.TrimSuffix(filepath.Base(script), ".sh")+".md")
+	}
+	for name := range fixtures {
+		readPage(t, name+".md")
+	}
+}
+
+func TestPagesOnOneClusterHaveTheSamePrerequisites(t *testing.T) {
+	prerequisites := func(name string) []string {
+		return slices.DeleteFunc(readPage(t, name+".md").Prerequisites, func(link string) bool {
+			return strings.HasPrefix(link, "../") && !strings.HasPrefix(link, "../start/first-") // only for reading
+		})
+	}
+	for _, group := range sharedClusters {
+		for _, name := range group {
+			if !slices.Equal(prerequisites(name), prerequisites(group[0])) {
+				t.Errorf("%s needs %q, but %s needs %q", name, prerequisites(name), group[0], prerequisites(group[0]))
+			}
+		}
+	}
+}
+
+func readPage(t *testing.T, file string) Page {
+	t.Helper()
+	page, err := Parse(product.Read(t, pagesDir+file))
+	if err != nil {
+		t.Fatalf("%s: %v", file, err)
+	}
+	return page
+}

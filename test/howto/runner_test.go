@@ -1,0 +1,217 @@
+package howto
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"sigs.k8s.io/yaml"
+
+	"headgate/test/cluster/harness"
+	"headgate/test/netns"
+	"headgate/test/product"
+)
+
+// host is the edge host on which a reader follows one page.
+type host struct {
+	t        *testing.T
+	scratch  string
+	home     string // the reader's working directory
+	testdata string
+	env      []string
+	// outside is all other machines: the router, nodes, identity providers and old gateways.
+	outside *netns.Namespace
+	cluster *harness.Cluster
+	// configured is true if the page expects headgate to be running already.
+	configured bool
+	// unsupported is the anchor of a section that the proxy under test cannot run.
+	unsupported string
+}
+
+// followPages provides the prerequisites of the first page, and then follows each page in turn.
+func followPages(t *testing.T, names []string) {
+	h := newHost(t)
+	h.provide(readPage(t, names[0]+".md").Prerequisites)
+	h.mustRun(`cp -a /etc/headgate "$SCRATCH/initial-config"; cp "$SCRATCH/variables" "$SCRATCH/initial-variables"`)
+	for i, name := range names {
+		if i > 0 {
+			h.save(h.scratch+"/variables", product.Read(t, h.scratch+"/initial-variables"))
+			h.mustRun(`source "$TESTDATA/reset.sh"`)
+		}
+		t.Run(name, func(t *testing.T) {
+			own := *h // what a fixture sets applies to one page only
+			own.t = t
+			own.follow(name)
+		})
+	}
+}
+
+func (h *host) follow(name string) {
+	defer func() {
+		if h.t.Failed() {
+			output, _ := h.run(`headgate status; tail -n 15 "$SCRATCH"/*.log`)
+			h.t.Logf("the state of the host:\n%s", output)
+		}
+	}()
+	if fixture := fixtures[name]; fixture != nil {
+		fixture(h)
+	}
+	h.runScriptIfPresent("before/" + name + ".sh")
+	if h.configured {
+		h.mustRun("systemctl enable --now headgate")
+	}
+	for _, step := range readPage(h.t, name+".md").Steps {
+		if h.unsupported == "" || step.Section != h.unsupported {
+			h.do(step)
+		}
+	}
+	h.runScriptIfPresent("after/" + name + ".sh")
+	if complaints := product.Complaints("/run/headgate"); complaints != "" {
+		h.t.Errorf("the proxy logged errors:\n%s", complaints)
+	}
+}
+
+func newHost(t *testing.T) *host {
+	testdata, err := filepath.Abs("testdata")
+	product.Must(t, err)
+	scratch := os.Getenv(scratchVariable)
+	h := &host{t: t, scratch: scratch, home: scratch + "/home", testdata: testdata, outside: netns.New(t)}
+	h.env = append(product.ProxyVariables(), "HOME="+h.home, "SCRATCH="+scratch, "TESTDATA="+testdata,
+		"PATH="+scratch+"/bin:"+testdata+"/bin:"+os.Getenv("PATH"))
+	product.Must(t, os.Symlink(product.Binary(), scratch+"/bin/headgate"))
+	_, err = h.outside.Shell("ip netns attach outside $$")
+	product.Must(t, err)
+	h.mustRun(`source "$TESTDATA/host.sh"`)
+	h.serve(":8080", whoami(""))
+	return h
+}
+
+// provide does what the links under "Prerequisites" tell the reader to do. A page that forgets a link therefore fails.
+func (h *host) provide(links []string) {
+	for _, link := range links {
+		file, section, _ := strings.Cut(link, "#")
+		switch {
+		case file == "../start/first-cluster.md" && !h.configured:
+			h.startCluster()
+			h.mustRun(`source "$TESTDATA/first-cluster.sh"`)
+			h.configured = true
+		case file == "../start/first-gateway.md":
+			h.cluster.InstallGatewayAPI(h.t, harness.Standard)
+			h.mustRun(`source "$TESTDATA/first-gateway.sh"`)
+		case !strings.Contains(file, "/"):
+			h.provideHowTo(readPage(h.t, file), section)
+		}
+	}
+}
+
+// provideHowTo runs another guide, or one section of it. It leaves out the checks, because headgate is not running yet.
+func (h *host) provideHowTo(page Page, section string) {
+	if section == "" {
+		h.provide(page.Prerequisites)
+	}
+	for _, step := range page.Steps {
+		if step.Output == "" && (section == "" || step.Section == section) {
+			h.do(step)
+		}
+	}
+}
+
+// startCluster gives the reader an empty cluster with administrator rights, and the kubeconfig of headgate's ServiceAccount.
+func (h *host) startCluster() {
+	self, err := os.Executable()
+	product.Must(h.t, err)
+	product.Must(h.t, os.Symlink(self, h.scratch+"/whoami"))
+	h.cluster = harness.Start(h.t, harness.WithImage("traefik/whoami:*", h.scratch+"/whoami"))
+	h.save(".kube/config", product.Read(h.t, h.cluster.KubeconfigPath))
+	h.cluster.Apply(h.t, product.Read(h.t, "testdata/account.yaml"))
+	h.save("headgate.kubeconfig", product.Read(h.t, h.cluster.ServiceAccountKubeconfig(h.t, "headgate-system", "headgate")))
+}
+
+func (h *host) do(step Step) {
+	switch {
+	case step.Merge:
+		var existing, added map[string]any
+		product.Must(h.t, yaml.Unmarshal([]byte(product.Read(h.t, step.File)), &existing))
+		product.Must(h.t, yaml.UnmarshalStrict([]byte(step.Text), &added))
+		text, err := yaml.Marshal(merge(existing, added))
+		product.Must(h.t, err)
+		h.save(step.File, string(text))
+	case step.File != "":
+		h.save(step.File, step.Text)
+	case step.Output == "":
+		h.mustRun(step.Text)
+	default:
+		h.expectOutput(step)
+	}
+}
+
+// merge adds YAML keys as a reader would: sections are combined, and other values are replaced.
+func merge(existing, added any) any {
+	section, _ := existing.(map[string]any)
+	keys, _ := added.(map[string]any)
+	if section == nil || keys == nil {
+		return added
+	}
+	for key, value := range keys {
+		section[key] = merge(section[key], value)
+	}
+	return section
+}
+
+// expectOutput repeats the commands until they print what the page shows, because kubectl returns before a change takes effect.
+// Their exit code is ignored, since some pages demonstrate an error.
+func (h *host) expectOutput(step Step) {
+	var outputs []string
+	timeout := *outputTimeout
+	if h.t.Failed() {
+		timeout /= 4 // later steps often depend on the one that failed
+	}
+	err := product.Poll(timeout, func() error {
+		output, _ := h.run(step.Text)
+		outputs = append(outputs, output)
+		if !step.Matches(output) {
+			return fmt.Errorf("the page shows:\n%sthe first attempt printed:\n%sthe last attempt printed:\n%s", step.Output, outputs[0], output)
+		}
+		h.t.Logf("line %d, attempt %d:\n%s", step.Line, len(outputs), output)
+		return nil
+	})
+	if err != nil {
+		h.t.Errorf("line %d:\n%s%v", step.Line, step.Text, err)
+	}
+}
+
+func (h *host) save(name, text string) {
+	if !filepath.IsAbs(name) {
+		name = filepath.Join(h.home, name)
+	}
+	product.Must(h.t, os.WriteFile(name, []byte(text), 0o644))
+}
+
+func (h *host) runScriptIfPresent(name string) {
+	if _, err := os.Stat(filepath.Join(h.testdata, name)); err == nil {
+		h.mustRun(`source "$TESTDATA/functions.sh"; source "$TESTDATA/` + name + `"`)
+	}
+}
+
+func (h *host) mustRun(commands string) {
+	if output, err := h.run("set -e -o pipefail\n" + commands); err != nil {
+		h.t.Fatalf("%s\nfailed with %v:\n%s", commands, err, output)
+	}
+}
+
+// run returns what the commands print on both streams. Variables carry over to the next call, as in one terminal.
+func (h *host) run(commands string) (string, error) {
+	const keepVariables = `source "$SCRATCH/variables"; trap 'export -p >"$SCRATCH/variables"' EXIT; set -a` + "\n"
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.t.Context()), product.Patience)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "bash", "-c", keepVariables+commands)
+	cmd.Dir = h.home
+	cmd.Env = h.env
+	cmd.WaitDelay = product.Patience / 10
+	output, err := cmd.CombinedOutput()
+	return string(output), err
+}
