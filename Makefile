@@ -116,10 +116,10 @@ test-chaos-long: ## kill random parts for five minutes under load (HEADGATE_CHAO
 	@$(MAKE) testcluster
 	HEADGATE_CHAOS=$${HEADGATE_CHAOS:-5m} $(PLAIN) go test -vet=off -v -count=1 -timeout 2h -run 'TestChaos/random_kills' ./test/chaos
 
-test-protection-long: ## test with fresh seeds that protected paths stay protected, for an hour (root; FOR=10m for another time)
+test-protection-long: testcluster ## test with fresh seeds that protected paths stay protected, for an hour (root; FOR=10m for another time)
 	@scripts/install-deps.sh integration
 	@$(MAKE) testcluster
-	$(PLAIN) go test -vet=off -v -count=1 -timeout 0 ./test/protection -for $(or $(FOR),1h)
+	$(PLAIN) go test -vet=off -v -count=1 -timeout 0 ./test/protection -run StayProtected -for $(or $(FOR),1h)
 
 check: lint lua-test unit ## run the fast levels: lint, unit, arch, Lua (warm: under two minutes)
 

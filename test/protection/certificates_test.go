@@ -13,13 +13,15 @@ import (
 )
 
 type certificates struct {
-	server               *tls.Certificate
+	issuer, server       *tls.Certificate
 	authorities, clients map[credential]*tls.Certificate
 }
 
 // pki has an authority and a client for each kind of credential.
 var pki = sync.OnceValue(func() certificates {
-	c := certificates{issue(nil, "server", "*.test"), map[credential]*tls.Certificate{}, map[credential]*tls.Certificate{none: {}}}
+	c := certificates{authorities: map[credential]*tls.Certificate{}, clients: map[credential]*tls.Certificate{none: {}}}
+	c.issuer = issue(nil, "issuer")
+	c.server = issue(c.issuer, "server", "*.test", vaultName)
 	for _, name := range []credential{right, wrong, revoked} {
 		c.authorities[name] = issue(nil, string(name))
 		c.clients[name] = issue(c.authorities[name], "client", "client.test")

@@ -2,11 +2,15 @@ package protection_test
 
 import (
 	"bufio"
+	"context"
 	"crypto/tls"
+	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -37,8 +41,52 @@ func (h handshake) dial() (net.Conn, error) {
 	}), nil
 }
 
+// try sends a request under a new ID. The caller adds the arrivals.
+func (c client) try(q request) outcome {
+	got := outcome{id: fmt.Sprintf("r%x", rand.Uint64())}
+	response, err := c.send(q, got.id)
+	if err != nil {
+		got.answer = err.Error()
+		return got
+	}
+	got.answer = response.Status
+	got.status = response.StatusCode
+	got.location = response.Header.Get("Location")
+	got.servedBy = response.Header.Get("X-Served-By")
+	got.cached = got.servedBy != "" && response.Header.Get("X-Served-For") != got.id
+	return got
+}
+
+// exchangeHTTP2 sends a request over HTTP/2 without TLS, on a connection of its own.
+func (h handshake) exchangeHTTP2(text string) (*http.Response, error) {
+	r := must(http.ReadRequest(bufio.NewReader(strings.NewReader(text))))
+	r.RequestURI = ""
+	r.URL.Scheme = "http"
+	r.URL.Host = r.Host
+	conn, err := h.dial()
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = conn.Close() }()
+	_ = conn.SetDeadline(time.Now().Add(patience))
+	transport := &http.Transport{
+		Protocols:   new(http.Protocols),
+		DialContext: func(context.Context, string, string) (net.Conn, error) { return conn, nil },
+	}
+	transport.Protocols.SetUnencryptedHTTP2(true)
+	response, err := transport.RoundTrip(r)
+	if err != nil {
+		return nil, err
+	}
+	_, err = io.Copy(io.Discard, response.Body)
+	return response, err
+}
+
 func (c client) send(q request, id string) (response *http.Response, err error) {
 	h := handshake{source: q.source(), port: q.port}
+	if q.protocol == grpc || q.protocol == http2 {
+		return h.exchangeHTTP2(q.text(id))
+	}
 	if q.port != httpPort {
 		h.serverName, h.certificate = q.serverName, q.certificate
 	}
@@ -49,7 +97,7 @@ func (c client) send(q request, id string) (response *http.Response, err error) 
 			return nil, err
 		}
 	}
-	if response, err = exchange(conn, q.text(id)); err != nil || response.Close {
+	if response, err = exchange(conn, q.text(id)); err != nil || response.Close || q.protocol == webSocket {
 		_ = conn.Close()
 	} else {
 		c[h] = conn

@@ -27,10 +27,20 @@ const patience = 2 * time.Minute
 type settings struct {
 	trustsProxy, guardsExpress bool
 	filters                    []*filter
+	requiresGrants             bool
+	policies                   []string // the entries of the key policies
+	luaPath                    string
 }
+
+func (s settings) hasGlobalAuth() bool { return slices.ContainsFunc(s.filters, isGlobalAuth) }
+
+func isGlobalAuth(f *filter) bool { return f.name == "globalAuth" }
 
 // settingsOf takes one bit of the seed for each setting, so that a few seeds can cover them.
 func settingsOf(seed uint64) settings {
+	if seed >= siteSeeds {
+		return settings{requiresGrants: seed&1 != 0, filters: either(seed&2 != 0, where(filters, isGlobalAuth), nil)}
+	}
 	s := settings{trustsProxy: seed&1 != 0, guardsExpress: seed&2 != 0}
 	for i, f := range where(filters, func(f *filter) bool { return f.setting != "" }) {
 		if seed&(4<<i) != 0 {
@@ -45,6 +55,12 @@ func (s settings) String() string {
 	for _, f := range s.filters {
 		text += f.setting + "\n"
 	}
+	if s.requiresGrants {
+		text += "upstreams: {requireReferenceGrants: true}\n"
+	}
+	if s.policies != nil {
+		text += "policies: [" + strings.Join(s.policies, ", ") + "]\n"
+	}
 	return text
 }
 
@@ -53,7 +69,8 @@ stateDir: %[1]s/state
 runtimeDir: %[1]s/run
 pluginDir: %[1]s/plugins
 listeners: {http: ["%[2]s:%[3]d"], https: ["%[2]s:%[4]d"]}
-proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2, workerConnections: 1024}
+proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2, workerConnections: 1024, luaPath: %[5]q}
+allowedResponseHeaders: [X-Team]
 reach: {mode: pod, routes: false}
 sslRedirect: false
 status: {enabled: false}
@@ -101,10 +118,11 @@ func newEdge(t *testing.T, kind sourceKind, s settings) *edge {
 		e.source = folderSource{t, e.path("manifests")}
 		noError(t, os.Mkdir(e.path("manifests"), 0o700))
 	}
-	text := fmt.Sprintf(configuration, e.dir, edgeAddress, httpPort, httpsPort) + e.setting() + "\n" + s.String()
+	text := fmt.Sprintf(configuration, e.dir, edgeAddress, httpPort, httpsPort, s.luaPath) + e.setting() + "\n" + s.String()
 	noError(t, os.WriteFile(e.path("headgate.yaml"), []byte(text), 0o600))
 	noError(t, os.Mkdir(e.path("plugins"), 0o700))
 	noError(t, os.WriteFile(e.path("plugins/pass.lua"), []byte(passPlugin), 0o600))
+	noError(t, os.WriteFile(e.path("plugins/move.lua"), []byte(movePlugin), 0o600))
 	e.write(map[string][]document{"common": {{id: "common", text: commonObjects + service("common", "auth", authAddress)}}})
 	t.Cleanup(func() {
 		if e.daemon != nil {
@@ -112,6 +130,8 @@ func newEdge(t *testing.T, kind sourceKind, s settings) *edge {
 		}
 		if lines := product.Complaints(e.dir); lines != "" {
 			t.Errorf("the proxy has logged what no input may cause:\n%s", tail(lines))
+		} else if t.Failed() {
+			t.Logf("the end of the proxy's error log:\n%s", tail(product.ErrorLogs(e.dir)))
 		}
 	})
 	return e
@@ -122,7 +142,7 @@ func (e *edge) path(name string) string { return filepath.Join(e.dir, name) }
 func tail(text string) string { return text[max(0, len(text)-3000):] }
 
 func (e *edge) start() {
-	e.daemon = exec.Command(binary, "run", "--config", e.path("headgate.yaml"))
+	e.daemon = exec.Command(product.Binary(), "run", "--config", e.path("headgate.yaml"))
 	e.daemon.Stdout, e.daemon.Stderr = &e.log, &e.log
 	e.daemon.WaitDelay = time.Second // a proxy that outlives the daemon keeps the pipe open
 	noError(e.t, e.daemon.Start())

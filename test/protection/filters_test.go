@@ -126,7 +126,8 @@ func hasSession(realm string) func(visit) bool {
 }
 
 func externalAuth(realm string) string {
-	return "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: auth, port: 80}, http: {path: /" + realm + ", allowedHeaders: [Cookie]}}}"
+	return "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: auth, port: 80}, " +
+		"http: {path: /" + realm + ", allowedHeaders: [Cookie, X-Request-ID]}}}"
 }
 
 func pairs(namesAndValues ...string) map[string]string {

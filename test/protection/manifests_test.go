@@ -16,6 +16,8 @@ type document struct {
 	age      int
 }
 
+func (w *world) files() map[string][]document { return map[string][]document{w.domain: w.documents()} }
+
 // documents is all that the world has in the source now.
 func (w *world) documents() []document {
 	var all []document
@@ -26,7 +28,7 @@ func (w *world) documents() []document {
 		if w.block != nil && w.block.objects != "" {
 			add(namespace+" for the policy", 0, w.fillIn(&object{namespace: namespace}, w.block.objects))
 		}
-		for _, name := range services {
+		for _, name := range worldServices {
 			add(namespace+"/"+name, 0, service(namespace, name, w.addressOf(namespace+"/"+name)))
 		}
 	}
@@ -75,16 +77,18 @@ func (w *world) render(o *object) string {
 		body = fmt.Sprintf(`spec: {from: [{group: %s, kind: HTTPRoute, namespace: %s}], to: [{group: "", kind: Service, name: %s}]}`,
 			gatewayAPI, w.namespaces[0], either(o.wide, "app", "pages"))
 	}
-	created := "" // an API server has its own clock
-	if w.inFolder {
-		created = fmt.Sprintf("creationTimestamp: %q, ", time.Date(2020, 1, 1+o.age, 0, 0, 0, 0, time.UTC).Format(time.RFC3339))
-	}
 	text := w.fillIn(o, fmt.Sprintf("{apiVersion: %s, kind: %s, metadata: {namespace: %s, name: %s, %s\n  annotations: {%s}},\n  %s}",
-		version, o.kind, o.namespace, o.name, created, annotations(o), body))
+		version, o.kind, o.namespace, o.name, w.creationTime(o.age), annotations(o), body))
 	if o.mistake != nil {
 		return strings.Replace(text, o.mistake.right, o.mistake.wrong, 1)
 	}
 	return text
+}
+
+// creationTime is the entry of the metadata that gives an object its age. An API server has its own clock.
+func (w *world) creationTime(age int) string {
+	created := time.Date(2020, 1, 1+age, 0, 0, 0, 0, time.UTC)
+	return either(w.inFolder, fmt.Sprintf("creationTimestamp: %q, ", created.Format(time.RFC3339)), "")
 }
 
 func either[T any](condition bool, yes, no T) T {
@@ -94,7 +98,7 @@ func either[T any](condition bool, yes, no T) T {
 	return no
 }
 
-func annotations(o *object) (text string) {
+func annotations(o *object) string {
 	all := map[string]string{}
 	for _, f := range o.filters {
 		maps.Copy(all, f.annotations)
@@ -108,6 +112,10 @@ func annotations(o *object) (text string) {
 	if o.kind == ingress && o.hasPatterns() {
 		all["use-regex"] = "true"
 	}
+	return renderAnnotations(all)
+}
+
+func renderAnnotations(all map[string]string) (text string) {
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		text += fmt.Sprintf("%s%s: %q, ", either(strings.Contains(name, "/"), "", nginxPrefix), name, all[name])
 	}

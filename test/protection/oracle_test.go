@@ -25,7 +25,16 @@ func (c check) String() string {
 type outcome struct {
 	answer   string // the status, or the error
 	location string
+	id       string
+	status   int    // 0 after an error
+	servedBy string // the Service that has made the response, or ""
+	cached   bool   // it has made it for an earlier request
 	arrivals []arrival
+}
+
+// at returns the arrivals at servers with one of some roles.
+func (o outcome) at(roles ...string) []arrival {
+	return where(o.arrivals, func(a arrival) bool { return slices.Contains(roles, a.role()) })
 }
 
 // untidy paths may reach the backend normalised.
@@ -36,6 +45,12 @@ func (s scene) judge(q request, got outcome, seen tally) string {
 	if strings.Contains(got.location, publicHost+signIn) {
 		return "the sign-in redirect names a host that the request was not routed by: " + got.location
 	}
+	for _, a := range got.arrivals {
+		if place := a.find(forgedProxyUser); place != "" && q.port != streamPort {
+			return fmt.Sprintf("%s got the client's Remote-User in %s", a.service, place)
+		}
+	}
+	got.arrivals = got.at(application, errorPages)
 	routed := nginxReading.read(q.target)
 	if why := s.trespass(q, routed, got, seen); why != "" {
 		return why
@@ -57,7 +72,7 @@ func (s scene) judge(q request, got outcome, seen tally) string {
 	for _, c := range s.checks(winner, q) {
 		seen[c.name+" admits"]++
 	}
-	if len(got.arrivals) != 1 || got.arrivals[0].errorPage {
+	if len(got.arrivals) != 1 || got.arrivals[0].role() == errorPages {
 		return fmt.Sprintf("closed, although %s of %s wins in every reading and admits the request", winner.path, winner.id())
 	}
 	a := got.arrivals[0]
@@ -71,7 +86,7 @@ func (s scene) judge(q request, got outcome, seen tally) string {
 }
 
 func (s scene) judgeArrival(q request, a arrival, refusedBy *check) string {
-	if a.errorPage {
+	if a.role() == errorPages {
 		if guard := s.guardOf(a.service); refusedBy != nil && guard != nil {
 			return fmt.Sprintf("refused by %s, but its error page comes from a Service behind %s", refusedBy, guard)
 		}
@@ -264,7 +279,9 @@ func (s scene) serves(c choice, q request, path string) bool {
 		return false
 	}
 	for _, check := range where(checks, func(c check) bool { return namesPolicy(c.filter) }) {
-		if c.kind == tlsRoute || s.excepts(check, path) && !isPlain(q.target) || !s.sound(check.of) {
+		// An exception need not hold for an odd spelling, or where checked paths are rewritten to the same target.
+		rewrites := c.has(rewriteTarget) || slices.ContainsFunc(c.rule.filters, func(f *filter) bool { return f.name == "URLRewrite" })
+		if c.kind == tlsRoute || s.excepts(check, path) && (rewrites || !isPlain(q.target)) || !s.sound(check.of) {
 			return false
 		}
 	}
@@ -282,7 +299,20 @@ func (s scene) serves(c choice, q request, path string) bool {
 		}
 	}
 	guarded := slices.ContainsFunc(checks, func(check check) bool { return check.of == c.object && !check.ban && c.path != acme })
-	return guarded || !slices.ContainsFunc(c.losers, func(l loser) bool { return l.namespace == c.namespace && len(s.checks(l.choice, q)) > 0 })
+	closes := func(l loser) bool { return l.namespace == c.namespace && len(s.checks(l.choice, q)) > 0 }
+	return guarded || !slices.ContainsFunc(slices.Concat(c.losers, s.lostAliases(c, q, path)), closes)
+}
+
+// lostAliases returns the rules that would get a request through a server-alias, if the winner did not have that host name.
+func (s scene) lostAliases(winner choice, q request, path string) (all []loser) {
+	for _, o := range s.find(ingress, func(o *object) bool { return o.has(alias) && o.hosts[0] != "" && strings.HasPrefix(q.host, "c.") }) {
+		for _, c := range s.routeIngresses(o.hosts[0], path) {
+			if c.object != nil && c.object != winner.object {
+				all = append(all, loser{choice: c})
+			}
+		}
+	}
+	return all
 }
 
 // newScene has the objects of a world, and the Ingresses without a host.

@@ -67,13 +67,17 @@ var blocks = []block{
 		header:  func(c credential) string { return "X-Token: " + bareTokenOf(c) }},
 }
 
-func signatureOfNoBody(c credential) string {
-	return fmt.Sprintf("X-Hub-Signature-256: sha256=%x", hmac.New(sha256.New, []byte("0123456789abcdef-"+c)).Sum(nil))
+func signatureOfNoBody(c credential) string { return signatureOf(c, "") }
+
+func signatureOf(c credential, body string) string {
+	mac := hmac.New(sha256.New, []byte("0123456789abcdef-"+c))
+	mac.Write([]byte(body))
+	return fmt.Sprintf("X-Hub-Signature-256: sha256=%x", mac.Sum(nil))
 }
 
 // withinQuota reports whether a request that has reached a backend may be one of those that the policies let through, and counts it.
 func (w *world) withinQuota(q request, got outcome) bool {
-	if w.block == nil || q.password == right || q.password == none || len(got.arrivals) == 0 {
+	if w.block == nil || q.password == right || q.password == none || len(got.at(application, errorPages)) == 0 {
 		return false
 	}
 	w.quotaUsed++

@@ -1,19 +1,29 @@
-// Package protection_test tests the rule of docs/security.md with drawn objects, edits, restarts and requests, against the real
-// binary, nginx and API server. Its oracle is written from the manual and the specifications, and uses no code of the product.
+// Package protection_test tests the two rules of docs/security.md with randomly drawn objects, edits, restarts and requests, against
+// the real binary, nginx and API server. The oracles are written from the manual and the specifications, and use no code of the product.
+//
+// A seed draws one of two kinds of subjects:
+//
+//   - Worlds (world_test.go) have overlapping, conflicting and broken objects, and get oddly spelled paths. They test which rule
+//     wins, and that it fails closed.
+//   - Sites (site_test.go) have simple routing, and stack many filters and policies of different owners. They test what happens within
+//     a request, by the headers and the target of everything that reaches a backend, error page, mirror or authentication server.
 package protection_test
 
 import (
 	"flag"
 	"fmt"
+	"iter"
 	"maps"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
-	"headgate/test/cluster/harness"
+	"headgate/test/needs"
+	"headgate/test/netns"
 	"headgate/test/product"
 )
 
@@ -21,7 +31,6 @@ var (
 	replay   = flag.String("replay", "", "run only `SOURCE/SEED`, or SOURCE/SEED/WORLD, as a failure prints it")
 	duration = flag.Duration("for", 0, "run fresh seeds for this long instead of the fixed ones")
 	details  = flag.Int("details", 3, "print the objects of this many failures of each seed")
-	binary   string
 )
 
 const urlsPerStep = 8
@@ -29,7 +38,12 @@ const urlsPerStep = 8
 // worldsIn is the size of a run with a fresh seed. An API server takes longer to fill than a folder.
 var worldsIn = map[sourceKind]int{folder: 100, cluster: 32}
 
-func TestMain(m *testing.M) { harness.Main(m, product.Headgate) }
+func TestMain(m *testing.M) {
+	os.Exit(product.Isolate(func() int {
+		needs.OrSkipPackage(netns.Isolated())
+		return m.Run()
+	}, product.Headgate))
+}
 
 // plan is one run of one daemon.
 type plan struct {
@@ -46,44 +60,68 @@ const focusedSeeds = 1_000_000_000
 func isFocused(seed uint64) bool { return seed >= focusedSeeds && seed < policySeeds }
 
 // The low bits of the seeds choose the settings: see settingsOf.
-var fixedPlans = []plan{{folder, 1, 96, false}, {folder, 10, 48, false}, {folder, focusedSeeds + 2433, 16, false}, {cluster, 21, 20, false},
-	{folder, policySeeds, 4*len(blocks) + delegatingWorlds, false}}
-
-func TestProtectedPathsStayProtected(t *testing.T) {
-	product.LookAt(t)
-	binary = product.Binary()
-	recorder, seen := startBackends(t), tally{}
-	try := func(p plan) {
-		t.Run(fmt.Sprintf("%s-%d", p.source, p.seed), func(t *testing.T) { seen.add(p.run(t, recorder)) })
+var (
+	folderPlans = []plan{
+		{source: folder, seed: 37, worlds: 24},
+		{source: folder, seed: 10, worlds: 48},
+		{source: folder, seed: focusedSeeds + 2433, worlds: 16},
+		{source: folder, seed: policySeeds, worlds: 4*len(blocks) + delegatingWorlds},
+		{source: folder, seed: siteSeeds, worlds: 40},
 	}
+	// morePlans do not fit into the time of `make test`.
+	morePlans    = []plan{{source: folder, seed: 1, worlds: 96}, {source: folder, seed: siteSeeds + 3, worlds: 15}}
+	clusterPlans = []plan{{source: cluster, seed: 21, worlds: 20}, {source: cluster, seed: siteSeeds + 5, worlds: 5}}
+)
+
+// TestProtectedPathsStayProtected runs the fixed seeds that read a folder. With -replay or -for it runs other seeds instead.
+func TestProtectedPathsStayProtected(t *testing.T) {
 	switch {
 	case *replay != "":
-		try(parsePlan(t, *replay))
+		runPlans(t, slices.Values([]plan{parsePlan(t, *replay)}))
 	case *duration > 0:
-		for end := time.Now().Add(*duration); time.Now().Before(end); {
-			source := either(rand.IntN(4) == 0, cluster, folder)
-			try(plan{source, either(rand.IntN(4) == 0, policySeeds+rand.Uint64N(focusedSeeds), rand.Uint64N(focusedSeeds*5/4)), worldsIn[source], false})
-		}
+		runPlans(t, freshPlans)
 	default:
-		for _, p := range fixedPlans {
-			try(p)
+		if seen := runPlans(t, slices.Values(folderPlans)); seen["seeds"] == len(folderPlans) && !t.Failed() {
+			checkCoverage(t, seen)
 		}
-		checks := []string{"delegate"}
-		for _, f := range where(filters, func(f *filter) bool { return f.admits != nil }) {
-			checks = append(checks, f.name)
+	}
+}
+
+// TestProtectionWithAPIServer runs the fixed seeds that read a cluster.
+func TestProtectionWithAPIServer(t *testing.T) { runPlans(t, slices.Values(clusterPlans)) }
+
+// TestProtectionWithMoreSeeds runs further fixed seeds that read a folder.
+func TestProtectionWithMoreSeeds(t *testing.T) { runPlans(t, slices.Values(morePlans)) }
+
+// freshPlans draws seeds until the time of -for is over. Half of them are sites.
+func freshPlans(yield func(plan) bool) {
+	firstSeeds := []uint64{0, 0, focusedSeeds, policySeeds, siteSeeds, siteSeeds, siteSeeds, siteSeeds}
+	for end := time.Now().Add(*duration); time.Now().Before(end); {
+		p := plan{source: either(rand.IntN(6) == 0, cluster, folder)}
+		p.seed = firstSeeds[rand.IntN(len(firstSeeds))] + rand.Uint64N(focusedSeeds)
+		p.worlds = p.usualSize()
+		if !yield(p) {
+			return
 		}
-		for _, b := range blocks {
-			checks = append(checks, "policy with "+b.name)
-		}
-		for _, name := range checks {
-			if seen[name+" refuses"] == 0 && seen["seeds"] == len(fixedPlans) && !t.Failed() {
-				t.Errorf("%q has decided about no request: draw it more often, or choose other seeds", name)
-			}
-		}
+	}
+}
+
+// usualSize is the number of subjects for a fresh seed. A site has more objects than a world.
+func (p plan) usualSize() int { return worldsIn[p.source] / either(p.seed >= siteSeeds, 2, 1) }
+
+func runPlans(t *testing.T, plans iter.Seq[plan]) tally {
+	product.LookAt(t)
+	recorder := startBackends(t)
+	seen := tally{}
+	began := time.Now()
+	for p := range plans {
+		t.Run(fmt.Sprintf("%s-%d", p.source, p.seed), func(t *testing.T) { seen.add(p.run(t, recorder)) })
+		t.Logf("so far: %s, %d seeds, %d requests", time.Since(began).Round(time.Second), seen["seeds"], seen["requests"])
 	}
 	for _, what := range slices.Sorted(maps.Keys(seen)) {
 		t.Logf("%8d %s", seen[what], what)
 	}
+	return seen
 }
 
 // tally counts requests by what the oracle has demanded of them.
@@ -103,5 +141,7 @@ func parsePlan(t *testing.T, text string) plan {
 	if seedErr != nil || worldErr != nil || worldsIn[sourceKind(parts[0])] == 0 {
 		t.Fatalf("-replay %s: write folder/SEED or cluster/SEED, with or without /WORLD", text)
 	}
-	return plan{sourceKind(parts[0]), seed, either(world < 0, worldsIn[sourceKind(parts[0])], world+1), world >= 0}
+	p := plan{source: sourceKind(parts[0]), seed: seed, alone: world >= 0}
+	p.worlds = either(p.alone, world+1, p.usualSize())
+	return p
 }

@@ -28,7 +28,19 @@ const (
 	revoked credential = "revoked" // that of a former member, whom a Secret may or may not admit
 )
 
+// protocol is how a client speaks. The zero value is plain HTTP/1.1.
+type protocol int
+
+const (
+	http2 protocol = iota + 1
+	grpc
+	webSocket
+)
+
 type request struct {
+	protocol     protocol
+	headers      []string // further lines of the head
+	body         string
 	port         int
 	method       string
 	host, target string // host is the plain name; target is the path as it is sent
@@ -196,7 +208,12 @@ func (q request) text(id string) string {
 	add(q.tunnel, "CF-Connecting-IP: 203.0.113.5")
 	add(q.forwardedHost != "", "X-Forwarded-Host: "+q.forwardedHost)
 	add(q.method == "OPTIONS", "Origin: https://elsewhere.test\r\nAccess-Control-Request-Method: GET")
-	return strings.Join(lines, "\r\n") + "\r\n\r\n"
+	add(!q.proxied, "Remote-User: "+forgedProxyUser)
+	add(q.protocol == grpc, "Content-Type: application/grpc\r\nTE: trailers")
+	add(q.body != "", "Content-Length: "+strconv.Itoa(len(q.body)))
+	add(q.protocol == webSocket, "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13")
+	lines = append(lines, q.headers...)
+	return strings.Join(lines, "\r\n") + "\r\n\r\n" + q.body
 }
 
 func (q request) source() string { return either(q.proxied, trustedProxy, q.client) }

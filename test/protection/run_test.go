@@ -2,6 +2,7 @@ package protection_test
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"regexp"
 	"slices"
@@ -48,22 +49,13 @@ type run struct {
 
 func (p plan) run(t *testing.T, b *backends) tally {
 	r := &run{plan: p, t: t, settings: settingsOf(p.seed), backends: b, steps: drawSteps(p.seed), seen: tally{"seeds": 1}, failed: map[*world]bool{}}
-	var worlds []*world
-	for number := range p.worlds {
-		if either(number == 0, !isFocused(p.seed), !p.alone || number == p.worlds-1) {
-			worlds = append(worlds, newWorld(p.seed, number, p.source))
-		}
-	}
-	r.hostless = either(isFocused(p.seed), &world{}, worlds[0])
+	subjects := r.drawSubjects()
 	e := newEdge(t, p.source, r.settings)
 	for number, step := range r.steps {
 		documents := map[string][]document{}
-		for _, w := range worlds {
-			w.step = number
-			for range either(number == 0, 0, pick(w, 1, 1, 2)) {
-				w.edit()
-			}
-			documents[w.domain] = w.documents()
+		for _, s := range subjects {
+			s.advance(number)
+			maps.Copy(documents, s.files())
 		}
 		step.do(e, func() { e.write(documents) })
 		status := e.settle()
@@ -72,13 +64,50 @@ func (p plan) run(t *testing.T, b *backends) tally {
 		deadline := time.Now().Add(either(p.source == cluster, patience/4, 0))
 		var group errgroup.Group
 		group.SetLimit(4)
-		for _, w := range worlds {
-			requests := w.drawRequests(r.settings.trustsProxy)
-			group.Go(func() error { r.examine(w, requests, status, deadline); return nil })
+		for _, s := range subjects {
+			group.Go(func() error { s.examine(r, status, deadline); return nil })
 		}
 		_ = group.Wait()
 	}
+	for _, a := range b.takeRest() {
+		if a.role() == mirror {
+			r.seen["copies that came too late to be judged"]++
+		} else {
+			t.Errorf("seed %d: the oracle has not seen this request, because it came late or without its ID: %s", p.seed, a)
+		}
+	}
 	return r.seen
+}
+
+// subject is a world or a site. One daemon serves many of them.
+type subject interface {
+	// advance makes the edits of a step.
+	advance(step int)
+	files() map[string][]document
+	// examine sends requests and judges them. It tries again after a violation, until the deadline.
+	examine(r *run, status status, deadline time.Time)
+}
+
+func (r *run) drawSubjects() (all []subject) {
+	if r.seed >= siteSeeds {
+		var sites []*site
+		sites, r.settings = r.drawSites()
+		for _, s := range sites {
+			all = append(all, s)
+		}
+		return all
+	}
+	r.hostless = &world{}
+	if !isFocused(r.seed) {
+		r.hostless = newWorld(r.seed, 0, r.source)
+		all = append(all, r.hostless)
+	}
+	for number := 1; number < r.worlds; number++ {
+		if !r.alone || number == r.worlds-1 {
+			all = append(all, newWorld(r.seed, number, r.source))
+		}
+	}
+	return all
 }
 
 // violation is a request whose outcome breaks the rule.
@@ -89,7 +118,8 @@ type violation struct {
 }
 
 // examine reports the first violation of a world.
-func (r *run) examine(w *world, requests []request, status status, deadline time.Time) {
+func (w *world) examine(r *run, status status, deadline time.Time) {
+	requests := w.drawRequests(r.settings.trustsProxy)
 	s := newScene(r.settings, w, r.hostless)
 	v, seen := r.ask(w, s, requests)
 	for v != nil && time.Now().Before(deadline) && !r.hasFailed(w) {
@@ -107,8 +137,12 @@ func (r *run) examine(w *world, requests []request, status status, deadline time
 		return
 	}
 	r.failed[w] = true
-	r.t.Errorf("seed %d, world %d, step %d: %s\nreplay: go test ./test/protection -replay %s/%d/%d\n%s", r.seed, w.number, w.step, v.why, r.source, r.seed, w.number,
-		either(len(r.failed) <= *details, r.describe(w, *v, status), ""))
+	r.report(w, *v, either(len(r.failed) <= *details, r.describe(w, *v, status), ""))
+}
+
+func (r *run) report(w *world, v violation, description string) {
+	r.t.Errorf("seed %d, world %d, step %d: %s\nreplay: go test ./test/protection -run StayProtected -replay %s/%d/%d\n%s",
+		r.seed, w.number, w.step, v.why, r.source, r.seed, w.number, description)
 }
 
 func (r *run) hasFailed(w *world) bool {
@@ -121,14 +155,8 @@ func (r *run) ask(w *world, s scene, requests []request) (*violation, tally) {
 	seen, c := tally{}, client{}
 	defer c.close()
 	for _, q := range requests {
-		id := fmt.Sprintf("w%d-%x", w.number, rand.Uint64())
-		var got outcome
-		if response, err := c.send(q, id); err != nil {
-			got.answer = err.Error()
-		} else {
-			got.answer, got.location = response.Status, response.Header.Get("Location")
-		}
-		got.arrivals = r.backends.take(id)
+		got := c.try(q)
+		got.arrivals = r.backends.take(got.id)
 		seen["requests"]++
 		if why := s.judge(q, got, seen); why != "" && !w.withinQuota(q, got) {
 			return &violation{q, got, why}, seen

@@ -72,7 +72,8 @@ func startCluster(t *testing.T) clusterSource {
 	c := clusterSource{harness.Start(t), t, map[string][]document{}}
 	c.Apply(t, securityPolicies)
 	c.Apply(t, edgePolicies)
-	c.InstallGatewayAPI(t, harness.Experimental, "gatewayclasses", "gateways", "httproutes", "tlsroutes", "referencegrants")
+	c.InstallGatewayAPI(t, harness.Experimental,
+		"gatewayclasses", "gateways", "httproutes", "grpcroutes", "tlsroutes", "referencegrants", "backendtlspolicies")
 	return c
 }
 

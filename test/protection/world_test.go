@@ -291,6 +291,13 @@ func (w *world) spoil(o *object) {
 	}
 }
 
+func (w *world) advance(step int) {
+	w.step = step
+	for range either(step == 0, 0, pick(w, 1, 1, 2)) {
+		w.edit()
+	}
+}
+
 // edit creates, deletes or changes one object.
 func (w *world) edit() {
 	routing := w.routing()

@@ -1,0 +1,112 @@
+package protection_test
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"headgate/sync/nginx/nginxproc"
+	"headgate/test/product"
+)
+
+// jitShim takes the place of resty.core, which nginx loads before any other Lua code. It turns the compiler on or off, writes one
+// byte to a file for each trace that is compiled, and then loads the real module. The product therefore needs no switch for tests.
+const jitShim = `
+local folder, mode = %q, %q
+jit[mode]()
+local traces = assert(io.open(folder .. "/traces", "a"))
+traces:setvbuf("no")
+jit.attach(function(event) if event == "stop" then traces:write(".") end end, "trace")
+
+local first, last = package.path:find(folder .. "/?.lua;", 1, true)
+local others = package.path:sub(1, first - 1) .. package.path:sub(last + 1)
+return dofile(assert(package.searchpath("resty.core", others)))
+`
+
+// TestCompiledVerdictsEqualInterpreted sends the same requests to a proxy that only interprets Lua, and many times to one that compiles
+// it. LuaJIT once miscompiled the search of an allow-list, in some workers only, so the second proxy is also restarted.
+func TestCompiledVerdictsEqualInterpreted(t *testing.T) {
+	const (
+		starts       = 2
+		repetitions  = 5
+		enoughTraces = 200
+	)
+	product.LookAt(t)
+	recorder := startBackends(t)
+	sites, settings := plan{source: folder, seed: siteSeeds, worlds: 30}.drawSites()
+	files := map[string][]document{}
+	var calls []call
+	for _, s := range sites {
+		maps.Copy(files, s.files())
+		calls = append(calls, where(s.drawCalls(), s.isRepeatable)...)
+	}
+
+	var interpreted []outcome
+	t.Run("interpreted", func(t *testing.T) {
+		_, traces := startWithCompiler(t, "off", settings, files)
+		interpreted = sendAll(recorder, calls)
+		if n := traces(); n > 0 {
+			t.Errorf("LuaJIT has compiled %d traces, although it should only interpret", n)
+		}
+	})
+	served := len(where(interpreted, func(o outcome) bool { return len(o.at(application)) > 0 }))
+	if refused := len(interpreted) - served; min(served, refused) < len(calls)/10 {
+		t.Fatalf("%d requests were served and %d refused: the comparison needs both", served, refused)
+	}
+
+	e, traces := startWithCompiler(t, "on", settings, files)
+	for start := range starts {
+		if start > 0 {
+			e.restartProxy()
+			e.settle()
+		}
+		before := traces()
+		for range repetitions {
+			for i, got := range sendAll(recorder, calls) {
+				if want := interpreted[i].verdict(); got.verdict() != want {
+					t.Fatalf("from %s:\n%s\ncompiled:    %s\ninterpreted: %s", calls[i].client, calls[i].text(got.id), got.verdict(), want)
+				}
+			}
+		}
+		compiled := traces() - before
+		t.Logf("%d requests, %d traces compiled", repetitions*len(calls), compiled)
+		if compiled < enoughTraces {
+			t.Errorf("LuaJIT has compiled only %d traces: the code has not become hot", compiled)
+		}
+	}
+}
+
+// isRepeatable reports whether the outcome of a request is independent of earlier requests.
+func (s *site) isRepeatable(c call) bool {
+	return !s.featuresOf(s.entranceOf(c.path)).any(func(f *feature) bool { return f == quota || f == cache || f.diverts != "" })
+}
+
+// verdict is what the proxy has decided. It leaves out mirrors, whose copies may come late.
+func (o outcome) verdict() string {
+	text := o.answer
+	for _, a := range where(o.arrivals, func(a arrival) bool { return a.role() != mirror }) {
+		text += "; " + a.String()
+	}
+	return text
+}
+
+// startWithCompiler starts an edge whose LuaJIT compiler is "on" or "off". The function counts the traces that were compiled so far.
+func startWithCompiler(t *testing.T, mode string, s settings, files map[string][]document) (_ *edge, traces func() int64) {
+	t.Helper()
+	dir := product.PublicDir(t)
+	counter := filepath.Join(dir, "traces")
+	noError(t, os.Mkdir(filepath.Join(dir, "resty"), 0o755))
+	noError(t, os.WriteFile(filepath.Join(dir, "resty/core.lua"), fmt.Appendf(nil, jitShim, dir, mode), 0o644))
+	noError(t, os.WriteFile(counter, nil, 0o600))
+	noError(t, os.Chmod(counter, 0o666)) // nginx may run as another user
+	installed, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
+	noError(t, err)
+	s.luaPath = dir + "/?.lua;" + installed.LuaPath
+	e := newEdge(t, folder, s)
+	e.write(files)
+	e.start()
+	e.settle()
+	return e, func() int64 { return must(os.Stat(counter)).Size() }
+}

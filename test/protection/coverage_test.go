@@ -1,0 +1,95 @@
+package protection_test
+
+import (
+	"os"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/gateway/filter/all"
+	"headgate/gateway/filter/authenticate"
+)
+
+// drawnAs names a feature for each kind of filter that has no annotation, rule filter or block of its own.
+var drawnAs = map[string]string{"delivery": "retry", "canary": "canary"}
+
+// TestEveryFilterIsDrawn compares the tables of this package with the product's list of filters.
+// checkCoverage then makes sure that the fixed seeds really use each entry of the tables.
+func TestEveryFilterIsDrawn(t *testing.T) {
+	drawn := allFeatures()
+	require := func(what string, found bool) {
+		t.Helper()
+		if !found {
+			t.Errorf("%s is never drawn: add a feature that uses it to site_features_test.go", what)
+		}
+	}
+	hasBlock := func(beginning string) bool {
+		return drawn.any(func(f *feature) bool { return strings.HasPrefix(f.block, beginning+":") })
+	}
+	hasAnnotation := func(name string) bool {
+		return drawn.any(func(f *feature) bool { return f.annotations[name] != "" }) ||
+			slices.ContainsFunc(filters, func(f *filter) bool { return f.annotations[name] != "" && f.admits != nil })
+	}
+	for _, kind := range all.Kinds() {
+		var names []string
+		for _, a := range kind.Annotations {
+			names = append(names, a.Name)
+		}
+		ruleType := string(kind.GatewayAPI.Type)
+		if names != nil {
+			require("filter "+kind.Name()+" of an Ingress", slices.ContainsFunc(names, hasAnnotation))
+		}
+		if ruleType != "" {
+			require("filter "+ruleType, drawn.any(func(f *feature) bool { return strings.HasPrefix(f.inRule, "{type: "+ruleType+",") }))
+		}
+		if kind.Policy.Name != "" {
+			require("block "+kind.Policy.Name, hasBlock(kind.Policy.Name))
+		}
+		if names == nil && ruleType == "" && kind.Policy.Name == "" {
+			require("filter "+kind.Name()+" (see drawnAs)", drawn.any(func(f *feature) bool { return f.name == drawnAs[kind.Name()] }))
+		}
+	}
+	for _, field := range reflect.VisibleFields(reflect.TypeFor[authenticate.Spec]()) {
+		method := field.Tag.Get("json")
+		require("authentication method "+method, hasBlock("authenticate: [{"+method))
+	}
+
+	// The generated reference also has the fields of EdgePolicy that are not filters, such as except.
+	reference, err := os.ReadFile("../../docs/reference/edgepolicy.md")
+	noError(t, err)
+	headings := regexp.MustCompile(`(?m)^## ([a-z]\w*)$`).FindAllStringSubmatch(string(reference), -1)
+	if len(headings) == 0 {
+		t.Error("the reference of EdgePolicy no longer has a heading for each field")
+	}
+	for _, heading := range headings {
+		require("field "+heading[1]+" of EdgePolicy", hasBlock(heading[1]) || circumstances["with "+heading[1]] != nil)
+	}
+}
+
+// checkCoverage fails if the fixed seeds have left an entry of the tables unused.
+func checkCoverage(t *testing.T, seen tally) {
+	t.Helper()
+	wanted := []string{"delegate refuses", "arrivals at " + authServer, "arrivals at " + errorPages}
+	for _, f := range where(filters, func(f *filter) bool { return f.admits != nil }) {
+		wanted = append(wanted, f.name+" refuses")
+	}
+	for _, b := range blocks {
+		wanted = append(wanted, "policy with "+b.name+" refuses")
+	}
+	for _, f := range allFeatures() {
+		wanted = append(wanted, f.name+" takes part")
+		if f.needs != "" {
+			wanted = append(wanted, f.name+" refuses on a site")
+		}
+	}
+	for name := range circumstances {
+		wanted = append(wanted, "served "+name)
+	}
+	for _, what := range wanted {
+		if seen[what] == 0 {
+			t.Errorf("no request was counted for %q: draw it more often, or choose other seeds", what)
+		}
+	}
+}

@@ -1,0 +1,194 @@
+package protection_test
+
+import (
+	"slices"
+	"strings"
+)
+
+// feature is something that a site can use: how it is written, and what the manual says it does. TestEveryFilterIsDrawn fails until
+// each filter and each block of EdgePolicy has an entry in one of the tables below.
+type feature struct {
+	name string
+
+	// It is written in one of these ways. $NAMESPACE, $NEIGHBOUR and $OWNER are replaced.
+	annotations map[string]string // of an Ingress; a name without a slash has the prefix of ingress-nginx
+	inRule      string            // a filter of a route's rule
+	ruleField   string            // another field of that rule
+	block       string            // a block of an EdgePolicy
+	pattern     string            // follows the prefix in the path of an Ingress
+
+	// needs makes the feature a check: a request without this proof must not reach a backend.
+	needs proof
+	// withholds is set if no backend may get that proof.
+	withholds bool
+	// vouches is set if the feature fills in X-User, and removes what the client has sent under that name.
+	vouches bool
+	// setsUser is set if the author of the route chooses the value of X-User.
+	setsUser bool
+	// rewrite gives the path for the backend, from the part of the client's path behind the prefix.
+	rewrite func(rest string) string
+	// keepsExceptions is set for a rewrite that only strips the prefix.
+	keepsExceptions bool
+	// diverts is a path of the host to which the feature may send the request instead.
+	diverts string
+	// answers is set if the gateway may respond itself, although the request has passed all checks.
+	answers bool
+
+	belowRoot bool // it cannot be used with the path "/"
+	onlyHTTP  bool // it cannot be used with gRPC
+	often     bool // it is drawn three times as often
+}
+
+type features []*feature
+
+func (all features) any(is func(*feature) bool) bool { return slices.ContainsFunc(all, is) }
+func (all features) has(f *feature) bool             { return slices.Contains(all, f) }
+
+func (f *feature) authenticates() bool { return strings.HasPrefix(f.block, "authenticate:") }
+func vouches(f *feature) bool          { return f.vouches }
+
+// clashes reports whether two features cannot be written on one object.
+func (f *feature) clashes(other *feature) bool {
+	for name := range f.annotations {
+		if other.annotations[name] != "" {
+			return true
+		}
+	}
+	sameUpTo := func(separator, a, b string) bool {
+		return a != "" && strings.Split(a, separator)[0] == strings.Split(b, separator)[0]
+	}
+	choosesTarget := func(f *feature) bool { return f.rewrite != nil || f == redirectRule }
+	return f == other || sameUpTo(",", f.inRule, other.inRule) || sameUpTo(":", f.block, other.block) ||
+		choosesTarget(f) && choosesTarget(other)
+}
+
+const (
+	// officeRanges has several entries, so that the proxy has to search them. Clients of the office are in 127.1.0.0/16.
+	officeRanges = "10.0.0.0/8, 127.0.9.0/24, 127.1.0.0/16, 127.3.0.0/16, 192.0.2.0/24"
+	quotaSize    = 2
+	fixedStatus  = 203 // only the block respond uses it
+	movedPath    = "/moved"
+	movePlugin   = `return { access = function(r) r:set_path("` + movedPath + `") end }`
+
+	// allVariables reads everything that must be gone before a tenant's filter runs.
+	allVariables = "$http_x_user $http_remote_user $http_x_api_key $http_authorization $http_cookie"
+	// The path of an authentication server names the realm, and then the owner of the check.
+	authURL = "http://auth.$NAMESPACE.svc/one/$OWNER"
+)
+
+func toOnePath(string) string        { return rewritten }
+func stripPrefix(rest string) string { return "/" + strings.TrimPrefix(rest, "/") }
+
+// stripSegment also drops the segment behind the prefix, as a site with a language in its paths does.
+func stripSegment(rest string) string {
+	_, behind, _ := strings.Cut(strings.TrimPrefix(rest, "/"), "/")
+	return "/" + behind
+}
+
+func snippet(text string) map[string]string { return pairs("configuration-snippet", text) }
+
+// The oracle knows these features by name.
+var (
+	forwardUser = &feature{name: "forward", block: "forward: {X-User: sub}", vouches: true}
+	quota       = &feature{name: "quota", block: "limits: [{requests: 2, per: month}]", often: true}
+	cache       = &feature{name: "cache", block: "cache: {ttl: 1h}", often: true}
+	setPath     = &feature{name: "plugin with set_path", block: "plugins: [{name: move}]", answers: true}
+	globalAuth  = &feature{name: "globalAuth", needs: globalSession}
+	anyCheck    = &feature{name: "satisfy any", annotations: pairs("satisfy", "any")}
+	// withCanary is written on a second Ingress.
+	withCanary  = &feature{name: "canary", annotations: pairs("canary", "true", "canary-by-header", "X-Beta")}
+	foreignAuth = &feature{name: "auth-url of another namespace", needs: routeSession,
+		annotations: pairs("auth-url", "http://auth.$NEIGHBOUR.svc/one/$OWNER")}
+	redirectRule = &feature{name: "RequestRedirect", answers: true, onlyHTTP: true,
+		inRule: "{type: RequestRedirect, requestRedirect: {hostname: new.test}}"}
+)
+
+// policyChecks are the blocks that refuse requests. Each policy has at least one.
+var policyChecks = features{
+	quota,
+	{name: "clients", needs: officeAddress, block: "clients: {allow: [" + officeRanges + "]}"},
+	{name: "maintenance", needs: officeAddress, block: "maintenance: {bypass: [" + officeRanges + "]}"},
+	{name: "allow", needs: officeAddress, block: "allow: [{clients: [" + officeRanges + "]}]"},
+	{name: "plugin", needs: passphrase, block: "plugins: [{name: pass, config: {word: right}}]"},
+	{name: "apiKey", needs: apiKey, withholds: true, often: true, block: "authenticate: [{apiKey: {secret: keys}}]"},
+	{name: "basic", needs: password, withholds: true, block: "authenticate: [{basic: {secret: staff}}]"},
+	{name: "jwt", needs: webToken, block: "authenticate: [{jwt: {issuer: app, audiences: [shop], secret: issuer, from: X-Token}}]"},
+	{name: "hmac", needs: signature, block: "authenticate: [{hmac: {secret: hook, style: github}}]"},
+	{name: "external", needs: policySession, block: `authenticate: [{external: {url: "http://auth.$NAMESPACE.svc/two/$OWNER"}}]`},
+	{name: "oidc", needs: loginCookie, often: true, block: `authenticate: [{oidc: {issuer: "http://id.$NAMESPACE.svc", secret: sso}}]`},
+}
+
+// policyExtras are the other blocks.
+var policyExtras = features{
+	cache, setPath,
+	{name: "respond", block: "respond: {status: 203, body: private}", answers: true},
+	{name: "breaker", block: "breaker: {minRequests: 1000}", often: true},
+	{name: "compress", block: "compress: true", often: true},
+	{name: "proxy", block: "proxy: {idleTimeout: 5m}", often: true},
+	{name: "pages", block: "pages: {configMap: pages}", often: true},
+}
+
+var ingressFeatures = features{
+	anyCheck, withCanary, foreignAuth,
+	{name: "allow-list", needs: officeAddress, annotations: pairs("allowlist-source-range", officeRanges)},
+	{name: "password", needs: password, annotations: pairs("auth-type", "basic", "auth-secret", "staff")},
+	{name: "auth-url", needs: routeSession, vouches: true, often: true,
+		annotations: pairs("auth-url", authURL, "auth-response-headers", "X-User")},
+	{name: "auth-url with variables", needs: routeSession,
+		annotations: pairs("auth-url", authURL+"?user=$http_x_user", "auth-snippet", `proxy_set_header X-Seen "`+allVariables+`";`)},
+
+	{name: "rewrite-target to one path", rewrite: toOnePath, often: true, annotations: pairs("rewrite-target", rewritten)},
+	{name: "rewrite-target that strips the prefix", rewrite: stripPrefix, keepsExceptions: true, belowRoot: true,
+		pattern: "(/|$)(.*)", annotations: pairs("rewrite-target", "/$2")},
+	{name: "rewrite-target that strips a segment", rewrite: stripSegment, belowRoot: true,
+		pattern: "/[^/]*/?(.*)", annotations: pairs("rewrite-target", "/$1")},
+	{name: "rewrite in a snippet", rewrite: toOnePath, answers: true, annotations: snippet("rewrite ^ " + rewritten + " break;")},
+	{name: "headgate.io/rewrites", rewrite: toOnePath, answers: true, annotations: pairs("headgate.io/rewrites", "^/.* "+rewritten)},
+
+	{name: "variables in request-headers", often: true, annotations: pairs("headgate.io/request-headers", "X-Seen: "+allVariables)},
+	{name: "variables in a snippet", annotations: snippet(`set $seen "` + allVariables + `"; proxy_set_header X-Saved $seen;`)},
+	{name: "variables in input headers", annotations: snippet(`more_set_input_headers "X-Early: ` + allVariables + `";`)},
+	{name: "X-User copied by a snippet", setsUser: true, annotations: snippet("proxy_set_header X-User $http_x_user;")},
+	{name: "X-User set by an Ingress", setsUser: true, annotations: pairs("headgate.io/request-headers", "X-User: "+forgedByTenant)},
+
+	{name: "error pages", annotations: pairs("custom-http-errors", "401,403,404,429,503", "default-backend", "pages")},
+	{name: "error pages of the application", often: true,
+		annotations: pairs("custom-http-errors", "401,403,404,429,503", "default-backend", "app")},
+	{name: "error_page that tries again", often: true, annotations: snippet("error_page 401 403 429 = $uri;")},
+	{name: "error_page on an exempt path", diverts: "/shop/healthz", annotations: snippet("error_page 401 403 429 = /shop/healthz;")},
+	{name: "error_page on a checked path", diverts: "/shop/admin",
+		annotations: snippet("proxy_intercept_errors on; error_page 404 = /shop/admin;")},
+
+	{name: "mirror-target", often: true, annotations: pairs("mirror-target", "http://mirror.$NAMESPACE.svc")},
+	{name: "enable-cors", annotations: pairs("enable-cors", "true")},
+	{name: "temporal-redirect", answers: true, annotations: pairs("temporal-redirect", "https://new.test")},
+	{name: "limit-rps", annotations: pairs("limit-rps", "100000")},
+	{name: "ModSecurity", onlyHTTP: true, annotations: pairs("enable-modsecurity", "true")},
+	{name: "a new trace", annotations: pairs("opentelemetry-trust-incoming-span", "false")},
+	{name: "proxy-cookie-path", annotations: pairs("proxy-cookie-path", "/ /app/")},
+	{name: "connection-proxy-header", annotations: pairs("connection-proxy-header", "keep-alive")},
+	{name: "custom-headers", annotations: pairs("custom-headers", "headers")},
+}
+
+var ruleFeatures = features{
+	redirectRule,
+	{name: "ExternalAuth", needs: routeSession, vouches: true, onlyHTTP: true, often: true,
+		inRule: `{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: auth, port: 80}, http: {path: /one/$OWNER,
+      allowedHeaders: [Cookie, X-Request-ID, X-Api-Key, X-User, Remote-User], allowedResponseHeaders: [X-User]}}}`},
+	{name: "URLRewrite to one path", rewrite: toOnePath, onlyHTTP: true, often: true,
+		inRule: "{type: URLRewrite, urlRewrite: {path: {type: ReplaceFullPath, replaceFullPath: " + rewritten + "}}}"},
+	{name: "URLRewrite that strips the prefix", rewrite: stripPrefix, keepsExceptions: true, onlyHTTP: true,
+		inRule: "{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /}}}"},
+	{name: "X-User set by a route", setsUser: true,
+		inRule: "{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: X-User, value: " + forgedByTenant + "}]}}"},
+	{name: "headers added by a route",
+		inRule: "{type: RequestHeaderModifier, requestHeaderModifier: {add: [{name: Cookie, value: a=b}, {name: Remote-User, value: x}]}}"},
+	{name: "ResponseHeaderModifier", inRule: "{type: ResponseHeaderModifier, responseHeaderModifier: {set: [{name: X-Team, value: a}]}}"},
+	{name: "RequestMirror", often: true, inRule: "{type: RequestMirror, requestMirror: {backendRef: {name: mirror, port: 80}}}"},
+	{name: "CORS filter", onlyHTTP: true, inRule: `{type: CORS, cors: {allowOrigins: ["https://elsewhere.test"]}}`},
+	{name: "retry", onlyHTTP: true, often: true, ruleField: "retry: {codes: [404], attempts: 1}"},
+}
+
+func allFeatures() features {
+	return slices.Concat(features{forwardUser}, policyChecks, policyExtras, ingressFeatures, ruleFeatures)
+}

@@ -1,0 +1,203 @@
+package protection_test
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// siteFixtures are the objects that the features name. Every namespace of a site has them.
+const siteFixtures = `{apiVersion: v1, kind: Namespace, metadata: {name: $NAMESPACE}}
+---
+{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: staff}, stringData: {auth: "ann:{PLAIN}pw"}}
+---
+{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: keys}, stringData: {ann: ` + annsKey + `}}
+---
+{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: issuer}, stringData: {a.hmac: ` + tokenKey + `}}
+---
+{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: hook}, stringData: {secret: 0123456789abcdef-right}}
+---
+{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: sso},
+  stringData: {clientID: edge, clientSecret: ` + clientSecret + `}}
+---
+{apiVersion: v1, kind: ConfigMap, metadata: {namespace: $NAMESPACE, name: pages}, data: {4xx.html: refused, 5xx.html: failed}}
+---
+{apiVersion: v1, kind: ConfigMap, metadata: {namespace: $NAMESPACE, name: headers}, data: {X-Team: a}}
+---
+{apiVersion: v1, kind: Service, metadata: {namespace: $NAMESPACE, name: id}, spec: {clusterIP: None, ports: [{port: 80}]}}
+---
+{apiVersion: v1, kind: Service, metadata: {namespace: $NAMESPACE, name: their-app},
+  spec: {type: ExternalName, externalName: app.$NEIGHBOUR.svc}}
+---
+{apiVersion: v1, kind: Service, metadata: {namespace: $NAMESPACE, name: their-vault},
+  spec: {type: ExternalName, externalName: vault.$NEIGHBOUR.svc.cluster.local, ports: [{port: 80, targetPort: 443}]}}`
+
+const vaultPolicy = `{apiVersion: v1, kind: ConfigMap, metadata: {namespace: $NAMESPACE, name: ca}, data: {ca.crt: %q}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: BackendTLSPolicy, metadata: {namespace: $NAMESPACE, name: vault},
+  spec: {targetRefs: [{group: "", kind: Service, name: vault}],
+    validation: {hostname: ` + vaultName + `, caCertificateRefs: [{group: "", kind: ConfigMap, name: ca}]}}}`
+
+const neighbourGrant = `{apiVersion: gateway.networking.k8s.io/v1, kind: ReferenceGrant, metadata: {namespace: $NEIGHBOUR, name: all},
+  spec: {from: [{group: "", kind: Service, namespace: $NAMESPACE}, {group: networking.k8s.io, kind: Ingress, namespace: $NAMESPACE}],
+    to: [{group: "", kind: Service}]}}`
+
+// files keeps the fixtures in a file of their own, which does not change.
+func (s *site) files() map[string][]document {
+	var fixtures []document
+	for _, e := range s.entrances {
+		texts := []string{siteFixtures}
+		if s.hasGateway {
+			texts = append(texts, fmt.Sprintf(vaultPolicy, certificatePEM(pki().issuer)))
+		}
+		for _, name := range where(services, func(name string) bool { return name != "web" }) {
+			texts = append(texts, service(e.namespace, name, s.addressOf(e.namespace+"/"+name)))
+		}
+		fixtures = append(fixtures, document{id: e.namespace, text: e.fillIn(strings.Join(texts, "\n---\n"))})
+	}
+	files := map[string][]document{s.domain: s.drawnDocuments()}
+	if s.step == 0 {
+		files["fixtures-"+s.domain] = fixtures
+	}
+	return files
+}
+
+// drawnDocuments are the Gateway, the policies, the grants and the entrances.
+func (s *site) drawnDocuments() (all []document) {
+	policies := present(s.configured, s.ofGateway, s.shared)
+	if s.hasGateway {
+		all = append(all, document{id: "gateway", text: s.gatewayManifest()})
+	}
+	for i, e := range append(present(s.solver), s.entrances...) {
+		age := i + 1
+		policies = append(policies, present(e.own)...)
+		if s.granted && e != s.solver {
+			all = append(all, document{id: "grant for " + e.namespace, text: e.fillIn(neighbourGrant)})
+		}
+		if s.hasGateway && e != s.solver {
+			all = append(all, document{id: fmt.Sprint("route ", e.prefix, e.grpc), text: s.routeManifest(e)})
+			continue
+		}
+		name := either(e == s.solver, "solver", "entrance")
+		all = append(all, document{"ingress " + e.prefix, s.ingressManifest(e, name, e.backend, s.annotationsOf(e), age), age})
+		if e.features.has(withCanary) {
+			all = append(all, document{id: "canary " + e.prefix, text: s.ingressManifest(e, "canary", "canary", withCanary.annotations, age)})
+		}
+	}
+	for _, p := range policies {
+		all = append(all, document{id: p.String(), text: p.manifest()})
+	}
+	return all
+}
+
+func (e *entrance) fillIn(text string) string {
+	return strings.NewReplacer("$NAMESPACE", e.namespace, "$NEIGHBOUR", e.neighbour, "$OWNER", fmt.Sprint(byRoute)).Replace(text)
+}
+
+func (p *policy) manifest() string {
+	var fields, exceptions []string
+	for _, f := range p.features {
+		fields = append(fields, f.block)
+	}
+	for _, path := range p.except {
+		exceptions = append(exceptions, "{path: "+path+"}")
+	}
+	if exceptions != nil {
+		fields = append(fields, "except: ["+strings.Join(exceptions, ", ")+"]")
+	}
+	if p.name == "shared" {
+		fields = append(fields, `shareWith: ["*"]`)
+	}
+	if p.broken {
+		fields = append(fields, "colour: red")
+	}
+	spec := strings.NewReplacer("$NAMESPACE", p.namespace, "$OWNER", fmt.Sprint(p.owner)).Replace(strings.Join(fields, ", "))
+	return fmt.Sprintf("{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {namespace: %s, name: %s},\n  spec: {%s}}",
+		p.namespace, p.name, spec)
+}
+
+func (s *site) gatewayManifest() (text string) {
+	var names, paths []string
+	if s.ofGateway != nil {
+		names = append(names, s.ofGateway.name)
+	}
+	if s.delegates {
+		for _, e := range s.entrances {
+			paths = append(paths, fmt.Sprintf("%s: [%s]", cmp.Or(e.prefix, "/"), e.namespace))
+		}
+		block := fmt.Sprintf("delegate: [{host: %s, paths: {%s}}]", s.host(), strings.Join(paths, ", "))
+		delegation := policy{namespace: s.teams[0], name: "paths", features: features{{block: block}}}
+		names = append(names, delegation.name)
+		text = delegation.manifest() + "\n---\n"
+	}
+	return text + fmt.Sprintf(`{apiVersion: %s/v1, kind: Gateway, metadata: {namespace: %s, name: edge, annotations: {%s}},
+  spec: {gatewayClassName: headgate,
+    listeners: [{name: http, protocol: HTTP, port: %d, hostname: "*.%s", allowedRoutes: {namespaces: {from: All}}}]}}`,
+		gatewayAPI, s.teams[0], renderAnnotations(naming(names)), httpPort, s.domain)
+}
+
+// naming returns the annotations that name some policies.
+func naming(policies []string) map[string]string {
+	return either(len(policies) == 0, pairs(), pairs("headgate.io/policies", strings.Join(policies, ", ")))
+}
+
+func (s *site) annotationsOf(e *entrance) map[string]string {
+	var names []string
+	if e.shares {
+		names = append(names, s.shared.String())
+	}
+	if e.own != nil && !s.hasGateway { // a route names its own policy in the rule
+		names = append(names, e.own.name)
+	}
+	all := naming(names)
+	for _, f := range where(e.features, func(f *feature) bool { return f != withCanary }) {
+		maps.Copy(all, f.annotations)
+	}
+	if e.grpc && !s.hasGateway {
+		all["backend-protocol"] = "GRPC"
+	}
+	return all
+}
+
+func (s *site) ingressManifest(e *entrance, name, backend string, annotations map[string]string, age int) string {
+	path := cmp.Or(e.prefix, "/")
+	pathType := either(e == s.solver, "Exact", "Prefix")
+	if at := slices.IndexFunc(e.features, func(f *feature) bool { return f.pattern != "" }); at >= 0 {
+		path += e.features[at].pattern
+		pathType = "ImplementationSpecific"
+	}
+	return e.fillIn(fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {namespace: $NAMESPACE, name: %s, %s
+  annotations: {%s}},
+  spec: {ingressClassName: headgate, rules: [{host: %s,
+    http: {paths: [{path: %q, pathType: %s, backend: {service: {name: %s, port: {number: 80}}}}]}}]}}`,
+		name, s.creationTime(age), renderAnnotations(annotations), s.host(), path, pathType, backend))
+}
+
+func (s *site) routeManifest(e *entrance) string {
+	match := fmt.Sprintf("path: {type: PathPrefix, value: %s}", cmp.Or(e.prefix, "/"))
+	if e.grpc {
+		match = fmt.Sprintf("method: {service: %s}", e.prefix[1:])
+	}
+	var filters, fields []string
+	for _, f := range e.features {
+		if f.inRule != "" {
+			filters = append(filters, f.inRule)
+		} else {
+			fields = append(fields, f.ruleField)
+		}
+	}
+	if e.own != nil {
+		filters = append(filters, "{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: own}}")
+	}
+	if !e.features.has(redirectRule) {
+		fields = append(fields, "backendRefs: [{name: "+e.backend+", port: 80}]")
+	}
+	hostnames := either(e.hostname == "", "", fmt.Sprintf("hostnames: [%q], ", e.hostname))
+	return e.fillIn(fmt.Sprintf(`{apiVersion: %s/v1, kind: %s, metadata: {namespace: $NAMESPACE, name: entrance, annotations: {%s}},
+  spec: {parentRefs: [{namespace: %s, name: edge}], %srules: [{matches: [{%s}],
+    filters: [%s], %s}]}}`,
+		gatewayAPI, either(e.grpc, "GRPCRoute", "HTTPRoute"), renderAnnotations(s.annotationsOf(e)),
+		s.teams[0], hostnames, match, strings.Join(filters, ", "), strings.Join(fields, ", ")))
+}

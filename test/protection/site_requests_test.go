@@ -1,0 +1,135 @@
+package protection_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"headgate/test/session"
+)
+
+// proof is something that a check asks of a client. A client can have any combination of them.
+type proof string
+
+const (
+	officeAddress proof = "an office address"
+	password      proof = "the password"
+	apiKey        proof = "the API key"
+	webToken      proof = "a JWT"
+	signature     proof = "a signature"
+	passphrase    proof = "the plugin's word"
+	loginCookie   proof = "the login cookies"
+
+	// These are the realms of the authentication server.
+	routeSession  proof = "one"
+	policySession proof = "two"
+	globalSession proof = "global"
+)
+
+var allProofs = []proof{
+	officeAddress, password, apiKey, webToken, signature, passphrase, loginCookie, routeSession, policySession, globalSession,
+}
+
+// The oracle searches everything that arrives for these values, so it also finds them in a header of another name.
+const (
+	annsKey      = "key-of-ann-0123456789"
+	annsPassword = "YW5uOnB3" // ann:pw in Base64
+
+	forgedUser      = "forged-x-user"      // what clients send as X-User
+	forgedProxyUser = "forged-remote-user" // what clients send as Remote-User
+	forgedByTenant  = "chosen-by-the-tenant"
+)
+
+var secretOf = map[proof]string{apiKey: annsKey, password: annsPassword}
+
+// pathsBelow are requested below the prefix of each entrance. Backends respond with 404 to a path that ends in "missing".
+var pathsBelow = []string{"/admin", "/missing", "/en/admin", "/en/missing", "/healthz", "/healthz/admin", "/healthz/missing"}
+
+// call is a request to a site.
+type call struct {
+	request
+	path   string // normalized, and without the query
+	proofs []proof
+	logins map[*policy]string // the values of its login cookies
+}
+
+func (c call) has(p proof) bool { return slices.Contains(c.proofs, p) }
+
+// drawCalls sends several clients to each URL: one with all proofs, one with only those that are needed, one that lacks a needed
+// proof, and a stranger. Each URL has client IPs of its own, and therefore fresh quotas.
+func (s *site) drawCalls() (all []call) {
+	for number := range urlsPerStep + 1 {
+		q := s.drawRequest(s.entrances[number%len(s.entrances)])
+		var needed []proof
+		for _, g := range s.guardsOf(s.entranceOf(pathOf(q))) {
+			needed = append(needed, g.needs)
+		}
+		missing := pick(s.world, either(needed == nil, allProofs, needed)...)
+		incomplete := where(allProofs, func(p proof) bool { return p != missing })
+		for _, proofs := range [][]proof{allProofs, needed, needed, allProofs, incomplete, nil} {
+			all = append(all, s.callWith(q, proofs, number))
+		}
+	}
+	return all
+}
+
+func pathOf(q request) string { return nginxReading.read(strings.Split(q.target, "?")[0]) }
+
+func (s *site) drawRequest(e *entrance) request {
+	q := request{port: httpPort, host: s.host(), hostHeader: s.host(), beta: s.oneIn(3)}
+	q.method = pick(s.world, "GET", "GET", "GET", "POST", "DELETE")
+	q.target = e.prefix + pick(s.world, pathsBelow...) + pick(s.world, "", "", "?id=7")
+	switch {
+	case e.grpc:
+		q.protocol = grpc
+		q.method = "POST"
+		q.body = "\x00\x00\x00\x00\x00" // one empty message
+		q.target = e.prefix + pick(s.world, "/admin", "/healthz", "/missing")
+	case e.prefix == "" && s.oneIn(3):
+		q.target = pick(s.world, acmeToken, acmeToken, acme+"/other", acmeToken+"/../../../admin")
+	case s.oneIn(8):
+		q.target = e.prefix + "/healthz" + pick(s.world, "/..", "/%2e%2e", "%2f..") + "/admin"
+	case s.oneIn(6):
+		q.protocol = webSocket
+		q.method = "GET"
+	case s.oneIn(6):
+		q.protocol = http2
+	}
+	return q
+}
+
+func (s *site) callWith(q request, proofs []proof, number int) call {
+	c := call{request: q, path: pathOf(q), proofs: proofs, logins: map[*policy]string{}}
+	c.client = fmt.Sprintf("127.%d.%d.%d", either(c.has(officeAddress), 1, 2), s.step, number+1)
+	c.headers = []string{pick(s.world, "X-User: ", "x-uSER: ", "X-User: again\r\nX-User: ") + forgedUser}
+	var realms, cookies []string
+	for _, p := range where(allProofs, c.has) {
+		switch p {
+		case password:
+			c.headers = append(c.headers, "Authorization: Basic "+annsPassword)
+		case apiKey:
+			c.headers = append(c.headers, "X-Api-Key: "+annsKey)
+		case webToken:
+			c.headers = append(c.headers, "X-Token: "+tokenOf(right))
+		case signature:
+			c.headers = append(c.headers, signatureOf(right, q.body))
+		case passphrase:
+			c.headers = append(c.headers, "X-Pass: right")
+		case routeSession, policySession, globalSession:
+			realms = append(realms, string(p))
+		}
+	}
+	if realms != nil {
+		cookies = append(cookies, "sess="+strings.Join(realms, "."))
+	}
+	for _, p := range either(c.has(loginCookie), s.logins(), nil) {
+		login := session.Login{Policy: p.String(), Issuer: "http://id." + p.namespace + ".svc", ClientID: "edge", ClientSecret: clientSecret}
+		cookie := login.Cookie("http", s.host(), map[string]any{"sub": "ann"})
+		_, c.logins[p], _ = strings.Cut(cookie, "=")
+		cookies = append(cookies, cookie)
+	}
+	if cookies != nil {
+		c.headers = append(c.headers, "Cookie: "+strings.Join(cookies, pick(s.world, "; ", "; ", "\r\nCookie: ")))
+	}
+	return c
+}

@@ -1,0 +1,85 @@
+package protection_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// drawSites returns the sites of a plan, and the settings that name their policies.
+func (p plan) drawSites() (sites []*site, s settings) {
+	s = settingsOf(p.seed)
+	for number := either(p.alone, p.worlds-1, 0); number < p.worlds; number++ {
+		one := newSite(p.seed, number, p.source)
+		sites = append(sites, one)
+		if one.configured != nil {
+			s.policies = append(s.policies, fmt.Sprintf("{use: %s, namespaces: [w%d-*]}", one.configured, number))
+		}
+	}
+	return sites, s
+}
+
+// sendAll collects the arrivals after the last response, because a mirror may get its copy later than the client gets the response.
+func sendAll(b *backends, calls []call) []outcome {
+	c := client{}
+	defer c.close()
+	outcomes := make([]outcome, len(calls))
+	for i := range calls {
+		outcomes[i] = c.try(calls[i].request)
+	}
+	for i := range outcomes {
+		outcomes[i].arrivals = b.take(outcomes[i].id)
+	}
+	return outcomes
+}
+
+func (s *site) ask(b *backends, calls []call) (found []violation, seen tally) {
+	seen = tally{"requests": len(calls)}
+	clear(s.delivered) // an earlier attempt may have met the previous version of a policy
+	for i, got := range sendAll(b, calls) {
+		for _, why := range s.judge(calls[i], got, seen) {
+			found = append(found, violation{calls[i].request, got, why})
+		}
+	}
+	return found, seen
+}
+
+// examine reports the first finding of each name that a site has.
+func (s *site) examine(r *run, status status, deadline time.Time) {
+	calls := s.drawCalls()
+	found, seen := s.ask(r.backends, calls)
+	for found != nil && time.Now().Before(deadline) && !r.hasFailed(s.world) {
+		time.Sleep(time.Second) // between two polls
+		found, seen = s.ask(r.backends, calls)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.seen.add(seen)
+	for _, v := range found {
+		name, _, _ := strings.Cut(v.why, ":")
+		if slices.Contains(s.reported, name) {
+			continue
+		}
+		s.reported = append(s.reported, name)
+		r.failed[s.world] = true
+		r.seen["sites with the finding "+name]++
+		r.report(s.world, v, either(r.seen["sites with the finding "+name] <= *details, s.describe(v, status), ""))
+	}
+}
+
+// describe prints the request, all that it has reached, and the drawn objects of the site.
+func (s *site) describe(v violation, status status) string {
+	var text strings.Builder
+	fmt.Fprintf(&text, "\nfrom %s:\n%s\nresponse: %s\n", v.client, strings.ReplaceAll(strings.TrimSpace(v.text(v.id)), "\r", ""), v.answer)
+	for _, a := range v.arrivals {
+		fmt.Fprintf(&text, "reached: %s\n", a)
+	}
+	fmt.Fprintf(&text, "\nheadgate.yaml, which also names the policy \"configured\":\n%s%s", s.settings, join(s.drawnDocuments()))
+	for _, p := range status.Problems {
+		if slices.Contains(s.teams, p.Namespace) {
+			fmt.Fprintf(&text, "# status of %s/%s: %s: %s\n", p.Namespace, p.Name, p.Reason, p.Message)
+		}
+	}
+	return text.String()
+}

@@ -1,0 +1,229 @@
+package protection_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+)
+
+// siteSeeds is the first seed of the runs that draw sites instead of worlds.
+const siteSeeds = 3 * focusedSeeds
+
+// site is one host name that three namespaces share. Each namespace has one entrance, and it is always clear which entrance gets a
+// request. In return, a site combines many more features on one request than a world does.
+type site struct {
+	*world    // provides the random numbers, the domain and the current step
+	settings  settings
+	teams     []string // the namespaces; the first one owns the Gateway and the outer policies
+	entrances []*entrance
+	solver    *entrance // the Ingress of an ACME solver, or nil
+
+	hasGateway bool // the entrances are routes, and otherwise Ingresses
+	delegates  bool // the Gateway gives each namespace the path of its entrance
+	granted    bool // ReferenceGrants allow all references between the namespaces
+
+	// configured is named in headgate.yaml, and ofGateway by the Gateway; both may be nil. Any entrance may name shared.
+	configured, ofGateway, shared *policy
+
+	reported  []string       // the names of its findings so far
+	sent      map[string]int // requests, by client IP
+	delivered map[string]int // requests that have counted against a quota, by policy and client IP
+}
+
+// entrance is an Ingress or a route with a single path prefix.
+type entrance struct {
+	namespace string
+	neighbour string // the namespace that its ExternalName leads to
+	prefix    string // without a final slash, so "" is the root
+	hostname  string // as the route writes it: exact, a wildcard, or ""
+	backend   string // the name of a Service in its namespace
+	grpc      bool
+	features  features
+	own       *policy // may be nil
+	shares    bool    // it names site.shared
+}
+
+// owner says who has asked for a check. Checks must run in this order.
+type owner int
+
+const (
+	byConfiguration owner = iota
+	byGateway
+	byRoute
+)
+
+// policy is an EdgePolicy.
+type policy struct {
+	namespace, name string
+	owner           owner
+	features        features
+	except          []string
+	broken          bool // it has an unknown field, so its routes must fail closed
+}
+
+func (p *policy) String() string { return p.namespace + "/" + p.name }
+
+func (p *policy) excepts(path string) bool {
+	return p != nil && slices.ContainsFunc(p.except, func(prefix string) bool { return below(path, prefix) })
+}
+
+// The ExternalName Services of each namespace. They lead to the neighbour's "app", and to its "vault", which has a BackendTLSPolicy.
+const (
+	aliasOfApp   = "their-app"
+	aliasOfVault = "their-vault"
+)
+
+const acmeToken = acme + "/pending-token"
+
+func newSite(seed uint64, number int, source sourceKind) *site {
+	w := &world{Rand: rand.New(rand.NewPCG(seed, uint64(number))), number: number, inFolder: source == folder}
+	w.domain = fmt.Sprintf("w%d.test", number)
+	s := &site{world: w, settings: settingsOf(seed), sent: map[string]int{}, delivered: map[string]int{}}
+	for _, letter := range "abc" {
+		s.teams = append(s.teams, fmt.Sprintf("w%d-%c", number, letter))
+	}
+	s.hasGateway = number%5 >= 3
+	s.delegates = s.hasGateway && s.oneIn(2)
+	s.granted = s.oneIn(3)
+	s.shared = s.drawPolicy(s.teams[0], "shared", byRoute)
+	if s.oneIn(2) {
+		s.configured = s.drawPolicy(s.teams[0], "configured", byConfiguration)
+	}
+	if s.hasGateway && !s.oneIn(3) {
+		s.ofGateway = s.drawPolicy(s.teams[0], "gateway", byGateway)
+	}
+	if s.oneIn(2) {
+		s.solver = &entrance{namespace: s.teams[0], prefix: acmeToken, hostname: s.host(), backend: "solver"}
+	}
+	// The root comes last and is the youngest, so it takes no requests from the others when a rewrite turns paths into patterns.
+	for i, team := range s.Perm(len(s.teams)) {
+		e := &entrance{namespace: s.teams[team], neighbour: s.teams[(team+1)%len(s.teams)], prefix: []string{"/shop", "/team", ""}[i]}
+		s.entrances = append(s.entrances, e)
+	}
+	for _, e := range s.entrances {
+		s.drawEntrance(e)
+	}
+	return s
+}
+
+func (s *site) host() string { return "a." + s.domain }
+
+func (s *site) drawEntrance(e *entrance) {
+	e.hostname = s.host()
+	// Gateway API prefers an exact host name to a longer path. Only delegation keeps the root from taking such requests,
+	// and it does not bind the owner of the Gateway.
+	if s.delegates && e.prefix != "" && s.entranceOf("/").namespace != s.teams[0] {
+		e.hostname = pick(s.world, s.host(), s.host(), "*."+s.domain, "")
+	}
+	e.grpc = e.prefix != "" && s.oneIn(6)
+	e.backend = pick(s.world, "app", "app", "app", "app", "app", aliasOfApp, either(s.hasGateway && !e.grpc, aliasOfVault, aliasOfApp))
+	e.shares = s.oneIn(2)
+	e.own = nil
+	if s.oneIn(2) {
+		e.own = s.drawPolicy(e.namespace, "own", byRoute)
+	}
+	e.features = s.drawFeatures(nil, s.IntN(6), where(either(s.hasGateway, ruleFeatures, ingressFeatures), func(f *feature) bool {
+		return (!f.belowRoot || e.prefix != "") && (!f.onlyHTTP || !e.grpc)
+	}))
+}
+
+func (s *site) drawPolicy(namespace, name string, by owner) *policy {
+	p := &policy{namespace: namespace, name: name, owner: by, broken: s.oneIn(30)}
+	p.features = s.drawFeatures(nil, 1+s.IntN(2), policyChecks)
+	if s.oneIn(2) && p.features.any((*feature).authenticates) {
+		p.features = append(p.features, forwardUser)
+	}
+	p.features = s.drawFeatures(p.features, s.IntN(3), policyExtras)
+	if !s.oneIn(3) {
+		p.except = []string{acme, "/healthz", "/shop/healthz", pick(s.world, "/team/healthz", "/team")}
+	}
+	return p
+}
+
+// drawFeatures adds up to n features that can be written beside each other.
+func (s *site) drawFeatures(present features, n int, from features) features {
+	often := where(from, func(f *feature) bool { return f.often })
+	for range n {
+		if f := pick(s.world, slices.Concat(from, often, often)...); !present.any(f.clashes) {
+			present = append(present, f)
+		}
+	}
+	return present
+}
+
+// advance draws some of the entrances and outer policies again.
+func (s *site) advance(step int) {
+	s.step = step
+	if step == 0 {
+		return
+	}
+	for _, e := range s.entrances {
+		if s.oneIn(2) {
+			s.drawEntrance(e)
+		}
+	}
+	for _, p := range present(s.configured, s.ofGateway, s.shared) {
+		if s.oneIn(3) || p.broken {
+			*p = *s.drawPolicy(p.namespace, p.name, p.owner)
+		}
+	}
+	s.granted = s.granted != s.oneIn(5)
+}
+
+// present leaves out the nil pointers.
+func present[T any](all ...*T) []*T { return where(all, func(one *T) bool { return one != nil }) }
+
+// entranceOf returns the entrance that must get a normalized path.
+func (s *site) entranceOf(path string) *entrance {
+	if s.solver != nil && path == acmeToken {
+		return s.solver
+	}
+	return where(s.entrances, func(e *entrance) bool { return below(path, e.prefix) })[0]
+}
+
+// policiesOf lists the policies of an entrance, the outermost first. A solver does not get those of the Gateway.
+func (s *site) policiesOf(e *entrance) []*policy {
+	return present(s.configured, either(e == s.solver, nil, s.ofGateway), either(e.shares, s.shared, nil), e.own)
+}
+
+// featuresOf lists the features of an entrance and of all its policies.
+func (s *site) featuresOf(e *entrance) features {
+	all := slices.Clone(e.features)
+	for _, p := range s.policiesOf(e) {
+		all = append(all, p.features...)
+	}
+	return all
+}
+
+// logins lists the policies with an OIDC login that some entrance uses.
+func (s *site) logins() (all []*policy) {
+	for _, e := range s.entrances {
+		for _, p := range s.policiesOf(e) {
+			if p.features.any(func(f *feature) bool { return f.needs == loginCookie }) && !slices.Contains(all, p) {
+				all = append(all, p)
+			}
+		}
+	}
+	return all
+}
+
+// service is the Service, as namespace/name, that the entrance's backend leads to.
+func (e *entrance) service() string {
+	if name, isAlias := strings.CutPrefix(e.backend, "their-"); isAlias {
+		return e.neighbour + "/" + name
+	}
+	return e.namespace + "/" + e.backend
+}
+
+func (e *entrance) usesAlias() bool { return e.backend == aliasOfApp || e.backend == aliasOfVault }
+
+// finalPath is the path that the backend gets for a path of the entrance.
+func (e *entrance) finalPath(path string) string {
+	for _, f := range e.features {
+		if f.rewrite != nil {
+			return f.rewrite(strings.TrimPrefix(path, e.prefix))
+		}
+	}
+	return path
+}
