@@ -201,6 +201,13 @@ func TestNoSpellingEscapesACheck(t *testing.T) {
 	s.ingress("a.test", "/office", forOthers, withPassword, "nginx.ingress.kubernetes.io/satisfy: any")
 	s.ingress("open.test", "/")
 	s.ingress("mq.test", "/", withPassword)
+	const appRoot = "nginx.ingress.kubernetes.io/app-root: /start"
+	s.ingress("root.test", "/", withPassword, appRoot)
+	s.ingress("root.test", "/pub")
+	s.ingress("exact-root.test", "=/", withPassword, appRoot)
+	s.ingress("exact-root.test", "/pub")
+	s.ingress("open-root.test", "/", appRoot)
+	s.ingress("open-root.test", "/admin", withPassword)
 	s.ingress("regex.test", "/api/.*/admin", withRegex, withPassword)
 	s.ingress("regex.test", "/")
 	s.ingress("strict.test", "/", withPassword)
@@ -227,6 +234,10 @@ func TestNoSpellingEscapesACheck(t *testing.T) {
 	s.check(
 		"regex.test /api/7/admin -> 401", "regex.test /api/7%0a/admin -> 400", "regex.test /%61pi/7%0A/%61dmin -> 400", "regex.test /api/7%0a -> 200",
 		"strict.test /ping -> 200", "strict.test /ping%0a -> 400", "strict.test /ping%0a signed -> 400",
+
+		// app-root does not hide the checks of "/".
+		"root.test / -> 302", "root.test /pub/..;/ -> 400", "root.test /;a signed -> 200",
+		"exact-root.test / -> 302", "exact-root.test /pub/..;/ -> 400", "open-root.test /;a -> 200",
 
 		// The checks of the route come first.
 		"a.test /metrics -> 403", "a.test /x/../metrics -> 403", "a.test /admin/users/7 -> 401", "a.test //admin -> 401", "a.test /%61dmin -> 401", "a.test /x/../gone -> 503",

@@ -83,8 +83,14 @@ func (s scene) routeBoth(q request, path string, edge *object, byIngress []choic
 	}
 	rivals := routesOf(name)
 	switch {
-	case name == "":
-		return byRoute // the listener has the name
+	case name == "": // the listener has the name
+		// A protected Ingress that has lost its wildcard closes the names with several labels, too (docs/design/0025-protection.md).
+		for i := range byRoute {
+			for _, lost := range where(s.routeIngresses(edge.hosts[0], path), func(c choice) bool { return c.object != nil }) {
+				byRoute[i].losers = append(byRoute[i].losers, loser{choice: lost})
+			}
+		}
+		return byRoute
 	case isAlias && len(routesOf(q.host)) > 0, !isAlias && name != q.host && len(routesOf(q.host, "")) > 0:
 		return unsure(append(byIngress, byRoute...))
 	case len(rivals) == 0:

@@ -35,6 +35,9 @@ type Filter struct {
 	// Relative sends a path as it is, without the scheme and host of the request.
 	Relative bool `json:"relative"`
 	URL      *URL `json:"url,omitzero"`
+	// HidesChecks is set if app-root has replaced a protected rule for "/". The proxy then refuses requests for other rules that a
+	// backend could read as "/", such as "/public/..;/".
+	HidesChecks bool `json:"hidesChecks,omitzero"`
 }
 
 // URL changes that of the request. A zero field keeps that part.
@@ -72,6 +75,7 @@ func (f Filter) Describe() filter.Settings {
 		Add("redirect to", string(f.To), "").
 		Add("redirect to host", string(f.Host), "").
 		Add("redirect status", filter.Number(f.Status, ""), "").
+		Add("app-root replaces a protected rule", strconv.FormatBool(f.HidesChecks), "false").
 		Add("relative-redirects", strconv.FormatBool(f.Relative), "false")
 }
 

@@ -4,9 +4,14 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/compose/internal/core"
 	"headgate/gateway/compose/internal/urlmatch"
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/redirect"
+	"headgate/gateway/model"
 	"headgate/gateway/problem"
 )
 
@@ -32,8 +37,32 @@ func (h *ingressBuild) withRoot(candidates []candidate) []candidate {
 	if winner == nil {
 		return candidates
 	}
+	root := h.candidate(winner, winner.Served.Root)
+	root.isAppRoot = true
+	if slices.ContainsFunc(candidates, h.protectsOnlyRoot) {
+		root.Path = hidingChecks(*root.Path)
+	}
 	candidates = slices.DeleteFunc(candidates, func(c candidate) bool { return c.matching == byElement && c.Path.Exact && c.Value == "/" })
-	return slices.Insert(candidates, 0, h.candidate(winner, winner.Served.Root))
+	return slices.Insert(candidates, 0, root)
+}
+
+// protectsOnlyRoot reports whether a rule has checks of its own and matches nothing but "/", so that app-root hides it completely.
+func (h *ingressBuild) protectsOnlyRoot(c candidate) bool {
+	onlyRoot := c.matching == byElement && c.Path.Exact && c.Value == "/" || c.Path.Regex && strings.TrimPrefix(c.Value, "^") == "/$"
+	if !onlyRoot {
+		return false
+	}
+	checks := h.ChecksOfPath(c.Entry, c.Path)
+	return checks != "" && checks != h.CommonChecks
+}
+
+// hidingChecks returns a copy of the path of app-root in which redirect.Filter.HidesChecks is set.
+func hidingChecks(root claim.Path) *claim.Path {
+	f, _ := model.FilterOf[redirect.Filter](root.Filters.List)
+	f.HidesChecks = true
+	root.Filters = &claim.Filters{}
+	filter.Add(root.Filters, f)
+	return &root
 }
 
 // elderOfRoot returns an older object of another namespace that may serve "/", or nil.

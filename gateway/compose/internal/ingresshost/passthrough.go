@@ -31,7 +31,7 @@ func (h *ingressBuild) choosePassthrough(candidates []candidate, routes []*model
 		if !v.Listener.Passthrough {
 			continue
 		}
-		root := slices.IndexFunc(candidates, func(c candidate) bool { return c.Entry == e && c.Value == "/" && c.Path != v.Root })
+		root := slices.IndexFunc(candidates, func(c candidate) bool { return c.Entry == e && c.Value == "/" && !c.isAppRoot })
 		reason := problem.HostConflict
 		why := h.mayNotPassThrough(e)
 		switch {
@@ -111,7 +111,7 @@ func (h *ingressBuild) warnOfUnseenRequests(root *candidate, candidates []candid
 	told := map[*core.Entry]bool{}
 	for _, c := range candidates {
 		sameBackend := c.Version.Meta.Namespace == v.Meta.Namespace && c.Path.Backend == root.Path.Backend
-		if told[c.Entry] || sameBackend || c.Path == c.Version.Root || strings.HasPrefix(c.Path.Value, urlmatch.ACMEChallenges) {
+		if told[c.Entry] || sameBackend || c.isAppRoot || strings.HasPrefix(c.Path.Value, urlmatch.ACMEChallenges) {
 			continue
 		}
 		told[c.Entry] = true

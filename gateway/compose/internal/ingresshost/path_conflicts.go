@@ -14,6 +14,8 @@ import (
 // candidate is a path that competes for a place in the host.
 type candidate struct {
 	routing.ClaimedPath
+	// isAppRoot is set for the redirect of app-root, which is no rule of the Ingress.
+	isAppRoot bool
 	// matching says how the path is compared. arrange sets it, and the other fields in a host with regular expressions.
 	matching matching
 	pattern  string // the regular expression that is run

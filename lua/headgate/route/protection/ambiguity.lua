@@ -12,6 +12,8 @@ local format, gsub, ipairs, pairs = string.format, string.gsub, ipairs, pairs
 local _M = {}
 
 local NONE = {}
+-- Only a rule for all paths, such as the prefix "/", matches this path.
+local ANY_PATH = "/\1"
 local UNDECIDED = "the path has too many readings, or a regular expression cannot be run on one, "
     .. "and other paths of the host have checks that this route lacks"
 
@@ -28,6 +30,12 @@ local function sets_of(host)
         host.checks = next(sets) and sets or NONE
     end
     return host.checks
+end
+
+--- Is a rule the redirect of an Ingress, such as that of app-root?
+local function redirects(rule)
+    local steps = rule and rule.route and rule.route.steps
+    return steps and steps.redirect and steps.redirect.to
 end
 
 local function describe(reading, route)
@@ -104,6 +112,14 @@ function _M.new(o)
             return UNDECIDED
         end
         local route = rule and not known and obstacle(r, rule, reading)
+        if not route and reading.path == "/" and redirects(rule) then
+            -- The backend does not know app-root. It serves "/" as a path of the rule behind it.
+            local behind, failed = router:rule(reading.host, ANY_PATH)
+            if failed then
+                return UNDECIDED
+            end
+            route = behind and obstacle(r, behind, reading)
+        end
         reading.loose = true
         for _, other in ipairs(others) do
             route = route or obstacle(r, other, reading)

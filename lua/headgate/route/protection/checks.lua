@@ -86,6 +86,7 @@ function _M.build(route)
     end
     all[#all + 1] = not (steps.auth or NONE).any and route.clients or nil
     all[#all + 1] = (route.closings or (steps.rules or NONE).restricts) and BANS or nil
+    all[#all + 1] = (steps.redirect or NONE).hidesChecks and "hidden by app-root" or nil
     if #all == 0 then
         return nil
     end
