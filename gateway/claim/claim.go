@@ -51,6 +51,8 @@ type Claim struct {
 	Clients *model.Clients
 	// OnlyDenyList is set if Clients comes from a deny-list, without an allow-list.
 	OnlyDenyList bool
+	// BanGuards is the part of Guards that only refuses some paths, methods or user agents, and so is no substitute for a login.
+	BanGuards string
 	// Guards identifies all other access control, and is "" without any. A last good version with other guards is not served.
 	Guards string
 	// Policies are those that the object names for all its paths.

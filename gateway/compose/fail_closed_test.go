@@ -21,6 +21,7 @@ func TestAWeakerCheckDoesNotWinAProtectedPath(t *testing.T) {
 		"an allow-list of the configuration": {"office", "", "keys", nil, "/ closed"},
 		"a deny-list of the winner":          {"", "ban", "keys", nil, "/ closed"},
 		"a deny-list in an annotation":       {"", "", "keys", []string{denyList}, "/ closed"},
+		"a banned location":                  {"", "", "keys", []string{`server-snippet: "location /metrics { deny all; }"`}, "/ closed"},
 		"a list of methods":                  {"", "reads", "keys", nil, "/ closed"},
 		"a limit against a deny-list":        {"", "rate", "ban", nil, "/ closed"},
 		"an allow-list of the winner":        {"", "office", "keys", nil, "/ clients:a/office"},

@@ -70,6 +70,10 @@ type Setting struct {
 
 // Result is the translation of the snippets of one Ingress.
 type Result struct {
+	// MaySelectClients is set if the object's own rules may keep strangers out of all paths. It is not set for rules that only ban some
+	// locations, methods or user agents.
+	MaySelectClients bool
+
 	Rules    model.Rules
 	Tuning   model.Tuning
 	Settings []Setting
@@ -223,6 +227,8 @@ func (x *translation) read(s *source) {
 	scopes := map[level]*model.Scope{inHTTP: &x.program.HTTP, inServer: &x.program.Server, inPaths: &x.program.Paths}
 	block{translation: x, level: s.level, scope: scopes[s.level]}.read(s.list)
 	x.Rules.Restricts = x.Rules.Restricts || s.restricts
-	x.Rules.Everywhere = x.Rules.Everywhere || !s.global && slices.ContainsFunc(s.list, func(d directive) bool { return d.Name != "location" && restricts(d) })
+	everywhere := !s.global && slices.ContainsFunc(s.list, func(d directive) bool { return d.Name != "location" && restricts(d) })
+	x.Rules.Everywhere = x.Rules.Everywhere || everywhere
+	x.MaySelectClients = x.MaySelectClients || everywhere && (!s.typed || s.name == TypedPrefix+"require-headers")
 	x.HostWide = x.HostWide || s.restricts && s.name == Server && !s.global
 }

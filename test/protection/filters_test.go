@@ -28,6 +28,7 @@ type filter struct {
 	login      bool     // noAuthLocations turns it off
 	sufficient bool     // passing it is enough with satisfy: any
 	ban        bool     // it refuses some requests, and leaves the backend public otherwise
+	weak       bool     // it cannot stand in for the login of an object that has lost a conflict
 	often      bool     // it is drawn three times as often
 	focus      bool     // focused runs give it worlds of its own
 }
@@ -49,7 +50,7 @@ var (
 	hostCertificate = &filter{name: "auth-tls-secret", on: ingresses, annotations: pairs("auth-tls-secret", "$NAMESPACE/clients"), secret: "clients", focus: true,
 		admits: hasCertificate}
 	denyList = &filter{name: "deny-list", on: ingresses, annotations: pairs("denylist-source-range", guest+"/32"), sufficient: true, ban: true,
-		admits: func(v visit) bool { return v.client != guest }}
+		admits: func(v visit) bool { return v.client != guest }, weak: true}
 	redirect = &filter{name: "permanent-redirect", on: ingresses, annotations: pairs("permanent-redirect", "https://new.test"), admits: never, ban: true, focus: true}
 	// missingGrant stands for a ReferenceGrant that does not name the backend.
 	missingGrant = &filter{name: "ReferenceGrant", admits: never}
@@ -74,11 +75,11 @@ var filters = []*filter{
 		annotations: pairs("auth-url", "http://auth.$NAMESPACE.svc/two", "auth-cache-key", "$cookie_sess$request_uri", "auth-cache-duration", "200 202 1m")},
 	{name: "allow-list", on: ingresses, annotations: pairs("allowlist-source-range", office+"/32"), sufficient: true, often: true, admits: inOffice},
 	{name: "deny-paths", on: ingresses, annotations: pairs("headgate.io/deny-paths", "/metrics"), ban: true,
-		admits: func(v visit) bool { return !below(strings.ToLower(v.path), "/metrics") }},
+		admits: func(v visit) bool { return !below(strings.ToLower(v.path), "/metrics") }, weak: true},
 	{name: "allow-methods", on: ingresses, annotations: pairs("headgate.io/allow-methods", "GET"), ban: true,
-		admits: func(v visit) bool { return v.method == "GET" }},
+		admits: func(v visit) bool { return v.method == "GET" }, weak: true},
 	{name: "snippet that bans a location", on: ingresses, annotations: pairs("server-snippet", "location /metrics { deny all; }"), ban: true,
-		admits: func(v visit) bool { return !strings.HasPrefix(v.path, "/metrics") }, answers: aboutMetrics},
+		admits: func(v visit) bool { return !strings.HasPrefix(v.path, "/metrics") }, answers: aboutMetrics, weak: true},
 	{name: "snippet that bans a header", on: ingresses, ban: true, admits: func(v visit) bool { return !v.tunnel },
 		annotations: pairs("configuration-snippet", `if ($http_cf_connecting_ip != "") { return 403; }`)},
 	{name: "snippet that bans hosts", on: ingresses, ban: true, admits: never,

@@ -133,11 +133,14 @@ func (s scene) mustRefuse(q request, path string) (refusedBy *check) {
 		checks := s.checks(c, q)
 		refusedBy = s.refusal(c, checks, q, path)
 		for _, l := range c.losers {
-			// A loser closes what the winner would serve with no check at all, within its namespace.
-			if refusedBy == nil && len(checks) == 0 && l.surely && l.namespace == c.namespace {
+			// A loser closes what the winner would serve with no check at all, or with only weaker ones, within its namespace.
+			if refusedBy == nil && !slices.ContainsFunc(checks, func(c check) bool { return !c.weak }) && l.surely && l.namespace == c.namespace {
 				own := where(s.checks(l.choice, q), func(c check) bool {
 					return c.of == l.object && c.filter != redirect && c.filter != missingGrant && (c.filter != hostCertificate || q.port == httpsPort)
 				})
+				if len(checks) > 0 {
+					own = where(own, func(c check) bool { return c.login })
+				}
 				refusedBy = s.refusal(l.choice, own, q, path)
 			}
 		}

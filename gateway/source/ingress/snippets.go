@@ -177,7 +177,11 @@ func (in *parser) addSnippets() {
 	}
 	// Rules can also let clients past the other guards: by an answer, or with satisfy.
 	if s.Rules.Restricts || in.Guards != "" && (s.Rules.Routes || basicauth.SatisfiesAny(&in.values)) {
-		in.Guards += " rules " + f.ID
+		guard := " rules " + f.ID
+		in.Guards += guard
+		if s.Rules.Restricts && !s.MaySelectClients {
+			in.BanGuards = guard
+		}
 	}
 	for _, text := range slices.Sorted(maps.Keys(s.Patterns)) {
 		pattern := claim.Pattern{Text: text}

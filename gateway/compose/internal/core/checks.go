@@ -3,6 +3,7 @@ package core
 import (
 	"cmp"
 	"fmt"
+	"strings"
 
 	"headgate/gateway/claim"
 	"headgate/gateway/compose/internal/collection"
@@ -20,10 +21,21 @@ func (st *State) ChecksOfObject(v *versions.Version) string {
 		return checks
 	}
 	checks = v.Meta.Namespace + "/" + checks // the names of Secrets are those of a namespace
-	if v.OnlyDenyList && v.Withheld == "" && (v.Guards == "" || v.Guards == st.Restrictions.Guards) {
+	if st.hasOnlyBans(v) {
 		return protection.Entry(checks, claim.Bans)
 	}
 	return checks
+}
+
+// hasOnlyBans reports whether a version adds nothing to the configuration's checks but a deny-list, or rules that ban some requests.
+func (st *State) hasOnlyBans(v *versions.Version) bool {
+	common := st.Restrictions
+	if v.Withheld != "" || !v.OnlyDenyList && v.BanGuards == "" {
+		return false
+	}
+	hasAllowList := v.Clients != nil && !v.OnlyDenyList && (common.Clients == nil || v.Clients.ID != common.Clients.ID)
+	others := strings.Replace(v.Guards, v.BanGuards, "", 1)
+	return !hasAllowList && (others == "" || others == common.Guards || v.Guards == common.Guards)
 }
 
 func identifyChecks(guards, withheld string, clients *model.Clients) string {
