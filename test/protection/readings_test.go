@@ -41,7 +41,9 @@ func (s settings) conceivable(target string) []string {
 	habits := []func(string) string{
 		decode, decodeSegments, mergeSlashes, withoutDots, withoutParameters, withoutBackslashes,
 		func(p string) string { return encodedDots.ReplaceAllString(p, ".") },
-		func(p string) string { return either(strings.HasSuffix(p, "/.."), path.Clean(p), p) },
+		func(p string) string {
+			return either(strings.HasSuffix(p, "/..") || strings.HasSuffix(p, "/."), path.Clean(p), p)
+		},
 		func(p string) string { return afterTheEnd.ReplaceAllString(p, "") },
 		func(p string) string { return authority.ReplaceAllString(p, "/") },
 	}
