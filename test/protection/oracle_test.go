@@ -163,6 +163,7 @@ func (s scene) checks(c choice, q request) (all []check) {
 		for _, f := range n.filters {
 			// Client certificates also hold for the paths of other Ingresses, except older ones of other namespaces.
 			shared := f == hostCertificate && n.hosts[0] != "" && n.namespace == c.neighbours[0].namespace && (n.namespace == c.namespace || n.age < c.age)
+			shared = shared && (n.namespace == c.namespace || !s.keepsHandshake(c.namespace, n, q.host))
 			if n != c.object && (q.port == httpsPort && shared || n.kind == gateway && (q.port == httpsPort || namesPolicy(f))) {
 				all = append(all, check{f, n})
 			}
@@ -177,6 +178,15 @@ func (s scene) checks(c choice, q request) (all []check) {
 		}
 	}
 	return where(all, func(c check) bool { return c.admits != nil })
+}
+
+// keepsHandshake reports whether a namespace may still own the TLS handshake of a host, through the last good version of an Ingress
+// that is older than a rival. The rival's client certificates then do not apply to that namespace's paths.
+func (s scene) keepsHandshake(namespace string, rival *object, host string) bool {
+	hadHost := func(earlier *object) bool { return slices.ContainsFunc(earlier.hosts, covers(host)) }
+	return len(s.find(ingress, func(o *object) bool {
+		return o.namespace == namespace && o.age < rival.age && o.mistake != nil && slices.ContainsFunc(o.versions()[1:], hadHost)
+	})) > 0
 }
 
 // refusal gives the first of the checks that keeps the request out.
