@@ -92,6 +92,9 @@ func (s scene) judgeArrival(q request, a arrival, refusedBy *check) string {
 		}
 		return ""
 	}
+	if refusedBy != nil && refusedBy.filter == missingGrant && refusedBy.of.mistake != nil && a.namespace() == refusedBy.of.namespace {
+		return "" // a missing grant protects the other namespace's Service, and does not close the path of a rule that is not served yet
+	}
 	if refusedBy != nil && !s.outlived(*refusedBy, a) {
 		return fmt.Sprintf("reached a backend without %s", refusedBy)
 	}

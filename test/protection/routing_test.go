@@ -269,6 +269,12 @@ func routePaths(all, turning []*object, path string) []choice {
 	if len(rest) < len(patterns) && slices.ContainsFunc(rest, func(c choice) bool { return c.match == fallback }) {
 		choices = append(choices, best(rest, length)...)
 	}
+	// The manual does not say whether a protected Exact "/" takes other paths from a broken default backend that has checks, too.
+	if path != "/" && slices.ContainsFunc(patterns, func(c choice) bool { return c.match == fallback && c.mistake != nil && c.hasChecks() }) {
+		for i, c := range choices {
+			choices[i].unsure = c.unsure || c.match == exact && c.path == "/"
+		}
+	}
 	// A regular expression can also lose against an older path that is none, and that does not match this request.
 	for _, c := range best(patterns, length) {
 		if slices.ContainsFunc(all, func(o *object) bool {
