@@ -73,3 +73,18 @@ func TestSpecsAreNotEmbedded(t *testing.T) {
 		}
 	}
 }
+
+// TestFiltersKeepTheirStateInTheStore guards against a filter that keeps its state in a shared dict, where any namespace can evict it.
+func TestFiltersKeepTheirStateInTheStore(t *testing.T) {
+	// These files use a dict as a cache. Losing one of their entries never admits a request.
+	caches := []string{
+		"authenticate/oidc/method.lua", "authenticate/provider.lua", "basicauth/passwords.lua", "cache/handler.lua",
+		"forwardauth/auth_url.lua",
+	}
+	for _, f := range list() {
+		name, isFilter := strings.CutPrefix(f.name, "headgate/filter/")
+		if isFilter && strings.Contains(string(f.content), "ngx.shared") && !slices.Contains(caches, name) {
+			t.Errorf("%s uses a shared dict; use pdk.store instead", f.name)
+		}
+	}
+}

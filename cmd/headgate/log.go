@@ -10,6 +10,7 @@ import (
 
 	slogjournal "github.com/systemd/slog-journal"
 
+	"headgate/internal/logqueue"
 	"headgate/sync/api/loglevel"
 	"headgate/sync/config"
 	"headgate/sync/source/kubewatch"
@@ -18,6 +19,15 @@ import (
 // newLogger logs to w, or to systemd's journal if log.format says so and standard error is connected to it (JOURNAL_STREAM,
 // systemd.exec(5)). It also receives the log of client-go. The level may be changed at any time.
 func newLogger(c config.Log, w io.Writer) (*slog.Logger, *slog.LevelVar, error) {
+	return newQueuedLogger(c, w, nil)
+}
+
+// newQueuedLogger is newLogger for the long-running processes, which a stalled journal must not stop. Flush the queue before exiting.
+// With a nil queue, the logger writes directly.
+func newQueuedLogger(c config.Log, w io.Writer, queue *logqueue.Queue) (*slog.Logger, *slog.LevelVar, error) {
+	if queue != nil {
+		w = queue.Writer(w)
+	}
 	level := new(slog.LevelVar)
 	level.Set(loglevel.Of(c.Level))
 	options := &slog.HandlerOptions{Level: level}
@@ -31,10 +41,16 @@ func newLogger(c config.Log, w io.Writer) (*slog.Logger, *slog.LevelVar, error) 
 			return nil, nil, fmt.Errorf("open the journal (log.format journal; write text to do without): %w", err)
 		}
 		handler = h
+		if queue != nil {
+			handler = queue.Handler(h)
+		}
 	default:
 		handler = slog.NewTextHandler(w, options)
 	}
 	log := slog.New(withRoom{handler})
+	if queue != nil {
+		queue.OnRecovery = func(dropped int) { log.Warn("log lines were dropped while the log was stalled", "lines", dropped) }
+	}
 	kubewatch.RouteKlog(log)
 	return log, level, nil
 }

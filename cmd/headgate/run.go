@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/internal/logqueue"
 	"headgate/sync/config"
 	"headgate/sync/run/daemon"
 )
@@ -37,7 +38,9 @@ Exit codes:
 			if err != nil {
 				return err
 			}
-			log, level, err := newLogger(c.Log, cmd.ErrOrStderr())
+			var queue logqueue.Queue
+			defer queue.Flush()
+			log, level, err := newQueuedLogger(c.Log, cmd.ErrOrStderr(), &queue)
 			if err != nil {
 				return usageError(err)
 			}

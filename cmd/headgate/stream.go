@@ -8,6 +8,7 @@ import (
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"
 
+	"headgate/internal/logqueue"
 	"headgate/sync/assemble"
 	"headgate/sync/run/fdstore"
 	"headgate/sync/stream/relay"
@@ -59,7 +60,9 @@ func runStream(cmd *cobra.Command, _ []string) error {
 		_, err := fmt.Fprintln(cmd.OutOrStdout(), relay.StateFormat)
 		return err
 	}
-	log, _, err := newLogger(c.Log, cmd.ErrOrStderr())
+	var queue logqueue.Queue
+	defer queue.Flush()
+	log, _, err := newQueuedLogger(c.Log, cmd.ErrOrStderr(), &queue)
 	if err != nil {
 		return usageError(err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/cmd/headgate/text"
+	"headgate/internal/logqueue"
 	"headgate/sync/api/loglevel"
 	"headgate/sync/api/vipclient"
 	"headgate/sync/config"
@@ -80,7 +81,9 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
-	log, level, err := newLogger(c.Log, cmd.ErrOrStderr())
+	var queue logqueue.Queue
+	defer queue.Flush()
+	log, level, err := newQueuedLogger(c.Log, cmd.ErrOrStderr(), &queue)
 	if err != nil {
 		return usageError(err)
 	}

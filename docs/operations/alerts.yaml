@@ -50,6 +50,22 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations: {summary: "More than 5 % of the requests fail. Run headgate top."}
+      - alert: HeadgateResourceExhausted
+        expr: headgate_resource_exhausted == 1
+        labels: {severity: critical}
+        annotations: {summary: "The host is out of {{ $labels.resource }} and rejects traffic. Run headgate status to see the largest user."}
+      - alert: HeadgateConnectionsDropped
+        expr: increase(headgate_proxy_connections_dropped_total[5m]) > 0
+        labels: {severity: critical}
+        annotations: {summary: "A full worker has dropped new connections. Run headgate status."}
+      - alert: HeadgateStoreOverflows
+        expr: increase(headgate_proxy_store_overflows_total[10m]) > 0
+        labels: {severity: warning}
+        annotations: {summary: "Namespace {{ $labels.namespace }} has used up its share of the store for {{ $labels.kind }}. Run headgate top."}
+      - alert: HeadgateLogLinesDropped
+        expr: increase(headgate_proxy_log_lines_dropped_total[10m]) > 0
+        labels: {severity: warning}
+        annotations: {summary: "The {{ $labels.log }} log loses lines because its reader is stalled. Run systemctl status systemd-journald."}
       - alert: HeadgateDegraded
         expr: headgate_reconcile_degraded == 1 or headgate_vip_degraded == 1
         for: 5m
@@ -131,3 +147,44 @@ groups:
         expr: increase(headgate_tracing_dropped_total[1h]) > 0
         labels: {severity: warning}
         annotations: {summary: "Spans are dropped at the stage {{ $labels.stage }}. Run headgate top."}
+      # The rules below are generated from sync/component/resources/kinds.go.
+      - alert: HeadgateLowOnConnections
+        expr: 100 * headgate_resource_used{resource="connections"} / headgate_resource_limit >= 65
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "The host is low on connections ({{ $labels.name }}). Run headgate status, then repair or scale out the largest user, or raise proxy.workerConnections."}
+      - alert: HeadgateLowOnFileDescriptors
+        expr: 100 * headgate_resource_used{resource="file-descriptors"} / headgate_resource_limit >= 80
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "The host is low on file-descriptors ({{ $labels.name }}). Run headgate status, then raise LimitNOFILE= of the systemd unit, or the sysctl fs.file-max for the system."}
+      - alert: HeadgateLowOnConntrack
+        expr: 100 * headgate_resource_used{resource="conntrack"} / headgate_resource_limit >= 75
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "The host is low on conntrack ({{ $labels.name }}). Run headgate status, then raise the sysctl net.netfilter.nf_conntrack_max; headgate services shows the connections of each TCP and UDP service."}
+      - alert: HeadgateLowOnSourcePorts
+        expr: 100 * headgate_resource_used{resource="source-ports"} / headgate_resource_limit >= 75
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "The host is low on source-ports ({{ $labels.name }}). Run headgate status, then add pods to the Service, or widen the sysctl net.ipv4.ip_local_port_range."}
+      - alert: HeadgateLowOnDisk
+        expr: 100 * headgate_resource_used{resource="disk"} / headgate_resource_limit >= 85
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "The host is low on disk ({{ $labels.name }}). Run headgate status, then free some space, or lower proxy.bodySpace and proxy.cacheSpace."}
+      - alert: HeadgateLowOnBodySpace
+        expr: 100 * headgate_resource_used{resource="body-space"} / headgate_resource_limit >= 40
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "The host is low on body-space ({{ $labels.name }}). Run headgate status, then raise proxy.bodySpace, or turn off buffering for the largest user."}
+      - alert: HeadgateLowOnSharedMemory
+        expr: 100 * headgate_resource_used{resource="shared-dict"} / headgate_resource_limit >= 85
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "The host is low on shared-dict ({{ $labels.name }}). Run headgate status, then look up what fills this dict in docs/operations/sizing.md."}
+      - alert: HeadgateLowOnStore
+        expr: 100 * headgate_resource_used{resource="store"} / headgate_resource_limit >= 80
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "The host is low on store ({{ $labels.name }}). Run headgate status, then look for a flood of clients in that namespace, or use fewer limits and shorter lifetimes there."}

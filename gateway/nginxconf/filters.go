@@ -8,10 +8,11 @@ const runFilters = literal("rewrite_by_lua_block { headgate.run_steps() }")
 // filterPhases writes what a location needs for routes with filters.
 func (c conf) filterPhases(w *writer, p profile) {
 	if !p.Steps {
+		c.bufferingPhase(w, p)
 		return
 	}
 	w.lines(runFilters)
-	c.responsePhases(w)
+	c.responsePhasesWith(w, c.bufferingCall(p))
 	bodyFilter(w, p)
 	if p.Supervised {
 		failedTries(w, p)
@@ -21,8 +22,11 @@ func (c conf) filterPhases(w *writer, p profile) {
 }
 
 // responsePhases belong in every location in which a request with filters can end. They replace those of the server.
-func (c conf) responsePhases(w *writer) {
-	c.headerFilter(w, "headgate.filter_steps() ")
+func (c conf) responsePhases(w *writer) { c.responsePhasesWith(w, "") }
+
+// responsePhasesWith adds a call to the end of the header filter.
+func (c conf) responsePhasesWith(w *writer, call literal) {
+	c.headerFilter(w, "headgate.filter_steps() "+call)
 	w.lines("log_by_lua_block { headgate.log_steps() }", "lua_transform_underscores_in_response_headers off;")
 }
 

@@ -244,13 +244,11 @@ func buffering(w *writer, module literal, p profile) {
 	if busy = min(max(busy, size), (count-1)*size); busy != 2*size {
 		w.directive(module+"_busy_buffers_size", join{busy, literal("k")})
 	}
-	temp := cmp.Or(number(p.MaxTempFile), defaultTempMiB)
-	if temp < 0 {
-		w.lines(module + "_max_temp_file_size 0;")
-		return
-	}
-	if temp = max(temp, (2*size+kibPerMiB-1)/kibPerMiB); temp != defaultTempMiB {
+	if p.buffersOnDisk() {
+		temp := max(cmp.Or(number(p.MaxTempFile), defaultTempMiB), (2*size+kibPerMiB-1)/kibPerMiB)
 		w.directive(module+"_max_temp_file_size", join{temp, literal("m")})
+	} else if p.MaxTempFile < 0 || module != "proxy" {
+		w.lines(module + "_max_temp_file_size 0;")
 	}
 }
 

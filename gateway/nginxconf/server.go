@@ -41,6 +41,7 @@ func (c conf) serverBody(w *writer, l model.Listener) {
 	}
 	c.includeInServer(w)
 	w.block(func() {
+		c.bufferingPhase(w, c.standard)
 		c.fullDisk(w, c.standard)
 		c.directives(w, c.standard)
 	}, "location /")

@@ -63,7 +63,7 @@ func (c conf) retries(w *writer, p profile) {
 	}
 	w.block(func() {
 		w.lines("rewrite_by_lua_block { headgate.retry() }", "lua_check_client_abort on;") // a pause may last for hours
-		c.responsePhases(w)
+		c.responsePhasesWith(w, c.bufferingCall(p))
 		bodyFilter(w, p)
 		failedTries(w, p)
 		c.inspect(w, p)

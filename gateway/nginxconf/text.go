@@ -124,7 +124,7 @@ func (c conf) base(w *writer) {
 		"proxy_read_timeout 60s;",
 		"proxy_buffer_size 32k;",
 		"proxy_buffers 4 32k;",
-		"proxy_max_temp_file_size 1024m;",
+		"proxy_max_temp_file_size 0;", // or any backend could fill the disk by sending X-Accel-Buffering: yes
 		"proxy_redirect off;",
 		"proxy_intercept_errors off;",
 		"# A peer must not send a request on into another location, past the router.",

@@ -78,6 +78,7 @@ type Proxy struct {
 	// requests are served. A host that uses half of the space leaves the rest to others. Bodies up to 64 KiB are never refused. A body
 	// of unknown length counts as 1 MiB at first, and then as it grows. No further large body is accepted while less than a twentieth of
 	// the disk is free; with metrics.requests off, that may be the only bound on the sum.
+	// Responses of routes with proxy-buffering may use half of this space, and are slowed down beyond that.
 	BodySpace Size `mapstructure:"bodySpace" default:"8GiB" range:"1MiB–1024GiB"`
 
 	// Disk space in stateDir for the response cache. The namespaces that use the cache get equal shares of it. An answer that is larger

@@ -2,6 +2,7 @@ package monitoring
 
 import (
 	"encoding/json"
+	"fmt"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -26,6 +27,7 @@ type sign struct{ alert, series string }
 // situations last 20 minutes, with a sample each minute. Each costs promtool a database, so signs share one where they can.
 var situations = map[string][]sign{
 	"all is well": {
+		{"", resourceAt("disk", 84)},
 		{"", `up{job="headgate"} 1; up{job="other"} 0; headgate_unit_up{unit="vip"} 1`},
 		{"", `headgate_vip_active{instance="a",vip="web"} 1; headgate_vip_active{instance="b",vip="web"} 0`},
 		{"", `headgate_vip_active{instance="a",vip="ecmp"} 1; headgate_vip_active{instance="b",vip="ecmp"} 1; headgate_vip_ecmp{instance="a",vip="ecmp"} 1`},
@@ -61,8 +63,25 @@ var situations = map[string][]sign{
 		{"CountsNotShared", `headgate_group_hosts_behind 1`},
 		{"FlowTableFull", `headgate_vip_unrecorded_packets_total 0+1`},
 		{"BGPSessionDown", `headgate_bgp_session_up 0; headgate_bgp_bfd_up 0`},
+		{"ResourceExhausted", `headgate_resource_exhausted 1`},
+		{"ConnectionsDropped", `headgate_proxy_connections_dropped_total 0+1`},
+		{"StoreOverflows", `headgate_proxy_store_overflows_total 0+1`},
+		{"LogLinesDropped", `headgate_proxy_log_lines_dropped_total 0+1`},
+		{"LowOnConnections", resourceAt("connections", 90)},
+		{"LowOnFileDescriptors", resourceAt("file-descriptors", 90)},
+		{"LowOnConntrack", resourceAt("conntrack", 90)},
+		{"LowOnSourcePorts", resourceAt("source-ports", 90)},
+		{"LowOnDisk", resourceAt("disk", 90)},
+		{"LowOnBodySpace", resourceAt("body-space", 90)},
+		{"LowOnSharedMemory", resourceAt("shared-dict", 90)},
+		{"LowOnStore", resourceAt("store", 90)},
 		{"SpansDropped", `headgate_tracing_dropped_total 0+1`},
 	},
+}
+
+// resourceAt returns the gauges of a resource that is so many percent full.
+func resourceAt(kind string, percent int) string {
+	return fmt.Sprintf("headgate_resource_used{resource=%q} %d; headgate_resource_limit{resource=%[1]q} 100", kind, percent)
 }
 
 type object = map[string]any

@@ -656,6 +656,7 @@ export interface AdminProxy {
   workers: AdminWorker[] | null;
   dictCapacityBytes: number;
   dictFreeBytes: number;
+  droppedLogLines?: number;
 }
 
 export interface AdminReconfiguration {
@@ -672,6 +673,22 @@ export interface AdminReload {
   time: string;
   reasons: string[] | null;
   error?: string;
+}
+
+export interface AdminResource {
+  kind: string;
+  name: string;
+  unit?: string;
+  used: number;
+  limit: number;
+  state: string;
+  users?: AdminResourceUser[];
+  remedy?: string;
+}
+
+export interface AdminResourceUser {
+  name: string;
+  used: number;
 }
 
 export interface AdminRevision {
@@ -723,6 +740,7 @@ export interface AdminStatus {
   acme?: string[];
   rival?: string;
   tooLarge?: string[];
+  resources?: AdminResource[];
   counts: AdminCounts;
   lastReload?: AdminReload;
   reloads: Record<string, number> | null;
@@ -1235,6 +1253,7 @@ export interface OverviewOverview {
   counts: AdminCounts;
   attention: OverviewAttention[] | null;
   moreAttention: number;
+  resources?: AdminResource[];
   hosts: OverviewEdgeHost[] | null;
   vips: OverviewVIP[] | null;
   moreVips: number;

@@ -23,6 +23,7 @@ func Status(w io.Writer, s admin.Status) error {
 	t.process("stream", s.StreamProcess)
 	t.group(s.Group)
 	t.health(s.Health)
+	t.resources(s)
 	t.activity(s)
 	t.problems(s.Problems)
 	return t.write(w)

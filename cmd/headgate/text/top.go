@@ -34,6 +34,7 @@ func (v TopView) Top(w io.Writer, o overview.Overview) error {
 	fmt.Fprintf(t, "%s  %s  revision %d: %d hosts, %d routes, %d endpoints\n\n",
 		o.Host, o.Time.Format(time.TimeOnly), o.Revision, o.Counts.Hosts, o.Counts.Routes, o.Counts.Peers)
 	v.attention(t, o)
+	v.resources(t, o.Resources)
 	shown, title := o.Traffic, ""
 	if g := o.GroupTraffic; g != nil {
 		shown, title = g.Traffic, admin.OneLine(cmp.Or(g.Only, "GROUP"))

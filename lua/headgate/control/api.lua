@@ -25,7 +25,7 @@ local LONGEST_STALLS = 60000 -- ms
 --   its counted; retired: function() true when
 --   this worker must not answer any more; siblings: function() gives function(pid), which says
 --   whether there is such a worker; traffic, traces: see outbox.lua; group: see group.lua, or nil;
---   yield
+--   resources: function() gives the report of resources.lua; yield
 -- @treturn function
 function _M.new(o)
     local ngx, dict, meta, encode = o.ngx, o.dict, o.meta, o.encode
@@ -107,6 +107,7 @@ function _M.new(o)
         ["POST /v1/regex"] = post_regex, ["GET /v1/peers"] = get_peers,
         ["GET /v1/metrics"] = get_metrics, ["POST /v1/plugin"] = post_plugin,
         ["GET /v1/stalls"] = get_stalls, ["PUT /v1/challenges"] = acme.handler(o, reply),
+        ["GET /v1/resources"] = function() return answer(200, o.resources()) end,
         ["POST /v1/traffic"] = outbox.handler(ngx, o.traffic),
         ["POST /v1/traces"] = outbox.handler(ngx, o.traces),
     }

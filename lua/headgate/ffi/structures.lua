@@ -86,6 +86,13 @@ typedef struct {
     /* sndbuf since nginx 1.31.3; the log; hint and sid since 1.29.6; the flags */
     void *rest[5];
 } headgate_peer;
+/* ngx_http_upstream_conf_t, compared at each use (response_buffering.lua) */
+typedef struct {
+    uintptr_t before[6];
+    intptr_t buffer_size, rate, busy_size, file_size, write_size;
+    intptr_t configured_busy_size, configured_file_size, configured_write_size;
+    struct { intptr_t count, size; } buffers;
+} headgate_upstream_settings;
 /* ngx_http_upstream_state_t */
 typedef struct { uintptr_t status, response_time, connect_time, header_time; } headgate_try;
 /* ngx_http_request_t */

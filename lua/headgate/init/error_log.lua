@@ -81,31 +81,32 @@ function _M.clean(line)
     return concat(parts)
 end
 
---- @tparam table o path: of the queue; write: function(text); yield: function() lets others run
+--- @tparam table o path: of the queue; write: function(text, bytes that still wait); yield:
+--   function() lets others run; verbatim: the lines are those of an access log, and stay unchanged
 function _M.new(o)
     return setmetatable({
         path = o.path, write = o.write, yield = o.yield, buffer = ffi.new("char[?]", CHUNK),
-        size = -1,
+        size = -1, verbatim = o.verbatim,
     }, mt)
 end
 
 --- Copy the complete lines of a chunk.
 -- @treturn number how many bytes of it are done
-local function copy_lines(self, text)
+local function copy_lines(self, text, backlog)
     local done = match(text, "^.*()\n") or #text == CHUNK and #text or 0
     if done == 0 then
         return 0
     end
     local lines, n = {}, 0
     for line in string.gmatch(gsub(sub(text, 1, done), "^%z+", ""), "[^\n]+") do
-        local clean = _M.clean(line)
+        local clean = self.verbatim and line or _M.clean(line)
         if clean then
             n = n + 1
             lines[n] = clean .. "\n"
         end
     end
     if n > 0 then
-        self.write(concat(lines))
+        self.write(concat(lines), backlog)
     end
     return done
 end
@@ -119,7 +120,7 @@ local function drain(self, fd)
         end
         local n = tonumber(C.pread(fd, self.buffer, CHUNK, at))
         local text = n > 0 and ffi.string(self.buffer, n) or ""
-        local done = copy_lines(self, text)
+        local done = copy_lines(self, text, tonumber(C.lseek(fd, 0, END) - at))
         if done == 0 then
             return true
         end

@@ -1,9 +1,12 @@
 --- Limits the disk space of buffered request bodies. A request reserves space before its body is
 -- read, and releases it when it ends. A host may use only as much as is left free by all hosts
 -- together, so one host cannot take everything.
+--
+-- Buffered responses count towards the same space. They are never rejected: a response that gets
+-- little or no space is read from the backend only as fast as the client takes it.
 local ffi = require "ffi"
 
-local ceil, min = math.ceil, math.min
+local ceil, floor, min = math.ceil, math.floor, math.min
 
 local _M = {}
 local mt = { __index = _M }
@@ -22,7 +25,12 @@ _M.SMALL = 64 * KIB
 -- (growing_bodies.lua).
 local UNKNOWN = KIB * KIB
 local FREE_SHARE = 20
-local ALL = "bodies"
+local ALL, RESPONSES = "bodies", "responses"
+-- A response of unknown length gets this part of the available space. Most need far less.
+local UNKNOWN_RESPONSE_SHARE = 1 / 32
+-- Keys in the dict meta, for the status.
+local LARGEST_USER, DISK_FULL = "largest body user", "body disk full"
+local DISK_FULL_SECONDS = 60
 
 --- How much may still be written to the disk of a folder before a twentieth of it is left.
 -- @treturn number bytes; huge if it is unknown
@@ -40,13 +48,15 @@ end
 --- @tparam table o space: bytes for all bodies; most: that the default profile allows, 0: any;
 --   counters: see shared/counters.lua; free: function() bytes that may be written; place:
 --   function() names the current request; ends: leave() will be called for each request; watch:
---   see growing_bodies.lua
+--   see growing_bodies.lua; meta: shared dict
 function _M.new(o)
     return setmetatable({
         most = o.most, space = o.space / KIB, counters = o.counters, free = o.free, place = o.place,
-        ends = o.ends, watch = o.watch,
+        ends = o.ends, watch = o.watch, meta = o.meta,
         -- By place, of the requests in flight: KiB, and the counters that count them.
         sizes = {}, all = {}, hosts = {}, count = 0, outgrown = {},
+        -- By place, the reservations of responses. count includes them.
+        responses = {},
         -- KiB of this worker, by counter.
         mine = {},
     }, mt)
@@ -61,6 +71,20 @@ end
 
 local function sum(self, counter)
     return counter and self.counters:sum(counter) or 0
+end
+
+--- @treturn string|nil the key of the counter that was the largest when it last grew
+-- @treturn number its KiB now
+local function largest_user(self)
+    local key = self.meta:get(LARGEST_USER)
+    return key, sum(self, key and self.counters:find(key))
+end
+
+local function note_user(self, key, counter)
+    local _, largest = largest_user(self)
+    if sum(self, counter) > largest then
+        self.meta:safe_set(LARGEST_USER, key)
+    end
 end
 
 --- Is a host beyond its share, now that a body of n KiB is counted?
@@ -124,6 +148,7 @@ function _M:enter(host, length, most, profile)
         return true
     end
     if self.free() < length then
+        self.meta:safe_set(DISK_FULL, true, DISK_FULL_SECONDS)
         return false
     end
     local place = self.place()
@@ -141,7 +166,73 @@ function _M:enter(host, length, most, profile)
     end
     self.sizes[place], self.all[place], self.hosts[place] = n, all, own
     self.count = self.count + 1
+    note_user(self, ALL .. "/" .. host, own)
     return true
+end
+
+local function release_response(self, place)
+    local reservation = self.responses[place]
+    if reservation then
+        for _, counter in ipairs(reservation.counters) do
+            add(self, counter, -reservation.size)
+        end
+        self.responses[place] = nil
+        self.count = self.count - 1
+    end
+end
+
+--- Reserve space for the temporary file of the current response. All responses together get half
+-- of the space, so that uploads always find room. One namespace gets at most half of that.
+-- @tparam string namespace of the backend
+-- @tparam number most bytes that the route allows
+-- @tparam number|nil length of the response, if it is known
+-- @treturn number the bytes that the file may have
+function _M:reserve_response(namespace, most, length)
+    local place = self.place()
+    local key = RESPONSES .. "/" .. namespace
+    local all = self.counters:find(ALL)
+    local responses = self.counters:find(RESPONSES)
+    local own = self.counters:find(key)
+    if not (self.ends and all and responses and own) or self.responses[place] then
+        return 0
+    end
+    local budget = min(self.space, self.free() / KIB) / 2
+    local available = min(budget - sum(self, responses) - sum(self, own),
+        self.space - sum(self, all)) / 2
+    local wanted = length and ceil(length / KIB) or available * UNKNOWN_RESPONSE_SHARE
+    local size = floor(min(wanted, available, most / KIB))
+    if size * KIB < _M.SMALL then
+        return 0
+    end
+    self.responses[place] = { size = size, counters = { all, responses, own } }
+    self.count = self.count + 1
+    for _, counter in ipairs(self.responses[place].counters) do
+        add(self, counter, size)
+    end
+    self.counters:fence()
+    if sum(self, responses) > budget then -- other workers have reserved at the same moment
+        release_response(self, place)
+        return 0
+    end
+    note_user(self, key, own)
+    return size * KIB
+end
+
+--- @treturn table used, limit and users, in bytes, for control/resources.lua
+function _M:usage()
+    local users = {}
+    local key, size = largest_user(self)
+    if size > 0 then
+        local kind, name = key:match("^(%l+)/(.*)$")
+        users[(kind == ALL and "uploads to " or "responses of namespace ") .. name] = size * KIB
+    end
+    local used = key and sum(self, self.counters:find(ALL)) or 0
+    return { used = used * KIB, limit = self.space * KIB, users = users }
+end
+
+--- Was an upload rejected recently, and is the disk still full?
+function _M:disk_is_full()
+    return self.meta:get(DISK_FULL) ~= nil and self.free() < UNKNOWN
 end
 
 --- A request ended (log phase).
@@ -150,6 +241,7 @@ function _M:leave()
         return
     end
     local place = self.place()
+    release_response(self, place)
     local n = self.sizes[place]
     if n then
         add(self, self.all[place], -n)

@@ -70,6 +70,9 @@ return {
     { "headgate_proxy_revision", "gauge", "", "Revision of the committed state." },
     { "headgate_proxy_dict_capacity_bytes", "gauge", "dict", "Size of a shared dict." },
     { "headgate_proxy_dict_free_bytes", "gauge", "dict", "Free pages of a shared dict." },
+    { "headgate_proxy_log_lines_dropped_total", "counter", "log",
+        "Lines of the error log or access log that were dropped because the journal or pipe did "
+        .. "not accept them." },
     { "headgate_proxy_metrics_dropped_total", "counter", "",
         "Counts that were lost because the shared dict of the metrics is full." },
 }

@@ -17,7 +17,7 @@ describe("bodies", function()
         assert.is_true(shared:claim(1, function() return true end))
         own = bodies.new({
             space = 100 * MIB, most = 0, counters = shared, free = function() return free end,
-            place = function() return place end, ends = true,
+            place = function() return place end, ends = true, meta = peers_fixture.dict(clock),
         })
     end)
 
@@ -26,6 +26,36 @@ describe("bodies", function()
         place = place + 1
         return own:enter(host, size < 0 and size or size * MIB, most)
     end
+
+    --- @treturn number the MiB that a response of so many MiB may buffer
+    local function respond(namespace, size)
+        place = place + 1
+        return own:reserve_response(namespace, 20 * MIB, size and size * MIB) / MIB
+    end
+
+    it("leaves room for uploads and other namespaces beside buffered responses", function()
+        assert.same({ 20, 5, 0 }, { respond("a", 500), respond("a", 500), respond("a", 500) })
+        assert.equal(10, respond("b", 10))
+        assert.same({ ["responses of namespace a"] = 25 * MIB }, own:usage().users)
+        assert.is_true(enter("c.test", 50))
+        assert.same({ ["uploads to c.test"] = 50 * MIB }, own:usage().users)
+        for ended = 1, place do
+            place = ended
+            own:leave()
+        end
+        assert.same({ used = 0, limit = 100 * MIB, users = {} }, own:usage())
+        assert.near(0.8, respond("a", nil), 0.1)
+    end)
+
+    it("buffers no response on a full disk, and reports it once an upload fails", function()
+        free = 0
+        assert.equal(0, respond("a", 10))
+        assert.is_false(own:disk_is_full())
+        assert.is_false(enter("a.test", 1))
+        assert.is_true(own:disk_is_full())
+        free = 100 * MIB
+        assert.is_false(own:disk_is_full())
+    end)
 
     it("gives room until all is taken, and takes it back", function()
         assert.is_true(enter("a", 60))

@@ -46,6 +46,7 @@ func (a *agenda) add(severity Severity, topic string, describe func() (subject, 
 
 func attention(f Facts) (items []Attention, more int) {
 	a := &agenda{items: []Attention{}, counts: map[kind]int{}}
+	a.exhausted(f.Status.Resources)
 	a.degraded("host", f.hostFaults(), hostAdvice())
 	if err := f.Group.Err; err != nil {
 		a.add(Critical, "vip", func() (string, string, string) { return "", err.Error(), "systemctl restart headgate-vip" })
@@ -77,6 +78,7 @@ func attention(f Facts) (items []Attention, more int) {
 // hostFaults are the lines of `headgate status` without those that the Group has, too.
 func (f Facts) hostFaults() []string {
 	s := f.Status
+	s.Resources = nil // see exhausted
 	if p := s.VIPProcess; f.Group.Err != nil {
 		s.VIPProcess = nil
 	} else if p != nil {
@@ -126,6 +128,15 @@ func (a *agenda) degraded(topic string, lines []string, list []advice) {
 	for _, line := range lines {
 		found := list[slices.IndexFunc(list, func(d advice) bool { return strings.Contains(line, d.phrase) })]
 		a.add(found.severity, topic, func() (string, string, string) { return "", line, found.remedy })
+	}
+}
+
+// exhausted lists the resources for whose lack the host rejects traffic.
+func (a *agenda) exhausted(resources []admin.Resource) {
+	for _, r := range resources {
+		if r.State == admin.ResourceExhausted {
+			a.add(Critical, "host", func() (string, string, string) { return "", "out of " + r.String(), "headgate status" })
+		}
 	}
 }
 

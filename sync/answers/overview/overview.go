@@ -40,7 +40,7 @@ func Of(f Facts) Overview {
 	s, all := f.Status, f.Group.VIPs
 	o := Overview{
 		Time: s.Time, Host: cmp.Or(string(f.Group.Host), f.Host), Version: s.Version, Started: s.Started, Source: s.Source,
-		Revision: s.Revision.Applied, Counts: s.Counts, Traffic: f.Traffic, GroupTraffic: f.GroupTraffic,
+		Revision: s.Revision.Applied, Counts: s.Counts, Resources: s.Resources, Traffic: f.Traffic, GroupTraffic: f.GroupTraffic,
 		VIPs: f.Group.describe(all[:min(len(all), maxVIPs)]), MoreVIPs: max(0, len(all)-maxVIPs),
 	}
 	o.Attention, o.MoreAttention = attention(f)

@@ -22,6 +22,8 @@ type Overview struct {
 	// Attention is what needs a person, the most urgent first. MoreAttention counts what was left out.
 	Attention     []Attention `json:"attention"`
 	MoreAttention int         `json:"moreAttention"`
+	// Resources are the finite resources of this host.
+	Resources []admin.Resource `json:"resources,omitempty"`
 	// Hosts begins with this one.
 	Hosts []EdgeHost `json:"hosts"`
 	// VIPs are the first 50, and MoreVIPs counts the others.

@@ -61,6 +61,9 @@ type Status struct {
 	// TooLarge are the pointers of objects that are too large for the proxy. It keeps their previous versions.
 	TooLarge []string `json:"tooLarge,omitempty"`
 
+	// Resources shows how full the finite resources of the host are. The values are a few seconds old.
+	Resources []Resource `json:"resources,omitempty"`
+
 	Counts     Counts            `json:"counts"`
 	LastReload *Reload           `json:"lastReload,omitempty"`
 	Reloads    map[string]uint64 `json:"reloads"` // by reason; a reload with two reasons counts under both
@@ -134,6 +137,8 @@ type Proxy struct {
 	// The shared dict for pushed state, in bytes; 0 when unknown.
 	DictCapacityBytes int64 `json:"dictCapacityBytes"`
 	DictFreeBytes     int64 `json:"dictFreeBytes"`
+	// DroppedLogLines counts the lines that a stalled journal or pipe has not accepted since nginx started.
+	DroppedLogLines uint64 `json:"droppedLogLines,omitempty"`
 }
 
 // Worker is one nginx worker. An idle one catches up with its next request.
@@ -308,6 +313,9 @@ func (s Status) Degraded() []string {
 	}
 	for _, fault := range s.processFaults() {
 		add(true, "%s", fault)
+	}
+	for _, r := range s.Resources {
+		add(r.State == ResourceExhausted, "out of %s", r)
 	}
 	for _, pending := range s.Pending {
 		add(true, "the newest state is not in force yet: %s", pending)

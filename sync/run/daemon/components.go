@@ -12,6 +12,7 @@ import (
 	"headgate/sync/component/groupsync"
 	"headgate/sync/component/pluginfolder"
 	"headgate/sync/component/remotemetrics"
+	"headgate/sync/component/resources"
 	"headgate/sync/component/webhook"
 	"headgate/sync/config"
 	"headgate/sync/reconcile"
@@ -28,6 +29,7 @@ func newComponents(h *component.Host) *component.Set {
 		appliedManifests(h),
 		acme.Component(h),
 		groupsync.Component(h),
+		resources.Component(h),
 	)
 }
 

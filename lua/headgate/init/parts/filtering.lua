@@ -40,7 +40,7 @@ local own_router = routing.router
 local own_bodies = config.body_space and bodies.new({
     space = config.body_space, most = config.body_most, counters = own_counters,
     place = handed.place, watch = growing_bodies.new({ ngx = ngx, get_request = base.get_request }),
-    ends = config.log_phase,
+    ends = config.log_phase, meta = core.meta,
     free = function() return bodies.free(config.body_folder) end,
 }) or nil
 

@@ -7,6 +7,7 @@ local balancing = require "headgate.init.parts.balancing"
 local config = require "headgate.init.config"
 local control = require "headgate.control.api"
 local core = require "headgate.init.parts.core"
+local resources = require "headgate.init.parts.resources"
 local siblings = require "headgate.control.siblings"
 
 local ngx = ngx
@@ -53,6 +54,7 @@ _M.control = control.new({
     retired = retired, yield = pause, group = group, stores = core.stores,
     traffic = ngx.shared.headgate_traffic, traces = ngx.shared.headgate_traces,
     siblings = function() return siblings.new(io.open) end,
+    resources = resources.report,
     exposition = {
         dict = ngx.shared.headgate_metrics, get = get, connections = connections,
         dicts = {
@@ -60,6 +62,8 @@ _M.control = control.new({
             { name = "peers", dict = ngx.shared.headgate_peers },
             { name = "metrics", dict = ngx.shared.headgate_metrics },
             { name = "clients", dict = ngx.shared.headgate_clients },
+            { name = "logins", dict = ngx.shared.headgate_logins },
+            { name = "verdicts", dict = ngx.shared.headgate_verdicts },
         },
     },
 })

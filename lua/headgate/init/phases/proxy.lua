@@ -9,6 +9,7 @@ local config = require "headgate.init.config"
 local core = require "headgate.init.parts.core"
 local filtering = require "headgate.init.parts.filtering"
 local framing = require "headgate.upstream.framing"
+local response_buffering = require "headgate.ffi.response_buffering"
 local telemetry = require "headgate.init.parts.telemetry"
 local was_kept = require("headgate.ffi.peer").was_kept
 
@@ -86,6 +87,19 @@ _M.error_page = own_filters.error
 --- rewrite_by_lua after a 500 of nginx, where a body may have outgrown its room.
 function _M.failed()
     return ngx.exit(own_bodies:lacked_room() and 507 or 500)
+end
+
+local function reserve_response(most, length)
+    local namespace = (handed.upstream() or ""):match("^[^/]*")
+    return own_bodies:reserve_response(namespace, most, length)
+end
+
+--- header_filter_by_lua of routes whose responses may be buffered on disk.
+function _M.limit_buffering()
+    if not response_buffering.limit_file(reserve_response, core.variables.whole) then
+        core.report:failed("nginx/buffering", "this build of nginx has other structures than "
+            .. "headgate knows, so buffered responses can exceed proxy.bodySpace: upgrade headgate")
+    end
 end
 
 --- log_by_lua of routes with filters.

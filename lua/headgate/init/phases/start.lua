@@ -4,13 +4,14 @@ local base = require "resty.core.base"
 local balancing = require "headgate.init.parts.balancing"
 local config = require "headgate.init.config"
 local core = require "headgate.init.parts.core"
-local errors = require "headgate.init.error_log"
 local heap = require "headgate.init.heap"
 local layout = require "headgate.ffi.layout"
 local load_number = require "headgate.init.load_number"
+local log_output = require "headgate.init.log_output"
 local overload = require "headgate.init.parts.overload"
 local quic = require "headgate.listener.quic"
 local random = require "headgate.ffi.random"
+local resources = require "headgate.init.parts.resources"
 local siblings = require "headgate.control.siblings"
 local telemetry = require "headgate.init.parts.telemetry"
 
@@ -54,6 +55,7 @@ end
 local function tick()
     own_heap:tick()
     overload.tick()
+    resources.tick()
     load_number.claim(meta, config.load)
     own_peers:sweep(view:sweep() and pushed or nil, view.yield)
     local now = steady()
@@ -117,14 +119,10 @@ function _M.start()
     overload.start()
     view:refresh()
     own_report:write()
-    -- One worker is enough. After a reload, its successor continues where it stopped.
-    if config.error_queue and ngx.worker.id() == 0 then
-        local queue = errors.new({
-            path = config.error_queue, write = function(text) io.stderr:write(text) end,
-            yield = pause,
-        })
-        ngx.timer.every(errors.SECONDS, function() queue:drain() end)
-    end
+    log_output.start({
+        ngx = ngx, yield = pause, error_queue = config.error_queue,
+        dropped = resources.dropped_lines,
+    })
 end
 
 return _M

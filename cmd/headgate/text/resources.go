@@ -1,0 +1,66 @@
+package text
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"headgate/sync/api/admin"
+)
+
+// fullestOfEachKind returns one resource for each kind, in the order of the list.
+func fullestOfEachKind(resources []admin.Resource) (fullest []admin.Resource) {
+	for _, r := range resources {
+		i := slices.IndexFunc(fullest, func(other admin.Resource) bool { return other.Kind == r.Kind })
+		if i < 0 {
+			fullest = append(fullest, r)
+		} else if r.Percent() > fullest[i].Percent() {
+			fullest[i] = r
+		}
+	}
+	return fullest
+}
+
+// resources prints the fullest resource of each kind, and every other one that is running out.
+func (p *statusPage) resources(s admin.Status) {
+	label := "resources"
+	for _, fullest := range fullestOfEachKind(s.Resources) {
+		for _, r := range s.Resources {
+			switch {
+			case r.Kind != fullest.Kind:
+				continue
+			case r.State != admin.ResourceOK:
+				p.line(label, "%s %s", strings.ToUpper(string(r.State)), r.String())
+			case r.Name == fullest.Name:
+				p.line(label, "%s", r.String())
+			default:
+				continue
+			}
+			label = ""
+		}
+	}
+	if s.Proxy.DroppedLogLines > 0 {
+		p.line("logs", "nginx has dropped %d lines since it started; check the journal and the reader of the access log",
+			s.Proxy.DroppedLogLines)
+	}
+}
+
+// resources prints one line with the three fullest kinds, and the resources that are low. The exhausted ones are already listed as
+// needing attention.
+func (v TopView) resources(w io.Writer, resources []admin.Resource) {
+	const kindsShown = 3
+	fullest := fullestOfEachKind(resources)
+	slices.SortStableFunc(fullest, func(a, b admin.Resource) int { return int(b.Percent() - a.Percent()) })
+	var parts []string
+	for _, r := range fullest[:min(kindsShown, len(fullest))] {
+		parts = append(parts, fmt.Sprintf("%s %d%%", r.Kind, r.Percent()))
+	}
+	if len(parts) > 0 {
+		fmt.Fprintf(w, "Fullest resources: %s\n", strings.Join(parts, ", "))
+	}
+	low := slices.DeleteFunc(slices.Clone(resources), func(r admin.Resource) bool { return r.State != admin.ResourceLow })
+	for _, r := range low[:v.rows(len(low))] {
+		fmt.Fprintf(w, "LOW %s\n", r)
+	}
+}

@@ -1,0 +1,144 @@
+// Package logqueue keeps a stalled log destination from stopping a process. Without it, a journald that hangs would block every goroutine
+// that logs, including those that send VIP heartbeats or relay connections. cmd/headgate puts a Queue in front of every logger.
+package logqueue
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"log/slog"
+	"sync"
+	"time"
+)
+
+const (
+	capacity = 4096
+	// A caller waits this long for its line, so that a healthy log is complete even if the process crashes right afterwards.
+	writePatience = 5 * time.Millisecond
+	flushPatience = 2 * time.Second
+)
+
+// Queue writes log lines in order on a goroutine of its own, and drops new lines while it is full. The zero value is ready to use.
+type Queue struct {
+	// OnRecovery is called with the number of dropped lines once the queue is empty again. It may log. Set it before the first use.
+	OnRecovery func(dropped int)
+
+	mu      sync.Mutex
+	waiting []func()
+	dropped int
+	drained chan struct{} // closed when the goroutine ends; nil while there is none
+}
+
+func (q *Queue) add(write func()) {
+	q.mu.Lock()
+	if len(q.waiting) < capacity {
+		q.waiting = append(q.waiting, write)
+	} else {
+		q.dropped++
+	}
+	wasIdle := q.drained == nil
+	if wasIdle {
+		q.drained = make(chan struct{})
+		go q.run()
+	}
+	q.mu.Unlock()
+	if wasIdle {
+		q.wait(writePatience)
+	}
+}
+
+func (q *Queue) run() {
+	for write := q.next(); write != nil; write = q.next() {
+		write()
+	}
+}
+
+// next returns nil when there is nothing left to do.
+func (q *Queue) next() func() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.waiting) > 0 {
+		write := q.waiting[0]
+		q.waiting = q.waiting[1:]
+		return write
+	}
+	if dropped := q.dropped; dropped > 0 && q.OnRecovery != nil {
+		q.dropped = 0
+		return func() { q.OnRecovery(dropped) }
+	}
+	close(q.drained)
+	q.drained = nil
+	q.waiting = nil
+	return nil
+}
+
+func (q *Queue) wait(patience time.Duration) {
+	q.mu.Lock()
+	drained := q.drained
+	q.mu.Unlock()
+	if drained != nil {
+		select {
+		case <-drained:
+		case <-time.After(patience):
+		}
+	}
+}
+
+// Flush waits up to two seconds for the queued lines. Call it before the process exits.
+func (q *Queue) Flush() { q.wait(flushPatience) }
+
+// Writer returns a writer that passes each call of Write through the queue.
+func (q *Queue) Writer(destination io.Writer) io.Writer { return writer{q, destination} }
+
+type writer struct {
+	queue       *Queue
+	destination io.Writer
+}
+
+func (w writer) Write(line []byte) (int, error) {
+	line = bytes.Clone(line)
+	w.queue.add(func() { _, _ = w.destination.Write(line) }) // there is nowhere to report the error
+	return len(line), nil
+}
+
+// Handler is the same for a handler that has no writer, such as the one for journald.
+func (q *Queue) Handler(destination slog.Handler) slog.Handler { return handler{destination, q} }
+
+type handler struct {
+	slog.Handler
+	queue *Queue
+}
+
+func (h handler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return handler{h.Handler.WithAttrs(attrs), h.queue}
+}
+
+func (h handler) WithGroup(name string) slog.Handler {
+	return handler{h.Handler.WithGroup(name), h.queue}
+}
+
+func (h handler) Handle(ctx context.Context, record slog.Record) error {
+	copied := slog.NewRecord(record.Time, record.Level, record.Message, record.PC)
+	for attr := range record.Attrs {
+		copied.AddAttrs(freeze(attr))
+	}
+	h.queue.add(func() { _ = h.Handler.Handle(ctx, copied) }) // there is nowhere to report the error
+	return nil
+}
+
+// freeze formats values such as maps at once, because the caller may change them while the record is queued.
+func freeze(attr slog.Attr) slog.Attr {
+	attr.Value = attr.Value.Resolve()
+	switch attr.Value.Kind() {
+	case slog.KindAny:
+		return slog.String(attr.Key, attr.Value.String())
+	case slog.KindGroup:
+		var members []slog.Attr
+		for _, member := range attr.Value.Group() {
+			members = append(members, freeze(member))
+		}
+		return slog.GroupAttrs(attr.Key, members...)
+	default:
+		return attr
+	}
+}

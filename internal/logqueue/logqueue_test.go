@@ -1,0 +1,46 @@
+package logqueue
+
+import (
+	"io"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+)
+
+type stalledWriter struct {
+	resume  chan struct{}
+	written strings.Builder
+}
+
+func (w *stalledWriter) Write(p []byte) (int, error) {
+	<-w.resume
+	return w.written.Write(p)
+}
+
+func TestAStalledLogDropsLinesAndCountsThem(t *testing.T) {
+	for name, newHandler := range map[string]func(*Queue, io.Writer) slog.Handler{
+		"writer":  func(q *Queue, w io.Writer) slog.Handler { return slog.NewTextHandler(q.Writer(w), nil) },
+		"handler": func(q *Queue, w io.Writer) slog.Handler { return q.Handler(slog.NewTextHandler(w, nil)) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var queue Queue
+			destination := &stalledWriter{resume: make(chan struct{})}
+			log := slog.New(newHandler(&queue, destination)).With("component", "test")
+			queue.OnRecovery = func(dropped int) { log.Warn("dropped", "lines", dropped) }
+			changing := []int{0}
+			for i := range 1 + capacity + 7 { // one line is being written
+				changing[0] = i
+				log.Info("line", "value", changing)
+			}
+			queue.Flush() // gives up
+			close(destination.resume)
+			queue.Flush()
+			lines := strings.Split(strings.TrimSpace(destination.written.String()), "\n")
+			last := lines[len(lines)-1]
+			if len(lines) != capacity+2 || !strings.HasSuffix(lines[5], "value=[5]") || !strings.HasSuffix(last, "lines=7") {
+				t.Errorf("%s: %d lines, with %q and %q", name, len(lines), lines[5], last)
+			}
+		})
+	}
+}

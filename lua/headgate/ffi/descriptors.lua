@@ -1,0 +1,122 @@
+--- System calls on the file descriptors of this worker.
+local bit = require "bit"
+local ffi = require "ffi"
+
+local C = ffi.C
+
+local _M = {}
+
+pcall(ffi.cdef, [[
+typedef struct { int fd; short events, returned; } headgate_fd_probe;
+int headgate_fd_poll(headgate_fd_probe *probes, unsigned long count, int ms) __asm__("poll");
+int headgate_fd_control(int fd, int command, long argument) __asm__("fcntl");
+int headgate_fd_limit(void) __asm__("getdtablesize");
+int headgate_fd_is_terminal(int fd) __asm__("isatty");
+int headgate_fd_in_memory(const char *name, unsigned flags) __asm__("memfd_create");
+int headgate_fd_replace(int from, int to, int flags) __asm__("dup3");
+int headgate_fd_close(int fd) __asm__("close");
+intptr_t headgate_fd_write(int fd, const char *data, size_t size) __asm__("write");
+]])
+
+-- Constants of Linux.
+local F_GETFL, F_SETFL, F_DUPFD_CLOEXEC = 3, 4, 1030
+local F_SETPIPE_SZ, F_GETPIPE_SZ, F_GET_SEALS = 1031, 1032, 1034
+local O_APPEND, O_NONBLOCK, O_CLOEXEC = 0x400, 0x800, 0x80000
+local MFD_CLOEXEC_WITH_SEALING = 3
+local POLLNVAL = 0x20
+local EAGAIN, EMFILE = 11, 24
+
+local FIRST_AFTER_STDERR = 3
+local PIPE_BYTES = 1024 * 1024
+
+--- @treturn number|nil a bound for the numbers of open descriptors; nil if /proc is not readable
+local function table_size()
+    local file, _, errno = io.open("/proc/self/status")
+    if not file then
+        return errno == EMFILE and C.headgate_fd_limit() or nil
+    end
+    local size = tonumber((file:read("*a") or ""):match("FDSize:%s*(%d+)"))
+    file:close()
+    return size and math.min(size, C.headgate_fd_limit())
+end
+
+--- Count the open descriptors with one poll, which is much faster than listing /proc/self/fd.
+-- @treturn number|nil how many are open
+-- @treturn number how many may be
+function _M.count()
+    local size = table_size() or 0
+    local probes = ffi.new("headgate_fd_probe[?]", size)
+    for fd = 0, size - 1 do
+        probes[fd].fd = fd
+    end
+    if size == 0 or C.headgate_fd_poll(probes, size, 0) < 0 then
+        return nil
+    end
+    local open = 0
+    for fd = 0, size - 1 do
+        open = open + (probes[fd].returned == POLLNVAL and 0 or 1)
+    end
+    return open, C.headgate_fd_limit()
+end
+
+--- Make writes fail instead of wait. A terminal is left alone, because the user's shell shares it.
+function _M.never_block(fd)
+    local flags = C.headgate_fd_control(fd, F_GETFL, 0)
+    if flags >= 0 and C.headgate_fd_is_terminal(fd) == 0 then
+        C.headgate_fd_control(fd, F_SETFL, bit.bor(flags, O_NONBLOCK))
+    end
+end
+
+--- @treturn number|nil the bytes written, which is 0 if the reader is behind; nil after an error
+function _M.write(fd, text)
+    local written = tonumber(C.headgate_fd_write(fd, text, #text))
+    if written < 0 then
+        return ffi.errno() == EAGAIN and 0 or nil
+    end
+    return written
+end
+
+function _M.close(fd)
+    C.headgate_fd_close(fd)
+end
+
+--- List the log files of nginx that are pipes. nginx opens only logs for appending.
+function _M.log_pipes()
+    local found = {}
+    for fd = FIRST_AFTER_STDERR, (table_size() or 0) - 1 do
+        if C.headgate_fd_control(fd, F_GETPIPE_SZ, 0) > 0
+            and bit.band(C.headgate_fd_control(fd, F_GETFL, 0), O_APPEND) ~= 0 then
+            found[#found + 1] = fd
+        end
+    end
+    return found
+end
+
+--- Replace a pipe with a file in memory, which then receives all that nginx writes to fd.
+-- @treturn number|nil a new descriptor of the pipe
+-- @treturn number|nil a new descriptor of the file
+function _M.divert(fd)
+    local pipe = C.headgate_fd_control(fd, F_DUPFD_CLOEXEC, FIRST_AFTER_STDERR)
+    local file = C.headgate_fd_in_memory("headgate-log", MFD_CLOEXEC_WITH_SEALING)
+    if pipe < 0 or file < 0 or C.headgate_fd_replace(file, fd, O_CLOEXEC) < 0 then
+        _M.close(pipe)
+        _M.close(file)
+        return nil
+    end
+    C.headgate_fd_control(pipe, F_SETPIPE_SZ, PIPE_BYTES) -- if this is refused, less fits
+    return pipe, file
+end
+
+--- Is fd still a file of divert()? nginx closes it when it reopens its logs.
+function _M.is_diverted(fd)
+    return C.headgate_fd_control(fd, F_GET_SEALS, 0) == 0
+end
+
+--- Undo divert().
+function _M.restore(fd, pipe)
+    if _M.is_diverted(fd) then
+        C.headgate_fd_replace(pipe, fd, O_CLOEXEC)
+    end
+end
+
+return _M

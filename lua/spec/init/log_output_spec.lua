@@ -1,0 +1,51 @@
+local descriptors = require "headgate.ffi.descriptors"
+local log_output = require "headgate.init.log_output"
+
+describe("the writer of a log", function()
+    local LINE = ("x"):rep(999) .. "\n"
+    local room, written, sleeps, dropped, write
+
+    before_each(function()
+        room = 0
+        written = {}
+        sleeps = 0
+        dropped = 0
+        write = log_output.writer({
+            write = function(text)
+                if #written >= room then
+                    return 0
+                end
+                written[#written + 1] = text
+                return #text
+            end,
+            sleep = function() sleeps = sleeps + 1 end,
+            dropped = function(lines) dropped = dropped + lines end,
+        })
+    end)
+
+    it("writes whole lines, and waits only once for a stalled reader", function()
+        room = 1
+        write(LINE:rep(10), 0)
+        write(LINE:rep(10), 0)
+        assert.same({ 16, 100 }, { dropped, sleeps })
+        room = 2
+        write("back\n", 0)
+        assert.same({ LINE:rep(4), "back\n" }, written)
+    end)
+
+    it("does not wait while the queue is long", function()
+        write(LINE, 5 * 1024 * 1024)
+        assert.same({ 1, 0 }, { dropped, sleeps })
+    end)
+end)
+
+describe("the count of file descriptors", function()
+    it("follows the open files", function()
+        collectgarbage() -- closes the files that other specs have left open
+        collectgarbage()
+        local before = descriptors.count()
+        local file = assert(io.open("/dev/null"))
+        assert.equal(before + 1, (descriptors.count()))
+        file:close()
+    end)
+end)

@@ -1,0 +1,79 @@
+package resources
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/prometheus/procfs"
+	"golang.org/x/sys/unix"
+
+	"headgate/sync/config"
+	"headgate/sync/nginx/luapush"
+)
+
+// sample holds the inputs for one measurement of all resources.
+type sample struct {
+	proc    string // where procfs is mounted
+	config  *config.Config
+	proxy   luapush.Resources
+	busiest busiestEndpoint
+}
+
+// readSysctl returns the numbers in a file below /proc/sys. They are zero if the file is missing, as it is for a module that is not loaded.
+func readSysctl(proc, name string) (numbers [3]int64) {
+	if text, err := os.ReadFile(filepath.Join(proc, "sys", name)); err == nil {
+		_, _ = fmt.Sscan(string(text), &numbers[0], &numbers[1], &numbers[2]) // most files have fewer
+	}
+	return numbers
+}
+
+// kernelTable describes a table whose refusals cannot be observed. Entries come and go, so a full table is seldom seen at exactly 100 %.
+func kernelTable(used, limit int64) luapush.Usage {
+	const practicallyUnlimited = 1 << 50 // systemd sets fs.file-max to the largest integer
+	if limit > practicallyUnlimited {
+		return luapush.Usage{}
+	}
+	return luapush.Usage{Used: used, Limit: limit, Refused: used >= limit-limit/100}
+}
+
+// fileDescriptors leaves out nginx's workers. They run as another user, and report their own.
+func (s *sample) fileDescriptors() map[string]luapush.Usage {
+	files := readSysctl(s.proc, "fs/file-nr")
+	usages := map[string]luapush.Usage{"system": kernelTable(files[0], files[2])}
+	var limit unix.Rlimit
+	if self, err := procfs.Self(); err == nil && unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) == nil {
+		if open, err := self.FileDescriptorsLen(); err == nil {
+			usages["daemon"] = kernelTable(int64(open), int64(limit.Cur))
+		}
+	}
+	return usages
+}
+
+func (s *sample) conntrack() map[string]luapush.Usage {
+	used := readSysctl(s.proc, "net/netfilter/nf_conntrack_count")[0]
+	limit := readSysctl(s.proc, "net/netfilter/nf_conntrack_max")[0]
+	return map[string]luapush.Usage{"table": kernelTable(used, limit)}
+}
+
+// disks names each file system after the configuration key that points to it. A disk is only exhausted once a request has been rejected.
+func (s *sample) disks() map[string]luapush.Usage {
+	state := diskUsage(s.config.StateDir)
+	state.Refused = s.proxy.DiskFull
+	state.Users = s.proxy.Usage["body-space"]["bodySpace"].Users
+	usages := map[string]luapush.Usage{"stateDir": state, "runtimeDir": diskUsage(s.config.RuntimeDir)}
+	if log := s.config.AccessLog; log.Path != "" && !log.Disabled {
+		usages["accessLog"] = diskUsage(filepath.Dir(log.Path))
+	}
+	return usages
+}
+
+// diskUsage counts the blocks that are reserved for root as used, because headgate cannot write to them.
+func diskUsage(dir string) luapush.Usage {
+	var disk unix.Statfs_t
+	if unix.Statfs(dir, &disk) != nil {
+		return luapush.Usage{}
+	}
+	blockSize := int64(disk.Frsize)
+	return luapush.Usage{Used: int64(disk.Blocks-disk.Bavail) * blockSize, Limit: int64(disk.Blocks) * blockSize}
+}

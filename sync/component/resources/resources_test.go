@@ -1,0 +1,138 @@
+package resources
+
+import (
+	"flag"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"headgate/gateway/model"
+	"headgate/sync/api/admin"
+	"headgate/sync/config"
+	"headgate/sync/nginx/luapush"
+)
+
+var update = flag.Bool("update", false, "rewrite the generated part of alerts.yaml")
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestAlertRulesMatchTheList(t *testing.T) {
+	const path = "../../../docs/operations/alerts.yaml"
+	const marker = "      # The rules below are generated from sync/component/resources/kinds.go.\n"
+	const rule = `      - alert: %s
+        expr: 100 * headgate_resource_used{resource=%q} / headgate_resource_limit >= %d
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "The host is low on %[2]s ({{ $labels.name }}). Run headgate status, then %[4]s."}
+`
+	text, err := os.ReadFile(path)
+	must(t, err)
+	want, _, _ := strings.Cut(string(text), marker)
+	want += marker
+	for _, k := range kinds() {
+		want += fmt.Sprintf(rule, k.alert, k.name, k.lowPercent, k.remedy)
+	}
+	if *update {
+		must(t, os.WriteFile(path, []byte(want), 0o644))
+	} else if string(text) != want {
+		t.Errorf("%s is outdated: run make generate", path)
+	}
+}
+
+func fakeProc(t *testing.T, files map[string]string) string {
+	t.Helper()
+	dir := t.TempDir()
+	for name, text := range files {
+		path := filepath.Join(dir, name)
+		must(t, os.MkdirAll(filepath.Dir(path), 0o755))
+		must(t, os.WriteFile(path, []byte(text), 0o644))
+	}
+	return dir
+}
+
+func TestStates(t *testing.T) {
+	conntrack := func(used string) map[string]string {
+		return map[string]string{"sys/net/netfilter/nf_conntrack_count": used, "sys/net/netfilter/nf_conntrack_max": "1000\n"}
+	}
+	report := func(kind string, usage luapush.Usage) luapush.Resources {
+		return luapush.Resources{Usage: map[string]map[string]luapush.Usage{kind: {"x": usage}}}
+	}
+	users := map[string]int64{"client 192.0.2.7": 20, "Service shop/web": 60}
+	for _, c := range []struct {
+		files map[string]string
+		proxy luapush.Resources
+		want  string
+	}{
+		{files: conntrack("749\n"), want: "ok conntrack (table): 749 of 1000 (74%)\n"},
+		{files: conntrack("750\n"), want: "low conntrack (table): 750 of 1000 (75%); raise"},
+		{files: conntrack("995\n"), want: "exhausted conntrack"},
+		{files: map[string]string{"sys/fs/file-nr": "90\t0\t100\n"}, want: "low file-descriptors (system): 90 of 100"},
+		{want: "ok file-descriptors (daemon)"},
+		{
+			files: map[string]string{"sys/" + portRangeSysctl: "20000\t20099\n"}, proxy: luapush.Resources{NoSourcePort: "shop/web/80"},
+			want: "exhausted source-ports (busiest-endpoint): 100 of 100 (100%), used by Service shop/web; add pods",
+		},
+		{
+			proxy: report("connections", luapush.Usage{Used: 80, Limit: 100, Refused: true, Users: users}),
+			want:  "exhausted connections (x): 80 of 100 (80%), used by Service shop/web (60), client 192.0.2.7 (20); repair",
+		},
+		{proxy: report("disk", luapush.Usage{Used: 1 << 30, Limit: 1 << 30}), want: "low disk (x): 1.0 GiB of 1.0 GiB"},
+		{proxy: luapush.Resources{DiskFull: true}, want: "exhausted disk (stateDir)"},
+	} {
+		s := sample{proc: fakeProc(t, c.files), config: &config.Config{StateDir: t.TempDir()}, proxy: c.proxy}
+		status := admin.Status{Resources: s.resources()}
+		var got strings.Builder
+		for _, r := range status.Resources {
+			fmt.Fprintln(&got, r.State, r)
+		}
+		degraded := len(status.Degraded()) > len(admin.Status{}.Degraded())
+		if !strings.Contains(got.String(), c.want) || degraded != strings.HasPrefix(c.want, "exhausted") {
+			t.Errorf("want %q; got degraded=%t and\n%s", c.want, degraded, &got)
+		}
+	}
+}
+
+func upstreamAt(id model.UpstreamID, address string) *model.Upstream {
+	return &model.Upstream{ID: id, Peers: []model.Peer{{Address: netip.MustParseAddrPort(address)}}}
+}
+
+func TestSourcePortsOfRealConnections(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	defer listener.Close()
+	for range 20 {
+		conn, err := net.Dial("tcp", listener.Addr().String())
+		must(t, err)
+		defer conn.Close()
+	}
+	upstreams := []*model.Upstream{upstreamAt("shop/idle/80", "192.0.2.1:80"), upstreamAt("shop/web/80", listener.Addr().String())}
+	// The kernel may skip or repeat a line while other processes open sockets.
+	if got := findBusiestEndpoint(t.Context(), procDir, upstreams); got.upstream != "shop/web/80" || got.ports < 15 {
+		t.Errorf("got %+v, want about 20 ports of shop/web/80", got)
+	}
+}
+
+func TestPortsInTimeWaitCountUnlessTheyAreReused(t *testing.T) {
+	const local = "0: B80D0120000000000000000001000000:"
+	const remote = " B80D0120000000000000000002000000:0050 "
+	upstreams := []*model.Upstream{upstreamAt("shop/web/80", "[2001:db8::2]:80")}
+	for reuse, want := range map[string]int64{"0": 2, "1": 1, "2": 2} {
+		proc := fakeProc(t, map[string]string{
+			"sys/" + portRangeSysctl:    "32768 60999",
+			"sys/net/ipv4/tcp_tw_reuse": reuse,
+			"net/tcp6":                  local + "9000" + remote + "01\n" + local + "9001" + remote + "06\n" + local + "01BB" + remote + "01\n",
+		})
+		if got := findBusiestEndpoint(t.Context(), proc, upstreams); got.ports != want {
+			t.Errorf("tcp_tw_reuse=%s: %d ports, want %d", reuse, got.ports, want)
+		}
+	}
+}

@@ -1,0 +1,121 @@
+package resources
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"encoding/hex"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"headgate/gateway/model"
+	"headgate/internal/tick"
+	"headgate/sync/nginx/luapush"
+)
+
+const (
+	scanInterval = 20 * time.Second
+	// A host may have a million sockets. The pause grows with the time that a scan takes, so that scans use at most 1 % of a core.
+	pausePerScanTime = 100
+	portRangeSysctl  = "net/ipv4/ip_local_port_range" // it also applies to IPv6
+	stateTimeWait    = "06"
+)
+
+// busiestEndpoint is the endpoint to which this host has the most connections. Linux uses a source port once for each destination, so
+// the ports run out for one endpoint at a time.
+type busiestEndpoint struct {
+	upstream model.UpstreamID
+	ports    int64
+}
+
+func (s *sample) sourcePorts() map[string]luapush.Usage {
+	portRange := readSysctl(s.proc, portRangeSysctl)
+	if portRange[1] == 0 {
+		return nil
+	}
+	usage := luapush.Usage{Used: s.busiest.ports, Limit: portRange[1] - portRange[0] + 1}
+	upstream := string(s.busiest.upstream)
+	if s.proxy.NoSourcePort != "" { // the last scan may have missed the peak
+		upstream = s.proxy.NoSourcePort
+		usage.Used = usage.Limit
+		usage.Refused = true
+	}
+	if upstream != "" {
+		namespace, rest, _ := strings.Cut(upstream, "/")
+		service, _, _ := strings.Cut(rest, "/")
+		usage.Users = map[string]int64{"Service " + namespace + "/" + service: usage.Used}
+	}
+	return map[string]luapush.Usage{"busiest-endpoint": usage}
+}
+
+func (m *monitor) scanSockets(ctx context.Context) error {
+	var due time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.After(scanInterval):
+		}
+		start := time.Now()
+		if result := m.host.Loop().Result; result != nil && start.After(due) {
+			m.busiest.Store(new(findBusiestEndpoint(ctx, procDir, result.Model.Upstreams)))
+			due = start.Add(pausePerScanTime * time.Since(start))
+		}
+	}
+}
+
+func findBusiestEndpoint(ctx context.Context, proc string, upstreams []*model.Upstream) (busiest busiestEndpoint) {
+	portRange := readSysctl(proc, portRangeSysctl)
+	reuse := readSysctl(proc, "net/ipv4/tcp_tw_reuse")[0] // 1: ports in TIME_WAIT can be reused; 2: only on loopback
+	ports := map[netip.AddrPort]int64{}
+	count := func(local, remote netip.AddrPort, state string) {
+		reusable := state == stateTimeWait && (reuse == 1 || reuse == 2 && remote.Addr().IsLoopback())
+		if port := int64(local.Port()); port >= portRange[0] && port <= portRange[1] && !reusable {
+			ports[remote]++
+		}
+	}
+	eachSocket(ctx, filepath.Join(proc, "net/tcp"), count)
+	eachSocket(ctx, filepath.Join(proc, "net/tcp6"), count)
+	for _, upstream := range upstreams {
+		for _, peer := range upstream.Peers {
+			if ports[peer.Address] > busiest.ports {
+				busiest = busiestEndpoint{upstream: upstream.ID, ports: ports[peer.Address]}
+			}
+		}
+	}
+	return busiest
+}
+
+// eachSocket reads a socket table line by line. The procfs and netlink libraries would hold all sockets in memory at once.
+func eachSocket(ctx context.Context, path string, visit func(local, remote netip.AddrPort, state string)) {
+	file, err := os.Open(path)
+	if err != nil {
+		return // for example, IPv6 is turned off
+	}
+	defer file.Close()
+	for lines := bufio.NewScanner(file); lines.Scan() && ctx.Err() == nil; {
+		if fields := strings.Fields(lines.Text()); len(fields) > 3 {
+			visit(parseSocketAddress(fields[1]), parseSocketAddress(fields[2]), fields[3])
+		}
+	}
+}
+
+// parseSocketAddress reads the kernel's notation, in which each 32-bit word is in host byte order: "0100007F:0050" is 127.0.0.1:80.
+// It returns the zero value for other text, such as the table's heading.
+func parseSocketAddress(text string) netip.AddrPort {
+	addressText, portText, _ := strings.Cut(text, ":")
+	raw, addressErr := hex.DecodeString(addressText)
+	port, portErr := strconv.ParseUint(portText, 16, 16)
+	if addressErr != nil || portErr != nil {
+		return netip.AddrPort{}
+	}
+	for word := raw; len(word) >= 4; word = word[4:] {
+		binary.NativeEndian.PutUint32(word, binary.BigEndian.Uint32(word))
+	}
+	address, _ := netip.AddrFromSlice(raw)
+	return netip.AddrPortFrom(address.Unmap(), uint16(port))
+}

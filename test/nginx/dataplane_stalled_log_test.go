@@ -1,0 +1,79 @@
+package nginx_test
+
+import (
+	"bufio"
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+
+	"headgate/gateway/model"
+	"headgate/test/product"
+)
+
+// TestAStalledLogBlocksNoRequest sends each log into a pipe that nobody reads, as happens when journald or a log shipper hangs.
+func TestAStalledLogBlocksNoRequest(t *testing.T) {
+	t.Parallel()
+	for _, log := range []string{"error", "access"} {
+		t.Run(log, func(t *testing.T) {
+			t.Parallel()
+			p, healthy := dpServe(t, dpSettings(),
+				dpHost("a.test", dpRoute(model.PathPrefix, "/dead", "d/dead/80"), dpRoute(model.PathPrefix, "/", "d/a/80")))
+			p.model.Upstreams = []*model.Upstream{dpUpstream("d/a/80", healthy), dpBack("d/dead/80", dpFreePort(t))}
+			p.push()
+			path := p.dir + "/pipe"
+			product.Must(t, syscall.Mkfifo(path, 0o600))
+			pipe, err := os.OpenFile(path, os.O_RDWR, 0)
+			product.Must(t, err)
+			defer pipe.Close()
+			if log == "error" {
+				p.layout.ErrorLog = path // nginx makes it the standard error of all its processes
+			} else {
+				p.layout.AccessLog = path
+			}
+			reload := func() {
+				old := p.workerPIDs()
+				p.reload()
+				p.settle(old)
+			}
+			reload()
+
+			p.eventually("lines are dropped and counted", func() error {
+				for range 100 {
+					p.get("a.test", "/dead/"+strings.Repeat("x", 3000))
+				}
+				if dpSeries(p.metrics()["headgate_proxy_log_lines_dropped_total"])["log="+log] == 0 {
+					return fmt.Errorf("the %s log has dropped nothing", log)
+				}
+				return nil
+			})
+			for range 20 {
+				if got := p.get("a.test", "/"); got.status != http.StatusOK {
+					t.Fatalf("status %d while the log is stalled", got.status)
+				}
+			}
+
+			var received product.Log
+			go func() {
+				for lines := bufio.NewScanner(pipe); lines.Scan(); {
+					if strings.Contains(lines.Text(), "/dead/after") {
+						fmt.Fprintln(&received, lines.Text())
+					}
+				}
+			}()
+			awaitLine := func(path string) {
+				product.Mentions(t, path, func() string {
+					p.get("a.test", path)
+					return received.String()
+				})
+			}
+			awaitLine("/dead/after-the-stall")
+			product.Must(t, p.cmd.Process.Signal(syscall.SIGUSR1))
+			awaitLine("/dead/after-reopening")
+			reload() // fails if the old workers do not exit
+			awaitLine("/dead/after-a-reload")
+		})
+	}
+}

@@ -1,0 +1,153 @@
+package policy_test
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"headgate/sync/api/admin"
+	"headgate/test/product"
+)
+
+// awaitResource waits until the status shows a resource that meets a condition.
+func (s *site) awaitResource(kind string, holds func(admin.Resource) bool) {
+	s.t.Helper()
+	s.Await(s.t, "the status shows the use of "+kind, func(status admin.Status) bool {
+		return slices.ContainsFunc(status.Resources, func(r admin.Resource) bool { return r.Kind == kind && holds(r) })
+	})
+}
+
+func TestResourcesAreReported(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	for kind, name := range map[string]string{
+		"connections": "fullest-worker", "file-descriptors": "fullest-worker", "source-ports": "busiest-endpoint",
+		"disk": "runtimeDir", "body-space": "bodySpace", "shared-dict": "peers", "store": "logouts",
+	} {
+		s.awaitResource(kind, func(r admin.Resource) bool { return r.Name == name })
+		s.counts(fmt.Sprintf("headgate_resource_exhausted{name=%q,resource=%q} 0", name, kind))
+	}
+	t.Log(s.Output("status"))
+}
+
+func TestAFloodEvictsNoStateOfAnotherNamespace(t *testing.T) {
+	t.Parallel()
+	d := newDaemon(t, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]")
+	d.Start()
+	quiet := d.site(t)
+	arrived := make(chan struct{}, 2)
+	quiet.backend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/breaker":
+			w.WriteHeader(http.StatusInternalServerError)
+		case "/single/hang":
+			arrived <- struct{}{}
+			<-t.Context().Done()
+		}
+	}))
+	quiet.policy("rate", "limits: [{requests: 1, per: minute}]")
+	quiet.policy("breaker", "breaker: {minRequests: 1, pause: 1h}")
+	quiet.ingress("rate", "/rate", "rate")
+	quiet.ingress("breaker", "/breaker", "breaker")
+	quiet.ingress("single", "/single", "", "limit-connections", "1", "proxy-read-timeout", "600")
+
+	// Each client of the noisy namespace creates 16 counters in each of 16 policies.
+	noisy := d.site(t)
+	var limits, policies []string
+	for i := range 16 {
+		limits = append(limits, fmt.Sprintf("{requests: 1, per: minute, ipv6Prefix: %d}", 100+i))
+		policies = append(policies, fmt.Sprint("limits-", i))
+	}
+	for _, name := range policies {
+		noisy.policy(name, "limits: ["+strings.Join(limits, ", ")+"]")
+	}
+	noisy.ingress("web", "/", strings.Join(policies, ","))
+	noisy.await(get("/"), "web")
+
+	quiet.await(get("/breaker"), "500")
+	go quiet.send(get("/single/hang"))
+	product.Until(t, "a request is in flight", func() bool { return len(arrived) > 0 })
+	quiet.expect(get("/rate"), "200")
+	via := noisy.transport("")
+	defer via.CloseIdleConnections()
+	for client := range 1200 {
+		noisy.expect(request{url: "/", via: via, header: []string{fmt.Sprintf("X-Forwarded-For: 2001:db8:%x::1", client)}}, "web")
+	}
+	quiet.expect(get("/rate"), "429")
+	quiet.expect(get("/breaker"), "503")
+	quiet.expect(get("/single"), "503")
+	quiet.expect(request{url: "/rate", from: "127.0.0.2"}, "200")
+	quiet.expect(request{url: "/rate", from: "127.0.0.2"}, "429")
+
+	noisy.awaitResource("store", func(r admin.Resource) bool { return r.State == admin.ResourceLow && r.Percent() <= 100 })
+	for _, text := range []string{d.Output("status"), d.Output("top", "--once")} {
+		if !strings.Contains(text, "LOW store (rates)") || !strings.Contains(text, "used by namespace "+noisy.namespace) {
+			t.Errorf("the noisy namespace is not named:\n%s", text)
+		}
+	}
+}
+
+// bufferedBytes adds up the temporary files of responses. nginx deletes their names at once, so they are found through the workers.
+func bufferedBytes(workers []admin.Worker) (total int64) {
+	for _, worker := range workers {
+		links, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", worker.PID))
+		for _, link := range links {
+			target, _ := os.Readlink(link)
+			if info, err := os.Stat(link); err == nil && strings.Contains(target, "/proxy/0") {
+				total += info.Size()
+			}
+		}
+	}
+	return total
+}
+
+func TestSlowDownloadsStayWithinTheBodySpace(t *testing.T) {
+	t.Parallel()
+	const namespaceShare = 4 << 20
+	d := newDaemon(t, "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2, bodySpace: 16MiB}")
+	d.Start()
+	files := d.site(t)
+	content := make([]byte, 24<<20)
+	files.backend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("X-Accel-Buffering", "yes")
+		if r.URL.RawQuery != "chunked" {
+			w.Header().Set("Content-Length", strconv.Itoa(len(content)))
+		}
+		_, _ = w.Write(content)
+	}))
+	files.ingress("plain", "/plain", "", "proxy-buffering", "on")
+	files.ingress("filtered", "/filtered", "", "proxy-buffering", "on", "limit-connections", "10")
+	files.ingress("unbuffered", "/unbuffered", "")
+	neighbor := d.site(t)
+	neighbor.ingress("web", "/", "")
+	neighbor.await(get("/"), "web")
+
+	client := &http.Client{Transport: files.transport("")}
+	defer client.CloseIdleConnections()
+	var downloads []io.Reader
+	for _, path := range []string{"/plain?chunked", "/plain", "/plain", "/filtered", "/filtered?chunked", "/unbuffered"} {
+		response, err := client.Get("http://" + files.host + path)
+		product.Must(t, err)
+		defer response.Body.Close()
+		downloads = append(downloads, response.Body)
+	}
+	workers := d.Status(t).Proxy.Workers
+	product.Until(t, "responses are buffered on disk", func() bool { return bufferedBytes(workers) > namespaceShare/2 })
+	files.awaitResource("body-space", func(r admin.Resource) bool { return strings.Contains(r.String(), files.namespace) })
+	neighbor.expect(request{method: http.MethodPost, url: "/", body: strings.Repeat("x", 900_000)}, "web")
+	for i, download := range downloads {
+		if used := bufferedBytes(workers); used > namespaceShare {
+			t.Errorf("responses take %d bytes of the disk, want at most %d", used, namespaceShare)
+		}
+		if n, err := io.Copy(io.Discard, download); err != nil || n != int64(len(content)) {
+			t.Errorf("download %d ended after %d bytes: %v", i, n, err)
+		}
+	}
+	files.awaitResource("body-space", func(r admin.Resource) bool { return r.Used == 0 })
+}
