@@ -20,7 +20,10 @@ func required(f file) [][]string {
 
 // TestTheDirections: a module requires only modules of its own folder and of those behind it in this list.
 func TestTheDirections(t *testing.T) {
-	order := []string{"load.lua", "init", "control", "listener", "route", "filter", "pdk", "upstream", "group", "telemetry", "http", "shared", "ffi"}
+	order := []string{
+		"load.lua", "init", "control", "listener", "route", "overload", "filter", "pdk", "upstream", "group",
+		"telemetry", "http", "shared", "ffi",
+	}
 	for _, f := range list() {
 		own := slices.Index(order, strings.Split(f.name, "/")[1])
 		if own < 0 {
