@@ -1,6 +1,6 @@
-// Package claim describes what one object asks of the gateway, in terms that belong to no kind of object: listeners, hosts,
-// matches, filters and backends, who asks, and since when. A Source turns its objects into claims; gateway/compose settles the
-// conflicts between them and builds the model. The package holds data only.
+// Package claim describes what one object requests from the gateway, in the same terms for all kinds of objects: listeners, hosts,
+// matches, filters and backends. For example, an Ingress and an HTTPRoute both become a Claim. The packages in gateway/source create
+// claims, and gateway/compose resolves their conflicts and builds the model. This package holds only data.
 package claim
 
 import (

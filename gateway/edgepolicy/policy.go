@@ -1,5 +1,5 @@
-// Package edgepolicy reads EdgePolicies and the references to them, and combines the policies of a route (docs/design/0030-policies.md). Each
-// block belongs to a package below gateway/filter. It is pure.
+// Package edgepolicy reads EdgePolicies and the references to them, and combines the policies of a route
+// (docs/design/0030-policies.md). Each block belongs to a package below gateway/filter. It does no I/O.
 package edgepolicy
 
 import (

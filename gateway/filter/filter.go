@@ -1,5 +1,6 @@
-// Package filter defines what a request feature, such as CORS or authentication, gives to the rest of the gateway and what it may
-// use of it. Each feature is a package below this one, and filter/all lists them (docs/design/0010-steps.md). It is pure.
+// Package filter defines the interface of a filter: a feature that works on requests or responses, such as CORS or authentication.
+// Each filter is a package below this one, which turns annotations or policies into the settings for its Lua handler. filter/all
+// lists the filters, and docs/design/0010-steps.md explains the design. Filters do no I/O.
 package filter
 
 import (

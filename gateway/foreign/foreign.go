@@ -1,6 +1,6 @@
-// Package foreign finds access control that an author has asked for and that headgate does not enforce: the annotations and
-// policies of snapshot.Products, and headgate's annotations on an object that does not support them. It writes the problems; the
-// sources close the paths. It is pure.
+// Package foreign finds access control that an author has asked for and that headgate does not enforce: the annotations and policies
+// of snapshot.Products, and headgate's annotations on an object that does not support them. It writes the problems; the sources close
+// the paths. It does no I/O.
 package foreign
 
 import (

@@ -1,5 +1,5 @@
-// Package forward turns the streams of a model into forwarding rules for the kernel, and spreads their peers over hash slots in
-// the same way on all hosts. The daemon sends its types to the VIP process. It is pure.
+// Package forward turns the streams of a model into forwarding rules for the kernel, and spreads their peers over hash slots in the
+// same way on all hosts. The daemon sends its types to the VIP process. It does no I/O.
 package forward
 
 import (

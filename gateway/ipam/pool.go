@@ -1,5 +1,5 @@
-// Package ipam gives addresses from pools to the objects that ask for them, whatever their kind. It is pure: the same pools, claims and
-// leases give the same result on every host. gateway/compose runs it.
+// Package ipam gives addresses from pools to the objects that ask for them, whatever their kind. It does no I/O: the same pools,
+// claims and leases give the same result on every host. gateway/compose runs it.
 package ipam
 
 import (

@@ -1,7 +1,6 @@
-// Package luastate turns the model into the objects that are pushed to the proxy's Lua: named
-// pointers to immutable JSON bodies, each body known by its hash. It writes no text of nginx, does
-// no I/O and knows no revision; gateway/plan compares two States, sync/nginx/luapush and sync/nginx/statelog
-// carry Records.
+// Package luastate encodes the model as the objects that the daemon pushes to the proxy's Lua code. Each object is a name that points
+// to an immutable JSON body, which is identified by its hash. gateway/plan compares two States to find what must be pushed,
+// sync/nginx/luapush sends that, and sync/nginx/statelog stores it. This package does no I/O.
 package luastate
 
 import (

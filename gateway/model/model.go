@@ -1,6 +1,6 @@
-// Package model is what headgate serves, in words that belong neither to Kubernetes nor to nginx:
-// listeners, hosts, routes, filters, upstreams, peers, certificates, profiles. It is shaped like the
-// Gateway API, so that Ingress and Gateway API both translate into it. It holds data only.
+// Package model describes what headgate serves, independently of Kubernetes and nginx: listeners, hosts, routes, filters, upstreams,
+// endpoints (peers), certificates and profiles. gateway/compose builds the model. gateway/nginxconf and gateway/luastate turn it into
+// the proxy's configuration. This package holds only data.
 //
 // A Model is immutable once built. Lists are sorted by their name or ID. A *Host, *Upstream or
 // *Certificate that did not change from one build to the next keeps its pointer, so that encoders

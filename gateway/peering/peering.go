@@ -1,5 +1,5 @@
-// Package peering describes BGP as data: the routers, which addresses are announced to them and with what attributes, and the state of the
-// sessions. The configuration and MetalLB's objects both become a Plan, and vip/bgp carries it out. It is pure.
+// Package peering describes BGP as data: the routers, which addresses are announced to them and with what attributes, and the state
+// of the sessions. The configuration and MetalLB's objects both become a Plan, and vip/bgp carries it out. It does no I/O.
 package peering
 
 import (

@@ -1,5 +1,5 @@
 // Package plan compares the observed state of the proxy with the desired one, and decides what to do: nothing, a push (with its
-// records), or a reload (with its reasons) before the push. It is pure. sync/reconcile carries out the plan.
+// records), or a reload (with its reasons) before the push. It does no I/O. sync/reconcile carries out the plan.
 package plan
 
 import (

@@ -1,4 +1,5 @@
-// Package reach decides which addresses requests are sent to, and how this host gets there. It is pure.
+// Package reach plans how this host reaches the pods: directly, through a route that headgate adds, or through a NodePort. It does no
+// I/O; sync/backend/podreach carries out the plan.
 //
 //   - A List refuses addresses: whoever may write an EndpointSlice, an ExternalName or a Node must not be able to point the edge at
 //     itself or at the API server.

@@ -1,6 +1,6 @@
-// Package redact hides what authors wrote, unless it is known to be harmless: values of headers and parameters, credentials in
-// URLs, and regular expressions that may hold them. Callers treat their own fields the same way: what is not marked harmless is
-// hidden.
+// Package redact hides values that may be secrets before commands or the API show them: header and parameter values, credentials in
+// URLs, and regular expressions. A value is hidden unless it is known to be harmless. Callers apply the same rule to their own
+// fields.
 package redact
 
 import (

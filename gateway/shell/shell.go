@@ -1,4 +1,4 @@
-// Package shell writes words of commands that people copy into a shell.
+// Package shell quotes arguments for the shell commands that headgate suggests in its messages.
 package shell
 
 import (

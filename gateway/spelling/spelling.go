@@ -1,4 +1,4 @@
-// Package spelling measures how far apart two words are, for messages that guess what was meant. It is pure.
+// Package spelling measures how far apart two words are, for messages that guess what was meant. It does no I/O.
 package spelling
 
 // Distance is the least number of edits that turn a into b: to insert, drop or change a byte, or to swap two neighbours (optimal

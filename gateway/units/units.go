@@ -1,4 +1,4 @@
-// Package units reads and writes sizes and times as the configuration and policies have them. It is pure.
+// Package units reads and writes sizes and times as the configuration and policies have them. It does no I/O.
 package units
 
 import (

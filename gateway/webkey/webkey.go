@@ -1,4 +1,4 @@
-// Package webkey reads the keys that check signatures of JSON Web Tokens, from a JWK Set (RFC 7517) or from PEM. It is pure.
+// Package webkey reads the keys that check signatures of JSON Web Tokens, from a JWK Set (RFC 7517) or from PEM. It does no I/O.
 package webkey
 
 import (

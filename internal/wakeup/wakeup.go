@@ -1,4 +1,4 @@
-// Package wakeup signals a loop that it has work.
+// Package wakeup lets one goroutine notify the loop of another that it has work, without blocking.
 package wakeup
 
 // Send never blocks. With a channel that holds one value, any number of calls wake the receiver once, and none is lost.

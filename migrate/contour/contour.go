@@ -1,4 +1,4 @@
-// Package contour converts Contour's HTTPProxies, Ingresses and configuration. It is pure.
+// Package contour converts Contour's HTTPProxies, Ingresses and configuration. It does no I/O.
 package contour
 
 import (

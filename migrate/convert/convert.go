@@ -1,5 +1,5 @@
-// Package convert runs the frame, has the build of the daemon judge what it has made, and writes the files and the report of
-// `headgate migrate`. It reads neither files nor a cluster.
+// Package convert is the top level of `headgate migrate`. It runs the converters of migrate/frame, validates their output with the
+// daemon's own build, and produces the files and the report. The caller does all I/O.
 package convert
 
 import (

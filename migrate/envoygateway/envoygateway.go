@@ -1,4 +1,5 @@
-// Package envoygateway converts the policies, filters and backends of Envoy Gateway. The frame has copied its Gateways and routes.
+// Package envoygateway converts the policies, filters and backends of Envoy Gateway. Its Gateways and routes are already Gateway API
+// objects, so migrate/frame only copies them.
 package envoygateway
 
 import (

@@ -1,5 +1,5 @@
 // Package gateways lays out the listeners of a Gateway for routes that had none, with the ListenerSets and ReferenceGrants that these
-// need. It is pure.
+// need. It does no I/O.
 package gateways
 
 import (

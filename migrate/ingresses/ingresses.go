@@ -1,5 +1,5 @@
-// Package ingresses translates Ingresses into objects of Gateway API, for `headgate migrate ingress`. It reads them as the daemon does,
-// and lists whatever it cannot translate. A path that keeps clients out never becomes an open rule. The package is pure.
+// Package ingresses translates Ingresses into objects of Gateway API, for `headgate migrate ingress`. It reads them as the daemon
+// does, and lists whatever it cannot translate. A path that keeps clients out never becomes an open rule. It does no I/O.
 package ingresses
 
 import (

@@ -1,4 +1,4 @@
-// Package kong converts the plugins, consumers and annotations of the Kong Ingress Controller. It is pure.
+// Package kong converts the plugins, consumers and annotations of the Kong Ingress Controller. It does no I/O.
 package kong
 
 import (

@@ -1,4 +1,4 @@
-// Package nginxinc converts the Ingresses, custom resources and ConfigMap of F5's NGINX Ingress Controller. It is pure.
+// Package nginxinc converts the Ingresses, custom resources and ConfigMap of F5's NGINX Ingress Controller. It does no I/O.
 package nginxinc
 
 import (

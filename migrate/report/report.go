@@ -1,4 +1,4 @@
-// Package report holds what every migration says about its input, and prints that as text and as HTML. It is pure.
+// Package report holds what every migration says about its input, and prints that as text and as HTML. It does no I/O.
 package report
 
 import (

@@ -1,4 +1,4 @@
-// Package settings collects the keys of the headgate.yaml that a migration writes, each with its origin. It is pure.
+// Package settings collects the keys of the headgate.yaml that a migration writes, each with its origin. It does no I/O.
 package settings
 
 import (

@@ -1,5 +1,5 @@
 // Package traefik converts the objects of Traefik 2 and 3. They become routers on entry points, as in Traefik, and each entry point
-// is then written as routes. It is pure.
+// is then written as routes. It does no I/O.
 package traefik
 
 import (

@@ -1,4 +1,5 @@
-// Package detect reports whether the other hosts of a VIP live, and carries an opaque state between them.
+// Package detect is the failure detector of the VIP process. It exchanges heartbeats with the other hosts, reports whether they are
+// alive, and carries the state of vip/speaker between them.
 //
 // Three detectors run side by side: a TCP session to each member, a broadcast heartbeat on the link (EtherType 0x88B5,
 // IEEE 802 local experimental; it needs no ARP and passes host firewalls), and a unicast heartbeat by UDP. A crash is

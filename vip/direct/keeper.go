@@ -1,6 +1,6 @@
-// Package direct decides which ports a host serves by direct return, and keeps the hosts in agreement about the flows that a change of
-// nodes has taken off their hash. It writes no rules: vip/nat does. The VIP process runs it; docs/design/0043-direct-return.md gives the
-// reasons.
+// Package direct decides which ports a host serves with direct server return. When the set of nodes changes, it keeps the hosts in
+// agreement about which node each existing connection belongs to. vip/nat writes the kernel's rules. The VIP process runs this
+// package; docs/design/0043-direct-return.md explains the design.
 package direct
 
 import (

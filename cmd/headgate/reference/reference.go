@@ -1,5 +1,5 @@
-// Package reference writes the pages of docs/reference from the lists that the code itself uses: commands,
-// keys of the configuration, annotations, metrics. It is pure; `headgate dev docs` puts the pages on disk.
+// Package reference writes the pages of docs/reference from the lists that the code itself uses: commands, keys of the configuration,
+// annotations, metrics. It does no I/O; `headgate dev docs` puts the pages on disk.
 package reference
 
 import (

@@ -1,5 +1,5 @@
 // Package scrapeconfig writes what Prometheus needs to scrape one edge host: a ScrapeConfig of the Prometheus Operator, or an entry
-// of prometheus.yml. It is pure; `headgate scrape-config` prints the result.
+// of prometheus.yml. It does no I/O; `headgate scrape-config` prints the result.
 package scrapeconfig
 
 import (

@@ -1,3 +1,3 @@
-// Package text prints answers for people: what the commands show without -o json. It only formats. Everything that it prints
-// is in the data that it is given, so that an API can offer the same.
+// Package text formats the output of commands for a terminal. It prints only what is in the data that it is given, so that `-o json`
+// and the API offer the same information.
 package text

@@ -1,4 +1,5 @@
-// Package schema describes EdgePolicy from the Go types of its blocks: as a CustomResourceDefinition, and as the page of the reference. It is pure.
+// Package schema describes EdgePolicy from the Go types of its blocks: as a CustomResourceDefinition, and as the page of the
+// reference. It does no I/O.
 package schema
 
 //go:generate go test . -update

@@ -1,4 +1,4 @@
-// Package allow reads the block "allow" of a policy, which says what a client may do. It is pure.
+// Package allow implements the EdgePolicy block "allow", which authorizes requests, for example by the groups of the signed-in user.
 package allow
 
 import (

@@ -1,5 +1,5 @@
-// Package authenticate reads the block "authenticate" of a policy, which finds out who sends a request. Each method is a package below this
-// one, and methods.go lists them. It is pure.
+// Package authenticate implements the EdgePolicy block "authenticate", which establishes the identity of the client. Each
+// authentication method is a package below this one, and methods.go lists them.
 package authenticate
 
 import (

@@ -1,4 +1,5 @@
-// Package breaker serves the block "breaker" of a policy: it keeps requests from a backend of which too many fail.
+// Package breaker implements the EdgePolicy block "breaker", a circuit breaker. It stops sending requests to a backend while too many
+// of them fail.
 package breaker
 
 import (

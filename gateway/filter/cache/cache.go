@@ -1,4 +1,4 @@
-// Package cache reads the block cache of a policy, which stores the answers of a route on the disk of each host
+// Package cache implements the EdgePolicy block "cache", which stores a route's responses on the disk of each host
 // (docs/design/0034-cache.md).
 package cache
 

@@ -1,4 +1,5 @@
-// Package call holds what the filters share that send requests of their own to a backend of Gateway API.
+// Package call has the code that filters share to send their own requests to a Gateway API backend, such as a mirror or an
+// authentication server.
 package call
 
 import (

@@ -1,5 +1,5 @@
-// Package claims holds what the blocks of a policy share that read the claims of a client, such as "sub" or "groups". The proxy's side is
-// pdk/claims.lua. It is pure.
+// Package claims has the code that policy blocks share to refer to a user's claims, such as "sub" or "groups". Its counterpart in the
+// proxy is pdk/claims.lua.
 package claims
 
 import (

@@ -1,5 +1,5 @@
-// Package clientcertificate checks the result of the TLS handshake, and passes it on to the peer. The handshake belongs to the whole
-// host, so gateway/compose makes the filter of what all its Ingresses ask for.
+// Package clientcertificate is the filter for mutual TLS. It checks the result of the handshake, and passes it to the backend. A
+// handshake applies to a whole hostname, so gateway/compose builds this filter from all Ingresses of that hostname.
 package clientcertificate
 
 import (

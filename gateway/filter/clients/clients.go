@@ -1,4 +1,4 @@
-// Package clients admits requests by the address and the country of their client.
+// Package clients is the filter that allows or denies requests by client IP and country, as in the EdgePolicy block "clients".
 package clients
 
 import (

@@ -1,4 +1,4 @@
-// Package compress serves the block "compress" of a policy. nginx does the work, as the profile of a route says.
+// Package compress implements the EdgePolicy block "compress". nginx does the work, as the profile of a route says.
 package compress
 
 import (

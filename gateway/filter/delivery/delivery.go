@@ -1,5 +1,5 @@
-// Package delivery supervises the tries of a request: their TLS, deadlines and repetition, and the peer of a session. It pushes a
-// model.Delivery, which rules and policies of Gateway API put into the settings of a path.
+// Package delivery is the filter that controls how a request reaches its backend: TLS, timeouts, retries and session persistence.
+// Gateway API rules and policies supply these settings as a model.Delivery.
 package delivery
 
 import (

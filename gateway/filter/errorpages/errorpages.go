@@ -1,5 +1,5 @@
-// Package errorpages replaces errors: by the answer of another upstream, which also stands in for a backend without peers, or by the pages
-// of a policy.
+// Package errorpages is the filter for custom error pages. A page comes from an EdgePolicy or from another Service. That Service also
+// receives the requests for a backend that has no endpoints.
 package errorpages
 
 import (

@@ -1,5 +1,5 @@
-// Package forward reads the block "forward" of a policy, which gives claims to the backend as headers. It is a check, because a backend
-// trusts these headers: without the filter, a client could write them. It is pure.
+// Package forward implements the EdgePolicy block "forward", which gives claims to the backend as headers. It is a check, because a
+// backend trusts these headers: without the filter, a client could write them. It does no I/O.
 package forward
 
 import (

@@ -1,5 +1,5 @@
-// Package forwardauth asks other servers about each request: the server of the annotation auth-url, which the filter of package
-// basicauth holds, and those of Gateway API's ExternalAuth, in the protocols of Envoy's ext_authz.
+// Package forwardauth implements external authentication, in which another server approves each request. It serves the annotation
+// auth-url, as part of the filter in package basicauth, and Gateway API's ExternalAuth, which uses Envoy's ext_authz protocols.
 package forwardauth
 
 import (

@@ -1,4 +1,4 @@
-// Package limits serves the block "limits" of a policy: rates and quotas for each address, consumer or value of a claim.
+// Package limits implements the EdgePolicy block "limits": rates and quotas for each address, consumer or value of a claim.
 package limits
 
 import (

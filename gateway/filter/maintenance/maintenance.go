@@ -1,4 +1,4 @@
-// Package maintenance closes routes for a while, to all clients but some.
+// Package maintenance implements the EdgePolicy block "maintenance", which takes routes offline for all clients except a listed few.
 package maintenance
 
 import (

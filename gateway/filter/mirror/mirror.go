@@ -1,4 +1,4 @@
-// Package mirror sends copies of requests to other servers, and ignores their answers.
+// Package mirror is the filter that sends copies of requests to other servers, and ignores their responses.
 package mirror
 
 import (

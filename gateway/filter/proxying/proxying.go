@@ -1,4 +1,4 @@
-// Package proxying serves the block "proxy" of a policy: it gives any route the settings that annotations give an Ingress.
+// Package proxying implements the EdgePolicy block "proxy": it gives any route the settings that annotations give an Ingress.
 package proxying
 
 import (

@@ -1,4 +1,5 @@
-// Package ratelimit limits what one client address may ask for: requests in a time, requests in flight, and bandwidth.
+// Package ratelimit implements the annotations that limit each client IP: its request rate, its concurrent requests and its
+// bandwidth.
 package ratelimit
 
 import (

@@ -1,4 +1,4 @@
-// Package respond serves the block "respond" of a policy: a fixed answer in place of a backend.
+// Package respond implements the EdgePolicy block "respond", which returns a fixed response instead of calling a backend.
 package respond
 
 import (

@@ -1,4 +1,4 @@
-// Package responserewrite adapts the cookies and redirects of a peer to the address that clients use.
+// Package responserewrite is the filter that rewrites a backend's Set-Cookie and Location headers to match the URL that clients use.
 package responserewrite
 
 import (

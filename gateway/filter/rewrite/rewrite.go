@@ -1,4 +1,4 @@
-// Package rewrite changes the host and the path that the peer is asked for, as Gateway API's URLRewrite says.
+// Package rewrite implements Gateway API's URLRewrite filter, which changes the hostname and path that the backend receives.
 package rewrite
 
 import (

@@ -1,5 +1,5 @@
 // Package nginxsyntax reads text in the syntax of nginx.conf into a tree of directives. It splits words as nginx does
-// (ngx_conf_read_token) and knows the meaning of none. It is pure.
+// (ngx_conf_read_token) and knows the meaning of none. It does no I/O.
 package nginxsyntax
 
 import (

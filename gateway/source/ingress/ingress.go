@@ -1,5 +1,6 @@
 // Package ingress is the source that turns Ingresses into claims, with the annotations and the behaviour of ingress-nginx. It decides
-// which Ingresses are ours. It looks at one Ingress at a time: conflicts, Services and Secrets are left to gateway/compose. It is pure.
+// which Ingresses are ours. It looks at one Ingress at a time: conflicts, Services and Secrets are left to gateway/compose. It does
+// no I/O.
 package ingress
 
 import (

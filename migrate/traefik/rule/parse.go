@@ -1,5 +1,5 @@
 // Package rule reads the rules of Traefik 2 and 3 as sets of requests, and arranges those so that the precedence of Gateway API picks
-// the router that Traefik's priorities pick. It is pure.
+// the router that Traefik's priorities pick. It does no I/O.
 package rule
 
 import (

@@ -1,6 +1,6 @@
-// Package apply is configuration by API: it builds a change to the stored manifests as the daemon would, refuses it as a whole if
-// something in it would not be served, and otherwise commits it and waits for the proxy. It also answers "what if".
-// sync/run/daemon serves its operations.
+// Package apply implements `headgate apply` and its API operations. It validates a change to the stored manifests, and rejects the
+// whole change if any part could not be served. Otherwise it stores the change and waits for the proxy. It can also preview a change.
+// sync/run/daemon serves these operations.
 package apply
 
 import (

@@ -1,8 +1,6 @@
-// Package bundle collects the diagnostics of a host: configuration, state, status,
-// problems, logs, versions, nginx.conf, VIPs, the kernel's view of the network, metrics; as one tar.gz. Secrets appear as
-// hashes, and nothing turns that off: each part is written without them, and everything is searched for them once more before
-// it goes into the file. It changes nothing. What cannot be had is named in manifest.json, and the rest is there all the
-// same. `headgate support-bundle` runs it.
+// Package bundle writes the archive of `headgate support-bundle`: configuration, state, status, logs, nginx.conf, VIPs, network
+// settings and metrics. Secrets always appear as hashes. Each part is written without them, and is then searched for them once more.
+// If a part cannot be collected, manifest.json says so, and the other parts are still written.
 package bundle
 
 import (

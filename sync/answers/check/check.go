@@ -1,8 +1,6 @@
-// Package check looks at a configuration and at the host it is meant for, and says what is missing and which
-// command fixes it: proxy, ports, privileges, folders, limits, credentials, rights in the cluster, manifests, name
-// servers. It changes nothing: what it must write to try something lies in a temporary folder that it removes. It
-// never shows a secret. `headgate check` prints what Run finds; `headgate doctor` what Doctor does, which also looks at the
-// network around this host.
+// Package check implements `headgate check` (Run) and `headgate doctor` (Doctor). Run examines the configuration and the host: proxy,
+// ports, privileges, folders, limits, credentials, cluster permissions, manifests and DNS. Doctor also examines the network. Each
+// finding comes with the command that fixes it. The package changes nothing outside a temporary folder, and never shows a secret.
 package check
 
 import (

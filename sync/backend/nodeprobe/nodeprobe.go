@@ -1,6 +1,6 @@
-// Package nodeprobe finds out by TCP connections whether a way to the pods of a node works. It judges the network, where sync/backend/health
-// judges single backends: one answer of several is enough, and a reset is an answer. gateway/reach decides what is probed and what
-// follows from it. The daemon runs it; it needs no capability.
+// Package nodeprobe tests with TCP connections whether this host can reach the pods of a node. It tests the network path and not the
+// application, so one response from any pod is enough, even a reset. sync/backend/health checks individual backends. gateway/reach
+// decides what to probe and acts on the results. The daemon runs the probes, without any capability.
 package nodeprobe
 
 import (

@@ -1,6 +1,6 @@
-// Package compat lays the ConfigMap of ingress-nginx under headgate's own configuration. Keys is the only list of its keys: each one
-// sets keys of headgate.yaml, or says why it has no effect. The daemon and every command that needs the effective settings call
-// Apply. The package is pure but for the file of last good values.
+// Package compat applies the ConfigMap of ingress-nginx wherever headgate's own configuration does not set a value. Keys lists all
+// ConfigMap keys: each one maps to keys of headgate.yaml, or explains why it has no effect. The daemon and the commands call Apply to
+// get the effective settings. The only I/O is the file of last good values.
 package compat
 
 import (

@@ -1,6 +1,6 @@
-// Package rbac knows what headgate asks of the Kubernetes API and writes the roles that allow just that: for a
-// whole cluster, or for some namespaces of it. It is pure; what is read comes from snapshot.Kinds. `headgate rbac` prints the
-// roles, packaging/rbac.yaml is generated from them, and `headgate check` asks the API server for each rule.
+// Package rbac knows what headgate asks of the Kubernetes API and writes the roles that allow just that: for a whole cluster, or for
+// some namespaces of it. It does no I/O; what is read comes from snapshot.Kinds. `headgate rbac` prints the roles,
+// packaging/rbac.yaml is generated from them, and `headgate check` asks the API server for each rule.
 package rbac
 
 import (

@@ -1,4 +1,5 @@
-// Package apikey reads the method "apiKey", and the consumers in its Secret. The proxy gets only the SHA-256 of their keys. It is pure.
+// Package apikey implements the EdgePolicy authentication method "apiKey", and the consumers in its Secret. The proxy gets only the
+// SHA-256 of their keys. It does no I/O.
 package apikey
 
 import (

@@ -1,4 +1,5 @@
-// Package basic reads the method "basic". Package basicauth does the work, as it does for the annotations. It is pure.
+// Package basic implements the EdgePolicy authentication method "basic". Package basicauth does the work, as it does for the
+// annotations. It does no I/O.
 package basic
 
 import (

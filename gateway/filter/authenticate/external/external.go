@@ -1,4 +1,5 @@
-// Package external reads the method "external". Package forwardauth does the work, as it does for the annotation auth-url. It is pure.
+// Package external implements the EdgePolicy authentication method "external". Package forwardauth does the work, as it does for the
+// annotation auth-url. It does no I/O.
 package external
 
 import (

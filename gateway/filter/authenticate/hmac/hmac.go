@@ -1,4 +1,4 @@
-// Package hmac reads the method "hmac", which checks the signatures of webhooks. It is pure.
+// Package hmac implements the EdgePolicy authentication method "hmac", which checks the signatures of webhooks. It does no I/O.
 package hmac
 
 import (

@@ -1,5 +1,5 @@
 // Package oidc reads the method oidc of a policy: browsers log in at an OpenID provider, and carry their session in a sealed cookie.
-// The flow itself runs in the proxy (docs/design/0033-login.md). It is pure.
+// The flow itself runs in the proxy (docs/design/0033-login.md). It does no I/O.
 package oidc
 
 import (

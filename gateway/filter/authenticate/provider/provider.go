@@ -1,4 +1,4 @@
-// Package provider holds what the methods jwt and oidc share: an identity provider with its keys and endpoints. It is pure.
+// Package provider holds what the methods jwt and oidc share: an identity provider with its keys and endpoints. It does no I/O.
 // sync/backend/providers fetches what a Provider asks for, and the answers come back in the next snapshot.
 package provider
 
