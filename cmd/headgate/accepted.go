@@ -27,7 +27,8 @@ func unitConfig(cmd *cobra.Command) (c config.Config, refused, err error) {
 	accepted := daemon.AcceptedFile(stateDir)
 	if _, err := os.Stat(accepted); err != nil {
 		c = config.Default()
-		c.RuntimeDir, c.StateDir = runtimeDir, stateDir
+		c.RuntimeDir = runtimeDir
+		c.StateDir = stateDir
 		return c, refused, nil
 	}
 	overrides, _ := givenFlags(cmd) // salvageFolders has checked them

@@ -199,9 +199,12 @@ func (f *compareFlags) objects(cmd *cobra.Command, c config.Config, files []stri
 	all := &snapshot.Snapshot{}
 	add := func(name string, content []byte) {
 		s := manifests.Decode(name, content)
-		all.Ingresses, all.Faults = append(all.Ingresses, s.Ingresses...), append(all.Faults, s.Faults...)
-		all.HTTPRoutes, all.GRPCRoutes = append(all.HTTPRoutes, s.HTTPRoutes...), append(all.GRPCRoutes, s.GRPCRoutes...)
-		all.Gateways, all.ListenerSets = append(all.Gateways, s.Gateways...), append(all.ListenerSets, s.ListenerSets...)
+		all.Ingresses = append(all.Ingresses, s.Ingresses...)
+		all.Faults = append(all.Faults, s.Faults...)
+		all.HTTPRoutes = append(all.HTTPRoutes, s.HTTPRoutes...)
+		all.GRPCRoutes = append(all.GRPCRoutes, s.GRPCRoutes...)
+		all.Gateways = append(all.Gateways, s.Gateways...)
+		all.ListenerSets = append(all.ListenerSets, s.ListenerSets...)
 	}
 	if len(files) == 0 {
 		if c.Kubeconfig != "" && !cmd.Flags().Changed("manifests") {

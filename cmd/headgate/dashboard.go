@@ -47,7 +47,8 @@ func (g *grantFlags) grant() (access.Grant, error) {
 }
 
 func newDashboard() *cobra.Command {
-	output, flags := textOutput, grantFlags{access.Session, api.Admin, access.SessionLifetime}
+	output := textOutput
+	flags := grantFlags{access.Session, api.Admin, access.SessionLifetime}
 	cmd := &cobra.Command{
 		Use:   "dashboard",
 		Short: "Print a one-time link to the dashboard of this host",
@@ -89,7 +90,8 @@ For one token on many hosts, use dashboard.tokens in the configuration.`,
 }
 
 func newTokenCreate() *cobra.Command {
-	output, flags := textOutput, grantFlags{kind: access.Token, role: api.Viewer}
+	output := textOutput
+	flags := grantFlags{kind: access.Token, role: api.Viewer}
 	cmd := &cobra.Command{
 		Use:     "create NAME",
 		Short:   "Create a token and print it",

@@ -98,7 +98,8 @@ Exit codes:
 }
 
 func newGossipRotate() *cobra.Command {
-	output, finish := textOutput, false
+	output := textOutput
+	finish := false
 	cmd := &cobra.Command{
 		Use:   "rotate-key",
 		Short: "Replace the secret on all hosts, without an interruption",

@@ -65,7 +65,8 @@ Exit codes:
 }
 
 func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
-	as, printer := textOutput, text.Lint
+	as := textOutput
+	printer := text.Lint
 	switch f.format {
 	case string(textOutput):
 	case string(jsonOutput):

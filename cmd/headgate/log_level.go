@@ -20,7 +20,8 @@ const (
 )
 
 func newLogLevel() *cobra.Command {
-	output, which := textOutput, theDaemon
+	output := textOutput
+	which := theDaemon
 	cmd := &cobra.Command{
 		Use:   "log-level [debug|info|warn|error]",
 		Short: "Show the log level of the running daemon, or set it",

@@ -71,7 +71,8 @@ type convertFlags struct {
 // convertWith makes cmd convert the objects of some products.
 func convertWith(cmd *cobra.Command, of []frame.Product) *cobra.Command {
 	f := &convertFlags{Options: convert.Options{Products: of}}
-	cmd.Args, cmd.RunE = cobra.ArbitraryArgs, f.run
+	cmd.Args = cobra.ArbitraryArgs
+	cmd.RunE = f.run
 	f.define(cmd)
 	flags := cmd.Flags()
 	flags.StringVar(&f.gateway, "gateway", "", "`namespace/name` of the Gateway for routes that have none (default headgate-system/PRODUCT)")
@@ -91,7 +92,9 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 		return usageError(err)
 	}
 	input := frame.NewInput(f.Products)
-	f.Restore, f.Set, f.Now = files.Read(input), f.set, time.Now()
+	f.Restore = files.Read(input)
+	f.Set = f.set
+	f.Now = time.Now()
 	cluster := &productReader{input: input}
 	if f.kubeconfig != "" {
 		if err := cluster.read(cmd.Context(), f.kubeconfig, frame.Kinds(f.Products)); err != nil {

@@ -44,7 +44,8 @@ func readInstallation(ctx context.Context, kubeconfig string, input *ingressngin
 	if err != nil {
 		return usageError(err)
 	}
-	reader, resources := installationReader{client, input}, ingressnginx.Resources()
+	reader := installationReader{client, input}
+	resources := ingressnginx.Resources()
 	for _, r := range resources {
 		if r.ByName {
 			continue

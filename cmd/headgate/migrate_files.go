@@ -96,7 +96,8 @@ func (f *migrationFlags) finish(cmd *cobra.Command, answer any, page *report.Pag
 }
 
 func (f *migrationFlags) write(name string, content []byte) error {
-	path, mode := filepath.Join(f.out, name), fs.FileMode(0o644)
+	path := filepath.Join(f.out, name)
+	mode := fs.FileMode(0o644)
 	switch name {
 	case "headgate.yaml": // it is the first, and makes the folder
 		_, err := setup.WriteConfig(path, content)

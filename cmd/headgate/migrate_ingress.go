@@ -67,7 +67,8 @@ func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
 	input := &snapshot.Snapshot{}
 	add := func(name string, content []byte) {
 		s := manifests.Decode(name, content)
-		input.Ingresses, input.Services = append(input.Ingresses, s.Ingresses...), append(input.Services, s.Services...)
+		input.Ingresses = append(input.Ingresses, s.Ingresses...)
+		input.Services = append(input.Services, s.Services...)
 		input.Faults = append(input.Faults, s.Faults...)
 	}
 	for _, file := range files {

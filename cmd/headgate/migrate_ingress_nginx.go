@@ -52,7 +52,9 @@ func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 	if err := f.check(paths, "headgate.yaml", "rbac.yaml"); err != nil {
 		return usageError(err)
 	}
-	f.Difference, f.Now, f.Set = reference.Difference, time.Now(), f.set
+	f.Difference = reference.Difference
+	f.Now = time.Now()
+	f.Set = f.set
 	input := ingressnginx.NewInput()
 	if err := readManifests(cmd, paths, func(name string, content []byte) { input.AddFile(name, content, f.namespace) }); err != nil {
 		return usageError(err)

@@ -48,12 +48,13 @@ func setSlice(slice time.Duration) error {
 // function does nothing.
 func raiseSession(ctx context.Context, pid int) error {
 	// Without CAP_SYS_ADMIN, the kernel allows ten such changes per second for the whole host.
-	const patience, pause = 2 * time.Second, 50 * time.Millisecond
+	const maxWait = 2 * time.Second
+	const pause = 50 * time.Millisecond
 	attr, err := unix.SchedGetAttr(0, 0)
 	if err != nil {
 		return fmt.Errorf("read the niceness: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
 	tick := time.NewTicker(pause)
 	defer tick.Stop()

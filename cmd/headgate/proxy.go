@@ -149,7 +149,8 @@ func bootstrap(cmd *cobra.Command, u *unitProxy) error {
 		return nil
 	}
 	u.log.Error("the configuration that was applied last cannot be used: the proxy listens once the daemon has written another", "err", err)
-	cfg.AppliedFile, cfg.Layout.Includes = "", nil
+	cfg.AppliedFile = ""
+	cfg.Layout.Includes = nil
 	if conf, _, err = reconcile.LastApplied(cfg); err != nil {
 		return err
 	}

@@ -67,7 +67,8 @@ func (f *rbacFlags) run(cmd *cobra.Command) error {
 		return usageError(errors.New("--namespaces is empty: write the namespaces, or leave the flag out for roles in the whole cluster"))
 	}
 	options := rbac.From(c)
-	options.GatewayAPI, options.GatewayServices = f.gatewayAPI, f.gatewayServices
+	options.GatewayAPI = f.gatewayAPI
+	options.GatewayServices = f.gatewayServices
 	namespace, name, found := strings.Cut(f.account, "/")
 	if !found || len(validation.IsDNS1123Label(namespace)) > 0 || len(validation.IsDNS1123Subdomain(name)) > 0 {
 		return usageError(fmt.Errorf("--service-account %q: write namespace/name, such as headgate-system/headgate", f.account))

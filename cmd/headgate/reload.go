@@ -15,7 +15,8 @@ import (
 )
 
 func newReload() *cobra.Command {
-	output, dry := textOutput, false
+	output := textOutput
+	dry := false
 	cmd := &cobra.Command{
 		Use:   "reload",
 		Short: "Apply a changed configuration to the running daemon",

@@ -104,7 +104,8 @@ func (t *top) ask(ctx context.Context) (o overview.Overview, err error) {
 	if err == nil && time.Since(t.counted) > countInterval {
 		var list services.List
 		_ = admin.Call(ctx, t.runtimeDir, admin.Request{Method: http.MethodGet, Path: "/services"}, &list) // there are none before the source is read
-		t.view.Services, t.counted = list.Services, time.Now()
+		t.view.Services = list.Services
+		t.counted = time.Now()
 	}
 	return o, err
 }
@@ -114,7 +115,8 @@ func (t *top) live(ctx context.Context, screen *os.File) error {
 	const enter, leave = "\x1b[?1049h\x1b[?25l", "\x1b[?25h\x1b[?1049l" // the alternate screen, without a cursor
 	ctx, quit := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer quit()
-	toggled, resized := make(chan struct{}, 1), make(chan os.Signal, 1)
+	toggled := make(chan struct{}, 1)
+	resized := make(chan os.Signal, 1)
 	signal.Notify(resized, syscall.SIGWINCH)
 	defer signal.Stop(resized)
 	if before, err := term.MakeRaw(syscall.Stdin); err == nil {
@@ -162,9 +164,11 @@ func (t *top) draw(ctx context.Context, screen *os.File) error {
 	const home, eraseLine, eraseBelow = "\x1b[H", "\x1b[K", "\x1b[J"
 	width, height, err := term.GetSize(int(screen.Fd()))
 	if err != nil || width < 2 || height < 2 {
-		width, height = 80, 24
+		width = 80
+		height = 24
 	}
-	t.view.Width, t.view.Height = width-1, height-1
+	t.view.Width = width - 1
+	t.view.Height = height - 1
 	var page strings.Builder
 	if o, err := t.ask(ctx); err != nil {
 		page.WriteString(t.view.Fit("Waiting for the daemon:\n" + admin.OneLine(err.Error())))

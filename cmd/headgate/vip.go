@@ -113,7 +113,8 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 }
 
 func newVIPStatus() *cobra.Command {
-	as, watch := textOutput, false
+	as := textOutput
+	watch := false
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the owner of each VIP, and the state of the other members",

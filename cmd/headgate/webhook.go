@@ -123,7 +123,8 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 	} else if err != nil {
 		return failed(err)
 	}
-	first, address := cluster.Policy(), cmp.Or(f.address, keys.Address)
+	first := cluster.Policy()
+	address := cmp.Or(f.address, keys.Address)
 	policy = cmp.Or(policy, first)
 	if policy == registration.Ignore || fresh || address != keys.Address { // new keys and a new address have not answered yet
 		first = registration.Ignore

@@ -239,7 +239,8 @@ func (r *Reader) Read(in map[string]string) (Values, []Fault) {
 		name, ours := strings.CutPrefix(full, r.prefix)
 		if a, ok := r.known[name]; !ok || !ours {
 			if f, found := r.unknown(full, in); found {
-				faults, readable = append(faults, f), readable && f.Kind != Invalid
+				faults = append(faults, f)
+				readable = readable && f.Kind != Invalid
 			}
 		} else if why := r.unread(a, in); why != "" && a.AsksAlone && strings.TrimSpace(value) != "" {
 			faults, readable = append(faults, Fault{Name: full, Kind: Invalid, Closes: true, Message: fmt.Sprintf(
@@ -248,7 +249,8 @@ func (r *Reader) Read(in map[string]string) (Values, []Fault) {
 			faults = append(faults, Fault{Name: full, Kind: Idle, Message: fmt.Sprintf("annotation %s does nothing: %s", full, why)})
 		} else if err := a.Parse(a.Trim(value), &values); err != nil {
 			f := r.wrongValue(a, err, in, &values)
-			faults, readable = append(faults, f), readable && f.Kind != Invalid
+			faults = append(faults, f)
+			readable = readable && f.Kind != Invalid
 		} else if a.Skipped != nil && a.Skipped(&values) != "" {
 			faults = append(faults, Fault{Name: full, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %s", full, a.Skipped(&values))})
 		}

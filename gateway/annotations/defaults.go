@@ -16,7 +16,8 @@ type Defaults struct {
 
 // Parse reads the administrator's values for annotations, which are named without a prefix. It returns the errors by name.
 func (r *Reader) Parse(texts map[string]string) (*Values, map[string]error) {
-	values, errs := &Values{}, map[string]error{}
+	values := &Values{}
+	errs := map[string]error{}
 	for name, text := range texts {
 		if text != "" && r.Knows(name) {
 			if err := r.Set(name, text, values); err != nil {

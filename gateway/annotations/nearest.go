@@ -14,11 +14,13 @@ func (r *Reader) nearest(name string) string {
 	if len(name) > 2*maxNameBytes {
 		return ""
 	}
-	best, bestDistance := "", 1+min(3, len(name)/3)
+	best := ""
+	bestDistance := 1 + min(3, len(name)/3)
 	for candidate := range r.known {
 		d := spelling.Distance(name, candidate)
 		if d < bestDistance || (d == bestDistance && best != "" && candidate < best) {
-			best, bestDistance = candidate, d
+			best = candidate
+			bestDistance = d
 		}
 	}
 	return best

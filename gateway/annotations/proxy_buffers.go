@@ -96,7 +96,8 @@ func bufferFamily() []Annotation {
 				return nil // the default is used
 			}
 			size, number := buffersOf(v.Proxying)
-			busy, most := int(v.Proxying.BusyBuffers), int(size)*(int(number)-1)
+			busy := int(v.Proxying.BusyBuffers)
+			most := int(size) * (int(number) - 1)
 			if busy > most {
 				return fmt.Errorf("%dk does not fit %d buffers of %dk; write a size from %dk to %dk", busy, number, size, size, most)
 			}
@@ -157,7 +158,8 @@ func bufferFamily() []Annotation {
 // buffersOf gives size (in KiB) and number, the defaults where they are not set.
 func buffersOf(p *claim.Proxying) (size, number uint16) {
 	if p != nil {
-		size, number = p.BufferSize, p.Buffers
+		size = p.BufferSize
+		number = p.Buffers
 	}
 	if number == 0 {
 		number = defaultBuffers

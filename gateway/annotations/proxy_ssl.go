@@ -45,7 +45,8 @@ func proxySSLFamily() []Annotation {
 		Parse: func(value string, into *Values) error {
 			namespace, name, found := strings.Cut(value, "/")
 			if !found {
-				namespace, name = "", value
+				namespace = ""
+				name = value
 			}
 			if !IsObjectName(name) || (found && !IsObjectName(namespace)) {
 				return fmt.Errorf("%s names no Secret; write namespace/name", model.QuoteWord(value))

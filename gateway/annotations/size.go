@@ -33,7 +33,8 @@ func inSizes(low, high int64, set func(*Values, int64)) func(string, *Values) er
 
 // parseSize reads a size as nginx does: bytes, or a number with k, m or g in either case. It gives strconv's errors.
 func parseSize(value string) (int64, error) {
-	digits, unit := value, int64(1)
+	digits := value
+	unit := int64(1)
 	if value != "" {
 		switch value[len(value)-1] {
 		case 'k', 'K':

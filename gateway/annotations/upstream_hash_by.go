@@ -130,7 +130,8 @@ func ParseHashBy(s string) ([]model.HashPart, error) {
 
 // cutVariable reads the name of a variable at the start of s: name or {name}.
 func cutVariable(s string) (model.HashPart, string, error) {
-	name, rest := s, ""
+	name := s
+	rest := ""
 	if braced, ok := strings.CutPrefix(s, "{"); ok {
 		var closed bool
 		if name, rest, closed = strings.Cut(braced, "}"); !closed {
@@ -140,7 +141,8 @@ func cutVariable(s string) (model.HashPart, string, error) {
 			return model.HashPart{}, "", fmt.Errorf("%s is not a variable; write letters, digits and \"_\" between the braces", problem.Quote("${"+name+"}"))
 		}
 	} else if i := strings.IndexFunc(s, notOfName); i >= 0 {
-		name, rest = s[:i], s[i:]
+		name = s[:i]
+		rest = s[i:]
 	}
 	part, ok := hashPart(name)
 	if !ok {

@@ -82,7 +82,8 @@ func cutPeerHostField(s string) (field claim.PeerHostField, rest string, ok bool
 			return "", "", false
 		}
 	} else if i := strings.IndexFunc(s, notOfName); i >= 0 {
-		name, rest = s[:i], s[i:]
+		name = s[:i]
+		rest = s[i:]
 	}
 	field = claim.PeerHostField(name)
 	return field, rest, slices.Contains(peerHostFields(), field)

@@ -38,7 +38,8 @@ type tlsName struct {
 
 // SetTLS sets the entries and indexes them by host.
 func (l *Listener) SetTLS(entries []TLS) {
-	l.TLS, l.names = entries, nil
+	l.TLS = entries
+	l.names = nil
 	for i := range entries {
 		for _, host := range entries[i].Hosts {
 			l.names = append(l.names, tlsName{host, i})

@@ -40,7 +40,8 @@ func readDelegations(b *filter.Block, list []Delegation) {
 		b.Refuse(".delegate", "the list is empty; write an entry with host and paths, or remove the field")
 	}
 	for i := range list {
-		d, at := &list[i], b.At(".delegate[%d]", i)
+		d := &list[i]
+		at := b.At(".delegate[%d]", i)
 		if d.Host = readHost(at, d.Host); slices.ContainsFunc(list[:i], func(other Delegation) bool { return other.Host == d.Host }) {
 			at.Refuse(".host", "an earlier entry has the host %s; write all its paths in one entry", problem.Quote(d.Host))
 		}

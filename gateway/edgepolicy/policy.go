@@ -51,7 +51,8 @@ type Block struct {
 
 // Read reads a policy with the blocks of the kinds, which are all.Kinds outside of tests.
 func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
-	p, frame := &Policy{EdgePolicy: object}, filter.NewBlock(&object.Meta, "spec")
+	p := &Policy{EdgePolicy: object}
+	frame := filter.NewBlock(&object.Meta, "spec")
 	parsed, _ := filter.ParseJSON(object.Spec) // what is not JSON is no mapping either
 	spec, _ := parsed.(map[string]any)
 	var names []string
@@ -115,7 +116,8 @@ func refuseTargets(b *filter.Block, spec map[string]any) {
 }
 
 func (p *Policy) readBlock(kind *filter.Kind, written any) {
-	b, check := filter.NewBlock(&p.Meta, "spec."+kind.Policy.Name), kind.Access != filter.Open
+	b := filter.NewBlock(&p.Meta, "spec."+kind.Policy.Name)
+	check := kind.Access != filter.Open
 	if check {
 		b.Origin.Except = p.Except
 	}
@@ -138,7 +140,9 @@ func strengthOf(kind *filter.Kind, b *filter.Block) claim.Strength {
 }
 
 func (p *Policy) take(o *filter.Outcome) {
-	p.Problems, p.Invalid, p.unknown = append(p.Problems, o.Problems...), p.Invalid || o.Invalid, p.unknown || o.Unknown
+	p.Problems = append(p.Problems, o.Problems...)
+	p.Invalid = p.Invalid || o.Invalid
+	p.unknown = p.unknown || o.Unknown
 }
 
 // checkObject finds the mistakes outside of spec. Each may hide a check.

@@ -99,9 +99,13 @@ func (o *owner) divide(i Item, level int64) Verdict {
 	if o.size <= level {
 		return Served
 	}
-	need, fits, otherwise := i.Size-i.Closed, Served, Closed
+	need := i.Size - i.Closed
+	fits := Served
+	otherwise := Closed
 	if o.closed > level {
-		need, fits, otherwise = i.Closed, Closed, Left
+		need = i.Closed
+		fits = Closed
+		otherwise = Left
 	}
 	if need > o.left {
 		return otherwise

@@ -135,10 +135,12 @@ func (b *Block) RefuseUnknown(written map[string]any, names []string) {
 			continue
 		}
 		b.Unknown = true
-		advice, nearest := "write one of "+strings.Join(names, ", "), 3
+		advice := "write one of " + strings.Join(names, ", ")
+		nearest := 3
 		for _, name := range names {
 			if d := spelling.Distance(strings.ToLower(key[:min(len(key), 64)]), strings.ToLower(name)); d < nearest {
-				advice, nearest = fmt.Sprintf("did you mean %q?", name), d
+				advice = fmt.Sprintf("did you mean %q?", name)
+				nearest = d
 			}
 		}
 		b.Refuse("."+keyInField(key), "the field is unknown; %s", advice)

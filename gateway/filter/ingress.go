@@ -33,7 +33,8 @@ type IngressOptions struct {
 // Read has each kind add its filter.
 func (in *Ingress) Read(kinds []Kind) {
 	for i := range kinds {
-		kind, before := &kinds[i], len(in.Filters.List)
+		kind := &kinds[i]
+		before := len(in.Filters.List)
 		if kind.Ingress != nil {
 			kind.Ingress(in)
 		}

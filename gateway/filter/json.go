@@ -110,9 +110,11 @@ func AppendText(buf []byte, s string) []byte {
 	for i := range len(s) {
 		switch c := s[i]; {
 		case c == '"' || c == '\\':
-			buf, written = append(append(buf, s[written:i]...), '\\', c), i+1
+			buf = append(append(buf, s[written:i]...), '\\', c)
+			written = i + 1
 		case c < 0x20 || c == 0x7f:
-			buf, written = append(append(buf, s[written:i]...), '\\', 'u', '0', '0', hexDigits[c>>4], hexDigits[c&0xf]), i+1
+			buf = append(append(buf, s[written:i]...), '\\', 'u', '0', '0', hexDigits[c>>4], hexDigits[c&0xf])
+			written = i + 1
 		}
 	}
 	return append(append(buf, s[written:]...), '"')

@@ -71,12 +71,14 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 		return Finding{What: describe(name, "for Ingresses only")}, true
 	}
 	for i := range r.products {
-		p, known := &r.products[i], name
+		p := &r.products[i]
+		known := name
 		bare, served := strings.CutPrefix(name, r.prefix)
 		if served = served && p.Name == snapshot.IngressNginx; served {
 			known = p.Prefixes[0] + bare
 		}
-		isSnippet, warns := p.Has(p.Snippets, known), p.Has(p.Warnings, known)
+		isSnippet := p.Has(p.Snippets, known)
+		warns := p.Has(p.Warnings, known)
 		if !isSnippet && !warns && !p.Has(p.Annotations, known) {
 			continue
 		}

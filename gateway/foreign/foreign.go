@@ -80,9 +80,11 @@ func (f *Finding) Why() string { return fmt.Sprintf("%s on %s is not enforced", 
 
 // Problem reports the finding on a field of an object that it affects.
 func (f *Finding) Problem(c *claim.Claim, field string) problem.Problem {
-	what, holder := f.What, ""
+	what := f.What
+	holder := ""
 	if f.On != c.Key() {
-		what, holder = what+" on "+f.On.String(), " there"
+		what = what + " on " + f.On.String()
+		holder = " there"
 	}
 	if f.Section != "" {
 		what += " for section " + problem.Quote(f.Section)

@@ -20,7 +20,8 @@ func (s *Service) setPeers(m *model.Model, backends []model.StreamBackend, most 
 		u := m.UpstreamNamed(b.Upstream)
 		peers := usable(u.Peers, s.Address.Addr())
 		peers = peers[:min(len(peers), max(1, most/len(backends)))]
-		s.Peers, s.Affinity = append(s.Peers, peers...), max(s.Affinity, u.ClientIP)
+		s.Peers = append(s.Peers, peers...)
+		s.Affinity = max(s.Affinity, u.ClientIP)
 		if len(backends) > 1 {
 			s.Shares = append(s.Shares, Share{b.Weight, peers})
 		}

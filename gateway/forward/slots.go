@@ -50,7 +50,8 @@ func (s *Service) Slots() []netip.AddrPort {
 // the weights, and a change of one peer moves few slots of the others.
 func fill(slots []netip.AddrPort, from, to uint32, peers []Peer) {
 	type walk struct{ at, step, credit uint32 }
-	size, heaviest := uint32(len(slots)), uint32(0)
+	size := uint32(len(slots))
+	heaviest := uint32(0)
 	walks := make([]walk, len(peers))
 	for i, p := range peers {
 		// Without the port, a client with affinity reaches the same pod on all ports of a Service.

@@ -130,7 +130,8 @@ func (a *allocator) keep(r *request) {
 	r.foreign = status.Named
 	for _, address := range current {
 		held, ours := a.recognize(r, address)
-		r.held, r.foreign = append(r.held, held), r.foreign || !ours
+		r.held = append(r.held, held)
+		r.foreign = r.foreign || !ours
 	}
 	if r.foreign {
 		for _, address := range current {
@@ -153,7 +154,8 @@ func (a *allocator) keep(r *request) {
 		}
 		a.take(r, held.Address)
 	}
-	r.assigned, r.done = r.held, r.Addresses.Unreadable
+	r.assigned = r.held
+	r.done = r.Addresses.Unreadable
 }
 
 // recognize reports whether an address that a request has is one that headgate gave it, or could have given it.
@@ -204,7 +206,8 @@ func (a *allocator) grant(r *request, chosen []model.ServiceAddress) {
 	for _, one := range chosen {
 		a.take(r, one.Address)
 	}
-	r.assigned, r.done = chosen, true
+	r.assigned = chosen
+	r.done = true
 }
 
 func (a *allocator) take(r *request, address netip.Addr) {

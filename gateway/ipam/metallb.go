@@ -92,7 +92,8 @@ func (m *MetalLB) addPool(in *snapshot.IPAddressPool) error {
 			}
 		}
 	}
-	m.Pools, m.Peering.Advertisements = append(m.Pools, pool), append(m.Peering.Advertisements, byBGP...)
+	m.Pools = append(m.Pools, pool)
+	m.Peering.Advertisements = append(m.Peering.Advertisements, byBGP...)
 	return nil
 }
 

@@ -44,9 +44,11 @@ func (m *MetalLB) advertisement(in *snapshot.BGPAdvertisement, pool *Pool) (peer
 	var ranges []peering.Range
 	for _, r := range pool.Ranges {
 		ranges = append(ranges, peering.Range(r))
-		field, length := "spec.aggregationLengthV6", ad.Length6
+		field := "spec.aggregationLengthV6"
+		length := ad.Length6
 		if r.First.Is4() {
-			field, length = "spec.aggregationLength", ad.Length4
+			field = "spec.aggregationLength"
+			length = ad.Length4
 		}
 		widest := slices.MinFunc(model.AddressRange(r).Prefixes(), func(a, b netip.Prefix) int { return a.Bits() - b.Bits() })
 		if length < widest.Bits() || length > r.First.BitLen() {

@@ -124,7 +124,8 @@ func (j *Judge) Review(ctx context.Context, s State, c Change, now time.Time) Ve
 func (j *Judge) try(ctx context.Context, s State, kind snapshot.Kind, key snapshot.Key, o snapshot.Object, now time.Time) (*compose.Result, Verdict) {
 	var verdict Verdict
 	var r *compose.Result
-	objects, asked := s.Objects, map[named]bool{}
+	objects := s.Objects
+	asked := map[named]bool{}
 	for range maxRounds {
 		objects = new(*objects)
 		kind.Patch(objects, map[snapshot.Key]snapshot.Object{key: j.withoutHistory(o)})

@@ -23,7 +23,8 @@ func (j *Judge) learnRegexes(ctx context.Context, r *compose.Result, v *Verdict)
 	if len(r.UnknownRegexes) == 0 {
 		return false
 	}
-	verdicts, err := map[string]string(nil), errNoProxy
+	verdicts := map[string]string(nil)
+	err := errNoProxy
 	if j.config.Proxy != nil {
 		verdicts, err = j.config.Proxy.CheckRegexes(ctx, r.UnknownRegexes)
 	}
@@ -79,7 +80,8 @@ func (j *Judge) testSettings(ctx context.Context, m *model.Model, v *Verdict) ma
 	if len(suspects.Profiles)+len(suspects.HostTLS.Servers) == 0 {
 		return nil
 	}
-	refused, err := map[string]string(nil), errNoProxy
+	refused := map[string]string(nil)
+	err := errNoProxy
 	if j.config.Proxy != nil {
 		refused, err = j.config.Proxy.Refused(ctx, suspects)
 	}
@@ -93,7 +95,8 @@ func (j *Judge) testSettings(ctx context.Context, m *model.Model, v *Verdict) ma
 
 // usual reports whether a profile differs from the default only in what headgate chooses from fixed values.
 func usual(p, standard model.Profile) bool {
-	p.BodyClass, p.Steps = standard.BodyClass, standard.Steps
+	p.BodyClass = standard.BodyClass
+	p.Steps = standard.Steps
 	return p == standard
 }
 

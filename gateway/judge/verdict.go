@@ -65,7 +65,8 @@ func touched(r, other *compose.Result, subject problem.Object) []problem.Problem
 		if p.Object.Namespace != subject.Namespace {
 			continue
 		}
-		at, inBoth := 0, len(rest) > 0 && rest[0] == *p
+		at := 0
+		inBoth := len(rest) > 0 && rest[0] == *p
 		if !inBoth {
 			at, inBoth = slices.BinarySearchFunc(rest, *p, problem.Compare)
 		}

@@ -8,7 +8,8 @@ import (
 // encodeCertificate writes PEM, the form that every version of ngx.ssl parses; a worker parses a
 // certificate once and keeps the result: {"chain", "key"}.
 func encodeCertificate(c *model.Certificate) []byte {
-	chain, key := pki.CertificatesPEM(c.Chain), pki.KeyPEM(c.Key)
+	chain := pki.CertificatesPEM(c.Chain)
+	key := pki.KeyPEM(c.Key)
 	j := jsonWriter{buf: make([]byte, 0, (len(chain)+len(key))*5/4)} // with room for the escaped line ends
 	j.object(func() {
 		j.field(fieldChain).text(string(chain))

@@ -29,7 +29,8 @@ func describeClientsOfRoute(name string, o References) filter.Settings {
 // describeClients reads what clientsObject writes, and lists the addresses as inside. If it holds the first addresses of all, it lists
 // the others as outside.
 func describeClients(name string, f fields, inside, outside string) filter.Settings {
-	v4, v6 := read[[]uint64](f, fieldIPv4), read[[]string](f, fieldIPv6)
+	v4 := read[[]uint64](f, fieldIPv4)
+	v6 := read[[]string](f, fieldIPv6)
 	var bounds4, bounds6 []netip.Addr
 	for _, n := range v4 {
 		if n <= 1<<32-1 {
@@ -45,7 +46,9 @@ func describeClients(name string, f fields, inside, outside string) filter.Setti
 	}
 	label := inside
 	if at(bounds4, 0) == netip.IPv4Unspecified() && at(bounds6, 0) == netip.IPv6Unspecified() {
-		label, bounds4, bounds6 = outside, bounds4[1:], bounds6[1:]
+		label = outside
+		bounds4 = bounds4[1:]
+		bounds6 = bounds6[1:]
 	}
 	all := append(rangeTexts(bounds4), rangeTexts(bounds6)...)
 	value := strings.Join(all[:min(len(all), mostRanges)], ",")
@@ -84,7 +87,8 @@ func rangeText(first, last netip.Addr) string {
 	if first == last {
 		return first.String()
 	}
-	a, b := first.AsSlice(), last.AsSlice()
+	a := first.AsSlice()
+	b := last.AsSlice()
 	for bits := range first.BitLen() {
 		network := netip.PrefixFrom(first, bits)
 		if network.Masked().Addr() != first {

@@ -70,7 +70,8 @@ func (h *hostReader) add(path Part, n int) {
 }
 
 func describeRoute(f fields, o References) filter.Settings {
-	source, closings := read[[]string](f, fieldSource), describeClosings(f)
+	source := read[[]string](f, fieldSource)
+	closings := describeClosings(f)
 	for _, wrapper := range []string{fieldGuarded, fieldStepped} {
 		if inner := read[fields](f, wrapper); inner != nil {
 			f = inner
@@ -106,7 +107,8 @@ func describeRoute(f fields, o References) filter.Settings {
 
 // describeBackend says where requests go. The name of an upstream holds that of the Service.
 func describeBackend(f fields, source []string) filter.Settings {
-	to, weights := read[[]string](f, fieldBackends), read[[]int64](f, fieldWeights)
+	to := read[[]string](f, fieldBackends)
+	weights := read[[]int64](f, fieldWeights)
 	for i := range to {
 		if len(weights) > 0 {
 			to[i] += " weight " + strconv.FormatInt(at(weights, i), 10)

@@ -52,7 +52,8 @@ func describeUpstream(f fields) []Part {
 func hashBy(parts [][]string) string {
 	var b strings.Builder
 	for _, part := range parts {
-		kind, name := model.HashKind(at(part, 0)), at(part, 1)
+		kind := model.HashKind(at(part, 0))
+		name := at(part, 1)
 		switch kind {
 		case model.HashLiteral:
 			b.WriteString(name)
@@ -120,7 +121,9 @@ func describeEjection(e fields) filter.Settings {
 }
 
 func describePeers(f fields) []Part {
-	ready, draining, down := read[[]string](f, fieldPeers), read[[]string](f, fieldDraining), read[[]string](f, fieldDown)
+	ready := read[[]string](f, fieldPeers)
+	draining := read[[]string](f, fieldDraining)
+	down := read[[]string](f, fieldDown)
 	weights := read[[]int64](f, fieldWeights)
 	var parts []Part
 	for i, address := range append(ready, draining...) {

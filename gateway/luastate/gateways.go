@@ -42,7 +42,8 @@ func (s *gatewaySection) encode(g *model.Gateways) (changed bool) {
 	if g == s.part {
 		return false
 	}
-	s.part, s.objects = g, nil
+	s.part = g
+	s.objects = nil
 	if g == nil {
 		return true
 	}
@@ -51,7 +52,8 @@ func (s *gatewaySection) encode(g *model.Gateways) (changed bool) {
 		j.object(func() { fields(&j) })
 		s.objects = append(s.objects, newObject(pointer, j.buf))
 	}
-	streams, authorities := map[model.ListenerID]bool{}, map[string]bool{}
+	streams := map[model.ListenerID]bool{}
+	authorities := map[string]bool{}
 	for _, l := range g.Listeners {
 		streams[l.ID] = l.Stream
 		add(ListenerPointer+string(l.ID), func(j *jsonWriter) { encodeListener(j, l) })

@@ -26,7 +26,9 @@ const (
 // Prefixes that a regex goes before are in "elder": {"prefix", "lengths", "under": [text]}, with model.PathMatch.Under of each regex: a
 // worker that does not know the word answers 404 for them, and opens nothing.
 func hostBody(h *model.Host, names *profileNames) []byte {
-	exact, prefix, elder := map[string]int{}, map[string]int{}, map[string]int{}
+	exact := map[string]int{}
+	prefix := map[string]int{}
+	elder := map[string]int{}
 	before := newGoesBefore(h)
 	var regexes []regex
 	routes := newRouteList(names)

@@ -31,7 +31,8 @@ func Outline(pointers map[string]string, body func(hash string) ([]byte, error))
 		switch kind, name, _ := strings.Cut(pointer, "/"); kind {
 		case "host":
 			certificate := read[model.CertificateID](load("sni/"+name), fieldCertificate)
-			host, key := load(pointer), model.ParseHostKey(name)
+			host := load(pointer)
+			key := model.ParseHostKey(name)
 			m.Hosts = append(m.Hosts, &model.Host{
 				Name: key.Name, Listener: key.Listener, TLS: certificate != "", Certificate: certificate, Routes: append(outlineRoutes(host), outlineRules(host, load)...),
 			})
@@ -118,7 +119,8 @@ func outlineCertificate(id model.CertificateID, f fields) *model.Certificate {
 	c := &model.Certificate{ID: id}
 	if block, _ := pem.Decode([]byte(read[string](f, fieldChain))); block != nil {
 		if leaf, err := x509.ParseCertificate(block.Bytes); err == nil {
-			c.Chain, c.NotAfter = [][]byte{block.Bytes}, leaf.NotAfter
+			c.Chain = [][]byte{block.Bytes}
+			c.NotAfter = leaf.NotAfter
 		}
 	}
 	return c

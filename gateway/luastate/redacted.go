@@ -116,7 +116,9 @@ func (r *redactor) body(pointer string, body []byte) []byte {
 // split gives the elements of an array, or the names and values of an object in turn.
 func split(value []byte) [][]byte {
 	var parts [][]byte
-	start, depth, inText := 1, 0, false
+	start := 1
+	depth := 0
+	inText := false
 	for i := 1; i < len(value)-1; i++ {
 		switch c := value[i]; {
 		case c == '\\':
@@ -129,7 +131,8 @@ func split(value []byte) [][]byte {
 		case c == ']' || c == '}':
 			depth--
 		case depth == 0 && (c == ',' || c == ':'):
-			parts, start = append(parts, value[start:i]), i+1
+			parts = append(parts, value[start:i])
+			start = i + 1
 		}
 	}
 	if start < len(value)-1 {

@@ -35,7 +35,8 @@ func rulesBody(all []*model.Route, names *profileNames) []byte {
 	var rules [][]*model.Route
 	for len(all) > 0 {
 		n := variantCount(all)
-		rules, all = append(rules, all[:n]), all[n:]
+		rules = append(rules, all[:n])
+		all = all[n:]
 	}
 	var j jsonWriter
 	j.object(func() {
@@ -111,7 +112,9 @@ func encodeValueMatches(j *jsonWriter, field string, values []model.ValueMatch) 
 func encodeInline(j *jsonWriter, p, inlined model.Profile) {
 	most := inlined.BodyClass.Bytes()
 	if p.RequestUnbuffered {
-		most, p.RequestUnbuffered, p.BodyMinutes = 0, false, inlined.BodyMinutes
+		most = 0
+		p.RequestUnbuffered = false
+		p.BodyMinutes = inlined.BodyMinutes
 	}
 	if p.BodyClass = inlined.BodyClass; p == inlined {
 		j.field(fieldInline).number(most)

@@ -64,7 +64,8 @@ func (e ruleEncoding) host(h *model.Host) *Object {
 			next = e.page(rest)
 		}
 		pages[rest[0]] = next
-		objects, rest = append(objects, next.objects...), rest[len(next.routes):]
+		objects = append(objects, next.objects...)
+		rest = rest[len(next.routes):]
 	}
 	e.paged[h.Key()] = pages
 	var j jsonWriter
@@ -108,7 +109,8 @@ func (p *page) begins(routes []*model.Route) bool {
 }
 
 func cutPage(routes []*model.Route) *page {
-	n, full := 0, false
+	n := 0
+	full := false
 	for n < len(routes) && !full {
 		r := routes[n]
 		n += variantCount(routes[n:])

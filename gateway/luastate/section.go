@@ -53,7 +53,8 @@ func (s *section[T]) encode(c *changes, parts []*T, before func(a, b *T) bool, e
 			objects[i] = encode(p)
 		}
 	}
-	s.parts, s.objects = slices.Clone(parts), objects
+	s.parts = slices.Clone(parts)
+	s.objects = objects
 	c.more = true
 }
 

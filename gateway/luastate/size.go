@@ -17,14 +17,17 @@ const (
 // path, and one for all that is beside it. Of the latter, those that are the same stand there once: next is 0 for all but the first.
 func RouteSizes(h *model.Host, inlined model.Profile) (paths, rests []int64) {
 	// Only hashes are kept: the routes together may be a thousand times what fits into a host.
-	names, seen := newProfileNames(inlined), map[[sha256.Size]byte]bool{}
-	paths, rests = make([]int64, len(h.Routes)), make([]int64, len(h.Routes))
+	names := newProfileNames(inlined)
+	seen := map[[sha256.Size]byte]bool{}
+	paths = make([]int64, len(h.Routes))
+	rests = make([]int64, len(h.Routes))
 	var j jsonWriter
 	for i, r := range h.Routes {
 		j.buf = j.buf[:0]
 		encodeRoute(&j, r, names)
 		if hash := sha256.Sum256(j.buf); !seen[hash] {
-			rests[i], seen[hash] = int64(len(j.buf)+min(i, len(","))), true
+			rests[i] = int64(len(j.buf) + min(i, len(",")))
+			seen[hash] = true
 		}
 		j.buf = j.buf[:0]
 		j.text(r.Match.Path.Value)

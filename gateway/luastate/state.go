@@ -110,7 +110,8 @@ func (s State) search(pointer string) (r, at int, found bool) {
 
 // EachChange calls change for each pointer that has another Object in next. One of the two is nil where its state lacks the pointer.
 func (s State) EachChange(next State, change func(old, next *Object)) {
-	before, after := s.without(next), next.without(s)
+	before := s.without(next)
+	after := next.without(s)
 	for _, o := range after {
 		for len(before) > 0 && before[0] != o && before[0].Pointer < o.Pointer {
 			change(before[0], nil)
@@ -118,7 +119,8 @@ func (s State) EachChange(next State, change func(old, next *Object)) {
 		}
 		var old *Object
 		if len(before) > 0 && (before[0] == o || before[0].Pointer == o.Pointer) {
-			old, before = before[0], before[1:]
+			old = before[0]
+			before = before[1:]
 		}
 		if old != o {
 			change(old, o)

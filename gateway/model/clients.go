@@ -141,7 +141,8 @@ func outside(ranges []AddressRange, whole AddressRange) []AddressRange {
 func overlap(a, b []AddressRange) []AddressRange {
 	var both []AddressRange
 	for len(a) > 0 && len(b) > 0 {
-		first, last := a[0].First, a[0].Last
+		first := a[0].First
+		last := a[0].Last
 		if first.Less(b[0].First) {
 			first = b[0].First
 		}

@@ -62,7 +62,8 @@ func ParseFormat(text string) (Format, error) {
 		return "", errors.New("the text contains a control character; write it on one line")
 	}
 	var err error
-	native, renamed := strings.Fields(nativeVariables), renamedVariables()
+	native := strings.Fields(nativeVariables)
+	renamed := renamedVariables()
 	out := templateVariable.ReplaceAllStringFunc(text, func(written string) string {
 		name := strings.ToLower(strings.Trim(written, "${}"))
 		if ours, found := renamed[name]; found {

@@ -26,12 +26,14 @@ func LiteralStart(pattern string) (text string, length int) {
 	}
 	var b strings.Builder
 	for length < len(rest) {
-		c, size := rest[length], 1
+		c := rest[length]
+		size := 1
 		if c == '\\' {
 			if length+1 == len(rest) || !escapable(rest[length+1]) {
 				break
 			}
-			c, size = rest[length+1], 2
+			c = rest[length+1]
+			size = 2
 		} else if strings.IndexByte(`^$.[]|()?*+{}`, c) >= 0 {
 			break
 		}

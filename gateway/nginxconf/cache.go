@@ -24,13 +24,16 @@ type renderInput struct {
 func (c *Cache) Render(m *model.Model, l Layout) (Config, error) {
 	in := &renderInput{*m, l, m.LogPhase()}
 	in.model.Profiles = profilesOf(m)
-	in.model.Hosts, in.model.Upstreams, in.model.Certificates = nil, nil, nil
+	in.model.Hosts = nil
+	in.model.Upstreams = nil
+	in.model.Certificates = nil
 	if reflect.DeepEqual(in, c.from) {
 		return c.config, nil
 	}
 	config, err := Render(m, l)
 	if err == nil {
-		c.from, c.config = in, config
+		c.from = in
+		c.config = config
 	}
 	return config, err
 }

@@ -72,7 +72,8 @@ func (c conf) forwardedPorts(w *writer) {
 			}
 		}
 	}, "map $scheme$server_port "+c.listenerPort())
-	https, http := number(c.settings.RedirectPort), number(c.settings.HTTPPort)
+	https := number(c.settings.RedirectPort)
+	http := number(c.settings.HTTPPort)
 	if https == 0 {
 		https = 443
 	}

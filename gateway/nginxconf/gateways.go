@@ -19,7 +19,8 @@ func (c conf) servers(w *writer) {
 		}
 		kind := model.Listener{Address: netip.AddrPortFrom(netip.Addr{}, l.Address.Port()), Scheme: l.Scheme, HTTP2: l.HTTP2}
 		if _, known := places[kind]; !known {
-			places[kind], groups = len(groups), append(groups, nil)
+			places[kind] = len(groups)
+			groups = append(groups, nil)
 		}
 		groups[places[kind]] = append(groups[places[kind]], l)
 	}

@@ -80,7 +80,8 @@ func (c conf) customFormat(w *writer) {
 		if variable := strings.LastIndexByte(rest[:end], '$'); end < len(rest) && variable > 0 {
 			end = variable
 		}
-		values, rest = append(values, quoted(rest[:end])), rest[end:]
+		values = append(values, quoted(rest[:end]))
+		rest = rest[end:]
 	}
 	w.directive("log_format headgate", values...)
 }

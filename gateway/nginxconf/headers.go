@@ -15,7 +15,9 @@ func (c conf) peerHeaders() []header { return c.withGlobalHeaders(c.standardHead
 
 // standardHeaders are the headers for a peer before the administrator's changes.
 func (c conf) standardHeaders() []header {
-	host, scheme, port := literal("$headgate_host"), literal("$scheme"), value(literal("$server_port"))
+	host := literal("$headgate_host")
+	scheme := literal("$scheme")
+	port := value(literal("$server_port"))
 	switch {
 	case c.trusts():
 		host, scheme, port = "$headgate_best_host", "$headgate_scheme", literal("$headgate_port")

@@ -123,7 +123,8 @@ func (c conf) equalListeners() [][]model.Listener {
 			return g[0].Address.Port() == l.Address.Port() && g[0].HTTP2 == l.HTTP2 && g[0].HTTP3 == l.HTTP3
 		})
 		if at < 0 {
-			at, groups = len(groups), append(groups, nil)
+			at = len(groups)
+			groups = append(groups, nil)
 		}
 		groups[at] = append(groups[at], l)
 	}

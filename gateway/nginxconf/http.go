@@ -30,7 +30,8 @@ func (c *conf) checkHTTP(s *model.HTTPSettings, brotli string) error {
 	}
 	if h.Brotli.Level > 0 && brotli != "" {
 		module, err := parsePath(brotli)
-		errs, c.brotli = append(errs, err), true
+		errs = append(errs, err)
+		c.brotli = true
 		if !slices.Contains(c.modules, module) {
 			c.modules = append(c.modules, module)
 		}

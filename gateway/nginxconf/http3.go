@@ -38,7 +38,8 @@ func (c conf) hostMap(w *writer) {
 		w.lines("default $host;")
 		seen := map[number]bool{}
 		for _, l := range c.listeners {
-			port, client := number(l.Address.Port()), c.clientPort(l)
+			port := number(l.Address.Port())
+			client := c.clientPort(l)
 			if l.HTTP3 && client != httpsPort && !seen[port] {
 				seen[port] = true
 				w.directive("", port, join{literal("$host:"), client})

@@ -93,7 +93,8 @@ func Render(m *model.Model, l Layout) (Config, error) {
 		config.Profiles[p.Name()] = shortHash(w.bytes())
 		config.ProfileList = append(config.ProfileList, p.Profile)
 	}
-	config.HostTLS, config.Files = m.HostTLS, slices.Concat(c.hostTLS.files, c.copies)
+	config.HostTLS = m.HostTLS
+	config.Files = slices.Concat(c.hostTLS.files, c.copies)
 	config.keepParts(c.profiles, found)
 	for _, li := range c.listeners {
 		config.Listeners = append(config.Listeners, listenerName(li))
@@ -103,7 +104,8 @@ func Render(m *model.Model, l Layout) (Config, error) {
 
 // keepParts lists what the profiles name, each once.
 func (c *Config) keepParts(profiles []profile, found parts) {
-	identities, params := map[model.IdentityID]bool{}, map[model.FastCGIID]bool{}
+	identities := map[model.IdentityID]bool{}
+	params := map[model.FastCGIID]bool{}
 	for _, p := range profiles {
 		if p.identity != nil && !identities[p.Identity] {
 			identities[p.Identity] = true
@@ -122,11 +124,14 @@ func (c *Config) keepParts(profiles []profile, found parts) {
 
 // globals hashes the text without the parts that have their own reason for a reload.
 func (c conf) globals() string {
-	c.profiles, c.logPhase, c.hostTLS = nil, false, hostTLS{}
+	c.profiles = nil
+	c.logPhase = false
+	c.hostTLS = hostTLS{}
 	c.passthrough = false
 	// One listener of each scheme covers what all servers have in common.
 	c.listeners = []model.Listener{{Scheme: model.HTTP}, {Scheme: model.HTTPS}}
-	c.luaDir, c.luaBuild = path{"/lua"}, "0"
+	c.luaDir = path{"/lua"}
+	c.luaBuild = "0"
 	c.settings.StateMemoryBytes = minStateBytes
 	return shortHash(c.text(generationMark))
 }

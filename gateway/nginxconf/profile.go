@@ -32,7 +32,8 @@ type parts struct {
 // newParts collects the parts of the model and the kept ones. Those of the model take precedence.
 func newParts(m *model.Model, l Layout, tlsDir path) parts {
 	p := parts{identities: map[model.IdentityID]*model.Identity{}, fastcgi: map[model.FastCGIID]*model.FastCGI{}, tlsDir: tlsDir}
-	p.modSecurity, p.coreRules = l.ModSecurity, l.CoreRules
+	p.modSecurity = l.ModSecurity
+	p.coreRules = l.CoreRules
 	for _, i := range slices.Concat(l.KeepIdentities, m.Identities) {
 		p.identities[i.ID] = i
 	}
@@ -235,7 +236,8 @@ const (
 // (ngx_http_proxy_module.c, ngx_http_proxy_merge_loc_conf).
 func buffering(w *writer, module literal, p profile) {
 	w.lines(onOff(module+"_buffering", p.Buffering), onOff(module+"_request_buffering", !p.RequestUnbuffered))
-	size, count := number(p.BufferKiB()), max(2, cmp.Or(number(p.Buffers), defaultBuffers))
+	size := number(p.BufferKiB())
+	count := max(2, cmp.Or(number(p.Buffers), defaultBuffers))
 	if size != defaultBufferKiB || count != defaultBuffers || module != "proxy" {
 		w.directive(module+"_buffer_size", join{size, literal("k")})
 		w.directive(module+"_buffers", count, join{size, literal("k")})
@@ -380,9 +382,11 @@ func (c conf) fastCGI(w *writer, p profile) {
 			w.directive("fastcgi_param", append([]value{n, v}, flags...)...)
 		}
 	}
-	scheme, https := literal("$scheme"), literal("$https")
+	scheme := literal("$scheme")
+	https := literal("$https")
 	if c.trusts() {
-		scheme, https = "$headgate_scheme", "$headgate_https"
+		scheme = "$headgate_scheme"
+		https = "$headgate_https"
 	}
 	for _, s := range []struct {
 		name  name

@@ -14,7 +14,8 @@ func (c conf) tuning(w *writer, p profile) {
 	c.headerDefaults(w, p)
 	if t.Replace {
 		for i := number(1); i <= model.MaxReplacements; i++ {
-			find, put := join{literal("$headgate_find_"), i}, join{literal("$headgate_put_"), i}
+			find := join{literal("$headgate_find_"), i}
+			put := join{literal("$headgate_put_"), i}
 			w.directive("set", find, literal(`""`))
 			w.directive("set", put, literal(`""`))
 			w.directive("sub_filter", find, put)

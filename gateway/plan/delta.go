@@ -53,7 +53,8 @@ func Changes(pointers map[string]string, bodies map[string]int, state luastate.S
 		if ok {
 			seen++
 		}
-		hash, keep := o.Hash, o.Keep
+		hash := o.Hash
+		keep := o.Keep
 		if o.TooLarge() {
 			d.TooLarge = append(d.TooLarge, o.Pointer)
 			keep = true

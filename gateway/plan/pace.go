@@ -109,12 +109,15 @@ func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Mo
 			served = namespace == r.Source.Namespace // nobody checks the grant for a backend that is no longer named
 		}
 		if served {
-			changed.Profile, changed.PeerHost = previous.Profile, previous.PeerHost
+			changed.Profile = previous.Profile
+			changed.PeerHost = previous.PeerHost
 			if previous.Profile.Protocol != r.Profile.Protocol {
 				changed.Backends = previous.Backends // the port goes with the protocol
 			}
 		} else {
-			changed.Profile, changed.PeerHost, changed.Backends = m.Settings.DefaultProfile, "", nil
+			changed.Profile = m.Settings.DefaultProfile
+			changed.PeerHost = ""
+			changed.Backends = nil
 			changed.Unavailable = waits
 		}
 		if !changed.Profile.Steps {

@@ -138,7 +138,8 @@ func newProfiles(applied, desired nginxconf.Config) (profile, identity bool) {
 	if maps.Equal(applied.Profiles, desired.Profiles) {
 		return false, false // without hashing the name of each
 	}
-	known, of := map[model.IdentityID]bool{"": true}, map[string]model.IdentityID{}
+	known := map[model.IdentityID]bool{"": true}
+	of := map[string]model.IdentityID{}
 	for _, p := range applied.ProfileList {
 		known[p.Identity] = true
 	}

@@ -100,7 +100,8 @@ func (p *Planner) takeBackends(next []*Backend) {
 func (p *Planner) addUses(terms *Terms, endpoints []Endpoint) {
 	for _, e := range endpoints {
 		if n := p.nodes[e.Node]; n != nil {
-			n.uses, n.stale = append(n.uses, use{e.Address, terms, e.Draining, e.ByHand}), true
+			n.uses = append(n.uses, use{e.Address, terms, e.Draining, e.ByHand})
+			n.stale = true
 		}
 	}
 }
@@ -132,11 +133,14 @@ func difference(old, next []Endpoint) (gone, added []Endpoint) {
 	for len(old) > 0 && len(next) > 0 {
 		switch {
 		case old[0] == next[0]:
-			old, next = old[1:], next[1:]
+			old = old[1:]
+			next = next[1:]
 		case old[0].Compare(next[0]) <= 0:
-			gone, old = append(gone, old[0]), old[1:]
+			gone = append(gone, old[0])
+			old = old[1:]
 		default:
-			added, next = append(added, next[0]), next[1:]
+			added = append(added, next[0])
+			next = next[1:]
 		}
 	}
 	return append(gone, old...), append(added, next...)

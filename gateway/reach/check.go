@@ -78,7 +78,8 @@ func (p *Planner) setCandidates(c *check, key ProbeKey, uses []use) {
 		uses = slices.DeleteFunc(slices.Clone(uses), isUDP)
 	}
 	old := c.candidates
-	c.key, c.stale = key, false
+	c.key = key
+	c.stale = false
 	c.candidates, c.sample = candidatesOf(uses)
 	c.failed = among(c.failed, c.candidates[:c.sample])
 	if slices.Equal(old, c.candidates) {
@@ -99,14 +100,18 @@ const sampledBackends = 4 * MaxProbeTargets
 // whole. Terminating pods are not probed: their silence says nothing about the network.
 func candidatesOf(uses []use) (candidates []netip.AddrPort, sample int) {
 	var ofNamespaces, ofBackends, rest []netip.AddrPort
-	listed, namespaces, backends := make(map[netip.AddrPort]bool, len(uses)), map[string]bool{}, make(map[*Terms]bool, len(uses))
+	listed := make(map[netip.AddrPort]bool, len(uses))
+	namespaces := map[string]bool{}
+	backends := make(map[*Terms]bool, len(uses))
 	for _, u := range uses {
-		list, namespace := &rest, u.terms.namespace()
+		list := &rest
+		namespace := u.terms.namespace()
 		switch {
 		case u.draining || listed[u.address]:
 			continue
 		case !namespaces[namespace]:
-			list, namespaces[namespace] = &ofNamespaces, true
+			list = &ofNamespaces
+			namespaces[namespace] = true
 		case !backends[u.terms]:
 			list = &ofBackends
 		}
@@ -130,7 +135,8 @@ func (p *Planner) target(c *check, list []netip.AddrPort) {
 		targets = append(targets, targets[0])
 	}
 	if !slices.Equal(targets, c.targets) {
-		c.targets, p.targetsChanged = targets, true
+		c.targets = targets
+		p.targetsChanged = true
 	}
 }
 
@@ -146,7 +152,8 @@ func (p *Planner) evaluate(c *check) State {
 	}
 	c.rejected = !result.Up && (c.rejected || c.saw(ProbeRejected))
 	if c.accepted() {
-		c.connected, c.failed = true, nil
+		c.connected = true
+		c.failed = nil
 	} else {
 		p.turn(c)
 	}

@@ -125,7 +125,8 @@ func (t *Table) oneForEachPod(b *Backend, peers []Peer) []Peer {
 			out = append(out, v6)
 			continue
 		}
-		preference4, preference6 := t.preference(out[i]), t.preference(v6)
+		preference4 := t.preference(out[i])
+		preference6 := t.preference(v6)
 		switch {
 		case preference4 == preference6 && preference4 <= meritDefaultRoute && v6.Way == WayDirect:
 			out = append(out, v6) // nothing says which family works: retries find out
@@ -171,7 +172,8 @@ func (t *Table) preference(p Peer) int {
 func (t *Table) spares(b *Backend) []Peer {
 	var peers []Peer
 	for _, name := range t.Spares {
-		n, best := t.Nodes[name], Peer{State: Down}
+		n := t.Nodes[name]
+		best := Peer{State: Down}
 		for _, e := range []Endpoint{b.Endpoints[0], b.Endpoints[len(b.Endpoints)-1]} {
 			if f := familyOf(e.Address.Addr()); n.NodePorts[f].rank() > best.State.rank() {
 				best = Peer{Address: netip.AddrPortFrom(n.Addresses[f], b.NodePort), Node: name, Way: WayNodePort, State: n.NodePorts[f], Weight: 1}

@@ -26,7 +26,9 @@ func (p *Planner) setRoutes(pa *path, next []Route) {
 		p.holders[r.To] = pa
 		delete(p.leftovers, r.To)
 	}
-	pa.routes, p.routesChanged, p.unsettled = slices.Clone(next), true, true
+	pa.routes = slices.Clone(next)
+	p.routesChanged = true
+	p.unsettled = true
 }
 
 // adopt takes over the routes of the previous daemon. Only the VIP process knows all of them.
@@ -34,7 +36,8 @@ func (p *Planner) adopt() {
 	if p.adopted {
 		return
 	}
-	p.adopted, p.routesChanged = p.in.Observed.Unavailable == "", true
+	p.adopted = p.in.Observed.Unavailable == ""
+	p.routesChanged = true
 	for to, state := range p.in.Observed.Routes {
 		if p.holders[to] == nil && (p.adopted || state.Route.direct()) {
 			p.leftovers[to] = &leftover{route: state.Route}

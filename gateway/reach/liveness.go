@@ -19,7 +19,8 @@ func (p *Planner) watched() []netip.Addr {
 	if !p.in.Options.WatchNodes {
 		return nil
 	}
-	list, ready := make([]netip.Addr, 0, len(p.desired.Watch)), 0
+	list := make([]netip.Addr, 0, len(p.desired.Watch))
+	ready := 0
 	for _, n := range p.sorted {
 		if n.object.Ready {
 			ready++
@@ -50,7 +51,8 @@ func (p *Planner) readNeighbours(n *node) {
 			n.given(f).state, n.open(f).state = Pending, Pending
 		}
 		n.silent[f] = state == NeighbourDead
-		alive, n.cut = alive || state == NeighbourAlive, n.cut || s.hop.down
+		alive = alive || state == NeighbourAlive
+		n.cut = n.cut || s.hop.down
 	}
 	n.dead = !alive && (n.silent[ipv4] || n.silent[ipv6])
 }
@@ -80,7 +82,9 @@ func (p *Planner) liveness(n *node) State {
 		}
 		if n.ports[f].active() {
 			state := n.state.NodePorts[f]
-			up, waiting, down = up || state == Up, waiting || state == Pending, down || state == Down
+			up = up || state == Up
+			waiting = waiting || state == Pending
+			down = down || state == Down
 		}
 	}
 	switch {

@@ -90,14 +90,16 @@ func (p *Planner) place(n *node) {
 		next[2*f+1] = append(next[2*f+1], d)
 	}
 	for i := range n.paths {
-		n.paths[i].destinations, n.paths[i].check.stale = next[i], true
+		n.paths[i].destinations = next[i]
+		n.paths[i].check.stale = true
 	}
 	n.ports[ipv4].stale, n.ports[ipv6].stale = true, true
 }
 
 // previousDestinations returns those of the open paths, and those to which the host had a route other than the default one.
 func (n *node) previousDestinations() (open, routed map[netip.Prefix]bool) {
-	open, routed = map[netip.Prefix]bool{}, map[netip.Prefix]bool{}
+	open = map[netip.Prefix]bool{}
+	routed = map[netip.Prefix]bool{}
 	for i := range n.paths {
 		for _, d := range n.paths[i].destinations {
 			open[d.to], routed[d.to] = !n.paths[i].given, d.hop.To.Bits() > 0
@@ -203,7 +205,8 @@ func (p *Planner) updateNode(n *node) {
 
 // updateNodePort probes the NodePorts of a node only while a backend needs them.
 func (p *Planner) updateNodePort(n *node, f family, pods *NodeState) State {
-	s, c := &n.sites[f], &n.ports[f]
+	s := &n.sites[f]
+	c := &n.ports[f]
 	if !s.hop.usable() || n.dead || n.silent[f] || n.cut {
 		p.stop(c)
 		return Down
@@ -259,6 +262,7 @@ func (p *Planner) findSpares() bool {
 		}
 	}
 	same := slices.Equal(spares, p.spares) && slices.Equal(ports[ipv4], p.sparePorts[ipv4]) && slices.Equal(ports[ipv6], p.sparePorts[ipv6])
-	p.spares, p.sparePorts = spares, ports
+	p.spares = spares
+	p.sparePorts = ports
 	return !same
 }

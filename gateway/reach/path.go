@@ -81,7 +81,8 @@ func (p *Planner) follow(n *node, pa *path) {
 		pa.state = Down
 	case state == Up:
 		pa.state = Up
-		pa.ownWorked, pa.hostWorked = pa.ownWorked || pa.routed(), pa.hostWorked || !pa.own
+		pa.ownWorked = pa.ownWorked || pa.routed()
+		pa.hostWorked = pa.hostWorked || !pa.own
 	case state == Down && pa.state == Pending && p.round == 0: // what to do depends on the new results of the other nodes
 		p.unsettled = true
 	case state == Down:
@@ -125,7 +126,8 @@ func (p *Planner) needsRoutes(n *node, pa *path) bool {
 
 // route sets the method of a path and the routes that it needs.
 func (p *Planner) route(n *node, pa *path) {
-	h, via := pa.hostRoute(), n.sites[pa.family].route
+	h := pa.hostRoute()
+	via := n.sites[pa.family].route
 	way := WayExisting
 	switch {
 	case pa.own && via.direct():
@@ -141,23 +143,28 @@ func (p *Planner) route(n *node, pa *path) {
 	if pa.way = way; !pa.routed() {
 		via = Route{Via: h.Via, Interface: h.Interface}
 	}
-	pa.check.stale, pa.via = pa.check.stale || changed || via != pa.via, via
-	routes, broken := p.routeBuffer[:0], false
+	pa.check.stale = pa.check.stale || changed || via != pa.via
+	pa.via = via
+	routes := p.routeBuffer[:0]
+	broken := false
 	for i := range pa.destinations {
 		d := &pa.destinations[i]
-		blocker, waiting := "", false
+		blocker := ""
+		waiting := false
 		if pa.routed() {
 			if blocker = p.obstacle(pa, d); blocker == "" {
 				via.To = d.to
 				routes = append(routes, via)
 				blocker, waiting = p.progress(via)
 				if broken = broken || blocker != ""; blocker != "" && p.repairing(pa) {
-					blocker, waiting = "", d.waiting
+					blocker = ""
+					waiting = d.waiting
 				}
 			}
 		}
 		pa.check.stale = pa.check.stale || blocker != d.blocker || waiting != d.waiting
-		d.blocker, d.waiting = blocker, waiting
+		d.blocker = blocker
+		d.waiting = waiting
 	}
 	if !broken {
 		pa.brokenSince = time.Time{}
@@ -250,7 +257,8 @@ func (p *Planner) fail(n *node, pa *path) {
 			delete(p.leftovers, r.To)
 		}
 		pa.nextTrial = p.in.Now.Add(trialIntervals * p.in.Options.ProbeInterval << min(pa.trials, maxDoublings))
-		pa.own, p.unsettled = false, true
+		pa.own = false
+		p.unsettled = true
 		pa.trials++
 	}
 }

@@ -111,7 +111,9 @@ const maxRounds = 8
 // Plan takes the next step. It looks at every node, but only at the endpoints of those where something has changed.
 func (p *Planner) Plan(in Input) Plan {
 	moved := in.movedSince(&p.in)
-	p.in, p.recheck, p.next = in, nil, time.Time{}
+	p.in = in
+	p.recheck = nil
+	p.next = time.Time{}
 	if moved {
 		p.survey()
 	}
@@ -129,12 +131,14 @@ func (p *Planner) Plan(in Input) Plan {
 		Table: p.table(), Desired: p.desire(), Targets: p.targets(), Recheck: p.recheck,
 		Problems: p.problems(), Waiting: slices.ContainsFunc(p.sorted, (*node).waiting), Next: p.next,
 	}
-	p.routesChanged, p.targetsChanged = false, false
+	p.routesChanged = false
+	p.targetsChanged = false
 	return p.last
 }
 
 func (in *Input) movedSince(old *Input) bool {
-	a, b := in.Snapshot, old.Snapshot
+	a := in.Snapshot
+	b := old.Snapshot
 	return in.Deny != old.Deny || !slices.Equal(a.Nodes, b.Nodes) || !slices.Equal(a.BlockAffinities, b.BlockAffinities) ||
 		!slices.Equal(a.BlockAffinitiesV3, b.BlockAffinitiesV3) || !slices.Equal(a.CiliumNodes, b.CiliumNodes) ||
 		!reflect.DeepEqual(in.Host, old.Host) || !reflect.DeepEqual(in.Options, old.Options)
@@ -167,10 +171,13 @@ func (p *Planner) before(t time.Time) bool {
 
 func (p *Planner) table() *Table {
 	old := p.last.Table
-	changed, up, down := len(old.Nodes) != len(p.sorted), false, false
+	changed := len(old.Nodes) != len(p.sorted)
+	up := false
+	down := false
 	for _, n := range p.sorted {
 		if s := p.toShow(n); s != n.shown && !s.equal(n.shown) {
-			n.shown, changed = s, true
+			n.shown = s
+			changed = true
 		}
 		for i := range n.paths {
 			pa := &n.paths[i]
@@ -200,7 +207,8 @@ func (p *Planner) desire() *Desired {
 		d.Routes = p.listRoutes()
 	}
 	d.Watch = p.watched()
-	d.Unreachable, d.LowerPriority = p.unreachable(), p.frozen
+	d.Unreachable = p.unreachable()
+	d.LowerPriority = p.frozen
 	return new(*d)
 }
 

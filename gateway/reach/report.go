@@ -159,7 +159,10 @@ func describeIdle(n *node) NodeReport {
 		r.Why = n.problems[0].Message
 	}
 	if n.dead {
-		r.Way, r.State, r.Neighbour, r.Why = WayNone, Down, NeighbourDead, silentNode
+		r.Way = WayNone
+		r.State = Down
+		r.Neighbour = NeighbourDead
+		r.Why = silentNode
 	}
 	return r
 }
@@ -257,7 +260,8 @@ func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {
 	c := t.Choose(b)
 	r := ServiceReport{Upstream: u.ID, Mode: cmp.Or(b.Mode, model.ReachAuto), Peers: []Peer{}}
 	if !u.Reserve {
-		r.Unreached, r.Unreachable = c.Unreached, c.AllDown
+		r.Unreached = c.Unreached
+		r.Unreachable = c.AllDown
 	}
 	chosen := make(map[netip.AddrPort]Peer, len(c.Peers))
 	for _, peer := range c.Peers {
@@ -296,7 +300,8 @@ func (r Report) Only(name string) Report {
 		}
 		services = append(services, s)
 	}
-	r.Services, r.Leftovers = services, nil
+	r.Services = services
+	r.Leftovers = nil
 	r.Nodes = slices.DeleteFunc(slices.Clone(r.Nodes), func(n NodeReport) bool { return !nodes[n.Node] })
 	return r
 }

@@ -60,15 +60,20 @@ func (p *Planner) survey() {
 	for _, n := range p.sorted {
 		switch o := n.object; {
 		case len(cilium[o.Name].PodCIDRs) > 0:
-			n.blocks, n.blocksFrom = cilium[o.Name].PodCIDRs, "CiliumNode"
+			n.blocks = cilium[o.Name].PodCIDRs
+			n.blocksFrom = "CiliumNode"
 		case len(calico) > 0: // Calico's own IPAM ignores spec.podCIDRs, also on a node that has no block yet
-			n.blocks, n.blocksFrom = calico[o.Name], "BlockAffinity"
+			n.blocks = calico[o.Name]
+			n.blocksFrom = "BlockAffinity"
 		case o.OVN != nil && len(o.OVN.Subnets) > 0:
-			n.blocks, n.blocksFrom = o.OVN.Subnets, "k8s.ovn.org/node-subnets"
+			n.blocks = o.OVN.Subnets
+			n.blocksFrom = "k8s.ovn.org/node-subnets"
 		default:
-			n.blocks, n.blocksFrom = o.PodCIDRs, "spec.podCIDRs"
+			n.blocks = o.PodCIDRs
+			n.blocksFrom = "spec.podCIDRs"
 		}
-		n.stale, n.problems = true, nil
+		n.stale = true
+		n.problems = nil
 		before := n.sites
 		p.locate(n, cilium[n.object.Name].InternalIPs)
 		for f := range families {
@@ -86,7 +91,8 @@ func (p *Planner) survey() {
 		}
 	}
 	slices.SortFunc(p.routed, netip.Prefix.Compare)
-	p.routesChanged, p.targetsChanged = true, true
+	p.routesChanged = true
+	p.targetsChanged = true
 }
 
 // listNodes updates the list of nodes, and keeps the state of those that remain.
@@ -129,7 +135,8 @@ func (p *Planner) locate(n *node, ofCNI []netip.Addr) {
 		ofCNI = o.OVN.Addresses
 	}
 	n.addresses = slices.DeleteFunc(slices.Concat(o.InternalIPs, ofCNI, o.ExternalIPs), func(a netip.Addr) bool { return !a.IsValid() })
-	n.sites, n.ignored = [families]site{}, "the node has no address"
+	n.sites = [families]site{}
+	n.ignored = "the node has no address"
 	var usable []netip.Addr
 	var refused string
 	for _, a := range n.addresses {
@@ -166,15 +173,18 @@ func (p *Planner) siteOf(o *snapshot.Node, f family, addresses []netip.Addr) sit
 		_, h := p.hops.find(single(a))
 		// kube-proxy may accept NodePorts on the first address only, while any address will do as a next hop.
 		if !s.hop.usable() {
-			s.address, s.hop = a, h
+			s.address = a
+			s.hop = h
 		}
 		if h.connected && !s.neighbour.IsValid() {
-			s.neighbour, s.route = a, Route{Via: a, Interface: h.Interface, Source: h.Source}
+			s.neighbour = a
+			s.route = Route{Via: a, Interface: h.Interface, Source: h.Source}
 		}
 	}
 	switch {
 	case !p.in.Options.Routes:
-		s.route, s.noRoute = Route{}, "reach.routes is off"
+		s.route = Route{}
+		s.noRoute = "reach.routes is off"
 	case !s.address.IsValid():
 		s.noRoute = "the node has no " + f.String() + " address"
 	case !s.hop.usable():

@@ -98,7 +98,8 @@ func (t *Table) Affects(old *Table) func(*Backend) bool {
 			}
 		}
 	}
-	blocked, routed := t.Blocked != old.Blocked, !slices.Equal(t.Routed, old.Routed)
+	blocked := t.Blocked != old.Blocked
+	routed := !slices.Equal(t.Routed, old.Routed)
 	spares := !slices.Equal(t.Spares, old.Spares) || slices.ContainsFunc(t.Spares, func(name string) bool { return changed[name] })
 	return func(b *Backend) bool {
 		return (blocked || spares) && b.allowsNodePort() || routed && b.hasIPv6() ||

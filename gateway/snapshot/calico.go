@@ -19,9 +19,11 @@ type BlockAffinity struct {
 
 // CalicoBlocks lists the blocks of each node. A migration to v3 leaves the old objects behind, so v3 decides about a block that both have.
 func (s *Snapshot) CalicoBlocks() map[string][]netip.Prefix {
-	blocks, migrated := map[string][]netip.Prefix{}, map[netip.Prefix]bool{}
+	blocks := map[string][]netip.Prefix{}
+	migrated := map[netip.Prefix]bool{}
 	for _, b := range s.BlockAffinitiesV3 {
-		blocks[b.Node], migrated[b.CIDR] = append(blocks[b.Node], b.CIDR), true
+		blocks[b.Node] = append(blocks[b.Node], b.CIDR)
+		migrated[b.CIDR] = true
 	}
 	for _, b := range s.BlockAffinities {
 		if !migrated[b.CIDR] {

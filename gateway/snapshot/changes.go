@@ -19,7 +19,8 @@ func EachChange[T any](old, next []*T, key func(*T) Key, change func(key Key, ol
 			if old[0] != next[0] {
 				change(key(next[0]), old[0], next[0])
 			}
-			old, next = old[1:], next[1:]
+			old = old[1:]
+			next = next[1:]
 		}
 	}
 }
@@ -31,10 +32,12 @@ func withoutEqualEnds[T any](old, next []*T) (oldRest, nextRest []*T) {
 		return nil, nil
 	}
 	for len(old) > 0 && len(next) > 0 && old[0] == next[0] {
-		old, next = old[1:], next[1:]
+		old = old[1:]
+		next = next[1:]
 	}
 	for len(old) > 0 && len(next) > 0 && old[len(old)-1] == next[len(next)-1] {
-		old, next = old[:len(old)-1], next[:len(next)-1]
+		old = old[:len(old)-1]
+		next = next[:len(next)-1]
 	}
 	return old, next
 }

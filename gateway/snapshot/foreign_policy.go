@@ -75,7 +75,8 @@ func foreignKinds() []Kind {
 	for _, product := range gatewayControllers() {
 		for _, p := range product.Policies {
 			group, version, _ := strings.Cut(p.APIVersion, "/")
-			name, of := p.Kind+"."+group, product.Name
+			name := p.Kind + "." + group
+			of := product.Name
 			list := foreignList{name: name}
 			list.convert = func(in *rawPolicy) (*ForeignPolicy, error) { return p.read(of, *in), nil }
 			list.field = func(s *Snapshot) *[]*ForeignPolicy { return new(s.ForeignPolicies[name]) }
@@ -99,7 +100,8 @@ func (l foreignList) Patch(s *Snapshot, changes map[Key]Object) {
 	if len(changes) == 0 {
 		return
 	}
-	list, all := s.ForeignPolicies[l.name], map[string][]*ForeignPolicy{}
+	list := s.ForeignPolicies[l.name]
+	all := map[string][]*ForeignPolicy{}
 	l.field = func(*Snapshot) *[]*ForeignPolicy { return &list }
 	l.typedList.Patch(s, changes)
 	maps.Copy(all, s.ForeignPolicies)
@@ -203,7 +205,8 @@ func (k PolicyKind) target(field string, entry any) (PolicyTarget, bool) {
 	case strings.EqualFold(ref.Kind, "Ingress") && k.onIngresses:
 		t.Kind = "Ingress"
 	case ref.Kind == "Service" && k.onServices:
-		t.Kind, t.Section = ref.Kind, ""
+		t.Kind = ref.Kind
+		t.Section = ""
 	case t.Kind == "" && ref.Kind != "" && !ofGatewayAPI, ref.Group == "networking.istio.io": // Istio has a Gateway of its own
 		return t, false
 	}

@@ -162,7 +162,10 @@ func gatewayKinds() []Kind {
 	}}
 	for i := range kinds {
 		k := &kinds[i]
-		k.Group, k.Version, k.Custom, k.Feature = GatewayGroup, "v1", true, GatewayAPI
+		k.Group = GatewayGroup
+		k.Version = "v1"
+		k.Custom = true
+		k.Feature = GatewayAPI
 		if k.Name == "ReferenceGrant" {
 			k.Feature = ReferenceGrants
 		}

@@ -78,7 +78,11 @@ func metalLBKinds() []Kind {
 	}}
 	for i := range kinds {
 		k := &kinds[i]
-		k.Group, k.Version, k.Namespaced, k.Custom, k.Feature = "metallb.io", cmp.Or(k.Version, "v1beta1"), true, true, MetalLBBGP
+		k.Group = "metallb.io"
+		k.Version = cmp.Or(k.Version, "v1beta1")
+		k.Namespaced = true
+		k.Custom = true
+		k.Feature = MetalLBBGP
 	}
 	return kinds
 }

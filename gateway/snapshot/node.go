@@ -81,7 +81,8 @@ func FromNode(in *corev1.Node) *Node {
 
 // unversioned drops the fields that change with every write.
 func unversioned(m Meta) Meta {
-	m.ResourceVersion, m.Generation = "", 0
+	m.ResourceVersion = ""
+	m.Generation = 0
 	return m
 }
 
@@ -112,7 +113,8 @@ func flannelEnd(publicIP, data string, ofFamily func(netip.Addr) bool) FlannelEn
 		return end
 	}
 	if mac, ok := parseUnicastMAC(device.VtepMAC); ok {
-		end.VNI, end.MAC = device.VNI, mac
+		end.VNI = device.VNI
+		end.MAC = mac
 	}
 	return end
 }

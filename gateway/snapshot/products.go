@@ -94,7 +94,8 @@ func gatewayControllers() []Product {
 	kind := func(apiVersion, name, resource string, restricts func(map[string]any) bool) PolicyKind {
 		return PolicyKind{APIVersion: apiVersion, Kind: name, Resource: resource, restricts: restricts}
 	}
-	all, none := func(map[string]any) bool { return true }, func(map[string]any) bool { return false }
+	all := func(map[string]any) bool { return true }
+	none := func(map[string]any) bool { return false }
 	envoyFilters := mentions("rbac ext_authz ext_proc _auth jwt oauth lua wasm golang dynamic_module client_certificate direct_response")
 	glooOptions := mentions("extauth extproc jwt rbac waf")
 	return []Product{{

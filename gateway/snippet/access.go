@@ -30,9 +30,11 @@ func addressRule(text, value string) (model.AddressRule, error) {
 		return model.AddressRule{}, fmt.Errorf("%.50q is not an address; write one address, one network such as 192.0.2.0/24, or all", text)
 	}
 	clients := model.NewClients([]netip.Prefix{network}, nil)
-	format, ranges := "4%x", clients.IPv4
+	format := "4%x"
+	ranges := clients.IPv4
 	if len(ranges) == 0 {
-		format, ranges = "6%x", clients.IPv6
+		format = "6%x"
+		ranges = clients.IPv6
 	}
 	return model.AddressRule{First: fmt.Sprintf(format, ranges[0].First.AsSlice()), Last: fmt.Sprintf(format, ranges[0].Last.AsSlice()), Value: value}, nil
 }

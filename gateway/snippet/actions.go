@@ -161,7 +161,8 @@ func (b block) condition(d directive) error {
 
 // withoutParentheses returns nil if they are missing.
 func withoutParentheses(args []string) []string {
-	words, last := slices.Clone(args), len(args)-1
+	words := slices.Clone(args)
+	last := len(args) - 1
 	var opens, closes bool
 	words[0], opens = strings.CutPrefix(words[0], "(")
 	words[last], closes = strings.CutSuffix(words[last], ")")
@@ -201,7 +202,8 @@ func (b block) comparison(words []string) (a model.Action, err error) {
 
 func (b block) errorPage(d directive) (err error) {
 	var rule model.ErrorRule
-	statuses, target := d.Args[:len(d.Args)-1], d.Args[len(d.Args)-1]
+	statuses := d.Args[:len(d.Args)-1]
+	target := d.Args[len(d.Args)-1]
 	if status, replaced := strings.CutPrefix(statuses[len(statuses)-1], "="); replaced && len(statuses) > 1 {
 		if statuses, rule.OfPage = statuses[:len(statuses)-1], status == ""; !rule.OfPage {
 			if rule.Status, err = parseStatus(status); err != nil {
@@ -222,7 +224,8 @@ func (b block) errorPage(d directive) (err error) {
 	if rule.Value, err = b.template(target); err != nil {
 		return err
 	}
-	b.scope.ErrorPages, b.Statuses = append(b.scope.ErrorPages, rule), append(b.Statuses, rule.Statuses...)
+	b.scope.ErrorPages = append(b.scope.ErrorPages, rule)
+	b.Statuses = append(b.Statuses, rule.Statuses...)
 	b.summarize("error page for %s: %s", strings.Join(statuses, ", "), withoutQuery(target))
 	return nil
 }

@@ -116,7 +116,8 @@ func (b block) location(d directive) error {
 	if err != nil {
 		return err
 	}
-	inner, failed := b.inner(inLocation, &l.Scope, "path "+strings.Join(d.Args, " ")), len(b.failures)
+	inner := b.inner(inLocation, &l.Scope, "path "+strings.Join(d.Args, " "))
+	failed := len(b.failures)
 	if l.Match == "" && l.Path == "/" {
 		inner.within = b.within
 	}
@@ -167,7 +168,8 @@ func (b block) locationMatch(args []string) (l model.Location, err error) {
 	}
 	for _, modifier := range []string{"=", "^~", "~*", "~", "@"} {
 		if rest, found := strings.CutPrefix(l.Path, modifier); found && l.Match == "" {
-			l.Match, l.Path = modifier, rest
+			l.Match = modifier
+			l.Path = rest
 		}
 	}
 	switch l.Match {

@@ -41,14 +41,17 @@ func (x *translation) report() {
 		case errors.As(failed.err, new(remark)):
 			f.Remark = true
 		case s.typed:
-			f.Invalid, f.Closes = true, s.restricts
+			f.Invalid = true
+			f.Closes = s.restricts
 		case !failed.dispensable && (s.restricts || failed.shared && x.Rules.Restricts):
-			f.Closes, f.Message = true, f.Message+closed
+			f.Closes = true
+			f.Message = f.Message + closed
 		default:
 			f.Message += servedWithout
 		}
 		if len(x.Findings) < maxFindings || f.Invalid || f.Closes && !closes {
-			x.Findings, closes = append(x.Findings, f), closes || f.Closes
+			x.Findings = append(x.Findings, f)
+			closes = closes || f.Closes
 		}
 	}
 }
@@ -61,7 +64,8 @@ func (x *translation) ignore(s source) bool {
 	const off = "snippets are turned off (snippets: ignore, or allow-snippet-annotations); write annotations instead"
 	f := Finding{Source: s.name, Message: off + servedWithout, Cause: off}
 	if s.restricts {
-		f.Closes, f.Message = true, off+closed
+		f.Closes = true
+		f.Message = off + closed
 	}
 	x.Findings = append(x.Findings, f)
 	return true

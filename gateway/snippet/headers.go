@@ -40,7 +40,8 @@ func (b block) header(name, value string) (model.HeaderRule, error) {
 // request adds a rule for a request header. Its value may be a token and is not shown.
 func (b block) request(list *[]model.HeaderRule, rule model.HeaderRule) {
 	if rule.Variable = model.HeaderVariable(rule.Name); rule.Variable != "" && (rule.Value != "" || list == &b.scope.Send) {
-		list, b.Tuning.Headers = &b.scope.Send, true
+		list = &b.scope.Send
+		b.Tuning.Headers = true
 	}
 	*list = append(*list, rule)
 	if rule.Value == "" {
@@ -108,7 +109,8 @@ func moreOptions(args []string) (options model.HeaderRule, lines []string, err e
 			args = args[1:]
 			for word := range strings.FieldsSeq(args[0]) {
 				status, wrong := parseNumber(word, 100, 599)
-				options.Statuses, err = append(options.Statuses, status), cmp.Or(err, wrong)
+				options.Statuses = append(options.Statuses, status)
+				err = cmp.Or(err, wrong)
 			}
 		case strings.HasPrefix(arg, "-"):
 			err = fmt.Errorf("option %.10q is not valid; write -s STATUSES or -t TYPES", arg)
@@ -132,16 +134,20 @@ func (b block) moreHeaders(d directive) error {
 	}
 	for _, line := range lines {
 		parts := headerLine.FindStringSubmatch(strings.TrimSpace(line))
-		name, value := parts[1], parts[2]
+		name := parts[1]
+		value := parts[2]
 		if strings.EqualFold(name, "Content-Length") && value == "0" {
 			continue
 		}
 		if strings.HasPrefix(d.Name, "more_clear") || value == "" {
-			name, value = strings.TrimSuffix(name, "*"), ""
+			name = strings.TrimSuffix(name, "*")
+			value = ""
 		}
 		read, wrong := b.header(name, value)
 		rule := options
-		rule.Name, rule.Value, err = parts[1], read.Value, cmp.Or(err, wrong)
+		rule.Name = parts[1]
+		rule.Value = read.Value
+		err = cmp.Or(err, wrong)
 		switch {
 		case strings.Contains(d.Name, "input") && read.Name != "":
 			b.request(&b.scope.Input, rule)
@@ -211,7 +217,8 @@ func (b block) cookieFlags(d directive) (err error) {
 			return fmt.Errorf("%.20q is not a flag; write secure, httponly, or samesite= with strict, lax or none", flag)
 		}
 		name, _, _ := strings.Cut(strings.TrimPrefix(flag, "no"), "=")
-		rule.Remove, rule.Append = append(rule.Remove, name), rule.Append+written
+		rule.Remove = append(rule.Remove, name)
+		rule.Append = rule.Append + written
 	}
 	operator, name := cutOperator(d.Args[0])
 	if operator == "" {

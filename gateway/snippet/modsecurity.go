@@ -46,8 +46,10 @@ func (x *translation) readModSecurity() {
 	if strings.TrimSpace(x.in.ModSecurity) == "" {
 		return
 	}
-	x.src, x.failures = &source{name: ModSecurity}, nil
-	b, said := block{translation: x}, len(x.Rules.Summary)
+	x.src = &source{name: ModSecurity}
+	x.failures = nil
+	b := block{translation: x}
+	said := len(x.Rules.Summary)
 	if err := checkText(x.in.ModSecurity); err != nil {
 		x.failures = []failure{{src: x.src, err: err}}
 	} else {
@@ -68,13 +70,17 @@ func (x *translation) readModSecurity() {
 		x.report()
 	}
 	if x.in.Ignore || !x.in.Firewall {
-		x.Engine, x.CoreRules, x.Tuning.SkippedRules, x.Rules.Summary = "", false, "", x.Rules.Summary[:said]
+		x.Engine = ""
+		x.CoreRules = false
+		x.Tuning.SkippedRules = ""
+		x.Rules.Summary = x.Rules.Summary[:said]
 	}
 }
 
 func (b block) secDirective(d directive) error {
 	const ownRules = "rules of an Ingress are not run; write SecRuleRemoveById to turn a rule off, or headgate.io/require-headers and headgate.io/deny-paths to refuse requests"
-	name, text := strings.ToLower(d.Name), strings.Join(d.Args, " ")
+	name := strings.ToLower(d.Name)
+	text := strings.Join(d.Args, " ")
 	switch value := strings.Trim(text, `"'`); {
 	case name == "secruleengine" && slices.Contains([]string{"on", "off", "detectiononly"}, value):
 		b.Engine = value

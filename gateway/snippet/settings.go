@@ -138,9 +138,11 @@ func (b block) clientTimeout(d directive) error {
 	if err != nil {
 		return err
 	}
-	into, title := &b.Tuning.BodySeconds, "request body time-out"
+	into := &b.Tuning.BodySeconds
+	title := "request body time-out"
 	if d.Name == "send_timeout" {
-		into, title = &b.Tuning.SendSeconds, "send time-out"
+		into = &b.Tuning.SendSeconds
+		title = "send time-out"
 	}
 	*into = uint32(min(max(length, time.Second), day) / time.Second)
 	b.summarize("%s: %ds", title, *into)
@@ -170,7 +172,9 @@ func (b block) gzipMinLength(d directive) error {
 }
 
 func (b block) gzipWords(d directive) (err error) {
-	into, words, title := &b.Tuning.GzipTypes, model.GzipTypeWords(), "compressed types"
+	into := &b.Tuning.GzipTypes
+	words := model.GzipTypeWords()
+	title := "compressed types"
 	if d.Name == "gzip_proxied" {
 		into, words, title = &b.Tuning.GzipProxied, model.GzipProxiedWords(), "compression for proxies"
 	}

@@ -199,7 +199,8 @@ type translation struct {
 
 func (t *Translator) translate(in Ingress, own []source) *Result {
 	x := &translation{in: in, program: &model.Program{OwnAdd: in.AuthURL, OwnErrorPages: in.ErrorPages}, definitions: newDefinitions()}
-	x.Rules.Program, x.Patterns = x.program, map[string]string{}
+	x.Rules.Program = x.program
+	x.Patterns = map[string]string{}
 	if in.Ignore {
 		own = slices.DeleteFunc(own, x.ignore)
 	}

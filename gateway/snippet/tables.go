@@ -22,7 +22,9 @@ func (x *translation) useTable(name string) error {
 		return fmt.Errorf("too many tables are used; write at most %d", maxTables)
 	}
 	x.tableErrors[name] = errors.New("it depends on itself; write another variable")
-	d, table, read := x.tables[name], &model.Table{}, x.readMap
+	d := x.tables[name]
+	table := &model.Table{}
+	read := x.readMap
 	if d.Name == "geo" {
 		read = readGeo
 	}
@@ -33,7 +35,8 @@ func (x *translation) useTable(name string) error {
 	if x.program.Tables == nil {
 		x.program.Tables = map[string]*model.Table{}
 	}
-	x.program.Tables[name], x.tableErrors[name] = table, nil
+	x.program.Tables[name] = table
+	x.tableErrors[name] = nil
 	return nil
 }
 

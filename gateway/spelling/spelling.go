@@ -4,7 +4,9 @@ package spelling
 // Distance is the least number of edits that turn a into b: to insert, drop or change a byte, or to swap two neighbours (optimal
 // string alignment). Its time grows with the product of the lengths: callers bound what outsiders wrote.
 func Distance(a, b string) int {
-	older, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
+	older := make([]int, len(b)+1)
+	last := make([]int, len(b)+1)
+	row := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j
 	}

@@ -43,7 +43,8 @@ func Blocks(data []byte) ([]*pem.Block, error) {
 				continue
 			}
 			if open == nil {
-				open, begin = buffer, number
+				open = buffer
+				begin = number
 			} else if mark != nil && string(mark[1]) == "BEGIN" {
 				return nil, damagedBlock(begin)
 			}
@@ -53,7 +54,8 @@ func Blocks(data []byte) ([]*pem.Block, error) {
 				if block == nil {
 					return nil, damagedBlock(begin)
 				}
-				blocks, open = append(blocks, block), nil
+				blocks = append(blocks, block)
+				open = nil
 			}
 		}
 	}

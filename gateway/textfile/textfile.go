@@ -94,7 +94,8 @@ func cutWideLine(data []byte, order binary.ByteOrder) (line, rest []byte) {
 		r := rune(order.Uint16(data))
 		if data = data[2:]; utf16.IsSurrogate(r) && len(data) >= 2 {
 			if pair := utf16.DecodeRune(r, rune(order.Uint16(data))); pair != utf8.RuneError {
-				r, data = pair, data[2:]
+				r = pair
+				data = data[2:]
 			}
 		}
 		if utf16.IsSurrogate(r) {

@@ -14,8 +14,8 @@ import (
 const (
 	capacity = 4096
 	// A caller waits this long for its line, so that a healthy log is complete even if the process crashes right afterwards.
-	writePatience = 5 * time.Millisecond
-	flushPatience = 2 * time.Second
+	writeTimeout = 5 * time.Millisecond
+	flushTimeout = 2 * time.Second
 )
 
 // Queue writes log lines in order on a goroutine of its own, and drops new lines while it is full. The zero value is ready to use.
@@ -43,7 +43,7 @@ func (q *Queue) add(write func()) {
 	}
 	q.mu.Unlock()
 	if wasIdle {
-		q.wait(writePatience)
+		q.wait(writeTimeout)
 	}
 }
 
@@ -72,20 +72,20 @@ func (q *Queue) next() func() {
 	return nil
 }
 
-func (q *Queue) wait(patience time.Duration) {
+func (q *Queue) wait(maxWait time.Duration) {
 	q.mu.Lock()
 	drained := q.drained
 	q.mu.Unlock()
 	if drained != nil {
 		select {
 		case <-drained:
-		case <-time.After(patience):
+		case <-time.After(maxWait):
 		}
 	}
 }
 
 // Flush waits up to two seconds for the queued lines. Call it before the process exits.
-func (q *Queue) Flush() { q.wait(flushPatience) }
+func (q *Queue) Flush() { q.wait(flushTimeout) }
 
 // Writer returns a writer that passes each call of Write through the queue.
 func (q *Queue) Writer(destination io.Writer) io.Writer { return writer{q, destination} }

@@ -62,7 +62,8 @@ func (r *Report) Ready() bool {
 
 // Page returns the report as people read it.
 func (r *Report) Page() *report.Page {
-	s, noun := r.Summary, "routes"
+	s := r.Summary
+	noun := "routes"
 	if s.Total() == 1 {
 		noun = "route"
 	}
@@ -89,7 +90,8 @@ type migration struct {
 
 // Run fails if the input has none of the products, or if the options are wrong.
 func Run(ctx context.Context, in *frame.Input, o Options) (*Report, error) {
-	o.GatewayClass, o.Gateway.Namespace = cmp.Or(o.GatewayClass, "headgate"), cmp.Or(o.Gateway.Namespace, "headgate-system")
+	o.GatewayClass = cmp.Or(o.GatewayClass, "headgate")
+	o.Gateway.Namespace = cmp.Or(o.Gateway.Namespace, "headgate-system")
 	m := &migration{Options: o, in: in, file: settings.New()}
 	m.file.Derive("kubeconfig", "where 'headgate init' puts the credentials of the edge host", "/etc/headgate/kubeconfig")
 	m.file.Derive("status.enabled", "only the new objects have the class of headgate, so no status of the old gateway is overwritten", "true")
@@ -197,7 +199,8 @@ func (m *migration) sumUp() {
 
 // publish writes the files. All that leaves passes through here, loses the values of Secrets, and gets its variables back.
 func (m *migration) publish() (*Report, error) {
-	hider, restore := m.in.Hider(), cmp.Or(m.Restore, strings.NewReplacer()).Replace
+	hider := m.in.Hider()
+	restore := cmp.Or(m.Restore, strings.NewReplacer()).Replace
 	public := func(text string) string { return restore(hider.Replace(text)) }
 	var whole any
 	out := &Report{Services: m.Services}
@@ -234,13 +237,15 @@ func (m *migration) secrets() (all []*frame.Manifest) {
 }
 
 func (m *migration) roles() []byte {
-	options, command := rbac.From(m.file.Config), "headgate rbac --config headgate.yaml --gateway-api"
+	options := rbac.From(m.file.Config)
+	command := "headgate rbac --config headgate.yaml --gateway-api"
 	options.GatewayAPI = true
 	if slices.ContainsFunc(m.Manifests, func(o *frame.Manifest) bool {
 		spec, _ := o.Body["spec"].(frame.Map)
 		return o.Kind == "Gateway" && spec["infrastructure"] != nil
 	}) {
-		options.GatewayServices, command = true, command+" --gateway-services"
+		options.GatewayServices = true
+		command = command + " --gateway-services"
 	}
 	return rbac.YAML(options, command)
 }

@@ -23,7 +23,8 @@ func (m *migration) judge(ctx context.Context) {
 		if gateway.Kind != "Gateway" {
 			continue
 		}
-		files, byFile := slices.Clone(beside), map[string]*frame.Manifest{}
+		files := slices.Clone(beside)
+		byFile := map[string]*frame.Manifest{}
 		for i, o := range m.Manifests {
 			isRoute := slices.Contains(frame.RouteKinds(), o.Kind)
 			if o.Kind == "Gateway" && o != gateway || isRoute && !slices.Contains(gateway.Routes, o.From) {
@@ -61,7 +62,8 @@ func withoutAddress(o *frame.Manifest) frame.Map {
 
 // named returns the objects of the input that the output may depend on.
 func (m *migration) named() (files []lint.File) {
-	words, secrets := map[string]bool{}, map[snapshot.Key]bool{}
+	words := map[string]bool{}
+	secrets := map[snapshot.Key]bool{}
 	for _, o := range m.Manifests {
 		mapTexts(o.Map(), func(text string) string {
 			for _, word := range strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune("/,: ", r) }) {

@@ -144,7 +144,9 @@ func (c conversion) external(f frame.Field, r *frame.Route, rule *frame.Rule) {
 	}}
 	if !server.Exists() {
 		server = f.Key("grpc")
-		filter = &gatewayv1.HTTPExternalAuthFilter{ExternalAuthProtocol: "GRPC", GRPCAuthConfig: &gatewayv1.GRPCAuthConfig{AllowedRequestHeaders: headers}}
+		filter = &gatewayv1.HTTPExternalAuthFilter{
+			ExternalAuthProtocol: "GRPC", GRPCAuthConfig: &gatewayv1.GRPCAuthConfig{AllowedRequestHeaders: headers},
+		}
 	}
 	if http := filter.HTTPAuthConfig; http != nil {
 		c.recompute(f, r, http.AllowedResponseHeaders)

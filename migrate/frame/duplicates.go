@@ -69,7 +69,8 @@ func normal(m gatewayv1.HTTPRouteMatch) (parts []string) {
 		value = strings.TrimSuffix(value, "/")
 	}
 	for _, h := range m.Headers {
-		parts = append(parts, fmt.Sprint("header ", strings.ToLower(string(h.Name)), " ", *cmp.Or(h.Type, new(gatewayv1.HeaderMatchExact)), " ", h.Value))
+		matchType := *cmp.Or(h.Type, new(gatewayv1.HeaderMatchExact))
+		parts = append(parts, fmt.Sprint("header ", strings.ToLower(string(h.Name)), " ", matchType, " ", h.Value))
 	}
 	for _, q := range m.QueryParams {
 		parts = append(parts, fmt.Sprint("query ", q.Name, " ", *cmp.Or(q.Type, new(gatewayv1.QueryParamMatchExact)), " ", q.Value))

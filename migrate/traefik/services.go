@@ -192,7 +192,7 @@ func (t *translation) connect(out *service, s scope, to servicePort, schemeAt, t
 	if name := transportAt.Text(); name != "" {
 		if o := t.find(s, "ServersTransport", name, "", transportAt); o != nil {
 			transport, insecure = o.Get("spec"), o.Get("spec.insecureSkipVerify").Bool()
-			out.steps = append(out.steps, &step{from: o.Field, policy: t.patience(o)})
+			out.steps = append(out.steps, &step{from: o.Field, policy: t.timeoutPolicy(o)})
 		}
 	}
 	for _, name := range []string{"forwardingTimeouts", "maxIdleConnsPerHost", "disableHTTP2"} {
@@ -220,8 +220,8 @@ func (t *translation) connect(out *service, s scope, to servicePort, schemeAt, t
 	}
 }
 
-// patience returns the policy for a ServersTransport that waits longer than headgate does, or nil.
-func (t *translation) patience(o *frame.Object) *frame.Policy {
+// timeoutPolicy returns the policy for a ServersTransport that waits longer than headgate does, or nil.
+func (t *translation) timeoutPolicy(o *frame.Object) *frame.Policy {
 	f := o.Get("spec.forwardingTimeouts.responseHeaderTimeout")
 	wait := cmp.Or(f.Duration(), 24*time.Hour)
 	if !f.Exists() || wait <= time.Minute {

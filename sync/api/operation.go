@@ -47,7 +47,8 @@ func Read[In, Out any](id, route, summary string, handle func(context.Context, I
 // The audit trail gets its parameters, its JSON body, and the Outcome of an answer that has such a method.
 func Write[In, Out any](id, route, summary string, handle func(context.Context, In) (Out, error)) Operation {
 	o := Read(id, route, summary, handle)
-	o.Needs, o.audited = Admin, true
+	o.Needs = Admin
+	o.audited = true
 	return o
 }
 

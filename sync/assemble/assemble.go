@@ -155,7 +155,8 @@ func defaults(c config.Config) compose.Defaults {
 		d.Ejection.Failures = uint16(u.EjectFailures) //nolint:gosec // config keeps it within 1–1000
 	}
 	if u.EjectTime != usual.EjectTime || u.EjectMaxTime != usual.EjectMaxTime {
-		d.Ejection.Base, d.Ejection.Max = time.Duration(u.EjectTime), time.Duration(u.EjectMaxTime)
+		d.Ejection.Base = time.Duration(u.EjectTime)
+		d.Ejection.Max = time.Duration(u.EjectMaxTime)
 	}
 	return d
 }
@@ -324,7 +325,8 @@ func publicAddresses(c config.Config) []netip.Addr {
 	for _, text := range slices.Concat(c.Publish.Addresses, c.Gossip.Peers) {
 		a, err := netip.ParseAddr(text)
 		if at, withPort := netip.ParseAddrPort(text); withPort == nil {
-			a, err = at.Addr(), nil
+			a = at.Addr()
+			err = nil
 		}
 		if err == nil {
 			all = append(all, a)

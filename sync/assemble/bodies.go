@@ -40,7 +40,8 @@ func PlaceCache(p Paths) error {
 
 func place(p Paths, worker Account, folders []string) error {
 	for _, kind := range folders {
-		target, link := filepath.Join(p.Bodies, kind), filepath.Join(p.Temp, kind)
+		target := filepath.Join(p.Bodies, kind)
+		link := filepath.Join(p.Temp, kind)
 		if err := os.MkdirAll(target, 0o700); err != nil {
 			return fmt.Errorf("%w: %w", ErrBodies, err)
 		}

@@ -14,7 +14,9 @@ import (
 )
 
 func httpSettings(c config.Config) *model.HTTPSettings {
-	h, t, pool := c.Headers, c.TLS, c.UpstreamKeepAlive
+	h := c.Headers
+	t := c.TLS
+	pool := c.UpstreamKeepAlive
 	if h.OriginalURI {
 		h.Request = append([]string{"X-Original-URI: $request_uri"}, h.Request...)
 	}

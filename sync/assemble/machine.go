@@ -191,7 +191,10 @@ func Prepare(c config.Config, p Paths, found nginxproc.Installation, now time.Ti
 	if err := statefile.Write(p.Binary, []byte(found.Binary+"\n"), 0o644); err != nil {
 		return m, fmt.Errorf("runtimeDir: write down which proxy runs: %w", err)
 	}
-	m.Features, m.Modules, m.LuaPath, m.LuaCPath = found.Features, found.Modules, found.LuaPath, found.LuaCPath
+	m.Features = found.Features
+	m.Modules = found.Modules
+	m.LuaPath = found.LuaPath
+	m.LuaCPath = found.LuaCPath
 	m.Version = found.Version
 	m.LuaDir, m.LuaBuild, m.OpenFiles = lua.Dir(p.Lua), lua.Build(), OpenFiles(c)
 	return m, nil

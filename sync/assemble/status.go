@@ -43,10 +43,15 @@ func Status(base admin.Status, t Reports) admin.Status {
 			Certificates: t.Logged.Certificates,
 		}
 	}
-	s.Ready, s.LastKnownGood = l.Ready, l.LastKnownGood
-	s.Error, s.Rival, s.TooLarge = text(l.Err), l.Rival, l.TooLarge
+	s.Ready = l.Ready
+	s.LastKnownGood = l.LastKnownGood
+	s.Error = text(l.Err)
+	s.Rival = l.Rival
+	s.TooLarge = l.TooLarge
 	s.StateLog = admin.StateLog{Revision: t.LogRevision, SizeBytes: t.LogBytes, Error: text(l.LogErr)}
-	s.Passes, s.Pushes, s.Failures = l.Passes, l.Pushes, l.Failures
+	s.Passes = l.Passes
+	s.Pushes = l.Pushes
+	s.Failures = l.Failures
 	s.Reloads = make(map[string]uint64, len(l.Reloads))
 	for reason, n := range l.Reloads {
 		s.Reloads[string(reason)] = n

@@ -159,7 +159,8 @@ func (a BGPAdvertisement) parsed(c *Config) peering.Advertisement {
 
 // KeepsModes refuses a configuration that announces a VIP of c in another way. Only a restart of the VIP process can change that.
 func (c Config) KeepsModes(next Config) error {
-	before, after := c.Peering(), next.Peering()
+	before := c.Peering()
+	after := next.Peering()
 	for _, g := range c.VIP.All() {
 		if g.Mode(before) != g.Mode(after) {
 			return fmt.Errorf("the VIP %s is to be announced in another way: systemctl restart headgate-vip", g.Name)

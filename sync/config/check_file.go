@@ -93,7 +93,8 @@ func (l *loading) checkSection(node *yaml.Node, to reflect.Type, key string) []*
 	var errs []*FieldError
 	seen := map[string]int{}
 	for i := 0; i+1 < len(node.Content); i += 2 {
-		name, value := node.Content[i], node.Content[i+1]
+		name := node.Content[i]
+		value := node.Content[i+1]
 		full := strings.TrimPrefix(key+"."+name.Value, ".")
 		at := fmt.Sprintf("%s:%d", l.file, name.Line)
 		fieldType, known := fields[name.Value]

@@ -11,7 +11,8 @@ func OfHost(key string) bool { return strings.HasSuffix(key, "File") || keyNamed
 // Common returns the values that all hosts of a group should have alike, by key. It leaves out defaults, so that a key that only a newer
 // release has makes no difference. The values may hold secrets.
 func (c Config) Common() map[string]string {
-	values, defaults := map[string]string{}, Default()
+	values := map[string]string{}
+	defaults := Default()
 	for _, key := range keyNames() {
 		if !OfHost(key) && c.Text(key) != defaults.Text(key) {
 			text, _ := json.Marshal(c.Value(key)) // unlike Text, it follows pointers; all values can be encoded

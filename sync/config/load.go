@@ -85,7 +85,8 @@ func unrelated(errs, told []*FieldError) []*FieldError {
 	}
 	return slices.DeleteFunc(slices.Clone(errs), func(e *FieldError) bool {
 		return e.Key == "" || slices.ContainsFunc(told, func(t *FieldError) bool {
-			a, b := bare(e.Key), bare(t.Key)
+			a := bare(e.Key)
+			b := bare(t.Key)
 			return strings.HasPrefix(a, b) || strings.HasPrefix(b, a)
 		})
 	})

@@ -30,7 +30,8 @@ type GlobalSnippets struct {
 // snippetErrors refuses what would be lost, or would close every Ingress. It is not part of validate: a ConfigMap's snippets are
 // served as far as they can be.
 func (c Config) snippetErrors() []*FieldError {
-	v, s := &checker{}, c.GlobalSnippets
+	v := &checker{}
+	s := c.GlobalSnippets
 	for _, f := range (snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}).Check() {
 		if !f.Remark {
 			v.fail("globalSnippets."+strings.TrimSuffix(f.Source, "-snippet"), "%s", f.Cause)

@@ -204,7 +204,8 @@ func (v VIP) Interfaces() []string {
 func ParseVIP(text string) (netip.Prefix, error) {
 	p, err := netip.ParsePrefix(text)
 	if a, addrErr := netip.ParseAddr(text); addrErr == nil {
-		p, err = netip.PrefixFrom(a, a.BitLen()), nil
+		p = netip.PrefixFrom(a, a.BitLen())
+		err = nil
 	}
 	switch a := p.Addr(); {
 	case err != nil || a.Zone() != "":
@@ -349,9 +350,11 @@ func (v *checker) vips(p *VIP, plan peering.Plan) {
 	if len(all) > maxVIPs {
 		v.fail("vip.addresses", "%d VIPs are too many, at most %d have an owner of their own: write a group of addresses that move together into vip.groups", len(all), maxVIPs)
 	}
-	names, taken := map[string]string{}, map[netip.Addr]string{}
+	names := map[string]string{}
+	taken := map[netip.Addr]string{}
 	for i, g := range all {
-		key, at := fmt.Sprintf("vip.addresses[%d]", i), func(int) string { return fmt.Sprintf("vip.addresses[%d]", i) }
+		key := fmt.Sprintf("vip.addresses[%d]", i)
+		at := func(int) string { return fmt.Sprintf("vip.addresses[%d]", i) }
 		iface := "vip.interface"
 		if n := i - len(p.Addresses); n >= 0 {
 			key = fmt.Sprintf("vip.groups[%d]", n)

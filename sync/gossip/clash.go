@@ -75,7 +75,9 @@ func (g *Gossip) decideClash(r namesake) {
 	if g.clash.address == "" {
 		g.clash.address = r.address
 	}
-	g.clash.asked, g.clash.refused, g.clash.message = 0, lost, message
+	g.clash.asked = 0
+	g.clash.refused = lost
+	g.clash.message = message
 	g.mu.Unlock()
 	g.conditions.note(NameClash, r.address, message)
 	wakeup.Send(g.rivals)

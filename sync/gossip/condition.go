@@ -95,7 +95,8 @@ func (c *conditions) note(k Kind, peer, message string) {
 		known.logged = now
 		c.log.Warn("gossip problem", "condition", string(k), "peer", peer, "message", message)
 	}
-	known.Message, known.Last = message, now
+	known.Message = message
+	known.Last = now
 	known.Count++
 }
 

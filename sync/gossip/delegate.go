@@ -77,7 +77,8 @@ func (d *delegate) NotifyUpdate(n *memberlist.Node) { d.set(n) }
 
 // NotifyLeave implements memberlist.EventDelegate.
 func (d *delegate) NotifyLeave(n *memberlist.Node) {
-	name, left := n.Name, n.State == memberlist.StateLeft
+	name := n.Name
+	left := n.State == memberlist.StateLeft
 	d.g.mu.Lock()
 	delete(d.g.members, name)
 	d.g.removeLink(name)

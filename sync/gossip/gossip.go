@@ -137,7 +137,8 @@ func splitPeer(text string, port uint16) (string, uint16, error) {
 		if err != nil || n == 0 {
 			return "", 0, fmt.Errorf("member %q: write a port from 1 to 65535", text)
 		}
-		host, port = name, uint16(n)
+		host = name
+		port = uint16(n)
 	}
 	if host == "" || len(host) > 253 || strings.ContainsAny(host, " /:[]\t\n") {
 		return "", 0, fmt.Errorf("member %q: write an address or a DNS name, with or without a port", text)
@@ -252,7 +253,9 @@ func (g *Gossip) open() error {
 // hosts, and a dead host's name must be free for its next address.
 func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	conf := memberlist.DefaultLANConfig()
-	conf.Name, conf.Label, conf.Transport = g.cfg.Host, g.cfg.Cluster, t
+	conf.Name = g.cfg.Host
+	conf.Label = g.cfg.Cluster
+	conf.Transport = t
 	conf.BindAddr, conf.BindPort = g.cfg.Bind.Addr().String(), t.GetAutoBindPort()
 	conf.Keyring = g.keys
 	conf.EnableCompression = false
@@ -264,7 +267,10 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	conf.DeadNodeReclaimTime = time.Second
 	conf.UDPBufferSize = min(packetMost, g.cfg.MTU-headers)
 	d := &delegate{g}
-	conf.Delegate, conf.Events, conf.Conflict, conf.Ping = d, d, d, d
+	conf.Delegate = d
+	conf.Events = d
+	conf.Conflict = d
+	conf.Ping = d
 	return conf
 }
 

@@ -40,10 +40,12 @@ var (
 // Write takes one line.
 func (l *lines) Write(b []byte) (int, error) {
 	text := string(bytes.TrimSpace(b))
-	level, rest := slog.LevelInfo, text
+	level := slog.LevelInfo
+	rest := text
 	if strings.HasPrefix(text, "[") {
 		if word, after, found := strings.Cut(text[1:], "] "); found {
-			level, rest = lineLevel(word), after
+			level = lineLevel(word)
+			rest = after
 		}
 	}
 	rest = strings.TrimPrefix(rest, "memberlist: ")

@@ -119,7 +119,8 @@ func (g *Gossip) retireOld(ctx context.Context, r Rotation) (Rotation, error) {
 	outcomes, failed := g.onMembers(ctx, request{Op: opRetire, ID: r.New})
 	own := Outcome{Host: g.cfg.Host, OK: true, Message: "accepts the new key alone"}
 	if err := g.change(func(k keyring) (keyring, error) { return retire(k, r.New, time.Now()) }); err != nil {
-		own, failed = Outcome{Host: g.cfg.Host, Message: err.Error()}, true
+		own = Outcome{Host: g.cfg.Host, Message: err.Error()}
+		failed = true
 	}
 	r.Hosts = append([]Outcome{own}, outcomes...)
 	r.Finished = !failed

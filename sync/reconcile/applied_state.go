@@ -47,11 +47,15 @@ func (l *Loop) moment() Moment {
 	m := Moment{Applied: l.applied, Identities: l.applied.Config.Identities}
 	// The caller only compares, and needs no secrets.
 	m.Applied.State = luastate.State{}
-	m.Applied.Config.Text, m.Applied.Config.Files, m.Applied.Config.Identities = nil, nil, nil
+	m.Applied.Config.Text = nil
+	m.Applied.Config.Files = nil
+	m.Applied.Config.Identities = nil
 	m.Applied.Config.HostTLS.Servers = nil // large, and the hosts name them by hash
-	m.Applied.Pointers, m.Applied.Bodies = maps.Clone(l.applied.Pointers), maps.Clone(l.applied.Bodies)
+	m.Applied.Pointers = maps.Clone(l.applied.Pointers)
+	m.Applied.Bodies = maps.Clone(l.applied.Bodies)
 	if l.result != nil {
-		m.State, m.Problems = l.encoder.Encode(l.result.Model), l.result.Problems
+		m.State = l.encoder.Encode(l.result.Model)
+		m.Problems = l.result.Problems
 	}
 	if l.cfg.Resolver != nil {
 		m.Resolutions = l.cfg.Resolver.Resolutions()

@@ -31,7 +31,8 @@ func (r *daemonConflict) notePush(name string, now time.Time) {
 		r.wait = min(max(2*r.wait, firstConflictWait), lastConflictWait)
 		r.resumeAt = now.Add(r.wait)
 	}
-	r.name, r.seen = name, now
+	r.name = name
+	r.seen = now
 }
 
 // blocked notes that the other daemon holds the push lock. The delay does not grow, because nothing was overwritten. The lock of a dead daemon

@@ -28,7 +28,8 @@ func (d *debouncer) due() time.Time {
 	case d.lastPass.IsZero() || d.firstPending.Sub(d.lastPass) >= d.window:
 		return d.firstPending
 	}
-	quiet, latest := d.lastPending.Add(d.window), d.firstPending.Add(d.maxDelay)
+	quiet := d.lastPending.Add(d.window)
+	latest := d.firstPending.Add(d.maxDelay)
 	if latest.Before(quiet) {
 		return latest
 	}
@@ -38,7 +39,8 @@ func (d *debouncer) due() time.Time {
 // passed notes that a pass has begun, which covers all pending changes, or has ended, which starts the window.
 func (d *debouncer) passed(now time.Time) {
 	d.lastPass = now
-	d.firstPending, d.lastPending = time.Time{}, time.Time{}
+	d.firstPending = time.Time{}
+	d.lastPending = time.Time{}
 }
 
 // The back-off after failures of the API server, nginx or the kernel.

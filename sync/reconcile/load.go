@@ -71,7 +71,8 @@ func (l *Loop) layout(keep []model.Profile) nginxconf.Layout {
 	layout := l.cfg.Layout
 	layout.KeepProfiles = keep
 	kept := l.keptParts()
-	layout.KeepIdentities, layout.KeepFastCGI = kept.identities, kept.fastcgi
+	layout.KeepIdentities = kept.identities
+	layout.KeepFastCGI = kept.fastcgi
 	// Before the first push, the proxy serves its old state or that of the state log.
 	layout.KeepLogPhase = l.served == nil && l.storedConfig.LogPhase
 	layout.KeepPassthrough = l.result == nil && l.storedConfig.Passthrough
@@ -193,7 +194,8 @@ func (l *Loop) loaded(config nginxconf.Config, m *model.Model, p plan.Plan) {
 		l.now.Reloads[r]++
 	}
 	l.log.Info("proxy reloaded", "reasons", p.Reload, "took", l.now.LastReload.Took)
-	l.applied.Config, l.applied.MemoryRefused = config, false
+	l.applied.Config = config
+	l.applied.MemoryRefused = false
 	l.storeConfig(config, m, p)
 }
 

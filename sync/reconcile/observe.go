@@ -47,7 +47,8 @@ func (l *Loop) handOver(ctx context.Context) {
 		l.log.Warn("proxy not handed over", "err", err)
 	}
 	if over {
-		l.stale, l.applied.Known = true, false
+		l.stale = true
+		l.applied.Known = false
 		l.debounce.change(time.Now())
 	}
 }
@@ -80,7 +81,8 @@ func (l *Loop) detectConflict(s luapush.State) bool {
 		return false
 	}
 	l.stale = true
-	l.applied.Known, l.applied.Revision = false, s.Revision
+	l.applied.Known = false
+	l.applied.Revision = s.Revision
 	l.backOffFrom(s.Pusher)
 	return true
 }
@@ -104,9 +106,11 @@ func (l *Loop) state(ctx context.Context) (luapush.State, error) {
 		l.now.ProxyErr = l.why
 	}
 	if err == nil {
-		l.now.Proxy, l.why = s, nil
+		l.now.Proxy = s
+		l.why = nil
 	} else {
-		l.now.Proxy.Workers, l.now.Ready = nil, false
+		l.now.Proxy.Workers = nil
+		l.now.Ready = false
 	}
 	return s, err
 }
@@ -127,7 +131,9 @@ func (l *Loop) resync(ctx context.Context) error {
 	}
 	config := l.configOf(s)
 	if l.applied.Known && s.Boot == l.applied.BootID && s.Revision == l.applied.Revision {
-		l.applied.Config, l.applied.LuaBuild, l.applied.Schema = config, s.LuaBuild, s.Schema
+		l.applied.Config = config
+		l.applied.LuaBuild = s.LuaBuild
+		l.applied.Schema = s.Schema
 		l.stale = false
 		return nil
 	}
@@ -140,7 +146,9 @@ func (l *Loop) resync(ctx context.Context) error {
 			return err
 		}
 	}
-	l.applied, l.stale, l.logged = a, false, false
+	l.applied = a
+	l.stale = false
+	l.logged = false
 	l.revision = max(l.revision, a.Revision)
 	return nil
 }
@@ -150,7 +158,9 @@ func (l *Loop) resync(ctx context.Context) error {
 func (l *Loop) readKeys(ctx context.Context, s luapush.State, a *plan.Applied) error {
 	pointers, sizes := l.cfg.StateLog.Held()
 	if s.Checksum != nil && s.Revision > 0 && s.Revision == l.cfg.StateLog.Revision() && *s.Checksum == luastate.Checksum(pointers, sizes) {
-		a.Pointers, a.Bodies, a.Known = pointers, sizes, true
+		a.Pointers = pointers
+		a.Bodies = sizes
+		a.Known = true
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
@@ -159,7 +169,9 @@ func (l *Loop) readKeys(ctx context.Context, s luapush.State, a *plan.Applied) e
 	if err != nil {
 		return err
 	}
-	a.Pointers, a.Bodies, a.Known = k.Pointers, make(map[string]int, len(k.Bodies)), true
+	a.Pointers = k.Pointers
+	a.Bodies = make(map[string]int, len(k.Bodies))
+	a.Known = true
 	for _, hash := range k.Bodies {
 		a.Bodies[hash] = sizes[hash]
 	}

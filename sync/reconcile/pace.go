@@ -24,7 +24,9 @@ type pace struct {
 // postpone returns the model to serve instead of m while the reload of p has to wait, or nil. Only a reload for settings of Ingresses waits;
 // any other reload applies those settings, too.
 func (l *Loop) postpone(m *model.Model, p plan.Plan) *model.Model {
-	l.pace.waiting, l.pace.asking, l.pace.paced = nil, nil, nil
+	l.pace.waiting = nil
+	l.pace.asking = nil
+	l.pace.paced = nil
 	if len(p.Reload) == 0 || len(withoutNew(p.Reload)) > 0 || !l.configured() || l.search != nil {
 		return nil
 	}

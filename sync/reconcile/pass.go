@@ -83,7 +83,8 @@ func (l *Loop) pass(ctx context.Context) error {
 			continue
 		}
 		result = l.withLateChecks(l.pace.withWaiting(result, snap), snap)
-		l.result, l.now.Objects = result, l.composed
+		l.result = result
+		l.now.Objects = l.composed
 		if err != nil {
 			l.now.Ready = false
 			return err
@@ -95,7 +96,8 @@ func (l *Loop) pass(ctx context.Context) error {
 }
 
 func (l *Loop) finish(p Pass) {
-	l.now.Ready, l.now.LastPass = true, time.Now()
+	l.now.Ready = true
+	l.now.LastPass = time.Now()
 	l.conflict.settled()
 	if p.Changed {
 		l.log.Info("applied", "revision", p.Revision, "took", p.Took)
@@ -240,12 +242,12 @@ func lacksAnswers(s *snapshot.Snapshot, names []string) bool {
 }
 
 // holdFirstPass reports whether the first pass may still wait, and has it tried again when that ends.
-func (l *Loop) holdFirstPass(patience time.Duration) bool {
+func (l *Loop) holdFirstPass(maxWait time.Duration) bool {
 	now := time.Now()
 	if l.waiting.IsZero() {
 		l.waiting = now
 	}
-	left := patience - now.Sub(l.waiting)
+	left := maxWait - now.Sub(l.waiting)
 	if left <= 0 {
 		return false
 	}
@@ -326,7 +328,8 @@ func (l *Loop) apply(ctx context.Context, r *compose.Result) (changed bool, err 
 	if l.search != nil {
 		uses = l.applied.Config // hosts that are held use what they used before
 	}
-	l.served, l.parts = uses.ProfileList, parts{uses.Identities, uses.FastCGI}
+	l.served = uses.ProfileList
+	l.parts = parts{uses.Identities, uses.FastCGI}
 	l.pace.last = served
 	return changed || p.Push, reloadErr
 }
@@ -391,7 +394,9 @@ func (l *Loop) push(ctx context.Context, state luastate.State, delta plan.Delta)
 		return l.pushFailed(err)
 	}
 	delta.Apply(l.applied.Pointers, l.applied.Bodies)
-	l.applied.Revision, l.applied.MemoryRefused, l.applied.State = committed, false, state
+	l.applied.Revision = committed
+	l.applied.MemoryRefused = false
+	l.applied.State = state
 	l.logged = true
 	l.now.Pushes++
 	recordCommit()
@@ -423,7 +428,9 @@ func (l *Loop) align(state luastate.State) {
 
 // pushFailed handles a failed push. The proxy's state is unknown afterwards.
 func (l *Loop) pushFailed(err error) error {
-	l.applied.Known, l.logged, l.stale = false, false, true
+	l.applied.Known = false
+	l.logged = false
+	l.stale = true
 	var answer *luapush.Refused
 	switch {
 	case errors.Is(err, luapush.ErrMemory):

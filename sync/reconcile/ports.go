@@ -75,7 +75,8 @@ func (l *Loop) withPorts(r *compose.Result) *compose.Result {
 	m := *r.Model
 	m.Listeners = keepWildcards(m.Listeners, l.storedConfig.Opened)
 	running := !l.stale && l.storedConfig.Generation == l.applied.Config.Generation
-	added, removed := without(m.Listeners, l.storedConfig.Opened), without(l.storedConfig.Opened, m.Listeners)
+	added := without(m.Listeners, l.storedConfig.Opened)
+	removed := without(l.storedConfig.Opened, m.Listeners)
 	if !running {
 		added = without(m.Listeners, nil)
 	}

@@ -63,7 +63,8 @@ func (l *Loop) use(c Config) {
 	defaultTo(&c.Window, defaultWindow)
 	defaultTo(&c.MaxDelay, defaultMaxDelay)
 	l.cfg = c
-	l.debounce.window, l.debounce.maxDelay = c.Window, c.MaxDelay
+	l.debounce.window = c.Window
+	l.debounce.maxDelay = c.MaxDelay
 }
 
 // passNow runs a pass, unless we are backing off from another daemon.

@@ -78,7 +78,8 @@ func (l *Loop) recordPush(state luastate.State, delta plan.Delta) (committed fun
 		}
 	}
 	return func() {
-		p.Revision, p.Took = l.applied.Revision, time.Since(p.Time)
+		p.Revision = l.applied.Revision
+		p.Took = time.Since(p.Time)
 		l.cfg.Recorder.Pushed(l.now.Passes, p)
 	}
 }

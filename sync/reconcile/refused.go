@@ -16,7 +16,8 @@ func Refused(ctx context.Context, m *model.Model, layout nginxconf.Layout, test 
 	refused := map[string]string{}
 	try := func(profiles []model.Profile, servers []*model.TLSServer) error {
 		part := *m
-		part.Profiles, part.HostTLS.Servers = profiles, servers
+		part.Profiles = profiles
+		part.HostTLS.Servers = servers
 		c, err := nginxconf.Render(&part, layout)
 		if err != nil {
 			return err

@@ -140,7 +140,8 @@ func (l *Loop) suspects(full nginxconf.Config) (suspects, others []model.Profile
 // trial gives a function that has nginx check a configuration with some of the profiles of full. It may be called beside the loop.
 func (l *Loop) trial(ctx context.Context, m *model.Model, size int64, full nginxconf.Config) func([]model.Profile) error {
 	bare := &model.Model{Settings: m.Settings, Listeners: m.Listeners, Identities: full.Identities, FastCGI: full.FastCGI}
-	layout, proxy := l.layout(nil), l.cfg.Proxy
+	layout := l.layout(nil)
+	proxy := l.cfg.Proxy
 	return func(profiles []model.Profile) error {
 		layout.KeepProfiles = profiles
 		c, err := renderFor(bare, size, layout)

@@ -14,7 +14,8 @@ import (
 func (l *Loop) serverSearch(ctx context.Context, m *model.Model, size int64, full nginxconf.Config) func(findings) findings {
 	suspects := slices.DeleteFunc(slices.Clone(full.HostTLS.Servers), l.acceptedServer)
 	profiles, _ := l.suspects(full)
-	layout, proxy := l.layout(nil), l.cfg.Proxy
+	layout := l.layout(nil)
+	proxy := l.cfg.Proxy
 	try := func(servers []*model.TLSServer) error {
 		bare := &model.Model{Settings: m.Settings, Listeners: m.Listeners, HostTLS: model.HostTLS{Servers: servers, Hosts: full.HostTLS.Hosts}}
 		c, err := renderFor(bare, size, layout)
@@ -54,7 +55,8 @@ func (l *Loop) acceptedServer(s *model.TLSServer) bool {
 // So bad settings that keep coming cannot hold up the revocation list of another host.
 func (l *Loop) handshakesDuringSearch(desired model.HostTLS) model.HostTLS {
 	runs := l.applied.Config.HostTLS
-	accepted, former := map[string]*model.TLSServer{}, map[model.HostName]model.TLSHost{}
+	accepted := map[string]*model.TLSServer{}
+	former := map[model.HostName]model.TLSHost{}
 	for _, s := range slices.Concat(runs.Servers, desired.Servers) {
 		if l.acceptedServer(s) {
 			accepted[s.ID] = s

@@ -72,12 +72,14 @@ func (l *Loop) Status() Status { return *l.status.Load() }
 
 func (l *Loop) publish() {
 	s := l.now
-	s.Applied, s.Pushed = l.applied.Revision, l.applied.State
+	s.Applied = l.applied.Revision
+	s.Pushed = l.applied.State
 	s.Desired = max(l.revision, l.applied.Revision)
 	s.LogErr = l.cfg.StateLog.Condition()
 	s.Rival = l.conflict.name
 	s.LastKnownGood = !s.Synced && s.ProxyErr == nil && s.Proxy.Revision > 0
-	s.Result, s.Opened = l.result, l.storedConfig.Opened
+	s.Result = l.result
+	s.Opened = l.storedConfig.Opened
 	if l.result != nil {
 		s.Problems = l.result.Problems
 	}

@@ -50,7 +50,9 @@ type identity struct {
 func (m storedConfig) parts() parts {
 	p := parts{fastcgi: m.FastCGI}
 	for _, i := range m.Identities {
-		i.Identity.Certificate, i.Identity.Key, i.Identity.CA = i.Certificate, i.Key, i.CA
+		i.Identity.Certificate = i.Certificate
+		i.Identity.Key = i.Key
+		i.Identity.CA = i.CA
 		p.identities = append(p.identities, &i.Identity)
 	}
 	return p

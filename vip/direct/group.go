@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// wordPrefix begins this package's word in the metadata of a host. The rest changes whenever the host has something new to say.
-	wordPrefix = "direct="
+	// markerPrefix begins this package's marker in the metadata of a host. The rest changes whenever the host has something new to say.
+	markerPrefix = "direct="
 	// An answer must fit a query of the gossip. These are upper bounds of its JSON.
 	pageBytes, listBytes, pinBytes = 28 << 10, 256, 18
 	maxObstacles, obstacleBytes    = 32, 400
@@ -59,28 +59,28 @@ func fingerprint(port forward.Key) uint32 { return crc32.ChecksumIEEE([]byte(por
 
 // member is another host.
 type member struct {
-	// word is the one in its metadata, and heard the one for which it has answered. Without a word, it offers nothing.
-	word, heard string
-	asking      bool
-	failure     string // of the last question
-	next        question
-	able        map[uint32]bool
-	obstacles   map[uint32]string
-	gone        time.Time // zero while it is a member
+	// marker is the one in its metadata, and heard the one for which it has answered. Without a marker, it offers nothing.
+	marker, heard string
+	asking        bool
+	failure       string // of the last question
+	next          question
+	able          map[uint32]bool
+	obstacles     map[uint32]string
+	gone          time.Time // zero while it is a member
 }
 
 // Word returns what this host adds to its metadata; "" while it has nothing to say.
 func (k *Keeper) Word() string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.word()
+	return k.marker()
 }
 
-func (k *Keeper) word() string {
+func (k *Keeper) marker() string {
 	if len(k.ports)+len(k.book.ports) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%s%06x", wordPrefix, crc32.ChecksumIEEE(fmt.Append(nil, k.boot, k.book.lastOwn, k.offer()))>>8)
+	return fmt.Sprintf("%s%06x", markerPrefix, crc32.ChecksumIEEE(fmt.Append(nil, k.boot, k.book.lastOwn, k.offer()))>>8)
 }
 
 func (k *Keeper) offer() offer {
@@ -112,7 +112,10 @@ func (k *Keeper) Answer(text []byte) ([]byte, error) {
 		port forward.Key
 		node netip.Addr
 	}
-	a, lists, size, now := answer{Boot: k.boot, Last: q.After}, map[place]int{}, 0, time.Now()
+	a := answer{Boot: k.boot, Last: q.After}
+	lists := map[place]int{}
+	size := 0
+	now := time.Now()
 	for _, e := range k.book.after(q.After) {
 		if size+listBytes+pinBytes > pageBytes {
 			break
@@ -123,8 +126,10 @@ func (k *Keeper) Answer(text []byte) ([]byte, error) {
 		}
 		at, listed := lists[place{e.port, p.node}]
 		if !listed {
-			at, size = len(a.Pins), size+listBytes
-			a.Pins, lists[place{e.port, p.node}] = append(a.Pins, pinList{Port: e.port, Node: p.node}), at
+			at = len(a.Pins)
+			size = size + listBytes
+			a.Pins = append(a.Pins, pinList{Port: e.port, Node: p.node})
+			lists[place{e.port, p.node}] = at
 		}
 		l := &a.Pins[at]
 		l.Hashes, l.Seconds, size = append(l.Hashes, e.hash), append(l.Seconds, uint32(p.until.Sub(now)/time.Second)), size+pinBytes
@@ -139,31 +144,36 @@ func (k *Keeper) Answer(text []byte) ([]byte, error) {
 func (k *Keeper) followMembers(metadata map[string]string, now time.Time) (due []string) {
 	for name, m := range k.members {
 		if _, present := metadata[name]; !present && m.gone.IsZero() {
-			m.gone, k.changed = now, true
+			m.gone = now
+			k.changed = true
 		} else if !present && now.Sub(m.gone) > forgetAfter && !m.asking {
 			delete(k.members, name)
 			k.changed = true
 		}
 	}
 	for name, text := range metadata {
-		m, word := k.members[name], wordIn(text)
+		m, marker := k.members[name], markerIn(text)
 		if m == nil {
-			m, k.changed = &member{}, true
+			m = &member{}
+			k.changed = true
 			k.members[name] = m
 		}
-		k.changed = k.changed || !m.gone.IsZero() || (word == "") != (m.word == "")
-		if m.word, m.gone = word, (time.Time{}); word == "" {
-			m.heard, m.able, m.obstacles = "", nil, nil
-		} else if word != m.heard && !m.asking {
-			m.asking, due = true, append(due, name)
+		k.changed = k.changed || !m.gone.IsZero() || (marker == "") != (m.marker == "")
+		if m.marker, m.gone = marker, (time.Time{}); marker == "" {
+			m.heard = ""
+			m.able = nil
+			m.obstacles = nil
+		} else if marker != m.heard && !m.asking {
+			m.asking = true
+			due = append(due, name)
 		}
 	}
 	return due
 }
 
-func wordIn(metadata string) string {
+func markerIn(metadata string) string {
 	for w := range strings.FieldsSeq(metadata) {
-		if strings.HasPrefix(w, wordPrefix) {
+		if strings.HasPrefix(w, markerPrefix) {
 			return w
 		}
 	}
@@ -181,7 +191,7 @@ func (k *Keeper) Informed() bool {
 		}
 	}
 	for name, text := range metadata {
-		if m, word := k.members[name], wordIn(text); len(k.ports) > 0 && word != "" && (m == nil || m.heard != word) {
+		if m, marker := k.members[name], markerIn(text); len(k.ports) > 0 && marker != "" && (m == nil || m.heard != marker) {
 			return false
 		}
 	}
@@ -192,7 +202,8 @@ func (k *Keeper) Informed() bool {
 func (k *Keeper) ask(ctx context.Context, name string) {
 	k.mu.Lock()
 	m := k.members[name]
-	word, q := m.word, m.next
+	marker := m.marker
+	q := m.next
 	k.mu.Unlock()
 	var a answer
 	var err error
@@ -208,7 +219,10 @@ func (k *Keeper) ask(ctx context.Context, name string) {
 		m.failure = err.Error() // the next tick tries again
 		return
 	}
-	m.heard, m.able, m.obstacles, k.changed = word, map[uint32]bool{}, a.Offer.Obstacles, true
+	m.heard = marker
+	m.able = map[uint32]bool{}
+	m.obstacles = a.Offer.Obstacles
+	k.changed = true
 	for b := a.Offer.Able; len(b) >= 4; b = b[4:] {
 		m.able[binary.BigEndian.Uint32(b)] = true
 	}
@@ -256,8 +270,8 @@ func (k *Keeper) doubtOf(port forward.Key) (d doubt) {
 		switch m := k.members[name]; {
 		case m.obstacles[id] != "":
 			return doubt{m.obstacles[id], true, true}
-		case d.known || m.able[id] || m.word != "" && !m.gone.IsZero():
-		case m.word == "" || m.heard != "" && m.failure == "":
+		case d.known || m.able[id] || m.marker != "" && !m.gone.IsZero():
+		case m.marker == "" || m.heard != "" && m.failure == "":
 			d = doubt{fmt.Sprintf("edge host %s does not offer it: upgrade that host, give it the same loadBalancer.directReturn, and see 'headgate services' there", name), false, true}
 		default:
 			d = doubt{text: fmt.Sprintf("edge host %s does not say whether it can do it: see 'headgate gossip status'", name)}

@@ -24,8 +24,8 @@ import (
 const (
 	// MaxPorts is how many ports can have direct return. An ICMP error passes one rule for each.
 	MaxPorts = 2048
-	// patience is how long a host may lack a port before that counts: it may be restarting, or not have read the Service yet.
-	patience = 10 * time.Second
+	// gracePeriod is how long a host may lack a port before that counts: it may be restarting, or not have read the Service yet.
+	gracePeriod = 10 * time.Second
 	// Ports with pins are scanned every scanInterval, or less often where that would take more than one part in scanShare of the time.
 	scanInterval, scanShare = 10 * time.Second, 20
 	// scansAfterChange is two, because a listing can miss entries while packets add others.
@@ -124,7 +124,8 @@ func (k *Keeper) Adapt(services map[forward.Key]*forward.Service, place func(*fo
 	}
 	pins := map[forward.Key]*Pins{}
 	for i, key := range slices.SortedFunc(maps.Keys(k.ports), forward.Key.Compare) {
-		p, s := k.ports[key], *services[key]
+		p := k.ports[key]
+		s := *services[key]
 		if p.wish, p.Place = s.Direct, (Place{}); p.wish != nil {
 			if p.Place = place(&s); i >= MaxPorts {
 				p.Obstacle = fmt.Sprintf("the limit is %d ports with direct return: turn it off for some Services", MaxPorts)
@@ -145,7 +146,8 @@ func (k *Keeper) Adapt(services map[forward.Key]*forward.Service, place func(*fo
 			p.adapted = nil
 		}
 		p.adaptedPins = k.book.pins(key)
-		services[key], pins[key] = &s, p.adaptedPins
+		services[key] = &s
+		pins[key] = p.adaptedPins
 	}
 	return pins
 }
@@ -156,9 +158,11 @@ func (k *Keeper) Installed() {
 	defer k.mu.Unlock()
 	for _, p := range k.ports {
 		if p.adapted != nil && (p.installed == nil || !p.installed.Direct.Equal(p.adapted.Direct) || p.installed.Affinity != p.adapted.Affinity) {
-			p.scans, p.urgent = scansAfterChange, true
+			p.scans = scansAfterChange
+			p.urgent = true
 		}
-		p.installed, p.installedPins = p.adapted, p.adaptedPins
+		p.installed = p.adapted
+		p.installedPins = p.adaptedPins
 	}
 	k.Wake()
 }
@@ -168,7 +172,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	var nextScan time.Time
-	for word := ""; ; {
+	for marker := ""; ; {
 		metadata := k.Members()
 		k.mu.Lock()
 		due := k.followMembers(metadata, time.Now())
@@ -183,11 +187,12 @@ func (k *Keeper) Run(ctx context.Context) error {
 		k.scan(k.urgent())
 		k.probe(ctx)
 		k.mu.Lock()
-		changed, now := k.changed && len(k.ports)+len(k.book.ports) > 0 || k.changed && word != "", k.word()
+		changed := k.changed && len(k.ports)+len(k.book.ports) > 0 || k.changed && marker != ""
+		now := k.marker()
 		k.changed = false
 		k.mu.Unlock()
-		if now != word {
-			word = now
+		if now != marker {
+			marker = now
 			k.Reworded()
 		}
 		if changed {
@@ -208,7 +213,8 @@ func (k *Keeper) urgent() (list []*forward.Service) {
 	defer k.mu.Unlock()
 	for _, p := range k.ports {
 		if p.urgent && p.installed != nil {
-			p.urgent, list = false, append(list, p.installed)
+			p.urgent = false
+			list = append(list, p.installed)
 		}
 	}
 	return list

@@ -144,7 +144,7 @@ func TestANewHostIsInformedOnceItsKernelHasThePins(t *testing.T) {
 		g.slow = time.Second / 3
 		b := g.start("b", to(ready))
 		for waited := time.Duration(0); !b.Informed(); waited += time.Millisecond {
-			if pass(time.Millisecond); waited > patience {
+			if pass(time.Millisecond); waited > gracePeriod {
 				t.Fatal("it is never informed")
 			}
 		}
@@ -162,7 +162,7 @@ func TestAHostThatOffersNothingHoldsTheGroupBack(t *testing.T) {
 		if a.apply(func() { a.wish = to(ready) }); len(a.Verdicts()) > 0 || a.installed().direct != nil {
 			t.Errorf("a host that may be starting gives %+v and %+v", a.Verdicts(), a.installed().direct)
 		}
-		if pass(2 * patience); !strings.Contains(a.Verdicts()[key].Obstacle, "edge host old does not offer it") {
+		if pass(2 * gracePeriod); !strings.Contains(a.Verdicts()[key].Obstacle, "edge host old does not offer it") {
 			t.Errorf("got %+v", a.Verdicts())
 		}
 		old.apply(func() { old.wish = to(ready) })

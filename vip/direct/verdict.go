@@ -53,10 +53,12 @@ func (k *Keeper) probe(ctx context.Context) {
 			next.obstacle = fmt.Sprintf("the node with the hardware address %s answers ARP for the ClusterIP %s, as kube-proxy in IPVS mode does without strictARP, "+
 				"and would take the address of the Service over: set ipvs.strictARP to true", hardware, t.clusterIP)
 		case answered || old.obstacle != "" && !old.missed:
-			next.obstacle, next.missed = old.obstacle, !answered
+			next.obstacle = old.obstacle
+			next.missed = !answered
 		}
 		k.mu.Lock()
-		k.probes[t], k.changed = next, k.changed || next.obstacle != old.obstacle
+		k.probes[t] = next
+		k.changed = k.changed || next.obstacle != old.obstacle
 		k.mu.Unlock()
 	}
 }
@@ -88,13 +90,14 @@ func (k *Keeper) Verdicts() map[forward.Key]forward.Verdict {
 	}
 	all := map[forward.Key]forward.Verdict{}
 	for key, p := range k.ports {
-		v, d := k.ownVerdict(p), k.doubtOf(key)
+		v := k.ownVerdict(p)
+		d := k.doubtOf(key)
 		if d.text == "" || !v.Ready {
 			p.doubted = time.Time{}
 		} else if v.Ready = false; p.doubted.IsZero() {
 			p.doubted = time.Now()
 		}
-		if !p.doubted.IsZero() && (d.said || time.Since(p.doubted) > patience) {
+		if !p.doubted.IsZero() && (d.said || time.Since(p.doubted) > gracePeriod) {
 			v.Obstacle = d.text
 		}
 		if v != (forward.Verdict{}) {

@@ -223,7 +223,7 @@ func (f *Flows) check(vip, old netip.Addr) error {
 		return err
 	}
 	if other, _ := familyOf(old); other.name != fam.name {
-		return fmt.Errorf("flows of %s cannot go to %s: name the old owner by an %s address on the VIP's network", vip, old, fam.word)
+		return fmt.Errorf("flows of %s cannot go to %s: name the old owner by an %s address on the VIP's network", vip, old, fam.label)
 	}
 	if vip.Unmap() == old.Unmap() {
 		return fmt.Errorf("flows of %s cannot go to itself: name the old owner by an address of its own", vip)

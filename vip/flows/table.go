@@ -41,7 +41,7 @@ const chunk = 256
 // family is what differs between IPv4 and IPv6.
 type family struct {
 	name     string
-	word     string
+	label    string
 	table    nftables.TableFamily
 	key      nftables.SetDatatype
 	dup      string // the kernel's module for dup expressions
@@ -59,7 +59,7 @@ func families() []family { return []family{ipv4(), ipv6()} }
 
 func ipv4() family {
 	return family{
-		name: "ip", word: "IPv4", table: nftables.TableFamilyIPv4, key: nftables.TypeIPAddr, dup: "nft_dup_ipv4",
+		name: "ip", label: "IPv4", table: nftables.TableFamilyIPv4, key: nftables.TypeIPAddr, dup: "nft_dup_ipv4",
 		address: field{16, 4}, hopLimit: field{8, 1},
 		// Destination unreachable (RFC 792), fragmentation needed among them.
 		icmp: unix.IPPROTO_ICMP, lowest: 3, errors: 3,
@@ -68,7 +68,7 @@ func ipv4() family {
 
 func ipv6() family {
 	return family{
-		name: "ip6", word: "IPv6", table: nftables.TableFamilyIPv6, key: nftables.TypeIP6Addr, dup: "nft_dup_ipv6",
+		name: "ip6", label: "IPv6", table: nftables.TableFamilyIPv6, key: nftables.TypeIP6Addr, dup: "nft_dup_ipv6",
 		address: field{24, 16}, hopLimit: field{7, 1},
 		// All error messages of RFC 4443, packet too big among them.
 		icmp: unix.IPPROTO_ICMPV6, lowest: 1, errors: 4,
@@ -302,7 +302,7 @@ func (fam family) available() error {
 		}},
 	} {
 		if err := fam.try(part.add); err != nil {
-			return fmt.Errorf("flows of %s VIPs cannot be kept after a move: %s: %w", fam.word, part.missing, err)
+			return fmt.Errorf("flows of %s VIPs cannot be kept after a move: %s: %w", fam.label, part.missing, err)
 		}
 	}
 	return nil

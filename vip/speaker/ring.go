@@ -51,11 +51,11 @@ func (m *machine) sharing(u *vipState, now time.Time) []Holder {
 		_, keeps := p.keeping[u.id]
 		keeps = keeps || p.gave(e, u.highestTerm())
 		owns := e != nil && p.state.Sharing && (e.Claim == claimActive || e.Claim == claimAdopting)
-		patience := silentHolds
+		gracePeriod := silentHolds
 		if p.proven {
-			patience = m.KeepFlows
+			gracePeriod = m.KeepFlows
 		}
-		if p.alive && (keeps || owns) || !p.alive && keeps && now.Sub(p.since) < patience {
+		if p.alive && (keeps || owns) || !p.alive && keeps && now.Sub(p.since) < gracePeriod {
 			holders = append(holders, Holder{Host: p.host, Owner: !keeps, Ended: !p.alive})
 		}
 	}

@@ -28,7 +28,8 @@ func (t *trial) manifest() []byte {
 	if t.Config != nil {
 		entry["config"] = t.Config
 	}
-	spec, secrets := object{"plugins": []any{entry}}, maps.Clone(t.Secrets)
+	spec := object{"plugins": []any{entry}}
+	secrets := maps.Clone(t.Secrets)
 	if t.Claims != nil {
 		t.key = rand.Text() + rand.Text()
 		secrets = map[string]map[string]string{issuer: {"key.hmac": t.key}}
@@ -49,8 +50,10 @@ func (t *trial) manifest() []byte {
 }
 
 func route(namespace string, backend netip.AddrPort) []object {
-	ingress, slice := meta(namespace, "test"), meta(namespace, "backend")
-	ingress["annotations"], slice["labels"] = object{"headgate.io/policies": "test"}, object{"kubernetes.io/service-name": "backend"}
+	ingress := meta(namespace, "test")
+	slice := meta(namespace, "backend")
+	ingress["annotations"] = object{"headgate.io/policies": "test"}
+	slice["labels"] = object{"kubernetes.io/service-name": "backend"}
 	path := object{"path": "/", "pathType": "Prefix", "backend": object{"service": object{"name": "backend", "port": object{"number": 80}}}}
 	return []object{{
 		"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": object{"name": namespace}, "spec": object{"controller": "headgate.io/ingress"},

@@ -70,8 +70,12 @@ func configuration(ctx context.Context, proxy config.Proxy, dir string) (config.
 		return c, netip.AddrPort{}, fmt.Errorf("find a free port: %w", err)
 	}
 	address := free.Addr().(*net.TCPAddr).AddrPort()
-	c.Proxy, c.Manifests, c.PluginDir, c.Upstreams.AllowLoopback = proxy, []string{dir}, dir, true
-	c.Listeners.HTTP, c.Listeners.HTTPS = []netip.AddrPort{address}, nil
+	c.Proxy = proxy
+	c.Manifests = []string{dir}
+	c.PluginDir = dir
+	c.Upstreams.AllowLoopback = true
+	c.Listeners.HTTP = []netip.AddrPort{address}
+	c.Listeners.HTTPS = nil
 	return c, address, free.Close()
 }
 
@@ -90,7 +94,8 @@ func runAll(ctx context.Context, trials []*trial, g gateway, report *strings.Bui
 		differences, logged := t.run(ctx, g)
 		verdict := "ok  "
 		if len(differences) > 0 {
-			verdict, failures = "FAIL", failures+1
+			verdict = "FAIL"
+			failures = failures + 1
 		}
 		fmt.Fprintf(report, "%s %s: %s\n", verdict, t.plugin.Name, t.Name)
 		for _, line := range differences {

@@ -20,8 +20,8 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// patience bounds a request, and the wait for one that a plugin sends in the background.
-const patience = 10 * time.Second
+// requestTimeout bounds a request, and the wait for one that a plugin sends in the background.
+const requestTimeout = 10 * time.Second
 
 // gateway is the one that runs the cases.
 type gateway struct {
@@ -95,7 +95,7 @@ func (t *trial) run(ctx context.Context, g gateway) (differences, logged []strin
 	if t.Expect.Service != nil {
 		select {
 		case <-t.service.asked:
-		case <-time.After(patience):
+		case <-time.After(requestTimeout):
 		}
 	}
 	differences = slices.Concat(differences, t.Expect.Backend.differences("backend", t.backend.last.Load()),
@@ -126,7 +126,7 @@ func (t *trial) refusals(problems []problem.Problem) (lines []string) {
 }
 
 func (t *trial) send(ctx context.Context, g gateway, host string) (*message, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	r, err := http.NewRequestWithContext(ctx, t.Request.Method, "http://"+g.address.String()+t.Request.Path, strings.NewReader(t.Request.Body))
 	if err != nil {

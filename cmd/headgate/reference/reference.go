@@ -59,7 +59,8 @@ func command(b *strings.Builder, cmd *cobra.Command, common *pflag.FlagSet) {
 	if cmd.Example != "" {
 		fmt.Fprintf(b, "\nExamples:\n\n```sh\n%s\n```\n", unindent(cmd.Example))
 	}
-	own, names := &pflag.FlagSet{}, []string{}
+	own := &pflag.FlagSet{}
+	names := []string{}
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 		if common.Lookup(f.Name) == nil && slices.Contains([]string{"config", "log-format", "log-level", "output", "runtime-dir", "set", "state-dir"}, f.Name) {
 			common.AddFlag(f)

@@ -72,7 +72,8 @@ func Open(ctx context.Context, kubeconfig string, name snapshot.Key) (*Cluster, 
 		return nil, fmt.Errorf("read the kubeconfig: %w", err)
 	}
 	c := &Cluster{name: name}
-	config.Timeout, config.WarningHandler = requestTimeout, warningHandler{c}
+	config.Timeout = requestTimeout
+	config.WarningHandler = warningHandler{c}
 	if c.client, err = kubernetes.NewForConfig(config); err != nil {
 		return nil, fmt.Errorf("use the kubeconfig: %w", err)
 	}
@@ -163,7 +164,8 @@ func (c *Cluster) Rotate(ctx context.Context, now time.Time) error {
 }
 
 func (c *Cluster) storeSecret(ctx context.Context, keys *webhook.Keys) (err error) {
-	secrets, next := c.client.CoreV1().Secrets(c.name.Namespace), keys.Secret(c.name)
+	secrets := c.client.CoreV1().Secrets(c.name.Namespace)
+	next := keys.Secret(c.name)
 	if c.secret == nil {
 		next, err = secrets.Create(ctx, next, metav1.CreateOptions{})
 	} else {
@@ -206,8 +208,8 @@ func (c *Cluster) Uninstall(ctx context.Context) error {
 	return nil
 }
 
-// Status probes the webhook until it judges, or patience is over.
-func (c *Cluster) Status(ctx context.Context, patience time.Duration) (Status, error) {
+// Status probes the webhook until it judges, or maxWait is over.
+func (c *Cluster) Status(ctx context.Context, maxWait time.Duration) (Status, error) {
 	keys, err := c.Keys()
 	if err != nil {
 		return Status{}, err
@@ -216,7 +218,7 @@ func (c *Cluster) Status(ctx context.Context, patience time.Duration) (Status, e
 		return Status{}, ErrNotInstalled
 	}
 	s := Status{Address: keys.Address, FailurePolicy: c.Policy(), CAExpiry: keys.Expiry()}
-	for end := time.Now().Add(patience); ; {
+	for end := time.Now().Add(maxWait); ; {
 		if s.Trouble = c.probe(ctx, keys); s.Trouble == "" || time.Now().After(end) {
 			return s, nil
 		}

@@ -34,7 +34,10 @@ func (r Routers) Into(b config.BGP) (config.BGP, error) {
 	}
 	b.Peers = nil
 	for _, address := range r.Addresses {
-		like.Name, like.Hosts, like.Address, like.ASN = "", nil, address, r.PeerASN
+		like.Name = ""
+		like.Hosts = nil
+		like.Address = address
+		like.ASN = r.PeerASN
 		b.Peers = append(b.Peers, like)
 	}
 	if len(b.Advertisements) == 0 {

@@ -177,10 +177,15 @@ func (p payload) join() (Join, error) {
 
 // into writes it into a configuration.
 func (j Join) into(c *config.Config) {
-	c.Gossip.Cluster, c.Gossip.Peers, c.Gossip.MTU = j.Cluster, j.Peers, j.MTU
+	c.Gossip.Cluster = j.Cluster
+	c.Gossip.Peers = j.Peers
+	c.Gossip.MTU = j.MTU
 	c.Gossip.Listen = withPort(c.Gossip.Listen, j.GossipPort)
-	c.VIP.Addresses, c.VIP.Groups, c.BGP = j.Addresses, j.Groups, j.BGP
-	c.VIP.Listen, c.LoadBalancer.DirectReturn = withPort(c.VIP.Listen, j.VIPPort), j.DirectReturn
+	c.VIP.Addresses = j.Addresses
+	c.VIP.Groups = j.Groups
+	c.BGP = j.BGP
+	c.VIP.Listen = withPort(c.VIP.Listen, j.VIPPort)
+	c.LoadBalancer.DirectReturn = j.DirectReturn
 }
 
 // JoinOf is the join string's content for a host with that configuration and secret.

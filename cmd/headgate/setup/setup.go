@@ -37,12 +37,16 @@ type Answers struct {
 // Compose builds and validates the configuration.
 func (a Answers) Compose() (config.Config, error) {
 	c := config.Default()
-	c.Kubeconfig, c.Manifests, c.Standalone = a.Kubeconfig, a.Manifests, a.Standalone
+	c.Kubeconfig = a.Kubeconfig
+	c.Manifests = a.Manifests
+	c.Standalone = a.Standalone
 	c.LoadBalancer.DirectReturn = a.Kubeconfig != "" // it needs the status of Services
 	if a.Cluster != "" {
 		c.Gossip.Cluster = a.Cluster
 	}
-	c.VIP.Interface, c.VIP.Addresses, c.BGP = a.Interface, a.VIPs, a.BGP
+	c.VIP.Interface = a.Interface
+	c.VIP.Addresses = a.VIPs
+	c.BGP = a.BGP
 	if len(a.VIPs) > 0 {
 		c.Gossip.KeyFile = a.KeyFile
 	}
@@ -64,8 +68,11 @@ func CheckHosts(vips, peers []string) error {
 // ComposeJoin makes the configuration of a further host: what all hosts share from j, the rest from the answers.
 func (a Answers) ComposeJoin(j Join) (config.Config, error) {
 	c := config.Default()
-	c.Kubeconfig, c.Manifests, c.Standalone = a.Kubeconfig, a.Manifests, a.Standalone
-	c.VIP.Interface, c.Gossip.KeyFile = a.Interface, a.KeyFile
+	c.Kubeconfig = a.Kubeconfig
+	c.Manifests = a.Manifests
+	c.Standalone = a.Standalone
+	c.VIP.Interface = a.Interface
+	c.Gossip.KeyFile = a.KeyFile
 	j.into(&c)
 	if a.Own != "" {
 		c.Gossip.Peers = distinct(append(slices.Clone(c.Gossip.Peers), a.Own))

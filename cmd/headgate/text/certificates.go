@@ -24,7 +24,9 @@ func Certificates(w io.Writer, list []certificates.Certificate) error {
 	fmt.Fprintln(t, "NAMES\tFROM\tISSUER\tEXPIRES (UTC)\tNEXT ORDER")
 	var notes []string
 	for _, c := range list {
-		names, from, next := cmp.Or(strings.Join(c.Names[:min(len(c.Names), 2)], ", "), "-"), "Secret "+c.ID, "-"
+		names := cmp.Or(strings.Join(c.Names[:min(len(c.Names), 2)], ", "), "-")
+		from := "Secret " + c.ID
+		next := "-"
 		if c.NameCount > 2 {
 			names += fmt.Sprintf(" and %d more", c.NameCount-2)
 		}

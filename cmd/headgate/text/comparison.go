@@ -66,12 +66,15 @@ type Bar struct {
 // Show draws the bar, and estimates the time that is left.
 func (b *Bar) Show(done, total int, elapsed time.Duration) {
 	const width = 30
-	begin, end := eraseLine, ""
+	begin := eraseLine
+	end := ""
 	if !b.Overwrite {
 		if done*10/total < b.tenths {
 			return
 		}
-		begin, end, b.tenths = "", "\n", done*10/total+1
+		begin = ""
+		end = "\n"
+		b.tenths = done*10/total + 1
 	}
 	left := ""
 	if done > 0 && done < total {

@@ -45,9 +45,11 @@ func (p *Progress) show(open int) {
 		return
 	}
 	p.last = open
-	begin, end := "", "\n"
+	begin := ""
+	end := "\n"
 	if p.Overwrite {
-		begin, end = eraseLine, ""
+		begin = eraseLine
+		end = ""
 	}
 	_, _ = fmt.Fprintf(p.W, "%s%s to the VIPs open%s", begin, connections(open), end) // End reports a broken W
 }

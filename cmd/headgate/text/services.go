@@ -19,7 +19,9 @@ func Services(w io.Writer, l services.List) error {
 		fmt.Fprintln(t, "SERVICE\tADDRESS\tPORT\tPODS\tMETHOD\tOPEN\tTOTAL\tSTATE")
 	}
 	for _, s := range l.Services {
-		name, port, connections := s.Namespace+"/"+s.Name, "-\t-\t-", "-\t-"
+		name := s.Namespace + "/" + s.Name
+		port := "-\t-\t-"
+		connections := "-\t-"
 		if backend, _, _ := strings.Cut(s.Upstream, "#"); s.MoreServerNames > 0 {
 			name += fmt.Sprintf(" (%s %s and %d more)", s.Kind, s.ServerName, s.MoreServerNames)
 		} else if s.Listener != "" {

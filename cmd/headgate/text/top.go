@@ -35,7 +35,8 @@ func (v TopView) Top(w io.Writer, o overview.Overview) error {
 		o.Host, o.Time.Format(time.TimeOnly), o.Revision, o.Counts.Hosts, o.Counts.Routes, o.Counts.Peers)
 	v.attention(t, o)
 	v.resources(t, o.Resources)
-	shown, title := o.Traffic, ""
+	shown := o.Traffic
+	title := ""
 	if g := o.GroupTraffic; g != nil {
 		shown, title = g.Traffic, admin.OneLine(cmp.Or(g.Only, "GROUP"))
 	}
@@ -108,7 +109,8 @@ func sparkline(values []*float64) (line string, peak float64) {
 			columns[at], peak = max(columns[at], *value), max(peak, *value)
 		}
 	}
-	bars, drawn := []rune("▁▂▃▄▅▆▇█"), slices.Repeat([]rune{'·'}, sparkWidth)
+	bars := []rune("▁▂▃▄▅▆▇█")
+	drawn := slices.Repeat([]rune{'·'}, sparkWidth)
 	for i, value := range columns {
 		if value >= 0 {
 			drawn[i] = bars[int(value/cmp.Or(peak, 1)*float64(len(bars)-1)+0.5)]

@@ -75,7 +75,9 @@ func Load(files fs.FS, name string) (*Case, error) {
 	if err := yaml.UnmarshalStrict(c.File("options.yaml"), &s); err != nil {
 		return nil, fmt.Errorf("reading options.yaml of %s: %w", name, err)
 	}
-	c.Options, c.Verdicts, c.Hold = s.options(), s.Verdicts, s.Hold
+	c.Options = s.options()
+	c.Verdicts = s.Verdicts
+	c.Hold = s.Hold
 	for n := 1; ; n++ {
 		dir := ""
 		if n > 1 {

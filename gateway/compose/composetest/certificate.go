@@ -36,7 +36,8 @@ type CertificateSpec struct {
 // Certificate makes the Secret. It panics on a spec that cannot be: specs come from tests only.
 func Certificate(spec CertificateSpec) *snapshot.Secret {
 	seed := spec.Namespace + "/" + spec.Name + "/" + spec.Edition
-	caKey, key := keyFrom("ca "+seed), keyFrom(seed)
+	caKey := keyFrom("ca " + seed)
+	key := keyFrom(seed)
 	ca := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "Test CA"},
 		NotBefore: Now().AddDate(-5, 0, 0), NotAfter: Now().AddDate(5, 0, 0),
@@ -88,7 +89,8 @@ func addCA(s *snapshot.Secret, how string, ca []byte) {
 	case "too":
 		s.Data["ca.crt"] = ca
 	case "only":
-		s.Type, s.Data = "Opaque", snapshot.SecretData{"ca.crt": ca}
+		s.Type = "Opaque"
+		s.Data = snapshot.SecretData{"ca.crt": ca}
 	case "garbage":
 		s.Data["ca.crt"] = pemOf("CERTIFICATE", []byte("no certificate"))
 	default:

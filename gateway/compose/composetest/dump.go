@@ -176,7 +176,9 @@ func dumpTuning(w io.Writer, r *model.Route) {
 		fmt.Fprintf(w, " clients=%s", r.Clients)
 	}
 	p := r.Profile
-	p.BodyClass, p.Steps, p.Filters = "", false, false
+	p.BodyClass = ""
+	p.Steps = false
+	p.Filters = false
 	writeSet(w, " ", p)
 }
 
@@ -225,7 +227,10 @@ func dumpIdentity(w io.Writer, i *model.Identity) {
 	shown := *i
 	fmt.Fprintf(w, "identity %s certificates=%d key=%v ca=%d", i.ID,
 		bytes.Count(i.Certificate, []byte("BEGIN CERTIFICATE")), len(i.Key) > 0, bytes.Count(i.CA, []byte("BEGIN CERTIFICATE")))
-	shown.ID, shown.Certificate, shown.Key, shown.CA = "", nil, nil, nil
+	shown.ID = ""
+	shown.Certificate = nil
+	shown.Key = nil
+	shown.CA = nil
 	writeSet(w, " ", shown)
 	fmt.Fprintln(w)
 }

@@ -42,7 +42,8 @@ func NewWorld() *World {
 
 // UseACME must come before the first Build.
 func (w *World) UseACME(a claim.ACME) {
-	ingresses, gateways := w.Options.Sources[0].(ingress.Source), w.Options.Sources[1].(gatewayapi.Source)
+	ingresses := w.Options.Sources[0].(ingress.Source)
+	gateways := w.Options.Sources[1].(gatewayapi.Source)
 	w.Options.ACME, ingresses.ACME, gateways.ACME = a, a, a
 	w.Options.Sources[0], w.Options.Sources[1] = ingresses, gateways
 }

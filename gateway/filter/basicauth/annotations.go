@@ -46,7 +46,9 @@ func fromIngress(in *filter.Ingress) {
 }
 
 func family() []annotations.Annotation {
-	types, formats, modes := []string{"basic", "digest"}, []string{"auth-file", "auth-map"}, []string{"all", "any"}
+	types := []string{"basic", "digest"}
+	formats := []string{"auth-file", "auth-map"}
+	modes := []string{"all", "any"}
 	return slices.Concat(annotations.Family(Password{}, []annotations.Of[Password]{{
 		Name:   authTypeName,
 		Doc:    "Asks clients for the name and password of a user in auth-secret; others get 401. The backend does not get the header Authorization.",

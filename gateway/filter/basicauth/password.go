@@ -75,6 +75,7 @@ func (p Password) Resolve(env *filter.Env) (*Password, error) {
 		env.Warn(p.Setting, problem.InvalidUsers, fmt.Sprintf("Secret %s: %v; the valid entries are used", secret.Key, file.skipped))
 	}
 	env.Share(file.name, func() any { return file.users })
-	p.Users, p.Namespace = file.name, secret.Namespace
+	p.Users = file.name
+	p.Namespace = secret.Namespace
 	return &p, nil
 }

@@ -70,7 +70,8 @@ func (c *Call) Resolve(env *filter.Env) (err error) {
 	default:
 		return nil
 	}
-	c.To.Profile, c.To.HTTP2 = profile(protocol).Name(), &http2
+	c.To.Profile = profile(protocol).Name()
+	c.To.HTTP2 = &http2
 	return nil
 }
 

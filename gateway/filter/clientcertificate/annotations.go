@@ -23,7 +23,8 @@ func fromIngress(in *filter.Ingress) {
 		return
 	}
 	asked := annotations.Get[claim.ClientCertificates](in.Values)
-	asked.Verify, asked.Depth = cmp.Or(asked.Verify, model.VerifyAlways), max(asked.Depth, 1)
+	asked.Verify = cmp.Or(asked.Verify, model.VerifyAlways)
+	asked.Depth = max(asked.Depth, 1)
 	off := asked.Verify == model.VerifyNothing
 	if _, matches := in.Written(matchCNName); matches && (asked.Subject == "" || off) {
 		// Nobody knows whom it admits. It still closes the other paths of the host.

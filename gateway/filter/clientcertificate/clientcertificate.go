@@ -46,7 +46,8 @@ func (Filter) Kind() string { return "client_certificate" }
 // Tighten adds what one object asks for.
 func (f *Filter) Tighten(asked *claim.ClientCertificates) {
 	f.Verify = f.Verify.Stricter(asked.Verify)
-	f.ErrorPage, f.Pass = cmp.Or(f.ErrorPage, asked.ErrorPage), f.Pass || asked.Pass
+	f.ErrorPage = cmp.Or(f.ErrorPage, asked.ErrorPage)
+	f.Pass = f.Pass || asked.Pass
 	if asked.Subject != "" && !slices.Contains(f.Subjects, asked.Subject) {
 		f.Subjects = append(f.Subjects, asked.Subject)
 	}

@@ -42,7 +42,8 @@ func ReadList(b *filter.Block, field string, entries []string) *List {
 		if isCountry(entry) {
 			countries = append(countries, entry)
 		} else if network, err := annotations.ParseNetwork(entry); err == nil {
-			networks, written = append(networks, network), append(written, entry)
+			networks = append(networks, network)
+			written = append(written, entry)
 		} else {
 			b.At("%s[%d]", field, i).Refuse("", "%s is not an address, a network or a country; %s", problem.Quote(entry), adviceOn(entry))
 		}

@@ -44,11 +44,14 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	switch t := &p.Tuning; {
 	case t.Gzip != 0 || env.Path.GRPC || env.Route.Elsewhere():
 	case f.On:
-		t.Gzip, t.GzipVary, t.GzipMinBytes = model.ToggleOn, cmp.Or(t.GzipVary, model.ToggleOn), cmp.Or(t.GzipMinBytes, minBytes)
+		t.Gzip = model.ToggleOn
+		t.GzipVary = cmp.Or(t.GzipVary, model.ToggleOn)
+		t.GzipMinBytes = cmp.Or(t.GzipMinBytes, minBytes)
 		t.GzipTypes = cmp.Or(t.GzipTypes, setOf(model.GzipTypeWords(), shrinks))
 		t.GzipProxied = cmp.Or(t.GzipProxied, setOf(model.GzipProxiedWords(), func(word string) bool { return word == "any" }))
 	default:
-		t.Gzip, p.NoBrotli = model.ToggleOff, true
+		t.Gzip = model.ToggleOff
+		p.NoBrotli = true
 	}
 	return nil, nil
 }

@@ -42,7 +42,9 @@ func (Filter) Kind() string   { return "cors" }
 func (Filter) Optional() bool { return true }
 
 func (f Filter) Describe() filter.Settings {
-	origins, credentials, maxAge := strings.Join(f.Origins, ", "), strconv.FormatBool(f.Credentials), strconv.Itoa(f.MaxAge)
+	origins := strings.Join(f.Origins, ", ")
+	credentials := strconv.FormatBool(f.Credentials)
+	maxAge := strconv.Itoa(f.MaxAge)
 	if f.Strict {
 		return filter.Settings{}.
 			Add("cors.allowOrigins", origins, "").

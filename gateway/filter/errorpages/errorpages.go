@@ -53,14 +53,16 @@ func (Filter) Optional() bool { return true }
 
 // Resolve never closes the route: without the Service of its pages, a path is still served.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
-	r, service := env.Route, snapshot.Key{Namespace: env.Claim.Meta.Namespace, Name: f.Service}
+	r := env.Route
+	service := snapshot.Key{Namespace: env.Claim.Meta.Namespace, Name: f.Service}
 	if r.Elsewhere() {
 		return nil, nil
 	}
 	if f.Service != "" {
 		f.Upstream, f.Guarded = env.FirstPort(service, f.Setting)
 	}
-	f.Standby, f.BackendMissing = f.Upstream != "", env.OnStandby
+	f.Standby = f.Upstream != ""
+	f.BackendMissing = env.OnStandby
 	if !f.Standby && f.Statuses == "" {
 		return nil, nil
 	}
@@ -69,7 +71,8 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 		f.Upstream, f.Guarded = env.FirstPort(service, env.Claim.Object.Setting(statusesName))
 	}
 	f.Guarded = f.Guarded || f.Upstream != "" && service == snapshot.Key{Namespace: r.Source.Namespace, Name: r.Source.Service}
-	r.Profile.ErrorPages, r.Profile.InterceptErrors = f.Statuses, f.Statuses != "" && !f.OwnOnly
+	r.Profile.ErrorPages = f.Statuses
+	r.Profile.InterceptErrors = f.Statuses != "" && !f.OwnOnly
 	return f, nil
 }
 

@@ -89,7 +89,8 @@ func (p Pages) Resolve(env *filter.Env) (filter.Filter, error) {
 		if strings.HasSuffix(key, ".json") && !json.Valid([]byte(strings.ReplaceAll(text, "${status}", "500"))) {
 			warn(key, "is not valid JSON; it is sent as it is")
 		}
-		texts.Pages, statuses = append(texts.Pages, Page{key, text}), append(statuses, covered...)
+		texts.Pages = append(texts.Pages, Page{key, text})
+		statuses = append(statuses, covered...)
 	}
 	const advice = "write keys such as 404.html, 5xx.html or 5xx.json"
 	if texts.Pages == nil {

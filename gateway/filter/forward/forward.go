@@ -52,9 +52,11 @@ func read(b *filter.Block, spec *Spec) {
 		b.Refuse("", "no header is named; write one such as {X-User: sub}, or remove the field")
 	}
 	b.AtMost("", len(*spec), claims.MaxNames)
-	entry, seen := Entry{Origin: b.Origin}, map[string]bool{}
+	entry := Entry{Origin: b.Origin}
+	seen := map[string]bool{}
 	for _, name := range slices.Sorted(maps.Keys(*spec)) {
-		key, claim := strings.ToLower(name), (*spec)[name]
+		key := strings.ToLower(name)
+		claim := (*spec)[name]
 		switch err := claims.CheckName(claim); {
 		case !headerName.MatchString(name):
 			b.Refuse("", `%s is not a header name; write letters, digits and "-"`, problem.Quote(name))
@@ -65,7 +67,8 @@ func read(b *filter.Block, spec *Spec) {
 		case err != nil:
 			b.Refuse("."+name, "%v", err)
 		}
-		entry.Headers, seen[key] = append(entry.Headers, [2]string{name, claim}), true
+		entry.Headers = append(entry.Headers, [2]string{name, claim})
+		seen[key] = true
 	}
 	b.Add(Filter{List: []Entry{entry}})
 }

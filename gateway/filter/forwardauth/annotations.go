@@ -42,9 +42,11 @@ func Proofs() []filter.Proof {
 
 // FromIngress returns the server that an Ingress names, or else that of the administrator, or nil.
 func FromIngress(in *filter.Ingress) *Server {
-	s, setting := ServerOf(in.Values), in.Setting(authURLName)
+	s := ServerOf(in.Values)
+	setting := in.Setting(authURLName)
 	if s == nil && in.GlobalAuth != nil && !annotations.Get[settings](in.Values).NoGlobal {
-		s, setting = ServerOf(in.GlobalAuth), claim.Setting{Title: "setting globalAuth.url"}
+		s = ServerOf(in.GlobalAuth)
+		setting = claim.Setting{Title: "setting globalAuth.url"}
 		in.Guards += " global"
 		if s == nil {
 			in.Withheld = cmp.Or(in.Withheld, "the setting globalAuth is invalid")

@@ -69,7 +69,9 @@ func defaultServer() Server { return Server{Method: "GET", Keepalive: [3]int64{1
 // NewServer makes the server of a policy. The error is about signIn, which may be "".
 func NewServer(url *claim.URL, signIn string) (_ *Server, err error) {
 	s := defaultServer()
-	s.URL, s.TLS, s.Target = url, url.TLS, url.Target
+	s.URL = url
+	s.TLS = url.TLS
+	s.Target = url.Target
 	if signIn != "" {
 		s.SignIn, err = parseSignIn(signIn)
 		s.SignIn = withReturnAddress(s.SignIn, returnParam)
@@ -90,7 +92,8 @@ func (s Server) Resolve(env *filter.Env) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", s.URLSetting.Title, err)
 	}
-	s.Upstream, s.Host = to.Upstream, to.Host
+	s.Upstream = to.Upstream
+	s.Host = to.Host
 	if env.Route != nil {
 		s.TimeoutMs = min(cmp.Or(env.Route.Timeouts.Read, maxTimeout), maxTimeout).Milliseconds()
 	}

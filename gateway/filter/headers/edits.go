@@ -70,12 +70,14 @@ func readEdits(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter, reserved ...string
 		r.AtMost("."+action, len(headers), maxEdits)
 		seen := map[string]bool{}
 		for i, header := range headers {
-			field, key := fmt.Sprintf(".%s[%d]", action, i), strings.ToLower(string(header.Name))
+			field := fmt.Sprintf(".%s[%d]", action, i)
+			key := strings.ToLower(string(header.Name))
 			edit := readEdit(r, field, action, header)
 			if slices.Contains(reserved, key) {
 				r.Warn(field, fmt.Sprintf("only the gateway sets header %s, so the entry has no effect; remove it", header.Name))
 			} else if !seen[key] { // the first entry of a name counts
-				edits, seen[key] = append(edits, edit), true
+				edits = append(edits, edit)
+				seen[key] = true
 			}
 		}
 	}

@@ -53,7 +53,9 @@ func (f Request) Describe() filter.Settings {
 func requestFromRule(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter) {
 	edits := readEdits(r, h, "cdn-loop", "expect", "proxy")
 	for _, edit := range edits {
-		action, name, value := edit[0], edit[1], edit[2]
+		action := edit[0]
+		name := edit[1]
+		value := edit[2]
 		if _, err := model.ParsePeerHost(value); strings.EqualFold(name, "host") && (err != nil || action != Set) {
 			r.Refuse("."+action, "a request needs exactly one valid Host; set it to a host name")
 		}

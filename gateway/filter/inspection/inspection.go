@@ -36,7 +36,8 @@ func (Filter) Describe() filter.Settings {
 
 // Resolve gives a route as much of the inspection that it asks for as the host has.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
-	asked, o := f.Firewall, env.Firewall
+	asked := f.Firewall
+	o := env.Firewall
 	if env.Route.Elsewhere() {
 		return nil, nil
 	}
@@ -54,7 +55,8 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	if !o.HasModule {
 		return nil, nil
 	}
-	asked.CoreRules, asked.Block = asked.CoreRules && o.HasCoreRules, asked.Block || o.Block
+	asked.CoreRules = asked.CoreRules && o.HasCoreRules
+	asked.Block = asked.Block || o.Block
 	if env.Route.Profile.Firewall = asked; !asked.Block && !o.Required {
 		return nil, nil
 	}

@@ -109,7 +109,9 @@ func (f *Filter) resolveURL(env *filter.Env) (usable bool) {
 			"copies have no body, because waiting for it would delay a request that is streamed; buffer requests, or turn the body off for the mirror")
 		f.Body = false
 	}
-	f.Upstream, f.TLS, f.Host = to.Upstream, to.TLS, cmp.Or(f.Host, to.Host)
+	f.Upstream = to.Upstream
+	f.TLS = to.TLS
+	f.Host = cmp.Or(f.Host, to.Host)
 	return true
 }
 
@@ -128,7 +130,8 @@ func (f Filter) Describe() (s filter.Settings) {
 // fromRule leaves out a mirror whose backend does not resolve: the rule is served without it.
 func fromRule(r *filter.Rule, m *gatewayv1.HTTPRequestMirrorFilter) {
 	const wholePercent = 100
-	part, whole := filter.Or(m.Percent, wholePercent), int32(wholePercent)
+	part := filter.Or(m.Percent, wholePercent)
+	whole := int32(wholePercent)
 	if m.Fraction != nil {
 		part, whole = m.Fraction.Numerator, filter.Or(m.Fraction.Denominator, wholePercent)
 	}

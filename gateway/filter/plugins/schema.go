@@ -90,13 +90,15 @@ func (lookUp fitter) fit(b *filter.Block, f *snapshot.PluginField, value any) an
 }
 
 func (lookUp fitter) fitObject(b *filter.Block, fields map[string]*snapshot.PluginField, written map[string]any) map[string]any {
-	names, object := slices.Sorted(maps.Keys(fields)), map[string]any{}
+	names := slices.Sorted(maps.Keys(fields))
+	object := map[string]any{}
 	b.RefuseUnknown(written, names)
 	for _, name := range names {
 		f := fields[name]
 		value, set := written[name]
 		if !set {
-			value, set = f.Default, f.Default != nil
+			value = f.Default
+			set = f.Default != nil
 		}
 		if set {
 			object[name] = lookUp.fit(b.At(".%s", name), f, value)
@@ -124,10 +126,12 @@ func hasType(kind string, value any) bool {
 }
 
 func checkRules(b *filter.Block, f *snapshot.PluginField, value any) {
-	size, what := 0.0, "its length is"
+	size := 0.0
+	what := "its length is"
 	switch v := value.(type) {
 	case float64:
-		size, what = v, "it is"
+		size = v
+		what = "it is"
 	case string:
 		size = float64(len(v))
 		if whole, err := regexp.Compile("^(?:" + f.Pattern + ")$"); f.Pattern != "" && (err != nil || !whole.MatchString(v)) {

@@ -72,7 +72,9 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 
 func besideAnnotations(p claim.Proxying, s *claim.Settings) *claim.Proxying {
 	own := cmp.Or(s.Proxying, &claim.Proxying{})
-	p.Send, p.Read, p.MaxBody = cmp.Or(own.Send, p.Send), cmp.Or(own.Read, p.Read), cmp.Or(own.MaxBody, p.MaxBody)
+	p.Send = cmp.Or(own.Send, p.Send)
+	p.Read = cmp.Or(own.Read, p.Read)
+	p.MaxBody = cmp.Or(own.MaxBody, p.MaxBody)
 	if s.OwnBuffering {
 		p.RequestBuffering = nil
 	}

@@ -21,7 +21,8 @@ func fromIngress(in *filter.Ingress) {
 	if !s.counts() && s.BytesPerSecond == 0 {
 		return
 	}
-	s.RateStatus, s.InFlightStatus = in.LimitRateStatus, in.LimitInFlightStatus
+	s.RateStatus = in.LimitRateStatus
+	s.InFlightStatus = in.LimitInFlightStatus
 	s.Group = in.LimitForGroup && s.PerSecond+s.PerMinute > 0
 	if s.Allow != nil || s.Whitelist != nil {
 		s.Allowlist = s.Clients()
@@ -36,7 +37,8 @@ func family() []annotations.Annotation {
 		func(s *settings, n int) { s.BurstMultiplier = n })
 	after := limit("limit-rate-after", "KiB of each response that are sent before limit-rate applies.", "1024",
 		func(s *settings, n int) { s.AfterBytes = int64(n) << 10 })
-	burst.Default, after.Needs = "5", "limit-rate"
+	burst.Default = "5"
+	after.Needs = "limit-rate"
 	return annotations.Family(settings{Filter: Filter{BurstMultiplier: 5}}, []annotations.Of[settings]{
 		limit("limit-rps", "Requests per second from one client address; more get 503 (limitReqStatusCode)."+inGroup, "10",
 			func(s *settings, n int) { s.PerSecond = n }),

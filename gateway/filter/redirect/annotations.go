@@ -17,7 +17,8 @@ type settings struct {
 }
 
 func fromIngress(in *filter.Ingress) {
-	s, v := annotations.Get[settings](in.Values), in.Values
+	s := annotations.Get[settings](in.Values)
+	v := in.Values
 	switch {
 	case s.Temporal != "":
 		in.Add(Filter{Status: cmp.Or(s.TemporalCode, movedTemporarily), To: s.Temporal, Relative: v.RelativeRedirects})

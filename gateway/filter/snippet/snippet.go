@@ -58,7 +58,8 @@ type Filter struct {
 
 // New makes the filter of a translation. gateway/compose adds the path of each route.
 func New(t *snippet.Result) Filter {
-	r, program := &t.Rules, t.Rules.Program.JSON()
+	r := &t.Rules
+	program := t.Rules.Program.JSON()
 	return Filter{
 		Program: program, ID: filter.Hash(program), Summary: r.Summary, Restricts: r.Restricts, Everywhere: r.Everywhere, Routes: r.Routes,
 		SetsHeaders: len(r.Program.Paths.Send)+len(r.Program.Paths.Input) > 0, Tuning: t.Tuning, Statuses: t.Statuses, Intercept: t.Intercept,

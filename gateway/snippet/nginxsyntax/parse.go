@@ -42,7 +42,8 @@ type scanner struct {
 
 func (s *scanner) take(n int) string {
 	taken := s.text[:n]
-	s.text, s.line = s.text[n:], s.line+strings.Count(taken, "\n")
+	s.text = s.text[n:]
+	s.line = s.line + strings.Count(taken, "\n")
 	return taken
 }
 
@@ -174,7 +175,8 @@ func unescape(word string) string {
 
 // lua finds the end of a block by Lua's rules for strings and comments.
 func (s *scanner) lua() (string, error) {
-	began, depth := *s, 1
+	began := *s
+	depth := 1
 	for s.text != "" {
 		code, comment := strings.CutPrefix(s.text, "--")
 		switch c, end := s.text[0], longBracketEnd(code); {

@@ -35,7 +35,8 @@ func (r *reader) countUses(uses []serviceUse, delta int) {
 
 // readAncestors gives a BackendTLSPolicy a status for each Gateway of ours that routes to one of its targets.
 func (r *reader) readAncestors(key snapshot.Key) {
-	l, policy := r.begin(keyOf(KindBackendTLSPolicy, key)), find(r.last.BackendTLSPolicies, key)
+	l := r.begin(keyOf(KindBackendTLSPolicy, key))
+	policy := find(r.last.BackendTLSPolicies, key)
 	ancestors := map[snapshot.Key]int{}
 	for _, service := range targetedServices(policy) {
 		l.dependOn(gatewaysOf, service)

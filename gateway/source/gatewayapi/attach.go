@@ -62,7 +62,8 @@ func (r *reader) bind(t *route) {
 	offer := func(field string, ref gatewayv1.ParentReference, p *parent) binding {
 		b := binding{field: field, ref: ref, gateway: p.gateway, controller: p.controller}
 		if b.offered, b.unmatched = t.match(&b, p, names); invalid != nil && b.unmatched == nil {
-			b.offered, b.unmatched = nil, invalid
+			b.offered = nil
+			b.unmatched = invalid
 		}
 		return b
 	}

@@ -154,7 +154,8 @@ func certifiedName(text string) (string, bool) {
 
 // policyConditions judges a policy. One with several targets is accepted if it applies to any; the others are problems.
 func policyConditions(l *lookup, p *snapshot.BackendTLSPolicy) ([]metav1.Condition, []problem.Problem) {
-	read, c := l.readPolicy(p), newClaim(KindBackendTLSPolicy, &p.Meta)
+	read := l.readPolicy(p)
+	c := newClaim(KindBackendTLSPolicy, &p.Meta)
 	var missed []*fault
 	for i, ref := range p.Spec.TargetRefs {
 		if f := l.missedTarget(p, fmt.Sprintf("spec.targetRefs[%d]", i), ref); f != nil {
@@ -185,7 +186,8 @@ func (l *lookup) missedTarget(p *snapshot.BackendTLSPolicy, field string, ref ga
 		return newFault(field+".namespace", gatewayv1.PolicyReasonInvalid, "a Service of another namespace is not supported; create the policy "+
 			"in the namespace of the Service; until it has one, the routes and Gateways of this namespace send nothing to it")
 	}
-	key, section := snapshot.Key{Namespace: p.Namespace, Name: safeName(ref.Name)}, string(value(ref.SectionName, ""))
+	key := snapshot.Key{Namespace: p.Namespace, Name: safeName(ref.Name)}
+	section := string(value(ref.SectionName, ""))
 	service := l.service(key)
 	if service == nil {
 		message := fmt.Sprintf("there is no Service %s; create it, or name another one", key)

@@ -53,7 +53,8 @@ func (c *routeContext) backend(field string, ref gatewayv1.BackendObjectReferenc
 		return fail(gatewayv1.RouteReasonRefNotPermitted, why)
 	}
 	c.services = append(c.services, key)
-	service, number := c.service(key), value(ref.Port, 0)
+	service := c.service(key)
+	number := value(ref.Port, 0)
 	if service == nil {
 		message := fmt.Sprintf("there is no Service %s; create it, or name another one", key)
 		c.addUnresolved(newFault(field, gatewayv1.RouteReasonBackendNotFound, message).waitsFor(kindService, key))
@@ -62,7 +63,8 @@ func (c *routeContext) backend(field string, ref gatewayv1.BackendObjectReferenc
 	if number < 1 || number > math.MaxUint16 {
 		return fail(gatewayv1.RouteReasonBackendNotFound, fmt.Sprintf("port is missing or out of range; write the number of a port of Service %s", key))
 	}
-	backend, protocol := claim.Backend{Namespace: key.Namespace, Service: key.Name, PortNumber: uint16(number)}, "TCP"
+	backend := claim.Backend{Namespace: key.Namespace, Service: key.Name, PortNumber: uint16(number)}
+	protocol := "TCP"
 	if c.kind == KindUDPRoute {
 		protocol = "UDP"
 	}

@@ -43,7 +43,8 @@ func ServedRules(o snapshot.Object) string {
 // chooseRules takes the claim and paths of the newest version of a route, and returns the claim to serve. Earlier rules are
 // translated anew, so that they keep nothing which others have withdrawn.
 func (r *reader) chooseRules(t *route, newest *claim.Claim, paths []claim.Path) *claim.Claim {
-	key, unresolved := t.key(), t.bindings[0].unresolved
+	key := t.key()
+	unresolved := t.bindings[0].unresolved
 	ofRegexes, rejected := r.judgeRegexes(t, newest, paths)
 	faults := slices.Concat(t.bindings[0].invalid, ofRegexes)
 	if len(faults) == 0 {
@@ -62,7 +63,9 @@ func (r *reader) chooseRules(t *route, newest *claim.Claim, paths []claim.Path) 
 		return newest
 	}
 	c, _ := t.claimWith(earlier)
-	t.fallback, c.Unchecked, c.Newest = &fallback{to: valid, faults: faults}, newest.Unchecked, newest
+	t.fallback = &fallback{to: valid, faults: faults}
+	c.Unchecked = newest.Unchecked
+	c.Newest = newest
 	for i := range t.bindings {
 		t.bindings[i].unresolved = cmp.Or(t.bindings[i].unresolved, unresolved)
 	}
@@ -166,6 +169,7 @@ func (r *reader) Inherit(from claim.Reader) {
 // remember leaves it to the next Read to find out whether the route still exists, and has a successor.
 func (r *reader) remember(o snapshot.Object) {
 	key := routeOf(o).key()
-	r.history.valid[key], r.history.outdated[key] = o, o
+	r.history.valid[key] = o
+	r.history.outdated[key] = o
 	r.stale.add(key.Kind, key.Key)
 }

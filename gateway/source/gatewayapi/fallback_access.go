@@ -20,7 +20,8 @@ func (t *route) standsInFor(newer *route, faults []*fault) bool {
 	if named := policiesOn(t.key(), newer.object); named != nil && !slices.Equal(named, policiesOn(t.key(), t.object)) {
 		return false
 	}
-	before, after := accessOf(t.object), accessOf(newer.object)
+	before := accessOf(t.object)
+	after := accessOf(newer.object)
 	guarded := false
 	for _, rule := range after {
 		if rule.guards != "" {

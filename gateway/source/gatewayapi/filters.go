@@ -30,7 +30,8 @@ func httpFilters(ctx *routeContext, field string, filters []gatewayv1.HTTPRouteF
 		ctx.filters[field] = &claim.Filters{Invalid: why}
 		return ctx.filters[field]
 	}
-	merged, byMatch := noFilters, false
+	merged := noFilters
+	byMatch := false
 	for i := range filters {
 		at := fmt.Sprintf("%s[%d]", field, i)
 		one := ctx.filters[at]
@@ -141,8 +142,10 @@ func mergeFilters(first, second *claim.Filters) *claim.Filters {
 		return second
 	}
 	both := *first
-	both.Invalid, both.Bytes = cmp.Or(first.Invalid, second.Invalid), first.Bytes+second.Bytes
-	both.List, both.Callees = slices.Clone(first.List), slices.Concat(first.Callees, second.Callees)
+	both.Invalid = cmp.Or(first.Invalid, second.Invalid)
+	both.Bytes = first.Bytes + second.Bytes
+	both.List = slices.Clone(first.List)
+	both.Callees = slices.Concat(first.Callees, second.Callees)
 	both.Policies = slices.Concat(first.Policies, second.Policies)
 	if rewritten, found := model.FilterOf[rewrite.Filter](first.List); found && len(second.Callees) > 0 {
 		both.Bytes += len(second.Callees) * filter.Size(rewritten) // each of the calls gets the new path

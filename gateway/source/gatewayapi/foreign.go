@@ -92,7 +92,8 @@ func reportForeign(c *claim.Claim, findings []foreign.Finding, field string) {
 
 // readForeign finds what closes each listener. What is for the whole Gateway also covers its ListenerSets.
 func (g *gateway) readForeign(l *lookup) {
-	o, read := g.gateway, l.index.foreign.annotations.Read
+	o := g.gateway
+	read := l.index.foreign.annotations.Read
 	inner := read(g.key(), infrastructureOf(o).Annotations)
 	for i := range inner {
 		inner[i].Field = strings.Replace(inner[i].Field, "metadata.", "spec.infrastructure.", 1)
@@ -222,7 +223,8 @@ func unserved(filters *claim.Filters, why string) *claim.Filters {
 		return filters
 	}
 	closed := *filters
-	closed.Invalid, closed.Unserved = cmp.Or(closed.Invalid, why), why
+	closed.Invalid = cmp.Or(closed.Invalid, why)
+	closed.Unserved = why
 	return &closed
 }
 

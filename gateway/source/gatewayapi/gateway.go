@@ -113,7 +113,8 @@ func (g *gateway) isDefault() bool {
 
 // readGateway returns no gateway for one that is not ours.
 func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim) {
-	l, o := r.begin(keyOf(KindGateway, key)), find(r.last.Gateways, key)
+	l := r.begin(keyOf(KindGateway, key))
+	o := find(r.last.Gateways, key)
 	if o == nil {
 		return nil, nil
 	}
@@ -131,7 +132,8 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 	g.refused = cmp.Or(unsupported, checkParameters(class, o), countListeners(o.Spec.Listeners))
 	// Addresses of ours in the status show that the Gateway has been served: a wrong edit does not take it down.
 	if g.refused == nil || o.Status.Ours && len(o.Status.Addresses) > 0 {
-		c.Addresses, c.Gateway = addresses, &claim.Gateway{}
+		c.Addresses = addresses
+		c.Gateway = &claim.Gateway{}
 		if g.refused != nil {
 			g.refused.message += "; until then the Gateway goes on serving on its addresses"
 			g.refused.stillServed = true

@@ -75,7 +75,8 @@ func (g *gateway) readAddresses() (out *claim.Addresses, unsupported *fault) {
 		if unsupported != nil {
 			addProblems(g.claim, wish.fault)
 		}
-		g.wishes, unsupported = append(g.wishes, wish), cmp.Or(unsupported, wish.fault)
+		g.wishes = append(g.wishes, wish)
+		unsupported = cmp.Or(unsupported, wish.fault)
 		if wish.ip.IsValid() && !slices.Contains(out.Wanted, wish.ip) {
 			out.Wanted = append(out.Wanted, wish.ip)
 		}

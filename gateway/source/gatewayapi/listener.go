@@ -112,10 +112,12 @@ func (l *listener) readAddress(earlier []*listener) *fault {
 }
 
 func (l *listener) readAllowedRoutes(c *claim.Claim) {
-	allowed, possible := value(l.spec.AllowedRoutes, gatewayv1.AllowedRoutes{}), l.possibleKinds()
+	allowed := value(l.spec.AllowedRoutes, gatewayv1.AllowedRoutes{})
+	possible := l.possibleKinds()
 	from := value(allowed.Namespaces, gatewayv1.RouteNamespaces{})
 	filter, f := readNamespaces(l.field+".allowedRoutes.namespaces", c.Meta.Namespace, value(from.From, gatewayv1.NamespacesFromSame), from.Selector)
-	l.namespaces, l.refused = filter, cmp.Or(l.refused, f)
+	l.namespaces = filter
+	l.refused = cmp.Or(l.refused, f)
 	if len(allowed.Kinds) == 0 {
 		l.kinds = possible
 	}

@@ -13,14 +13,16 @@ import (
 // orderCertificate asks ACME for the certificate of a listener that terminates TLS, or for those of its routes if its host name stands for
 // many. It reports whether the listener does without Secrets of its own.
 func (l *listener) orderCertificate(look *lookup, c *claim.Claim, wish claim.ACMEWish) bool {
-	acme, bare := look.index.acme, l.spec.TLS == nil || len(l.spec.TLS.CertificateRefs) == 0
+	acme := look.index.acme
+	bare := l.spec.TLS == nil || len(l.spec.TLS.CertificateRefs) == 0
 	listed := wish == claim.ACMEUnsaid && bare && acme.On && len(acme.Domains)+len(acme.Namespaces) > 0
 	name, why := acme.NameFor(l.host)
 	switch {
 	case wish != claim.ACMEWanted && !listed:
 		return false
 	case why != "" && l.spec.Protocol == gatewayv1.HTTPSProtocolType:
-		l.port.OrdersForRoutes, l.port.OnlyListed = true, listed
+		l.port.OrdersForRoutes = true
+		l.port.OnlyListed = listed
 		return !l.hasSecret(look, c)
 	case listed && !acme.Lists(c.Meta.Namespace, l.host):
 		return false

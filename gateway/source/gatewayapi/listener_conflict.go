@@ -40,7 +40,8 @@ func (l *listener) clash(other *listener, who string) *fault {
 // listener that has lost to another object harms no one.
 func (g *gateway) findConflicts() {
 	const earlier = "the Gateway or an older ListenerSet"
-	ports, hosts := map[place]*listener{}, map[place]*listener{}
+	ports := map[place]*listener{}
+	hosts := map[place]*listener{}
 	for _, p := range g.members {
 		p.dropConflicted(func(l *listener) *fault {
 			return cmp.Or(l.clash(ports[l.place("")], earlier), l.clash(hosts[l.place(l.host)], earlier))

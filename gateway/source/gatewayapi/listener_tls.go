@@ -118,7 +118,8 @@ func (g *gateway) verifyClients(look *lookup, l *listener, c *claim.Claim) {
 		f = g.readFrontend(look, field, v)
 		g.frontends[l.spec.Port] = f
 	}
-	l.port.Clients, l.unresolved = &f.ClientAuthorities, cmp.Or(l.unresolved, f.unresolved)
+	l.port.Clients = &f.ClientAuthorities
+	l.unresolved = cmp.Or(l.unresolved, f.unresolved)
 	if len(f.Bundles) == 0 {
 		l.refused = cmp.Or(l.refused, newFault(l.field, gatewayv1.ListenerReasonNoValidCACertificate,
 			fmt.Sprintf("the listener is closed, because it cannot verify clients; correct %s.caCertificateRefs of %s", field, g.key())))

@@ -91,15 +91,18 @@ func (m *matchReader) readPath(kind gatewayv1.PathMatchType, text string) {
 	switch {
 	case len(text) > maxMatchPathBytes:
 		m.refuse("path.value", "the path has %d bytes; write at most %d", len(text), maxMatchPathBytes)
-		m.Value, m.Regex = text[:maxMatchPathBytes], true
+		m.Value = text[:maxMatchPathBytes]
+		m.Regex = true
 	case kind == gatewayv1.PathMatchRegularExpression:
-		m.Value, m.Regex = text, true
+		m.Value = text
+		m.Regex = true
 	case kind == gatewayv1.PathMatchExact, kind == gatewayv1.PathMatchPathPrefix:
 		m.Exact = kind == gatewayv1.PathMatchExact
 		m.readPlainPath(text)
 	default:
 		m.refuse("path.type", "%s is not a type of path; write Exact, PathPrefix or RegularExpression", problem.Quote(string(kind)))
-		m.Value, m.Regex = text, true
+		m.Value = text
+		m.Regex = true
 	}
 }
 
@@ -131,18 +134,21 @@ func (m *matchReader) readCall(kind gatewayv1.GRPCMethodMatchType, service, meth
 	case max(len(service), len(method)) > maxMatchPathBytes:
 		m.refuse("method", "service or method is too long; write at most %d bytes", maxMatchPathBytes)
 	case kind == gatewayv1.GRPCMethodMatchRegularExpression:
-		m.Value, m.Regex = elementPattern(service)+elementPattern(method), true
+		m.Value = elementPattern(service) + elementPattern(method)
+		m.Regex = true
 	case kind != gatewayv1.GRPCMethodMatchExact:
 		m.refuse("method.type", "%s is not a type of match; write Exact or RegularExpression", problem.Quote(string(kind)))
 	case strings.Contains(service+method, "/"):
 		m.refuse("method", "service or method holds a slash; write them apart, such as service: shop.Cart and method: Add")
 		m.Value = path.Clean("/" + service + "/" + method)
 	case service == "":
-		m.Value, m.Regex = elementPattern("")+"/"+regexp.QuoteMeta(method), true
+		m.Value = elementPattern("") + "/" + regexp.QuoteMeta(method)
+		m.Regex = true
 	case method == "":
 		m.Value = "/" + strings.TrimPrefix(service, ".")
 	default:
-		m.Value, m.Exact = "/"+strings.TrimPrefix(service, ".")+"/"+method, true
+		m.Value = "/" + strings.TrimPrefix(service, ".") + "/" + method
+		m.Exact = true
 	}
 }
 
@@ -178,7 +184,8 @@ func (m *matchReader) readValues(list string, written []writtenValue) []model.Va
 	}
 	var all []model.ValueMatch
 	for i, w := range written {
-		field, v := fmt.Sprintf("%s[%d]", list, i), model.ValueMatch{Name: w.name, Type: model.ValuePresent}
+		field := fmt.Sprintf("%s[%d]", list, i)
+		v := model.ValueMatch{Name: w.name, Type: model.ValuePresent}
 		switch {
 		case slices.ContainsFunc(all, func(other model.ValueMatch) bool { return other.Name == w.name }):
 			continue
@@ -188,9 +195,11 @@ func (m *matchReader) readValues(list string, written []writtenValue) []model.Va
 		case w.value == "" || len(w.value) > maxMatchValueBytes:
 			m.refuse(field+".value", "the value has %d bytes; write 1 to %d", len(w.value), maxMatchValueBytes)
 		case w.kind == string(gatewayv1.HeaderMatchExact):
-			v.Type, v.Value = model.ValueExact, w.value
+			v.Type = model.ValueExact
+			v.Value = w.value
 		case w.kind == string(gatewayv1.HeaderMatchRegularExpression):
-			v.Type, v.Value = model.ValueRegex, w.value
+			v.Type = model.ValueRegex
+			v.Value = w.value
 		default:
 			m.refuse(field+".type", "%s is not a type of match; write Exact or RegularExpression", problem.Quote(w.kind))
 		}

@@ -113,7 +113,9 @@ func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 			variants = []claim.Path{{Filters: filters, Settings: settings, Backend: none, Broken: broken}}
 		}
 		for _, p := range variants {
-			p.Position, p.Match, p.Guards = claim.Position{Rule: r.index, Index: i}, match, r.guards
+			p.Position = claim.Position{Rule: r.index, Index: i}
+			p.Match = match
+			p.Guards = r.guards
 			paths = append(paths, p)
 		}
 	}

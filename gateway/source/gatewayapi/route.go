@@ -72,13 +72,22 @@ func routeOf(o snapshot.Object) *route {
 	t := &route{object: o, meta: o.Metadata()}
 	switch o := o.(type) {
 	case *snapshot.HTTPRoute:
-		t.kind, t.common, t.hostnames, t.rules = KindHTTPRoute, &o.Spec.CommonRouteSpec, o.Spec.Hostnames, len(o.Spec.Rules)
+		t.kind = KindHTTPRoute
+		t.common = &o.Spec.CommonRouteSpec
+		t.hostnames = o.Spec.Hostnames
+		t.rules = len(o.Spec.Rules)
 		t.paths = func(ctx *routeContext) []claim.Path { return httpPaths(ctx, o) }
 	case *snapshot.GRPCRoute:
-		t.kind, t.common, t.hostnames, t.rules = KindGRPCRoute, &o.Spec.CommonRouteSpec, o.Spec.Hostnames, len(o.Spec.Rules)
+		t.kind = KindGRPCRoute
+		t.common = &o.Spec.CommonRouteSpec
+		t.hostnames = o.Spec.Hostnames
+		t.rules = len(o.Spec.Rules)
 		t.paths = func(ctx *routeContext) []claim.Path { return grpcPaths(ctx, o) }
 	case *snapshot.TLSRoute:
-		t.kind, t.common, t.hostnames, t.rules = KindTLSRoute, &o.Spec.CommonRouteSpec, o.Spec.Hostnames, len(o.Spec.Rules)
+		t.kind = KindTLSRoute
+		t.common = &o.Spec.CommonRouteSpec
+		t.hostnames = o.Spec.Hostnames
+		t.rules = len(o.Spec.Rules)
 		t.backends = streamRules(o.Spec.Rules)
 	case *snapshot.TCPRoute:
 		t.kind, t.common, t.rules, t.backends = KindTCPRoute, &o.Spec.CommonRouteSpec, len(o.Spec.Rules), streamRules(o.Spec.Rules)
@@ -114,7 +123,8 @@ func (r *reader) reattach(key claim.Key) *route {
 		r.countUses(old.uses, -1)
 		delete(r.routes, key)
 	}
-	l, t := r.begin(key), findRoute(r.last, key)
+	l := r.begin(key)
+	t := findRoute(r.last, key)
 	if t == nil {
 		r.history.drop(key)
 		r.publish(key, nil)
@@ -207,12 +217,14 @@ func (t *route) translateFor(bindings []*binding, version *route, c *claim.Claim
 	}
 	var on []attachment
 	for _, b := range bindings {
-		b.attached, b.refused = b.offered, b.unmatched
+		b.attached = b.offered
+		b.refused = b.unmatched
 		more := slices.DeleteFunc(slices.Clone(b.attached), func(a attachment) bool {
 			return slices.ContainsFunc(on, func(known attachment) bool { return known.listener.id == a.listener.id })
 		})
 		if needed := countHosts(more) * len(rules.paths); needed <= room {
-			on, room = append(on, more...), room-needed
+			on = append(on, more...)
+			room = room - needed
 		} else {
 			b.attached, b.refused = nil, newFault(b.field, gatewayv1.RouteReasonUnsupportedValue, fmt.Sprintf(
 				"listeners × host names × matches × backends of the route exceed %d; split it, or select listeners with sectionName", maxRoutePaths))

@@ -42,7 +42,8 @@ type settingsReader struct {
 func ruleSettings(ctx *routeContext, field string, timeouts *gatewayv1.HTTPRouteTimeouts, retry *gatewayv1.HTTPRouteRetry,
 	session *gatewayv1.SessionPersistence,
 ) (_ *claim.Settings, ok bool) {
-	r, settings := settingsReader{ctx: ctx, rule: field}, &claim.Settings{}
+	r := settingsReader{ctx: ctx, rule: field}
+	settings := &claim.Settings{}
 	d := model.Delivery{Retries: r.retries(retry), Session: r.session(session)}
 	if timeouts != nil {
 		d.Request, d.Try = r.duration("timeouts.request", timeouts.Request, 0), r.duration("timeouts.backendRequest", timeouts.BackendRequest, 0)
@@ -165,10 +166,13 @@ func backendSettings(ctx *routeContext, field string, rule *claim.Settings, back
 		return rule, ""
 	}
 	settings, proxying := *rule, value(rule.Proxying, claim.Proxying{})
-	settings.Proxying, proxying.Protocol = &proxying, model.ProtocolGRPC
+	settings.Proxying = &proxying
+	proxying.Protocol = model.ProtocolGRPC
 	if tls != nil {
 		delivery := value(rule.Delivery, model.Delivery{})
-		settings.Delivery, delivery.TLS, proxying.Protocol = &delivery, tls, model.ProtocolHTTPS
+		settings.Delivery = &delivery
+		delivery.TLS = tls
+		proxying.Protocol = model.ProtocolHTTPS
 		if http2 {
 			proxying.Protocol = model.ProtocolGRPCS
 		}

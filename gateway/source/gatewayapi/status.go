@@ -81,7 +81,8 @@ func (l *statusList[T]) commit(changed *bool) []*Status[T] {
 	if len(l.changes) == 0 {
 		return l.list
 	}
-	rest, next := l.list, make([]*Status[T], 0, len(l.list)+len(l.changes))
+	rest := l.list
+	next := make([]*Status[T], 0, len(l.list)+len(l.changes))
 	for _, key := range slices.SortedFunc(maps.Keys(l.changes), snapshot.Key.Compare) {
 		at, found := slices.BinarySearchFunc(rest, key, (*Status[T]).Compare)
 		if next, rest = append(next, rest[:at]...), rest[at:]; found {

@@ -138,8 +138,11 @@ func (b *board) gatewayStatus(g *gateway) *Status[gatewayv1.GatewayStatus] {
 	if g == nil {
 		return nil
 	}
-	meta, o := g.claim.Meta, b.outcomes[g.gateway.Key]
-	summary, refused, unprogrammed := o.summarize(g.parent), g.refused, o.address
+	meta := g.claim.Meta
+	o := b.outcomes[g.gateway.Key]
+	summary := o.summarize(g.parent)
+	refused := g.refused
+	unprogrammed := o.address
 	if summary.accepted == 0 && o.sets == 0 {
 		refused = cmp.Or(refused, summary.invalid)
 	}
@@ -172,8 +175,10 @@ func (b *board) setStatus(p *parent) *Status[gatewayv1.ListenerSetStatus] {
 	if p == nil {
 		return nil
 	}
-	meta, o := p.claim.Meta, b.outcomes[p.gateway.Key]
-	summary, refused := o.summarize(p), p.refused
+	meta := p.claim.Meta
+	o := b.outcomes[p.gateway.Key]
+	summary := o.summarize(p)
+	refused := p.refused
 	if summary.valid == 0 {
 		refused = cmp.Or(refused, summary.invalid)
 	}

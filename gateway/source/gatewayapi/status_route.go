@@ -22,7 +22,8 @@ func (b *board) takeProblems(problems []problem.Problem) {
 		return
 	}
 	closing := []problem.Reason{problem.InvalidRegex, problem.TooManyPaths, problem.TooManySettings, problem.TooManyPorts, problem.ConfigRejected}
-	rejected, unresolved := map[claim.Key][]*fault{}, map[claim.Key][]*fault{}
+	rejected := map[claim.Key][]*fault{}
+	unresolved := map[claim.Key][]*fault{}
 	for i := range problems {
 		p := &problems[i]
 		switch key := keyOf(p.Object.Kind, snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}); {
@@ -40,7 +41,9 @@ func (b *board) takeProblems(problems []problem.Problem) {
 			}
 		}
 	}
-	b.problems, b.rejected, b.unresolved = problems, rejected, unresolved
+	b.problems = problems
+	b.rejected = rejected
+	b.unresolved = unresolved
 }
 
 func (r *reader) reportRoutes() {

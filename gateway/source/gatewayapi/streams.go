@@ -34,7 +34,8 @@ func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, on []attach
 			s.Field = "spec.hostnames"
 		}
 		if a.listener.speaksTLS() { // a TCPRoute has the host name of the listener
-			s.Options.Retry, s.ServerNames = true, slices.Compact(slices.Sorted(slices.Values(a.hosts)))
+			s.Options.Retry = true
+			s.ServerNames = slices.Compact(slices.Sorted(slices.Values(a.hosts)))
 			if len(s.ServerNames) > 0 && s.ServerNames[0] == model.AnyHost {
 				s.ServerNames[0] = model.AnyServerName
 			}
@@ -67,7 +68,8 @@ func streamBackends(ctx *routeContext, rules [][]gatewayv1.BackendRef, on []atta
 		return nil, nil
 	}
 	for i, ref := range rules[0] {
-		field, weight := fmt.Sprintf("spec.rules[0].backendRefs[%d]", i), value(ref.Weight, 1)
+		field := fmt.Sprintf("spec.rules[0].backendRefs[%d]", i)
+		weight := value(ref.Weight, 1)
 		if weight < 0 || weight > maxStreamWeight {
 			ctx.unsupported(field+".weight", fmt.Sprintf("%d is out of range; write 0 to %d", weight, maxStreamWeight))
 			return nil, nil

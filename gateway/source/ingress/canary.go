@@ -13,8 +13,10 @@ func (in *parser) asCanary(reader *annotations.Reader) (complete func()) {
 		return func() {}
 	}
 	trimmed := *in.src
-	trimmed.Annotations, trimmed.Spec.TLS = counting, nil
-	in.src, in.isCanary = &trimmed, true
+	trimmed.Annotations = counting
+	trimmed.Spec.TLS = nil
+	in.src = &trimmed
+	in.isCanary = true
 	return func() {
 		canary.Mark(in.forFilters())
 		in.Canary.Guarded, in.Canary.Restricted = guarded, in.restrictsBySnippet()

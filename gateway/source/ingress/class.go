@@ -103,7 +103,8 @@ func (c *classless) has(key snapshot.Key) bool {
 
 func (c *classless) add(key snapshot.Key) {
 	if !c.has(key) {
-		c.keys[key], c.list = struct{}{}, nil
+		c.keys[key] = struct{}{}
+		c.list = nil
 	}
 }
 

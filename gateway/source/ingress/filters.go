@@ -14,7 +14,8 @@ import (
 
 // readFilters reads all that the paths share.
 func (in *parser) readFilters() {
-	r, v := in.reader, &in.values
+	r := in.reader
+	v := &in.values
 	in.readAnnotations(r.annotations)
 	in.translateSnippets()
 	settings := v.Settings // a copy, so that the claim does not keep the parser alive
@@ -26,7 +27,8 @@ func (in *parser) readFilters() {
 	case *cmp.Or(v.SSLRedirect, &r.SSLRedirect):
 		in.filters.ToHTTPS = claim.RedirectWithTLS
 	}
-	in.Listener.Passthrough, in.Listener.Ciphers = v.Passthrough, v.Ciphers
+	in.Listener.Passthrough = v.Passthrough
+	in.Listener.Ciphers = v.Ciphers
 	in.forFilters().Read(all.Kinds())
 	in.addSnippets()
 	in.Rest = in.filters
@@ -45,7 +47,8 @@ func (in *parser) forFilters() *filter.Ingress {
 // withoutRewrite returns a copy of the filters that leaves the path alone, and so sends no X-Forwarded-Prefix.
 func withoutRewrite(f *claim.Filters) *claim.Filters {
 	out := *f
-	out.Rewrite, out.List = claim.Rewrite{}, slices.Clone(f.List)
+	out.Rewrite = claim.Rewrite{}
+	out.List = slices.Clone(f.List)
 	for i, one := range out.List {
 		if request, ok := one.(headers.Request); ok {
 			out.List[i] = headers.Request{Connection: request.Connection}

@@ -29,7 +29,8 @@ func (object) Plural() string { return "Ingresses" }
 func (object) RulesField() string { return "spec.rules" }
 
 func (object) PathFields(at claim.Position) claim.PathFields {
-	whole, backend := pathField(at), backendField(at)
+	whole := pathField(at)
+	backend := backendField(at)
 	fields := claim.PathFields{Whole: whole, Match: whole + ".path", Service: backend + ".service.name", Port: backend + ".service.port"}
 	if at.IsFallback() {
 		fields.Match = whole

@@ -66,7 +66,8 @@ func (r *reader) parseWithDraft(src *snapshot.Ingress) *claim.Claim {
 	}
 	if !hasClass(draft) { // the mistake may have cost it
 		draft = new(*draft)
-		draft.Spec.IngressClassName, draft.Annotations = src.Spec.IngressClassName, maps.Collect(maps.All(draft.Annotations))
+		draft.Spec.IngressClassName = src.Spec.IngressClassName
+		draft.Annotations = maps.Collect(maps.All(draft.Annotations))
 		draft.Annotations[annotations.IngressClass] = src.Annotations[annotations.IngressClass]
 	}
 	c.Newest = r.parse(draft)

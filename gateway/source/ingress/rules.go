@@ -22,7 +22,8 @@ func (in *parser) readRules() {
 		rule := &in.src.Spec.Rules[i]
 		name, err := model.ParseHostName(rule.Host)
 		if err != nil {
-			field, meant := fmt.Sprintf("spec.rules[%d].host", i), false
+			field := fmt.Sprintf("spec.rules[%d].host", i)
+			meant := false
 			if name, meant = model.MeantHostName(rule.Host); !meant || !in.restricted() {
 				in.note(in.Problem(field, problem.InvalidHost, err.Error()+"; the rule is not served"))
 				continue
@@ -77,7 +78,9 @@ func (in *parser) readPath(rule, index int, src *networkingv1.HTTPIngressPath) (
 			return claim.Path{}, false
 		}
 		in.note(in.Problem(pathField(p.Position)+".path", problem.InvalidPath, why+"; until then 503 answers whatever begins as the path does, for it is not open to everybody"))
-		p.Value, p.Regex, p.Unreadable = readableBeginning(p.Value), true, why
+		p.Value = readableBeginning(p.Value)
+		p.Regex = true
+		p.Unreadable = why
 		p.Backend.Invalid = why
 		return p, true
 	}
@@ -158,7 +161,8 @@ func (in *parser) readDefaultBackend() {
 	}
 	fallback := in.newPath(claim.Position{Rule: claim.FallbackRule}, "/")
 	if bare {
-		fallback.Filters, in.Root = forCatchAll(in.filters), nil
+		fallback.Filters = forCatchAll(in.filters)
+		in.Root = nil
 	} else {
 		fallback.Regex = in.asksRegex(&fallback.Match)
 	}

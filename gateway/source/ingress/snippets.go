@@ -39,7 +39,8 @@ func (in *parser) translateSnippets() {
 	if in.isCanary {
 		return
 	}
-	v, src := &in.values, in.snippetsOf()
+	v := &in.values
+	src := in.snippetsOf()
 	src.Ignore, src.AllowedHeaders, src.Paths = in.reader.IgnoreSnippets, in.reader.TypedResponseHeaders, in.literalPaths()
 	src.GRPC = v.Proxying != nil && (v.Proxying.Protocol == model.ProtocolGRPC || v.Proxying.Protocol == model.ProtocolGRPCS)
 	server := forwardauth.ServerOf(v)
@@ -96,9 +97,11 @@ func (in *parser) fullName(source string) string {
 }
 
 func (in *parser) noteFinding(f snippet.Finding) {
-	field, message := annotations.Field(in.fullName(f.Source)), "annotation "+in.fullName(f.Source)+": "+f.Message
+	field := annotations.Field(in.fullName(f.Source))
+	message := "annotation " + in.fullName(f.Source) + ": " + f.Message
 	if f.Global {
-		field, message = "", "the administrator's "+f.Source+": "+f.Message
+		field = ""
+		message = "the administrator's " + f.Source + ": " + f.Message
 	}
 	switch {
 	case f.Invalid:
@@ -137,7 +140,8 @@ func (in *parser) applySetting(s snippet.Setting) {
 		return
 	}
 	if t := in.values.PeerTLS; strings.HasPrefix(s.Annotation, "proxy-ssl-") {
-		t.WithoutSecret, t.NameOfHost = true, t.NameOfHost || ofHost
+		t.WithoutSecret = true
+		t.NameOfHost = t.NameOfHost || ofHost
 	}
 	if ofHost {
 		s.Summary = s.Summary[:strings.LastIndex(s.Summary, " ")+1] + s.Value + " (the host of each rule)"
@@ -167,7 +171,8 @@ func (in *parser) addSnippets() {
 		return
 	}
 	outer := &s.Rules.Program.HTTP
-	outer.RateStatus, outer.InFlightStatus = cmp.Or(outer.RateStatus, in.reader.LimitRateStatus), cmp.Or(outer.InFlightStatus, in.reader.LimitInFlightStatus)
+	outer.RateStatus = cmp.Or(outer.RateStatus, in.reader.LimitRateStatus)
+	outer.InFlightStatus = cmp.Or(outer.InFlightStatus, in.reader.LimitInFlightStatus)
 	f := snippetfilter.New(s)
 	if s.HostWide {
 		f.HostWide = annotations.Field(in.fullName(snippet.Server))

@@ -83,7 +83,8 @@ func claimOf(s *snapshot.Service) *claim.Claim {
 		c.Clients = c.Clients.Within(newest.Clients)
 	}
 	for i, port := range s.Ports {
-		field, transport := fmt.Sprintf("spec.ports[%d]", i), model.Transport(strings.ToLower(port.Protocol))
+		field := fmt.Sprintf("spec.ports[%d]", i)
+		transport := model.Transport(strings.ToLower(port.Protocol))
 		if transport != model.TCP && transport != model.UDP {
 			c.Problems = append(c.Problems, c.Problem(field, problem.Unsupported, fmt.Sprintf("port %d is not served, because its protocol is %s; write TCP or UDP",
 				port.Number, problem.Quote(port.Protocol))).WithEffect(problem.LeftOut))
@@ -147,7 +148,8 @@ func readWish(c *claim.Claim, s *snapshot.Service) {
 	case err != nil:
 		fail(field, err)
 	case len(wish.Wanted) == 0:
-		wish.Wanted, wish.Field = wanted, field
+		wish.Wanted = wanted
+		wish.Field = field
 	case !slices.Contains(wish.Wanted, wanted[0]):
 		fail(field, fmt.Errorf("%s contradicts %s; remove one of the two", wanted[0], wish.Field))
 	}
@@ -165,9 +167,11 @@ func annotation(s *snapshot.Service, name string) (full, value string) {
 }
 
 func readSourceRanges(c *claim.Claim, lb *snapshot.LoadBalancer) {
-	field, texts := "spec.loadBalancerSourceRanges", lb.SourceRanges
+	field := "spec.loadBalancerSourceRanges"
+	texts := lb.SourceRanges
 	if list := strings.TrimSpace(lb.Annotations[snapshot.SourceRangesAnnotation]); len(texts) == 0 && list != "" {
-		field, texts = annotations.Field(snapshot.SourceRangesAnnotation), strings.Split(list, ",")
+		field = annotations.Field(snapshot.SourceRangesAnnotation)
+		texts = strings.Split(list, ",")
 	}
 	if len(texts) == 0 {
 		return

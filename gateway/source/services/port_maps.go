@@ -76,7 +76,8 @@ func (r *portReader) emptyClaim(meta *snapshot.Meta) *claim.Claim {
 
 func (r *portReader) claimOf(in *snapshot.ConfigMap) *claim.Claim {
 	c := r.emptyClaim(&in.Meta)
-	data, before := in.Data, cmp.Or(r.good[in.Key], &snapshot.ConfigMap{}).Data
+	data := in.Data
+	before := cmp.Or(r.good[in.Key], &snapshot.ConfigMap{}).Data
 	if in.TooLarge || in.Unreadable != "" {
 		data = before
 		c.Problems = append(c.Problems, c.Problem("", problem.InvalidConfigMap,
@@ -111,7 +112,8 @@ func (r *portReader) add(c *claim.Claim, stream claim.Stream) {
 		c.Problems = append(c.Problems, c.Warning(stream.Field, problem.InvalidConfigMap, "PROXY does nothing for UDP; remove it"))
 	}
 	if c.Meta.Key == r.UDP {
-		stream.Transport, stream.Options = model.UDP, claim.StreamOptions{}
+		stream.Transport = model.UDP
+		stream.Options = claim.StreamOptions{}
 		c.Streams = append(c.Streams, stream)
 	}
 }

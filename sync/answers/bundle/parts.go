@@ -200,7 +200,8 @@ func journal(ctx context.Context, _ *gathering) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, path, "--no-pager", "--quiet", "--utc", "--output=short-iso-precise", "--lines="+lines,
 		"--unit=headgate.service", "--unit=headgate-proxy.service", "--unit=headgate-vip.service", "--unit=headgate-stream.service")
 	var out, complaint bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &complaint
+	cmd.Stdout = &out
+	cmd.Stderr = &complaint
 	if err := cmd.Run(); err != nil {
 		return out.Bytes(), fmt.Errorf("read the journal: %w: %s", err, strings.TrimSpace(complaint.String()))
 	}

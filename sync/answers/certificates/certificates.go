@@ -56,9 +56,11 @@ type Use struct {
 
 // List puts the certificate that expires next first. generatedUntil is when the generated one expires.
 func List(m *model.Model, generatedUntil time.Time) []Use {
-	all, fallback := m.Certificates, m.Settings.DefaultCertificate
+	all := m.Certificates
+	fallback := m.Settings.DefaultCertificate
 	if fallback == "" {
-		all, fallback = append(slices.Clip(all), &model.Certificate{ID: Generated, NotAfter: generatedUntil}), Generated
+		all = append(slices.Clip(all), &model.Certificate{ID: Generated, NotAfter: generatedUntil})
+		fallback = Generated
 	}
 	hosts := make(map[model.CertificateID][]model.HostName, len(all))
 	for _, h := range m.Hosts {
@@ -145,7 +147,9 @@ func (u Use) Describe(problems []problem.Problem) Certificate {
 	c.Problems = assemble.ProblemsOf(problems, "Secret", namespace, name)
 	if chain := u.certificate.Chain; len(chain) > 0 {
 		if leaf, err := x509.ParseCertificate(chain[0]); err == nil {
-			c.Issuer, c.Names, c.NameCount = leaf.Issuer.String(), leaf.DNSNames[:min(len(leaf.DNSNames), maxNames)], len(leaf.DNSNames)
+			c.Issuer = leaf.Issuer.String()
+			c.Names = leaf.DNSNames[:min(len(leaf.DNSNames), maxNames)]
+			c.NameCount = len(leaf.DNSNames)
 		}
 	}
 	return c

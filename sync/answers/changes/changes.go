@@ -62,10 +62,12 @@ func (l *list) add(r *record) {
 		l.bytes -= l.records[0].bytes
 		l.records = slices.Delete(l.records, 0, 1)
 	}
-	l.records, l.bytes = append(l.records, r), l.bytes+r.bytes
+	l.records = append(l.records, r)
+	l.bytes = l.bytes + r.bytes
 	for i := 0; l.bytes > maxBytes; i++ {
 		if old := l.records[i]; old.bytes > 0 {
-			l.records[i], l.bytes = &record{Entry: old.Entry}, l.bytes-old.bytes
+			l.records[i] = &record{Entry: old.Entry}
+			l.bytes = l.bytes - old.bytes
 		}
 	}
 }
@@ -77,7 +79,8 @@ func (l *list) takeLast(wanted func(*record) bool) *record {
 		return nil
 	}
 	r := l.records[n-1]
-	l.records, l.bytes = slices.Delete(l.records, n-1, n), l.bytes-r.bytes
+	l.records = slices.Delete(l.records, n-1, n)
+	l.bytes = l.bytes - r.bytes
 	return r
 }
 
@@ -159,7 +162,8 @@ func (r *record) add(e reconcile.Edit) {
 		e.Before, e.After = luastate.RedactedBody(e.Pointer, e.Before), luastate.RedactedBody(e.Pointer, e.After)
 	}
 	r.bytes += cap(e.Before) + cap(e.After)
-	r.Pushes, r.edits = append(r.Pushes, difference.ChangeOf(action, e.Pointer)), append(r.edits, e)
+	r.Pushes = append(r.Pushes, difference.ChangeOf(action, e.Pointer))
+	r.edits = append(r.edits, e)
 }
 
 // glossaryOf shares one glossary among the pushes between two reloads.

@@ -16,8 +16,10 @@ const maxPorts, maxPortLines, maxPortLine = 50, 50, 200
 func (h *History) Ports(now time.Time, streams []*model.Stream) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	before, known := h.streams, h.streamsKnown
-	h.streams, h.streamsKnown = streams, true
+	before := h.streams
+	known := h.streamsKnown
+	h.streams = streams
+	h.streamsKnown = true
 	if !known || slices.Equal(before, streams) {
 		return
 	}

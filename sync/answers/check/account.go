@@ -90,7 +90,8 @@ func (r *run) secretFile(path, what string) {
 		return // reported by whoever has read it
 	}
 	word := shell.Word(path)
-	fix, others := "chmod 0600 "+word, stat.Mode&0o077
+	fix := "chmod 0600 " + word
+	others := stat.Mode & 0o077
 	if daemon, ok := account.Find(r.Host.Root, account.Daemon); ok {
 		fix = "chgrp " + account.Daemon + " " + word + " && chmod 0640 " + word
 		if int(stat.Gid) == daemon.GID {

@@ -47,7 +47,8 @@ func (r *run) bgp(ctx context.Context) {
 func (r *run) bgpSession(ctx context.Context, s peering.Session) {
 	what, fix, hasFix := strings.Cut(s.Problem(), ": ")
 	if !hasFix || s.Fault == peering.Lost || s.Fault == peering.ProtocolError || s.Fault == peering.LocalError {
-		what, fix = s.Problem(), "headgate bgp status, and the log of the router"
+		what = s.Problem()
+		fix = "headgate bgp status, and the log of the router"
 	}
 	switch {
 	case what == "":

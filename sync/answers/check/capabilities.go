@@ -35,7 +35,8 @@ func (r *run) capabilities(ctx context.Context) {
 		r.ok("no VIP is configured: the VIP process needs only CAP_NET_ADMIN, for routes to pods")
 		return
 	}
-	pid, whose := "self", "this user"
+	pid := "self"
+	whose := "this user"
 	if status, err := vipclient.Ask(ctx, vipclient.PathsOf(r.Config)); err == nil {
 		pid, whose = strconv.Itoa(status.PID), "the VIP process (PID "+strconv.Itoa(status.PID)+")"
 	} else if r.Host.UID != 0 {

@@ -57,7 +57,8 @@ func (r *run) readableConfig() {
 		if !ok || !errors.Is(access(user, r.File, unix.R_OK), unix.EACCES) {
 			continue
 		}
-		in, fix := obstacle(user, r.File), "chmod o+x "
+		in := obstacle(user, r.File)
+		fix := "chmod o+x "
 		if info, err := os.Stat(in); err == nil && !info.IsDir() {
 			fix = "chmod 0644 "
 		}

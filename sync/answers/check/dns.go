@@ -15,7 +15,8 @@ const dnsTimeout = 2 * time.Second
 // nameServers asks each server for the root, which every resolver knows. Any answer counts. Only ExternalName
 // services and an API server with a name need them.
 func (r *run) nameServers(ctx context.Context) {
-	servers, written := r.Config.DNS.Servers, true
+	servers := r.Config.DNS.Servers
+	written := true
 	if len(servers) == 0 {
 		written = false
 		file := r.path("/etc/resolv.conf")

@@ -60,7 +60,8 @@ func (r *run) forwardHook(ctx context.Context) {
 	if err != nil {
 		r.warn("run headgate doctor as root", "the firewall is not checked: %v", err)
 	}
-	dead, closed := attempts(r.tried.Inbound).closed(vipclient.InKernel), chains.Closed(firewall.Forward)
+	dead := attempts(r.tried.Inbound).closed(vipclient.InKernel)
+	closed := chains.Closed(firewall.Forward)
 	var blamed firewall.Chains
 	for _, d := range r.tried.Drops {
 		suspects := chains.Suspects(firewall.Forward, d.Family)

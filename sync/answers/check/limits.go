@@ -15,14 +15,20 @@ import (
 func (r *run) limits(context.Context) {
 	wanted := uint64(assemble.WantedFiles(r.Config)) //nolint:gosec // config keeps it positive
 	connections := r.Config.Proxy.WorkerConnections
-	process, whose, unit, column := "self", "this user", "headgate.service", hardLimit
+	process := "self"
+	whose := "this user"
+	unit := "headgate.service"
+	column := hardLimit
 	if r.Config.Proxy.Mode == config.External {
 		pid := r.proxyPID()
 		if pid == 0 {
 			r.ok("%d connections per worker: LimitNOFILE of the proxy's unit is checked once it runs", connections)
 			return
 		}
-		process, whose, unit, column = strconv.Itoa(pid), "the running proxy", "headgate-proxy.service", softLimit
+		process = strconv.Itoa(pid)
+		whose = "the running proxy"
+		unit = "headgate-proxy.service"
+		column = softLimit
 	}
 	text, err := os.ReadFile(r.path("/proc/" + process + "/limits"))
 	limit, found := openFiles(string(text), column)

@@ -14,7 +14,8 @@ import (
 
 // remoteMetrics looks at the listener that Prometheus scrapes, if there is one.
 func (r *run) remoteMetrics(context.Context) {
-	a, before := r.Config.Metrics.Remote.Address(), len(r.lines)
+	a := r.Config.Metrics.Remote.Address()
+	before := len(r.lines)
 	if !a.IsValid() {
 		return
 	}

@@ -112,9 +112,12 @@ type pinger struct {
 
 func openPinger(to netip.Addr) (*pinger, error) {
 	network := "ip4:icmp"
-	level, option := unix.IPPROTO_IP, unix.IP_MTU_DISCOVER
+	level := unix.IPPROTO_IP
+	option := unix.IP_MTU_DISCOVER
 	if to.Is6() {
-		network, level, option = "ip6:ipv6-icmp", unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER
+		network = "ip6:ipv6-icmp"
+		level = unix.IPPROTO_IPV6
+		option = unix.IPV6_MTU_DISCOVER
 	}
 	conn, err := net.DialIP(network, nil, &net.IPAddr{IP: to.AsSlice()})
 	if err != nil {

@@ -49,7 +49,8 @@ func (all attempts) addresses() (list []netip.AddrPort) {
 func (all attempts) failure() string {
 	var hosts, outcomes []string
 	for _, a := range all {
-		hosts, outcomes = append(hosts, a.From), append(outcomes, string(a.Outcome))
+		hosts = append(hosts, a.From)
+		outcomes = append(outcomes, string(a.Outcome))
 	}
 	slices.Sort(hosts)
 	slices.Sort(outcomes)

@@ -136,7 +136,8 @@ func (r *run) try(ctx context.Context, found nginxproc.Installation) (err error)
 		return fmt.Errorf("open the temporary folder: %w", err)
 	}
 	c := r.Config
-	c.StateDir, c.RuntimeDir = dir+"/state", dir+"/run"
+	c.StateDir = dir + "/state"
+	c.RuntimeDir = dir + "/run"
 	paths := assemble.PathsOf(c)
 	// What nginx writes lies in the one folder that may be its own.
 	paths.PID, paths.ErrorLog = filepath.Join(paths.ProxyDir, "nginx.pid"), filepath.Join(paths.ProxyDir, "error.log")

@@ -134,7 +134,8 @@ func iniValue(text, section, key string) (value string, found bool) {
 		}
 		name, v, ok := strings.Cut(line, "=")
 		if ok && in == section && strings.TrimSpace(name) == key {
-			value, found = strings.TrimSpace(v), true
+			value = strings.TrimSpace(v)
+			found = true
 		}
 	}
 	return value, found

@@ -193,7 +193,8 @@ func conflict(want, have netip.AddrPort) bool {
 	if want.Port() != have.Port() {
 		return false
 	}
-	w, h := want.Addr().Unmap(), have.Addr()
+	w := want.Addr().Unmap()
+	h := have.Addr()
 	if w.Is4() && h.Is6() {
 		return h.IsUnspecified() || h.Unmap() == w
 	}

@@ -127,7 +127,8 @@ func (r *run) judgeSubnet(vip netip.Addr, iface string, have []netip.Prefix) {
 		}
 		networks = append(networks, p.Masked().String())
 	}
-	family, of := "IPv4", "none"
+	family := "IPv4"
+	of := "none"
 	if vip.Is6() {
 		family = "IPv6"
 	}

@@ -59,7 +59,8 @@ func splitPorts(text string) (host string, ports []string) {
 	host = text
 	if _, err := netip.ParseAddr(text); err != nil {
 		if colon := strings.LastIndexByte(text, ':'); colon > strings.LastIndexByte(text, ']') {
-			host, ports = text[:colon], strings.Split(text[colon+1:], ",")
+			host = text[:colon]
+			ports = strings.Split(text[colon+1:], ",")
 		}
 	}
 	return strings.TrimSuffix(strings.TrimPrefix(host, "["), "]"), ports

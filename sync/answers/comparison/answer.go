@@ -92,7 +92,8 @@ func (in *reading) cookies(lines []string) {
 		pair, rest, _ := strings.Cut(line, ";")
 		name, content, _ := strings.Cut(pair, "=")
 		if strings.Trim(content, "=") == "" && content != "" || !strings.Contains(pair, "=") {
-			name, content = hidden, pair
+			name = hidden
+			content = pair
 		}
 		in.secrets.add(strings.Trim(content, `" `))
 		var attributes []string
@@ -165,7 +166,8 @@ func (in *reading) body(response *http.Response) {
 	digest := fmt.Sprintf("%x", sha256.Sum256(content))
 	switch status := response.StatusCode; {
 	case err != nil:
-		text, digest = "incomplete: "+failure(err), "incomplete"
+		text = "incomplete: " + failure(err)
+		digest = "incomplete"
 	case status/100 == 3 && response.Header.Get("Location") != "",
 		status >= 400 && (builtInPage.Match(content) || string(bytes.TrimSpace(content)) == http.StatusText(status)):
 		text, digest = builtIn, builtIn

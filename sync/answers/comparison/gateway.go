@@ -77,7 +77,9 @@ func (r request) url() *url.URL {
 	path, query, hasQuery := strings.Cut(r.target, "?")
 	u := &url.URL{Scheme: r.scheme, Host: r.host, Opaque: path, RawQuery: query, ForceQuery: hasQuery}
 	if strings.HasPrefix(path, "//") { // as Opaque, it would be sent as the name of a host
-		u.Opaque, u.Path, u.RawPath = "", path, path
+		u.Opaque = ""
+		u.Path = path
+		u.RawPath = path
 		if decoded, err := url.PathUnescape(path); err == nil {
 			u.Path = decoded
 		}

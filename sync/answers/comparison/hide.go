@@ -29,7 +29,8 @@ func parameters(query string) (list []parameter) {
 	for part := range strings.SplitSeq(query, "&") {
 		name, value, _ := strings.Cut(part, "=")
 		if strings.Trim(value, "=") == "" || !parameterName.MatchString(name) {
-			name, value = "", part
+			name = ""
+			value = part
 		}
 		if part != "" {
 			list = append(list, parameter{name, value})

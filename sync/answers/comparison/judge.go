@@ -55,7 +55,8 @@ func (v *verdict) compareFacts(olds, news []answer) {
 		maps.Copy(all, a.facts)
 	}
 	for _, at := range slices.SortedFunc(maps.Keys(all), aspect.compare) {
-		before, after := olds[0].facts[at], news[0].facts[at]
+		before := olds[0].facts[at]
+		after := news[0].facts[at]
 		same := func(a answer) bool { return a.facts[at].value == before.value }
 		other := func(a answer) bool { return !same(a) }
 		lacks := func(a answer) bool { return a.facts[at].value == "" }

@@ -70,7 +70,8 @@ func (p *Plan) FromObjects() {
 		if len(hosts) == 0 {
 			continue
 		}
-		targets, methods := r.targets(), p.methodsFor(r)
+		targets := r.targets()
+		methods := p.methodsFor(r)
 		if len(targets) == 0 {
 			p.Note("%s: no path could be made for %q; use --access-log to compare it", r.object, r.path)
 		}

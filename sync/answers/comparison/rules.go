@@ -163,7 +163,8 @@ func (p *Plan) routeHosts(s *snapshot.Snapshot, namespace string, own []gatewayv
 	for _, parent := range parents {
 		class, names := listenersOf(s, namespace, parent)
 		if p.wants(class) {
-			wanted, hosts = true, append(hosts, names...)
+			wanted = true
+			hosts = append(hosts, names...)
 		}
 	}
 	if !wanted {
@@ -227,7 +228,8 @@ func routeRule(r rule, match gatewayv1.HTTPRouteMatch) rule {
 	if value(path.Type) == gatewayv1.PathMatchRegularExpression {
 		r.setRegex()
 	}
-	r.header, r.query = http.Header{}, url.Values{}
+	r.header = http.Header{}
+	r.query = url.Values{}
 	for _, h := range match.Headers {
 		if value(h.Type) == gatewayv1.HeaderMatchRegularExpression {
 			h.Value = sample(h.Value)

@@ -108,7 +108,9 @@ func compareObjects(ctx context.Context, a Answer, s *snapshot.Snapshot, daemon 
 	report := Report{Revision: a.Revision, Pushes: []Change{}, Reloads: []Reload{}, Notes: []string{},
 		Problems: Problems{New: []admin.Problem{}, Gone: []admin.Problem{}}}
 	objects := new(*s)
-	objects.Resolutions, objects.Verdicts, objects.Providers = a.Resolutions, a.Verdicts, a.Providers
+	objects.Resolutions = a.Resolutions
+	objects.Verdicts = a.Verdicts
+	objects.Providers = a.Providers
 	c := comparison{answer: a, daemon: daemon, report: &report}
 	if !a.Known {
 		c.note("the daemon has not applied anything yet: all of it would be pushed")

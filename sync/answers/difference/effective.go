@@ -75,8 +75,10 @@ func (c *comparison) useConfigMap(ctx context.Context, s *snapshot.Snapshot) []p
 		c.note("ConfigMap %s is not compared: %v", a.IngressNginx.ConfigMap, err)
 		return nil
 	}
-	e.Options.OwnAddresses, e.Options.APIServers = a.Options.OwnAddresses, a.Options.APIServers
-	a.Options, a.Layout = e.Options, e.Layout
+	e.Options.OwnAddresses = a.Options.OwnAddresses
+	e.Options.APIServers = a.Options.APIServers
+	a.Options = e.Options
+	a.Layout = e.Layout
 	if len(e.Changed) > 0 {
 		c.note("ConfigMap %s changes %s", a.IngressNginx.ConfigMap, strings.Join(e.Changed, ", "))
 	}

@@ -13,7 +13,8 @@ const portKind = "port"
 
 // PortChanges lists the TCP and UDP ports that differ. Their peers are those of upstreams, which are compared by themselves.
 func PortChanges(before, after []*model.Stream) []Change {
-	old, next := describePorts(before), describePorts(after)
+	old := describePorts(before)
+	next := describePorts(after)
 	all := maps.Clone(old)
 	maps.Copy(all, next)
 	var list []Change
@@ -35,7 +36,8 @@ func PortChanges(before, after []*model.Stream) []Change {
 func describePorts(streams []*model.Stream) map[string][]string {
 	facts := make(map[string][]string, len(streams))
 	for _, s := range streams {
-		owner, name := fmt.Sprintf("of %s %s/%s", s.Kind, s.Namespace, s.Name), services.URL(s)
+		owner := fmt.Sprintf("of %s %s/%s", s.Kind, s.Namespace, s.Name)
+		name := services.URL(s)
 		lines := slices.Concat([]string{owner}, services.Targets(s), []string{"method: " + string(services.WayOf(s))}, services.Features(s))
 		if len(s.ServerNames) > 0 { // the first name may change, too
 			name = fmt.Sprintf("%s://%s %s", s.Transport, s.Address, owner)

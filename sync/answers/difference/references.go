@@ -83,7 +83,8 @@ func (p profiles) describe(name string) filter.Settings {
 	if !known {
 		return filter.Settings{{Name: "profile", Value: name}}
 	}
-	settings, defaults := p.words(profile), p.words(p.all[""])
+	settings := p.words(profile)
+	defaults := p.words(p.all[""])
 	for i := range settings {
 		settings[i].Default = settings[i].Value == defaults[i].Value
 	}

@@ -209,7 +209,8 @@ func Explain(ctx context.Context, q Question, proxy Proxy, k Knowledge) (Explana
 	}
 	e := &explainer{Knowledge: k, asked: p}
 	e.Request = Request{Method: p.method, URL: q.URL, Client: p.client.String(), Header: q.Header}
-	e.Problems, e.Hints = []admin.Problem{}, []string{}
+	e.Problems = []admin.Problem{}
+	e.Hints = []string{}
 	if k.Result == nil {
 		e.hint("the daemon has not read its source yet: the proxy serves the last known good state")
 	}
@@ -266,7 +267,8 @@ func (e *explainer) nobodyListens() {
 	for _, l := range e.Listeners {
 		all = append(all, listenerName(l))
 	}
-	e.Outcome, e.Reason = Failure, NoListener
+	e.Outcome = Failure
+	e.Reason = NoListener
 	where := string(e.asked.scheme)
 	if e.asked.port != 0 {
 		where += fmt.Sprintf(" on port %d", e.asked.port)
@@ -309,7 +311,9 @@ func (e *explainer) route() {
 	if r == nil {
 		return
 	}
-	e.Revision, e.Request.Host, e.Request.Path = r.Revision, r.Name, r.Path
+	e.Revision = r.Revision
+	e.Request.Host = r.Name
+	e.Request.Path = r.Path
 	e.nameListener(model.ListenerID(r.Listener))
 	if r.Host != nil {
 		e.Host = &Host{Name: string(model.ParseHostKey(*r.Host).Name)}
@@ -382,7 +386,8 @@ func hostOf(hosts []*model.Host, key model.HostKey) *model.Host {
 
 // modelRoute is the route as the daemon has it, unless that has changed meanwhile.
 func (e *explainer) modelRoute() *model.Route {
-	h, r := e.modelHost(), e.seen.Router
+	h := e.modelHost()
+	r := e.seen.Router
 	if h == nil || r.Route == nil {
 		return nil
 	}

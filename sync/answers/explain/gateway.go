@@ -75,7 +75,8 @@ func (e *explainer) nameRule() {
 		return
 	}
 	e.Source.Rule = r.RuleField()
-	route, version := e.object(e.Source), ""
+	route := e.object(e.Source)
+	version := ""
 	routeKey := snapshot.Key{Namespace: e.Source.Namespace, Name: e.Source.Name}
 	if s := gatewayapi.FindStatus(gatewayapi.StatusesOf(e.Result.Report).Routes[e.Source.Kind], routeKey); s != nil && s.Fallback != nil {
 		route, version = s.Fallback, " of "+gatewayapi.ServedRules(s.Fallback)
@@ -105,7 +106,9 @@ func (e *explainer) refusedByListener() {
 	r := e.seen.Router
 	switch e.Reason, e.Why = HostNotFound, r.Refusal; {
 	case r.Closed:
-		e.Status, e.Reason, e.Why = 0, ConnectionClosed, "the connection is closed: "+r.Refusal
+		e.Status = 0
+		e.Reason = ConnectionClosed
+		e.Why = "the connection is closed: " + r.Refusal
 	case e.Status == http.StatusMisdirectedRequest:
 		e.Reason = Misdirected
 	}
@@ -141,7 +144,8 @@ func (e *explainer) gatewayProblems() {
 	if e.Result == nil || e.Snapshot == nil || e.Source != nil {
 		return
 	}
-	port, name := cmp.Or(e.asked.port, defaultPort(e.asked.scheme)), model.HostName(e.asked.hostName())
+	port := cmp.Or(e.asked.port, defaultPort(e.asked.scheme))
+	name := model.HostName(e.asked.hostName())
 	e.portProblems(func(p problem.Problem) bool {
 		key := claim.Key{Kind: p.Object.Kind, Key: snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}}
 		return gatewayapi.MayPrevent(e.Snapshot, key, p.Field, name, port) && !slices.Contains(e.Problems, assemble.Problem(p))

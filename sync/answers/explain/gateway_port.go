@@ -147,7 +147,8 @@ func (e *explainer) portsFor(scheme model.Scheme) []*model.Port {
 // gatewayPort stands in for DNS: it picks the port that the request arrives at, or nil for a configured listener. What happens
 // there is still the proxy's decision.
 func (e *explainer) gatewayPort(scheme model.Scheme) *model.Port {
-	ports, name := e.portsFor(scheme), e.asked.hostName()
+	ports := e.portsFor(scheme)
+	name := e.asked.hostName()
 	if len(ports) == 0 {
 		return nil
 	}
@@ -167,7 +168,8 @@ func (e *explainer) gatewayPort(scheme model.Scheme) *model.Port {
 		e.hint("%s has routes for this host, but on %s an Ingress goes first", chosen.Describe(), best.Address)
 	}
 	if _, configured := e.asked.listener(e.Listeners); configured && !certain && e.interestOfIngresses(best, name) >= wanted {
-		best, chosen = nil, ""
+		best = nil
+		chosen = ""
 	} else if best.Address.Port() != number {
 		e.hint("the URL names no port; this is the way on port %d", best.Address.Port())
 	}
@@ -203,7 +205,8 @@ func (e *explainer) arrival() (l model.Listener, port *model.Port, ok bool) {
 
 // rememberedArrival is for a daemon that knows the sockets of the proxy, but not the Gateways on them.
 func (e *explainer) rememberedArrival() (l model.Listener, ok bool) {
-	all, to := slices.Concat(e.Listeners, e.Opened), e.asked.to
+	all := slices.Concat(e.Listeners, e.Opened)
+	to := e.asked.to
 	if !to.IsValid() {
 		if len(e.Opened) > 0 {
 			e.hint("until then, only --address leads to the VIP of a Gateway for certain")
@@ -228,7 +231,8 @@ func (e *explainer) routedByServerName(ctx context.Context, port *model.Port) bo
 	if !slices.ContainsFunc(e.Result.Model.Gateways.Listeners, func(l *model.PortListener) bool { return l.ID == id && l.Stream }) {
 		return false
 	}
-	e.Outcome, e.Request.Host = Failure, name
+	e.Outcome = Failure
+	e.Request.Host = name
 	if s := e.streamOn(port, id, name); s != nil {
 		e.followStream(ctx, s)
 		return true

@@ -27,7 +27,8 @@ func (e *explainer) outcome() {
 	case r == nil:
 		e.refused()
 	case r.Route == nil && e.Status == http.StatusOK:
-		e.Outcome, e.Hints = Answer, append(e.Hints, r.Notes...)
+		e.Outcome = Answer
+		e.Hints = append(e.Hints, r.Notes...)
 	case r.Host == nil && len(r.Notes) > 0:
 		e.answeredByStep(r.Notes[0])
 	case r.Refusal != "":
@@ -39,14 +40,17 @@ func (e *explainer) outcome() {
 	case r.Route == nil:
 		e.noRoute(r.Error)
 	case r.Route.Protected:
-		e.Reason, e.Why = RouteUnavailable, "the "+e.Source.Kind+" restricts access to this request, but the route of another object would serve it without that check"
+		e.Reason = RouteUnavailable
+		e.Why = "the " + e.Source.Kind + " restricts access to this request, but the route of another object would serve it without that check"
 	case r.Route.Unavailable:
-		e.Reason, e.Why = RouteUnavailable, "the "+e.Source.Kind+" cannot be served as it is"
+		e.Reason = RouteUnavailable
+		e.Why = "the " + e.Source.Kind + " cannot be served as it is"
 		if route := e.modelRoute(); route != nil && route.Unavailable != "" {
 			e.Why = route.Unavailable
 		}
 	case r.Ambiguity != "":
-		e.Reason, e.Why = Ambiguous, r.Ambiguity
+		e.Reason = Ambiguous
+		e.Why = r.Ambiguity
 		e.hint("have the client send the URL in its plain form, or give both paths the same checks")
 	case e.Status == http.StatusForbidden && r.Client != "" && !e.listAdmits(r.Client):
 		e.clientRefused(r.Client)
@@ -67,7 +71,8 @@ func (e *explainer) answeredByStep(why string) {
 		e.Outcome = Answer
 		return
 	}
-	e.Reason, e.Why = FilterRefused, why
+	e.Reason = FilterRefused
+	e.Why = why
 }
 
 // listAdmits reports whether the client is known to have passed the route's list of addresses, so that a later check has refused it.
@@ -107,7 +112,8 @@ func (e *explainer) noHost(broken bool) { //nolint:revive // an observed fact, n
 		return
 	}
 	if e.Status == http.StatusServiceUnavailable {
-		e.Reason, e.Why = NotLoaded, "the proxy has been given nothing to serve since it started: it answers 503 until the first push; 'headgate status' shows what that waits for"
+		e.Reason = NotLoaded
+		e.Why = "the proxy has been given nothing to serve since it started: it answers 503 until the first push; 'headgate status' shows what that waits for"
 		return
 	}
 	e.Reason, e.Why = HostNotFound, fmt.Sprintf("no Ingress that is served names host %q, a wildcard for it, or any host", name)

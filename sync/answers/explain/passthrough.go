@@ -37,9 +37,11 @@ func (e *explainer) passedThrough(l model.Listener) bool {
 	case stream.Sources != nil && !slices.ContainsFunc(stream.Sources, func(p netip.Prefix) bool { return p.Contains(client) }):
 		e.Reason, e.Why = ClientRefused, fmt.Sprintf("the connection is closed, because the source ranges do not admit %s; --client names another address", client)
 	case e.Upstream == nil:
-		e.Reason, e.Why = RouteUnavailable, "the connection is closed, because the Ingress or its Service has a problem"
+		e.Reason = RouteUnavailable
+		e.Why = "the connection is closed, because the Ingress or its Service has a problem"
 	case len(e.Upstream.Peers) == 0:
-		e.Reason, e.Why = NoEndpoints, "the connection is closed, because the Service has no endpoints"
+		e.Reason = NoEndpoints
+		e.Why = "the connection is closed, because the Service has no endpoints"
 	default:
 		e.Outcome = Backend
 	}

@@ -31,7 +31,8 @@ func (q Question) parsePort(transport model.Transport, rest string) (parsed, err
 func (e *explainer) connection(ctx context.Context) {
 	e.Outcome = Failure
 	if e.Result == nil {
-		e.Reason, e.Why = NotLoaded, "TCP and UDP services are served as they were, and cannot be explained yet"
+		e.Reason = NotLoaded
+		e.Why = "TCP and UDP services are served as they were, and cannot be explained yet"
 		return
 	}
 	s, listener := e.findPort()
@@ -51,7 +52,8 @@ func (e *explainer) connection(ctx context.Context) {
 		e.Outcome, e.Listener = Answer, listenerName(*listener)
 		e.hint("the port is a listener of the proxy: explain a URL that begins with %s://", listener.Scheme)
 	default:
-		e.Reason, e.Why = NoListener, "no service has this address and port; headgate services lists them"
+		e.Reason = NoListener
+		e.Why = "no service has this address and port; headgate services lists them"
 		e.portProblems(func(p problem.Problem) bool {
 			return p.Field == fmt.Sprintf("data[%d]", e.asked.port) ||
 				slices.Contains([]problem.Reason{problem.AllocationFailed, problem.ForeignStatus, problem.PortConflict, problem.TooManyPorts}, p.Reason)
@@ -142,7 +144,8 @@ func (e *explainer) followStream(ctx context.Context, s *model.Stream) {
 	case service.State == services.Failed:
 		e.Reason = NotForwarded
 	default:
-		e.Outcome, e.Why = Backend, ""
+		e.Outcome = Backend
+		e.Why = ""
 		if service.Reason != "" {
 			e.hint("%s", service.Reason)
 		}

@@ -111,7 +111,8 @@ func (p *parsed) authority(text string) error {
 		if err != nil || port == 0 {
 			return wrong("%q: write a port from 1 to 65535", text)
 		}
-		p.name, p.port = text[:at], uint16(port)
+		p.name = text[:at]
+		p.port = uint16(port)
 		if p.port == defaultPort(p.scheme) {
 			p.host = p.name // as clients do
 		}
@@ -189,7 +190,8 @@ func (p *parsed) between(client, address string) error {
 
 func (p *parsed) from(client string) error {
 	if client == "" {
-		p.client, p.nobody = nobody(netip.Addr{}), true
+		p.client = nobody(netip.Addr{})
+		p.nobody = true
 		return nil
 	}
 	a, err := netip.ParseAddr(client)

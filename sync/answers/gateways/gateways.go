@@ -164,7 +164,8 @@ func Of(r *compose.Result, q Query) List {
 			}
 		}
 	}
-	list, order := List{Gateways: []Gateway{}}, []State{NotServing, Degraded, Serving}
+	list := List{Gateways: []Gateway{}}
+	order := []State{NotServing, Degraded, Serving}
 	for _, g := range found {
 		if g.State == NotServing && slices.ContainsFunc(g.Listeners, func(one Listener) bool { return one.State != NotServing }) {
 			g.State = Degraded // on the address that it had before
@@ -222,7 +223,8 @@ func (l lister) addListener(owner claim.Key, spec gatewayv1.Listener, status gat
 	g := l.byParent[owner]
 	g.Listeners = append(g.Listeners, one)
 	if l.byListener[one.ID] == nil { // a manifest may repeat a name
-		l.byListener[one.ID], l.closed[one.ID] = g, one.State == NotServing
+		l.byListener[one.ID] = g
+		l.closed[one.ID] = one.State == NotServing
 	}
 }
 
@@ -237,7 +239,8 @@ func (l lister) addRoute(kind string, s *gatewayapi.Status[gatewayv1.RouteStatus
 	problems := assemble.ProblemsOf(l.problems, kind, s.Namespace, s.Name)
 	hidden := slices.IndexFunc(problems, func(p admin.Problem) bool { return !p.Warning && !strings.HasPrefix(p.Field, "spec.parentRefs[") })
 	for g := range conditions {
-		r, open := Route{Kind: kind, Name: s.String(), Origin: s.Origin, Verdict: judge(conditions[g], "")}, false
+		r := Route{Kind: kind, Name: s.String(), Origin: s.Origin, Verdict: judge(conditions[g], "")}
+		open := false
 		for _, id := range s.On {
 			if _, name := id.Owner(); l.byListener[id] == g {
 				r.Listeners, open = append(r.Listeners, name), open || !l.closed[id]

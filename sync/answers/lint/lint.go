@@ -166,7 +166,8 @@ func (r *Report) count(s *snapshot.Snapshot, built *compose.Result) {
 }
 
 func (r *Report) add(files []File, problems []problem.Problem) {
-	order, lines := map[string]int{}, map[string]manifests.Lines{}
+	order := map[string]int{}
+	lines := map[string]manifests.Lines{}
 	for i, f := range slices.Backward(files) {
 		order[f.Name] = i
 	}
@@ -185,7 +186,9 @@ func (r *Report) add(files []File, problems []problem.Problem) {
 			Field: p.Field, Reason: string(p.Reason), Message: p.Message, Missing: p.Missing,
 		}
 		if p.Object.Name != "" {
-			f.Kind, f.Namespace, f.Name = p.Object.Kind, p.Object.Namespace, p.Object.Name
+			f.Kind = p.Object.Kind
+			f.Namespace = p.Object.Namespace
+			f.Name = p.Object.Name
 		}
 		if p.Warning {
 			f.Severity = Warning

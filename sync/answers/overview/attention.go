@@ -169,9 +169,11 @@ func (a *agenda) certificates(s admin.Status) {
 	}
 	slices.SortStableFunc(due, func(x, y admin.Certificate) int { return x.NotAfter.Compare(y.NotAfter) })
 	for _, c := range due {
-		severity, verb := Warning, "expires"
+		severity := Warning
+		verb := "expires"
 		if c.NotAfter.Before(s.Time) {
-			severity, verb = Critical, "expired"
+			severity = Critical
+			verb = "expired"
 		}
 		a.add(severity, "certificate", func() (string, string, string) {
 			namespace, name, _ := strings.Cut(c.ID, "/")
@@ -188,7 +190,8 @@ func (a *agenda) certificates(s admin.Status) {
 
 func (a *agenda) problems(list []admin.Problem) {
 	for i := range list {
-		p, severity := &list[i], Critical
+		p := &list[i]
+		severity := Critical
 		if p.Warning {
 			severity = Warning
 		}

@@ -37,7 +37,8 @@ type Group struct {
 
 // Of puts the overview together.
 func Of(f Facts) Overview {
-	s, all := f.Status, f.Group.VIPs
+	s := f.Status
+	all := f.Group.VIPs
 	o := Overview{
 		Time: s.Time, Host: cmp.Or(string(f.Group.Host), f.Host), Version: s.Version, Started: s.Started, Source: s.Source,
 		Revision: s.Revision.Applied, Counts: s.Counts, Resources: s.Resources, Traffic: f.Traffic, GroupTraffic: f.GroupTraffic,

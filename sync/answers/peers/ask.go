@@ -16,7 +16,8 @@ func AskList(ctx context.Context, runtimeDir string) (List, error) {
 			Next int `json:"next"`
 		}
 		err := admin.Call(ctx, runtimeDir, admin.Request{Path: fmt.Sprint("/peers?limit=1000&offset=", len(all.Upstreams))}, &page)
-		all.Revision, all.Upstreams = page.Revision, append(all.Upstreams, page.Upstreams...)
+		all.Revision = page.Revision
+		all.Upstreams = append(all.Upstreams, page.Upstreams...)
 		if err != nil || page.Next == 0 {
 			return all, err
 		}

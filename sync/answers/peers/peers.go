@@ -93,7 +93,9 @@ func All(ctx context.Context, proxy Proxy, known []*model.Upstream) (List, error
 	for _, u := range known {
 		one := count(u)
 		seen := told[one.Upstream]
-		one.Ejected, one.InFlight, one.Panic = seen.Ejected, seen.InFlight, seen.Panic
+		one.Ejected = seen.Ejected
+		one.InFlight = seen.InFlight
+		one.Panic = seen.Panic
 		out.Upstreams = append(out.Upstreams, one)
 	}
 	return out, nil

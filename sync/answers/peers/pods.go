@@ -139,14 +139,17 @@ func ofPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snapshot
 		p := Pod{Address: peer.Address.String(), Name: e.Pod, Node: e.Node, State: Up, Peer: seen[peer.Address.String()]}
 		switch {
 		case peer.Down:
-			p.State, p.Why = Down, "it fails its health check"
+			p.State = Down
+			p.Why = "it fails its health check"
 		case p.Peer != nil && p.Peer.EjectedMs > 0:
 			left := (time.Duration(p.Peer.EjectedMs) * time.Millisecond).Round(time.Second)
 			p.State, p.Why = Ejected, fmt.Sprintf("several requests in a row failed; it is tried again in %s", left)
 		case peer.Draining && e.Terminating:
-			p.State, p.Why = Draining, "it is terminating, and keeps only its sticky sessions"
+			p.State = Draining
+			p.Why = "it is terminating, and keeps only its sticky sessions"
 		case peer.Draining:
-			p.State, p.Why = Draining, "it gets new requests only if no other endpoint is left"
+			p.State = Draining
+			p.Why = "it gets new requests only if no other endpoint is left"
 		}
 		pods[i] = p
 	}
@@ -155,7 +158,9 @@ func ofPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snapshot
 
 // leftOut lists the endpoints that are not peers. A pod with an address of each family counts once.
 func leftOut(r *compose.Result, u *model.Upstream, endpoints []snapshot.Endpoint) []Pod {
-	isPeer, offered, listed := map[netip.Addr]bool{}, map[netip.Addr]bool{}, map[string]bool{}
+	isPeer := map[netip.Addr]bool{}
+	offered := map[netip.Addr]bool{}
+	listed := map[string]bool{}
 	for _, p := range u.Peers {
 		isPeer[p.Address.Addr()] = true
 	}
@@ -180,15 +185,20 @@ func leftOut(r *compose.Result, u *model.Upstream, endpoints []snapshot.Endpoint
 		p := Pod{Address: e.Addresses[0].String(), Name: e.Pod, Node: e.Node}
 		switch {
 		case !e.Ready && e.Terminating:
-			p.State, p.Why = NotReady, "it is terminating"
+			p.State = NotReady
+			p.Why = "it is terminating"
 		case !e.Ready:
-			p.State, p.Why = NotReady, "Kubernetes reports it as not ready; see `kubectl describe pod`"
+			p.State = NotReady
+			p.Why = "Kubernetes reports it as not ready; see `kubectl describe pod`"
 		case !offered[e.Addresses[0].Unmap()]:
-			p.State, p.Why = Unused, "it does not have this port, or its address is refused"
+			p.State = Unused
+			p.Why = "it does not have this port, or its address is refused"
 		case indirect:
-			p.State, p.Why = Indirect, "requests go through a NodePort or the ClusterIP; see `headgate reach`"
+			p.State = Indirect
+			p.Why = "requests go through a NodePort or the ClusterIP; see `headgate reach`"
 		default:
-			p.State, p.Why = Unused, "this host cannot reach it (see `headgate reach`), or its namespace has too many endpoints"
+			p.State = Unused
+			p.Why = "this host cannot reach it (see `headgate reach`), or its namespace has too many endpoints"
 		}
 		pods = append(pods, p)
 	}

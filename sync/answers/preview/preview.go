@@ -91,7 +91,8 @@ func Render(ctx context.Context, c config.Config) (Page, error) {
 	}
 	effective := compat.Apply(c, snapshot, compat.Kept{}, nil)
 	c = effective.Config
-	options, here := assemble.Build(c), layout(ctx, c)
+	options := assemble.Build(c)
+	here := layout(ctx, c)
 	options.Firewall = assemble.Firewall(c, here)
 	builder := compose.New(options)
 	result := builder.Build(snapshot, time.Now())
@@ -139,7 +140,10 @@ func layout(ctx context.Context, c config.Config) nginxconf.Layout {
 		search.As = a.Credential()
 	}
 	if found, err := nginxproc.Detect(ctx, search); err == nil {
-		m.Features, m.Modules, m.LuaPath, m.LuaCPath = found.Features, found.Modules, found.LuaPath, found.LuaCPath
+		m.Features = found.Features
+		m.Modules = found.Modules
+		m.LuaPath = found.LuaPath
+		m.LuaCPath = found.LuaCPath
 	}
 	if worker, err := assemble.Worker(c); err == nil {
 		m.Worker = worker

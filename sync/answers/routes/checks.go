@@ -81,7 +81,8 @@ func (p CheckedPath) String() string {
 
 // CheckedPaths lists the paths of the wanted routes. One that is the same on several listeners is listed once.
 func CheckedPaths(built *compose.Result, wanted func(*model.Route) bool) (paths []CheckedPath) {
-	seen, written := map[[3]string]bool{}, map[string][]Check{}
+	seen := map[[3]string]bool{}
+	written := map[string][]Check{}
 	for _, h := range built.Model.Hosts {
 		for _, r := range h.Routes {
 			if !wanted(r) {
@@ -95,7 +96,8 @@ func CheckedPaths(built *compose.Result, wanted func(*model.Route) bool) (paths 
 				p.Checks = writtenChecks(built.Policies, r.Policies, written)
 			}
 			if key := [3]string{p.Kind, p.Object, p.String()}; !seen[key] {
-				seen[key], paths = true, append(paths, p)
+				seen[key] = true
+				paths = append(paths, p)
 			}
 		}
 	}

@@ -70,13 +70,15 @@ type Table struct {
 
 // Describe fills in a route that was found.
 func (t Table) Describe(hit Hit) Route {
-	h, r := hit.host, hit.route
+	h := hit.host
+	r := hit.route
 	out := Route{
 		Host: h.Name, Listener: h.Listener, TLS: h.TLS, Type: r.Match.Path.Type, Path: r.Match.Path.Value, When: conditions(r), Rule: r.RuleField(),
 		Kind: r.Source.Kind, Object: objectOf(r), Traffic: t.figures(hit),
 	}
 	if port := t.portOf(out.Listener); port != nil {
-		out.Port, out.TLS = port.Address.Port(), port.Scheme == model.HTTPS
+		out.Port = port.Address.Port()
+		out.TLS = port.Scheme == model.HTTPS
 	}
 	t.addVariants(&out, hit)
 	for _, c := range canaries(r) {

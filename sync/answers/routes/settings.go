@@ -69,7 +69,9 @@ func (t Table) Settings(hit Hit, defaultBody int64) []Setting {
 	alone := &model.Model{Settings: t.Model.Settings, Hosts: []*model.Host{{HSTS: hit.host.HSTS, Routes: []*model.Route{hit.route}}}}
 	host := alone.Hosts[0]
 	if hit.host.Listener != "" {
-		host.Name, host.Listener, host.Routes = hit.host.Name, hit.host.Listener, hit.variants
+		host.Name = hit.host.Name
+		host.Listener = hit.host.Listener
+		host.Routes = hit.variants
 	}
 	host.Routes = withChecksInlined(host.Routes)
 	if at := slices.IndexFunc(t.Model.Clients, func(c *model.Clients) bool { return c.ID == hit.route.Clients }); at >= 0 {

@@ -23,7 +23,8 @@ func (t Table) addVariants(out *Route, hit Hit) {
 		if why := t.unavailable(r); why == "" {
 			served = true
 		} else if out.Unavailable == "" {
-			out.Unavailable, out.Invalid = why, r.Invalid
+			out.Unavailable = why
+			out.Invalid = r.Invalid
 		}
 	}
 	out.Partly = served && out.Unavailable != ""

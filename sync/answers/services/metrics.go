@@ -92,7 +92,8 @@ func families() []family {
 // Collect sends the metrics of the list.
 func (l List) Collect(out chan<- prometheus.Metric) {
 	for _, f := range families() {
-		desc, kind := prometheus.NewDesc(f.name, f.help, f.labels, nil), prometheus.GaugeValue
+		desc := prometheus.NewDesc(f.name, f.help, f.labels, nil)
+		kind := prometheus.GaugeValue
 		if f.isCounter() {
 			kind = prometheus.CounterValue
 		}

@@ -169,9 +169,11 @@ func Describe(r *compose.Result, s *model.Stream, observe Observer) Service {
 	}
 	switch {
 	case out.Upstream == "":
-		out.State, out.Reason = Refusing, "its backend cannot be used: see headgate status"
+		out.State = Refusing
+		out.Reason = "its backend cannot be used: see headgate status"
 	case out.Peers == 0:
-		out.State, out.Reason = Refusing, "its Service has no ready endpoint for this port and address family"
+		out.State = Refusing
+		out.Reason = "its Service has no ready endpoint for this port and address family"
 	case out.Reason != "":
 		out.State = Failed
 	case refused > 0:
@@ -261,7 +263,8 @@ func pending(r *compose.Result, lease ipam.Lease) Service {
 }
 
 func poolsOf(r *compose.Result) []Pool {
-	used, counted := map[string]int{}, map[netip.Addr]bool{}
+	used := map[string]int{}
+	counted := map[netip.Addr]bool{}
 	for _, lease := range r.Leases {
 		for _, a := range lease.Assigned {
 			if !counted[a.Address] {

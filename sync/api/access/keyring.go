@@ -92,7 +92,8 @@ func (k *Keyring) Configure(tokens map[string]Credential) {
 	defer k.mu.Unlock()
 	k.configured = nil
 	for hash, c := range tokens {
-		c.Kind, c.Issuer = Token, "dashboard.tokens"
+		c.Kind = Token
+		c.Issuer = "dashboard.tokens"
 		k.configured = append(k.configured, entry{Credential: c, Hash: hash})
 	}
 }

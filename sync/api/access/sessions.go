@@ -54,7 +54,8 @@ func (k *Keyring) LogIn(token string) (Issued, bool) {
 func (k *Keyring) openSession(c Credential, lifetime time.Duration, parent string) Issued {
 	e, issued := mint(c, lifetime)
 	issued.Name = "session-" + e.Hash[:8]
-	e.Name, e.Parent = issued.Name, parent
+	e.Name = issued.Name
+	e.Parent = parent
 	k.issued = append(k.valid(), e)
 	siblings := slices.DeleteFunc(slices.Clone(k.issued), func(o entry) bool { return o.Kind != Session || o.Parent != parent })
 	if len(siblings) > mostSessions {

@@ -16,9 +16,9 @@ const (
 )
 
 // Await asks the daemon, across its restarts, until the newest state is in force on the whole host and nothing is degraded, or
-// until patience has run out. It returns the last answer, with version as its BinaryVersion. Errors are those of Ask.
-func Await(ctx context.Context, runtimeDir, version string, patience time.Duration) (Status, error) {
-	deadline := time.Now().Add(patience)
+// until maxWait has run out. It returns the last answer, with version as its BinaryVersion. Errors are those of Ask.
+func Await(ctx context.Context, runtimeDir, version string, maxWait time.Duration) (Status, error) {
+	deadline := time.Now().Add(maxWait)
 	for {
 		s, err := askStatus(ctx, runtimeDir, "/v1/status?wait="+max(time.Until(deadline), shortestWait).String())
 		s.BinaryVersion = version

@@ -185,7 +185,8 @@ func daemonMetrics() []metric {
 		{"headgate_lossguard_held", "Objects that the source suddenly no longer lists, and that are still served: routes, endpoints, services, secrets.", gauge, "what", func(s Status, set func(string, float64)) {
 			var before, now Amount
 			if h := s.LossGuard.Held; h != nil {
-				before, now = h.Before, h.Now
+				before = h.Before
+				now = h.Now
 			}
 			set("routes", float64(max(0, before.Routes-now.Routes)+max(0, before.GatewayRoutes-now.GatewayRoutes)))
 			set("endpoints", float64(max(0, before.Endpoints-now.Endpoints)))

@@ -58,7 +58,8 @@ func (m *Metrics) AnswerForHost(w http.ResponseWriter, r *http.Request) {
 
 // answerWith asks all processes at the same time: the waits for those that hang must not add up to the time-out of the scrape.
 func (m *Metrics) answerWith(w http.ResponseWriter, r *http.Request, included []func(context.Context) Collector) {
-	ctx, gatherers := r.Context(), make(prometheus.Gatherers, 1+len(included))
+	ctx := r.Context()
+	gatherers := make(prometheus.Gatherers, 1+len(included))
 	var asking sync.WaitGroup
 	asking.Go(func() { gatherers[0] = gathered(m.registry.Gather()) })
 	for i, ask := range included {
@@ -133,7 +134,9 @@ func (m *Metrics) proxyFamilies(ctx context.Context) (families []*dto.MetricFami
 }
 
 func upFamily(up float64) *dto.MetricFamily {
-	name, help, kind := proxyUp, proxyUpHelp, dto.MetricType_GAUGE
+	name := proxyUp
+	help := proxyUpHelp
+	kind := dto.MetricType_GAUGE
 	return &dto.MetricFamily{Name: &name, Help: &help, Type: &kind, Metric: []*dto.Metric{{Gauge: &dto.Gauge{Value: &up}}}}
 }
 

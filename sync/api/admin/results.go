@@ -18,7 +18,9 @@ type Reconfiguration struct {
 }
 
 func (r Reconfiguration) Normal() Reconfiguration {
-	r.Reload, r.Restart, r.RestartVIP = append([]string{}, r.Reload...), append([]string{}, r.Restart...), append([]string{}, r.RestartVIP...)
+	r.Reload = append([]string{}, r.Reload...)
+	r.Restart = append([]string{}, r.Restart...)
+	r.RestartVIP = append([]string{}, r.RestartVIP...)
 	return r
 }
 

@@ -31,7 +31,8 @@ func (f *files) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.NotFound(w, r)
 		return
 	}
-	h, content := w.Header(), found.plain
+	h := w.Header()
+	content := found.plain
 	h.Set("Etag", found.etag)
 	h.Set("Cache-Control", "no-cache")
 	h.Set("Vary", "Accept-Encoding")

@@ -53,7 +53,8 @@ func (l *Listener) bind(ctx context.Context) net.Listener {
 		l.why = fmt.Errorf("%w: free the port, or write another dashboard.listen and restart the daemon", err)
 		return nil
 	}
-	l.bound, l.why = bound, nil
+	l.bound = bound
+	l.why = nil
 	l.log.Info("the dashboard is served: 'headgate dashboard' prints a link", "listen", bound.Addr().String())
 	return bound
 }
@@ -90,6 +91,7 @@ func (l *Listener) Close() {
 	defer l.mu.Unlock()
 	if l.bound != nil {
 		_ = l.bound.Close() // the server may have closed it
-		l.bound, l.why = nil, net.ErrClosed
+		l.bound = nil
+		l.why = net.ErrClosed
 	}
 }

@@ -115,7 +115,9 @@ func (s *Site) logOut(ctx context.Context, _ api.None) (_ api.None, err error) {
 func (s *Site) cookie(r *http.Request) *http.Cookie {
 	c := &http.Cookie{Name: "headgate" + (&url.URL{Host: r.Host}).Port(), Path: api.Prefix, HttpOnly: true, SameSite: http.SameSiteStrictMode}
 	if s.published(r) { // the prefix keeps sibling domains from setting it
-		c.Name, c.Path, c.Secure = "__Host-"+c.Name, "/", true
+		c.Name = "__Host-" + c.Name
+		c.Path = "/"
+		c.Secure = true
 	}
 	return c
 }

@@ -114,9 +114,11 @@ const timeout = 5 * time.Second
 
 // Ask asks the process on the unix socket for its level, and sets it first unless wanted is "".
 func Ask(ctx context.Context, path string, wanted config.LogLevel) (config.LogLevel, error) {
-	method, body := http.MethodGet, ""
+	method := http.MethodGet
+	body := ""
 	if wanted != "" {
-		method, body = http.MethodPut, `{"level":"`+string(wanted)+`"}`
+		method = http.MethodPut
+		body = `{"level":"` + string(wanted) + `"}`
 	}
 	status, text, err := socket.Ask(ctx, socket.Question{Socket: path, Method: method, Path: Path, Body: strings.NewReader(body), Timeout: timeout, Most: maxBody})
 	var a Answer

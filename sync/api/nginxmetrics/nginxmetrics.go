@@ -165,7 +165,8 @@ func (e exposition) certificates(m *model.Model) {
 	}
 	seen := map[use]bool{} // several listeners may have one host
 	for _, h := range m.Hosts {
-		c, u := byID[h.Certificate], use{h.Name, h.Certificate}
+		c := byID[h.Certificate]
+		u := use{h.Name, h.Certificate}
 		if c == nil || c.NotAfter.IsZero() || seen[u] {
 			continue
 		}

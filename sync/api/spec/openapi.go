@@ -14,7 +14,8 @@ type object = map[string]any
 // OpenAPI returns the document of the table, in version 3.0, which most generators of clients read.
 func OpenAPI(table []api.Operation) ([]byte, error) {
 	r := registry{}
-	paths, events := map[string]object{}, object{}
+	paths := map[string]object{}
+	events := object{}
 	for _, o := range slices.Concat(table, []api.Operation{api.Stream(), api.Reset()}) {
 		if o.IsEvent() {
 			events[o.ID] = object{"description": o.Summary, "schema": r.of(o.Answer)}

@@ -32,7 +32,8 @@ func AskBGP(ctx context.Context, p Paths) (BGP, error) { return get[BGP](ctx, p,
 // UnappliedBGP says what the process lacks of the key bgp, and which command applies that. Both are empty if it lacks nothing.
 func (s Status) UnappliedBGP(c config.Config) (what, fix string) {
 	const restart = "systemctl restart headgate-vip"
-	plan, running := c.Peering(), map[string]speaker.Mode{}
+	plan := c.Peering()
+	running := map[string]speaker.Mode{}
 	for _, v := range s.VIPs {
 		running[v.Name] = v.Mode
 	}

@@ -45,7 +45,8 @@ func each(value func(speaker.VIPStatus) float64) func(vipclient.Status, func(flo
 
 func metricList() []metric {
 	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
-	vip, peer := []string{"vip"}, []string{"peer"}
+	vip := []string{"vip"}
+	peer := []string{"peer"}
 	return append([]metric{
 		{"headgate_vip_active", "1 while this host owns the VIP.", gauge, vip, each(func(v speaker.VIPStatus) float64 { return truth(v.State == speaker.Active) })},
 		{"headgate_vip_ecmp", "1 if all healthy hosts own the VIP at once, and announce it by BGP.", gauge, vip, each(func(v speaker.VIPStatus) float64 { return truth(v.Mode == speaker.ByAll) })},

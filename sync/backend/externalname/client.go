@@ -263,7 +263,8 @@ func sameQuestion(question, reply *dns.Msg) bool {
 	if len(reply.Question) == 0 {
 		return reply.Rcode != dns.RcodeSuccess
 	}
-	asked, told := question.Question[0], reply.Question[0]
+	asked := question.Question[0]
+	told := reply.Question[0]
 	return asked.Qtype == told.Qtype && dns.CanonicalName(asked.Name) == dns.CanonicalName(told.Name)
 }
 

@@ -251,7 +251,8 @@ func resetTo(timer *time.Timer, states map[string]*state) {
 // absorb takes an answer in: each family on its own keeps its last good answer when its attempt failed.
 func (r *Resolver) absorb(s *state, found result) {
 	s.running = false
-	v4, v6 := found.answer.v4, found.answer.v6
+	v4 := found.answer.v4
+	v6 := found.answer.v6
 	wait, err := r.judge(s, v4, v6)
 	if err == nil {
 		if v4.err == nil {

@@ -40,7 +40,8 @@ func newPolicy(c model.HealthCheck) (*policy, error) {
 	c.Path = cmp.Or(c.Path, defaultPath)
 	c.Interval = cmp.Or(max(c.Interval, 0), defaultInterval)
 	c.Timeout = min(cmp.Or(max(c.Timeout, 0), defaultTimeout), c.Interval)
-	c.Rise, c.Fall = cmp.Or(c.Rise, defaultRise), cmp.Or(c.Fall, defaultFall)
+	c.Rise = cmp.Or(c.Rise, defaultRise)
+	c.Fall = cmp.Or(c.Fall, defaultFall)
 	if len(c.Statuses) == 0 {
 		c.Statuses = []model.StatusRange{{From: defaultStatusFrom, To: defaultStatusTo}}
 	}

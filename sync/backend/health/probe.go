@@ -56,18 +56,22 @@ func (p *probe) count(failure error) bool {
 		return false
 	}
 	if p.state == unknown && !failing {
-		p.state, p.streak = up, 0
+		p.state = up
+		p.streak = 0
 		return false
 	}
 	p.streak++
-	need, next := p.policy.Fall, down
+	need := p.policy.Fall
+	next := down
 	if !failing {
-		need, next = p.policy.Rise, up
+		need = p.policy.Rise
+		next = up
 	}
 	if p.streak < need {
 		return false
 	}
-	p.state, p.streak = next, 0
+	p.state = next
+	p.streak = 0
 	return true
 }
 

@@ -68,7 +68,9 @@ func (v *view) addRoute(r netlink.Route) {
 	case !to.IsValid(), to.Addr().IsLinkLocalUnicast(), to.Addr().IsMulticast(), to.Addr().IsLoopback():
 	case len(r.MultiPath) > 0:
 		for _, hop := range r.MultiPath {
-			r.LinkIndex, r.Gw, r.Via = hop.LinkIndex, hop.Gw, hop.Via
+			r.LinkIndex = hop.LinkIndex
+			r.Gw = hop.Gw
+			r.Via = hop.Via
 			v.addForeign(to, r)
 		}
 	case r.Protocol == Protocol:

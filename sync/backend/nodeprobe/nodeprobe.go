@@ -58,8 +58,10 @@ type entry struct {
 
 // New makes a Prober without keys.
 func New(c Config) *Prober {
-	c.Interval, c.Timeout = cmp.Or(c.Interval, 10*time.Second), cmp.Or(c.Timeout, 2*time.Second)
-	c.Rise, c.Fall = cmp.Or(c.Rise, 2), cmp.Or(c.Fall, 3)
+	c.Interval = cmp.Or(c.Interval, 10*time.Second)
+	c.Timeout = cmp.Or(c.Timeout, 2*time.Second)
+	c.Rise = cmp.Or(c.Rise, 2)
+	c.Fall = cmp.Or(c.Fall, 3)
 	if c.Changed == nil {
 		c.Changed = func() {}
 	}
@@ -169,7 +171,8 @@ func (p *Prober) next() (*entry, []netip.AddrPort) {
 		return nil, nil
 	}
 	e := p.queue[0]
-	p.queue, e.again = p.queue[1:], false
+	p.queue = p.queue[1:]
+	e.again = false
 	p.running++
 	return e, e.targets
 }

@@ -29,15 +29,18 @@ func (v *verdict) count(attempts []reach.Attempt, c Config) time.Duration {
 	if len(attempts) == 0 {
 		return soon
 	}
-	up, first := slices.ContainsFunc(attempts, succeeded), !v.known
-	v.Attempts, v.known = attempts, true
+	up := slices.ContainsFunc(attempts, succeeded)
+	first := !v.known
+	v.Attempts = attempts
+	v.known = true
 	if !first && up != v.Up {
 		v.against++
 		if up && v.against < c.Rise || !up && v.against < c.Fall {
 			return soon
 		}
 	}
-	v.Up, v.against = up, 0
+	v.Up = up
+	v.against = 0
 	if !up { // a node that has just joined, or a link that has just come up, needs a moment
 		v.backoff = min(max(soon, 2*v.backoff), c.Interval)
 		return v.backoff

@@ -41,7 +41,9 @@ func openAborter(c Config) *aborter {
 // look aborts what is stuck, if that is due.
 func (a *aborter) look(unreachable []netip.Prefix) {
 	if !slices.Equal(unreachable, a.last) {
-		a.last, a.changed, a.next = unreachable, time.Now(), time.Time{}
+		a.last = unreachable
+		a.changed = time.Now()
+		a.next = time.Time{}
 	}
 	if len(unreachable) == 0 || time.Now().Before(a.next) {
 		return
@@ -70,7 +72,8 @@ func (a *aborter) find(unreachable []netip.Prefix) (stuck []tcpSocket, listed in
 	if a.err != nil {
 		return nil, 0, a.err
 	}
-	listening, hosts := map[uint16]bool{}, a.config.Hosts()
+	listening := map[uint16]bool{}
+	hosts := a.config.Hosts()
 	take := func(message []byte) bool {
 		a.config.Rest()
 		listed++

@@ -84,14 +84,16 @@ type session struct {
 func (c *Client) Run(ctx context.Context) error {
 	var s session
 	var report time.Time // when a failure is published next
-	wait, connected := minRetry, false
+	wait := minRetry
+	connected := false
 	for ctx.Err() == nil {
 		err := c.exchange(ctx, &s)
 		if errors.Is(err, context.Canceled) || ctx.Err() != nil {
 			continue
 		}
 		if err == nil {
-			wait, connected = minRetry, true
+			wait = minRetry
+			connected = true
 			continue
 		}
 		if connected {
@@ -122,7 +124,8 @@ func (c *Client) exchange(ctx context.Context, s *session) error {
 	c.mu.Unlock()
 	method, query, body := http.MethodGet, "?after="+url.QueryEscape(s.version), new(bytes.Buffer)
 	if desired != s.sent {
-		method, query = http.MethodPut, ""
+		method = http.MethodPut
+		query = ""
 		if err := writeDesired(body, *desired, func() {}); err != nil {
 			return err
 		}

@@ -34,7 +34,8 @@ func (p *pass) ensureDevice(id tunnelID, source netip.Addr, below *netlink.LinkA
 		mac := net.HardwareAddr{0x02, 5: 0}
 		_, _ = rand.Read(mac[1:]) // documented never to fail
 		link := &netlink.Vxlan{LinkAttrs: netlink.NewLinkAttrs(), VxlanId: int(id.vni), Port: int(id.port), SrcAddr: source.AsSlice()}
-		link.Name, link.HardwareAddr = name, mac
+		link.Name = name
+		link.HardwareAddr = mac
 		if err := p.Netlink.LinkAdd(link); errors.Is(err, unix.EEXIST) {
 			return nil, fmt.Errorf("another VXLAN device of this host uses VNI %d on port %d", id.vni, id.port)
 		} else if err != nil {

@@ -100,7 +100,8 @@ func (g *guard) harmless(r reach.Route) error {
 }
 
 func wellFormed(r reach.Route) error {
-	to, shortest := r.To.Addr(), minBits4
+	to := r.To.Addr()
+	shortest := minBits4
 	if to.Is6() {
 		shortest = minBits6
 	}

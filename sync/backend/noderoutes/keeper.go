@@ -117,7 +117,8 @@ func (k *Keeper) Observed() reach.Observed {
 func (k *Keeper) set(d reach.Desired) uint64 {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.desired, k.contact = d, time.Now()
+	k.desired = d
+	k.contact = time.Now()
 	k.received++
 	k.events.Trigger()
 	wakeup.Send(k.unsaved)
@@ -127,7 +128,9 @@ func (k *Keeper) set(d reach.Desired) uint64 {
 // pass makes the kernel equal to what is desired.
 func (k *Keeper) pass(stored []reach.Route) error {
 	k.mu.Lock()
-	desired, received, before := k.desired, k.received, k.observed.Routes
+	desired := k.desired
+	received := k.received
+	before := k.observed.Routes
 	k.mu.Unlock()
 	if before != nil && len(before)+len(desired.Routes)+len(desired.Watch) == 0 && !k.failing {
 		k.publish(desired.Routes, received, hostnet.State{}, before) // a host that needs no routes does not pay for listing them
@@ -171,7 +174,8 @@ func (k *Keeper) publish(routes []reach.Route, received uint64, host hostnet.Sta
 	if k.observed.Routes == nil || !maps.Equal(k.observed.Routes, states) {
 		k.observed.Routes, k.version = states, rand.Text()
 	}
-	k.applied, k.host = received, hostnet.State{Host: reach.Host{Networks: host.Networks, Addresses: host.Addresses}, Links: host.Links}
+	k.applied = received
+	k.host = hostnet.State{Host: reach.Host{Networks: host.Networks, Addresses: host.Addresses}, Links: host.Links}
 	k.announce()
 }
 
@@ -200,7 +204,8 @@ func (k *Keeper) watch(ctx context.Context) {
 		case <-time.After(untilLook()):
 		}
 		k.mu.Lock()
-		desired, host := k.desired, k.host
+		desired := k.desired
+		host := k.host
 		if time.Since(k.contact) > lease {
 			desired = reach.Desired{}
 		}

@@ -74,7 +74,9 @@ func (c contents) routes() map[netip.Prefix]reach.RouteState {
 		r := reach.Route{To: hostnet.Prefix(own.Dst), Via: hostnet.Addr(own.Gw), Interface: link.Attrs().Name, Source: hostnet.Addr(own.Src)}
 		if d := c.devices[r.Interface]; d != nil {
 			mac := d.macs[r.Via]
-			r.Via, r.Interface, r.Tunnel = d.nodes[mac], d.Alias, reach.Tunnel{VNI: uint32(d.VxlanId), Port: uint16(d.Port), MAC: mac}
+			r.Via = d.nodes[mac]
+			r.Interface = d.Alias
+			r.Tunnel = reach.Tunnel{VNI: uint32(d.VxlanId), Port: uint16(d.Port), MAC: mac}
 		}
 		if r.Via.IsValid() && r.Source.IsValid() {
 			states[r.To] = reach.RouteState{Route: r}

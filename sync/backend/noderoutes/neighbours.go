@@ -81,7 +81,8 @@ func (n *neighbours) update(watch []netip.Addr, host hostnet.State) error {
 	for _, entry := range list {
 		table[place{entry.LinkIndex, hostnet.Addr(entry.IP)}] = entry
 	}
-	links, nodes := linksByName(host), make(map[place]node, len(watch))
+	links := linksByName(host)
+	nodes := make(map[place]node, len(watch))
 	for _, address := range watch {
 		n.rest()
 		link := links[interfaceOf(address, host.Host)]

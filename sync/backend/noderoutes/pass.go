@@ -99,12 +99,14 @@ func (p *pass) install(r reach.Route) error {
 		}
 		want.LinkIndex, want.Gw, want.Flags = index, gateway.AsSlice(), unix.RTNH_F_ONLINK
 	}
-	write, count := p.Netlink.RouteAdd, &p.added
+	write := p.Netlink.RouteAdd
+	count := &p.added
 	if have := p.own[r.To]; have != nil {
 		if have.LinkIndex == want.LinkIndex && have.Gw.Equal(want.Gw) && have.Src.Equal(want.Src) {
 			return nil
 		}
-		write, count = p.Netlink.RouteReplace, &p.replaced
+		write = p.Netlink.RouteReplace
+		count = &p.replaced
 	}
 	if err := write(want); err != nil {
 		return fmt.Errorf("add the route: %w", err)

@@ -54,7 +54,8 @@ func (k *Keeper) await(ctx context.Context, number uint64, known string) bool {
 	for {
 		k.mu.Lock()
 		k.contact = time.Now()
-		passed, news := k.observed.Routes != nil, k.news
+		passed := k.observed.Routes != nil
+		news := k.news
 		ready := passed && k.applied >= number && k.version != known
 		k.mu.Unlock()
 		if ready {

@@ -30,14 +30,16 @@ func (k *Keeper) keepSaved(ctx context.Context, saved []reach.Route) {
 		case <-retry:
 		}
 		k.mu.Lock()
-		routes, received := k.desired.Routes, k.received
+		routes := k.desired.Routes
+		received := k.received
 		k.mu.Unlock()
 		if received == 0 || slices.Equal(routes, saved) {
 			continue
 		}
 		err := k.save(routes)
 		if err == nil {
-			saved, retry = routes, nil
+			saved = routes
+			retry = nil
 			continue
 		}
 		if retry == nil {

@@ -145,7 +145,8 @@ func (d *device) neighbour(ip netip.Addr, mac string) *netlink.Neigh {
 
 func (d *device) forwarding(mac string, node netip.Addr) *netlink.Neigh {
 	n := d.neighbour(node, mac)
-	n.Family, n.Flags = unix.AF_BRIDGE, unix.NTF_SELF
+	n.Family = unix.AF_BRIDGE
+	n.Flags = unix.NTF_SELF
 	return n
 }
 

@@ -48,7 +48,9 @@ func (a *attempt) peers(ctx context.Context, origin string) ([]model.Peer, error
 	k.update(a.fetch.ID, func(p *snapshot.Provider) { p.Origins = with(p.Origins, origin) })
 	for {
 		k.mu.Lock()
-		fetch, upstreams, built := k.wanted[a.fetch.ID], k.upstreams, k.built
+		fetch := k.wanted[a.fetch.ID]
+		upstreams := k.upstreams
+		built := k.built
 		k.mu.Unlock()
 		var server provider.Server
 		if fetch != nil {

@@ -148,7 +148,8 @@ func (a *attempt) get(ctx context.Context, url string) (document, error) {
 		if next == "" {
 			return found, nil
 		}
-		from, url = url, next
+		from = url
+		url = next
 	}
 	return document{}, failed(from, fmt.Errorf("it is redirected more than %d times", maxRedirects))
 }

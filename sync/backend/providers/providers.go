@@ -103,7 +103,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}()
 	var running sync.WaitGroup
 	defer running.Wait()
-	jobs, unused := map[string]job{}, map[string]time.Time{}
+	jobs := map[string]job{}
+	unused := map[string]time.Time{}
 	var sweep <-chan time.Time
 	for {
 		select {
@@ -202,7 +203,8 @@ func (k *Keeper) keep(ctx context.Context, id string, again <-chan struct{}) {
 			if pause = found.lifetime; err == nil {
 				retry = minRetry
 			} else {
-				pause, retry = retry, min(2*retry, maxRetry)
+				pause = retry
+				retry = min(2*retry, maxRetry)
 			}
 		}
 		select {
@@ -223,7 +225,8 @@ func (k *Keeper) record(fetch *provider.Fetch, found result, err error) {
 		if !slices.Equal(p.Keys, found.keys) {
 			p.Keys, p.KeysSince = found.keys, time.Now().UnixNano()
 		}
-		p.Endpoints, p.Err = found.endpoints, ""
+		p.Endpoints = found.endpoints
+		p.Err = ""
 	})
 	renewed := !slices.Equal(before.Keys, after.Keys)
 	switch {
@@ -246,7 +249,8 @@ func (k *Keeper) update(id string, change func(*snapshot.Provider)) (before, aft
 	}
 	after = before
 	if change(&after); !reflect.DeepEqual(before, after) {
-		k.known[id], k.sorted = new(after), nil
+		k.known[id] = new(after)
+		k.sorted = nil
 		wakeup.Send(k.changed)
 	}
 	return before, after

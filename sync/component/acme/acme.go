@@ -117,7 +117,8 @@ func (m *Manager) Want(orders []claim.Order) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if same := len(orders) == len(m.wanted) && (len(orders) == 0 || &orders[0] == &m.wanted[0] || slices.Equal(orders, m.wanted)); !same || !m.built {
-		m.wanted, m.built = orders, true
+		m.wanted = orders
+		m.built = true
 		m.signal()
 	}
 }

@@ -62,17 +62,21 @@ func (m *Manager) takeAdvice(ctx context.Context, of *replica.Record) time.Durat
 	}
 	// Whatever the CA says, a tenth of the certificate's life is left for attempts.
 	leaf := of.Leaf()
-	latest, at := leaf.NotAfter.Add(-leaf.NotAfter.Sub(leaf.NotBefore)/10), info.SelectedTime
+	latest := leaf.NotAfter.Add(-leaf.NotAfter.Sub(leaf.NotBefore) / 10)
+	at := info.SelectedTime
 	if at.After(latest) {
 		at = latest
 	}
 	_, _ = m.edit(ctx, of.Name, func(r *replica.Record) error { // the other hosts fetch what they miss
-		s, window := &r.State, info.SuggestedWindow
+		s := &r.State
+		window := info.SuggestedWindow
 		fits := s.RenewAt.Equal(at) || !s.RenewAt.Before(window.Start) && !s.RenewAt.After(window.End)
 		if r.Issued.Number != of.Issued.Number || s.Ordering != "" || s.Of == r.Issued.Number && (s.Forced || fits) {
 			return errUnchanged
 		}
-		s.RenewAt, s.Of, s.Forced = at, r.Issued.Number, false
+		s.RenewAt = at
+		s.Of = r.Issued.Number
+		s.Forced = false
 		return nil
 	})
 	if info.RetryAfter == nil {

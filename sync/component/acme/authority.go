@@ -120,7 +120,8 @@ func (a *authority) followClock(ctx context.Context, changed func()) {
 		date, err := a.probe(asking)
 		a.mu.Lock()
 		if a.err = err; err == nil {
-			a.date, a.seen = date, time.Now()
+			a.date = date
+			a.seen = time.Now()
 		}
 		a.mu.Unlock()
 		changed()

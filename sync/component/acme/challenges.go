@@ -60,7 +60,8 @@ func (c *challenges) present(ctx context.Context) error {
 	if err := c.setTokens(ctx, tokens); err != nil {
 		return fmt.Errorf("the proxy does not take the token: %w", err)
 	}
-	c.set, c.when = tokens, time.Now()
+	c.set = tokens
+	c.when = time.Now()
 	return nil
 }
 

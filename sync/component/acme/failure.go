@@ -48,17 +48,20 @@ func (f failure) kind() string {
 
 // pause is the time until the next attempt. A name that fails its check gets four in the first hour: Let's Encrypt allows five.
 func (f failure) pause(failures int, leaf *x509.Certificate, now time.Time) time.Duration {
-	first, longest := time.Minute, 6*time.Hour
+	first := time.Minute
+	longest := 6 * time.Hour
 	switch f.kind() {
 	case unavailable, acme.ProblemTypeBadNonce, acme.ProblemTypeAccountDoesNotExist:
-		first, longest = 2*time.Second, 15*time.Minute
+		first = 2 * time.Second
+		longest = 15 * time.Minute
 	case acme.ProblemTypeRateLimited:
 		if f.asked > 0 {
 			return f.asked
 		}
 		first = time.Hour
 	case acme.ProblemTypeCAA, acme.ProblemTypeRejectedIdentifier:
-		first, longest = time.Hour, 24*time.Hour
+		first = time.Hour
+		longest = 24 * time.Hour
 	}
 	if leaf != nil && leaf.NotAfter.After(now) { // try several times before it ends
 		longest = min(longest, max(leaf.NotAfter.Sub(now)/4, 15*time.Minute))

@@ -122,8 +122,8 @@ func (m *Manager) unlisted() error {
 // errStarting is no fault, and is not shown.
 var errStarting = errors.New("it is starting")
 
-// patience is how long a host waits for a member that is starting, or that wants other names, before it orders by itself.
-const patience = time.Minute
+// memberGracePeriod is how long a host waits for a member that is starting, or that wants other names, before it orders by itself.
+const memberGracePeriod = time.Minute
 
 // silence is how long a member may be without an answer, as when it is busy or a VIP process restarts, before its work is taken over.
 const silence = 10 * time.Second
@@ -203,7 +203,8 @@ func (g *group) poll(ctx context.Context, wants string) error {
 	hosts, err := g.Members(ctx)
 	var asking sync.WaitGroup
 	for _, m := range g.known {
-		m.heard, m.agrees = time.Since(m.answered) < silence, false
+		m.heard = time.Since(m.answered) < silence
+		m.agrees = false
 	}
 	for _, host := range hosts {
 		if g.known[host] == nil {
@@ -220,7 +221,8 @@ func (g *group) poll(ctx context.Context, wants string) error {
 			if err != nil {
 				return
 			}
-			m.heard, m.answered = true, time.Now()
+			m.heard = true
+			m.answered = time.Now()
 			if m.agrees = a.Wants == wants && wants != ""; m.agrees {
 				m.agreed = m.answered
 			}
@@ -262,7 +264,7 @@ func (g *group) met() bool {
 // leads reports whether this host orders: no member with a lower name does.
 func (g *group) leads() bool {
 	for host, m := range g.known {
-		if host < g.host && m.heard && time.Since(m.agreed) < patience {
+		if host < g.host && m.heard && time.Since(m.agreed) < memberGracePeriod {
 			return false
 		}
 	}

@@ -22,7 +22,8 @@ func (m *Manager) Collect(into chan<- prometheus.Metric) {
 	send := func(doc admin.MetricDoc, kind prometheus.ValueType, value float64, label string) {
 		into <- prometheus.MustNewConstMetric(prometheus.NewDesc(doc.Name, doc.Help, []string{doc.Label}, nil), kind, value, label)
 	}
-	docs, states := metricDocs(), map[string]float64{Valid: 0, Pending: 0, Failing: 0}
+	docs := metricDocs()
+	states := map[string]float64{Valid: 0, Pending: 0, Failing: 0}
 	for _, d := range m.List() {
 		states[d.State]++
 	}

@@ -47,7 +47,8 @@ func (m *Manager) order(ctx context.Context, seen *replica.Record, namespace str
 		if r.Digest() != seen.Digest() {
 			return errTaken
 		}
-		r.State.Ordering, r.State.Challenge = m.cfg.Host, replica.Challenge{}
+		r.State.Ordering = m.cfg.Host
+		r.State.Challenge = replica.Challenge{}
 		r.State.Namespace, r.State.Started, r.State.Renewal = namespace, m.ca.now(), r.Leaf() != nil
 		return nil
 	})
@@ -69,9 +70,13 @@ func (m *Manager) conclude(ctx context.Context, name string, issued replica.Issu
 			return errTaken
 		}
 		s := &r.State
-		s.Ordering, s.Challenge = "", replica.Challenge{}
+		s.Ordering = ""
+		s.Challenge = replica.Challenge{}
 		if failed.err == nil {
-			s.Failure, s.Failures, s.FailedAt, s.RetryAt = "", 0, "", time.Time{}
+			s.Failure = ""
+			s.Failures = 0
+			s.FailedAt = ""
+			s.RetryAt = time.Time{}
 		} else {
 			s.Failure, s.Failures, s.FailedAt = failed.String(), s.Failures+1, m.cfg.Directory()
 			s.RetryAt = m.ca.now().Add(failed.pause(s.Failures, r.Leaf(), m.ca.now()))

@@ -92,7 +92,9 @@ func (m *Manager) Problems() []problem.Problem {
 
 // publish tells the loop of new certificates and problems. A Secret keeps its pointer while it stays the same.
 func (m *Manager) publish() {
-	o, problems, records := &m.overlay, m.findProblems(), m.store.All()
+	o := &m.overlay
+	problems := m.findProblems()
+	records := m.store.All()
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	var issued []*snapshot.Secret
@@ -108,7 +110,8 @@ func (m *Manager) publish() {
 		issued = append(issued, secretOf(r))
 	}
 	if !slices.Equal(issued, o.issued) {
-		o.issued, o.merged = issued, nil
+		o.issued = issued
+		o.merged = nil
 		o.Notify()
 	}
 	if !slices.Equal(problems, o.problems) {

@@ -58,11 +58,13 @@ func (s *scheduler) round(ctx context.Context) {
 		}
 	}()
 	s.mu.Lock()
-	wanted, built := s.wanted, s.built
+	wanted := s.wanted
+	built := s.built
 	s.mu.Unlock()
 	var due []candidate
 	var current []*replica.Record
-	now, blocked := s.ca.now(), s.unlisted()
+	now := s.ca.now()
+	blocked := s.unlisted()
 	if blocked == nil {
 		blocked = s.ca.condition()
 	}
@@ -90,7 +92,8 @@ func (s *scheduler) round(ctx context.Context) {
 	faults := s.findFaults()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.held, s.faults = held, faults
+	s.held = held
+	s.faults = faults
 }
 
 // dropOwnLocks ends the orders that this host began before a restart, which the others would wait for.
@@ -103,7 +106,8 @@ func (s *scheduler) dropOwnLocks() {
 			if r.State.Ordering != s.cfg.Host || s.isTaken(r) {
 				return errUnchanged
 			}
-			r.State.Ordering, r.State.Challenge = "", replica.Challenge{}
+			r.State.Ordering = ""
+			r.State.Challenge = replica.Challenge{}
 			return nil
 		})
 	}
@@ -117,7 +121,8 @@ func (s *scheduler) exchange(ctx context.Context) {
 			s.cfg.Log.Warn("old records of ACME are not removed", "err", err)
 		}
 	}
-	s.groupErr, s.writeErr = s.group.poll(ctx, s.wants()), nil
+	s.groupErr = s.group.poll(ctx, s.wants())
+	s.writeErr = nil
 	if c := s.cfg.Cluster; c != nil && s.group.leads() {
 		if listed, err := c.Condition(); listed && err == nil {
 			s.writeErr = c.Align(ctx, s.store)
@@ -169,7 +174,10 @@ const (
 )
 
 func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
-	ca, state, leaf, ordered := s.cfg.Directory(), &r.State, r.Leaf(), time.Unix(r.Issued.Number, 0)
+	ca := s.cfg.Directory()
+	state := &r.State
+	leaf := r.Leaf()
+	ordered := time.Unix(r.Issued.Number, 0)
 	switch {
 	case s.isTaken(r), now.Before(state.RetryAt) && (state.FailedAt == ca || !s.group.outdates(state.Writer, now.Sub(state.Started))):
 		return false
@@ -219,7 +227,8 @@ func (s *scheduler) withinShares(due []candidate, now time.Time, held map[string
 		return nil
 	}
 	counts := func(r *replica.Record) bool { return !r.State.Renewal && now.Sub(r.State.Started) < sharePeriod }
-	used, turns := map[string]int{}, map[string]int{}
+	used := map[string]int{}
+	turns := map[string]int{}
 	for _, r := range s.store.All() {
 		if counts(r) {
 			used[r.State.Namespace]++

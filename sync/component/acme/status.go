@@ -102,7 +102,12 @@ func (m *Manager) Renew(ctx context.Context, name string) error {
 func (m *Manager) force(ctx context.Context, name string) error {
 	r, err := m.edit(ctx, name, func(r *replica.Record) error {
 		s := &r.State
-		s.RenewAt, s.Of, s.Forced, s.RetryAt, s.Failure, s.Failures = m.ca.now(), r.Issued.Number, true, time.Time{}, "", 0
+		s.RenewAt = m.ca.now()
+		s.Of = r.Issued.Number
+		s.Forced = true
+		s.RetryAt = time.Time{}
+		s.Failure = ""
+		s.Failures = 0
 		return nil
 	})
 	if r == nil {

@@ -106,7 +106,8 @@ func (f *folder) visit(ctx context.Context, name string) {
 		known.good = known.newest
 	default:
 		if mistake, answered := pluginfile.Try(ctx, f.proxy, known.newest); mistake != nil {
-			known.newest, known.mistake = nil, mistake
+			known.newest = nil
+			known.mistake = mistake
 		} else if answered {
 			known.good = known.newest
 		}
@@ -123,9 +124,11 @@ func (f *folder) content() (plugins []*snapshot.Plugin, faults []snapshot.Fault)
 		faults = append(faults, *f.fault)
 	}
 	for _, name := range slices.Sorted(maps.Keys(f.files)) {
-		one, meanwhile := f.files[name], "; until it is fixed, the routes that use the plugin are closed"
+		one := f.files[name]
+		meanwhile := "; until it is fixed, the routes that use the plugin are closed"
 		if p := one.served(); p != nil {
-			plugins, meanwhile = append(plugins, p), "; the last good version of the plugin is still served"
+			plugins = append(plugins, p)
+			meanwhile = "; the last good version of the plugin is still served"
 		}
 		if one.mistake != nil {
 			faults = append(faults, snapshot.Fault{

@@ -23,7 +23,8 @@ const (
 	// rescan is for file systems that send no events, and retry for a proxy that has not answered.
 	rescan, retry = 30 * time.Second, time.Second
 	// An editor's save is several events, and the moment between its unlink and its rename must not count as a removal.
-	quiet, patience = 60 * time.Millisecond, 500 * time.Millisecond
+	quiet         = 60 * time.Millisecond
+	settleTimeout = 500 * time.Millisecond
 )
 
 // Config says what to read. All fields are required.
@@ -63,10 +64,11 @@ func (s *Source) Run(ctx context.Context) error {
 	if err != nil {
 		s.config.Logger.Warn("the last good versions of plugins are lost", "err", err)
 	}
-	w := folderwatch.Start(folderwatch.Config{Quiet: quiet, Patience: patience, Logger: s.config.Logger})
+	w := folderwatch.Start(folderwatch.Config{Quiet: quiet, MaxWait: settleTimeout, Logger: s.config.Logger})
 	defer w.Close()
 	f := newFolder(s.config.Path, saved)
-	f.proxy, f.writing = s.config.Proxy, w.Writing
+	f.proxy = s.config.Proxy
+	f.writing = w.Writing
 	var scanned chan struct{}
 	for {
 		w.Follow([]string{f.path})

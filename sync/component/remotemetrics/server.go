@@ -58,7 +58,8 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /metrics", s.Answer)
 	server := socket.NewServer(s.guard(mux))
-	server.ReadTimeout, server.WriteTimeout = transferTime, transferTime
+	server.ReadTimeout = transferTime
+	server.WriteTimeout = transferTime
 	server.ErrorLog = slog.NewLogLogger(serverErrors{s.Log.Handler(), &s.handshakes}, slog.LevelWarn)
 	secure := &tls.Config{
 		MinVersion: tls.VersionTLS12, SessionTicketsDisabled: true,
@@ -125,7 +126,8 @@ func (s *Server) admit(r *http.Request) error {
 	if _, valid := s.Keyring.Check(access.Token, access.Bearer(r)); valid { // every role includes metrics
 		return nil
 	}
-	file, chain := s.Settings().ClientCAFile, r.TLS.PeerCertificates
+	file := s.Settings().ClientCAFile
+	chain := r.TLS.PeerCertificates
 	if file == "" || len(chain) == 0 {
 		return errCredentials
 	}

@@ -79,8 +79,10 @@ func (c *court) follow(ctx context.Context, p *Pass) {
 // refresh takes the objects from the watch, not from the last pass: one kubectl apply creates a Service and its Ingress faster than that.
 func (c *court) refresh(p *Pass) {
 	objects := *c.config.Objects()
-	objects.Resolutions, objects.Classless = p.Objects.Resolutions, &snapshot.Classless{Served: p.Classless}
-	c.state.Objects, c.state.Served = &objects, p.Result
+	objects.Resolutions = p.Objects.Resolutions
+	objects.Classless = &snapshot.Classless{Served: p.Classless}
+	c.state.Objects = &objects
+	c.state.Served = p.Result
 }
 
 func (c *court) review(ctx context.Context, change judge.Change) (judge.Verdict, error) {

@@ -53,7 +53,8 @@ func (r *keyring) take(s *snapshot.Snapshot) {
 	if r.seen && bytes.Equal(text, r.text) {
 		return
 	}
-	r.seen, r.text = true, text
+	r.seen = true
+	r.text = text
 	var err error
 	switch keys, damage := ParseKeys(text); {
 	case !exists:

@@ -105,7 +105,9 @@ func (k *Keys) Rotate(now time.Time) error {
 	if g.Key, err = x509.MarshalECPrivateKey(key); err != nil {
 		return fmt.Errorf("encode the key of a CA: %w", err)
 	}
-	k.Previous, k.Current, k.Next = k.Current, k.Next, g
+	k.Previous = k.Current
+	k.Current = k.Next
+	k.Next = g
 	return nil
 }
 

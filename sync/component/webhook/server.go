@@ -66,8 +66,11 @@ type Server struct {
 // New makes a Server; it starts nothing.
 func New(c Config) *Server {
 	s := &Server{config: c, metrics: newMetrics()}
-	s.keyring.config, s.keyring.log = &s.config, c.Log
-	s.court.config, s.court.passed, s.court.turn = &s.config, make(chan struct{}, 1), make(chan struct{}, 1)
+	s.keyring.config = &s.config
+	s.keyring.log = c.Log
+	s.court.config = &s.config
+	s.court.passed = make(chan struct{}, 1)
+	s.court.turn = make(chan struct{}, 1)
 	return s
 }
 

@@ -16,7 +16,9 @@ import (
 // compare lists the keys that are in force, and reports those that the file overrides with another value.
 func (r *reading) compare() {
 	for _, name := range slices.Sorted(maps.Keys(r.Kept.Values)) {
-		key, asked, overridden := r.keys[name], r.file, false
+		key := r.keys[name]
+		asked := r.file
+		overridden := false
 		_ = key.set(&asked, r.Kept.Values, nobodyChose) // it was checked
 		for _, setting := range key.Settings {
 			if !r.file.Chosen(setting) || asked.Text(setting) == r.file.Text(setting) {
@@ -45,7 +47,8 @@ func (r *Result) Warn(key string, reason problem.Reason, text string) {
 
 // advise reports keys that are in force, but do something else than their author may expect.
 func (r *reading) advise() {
-	c, values := r.Config, r.Kept.Values
+	c := r.Config
+	values := r.Kept.Values
 	say := func(name string, due bool, reason problem.Reason, text string) {
 		if due {
 			r.Warn(name, reason, text)

@@ -65,7 +65,8 @@ func Apply(file config.Config, s *snapshot.Snapshot, last Kept, verify Verify) R
 // Restore gives the configuration that Apply gave, before any source has been read.
 func Restore(file config.Config, kept Kept) Result {
 	r := Apply(file, &snapshot.Snapshot{}, kept, nil)
-	r.Problems, r.Kept.Ports = nil, kept.Ports
+	r.Problems = nil
+	r.Kept.Ports = kept.Ports
 	return r
 }
 
@@ -202,13 +203,16 @@ func (r *reading) substitute(key Key, value string, err error, check func(string
 	case r.file.Chosen(key.Settings[0]):
 		meanwhile = "nothing changes, because " + key.Settings[0] + " in headgate.yaml wins anyway"
 	case found && !slices.Contains(r.last.Broken, key.Name) && check(last) == nil:
-		r.Kept.Values[key.Name], meanwhile = last, "its last good value applies"
+		r.Kept.Values[key.Name] = last
+		meanwhile = "its last good value applies"
 	case isGlobalSnippet(key.Name) && key.check(value) == nil:
 		meanwhile = "each Ingress keeps its last good version, or answers 503"
 	case key.guard == authentication:
-		r.Kept.Broken, meanwhile = append(r.Kept.Broken, key.Name), "the paths that need global authentication answer 503"
+		r.Kept.Broken = append(r.Kept.Broken, key.Name)
+		meanwhile = "the paths that need global authentication answer 503"
 	case key.guard != open:
-		r.Kept.Broken, meanwhile = append(r.Kept.Broken, key.Name), "only its valid entries apply"
+		r.Kept.Broken = append(r.Kept.Broken, key.Name)
+		meanwhile = "only its valid entries apply"
 		r.Kept.Values[key.Name] = key.salvage(value, check)
 	}
 	r.fail(key.Name, "%s: %v; until then %s", key.Name, err, meanwhile)

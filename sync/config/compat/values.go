@@ -44,10 +44,12 @@ func unquoted(word string) string {
 }
 
 func list(value string, _ map[string]string) ([]string, error) {
-	entries, seen := []string{}, map[string]bool{}
+	entries := []string{}
+	seen := map[string]bool{}
 	for _, word := range words(value) {
 		if !seen[word] {
-			entries, seen[word] = append(entries, word), true
+			entries = append(entries, word)
+			seen[word] = true
 		}
 	}
 	return entries, nil

@@ -53,7 +53,8 @@ type Difference struct {
 
 // String returns a sentence.
 func (d Difference) String() string {
-	hosts, items := strings.Join(d.Hosts, ", "), strings.Join(d.Items, ", ")
+	hosts := strings.Join(d.Hosts, ", ")
+	items := strings.Join(d.Items, ", ")
 	switch {
 	case d.Part == Version:
 		return fmt.Sprintf("the version on %s differs from this host's: %s", hosts, items)
@@ -82,7 +83,8 @@ type mismatch struct {
 }
 
 func (m *mismatch) lasting() bool {
-	ours, theirs := time.Since(m.since[0]), time.Since(m.since[1])
+	ours := time.Since(m.since[0])
+	theirs := time.Since(m.since[1])
 	return min(ours, theirs) >= settled || max(ours, theirs) >= stuck
 }
 
@@ -181,7 +183,9 @@ func (c *Comparer) learn(m *member, s *summary) {
 		}
 		for side, value := range values {
 			if next.values[side] != value || next.since[side].IsZero() {
-				next.values[side], next.since[side], next.named = value, time.Now(), p.Part == Version
+				next.values[side] = value
+				next.since[side] = time.Now()
+				next.named = p.Part == Version
 			}
 		}
 		if p.Part == Version {
@@ -217,7 +221,8 @@ func (c *Comparer) tell(ctx context.Context, name string, m *member) {
 		m.retry = time.Now().Add(m.pause)
 	}
 	if errors.Is(err, gossip.ErrOlderRelease) {
-		a.Head.Summary, err = &summary{Version: olderRelease}, nil
+		a.Head.Summary = &summary{Version: olderRelease}
+		err = nil
 	}
 	if err == nil {
 		m.silent = time.Time{}
@@ -255,7 +260,8 @@ func (c *Comparer) name(ctx context.Context, name string, m *member, p place) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if found := m.mismatches[p]; found != nil {
-		found.names, found.named = names, true
+		found.names = names
+		found.named = true
 	}
 }
 
@@ -276,7 +282,9 @@ func (c *Comparer) Handler() http.Handler {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		m := c.member(q.Head.From)
-		m.retry, m.silent, a.Head.Summary = time.Time{}, time.Time{}, c.summary
+		m.retry = time.Time{}
+		m.silent = time.Time{}
+		a.Head.Summary = c.summary
 		c.learn(m, q.Head.Summary)
 		return a
 	})
@@ -299,7 +307,8 @@ func (c *Comparer) Differences() (compared int, list []Difference) {
 			}
 			at := slices.IndexFunc(list, func(e Difference) bool { return e.Part == part && slices.Equal(e.Items, d.Items) })
 			if at < 0 {
-				at, list = len(list), append(list, d)
+				at = len(list)
+				list = append(list, d)
 			}
 			list[at].Hosts = append(list[at].Hosts, name)
 		}

@@ -79,7 +79,8 @@ func (s summary) mismatches(other summary) iter.Seq2[place, [2]string] {
 				continue
 			}
 			for bucket := range buckets {
-				a, b := ours[bucket*sumBytes:][:sumBytes], theirs[bucket*sumBytes:][:sumBytes]
+				a := ours[bucket*sumBytes:][:sumBytes]
+				b := theirs[bucket*sumBytes:][:sumBytes]
 				if !slices.Equal(a, b) && !yield(place{part, bucket}, [2]string{string(a), string(b)}) {
 					return
 				}
@@ -96,7 +97,8 @@ type listing struct {
 }
 
 func (f Facts) list(p place) listing {
-	l, bytes := listing{Checksums: map[string]uint32{}}, 0
+	l := listing{Checksums: map[string]uint32{}}
+	bytes := 0
 	if f.Items[p.Part] == nil {
 		return l
 	}

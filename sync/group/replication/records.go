@@ -86,7 +86,8 @@ func (p *pending) add(r record, now time.Time) bool {
 	case r.kind == quota:
 		r.a = max(r.a, w.a)
 	}
-	w.record, w.urgency = r, w.urgency+1
+	w.record = r
+	w.urgency = w.urgency + 1
 	if r.kind == rate {
 		w.urgency = float64(r.a) / float64(max(1, r.b)) // the share of the bucket
 	}
@@ -116,7 +117,8 @@ func (p *pending) next(room int, now time.Time) (message []byte, dropped int) {
 				r.text = ""
 			}
 			if len(message) < share && len(message)+r.size() <= room {
-				message, file = r.appendTo(message), w.text
+				message = r.appendTo(message)
+				file = w.text
 				delete(p[k], w.key)
 			} else if k != rate {
 				w.urgency++

@@ -151,12 +151,15 @@ func (r *Replicator) followMembers(ctx context.Context, running *sync.WaitGroup)
 }
 
 func (r *Replicator) enqueue(queue *pending, records []record, dropped uint64) {
-	now, started, missed := time.Now(), false, dropped > 0
+	now := time.Now()
+	started := false
+	missed := dropped > 0
 	for _, record := range records {
 		if record.kind == start {
 			started = true
 		} else if !queue.add(record, now) {
-			dropped, missed = dropped+1, missed || record.kind == quota
+			dropped = dropped + 1
+			missed = missed || record.kind == quota
 		}
 	}
 	r.mu.Lock()
@@ -217,7 +220,8 @@ func (r *Replicator) Handler() http.Handler {
 
 func (r *Replicator) receive(ctx context.Context, q question, records []byte) {
 	r.mu.Lock()
-	from, busy := r.others[q.From], 1
+	from := r.others[q.From]
+	busy := 1
 	if from == nil {
 		from, r.listed = new(member), time.Time{} // once it is known, all that it has is read
 	}

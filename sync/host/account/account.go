@@ -59,7 +59,8 @@ func find(root string, wanted func(name string, uid int) bool) (a Account, ok bo
 		uid, uidErr := strconv.Atoi(f[number])
 		group, groupErr := strconv.Atoi(f[gid])
 		if errors.Join(uidErr, groupErr) == nil && wanted(f[name], uid) {
-			a, ok = Account{Name: f[name], UID: uid, GID: group}, true
+			a = Account{Name: f[name], UID: uid, GID: group}
+			ok = true
 			break
 		}
 	}
@@ -166,7 +167,8 @@ func readRegular(path string) ([]byte, error) {
 
 // Share makes the files that this process writes readable for the account's group, until end is called. Only root may call it.
 func (a Account) Share() (end func(), err error) {
-	group, mask := os.Getegid(), syscall.Umask(umask)
+	group := os.Getegid()
+	mask := syscall.Umask(umask)
 	end = func() {
 		_ = syscall.Setregid(-1, group) // it was allowed a moment ago
 		syscall.Umask(mask)

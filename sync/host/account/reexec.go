@@ -30,7 +30,8 @@ func (a Account) Reexec(ctx context.Context, capabilities []int, out, errOut io.
 	syscall.Umask(umask)
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), program) // a cancellation would kill it
 	cmd.Args = os.Args
-	cmd.Stdout, cmd.Stderr = lossyWriter{out}, lossyWriter{errOut}
+	cmd.Stdout = lossyWriter{out}
+	cmd.Stderr = lossyWriter{errOut}
 	cmd.WaitDelay = outputTimeout
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGTERM}
 	hangups := make(chan os.Signal, 1)

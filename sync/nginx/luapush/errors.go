@@ -79,7 +79,9 @@ func refusal(a answer) *Refused {
 		r.Detail = firstLine(a.body)
 		return r
 	}
-	r.Revision, r.Pusher, r.Detail = body.Revision, body.Pusher, body.Error
+	r.Revision = body.Revision
+	r.Pusher = body.Pusher
+	r.Detail = body.Error
 	if body.Message != "" {
 		r.Detail += ": " + body.Message
 	}

@@ -211,7 +211,8 @@ func finalResponse(from *bufio.Reader, method string) (*http.Response, error) {
 
 // proxyHeader is version 1 of the PROXY protocol.
 func (p Probe) proxyHeader() string {
-	client, listener := p.Client, p.Listener
+	client := p.Client
+	listener := p.Listener
 	family := "TCP4"
 	if client.Addr().Is6() || listener.Addr().Is6() {
 		family = "TCP6"

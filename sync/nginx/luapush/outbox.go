@@ -27,7 +27,8 @@ func (c *Client) take(ctx context.Context, path string) (items []byte, dropped u
 		if err != nil && i == 0 {
 			return nil, 0, err
 		}
-		items, dropped = append(items, part.items...), dropped+part.dropped
+		items = append(items, part.items...)
+		dropped = dropped + part.dropped
 		if part.left == 0 {
 			break
 		}

@@ -77,11 +77,13 @@ func (c *Client) Push(ctx context.Context, p Push) (uint64, error) {
 func split(records []luastate.Record) [][]luastate.Record {
 	var parts [][]luastate.Record
 	for len(records) > 0 {
-		n, size := 1, records[0].Len()
+		n := 1
+		size := records[0].Len()
 		for ; n < min(len(records), partRecords) && size+records[n].Len() <= PartBytes; n++ {
 			size += records[n].Len()
 		}
-		parts, records = append(parts, records[:n]), records[n:]
+		parts = append(parts, records[:n])
+		records = records[n:]
 	}
 	return parts
 }

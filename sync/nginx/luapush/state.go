@@ -217,7 +217,8 @@ func regexParts(patterns []string) [][]string {
 		n := 2*len(p) + 3 // escapes at most double the usual pattern
 		if i > start && size+n > most {
 			parts = append(parts, patterns[start:i])
-			start, size = i, 0
+			start = i
+			size = 0
 		}
 		size += n
 	}

@@ -120,7 +120,8 @@ func parseTest(output, path string) *ConfError {
 	e.Message = all[first][2]
 	before, line, found := cutLast(e.Message, " in "+path+":")
 	if n, err := strconv.Atoi(line); found && err == nil {
-		e.Message, e.Line = before, n
+		e.Message = before
+		e.Line = n
 	}
 	return e
 }

@@ -237,7 +237,8 @@ func checkModules(files []string) error {
 
 // lua fills in the search paths that are not set.
 func (s Search) lua(inst *Installation, b build) error {
-	places, cPlaces := luaPlaces(), luaCPlaces()
+	places := luaPlaces()
+	cPlaces := luaCPlaces()
 	if !b.openResty {
 		// OpenResty's lualib is made for its own version of the module; another nginx takes it last.
 		rotate := func(l []string) []string { return append(slices.Clone(l[1:]), l[0]) }
@@ -245,7 +246,8 @@ func (s Search) lua(inst *Installation, b build) error {
 	} else if filepath.IsAbs(b.prefix) {
 		// Wherever OpenResty is installed, its libraries lie beside the folder of its nginx.
 		own := filepath.Join(b.prefix, "..", "lualib")
-		places, cPlaces = slices.Compact(slices.Insert(places, 0, own)), slices.Compact(slices.Insert(cPlaces, 0, own))
+		places = slices.Compact(slices.Insert(places, 0, own))
+		cPlaces = slices.Compact(slices.Insert(cPlaces, 0, own))
 	}
 	var errs []error
 	if inst.LuaPath == "" {
@@ -281,11 +283,13 @@ func (s Search) choose(inst *Installation) {
 	installed := s.installed()
 	switch {
 	case s.Binary != "":
-		inst.Binary, inst.Reason = s.Binary, IsSet
+		inst.Binary = s.Binary
+		inst.Reason = IsSet
 	case len(installed) == 0:
 		return
 	case slices.Index(installed, s.Current) > 0:
-		inst.Binary, inst.Reason = s.Current, IsCurrent
+		inst.Binary = s.Current
+		inst.Reason = IsCurrent
 	default:
 		inst.Binary = installed[0]
 	}

@@ -180,7 +180,8 @@ type listener struct {
 
 // excludes reports whether nobody else can listen on a while the socket does (ip(7), ipv6(7); SO_REUSEPORT is not in use).
 func (l listener) excludes(a endpoint) bool {
-	have, want := l.address.Addr(), a.Addr()
+	have := l.address.Addr()
+	want := a.Addr()
 	switch {
 	case l.udp != a.udp, l.address.Port() != a.Port():
 		return false
@@ -211,9 +212,11 @@ type diagRequest struct {
 // Serialize implements nl.NetlinkRequestData.
 func (r diagRequest) Serialize() []byte {
 	b := make([]byte, diagRequestSize)
-	protocol, state := byte(unix.IPPROTO_TCP), stateListen
+	protocol := byte(unix.IPPROTO_TCP)
+	state := stateListen
 	if r.udp {
-		protocol, state = unix.IPPROTO_UDP, stateClose
+		protocol = unix.IPPROTO_UDP
+		state = stateClose
 	}
 	b[0], b[1] = r.family, protocol
 	binary.NativeEndian.PutUint32(b[4:], 1<<state)

@@ -25,7 +25,8 @@ func (p *Proxy) UDPInUse(wanted []netip.AddrPort) map[netip.AddrPort]UDPSocket {
 			byPort[s.address.Port()] = append(byPort[s.address.Port()], s)
 		}
 	}
-	found, holders := map[netip.AddrPort]UDPSocket{}, map[uint32]*Holder{}
+	found := map[netip.AddrPort]UDPSocket{}
+	holders := map[uint32]*Holder{}
 	for _, a := range wanted {
 		for _, s := range byPort[a.Port()] {
 			if first, ok := found[a]; !s.excludes(endpoint{a, true}) || ok && (first.Address.Addr().IsUnspecified() || !s.address.Addr().IsUnspecified()) {

@@ -130,11 +130,11 @@ func (p process) signal(sig unix.Signal) error {
 
 // kill ends a master and leaves its workers serving. A graceful stop would end them, too, and would remove the sockets of the next master,
 // which have the same paths.
-func (p process) kill(ctx context.Context, patience time.Duration) error {
+func (p process) kill(ctx context.Context, maxWait time.Duration) error {
 	if err := p.signal(unix.SIGKILL); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
 	if err := p.wait(ctx); err != nil {
 		return fmt.Errorf("end master %d: %w", p.pid, err)

@@ -354,7 +354,9 @@ func (p *Proxy) ours(m process) bool {
 }
 
 func (p *Proxy) watch(m process, child *os.Process) {
-	p.master, p.child, p.known.Err = m, child, nil
+	p.master = m
+	p.child = child
+	p.known.Err = nil
 	p.publish()
 	wakeup.Send(p.wake)
 	wakeup.Send(p.changed)
@@ -365,7 +367,8 @@ func (p *Proxy) forget() {
 	if p.child != nil {
 		_, _ = p.child.Wait() // its error log says how it ended
 	}
-	p.master, p.child = process{}, nil
+	p.master = process{}
+	p.child = nil
 	p.publish()
 }
 

@@ -324,7 +324,8 @@ func (p *Proxy) openTails(binds []endpoint) *logTails {
 		if info, err := os.Stat(path); err == nil {
 			size = info.Size()
 		}
-		t.paths, t.offsets = append(t.paths, path), append(t.offsets, size)
+		t.paths = append(t.paths, path)
+		t.offsets = append(t.offsets, size)
 	}
 	return t
 }

@@ -115,7 +115,8 @@ func (p *Proxy) detach(ctx context.Context, inherited *listeners) (process, erro
 	cmd.Env = append(environment(), inherited.environment()...)
 	cmd.ExtraFiles = inherited.files
 	cmd.Dir = p.cfg.Prefix
-	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
+	cmd.Stdout = os.Stderr
+	cmd.Stderr = os.Stderr
 	cmd.SysProcAttr = runAs(p.cfg.As)
 	if inherited.none() {
 		return process{}, cmd.Run()

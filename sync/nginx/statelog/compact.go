@@ -222,12 +222,15 @@ func (l *Log) takeOver(f *os.File, path string, places map[string]int64, size in
 		}
 		l.bodies[hash] = place{offset: at, size: p.size}
 	}
-	l.file, l.size, l.dirty = f, size+int64(len(t.bytes)), len(t.bytes) > 0
+	l.file = f
+	l.size = size + int64(len(t.bytes))
+	l.dirty = len(t.bytes) > 0
 	l.live = liveBytes(l.pointers, l.bodies)
 	if l.detached {
 		l.cfg.Log.Info("state log written again", "revision", l.revision)
 	}
-	l.detached, l.err = false, nil
+	l.detached = false
+	l.err = nil
 	if l.dirty {
 		l.poke()
 	}

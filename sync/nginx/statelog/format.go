@@ -63,7 +63,8 @@ type encoded struct {
 
 func encode(revision uint64, records []luastate.Record) encoded {
 	schema := schemaRecord()
-	payload, bodies := schema.Len(), 0
+	payload := schema.Len()
+	bodies := 0
 	for _, r := range records {
 		payload += r.Len()
 		if r.Op == luastate.OpBody {
@@ -316,7 +317,8 @@ func (c *contents) apply(p push) bool {
 		case luastate.OpRevision: // of the push as a whole, below
 		}
 	}
-	c.revision, c.end = p.revision, p.end
+	c.revision = p.revision
+	c.end = p.end
 	return true
 }
 

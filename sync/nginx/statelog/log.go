@@ -129,8 +129,11 @@ func (l *Log) recover() (Recovery, error) {
 		_ = f.Close() // only read from
 		return Recovery{}, fmt.Errorf("read the state log %s: %w", l.cfg.Path, err)
 	}
-	l.file, l.size = f, c.end
-	l.pointers, l.bodies, l.revision = c.pointers, c.bodies, c.revision
+	l.file = f
+	l.size = c.end
+	l.pointers = c.pointers
+	l.bodies = c.bodies
+	l.revision = c.revision
 	l.live = liveBytes(l.pointers, l.bodies)
 	rec := Recovery{Revision: c.revision, CutBytes: c.total - c.end}
 	if lockErr != nil {
@@ -189,7 +192,9 @@ func (l *Log) begin() error {
 	if _, err := f.Write([]byte(magic)); err != nil {
 		return errors.Join(fmt.Errorf("begin the state log: %w", err), f.Close())
 	}
-	l.file, l.size, l.dirty = f, int64(len(magic)), true
+	l.file = f
+	l.size = int64(len(magic))
+	l.dirty = true
 	l.poke()
 	return nil
 }
@@ -233,7 +238,8 @@ func (l *Log) detach(err error) {
 	if !l.detached {
 		l.cfg.Log.Error("state log not written: a proxy restart now would load an older state", "err", err)
 	}
-	l.detached, l.err = true, err
+	l.detached = true
+	l.err = err
 	l.failures++
 	l.poke()
 }
@@ -350,6 +356,7 @@ func (l *Log) Close() error {
 		}
 	}
 	l.file, l.lock = nil, nil
-	l.detached, l.err = true, os.ErrClosed
+	l.detached = true
+	l.err = os.ErrClosed
 	return errors.Join(errs...)
 }

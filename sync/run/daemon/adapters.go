@@ -69,7 +69,8 @@ const privateTestPort = 61080
 // Refused implements judge.Proxy.
 func (p askedProxy) Refused(ctx context.Context, m *model.Model) (map[string]string, error) {
 	f := p.d.inForce.Load()
-	layout, suspects := f.layout, *m
+	layout := f.layout
+	suspects := *m
 	layout.Private, suspects.Listeners = false, slices.Clone(f.options.Listeners) // the settings are in the public servers
 	for i := 0; p.d.private && i < len(suspects.Listeners); i++ {
 		suspects.Listeners[i].Address = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), uint16(privateTestPort+i))

@@ -50,7 +50,8 @@ func (d *daemon) ownOperations() []api.Operation {
 func (d *daemon) buildAPI() {
 	d.trail = audit.New(d.log.With("component", "audit"), func(e audit.Entry) { d.events.Publish("audit", e) })
 	d.api = api.NewServer(d.operations(), d.events, d.trail)
-	d.site.API, d.site.Trail = d.api, d.trail
+	d.site.API = d.api
+	d.site.Trail = d.trail
 }
 
 // adminRoutes are what the admin socket serves beside the status.

@@ -37,8 +37,11 @@ func (d *daemon) applied(ctx context.Context) (difference.Moment, error) {
 	}
 	d.addLayerFolders(&answer)
 	if r := now.Result; r != nil {
-		answer.Ways, answer.Streams, answer.Leases = r.Ways, r.Model.Streams, r.Leases
-		answer.RefusedPorts, answer.TakenUDP = r.RefusedPorts, r.TakenUDP
+		answer.Ways = r.Ways
+		answer.Streams = r.Model.Streams
+		answer.Leases = r.Leases
+		answer.RefusedPorts = r.RefusedPorts
+		answer.TakenUDP = r.TakenUDP
 	}
 	for _, p := range m.Problems {
 		answer.Problems = append(answer.Problems, assemble.Problem(p))

@@ -85,7 +85,8 @@ func (d *daemon) followConfigMap(f *inForce, builder *loopBuilder) reconcile.Ada
 		if err := result.Kept.Save(d.config.StateDir); err != nil {
 			d.log.Warn("the values of the ConfigMap will not outlast a restart", "err", err)
 		}
-		next, nextBuilder := *f, builder
+		next := *f
+		nextBuilder := builder
 		if !reflect.DeepEqual(result.Config, f.config) {
 			next = *d.compose(result.Config, f.included)
 			nextBuilder = builder.renew(next.options)

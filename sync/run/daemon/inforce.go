@@ -32,9 +32,12 @@ func (d *daemon) compose(c config.Config, i included) *inForce {
 	machine := d.machine
 	machine.OpenFiles = assemble.OpenFiles(c)
 	f := &inForce{config: c, options: assemble.Build(c), layout: assemble.Layout(c, d.paths, machine), included: i}
-	f.layout.Private, f.layout.Includes = d.private, i.files
+	f.layout.Private = d.private
+	f.layout.Includes = i.files
 	if d.listens {
-		f.layout.Private, f.layout.ErrorQueue, f.layout.Includes = false, "", nil
+		f.layout.Private = false
+		f.layout.ErrorQueue = ""
+		f.layout.Includes = nil
 	}
 	f.options.Dashboard.Address, _ = d.site.Listener.Address() // none while the port is in use
 	f.options.Firewall = assemble.Firewall(c, f.layout)
@@ -56,8 +59,12 @@ func (d *daemon) compose(c config.Config, i included) *inForce {
 
 // configure has the loop work with f and its builder.
 func (d *daemon) configure(c *reconcile.Config, f *inForce, builder *loopBuilder) {
-	c.Builder, c.Layout, c.Settings, c.Listeners = builder, f.layout, f.options.Settings, f.options.Listeners
-	c.Window, c.MaxDelay = time.Duration(f.config.Reconcile.Window), time.Duration(f.config.Reconcile.MaxDelay)
+	c.Builder = builder
+	c.Layout = f.layout
+	c.Settings = f.options.Settings
+	c.Listeners = f.options.Listeners
+	c.Window = time.Duration(f.config.Reconcile.Window)
+	c.MaxDelay = time.Duration(f.config.Reconcile.MaxDelay)
 	builder.reach = assemble.Reach(f.config)
 	builder.compat, c.Adapt = f.compat, d.followConfigMap(f, builder)
 	if f.compat.lost {

@@ -36,7 +36,9 @@ func ExplainManifests(ctx context.Context, c config.Config, version string, q ex
 
 // WithProxy runs such a gateway without any objects, so that use can ask its proxy.
 func WithProxy(ctx context.Context, c config.Config, version string, use func(judge.Proxy)) error {
-	c.Manifests, c.Compat, c.AccessLog.Path = nil, config.Compat{}, ""
+	c.Manifests = nil
+	c.Compat = config.Compat{}
+	c.AccessLog.Path = ""
 	return runPrivately(ctx, c, version, nil, func(_ context.Context, d *daemon) error {
 		use(askedProxy{d.control, d})
 		return nil
@@ -75,7 +77,9 @@ func runPrivately(ctx context.Context, c config.Config, version string, adapt fu
 	c.Kubeconfig, c.Metrics.Listen, c.Metrics.Remote.Listen, c.Status.Enabled = "", "", "", false
 	c.Dashboard.Listen, c.Webhook.Listen, c.Standalone = "", "", len(c.Manifests) == 0
 	c.StateDir, c.RuntimeDir = filepath.Join(dir, "state"), filepath.Join(dir, "run")
-	c.Proxy.Mode, c.Proxy.StopWithDaemon, c.Proxy.WorkerProcesses = config.Managed, true, 1
+	c.Proxy.Mode = config.Managed
+	c.Proxy.StopWithDaemon = true
+	c.Proxy.WorkerProcesses = 1
 
 	ctx, cancel := context.WithTimeout(ctx, privateTimeout)
 	defer cancel()

@@ -26,7 +26,8 @@ func (d *daemon) Compare(ctx context.Context) (admin.Reconfiguration, error) {
 
 // reconfiguration sorts the keys that differ from those in force.
 func (d *daemon) reconfiguration(next config.Config, i included) admin.Reconfiguration {
-	r, now := admin.Reconfiguration{File: d.file, Refused: i.refused}, d.inForce.Load()
+	r := admin.Reconfiguration{File: d.file, Refused: i.refused}
+	now := d.inForce.Load()
 	for _, k := range now.compat.file.Changes(next) {
 		switch k.Change {
 		case config.ByReload:

@@ -38,7 +38,9 @@ func Run(ctx context.Context, c config.Config, o Options) error {
 		o.Log.Info("this kernel has no IPv6: the proxy listens on IPv4 only")
 	}
 	d := makeDaemon(c, o.Version, o.Log)
-	d.level, d.load, d.file = o.Level, o.Load, o.File
+	d.level = o.Level
+	d.load = o.Load
+	d.file = o.File
 	if err := d.checkPools(c); err != nil {
 		return err
 	}

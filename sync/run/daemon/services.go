@@ -80,7 +80,8 @@ func (d *daemon) observeStreams(ctx context.Context, m *model.Model) services.Ob
 	}()
 	if slices.ContainsFunc(m.Streams, func(s *model.Stream) bool { return !s.InKernel() }) {
 		status, err := relay.Ask(ctx, d.paths.ProxyDir)
-		f.process, f.processErr = map[relay.Key]relay.StreamStatus{}, err
+		f.process = map[relay.Key]relay.StreamStatus{}
+		f.processErr = err
 		for _, s := range status.Streams {
 			f.process[s.Key] = s
 		}

@@ -145,7 +145,8 @@ func newCluster(c config.Config, version string, host *programmed.Host, log *slo
 	if err != nil {
 		return source{}, err
 	}
-	s.afterPass, s.writer = writer.Update, writer.Run
+	s.afterPass = writer.Update
+	s.writer = writer.Run
 	s.publish = func(p config.Publish) error {
 		return writer.Publish(kubestatus.Publishing{Addresses: p.Addresses, ClearOnStop: p.ClearOnStop})
 	}

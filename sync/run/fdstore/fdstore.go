@@ -82,7 +82,8 @@ func unload(carriers []*os.File) (map[int]int, error) {
 }
 
 func empty(socket int, into map[int]int) error {
-	text, control := make([]byte, keyBytes*perMessage), make([]byte, unix.CmsgSpace(4*perMessage))
+	text := make([]byte, keyBytes*perMessage)
+	control := make([]byte, unix.CmsgSpace(4*perMessage))
 	for {
 		n, controlLength, _, _, err := unix.Recvmsg(socket, text, control, unix.MSG_DONTWAIT|unix.MSG_CMSG_CLOEXEC)
 		if err != nil {

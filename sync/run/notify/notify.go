@@ -31,7 +31,9 @@ func Send(message string) error {
 // send ends Run.
 func Run(ctx context.Context, status func() admin.Status, beats func() uint64, send func(message string) error) error {
 	every := firstInterval
-	ready, last, beaten := false, "", uint64(0)
+	ready := false
+	last := ""
+	beaten := uint64(0)
 	for {
 		if now := beats(); now != beaten {
 			beaten = now

@@ -274,7 +274,8 @@ func (k *drainer) next(vip string) int {
 // forward updates the kernel, unless that has just been done: a VIP may be a thousand addresses.
 func (k *drainer) forward(vip string, to election.Host, c flows.Ring, carryOut func(order)) {
 	const recent = time.Second
-	next, before := nextHop{to, c, time.Now()}, k.nextHops[vip]
+	next := nextHop{to, c, time.Now()}
+	before := k.nextHops[vip]
 	if before.to == to && before.ring == c && next.at.Sub(before.at) < min(recent, k.keep/2) {
 		return
 	}

@@ -26,7 +26,8 @@ var scheduling sync.Mutex //nolint:gochecknoglobals // the threads of a process 
 // govern bounds how long a real-time process keeps others off the CPUs, because the garbage collector and libraries never pause. A thread of
 // higher priority sleeps on the process's CPU clock, which costs nothing while the process is idle.
 func govern(ctx context.Context) error {
-	thread, ended := make(chan int, 1), make(chan error, 1)
+	thread := make(chan int, 1)
+	ended := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread() // not unlocked: the thread ends with the goroutine
 		thread <- unix.Gettid()

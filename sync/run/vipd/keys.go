@@ -29,7 +29,8 @@ func (k *keys) set(secrets []gossip.Secret) {
 func (k *keys) follow(d *detect.Detector, log *slog.Logger) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.detector, k.log = d, log
+	k.detector = d
+	k.log = log
 	k.pass()
 }
 

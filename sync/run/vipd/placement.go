@@ -98,7 +98,10 @@ func newPlacement(c config.Config, plan peering.Plan, s site, addresses map[neti
 	configured := c.VIP.All()
 	for _, v := range configuredVIPs(c) {
 		for _, a := range v.Addresses {
-			p.network.VIPs, p.vipOf[a.IP], p.modes[a.IP], p.interfaces[a.IP] = append(p.network.VIPs, a.IP), v.Name, v.Mode, a.Interface
+			p.network.VIPs = append(p.network.VIPs, a.IP)
+			p.vipOf[a.IP] = v.Name
+			p.modes[a.IP] = v.Mode
+			p.interfaces[a.IP] = a.Interface
 			if v.Mode.BGP() {
 				p.interfaces[a.IP] = cmp.Or(s.uplink(plan), a.Interface)
 			} else if a.Bits < a.IP.BitLen() {
@@ -107,7 +110,8 @@ func newPlacement(c config.Config, plan peering.Plan, s site, addresses map[neti
 		}
 	}
 	for _, a := range slices.Concat(s.Addresses, s.edge, p.network.VIPs) {
-		p.taken[a], p.own[a] = "an address of an edge host", true
+		p.taken[a] = "an address of an edge host"
+		p.own[a] = true
 	}
 	for _, d := range s.Defaults {
 		p.taken[d.Via] = "the default gateway"
@@ -135,7 +139,8 @@ func (p *placement) add(c config.Config, configured []config.VIPGroup, s site, a
 	case len(p.network.Pooled) == ipam.MaxAddresses:
 		return fmt.Errorf("the limit is %d: let Services share addresses", ipam.MaxAddresses)
 	}
-	group, address := speaker.VIP{Name: groupName(a, p.plan), Mode: modeOf(p.plan.Mode(a))}, speaker.Address{IP: a, Bits: a.BitLen()}
+	group := speaker.VIP{Name: groupName(a, p.plan), Mode: modeOf(p.plan.Mode(a))}
+	address := speaker.Address{IP: a, Bits: a.BitLen()}
 	if vip, routed := c.VIP.RoutedTo(a); routed && !group.Mode.BGP() {
 		group.Name, group.Mode, named, address.Routed = p.vipOf[vip], p.modes[vip], p.interfaces[vip], true
 	}
@@ -182,19 +187,26 @@ func (p *placement) join(c config.VIP, configured []config.VIPGroup, group speak
 	switch {
 	case at >= 0:
 	case a.Routed:
-		at, p.groups = len(p.groups), append(p.groups, group)
+		at = len(p.groups)
+		p.groups = append(p.groups, group)
 	case slices.ContainsFunc(configured, func(g config.VIPGroup) bool { return g.Name == name }):
 		return fmt.Errorf("a configured VIP has the name of its group, %s: rename that one", name)
 	case len(configured)+p.elected >= speaker.MaxVIPs:
 		return fmt.Errorf("there are too many VIPs: configure at most %d, by joining addresses in vip.groups", speaker.MaxVIPs-2*groupsPerFamily)
 	default:
-		at, p.elected = len(p.groups), p.elected+1
-		group.Priority, group.NoPreempt, group.PreemptDelay = uint8(c.Priority), c.NoPreempt, time.Duration(c.PreemptDelay)
+		at = len(p.groups)
+		p.elected = p.elected + 1
+		group.Priority = uint8(c.Priority)
+		group.NoPreempt = c.NoPreempt
+		group.PreemptDelay = time.Duration(c.PreemptDelay)
 		p.groups = append(p.groups, group)
 	}
 	p.groups[at].Addresses = append(p.groups[at].Addresses, a)
-	p.network.Pooled, p.vipOf[a.IP], p.own[a.IP] = append(p.network.Pooled, a.IP), name, true
-	p.interfaces[a.IP], p.modes[a.IP] = a.Interface, group.Mode
+	p.network.Pooled = append(p.network.Pooled, a.IP)
+	p.vipOf[a.IP] = name
+	p.own[a.IP] = true
+	p.interfaces[a.IP] = a.Interface
+	p.modes[a.IP] = group.Mode
 	return nil
 }
 

@@ -93,7 +93,8 @@ func (p *proxyCheck) run(ctx context.Context, send func(speaker.Health)) error {
 		}
 		if first || now != last {
 			p.notifyOf(now, last)
-			first, last = false, now
+			first = false
+			last = now
 			send(now)
 		}
 		if now.Ready {
@@ -172,7 +173,8 @@ func (p *proxyCheck) judge(a answer) speaker.Health {
 		return speaker.Health{Why: speaker.Silent, Reason: "the proxy's control socket: " + a.err.Error()}
 	}
 	before := p.pids
-	p.pids, p.luaBuild = nil, a.state.LuaBuild
+	p.pids = nil
+	p.luaBuild = a.state.LuaBuild
 	for _, w := range a.state.Workers {
 		p.pids = append(p.pids, w.PID)
 	}

@@ -51,7 +51,8 @@ func (p *proxyCheck) followEchoes(ctx context.Context) *echoes {
 	e := &echoes{conn: conn, ended: make(chan struct{})}
 	e.unanswered.Store(true) // opening is the first question
 	go func() { stop(e.read()) }()
-	asked, until := time.Now(), time.Now().Add(tick.Until(stateEvery)-echoEvery/2)
+	asked := time.Now()
+	until := time.Now().Add(tick.Until(stateEvery) - echoEvery/2)
 	_ = p.every(ctx, echoEvery, func() { // without a timer, the state is polled
 		now := time.Now()
 		switch unanswered := e.unanswered.Load(); {

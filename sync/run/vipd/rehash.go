@@ -44,7 +44,9 @@ func (p *Process) openRehash() {
 			Host: p.host, Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), Shared: r.share, Log: p.log.With("component", "flows"),
 		})
 	}
-	p.rehash, p.routers.waiting, p.routers.rejoined = r, &r.waiting, r.rejoined
+	p.rehash = r
+	p.routers.waiting = &r.waiting
+	p.routers.rejoined = r.rejoined
 }
 
 // look makes run read members and addresses again. It does not block, and may be called on nil.
@@ -138,7 +140,8 @@ func (r *rehash) prepared() bool { return r.tunnel.Prepared() && r.p.services.di
 
 // rejoined reports that a host whose sessions are back may announce again. Alone in its ring, it first listens for heartbeats.
 func (r *rehash) rejoined(since time.Time) bool {
-	s, waited := r.status(), time.Since(since)
+	s := r.status()
+	waited := time.Since(since)
 	if s == nil || s.Error != "" || len(s.Unreachable) > 0 || waited > joinLimit {
 		return true
 	}

@@ -21,7 +21,8 @@ func (s *services) Bindings() (all []conntrack.Flow, failed error) {
 		if !nat.Sticky(service) {
 			continue
 		}
-		ip, protocol := key.Address.Addr(), uint8(unix.IPPROTO_TCP)
+		ip := key.Address.Addr()
+		protocol := uint8(unix.IPPROTO_TCP)
 		if at := slices.IndexFunc(v.network.VIPs, func(a netip.Addr) bool { return ip.IsUnspecified() && a.Is4() == ip.Is4() }); at >= 0 {
 			ip = v.network.VIPs[at]
 		}
@@ -45,7 +46,8 @@ func (s *services) Bindings() (all []conntrack.Flow, failed error) {
 
 // Bind implements flowsync.Edge.
 func (s *services) Bind(peers map[conntrack.Key]netip.AddrPort) (failed error) {
-	v, lists := s.served.Load(), map[*forward.Service][]nat.Rebinding{}
+	v := s.served.Load()
+	lists := map[*forward.Service][]nat.Rebinding{}
 	for key, peer := range peers {
 		if service := v.serviceOf(conntrack.Flow{Key: key}); nat.Sticky(service) {
 			lists[service] = append(lists[service], nat.Rebinding{Client: key.Client.Addr(), To: peer})

@@ -32,18 +32,21 @@ func (s *services) count() {
 	if s.rules == nil {
 		return
 	}
-	old, next := s.counters.Load(), &counters{totals: s.rules.Totals()}
+	old := s.counters.Load()
+	next := &counters{totals: s.rules.Totals()}
 	next.drops = s.rules.Drops()
 	for _, d := range next.drops {
 		if d.InARow < manyDrops {
 			continue
 		}
 		if next.closedRead.IsZero() { // the chains are remembered only while the drops go on
-			next.closed, next.closedRead = old.closed, old.closedRead
+			next.closed = old.closed
+			next.closedRead = old.closedRead
 		}
 		if time.Since(next.closedRead) > chainsCheck {
 			chains, _ := firewall.ReadNFTables(s.p.throttle.yield) // the next check tries again
-			next.closed, next.closedRead = chains.Closed(firewall.Forward), time.Now()
+			next.closed = chains.Closed(firewall.Forward)
+			next.closedRead = time.Now()
 		}
 		if slices.ContainsFunc(next.closed, func(c firewall.Chain) bool { return c.Sees(d.Family) }) {
 			next.firewalled = append(next.firewalled, d)

@@ -100,7 +100,8 @@ func (v *served) mayOutdate(old *served) bool {
 }
 
 func (v *served) serviceOf(f conntrack.Flow) *forward.Service {
-	key, all := forward.Key{Address: f.Service, Transport: model.TCP}, netip.IPv6Unspecified()
+	key := forward.Key{Address: f.Service, Transport: model.TCP}
+	all := netip.IPv6Unspecified()
 	if f.Protocol == unix.IPPROTO_UDP {
 		key.Transport = model.UDP
 	}

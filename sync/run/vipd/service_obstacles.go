@@ -21,7 +21,8 @@ type impeded struct {
 
 // findImpeded counts all services of the kernel as blocked if it has refused them.
 func findImpeded(v *served, paths *nat.Paths, refusal error) *impeded {
-	found, vips := &impeded{services: map[forward.Key]nat.Obstacle{}}, map[string]bool{}
+	found := &impeded{services: map[forward.Key]nat.Obstacle{}}
+	vips := map[string]bool{}
 	for key, s := range v.services {
 		addresses := []netip.Addr{key.Address.Addr()}
 		if addresses[0].IsUnspecified() {
@@ -61,7 +62,8 @@ func (s *services) checkObstacles(ctx context.Context, v *served, refusal error)
 			exits = append(exits, route.Interface)
 		}
 	}
-	old, next := s.impeded.Load(), findImpeded(v, s.rules.Paths(exits), refusal)
+	old := s.impeded.Load()
+	next := findImpeded(v, s.rules.Paths(exits), refusal)
 	if !slices.Equal(old.vips, next.vips) {
 		if s.p.speaker != nil && s.p.speaker.SetImpeded(ctx, next.vips) != nil {
 			return // the next check tries again

@@ -21,13 +21,15 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	if s == nil || s.served.Load().desired.Empty() {
 		return nil
 	}
-	v, counters := s.served.Load(), s.counters.Load()
+	v := s.served.Load()
+	counters := s.counters.Load()
 	status := &vipclient.Services{InKernel: v.inKernel(), Addresses: len(v.network.Pooled), Totals: counters.totals, Flushes: v.flushes, Pinned: s.direct.Pinned(), Problems: v.problems()}
 	add := func(format string, args ...any) {
 		status.Problems = append(status.Problems, fmt.Sprintf(format, args...))
 	}
 	unserved := func(text string) {
-		status.Problems, status.Unserved = append(status.Problems, text), append(status.Unserved, text)
+		status.Problems = append(status.Problems, text)
+		status.Unserved = append(status.Unserved, text)
 	}
 	ofHost := *v
 	ofHost.faults = nil // those of single services
@@ -65,7 +67,8 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 
 // Figures implements forwarding.Kernel.
 func (s *services) Figures() (map[forward.Key]forward.Figures, error) {
-	v, all := s.served.Load(), map[forward.Key]forward.Figures{}
+	v := s.served.Load()
+	all := map[forward.Key]forward.Figures{}
 	if len(v.services) > 0 && v.err == nil {
 		var err error
 		if all, err = nat.Figures(s.p.throttle.yield); err == nil {
@@ -75,7 +78,8 @@ func (s *services) Figures() (map[forward.Key]forward.Figures, error) {
 			return nil, err
 		}
 	}
-	group, occupied := s.p.groupStatus(), map[string]error{}
+	group := s.p.groupStatus()
+	occupied := map[string]error{}
 	for hardware, addresses := range group.OccupiedAddresses() {
 		for _, a := range addresses {
 			occupied[a] = errors.New(group.OccupiedText(hardware, a))
@@ -96,7 +100,8 @@ func (s *services) blockedHere(v *served, key forward.Key) error {
 	o, blocked := s.impeded.Load().services[key]
 	for _, d := range s.counters.Load().firewalled {
 		if service := v.services[key]; service != nil && !service.Local && d.Family.Is4() == key.Address.Addr().Is4() {
-			o.Message, blocked = d.String(), true
+			o.Message = d.String()
+			blocked = true
 		}
 	}
 	if !blocked {
@@ -116,7 +121,8 @@ func (s *services) countActive(v *served, all map[forward.Key]forward.Figures) e
 	}
 	defer table.Close()
 	return table.List(conntrack.Mark, func(flow conntrack.Flow) {
-		service, shared := v.serviceOf(flow), v.vipOf[flow.Service.Addr()] != ""
+		service := v.serviceOf(flow)
+		shared := v.vipOf[flow.Service.Addr()] != ""
 		owner, _ := s.Owner(flow.Service.Addr())
 		if s.spread(flow.Service.Addr()) {
 			owner = s.p.rehash.home(flow.Source.Port())

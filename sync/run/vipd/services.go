@@ -216,7 +216,8 @@ func (s *services) place() *placement {
 
 // admit checks the services that have changed.
 func (v *served) admit(old *served) {
-	v.services, v.faults = make(map[forward.Key]*forward.Service, len(v.desired.Services)), map[forward.Key]error{}
+	v.services = make(map[forward.Key]*forward.Service, len(v.desired.Services))
+	v.faults = map[forward.Key]error{}
 	for key, s := range v.desired.Services {
 		if v.placement != old.placement || old.admitted[key] != s {
 			var err error

@@ -43,7 +43,8 @@ func (p *Process) notify(ctx context.Context, look func() unitState) error {
 	if watchdog, err := daemon.SdWatchdogEnabled(false); err == nil && watchdog > 0 {
 		every = min(every, watchdog/3)
 	}
-	ready, last := false, ""
+	ready := false
+	last := ""
 	for {
 		wait := every
 		if !ready {

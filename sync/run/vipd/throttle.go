@@ -57,7 +57,8 @@ func (r *throttle) yield() {
 	default:
 		return
 	}
-	r.now, r.used = now, used
+	r.now = now
+	r.used = used
 }
 
 func processClock() (now, used time.Duration) {

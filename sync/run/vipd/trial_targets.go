@@ -20,7 +20,9 @@ type target struct {
 // targets are all that this host connects to in a trial, whoever asks. They follow from its own configuration, its own services and
 // the members that it hears.
 func (p *Process) targets(ctx context.Context) map[netip.AddrPort]target {
-	all, group, v := map[netip.AddrPort]target{}, p.groupStatus(), p.services.served.Load()
+	all := map[netip.AddrPort]target{}
+	group := p.groupStatus()
+	v := p.services.served.Load()
 	listeners := slices.Concat(p.config.Listeners.HTTP, p.config.Listeners.HTTPS)
 	p.addHostTargets(all, group, listeners)
 

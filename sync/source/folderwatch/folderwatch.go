@@ -20,8 +20,8 @@ import (
 
 // Config says how to watch. The zero value works, and settles at once.
 type Config struct {
-	// Settle waits until there was no event for Quiet, but at most for Patience. Both may be 0.
-	Quiet, Patience time.Duration
+	// Settle waits until there was no event for Quiet, but at most for MaxWait. Both may be 0.
+	Quiet, MaxWait time.Duration
 	// Logger gets one line for each folder that cannot be watched; nil discards.
 	Logger *slog.Logger
 }
@@ -160,12 +160,12 @@ func (w *Watch) Writing(path string) bool {
 	return a.written
 }
 
-// Settle waits, after a signal, until there was none for Config.Quiet, but no longer than Config.Patience: an editor's save is
+// Settle waits, after a signal, until there was none for Config.Quiet, but no longer than Config.MaxWait: an editor's save is
 // a handful of events. It is false when ctx ended.
 func (w *Watch) Settle(ctx context.Context) bool {
 	rest := time.NewTimer(w.config.Quiet)
 	defer rest.Stop()
-	limit := time.NewTimer(w.config.Patience)
+	limit := time.NewTimer(w.config.MaxWait)
 	defer limit.Stop()
 	for {
 		select {

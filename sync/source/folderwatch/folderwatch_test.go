@@ -242,7 +242,7 @@ func TestEachChangeIsTold(t *testing.T) {
 			for i, name := range c.follow {
 				paths[i] = d.path(name)
 			}
-			w := Start(Config{Quiet: 20 * time.Millisecond, Patience: time.Second})
+			w := Start(Config{Quiet: 20 * time.Millisecond, MaxWait: time.Second})
 			defer w.Close()
 			w.Follow(paths)
 			for _, s := range c.steps {
@@ -395,7 +395,7 @@ func TestWithoutEventsItIsQuiet(t *testing.T) {
 }
 
 func TestSettle(t *testing.T) {
-	config := Config{Quiet: 60 * time.Millisecond, Patience: 500 * time.Millisecond}
+	config := Config{Quiet: 60 * time.Millisecond, MaxWait: 500 * time.Millisecond}
 	for _, c := range []struct {
 		name    string
 		signals int           // one each 50 ms

@@ -178,7 +178,9 @@ func (n *inotify) track(event unix.InotifyEvent, file entry) {
 	case unix.IN_MODIFY:
 		a.written = true
 	case unix.IN_MOVED_FROM:
-		n.moved, n.cookie, a = a, event.Cookie, activity{}
+		n.moved = a
+		n.cookie = event.Cookie
+		a = activity{}
 	case unix.IN_MOVED_TO:
 		if a = n.moved; event.Cookie != n.cookie {
 			a = activity{}

@@ -31,7 +31,8 @@ func (t *trail) concerns(name string) bool { return t.names[name] || t.whole[fil
 
 // follow resolves one path, up to its first missing element.
 func (t *trail) follow(path string) {
-	at, rest := "/", elements(path)
+	at := "/"
+	rest := elements(path)
 	for links := 0; len(rest) > 0; {
 		next := filepath.Join(at, rest[0]) // of "..", the folder above: at has no links in it
 		rest = rest[1:]

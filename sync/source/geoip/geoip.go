@@ -64,7 +64,7 @@ func (k *Keeper) Run(ctx context.Context, appeared func()) {
 	if k.config.Database == "" {
 		return
 	}
-	watch := folderwatch.Start(folderwatch.Config{Quiet: 200 * time.Millisecond, Patience: 10 * time.Second, Logger: k.config.Log})
+	watch := folderwatch.Start(folderwatch.Config{Quiet: 200 * time.Millisecond, MaxWait: 10 * time.Second, Logger: k.config.Log})
 	defer watch.Close()
 	for {
 		watch.Follow([]string{k.config.Database})

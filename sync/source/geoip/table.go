@@ -57,7 +57,8 @@ func flatten(database []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	v4, v6 := family{next: netip.IPv4Unspecified()}, family{next: netip.IPv6Unspecified()}
+	v4 := family{next: netip.IPv4Unspecified()}
+	v6 := family{next: netip.IPv6Unspecified()}
 	countries, found := map[uintptr]code{}, false // by record, which many networks share
 	for entry := range reader.Networks() {
 		if err := entry.Err(); err != nil {
@@ -68,7 +69,8 @@ func flatten(database []byte) ([]byte, error) {
 			if country, err = countryOf(entry); err != nil {
 				return nil, fmt.Errorf("the record of %s: %w", entry.Prefix(), err)
 			}
-			countries[entry.Offset()], found = country, found || country != code{}
+			countries[entry.Offset()] = country
+			found = found || country != code{}
 		}
 		if network := entry.Prefix(); network.Addr().Is4() {
 			v4.add(network, country)

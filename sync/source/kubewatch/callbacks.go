@@ -18,7 +18,8 @@ type callbacks struct {
 func (s *callbacks) mark(what string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.at, s.what = time.Now(), what
+	s.at = time.Now()
+	s.what = what
 }
 
 func (s *callbacks) last() (time.Time, string) {

@@ -29,7 +29,8 @@ func (c ConfigMaps) Want(keys []snapshot.Key) bool {
 	s.mu.Lock()
 	s.wantedConfigMaps = keys
 	s.mu.Unlock()
-	current, known := s.current.Load(), false
+	current := s.current.Load()
+	known := false
 	for _, one := range s.sessions() {
 		if done := one.configMaps.want(keys); one == current {
 			known = done

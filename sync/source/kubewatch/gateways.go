@@ -77,7 +77,8 @@ func (t *tables) setControllers(names []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !slices.Equal(t.controllers, names) {
-		t.controllers, t.latest = names, nil
+		t.controllers = names
+		t.latest = nil
 	}
 }
 

@@ -120,9 +120,11 @@ func (h *health) take(err error) bool {
 	defer h.mu.Unlock()
 	h.refused = apierrors.IsUnauthorized(err)
 	if err == nil {
-		h.failures, h.lastError = 0, ""
+		h.failures = 0
+		h.lastError = ""
 		if !h.healthy {
-			h.healthy, h.since = true, time.Now()
+			h.healthy = true
+			h.since = time.Now()
 			h.log.Info("the API server answers")
 		}
 		return true
@@ -133,7 +135,8 @@ func (h *health) take(err error) bool {
 	h.lastError = h.explain(err)
 	switch {
 	case h.healthy && h.failures >= failuresToReport:
-		h.healthy, h.since = false, time.Now()
+		h.healthy = false
+		h.since = time.Now()
 		h.log.Warn("the API server cannot be used: what was read last stays", "err", h.lastError)
 	case !h.healthy && first:
 		h.log.Warn("the API server cannot be used: retrying", "err", h.lastError)
@@ -312,7 +315,8 @@ func readOf(request *http.Request) (read, bool) {
 		if len(parts) < 3 {
 			return read{}, false
 		}
-		r.group, parts = parts[0], parts[2:]
+		r.group = parts[0]
+		parts = parts[2:]
 	case slices.Contains(parts, "api"):
 		parts = parts[slices.Index(parts, "api")+1:]
 		if len(parts) < 2 {
@@ -323,7 +327,8 @@ func readOf(request *http.Request) (read, bool) {
 		return read{}, false
 	}
 	if len(parts) == 3 && parts[0] == "namespaces" {
-		r.namespace, parts = parts[1], parts[2:]
+		r.namespace = parts[1]
+		parts = parts[2:]
 	}
 	if len(parts) != 1 {
 		return read{}, false
@@ -334,9 +339,11 @@ func readOf(request *http.Request) (read, bool) {
 
 // advice is the rule that is missing, ready to be put into a role.
 func (r read) advice() string {
-	role, where := "ClusterRole", ""
+	role := "ClusterRole"
+	where := ""
 	if r.namespace != "" {
-		role, where = "Role (or ClusterRole)", " in namespace "+r.namespace
+		role = "Role (or ClusterRole)"
+		where = " in namespace " + r.namespace
 	}
 	return fmt.Sprintf("may not %s %s%s: add to the %s of headgate's ServiceAccount: {apiGroups: [%q], resources: [%s], verbs: [list, watch]}",
 		r.verb, r.resource, where, role, r.group, r.resource)

@@ -71,7 +71,9 @@ func loadKubeconfig(config Config) (loaded, error) {
 	if err := rest.LoadTLSFiles(cluster); err != nil {
 		return result, fmt.Errorf("the kubeconfig %s names a file that cannot be read: %w", config.Kubeconfig, err)
 	}
-	cluster.CertFile, cluster.KeyFile, cluster.CAFile = "", "", ""
+	cluster.CertFile = ""
+	cluster.KeyFile = ""
+	cluster.CAFile = ""
 	if err := cleanPEM(&cluster.TLSClientConfig); err != nil {
 		return result, fmt.Errorf("the kubeconfig %s cannot be used: %w", config.Kubeconfig, err)
 	}
@@ -94,7 +96,8 @@ func loadKubeconfig(config Config) (loaded, error) {
 	cluster.ContentType = runtime.ContentTypeProtobuf
 	cluster.AcceptContentTypes = runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON
 	// The status writer has a limit of its own; informers need none.
-	cluster.QPS, cluster.Burst = 100, 200
+	cluster.QPS = 100
+	cluster.Burst = 200
 	result.config = cluster
 	return result, nil
 }

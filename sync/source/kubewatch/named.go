@@ -40,7 +40,8 @@ func (s *Source) Want(secrets []snapshot.Key) bool {
 	s.mu.Lock()
 	s.wanted = slices.Clone(secrets)
 	s.mu.Unlock()
-	current, known := s.current.Load(), false
+	current := s.current.Load()
+	known := false
 	for _, one := range s.sessions() {
 		// A candidate session reads them before it takes over.
 		if done := one.named.want(secrets); one == current {

@@ -86,7 +86,8 @@ func newSession(config Config, cluster *rest.Config, memo *memo, log *slog.Logge
 		demanded: make(chan struct{}),
 	}
 	changed := callbacks.changed
-	s.changed, s.lease = changed, config.Lease
+	s.changed = changed
+	s.lease = config.Lease
 	s.health = newHealth(s.log, config.Kubeconfig)
 	s.health.back = s.detectRewind
 	s.health.mark = func(what string) {
@@ -98,7 +99,8 @@ func newSession(config Config, cluster *rest.Config, memo *memo, log *slog.Logge
 	cluster = rest.CopyConfig(cluster)
 	cluster.Dial = s.addresses.dial
 	cluster.Wrap(s.health.wrap)
-	s.cluster, s.memo = cluster, memo
+	s.cluster = cluster
+	s.memo = memo
 	var err error
 	if s.http, err = rest.HTTPClientFor(cluster); err != nil {
 		return nil, fmt.Errorf("building an HTTP client from the kubeconfig %s: %w", config.Kubeconfig, err)

@@ -98,7 +98,8 @@ func New(config Config) (*Source, error) {
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}
-	s.controllers, s.store = config.Controllers, &store{dir: config.GatewayDir, namespaces: config.Namespaces, log: s.log}
+	s.controllers = config.Controllers
+	s.store = &store{dir: config.GatewayDir, namespaces: config.Namespaces, log: s.log}
 	s.callbacks = &callbacks{changed: s.signalFrom}
 	return s, nil
 }
@@ -163,13 +164,17 @@ type Health struct {
 func (s *Source) Health() Health {
 	current := s.current.Load()
 	s.mu.Lock()
-	trouble, candidate, renewing, since := s.trouble, s.candidate, s.renewing, s.since
+	trouble := s.trouble
+	candidate := s.candidate
+	renewing := s.renewing
+	since := s.since
 	s.mu.Unlock()
 	var h Health
 	switch {
 	case current != nil:
 		h = current.health.condition()
-		h.Synced, h.Listed = true, current.began
+		h.Synced = true
+		h.Listed = current.began
 		if candidate != nil && !renewing && trouble == "" {
 			trouble = "the new kubeconfig is being tried; the previous connection stays until it works"
 			if tried := candidate.health.condition(); tried.LastError != "" {
@@ -210,7 +215,7 @@ func (s *Source) sessions() []*session {
 
 // Run watches until ctx ends, and returns nil then. It must run at most once.
 func (s *Source) Run(ctx context.Context) error {
-	credentials := folderwatch.Start(folderwatch.Config{Quiet: quiet, Patience: settleTimeout, Logger: s.log})
+	credentials := folderwatch.Start(folderwatch.Config{Quiet: quiet, MaxWait: settleTimeout, Logger: s.log})
 	defer credentials.Close()
 	rescan := time.NewTicker(rescanInterval)
 	defer rescan.Stop()
@@ -269,7 +274,8 @@ func (s *Source) adopt(ctx context.Context, credentials *folderwatch.Watch, used
 	}
 	s.mu.Lock()
 	old := s.candidate
-	s.candidate, s.renewing = fresh, loaded.print == s.print
+	s.candidate = fresh
+	s.renewing = loaded.print == s.print
 	fresh.tables.setControllers(s.controllers)
 	s.sure = s.sure && s.renewing
 	fresh.configMaps.want(s.wantedConfigMaps) //nolint:contextcheck // as below
@@ -345,8 +351,10 @@ func (s *Source) renewal() <-chan renewal {
 // swap puts the candidate, which is complete, in the place of the current session.
 func (s *Source) swap() {
 	s.mu.Lock()
-	fresh, sure := s.candidate, s.sure
-	s.candidate, s.sure = nil, false
+	fresh := s.candidate
+	sure := s.sure
+	s.candidate = nil
+	s.sure = false
 	s.mu.Unlock()
 	if !sure && s.current.Load() != nil {
 		s.callbacks.mark("everything was read over a new connection")

@@ -84,7 +84,8 @@ func copyKind(kind snapshot.Kind, to, from *snapshot.Snapshot) {
 
 // run saves what the current session knows, for the last time when ctx ends.
 func (st *store) run(ctx context.Context, current func() *session) {
-	pause, failing := storePeriod, false
+	pause := storePeriod
+	failing := false
 	for last := st.dir == ""; !last; {
 		select {
 		case <-ctx.Done():
@@ -96,7 +97,8 @@ func (st *store) run(ctx context.Context, current func() *session) {
 		if err != nil && !failing {
 			st.log.Warn("objects of Gateway API are not stored: after a restart, kinds that cannot be read would be missing or old", "err", err)
 		}
-		pause, failing = min(storePeriod+storeRest*time.Since(began), longestStorePause), err != nil
+		pause = min(storePeriod+storeRest*time.Since(began), longestStorePause)
+		failing = err != nil
 	}
 }
 
@@ -124,7 +126,8 @@ func (st *store) save(s *session) error {
 			}
 		}
 	}
-	st.saved, st.savedHost = now, s.host
+	st.saved = now
+	st.savedHost = s.host
 	return nil
 }
 

@@ -87,7 +87,8 @@ func (t *tables) note(c *snapshot.Classless) bool {
 	if t.classless.Equal(c) {
 		return false
 	}
-	t.classless, t.latest = c, nil
+	t.classless = c
+	t.latest = nil
 	return true
 }
 
@@ -98,7 +99,8 @@ func (t *tables) markUnread(u snapshot.Unread) bool {
 	if t.unread[u.Kind] == u {
 		return false
 	}
-	t.unread[u.Kind], t.latest = u, nil
+	t.unread[u.Kind] = u
+	t.latest = nil
 	if u.Cause == snapshot.NotInstalled {
 		t.known[u.Kind] = true
 		t.prune(u.Kind, func(snapshot.Key) bool { return false })
@@ -117,7 +119,8 @@ func (t *tables) markOverdue(kind snapshot.Kind) bool {
 		return false
 	}
 	u.Message += ": check its health"
-	t.unread[kind.Name], t.latest = u, nil
+	t.unread[kind.Name] = u
+	t.latest = nil
 	return true
 }
 
@@ -126,7 +129,8 @@ func (t *tables) markRead(kind string, exists func(snapshot.Key) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.unread, kind)
-	t.known[kind], t.latest = true, nil
+	t.known[kind] = true
+	t.latest = nil
 	t.prune(kind, exists)
 }
 
@@ -151,7 +155,8 @@ func (t *tables) inherit(previous knowledge) {
 			continue
 		}
 		if previous.known[kind.Name] {
-			t.known[kind.Name], t.latest = true, nil
+			t.known[kind.Name] = true
+			t.latest = nil
 		}
 		for o := range kind.All(previous.lists) {
 			if id := (identity{kind.Name, o.Metadata().Key}); t.objects[id] == nil {

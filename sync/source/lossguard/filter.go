@@ -135,7 +135,8 @@ func (f *Filter) SetLimits(limits Limits) { f.limits = limits.orDefaults() }
 // and periodically while something is held.
 func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, signs Signs) *snapshot.Snapshot {
 	f.raw.controllers, f.served.controllers = f.limits.Controllers, f.limits.Controllers
-	f.now, f.latest = f.raw.measure(s), s
+	f.now = f.raw.measure(s)
+	f.latest = s
 	if f.out == nil {
 		return f.first(now, s, signs)
 	}
@@ -164,7 +165,8 @@ func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, signs Signs) *snapsho
 func (f *Filter) first(now time.Time, s *snapshot.Snapshot, signs Signs) *snapshot.Snapshot {
 	troubled, why := signs.troubled(now)
 	if !troubled && signs.Elsewhere {
-		troubled, why = true, "the daemon has just started"
+		troubled = true
+		why = "the daemon has just started"
 	}
 	massive := f.limits.massive(f.remembered, f.now)
 	switch {
@@ -172,7 +174,9 @@ func (f *Filter) first(now time.Time, s *snapshot.Snapshot, signs Signs) *snapsh
 		f.lastEnding = CameBack
 	case !massive || (f.withheld.IsZero() && !troubled):
 	case f.withheld.IsZero():
-		f.withheld, f.why, f.before = now, why, f.remembered
+		f.withheld = now
+		f.why = why
+		f.before = f.remembered
 		return nil
 	case now.Sub(f.withheld) >= f.limits.Hold:
 		f.lastEnding = TimeOver
@@ -199,7 +203,8 @@ func (f *Filter) hold(now time.Time, s *snapshot.Snapshot, why string) bool {
 	if f.holding() == before {
 		return false
 	}
-	f.why, f.lastEnding = why, ""
+	f.why = why
+	f.lastEnding = ""
 	if before == 0 {
 		f.before = f.base()
 	}
@@ -219,7 +224,8 @@ func (f *Filter) release(now time.Time, s *snapshot.Snapshot, signs Signs) bool 
 	back, over := 0, 0
 	for _, k := range f.kinds {
 		b, o := k.settle(s, keep)
-		back, over = back+b, over+o
+		back = back + b
+		over = over + o
 	}
 	if back+over > 0 {
 		f.in = nil
@@ -244,7 +250,8 @@ func (f *Filter) Accept() {
 	for _, k := range f.kinds {
 		clear(k.held)
 	}
-	f.withheld, f.remembered = time.Time{}, Sizes{}
+	f.withheld = time.Time{}
+	f.remembered = Sizes{}
 	f.marks, f.in = nil, nil
 	f.lastEnding = Accepted
 	if f.out != nil { // what is lost from here on is measured against what there is

@@ -140,14 +140,16 @@ func (g *Guard) logChanges(now time.Time, before, after Report) {
 	switch {
 	case before.Since.IsZero() && !after.Since.IsZero():
 		g.holds++
-		g.loggedSizes, g.toldAt = after.Held(), now
+		g.loggedSizes = after.Held()
+		g.toldAt = now
 		g.log.Warn("the source suddenly lists far fewer objects; still serving the old ones",
 			"had", after.Before.String(), "has", after.Now.String(), "why", after.Why, "until", after.Until,
 			"advice", "headgate accept lets them go at once")
 	case !before.Since.IsZero() && after.Since.IsZero():
 		g.log.Info("serving what the source lists again", "why", string(g.filter.LastEnding()), "serves", after.Now.String())
 	case after.Held().minus(g.loggedSizes) != (Sizes{}) && now.Sub(g.toldAt) >= growthPeriod:
-		g.loggedSizes, g.toldAt = after.Held(), now
+		g.loggedSizes = after.Held()
+		g.toldAt = now
 		g.log.Warn("the source lists even fewer objects; still serving the old ones", "had", after.Before.String(), "has", after.Now.String(), "until", after.Until)
 	}
 }
@@ -188,7 +190,8 @@ func (g *Guard) Accept() Report {
 func (g *Guard) SetLimits(limits Limits, maxAge time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.config.Limits, g.config.MaxAge = limits, maxAge
+	g.config.Limits = limits
+	g.config.MaxAge = maxAge
 	g.filter.SetLimits(limits)
 	if maxAge <= 0 {
 		g.tooOld = false
@@ -301,5 +304,6 @@ func (g *Guard) save() {
 		}
 		return
 	}
-	g.saved, g.saveFailed = next, false
+	g.saved = next
+	g.saveFailed = false
 }

@@ -73,7 +73,8 @@ func (c *counter) measure(s *snapshot.Snapshot) Sizes {
 		for _, class := range s.IngressClasses {
 			c.classes[class.Name] = struct{}{}
 		}
-		c.sizes.Routes, c.last.Ingresses = 0, nil
+		c.sizes.Routes = 0
+		c.last.Ingresses = nil
 	}
 	snapshot.EachChange(c.last.Ingresses, s.Ingresses, ingressKey, func(_ snapshot.Key, old, next *snapshot.Ingress) {
 		c.sizes.Routes += c.routes(next) - c.routes(old)
@@ -84,7 +85,8 @@ func (c *counter) measure(s *snapshot.Snapshot) Sizes {
 	snapshot.EachChange(c.last.Services, s.Services, serviceKey, func(_ snapshot.Key, old, next *snapshot.Service) {
 		c.sizes.LoadBalancers += loadBalancers(next) - loadBalancers(old)
 	})
-	c.sizes.Services, c.sizes.Secrets = len(s.Services), len(s.Secrets)
+	c.sizes.Services = len(s.Services)
+	c.sizes.Secrets = len(s.Secrets)
 	c.sizes.GatewayRoutes = c.gatewayRoutes(s)
 	c.last = *s
 	return c.sizes

@@ -43,7 +43,8 @@ func (sizes anchorSizes) measure(node *yaml.Node) (size, added int) {
 	size = len(node.Value) + punctuation
 	for _, inner := range node.Content {
 		s, a := sizes.measure(inner)
-		size, added = min(size+s, tooMuch), min(added+a, tooMuch)
+		size = min(size+s, tooMuch)
+		added = min(added+a, tooMuch)
 	}
 	if node.Anchor != "" {
 		sizes[node] = size

@@ -128,7 +128,8 @@ func split(content []byte) []part {
 		case (bytes.HasPrefix(raw, []byte("---")) || bytes.HasPrefix(raw, []byte("..."))) && marker.Match(raw):
 			parts = append(parts, part{text, before})
 			// What follows a marker on its line belongs to the new document.
-			text, before = append([]byte("   "), bytes.TrimLeft(raw[3:], "\t")...), line
+			text = append([]byte("   "), bytes.TrimLeft(raw[3:], "\t")...)
+			before = line
 		case raw[0] == '%' && versionDirective.Match(raw): // of the next document
 			text = append(text, '\n')
 		default:
@@ -257,7 +258,8 @@ func jsonDocuments(content []byte) ([]document, *syntaxError) {
 		// JSON is YAML, but for a few escapes: the tree is for line numbers only.
 		var tree yaml.Node
 		if yaml.Unmarshal(raw, &tree) == nil && len(tree.Content) > 0 {
-			d.node, d.base = tree.Content[0], d.line-1
+			d.node = tree.Content[0]
+			d.base = d.line - 1
 		}
 		list = append(list, d)
 		end, line = start+len(raw), d.line+bytes.Count(raw, []byte("\n"))

@@ -111,7 +111,8 @@ func (r *reading) draftOf(name string, d document) {
 		return
 	}
 	m := value.Metadata()
-	m.Namespace, m.Name = strings.ToLower(cmp.Or(m.Namespace, "default")), strings.ToLower(m.Name)
+	m.Namespace = strings.ToLower(cmp.Or(m.Namespace, "default"))
+	m.Name = strings.ToLower(m.Name)
 	if len(validation.IsDNS1123Subdomain(m.Name)) > 0 {
 		m.Name = fmt.Sprintf("unnamed-%.4x", sum(d).content)
 	}
@@ -142,7 +143,8 @@ func (r *reading) readBroken(name string, documents []document) {
 
 // draftsOver completes the drafts of a reading. before is the file's previous result, and served are its objects now.
 func (r *reading) draftsOver(before parsed, served []*object) []*draft {
-	drafts, known := r.drafts, map[identity]bool{}
+	drafts := r.drafts
+	known := map[identity]bool{}
 	for _, o := range r.objects[:len(r.texts)] {
 		known[o.id] = true
 	}
@@ -170,7 +172,8 @@ func (r *reading) draftsOver(before parsed, served []*object) []*draft {
 	// What is not recognised any more may still be in the file.
 	for _, d := range before.drafts {
 		if !known[d.id] && (r.broken || r.nameless || slices.Contains(r.failed, d.id)) {
-			drafts, known[d.id] = append(drafts, d), true
+			drafts = append(drafts, d)
+			known[d.id] = true
 		}
 	}
 	for _, o := range served {

@@ -24,7 +24,8 @@ func unreadablePolicy(meta metav1.Object, raw []byte) snapshot.Object {
 			policy.TargetNamespace = t.Namespace
 		}
 		if cmp.Or(t.Namespace, policy.Namespace) == cmp.Or(policy.TargetNamespace, policy.Namespace) {
-			t.Group, t.Kind = "", "Service"
+			t.Group = ""
+			t.Kind = "Service"
 			policy.Spec.TargetRefs = append(policy.Spec.TargetRefs, t.LocalPolicyTargetReferenceWithSectionName)
 		}
 	}

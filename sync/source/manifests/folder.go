@@ -74,10 +74,13 @@ type stamp struct {
 
 // scan reads what is new. On an error the folder stays as it was.
 func (f *folder) scan(now time.Time) {
-	f.doubt, f.due = "", 0
+	f.doubt = ""
+	f.due = 0
 	err := f.look(now)
 	if err == nil {
-		f.read, f.fault, f.reason = true, nil, ""
+		f.read = true
+		f.fault = nil
+		f.reason = ""
 		return
 	}
 	why := f.whyNot(err)
@@ -183,7 +186,8 @@ func (f *folder) visit(root *os.Root, name string, now time.Time) {
 		f.files[name] = known
 	}
 	if !known.keptUntil.IsZero() && !now.Before(known.keptUntil) {
-		known.stamp, known.stable = stamp{}, false
+		known.stamp = stamp{}
+		known.stable = false
 	}
 	started := time.Now()
 	read, err := f.readFile(root, name, known)

@@ -38,7 +38,8 @@ func withTargetsOf(base, newest snapshot.Object) snapshot.Object {
 	both := *newest.(*snapshot.ForeignPolicy)
 	if last, has := base.(*snapshot.ForeignPolicy); has {
 		both.Targets = slices.Concat(last.Targets, both.Targets)
-		both.Restricts, both.Ignored = both.Restricts || last.Restricts, both.Ignored && last.Ignored
+		both.Restricts = both.Restricts || last.Restricts
+		both.Ignored = both.Ignored && last.Ignored
 	}
 	return &both
 }

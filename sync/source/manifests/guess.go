@@ -199,7 +199,8 @@ func completeHostnames(names *[]gatewayv1.Hostname, entries []any) {
 func specFromText(spec *networkingv1.IngressSpec, text []byte) {
 	const most = 4096
 	for _, found := range textPlace.FindAllSubmatch(text, most) {
-		key, value := string(found[1]), string(found[2])
+		key := string(found[1])
+		value := string(found[2])
 		if key == "ingressClassName" {
 			spec.IngressClassName = &value
 			continue
@@ -236,11 +237,13 @@ func completePaths(in *networkingv1.Ingress, strays []any) {
 			rule.HTTP.Paths = append(rule.HTTP.Paths, stray...)
 		}
 		for k := range rule.HTTP.Paths {
-			p, pathType := &rule.HTTP.Paths[k], networkingv1.PathTypePrefix
+			p := &rule.HTTP.Paths[k]
+			pathType := networkingv1.PathTypePrefix
 			if p.PathType != nil && strings.EqualFold(string(*p.PathType), string(networkingv1.PathTypeExact)) {
 				pathType = networkingv1.PathTypeExact
 			}
-			p.Path, p.PathType = "/"+strings.TrimPrefix(strings.TrimPrefix(p.Path, "^"), "/"), &pathType
+			p.Path = "/" + strings.TrimPrefix(strings.TrimPrefix(p.Path, "^"), "/")
+			p.PathType = &pathType
 		}
 	}
 }

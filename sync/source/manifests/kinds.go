@@ -46,7 +46,8 @@ func kindOf(apiVersion, name string) (*kind, string) {
 }
 
 func readObject(k snapshot.Kind, raw []byte) (snapshot.Object, []finding) {
-	in, decode := k.New(), strict
+	in := k.New()
+	decode := strict
 	if k.Custom && k.Group != snapshot.GatewayGroup {
 		decode = lenient
 	}

@@ -22,7 +22,8 @@ var pathStep = regexp.MustCompile(`[^.\[\]]+|\[[^\[\]]+\]`)
 
 // lineOf finds the line of a field such as "spec.rules[0].host" or "metadata.annotations[a.io/b]", or of its nearest ancestor that is there.
 func (d document) lineOf(field string) int {
-	line, node := d.line, d.node
+	line := d.line
+	node := d.node
 	for _, step := range pathStep.FindAllString(field, -1) {
 		step = strings.Trim(step, "[]")
 		if node != nil && node.Kind == yaml.SequenceNode {
@@ -38,7 +39,8 @@ func (d document) lineOf(field string) int {
 		if key == nil {
 			return line
 		}
-		line, node = d.base+key.Line, value
+		line = d.base + key.Line
+		node = value
 	}
 	return line
 }

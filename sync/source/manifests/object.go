@@ -137,7 +137,8 @@ func (r *reading) document(name string, d document, outer header) {
 		return
 	}
 	if (h.APIVersion == "" || h.Kind == "") && outer != (header{}) {
-		h.APIVersion, h.Kind = cmp.Or(h.APIVersion, outer.APIVersion), cmp.Or(h.Kind, outer.Kind)
+		h.APIVersion = cmp.Or(h.APIVersion, outer.APIVersion)
+		h.Kind = cmp.Or(h.Kind, outer.Kind)
 		d.json = named(d.json, h)
 	}
 	if h.Kind == "" || h.APIVersion == "" {
@@ -207,7 +208,8 @@ func (r *reading) list(name string, d document, h header, element string) {
 	}
 	outer := header{}
 	if element != "" {
-		outer.APIVersion, outer.Kind = h.APIVersion, element
+		outer.APIVersion = h.APIVersion
+		outer.Kind = element
 	}
 	for i, raw := range list.Items {
 		r.document(name, d.item(i, raw), outer)
@@ -261,7 +263,8 @@ type finding struct {
 const typed = "\x00"
 
 func (r *reading) fault(name string, d document, id identity, f finding) {
-	line, text := d.line, f.text
+	line := d.line
+	text := f.text
 	field, kind, wrongKind := strings.Cut(f.field, typed)
 	switch {
 	case wrongKind:

@@ -41,7 +41,8 @@ func appendRaw(objects []Raw, name string, d document, outer header) []Raw {
 	var h header
 	_ = kjson.UnmarshalCaseSensitivePreserveInts(d.json, &h) // it keeps what it can read, and Read reports the rest
 	if (h.APIVersion == "" || h.Kind == "") && outer != (header{}) {
-		h.APIVersion, h.Kind = cmp.Or(h.APIVersion, outer.APIVersion), cmp.Or(h.Kind, outer.Kind)
+		h.APIVersion = cmp.Or(h.APIVersion, outer.APIVersion)
+		h.Kind = cmp.Or(h.Kind, outer.Kind)
 		d.json = named(d.json, h)
 	}
 	if h.Kind == "" {
@@ -57,7 +58,8 @@ func appendRaw(objects []Raw, name string, d document, outer header) []Raw {
 	}
 	outer = header{}
 	if element != "" {
-		outer.APIVersion, outer.Kind = h.APIVersion, element
+		outer.APIVersion = h.APIVersion
+		outer.Kind = element
 	}
 	for i, item := range list.Items {
 		objects = appendRaw(objects, name, d.item(i, item), outer)

@@ -33,7 +33,8 @@ func (y *yamlReader) salvage(whole part) []document {
 		d := document{line: p.before + 1, base: p.before, salvaged: true, text: p.text}
 		if node, _ := y.tree(part{y.repair(p.text), p.before}); node != nil {
 			if d.json = lenientJSON(node); d.json != nil {
-				d.line, d.node = p.before+node.Line, node
+				d.line = p.before + node.Line
+				d.node = node
 			}
 		}
 		list = append(list, d)
@@ -54,7 +55,8 @@ func objectStart(line []byte) string {
 // splitUnmarked cuts between objects that lack a marker, as after `cat a b`.
 func splitUnmarked(whole part) []part {
 	parts := []part{{before: whole.before}}
-	seen, number := map[string]bool{}, whole.before
+	seen := map[string]bool{}
+	number := whole.before
 	for line := range lines(whole.text) {
 		if start := objectStart(line); start != "" && !bytes.HasPrefix(line, []byte("{{")) {
 			if seen[start] && (len(seen) > 1 || start == "{") {
@@ -87,20 +89,25 @@ func lenientJSON(root *yaml.Node) []byte {
 // are joined; of other values the last one counts.
 func loosen(node *yaml.Node) {
 	if node.Style&yaml.TaggedStyle != 0 {
-		node.Tag, node.Style = "", node.Style&^yaml.TaggedStyle
+		node.Tag = ""
+		node.Style = node.Style &^ yaml.TaggedStyle
 	}
-	node.HeadComment, node.LineComment, node.FootComment = "", "", ""
+	node.HeadComment = ""
+	node.LineComment = ""
+	node.FootComment = ""
 	if node.Kind == yaml.MappingNode {
 		var kept []*yaml.Node
 		values := map[string]*yaml.Node{}
 		for pair := range slices.Chunk(node.Content, 2) {
-			key, value := pair[0], pair[1]
+			key := pair[0]
+			value := pair[1]
 			switch first := values[key.Value]; {
 			case key.Kind != yaml.ScalarNode || key.Tag == "!!null":
 			case first != nil && first.Kind == value.Kind && len(value.Content) > 0 && value.Anchor == "" && first.Anchor == "":
 				first.Content = append(first.Content, value.Content...)
 			default:
-				kept, values[key.Value] = append(kept, key, value), value
+				kept = append(kept, key, value)
+				values[key.Value] = value
 			}
 		}
 		node.Content = kept
@@ -156,7 +163,8 @@ func (y *yamlReader) bestEdit(d attempt, at int) (attempt, int) {
 			}
 			next := with(i, line)
 			if reached := y.firstMistake(next); reached > furthest {
-				best, furthest = next, reached
+				best = next
+				furthest = reached
 			}
 		}
 	}

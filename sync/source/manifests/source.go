@@ -171,7 +171,8 @@ func (s *Source) judge(before []string, now time.Time) {
 	}
 	for _, f := range s.folders {
 		if f.doubt != "" {
-			next.Troubled, next.Trouble = now, f.doubt
+			next.Troubled = now
+			next.Trouble = f.doubt
 		}
 	}
 	s.health.Store(&next)
@@ -193,7 +194,7 @@ func (s *Source) Snapshot() (*snapshot.Snapshot, bool) {
 func (s *Source) Run(ctx context.Context) error {
 	s.seen = resumeFirstSeen(s.config.StateDir, s.log)
 	s.good.resume(s.log)
-	w := folderwatch.Start(folderwatch.Config{Quiet: quiet, Patience: settleTimeout, Logger: s.log})
+	w := folderwatch.Start(folderwatch.Config{Quiet: quiet, MaxWait: settleTimeout, Logger: s.log})
 	defer w.Close()
 	for _, f := range s.folders {
 		f.watch = w

@@ -63,7 +63,9 @@ func (r *tolerant) fit(value any, t reflect.Type) any {
 }
 
 func (r *tolerant) fitStruct(value any, t reflect.Type) any {
-	fields, written, out := jsonFields(t), mapping(value), map[string]any{}
+	fields := jsonFields(t)
+	written := mapping(value)
+	out := map[string]any{}
 	if text, isText := value.(string); isText { // "path: /admin", "parentRefs: [web]"
 		written = map[string]any{"value": text, "name": text}
 	}
@@ -133,7 +135,8 @@ func meantField(key string, fields map[string]reflect.Type, written map[string]a
 			}
 		}
 		if distance < best {
-			meant, best = name, distance
+			meant = name
+			best = distance
 		}
 	}
 	return meant

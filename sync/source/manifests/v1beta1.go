@@ -69,7 +69,8 @@ func inV1beta1(findings []finding) []finding {
 			f.field = head + ".serviceName"
 		}
 		if head, _, ok := strings.Cut(f.field, ".service.port"); ok {
-			f.field, f.text = head+".servicePort", "write the number (1 to 65535) or the name of a port of the Service"
+			f.field = head + ".servicePort"
+			f.text = "write the number (1 to 65535) or the name of a port of the Service"
 		}
 		if rest, ok := strings.CutPrefix(f.field, "spec.defaultBackend"); ok {
 			f.field = "spec.backend" + rest

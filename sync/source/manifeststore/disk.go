@@ -78,13 +78,15 @@ func (d disk) read(name string, version int) (record, error) {
 	if json.Unmarshal(text, &r) != nil || r.Text == "" && !r.Deleted {
 		r = record{Version: Version{Damaged: true}}
 	}
-	r.Name, r.Version.Version = name, version
+	r.Name = name
+	r.Version.Version = version
 	return r, nil
 }
 
 // write returns once the version would survive a loss of power. After an error it is not there.
 func (d disk) write(r record) error {
-	folder, file := d.folder(r.Name), d.file(r.Name, r.Version.Version)
+	folder := d.folder(r.Name)
+	file := d.file(r.Name, r.Version.Version)
 	if err := os.MkdirAll(folder, 0o700); err != nil {
 		return err
 	}

@@ -123,7 +123,9 @@ func (o *Overlay) Applied(problems []problem.Problem) {
 	defer o.mu.Unlock()
 	if o.served != o.given || !maps.Equal(o.waiting, waiting) {
 		close(o.passed)
-		o.served, o.waiting, o.passed = o.given, waiting, make(chan struct{})
+		o.served = o.given
+		o.waiting = waiting
+		o.passed = make(chan struct{})
 	}
 }
 
@@ -131,7 +133,9 @@ func (o *Overlay) Applied(problems []problem.Problem) {
 func (o *Overlay) AwaitServed(ctx context.Context, name string) bool {
 	for {
 		o.mu.Lock()
-		served, waits, passed := o.served, o.waiting[name], o.passed
+		served := o.served
+		waits := o.waiting[name]
+		passed := o.passed
 		o.mu.Unlock()
 		if served == o.Version() && !waits {
 			return true

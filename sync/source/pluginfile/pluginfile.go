@@ -108,7 +108,8 @@ func returned(statements []ast.Stmt) *ast.TableExpr {
 }
 
 func readField(p *snapshot.Plugin, field *ast.Field) (err *Error) {
-	name, line := keyOf(field), field.Value.Line()
+	name := keyOf(field)
+	line := field.Value.Line()
 	switch {
 	case slices.Contains(p.Hooks, name), name == "schema" && p.Schema != nil:
 		return &Error{Line: line, Message: name + " is written twice; remove one"}

@@ -23,7 +23,8 @@ func (o Options) gatewayRules() (rules []Rule) {
 		return nil
 	}
 	add := func(kind snapshot.Kind, role string, r Rule) {
-		r.Group, r.role = kind.Group, role
+		r.Group = kind.Group
+		r.role = role
 		if !kind.Namespaced || len(o.Namespaces) == 0 {
 			rules = append(rules, r)
 			return

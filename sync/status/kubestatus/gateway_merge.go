@@ -150,7 +150,8 @@ func conditionsOfListener(listeners []listenerStatus, name gatewayv1.SectionName
 
 // entries updates ours in their places, drops those that are stale, and appends new ones while there is room.
 func (m merger) entries(have, want []statusEntry, limit int) (out []statusEntry, changed bool) {
-	out, want = []statusEntry{}, slices.Clone(want)
+	out = []statusEntry{}
+	want = slices.Clone(want)
 	for _, e := range have {
 		if !slices.Contains(m.controllers, string(e.Controller)) {
 			out = append(out, e)
@@ -164,14 +165,18 @@ func (m merger) entries(have, want []statusEntry, limit int) (out []statusEntry,
 			continue
 		}
 		if next := m.conditions(e.Conditions, want[at].Conditions); !equality.Semantic.DeepEqual(next, e.Conditions) {
-			e.Conditions, e.raw, changed = next, nil, true
+			e.Conditions = next
+			e.raw = nil
+			changed = true
 		}
-		out, want = append(out, e), slices.Delete(want, at, at+1)
+		out = append(out, e)
+		want = slices.Delete(want, at, at+1)
 	}
 	for _, e := range want {
 		if len(out) < limit {
 			e.Conditions = m.conditions(nil, e.Conditions)
-			out, changed = append(out, e), true
+			out = append(out, e)
+			changed = true
 		}
 	}
 	return out, changed

@@ -86,7 +86,8 @@ func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, s *gatewayapi.St
 	if s == nil || s.UID == "" || s.Gateway.Spec.Infrastructure == nil || !apimeta.IsStatusConditionTrue(s.Status.Conditions, conditionAccepted) {
 		return nil
 	}
-	seen, spec := g.config.Observed(gatewayapi.KindGateway, s.Key), &s.Gateway.Spec
+	seen := g.config.Observed(gatewayapi.KindGateway, s.Key)
+	spec := &s.Gateway.Spec
 	if seen == nil || seen.UID != s.UID {
 		return nil
 	}
@@ -186,7 +187,9 @@ func sliceName(service string, family snapshot.Family) string {
 func (g *gatewayWriter) writeService(ctx context.Context, key snapshot.Key, want *gatewayService) error {
 	client := g.config.Client()
 	err := ensureOwned(ctx, client.CoreV1().Services(key.Namespace), key.Name, want, func(s *corev1.Service) {
-		s.Spec.Type, s.Spec.Selector, s.Spec.Ports = corev1.ServiceTypeClusterIP, nil, want.ports
+		s.Spec.Type = corev1.ServiceTypeClusterIP
+		s.Spec.Selector = nil
+		s.Spec.Ports = want.ports
 		if slices.ContainsFunc(want.addresses, netip.Addr.Is6) {
 			s.Spec.IPFamilyPolicy = new(corev1.IPFamilyPolicyPreferDualStack)
 		}
@@ -201,13 +204,16 @@ func (g *gatewayWriter) writeService(ctx context.Context, key snapshot.Key, want
 				endpoints = append(endpoints, discoveryv1.Endpoint{Addresses: []string{a.String()}, Conditions: discoveryv1.EndpointConditions{Ready: new(true)}})
 			}
 		}
-		api, name := client.DiscoveryV1().EndpointSlices(key.Namespace), sliceName(key.Name, family)
+		api := client.DiscoveryV1().EndpointSlices(key.Namespace)
+		name := sliceName(key.Name, family)
 		if len(endpoints) == 0 {
 			err = removeOwned(ctx, api, name, want.owner.UID)
 		} else {
 			err = ensureOwned(ctx, api, name, want, func(s *discoveryv1.EndpointSlice) {
 				s.Labels[discoveryv1.LabelServiceName], s.Labels[discoveryv1.LabelManagedBy] = key.Name, "headgate.io"
-				s.AddressType, s.Endpoints, s.Ports = discoveryv1.AddressType(family), endpoints, nil
+				s.AddressType = discoveryv1.AddressType(family)
+				s.Endpoints = endpoints
+				s.Ports = nil
 				for _, p := range want.ports {
 					s.Ports = append(s.Ports, discoveryv1.EndpointPort{Name: &p.Name, Protocol: &p.Protocol, Port: &p.Port})
 				}

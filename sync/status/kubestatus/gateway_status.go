@@ -114,7 +114,9 @@ func (g *gatewayWriter) writeStatus(
 	if err != nil {
 		return 0, fmt.Errorf("encoding the status: %w", err)
 	}
-	wanted, rewrites, now := sha256.Sum256(text), 0, time.Now()
+	wanted := sha256.Sum256(text)
+	rewrites := 0
+	now := time.Now()
 	if wanted == p.wanted {
 		if seen.ResourceVersion == p.after {
 			return 0, nil // an older CRD has dropped fields
@@ -141,7 +143,11 @@ func (g *gatewayWriter) writeStatus(
 		g.log.Warn("another writer keeps changing our status: writing less often", "what", o.kind+" "+o.key.String(),
 			"advice", "give each installation of headgate its own controllerNames")
 	}
-	p.wanted, p.before, p.after, p.at, p.rewrites = wanted, seen.ResourceVersion, version, now, rewrites
+	p.wanted = wanted
+	p.before = seen.ResourceVersion
+	p.after = version
+	p.at = now
+	p.rewrites = rewrites
 	g.log.Debug("status written", "kind", o.kind, "object", o.key.String())
 	return 0, nil
 }

@@ -17,7 +17,8 @@ import (
 
 // wanted returns our part of the status of an object, or nil if the object is not ours.
 func (g *gatewayWriter) wanted(d *Desired, o object) *gatewayStatus {
-	want, all := &gatewayStatus{}, d.Gateways
+	want := &gatewayStatus{}
+	all := d.Gateways
 	switch o.kind {
 	case snapshot.KindEdgePolicy:
 		return policyStatus(d, o.key)
@@ -140,7 +141,8 @@ func parentsUnread(s *snapshot.Snapshot) bool {
 // confirmed. What the status says of this generation already is not asked again: a failover must not rewrite statuses.
 func (g *gatewayWriter) confirm(ctx context.Context, q programmed.Question, have, want *gatewayStatus) bool {
 	var answer *programmed.Answer
-	confirmed, moved := true, !equality.Semantic.DeepEqual(have.Addresses, want.Addresses)
+	confirmed := true
+	moved := !equality.Semantic.DeepEqual(have.Addresses, want.Addresses)
 	check := func(have []metav1.Condition, want *[]metav1.Condition, listener int) {
 		was := apimeta.FindStatusCondition(have, conditionProgrammed)
 		if !apimeta.IsStatusConditionTrue(*want, conditionProgrammed) ||
@@ -153,7 +155,9 @@ func (g *gatewayWriter) confirm(ctx context.Context, q programmed.Question, have
 		if why := answer.Why(listener); why != "" {
 			*want, confirmed = slices.Clone(*want), false
 			c := apimeta.FindStatusCondition(*want, conditionProgrammed)
-			c.Status, c.Reason, c.Message = metav1.ConditionFalse, reasonPending, why
+			c.Status = metav1.ConditionFalse
+			c.Reason = reasonPending
+			c.Message = why
 		}
 	}
 	check(have.Conditions, &want.Conditions, programmed.Whole)

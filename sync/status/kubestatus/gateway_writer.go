@@ -154,7 +154,8 @@ func (g *gatewayWriter) compare(old, next *Desired) {
 			kind.EachChange(old.Snapshot, next.Snapshot, func(key snapshot.Key, _, _ snapshot.Object) { g.enqueue(object{kind.Name, key}) })
 		}
 	}
-	was, is := old.Gateways, next.Gateways
+	was := old.Gateways
+	is := next.Gateways
 	enqueueChanges(g, gatewayapi.KindGatewayClass, was.Classes, is.Classes)
 	enqueueChanges(g, gatewayapi.KindGateway, was.Gateways, is.Gateways)
 	enqueueChanges(g, gatewayapi.KindListenerSet, was.ListenerSets, is.ListenerSets)

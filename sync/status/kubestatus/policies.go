@@ -35,13 +35,16 @@ func policyStatus(d *Desired, key snapshot.Key) *gatewayStatus {
 	}
 	add(conditionAccepted, s.Invalid, "The policy is valid")
 	if c := add(conditionResolvedRefs, s.Unresolved, "All references are resolved"); s.Served == nil && s.Unresolved.Reason == "" {
-		c.Status, c.Reason, c.Message = metav1.ConditionUnknown, reasonPending, "The references are checked once the policy is valid"
+		c.Status = metav1.ConditionUnknown
+		c.Reason = reasonPending
+		c.Message = "The references are checked once the policy is valid"
 	}
 	switch s.Provider {
 	case edgepolicy.NoProvider:
 	case edgepolicy.ProviderPending:
 		c := add(conditionProviderReady, problem.Problem{}, "The identity provider has not answered yet")
-		c.Status, c.Reason = metav1.ConditionUnknown, reasonPending
+		c.Status = metav1.ConditionUnknown
+		c.Reason = reasonPending
 	case edgepolicy.ProviderReady, edgepolicy.ProviderFailing:
 		add(conditionProviderReady, s.ProviderFault, "The identity provider has given its keys")
 	}

@@ -31,7 +31,8 @@ func (w *Writer) serviceJobs(d *Desired, t *tries) []job {
 			continue
 		}
 		service, found := kind.Find(d.Snapshot, lease.Owner.Key).(*snapshot.Service)
-		addresses, direct := ipam.Addresses(lease.Assigned), d.Direct[lease.Owner.Key]
+		addresses := ipam.Addresses(lease.Assigned)
+		direct := d.Direct[lease.Owner.Key]
 		switch {
 		case !found || service.LoadBalancer == nil || has(service.LoadBalancer.Status, addresses, direct):
 		case t.patched[service.UID] == service.ResourceVersion:

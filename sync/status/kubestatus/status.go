@@ -26,14 +26,16 @@ type servedHistory map[string]bool
 
 // sameServed is true when there is nothing new about Ingresses, as after most passes: then their list is the same slice.
 func sameServed(a, b *Desired) bool {
-	was, is := a.Snapshot.Ingresses, b.Snapshot.Ingresses
+	was := a.Snapshot.Ingresses
+	is := b.Snapshot.Ingresses
 	return len(was) == len(is) && (len(is) == 0 || &was[0] == &is[0]) && slices.Equal(a.Served, b.Served)
 }
 
 // update takes a pass in. What is gone from the cluster is forgotten. Both lists are sorted by key, so that each of 10,000
 // Ingresses costs a look into the history and no search.
 func (h servedHistory) update(d *Desired) {
-	served, present := d.Served, 0
+	served := d.Served
+	present := 0
 	for _, ingress := range d.Snapshot.Ingresses {
 		for len(served) > 0 && served[0].Compare(ingress.Key) < 0 {
 			served = served[1:]
@@ -187,10 +189,10 @@ func wait(ctx context.Context, limiter flowcontrol.RateLimiter) error {
 // clearUnlessSucceeded removes our addresses after this host, which wrote them, has released the Lease. Another host
 // takes it over within two retry periods and a fifth; then the addresses are its own, and stay.
 func (w *Writer) clearUnlessSucceeded(ctx context.Context) {
-	patience := w.config.RetryPeriod*22/10 + time.Second
-	ctx, cancel := context.WithTimeout(ctx, patience+30*time.Second)
+	maxWait := w.config.RetryPeriod*22/10 + time.Second
+	ctx, cancel := context.WithTimeout(ctx, maxWait+30*time.Second)
 	defer cancel()
-	succeeded, err := w.awaitSuccessor(ctx, patience)
+	succeeded, err := w.awaitSuccessor(ctx, maxWait)
 	if err != nil {
 		w.log.Error("the addresses stay in the status of the Ingresses", "err", err)
 		return
@@ -198,7 +200,8 @@ func (w *Writer) clearUnlessSucceeded(ctx context.Context) {
 	if succeeded {
 		return
 	}
-	d, cleared := w.latest.Load(), 0
+	d := w.latest.Load()
+	cleared := 0
 	for _, key := range d.Served {
 		ingress := find(d.Snapshot.Ingresses, key)
 		if ingress == nil || ingress.UID == "" {
@@ -233,8 +236,8 @@ func (w *Writer) clear(ctx context.Context, seen *snapshot.Ingress) error {
 }
 
 // awaitSuccessor watches the Lease for another holder.
-func (w *Writer) awaitSuccessor(ctx context.Context, patience time.Duration) (bool, error) {
-	deadline := time.NewTimer(patience)
+func (w *Writer) awaitSuccessor(ctx context.Context, maxWait time.Duration) (bool, error) {
+	deadline := time.NewTimer(maxWait)
 	defer deadline.Stop()
 	poll := time.NewTicker(max(w.config.RetryPeriod/8, 10*time.Millisecond))
 	defer poll.Stop()

@@ -218,7 +218,8 @@ func (w *Writer) Publish(p Publishing) error {
 		return err
 	}
 	w.mu.Lock()
-	w.addresses, w.clearOnStop = addresses, p.ClearOnStop
+	w.addresses = addresses
+	w.clearOnStop = p.ClearOnStop
 	w.mu.Unlock()
 	w.signal()
 	w.gateways.lookAtAll()

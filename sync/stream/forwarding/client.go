@@ -102,7 +102,8 @@ func (c *Client) Run(ctx context.Context) error {
 		case <-tick.After(checkInterval):
 		}
 		c.mu.Lock()
-		desired, tried := c.desired, c.tried
+		desired := c.desired
+		tried := c.tried
 		c.tried = make(chan struct{})
 		c.mu.Unlock()
 		if desired == nil {
@@ -114,7 +115,8 @@ func (c *Client) Run(ctx context.Context) error {
 		}
 		var acked *forward.Desired
 		if err == nil || desired.Empty() {
-			good, acked = time.Now(), desired
+			good = time.Now()
+			acked = desired
 			c.report("")
 		} else if ctx.Err() == nil && time.Since(good) > restartGrace {
 			c.report(err.Error())
@@ -145,7 +147,8 @@ func (c *Client) send(ctx context.Context, d *forward.Desired) error {
 	c.sent = nil
 	answer, version, err := c.call(ctx, method, c.version, lines)
 	if err == nil {
-		c.sent, c.version = d, version
+		c.sent = d
+		c.version = version
 	}
 	if err == nil && len(answer) > 0 && answer[0].Verdicts {
 		c.takeVerdicts(answer[1:])

@@ -127,7 +127,8 @@ func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
 	var answer []line
 	// A daemon that has missed an answer goes on with a PUT.
 	if verdicts := s.Kernel.Verdicts(); r.Method == http.MethodPut || !maps.Equal(verdicts, s.verdicts) {
-		s.verdicts, answer = verdicts, []line{{Verdicts: true}}
+		s.verdicts = verdicts
+		answer = []line{{Verdicts: true}}
 		for key, v := range verdicts {
 			answer = append(answer, line{Service: &forward.Service{Key: key}, Verdict: v})
 		}
@@ -137,7 +138,8 @@ func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
 
 // Run keeps the file equal to what is desired until ctx ends, so that a slow disk delays no change.
 func (s *Server) Run(ctx context.Context) error {
-	saved, failed := "", false
+	saved := ""
+	failed := false
 	for last := false; !last; {
 		if !failed {
 			select {
@@ -151,7 +153,8 @@ func (s *Server) Run(ctx context.Context) error {
 		case <-time.After(saveDelay):
 		}
 		s.mu.Lock()
-		d, version := s.desired, s.version
+		d := s.desired
+		version := s.version
 		s.mu.Unlock()
 		if version == saved {
 			continue

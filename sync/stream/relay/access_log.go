@@ -60,7 +60,9 @@ func (a *accessLog) add(v *visit, how outcome, in, out uint64) {
 // flush writes the entries to the file, or else to log.
 func (a *accessLog) flush(log *slog.Logger) {
 	a.mu.Lock()
-	path, entries, counts := a.path, a.entries, a.counts
+	path := a.path
+	entries := a.entries
+	counts := a.counts
 	a.entries, a.counts = nil, nil
 	a.mu.Unlock()
 	for namespace, n := range counts {

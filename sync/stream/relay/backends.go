@@ -36,14 +36,17 @@ func (s *split) named(id model.UpstreamID) *backend {
 func (s *split) update(wanted []Backend, maxBound int) {
 	same := slices.EqualFunc(s.backends, wanted, func(b *backend, want Backend) bool { return b.Upstream == want.Upstream && b.Weight == want.Weight })
 	var next []*backend
-	s.total, s.sticky = 0, false
+	s.total = 0
+	s.sticky = false
 	for _, want := range wanted {
 		b := s.named(want.Upstream)
 		if b.Backend = want; !same {
 			b.credit = 0
 		}
 		b.balancer.update(want, maxBound/len(wanted))
-		next, s.total, s.sticky = append(next, b), s.total+int64(want.Weight), s.sticky || want.Affinity > 0
+		next = append(next, b)
+		s.total = s.total + int64(want.Weight)
+		s.sticky = s.sticky || want.Affinity > 0
 	}
 	s.backends = next
 }

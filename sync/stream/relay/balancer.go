@@ -40,7 +40,8 @@ type binding struct {
 func (b *balancer) update(s Backend, maxBound int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.affinity, b.maxBound = s.Affinity, maxBound
+	b.affinity = s.Affinity
+	b.maxBound = maxBound
 	if b.bound == nil {
 		b.bound = map[netip.Addr]binding{}
 	}
@@ -55,7 +56,8 @@ func (b *balancer) update(s Backend, maxBound int) {
 			p = &peer{hash: hashOf(want.Address.AppendTo(nil))}
 		}
 		p.Peer = want
-		b.peers, b.byAddress[want.Address] = append(b.peers, p), p
+		b.peers = append(b.peers, p)
+		b.byAddress[want.Address] = p
 	}
 }
 
@@ -112,13 +114,15 @@ func (b *balancer) next(eligible func(*peer) bool) *peer {
 func (b *balancer) rendezvous(client netip.Addr, eligible func(*peer) bool) *peer {
 	const golden = 0x9e3779b97f4a7c15
 	var best *peer
-	highest, key := -1.0, hashOf(client.AsSlice())
+	highest := -1.0
+	key := hashOf(client.AsSlice())
 	for _, p := range b.peers {
 		h := (key ^ p.hash) * golden
 		h = (h ^ h>>32) * golden
 		score := float64(p.Weight) / -math.Log(float64(h>>11)/(1<<53))
 		if score > highest && eligible(p) {
-			best, highest = p, score
+			best = p
+			highest = score
 		}
 	}
 	return best

@@ -151,7 +151,9 @@ func (c *connection) parsePreface(l *loop) (outcome, error) {
 		if err != nil {
 			return badHeader, err
 		}
-		c.flow, c.Front.Pending, c.NeedsHeader = named, rest, false
+		c.flow = named
+		c.Front.Pending = rest
+		c.NeedsHeader = false
 	}
 	if !c.NeedsName {
 		return served, nil

@@ -72,7 +72,8 @@ func (l *loop) pump(from, to *side, total *atomic.Uint64) {
 			from.Pending = to.write(from.Pending)
 		}
 		if to.broken {
-			from.Done, from.Pending = true, nil
+			from.Done = true
+			from.Pending = nil
 		}
 		if from.Done || !from.readable || len(from.Pending) > 0 {
 			return

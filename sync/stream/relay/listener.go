@@ -140,7 +140,8 @@ func (li *listener) ready(l *loop, _ uint32) {
 	}
 	s := li.services[""]
 	if s == nil {
-		s, c.NeedsName = li.unnamed, true
+		s = li.unnamed
+		c.NeedsName = true
 	}
 	c.NeedsHeader = s.AcceptProxy
 	l.place(func(l *loop) { c.start(l, s) })

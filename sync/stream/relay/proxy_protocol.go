@@ -102,8 +102,10 @@ func parseV2(b []byte, own flow) (flow, []byte, error) {
 
 // proxyHeader writes a header. The protocol numbers kinds of sockets as Linux does.
 func proxyHeader(version uint8, kind byte, f flow) []byte {
-	from, to := f.Client.Addr(), f.Local.Addr()
-	word, family := "TCP4", byte(familyIPv4)
+	from := f.Client.Addr()
+	to := f.Local.Addr()
+	word := "TCP4"
+	family := byte(familyIPv4)
 	if !from.Is4() || !to.Is4() {
 		from, to, word, family = netip.AddrFrom16(from.As16()), netip.AddrFrom16(to.As16()), "TCP6", familyIPv6
 	}

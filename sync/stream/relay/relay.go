@@ -89,10 +89,14 @@ func (r *relay) load(encoded []byte) error {
 	if err := json.Unmarshal(encoded, &t); err != nil {
 		return fmt.Errorf("read the table of streams: %w", err)
 	}
-	hash, routes := Hash(encoded), tlsRoutesOf(t.Streams)
+	hash := Hash(encoded)
+	routes := tlsRoutesOf(t.Streams)
 	r.access.setPath(t.AccessLog)
 	defer r.pause()()
-	r.encoded, r.hash, r.trusted, r.routes = encoded, hash, t.TrustedProxies, routes
+	r.encoded = encoded
+	r.hash = hash
+	r.trusted = t.TrustedProxies
+	r.routes = routes
 	r.updateTLS(&t)
 	r.updateServices(t.Streams, time.Now())
 	r.updateListeners()
@@ -123,7 +127,8 @@ func (r *relay) updateServices(streams []Stream, now time.Time) {
 	r.listed = nil
 	for _, want := range streams {
 		s := r.service(want.Key)
-		s.Stream, s.removed = want, time.Time{}
+		s.Stream = want
+		s.removed = time.Time{}
 		s.split.update(want.allBackends(), maxBindings/max(1, len(sticky)*sticky[want.Namespace]))
 		r.listed = append(r.listed, s)
 	}

@@ -13,7 +13,9 @@ const stateKey = -2
 func (r *relay) leave(keep func(map[int]int) error) error {
 	defer r.pause()()
 	saved := r.save()
-	saved.Upgrades, saved.Children, saved.Folder.Lock = 0, nil, noFD
+	saved.Upgrades = 0
+	saved.Children = nil
+	saved.Folder.Lock = noFD
 	file, err := saved.write()
 	if err != nil {
 		return err

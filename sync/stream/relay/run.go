@@ -132,7 +132,8 @@ func (r *relay) loadStored(file string) {
 
 // maintain does all that is not traffic, until ctx ends.
 func (r *relay) maintain(ctx context.Context, c Config, loaded <-chan struct{}) {
-	second, minute := time.NewTicker(time.Second), time.NewTicker(time.Minute)
+	second := time.NewTicker(time.Second)
+	minute := time.NewTicker(time.Minute)
 	defer second.Stop()
 	defer minute.Stop()
 	binary, _ := os.Stat("/proc/self/exe") // nil differs from every file

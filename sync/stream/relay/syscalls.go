@@ -55,9 +55,11 @@ func accept(listener int) (int, netip.AddrPort, unix.Errno) {
 
 func connect(fd int, to netip.AddrPort) unix.Errno {
 	var raw rawAddress
-	family, at := uint16(unix.AF_INET), atIPv4
+	family := uint16(unix.AF_INET)
+	at := atIPv4
 	if to.Addr().Is6() {
-		family, at = unix.AF_INET6, atIPv6
+		family = unix.AF_INET6
+		at = atIPv6
 	}
 	binary.NativeEndian.PutUint16(raw[:], family)
 	binary.BigEndian.PutUint16(raw[atPort:], to.Port())

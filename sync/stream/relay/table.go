@@ -82,7 +82,8 @@ func TableOf(m *model.Model) Table {
 		out := Stream{Key: KeyOf(s), Sources: s.Sources, AcceptProxy: s.AcceptProxy, SendProxy: s.SendProxy, Retry: s.Retry, AccessLog: s.AccessLog}
 		https := func(l model.Listener) bool { return l.Scheme == model.HTTPS && l.Address == s.Address }
 		if s.ServerName != "" && (s.Listener != "" || slices.ContainsFunc(m.Listeners, https)) {
-			out.HandedOver, t.TrustedProxies = true, m.Settings.TrustedProxies
+			out.HandedOver = true
+			t.TrustedProxies = m.Settings.TrustedProxies
 		}
 		u := m.UpstreamNamed(s.Upstream)
 		out.Affinity, out.Peers, out.ServerNames, out.Certificates = u.ClientIP, usable(u.Peers), s.ServerNames, s.Certificates

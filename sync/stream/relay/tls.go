@@ -40,7 +40,9 @@ func (c *connection) handshakeSide() *side {
 
 // offer gives the socket to the child. While that is busy or starts again, each sweep repeats it.
 func (c *connection) offer(l *loop) {
-	s, user, preface := c.handshakeSide(), tlsUser{listener: c.service.Listener}, c.Front.Pending
+	s := c.handshakeSide()
+	user := tlsUser{listener: c.service.Listener}
+	preface := c.Front.Pending
 	if c.Handshake.WithPeer {
 		user, preface = tlsUser{identity: c.backend.Identity}, c.proxyHeader()
 	}
@@ -75,10 +77,13 @@ func (c *connection) awaitHandshake(l *loop, s *side) {
 		more, _ := receive(s.FD, l.buffer[n:maxError])
 		c.failHandshake(l, cmp.Or(string(l.buffer[:n+more]), "the TLS process has closed the connection"))
 	case c.Handshake.WithPeer:
-		c.Handshake, c.Connected, s.readable = nil, true, true
+		c.Handshake = nil
+		c.Connected = true
+		s.readable = true
 		c.copy(l)
 	default:
-		c.Handshake, s.readable = nil, true
+		c.Handshake = nil
+		s.readable = true
 		c.forward(l)
 	}
 }

@@ -68,7 +68,8 @@ func (c *tlsChild) start() error {
 		closeFD(pair[0])
 		return err
 	}
-	c.jobs, c.pids = pair[0], append(c.pids, pid)
+	c.jobs = pair[0]
+	c.pids = append(c.pids, pid)
 	return nil
 }
 

@@ -61,7 +61,8 @@ func (li *listener) forward(l *loop, to *service, sender flow, data []byte) {
 		to.denied.Add(1)
 		return
 	}
-	s, named := li.sessions[sender], sender
+	s := li.sessions[sender]
+	named := sender
 	if s != nil && !s.current() {
 		s.end(l, served)
 		s = nil

@@ -93,7 +93,8 @@ func (s *state) write() (*os.File, error) {
 
 // readState closes the descriptor.
 func readState(fd int) (*state, error) {
-	file, s := os.NewFile(uintptr(fd), "state"), new(state)
+	file := os.NewFile(uintptr(fd), "state")
+	s := new(state)
 	return s, errors.Join(json.NewDecoder(io.NewSectionReader(file, 0, math.MaxInt64)).Decode(s), file.Close())
 }
 
@@ -169,7 +170,9 @@ func (r *relay) inherit(number string) error {
 
 // restore watches all sockets again. epoll then reports what has happened to them meanwhile.
 func (r *relay) restore(from *state) error {
-	r.upgrades, r.folder, r.child.pids = from.Upgrades, from.Folder, from.Children
+	r.upgrades = from.Upgrades
+	r.folder = from.Folder
+	r.child.pids = from.Children
 	var errs []error
 	for fd, p := range from.Listeners {
 		li := r.listener(p)
@@ -181,7 +184,8 @@ func (r *relay) restore(from *state) error {
 	}
 	for _, saved := range from.Services {
 		s := r.service(saved.Stream.Key)
-		s.Stream, s.removed = saved.Stream, saved.Removed
+		s.Stream = saved.Stream
+		s.removed = saved.Removed
 		s.split.update(s.allBackends(), 0)
 		for _, b := range s.split.backends {
 			maps.Copy(b.balancer.bound, saved.Bound)

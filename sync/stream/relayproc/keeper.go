@@ -26,8 +26,8 @@ import (
 )
 
 const (
-	// applyPatience is how long a pass waits for the process; one that hangs must not hold up the proxy's changes.
-	applyPatience = 5 * time.Second
+	// maxApplyWait is how long a pass waits for the process; one that hangs must not hold up the proxy's changes.
+	maxApplyWait = 5 * time.Second
 	// toleratedFailures are looks in a row that may fail before that is reported: the process may be restarting.
 	toleratedFailures = 2
 )
@@ -85,7 +85,8 @@ func New(c Config) *Keeper {
 	k := &Keeper{cfg: c, wake: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
 	if t, _ := statefile.Read(c.File, statefile.JSON[*relay.Table]); t != nil { // the next Apply replaces a damaged file
 		k.want = desire(*t)
-		k.stored, k.want.fromDisk = k.want, true
+		k.stored = k.want
+		k.want.fromDisk = true
 	}
 	return k
 }
@@ -106,13 +107,14 @@ func (k *Keeper) Apply(ctx context.Context, m *model.Model) {
 		k.want = desire(t)
 		wakeup.Send(k.wake)
 	}
-	tried, answers := k.want.tried, k.failures == 0
+	tried := k.want.tried
+	answers := k.failures == 0
 	k.mu.Unlock()
 	if answers {
 		select {
 		case <-tried:
 		case <-ctx.Done():
-		case <-time.After(applyPatience):
+		case <-time.After(maxApplyWait):
 		}
 	}
 }
@@ -199,9 +201,11 @@ func (k *Keeper) note(want *desired, status relay.Status, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	troubles := map[relay.Key]string{}
-	k.acked, k.err = nil, err
+	k.acked = nil
+	k.err = err
 	if k.failures++; err == nil {
-		k.failures, k.acked = 0, want
+		k.failures = 0
+		k.acked = want
 	} else if k.failures <= toleratedFailures {
 		return
 	}

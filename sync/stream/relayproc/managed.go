@@ -63,7 +63,11 @@ func (m *Managed) spawn(ctx context.Context) error {
 	defer func() { _ = out.Close() }() // the child has its own
 	// Through /proc, because the other user may not be allowed into the binary's folder.
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), "/proc/self/exe", m.Args...)
-	cmd.Args[0], cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = os.Args[0], "/", []string{}, out, out
+	cmd.Args[0] = os.Args[0]
+	cmd.Dir = "/"
+	cmd.Env = []string{}
+	cmd.Stdout = out
+	cmd.Stderr = out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: m.As}
 	if may, _ := unix.PrctlRetInt(unix.PR_CAPBSET_READ, unix.CAP_NET_BIND_SERVICE, 0, 0, 0); m.As != nil && may == 1 {
 		cmd.SysProcAttr.AmbientCaps = []uintptr{unix.CAP_NET_BIND_SERVICE}
@@ -72,7 +76,8 @@ func (m *Managed) spawn(ctx context.Context) error {
 		return err
 	}
 	ended := make(chan struct{})
-	m.child, m.ended = cmd.Process, ended
+	m.child = cmd.Process
+	m.ended = ended
 	go func() {
 		_ = cmd.Wait() // its log says why
 		close(ended)

@@ -18,8 +18,10 @@ func withinShares(all relay.Table) (t relay.Table, dropped []relay.Key) {
 	t.Streams, t.Certificates, t.Identities = nil, map[model.CertificateID]relaytls.Certificate{}, map[model.BackendTLSID]*relaytls.Peer{}
 	used := map[string]int{}
 	for _, s := range all.Streams {
-		entries, bytes := streamEntries+len(s.Peers)+len(s.Sources), length(s.ServerNames)+length(s.Certificates)
-		certificates, identities := map[model.CertificateID]relaytls.Certificate{}, map[model.BackendTLSID]*relaytls.Peer{}
+		entries := streamEntries + len(s.Peers) + len(s.Sources)
+		bytes := length(s.ServerNames) + length(s.Certificates)
+		certificates := map[model.CertificateID]relaytls.Certificate{}
+		identities := map[model.BackendTLSID]*relaytls.Peer{}
 		for _, id := range s.Certificates {
 			if c, found := all.Certificates[id]; found && t.Certificates[id].Key == nil {
 				certificates[id], bytes = c, bytes+length(c.Chain)+len(c.Key)
@@ -28,7 +30,8 @@ func withinShares(all relay.Table) (t relay.Table, dropped []relay.Key) {
 		for _, b := range s.Backends {
 			entries += 1 + len(b.Peers)
 			if p := all.Identities[b.Identity]; p != nil && t.Identities[b.Identity] == nil {
-				identities[b.Identity], bytes = p, bytes+len(p.CA)+len(p.Certificate)+len(p.Key)
+				identities[b.Identity] = p
+				bytes = bytes + len(p.CA) + len(p.Certificate) + len(p.Key)
 			}
 		}
 		if entries += used[s.Namespace] + bytes/entryBytes; entries > maxEntries {

@@ -50,7 +50,8 @@ func Serve(ctx context.Context, socket *os.File) error {
 	defer func() { _ = jobs.Close() }() // only read from
 	defer context.AfterFunc(ctx, func() { _ = jobs.Close() })()
 	known := configs{}
-	message, control := make([]byte, maxJobBytes), make([]byte, unix.CmsgSpace(4*jobFiles))
+	message := make([]byte, maxJobBytes)
+	control := make([]byte, unix.CmsgSpace(4*jobFiles))
 	for {
 		n, controlLength, _, _, err := jobs.ReadMsgUnix(message, control)
 		switch {

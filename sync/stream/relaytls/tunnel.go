@@ -66,7 +66,8 @@ func (t *tunnel) handshake(ctx context.Context) (*tls.Conn, error) {
 		if _, err := t.Write(t.preface); err != nil {
 			return nil, err
 		}
-		wrap, t.preface = tls.Client, nil
+		wrap = tls.Client
+		t.preface = nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, HandshakeTimeout)
 	defer cancel()

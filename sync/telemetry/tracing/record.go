@@ -133,7 +133,8 @@ func (r *record) tries() []try {
 	connect, _ := column(r.Connects)
 	header, _ := column(r.Headers)
 	took, _ := column(r.Times)
-	tries, end := make([]try, n), r.Micros
+	tries := make([]try, n)
+	end := r.Micros
 	for i := n - 1; i >= 0; i-- {
 		t := try{connected: connect(i) != "-", answered: header(i) != "-", end: end}
 		if i < n-1 || !strings.HasSuffix(r.Mark, "-") {
@@ -150,7 +151,8 @@ func (r *record) tries() []try {
 				t.end = t.begin + micros
 			}
 		}
-		tries[i], end = t, t.picking
+		tries[i] = t
+		end = t.picking
 	}
 	return tries
 }

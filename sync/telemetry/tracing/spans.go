@@ -80,8 +80,10 @@ func (r *record) span(name string, kind uint64, parent []byte, from, to int64) s
 // spans returns that of the request, followed by a pick and a try for each peer. Names follow the semantic conventions for HTTP.
 func (r *record) spans(m *model.Model, operationName string) []span {
 	request := r.requestSpan(m, operationName)
-	spans, tries := []span{request}, r.tries()
-	reason, last := "first", 0
+	spans := []span{request}
+	tries := r.tries()
+	reason := "first"
+	last := 0
 	for i, t := range tries {
 		pick := r.span("pick", internal, request.id, t.picking, t.begin)
 		pick.attributes.text("headgate.upstream", r.Upstream)
@@ -100,7 +102,8 @@ func (r *record) spans(m *model.Model, operationName string) []span {
 		s.attributes.number("http.request.resend_count", i)
 		s.attributes.text("headgate.try.reason", reason)
 		spans = append(spans, pick, s)
-		reason, last = cmp.Or(t.failure(), "redirect"), len(spans)-1
+		reason = cmp.Or(t.failure(), "redirect")
+		last = len(spans) - 1
 	}
 	// nginx writes the request once for all tries, so the backend's spans can belong to only one of them.
 	if last > 0 {

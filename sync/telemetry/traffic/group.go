@@ -121,7 +121,8 @@ func (s *share) update(routes int, ask func(shareQuestion) (group.Message[shareH
 			err = s.take(a)
 		}
 		if err != nil {
-			s.shareHead, s.routes = shareHead{Unavailable: err.Error()}, nil
+			s.shareHead = shareHead{Unavailable: err.Error()}
+			s.routes = nil
 		}
 		if s.Steps < stepsPerAnswer || s.newest < since {
 			return
@@ -130,12 +131,14 @@ func (s *share) update(routes int, ask func(shareQuestion) (group.Message[shareH
 }
 
 func (s *share) take(a group.Message[shareHead]) error {
-	steps, routes := make([]step, min(max(0, a.Head.Steps), stepsPerAnswer)), make([]counts, len(a.Head.Labels))
+	steps := make([]step, min(max(0, a.Head.Steps), stepsPerAnswer))
+	routes := make([]counts, len(a.Head.Labels))
 	body := bytes.NewReader(a.Body)
 	if err := errors.Join(binary.Read(body, binary.LittleEndian, steps), binary.Read(body, binary.LittleEndian, routes)); err != nil {
 		return fmt.Errorf("its answer cannot be read: %w", err)
 	}
-	s.shareHead, s.routes = a.Head, map[string]counts{}
+	s.shareHead = a.Head
+	s.routes = map[string]counts{}
 	for _, one := range steps {
 		*ring(s.hour[:]).at(one.Number), s.newest = one.Counts, one.Number
 	}
@@ -177,7 +180,9 @@ func (g *Group) refresh(ctx context.Context, routes int) {
 		})
 	}
 	asking.Wait()
-	g.others, g.asked, g.routes = others, time.Now(), routes
+	g.others = others
+	g.asked = time.Now()
+	g.routes = routes
 }
 
 // Traffic returns the figures of the group, or of only one of its hosts, with at most top routes in each list. It is nil if no other host is
@@ -223,7 +228,9 @@ func (t *total) figures() Figures { return t.counts.figures(float64(t.Requests) 
 
 // addUp is unavailable only if all shares are.
 func addUp(shares []*share, top int) (t Traffic) {
-	sum, window, routes := &Meter{now: time.Now()}, total{}, map[string]*total{}
+	sum := &Meter{now: time.Now()}
+	window := total{}
+	routes := map[string]*total{}
 	for _, s := range shares {
 		for i := range s.hour {
 			if one := &s.hour[i]; stepOf(sum.now)-one.Number <= hourSteps {
@@ -240,7 +247,8 @@ func addUp(shares []*share, top int) (t Traffic) {
 	if !slices.ContainsFunc(shares, func(s *share) bool { return s.Unavailable == "" }) {
 		t.Unavailable = shares[0].Unavailable
 	}
-	busiest, failing := ranking{most: top}, ranking{most: top}
+	busiest := ranking{most: top}
+	failing := ranking{most: top}
 	for label, r := range routes {
 		busiest.offer(ranked{label, r.Requests})
 		failing.offer(ranked{label, r.Errors})

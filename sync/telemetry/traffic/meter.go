@@ -121,7 +121,8 @@ func (m *Meter) miss(now time.Time, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.advance(now)
-	m.seconds, m.err = max(1, m.seconds), err
+	m.seconds = max(1, m.seconds)
+	m.err = err
 }
 
 // Route returns the current figures of the routes of a host that have a source. It does not allocate.
@@ -183,12 +184,14 @@ func (m *Meter) Traffic(top int) Traffic {
 
 func (m *Meter) rank(top int) (busiest, failing ranking) {
 	last := stepOf(m.now)
-	busiest, failing = ranking{most: top}, ranking{most: top}
+	busiest = ranking{most: top}
+	failing = ranking{most: top}
 	for label, steps := range m.routes {
 		var requests, errors uint32
 		for i := range steps {
 			if s := &steps[i]; last-s.Number < windowSteps {
-				requests, errors = requests+s.Counts.Requests, errors+s.Counts.Errors
+				requests = requests + s.Counts.Requests
+				errors = errors + s.Counts.Errors
 			}
 		}
 		busiest.offer(ranked{label, requests})
@@ -208,9 +211,11 @@ func (m *Meter) series() Series {
 	for i := range uint32(hourSteps) {
 		if c, found := ring(m.hour[:]).find(first + i); found {
 			f := c.figures(stepSeconds)
-			s.Rate[i], s.ErrorShare[i] = &f.Rate, &f.ErrorShare
+			s.Rate[i] = &f.Rate
+			s.ErrorShare[i] = &f.ErrorShare
 			if f.P99Ms > 0 {
-				s.P50Ms[i], s.P99Ms[i] = &f.P50Ms, &f.P99Ms
+				s.P50Ms[i] = &f.P50Ms
+				s.P99Ms[i] = &f.P99Ms
 			}
 		}
 	}

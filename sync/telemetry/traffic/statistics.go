@@ -129,7 +129,8 @@ func (c *counts) quantile(q float64) float64 {
 		if rank <= n {
 			return round(lower+(upper-lower)*rank/n, 10)
 		}
-		rank, lower = rank-n, upper
+		rank = rank - n
+		lower = upper
 	}
 	return lower
 }

@@ -69,7 +69,8 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	for i, name := range list.names {
 		env.Share(name, func() any { return list.pages[i] })
 	}
-	c.Issuer, c.Pages = secret.String(), list.names
+	c.Issuer = secret.String()
+	c.Pages = list.names
 	return &c, nil
 }
 

@@ -84,7 +84,8 @@ func appendKeys(records []record, consumer string, value []byte) (_ []record, sh
 		} else if len(line) > maxKeyBytes || slices.ContainsFunc(line, func(c byte) bool { return c <= ' ' || c > '~' }) {
 			return records[:before], false, false
 		} else {
-			r.digest, short = sha256.Sum256(line), short || len(line) < safeKeyBytes
+			r.digest = sha256.Sum256(line)
+			short = short || len(line) < safeKeyBytes
 		}
 		records = append(records, r)
 	}
@@ -174,7 +175,8 @@ func withoutTwins(sorted []record, twins *offenders) []record {
 }
 
 func paginate(sorted []record) ([]Consumers, error) {
-	size, count := 0, 1
+	size := 0
+	count := 1
 	for _, r := range sorted {
 		size += recordBytes + len(r.consumer)
 	}
@@ -185,7 +187,8 @@ func paginate(sorted []record) ([]Consumers, error) {
 	if count > maxPages {
 		return nil, tooMany
 	}
-	digests, names := make([][]byte, count), make([][]byte, count)
+	digests := make([][]byte, count)
+	names := make([][]byte, count)
 	for _, r := range sorted {
 		i := int(r.digest[0]) % count
 		digests[i] = binary.BigEndian.AppendUint32(append(digests[i], r.digest[:]...), uint32(len(names[i])))

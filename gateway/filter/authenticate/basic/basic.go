@@ -37,7 +37,8 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 		return nil, err
 	}
 	format := htpasswd.Detect(secret.Data)
-	c.Map, c.Key = format.Map, format.Key
+	c.Map = format.Map
+	c.Key = format.Key
 	password, err := c.Password.Resolve(env)
 	if err != nil {
 		return nil, err

@@ -66,7 +66,8 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.Issuer, c.Keys = secret.String(), nil
+	c.Issuer = secret.String()
+	c.Keys = nil
 	for _, name := range []string{currentKey, previousKey} {
 		text, _ := textfile.Decode(secret.Data[name]) // any bytes will do as a key
 		written := strings.TrimSpace(string(text))

@@ -125,7 +125,9 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	}
 	// A value from a file often ends with a line break.
 	entry := func(key string) string { return strings.TrimSpace(string(secret.Data[key])) }
-	clientID, clientSecret, cookieKey := entry("clientID"), entry("clientSecret"), entry("cookieKey")
+	clientID := entry("clientID")
+	clientSecret := entry("clientSecret")
+	cookieKey := entry("cookieKey")
 	if why := fault(clientID, clientSecret, cookieKey); why != "" {
 		return nil, env.Refuse(c.Asked.setting, problem.InvalidSecret, fmt.Sprintf("Secret %s %s", secret.Key, why))
 	}

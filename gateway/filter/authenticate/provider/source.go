@@ -99,7 +99,10 @@ func (s Source) fetched(env *filter.Env, p *Provider) error {
 	p.Pending = known.Pending()
 	p.Keys, p.JWKS = known.Keys, r.endpoint(cmp.Or(at.Keys, s.spec.KeysURL))
 	p.KeysID = filter.Hash(filter.Append(fmt.Append(nil, id, known.KeysSince), p.Keys))
-	p.AuthorizationURL, p.EndSessionURL, p.AuthMethods, p.Offline = at.Authorization, at.EndSession, at.AuthMethods, at.Offline
+	p.AuthorizationURL = at.Authorization
+	p.EndSessionURL = at.EndSession
+	p.AuthMethods = at.AuthMethods
+	p.Offline = at.Offline
 	p.Token, p.UserInfo, p.Revocation = r.endpoint(at.Token), r.endpoint(at.UserInfo), r.endpoint(at.Revocation)
 
 	why := known.Err

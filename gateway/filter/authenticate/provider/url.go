@@ -49,7 +49,8 @@ func isNear(host string) bool {
 
 // Origin is scheme, host and port. URLs of one server have the same.
 func (u URL) Origin() string {
-	scheme, host := "http://", u.Server.Host
+	scheme := "http://"
+	host := u.Server.Host
 	if u.Server.TLS {
 		scheme = "https://"
 	}

@@ -134,7 +134,8 @@ func (f Format) lines(data map[string][]byte) ([]string, error) {
 		return nil, fmt.Errorf("it has no key %q; put the file of users there", FileKey)
 	default:
 		text := decode(file)
-		lines, size = strings.Split(text, "\n"), len(text)
+		lines = strings.Split(text, "\n")
+		size = len(text)
 	}
 	if size > maxBytes {
 		return nil, fmt.Errorf("its users take %d bytes; write at most %d, or use an authentication server", size, maxBytes)

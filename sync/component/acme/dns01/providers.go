@@ -65,7 +65,8 @@ func (p rfc2136) update(ctx context.Context, r Record, change func(*dns.Msg, []d
 	if _, err := base64.StdEncoding.DecodeString(secret); err != nil {
 		return fmt.Errorf("%s must hold the secret of the TSIG key in base64", p.KeyFile)
 	}
-	key, update := dns.CanonicalName(p.KeyName), new(dns.Msg).SetUpdate(r.Zone)
+	key := dns.CanonicalName(p.KeyName)
+	update := new(dns.Msg).SetUpdate(r.Zone)
 	change(update, []dns.RR{&dns.TXT{Hdr: dns.RR_Header{Name: r.Name, Rrtype: dns.TypeTXT, Class: dns.ClassINET, Ttl: ttl}, Txt: []string{r.Value}}})
 	const fudgeSeconds = 300
 	update.SetTsig(key, dns.Fqdn(p.Algorithm), fudgeSeconds, time.Now().Unix())

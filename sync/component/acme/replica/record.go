@@ -126,7 +126,8 @@ func merge(ours, theirs *Record) *Record {
 	}
 	merged := *ours
 	if compareIssued(theirs, ours) > 0 {
-		merged.Issued, merged.leaf = theirs.Issued, theirs.leaf
+		merged.Issued = theirs.Issued
+		merged.leaf = theirs.leaf
 	}
 	if compareStates(theirs.State, ours.State) > 0 {
 		merged.State = theirs.State

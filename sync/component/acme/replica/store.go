@@ -151,7 +151,9 @@ func (s *Store) Edit(name string, change func(*Record) error) (*Record, error) {
 	if next.Issued.Number != before.Issued.Number {
 		next.leaf = nil
 	}
-	next.State.After, next.State.Version, next.State.Writer = next.Issued.Number, before.State.Version+1, s.host
+	next.State.After = next.Issued.Number
+	next.State.Version = before.State.Version + 1
+	next.State.Writer = s.host
 	if err := next.seal(); err != nil {
 		return nil, err
 	}

@@ -103,7 +103,8 @@ func (c *Cluster) listAndWatch(ctx context.Context, store *replica.Store, change
 		return err
 	}
 	c.mu.Lock()
-	c.known, c.digest = map[string]*corev1.Secret{}, map[string]string{}
+	c.known = map[string]*corev1.Secret{}
+	c.digest = map[string]string{}
 	c.mu.Unlock()
 	for i := range list.Items {
 		c.take(&list.Items[i], store)
@@ -115,7 +116,8 @@ func (c *Cluster) listAndWatch(ctx context.Context, store *replica.Store, change
 	}
 	defer watcher.Stop()
 	c.mu.Lock()
-	c.listed, c.err = true, nil
+	c.listed = true
+	c.err = nil
 	c.mu.Unlock()
 	changed()
 	for event := range watcher.ResultChan() {
@@ -145,7 +147,8 @@ func (c *Cluster) take(secret *corev1.Secret, store *replica.Store) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.known[secret.Name], c.digest[secret.Name] = &corev1.Secret{ObjectMeta: secret.ObjectMeta}, digest
+	c.known[secret.Name] = &corev1.Secret{ObjectMeta: secret.ObjectMeta}
+	c.digest[secret.Name] = digest
 }
 
 // Write brings the Secret of a name up to date. What others have written meanwhile is merged into the store first.
@@ -179,7 +182,9 @@ func (c *Cluster) Write(ctx context.Context, store *replica.Store, name string) 
 func (c *Cluster) writeOnce(ctx context.Context, api typed.SecretInterface, store *replica.Store, r *replica.Record) (err error) {
 	name := replica.FileName(r.Name)
 	c.mu.Lock()
-	known, digest, listed := c.known[name], c.digest[name], c.listed
+	known := c.known[name]
+	digest := c.digest[name]
+	listed := c.listed
 	c.mu.Unlock()
 	if !listed {
 		return errors.New("they have not been read yet")
