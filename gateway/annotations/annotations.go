@@ -246,7 +246,7 @@ func (r *Reader) Read(in map[string]string) (Values, []Fault) {
 			faults, readable = append(faults, Fault{Name: full, Kind: Invalid, Closes: true, Message: fmt.Sprintf(
 				"annotation %s: %s is not set; add it, or remove this one to open the paths to everybody", full, a.Needs)}), false
 		} else if why != "" {
-			faults = append(faults, Fault{Name: full, Kind: Idle, Message: fmt.Sprintf("annotation %s does nothing: %s", full, why)})
+			faults = append(faults, Fault{Name: full, Kind: Idle, Message: fmt.Sprintf("annotation %s has no effect: %s", full, why)})
 		} else if err := a.Parse(a.Trim(value), &values); err != nil {
 			f := r.wrongValue(a, err, in, &values)
 			faults = append(faults, f)
@@ -300,7 +300,7 @@ func (r *Reader) compare(in map[string]string, values *Values, found []Fault) []
 		}
 		if a.Idle != nil && !slices.ContainsFunc(found, func(f Fault) bool { return f.Name == full }) {
 			if why := a.Idle(values); why != "" {
-				faults = append(faults, Fault{Name: full, Kind: Idle, Message: fmt.Sprintf("annotation %s does nothing: %s", full, why)})
+				faults = append(faults, Fault{Name: full, Kind: Idle, Message: fmt.Sprintf("annotation %s has no effect: %s", full, why)})
 			}
 		}
 	}

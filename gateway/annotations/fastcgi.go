@@ -36,7 +36,7 @@ func fastCGIParams() Annotation {
 	return Annotation{
 		Name: "fastcgi-params-configmap",
 		Doc: "Sends each entry of a ConfigMap as a parameter, with backend-protocol FCGI. Values may contain $" +
-			strings.Join(model.FastCGIVariables(), ", $") + ". The paths answer 503 if the ConfigMap is missing, wrong or larger than 8 KiB. " +
+			strings.Join(model.FastCGIVariables(), ", $") + ". The paths return 503 if the ConfigMap is missing, wrong or larger than 8 KiB. " +
 			"A change reloads nginx.",
 		Values: ConfigMapValues, Default: "the standard parameters", Example: "php-params", Risk: Medium, Scope: Paths,
 		Parse: Reference(func(v *Values) *claim.Ref { return &v.FastCGIParams }),

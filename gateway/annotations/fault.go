@@ -22,7 +22,7 @@ type Fault struct {
 	Name    string // with the prefix, as written
 	Kind    FaultKind
 	Message string // what is wrong and what to write instead
-	// Closes is set if an Invalid one controls access: the paths answer 503.
+	// Closes is set if an Invalid one controls access: the paths return 503.
 	Closes bool
 }
 

@@ -32,7 +32,8 @@ const maxNameBytes = 63
 // unknown reports an annotation that the reader does not know, unless it is somebody else's.
 func (r *Reader) unknown(full string, in map[string]string) (Fault, bool) {
 	if _, misplaced := r.elsewhere[full]; misplaced {
-		return Fault{Name: full, Kind: Idle, Message: fmt.Sprintf("annotation %s does nothing on an Ingress; write it on the Service of the paths", full)}, true
+		return Fault{Name: full, Kind: Idle,
+			Message: fmt.Sprintf("annotation %s has no effect on an Ingress; write it on the Service of the paths", full)}, true
 	}
 	if meant := r.meantGuard(full, in); meant != "" {
 		return Fault{Name: full, Kind: Invalid, Closes: true, Message: fmt.Sprintf(

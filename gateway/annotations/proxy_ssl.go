@@ -36,7 +36,7 @@ func proxySSLFamily() []Annotation {
 		Doc: "Secret for TLS to endpoints, in the namespace of the Ingress. It contains a client certificate (tls.crt, tls.key), the " +
 			"authorities that verify the certificates of endpoints (ca.crt), or both. Without it the other proxy-ssl-… annotations have " +
 			"no effect, as in ingress-nginx. If the Secret is missing or broken, its last good version is used; if there is none, the " +
-			"paths answer 503.",
+			"paths return 503.",
 		Values:  "namespace/name or name of a Secret, of type kubernetes.io/tls or Opaque (as kubectl create secret generic makes it); at most 600 of the latter are read for all namespaces",
 		Default: "no client certificate, no verification",
 		Example: "shop/backend-tls",

@@ -64,9 +64,9 @@ type Claim struct {
 	// Unchecked are regular expressions of matches whose RegexVerdict the source waits for.
 	Unchecked []string
 
-	// Invalid says why this version cannot be served. The last good version is served instead; without one, the paths answer 503.
+	// Invalid says why this version cannot be served. The last good version is served instead; without one, the paths return 503.
 	Invalid string
-	// Withheld says why the paths answer 503 even if there is a last good version: their access control is broken or not supported.
+	// Withheld says why the paths return 503 even if there is a last good version: their access control is broken or not supported.
 	Withheld string
 	// IgnoresForeign is set if its Services get requests although other products restrict access to them.
 	IgnoresForeign bool

@@ -141,7 +141,7 @@ type Backend struct {
 	Service    string
 	PortName   string
 	PortNumber uint16
-	// Invalid says why there is no such backend; the path answers 503, that of an HTTPRoute 500.
+	// Invalid says why there is no such backend; the path returns 503, that of an HTTPRoute 500.
 	Invalid string
 }
 

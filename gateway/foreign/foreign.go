@@ -113,7 +113,7 @@ func wordsFor(kind string) (result, instead string) {
 	const forRules = "add an ExternalAuth filter"
 	switch kind {
 	case "Ingress":
-		return "paths answer 503", "use ingress-nginx's allowlist or auth annotations"
+		return "paths return 503", "use ingress-nginx's allowlist or auth annotations"
 	case "Gateway", "ListenerSet":
 		return "its routes are closed", forRules + " to each"
 	case "HTTPRoute", "GRPCRoute":

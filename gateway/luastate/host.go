@@ -254,7 +254,7 @@ func encodeService(j *jsonWriter, r *model.Route, names *profileNames) {
 	}
 }
 
-// unavailable reports whether a route answers 503 to everybody.
+// unavailable reports whether a route returns 503 to everybody.
 func unavailable(r *model.Route) bool {
 	return r.Unavailable != "" || len(r.Filters) > 0 && !r.Profile.Steps ||
 		!r.Elsewhere() && !slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return b.Weight > 0 })

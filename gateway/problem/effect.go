@@ -60,9 +60,9 @@ const (
 func (o Outcome) describe(kind string) (Effect, string) {
 	switch o {
 	case PathsClosed:
-		return Refused, "the paths answer 503"
+		return Refused, "the paths return 503"
 	case ObjectClosed:
-		return Refused, "its paths answer 503"
+		return Refused, "its paths return 503"
 	case RequestsFail:
 		return Refused, "the requests fail"
 	case RoutesClosed:

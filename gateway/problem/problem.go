@@ -29,7 +29,7 @@ type Problem struct {
 	Warning bool
 	// Effect is what happens to traffic until the problem is fixed.
 	Effect Effect
-	// Consequence is the end of Message that puts the effect into words, such as "; until then the paths answer 503". It may be empty.
+	// Consequence is the end of Message that puts the effect into words, such as "; until then the paths return 503". It may be empty.
 	Consequence string
 	// Missing is the referenced object that does not exist, or has no usable content yet. It is zero for all other problems.
 	Missing Ref

@@ -7,7 +7,7 @@ func TestTextNamesTheFieldOnce(t *testing.T) {
 	for _, c := range []struct{ field, message, prefix string }{
 		{"", "there is no rule", ""},
 		{annotation, "annotation example.io/auth: the URL is invalid", ""},
-		{annotation, "annotation example.io/auth does nothing", ""},
+		{annotation, "annotation example.io/auth has no effect", ""},
 		{annotation, `annotation "example.io/auth" is unknown`, ""},
 		{annotation, "annotation example.io/auth-url is missing", annotation + ": "},
 		{annotation, "the URL is invalid", annotation + ": "},

@@ -29,7 +29,7 @@ type failure struct {
 
 const (
 	servedWithout = "; until then the paths are served without it"
-	closed        = "; until then the paths answer 503, because the snippet may restrict access"
+	closed        = "; until then the paths return 503, because the snippet may restrict access"
 )
 
 func (x *translation) report() {

@@ -20,7 +20,7 @@ const (
 	maxMatches   = 64
 )
 
-// ClosedPolicy is the EdgePolicy that a closed rule names. It does not exist, so the rule answers 500. Unlike an invalid rule, the
+// ClosedPolicy is the EdgePolicy that a closed rule names. It does not exist, so the rule returns 500. Unlike an invalid rule, the
 // admission webhook admits it, so that its requests cannot fall to an open one.
 const ClosedPolicy = "not-converted"
 

@@ -36,7 +36,7 @@ const NoClass = "-"
 // Migration is the result.
 type Migration struct {
 	Objects []Object `json:"objects"`
-	// Closed says which rules answer 500, Lost what else is not translated, and Notes what behaves a little differently.
+	// Closed says which rules return 500, Lost what else is not translated, and Notes what behaves a little differently.
 	Closed []string `json:"closed"`
 	Lost   []string `json:"lost"`
 	Notes  []string `json:"notes"`
@@ -67,7 +67,7 @@ func (m *Migration) YAML() ([]byte, error) {
 			out = fmt.Appendf(out, "#   %s\n", strings.Join(strings.Fields(line), " "))
 		}
 	}
-	comment("Closed: these rules answer 500 until you replace their ExtensionRef filter", m.Closed)
+	comment("Closed: these rules return 500 until you replace their ExtensionRef filter", m.Closed)
 	comment("Not translated", m.Lost)
 	comment("Different", m.Notes)
 	for _, o := range m.Objects {

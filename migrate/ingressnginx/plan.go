@@ -26,7 +26,7 @@ func (m *migration) step(forth, back Step) {
 
 func (m *migration) plan() {
 	if !m.report.Ready() {
-		m.step(Step{Text: "Deal with what needs a person, and run this command again with --force."}, Step{})
+		m.step(Step{Text: "Make the manual changes listed above, and run this command again with --force."}, Step{})
 	}
 	m.planSideBySide()
 	m.planMove()

@@ -30,7 +30,7 @@ func shareTLS(routes []*frame.Route) {
 	}
 }
 
-// httpsStatus returns what a route answers over http if it demands https, or else 0. Kong serves a route for http over https, too.
+// httpsStatus returns what a route returns over http if it demands https, or else 0. Kong serves a route for http over https, too.
 func httpsStatus(r *frame.Route) int {
 	names := list(r.Source.Annotation(prefix + "protocols").Text())
 	status := upgradeRequired

@@ -62,7 +62,7 @@ func (p *pace) withWaiting(r *compose.Result, s *snapshot.Snapshot) *compose.Res
 	for _, w := range p.waiting {
 		meanwhile := "the path keeps its previous settings"
 		if !w.Served {
-			meanwhile = "the path answers 503"
+			meanwhile = "the path returns 503"
 		}
 		problems = append(problems, problem.Problem{
 			Object: objectOf(w.Source, s), Reason: problem.SettingsWait, Warning: w.Served,

@@ -96,7 +96,7 @@ func TestSourceRangesKeepClosed(t *testing.T) {
 		told := g.problemsOf("guarded")
 		if len(told) != 1 || told[0].field != "metadata.annotations[nginx.ingress.kubernetes.io/"+name+"]" || told[0].reason != "InvalidAnnotation" ||
 			!strings.Contains(told[0].message, `"10.128.0/16" is neither a network nor an address; write such as 10.0.0.0/8`) ||
-			!strings.HasSuffix(told[0].message, "until then its paths answer 503") {
+			!strings.HasSuffix(told[0].message, "until then its paths return 503") {
 			t.Errorf("of %s is told %+v", name, told)
 		}
 	}

@@ -61,8 +61,9 @@ func family() []annotations.Annotation {
 			return nil
 		},
 	}, {
-		Name:   "auth-secret",
-		Doc:    "The Secret with the users of auth-type. It has type Opaque and is in the namespace of the Ingress. Without auth-type, and while the Secret is missing or has no valid user, the paths answer 503.",
+		Name: "auth-secret",
+		Doc: "The Secret with the users of auth-type. It has type Opaque and is in the namespace of the Ingress. Without " +
+			"auth-type, and while the Secret is missing or has no valid user, the paths return 503.",
 		Values: "name or namespace/name", Default: "none", Example: "basic-auth", Risk: annotations.Medium, Needs: authTypeName, AsksAlone: true,
 		Parse: annotations.ParsedBy(annotations.ParseRef, func(v *Password, ref claim.Ref) { v.Secret = ref }),
 	}, {

@@ -45,7 +45,7 @@ func family() []annotations.Annotation {
 		Name: secretName,
 		Doc: "Asks the clients of the host for a certificate, and verifies it with ca.crt and the optional ca.crl of this Secret. The backend " +
 			"gets the headers ssl-client-verify, ssl-client-subject-dn and ssl-client-issuer-dn. It also applies to other Ingresses of the " +
-			"host, except older ones of other namespaces. If the Secret is missing or broken, the paths answer 503. A change reloads nginx.",
+			"host, except older ones of other namespaces. If the Secret is missing or broken, the paths return 503. A change reloads nginx.",
 		Values:  "namespace/name or name of a Secret in the namespace of the Ingress",
 		Default: "no client certificates", Example: "shop/clients", Risk: annotations.Medium, Scope: annotations.Host,
 		Parse: annotations.Reference(func(v *settings) *claim.Ref { return &v.Secret }),

@@ -119,7 +119,7 @@ func Annotations() []annotations.Annotation {
 	}, {
 		Name: "auth-proxy-set-headers",
 		Doc: "A ConfigMap in the namespace of the Ingress, or one of sharedConfigMaps, with more headers for the request to auth-url. Values may contain variables; an empty one removes the header. " +
-			"While it is missing or invalid, the paths answer 503.",
+			"While it is missing or invalid, the paths return 503.",
 		Values: "name or namespace/name", Default: "none", Example: "auth-headers", Risk: annotations.Medium,
 		Parse: annotations.ParsedBy(annotations.ParseRef, func(v *settings, ref claim.Ref) { v.HeadersFrom = ref }),
 	}, {

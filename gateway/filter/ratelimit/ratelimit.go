@@ -54,7 +54,8 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	f.Zone, f.Exempt = filter.Hash([]byte(env.Claim.Key().String()))[:zoneDigits], env.ShareClients(f.Allowlist)
 	if f.BytesPerSecond > 0 && !env.Route.Profile.Buffering {
 		setting := env.Claim.Object.Setting("limit-rate")
-		env.Warn(setting, problem.UnusedAnnotation, setting.Title+` does nothing: nginx can only slow down a response that it buffers; set proxy-buffering to "on"`)
+		env.Warn(setting, problem.UnusedAnnotation,
+			setting.Title+` has no effect: nginx can only slow down a response that it buffers; set proxy-buffering to "on"`)
 		f.BytesPerSecond, f.AfterBytes = 0, 0
 	}
 	return f, nil

@@ -59,7 +59,7 @@ func family() []annotations.Annotation {
 	}, {
 		Name: "permanent-redirect",
 		Doc: "Answers every request with a redirect to this address, before the redirect to https, lists of client addresses and " +
-			"authentication. The Service of the path need not exist. With an invalid address the backend stays hidden, and the paths answer 503.",
+			"authentication. The Service of the path need not exist. With an invalid address the backend stays hidden, and the paths return 503.",
 		Values: target + variables, Default: "no redirect", Example: "https://shop.example.com$request_uri", Risk: annotations.Medium,
 		Parse: annotations.Template(redirectTarget, target, func(v *settings, t model.Template) { v.Permanent = t }),
 		Idle:  annotations.IdleIf("temporal-redirect takes precedence", func(v *settings) bool { return v.Temporal != "" }),

@@ -28,7 +28,8 @@ func (in *parser) readRules() {
 				in.note(in.Problem(field, problem.InvalidHost, err.Error()+"; the rule is not served"))
 				continue
 			}
-			in.note(in.Problem(field, problem.ClosedForProtection, fmt.Sprintf("%v; until then its paths answer 503 on host %q, for they are not open to everybody", err, name)))
+			in.note(in.Problem(field, problem.ClosedForProtection,
+				fmt.Sprintf("%v; until then its paths return 503 on host %q, for they are not open to everybody", err, name)))
 		}
 		place, known := places[name]
 		if !known {
@@ -87,7 +88,7 @@ func (in *parser) readPath(rule, index int, src *networkingv1.HTTPIngressPath) (
 	p.Exact = src.PathType != nil && *src.PathType == networkingv1.PathTypeExact
 	if src.PathType != nil && !knownPathType(*src.PathType) {
 		p.Backend.Invalid = fmt.Sprintf("%q is not a path type; write Exact, Prefix or ImplementationSpecific", *src.PathType)
-		in.note(in.Problem(pathField(p.Position)+".pathType", problem.InvalidPath, p.Backend.Invalid+"; the path answers 503 as a Prefix"))
+		in.note(in.Problem(pathField(p.Position)+".pathType", problem.InvalidPath, p.Backend.Invalid+"; the path returns 503 as a Prefix"))
 	}
 	p.Regex = in.asksRegex(&p.Match)
 	if p.Backend.Invalid == "" {
@@ -113,7 +114,7 @@ func (in *parser) readBackend(p *claim.Path, src *networkingv1.IngressBackend) {
 		if src.Service == nil && src.Resource != nil {
 			field = "resource"
 		}
-		meanwhile := "; the path answers 503"
+		meanwhile := "; the path returns 503"
 		if in.Canary != nil {
 			meanwhile = "; the canary gets no requests"
 		}

@@ -109,7 +109,7 @@ func (r *portReader) add(c *claim.Claim, stream claim.Stream) {
 		stream.Transport = model.TCP
 		c.Streams = append(c.Streams, stream)
 	} else if stream.Options != (claim.StreamOptions{}) {
-		c.Problems = append(c.Problems, c.Warning(stream.Field, problem.InvalidConfigMap, "PROXY does nothing for UDP; remove it"))
+		c.Problems = append(c.Problems, c.Warning(stream.Field, problem.InvalidConfigMap, "PROXY has no effect for UDP; remove it"))
 	}
 	if c.Meta.Key == r.UDP {
 		stream.Transport = model.UDP

@@ -113,10 +113,11 @@ func (e *explainer) noHost(broken bool) { //nolint:revive // an observed fact, n
 	}
 	if e.Status == http.StatusServiceUnavailable {
 		e.Reason = NotLoaded
-		e.Why = "the proxy has been given nothing to serve since it started: it answers 503 until the first push; 'headgate status' shows what that waits for"
+		e.Why = "the proxy has been given nothing to serve since it started: it answers 503 until the first push; " +
+			"'headgate status' shows what that waits for"
 		return
 	}
-	e.Reason, e.Why = HostNotFound, fmt.Sprintf("no Ingress that is served names host %q, a wildcard for it, or any host", name)
+	e.Reason, e.Why = HostNotFound, fmt.Sprintf("no served Ingress or route matches host %q, and there is no catch-all rule", name)
 	e.unserved()
 	if _, parent, found := strings.Cut(name, "."); found && e.Result != nil {
 		for _, h := range e.Result.Model.Hosts {
@@ -183,7 +184,7 @@ func (e *explainer) noEndpoints() {
 	if port := s.Port; port != "" {
 		service += " port " + port
 	}
-	e.Why = service + " has no endpoint that is ready"
+	e.Why = service + " has no ready endpoint"
 	if e.Snapshot == nil {
 		return
 	}

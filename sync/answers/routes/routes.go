@@ -40,7 +40,7 @@ type Route struct {
 	Backends []Backend `json:"backends,omitempty"`
 	// Policies are the EdgePolicies that apply, "namespace/name", the nearest last.
 	Policies []string `json:"policies,omitempty"`
-	// Unavailable says why the route answers 503, or with Invalid 500. With Partly, that holds for one of its backends.
+	// Unavailable says why the route returns 503, or with Invalid 500. With Partly, that holds for one of its backends.
 	Unavailable string `json:"unavailable,omitempty"`
 	Invalid     bool   `json:"invalid,omitempty"`
 	Partly      bool   `json:"partly,omitempty"`

@@ -8,7 +8,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// stateSize is what an object takes of the proxy's memory when it is served, and when its paths answer 503. Both are bounds that
+// stateSize is what an object takes of the proxy's memory when it is served, and when its paths return 503. Both are bounds that
 // depend on nothing but the object: what others do, or what it gets in the end, does not change what it asks for.
 type stateSize struct{ Served, Closed int64 }
 

@@ -31,7 +31,7 @@ func (h *Builder) namePeerHost(c *ClaimedPath, r *model.Route) string {
 	if err != nil {
 		setting := c.Version.Object.Setting("upstream-vhost")
 		h.Problems = append(h.Problems, c.Version.Problem(setting.Field, problem.InvalidAnnotation, fmt.Sprintf(
-			"%s: for %s it gives what is %v; until then the path answers 503", setting.Title, c.Fields().Whole, err)))
+			"%s: for %s it gives what is %v; until then the path returns 503", setting.Title, c.Fields().Whole, err)))
 		return "the Host for its backend is invalid"
 	}
 	if manyNames {

@@ -93,7 +93,7 @@ func (h *Builder) requestProfile(c *ClaimedPath, p model.Profile) string {
 	h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Whole, problem.TooManySettings, fmt.Sprintf(
 		"the annotations of namespace %s ask nginx for too many different combinations of protocol, TLS, buffers and retries "+
 			"(at most %d, and fewer "+
-			"where many namespaces ask for many): those of the oldest %[3]s are served, and this path answers 503; write the values that other "+
+			"where many namespaces ask for many): those of the oldest %[3]s are served, and this path returns 503; write the values that other "+
 			"%[3]s of the namespace have",
 		namespace, h.NamespaceProfiles, c.Version.Object.Plural())))
 	return "its namespace asks for too many different settings"

@@ -141,13 +141,13 @@ func (h *Builder) resolve(c *ClaimedPath) (upstream.Ref, bool, string) {
 	if service == nil {
 		why := fmt.Sprintf("there is no Service %s", key)
 		h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Service, problem.BackendNotFound,
-			why+"; the path answers 503; create the Service or write the name of one that exists").WaitsFor("Service", key))
+			why+"; the path returns 503; create the Service or write the name of one that exists").WaitsFor("Service", key))
 		return upstream.Ref{}, false, why
 	}
 	port, why := upstream.FindPort(service, ref)
 	if why != "" {
 		h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Port, problem.PortNotFound,
-			why+"; the path answers 503"))
+			why+"; the path returns 503"))
 		return upstream.Ref{}, false, why
 	}
 	choice := h.ChooseBalancing(WithWrittenPort(c.Path.Settings.Balancing, ref, port), service)

@@ -46,7 +46,7 @@ func (u *upstreamBuild) followAliases() {
 		}
 		port, reason, why := u.portAt(target)
 		if why != "" {
-			u.noteService(reason, why+"; until then its paths answer 503")
+			u.noteService(reason, why+"; until then its paths return 503")
 			u.service = nil
 			return
 		}
@@ -67,7 +67,7 @@ func (u *upstreamBuild) mayFollow(target snapshot.Key) bool {
 	if u.Inputs.Granted(from, target) {
 		return true
 	}
-	u.noteService(problem.RefNotPermitted, core.GrantMissing(target)+"; "+core.GrantAdvice(from, target)+"; until then its paths answer 503")
+	u.noteService(problem.RefNotPermitted, core.GrantMissing(target)+"; "+core.GrantAdvice(from, target)+"; until then its paths return 503")
 	return false
 }
 
@@ -106,7 +106,7 @@ func (u *upstreamBuild) fromExternalName() {
 		err = fmt.Errorf("%w: %q names no single host; write a DNS name", model.ErrHostName, name)
 	}
 	if err != nil {
-		u.noteService(problem.InvalidExternalName, err.Error()+"; its paths answer 503")
+		u.noteService(problem.InvalidExternalName, err.Error()+"; its paths return 503")
 		return
 	}
 	name = string(host)
@@ -116,11 +116,11 @@ func (u *upstreamBuild) fromExternalName() {
 		return // not asked yet: the name stands in Result.ExternalNames
 	}
 	if answer.Err != "" {
-		message := fmt.Sprintf("%q does not resolve: %s; its paths answer 503; "+
+		message := fmt.Sprintf("%q does not resolve: %s; its paths return 503; "+
 			"write a name that the DNS servers (dns.servers) resolve: /etc/hosts is not read",
 			name, answer.Err)
 		if key, certain := snapshot.ServiceOfName(name); certain {
-			message = fmt.Sprintf("%q names Service %s, which does not exist; its paths answer 503; "+
+			message = fmt.Sprintf("%q names Service %s, which does not exist; its paths return 503; "+
 				"create it, in a namespace that headgate reads, or correct the name", name, key)
 		}
 		if len(answer.Addresses) > 0 {

@@ -136,7 +136,7 @@ function verbs.answer(r, action)
         r:note("a rule closes the connection without an answer (444)")
         return r:answer(FORBIDDEN)
     end
-    r:note("a rule answers " .. status)
+    r:note("a rule returns " .. status)
     if status >= 400 and body == "" or status == NO_CONTENT or status == NOT_MODIFIED then
         return r:answer(status)
     end
