@@ -712,6 +712,13 @@ func TestPodsAreSampledAndTried(t *testing.T) {
 	}
 }
 
+func TestARepeatedSocketCountsOnce(t *testing.T) {
+	want := len(parseSockets(tcp, listen))
+	if got := len(parseSockets(tcp+tcp, listen)); got != want || got == 0 {
+		t.Errorf("got %d sockets, want %d", got, want)
+	}
+}
+
 func TestEstablished(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

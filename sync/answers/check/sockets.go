@@ -42,14 +42,18 @@ const (
 
 // parseSockets reads /proc/net/tcp or tcp6 (proc(5)): those in one state. A line that it does not understand is left out.
 func parseSockets(text, wanted string) []socket {
-	const local, state, inode = 1, 3, 9
+	const local, remote, state, inode = 1, 2, 3, 9 // columns
 	var all []socket
+	// The kernel writes the file page by page, and repeats sockets if others are opened meanwhile.
+	seen := map[[3]string]bool{}
 	for line := range strings.Lines(text) {
 		fields := strings.Fields(line)
 		if len(fields) <= inode || fields[state] != wanted {
 			continue
 		}
-		if address, ok := parseHexAddress(fields[local]); ok {
+		identity := [3]string{fields[local], fields[remote], fields[inode]}
+		if address, ok := parseHexAddress(fields[local]); ok && !seen[identity] {
+			seen[identity] = true
 			all = append(all, socket{address, fields[inode]})
 		}
 	}
