@@ -395,7 +395,11 @@ func TestMetrics(t *testing.T) {
 }
 
 func TestMetricsAreLintedAndDocumented(t *testing.T) {
-	m := NewMetrics(healthy)
+	m := NewMetrics(func() Status {
+		status := healthy()
+		status.FailedComponents = []FailedComponent{{Name: "acme"}} // otherwise its metric has no series
+		return status
+	})
 	families, err := m.Gatherer().Gather()
 	if err != nil {
 		t.Fatal(err)
