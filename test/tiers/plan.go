@@ -29,7 +29,7 @@ type stage struct {
 const (
 	// First tier: one host, no root.
 	checksOfTheTree = "test/arch test/docs"
-	withNginx       = `test/nginx test/acceptance test/protection test/policy test/gateway test/replay test/upgrade test/golden
+	withNginx       = `test/protection test/nginx test/acceptance test/gateway test/golden test/policy test/replay test/upgrade
 		test/quickstart`
 	testSupport = "test/tiers test/product test/script test/seed test/goldenconf"
 
@@ -50,7 +50,7 @@ func movedToIntegration() map[string]string {
 	return map[string]string{
 		"test/acceptance": "^TestTracing$",
 		"test/protection": "^TestProtectionWith(APIServer|MoreSeeds)$",
-		"test/nginx":      "^TestPacketLoss$",
+		"test/nginx":      "^Test(PacketLoss|ScrapeOfManyHosts|MoreCertificatesThanAreHeld)$",
 	}
 }
 
