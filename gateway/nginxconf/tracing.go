@@ -35,8 +35,8 @@ func (c conf) tracing(w *writer) {
 }
 
 func luaBoolean(value bool) literal { //nolint:revive // flag-parameter: the boolean is the value to convert
-if value {
-return "true"
-}
-return "false"
+	if value {
+		return "true"
+	}
+	return "false"
 }

@@ -164,7 +164,9 @@ func podThatServesClientsIsNotEjected(s *site) {
 		return busy.inFlight.Load() > 0
 	})
 	product.Until(s.t, "the pod was probed several times", func() bool {
-		return c.get("/") == 200 && c.get("/") == 200 && busy.probes.Load() >= 3
+		first := c.get("/")
+		second := c.get("/")
+		return first == 200 && second == 200 && busy.probes.Load() >= 3
 	})
 	s.expect("ejections", s.count("ejections"), 0)
 }

@@ -173,7 +173,7 @@ An *endpoint* is an address that a request is sent to: usually a pod.
 - For most invalid or empty values the default is used, with a warning. A proxy time-out or size above its range counts as the end of the range.
 - An invalid or empty value that controls access closes the paths (503).
 - Where a default could open a path, or ingress-nginx rejects the value too,
-	the last good version of the Ingress is served; if there is none, its paths return 503.
+  the last good version of the Ingress is served; if there is none, its paths return 503.
   Examples are use-regex, rewrite-target, load-balance, proxy-ssl-verify and enable-modsecurity.
 - An annotation that has no effect in its combination is reported, too (UnusedAnnotation).
 - Two Ingresses may balance one Service in different ways. Requests and failures of the endpoints are then counted separately.

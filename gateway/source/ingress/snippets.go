@@ -134,8 +134,8 @@ func (in *parser) applySetting(s snippet.Setting) {
 	if err := in.reader.annotations.Set(s.Annotation, s.Value, &in.values); err != nil {
 		f.Message = fmt.Sprintf("directive %q: %v; until then the paths are served without it", s.Directive, err)
 		if s.Required {
-			f.Closes, f.Message = true,
-				fmt.Sprintf("directive %q: %v; until then the paths return 503, because the snippet may restrict access", s.Directive, err)
+			f.Closes = true
+			f.Message = fmt.Sprintf("directive %q: %v; until then the paths return 503, because the snippet may restrict access", s.Directive, err)
 		}
 		in.noteFinding(f)
 		return

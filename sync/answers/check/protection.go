@@ -143,8 +143,8 @@ func (r *run) buildFromCluster(ctx context.Context) (_ *compose.Result, defaults
 	running.Go(func() { _ = source.Run(ctx) }) // it returns nil
 	var secrets, configMaps []snapshot.Key
 	for {
-		hasSecrets := source.Want(secrets)
-		hasConfigMaps := source.ConfigMaps().Want(configMaps)
+		hasSecrets := source.Want(secrets)                    //nolint:contextcheck // the watches end with source.Run
+		hasConfigMaps := source.ConfigMaps().Want(configMaps) //nolint:contextcheck // the watches end with source.Run
 		s, complete := source.Snapshot()
 		if !complete || !hasSecrets || !hasConfigMaps {
 			select {

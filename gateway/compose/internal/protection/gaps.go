@@ -35,6 +35,7 @@ type Hidden struct {
 // hiddenBy is what keeps rules from their requests.
 type hiddenBy uint8
 
+// The reasons for which a rule does not get its requests.
 const (
 	ByWithdrawn hiddenBy = iota // a rule of a last good version that the newest one lacks
 	ByConflict                  // an older object
