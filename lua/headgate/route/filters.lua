@@ -12,6 +12,7 @@
 local access = require "headgate.route.access"
 local exit = require "headgate.route.exit"
 local filter_list = require "headgate.route.filter_list"
+local matched_identity = require "headgate.route.matched_identity"
 local plans = require "headgate.route.plan"
 
 local _M = {}
@@ -47,9 +48,9 @@ local function answered_before_checks(r, plan)
     end
 end
 
-local function refuse_at_exit(r)
+local function refuse_at_exit(r, why)
     r.step = REFUSED_AT_EXIT
-    r:note("a filter has changed the path or the method, so the except of a policy no longer holds")
+    r:note(why)
     return r:answer(403)
 end
 
@@ -185,6 +186,10 @@ function _M.new(o)
         if answered_before_checks(r, plan) or access.run(r, access.ROUTE) then
             return
         end
+        if route.matched_identity and matched_identity.is_forged(r) then
+            return refuse_at_exit(r, "the rule matches on a header of forward, and the client has "
+                .. "sent a value that the policy has not verified")
+        end
         if route.origin then
             return phase.elsewhere(route, r.captures, r.path)
         end
@@ -200,7 +205,8 @@ function _M.new(o)
         r.forwarded = true
         local answered = plan.send and plan.send(r) -- perhaps by the Service of an error page
         if not answered and not exit.permits(r, "backend") then
-            return refuse_at_exit(r)
+            return refuse_at_exit(r, "a filter has changed the path or the method, so the except "
+                .. "of a policy no longer holds")
         end
         if not answered and plan.ready then
             plan.ready(r)

@@ -2,6 +2,7 @@
 -- an address list, or their URL is ambiguous. request.lua keeps all other requests away from here.
 local OVERLOAD_RETRY = require("headgate.overload.shedding").RETRY_AFTER
 local admits = require("headgate.http.address_list").admits
+local matched_identity = require "headgate.route.matched_identity"
 local remove_sessions = require("headgate.pdk.credentials").remove_sessions
 local span = require "headgate.ffi.span"
 
@@ -78,6 +79,9 @@ function _M.new(context, o)
             return answer(503)
         end
         set_request_id()
+        if route.matched_identity then
+            matched_identity.remember(r)
+        end
         r.usual = remove_forged(false, (doubtful or route.steps.rules) and r)
         filters.enter(r)
         if r.host.has_login and not r.sent_cookies then

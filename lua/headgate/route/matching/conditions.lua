@@ -1,6 +1,7 @@
 --- The conditions of a rule beside its path (model.Conditions). Each is a function of the matcher
 -- (matching.lua), which remembers what was last read of the request: neighbouring rules mostly ask
 -- for the same header.
+local cookies = require "headgate.pdk.cookies"
 local header_variable = require("headgate.http.text").header_variable
 local span = require "headgate.ffi.span"
 
@@ -15,6 +16,18 @@ _M.REGEX_OPTIONS = "ajo"
 local function read_variable(m, variable)
     if m.header ~= variable then
         m.header, m.value = variable, m.get(variable, span.of) or false
+    end
+    return m.value
+end
+
+--- A match must not see the session of a login. Otherwise another team on the hostname could find
+-- out the cookie one character at a time, by watching which of its rules gets the request.
+local function read_cookies(m, variable)
+    if m.header ~= variable then
+        local header = read_variable(m, variable)
+        if header and header:find(cookies.SESSION, 1, true) then
+            m.value = cookies.without_sessions(tostring(header)) or false
+        end
     end
     return m.value
 end
@@ -57,7 +70,8 @@ function _M.compile(rule)
     for _, h in ipairs(rule.headers or NONE) do
         -- HTTP/3 has no Host header.
         local variable = h[1] == "host" and "headgate_host" or header_variable(h[1])
-        holds = both(holds, condition(read_variable, variable, h[2], h[4] or h[3]))
+        local read = variable == "http_cookie" and read_cookies or read_variable
+        holds = both(holds, condition(read, variable, h[2], h[4] or h[3]))
     end
     for _, q in ipairs(rule.query or NONE) do
         holds = both(holds, condition(read_parameter, q[1], q[2], q[4] or q[3]))

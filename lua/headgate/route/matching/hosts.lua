@@ -4,6 +4,7 @@
 local conditions = require "headgate.route.matching.conditions"
 local label = require("headgate.telemetry.metrics").label
 local new_table = require "table.new"
+local matched_identity = require "headgate.route.matched_identity"
 local own_paths = require "headgate.route.own_paths"
 local regexes = require "headgate.route.regexes"
 local sessions = require "headgate.upstream.affinity.sessions"
@@ -93,6 +94,7 @@ local function build_page(o, host, decoded)
         local variants = {}
         for k, n in ipairs(rule.to) do
             local route = routes[n] or error("a rule names a route that is missing", 0)
+            matched_identity.mark(route, rule)
             variants[k] = o.whole and with_rule(route, host, rule) or route
         end
         page[i] = build_rule(rule, variants, decoded.routes[rule.to[1]].source[2])

@@ -1,0 +1,59 @@
+--- Keeps a forged identity header from selecting a rule of an HTTPRoute.
+--
+-- For example, a policy has "forward: {X-User: sub}", and a rule sends "X-User: ann" to an admin
+-- backend. Rules are matched before any check runs, so bob can select that rule by sending the
+-- header himself. This module remembers what the match has seen, and compares it with the identity
+-- that the policy has verified.
+local header_variable = require("headgate.http.text").header_variable
+
+local _M = {}
+
+local NONE = {}
+-- A header without a claim is only removed (forward.NoClaim), so no value of it is ever verified.
+local NO_CLAIM = ""
+
+--- @treturn string|nil the lower-case name of the forwarded header that a variable reads
+local function forwarded_header(route, variable)
+    local forward = route.steps and route.steps.forward
+    for _, policy in ipairs(forward and forward.list or NONE) do
+        for _, header in ipairs(policy.headers) do
+            local name = header[1]:lower()
+            if header[2] ~= NO_CLAIM and header_variable(name) == variable then
+                return name
+            end
+        end
+    end
+    return nil
+end
+
+--- Set route.matched_identity if a pushed rule matches on an identity header of its route.
+function _M.mark(route, rule)
+    for _, condition in ipairs(rule.headers or NONE) do
+        local variable = header_variable(condition[1])
+        local name = forwarded_header(route, variable)
+        if name then
+            route.matched_identity = route.matched_identity or {}
+            route.matched_identity[name] = variable
+        end
+    end
+end
+
+--- Store the client's values in r.claimed_identity. Call this before any header is removed.
+function _M.remember(r)
+    r.claimed_identity = {}
+    for name, variable in pairs(r.route.matched_identity) do
+        r.claimed_identity[name] = r.get(variable)
+    end
+end
+
+--- Has the client claimed an identity other than the verified one? Call this after the checks.
+function _M.is_forged(r)
+    for name, claimed in pairs(r.claimed_identity) do
+        if claimed ~= r:header(name) then
+            return true
+        end
+    end
+    return false
+end
+
+return _M

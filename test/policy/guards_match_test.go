@@ -1,0 +1,47 @@
+package policy_test
+
+import (
+	"fmt"
+	"testing"
+)
+
+// ruleForHeader sends requests to a backend if one of their headers matches a regular expression.
+func ruleForHeader(header, pattern, backend string) string {
+	return fmt.Sprintf("{matches: [{headers: [{type: RegularExpression, name: %s, value: %q}]}], backendRefs: [{name: %s, port: 80}]}",
+		header, pattern, backend)
+}
+
+func TestAForgedIdentitySelectsNoRule(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	admin := s.recordingBackend("admin")
+	s.secret("keys", "ann", apiKeyOf("ann"), "bob", apiKeyOf("bob"))
+	s.policy("login", requireKeys+", forward: {X-User: sub, Remote-User: sub}, except: [{path: /open}]")
+	s.gateway("login")
+	s.route("all", "", rule("/"), ruleForHeader("X-User", ".*ann.*", "admin"), ruleForHeader("Remote-User", ".*ann.*", "admin"))
+	url := "http://" + s.routeHost
+
+	for _, header := range []string{"X-User", "Remote-User"} {
+		s.await(get(url, withAPIKey("ann"), header+": ann"), "admin")
+		s.expect(get(url+"/refused", header+": ann"), "401")
+		s.expect(get(url+"/refused", withAPIKey("bob"), header+": ann"), "403")
+		s.expect(get(url+"/refused", withAPIKey("bob"), header+": ann", header+": bob"), "403")
+		s.expect(get(url+"/open/refused", header+": ann"), "403")
+		// A forged value that selects no rule is only removed.
+		s.backendGot(s.expect(get(url, withAPIKey("bob"), header+": root"), "web"), header, "bob")
+	}
+	s.neverRecorded(admin, "refused")
+}
+
+func TestAHeaderMatchCannotReadALoginCookie(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.recordingBackend("matched")
+	s.gateway("")
+	s.route("all", "", rule("/"), ruleForHeader("Cookie", ".*=beta.*", "matched"))
+	url := "http://" + s.routeHost
+
+	s.await(get(url, "Cookie: headgate-session-a=sealed; track=beta"), "matched")
+	s.expect(get(url, "Cookie: headgate-session-a=beta"), "web")
+	s.expect(get(url, fmt.Sprintf("Cookie: track=stable; __Host-headgate-session-a=beta%0500d", 0)), "web")
+}
