@@ -1,6 +1,11 @@
 package policy_test
 
-import "testing"
+import (
+	"net"
+	"regexp"
+	"slices"
+	"testing"
+)
 
 func TestAGatewayChecksBeforeItsRoutes(t *testing.T) {
 	t.Parallel()
@@ -61,5 +66,35 @@ func TestARouteCannotLiftTheChecksOfTheConfiguration(t *testing.T) {
 		for _, want := range []string{"web", "web", "429", "429"} {
 			s.expect(request{url: url, from: client}, want)
 		}
+	}
+}
+
+func TestAListenerSetChecksBetweenItsGatewayAndItsRoutes(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	auth := s.recordingBackend("auth")
+	for _, owner := range []string{"gateway", "set", "route"} {
+		s.policy(owner, `authenticate: [{external: {url: "`+s.serviceURL("auth")+"/of-"+owner+`"}}]`)
+	}
+	// Within one owner, allow runs after authenticate. It must still run before the authenticate of the next owner.
+	s.policy("read-only", "allow: [{methods: [GET]}]")
+	_, port, _ := net.SplitHostPort(s.HTTP)
+	s.apply("listeners", `{kind: Gateway, metadata: {name: edge, annotations: {headgate.io/policies: gateway}},
+ spec: {gatewayClassName: headgate, allowedListeners: {namespaces: {from: Same}},
+ listeners: [{name: http, protocol: HTTP, port: `+port+`, hostname: `+s.routeHost+`}]}}
+---
+{kind: ListenerSet, metadata: {name: set, annotations: {headgate.io/policies: "set, read-only"}},
+ spec: {parentRef: {name: edge}, listeners: [{name: http, protocol: HTTP, port: `+port+`, hostname: $HOST}]}}
+---
+{kind: HTTPRoute, metadata: {name: all, annotations: {headgate.io/policies: route}},
+ spec: {parentRefs: [{kind: ListenerSet, name: set}], rules: [`+rule("/")+`]}}`)
+	s.await(get("/"), "web")
+
+	before := len(auth.String())
+	s.expect(get("/"), "web")
+	s.expect(posting("/"), "403")
+	asked := regexp.MustCompile(`/of-\w+`).FindAllString(auth.String()[before:], -1)
+	if want := []string{"/of-gateway", "/of-set", "/of-route", "/of-gateway", "/of-set"}; !slices.Equal(asked, want) {
+		t.Errorf("the authentication server got %q, want %q", asked, want)
 	}
 }
