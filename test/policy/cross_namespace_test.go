@@ -57,6 +57,26 @@ func TestExternalNameCarriesNoForgedIdentity(t *testing.T) {
 	guest.backendGot(guest.await(modified, "web"), "Remote-User", "root")
 }
 
+func TestAMirrorTargetCarriesNoForgedIdentityThroughAnExternalName(t *testing.T) {
+	t.Parallel()
+	owner := newGuardedSite(t, shared)
+	app := owner.recordingBackend("web")
+	owner.policy("login", requireKeys+", forward: {X-User: sub}")
+	owner.ingress("app", "/", "login")
+
+	guest := newSite(t)
+	guest.apply("alias", "{kind: Service, metadata: {name: alias}, spec: {type: ExternalName, externalName: web."+owner.namespace+".svc}}")
+	target := guest.serviceURL("alias") + "/copy"
+	guest.ingress("open", "/", "", "mirror-target", target)
+	guest.ingress("snippet", "/snippet", "", "mirror-target", target, "configuration-snippet", "proxy_set_header X-User forged;")
+
+	guest.await(get("/snippet"), "web")
+	guest.await(get("/", "X-User: forged"), "web")
+	owner.awaitRecorded(app, "/copy")
+	owner.neverRecorded(app, "forged")
+	guest.reports("snippet", "requests are not mirrored to it")
+}
+
 func TestReferenceGrantsCanBeRequired(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, "upstreams: {allowLoopback: true, requireReferenceGrants: true}\nglobalAuth: {url: http://auth.platform.svc/}\n")

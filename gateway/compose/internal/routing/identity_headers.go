@@ -135,14 +135,23 @@ func (h *Builder) withholdIdentity(c *ClaimedPath, r *model.Route) string {
 
 // withholdFromMirrors leaves out a mirror that would get a header of the route, because copies are made before the last header edits.
 func (h *Builder) withholdFromMirrors(c *ClaimedPath, r *model.Route) {
-	mirrors, _ := model.FilterOf[mirror.Filter](r.Filters)
-	kept := slices.DeleteFunc(slices.Clone(mirrors.Copies), func(one mirror.Copy) bool {
-		found := h.ForgeriesFor(r, c.Version.ServiceOf(one.Callee.Backend))
+	mustLeaveOut := func(service snapshot.Key) bool {
+		found := h.ForgeriesFor(r, service)
 		if len(found.ofRoute) > 0 {
 			h.warnOfForgeries(c, found, "requests are not mirrored to it")
 			return true
 		}
 		return h.Withhold(c, r, found) != ""
+	}
+	mirrors, _ := model.FilterOf[mirror.Filter](r.Filters)
+	if mirrors.URL != nil {
+		if service, meant := h.upstreams.ServiceMeantBy(mirrors.URL.Host); meant && mustLeaveOut(service) {
+			r.Filters = withoutKind(r.Filters, mirrors.Kind())
+		}
+		return
+	}
+	kept := slices.DeleteFunc(slices.Clone(mirrors.Copies), func(one mirror.Copy) bool {
+		return mustLeaveOut(c.Version.ServiceOf(one.Callee.Backend))
 	})
 	switch len(kept) {
 	case len(mirrors.Copies):
