@@ -49,7 +49,7 @@ func proxySSLFamily() []Annotation {
 				name = value
 			}
 			if !IsObjectName(name) || (found && !IsObjectName(namespace)) {
-				return fmt.Errorf("%s names no Secret; write namespace/name", model.QuoteWord(value))
+				return errors.New("the value names no Secret; write namespace/name") // it may be the private key itself
 			}
 			into.peerTLS().SecretNamespace, into.peerTLS().Secret = namespace, name
 			return nil

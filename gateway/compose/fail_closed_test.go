@@ -73,7 +73,7 @@ func TestThePolicyWithTargetsClosesThem(t *testing.T) {
 }
 
 func TestACredentialInThePlaceOfASecretNameIsNotPrinted(t *testing.T) {
-	for _, value := range []string{"whsec_ExampleOnly", "f00dfacef00dfacef00dfacef00dface"} {
+	for _, value := range []string{"whsec_ExampleOnly", "f00dfacef00dfacef00dfacef00dface", "1234567890123456"} {
 		w := newPolicyWorld(t)
 		for i, method := range []string{"hmac: {style: stripe, ", "apiKey: {", "basic: {", "oidc: {issuer: 'https://id.example', "} {
 			w.Spec(fmt.Sprint("EdgePolicy a/p", i), "authenticate: [{"+method+"secret: "+value+"}}]")
@@ -81,7 +81,9 @@ func TestACredentialInThePlaceOfASecretNameIsNotPrinted(t *testing.T) {
 		w.ingress("a/policy", "/a", "p0")
 		w.ingress("a/users", "/b", "", "auth-type: basic", "auth-secret: "+value)
 		w.ingress("a/ca", "/c", "", "auth-tls-secret: "+value)
-		r := w.serves("/a closed", "/b closed", "/c closed")
+		w.ingress("a/backend", "/d", "", "backend-protocol: HTTPS", "proxy-ssl-secret: "+value)
+		w.Spec("EdgePolicy a/short", "authenticate: [{apiKey: "+value+"}, {hmac: "+value+"}, "+value+"]")
+		r := w.serves("/a closed", "/b closed", "/c closed", "/d closed")
 		shown := string(composetest.Problems(r))
 		for _, route := range r.Model.Hosts[0].Routes {
 			shown += route.Unavailable + "\n"

@@ -155,16 +155,19 @@ func keyInField(key string) string {
 	return problem.Quote(key)
 }
 
+// describeWritten does not repeat a text or a number, which may be a credential: people write `apiKey: KEY` for `apiKey: {secret: NAME}`.
 func describeWritten(written any) string {
-	switch written := written.(type) {
+	switch written.(type) {
 	case []any:
 		return "a list"
 	case map[string]any:
 		return "a mapping"
 	case string:
-		return problem.Quote(written)
+		return "the text"
+	case json.Number:
+		return "the number"
 	}
-	return fmt.Sprintf("%.40s", fmt.Sprint(written))
+	return fmt.Sprint(written)
 }
 
 func describeType(t reflect.Type) string {

@@ -45,7 +45,7 @@ func (h *Builder) setBackendTLS(c *ClaimedPath, r *model.Route, ref upstream.Ref
 		h.notePeerSecret(c, key, secret, err)
 	}
 	if secret == nil {
-		return fmt.Sprintf("Secret %s of %s cannot be used", key, c.Version.Object.Setting("proxy-ssl-secret").Name)
+		return fmt.Sprintf("Secret %s of %s cannot be used", problem.SecretName(key), c.Version.Object.Setting("proxy-ssl-secret").Name)
 	}
 	identity := h.identity(t, secret, ref)
 	r.Profile.Identity = identity.ID
@@ -59,7 +59,7 @@ func (h *Builder) notePeerSecret(c *ClaimedPath, key snapshot.Key, last *certs.K
 	if errors.Is(err, certs.ErrNoSecret) {
 		p = c.Version.Problem(field, problem.SecretNotFound, fmt.Sprintf(
 			"there is no Secret %s of type %s or Opaque; create it with tls.crt and tls.key, with ca.crt, or with all three",
-			key, core.TLSSecretType)).WaitsFor("Secret", key)
+			problem.SecretName(key), core.TLSSecretType)).WaitsFor("Secret", key)
 	}
 	if last != nil {
 		h.Problems = append(h.Problems, p.AsWarning().UntilThen(problem.LastGood, "its last good version is used"))
