@@ -35,6 +35,9 @@ function _M.new(o, reply)
                 tickets.store(dict, text, a)
             elseif kind == records.LOGIN and text ~= "" and logout.is_key(key) then
                 o.stores:open("logouts", text):set(key, true, a)
+            elseif kind == records.LOGIN and logout.is_key(key) then -- from a host of release 0.3
+                o.stores:open("logouts", logout.UNKNOWN_NAMESPACE):set(key, true, a)
+                shared.headgate_logins:set(key, text, a) -- in case that share is used up
             elseif kind == records.LOGIN then
                 shared.headgate_logins:set(key, text, a)
             elseif kind == records.BINDING then

@@ -129,6 +129,19 @@ describe("the store", function()
         assert.same({}, options.entries:get_keys())
     end)
 
+    it("keeps a logout of release 0.3 after its dict has evicted it", function()
+        local dict = support.dict(now)
+        local logout = logouts.new({ dict = dict })
+        local conf = { logouts = stores:open("logouts", "shop") }
+        local session = { id = "ann", began = time }
+        dict:safe_set("oidc ended ann", true, 60)
+        logouts.inherit(dict, stores)
+        dict:delete("oidc ended ann")
+        assert.is_true(logout.ended(conf, session))
+        time = time + 61
+        assert.is_false(logout.ended(conf, session))
+    end)
+
     it("ends all older sessions of a namespace rather than forget a logout", function()
         local logout = logouts.new({ dict = support.dict(now) })
         local conf = { logouts = stores:open("logouts", "shop") }

@@ -8,6 +8,7 @@ local heap = require "headgate.init.heap"
 local layout = require "headgate.ffi.layout"
 local load_number = require "headgate.init.load_number"
 local log_output = require "headgate.init.log_output"
+local logout = require "headgate.filter.authenticate.oidc.logout"
 local overload = require "headgate.init.parts.overload"
 local quic = require "headgate.listener.quic"
 local random = require "headgate.ffi.random"
@@ -65,6 +66,9 @@ local function tick()
     if (not reaped or now - reaped >= 1) and shared_peers:safe_set("reaped", now) then
         own_counters:reap(own_report.pid, siblings.new(io.open))
         core.stores:sweep()
+        if ngx.shared.headgate_store_index:safe_add("logouts are inherited", true) then
+            logout.inherit(ngx.shared.headgate_logins, core.stores)
+        end
     end
 end
 

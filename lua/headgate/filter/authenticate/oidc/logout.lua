@@ -16,6 +16,21 @@ function _M.is_key(key)
     return key:sub(1, #KEY_PREFIX) == KEY_PREFIX
 end
 
+--- Release 0.3 does not say to which namespace a logout belongs, so its logouts get a share of the
+-- store under this name. Keys are unique across namespaces, so every policy finds them there.
+_M.UNKNOWN_NAMESPACE = "release-0.3"
+
+--- Copy the logouts of release 0.3 from its dict, where the logins of any namespace can evict them.
+-- @tparam table stores see shared/store.lua
+function _M.inherit(dict, stores)
+    for _, key in ipairs(dict:get_keys(0)) do
+        local seconds = _M.is_key(key) and dict:ttl(key)
+        if seconds and seconds > 0 then
+            stores:open("logouts", _M.UNKNOWN_NAMESPACE):add(key, true, seconds)
+        end
+    end
+end
+
 --- Has the user asked for it? Another site, an image or a prefetch must not end a session.
 local function is_wanted(r)
     local site = r.get("http_sec_fetch_site")
@@ -33,7 +48,7 @@ function _M.new(o)
     -- cookie back.
     function self.ended(conf, session)
         local key = KEY_PREFIX .. session.id
-        -- The dict holds the logouts that workers and hosts of release 0.3 have seen.
+        -- Workers of release 0.3 write their logouts into the dict.
         if conf.logouts:get(key) or o.dict:get(key) then
             return true
         end
