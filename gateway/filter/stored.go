@@ -6,8 +6,8 @@ import "reflect"
 // those entries. A large check is pushed once instead, and the routes get references to it, which lua/headgate/route/stored_checks.lua
 // resolves. Filters notice nothing of this, neither in Go nor in Lua.
 
-// maxCopiedBytes is the size up to which a check is copied into each route. Workers of release 0.3 close a route that has references, so
-// ordinary checks must stay below it.
+// maxCopiedBytes is the size up to which a check is copied into each route. Release 0.3 closes a route that has references, so
+// ordinary checks stay below it and keep working during a downgrade.
 const maxCopiedBytes = 2048
 
 // StoredPrefix begins the names under which the large checks of a kind are pushed.
@@ -27,7 +27,7 @@ func StoreIfLarge(w World, check Filter) Filter {
 	return withOrigins(check, func(o *Origin) { o.Stored = name })
 }
 
-// Inlined undoes StoreIfLarge, so that a route can be described on its own.
+// Inlined undoes StoreIfLarge, so that a route can be described or pushed on its own.
 func Inlined(f Filter) Filter {
 	return withOrigins(f, func(o *Origin) { o.Stored = "" })
 }

@@ -22,7 +22,7 @@ func encodeFilters(j *jsonWriter, filters []model.Filter) {
 			j.field(f.Kind())
 			j.buf = filter.Append(j.buf, f)
 		}
-		if slices.ContainsFunc(filters, func(f model.Filter) bool { return filter.HasStored(f) }) {
+		if hasStoredChecks(filters) {
 			// An older worker would take a reference for an empty check. It closes a route with a step that it does not know.
 			j.field(fieldStored).object(func() {})
 		}

@@ -44,6 +44,7 @@ type Encoder struct {
 	gateways     gatewaySection
 	pages        pagedHosts
 	logins       loginHosts
+	copies       *checkCopies // nil unless CopyChecks was called
 	last         State
 }
 
@@ -68,6 +69,9 @@ func (e *Encoder) Encode(m *model.Model) State {
 	rules := newRuleEncoding(e.pages, e.profiles)
 	e.hosts.encode(&c, m.Hosts, hostBefore, func(h *model.Host) *Object {
 		e.logins.update(h)
+		if e.copies != nil {
+			h = e.copies.withCopies(h, m.Settings.DefaultProfile)
+		}
 		if h.Listener == "" {
 			return newObject(HostPointer(h), hostBody(h, e.profiles))
 		}

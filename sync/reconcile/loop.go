@@ -215,6 +215,8 @@ type Loop struct {
 	conflict daemonConflict
 	pace     pace
 	ports    ports
+	// copyChecksUntil is zero unless workers of release 0.3 may still route requests.
+	copyChecksUntil time.Time
 }
 
 // New makes a loop; it starts nothing.

@@ -108,6 +108,7 @@ func (l *Loop) state(ctx context.Context) (luapush.State, error) {
 	if err == nil {
 		l.now.Proxy = s
 		l.why = nil
+		l.adaptToOldWorkers(s, time.Now())
 	} else {
 		l.now.Proxy.Workers = nil
 		l.now.Ready = false

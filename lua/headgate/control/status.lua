@@ -54,6 +54,7 @@ function _M.new(o, reply)
             nginxVersion = o.nginx_version, masterPid = o.master_pid(),
             dict = { capacity = dict:capacity(), free = dict:free_space() },
             pusher = meta:get("pusher") or "",
+            storedChecks = true,
         })
         head = json.with(head, "loaded", meta:get("loaded") or "{}")
         return answer(200, json.with(head, "workers", workers()))

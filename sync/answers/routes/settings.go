@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 
-	"headgate/gateway/filter"
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/redact"
@@ -48,21 +47,6 @@ func (t Table) Detail(hit Hit) Detail {
 	return d
 }
 
-// withChecksInlined copies routes so that they hold even those checks that are pushed once for all routes.
-func withChecksInlined(routes []*model.Route) []*model.Route {
-	copies := make([]*model.Route, len(routes))
-	for i, r := range routes {
-		copies[i] = new(*r)
-		copies[i].Filters = slices.Clone(r.Filters)
-		for k, f := range r.Filters {
-			if filter.HasStored(f) {
-				copies[i].Filters[k] = filter.Inlined(f.(filter.Filter))
-			}
-		}
-	}
-	return copies
-}
-
 // Settings describes what the proxy gets for a route. The model must not be an outline. defaultBody is the limit of request bodies
 // where no annotation sets one.
 func (t Table) Settings(hit Hit, defaultBody int64) []Setting {
@@ -73,7 +57,7 @@ func (t Table) Settings(hit Hit, defaultBody int64) []Setting {
 		host.Listener = hit.host.Listener
 		host.Routes = hit.variants
 	}
-	host.Routes = withChecksInlined(host.Routes)
+	host.Routes = luastate.WithChecksInlined(host.Routes)
 	if at := slices.IndexFunc(t.Model.Clients, func(c *model.Clients) bool { return c.ID == hit.route.Clients }); at >= 0 {
 		alone.Clients = t.Model.Clients[at : at+1]
 	}

@@ -36,6 +36,8 @@ type State struct {
 	Loaded  Loaded   `json:"loaded"`
 	// Pusher names who committed last; "" when nobody did.
 	Pusher string `json:"pusher"`
+	// StoredChecks is true if the Lua code resolves references to large checks. That of release 0.3 does not.
+	StoredChecks bool `json:"storedChecks"`
 }
 
 // Worker is the report of one nginx worker.

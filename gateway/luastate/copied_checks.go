@@ -1,0 +1,90 @@
+package luastate
+
+import (
+	"slices"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+)
+
+// A large check is usually pushed once, and routes refer to it (filter.StoreIfLarge). Workers of release 0.3 return 503 for such a route.
+// While they finish their requests after an upgrade, the encoder therefore copies the checks into the routes, as 0.3 did.
+
+// checkCopies tracks the memory of the hosts that have such copies.
+type checkCopies struct {
+	free   int64
+	byHost map[model.HostKey]int64
+}
+
+// CopyChecks makes the encoder copy large checks into their routes. The hosts with copies take at most maxBytes together, and any
+// further hosts keep their references. Call it before the first Encode.
+func (e *Encoder) CopyChecks(maxBytes int64) {
+	e.copies = &checkCopies{free: maxBytes, byHost: map[model.HostKey]int64{}}
+}
+
+// HasCopiedChecks reports whether CopyChecks has made a difference.
+func (e *Encoder) HasCopiedChecks() bool { return e.copies != nil && len(e.copies.byHost) > 0 }
+
+// withCopies returns the host itself if it needs no copies, or if they would not fit.
+func (c *checkCopies) withCopies(h *model.Host, defaultProfile model.Profile) *model.Host {
+	c.free += c.byHost[h.Key()]
+	delete(c.byHost, h.Key())
+	routes := slices.Clip(h.Routes)
+	if h.Rest != nil {
+		routes = append(routes, h.Rest)
+	}
+	if !slices.ContainsFunc(routes, func(r *model.Route) bool { return hasStoredChecks(r.Filters) }) {
+		return h
+	}
+
+	routes = WithChecksInlined(routes)
+	var total int64
+	paths, rests := RouteSizes(&model.Host{Routes: routes}, defaultProfile)
+	for i := range routes {
+		total += paths[i] + rests[i]
+	}
+	largestBody := total
+	if h.Listener != "" { // such a host is split into pages, but the variants of one rule stay together
+		largestBody = largestRule(routes, rests)
+	}
+	if total > c.free || largestBody > HostRoom {
+		return h
+	}
+	c.free -= total
+	c.byHost[h.Key()] = total
+
+	copied := *h
+	copied.Routes = routes[:len(h.Routes)]
+	if h.Rest != nil {
+		copied.Rest = routes[len(h.Routes)]
+	}
+	return &copied
+}
+
+// largestRule is an upper bound for the size of one rule with all its variants.
+func largestRule(routes []*model.Route, sizes []int64) int64 {
+	mostVariants := 1
+	for i := range routes {
+		mostVariants = max(mostVariants, variantCount(routes[i:]))
+	}
+	return int64(mostVariants) * slices.Max(sizes)
+}
+
+func hasStoredChecks(filters []model.Filter) bool {
+	return slices.ContainsFunc(filters, func(f model.Filter) bool { return filter.HasStored(f) })
+}
+
+// WithChecksInlined copies routes so that they hold even those checks that are pushed once for all routes.
+func WithChecksInlined(routes []*model.Route) []*model.Route {
+	copies := make([]*model.Route, len(routes))
+	for i, r := range routes {
+		copies[i] = new(*r)
+		copies[i].Filters = slices.Clone(r.Filters)
+		for k, f := range r.Filters {
+			if filter.HasStored(f) {
+				copies[i].Filters[k] = filter.Inlined(f.(filter.Filter))
+			}
+		}
+	}
+	return copies
+}

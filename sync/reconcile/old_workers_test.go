@@ -1,0 +1,58 @@
+package reconcile
+
+import (
+	"bytes"
+	"slices"
+	"testing"
+	"time"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/allow"
+	"headgate/gateway/luastate"
+	"headgate/gateway/model"
+	"headgate/sync/nginx/luapush"
+)
+
+// hostWithLargeCheck has a check of about this many bytes.
+func hostWithLargeCheck(name model.HostName, size int) *model.Host {
+	check := allow.Filter{List: []allow.Entry{{
+		Origin: filter.Origin{Policy: "shop/large", Stored: "check-allow-1"},
+		Rules:  []allow.Rule{{Methods: slices.Repeat([]string{"GET"}, size/len(`"GET",`))}},
+	}}}
+	route := &model.Route{Filters: []model.Filter{check}, Backends: []model.Backend{{Upstream: "shop/web/80", Weight: 1}}}
+	route.Profile.Steps = true
+	return &model.Host{Name: name, Routes: []*model.Route{route}}
+}
+
+func TestLargeChecksAreCopiedWhileOldWorkersMayRouteRequests(t *testing.T) {
+	m := &model.Model{Hosts: []*model.Host{
+		hostWithLargeCheck("a.too-large-for-one-host", 1_100_000),
+		hostWithLargeCheck("b.fits", 700_000),
+		hostWithLargeCheck("c.too-large-for-the-dict", 700_000),
+	}}
+	l := &Loop{encoder: luastate.NewEncoder()}
+	l.cfg.Layout.LuaBuild = "new"
+	l.cfg.Settings.HTTP = &model.HTTPSettings{HeaderTimeout: time.Hour}
+	start := time.Now()
+	expectCopies := func(proxy luapush.State, after time.Duration, want ...model.HostName) {
+		t.Helper()
+		l.adaptToOldWorkers(proxy, start.Add(after))
+		state := l.encoder.Encode(m)
+		var got []model.HostName
+		for _, h := range m.Hosts {
+			if !bytes.Contains(state.Find(luastate.HostPointer(h)).Body, []byte(`"stored"`)) {
+				got = append(got, h.Name)
+			}
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("after %s, the hosts %q have copies, want %q", after, got, want)
+		}
+	}
+
+	upgraded := luapush.State{LuaBuild: "new", StoredChecks: true}
+	expectCopies(upgraded, 0)
+	expectCopies(luapush.State{LuaBuild: "old", Dict: luapush.Dict{Capacity: 1_200_000}}, 0, "b.fits")
+	m.Hosts[1] = hostWithLargeCheck("b.fits", 800_000) // an edit does not count twice
+	expectCopies(upgraded, time.Hour, "b.fits")
+	expectCopies(upgraded, 2*time.Hour)
+}

@@ -1,0 +1,82 @@
+package upgrade
+
+import (
+	"bufio"
+	"cmp"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/test/product"
+)
+
+// guardedSite is an Ingress for the host NAME, with a policy of its own.
+func guardedSite(name, spec string) string {
+	return fmt.Sprintf(`{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: %[1]s, namespace: shop}, spec: {%[2]s}}
+---
+{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: %[1]s, namespace: shop, annotations: {headgate.io/policies: %[1]s}},
+ spec: {ingressClassName: headgate, rules: [{host: %[1]s, http: {paths: [{path: /, pathType: Prefix,
+ backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, name, spec)
+}
+
+// beginRequest sends all of a request but its last line. The returned function completes it, and checks the status of the response.
+func beginRequest(t *testing.T, g *product.Gateway, hostname string) (expect func(status int)) {
+	t.Helper()
+	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", g.HTTP)
+	product.Must(t, err)
+	t.Cleanup(func() { _ = conn.Close() })
+	_, err = fmt.Fprintf(conn, "GET / HTTP/1.0\r\nHost: %s\r\nX-Api-Key: key-of-bob-0123456789\r\n", hostname)
+	product.Must(t, err)
+	return func(status int) {
+		t.Helper()
+		product.Must(t, conn.SetDeadline(time.Now().Add(product.Patience)))
+		_, err := fmt.Fprint(conn, "\r\n")
+		product.Must(t, err)
+		response, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		product.Must(t, err)
+		_ = response.Body.Close()
+		if response.StatusCode != status {
+			t.Errorf("%s: got %d, want %d", hostname, response.StatusCode, status)
+		}
+	}
+}
+
+// The other tests of this package start from stored files. This one replaces the daemon of a running proxy. To make that an upgrade,
+// set HEADGATE_TEST_FIRST_HOST to the binary of release 0.3.
+func TestRequestsInProgressSurviveANewDaemon(t *testing.T) {
+	t.Parallel()
+	backend := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	t.Cleanup(backend.Close)
+	var consumers strings.Builder
+	for i := range 200 {
+		fmt.Fprintf(&consumers, "consumer-number-%d, ", i)
+	}
+	admitting := func(consumer string) string {
+		return "authenticate: [{apiKey: {secret: keys}}], allow: [{claims: {sub: [" + consumers.String() + consumer + "]}}]"
+	}
+	g := product.NewGateway(t, "")
+	g.Write("all.yaml", product.Class("headgate"), product.Service{Name: "web", Namespace: "shop"}.At(backend.Listener.Addr().String()),
+		"{apiVersion: v1, kind: Secret, metadata: {name: keys, namespace: shop}, stringData: {bob: key-of-bob-0123456789}}",
+		guardedSite("for-bob", admitting("bob")), guardedSite("for-ann", admitting("ann")),
+		guardedSite("quota", "limits: [{requests: 1, per: month}]"))
+	g.Binary = cmp.Or(os.Getenv("HEADGATE_TEST_FIRST_HOST"), product.Binary())
+	g.Start()
+	g.Settle(t)
+	expectForBob := beginRequest(t, g, "for-bob")
+	expectForAnn := beginRequest(t, g, "for-ann")
+	beginRequest(t, g, "quota")(http.StatusOK)
+
+	g.Kill() // unlike Stop, this leaves the proxy running
+	g.Binary = product.Binary()
+	g.Start()
+	g.Settle(t)
+	expectForBob(http.StatusOK)
+	expectForAnn(http.StatusForbidden)
+	beginRequest(t, g, "for-bob")(http.StatusOK)
+	beginRequest(t, g, "quota")(http.StatusTooManyRequests)
+}
