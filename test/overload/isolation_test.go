@@ -96,6 +96,29 @@ func TestSlowClients(t *testing.T) {
 	}
 }
 
+// A slow client that reconnects whenever it is closed must not keep the worker busy with TLS handshakes.
+func TestReconnectingSlowClientIsClosedBeforeTheHandshake(t *testing.T) {
+	t.Parallel()
+	e := startEdge(t, 1, "")
+	slow := e.client(flood.HTTP2, floodIP)
+	const attempts = 2 * connections
+	handshakes := 0
+	for attempt := range attempts {
+		if conn, err := slow.Dial(t.Context()); err == nil {
+			handshakes++
+			t.Cleanup(func() { _ = conn.Close() })
+			_, _ = io.WriteString(conn, flood.PartialHTTP2) // the proxy may have closed it already
+		}
+		if attempt%32 == 0 {
+			mustGet(t, e.client(flood.HTTP2, neighbourIP), flood.Healthy)
+		}
+	}
+	if handshakes < connections*3/4 || handshakes > connections*3/2 {
+		t.Errorf("%d of %d attempts got a handshake, want about as many as fit into the worker (%d)", handshakes, attempts, connections)
+	}
+	product.Eventually(t, func() error { return slow.Get(t.Context(), flood.Healthy) })
+}
+
 // beginRequest sends the start of a request. Its result sends the rest, and expects status 200.
 func beginRequest(t *testing.T, c flood.Client, start string) (finish func(rest string)) {
 	conn, err := c.Dial(t.Context())

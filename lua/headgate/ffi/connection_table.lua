@@ -79,6 +79,7 @@ return function(shape, trusted)
         local text = ffi.string(c.addr_text.data, c.addr_text.len)
         return text
     end
+    _M.ip_of = ip_of
 
     --- Classify the connection in a slot.
     -- @treturn string|nil one of these; nil for a free slot, an idle client or an internal socket:

@@ -28,12 +28,20 @@ return function(interface, exports, open_table)
     local SAMPLE_SIZE = 128
     local USUAL_HEADER_TIMEOUT_MS = 60000
     local SHUT_RDWR = 2
+    -- A slow client that reconnects whenever it is closed would keep the worker busy with TLS
+    -- handshakes. In each period, it may replace only this share of the worker's connections.
+    local REPLACED_TLS_SHARE = 1 / 256
+    local PERIOD_MS = 1000
+    local CONNECTION = ffi.typeof("headgate_connection *")
 
     local connections, start_at
     local candidates = {}
     local next_candidate = 1
     local listed_at = 0
     local calls_since_listing = 0
+    local slow_clients = {} -- the client IPs that had too many slow connections at the last listing
+    local closed_tls = {} -- for each of them, the TLS connections that were closed in this period
+    local period_end = 0
 
     local function has_timer(event)
         return bit.band(event.flags, C.HEADGATE_TIMER_SET) ~= 0
@@ -95,10 +103,44 @@ return function(interface, exports, open_table)
         next_candidate = 1
         listed_at = tonumber(C.ngx_current_msec)
         calls_since_listing = 0
+        slow_clients = census.slow_clients
         add_candidates(census.excess, spared)
         if #candidates == 0 then
             add_candidates(census.pooled, 0)
             add_candidates(census.incomplete, spared)
+        end
+    end
+
+    --- Have nginx close a connection right now, as if its timeout had passed.
+    local function time_out(c)
+        c.read.flags = bit.bor(c.read.flags, C.HEADGATE_TIMED_OUT)
+        c.read.handler(c.read)
+    end
+
+    local function has_tls(c)
+        return c.ssl[0] ~= nil or c.ssl[1] ~= nil
+    end
+
+    local function count_closed(c)
+        exports.closed = exports.closed + 1
+        local ip = connections.ip_of(c)
+        if slow_clients[ip] and has_tls(c) then
+            if C.ngx_current_msec >= period_end then
+                period_end = tonumber(C.ngx_current_msec) + PERIOD_MS
+                closed_tls = {}
+            end
+            closed_tls[ip] = (closed_tls[ip] or 0) + 1
+        end
+    end
+
+    --- Close a connection that was just accepted, if its client IP has replaced too many already.
+    local function limit_reconnects(c)
+        if c == nil or c.fd == -1 or has_tls(c) or not has_timer(c.read) then
+            return -- nginx has accepted nothing, or is already working on the connection
+        end
+        if (closed_tls[connections.ip_of(c)] or 0) > connections.limit * REPLACED_TLS_SHARE then
+            count_closed(c)
+            time_out(c)
         end
     end
 
@@ -111,13 +153,11 @@ return function(interface, exports, open_table)
             return false
         end
         if candidate.kind == "pooled" then
-            -- Let it time out right now, so that no request can take it from the pool any more.
-            c.read.flags = bit.bor(c.read.flags, C.HEADGATE_TIMED_OUT)
-            c.read.handler(c.read)
+            time_out(c) -- at once, so that no request can take it from the pool any more
         else
             -- nginx sees this as a client that has left, and cleans up in its usual way.
             C.shutdown(c.fd, SHUT_RDWR)
-            exports.closed = exports.closed + 1
+            count_closed(c)
         end
         return true
     end
@@ -145,21 +185,25 @@ return function(interface, exports, open_table)
     end
 
     --- An error that left a callback would end the worker.
-    local function make_room_safely()
-        local ok, err = pcall(make_room)
+    local function safely(action, argument)
+        local ok, err = pcall(action, argument)
         if not ok then
             io.stderr:write("headgate: ", tostring(err), "\n")
         end
     end
 
     local function on_accept(event)
-        make_room_safely()
+        safely(make_room)
+        local next_free = period_end > 0 and cast(CONNECTION, C.ngx_cycle.free_connections)
         C.ngx_event_accept(event)
+        if next_free and C.ngx_current_msec < period_end then
+            safely(limit_reconnects, next_free)
+        end
     end
     jit.off(on_accept) -- compiled code must not call what may call back
 
     local timer = ffi.new("headgate_event")
-    timer.handler = make_room_safely
+    timer.handler = function() safely(make_room) end
     timer.log = C.ngx_cycle.log
 
     --- Make room after the current turn of the event loop. This is for requests that arrive on
