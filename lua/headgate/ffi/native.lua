@@ -38,10 +38,11 @@ const char *lua_tolstring(void *state, int index, size_t *length);
 
 --- @tparam function define function(declarations, address) fills the structure at the address
 -- @tparam string structure its name in INTERFACE
--- @tparam function|nil helper is copied as well, and becomes the third argument of define
+-- @tparam function ... helpers are copied as well, and become further arguments of define
 -- @treturn function gives the structure. The first call fills it, and it lasts as long as the
 --   worker.
-function _M.loader(define, structure, helper)
+function _M.loader(define, structure, ...)
+    local helpers = { ... }
     local loaded, failure
 
     local function load()
@@ -51,11 +52,11 @@ function _M.loader(define, structure, helper)
         assert(C.luaL_loadbuffer(state, code, #code, structure) == 0, "out of memory")
         C.lua_pushstring(state, structures .. INTERFACE)
         C.lua_pushnumber(state, tonumber(ffi.cast("uintptr_t", ffi.cast("void *", made))))
-        if helper then
+        for _, helper in ipairs(helpers) do
             code = string.dump(helper)
             assert(C.luaL_loadbuffer(state, code, #code, structure) == 0, "out of memory")
         end
-        if C.lua_pcall(state, helper and 3 or 2, 0, 0) ~= 0 then
+        if C.lua_pcall(state, 2 + #helpers, 0, 0) ~= 0 then
             failure = ffi.string(C.lua_tolstring(state, -1, nil))
             return nil
         end

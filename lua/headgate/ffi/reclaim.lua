@@ -4,7 +4,8 @@
 -- before nginx accepts a connection. The function is copied to another Lua state (native.lua), so
 -- it has no upvalues and no ngx.
 -- @tparam function open_table that of connection_table.lua
-return function(interface, exports, open_table)
+-- @tparam function open_reserve that of control_reserve.lua
+return function(interface, exports, open_table, open_reserve)
     local bit = require "bit"
     local ffi = require "ffi"
     local C, cast = ffi.C, ffi.cast
@@ -34,6 +35,7 @@ return function(interface, exports, open_table)
     local PERIOD_MS = 1000
     local CONNECTION = ffi.typeof("headgate_connection *")
 
+    local reserve = open_reserve()
     local connections, start_at
     local candidates = {}
     local next_candidate = 1
@@ -196,11 +198,20 @@ return function(interface, exports, open_table)
         safely(make_room)
         local next_free = period_end > 0 and cast(CONNECTION, C.ngx_cycle.free_connections)
         C.ngx_event_accept(event)
+        reserve.keep_listening()
         if next_free and C.ngx_current_msec < period_end then
             safely(limit_reconnects, next_free)
         end
     end
     jit.off(on_accept) -- compiled code must not call what may call back
+
+    local function on_control_accept(event)
+        safely(make_room)
+        if reserve.make_room() then
+            C.ngx_event_accept(event)
+        end
+    end
+    jit.off(on_control_accept)
 
     local timer = ffi.new("headgate_event")
     timer.handler = function() safely(make_room) end
@@ -226,7 +237,7 @@ return function(interface, exports, open_table)
             local c = connections.at(slot)
             if c.fd ~= -1 and cast("void *", c.read.handler) == cast("void *", C.ngx_event_accept)
             then
-                c.read.handler = hook
+                c.read.handler = reserve.adopt(c) and on_control_accept or hook
             end
         end
         return start_at

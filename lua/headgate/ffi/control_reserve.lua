@@ -1,0 +1,85 @@
+--- Keeps the control socket responding in a worker that has no free file descriptor. nginx stops
+-- accepting on all sockets then, and the VIP process would mistake that for a hung proxy.
+--
+-- The worker holds a few spare descriptors, and frees one for each control connection. When only
+-- the last is left, it closes control connections unread, which their clients understand as "full".
+--
+-- This function is copied to the Lua state of reclaim.lua, so it has no upvalues and no ngx.
+return function()
+    local bit = require "bit"
+    local ffi = require "ffi"
+    local C = ffi.C
+
+    ffi.cdef [[
+    extern struct { intptr_t (*add)(void *event, intptr_t kind, uintptr_t flags); }
+        ngx_event_actions;
+    int eventfd(unsigned value, int flags);
+    int accept(int fd, void *address, void *length);
+    int getsockname(int fd, void *address, uint32_t *length);
+    int close(int fd);
+    ]]
+
+    local SPARES = 8
+    local AF_UNIX = 1
+    local O_CLOEXEC = 0x80000
+    local READ_EVENT = 0x2001 -- EPOLLIN and EPOLLRDHUP
+    local ACTIVE = 8 -- the flag of an event that nginx is waiting for
+
+    local spares = {}
+    local control -- the listening connection
+    local _M = {}
+
+    local function refill()
+        while #spares < SPARES do
+            local fd = C.eventfd(0, O_CLOEXEC)
+            if fd < 0 then
+                return
+            end
+            table.insert(spares, fd)
+        end
+    end
+
+    local function is_active(event)
+        return bit.band(event.flags, ACTIVE) ~= 0
+    end
+
+    --- Start the reserve if a listening connection is the control socket.
+    -- @treturn boolean whether it is
+    function _M.adopt(listener)
+        local address = ffi.new("struct { uint16_t family; char path[110]; }")
+        local length = ffi.new("uint32_t[1]", ffi.sizeof(address) - 1)
+        if C.getsockname(listener.fd, address, length) ~= 0 or address.family ~= AF_UNIX
+            or not ffi.string(address.path):find("/control%.sock$") then
+            return false
+        end
+        control = listener
+        refill()
+        return true
+    end
+
+    --- Free a descriptor for a connection that is waiting on the control socket.
+    -- @treturn boolean false if that connection was closed instead
+    function _M.make_room()
+        refill()
+        if #spares == 0 then
+            return true -- nginx will fail and log why
+        end
+        C.close(table.remove(spares))
+        if #spares > 0 then
+            return true
+        end
+        C.close(C.accept(control.fd, nil, nil))
+        refill()
+        return false
+    end
+
+    --- Listen on the control socket again, if a failed accept has made nginx pause all sockets.
+    -- The others stay paused, so that new clients go to workers that have descriptors.
+    function _M.keep_listening()
+        if control and not is_active(control.read) then
+            C.ngx_event_actions.add(control.read, READ_EVENT, 0)
+        end
+    end
+
+    return _M
+end

@@ -1,0 +1,68 @@
+package overload_test
+
+import (
+	"context"
+	"errors"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/sync/api/admin"
+	"headgate/sync/nginx/luapush"
+	"headgate/test/needs"
+	"headgate/test/overload/flood"
+	"headgate/test/product"
+)
+
+// The worker has fewer file descriptors than proxy.workerConnections needs. The protection must start before they run out.
+func TestHungServiceWithFewFileDescriptors(t *testing.T) {
+	t.Parallel()
+	needs.OrSkip(t, needs.Programs("prlimit"))
+	e := edge{site: flood.NewSite(t, "127.0.0.1")}
+	e.Gateway = product.NewGateway(t, "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1}")
+	e.Write("site.yaml", e.site.Manifests())
+	e.Cmd = exec.Command("prlimit", append([]string{"--nofile=512"}, e.Command("run").Args...)...)
+	e.Cmd.Env = e.Command("run").Env
+	e.Cmd.Stderr = e.Log
+	product.Must(t, e.Cmd.Start())
+	e.Await(t, "the daemon is ready", func(s admin.Status) bool { return s.Ready })
+	e.Settle(t)
+
+	client := e.client(flood.HTTP1, floodIP)
+	check := e.expectUndisturbed(t, client, 5)
+	e.floodHung(t, client, flood.Hung, 512)
+	check()
+}
+
+// Temporary files can use up the descriptors while connections are left. Lowering the limit of a running worker has the same effect.
+func TestWorkerWithoutFileDescriptorsIsNotHung(t *testing.T) {
+	t.Parallel()
+	const openFiles = 128
+	e := startEdge(t, 1, "")
+	e.ProxyIsKilled = true // nginx logs each failed accept as critical
+	for _, pid := range product.Children(t, e.Status(t).Proxy.MasterPID) {
+		product.Must(t, unix.Prlimit(pid, unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: openFiles, Max: openFiles}, nil))
+	}
+	flooding, stop := context.WithCancel(t.Context())
+	defer stop()
+	var f flood.Flood
+	f.Stall(flooding, e.client(flood.HTTP1, floodIP), flood.PartialHeaders, 2*openFiles)
+	product.Mentions(t, "Too many open files", func() string { return product.ErrorLogs(e.Dir) })
+
+	socket := filepath.Join(e.RuntimeDir, "proxy", "control.sock")
+	control := luapush.New(luapush.Config{Socket: socket, FailFastWhenFull: true})
+	for range 50 {
+		if _, err := control.State(t.Context()); err != nil && !errors.Is(err, luapush.ErrFull) {
+			t.Fatalf("the proxy looks dead or hung: %v", err)
+		}
+	}
+	product.Until(t, "the proxy is full once its spare descriptors are taken too", func() bool {
+		occupy(flooding, socket)
+		_, err := control.State(t.Context())
+		return errors.Is(err, luapush.ErrFull)
+	})
+	stop()
+	product.Eventually(t, func() error { return e.client(flood.HTTP1, neighbourIP).Get(t.Context(), flood.Healthy) })
+}
