@@ -123,6 +123,25 @@ func idleConnectionsStayWithinTheLimit(s *site) {
 	s.expect("keepalive connections under a high limit", int(large.connections.Load()), 1)
 }
 
+func hostKeepsOneUnusedConnectionForEachPod(s *site) {
+	first := s.pod(respond)
+	second := s.pod(respond)
+	s.serve("", first, second)
+	clients := s.clients(16)
+	useBothPods := func() {
+		for _, c := range clients {
+			s.expect("a request", c.get("/"), 200)
+			s.expect("a request", c.get("/"), 200)
+		}
+	}
+	useBothPods()
+	product.Until(s.t, "each pod has one connection left", func() bool {
+		return first.connections.Load() == 1 && second.connections.Load() == 1
+	})
+	clients = s.clients(16)
+	useBothPods()
+}
+
 // WebSockets keep the workers of eight earlier generations alive, so that the newest ones are beyond the first 256.
 func TestLimitsHoldAfterEightReloads(t *testing.T) {
 	g := startGateway(t, 40, "")

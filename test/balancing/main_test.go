@@ -20,6 +20,7 @@ func TestBalancing(t *testing.T) {
 		"aborts":           abortedRequestsStillCount,
 		"aborted-stream":   abortedStreamFreesItsCapacity,
 		"idle-connections": idleConnectionsStayWithinTheLimit,
+		"idle-surplus":     hostKeepsOneUnusedConnectionForEachPod,
 		"failures":         onlyFailuresInARowEject,
 		"retries":          retryBudgetIsShared,
 		"slow-start":       slowStartHoldsForAnUnusedUpstream,

@@ -1,11 +1,12 @@
---- Finds and inspects, from a timer, the requests that have a connection to a peer. A request may
+--- Finds and inspects, from a timer, the connections to peers and their requests. A request may
 -- end as soon as the caller yields, so no result of this module may be used after that.
 local bit = require "bit"
 local ffi = require "ffi"
-local fits = require("headgate.ffi.layout").fits
+local layout = require "headgate.ffi.layout"
 require "headgate.ffi.variable" -- declares ngx_http_get_variable
 
 local C, band, cast, tonumber = ffi.C, bit.band, ffi.cast, tonumber
+local fits = layout.fits
 
 local _M = {}
 
@@ -19,6 +20,7 @@ extern struct { headgate_timer_node *root, *sentinel; } headgate_timer_tree
 extern volatile uintptr_t ngx_current_msec;
 void ngx_rbtree_insert(void *tree, void *node);
 void ngx_rbtree_delete(void *tree, void *node);
+int headgate_peer_name(int fd, void *address, uint32_t *length) __asm__("getpeername");
 ]])
 
 local REQUEST = ffi.typeof("headgate_request *")
@@ -31,6 +33,7 @@ local INTEGER = ffi.typeof("intptr_t")
 local TIMER_OFFSET = ffi.offsetof("headgate_event", "timer")
 local REQUEST_SIGNATURE = 0x50545448
 local SMALLEST_POINTER = 4096
+local SOCKADDR_BYTES = 128
 -- Bits of ngx_http_variable_value_t.
 local VALUE_LENGTH, VALUE_NOT_FOUND = 0x0fffffff, 0x40000000
 
@@ -40,14 +43,42 @@ function _M.at(place)
     return request
 end
 
---- @treturn number|nil the address of the request, if the timer is that of its peer connection
-local function owner_of(node, wanted)
+--- @return the connection that a timer belongs to, or nil
+local function connection_of(node)
     local event = cast(EVENT, cast(BYTES, node) - TIMER_OFFSET)
     local connection = cast(CONNECTION, event.data)
     if cast(INTEGER, connection) < SMALLEST_POINTER
         or connection.read ~= event and connection.write ~= event then
         return nil
     end
+    return connection
+end
+
+--- Call describe(connection, argument) for each timer of a connection, and list the results.
+local function collect(describe, argument)
+    local found = {}
+    local tree = C.headgate_timer_tree
+    local stack = { tree.root }
+    while #stack > 0 do
+        local node = table.remove(stack)
+        while node ~= tree.sentinel do
+            local connection = connection_of(node)
+            found[#found + 1] = connection and describe(connection, argument)
+            stack[#stack + 1] = node.right
+            node = node.left
+        end
+    end
+    return found
+end
+
+local function move_deadline(event, deadline)
+    C.ngx_rbtree_delete(C.headgate_timer_tree, event.timer)
+    event.timer.key = deadline
+    C.ngx_rbtree_insert(C.headgate_timer_tree, event.timer)
+end
+
+--- @treturn number|nil the address of the request, if this is its connection to a peer
+local function owner_of(connection, wanted)
     local request = connection.data
     local place = tonumber(cast(INTEGER, request))
     return wanted[place] and request.signature == REQUEST_SIGNATURE and request.upstream ~= nil
@@ -60,21 +91,46 @@ end
 -- @tparam table wanted has the addresses of the requests of interest as its keys
 -- @treturn table their addresses; one that waits to read and to write is listed twice
 function _M.list(wanted)
-    local found = {}
     if not (fits.upstream and fits.variable) or next(wanted) == nil then
-        return found
+        return {}
     end
-    local tree = C.headgate_timer_tree
-    local stack = { tree.root }
-    while #stack > 0 do
-        local node = table.remove(stack)
-        while node ~= tree.sentinel do
-            found[#found + 1] = owner_of(node, wanted)
-            stack[#stack + 1] = node.right
-            node = node.left
-        end
+    return collect(owner_of, wanted)
+end
+
+local function describe_idle(connection, idle_flag)
+    local socket = layout.socket(connection)
+    -- The pooled sockets of Lua code count no requests.
+    if connection.io.listening ~= nil or band(socket.flags, idle_flag) == 0 or socket.requests == 0
+        or connection.ssl[0] ~= nil or connection.ssl[1] ~= nil
+        or band(connection.read.flags, C.HEADGATE_TIMER_SET) == 0
+        or connection.read.timer.key <= C.ngx_current_msec then
+        return nil
     end
-    return found
+    return {
+        connection = connection, id = tonumber(socket.number) .. "/" .. tonumber(socket.requests),
+        ms_left = tonumber(connection.read.timer.key - C.ngx_current_msec),
+    }
+end
+
+--- List the idle keepalive connections to peers, except those with TLS, which are costly to reopen.
+-- @treturn table each entry has connection; ms_left until its timeout; and id, which is unique on
+--   the host and changes whenever a request uses the connection
+function _M.list_idle()
+    -- nginx declares the flag idle just before the flag reusable.
+    return fits.overload and collect(describe_idle, layout.table_shape.reusable_flag / 2) or {}
+end
+
+--- @treturn string the peer's IP address and port, in binary form
+function _M.remote_address(connection)
+    local address = ffi.new("char[?]", SOCKADDR_BYTES)
+    local length = ffi.new("uint32_t[1]", SOCKADDR_BYTES)
+    return C.headgate_peer_name(connection.fd, address, length) == 0
+        and ffi.string(address, length[0]) or ""
+end
+
+--- Let an idle connection time out now. If a request takes it first, nginx cancels the timeout.
+function _M.close_idle(connection)
+    move_deadline(connection.read, C.ngx_current_msec)
 end
 
 --- Has the peer sent the response headers?
@@ -118,9 +174,7 @@ function _M.extend_read_timeout(request, ms)
     -- With a rate limit, the same timer also ends the pauses between reads.
     local state = band(event.flags, C.HEADGATE_TIMER_SET + C.HEADGATE_DELAYED)
     if state == C.HEADGATE_TIMER_SET and event.timer.key < deadline then
-        C.ngx_rbtree_delete(C.headgate_timer_tree, event.timer)
-        event.timer.key = deadline
-        C.ngx_rbtree_insert(C.headgate_timer_tree, event.timer)
+        move_deadline(event, deadline)
     end
 end
 

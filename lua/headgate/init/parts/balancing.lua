@@ -17,10 +17,12 @@ local connection = require "headgate.ffi.connection"
 local core = require "headgate.init.parts.core"
 local filter_counters = require "headgate.telemetry.filter_counters"
 local hang_detector = require "headgate.upstream.hang_detector"
+local idle_connections = require "headgate.upstream.idle_connections"
 local limited_tries = require "headgate.upstream.limited_tries"
 local open_requests = require "headgate.upstream.open_requests"
 local peers = require "headgate.upstream.peers"
 local probe = require "headgate.upstream.probe"
+local proxied_requests = require "headgate.ffi.proxied_requests"
 local route_sessions = require "headgate.upstream.affinity.sessions"
 local slow_start = require "headgate.upstream.slow_start"
 local source_ports = require "headgate.upstream.source_ports"
@@ -63,14 +65,18 @@ local requests = open_requests.new({
     handover = handed, peers = own_peers, hang_detector = detector,
     sleep = function(seconds) ngx.sleep(seconds) end,
 })
+local close_surplus_connections = idle_connections.new({
+    dict = ngx.shared.headgate_peers, worker = ngx.worker, connections = proxied_requests,
+})
 
---- Start the timer that looks after long requests. Call it when a worker starts.
+--- Start the timer for long requests and idle connections. Call it when a worker starts.
 local function start()
     local ok, err = ngx.timer.every(1, function(exiting)
         if exiting then
             return requests.drain()
         end
         requests.tick()
+        close_surplus_connections()
         detector:tick()
     end)
     if not ok then
