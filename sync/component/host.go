@@ -8,6 +8,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"headgate/gateway/compose"
+	"headgate/gateway/forward"
 	"headgate/gateway/judge"
 	"headgate/gateway/snapshot"
 	"headgate/sync/api/access"
@@ -56,6 +57,8 @@ type Host struct {
 
 	// Proxy is the client of nginx's control socket.
 	Proxy *luapush.Client
+	// Forwarded asks the VIP process for the kernel's counters of the TCP and UDP services. Do not call it if Private is set.
+	Forwarded func(context.Context) (map[forward.Key]forward.Figures, error)
 	// Validator asks nginx whether it would accept a regular expression or a setting.
 	Validator judge.Proxy
 	Traffic   *traffic.Meter

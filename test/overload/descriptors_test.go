@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -34,6 +35,8 @@ func TestHungServiceWithFewFileDescriptors(t *testing.T) {
 	check := e.expectUndisturbed(t, client, 5)
 	e.floodHung(t, client, flood.Hung, 512)
 	check()
+	named := regexp.MustCompile(`file-descriptors \(fullest-worker\).*Service hung/hung`)
+	product.Until(t, "the status names the user of the descriptors", func() bool { return named.MatchString(e.Output("status")) })
 }
 
 // Temporary files can use up the descriptors while connections are left. Lowering the limit of a running worker has the same effect.

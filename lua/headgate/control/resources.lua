@@ -47,7 +47,7 @@ local function store_shares(stores)
 end
 
 --- @tparam table o ngx; meta: shared dict; stores: see shared/store.lua; bodies: see
---   route/bodies.lua, or nil; fullest_worker: function() describes its connections
+--   route/bodies.lua, or nil; connections: see overload/usage.lua
 function _M.new(o)
     local ngx = o.ngx
     local meta = o.meta
@@ -70,12 +70,22 @@ function _M.new(o)
         meta:incr(DROPPED_LINES, lines)
     end
 
+    --- A worker's descriptors belong to the users of its connections, to idle clients and to files.
+    local function descriptor_users(id, usage)
+        local worker = connections(o.connections.of_worker(id))
+        if worker and usage.used - worker.used >= usage.limit / 4 then
+            worker.users["idle connections and temporary files"] = usage.used - worker.used
+        end
+        return worker and worker.users
+    end
+
     local function open_files()
         local most
         for id = 0, ngx.worker.count() - 1 do
             local open, limit = meta:get(OPEN_FILES .. id)
             if open and (not most or open > most.used) then
                 most = { used = open, limit = limit, refused = open >= limit }
+                most.users = descriptor_users(id, most)
             end
         end
         return most
@@ -93,7 +103,7 @@ function _M.new(o)
     function self.report()
         return {
             usage = {
-                connections = { ["fullest-worker"] = connections(o.fullest_worker()) },
+                connections = { ["fullest-worker"] = connections(o.connections.fullest()) },
                 ["file-descriptors"] = { ["fullest-worker"] = open_files() },
                 ["body-space"] = { bodySpace = o.bodies and o.bodies:usage() },
                 ["shared-dict"] = dicts(ngx.shared),

@@ -64,14 +64,19 @@ function _M.new(o)
         o.meta:safe_set(KEY .. o.worker.id(), o.encode(report))
     end
 
+    --- @treturn table|nil what one worker has published, with the fields of fullest()
+    function self.of_worker(id)
+        local text = o.meta:get(KEY .. id)
+        return text and o.decode(text)
+    end
+
     --- @treturn table|nil used, limit and users (a list of name and used) of the fullest worker,
     --   and refused: whether any worker has shed load in the last minute
     function self.fullest()
         local fullest
         local refused = false
         for id = 0, o.worker.count() - 1 do
-            local text = o.meta:get(KEY .. id)
-            local report = text and o.decode(text)
+            local report = self.of_worker(id)
             if report then
                 refused = refused or report.refused
                 if not fullest or report.used > fullest.used then

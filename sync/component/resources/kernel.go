@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
+	"headgate/gateway/model"
 	"headgate/sync/config"
 	"headgate/sync/nginx/luapush"
 )
@@ -18,6 +19,9 @@ type sample struct {
 	config  *config.Config
 	proxy   luapush.Resources
 	busiest busiestEndpoint
+	model   *model.Model // nil before the first build
+
+	conntrackUsers map[string]int64
 }
 
 // readSysctl returns the numbers in a file below /proc/sys. They are zero if the file is missing, as it is for a module that is not loaded.
@@ -50,10 +54,18 @@ func (s *sample) fileDescriptors() map[string]luapush.Usage {
 	return usages
 }
 
+func conntrackTable(proc string) luapush.Usage {
+	used := readSysctl(proc, "net/netfilter/nf_conntrack_count")[0]
+	limit := readSysctl(proc, "net/netfilter/nf_conntrack_max")[0]
+	return kernelTable(used, limit)
+}
+
 func (s *sample) conntrack() map[string]luapush.Usage {
-	used := readSysctl(s.proc, "net/netfilter/nf_conntrack_count")[0]
-	limit := readSysctl(s.proc, "net/netfilter/nf_conntrack_max")[0]
-	return map[string]luapush.Usage{"table": kernelTable(used, limit)}
+	usage := conntrackTable(s.proc)
+	if worthNamingUsers(usage) {
+		usage.Users = s.conntrackUsers
+	}
+	return map[string]luapush.Usage{"table": usage}
 }
 
 // disks names each file system after the configuration key that points to it. A disk is only exhausted once a request has been rejected.

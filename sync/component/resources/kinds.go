@@ -56,7 +56,7 @@ func kinds() []kind {
 			remedy:     "raise proxy.bodySpace, or turn off buffering for the largest user",
 		},
 		{
-			name: "shared-dict", alert: "HeadgateLowOnSharedMemory", unit: admin.UnitBytes, lowPercent: 85,
+			name: "shared-dict", alert: "HeadgateLowOnSharedMemory", unit: admin.UnitBytes, lowPercent: 85, measure: (*sample).sharedDicts,
 			remedy: "look up what fills this dict in docs/operations/sizing.md",
 		},
 		{

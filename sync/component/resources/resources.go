@@ -36,6 +36,7 @@ func Component(h *component.Host) component.Component {
 	m := &monitor{host: h}
 	m.newest.Store(new([]admin.Resource))
 	m.busiest.Store(new(busiestEndpoint))
+	m.conntrackUsers.Store(new(map[string]int64))
 	c.Tasks = []component.Task{{Run: m.sampleResources}, {Run: m.scanSockets}}
 	c.Status = m.fillStatus
 	c.Metrics = m
@@ -46,6 +47,7 @@ type monitor struct {
 	host            *component.Host
 	newest          atomic.Pointer[[]admin.Resource]
 	busiest         atomic.Pointer[busiestEndpoint]
+	conntrackUsers  atomic.Pointer[map[string]int64]
 	droppedLogLines atomic.Uint64
 }
 
@@ -62,6 +64,10 @@ func (m *monitor) sampleResources(ctx context.Context) error {
 			report = s.proxy
 		}
 		s = sample{proc: procDir, config: m.host.CurrentConfig(), proxy: report, busiest: *m.busiest.Load()}
+		s.conntrackUsers = *m.conntrackUsers.Load()
+		if result := m.host.Loop().Result; result != nil {
+			s.model = result.Model
+		}
 		m.newest.Store(new(s.resources()))
 		m.droppedLogLines.Store(report.DroppedLogLines)
 		select {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/sync/api/admin"
 	"headgate/sync/config"
@@ -133,6 +134,38 @@ func TestPortsInTimeWaitCountUnlessTheyAreReused(t *testing.T) {
 		})
 		if got := findBusiestEndpoint(t.Context(), proc, upstreams); got.ports != want {
 			t.Errorf("tcp_tw_reuse=%s: %d ports, want %d", reuse, got.ports, want)
+		}
+	}
+}
+
+func TestUsersOfConntrackAndSharedDicts(t *testing.T) {
+	const toPod = "0: 010200C0:9000 020200C0:0050 06\n"
+	const fromClient = "0: 010200C0:01BB 070200C0:9000 01\n"
+	proc := fakeProc(t, map[string]string{
+		"sys/" + portRangeSysctl:               "32768 60999",
+		"sys/net/netfilter/nf_conntrack_count": "80",
+		"sys/net/netfilter/nf_conntrack_max":   "100",
+		"net/tcp":                              strings.Repeat(toPod, 20) + strings.Repeat(fromClient, 10),
+	})
+	dns := &model.Stream{Kind: "Service", Namespace: "infra", Name: "dns", Address: netip.MustParseAddrPort("192.0.2.53:53")}
+	blog := &model.Route{Source: model.Source{Namespace: "blog"}}
+	served := &model.Model{
+		Upstreams: []*model.Upstream{upstreamAt("shop/web/80", "192.0.2.2:80")},
+		Streams:   []*model.Stream{dns},
+		Hosts:     []*model.Host{{Routes: []*model.Route{blog, blog, {Source: model.Source{Namespace: "api"}}}}},
+	}
+	s := sample{proc: proc, config: &config.Config{}, model: served}
+	s.proxy.Usage = map[string]map[string]luapush.Usage{"shared-dict": {"peers": {Used: 6, Limit: 10}, "metrics": {Used: 7, Limit: 10}}}
+	for flows, service := range map[uint64]string{0: "Service shop/web (20)", 50: "Service infra/dns (50)"} {
+		forwarded := map[forward.Key]forward.Figures{forward.KeyOf(dns): {Active: flows}}
+		s.conntrackUsers = findConntrackUsers(t.Context(), proc, served, forwarded)
+		got := fmt.Sprint(s.resources())
+		for _, want := range []string{
+			"(80%), used by " + service + ", client 192.0.2.7 (10)", "(60%), used by namespace shop", "(70%), used by namespace blog",
+		} {
+			if !strings.Contains(got, want) {
+				t.Errorf("want %q in %s", want, got)
+			}
 		}
 	}
 }

@@ -45,9 +45,7 @@ func (s *sample) sourcePorts() map[string]luapush.Usage {
 		usage.Refused = true
 	}
 	if upstream != "" {
-		namespace, rest, _ := strings.Cut(upstream, "/")
-		service, _, _ := strings.Cut(rest, "/")
-		usage.Users = map[string]int64{"Service " + namespace + "/" + service: usage.Used}
+		usage.Users = map[string]int64{serviceOf(model.UpstreamID(upstream)): usage.Used}
 	}
 	return map[string]luapush.Usage{"busiest-endpoint": usage}
 }
@@ -63,9 +61,20 @@ func (m *monitor) scanSockets(ctx context.Context) error {
 		start := time.Now()
 		if result := m.host.Loop().Result; result != nil && start.After(due) {
 			m.busiest.Store(new(findBusiestEndpoint(ctx, procDir, result.Model.Upstreams)))
+			m.conntrackUsers.Store(new(m.scanConntrack(ctx, result.Model)))
 			due = start.Add(pausePerScanTime * time.Since(start))
 		}
 	}
+}
+
+func (m *monitor) scanConntrack(ctx context.Context, served *model.Model) map[string]int64 {
+	if !worthNamingUsers(conntrackTable(procDir)) {
+		return nil
+	}
+	requestCtx, cancel := context.WithTimeout(ctx, sampleInterval)
+	defer cancel()
+	forwarded, _ := m.host.Forwarded(requestCtx) // without the VIP process, the sockets are still counted
+	return findConntrackUsers(ctx, procDir, served, forwarded)
 }
 
 func findBusiestEndpoint(ctx context.Context, proc string, upstreams []*model.Upstream) (busiest busiestEndpoint) {

@@ -1,9 +1,11 @@
 package daemon
 
 import (
+	"context"
 	"log/slog"
 
 	"headgate/gateway/compose"
+	"headgate/gateway/forward"
 	"headgate/gateway/snapshot"
 	"headgate/sync/answers/difference"
 	"headgate/sync/api/admin"
@@ -59,6 +61,7 @@ func (d *daemon) componentHost() *component.Host {
 		Manifests:      d.apply.Manifests,
 		Cluster:        d.source.cluster,
 		Proxy:          d.control,
+		Forwarded:      func(ctx context.Context) (map[forward.Key]forward.Figures, error) { return d.kernel.Figures(ctx) },
 		Validator:      askedProxy{d.control, d},
 		Traffic:        &d.traffic,
 		Metrics:        d.metrics,

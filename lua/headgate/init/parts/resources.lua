@@ -6,5 +6,5 @@ local resources = require "headgate.control.resources"
 
 return resources.new({
     ngx = ngx, meta = core.meta, stores = core.stores, bodies = filtering.bodies,
-    fullest_worker = overload.usage.fullest,
+    connections = overload.usage,
 })

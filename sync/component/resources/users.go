@@ -1,0 +1,108 @@
+package resources
+
+import (
+	"context"
+	"net/netip"
+	"path/filepath"
+	"strings"
+
+	"headgate/gateway/forward"
+	"headgate/gateway/model"
+	"headgate/sync/nginx/luapush"
+)
+
+// worthNamingUsers reports whether a resource is full enough to justify the search for its users.
+func worthNamingUsers(usage luapush.Usage) bool {
+	return usage.Limit > 0 && usage.Used >= usage.Limit/2
+}
+
+// largest returns the entry with the highest amount. Among equals, it takes the first name in the alphabet.
+func largest(amounts map[string]int64) (name string, amount int64) {
+	for candidate, n := range amounts {
+		if n > amount || n == amount && candidate < name {
+			name = candidate
+			amount = n
+		}
+	}
+	return name, amount
+}
+
+// serviceOf turns the upstream "shop/web/80" into "Service shop/web".
+func serviceOf(upstream model.UpstreamID) string {
+	namespace, rest, _ := strings.Cut(string(upstream), "/")
+	service, _, _ := strings.Cut(rest, "/")
+	return "Service " + namespace + "/" + service
+}
+
+// findConntrackUsers estimates which Service and which client IP have the most entries. The daemon may not read the table itself, so it
+// counts the host's TCP sockets, including those in TIME_WAIT, and the open connections that the kernel forwards.
+func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwarded map[forward.Key]forward.Figures) map[string]int64 {
+	serviceAt := map[netip.AddrPort]string{}
+	for _, upstream := range m.Upstreams {
+		for _, peer := range upstream.Peers {
+			serviceAt[peer.Address] = serviceOf(upstream.ID)
+		}
+	}
+	services := map[string]int64{}
+	clients := map[string]int64{}
+	portRange := readSysctl(proc, portRangeSysctl)
+	count := func(local, remote netip.AddrPort, _ string) {
+		outgoing := int64(local.Port()) >= portRange[0] && int64(local.Port()) <= portRange[1]
+		if service, found := serviceAt[remote]; found {
+			services[service]++
+		} else if !outgoing && remote.Port() != 0 {
+			clients["client "+remote.Addr().String()]++
+		}
+	}
+	eachSocket(ctx, filepath.Join(proc, "net/tcp"), count)
+	eachSocket(ctx, filepath.Join(proc, "net/tcp6"), count)
+	for _, stream := range m.Streams {
+		if stream.InKernel() {
+			services[stream.Kind+" "+stream.Namespace+"/"+stream.Name] += int64(forwarded[forward.KeyOf(stream)].Active)
+		}
+	}
+
+	users := map[string]int64{}
+	negligible := conntrackTable(proc).Used / 20
+	for _, amounts := range []map[string]int64{services, clients} {
+		if name, amount := largest(amounts); amount > negligible {
+			users[name] = amount
+		}
+	}
+	return users
+}
+
+// sharedDicts adds the largest namespace to the two dicts that grow with the objects of users. Its amount in bytes is not known.
+func (s *sample) sharedDicts() map[string]luapush.Usage {
+	usages := map[string]luapush.Usage{}
+	for dict, count := range map[string]func(*model.Model) map[string]int64{"peers": endpointsByNamespace, "metrics": routesByNamespace} {
+		usage := s.proxy.Usage["shared-dict"][dict]
+		if s.model == nil || !worthNamingUsers(usage) {
+			continue
+		}
+		if namespace, _ := largest(count(s.model)); namespace != "" {
+			usage.Users = map[string]int64{"namespace " + namespace: 0}
+			usages[dict] = usage
+		}
+	}
+	return usages
+}
+
+func endpointsByNamespace(m *model.Model) map[string]int64 {
+	counts := map[string]int64{}
+	for _, upstream := range m.Upstreams {
+		namespace, _, _ := strings.Cut(string(upstream.ID), "/")
+		counts[namespace] += int64(len(upstream.Peers))
+	}
+	return counts
+}
+
+func routesByNamespace(m *model.Model) map[string]int64 {
+	counts := map[string]int64{}
+	for _, host := range m.Hosts {
+		for _, route := range host.Routes {
+			counts[route.Source.Namespace]++
+		}
+	}
+	return counts
+}
