@@ -3,9 +3,12 @@ package overload_test
 import (
 	"context"
 	"errors"
+	"io"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strings"
+	"sync/atomic"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -37,6 +40,37 @@ func TestHungServiceWithFewFileDescriptors(t *testing.T) {
 	check()
 	named := regexp.MustCompile(`file-descriptors \(fullest-worker\).*Service hung/hung`)
 	product.Until(t, "the status names the user of the descriptors", func() bool { return named.MatchString(e.Output("status")) })
+}
+
+// Each slow upload holds a temporary file. With HTTP/2, a few connections carry more uploads than the worker has file descriptors.
+func TestSlowUploadsOverHTTP2(t *testing.T) {
+	t.Parallel()
+	const openFiles = 2*connections + 1024
+	const sessions = 22
+	const streams = 100
+	e := startEdge(t, 1, "")
+	half := make([]byte, 20_000)
+	var refused atomic.Int64
+	for range sessions {
+		session := e.client(flood.HTTP2, floodIP).NewSession()
+		t.Cleanup(session.Close)
+		for range streams {
+			body, sender := io.Pipe()
+			t.Cleanup(func() { _ = sender.Close() })
+			go func() {
+				err := session.Post(t.Context(), flood.Hung, body, 2*int64(len(half)))
+				if err != nil && strings.Contains(err.Error(), "status 507") {
+					refused.Add(1)
+				}
+			}()
+			_, _ = sender.Write(half) // fails if the upload was refused
+		}
+		mustGet(t, e.client(flood.HTTP2, neighbourIP), flood.Healthy)
+	}
+	product.Until(t, "the excess uploads are refused", func() bool { return refused.Load() >= sessions*streams-openFiles/2 })
+	neighbour := e.client(flood.HTTP2, neighbourIP).NewSession()
+	defer neighbour.Close()
+	product.Must(t, neighbour.Post(t.Context(), flood.Healthy, strings.NewReader(string(half)), int64(len(half))))
 }
 
 // Temporary files can use up the descriptors while connections are left. Lowering the limit of a running worker has the same effect.

@@ -59,6 +59,12 @@ function _M.count()
     return open, C.headgate_fd_limit()
 end
 
+--- @treturn number how many descriptors this process may have open
+function _M.limit()
+    local limit = C.headgate_fd_limit()
+    return limit
+end
+
 --- Make writes fail instead of wait. A terminal is left alone, because the user's shell shares it.
 function _M.never_block(fd)
     local flags = C.headgate_fd_control(fd, F_GETFL, 0)

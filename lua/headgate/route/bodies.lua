@@ -19,8 +19,14 @@ int statvfs(const char *path, headgate_disk *disk);
 ]])
 
 local KIB = 1024
---- Smaller bodies are not counted: there are at most as many as connections.
+--- Smaller bodies reserve no space. The limit on temporary files bounds their number.
 _M.SMALL = 64 * KIB
+-- A body up to this size is assumed to fit into the memory buffer, and to need no file.
+local IN_MEMORY = KIB
+-- Temporary files get half of a worker's file descriptors, and connections the other half. One host
+-- may use most of the files that the other hosts leave free.
+local FILES_SHARE = 1 / 2
+local HOST_FILES_SHARE = 4 / 5
 -- The reservation for a body of unknown length. Most are small; a longer one is counted as it grows
 -- (growing_bodies.lua).
 local UNKNOWN = KIB * KIB
@@ -48,7 +54,7 @@ end
 --- @tparam table o space: bytes for all bodies; most: that the default profile allows, 0: any;
 --   counters: see shared/counters.lua; free: function() bytes that may be written; place:
 --   function() names the current request; ends: leave() will be called for each request; watch:
---   see growing_bodies.lua; meta: shared dict
+--   see growing_bodies.lua; meta: shared dict; file_limit: function() the limit of open files
 function _M.new(o)
     return setmetatable({
         most = o.most, space = o.space / KIB, counters = o.counters, free = o.free, place = o.place,
@@ -59,6 +65,9 @@ function _M.new(o)
         responses = {},
         -- KiB of this worker, by counter.
         mine = {},
+        -- The bodies of this worker that may need a file: their number in all and by host, and the
+        -- host of each by place. count includes them.
+        files = 0, files_of_host = {}, file_owners = {}, file_limit = o.file_limit,
     }, mt)
 end
 
@@ -125,6 +134,37 @@ function _M:lacked_room()
     return self.outgrown[self.place()]
 end
 
+--- Reserve a file descriptor for the current body. The limit on connections does not cover these,
+-- because a single HTTP/2 connection can carry over a hundred slow uploads.
+-- @treturn boolean false if the host has used up its share
+local function reserve_file(self, host)
+    local place = self.place()
+    if not self.ends or self.file_owners[place] then
+        return true
+    end
+    self.most_files = self.most_files or self.file_limit() * FILES_SHARE
+    local own = self.files_of_host[host] or 0
+    local others = self.files - own
+    if own >= (self.most_files - others) * HOST_FILES_SHARE then
+        return false
+    end
+    self.file_owners[place] = host
+    self.files_of_host[host] = own + 1
+    self.files = self.files + 1
+    self.count = self.count + 1
+    return true
+end
+
+local function release_file(self, place)
+    local host = self.file_owners[place]
+    if host then
+        self.file_owners[place] = nil
+        self.files_of_host[host] = self.files_of_host[host] - 1
+        self.files = self.files - 1
+        self.count = self.count - 1
+    end
+end
+
 --- Reserve space for a body.
 -- @tparam string host
 -- @tparam number length of the body; -1 when it is not known
@@ -143,6 +183,9 @@ function _M:enter(host, length, most, profile)
             watch(self)
         end
         length = min(most or UNKNOWN, UNKNOWN)
+    end
+    if length > IN_MEMORY and not reserve_file(self, host) then
+        return false
     end
     if length <= _M.SMALL then
         return true
@@ -242,6 +285,7 @@ function _M:leave()
     end
     local place = self.place()
     release_response(self, place)
+    release_file(self, place)
     local n = self.sizes[place]
     if n then
         add(self, self.all[place], -n)

@@ -18,6 +18,7 @@ describe("bodies", function()
         own = bodies.new({
             space = 100 * MIB, most = 0, counters = shared, free = function() return free end,
             place = function() return place end, ends = true, meta = peers_fixture.dict(clock),
+            file_limit = function() return 1000 end,
         })
     end)
 
@@ -32,6 +33,23 @@ describe("bodies", function()
         place = place + 1
         return own:reserve_response(namespace, 20 * MIB, size and size * MIB) / MIB
     end
+
+    it("divides the temporary files among the hosts, and frees them", function()
+        local function fill(host)
+            local admitted = 0
+            while admitted < 1000 and enter(host, 1 / 32) do
+                admitted = admitted + 1
+            end
+            return admitted
+        end
+        assert.equal(400, fill("a"))
+        assert.equal(80, fill("b"))
+        for request = 1, place do
+            place = request
+            own:leave()
+        end
+        assert.equal(400, fill("b"))
+    end)
 
     it("leaves room for uploads and other namespaces beside buffered responses", function()
         assert.same({ 20, 5, 0 }, { respond("a", 500), respond("a", 500), respond("a", 500) })

@@ -71,10 +71,20 @@ func (s Session) Close() { s.transport.CloseIdleConnections() }
 
 // Get sends a request to an application, and returns an error unless the status is 200.
 func (s Session) Get(ctx context.Context, application string) error {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, s.scheme+"://"+application+".test/", nil)
+	return s.send(ctx, http.MethodGet, application, nil, 0)
+}
+
+// Post is like Get, with a body of the given length.
+func (s Session) Post(ctx context.Context, application string, body io.Reader, length int64) error {
+	return s.send(ctx, http.MethodPost, application, body, length)
+}
+
+func (s Session) send(ctx context.Context, method, application string, body io.Reader, length int64) error {
+	request, err := http.NewRequestWithContext(ctx, method, s.scheme+"://"+application+".test/", body)
 	if err != nil {
 		return err
 	}
+	request.ContentLength = length
 	response, err := s.transport.RoundTrip(request)
 	if err != nil {
 		return err

@@ -8,6 +8,7 @@ local config = require "headgate.init.config"
 local connection = require "headgate.ffi.connection"
 local cookie = require "headgate.upstream.affinity.cookie"
 local core = require "headgate.init.parts.core"
+local descriptors = require "headgate.ffi.descriptors"
 local countries = require "headgate.http.countries"
 local filter_request = require "headgate.pdk.request"
 local filters = require "headgate.route.filters"
@@ -40,7 +41,7 @@ local own_router = routing.router
 local own_bodies = config.body_space and bodies.new({
     space = config.body_space, most = config.body_most, counters = own_counters,
     place = handed.place, watch = growing_bodies.new({ ngx = ngx, get_request = base.get_request }),
-    ends = config.log_phase, meta = core.meta,
+    ends = config.log_phase, meta = core.meta, file_limit = descriptors.limit,
     free = function() return bodies.free(config.body_folder) end,
 }) or nil
 
