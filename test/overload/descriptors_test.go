@@ -3,12 +3,14 @@ package overload_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -76,11 +78,17 @@ func TestSlowUploadsOverHTTP2(t *testing.T) {
 // Temporary files can use up the descriptors while connections are left. Lowering the limit of a running worker has the same effect.
 func TestWorkerWithoutFileDescriptorsIsNotHung(t *testing.T) {
 	t.Parallel()
+	needs.OrSkip(t, needs.Programs("prlimit"))
 	const openFiles = 128
 	e := startEdge(t, 1, "")
 	e.ProxyIsKilled = true // nginx logs each failed accept as critical
 	for _, pid := range product.Children(t, e.Status(t).Proxy.MasterPID) {
-		product.Must(t, unix.Prlimit(pid, unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: openFiles, Max: openFiles}, nil))
+		var owner unix.Stat_t
+		product.Must(t, unix.Stat(fmt.Sprint("/proc/", pid), &owner))
+		// The worker's own user may lower the limit, so the test does not need CAP_SYS_RESOURCE.
+		lower := exec.Command("prlimit", fmt.Sprint("--pid=", pid), fmt.Sprint("--nofile=", openFiles))
+		lower.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: owner.Uid, Gid: owner.Gid}}
+		product.Must(t, lower.Run())
 	}
 	flooding, stop := context.WithCancel(t.Context())
 	defer stop()
