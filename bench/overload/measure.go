@@ -2,14 +2,16 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"runtime"
 	"runtime/debug"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"headgate/bench/figure"
@@ -25,15 +27,14 @@ const (
 
 	neighbourInterval = 5 * time.Millisecond
 	neighbourTimeout  = time.Second
-	// floodPeriod is the time over which the flood's clients arrive, and after which a refused one tries again.
-	floodPeriod = 5 * time.Second
 )
 
 // bench is one proxy with a number of workers, on an Ethernet of its own.
 type bench struct {
-	plan    plan
-	proxy   string
-	workers int
+	plan     plan
+	protocol flood.Protocol
+	proxy    string
+	workers  int
 
 	lab  *hosts.Lab
 	site *flood.Site
@@ -42,21 +43,23 @@ type bench struct {
 }
 
 type floodRow struct {
+	Protocol      string  `json:"protocol"`
 	Overload      string  `json:"overload"`
 	Proxy         string  `json:"proxy"`
 	Workers       int     `json:"workers"`
 	OKPercent     float64 `json:"ok_percent"`
 	P99           float64 `json:"p99_ms"`
 	QuietP99      float64 `json:"quiet_p99_ms"`
+	CPUPercent    int     `json:"cpu_percent"` // of the whole machine; near 100, the row says nothing about connections
 	TurnedAway    int64   `json:"turned_away"`
 	WebSocketsCut int     `json:"websockets_cut"`
 	Moves         int     `json:"moves"`
 	Reloads       int     `json:"reloads"`
 }
 
-func measure(ctx context.Context, _ *stage.Stage, p plan) (r result, err error) {
-	if !slices.Contains([]flood.Protocol{flood.HTTP1, flood.TLS, flood.HTTP2}, p.protocol) {
-		return r, fmt.Errorf("-protocol %s: use http1, tls or http2", p.protocol)
+func measure(ctx context.Context, p plan) (r result, err error) {
+	if p.arrivals < 1 || p.connections < 1 || p.flood < time.Second {
+		return r, errors.New("-arrivals and -connections must be positive, and -flood at least 1s")
 	}
 	if err := product.Use(p.headgate); err != nil {
 		return r, err
@@ -64,17 +67,34 @@ func measure(ctx context.Context, _ *stage.Stage, p plan) (r result, err error) 
 	if err := growFileTable(2*p.connections + 1000); err != nil {
 		return r, err
 	}
-	// The neighbour shares this process with the flood, and would wait for each scan of the flood's goroutines.
-	debug.SetGCPercent(400)
-	for _, workers := range p.workers {
-		for _, proxy := range []string{headgateName, haproxyName, tunedHAProxyName} {
-			b := &bench{plan: p, proxy: proxy, workers: workers}
-			if err := stage.Within(ctx, b.runInto(&r)); err != nil { //nolint:contextcheck // Within passes ctx on in its testing.TB
-				return r, fmt.Errorf("%s with %d workers: %w", proxy, workers, err)
+	// The neighbour shares this process with the flood, and would wait whenever the garbage collector scans the flood's goroutines.
+	// So the collector runs between the measurements, and otherwise only if memory gets short.
+	debug.SetGCPercent(-1)
+	debug.SetMemoryLimit(4 << 30)
+	var failures []error
+	for _, protocol := range p.protocols {
+		for _, workers := range p.workers {
+			for _, proxy := range p.proxies {
+				b := &bench{plan: p, protocol: protocol, proxy: proxy, workers: workers}
+				if err := stage.Within(ctx, b.runInto(&r)); err != nil { //nolint:contextcheck // Within passes ctx on in its testing.TB
+					failures = append(failures, fmt.Errorf("%s with %d workers and %s: %w", proxy, workers, protocol, err))
+				}
+				if ctx.Err() != nil {
+					return r, ctx.Err()
+				}
 			}
 		}
 	}
-	return r, nil
+	return r, errors.Join(failures...)
+}
+
+// idleCPUSeconds returns how long the cores of the machine have been idle so far, on average.
+func idleCPUSeconds(t testing.TB) float64 {
+	proc, err := procfs.NewDefaultFS()
+	product.Must(t, err)
+	stat, err := proc.Stat()
+	product.Must(t, err)
+	return (stat.CPUTotal.Idle + stat.CPUTotal.Iowait) / float64(len(stat.CPU))
 }
 
 // growFileTable makes room for so many open files now. Linux blocks new sockets while it enlarges the table of a process with
@@ -98,26 +118,35 @@ func (b *bench) runInto(r *result) func(testing.TB) {
 			b.startHAProxy(t)
 		}
 		b.awaitService(t)
-		if b.proxy != haproxyName { // a queue needs maxconn
+		if b.proxy != haproxyName && b.protocol == b.plan.protocols[0] { // a queue needs maxconn
 			r.Queues = append(r.Queues, b.measureQueue(t))
 		}
-		_, quietP99 := b.measureNeighbour(t, b.plan.quiet)
+		runtime.GC()
+		_, quietP99 := b.measureNeighbour(t, min(b.plan.quiet, b.floodDuration()))
 		// The hung Service comes last, because HAProxy keeps its requests after their clients have left.
 		for _, overload := range []string{slowClients, hungService} {
 			row := b.measureFlood(t, overload)
 			row.QuietP99 = quietP99
+			t.Logf("%+v", row)
 			r.Floods = append(r.Floods, row)
 		}
 	}
 }
 
+func (b *bench) floodDuration() time.Duration {
+	if b.proxy == headgateName {
+		return b.plan.flood
+	}
+	return b.plan.haproxyFlood
+}
+
 // client connects from the first address of the benchmark.
 func (b *bench) client() flood.Client {
 	port := ":443"
-	if b.plan.protocol == flood.HTTP1 {
+	if b.protocol == flood.HTTP1 {
 		port = ":80"
 	}
-	return flood.Client{Proxy: b.lab.Address(hosts.VIP).String() + port, Protocol: b.plan.protocol}
+	return flood.Client{Proxy: b.lab.Address(hosts.VIP).String() + port, Protocol: b.protocol}
 }
 
 func (b *bench) neighbour() flood.Client {
@@ -140,6 +169,7 @@ func (b *bench) awaitService(t testing.TB) {
 func (b *bench) measureNeighbour(t testing.TB, duration time.Duration) (okPercent, p99 float64) {
 	latencies := make([]time.Duration, duration/neighbourInterval)
 	var succeeded atomic.Int64
+	var firstFailure sync.Once
 	var requests sync.WaitGroup
 	begin := time.Now()
 	for i := range latencies {
@@ -147,10 +177,12 @@ func (b *bench) measureNeighbour(t testing.TB, duration time.Duration) (okPercen
 		requests.Go(func() {
 			sent := time.Now()
 			latencies[i] = neighbourTimeout
-			if b.askNeighbour(t) == nil {
-				latencies[i] = time.Since(sent)
-				succeeded.Add(1)
+			if err := b.askNeighbour(t); err != nil {
+				firstFailure.Do(func() { t.Logf("%s: request %d of the neighbour is the first to fail: %v", b.proxy, i, err) })
+				return
 			}
+			latencies[i] = time.Since(sent)
+			succeeded.Add(1)
 		})
 	}
 	requests.Wait()
@@ -158,18 +190,24 @@ func (b *bench) measureNeighbour(t testing.TB, duration time.Duration) (okPercen
 	return okPercent, figure.Milliseconds(figure.Percentile(latencies, 0.99))
 }
 
-// offer adds clients evenly over the flood's retry period, until they ask for twice the capacity.
+// floodClients returns how many clients, or HTTP/2 streams, ask for twice the capacity.
+func (b *bench) floodClients(overload string) int {
+	if overload == hungService && b.protocol != flood.HTTP2 {
+		return b.plan.connections // each also takes a connection to the backend
+	}
+	return 2 * b.plan.connections
+}
+
+// offer adds the clients evenly over the flood's retry period.
 func (b *bench) offer(ctx context.Context, f *flood.Flood, overload string) {
-	clients := 2 * b.plan.connections
-	group := 2
+	clients := b.floodClients(overload)
+	group := 1
 	partial := flood.PartialHeaders
-	switch {
-	case b.plan.protocol == flood.HTTP2 && overload == hungService:
-		group = 16 // the streams of one connection
-	case b.plan.protocol == flood.HTTP2:
+	if b.protocol == flood.HTTP2 {
 		partial = flood.PartialHTTP2
-	case overload == hungService:
-		clients /= 2 // each also takes a connection to the backend
+		if overload == hungService {
+			group = 8 // the streams of one connection
+		}
 	}
 	begin := time.Now()
 	for added := 0; added < clients; added += group {
@@ -190,20 +228,28 @@ func (b *bench) measureFlood(t testing.TB, overload string) floodRow {
 	webSockets, err := b.neighbour().OpenWebSockets(t.Context(), 10)
 	product.Must(t, err)
 	movesBefore, reloadsBefore := b.disturbances(t)
-	duration := b.plan.haproxyFlood
-	if b.proxy == headgateName {
-		duration = b.plan.flood
-	}
+	runtime.GC()
 
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
-	f := &flood.Flood{RetryAfter: min(floodPeriod, b.plan.haproxyFlood)}
+	// A client that is turned away returns after this time too, so the rate of arrivals stays about the same.
+	buildUp := time.Duration(2*b.plan.connections) * time.Second / time.Duration(b.plan.arrivals)
+	if b.protocol == flood.HTTP1 {
+		buildUp /= 3 // there are no handshakes to pay for
+	}
+	f := &flood.Flood{RetryAfter: buildUp}
 	var offering sync.WaitGroup
 	offering.Go(func() { b.offer(ctx, f, overload) })
-	row := floodRow{Overload: overload, Proxy: b.proxy, Workers: b.workers}
-	row.OKPercent, row.P99 = b.measureNeighbour(t, duration)
-	stop()
+	okDuringBuildUp, _ := b.measureNeighbour(t, max(buildUp, time.Second))
 	offering.Wait()
+
+	row := floodRow{Protocol: string(b.protocol), Overload: overload, Proxy: b.proxy, Workers: b.workers}
+	begin := time.Now()
+	idleBefore := idleCPUSeconds(t)
+	row.OKPercent, row.P99 = b.measureNeighbour(t, b.floodDuration())
+	row.OKPercent = min(row.OKPercent, okDuringBuildUp)
+	row.CPUPercent = 100 - int(100*(idleCPUSeconds(t)-idleBefore)/time.Since(begin).Seconds())
+	stop()
 	f.Wait()
 
 	row.TurnedAway = f.Shed.Load() + f.Failed.Load()
