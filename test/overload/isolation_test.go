@@ -119,6 +119,30 @@ func TestReconnectingSlowClientIsClosedBeforeTheHandshake(t *testing.T) {
 	product.Eventually(t, func() error { return slow.Get(t.Context(), flood.Healthy) })
 }
 
+// nginx gives a worker 16 new connections in a row. Even a small worker must keep them until their first bytes arrive.
+func TestSmallWorkerHasRoomForABurstBesideSlowClients(t *testing.T) {
+	t.Parallel()
+	e := edge{site: flood.NewSite(t, "127.0.0.1")}
+	e.Gateway = product.NewGateway(t, "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1, workerConnections: 128}")
+	e.Write("site.yaml", e.site.Manifests())
+	e.Start()
+	e.Settle(t)
+	neighbour := e.client(flood.HTTP1, neighbourIP)
+	inSteps(t, neighbour, 256, func(count int) {
+		for range count {
+			beginRequest(t, e.client(flood.HTTP1, floodIP), flood.PartialHeaders)
+		}
+	})
+	var burst []func(string)
+	for range 15 {
+		burst = append(burst, beginRequest(t, neighbour, ""))
+	}
+	mustGet(t, neighbour, flood.Healthy) // now the worker has accepted all of them
+	for _, finish := range burst {
+		finish(flood.PartialHeaders + "Connection: close\r\n\r\n")
+	}
+}
+
 // beginRequest sends the start of a request. Its result sends the rest, and expects status 200.
 func beginRequest(t *testing.T, c flood.Client, start string) (finish func(rest string)) {
 	conn, err := c.Dial(t.Context())

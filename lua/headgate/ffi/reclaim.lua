@@ -21,6 +21,12 @@ return function(interface, exports, open_table, open_reserve)
     -- Shares of the worker's connections. Closing must start well below 15/16: from there on,
     -- nginx closes clients that have sent nothing yet, even if it has only just accepted them.
     local START_SHARE = 7 / 8
+    -- In a worker with fewer than 512 connections, that leaves too little room for a burst of new
+    -- clients. So a flood of slow connections is closed earlier there.
+    local NGINX_CLOSES_SHARE = 15 / 16
+    local EARLIEST_SHARE = 3 / 4
+    local BURST = 32
+    local FLOOD = 2 * BURST -- fewer incomplete requests may just be arriving together
     local SPARED_SHARE = 1 / 32 -- the newest incomplete requests, which are probably just arriving
     local MAX_CLOSED_AT_ONCE = 32
     local CANDIDATES_LIFETIME_MS = 10000
@@ -36,7 +42,8 @@ return function(interface, exports, open_table, open_reserve)
     local CONNECTION = ffi.typeof("headgate_connection *")
 
     local reserve = open_reserve()
-    local connections, start_at
+    local connections, start_at, flood_start_at
+    local flooded = false
     local candidates = {}
     local next_candidate = 1
     local listed_at = 0
@@ -106,6 +113,10 @@ return function(interface, exports, open_table, open_reserve)
         listed_at = tonumber(C.ngx_current_msec)
         calls_since_listing = 0
         slow_clients = census.slow_clients
+        flooded = #census.excess > FLOOD
+        if not flooded and connections.busy() <= start_at then
+            return
+        end
         add_candidates(census.excess, spared)
         if #candidates == 0 then
             add_candidates(census.pooled, 0)
@@ -126,7 +137,7 @@ return function(interface, exports, open_table, open_reserve)
     local function count_closed(c)
         exports.closed = exports.closed + 1
         local ip = connections.ip_of(c)
-        if slow_clients[ip] and has_tls(c) then
+        if (slow_clients[ip] or 0) > FLOOD and has_tls(c) then
             if C.ngx_current_msec >= period_end then
                 period_end = tonumber(C.ngx_current_msec) + PERIOD_MS
                 closed_tls = {}
@@ -165,8 +176,7 @@ return function(interface, exports, open_table, open_reserve)
     end
 
     local function make_room()
-        local needed = math.min(connections.busy() - start_at, MAX_CLOSED_AT_ONCE)
-        if needed <= 0 then
+        if connections.busy() <= flood_start_at then
             return
         end
         -- A worker may be full of useful work. It must not search in vain for each new connection.
@@ -178,6 +188,8 @@ return function(interface, exports, open_table, open_reserve)
         if may_search and not first or C.ngx_current_msec - listed_at > lifetime then
             list_candidates()
         end
+        local target = flooded and flood_start_at or start_at
+        local needed = math.min(connections.busy() - target, MAX_CLOSED_AT_ONCE)
         while needed > 0 and candidates[next_candidate] do
             if close(candidates[next_candidate]) then
                 needed = needed - 1
@@ -232,6 +244,9 @@ return function(interface, exports, open_table, open_reserve)
     exports.install = function(shape, trusted)
         connections = open_table(shape, ffi.string(trusted))
         start_at = math.floor(connections.limit * START_SHARE)
+        local below_burst = connections.limit * NGINX_CLOSES_SHARE - BURST
+        local earliest = connections.limit * EARLIEST_SHARE
+        flood_start_at = math.min(start_at, math.floor(math.max(below_burst, earliest)))
         local hook = cast("void (*)(headgate_event *)", on_accept)
         for slot = 0, connections.limit - 1 do
             local c = connections.at(slot)
