@@ -53,13 +53,19 @@ func (s *Set) Runner(stage Stage) func(context.Context) error {
 	}
 }
 
-// Status adds the failed tasks and each component's own fields to a status.
-func (s *Set) Status(status *admin.Status) {
+// Failures lists the tasks that have failed and are being retried.
+func (s *Set) Failures() (failed []admin.FailedComponent) {
 	for _, task := range s.supervisors {
 		if message := task.failure.Load(); message != nil {
-			status.FailedComponents = append(status.FailedComponents, admin.FailedComponent{Name: task.component, Error: *message})
+			failed = append(failed, admin.FailedComponent{Name: task.component, Error: *message})
 		}
 	}
+	return failed
+}
+
+// Status adds the failed tasks and each component's own fields to a status.
+func (s *Set) Status(status *admin.Status) {
+	status.FailedComponents = append(status.FailedComponents, s.Failures()...)
 	for _, c := range s.components {
 		if c.Status != nil {
 			c.Status(status)

@@ -1,6 +1,7 @@
 package component
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -70,6 +71,8 @@ type TCPServer struct {
 	// Key is the configuration key that sets Address, for error messages. Example: "webhook.listen".
 	Key     string
 	Address string
+	// Process names what to restart after a change of Key. The default is "the daemon".
+	Process string
 	// Options can set socket options.
 	Options net.ListenConfig
 	// Serve handles connections until ctx ends.
@@ -82,7 +85,8 @@ func (s TCPServer) Task() Task {
 	return Task{
 		Start: func(ctx context.Context) (err error) {
 			if listener, err = s.Options.Listen(ctx, "tcp", s.Address); err != nil {
-				return fmt.Errorf("%w; free the port, or set %s to a free address of this host and restart the daemon", err, s.Key)
+				process := cmp.Or(s.Process, "the daemon")
+				return fmt.Errorf("%w; free the port, or set %s to a free address of this host and restart %s", err, s.Key, process)
 			}
 			return nil
 		},

@@ -2,6 +2,7 @@ package vipd
 
 import (
 	"context"
+	"net"
 	"net/http"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -10,6 +11,7 @@ import (
 
 	"headgate/sync/api/vipclient"
 	"headgate/sync/api/vipmetrics"
+	"headgate/sync/component"
 	"headgate/sync/host/socket"
 )
 
@@ -19,12 +21,40 @@ func registry(status func() vipclient.Status) *prometheus.Registry {
 	return r
 }
 
+// prepareMetrics sets up the metrics port as a component, so that a port that is in use is retried and does not stop the process.
+func (p *Process) prepareMetrics() {
+	if p.config.VIP.MetricsListen == "" {
+		return
+	}
+	port := component.TCPServer{
+		Key:     "vip.metricsListen",
+		Address: p.config.VIP.MetricsListen,
+		Process: "headgate-vip",
+		Serve: func(ctx context.Context, listener net.Listener) error {
+			mux := http.NewServeMux()
+			mux.Handle("GET /metrics", promhttp.HandlerFor(registry(p.status), promhttp.HandlerOpts{}))
+			return socket.Serve(ctx, listener, mux)
+		},
+	}
+	p.metrics = component.NewSet(p.log, component.Component{Name: "metrics", Tasks: []component.Task{port.Task()}, Stop: component.StopLast})
+}
+
 func (p *Process) serveMetrics(ctx context.Context) error {
 	if p.metrics == nil {
 		<-ctx.Done()
 		return nil
 	}
-	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.HandlerFor(registry(p.status), promhttp.HandlerOpts{}))
-	return socket.Serve(ctx, p.metrics, mux)
+	p.metrics.Start(ctx)
+	return p.metrics.Runner(component.StopLast)(ctx)
+}
+
+// metricsProblems says why the metrics port is closed, for `headgate vip status`.
+func (p *Process) metricsProblems() (problems []string) {
+	if p.metrics == nil {
+		return nil
+	}
+	for _, failure := range p.metrics.Failures() {
+		problems = append(problems, "the metrics port cannot be opened and is being retried: "+failure.Error)
+	}
+	return problems
 }

@@ -23,6 +23,7 @@ import (
 
 	"headgate/sync/api/vipclient"
 	"headgate/sync/backend/noderoutes"
+	"headgate/sync/component"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
 	"headgate/sync/host/socket"
@@ -51,7 +52,7 @@ type Process struct {
 	scheduler        string    // for people
 	throttle         *throttle // nil: none is needed
 	socket           *socket.Socket
-	metrics          net.Listener // nil: off
+	metrics          *component.Set // nil: off
 	addresses        *addr.Set
 	kernel           *kernel
 	wire             *wire
@@ -111,11 +112,7 @@ func (p *Process) open(ctx context.Context) error {
 		p.openServices(ctx)
 		return nil
 	}
-	if p.config.VIP.MetricsListen != "" {
-		if p.metrics, err = new(net.ListenConfig).Listen(ctx, "tcp", p.config.VIP.MetricsListen); err != nil {
-			return fmt.Errorf("listen for metrics (write another vip.metricsListen, or \"\" to do without): %w", err)
-		}
-	}
+	p.prepareMetrics()
 	onLink := p.config.OnLink()
 	p.faults = p.checkSettings(onLink.Interfaces())
 	if p.addresses, err = addr.New(addr.Config{StateFile: p.paths.Addresses, Log: p.log.With("component", "addr"), Rest: p.throttle.yield}); err != nil {
@@ -356,9 +353,6 @@ func (p *Process) close() error {
 	}
 	if p.proxy != nil {
 		p.proxy.close()
-	}
-	if p.metrics != nil {
-		errs = append(errs, ignoreClosed(p.metrics.Close()))
 	}
 	if p.socket != nil {
 		errs = append(errs, p.socket.Close())

@@ -53,7 +53,7 @@ func (p *Process) status() vipclient.Status {
 		s.Degraded = append(s.Degraded, s.Services.Problems...)
 	}
 	s.Tunnel = p.rehash.status()
-	s.Degraded = append(s.Degraded, slices.Concat(p.rehash.problems(), p.faults)...)
+	s.Degraded = append(s.Degraded, slices.Concat(p.rehash.problems(), p.faults, p.metricsProblems())...)
 	sessions := p.bgpStatus(now)
 	s.BGP, s.Degraded = sessions.Sessions, append(s.Degraded, sessions.Problems()...)
 	toWallClock(&s, now)
