@@ -1,6 +1,7 @@
 package remotemetrics
 
 import (
+	"context"
 	"net/http"
 
 	"headgate/sync/api"
@@ -23,7 +24,14 @@ func Component(h *component.Host) component.Component {
 		Log:      h.Log.With("component", "metrics"),
 	}
 	port := component.TCPServer{Key: "metrics.remote.listen", Address: address, Serve: server.Serve}
-	c.Tasks = []component.Task{port.Task(), {Start: server.checkFiles}}
+	listener := port.Task()
+	start := func(ctx context.Context) error {
+		if err := checkAddress(address, h.Config.VIP.All()); err != nil {
+			return err
+		}
+		return listener.Start(ctx)
+	}
+	c.Tasks = []component.Task{{Start: start, Run: listener.Run}, {Start: server.checkFiles}}
 	c.Stop = component.StopLast
 	return c
 }
