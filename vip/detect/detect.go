@@ -251,7 +251,15 @@ func (d *Detector) Stalls() uint64 {
 }
 
 // Strangers lists whose packets were not believed and why, newest last; at most maxStrangers are kept.
-func (d *Detector) Strangers() []Stranger { return d.strangers.list() }
+// It leaves out a member whose first heartbeats merely arrived before SetMembers listed it.
+func (d *Detector) Strangers() []Stranger {
+	d.mu.Lock()
+	members := d.wanted
+	d.mu.Unlock()
+	return slices.DeleteFunc(d.strangers.list(), func(s Stranger) bool {
+		return s.Reason == noMember && slices.ContainsFunc(members, func(m Member) bool { return m.Host == s.Claims })
+	})
+}
 
 // Run sends, listens and judges until ctx ends. It then says goodbye to the members, and waits for its goroutines. It returns nil, or why the
 // listeners or the timer failed.

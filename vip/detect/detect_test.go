@@ -543,6 +543,20 @@ func TestAFloodOfConnectionsIsStillGreeted(t *testing.T) {
 	}
 }
 
+func TestAHostThatHasJoinedIsNoLongerAStranger(t *testing.T) {
+	a := start(t, Config{Host: "a"})
+	b := start(t, Config{Host: "b"})
+	for _, name := range []string{"b", "c"} {
+		a.strangers.note(Stranger{Detector: UDP, From: "127.0.0.1", Claims: name, Reason: noMember}, time.Now())
+	}
+	if err := a.SetMembers([]Member{{Host: "b", Address: b.Address()}}); err != nil {
+		t.Fatal(err)
+	}
+	if got := a.Strangers(); len(got) != 1 || got[0].Claims != "c" {
+		t.Errorf("strangers %+v, want only c", got)
+	}
+}
+
 func TestAHostThatIsJustNotNamedYetIsNotTold(t *testing.T) {
 	log := &journal{}
 	s := newStrangers(slog.New(slog.NewTextHandler(log, nil)))
