@@ -344,7 +344,7 @@ func nextSteps(cmd *cobra.Command, c config.Config, file string) error {
 		fmt.Fprintf(&b, "  %d. %s\n", step, fmt.Sprintf(format, args...))
 	}
 	if c.Kubeconfig != "" {
-		next("apply the roles on standard output, with an administrator's kubeconfig: headgate rbac --config %s | kubectl apply -f -", shell.Word(file))
+		next("create the roles, as a cluster administrator: headgate rbac --config %s | kubectl apply -f -", shell.Word(file))
 	}
 	next("check this host: headgate doctor --config %s", shell.Word(file))
 	if len(c.VIP.All()) > 0 {
@@ -353,7 +353,7 @@ func nextSteps(cmd *cobra.Command, c config.Config, file string) error {
 		next("start it: systemctl enable --now headgate")
 	}
 	if len(c.VIP.All()) > 0 {
-		next("on each further host, run the line below")
+		next("on each of the other hosts, run the line below")
 		secret, _, err := setup.KeepSecret(c.Gossip.KeyFile)
 		if err != nil {
 			return failed(err)

@@ -256,7 +256,7 @@ func onBoth(t *testing.T, s *site) {
 // onASingleHost has nobody to try its ports, so the packets of clients decide.
 func onASingleHost(t *testing.T, s *site) {
 	a := s.hosts[0]
-	never(t, a.doctor(t, "ok not tried: that takes", "ok no forward chain"), check.Fail)
+	never(t, a.doctor(t, "ok not tried: headgate-vip must be running", "ok no forward chain"), check.Fail)
 	s.enable(a, t)
 	netns.Eventually(t, patience, "the drops are counted, and the status says that nothing is served", func() bool {
 		s.servesNothing(t)

@@ -156,7 +156,7 @@ func Text(c config.Config) []byte {
 `)
 	if c.LoadBalancer.DirectReturn {
 		b.WriteString(`
-# Services of type LoadBalancer need pools of addresses. With externalTrafficPolicy: Local, their pods see the clients.
+# Services of type LoadBalancer need pools of addresses. With externalTrafficPolicy: Local, their pods see the client IP.
 loadBalancer:
   directReturn: true
   # pools: [{name: lan, addresses: [192.0.2.20-192.0.2.29]}]

@@ -171,7 +171,7 @@ func TestListeners(t *testing.T) {
 		"fail 192.0.2.1:80: no interface has the address 192.0.2.1 -> ip address add 192.0.2.1",
 		"fail [::]:8443: this kernel has no IPv6 -> remove it",
 		"ok free: 0.0.0.0:8081",
-		"ok ports below 1024 (443, 80) may be taken",
+		"ok ports below 1024 (443, 80) can be opened",
 	)
 
 	ours := subject(t, root)

@@ -131,7 +131,7 @@ func (r *run) privileges(addresses []netip.AddrPort) {
 	switch {
 	case len(low) == 0:
 	case r.Host.UID == 0 || r.mayBind():
-		r.ok("ports below %d (%s) may be taken", limit, strings.Join(low, ", "))
+		r.ok("ports below %d (%s) can be opened", limit, strings.Join(low, ", "))
 	case r.Config.Proxy.Mode == config.External:
 		r.warn("run headgate check as root", "ports below %d (%s) need root or CAP_NET_BIND_SERVICE in the proxy's unit, which this user cannot look into", limit, strings.Join(low, ", "))
 	default:

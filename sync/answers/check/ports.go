@@ -85,7 +85,7 @@ func (r *run) trial(ctx context.Context) {
 
 // alone cannot try anything: a connection from this host to itself passes no firewall.
 func (r *run) alone(ctx context.Context) {
-	const text = "not tried: that takes the VIP processes of this host and another one"
+	const text = "not tried: headgate-vip must be running on this host and on another one"
 	chains, _ := r.firewalls(ctx) // reported with the forwarding
 	if closed := chains.Closed(firewall.Input); len(closed) > 0 {
 		r.ok("%s. Make sure that TCP %s can pass %s", text, portList(slices.Concat(r.Config.Listeners.HTTP, r.Config.Listeners.HTTPS)), some(closed))

@@ -240,6 +240,7 @@ func Explain(ctx context.Context, q Question, proxy Proxy, k Knowledge) (Explana
 	e.route()
 	e.outcome()
 	e.problems()
+	e.warnOfProvider()
 	e.gatewayProblems()
 	return e.Explanation, nil
 }
@@ -438,10 +439,10 @@ func (e *explainer) certificate() {
 	}
 	e.Certificate = c
 	if !c.Fits {
-		e.hint("clients that check it refuse the certificate: it is not made for %s", e.asked.name)
+		e.hint("clients will reject the certificate: it is not valid for %s", e.asked.name)
 	}
 	if c.Expired {
-		e.hint("clients that check it refuse the certificate: it expired on %s", c.NotAfter.UTC().Format(time.DateOnly))
+		e.hint("clients will reject the certificate: it expired on %s", c.NotAfter.UTC().Format(time.DateOnly))
 	}
 }
 

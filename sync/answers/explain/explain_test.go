@@ -132,6 +132,21 @@ func leaf(after time.Time, names ...string) *x509.Certificate {
 	return &x509.Certificate{Raw: []byte("leaf"), Subject: pkix.Name{CommonName: "shop"}, DNSNames: names, NotAfter: after}
 }
 
+func TestUnavailableProviderIsShownWithTheResult(t *testing.T) {
+	k := knowledge()
+	k.Result.Problems = []problem.Problem{{
+		Object: problem.Object{Kind: "Ingress", Namespace: "shop", Name: "web"}, Reason: problem.ProviderUnavailable, Warning: true,
+	}}
+	c := textCases()[0] // a request that reaches its backend
+	got, err := Explain(t.Context(), c.q, &fakeProxy{seen: c.seen, peers: c.peers}, k)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !strings.Contains(strings.Join(got.Hints, "\n"), "may get 503") {
+		t.Errorf("no hint about the provider in %q", got.Hints)
+	}
+}
+
 type textCase struct {
 	name   string
 	q      Question

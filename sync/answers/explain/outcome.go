@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"headgate/gateway/model"
+	"headgate/gateway/problem"
 	"headgate/gateway/source/ingress"
 )
 
@@ -63,6 +64,19 @@ func (e *explainer) outcome() {
 		e.answeredByStep(r.Notes[len(r.Notes)-1])
 	default:
 		e.Reason, e.Why = Unexplained, fmt.Sprintf("the proxy answers %d %s by itself; its error log says more", e.Status, http.StatusText(e.Status))
+	}
+}
+
+// warnOfProvider adds a hint if a real request may fail although the probe, which skips authentication, has reached the backend.
+func (e *explainer) warnOfProvider() {
+	if e.Outcome != Backend {
+		return
+	}
+	for _, p := range e.Problems {
+		if p.Reason == string(problem.ProviderUnavailable) {
+			e.hint("requests that need a login or a token may get 503, because an identity provider is unavailable; see the problems below")
+			return
+		}
 	}
 }
 
@@ -169,11 +183,11 @@ func (e *explainer) unserved() {
 		if name := i.Spec.IngressClassName; name != nil && *name != "" {
 			class = *name
 		}
-		why := fmt.Sprintf("it is of class %s, which is not this gateway's", class)
+		why := fmt.Sprintf("its class is %s, and no IngressClass of that name selects this gateway", class)
 		if class == "" {
 			why = "it names no class; write spec.ingressClassName: a default IngressClass counts only when an Ingress is created"
 		}
-		e.hint("Ingress %s names the host, and is not served: %s", i.Key, why)
+		e.hint("Ingress %s has this hostname, but is not served: %s", i.Key, why)
 	}
 }
 

@@ -112,7 +112,7 @@ func plain(err error) error {
 	)
 	switch {
 	case errors.As(err, &authority):
-		return errors.New("its certificate is from an unknown authority; write the name of a ConfigMap with that authority as ca")
+		return errors.New("its certificate is from an unknown authority; put that CA into a ConfigMap, and set the field ca to its name")
 	case errors.As(err, &name):
 		return fmt.Errorf("its certificate is not for %s", name.Host)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:

@@ -23,7 +23,7 @@ func ReloadUnit(ctx context.Context, unit string) error {
 	defer cancel()
 	bus, err := dbus.NewSystemConnectionContext(ctx)
 	if err != nil {
-		return fmt.Errorf("reload %s: no way to systemd: %w", unit, err)
+		return fmt.Errorf("reload %s: cannot connect to systemd (without systemd, set proxy.mode to managed): %w", unit, err)
 	}
 	defer bus.Close()
 	done := make(chan string, 1) // the library sends once, maybe after we have left

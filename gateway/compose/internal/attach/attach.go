@@ -189,7 +189,7 @@ func (a *attacher) lookUp(ref claim.PolicyRef) (_ *resolvedPolicy, why string) {
 	switch {
 	case p == nil && a.policies.unread != "":
 		why = "there is no " + name
-		advice = "create it; those of the cluster are not read: " + a.policies.unread
+		advice = "apply the output of 'headgate crd' and 'headgate rbac', because policies cannot be read: " + a.policies.unread
 	case p == nil:
 		why = "there is no " + name
 	case ref.By.Kind != "" && !cmp.Or(p.status.Served, p.newest).SharedWith(ref.By.Namespace):

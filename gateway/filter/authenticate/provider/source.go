@@ -110,7 +110,7 @@ func (s Source) fetched(env *filter.Env, p *Provider) error {
 		why = "its token_endpoint cannot be used: " + p.Fetch.Servers[token.Origin()].Refused
 	}
 	if why != "" {
-		meanwhile := filter.Either(known.Keys == nil, "its tokens get 503", "its last good keys stay in use")
+		meanwhile := filter.Either(known.Keys == nil, "requests that depend on it get 503", "its last good keys stay in use")
 		env.Warn(s.from, problem.ProviderUnavailable, fmt.Sprintf("provider %s is unavailable: %s; meanwhile %s", s.spec.Issuer, why, meanwhile))
 	}
 	return nil

@@ -46,8 +46,8 @@ local function admits(entry, rule, r)
     if not listed or not rule.holds then
         return listed
     elseif r.explaining then
-        r:note("EdgePolicy " .. entry.policy .. ": the client needs the claims of a rule of allow, "
-            .. "or gets 403; explain does not know them")
+        r:note("EdgePolicy " .. entry.policy .. ": the client's claims must match an allow rule, "
+            .. "or it gets 403; explain does not check claims")
         return true
     end
     return rule.holds(r:claims_of(entry))
