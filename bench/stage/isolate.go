@@ -1,6 +1,5 @@
-// Package stage is where a benchmark plays: a network namespace of its own, cores set apart for what is
-// measured, a folder that goes away, and child processes that end when the benchmark does, however it ends.
-// It measures nothing. The programs of bench/ run it.
+// Package stage provides the environment for the programs in bench/: a private network namespace, dedicated cores, a temporary folder,
+// and child processes that always end with the benchmark.
 package stage
 
 import (

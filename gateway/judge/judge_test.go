@@ -124,7 +124,10 @@ func (c *court) expect(name, text string, want ...string) judge.Verdict {
 	v := c.review(name, text)
 	var got []string
 	for _, p := range v.Problems {
-		line := map[bool]string{false: "refuse ", true: "warn "}[p.Warning] + string(p.Reason)
+		line := "refuse " + string(p.Reason)
+		if p.Warning {
+			line = "warn " + string(p.Reason)
+		}
 		if p.Object.String() != name {
 			line += " " + p.Object.String()
 		}

@@ -17,10 +17,12 @@ func TestPostponedFilters(t *testing.T) {
 	with := func(filters ...model.Filter) *model.Model {
 		return &model.Model{Hosts: []*model.Host{{Routes: []*model.Route{{Filters: filters, Profile: model.Profile{Steps: len(filters) > 0}}}}}}
 	}
-	for served, m := range map[bool]*model.Model{true: with(cors.Filter{}), false: with(cors.Filter{}, guard{})} {
+	check := func(m *model.Model, served bool) {
 		next, _ := plan.Postpone(m, with(), func(p model.Profile) bool { return p.Steps })
 		if r := next.Hosts[0].Routes[0]; (r.Unavailable == "") != served || len(r.Filters) > 0 {
 			t.Errorf("want served: %t, got %+v", served, r)
 		}
 	}
+	check(with(cors.Filter{}), true)
+	check(with(cors.Filter{}, guard{}), false)
 }

@@ -180,7 +180,8 @@ func (r *run) judge(source *Object, findings []*finding) {
 	}
 	var shown []report.Finding
 	for _, f := range findings {
-		f.listed, shown = true, append(shown, f.shown(source))
+		f.listed = true
+		shown = append(shown, f.shown(source))
 	}
 	r.Verdicts[source].Judge(shown...)
 }

@@ -114,7 +114,11 @@ func (o outcome) closed(name string) (marks string) {
 		o.t.Fatal(err)
 	}
 	for _, rule := range route.Spec.Rules {
-		marks += map[bool]string{false: "-", true: "x"}[strings.Contains(report.Compact(rule.Filters), frame.ClosedPolicy)]
+		mark := "-"
+		if strings.Contains(report.Compact(rule.Filters), frame.ClosedPolicy) {
+			mark = "x"
+		}
+		marks += mark
 	}
 	return marks
 }

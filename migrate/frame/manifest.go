@@ -83,7 +83,8 @@ var notInNames = regexp.MustCompile(`[^a-z0-9.-]+`)
 func (r *run) name(wanted id, content any) (name string, isNew bool) {
 	longest := 230 // of 253
 	if wanted.name = notInNames.ReplaceAllString(strings.ToLower(wanted.name), "-"); wanted.kind == "Service" {
-		longest, wanted.name = 50, strings.ReplaceAll(wanted.name, ".", "-") // of 63
+		longest = 50 // of the 63 characters that a DNS label may have
+		wanted.name = strings.ReplaceAll(wanted.name, ".", "-")
 	}
 	wanted.name = cmp.Or(strings.Trim(wanted.name[:min(len(wanted.name), longest)], ".-"), "converted")
 	if r.in.objects[wanted] != nil {

@@ -111,7 +111,8 @@ func (c *Conversion) writePart(r *Route, p *part, hosts []string) {
 		c.namePolicies(m, policies, sources)
 	}
 	c.nameReplaced(m, from, slices.Concat(r.Policies, p.policies))
-	m.Routes, c.Manifests = sources, append(c.Manifests, m)
+	m.Routes = sources
+	c.Manifests = append(c.Manifests, m)
 }
 
 // parentsFor leaves out the listeners that were made for the other hosts of a route that is split.

@@ -1,5 +1,5 @@
-// Package gateways lays out the listeners of a Gateway for routes that had none, with the ListenerSets and ReferenceGrants that these
-// need. It does no I/O.
+// Package gateways helps the converters to generate a Gateway for routes that had none, such as converted Ingresses. It chooses the
+// listeners, and adds the ListenerSets and ReferenceGrants that they need. It does no I/O.
 package gateways
 
 import (

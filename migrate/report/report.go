@@ -1,4 +1,5 @@
-// Package report holds what every migration says about its input, and prints that as text and as HTML. It does no I/O.
+// Package report defines the report of `headgate migrate`, which tells the user what was converted and what will differ. The converters
+// fill it in, and this package formats it as text or HTML. It does no I/O.
 package report
 
 import (

@@ -326,8 +326,8 @@ func TestPacketsOfStrangersAreTold(t *testing.T) {
 }
 
 func TestTheNewcomerOfTheSameNameRefuses(t *testing.T) {
-	for _, direct := range []bool{true, false} {
-		t.Run(map[bool]string{true: "asked directly", false: "heard through another host"}[direct], func(t *testing.T) {
+	for name, direct := range map[string]bool{"asked directly": true, "heard through another host": false} {
+		t.Run(name, func(t *testing.T) {
 			s := NewSecret()
 			a := start(t, host{name: "a", secret: s})
 			b := start(t, host{name: "b", secret: s}, a)

@@ -38,7 +38,9 @@ func (r *daemonConflict) notePush(name string, now time.Time) {
 // blocked notes that the other daemon holds the push lock. The delay does not grow, because nothing was overwritten. The lock of a dead daemon
 // expires within ten seconds.
 func (r *daemonConflict) blocked(name string, now time.Time) {
-	r.name, r.seen, r.resumeAt = name, now, now.Add(firstConflictWait)
+	r.name = name
+	r.seen = now
+	r.resumeAt = now.Add(firstConflictWait)
 }
 
 // until is the end of the back-off; in the past if there is none.

@@ -1,4 +1,4 @@
-// Package bundle has a whole gateway at work, full of secrets, and looks for every one of them in its support bundle.
+// Package bundle runs a gateway that holds many kinds of secrets, and checks that none of them appears in its support bundle.
 package bundle
 
 import (

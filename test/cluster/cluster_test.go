@@ -1,4 +1,4 @@
-// Package cluster holds the tests of the rooms that speak with a Kubernetes API server, against a real one.
+// Package cluster holds the tests of the packages that talk to a Kubernetes API server, against a real one.
 package cluster
 
 import (

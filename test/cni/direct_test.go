@@ -50,7 +50,10 @@ func checkDirectReturn(t *testing.T, l *lab.Lab, edge *lab.Edge, annotations str
 		}
 	}
 	client := func(like netip.Addr) netip.Addr {
-		return map[bool]netip.Addr{true: l.Client.IPv4, false: l.Client.IPv6}[like.Is4()]
+		if like.Is4() {
+			return l.Client.IPv4
+		}
+		return l.Client.IPv6
 	}
 
 	apply(annotations)

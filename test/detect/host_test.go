@@ -1,4 +1,5 @@
-// Package detect runs vip/detect in network namespaces, a process each, and does to them what happens to hosts.
+// Package detect tests the failure detector, vip/detect. Each host is a process in its own network namespace, so that the tests can
+// inject real process and network faults.
 package detect
 
 import (

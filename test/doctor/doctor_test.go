@@ -1,5 +1,5 @@
-// Package doctor has `headgate doctor` look at hosts of a small network, where what it should find is really so: a key that
-// differs, a VIP that another machine has, a way that carries no large packets.
+// Package doctor runs `headgate doctor` on hosts in network namespaces that have real faults, such as a wrong gossip key, a VIP that
+// another machine uses, or a path with a small MTU.
 package doctor
 
 import (

@@ -1,5 +1,4 @@
-// Package explain holds headgate explain to its word: what it says of a request is what the gateway does with
-// the same bytes.
+// Package explain checks that `headgate explain` predicts what the gateway really does with the same request.
 package explain
 
 import (

@@ -452,7 +452,11 @@ func TestHostileManifests(t *testing.T) {
 		host, target, _ := strings.Cut(s, " ")
 		g.wants(host, target, "200 good")
 		g.wants(host, "/good", "200 good")
-		g.wants(host, target+"%78", map[bool]string{true: "200 good", false: "404"}[strings.HasSuffix(target, "/x")])
+		if strings.HasSuffix(target, "/x") {
+			g.wants(host, target+"%78", "200 good")
+		} else {
+			g.wants(host, target+"%78", "404")
+		}
 	}
 	for i, s := range hostileStrings() {
 		if !utf8Text(s) {

@@ -1,4 +1,4 @@
-// Package instructions tests that a plain request does not become dearer. It counts instructions with bench/cpu, because that
+// Package instructions tests that the CPU cost of a plain request does not grow. It counts instructions with bench/cpu, because that
 // count, unlike a time, is the same on a busy machine.
 package instructions
 

@@ -108,7 +108,11 @@ func TestPushCutHalfWay(t *testing.T) {
 	}
 	for i, part := range parts {
 		a := p.must(http.MethodPut, "/v1/state", dpHeaders(2, "1", fmt.Sprintf("%d/%d", i+1, n)), part)
-		if want := map[bool]int{true: 200, false: 202}[i == n-1]; a.status != want {
+		want := http.StatusAccepted
+		if i == n-1 {
+			want = http.StatusOK
+		}
+		if a.status != want {
 			t.Fatalf("part %d of %d: %d %s", i+1, n, a.status, a.body)
 		}
 	}

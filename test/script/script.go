@@ -1,6 +1,5 @@
-// Package script plays the world in the tests of rooms that ask it many things at once, each again and again: what is
-// answered is a table that the test edits, and when each thing was asked is remembered. It is for a fake clock
-// (testing/synctest), and for tests alone.
+// Package script is a fake for unit tests of code that polls many targets, such as health checks. The test edits a table of responses,
+// and the fake records when each target was polled. Use it with the fake clock of testing/synctest.
 package script
 
 import (

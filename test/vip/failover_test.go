@@ -125,7 +125,10 @@ func serviceThreeHosts(t *testing.T, proxy *lab.Proxy) {
 	var flows []*lab.Flow
 	more := func() {
 		for _, s := range all {
-			address := map[bool]func(int) netip.Addr{true: lab.Address4, false: lab.Address6}[s.Address.Addr().Is4()]
+			address := lab.Address6
+			if s.Address.Addr().Is4() {
+				address = lab.Address4
+			}
 			for n := range clients {
 				f := connect(t, e.Client, netip.AddrPortFrom(address(201+n), uint16(20000+len(flows))), s)
 				if flows = append(flows, f); f.Pod.Addr() != address(50) {

@@ -1,6 +1,6 @@
-// Package vip breaks edges: two or three hosts with the real binary and a real nginx, in network namespaces, and
-// clients that ask all the time. What is asserted is the state of the kernels, the order in which they came to it, and what clients
-// noticed, never how long it took: the benchmark bench/vip prints that.
+// Package vip tests failover. It injects faults into two or three hosts that run the real binary and nginx in network namespaces, while
+// clients send requests. The tests assert kernel state, the order of events and what the clients saw, but never durations: bench/vip
+// measures those.
 package vip
 
 import (

@@ -69,8 +69,8 @@ type member struct {
 	gone          time.Time // zero while it is a member
 }
 
-// Word returns what this host adds to its metadata; "" while it has nothing to say.
-func (k *Keeper) Word() string {
+// Metadata returns what this host adds to its gossip metadata, or "" if it has no direct return state to share.
+func (k *Keeper) Metadata() string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.marker()

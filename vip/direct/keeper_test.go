@@ -72,7 +72,7 @@ func (g *group) start(name string, wish *forward.Direct) *host {
 		Members: func() map[string]string {
 			metadata := map[string]string{}
 			for name, other := range g.others(name) {
-				metadata[name] = "vip=7947 " + other.Word()
+				metadata[name] = "vip=7947 " + other.Metadata()
 			}
 			return metadata
 		},
@@ -129,8 +129,8 @@ func TestPinsSpreadAndLastAsLongAsTheirFlows(t *testing.T) {
 		if a.installed().direct == nil || len(a.installed().direct.Nodes) > 0 {
 			t.Errorf("open connections lose their rules, or new ones use them: %+v", a.installed().direct)
 		}
-		if pass(2 * time.Minute); a.Pinned()+b.Pinned() > 0 || b.installed().pins != nil || a.installed().direct != nil || a.Word() != "" {
-			t.Errorf("something is left: %d and %d pins, %+v, %q", a.Pinned(), b.Pinned(), a.installed().direct, a.Word())
+		if pass(2 * time.Minute); a.Pinned()+b.Pinned() > 0 || b.installed().pins != nil || a.installed().direct != nil || a.Metadata() != "" {
+			t.Errorf("something is left: %d and %d pins, %+v, %q", a.Pinned(), b.Pinned(), a.installed().direct, a.Metadata())
 		}
 	})
 }

@@ -27,7 +27,8 @@ func (m *machine) probed(now time.Time, r probeResult) {
 			u.probe = probing{}
 			m.probedFree(u, now, r)
 		case u.early.token == r.token:
-			u.early.token, u.early.free = 0, r.err == nil && m.foreign(r) == nil
+			u.early.token = 0
+			u.early.free = r.err == nil && m.foreign(r) == nil
 		case u.check.token == r.token:
 			u.check = probing{}
 			m.checked(u, now, r)
@@ -214,7 +215,8 @@ func (m *machine) checked(u *vipState, now time.Time, r probeResult) {
 		c.member = p.host
 	}
 	m.giveUp(u, now, c)
-	u.occupant, u.nextProbe = hardware, now.Add(probePause)
+	u.occupant = hardware
+	u.nextProbe = now.Add(probePause)
 }
 
 // keeps reports whether this host keeps a VIP for which another machine answers; p is nil if that is not a member. A host that can serve the

@@ -663,7 +663,11 @@ func TestLeavingWithoutProxy(t *testing.T) {
 
 // A speaker that starts again where no proxy is ready adopts what it had; not while a host is expected and not heard.
 func TestRestartWithoutProxy(t *testing.T) {
-	for heard, want := range map[bool]int{true: 1, false: 0} {
+	for _, heard := range []bool{true, false} {
+		want := 0
+		if heard {
+			want = 1
+		}
 		w := settled(t, 2, vip("192.0.2.10"))
 		h := w.owner()
 		for _, each := range w.hosts {

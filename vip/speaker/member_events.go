@@ -77,7 +77,9 @@ func (m *machine) heard(now time.Time, p *member, text []byte) {
 			m.Log.Warn("the messages of a host cannot be read: it is not a candidate", "peer", p.host, "err", err)
 		}
 		p.markAlive(now)
-		p.state, p.text, p.err = nil, bytes.Clone(text), err.Error()
+		p.state = nil
+		p.text = bytes.Clone(text)
+		p.err = err.Error()
 		return
 	}
 	old, news := p.hear(now, state, bytes.Clone(text))

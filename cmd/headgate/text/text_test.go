@@ -28,7 +28,7 @@ func TestMessagesInTheStatusStayOnTheirLine(t *testing.T) {
 	}
 }
 
-// printAll prints the golden answers of a room. They are JSON, as a command gets them from the socket.
+// printAll prints the golden answers of a package. They are JSON, as a command gets them from the socket.
 func printAll[T any](t *testing.T, room, folder string, write func(io.Writer, T) error) {
 	files, err := filepath.Glob(filepath.Join("../../..", room, "testdata", "*.json"))
 	if err != nil || len(files) == 0 {

@@ -19,6 +19,7 @@ func (in *parser) asCanary(reader *annotations.Reader) (complete func()) {
 	in.isCanary = true
 	return func() {
 		canary.Mark(in.forFilters())
-		in.Canary.Guarded, in.Canary.Restricted = guarded, in.restrictsBySnippet()
+		in.Canary.Guarded = guarded
+		in.Canary.Restricted = in.restrictsBySnippet()
 	}
 }

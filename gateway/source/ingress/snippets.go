@@ -41,13 +41,16 @@ func (in *parser) translateSnippets() {
 	}
 	v := &in.values
 	src := in.snippetsOf()
-	src.Ignore, src.AllowedHeaders, src.Paths = in.reader.IgnoreSnippets, in.reader.TypedResponseHeaders, in.literalPaths()
+	src.Ignore = in.reader.IgnoreSnippets
+	src.AllowedHeaders = in.reader.TypedResponseHeaders
+	src.Paths = in.literalPaths()
 	src.GRPC = v.Proxying != nil && (v.Proxying.Protocol == model.ProtocolGRPC || v.Proxying.Protocol == model.ProtocolGRPCS)
 	server := forwardauth.ServerOf(v)
 	src.AuthURL = server != nil
 	src.ErrorPages = annotations.Get[errorpages.Filter](v).Statuses != "" || src.AuthURL && server.SignIn != ""
 	src.Allowlist = in.annotated("allowlist-source-range") || in.annotated("whitelist-source-range")
-	src.PeerSecret, src.Firewall = v.PeerTLS != nil && v.PeerTLS.Secret != "", annotations.Get[model.Firewall](v).Enabled
+	src.PeerSecret = v.PeerTLS != nil && v.PeerTLS.Secret != ""
+	src.Firewall = annotations.Get[model.Firewall](v).Enabled
 	if in.snippets = in.reader.snippets.Translate(src); in.snippets == nil {
 		return
 	}
@@ -122,7 +125,8 @@ func (in *parser) applySetting(s snippet.Setting) {
 	f := snippet.Finding{Source: s.Source, Global: s.Global}
 	if in.annotated(s.Annotation) && s.Annotation != proxySSLVerify {
 		if !s.Global {
-			f.Remark, f.Message = true, fmt.Sprintf("directive %q has no effect beside the annotation %s; keep one of them", s.Directive, s.Annotation)
+			f.Remark = true
+			f.Message = fmt.Sprintf("directive %q has no effect beside the annotation %s; keep one of them", s.Directive, s.Annotation)
 			in.noteFinding(f)
 		}
 		return

@@ -1,5 +1,5 @@
-// Package rule reads the rules of Traefik 2 and 3 as sets of requests, and arranges those so that the precedence of Gateway API picks
-// the router that Traefik's priorities pick. It does no I/O.
+// Package rule parses router rules of Traefik 2 and 3, such as Host(`example.com`), for migrate/traefik. Traefik picks a router by
+// priority, but Gateway API by the most specific match. This package arranges the matches so that both pick the same one. It does no I/O.
 package rule
 
 import (

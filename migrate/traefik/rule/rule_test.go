@@ -12,7 +12,11 @@ func describe(m Match) string {
 	kind, path := m.Path.Written()
 	text := m.Host.Name + " " + map[Kind]string{Exact: "=", Pattern: "~"}[kind] + path + " " + m.Method
 	for _, c := range slices.Concat(m.Headers, m.Query) {
-		text += " " + c.Name + map[bool]string{false: "=", true: "~"}[c.Regex] + c.Value
+		operator := "="
+		if c.Regex {
+			operator = "~"
+		}
+		text += " " + c.Name + operator + c.Value
 	}
 	if m.Vague != "" {
 		text += " vague"

@@ -61,7 +61,10 @@ func (b *bench) after(t *testing.T, d time.Duration, want string) {
 	synctest.Wait()
 	got := "unknown"
 	if p, known := b.Results()[key]; known {
-		got = map[bool]string{true: "up", false: "down"}[p.Up]
+		got = "down"
+		if p.Up {
+			got = "up"
+		}
 	}
 	if got != want {
 		t.Fatalf("%s, want %s", got, want)

@@ -1,4 +1,5 @@
-// Package stages stops the parts of a process in order, so that each outlives those that use it.
+// Package stages orders the shutdown of a process such as the VIP process. Goroutines run in stages, and a stage is stopped only after
+// the stages that depend on it have finished.
 package stages
 
 import (

@@ -60,7 +60,7 @@ const metaEvery = 10 * time.Second
 func (m *members) notifyOf() {
 	text := portMeta + strconv.Itoa(int(m.port)) + " " + gossip.KnowsPolicies
 	if m.direct != nil {
-		text = strings.TrimSpace(text + " " + m.direct.Word())
+		text = strings.TrimSpace(text + " " + m.direct.Metadata())
 	}
 	for _, a := range m.own() {
 		if longer := text + " " + a.String(); len(longer) <= gossip.MaxMeta {

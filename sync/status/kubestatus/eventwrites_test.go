@@ -202,7 +202,11 @@ func TestALastingProblemStaysVisible(t *testing.T) {
 					}
 				}
 				// A server that forgets sooner is found out once.
-				if allowed := map[bool]int{true: 11}[c.ttl < longestPeriod]; hidden > allowed {
+				allowed := 0
+				if c.ttl < longestPeriod {
+					allowed = 11
+				}
+				if hidden > allowed {
 					t.Errorf("hidden for %d of 720 minutes, want at most %d", hidden, allowed)
 				}
 				if all, _ := a.written(); all > 100 {

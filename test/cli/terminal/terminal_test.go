@@ -1,5 +1,5 @@
-// Package terminal has a person at a terminal answer what `headgate init` and `headgate join` ask: a pseudo-terminal, with the
-// line discipline of the kernel, so that Ctrl-C and Ctrl-D mean what they mean.
+// Package terminal tests the interactive prompts of `headgate init` and `headgate join`. It uses a pseudo-terminal, so that Ctrl-C and
+// Ctrl-D work as they do for a user.
 package terminal
 
 import (

@@ -1,5 +1,5 @@
-// Package dns01 proves a name by a TXT record (RFC 8555 section 8.4). It follows a CNAME that delegates the record, and waits until all
-// authoritative servers have it.
+// Package dns01 solves ACME's DNS-01 challenge (RFC 8555 section 8.4) for package acme. It publishes a TXT record, following a CNAME if
+// the record is delegated, and waits until all authoritative servers have it.
 package dns01
 
 import (

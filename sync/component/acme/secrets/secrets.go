@@ -1,4 +1,5 @@
-// Package secrets keeps a copy of the records of ACME in the Secrets of one namespace. It touches only Secrets of its own type.
+// Package secrets stores a copy of the ACME accounts and certificates in the Secrets of one namespace, for package acme. It touches only
+// Secrets of its own type.
 package secrets
 
 import (
