@@ -3,6 +3,7 @@ package check
 import (
 	"errors"
 	"io/fs"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -10,7 +11,9 @@ import (
 
 	"k8s.io/client-go/rest"
 
+	"headgate/sync/assemble"
 	"headgate/sync/config"
+	"headgate/sync/nginx/nginxproc"
 	"headgate/test/needs"
 )
 
@@ -104,6 +107,17 @@ func TestNobodyElseToLookFor(t *testing.T) {
 	}
 	alone.secretFile(file, "credentials")
 	says(t, alone, "warn "+file+" holds credentials and may be read by others (mode 0644) -> chmod 0600 "+file)
+}
+
+func TestManagedProxyIsAcceptedOnAHostWithThePackage(t *testing.T) {
+	r := packaged(t)
+	r.Config.Proxy.Mode = config.Managed
+	r.Config.Listeners.HTTP = []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:18089")} // nginx -t accepts a port that is in use
+	found, err := nginxproc.Detect(t.Context(), assemble.Search(r.Config))
+	needs.OrSkip(t, err)
+	if err := r.try(t.Context(), found); err != nil {
+		t.Error(err)
+	}
 }
 
 func TestFilesThatAKubeconfigNames(t *testing.T) {

@@ -150,6 +150,8 @@ func (r *run) try(ctx context.Context, found nginxproc.Installation) (err error)
 		}
 		defer end()
 		cfg.As = a.Credential()
+		// Managed mode would prepare the folders for an nginx that starts as root, and this user could not enter them.
+		c.Proxy.Mode = config.External
 	}
 	machine, err := assemble.Prepare(c, paths, found, r.Host.Now())
 	if err != nil {
