@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// patience is how long a start or a request may take: under callgrind on a busy machine, that is long.
-const patience = 2 * time.Minute
+// waitTimeout is how long a start or a request may take: under callgrind on a busy machine, that is long.
+const waitTimeout = 2 * time.Minute
 
 // protocol is the major version of HTTP.
 type protocol int
@@ -39,7 +39,7 @@ func newClient(a side, p protocol, sessions tls.ClientSessionCache) client {
 		return &pair, nil
 	}
 	return client{a.site, p, &http.Transport{
-		Protocols: protocols, DisableCompression: true, MaxConnsPerHost: 1, ResponseHeaderTimeout: patience,
+		Protocols: protocols, DisableCompression: true, MaxConnsPerHost: 1, ResponseHeaderTimeout: waitTimeout,
 		HTTP2:           &http.HTTP2Config{MaxReadFrameSize: 16 << 10},                                                                              // as browsers have it
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true, ServerName: a.site.host(0), GetClientCertificate: own, ClientSessionCache: sessions}, //nolint:gosec // the benchmark's own certificate
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {

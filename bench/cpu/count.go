@@ -71,7 +71,7 @@ func (c *counter) command(ctx context.Context, words ...string) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	arguments := append([]string{c.pipes(), fmt.Sprint("--pid=", pid)}, words...)
 	if out, err := exec.CommandContext(ctx, "vgdb", arguments...).CombinedOutput(); err != nil { //nolint:gosec // our own arguments

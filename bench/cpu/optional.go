@@ -103,7 +103,7 @@ func startOnOneCore(ctx context.Context, a side, argv ...string) (worker, error)
 	if err != nil {
 		return worker{}, err
 	}
-	err = p.Await(ctx, patience, func(ctx context.Context) error {
+	err = p.Await(ctx, waitTimeout, func(ctx context.Context) error {
 		return keptConnections().exactly(ctx, a, 1)
 	})
 	return itself(p), err

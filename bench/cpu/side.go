@@ -64,7 +64,7 @@ func (a side) run(ctx context.Context, argv ...string) (*stage.Process, error) {
 	if err != nil {
 		return nil, err
 	}
-	return p, p.Await(ctx, patience, stage.Listens(a.address))
+	return p, p.Await(ctx, waitTimeout, stage.Listens(a.address))
 }
 
 // itself is the worker of a proxy that has only one process.

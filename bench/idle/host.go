@@ -74,9 +74,9 @@ func start(t testing.TB, binary string, on *lab.Host) *host {
 func (h *host) startProxy(t testing.TB) {
 	t.Helper()
 	conf := filepath.Join(h.paths.RuntimeDir, "nginx.conf")
-	product.Must(t, product.Poll(lab.Patience, func() error { _, err := os.Stat(conf); return err }))
+	product.Must(t, product.Poll(lab.WaitTimeout, func() error { _, err := os.Stat(conf); return err }))
 	h.Run(t, "proxy", product.Proxy(), "-p", h.paths.RuntimeDir+"/", "-c", conf, "-g", "pid proxy/nginx.pid;")
-	product.Must(t, product.Poll(lab.Patience, func() error {
+	product.Must(t, product.Poll(lab.WaitTimeout, func() error {
 		text, err := os.ReadFile(filepath.Join(h.paths.RuntimeDir, "proxy", "nginx.pid"))
 		if err == nil {
 			h.master, err = strconv.Atoi(strings.TrimSpace(string(text)))
@@ -113,7 +113,7 @@ func (h *host) listenAsSystemd(t testing.TB) string {
 
 func (h *host) await(t testing.TB, what string, holds func(admin.Status) bool) {
 	t.Helper()
-	err := product.Poll(lab.Patience, func() error {
+	err := product.Poll(lab.WaitTimeout, func() error {
 		s, err := admin.Ask(t.Context(), h.paths.RuntimeDir)
 		if err == nil && !holds(s) {
 			return fmt.Errorf("faults %q", s.Degraded())
@@ -121,14 +121,14 @@ func (h *host) await(t testing.TB, what string, holds func(admin.Status) bool) {
 		return err
 	})
 	if err != nil {
-		t.Fatalf("%s: not within %s: %s: %v\n%s", h.Name, lab.Patience, what, err, h.daemon.Tail())
+		t.Fatalf("%s: not within %s: %s: %v\n%s", h.Name, lab.WaitTimeout, what, err, h.daemon.Tail())
 	}
 }
 
 // awaitVIPs waits until the host is ready, hears the other one, and knows an owner for that many VIPs.
 func (h *host) awaitVIPs(t testing.TB, count int) {
 	t.Helper()
-	err := product.Poll(lab.Patience, func() error {
+	err := product.Poll(lab.WaitTimeout, func() error {
 		s, err := vipclient.Ask(t.Context(), vipclient.PathsOf(h.paths))
 		if err != nil {
 			return err

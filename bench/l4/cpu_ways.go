@@ -68,7 +68,7 @@ func (l *cpuLab) startPair() []way {
 	l.node.AddAddress(l, "lo", netip.PrefixFrom(direct.Address.Addr(), 32))
 	l.edge.Serve(l, translated, direct)
 	l.edge.Gather(l, owner)
-	netns.Eventually(l, lab.Patience, "the pair has direct return", func() bool { return owner.Daemon(l).Verdicts()[direct.Key].Ready })
+	netns.Eventually(l, lab.WaitTimeout, "the pair has direct return", func() bool { return owner.Daemon(l).Verdicts()[direct.Key].Ready })
 	return []way{
 		{key: "kernel", name: "headgate, kernel", address: translated.Address, pids: []int{owner.PID()}},
 		{key: "direct_return", name: "headgate, direct return", address: direct.Address, pids: []int{owner.PID()}},

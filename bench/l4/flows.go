@@ -103,7 +103,7 @@ func (e *mortalEdge) renew(t testing.TB, count int) {
 // kill returns the number of survivors. The pods talk first, while short connections come and go.
 func (e *mortalEdge) kill(t testing.TB, owner *lab.Host, count int, word string) int {
 	e.Gather(t, owner)
-	ctx, stop := context.WithTimeout(t.Context(), lab.Patience)
+	ctx, stop := context.WithTimeout(t.Context(), lab.WaitTimeout)
 	var load sync.WaitGroup
 	defer load.Wait()
 	defer stop()
@@ -134,6 +134,6 @@ func (e *mortalEdge) kill(t testing.TB, owner *lab.Host, count int, word string)
 	owner.ForgetFlows(t)
 	e.LAN.Plug(t, owner.Namespace, lab.Interface)
 	owner.StartVIP(t)
-	netns.Eventually(t, lab.Patience, "the host is back", func() bool { return len(owner.Status(t).Degraded) == 0 })
+	netns.Eventually(t, lab.WaitTimeout, "the host is back", func() bool { return len(owner.Status(t).Degraded) == 0 })
 	return len(alive)
 }

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	patience      = 10 * time.Second
+	waitTimeout   = 10 * time.Second
 	largestAnswer = 128 << 10
 	webSockets    = 3 // to each port
 	// messages is how many a WebSocket carries, one a second, before the next one takes its place.
@@ -69,10 +69,10 @@ func startClients(t testing.TB, p *pair, s *site, factor float64) *clients {
 	} {
 		y := c.newTally(kind.name)
 		config := load.Config{
-			Address: atVIP(kind.port), TLSAddress: atVIP(kind.port), Dial: dialFrom(p.client), Timeout: patience,
+			Address: atVIP(kind.port), TLSAddress: atVIP(kind.port), Dial: dialFrom(p.client), Timeout: waitTimeout,
 			Rate: kind.rate * factor, Workers: 8, URL: kind.url, Heard: func(a load.Answer) { y.count(t, judge(a)) },
 			Wrap: func(transport *http.Transport) http.RoundTripper {
-				transport.ForceAttemptHTTP2, transport.IdleConnTimeout = kind.name == "HTTP/2", patience
+				transport.ForceAttemptHTTP2, transport.IdleConnTimeout = kind.name == "HTTP/2", waitTimeout
 				return browser{transport}
 			},
 		}
@@ -172,7 +172,7 @@ func (b browser) RoundTrip(r *http.Request) (*http.Response, error) {
 // chat opens a WebSocket, and reports the result of each message.
 func (p *pair) chat(ctx context.Context, port uint16, report func(error)) {
 	name := fmt.Sprintf("h%d.test", draw(plainHosts))
-	dialing, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+	dialing, cancel := context.WithTimeout(context.WithoutCancel(ctx), waitTimeout)
 	defer cancel()
 	var conn net.Conn
 	var err error
@@ -186,7 +186,7 @@ func (p *pair) chat(ctx context.Context, port uint16, report func(error)) {
 		return
 	}
 	defer func() { _ = conn.Close() }()
-	_ = conn.SetDeadline(time.Now().Add(messages*time.Second + 2*patience)) // the next write fails, too
+	_ = conn.SetDeadline(time.Now().Add(messages*time.Second + 2*waitTimeout)) // the next write fails, too
 	err = load.Upgrade(conn, name)
 	report(err)
 	for i := 0; err == nil && i < messages && stage.Wait(ctx, time.Second) == nil; i++ {

@@ -199,7 +199,7 @@ func atVIP(port uint16) string { return netip.AddrPortFrom(lab.Web4(), port).Str
 func dialFrom(n *netns.Namespace) func(ctx context.Context, network, address string) (net.Conn, error) {
 	return func(ctx context.Context, network, address string) (conn net.Conn, err error) {
 		err = n.Do(func() error {
-			conn, err = (&net.Dialer{Timeout: patience}).DialContext(ctx, network, address)
+			conn, err = (&net.Dialer{Timeout: waitTimeout}).DialContext(ctx, network, address)
 			return err
 		})
 		return conn, err

@@ -147,7 +147,7 @@ func (k *keepalived) Settled(t testing.TB) {
 	t.Helper()
 	host := k.lab.Hosts[0]
 	first := []string{host.Name}
-	for deadline := time.Now().Add(patience); ; pause(t, poll) {
+	for deadline := time.Now().Add(waitTimeout); ; pause(t, poll) {
 		four, six := k.kernel.Holders(lab.Web4()), k.kernel.Holders(lab.Web6())
 		if slices.Equal(four, first) && slices.Equal(six, first) && master(t, host) {
 			return
@@ -173,15 +173,15 @@ func master(t testing.TB, h *lab.Host) bool {
 		strings.LastIndex(string(text), ") Entering FAULT"))
 }
 
-// patience is how long a steady state is waited for: clients of a host that returned with keepalived are black-holed for
+// waitTimeout is how long a steady state is waited for: clients of a host that returned with keepalived are black-holed for
 // 46 s.
-const patience = 90 * time.Second
+const waitTimeout = 90 * time.Second
 
 func until(t testing.TB, what string, so func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !so(); pause(t, poll) {
+	for deadline := time.Now().Add(waitTimeout); !so(); pause(t, poll) {
 		if time.Now().After(deadline) {
-			t.Fatalf("not within %s: %s", patience, what)
+			t.Fatalf("not within %s: %s", waitTimeout, what)
 		}
 	}
 }

@@ -62,7 +62,7 @@ func startLimitedGroup(t testing.TB, size int) *limitedGroup {
 	pod := l.Listen(hosts.Ours, 0)
 	go func() { _ = http.Serve(pod, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})) }()
 	g := &limitedGroup{TB: t, hosts: l.Start(size, "trustedProxies: [10.77.0.0/16]\nuseForwardedHeaders: true")}
-	g.client = http.Client{Timeout: product.Patience, Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
+	g.client = http.Client{Timeout: product.WaitTimeout, Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
 	t.Cleanup(g.client.CloseIdleConnections)
 	for _, h := range g.hosts {
 		h.Write("site.yaml", product.Class("edge"), product.Service{Name: "app"}.At(pod.Addr().String()),

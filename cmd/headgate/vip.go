@@ -34,7 +34,9 @@ A VIP is configured in headgate.yaml:
 		RunE: needSubcommand,
 	}
 	formerImport := newMigrateKeepalived()
-	formerImport.Use, formerImport.Hidden = "import FILE", true // its name in release 0.2
+	// Its name in release 0.2.
+	formerImport.Use = "import FILE"
+	formerImport.Hidden = true
 	cmd.AddCommand(newVIPRun(), newVIPStatus(), newVIPMove(), newVIPRelease(), newVIPCleanup(), newVIPConfigured(), formerImport)
 	return cmd
 }

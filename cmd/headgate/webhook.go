@@ -135,7 +135,8 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 	}
 	status, err := cluster.Status(cmd.Context(), f.wait)
 	if err == nil && status.Trouble == "" && policy == registration.Fail {
-		status.FailurePolicy, err = policy, cluster.Install(cmd.Context(), keys, c.Namespaces, policy)
+		status.FailurePolicy = policy
+		err = cluster.Install(cmd.Context(), keys, c.Namespaces, policy)
 	}
 	return f.report(cmd, status, err)
 }

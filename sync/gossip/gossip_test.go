@@ -24,7 +24,7 @@ import (
 	"headgate/test/netns"
 )
 
-const patience = 2 * time.Minute
+const waitTimeout = 2 * time.Minute
 
 // journal is a log that a test can read.
 type journal struct {
@@ -100,7 +100,7 @@ func (r *running) has(k Kind, text string) bool {
 
 func together(t *testing.T, names string, hosts ...*running) {
 	t.Helper()
-	netns.Eventually(t, patience, "members "+names, func() bool {
+	netns.Eventually(t, waitTimeout, "members "+names, func() bool {
 		return !slices.ContainsFunc(hosts, func(h *running) bool { return h.names() != names })
 	})
 }
@@ -120,7 +120,7 @@ func TestHostsFindEachOtherAndTheirMetadata(t *testing.T) {
 			}
 			copy(meta, "changed later")
 			want := bytes.Repeat([]byte{0xfe}, MaxMeta)
-			netns.Eventually(t, patience, "c knows the metadata of b", func() bool { return bytes.Equal(c.Members()[1].Meta, want) })
+			netns.Eventually(t, waitTimeout, "c knows the metadata of b", func() bool { return bytes.Equal(c.Members()[1].Meta, want) })
 			if err := b.SetMeta(make([]byte, MaxMeta+1)); err == nil || MaxMeta+metaHead >= 200 {
 				t.Errorf("%d bytes of metadata: %v", MaxMeta+1, err)
 			}
@@ -139,11 +139,11 @@ func TestAPeerThatComesLaterAndAgainIsJoined(t *testing.T) {
 		c.Lookup = lookup(t, later.Addr())
 		c.Bind = netip.AddrPortFrom(netip.MustParseAddr("127.0.0.2"), later.Port())
 	}})
-	netns.Eventually(t, patience, "the absence is told", func() bool { return a.has(Unreachable, "connection refused") })
+	netns.Eventually(t, waitTimeout, "the absence is told", func() bool { return a.has(Unreachable, "connection refused") })
 	at := func(c *Config) { c.Bind = later }
 	b := start(t, host{"b", s, at})
 	together(t, "a b", a, b)
-	netns.Eventually(t, patience, "the condition is over", func() bool { return !a.has(Unreachable, "") })
+	netns.Eventually(t, waitTimeout, "the condition is over", func() bool { return !a.has(Unreachable, "") })
 	b.stop()
 	together(t, "a", a)
 	b = start(t, host{"b", s, at})
@@ -196,7 +196,7 @@ func lookup(t *testing.T, ips ...netip.Addr) func(context.Context, string) ([]ne
 
 func TestANameThatCannotBeLookedUpIsTold(t *testing.T) {
 	a := start(t, host{"a", NewSecret(), func(c *Config) { c.Peers = []string{"gone.test"}; c.Lookup = lookup(t) }})
-	netns.Eventually(t, patience, "told", func() bool { return a.has(Unresolved, "no such name") })
+	netns.Eventually(t, waitTimeout, "told", func() bool { return a.has(Unresolved, "no such name") })
 }
 
 func TestAPortThatIsTakenIsNamed(t *testing.T) {
@@ -270,9 +270,9 @@ func TestStrangersAreToldOnBothSides(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			a := start(t, host{name: "a", secret: s})
 			b := start(t, c.other, a)
-			netns.Eventually(t, patience, "told here", func() bool { return a.has(c.kind, c.here) })
-			netns.Eventually(t, patience, "told there", func() bool { return b.has(c.kind, c.there) })
-			netns.Eventually(t, patience, "counted again and again", func() bool { return b.Status().Counts[c.kind] > 3 })
+			netns.Eventually(t, waitTimeout, "told here", func() bool { return a.has(c.kind, c.here) })
+			netns.Eventually(t, waitTimeout, "told there", func() bool { return b.has(c.kind, c.there) })
+			netns.Eventually(t, waitTimeout, "counted again and again", func() bool { return b.Status().Counts[c.kind] > 3 })
 			if a.names() != "a" || b.names() != "b" {
 				t.Errorf("members %s and %s", a.names(), b.names())
 			}
@@ -301,7 +301,7 @@ func TestPacketsOfStrangersAreTold(t *testing.T) {
 		if _, err := b.list.Join([]string{a.Address().String()}); err == nil {
 			t.Fatal("joined")
 		}
-		netns.Eventually(t, patience, "the stream is told", func() bool { return a.has(c.kind, c.text) })
+		netns.Eventually(t, waitTimeout, "the stream is told", func() bool { return a.has(c.kind, c.text) })
 		before := a.Status().Counts[c.kind]
 		conn, err := net.Dial("udp", a.Address().String())
 		if err != nil {
@@ -312,7 +312,7 @@ func TestPacketsOfStrangersAreTold(t *testing.T) {
 		if _, err := conn.Write(append(packet, make([]byte, 60)...)); err != nil {
 			t.Fatal(err)
 		}
-		netns.Eventually(t, patience, "the packet is counted", func() bool { return a.Status().Counts[c.kind] > before })
+		netns.Eventually(t, waitTimeout, "the packet is counted", func() bool { return a.Status().Counts[c.kind] > before })
 	}
 	conn, err := net.Dial("tcp", a.Address().String())
 	if err != nil {
@@ -322,7 +322,7 @@ func TestPacketsOfStrangersAreTold(t *testing.T) {
 	if _, err := conn.Write([]byte("GET / HTTP/1.1\r\n\r\n")); err != nil {
 		t.Fatal(err)
 	}
-	netns.Eventually(t, patience, "a foreign protocol is told", func() bool { return a.has(OtherCluster, "not headgate") })
+	netns.Eventually(t, waitTimeout, "a foreign protocol is told", func() bool { return a.has(OtherCluster, "not headgate") })
 }
 
 func TestTheNewcomerOfTheSameNameRefuses(t *testing.T) {
@@ -338,22 +338,27 @@ func TestTheNewcomerOfTheSameNameRefuses(t *testing.T) {
 				through = b
 			}
 			c := start(t, host{name: "a", secret: s}, through)
-			netns.Eventually(t, patience, "the newcomer refuses", func() bool { return strings.Contains(c.Clash(), "is older: this host does not serve") })
-			netns.Eventually(t, patience, "the old one says so", func() bool { return a.has(NameClash, "is younger") })
+			netns.Eventually(t, waitTimeout, "the newcomer refuses", func() bool {
+				return strings.Contains(c.Clash(), "is older: this host does not serve")
+			})
+			netns.Eventually(t, waitTimeout, "the old one says so", func() bool { return a.has(NameClash, "is younger") })
 			if a.Clash() != "" {
 				t.Errorf("the old one refuses: %s", a.Clash())
 			}
 			if got := b.Members(); len(got) != 2 || got[0].Address != a.Address() {
 				t.Errorf("b knows %+v, want the old a", got)
 			}
-			netns.Eventually(t, patience, "the newcomer logs whose name it has", func() bool { return strings.Contains(c.log.String(), a.Address().String()) })
+			netns.Eventually(t, waitTimeout, "the newcomer logs whose name it has", func() bool {
+				return strings.Contains(c.log.String(), a.Address().String())
+			})
 			c.stop() // it must not take the name of the old one away by leaving
 			if got := b.names(); got != "a b" {
 				t.Errorf("after the newcomer has stopped b knows %s", got)
 			}
 			a.stop()
 			d := start(t, host{name: "a", secret: s}, b)
-			netns.Eventually(t, patience, "the name is free", func() bool { return d.Clash() == "" && b.names() == "a b" && b.Members()[0].Address == d.Address() })
+			netns.Eventually(t, waitTimeout, "the name is free",
+				func() bool { return d.Clash() == "" && b.names() == "a b" && b.Members()[0].Address == d.Address() })
 		})
 	}
 }
@@ -363,9 +368,9 @@ func TestAClashEndsWithTheRival(t *testing.T) {
 	a := start(t, host{name: "a", secret: s})
 	a.begun = a.begun.Add(-time.Hour)
 	c := start(t, host{name: "a", secret: s}, a)
-	netns.Eventually(t, patience, "the newcomer refuses", func() bool { return c.Clash() != "" })
+	netns.Eventually(t, waitTimeout, "the newcomer refuses", func() bool { return c.Clash() != "" })
 	a.stop()
-	netns.Eventually(t, patience, "and serves when the other one is gone", func() bool { return c.Clash() == "" })
+	netns.Eventually(t, waitTimeout, "and serves when the other one is gone", func() bool { return c.Clash() == "" })
 }
 
 func TestKeysRotateWithoutAGap(t *testing.T) {
@@ -408,7 +413,7 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 	if err := a.SetMeta([]byte("after")); err != nil {
 		t.Fatal(err)
 	}
-	netns.Eventually(t, patience, "gossip goes on under the new key", func() bool { return string(c.Members()[0].Meta) == "after" })
+	netns.Eventually(t, waitTimeout, "gossip goes on under the new key", func() bool { return string(c.Members()[0].Meta) == "after" })
 	together(t, "a b c", a, b, c)
 	if n := a.Status().Counts[WrongKey] + b.Status().Counts[WrongKey] + c.Status().Counts[WrongKey]; n > 0 {
 		t.Errorf("%d packets could not be decrypted on the way", n)
@@ -454,10 +459,12 @@ func TestAHostThatWasAwayDuringARotation(t *testing.T) {
 	}
 	late.stop()
 	late = start(t, host{name: "late", secret: s}, a)
-	netns.Eventually(t, patience, "the late host is told", func() bool {
+	netns.Eventually(t, waitTimeout, "the late host is told", func() bool {
 		return late.has(RetiredKey, `host "a" says that our key `+s.ID()+" was retired at ")
 	})
-	netns.Eventually(t, patience, "and so is the one that it came to", func() bool { return a.has(RetiredKey, `host "late" comes with the key `+s.ID()) })
+	netns.Eventually(t, waitTimeout, "and so is the one that it came to", func() bool {
+		return a.has(RetiredKey, `host "late" comes with the key `+s.ID())
+	})
 	if late.names() != "late" {
 		t.Errorf("let in with a retired key: %s", late.names())
 	}
@@ -481,7 +488,7 @@ func TestASecretThatIsReplacedByHandOnOneHostAfterTheOther(t *testing.T) {
 		c.Bind = netip.AddrPortFrom(c.Bind.Addr(), a.Address().Port())
 	}})
 	together(t, "a b", a, b)
-	netns.Eventually(t, patience, "b has fetched it", func() bool { return b.Status().Keys[0] == fresh.ID() })
+	netns.Eventually(t, waitTimeout, "b has fetched it", func() bool { return b.Status().Keys[0] == fresh.ID() })
 }
 
 func TestARotationThatAMemberRefusesChangesNothing(t *testing.T) {

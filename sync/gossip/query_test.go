@@ -17,14 +17,14 @@ func TestQueries(t *testing.T) {
 		}
 		return append(question, '!'), nil
 	})
-	netns.Eventually(t, patience, "an answer", func() bool {
+	netns.Eventually(t, waitTimeout, "an answer", func() bool {
 		answer, err := a.Query(t.Context(), "b", Holder, []byte("here"))
 		return err == nil && string(answer) == "here!"
 	})
 	if text := unknownOperation(operation(Connect)).Error(); text != `this version does not know "connect"` {
 		t.Errorf("releases 0.1 and 0.2 do not answer %s", text)
 	}
-	netns.Eventually(t, patience, "advice to upgrade", func() bool {
+	netns.Eventually(t, waitTimeout, "advice to upgrade", func() bool {
 		_, err := a.Query(t.Context(), "b", Connect, nil)
 		return err != nil && strings.Contains(err.Error(), "older release")
 	})

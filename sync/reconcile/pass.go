@@ -339,7 +339,8 @@ func (l *Loop) explainUnreachable(why error) error {
 	l.why = nil
 	var taken *takenError
 	if errors.As(why, &taken) || errors.Is(why, nginxproc.ErrSocketGone) {
-		l.why, l.now.ProxyErr = why, why
+		l.why = why
+		l.now.ProxyErr = why
 	}
 	return why
 }

@@ -334,8 +334,8 @@ func peerHost(t *testing.T, g *gateway) {
 	}
 }
 
-// uploadPatience is far beyond what the largest body needs.
-const uploadPatience = 20 * time.Second
+// uploadTimeout is far beyond what the largest body needs.
+const uploadTimeout = 20 * time.Second
 
 // upload posts so many bytes and gives the status. Unlike net/http's client, which takes the end of the connection for the
 // answer when it is still sending, it reads while it writes: who is refused need not be read to the end.
@@ -359,7 +359,7 @@ func (g *gateway) send(host, header, body string) int {
 		_, err := io.Copy(conn, strings.NewReader(head+body))
 		sent <- err
 	}()
-	product.Must(g.t, conn.SetReadDeadline(time.Now().Add(uploadPatience)))
+	product.Must(g.t, conn.SetReadDeadline(time.Now().Add(uploadTimeout)))
 	res, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
 		g.t.Fatalf("POST of %d bytes to %s: %v", len(body), host, err)

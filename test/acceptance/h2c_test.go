@@ -17,7 +17,7 @@ func TestListenerWithH2CAcceptsBothProtocols(t *testing.T) {
 		transport.Protocols.SetUnencryptedHTTP2(major == 2)
 		defer transport.CloseIdleConnections()
 
-		response, err := (&http.Client{Transport: transport, Timeout: product.Patience}).Get("http://" + g.HTTP)
+		response, err := (&http.Client{Transport: transport, Timeout: product.WaitTimeout}).Get("http://" + g.HTTP)
 		product.Must(t, err)
 		product.Must(t, response.Body.Close())
 		if response.ProtoMajor != major || response.StatusCode != http.StatusNotFound {

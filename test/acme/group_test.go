@@ -26,7 +26,7 @@ func (l *lab) await(reached chan struct{}) {
 	l.t.Helper()
 	select {
 	case <-reached:
-	case <-time.After(product.Patience):
+	case <-time.After(product.WaitTimeout):
 		l.t.Fatal("no host has told the CA")
 	}
 }

@@ -93,7 +93,7 @@ func open(t *testing.T, method, url, body string, header ...string) *http.Respon
 		r.Header.Set(name, value)
 	}
 	r.Host = r.Header.Get("Host")
-	client := http.Client{Timeout: product.Patience, CheckRedirect: socket.NoRedirect, Transport: &http.Transport{
+	client := http.Client{Timeout: product.WaitTimeout, CheckRedirect: socket.NoRedirect, Transport: &http.Transport{
 		DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // the default certificate
 	}}
 	res, err := client.Do(r)

@@ -122,7 +122,7 @@ func (s *site) connect(network, address string) *client {
 	conn, err := net.Dial(network, address)
 	product.Must(s.t, err)
 	s.t.Cleanup(func() { _ = conn.Close() })
-	product.Must(s.t, conn.SetDeadline(time.Now().Add(product.Patience)))
+	product.Must(s.t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))
 	return &client{Conn: conn, reader: bufio.NewReader(conn), host: s.name + ".test"}
 }
 

@@ -71,8 +71,8 @@ func startLoad(t *testing.T, l *lab.Lab, addresses []netip.Addr) *load {
 	t.Helper()
 	d := &load{}
 	for _, a := range addresses {
-		d.clients = append(d.clients, lab.NewPatientClient(t, l.Client, a, 20*time.Millisecond, lab.Patience))
-		d.flows = append(d.flows, lab.OpenPatientFlows(t, l.Client, a, openFlows, lab.Patience))
+		d.clients = append(d.clients, lab.NewPatientClient(t, l.Client, a, 20*time.Millisecond, lab.WaitTimeout))
+		d.flows = append(d.flows, lab.OpenPatientFlows(t, l.Client, a, openFlows, lab.WaitTimeout))
 	}
 	return d
 }
@@ -102,7 +102,7 @@ func serves(t *testing.T, l *lab.Lab, addresses []netip.Addr, hosts ...*lab.Host
 		for _, h := range hosts {
 			before[h] = h.Accepted(t)
 		}
-		flows := lab.OpenPatientFlows(t, l.Client, a, connections, lab.Patience)
+		flows := lab.OpenPatientFlows(t, l.Client, a, connections, lab.WaitTimeout)
 		if n, why := flows.Survivors(t, time.Time{}); n != connections {
 			t.Fatalf("%s answers on %d of %d connections: %s", a, n, connections, why)
 		}

@@ -111,7 +111,7 @@ func failures(t *testing.T, proxy *lab.Proxy) {
 	}{
 		{"the proxy dies", a.KillProxy, a.StartProxy},
 		{"the VIP process is killed", a.KillVIP, a.StartVIP},
-		// The hold time is longer than the test's patience, so it is BFD that takes the host out.
+		// The hold time is longer than the test's waitTimeout, so it is BFD that takes the host out.
 		{"the host is cut off", func(t testing.TB) { l.LAN.Cut(t, a.Namespace, lab.Interface) }, func(t testing.TB) { l.LAN.Heal(t, a.Namespace, lab.Interface) }},
 	} {
 		t.Log(fault.name)

@@ -121,7 +121,7 @@ func request(t *testing.T, to, token, password string) {
 	product.Must(t, err)
 	r.Host = "shop.test"
 	r.Header.Set("Authorization", "Basic "+password)
-	res, err := (&http.Client{Timeout: product.Patience}).Do(r)
+	res, err := (&http.Client{Timeout: product.WaitTimeout}).Do(r)
 	product.Must(t, err)
 	defer func() { _ = res.Body.Close() }()
 	if res.StatusCode != http.StatusBadGateway {

@@ -85,7 +85,7 @@ func (l *traffic) outage(f func()) {
 // awaitRequests returns once n more requests were answered.
 func (l *traffic) awaitRequests(n int) {
 	l.t.Helper()
-	product.Must(l.t, l.Await(n, product.Patience))
+	product.Must(l.t, l.Await(n, product.WaitTimeout))
 }
 
 // stop ends the load and fails the test for each request that had no reason to fail.

@@ -100,7 +100,7 @@ func killedBeforeReload(f *folder) {
 		moment := moments[n%len(moments)]
 		next := f.identity(n)
 		f.Write("peers.yaml", next...)
-		for end := time.Now().Add(product.Patience); !moment.come(); pause(time.Millisecond) {
+		for end := time.Now().Add(product.WaitTimeout); !moment.come(); pause(time.Millisecond) {
 			if time.Now().After(end) {
 				f.t.Fatalf("round %d: never saw %s", n, moment.name)
 			}

@@ -151,7 +151,7 @@ func (w *world) rawPush() *rawPush {
 	w.t.Helper()
 	conn, err := net.Dial("unix", filepath.Join(w.RuntimeDir, "proxy", "control.sock"))
 	product.Must(w.t, err)
-	product.Must(w.t, conn.SetDeadline(time.Now().Add(product.Patience)))
+	product.Must(w.t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))
 	return &rawPush{conn, bufio.NewReader(conn)}
 }
 
@@ -251,7 +251,7 @@ func twoDaemons(w *world) {
 	rival := luapush.New(luapush.Config{Socket: filepath.Join(w.RuntimeDir, "proxy", "control.sock"), Pusher: "usurper"})
 	defer rival.Close()
 	state := w.mustProxyState()
-	ctx, cancel := context.WithTimeout(w.t.Context(), product.Patience)
+	ctx, cancel := context.WithTimeout(w.t.Context(), product.WaitTimeout)
 	defer cancel()
 	next := state.Revision + 1
 	_, err = rival.Push(ctx, luapush.Push{Base: state.Revision, Revision: next, Records: []luastate.Record{

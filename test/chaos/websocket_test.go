@@ -38,7 +38,7 @@ func openWebSocket(t *testing.T, address, host string) *webSocket {
 	conn, err := net.DialTimeout("tcp", address, 5*time.Second)
 	product.Must(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
-	product.Must(t, conn.SetDeadline(time.Now().Add(2*product.Patience)))
+	product.Must(t, conn.SetDeadline(time.Now().Add(2*product.WaitTimeout)))
 	_, err = fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: %s\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"+
 		"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n", host)
 	product.Must(t, err)

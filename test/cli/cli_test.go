@@ -148,7 +148,7 @@ func request(to string) (int, string) {
 
 // poll reports whether ok came to hold. A script fails by its own means.
 func poll(ok func() bool) bool {
-	return product.Poll(product.Patience, func() error {
+	return product.Poll(product.WaitTimeout, func() error {
 		if !ok() {
 			return errors.New("not yet")
 		}

@@ -221,7 +221,7 @@ func twoHosts(t *testing.T, c *harness.Cluster) {
 // steadyVersion is the resourceVersion once it has not changed for a second.
 func steadyVersion(t *testing.T, c *harness.Cluster, namespace, name string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), product.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), product.WaitTimeout)
 	defer cancel()
 	last, since := "", time.Now()
 	for time.Since(since) < time.Second {

@@ -81,7 +81,7 @@ func TestLossDuplicatesAndDelayAreNoDeath(t *testing.T) {
 	wires.Set(ends[0], ends[1], bad)
 	wires.Set(ends[1], ends[0], bad)
 	begun := time.Now()
-	netns.Eventually(t, patience, "three seconds pass, and duplicates are seen", func() bool {
+	netns.Eventually(t, waitTimeout, "three seconds pass, and duplicates are seen", func() bool {
 		return a.status(t).Status[0].Detectors[2].Old > 3 && time.Since(begun) > 3*time.Second
 	})
 	for _, h := range hosts {
@@ -120,12 +120,12 @@ func TestAStoppedProcessAccusesNobodyAfterwards(t *testing.T) {
 		a.next(t, "silent", "b")
 		c.next(t, "silent", "b")
 		begun := time.Now()
-		netns.Eventually(t, patience, "three seconds pass", func() bool { return time.Since(begun) > 3*time.Second })
+		netns.Eventually(t, waitTimeout, "three seconds pass", func() bool { return time.Since(begun) > 3*time.Second })
 		stalls := uint64(0)
 		b.signal(t, syscall.SIGCONT)
 		a.next(t, "up", "b")
 		c.next(t, "up", "b")
-		netns.Eventually(t, patience, "the stall is counted, and a second passes", func() bool {
+		netns.Eventually(t, waitTimeout, "the stall is counted, and a second passes", func() bool {
 			stalls = b.status(t).Stalls
 			return stalls > 0 && time.Since(begun) > 4*time.Second
 		})
@@ -158,7 +158,7 @@ func TestTheLossOfOneDetectorIsToldAndNotJudged(t *testing.T) {
 	b.Interfaces = []string{"eth0"}
 	b.start(t)
 	a.next(t, "up", "b")
-	netns.Eventually(t, patience, "the link is heard", func() bool { return a.status(t).Status[0].Detectors[2].Heartbeats > 3 })
+	netns.Eventually(t, waitTimeout, "the link is heard", func() bool { return a.status(t).Status[0].Detectors[2].Heartbeats > 3 })
 	prefix := a.Addresses(t, "eth0")
 	a.RemoveAddress(t, "eth0", prefix[0])
 	lost := []detect.Via{a.next(t, "lost", "b").Detector, a.next(t, "lost", "b").Detector}
@@ -182,7 +182,7 @@ func TestAnInterfaceThatGoesDownIsRenamedOrCreatedAnewIsOpenedAgain(t *testing.T
 	hears := func(what string) {
 		t.Helper()
 		before := heard()
-		netns.Eventually(t, patience, "the link is heard after it was "+what, func() bool { return heard() > before+3 })
+		netns.Eventually(t, waitTimeout, "the link is heard after it was "+what, func() bool { return heard() > before+3 })
 	}
 	a.Down(t, "eth0")
 	a.next(t, "silent", "b")
@@ -201,7 +201,7 @@ func TestAnInterfaceThatGoesDownIsRenamedOrCreatedAnewIsOpenedAgain(t *testing.T
 		a.Up(t, to)
 	}
 	rename("eth0", "other0")
-	netns.Eventually(t, patience, "nothing is heard on a name that is gone", func() bool {
+	netns.Eventually(t, waitTimeout, "nothing is heard on a name that is gone", func() bool {
 		before, begun := heard(), time.Now()
 		for time.Since(begun) < 300*time.Millisecond {
 			if heard() != before {
@@ -258,7 +258,7 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 		send(recorded)
 		send(forged)
 	}
-	netns.Eventually(t, patience, "both are counted", func() bool {
+	netns.Eventually(t, waitTimeout, "both are counted", func() bool {
 		now := a.status(t)
 		unproven := now.Status[0].Detectors[2].Unproven >= before.Status[0].Detectors[2].Unproven+20
 		told := slices.ContainsFunc(now.Strangers, func(s detect.Stranger) bool {
@@ -269,7 +269,7 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 	b.start(t)
 	a.next(t, "up", "b")
 	fresh := a.status(t).Status[0]
-	netns.Eventually(t, patience, "b is heard on every detector", func() bool {
+	netns.Eventually(t, waitTimeout, "b is heard on every detector", func() bool {
 		for i, d := range a.status(t).Status[0].Detectors {
 			if d.Heartbeats < fresh.Detectors[i].Heartbeats+3 {
 				return false
@@ -289,7 +289,7 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 
 func record(t *testing.T, conn *packet.Conn, from net.HardwareAddr) []byte {
 	t.Helper()
-	if err := conn.SetReadDeadline(time.Now().Add(patience)); err != nil {
+	if err := conn.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	for buffer := make([]byte, 1500); ; {
@@ -338,7 +338,8 @@ func BenchmarkCrashProof(b *testing.B) {
 		victim.start(b)
 		hosts[0].next(b, "up", "b")
 		settle := time.Now()
-		netns.Eventually(b, patience, "the session is older than an interval", func() bool { return time.Since(settle) > 300*time.Millisecond })
+		netns.Eventually(b, waitTimeout, "the session is older than an interval",
+			func() bool { return time.Since(settle) > 300*time.Millisecond })
 		b.StartTimer()
 	}
 	slices.Sort(took)

@@ -23,9 +23,9 @@ import (
 )
 
 const (
-	childFlag = "HEADGATE_TEST_DETECT"
-	patience  = 20 * time.Second
-	port      = 7947
+	childFlag   = "HEADGATE_TEST_DETECT"
+	waitTimeout = 20 * time.Second
+	port        = 7947
 )
 
 func TestMain(m *testing.M) {
@@ -204,7 +204,7 @@ func (k *talk) read(out io.Reader) {
 // next gives the next line of the kind about the host ("": any); those before it are skipped.
 func (h *host) next(t testing.TB, kind, about string) line {
 	t.Helper()
-	limit := time.After(patience)
+	limit := time.After(waitTimeout)
 	from := h.taken
 	for {
 		h.mu.Lock()
@@ -221,7 +221,7 @@ func (h *host) next(t testing.TB, kind, about string) line {
 		case <-limit:
 			h.mu.Lock()
 			defer h.mu.Unlock()
-			t.Fatalf("%s was not told %q of %q in %v; told %+v", h.Host, kind, about, patience, h.lines[from:])
+			t.Fatalf("%s was not told %q of %q in %v; told %+v", h.Host, kind, about, waitTimeout, h.lines[from:])
 		}
 	}
 }
@@ -263,7 +263,7 @@ func startAll(t testing.TB, hosts ...*host) {
 		h.start(t)
 	}
 	for _, h := range hosts {
-		netns.Eventually(t, patience, h.Host+" hears all on every detector", func() bool {
+		netns.Eventually(t, waitTimeout, h.Host+" hears all on every detector", func() bool {
 			for _, p := range h.status(t).Status {
 				for _, d := range p.Detectors {
 					if p.Verdict != 0 && p.Word != "up" || d.Heartbeats < 3 || d.Lost {

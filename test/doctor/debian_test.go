@@ -43,7 +43,7 @@ func (h *walledHost) enterDebian(t *testing.T, tree string) {
 		mkdir -p root/run/dbus; exec chroot root dbus-daemon --system --nofork --nopidfile`
 	system := h.Run(t, "dbus", "unshare", "--mount", "sh", "-ec", script, t.TempDir(), tree, filepath.Dir(h.Dir()), binary)
 	pid := strconv.Itoa(system.PID())
-	netns.Eventually(t, lab.Patience, "D-Bus listens", func() bool {
+	netns.Eventually(t, lab.WaitTimeout, "D-Bus listens", func() bool {
 		if !system.Running() {
 			t.Fatal(system.Tail())
 		}

@@ -99,7 +99,7 @@ func (h *walledHost) sh(t *testing.T, script string) {
 // The lab has no daemon, so only the areas of the network count.
 func (h *walledHost) doctor(t *testing.T, want ...string) (lines []check.Line) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; {
+	for deadline := time.Now().Add(waitTimeout); ; {
 		out, _ := h.run(t, binary, "doctor", "-o", "json", "--config", filepath.Join(h.Dir(), "vip.yaml"),
 			"--set", "manifests="+h.Dir(), "--set", "dns.servers=127.0.0.1:53", "--set", "proxy.binary=/bin/false")
 		var report check.Report
@@ -189,7 +189,7 @@ func (s *site) ports() []netip.AddrPort {
 func (s *site) serves(t *testing.T) {
 	t.Helper()
 	for _, to := range s.ports() {
-		netns.Eventually(t, lab.Patience, "a client connects to "+to.String(), func() bool { return s.connects(t, to) })
+		netns.Eventually(t, lab.WaitTimeout, "a client connects to "+to.String(), func() bool { return s.connects(t, to) })
 	}
 }
 
@@ -258,7 +258,7 @@ func onASingleHost(t *testing.T, s *site) {
 	a := s.hosts[0]
 	never(t, a.doctor(t, "ok not tried: headgate-vip must be running", "ok no forward chain"), check.Fail)
 	s.enable(a, t)
-	netns.Eventually(t, patience, "the drops are counted, and the status says that nothing is served", func() bool {
+	netns.Eventually(t, waitTimeout, "the drops are counted, and the status says that nothing is served", func() bool {
 		s.servesNothing(t)
 		figures, err := a.Daemon(t).Figures(t.Context())
 		status := a.Status(t).Services
@@ -270,14 +270,14 @@ func onASingleHost(t *testing.T, s *site) {
 	lines := a.doctor(t, "fail a firewall of this host drops…IPv4", "fail a firewall of this host drops…IPv6", "ok not tried: …Make sure that TCP port 80 can pass")
 	a.follow(t, lines, "fail ")
 	for _, service := range s.services {
-		netns.Eventually(t, lab.Patience, "the service is back", func() bool { return s.connects(t, service.Address) })
+		netns.Eventually(t, lab.WaitTimeout, "the service is back", func() bool { return s.connects(t, service.Address) })
 	}
 	a.doctor(t, "ok no forward chain")
 
 	// A ban is no fault, even if nobody else connects.
 	(&walledHost{Host: a.Host}).sh(t, "nft 'add table inet ban; add chain inet ban c { type filter hook forward priority -10; }; add rule inet ban c ip saddr 192.0.2.200 drop'")
 	before := a.Status(t).Services.Blocked
-	netns.Eventually(t, patience, "many packets are dropped", func() bool {
+	netns.Eventually(t, waitTimeout, "many packets are dropped", func() bool {
 		return !s.connects(t, s.services[0].Address) && a.Status(t).Services.Blocked > before+8
 	})
 	if status := a.Status(t); len(status.Services.Problems) > 0 {

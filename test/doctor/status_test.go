@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	pod      = "10.9.0.50:8080"
-	patience = 2 * time.Minute
+	pod         = "10.9.0.50:8080"
+	waitTimeout = 2 * time.Minute
 	// long is for waits that must succeed, however busy the machine is.
 	long = "--wait=5m"
 
@@ -141,7 +141,7 @@ func (h host) ownTable(t *testing.T) (release func()) {
 func connect(t *testing.T, from *netns.Namespace, address string) {
 	t.Helper()
 	must(t, from.Do(func() error {
-		c, err := net.DialTimeout("tcp", address, patience)
+		c, err := net.DialTimeout("tcp", address, waitTimeout)
 		if err != nil {
 			return err
 		}

@@ -80,7 +80,7 @@ func (g *gateway) send(ctx context.Context, r request) (answer, error) {
 		return a, err
 	}
 	defer func() { _ = conn.Close() }()
-	_ = conn.SetDeadline(time.Now().Add(product.Patience))
+	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 	if r.tls {
 		secure := tls.Client(conn, &tls.Config{ServerName: r.sni, InsecureSkipVerify: true}) //nolint:gosec // the certificate is looked at, not trusted
 		if err := secure.HandshakeContext(ctx); err != nil {
@@ -150,7 +150,7 @@ func startBackend(t *testing.T, name string) (address string) {
 
 func answerWithHead(conn net.Conn, name string) {
 	defer func() { _ = conn.Close() }()
-	_ = conn.SetDeadline(time.Now().Add(product.Patience))
+	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 	in := bufio.NewReader(conn)
 	line, err := in.ReadString('\n')
 	if err != nil {

@@ -19,7 +19,7 @@ func (s *site) open(port, text string) (net.Conn, *bufio.Reader) {
 	conn, err := net.Dial("tcp", net.JoinHostPort(s.address, port))
 	product.Must(s.t, err)
 	s.t.Cleanup(func() { _ = conn.Close() })
-	product.Must(s.t, conn.SetDeadline(time.Now().Add(product.Patience)))
+	product.Must(s.t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))
 	_, err = io.WriteString(conn, text)
 	product.Must(s.t, err)
 	return conn, bufio.NewReader(conn)

@@ -20,7 +20,7 @@ import (
 func (s *site) overQUIC(c *tls.Certificate) http.RoundTripper {
 	transport := &http3.Transport{
 		TLSClientConfig: presenting(c, tls.VersionTLS13),
-		QUICConfig:      &quic.Config{HandshakeIdleTimeout: product.Patience},
+		QUICConfig:      &quic.Config{HandshakeIdleTimeout: product.WaitTimeout},
 		Dial: func(ctx context.Context, _ string, t *tls.Config, q *quic.Config) (*quic.Conn, error) {
 			return quic.DialAddr(ctx, net.JoinHostPort(s.address, "8171"), t, q)
 		},

@@ -130,7 +130,7 @@ func TestMirrorOfGRPC(t *testing.T) {
 	stream, err := http.NewRequestWithContext(t.Context(), "POST", "https://shop.test/shop.Cart/Stream", body)
 	product.Must(t, err)
 	stream.Header.Set("Content-Type", "application/grpc")
-	res, err := (&http.Client{Transport: transport, Timeout: product.Patience}).Do(stream)
+	res, err := (&http.Client{Transport: transport, Timeout: product.WaitTimeout}).Do(stream)
 	product.Must(t, err)
 	product.Must(t, errors.Join(more.Close(), res.Body.Close()))
 	if res.StatusCode != http.StatusOK {

@@ -102,7 +102,7 @@ func (s *spelled) overHTTP1(host, target string, header []string) string {
 		return err.Error()
 	}
 	defer func() { _ = conn.Close() }()
-	product.Must(s.t, conn.SetDeadline(time.Now().Add(product.Patience)))
+	product.Must(s.t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))
 	_, err = io.WriteString(conn, strings.Join(append([]string{"GET " + target + " HTTP/1.1", "Host: " + host}, header...), "\r\n")+"\r\n\r\n")
 	product.Must(s.t, err)
 	res, err := http.ReadResponse(bufio.NewReader(conn), nil)

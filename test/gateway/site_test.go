@@ -147,7 +147,7 @@ func (s *site) transport(config *tls.Config) *http.Transport {
 // send makes a new connection unless the request says via what it goes. It follows no redirect.
 func (s *site) send(r request) response {
 	s.settle()
-	ctx, cancel := context.WithTimeout(s.t.Context(), product.Patience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), product.WaitTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, r.method, r.url, strings.NewReader(r.body))
 	if err != nil {
@@ -198,7 +198,7 @@ func (s *site) expect(r request, want string) response {
 
 func (s *site) eventually(check func() error) {
 	s.t.Helper()
-	if err := product.Poll(product.Patience, check); err != nil {
+	if err := product.Poll(product.WaitTimeout, check); err != nil {
 		s.t.Fatalf("%v\n%s", err, s.Output("status"))
 	}
 }

@@ -43,7 +43,7 @@ func (s *site) greeting(to string) string {
 		return "closed"
 	}
 	defer func() { _ = c.Close() }()
-	_ = c.SetDeadline(time.Now().Add(product.Patience))
+	_ = c.SetDeadline(time.Now().Add(product.WaitTimeout))
 	shown := ""
 	if name != "" {
 		c = tls.Client(c, &tls.Config{ServerName: name, InsecureSkipVerify: true, VerifyConnection: func(state tls.ConnectionState) error {

@@ -214,7 +214,7 @@ func TestAPauseEndsWhenItsClientLeaves(t *testing.T) {
 	// nginx does not see an end that follows unread bytes, such as the last alert of TLS.
 	_, _ = io.WriteString(conn, "\r\n")
 	product.Must(t, conn.CloseWrite())
-	product.Must(t, conn.SetDeadline(time.Now().Add(product.Patience)))
+	product.Must(t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))
 	if _, err := io.ReadAll(conn); os.IsTimeout(err) {
 		t.Error("nginx keeps the connection of a client that has left")
 	}

@@ -133,10 +133,10 @@ func (c *client) get(at netip.Addr, name string) answer {
 	request.Header.Set("X-Forwarded-For", c.address)
 	request.Header.Set("Cookie", c.cookie)
 	transport := &http.Transport{
-		DisableKeepAlives: true, TLSClientConfig: c.tls, ResponseHeaderTimeout: product.Patience,
+		DisableKeepAlives: true, TLSClientConfig: c.tls, ResponseHeaderTimeout: product.WaitTimeout,
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 			_, port, _ := net.SplitHostPort(address)
-			return (&net.Dialer{Timeout: product.Patience}).DialContext(ctx, "tcp", net.JoinHostPort(at.String(), port))
+			return (&net.Dialer{Timeout: product.WaitTimeout}).DialContext(ctx, "tcp", net.JoinHostPort(at.String(), port))
 		},
 	}
 	response, err := transport.RoundTrip(request)

@@ -191,7 +191,7 @@ func TestHostileAnnotations(t *testing.T) {
 	}
 	var status admin.Status
 	told := map[string]bool{}
-	end := time.Now().Add(product.Patience / 2) // then the missing ones are named below
+	end := time.Now().Add(product.WaitTimeout / 2) // then the missing ones are named below
 	product.Until(g.t, "the problems are told", func() bool {
 		status = g.Status(g.t)
 		clear(told)

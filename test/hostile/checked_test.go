@@ -30,7 +30,7 @@ func startManyPeers(t *testing.T) *manyPeers {
 	product.Must(t, err)
 	m := &manyPeers{gate: make(chan struct{})}
 	_, m.port, _ = net.SplitHostPort(listener.Addr().String())
-	server := &http.Server{Handler: m, ReadHeaderTimeout: product.Patience}
+	server := &http.Server{Handler: m, ReadHeaderTimeout: product.WaitTimeout}
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(func() { _ = server.Close() })
 	return m
@@ -199,7 +199,7 @@ func (f *flapper) live() {
 		return
 	}
 	f.address = listener.Addr().String()
-	f.server = &http.Server{Handler: f.got, ReadHeaderTimeout: product.Patience}
+	f.server = &http.Server{Handler: f.got, ReadHeaderTimeout: product.WaitTimeout}
 	go func(s *http.Server) { _ = s.Serve(listener) }(f.server)
 }
 

@@ -19,7 +19,7 @@ import (
 
 // call speaks to the control socket as nobody should.
 func (p *proxy) call(method, target string, header map[string]string, body []byte) (int, string, error) {
-	client := &http.Client{Timeout: product.Patience, Transport: &http.Transport{
+	client := &http.Client{Timeout: product.WaitTimeout, Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return (&net.Dialer{}).DialContext(ctx, "unix", p.Dir+"/control.sock")

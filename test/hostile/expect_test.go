@@ -68,10 +68,10 @@ func TestExpectContinue(t *testing.T) {
 // unasked), and gives the statuses that came. The connection must then either be closed or serve a request of its own.
 func (g *gateway) expecting(t *testing.T, head, body string) string {
 	t.Helper()
-	conn, err := net.DialTimeout("tcp", g.HTTP, product.Patience)
+	conn, err := net.DialTimeout("tcp", g.HTTP, product.WaitTimeout)
 	product.Must(t, err)
 	defer func() { _ = conn.Close() }()
-	_ = conn.SetDeadline(time.Now().Add(product.Patience))
+	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 	asks := !strings.Contains(head, "HTTP/1.0") && strings.Contains(head, "100-continue")
 	if !asks {
 		head += body

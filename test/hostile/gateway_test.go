@@ -54,12 +54,12 @@ func (g *gateway) wants(host, target, want string) {
 
 // exchange sends bytes on a connection of their own and reads one answer.
 func (g *gateway) exchange(raw, method string) (answer, error) {
-	conn, err := net.DialTimeout("tcp", g.HTTP, product.Patience)
+	conn, err := net.DialTimeout("tcp", g.HTTP, product.WaitTimeout)
 	if err != nil {
 		return answer{}, err
 	}
 	defer func() { _ = conn.Close() }()
-	_ = conn.SetDeadline(time.Now().Add(product.Patience))
+	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 	if _, err := conn.Write([]byte(raw)); err != nil {
 		return answer{}, err
 	}

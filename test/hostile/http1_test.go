@@ -59,7 +59,7 @@ func (g *gateway) outcome(t *testing.T, p probe) string {
 	for _, b := range g.backends {
 		b.requests()
 	}
-	conn, err := net.DialTimeout("tcp", g.HTTP, product.Patience)
+	conn, err := net.DialTimeout("tcp", g.HTTP, product.WaitTimeout)
 	product.Must(t, err)
 	defer func() { _ = conn.Close() }()
 	limit := 10 * time.Second

@@ -157,7 +157,7 @@ type h2 struct {
 }
 
 func (g *gateway) dialHTTP2(sni string) (*h2, error) {
-	raw, err := net.DialTimeout("tcp", g.HTTPS, product.Patience)
+	raw, err := net.DialTimeout("tcp", g.HTTPS, product.WaitTimeout)
 	if err != nil {
 		return nil, err
 	}

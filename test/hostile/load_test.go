@@ -19,7 +19,7 @@ type traffic struct {
 func (g *gateway) load(host string) *traffic {
 	l := &traffic{t: g.t, began: time.Now()}
 	l.Generator = load.StartClients(g.t.Context(), load.Config{
-		Address: g.HTTP, Rate: 500, Workers: 4, Timeout: product.Patience, URL: func(int64) string { return "http://" + host + "/" },
+		Address: g.HTTP, Rate: 500, Workers: 4, Timeout: product.WaitTimeout, URL: func(int64) string { return "http://" + host + "/" },
 	})
 	g.t.Cleanup(func() { l.Stop() })
 	return l
@@ -28,7 +28,7 @@ func (g *gateway) load(host string) *traffic {
 // await returns once n more requests were answered.
 func (l *traffic) await(n int) {
 	l.t.Helper()
-	product.Must(l.t, l.Await(n, product.Patience))
+	product.Must(l.t, l.Await(n, product.WaitTimeout))
 }
 
 // stop ends the load, fails the test if a request failed, and returns the number of requests and the time they took.

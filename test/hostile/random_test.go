@@ -215,7 +215,7 @@ func (o oddities) disturb(g *gateway) error {
 	if secure {
 		address = g.HTTPS
 	}
-	raw, err := net.DialTimeout("tcp", address, product.Patience)
+	raw, err := net.DialTimeout("tcp", address, product.WaitTimeout)
 	if err != nil {
 		return err
 	}

@@ -92,7 +92,7 @@ func (g *gateway) goroutines() int {
 // profile is one of the daemon's, as text.
 func (g *gateway) profile(name string) string {
 	g.t.Helper()
-	client := &http.Client{Timeout: product.Patience, Transport: &http.Transport{
+	client := &http.Client{Timeout: product.WaitTimeout, Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return (&net.Dialer{}).DialContext(ctx, "unix", filepath.Join(g.Dir, "run", "admin", "admin.sock"))
 		},

@@ -29,7 +29,7 @@ func TestSlowClients(t *testing.T) {
 		}
 	}()
 	open := func(address, raw string) {
-		conn, err := net.DialTimeout("tcp", address, product.Patience)
+		conn, err := net.DialTimeout("tcp", address, product.WaitTimeout)
 		product.Must(t, err)
 		conns = append(conns, conn)
 		if _, err := io.WriteString(conn, raw); err != nil {
@@ -90,10 +90,10 @@ func TestWebSockets(t *testing.T) {
 		{name: "a NUL in the protocol", raw: "GET /ws HTTP/1.1\r\nHost: one.test\r\nConnection: Upgrade\r\nUpgrade: web\x00socket\r\n" + key + "\r\n", want: "400"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			conn, err := net.DialTimeout("tcp", g.HTTP, product.Patience)
+			conn, err := net.DialTimeout("tcp", g.HTTP, product.WaitTimeout)
 			product.Must(t, err)
 			defer func() { _ = conn.Close() }()
-			_ = conn.SetDeadline(time.Now().Add(product.Patience))
+			_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 			if _, err := io.WriteString(conn, c.raw); err != nil {
 				t.Fatal(err)
 			}

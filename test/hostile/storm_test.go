@@ -22,10 +22,10 @@ type tunnelled struct {
 
 func (g *gateway) tunnel(host string) *tunnelled {
 	g.t.Helper()
-	conn, err := net.DialTimeout("tcp", g.HTTP, product.Patience)
+	conn, err := net.DialTimeout("tcp", g.HTTP, product.WaitTimeout)
 	product.Must(g.t, err)
 	g.t.Cleanup(func() { _ = conn.Close() })
-	_ = conn.SetDeadline(time.Now().Add(10 * product.Patience))
+	_ = conn.SetDeadline(time.Now().Add(10 * product.WaitTimeout))
 	_, err = fmt.Fprintf(conn, "GET /ws HTTP/1.1\r\nHost: %s\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n", host)
 	product.Must(g.t, err)
 	r := bufio.NewReader(conn)

@@ -24,7 +24,7 @@ const (
 	scratchVariable = "HOWTO_SCRATCH"
 )
 
-var outputTimeout = flag.Duration("output-timeout", product.Patience, "how long to repeat a step whose output differs from the page")
+var outputTimeout = flag.Duration("output-timeout", product.WaitTimeout, "how long to repeat a step whose output differs from the page")
 
 // sharedClusters lists pages that run one after the other on one cluster, because starting an API server costs more than a page does.
 // The pages of a list must have the same prerequisites, and all but the last may change only what testdata/reset.sh undoes.

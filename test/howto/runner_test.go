@@ -206,12 +206,12 @@ func (h *host) mustRun(commands string) {
 // run returns what the commands print on both streams. Variables carry over to the next call, as in one terminal.
 func (h *host) run(commands string) (string, error) {
 	const keepVariables = `source "$SCRATCH/variables"; trap 'export -p >"$SCRATCH/variables"' EXIT; set -a` + "\n"
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.t.Context()), product.Patience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.t.Context()), product.WaitTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-c", keepVariables+commands)
 	cmd.Dir = h.home
 	cmd.Env = h.env
-	cmd.WaitDelay = product.Patience / 10
+	cmd.WaitDelay = product.WaitTimeout / 10
 	output, err := cmd.CombinedOutput()
 	return string(output), err
 }

@@ -24,7 +24,7 @@ type answer struct {
 func (l *lab) browser(address string) browser {
 	jar, _ := cookiejar.New(nil) // it never fails
 	stay := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	return browser{&http.Client{Transport: l.transport(address), Jar: jar, CheckRedirect: stay, Timeout: product.Patience}}
+	return browser{&http.Client{Transport: l.transport(address), Jar: jar, CheckRedirect: stay, Timeout: product.WaitTimeout}}
 }
 
 func (a answer) seen() (s seen) {

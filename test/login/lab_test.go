@@ -178,7 +178,7 @@ func (l *lab) servedBy(edge string) error {
 // retireFirst moves the VIP to the second host, and stops the first, which would go on serving the connections that it has.
 func (l *lab) retireFirst() error {
 	defer l.hosts[0].Stop()
-	return product.Poll(product.Patience, func() error {
+	return product.Poll(product.WaitTimeout, func() error {
 		said := l.hosts[0].Output("drain") // on a busy machine the other host may be unable to take the VIP for a moment
 		if err := l.servedBy("192.0.2.2"); err != nil {
 			return fmt.Errorf("%w; drain says %s", err, said)

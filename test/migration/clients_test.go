@@ -80,7 +80,10 @@ func (c *clients) ask(transports map[string]*http.Transport) {
 }
 
 func get(transport *http.Transport, url string, k kind) error {
-	client := http.Client{Transport: transport, Timeout: product.Patience, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	client := http.Client{Transport: transport, Timeout: product.WaitTimeout,
+		CheckRedirect: func(*http.Request, []*http.Request) error {
+			return http.ErrUseLastResponse
+		}}
 	response, err := client.Get(url)
 	if err != nil {
 		return err

@@ -117,7 +117,7 @@ func (r *operator) headgate(code int, args ...string) string {
 	case "migrate": // It runs where there is no headgate.yaml yet.
 		cmd.Args = append(cmd.Args[:1], args...)
 	case "compare":
-		cmd.Args = append(cmd.Args, "--rate", "2000", "--timeout", product.Patience.String())
+		cmd.Args = append(cmd.Args, "--rate", "2000", "--timeout", product.WaitTimeout.String())
 	}
 	var errOut product.Log
 	cmd.Dir, cmd.Stderr = r.edge.Dir, &errOut

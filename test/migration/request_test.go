@@ -82,7 +82,7 @@ func readRequests(text string) (all []request) {
 func (r request) ask(t *testing.T, address, wanted string) (wrong string) {
 	var got func(name string) string
 	var err error
-	_ = product.Poll(product.Patience, func() error { // the last answer is judged below
+	_ = product.Poll(product.WaitTimeout, func() error { // the last answer is judged below
 		got, err = r.send(t, address)
 		if err == nil && claims.MatchString(r.line) && got("status") == "503" && !strings.HasPrefix(wanted, "503") {
 			return errors.New("the keys are still being fetched")
@@ -105,7 +105,7 @@ func (r request) ask(t *testing.T, address, wanted string) (wrong string) {
 
 // send returns the parts of the answer by their names.
 func (r request) send(t *testing.T, address string) (func(name string) string, error) {
-	ctx, cancel := context.WithTimeout(t.Context(), product.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), product.WaitTimeout)
 	defer cancel()
 	out, err := http.NewRequestWithContext(ctx, r.method, withTokens(t, r.url), strings.NewReader(r.options["body"]))
 	product.Must(t, err)
@@ -183,7 +183,7 @@ func sendDatagram(address string) (func(name string) string, error) {
 		return nil, err
 	}
 	answer := make([]byte, 256)
-	_ = conn.SetReadDeadline(time.Now().Add(product.Patience)) // a closed port is reported at once
+	_ = conn.SetReadDeadline(time.Now().Add(product.WaitTimeout)) // a closed port is reported at once
 	n, err := conn.Read(answer)
 	return func(name string) string {
 		return map[string]string{"status": "200", "backend": string(answer[:n])}[name]

@@ -26,7 +26,7 @@ func (h *host) client(t *testing.T, serverName string, certificate *tls.Certific
 	if certificate != nil {
 		c.Certificates = []tls.Certificate{*certificate}
 	}
-	client := &http.Client{Timeout: product.Patience, Transport: &http.Transport{TLSClientConfig: c}}
+	client := &http.Client{Timeout: product.WaitTimeout, Transport: &http.Transport{TLSClientConfig: c}}
 	t.Cleanup(client.CloseIdleConnections)
 	return client
 }

@@ -40,7 +40,7 @@ func startPrometheus(t *testing.T, h *host) *prometheus {
 }
 
 func (p *prometheus) ask(path string, answer any) error {
-	res, err := (&http.Client{Timeout: product.Patience}).Get("http://" + p.address + "/api/v1/" + path)
+	res, err := (&http.Client{Timeout: product.WaitTimeout}).Get("http://" + p.address + "/api/v1/" + path)
 	if err != nil {
 		return err
 	}
@@ -178,7 +178,7 @@ func TestPrometheus(t *testing.T) {
 	})
 
 	t.Run("on loopback, only the path of the whole host repeats the VIP process", func(t *testing.T) {
-		client := &http.Client{Timeout: product.Patience}
+		client := &http.Client{Timeout: product.WaitTimeout}
 		if strings.Contains(get(t, 200, client, "http://"+h.Metrics+"/metrics", ""), "headgate_vip_active") {
 			t.Error("a Prometheus that scrapes both processes would count each VIP twice")
 		}

@@ -294,7 +294,7 @@ func TestStickyCookieBesideOthers(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(t, err)
-	server := &http.Server{ReadHeaderTimeout: product.Patience, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := &http.Server{ReadHeaderTimeout: product.WaitTimeout, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		http.SetCookie(w, &http.Cookie{Name: "own", Value: "1"})
 		if r.URL.Path == "/missing" {
 			w.WriteHeader(http.StatusNotFound)
@@ -404,7 +404,7 @@ func afRevive(t *testing.T, p *dpProxy, dead *dpBackend, clients []*afClient, fi
 	t.Helper()
 	l, err := net.Listen("tcp", dead.address.String())
 	product.Must(t, err)
-	server := &http.Server{ReadHeaderTimeout: product.Patience, Handler: dead}
+	server := &http.Server{ReadHeaderTimeout: product.WaitTimeout, Handler: dead}
 	t.Cleanup(func() { _ = server.Close() })
 	go func() { _ = server.Serve(l) }()
 	now := map[*afClient]string{}
@@ -672,7 +672,7 @@ func TestEWMAPrefersTheFaster(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(t, err)
 	release := make(chan struct{})
-	slow := &http.Server{ReadHeaderTimeout: product.Patience, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	slow := &http.Server{ReadHeaderTimeout: product.WaitTimeout, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		select {
 		case <-release:
 		case <-time.After(2 * time.Second): // how slow it is: slower than the other one on a busy machine
@@ -721,7 +721,7 @@ func TestEWMAAvoidsWhoFailsFast(t *testing.T) {
 	var failing atomic.Int64
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(t, err)
-	server := &http.Server{ReadHeaderTimeout: product.Patience, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	server := &http.Server{ReadHeaderTimeout: product.WaitTimeout, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		failing.Add(1)
 		w.WriteHeader(http.StatusServiceUnavailable)
 	})}

@@ -36,7 +36,7 @@ func dpNewBackend(t *testing.T, name string) *dpBackend {
 	b := &dpBackend{name: name, address: dpFreePort(t)} // nobody else gets the port while a test has the server closed
 	l, err := net.Listen("tcp", b.address.String())
 	product.Must(t, err)
-	b.server = &httptest.Server{Listener: l, Config: &http.Server{Handler: b, ReadHeaderTimeout: product.Patience}}
+	b.server = &httptest.Server{Listener: l, Config: &http.Server{Handler: b, ReadHeaderTimeout: product.WaitTimeout}}
 	b.server.Start()
 	t.Cleanup(b.server.Close)
 	return b

@@ -26,7 +26,7 @@ func (p *dpProxy) upload(host, path, head, begin string) *dpUpload {
 	conn, err := net.Dial("tcp", p.http.String())
 	product.Must(p.t, err)
 	p.t.Cleanup(func() { _ = conn.Close() })
-	_ = conn.SetDeadline(time.Now().Add(product.Patience))
+	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 	u := &dpUpload{p.t, conn}
 	u.send(fmt.Sprintf("POST %s HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n%s\r\n\r\n%s", path, host, head, begin))
 	return u

@@ -60,7 +60,7 @@ func TestRoutesOfWorkersOfTheLoadBefore(t *testing.T) {
 			p.model.Hosts = []*model.Host{dpHost("a.test", &next)}
 			p.reload()
 			p.push()
-			product.Must(t, conn.SetDeadline(time.Now().Add(product.Patience)))
+			product.Must(t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))
 			if _, err := io.WriteString(conn, "\r\n"); err != nil {
 				t.Fatal(err)
 			}

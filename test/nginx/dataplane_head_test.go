@@ -60,7 +60,7 @@ func (p *dpProxy) overHTTP2(path string, headers []hpack.HeaderField) (body stri
 	conn, err := tls.Dial("tcp", p.https.String(), &tls.Config{NextProtos: []string{"h2"}, InsecureSkipVerify: true}) //nolint:gosec // the default certificate
 	product.Must(p.t, err)
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(product.Patience))
+	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 	var block, frames bytes.Buffer
 	encoder := hpack.NewEncoder(&block)
 	first := []hpack.HeaderField{{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "https"}, {Name: ":path", Value: path}, {Name: ":authority", Value: headers[0].Value}}

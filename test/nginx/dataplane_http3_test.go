@@ -49,7 +49,10 @@ func (p *dpProxy) quicClient() *http.Client {
 		},
 	}
 	p.t.Cleanup(func() { _ = transport.Close() })
-	return &http.Client{Transport: transport, Timeout: product.Patience, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	return &http.Client{Transport: transport, Timeout: product.WaitTimeout,
+		CheckRedirect: func(*http.Request, []*http.Request) error {
+			return http.ErrUseLastResponse
+		}}
 }
 
 // over3 makes a request of HTTP/3 as a client does that was led there by Alt-Svc: its URL has the port of the listener.

@@ -90,7 +90,7 @@ func TestPeerLimitUnderLoad(t *testing.T) {
 	peer := dpNewWirePeer(t, dpAnswers)
 	p := dpServeUpstream(t, &model.Upstream{
 		Peers:  dpWirePeers(peer),
-		Limits: model.Limits{PeerRequests: 2, Queue: 1000, QueueTimeout: product.Patience},
+		Limits: model.Limits{PeerRequests: 2, Queue: 1000, QueueTimeout: product.WaitTimeout},
 	}, nil)
 	var ends []<-chan dpEnd
 	for range 200 {
@@ -108,7 +108,7 @@ func TestQueue(t *testing.T) {
 	t.Parallel()
 	peer := dpNewWirePeer(t, dpHolds)
 	u := model.Upstream{
-		Peers: dpWirePeers(peer), Limits: model.Limits{PeerRequests: 1, Queue: 2, QueueTimeout: product.Patience},
+		Peers: dpWirePeers(peer), Limits: model.Limits{PeerRequests: 1, Queue: 2, QueueTimeout: product.WaitTimeout},
 	}
 	p := dpServeUpstream(t, &u, nil)
 	w := p.workerPIDs()[0]
@@ -241,7 +241,7 @@ func TestQueueOutlivesAWorker(t *testing.T) {
 	t.Parallel()
 	peer := dpNewWirePeer(t, dpHolds)
 	p := dpServeUpstream(t, &model.Upstream{
-		Peers: dpWirePeers(peer), Limits: model.Limits{PeerRequests: 2, Queue: 100, QueueTimeout: product.Patience},
+		Peers: dpWirePeers(peer), Limits: model.Limits{PeerRequests: 2, Queue: 100, QueueTimeout: product.WaitTimeout},
 	}, nil)
 	workers := p.workerPIDs()
 	queued := func(n int) {
@@ -314,7 +314,7 @@ func TestReloadKeepsCounting(t *testing.T) {
 	t.Parallel()
 	peer, bad := dpNewWirePeer(t, dpHolds), dpNewWirePeer(t, dpResets)
 	u := model.Upstream{
-		Peers: dpWirePeers(peer), Limits: model.Limits{Requests: 2}, Ejection: model.Ejection{Failures: 1, Base: product.Patience},
+		Peers: dpWirePeers(peer), Limits: model.Limits{Requests: 2}, Ejection: model.Ejection{Failures: 1, Base: product.WaitTimeout},
 	}
 	p := dpServeUpstream(t, &u, nil)
 	held := []<-chan dpEnd{p.start(dpGet())}

@@ -36,7 +36,7 @@ func TestPacketLoss(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		server := &http.Server{ReadHeaderTimeout: product.Patience, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		server := &http.Server{ReadHeaderTimeout: product.WaitTimeout, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.Copy(io.Discard, r.Body)
 			_, _ = w.Write(body)
 		})}
@@ -60,7 +60,7 @@ func TestPacketLoss(t *testing.T) {
 	for range clients {
 		all.Go(func() {
 			for range each {
-				ctx, cancel := context.WithTimeout(t.Context(), product.Patience)
+				ctx, cancel := context.WithTimeout(t.Context(), product.WaitTimeout)
 				got, err := p.try(ctx, dpGet())
 				cancel()
 				if err != nil || got.status != 200 || len(got.body) != len(body) {

@@ -288,7 +288,7 @@ func TestWebSocketsAreTold(t *testing.T) {
 		conn, err := net.Dial("tcp", p.http.String())
 		product.Must(t, err)
 		defer conn.Close()
-		_ = conn.SetDeadline(time.Now().Add(product.Patience))
+		_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 		_, err = io.WriteString(conn, "GET /x HTTP/1.1\r\nHost: a.test\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n")
 		product.Must(t, err)
 		if res, err := http.ReadResponse(bufio.NewReader(conn), nil); err != nil || res.StatusCode != http.StatusSwitchingProtocols {
@@ -328,7 +328,7 @@ func TestExplainedRequestsLeaveNothing(t *testing.T) {
 		conn, err := net.Dial(network, address)
 		product.Must(t, err)
 		t.Cleanup(func() { _ = conn.Close() })
-		_ = conn.SetDeadline(time.Now().Add(product.Patience))
+		_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 		if _, err := io.WriteString(conn, text); err != nil {
 			t.Fatal(err)
 		}
@@ -396,7 +396,7 @@ func (p *dpProxy) pieces(path string) (all, count, largest int) {
 	conn, err := net.Dial("unix", p.layout.ControlSocket)
 	product.Must(p.t, err)
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(product.Patience))
+	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 	if _, err := fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: control\r\nConnection: close\r\n\r\n", path); err != nil {
 		p.t.Fatal(err)
 	}
@@ -432,7 +432,7 @@ func (p *dpProxy) batch(n int, host func(int) string) {
 	conn, err := net.Dial("tcp", p.http.String())
 	product.Must(p.t, err)
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(product.Patience))
+	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 	r := bufio.NewReader(conn)
 	for i := range n {
 		if _, err := fmt.Fprintf(conn, "HEAD / HTTP/1.1\r\nHost: %s\r\n\r\n", host(i)); err != nil {

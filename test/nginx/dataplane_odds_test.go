@@ -81,7 +81,7 @@ func TestFullPeersDict(t *testing.T) {
 	t.Parallel()
 	peer, bad := dpNewWirePeer(t, dpHolds), dpNewWirePeer(t, dpResets)
 	u := model.Upstream{
-		Peers: dpWirePeers(peer), Limits: model.Limits{Requests: 2}, Ejection: model.Ejection{Failures: 1, Base: product.Patience},
+		Peers: dpWirePeers(peer), Limits: model.Limits{Requests: 2}, Ejection: model.Ejection{Failures: 1, Base: product.WaitTimeout},
 	}
 	p := dpServeUpstream(t, &u, nil)
 	p.peers() // from here on its requests are counted
@@ -170,7 +170,7 @@ func TestClockJumps(t *testing.T) {
 func TestClockJumpsWhilePeersAreOut(t *testing.T) {
 	clock := dpNewClock(t)
 	good, bad := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpResets)
-	eject := model.Ejection{Failures: 1, Base: product.Patience, Max: product.Patience}
+	eject := model.Ejection{Failures: 1, Base: product.WaitTimeout, Max: product.WaitTimeout}
 	p := dpServeUpstream(t, &model.Upstream{Peers: dpWirePeers(good, bad), Ejection: eject}, nil)
 	for bad.requests.Load() == 0 {
 		p.do(dpGet())

@@ -126,7 +126,7 @@ func dpStartIn(t *testing.T, inside *netns.Namespace, settings model.Settings, p
 	p.model = &model.Model{Settings: settings, Listeners: []model.Listener{
 		{Address: p.http, Scheme: model.HTTP}, {Address: p.https, Scheme: model.HTTPS, HTTP2: true},
 	}}
-	p.control = &http.Client{Timeout: product.Patience, Transport: &http.Transport{
+	p.control = &http.Client{Timeout: product.WaitTimeout, Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return (&net.Dialer{}).DialContext(ctx, "unix", p.layout.ControlSocket)
 		},
@@ -266,7 +266,7 @@ func (p *dpProxy) errorLog() string {
 // eventually waits until check has no complaint.
 func (p *dpProxy) eventually(what string, check func() error) {
 	p.t.Helper()
-	if err := product.Poll(product.Patience, check); err != nil {
+	if err := product.Poll(product.WaitTimeout, check); err != nil {
 		p.t.Fatalf("%s: %v", what, err)
 	}
 }
@@ -568,7 +568,7 @@ func (p *dpProxy) try(ctx context.Context, r dpRequest) (dpResponse, error) {
 
 func (p *dpProxy) do(r dpRequest) dpResponse {
 	p.t.Helper()
-	ctx, cancel := context.WithTimeout(p.t.Context(), product.Patience)
+	ctx, cancel := context.WithTimeout(p.t.Context(), product.WaitTimeout)
 	defer cancel()
 	res, err := p.try(ctx, r)
 	if err != nil {
@@ -589,7 +589,7 @@ func (p *dpProxy) raw(text string) string {
 	conn, err := net.Dial("tcp", p.http.String())
 	product.Must(p.t, err)
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(product.Patience))
+	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 	if _, err := io.WriteString(conn, text); err != nil {
 		p.t.Fatal(err)
 	}

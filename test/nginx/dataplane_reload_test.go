@@ -71,7 +71,7 @@ func (p *dpProxy) askDuringReload(path string) error {
 
 // dpIsLast sends a request, and reports whether the answer ends the connection.
 func dpIsLast(conn net.Conn, path string) (bool, error) {
-	if err := conn.SetDeadline(time.Now().Add(product.Patience)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(product.WaitTimeout)); err != nil {
 		return false, err
 	}
 	if _, err := fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: a.test\r\n\r\n", path); err != nil {

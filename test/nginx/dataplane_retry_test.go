@@ -174,7 +174,7 @@ func TestRetryBudget(t *testing.T) {
 func TestRetryTotal(t *testing.T) {
 	t.Parallel()
 	for total, want := range map[time.Duration]struct{ least, most int64 }{
-		50 * time.Millisecond: {1, 1}, 150 * time.Millisecond: {1, 2}, product.Patience: {3, 3}, 0: {3, 3},
+		50 * time.Millisecond: {1, 1}, 150 * time.Millisecond: {1, 2}, product.WaitTimeout: {3, 3}, 0: {3, 3},
 	} {
 		t.Run(total.String(), func(t *testing.T) {
 			peers := []*dpWirePeer{dpNewWirePeer(t, dpSilent), dpNewWirePeer(t, dpSilent), dpNewWirePeer(t, dpSilent)}
@@ -263,9 +263,10 @@ func TestManyDroppedConnections(t *testing.T) {
 // awaitRetryProbe returns when the workers know whether this nginx grants a try after a connection that the peer had closed.
 func (p *dpProxy) awaitRetryProbe() {
 	p.t.Helper()
-	client := &http.Client{Timeout: product.Patience, Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return (&net.Dialer{}).DialContext(ctx, "unix", p.dir+"/retry.sock")
-	}}}
+	client := &http.Client{Timeout: product.WaitTimeout,
+		Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return (&net.Dialer{}).DialContext(ctx, "unix", p.dir+"/retry.sock")
+		}}}
 	defer client.CloseIdleConnections()
 	for {
 		r, err := client.Get("http://retry/ask")

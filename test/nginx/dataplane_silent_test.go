@@ -34,7 +34,7 @@ func TestSilentStreams(t *testing.T) {
 
 	transport := p.http2Transport("a.test")
 	defer transport.CloseIdleConnections()
-	ctx, cancel := context.WithTimeout(t.Context(), product.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), product.WaitTimeout)
 	defer cancel()
 	body, say := io.Pipe()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://a.test/grpc", body)

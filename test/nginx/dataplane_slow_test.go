@@ -46,7 +46,7 @@ func TestSlowClientsAreTold(t *testing.T) {
 			conn, err := net.Dial("tcp", p.http.String())
 			product.Must(t, err)
 			t.Cleanup(func() { _ = conn.Close() })
-			_ = conn.SetDeadline(time.Now().Add(product.Patience))
+			_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 			if _, err := io.WriteString(conn, text); err != nil {
 				t.Fatal(err)
 			}

@@ -514,7 +514,7 @@ func TestWebSocketOutlivesPushes(t *testing.T) {
 	conn, err := net.Dial("tcp", p.http.String())
 	product.Must(t, err)
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(product.Patience))
+	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 	_, err = io.WriteString(conn, "GET /chat HTTP/1.1\r\nHost: ws.test\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n")
 	product.Must(t, err)
 	r := bufio.NewReader(conn)

@@ -200,7 +200,7 @@ func (p *dpProxy) pipelined(t *testing.T, host string) []string {
 	conn, err := net.Dial("tcp", p.http.String())
 	product.Must(t, err)
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(product.Patience))
+	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 	_, err = fmt.Fprintf(conn, "POST /1 HTTP/1.1\r\nHost: %[1]s\r\nContent-Length: 4\r\n\r\nbodyGET /2 HTTP/1.1\r\nHost: %[1]s\r\nConnection: close\r\n\r\n", host)
 	product.Must(t, err)
 	var got []string

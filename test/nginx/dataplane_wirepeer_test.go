@@ -261,7 +261,7 @@ type dpEnd struct {
 func (p *dpProxy) start(r dpRequest) <-chan dpEnd {
 	done := make(chan dpEnd, 1)
 	go func() {
-		ctx, cancel := context.WithTimeout(context.Background(), product.Patience)
+		ctx, cancel := context.WithTimeout(context.Background(), product.WaitTimeout)
 		defer cancel()
 		res, err := p.try(ctx, r)
 		done <- dpEnd{res, err}

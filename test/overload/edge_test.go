@@ -51,7 +51,7 @@ func (e edge) client(protocol flood.Protocol, ip string) flood.Client {
 }
 
 func (e edge) metrics() string {
-	response, err := (&http.Client{Timeout: product.Patience}).Get("http://" + e.Metrics + "/metrics")
+	response, err := (&http.Client{Timeout: product.WaitTimeout}).Get("http://" + e.Metrics + "/metrics")
 	if err != nil {
 		return err.Error()
 	}
@@ -62,7 +62,7 @@ func (e edge) metrics() string {
 
 func mustGet(t *testing.T, c flood.Client, application string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), product.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), product.WaitTimeout)
 	defer cancel()
 	if err := c.Get(ctx, application); err != nil {
 		t.Fatalf("a request to %s from %s: %v", application, c.SourceIP, err)

@@ -92,7 +92,7 @@ func (h *host) until(t *testing.T, what string, holds func() bool) {
 
 func until(t *testing.T, what string, state func() string, holds func() bool) {
 	t.Helper()
-	deadline := time.Now().Add(2 * lab.Patience)
+	deadline := time.Now().Add(2 * lab.WaitTimeout)
 	for pause := 5 * time.Millisecond; !holds(); pause = min(2*pause, 200*time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("%s: not so: %s", what, state())

@@ -220,7 +220,7 @@ func TestJWTFailuresOfAnAddressAreBounded(t *testing.T) {
 	defer connection.CloseIdleConnections()
 	bad.via = connection
 	got := s.expect(bad, "401")
-	for deadline := time.Now().Add(product.Patience); got.status == 401 && time.Now().Before(deadline); {
+	for deadline := time.Now().Add(product.WaitTimeout); got.status == 401 && time.Now().Before(deadline); {
 		got = s.send(bad)
 	}
 	if got.status != 429 || got.header.Get("Retry-After") != "1" {

@@ -46,7 +46,7 @@ func TestProxyAndCompress(t *testing.T) {
 	// A client that asks first gets the refusal before it sends the body.
 	upload := func(url string, bytes int) request {
 		via := s.transport("")
-		via.ExpectContinueTimeout, via.DisableKeepAlives = product.Patience, true
+		via.ExpectContinueTimeout, via.DisableKeepAlives = product.WaitTimeout, true
 		return request{method: http.MethodPost, url: url, body: strings.Repeat("a", bytes), header: []string{"Expect: 100-continue"}, via: via}
 	}
 	for _, url := range []string{"/", routes + "/", routes + "/timed"} {

@@ -211,7 +211,7 @@ func (s *site) transport(from string) *http.Transport {
 // no redirect.
 func (s *site) send(r request) response {
 	s.settle()
-	ctx, cancel := context.WithTimeout(s.t.Context(), product.Patience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), product.WaitTimeout)
 	defer cancel()
 	if strings.HasPrefix(r.url, "/") {
 		r.url = "http://" + s.host + r.url
@@ -278,7 +278,7 @@ func (s *site) reports(name, text string) {
 
 func (s *site) eventually(check func() error) {
 	s.t.Helper()
-	if err := product.Poll(product.Patience, check); err != nil {
+	if err := product.Poll(product.WaitTimeout, check); err != nil {
 		s.t.Fatalf("%v\n%s", err, s.Output("status"))
 	}
 }

@@ -168,14 +168,14 @@ func (g *Gateway) Settle(tb testing.TB) admin.Status {
 
 func (g *Gateway) await(tb testing.TB, what string, ask func(context.Context, string) (admin.Status, error), holds func(admin.Status) bool) (s admin.Status) {
 	tb.Helper()
-	err := Poll(Patience, func() (err error) {
+	err := Poll(WaitTimeout, func() (err error) {
 		if s, err = ask(context.WithoutCancel(tb.Context()), g.RuntimeDir); err == nil && !holds(s) {
 			return fmt.Errorf("faults %q", s.Degraded())
 		}
 		return err
 	})
 	if err != nil {
-		tb.Fatalf("not within %s: %s: %v\n%s", Patience, what, err, tail(g.Output("status")))
+		tb.Fatalf("not within %s: %s: %v\n%s", WaitTimeout, what, err, tail(g.Output("status")))
 	}
 	return s
 }

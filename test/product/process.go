@@ -38,10 +38,10 @@ func RunWith(tb testing.TB, start func(*exec.Cmd) error, cmd *exec.Cmd, dir stri
 func end(tb testing.TB, cmd *exec.Cmd) {
 	tb.Helper()
 	_ = cmd.Process.Signal(syscall.SIGTERM)
-	tooLate := time.AfterFunc(Patience, func() { _ = cmd.Process.Kill() })
+	tooLate := time.AfterFunc(WaitTimeout, func() { _ = cmd.Process.Kill() })
 	defer tooLate.Stop()
 	if err := cmd.Wait(); err != nil {
-		tb.Errorf("%s did not stop cleanly within %s: %v", filepath.Base(cmd.Path), Patience, err)
+		tb.Errorf("%s did not stop cleanly within %s: %v", filepath.Base(cmd.Path), WaitTimeout, err)
 	}
 }
 

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Patience bounds the waits of tests. It is long, because the machine may be busy.
-const Patience = 2 * time.Minute
+// WaitTimeout bounds the waits of tests. It is long, because the machine may be busy.
+const WaitTimeout = 2 * time.Minute
 
 // Poll calls check until it returns nil, and returns its last error once limit has passed. The pauses grow with the wait and
 // with what a check costs, so that waiting leaves the CPU to what is awaited.
@@ -34,10 +34,10 @@ func Within(tb testing.TB, limit time.Duration, check func() error) {
 	}
 }
 
-// Eventually is Within with the usual Patience.
+// Eventually is Within with the usual WaitTimeout.
 func Eventually(tb testing.TB, check func() error) {
 	tb.Helper()
-	Within(tb, Patience, check)
+	Within(tb, WaitTimeout, check)
 }
 
 // Until is Eventually for a condition that has nothing to report but its name.

@@ -26,7 +26,7 @@ type handshake struct {
 }
 
 func (h handshake) dial() (net.Conn, error) {
-	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(h.source)}, Timeout: patience}
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(h.source)}, Timeout: waitTimeout}
 	conn, err := dialer.Dial("tcp", net.JoinHostPort(edgeAddress, strconv.Itoa(h.port)))
 	if err != nil {
 		return nil, err
@@ -68,7 +68,7 @@ func (h handshake) exchangeHTTP2(text string) (*http.Response, error) {
 		return nil, err
 	}
 	defer func() { _ = conn.Close() }()
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(waitTimeout))
 	transport := &http.Transport{
 		Protocols:   new(http.Protocols),
 		DialContext: func(context.Context, string, string) (net.Conn, error) { return conn, nil },
@@ -109,7 +109,7 @@ func (c client) send(q request, id string) (response *http.Response, err error) 
 }
 
 func exchange(conn net.Conn, text string) (*http.Response, error) {
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(waitTimeout))
 	if _, err := io.WriteString(conn, text); err != nil {
 		return nil, err
 	}

@@ -20,8 +20,8 @@ import (
 	"headgate/test/product"
 )
 
-// patience is long, because the machine may be busy.
-const patience = 2 * time.Minute
+// waitTimeout is long, because the machine may be busy.
+const waitTimeout = 2 * time.Minute
 
 // settings are what the administrator has chosen.
 type settings struct {
@@ -160,9 +160,9 @@ func (e *edge) stop(signal syscall.Signal) {
 // restartProxy ends nginx, which the daemon then starts again from the state log.
 func (e *edge) restartProxy() {
 	var before, after proxyState
-	product.Within(e.t, patience, func() error { return e.ask(controlSocket, "state", &before) })
+	product.Within(e.t, waitTimeout, func() error { return e.ask(controlSocket, "state", &before) })
 	noError(e.t, syscall.Kill(before.MasterPID, syscall.SIGTERM))
-	product.Within(e.t, patience, func() error {
+	product.Within(e.t, waitTimeout, func() error {
 		return errors.Join(e.ask(controlSocket, "state", &after), either(after.MasterPID == before.MasterPID || after.MasterPID == 0, errors.New("no new master"), nil))
 	})
 }
@@ -184,7 +184,7 @@ type status struct {
 }
 
 func (e *edge) ask(socket, what string, answer any) error {
-	client := http.Client{Timeout: patience, Transport: &http.Transport{DisableKeepAlives: true,
+	client := http.Client{Timeout: waitTimeout, Transport: &http.Transport{DisableKeepAlives: true,
 		DialContext: func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", e.path(socket)) }}}
 	response, err := client.Get("http://localhost/v1/" + what)
 	if err != nil {
@@ -204,7 +204,7 @@ func (e *edge) settle() (s status) {
 	e.markers++
 	name := fmt.Sprintf("marker-%d", e.markers)
 	e.write(map[string][]document{name: {{id: name, text: fmt.Sprintf(markers, name)}}})
-	product.Within(e.t, patience, func() error {
+	product.Within(e.t, waitTimeout, func() error {
 		time.Sleep(80 * time.Millisecond) // the status is large: polling it faster would slow the daemon down
 		s = status{}
 		var proxy proxyState

@@ -61,7 +61,7 @@ func (p plan) run(t *testing.T, b *backends) tally {
 		status := e.settle()
 
 		// A cluster has a watch for each kind and for each Secret, so the markers may overtake an edit. There, a violation counts if it lasts.
-		deadline := time.Now().Add(either(p.source == cluster, patience/4, 0))
+		deadline := time.Now().Add(either(p.source == cluster, waitTimeout/4, 0))
 		var group errgroup.Group
 		group.SetLimit(4)
 		for _, s := range subjects {

@@ -22,7 +22,7 @@ import (
 	"headgate/vip/flows"
 )
 
-const patience = product.Patience
+const waitTimeout = product.WaitTimeout
 
 // firewall is stateful, and opens what the manual says.
 const firewall = `table inet filter {
@@ -297,7 +297,7 @@ func (f *flow) isUDP() bool { return f.LocalAddr().Network() == "udp" }
 func (l *lab) dial(network string, port uint16, count, local int) (all []*flow) {
 	l.Helper()
 	for i := range 2 * count {
-		f, dialer := new(flow), net.Dialer{Timeout: patience, KeepAlive: -1}
+		f, dialer := new(flow), net.Dialer{Timeout: waitTimeout, KeepAlive: -1}
 		if local > 0 {
 			dialer.LocalAddr = &net.TCPAddr{Port: local + i}
 		}
@@ -335,14 +335,14 @@ func (l *lab) greet(all []*flow) []*flow {
 
 func (f *flow) read(length int) (string, error) {
 	buffer := make([]byte, length)
-	_ = f.SetDeadline(time.Now().Add(patience))
+	_ = f.SetDeadline(time.Now().Add(waitTimeout))
 	_, err := io.ReadFull(f, buffer)
 	return string(buffer), err
 }
 
 func (f *flow) query() (answer string, err error) {
 	buffer := make([]byte, 100)
-	for range patience / time.Second {
+	for range waitTimeout / time.Second {
 		_ = f.SetDeadline(time.Now().Add(time.Second))
 		var length int
 		if _, err = f.Write([]byte("?")); err == nil {
@@ -365,7 +365,7 @@ func (f *flow) use() error {
 		return err
 	}
 	const size = 8000
-	_ = f.SetDeadline(time.Now().Add(patience))
+	_ = f.SetDeadline(time.Now().Add(waitTimeout))
 	if _, err := f.Write(bytes.Repeat([]byte{'.'}, size)); err != nil {
 		return err
 	}

@@ -36,7 +36,7 @@ func (f *flow) isService() bool { return strings.HasPrefix(f.server, "pod") }
 // awaitCopies keeps the flows in use until each host has those of services. UDP is copied once it has lasted two seconds.
 func (l *lab) awaitCopies(all []*flow) {
 	l.Helper()
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(waitTimeout)
 	for _, h := range l.running() {
 		for missing := slices.Clone(all); ; <-time.After(50 * time.Millisecond) {
 			held := map[string]bool{}

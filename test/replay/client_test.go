@@ -49,7 +49,7 @@ func (w *world) ask(t *testing.T, r request) (a answer) {
 	c, err := dialer.Dial("tcp", gatewayAddress+port)
 	product.Must(t, err)
 	defer c.Close()
-	product.Must(t, c.SetDeadline(time.Now().Add(product.Patience)))
+	product.Must(t, c.SetDeadline(time.Now().Add(product.WaitTimeout)))
 	if r.Proxy != nil {
 		fmt.Fprintf(c, "PROXY TCP4 %v 203.0.113.1 40000 %v\r\n", r.Proxy...)
 	}

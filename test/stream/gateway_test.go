@@ -94,7 +94,7 @@ func (g *gateway) dial(host, preface string) (connection, error) {
 	if err != nil {
 		return connection{}, err
 	}
-	_ = c.SetDeadline(time.Now().Add(5 * product.Patience))
+	_ = c.SetDeadline(time.Now().Add(5 * product.WaitTimeout))
 	_, err = io.WriteString(c, preface)
 	secure := tls.Client(c, &tls.Config{ServerName: host, InsecureSkipVerify: true})
 	return connection{secure, bufio.NewReader(secure), host}, err

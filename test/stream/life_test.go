@@ -125,7 +125,7 @@ func (g *gateway) upgrades(address string) {
 	g.await("upgrades: 1", func() string { return fmt.Sprint("upgrades: ", g.relay().Upgrades) })
 	g.await("children: 2", func() string { return fmt.Sprint("children: ", len(g.relay().TLSProcesses)) })
 	g.await("passed", g.getter("more.test", ""))
-	product.Must(g.t, stalled.SetDeadline(time.Now().Add(product.Patience)))
+	product.Must(g.t, stalled.SetDeadline(time.Now().Add(product.WaitTimeout)))
 	if got, err := io.ReadAll(stalled); err != nil || !bytes.Equal(got, sent) {
 		g.t.Errorf("across the upgrade, %d other bytes came back: %v", len(got), err)
 	}
@@ -139,7 +139,7 @@ func (g *gateway) udpSession(address string) func() string {
 	t.Cleanup(func() { _ = c.Close() })
 	return func() string {
 		b := make([]byte, 100)
-		_ = c.SetDeadline(time.Now().Add(product.Patience))
+		_ = c.SetDeadline(time.Now().Add(product.WaitTimeout))
 		_, _ = c.Write(b)
 		n, err := c.Read(b)
 		if err != nil {

@@ -34,7 +34,7 @@ func beginRequest(t *testing.T, g *product.Gateway, hostname string) (expect fun
 	product.Must(t, err)
 	return func(status int) {
 		t.Helper()
-		product.Must(t, conn.SetDeadline(time.Now().Add(product.Patience)))
+		product.Must(t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))
 		_, err := fmt.Fprint(conn, "\r\n")
 		product.Must(t, err)
 		response, err := http.ReadResponse(bufio.NewReader(conn), nil)

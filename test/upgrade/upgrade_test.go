@@ -112,7 +112,7 @@ func (h host) stored(name string) string { return filepath.Join(h.Dir, "state", 
 func (h host) backend(t *testing.T, address string) *httptest.Server {
 	t.Helper()
 	s := &httptest.Server{Config: &http.Server{
-		ReadHeaderTimeout: product.Patience,
+		ReadHeaderTimeout: product.WaitTimeout,
 		Handler:           http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.URL.Path) }),
 	}}
 	product.Must(t, h.network.Do(func() (err error) {
@@ -165,7 +165,7 @@ func (h host) get(t *testing.T, url string) string {
 	product.Must(t, err)
 	listener := map[string]string{"http": h.HTTP, "https": h.HTTPS}[req.URL.Scheme]
 	transport := &http.Transport{
-		DisableKeepAlives: true, ResponseHeaderTimeout: product.Patience,
+		DisableKeepAlives: true, ResponseHeaderTimeout: product.WaitTimeout,
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // the test looks at the certificate itself
 		DialContext: func(ctx context.Context, network, _ string) (conn net.Conn, err error) {
 			err = h.network.Do(func() (err error) {

@@ -143,7 +143,7 @@ func killedAroundMoves(t *testing.T, proxy *lab.Proxy) {
 	random := seed.Rand(t)
 	for range rounds {
 		preferred, other := e.Hosts[0], e.Hosts[1]
-		netns.Eventually(t, lab.Patience, "the preferred host has the VIP", func() bool {
+		netns.Eventually(t, lab.WaitTimeout, "the preferred host has the VIP", func() bool {
 			return preferred.Owner() == preferred.Name && other.Owner() == preferred.Name && e.alone(preferred)
 		})
 		preferred.KillVIP(t)
@@ -264,6 +264,6 @@ func proxyFails(t *testing.T, proxy *lab.Proxy) {
 	e.recovered(t, "the proxy hangs")
 	e.came(t, "the proxy hangs", 1)
 	other.ThawProxy(t)
-	netns.Eventually(t, lab.Patience, "it is ready again", func() bool { return other.Status(t).Ready })
+	netns.Eventually(t, lab.WaitTimeout, "it is ready again", func() bool { return other.Status(t).Ready })
 	e.known(t, owner)
 }

@@ -52,7 +52,9 @@ func serviceFailover(t *testing.T, proxy *lab.Proxy) {
 	}
 	copied := func() {
 		t.Helper()
-		netns.Eventually(t, lab.Patience, "both hosts know all flows", func() bool { return a.Tracks(t, flows)+b.Tracks(t, flows) == 2*len(flows) })
+		netns.Eventually(t, lab.WaitTimeout, "both hosts know all flows", func() bool {
+			return a.Tracks(t, flows)+b.Tracks(t, flows) == 2*len(flows)
+		})
 	}
 	survive := func(event string) {
 		t.Helper()
@@ -85,7 +87,7 @@ func serviceFailover(t *testing.T, proxy *lab.Proxy) {
 	}
 	copied()
 	_ = flows[0].Close()
-	netns.Eventually(t, lab.Patience, "the copy of a closed connection goes", func() bool { return b.Tracks(t, flows[:1]) == 0 })
+	netns.Eventually(t, lab.WaitTimeout, "the copy of a closed connection goes", func() bool { return b.Tracks(t, flows[:1]) == 0 })
 	flows = flows[1:]
 
 	e.LAN.Unplug(t, a.Namespace, lab.Interface)
@@ -97,7 +99,7 @@ func serviceFailover(t *testing.T, proxy *lab.Proxy) {
 	a.StartVIP(t)
 	e.Gather(t, b)
 	copied()
-	netns.Eventually(t, lab.Patience, "a could take all VIPs", func() bool { return len(a.Status(t).Degraded) == 0 })
+	netns.Eventually(t, lab.WaitTimeout, "a could take all VIPs", func() bool { return len(a.Status(t).Degraded) == 0 })
 	b.StopVIP(t)
 	survive("stopped")
 }
@@ -143,7 +145,7 @@ func serviceThreeHosts(t *testing.T, proxy *lab.Proxy) {
 	serve(50, 51, 52)
 	for i, owner := range e.Hosts[:2] {
 		for _, h := range e.Hosts[i+1:] {
-			netns.Eventually(t, lab.Patience, h.Name+" knows all flows and bindings", func() bool {
+			netns.Eventually(t, lab.WaitTimeout, h.Name+" knows all flows and bindings", func() bool {
 				return h.Tracks(t, flows) == len(flows) && strings.Count(shell(t, h.Namespace, "nft list ruleset"), " expires ") == 2*clients*len(all)
 			})
 		}
@@ -173,5 +175,5 @@ func serviceWithoutCopy(t *testing.T, proxy *lab.Proxy) {
 	if err := f.Ask(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	netns.Eventually(t, lab.Patience, "the connection is counted", func() bool { return h.Status(t).Services.Uncopied > 0 })
+	netns.Eventually(t, lab.WaitTimeout, "the connection is counted", func() bool { return h.Status(t).Services.Uncopied > 0 })
 }

@@ -35,7 +35,7 @@ func sameName(t *testing.T, proxy *lab.Proxy) {
 	e.mark(t)
 	b.GossipName = a.Name
 	b.StartVIP(t)
-	netns.Eventually(t, lab.Patience, "the newcomer says that the name is taken", func() bool {
+	netns.Eventually(t, lab.WaitTimeout, "the newcomer says that the name is taken", func() bool {
 		s := b.Status(t)
 		return !s.Ready && strings.Contains(strings.Join(s.Degraded, "\n"), a.Name)
 	})
@@ -61,7 +61,7 @@ func wrongKey(t *testing.T, proxy *lab.Proxy) {
 	b.Key = filepath.Join(b.Dir(), "other.key")
 	e.WriteKey(t, b.Key)
 	b.StartVIP(t)
-	netns.Eventually(t, lab.Patience, "the host says that its key is another one", func() bool {
+	netns.Eventually(t, lab.WaitTimeout, "the host says that its key is another one", func() bool {
 		return strings.Contains(strings.Join(b.Status(t).Degraded, "\n"), "key")
 	})
 	time.Sleep(time.Second) // time for a move that must not come
@@ -88,7 +88,7 @@ func portTaken(t *testing.T, proxy *lab.Proxy) {
 	}
 	defer func() { _ = taken.Close() }()
 	a.SpawnVIP(t)
-	netns.Eventually(t, lab.Patience, "the process gives up", func() bool { return !a.Running() })
+	netns.Eventually(t, lab.WaitTimeout, "the process gives up", func() bool { return !a.Running() })
 	if log := a.Log(); !strings.Contains(log, "7946") || !strings.Contains(log, "in use") {
 		t.Errorf("it says:\n%s", log)
 	}
@@ -141,7 +141,7 @@ func forgedAnnouncements(t *testing.T, proxy *lab.Proxy) {
 		}
 		e.known(t, owner)
 	}
-	netns.Eventually(t, lab.Patience, "the conflict is told with the address of the machine", func() bool {
+	netns.Eventually(t, lab.WaitTimeout, "the conflict is told with the address of the machine", func() bool {
 		v := owner.Status(t).VIPs[0]
 		return v.Conflicts > 0 && v.Rival == mac.String()
 	})
@@ -200,7 +200,7 @@ func forgedHeartbeats(t *testing.T, proxy *lab.Proxy) {
 		_ = socket.Close()
 		reader.Wait()
 	})
-	netns.Eventually(t, lab.Patience, "heartbeats are recorded", func() bool { return len(tape.all()) > 50 })
+	netns.Eventually(t, lab.WaitTimeout, "heartbeats are recorded", func() bool { return len(tape.all()) > 50 })
 	e.mark(t)
 	owner.KillBoth(t)
 	e.taken(t, other, "the owner dies")
@@ -243,7 +243,7 @@ func foreignMachine(t *testing.T, proxy *lab.Proxy) {
 		h.StartVIP(t)
 	}
 	mac := machine.HardwareAddr(t, lab.Interface).String()
-	netns.Eventually(t, lab.Patience, "a host says who has the VIP", func() bool {
+	netns.Eventually(t, lab.WaitTimeout, "a host says who has the VIP", func() bool {
 		for _, h := range e.Hosts {
 			if s := h.Status(t); s.VIPs[0].Occupant == mac && strings.Contains(strings.Join(s.Degraded, "\n"), mac) {
 				return true
@@ -265,7 +265,7 @@ func addressDeleted(t *testing.T, proxy *lab.Proxy) {
 	for _, a := range []netip.Prefix{netip.PrefixFrom(lab.Web4(), 32), netip.PrefixFrom(lab.Web6(), 128)} {
 		owner.Namespace.RemoveAddress(t, lab.Interface, a)
 	}
-	netns.Eventually(t, lab.Patience, "they went and came back", func() bool {
+	netns.Eventually(t, lab.WaitTimeout, "they went and came back", func() bool {
 		return len(e.kernel.Events(t, lab.Web4(), e.marked)) >= 2 && len(e.kernel.Events(t, lab.Web6(), e.marked)) >= 2
 	})
 	e.taken(t, owner, "somebody deleted the addresses")
@@ -318,7 +318,7 @@ func interfaceRenamed(t *testing.T, proxy *lab.Proxy) {
 	other := e.Other(owner)
 	e.mark(t)
 	rename(t, owner.Namespace, lab.Interface, "other0")
-	netns.Eventually(t, lab.Patience, "the other one has the VIP", func() bool { return e.has(other) })
+	netns.Eventually(t, lab.WaitTimeout, "the other one has the VIP", func() bool { return e.has(other) })
 	e.recovered(t, "the interface is renamed")
 	e.taken(t, other, "the interface is renamed")
 	rename(t, owner.Namespace, "other0", lab.Interface)

@@ -54,7 +54,7 @@ func (e *edge) awaitCopies(t *testing.T, h *lab.Host, all []forward.Service) {
 	t.Helper()
 	for range 2 { // flows of one round may overtake earlier ones
 		later := connectAll(t, e.Client, all)
-		netns.Eventually(t, lab.Patience, h.Name+" has the copies", func() bool { return h.Tracks(t, later) == len(later) })
+		netns.Eventually(t, lab.WaitTimeout, h.Name+" has the copies", func() bool { return h.Tracks(t, later) == len(later) })
 	}
 }
 
@@ -115,12 +115,14 @@ func serviceOnSecondInterface(t *testing.T, proxy *lab.Proxy) {
 	e.Gather(t, a)
 	connect(t, clients.router, anyPort, s)
 	e.LAN.Unplug(t, a.Namespace, lab.Interface)
-	netns.Eventually(t, lab.Patience, "b hears a on the pool's interface alone", func() bool {
+	netns.Eventually(t, lab.WaitTimeout, "b hears a on the pool's interface alone", func() bool {
 		heard := b.Status(t).Detectors[0]
 		return heard.Word == detect.Up.String() && slices.ContainsFunc(heard.Detectors, func(d detect.DetectorStatus) bool { return d.Lost })
 	})
 	daemonOf(t, a).Set(reach.Desired{LowerPriority: "3 of 3 nodes do not answer"})
-	netns.Eventually(t, lab.Patience, "b alone has the address", func() bool { return hasAddress(t, b, public4(25)) && !hasAddress(t, a, public4(25)) })
+	netns.Eventually(t, lab.WaitTimeout, "b alone has the address", func() bool {
+		return hasAddress(t, b, public4(25)) && !hasAddress(t, a, public4(25))
+	})
 	connect(t, clients.router, anyPort, s)
 }
 
@@ -167,7 +169,7 @@ func serviceBesideGuests(t *testing.T, proxy *lab.Proxy) {
 	shell(t, outsider, fmt.Sprintf("ip route add default via %s; ip route add default via %s", public4(b.Number), public6(b.Number)))
 	shell(t, guest.Namespace, fmt.Sprintf("ip route add default via %s; ip route add default via %s", lab.Address4(b.Number), lab.Address6(b.Number)))
 	shell(t, b.Namespace, "nft 'add table inet seen; add chain inet seen c { type filter hook forward priority 0; }; add rule inet seen c iifname pub0 counter'")
-	netns.Eventually(t, lab.Patience, "forwarding is on for the new interface", func() bool {
+	netns.Eventually(t, lab.WaitTimeout, "forwarding is on for the new interface", func() bool {
 		return b.Namespace.ReadSysctl(t, "net/ipv4/conf/pub0/forwarding") == "1"
 	})
 	for _, s := range direct {
@@ -198,7 +200,7 @@ func serviceFlushed(t *testing.T, proxy *lab.Proxy) {
 		}
 	}
 	h.ThawVIP(t)
-	netns.Eventually(t, lab.Patience, "the rules are back", func() bool { return h.Status(t).Services.Flushes > 0 })
+	netns.Eventually(t, lab.WaitTimeout, "the rules are back", func() bool { return h.Status(t).Services.Flushes > 0 })
 	survive(t, append(flows, connectAll(t, e.Client, all)...), pods, "with-rules")
 	if _, err := lab.Dial(t.Context(), e.Client, anyPort, lab.Service(model.TCP, pool4, 22).Key); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("a closed port: %v", err)
@@ -208,7 +210,7 @@ func serviceFlushed(t *testing.T, proxy *lab.Proxy) {
 // failure returns the remedy that doctor gives for a failed check, up to the first comma, where the explanation begins.
 func failure(t *testing.T, h *lab.Host, words string) (command string) {
 	t.Helper()
-	netns.Eventually(t, lab.Patience, h.Name+" has an obstacle", func() bool { return len(h.Status(t).Services.Obstacles) > 0 })
+	netns.Eventually(t, lab.WaitTimeout, h.Name+" has an obstacle", func() bool { return len(h.Status(t).Services.Obstacles) > 0 })
 	out := doctor(t, h)
 	command, _, _ = strings.Cut(h.Status(t).Services.Obstacles[0].Fix, ",")
 	if !regexp.MustCompile(`(?m)^FAIL.*`+words).MatchString(out) || !strings.Contains(out, command) {
@@ -231,7 +233,7 @@ func serviceOnBridge(t *testing.T, proxy *lab.Proxy) {
 
 	a.Namespace.Sysctl(t, "net/bridge/bridge-nf-call-iptables", "1")
 	remedy := failure(t, a, "br_netfilter")
-	netns.Eventually(t, lab.Patience, "b alone has the address", func() bool { return hasAddress(t, b, pool4) && !hasAddress(t, a, pool4) })
+	netns.Eventually(t, lab.WaitTimeout, "b alone has the address", func() bool { return hasAddress(t, b, pool4) && !hasAddress(t, a, pool4) })
 	connectAll(t, e.Client, all[2:])
 	connectAll(t, e.Join(t, 201), all[:2])
 	if !hasAddress(t, a, pool6) || !e.alone(a) {
@@ -239,12 +241,12 @@ func serviceOnBridge(t *testing.T, proxy *lab.Proxy) {
 	}
 
 	b.StopVIP(t)
-	netns.Eventually(t, lab.Patience, "the last host reports that the service is blocked", func() bool {
+	netns.Eventually(t, lab.WaitTimeout, "the last host reports that the service is blocked", func() bool {
 		return strings.Contains(figures(t, a, all[0]).Error, "br_netfilter")
 	})
 	unanswered(t, e.Client, all[0])
 	shell(t, a.Namespace, remedy)
-	netns.Eventually(t, lab.Patience, "the obstacle is gone", func() bool { return figures(t, a, all[0]).Error == "" })
+	netns.Eventually(t, lab.WaitTimeout, "the obstacle is gone", func() bool { return figures(t, a, all[0]).Error == "" })
 	connectAll(t, e.Client, all)
 }
 
@@ -258,14 +260,14 @@ func serviceSourceRouted(t *testing.T, proxy *lab.Proxy) {
 		ip route add default via %s table 100; ip route add default via %s table 100
 		cd /proc/sys/net/ipv4/conf; echo 0 | tee all/rp_filter pub0/rp_filter`, lab.Address4(200), lab.Address6(200), public4(routerNumber), public6(routerNumber)))
 	outer, inner := everyKind(public4(21), public6(21), 5000, 50), everyKind(pool4, pool6, 5000, 50)
-	netns.Eventually(t, lab.Patience, "the addresses are on pub0", func() bool {
+	netns.Eventually(t, lab.WaitTimeout, "the addresses are on pub0", func() bool {
 		e.Serve(t, slices.Concat(outer, inner)...)
 		return strings.Count(shell(t, h.Namespace, "ip -o address show pub0 to 203.0.113.21; ip -o address show pub0 to "+public6(21).String()), "\n") == 2
 	})
 	shell(t, h.Namespace, "ip rule add from 203.0.113.0/24 lookup 100; ip -6 rule add from 2001:db8:2::/64 lookup 100")
 	served := func() {
 		t.Helper()
-		netns.Eventually(t, lab.Patience, "a twin and a jump in each family", func() bool {
+		netns.Eventually(t, lab.WaitTimeout, "a twin and a jump in each family", func() bool {
 			return strings.Count(shell(t, h.Namespace, "ip rule; ip -6 rule"), "fwmark") == 4
 		})
 		for i, s := range outer {
@@ -284,7 +286,7 @@ func serviceSourceRouted(t *testing.T, proxy *lab.Proxy) {
 	served()
 
 	e.Serve(t)
-	netns.Eventually(t, lab.Patience, "only the administrator's rules are left", func() bool {
+	netns.Eventually(t, lab.WaitTimeout, "only the administrator's rules are left", func() bool {
 		rules := shell(t, h.Namespace, "ip rule; ip -6 rule")
 		return strings.Count(rules, "lookup 100") == 2 && !strings.Contains(rules, "fwmark")
 	})
@@ -314,7 +316,7 @@ func serviceRoutedBlock(t *testing.T, proxy *lab.Proxy) {
 	}
 
 	for _, h := range []*lab.Host{b, a} {
-		netns.Eventually(t, lab.Patience, "b has the copies", func() bool { return b.Tracks(t, flows) == len(flows) })
+		netns.Eventually(t, lab.WaitTimeout, "b has the copies", func() bool { return b.Tracks(t, flows) == len(flows) })
 		h.StopVIP(t)
 		h.Settings = append(h.Settings, routed)
 		h.StartVIP(t)
@@ -325,7 +327,7 @@ func serviceRoutedBlock(t *testing.T, proxy *lab.Proxy) {
 		}
 	}
 	socket := connect(t, e.Client, anyPort, process)
-	netns.Eventually(t, lab.Patience, "b has the copies", func() bool { return b.Tracks(t, flows) == len(flows) })
+	netns.Eventually(t, lab.WaitTimeout, "b has the copies", func() bool { return b.Tracks(t, flows) == len(flows) })
 	e.Gather(t, b)
 	survive(t, flows, pods, "moved")
 	if err := socket.Ask(t.Context()); err != nil || len(b.Status(t).VIPs) != 1 {
@@ -337,6 +339,6 @@ func serviceRoutedBlock(t *testing.T, proxy *lab.Proxy) {
 	b.KillVIP(t)
 	survive(t, flows, pods, "died")
 	a.Daemon(t).Set(t.Context(), lab.Desire(all[:4]...))
-	netns.Eventually(t, lab.Patience, "an address goes with its service", func() bool { return !hasAddress(t, a, address("198.18.0.6")) })
+	netns.Eventually(t, lab.WaitTimeout, "an address goes with its service", func() bool { return !hasAddress(t, a, address("198.18.0.6")) })
 	connectAll(t, e.Client, all[:4])
 }

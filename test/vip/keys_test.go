@@ -30,7 +30,7 @@ func rotationInterrupted(t *testing.T, proxy *lab.Proxy) {
 		// Each step changes the file, the first one that of this host.
 		keyring := filepath.Join(by.Dir(), "state", "gossip.keyring")
 		before := read(t, keyring)
-		netns.Eventually(t, lab.Patience, "the rotation begins", func() bool { return read(t, keyring) != before })
+		netns.Eventually(t, lab.WaitTimeout, "the rotation begins", func() bool { return read(t, keyring) != before })
 		pause(random, 8*time.Millisecond)
 		by.KillVIP(t)
 		<-ended

@@ -38,7 +38,7 @@ func fiveHosts(t *testing.T, proxy *lab.Proxy) {
 	e.recovered(t, "four of five die")
 	for _, text := range []string{"192.0.2.101", "2001:db8::102"} {
 		ip := netip.MustParseAddr(text)
-		netns.Eventually(t, lab.Patience, "the last host alone has "+text, func() bool {
+		netns.Eventually(t, lab.WaitTimeout, "the last host alone has "+text, func() bool {
 			holders := e.kernel.Holders(ip)
 			return len(holders) == 1 && holders[0] == last.Name
 		})
@@ -108,11 +108,11 @@ func ownAddress(t *testing.T, proxy *lab.Proxy) {
 		h.StartProxy(t)
 	}
 	a.StartVIP(t)
-	netns.Eventually(t, lab.Patience, "the host says that the address is there already", func() bool {
+	netns.Eventually(t, lab.WaitTimeout, "the host says that the address is there already", func() bool {
 		return strings.Contains(a.Log(), "the address is there already and is not ours")
 	})
 	b.StartVIP(t)
-	netns.Eventually(t, lab.Patience, "the other one says who has the VIP", func() bool {
+	netns.Eventually(t, lab.WaitTimeout, "the other one says who has the VIP", func() bool {
 		v := b.Status(t).VIPs[0]
 		return v.Owner == "" && v.Occupant == a.Namespace.HardwareAddr(t, lab.Interface).String()
 	})

@@ -23,7 +23,7 @@ func linkDown(t *testing.T, proxy *lab.Proxy) {
 	other := e.Other(owner)
 	e.mark(t)
 	e.LAN.Unplug(t, owner.Namespace, lab.Interface)
-	netns.Eventually(t, lab.Patience, "the carrier is gone", func() bool {
+	netns.Eventually(t, lab.WaitTimeout, "the carrier is gone", func() bool {
 		return owner.Namespace.Link(t, lab.Interface).Attrs().RawFlags&syscall.IFF_RUNNING == 0
 	})
 	e.taken(t, other, "the link is down")
@@ -41,7 +41,7 @@ func cutAndHeal(t *testing.T, proxy *lab.Proxy) {
 	other := e.Other(owner)
 	e.mark(t)
 	e.LAN.Cut(t, owner.Namespace, lab.Interface)
-	netns.Eventually(t, lab.Patience, "the other one has the VIP, too", func() bool { return e.has(other) })
+	netns.Eventually(t, lab.WaitTimeout, "the other one has the VIP, too", func() bool { return e.has(other) })
 	e.recovered(t, "a silent cut")
 	if !e.has(owner) {
 		t.Error("the owner that is cut off gave its addresses away: nobody could take them")
@@ -62,7 +62,7 @@ func blocked(t *testing.T, proxy *lab.Proxy) {
 	other := e.Other(owner)
 	e.mark(t)
 	walls := lab.Both(t, owner, other, lab.Heartbeats)
-	netns.Eventually(t, lab.Patience, "both miss each other", func() bool {
+	netns.Eventually(t, lab.WaitTimeout, "both miss each other", func() bool {
 		return !owner.Status(t).Members[0].Alive && !other.Status(t).Members[0].Alive
 	})
 	time.Sleep(2 * time.Second) // time for a move that must not come
@@ -106,12 +106,12 @@ func oneWay(t *testing.T, proxy *lab.Proxy) {
 	other := e.Other(owner)
 	e.mark(t)
 	e.Switch.Set(end(owner), end(other), netns.Fault{Cut: true})
-	netns.Eventually(t, lab.Patience, "the other one hears nothing", func() bool { return !other.Status(t).Members[0].Alive })
+	netns.Eventually(t, lab.WaitTimeout, "the other one hears nothing", func() bool { return !other.Status(t).Members[0].Alive })
 	if !owner.Status(t).Members[0].Alive {
 		t.Error("the owner does not hear the other one")
 	}
 	time.Sleep(2 * time.Second) // time for the other one to take the VIP
-	netns.Eventually(t, lab.Patience, "there is one owner", func() bool { return e.alone(owner) || e.alone(other) })
+	netns.Eventually(t, lab.WaitTimeout, "there is one owner", func() bool { return e.alone(owner) || e.alone(other) })
 	e.Switch.Set(end(owner), end(other), netns.Fault{})
 	e.taken(t, e.Settled(t), "the cable is whole")
 }
@@ -232,7 +232,7 @@ func nobodyCouldAnswer(t *testing.T, proxy *lab.Proxy) {
 		h.StartVIP(t)
 	}
 	for _, h := range e.Hosts {
-		netns.Eventually(t, lab.Patience, h.Name+" says why it does not take the VIP", func() bool {
+		netns.Eventually(t, lab.WaitTimeout, h.Name+" says why it does not take the VIP", func() bool {
 			why := h.Status(t).VIPs[0].Why
 			return strings.Contains(why, "neither an IPv4 address of its own nor a route") && strings.Contains(why, lab.Web4().String()+"/24")
 		})
@@ -246,5 +246,6 @@ func nobodyCouldAnswer(t *testing.T, proxy *lab.Proxy) {
 		t.Errorf("%s has the VIP, want the one with an address", owner.Name)
 	}
 	able.Namespace.RemoveAddress(t, lab.Interface, netip.PrefixFrom(lab.Address4(able.Number), 24))
-	netns.Eventually(t, lab.Patience, "the VIP is let go when the address is lost", func() bool { return len(e.kernel.Holders(lab.Web4())) == 0 })
+	netns.Eventually(t, lab.WaitTimeout, "the VIP is let go when the address is lost",
+		func() bool { return len(e.kernel.Holders(lab.Web4())) == 0 })
 }

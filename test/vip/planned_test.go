@@ -88,7 +88,7 @@ func anyPath(t *testing.T, proxy *lab.Proxy) {
 	move := func() {
 		next := e.Hosts[(slices.Index(e.Hosts, owner)+1+random.IntN(len(e.Hosts)-1))%len(e.Hosts)] // any other
 		owner.Order(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
-		netns.Eventually(t, lab.Patience, "the VIP moves to "+next.Name, func() bool { return e.has(next) })
+		netns.Eventually(t, lab.WaitTimeout, "the VIP moves to "+next.Name, func() bool { return e.has(next) })
 		owner = next
 		pause(random, most)
 	}
@@ -126,7 +126,7 @@ func startAtOnce(t *testing.T, proxy *lab.Proxy) {
 	for _, h := range e.Hosts {
 		h.SpawnVIP(t)
 	}
-	netns.Eventually(t, lab.Patience, "somebody has the VIP", func() bool { return len(e.kernel.Holders(lab.Web4())) > 0 })
+	netns.Eventually(t, lab.WaitTimeout, "somebody has the VIP", func() bool { return len(e.kernel.Holders(lab.Web4())) > 0 })
 	for _, h := range e.Hosts {
 		h.AwaitVIP(t)
 	}
@@ -153,7 +153,7 @@ func processPortMoves(t *testing.T, proxy *lab.Proxy) {
 		next := e.Other(owner)
 		flows = append(flows, connect(t, e.Client, netip.AddrPort{}, port))
 		owner.Order(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
-		netns.Eventually(t, lab.Patience, "the client sends to the new owner", func() bool {
+		netns.Eventually(t, lab.WaitTimeout, "the client sends to the new owner", func() bool {
 			return e.Settled(t) == next && slices.Equal(e.Client.Neighbour(t, lab.Interface, lab.Web4()), next.Namespace.HardwareAddr(t, lab.Interface))
 		})
 		for i, f := range flows {

@@ -34,7 +34,7 @@ func priorityLowered(t *testing.T, proxy *lab.Proxy) {
 		t.Errorf("vip status: %v\n%s", err, out)
 	}
 	daemon.Set(reach.Desired{})
-	netns.Eventually(t, lab.Patience, "the priority is restored", func() bool { return owner.Status(t).VIPs[0].Priority == 100 })
+	netns.Eventually(t, lab.WaitTimeout, "the priority is restored", func() bool { return owner.Status(t).VIPs[0].Priority == 100 })
 }
 
 // manyRoutes: the owner replaces a thousand routes again and again, and neither the other host nor a client notices.
@@ -50,7 +50,7 @@ func manyRoutes(t *testing.T, proxy *lab.Proxy) {
 		}
 		began := time.Now()
 		daemon.Set(reach.Desired{Routes: routes})
-		netns.Eventually(t, lab.Patience, "all routes are installed", func() bool {
+		netns.Eventually(t, lab.WaitTimeout, "all routes are installed", func() bool {
 			return !slices.ContainsFunc(routes, func(r reach.Route) bool { return !daemon.Observed().Installed(r) })
 		})
 		t.Logf("%d routes in %s", len(routes), time.Since(began).Round(time.Millisecond))

@@ -99,7 +99,7 @@ func serviceShares(t *testing.T, proxy *lab.Proxy) {
 		e.Settled(t)
 		for _, s := range all {
 			seen := map[netip.AddrPort]bool{}
-			netns.Eventually(t, lab.Patience, "both backends answer, and a share is refused", func() bool {
+			netns.Eventually(t, lab.WaitTimeout, "both backends answer, and a share is refused", func() bool {
 				if f, err := lab.Dial(t.Context(), e.Client, anyPort, s.Key); err == nil {
 					seen[f.Pod] = true
 					_ = f.Close()
@@ -143,7 +143,7 @@ func servicePodsChange(t *testing.T, proxy *lab.Proxy) {
 		if len(seen) != 2 {
 			t.Errorf("%s leads only to %v", s.Key, seen)
 		}
-		netns.Eventually(t, lab.Patience, "UDP leaves the removed pod, and TCP stays", func() bool {
+		netns.Eventually(t, lab.WaitTimeout, "UDP leaves the removed pod, and TCP stays", func() bool {
 			return old[i].Ask(t.Context()) == nil && s.Has(old[i].Pod) == (s.Transport == model.UDP)
 		})
 	}
@@ -163,7 +163,7 @@ func servicePodsChange(t *testing.T, proxy *lab.Proxy) {
 	if hasAddress(t, h, pool4) || strings.Contains(shell(t, h.Namespace, listing), "udp/") {
 		t.Error("removed services have left their address or their rules")
 	}
-	netns.Eventually(t, lab.Patience, "their flows are deleted", func() bool { return h.Tracks(t, old) == 1 })
+	netns.Eventually(t, lab.WaitTimeout, "their flows are deleted", func() bool { return h.Tracks(t, old) == 1 })
 }
 
 func serviceAffinity(t *testing.T, proxy *lab.Proxy) {
@@ -188,7 +188,7 @@ func serviceAffinity(t *testing.T, proxy *lab.Proxy) {
 		if got := []int{at51(time.Hour, 50), at51(time.Hour, 50, 51), at51(time.Hour, 51), at51(time.Second, 50, 51)}; !slices.Equal(got, []int{0, 0, 8, 8}) {
 			t.Errorf("clients must stay with their pod until it goes: %v", got)
 		}
-		netns.Eventually(t, lab.Patience, "idle clients are spread again", func() bool {
+		netns.Eventually(t, lab.WaitTimeout, "idle clients are spread again", func() bool {
 			time.Sleep(1100 * time.Millisecond) // each try renews the affinity
 			return at51(time.Second, 50, 51) < 8
 		})
@@ -222,11 +222,14 @@ func serviceAccess(t *testing.T, proxy *lab.Proxy) {
 		// With UDP, the pod then replies to the service's own port.
 		from := netip.AddrPortFrom(s.Sources[1].Addr(), s.Address.Port())
 		connect(t, e.Client, from, s)
-		netns.Eventually(t, lab.Patience, "denied packets are counted", func() bool { unanswered(t, stranger, s); return figures(t, h, s).Denied > 0 })
+		netns.Eventually(t, lab.WaitTimeout, "denied packets are counted", func() bool {
+			unanswered(t, stranger, s)
+			return figures(t, h, s).Denied > 0
+		})
 	}
 	connect(t, stranger, anyPort, everybody)
 	shell(t, h.Namespace, "nft 'add table inet own; add chain inet own in { type filter hook input priority 10; }; add rule inet own in tcp dport 993 drop'")
-	netns.Eventually(t, lab.Patience, "doctor names the port of a process that the firewall closes, and no other", func() bool {
+	netns.Eventually(t, lab.WaitTimeout, "doctor names the port of a process that the firewall closes, and no other", func() bool {
 		unanswered(t, e.Client, walled)
 		out := doctor(t, h)
 		return strings.Contains(out, "nft insert rule inet own in tcp dport 993 accept") && strings.Count(out, "nft insert") == 1
@@ -247,7 +250,7 @@ func serviceAccess(t *testing.T, proxy *lab.Proxy) {
 		}
 	}
 	occupant.Down(t, lab.Interface)
-	netns.Eventually(t, lab.Patience, "the address is taken once it is free", func() bool { return hasAddress(t, h, lab.Address4(128)) })
+	netns.Eventually(t, lab.WaitTimeout, "the address is taken once it is free", func() bool { return hasAddress(t, h, lab.Address4(128)) })
 }
 
 // serviceHost has its pods on a second interface, and a firewall of its own.
@@ -282,10 +285,14 @@ func serviceHost(t *testing.T, proxy *lab.Proxy) {
 	// Administrators save all rules, ours included, and load them again.
 	saved := filepath.Join(t.TempDir(), "rules")
 	shell(t, h.Namespace, "(echo flush ruleset; nft list ruleset) >"+saved+"; nft -f "+saved)
-	netns.Eventually(t, lab.Patience, "the rules are taken over", func() bool { s := h.Status(t).Services; return s.Flushes > 0 && len(s.Problems) == 0 })
+	netns.Eventually(t, lab.WaitTimeout, "the rules are taken over",
+		func() bool { s := h.Status(t).Services; return s.Flushes > 0 && len(s.Problems) == 0 })
 	forwardsOnlyServices()
 	shell(t, h.Namespace, "nft 'flush ruleset; add table inet own; add chain inet own out { type filter hook forward priority 0; policy drop; }'")
-	netns.Eventually(t, lab.Patience, "the firewall keeps its say", func() bool { unanswered(t, e.Client, all[0]); return h.Status(t).Services.Blocked > 0 })
+	netns.Eventually(t, lab.WaitTimeout, "the firewall keeps its say", func() bool {
+		unanswered(t, e.Client, all[0])
+		return h.Status(t).Services.Blocked > 0
+	})
 	h.Namespace.Sysctl(t, "net/netfilter/nf_conntrack_tcp_loose", "0")
 	const fix = "nft insert rule inet own out ct mark and 0x10000000 != 0 accept"
 	if out := doctor(t, h); !strings.Contains(out, fix) || !strings.Contains(out, "sysctl -w net.netfilter.nf_conntrack_tcp_loose=1") {

@@ -157,7 +157,7 @@ func (e *edge) served(t *testing.T) {
 	t.Helper()
 	for _, c := range e.clients {
 		inARow := 0
-		netns.Eventually(t, lab.Patience, "clients are served", func() bool {
+		netns.Eventually(t, lab.WaitTimeout, "clients are served", func() bool {
 			for _, a := range c.Cut(t) {
 				inARow++
 				if a.Error != "" {
@@ -191,7 +191,7 @@ func (e *edge) noticed(t *testing.T) []lab.Damage {
 	for _, c := range e.clients {
 		c.Land(t)
 		attempts, good := c.Cut(t), 0
-		netns.Eventually(t, lab.Patience, "clients are served again", func() bool {
+		netns.Eventually(t, lab.WaitTimeout, "clients are served again", func() bool {
 			for _, a := range c.Cut(t) {
 				attempts = append(attempts, a)
 				good++
@@ -230,7 +230,7 @@ func (e *edge) recovered(t *testing.T, what string) {
 // taken waits until a host alone has both addresses.
 func (e *edge) taken(t *testing.T, by *lab.Host, what string) {
 	t.Helper()
-	netns.Eventually(t, lab.Patience, what+": "+by.Name+" alone has the VIP", func() bool { return e.alone(by) })
+	netns.Eventually(t, lab.WaitTimeout, what+": "+by.Name+" alone has the VIP", func() bool { return e.alone(by) })
 }
 
 func (e *edge) alone(h *lab.Host) bool {
@@ -292,7 +292,7 @@ func (e *edge) known(t *testing.T, h *lab.Host) {
 func (e *edge) client(t *testing.T, h *lab.Host, addresses ...netip.Addr) {
 	t.Helper()
 	mac := h.Namespace.HardwareAddr(t, lab.Interface).String()
-	netns.Eventually(t, lab.Patience, "the client knows "+h.Name, func() bool {
+	netns.Eventually(t, lab.WaitTimeout, "the client knows "+h.Name, func() bool {
 		return !slices.ContainsFunc(addresses, func(ip netip.Addr) bool { return e.Client.Neighbour(t, lab.Interface, ip).String() != mac })
 	})
 }

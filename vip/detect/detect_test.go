@@ -17,7 +17,7 @@ import (
 	"headgate/test/netns"
 )
 
-const patience = 20 * time.Second
+const waitTimeout = 20 * time.Second
 
 func secret(letter string) []byte { return []byte(strings.Repeat(letter, 32)) }
 
@@ -95,7 +95,7 @@ func meet(t *testing.T, all ...*running) {
 // await reads events until one of the kind comes.
 func (r *running) await(t *testing.T, k Kind) Event {
 	t.Helper()
-	limit := time.After(patience)
+	limit := time.After(waitTimeout)
 	var seen []string
 	for {
 		select {
@@ -105,7 +105,7 @@ func (r *running) await(t *testing.T, k Kind) Event {
 			}
 			seen = append(seen, e.Host+" "+e.Kind.String())
 		case <-limit:
-			t.Fatalf("no event %s in %v; seen %q, status %+v", k, patience, seen, r.Status())
+			t.Fatalf("no event %s in %v; seen %q, status %+v", k, waitTimeout, seen, r.Status())
 		}
 	}
 }
@@ -128,7 +128,7 @@ func TestHostsFindEachOtherAndTellTheirState(t *testing.T) {
 					}
 				}
 			}
-			netns.Eventually(t, patience, "every detector of every peer is heard", func() bool {
+			netns.Eventually(t, waitTimeout, "every detector of every peer is heard", func() bool {
 				return !slices.ContainsFunc(a.Status(), func(s MemberStatus) bool {
 					return slices.ContainsFunc(s.Detectors, func(d DetectorStatus) bool { return d.Heartbeats < 2 })
 				})
@@ -220,7 +220,7 @@ func TestAnotherKeyIsToldOnBothSides(t *testing.T) {
 		member string
 	}{{a, "b"}, {b, "a"}} {
 		for _, via := range []Via{Session, UDP} {
-			netns.Eventually(t, patience, "a stranger on "+string(via), func() bool {
+			netns.Eventually(t, waitTimeout, "a stranger on "+string(via), func() bool {
 				return slices.ContainsFunc(c.at.Strangers(), func(s Stranger) bool {
 					return s.Detector == via && s.From == "127.0.0.1" && s.Claims == c.member && s.Reason == errForeignKey.Error() && s.Count > 0
 				})
@@ -250,7 +250,7 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 				t.Fatal(err)
 			}
 			atA, atB := heard(a), heard(b)
-			netns.Eventually(t, patience, "heartbeats go on", func() bool { return heard(a) > atA+3 && heard(b) > atB+3 })
+			netns.Eventually(t, waitTimeout, "heartbeats go on", func() bool { return heard(a) > atA+3 && heard(b) > atB+3 })
 		}
 	}
 	for _, s := range slices.Concat(a.Strangers(), b.Strangers()) {
@@ -335,7 +335,7 @@ func (w *wire) session() net.Conn {
 		w.t.Fatal(err)
 	}
 	w.t.Cleanup(func() { _ = c.Close() })
-	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
 		w.t.Fatal(err)
 	}
 	w.write(c, w.seal(challenge, overSession, [nonceBytes]byte{5}, ""))
@@ -377,7 +377,7 @@ func TestTheEndOfASessionAndARefusedRedialAreACrash(t *testing.T) {
 func lived(t *testing.T, a *running) {
 	t.Helper()
 	begun := time.Now()
-	netns.Eventually(t, patience, "an interval passes", func() bool { return time.Since(begun) > a.Interval() })
+	netns.Eventually(t, waitTimeout, "an interval passes", func() bool { return time.Since(begun) > a.Interval() })
 }
 
 // The kernel of a dying process still accepts: without a greeting the connection proves nothing but its end.
@@ -450,7 +450,7 @@ func TestAnAnswerOnAnotherDetectorRefutesACrash(t *testing.T) {
 	_ = w.listener.Close()
 	_ = c.Close()
 	w.answerUDP(a)
-	netns.Eventually(t, patience, "the crash is doubted", func() bool { return a.Status()[0].Doubts == 1 })
+	netns.Eventually(t, waitTimeout, "the crash is doubted", func() bool { return a.Status()[0].Doubts == 1 })
 	if s := a.Status()[0]; s.Crashes != 0 || s.Verdict != Up {
 		t.Errorf("status %+v: want no crash", s)
 	}
@@ -459,7 +459,7 @@ func TestAnAnswerOnAnotherDetectorRefutesACrash(t *testing.T) {
 // answerUDP answers the first challenge that comes by UDP.
 func (w *wire) answerUDP(a *running) {
 	w.t.Helper()
-	if err := w.udp.SetReadDeadline(time.Now().Add(patience)); err != nil {
+	if err := w.udp.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
 		w.t.Fatal(err)
 	}
 	buffer := make([]byte, maxPacket)
@@ -494,24 +494,24 @@ func TestForgedAndReplayedPacketsAreCountedAndNotBelieved(t *testing.T) {
 	forged := w.seal(beat, overUDP, [nonceBytes]byte{}, "")
 	forged[len(forged)-1] ^= 1
 	w.send(a, forged)
-	netns.Eventually(t, patience, "the forgery is counted", func() bool {
+	netns.Eventually(t, waitTimeout, "the forgery is counted", func() bool {
 		return slices.ContainsFunc(a.Strangers(), func(s Stranger) bool { return s.Reason == errForged.Error() && s.Claims == "w" })
 	})
 	udp := func() DetectorStatus { return a.Status()[0].Detectors[1] }
 	before := udp()
 	w.send(a, recorded)
-	netns.Eventually(t, patience, "the replay is counted", func() bool { return udp().Old == before.Old+1 })
+	netns.Eventually(t, waitTimeout, "the replay is counted", func() bool { return udp().Old == before.Old+1 })
 	if after := udp(); !after.Heard.Equal(before.Heard) {
 		t.Error("a replay counts as heard")
 	}
 	// A process that only replays what another one recorded cannot keep the host alive.
 	a.await(t, Silent)
 	w.send(a, w.seal(beat, overUDP, [nonceBytes]byte{}, ""))
-	netns.Eventually(t, patience, "a newer heartbeat after the verdict is not enough", func() bool { return udp().Unproven > 0 })
+	netns.Eventually(t, waitTimeout, "a newer heartbeat after the verdict is not enough", func() bool { return udp().Unproven > 0 })
 	if s := a.Status()[0]; s.Verdict != Silent {
 		t.Errorf("%s: a heartbeat alone took a death back", s.Word)
 	}
-	netns.Eventually(t, patience, "an answer to a challenge after the verdict takes it back", func() bool {
+	netns.Eventually(t, waitTimeout, "an answer to a challenge after the verdict takes it back", func() bool {
 		w.send(a, w.seal(beat, overUDP, [nonceBytes]byte{}, ""))
 		w.answerUDP(a) // the first may be an answer to what was asked before the verdict: it proves nothing
 		return a.Status()[0].Verdict == Up
@@ -530,7 +530,7 @@ func TestAFloodOfConnectionsIsStillGreeted(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		if err := c.SetReadDeadline(time.Now().Add(patience)); err != nil {
+		if err := c.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
 			t.Fatal(err)
 		}
 		b, err := readFrame(c)

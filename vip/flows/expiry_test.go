@@ -19,7 +19,7 @@ func TestAllExpiresByItself(t *testing.T) {
 		before := l.open(3)
 		const short = time.Second
 		l.move(l.old, l.fresh, n.old.Addr())
-		if got := alive(before, patience); got != 3 {
+		if got := alive(before, waitTimeout); got != 3 {
 			t.Errorf("%d of 3 flows live before the deadline", got)
 		}
 		l.old.keep(short)
@@ -94,14 +94,14 @@ func TestANewProcessGoesOn(t *testing.T) {
 		if got := l.fresh.flows.Status()[0]; got.Role != flows.Forwarding || got.To != n.old.Addr() {
 			t.Errorf("adopted %+v", got)
 		}
-		if got := alive(before, patience); got != 5 {
+		if got := alive(before, waitTimeout); got != 5 {
 			t.Errorf("%d of 5 flows live after both processes started anew", got)
 		}
 		// Another VIP leaves the adopted one alone.
 		other := n.vip.Next()
 		l.fresh.do(func() error { return l.fresh.flows.Forward([]netip.Addr{other}, n.old.Addr(), time.Now().Add(keep)) })
 		l.old.do(func() error { return l.old.flows.Keep([]netip.Addr{other}, time.Now().Add(keep)) })
-		if got := alive(before, patience); got != 5 || len(l.fresh.flows.Status()) != 2 {
+		if got := alive(before, waitTimeout); got != 5 || len(l.fresh.flows.Status()) != 2 {
 			t.Errorf("%d of 5 flows live, status %v", got, l.fresh.flows.Status())
 		}
 		for _, e := range []*edge{l.old, l.fresh} {

@@ -29,9 +29,9 @@ const (
 	iface = "eth0"
 	port  = 8443
 	limit = 10 * time.Second
-	// patience is how long an answer may take that should come: a lost packet is sent again after 200 ms or more.
-	patience = 5 * time.Second
-	keep     = time.Minute
+	// waitTimeout is how long an answer may take that should come: a lost packet is sent again after 200 ms or more.
+	waitTimeout = 5 * time.Second
+	keep        = time.Minute
 )
 
 // network is the addresses of one family.
@@ -254,7 +254,7 @@ func (l *lab) dial() (*flow, error) { return l.dialFrom(0) }
 func (l *lab) dialFrom(local int) (*flow, error) {
 	var conn net.Conn
 	err := l.client.Do(func() (err error) {
-		dialer := net.Dialer{Timeout: patience, LocalAddr: &net.TCPAddr{Port: local}}
+		dialer := net.Dialer{Timeout: waitTimeout, LocalAddr: &net.TCPAddr{Port: local}}
 		conn, err = dialer.DialContext(l.t.Context(), "tcp", netip.AddrPortFrom(l.net.vip, port).String())
 		return err
 	})
@@ -263,7 +263,7 @@ func (l *lab) dialFrom(local int) (*flow, error) {
 	}
 	l.t.Cleanup(func() { _ = conn.Close() })
 	f := &flow{conn: conn, reader: bufio.NewReader(conn)}
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(waitTimeout))
 	name, err := f.reader.ReadString('\n')
 	f.server = strings.TrimSpace(name)
 	return f, err

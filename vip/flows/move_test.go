@@ -19,7 +19,7 @@ func TestFlowsSurviveAMove(t *testing.T) {
 		l.old.take(n.vip)
 		before := l.open(flowCount)
 		l.move(l.old, l.fresh, n.old.Addr())
-		if got := alive(before, patience); got != flowCount {
+		if got := alive(before, waitTimeout); got != flowCount {
 			t.Errorf("%d of %d flows survived", got, flowCount)
 		}
 		if l.fresh.sentOn() < flowCount {
@@ -35,7 +35,7 @@ func TestFlowsSurviveAMove(t *testing.T) {
 		}
 		sent := l.fresh.sentOn()
 		after := l.open(flowCount)
-		if got := alive(after, patience); got != flowCount {
+		if got := alive(after, waitTimeout); got != flowCount {
 			t.Errorf("%d of %d new flows live", got, flowCount)
 		}
 		if l.fresh.sentOn() != sent {
@@ -73,7 +73,7 @@ func TestFlowsSurviveWithoutAListenerThere(t *testing.T) {
 		l.old.take(n.vip)
 		before := l.open(5)
 		l.move(l.old, l.fresh, n.old.Addr())
-		if got := alive(before, patience); got != 5 {
+		if got := alive(before, waitTimeout); got != 5 {
 			t.Errorf("%d of 5 flows survived", got)
 		}
 	})
@@ -94,7 +94,7 @@ func TestFlowsSurviveAChainOfMoves(t *testing.T) {
 		l.move(l.fresh, third, n.fresh.Addr())
 		last := l.open(10)
 		for name, all := range map[string][]*flow{"first": first, "second": second, "last": last} {
-			if got := alive(all, patience); got != len(all) {
+			if got := alive(all, waitTimeout); got != len(all) {
 				t.Errorf("%d of %d flows of the %s owner survived", got, len(all), name)
 			}
 		}
@@ -112,7 +112,7 @@ func TestARingEnds(t *testing.T) {
 		l.move(l.old, l.fresh, n.old.Addr())
 		second := l.open(5)
 		l.move(l.fresh, l.old, n.fresh.Addr())
-		if got := alive(first, patience) + alive(second, patience); got != 10 {
+		if got := alive(first, waitTimeout) + alive(second, waitTimeout); got != 10 {
 			t.Errorf("%d of 10 flows survived the way there and back", got)
 		}
 		sent := l.old.sentOn() + l.fresh.sentOn()
@@ -121,7 +121,7 @@ func TestARingEnds(t *testing.T) {
 			return l.old.sentOn()+l.fresh.sentOn() == sent+flows.MaxHops
 		})
 		// A flow that answers now came after it.
-		if got := alive(first, patience); got != 5 {
+		if got := alive(first, waitTimeout); got != 5 {
 			t.Errorf("%d of 5 flows live", got)
 		}
 		if got := l.old.sentOn() + l.fresh.sentOn() - sent; got > flows.MaxHops+10 {
@@ -162,7 +162,7 @@ func TestALinkLocalOldOwner(t *testing.T) {
 	l.old.take(n.vip)
 	before := l.open(5)
 	l.move(l.old, l.fresh, l.linkLocal(l.old).WithZone(iface))
-	if got := alive(before, patience); got != 5 {
+	if got := alive(before, waitTimeout); got != 5 {
 		t.Errorf("%d of 5 flows survived", got)
 	}
 }

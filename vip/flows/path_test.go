@@ -60,7 +60,7 @@ func TestErrorMessagesReachTheOldOwner(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got := alive(before, patience); got != len(before) {
+		if got := alive(before, waitTimeout); got != len(before) {
 			t.Errorf("%d of %d flows live", got, len(before))
 		}
 		for _, f := range l.open(5) {
@@ -83,11 +83,11 @@ func TestFlowsSurviveBehindFirewalls(t *testing.T) {
 		l.old.take(n.vip)
 		before := l.open(10)
 		l.move(l.old, l.fresh, n.old.Addr())
-		if got := alive(before, patience); got != len(before) {
+		if got := alive(before, waitTimeout); got != len(before) {
 			t.Errorf("%d of %d flows survived", got, len(before))
 		}
 		for _, f := range l.open(10) {
-			if f.server != "fresh" || !f.lives(patience) {
+			if f.server != "fresh" || !f.lives(waitTimeout) {
 				t.Errorf("a new flow to %s", f.server)
 			}
 		}

@@ -103,7 +103,7 @@ func TestAFlowFromAPortThatWasUsedBefore(t *testing.T) {
 				}
 				c.moveTo(host)
 			}
-			if again.server == c.hosts[c.owner].name || !again.lives(patience) {
+			if again.server == c.hosts[c.owner].name || !again.lives(waitTimeout) {
 				t.Errorf("%v: the connection to %s is cut", path, again.server)
 			}
 			if err := bulk(again, 1<<20); err != nil {
@@ -134,11 +134,11 @@ func TestAFlowFromAPortThatWasUsedBeforeAtAnEarlierVersion(t *testing.T) {
 		l.old.announce(n.vip)
 		l.fresh.AddAddress(t, "lo", netip.PrefixFrom(n.vip, n.vip.BitLen()))
 		l.fresh.leave(n.vip)
-		if again.server != "fresh" || !again.lives(patience) {
+		if again.server != "fresh" || !again.lives(waitTimeout) {
 			t.Errorf("the connection to %s is cut", again.server)
 		}
 		for _, f := range l.open(others) {
-			if f.server != "old" || !f.lives(patience) {
+			if f.server != "old" || !f.lives(waitTimeout) {
 				t.Fatalf("a new connection to %s is cut", f.server)
 			}
 		}
@@ -176,7 +176,7 @@ func TestNewFlowsBesideAHostWithoutATable(t *testing.T) {
 				}
 			}
 			for _, f := range c.open(many) {
-				if f.server != c.hosts[host].name || !f.lives(patience) {
+				if f.server != c.hosts[host].name || !f.lives(waitTimeout) {
 					t.Fatalf("a new connection to %s is cut", f.server)
 				}
 			}
@@ -197,7 +197,7 @@ func TestCopiesToANewProcess(t *testing.T) {
 		c.take = 0 // as where the owner noted no flow
 		c.pass(c.owner)
 		for _, f := range c.open(20) {
-			if f.server != c.hosts[1].name || !f.lives(patience) {
+			if f.server != c.hosts[1].name || !f.lives(waitTimeout) {
 				t.Fatalf("a new connection to %s is cut", f.server)
 			}
 		}
@@ -241,7 +241,7 @@ func TestFlowsSurviveAnyPath(t *testing.T) {
 		var all []*flow
 		var trace strings.Builder
 		c.midway = func() {
-			if got := alive(all, patience); got != len(all) {
+			if got := alive(all, waitTimeout); got != len(all) {
 				t.Fatalf("%d of %d flows live during the move that follows %s", got, len(all), trace.String())
 			}
 		}
@@ -249,7 +249,7 @@ func TestFlowsSurviveAnyPath(t *testing.T) {
 			all = append(all, c.open(2)...)
 			c.moveTo(host)
 			trace.WriteString(c.hosts[host].name + " ")
-			if got := alive(all, patience); got != len(all) {
+			if got := alive(all, waitTimeout); got != len(all) {
 				t.Fatalf("%d of %d flows live after the moves to %s", got, len(all), trace.String())
 			}
 		}
@@ -281,7 +281,7 @@ func TestHandshakesWithCookies(t *testing.T) {
 		for _, host := range []int{1, 2, 0} {
 			c.moveTo(host)
 			for _, f := range c.open(5) {
-				if f.server != c.hosts[host].name || !f.lives(patience) {
+				if f.server != c.hosts[host].name || !f.lives(waitTimeout) {
 					t.Errorf("a new connection to %s went to %s", c.hosts[host].name, f.server)
 				}
 			}
@@ -306,7 +306,7 @@ func TestATableOfAnEarlierVersion(t *testing.T) {
 		l.old.take(n.vip)
 		before := l.open(5)
 		l.move(l.old, l.fresh, n.old.Addr())
-		if got := alive(before, patience); got != len(before) {
+		if got := alive(before, waitTimeout); got != len(before) {
 			t.Errorf("%d of %d flows live", got, len(before))
 		}
 	})

@@ -97,7 +97,10 @@ func (m *machine) readd(now time.Time) {
 const kernelRetry = 100 * time.Millisecond
 
 func (m *machine) apply(now time.Time, desired []Address, lifetime time.Duration) {
-	m.dirty, m.tried, m.triedLifetime, m.retryAt = false, desired, lifetime, now.Add(kernelRetry)
+	m.dirty = false
+	m.tried = desired
+	m.triedLifetime = lifetime
+	m.retryAt = now.Add(kernelRetry)
 	err := m.Kernel.Apply(desired, lifetime)
 	m.failed = err != nil
 	if err != nil {

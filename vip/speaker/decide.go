@@ -40,7 +40,8 @@ func (m *machine) decideActive(u *vipState, now time.Time) {
 		return
 	}
 	if !u.checkAt.IsZero() && !now.Before(u.checkAt) && u.check.token == 0 {
-		u.checkAt, u.check = time.Time{}, m.startProbe(u)
+		u.checkAt = time.Time{}
+		u.check = m.startProbe(u)
 	}
 	if !m.health.Ready {
 		m.evacuate(u, now)

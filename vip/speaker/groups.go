@@ -52,7 +52,9 @@ func (m *machine) setGroups(now time.Time, groups []VIP, unproven func(Address) 
 	vips, groups := withRouted(m.VIPs, groups)
 	for _, v := range vips {
 		if u := m.groupVIP(v, now); !slices.Equal(u.Addresses, v.Addresses) {
-			u.Addresses, u.texts, m.wanted = v.Addresses, newVIPState(v).texts, nil
+			u.Addresses = v.Addresses
+			u.texts = newVIPState(v).texts
+			m.wanted = nil
 			m.linksStale = true
 		}
 	}
@@ -92,7 +94,10 @@ func (m *machine) groupVIP(v VIP, now time.Time) *vipState {
 	}
 	v.Addresses = nil
 	u := newVIPState(v)
-	u.group, u.since, u.lowered, u.drainUntil = &group{}, now, m.isLowered(v.Name), m.Kept[v.Name]
+	u.group = &group{}
+	u.since = now
+	u.lowered = m.isLowered(v.Name)
+	u.drainUntil = m.Kept[v.Name]
 	for _, p := range m.members {
 		if e := p.state.find(u.id); e != nil {
 			u.heard = max(u.heard, e.Term)
@@ -109,7 +114,8 @@ func (m *machine) groupVIP(v VIP, now time.Time) *vipState {
 // regroup gives the VIP the addresses that are not pending.
 func (m *machine) regroup(u *vipState) {
 	g := u.group
-	u.Addresses, g.occupied = nil, nil
+	u.Addresses = nil
+	g.occupied = nil
 	for _, a := range g.wanted {
 		if occupant, pending := g.pending[a]; !pending {
 			u.Addresses = append(u.Addresses, a)
@@ -141,7 +147,8 @@ func (m *machine) probedPending(u *vipState, now time.Time, r probeResult) {
 	g := u.group
 	before := len(u.Addresses)
 	g.pause = min(max(probePause, g.pause*3/2), maxForeignPause)
-	g.probe, g.probeAt = probing{}, now.Add(g.pause)
+	g.probe = probing{}
+	g.probeAt = now.Add(g.pause)
 	clear(g.pending)
 	for _, a := range r.failed {
 		g.pending[a] = nil

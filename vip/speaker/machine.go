@@ -58,7 +58,8 @@ func newMachine(c Config, boot uint64) *machine {
 	m := &machine{Config: c, boot: boot, members: map[election.Host]*member{}, links: map[string]Link{}, draining: c.Draining, fresh: true}
 	for _, v := range c.VIPs {
 		u := newVIPState(v)
-		u.drainUntil, u.lowered = c.Kept[v.Name], m.isLowered(v.Name)
+		u.drainUntil = c.Kept[v.Name]
+		u.lowered = m.isLowered(v.Name)
 		m.vipStates = append(m.vipStates, u)
 	}
 	slices.SortFunc(m.vipStates, func(a, b *vipState) int { return cmp.Compare(a.Name, b.Name) })

@@ -59,7 +59,9 @@ func (m *machine) holderOf(p *member) *vipState {
 func (m *machine) heard(now time.Time, p *member, text []byte) {
 	if len(text) == 0 || bytes.Equal(text, p.text) {
 		if len(text) == 0 && !p.alive && p.proven {
-			p.state, p.text = nil, nil // what it owned ended with the run that crashed
+			// What it owned ended with the run that crashed.
+			p.state = nil
+			p.text = nil
 		}
 		revived := !p.alive
 		p.markAlive(now)

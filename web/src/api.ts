@@ -15,7 +15,7 @@ interface Input<Name extends keyof Api> {
 }
 
 const pollMs = 3000;
-const pollPatienceMs = 15_000;
+const pollTimeoutMs = 15_000;
 
 export class ApiError extends Error {
   /** `status` is 0 if there was no answer. */
@@ -70,7 +70,7 @@ export function useLive<Name extends keyof Api & `GET ${string}`>(name: Name, in
       stop();
       const mine = new AbortController();
       current = mine;
-      timer = window.setTimeout(() => mine.abort(), pollPatienceMs);
+      timer = window.setTimeout(() => mine.abort(), pollTimeoutMs);
       const answer = await call(name, JSON.parse(question), mine.signal).catch((error: ApiError) => error);
       if (current !== mine) return;
       current = undefined;

@@ -34,7 +34,9 @@ func Certificates(w io.Writer, list []certificates.Certificate) error {
 			from = "generated"
 		}
 		if a := c.ACME; a != nil {
-			names, from, next = a.Name, "ACME, "+a.State, minute(a.NextOrder)
+			names = a.Name
+			from = "ACME, " + a.State
+			next = minute(a.NextOrder)
 			if a.Error != "" {
 				notes = append(notes, a.Name+": "+a.Error)
 			}

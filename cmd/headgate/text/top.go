@@ -38,7 +38,8 @@ func (v TopView) Top(w io.Writer, o overview.Overview) error {
 	shown := o.Traffic
 	title := ""
 	if g := o.GroupTraffic; g != nil {
-		shown, title = g.Traffic, admin.OneLine(cmp.Or(g.Only, "GROUP"))
+		shown = g.Traffic
+		title = admin.OneLine(cmp.Or(g.Only, "GROUP"))
 	}
 	topTraffic(t, shown, title)
 	v.group(t, o)

@@ -338,7 +338,8 @@ func (e *explainer) route() {
 	e.profile(v)
 	e.Filters = r.Notes
 	if route := e.modelRoute(); route != nil {
-		e.Policies, e.Checks = route.Policies, routes.Checks(route)
+		e.Policies = route.Policies
+		e.Checks = routes.Checks(route)
 	}
 	if s := e.seen.Sent; s != nil {
 		e.Sent = &Sent{Method: s.Method, URI: e.shownURL(s.URI), Host: s.Host, Rewritten: v.Rewrites}

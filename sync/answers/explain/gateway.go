@@ -79,7 +79,8 @@ func (e *explainer) nameRule() {
 	version := ""
 	routeKey := snapshot.Key{Namespace: e.Source.Namespace, Name: e.Source.Name}
 	if s := gatewayapi.FindStatus(gatewayapi.StatusesOf(e.Result.Report).Routes[e.Source.Kind], routeKey); s != nil && s.Fallback != nil {
-		route, version = s.Fallback, " of "+gatewayapi.ServedRules(s.Fallback)
+		route = s.Fallback
+		version = " of " + gatewayapi.ServedRules(s.Fallback)
 	}
 	if name := gatewayapi.RuleName(route, int(r.Rule)-1); name != "" {
 		e.Source.Rule += " (" + name + ")"
@@ -118,10 +119,12 @@ func (e *explainer) refusedByListener() {
 func (e *explainer) noRuleOnListener() {
 	id := model.ListenerID(e.seen.Router.Listener)
 	if e.Host == nil {
-		e.Reason, e.Why = HostNotFound, fmt.Sprintf("no route that is attached to %s serves host %q", id.Describe(), e.Request.Host)
+		e.Reason = HostNotFound
+		e.Why = fmt.Sprintf("no route that is attached to %s serves host %q", id.Describe(), e.Request.Host)
 		return
 	}
-	e.Reason, e.Why = PathNotFound, fmt.Sprintf("no rule for host %q matches path %q with this method, these headers and this query", e.Request.Host, e.Request.Path)
+	e.Reason = PathNotFound
+	e.Why = fmt.Sprintf("no rule for host %q matches path %q with this method, these headers and this query", e.Request.Host, e.Request.Path)
 	if e.Result == nil {
 		return
 	}

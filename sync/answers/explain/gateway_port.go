@@ -238,7 +238,8 @@ func (e *explainer) routedByServerName(ctx context.Context, port *model.Port) bo
 		return true
 	}
 	e.nameListener(id)
-	e.Reason, e.Why = ConnectionClosed, fmt.Sprintf("the connection is closed, because %s serves no TLSRoute for the server name %q", id.Describe(), name)
+	e.Reason = ConnectionClosed
+	e.Why = fmt.Sprintf("the connection is closed, because %s serves no TLSRoute for the server name %q", id.Describe(), name)
 	e.gatewayProblems()
 	return true
 }

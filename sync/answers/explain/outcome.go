@@ -20,7 +20,8 @@ func (e *explainer) outcome() {
 	}
 	e.Status = e.seen.Status
 	if e.seen.Location != "" {
-		e.Outcome, e.Location = Redirect, e.shownURL(e.seen.Location)
+		e.Outcome = Redirect
+		e.Location = e.shownURL(e.seen.Location)
 		return
 	}
 	e.Outcome = Failure
@@ -63,7 +64,8 @@ func (e *explainer) outcome() {
 	case len(r.Notes) > 0:
 		e.answeredByStep(r.Notes[len(r.Notes)-1])
 	default:
-		e.Reason, e.Why = Unexplained, fmt.Sprintf("the proxy answers %d %s by itself; its error log says more", e.Status, http.StatusText(e.Status))
+		e.Reason = Unexplained
+		e.Why = fmt.Sprintf("the proxy answers %d %s by itself; its error log says more", e.Status, http.StatusText(e.Status))
 	}
 }
 
@@ -122,7 +124,8 @@ func (e *explainer) refused() {
 func (e *explainer) noHost(broken bool) { //nolint:revive // an observed fact, not a switch
 	name := e.Request.Host
 	if broken {
-		e.Reason, e.Why = HostUnusable, fmt.Sprintf("the proxy cannot read its entry for host %q; 'headgate status' shows the worker's error", name)
+		e.Reason = HostUnusable
+		e.Why = fmt.Sprintf("the proxy cannot read its entry for host %q; 'headgate status' shows the worker's error", name)
 		return
 	}
 	if e.Status == http.StatusServiceUnavailable {
@@ -131,7 +134,8 @@ func (e *explainer) noHost(broken bool) { //nolint:revive // an observed fact, n
 			"'headgate status' shows what that waits for"
 		return
 	}
-	e.Reason, e.Why = HostNotFound, fmt.Sprintf("no served Ingress or route matches host %q, and there is no catch-all rule", name)
+	e.Reason = HostNotFound
+	e.Why = fmt.Sprintf("no served Ingress or route matches host %q, and there is no catch-all rule", name)
 	e.unserved()
 	if _, parent, found := strings.Cut(name, "."); found && e.Result != nil {
 		for _, h := range e.Result.Model.Hosts {
@@ -149,10 +153,12 @@ func (e *explainer) noRoute(regexError string) {
 		what = "the entry for any host"
 	}
 	if regexError != "" {
-		e.Reason, e.Why = RegexFailed, fmt.Sprintf("a regular expression of %s cannot be run on this path: %s", what, regexError)
+		e.Reason = RegexFailed
+		e.Why = fmt.Sprintf("a regular expression of %s cannot be run on this path: %s", what, regexError)
 		return
 	}
-	e.Reason, e.Why = PathNotFound, fmt.Sprintf("no rule of %s matches path %q", what, e.Request.Path)
+	e.Reason = PathNotFound
+	e.Why = fmt.Sprintf("no rule of %s matches path %q", what, e.Request.Path)
 	h := e.modelHost()
 	if h == nil {
 		return

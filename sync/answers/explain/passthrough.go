@@ -23,7 +23,8 @@ func (e *explainer) passedThrough(l model.Listener) bool {
 	if host == nil || !host.Passthrough {
 		return false
 	}
-	e.Request.Host, e.Host = name, &Host{Name: string(host.Name)}
+	e.Request.Host = name
+	e.Host = &Host{Name: string(host.Name)}
 	e.hint("TLS is passed through (ssl-passthrough): the backend shows its own certificate, and the gateway sees neither path nor headers")
 	stream := &model.Stream{}
 	if at := slices.IndexFunc(m.Streams, func(s *model.Stream) bool {
@@ -35,7 +36,8 @@ func (e *explainer) passedThrough(l model.Listener) bool {
 	client := e.asked.client
 	switch e.Outcome = Failure; {
 	case stream.Sources != nil && !slices.ContainsFunc(stream.Sources, func(p netip.Prefix) bool { return p.Contains(client) }):
-		e.Reason, e.Why = ClientRefused, fmt.Sprintf("the connection is closed, because the source ranges do not admit %s; --client names another address", client)
+		e.Reason = ClientRefused
+		e.Why = fmt.Sprintf("the connection is closed, because the source ranges do not admit %s; --client names another address", client)
 	case e.Upstream == nil:
 		e.Reason = RouteUnavailable
 		e.Why = "the connection is closed, because the Ingress or its Service has a problem"

@@ -49,7 +49,8 @@ func (e *explainer) connection(ctx context.Context) {
 	case s != nil:
 		e.followStream(ctx, s)
 	case listener != nil:
-		e.Outcome, e.Listener = Answer, listenerName(*listener)
+		e.Outcome = Answer
+		e.Listener = listenerName(*listener)
 		e.hint("the port is a listener of the proxy: explain a URL that begins with %s://", listener.Scheme)
 	default:
 		e.Reason = NoListener
@@ -104,7 +105,9 @@ func (e *explainer) followStream(ctx context.Context, s *model.Stream) {
 	}
 	service := services.Describe(e.Result, s, observe)
 	upstream := e.Result.Model.UpstreamNamed(model.UpstreamID(service.Upstream))
-	e.Stream, e.Listener, e.Filters = &service, fmt.Sprintf("%s, method: %s", services.URL(s), service.Way), services.Features(s)
+	e.Stream = &service
+	e.Listener = fmt.Sprintf("%s, method: %s", services.URL(s), service.Way)
+	e.Filters = services.Features(s)
 	e.Source = &Source{Kind: s.Kind, Namespace: s.Namespace, Name: s.Name}
 	if s.Listener != "" {
 		e.nameSource(*e.Source)
@@ -133,7 +136,8 @@ func (e *explainer) followStream(ctx context.Context, s *model.Stream) {
 	}
 	switch e.Why = service.Reason; {
 	case !model.NewClients(s.Sources, nil).Holds(e.asked.client):
-		e.Reason, e.Why = ClientRefused, fmt.Sprintf("the client %s is in none of the source ranges", e.asked.client)
+		e.Reason = ClientRefused
+		e.Why = fmt.Sprintf("the client %s is in none of the source ranges", e.asked.client)
 		if e.asked.nobody {
 			e.hint("name the address of a client with --client")
 		}

@@ -105,7 +105,8 @@ func (p *parsed) authority(text string) error {
 	if strings.Contains(text, "@") {
 		return wrong("%q holds credentials: leave them out", text)
 	}
-	p.host, p.name = text, text
+	p.host = text
+	p.name = text
 	if at := strings.LastIndexByte(text, ':'); at >= 0 && !strings.HasSuffix(text, "]") {
 		port, err := strconv.ParseUint(text[at+1:], 10, 16)
 		if err != nil || port == 0 {

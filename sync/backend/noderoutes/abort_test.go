@@ -32,7 +32,7 @@ func TestOnlyStuckConnectionsAreAborted(t *testing.T) {
 	}
 	l.client.Set(reach.Desired{Routes: both(), Unreachable: []netip.Prefix{both()[0].To, both()[1].To, prefix("10.50.0.11/32")}})
 	for _, c := range []net.Conn{stuck4, stuck6} {
-		l.must(c.SetDeadline(time.Now().Add(patience)))
+		l.must(c.SetDeadline(time.Now().Add(waitTimeout)))
 		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, unix.ECONNABORTED) {
 			t.Errorf("to %s: %v", c.RemoteAddr(), err)
 		}

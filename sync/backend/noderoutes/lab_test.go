@@ -23,7 +23,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-const patience = time.Minute
+const waitTimeout = time.Minute
 
 var (
 	addr   = netip.MustParseAddr
@@ -124,7 +124,10 @@ func (l *lab) in(n *netns.Namespace, script string) string {
 
 func (l *lab) sh(script string) string { l.Helper(); return l.in(l.edge, script) }
 
-func (l *lab) until(what string, so func() bool) { l.Helper(); netns.Eventually(l, patience, what, so) }
+func (l *lab) until(what string, so func() bool) {
+	l.Helper()
+	netns.Eventually(l, waitTimeout, what, so)
+}
 
 func route(to, via string) reach.Route {
 	r := reach.Route{To: prefix(to), Via: addr(via), Interface: "eth0", Source: addr("10.50.0.2")}
@@ -187,7 +190,7 @@ func (l *lab) connect(from, to *netns.Namespace, address string) (client, server
 	l.must(to.Do(func() (err error) { listener, err = net.Listen("tcp", net.JoinHostPort(address, "0")); return err }))
 	l.Cleanup(func() { _ = listener.Close() })
 	l.must(from.Do(func() (err error) {
-		client, err = net.DialTimeout("tcp", listener.Addr().String(), patience)
+		client, err = net.DialTimeout("tcp", listener.Addr().String(), waitTimeout)
 		return err
 	}))
 	server, err := listener.Accept()

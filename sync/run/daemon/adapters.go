@@ -71,7 +71,9 @@ func (p askedProxy) Refused(ctx context.Context, m *model.Model) (map[string]str
 	f := p.d.inForce.Load()
 	layout := f.layout
 	suspects := *m
-	layout.Private, suspects.Listeners = false, slices.Clone(f.options.Listeners) // the settings are in the public servers
+	// The settings are in the public servers.
+	layout.Private = false
+	suspects.Listeners = slices.Clone(f.options.Listeners)
 	for i := 0; p.d.private && i < len(suspects.Listeners); i++ {
 		suspects.Listeners[i].Address = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), uint16(privateTestPort+i))
 	}

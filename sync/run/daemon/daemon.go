@@ -221,8 +221,11 @@ func (d *daemon) buildLoop(ctx context.Context, binary string) {
 	})
 	d.kernel = forwarding.NewClient(builder.edge.socket, d.log.With("component", "forwarding"))
 	if !d.private { // a daemon that only explains leaves the network alone
-		c.Forward, c.Forwarded, builder.kernel = d.forward, d.kernel.Changed(), d.kernel
-		c.Ways, builder.ways = d.ways, d.ways
+		c.Forward = d.forward
+		c.Forwarded = d.kernel.Changed()
+		builder.kernel = d.kernel
+		c.Ways = d.ways
+		builder.ways = d.ways
 		d.relay = d.newRelay()
 		c.Streams = d.relay
 	}
@@ -243,7 +246,9 @@ func (d *daemon) processConfig(binary string, sockets []string) nginxproc.Config
 	if d.config.Proxy.Mode == config.Managed {
 		c.Mode = nginxproc.Managed
 	} else {
-		c.PIDFile, c.Unit, c.ReloadUnit = d.paths.PID, assemble.ProxyUnit, nginxproc.UnitReloader(assemble.ProxyUnit)
+		c.PIDFile = d.paths.PID
+		c.Unit = assemble.ProxyUnit
+		c.ReloadUnit = nginxproc.UnitReloader(assemble.ProxyUnit)
 	}
 	if d.config.Proxy.StopWithDaemon {
 		c.Stop = nginxproc.StopWithDaemon

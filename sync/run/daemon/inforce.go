@@ -66,7 +66,8 @@ func (d *daemon) configure(c *reconcile.Config, f *inForce, builder *loopBuilder
 	c.Window = time.Duration(f.config.Reconcile.Window)
 	c.MaxDelay = time.Duration(f.config.Reconcile.MaxDelay)
 	builder.reach = assemble.Reach(f.config)
-	builder.compat, c.Adapt = f.compat, d.followConfigMap(f, builder)
+	builder.compat = f.compat
+	c.Adapt = d.followConfigMap(f, builder)
 	if f.compat.lost {
 		c.Listeners = nil // a proxy that is started from the state log would lack restrictions
 	}

@@ -16,8 +16,9 @@ import (
 )
 
 const (
-	overviewInterval         = 5 * time.Second
-	defaultRoutes, maxRoutes = 10, 200
+	overviewInterval = 5 * time.Second
+	defaultRoutes    = 10
+	maxRoutes        = 200
 )
 
 type overviewQuery struct {

@@ -74,9 +74,15 @@ func runPrivately(ctx context.Context, c config.Config, version string, adapt fu
 	if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // nginx's workers, another user, pass through
 		return fmt.Errorf("open the folder to nginx: %w", err)
 	}
-	c.Kubeconfig, c.Metrics.Listen, c.Metrics.Remote.Listen, c.Status.Enabled = "", "", "", false
-	c.Dashboard.Listen, c.Webhook.Listen, c.Standalone = "", "", len(c.Manifests) == 0
-	c.StateDir, c.RuntimeDir = filepath.Join(dir, "state"), filepath.Join(dir, "run")
+	c.Kubeconfig = ""
+	c.Metrics.Listen = ""
+	c.Metrics.Remote.Listen = ""
+	c.Status.Enabled = false
+	c.Dashboard.Listen = ""
+	c.Webhook.Listen = ""
+	c.Standalone = len(c.Manifests) == 0
+	c.StateDir = filepath.Join(dir, "state")
+	c.RuntimeDir = filepath.Join(dir, "run")
 	c.Proxy.Mode = config.Managed
 	c.Proxy.StopWithDaemon = true
 	c.Proxy.WorkerProcesses = 1
@@ -97,7 +103,8 @@ func runPrivately(ctx context.Context, c config.Config, version string, adapt fu
 	d.private = true
 	if other {
 		d.nginxAs = a.Credential()
-		d.paths.PID, d.paths.ErrorLog = filepath.Join(d.paths.ProxyDir, "nginx.pid"), filepath.Join(d.paths.ProxyDir, "error.log")
+		d.paths.PID = filepath.Join(d.paths.ProxyDir, "nginx.pid")
+		d.paths.ErrorLog = filepath.Join(d.paths.ProxyDir, "error.log")
 	}
 	if adapt != nil {
 		adapt(d)

@@ -21,7 +21,8 @@ const (
 	socketVariable = "NOTIFY_SOCKET"
 	name           = "carrier"
 	// perMessage is SCM_MAX_FD. The text of a message has the key of each descriptor, in keyBytes.
-	perMessage, keyBytes = 253, 4
+	perMessage = 253
+	keyBytes   = 4
 )
 
 // Available reports whether systemd runs this process.
@@ -52,7 +53,8 @@ func fill(socket int, keys []int, fds map[int]int) ([]int, error) {
 		var text []byte
 		var rights []int
 		for _, key := range some {
-			text, rights = binary.NativeEndian.AppendUint32(text, uint32(key)), append(rights, fds[key])
+			text = binary.NativeEndian.AppendUint32(text, uint32(key))
+			rights = append(rights, fds[key])
 		}
 		err := unix.Sendmsg(socket, text, unix.UnixRights(rights...), nil, unix.MSG_DONTWAIT)
 		if errors.Is(err, unix.EAGAIN) {

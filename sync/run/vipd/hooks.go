@@ -104,7 +104,8 @@ func (h *hooks) call(ctx context.Context, t speaker.Transition) {
 	cmd.Cancel = func() error { return unix.Kill(-cmd.Process.Pid, unix.SIGKILL) }
 	cmd.WaitDelay = time.Second
 	var output tail
-	cmd.Stdout, cmd.Stderr = &output, &output
+	cmd.Stdout = &output
+	cmd.Stderr = &output
 	started := make(chan error, 1) // the goroutine must not wait
 	go func() {
 		// A child inherits the scheduler of the thread that forks: a hook must not run under SCHED_RR. The thread is not

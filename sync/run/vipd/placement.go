@@ -142,7 +142,10 @@ func (p *placement) add(c config.Config, configured []config.VIPGroup, s site, a
 	group := speaker.VIP{Name: groupName(a, p.plan), Mode: modeOf(p.plan.Mode(a))}
 	address := speaker.Address{IP: a, Bits: a.BitLen()}
 	if vip, routed := c.VIP.RoutedTo(a); routed && !group.Mode.BGP() {
-		group.Name, group.Mode, named, address.Routed = p.vipOf[vip], p.modes[vip], p.interfaces[vip], true
+		group.Name = p.vipOf[vip]
+		group.Mode = p.modes[vip]
+		named = p.interfaces[vip]
+		address.Routed = true
 	}
 	if !group.Mode.BGP() {
 		if address.Interface, err = s.interfaceOf(c, a, named); err != nil {

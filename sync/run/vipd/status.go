@@ -45,9 +45,16 @@ func (a *transitionCounts) list() []vipclient.Count {
 func (p *Process) status() vipclient.Status {
 	now := time.Now()
 	s := p.groupStatus()
-	s.Version, s.PID, s.Started, s.Time, s.Scheduler, s.Routes = p.version, os.Getpid(), p.started, now, p.scheduler, p.countRoutes()
+	s.Version = p.version
+	s.PID = os.Getpid()
+	s.Started = p.started
+	s.Time = now
+	s.Scheduler = p.scheduler
+	s.Routes = p.countRoutes()
 	if p.speaker != nil {
-		s.Flows, s.Counts, s.Degraded = p.flows.status(), p.transitionCounts.list(), s.Faults()
+		s.Flows = p.flows.status()
+		s.Counts = p.transitionCounts.list()
+		s.Degraded = s.Faults()
 	}
 	if s.Services = p.services.status(s); s.Services != nil {
 		s.Degraded = append(s.Degraded, s.Services.Problems...)
@@ -55,7 +62,8 @@ func (p *Process) status() vipclient.Status {
 	s.Tunnel = p.rehash.status()
 	s.Degraded = append(s.Degraded, slices.Concat(p.rehash.problems(), p.faults, p.metricsProblems())...)
 	sessions := p.bgpStatus(now)
-	s.BGP, s.Degraded = sessions.Sessions, append(s.Degraded, sessions.Problems()...)
+	s.BGP = sessions.Sessions
+	s.Degraded = append(s.Degraded, sessions.Problems()...)
 	toWallClock(&s, now)
 	return s
 }
@@ -87,7 +95,10 @@ func toWallClock(s *vipclient.Status, now time.Time) {
 			*t = now.Add(t.Sub(now))
 		}
 	}
-	s.VIPs, s.Members, s.Recent = slices.Clone(s.VIPs), slices.Clone(s.Members), slices.Clone(s.Recent) // the speaker's slices are shared
+	// The speaker's slices are shared.
+	s.VIPs = slices.Clone(s.VIPs)
+	s.Members = slices.Clone(s.Members)
+	s.Recent = slices.Clone(s.Recent)
 	wall(&s.Started)
 	for i := range s.VIPs {
 		wall(&s.VIPs[i].Since)

@@ -97,7 +97,8 @@ func inBatches(attempts []*vipclient.Attempt, from string, began time.Time, conn
 				}
 			}
 			for i, a := range batch {
-				a.From, a.Outcome = from, outcomes[i]
+				a.From = from
+				a.Outcome = outcomes[i]
 			}
 			return nil
 		})

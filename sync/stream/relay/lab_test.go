@@ -15,7 +15,7 @@ import (
 	"headgate/gateway/model"
 )
 
-const patience = time.Minute
+const waitTimeout = time.Minute
 
 // lab is a relay in the test's process.
 type lab struct {
@@ -73,7 +73,7 @@ func (l lab) loadTable(t Table) Status {
 
 func (l lab) await(what string, ok func([]StreamStatus) bool) {
 	l.Helper()
-	for deadline := time.Now().Add(patience); ; <-time.After(5 * time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); ; <-time.After(5 * time.Millisecond) {
 		status, err := Ask(l.Context(), l.dir)
 		l.check(err)
 		if ok(status.Streams) {
@@ -158,7 +158,7 @@ func (l lab) dial(s Stream) client {
 		c, _ = net.Pipe()
 		_ = c.Close()
 	}
-	_ = c.SetDeadline(time.Now().Add(patience))
+	_ = c.SetDeadline(time.Now().Add(waitTimeout))
 	l.Cleanup(func() { _ = c.Close() })
 	return client{c, bufio.NewReader(c)}
 }

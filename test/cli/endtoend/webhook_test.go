@@ -212,7 +212,7 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	providerIs(", ca: ca", `api +True +True +True +0 `)
 
 	product.Eventually(t, func() error {
-		response, err := (&http.Client{Timeout: product.Patience}).Get("http://" + hosts[0].Metrics + "/metrics")
+		response, err := (&http.Client{Timeout: product.WaitTimeout}).Get("http://" + hosts[0].Metrics + "/metrics")
 		if err != nil {
 			return err
 		}

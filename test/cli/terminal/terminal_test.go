@@ -24,8 +24,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
-// patience is far beyond what a question needs, also on a machine that is busy with other tests.
-const patience = 2 * time.Minute
+// waitTimeout is far beyond what a question needs, also on a machine that is busy with other tests.
+const waitTimeout = 2 * time.Minute
 
 // What a person types besides words: the kernel makes a signal of the one and an end of the input of the other.
 const (
@@ -82,7 +82,7 @@ func start(t *testing.T, host *netns.Namespace, home string, args ...string) *se
 // waits until the command has said the words since the person last looked.
 func (s *session) hears(words string) {
 	s.t.Helper()
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(waitTimeout)
 	for {
 		if i := strings.Index(s.said.String()[s.read:], words); i >= 0 {
 			s.read += i + len(words)
@@ -116,7 +116,7 @@ func (s *session) types(text string) {
 // ends waits for the end, and wants the exit code.
 func (s *session) ends(code int) {
 	s.t.Helper()
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(waitTimeout)
 	for {
 		err := s.listen(deadline)
 		if errors.Is(err, os.ErrDeadlineExceeded) {

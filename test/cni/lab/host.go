@@ -117,7 +117,7 @@ func (h *Host) Shell(format string, args ...any) string {
 }
 
 func (h *Host) output(argv ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.lab.t.Context()), Patience) // also when the test has ended
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.lab.t.Context()), WaitTimeout) // also when the test has ended
 	defer cancel()
 	var stdout, stderr strings.Builder
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)

@@ -22,8 +22,8 @@ import (
 	"headgate/test/product"
 )
 
-// Patience bounds every wait. It is long because the machine may be busy.
-const Patience = 2 * time.Minute
+// WaitTimeout bounds every wait. It is long because the machine may be busy.
+const WaitTimeout = 2 * time.Minute
 
 // Config describes a cluster.
 type Config struct {
@@ -122,11 +122,11 @@ spec:
 // Await waits until check returns nil. A check may start a process, so there is a pause between two.
 func (l *Lab) Await(check func() error) {
 	l.t.Helper()
-	deadline := time.After(Patience)
+	deadline := time.After(WaitTimeout)
 	for err := check(); err != nil; err = check() {
 		select {
 		case <-deadline:
-			l.t.Fatalf("not within %s: %v", Patience, err)
+			l.t.Fatalf("not within %s: %v", WaitTimeout, err)
 		case <-l.t.Context().Done():
 			l.t.Fatalf("interrupted: %v", err)
 		case <-time.After(200 * time.Millisecond):

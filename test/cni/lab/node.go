@@ -122,7 +122,7 @@ func (l *Lab) AwaitNodePorts() {
 	for _, n := range l.Nodes {
 		for _, address := range n.addresses() {
 			missing := l.Pods()
-			product.Within(l.t, Patience, func() error {
+			product.Within(l.t, WaitTimeout, func() error {
 				answer, err := l.Router.get(netip.AddrPortFrom(address, nodePort), "web")
 				if err != nil {
 					return err

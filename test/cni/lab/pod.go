@@ -103,7 +103,7 @@ func (p *Pod) Evict(preStop func()) {
 	l.must(pods.Delete(l.t.Context(), p.Name, metav1.DeleteOptions{}))
 	p.Node.Pods = slices.DeleteFunc(p.Node.Pods, func(other *Pod) bool { return other == p })
 	preStop()
-	ctx, cancel := context.WithTimeout(l.t.Context(), Patience)
+	ctx, cancel := context.WithTimeout(l.t.Context(), WaitTimeout)
 	defer cancel()
 	l.must(p.server.Shutdown(ctx))
 	p.Shell("ip link del eth0")

@@ -55,7 +55,7 @@ func (p *Process) Stop(signal syscall.Signal) {
 	}
 	select {
 	case <-p.ended:
-	case <-time.After(Patience):
+	case <-time.After(WaitTimeout):
 		_ = p.cmd.Process.Kill()
 		p.lab.t.Errorf("%s did not stop", p.name)
 	}

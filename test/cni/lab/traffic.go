@@ -76,7 +76,7 @@ func (tr *Traffic) AwaitPods(from netip.Addr, pods ...*Pod) {
 // Count lets some more requests pass, waits for those in flight, and returns all since the last Count. The load goes on.
 func (tr *Traffic) Count() *load.Segment {
 	tr.lab.t.Helper()
-	tr.lab.must(tr.generator.Await(rate/2, Patience))
+	tr.lab.must(tr.generator.Await(rate/2, WaitTimeout))
 	segment := tr.generator.Stop()
 	tr.generator = load.StartClients(tr.lab.t.Context(), tr.config)
 	return segment

@@ -36,7 +36,7 @@ type Client struct {
 
 // Dial opens a connection, and completes the TLS handshake if the protocol has one.
 func (c Client) Dial(ctx context.Context) (net.Conn, error) {
-	dialer := &net.Dialer{Timeout: product.Patience}
+	dialer := &net.Dialer{Timeout: product.WaitTimeout}
 	if c.SourceIP != "" {
 		dialer.LocalAddr = &net.TCPAddr{IP: net.ParseIP(c.SourceIP)}
 	}
@@ -121,7 +121,7 @@ func (c Client) OpenWebSockets(ctx context.Context, count int) (WebSockets, erro
 		if err != nil {
 			return open, err
 		}
-		_ = conn.SetDeadline(time.Now().Add(product.Patience))
+		_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 		if err := load.Upgrade(conn, Healthy+".test"); err != nil {
 			return open, errors.Join(err, conn.Close())
 		}
@@ -133,7 +133,7 @@ func (c Client) OpenWebSockets(ctx context.Context, count int) (WebSockets, erro
 // CheckAndClose returns how many of the WebSockets no longer carried a message.
 func (w WebSockets) CheckAndClose() (cut int) {
 	for _, conn := range w {
-		_ = conn.SetDeadline(time.Now().Add(product.Patience))
+		_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 		if load.Echo(conn, []byte("ping")) != nil {
 			cut++
 		}

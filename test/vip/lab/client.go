@@ -115,7 +115,7 @@ func (c *Client) Cut(t testing.TB) []Attempt {
 func (c *Client) Land(t testing.TB) {
 	t.Helper()
 	now := time.Now()
-	netns.Eventually(t, c.limit+Patience, "the attempts under way end", func() bool {
+	netns.Eventually(t, c.limit+WaitTimeout, "the attempts under way end", func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		return c.landed.After(now) || c.failure != nil

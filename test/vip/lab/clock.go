@@ -36,7 +36,7 @@ func (h *Host) SetClock(t testing.TB, later time.Duration) {
 	}
 	near := func(what string, tell func() (time.Time, error)) {
 		var off time.Duration
-		for deadline := time.Now().Add(Patience); ; rest() {
+		for deadline := time.Now().Add(WaitTimeout); ; rest() {
 			at, err := tell()
 			if off = time.Until(at) - later; err == nil && off.Abs() < time.Minute {
 				return

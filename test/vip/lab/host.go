@@ -80,7 +80,7 @@ func (h *Host) StartVIP(t testing.TB) {
 // AwaitVIP waits until the VIP process answers and lists its VIPs.
 func (h *Host) AwaitVIP(t testing.TB) {
 	t.Helper()
-	for deadline := time.Now().Add(Patience); ; rest() {
+	for deadline := time.Now().Add(WaitTimeout); ; rest() {
 		s, err := h.ask()
 		if err == nil && len(s.VIPs) == 0 && len(h.lab.config.VIPs) > 0 {
 			err = errors.New("its speaker has not begun")
@@ -147,7 +147,7 @@ func (h *Host) Cleanup(t testing.TB) {
 // Command runs the binary on the host, with its configuration.
 func (h *Host) Command(t testing.TB, arguments ...string) (string, error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), Patience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), WaitTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, h.lab.config.Binary, append(arguments, "--config", h.file())...) //nolint:gosec // the product
 	var out []byte
@@ -176,7 +176,7 @@ func (h *Host) askWithin(limit time.Duration) (vipclient.Status, error) {
 // Status asks the VIP process.
 func (h *Host) Status(t testing.TB) vipclient.Status {
 	t.Helper()
-	s, err := h.askWithin(Patience)
+	s, err := h.askWithin(WaitTimeout)
 	if err != nil {
 		t.Fatalf("%s: %v\n%s", h.Name, err, h.Tail())
 	}
@@ -300,7 +300,7 @@ func (p *Process) Signal(t testing.TB, sig syscall.Signal) {
 func (p *Process) Freeze(t testing.TB) {
 	t.Helper()
 	p.Signal(t, syscall.SIGSTOP)
-	for deadline := time.Now().Add(Patience); state(p.cmd.Process.Pid) != 'T'; rest() {
+	for deadline := time.Now().Add(WaitTimeout); state(p.cmd.Process.Pid) != 'T'; rest() {
 		if time.Now().After(deadline) {
 			t.Fatalf("process %d did not stop", p.cmd.Process.Pid)
 		}
@@ -312,11 +312,11 @@ func (p *Process) Wait(t testing.TB) {
 	t.Helper()
 	select {
 	case <-p.ended:
-	case <-time.After(Patience):
-		t.Fatalf("%s did not end within %s:\n%s", p.cmd.Path, Patience, p.Tail())
+	case <-time.After(WaitTimeout):
+		t.Fatalf("%s did not end within %s:\n%s", p.cmd.Path, WaitTimeout, p.Tail())
 	}
 	for _, pid := range p.children {
-		for deadline := time.Now().Add(Patience); state(pid) != gone; rest() {
+		for deadline := time.Now().Add(WaitTimeout); state(pid) != gone; rest() {
 			if time.Now().After(deadline) {
 				t.Fatalf("a child of %s did not end", p.cmd.Path)
 			}

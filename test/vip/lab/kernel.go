@@ -192,7 +192,7 @@ func (k *Kernel) Mark(t testing.TB) time.Time {
 	mark := netip.PrefixFrom(ip, ip.BitLen())
 	k.watcher.AddAddress(t, "lo", mark)
 	defer k.watcher.RemoveAddress(t, "lo", mark)
-	for deadline := time.Now().Add(Patience); ; rest() {
+	for deadline := time.Now().Add(WaitTimeout); ; rest() {
 		k.mu.Lock()
 		at, failure := k.marks[ip], k.failure
 		delete(k.marks, ip)

@@ -245,8 +245,8 @@ func (l *Lab) Start(t testing.TB) {
 	l.Settled(t)
 }
 
-// Patience is how long a test waits for what takes a moment on an idle machine.
-const Patience = time.Minute
+// WaitTimeout is how long a test waits for what takes a moment on an idle machine.
+const WaitTimeout = time.Minute
 
 // Settled waits until all hosts whose VIP process runs hear each other, are ready, and name the same owner for each VIP;
 // it gives the owner of the first one.
@@ -254,7 +254,7 @@ func (l *Lab) Settled(t testing.TB) *Host {
 	t.Helper()
 	var owner *Host
 	why := ""
-	deadline := time.Now().Add(Patience)
+	deadline := time.Now().Add(WaitTimeout)
 	for {
 		if owner, why = l.settled(); why == "" {
 			return owner
@@ -263,7 +263,7 @@ func (l *Lab) Settled(t testing.TB) *Host {
 			for _, h := range l.Hosts {
 				t.Logf("%s:\n%s", h.Name, h.Tail())
 			}
-			t.Fatalf("not settled within %s: %s", Patience, why)
+			t.Fatalf("not settled within %s: %s", WaitTimeout, why)
 		}
 		rest()
 	}

@@ -68,7 +68,7 @@ func (p *Proxy) run(t testing.TB, binary, file string) {
 		_ = daemon.Process.Signal(syscall.SIGTERM)
 		<-ended
 	}()
-	for deadline := time.Now().Add(Patience); ; rest() {
+	for deadline := time.Now().Add(WaitTimeout); ; rest() {
 		out, _ := exec.CommandContext(t.Context(), binary, "status", "--config", file, "-o", "json").Output() // degraded for a while
 		var status struct {
 			Ready    bool
@@ -171,7 +171,7 @@ func (h *Host) SpawnProxy(t testing.TB) {
 func (h *Host) AwaitProxy(t testing.TB) {
 	t.Helper()
 	why := error(nil)
-	for deadline := time.Now().Add(Patience); ; rest() {
+	for deadline := time.Now().Add(WaitTimeout); ; rest() {
 		if why = h.proxyServes(t.Context()); why == nil {
 			return
 		}
@@ -196,7 +196,7 @@ func (h *Host) UpgradeProxy(t testing.TB) {
 	t.Helper()
 	old, before := h.master, Children(h.master)
 	h.signalMaster(t, syscall.SIGUSR2)
-	for deadline := time.Now().Add(Patience); h.master == old; rest() {
+	for deadline := time.Now().Add(WaitTimeout); h.master == old; rest() {
 		for _, pid := range Children(old) {
 			if !slices.Contains(before, pid) && len(Children(pid)) > 0 {
 				h.master = pid
@@ -211,7 +211,7 @@ func (h *Host) UpgradeProxy(t testing.TB) {
 	h.master = old
 	h.signalMaster(t, syscall.SIGQUIT)
 	h.master = next
-	for deadline := time.Now().Add(Patience); state(old) != gone; rest() { // until then the new one takes no upgrade
+	for deadline := time.Now().Add(WaitTimeout); state(old) != gone; rest() { // until then the new one takes no upgrade
 		if time.Now().After(deadline) {
 			t.Fatalf("the old nginx of %s does not end:\n%s", h.Name, h.proxy.Tail())
 		}

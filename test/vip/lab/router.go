@@ -145,7 +145,7 @@ func (r *Router) run(t testing.TB, socket string, argv ...string) {
 	_ = os.Remove(r.path(socket)) // that of an earlier run, if there was one
 	p := r.machine.Run(t, "router", argv...)
 	r.processes = append(r.processes, p)
-	for deadline := time.Now().Add(Patience); ; rest() {
+	for deadline := time.Now().Add(WaitTimeout); ; rest() {
 		if _, err := os.Stat(r.path(socket)); err == nil {
 			return
 		}

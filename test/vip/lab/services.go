@@ -57,7 +57,7 @@ func (l *Lab) Serve(t testing.TB, services ...forward.Service) {
 // Gather moves all VIPs to one host, and waits until it copies connections to the others.
 func (l *Lab) Gather(t testing.TB, to *Host) {
 	t.Helper()
-	netns.Eventually(t, Patience, "all VIPs are at "+to.Name, func() bool {
+	netns.Eventually(t, WaitTimeout, "all VIPs are at "+to.Name, func() bool {
 		l.Settled(t)
 		s := to.Status(t)
 		done := s.Services != nil && len(s.Services.Copies.Hosts) == len(l.Hosts)-1
@@ -224,7 +224,7 @@ type Flow struct {
 
 // Dial connects and asks once. from may be zero. The caller closes the Flow.
 func Dial(ctx context.Context, n *netns.Namespace, from netip.AddrPort, to forward.Key) (*Flow, error) {
-	f, dialer := &Flow{udp: to.Transport == model.UDP}, net.Dialer{Timeout: Patience, KeepAlive: -1}
+	f, dialer := &Flow{udp: to.Transport == model.UDP}, net.Dialer{Timeout: WaitTimeout, KeepAlive: -1}
 	if from.IsValid() {
 		if dialer.LocalAddr = net.TCPAddrFromAddrPort(from); f.udp {
 			dialer.LocalAddr = net.UDPAddrFromAddrPort(from)
@@ -272,7 +272,7 @@ func (f *Flow) Survives(ctx context.Context, p *Pods, word string) error {
 
 // Await reads until a line is the wanted one, and calls repeat whenever a datagram seems lost.
 func (f *Flow) Await(ctx context.Context, repeat func(), is func(string) bool) error {
-	for line, deadline := "", time.Now().Add(Patience); ; {
+	for line, deadline := "", time.Now().Add(WaitTimeout); ; {
 		_ = f.SetReadDeadline(time.Now().Add(200 * time.Millisecond)) // the read fails, too
 		part, err := f.lines.ReadString('\n')                         // a time-out can divide a line
 		switch line += part; {
