@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"reflect"
-	"slices"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/util/validation"
@@ -171,7 +170,7 @@ func (r *reading) draftsOver(before parsed, served []*object) []*draft {
 	}
 	// What is not recognised any more may still be in the file.
 	for _, d := range before.drafts {
-		if !known[d.id] && (r.broken || r.nameless || slices.Contains(r.failed, d.id)) {
+		if !known[d.id] && r.mayStillHave(d.id) {
 			drafts = append(drafts, d)
 			known[d.id] = true
 		}

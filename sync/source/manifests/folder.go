@@ -232,7 +232,7 @@ func (f *folder) take(name string, known *file, read content, now time.Time) {
 	}
 	r := parse(f.origin(name), read.text)
 	unsure := !f.read && f.watch != nil && mayHaveEarlierWriter(read, now)
-	if first && (unsure || r.broken || r.nameless || len(r.failed) > 0) {
+	if first && (unsure || r.broken || r.nameless || len(r.failed)+len(r.kindless) > 0) {
 		known.parsed = f.good.restore(path, f.origin(name))
 	}
 	if unsure {

@@ -75,3 +75,16 @@ func TestWhatWasGoodStaysOverRestarts(t *testing.T) {
 		})
 	}
 }
+
+func TestAnUnknownKindKeepsOnlyTheObjectOfItsName(t *testing.T) {
+	for right, wrong := range map[string]string{"k8s.io/v1": "k8s.io/v2", "kind: Ingress": "kind: ingress", "kind: ": "knd: "} {
+		d := newDesk(t, Config{})
+		d.write("f.yaml", ingress("edited", "a.test")+"---\n"+ingress("deleted", "b.test"))
+		d.scan()
+		d.write("f.yaml", strings.Replace(ingress("edited", "a.test"), right, wrong, 1))
+		s := d.scan()
+		if len(s.Faults) != 1 || len(s.Ingresses) != 1 || s.Ingresses[0].Name != "edited" || s.Ingresses[0].OnlyDraft() {
+			t.Errorf("with %q: got %d Ingresses and the faults %v, want only the last good version of edited", wrong, len(s.Ingresses), s.Faults)
+		}
+	}
+}

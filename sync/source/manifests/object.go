@@ -44,7 +44,8 @@ type reading struct {
 	parsed
 	broken   bool       // it is not YAML, so it says nothing about any object
 	failed   []identity // objects that are there, but not good
-	nameless bool       // it has an object without a readable kind or name
+	nameless bool       // it has an object without a readable name
+	kindless []string   // the names of objects whose kind or apiVersion is missing or wrong
 	texts    []text     // of its good objects
 	unserved []*object  // those that would be good, if the file were not broken
 	// namespace is that of objects that name none; "" means default.
@@ -100,7 +101,7 @@ func (r *reading) over(before parsed) parsed {
 		present[o.id] = true
 	}
 	for _, o := range before.objects {
-		if present[o.id] || (!r.nameless && !slices.Contains(r.failed, o.id)) {
+		if present[o.id] || !r.mayStillHave(o.id) {
 			continue
 		}
 		present[o.id] = true
@@ -115,6 +116,21 @@ func (r *reading) over(before parsed) parsed {
 	}
 	r.drafts = r.draftsOver(before, r.objects)
 	return r.parsed
+}
+
+// mayStillHave reports whether an object may be among the documents that could not be read. If not, and it is not among the good
+// ones either, it has been deleted from the file.
+func (r *reading) mayStillHave(id identity) bool {
+	return r.broken || r.nameless || slices.Contains(r.failed, id) || slices.Contains(r.kindless, id.key.Name)
+}
+
+// noteUnknownKind records a document with a missing or wrong kind or apiVersion. It may be any object of its name.
+func (r *reading) noteUnknownKind(d document, h header) {
+	if h.Metadata.Name == "" || itemsOf(d) != nil {
+		r.nameless = true
+		return
+	}
+	r.kindless = append(r.kindless, strings.ToLower(h.Metadata.Name))
 }
 
 // header is what every object begins with. In the items of a typed list (kind: IngressList) it may be left out.
@@ -142,7 +158,7 @@ func (r *reading) document(name string, d document, outer header) {
 		d.json = named(d.json, h)
 	}
 	if h.Kind == "" || h.APIVersion == "" {
-		r.nameless = true
+		r.noteUnknownKind(d, h)
 		r.fault(name, d, identity{}, finding{"", "apiVersion or kind is missing: write, for example, apiVersion: networking.k8s.io/v1 and kind: Ingress"})
 		r.draftOf(name, d)
 		return
@@ -157,7 +173,7 @@ func (r *reading) document(name string, d document, outer header) {
 	}
 	switch {
 	case why != "":
-		r.nameless = true
+		r.noteUnknownKind(d, h)
 		r.fault(name, d, identity{kind: h.Kind, key: snapshot.Key{Namespace: h.Metadata.Namespace, Name: h.Metadata.Name}}, finding{"", why})
 		r.draftOf(name, d)
 	case k == nil:
