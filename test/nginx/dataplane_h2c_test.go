@@ -1,6 +1,8 @@
 package nginx_test
 
 import (
+	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -8,10 +10,13 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
 	"golang.org/x/sync/errgroup"
 
 	"headgate/gateway/model"
@@ -116,4 +121,83 @@ func TestHTTP2WithoutTLS(t *testing.T) {
 	p.model.Settings.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	reload()
 	post("PROXY TCP6 2001:db8::7 2001:db8::1 4711 80\r\n", "2001:db8::7")
+}
+
+// firstResponseOverH2C sends a request together with the preface, and returns the frames of its stream, such as "HEADERS DATA+END".
+func (p *dpProxy) firstResponseOverH2C(path string) string {
+	p.t.Helper()
+	conn, err := p.dial(p.t.Context(), p.http)
+	product.Must(p.t, err)
+	defer func() { _ = conn.Close() }()
+	product.Must(p.t, conn.SetDeadline(time.Now().Add(product.Patience)))
+
+	var head bytes.Buffer
+	encoder := hpack.NewEncoder(&head)
+	for name, value := range map[string]string{":method": "GET", ":scheme": "http", ":authority": "a.test", ":path": path} {
+		product.Must(p.t, encoder.WriteField(hpack.HeaderField{Name: name, Value: value}))
+	}
+	out := bufio.NewWriter(conn)
+	_, _ = out.WriteString(http2.ClientPreface) // Flush returns the error
+	framer := http2.NewFramer(out, conn)
+	product.Must(p.t, framer.WriteSettings())
+	headers := http2.HeadersFrameParam{StreamID: 1, BlockFragment: head.Bytes(), EndStream: true, EndHeaders: true}
+	product.Must(p.t, framer.WriteHeaders(headers))
+	product.Must(p.t, out.Flush())
+
+	var frames []string
+	for {
+		frame, err := framer.ReadFrame()
+		product.Must(p.t, err)
+		switch header := frame.Header(); {
+		case header.Type == http2.FramePing:
+			return strings.Join(slices.Compact(frames), " ")
+		case header.StreamID == 0:
+		case header.Flags.Has(http2.FlagDataEndStream) || header.Type == http2.FrameRSTStream:
+			frames = append(frames, header.Type.String()+"+END")
+			// A frame that wrongly follows the end of the stream arrives before the response to this ping.
+			product.Must(p.t, framer.WritePing(false, [8]byte{}))
+			product.Must(p.t, out.Flush())
+		default:
+			frames = append(frames, header.Type.String())
+		}
+	}
+}
+
+// A fast backend responds while the worker is still switching the connection to HTTP/2.
+func TestTheFirstResponseOverH2CEndsOnce(t *testing.T) {
+	t.Parallel()
+	peer := dpNewPeer(t, nil, func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/large":
+			_, _ = w.Write(make([]byte, 60_000))
+		case "/grpc/trailers":
+			_ = http.NewResponseController(w).Flush()
+			w.Header().Set(http.TrailerPrefix+"Grpc-Status", "5")
+		case "/grpc/trailers-only":
+			w.Header().Set("Grpc-Status", "5")
+		}
+	})
+	p := dpLoad(t, dpSettings(), model.Model{
+		Upstreams: []*model.Upstream{dpAddressed("d/grpc/80", peer.address), dpAddressed("d/web/80", peer.address)},
+		Hosts: []*model.Host{dpHost("a.test",
+			dpProtocolRoute("/grpc", "d/grpc/80", model.Profile{Protocol: model.ProtocolGRPC}), dpRoute(model.PathPrefix, "/", "d/web/80"),
+		)},
+	})
+	p.model.Listeners[0].HTTP2 = true
+	old := p.workerPIDs()
+	p.reload()
+	p.settle(old)
+	for path, want := range map[string]string{
+		"/empty":              "HEADERS+END",
+		"/large":              "HEADERS DATA DATA+END",
+		"/grpc/trailers":      "HEADERS HEADERS+END",
+		"/grpc/trailers-only": "HEADERS+END",
+	} {
+		for range 50 {
+			if got := p.firstResponseOverH2C(path); got != want {
+				t.Errorf("%s: got the frames %q, want %q", path, got, want)
+				break
+			}
+		}
+	}
 }

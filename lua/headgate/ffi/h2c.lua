@@ -6,6 +6,7 @@ local layout = require "headgate.ffi.layout"
 require "headgate.ffi.variable" -- declares ngx_http_get_variable
 
 local C = ffi.C
+local bor = require("bit").bor
 
 local _M = {}
 
@@ -27,6 +28,8 @@ void h2c_init_connection(headgate_connection *c) __asm__("ngx_http_init_connecti
 void h2c_begin(headgate_event *read) __asm__("ngx_http_v2_init");
 
 int h2c_socketpair(int domain, int type, int protocol, int *fds) __asm__("socketpair");
+int h2c_setsockopt(int fd, int level, int name, const int *value, unsigned int length)
+    __asm__("setsockopt");
 ssize_t h2c_write(int fd, const void *bytes, size_t length) __asm__("write");
 ssize_t h2c_read(int fd, void *bytes, size_t length) __asm__("read");
 int h2c_dup2(int from, int to) __asm__("dup2");
@@ -35,6 +38,10 @@ int h2c_close(int fd) __asm__("close");
 
 -- Of Linux on amd64 and arm64.
 local AF_UNIX, SOCK_STREAM, SOCK_NONBLOCK, EAGAIN = 1, 1, 0x800, 11
+local SOL_SOCKET, SO_SNDBUF = 1, 7
+-- With this send buffer the socket pair holds at most 12 KiB, which a new TCP socket takes at once.
+local PAIR_BUFFER = ffi.new("int[1]", 4096)
+local EARLY_OUTPUT_BYTES = 16384
 -- All that accept() copies fits in, so it cannot fail there.
 local POOL_BYTES = 1024
 local PLENTY = 2 ^ 30
@@ -79,7 +86,7 @@ local function count_as_active()
     C.h2c_counter = own
 end
 
---- Make a connection with the addresses of another. It owns fd, and is not yet ready to write.
+--- Make a connection with the addresses of another. It owns fd.
 local function accept(old, fd)
     local pool = C.headgate_create_pool(POOL_BYTES, old.log)
     if pool == nil then
@@ -106,6 +113,10 @@ local function accept(old, fd)
     own.local_sockaddr, own.local_socklen = copy(former.local_sockaddr, old.socklen), old.socklen
     C.h2c_no_delay(c) -- on the client's socket; nginx remembers it
     c.fd = fd
+    -- The connection must be able to write from the start. If the HEADERS frame of an empty
+    -- response has to wait, nginx ends the stream a second time with a DATA frame.
+    C.h2c_setsockopt(fd, SOL_SOCKET, SO_SNDBUF, PAIR_BUFFER, ffi.sizeof(PAIR_BUFFER))
+    c.write.flags = bor(c.write.flags, C.HEADGATE_READY)
     if counts then
         count_as_active()
     end
@@ -114,11 +125,19 @@ local function accept(old, fd)
     return c
 end
 
-local one_byte = ffi.new("char[1]")
+local early_output = ffi.new("char[?]", EARLY_OUTPUT_BYTES)
 
---- nginx writes nothing into the pair, so all that can be read is that it has closed its end.
-local function still_open(far)
-    return C.h2c_read(far, one_byte, 1) < 0 and ffi.errno() == EAGAIN
+--- Send the client what nginx has written into the socket pair so far.
+-- @treturn boolean false if nginx has closed its end, or if the client's socket has failed
+local function forward_output(far, client)
+    while true do
+        local length = C.h2c_read(far, early_output, EARLY_OUTPUT_BYTES)
+        if length <= 0 then
+            return length < 0 and ffi.errno() == EAGAIN
+        elseif C.h2c_write(client, early_output, length) ~= length then
+            return false
+        end
+    end
 end
 
 --- Restart the connection of the current request. The caller must end that without an answer.
@@ -144,7 +163,7 @@ function _M.restart(before, sleep)
         C.h2c_close(far)
         return "the worker has no room for another connection"
     end
-    while still_open(far) do
+    while forward_output(far, old.fd) do
         if new.read.handler ~= BEGIN then -- it has read the bytes
             C.h2c_events.del_conn(old, 0)
             C.h2c_events.del_conn(new, 0)

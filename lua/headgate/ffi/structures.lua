@@ -45,7 +45,7 @@ typedef struct headgate_event {
     void *queue[2];
 } headgate_event;
 enum { HEADGATE_WRITE = 1, HEADGATE_TIMED_OUT = 0x400, HEADGATE_TIMER_SET = 0x800 };
-enum { HEADGATE_DELAYED = 0x1000, HEADGATE_POSTED = 0x8000 };
+enum { HEADGATE_READY = 0x20, HEADGATE_DELAYED = 0x1000, HEADGATE_POSTED = 0x8000 };
 /* ngx_proxy_protocol_t */
 typedef struct { headgate_text src, dst; uint16_t src_port, dst_port; } headgate_proxy_header;
 
