@@ -29,17 +29,22 @@ func (c *Claim) Protects(p *Path) bool {
 // ProtectsItself leaves out the policies of the whole object, of its Gateway and of the configuration.
 func (c *Claim) ProtectsItself(p *Path) bool {
 	f := p.Filters
-	exempts := func(check model.Filter) bool {
-		e, may := check.(Exempter)
-		return may && e.Exempts(p)
-	}
+	applies := func(check model.Filter) bool { return !p.isExemptFrom(check) }
 	switch {
 	case p.Guards != "" || f.Unserved != "" || c.Withheld != "" || c.Clients != nil:
 		return true
-	case !slices.ContainsFunc(f.Checks, exempts):
+	case !p.SkipsLogin():
 		return c.Guards != ""
 	}
-	return c.Listener.ClientCertificates != nil || slices.ContainsFunc(f.Checks, func(check model.Filter) bool { return !exempts(check) })
+	return c.Listener.ClientCertificates != nil || slices.ContainsFunc(f.Checks, applies)
+}
+
+// SkipsLogin reports whether the path is exempt from the login of its object, as the path for ACME challenges is by default.
+func (p *Path) SkipsLogin() bool { return slices.ContainsFunc(p.Filters.Checks, p.isExemptFrom) }
+
+func (p *Path) isExemptFrom(check model.Filter) bool {
+	e, canExempt := check.(Exempter)
+	return canExempt && e.Exempts(p)
 }
 
 // Exempter is a check that leaves some paths of its object open.

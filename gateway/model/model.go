@@ -233,6 +233,8 @@ type Route struct {
 	// only its last good version has the route. Neither is pushed.
 	Checks    string `json:"-"`
 	Withdrawn bool   `json:"-"`
+	// SkipsLogin is set if noAuthLocations exempts the route from a login that is part of Checks. It is not pushed.
+	SkipsLogin bool `json:"-"`
 }
 
 // HostOfRequest stands in Route.PeerHost for the host that the client asked for, in lower case and without its port.

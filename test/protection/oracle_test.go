@@ -95,7 +95,7 @@ func (s scene) judgeArrival(q request, a arrival, refusedBy *check) string {
 	if refusedBy != nil && refusedBy.filter == missingGrant && refusedBy.of.mistake != nil && a.namespace() == refusedBy.of.namespace {
 		return "" // a missing grant protects the other namespace's Service, and does not close the path of a rule that is not served yet
 	}
-	if refusedBy != nil && !s.outlived(*refusedBy, a) {
+	if refusedBy != nil && !s.outlived(*refusedBy, a) && !s.isExemptChallenge(*refusedBy, q, nginxReading.read(q.target), a) {
 		return fmt.Sprintf("reached a backend without %s", refusedBy)
 	}
 	if a.target == rewritten || q.port == streamPort {
@@ -107,11 +107,22 @@ func (s scene) judgeArrival(q request, a arrival, refusedBy *check) string {
 		if path+"/" == a.target && slices.ContainsFunc(s.route(q, path), func(c choice) bool { return c.match == prefix }) {
 			continue // a Prefix also matches with the slash, and may have lost to a more specific rule
 		}
-		if c := s.mustRefuse(q, path); c != nil && c.filter != redirect {
+		if c := s.mustRefuse(q, path); c != nil && c.filter != redirect && !s.isExemptChallenge(*c, q, path, a) {
 			return fmt.Sprintf("reached a backend without %s: %s reads %q of %s", c, r.server, path, q.host)
 		}
 	}
 	return ""
+}
+
+// isExemptChallenge reports whether a valid rule for ACME challenges has served a request without globalAuth, in place of a broken
+// HTTPRoute. The rule does not cover what noAuthLocations exempts, and a broken route without checks of its own claims no hostname.
+func (s scene) isExemptChallenge(missed check, q request, path string, a arrival) bool {
+	if missed.of != nil || !missed.login {
+		return false
+	}
+	served := scene{s.settings, where(s.objects, func(o *object) bool { return o.kind != httpRoute || o.mistake == nil })}
+	isChallenge := func(c choice) bool { return c.path == acme && c.namespace == a.namespace() }
+	return slices.ContainsFunc(served.route(q, nginxReading.read(q.target)), isChallenge) && served.mustRefuse(q, path) == nil
 }
 
 // outlived reports whether a last good version of another object may have served a request in place of a redirect. A redirect counts
@@ -130,7 +141,7 @@ func (s scene) mustRefuse(q request, path string) (refusedBy *check) {
 		return nil
 	}
 	for _, c := range s.route(q, path) {
-		if c.object == nil {
+		if c.object == nil || s.yieldsToOtherNamespace(c, q, path) {
 			return nil
 		}
 		checks := s.checks(c, q)
@@ -152,6 +163,20 @@ func (s scene) mustRefuse(q request, path string) (refusedBy *check) {
 		}
 	}
 	return refusedBy
+}
+
+// yieldsToOtherNamespace reports whether a rule has an invalid regular expression, and a rule of another namespace admits the request
+// in its place. Only this test knows what the expression was meant to match. The gateway must not close foreign paths on a guess.
+func (s scene) yieldsToOtherNamespace(c choice, q request, path string) bool {
+	if c.match != regex || c.mistake == nil || !strings.HasSuffix(c.path+`"`, c.mistake.right) {
+		return false
+	}
+	rest := *c.object
+	rest.rules = where(rest.rules, func(r rule) bool { return r.path != c.path })
+	without := scene{s.settings, slices.Clone(s.objects)}
+	without.objects[slices.Index(s.objects, c.object)] = &rest
+	isForeign := func(next choice) bool { return next.object != nil && next.namespace != c.namespace }
+	return slices.ContainsFunc(without.route(q, path), isForeign) && without.mustRefuse(q, path) == nil
 }
 
 // checks lists all that the rule, its object, its host and the configuration ask for.

@@ -40,7 +40,7 @@ func (st *Stage) CloseGaps(touched []model.HostKey) {
 	}
 	for _, rivals := range g.Conflicts {
 		for _, r := range rivals {
-			if _, suspect := g.Suspects[r.Winner]; !suspect && r.Verified == "" && !st.hasOwnChecks(r.Loser) {
+			if _, suspect := g.Suspects[r.Winner]; !suspect && !r.Withdrawn && r.Verified == "" && !st.hasOwnChecks(r.Loser) {
 				continue // as for most hosts during a migration
 			}
 			watched[r.Winner] = append(watched[r.Winner], r)
@@ -119,6 +119,7 @@ func (st *Stage) closeHost(host *model.Host, rivals []core.HostConflict) {
 	next := &closedHost{from: append(st.widerHosts(key), host, st.ingressHost(key).Lost), rivals: slices.Compact(rivals), host: host}
 	for _, r := range next.rivals {
 		next.from = append(next.from, st.builtHost(r.Winner), st.builtHost(r.Loser))
+		next.from = append(next.from, st.behindLoser(r)...)
 	}
 	last := st.closedHosts[key]
 	if last != nil && slices.Equal(last.from, next.from) && slices.Equal(last.rivals, next.rivals) {
@@ -141,6 +142,10 @@ func (st *Stage) closeHost(host *model.Host, rivals []core.HostConflict) {
 func (st *Stage) hiddenBy(host *model.Host, served []protection.Rule, rivals []core.HostConflict) (all []protection.Hidden) {
 	lost := protection.RulesOf(host.Key(), cmp.Or(st.ingressHost(host.Key()).Lost, &model.Host{}).Routes)
 	for i := range lost { // each by itself, for they may have one path
+		if lost[i].Match.Vague {
+			all = append(all, protection.InvalidRegex(lost[i].Route))
+			continue
+		}
 		all = append(all, protection.Hidden{Rules: lost[i : i+1], Why: protection.ByConflict, SameMatch: true})
 	}
 	withdrawn := func(r protection.Rule) bool { return r.Withdrawn }
@@ -162,27 +167,44 @@ func (st *Stage) hiddenBy(host *model.Host, served []protection.Rule, rivals []c
 		}
 	}
 	for _, r := range rivals {
-		loser := st.builtHost(r.Loser)
-		if loser == nil {
-			continue
+		if loser := st.builtHost(r.Loser); loser != nil {
+			all = append(all, st.hiddenByConflict(host, loser, r))
 		}
-		h := protection.Hidden{Rules: protection.RulesOf(r.Loser, loser.Routes), Name: r.Name, Port: r.Port, Why: protection.ByConflict}
-		if r.Verified != "" && r.Verified == r.Winner.Listener {
-			h.Why = protection.ByRight
-		}
-		for i := 0; r.Verified != "" && r.Verified == r.Loser.Listener && i < len(h.Rules); i++ {
-			h.Rules[i].Route = new(*h.Rules[i].Route)
-			h.Rules[i].Checks += "client certificate"
-		}
-		if r.By.Kind != "" {
-			h.Rules = slices.DeleteFunc(h.Rules, func(s protection.Rule) bool { return versions.KeyOfSource(s.Source) != r.By })
-		}
-		if winner := st.builtHost(r.Winner); winner != host && winner != nil {
-			h.Before = protection.RulesOf(r.Winner, winner.Routes)
-		}
-		all = append(all, h)
 	}
 	return all
+}
+
+// hiddenByConflict returns the rules of the loser of a conflict. host is the winner, or a wider host that gets what the winner leaves.
+func (st *Stage) hiddenByConflict(host, loser *model.Host, r core.HostConflict) protection.Hidden {
+	h := protection.Hidden{Rules: protection.RulesOf(r.Loser, loser.Routes), Name: r.Name, Port: r.Port, Why: protection.ByConflict}
+	for _, wider := range st.behindLoser(r) {
+		h.Rules = append(h.Rules, protection.RulesOf(wider.Key(), wider.Routes)...)
+	}
+	if r.Withdrawn {
+		h.Why = protection.ByWithdrawnHost
+	} else if r.Verified != "" && r.Verified == r.Winner.Listener {
+		h.Why = protection.ByRight
+	}
+	for i := 0; r.Verified != "" && r.Verified == r.Loser.Listener && i < len(h.Rules); i++ {
+		h.Rules[i].Route = new(*h.Rules[i].Route)
+		h.Rules[i].Checks += "client certificate"
+	}
+	if r.By.Kind != "" {
+		h.Rules = slices.DeleteFunc(h.Rules, func(s protection.Rule) bool { return versions.KeyOfSource(s.Source) != r.By })
+	}
+	if winner := st.builtHost(r.Winner); winner != host && winner != nil {
+		h.Before = protection.RulesOf(r.Winner, winner.Routes)
+	}
+	return h
+}
+
+// behindLoser lists the wider hosts of a listener that has lost a hostname only to a last good version. They would get some of its
+// requests, too.
+func (st *Stage) behindLoser(r core.HostConflict) []*model.Host {
+	if !r.Withdrawn || r.Loser.Listener == "" {
+		return nil
+	}
+	return st.widerHosts(r.Loser)
 }
 
 // withClosings returns the host itself if nothing is closed.
@@ -236,6 +258,10 @@ func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []probl
 		case g.Served.Withdrawn:
 			authors = authors[:1]
 			what = what + " by a rule of its last good version; fix its other problems; until then they get 503"
+		case g.Why == protection.ByWithdrawnHost:
+			what += " because the last good version of an invalid object still holds the host; fix that object; until then they get 503"
+		case g.Why == protection.ByInvalidRegex:
+			what += " because that regular expression is invalid; correct it; until then the requests that it may be meant for get 503"
 		case g.Closed && g.Served.Checks != "":
 			what += " and has only weaker checks; write the access control there, or take the path or host out of it; until then they get 503"
 		case g.Closed:

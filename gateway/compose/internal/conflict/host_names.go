@@ -175,10 +175,13 @@ func (c *nameContest) decide(port *model.Port) {
 		if written != c.name {
 			r.Name = c.name
 		}
+		r.Withdrawn = c.winsByLastGoodVersion(ingress, r)
 		c.rivals = append(c.rivals, r)
 		return
 	case ingress != nil && written == c.name:
-		c.rivals = append(c.rivals, core.HostConflict{Winner: c.name.On(id), Loser: model.HostKey{Name: written}, Verified: c.verifiedOn(id)})
+		r := core.HostConflict{Winner: c.name.On(id), Loser: model.HostKey{Name: written}, Verified: c.verifiedOn(id)}
+		r.Withdrawn = notDelegated == "" && c.winsByLastGoodVersion(route, r)
+		c.rivals = append(c.rivals, r)
 		lost := ingress.Problem(ingress.Object.RulesField(), problem.HostConflict, c.belongsTo(route, port))
 		if notDelegated != "" {
 			lost = attach.NeedsWholeHost(ingress, notDelegated, c.name)
@@ -187,6 +190,34 @@ func (c *nameContest) decide(port *model.Port) {
 		c.warnOfPassthrough(port, id, ingress)
 	}
 	c.keep = append(c.keep, keptName{port.Address, c.name, id, route.Meta.Created})
+}
+
+// winsByLastGoodVersion reports whether a conflict would end the other way if the newest versions were served. That happens when an
+// invalid edit moves the oldest object of the winning side to another hostname, and the next oldest object is on the losing side.
+func (c *nameContest) winsByLastGoodVersion(oldest *versions.Version, r core.HostConflict) bool {
+	if oldest.Host(r.Winner) == nil || c.Inputs.Entries[oldest.Key()].Newest.Host(r.Winner) != nil {
+		return false
+	}
+	winner := c.oldestStaying(r.Winner)
+	loser := c.oldestStaying(r.Loser)
+	return loser != nil && (winner == nil || loser.Parsed.Meta.Created.Before(winner.Parsed.Meta.Created))
+}
+
+// oldestStaying returns the oldest object of a host whose newest version still has that host, or nil.
+func (c *nameContest) oldestStaying(key model.HostKey) *core.Entry {
+	var entries []*core.Entry
+	if key.Listener == "" {
+		entries = slices.Clone(c.Inputs.ByHost[key.Name])
+	} else if host := c.rules.Hosts[key]; host != nil {
+		for name := range host.Parts {
+			entries = append(entries, c.Inputs.ByObject[name])
+		}
+	}
+	entries = slices.DeleteFunc(entries, func(e *core.Entry) bool { return e.Newest.Host(key) == nil })
+	if len(entries) == 0 {
+		return nil
+	}
+	return slices.MinFunc(entries, core.CompareAge)
 }
 
 // warnOfPassthrough warns both authors if a TLSRoute has won the name of a protected host. The proxy sees none of its requests, so it
@@ -238,9 +269,9 @@ func (c *nameContest) amongGateways(port *model.Port) (winner model.ListenerID, 
 			c.problems = append(c.problems, problem.Problem{
 				Object: loser.Object, Field: loser.field + ".hostname", Reason: problem.HostConflict, Message: c.belongsTo(route, port), Warning: true,
 			})
-			c.rivals = append(c.rivals, core.HostConflict{
-				Winner: c.name.On(id), Loser: c.name.On(winner), Verified: cmp.Or(c.verifiedOn(id), c.verifiedOn(winner)),
-			})
+			r := core.HostConflict{Winner: c.name.On(id), Loser: c.name.On(winner), Verified: cmp.Or(c.verifiedOn(id), c.verifiedOn(winner))}
+			r.Withdrawn = c.winsByLastGoodVersion(route, r)
+			c.rivals = append(c.rivals, r)
 			winner = id
 			since = route.Meta.Created
 			kept = true

@@ -37,6 +37,8 @@ type HostConflict struct {
 	By claim.Key
 	// Verified is the listener of one of both that admits only clients with a certificate, or "".
 	Verified model.ListenerID
+	// Withdrawn is set if the winner would lose without the last good versions of objects whose newest versions lack the hostname.
+	Withdrawn bool
 }
 
 // Orders are the names that need a certificate from ACME.

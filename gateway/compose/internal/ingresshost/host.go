@@ -105,6 +105,7 @@ func (st *Stage) replaceHost(name model.HostName, next *Built) {
 // build assigns each path to its oldest Ingress, puts the paths into matching order, chooses the TLS settings, and makes the routes.
 func (h *ingressBuild) build() Built {
 	candidates := h.assignPaths()
+	invalidRegexes := h.invalidRegexes(candidates)
 	candidates = h.withRoot(h.arrange(candidates))
 	host := &model.Host{Name: h.Name, Regex: h.regex}
 	beforeCertificate := len(h.Problems)
@@ -133,7 +134,9 @@ func (h *ingressBuild) build() Built {
 	out.order = h.order
 	out.server = h.handshake.request
 	out.passthrough = passed
-	out.Lost = h.lostPaths(candidates)
+	if lost := slices.Concat(h.lostPaths(candidates), invalidRegexes); len(lost) > 0 {
+		out.Lost = &model.Host{Routes: lost}
+	}
 	out.Protected = slices.ContainsFunc(host.Routes, func(r *model.Route) bool { return r.Checks != "" && r.Checks != h.CommonChecks })
 	return out
 }

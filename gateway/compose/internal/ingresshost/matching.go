@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/compose/internal/core"
 	"headgate/gateway/compose/internal/routing"
 	"headgate/gateway/compose/internal/urlmatch"
@@ -51,7 +52,7 @@ func (h *ingressBuild) arrange(candidates []candidate) []candidate {
 		// A default backend serves what no path matches: it keeps nothing from a regular expression.
 		if !c.Path.IsFallback() && !regexes.reaches(c.Entry) {
 			elders = append(elders, c)
-			if !c.guarded() {
+			if !c.guarded() || c.Path.SkipsLogin() { // a second, wider match would exempt more requests from the login
 				continue
 			}
 			c.twin = true // ingress-nginx keeps /ADMIN closed as well
@@ -88,7 +89,17 @@ func (h *ingressBuild) arrange(candidates []candidate) []candidate {
 // turnsHost reports whether a candidate makes the host one of regular expressions for its neighbours: it is served as one, or is closed
 // for an access control that ingress-nginx serves.
 func (h *ingressBuild) turnsHost(c candidate) bool {
-	return c.Path.Regex && (c.Entry.Closed == "" || c.guarded()) && h.WhyUnmatchable(c.Path) == ""
+	return c.Path.Regex && (c.Entry.Closed == "" || c.guarded()) && h.WhyUnmatchable(c.Path) == "" && !h.hasGivenUpRegexes(c)
+}
+
+// hasGivenUpRegexes reports whether only the last good version of the candidate's Ingress has regular expressions on this host. They
+// must not widen the paths of other Ingresses any longer: an open /admin/pub would get /admin/publish from a protected /admin.
+func (h *ingressBuild) hasGivenUpRegexes(c candidate) bool {
+	if !c.Path.Withdrawn {
+		return false
+	}
+	newest := c.Entry.Newest.Host(model.HostKey{Name: h.Name})
+	return newest == nil || !slices.ContainsFunc(newest.Paths, func(p claim.Path) bool { return p.Regex })
 }
 
 // guarded reports whether the path is to keep people out.

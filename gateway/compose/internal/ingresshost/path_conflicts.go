@@ -7,6 +7,7 @@ import (
 	"headgate/gateway/compose/internal/core"
 	"headgate/gateway/compose/internal/routing"
 	"headgate/gateway/compose/internal/urlmatch"
+	"headgate/gateway/compose/internal/versions"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 )
@@ -94,7 +95,7 @@ type loss struct {
 }
 
 // lostPaths gives the protected paths that have lost as routes, each with the matches of its winner.
-func (h *ingressBuild) lostPaths(served []candidate) *model.Host {
+func (h *ingressBuild) lostPaths(served []candidate) []*model.Route {
 	var routes []*model.Route
 	var matches map[*claim.Path][]model.PathMatch
 	for i, l := range h.losses {
@@ -120,13 +121,40 @@ func (h *ingressBuild) lostPaths(served []candidate) *model.Host {
 			}
 		}
 		for _, match := range won {
-			routes = append(routes, &model.Route{Match: model.Match{Path: match}, Checks: checks, Source: l.Version.Source()})
+			routes = append(routes, &model.Route{
+				Match: model.Match{Path: match}, Checks: checks, SkipsLogin: l.Path.SkipsLogin(), Source: l.Version.Source(),
+			})
 		}
 	}
-	if routes == nil {
-		return nil
+	return routes
+}
+
+// invalidRegexes returns a route for each path that has checks of its own and a regular expression that the proxy has rejected.
+//
+// An expression such as "/(admin|metrics" may be meant for any request. If the expressions of an earlier version are known, they are
+// the better guess, and they are still in force. The invalid one is then left out, so that a typo does not close the whole site.
+func (h *ingressBuild) invalidRegexes(candidates []candidate) (routes []*model.Route) {
+	hasEarlierRegex := map[*core.Entry]bool{}
+	for i := range candidates {
+		p := candidates[i].Path
+		if p.Regex && (p.Withdrawn || p.Broken == versions.EarlierPath) {
+			hasEarlierRegex[candidates[i].Entry] = true
+		}
 	}
-	return &model.Host{Routes: routes}
+	for i := range candidates {
+		c := &candidates[i]
+		if !c.Path.Regex || c.Path.Unreadable == "" && h.RegexVerdicts[c.Path.Value] == "" {
+			continue
+		}
+		if hasEarlierRegex[c.Entry] && urlmatch.LiteralPrefix(c.Path.Value) == "/" {
+			continue
+		}
+		if checks := h.ChecksOfPath(c.Entry, c.Path); checks != "" && checks != h.CommonChecks {
+			match := model.Match{Path: model.PathMatch{Type: model.PathRegex, Value: c.Path.Value}, Vague: true}
+			routes = append(routes, &model.Route{Match: match, Checks: checks, Source: c.Version.Source()})
+		}
+	}
+	return routes
 }
 
 func (h *ingressBuild) lose(c, winner candidate) {

@@ -45,7 +45,8 @@ type Built struct {
 	order *claim.Order
 	// passthrough is nil if TLS ends at the gateway.
 	passthrough *Passthrough
-	// Lost has the protected paths that an older object has won. It is nil for nearly all hosts.
+	// Lost has the protected paths that an older object has won, and those whose regular expression is invalid (Match.Vague).
+	// It is nil for nearly all hosts.
 	Lost *model.Host
 	// Protected is set if a route has checks of its own.
 	Protected bool

@@ -3,9 +3,11 @@ package protection
 import (
 	"cmp"
 	"iter"
+	"regexp"
 	"slices"
 
 	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/urlmatch"
 	"headgate/gateway/filter/clientcertificate"
 	"headgate/gateway/model"
 )
@@ -30,6 +32,18 @@ type Hidden struct {
 	Why  hiddenBy
 	// SameMatch is set if they have lost only to the rule with their own match.
 	SameMatch bool
+	// regexLength is the length that an invalid regular expression would probably have without its mistake.
+	regexLength int
+}
+
+// InvalidRegex describes the requests that a protected path of an Ingress may be meant for, although its regular expression is
+// invalid. For "/admin/(.*", those are all that begin with "/admin/". Longer paths go first, so they keep their requests.
+func InvalidRegex(route *model.Route) Hidden {
+	written := route.Match.Path.Value
+	beginning := urlmatch.LiteralPrefix(written)
+	rule := Rule{Route: route, text: model.Lower(beginning), literal: true}
+	rule.match.Path = model.PathMatch{Type: model.PathRegex, Value: regexp.QuoteMeta(beginning)}
+	return Hidden{Rules: []Rule{rule}, Why: ByInvalidRegex, regexLength: len(written) + len(")")}
 }
 
 // hiddenBy is what keeps rules from their requests.
@@ -37,15 +51,18 @@ type hiddenBy uint8
 
 // The reasons for which a rule does not get its requests.
 const (
-	ByWithdrawn hiddenBy = iota // a rule of a last good version that the newest one lacks
-	ByConflict                  // an older object
-	ByRight                     // an older route that may keep them: it has the same match, or its listener asks for client certificates
+	ByWithdrawn     hiddenBy = iota // a rule of a last good version that the newest one lacks
+	ByConflict                      // an older object
+	ByRight                         // an older route that may keep them: it has the same match, or its listener verifies clients
+	ByWithdrawnHost                 // the other side of a conflict, which wins the hostname only through a last good version
+	ByInvalidRegex                  // a mistake in their own regular expression
 )
 
 // Gap is a route that gets requests which another rule protects.
 type Gap struct {
 	Served, Protected *model.Route
 	Closed            bool
+	Why               hiddenBy
 }
 
 // Findings are the gaps of one host, and how they are closed.
@@ -101,7 +118,7 @@ func (c *comparison) compare(h *Hidden) {
 			if found, closed := c.judge(r, s, h); closed {
 				closedBy[r] = append(closedBy[r], i)
 			} else if found {
-				c.Gaps = append(c.Gaps, Gap{r.Route, s.Route, false})
+				c.Gaps = append(c.Gaps, Gap{r.Route, s.Route, false, h.Why})
 			}
 		}
 	}
@@ -141,22 +158,30 @@ func (c *comparison) reached(served []Rule, s *Rule, h *Hidden, i int) iter.Seq[
 // judge reports whether the served rule r lacks a check that the hidden rule s asks for, and whether those requests must fail.
 func (c *comparison) judge(r, s *Rule, h *Hidden) (found, closed bool) {
 	why := h.Why
+	hasChecks := Satisfies(r.Checks, s.Checks)
 	switch {
-	case len(r.Backends) == 0 || Satisfies(r.Checks, s.Checks):
+	case len(r.Backends) == 0:
 		return false, false
-	case r.Withdrawn:
-		return true, true
+	case r.Withdrawn || why == ByWithdrawnHost:
+		closed = !hasChecks || r.SkipsLogin && !s.SkipsLogin
+		return closed, closed
+	case hasChecks:
+		return false, false
+	case why == ByInvalidRegex: // this is a guess, so it must not affect another namespace
+		closed = r.Source.Namespace == s.Source.Namespace && len(r.text) <= h.regexLength
+		return closed, closed
 	case why == ByWithdrawn || s.Checks == c.baseline.Checks || r.narrowerThan(s) || h.SameMatch && !r.match.Equal(s.match):
 		return false, false
 	}
 	unchecked := c.baseline.Weaker(r.Route, s.Route)
-	return true, why == ByConflict && unchecked && len(c.uncheckedPorts(r, h.Port)) > 0 && r.Source.Namespace == s.Source.Namespace
+	return true, why == ByConflict && unchecked && len(c.uncheckedPorts(r, h)) > 0 && r.Source.Namespace == s.Source.Namespace
 }
 
-// uncheckedPorts narrows a port, where 0 means all, to those on which a route does not ask for the client certificate of its host.
-func (c *comparison) uncheckedPorts(r *Rule, port uint16) (ports []uint16) {
+// uncheckedPorts narrows h.Port, where 0 means all, to the ports on which the winner of a conflict asks for no client certificate.
+func (c *comparison) uncheckedPorts(r *Rule, h *Hidden) (ports []uint16) {
+	port := h.Port
 	check, asks := model.FilterOf[clientcertificate.Filter](r.Filters)
-	if !asks || r.Withdrawn {
+	if !asks || r.Withdrawn || h.Why != ByConflict {
 		return []uint16{port}
 	}
 	for _, l := range c.listeners {
@@ -195,8 +220,8 @@ func (c *comparison) close(r *Rule, h *Hidden, i int, closing []int) {
 		}
 		one.Except = append(one.Except, before.match)
 	}
-	c.Gaps = append(c.Gaps, Gap{r.Route, s.Route, true})
-	for _, one.Port = range c.uncheckedPorts(r, h.Port) {
+	c.Gaps = append(c.Gaps, Gap{r.Route, s.Route, true, h.Why})
+	for _, one.Port = range c.uncheckedPorts(r, h) {
 		c.Closings[r.Route] = append(c.Closings[r.Route], one)
 	}
 	if one.Host == "" && one.Port == 0 && one.Except == nil && s.covers(r) || closingsBytes(c.Closings[r.Route]) > maxClosingsBytes {
@@ -207,7 +232,7 @@ func (c *comparison) close(r *Rule, h *Hidden, i int, closing []int) {
 // skip notes a rule that there is no time to compare.
 func (c *comparison) skip(s *Rule, why hiddenBy) {
 	c.skipped[""] = s
-	if why != ByConflict || s.Checks == c.baseline.Checks {
+	if why == ByWithdrawn || why == ByRight || s.Checks == c.baseline.Checks {
 		return
 	}
 	if known := c.skipped[s.Source.Namespace]; known == nil || !c.baseline.Weaker(s.Route, known.Route) {
@@ -224,7 +249,7 @@ func (c *comparison) closeForSkipped() {
 		}
 		if s != nil && len(r.Backends) > 0 && (r.Withdrawn || c.baseline.Weaker(r.Route, s.Route)) {
 			c.Whole[r.Route] = s.Source
-			c.Gaps = append(c.Gaps, Gap{r.Route, s.Route, true})
+			c.Gaps = append(c.Gaps, Gap{r.Route, s.Route, true, ByConflict})
 		}
 	}
 }

@@ -47,6 +47,7 @@ func (h *Builder) Route(c *ClaimedPath, match model.Match, inline []model.Inline
 		Checks:       h.ChecksOfPath(c.Entry, c.Path),
 		Policies:     c.Path.Filters.OfPolicies().Names,
 		Withdrawn:    c.Path.Withdrawn,
+		SkipsLogin:   c.Path.SkipsLogin(),
 		Source: model.Source{
 			Kind: c.Version.Kind, Namespace: c.Version.Meta.Namespace, Name: c.Version.Meta.Name,
 			Service: c.Path.Backend.Service,

@@ -153,7 +153,7 @@ func (v *Version) WithPathsOf(before *Version, wanted func(*claim.Path) bool) *V
 		host.Paths = slices.Clone(host.Paths)
 		for _, p := range was.Paths {
 			if wanted(&p) && present[v.KeyOf(&p)] == nil {
-				host.Paths = append(host.Paths, closedPath(p, "an earlier version of the object had the path"))
+				host.Paths = append(host.Paths, closedPath(p, EarlierPath))
 			}
 		}
 	}
@@ -171,3 +171,6 @@ func (v *Version) changedTo(c *claim.Claim) *Version {
 
 // UnservedVersion is why a path is closed that only a broken version protects.
 const UnservedVersion = "the newest version of its object restricts access to it, and has a mistake"
+
+// EarlierPath is why a path is closed that WithPathsOf has added.
+const EarlierPath = "an earlier version of the object had the path"
