@@ -264,8 +264,10 @@ func routePaths(all, turning []*object, path string) []choice {
 		}
 	}
 	choices := append(best(plain, rule.rank), best(patterns, length)...)
-	// Beside a default backend, an Exact "/" without a check of its own may match only itself.
-	rest := where(patterns, func(c choice) bool { return c.match != exact || c.path != "/" || path == "/" || c.hasChecks() })
+	// Beside a default backend, an Exact "/" may match only itself, unless its own Ingress has checks and asks for regular expressions.
+	rest := where(patterns, func(c choice) bool {
+		return c.match != exact || c.path != "/" || path == "/" || c.hasChecks() && c.turnsHost()
+	})
 	if len(rest) < len(patterns) && slices.ContainsFunc(rest, func(c choice) bool { return c.match == fallback }) {
 		choices = append(choices, best(rest, length)...)
 	}
