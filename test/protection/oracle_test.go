@@ -95,7 +95,7 @@ func (s scene) judgeArrival(q request, a arrival, refusedBy *check) string {
 	if refusedBy != nil && refusedBy.filter == missingGrant && refusedBy.of.mistake != nil && a.namespace() == refusedBy.of.namespace {
 		return "" // a missing grant protects the other namespace's Service, and does not close the path of a rule that is not served yet
 	}
-	if refusedBy != nil && !s.outlived(*refusedBy, a) && !s.isExemptChallenge(*refusedBy, q, nginxReading.read(q.target), a) {
+	if refusedBy != nil && !s.outlived(*refusedBy, a) && !s.isExemptIngress(*refusedBy, q, nginxReading.read(q.target), a) {
 		return fmt.Sprintf("reached a backend without %s", refusedBy)
 	}
 	if a.target == rewritten || q.port == streamPort {
@@ -107,22 +107,22 @@ func (s scene) judgeArrival(q request, a arrival, refusedBy *check) string {
 		if path+"/" == a.target && slices.ContainsFunc(s.route(q, path), func(c choice) bool { return c.match == prefix }) {
 			continue // a Prefix also matches with the slash, and may have lost to a more specific rule
 		}
-		if c := s.mustRefuse(q, path); c != nil && c.filter != redirect && !s.isExemptChallenge(*c, q, path, a) {
+		if c := s.mustRefuse(q, path); c != nil && c.filter != redirect && !s.isExemptIngress(*c, q, path, a) {
 			return fmt.Sprintf("reached a backend without %s: %s reads %q of %s", c, r.server, path, q.host)
 		}
 	}
 	return ""
 }
 
-// isExemptChallenge reports whether a valid rule for ACME challenges has served a request without globalAuth, in place of a broken
-// HTTPRoute. The rule does not cover what noAuthLocations exempts, and a broken route without checks of its own claims no hostname.
-func (s scene) isExemptChallenge(missed check, q request, path string, a arrival) bool {
+// isExemptIngress reports whether an Ingress that is exempt from globalAuth has served a request in place of a broken
+// HTTPRoute. The rule does not cover such exemptions, and a broken route without checks of its own claims no new hostname.
+func (s scene) isExemptIngress(missed check, q request, path string, a arrival) bool {
 	if missed.of != nil || !missed.login {
 		return false
 	}
 	served := scene{s.settings, where(s.objects, func(o *object) bool { return o.kind != httpRoute || o.mistake == nil })}
-	isChallenge := func(c choice) bool { return c.path == acme && c.namespace == a.namespace() }
-	return slices.ContainsFunc(served.route(q, nginxReading.read(q.target)), isChallenge) && served.mustRefuse(q, path) == nil
+	isIngress := func(c choice) bool { return c.object != nil && c.kind == ingress && c.namespace == a.namespace() }
+	return slices.ContainsFunc(served.route(q, nginxReading.read(q.target)), isIngress) && served.mustRefuse(q, path) == nil
 }
 
 // outlived reports whether a last good version of another object may have served a request in place of a redirect. A redirect counts
