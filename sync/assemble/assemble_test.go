@@ -112,7 +112,14 @@ func TestSecrets(t *testing.T) {
 
 func TestWorker(t *testing.T) {
 	c := configured(t)
-	c.Proxy.Mode = config.External // so that the result does not depend on who runs the test
+	c.Proxy.Mode = config.External
+	if os.Geteuid() != 0 {
+		// Only root detects the distribution's account. An ordinary user must name the account in proxy.user.
+		if worker, err := Worker(c); err != nil || worker != (Account{}) {
+			t.Errorf("without root and without proxy.user: %+v, %v", worker, err)
+		}
+		c.Proxy.User = "nobody"
+	}
 	worker, err := Worker(c)
 	if err != nil || worker.User == "" || worker.Group == "" || worker.UID == 0 {
 		t.Errorf("detected %+v, %v", worker, err)
