@@ -58,7 +58,8 @@ func (p *pair) releaseServes(t *testing.T) {
 	for _, h := range p.hosts {
 		// Every move here is planned. A stall of the machine must cause none, and no failover may hide a handover that is missing.
 		h.write(t, configFile, h.read(t, configFile)+"  misses: 100\n  proxyTimeout: 5s\n")
-		h.must(t, `for f in $(dpkg-query -W -f '$${Conffiles}' headgate | cut -d' ' -f2); do echo '# ours' >>$f; done; grep -q ours `+configFile)
+		h.must(t, `for f in $(dpkg-query -W -f '$${Conffiles}' headgate | cut -d' ' -f2); do echo '# ours' >>$f; done`)
+		h.must(t, "grep -q '^# ours' /etc/logrotate.d/headgate") // a conffile in every release, unlike headgate.yaml
 		h.must(t, "systemctl enable --now headgate headgate-vip")
 	}
 	serves(t, sharedAddress, bootLimit)
