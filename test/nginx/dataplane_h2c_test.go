@@ -129,7 +129,7 @@ func (p *dpProxy) firstResponseOverH2C(path string) string {
 	conn, err := p.dial(p.t.Context(), p.http)
 	product.Must(p.t, err)
 	defer func() { _ = conn.Close() }()
-	product.Must(p.t, conn.SetDeadline(time.Now().Add(product.Patience)))
+	product.Must(p.t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))
 
 	var head bytes.Buffer
 	encoder := hpack.NewEncoder(&head)
