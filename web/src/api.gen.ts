@@ -582,6 +582,7 @@ export interface AdminGroup {
   compared: number;
   differences?: AgreementDifference[];
   replication: ReplicationStatistics;
+  lacks?: string[];
 }
 
 export interface AdminHealth {

@@ -13,6 +13,8 @@ type Group struct {
 	Compared    int                    `json:"compared"`
 	Differences []agreement.Difference `json:"differences,omitempty"`
 	Replication replication.Statistics `json:"replication"`
+	// Lacks names the installed files that this host needs and does not have: plugins, nginx directives and the country database.
+	Lacks []string `json:"lacks,omitempty"`
 }
 
 func groupMetrics() []metric {
