@@ -736,7 +736,10 @@ export interface AdminStatus {
   ready: boolean;
   error?: string;
   forwarding?: string;
+  refusedConfig?: string;
+  pendingRestart?: string[];
   refusedIncludes?: string[];
+  missingIncludes?: string[];
   failedComponents?: AdminFailedComponent[];
   acme?: string[];
   rival?: string;

@@ -50,8 +50,14 @@ type Status struct {
 	Error string `json:"error,omitempty"`
 	// Forwarding says why TCP and UDP services do not reach the kernel.
 	Forwarding string `json:"forwarding,omitempty"`
-	// RefusedIncludes says which files of proxy.includeDir are not in force, and why.
+	// RefusedConfig says why the configuration file on disk is invalid. The host uses the last accepted configuration instead.
+	RefusedConfig string `json:"refusedConfig,omitempty"`
+	// PendingRestart lists the changed keys of the configuration that wait for a restart. Each entry names the command for one unit.
+	PendingRestart []string `json:"pendingRestart,omitempty"`
+	// RefusedIncludes says which files of proxy.includeDir are refused, and why. Their last accepted versions stay in force.
 	RefusedIncludes []string `json:"refusedIncludes,omitempty"`
+	// MissingIncludes lists the files of proxy.includeDir that should be in force, but of which nginx accepts no version.
+	MissingIncludes []string `json:"missingIncludes,omitempty"`
 	// FailedComponents lists the host features that cannot start. The daemon keeps serving, and retries them.
 	FailedComponents []FailedComponent `json:"failedComponents,omitempty"`
 	// ACME says what is wrong with this host's part in ordering certificates.
@@ -308,9 +314,15 @@ func (s Status) Degraded() []string {
 	for _, fault := range s.ACME {
 		add(true, "ACME: %s", fault)
 	}
+	add(s.RefusedConfig != "", "the configuration file is invalid, so the last accepted one is in use; run `headgate check`: %s",
+		s.RefusedConfig)
+	for _, pending := range s.PendingRestart {
+		add(true, "a restart is pending: %s", pending)
+	}
 	for _, refused := range s.RefusedIncludes {
 		add(true, "nginx directives are refused: %s", refused)
 	}
+	add(len(s.MissingIncludes) > 0, "nginx directives are not in force: %s", strings.Join(s.MissingIncludes, ", "))
 	for _, fault := range s.processFaults() {
 		add(true, "%s", fault)
 	}
