@@ -40,6 +40,7 @@ type Paths struct {
 	ACME        string // folder of accounts and certificates
 	ACMESocket  string // where the proxy hands over the connections of TLS-ALPN-01
 	Includes    string // the administrator's directives, as nginx has run them last
+	Expected    string // the installed files that a new host has to get from its group
 	WebhookKeys string // copy of the Secret of the admission webhook
 
 	Conf          string // nginx.conf
@@ -70,6 +71,7 @@ func PathsOf(c config.Config) Paths {
 		ACME:        filepath.Join(c.StateDir, "acme"),
 		ACMESocket:  run(nginxconf.ACMESocket),
 		Includes:    filepath.Join(c.StateDir, "includes.json"),
+		Expected:    filepath.Join(c.StateDir, "expected-files.json"),
 		WebhookKeys: filepath.Join(c.StateDir, "webhook.json"),
 		Countries:   filepath.Join(c.StateDir, "countries"),
 		Bodies:      filepath.Join(c.StateDir, "bodies"),

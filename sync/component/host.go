@@ -10,6 +10,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/forward"
 	"headgate/gateway/judge"
+	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
 	"headgate/sync/api/access"
 	"headgate/sync/api/admin"
@@ -34,6 +35,9 @@ type Host struct {
 	Version string
 	// Private is true in the temporary gateway of a command such as `headgate explain`. It must not contact other machines.
 	Private bool
+	// FirstStart is true if the state log was empty at the daemon's start, as on a host that has just been installed.
+	FirstStart bool
+
 	Log     *slog.Logger
 	Paths   assemble.Paths
 	Machine assemble.Machine
@@ -44,7 +48,11 @@ type Host struct {
 	CurrentConfig func() *config.Config
 	// CurrentOptions returns the build options derived from CurrentConfig. Do not modify the result.
 	CurrentOptions func() *compose.Options
+	// CurrentIncludes returns the administrator's nginx directives that are in force. Do not modify the result.
+	CurrentIncludes func() []nginxconf.Include
 
+	// LoggedPointers returns the pointers in the state log, such as "cert/shop/tls". They say what the proxy serves before the first build.
+	LoggedPointers func() []string
 	// Loop returns the state of the reconcile loop, including the last build result.
 	Loop func() reconcile.Status
 	// NewestObjects returns the objects of the source with all layers applied. It waits neither for the loop nor for the loss guard.

@@ -7,20 +7,21 @@ import (
 	"headgate/sync/group/replication"
 )
 
-// Group is what this host knows of the other hosts of its group. Nothing in it makes this host degraded.
+// Group is what this host knows of the other hosts of its group. Only Lacks makes this host degraded.
 type Group struct {
 	// Compared counts the other hosts that have told their version and state.
 	Compared    int                    `json:"compared"`
 	Differences []agreement.Difference `json:"differences,omitempty"`
 	Replication replication.Statistics `json:"replication"`
-	// Lacks names the installed files that this host needs and does not have: plugins, nginx directives and the country database.
+	// Lacks names the files that the group had when this host was set up, and that this host has not got yet. Example: "plugin tenant.lua".
 	Lacks []string `json:"lacks,omitempty"`
 }
 
 func groupMetrics() []metric {
 	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
+	const differingHelp = "Other hosts that differ from this one, by part: version, configuration, manifests, files, state."
 	return []metric{
-		{"headgate_group_differing_hosts", "Other hosts that differ from this one, by part: version, configuration, manifests, state.", gauge, "part", func(s Status, set func(string, float64)) {
+		{"headgate_group_differing_hosts", differingHelp, gauge, "part", func(s Status, set func(string, float64)) {
 			hosts := map[agreement.Part]int{}
 			for _, d := range s.Group.Differences {
 				hosts[d.Part] += len(d.Hosts)

@@ -323,6 +323,9 @@ func (s Status) Degraded() []string {
 		add(true, "nginx directives are refused: %s", refused)
 	}
 	add(len(s.MissingIncludes) > 0, "nginx directives are not in force: %s", strings.Join(s.MissingIncludes, ", "))
+	for _, file := range s.Group.Lacks {
+		add(true, "this host lacks the %s, which its group has: copy it from another host and run `headgate reload`", file)
+	}
 	for _, fault := range s.processFaults() {
 		add(true, "%s", fault)
 	}

@@ -1,6 +1,6 @@
-// Package groupsync is the component that makes the hosts of a group act as one gateway. It connects three protocols to the daemon:
-// sync/group/replication shares rate limits and sessions, sync/group/agreement finds differences between the hosts, and
-// sync/telemetry/traffic adds up their traffic. See docs/design/0045-one-group.md.
+// Package groupsync is the component that makes the hosts of a group act as one gateway. It connects four protocols to the daemon:
+// sync/group/replication shares rate limits and sessions, sync/group/agreement finds differences between the hosts, sync/group/newcomer
+// finds the files that a new host lacks, and sync/telemetry/traffic adds up the traffic. See docs/design/0045-one-group.md.
 package groupsync
 
 import (
@@ -11,6 +11,7 @@ import (
 	"headgate/sync/config"
 	"headgate/sync/gossip"
 	"headgate/sync/group/agreement"
+	"headgate/sync/group/newcomer"
 	"headgate/sync/group/replication"
 	"headgate/sync/telemetry/traffic"
 )
@@ -20,6 +21,7 @@ const (
 	replicationTopic gossip.Topic = "records"
 	agreementTopic   gossip.Topic = "summary"
 	trafficTopic     gossip.Topic = "traffic"
+	filesTopic       gossip.Topic = "files"
 )
 
 // Component always runs, because a reload can add the host to a group. Its Service is the *traffic.Group.
@@ -38,20 +40,30 @@ func Component(h *component.Host) component.Component {
 		Facts:   func() agreement.Facts { return facts(h) },
 		Stamp:   func() any { return stampOf(h) },
 	})
+	files := newcomer.New(newcomer.Config{
+		File:      h.Paths.Expected,
+		IsNew:     h.FirstStart && !h.Private && h.Config.InGroup(),
+		Channel:   h.Channel(filesTopic),
+		Installed: func() ([]string, bool) { return installedFiles(h) },
+		Log:       h.Log.With("component", "group"),
+	})
 	groupTraffic := &traffic.Group{Meter: h.Traffic, Host: h.Name, Channel: h.Channel(trafficTopic)}
 	return component.Component{
-		Name:  "group",
-		Tasks: []component.Task{{Run: replicator.Run}, {Run: comparer.Run}},
+		Name:    "group",
+		Tasks:   []component.Task{{Run: replicator.Run}, {Run: comparer.Run}, {Start: files.Start, Run: files.Run}},
+		CatchUp: files.CatchUp,
 		Status: func(s *admin.Status) {
 			if h.InGroup() {
 				s.Group.Compared, s.Group.Differences = comparer.Differences()
 				s.Group.Replication = replicator.Statistics()
+				s.Group.Lacks = files.Lacks()
 			}
 		},
 		Topics: map[gossip.Topic]http.Handler{
 			replicationTopic: replicator.Handler(),
 			agreementTopic:   comparer.Handler(),
 			trafficTopic:     groupTraffic.Handler(),
+			filesTopic:       files.Handler(),
 		},
 		Service: groupTraffic,
 	}

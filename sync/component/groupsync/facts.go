@@ -31,19 +31,49 @@ func stampOf(h *component.Host) stamp {
 
 // facts returns everything that should be equal on all hosts of a group.
 func facts(h *component.Host) agreement.Facts {
-	loop := h.Loop()
-	return agreement.Facts{Version: h.Version, Items: map[agreement.Part]agreement.Items{
+	items := map[agreement.Part]agreement.Items{
 		agreement.Configuration: maps.All(h.CurrentConfig().Common()),
 		agreement.Manifests:     maps.All(h.Manifests.Digests()),
-		agreement.State:         servedItems(loop.Pushed, loop.Result),
-	}}
+	}
+	if files, known := installedFiles(h); known {
+		// Only the names are compared: directives may contain a host's own address, and each host updates its country database by itself.
+		names := map[string]string{}
+		for _, name := range files {
+			names[name] = ""
+		}
+		items[agreement.Files] = maps.All(names)
+	}
+	// A daemon that has restarted without its source has built and pushed nothing, although its proxy serves the state log.
+	if loop := h.Loop(); loop.Result != nil && !loop.Pushed.Empty() {
+		items[agreement.State] = servedItems(loop.Pushed, loop.Result)
+	}
+	return agreement.Facts{Version: h.Version, Items: items}
+}
+
+// installedFiles names the plugins, nginx directives and country database that are in force. They are known after the first build.
+// Hosts of other releases compare these names, so the wording must not change.
+func installedFiles(h *component.Host) (names []string, known bool) {
+	objects := h.Loop().Objects
+	if objects == nil {
+		return nil, false
+	}
+	for _, plugin := range objects.Plugins {
+		names = append(names, "plugin "+plugin.Name+".lua")
+	}
+	for _, file := range h.CurrentIncludes() {
+		names = append(names, fmt.Sprintf("nginx file %s/%s", file.Context, file.Name))
+	}
+	if h.CurrentOptions().NoCountries == "" {
+		names = append(names, "country database")
+	}
+	return names, true
 }
 
 // servedItems lists the served state. It compares an upstream by its endpoints, because the peers in use depend on each host's own
-// health checks and routes. r is nil before the first build.
+// health checks and routes.
 func servedItems(pushed luastate.State, r *compose.Result) iter.Seq2[string, string] {
 	return func(yield func(name, value string) bool) {
-		if r == nil || !pushedItems(pushed, r.Providers, yield) {
+		if !pushedItems(pushed, r.Providers, yield) {
 			return
 		}
 		var text []byte
@@ -66,24 +96,24 @@ func servedItems(pushed luastate.State, r *compose.Result) iter.Seq2[string, str
 	}
 }
 
-// pushedItems has one item for all values that routes share, because their names may be hashes of secrets. Each host fetches the keys of
-// providers at its own time, and the ports and the global settings follow from its configuration.
+// pushedItems has one item for all values that routes share, because their names may be hashes of secrets. It leaves out the ports and
+// the global settings, which follow from each host's configuration.
 func pushedItems(pushed luastate.State, providers []*model.Shared, yield func(name, value string) bool) bool {
-	isProvider := func(name string) bool {
-		return slices.ContainsFunc(providers, func(p *model.Shared) bool { return p.Name == name })
-	}
-	var shared strings.Builder
-	for _, o := range pushed.Objects() {
+	objects := pushed.Objects()
+	hashes := newCommonHashes(objects, providers)
+	var shared []string
+	for _, o := range objects {
 		kind, name, _ := strings.Cut(o.Pointer, "/")
 		switch {
 		case kind == "upstream":
 		case kind != "setting":
-			if !yield(strings.TrimSpace(kind+" "+name), o.Hash) {
+			if !yield(strings.TrimSpace(kind+" "+name), hashes.of(o)) {
 				return false
 			}
-		case name != "global" && !strings.HasPrefix(name, "port") && !isProvider(name):
-			shared.WriteString(o.Hash)
+		case name != "global" && !strings.HasPrefix(name, "port"):
+			shared = append(shared, hashes.of(o))
 		}
 	}
-	return yield("keys, lists or listeners that routes share", shared.String())
+	slices.Sort(shared) // the objects are sorted by name, and some names differ between hosts
+	return yield("keys, lists or listeners that routes share", strings.Join(slices.Compact(shared), ""))
 }

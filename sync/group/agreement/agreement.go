@@ -1,6 +1,6 @@
-// Package agreement finds the hosts of the group whose version, configuration, applied manifests or served state differ from this one's. A
-// host sends the others a summary when its own has changed, so a quiet group sends nothing. sync/run/daemon runs it, and `headgate status`
-// prints the result.
+// Package agreement finds the hosts of the group whose version, configuration, applied manifests, installed files or served state differ
+// from this one's. A host sends the others a summary when its own has changed, so a quiet group sends nothing. sync/component/groupsync
+// runs it, and `headgate status` prints the result.
 package agreement
 
 import (
@@ -44,9 +44,9 @@ type Config struct {
 // Difference is one part in which some hosts differ from this one in the same way.
 type Difference struct {
 	Hosts []string `json:"hosts"`
-	// Part is "version", "configuration", "manifests" or "state".
+	// Part is "version", "configuration", "manifests", "files" or "state".
 	Part Part `json:"part"`
-	// Items are the version of those hosts, or up to five keys, manifests or objects. More is set if there are others.
+	// Items are the version of those hosts, or up to five keys, manifests, files or objects. More is set if there are others.
 	Items []string `json:"items"`
 	More  bool     `json:"more,omitempty"`
 }
@@ -62,7 +62,10 @@ func (d Difference) String() string {
 		return fmt.Sprintf("the daemon on %s does not answer, so the served state there may be outdated", hosts)
 	}
 	subject := map[Part]string{
-		Configuration: "the configuration on %s differs", Manifests: "the applied manifests on %s differ", State: "the served state on %s differs",
+		Configuration: "the configuration on %s differs",
+		Manifests:     "the applied manifests on %s differ",
+		Files:         "the installed files on %s differ",
+		State:         "the served state on %s differs",
 	}
 	sentence := fmt.Sprintf(subject[d.Part], hosts) + " from this host's"
 	switch {

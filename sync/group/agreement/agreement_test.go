@@ -65,6 +65,9 @@ func (h *host) stamp() any {
 func (h *host) read() Facts {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	if h.state == nil {
+		return Facts{Version: h.version}
+	}
 	return Facts{h.version, map[Part]Items{State: maps.All(maps.Clone(h.state))}}
 }
 
@@ -156,6 +159,19 @@ func TestAHostWhoseDaemonIsDownIsNamedOnceItMissesAChange(t *testing.T) {
 		b.down.Store(false)
 		pass(20 * time.Second)
 		a.says(t, "")
+	})
+}
+
+func TestAPartThatOneHostDoesNotKnowIsNoDifference(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newPair(t)
+		b.mu.Lock()
+		b.state = nil
+		b.edits++
+		b.mu.Unlock()
+		pass(2 * time.Minute)
+		a.says(t, "")
+		b.says(t, "")
 	})
 }
 

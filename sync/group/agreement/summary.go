@@ -15,11 +15,12 @@ const (
 	Version       Part = "version"
 	Configuration Part = "configuration"
 	Manifests     Part = "manifests"
+	Files         Part = "files"
 	State         Part = "state"
 )
 
 // Parts lists all, in the order in which they are reported.
-func Parts() []Part { return []Part{Version, Configuration, Manifests, State} }
+func Parts() []Part { return []Part{Version, Configuration, Manifests, Files, State} }
 
 // Items are the names and values of a part, in any order. Values leave the host only as checksums.
 type Items = iter.Seq2[string, string]
@@ -27,7 +28,8 @@ type Items = iter.Seq2[string, string]
 // Facts are those of one host at one time. They must not change afterwards.
 type Facts struct {
 	Version string
-	Items   map[Part]Items
+	// Items leaves out a part that the host does not know yet. That part is not compared.
+	Items map[Part]Items
 }
 
 const (

@@ -3,9 +3,12 @@ package daemon
 import (
 	"context"
 	"log/slog"
+	"maps"
+	"slices"
 
 	"headgate/gateway/compose"
 	"headgate/gateway/forward"
+	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
 	"headgate/sync/answers/difference"
 	"headgate/sync/api/admin"
@@ -47,26 +50,34 @@ func ComponentMetricDocs() []admin.MetricDoc { return componentsForDocs().Metric
 // functions look them up when they are called.
 func (d *daemon) componentHost() *component.Host {
 	return &component.Host{
-		Name:           d.hostName(),
-		Version:        d.base.Version,
-		Private:        d.private,
-		Log:            d.log,
-		Paths:          d.paths,
-		Machine:        d.machine,
-		Config:         d.config,
-		CurrentConfig:  func() *config.Config { return &d.inForce.Load().config },
-		CurrentOptions: func() *compose.Options { return &d.inForce.Load().options },
-		Loop:           func() reconcile.Status { return d.loop.Status() },
-		NewestObjects:  d.newestObjects,
-		Manifests:      d.apply.Manifests,
-		Cluster:        d.source.cluster,
-		Proxy:          d.control,
-		Forwarded:      func(ctx context.Context) (map[forward.Key]forward.Figures, error) { return d.kernel.Figures(ctx) },
-		Validator:      askedProxy{d.control, d},
-		Traffic:        &d.traffic,
-		Metrics:        d.metrics,
-		Tokens:         d.site.Keyring,
+		Name:            d.hostName(),
+		Version:         d.base.Version,
+		Private:         d.private,
+		FirstStart:      d.stateLog.Revision() == 0,
+		Log:             d.log,
+		Paths:           d.paths,
+		Machine:         d.machine,
+		Config:          d.config,
+		CurrentConfig:   func() *config.Config { return &d.inForce.Load().config },
+		CurrentOptions:  func() *compose.Options { return &d.inForce.Load().options },
+		CurrentIncludes: func() []nginxconf.Include { return d.inForce.Load().included.files },
+		LoggedPointers:  d.loggedPointers,
+		Loop:            func() reconcile.Status { return d.loop.Status() },
+		NewestObjects:   d.newestObjects,
+		Manifests:       d.apply.Manifests,
+		Cluster:         d.source.cluster,
+		Proxy:           d.control,
+		Forwarded:       func(ctx context.Context) (map[forward.Key]forward.Figures, error) { return d.kernel.Figures(ctx) },
+		Validator:       askedProxy{d.control, d},
+		Traffic:         &d.traffic,
+		Metrics:         d.metrics,
+		Tokens:          d.site.Keyring,
 	}
+}
+
+func (d *daemon) loggedPointers() []string {
+	pointers, _ := d.stateLog.Held()
+	return slices.Collect(maps.Keys(pointers))
 }
 
 func (d *daemon) newestObjects() *snapshot.Snapshot {

@@ -1,0 +1,119 @@
+package groupsync
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/compose/composetest"
+	"headgate/gateway/filter/authenticate/provider"
+	"headgate/gateway/luastate"
+	"headgate/gateway/nginxconf"
+	"headgate/gateway/snapshot"
+	"headgate/gateway/webkey"
+	"headgate/sync/component"
+	"headgate/sync/config"
+	"headgate/sync/group/agreement"
+	"headgate/sync/reconcile"
+	"headgate/sync/source/manifeststore"
+)
+
+// hostWith returns a host whose loop is in the given state.
+func hostWith(t *testing.T, loop reconcile.Status) *component.Host {
+	t.Helper()
+	store, err := manifeststore.Open(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &component.Host{
+		CurrentConfig:  func() *config.Config { return new(config.Default()) },
+		CurrentOptions: func() *compose.Options { return &compose.Options{} },
+		CurrentIncludes: func() []nginxconf.Include {
+			return []nginxconf.Include{{Context: nginxconf.HTTPContext, Name: "site.conf"}}
+		},
+		Loop:      func() reconcile.Status { return loop },
+		Manifests: manifeststore.NewOverlay(store),
+	}
+}
+
+// stateOf builds a policy that checks tokens, as the host with the given number would. Each host has fetched the provider's keys at
+// another time, and has got another address for the provider's name. The policy applies to an Ingress and to a host with many rules.
+func stateOf(t *testing.T, host byte, issuer, audiences string) map[string]string {
+	t.Helper()
+	w := composetest.NewWorld()
+	w.Spec("IngressClass headgate", "controller: headgate.io/ingress")
+	w.Spec("Service shop/web", "ports: [{port: 80}]")
+	w.Spec("EdgePolicy shop/tokens", fmt.Sprintf("authenticate: [{jwt: {issuer: %q, audiences: [%s]}}]", issuer, audiences))
+	w.Apply("Ingress shop/web", `{metadata: {annotations: {headgate.io/policies: tokens}}, spec: {ingressClassName: headgate, rules: [
+		{host: shop.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`)
+	w.Spec("Gateway shop/edge", "gatewayClassName: us", "listeners: [{name: http, protocol: HTTP, port: 80}]")
+	for i := range 70 {
+		w.Spec(fmt.Sprint("HTTPRoute shop/r", i), "parentRefs: [{name: edge}]", "hostnames: [large.test]", fmt.Sprintf(
+			`rules: [{matches: [{path: {value: /%d}}], backendRefs: [{name: web, port: 80}],
+			filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: tokens}}]}]`, i))
+	}
+	first := w.Build()
+	if len(first.Providers) != 1 || len(first.ExternalNames) != 1 {
+		t.Fatalf("the providers are %v, the names %v, and the problems %v", first.Providers, first.ExternalNames, first.Problems)
+	}
+	w.Snapshot = new(*w.Snapshot)
+	w.Snapshot.Resolutions = []*snapshot.Resolution{{Name: first.ExternalNames[0], Addresses: []netip.Addr{netip.AddrFrom4([4]byte{10, 0, 0, host})}}}
+	w.Snapshot.Providers = []*snapshot.Provider{{
+		ID:        first.Providers[0].Value.(provider.Provider).Fetch.ID,
+		Keys:      []webkey.Key{{ID: "one", Type: "OKP"}},
+		KeysSince: int64(host),
+	}}
+	result := w.Build()
+	loop := reconcile.Status{Result: result, Objects: w.Snapshot, Pushed: luastate.NewEncoder().Encode(result.Model)}
+	if !slices.ContainsFunc(loop.Pushed.Objects(), func(o *luastate.Object) bool { return luastate.IsPage(o.Pointer) }) {
+		t.Fatalf("no host has pages of rules: %v", result.Problems)
+	}
+	return maps.Collect(facts(hostWith(t, loop)).Items[agreement.State])
+}
+
+func differing(a, b map[string]string) (names []string) {
+	all := maps.Clone(a)
+	maps.Copy(all, b)
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if a[name] != b[name] {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+func TestWhatEachHostFetchesItselfIsNoDifference(t *testing.T) {
+	const issuer = "https://id.example.com"
+	var many []string
+	for i := range 16 {
+		many = append(many, fmt.Sprint(strings.Repeat("a", 200), i))
+	}
+	for name, audiences := range map[string]string{"a small check": "shop", "a check that is stored once": strings.Join(many, ", ")} {
+		ours := stateOf(t, 1, issuer, audiences)
+		if names := differing(ours, stateOf(t, 2, issuer, audiences)); len(names) > 0 {
+			t.Errorf("%s: equal hosts differ in %q", name, names)
+		}
+		if names := differing(ours, stateOf(t, 2, issuer+"/other", audiences)); !slices.Contains(names, "host shop.test") {
+			t.Errorf("%s: hosts with different issuers differ only in %q", name, names)
+		}
+	}
+}
+
+func TestAHostThatHasBuiltNothingIsComparedOnlyByWhatItKnows(t *testing.T) {
+	parts := slices.Sorted(maps.Keys(facts(hostWith(t, reconcile.Status{LastKnownGood: true})).Items))
+	if !slices.Equal(parts, []agreement.Part{agreement.Configuration, agreement.Manifests}) {
+		t.Errorf("it is compared by %q", parts)
+	}
+}
+
+func TestInstalledFilesAreNamed(t *testing.T) {
+	h := hostWith(t, reconcile.Status{Objects: &snapshot.Snapshot{Plugins: []*snapshot.Plugin{{Name: "tenant"}}}})
+	names := slices.Sorted(maps.Keys(maps.Collect(facts(h).Items[agreement.Files])))
+	if want := []string{"country database", "nginx file http/site.conf", "plugin tenant.lua"}; !slices.Equal(names, want) {
+		t.Errorf("the files are %q, want %q", names, want)
+	}
+}
