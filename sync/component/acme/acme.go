@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
 	"headgate/internal/wakeup"
 	"headgate/sync/component"
 	"headgate/sync/component/acme/dns01"
@@ -35,6 +37,8 @@ type Config struct {
 	// Socket is where the proxy hands over the connections of TLS-ALPN-01.
 	Socket   string
 	Resolver dns01.Resolver
+	// Served returns the names whose certificates the proxy has from the state log. It may be nil.
+	Served func() []string
 	// Addresses are those by which clients reach the group, as far as this host knows.
 	Addresses func() []netip.Addr
 	UserAgent string
@@ -56,7 +60,7 @@ type Manager struct {
 
 	mu      sync.Mutex        // guards the rest
 	wanted  []claim.Order     // sorted by name
-	built   bool              // wanted is known
+	built   bool              // wanted comes from a build; before that, it has the served names without their objects
 	running map[string]string // the namespace, by the name that this host orders
 	// held says why this host postpones the order of a name, and faults what is wrong with the host's part in ACME.
 	held    map[string]string
@@ -103,11 +107,31 @@ func (m *Manager) loadRecords(context.Context) error {
 		return err
 	}
 	m.loadErr.Store(nil)
+	m.wantServed()
 	if len(m.store.All()) > 0 {
 		m.publish()
 		m.overlay.restored()
 	}
 	return nil
+}
+
+// wantServed keeps the served certificates renewed until the first build. That build can be weeks away if the host has restarted while
+// its API server is unreachable. A stored certificate that the proxy does not serve is left to expire.
+func (m *Manager) wantServed() {
+	if m.cfg.Served == nil {
+		return
+	}
+	var orders []claim.Order
+	for _, name := range slices.Sorted(slices.Values(m.cfg.Served())) {
+		if r := m.store.Get(name); r.Leaf() != nil {
+			orders = append(orders, claim.Order{Name: model.HostName(name), Object: problem.Object{Namespace: r.State.Namespace}})
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.built {
+		m.wanted = orders
+	}
 }
 
 func (m *Manager) signal() { wakeup.Send(m.wake) }

@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"headgate/gateway/claim"
@@ -54,6 +55,7 @@ func configOf(h *component.Host) Config {
 		SetTokens: h.Proxy.SetTokens,
 		Socket:    h.Paths.ACMESocket,
 		Resolver:  h.Config.DNS.Servers,
+		Served:    func() []string { return issuedNames(h.LoggedPointers()) },
 		Addresses: func() []netip.Addr { return publicAddresses(h) },
 		UserAgent: "headgate/" + h.Version,
 		Now:       time.Now,
@@ -66,6 +68,16 @@ func configOf(h *component.Host) Config {
 		cfg.Cluster = secrets.New(cfg.SecretNamespace, h.Cluster.Client)
 	}
 	return cfg
+}
+
+// issuedNames picks the names of ACME's certificates from the pointers of pushed objects.
+func issuedNames(pointers []string) (names []string) {
+	for _, pointer := range pointers {
+		if name, found := strings.CutPrefix(pointer, "cert/"+claim.IssuedNamespace+"/"); found {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // publicAddresses returns the addresses that a hostname's DNS record may point to in order to reach this gateway.

@@ -95,18 +95,35 @@ func digestOf(store *replica.Store) string {
 func (m *Manager) wants() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if !m.built || m.ca.condition() != nil || m.unlisted() != nil {
+	if m.cannotOrder() != nil {
 		return ""
 	}
 	all := []byte(m.cfg.Directory())
+	if !m.built {
+		all = append(all, " only renewals of"...) // a member that has read the source must not wait for this host
+	}
 	for _, order := range m.wanted {
 		all = append(append(all, ' '), order.Name...)
 	}
 	return filter.Hash(all)
 }
 
-// unlisted says why the stored certificates, in the cluster or on disk, are not known. Until they are, this host orders nothing, because
-// duplicate orders use up the CA's rate limits.
+// sourceGracePeriod is how long a host waits for its first build before it renews the certificates that it serves.
+const sourceGracePeriod = 30 * time.Second
+
+// cannotOrder says why this host orders nothing at the moment. m.mu is held.
+func (m *Manager) cannotOrder() error {
+	switch {
+	case m.built:
+		return cmp.Or(m.unlisted(), m.ca.condition())
+	case len(m.wanted) > 0 && time.Since(m.group.began) > sourceGracePeriod:
+		return m.ca.condition() // the records of these names are on disk, so the cluster is not needed
+	}
+	return errStarting
+}
+
+// unlisted says why the stored certificates, in the cluster or on disk, are not known. Until they are, this host orders no new names,
+// because duplicate orders use up the CA's rate limits.
 func (m *Manager) unlisted() error {
 	if m.cfg.Cluster != nil {
 		if listed, err := m.cfg.Cluster.Condition(); !listed {

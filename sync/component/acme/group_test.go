@@ -10,9 +10,11 @@ import (
 	"time"
 
 	"github.com/mholt/acmez/v3/acme"
+	"k8s.io/client-go/kubernetes"
 
 	"headgate/gateway/snapshot"
 	"headgate/sync/component/acme/replica"
+	"headgate/sync/component/acme/secrets"
 	"headgate/sync/config"
 )
 
@@ -135,5 +137,46 @@ func TestAHostThatCannotReadItsFilesServesTheCertificatesOfOthers(t *testing.T) 
 	}
 	if stored, err := replica.Read(b.cfg.Dir); len(stored) != 1 || stored[0].Leaf() == nil {
 		t.Errorf("%d records are stored after the repair: %v", len(stored), err)
+	}
+}
+
+// A daemon that restarts while its API server is away builds nothing, and so learns of no object that asks for a certificate.
+func TestServedCertificatesAreRenewedWithoutTheSource(t *testing.T) {
+	a, b := pair(t, theCA, theCA)
+	a.store.Merge(issued(t, replica.State{Version: 1}))
+	restart := func(pointers ...string) *Manager {
+		cfg := a.cfg
+		cfg.Served = func() []string { return issuedNames(pointers) }
+		cfg.Cluster = secrets.New("headgate-acme", func() kubernetes.Interface { return nil })
+		m := New(cfg)
+		m.ca.err = nil
+		if err := m.loadRecords(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		return m
+	}
+	if list := restart("host/a.test", "cert/shop/a.test").List(); len(list) > 0 {
+		t.Errorf("a certificate that is stored but not served is managed: %+v", list)
+	}
+
+	m := restart("cert/@acme/a.test", "cert/@acme/without-a-record.test")
+	if list := m.List(); len(list) != 1 || list[0].Name != "a.test" || list[0].NextOrder.IsZero() {
+		t.Errorf("the managed names are %+v, want a.test with its next order", list)
+	}
+	if err := m.Renew(t.Context(), "a.test"); err != nil {
+		t.Errorf("renew: %v", err)
+	}
+	if m.cannotOrder() == nil {
+		t.Error("the host orders before its source has had time to answer")
+	}
+	m.group.began = time.Now().Add(-time.Minute)
+	if err := m.cannotOrder(); err != nil {
+		t.Errorf("the host renews nothing: %v", err)
+	}
+	if b.Want(m.wanted); b.wants() == m.wants() {
+		t.Error("a member that has read the source leaves the orders to this host")
+	}
+	if m.Want(nil); len(m.List()) > 0 {
+		t.Errorf("%+v stays managed although the first build does not ask for it", m.List())
 	}
 }

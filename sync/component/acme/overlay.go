@@ -123,6 +123,9 @@ func (m *Manager) publish() {
 func (m *Manager) findProblems() (found []problem.Problem) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if !m.built {
+		return nil // no object is known that could have a problem
+	}
 	for _, order := range m.wanted {
 		r := m.store.Get(string(order.Name))
 		why := m.obstacle(r)

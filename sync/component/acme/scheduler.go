@@ -59,15 +59,11 @@ func (s *scheduler) round(ctx context.Context) {
 	}()
 	s.mu.Lock()
 	wanted := s.wanted
-	built := s.built
+	blocked := s.cannotOrder()
 	s.mu.Unlock()
 	var due []candidate
 	var current []*replica.Record
 	now := s.ca.now()
-	blocked := s.unlisted()
-	if blocked == nil {
-		blocked = s.ca.condition()
-	}
 	for i, order := range wanted {
 		if i > 0 && order.Name == wanted[i-1].Name {
 			continue
@@ -85,7 +81,7 @@ func (s *scheduler) round(ctx context.Context) {
 		for _, c := range due {
 			held[c.Name] = blocked.Error()
 		}
-	case blocked == nil && built && s.group.leads():
+	case blocked == nil && s.group.leads():
 		s.start(ctx, due)
 		s.seekAdvice(ctx, current)
 	}

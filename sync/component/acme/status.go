@@ -21,7 +21,7 @@ type Managed struct {
 	// State is valid, pending or failing. A certificate that is due for renewal is pending, and one that cannot be ordered or renewed
 	// is failing.
 	State string `json:"state"`
-	// Object is one that serves the name.
+	// Object is one that serves the name. It is empty until the source has been read.
 	Object string `json:"object"`
 	// Issuer and NotAfter are left out until there is a certificate.
 	Issuer   string    `json:"issuer,omitempty"`
@@ -65,7 +65,10 @@ func (m *Manager) List() (list []Managed) {
 
 func (m *Manager) describe(order claim.Order) Managed {
 	r := m.store.Get(string(order.Name))
-	d := Managed{Name: r.Name, State: Pending, Object: order.Object.String(), Error: m.obstacle(r)}
+	d := Managed{Name: r.Name, State: Pending, Error: m.obstacle(r)}
+	if m.built {
+		d.Object = order.Object.String()
+	}
 	if leaf := r.Leaf(); leaf != nil {
 		d.Issuer, d.NotAfter, d.NextOrder = leaf.Issuer.String(), leaf.NotAfter, renewal(r)
 		if r.Issued.CA != m.cfg.Directory() {
