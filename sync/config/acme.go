@@ -70,7 +70,7 @@ type ACMEDNS struct {
 	CloudflareTokenFile string `mapstructure:"cloudflareTokenFile" values:"absolute path" example:"/etc/headgate/cloudflare.token" change:"restart" show:"plain"`
 
 	// A program that changes DNS. Its arguments are present or cleanup, the name of the TXT record, and its value.
-	Hook string `mapstructure:"hook" values:"absolute path" example:"/etc/headgate/dns-hook" change:"restart" show:"plain" perHost:"true"`
+	Hook string `mapstructure:"hook" values:"absolute path" example:"/etc/headgate/dns-hook" change:"restart" show:"plain" perHost:"true" path:"command"`
 }
 
 // RFC2136 is a name server that takes signed updates.

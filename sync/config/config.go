@@ -174,10 +174,10 @@ type Config struct {
 	PluginDir string `mapstructure:"pluginDir" default:"/etc/headgate/plugins" values:"absolute path" change:"restart" show:"plain" perHost:"true"`
 
 	// Files that must survive a reboot: the state log, the default certificate, first-seen times and last good versions of manifests.
-	StateDir string `mapstructure:"stateDir" default:"/var/lib/headgate" values:"absolute path" change:"restart" show:"plain" perHost:"true"`
+	StateDir string `mapstructure:"stateDir" default:"/var/lib/headgate" values:"absolute path" change:"restart" show:"plain" perHost:"true" path:"managed"`
 
 	// Sockets, nginx.conf, pid and temporary files.
-	RuntimeDir string `mapstructure:"runtimeDir" default:"/run/headgate" values:"absolute path, at most 80 bytes" change:"restart" show:"plain" perHost:"true"`
+	RuntimeDir string `mapstructure:"runtimeDir" default:"/run/headgate" values:"absolute path, at most 80 bytes" change:"restart" show:"plain" perHost:"true" path:"managed"`
 
 	Log       Log       `mapstructure:"log" perHost:"true"`
 	Reconcile Reconcile `mapstructure:"reconcile" perHost:"true"`

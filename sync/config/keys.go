@@ -26,6 +26,7 @@ import (
 //	example       a value in YAML, if the default is not a useful example
 //	change        the Change, if a reload is not enough
 //	show          plain, url or header; without it, a text is hidden in output because it may be a secret
+//	path          the PathKind, for a path that is not simply a file or folder to read; `headgate backup` uses it
 //	perHost       true if the value may differ between the hosts of a group; on a section, it covers all keys in it
 type Key struct {
 	Name    string // such as "proxy.mode"

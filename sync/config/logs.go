@@ -13,7 +13,7 @@ const (
 type AccessLog struct {
 	// File of the access log, in an existing folder; empty: no access log. In the built-in formats it never contains queries, cookies or
 	// credentials. The proxy reopens it on SIGUSR1.
-	Path string `mapstructure:"path" values:"absolute path" example:"/var/log/headgate/access.log" show:"plain" perHost:"true"`
+	Path string `mapstructure:"path" values:"absolute path" example:"/var/log/headgate/access.log" show:"plain" perHost:"true" path:"log"`
 
 	// combined: the default format of ingress-nginx, without queries. json: one object per line.
 	Format AccessLogFormat `mapstructure:"format" default:"combined" enum:"combined, json" show:"plain"`

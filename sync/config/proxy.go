@@ -46,10 +46,10 @@ type Proxy struct {
 
 	// The nginx or OpenResty to run. Empty: OpenResty if it is installed, else nginx. If the other one is installed later, the running
 	// one is kept until the next boot. A change also needs a restart of headgate-proxy.
-	Binary string `mapstructure:"binary" values:"absolute path" example:"/usr/sbin/nginx" change:"restart" show:"plain"`
+	Binary string `mapstructure:"binary" values:"absolute path" example:"/usr/sbin/nginx" change:"restart" show:"plain" path:"installed"`
 
 	// Dynamic modules to load, ndk before lua; empty: detected.
-	Modules []string `mapstructure:"modules" values:"list of absolute paths" example:"[/usr/lib/nginx/modules/ndk_http_module.so, /usr/lib/nginx/modules/ngx_http_lua_module.so]" change:"restart" show:"plain"`
+	Modules []string `mapstructure:"modules" values:"list of absolute paths" example:"[/usr/lib/nginx/modules/ndk_http_module.so, /usr/lib/nginx/modules/ngx_http_lua_module.so]" change:"restart" show:"plain" path:"installed"`
 
 	// lua_package_path with lua-resty-core and lua-resty-lrucache; empty: detected.
 	LuaPath string `mapstructure:"luaPath" values:"Lua search path" example:"/usr/share/lua/5.1/?.lua" change:"restart" show:"plain"`

@@ -48,11 +48,16 @@ func Permit(path string, how Writing) error {
 	case err != nil:
 		return fmt.Errorf("read %s: %w", path, err)
 	}
-	var keys map[string]any
-	if yaml.Unmarshal(text, &keys) == nil && len(keys) == 0 {
+	if SetsNoKey(text) {
 		return nil
 	}
 	return fmt.Errorf("%s %w: give --force to replace it (a copy is kept beside it)", path, ErrExists)
+}
+
+// SetsNoKey reports whether a configuration is empty or has only comments, like the one that the package installs.
+func SetsNoKey(text []byte) bool {
+	var keys map[string]any
+	return yaml.Unmarshal(text, &keys) == nil && len(keys) == 0
 }
 
 // WriteConfig writes the configuration atomically, and returns the path of the backup, or "". Call Permit first.

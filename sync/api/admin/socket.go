@@ -25,6 +25,9 @@ const ProgrammedPath = "/v1/programmed"
 // SocketPath gives the path of the admin socket of a daemon with that runtime directory.
 func SocketPath(runtimeDir string) string { return filepath.Join(runtimeDir, "admin", "admin.sock") }
 
+// LockPath gives the path of the file that a daemon keeps locked while it runs.
+func LockPath(runtimeDir string) string { return lockPath(SocketPath(runtimeDir)) }
+
 // Socket is a daemon's lock on its runtime directory, and its admin socket.
 type Socket struct{ socket *socket.Socket }
 

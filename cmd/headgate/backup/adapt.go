@@ -1,0 +1,256 @@
+package backup
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"headgate/cmd/headgate/setup"
+	"headgate/gateway/textfile"
+	"headgate/sync/config"
+)
+
+// adapter rewrites the values of a configuration that describe the host of the backup: its name, addresses and interfaces.
+type adapter struct {
+	archive    *Archive
+	config     config.Config // as it is in the archive
+	options    Options
+	interfaces []setup.Interface // of this host, without VIPs
+	hostname   string            // this host's name in the operating system
+	member     string            // this host's name in the group
+	// fromPartner is true if the backup was made on another member of the group, which is still running.
+	fromPartner bool
+
+	changes []string
+	todo    []string
+	errs    []error
+}
+
+func newAdapter(h Host, a *Archive, c config.Config, o Options) (*adapter, error) {
+	d := &adapter{archive: a, config: c, options: o, interfaces: h.ownInterfaces(c), hostname: h.Hostname, member: a.Member}
+	sharesAddress := slices.ContainsFunc(addressesOf(a.Interfaces), d.isOwnAddress)
+	switch {
+	case o.SameHost:
+		if c.Gossip.Host == "" {
+			d.member = h.Hostname
+		}
+	case o.Name != "":
+		d.member = o.Name
+		d.fromPartner = o.Name != a.Member
+	case h.Hostname != a.Hostname:
+		d.member = h.Hostname
+		d.fromPartner = h.Hostname != a.Member
+	case c.Gossip.Host != "" && !sharesAddress:
+		// Hosts that set gossip.host may all have the same host name, such as localhost, so that name proves nothing.
+		return nil, fmt.Errorf("the backup is of the member %s, and this host has other addresses: give --same-host if it replaces %s, "+
+			"or else its own name with --name", a.Member, a.Member)
+	}
+	return d, nil
+}
+
+// adapt returns the configuration for this host. If nothing must change, that is the original text.
+func (d *adapter) adapt(text []byte) ([]byte, error) {
+	decoded, err := textfile.Decode(text)
+	var document yaml.Node
+	if err == nil {
+		err = yaml.Unmarshal(decoded, &document)
+	}
+	if err != nil || len(document.Content) == 0 {
+		return text, err
+	}
+	root := document.Content[0]
+	// A change of an anchored value must not change its aliases under other keys.
+	walkScalars(root, "", func(_ string, node *yaml.Node) {
+		if node.Kind == yaml.AliasNode {
+			*node = yaml.Node{Kind: yaml.ScalarNode, Tag: node.Alias.Tag, Style: node.Alias.Style, Value: node.Alias.Value}
+		}
+	})
+	if d.config.Gossip.Host == "" && d.member != d.hostname {
+		name := mappingValue(mappingValue(root, "gossip", yaml.MappingNode), "host", yaml.ScalarNode)
+		name.SetString("") // the walk below fills it in
+	}
+	walkScalars(root, "", func(key string, node *yaml.Node) {
+		if value := d.valueFor(key, node.Value); value != node.Value {
+			d.changes = append(d.changes, fmt.Sprintf("%s: %q is now %q", key, node.Value, value))
+			node.SetString(value)
+		}
+	})
+	d.reviewGroup()
+	if len(d.errs) > 0 || len(d.changes) == 0 {
+		return text, errors.Join(d.errs...)
+	}
+	var adapted bytes.Buffer
+	encoder := yaml.NewEncoder(&adapted)
+	encoder.SetIndent(2)
+	err = errors.Join(encoder.Encode(&document), encoder.Close())
+	return adapted.Bytes(), err
+}
+
+// walkScalars visits every scalar and every alias of one. The key has no indexes, as in "bgp.peers.source".
+func walkScalars(node *yaml.Node, key string, visit func(key string, node *yaml.Node)) {
+	switch {
+	case node.Kind == yaml.MappingNode:
+		for i := 0; i+1 < len(node.Content); i += 2 {
+			walkScalars(node.Content[i+1], strings.TrimPrefix(key+"."+node.Content[i].Value, "."), visit)
+		}
+	case node.Kind == yaml.SequenceNode:
+		for _, entry := range node.Content {
+			walkScalars(entry, key, visit)
+		}
+	case node.Kind == yaml.ScalarNode, node.Kind == yaml.AliasNode && node.Alias.Kind == yaml.ScalarNode:
+		visit(key, node)
+	}
+}
+
+// mappingValue returns the value of a key in a mapping, and adds the key if it is missing.
+func mappingValue(mapping *yaml.Node, key string, kind yaml.Kind) *yaml.Node {
+	for i := 0; i+1 < len(mapping.Content); i += 2 {
+		if mapping.Content[i].Value == key {
+			return mapping.Content[i+1]
+		}
+	}
+	value := &yaml.Node{Kind: kind}
+	mapping.Content = append(mapping.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: key}, value)
+	return value
+}
+
+// localAddressKey matches the keys whose value must be an address of the host, with or without a port.
+var localAddressKey = regexp.MustCompile(`[lL]isten$|^listeners\.https?$|^bgp\.routerID$|^bgp\.peers\.source$`)
+
+// valueFor returns the value that a key must have on this host.
+func (d *adapter) valueFor(key, value string) string {
+	switch {
+	case key == "gossip.host":
+		return d.member
+	case strings.HasSuffix(key, ".interface"):
+		return d.interfaceFor(key, value)
+	case localAddressKey.MatchString(key):
+		adapted := d.addressFor(key, value)
+		if key == "bgp.routerID" && d.fromPartner && adapted == value {
+			return "" // two members must not share an ID, and an empty one is derived from the host's address
+		}
+		return adapted
+	case key == "gossip.members" || key == "gossip.peers": // they list all hosts; see reviewGroup
+	case d.mentionsOldAddress(value):
+		d.addTodo("check %s in the configuration: it has an address of %s", key, d.archive.Member)
+	case d.fromPartner && slices.Contains(keysToReview(), key):
+		d.addTodo("check %s in the configuration: it still has the value of %s", key, d.archive.Member)
+	}
+	return value
+}
+
+// keysToReview usually differ between members, but only the administrator knows the right value.
+func keysToReview() []string {
+	return []string{"vip.priority", "vip.groups.priority", "dashboard.url", "dashboard.service", "metrics.remote.certificateFile"}
+}
+
+func (d *adapter) addTodo(format string, args ...any) {
+	if line := fmt.Sprintf(format, args...); !slices.Contains(d.todo, line) {
+		d.todo = append(d.todo, line)
+	}
+}
+
+func (d *adapter) isOwnAddress(address netip.Addr) bool {
+	return slices.Contains(addressesOf(d.interfaces), address)
+}
+
+// mentionsOldAddress reports whether a text has an address that the host of the backup had and this host lacks.
+func (d *adapter) mentionsOldAddress(text string) bool {
+	return slices.ContainsFunc(addressesOf(d.archive.Interfaces), func(old netip.Addr) bool {
+		if d.isOwnAddress(old) || !strings.Contains(text, old.String()) {
+			return false
+		}
+		return regexp.MustCompile(`\b` + regexp.QuoteMeta(old.String()) + `\b`).MatchString(text)
+	})
+}
+
+// addressFor replaces an address of the old host with this host's address in the same subnet. VIPs and wildcard addresses stay.
+func (d *adapter) addressFor(key, value string) string {
+	old, port := splitAddress(value)
+	oldPrefixes := prefixesOf(d.archive.Interfaces)
+	at := slices.IndexFunc(oldPrefixes, func(p netip.Prefix) bool { return p.Addr() == old })
+	if at < 0 || d.isOwnAddress(old) {
+		return value
+	}
+	subnet := oldPrefixes[at].Masked()
+	candidates := filter(d.options.Addresses, subnet.Contains)
+	if len(candidates) == 0 {
+		candidates = filter(d.options.Addresses, func(a netip.Addr) bool { return a.Is4() == old.Is4() })
+	}
+	if len(candidates) == 0 {
+		candidates = filter(addressesOf(d.interfaces), subnet.Contains)
+	}
+	switch {
+	case len(candidates) != 1:
+		d.errs = append(d.errs, fmt.Errorf("%s has the address %s of %s, and this host has %d addresses that could replace it: "+
+			"give the right one with --address", key, old, d.archive.Member, len(candidates)))
+		return value
+	case port == 0:
+		return candidates[0].String()
+	}
+	return netip.AddrPortFrom(candidates[0], port).String()
+}
+
+// splitAddress parses an address with an optional port. Any other text gives the zero address.
+func splitAddress(text string) (netip.Addr, uint16) {
+	if withPort, err := netip.ParseAddrPort(text); err == nil {
+		return withPort.Addr(), withPort.Port()
+	}
+	address, _ := netip.ParseAddr(strings.Trim(text, "[]"))
+	return address, 0
+}
+
+func filter[T any](all []T, keep func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(all), func(value T) bool { return !keep(value) })
+}
+
+// interfaceFor returns this host's interface in the subnet that an interface of the old host was in.
+func (d *adapter) interfaceFor(key, old string) string {
+	hasOldName := func(i setup.Interface) bool { return i.Name == old }
+	oldInterfaces := filter(d.archive.Interfaces, hasOldName)
+	inSameSubnet := filter(d.interfaces, func(i setup.Interface) bool {
+		return slices.ContainsFunc(prefixesOf(oldInterfaces), func(p netip.Prefix) bool { return slices.ContainsFunc(i.Addresses, p.Overlaps) })
+	})
+	switch {
+	case d.options.Interface != "" && old == d.config.VIP.Interface:
+		return d.options.Interface
+	case len(inSameSubnet) == 1:
+		return inSameSubnet[0].Name
+	case len(oldInterfaces) == 0 || slices.ContainsFunc(d.interfaces, hasOldName):
+		return old
+	case d.options.Interface != "":
+		return d.options.Interface
+	}
+	d.errs = append(d.errs, fmt.Errorf("%s is %s, but this host has no such interface that is up: give the right one with --interface", key, old))
+	return old
+}
+
+// reviewGroup reports lists of hosts that lack this host. Restore does not edit those, because they must change on all members.
+func (d *adapter) reviewGroup() {
+	mayBeThisHost := func(member string) bool {
+		address, _ := splitAddress(member)
+		return !address.IsValid() || d.isOwnAddress(address) || slices.Contains(d.options.Addresses, address)
+	}
+	if members := d.config.Gossip.Peers; len(members) > 0 && !slices.ContainsFunc(members, mayBeThisHost) {
+		d.addTodo("gossip.members has no address of this host: list all members on every host, and restart headgate-vip on one after the other")
+	}
+	if d.member == d.archive.Member {
+		return
+	}
+	var hostLists [][]string
+	for _, peer := range d.config.BGP.Peers {
+		hostLists = append(hostLists, peer.Hosts)
+	}
+	for _, advertisement := range d.config.BGP.Advertisements {
+		hostLists = append(hostLists, advertisement.Hosts)
+	}
+	if named := slices.Concat(hostLists...); len(named) > 0 && !slices.Contains(named, d.member) {
+		d.addTodo("no list of hosts in bgp has %s: add it where this host should peer or announce", d.member)
+	}
+}

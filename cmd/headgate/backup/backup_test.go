@@ -1,0 +1,466 @@
+package backup
+
+import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"io"
+	"io/fs"
+	"maps"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"headgate/cmd/headgate/setup"
+	"headgate/sync/config"
+)
+
+// otherUser stands for the daemon's unprivileged user.
+const otherUser = 65534
+
+const edge2Config = `# All features at once.
+kubeconfig: /etc/headgate/kubeconfig
+gossip: {members: [192.0.2.11, &me 192.0.2.12]}
+vip: {interface: eth0, addresses: [192.0.2.10], priority: 150, notify: [/usr/bin/python3, /opt/notify.py]}
+bgp:
+  asn: 64512
+  routerID: *me
+  peers: [{address: 192.0.2.1, asn: 64500, passwordFile: /srv/secrets/bgp.password}]
+  advertisements: [{from: all}]
+acme: {email: ops@example.test, caFile: /etc/ssl/certs/bundle.crt, dns: {hook: /usr/local/bin/dns-hook}}
+geoipDatabase: /var/lib/GeoIP/country.mmdb
+webhook: {listen: "192.0.2.10:9443"}
+metrics: {remote: {listen: "192.0.2.12:9789", allow: [192.0.2.0/24]}}
+accessLog: {path: /var/log/headgate/access.log}
+`
+
+const kubeconfig = `apiVersion: v1
+kind: Config
+current-context: edge
+contexts: [{name: edge, context: {cluster: c, user: u}}]
+clusters: [{name: c, cluster: {server: "https://192.0.2.2:6443", certificate-authority: ../kubernetes/ca.crt}}]
+users: [{name: u, user: {tokenFile: /srv/secrets/token}}]
+`
+
+// carried are the files of edge2 that every restored host must get.
+var carried = map[string]string{
+	"/etc/headgate/kubeconfig":             kubeconfig,
+	"/etc/headgate/gossip.key":             "key",
+	"/etc/headgate/hook.env":               "TOKEN=1",
+	"/etc/headgate/plugins/tenant.lua":     "return {}",
+	"/etc/headgate/nginx/server/site.conf": "access_log /var/log/headgate/own.log;\ndeny 192.0.2.31;\n",
+	"/etc/headgate/nginx/http/own.conf": "server { listen 192.0.2.12:8443 ssl; ssl_certificate /srv/secrets/own.crt;\n" +
+		"  location /etc/passwd { deny all; } }\n",
+	"/etc/kubernetes/ca.crt":                                 "ca",
+	"/etc/ssl/certs/bundle.crt":                              "bundle",
+	"/etc/systemd/system/headgate.service.d/override.conf":   "[Service]",
+	"/opt/notify.py":                                         "print()",
+	"/srv/secrets/bgp.password":                              "password",
+	"/srv/secrets/own.crt":                                   "certificate",
+	"/srv/secrets/token":                                     "token",
+	"/usr/local/bin/dns-hook":                                "#!/usr/bin/perl\n",
+	"/var/lib/GeoIP/country.mmdb":                            "countries",
+	"/var/lib/headgate/acme/account.json":                    "account",
+	"/var/lib/headgate/gossip.keyring":                       "keyring",
+	"/var/lib/headgate/file-of-a-later-release.json":         "{}",
+	"/var/lib/headgate/applied-manifests/shop/00000001.json": "{}",
+}
+
+var hostOnly = map[string]string{"/var/lib/headgate/credentials.json": "[]", "/var/lib/headgate/default.key": "key"}
+
+var neverCarried = map[string]string{
+	"/etc/passwd":                       "root",
+	"/usr/bin/python3":                  "\x7fELF",
+	"/var/lib/headgate/state.log":       "old pod addresses",
+	"/var/lib/headgate/bodies/cache00/": "",
+	"/var/lib/headgate/headgate.yaml":   "vip: {notify: [/tmp/of-the-daemons-user]}",
+	"/var/lib/headgate/includes.json":   "[]",
+	"/var/lib/headgate/plugins.json":    `{"tenant": "return {}"}`,
+}
+
+var logs = map[string]string{"/var/log/headgate/access.log": "a request", "/var/log/headgate/own.log": "a request"}
+
+func newHost(t *testing.T, name, iface string, addresses ...string) Host {
+	t.Helper()
+	i := setup.Interface{Name: iface}
+	for _, address := range addresses {
+		i.Addresses = append(i.Addresses, netip.MustParsePrefix(address))
+	}
+	h := Host{Root: t.TempDir(), Hostname: name, Interfaces: []setup.Interface{i}}
+	put(t, h, map[string]string{config.DefaultFile: "# the packaged file\n", "/var/lib/headgate/": ""})
+	return h
+}
+
+// newEdge2 returns a host that uses every kind of file, and that owns a VIP and an address of a pool.
+func newEdge2(t *testing.T) Host {
+	t.Helper()
+	h := newHost(t, "edge2", "eth0", "192.0.2.12/24", "192.0.2.10/24", "192.0.2.20/32")
+	for _, files := range []map[string]string{carried, hostOnly, neverCarried, logs, {config.DefaultFile: edge2Config}} {
+		put(t, h, files)
+	}
+	return h
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// put writes files, and creates a folder for a path that ends in a slash.
+func put(t *testing.T, h Host, files map[string]string) {
+	t.Helper()
+	for path, content := range files {
+		must(t, os.MkdirAll(filepath.Dir(h.Root+path), 0o755))
+		if !strings.HasSuffix(path, "/") {
+			must(t, os.WriteFile(h.Root+path, []byte(content), 0o640))
+		}
+	}
+}
+
+// filesOf returns the content of all regular files of a host.
+func filesOf(t *testing.T, h Host) map[string]string {
+	t.Helper()
+	files := map[string]string{}
+	must(t, filepath.WalkDir(h.Root, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || !d.Type().IsRegular() {
+			return err
+		}
+		content, err := os.ReadFile(path)
+		files[strings.TrimPrefix(path, h.Root)] = string(content)
+		return err
+	}))
+	return files
+}
+
+func encode(t *testing.T, a *Archive) []byte {
+	t.Helper()
+	var b bytes.Buffer
+	must(t, a.Write(&b))
+	return b.Bytes()
+}
+
+// backUp returns the host's archive after a round trip through its file format.
+func backUp(t *testing.T, h Host) *Archive {
+	t.Helper()
+	c, err := config.Load(h.Root+config.DefaultFile, nil, config.NoSource)
+	must(t, err)
+	a, err := h.Collect(Subject{ConfigFile: config.DefaultFile, Config: c, Version: "0.4.0", Now: time.Now()})
+	must(t, err)
+	a, err = Read(bytes.NewReader(encode(t, a)))
+	must(t, err)
+	return a
+}
+
+func restore(t *testing.T, h Host, a *Archive, o Options) (p *Plan, saved string) {
+	t.Helper()
+	p, err := h.Plan(a, o)
+	must(t, err)
+	saved, err = p.Apply(time.Now())
+	must(t, err)
+	return p, saved
+}
+
+func wantLines(t *testing.T, lines []string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if text := strings.Join(lines, "\n"); !strings.Contains(text, part) {
+			t.Errorf("%q is missing in:\n%s", part, text)
+		}
+	}
+}
+
+func wantError(t *testing.T, err error, part string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), part) {
+		t.Errorf("got the error %v, want one with %q", err, part)
+	}
+}
+
+func needRoot(t *testing.T) {
+	t.Helper()
+	if os.Geteuid() != 0 {
+		t.Skip("only root can give files to another user")
+	}
+}
+
+func TestRestoreOnAFreshHostBringsEverything(t *testing.T) {
+	a := backUp(t, newEdge2(t))
+	if len(a.Warnings) > 0 {
+		t.Errorf("warnings: %q", a.Warnings)
+	}
+	fresh := newHost(t, "edge2", "eth0", "192.0.2.12/24")
+	p, saved := restore(t, fresh, a, Options{})
+	if p.FromPartner || len(p.Conflicts)+len(p.Changes) > 0 {
+		t.Errorf("from a partner: %v, conflicts: %q, changes: %q", p.FromPartner, p.Conflicts, p.Changes)
+	}
+	want := map[string]string{config.DefaultFile: edge2Config, "/var/log/headgate/access.log": "", "/var/log/headgate/own.log": ""}
+	maps.Copy(want, carried)
+	maps.Copy(want, hostOnly)
+	got := filesOf(t, fresh)
+	delete(got, saved)
+	if !maps.Equal(got, want) {
+		t.Errorf("restored %q\nwant %q", got, want)
+	}
+	wantLines(t, p.Todo, "install /usr/bin/python3, which vip.notify needs", "install /usr/bin/perl", "systemctl daemon-reload")
+
+	if again, saved := restore(t, fresh, a, Options{}); len(again.Steps) > 0 || saved != "" {
+		t.Errorf("a second restore has the steps %v, and saved %q", again.Steps, saved)
+	}
+	if slices.ContainsFunc(backUp(t, fresh).Entries, func(e Entry) bool { return e.Path == saved }) {
+		t.Errorf("the next backup contains %s", saved)
+	}
+}
+
+func TestRestoreKeepsOwnersAndModes(t *testing.T) {
+	needRoot(t)
+	old := newEdge2(t)
+	modes := map[string]fs.FileMode{
+		"/var/lib/headgate": fs.ModeDir | fs.ModeSetgid | 0o750, "/var/lib/headgate/gossip.keyring": 0o600,
+		"/var/log/headgate/own.log": 0o660, "/srv/secrets": fs.ModeDir | 0o710, "/usr/local/bin/dns-hook": 0o750,
+	}
+	for path, mode := range modes {
+		must(t, os.Chown(old.Root+path, otherUser, otherUser))
+		must(t, os.Chmod(old.Root+path, mode))
+	}
+	must(t, os.Chmod(old.Root+"/usr/local/bin/dns-hook", fs.ModeSetuid|0o750)) // must not be restored
+	a := backUp(t, old)
+	for i, e := range a.Entries {
+		if e.Owner.User != "" {
+			a.Entries[i].Owner.UID = 4711 // the same names have other numbers on another host
+		}
+	}
+	fresh := newHost(t, "edge2", "eth0", "192.0.2.12/24")
+	restore(t, fresh, a, Options{})
+	for path, mode := range modes {
+		info, err := os.Stat(fresh.Root + path)
+		must(t, err)
+		if stat := info.Sys().(*syscall.Stat_t); info.Mode() != mode || stat.Uid != otherUser || stat.Gid != otherUser {
+			t.Errorf("%s has the mode %s and the owner %d:%d, want %s and %d", path, info.Mode(), stat.Uid, stat.Gid, mode, otherUser)
+		}
+	}
+}
+
+func TestAPartnersBackupSetsUpAReplacement(t *testing.T) {
+	edge1 := newHost(t, "edge1", "ens3", "192.0.2.11/24")
+	p, _ := restore(t, edge1, backUp(t, newEdge2(t)), Options{})
+	c, err := config.Load(edge1.Root+config.DefaultFile, nil, config.Source)
+	must(t, err)
+	for key, want := range map[string]string{
+		"metrics.remote.listen": "192.0.2.11:9789", "bgp.routerID": "192.0.2.11", "vip.interface": "ens3", "gossip.host": "",
+		"webhook.listen": "192.0.2.10:9443", "gossip.members": "[192.0.2.11 192.0.2.12]",
+	} {
+		if got := c.Text(key); got != want {
+			t.Errorf("%s is %s, want %s", key, got, want)
+		}
+	}
+	wantLines(t, p.Changes, `metrics.remote.listen: "192.0.2.12:9789" is now "192.0.2.11:9789"`, "vip.interface", "bgp.routerID")
+	wantLines(t, p.Todo, "check vip.priority", "check /etc/headgate/nginx/http/own.conf", "API tokens")
+	got := filesOf(t, edge1)
+	wantLines(t, []string{got[config.DefaultFile]}, "# All features at once.")
+	for path, want := range carried {
+		if got[path] != want {
+			t.Errorf("%s has %q, want %q", path, got[path], want)
+		}
+	}
+	for path := range hostOnly {
+		if _, copied := got[path]; copied {
+			t.Errorf("%s was copied from the partner", path)
+		}
+	}
+}
+
+func TestHostSpecificValues(t *testing.T) {
+	const named = "standalone: true\ngossip: {host: left, listen: '192.0.2.12:7946', members: [192.0.2.12, 192.0.2.13]}\n" +
+		"vip: {interface: eth0, addresses: [192.0.2.10]}\n"
+	elsewhere := []netip.Addr{netip.MustParseAddr("198.51.100.5")}
+	for name, test := range map[string]struct {
+		config, hostname, iface, address string
+		options                          Options
+		wantError, wantLine              string
+	}{
+		"the partner's name is replaced": {named, "edge1", "eth0", "192.0.2.11/24", Options{}, "", `gossip.host: "left" is now "edge1"`},
+		"a new address is no member yet": {named, "edge1", "eth0", "192.0.2.11/24", Options{}, "", "gossip.members has no address"},
+		"equal host names prove nothing": {named, "edge2", "eth0", "192.0.2.11/24", Options{}, "give --same-host", ""},
+		"--same-host":                    {named, "edge2", "eth0", "192.0.2.11/24", Options{SameHost: true}, "", `now "192.0.2.11:7946"`},
+		"--name adds the key":            {"standalone: true", "edge2", "eth0", "192.0.2.11/24", Options{Name: "right"}, "", `now "right"`},
+		"an invalid --name":              {named, "edge1", "eth0", "192.0.2.11/24", Options{Name: "a: b"}, "check --name", ""},
+		"another subnet":                 {named, "edge1", "eth0", "198.51.100.5/24", Options{}, "with --address", ""},
+		"--address":                      {named, "edge1", "eth0", "198.51.100.5/24", Options{Addresses: elsewhere}, "", "198.51.100.5:7946"},
+		"no such interface":              {named, "edge1", "ens3", "198.51.100.5/24", Options{Addresses: elsewhere}, "with --interface", ""},
+		"--interface":                    {named, "edge1", "ens3", "192.0.2.11/24", Options{Interface: "bond0"}, "", `now "bond0"`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			old := newHost(t, "edge2", "eth0", "192.0.2.12/24")
+			put(t, old, map[string]string{config.DefaultFile: test.config})
+			p, err := newHost(t, test.hostname, test.iface, test.address).Plan(backUp(t, old), test.options)
+			if test.wantError != "" {
+				wantError(t, err, test.wantError)
+				return
+			}
+			must(t, err)
+			wantLines(t, slices.Concat(p.Changes, p.Todo), test.wantLine)
+		})
+	}
+}
+
+func TestRestoreLosesNoExistingFile(t *testing.T) {
+	a := backUp(t, newEdge2(t))
+	used := newHost(t, "edge2", "eth0", "192.0.2.12/24")
+	displaced := map[string]string{
+		config.DefaultFile: "standalone: true", "/etc/headgate/plugins/tenant.lua": "newer",
+		"/var/lib/headgate/gossip.keyring": "newer", "/var/lib/headgate/applied-manifests/blog/00000001.json": "newer",
+	}
+	kept := map[string]string{"/etc/headgate/plugins/extra.lua": "x", "/etc/ssl/certs/bundle.crt": "x", "/var/log/headgate/own.log": "x"}
+	put(t, used, displaced)
+	put(t, used, kept)
+	p, saved := restore(t, used, a, Options{})
+	if want := []string{config.DefaultFile, "/etc/headgate/plugins/tenant.lua"}; !slices.Equal(p.Conflicts, want) {
+		t.Errorf("conflicts: %q, want %q", p.Conflicts, want)
+	}
+	wantLines(t, p.Todo, "check /etc/headgate/plugins/extra.lua", "check /etc/ssl/certs/bundle.crt")
+	got := filesOf(t, used)
+	for path, content := range kept {
+		if got[path] != content {
+			t.Errorf("%s was changed to %q", path, got[path])
+		}
+	}
+	for path, content := range displaced {
+		if got[path] == content {
+			t.Errorf("%s still has its old content", path)
+		}
+	}
+	compressed, err := gzip.NewReader(strings.NewReader(got[saved]))
+	must(t, err)
+	inSaved := map[string]string{}
+	members := tar.NewReader(compressed)
+	for header, err := members.Next(); err == nil; header, err = members.Next() {
+		content, _ := io.ReadAll(members)
+		inSaved["/"+header.Name] = string(content)
+	}
+	if !maps.Equal(inSaved, displaced) {
+		t.Errorf("saved %q, want %q", inSaved, displaced)
+	}
+	if info, err := os.Stat(used.Root + saved); err != nil || info.Mode() != 0o600 {
+		t.Errorf("%s: %v, %v; want the mode 0600", saved, info, err)
+	}
+}
+
+func TestReadRefusesAnInvalidArchive(t *testing.T) {
+	host := newEdge2(t)
+	withFile := func(path string, mode fs.FileMode) func(*Archive) {
+		return func(a *Archive) {
+			a.Entries = append(a.Entries, Entry{Path: path, Kind: File, Mode: mode, SHA256: checksum(nil)})
+		}
+	}
+	for want, edit := range map[string]func(*Archive){
+		`"/etc/../x" is not allowed`: withFile("/etc/../x", 0o600),
+		`"x" is not allowed`:         withFile("x", 0o600),
+		"listed twice":               withFile(config.DefaultFile, 0o600),
+		"is not listed":              withFile(config.DefaultFile+"/x", 0o600),
+		"has the mode":               withFile("/etc/x", fs.ModeSetuid|0o755),
+		"wrong checksum":             func(a *Archive) { a.Entries[len(a.Entries)-1].Content = []byte("x") },
+		"install headgate":           func(a *Archive) { a.Format++ },
+		"configuration file":         func(a *Archive) { a.ConfigFile = "/etc/x" },
+	} {
+		a := backUp(t, host)
+		edit(a)
+		_, err := Read(bytes.NewReader(encode(t, a)))
+		wantError(t, err, want)
+	}
+	whole := encode(t, backUp(t, host))
+	for _, length := range []int{0, 20, len(whole) / 2, len(whole) - 1} {
+		if _, err := Read(bytes.NewReader(whole[:length])); err == nil {
+			t.Errorf("the first %d of %d bytes were accepted", length, len(whole))
+		}
+	}
+	var plainTar bytes.Buffer
+	must(t, writeTar(&plainTar, backUp(t, host).Entries))
+	_, err := Read(&plainTar)
+	wantError(t, err, "extract it with tar")
+}
+
+func TestPlanRefusesWhatCannotBeRestored(t *testing.T) {
+	a := backUp(t, newEdge2(t))
+	at := slices.IndexFunc(a.Entries, func(e Entry) bool { return e.Path == config.DefaultFile })
+	fresh := newHost(t, "edge2", "eth0", "192.0.2.12/24")
+	put(t, fresh, map[string]string{"/opt/notify.py/": ""})
+	a.Entries[at].Owner.User = "no-such-user"
+	_, err := fresh.Plan(a, Options{})
+	wantError(t, err, `"no-such-user" is not a user of this host`)
+	wantError(t, err, "/opt/notify.py is a folder")
+
+	a.Entries[at].Content = []byte("keyOfALaterRelease: true")
+	_, err = fresh.Plan(a, Options{})
+	wantError(t, err, config.DefaultFile+":1")
+}
+
+func plantLink(t *testing.T, h Host, path, target string) {
+	t.Helper()
+	must(t, os.Symlink(target, h.Root+path))
+	must(t, os.Lchown(h.Root+path, otherUser, otherUser))
+}
+
+func TestRestoreFollowsNoLinkOfAnotherUser(t *testing.T) {
+	needRoot(t)
+	a := backUp(t, newEdge2(t))
+	for link, target := range map[string]string{"acme": "../../../private", "gossip.keyring": "../../../private/file"} {
+		fresh := newHost(t, "edge2", "eth0", "192.0.2.12/24")
+		put(t, fresh, map[string]string{"/private/file": "of root"})
+		before := filesOf(t, fresh)
+		plan, err := fresh.Plan(a, Options{})
+		must(t, err)
+		plantLink(t, fresh, "/var/lib/headgate/"+link, target)
+		_, err = fresh.Plan(a, Options{})
+		wantError(t, err, "is a symbolic link of the user")
+
+		// The link has appeared after the first plan was made. A link in place of a file is replaced, and one in place of a folder fails.
+		_, err = plan.Apply(time.Now())
+		after := filesOf(t, fresh)
+		if entries, _ := os.ReadDir(fresh.Root + "/private"); len(entries) != 1 || after["/private/file"] != "of root" {
+			t.Errorf("the restore has written through the link %s", link)
+		}
+		if link == "acme" && (err == nil || !maps.Equal(before, after)) {
+			t.Errorf("the restore returned %v and left %q; want an error and no new file", err, slices.Sorted(maps.Keys(after)))
+		}
+	}
+}
+
+func TestBackupFollowsOnlyTrustedLinks(t *testing.T) {
+	needRoot(t)
+	h := newEdge2(t)
+	put(t, h, map[string]string{"/private/file": "of root", "/srv/shared.lua": "shared"})
+	must(t, os.Symlink("/srv/shared.lua", h.Root+"/etc/headgate/plugins/shared.lua"))
+	plantLink(t, h, "/var/lib/headgate/acme/stolen", "../../../../private/file")
+	must(t, syscall.Mkfifo(h.Root+"/var/lib/headgate/pipe", 0o600))
+	a := backUp(t, h)
+	contents := map[string]string{}
+	for _, e := range a.Entries {
+		contents[e.Path] = string(e.Content)
+	}
+	if slices.Contains(slices.Collect(maps.Values(contents)), "of root") || contents["/etc/headgate/plugins/shared.lua"] != "shared" {
+		t.Errorf("the backup has %q", contents)
+	}
+	wantLines(t, a.Warnings, "acme/stolen is a symbolic link", "pipe: it is neither")
+}
+
+func TestBackupWarnsOfWhatARestoredHostWouldLack(t *testing.T) {
+	h := newEdge2(t)
+	must(t, os.Remove(h.Root+"/var/lib/GeoIP/country.mmdb"))
+	must(t, os.Remove(h.Root+"/var/log/headgate/own.log"))
+	put(t, h, map[string]string{
+		"/etc/headgate/plugins/tenant.lua":  "a mistake",
+		"/etc/headgate/nginx/http/own.conf": "server { root /var/www; }",
+		"/var/lib/headgate/includes.json":   `[{"context": "server", "name": "site.conf", "text": "ZGVueSBhbGw7"}]`,
+	})
+	p, err := newHost(t, "edge2", "eth0", "192.0.2.12/24").Plan(backUp(t, h), Options{})
+	must(t, err)
+	wantLines(t, p.Todo, "geoipDatabase names /var/lib/GeoIP/country.mmdb, which does not exist", "install /var/log/headgate/own.log",
+		`tenant.lua" differs from the version`, `site.conf" differs from the version`, "/var/www, which is not in the backup")
+}

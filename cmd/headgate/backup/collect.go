@@ -1,0 +1,280 @@
+package backup
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/sync/config"
+	"headgate/sync/host/account"
+)
+
+// maxDepth ends the descent into a folder that contains a link to itself.
+const maxDepth = 16
+
+// Subject is what to back up.
+type Subject struct {
+	ConfigFile string // absolute
+	Config     config.Config
+	Include    []string // further files and folders, absolute
+	Version    string
+	Now        time.Time
+}
+
+// Collect reads all files that the host needs. A file that the configuration names but that does not exist gives a warning. A file that
+// exists but cannot be read is an error, because the backup would be incomplete.
+func (h Host) Collect(s Subject) (*Archive, error) {
+	c := newCollector(h, s.Config)
+	c.add(s.ConfigFile)
+	if c.entries[s.ConfigFile].Kind == "" {
+		return nil, errors.Join(fmt.Errorf("the configuration %s is not a readable file", s.ConfigFile), errors.Join(c.errs...))
+	}
+	c.setKind(s.ConfigFile, File)
+	if s.ConfigFile == config.DefaultFile {
+		c.addPackagedFolders()
+	}
+	c.add(s.Config.StateDir)
+	for _, named := range s.Config.Paths() {
+		c.addNamed(named)
+	}
+	for _, path := range s.Include {
+		if !c.add(path) {
+			c.errs = append(c.errs, fmt.Errorf("--include %s: there is no such file or folder", path))
+		}
+	}
+	c.addKubeconfigFiles(s.Config.Kubeconfig)
+	c.addDirectiveFiles(s.Config.Proxy.IncludeDir)
+	c.warnOfVersionsInUse(s.Config)
+	c.addParents()
+	if err := errors.Join(c.errs...); err != nil {
+		return nil, err
+	}
+	return &Archive{
+		Format: format, Version: s.Version, Created: s.Now, ConfigFile: s.ConfigFile,
+		Hostname: h.Hostname, Member: cmp.Or(s.Config.Gossip.Host, h.Hostname), Interfaces: h.ownInterfaces(s.Config),
+		Entries: c.sorted(), Requirements: c.requirements, Warnings: c.warnings,
+	}, nil
+}
+
+// collector gathers the entries of an archive. It goes on after an error, so that one run reports all of them.
+type collector struct {
+	tree         tree
+	state        stateFolder
+	entries      map[string]Entry
+	totalBytes   int
+	requirements []Requirement
+	warnings     []string
+	errs         []error
+}
+
+func newCollector(h Host, c config.Config) *collector {
+	return &collector{tree: tree(h.Root), state: stateFolderOf(c), entries: map[string]Entry{}}
+}
+
+func (c *collector) sorted() []Entry {
+	return slices.SortedFunc(maps.Values(c.entries), func(a, b Entry) int { return strings.Compare(a.Path, b.Path) })
+}
+
+func (c *collector) warn(format string, args ...any) {
+	if warning := fmt.Sprintf(format, args...); !slices.Contains(c.warnings, warning) {
+		c.warnings = append(c.warnings, warning)
+	}
+}
+
+func (c *collector) require(path, neededBy string) {
+	if !slices.ContainsFunc(c.requirements, func(r Requirement) bool { return r.Path == path }) {
+		c.requirements = append(c.requirements, Requirement{Path: path, NeededBy: neededBy})
+	}
+}
+
+func (c *collector) setKind(path string, kind Kind) {
+	e := c.entries[path]
+	e.Kind = kind
+	c.entries[path] = e
+}
+
+// addPackagedFolders adds all of /etc/headgate, where hooks may keep their own credentials, and the overrides of `systemctl edit`.
+func (c *collector) addPackagedFolders() {
+	c.add(filepath.Dir(config.DefaultFile))
+	for _, unit := range []string{"headgate", "headgate-proxy", "headgate-stream", "headgate-vip"} {
+		c.add("/etc/systemd/system/" + unit + ".service.d")
+	}
+}
+
+func (c *collector) addNamed(named config.NamedPaths) {
+	if named.Kind == config.CommandPath {
+		c.addCommand(named.Paths[0], named.Paths[1:], named.Key)
+		return
+	}
+	for _, path := range named.Paths {
+		switch named.Kind {
+		case config.InputPath:
+			if named.Default {
+				c.add(path)
+			} else {
+				c.addInput(fromWorkingDirectory(path), named.Key)
+			}
+		case config.LogPath:
+			c.addLog(path, named.Key)
+		case config.InstalledPath:
+			c.require(path, named.Key)
+		case config.SearchPath:
+			c.requireSearchPath(path, named.Key)
+		default: // Collect adds stateDir itself, and runtimeDir does not outlive a reboot
+		}
+	}
+}
+
+func fromWorkingDirectory(path string) string {
+	folder, _ := os.Getwd() // without one, a relative path starts at the root, as it does in the units
+	return absolute(path, cmp.Or(folder, "/"))
+}
+
+// addInput adds a file or folder that should exist.
+func (c *collector) addInput(path, neededBy string) {
+	if !c.add(filepath.Clean(path)) {
+		c.warn("%s names %s, which does not exist and is not in the backup", neededBy, path)
+	}
+}
+
+// add adds a file, or a folder with everything in it. It reports whether the path exists.
+func (c *collector) add(path string) bool { return c.addAtDepth(path, 0) }
+
+func (c *collector) addAtDepth(path string, depth int) bool {
+	if kind := c.entries[path].Kind; (kind != "" && kind != Parent) || isKernelPath(path) {
+		return true
+	}
+	if path == "/" || depth > maxDepth {
+		c.errs = append(c.errs, fmt.Errorf("%s: the folder is too large or contains a link to itself; name a smaller one, or remove the link", path))
+		return true
+	}
+	e, names, err := c.read(path)
+	_, isForeignLink := errors.AsType[*foreignLinkError](err)
+	switch {
+	case isMissing(err):
+		return false
+	case isForeignLink, errors.Is(err, errSpecialFile):
+		c.warn("left out: %v", err)
+		return true
+	case err != nil:
+		c.errs = append(c.errs, err)
+		return true
+	}
+	c.entries[path] = e
+	for _, name := range names {
+		if child := filepath.Join(path, name); !c.state.excludes(child) && !isClutter(name) {
+			c.addAtDepth(child, depth+1) // a file that was removed in the meantime is not needed
+		}
+	}
+	return true
+}
+
+func isMissing(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) }
+
+// isClutter reports whether a name in a folder is a git repository, an internal folder of a Kubernetes volume such as ..data, or what an
+// earlier restore has saved.
+func isClutter(name string) bool {
+	return name == ".git" || name == "lost+found" || strings.HasPrefix(name, "..") || strings.HasPrefix(name, savedPrefix)
+}
+
+// read returns the entry of a file with its content, or that of a folder with the names in it.
+func (c *collector) read(path string) (e Entry, names []string, err error) {
+	file, err := c.open(path)
+	if err != nil {
+		return e, nil, err
+	}
+	defer func() { _ = file.Close() }()
+	if e, err = describe(file, path); err != nil {
+		return e, nil, err
+	}
+	if e.isFolder() {
+		names, err = file.Readdirnames(0)
+		slices.Sort(names)
+		return e, names, err
+	}
+	if isOfDistribution(path) {
+		e.Kind = SystemFile
+	}
+	e.Content, err = readContent(file, MaxBytes-c.totalBytes)
+	e.SHA256 = checksum(e.Content)
+	c.totalBytes += len(e.Content)
+	return e, nil, err
+}
+
+// open is tree.open, but it also follows another user's link outside stateDir, with that user's rights. A tool such as git-sync
+// publishes a folder of manifests that way.
+func (c *collector) open(path string) (*os.File, error) {
+	file, err := c.tree.open(path)
+	link, isForeignLink := errors.AsType[*foreignLinkError](err)
+	if !isForeignLink || isBelow(link.path, c.state.path) {
+		return file, err
+	}
+	openWithoutWaiting := func() (err error) {
+		file, err = os.OpenFile(filepath.Join(string(c.tree), path), os.O_RDONLY|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
+		return err
+	}
+	if os.Geteuid() != 0 {
+		err = openWithoutWaiting()
+	} else {
+		err = account.Account{Name: "the owner of " + link.path, UID: link.uid, GID: link.gid}.Look(openWithoutWaiting)
+	}
+	return file, err
+}
+
+// isOfDistribution reports whether a path lies where the packages of the distribution put their files.
+func isOfDistribution(path string) bool {
+	return isBelow(path, "/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc/ssl/certs", "/etc/pki") && !isBelow(path, "/usr/local")
+}
+
+// addEmpty adds a file or folder with its owner and mode, but without content.
+func (c *collector) addEmpty(path string, kind Kind) error {
+	file, err := c.open(path)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = file.Close() }()
+	e, err := describe(file, path)
+	if err != nil {
+		return err
+	}
+	if e.isFolder() != (kind == Parent) {
+		return fmt.Errorf("%s is a %s, which was not expected", path, e.Kind)
+	}
+	e.Kind = kind
+	if kind == Log {
+		e.SHA256 = checksum(nil)
+	}
+	c.entries[path] = e
+	return nil
+}
+
+func (c *collector) addLog(path, neededBy string) {
+	path = filepath.Clean(path)
+	if isKernelPath(path) {
+		return
+	}
+	if err := c.addEmpty(path, Log); err != nil {
+		c.warn("%s names a log that a restore cannot create: %v", neededBy, err)
+		c.require(path, neededBy)
+	}
+}
+
+// addParents adds the folders above all entries, so that restore can create missing ones with the right owner and mode.
+func (c *collector) addParents() {
+	for _, e := range c.sorted() {
+		for parent := filepath.Dir(e.Path); parent != "/" && c.entries[parent].Kind == ""; parent = filepath.Dir(parent) {
+			if err := c.addEmpty(parent, Parent); err != nil {
+				c.errs = append(c.errs, err)
+			}
+		}
+	}
+}

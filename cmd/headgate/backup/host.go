@@ -1,0 +1,73 @@
+package backup
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+
+	"headgate/cmd/headgate/setup"
+	"headgate/sync/config"
+)
+
+// Host is the machine that is backed up or restored.
+type Host struct {
+	Root       string // "/", except in tests
+	Hostname   string // up to the first dot
+	Interfaces []setup.Interface
+}
+
+// ThisHost describes the machine that this process runs on.
+func ThisHost() (Host, error) {
+	hostname, err := os.Hostname()
+	if err != nil {
+		return Host{}, fmt.Errorf("read the host name: %w", err)
+	}
+	hostname, _, _ = strings.Cut(hostname, ".")
+	interfaces, err := setup.Interfaces()
+	return Host{Root: "/", Hostname: hostname, Interfaces: interfaces}, err
+}
+
+// ownInterfaces returns the interfaces without the addresses that move between hosts. Those are the configured VIPs, and the addresses
+// of pools, which headgate adds as /32 or /128 after the host's own address.
+func (h Host) ownInterfaces(c config.Config) []setup.Interface {
+	var vips []netip.Addr
+	for _, group := range c.VIP.All() {
+		for _, text := range group.Addresses {
+			if vip, err := config.ParseVIP(text); err == nil {
+				vips = append(vips, vip.Addr())
+			}
+		}
+	}
+	var interfaces []setup.Interface
+	for _, i := range h.Interfaces {
+		own := setup.Interface{Name: i.Name}
+		for _, address := range i.Addresses {
+			sameFamily := func(p netip.Prefix) bool { return p.Addr().Is4() == address.Addr().Is4() }
+			isAdditional := address.IsSingleIP() && slices.ContainsFunc(own.Addresses, sameFamily)
+			if !isAdditional && !slices.Contains(vips, address.Addr()) {
+				own.Addresses = append(own.Addresses, address)
+			}
+		}
+		interfaces = append(interfaces, own)
+	}
+	return interfaces
+}
+
+// prefixesOf returns the addresses of all interfaces, with their prefix lengths.
+func prefixesOf(interfaces []setup.Interface) []netip.Prefix {
+	var all []netip.Prefix
+	for _, i := range interfaces {
+		all = append(all, i.Addresses...)
+	}
+	return all
+}
+
+func addressesOf(interfaces []setup.Interface) []netip.Addr {
+	var all []netip.Addr
+	for _, prefix := range prefixesOf(interfaces) {
+		all = append(all, prefix.Addr())
+	}
+	return all
+}

@@ -1,0 +1,53 @@
+package backup
+
+import (
+	"fmt"
+	"io/fs"
+	"os/user"
+	"strconv"
+	"syscall"
+)
+
+// Owner is the user and group of a file. Restore goes by the names, because the package's users get different numbers on each host.
+// It uses a number only if that had no name.
+type Owner struct {
+	User  string `json:"user"`
+	Group string `json:"group"`
+	UID   int    `json:"uid"`
+	GID   int    `json:"gid"`
+}
+
+func ownerOf(info fs.FileInfo) Owner {
+	var o Owner
+	if stat, ok := info.Sys().(*syscall.Stat_t); ok {
+		o.UID = int(stat.Uid)
+		o.GID = int(stat.Gid)
+	}
+	if u, err := user.LookupId(strconv.Itoa(o.UID)); err == nil {
+		o.User = u.Username
+	}
+	if g, err := user.LookupGroupId(strconv.Itoa(o.GID)); err == nil {
+		o.Group = g.Name
+	}
+	return o
+}
+
+// onThisHost returns the owner with the numbers that its names have here. An unknown name is an error. Falling back to root would turn
+// an unprivileged user's file into one that headgate trusts as code.
+func (o Owner) onThisHost() (Owner, error) {
+	if o.User != "" {
+		u, err := user.Lookup(o.User)
+		if err != nil {
+			return o, fmt.Errorf("its owner %q is not a user of this host; install the headgate package, or create the user", o.User)
+		}
+		o.UID, _ = strconv.Atoi(u.Uid) // always a number on Linux
+	}
+	if o.Group != "" {
+		g, err := user.LookupGroup(o.Group)
+		if err != nil {
+			return o, fmt.Errorf("its group %q does not exist on this host; install the headgate package, or create the group", o.Group)
+		}
+		o.GID, _ = strconv.Atoi(g.Gid) // always a number on Linux
+	}
+	return o, nil
+}

@@ -1,0 +1,243 @@
+package backup
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"headgate/cmd/headgate/setup"
+	"headgate/sync/assemble"
+	"headgate/sync/config"
+)
+
+// Options say how this host differs from the one of the backup. The zero value finds that out by itself.
+type Options struct {
+	// SameHost says that this host replaces the one of the backup, even if it has another host name.
+	SameHost bool
+	// Name is this host's name in the group.
+	Name string
+	// Addresses replace those of the old host.
+	Addresses []netip.Addr
+	// Interface replaces vip.interface, and interfaces that this host lacks.
+	Interface string
+}
+
+// Action is what a restore does to one path.
+type Action string
+
+// The actions.
+const (
+	Create Action = "create"
+	// Replace overwrites a file that has other content. The old file is saved first.
+	Replace Action = "replace"
+	// Correct sets the owner and mode of a path whose content is right.
+	Correct Action = "correct"
+	// Remove deletes a state file that the backup lacks, so that old and restored state do not mix. The file is saved first.
+	Remove Action = "remove"
+)
+
+// Step is a change to one path.
+type Step struct {
+	Action Action
+	Entry  Entry
+	old    Entry // the existing file, for Replace and Remove
+}
+
+// Plan is everything that a restore will do. Making a plan changes nothing.
+type Plan struct {
+	// Config is the configuration that the host will have.
+	Config config.Config
+	// Member is the name that the host will have in the group.
+	Member string
+	// FromPartner is true if the backup is of another member.
+	FromPartner bool
+
+	Steps []Step
+	// Conflicts are the administrator's files that would be replaced. The caller must get consent for those.
+	Conflicts []string
+	// Changes are the differences between the configuration in the backup and the restored one.
+	Changes []string
+	// Todo is what the administrator must still do or check.
+	Todo []string
+
+	tree       tree
+	configFile string
+}
+
+// Plan compares an archive with this host. It returns an error if anything stands in the way of a complete restore.
+func (h Host) Plan(a *Archive, o Options) (*Plan, error) {
+	entries := slices.Clone(a.Entries)
+	configEntry := &entries[slices.IndexFunc(entries, func(e Entry) bool { return e.Path == a.ConfigFile })]
+	original, err := parseConfig(*configEntry)
+	if err != nil {
+		return nil, fmt.Errorf("this host refuses the configuration in the backup, which headgate %s made:\n%w", a.Version, err)
+	}
+	d, err := newAdapter(h, a, original, o)
+	if err != nil {
+		return nil, err
+	}
+	if configEntry.Content, err = d.adapt(configEntry.Content); err != nil {
+		return nil, err
+	}
+	p := &Plan{Member: d.member, FromPartner: d.fromPartner, Changes: d.changes, Todo: d.todo, tree: tree(h.Root), configFile: a.ConfigFile}
+	if p.Config, err = parseConfig(*configEntry); err != nil {
+		return nil, fmt.Errorf("the configuration is invalid with the values of this host; check --name, --address and --interface:\n%w", err)
+	}
+
+	state := stateFolderOf(p.Config)
+	var errs []error
+	for _, e := range entries {
+		if p.FromPartner && state.isHostOnly(e.Path) {
+			continue
+		}
+		if isDirectiveFile(e, p.Config.Proxy.IncludeDir) && d.mentionsOldAddress(string(e.Content)) {
+			p.addTodo("check %s: it has an address of %s", e.Path, a.Member)
+		}
+		errs = append(errs, p.planEntry(e))
+	}
+	if err := errors.Join(distinct(errs)...); err != nil {
+		return nil, err
+	}
+	if err := p.planLeftovers(h, entries); err != nil {
+		return nil, err
+	}
+	p.listRemainingWork(a)
+	return p, nil
+}
+
+// distinct drops errors whose cause was reported already, such as an unknown user who owns many files.
+func distinct(errs []error) []error {
+	seen := map[string]bool{}
+	return filter(errs, func(err error) bool {
+		cause := errors.Unwrap(err)
+		if cause == nil {
+			return err != nil
+		}
+		isNew := !seen[cause.Error()]
+		seen[cause.Error()] = true
+		return isNew
+	})
+}
+
+// parseConfig loads a configuration that is not on disk yet, through a private temporary copy.
+func parseConfig(e Entry) (config.Config, error) {
+	folder, err := os.MkdirTemp("", "headgate-restore-")
+	if err != nil {
+		return config.Config{}, err
+	}
+	defer func() { _ = os.RemoveAll(folder) }()
+	file := filepath.Join(folder, filepath.Base(e.Path))
+	if err := os.WriteFile(file, e.Content, 0o600); err != nil {
+		return config.Config{}, err
+	}
+	c, err := assemble.Host().Load(file, nil, config.NoSource)
+	if err != nil {
+		return c, errors.New(strings.ReplaceAll(err.Error(), file, e.Path))
+	}
+	return c, nil
+}
+
+func (p *Plan) addTodo(format string, args ...any) {
+	p.Todo = append(p.Todo, fmt.Sprintf(format, args...))
+}
+
+// planEntry adds the step for one entry, if the host does not have it already.
+func (p *Plan) planEntry(e Entry) error {
+	old, err := p.existing(e)
+	exists := err == nil
+	switch {
+	case !exists && !errors.Is(err, os.ErrNotExist):
+		return err
+	case exists && old.isFolder() != e.isFolder():
+		return fmt.Errorf("%s is a %s on this host, but not in the backup; move it away", e.Path, old.Kind)
+	case exists && e.Kind == SystemFile && !bytes.Equal(old.Content, e.Content):
+		p.addTodo("check %s: it differs from the backup, and stays because a package may own it", e.Path)
+		return nil
+	case exists && e.Kind != File && e.Kind != Folder:
+		return nil
+	}
+	if e.Owner, err = e.Owner.onThisHost(); err != nil {
+		return fmt.Errorf("%s: %w", e.Path, err)
+	}
+	switch {
+	case !exists:
+		p.Steps = append(p.Steps, Step{Action: Create, Entry: e})
+	case !bytes.Equal(old.Content, e.Content):
+		p.Steps = append(p.Steps, Step{Action: Replace, Entry: e, old: old})
+		isPackagedConfig := e.Path == p.configFile && setup.SetsNoKey(old.Content)
+		if !isPackagedConfig && !isBelow(e.Path, p.Config.StateDir) {
+			p.Conflicts = append(p.Conflicts, e.Path)
+		}
+	case old.Owner.UID != e.Owner.UID || old.Owner.GID != e.Owner.GID || old.Mode != e.Mode:
+		p.Steps = append(p.Steps, Step{Action: Correct, Entry: e})
+	}
+	return nil
+}
+
+// existing returns what this host has at the path of an entry. It does not read a log.
+func (p *Plan) existing(e Entry) (Entry, error) {
+	file, err := p.tree.open(e.Path)
+	if err != nil {
+		return Entry{}, err
+	}
+	defer func() { _ = file.Close() }()
+	old, err := describe(file, e.Path)
+	if err == nil && !old.isFolder() && e.Kind != Log {
+		old.Content, err = readContent(file, MaxBytes)
+	}
+	return old, err
+}
+
+// planLeftovers handles the files that this host has and the backup lacks. State files are removed: an old gossip.keyring, for example,
+// would override the restored key. The administrator's plugins, directives and manifests stay, and are reported.
+func (p *Plan) planLeftovers(h Host, entries []Entry) error {
+	inBackup := map[string]bool{}
+	for _, e := range entries {
+		inBackup[e.Path] = true
+	}
+	found := newCollector(h, p.Config)
+	for _, folder := range append([]string{p.Config.StateDir, p.Config.PluginDir, p.Config.Proxy.IncludeDir}, p.Config.Manifests...) {
+		if folder != "" {
+			found.add(fromWorkingDirectory(folder))
+		}
+	}
+	for _, e := range found.sorted() {
+		switch {
+		case e.isFolder() || inBackup[e.Path] || found.state.isHostOnly(e.Path):
+		case isBelow(e.Path, p.Config.StateDir):
+			p.Steps = append(p.Steps, Step{Action: Remove, Entry: e, old: e})
+		default:
+			p.addTodo("check %s: it is not in the backup, and stays in use", e.Path)
+		}
+	}
+	return errors.Join(found.errs...)
+}
+
+func (p *Plan) listRemainingWork(a *Archive) {
+	for _, r := range a.Requirements {
+		var err error
+		if filepath.IsAbs(r.Path) {
+			_, err = os.Stat(filepath.Join(string(p.tree), r.Path))
+		} else {
+			_, err = exec.LookPath(r.Path)
+		}
+		if err != nil {
+			p.addTodo("install %s, which %s needs", r.Path, r.NeededBy)
+		}
+	}
+	for _, warning := range a.Warnings {
+		p.addTodo("the backup warned: %s", warning)
+	}
+	if slices.ContainsFunc(p.Steps, func(s Step) bool { return isBelow(s.Entry.Path, "/etc/systemd") }) {
+		p.addTodo("run 'systemctl daemon-reload', because the backup has overrides for the units")
+	}
+	if p.FromPartner {
+		p.addTodo("create the API tokens that this host needs: the tokens and the self-signed certificate of %s are not copied", a.Member)
+	}
+}

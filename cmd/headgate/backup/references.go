@@ -1,0 +1,199 @@
+package backup
+
+import (
+	"bytes"
+	"encoding/json"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"k8s.io/client-go/tools/clientcmd"
+
+	"headgate/gateway/nginxconf"
+	"headgate/gateway/snippet/nginxsyntax"
+	"headgate/gateway/textfile"
+	"headgate/sync/assemble"
+	"headgate/sync/config"
+	"headgate/sync/host/account"
+	"headgate/sync/nginx/includes"
+)
+
+// This file finds the files that are named by other files, instead of by the configuration itself.
+
+// addCommand adds a program, and those of its arguments that are files, such as the script in [/usr/bin/python3, /opt/hook.py].
+func (c *collector) addCommand(program string, args []string, neededBy string) {
+	c.addProgram(program, neededBy)
+	for _, arg := range args {
+		if _, value, isOption := strings.Cut(arg, "="); isOption {
+			arg = value
+		}
+		// An argument may also be the program's log or PID file.
+		if !filepath.IsAbs(arg) || isBelow(arg, "/var/log", "/run", "/var/run") {
+			continue
+		}
+		if info, err := os.Stat(filepath.Join(string(c.tree), arg)); err == nil && info.Mode().IsRegular() {
+			c.add(filepath.Clean(arg))
+		}
+	}
+}
+
+// addProgram adds a script or a program of the administrator. A binary of the distribution, and the interpreter of a script, become
+// requirements instead, because they need their packages.
+func (c *collector) addProgram(path, neededBy string) {
+	if !filepath.IsAbs(path) {
+		c.require(path, neededBy)
+		return
+	}
+	path = filepath.Clean(path)
+	c.addInput(path, neededBy)
+	e := c.entries[path]
+	firstLine, _, _ := bytes.Cut(e.Content, []byte("\n"))
+	shebang, isScript := bytes.CutPrefix(firstLine, []byte("#!"))
+	switch {
+	case isScript:
+		words := strings.Fields(string(shebang))
+		if len(words) == 2 && filepath.Base(words[0]) == "env" {
+			words = words[1:]
+		}
+		if len(words) > 0 {
+			c.require(words[0], path)
+		}
+	case e.Kind == SystemFile:
+		delete(c.entries, path)
+		c.totalBytes -= len(e.Content)
+		c.require(path, neededBy)
+	}
+}
+
+// requireSearchPath requires the folders of a Lua search path that exist on this host.
+func (c *collector) requireSearchPath(searchPath, neededBy string) {
+	for pattern := range strings.SplitSeq(searchPath, ";") {
+		beforeName, _, _ := strings.Cut(pattern, "?")
+		folder := filepath.Dir(beforeName)
+		if _, err := os.Stat(filepath.Join(string(c.tree), folder)); err == nil && filepath.IsAbs(folder) {
+			c.require(folder, neededBy)
+		}
+	}
+}
+
+// addKubeconfigFiles adds the CA, the credentials and the credential plugin of the kubeconfig's current context.
+func (c *collector) addKubeconfigFiles(path string) {
+	if path == "" {
+		return
+	}
+	path = fromWorkingDirectory(path)
+	text, _ := textfile.Decode(c.entries[path].Content) // what cannot be decoded cannot be loaded either
+	kubeconfig, err := clientcmd.Load(text)
+	if err != nil {
+		c.warn("%s is not a valid kubeconfig, so the files that it names are not in the backup", path) // err may quote a token
+		return
+	}
+	current := kubeconfig.Contexts[kubeconfig.CurrentContext]
+	var files []string
+	for _, name := range slices.Sorted(maps.Keys(kubeconfig.Clusters)) {
+		if current == nil || current.Cluster == name {
+			files = append(files, kubeconfig.Clusters[name].CertificateAuthority)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(kubeconfig.AuthInfos)) {
+		if current != nil && current.AuthInfo != name {
+			continue
+		}
+		user := kubeconfig.AuthInfos[name]
+		files = append(files, user.ClientCertificate, user.ClientKey, user.TokenFile)
+		if user.Exec != nil {
+			program := user.Exec.Command
+			if strings.Contains(program, "/") {
+				program = absolute(program, filepath.Dir(path))
+			}
+			c.addCommand(program, user.Exec.Args, path)
+		}
+	}
+	for _, file := range files {
+		if file != "" {
+			c.addInput(absolute(file, filepath.Dir(path)), path)
+		}
+	}
+}
+
+// inputDirective matches the directives whose first argument is a file that nginx reads. The name decides, not the argument: in
+// `location /etc/passwd { deny all; }`, the argument is a URL path.
+var inputDirective = regexp.MustCompile(`^(\w+_(file|certificate|certificate_key|crl|dhparam|ticket_key)|geoip(2|_country|_city|_org))$`)
+
+// addDirectiveFiles adds what the administrator's nginx directives need. nginx refuses a whole file if one of those is missing.
+func (c *collector) addDirectiveFiles(includeDir string) {
+	for _, e := range c.sorted() {
+		if !isDirectiveFile(e, includeDir) {
+			continue
+		}
+		text, _ := textfile.Decode(e.Content) // what cannot be decoded cannot be parsed either
+		directives, err := nginxsyntax.Parse(string(text))
+		if err != nil {
+			c.warn("%s: %v; the files that it names are not in the backup", e.Path, err)
+		}
+		nginxsyntax.Walk(directives, func(d nginxsyntax.Directive) { c.addDirectiveFile(d, e.Path) })
+	}
+}
+
+func isDirectiveFile(e Entry, includeDir string) bool {
+	folder := filepath.Dir(e.Path)
+	inContext := slices.Contains(nginxconf.Contexts(), nginxconf.Context(filepath.Base(folder)))
+	return !e.isFolder() && inContext && filepath.Dir(folder) == filepath.Clean(includeDir) && filepath.Ext(e.Path) == ".conf"
+}
+
+func (c *collector) addDirectiveFile(d nginxsyntax.Directive, neededBy string) {
+	if len(d.Args) == 0 || !filepath.IsAbs(d.Args[0]) {
+		return
+	}
+	path := filepath.Clean(d.Args[0])
+	isLog := d.Name == "access_log" || d.Name == "error_log"
+	switch {
+	case strings.Contains(path, "$"):
+		if isLog || inputDirective.MatchString(d.Name) {
+			c.warn("%s: line %d: the path of %s has a variable; add its files with --include", neededBy, d.Line, d.Name)
+		}
+	case isLog:
+		c.addLog(path, neededBy)
+	case inputDirective.MatchString(d.Name):
+		c.addInput(path, neededBy)
+	case d.Name == "load_module":
+		c.require(path, neededBy)
+	case d.Name == "root" || d.Name == "alias":
+		if c.entries[path].Kind == "" { // a document root can have any size, so the administrator decides
+			c.warn("%s serves files from %s, which is not in the backup; add it with --include", neededBy, path)
+			c.require(path, neededBy)
+		}
+	case strings.HasSuffix(d.Name, "_cache_path") || strings.HasSuffix(d.Name, "_temp_path"):
+		if c.entries[path].Kind == "" && path != "/" && !isKernelPath(path) && c.addEmpty(path, Parent) != nil {
+			c.require(path, neededBy)
+		}
+	}
+}
+
+// warnOfVersionsInUse warns if the host runs the last good version of a plugin or directive file instead of the file on disk. The backup
+// has only the file on disk, so a restored host would behave differently.
+func (c *collector) warnOfVersionsInUse(settings config.Config) {
+	inUse := map[string][]byte{}
+	includesFile := filepath.Join(string(c.tree), assemble.PathsOf(settings).Includes)
+	_ = account.AsOwner(func() error { // the daemon reports a damaged copy
+		files, err := includes.Load(includesFile)
+		for _, file := range files {
+			inUse[filepath.Join(settings.Proxy.IncludeDir, string(file.Context), file.Name)] = file.Text
+		}
+		return err
+	}, filepath.Dir(includesFile))
+	var plugins map[string]string
+	if copies, _, err := c.read(filepath.Join(settings.StateDir, pluginCopies)); err == nil && json.Unmarshal(copies.Content, &plugins) == nil {
+		for name, source := range plugins {
+			inUse[filepath.Join(settings.PluginDir, name+".lua")] = []byte(source)
+		}
+	}
+	for _, path := range slices.Sorted(maps.Keys(inUse)) {
+		if onDisk, _ := textfile.Decode(c.entries[path].Content); !bytes.Equal(onDisk, inUse[path]) {
+			c.warn("%q differs from the version that the host runs, and the backup has only the file on disk; see 'headgate status'", path)
+		}
+	}
+}

@@ -1,0 +1,54 @@
+package backup
+
+import (
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"headgate/internal/statefile"
+	"headgate/sync/api/vipclient"
+	"headgate/sync/assemble"
+	"headgate/sync/config"
+	"headgate/sync/run/daemon"
+)
+
+// stateFolder says which files of stateDir a backup carries. It carries every file that is not listed here, so a new state file is
+// never forgotten.
+type stateFolder struct {
+	path     string
+	excluded []string
+	hostOnly []string
+}
+
+func stateFolderOf(c config.Config) stateFolder {
+	paths := assemble.PathsOf(c)
+	vipPaths := vipclient.PathsOf(c)
+	in := func(name string) string { return filepath.Join(c.StateDir, name) }
+
+	// The daemon rebuilds these from the cluster and the group. Old versions would do harm: a pod's address may be another pod's by now.
+	rebuilt := []string{
+		paths.StateLog, paths.Applied, paths.Streams, paths.Guard, paths.Gateways, paths.Countries, paths.WebhookKeys, paths.Bodies,
+		vipPaths.Routes, vipPaths.Services, in("expected-files.json"),
+	}
+	// The daemon's unprivileged user writes these copies of code and configuration. A restored host must run only what root has written.
+	lastGoodCode := []string{paths.Includes, in(pluginCopies), daemon.AcceptedFile(c.StateDir)}
+
+	return stateFolder{
+		path:     c.StateDir,
+		excluded: slices.Concat(rebuilt, lastGoodCode),
+		hostOnly: []string{in("credentials.json"), in("default.crt"), in("default.key")},
+	}
+}
+
+// pluginCopies is the file in stateDir with the last good version of each plugin.
+const pluginCopies = "plugins.json"
+
+// excludes reports whether a path is a state file that no backup carries. That includes temporary files, locks and damaged files.
+func (s stateFolder) excludes(path string) bool {
+	isTemporary := strings.HasPrefix(filepath.Base(path), ".") || strings.HasSuffix(path, ".lock")
+	isDamaged := strings.HasSuffix(path, statefile.Aside(""))
+	return isBelow(path, s.path) && (isTemporary || isDamaged || isBelow(path, s.excluded...))
+}
+
+// isHostOnly reports whether a path holds credentials of one host, which must not become valid on another.
+func (s stateFolder) isHostOnly(path string) bool { return slices.Contains(s.hostOnly, path) }

@@ -1,0 +1,232 @@
+package backup
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// folderModeBits are the bits of a folder's mode that a backup keeps. Of a file it keeps only the permissions, and never setuid.
+const folderModeBits = fs.ModePerm | fs.ModeSetgid | fs.ModeSticky
+
+// maxLinks is the number of symbolic links that Linux follows in one path.
+const maxLinks = 40
+
+// tree accesses files by absolute paths below a root folder, which is "/" except in tests. It resolves a path one name at a time, and
+// follows only the symbolic links that root or the calling user has made. Otherwise the daemon's user could replace
+// /var/lib/headgate/acme with a link to /etc, and make root read or write there.
+type tree string
+
+// foreignLinkError reports a symbolic link that another user has made.
+type foreignLinkError struct {
+	path     string
+	uid, gid int
+}
+
+// Error implements error.
+func (e *foreignLinkError) Error() string {
+	return fmt.Sprintf("%s is a symbolic link of the user with ID %d, and root does not follow it; remove the link", e.path, e.uid)
+}
+
+var errSpecialFile = errors.New("it is neither a regular file nor a folder")
+
+// open opens a regular file or a folder for reading.
+func (t tree) open(path string) (*os.File, error) {
+	current := path
+	for range maxLinks {
+		file, redirect, err := t.openUpToLink(current)
+		if err != nil {
+			return nil, &fs.PathError{Op: "open", Path: path, Err: err}
+		}
+		if file != nil {
+			return file, nil
+		}
+		current = redirect
+	}
+	return nil, &fs.PathError{Op: "open", Path: path, Err: unix.ELOOP}
+}
+
+// openUpToLink opens a path that has no symbolic link. At the first trusted link it stops, and returns the path with that link replaced.
+func (t tree) openUpToLink(path string) (file *os.File, redirect string, err error) {
+	folder, err := unix.Open(string(t), unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, "", err
+	}
+	defer func() { _ = unix.Close(folder) }()
+	names := strings.Split(filepath.Clean(path)[1:], "/")
+	if names[0] == "" {
+		names[0] = "."
+	}
+	for i, name := range names {
+		here := "/" + filepath.Join(names[:i+1]...)
+		target, err := trustedLinkTarget(folder, name, here)
+		if err != nil {
+			return nil, "", err
+		}
+		if target != "" {
+			return nil, filepath.Join(target, filepath.Join(names[i+1:]...)), nil
+		}
+		// O_NOFOLLOW makes the call fail if somebody has swapped in a link since the check above.
+		flags := unix.O_PATH | unix.O_DIRECTORY
+		if i == len(names)-1 {
+			flags = unix.O_RDONLY | unix.O_NONBLOCK | unix.O_NOCTTY
+		}
+		next, err := unix.Openat(folder, name, flags|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+		if err != nil {
+			return nil, "", err
+		}
+		if i == len(names)-1 {
+			file = os.NewFile(uintptr(next), path)
+			break
+		}
+		_ = unix.Close(folder)
+		folder = next
+	}
+	return file, "", nil
+}
+
+// trustedLinkTarget returns the absolute target if a name in a folder is a link that may be followed, and "" if it is a regular file or
+// a folder. Anything else is an error.
+func trustedLinkTarget(folder int, name, path string) (string, error) {
+	fd, err := unix.Openat(folder, name, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = unix.Close(fd) }()
+	var stat unix.Stat_t
+	if err := unix.Fstat(fd, &stat); err != nil {
+		return "", err
+	}
+	switch fileType := stat.Mode & unix.S_IFMT; {
+	case fileType == unix.S_IFREG, fileType == unix.S_IFDIR:
+		return "", nil
+	case fileType != unix.S_IFLNK:
+		return "", errSpecialFile
+	case stat.Uid != 0 && int(stat.Uid) != os.Geteuid():
+		return "", &foreignLinkError{path: path, uid: int(stat.Uid), gid: int(stat.Gid)}
+	}
+	buffer := make([]byte, unix.PathMax)
+	n, err := unix.Readlinkat(fd, "", buffer)
+	if err != nil {
+		return "", err
+	}
+	return absolute(string(buffer[:n]), filepath.Dir(path)), nil
+}
+
+// absolute resolves a path that may be relative to a folder.
+func absolute(path, folder string) string {
+	if filepath.IsAbs(path) {
+		return filepath.Clean(path)
+	}
+	return filepath.Join(folder, path)
+}
+
+// describe returns the entry of an open file or folder, without content.
+func describe(file *os.File, path string) (Entry, error) {
+	info, err := file.Stat()
+	if err != nil {
+		return Entry{}, err
+	}
+	e := Entry{Path: path, Kind: File, Owner: ownerOf(info), Mode: info.Mode().Perm(), Modified: info.ModTime()}
+	switch {
+	case info.IsDir():
+		e.Kind = Folder
+		e.Mode = info.Mode() & folderModeBits
+	case !info.Mode().IsRegular():
+		return Entry{}, &fs.PathError{Op: "read", Path: path, Err: errSpecialFile}
+	}
+	return e, nil
+}
+
+// readContent reads a file that must not be larger than limit.
+func readContent(file *os.File, limit int) ([]byte, error) {
+	content, err := io.ReadAll(io.LimitReader(file, int64(limit)+1))
+	if err == nil && len(content) > limit {
+		return nil, fmt.Errorf("with %s, the files are larger than the limit of %d MiB; move large files elsewhere", file.Name(), MaxBytes>>20)
+	}
+	return content, err
+}
+
+// inFolder calls do with the open folder of a path and the path's last name, and then makes the change survive a power loss.
+func (t tree) inFolder(path string, do func(folder int, name string) error) error {
+	folder, err := t.open(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+	defer func() { _ = folder.Close() }()
+	if err := do(int(folder.Fd()), filepath.Base(path)); err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	return folder.Sync()
+}
+
+// makeFolder creates a folder unless it exists, and gives it the entry's owner and mode.
+func (t tree) makeFolder(e Entry) error {
+	err := t.inFolder(e.Path, func(parent int, name string) error { return unix.Mkdirat(parent, name, 0o700) })
+	if err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	folder, err := t.open(e.Path)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = folder.Close() }()
+	if found, err := describe(folder, e.Path); err != nil || !found.isFolder() {
+		return fmt.Errorf("%s is not a folder", e.Path)
+	}
+	return setOwnerAndMode(folder, e)
+}
+
+func setOwnerAndMode(file *os.File, e Entry) error {
+	if err := file.Chown(e.Owner.UID, e.Owner.GID); err != nil {
+		return err
+	}
+	return file.Chmod(e.Mode)
+}
+
+// stage writes a file under a hidden temporary name beside its path, and returns that name.
+func (t tree) stage(e Entry) (temporary string, err error) {
+	temporary = ".restore-" + rand.Text()
+	return temporary, t.inFolder(e.Path, func(folder int, _ string) error {
+		fd, err := unix.Openat(folder, temporary, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, 0o600)
+		if err != nil {
+			return err
+		}
+		file := os.NewFile(uintptr(fd), e.Path)
+		_, err = file.Write(e.Content)
+		modified := unix.NsecToTimeval(e.Modified.UnixNano())
+		err = errors.Join(err, setOwnerAndMode(file, e), unix.Futimes(fd, []unix.Timeval{modified, modified}), file.Sync(), file.Close())
+		if err != nil {
+			_ = unix.Unlinkat(folder, temporary, 0) // the first error is the one to report
+		}
+		return err
+	})
+}
+
+// commit renames a staged file to its path.
+func (t tree) commit(path, temporary string) error {
+	return t.inFolder(path, func(folder int, name string) error { return unix.Renameat(folder, temporary, folder, name) })
+}
+
+func (t tree) remove(path string) error {
+	return t.inFolder(path, func(folder int, name string) error { return unix.Unlinkat(folder, name, 0) })
+}
+
+// unixMode converts a mode to the number that chmod takes.
+func unixMode(mode fs.FileMode) uint32 {
+	bits := uint32(mode.Perm())
+	if mode&fs.ModeSetgid != 0 {
+		bits |= unix.S_ISGID
+	}
+	if mode&fs.ModeSticky != 0 {
+		bits |= unix.S_ISVTX
+	}
+	return bits
+}
