@@ -7,6 +7,8 @@ edge_package_key: ""
 edge_package_state: present
 edge_allow_downgrade: false
 edge_apt_source: ""
+edge_openresty_repository: https://openresty.org/package/rhel/9/$basearch
+edge_openresty_key: https://openresty.org/package/pubkey2.gpg
 
 edge_inventory_group: edge
 

@@ -35,6 +35,16 @@ argument_specs:
         description: A line of apt's sources.list with the repository that holds the package; empty leaves the sources of the host alone.
         type: str
         default: ""
+      edge_openresty_repository:
+        description:
+          - Base URL of a dnf repository with OpenResty. The default is OpenResty's own for version 9 of the RHEL family.
+          - The role adds it only if dnf finds neither OpenResty nor nginx's Lua module. Empty leaves the repositories of the host alone.
+        type: str
+        default: https://openresty.org/package/rhel/9/$basearch
+      edge_openresty_key:
+        description: URL of the public key that has signed the packages in edge_openresty_repository.
+        type: str
+        default: https://openresty.org/package/pubkey2.gpg
       edge_inventory_group:
         description: Group of the inventory whose hosts share the addresses.
         type: str

@@ -1,4 +1,8 @@
 ---
+- name: Make sure that dnf can install a proxy
+  ansible.builtin.include_tasks: openresty-repository.yml
+  when: edge_openresty_repository | length > 0
+
 - name: Write the key that has signed the package
   ansible.builtin.copy:
     content: "{{ edge_package_key | trim }}\n"

@@ -9,6 +9,7 @@ edge_download_directory: /var/cache/headgate-edge
 edge_is_file: "{{ edge_package.startswith('/') or edge_package.startswith('https://') }}"
 edge_package_file: "{{ edge_download_directory }}/{{ edge_package | basename }}"
 edge_package_key_file: /etc/pki/rpm-gpg/RPM-GPG-KEY-headgate
+edge_dnf_repositories: /etc/yum.repos.d
 
 edge_hosts: "{{ groups[edge_inventory_group] | default([inventory_hostname]) }}"
 # Where the inventory gives a host no address, its name is one.

@@ -1,0 +1,56 @@
+package ansible
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"headgate/test/markdown"
+	"headgate/test/product"
+)
+
+// The collection's playbooks do not lie beside the inventory, so Ansible does not find a file by a relative path.
+func TestTheInventoryOfTheReadmeWorksWithAPlaybookElsewhere(t *testing.T) {
+	s := newSite(t)
+	readme, err := os.ReadFile("../../ansible/README.md")
+	product.Must(t, err)
+	blocks, _ := markdown.Split(string(readme))
+	write(t, filepath.Join(s.dir, "inventory.yml"), blocks[0].Text)
+	write(t, filepath.Join(s.dir, "ca.crt"), "the CA")
+	product.Must(t, os.Mkdir(filepath.Join(s.dir, "elsewhere"), 0o755))
+	// An assertion needs no connection. Only if the inventory names root as the user does Ansible leave out sudo.
+	write(t, filepath.Join(s.dir, "elsewhere", "check.yml"), `- hosts: edge1
+  connection: local
+  gather_facts: false
+  tasks:
+    - ansible.builtin.assert: {that: ["edge_api_ca == 'the CA'", "hostvars.edge1.ansible_user == 'root'"]}
+`)
+	s.succeeds(s.play("elsewhere/check.yml"))
+}
+
+func TestOpenRestysRepositoryIsAddedOnlyWhereNoProxyIsAvailable(t *testing.T) {
+	s := newSite(t, "edge1")
+	s.vars["edge_dnf_repositories"] = s.dir
+	write(t, filepath.Join(s.dir, "repository.yml"), strings.Replace(onlyConfigure, "configure", "openresty-repository", 1))
+	repositoryAfter := func(dnfScript string) string {
+		product.Must(t, os.WriteFile(filepath.Join(s.dir, "bin", "dnf"), []byte("#!/bin/sh\n"+dnfScript+"\n"), 0o755))
+		s.succeeds(s.play("repository.yml"))
+		text, _ := os.ReadFile(filepath.Join(s.dir, "headgate-openresty.repo")) // a missing file is an empty one
+		return strings.ReplaceAll(string(text), " = ", "=")
+	}
+	if got := repositoryAfter("echo openresty.x86_64"); got != "" {
+		t.Errorf("a host that can install OpenResty got the repository:\n%s", got)
+	}
+	got := repositoryAfter("echo 'Error: No matching Packages to list' >&2; exit 1")
+	manual, err := os.ReadFile("../../docs/start/install.md")
+	product.Must(t, err)
+	if !strings.Contains(got, "gpgcheck=1") || !strings.Contains(got, "baseurl=https://") {
+		t.Errorf("a host without a proxy got the repository %q", got)
+	}
+	for line := range strings.Lines(got) {
+		if (strings.HasPrefix(line, "baseurl") || strings.HasPrefix(line, "gpg")) && !strings.Contains(string(manual), line) {
+			t.Errorf("install.md lacks the role's line %q", line)
+		}
+	}
+}
