@@ -1,0 +1,70 @@
+package upgrade
+
+import (
+	"crypto/tls"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/sync/config"
+	"headgate/test/markdown"
+	"headgate/test/needs"
+	"headgate/test/product"
+)
+
+// downgradeSection returns the text of upgrade.md from a heading to the next one.
+func downgradeSection(t *testing.T, heading string) string {
+	t.Helper()
+	_, rest, found := strings.Cut(string(read(t, "../../docs/operations/upgrade.md")), "# "+heading+"\n")
+	if !found {
+		t.Fatalf("upgrade.md has no section %q", heading)
+	}
+	section, _, _ := strings.Cut(rest, "\n##")
+	return section
+}
+
+// listedKeys returns the words in backticks from the bullet list of a section.
+func listedKeys(section string) []string {
+	var keys []string
+	for _, bullet := range regexp.MustCompile(`(?m)^- .*`).FindAllString(section, -1) {
+		for _, match := range regexp.MustCompile("`([a-zA-Z0-9.]+)`").FindAllStringSubmatch(bullet, -1) {
+			keys = append(keys, match[1])
+		}
+	}
+	return keys
+}
+
+// An older release exits if the configuration has a key that it does not know, so the manual must list all of those. The files
+// testdata/keys-*.txt have the keys from the configuration reference of each release.
+func TestTheDowngradeListsEveryKeyThatTheOlderReleaseRefuses(t *testing.T) {
+	var listed []string
+	for _, release := range []string{"0.3", "0.2"} { // the list for 0.2 continues the one for 0.3
+		listed = append(listed, listedKeys(downgradeSection(t, "Back to "+release))...)
+		known := strings.Fields(string(read(t, "testdata/keys-"+release+".txt")))
+		for _, key := range config.Keys() {
+			covers := func(entry string) bool { return key.Name == entry || strings.HasPrefix(key.Name, entry+".") }
+			if !slices.Contains(known, key.Name) && !slices.ContainsFunc(listed, covers) {
+				t.Errorf("release %s refuses %s: add the key to the list in \"Back to %[1]s\" of docs/operations/upgrade.md", release, key.Name)
+			}
+		}
+	}
+}
+
+func TestTheDowngradeKeepsTheCertificatesOfACME(t *testing.T) {
+	needs.OrSkip(t, needs.Programs("jq"))
+	blocks, _ := markdown.Split(downgradeSection(t, "Keep the certificates of ACME"))
+	state, err := filepath.Abs(release03 + "/state")
+	product.Must(t, err)
+	script := strings.NewReplacer("/var/lib/headgate", state, "shop.example.com", "acme.example.com").Replace(blocks[0].Text)
+	cmd := exec.CommandContext(t.Context(), "sh", "-ec", script)
+	cmd.Dir = t.TempDir()
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	pair, err := tls.LoadX509KeyPair(filepath.Join(cmd.Dir, "tls.crt"), filepath.Join(cmd.Dir, "tls.key"))
+	product.Must(t, err)
+	product.Must(t, pair.Leaf.VerifyHostname("acme.example.com"))
+}
