@@ -145,20 +145,37 @@ local function take_free_slot(self)
     return false
 end
 
+--- Raise the number of used slots, so that sums include a slot.
+-- @treturn boolean the number was too low
+local function include_slot(self, slot)
+    local in_base = math.min(slot + 1, BANK_SLOTS)
+    local in_extension = slot + 1 - in_base
+    local raised = false
+    if self.head[USED_SLOTS] < in_base then
+        self.head[USED_SLOTS] = in_base
+        raised = true
+    end
+    if self.head[USED_EXTENSION_SLOTS] < in_extension then
+        self.head[USED_EXTENSION_SLOTS] = in_extension
+        raised = true
+    end
+    return raised
+end
+
 --- Take a slot if this worker has none yet, and make sure that sums include it. Call it every
--- second: two workers that start at once may overwrite each other's number of used slots.
+-- second, because a slot may become free.
 -- @treturn boolean this worker has a slot
 function _M:ensure_slot()
     if not self.slot and not take_free_slot(self) then
         return false
     end
-    local in_base = math.min(self.slot + 1, BANK_SLOTS)
-    local in_extension = self.slot + 1 - in_base
-    if self.head[USED_SLOTS] < in_base then
-        self.head[USED_SLOTS] = in_base
-    end
-    if self.head[USED_EXTENSION_SLOTS] < in_extension then
-        self.head[USED_EXTENSION_SLOTS] = in_extension
+    -- No lock protects the number of used slots. A write may have replaced the higher number of a
+    -- worker that started at the same moment, so each write is followed by a look at higher slots.
+    local highest = self.slot
+    while include_slot(self, highest) do
+        while self.home:get("slot/" .. highest + 1) do
+            highest = highest + 1
+        end
     end
     return true
 end

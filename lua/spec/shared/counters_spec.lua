@@ -36,6 +36,20 @@ describe("shared counters", function()
         assert.equal(0, b:sum(b:find("y")))
     end)
 
+    it("count a worker that has started at the same moment", function()
+        -- The second worker has its slot, and the first is about to overwrite the number of slots.
+        local first, second = open(), open()
+        home:safe_set("slot/0", 1)
+        assert.is_true(second:claim(2, always))
+        second.head[1] = 0
+        home:delete("slot/0")
+        assert.is_true(first:claim(1, always))
+
+        local counter = second:find("x")
+        second:set(counter, 4)
+        assert.equal(4, first:sum(counter))
+    end)
+
     it("lose what a dead worker had, and nothing else", function()
         local a, b = worker(1), worker(2)
         local counter = a:find("x")
