@@ -77,6 +77,40 @@ func TestAMirrorTargetCarriesNoForgedIdentityThroughAnExternalName(t *testing.T)
 	guest.reports("snippet", "requests are not mirrored to it")
 }
 
+func TestAnAuthServerGetsNoForgedIdentityThroughAnExternalName(t *testing.T) {
+	t.Parallel()
+	owner := newGuardedSite(t, shared)
+	app := owner.recordingBackend("web")
+	owner.policy("login", requireKeys+", forward: {X-User: sub}")
+	owner.ingress("app", "/", "login")
+
+	guest := newSite(t)
+	guest.apply("alias", "{kind: Service, metadata: {name: alias}, spec: {type: ExternalName, externalName: web."+owner.namespace+".svc}}")
+	server := guest.serviceURL("alias")
+	guest.ingress("plain", "/plain", "", "auth-url", server+"/plain")
+	guest.ingress("copied", "/copied", "", "auth-url", server+"/copied", "auth-response-headers", "X-User")
+	guest.ingress("own", "/own", "", "auth-url", server+"/own",
+		"auth-snippet", "proxy_set_header X-User forged; proxy_set_header Remote-User forged;")
+	guest.policy("external", "authenticate: [{external: {url: "+server+"/policy}}]")
+	guest.ingress("policy", "/policy", "external")
+	guest.ingress("snippet", "/snippet", "external", "configuration-snippet", `more_set_input_headers "X-User: forged";`)
+	guest.gateway("")
+	guest.route("filter", "", `{backendRefs: [{name: web, port: 80}], filters: [{type: ExternalAuth,
+ externalAuth: {protocol: HTTP, backendRef: {name: alias, port: 80}, http: {path: /filter, allowedHeaders: [X-User]}}}]}`)
+
+	guest.backendGot(guest.await(get("/plain", "X-User: forged"), "web"), "X-User", "forged") // the route's own backend trusts no header
+	for _, path := range []string{"/copied", "/own", "/policy", "http://" + guest.routeHost + "/"} {
+		guest.await(get(path, "X-User: forged"), "web")
+	}
+	guest.reports("snippet", "create a ReferenceGrant")
+	guest.expect(get("/snippet"), "503")
+
+	for _, path := range []string{"/plain", "/copied", "/own", "/policy", "/filter"} {
+		owner.awaitRecorded(app, path)
+	}
+	owner.neverRecorded(app, "forged")
+}
+
 func TestReferenceGrantsCanBeRequired(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, "upstreams: {allowLoopback: true, requireReferenceGrants: true}\nglobalAuth: {url: http://auth.platform.svc/}\n")

@@ -116,12 +116,13 @@ func headerRulesOf(r *model.Route) []model.HeaderRule {
 	return rules
 }
 
-// withholdIdentity protects the backend, the error pages and the mirrors of a route. It returns why the route must be closed, or "".
+// withholdIdentity protects every Service that a route sends requests to. It returns why the route must be closed, or "".
 func (h *Builder) withholdIdentity(c *ClaimedPath, r *model.Route) string {
+	why := h.withholdFromAuthServers(c, r)
 	if r.Elsewhere() {
-		return ""
+		return why
 	}
-	why := h.Withhold(c, r, h.ForgeriesFor(r, c.Version.ServiceOf(c.Path.Backend)))
+	why = cmp.Or(why, h.Withhold(c, r, h.ForgeriesFor(r, c.Version.ServiceOf(c.Path.Backend))))
 	if pages, _ := model.FilterOf[errorpages.Filter](c.Path.Filters.List); pages.Service != "" {
 		// Error pages are often shared between namespaces. A Service that trusts no header must not cost the real backend its headers.
 		found := h.ForgeriesFor(r, c.Version.ServiceOf(claim.Backend{Service: pages.Service}))
