@@ -6,7 +6,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/sync/api/admin"
-	"headgate/sync/config"
 )
 
 func newAccept() *cobra.Command {
@@ -32,7 +31,7 @@ Exit codes:
   headgate accept`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := loadConfig(cmd, config.NoSource)
+			c, err := runningConfig(cmd)
 			if err != nil {
 				return err
 			}

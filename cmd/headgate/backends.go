@@ -9,7 +9,6 @@ import (
 	"headgate/cmd/headgate/text"
 	"headgate/sync/answers/peers"
 	"headgate/sync/api/admin"
-	"headgate/sync/config"
 )
 
 func newBackends() *cobra.Command {
@@ -40,7 +39,7 @@ Exit codes:
   headgate backends shop/web/80 -o json | jq '.peers[] | select(.ejectedMs > 0)'`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := loadConfig(cmd, config.NoSource)
+			c, err := runningConfig(cmd)
 			if err != nil {
 				return err
 			}

@@ -5,7 +5,6 @@ import (
 
 	"headgate/cmd/headgate/text"
 	"headgate/sync/api/vipclient"
-	"headgate/sync/config"
 )
 
 func newBGP() *cobra.Command {
@@ -43,7 +42,7 @@ Exit codes:
   headgate bgp status -o json | jq -r '.routes[].prefix'`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := loadConfig(cmd, config.NoSource)
+			c, err := runningConfig(cmd)
 			if err != nil {
 				return err
 			}

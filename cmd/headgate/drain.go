@@ -33,7 +33,7 @@ are left.` + exitCodesOfVIPCommands,
 			if wait < 0 {
 				return usageError(errors.New("--wait is negative: write a time such as 1m, or 0s not to wait"))
 			}
-			c, err := loadConfig(cmd, config.NoSource)
+			c, err := runningConfig(cmd)
 			if err != nil {
 				return err
 			}

@@ -78,7 +78,11 @@ Exit codes:
 }
 
 func (f *explainFlags) run(cmd *cobra.Command) error {
-	c, err := loadConfig(cmd, config.NoSource)
+	load := runningConfig
+	if cmd.Flags().Changed("manifests") { // builds a gateway from the file, instead of asking the daemon
+		load = func(cmd *cobra.Command) (config.Config, error) { return loadConfig(cmd, config.NoSource) }
+	}
+	c, err := load(cmd)
 	if err != nil {
 		return err
 	}

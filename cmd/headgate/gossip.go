@@ -9,7 +9,6 @@ import (
 
 	"headgate/cmd/headgate/text"
 	"headgate/sync/api/vipclient"
-	"headgate/sync/config"
 	"headgate/sync/gossip"
 )
 
@@ -162,7 +161,7 @@ func rotate(cmd *cobra.Command, socket string, ask func(context.Context, string)
 
 // gossipSocket is the admin socket of the VIP process.
 func gossipSocket(cmd *cobra.Command) (string, error) {
-	c, err := loadConfig(cmd, config.NoSource)
+	c, err := runningConfig(cmd)
 	if err != nil {
 		return "", err
 	}

@@ -25,8 +25,12 @@ func newLogger(c config.Log, w io.Writer) (*slog.Logger, *slog.LevelVar, error) 
 // newQueuedLogger is newLogger for the long-running processes, which a stalled journal must not stop. Flush the queue before exiting.
 // With a nil queue, the logger writes directly.
 func newQueuedLogger(c config.Log, w io.Writer, queue *logqueue.Queue) (*slog.Logger, *slog.LevelVar, error) {
+	toJournal := isJournal(w)
 	if queue != nil {
 		w = queue.Writer(w)
+	}
+	if toJournal {
+		w = priorityWriter{w}
 	}
 	level := new(slog.LevelVar)
 	level.Set(loglevel.Of(c.Level))

@@ -40,7 +40,7 @@ Exit codes:
 		Args:      cobra.MaximumNArgs(1),
 		ValidArgs: []string{string(config.Debug), string(config.Info), string(config.Warn), string(config.Error)},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := loadConfig(cmd, config.NoSource)
+			c, err := runningConfig(cmd)
 			if err != nil {
 				return err
 			}

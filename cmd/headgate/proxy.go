@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -96,6 +97,7 @@ func newUnitProxy(cmd *cobra.Command) (*unitProxy, error) {
 	u.proxy = nginxproc.New(nginxproc.Config{
 		Binary: found.Binary, Prefix: c.RuntimeDir, Conf: u.paths.Conf, FilesDir: u.paths.TLS, PIDFile: u.paths.PID, Candidate: u.paths.Conf + ".boot",
 		Sockets: assemble.Layout(c, u.paths, assemble.Machine{}).Sockets(), StopTimeout: stopTimeout, Unit: assemble.ProxyUnit, Observer: u.control, Log: u.log,
+		LogDir: assemble.LogDir,
 	})
 	return u, nil
 }
@@ -127,18 +129,13 @@ func bootstrap(cmd *cobra.Command, u *unitProxy) error {
 	if err := u.proxy.Check(ctx); err == nil && !portsLost {
 		return nil // a usable nginx.conf exists
 	}
-	kept, lost := compat.Load(u.config)
-	u.config = compat.Restore(u.config, kept).Config
-	machine.OpenFiles = assemble.OpenFiles(u.config)
-	cfg := reconcile.Config{
-		Layout: assemble.Layout(u.config, u.paths, machine), Settings: assemble.Settings(u.config),
-		Listeners: assemble.Listeners(u.config), Ports: u.proxy, AppliedFile: u.paths.Applied,
-	}
-	included, unread := includes.Load(u.paths.Includes)
-	cfg.Layout.Includes = included
-	conf, known, err := reconcile.LastApplied(cfg)
-	if err = errors.Join(err, lost, unread); err == nil { // without the ConfigMap or the includes, their restrictions would be missing
-		err = u.proxy.Install(ctx, conf)
+	cfg, known, err := u.installLastApplied(ctx, u.config, machine)
+	if accepted, acceptedErr := acceptedConfig(cmd, config.NoSource); err != nil && acceptedErr == nil && len(accepted.Changes(u.config)) > 0 {
+		// The file may have a mistake that only nginx finds, such as an unknown cipher.
+		refused := err
+		if cfg, known, err = u.installLastApplied(ctx, accepted, machine); err == nil {
+			logRefused(u.log, refused)
+		}
 	}
 	switch {
 	case err == nil && known:
@@ -151,10 +148,32 @@ func bootstrap(cmd *cobra.Command, u *unitProxy) error {
 	u.log.Error("the configuration that was applied last cannot be used: the proxy listens once the daemon has written another", "err", err)
 	cfg.AppliedFile = ""
 	cfg.Layout.Includes = nil
-	if conf, _, err = reconcile.LastApplied(cfg); err != nil {
+	conf, _, err := reconcile.LastApplied(cfg)
+	if err != nil {
 		return err
 	}
 	return u.proxy.Install(ctx, conf)
+}
+
+// installLastApplied writes the nginx.conf for the state that was applied last, with the settings of c. known is false if nothing
+// was ever applied.
+func (u *unitProxy) installLastApplied(
+	ctx context.Context, c config.Config, machine assemble.Machine,
+) (cfg reconcile.Config, known bool, err error) {
+	kept, lost := compat.Load(c)
+	c = compat.Restore(c, kept).Config
+	machine.OpenFiles = assemble.OpenFiles(c)
+	cfg = reconcile.Config{
+		Layout: assemble.Layout(c, u.paths, machine), Settings: assemble.Settings(c),
+		Listeners: assemble.Listeners(c), Ports: u.proxy, AppliedFile: u.paths.Applied,
+	}
+	included, unread := includes.Load(u.paths.Includes)
+	cfg.Layout.Includes = included
+	conf, known, err := reconcile.LastApplied(cfg)
+	if err = errors.Join(err, lost, unread); err == nil { // without the ConfigMap or the includes, their restrictions would be missing
+		err = u.proxy.Install(ctx, conf)
+	}
+	return cfg, known, err
 }
 
 func newProxyStart() *cobra.Command {

@@ -9,7 +9,6 @@ import (
 	"headgate/cmd/headgate/text"
 	"headgate/gateway/reach"
 	"headgate/sync/api/admin"
-	"headgate/sync/config"
 )
 
 func newReach() *cobra.Command {
@@ -40,7 +39,7 @@ Exit codes:
   headgate reach -o json | jq '.nodes[] | select(.state == "down")'`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := loadConfig(cmd, config.NoSource)
+			c, err := runningConfig(cmd)
 			if err != nil {
 				return err
 			}

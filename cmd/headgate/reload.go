@@ -52,6 +52,9 @@ Exit codes:
 			} else if err != nil {
 				return err
 			}
+			if r.Done {
+				refreshRootsCopy(cmd)
+			}
 			return printWithFaults(cmd, output, r, writeReload, len(r.Refused))
 		},
 	}

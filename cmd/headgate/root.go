@@ -66,7 +66,7 @@ func execute(ctx context.Context, args []string, out, errOut io.Writer) int {
 		code = coded.code
 	}
 	if text := err.Error(); text != "" {
-		_, _ = fmt.Fprintf(errOut, "headgate: %s\n", text) // there is nowhere to report this error
+		printError(errOut, text)
 	}
 	return code
 }

@@ -21,12 +21,14 @@ status and Events to the cluster. nginx keeps serving while the daemon is stoppe
 Flags override HEADGATE_… variables, which override ` + config.DefaultFile + `. 'headgate help keys' lists
 the keys. 'headgate reload' applies a change; SIGHUP does not, and stops the daemon only with --stop-proxy-with-daemon.
 
+If the file is invalid, the daemon starts with the configuration that it accepted last, and 'headgate status' is degraded.
+
 Started as root, it switches to the user who owns runtimeDir or stateDir, and can still listen on all ports.
 
 Exit codes:
   0  stopped by a signal
   1  something failed; the reason is printed
-  3  invalid usage or configuration`,
+  3  invalid usage; or an invalid configuration, and none was accepted before`,
 		Example: `  headgate run --kubeconfig /etc/headgate/kubeconfig
   headgate run --manifests ./site --proxy-mode managed --stop-proxy-with-daemon \
       --set listeners.http=127.0.0.1:8080 --set listeners.https=127.0.0.1:8443 \
@@ -34,9 +36,12 @@ Exit codes:
   HEADGATE_LOG_LEVEL=debug headgate run`,
 		Args: cobra.NoArgs,
 		RunE: serveAs(daemonUnit(), func(cmd *cobra.Command, _ []string) error {
-			c, err := loadConfig(cmd, config.Source)
+			c, refused, err := startConfig(cmd, config.Source)
 			if err != nil {
 				return err
+			}
+			if namedFileIsMissing(cmd) {
+				return refused // a misspelt --config must not start the daemon of this host
 			}
 			var queue logqueue.Queue
 			defer queue.Flush()
@@ -48,10 +53,17 @@ Exit codes:
 			if err != nil {
 				return err
 			}
+			if file == "" && refused != nil {
+				file = config.DefaultFile // it was deleted, and the daemon notices when it is back
+			}
 			ctx, done := handleHangup(cmd.Context(), c.Proxy, log)
 			defer done()
-			load := func() (config.Config, error) { return loadConfig(cmd, config.Source) }
-			if err := daemon.Run(ctx, c, daemon.Options{Version: version, Log: log, Level: level, Load: load, File: file}); err != nil {
+			options := daemon.Options{
+				Version: version, Log: log, Level: level, File: file, Refused: refused,
+				Load:     func() (config.Config, error) { return loadConfig(cmd, config.Source) },
+				Accepted: func() (config.Config, error) { return acceptedConfig(cmd, config.Source) },
+			}
+			if err := daemon.Run(ctx, c, options); err != nil {
 				if errors.As(err, new(*config.FieldError)) {
 					return usageError(err)
 				}

@@ -10,7 +10,6 @@ import (
 
 	"headgate/cmd/headgate/text"
 	"headgate/sync/api/admin"
-	"headgate/sync/config"
 )
 
 func newStatus() *cobra.Command {
@@ -55,7 +54,7 @@ Exit codes:
 			if wait < 0 {
 				return usageError(fmt.Errorf("--wait: %s is negative: write a time such as --wait=30s", wait))
 			}
-			c, err := loadConfig(cmd, config.NoSource)
+			c, err := runningConfig(cmd)
 			if err != nil {
 				return err
 			}

@@ -20,7 +20,6 @@ import (
 	"headgate/sync/answers/overview"
 	"headgate/sync/answers/services"
 	"headgate/sync/api/admin"
-	"headgate/sync/config"
 )
 
 // top holds the flags of the command.
@@ -69,7 +68,7 @@ Exit codes:
 			if t.routes < 1 || t.routes > 200 {
 				return usageError(fmt.Errorf("--routes %d is out of range: write 1 to 200", t.routes))
 			}
-			c, err := loadConfig(cmd, config.NoSource)
+			c, err := runningConfig(cmd)
 			if err != nil {
 				return err
 			}

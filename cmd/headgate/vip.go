@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 	"time"
 
@@ -38,6 +37,7 @@ A VIP is configured in headgate.yaml:
 	formerImport.Use = "import FILE"
 	formerImport.Hidden = true
 	cmd.AddCommand(newVIPRun(), newVIPStatus(), newVIPMove(), newVIPRelease(), newVIPCleanup(), newVIPConfigured(), formerImport)
+	cmd.AddCommand(newVIPSaveConfig())
 	return cmd
 }
 
@@ -49,6 +49,8 @@ func newVIPRun() *cobra.Command {
 them over, without refusing a connection. Addresses that no other host could take stay in the kernel for a minute, for the next start.
 
 It also keeps the routes to pods that the daemon asks for, and so runs on hosts without a VIP, too. The routes stay when it stops.
+
+If the configuration file is invalid, the process starts with the configuration that the daemon accepted last.
 
 It needs the capabilities NET_ADMIN and NET_RAW, and SYS_NICE for the real-time scheduler (vip.realtime).
 
@@ -65,21 +67,16 @@ Exit codes:
 	return cmd
 }
 
-// vipConfig refuses an invalid configuration, except on a host that has routes to pods and no VIP. No other member replaces such a
-// host: after a reboot its proxy uses the last accepted configuration, and needs the routes.
-func vipConfig(cmd *cobra.Command) (c config.Config, refused, err error) {
-	c, refused, err = unitConfig(cmd)
-	if err != nil || refused == nil {
-		return c, nil, err
+// vipConfig is startConfig for the VIP process. fault names the keys of the last accepted configuration that it must not trust.
+func vipConfig(cmd *cobra.Command) (c config.Config, fault string, refused, err error) {
+	if c, refused, err = startConfig(cmd, config.NoSource); refused != nil {
+		c, fault = trustedByVIP(cmd, c)
 	}
-	if _, err := os.Stat(vipclient.PathsOf(c).Routes); err != nil || c.SharesAddresses() {
-		return c, nil, refused
-	}
-	return c, refused, nil
+	return c, fault, refused, err
 }
 
 func runVIP(cmd *cobra.Command, _ []string) error {
-	c, refused, err := vipConfig(cmd)
+	c, fault, refused, err := vipConfig(cmd)
 	if err != nil {
 		return err
 	}
@@ -89,9 +86,7 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return usageError(err)
 	}
-	if refused != nil {
-		log.Error("the configuration has a mistake: using the one that was accepted last", "err", refused)
-	}
+	logRefused(log, refused)
 	if c.VIP.Realtime && c.SharesAddresses() {
 		if err := vipd.Realtime(); err != nil {
 			log.Warn("without the real-time scheduler a busy host may be taken for a dead one: give the process CAP_SYS_NICE, or write vip.realtime: false", "err", err)
@@ -103,7 +98,14 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 	}
 	p.LogLevel = loglevel.Handler(level, log)
 	log.Info("the VIP process starts", "version", version, "scheduler", vipd.Scheduler())
-	p.Reread = func() (config.Config, error) { return loadConfig(cmd, config.NoSource) }
+	if fault != "" {
+		log.Error("a part of the last accepted configuration is not used", "err", fault)
+		p.ConfigFaults = []string{fault}
+	}
+	p.Reread = func() (config.Config, error) {
+		next, _, _, err := vipConfig(cmd)
+		return next, err
+	}
 	if err := p.Run(cmd.Context()); errors.Is(err, vipd.ErrStartOver) {
 		log.Info("the VIP process starts over", "reason", vipd.ErrStartOver)
 		return runVIP(cmd, nil)
@@ -133,7 +135,7 @@ Exit codes:
   headgate vip status -o json | jq '.vips[] | {name, owner, term}'`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := loadConfig(cmd, config.NoSource)
+			c, err := runningConfig(cmd)
 			if err != nil {
 				return err
 			}
@@ -244,7 +246,7 @@ func sendVIPCommand(cmd *cobra.Command, c config.Config, name string, o vipclien
 // vipCommand completes a command that the VIP process carries out. Its optional arguments are VIP and HOST.
 func vipCommand(cmd *cobra.Command, name string) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		c, err := loadConfig(cmd, config.NoSource)
+		c, err := runningConfig(cmd)
 		if err != nil {
 			return err
 		}

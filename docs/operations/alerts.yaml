@@ -66,6 +66,16 @@ groups:
         expr: increase(headgate_proxy_log_lines_dropped_total[10m]) > 0
         labels: {severity: warning}
         annotations: {summary: "The {{ $labels.log }} log loses lines because its reader is stalled. Run systemctl status systemd-journald."}
+      - alert: HeadgateConfigurationRefused
+        expr: headgate_config_refused == 1 or headgate_config_refused_includes > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "A file in /etc/headgate is invalid, so its last accepted version is in use. Run headgate check."}
+      - alert: HeadgateDirectivesMissing
+        expr: headgate_config_missing_includes > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "Custom nginx directives are not in force, and routes may return 503. Run headgate status."}
       - alert: HeadgateDegraded
         expr: headgate_reconcile_degraded == 1 or headgate_vip_degraded == 1
         for: 5m

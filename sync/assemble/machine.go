@@ -200,6 +200,9 @@ func Prepare(c config.Config, p Paths, found nginxproc.Installation, now time.Ti
 	return m, nil
 }
 
+// LogDir is the only folder in which the packaged units may write log files.
+const LogDir = "/var/log/headgate"
+
 // spareFiles are what a worker opens besides connections: logs, listeners, temporary files.
 const spareFiles = 1024
 

@@ -9,6 +9,9 @@ import (
 // source.
 func (c Config) Check() error { return join(validate(&c)) }
 
+// HasSource reports whether c says where its objects come from.
+func (c Config) HasSource() bool { return c.Standalone || c.Kubeconfig != "" || len(c.Manifests) > 0 }
+
 // Changes gives the keys whose values differ between c and next, in the order of Keys.
 func (c Config) Changes(next Config) []Key {
 	var changed []Key

@@ -45,3 +45,29 @@ func join(errs []*FieldError) error {
 }
 
 func contains(list []string, s string) bool { return slices.Contains(list, s) }
+
+// Explain returns the text of an error of Load for the status and the log. It leaves out the message about a key whose value may be
+// a secret, because messages quote values. It returns "" for nil.
+func Explain(err error) string {
+	if err == nil {
+		return ""
+	}
+	var joined interface {
+		error
+		Unwrap() []error
+	}
+	if errors.As(err, &joined) {
+		var lines []string
+		for _, one := range joined.Unwrap() {
+			lines = append(lines, Explain(one))
+		}
+		return strings.Join(lines, "\n")
+	}
+	if e, is := errors.AsType[*FieldError](err); is {
+		key, _, _ := strings.Cut(e.Key, "[")
+		if keyNamed(key).Name != "" && !Harmless(key) {
+			return (&FieldError{Place: e.Place, Key: e.Key, Message: "the value is invalid"}).Error()
+		}
+	}
+	return err.Error()
+}

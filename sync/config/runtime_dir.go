@@ -1,6 +1,7 @@
 package config
 
 import (
+	"bytes"
 	"os"
 
 	"go.yaml.in/yaml/v3"
@@ -45,7 +46,7 @@ func folderOf(key string, field func(*Config) *string, file string, overrides []
 	return *field(&c), true
 }
 
-// foldersIn reads the two folders from a file that may otherwise be invalid. They are "" if it is not YAML.
+// foldersIn reads the two folders from a file that may otherwise be invalid. If it is not YAML, each line is read by itself.
 func foldersIn(file string) Config {
 	text, err := os.ReadFile(file) //nolint:gosec // the administrator's file
 	if err != nil {
@@ -56,6 +57,12 @@ func foldersIn(file string) Config {
 		StateDir   string `yaml:"stateDir"`
 	}
 	text, _ = textfile.Decode(text) // what could be read of it counts
-	_ = yaml.Unmarshal(text, &c)
+	if yaml.Unmarshal(text, &c) != nil {
+		for line := range bytes.Lines(text) {
+			if bytes.HasPrefix(line, []byte("runtimeDir:")) || bytes.HasPrefix(line, []byte("stateDir:")) {
+				_ = yaml.Unmarshal(line, &c) // the mistake may be in this line
+			}
+		}
+	}
 	return Config{RuntimeDir: c.RuntimeDir, StateDir: c.StateDir}
 }

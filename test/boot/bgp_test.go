@@ -291,7 +291,9 @@ func (p *pair) reloadBGP(t *testing.T) {
 
 		edit("", "")
 		p.allAnnounce(t)
-		h.must(t, "echo other >/etc/headgate/bgp.password && headgate reload")
+		if out := h.must(t, "echo other >/etc/headgate/bgp.password && headgate reload"); !strings.Contains(out, "bgp.peers[0].passwordFile") {
+			t.Errorf("the reload does not name the new password: %s", out)
+		}
 		p.announcedBy(t, p.hosts[1])
 		h.says(t, "headgate bgp status || true", "WrongPassword")
 		h.must(t, "echo sesame >/etc/headgate/bgp.password && headgate reload")

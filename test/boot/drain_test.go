@@ -114,24 +114,20 @@ func (p *pair) drainOpen(t *testing.T) {
 	p.settled(t, from)
 }
 
-// mistake: a VIP process with a mistake in its configuration gives its VIPs away, fails with a line that says why, and is not
-// started again and again.
+// mistake: a VIP process with an invalid configuration file starts from the last accepted one, says so, and can be drained.
 func (p *pair) mistake(t *testing.T) {
 	owner := p.hosts[0]
 	good := owner.read(t, "/etc/headgate/headgate.yaml")
 	owner.write(t, "/etc/headgate/headgate.yaml", good+"\nmaxBodySize: plenty\n")
 	during(t, sharedAddress, "restart of a VIP process with a mistake in its configuration", func() {
-		owner.fails(t, "systemctl restart headgate-vip")
+		owner.must(t, "systemctl restart headgate-vip")
 	})
-	if s := owner.state(t, "headgate-vip"); s != "failed" {
-		t.Errorf("headgate-vip is %s: it should have given up", s)
+	if log := owner.must(t, "journalctl -u headgate-vip -p err -o cat --no-pager"); !strings.Contains(log, "maxBodySize") {
+		t.Errorf("no error in the log names the key:\n%s", log)
 	}
-	if n := strings.TrimSpace(owner.must(t, "systemctl show --value -p NRestarts headgate-vip")); n != "0" {
-		t.Errorf("%s restarts of what cannot work", n)
-	}
-	if log := owner.must(t, "journalctl -u headgate-vip -o cat --no-pager -n 20"); !strings.Contains(log, "maxBodySize") {
-		t.Errorf("the log does not name the key:\n%s", log)
-	}
+	owner.says(t, "! headgate status", "the configuration file is invalid")
+	owner.says(t, "headgate vip status || true", sharedAddress)
+	owner.must(t, "headgate drain --wait 0s && headgate undrain")
 	owner.write(t, "/etc/headgate/headgate.yaml", good)
 	owner.must(t, "systemctl restart headgate-vip")
 	p.settled(t, owner)

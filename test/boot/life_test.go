@@ -58,6 +58,7 @@ func TestTheLifeOfAHost(t *testing.T) {
 		{"needrestart", a.needrestart},
 		{"reboot", a.reboots},
 		{"reboot with a mistake in the configuration", a.rebootWithMistake},
+		{"deleted log files", a.deletedLogs},
 		{"reboot without the cluster", a.rebootWithoutCluster},
 		{"remove and purge", a.removed},
 	})
@@ -359,16 +360,18 @@ func (a *life) reboots(t *testing.T) {
 	a.ready(t)
 }
 
-// rebootWithMistake: what was served last is served by the configuration that was good last; the daemon says what is wrong, once.
+// rebootWithMistake: all units start from the last accepted configuration, and each logs once what is wrong.
 func (a *life) rebootWithMistake(t *testing.T) {
 	good := a.read(t, "/etc/headgate/headgate.yaml")
 	a.write(t, "/etc/headgate/headgate.yaml", good+"\nmaxBodySize: plenty\n")
 	a.reboot(t, a.lab)
 	serves(t, a.address, bootLimit)
-	eventually(t, bootLimit, "the daemon to give up", func() bool { return a.state(t, "headgate") == "failed" })
+	eventually(t, bootLimit, "the daemon to start", func() bool { return a.state(t, "headgate") == "active" })
+	a.says(t, "! headgate status", "the configuration file is invalid")
+	a.fails(t, "headgate check")
 	a.passesThrough(t)
 	for _, unit := range []string{"headgate", "headgate-proxy", "headgate-vip"} {
-		if log := a.must(t, "journalctl --boot -u "+unit+" -o cat --no-pager"); strings.Count(log, "is not a size") != 1 {
+		if log := a.must(t, "journalctl --boot -p err -u "+unit+" -o cat --no-pager"); strings.Count(log, "is not a size") != 1 {
 			t.Errorf("%s does not say once what is wrong:\n%s", unit, log)
 		}
 		if n := strings.TrimSpace(a.must(t, "systemctl show --value -p NRestarts "+unit)); n != "0" {
@@ -377,8 +380,21 @@ func (a *life) rebootWithMistake(t *testing.T) {
 	}
 	during(t, a.address, "restart of the proxy with a mistake in the configuration", func() { a.must(t, "systemctl restart headgate-proxy") })
 	a.write(t, "/etc/headgate/headgate.yaml", good)
-	a.must(t, "systemctl start headgate")
+	a.must(t, "systemctl reload headgate")
 	a.ready(t)
+}
+
+// deletedLogs: a reload and a restart of the proxy create the log files again, so the directives that name them stay in force.
+func (a *life) deletedLogs(t *testing.T) {
+	const directives = "/etc/headgate/nginx/server/own.conf"
+	const proxyWrites = "setpriv --reuid=headgate-proxy --regid=headgate-proxy --init-groups test -w /var/log/headgate/own.log"
+	a.must(t, "install -d -m 755 /etc/headgate/nginx /etc/headgate/nginx/server")
+	a.must(t, "echo 'access_log /var/log/headgate/own.log; deny 192.0.2.231;' >"+directives+" && chmod 644 "+directives)
+	a.must(t, "headgate reload && "+proxyWrites)
+	a.must(t, "rm /var/log/headgate/own.log && systemctl restart headgate-proxy && "+proxyWrites)
+	a.ready(t)
+	a.must(t, "grep -rq 'deny 192.0.2.231' /run/headgate/tls")
+	a.must(t, "rm "+directives+" && headgate reload && rm /var/log/headgate/own.log")
 }
 
 // rebootWithoutCluster: what was served last is served, and the daemon is up and says so.

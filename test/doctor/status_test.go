@@ -197,4 +197,18 @@ func TestStatusIsOKOnlyIfTheHostServes(t *testing.T) {
 	h.degrades(t, "has no owner")
 	h.Up(t, iface)
 	h.says(t, "status "+long, 0)
+
+	t.Log("a reloaded key of the VIP process waits for a restart")
+	good := product.Read(t, h.Config)
+	product.Replace(t, h.Config, strings.Replace(good, "proxyTimeout: 5s", "proxyTimeout: 4s", 1))
+	h.says(t, "reload", 0)
+	h.says(t, "status", 1, "a restart is pending: run `systemctl restart headgate-vip` to apply vip.proxyTimeout")
+
+	t.Log("the configuration file is invalid")
+	product.Replace(t, h.Config, good+"\nacessLog: {}\n")
+	h.says(t, "status", 1, "the last accepted one is in use.*acessLog")
+	h.says(t, "undrain", 0, "warning: the configuration file is invalid")
+	product.Replace(t, h.Config, good)
+	h.says(t, "reload", 0)
+	h.says(t, "status "+long, 0)
 }

@@ -48,6 +48,8 @@ var situations = map[string][]sign{
 		{"ServicePortFailed", `headgate_service_states{state="failed"} 1`},
 		{"ManyErrors", `headgate_proxy_requests_total{status="200"} 0+90; headgate_proxy_requests_total{status="502"} 0+10`},
 		{"Degraded", `headgate_reconcile_degraded 1; headgate_vip_degraded 1`},
+		{"ConfigurationRefused", `headgate_config_refused 1`},
+		{"DirectivesMissing", `headgate_config_missing_includes 1`},
 		{"SourceUnreadable", `headgate_source_healthy 0`},
 		{"DeletionHeld", `headgate_lossguard_held{what="routes"} 40`},
 		{"PodsNotReached", `headgate_reach_nodes{way="none"} 1`},

@@ -86,12 +86,13 @@ func TestIncludesAreJudgedOneByOne(t *testing.T) {
 				product.Must(t, os.Chmod(path, 0o664))
 			}
 		}
-		accepted, refused := trial.Accept(t.Context(), last)
+		result := trial.Accept(t.Context(), last)
+		refused := result.Refused
 		for i := range refused {
 			refused[i] = strings.ReplaceAll(refused[i], trial.Dir+"/", "")
 		}
 		state := filepath.Join(t.TempDir(), "includes.json")
-		product.Must(t, accepted.Save(state))
+		product.Must(t, result.Remembered.Save(state))
 		loaded, err := includes.Load(state)
 		product.Must(t, err)
 		got := files{}
@@ -102,5 +103,47 @@ func TestIncludesAreJudgedOneByOne(t *testing.T) {
 			t.Errorf("%s (-want +got):\n%s", step.name, diff)
 		}
 		last = loaded
+	}
+}
+
+// A file that nginx no longer accepts, here because the folder of its log is gone, never takes its access control with it.
+func TestAccessControlOfAMissingIncludeFailsClosed(t *testing.T) {
+	t.Parallel()
+	type files map[string]string
+	contents := func(set includes.Set) files {
+		got := files{}
+		for _, i := range set {
+			got[string(i.Context)+"/"+i.Name] = string(i.Text)
+		}
+		return got
+	}
+	for text, want := range map[string]files{
+		"add_header X-Edge a;":           {},
+		"deny 192.0.2.31; allow all;":    {"server/site.conf": "deny 192.0.2.31;\nallow all;\n"},
+		"deny 192.0.2.31; auth_basic a;": {"location/--closed.conf": "return 503;\n"},
+	} {
+		trial := includesTrial(t)
+		logs := product.PublicDir(t)
+		product.Must(t, os.Mkdir(trial.Dir+"/server", 0o755))
+		product.Must(t, os.WriteFile(trial.Dir+"/server/site.conf", []byte("access_log "+logs+"/own.log;\n"+text), 0o644))
+		good := trial.AcceptFirst(t.Context())
+		if len(good.Files) != 1 || len(good.Missing) > 0 {
+			t.Fatalf("%s: %+v", text, good)
+		}
+
+		product.Must(t, os.RemoveAll(logs))
+		afterReboot := trial.Accept(t.Context(), good.Remembered)
+		onNewHost := trial.AcceptFirst(t.Context())
+		for _, result := range []includes.Result{afterReboot, onNewHost} {
+			if diff := cmp.Diff(want, contents(result.Files)); diff != "" || len(result.Missing) != 1 || !result.Remembered.Equal(good.Files) {
+				t.Errorf("%s: missing %q; files (-want +got):\n%s", text, result.Missing, diff)
+			}
+		}
+		product.Must(t, trial.Try(t.Context(), afterReboot.Files))
+
+		product.Must(t, os.Mkdir(logs, 0o755))
+		if repaired := trial.Accept(t.Context(), afterReboot.Remembered); !repaired.Files.Equal(good.Files) || len(repaired.Missing) > 0 {
+			t.Errorf("%s: after the repair: %+v", text, repaired)
+		}
 	}
 }

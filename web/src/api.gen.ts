@@ -1426,6 +1426,8 @@ export interface ProcessStatus {
   tunnel?: FlowsTunnelStatus;
   services?: ProcessServices;
   bgp?: PeeringSession[];
+  changedKeys?: string[];
+  configFaults?: string[];
   routesOnly?: boolean;
   host: string;
   ready: boolean;

@@ -117,6 +117,10 @@ func (r *run) adviceOn(complaint string) string {
 		return r.install()
 	case strings.Contains(complaint, "bind()"):
 		return "see the lines on listeners"
+	case strings.Contains(complaint, `open() "`+assemble.LogDir+"/"):
+		return "systemd-tmpfiles --create headgate.conf, which repairs " + assemble.LogDir + "; then headgate reload"
+	case r.Config.AccessLog.Path != "" && strings.Contains(complaint, `open() "`+r.Config.AccessLog.Path):
+		return "set accessLog.path to a file in " + assemble.LogDir + ", or create its folder and let the proxy write there"
 	}
 	return ""
 }

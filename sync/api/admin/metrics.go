@@ -103,7 +103,7 @@ func truth(b bool) float64 { //nolint:revive // flag-parameter: the boolean is t
 }
 
 func metricList() []metric {
-	list := slices.Concat(daemonMetrics(), componentMetrics(), tracingMetrics(), groupMetrics())
+	list := slices.Concat(daemonMetrics(), componentMetrics(), configMetrics(), tracingMetrics(), groupMetrics())
 	for _, m := range list {
 		if former := formerName(m.name); former != "" {
 			list = append(list, metric{former, aliasHelp + m.name + ".", m.kind, m.label, m.read})
@@ -245,6 +245,22 @@ func componentMetrics() []metric {
 			}
 		},
 	}}
+}
+
+func configMetrics() []metric {
+	gauge := func(name, help string, value func(Status) float64) metric {
+		return metric{name: name, help: help, kind: prometheus.GaugeValue, read: single(value)}
+	}
+	return []metric{
+		gauge("headgate_config_refused", "1 while the configuration file on disk is invalid, and the last accepted one is in use.",
+			func(s Status) float64 { return truth(s.RefusedConfig != "") }),
+		gauge("headgate_config_pending_restarts", "Units that need a restart to apply a reloaded configuration.",
+			func(s Status) float64 { return float64(len(s.PendingRestart)) }),
+		gauge("headgate_config_refused_includes", "Files of nginx directives that are refused; their last good versions stay in force.",
+			func(s Status) float64 { return float64(len(s.RefusedIncludes)) }),
+		gauge("headgate_config_missing_includes", "Files of nginx directives that should be in force, but of which nginx accepts no version.",
+			func(s Status) float64 { return float64(len(s.MissingIncludes)) }),
+	}
 }
 
 func unitsUp(s Status, set func(string, float64)) {

@@ -14,6 +14,8 @@ type Process struct {
 	Error string `json:"error,omitempty"`
 	// Faults say what it should serve on this host, and does not.
 	Faults []string `json:"faults,omitempty"`
+	// ChangedKeys are the keys of the configuration that wait for a restart of the process. Status.PendingRestart shows them.
+	ChangedKeys []string `json:"-"`
 }
 
 // processFaults is the part of Degraded that concerns the installed binary and the processes beside the daemon.

@@ -41,6 +41,10 @@ type Status struct {
 	Services *Services `json:"services,omitempty"`
 	// BGP holds the sessions with routers.
 	BGP []peering.Session `json:"bgp,omitempty"`
+	// ChangedKeys are the keys of the configuration that a reload has found changed, and that need a restart of this process.
+	ChangedKeys []string `json:"changedKeys,omitempty"`
+	// ConfigFaults say which parts of the last accepted configuration the process does not use.
+	ConfigFaults []string `json:"configFaults,omitempty"`
 	// RoutesOnly is set if the process was started without a VIP.
 	RoutesOnly bool `json:"routesOnly,omitempty"`
 }

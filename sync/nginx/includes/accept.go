@@ -24,41 +24,80 @@ type Trial struct {
 	Test func(context.Context, nginxproc.Conf) error
 }
 
-// Accept reads the folders, and returns the files that nginx accepts together. A file that is refused keeps its version in last.
-// Each refusal names the file, and the line where that is known.
-func (t Trial) Accept(ctx context.Context, last Set) (accepted Set, refused []string) {
+// Result is what Accept has found.
+type Result struct {
+	// Files are those for nginx.conf. They include stand-ins for the missing files that restrict access.
+	Files Set
+	// Remembered are the last good versions, to store and to pass to the next Accept. They include the missing files.
+	Remembered Set
+	// Refused has a reason for each refused file, which names the file, and the line where that is known.
+	Refused []string
+	// Missing names the files that were in force, and of which nginx accepts no version any more. Each entry says what applies instead.
+	Missing []string
+}
+
+// Accept reads the folders, and finds the files that nginx accepts together. A file that is refused keeps its version in last. If
+// nginx refuses that version, too, the file is missing, and its access control fails closed.
+func (t Trial) Accept(ctx context.Context, last Set) Result {
 	wanted, refused := read(t.Dir, last)
-	if len(wanted) == 0 || t.try(ctx, wanted) == nil {
-		return wanted, refused
+	if len(wanted) == 0 || t.Try(ctx, wanted) == nil {
+		return Result{Files: wanted, Remembered: wanted, Refused: refused}
 	}
-	accepted = last
-	if err := t.try(ctx, last); err != nil {
-		if len(last) == 0 || t.try(ctx, nil) != nil {
+	accepted := last
+	if err := t.Try(ctx, last); err != nil {
+		if len(last) == 0 || t.Try(ctx, nil) != nil {
 			// No file is at fault, so none is judged. Those that are kept may restrict access.
-			return last, append(refused, fmt.Sprintf("%s: the files cannot be tested: %v", t.Dir, err))
+			return Result{Files: last, Remembered: last, Refused: append(refused, fmt.Sprintf("%s: the files cannot be tested: %v", t.Dir, err))}
 		}
 		accepted = nil // as after a module was removed
 	}
-	// One change may need another, so those that fail are tried again as long as any succeeds.
-	for waiting := changes(accepted, wanted); ; {
+	accepted, reasons := t.apply(ctx, accepted, changes(accepted, wanted))
+	lost := func() Set {
+		return slices.DeleteFunc(slices.Clone(last), func(file nginxconf.Include) bool { return accepted.has(file) || !wanted.has(file) })
+	}
+	accepted, _ = t.apply(ctx, accepted, lost())
+	result := Result{Files: accepted, Remembered: accepted, Refused: append(refused, reasons...)}
+	for _, file := range lost() {
+		replacement, effect, needed := standIn(file)
+		if needed {
+			result.Files = result.Files.with(replacement)
+		}
+		result.Remembered = result.Remembered.with(file)
+		result.Missing = append(result.Missing, fmt.Sprintf("%s (%s)", pathOf(t.Dir, file), effect))
+	}
+	return result
+}
+
+// AcceptFirst is Accept for a host that has no last good versions, such as a new one. The files on disk are then the only record
+// of what should be in force, so those that nginx refuses count as missing.
+func (t Trial) AcceptFirst(ctx context.Context) Result {
+	onDisk, _ := read(t.Dir, nil) // Accept reports the files that cannot be read
+	return t.Accept(ctx, onDisk)
+}
+
+// apply makes as many of the changes as nginx accepts, and returns a reason for each of the others. One change may need another, so
+// those that fail are tried again as long as any succeeds.
+func (t Trial) apply(ctx context.Context, accepted, waiting Set) (Set, []string) {
+	for {
 		var failed Set
 		var reasons []string
 		for _, file := range waiting {
 			next := accepted.with(file)
-			if err := t.try(ctx, next); err != nil {
+			if err := t.Try(ctx, next); err != nil {
 				failed, reasons = append(failed, file), append(reasons, t.reason(file, next, err))
 			} else {
 				accepted = next
 			}
 		}
 		if len(failed) == len(waiting) {
-			return accepted, append(refused, reasons...)
+			return accepted, reasons
 		}
 		waiting = failed
 	}
 }
 
-func (t Trial) try(ctx context.Context, files Set) error {
+// Try has nginx test the configuration with these files.
+func (t Trial) Try(ctx context.Context, files Set) error {
 	t.Layout.Includes = files
 	rendered, err := nginxconf.Render(t.Model, t.Layout)
 	if err != nil {

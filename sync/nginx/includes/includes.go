@@ -34,6 +34,11 @@ func (s Set) Equal(other Set) bool {
 	return slices.EqualFunc(s, other, func(a, b nginxconf.Include) bool { return a.Copy() == b.Copy() })
 }
 
+// has reports whether s holds any version of the file.
+func (s Set) has(file nginxconf.Include) bool {
+	return slices.ContainsFunc(s, func(i nginxconf.Include) bool { return compare(i, file) == 0 })
+}
+
 // with returns a copy in which the file has this version. One without a Hash is removed.
 func (s Set) with(file nginxconf.Include) Set {
 	next := slices.DeleteFunc(slices.Clone(s), func(i nginxconf.Include) bool { return compare(i, file) == 0 })

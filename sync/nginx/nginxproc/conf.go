@@ -89,6 +89,9 @@ func (p *Proxy) test(ctx context.Context, path string) error {
 	cmd.Env = environment()
 	cmd.SysProcAttr = runAs(p.cfg.As)
 	out, err := cmd.CombinedOutput()
+	if err := shareLogs(p.cfg.LogDir); err != nil {
+		return fmt.Errorf("let the proxy write its log files: %w", err)
+	}
 	var exit *exec.ExitError
 	switch {
 	case err == nil:

@@ -65,6 +65,8 @@ type Config struct {
 	// Output gets standard output and error of a managed nginx; it is appended to. Required in
 	// managed mode.
 	Output string
+	// LogDir is the folder in which a test of a configuration creates missing log files for an nginx of another user; it may be "".
+	LogDir string
 	// ReloadTimeout is how long a worker of the new generation may take to report; 0 means 10 s.
 	ReloadTimeout time.Duration
 	// StopTimeout is how long open requests may take when nginx is stopped; 0 means 5 s.

@@ -1,30 +1,144 @@
 package daemon
 
 import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"sync"
 
+	"headgate/gateway/ipam"
 	"headgate/internal/statefile"
+	"headgate/sync/assemble"
 	"headgate/sync/config"
+	"headgate/sync/nginx/nginxproc"
+	"headgate/sync/source/lastgood"
 )
 
-// AcceptedFile is the path of a copy of the configuration file that the daemon accepted last. A host that boots with a mistake in
-// its configuration uses the copy to serve what it served before.
+// AcceptedFile is the path of a copy of the configuration file that the daemon accepted last. All units start from the copy if the
+// file on disk is invalid.
 func AcceptedFile(stateDir string) string { return filepath.Join(stateDir, "headgate.yaml") }
 
-// The mode of the copy: the proxy's user reads it by the group of the folder.
+// The mode of the copy: the proxy's user reads it by the group of the folder, and cannot write it.
 const acceptedMode = 0o640
 
-// keepAccepted copies the configuration file that is in force. A failure matters only if the file has a mistake at the next boot.
-func (d *daemon) keepAccepted() {
-	if d.file == "" || d.config.Proxy.Mode != config.External {
+// CheckSuccessor finds the mistakes in a valid file that only show on this host, when it replaces the accepted configuration. An
+// example is a misspelt path of the kubeconfig.
+func CheckSuccessor(file string, accepted, next config.Config) error {
+	if err := CheckNewPaths(file, accepted, next); err != nil || !accepted.LoadBalancer.Enabled() {
+		return err
+	}
+	return checkPools(file, next, func() []ipam.Lease {
+		kept, _ := lastgood.Read(assemble.PathsOf(accepted).LastGood) // its keeper reports a damaged file
+		return kept.Leases
+	})
+}
+
+// CheckNewPaths refuses a changed path to a file that does not exist, if a unit cannot start without that file.
+func CheckNewPaths(file string, accepted, next config.Config) error {
+	keys := []string{"kubeconfig", "proxy.binary"}
+	if len(next.Gossip.Peers) > 0 {
+		keys = append(keys, "gossip.keyFile")
+	}
+	for _, key := range keys {
+		path := next.Text(key)
+		if path == "" || path == accepted.Text(key) {
+			continue
+		}
+		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+			return &config.FieldError{Place: file, Key: key, Message: path + " does not exist: create the file, or correct the path"}
+		}
+	}
+	return nil
+}
+
+// keepAccepted copies the configuration file, from which the daemon has loaded and accepted c. A daemon that somebody runs by hand
+// with its own nginx keeps no copy: there, a mistake should end the command.
+func (d *daemon) keepAccepted(c config.Config) {
+	if d.config.Proxy.Mode != config.External && os.Getenv("NOTIFY_SOCKET") == "" {
 		return
 	}
+	if err := d.copyFile(c); err != nil {
+		d.log.Warn("cannot save a copy of the configuration: if the file is invalid at the next start, an older copy or none is used", "err", err)
+	}
+}
+
+func (d *daemon) copyFile(c config.Config) error {
+	accepted := AcceptedFile(d.config.StateDir)
+	if d.file == "" {
+		return statefile.Remove(accepted)
+	}
 	text, err := os.ReadFile(d.file)
-	if err == nil {
-		err = statefile.Write(AcceptedFile(d.config.StateDir), text, acceptedMode)
-	}
 	if err != nil {
-		d.log.Warn("cannot save a copy of the configuration: if it has a mistake at the next boot, the proxy will not serve", "err", err)
+		return err
 	}
+	// nginx has tested c for a while, and somebody may have edited the file in that time.
+	if again, err := d.load(); err != nil || len(c.Changes(again)) > 0 {
+		return errors.New("the file has changed since it was loaded: run `headgate reload`")
+	}
+	return statefile.Write(accepted, text, acceptedMode)
+}
+
+// tryWithNginx returns a *nginxproc.ConfError if nginx refuses the settings of c, such as an unknown cipher.
+func (d *daemon) tryWithNginx(ctx context.Context, c config.Config) error {
+	if refusal, is := errors.AsType[*nginxproc.ConfError](d.trial(c).Try(ctx, nil)); is {
+		return refusal
+	}
+	return nil
+}
+
+// fileVerdict remembers whether the configuration file on disk is refused, so that the status loads the file only after an edit.
+type fileVerdict struct {
+	mu      sync.Mutex // guards the rest
+	judged  bool
+	content []byte // that was judged; for a file that cannot be read, the error
+	refused string
+}
+
+func (d *daemon) fileContent() []byte {
+	text, err := os.ReadFile(d.file)
+	if err != nil {
+		return fmt.Append(nil, err)
+	}
+	return text
+}
+
+// refusedConfig says why the configuration file on disk is invalid; "" if it is valid. It finds a mistake without a reload, long
+// before the next boot would.
+func (d *daemon) refusedConfig() string {
+	d.verdict.mu.Lock()
+	defer d.verdict.mu.Unlock()
+	if d.file == "" {
+		return d.verdict.refused
+	}
+	if content := d.fileContent(); !d.verdict.judged || !bytes.Equal(content, d.verdict.content) {
+		_, err := d.loadNext()
+		d.storeVerdict(content, err)
+	}
+	return d.verdict.refused
+}
+
+// noteVerdict records the result of a start or a reload, which also know whether nginx accepts the file. A nil refusal accepts it.
+func (d *daemon) noteVerdict(refusal error) {
+	d.verdict.mu.Lock()
+	defer d.verdict.mu.Unlock()
+	d.storeVerdict(d.fileContent(), refusal)
+}
+
+// storeVerdict logs a verdict that has changed. d.verdict.mu is held.
+func (d *daemon) storeVerdict(content []byte, refusal error) {
+	refused := config.Explain(refusal)
+	switch {
+	case refused == d.verdict.refused:
+	case refused == "":
+		d.log.Info("the configuration file is valid again", "file", d.file)
+	default:
+		d.log.Error("the configuration file is invalid: using the last accepted configuration", "err", refused)
+	}
+	d.verdict.judged = true
+	d.verdict.content = content
+	d.verdict.refused = refused
 }

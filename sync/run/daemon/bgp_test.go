@@ -1,10 +1,13 @@
 package daemon
 
 import (
+	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 
 	"headgate/sync/api/admin"
+	"headgate/sync/config"
 )
 
 func TestRefusedBGPKeysAreNotCalledInForce(t *testing.T) {
@@ -14,5 +17,26 @@ func TestRefusedBGPKeysAreNotCalledInForce(t *testing.T) {
 	}
 	if !slices.Equal(r.Reload, []string{"log.level"}) || !slices.Equal(r.RestartVIP, []string{"bgp.advertisements", "bgp.peers"}) {
 		t.Errorf("in force: %v; after a restart: %v", r.Reload, r.RestartVIP)
+	}
+}
+
+func TestAReloadNamesAChangedPassword(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "bgp.password")
+	write := func(password string) {
+		if err := os.WriteFile(file, []byte(password), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c := config.Default()
+	c.BGP.Peers = []config.BGPPeer{{}, {PasswordFile: file}}
+	write("sesame\n")
+	before := readPasswords(c)
+	write("sesame")
+	if keys := before.changed(c); len(keys) > 0 {
+		t.Errorf("the same password counts as a change: %q", keys)
+	}
+	write("other\n")
+	if keys := before.changed(c); !slices.Equal(keys, []string{"bgp.peers[1].passwordFile"}) {
+		t.Errorf("got %q, want the second peer's passwordFile", keys)
 	}
 }

@@ -60,7 +60,7 @@ func (d *daemon) componentHost() *component.Host {
 		Config:          d.config,
 		CurrentConfig:   func() *config.Config { return &d.inForce.Load().config },
 		CurrentOptions:  func() *compose.Options { return &d.inForce.Load().options },
-		CurrentIncludes: func() []nginxconf.Include { return d.inForce.Load().included.files },
+		CurrentIncludes: func() []nginxconf.Include { return d.inForce.Load().included.Remembered },
 		LoggedPointers:  d.loggedPointers,
 		Loop:            func() reconcile.Status { return d.loop.Status() },
 		NewestObjects:   d.newestObjects,

@@ -54,6 +54,11 @@ type daemon struct {
 	level *slog.LevelVar
 	load  func() (config.Config, error)
 	file  string // that load reads
+	// verdict says whether that file is refused, and awaitingRestart has the keys that the last reload could not apply.
+	verdict         fileVerdict
+	awaitingRestart atomic.Pointer[[]string]
+	// passwords are the digests of the BGP password files at the last reload, by path.
+	passwords atomic.Pointer[passwordDigests]
 	// machine is what was found on this host; it never changes.
 	machine assemble.Machine
 	// inForce is the loop's configuration, which a reload replaces as a whole. reloading serializes reloads.
@@ -248,6 +253,7 @@ func (d *daemon) processConfig(binary string, sockets []string) nginxproc.Config
 	} else {
 		c.PIDFile = d.paths.PID
 		c.Unit = assemble.ProxyUnit
+		c.LogDir = assemble.LogDir
 		c.ReloadUnit = nginxproc.UnitReloader(assemble.ProxyUnit)
 	}
 	if d.config.Proxy.StopWithDaemon {

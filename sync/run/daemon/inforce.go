@@ -33,7 +33,7 @@ func (d *daemon) compose(c config.Config, i included) *inForce {
 	machine.OpenFiles = assemble.OpenFiles(c)
 	f := &inForce{config: c, options: assemble.Build(c), layout: assemble.Layout(c, d.paths, machine), included: i}
 	f.layout.Private = d.private
-	f.layout.Includes = i.files
+	f.layout.Includes = i.Files
 	if d.listens {
 		f.layout.Private = false
 		f.layout.ErrorQueue = ""

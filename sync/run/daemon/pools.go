@@ -18,13 +18,13 @@ const poolsKey = "loadBalancer.pools"
 
 // checkPools refuses a configuration that has lost its pools while Services have addresses, as with an older file or template. An
 // empty list says that this is meant.
-func (d *daemon) checkPools(c config.Config) error {
+func checkPools(file string, c config.Config, leases func() []ipam.Lease) error {
 	if c.LoadBalancer.Enabled() || c.LoadBalancer.Pools != nil {
 		return nil
 	}
-	for _, l := range d.leases() {
+	for _, l := range leases() {
 		if l.Owner.Kind == services.Kind && len(l.Served) > 0 {
-			return &config.FieldError{Place: d.file, Key: poolsKey, Message: fmt.Sprintf("there is no pool any more, but %s is served at %s: "+
+			return &config.FieldError{Place: file, Key: poolsKey, Message: fmt.Sprintf("there is no pool any more, but %s is served at %s: "+
 				"write the pools again, or loadBalancer: {pools: []} to stop serving all Services of type LoadBalancer", l.Owner, l.Served[0].Address)}
 		}
 	}
@@ -48,7 +48,10 @@ func (d *daemon) loadNext() (config.Config, error) {
 	if err != nil {
 		return next, err
 	}
-	return next, d.checkPools(next)
+	if err := CheckNewPaths(d.file, d.config, next); err != nil {
+		return next, err
+	}
+	return next, checkPools(d.file, next, d.leases)
 }
 
 // restartsForPools adds what a reload cannot do for pools: start watching Namespaces.

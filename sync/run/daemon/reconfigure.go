@@ -26,7 +26,7 @@ func (d *daemon) Compare(ctx context.Context) (admin.Reconfiguration, error) {
 
 // reconfiguration sorts the keys that differ from those in force.
 func (d *daemon) reconfiguration(next config.Config, i included) admin.Reconfiguration {
-	r := admin.Reconfiguration{File: d.file, Refused: i.refused}
+	r := admin.Reconfiguration{File: d.file, Refused: i.Refused}
 	now := d.inForce.Load()
 	for _, k := range now.compat.file.Changes(next) {
 		switch k.Change {
@@ -38,9 +38,10 @@ func (d *daemon) reconfiguration(next config.Config, i included) admin.Reconfigu
 			r.RestartVIP = append(r.RestartVIP, config.FormerName(k.Name))
 		}
 	}
-	if !i.files.Equal(now.included.files) && !slices.Contains(r.Reload, includeDirKey) {
+	if !i.Files.Equal(now.included.Files) && !slices.Contains(r.Reload, includeDirKey) {
 		r.Reload = append(r.Reload, includeDirKey)
 	}
+	r.Reload = append(r.Reload, d.passwords.Load().changed(next)...)
 	if now.compat.file.KeepsModes(next) != nil {
 		bgpAwaitsRestart(&r)
 	}
@@ -55,6 +56,7 @@ func (d *daemon) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	next, err := d.loadNext()
 	if err != nil {
 		d.log.Warn("the configuration is not reloaded", "err", err)
+		d.noteVerdict(err)
 		return admin.Reconfiguration{}, err
 	}
 	i := d.nextIncluded(ctx, next)
@@ -65,13 +67,21 @@ func (d *daemon) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 		r.Pending = err.Error()
 	case err != nil:
 		d.log.Warn("the configuration is not reloaded", "err", err)
-		return admin.Reconfiguration{}, fmt.Errorf("%s: %w", strings.Join(r.Reload, ", "), err)
+		err = fmt.Errorf("%s: %w", strings.Join(r.Reload, ", "), err)
+		if ctx.Err() == nil && len(d.inForce.Load().compat.file.Changes(next)) > 0 {
+			d.noteVerdict(err)
+		}
+		return admin.Reconfiguration{}, err
 	}
 	d.takeEffect(f)
-	d.keepAccepted()
+	d.keepAccepted(next)
+	d.noteVerdict(nil)
+	d.awaitingRestart.Store(new(slices.Clone(r.Restart)))
+	d.passwords.Store(readPasswords(next))
 	if !before.config.SharesAddresses() {
 		r.RestartVIP = sharePools(ctx, f.config, r.RestartVIP)
-	} else if d.reloadBGP(ctx, f.config) {
+	}
+	if d.reloadBGP(ctx, f.config) && before.config.SharesAddresses() {
 		bgpAwaitsRestart(&r)
 	}
 	r.Done = true

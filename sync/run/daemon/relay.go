@@ -7,6 +7,8 @@ import (
 	"strings"
 	"syscall"
 
+	"headgate/internal/statefile"
+	"headgate/sync/assemble"
 	"headgate/sync/config"
 	"headgate/sync/stream/relayproc"
 )
@@ -26,13 +28,18 @@ func (d *daemon) newRelay() *relayproc.Keeper {
 	return relayproc.New(c)
 }
 
-// streamLog lies beside the proxy's access log, if that is a file.
+// streamLog lies beside the proxy's access log, if that is a file. It creates the file if somebody has deleted it.
 func (d *daemon) streamLog() string {
 	path := d.inForce.Load().config.AccessLog.Path
 	if path == "" || strings.HasPrefix(path, "/dev/") {
 		return ""
 	}
-	return filepath.Join(filepath.Dir(path), "stream.log")
+	log := filepath.Join(filepath.Dir(path), "stream.log")
+	if _, err := os.Lstat(log); err != nil && filepath.Dir(log) == assemble.LogDir && d.config.Proxy.Mode == config.External {
+		// The stream process may not create files in this folder. If this fails, that process reports the missing file.
+		_ = statefile.WriteExact(log, nil, 0o660)
+	}
+	return log
 }
 
 func (d *daemon) runRelay(ctx context.Context) error {

@@ -29,6 +29,10 @@ type Options struct {
 	Load func() (config.Config, error)
 	// File is the configuration file that Load reads; "" if there is none.
 	File string
+	// Refused is the mistake in File if the daemon is given the last accepted configuration instead; otherwise nil.
+	Refused error
+	// Accepted loads the last accepted configuration, for a mistake that shows only while the daemon starts. It may be nil.
+	Accepted func() (config.Config, error)
 }
 
 // Run runs the daemon until ctx ends or one of its parts fails. It tunes the garbage collector of the whole process.
@@ -37,17 +41,16 @@ func Run(ctx context.Context, c config.Config, o Options) error {
 	if assemble.Host().NoIPv6 {
 		o.Log.Info("this kernel has no IPv6: the proxy listens on IPv4 only")
 	}
-	d := makeDaemon(c, o.Version, o.Log)
-	d.level = o.Level
-	d.load = o.Load
-	d.file = o.File
-	if err := d.checkPools(c); err != nil {
+	d, refused, err := openOrFallBack(ctx, c, o)
+	if err != nil {
 		return err
 	}
-	if err := d.open(ctx); err != nil {
-		return err
+	c = d.config
+	d.noteVerdict(refused)
+	if refused == nil {
+		d.keepAccepted(c)
 	}
-	d.keepAccepted()
+	d.passwords.Store(readPasswords(c))
 	sharePools(ctx, c, nil)
 	d.log.Info("headgate starts", "version", o.Version, "source", d.source.kind, "proxy", c.Proxy.Mode)
 	if err := d.run(ctx); err != nil {
@@ -55,6 +58,42 @@ func Run(ctx context.Context, c config.Config, o Options) error {
 	}
 	d.log.Info("headgate stopped")
 	return nil
+}
+
+// openOrFallBack builds the daemon for c. If that fails, or nginx refuses the settings of c, and the last accepted configuration
+// works, it builds the daemon for that one, and returns the failure as refused.
+func openOrFallBack(ctx context.Context, c config.Config, o Options) (d *daemon, refused, err error) {
+	d, err = openWith(ctx, c, o)
+	if o.Refused != nil || o.Accepted == nil {
+		return d, o.Refused, err
+	}
+	accepted, acceptedErr := o.Accepted()
+	if acceptedErr != nil || len(accepted.Changes(c)) == 0 {
+		return d, nil, err
+	}
+	if refused = err; err == nil {
+		if refused = d.tryWithNginx(ctx, c); refused == nil || d.tryWithNginx(ctx, accepted) != nil {
+			return d, nil, nil
+		}
+		if err := d.close(); err != nil {
+			return nil, nil, err
+		}
+	}
+	if d, err = openWith(ctx, accepted, o); err != nil {
+		return nil, nil, refused
+	}
+	return d, refused, nil
+}
+
+func openWith(ctx context.Context, c config.Config, o Options) (*daemon, error) {
+	d := makeDaemon(c, o.Version, o.Log)
+	d.level = o.Level
+	d.load = o.Load
+	d.file = o.File
+	if err := checkPools(d.file, c, d.leases); err != nil {
+		return nil, err
+	}
+	return d, d.open(ctx)
 }
 
 // run starts everything and stops it in this order, each stage once the one before has ended:

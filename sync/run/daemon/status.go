@@ -36,7 +36,12 @@ func (d *daemon) statusAt(loop reconcile.Status) admin.Status {
 	base.Proxy.Mode = string(d.config.Proxy.Mode)
 	base.Source = d.source.health()
 	base.ConfigMap = d.configMapStatus()
-	base.RefusedIncludes = d.inForce.Load().included.refused
+	base.RefusedIncludes = d.inForce.Load().included.Refused
+	base.MissingIncludes = d.inForce.Load().included.Missing
+	base.RefusedConfig = d.refusedConfig()
+	if keys := d.awaitingRestart.Load(); keys != nil {
+		base.PendingRestart = pendingRestart("headgate", *keys)
+	}
 	base.Reach = d.ways.Summary()
 	base.Forwarding = d.kernel.Trouble()
 	base.Tracing = admin.Tracing(d.traces.Stats())
@@ -65,6 +70,9 @@ func (d *daemon) withProcesses(ctx context.Context, s admin.Status) admin.Status
 	asking.Go(func() { s.VIPProcess = d.vipProcess(ctx, s.Reach) })
 	s.StreamProcess = d.streamProcess(ctx)
 	asking.Wait()
+	if s.VIPProcess != nil {
+		s.PendingRestart = slices.Concat(s.PendingRestart, pendingRestart("headgate-vip", s.VIPProcess.ChangedKeys))
+	}
 	return s
 }
 
@@ -73,7 +81,7 @@ func (d *daemon) vipProcess(ctx context.Context, ways reach.Summary) *admin.Proc
 	c := d.inForce.Load().config
 	s, err := vipclient.Ask(ctx, vipclient.PathsOf(c))
 	if err == nil {
-		return &admin.Process{PID: s.PID, Version: s.Version, Faults: s.Unserved(c)}
+		return &admin.Process{PID: s.PID, Version: s.Version, Faults: append(s.Unserved(c), s.ConfigFaults...), ChangedKeys: s.ChangedKeys}
 	}
 	// A node that is not reached may lack a route that only this process could add.
 	if c.SharesAddresses() || d.kernel.Needed() || ways.Routes+ways.MissingRoutes+ways.Ways[reach.WayNone] > 0 {

@@ -3,10 +3,12 @@ package vipd
 import (
 	"context"
 	"net/http"
+	"slices"
 	"time"
 
 	"headgate/gateway/peering"
 	"headgate/sync/api/vipclient"
+	"headgate/sync/config"
 	"headgate/sync/host/socket"
 )
 
@@ -39,6 +41,7 @@ func (p *Process) reloadBGP(ctx context.Context, _ vipclient.Order) (string, err
 	if err != nil {
 		return "", err
 	}
+	p.changedKeys.Store(new(keysForRestart(p.config, next)))
 	if err := p.config.KeepsModes(next); err != nil {
 		return "", err
 	}
@@ -50,6 +53,19 @@ func (p *Process) reloadBGP(ctx context.Context, _ vipclient.Order) (string, err
 		s.pass(ctx, nil)
 	}
 	return "the BGP settings are in force", nil
+}
+
+// keysForRestart lists the changes from running to next that only a restart of the VIP process applies.
+func keysForRestart(running, next config.Config) (keys []string) {
+	for _, k := range running.Changes(next) {
+		if k.Change == config.ByVIPRestart {
+			keys = append(keys, k.Name)
+		}
+	}
+	if running.KeepsModes(next) != nil && !slices.Contains(keys, "bgp.advertisements") {
+		keys = append(keys, "bgp.advertisements")
+	}
+	return keys
 }
 
 // replan joins the plan of the configuration with that of the daemon. s.mu is held.

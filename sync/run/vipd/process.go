@@ -17,6 +17,7 @@ import (
 	"net/netip"
 	"os"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -41,6 +42,10 @@ type Process struct {
 	LogLevel http.Handler
 	// Reread reads the configuration again. It may be replaced before Run.
 	Reread func() (config.Config, error)
+	// ConfigFaults are shown in the status: the parts of the configuration that the caller has left out. They are set before Run.
+	ConfigFaults []string
+	// changedKeys are the keys that a reload could not apply to this process.
+	changedKeys atomic.Pointer[[]string]
 
 	config  config.Config
 	host    string

@@ -61,6 +61,11 @@ func (p *Process) status() vipclient.Status {
 	}
 	s.Tunnel = p.rehash.status()
 	s.Degraded = append(s.Degraded, slices.Concat(p.rehash.problems(), p.faults, p.metricsProblems())...)
+	s.ConfigFaults = p.ConfigFaults
+	s.Degraded = append(s.Degraded, p.ConfigFaults...)
+	if keys := p.changedKeys.Load(); keys != nil {
+		s.ChangedKeys = *keys
+	}
 	sessions := p.bgpStatus(now)
 	s.BGP = sessions.Sessions
 	s.Degraded = append(s.Degraded, sessions.Problems()...)

@@ -1,0 +1,141 @@
+package main
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+
+	"headgate/sync/config"
+	"headgate/sync/run/daemon"
+)
+
+// configuredHost has a configuration file, and a state folder for the copy that the daemon accepted last.
+type configuredHost struct {
+	t           *testing.T
+	dir, file   string
+	cmd         *cobra.Command
+	errorOutput *bytes.Buffer
+}
+
+const (
+	withSource = "standalone: true\n"
+	withVIP    = "vip: {interface: eth0, addresses: [192.0.2.10]}\n"
+	withTypo   = "acessLog: {}\n"
+)
+
+func newConfiguredHost(t *testing.T) configuredHost {
+	t.Helper()
+	h := configuredHost{t: t, dir: t.TempDir(), cmd: &cobra.Command{}, errorOutput: new(bytes.Buffer)}
+	h.file = filepath.Join(t.TempDir(), "headgate.yaml")
+	configFlags(h.cmd)
+	h.cmd.SetErr(h.errorOutput)
+	if err := h.cmd.ParseFlags([]string{"--config", h.file}); err != nil {
+		t.Fatal(err)
+	}
+	return h
+}
+
+func (h configuredHost) writeTo(path, text string) {
+	h.t.Helper()
+	if err := os.WriteFile(path, []byte("stateDir: "+h.dir+"\nruntimeDir: /run/elsewhere\n"+text), 0o644); err != nil {
+		h.t.Fatal(err)
+	}
+}
+
+func (h configuredHost) write(text string)  { h.writeTo(h.file, text) }
+func (h configuredHost) accept(text string) { h.writeTo(daemon.AcceptedFile(h.dir), text) }
+
+func TestAllUnitsStartFromTheAcceptedConfiguration(t *testing.T) {
+	for name, broken := range map[string]struct{ text, want string }{
+		"an unknown key":        {withSource + withTypo, "acessLog"},
+		"no YAML":               {withSource + "vip: {\n", "headgate.yaml"},
+		"an emptied file":       {"", "no source of objects"},
+		"a misspelt kubeconfig": {"kubeconfig: /nowhere/kubeconfig\n", "/nowhere/kubeconfig does not exist"},
+	} {
+		h := newConfiguredHost(t)
+		h.accept(withSource + withVIP)
+		h.write(broken.text)
+		for _, need := range []config.Need{config.Source, config.NoSource} {
+			c, refused, err := startConfig(h.cmd, need)
+			if err != nil || !c.SharesAddresses() || !strings.Contains(config.Explain(refused), broken.want) {
+				t.Errorf("%s: has the VIP: %t; refused: %v; error: %v", name, c.SharesAddresses(), refused, err)
+			}
+		}
+	}
+}
+
+func TestAValidFileReplacesTheAcceptedConfiguration(t *testing.T) {
+	h := newConfiguredHost(t)
+	h.accept(withSource + withVIP)
+	h.write(withSource)
+	if c, refused, err := startConfig(h.cmd, config.Source); err != nil || refused != nil || c.SharesAddresses() {
+		t.Errorf("has the VIP: %t; refused: %v; error: %v", c.SharesAddresses(), refused, err)
+	}
+}
+
+func TestWithoutAnAcceptedConfigurationOnlyTheProxyStarts(t *testing.T) {
+	h := newConfiguredHost(t)
+	h.write(withSource + withTypo)
+	if _, _, err := startConfig(h.cmd, config.Source); err == nil {
+		t.Error("the daemon starts")
+	}
+	if c, refused, err := unitConfig(h.cmd); err != nil || refused == nil || c.StateDir != h.dir {
+		t.Errorf("the proxy gets stateDir %s; refused: %v; error: %v", c.StateDir, refused, err)
+	}
+}
+
+func TestCommandsFindTheRunningProcessWithAnInvalidFile(t *testing.T) {
+	h := newConfiguredHost(t)
+	h.accept(withSource + withVIP)
+	h.write(withSource + withTypo)
+	c, err := runningConfig(h.cmd)
+	if err != nil || c.RuntimeDir != "/run/elsewhere" || !c.SharesAddresses() || !strings.Contains(h.errorOutput.String(), "acessLog") {
+		t.Errorf("runtimeDir %s; error: %v; printed: %s", c.RuntimeDir, err, h.errorOutput)
+	}
+	if err := h.cmd.ParseFlags([]string{"--set", "maxBodySize=plenty"}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := runningConfig(h.cmd); err == nil {
+		t.Error("a wrong flag is ignored")
+	}
+}
+
+func TestTheDaemonCannotPlantAddressesOrHooksInTheVIPProcess(t *testing.T) {
+	vip := func(address, hook string) string {
+		return withSource + "vip: {interface: eth0, addresses: [" + address + "], notify: [" + hook + "]}\n"
+	}
+	h := newConfiguredHost(t)
+	save := func(text string) {
+		t.Helper()
+		h.write(text)
+		if err := saveRootsCopy(h.cmd); err != nil {
+			t.Fatal(err)
+		}
+	}
+	startsWith := func(address, hook, wantFault string) {
+		t.Helper()
+		for _, broken := range []string{withTypo, ""} {
+			save(broken) // the unit runs save-config before each start
+			c, fault, _, err := vipConfig(h.cmd)
+			got := slices.Concat(c.VIP.Addresses, []string{strings.Join(c.VIP.Notify, " ")})
+			reported := strings.Contains(fault, wantFault) && (fault == "") == (wantFault == "")
+			if err != nil || !slices.Equal(got, []string{address, hook}) || !reported {
+				t.Errorf("got %q, want %s and %q; fault: %q; error: %v", got, address, hook, fault, err)
+			}
+		}
+	}
+	h.accept(vip("192.0.2.10", "/bin/planted"))
+	startsWith("192.0.2.10", "", "vip.notify") // root has saved nothing yet
+
+	save(vip("192.0.2.10", "/bin/good"))
+	h.accept(vip("192.0.2.1", "/bin/planted"))
+	startsWith("192.0.2.10", "/bin/good", "vip.addresses")
+
+	h.accept(vip("192.0.2.10", "/bin/good"))
+	startsWith("192.0.2.10", "/bin/good", "")
+}

@@ -1,0 +1,19 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+)
+
+func TestExplainQuotesNoValueThatMayBeASecret(t *testing.T) {
+	err := fmt.Errorf("configuration:\n%w", errors.Join(
+		&FieldError{Place: "f:1", Key: "vip.notify[1]", Message: `"--token=sesame" is wrong`},
+		&FieldError{Place: "f:2", Key: "maxBodySize", Message: `"plenty" is not a size`},
+		&FieldError{Place: "f:3", Key: "acessLog", Message: "unknown key"},
+	))
+	const want = "f:1: vip.notify[1]: the value is invalid\nf:2: maxBodySize: \"plenty\" is not a size\nf:3: acessLog: unknown key"
+	if got := Explain(err); got != want {
+		t.Errorf("got:\n%s\nwant:\n%s", got, want)
+	}
+}

@@ -1,0 +1,40 @@
+package nginxproc
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"syscall"
+)
+
+// shareLogs lets the proxy write the log files that nginx -t has just created in dir. nginx creates a missing log with mode 0644,
+// and nginx -t runs as the daemon's user, so the proxy's user could not open it. The setgid bit of the folder gives a new file the
+// proxy's group. Folders without that bit, and files of other users, are left alone.
+func shareLogs(dir string) error {
+	if info, err := os.Stat(dir); err != nil || info.Mode()&fs.ModeSetgid == 0 || !isOwn(info) {
+		return nil //nolint:nilerr // not the package's log folder
+	}
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	var errs []error
+	for _, entry := range entries {
+		if info, err := entry.Info(); err == nil && info.Mode().IsRegular() && isOwn(info) && info.Mode().Perm() != logMode {
+			errs = append(errs, root.Chmod(entry.Name(), logMode))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+const logMode = 0o660
+
+func isOwn(info fs.FileInfo) bool {
+	stat, ok := info.Sys().(*syscall.Stat_t)
+	return ok && int(stat.Uid) == os.Geteuid()
+}
