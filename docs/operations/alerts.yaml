@@ -40,6 +40,11 @@ groups:
         expr: headgate_reach_frozen == 1
         labels: {severity: critical}
         annotations: {summary: "This host has lost more than half of the nodes. Run headgate reach."}
+      - alert: HeadgateHostNotCurrent
+        expr: headgate_host_grade{grade!="current"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "This host is {{ $labels.grade }}, and gives way to healthier hosts. Run headgate status."}
       - alert: HeadgateServicePortFailed
         expr: headgate_service_states{state="failed"} > 0
         for: 1m

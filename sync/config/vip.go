@@ -60,7 +60,7 @@ type VIP struct {
 	// all hosts.
 	Routed []RoutedBlock `mapstructure:"routed" values:"list of {to, via}" example:"[{to: 198.51.100.0/28, via: 192.0.2.10}]" change:"restart of headgate-vip"`
 
-	// The ready host with the highest priority owns a VIP.
+	// Among the healthiest hosts, the one with the highest priority owns a VIP.
 	Priority int `mapstructure:"priority" default:"100" range:"1–254" change:"restart of headgate-vip" perHost:"true"`
 
 	// Leave a VIP where it is when a host with a higher priority comes back.

@@ -16,7 +16,7 @@ var order = strings.Fields(`
 	sync/assemble sync/reconcile sync/status sync/source sync/stream sync/backend sync/nginx sync/telemetry
 	sync/api sync/group sync/gossip sync/config sync/host
 
-	vip vip/speaker vip/election
+	vip vip/speaker vip/election vip/grade
 
 	gateway/compose/composetest gateway/judge gateway/source gateway/plan gateway/nginxconf gateway/compose gateway/luastate gateway/foreign
 	gateway/ipam gateway/edgepolicy gateway/filter/all gateway/filter gateway/annotations gateway/claim gateway/snippet gateway/problem gateway/reach gateway/forward gateway/snapshot

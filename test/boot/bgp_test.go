@@ -388,8 +388,10 @@ func (p *pair) metalLB(t *testing.T) {
 		}
 		shows(t, spine, metalLBAddress+"/32", "64512:8")
 		p.hosts[0].must(t, "systemctl stop headgate && systemctl restart headgate-vip")
-		routes(t, spine, metalLBAddress, p.hosts[:]...)
+		p.hosts[0].says(t, "headgate bgp status -o json", `"bfdDetectionMillis": 12000`) // the session of the stored objects
+		routes(t, spine, metalLBAddress, p.hosts[1])                                     // a host without its daemon stands by
 		p.hosts[0].must(t, "systemctl start headgate")
+		routes(t, spine, metalLBAddress, p.hosts[:]...)
 	})
 	for _, h := range p.hosts {
 		h.must(t, "rm "+file)

@@ -28,6 +28,7 @@ type sign struct{ alert, series string }
 var situations = map[string][]sign{
 	"all is well": {
 		{"", resourceAt("disk", 84)},
+		{"", `headgate_host_grade{grade="current"} 1; headgate_host_grade{grade="stale"} 0`},
 		{"", `up{job="headgate"} 1; up{job="other"} 0; headgate_unit_up{unit="vip"} 1`},
 		{"", `headgate_vip_active{instance="a",vip="web"} 1; headgate_vip_active{instance="b",vip="web"} 0`},
 		{"", `headgate_vip_active{instance="a",vip="ecmp"} 1; headgate_vip_active{instance="b",vip="ecmp"} 1; headgate_vip_ecmp{instance="a",vip="ecmp"} 1`},
@@ -45,6 +46,7 @@ var situations = map[string][]sign{
 		{"ProxyNotReporting", `headgate_proxy_up 0`},
 		{"StateIncomplete", `headgate_reconcile_ready 0`},
 		{"MostNodesLost", `headgate_reach_frozen 1`},
+		{"HostNotCurrent", `headgate_host_grade{grade="stale"} 1; headgate_host_grade{grade="current"} 0`},
 		{"ServicePortFailed", `headgate_service_states{state="failed"} 1`},
 		{"ManyErrors", `headgate_proxy_requests_total{status="200"} 0+90; headgate_proxy_requests_total{status="502"} 0+10`},
 		{"Degraded", `headgate_reconcile_degraded 1; headgate_vip_degraded 1`},

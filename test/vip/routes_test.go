@@ -30,11 +30,11 @@ func priorityLowered(t *testing.T, proxy *lab.Proxy) {
 	daemon.Set(reach.Desired{LowerPriority: "3 of 3 nodes do not answer"})
 	e.taken(t, e.Other(owner), "priority lowered")
 	e.unnoticed(t, "priority lowered")
-	if out, err := owner.Command(t, "vip", "status"); err == nil || !strings.Contains(out, "lowered its priority: 3 of 3 nodes") {
+	if out, err := owner.Command(t, "vip", "status"); err == nil || !strings.Contains(out, "most nodes cannot be reached (3 of 3 nodes") {
 		t.Errorf("vip status: %v\n%s", err, out)
 	}
 	daemon.Set(reach.Desired{})
-	netns.Eventually(t, lab.WaitTimeout, "the priority is restored", func() bool { return owner.Status(t).VIPs[0].Priority == 100 })
+	netns.Eventually(t, lab.WaitTimeout, "the host is no longer down", func() bool { return owner.Status(t).Lowered == "" })
 }
 
 // manyRoutes: the owner replaces a thousand routes again and again, and neither the other host nor a client notices.

@@ -28,6 +28,8 @@ type Candidate struct {
 	Ready bool
 	// Draining reports that the administrator wants the host empty. It owns a VIP only when nobody else can.
 	Draining bool
+	// Level is the host's health for this VIP: 0 is the best. It counts before the priority.
+	Level int
 	// Settled reports that the candidate has been ready for the VIP's preempt delay. The present owner gives the VIP
 	// to a better candidate only when that one is settled; a VIP without an owner waits for nobody to settle.
 	Settled bool
@@ -62,7 +64,7 @@ func Owner(p Policy, candidates []Candidate, current Host) Host {
 	return current
 }
 
-// Rank gives the candidates that are ready, the best one first: those that are not draining, then the higher
+// Rank gives the candidates that are ready, the best one first: those that are not draining, then the healthier ones, then the higher
 // priority, then the order that the hash of host and VIP gives, so that several VIPs spread over equals and a host
 // that comes or goes moves only what is its own (rendezvous hashing).
 func Rank(vip string, candidates []Candidate) []Candidate {
@@ -84,6 +86,9 @@ func compare(vip string, a, b Candidate) int {
 			return 1
 		}
 		return -1
+	}
+	if a.Level != b.Level {
+		return a.Level - b.Level
 	}
 	if pa, pb := priority(a), priority(b); pa != pb {
 		return pb - pa

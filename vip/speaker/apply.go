@@ -202,6 +202,7 @@ func (m *machine) message(now time.Time) *message {
 	msg := &message{
 		Boot: m.boot, Ready: m.health.Ready, Draining: m.draining, Leaving: !m.stopping.IsZero(),
 		Lasting: m.lifetime >= m.Timing.Lasting, Ring: true, Sharing: m.KeepFlows > 0,
+		Graded: true, Level: m.grade.Grade.Level(), Facts: m.grade.Bits(), HoldsBack: m.holdsBack(now), Impeded: len(m.Impeded) > 0,
 	}
 	for _, l := range m.links {
 		if len(l.HardwareAddr) == hardwareBytes {

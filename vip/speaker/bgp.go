@@ -58,6 +58,7 @@ type bgpState struct {
 
 	joining time.Time // since when this host prepares to announce it; zero if it does not
 	leaving time.Time // since when other hosts serve it better; zero if none does
+	gaveWay bool      // it was withdrawn because of this host's grade, and not announced since
 	servers []Server  // as last passed to Config.Serve; never changed
 }
 

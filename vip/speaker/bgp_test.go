@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"headgate/vip/election"
+	"headgate/vip/grade"
 )
 
 // simRouters is a host's side of BGP. Its routes end with the process.
@@ -133,8 +134,8 @@ func TestPlannedChangesLeaveNoGap(t *testing.T) {
 		b.start()
 		w.until("back", 2*time.Second, w.announcedBy(b))
 		a.command(func(m *machine) { m.undrain() })
-		b.lower("no node answers")
-		w.until("the host that reaches the nodes has it", 2*time.Second, w.announcedBy(a))
+		b.has(grade.Network)
+		w.until("the host that reaches the nodes has it", 4*time.Second, w.announcedBy(a))
 		w.quietAfter(time.Second, 2*time.Second)
 		w.noGap()
 	}

@@ -39,7 +39,7 @@ func (m *machine) candidates(u *vipState, now time.Time) []election.Candidate {
 		}
 		since, able := p.able[u.id]
 		list = append(list, election.Candidate{
-			Host: p.host, Priority: e.Priority, Draining: p.state.Draining,
+			Host: p.host, Priority: e.Priority, Draining: p.state.Draining, Level: m.levelOf(p, e),
 			Ready:   able && !now.Before(u.skipped[p.host]),
 			Settled: able && now.Sub(since) >= u.PreemptDelay,
 		})
@@ -50,7 +50,7 @@ func (m *machine) candidates(u *vipState, now time.Time) []election.Candidate {
 // self is this host as a candidate.
 func (m *machine) self(u *vipState, now time.Time) election.Candidate {
 	return election.Candidate{
-		Host: m.Host, Priority: u.priority(), Draining: m.draining, Settled: true,
+		Host: m.Host, Priority: u.priority(), Draining: m.draining, Level: m.level(u), Settled: true,
 		Ready: m.health.Ready && (u.state == Active || m.obstacle(u, now) == ""),
 	}
 }

@@ -60,7 +60,7 @@ func (m *machine) move(now time.Time, vip string, to election.Host) error {
 	owner, _ := m.strongest(u)
 	switch {
 	case u.state == Active && to == m.Host:
-		u.sticky = true
+		m.pin(u)
 	case u.state != Active && owner == nil && to == m.Host: // a free VIP is taken without a request
 	default:
 		if u.state == Active {

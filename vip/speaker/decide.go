@@ -44,6 +44,7 @@ func (m *machine) decideActive(u *vipState, now time.Time) {
 		u.check = m.startProbe(u)
 	}
 	if !m.health.Ready {
+		u.outranked = time.Time{}
 		m.evacuate(u, now)
 		return
 	}
@@ -155,10 +156,7 @@ func (m *machine) missesBeats(host election.Host, now time.Time) bool {
 func (m *machine) updateOffer(u *vipState, now time.Time) {
 	candidates := m.candidates(u, now)
 	policy := election.Policy{VIP: u.Name, NoPreempt: u.NoPreempt || u.sticky}
-	to := election.Owner(policy, candidates, m.Host)
-	if u.lowered && !u.sticky && !m.draining {
-		to = m.preferredOwner(u, candidates)
-	}
+	to := m.preferredOwner(u, policy, candidates, now)
 	if !m.stopping.IsZero() || u.released { // even to a host that is draining
 		others := slices.DeleteFunc(slices.Clone(candidates), func(c election.Candidate) bool { return c.Host == m.Host })
 		to = election.Owner(policy, others, "")
@@ -215,13 +213,15 @@ func (m *machine) decideBackup(u *vipState, now time.Time) {
 		u.probe = probing{}
 		u.nextProbe = time.Time{}
 		u.occupant = nil
-		if able && claimed.Offered == hostID(m.Host) {
+		if able && claimed.Offered == hostID(m.Host) && !declines(u, owner, claimed) {
 			c := change{to: Active, reason: HandedOver, member: owner.host}
 			if !owner.state.Ready {
 				c.reason = OwnerUnready
 			}
 			m.take(u, now, c)
-			u.sticky = claimed.Manual
+			if claimed.Manual {
+				m.pin(u)
+			}
 		} else if able && m.ownerIgnoresUs(u, owner, now) {
 			m.take(u, now, change{to: Active, reason: OwnerUnready, member: owner.host, detail: "it offers it to nobody"})
 		} else if able && !u.Mode.BGP() && !now.Before(m.graceUntil) {
@@ -345,6 +345,7 @@ func (m *machine) take(u *vipState, now time.Time, c change) {
 	}
 	u.reset()
 	u.term = saturating(u.highestTerm())
+	u.takenAlone = m.alone()
 	u.moves++
 	u.announced = now
 	u.scheduleAnnounces(now, free.contest)

@@ -1,10 +1,6 @@
 package speaker
 
-import (
-	"time"
-
-	"headgate/vip/election"
-)
+import "time"
 
 const (
 	// joinDelay is how long a host says that it joins before it announces. Routers then send it packets of the others' connections, for which all
@@ -23,31 +19,28 @@ const (
 	unfit standing = iota // below every host whose proxy is ready
 	stopping
 	drained
-	lowered
-	healthy
+	inService // among these hosts the grade decides: see givesWay
 )
 
-func standingOf(host *message, priority uint8) standing {
+func standingOf(host *message) standing {
 	switch {
 	case host.Leaving:
 		return stopping
 	case host.Draining:
 		return drained
-	case priority == election.MinPriority:
-		return lowered
 	}
-	return healthy
+	return inService
 }
 
-func (m *machine) standing(u *vipState) standing {
-	return standingOf(&message{Leaving: !m.stopping.IsZero(), Draining: m.draining}, u.priority())
+func (m *machine) standing() standing {
+	return standingOf(&message{Leaving: !m.stopping.IsZero(), Draining: m.draining})
 }
 
 // servedAbove reports whether a ready host of a higher standing announces the VIP.
 func (m *machine) servedAbove(u *vipState, s standing) bool {
 	for _, p := range m.members {
 		e := p.state.find(u.id)
-		if p.alive && e != nil && e.Claim == claimActive && p.state.Ready && standingOf(p.state, e.Priority) > s {
+		if p.alive && e != nil && e.Claim == claimActive && p.state.Ready && standingOf(p.state) > s {
 			return true
 		}
 	}
@@ -56,6 +49,11 @@ func (m *machine) servedAbove(u *vipState, s standing) bool {
 
 // decideShared decides whether this host is one of those that announce a VIP of the mode ByAll.
 func (m *machine) decideShared(u *vipState, now time.Time) {
+	if u.state != Active || !m.sharedView(u).outranked() {
+		u.outranked = time.Time{}
+	} else if u.outranked.IsZero() {
+		u.outranked = now
+	}
 	c, stays := m.withdrawal(u, now)
 	if stays || c.reason != HandedOver || u.state != Active {
 		u.bgp.leaving = time.Time{}
@@ -64,6 +62,7 @@ func (m *machine) decideShared(u *vipState, now time.Time) {
 	}
 	switch {
 	case u.state == Active && !stays && (c.reason != HandedOver || now.Sub(u.bgp.leaving) >= leaveDelay):
+		u.bgp.gaveWay = m.givesWay(u, now)
 		m.giveUp(u, now, c)
 	case u.state == Backup && stays && m.stopping.IsZero() && (m.health.Ready || u.bgp.path.KernelOnly):
 		m.join(u, now)
@@ -84,9 +83,12 @@ func (m *machine) withdrawal(u *vipState, now time.Time) (c change, stays bool) 
 	case !m.health.Ready && !m.servesUnready(u):
 		c.reason = ProxyNotReady
 		c.detail = m.health.Reason
-	case m.servedAbove(u, m.standing(u)):
+	case m.servedAbove(u, m.standing()):
 		c.reason = HandedOver
 		c.detail = "other hosts announce it"
+	case m.givesWay(u, now):
+		c.reason = HandedOver
+		c.detail = "healthier hosts announce it"
 	default:
 		return c, true
 	}
@@ -107,6 +109,8 @@ func (m *machine) join(u *vipState, now time.Time) {
 		return
 	}
 	u.bgp.joining = time.Time{}
+	u.bgp.gaveWay = false
+	u.takenAlone = m.alone()
 	u.moves++
 	m.change(u, now, change{to: Active, reason: Joined})
 }

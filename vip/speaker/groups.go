@@ -96,7 +96,7 @@ func (m *machine) groupVIP(v VIP, now time.Time) *vipState {
 	u := newVIPState(v)
 	u.group = &group{}
 	u.since = now
-	u.lowered = m.isLowered(v.Name)
+	u.impeded = slices.Contains(m.Impeded, v.Name)
 	u.drainUntil = m.Kept[v.Name]
 	for _, p := range m.members {
 		if e := p.state.find(u.id); e != nil {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"headgate/vip/election"
+	"headgate/vip/grade"
 )
 
 // machine is the speaker's state machine. Events update what it knows, and step decides and acts. It reads no clock: every method is given the
@@ -26,7 +27,9 @@ type machine struct {
 	known     bool // the proxy's health was reported
 	health    Health
 	draining  bool
-	lowered   string    // why the priority is lowered; "": it is not
+	grade     grade.Assessment // without the state of the proxy, which is in health
+	recovery  recovery
+	preparing bool      // see Fitness
 	stopping  time.Time // zero unless it is stopping
 	stopped   bool
 	requests  []outgoing
@@ -56,10 +59,12 @@ type machine struct {
 
 func newMachine(c Config, boot uint64) *machine {
 	m := &machine{Config: c, boot: boot, members: map[election.Host]*member{}, links: map[string]Link{}, draining: c.Draining, fresh: true}
+	m.grade = c.Grade
+	m.grade.Grade = cmp.Or(c.Grade.Grade, grade.Current)
 	for _, v := range c.VIPs {
 		u := newVIPState(v)
 		u.drainUntil = c.Kept[v.Name]
-		u.lowered = m.isLowered(v.Name)
+		u.impeded = slices.Contains(c.Impeded, v.Name)
 		m.vipStates = append(m.vipStates, u)
 	}
 	slices.SortFunc(m.vipStates, func(a, b *vipState) int { return cmp.Compare(a.Name, b.Name) })
@@ -92,6 +97,9 @@ func (m *machine) step(now time.Time) time.Time {
 	if m.linksStale {
 		m.linksStale = false
 		m.readLinks()
+	}
+	for _, u := range m.vipStates {
+		u.lowered = m.lowersPriority(u, now)
 	}
 	m.settle(now)
 	for _, u := range m.vipStates {

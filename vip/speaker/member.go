@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"headgate/vip/election"
+	"headgate/vip/grade"
 )
 
 // member is another host, as far as this one knows.
@@ -19,8 +20,9 @@ type member struct {
 	proven bool      // its speaker is proven to have ended
 	quiet  time.Time // the time of the last MemberQuiet
 	state  *message
-	err    string // its last state could not be read
-	text   []byte // the encoded state, to recognize repeats
+	err    string           // its last state could not be read
+	grade  grade.Assessment // decoded from state
+	text   []byte           // the encoded state, to recognize repeats
 
 	able     map[uint32]time.Time // by VIP: since when it could own it without a break
 	claiming map[uint32]time.Time // by VIP: since when it probes or adopts
@@ -49,6 +51,7 @@ func (p *member) hear(now time.Time, m *message, text []byte) (*message, bool) {
 		}
 	}
 	p.state = m
+	p.grade = m.assessment()
 	p.text = text
 	p.err = ""
 	p.older = !m.Ring

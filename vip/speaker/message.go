@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"headgate/vip/election"
+	"headgate/vip/grade"
 )
 
 // These limits keep a message within MaxMessageBytes for any terms; a test checks that.
@@ -75,6 +76,58 @@ type message struct {
 	Hardware []net.HardwareAddr
 	Entries  []entry
 	Requests []request
+
+	// Graded is false for release 0.3 and older, which send none of the following fields.
+	Graded    bool
+	Level     int    // of the host's grade
+	Facts     uint32 // see grade.Assessment.Bits
+	HoldsBack bool   // the host does not want VIPs from an equally healthy one yet
+	Impeded   bool   // the entries with the lowest priority are of VIPs that the host cannot serve in full
+}
+
+// Older releases reject a message with additional bytes, but ignore a request for a VIP that they do not know. So the grade is sent as
+// a request for the VIP gradeRecord. Its Nonce holds the level and two flags, and its To holds the facts.
+const (
+	gradeRecord    = 0
+	gradeLevel     = 0xff
+	gradeHoldsBack = 1 << 8
+	gradeImpeded   = 1 << 9
+)
+
+// records returns the requests as they are sent.
+func (m *message) records() []request {
+	if !m.Graded {
+		return m.Requests
+	}
+	r := request{Nonce: uint32(m.Level), VIP: gradeRecord, To: m.Facts} //nolint:gosec // a level is 0 to 3
+	if m.HoldsBack {
+		r.Nonce |= gradeHoldsBack
+	}
+	if m.Impeded {
+		r.Nonce |= gradeImpeded
+	}
+	return append(slices.Clip(m.Requests), r)
+}
+
+// addRecord is the inverse of records.
+func (m *message) addRecord(r request) {
+	if r.VIP != gradeRecord {
+		m.Requests = append(m.Requests, r)
+		return
+	}
+	m.Graded = true
+	m.Level = int(r.Nonce & gradeLevel)
+	m.Facts = r.To
+	m.HoldsBack = r.Nonce&gradeHoldsBack != 0
+	m.Impeded = r.Nonce&gradeImpeded != 0
+}
+
+// assessment is the grade that the host has sent, without the state of its proxy. It is empty for an older release.
+func (m *message) assessment() grade.Assessment {
+	if m == nil || !m.Graded {
+		return grade.Assessment{}
+	}
+	return grade.FromBits(m.Level, m.Facts)
 }
 
 // The bits of a message and of an entry.
@@ -95,7 +148,7 @@ const (
 )
 
 // vipID is how a VIP is named on the wire; two names of one configuration never share an ID (New refuses them).
-func vipID(name string) uint32 { return hash32("vip\x00" + name) }
+func vipID(name string) uint32 { return max(gradeRecord+1, hash32("vip\x00"+name)) }
 
 // id differs by mode, so that a host that would answer ARP for the VIP never takes a host that announces it by BGP for its owner.
 func (v VIP) id() uint32 {
@@ -136,8 +189,9 @@ func (m *message) encode() []byte {
 	for _, e := range m.Entries {
 		b = e.append(b, successors)
 	}
-	b = append(b, byte(len(m.Requests)))
-	for _, r := range m.Requests {
+	records := m.records()
+	b = append(b, byte(len(records)))
+	for _, r := range records {
 		for _, n := range []uint32{r.Nonce, r.VIP, r.To} {
 			b = binary.BigEndian.AppendUint32(b, n)
 		}
@@ -242,7 +296,7 @@ func decode(text []byte) (*message, error) {
 		m.Entries = append(m.Entries, r.entry(successors))
 	}
 	for n := r.count(); n > 0 && !r.failed(); n-- {
-		m.Requests = append(m.Requests, request{r.u32(), r.u32(), r.u32()})
+		m.addRecord(request{r.u32(), r.u32(), r.u32()})
 	}
 	if r.failed() || len(r.rest) > 0 || len(m.Hardware) > maxHardware || len(m.Entries) > MaxVIPs {
 		return nil, fmt.Errorf("%w: %d bytes that do not fit version %d", errMessage, len(text), version)

@@ -29,7 +29,14 @@ func drawMessage(t *rapid.T) *message {
 		})
 	}
 	for range rapid.IntRange(0, maxRequests).Draw(t, "requests") {
-		m.Requests = append(m.Requests, request{rapid.Uint32().Draw(t, "nonce"), rapid.Uint32().Draw(t, "vip"), rapid.Uint32().Draw(t, "to")})
+		vip := rapid.Uint32Min(1).Draw(t, "vip")
+		m.Requests = append(m.Requests, request{rapid.Uint32().Draw(t, "nonce"), vip, rapid.Uint32().Draw(t, "to")})
+	}
+	if m.Graded = rapid.Bool().Draw(t, "graded"); m.Graded {
+		m.Level = rapid.IntRange(0, gradeLevel).Draw(t, "level")
+		m.Facts = rapid.Uint32().Draw(t, "facts")
+		m.HoldsBack = rapid.Bool().Draw(t, "holdsBack")
+		m.Impeded = rapid.Bool().Draw(t, "impeded")
 	}
 	return m
 }
@@ -58,7 +65,7 @@ func TestMessageRoundTrip(t *testing.T) {
 
 // The largest message that can be: all VIPs, all terms at their end.
 func TestLargestMessageFits(t *testing.T) {
-	m := &message{Boot: math.MaxUint64, Sequence: math.MaxInt64}
+	m := &message{Boot: math.MaxUint64, Sequence: math.MaxInt64, Graded: true}
 	for range maxHardware {
 		m.Hardware = append(m.Hardware, net.HardwareAddr{1, 2, 3, 4, 5, 6})
 	}

@@ -12,6 +12,7 @@ import (
 
 	"headgate/test/seed"
 	"headgate/vip/election"
+	"headgate/vip/grade"
 )
 
 // How many schedules the simulation tries; HEADGATE_TEST_SCHEDULES asks for another number.
@@ -100,8 +101,9 @@ func faults() []fault {
 		{"delay", func(w *world, _, _ *simHost) { w.slowest = w.between(time.Millisecond, 60*time.Millisecond) }},
 		{"drain", at(func(h *simHost) { h.command(func(m *machine) { m.draining = true }) })},
 		{"undrain", at(func(h *simHost) { h.command(func(m *machine) { m.undrain() }) })},
-		{"lower the priority", at(func(h *simHost) { h.lower("no node answers") })},
-		{"restore the priority", at(func(h *simHost) { h.lower("") })},
+		{"lose the nodes", at(func(h *simHost) { h.has(grade.Network) })},
+		{"become stale", at(func(h *simHost) { h.has(grade.Source) })},
+		{"become current", at(func(h *simHost) { h.has() })},
 		{"stop", at(func(h *simHost) { h.command(func(m *machine) { m.stop(h.clock()) }) })},
 		{"move", func(w *world, h, o *simHost) {
 			h.command(func(m *machine) { _ = m.move(h.clock(), w.vips[w.rand.IntN(len(w.vips))].Name, o.name) })
@@ -161,7 +163,7 @@ func (w *world) repair() {
 		h.proxy, h.hangs, h.off = true, false, false
 		h.start()
 		h.command(func(m *machine) { m.undrain() })
-		h.lower("")
+		h.has()
 	}
 }
 
@@ -172,7 +174,7 @@ func (w *world) atPeace() {
 	w.repair()
 	w.run(4 * time.Second)
 	w.repair() // a host may have been in the middle of its stop
-	w.until("peace", time.Minute, w.peaceful)
+	w.until("peace", time.Minute+maxRecovery, w.peaceful)
 	w.run(time.Second)
 	w.quiet(5 * time.Second)
 	if !w.peaceful() {
@@ -294,6 +296,7 @@ func randomWorld(t *testing.T, seed uint64) *world {
 	}
 	w := newWorld(t, seed, 2+r.IntN(3), vips...)
 	for _, h := range w.hosts {
+		h.ungraded = r.IntN(4) == 0
 		w.after(w.between(0, 500*time.Millisecond), h.start)
 	}
 	return w

@@ -14,6 +14,7 @@
 //     starts before the owner counts as failed, so it adds no delay. No probe is needed after a proven crash or a release.
 //   - Addresses expire in the kernel unless this goroutine refreshes them. While no other member could take over, their lifetime is a
 //     minute, and a stopping process leaves them for the next start.
+//   - A host with a worse health grade than a member hands its VIPs over, and takes none (see grading.go).
 //   - With BGP, the owner or all healthy hosts (see Mode) announce the VIP to routers, but only while their proxy can serve it.
 package speaker
 
@@ -34,6 +35,7 @@ import (
 
 	"headgate/internal/tick"
 	"headgate/vip/election"
+	"headgate/vip/grade"
 )
 
 // Address is one address of a VIP on an interface of this host.
@@ -143,8 +145,10 @@ type Config struct {
 	// Groups are VIPs whose addresses SetGroups may change. They count towards MaxVIPs. One that has the name of a VIP adds routed
 	// addresses to it instead.
 	Groups []VIP
-	// Impeded names the VIPs and groups that this host cannot serve in full. It has the lowest priority for them, as after LowerPriority.
+	// Impeded names the VIPs and groups that this host cannot serve in full. For them it counts as down, whatever its grade.
 	Impeded []string
+	// Grade is the health of this host until SetFitness is called. The zero value counts as current.
+	Grade grade.Assessment
 	// Members is how many other hosts are expected; 0 if this host is alone. The start-up wait ends early once that many are ready.
 	Members  int
 	Draining bool // begin as after Drain

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"headgate/vip/election"
+	"headgate/vip/grade"
 )
 
 // Status is the state of a speaker at one time.
@@ -17,7 +18,11 @@ type Status struct {
 	Health   string        `json:"health"` // why the proxy is not ready, or what it serves
 	Draining bool          `json:"draining"`
 	Stopping bool          `json:"stopping"`
-	// Lowered says why this host has the lowest priority for now.
+	// Grade is the health of this host.
+	Grade grade.Assessment `json:"grade,omitzero"`
+	// Recovering is set for a while after a fault. The host then takes no VIP back from a healthy host.
+	Recovering bool `json:"recovering,omitempty"`
+	// Lowered says why this host gives way to healthier ones. Grade has the same reasons.
 	Lowered string `json:"lowered,omitempty"`
 	// Lasting reports that no member could take over: the addresses outlive this process for Timing.Lasting.
 	Lasting bool           `json:"lasting"`
@@ -95,12 +100,15 @@ type MemberStatus struct {
 	Draining bool          `json:"draining"`
 	Leaving  bool          `json:"leaving"`
 	Error    string        `json:"error,omitempty"` // its state cannot be read
+	// Grade is the health that the member reports, or down if it is not heard. It is left out for a working member of release 0.3 or older.
+	Grade grade.Assessment `json:"grade,omitzero"`
 }
 
 // snapshot builds the Status.
 func (m *machine) snapshot(now time.Time) Status {
 	s := Status{
-		Host: m.Host, Time: now, Ready: m.health.Ready, Health: m.health.Reason, Draining: m.draining, Lowered: m.lowered,
+		Host: m.Host, Time: now, Ready: m.health.Ready, Health: m.health.Reason, Draining: m.draining,
+		Grade: m.assessment(), Recovering: m.grade.Grade == grade.Current && now.Before(m.recovery.until), Lowered: m.whyLowered(),
 		Stopping: !m.stopping.IsZero(), Lasting: m.lifetime >= m.Timing.Lasting, Stalls: m.stalls, Recent: m.recent,
 		VIPs: []VIPStatus{}, Members: []MemberStatus{},
 	}
@@ -110,6 +118,7 @@ func (m *machine) snapshot(now time.Time) Status {
 	for _, name := range slices.Sorted(maps.Keys(m.members)) {
 		p := m.members[name]
 		status := MemberStatus{Host: p.host, Alive: p.alive, Since: p.since, Reason: p.reason, Crashed: p.proven, Error: p.err}
+		status.Grade = p.assessment()
 		if p.state != nil {
 			status.Ready = p.state.Ready
 			status.Draining = p.state.Draining
@@ -168,6 +177,8 @@ func (m *machine) wants(u *vipState, now time.Time) string {
 		return "serves it"
 	case u.state == Active:
 		return "serves it and defends it against " + text(u.rival)
+	case owner != nil && m.health.Ready && m.whyLowered() != "":
+		return "stands by, because this host is " + string(m.grade.Grade)
 	case owner != nil:
 		return "stands by"
 	case !m.health.Ready:

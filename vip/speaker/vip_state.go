@@ -28,7 +28,11 @@ type vipState struct {
 	moves  uint64
 	held   bool // the kernel holds all its addresses from the run before; only while Init
 
-	lowered    bool          // see Speaker.LowerPriority
+	impeded    bool          // see Config.Impeded
+	lowered    bool          // this host publishes the lowest priority: see lowersPriority
+	outranked  time.Time     // since when a healthier host could serve it; only while Active
+	takenAlone bool          // it was taken before any member was heard; only while Active
+	pinnedAt   int           // the level that the administrator accepted by moving it here; only while sticky
 	released   bool          // the administrator does not want it here
 	sticky     bool          // the administrator moved it here; only while Active
 	wanted     election.Host // the target of a move that the administrator ordered; only while Active
@@ -255,6 +259,7 @@ func (u *vipState) want(to election.Host, now time.Time) {
 // reset resets the state of owning and claiming.
 func (u *vipState) reset() {
 	u.sticky = false
+	u.outranked = time.Time{}
 	u.wanted = ""
 	u.offer = offer{}
 	u.announces = nil

@@ -25,6 +25,9 @@ func (h *simHost) Publish(state []byte) {
 		m.Ring, m.Sharing = false, false
 		state = m.encode()
 	}
+	if h.ungraded {
+		state = h.w.withoutGrade(state)
+	}
 	h.state = state
 	h.send()
 }
@@ -67,6 +70,9 @@ func (h *simHost) receive(from *simHost, boot uint64, state []byte) {
 		}
 		h.believed[from.index] = boot
 		h.heard[from.index], h.alive[from.index] = h.w.now, true
+		if h.ungraded {
+			state = h.w.withoutGrade(state)
+		}
 		m.memberEvent(h.clock(), MemberEvent{Host: from.name, Kind: MemberHeard, State: state})
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"headgate/vip/election"
+	"headgate/vip/grade"
 )
 
 // simHost is one host: a kernel, a proxy, and a speaker that may be dead or asleep.
@@ -41,6 +42,9 @@ type simHost struct {
 	kept   map[string]time.Time // by VIP: until when its connections go on here; outlives the process
 	shared map[string][]Holder  // as told last
 	older  bool                 // of a version that knows nothing of that
+
+	ungraded bool             // of release 0.3, which neither sends nor reads a grade
+	grade    grade.Assessment // outlives the process, as the daemon does
 
 	routers simRouters
 
@@ -84,7 +88,7 @@ func (h *simHost) start() {
 		Host: h.name, VIPs: h.w.vips, Members: len(h.w.hosts) - 1, Timing: h.w.timing, Kernel: h, Wire: h, Publisher: h,
 		Log: slog.New(slog.DiscardHandler), Observe: h.observe,
 		KeepFlows: h.w.keepFlows, Kept: h.kept, Share: func(vip string, holders []Holder) { h.shared[vip] = holders },
-		Routers: &h.routers, Serve: h.routers.serve, Resumed: h.boot > 1,
+		Grade: h.grade, Routers: &h.routers, Serve: h.routers.serve, Resumed: h.boot > 1,
 	}
 	h.routers.routes, h.routers.first, h.routers.servers = nil, nil, map[string][]Server{}
 	for i := range h.heard {

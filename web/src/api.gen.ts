@@ -718,6 +718,7 @@ export interface AdminStatus {
   started: string;
   time: string;
   binaryVersion?: string;
+  grade?: GradeAssessment;
   source: AdminSource;
   revision: AdminRevision;
   proxy: AdminProxy;
@@ -1154,6 +1155,17 @@ export interface GossipStatus {
   counts: Record<string, number> | null;
 }
 
+export interface GradeAssessment {
+  grade: string;
+  reasons?: GradeCause[];
+}
+
+export interface GradeCause {
+  fact: string;
+  message: string;
+  detail?: string;
+}
+
 export interface LoglevelAnswer {
   level: string;
 }
@@ -1243,6 +1255,7 @@ export interface OverviewEdgeHost {
   self: boolean;
   health: string;
   reason?: string;
+  grade?: GradeAssessment;
   since?: string;
   owns: number;
 }
@@ -1255,6 +1268,8 @@ export interface OverviewOverview {
   source: AdminSource;
   revision: number;
   counts: AdminCounts;
+  services: number;
+  pods: number;
   attention: OverviewAttention[] | null;
   moreAttention: number;
   resources?: AdminResource[];
@@ -1270,6 +1285,7 @@ export interface OverviewVIP {
   addresses: string[] | null;
   owner: string;
   since?: string;
+  ecmp?: boolean;
   candidates: OverviewCandidate[] | null;
 }
 
@@ -1434,6 +1450,8 @@ export interface ProcessStatus {
   health: string;
   draining: boolean;
   stopping: boolean;
+  grade?: GradeAssessment;
+  recovering?: boolean;
   lowered?: string;
   lasting: boolean;
   stalls: number;
@@ -1639,6 +1657,7 @@ export interface SpeakerMemberStatus {
   draining: boolean;
   leaving: boolean;
   error?: string;
+  grade?: GradeAssessment;
 }
 
 export interface SpeakerOccupied {

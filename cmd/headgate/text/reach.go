@@ -15,7 +15,7 @@ func Reach(w io.Writer, r reach.Report) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "mode: %s\n", r.Mode)
 	if r.Frozen != "" {
-		fmt.Fprintf(t, "FROZEN: %s; their endpoints are kept, and the VIP priority is lowered\n", r.Frozen)
+		fmt.Fprintf(t, "FROZEN: %s; their endpoints are kept, and this host is graded down\n", r.Frozen)
 	}
 	for _, note := range r.Notes {
 		fmt.Fprintf(t, "note: %s\n", note)

@@ -59,6 +59,9 @@ func (p *statusPage) summary(s admin.Status) {
 			p.line("", "- %s", w)
 		}
 	}
+	if s.Grade.Grade != "" { // a daemon of an older release has none
+		p.line("grade", "%s", s.Grade)
+	}
 	p.line("daemon", "%s, PID %d, started %s", s.Version, s.PID, p.ago(s.Started))
 }
 

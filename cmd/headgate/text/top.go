@@ -158,7 +158,11 @@ func (v TopView) group(w io.Writer, o overview.Overview) {
 	}
 	fmt.Fprintln(w)
 	for _, h := range o.Hosts {
-		fmt.Fprintf(w, "host\t%s\t%s%s%s\n", admin.OneLine(h.Name), shareOf(o.GroupTraffic, h.Name), h.Health, choose(h.Reason != "", ": "+admin.OneLine(h.Reason), ""))
+		health := h.Health + choose(h.Reason != "", ": "+h.Reason, "")
+		if h.Health == "degraded" && h.Grade.Grade.Level() > 0 {
+			health = h.Grade.String()
+		}
+		fmt.Fprintf(w, "host\t%s\t%s%s\n", admin.OneLine(h.Name), shareOf(o.GroupTraffic, h.Name), admin.OneLine(health))
 	}
 	shown := v.rows(len(o.VIPs))
 	for _, vip := range o.VIPs[:shown] {

@@ -78,6 +78,9 @@ func (p *vipPage) summary(s vipclient.Status) {
 		ready = "NOT READY"
 	}
 	p.line("host", "%s: %s: %s%s", s.Host, ready, s.Health, hostNotes(s))
+	if s.Grade.Grade != "" {
+		p.line("grade", "%s%s", s.Grade, choose(s.Recovering, "; it had a fault, and waits before it takes VIPs back", ""))
+	}
 }
 
 func (p *vipPage) services(s *vipclient.Services) {
@@ -202,6 +205,9 @@ func (p *vipPage) member(member speaker.MemberStatus, d detect.MemberStatus) {
 		}
 	}
 	p.line("member", "%s: %s%s", member.Host, state, p.since(member.Since))
+	if member.Alive && member.Grade.Grade != "" {
+		p.line("", "grade %s", member.Grade)
+	}
 	for _, detector := range d.Detectors {
 		lost := ""
 		if detector.Lost {

@@ -32,7 +32,7 @@ func (r *run) ways(ctx context.Context) bool {
 func (r *run) judgeWays(report reach.Report) {
 	const look = "headgate reach"
 	if report.Frozen != "" {
-		r.fail("check the link of this host to the nodes", "%s: their endpoints are kept, and the VIP priority is lowered", report.Frozen)
+		r.fail("check the link of this host to the nodes", "%s: their endpoints are kept, and this host is graded down", report.Frozen)
 	}
 	for _, note := range report.Notes {
 		r.warn(look, "%s", note)

@@ -2,8 +2,12 @@ package overview
 
 import (
 	"cmp"
+	"net/netip"
+	"path"
 	"slices"
+	"strings"
 
+	"headgate/gateway/model"
 	"headgate/sync/api/admin"
 	"headgate/sync/api/vipclient"
 	"headgate/sync/telemetry/traffic"
@@ -22,6 +26,8 @@ type Facts struct {
 	Status  admin.Status
 	Group   Group
 	Traffic traffic.Traffic
+	// Upstreams are those of the last build; nil before the first.
+	Upstreams []*model.Upstream
 	// GroupTraffic may be nil.
 	GroupTraffic *traffic.GroupTraffic
 	// Closed says why the gateway itself refuses requests of a route, or returns "".
@@ -44,12 +50,13 @@ func Of(f Facts) Overview {
 		Revision: s.Revision.Applied, Counts: s.Counts, Resources: s.Resources, Traffic: f.Traffic, GroupTraffic: f.GroupTraffic,
 		VIPs: f.Group.describe(all[:min(len(all), maxVIPs)]), MoreVIPs: max(0, len(all)-maxVIPs),
 	}
+	o.Services, o.Pods = f.countBackends()
 	o.Attention, o.MoreAttention = attention(f)
-	self := EdgeHost{Name: o.Host, Self: true, Since: s.Started}
+	self := EdgeHost{Name: o.Host, Self: true, Since: s.Started, Grade: s.Grade}
 	self.Health, self.Reason = f.health()
 	o.Hosts = []EdgeHost{self}
 	for _, m := range f.Group.Members {
-		h := EdgeHost{Name: string(m.Host), Since: m.Since}
+		h := EdgeHost{Name: string(m.Host), Since: m.Since, Grade: m.Grade}
 		h.Health, h.Reason = healthOf(m)
 		o.Hosts = append(o.Hosts, h)
 	}
@@ -61,6 +68,26 @@ func Of(f Facts) Overview {
 		}
 	}
 	return o
+}
+
+// countBackends counts the distinct Services and pods. Before the first build, only the totals of the state log are known.
+func (f Facts) countBackends() (services, pods int) {
+	if f.Upstreams == nil {
+		return f.Status.Counts.Upstreams, f.Status.Counts.Peers
+	}
+	names := map[string]bool{}
+	addresses := map[netip.Addr]bool{}
+	for _, u := range f.Upstreams {
+		id, variant, _ := strings.Cut(string(u.ID), "#")
+		if strings.HasPrefix(variant, "url") {
+			continue
+		}
+		names[path.Dir(id)] = true // without the port
+		for _, peer := range u.Peers {
+			addresses[peer.Address.Addr()] = true
+		}
+	}
+	return len(names), len(addresses)
 }
 
 func (f Facts) health() (health, reason string) {
@@ -76,6 +103,8 @@ func (f Facts) health() (health, reason string) {
 		return "degraded", "its VIP process does not answer"
 	case len(degraded) > 0:
 		return "degraded", degraded[0]
+	case f.Status.Grade.IsFault():
+		return "degraded", f.Status.Grade.Why()
 	}
 	return "healthy", ""
 }
@@ -92,6 +121,8 @@ func healthOf(m speaker.MemberStatus) (health, reason string) {
 		return "unready", "its proxy cannot serve"
 	case m.Draining:
 		return "drained", drained
+	case m.Grade.Grade.Level() > 0:
+		return "degraded", m.Grade.Why()
 	}
 	return "healthy", ""
 }

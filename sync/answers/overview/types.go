@@ -8,6 +8,7 @@ import (
 	"headgate/gateway/peering"
 	"headgate/sync/api/admin"
 	"headgate/sync/telemetry/traffic"
+	"headgate/vip/grade"
 )
 
 // Overview is what `headgate top -o json` prints. Its size does not depend on the number of routes.
@@ -19,6 +20,9 @@ type Overview struct {
 	Source   admin.Source `json:"source"`
 	Revision uint64       `json:"revision"`
 	Counts   admin.Counts `json:"counts"`
+	// Services and Pods count each one once, however many upstreams use it. Hosts that are named by a URL are left out.
+	Services int `json:"services"`
+	Pods     int `json:"pods"`
 	// Attention is what needs a person, the most urgent first. MoreAttention counts what was left out.
 	Attention     []Attention `json:"attention"`
 	MoreAttention int         `json:"moreAttention"`
@@ -61,6 +65,8 @@ type EdgeHost struct {
 	// Health is "healthy", "degraded", "drained", "unready" or "down".
 	Health string `json:"health"`
 	Reason string `json:"reason,omitempty"`
+	// Grade is the health grade that the host reports of itself. It is left out for a host of release 0.3 or older.
+	Grade grade.Assessment `json:"grade,omitzero"`
 	// Since is when it came up or went down.
 	Since time.Time `json:"since,omitzero"`
 	// Owns counts its VIPs.
@@ -85,6 +91,8 @@ type VIP struct {
 	// Owner is empty if there is none. Since is when this host first saw that owner.
 	Owner string    `json:"owner"`
 	Since time.Time `json:"since,omitzero"`
+	// ECMP is set if all healthy hosts announce the VIP. It has no single owner, and cannot be moved.
+	ECMP bool `json:"ecmp,omitempty"`
 	// Candidates are in the order of the election, followed by those that are not eligible.
 	Candidates []Candidate `json:"candidates"`
 }

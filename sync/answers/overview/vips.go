@@ -23,13 +23,16 @@ func (g Group) Owners() VIPs {
 }
 
 func (g Group) describe(list []speaker.VIPStatus) []VIP {
-	hosts := map[election.Host]speaker.MemberStatus{g.Host: {Alive: true, Ready: g.Ready, Draining: g.Draining, Leaving: g.Stopping}}
+	hosts := map[election.Host]speaker.MemberStatus{
+		g.Host: {Alive: true, Ready: g.Ready, Draining: g.Draining, Leaving: g.Stopping, Grade: g.Grade},
+	}
 	for _, m := range g.Members {
 		hosts[m.Host] = m
 	}
 	vips := make([]VIP, len(list))
 	for i, v := range list {
 		vips[i] = VIP{Name: v.Name, Addresses: v.Addresses, Owner: strings.Join(v.ServingHosts(), ", "), Since: v.OwnerSince, Candidates: candidates(v, g.Host, hosts)}
+		vips[i].ECMP = v.Mode == speaker.ByAll
 	}
 	return vips
 }
@@ -43,7 +46,9 @@ func candidates(v speaker.VIPStatus, self election.Host, hosts map[election.Host
 		switch {
 		case !host.Alive || !host.Ready || host.Leaving:
 		case view.Able:
-			eligible = append(eligible, election.Candidate{Host: view.Host, Priority: view.Priority, Ready: true, Draining: host.Draining})
+			eligible = append(eligible, election.Candidate{
+				Host: view.Host, Priority: view.Priority, Ready: true, Draining: host.Draining, Level: host.Grade.Grade.Level(),
+			})
 			continue
 		case view.Host == self:
 			reason = v.Why

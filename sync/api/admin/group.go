@@ -15,6 +15,8 @@ type Group struct {
 	Replication replication.Statistics `json:"replication"`
 	// Lacks names the files that the group had when this host was set up, and that this host has not got yet. Example: "plugin tenant.lua".
 	Lacks []string `json:"lacks,omitempty"`
+	// LacksUnknown is set until a new host has learned which files the group has. It takes no VIP from a healthy host before that.
+	LacksUnknown bool `json:"-"`
 }
 
 func groupMetrics() []metric {

@@ -103,7 +103,7 @@ func truth(b bool) float64 { //nolint:revive // flag-parameter: the boolean is t
 }
 
 func metricList() []metric {
-	list := slices.Concat(daemonMetrics(), componentMetrics(), configMetrics(), tracingMetrics(), groupMetrics())
+	list := slices.Concat(daemonMetrics(), componentMetrics(), configMetrics(), tracingMetrics(), groupMetrics(), gradeMetrics())
 	for _, m := range list {
 		if former := formerName(m.name); former != "" {
 			list = append(list, metric{former, aliasHelp + m.name + ".", m.kind, m.label, m.read})
@@ -206,7 +206,8 @@ func daemonMetrics() []metric {
 			set("installed", float64(s.Reach.Routes))
 			set("missing", float64(s.Reach.MissingRoutes))
 		}},
-		{"headgate_reach_frozen", "1 while more than half of the nodes are lost: their endpoints are kept, and the VIP priority is lowered.", gauge, "", single(func(s Status) float64 { return truth(s.Reach.Frozen != "") })},
+		{"headgate_reach_frozen", "1 while more than half of the nodes are lost: their endpoints are kept, and this host is graded down.",
+			gauge, "", single(func(s Status) float64 { return truth(s.Reach.Frozen != "") })},
 		{"headgate_build_problems", "Current problems of objects, by reason.", gauge, "reason", func(s Status, set func(string, float64)) {
 			byReason := map[string]int{}
 			for _, p := range s.Problems {

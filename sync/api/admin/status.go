@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/problem"
 	"headgate/gateway/reach"
 	"headgate/gateway/textfile"
+	"headgate/vip/grade"
 )
 
 // Status describes the host at one time. `headgate status -o json` prints it, so fields are only ever added.
@@ -21,6 +22,9 @@ type Status struct {
 	Time    time.Time `json:"time"` // when this was put together
 	// BinaryVersion is that of the command that asked, which adds it.
 	BinaryVersion string `json:"binaryVersion,omitempty"`
+
+	// Grade is the health of the host, by which the group places its addresses.
+	Grade grade.Assessment `json:"grade,omitzero"`
 
 	Source   Source   `json:"source"`
 	Revision Revision `json:"revision"`
@@ -295,7 +299,8 @@ func (s Status) Degraded() []string {
 	}
 	add(s.LossGuard.TooOld, "the served state is %s old, and lossGuard.maxAge is %s: still serving it; repair the source",
 		seconds(s.LossGuard.AgeSeconds), seconds(s.LossGuard.MaxAgeSeconds))
-	add(s.Reach.Frozen != "", "%s: their endpoints are kept, and the VIP priority is lowered; check its link, and see `headgate reach`", s.Reach.Frozen)
+	add(s.Reach.Frozen != "",
+		"%s: their endpoints are kept, and this host is graded down; check its link, and see `headgate reach`", s.Reach.Frozen)
 	add(s.LastKnownGood, "serving the last known good state from the state log%s", s.LastKnownGoodState)
 	add(!s.Proxy.Reachable, "the proxy does not answer: %s", orUnknown(s.Proxy.Error))
 	add(s.Error != "", "the last sync run failed and is being retried: %s", s.Error)
@@ -331,6 +336,9 @@ func (s Status) Degraded() []string {
 	}
 	for _, r := range s.Resources {
 		add(r.State == ResourceExhausted, "out of %s", r)
+	}
+	if disk, full := s.fullDisk(); full && disk.State != ResourceExhausted {
+		add(true, "large uploads are rejected, because the disk is full: %s", disk)
 	}
 	for _, pending := range s.Pending {
 		add(true, "the newest state is not in force yet: %s", pending)

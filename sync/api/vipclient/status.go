@@ -1,6 +1,7 @@
 package vipclient
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"headgate/vip/detect"
 	"headgate/vip/flows"
 	"headgate/vip/flowsync"
+	"headgate/vip/grade"
 	"headgate/vip/nat"
 	"headgate/vip/speaker"
 )
@@ -112,7 +114,8 @@ func (s Status) Faults() []string {
 		add("the proxy of this host cannot serve: %s", s.Health)
 	}
 	if s.Lowered != "" {
-		add("this host has lowered its priority: %s; see 'headgate reach'", s.Lowered)
+		own := cmp.Or(s.Grade.Grade, grade.Down) // a process of an older release lowers its priority only when it is down
+		add("this host is %s, and gives way to healthier hosts: %s; see '%s'", own, s.Lowered, s.gradeCommand())
 	}
 	if s.Draining {
 		add("this host is drained: 'headgate undrain' ends that")
@@ -125,6 +128,8 @@ func (s Status) Faults() []string {
 			add("%s is not there: %s", p.Host, p.Reason)
 		case !p.Ready:
 			add("%s is alive, but its proxy cannot serve", p.Host)
+		case p.Grade.IsFault():
+			add("%s is %s; see 'headgate status' there", p.Host, p.Grade)
 		}
 	}
 	if s.Lasting && len(s.Members) > 0 {
@@ -134,6 +139,14 @@ func (s Status) Faults() []string {
 		add("the group has %d hosts, and at most %d are supported: split it into groups with VIPs of their own", len(s.Members)+1, speaker.MaxHosts)
 	}
 	return append(list, s.weak()...)
+}
+
+// gradeCommand is the command that says more about this host's grade.
+func (s Status) gradeCommand() string {
+	if s.Grade.Has(grade.Network) {
+		return "headgate reach"
+	}
+	return "headgate status"
 }
 
 // vipFault says why a VIP has no owner, or why this host could not own it; "" if neither is so.

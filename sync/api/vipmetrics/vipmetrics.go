@@ -10,6 +10,7 @@ import (
 
 	"headgate/sync/api/vipclient"
 	"headgate/vip/flows"
+	"headgate/vip/grade"
 	"headgate/vip/speaker"
 )
 
@@ -43,6 +44,20 @@ func each(value func(speaker.VIPStatus) float64) func(vipclient.Status, func(flo
 	}
 }
 
+func ownGrade(s vipclient.Status, set func(float64, ...string)) {
+	for _, g := range grade.All() {
+		set(truth(s.Grade.Grade == g), string(g))
+	}
+}
+
+func peerGrades(s vipclient.Status, set func(float64, ...string)) {
+	for _, p := range s.Members {
+		for _, g := range grade.All() {
+			set(truth(p.Grade.Grade == g), string(p.Host), string(g))
+		}
+	}
+}
+
 func metricList() []metric {
 	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
 	vip := []string{"vip"}
@@ -61,7 +76,10 @@ func metricList() []metric {
 		}},
 		{"headgate_vip_proxy_ready", "1 while the proxy of this host can serve.", gauge, nil, single(func(s vipclient.Status) float64 { return truth(s.Ready) })},
 		{"headgate_vip_draining", "1 while this host is drained.", gauge, nil, single(func(s vipclient.Status) float64 { return truth(s.Draining) })},
-		{"headgate_vip_priority_lowered", "1 while this host has lowered its priority because it cannot reach most nodes.", gauge, nil, single(func(s vipclient.Status) float64 { return truth(s.Lowered != "") })},
+		{"headgate_vip_priority_lowered", "1 while this host gives way to healthier hosts because of its grade.", gauge, nil,
+			single(func(s vipclient.Status) float64 { return truth(s.Lowered != "") })},
+		{"headgate_vip_grade", "1 for the health grade of this host, even while its daemon is down.", gauge, []string{"grade"}, ownGrade},
+		{"headgate_vip_peer_grade", "1 for the health grade of the other host.", gauge, []string{"peer", "grade"}, peerGrades},
 		{"headgate_vip_degraded", "1 while `headgate vip status` says degraded.", gauge, nil, single(func(s vipclient.Status) float64 { return truth(len(s.Degraded) > 0) })},
 		{"headgate_vip_stalls_total", "How often the process did not run for longer than the kernel keeps an address.", counter, nil, single(func(s vipclient.Status) float64 { return float64(s.Stalls) })},
 		{"headgate_vip_peer_alive", "1 while the other host is heard.", gauge, peer, func(s vipclient.Status, set func(float64, ...string)) {

@@ -18,7 +18,7 @@ type subject struct{ node, family string }
 func (j *journal) freeze(why string) {
 	switch {
 	case why != "" && !j.frozen:
-		j.log.Warn("most nodes are lost at once: their endpoints are kept, and the VIP priority is lowered", "why", why)
+		j.log.Warn("most nodes are lost at once: their endpoints are kept, and this host is graded down", "why", why)
 	case why == "" && j.frozen:
 		j.log.Info("most nodes answer again")
 	}

@@ -56,6 +56,7 @@ func Component(h *component.Host) component.Component {
 			if h.InGroup() {
 				s.Group.Compared, s.Group.Differences = comparer.Differences()
 				s.Group.Replication = replicator.Statistics()
+				s.Group.LacksUnknown = files.Unasked() // first, so that an answer in between is not missed
 				s.Group.Lacks = files.Lacks()
 			}
 		},

@@ -104,6 +104,9 @@ func (c *Checker) CatchUp(ctx context.Context) error {
 	return nil
 }
 
+// Unasked reports that this host is new, and that no other host has listed its files yet.
+func (c *Checker) Unasked() bool { return c.current().Unasked }
+
 // Lacks returns the expected files that are not installed, sorted.
 func (c *Checker) Lacks() []string {
 	expected := c.current().Files

@@ -61,6 +61,7 @@ func (d *daemon) adminRoutes() map[string]http.Handler {
 		"GET /v1/applied":              difference.Handler(d.applied),
 		"POST /v1/applied":             difference.Foresee(d.effective),
 		"POST " + admin.ProgrammedPath: d.programmed,
+		"POST " + admin.GradePath:      http.HandlerFunc(d.serveGrade),
 		"GET /v1/peers":                peers.Handler(d.control, d.upstreams), // an alias, but without pages
 	}
 	maps.Copy(routes, d.components.Routes())

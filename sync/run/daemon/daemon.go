@@ -86,6 +86,7 @@ type daemon struct {
 	apply  apply.Service
 
 	components *component.Set
+	grading    grading
 
 	inventory  *inventory
 	programmed *programmed.Host
@@ -116,8 +117,9 @@ func makeDaemon(c config.Config, version string, log *slog.Logger) *daemon {
 		config: c, paths: assemble.PathsOf(c), log: log, base: assemble.Base(version, os.Getpid(), time.Now()),
 		problems: kubestatus.NewProblemLog(log.With("component", "build")),
 		level:    new(slog.LevelVar), load: func() (config.Config, error) { return c, nil },
-		loaded: make(chan struct{}, 1),
-		events: api.NewEvents(), programmed: newProgrammed(c),
+		loaded:  make(chan struct{}, 1),
+		grading: grading{changed: make(chan struct{}, 1), stopped: make(chan struct{})},
+		events:  api.NewEvents(), programmed: newProgrammed(c),
 	}
 }
 

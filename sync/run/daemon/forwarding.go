@@ -15,6 +15,7 @@ const kernelTimeout = time.Second
 // opens, and a revision that is reported as applied is in the kernel, too.
 func (d *daemon) forward(ctx context.Context, r *compose.Result) {
 	d.bgpRead.Do(func() { d.reloadBGP(ctx, d.config) }) // the file may have changed while no daemon ran
+	d.noteListeners(r.Model.Listeners)
 	ctx, cancel := context.WithTimeout(ctx, kernelTimeout)
 	defer cancel()
 	desired := forward.Plan(r.Model, d.inForce.Load().options.VIPs...)

@@ -54,7 +54,7 @@ func (d *daemon) overview(ctx context.Context, q overviewQuery) (overview.Overvi
 	}
 	return overview.Of(overview.Facts{
 		Host: d.hostName(), Status: d.status(ctx), Group: d.group(ctx), Traffic: d.traffic.Traffic(top),
-		GroupTraffic: together, Closed: closed,
+		GroupTraffic: together, Closed: closed, Upstreams: d.upstreams(),
 	}), nil
 }
 

@@ -136,6 +136,7 @@ func (d *daemon) notifySystemd(ctx context.Context) error {
 
 func (d *daemon) serveAdmin(ctx context.Context) error {
 	context.AfterFunc(ctx, d.events.Close)
+	context.AfterFunc(ctx, func() { close(d.grading.stopped) })
 	return d.socket.Serve(ctx, admin.Answers{Status: func() admin.Status { return d.status(ctx) }, Await: d.awaitStatus, Routes: d.adminRoutes()})
 }
 

@@ -17,6 +17,7 @@ import (
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/reconcile"
 	"headgate/sync/stream/relay"
+	"headgate/vip/grade"
 )
 
 const (
@@ -53,7 +54,9 @@ func (d *daemon) statusAt(loop reconcile.Status) admin.Status {
 	if info, err := os.Stat(d.paths.StateLog); err == nil {
 		reports.LogBytes = info.Size()
 	}
-	return assemble.Status(base, reports)
+	s := assemble.Status(base, reports)
+	s.Grade = assess(s, loop)
+	return s
 }
 
 // status is that of the whole host.
@@ -67,27 +70,30 @@ func (d *daemon) withProcesses(ctx context.Context, s admin.Status) admin.Status
 	ctx, cancel := context.WithTimeout(ctx, processTimeout)
 	defer cancel()
 	var asking sync.WaitGroup
-	asking.Go(func() { s.VIPProcess = d.vipProcess(ctx, s.Reach) })
+	var graded grade.Assessment
+	asking.Go(func() { s.VIPProcess, graded = d.vipProcess(ctx, s.Reach) })
 	s.StreamProcess = d.streamProcess(ctx)
 	asking.Wait()
+	s.Grade = d.shownGrade(s, graded)
 	if s.VIPProcess != nil {
 		s.PendingRestart = slices.Concat(s.PendingRestart, pendingRestart("headgate-vip", s.VIPProcess.ChangedKeys))
 	}
 	return s
 }
 
-// vipProcess is nil if the process neither answers nor has anything to do.
-func (d *daemon) vipProcess(ctx context.Context, ways reach.Summary) *admin.Process {
+// vipProcess is nil if the process neither answers nor has anything to do. The grade is empty unless the process reports one.
+func (d *daemon) vipProcess(ctx context.Context, ways reach.Summary) (*admin.Process, grade.Assessment) {
 	c := d.inForce.Load().config
 	s, err := vipclient.Ask(ctx, vipclient.PathsOf(c))
 	if err == nil {
-		return &admin.Process{PID: s.PID, Version: s.Version, Faults: append(s.Unserved(c), s.ConfigFaults...), ChangedKeys: s.ChangedKeys}
+		faults := append(s.Unserved(c), s.ConfigFaults...)
+		return &admin.Process{PID: s.PID, Version: s.Version, Faults: faults, ChangedKeys: s.ChangedKeys}, s.Grade
 	}
 	// A node that is not reached may lack a route that only this process could add.
 	if c.SharesAddresses() || d.kernel.Needed() || ways.Routes+ways.MissingRoutes+ways.Ways[reach.WayNone] > 0 {
-		return &admin.Process{Error: whySilent(err)}
+		return &admin.Process{Error: whySilent(err)}, grade.Assessment{}
 	}
-	return nil
+	return nil, grade.Assessment{}
 }
 
 // streamProcess is nil if the process neither answers nor has anything to do.
@@ -132,7 +138,9 @@ func (d *daemon) awaitStatus(ctx context.Context) admin.Status {
 	}
 	add(!d.kernel.Current(), "the VIP process has not acknowledged the TCP and UDP services")
 	add(!d.private && !d.relay.Condition().Current, "the stream process has not acknowledged its streams")
-	s := d.withProcesses(context.WithoutCancel(ctx), d.statusAt(loop))
+	own := d.statusAt(loop)
+	s := d.withProcesses(context.WithoutCancel(ctx), own)
+	add(own.Grade.Grade == grade.Current && s.Grade.Grade == grade.Stale, "the VIP process does not know yet that this host is current")
 	s.Pending = pending
 	return s
 }

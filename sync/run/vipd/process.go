@@ -68,6 +68,7 @@ type Process struct {
 	detector         *detect.Detector // likewise
 	members          *members
 	proxy            *proxyCheck
+	grader           *grader
 	hooks            *hooks
 	flows            *drainer
 	transitionCounts *transitionCounts
@@ -126,6 +127,7 @@ func (p *Process) open(ctx context.Context) error {
 	p.wire = newWire(p.log.With("component", "wire"), p.throttle.yield)
 	p.wire.prepare(onLink.All())
 	p.proxy = newProxyCheck(p.config, p.log.With("component", "proxy"))
+	p.grader = p.newGrader()
 	p.hooks = newHooks(p.config.VIP.Notify, p.log.With("component", "notify"))
 	p.flows = newDrainer(p.config, p.host, p.paths.Flows, p.log.With("component", "flows"), p.throttle.yield)
 	p.kernel = newKernel(p.addresses, p.paths.Keep, onLink.All(), p.log)
@@ -238,7 +240,7 @@ func (p *Process) openSpeaker() error {
 	}
 	p.speaker, err = speaker.New(speaker.Config{
 		Host: election.Host(p.host), VIPs: p.routers.configured, Groups: p.services.announced.groups, Impeded: p.services.impeded.Load().vips,
-		Members: p.expected(), Draining: drained, Timing: speaker.Timing{Lasting: lasting},
+		Grade: firstGrade(), Members: p.expected(), Draining: drained, Timing: speaker.Timing{Lasting: lasting},
 		Kernel: p.kernel, Wire: p.wire, Publisher: p, Log: p.log.With("component", "speaker"), Observe: p.observe,
 		KeepFlows: p.flows.lasts(), Kept: p.flows.kept(), Share: p.flows.share,
 		Routers: p.routers, RoutersChanged: p.routers.changed, Serve: p.serve, Resumed: p.routers.resumed,
@@ -310,7 +312,7 @@ func (p *Process) Run(ctx context.Context) error {
 		stages.Go(first, g, endSecond, p.notifySystemdOfRoutes, p.awaitStartOver)
 	} else {
 		stages.Go(first, g, endSecond, p.runSpeaker)
-		runs = append(runs, p.bgp.Run, p.routers.run, p.routers.loopback.run, p.rehash.run)
+		runs = append(runs, p.bgp.Run, p.routers.run, p.routers.loopback.run, p.rehash.run, p.grader.run)
 		runs = append(runs, p.proxyHealth, p.hooks.run, p.flows.run, p.addresses.Run, p.wire.run, p.notifySystemd)
 	}
 	if p.gossip != nil {

@@ -63,7 +63,7 @@ func (p *Process) edgeHosts() []netip.Addr {
 
 func (p *Process) lowerPriority(ctx context.Context, why string) {
 	if p.speaker != nil {
-		_ = p.speaker.LowerPriority(ctx, why) // it fails only while the process stops
+		p.grader.setNetwork(ctx, why)
 	}
 }
 

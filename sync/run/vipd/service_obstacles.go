@@ -54,7 +54,7 @@ func findImpeded(v *served, paths *nat.Paths, refusal error) *impeded {
 	return found
 }
 
-// checkObstacles lowers the priority of this host for the addresses that it cannot serve.
+// checkObstacles tells the speaker which addresses this host cannot serve.
 func (s *services) checkObstacles(ctx context.Context, v *served, refusal error) {
 	var exits []string
 	for _, route := range s.site.Defaults {

@@ -110,7 +110,7 @@ func line(s speaker.Status) string {
 	case !s.Ready:
 		text += "; the proxy is not ready"
 	case s.Lowered != "":
-		text += "; priority lowered"
+		text += "; " + string(s.Grade.Grade)
 	}
 	return text
 }

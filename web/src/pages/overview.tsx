@@ -68,7 +68,19 @@ function Attention({ overview: { attention, moreAttention, host } }: { overview:
   );
 }
 
-const tones: Record<string, Tone> = { healthy: "good", degraded: "warn", drained: "idle" };
+const tones: Record<string, Tone> = { healthy: "good", degraded: "warn", drained: "idle", current: "good", impaired: "warn" };
+
+/** Shows the grade, which is the same on every member. A host of an older release has none. */
+function hostHealth({ grade, health, reason }: OverviewEdgeHost) {
+  const word = grade?.grade ?? health;
+  const reasons = grade?.reasons?.map(({ message, detail }) => (detail ? `${message} (${detail})` : message));
+  return (
+    <>
+      <Badge tone={tones[word] ?? "bad"}>{word}</Badge> {grade && health === "drained" && <Badge tone="idle">drained</Badge>}{" "}
+      <span class="soft">{reasons?.join("; ") ?? reason}</span>
+    </>
+  );
+}
 
 const hostColumns: Column<OverviewEdgeHost>[] = [
   {
@@ -79,14 +91,7 @@ const hostColumns: Column<OverviewEdgeHost>[] = [
       </>
     ),
   },
-  {
-    title: "Health",
-    cell: (h) => (
-      <>
-        <Badge tone={tones[h.health] ?? "bad"}>{h.health}</Badge> <span class="soft">{h.reason}</span>
-      </>
-    ),
-  },
+  { title: "Health", cell: hostHealth },
   { title: "Since", number: true, cell: (h) => <Since time={h.since} /> },
   { title: "VIPs", number: true, cell: (h) => h.owns },
 ];
@@ -140,7 +145,7 @@ export function Overview({ overview, away }: { overview: OverviewOverview; away:
     <>
       <Heading title={away ? "The last known state" : verdict(overview)}>
         <span class="soft">
-          {plural(counts.routes, "route")} · {plural(counts.upstreams, "Service")} · {plural(counts.peers, "pod")} · revision{" "}
+          {plural(counts.routes, "route")} · {plural(overview.services, "Service")} · {plural(overview.pods, "pod")} · revision{" "}
           {overview.revision}
         </span>
       </Heading>

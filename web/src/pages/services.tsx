@@ -19,8 +19,19 @@ function health(u: PeersUpstream) {
   return u.draining === u.peers ? <Badge tone="warn">all are draining</Badge> : <Badge tone="good">healthy</Badge>;
 }
 
+/** An upstream such as "shop/idp.example.com/443#url" is not a Service, but the host of a URL, for example an identity provider. */
+function name({ upstream }: PeersUpstream) {
+  const url = /^([^/]+)\/(.+)\/(\d+)#url/.exec(upstream);
+  return (
+    <>
+      <a href={linkTo("services/pods", { upstream })}>{url ? `${url[2]}:${url[3]}` : upstream}</a>{" "}
+      {url && <span class="soft">a URL in namespace {url[1]}, not a Service</span>}
+    </>
+  );
+}
+
 const serviceColumns: Column<PeersUpstream>[] = [
-  { title: "Service and port", cell: ({ upstream }) => <a href={linkTo("services/pods", { upstream })}>{upstream}</a> },
+  { title: "Service and port", cell: name },
   { title: "Health", cell: health },
   number("Pods", (u) => u.peers),
   number("Down", (u) => u.down),

@@ -26,7 +26,7 @@ export function Undrain({ host }: { host: string }) {
 
 export function Move({ vip }: { vip: OverviewVIP }) {
   const hosts = vip.candidates?.filter((c) => c.eligible && c.host !== vip.owner).map((c) => c.host);
-  if (!hosts?.length) return null;
+  if (vip.ecmp || !hosts?.length) return null;
   return (
     <ConfirmButton
       label="Move"

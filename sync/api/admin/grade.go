@@ -1,0 +1,132 @@
+package admin
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"headgate/sync/host/socket"
+	"headgate/vip/grade"
+)
+
+// Assess derives the health grade from the facts in the status. Only facts about the host count. Problems of objects, failing pods and
+// overload do not, because they would follow the traffic to the next host.
+func (s Status) Assess() grade.Assessment {
+	a := grade.Healthy()
+	// Error is set by the first failed request, seconds before Healthy changes. The VIP process waits before it moves anything.
+	if s.Source.Error != "" || s.Source.Synced && !s.Source.Healthy {
+		a = a.With(grade.Source, OneLine(s.Source.Error))
+	}
+	if s.Error != "" && s.Proxy.Reachable && s.Revision.Applied < s.Revision.Desired && !s.overloaded() {
+		a = a.With(grade.Behind, OneLine(s.Error))
+	}
+	if missing := slices.Concat(s.Group.Lacks, s.MissingIncludes); len(missing) > 0 {
+		a = a.With(grade.Files, OneLine(strings.Join(missing, ", ")))
+	}
+	if disk, full := s.fullDisk(); full {
+		a = a.With(grade.Disk, fmt.Sprintf("stateDir is %d%% full", disk.Percent()))
+	}
+	if s.StateLog.Error != "" {
+		a = a.With(grade.Disk, OneLine(s.StateLog.Error))
+	}
+	if s.Reach.Frozen != "" {
+		a = a.With(grade.Network, s.Reach.Frozen)
+	}
+	return a
+}
+
+// overloaded reports that clients or tenants have used up something that the proxy needs to accept a new state.
+func (s Status) overloaded() bool {
+	return slices.ContainsFunc(s.Resources, func(r Resource) bool { return r.Kind != "disk" && r.State != ResourceOK })
+}
+
+// fullDisk returns the disk of stateDir, and whether the proxy has to reject large uploads. The temporary files of requests do not count,
+// so that no client can lower the grade with uploads.
+func (s Status) fullDisk() (disk Resource, full bool) {
+	const fullPercent = 95
+	var temporary int64
+	for _, r := range s.Resources {
+		switch {
+		case r.Kind == "disk" && r.Name == "stateDir":
+			disk = r
+		case r.Kind == "body-space":
+			temporary = r.Used
+		}
+	}
+	return disk, disk.Limit > 0 && 100*(disk.Used-temporary) >= fullPercent*disk.Limit
+}
+
+// GradePath is where the VIP process posts the GradeReport that it has. The daemon responds once its own differs, or after GradeWait.
+const GradePath = "/v1/grade"
+
+const (
+	// GradeWait is the longest time for which the daemon delays its response.
+	GradeWait = 5 * time.Second
+	// gradeTimeout is generous, because a daemon on a busy machine must not count as lost.
+	gradeTimeout = 20 * time.Second
+	// MaxGradeBytes bounds an encoded GradeReport.
+	MaxGradeBytes = 64 << 10
+)
+
+// GradeReport is what the daemon tells the VIP process about the health of the host.
+type GradeReport struct {
+	Assessment grade.Assessment `json:"assessment"`
+	// Preparing is set while the proxy is being reloaded with other listeners, and while a new host does not know which files it needs.
+	Preparing bool `json:"preparing,omitempty"`
+}
+
+// Equal reports whether two reports say the same.
+func (r GradeReport) Equal(other GradeReport) bool {
+	return r.Preparing == other.Preparing && r.Assessment.Equal(other.Assessment)
+}
+
+// AwaitGrade returns the daemon's report once it differs from known, or after GradeWait. A daemon of an older release does not grade its
+// host: the result is then current, and comes at once.
+func AwaitGrade(ctx context.Context, runtimeDir string, known GradeReport) (GradeReport, error) {
+	var report GradeReport
+	body, err := json.Marshal(known)
+	if err != nil {
+		return report, fmt.Errorf("encode the grade: %w", err)
+	}
+	code, text, err := socket.Ask(ctx, socket.Question{
+		Socket: SocketPath(runtimeDir), Method: http.MethodPost, Path: GradePath, Body: bytes.NewReader(body),
+		Timeout: gradeTimeout, Most: MaxGradeBytes,
+	})
+	switch {
+	case err != nil:
+		return report, fmt.Errorf("ask the daemon for the grade: %w", err)
+	case code == http.StatusNotFound:
+		return GradeReport{Assessment: grade.Healthy()}, nil
+	case code != http.StatusOK:
+		return report, fmt.Errorf("ask the daemon for the grade: status %d", code)
+	}
+	if err := json.Unmarshal(text, &report); err != nil {
+		return GradeReport{}, fmt.Errorf("decode the grade: %w", err)
+	}
+	return report, nil
+}
+
+func gradeMetrics() []metric {
+	byGrade := func(s Status, set func(string, float64)) {
+		for _, g := range grade.All() {
+			set(string(g), truth(s.Grade.Grade == g))
+		}
+	}
+	byFact := func(s Status, set func(string, float64)) {
+		for _, fact := range grade.Facts() {
+			set(string(fact), truth(s.Grade.Has(fact)))
+		}
+	}
+	const gauge = prometheus.GaugeValue
+	return []metric{
+		{"headgate_host_grade", "1 for the health grade that this host has: current, impaired, stale or down.", gauge, "grade", byGrade},
+		{"headgate_host_grade_reason", "1 for each fact that lowers the health grade of this host.", gauge, "fact", byFact},
+	}
+}

@@ -1,0 +1,128 @@
+package daemon
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"headgate/gateway/model"
+	"headgate/internal/tick"
+	"headgate/internal/wakeup"
+	"headgate/sync/api/admin"
+	"headgate/sync/host/socket"
+	"headgate/sync/reconcile"
+	"headgate/vip/grade"
+)
+
+const (
+	// gradeInterval is how often the whole status is graded while the VIP process waits for a change.
+	gradeInterval = 2 * time.Second
+	// glanceInterval is how often the facts are read that are both urgent and cheap. busyGlanceInterval replaces it while the host is
+	// about to be ready for more addresses.
+	glanceInterval     = 500 * time.Millisecond
+	busyGlanceInterval = 100 * time.Millisecond
+)
+
+// grading is the state behind the daemon's reports to the VIP process.
+type grading struct {
+	listeners        []model.Listener // of the newest build; only the loop uses them
+	listenersChanged atomic.Pointer[time.Time]
+	changed          chan struct{} // capacity 1: the listeners have changed
+	stopped          chan struct{} // closed when the admin socket stops
+}
+
+// assess grades the host by what the daemon knows. The state of the proxy is left out, because the VIP process checks it much more often.
+func assess(s admin.Status, loop reconcile.Status) grade.Assessment {
+	if loop.LastPass.IsZero() {
+		return s.Assess().With(grade.Starting, "")
+	}
+	return s.Assess()
+}
+
+// shownGrade is the grade in the status. That of the VIP process wins, because it moves the addresses, and the other hosts show it.
+func (d *daemon) shownGrade(s admin.Status, ofVIPProcess grade.Assessment) grade.Assessment {
+	if ofVIPProcess.Grade != "" {
+		return ofVIPProcess
+	}
+	a := s.Grade
+	if !s.Proxy.Reachable {
+		a = a.With(grade.Proxy, "")
+	}
+	if p := s.VIPProcess; p != nil && p.Error != "" && d.inForce.Load().config.SharesAddresses() {
+		a = a.With(grade.Unheard, "its VIP process does not answer")
+	}
+	return a
+}
+
+// noteListeners is called by the loop with each build, before the VIP process hears of the build's addresses.
+func (d *daemon) noteListeners(wanted []model.Listener) {
+	if !slices.Equal(wanted, d.grading.listeners) {
+		d.grading.listeners = wanted
+		d.grading.listenersChanged.Store(new(time.Now()))
+		wakeup.Send(d.grading.changed)
+	}
+}
+
+// openingPorts reports that no sync run has succeeded since the listeners changed.
+func (d *daemon) openingPorts(loop reconcile.Status) bool {
+	since := d.grading.listenersChanged.Load()
+	return since != nil && loop.LastPass.Before(*since)
+}
+
+// glance holds the facts whose change causes a new assessment at once.
+type glance struct {
+	sourceFails, starting, openingPorts bool
+}
+
+func (d *daemon) glance(loop reconcile.Status) glance {
+	return glance{sourceFails: d.source.health().Error != "", starting: loop.LastPass.IsZero(), openingPorts: d.openingPorts(loop)}
+}
+
+// serveGrade answers admin.AwaitGrade.
+func (d *daemon) serveGrade(w http.ResponseWriter, r *http.Request) {
+	var known admin.GradeReport
+	if err := json.NewDecoder(io.LimitReader(r.Body, admin.MaxGradeBytes)).Decode(&known); err != nil {
+		http.Error(w, "the body is not a valid grade: "+err.Error(), http.StatusBadRequest)
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), admin.GradeWait)
+	defer cancel()
+	socket.WriteJSON(w, http.StatusOK, d.awaitGrade(ctx, known))
+}
+
+// awaitGrade returns the report once it differs from known, or when ctx ends or the daemon stops.
+func (d *daemon) awaitGrade(ctx context.Context, known admin.GradeReport) (report admin.GradeReport) {
+	var last glance
+	var due time.Time
+	for {
+		loop := d.loop.Status()
+		if now := d.glance(loop); now != last || !time.Now().Before(due) {
+			last = now
+			due = time.Now().Add(gradeInterval - busyGlanceInterval) // so that a tick that is a little early counts
+			s := d.statusAt(loop)
+			report = admin.GradeReport{Assessment: s.Grade, Preparing: now.openingPorts || s.Group.LacksUnknown}
+			if s.Group.LacksUnknown && time.Since(s.Started) < time.Minute { // a partner is probably about to answer
+				due = time.Time{}
+			}
+		}
+		if !report.Equal(known) {
+			return report
+		}
+		interval := glanceInterval
+		if !last.sourceFails && (last.starting || last.openingPorts) {
+			interval = busyGlanceInterval
+		}
+		select {
+		case <-ctx.Done():
+			return report
+		case <-d.grading.stopped:
+			return report
+		case <-d.grading.changed:
+		case <-tick.After(interval):
+		}
+	}
+}

@@ -1,0 +1,79 @@
+package vipd
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"headgate/sync/api/admin"
+	"headgate/vip/grade"
+)
+
+// daemonPhase is what the daemon reports for a while, and the grade that the speaker must have at the end of that time.
+type daemonPhase struct {
+	facts  []grade.Fact
+	absent bool
+	lasts  time.Duration
+	want   grade.Grade
+}
+
+func TestGradeFollowsTheDaemon(t *testing.T) {
+	starting := []grade.Fact{grade.Starting}
+	current := daemonPhase{lasts: 2 * time.Second, want: grade.Current}
+	restart := daemonPhase{absent: true, lasts: 7 * time.Second, want: grade.Current}
+	for name, phases := range map[string][]daemonPhase{
+		"a boot": {
+			{absent: true, lasts: 20 * time.Second, want: grade.Stale}, {facts: starting, lasts: 2 * time.Second, want: grade.Stale}, current,
+		},
+		"a restart":                  {current, restart, {facts: starting, lasts: 40 * time.Second, want: grade.Current}, current},
+		"a restart that never syncs": {current, restart, {facts: starting, lasts: 70 * time.Second, want: grade.Stale}},
+		"a restart without the API server": {
+			current, restart, {facts: []grade.Fact{grade.Starting, grade.Source}, lasts: time.Second, want: grade.Stale},
+		},
+		"a daemon that stays away": {
+			current, {absent: true, lasts: 9 * time.Second, want: grade.Stale},
+			{facts: starting, lasts: 2 * time.Second, want: grade.Stale}, current,
+		},
+	} {
+		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { followPhases(t, phases) }) })
+	}
+}
+
+func followPhases(t *testing.T, phases []daemonPhase) {
+	var phase atomic.Pointer[daemonPhase]
+	var got atomic.Value
+	phase.Store(&phases[0])
+	got.Store(firstGrade())
+	g := &grader{report: admin.GradeReport{Assessment: firstGrade()}}
+	g.set = func(_ context.Context, r admin.GradeReport) { got.Store(r.Assessment) }
+	g.await = func(ctx context.Context, known admin.GradeReport) (admin.GradeReport, error) {
+		for until := time.Now().Add(admin.GradeWait); ; time.Sleep(100 * time.Millisecond) { // the clock of synctest
+			now := phase.Load()
+			if now.absent {
+				return admin.GradeReport{}, errors.New("connection refused")
+			}
+			r := admin.GradeReport{Assessment: grade.Healthy()}
+			for _, fact := range now.facts {
+				r.Assessment = r.Assessment.With(fact, "")
+			}
+			if !r.Equal(known) || time.Now().After(until) || ctx.Err() != nil {
+				return r, nil
+			}
+		}
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	ended := make(chan error)
+	go func() { ended <- g.run(ctx) }()
+	for i := range phases {
+		phase.Store(&phases[i])
+		time.Sleep(phases[i].lasts) // the clock of synctest
+		if a, _ := got.Load().(grade.Assessment); a.Grade != phases[i].want {
+			t.Errorf("after phase %d the host is %s, want %s", i, a, phases[i].want)
+		}
+	}
+	stop()
+	<-ended
+}

@@ -1,0 +1,181 @@
+// Package grade defines the health grade of a host, and the facts that lower it. The daemon and the VIP process find the facts,
+// vip/speaker moves addresses by the result, and the commands, the metrics and the dashboard show it. See docs/design/0051-health-grade.md.
+package grade
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+)
+
+// Grade says how well a host can serve. The empty Grade is that of a host whose release does not report one.
+type Grade string
+
+// The grades, from the best to the worst.
+const (
+	Current  Grade = "current"  // nothing is wrong with the host
+	Impaired Grade = "impaired" // it serves the newest state, but some requests fail, such as large uploads
+	Stale    Grade = "stale"    // it may serve an outdated or incomplete state
+	Down     Grade = "down"     // it cannot serve most requests
+)
+
+// All lists the grades from the best to the worst.
+func All() []Grade { return []Grade{Current, Impaired, Stale, Down} }
+
+// Level returns 0 for Current, and a higher number for each worse grade. Hosts send this number to each other.
+func (g Grade) Level() int { return max(0, slices.Index(All(), g)) }
+
+// OfLevel is the inverse of Level. A level that this release does not know counts as Down.
+func OfLevel(level int) Grade { return All()[min(level, Down.Level())] }
+
+// Fact names something about a host that lowers its grade.
+type Fact string
+
+// The facts. rules has the grade and the description of each.
+const (
+	NoDaemon   Fact = "no-daemon"
+	Starting   Fact = "starting"
+	DaemonLost Fact = "daemon-lost"
+	Source     Fact = "source"
+	Behind     Fact = "behind"
+	Files      Fact = "files"
+	Disk       Fact = "disk"
+	Network    Fact = "network"
+	Proxy      Fact = "proxy"
+	Unheard    Fact = "unheard"
+)
+
+type rule struct {
+	fact    Fact
+	grade   Grade
+	message string
+}
+
+// rules may only grow at the end, because the position of a fact is its bit in the heartbeats.
+func rules() []rule {
+	return []rule{
+		{NoDaemon, Stale, "the daemon has not answered since the VIP process started"},
+		{Starting, Stale, "the daemon has not completed its first sync"},
+		{DaemonLost, Stale, "the daemon has stopped answering"},
+		{Source, Stale, "the cluster or the manifests cannot be read"},
+		{Behind, Stale, "the newest state cannot be applied to the proxy"},
+		{Files, Stale, "installed files are missing"},
+		{Disk, Impaired, "the disk is full or cannot be written"},
+		{Network, Down, "most nodes cannot be reached"},
+		{Proxy, Down, "the proxy cannot serve"},
+		{Unheard, Down, "the host sends no heartbeats"},
+	}
+}
+
+// Facts lists all facts.
+func Facts() (facts []Fact) {
+	for _, r := range rules() {
+		facts = append(facts, r.fact)
+	}
+	return facts
+}
+
+// Cause is one reason for a grade.
+type Cause struct {
+	Fact Fact `json:"fact"`
+	// Message describes the fact. It is the same on all hosts.
+	Message string `json:"message"`
+	// Detail is known only on the affected host, for example the error of the API server.
+	Detail string `json:"detail,omitempty"`
+}
+
+// Assessment is the health of one host: the grade of its worst fact, and all its facts. Its methods never change it.
+type Assessment struct {
+	// Grade is "current", "impaired", "stale" or "down".
+	Grade Grade `json:"grade"`
+	// Reasons are sorted from the worst to the mildest. A current host has none.
+	Reasons []Cause `json:"reasons,omitempty"`
+}
+
+// Healthy returns the assessment of a host without any fault.
+func Healthy() Assessment { return Assessment{Grade: Current} }
+
+// With adds a fact, unless the assessment already has it. detail may be empty.
+func (a Assessment) With(fact Fact, detail string) Assessment {
+	if a.Has(fact) {
+		return a
+	}
+	r := ruleOf(fact)
+	reasons := append(slices.Clone(a.Reasons), Cause{Fact: fact, Message: r.message, Detail: detail})
+	slices.SortFunc(reasons, func(x, y Cause) int {
+		return cmp.Or(ruleOf(y.Fact).grade.Level()-ruleOf(x.Fact).grade.Level(), cmp.Compare(x.Fact, y.Fact))
+	})
+	return Assessment{Grade: OfLevel(max(a.Grade.Level(), r.grade.Level())), Reasons: reasons}
+}
+
+// ruleOf treats a fact of a newer release as a minor impairment.
+func ruleOf(fact Fact) rule {
+	for _, r := range rules() {
+		if r.fact == fact {
+			return r
+		}
+	}
+	return rule{fact, Impaired, string(fact)}
+}
+
+// Has reports whether the fact is among the reasons.
+func (a Assessment) Has(fact Fact) bool {
+	return slices.ContainsFunc(a.Reasons, func(c Cause) bool { return c.Fact == fact })
+}
+
+// HasOnly reports whether the fact is the only reason.
+func (a Assessment) HasOnly(fact Fact) bool { return len(a.Reasons) == 1 && a.Reasons[0].Fact == fact }
+
+// IsFault is false for a host that is current, or only on its way there after a start.
+func (a Assessment) IsFault() bool {
+	return a.Grade.Level() > 0 && !a.HasOnly(NoDaemon) && !a.HasOnly(Starting)
+}
+
+// Equal reports whether both assessments have the same grade and reasons, including the details.
+func (a Assessment) Equal(b Assessment) bool {
+	return a.Grade == b.Grade && slices.Equal(a.Reasons, b.Reasons)
+}
+
+// Why joins the reasons, for example "most nodes cannot be reached (3 of 3 nodes do not answer)". It is empty for a current host.
+func (a Assessment) Why() string {
+	texts := make([]string, len(a.Reasons))
+	for i, c := range a.Reasons {
+		texts[i] = c.Message
+		if c.Detail != "" {
+			texts[i] += " (" + c.Detail + ")"
+		}
+	}
+	return strings.Join(texts, "; ")
+}
+
+// String returns the grade, followed by the reasons if there are any.
+func (a Assessment) String() string {
+	if len(a.Reasons) == 0 {
+		return string(a.Grade)
+	}
+	return string(a.Grade) + ": " + a.Why()
+}
+
+// Bits encodes the facts for a heartbeat, without their details.
+func (a Assessment) Bits() (bits uint32) {
+	if len(a.Reasons) == 0 {
+		return 0
+	}
+	for i, r := range rules() {
+		if a.Has(r.fact) {
+			bits |= 1 << i
+		}
+	}
+	return bits
+}
+
+// FromBits decodes what another host has sent. The level is sent as well, so the grade is right even if a fact is unknown to this release.
+func FromBits(level int, bits uint32) Assessment {
+	a := Assessment{Grade: OfLevel(level)}
+	for i, r := range rules() {
+		if bits&(1<<i) != 0 {
+			a = a.With(r.fact, "")
+		}
+	}
+	return a
+}
