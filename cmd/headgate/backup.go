@@ -44,7 +44,7 @@ Exit codes:
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
 	}
 	cmd.Flags().StringVar(&f.config, "config", config.DefaultFile, "configuration `file`")
-	cmd.Flags().StringVar(&f.out, "out", "", "new `file` to write, or - for standard output (default headgate-backup-HOST-TIME.tar.gz here)")
+	cmd.Flags().StringVar(&f.out, "out", "", "new `file` to write, or - for standard output (default headgate-backup-HOST-TIME.tar.gz)")
 	cmd.Flags().StringArrayVar(&f.include, "include", nil, "also archive this `path`, such as a file that a hook reads; may be repeated")
 	return cmd
 }

@@ -55,9 +55,9 @@ Exit codes:
 	flags := cmd.Flags()
 	flags.BoolVar(&f.dryRun, "dry-run", false, "validate the backup and show what would change, but write nothing")
 	flags.BoolVar(&f.force, "force", false, "replace files that differ from the backup, after saving them")
-	flags.BoolVar(&f.options.SameHost, "same-host", false, "this host replaces the host of the backup, although it has another host name")
+	flags.BoolVar(&f.options.SameHost, "same-host", false, "this host replaces the host of the backup, despite another host name")
 	flags.StringVar(&f.options.Name, "name", "", "`name` of this host in the group (default the host name)")
-	flags.StringSliceVar(&f.addresses, "address", nil, "`addresses` that replace those of the backup's host (default: from the same subnet)")
+	flags.StringSliceVar(&f.addresses, "address", nil, "`addresses` that replace those of the old host (default: from the same subnet)")
 	flags.StringVar(&f.options.Interface, "interface", "", "`interface` for the VIPs (default: the one in the same subnet)")
 	cmd.MarkFlagsMutuallyExclusive("same-host", "name")
 	return cmd
@@ -133,7 +133,7 @@ func readBackup(cmd *cobra.Command, source string) (*backup.Archive, error) {
 func requireStopped(c config.Config) error {
 	for _, lock := range []string{admin.LockPath(c.RuntimeDir), vipclient.PathsOf(c).Lock} {
 		if socket.Holder(lock) != "" {
-			return errors.New("headgate is running and would overwrite the restored state: run 'systemctl stop headgate headgate-vip' first")
+			return errors.New("headgate is running and would overwrite the state: run 'systemctl stop headgate headgate-vip' first")
 		}
 	}
 	return nil
@@ -143,12 +143,14 @@ func (f *restoreFlags) requireConsent(plan *backup.Plan) error {
 	if f.force || len(plan.Conflicts) == 0 {
 		return nil
 	}
-	return fmt.Errorf("these files differ from the backup; give --force to save and replace them:\n  %s", strings.Join(plan.Conflicts, "\n  "))
+	return fmt.Errorf("these files differ from the backup; give --force to save and replace them:\n  %s",
+		strings.Join(plan.Conflicts, "\n  "))
 }
 
 func describeRestore(archive *backup.Archive, plan *backup.Plan) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "Backup of %s, made on %s by headgate %s.\n", archive.Member, archive.Created.UTC().Format(time.RFC3339), archive.Version)
+	created := archive.Created.UTC().Format(time.RFC3339)
+	fmt.Fprintf(&b, "Backup of %s, made on %s by headgate %s.\n", archive.Member, created, archive.Version)
 	if plan.FromPartner {
 		fmt.Fprintf(&b, "This host is %s, so the backup is treated as a partner's.\n", plan.Member)
 	} else {

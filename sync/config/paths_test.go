@@ -48,7 +48,7 @@ func TestEveryKeyThatNamesAFileHasAPathKind(t *testing.T) {
 				strings.HasPrefix(f.Tag.Get("default"), "/")
 			switch {
 			case kind != "" && (!slices.Contains(known, kind) || element.Kind() != reflect.String):
-				t.Errorf("%s.%s has the PathKind %q, which needs a known kind and a string or a list of strings", section.Name(), f.Name, kind)
+				t.Errorf("%s.%s has the PathKind %q, but the kind is unknown or the field holds no strings", section.Name(), f.Name, kind)
 			case isSection(element):
 				check(element)
 			case kind == "" && element.Kind() == reflect.String && looksLikeAPath && !slices.Contains(notFiles, f.Name):

@@ -47,7 +47,7 @@ func TestTheDowngradeListsEveryKeyThatTheOlderReleaseRefuses(t *testing.T) {
 		for _, key := range config.Keys() {
 			covers := func(entry string) bool { return key.Name == entry || strings.HasPrefix(key.Name, entry+".") }
 			if !slices.Contains(known, key.Name) && !slices.ContainsFunc(listed, covers) {
-				t.Errorf("release %s refuses %s: add the key to the list in \"Back to %[1]s\" of docs/operations/upgrade.md", release, key.Name)
+				t.Errorf("release %s refuses %s: list the key in \"Back to %[1]s\" of docs/operations/upgrade.md", release, key.Name)
 			}
 		}
 	}

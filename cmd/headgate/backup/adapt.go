@@ -215,7 +215,9 @@ func (d *adapter) interfaceFor(key, old string) string {
 	hasOldName := func(i setup.Interface) bool { return i.Name == old }
 	oldInterfaces := filter(d.archive.Interfaces, hasOldName)
 	inSameSubnet := filter(d.interfaces, func(i setup.Interface) bool {
-		return slices.ContainsFunc(prefixesOf(oldInterfaces), func(p netip.Prefix) bool { return slices.ContainsFunc(i.Addresses, p.Overlaps) })
+		return slices.ContainsFunc(prefixesOf(oldInterfaces), func(p netip.Prefix) bool {
+			return slices.ContainsFunc(i.Addresses, p.Overlaps)
+		})
 	})
 	switch {
 	case d.options.Interface != "" && old == d.config.VIP.Interface:
@@ -227,7 +229,7 @@ func (d *adapter) interfaceFor(key, old string) string {
 	case d.options.Interface != "":
 		return d.options.Interface
 	}
-	d.errs = append(d.errs, fmt.Errorf("%s is %s, but this host has no such interface that is up: give the right one with --interface", key, old))
+	d.errs = append(d.errs, fmt.Errorf("%s is %s, which is missing or down on this host: give the right one with --interface", key, old))
 	return old
 }
 
@@ -238,7 +240,7 @@ func (d *adapter) reviewGroup() {
 		return !address.IsValid() || d.isOwnAddress(address) || slices.Contains(d.options.Addresses, address)
 	}
 	if members := d.config.Gossip.Peers; len(members) > 0 && !slices.ContainsFunc(members, mayBeThisHost) {
-		d.addTodo("gossip.members has no address of this host: list all members on every host, and restart headgate-vip on one after the other")
+		d.addTodo("gossip.members has no address of this host: add it on every host, and restart headgate-vip on one after the other")
 	}
 	if d.member == d.archive.Member {
 		return

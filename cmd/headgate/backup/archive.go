@@ -163,7 +163,7 @@ func Read(r io.Reader) (*Archive, error) {
 func readIndex(in *tar.Reader) (*Archive, error) {
 	header, err := in.Next()
 	if err != nil || header.Name != indexName {
-		return nil, fmt.Errorf("it does not begin with %s, so 'headgate backup' did not write it; if tar made it, extract it with tar", indexName)
+		return nil, fmt.Errorf("it does not begin with %s, so it is not from 'headgate backup'; extract it with tar instead", indexName)
 	}
 	a := &Archive{}
 	if err := json.NewDecoder(in).Decode(a); err != nil {
@@ -184,7 +184,7 @@ func (a *Archive) validate() error {
 		}
 		parent := kinds[filepath.Dir(e.Path)]
 		switch {
-		case !filepath.IsAbs(e.Path) || filepath.Clean(e.Path) != e.Path || isKernelPath(e.Path):
+		case !filepath.IsAbs(e.Path) || filepath.Clean(e.Path) != e.Path || (isKernelPath(e.Path) && e.Kind != Parent):
 			return fmt.Errorf("the path %q is not allowed", e.Path)
 		case kinds[e.Path] != "":
 			return fmt.Errorf("%q is listed twice", e.Path)

@@ -56,31 +56,33 @@ var carried = map[string]string{
 	"/etc/headgate/nginx/server/site.conf": "access_log /var/log/headgate/own.log;\ndeny 192.0.2.31;\n",
 	"/etc/headgate/nginx/http/own.conf": "server { listen 192.0.2.12:8443 ssl; ssl_certificate /srv/secrets/own.crt;\n" +
 		"  location /etc/passwd { deny all; } }\n",
-	"/etc/kubernetes/ca.crt":                                 "ca",
-	"/etc/ssl/certs/bundle.crt":                              "bundle",
-	"/etc/systemd/system/headgate.service.d/override.conf":   "[Service]",
-	"/opt/notify.py":                                         "print()",
-	"/srv/secrets/bgp.password":                              "password",
-	"/srv/secrets/own.crt":                                   "certificate",
-	"/srv/secrets/token":                                     "token",
-	"/usr/local/bin/dns-hook":                                "#!/usr/bin/perl\n",
-	"/var/lib/GeoIP/country.mmdb":                            "countries",
-	"/var/lib/headgate/acme/account.json":                    "account",
-	"/var/lib/headgate/gossip.keyring":                       "keyring",
-	"/var/lib/headgate/file-of-a-later-release.json":         "{}",
-	"/var/lib/headgate/applied-manifests/shop/00000001.json": "{}",
+	"/etc/kubernetes/ca.crt":                               "ca",
+	"/etc/ssl/certs/bundle.crt":                            "bundle",
+	"/etc/systemd/system/headgate.service.d/override.conf": "[Service]",
+	"/opt/notify.py":                                       "print()",
+	"/srv/secrets/bgp.password":                            "password",
+	"/srv/secrets/own.crt":                                 "certificate",
+	"/srv/secrets/token":                                   "token",
+	"/usr/local/bin/dns-hook":                              "#!/usr/bin/perl\n",
+	"/var/lib/GeoIP/country.mmdb":                          "countries",
+	"/var/lib/headgate/acme/account.json":                  "account",
+	"/var/lib/headgate/gossip.keyring":                     "keyring",
+	"/var/lib/headgate/file-of-a-later-release.json":       "{}",
+	"/var/lib/headgate/applied-manifests/shop/1.json":      "{}",
+	"/var/lib/headgate/applied-manifests/audit.lua/1.json": "{}",
 }
 
 var hostOnly = map[string]string{"/var/lib/headgate/credentials.json": "[]", "/var/lib/headgate/default.key": "key"}
 
 var neverCarried = map[string]string{
-	"/etc/passwd":                       "root",
-	"/usr/bin/python3":                  "\x7fELF",
-	"/var/lib/headgate/state.log":       "old pod addresses",
-	"/var/lib/headgate/bodies/cache00/": "",
-	"/var/lib/headgate/headgate.yaml":   "vip: {notify: [/tmp/of-the-daemons-user]}",
-	"/var/lib/headgate/includes.json":   "[]",
-	"/var/lib/headgate/plugins.json":    `{"tenant": "return {}"}`,
+	"/etc/passwd":                        "root",
+	"/usr/bin/python3":                   "\x7fELF",
+	"/var/lib/headgate/state.log":        "old pod addresses",
+	"/var/lib/headgate/state.log.lock":   "",
+	"/var/lib/headgate/bodies/cache00/0": "a response",
+	"/var/lib/headgate/headgate.yaml":    "vip: {notify: [/tmp/of-the-daemons-user]}",
+	"/var/lib/headgate/includes.json":    "[]",
+	"/var/lib/headgate/plugins.json":     `{"tenant": "return {}"}`,
 }
 
 var logs = map[string]string{"/var/log/headgate/access.log": "a request", "/var/log/headgate/own.log": "a request"}
@@ -261,7 +263,7 @@ func TestAPartnersBackupSetsUpAReplacement(t *testing.T) {
 		}
 	}
 	wantLines(t, p.Changes, `metrics.remote.listen: "192.0.2.12:9789" is now "192.0.2.11:9789"`, "vip.interface", "bgp.routerID")
-	wantLines(t, p.Todo, "check vip.priority", "check /etc/headgate/nginx/http/own.conf", "API tokens")
+	wantLines(t, p.Todo, "check vip.priority", "check /etc/headgate/nginx/http/own.conf", "API tokens", `applied plugin "audit.lua"`)
 	got := filesOf(t, edge1)
 	wantLines(t, []string{got[config.DefaultFile]}, "# All features at once.")
 	for path, want := range carried {
@@ -279,6 +281,7 @@ func TestAPartnersBackupSetsUpAReplacement(t *testing.T) {
 func TestHostSpecificValues(t *testing.T) {
 	const named = "standalone: true\ngossip: {host: left, listen: '192.0.2.12:7946', members: [192.0.2.12, 192.0.2.13]}\n" +
 		"vip: {interface: eth0, addresses: [192.0.2.10]}\n"
+	const farAway = "198.51.100.5/24"
 	elsewhere := []netip.Addr{netip.MustParseAddr("198.51.100.5")}
 	for name, test := range map[string]struct {
 		config, hostname, iface, address string
@@ -291,9 +294,9 @@ func TestHostSpecificValues(t *testing.T) {
 		"--same-host":                    {named, "edge2", "eth0", "192.0.2.11/24", Options{SameHost: true}, "", `now "192.0.2.11:7946"`},
 		"--name adds the key":            {"standalone: true", "edge2", "eth0", "192.0.2.11/24", Options{Name: "right"}, "", `now "right"`},
 		"an invalid --name":              {named, "edge1", "eth0", "192.0.2.11/24", Options{Name: "a: b"}, "check --name", ""},
-		"another subnet":                 {named, "edge1", "eth0", "198.51.100.5/24", Options{}, "with --address", ""},
-		"--address":                      {named, "edge1", "eth0", "198.51.100.5/24", Options{Addresses: elsewhere}, "", "198.51.100.5:7946"},
-		"no such interface":              {named, "edge1", "ens3", "198.51.100.5/24", Options{Addresses: elsewhere}, "with --interface", ""},
+		"another subnet":                 {named, "edge1", "eth0", farAway, Options{}, "with --address", ""},
+		"--address":                      {named, "edge1", "eth0", farAway, Options{Addresses: elsewhere}, "", "198.51.100.5:7946"},
+		"no such interface":              {named, "edge1", "ens3", farAway, Options{Addresses: elsewhere}, "with --interface", ""},
 		"--interface":                    {named, "edge1", "ens3", "192.0.2.11/24", Options{Interface: "bond0"}, "", `now "bond0"`},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -456,11 +459,12 @@ func TestBackupWarnsOfWhatARestoredHostWouldLack(t *testing.T) {
 	must(t, os.Remove(h.Root+"/var/log/headgate/own.log"))
 	put(t, h, map[string]string{
 		"/etc/headgate/plugins/tenant.lua":  "a mistake",
+		"/etc/headgate/caf\xe9":             "a name in Latin-1",
 		"/etc/headgate/nginx/http/own.conf": "server { root /var/www; }",
 		"/var/lib/headgate/includes.json":   `[{"context": "server", "name": "site.conf", "text": "ZGVueSBhbGw7"}]`,
 	})
 	p, err := newHost(t, "edge2", "eth0", "192.0.2.12/24").Plan(backUp(t, h), Options{})
 	must(t, err)
 	wantLines(t, p.Todo, "geoipDatabase names /var/lib/GeoIP/country.mmdb, which does not exist", "install /var/log/headgate/own.log",
-		`tenant.lua" differs from the version`, `site.conf" differs from the version`, "/var/www, which is not in the backup")
+		`tenant.lua" differs from the version`, `site.conf" differs from the version`, "/var/www, which is not in the backup", "not UTF-8")
 }

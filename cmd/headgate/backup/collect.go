@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
 
@@ -58,11 +59,12 @@ func (h Host) Collect(s Subject) (*Archive, error) {
 	if err := errors.Join(c.errs...); err != nil {
 		return nil, err
 	}
-	return &Archive{
+	a := &Archive{
 		Format: format, Version: s.Version, Created: s.Now, ConfigFile: s.ConfigFile,
 		Hostname: h.Hostname, Member: cmp.Or(s.Config.Gossip.Host, h.Hostname), Interfaces: h.ownInterfaces(s.Config),
 		Entries: c.sorted(), Requirements: c.requirements, Warnings: c.warnings,
-	}, nil
+	}
+	return a, a.validate() // better to fail now than on the day of the restore
 }
 
 // collector gathers the entries of an archive. It goes on after an error, so that one run reports all of them.
@@ -153,8 +155,12 @@ func (c *collector) addAtDepth(path string, depth int) bool {
 	if kind := c.entries[path].Kind; (kind != "" && kind != Parent) || isKernelPath(path) {
 		return true
 	}
+	if !utf8.ValidString(path) { // the index is JSON, which cannot hold such a name
+		c.warn("left out: the name %q is not UTF-8; rename the file", path)
+		return true
+	}
 	if path == "/" || depth > maxDepth {
-		c.errs = append(c.errs, fmt.Errorf("%s: the folder is too large or contains a link to itself; name a smaller one, or remove the link", path))
+		c.errs = append(c.errs, fmt.Errorf("%s: the folder is too large, or has a link to itself; name another, or remove the link", path))
 		return true
 	}
 	e, names, err := c.read(path)

@@ -85,9 +85,12 @@ func (h Host) Plan(a *Archive, o Options) (*Plan, error) {
 	if configEntry.Content, err = d.adapt(configEntry.Content); err != nil {
 		return nil, err
 	}
-	p := &Plan{Member: d.member, FromPartner: d.fromPartner, Changes: d.changes, Todo: d.todo, tree: tree(h.Root), configFile: a.ConfigFile}
+	p := &Plan{
+		Member: d.member, FromPartner: d.fromPartner, Changes: d.changes, Todo: d.todo,
+		tree: tree(h.Root), configFile: a.ConfigFile,
+	}
 	if p.Config, err = parseConfig(*configEntry); err != nil {
-		return nil, fmt.Errorf("the configuration is invalid with the values of this host; check --name, --address and --interface:\n%w", err)
+		return nil, fmt.Errorf("the configuration is invalid for this host; check --name, --address and --interface:\n%w", err)
 	}
 
 	state := stateFolderOf(p.Config)
@@ -98,6 +101,9 @@ func (h Host) Plan(a *Archive, o Options) (*Plan, error) {
 		}
 		if isDirectiveFile(e, p.Config.Proxy.IncludeDir) && d.mentionsOldAddress(string(e.Content)) {
 			p.addTodo("check %s: it has an address of %s", e.Path, a.Member)
+		}
+		if state.isAppliedPlugin(e) {
+			p.addTodo("check the applied plugin %q with 'headgate get': the daemon's user could have changed it", filepath.Base(e.Path))
 		}
 		errs = append(errs, p.planEntry(e))
 	}

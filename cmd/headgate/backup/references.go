@@ -186,7 +186,8 @@ func (c *collector) warnOfVersionsInUse(settings config.Config) {
 		return err
 	}, filepath.Dir(includesFile))
 	var plugins map[string]string
-	if copies, _, err := c.read(filepath.Join(settings.StateDir, pluginCopies)); err == nil && json.Unmarshal(copies.Content, &plugins) == nil {
+	copies, _, err := c.read(filepath.Join(settings.StateDir, pluginCopies))
+	if err == nil && json.Unmarshal(copies.Content, &plugins) == nil {
 		for name, source := range plugins {
 			inUse[filepath.Join(settings.PluginDir, name+".lua")] = []byte(source)
 		}

@@ -30,7 +30,7 @@ func stateFolderOf(c config.Config) stateFolder {
 		paths.StateLog, paths.Applied, paths.Streams, paths.Guard, paths.Gateways, paths.Countries, paths.WebhookKeys, paths.Bodies,
 		vipPaths.Routes, vipPaths.Services, in("expected-files.json"),
 	}
-	// The daemon's unprivileged user writes these copies of code and configuration. A restored host must run only what root has written.
+	// The daemon's unprivileged user writes these copies of code and configuration. A restored host uses root's originals instead.
 	lastGoodCode := []string{paths.Includes, in(pluginCopies), daemon.AcceptedFile(c.StateDir)}
 
 	return stateFolder{
@@ -42,6 +42,12 @@ func stateFolderOf(c config.Config) stateFolder {
 
 // pluginCopies is the file in stateDir with the last good version of each plugin.
 const pluginCopies = "plugins.json"
+
+// isAppliedPlugin reports whether an entry is the folder of a plugin that `headgate apply` has stored. Such a plugin has no other copy, so
+// a backup carries it although the daemon's user could have changed it.
+func (s stateFolder) isAppliedPlugin(e Entry) bool {
+	return e.isFolder() && filepath.Dir(e.Path) == filepath.Join(s.path, "applied-manifests") && filepath.Ext(e.Path) == ".lua"
+}
 
 // excludes reports whether a path is a state file that no backup carries. That includes temporary files, locks and damaged files.
 func (s stateFolder) excludes(path string) bool {
