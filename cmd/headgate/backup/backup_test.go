@@ -83,6 +83,8 @@ var neverCarried = map[string]string{
 	"/var/lib/headgate/headgate.yaml":    "vip: {notify: [/tmp/of-the-daemons-user]}",
 	"/var/lib/headgate/includes.json":    "[]",
 	"/var/lib/headgate/plugins.json":     `{"tenant": "return {}"}`,
+
+	"/etc/headgate/.headgate.yaml.accepted": "gossip: {bind: 192.0.2.12}",
 }
 
 var logs = map[string]string{"/var/log/headgate/access.log": "a request", "/var/log/headgate/own.log": "a request"}

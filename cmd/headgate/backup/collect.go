@@ -187,8 +187,12 @@ func (c *collector) addAtDepth(path string, depth int) bool {
 func isMissing(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) }
 
 // isClutter reports whether a name in a folder is a git repository, an internal folder of a Kubernetes volume such as ..data, or what an
-// earlier restore has saved.
+// earlier restore has saved. It also leaves out root's copy of the configuration, which has this host's addresses: the units of the
+// restored host save their own.
 func isClutter(name string) bool {
+	if strings.HasPrefix(name, ".") && strings.HasSuffix(name, ".accepted") {
+		return true
+	}
 	return name == ".git" || name == "lost+found" || strings.HasPrefix(name, "..") || strings.HasPrefix(name, savedPrefix)
 }
 
