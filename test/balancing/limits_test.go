@@ -155,10 +155,7 @@ func TestLimitsHoldAfterEightReloads(t *testing.T) {
 		}
 		g.reload(t)
 	}
-	running := 0
-	for _, master := range product.Children(t, g.Cmd.Process.Pid) {
-		running += len(product.Children(t, master))
-	}
+	running := len(product.Children(t, g.Status(t).Proxy.MasterPID))
 	t.Logf("%d workers are running", running)
 	if running <= 256 {
 		t.Fatal("too few old workers have a WebSocket")
