@@ -73,6 +73,7 @@ type site struct {
 
 func newSite(t *testing.T, hosts ...string) *site {
 	t.Helper()
+	needs.OrSkip(t, needs.Root()) // the role gives its files to root
 	s := &site{t: t, dir: collections(t, "ansible-playbook"), hosts: hosts, vars: map[string]any{
 		"ansible_become": false, "ansible_python_interpreter": "/usr/bin/python3", "edge_binary": binary, "edge_group": "root",
 	}}
