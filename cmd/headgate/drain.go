@@ -23,6 +23,9 @@ func newDrain() *cobra.Command {
 drained host takes a VIP only if no other host can serve it. The host stays drained until you run 'headgate undrain'
 or reboot it, even if the VIP process restarts.
 
+With vip.hook, drain also waits until the new owner's hook has moved the floating IPs. If that takes longer than
+vip.hookTimeout, drain fails, and this host takes the VIPs back and keeps serving.
+
 drain then waits up to --wait for open connections to close, and prints how many are left. If the kernel supports it,
 the new owner forwards these connections to this host (vip.keepFlows). The host counts as drained even if connections
 are left.` + exitCodesOfVIPCommands,

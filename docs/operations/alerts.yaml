@@ -22,6 +22,11 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations: {summary: "{{ $value }} hosts own {{ $labels.vip }}. Run headgate vip status on each host."}
+      - alert: HeadgateVIPHookFailing
+        expr: headgate_vip_hook_failing == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "vip.hook fails, so the provider may not route {{ $labels.vip }} to its owner. Run headgate vip status."}
       - alert: HeadgateProxyNotReady
         # A host without VIPs does not watch its proxy.
         expr: headgate_vip_proxy_ready == 0 and on (instance) headgate_vip_active

@@ -32,7 +32,7 @@ func (c Config) Shown(key string, hide redact.Hider) any {
 	}
 	shown := make([]string, list.Len())
 	for i := range shown {
-		if shown[i] = fmt.Sprint(list.Index(i).Interface()); key != "vip.notify" || i > 0 { // the program is harmless
+		if shown[i] = fmt.Sprint(list.Index(i).Interface()); key != "vip.notify" && key != "vip.hook" || i > 0 { // the program is harmless
 			shown[i] = show(shown[i])
 		}
 	}

@@ -11,6 +11,9 @@ import (
 func TestOnlyHarmlessKeysAreShown(t *testing.T) {
 	for _, key := range keyNames() {
 		c := Default()
+		if key == "vip.hook" { // the first element is the program
+			continue
+		}
 		if Harmless(key) || key == "dashboard.tokens" || key == "vip.routed" || c.Set(key, "https://a.test/?key=hunter2") != nil || key == "vip.notify" {
 			continue
 		}

@@ -106,6 +106,13 @@ type VIP struct {
 	// name, MASTER, BACKUP, FAULT or STOP, and the priority.
 	Notify []string `mapstructure:"notify" values:"list: program and arguments" example:"[/usr/local/bin/vip-changed]" change:"restart of headgate-vip" perHost:"true"`
 
+	// Program that asks a hosting provider to route a [floating IP](../howto/floating-ips.md) to this host. The owner of a VIP runs it
+	// without a shell, with the VIP's addresses as further arguments, and retries it until it exits with 0.
+	Hook []string `mapstructure:"hook" values:"list: program and arguments" example:"[/etc/headgate/assign-ip]" change:"restart of headgate-vip" perHost:"true"`
+
+	// Longest time for one run of vip.hook, and for which 'headgate drain' waits for the hook of the new owner.
+	HookTimeout Duration `mapstructure:"hookTimeout" default:"60s" range:"1s–10m" change:"restart of headgate-vip" perHost:"true"`
+
 	// Prometheus metrics of the VIP process, under /metrics; "" turns them off.
 	MetricsListen string `mapstructure:"metricsListen" default:"127.0.0.1:9791" values:"loopback address:port" change:"restart of headgate-vip" show:"plain" perHost:"true"`
 }
@@ -281,11 +288,27 @@ func (v *checker) vip(c *Config) {
 	if len(p.Notify) > 0 {
 		v.match("vip.notify[0]", p.Notify[0], safePath, "an absolute path of letters, digits and ._+-: write the program first, such as /usr/local/bin/vip-changed")
 	}
+	v.vipHook(c)
 	v.loopback("vip.metricsListen", p.MetricsListen, 9791)
 	v.groups(p)
 	v.vips(p, c.Peering())
 	v.routed(p)
 	v.own(c)
+}
+
+// leastKeepFlowsWithHook gives the old owner of a VIP time to learn that the new owner's hook is still running.
+const leastKeepFlowsWithHook = Duration(10 * time.Second)
+
+func (v *checker) vipHook(c *Config) {
+	if len(c.VIP.Hook) == 0 {
+		return
+	}
+	v.match("vip.hook[0]", c.VIP.Hook[0], safePath,
+		"an absolute path of letters, digits and ._+-: write the program first, such as /etc/headgate/assign-ip")
+	if c.VIP.KeepFlows < leastKeepFlowsWithHook {
+		v.fail("vip.keepFlows", "%s is too short with vip.hook, because the old owner must serve until the provider has moved the address: "+
+			"write %s or more", c.VIP.KeepFlows, leastKeepFlowsWithHook)
+	}
 }
 
 // own refuses VIPs where the address of one host must stand: whoever has the VIP would answer there.

@@ -31,7 +31,7 @@ func TestGoodVIPs(t *testing.T) {
 		{`vip: {priority: 254, nopreempt: true, preemptDelay: 0s, listen: "10.0.0.1:7000", heartbeat: 10ms, misses: 2, linkHeartbeat: false, realtime: false, proxyTimeout: 1s, keepFlows: 0s, flowPort: 0, snat: host, notify: [/n, a], metricsListen: ""}`, func(c *Config) {
 			c.VIP = VIP{
 				Priority: 254, NoPreempt: true, Listen: netip.MustParseAddrPort("10.0.0.1:7000"), Heartbeat: Duration(10 * time.Millisecond), Misses: 2,
-				ProxyTimeout: Duration(time.Second), SNAT: SNATHost, Notify: []string{"/n", "a"},
+				ProxyTimeout: Duration(time.Second), SNAT: SNATHost, Notify: []string{"/n", "a"}, HookTimeout: c.VIP.HookTimeout,
 			}
 		}},
 		{`vip: {groups: [{name: web, addresses: [192.0.2.10], interface: eth0.100, priority: 1, nopreempt: true, preemptDelay: 1s}]}`, func(c *Config) {
@@ -84,6 +84,10 @@ func TestBadVIPs(t *testing.T) {
 		{"vip: {priority: 255}", "F:1: vip.priority: 255 is out of range: write a value from 1 to 254"},
 		{"vip: {listen: \"0.0.0.0:7946\"}", "F:1: vip.listen: 0.0.0.0:7946 is gossip.listen already: write another port"},
 		{"vip: {heartbeat: 1ms}", "F:1: vip.heartbeat: 1ms is out of range: write a value from 10ms to 10s"},
+		{"vip: {hook: [run.sh]}", `F:1: vip.hook[0]: "run.sh" is not an absolute path of letters, digits and ._+-: ` +
+			`write the program first, such as /etc/headgate/assign-ip`},
+		{"vip: {hook: [/h], keepFlows: 0s}", `F:1: vip.keepFlows: 0s is too short with vip.hook, because the old owner must serve ` +
+			`until the provider has moved the address: write 10s or more`},
 		{"vip: {notify: [run.sh]}", `F:1: vip.notify[0]: "run.sh" is not an absolute path of letters, digits and ._+-: write the program first, such as /usr/local/bin/vip-changed`},
 		{"vip: {metricsListen: \"0.0.0.0:9791\"}", "F:1: vip.metricsListen: 0.0.0.0:9791 is not a loopback address: write 127.0.0.1:9791; to scrape from elsewhere, set metrics.remote.listen"},
 		{"vip: {interface: eth0, groups: [{name: \"a b\", addresses: [192.0.2.1]}]}", `F:1: vip.groups[0].name: "a b" is not a name: write letters, digits, '.', ':', '-' and '_', the same on all hosts, such as web`},

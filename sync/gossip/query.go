@@ -19,6 +19,8 @@ const (
 	Connect Topic = "connect"
 	// Direct asks a host which ports it can serve by direct return, and for their pins.
 	Direct Topic = "direct"
+	// Floating asks a host whether its vip.hook has assigned its VIPs to it.
+	Floating Topic = "floating"
 )
 
 var topicPattern = regexp.MustCompile(`^[a-z0-9-]{1,32}$`)
@@ -26,7 +28,9 @@ var topicPattern = regexp.MustCompile(`^[a-z0-9-]{1,32}$`)
 func (t Topic) valid() bool { return topicPattern.MatchString(string(t)) && !operation(t).isControl() }
 
 // ForDaemon reports whether a component of the daemon may use the topic.
-func (t Topic) ForDaemon() bool { return t.valid() && t != Holder && t != Connect && t != Direct }
+func (t Topic) ForDaemon() bool {
+	return t.valid() && t != Holder && t != Connect && t != Direct && t != Floating
+}
 
 // ErrOlderRelease reports that a host does not know a topic. Other releases compare its text, so the text must not change.
 var ErrOlderRelease = errors.New("it runs an older release: upgrade it, and restart headgate-vip")

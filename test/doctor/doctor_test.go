@@ -211,7 +211,8 @@ func TestTwoHostsThatAgree(t *testing.T) {
 
 func TestThePeerIsNotThere(t *testing.T) {
 	edge1, _, _ := network(t)
-	says(t, edge1.doctor(t, "gossip"), "fail 10.9.0.12 does not answer on 10.9.0.12:7946: …refused… -> systemctl start headgate-vip on 10.9.0.12")
+	says(t, edge1.doctor(t, "gossip"),
+		"warn 10.9.0.12 does not answer on 10.9.0.12:7946: …refused…never joined… -> systemctl start headgate-vip on 10.9.0.12")
 }
 
 func TestThePeerHasAnotherKeyOrCluster(t *testing.T) {

@@ -23,6 +23,7 @@ import (
 var fixtures = map[string]func(*host){
 	"authentication":      (*host).startAuthServers,
 	"certificates":        (*host).startCA,
+	"floating-ips":        (*host).startHetznerMock,
 	"from-ingress-nginx":  (*host).startCluster,
 	"from-other-gateways": (*host).startClusterWithGatewayAPI,
 	"grpc-and-websockets": (*host).startGRPCServer,

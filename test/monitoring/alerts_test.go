@@ -42,6 +42,7 @@ var situations = map[string][]sign{
 		{"VIPWithoutOwner", `headgate_vip_owned 0`},
 		{"VIPNotOnOneHost", `headgate_vip_active{instance="a",vip="twice"} 1; headgate_vip_active{instance="b",vip="twice"} 1; headgate_vip_ecmp{instance="a",vip="twice"} 0`},
 		{"VIPNotOnOneHost", `headgate_vip_active{instance="a",vip="nowhere"} 0; up{job="headgate"} 1`},
+		{"VIPHookFailing", `headgate_vip_hook_failing{vip="web"} 1; headgate_vip_hook_failing{vip="mail"} 0`},
 		{"ProxyNotReady", `headgate_vip_proxy_ready{instance="a"} 0`},
 		{"ProxyNotReporting", `headgate_proxy_up 0`},
 		{"StateIncomplete", `headgate_reconcile_ready 0`},

@@ -37,6 +37,7 @@ func TestVIP(t *testing.T) {
 		test func(t *testing.T, proxy *lab.Proxy)
 	}{
 		{"planned moves", plannedMoves},
+		{"floating IP", floatingIP},
 		{"moves in any order and at any distance", anyPath},
 		{"rolling restart of three hosts", rollingRestart},
 		{"three hosts start at once", startAtOnce},

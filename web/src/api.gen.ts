@@ -1044,6 +1044,15 @@ export interface ExplainUpstream {
   among?: string[];
 }
 
+export interface FloatingAssignment {
+  vip: string;
+  owner: string;
+  state: string;
+  confirmed: boolean;
+  failures?: number;
+  error?: string;
+}
+
 export interface FlowsTunnelStatus {
   hosts: number;
   unreachable?: string[];
@@ -1402,6 +1411,11 @@ export interface ProcessFlow {
   until: string;
 }
 
+export interface ProcessHook {
+  timeoutSeconds: number;
+  assignments: FloatingAssignment[] | null;
+}
+
 export interface ProcessRoutes {
   installed: number;
   failed: number;
@@ -1439,6 +1453,7 @@ export interface ProcessStatus {
   detectorStalls: number;
   counts: ProcessCount[] | null;
   routes?: ProcessRoutes;
+  hook?: ProcessHook;
   tunnel?: FlowsTunnelStatus;
   services?: ProcessServices;
   bgp?: PeeringSession[];

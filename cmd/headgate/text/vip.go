@@ -19,6 +19,9 @@ func VIPStatus(w io.Writer, s vipclient.Status) error {
 	p.summary(s)
 	for _, v := range s.VIPs {
 		p.vip(v)
+		if a, found := s.Assignment(v.Name); found {
+			p.line("provider", "%s", a)
+		}
 	}
 	if s.RoutesOnly {
 		p.line("", "no VIP: the process only keeps the routes to pods")

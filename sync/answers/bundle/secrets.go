@@ -37,15 +37,17 @@ func learnSecrets(s *scrubber, c config.Config) {
 			return nil // likewise
 		})
 	}, c.RuntimeDir, c.StateDir)
-	for n, argument := range c.VIP.Notify {
-		if n > 0 && len(argument) >= leastArgument {
-			s.learn(argument)
+	for _, command := range [][]string{c.VIP.Notify, c.VIP.Hook} {
+		for n, argument := range command {
+			if n > 0 && len(argument) >= leastArgument {
+				s.learn(argument)
+			}
 		}
 	}
 	learnKubeconfig(s, c.Kubeconfig)
 }
 
-// leastArgument is how long an argument of vip.notify must be to be taken for a secret: shorter ones are words.
+// leastArgument is how long an argument of vip.notify or vip.hook must be to be taken for a secret: shorter ones are words.
 const leastArgument = 8
 
 func learnRing(s *scrubber, path string) {

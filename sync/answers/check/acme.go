@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"os/exec"
 
 	"headgate/sync/component/acme"
 	"headgate/sync/component/acme/dns01"
@@ -31,8 +30,7 @@ func (r *run) acmeFiles(context.Context) {
 		}
 	}
 	if a.DNS.Hook != "" {
-		_, err := exec.LookPath(a.DNS.Hook)
-		judge("dns.hook", err)
+		r.program("acme.dns.hook", a.DNS.Hook)
 	}
 	for _, f := range [][2]string{{"eab.keyFile", a.EAB.KeyFile}, {"dns.rfc2136.keyFile", a.DNS.RFC2136.KeyFile}, {"dns.cloudflareTokenFile", a.DNS.CloudflareTokenFile}} {
 		if f[1] != "" {

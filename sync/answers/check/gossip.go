@@ -2,6 +2,7 @@ package check
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -93,6 +94,10 @@ func (r *run) members(ctx context.Context, s gossip.Status) {
 		r.fail("write another gossip.host on one of them, and restart headgate-vip there", "%s", s.Clash)
 	}
 	for _, c := range s.Conditions {
+		if c.Kind == gossip.Unreachable {
+			r.unreachableMember(r.adviceOnGossip(ctx, c.Kind, c.Peer), c.Peer, c.Peer+": "+c.Message)
+			continue
+		}
 		r.fail(r.adviceOnGossip(ctx, c.Kind, c.Peer), "%s: %s", c.Peer, c.Message)
 	}
 	for _, m := range s.Members {
@@ -107,6 +112,21 @@ func (r *run) members(ctx context.Context, s gossip.Status) {
 	if len(s.Members) <= 1 && len(s.Conditions) == 0 {
 		r.warn("start headgate-vip on the other hosts", "no other host is a member of the group %s", s.Cluster)
 	}
+}
+
+// unreachableMember fails for a host that has been a member before. One that has never joined is only a warning, because the first host of
+// a group is set up before the others exist.
+func (r *run) unreachableMember(fix, address, message string) {
+	text, err := r.readOurs(vipclient.PathsOf(r.Config).Members)
+	var earlier []string
+	if err == nil {
+		err = json.Unmarshal(text, &earlier)
+	}
+	if errors.Is(err, fs.ErrNotExist) || err == nil && !slices.Contains(earlier, address) {
+		r.warn(fix, "%s; it has never joined this host, which is expected until it is set up", message)
+		return
+	}
+	r.fail(fix, "%s", message)
 }
 
 func (r *run) adviceOnGossip(ctx context.Context, k gossip.Kind, peer string) string {
@@ -211,7 +231,8 @@ func (r *run) greet(ctx context.Context, peers []peer, secret gossip.Secret) {
 	for i, p := range peers {
 		switch f := results[i]; {
 		case f.err != nil:
-			r.fail(r.adviceOnGossip(ctx, gossip.Unreachable, p.name), "%s does not answer on %s: %v", p, p.at, f.err)
+			message := fmt.Sprintf("%s does not answer on %s: %v", p, p.at, f.err)
+			r.unreachableMember(r.adviceOnGossip(ctx, gossip.Unreachable, p.name), p.at.String(), message)
 		case !f.agreement.Agrees:
 			r.fail(r.adviceOnGossip(ctx, f.agreement.Kind, p.name), "%s", disagreement(p, f.agreement, r.Config.Gossip.Cluster, secret))
 		case f.heartErr != nil:

@@ -1,10 +1,13 @@
 package check
 
 import (
+	"os"
 	"strings"
 	"testing"
 
+	"headgate/sync/api/vipclient"
 	"headgate/sync/gossip"
+	"headgate/vip/firewall"
 )
 
 func TestHostsThatAreTooOldForPoliciesAreNamed(t *testing.T) {
@@ -21,4 +24,23 @@ func TestHostsThatAreTooOldForPoliciesAreNamed(t *testing.T) {
 	if len(warnings) != 1 || !strings.HasPrefix(warnings[0], "old runs a release that is too old for EdgePolicies") {
 		t.Errorf("%q", warnings)
 	}
+}
+
+func TestAnUnreachableHostFailsOnlyIfItHasBeenAMember(t *testing.T) {
+	r := subject(t, t.TempDir())
+	r.chains = new(firewall.Chains)
+	status := gossip.Status{Conditions: []gossip.Condition{
+		{Kind: gossip.Unreachable, Peer: "192.0.2.12:7946", Message: "no connection"},
+		{Kind: gossip.Unreachable, Peer: "192.0.2.13:7946", Message: "no connection"},
+	}}
+	r.members(t.Context(), status)
+	says(t, r, "warn 192.0.2.12:7946: …never joined", "warn 192.0.2.13:7946: …never joined")
+
+	r.Config.StateDir = t.TempDir()
+	if err := os.WriteFile(vipclient.PathsOf(r.Config).Members, []byte(`["192.0.2.12:7946"]`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	r.lines = nil
+	r.members(t.Context(), status)
+	says(t, r, "fail 192.0.2.12:7946: no connection -> systemctl start", "warn 192.0.2.13:7946: …never joined")
 }

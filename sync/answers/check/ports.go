@@ -73,6 +73,7 @@ func (r *run) trial(ctx context.Context) {
 		r.warn("headgate doctor on "+host+" connects to this host, unless it is of an older release", "not tried: %s cannot be asked to connect to this host: %s", host, t.Unasked[host])
 	}
 	r.inbound(ctx, t.Inbound)
+	r.daemonPorts(ctx, t.Inbound)
 	r.outbound(ctx, t.Outbound)
 	all := attempts(slices.Concat(t.Inbound, t.Outbound))
 	for _, g := range all.where(func(a vipclient.Attempt) bool { return a.Outcome == vipclient.Open }).groups(func(a vipclient.Attempt) string { return a.From + " " + a.Host }) {
@@ -88,7 +89,11 @@ func (r *run) alone(ctx context.Context) {
 	const text = "not tried: headgate-vip must be running on this host and on another one"
 	chains, _ := r.firewalls(ctx) // reported with the forwarding
 	if closed := chains.Closed(firewall.Input); len(closed) > 0 {
-		r.ok("%s. Make sure that TCP %s can pass %s", text, portList(slices.Concat(r.Config.Listeners.HTTP, r.Config.Listeners.HTTPS)), some(closed))
+		listeners := slices.Concat(r.Config.Listeners.HTTP, r.Config.Listeners.HTTPS)
+		for _, l := range vipclient.DaemonListeners(r.Config) {
+			listeners = append(listeners, l.Address)
+		}
+		r.ok("%s. Make sure that TCP %s can pass %s", text, portList(listeners), some(closed))
 		return
 	}
 	r.ok(text)
@@ -121,6 +126,28 @@ func (r *run) inbound(ctx context.Context, all attempts) {
 			return !slices.ContainsFunc(standIns, func(a vipclient.Attempt) bool { return a.Address.Port() == l.Port() })
 		})
 		r.warn(r.openToClients(ctx, listeners), "%s on this host: unless the firewall treats the VIPs differently, no client can while they are here", standIns.failure())
+	}
+}
+
+// daemonPorts judges the ports of the admission webhook and of metrics.remote. A closed one is only a warning, because a firewall may
+// rightly admit the API servers or Prometheus, and not the other edge hosts.
+func (r *run) daemonPorts(ctx context.Context, all attempts) {
+	consequences := map[vipclient.Use]string{
+		vipclient.Webhook:       "webhook.listen: unless the firewall admits the API servers, the admission webhook checks nothing",
+		vipclient.RemoteMetrics: "metrics.remote.listen: unless the firewall admits Prometheus, it cannot scrape this host",
+	}
+	for _, listener := range vipclient.DaemonListeners(r.Config) {
+		tried := all.where(func(a vipclient.Attempt) bool { return a.Use == listener.Use && a.Tried() })
+		if exact := tried.where(func(a vipclient.Attempt) bool { return a.Address == listener.Address }); len(exact) > 0 {
+			tried = exact
+		}
+		// If this host is refused as well, then nothing listens on that address, and the firewall is not the reason.
+		blocked := tried.closed(listener.Use).where(func(a vipclient.Attempt) bool {
+			return a.Outcome != vipclient.Refused || !errors.Is(connectTo(ctx, a.Address), unix.ECONNREFUSED)
+		})
+		if len(blocked) > 0 {
+			r.warn(r.openToClients(ctx, blocked.addresses()), "%s, the port of %s", blocked.failure(), consequences[listener.Use])
+		}
 	}
 }
 

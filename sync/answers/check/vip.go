@@ -19,6 +19,7 @@ import (
 	"headgate/sync/api/vipclient"
 	"headgate/sync/config"
 	"headgate/vip/arp"
+	"headgate/vip/floating"
 	"headgate/vip/flows"
 	"headgate/vip/ndp"
 )
@@ -45,6 +46,9 @@ func (r *run) vips(ctx context.Context) {
 			}
 		}
 	}
+	if hook := r.Config.VIP.Hook; len(hook) > 0 {
+		r.program("vip.hook", hook[0])
+	}
 	plan := r.Config.Peering()
 	for _, g := range r.Config.VIP.All() {
 		if g.Mode(plan) != peering.ARP {
@@ -59,6 +63,10 @@ func (r *run) vips(ctx context.Context) {
 			p, err := config.ParseVIP(text)
 			if err != nil {
 				continue // config has checked it
+			}
+			if len(r.Config.VIP.Hook) > 0 {
+				look.floating(g, p.Addr())
+				continue
 			}
 			r.subnet(p, link)
 			look.at(ctx, g, p, link)
@@ -154,6 +162,19 @@ func (l vipLook) owner(name string) string {
 		}
 	}
 	return ""
+}
+
+// floating looks at an address that a provider routes. It need not be in a network of the host, and ARP says nothing about its owner.
+func (l vipLook) floating(g config.VIPGroup, ip netip.Addr) {
+	if l.status == nil {
+		l.ok("%s is a floating IP: vip.hook assigns it once the VIP process runs", ip)
+	} else if l.status.Hook == nil {
+		l.fail("systemctl restart headgate-vip", "the VIP process was started before vip.hook was configured, so nothing assigns %s", ip)
+	} else if a, _ := l.status.Assignment(g.Name); a.State == floating.Assigned {
+		l.ok("%s is a floating IP: %s", ip, a)
+	} else if a.State != "" && a.State != floating.Failing { // the status of the VIP process has reported the other cases
+		l.warn("headgate vip status on "+a.Owner, "%s", a)
+	}
 }
 
 const loopback = "lo"

@@ -64,7 +64,16 @@ func Command(ctx context.Context, p Paths, name string, o Order) (string, error)
 	if err != nil {
 		return "", fmt.Errorf("encode the order: %w", err)
 	}
-	code, text, err := call(ctx, p, http.MethodPost, "/v1/"+name, bytes.NewReader(body))
+	var hookTime time.Duration
+	if name == "drain" {
+		hookTime = timeForHooks(ctx, p)
+	}
+	code, text, err := send(ctx, socket.Question{
+		Socket: p.Socket, Method: http.MethodPost, Path: "/v1/" + name, Body: bytes.NewReader(body), Timeout: callTimeout + hookTime,
+	})
+	if hookTime > 0 && err != nil && ctx.Err() != nil {
+		return "", fmt.Errorf("%w yet: the drain is still waiting for vip.hook; 'headgate vip status' will show the result", ErrRefused)
+	}
 	if err != nil {
 		return "", err
 	}
@@ -78,13 +87,27 @@ func Command(ctx context.Context, p Paths, name string, o Order) (string, error)
 	return done.Message, nil
 }
 
+// timeForHooks is how much longer a drain may take with vip.hook: it waits for the hook, and may then move the VIPs back.
+func timeForHooks(ctx context.Context, p Paths) time.Duration {
+	if s, err := Ask(ctx, p); err == nil && s.Hook != nil { // the command itself reports a process that does not respond
+		return s.Hook.timeout() + MoveTimeout
+	}
+	return 0
+}
+
+// callTimeout leaves the process time to report that a move has failed.
+const callTimeout = MoveTimeout + 5*time.Second
+
 func call(ctx context.Context, p Paths, method, path string, body io.Reader) (int, []byte, error) {
-	code, text, err := socket.Ask(ctx, socket.Question{
-		Socket: p.Socket, Method: method, Path: path, Body: body, Timeout: MoveTimeout + 5*time.Second, Most: maxAnswerBytes,
-	})
+	return send(ctx, socket.Question{Socket: p.Socket, Method: method, Path: path, Body: body, Timeout: callTimeout})
+}
+
+func send(ctx context.Context, q socket.Question) (int, []byte, error) {
+	q.Most = maxAnswerBytes
+	code, text, err := socket.Ask(ctx, q)
 	if err != nil {
 		why := socket.Reason(err, "'headgate vip run' does not run, or it has another runtimeDir (give --config or --runtime-dir)")
-		return 0, nil, &unreachableError{fmt.Sprintf("%v on %s: %s", ErrUnreachable, p.Socket, why), err}
+		return 0, nil, &unreachableError{fmt.Sprintf("%v on %s: %s", ErrUnreachable, q.Socket, why), err}
 	}
 	return code, text, nil
 }

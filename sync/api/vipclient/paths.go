@@ -17,6 +17,7 @@ type Paths struct {
 	Keep      string // exists while no member could take over: a cleanup leaves the addresses then
 	Drained   string // exists while the host is drained: a restart keeps that, a reboot does not
 	Keyring   string // the secrets after a rotation; in the state directory
+	Members   string // the gossip addresses of all hosts that have ever been members; likewise
 	Routes    string // the routes to pods; likewise
 	Services  string // the TCP and UDP services; likewise
 	Settings  string // the kernel settings that were changed for them; in Dir
@@ -31,5 +32,6 @@ func PathsOf(c config.Config) Paths {
 		Keep: filepath.Join(dir, "keep"), Drained: filepath.Join(dir, "drained"), Loopback: filepath.Join(dir, "loopback.json"),
 		Keyring: filepath.Join(c.StateDir, "gossip.keyring"), Routes: filepath.Join(c.StateDir, "routes.jsonl"),
 		Services: filepath.Join(c.StateDir, "services.jsonl"), Settings: filepath.Join(dir, "settings.json"),
+		Members: filepath.Join(c.StateDir, "gossip-members.json"),
 	}
 }

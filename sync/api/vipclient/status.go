@@ -37,6 +37,8 @@ type Status struct {
 	DetectorStalls uint64  `json:"detectorStalls"`
 	Counts         []Count `json:"counts"`
 	Routes         Routes  `json:"routes,omitzero"`
+	// Hook is nil without vip.hook.
+	Hook *Hook `json:"hook,omitempty"`
 	// Tunnel is nil unless a group announces addresses by BGP.
 	Tunnel *flows.TunnelStatus `json:"tunnel,omitempty"`
 	// Services is nil without TCP and UDP services.
@@ -110,6 +112,7 @@ func (s Status) Faults() []string {
 			add("%s", fault)
 		}
 	}
+	list = append(list, s.hookFaults()...)
 	if !s.Ready {
 		add("the proxy of this host cannot serve: %s", s.Health)
 	}

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"time"
 
+	"headgate/sync/config"
 	"headgate/vip/nat"
 )
 
@@ -46,6 +47,19 @@ type Target struct {
 	Host string `json:"host"`
 }
 
+// DaemonListeners returns the addresses on which the daemon serves the admission webhook and metrics.remote to other machines.
+func DaemonListeners(c config.Config) (list []Target) {
+	for _, l := range []struct {
+		listen string
+		use    Use
+	}{{c.Webhook.Listen, Webhook}, {c.Metrics.Remote.Address().String(), RemoteMetrics}} {
+		if at, err := netip.ParseAddrPort(l.listen); err == nil && !at.Addr().IsLoopback() { // an error means that it is off
+			list = append(list, Target{Address: at, Use: l.use})
+		}
+	}
+	return list
+}
+
 // Use says what a port is for.
 type Use string
 
@@ -59,6 +73,10 @@ const (
 	InProcess Use = "inProcess"
 	// InKernel is a port that the kernel forwards.
 	InKernel Use = "inKernel"
+	// Webhook is the port of the admission webhook, on a VIP or on a host's own address.
+	Webhook Use = "webhook"
+	// RemoteMetrics is the port that Prometheus scrapes.
+	RemoteMetrics Use = "remoteMetrics"
 )
 
 // Outcome is the result of an attempt to connect. Its texts are on the wire, and are shown to people.

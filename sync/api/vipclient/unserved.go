@@ -31,6 +31,7 @@ func (s Status) Unserved(c config.Config) (list []string) {
 			list = append(list, v.Name+" is not announced by this host yet")
 		}
 	}
+	list = append(list, s.unassigned()...)
 	if len(s.VIPs) > 0 && !s.Ready {
 		list = append(list, fmt.Sprintf("this host takes no VIPs, because its proxy cannot serve: %s", s.Health))
 	}

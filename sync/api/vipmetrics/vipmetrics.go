@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"headgate/sync/api/vipclient"
+	"headgate/vip/floating"
 	"headgate/vip/flows"
 	"headgate/vip/grade"
 	"headgate/vip/speaker"
@@ -109,7 +110,15 @@ func metricList() []metric {
 				set(float64(cmp.Or(s.Tunnel, new(flows.TunnelStatus)).Packets[result]), result)
 			}
 		}},
+		{"headgate_vip_hook_failing", "1 while this host owns the VIP and the last run of vip.hook has failed.", gauge, vip, readHookFailing},
 	}, slices.Concat(serviceMetrics(), detectorMetrics(), bgpMetrics())...)
+}
+
+func readHookFailing(s vipclient.Status, set func(float64, ...string)) {
+	for _, v := range s.VIPs {
+		a, _ := s.Assignment(v.Name)
+		set(truth(a.Owner == string(s.Host) && a.State == floating.Failing), v.Name)
+	}
 }
 
 func serviceMetrics() []metric {

@@ -88,6 +88,7 @@ func (p *Process) release(ctx context.Context, o vipclient.Order) (string, error
 }
 
 func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) {
+	before := p.groupStatus()
 	if err := os.WriteFile(p.paths.Drained, nil, 0o640); err != nil { //nolint:gosec // it says nothing
 		return "", fmt.Errorf("note that the host is drained: %w", err)
 	}
@@ -98,10 +99,14 @@ func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) 
 		if err := p.bgp.Flush(ctx); err != nil {
 			return "", fmt.Errorf("drained, but a router may still send traffic here: %w", err)
 		}
-		if owned := ownedVIPs(p.status()); len(owned) > 0 {
-			return fmt.Sprintf("drained, but no other host can serve %s: it stays here until one can", strings.Join(owned, ", ")), nil
+		notes, err := p.floating.finishDrain(ctx, before)
+		if err != nil {
+			return "", err
 		}
-		return "drained: this host owns no VIP", nil
+		if owned := ownedVIPs(p.status()); len(owned) > 0 {
+			return fmt.Sprintf("drained, but no other host can serve %s: it stays here until one can", strings.Join(owned, ", ")) + notes, nil
+		}
+		return "drained: this host owns no VIP" + notes, nil
 	}
 	return "", fmt.Errorf("drained, but %s is still here after %s: no other host took it", strings.Join(ownedVIPs(p.status()), ", "), vipclient.MoveTimeout)
 }

@@ -47,6 +47,8 @@ func (p *Process) queryHandler(ctx context.Context) gossip.QueryHandler {
 			return p.answerAsHolder(ctx, question)
 		case gossip.Direct:
 			return p.services.direct.Answer(question)
+		case gossip.Floating:
+			return p.answerFloating()
 		case gossip.Connect:
 			return p.answerConnect(ctx, question)
 		}

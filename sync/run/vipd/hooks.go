@@ -6,9 +6,12 @@ import (
 	"log/slog"
 	"os/exec"
 	"runtime"
+	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
+	"unicode"
 
 	"golang.org/x/sys/unix"
 
@@ -98,8 +101,15 @@ func (h *hooks) call(ctx context.Context, t speaker.Transition) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, hookLimit)
 	defer cancel()
-	args := append(append([]string{}, h.argv[1:]...), "INSTANCE", t.VIP, hookState(t), strconv.Itoa(int(t.Priority)))
-	cmd := exec.CommandContext(ctx, h.argv[0], args...) //nolint:gosec // the administrator's program
+	argv := append(slices.Clone(h.argv), "INSTANCE", t.VIP, hookState(t), strconv.Itoa(int(t.Priority)))
+	if output, err := runProgram(ctx, argv); err != nil {
+		h.log.Warn("vip.notify failed", "vip", t.VIP, "state", hookState(t), "err", err, "output", string(output))
+	}
+}
+
+// runProgram runs a program of the administrator, without a shell. When ctx ends, it kills the program and all its children.
+func runProgram(ctx context.Context, argv []string) (tail, error) {
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...) //nolint:gosec // the administrator's program
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return unix.Kill(-cmd.Process.Pid, unix.SIGKILL) }
 	cmd.WaitDelay = time.Second
@@ -117,9 +127,7 @@ func (h *hooks) call(ctx context.Context, t speaker.Transition) {
 	if err == nil {
 		err = cmd.Wait()
 	}
-	if err != nil {
-		h.log.Warn("vip.notify failed", "vip", t.VIP, "state", hookState(t), "err", err, "output", string(output))
-	}
+	return output, err
 }
 
 func startNormally(cmd *exec.Cmd) error {
@@ -142,4 +150,11 @@ func (t *tail) Write(b []byte) (int, error) {
 	*t = append(*t, b...)
 	*t = (*t)[max(0, len(*t)-tailBytes):]
 	return len(b), nil
+}
+
+// lastLine returns the last line that is not empty, without control characters.
+func (t *tail) lastLine() string {
+	text := strings.TrimSpace(string(*t))
+	text = text[strings.LastIndexByte(text, '\n')+1:]
+	return strings.Join(strings.FieldsFunc(strings.ToValidUTF8(text, ""), unicode.IsControl), " ")
 }

@@ -33,6 +33,9 @@ type members struct {
 	reworded  chan struct{}   // capacity 1: signals that the word of direct has changed
 	published string          // the metadata that was last published
 
+	floating *floatingIPs // nil without vip.hook
+	history  *memberHistory
+
 	mu    sync.Mutex // guards known
 	known map[string]member
 }
@@ -44,6 +47,8 @@ type member struct {
 	address netip.AddrPort // of its detector
 	own     []netip.Addr   // on the VIPs' networks
 	gone    time.Time      // since when gossip does not know it; zero: it does
+
+	lacksHook bool // its metadata says that it has no vip.hook
 }
 
 // forgetAfter is how long a host that gossip lost and that the detectors do not hear is remembered.
@@ -61,6 +66,9 @@ func (m *members) notifyOf() {
 	text := portMeta + strconv.Itoa(int(m.port)) + " " + gossip.KnowsPolicies
 	if m.direct != nil {
 		text = strings.TrimSpace(text + " " + m.direct.Metadata())
+	}
+	if m.floating != nil {
+		text += " " + hookWord
 	}
 	for _, a := range m.own() {
 		if longer := text + " " + a.String(); len(longer) <= gossip.MaxMeta {
@@ -91,6 +99,7 @@ func memberOf(g gossip.Member, standard uint16) member {
 	if n, err := strconv.ParseUint(words[0], 10, 16); err == nil && n > 0 {
 		m.address = netip.AddrPortFrom(g.Address.Addr(), uint16(n))
 	}
+	m.lacksHook = !slices.Contains(words, hookWord)
 	for _, w := range words[1:] {
 		if a, err := netip.ParseAddr(w); err == nil {
 			m.own = append(m.own, a)
@@ -122,6 +131,7 @@ func (m *members) run(ctx context.Context) error {
 			return nil
 		case <-m.gossip.Changed():
 			m.direct.Wake()
+			wakeup.Send(m.history.changed)
 		case <-m.reworded:
 			m.notifyOf()
 		case <-tick.After(time.Second):
@@ -183,6 +193,9 @@ func (m *members) heard(name string) bool {
 
 // pass translates what the detectors say.
 func (m *members) pass(ctx context.Context, e detect.Event) {
+	if e.Kind == detect.Up && m.floating != nil {
+		m.floating.assigner.Recheck()
+	}
 	out := speaker.MemberEvent{Host: election.Host(e.Host), State: e.State, Reason: e.Reason}
 	switch e.Kind {
 	case detect.Up, detect.State:

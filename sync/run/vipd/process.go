@@ -70,6 +70,7 @@ type Process struct {
 	proxy            *proxyCheck
 	grader           *grader
 	hooks            *hooks
+	floating         *floatingIPs // nil without vip.hook
 	flows            *drainer
 	transitionCounts *transitionCounts
 	routes           *noderoutes.Keeper
@@ -130,6 +131,7 @@ func (p *Process) open(ctx context.Context) error {
 	p.grader = p.newGrader()
 	p.hooks = newHooks(p.config.VIP.Notify, p.log.With("component", "notify"))
 	p.flows = newDrainer(p.config, p.host, p.paths.Flows, p.log.With("component", "flows"), p.throttle.yield)
+	p.openFloatingIPs()
 	p.kernel = newKernel(p.addresses, p.paths.Keep, onLink.All(), p.log)
 	if err := p.openMembers(); err != nil { //nolint:contextcheck // gossip takes none: it opens ports and sends nothing yet
 		return err
@@ -198,7 +200,7 @@ func (p *Process) openMembers() error {
 		listen = netip.AddrPortFrom(p.gossip.Address().Addr(), listen.Port())
 	}
 	var links []string
-	if v.LinkHeartbeat && len(p.config.BGP.Peers) == 0 { // otherwise a member may be on another link
+	if v.LinkHeartbeat && len(p.config.BGP.Peers) == 0 && p.floating == nil { // otherwise a member may be on another link
 		links = v.Interfaces()
 	}
 	p.detector, err = detect.New(detect.Config{
@@ -214,6 +216,8 @@ func (p *Process) openMembers() error {
 		gossip: p.gossip, detector: p.detector, port: listen.Port(), events: p.memberEvents, own: p.own, regrouped: p.flows.regrouped,
 		log: p.log.With("component", "members"), known: map[string]member{}, reworded: make(chan struct{}, 1),
 	}
+	p.members.floating = p.floating
+	p.members.history = loadMemberHistory(p.paths.Members, p.gossip.Members, p.members.log)
 	p.flows.at = p.members.addresses
 	p.members.notifyOf()
 	return nil
@@ -293,6 +297,9 @@ func (p *Process) Publish(state []byte) {
 func (p *Process) observe(t speaker.Transition) {
 	p.transitionCounts.count(t)
 	p.hooks.notifyOf(t)
+	if p.floating != nil {
+		p.floating.observe(t)
+	}
 	p.throttle.yield()
 	p.flows.notifyOf(t)
 	if p.services != nil && p.services.copier != nil && t.To == speaker.Active {
@@ -315,9 +322,12 @@ func (p *Process) Run(ctx context.Context) error {
 		runs = append(runs, p.bgp.Run, p.routers.run, p.routers.loopback.run, p.rehash.run, p.grader.run)
 		runs = append(runs, p.proxyHealth, p.hooks.run, p.flows.run, p.addresses.Run, p.wire.run, p.notifySystemd)
 	}
+	if p.floating != nil {
+		runs = append(runs, p.floating.assigner.Run, p.floating.watcher.Run)
+	}
 	if p.gossip != nil {
 		p.gossip.HandleQueries(p.queryHandler(second))
-		runs = append(runs, p.gossip.Run, p.detector.Run, p.members.run)
+		runs = append(runs, p.gossip.Run, p.detector.Run, p.members.run, p.members.history.run)
 	}
 	stages.Go(second, g, endThird, runs...)
 	stages.Go(third, g, func() {}, p.serveSocket, p.serveMetrics, p.govern)

@@ -53,6 +53,7 @@ func (p *Process) status() vipclient.Status {
 	s.Routes = p.countRoutes()
 	if p.speaker != nil {
 		s.Flows = p.flows.status()
+		s.Hook = p.floating.status()
 		s.Counts = p.transitionCounts.list()
 		s.Degraded = s.Faults()
 	}

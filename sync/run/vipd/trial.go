@@ -41,7 +41,7 @@ func (p *Process) try(ctx context.Context, t *vipclient.Trial) {
 	for _, at := range slices.SortedFunc(maps.Keys(known), netip.AddrPort.Compare) {
 		if target := known[at]; target.Host == p.host {
 			t.Inbound = append(t.Inbound, vipclient.Attempt{Target: target.Target})
-		} else if target.Use != vipclient.OwnListener {
+		} else if !target.inboundOnly() {
 			t.Outbound = append(t.Outbound, vipclient.Attempt{Target: target.Target})
 		}
 	}

@@ -9,12 +9,18 @@ import (
 	"headgate/gateway/model"
 	"headgate/sync/api/vipclient"
 	"headgate/sync/assemble"
+	"headgate/sync/config"
 	"headgate/sync/stream/relay"
 )
 
 type target struct {
 	vipclient.Target
 	service *forward.Service // nil if the kernel has no rule for it
+}
+
+// inboundOnly reports whether only the doctor of the target's own host judges the port.
+func (t target) inboundOnly() bool {
+	return t.Use == vipclient.OwnListener || t.Use == vipclient.Webhook || t.Use == vipclient.RemoteMetrics
 }
 
 // targets are all that this host connects to in a trial, whoever asks. They follow from its own configuration, its own services and
@@ -61,6 +67,15 @@ func (p *Process) targets(ctx context.Context) map[netip.AddrPort]target {
 			add(key.Address, s)
 		}
 	}
+	vipOwners := map[netip.Addr]string{}
+	for _, a := range v.network.VIPs {
+		vipOwners[a] = owners[v.vipOf[a]]
+	}
+	for _, t := range daemonTargets(p.config, p.host, p.hostAddresses(group), vipOwners) {
+		if _, taken := all[t.Address]; !taken {
+			all[t.Address] = target{Target: t}
+		}
+	}
 	for _, addresses := range group.OccupiedAddresses() {
 		for at := range all {
 			if slices.Contains(addresses, at.Addr().String()) {
@@ -93,4 +108,45 @@ func (p *Process) addHostTargets(all map[netip.AddrPort]target, group vipclient.
 			}
 		}
 	}
+}
+
+// hostAddresses returns the addresses of this host and of the members that are alive. The first of each host is that of its gossip.
+func (p *Process) hostAddresses(group vipclient.Status) map[string][]netip.Addr {
+	hosts := map[string][]netip.Addr{p.host: {p.gossip.Address().Addr()}}
+	for _, m := range group.Members {
+		if known := p.members.find(string(m.Host)); m.Alive && known.address.IsValid() {
+			hosts[string(m.Host)] = append([]netip.Addr{known.gossip.Addr()}, known.own...)
+		}
+	}
+	return hosts
+}
+
+// daemonTargets returns the ports of the admission webhook and of metrics.remote. This host does not know on which address a member
+// listens, so it allows its own port numbers on all addresses of that member.
+func daemonTargets(c config.Config, self string, hosts map[string][]netip.Addr, vipOwners map[netip.Addr]string) []vipclient.Target {
+	var list []vipclient.Target
+	for _, listener := range vipclient.DaemonListeners(c) {
+		add := func(host string, a netip.Addr) {
+			list = append(list, vipclient.Target{Address: netip.AddrPortFrom(a, listener.Address.Port()), Use: listener.Use, Host: host})
+		}
+		listen := listener.Address.Addr()
+		owner, onVIP := vipOwners[listen]
+		if owner != "" {
+			add(owner, listen)
+		}
+		if onVIP || listen.IsUnspecified() {
+			// A host that does not own the VIP learns from its own address whether the port will be open after a failover.
+			add(self, hosts[self][0])
+		} else {
+			add(self, listen)
+		}
+		for host, addresses := range hosts {
+			for _, a := range addresses {
+				if host != self {
+					add(host, a)
+				}
+			}
+		}
+	}
+	return list
 }

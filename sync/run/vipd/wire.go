@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -25,6 +26,8 @@ type wire struct {
 	closed    chan struct{}
 	once      sync.Once
 	readers   sync.WaitGroup
+	// unprobed are the floating IPs. A provider's router may respond to ARP for any address, which would look like another owner.
+	unprobed []netip.Addr
 
 	mu      sync.Mutex // guards the rest
 	links   map[place]link
@@ -162,6 +165,9 @@ func (w *wire) Announce(a speaker.Address) error {
 
 // Probe implements speaker.Wire.
 func (w *wire) Probe(ctx context.Context, a speaker.Address) (net.HardwareAddr, bool, error) {
+	if slices.Contains(w.unprobed, a.IP) {
+		return nil, false, nil
+	}
 	if a.Routed { // a host that does not know of the route yet may have it, too
 		return nil, false, nil
 	}

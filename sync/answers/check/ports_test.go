@@ -1,0 +1,43 @@
+package check
+
+import (
+	"net/netip"
+	"testing"
+
+	"headgate/sync/api/vipclient"
+	"headgate/vip/firewall"
+)
+
+func TestClosedPortsOfTheWebhookAndOfMetricsAreNamed(t *testing.T) {
+	attempt := func(use vipclient.Use, address string, outcome vipclient.Outcome) vipclient.Attempt {
+		target := vipclient.Target{Address: netip.MustParseAddrPort(address), Use: use, Host: "a"}
+		return vipclient.Attempt{Target: target, From: "b", Outcome: outcome}
+	}
+	ownAddress := attempt(vipclient.Webhook, "192.0.2.11:9443", vipclient.Silent)
+	for name, c := range map[string]struct {
+		attempts attempts
+		want     []string
+	}{
+		"both are closed": {
+			attempts{
+				ownAddress, attempt(vipclient.Webhook, "192.0.2.10:9443", vipclient.Silent),
+				attempt(vipclient.RemoteMetrics, "192.0.2.11:9789", vipclient.Silent),
+			},
+			[]string{
+				"warn b cannot connect to 192.0.2.10:9443 (no answer), the port of webhook.listen… -> open TCP port 9443",
+				"warn b cannot connect to 192.0.2.11:9789 (no answer), the port of metrics.remote.listen… -> open TCP port 9789",
+			},
+		},
+		"open for the VIP alone": {attempts{ownAddress, attempt(vipclient.Webhook, "192.0.2.10:9443", vipclient.Open)}, nil},
+		"closed on the standby":  {attempts{ownAddress}, []string{"warn b cannot connect to 192.0.2.11:9443"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := subject(t, t.TempDir())
+			r.chains = new(firewall.Chains)
+			r.Config.Webhook.Listen = "192.0.2.10:9443"
+			r.Config.Metrics.Remote.Listen = "192.0.2.11:9789"
+			r.daemonPorts(t.Context(), c.attempts)
+			says(t, r, c.want...)
+		})
+	}
+}

@@ -1,0 +1,73 @@
+package check
+
+import (
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"headgate/gateway/shell"
+	"headgate/sync/host/account"
+)
+
+// program checks that the units can run a program that the configuration names under key. It reports only faults.
+func (r *run) program(key, path string) {
+	if _, err := exec.LookPath(path); errors.Is(err, fs.ErrPermission) && r.Host.UID != 0 {
+		r.warn("run headgate check as root, or correct the file's mode", "%s: %v", key, err)
+		return
+	} else if err != nil {
+		r.fail("correct the file, or its name", "%s: %v", key, err)
+		return
+	}
+	daemon, packaged := r.daemon()
+	if !packaged {
+		return
+	}
+	word := shell.Word(path)
+	install := "install -o root -g " + account.Daemon + " -m 0750 " + word + " /etc/headgate/, and name that copy"
+	// The interpreter of a script must also read it.
+	if errors.Is(access(daemon, path, unix.R_OK|unix.X_OK), unix.EACCES) && !runsAsBinary(daemon, path) {
+		if folder := obstacle(daemon, path); folder != path {
+			r.fail(install, "%s: the user %s cannot run %s, because it may not enter %s", key, daemon.Name, path, folder)
+		} else {
+			r.fail("chgrp "+account.Daemon+" "+word+" && chmod 0750 "+word, "%s: the user %s cannot run %s", key, daemon.Name, path)
+		}
+		return
+	}
+	if folder := hiddenFromUnits(path); folder != "" {
+		r.warn(install, "%s: the sandbox of the packaged units hides %s, so they cannot run %s", key, folder, path)
+	}
+}
+
+// runsAsBinary reports whether the file is no script, and the account may execute it.
+func runsAsBinary(a account.Account, path string) bool {
+	if access(a, path, unix.X_OK) != nil {
+		return false
+	}
+	file, err := os.Open(path) //nolint:gosec // the administrator's program
+	if err != nil {
+		return false
+	}
+	defer func() { _ = file.Close() }() // it was only read
+	var start [2]byte
+	_, err = io.ReadFull(file, start[:])
+	return err == nil && string(start[:]) != "#!"
+}
+
+// hiddenFromUnits returns the folder above path that ProtectHome= or PrivateTmp= hides, or "" if there is none.
+func hiddenFromUnits(path string) string {
+	if target, err := filepath.EvalSymlinks(path); err == nil {
+		path = target
+	}
+	for _, folder := range []string{"/home", "/root", "/run/user", "/tmp", "/var/tmp"} {
+		if strings.HasPrefix(path, folder+"/") {
+			return folder
+		}
+	}
+	return ""
+}

@@ -1,0 +1,54 @@
+package vipclient
+
+import (
+	"time"
+
+	"headgate/vip/floating"
+)
+
+// Hook is the state of vip.hook, which asks a hosting provider to route the VIPs to their owners.
+type Hook struct {
+	// TimeoutSeconds is vip.hookTimeout.
+	TimeoutSeconds float64 `json:"timeoutSeconds"`
+	// Assignments has an entry for each VIP that has an owner, except those of BGP.
+	Assignments []floating.Assignment `json:"assignments"`
+}
+
+func (h *Hook) timeout() time.Duration { return time.Duration(h.TimeoutSeconds * float64(time.Second)) }
+
+// Assignment returns the state of the hook for a VIP. It returns false if there is no hook, or the VIP has no owner.
+func (s Status) Assignment(vip string) (floating.Assignment, bool) {
+	for _, a := range s.assignments() {
+		if a.VIP == vip {
+			return a, true
+		}
+	}
+	return floating.Assignment{}, false
+}
+
+func (s Status) assignments() []floating.Assignment {
+	if s.Hook == nil {
+		return nil
+	}
+	return s.Hook.Assignments
+}
+
+// hookFaults lists the hooks that fail, on this host or on the owner of a VIP.
+func (s Status) hookFaults() (list []string) {
+	for _, a := range s.assignments() {
+		if a.State == floating.Failing {
+			list = append(list, a.String())
+		}
+	}
+	return list
+}
+
+// unassigned lists the VIPs of this host whose hook fails, or has not finished yet.
+func (s Status) unassigned() (list []string) {
+	for _, a := range s.assignments() {
+		if a.Owner == string(s.Host) && a.State != floating.Assigned {
+			list = append(list, a.String())
+		}
+	}
+	return list
+}

@@ -1,0 +1,190 @@
+package vipd
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"headgate/sync/api/vipclient"
+	"headgate/sync/gossip"
+	"headgate/vip/floating"
+	"headgate/vip/speaker"
+)
+
+// hookWord is in the gossip metadata of a host that has a vip.hook. Hosts without it are not asked about their hook.
+const hookWord = "hook"
+
+// acceptFor is how long a host accepts traffic for a VIP after it has last seen that the owner's hook is pending.
+const acceptFor = 20 * time.Second
+
+// floatingIPs connects vip/floating to the program of vip.hook, the speaker, gossip and the kernel. It implements floating.Group.
+type floatingIPs struct {
+	process   *Process
+	addresses map[string][]netip.Addr // by VIP; never changed
+	timeout   time.Duration
+	assigner  *floating.Assigner
+	watcher   *floating.Watcher
+}
+
+// openFloatingIPs leaves p.floating nil if there is no hook.
+func (p *Process) openFloatingIPs() {
+	if len(p.config.VIP.Hook) == 0 {
+		return
+	}
+	f := &floatingIPs{process: p, addresses: p.flows.configured.vips, timeout: time.Duration(p.config.VIP.HookTimeout)}
+	var names []string
+	for _, g := range p.config.OnLink().All() {
+		names = append(names, g.Name)
+	}
+	f.assigner = floating.NewAssigner(p.host, names, f.runHook, p.log.With("component", "hook"))
+	f.watcher = floating.NewWatcher(f)
+	p.wire.unprobed = p.flows.configured.all
+	p.floating = f
+}
+
+// runHook implements floating.Hook.
+func (f *floatingIPs) runHook(ctx context.Context, vip string) error {
+	argv := slices.Clone(f.process.config.VIP.Hook)
+	for _, a := range f.addresses[vip] {
+		argv = append(argv, a.String())
+	}
+	return runHook(ctx, argv, f.timeout)
+}
+
+// runHook runs a program. The error ends with the last line that the program has printed.
+func runHook(ctx context.Context, argv []string, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	output, err := runProgram(ctx, argv)
+	if err == nil {
+		return nil
+	}
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		err = fmt.Errorf("killed after %s (vip.hookTimeout)", timeout)
+	}
+	if line := output.lastLine(); line != "" {
+		return fmt.Errorf("%w: %s", err, line)
+	}
+	return err
+}
+
+// observe is called for each transition, from the speaker's goroutine.
+func (f *floatingIPs) observe(t speaker.Transition) {
+	if t.To == speaker.Active {
+		f.assigner.Take(t.VIP)
+	} else {
+		f.assigner.Release(t.VIP)
+	}
+}
+
+// OwnedElsewhere implements floating.Group.
+func (f *floatingIPs) OwnedElsewhere() []floating.Ownership {
+	var list []floating.Ownership
+	s := f.process.speaker.Status()
+	for _, v := range s.VIPs {
+		if f.addresses[v.Name] != nil && v.Owner != "" && v.Owner != s.Host {
+			list = append(list, floating.Ownership{VIP: v.Name, Owner: string(v.Owner), Term: v.Term})
+		}
+	}
+	return list
+}
+
+// HasHook implements floating.Group.
+func (f *floatingIPs) HasHook(host string) bool { return !f.process.members.find(host).lacksHook }
+
+// Ask implements floating.Group.
+func (f *floatingIPs) Ask(ctx context.Context, host string) ([]floating.Assignment, error) {
+	response, err := f.process.gossip.Query(ctx, host, gossip.Floating, nil)
+	if err != nil {
+		return nil, err
+	}
+	var list []floating.Assignment
+	if err := json.Unmarshal(response, &list); err != nil {
+		return nil, fmt.Errorf("decode its response: %w", err)
+	}
+	return list, nil
+}
+
+// answerFloating responds to Ask of another host.
+func (p *Process) answerFloating() ([]byte, error) {
+	if p.floating == nil {
+		return nil, errors.New("it has no vip.hook")
+	}
+	return json.Marshal(p.floating.assigner.Assignments())
+}
+
+// Accept implements floating.Group. The addresses stay on the loopback interface, as they do for open connections after a planned move.
+func (f *floatingIPs) Accept(vip string) {
+	kernel := f.process.flows.flows
+	addresses := f.addresses[vip]
+	if kernel == nil || time.Until(kernel.KeptUntil(addresses[0])) > acceptFor/2 {
+		return
+	}
+	if err := kernel.Keep(addresses, time.Now().Add(acceptFor)); err != nil {
+		f.process.log.Warn("this host cannot accept traffic that the provider may still route to it", "vip", vip, "err", err)
+	}
+}
+
+// status returns nil if there is no hook.
+func (f *floatingIPs) status() *vipclient.Hook {
+	if f == nil {
+		return nil
+	}
+	return &vipclient.Hook{
+		TimeoutSeconds: f.timeout.Seconds(),
+		Assignments:    append(f.assigner.Assignments(), f.watcher.Assignments()...),
+	}
+}
+
+// finishDrain waits for the hooks of the new owners, and returns what the administrator should know about them. If a hook does not succeed
+// in time, it undoes the drain. before is the status from before the drain.
+func (f *floatingIPs) finishDrain(ctx context.Context, before vipclient.Status) (notes string, err error) {
+	if f == nil {
+		return "", nil
+	}
+	ctx = context.WithoutCancel(ctx) // its deadline was for the move
+	waiting, cancel := context.WithTimeout(ctx, f.timeout)
+	defer cancel()
+	var reasons, pending []string
+	for _, a := range f.watcher.Await(waiting) {
+		if a.Pending() {
+			pending = append(pending, a.VIP)
+			reasons = append(reasons, a.String())
+		} else if a.State == floating.NoHook {
+			notes += "; " + a.String()
+		}
+	}
+	if len(pending) == 0 {
+		return notes, nil
+	}
+	failure := fmt.Errorf("the provider may still route to this host after %s (vip.hookTimeout): %s", f.timeout, strings.Join(reasons, "; "))
+	if before.Draining {
+		return "", fmt.Errorf("%w. This host keeps serving that traffic, so do not stop it", failure)
+	}
+	moved := slices.DeleteFunc(ownedVIPs(before), func(vip string) bool { return !slices.Contains(pending, vip) })
+	if err := f.undoDrain(ctx, moved); err != nil {
+		return "", fmt.Errorf("%w. This host keeps serving that traffic, so do not stop it. The drain could not be undone: %w", failure, err)
+	}
+	return "", fmt.Errorf("%w. The drain was undone, and this host keeps serving", failure)
+}
+
+// undoDrain takes the VIPs back. They then stay here even if another host is preferred, as after 'headgate vip move'.
+func (f *floatingIPs) undoDrain(ctx context.Context, vips []string) error {
+	ctx, cancel := context.WithTimeout(ctx, vipclient.MoveTimeout)
+	defer cancel()
+	p := f.process
+	if _, err := p.undrain(ctx, vipclient.Order{}); err != nil {
+		return err
+	}
+	for _, vip := range vips {
+		if _, err := p.move(ctx, vipclient.Order{VIP: vip, Host: p.host}); err != nil {
+			return err
+		}
+	}
+	return nil
+}

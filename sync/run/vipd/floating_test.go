@@ -1,0 +1,37 @@
+package vipd
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"headgate/sync/gossip"
+)
+
+func TestTheErrorOfAHookSaysWhatHappened(t *testing.T) {
+	for _, c := range []struct {
+		script  string
+		timeout time.Duration
+		want    string
+	}{
+		{`echo fine`, time.Minute, "<nil>"},
+		{`echo first; printf 'the token\thas expired\n\n' >&2; exit 22`, time.Minute, "exit status 22: the token has expired"},
+		{`sleep 100`, time.Millisecond, "killed after 1ms (vip.hookTimeout)"},
+	} {
+		if got := fmt.Sprint(runHook(t.Context(), []string{"/bin/sh", "-c", c.script}, c.timeout)); got != c.want {
+			t.Errorf("%s: got %q, want %q", c.script, got, c.want)
+		}
+	}
+}
+
+func TestMetadataSaysWhetherAMemberHasAHook(t *testing.T) {
+	for meta, lacksHook := range map[string]bool{
+		"vip=7947 policies 192.0.2.1":      true, // as release 0.3 writes it
+		"vip=7947 policies hook 192.0.2.1": false,
+		"":                                 false, // not known yet, so a drain must wait
+	} {
+		if got := memberOf(gossip.Member{Meta: []byte(meta)}, 7947).lacksHook; got != lacksHook {
+			t.Errorf("%q: lacksHook is %t", meta, got)
+		}
+	}
+}

@@ -1,0 +1,61 @@
+package vipd
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"slices"
+
+	"headgate/internal/statefile"
+	"headgate/sync/gossip"
+)
+
+// maxHistory bounds the file. The addresses that were added first are dropped.
+const maxHistory = 256
+
+// memberHistory stores the gossip addresses of all hosts that have ever been members. With it, doctor can tell a member that has failed
+// from one that has not been set up yet.
+type memberHistory struct {
+	path      string
+	log       *slog.Logger
+	members   func() []gossip.Member
+	changed   chan struct{} // capacity 1: members may return other hosts
+	addresses []netip.AddrPort
+}
+
+func loadMemberHistory(path string, members func() []gossip.Member, log *slog.Logger) *memberHistory {
+	addresses, err := statefile.Load(path, statefile.JSON[[]netip.AddrPort])
+	if err != nil {
+		log.Warn("the list of earlier members cannot be read, and starts empty", "err", err)
+	}
+	return &memberHistory{path: path, log: log, members: members, changed: make(chan struct{}, 1), addresses: addresses}
+}
+
+// run writes the file in a goroutine of its own, so that a slow disk cannot delay a failover.
+func (h *memberHistory) run(ctx context.Context) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-h.changed:
+			h.add(h.members())
+		}
+	}
+}
+
+// add writes the file only if one of the members is new.
+func (h *memberHistory) add(members []gossip.Member) {
+	known := len(h.addresses)
+	for _, m := range members {
+		if !slices.Contains(h.addresses, m.Address) {
+			h.addresses = append(h.addresses, m.Address)
+		}
+	}
+	if len(h.addresses) == known {
+		return
+	}
+	h.addresses = h.addresses[max(0, len(h.addresses)-maxHistory):]
+	if err := statefile.Save(h.path, h.addresses, 0o640); err != nil {
+		h.log.Warn("the list of earlier members cannot be stored", "err", err)
+	}
+}

@@ -1,0 +1,29 @@
+package vipd
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/sync/config"
+)
+
+func TestDoctorTriesThePortsOfTheDaemon(t *testing.T) {
+	c := config.Default()
+	c.Webhook.Listen = "192.0.2.10:9443"
+	c.Metrics.Remote.Listen = "10.0.0.11:9789"
+	hosts := map[string][]netip.Addr{"a": {netip.MustParseAddr("192.0.2.11")}, "b": {netip.MustParseAddr("192.0.2.12")}}
+	var got []string
+	for _, target := range daemonTargets(c, "a", hosts, map[netip.Addr]string{netip.MustParseAddr("192.0.2.10"): "b"}) {
+		got = append(got, fmt.Sprint(target.Host, " ", target.Address, " ", target.Use))
+	}
+	want := []string{
+		"b 192.0.2.10:9443 webhook", "a 192.0.2.11:9443 webhook", "b 192.0.2.12:9443 webhook",
+		"a 10.0.0.11:9789 remoteMetrics", "b 192.0.2.12:9789 remoteMetrics",
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got\n%s", strings.Join(got, "\n"))
+	}
+}

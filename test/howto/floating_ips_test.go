@@ -1,0 +1,70 @@
+package howto
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os/exec"
+	"sync"
+)
+
+// hetznerMock stands in for the Hetzner Cloud API. Like the real one, it moves an address only some time after it has accepted the request.
+type hetznerMock struct {
+	mu        sync.Mutex // guards the rest
+	requested int        // the server of the running action
+	server    int        // the server that has the floating IP
+	refused   bool       // the first assignment has been refused, so that the page needs a retry
+}
+
+const hetznerToken = "token-of-the-mock"
+
+func (h *host) startHetznerMock() {
+	m := &hetznerMock{server: 4712}
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /v1/floating_ips", m.list)
+	mux.HandleFunc("POST /v1/floating_ips/7/actions/assign", m.assign)
+	mux.HandleFunc("GET /v1/actions/13", m.finishAction)
+	h.servePublicSite("api.hetzner.cloud", func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Authorization") != "Bearer "+hetznerToken {
+			http.Error(w, `{"error": {"code": "unauthorized"}}`, http.StatusUnauthorized)
+			return
+		}
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		mux.ServeHTTP(w, r)
+	})
+	h.env = append(h.env, "HCLOUD_TOKEN="+hetznerToken)
+}
+
+func (m *hetznerMock) list(w http.ResponseWriter, _ *http.Request) {
+	fmt.Fprintf(w, `{"floating_ips": [
+		{"id": 5, "type": "ipv4", "ip": "203.0.113.1", "server": null},
+		{"id": 6, "type": "ipv6", "ip": "2001:db8:1:2::/64", "server": null},
+		{"id": 7, "type": "ipv4", "ip": "203.0.113.10", "server": %d}]}`, m.server)
+}
+
+func (m *hetznerMock) assign(w http.ResponseWriter, r *http.Request) {
+	var request struct{ Server int }
+	if err := json.NewDecoder(r.Body).Decode(&request); err != nil || request.Server != 4711 {
+		http.Error(w, `{"error": {"code": "invalid_input"}}`, http.StatusBadRequest)
+		return
+	}
+	if !m.refused {
+		m.refused = true
+		http.Error(w, `{"error": {"code": "locked"}}`, http.StatusLocked)
+		return
+	}
+	m.requested = request.Server
+	w.WriteHeader(http.StatusCreated)
+	fmt.Fprint(w, `{"action": {"id": 13, "status": "running"}}`)
+}
+
+func (m *hetznerMock) finishAction(w http.ResponseWriter, _ *http.Request) {
+	output, err := exec.Command("ip", "-n", "outside", "route", "replace", "203.0.113.10", "via", "192.0.2.11").CombinedOutput()
+	if err != nil {
+		fmt.Fprintf(w, `{"action": {"id": 13, "status": "error", "error": {"message": %q}}}`, output)
+		return
+	}
+	m.server = m.requested
+	fmt.Fprint(w, `{"action": {"id": 13, "status": "success"}}`)
+}

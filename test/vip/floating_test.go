@@ -1,0 +1,141 @@
+package vip
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"headgate/sync/config"
+	"headgate/test/netns"
+	"headgate/test/product"
+	"headgate/test/vip/lab"
+	"headgate/vip/floating"
+)
+
+// mockProvider routes the VIPs to the host whose hook has called it last. The client's routing table plays the provider's network, so
+// that the hosts' announcements have no effect.
+type mockProvider struct {
+	*edge
+	dir string
+}
+
+// providerHook leaves its arguments in a file, and waits until the test has acted on them.
+const providerHook = `#!/bin/sh
+cd "$(dirname "$0")"
+if [ -e "refuse-$1" ]; then echo "the API responded with 503"; exit 22; fi
+echo "$@" > "request-$1"
+until [ -e "routed-$1" ]; do sleep 0.05; done
+`
+
+func newMockProvider(t *testing.T, e *edge) *mockProvider {
+	p := &mockProvider{edge: e, dir: t.TempDir()}
+	product.Must(t, os.WriteFile(p.path("hook"), []byte(providerHook), 0o700))
+	return p
+}
+
+func (p *mockProvider) path(name string) string { return filepath.Join(p.dir, name) }
+
+// settings are the keys of vip for a host with the hook.
+func (p *mockProvider) settings(h *lab.Host, timeout string) []string {
+	return []string{"proxyTimeout: 10s", fmt.Sprintf("hook: [%q, %s]", p.path("hook"), h.Name), "hookTimeout: " + timeout}
+}
+
+// grant waits for the request of a host, routes the VIPs to it, and lets its hook succeed.
+func (p *mockProvider) grant(t *testing.T, h *lab.Host) {
+	t.Helper()
+	netns.Eventually(t, lab.WaitTimeout, "the hook of "+h.Name+" gets both addresses", func() bool {
+		request, _ := os.ReadFile(p.path("request-" + h.Name))
+		return string(request) == fmt.Sprintln(h.Name, lab.Web4(), lab.Web6())
+	})
+	shell(t, p.Client, fmt.Sprintf("ip route replace %s via %s; ip route replace %s via %s",
+		lab.Web4(), lab.Address4(h.Number), lab.Web6(), lab.Address6(h.Number)))
+	product.Must(t, os.WriteFile(p.path("routed-"+h.Name), nil, 0o600))
+}
+
+func awaitHook(t *testing.T, h *lab.Host, want floating.State) {
+	t.Helper()
+	netns.Eventually(t, lab.WaitTimeout, fmt.Sprintf("%s reports the hook as %s", h.Name, want), func() bool {
+		a, _ := h.Status(t).Assignment("web")
+		return a.State == want
+	})
+}
+
+func floatingIP(t *testing.T, proxy *lab.Proxy) {
+	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: lab.Web("nopreempt: true")})
+	p := newMockProvider(t, e)
+	// The drain of a runs into its timeout. That of b must not, however slow the machine is.
+	a, b := e.Hosts[0], e.Hosts[1]
+	a.Settings = p.settings(a, "2s")
+	b.Settings = p.settings(b, "10m")
+	product.Must(t, os.WriteFile(p.path("refuse-b"), nil, 0o600))
+	a.StartProxy(t)
+	a.StartVIP(t)
+	p.grant(t, a)
+	awaitHook(t, a, floating.Assigned)
+	b.StartProxy(t)
+	b.StartVIP(t)
+	e.Settled(t)
+	awaitHook(t, b, floating.Assigned)
+	e.ask(t)
+
+	t.Log("A drain fails if the hook of the new owner does, and the host keeps serving")
+	out, err := a.Command(t, "drain", "--wait", "0s")
+	if err == nil || !strings.Contains(out, "The drain was undone") {
+		t.Fatalf("drain with a hook that fails: %v\n%s", err, out)
+	}
+	if s := a.Status(t); s.Draining || string(s.VIPs[0].Owner) != a.Name {
+		t.Errorf("after the failed drain: draining is %t, and the owner is %s", s.Draining, s.VIPs[0].Owner)
+	}
+	e.unnoticed(t, "a drain that failed")
+
+	t.Log("After any other move, the new owner retries, both hosts report the failure, and the old owner serves meanwhile")
+	e.Settled(t)
+	if out, err := a.Command(t, "vip", "move", "web", b.Name); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	const failure = "exit status 22: the API responded with 503"
+	for _, h := range e.Hosts {
+		awaitHook(t, h, floating.Failing)
+		if out, _ := h.Command(t, "vip", "status"); !strings.Contains(out, "DEGRADED") || !strings.Contains(out, failure) {
+			t.Errorf("vip status on %s:\n%s", h.Name, out)
+		}
+	}
+	if faults := b.Status(t).Unserved(config.Default()); !strings.Contains(fmt.Sprint(faults), failure) {
+		t.Errorf("headgate status would show %q", faults)
+	}
+	e.unnoticed(t, "a move whose hook fails")
+	product.Must(t, os.Remove(p.path("refuse-b")))
+	p.grant(t, b)
+	awaitHook(t, a, floating.Assigned)
+	e.served(t)
+
+	t.Log("A drain returns only after the hook of the new owner has succeeded")
+	product.Must(t, os.Remove(p.path("routed-a")))
+	product.Must(t, os.Remove(p.path("request-a")))
+	drained := make(chan error, 1)
+	go func() {
+		_, err := b.Command(t, "drain", "--wait", "0s")
+		if _, statErr := os.Stat(p.path("routed-a")); err == nil && statErr != nil {
+			err = fmt.Errorf("drain returned before the provider had moved the VIP: %w", statErr)
+		}
+		drained <- err
+	}()
+	awaitHook(t, a, floating.Failing) // its first run is killed after two seconds
+	p.grant(t, a)
+	product.Must(t, <-drained)
+	e.served(t)
+
+	t.Log("A member without a hook, such as one of release 0.3, is not waited for")
+	b.StopVIP(t)
+	b.Settings = []string{"proxyTimeout: 10s"}
+	b.StartVIP(t)
+	if out, err := b.Command(t, "undrain"); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	netns.Eventually(t, lab.WaitTimeout, "a drains to a member without a hook", func() bool {
+		out, err := a.Command(t, "drain", "--wait", "0s")
+		return err == nil && strings.Contains(out, "b owns web but has no vip.hook")
+	})
+}

@@ -1,0 +1,195 @@
+package floating
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"headgate/internal/wakeup"
+)
+
+const (
+	// The pause after a failure starts at firstRetry, and doubles up to longestRetry.
+	firstRetry   = time.Second
+	longestRetry = 15 * time.Second
+	// secondRunAfter is the pause after the first success. A request of the previous owner may have reached the provider after ours.
+	secondRunAfter = 10 * time.Second
+	// refreshEvery is the pause after later successes. These runs undo a change by somebody else, and reveal an expired token early.
+	refreshEvery = 5 * time.Minute
+	// electionTime is how long two owners need to agree on one after a partition has ended.
+	electionTime = 2 * time.Second
+)
+
+// Hook asks the provider to route a VIP to this host. It must return when ctx ends.
+type Hook func(ctx context.Context, vip string) error
+
+// Assigner runs the hook for the VIPs that this host owns. Each VIP has at most one run at a time, and does not wait for other VIPs.
+// All methods may be called from any goroutine, and only Run blocks.
+type Assigner struct {
+	host string
+	hook Hook
+	log  *slog.Logger
+	vips []*assignedVIP
+
+	mu sync.Mutex // guards tenure of each VIP, and the fields of that tenure
+}
+
+type assignedVIP struct {
+	name    string
+	taken   chan struct{} // capacity 1: a tenure has begun
+	recheck chan struct{} // capacity 1: another host may have called the provider
+	tenure  *tenure       // nil while this host does not own the VIP
+}
+
+// tenure is one uninterrupted period in which this host owns a VIP.
+type tenure struct {
+	assignment Assignment
+	cancel     context.CancelFunc // nil until the first run starts
+}
+
+// NewAssigner returns an assigner for the named VIPs. It ignores all others.
+func NewAssigner(host string, vips []string, hook Hook, log *slog.Logger) *Assigner {
+	a := &Assigner{host: host, hook: hook, log: log}
+	for _, name := range vips {
+		a.vips = append(a.vips, &assignedVIP{name: name, taken: make(chan struct{}, 1), recheck: make(chan struct{}, 1)})
+	}
+	return a
+}
+
+// Take starts to run the hook for a VIP.
+func (a *Assigner) Take(vip string) {
+	a.replaceTenure(vip, &tenure{assignment: Assignment{VIP: vip, Owner: a.host, State: Assigning}})
+}
+
+// Release cancels a running hook and all retries, so that they cannot take the address away from the next owner.
+func (a *Assigner) Release(vip string) { a.replaceTenure(vip, nil) }
+
+func (a *Assigner) replaceTenure(vip string, next *tenure) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, v := range a.vips {
+		if v.name != vip {
+			continue
+		}
+		if v.tenure != nil && v.tenure.cancel != nil {
+			v.tenure.cancel()
+		}
+		v.tenure = next
+		wakeup.Send(v.taken)
+	}
+}
+
+// Recheck runs the hook again soon. Call it when another host comes back: while that host was cut off, it may have claimed the VIPs.
+func (a *Assigner) Recheck() {
+	for _, v := range a.vips {
+		wakeup.Send(v.recheck)
+	}
+}
+
+// Assignments lists the VIPs that this host owns.
+func (a *Assigner) Assignments() []Assignment {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	list := []Assignment{}
+	for _, v := range a.vips {
+		if v.tenure != nil {
+			list = append(list, v.tenure.assignment)
+		}
+	}
+	return list
+}
+
+// Run runs the hooks until ctx ends.
+func (a *Assigner) Run(ctx context.Context) error {
+	var running sync.WaitGroup
+	for _, v := range a.vips {
+		running.Go(func() {
+			for {
+				select {
+				case <-ctx.Done():
+					return
+				case <-v.taken:
+					a.keepAssigned(ctx, v)
+				}
+			}
+		})
+	}
+	running.Wait()
+	return nil
+}
+
+// keepAssigned runs the hook repeatedly until the current tenure ends.
+func (a *Assigner) keepAssigned(ctx context.Context, v *assignedVIP) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	a.mu.Lock()
+	current := v.tenure
+	if current != nil {
+		current.cancel = cancel
+	}
+	a.mu.Unlock()
+	if current == nil {
+		return
+	}
+	retryAfter := firstRetry
+	repeatAfter := secondRunAfter
+	for ctx.Err() == nil {
+		select {
+		case <-v.recheck: // the following run satisfies it
+		default:
+		}
+		err := a.hook(ctx, v.name)
+		if ctx.Err() != nil {
+			return
+		}
+		a.record(current, err)
+		if err != nil {
+			sleep(ctx, retryAfter, nil)
+			retryAfter = min(2*retryAfter, longestRetry)
+			continue
+		}
+		retryAfter = firstRetry
+		if interrupted := sleep(ctx, repeatAfter, v.recheck); interrupted {
+			sleep(ctx, electionTime, nil)
+			repeatAfter = secondRunAfter
+		} else {
+			repeatAfter = refreshEvery
+		}
+	}
+}
+
+// record stores the result of a run, and logs it if it differs from the previous one.
+func (a *Assigner) record(t *tenure, err error) {
+	a.mu.Lock()
+	before := t.assignment
+	after := Assignment{VIP: before.VIP, Owner: a.host, State: Assigned, Confirmed: true}
+	if err != nil {
+		after.State = Failing
+		after.Confirmed = before.Confirmed
+		after.Failures = before.Failures + 1
+		after.Error = err.Error()
+	}
+	t.assignment = after
+	a.mu.Unlock()
+
+	switch {
+	case err != nil && after.Error != before.Error:
+		a.log.Error("vip.hook failed, and will be retried", "vip", after.VIP, "err", err)
+	case err == nil && before.State != Assigned:
+		a.log.Info("vip.hook has assigned the VIP to this host", "vip", after.VIP, "failures", before.Failures)
+	}
+}
+
+// sleep waits for the duration or the end of ctx. It returns true if it was interrupted through the channel, which may be nil.
+func sleep(ctx context.Context, d time.Duration, interrupt <-chan struct{}) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-interrupt:
+		return true
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+	return false
+}

@@ -1,0 +1,53 @@
+// Package floating moves VIPs in networks where ARP has no effect, and a hosting provider routes each address to the server that its API
+// was last asked for. The administrator's hook (vip.hook) makes that API call.
+//
+// The owner of a VIP runs the hook until it succeeds; see Assigner. Until then the provider may still send traffic to any other host, so
+// the other hosts accept that traffic and keep asking the owner; see Watcher. The package starts no program and sends no packet itself.
+// sync/run/vipd provides the functions that do.
+package floating
+
+import "fmt"
+
+// State is the progress of the hook for one VIP. Hosts exchange these values, so they must not change.
+type State string
+
+// The states.
+const (
+	Assigning State = "assigning" // the first run since the host took the VIP has not ended
+	Assigned  State = "assigned"  // the last run succeeded
+	Failing   State = "failing"   // the last run failed, and will be retried
+	Unknown   State = "unknown"   // the owner is another host, and did not respond
+	NoHook    State = "no-hook"   // the owner is another host that has no hook, for example because it runs release 0.3
+)
+
+// Assignment says whether the provider routes a VIP to its owner.
+type Assignment struct {
+	VIP   string `json:"vip"`
+	Owner string `json:"owner"`
+	State State  `json:"state"`
+	// Confirmed is set once the hook has succeeded since the owner took the VIP. It stays set if a later run fails.
+	Confirmed bool `json:"confirmed"`
+	// Failures counts the runs that have failed in a row.
+	Failures int `json:"failures,omitempty"`
+	// Error is the reason for the states Failing and Unknown.
+	Error string `json:"error,omitempty"`
+}
+
+// Pending reports whether the provider may still route the VIP to another host, and the owner's hook is expected to change that.
+func (a Assignment) Pending() bool { return !a.Confirmed && a.State != NoHook }
+
+// String describes the assignment in a sentence.
+func (a Assignment) String() string {
+	switch a.State {
+	case Assigned:
+		return fmt.Sprintf("vip.hook has assigned %s to %s", a.VIP, a.Owner)
+	case Failing:
+		return fmt.Sprintf("vip.hook fails for %s on %s, and is retried (attempt %d: %s)", a.VIP, a.Owner, a.Failures, a.Error)
+	case Unknown:
+		return fmt.Sprintf("%s cannot be asked whether its vip.hook has assigned %s: %s", a.Owner, a.VIP, a.Error)
+	case NoHook:
+		return fmt.Sprintf("%s owns %s but has no vip.hook, so check yourself that the provider routes it there", a.Owner, a.VIP)
+	default:
+		return fmt.Sprintf("vip.hook is still assigning %s to %s", a.VIP, a.Owner)
+	}
+}

@@ -1,0 +1,201 @@
+package floating
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// advance moves the fake clock, and lets all goroutines react.
+func advance(d time.Duration) {
+	<-time.After(d)
+	synctest.Wait()
+}
+
+// provider records the second at which each run of the hook started.
+type provider struct {
+	began time.Time
+
+	mu   sync.Mutex
+	err  error
+	runs []int
+}
+
+func (p *provider) hook(context.Context, string) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.runs = append(p.runs, int(time.Since(p.began)/time.Second))
+	return p.err
+}
+
+func (p *provider) respondWith(err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.err = err
+}
+
+func (p *provider) wantRuns(t *testing.T, want ...int) {
+	t.Helper()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !slices.Equal(p.runs, want) {
+		t.Errorf("the hook ran at the seconds %v, want %v", p.runs, want)
+	}
+}
+
+func startAssigner(t *testing.T, hook Hook) *Assigner {
+	a := NewAssigner("a", []string{"web", "mail"}, hook, slog.New(slog.DiscardHandler))
+	go func() { _ = a.Run(t.Context()) }()
+	return a
+}
+
+func wantAssignments(t *testing.T, got []Assignment, want ...Assignment) {
+	t.Helper()
+	if !slices.Equal(got, want) {
+		t.Errorf("got %#v\nwant %#v", got, want)
+	}
+}
+
+func TestAFailedHookIsRetriedWhileTheHostOwnsTheVIP(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &provider{began: time.Now(), err: errors.New("locked")}
+		a := startAssigner(t, p.hook)
+		a.Take("web")
+		a.Take("a VIP of BGP")
+		advance(50 * time.Second)
+		wantAssignments(t, a.Assignments(), Assignment{VIP: "web", Owner: "a", State: Failing, Failures: 7, Error: "locked"})
+
+		a.Release("web")
+		advance(time.Hour)
+		p.wantRuns(t, 0, 1, 3, 7, 15, 30, 45)
+		wantAssignments(t, a.Assignments())
+	})
+}
+
+func TestASuccessfulHookIsRepeated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &provider{began: time.Now()}
+		a := startAssigner(t, p.hook)
+		a.Take("web")
+		advance(400 * time.Second)
+		a.Recheck()
+		advance(20 * time.Second)
+		p.wantRuns(t, 0, 10, 310, 402, 412)
+		wantAssignments(t, a.Assignments(), Assignment{VIP: "web", Owner: "a", State: Assigned, Confirmed: true})
+
+		p.respondWith(errors.New("the token has expired"))
+		advance(292 * time.Second)
+		wantAssignments(t, a.Assignments(),
+			Assignment{VIP: "web", Owner: "a", State: Failing, Confirmed: true, Failures: 1, Error: "the token has expired"})
+	})
+}
+
+func TestARunOfAnEarlierTenureConfirmsNothingAndBlocksNoOtherVIP(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cancelled := make(chan struct{}, 2) // one for each run of web
+		a := startAssigner(t, func(ctx context.Context, vip string) error {
+			if vip == "web" {
+				<-ctx.Done()
+				cancelled <- struct{}{}
+			}
+			return nil
+		})
+		a.Take("web")
+		a.Take("mail")
+		advance(time.Second)
+		a.Release("web")
+		a.Take("web")
+		advance(time.Second)
+		if len(cancelled) != 1 {
+			t.Errorf("%d runs were cancelled, want 1", len(cancelled))
+		}
+		wantAssignments(t, a.Assignments(),
+			Assignment{VIP: "web", Owner: "a", State: Assigning}, Assignment{VIP: "mail", Owner: "a", State: Assigned, Confirmed: true})
+	})
+}
+
+// fakeGroup has one other host, b, which owns the VIP web.
+type fakeGroup struct {
+	mu       sync.Mutex
+	term     uint32
+	noHook   bool
+	response response
+	asked    int
+	accepted int
+}
+
+func (g *fakeGroup) locked(do func()) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	do()
+}
+
+func (g *fakeGroup) OwnedElsewhere() (list []Ownership) {
+	g.locked(func() { list = []Ownership{{"web", "b", g.term}} })
+	return list
+}
+
+func (g *fakeGroup) HasHook(string) bool { return !g.noHook }
+
+func (g *fakeGroup) Ask(context.Context, string) ([]Assignment, error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.asked++
+	return g.response.assignments, g.response.err
+}
+
+func (g *fakeGroup) Accept(string) { g.locked(func() { g.accepted++ }) }
+
+func TestTrafficIsAcceptedUntilTheOwnerConfirms(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		failing := Assignment{VIP: "web", Owner: "b", State: Failing, Failures: 1, Error: "locked"}
+		assigned := Assignment{VIP: "web", Owner: "b", State: Assigned, Confirmed: true}
+		g := &fakeGroup{response: response{assignments: []Assignment{failing}}}
+		w := NewWatcher(g)
+		go func() { _ = w.Run(t.Context()) }()
+		advance(600 * time.Second)
+		wantAssignments(t, w.Assignments(), failing)
+
+		g.locked(func() { g.response.assignments = []Assignment{assigned} })
+		advance(600 * time.Second)
+		wantAssignments(t, w.Assignments(), assigned)
+		g.locked(func() {
+			if g.accepted != 600 || g.asked != 601 {
+				t.Errorf("accepted %d times and asked %d times, want 600 and 601", g.accepted, g.asked)
+			}
+			g.term++ // b has lost the VIP and taken it again
+		})
+		wantAssignments(t, w.Assignments(), Assignment{VIP: "web", Owner: "b", State: Assigning})
+	})
+}
+
+func TestAwait(t *testing.T) {
+	confirmed := response{assignments: []Assignment{{VIP: "web", Owner: "b", State: Failing, Confirmed: true}}}
+	for name, c := range map[string]struct {
+		group *fakeGroup
+		want  State
+		takes time.Duration
+	}{
+		"a later run has failed":     {&fakeGroup{response: confirmed}, Assigned, 0},
+		"the owner has no hook":      {&fakeGroup{noHook: true}, NoHook, 0},
+		"the owner does not respond": {&fakeGroup{response: response{err: errors.New("timeout")}}, Unknown, time.Minute},
+		"the owner has not begun":    {&fakeGroup{}, Assigning, time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				began := time.Now()
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				got := NewWatcher(c.group).Await(ctx)
+				if len(got) != 1 || got[0].State != c.want || time.Since(began) != c.takes {
+					t.Errorf("got %v after %s, want the state %s after %s", got, time.Since(began), c.want, c.takes)
+				}
+			})
+		})
+	}
+}
