@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -28,7 +29,9 @@ type setupFlags struct {
 	iface      string
 	address    string
 	routers    setup.Routers
+	acmeEmail  string
 	force      bool
+	start      bool
 }
 
 func (f *setupFlags) add(cmd *cobra.Command) {
@@ -45,7 +48,32 @@ func (f *setupFlags) add(cmd *cobra.Command) {
 	flags.StringSliceVar(&f.routers.Addresses, "bgp-peer", nil, "`address` of a router to which this host announces the VIPs by BGP; may be given several times")
 	flags.IntVar(&f.routers.PeerASN, "bgp-peer-asn", 0, "AS `number` of the routers")
 	flags.IntVar(&f.routers.ASN, "bgp-asn", 0, "AS `number` of this host")
+	flags.StringVar(&f.acmeEmail, "acme-email", "",
+		"`address` for Let's Encrypt: turns on automatic certificates, and accepts its terms of service")
+	flags.BoolVar(&f.start, "start", false, "also enable and start the systemd units; the cluster must be prepared ('headgate bootstrap')")
 	flags.BoolVar(&f.force, "force", false, "replace an existing configuration, and keep a backup")
+}
+
+// validate refuses --start with a file that the units would not read.
+func (f *setupFlags) validate() error {
+	if f.start && filepath.Clean(f.config) != config.DefaultFile {
+		return fmt.Errorf("--start: the systemd units read %s: leave out --config or --start", config.DefaultFile)
+	}
+	return nil
+}
+
+// startUnits returns once the daemon has read its source. It restarts the units, so that they also use a replaced configuration.
+func startUnits(cmd *cobra.Command) error {
+	cmd.PrintErrln("starting headgate; if this takes long, 'headgate status' in another terminal shows why")
+	for _, args := range [][]string{{"enable", "headgate"}, {"restart", "headgate"}, {"restart", "headgate-vip"}} {
+		systemctl := exec.CommandContext(cmd.Context(), "systemctl", args...)
+		systemctl.Stderr = cmd.ErrOrStderr()
+		if err := systemctl.Run(); err != nil {
+			return failed(fmt.Errorf("the configuration is written, but systemctl %s failed: %w; run headgate doctor", strings.Join(args, " "), err))
+		}
+	}
+	cmd.PrintErrln("headgate is running; check this host with 'headgate doctor'")
+	return nil
 }
 
 func (f *setupFlags) how() setup.Writing {
@@ -161,13 +189,18 @@ next host. That command contains the secret: whoever reads it can take the VIPs.
 With --bgp-peer, all healthy hosts announce the VIPs by BGP. Without it, one host answers ARP and NDP for each.
 
 Standard output is the manifest with headgate's permissions in the cluster, for kubectl apply; everything else goes to
-standard error. init does not contact the cluster: 'headgate doctor' does.
+standard error. You do not need that manifest after 'headgate bootstrap'. init does not contact the cluster:
+'headgate doctor' does.
+
+With --start, init also starts headgate, and prints neither the manifest nor the secret. Get the string for the next
+host with 'headgate join --show'.
 
 Exit codes:
   0  written
   1  not written; the reason is printed
   3  invalid usage, or an invalid answer`,
 		Example: `  headgate init
+  headgate init --kubeconfig headgate.kubeconfig --vip 192.0.2.10 --member 192.0.2.12 --acme-email ops@example.com --start
   headgate init --kubeconfig /etc/headgate/kubeconfig > rbac.yaml
   headgate init --api-server https://10.0.0.1:6443 --token-file /etc/headgate/token --ca /etc/headgate/ca.crt \
       --interface eth0 --vip 192.0.2.10 --member 192.0.2.12 > rbac.yaml`,
@@ -183,6 +216,9 @@ Exit codes:
 }
 
 func (f *initFlags) run(cmd *cobra.Command) error {
+	if err := f.validate(); err != nil {
+		return usageError(err)
+	}
 	if err := setup.Permit(f.config, f.how()); err != nil {
 		return failed(err)
 	}
@@ -206,6 +242,7 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 		Kubeconfig: path, Interface: f.iface, VIPs: f.vips, Own: f.address, Peers: f.members, Cluster: f.group, BGP: bgp,
 	}
 	answers.Standalone = f.standalone
+	answers.ACMEEmail = f.acmeEmail
 	if answers.Manifests, err = f.folders(); err != nil {
 		return usageError(err)
 	}
@@ -218,6 +255,9 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	}
 	if err := f.write(cmd.ErrOrStderr(), c, text); err != nil {
 		return failed(err)
+	}
+	if f.start {
+		return startUnits(cmd)
 	}
 	return nextSteps(cmd, c, f.config)
 }
@@ -344,7 +384,7 @@ func nextSteps(cmd *cobra.Command, c config.Config, file string) error {
 		fmt.Fprintf(&b, "  %d. %s\n", step, fmt.Sprintf(format, args...))
 	}
 	if c.Kubeconfig != "" {
-		next("create the roles, as a cluster administrator: headgate rbac --config %s | kubectl apply -f -", shell.Word(file))
+		next("prepare the cluster, unless you have done so, on a machine where kubectl works: headgate bootstrap")
 	}
 	next("check this host: headgate doctor --config %s", shell.Word(file))
 	if len(c.VIP.All()) > 0 {

@@ -35,7 +35,8 @@ input, so that it does not appear in the list of processes or in the shell's his
 join writes the same files as init. The string does not contain the settings that differ between hosts, so pass
 --interface and a source of objects: --kubeconfig, --api-server with --token-file and --ca, --manifests, or
 --standalone. In a terminal, join prompts for them. The string does contain the group's BGP routers, but not their
-passwords. On a host in another subnet, override them with --bgp-peer.
+passwords. On a host in another subnet, override them with --bgp-peer. If you passed --acme-email to init, pass it
+to join, too.
 
 --show prints the string on a host that is already set up.
 
@@ -77,6 +78,9 @@ func joinString(cmd *cobra.Command, args []string) (string, error) {
 }
 
 func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
+	if err := f.validate(); err != nil {
+		return usageError(err)
+	}
 	text, err := joinString(cmd, args)
 	if err != nil {
 		return usageError(err)
@@ -112,7 +116,10 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 	if err := f.write(cmd.ErrOrStderr(), c, kubeconfig); err != nil {
 		return failed(err)
 	}
-	return f.printNextSteps(cmd, c, j)
+	if err := f.printNextSteps(cmd, c, j); err != nil || !f.start {
+		return err
+	}
+	return startUnits(cmd)
 }
 
 func joinedVIPs(j setup.Join) []string {
@@ -127,7 +134,7 @@ func (f *joinFlags) compose(j setup.Join, vips []string) (c config.Config, kubec
 	if err := f.network(vips); err != nil {
 		return c, nil, err
 	}
-	a := setup.Answers{Interface: f.iface, Own: f.address}
+	a := setup.Answers{Interface: f.iface, Own: f.address, ACMEEmail: f.acmeEmail}
 	if a.Kubeconfig, kubeconfig, err = f.source(); err != nil {
 		return c, nil, err
 	}
@@ -144,14 +151,21 @@ func (f *joinFlags) compose(j setup.Join, vips []string) (c config.Config, kubec
 
 func (f *joinFlags) printNextSteps(cmd *cobra.Command, c config.Config, j setup.Join) error {
 	var b strings.Builder
-	fmt.Fprintf(&b, `
-This host is set up for the group %s, with %s.
-Next:
-  1. check this host: headgate doctor --config %s
-  2. start it: systemctl enable --now headgate && systemctl restart headgate-vip
-`, c.Gossip.Cluster, strings.Join(joinedVIPs(j), ", "), shell.Word(f.config))
+	fmt.Fprintf(&b, "\nThis host is set up for the group %s, with %s.\n", c.Gossip.Cluster, strings.Join(joinedVIPs(j), ", "))
+	var steps []string
+	if !f.start {
+		steps = append(steps, "check this host: headgate doctor --config "+shell.Word(f.config),
+			"start it: systemctl enable --now headgate && systemctl restart headgate-vip")
+	}
 	if !slices.Contains(j.Peers, f.address) {
-		fmt.Fprintf(&b, "  3. add %s to gossip.peers (or gossip.members) on the other hosts, so that each finds this one by itself, and restart headgate-vip there\n", f.address)
+		steps = append(steps, "add "+f.address+" to gossip.peers (or gossip.members) on the other hosts, "+
+			"so that each finds this one by itself, and restart headgate-vip there")
+	}
+	for i, step := range steps {
+		if i == 0 {
+			b.WriteString("Next:\n")
+		}
+		fmt.Fprintf(&b, "  %d. %s\n", i+1, step)
 	}
 	if _, err := io.WriteString(cmd.ErrOrStderr(), b.String()); err != nil {
 		return failed(fmt.Errorf("print: %w", err))

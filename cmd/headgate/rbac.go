@@ -13,13 +13,46 @@ import (
 	"headgate/sync/source/rbac"
 )
 
-type rbacFlags struct {
+// roleFlags are the flags that rbac and bootstrap share.
+type roleFlags struct {
 	account string
-	out     string
-	output  output
 
 	gatewayAPI, gatewayServices bool
 }
+
+func (f *roleFlags) add(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringVar(&f.account, "service-account", "headgate-system/headgate",
+		"`namespace/name` to bind the roles to; the roles are named after it")
+	flags.BoolVar(&f.gatewayAPI, "gateway-api", false, "also allow reading Gateway API and writing its status")
+	flags.BoolVar(&f.gatewayServices, "gateway-services", false,
+		"as --gateway-api, and allow writing a Service for each Gateway with spec.infrastructure")
+}
+
+func (f *roleFlags) options(cmd *cobra.Command, c config.Config) (rbac.Options, error) {
+	options := rbac.From(c)
+	if cmd.Flags().Changed("namespaces") && len(c.Namespaces) == 0 {
+		return options, errors.New("--namespaces is empty: write the namespaces, or leave the flag out for roles in the whole cluster")
+	}
+	options.GatewayAPI = f.gatewayAPI
+	options.GatewayServices = f.gatewayServices
+	namespace, name, found := strings.Cut(f.account, "/")
+	if !found || len(validation.IsDNS1123Label(namespace)) > 0 || len(validation.IsDNS1123Subdomain(name)) > 0 {
+		return options, fmt.Errorf("--service-account %q: write namespace/name, such as headgate-system/headgate", f.account)
+	}
+	options.Account = rbac.Account{Namespace: namespace, Name: name}
+	return options, nil
+}
+
+type rbacFlags struct {
+	roleFlags
+	out    string
+	output output
+}
+
+const noConfigWarning = `WARNING: this machine has no ` + config.DefaultFile + `, so these roles fit only the default configuration.
+If the edge hosts use more, such as ACME or address pools, kubectl apply takes permissions away from them.
+Pass their configuration with --config, or use 'headgate bootstrap', which only adds permissions.`
 
 func newRBAC() *cobra.Command {
 	f := &rbacFlags{output: yamlOutput}
@@ -28,6 +61,9 @@ func newRBAC() *cobra.Command {
 		Short: "Print the roles that headgate needs in the cluster",
 		Long: `rbac prints a ServiceAccount and the smallest roles with which headgate works under the given configuration,
 ready for kubectl apply. Each rule has its reason beside it.
+
+Run it on an edge host, or pass the hosts' configuration with --config: kubectl apply replaces the roles, and so removes
+every permission that the output lacks. 'headgate bootstrap' applies the roles itself, and only adds permissions.
 
 By default, the roles apply to the whole cluster. With --namespaces or the key namespaces, rbac prints a Role for each
 listed namespace, and headgate cannot read any other. The configuration must then list the same namespaces.
@@ -50,9 +86,7 @@ Exit codes:
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
 	}
 	configFlags(cmd, "namespaces")
-	cmd.Flags().StringVar(&f.account, "service-account", "headgate-system/headgate", "`namespace/name` to bind the roles to; the roles are named after it")
-	cmd.Flags().BoolVar(&f.gatewayAPI, "gateway-api", false, "also allow reading Gateway API and writing its status")
-	cmd.Flags().BoolVar(&f.gatewayServices, "gateway-services", false, "as --gateway-api, and allow writing a Service for each Gateway with spec.infrastructure")
+	f.add(cmd)
 	cmd.Flags().StringVar(&f.out, "out", "", "`file` to write to instead of standard output")
 	outputFlag(cmd, &f.output)
 	return cmd
@@ -63,17 +97,13 @@ func (f *rbacFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	if cmd.Flags().Changed("namespaces") && len(c.Namespaces) == 0 {
-		return usageError(errors.New("--namespaces is empty: write the namespaces, or leave the flag out for roles in the whole cluster"))
+	options, err := f.options(cmd, c)
+	if err != nil {
+		return usageError(err)
 	}
-	options := rbac.From(c)
-	options.GatewayAPI = f.gatewayAPI
-	options.GatewayServices = f.gatewayServices
-	namespace, name, found := strings.Cut(f.account, "/")
-	if !found || len(validation.IsDNS1123Label(namespace)) > 0 || len(validation.IsDNS1123Subdomain(name)) > 0 {
-		return usageError(fmt.Errorf("--service-account %q: write namespace/name, such as headgate-system/headgate", f.account))
+	if file, err := configFile(cmd); err == nil && file == "" {
+		cmd.PrintErrln(noConfigWarning)
 	}
-	options.Account = rbac.Account{Namespace: namespace, Name: name}
 	text := rbac.YAML(options, f.command(c))
 	if f.output == jsonOutput {
 		if text, err = rbac.JSON(options); err != nil {

@@ -100,7 +100,8 @@ Start with 'headgate init'. 'headgate help keys' lists the keys of the configura
 		}
 		root.AddCommand(commands...)
 	}
-	group("Set up", newInit(), newJoin(), newRBAC(), newCRD(), newWebhook(), newScrapeConfig(), newCheck(), newDoctor(), newMigrate(), newCompare())
+	group("Set up", newBootstrap(), newInit(), newJoin(), newRBAC(), newCRD(), newWebhook(),
+		newScrapeConfig(), newCheck(), newDoctor(), newMigrate(), newCompare())
 	group("Inspect", newStatus(), newTop(), newDashboard(), newExplain(), newBackends(), newReach(), newServices(), newGateways(), newCertificates(), newSupportBundle(), newVersion())
 	group("Operate", newReload(), newDrain(), newUndrain(), newVIP(), newBGP(), newGossip(), newAccept(), newLogLevel(), newToken(),
 		newBackup(), newRestore())

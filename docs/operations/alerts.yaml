@@ -96,6 +96,10 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "The source cannot be read, so the served state becomes outdated. Run headgate check."}
+      - alert: HeadgateCredentialExpiring
+        expr: headgate_source_credential_expiring == 1
+        labels: {severity: warning}
+        annotations: {summary: "The {{ $labels.kind }} in the kubeconfig expires soon. Create a new kubeconfig with headgate bootstrap --out."}
       - alert: HeadgateDeletionHeld
         expr: headgate_lossguard_held > 0
         labels: {severity: warning}

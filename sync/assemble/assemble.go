@@ -41,6 +41,7 @@ type Paths struct {
 	ACMESocket  string // where the proxy hands over the connections of TLS-ALPN-01
 	Includes    string // the administrator's directives, as nginx has run them last
 	Expected    string // the installed files that a new host has to get from its group
+	APIServers  string // the cluster's API servers, as they were last listed
 	WebhookKeys string // copy of the Secret of the admission webhook
 
 	Conf          string // nginx.conf
@@ -66,6 +67,7 @@ func PathsOf(c config.Config) Paths {
 		LastGood:    filepath.Join(c.StateDir, "last-good.json"),
 		Providers:   filepath.Join(c.StateDir, "providers.json"),
 		Gateways:    filepath.Join(c.StateDir, "gateway-api"),
+		APIServers:  filepath.Join(c.StateDir, "api-servers.json"),
 		Streams:     filepath.Join(c.StateDir, "streams.json"),
 		Guard:       filepath.Join(c.StateDir, "lossguard.json"),
 		ACME:        filepath.Join(c.StateDir, "acme"),

@@ -1,6 +1,7 @@
 package assemble
 
 import (
+	"net/url"
 	"strings"
 
 	"headgate/sync/api/admin"
@@ -16,8 +17,22 @@ func ClusterHealth(kubeconfig string, h kubewatch.Health) admin.Source {
 			errs = append(errs, e)
 		}
 	}
-	return admin.Source{
+	source := admin.Source{
 		Kind: "cluster", Detail: kubeconfig, Healthy: h.Healthy && len(h.Forbidden) == 0 && h.Kubeconfig == "",
-		Since: h.Since, Error: strings.Join(errs, "; "),
+		Since: h.Since, Error: strings.Join(errs, "; "), APIServer: withoutPassword(h.Server),
 	}
+	for _, server := range h.OtherServers {
+		source.OtherAPIServers = append(source.OtherAPIServers, withoutPassword(server))
+	}
+	if c := h.Credential; c.Kind != "" {
+		source.Credential = &admin.Credential{Kind: c.Kind, Expires: c.Expires, WarnFrom: c.Expires.Add(-c.Notice)}
+	}
+	return source
+}
+
+func withoutPassword(server string) string {
+	if parsed, err := url.Parse(server); err == nil {
+		return parsed.Redacted()
+	}
+	return ""
 }

@@ -23,7 +23,7 @@ import (
 
 func TestMain(m *testing.M) {
 	kubewatch.RouteKlog(slog.New(slog.DiscardHandler))
-	harness.Main(m)
+	harness.Main(m, product.Headgate)
 }
 
 // logger writes to j, which is shown if the test fails.

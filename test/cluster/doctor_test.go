@@ -37,7 +37,7 @@ func TestDoctorAsksForEachRule(t *testing.T) {
 	refused := 0
 	for i, l := range lines["rbac"][1:] {
 		want := check.Fail
-		if kind, _ := snapshot.KindNamed(rules[i].Kind); kind.Optional() {
+		if rules[i].Optional() {
 			want = check.Warn
 		}
 		if l.Verdict == want && strings.HasPrefix(l.Message, "may not ") && strings.HasPrefix(l.Fix, "headgate rbac") {

@@ -310,6 +310,11 @@ func awaitRight(t *testing.T, client kubernetes.Interface, rule rbac.Rule, verbs
 // told runs what needs the rule, and waits for the word.
 func told(t *testing.T, c *harness.Cluster, read kubewatch.Config, shop string, rule rbac.Rule, without []string) {
 	t.Helper()
+	if slices.Equal(rule.Names, []string{"kubernetes"}) {
+		_, log := watching(t, read)
+		product.Mentions(t, "the other API servers cannot be listed", log.String)
+		return
+	}
 	if slices.Contains(without, "watch") {
 		source, log := watching(t, read)
 		if rule.Kind == "ConfigMap" {

@@ -40,7 +40,8 @@ func TestMain(m *testing.M) {
 	harness.Main(m, product.Headgate, "testprovider")
 }
 
-// TestPages follows every guide in docs/howto. To run one guide and those that share its cluster, use -run TestPages/caching.
+// TestPages follows the quick start, and every guide in docs/howto.
+// To run one guide and those that share its cluster, use -run TestPages/caching.
 func TestPages(t *testing.T) {
 	netns.Require(t)
 	needs.OrSkip(t, needs.Programs("kubectl", "jq", "bird", "keepalived"))
@@ -48,7 +49,7 @@ func TestPages(t *testing.T) {
 	if len(files) == 0 {
 		t.Fatalf("no pages in %s: %v", pagesDir, err)
 	}
-	groups := slices.Clone(sharedClusters)
+	groups := append(slices.Clone(sharedClusters), []string{quickStart})
 	for _, file := range files {
 		name := strings.TrimSuffix(filepath.Base(file), ".md")
 		if !slices.Contains(slices.Concat(sharedClusters...), name) {
@@ -66,6 +67,8 @@ func TestPages(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				if os.Getenv(scratchVariable) == "" {
 					rerunIsolated(t, name)
+				} else if name == quickStart {
+					followQuickStart(t)
 				} else {
 					followPages(t, group)
 				}
@@ -78,7 +81,7 @@ func TestPages(t *testing.T) {
 // rerunIsolated runs one subtest again in new namespaces. There a page can use port 443 and /etc/headgate without
 // touching this machine, and every process ends with the test.
 func rerunIsolated(t *testing.T, name string) {
-	product.LookAt(t, "docs/howto", "test/howto/testdata")
+	product.LookAt(t, "docs/howto", "docs/start", "test/howto/testdata")
 	self, err := os.Executable()
 	product.Must(t, err)
 	cmd := exec.CommandContext(t.Context(), "unshare", "--net", "--mount", "--uts", "--pid", "--mount-proc", "--kill-child",

@@ -54,6 +54,7 @@ var situations = map[string][]sign{
 		{"ConfigurationRefused", `headgate_config_refused 1`},
 		{"DirectivesMissing", `headgate_config_missing_includes 1`},
 		{"SourceUnreadable", `headgate_source_healthy 0`},
+		{"CredentialExpiring", `headgate_source_credential_expiring{kind="token"} 1`},
 		{"DeletionHeld", `headgate_lossguard_held{what="routes"} 40`},
 		{"PodsNotReached", `headgate_reach_nodes{way="none"} 1`},
 		{"OutOfAddresses", `headgate_service_pool_addresses{state="free"} 0`},

@@ -573,6 +573,12 @@ export interface AdminCounts {
   unprogrammedGateways?: number;
 }
 
+export interface AdminCredential {
+  kind: string;
+  expires: string;
+  warnFrom: string;
+}
+
 export interface AdminFailedComponent {
   name: string;
   error: string;
@@ -704,6 +710,9 @@ export interface AdminSource {
   healthy: boolean;
   since: string;
   error?: string;
+  apiServer?: string;
+  otherApiServers?: string[];
+  credential?: AdminCredential;
 }
 
 export interface AdminStateLog {

@@ -61,8 +61,8 @@ type Cluster struct {
 	registered *admissionregistrationv1.ValidatingWebhookConfiguration
 }
 
-// Open reads the registration of a name. kubeconfig may be "": it is then found as by kubectl.
-func Open(ctx context.Context, kubeconfig string, name snapshot.Key) (*Cluster, error) {
+// AdminConfig reads an administrator's kubeconfig. If kubeconfig is "", it finds the file as kubectl does.
+func AdminConfig(kubeconfig string) (*rest.Config, error) {
 	rules := clientcmd.NewDefaultClientConfigLoadingRules()
 	rules.ExplicitPath = kubeconfig
 	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, nil).ClientConfig()
@@ -70,6 +70,15 @@ func Open(ctx context.Context, kubeconfig string, name snapshot.Key) (*Cluster, 
 		return nil, errors.New("there is no kubeconfig: name an administrator's with --kubeconfig or KUBECONFIG")
 	} else if err != nil {
 		return nil, fmt.Errorf("read the kubeconfig: %w", err)
+	}
+	return config, nil
+}
+
+// Open reads the registration of a name. kubeconfig may be "": it is then found as by kubectl.
+func Open(ctx context.Context, kubeconfig string, name snapshot.Key) (*Cluster, error) {
+	config, err := AdminConfig(kubeconfig)
+	if err != nil {
+		return nil, err
 	}
 	c := &Cluster{name: name}
 	config.Timeout = requestTimeout

@@ -32,6 +32,8 @@ type Answers struct {
 	KeyFile string
 	// BGP has the routers; without any, the VIPs are announced by ARP and NDP.
 	BGP config.BGP
+	// ACMEEmail turns on certificates from Let's Encrypt; "" leaves them off.
+	ACMEEmail string
 }
 
 // Compose builds and validates the configuration.
@@ -90,6 +92,7 @@ func (a Answers) finish(c config.Config) (config.Config, error) {
 	if len(c.VIP.All()) == 0 && len(c.BGP.Peers) > 0 {
 		return c, errors.New("there are routers and no VIP to announce to them: give --vip ADDRESS")
 	}
+	c.ACME.Email = a.ACMEEmail
 	c.Publish.Addresses = published(c.VIP)
 	return c, explain(c.Check())
 }
@@ -154,6 +157,10 @@ func Text(c config.Config) []byte {
 # An Ingress is served if its class has the controller headgate.io/ingress. To also serve what ingress-nginx serves:
 # takeOverIngressNginx: true
 `)
+	if c.ACME.Enabled() {
+		b.WriteString("\n# An Ingress or Gateway with the annotation headgate.io/acme: \"true\" gets its certificates from Let's Encrypt.\n")
+		fmt.Fprintf(&b, "acme:\n  email: %s\n", config.Quote(c.ACME.Email))
+	}
 	if c.LoadBalancer.DirectReturn {
 		b.WriteString(`
 # Services of type LoadBalancer need pools of addresses. With externalTrafficPolicy: Local, their pods see the client IP.

@@ -68,6 +68,14 @@ func (p *statusPage) summary(s admin.Status) {
 func (p *statusPage) source(s admin.Status) {
 	p.line("source", "%s %s: %s, %s%s", s.Source.Kind, s.Source.Detail,
 		choose(s.Source.Synced, "synced", "NOT SYNCED"), choose(s.Source.Healthy, "healthy", "UNHEALTHY"), p.since(s.Source.Since))
+	if others := s.Source.OtherAPIServers; len(others) > 0 {
+		p.line("", "API server %s; if it fails: %s", s.Source.APIServer, strings.Join(others, ", "))
+	}
+	if s.CredentialExpiring() {
+		c := s.Source.Credential
+		p.line("", "WARNING: the %s in the kubeconfig %s at %s; create a new kubeconfig with `headgate bootstrap --out FILE`",
+			c.Kind, choose(s.Time.Before(c.Expires), "expires", "expired"), c.Expires.UTC().Format(time.RFC3339))
+	}
 	if c := s.ConfigMap; c != nil {
 		p.line("configmap", "%s changes %s", c.Name, choose(len(c.Settings) > 0, strings.Join(c.Settings, ", "), "nothing"))
 	}

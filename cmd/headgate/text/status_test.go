@@ -3,9 +3,26 @@ package text
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"headgate/sync/api/admin"
 )
+
+func TestStatusWarnsAboutAnExpiringCredential(t *testing.T) {
+	expires := time.Date(2026, 12, 31, 0, 0, 0, 0, time.UTC)
+	var s admin.Status
+	s.Source.Credential = &admin.Credential{Kind: "token", Expires: expires, WarnFrom: expires.AddDate(0, 0, -30)}
+	for days, want := range map[int]string{
+		-31: "",
+		-29: "WARNING: the token in the kubeconfig expires at 2026-12-31T00:00:00Z",
+		1:   "WARNING: the token in the kubeconfig expired at 2026-12-31T00:00:00Z",
+	} {
+		s.Time = expires.AddDate(0, 0, days)
+		if got := printed(t, Status, s); !strings.Contains(got, want) || strings.Contains(got, "WARNING") != (want != "") {
+			t.Errorf("on day %d, want %q:\n%s", days, want, got)
+		}
+	}
+}
 
 func TestStatusNamesAnAnnotationOnce(t *testing.T) {
 	got := printed(t, Status, admin.Status{Problems: []admin.Problem{{

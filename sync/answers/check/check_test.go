@@ -392,41 +392,6 @@ func token(claims string) string {
 	return encode([]byte(`{"alg":"RS256"}`)) + "." + encode([]byte(claims)) + "." + encode([]byte("signature"))
 }
 
-func TestTokenExpiry(t *testing.T) {
-	for _, c := range []struct {
-		token string
-		want  int64 // 0: none
-	}{
-		{token(`{"exp":1795932000,"sub":"system:serviceaccount:a:b"}`), 1795932000},
-		{token(`{"exp":1795932000.5}`), 1795932000},
-		{token(`{"exp":"soon"}`), 0},
-		{token(`{"exp":-5}`), 0},
-		{token(`{"exp":1e300}`), 0},
-		{token(`{}`), 0},
-		{token(`[`), 0},
-		{"opaque", 0},
-		{"a.b", 0},
-		{"..", 0},
-		{"a.!!.c", 0},
-	} {
-		got, ok := tokenExpiry(c.token)
-		if ok != (c.want != 0) || ok && got.Unix() != c.want {
-			t.Errorf("%.60s: %v, %v; want %d", c.token, got, ok, c.want)
-		}
-	}
-}
-
-func FuzzTokenExpiry(f *testing.F) {
-	f.Add(token(`{"exp":1795932000}`))
-	f.Add(token(`{"exp":1e99}`))
-	f.Add("a.b.c")
-	f.Fuzz(func(t *testing.T, text string) {
-		if end, ok := tokenExpiry(text); ok && (end.Unix() < 0 || end.Unix() > 1<<40) {
-			t.Errorf("%s ends at %v", text, end)
-		}
-	})
-}
-
 func TestCredentials(t *testing.T) {
 	at := func(d time.Duration) string { return token(fmt.Sprintf(`{"exp":%d}`, morning.Add(d).Unix())) }
 	file := filepath.Join(t.TempDir(), "token")

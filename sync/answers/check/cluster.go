@@ -56,7 +56,8 @@ func (r *run) cluster(ctx context.Context, config *rest.Config) {
 		r.fail(r.newKubeconfig(), "no client can be made from the kubeconfig: %v", err)
 		return
 	}
-	r.rights(ctx, clientset)
+	r.rights(ctx, clientset, config.Host)
+	r.excessRights(ctx, clientset)
 	r.configMap(ctx, r.readConfigMaps(ctx, clientset))
 	if r.deep {
 		r.pods(ctx, clientset)
@@ -89,7 +90,7 @@ func (r *run) version(ctx context.Context, config *rest.Config, client *http.Cli
 	body, err := io.ReadAll(io.LimitReader(res.Body, 1<<20))
 	switch {
 	case res.StatusCode == http.StatusUnauthorized:
-		r.fail(r.newKubeconfig(), "the API server refuses our credentials (401)")
+		r.fail(r.adviceOnRefusal(config.Host), "the API server refuses our credentials (401)")
 		return false
 	case err != nil || res.StatusCode != http.StatusOK:
 		r.warn("check whether the URL in the kubeconfig is that of an API server (kubectl --kubeconfig "+shell.Word(r.Config.Kubeconfig)+" version)", "the API server does not report its version: status %d", res.StatusCode)
@@ -154,8 +155,25 @@ func adviceOnConnection(err error, host string) string {
 	return "check whether " + host + " can be reached from this host (curl -k " + host + "/version)"
 }
 
+// adviceOnRefusal says what to do about a 401. A new token does not help if Rancher's proxy has refused it.
+func (r *run) adviceOnRefusal(host string) string {
+	if strings.Contains(host, "/k8s/clusters/") {
+		return "the server in the kubeconfig is Rancher's proxy, which by default refuses the tokens of ServiceAccounts: " +
+			"name the cluster's own API server, with headgate bootstrap --api-server https://NODE:6443 --out NEW"
+	}
+	return r.newKubeconfig()
+}
+
+// excessRights warns if the credentials may do everything. Whoever breaks into an edge host would then own the cluster.
+func (r *run) excessRights(ctx context.Context, client kubernetes.Interface) {
+	if everything, err := may(ctx, client, rbac.Rule{Group: "*", Resource: "*"}, "*"); err == nil && everything {
+		r.warn("use the kubeconfig of headgate bootstrap --out NEW; if you already do, turn on RBAC in the cluster (microk8s enable rbac)",
+			"the credentials may do everything in the cluster: they are an administrator's, or the cluster does not enforce RBAC")
+	}
+}
+
 // rights asks for each rule by SelfSubjectAccessReview, which every user may create.
-func (r *run) rights(ctx context.Context, client kubernetes.Interface) {
+func (r *run) rights(ctx context.Context, client kubernetes.Interface, host string) {
 	options := r.neededRoles(ctx, client)
 	rules := slices.DeleteFunc(rbac.Rules(options), func(rule rbac.Rule) bool {
 		kind, _ := snapshot.KindNamed(rule.Kind)
@@ -173,7 +191,7 @@ func (r *run) rights(ctx context.Context, client kubernetes.Interface) {
 			if err != nil {
 				fix := "check the health of the API server"
 				if apierrors.IsUnauthorized(err) {
-					fix = r.newKubeconfig()
+					fix = r.adviceOnRefusal(host)
 				}
 				r.fail(fix, "the API server does not say what we may do: %v", err)
 				return

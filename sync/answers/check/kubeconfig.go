@@ -4,13 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/base64"
-	"encoding/json"
-	"errors"
-	"math"
-	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"k8s.io/client-go/rest"
@@ -21,9 +15,6 @@ import (
 	"headgate/sync/host/account"
 	"headgate/sync/source/kubewatch"
 )
-
-// soon is when the end of credentials that nobody renews by itself is worth a warning.
-const soon = 14 * 24 * time.Hour
 
 // kubeconfig looks at the file, at the life of the credentials in it, and at the cluster behind it.
 func (r *run) kubeconfig(ctx context.Context) {
@@ -45,7 +36,12 @@ func (r *run) kubeconfig(ctx context.Context) {
 	}
 	r.credentials(client)
 	r.area = "cluster"
-	r.cluster(ctx, client)
+	working := kubewatch.WorkingServer(ctx, kubewatch.Config{ServersFile: assemble.PathsOf(r.Config).APIServers}, client)
+	if working.Host != client.Host {
+		r.warn("repair that API server, or write another one into "+file,
+			"the API server %s cannot be used; headgate uses another one of the cluster, such as %s", client.Host, working.Host)
+	}
+	r.cluster(ctx, working)
 }
 
 // newKubeconfig is the command that puts another kubeconfig in its place.
@@ -54,7 +50,7 @@ func (r *run) newKubeconfig() string {
 	if _, ok := account.Find(r.Host.Root, account.Daemon); ok {
 		owner = "-o root -g " + account.Daemon + " "
 	}
-	return "install " + owner + "-m 0640 NEW " + shell.Word(r.Config.Kubeconfig) + " (/usr/share/doc/headgate/start/first-cluster.md, step 2, makes one)"
+	return "install " + owner + "-m 0640 NEW " + shell.Word(r.Config.Kubeconfig) + " (headgate bootstrap --out NEW makes one)"
 }
 
 // kubeconfigFiles looks who may read the kubeconfig and the files that it names.
@@ -111,26 +107,17 @@ func (r *run) credentials(client *rest.Config) {
 		found = true
 		r.certificate(client)
 	}
-	token := client.BearerToken
-	if client.BearerTokenFile != "" {
+	if client.BearerToken != "" || client.BearerTokenFile != "" {
 		found = true
-		text, err := os.ReadFile(client.BearerTokenFile)
-		if err != nil {
+		token, err := kubewatch.TokenOf(client)
+		switch {
+		case err != nil:
 			r.fail("write a token to "+client.BearerTokenFile, "the token file cannot be read: %v", err)
 			return
-		}
-		token = strings.TrimSpace(string(text))
-	}
-	if token != "" {
-		found = true
-		if end, ok := tokenExpiry(token); ok {
-			within := soon
-			if client.BearerTokenFile != "" {
-				within = 0 // somebody renews it
-			}
-			r.expiry("token", end, within)
-		} else {
+		case token.Kind == "":
 			r.ok("the token has no expiry date")
+		default:
+			r.expiry(token.Kind, token.Expires, token.Notice)
 		}
 	}
 	switch {
@@ -156,7 +143,7 @@ func (r *run) certificate(client *rest.Config) {
 		r.fail("set the clock of this host (timedatectl set-ntp true)", "the client certificate is not valid before %s, and it is %s here", stamp(leaf.NotBefore), stamp(now))
 		return
 	}
-	r.expiry("client certificate", leaf.NotAfter, soon)
+	r.expiry("client certificate", leaf.NotAfter, kubewatch.ExpiryNotice)
 }
 
 // expiry judges an end: it is worth a warning within that time before.
@@ -174,24 +161,3 @@ func (r *run) expiry(what string, end time.Time, within time.Duration) {
 }
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
-
-// tokenExpiry reads the claim exp of a JSON Web Token (RFC 7519 section 4.1.4) without checking its signature. ok is false for another kind of
-// token, or one that never expires.
-func tokenExpiry(token string) (time.Time, bool) {
-	parts := strings.Split(token, ".")
-	if len(parts) != 3 {
-		return time.Time{}, false
-	}
-	raw, err := base64.RawURLEncoding.DecodeString(strings.TrimRight(parts[1], "="))
-	var claims struct {
-		Exp *float64 `json:"exp"`
-	}
-	if errors.Join(err, json.Unmarshal(raw, &claims)) != nil || claims.Exp == nil {
-		return time.Time{}, false
-	}
-	seconds := *claims.Exp
-	if math.IsNaN(seconds) || seconds < 0 || seconds > 1<<40 {
-		return time.Time{}, false
-	}
-	return time.Unix(int64(seconds), 0), true
-}

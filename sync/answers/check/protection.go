@@ -132,6 +132,7 @@ func (r *run) buildFromCluster(ctx context.Context) (_ *compose.Result, defaults
 	c := r.Config
 	source, err := kubewatch.New(kubewatch.Config{
 		Kubeconfig: c.Kubeconfig, Namespaces: c.Namespaces, Version: r.Version, Features: c.Features(), ConfigMaps: c.ConfigMaps(), Controllers: c.ControllerNames,
+		ServersFile: assemble.PathsOf(c).APIServers,
 	})
 	if err != nil {
 		return nil, defaults, err

@@ -72,6 +72,9 @@ func healthy() Status {
 func broken() Status {
 	s := healthy()
 	s.Source.Healthy, s.Source.Error = false, "connection refused"
+	s.Source.APIServer = "https://10.0.0.1:6443"
+	s.Source.OtherAPIServers = []string{"https://10.0.0.2:6443"}
+	s.Source.Credential = &Credential{Kind: "token", Expires: now().Add(5 * time.Minute), WarnFrom: now().Add(-time.Hour)}
 	s.LastKnownGood, s.Ready = true, false
 	s.LastKnownGoodState = &LastKnownGoodState{Revision: 41, Pushed: now().Add(-3 * time.Hour)}
 	s.Error = "push revision 42: no answer"
@@ -398,6 +401,7 @@ func TestMetricsAreLintedAndDocumented(t *testing.T) {
 	m := NewMetrics(func() Status {
 		status := healthy()
 		status.FailedComponents = []FailedComponent{{Name: "acme"}} // otherwise its metric has no series
+		status.Source.Credential = &Credential{Kind: "token", Expires: now()}
 		return status
 	})
 	families, err := m.Gatherer().Gather()

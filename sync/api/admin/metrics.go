@@ -139,6 +139,22 @@ func daemonMetrics() []metric {
 		{"headgate_source_age_seconds", "Time since the health of the source last changed.", gauge, "source", func(s Status, set func(string, float64)) {
 			set(s.Source.Kind, max(0, s.Time.Sub(s.Source.Since).Seconds()))
 		}},
+		{
+			"headgate_source_credential_expiry_timestamp_seconds", "When the kubeconfig's token or client certificate expires, if it does.",
+			gauge, "kind", func(s Status, set func(string, float64)) {
+				if c := s.Source.Credential; c != nil {
+					set(c.Kind, float64(c.Expires.Unix()))
+				}
+			},
+		},
+		{
+			"headgate_source_credential_expiring", "1 from 30 days before that credential expires, unless it renews itself.",
+			gauge, "kind", func(s Status, set func(string, float64)) {
+				if c := s.Source.Credential; c != nil {
+					set(c.Kind, truth(s.CredentialExpiring()))
+				}
+			},
+		},
 		{"headgate_reconcile_ready", "1 while the proxy is known to serve a complete desired state.", gauge, "", single(func(s Status) float64 { return truth(s.Ready) })},
 		{"headgate_reconcile_degraded", "1 while `headgate status` says degraded.", gauge, "", single(func(s Status) float64 { return truth(len(s.Degraded()) > 0) })},
 		{"headgate_reconcile_last_known_good", "1 while only the state log is served, because no source was complete since the start.", gauge, "", single(func(s Status) float64 { return truth(s.LastKnownGood) })},

@@ -125,6 +125,24 @@ type Source struct {
 	Healthy bool      `json:"healthy"`
 	Since   time.Time `json:"since"` // when Healthy last changed
 	Error   string    `json:"error,omitempty"`
+	// APIServer is the URL of the API server in use. OtherAPIServers are tried if it fails.
+	APIServer       string   `json:"apiServer,omitempty"`
+	OtherAPIServers []string `json:"otherApiServers,omitempty"`
+	// Credential is missing if the kubeconfig has no credential with a known expiry.
+	Credential *Credential `json:"credential,omitempty"`
+}
+
+// Credential is the token or client certificate with which the daemon reads the cluster.
+type Credential struct {
+	Kind    string    `json:"kind"` // "token" or "client certificate"
+	Expires time.Time `json:"expires"`
+	// WarnFrom is 30 days before Expires, or later for a token file that another program renews.
+	WarnFrom time.Time `json:"warnFrom"`
+}
+
+// CredentialExpiring reports whether the credential for the cluster must be replaced soon. That alone does not make the host degraded.
+func (s Status) CredentialExpiring() bool {
+	return s.Source.Credential != nil && !s.Time.Before(s.Source.Credential.WarnFrom)
 }
 
 // Revision compares what is wanted with what the proxy acknowledged.

@@ -110,6 +110,8 @@ func newCluster(c config.Config, version string, host *programmed.Host, log *slo
 		Kubeconfig: c.Kubeconfig, Namespaces: c.Namespaces, Secrets: assemble.Secrets(c), Version: version, Logger: log.With("component", "kubewatch"),
 		MetalLBNamespace: c.LoadBalancer.MetalLBNamespace,
 		Features:         c.Features(), ConfigMaps: c.ConfigMaps(), Controllers: c.ControllerNames, GatewayDir: assemble.PathsOf(c).Gateways,
+
+		ServersFile: assemble.PathsOf(c).APIServers, SaveServers: true,
 	}
 	var writer *kubestatus.Writer
 	if c.Status.Enabled {

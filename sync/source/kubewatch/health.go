@@ -44,6 +44,8 @@ type health struct {
 	settled atomic.Bool
 	// back is called when the server answers after a failure, until it returns true.
 	back func(ctx context.Context, outage bool) bool
+	// failed is called after each failed poll. It must not block.
+	failed func()
 
 	mu          sync.Mutex // guards what follows
 	healthy     bool
@@ -56,7 +58,10 @@ type health struct {
 }
 
 func newHealth(log *slog.Logger, kubeconfig string) *health {
-	return &health{mark: func(string) {}, back: func(context.Context, bool) bool { return true }, log: log, kubeconfig: kubeconfig, nudge: make(chan struct{}, 1), since: time.Now(), forbidden: map[read]string{}}
+	return &health{
+		mark: func(string) {}, back: func(context.Context, bool) bool { return true }, failed: func() {},
+		log: log, kubeconfig: kubeconfig, nudge: make(chan struct{}, 1), since: time.Now(), forbidden: map[read]string{},
+	}
 }
 
 func (h *health) condition() Health {
@@ -87,6 +92,7 @@ func (h *health) run(ctx context.Context, client rest.Interface) {
 		}
 		wait := pollInterval
 		if !h.take(err) {
+			h.failed()
 			broken, outage = true, outage || !h.condition().Healthy
 		} else if broken && h.back(ctx, outage) {
 			broken, outage = false, false

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -28,7 +29,12 @@ const slowSync = 10 * time.Second
 
 // session is one client with its informers and what they know.
 type session struct {
-	host      string
+	kubeconfig loaded
+	server     netip.AddrPort // the API server, if it is not the one in the kubeconfig
+	credential atomic.Pointer[Credential]
+	learn      func(context.Context) // keeps the list of API servers up to date
+
+	host      string // the server URL in the kubeconfig, which identifies the cluster
 	log       *slog.Logger
 	cluster   *rest.Config
 	memo      *memo
@@ -73,9 +79,15 @@ type list struct {
 }
 
 // newSession builds clients and informers; nothing is sent before start.
-func newSession(config Config, cluster *rest.Config, memo *memo, log *slog.Logger, callbacks *callbacks) (*session, error) {
+func newSession(
+	config Config, kubeconfig loaded, server netip.AddrPort, memo *memo, log *slog.Logger, callbacks *callbacks,
+) (*session, error) {
+	cluster := redirected(kubeconfig.config, server)
 	s := &session{
-		host:   cluster.Host,
+		kubeconfig: kubeconfig,
+		server:     server,
+
+		host:   kubeconfig.config.Host,
 		log:    log.With("apiServer", cluster.Host),
 		tables: newTables(),
 		synced: make(chan struct{}),
@@ -95,8 +107,8 @@ func newSession(config Config, cluster *rest.Config, memo *memo, log *slog.Logge
 			callbacks.mark(what)
 		}
 	}
-	s.addresses = newServerAddresses(cluster.Host, changed)
-	cluster = rest.CopyConfig(cluster)
+	s.credential.Store(new(credentialOf(cluster)))
+	s.addresses = newServerAddresses(s.host, changed)
 	cluster.Dial = s.addresses.dial
 	cluster.Wrap(s.health.wrap)
 	s.cluster = cluster
@@ -209,6 +221,7 @@ func (s *session) start(ctx context.Context) {
 	s.running.Go(func() { s.awaitSync(ctx) })
 	s.running.Go(func() { s.health.run(ctx, s.client.Discovery().RESTClient()) })
 	s.running.Go(func() { s.addresses.run(ctx) })
+	s.running.Go(func() { s.learn(ctx) })
 }
 
 // stop returns when everything that start started has ended.

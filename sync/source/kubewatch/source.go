@@ -4,6 +4,8 @@
 // No failure here ends the daemon. Without an API server or a valid kubeconfig, the source keeps trying and reports that in Health and the
 // log, and a snapshot that was once complete stays. A replaced kubeconfig is tried with a second session, which takes over once it is
 // complete. An optional kind that is forbidden or not installed is named in Snapshot.Unread, and blocks nothing.
+//
+// The source also learns the cluster's other API servers. If the one in use fails, a second session on another one takes over likewise.
 package kubewatch
 
 import (
@@ -37,6 +39,9 @@ type Config struct {
 	Controllers []string
 	// GatewayDir keeps the objects of Gateway API over a restart; "" keeps none.
 	GatewayDir string
+	// ServersFile holds the API servers that were learned before a restart; "" means none. It is written only if SaveServers is set.
+	ServersFile string
+	SaveServers bool
 	// StatusChanged is called when Observed returns something else. It must not block or call the Source. May be nil.
 	StatusChanged func(kind string, key snapshot.Key)
 	// Recheck is how often an optional kind that is forbidden or not installed is tried again; 0 means 15 s.
@@ -64,9 +69,11 @@ type Source struct {
 	memo      *memo         // owned by Run
 	callbacks *callbacks
 	store     *store
-	print     fingerprint             // of the newest session; owned by Run
+	servers   *knownServers
 	token     fingerprint             // of the tokenFile when the last session began; owned by Run
 	current   atomic.Pointer[session] // the one that answers; nil before the first complete one
+
+	serverFailed chan struct{} // capacity 1: a session has failed a health check
 
 	mu               sync.Mutex // guards what follows
 	candidate        *session
@@ -100,6 +107,8 @@ func New(config Config) (*Source, error) {
 	}
 	s.controllers = config.Controllers
 	s.store = &store{dir: config.GatewayDir, namespaces: config.Namespaces, log: s.log}
+	s.servers = loadServers(config, s.log)
+	s.serverFailed = make(chan struct{}, 1)
 	s.callbacks = &callbacks{changed: s.signalFrom}
 	return s, nil
 }
@@ -158,6 +167,11 @@ type Health struct {
 	Listed time.Time
 	// Kubeconfig says why the file on disk cannot be used, or why what it says is not in use yet; "" if all is well.
 	Kubeconfig string
+	// Server is the URL of the API server in use, and OtherServers are those that can replace it.
+	Server       string
+	OtherServers []string
+	// Credential is the token or client certificate in use.
+	Credential Credential
 }
 
 // Health reports on the connection in use, or, before there is one, of the one being tried.
@@ -172,7 +186,7 @@ func (s *Source) Health() Health {
 	var h Health
 	switch {
 	case current != nil:
-		h = current.health.condition()
+		h = s.healthOf(current)
 		h.Synced = true
 		h.Listed = current.began
 		if candidate != nil && !renewing && trouble == "" {
@@ -182,12 +196,27 @@ func (s *Source) Health() Health {
 			}
 		}
 	case candidate != nil:
-		h = candidate.health.condition()
+		h = s.healthOf(candidate)
 	default:
 		h = Health{Since: since, LastError: trouble}
 	}
 	h.Kubeconfig = trouble
 	h.Troubled, h.Trouble = s.callbacks.last()
+	return h
+}
+
+func (s *Source) healthOf(one *session) Health {
+	h := one.health.condition()
+	h.Server = one.cluster.Host
+	h.Credential = *one.credential.Load()
+	if one.server.IsValid() {
+		h.OtherServers = []string{one.host}
+	}
+	for _, server := range s.servers.others(one.kubeconfig.config) {
+		if server != one.server {
+			h.OtherServers = append(h.OtherServers, "https://"+server.String())
+		}
+	}
 	return h
 }
 
@@ -198,7 +227,7 @@ func (s *Source) Relist() {
 	}
 }
 
-// sessions are those in use and being tried.
+// sessions are those in use and being tried. The newest is the last.
 func (s *Source) sessions() []*session {
 	s.mu.Lock()
 	candidate := s.candidate
@@ -220,9 +249,11 @@ func (s *Source) Run(ctx context.Context) error {
 	rescan := time.NewTicker(rescanInterval)
 	defer rescan.Stop()
 	defer s.stopAll()
-	var storing sync.WaitGroup
-	defer storing.Wait()
-	storing.Go(func() { s.store.run(ctx, s.current.Load) })
+	var background sync.WaitGroup
+	defer background.Wait()
+	background.Go(func() { s.store.run(ctx, s.current.Load) })
+	moves := make(chan move)
+	background.Go(func() { s.searchServers(ctx, moves) })
 	var used fingerprint
 	for {
 		used = s.adopt(ctx, credentials, used)
@@ -236,6 +267,8 @@ func (s *Source) Run(ctx context.Context) error {
 			}
 		case <-s.candidateSynced():
 			s.swap()
+		case m := <-moves:
+			s.failOver(ctx, m)
 		case why := <-s.renewal():
 			used = fingerprint{}
 			if why == rewind {
@@ -260,28 +293,46 @@ func (s *Source) adopt(ctx context.Context, credentials *folderwatch.Watch, used
 		return used
 	}
 	s.note("")
+	// A new session with the same kubeconfig stays on the API server in use. A changed kubeconfig starts with the server that it names.
+	var server netip.AddrPort
+	for _, one := range s.sessions() {
+		if one.kubeconfig.print == loaded.print {
+			server = one.server
+			one.credential.Store(new(credentialOf(loaded.config))) // a token file may have been renewed
+		}
+	}
 	if loaded.print == used && (loaded.token == s.token || !s.refused()) {
 		return used
 	}
 	s.token = loaded.token
-	fresh, err := newSession(s.config, loaded.config, s.memo, s.log, s.callbacks)
-	if err != nil {
-		s.note(err.Error())
-		return used
-	}
 	if used != (fingerprint{}) {
 		s.log.Info("the kubeconfig changed: trying it", "apiServer", loaded.config.Host)
 	}
+	if err := s.connect(ctx, loaded, server); err != nil {
+		s.note(err.Error())
+		return used
+	}
+	return loaded.print
+}
+
+// connect starts a candidate session, in place of the previous candidate. The zero server means the one in the kubeconfig.
+func (s *Source) connect(ctx context.Context, kubeconfig loaded, server netip.AddrPort) error {
+	fresh, err := newSession(s.config, kubeconfig, server, s.memo, s.log, s.callbacks)
+	if err != nil {
+		return err
+	}
+	fresh.health.failed = func() { wakeup.Send(s.serverFailed) }
+	fresh.learn = func(ctx context.Context) { s.servers.learn(ctx, fresh, s.config.Recheck) }
+	current := s.current.Load()
 	s.mu.Lock()
 	old := s.candidate
 	s.candidate = fresh
-	s.renewing = loaded.print == s.print
+	s.renewing = current != nil && current.kubeconfig.print == kubeconfig.print
 	fresh.tables.setControllers(s.controllers)
 	s.sure = s.sure && s.renewing
 	fresh.configMaps.want(s.wantedConfigMaps) //nolint:contextcheck // as below
 	fresh.named.want(s.wanted)                //nolint:contextcheck // its watches live as long as its session
 	s.mu.Unlock()
-	s.print = loaded.print
 	if old != nil {
 		old.stop()
 	}
@@ -289,7 +340,7 @@ func (s *Source) adopt(ctx context.Context, credentials *folderwatch.Watch, used
 		fresh.demandGateways()
 	}
 	fresh.start(ctx)
-	return loaded.print
+	return nil
 }
 
 // before returns what is already known about a new session's cluster, at least for the wanted kinds.
@@ -375,7 +426,7 @@ func (s *Source) swap() {
 	if s.config.StatusChanged != nil {
 		fresh.tables.reportStatuses(s.config.StatusChanged)
 	}
-	s.log.Info("the cluster is read completely", "apiServer", fresh.host, "objects", fresh.tables.size())
+	s.log.Info("the cluster is read completely", "apiServer", fresh.cluster.Host, "objects", fresh.tables.size())
 	if old != nil {
 		old.stop()
 		s.memo.keep(fresh.tables.has)

@@ -52,6 +52,8 @@ func whyOf(role string) string {
 		return "Who writes, where several hosts serve one cluster (status.leaseNamespace, status.leaseName)."
 	case acmeRole:
 		return "The only Secrets that headgate writes (acme.secretNamespace)."
+	case serversRole:
+		return "Without this role headgate knows only the API server in its kubeconfig."
 	case classesRole:
 		return "What is required and belongs to no namespace."
 	case compatRole:

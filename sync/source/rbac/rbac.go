@@ -90,6 +90,7 @@ const (
 	defaultRole  = "default-certificate"
 	webhookRole  = "webhook"
 	acmeRole     = "acme"
+	serversRole  = "api-servers"
 )
 
 // Rules lists everything, in the order in which it is printed.
@@ -114,6 +115,7 @@ func Rules(o Options) []Rule {
 		}
 		rules = append(rules, o.oneSecret(o.DefaultCertificate, defaultRole, "The default certificate (defaultCertificate)")...)
 		rules = append(rules, o.oneSecret(o.WebhookSecret, webhookRole, "The keys of the admission webhook (webhook.secret)")...)
+		rules = append(rules, o.apiServers()...)
 	}
 	for _, key := range o.ConfigMaps {
 		rules = append(rules, Rule{
@@ -198,6 +200,36 @@ func (o Options) oneSecret(key, role, what string) []Rule {
 		Namespace: namespace, Resource: "secrets", Names: []string{name}, Verbs: []string{"list", "watch"}, role: role,
 	}}
 }
+
+// apiServers is needed only if the namespace default is not read anyway.
+func (o Options) apiServers() []Rule {
+	if slices.Contains(o.Namespaces, "default") {
+		return nil
+	}
+	return []Rule{{
+		Why:       "The addresses of the other API servers, to use when the one in the kubeconfig fails.",
+		Namespace: "default", Group: "discovery.k8s.io", Resource: "endpointslices", Names: []string{"kubernetes"},
+		Verbs: []string{"list"}, role: serversRole,
+	}}
+}
+
+// RoleNames returns every name that a role of this account can have, whatever the options.
+func (a Account) RoleNames() []string {
+	names := []string{
+		readRole, optionalRole, secretsRole, statusRole, leaseRole, classesRole, edgeRole, compatRole, defaultRole, webhookRole, acmeRole,
+		serversRole, gatewayRole, gatewayServicesRole,
+	}
+	for i, role := range names {
+		names[i] = a.Name + "-" + role
+	}
+	return names
+}
+
+// NamespaceRole is the name of the Role that each namespace gets if headgate is limited to some namespaces.
+func (a Account) NamespaceRole() string { return a.Name + "-" + edgeRole }
+
+// SecretsRole is the name of the ClusterRole that exists only if headgate reads all namespaces.
+func (a Account) SecretsRole() string { return a.Name + "-" + secretsRole }
 
 func lease(o Options) []Rule {
 	return []Rule{

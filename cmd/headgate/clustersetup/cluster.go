@@ -1,0 +1,272 @@
+// Package clustersetup prepares a cluster for headgate: it creates the ServiceAccount, the roles, the classes and the CRD, and makes the
+// kubeconfig for the edge hosts. It uses the administrator's credentials, and reports every object that it looks at. It takes a
+// permission away only if it is asked to. `headgate bootstrap` runs it.
+package clustersetup
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+	"sigs.k8s.io/yaml"
+
+	policyschema "headgate/gateway/edgepolicy/schema"
+	"headgate/sync/source/rbac"
+)
+
+const (
+	requestTimeout = 15 * time.Second
+	fieldManager   = "headgate-bootstrap"
+	gatewayGroup   = "gateway.networking.k8s.io"
+)
+
+// Plan says what the cluster should contain.
+type Plan struct {
+	Roles rbac.Options
+	// Class is the name of the IngressClass and of the GatewayClass.
+	Class string
+	// Controllers are the controller names that headgate serves. A new class gets the first one.
+	Controllers []string
+	// Prune removes the permissions that Roles does not contain. Otherwise they are kept, and reported.
+	Prune bool
+}
+
+// Cluster is a cluster that is accessed with an administrator's credentials.
+type Cluster struct {
+	admin   *rest.Config
+	client  kubernetes.Interface
+	dynamic dynamic.Interface
+	report  io.Writer
+}
+
+// New sends no request yet. The methods of Cluster write their report to w, one line for each object.
+func New(admin *rest.Config, w io.Writer) (*Cluster, error) {
+	c := &Cluster{admin: rest.CopyConfig(admin), report: w}
+	c.admin.Timeout = requestTimeout
+	c.admin.QPS = -1 // the requests are sent one at a time
+	var err error
+	if c.client, err = kubernetes.NewForConfig(c.admin); err != nil {
+		return nil, fmt.Errorf("use the kubeconfig: %w", err)
+	}
+	if c.dynamic, err = dynamic.NewForConfig(c.admin); err != nil {
+		return nil, fmt.Errorf("use the kubeconfig: %w", err)
+	}
+	return c, nil
+}
+
+// say ignores errors, because a closed terminal must not leave the cluster half prepared.
+func (c *Cluster) say(verb, format string, args ...any) {
+	_, _ = fmt.Fprintf(c.report, "%-10s %s\n", verb, fmt.Sprintf(format, args...))
+}
+
+// Apply creates what is missing. It is safe to run it again, also after it has failed.
+func (c *Cluster) Apply(ctx context.Context, plan Plan) error {
+	objects, err := plan.roleObjects()
+	if err != nil {
+		return err
+	}
+	for _, o := range objects {
+		switch o.GetKind() {
+		case "Namespace", "ServiceAccount":
+			_, err = c.createIfMissing(ctx, o)
+		case "Role", "ClusterRole":
+			err = c.applyRole(ctx, o, plan)
+		default:
+			err = c.applyBinding(ctx, o)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := c.reviewOtherBindings(ctx, objects, plan); err != nil {
+		return err
+	}
+	if err := c.applyCRD(ctx); err != nil {
+		return err
+	}
+	return c.applyClasses(ctx, plan)
+}
+
+// Manifest returns the objects of a plan as YAML. command is the command line that prints it.
+func (p Plan) Manifest(command string) ([]byte, error) {
+	documents := []string{string(rbac.YAML(p.Roles, command)), string(policyschema.CRD())}
+	for _, class := range p.classes() {
+		text, err := yaml.Marshal(class.Object)
+		if err != nil {
+			return nil, fmt.Errorf("encode %s: %w", describe(class), err)
+		}
+		if class.GetKind() == "GatewayClass" { // kubectl would fail on an unknown kind
+			text = []byte("# If the CRDs of Gateway API are installed, also apply:\n# " +
+				strings.ReplaceAll(strings.TrimSpace(string(text)), "\n", "\n# ") + "\n")
+			documents[len(documents)-1] += string(text)
+			continue
+		}
+		documents = append(documents, string(text))
+	}
+	return []byte(strings.Join(documents, "---\n")), nil
+}
+
+func (p Plan) roleObjects() ([]*unstructured.Unstructured, error) {
+	text, err := rbac.JSON(p.Roles)
+	if err != nil {
+		return nil, err
+	}
+	var list struct {
+		Items []*unstructured.Unstructured `json:"items"`
+	}
+	if err := json.Unmarshal(text, &list); err != nil {
+		return nil, fmt.Errorf("decode the roles: %w", err)
+	}
+	return list.Items, nil
+}
+
+func (p Plan) classes() []*unstructured.Unstructured {
+	if p.Class == "" || len(p.Controllers) == 0 {
+		return nil
+	}
+	class := func(apiVersion, kind string) *unstructured.Unstructured {
+		return &unstructured.Unstructured{Object: map[string]any{
+			"apiVersion": apiVersion, "kind": kind, "metadata": map[string]any{"name": p.Class},
+			"spec": map[string]any{controllerField(kind): p.Controllers[0]},
+		}}
+	}
+	classes := []*unstructured.Unstructured{class("networking.k8s.io/v1", "IngressClass")}
+	if p.Roles.GatewayAPI || p.Roles.GatewayServices {
+		classes = append(classes, class(gatewayGroup+"/v1", "GatewayClass"))
+	}
+	return classes
+}
+
+func controllerField(kind string) string {
+	if kind == "GatewayClass" {
+		return "controllerName"
+	}
+	return "controller"
+}
+
+// applyClasses never changes an existing class: it may be the default class, or belong to another controller.
+func (c *Cluster) applyClasses(ctx context.Context, plan Plan) error {
+	for _, class := range plan.classes() {
+		stored, err := c.createIfMissing(ctx, class)
+		if class.GetKind() == "GatewayClass" && apierrors.IsNotFound(err) {
+			c.say("skipped", "%s: the CRDs of Gateway API are not installed; if you install them, run this command again", describe(class))
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		controller, _, _ := unstructured.NestedString(stored.Object, "spec", controllerField(class.GetKind()))
+		if !slices.Contains(plan.Controllers, controller) {
+			c.say("WARNING", "%s belongs to the controller %q, so headgate does not serve it; choose another name with --ingress-class",
+				describe(class), controller)
+		}
+	}
+	return nil
+}
+
+func (c *Cluster) applyCRD(ctx context.Context) error {
+	crd := &unstructured.Unstructured{}
+	if err := yaml.Unmarshal(policyschema.CRD(), crd); err != nil {
+		return fmt.Errorf("decode the CRD: %w", err)
+	}
+	before, err := c.get(ctx, crd)
+	if err != nil {
+		return err
+	}
+	after, err := c.resourceOf(crd).Apply(ctx, crd.GetName(), crd, metav1.ApplyOptions{FieldManager: fieldManager, Force: true})
+	switch {
+	case err != nil:
+		return failure("apply", crd, err)
+	case before == nil:
+		c.say("created", "%s", describe(crd))
+	case before.GetGeneration() != after.GetGeneration():
+		c.say("updated", "%s", describe(crd))
+	default:
+		c.say("unchanged", "%s", describe(crd))
+	}
+	return nil
+}
+
+// createIfMissing returns the object as the cluster has it.
+func (c *Cluster) createIfMissing(ctx context.Context, o *unstructured.Unstructured) (*unstructured.Unstructured, error) {
+	stored, err := c.get(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	if stored == nil {
+		return o, c.create(ctx, o)
+	}
+	c.say("unchanged", "%s", describe(o))
+	return stored, nil
+}
+
+// get returns nil if the object does not exist.
+func (c *Cluster) get(ctx context.Context, o *unstructured.Unstructured) (*unstructured.Unstructured, error) {
+	stored, err := c.resourceOf(o).Get(ctx, o.GetName(), metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		return nil, nil
+	}
+	return stored, failure("read", o, err)
+}
+
+func (c *Cluster) create(ctx context.Context, o *unstructured.Unstructured) error {
+	_, err := c.resourceOf(o).Create(ctx, o, metav1.CreateOptions{FieldManager: fieldManager})
+	if apierrors.IsNotFound(err) && o.GetNamespace() != "" {
+		return fmt.Errorf("create %s: the namespace does not exist; run kubectl create namespace %s", describe(o), o.GetNamespace())
+	}
+	if err == nil {
+		c.say("created", "%s", describe(o))
+	}
+	return failure("create", o, err)
+}
+
+// update fails if somebody else has changed the object since it was read.
+func (c *Cluster) update(ctx context.Context, o *unstructured.Unstructured) error {
+	_, err := c.resourceOf(o).Update(ctx, o, metav1.UpdateOptions{FieldManager: fieldManager})
+	return failure("update", o, err)
+}
+
+func (c *Cluster) resourceOf(o *unstructured.Unstructured) dynamic.ResourceInterface {
+	plural := strings.ToLower(o.GetKind()) + "s"
+	if strings.HasSuffix(o.GetKind(), "Class") {
+		plural = strings.ToLower(o.GetKind()) + "es"
+	}
+	kind := o.GroupVersionKind()
+	return c.dynamic.Resource(schema.GroupVersionResource{Group: kind.Group, Version: kind.Version, Resource: plural}).
+		Namespace(o.GetNamespace())
+}
+
+// describe returns a name such as "Role shop/headgate-edge".
+func describe(o *unstructured.Unstructured) string {
+	if o.GetNamespace() == corev1.NamespaceAll {
+		return o.GetKind() + " " + o.GetName()
+	}
+	return o.GetKind() + " " + o.GetNamespace() + "/" + o.GetName()
+}
+
+// failure returns nil if err is nil.
+func failure(action string, o *unstructured.Unstructured, err error) error {
+	return withAdvice(action+" "+describe(o), err)
+}
+
+func withAdvice(action string, err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case apierrors.IsForbidden(err), apierrors.IsUnauthorized(err):
+		return fmt.Errorf("%s: %w; use the kubeconfig of a cluster administrator (--kubeconfig or KUBECONFIG)", action, err)
+	}
+	return fmt.Errorf("%s: %w", action, err)
+}

@@ -1,0 +1,133 @@
+package clustersetup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"net/url"
+	"strings"
+	"time"
+
+	authenticationv1 "k8s.io/api/authentication/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
+	"k8s.io/client-go/tools/clientcmd/api"
+
+	"headgate/sync/source/kubewatch"
+	"headgate/sync/source/rbac"
+)
+
+// ContextName names the cluster, the user and the context in the kubeconfig for the edge hosts.
+const ContextName = "headgate"
+
+const verifyTimeout = 5 * time.Second
+
+// Kubeconfig creates a token, and returns a kubeconfig for the edge hosts. server is the URL of the API server; "" chooses one.
+// Earlier tokens stay valid.
+func (c *Cluster) Kubeconfig(ctx context.Context, account rbac.Account, server string, lifetime time.Duration) ([]byte, error) {
+	cluster, err := c.serverForEdge(ctx, server)
+	if err != nil {
+		return nil, err
+	}
+	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{ExpirationSeconds: new(int64(lifetime.Seconds()))}}
+	token, err := c.client.CoreV1().ServiceAccounts(account.Namespace).CreateToken(ctx, account.Name, request, metav1.CreateOptions{})
+	if err != nil {
+		return nil, withAdvice("create a token for the ServiceAccount "+account.Namespace+"/"+account.Name, err)
+	}
+	if err := c.verify(ctx, cluster, token.Status.Token); err != nil {
+		return nil, err
+	}
+	expires := token.Status.ExpirationTimestamp.UTC()
+	c.say("created", "a token for %s, valid until %s", cluster.Server, expires.Format(time.RFC3339))
+	if granted := token.Spec.ExpirationSeconds; granted != nil && *granted < int64(lifetime.Seconds()) {
+		c.say("WARNING", "the API server limits tokens to %s (its flag --service-account-max-token-expiration); renew the kubeconfig in time",
+			time.Duration(*granted)*time.Second)
+	}
+	text, err := clientcmd.Write(api.Config{
+		Clusters:       map[string]*api.Cluster{ContextName: cluster},
+		AuthInfos:      map[string]*api.AuthInfo{ContextName: {Token: token.Status.Token}},
+		Contexts:       map[string]*api.Context{ContextName: {Cluster: ContextName, AuthInfo: ContextName}},
+		CurrentContext: ContextName,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("encode the kubeconfig: %w", err)
+	}
+	return text, nil
+}
+
+// serverForEdge returns the administrator's own server, unless an edge host could not use it. k3s and RKE2 write a loopback address into
+// their kubeconfig, and Rancher writes its proxy, which by default refuses the tokens of ServiceAccounts.
+func (c *Cluster) serverForEdge(ctx context.Context, chosen string) (*api.Cluster, error) {
+	admin := rest.CopyConfig(c.admin)
+	if err := rest.LoadTLSFiles(admin); err != nil {
+		return nil, fmt.Errorf("read the CA of the kubeconfig: %w", err)
+	}
+	own, _, err := rest.DefaultServerUrlFor(admin)
+	if err != nil {
+		return nil, fmt.Errorf("read the server of the kubeconfig: %w", err)
+	}
+	own.User = nil
+	rancher := strings.Contains(own.Path, "/k8s/clusters/")
+	cluster := &api.Cluster{Server: own.String(), TLSServerName: admin.ServerName, CertificateAuthorityData: admin.CAData}
+	switch {
+	case chosen != "":
+		cluster.Server = chosen
+	case rancher || isLoopback(own):
+		listed, err := kubewatch.ListServers(ctx, c.client)
+		if len(listed) > 0 {
+			cluster.Server = "https://" + listed[0].String()
+			cluster.TLSServerName = kubewatch.ServerName
+		} else if rancher {
+			return nil, errors.Join(errors.New("your kubeconfig names Rancher's proxy, which by default refuses the tokens of ServiceAccounts: "+
+				"name the cluster's own API server with --api-server https://NODE:6443"), err)
+		} else {
+			c.say("WARNING", "only this machine can reach %s; for other edge hosts, pass --api-server https://NODE:6443", own)
+		}
+	}
+	// The administrator's CA is that of the proxy, or there is none.
+	if changed := cluster.Server != own.String(); admin.Insecure || changed && (rancher || len(admin.CAData) == 0) {
+		cluster.CertificateAuthorityData, err = c.rootCA(ctx)
+	}
+	return cluster, err
+}
+
+func isLoopback(server *url.URL) bool {
+	address, err := netip.ParseAddr(server.Hostname())
+	return server.Hostname() == "localhost" || err == nil && (address.IsLoopback() || address.IsUnspecified())
+}
+
+// rootCA returns the CA with which pods verify the API servers.
+func (c *Cluster) rootCA(ctx context.Context) ([]byte, error) {
+	published, err := c.client.CoreV1().ConfigMaps(metav1.NamespaceDefault).Get(ctx, "kube-root-ca.crt", metav1.GetOptions{})
+	if err != nil {
+		return nil, withAdvice("read the cluster's CA from the ConfigMap default/kube-root-ca.crt", err)
+	}
+	if published.Data["ca.crt"] == "" {
+		return nil, errors.New("the ConfigMap default/kube-root-ca.crt has no key ca.crt: use a kubeconfig that contains the cluster's CA")
+	}
+	return []byte(published.Data["ca.crt"]), nil
+}
+
+// verify tries the new credentials. No response is only a warning, because the edge hosts may reach a server that this machine cannot.
+func (c *Cluster) verify(ctx context.Context, cluster *api.Cluster, token string) error {
+	client, err := kubernetes.NewForConfig(&rest.Config{
+		Host: cluster.Server, BearerToken: token, Timeout: verifyTimeout,
+		TLSClientConfig: rest.TLSClientConfig{CAData: cluster.CertificateAuthorityData, ServerName: cluster.TLSServerName},
+	})
+	if err != nil {
+		return fmt.Errorf("use the new kubeconfig: %w", err)
+	}
+	err = client.Discovery().RESTClient().Get().AbsPath("/api").Do(ctx).Error()
+	if apierrors.IsUnauthorized(err) {
+		return fmt.Errorf("%s refuses the new token (401), so it is a proxy or belongs to another cluster: "+
+			"name the cluster's own API server with --api-server https://NODE:6443", cluster.Server)
+	}
+	if err != nil {
+		c.say("WARNING", "the new kubeconfig does not work from this machine: %v; test it on an edge host with headgate doctor", err)
+	}
+	return nil
+}

@@ -1,0 +1,227 @@
+package clustersetup
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	rbacv1 "k8s.io/api/rbac/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"headgate/sync/source/rbac"
+)
+
+// rbacFields are the fields of roles and bindings that this package reads and writes.
+type rbacFields struct {
+	Rules    []rbacv1.PolicyRule `json:"rules,omitempty"`
+	Subjects []rbacv1.Subject    `json:"subjects,omitempty"`
+	RoleRef  *rbacv1.RoleRef     `json:"roleRef,omitempty"`
+}
+
+func fieldsOf(o *unstructured.Unstructured) (rbacFields, error) {
+	var fields rbacFields
+	err := runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, &fields)
+	return fields, failure("decode", o, err)
+}
+
+// rewrite stores the rules or subjects in an existing object, and keeps its labels and annotations.
+func (c *Cluster) rewrite(ctx context.Context, stored *unstructured.Unstructured, fields rbacFields) error {
+	encoded, err := runtime.DefaultUnstructuredConverter.ToUnstructured(&fields)
+	if err != nil {
+		return failure("encode", stored, err)
+	}
+	for name, value := range encoded {
+		stored.Object[name] = value
+	}
+	return c.update(ctx, stored)
+}
+
+// applyRole adds the missing permissions to a role. It reports each permission that the plan does not need, whether it stays or not.
+func (c *Cluster) applyRole(ctx context.Context, role *unstructured.Unstructured, plan Plan) error {
+	stored, err := c.get(ctx, role)
+	if err != nil {
+		return err
+	}
+	if stored == nil {
+		return c.create(ctx, role)
+	}
+	want, err := fieldsOf(role)
+	if err != nil {
+		return err
+	}
+	have, err := fieldsOf(stored)
+	if err != nil {
+		return err
+	}
+	missing := subtract(want.Rules, have.Rules)
+	extra := subtract(have.Rules, want.Rules)
+	extraIs := "kept"
+	switch {
+	case plan.Prune && len(extra) > 0:
+		extraIs = "removed"
+		err = c.rewrite(ctx, stored, want)
+	case len(missing) > 0:
+		err = c.rewrite(ctx, stored, rbacFields{Rules: append(have.Rules, missing...)})
+	case len(extra) == 0:
+		c.say("unchanged", "%s", describe(role))
+	}
+	if err != nil {
+		return err
+	}
+	for _, rule := range missing {
+		c.say("added", "%s: %s", describe(role), describeRule(rule))
+	}
+	for _, rule := range extra {
+		c.say(extraIs, "%s: %s (not needed with these options)", describe(role), describeRule(rule))
+	}
+	return nil
+}
+
+// subtract returns the permissions of rules that others do not list, as one rule for each resource. A wildcard equals only itself, so
+// the result may contain too much, but never too little.
+func subtract(rules, others []rbacv1.PolicyRule) []rbacv1.PolicyRule {
+	var rest []rbacv1.PolicyRule
+	for _, rule := range rules {
+		if len(rule.NonResourceURLs) > 0 { // headgate needs none
+			rest = append(rest, rule)
+		}
+		for _, group := range rule.APIGroups {
+			for _, resource := range rule.Resources {
+				one := rbacv1.PolicyRule{APIGroups: []string{group}, Resources: []string{resource}, ResourceNames: rule.ResourceNames}
+				for _, verb := range rule.Verbs {
+					if !slices.ContainsFunc(others, func(other rbacv1.PolicyRule) bool { return allows(other, one, verb) }) {
+						one.Verbs = append(one.Verbs, verb)
+					}
+				}
+				if len(one.Verbs) > 0 {
+					rest = append(rest, one)
+				}
+			}
+		}
+	}
+	return rest
+}
+
+// allows reports whether rule lists a verb for the single resource of target. A rule without names applies to all names.
+func allows(rule, target rbacv1.PolicyRule, verb string) bool {
+	unlisted := func(name string) bool { return !slices.Contains(rule.ResourceNames, name) }
+	coversNames := len(rule.ResourceNames) == 0 || len(target.ResourceNames) > 0 && !slices.ContainsFunc(target.ResourceNames, unlisted)
+	return coversNames && slices.Contains(rule.Verbs, verb) &&
+		slices.Contains(rule.APIGroups, target.APIGroups[0]) && slices.Contains(rule.Resources, target.Resources[0])
+}
+
+// describeRule returns a text such as "list, watch ingresses.networking.k8s.io", for a rule that subtract has returned.
+func describeRule(rule rbacv1.PolicyRule) string {
+	words := slices.Concat([]string{strings.Join(rule.Verbs, ", ")}, rule.NonResourceURLs)
+	if len(rule.Resources) > 0 {
+		words = append(words, strings.TrimSuffix(rule.Resources[0]+"."+rule.APIGroups[0], "."))
+	}
+	return strings.Join(append(words, rule.ResourceNames...), " ")
+}
+
+// applyBinding adds the ServiceAccount to a binding, and leaves its other subjects alone.
+func (c *Cluster) applyBinding(ctx context.Context, binding *unstructured.Unstructured) error {
+	stored, err := c.get(ctx, binding)
+	if err != nil {
+		return err
+	}
+	if stored == nil {
+		return c.create(ctx, binding)
+	}
+	want, err := fieldsOf(binding)
+	if err != nil {
+		return err
+	}
+	have, err := fieldsOf(stored)
+	switch {
+	case err != nil:
+		return err
+	case *have.RoleRef != *want.RoleRef:
+		return fmt.Errorf("%s: roleRef names the %s %s, and cannot be changed; delete the binding, and run this command again",
+			describe(binding), have.RoleRef.Kind, have.RoleRef.Name)
+	case slices.Contains(have.Subjects, want.Subjects[0]):
+		c.say("unchanged", "%s", describe(binding))
+		return nil
+	}
+	if err := c.rewrite(ctx, stored, rbacFields{Subjects: append(have.Subjects, want.Subjects...)}); err != nil {
+		return err
+	}
+	c.say("added", "%s: the ServiceAccount %s/%s", describe(binding), want.Subjects[0].Namespace, want.Subjects[0].Name)
+	return nil
+}
+
+// grant is a binding that gives one of headgate's roles to the ServiceAccount.
+type grant struct {
+	binding       *unstructured.Unstructured
+	otherSubjects []rbacv1.Subject
+}
+
+// grantsOf finds the bindings that headgate has made for an account, in all namespaces.
+func (c *Cluster) grantsOf(ctx context.Context, account rbac.Account) ([]grant, error) {
+	subject := rbacv1.Subject{Kind: rbacv1.ServiceAccountKind, Namespace: account.Namespace, Name: account.Name}
+	var grants []grant
+	for _, resource := range []string{"clusterrolebindings", "rolebindings"} {
+		list, err := c.dynamic.Resource(rbacv1.SchemeGroupVersion.WithResource(resource)).List(ctx, metav1.ListOptions{})
+		if err != nil {
+			return nil, withAdvice("list the "+resource, err)
+		}
+		for _, binding := range list.Items {
+			fields, err := fieldsOf(&binding)
+			if err != nil {
+				return nil, err
+			}
+			if i := slices.Index(fields.Subjects, subject); i >= 0 && slices.Contains(account.RoleNames(), binding.GetName()) {
+				grants = append(grants, grant{binding: &binding, otherSubjects: slices.Delete(fields.Subjects, i, i+1)})
+			}
+		}
+	}
+	return grants, nil
+}
+
+// reviewOtherBindings reports the roles that an earlier run has granted and the plan does not contain. With Prune, it unbinds them.
+func (c *Cluster) reviewOtherBindings(ctx context.Context, planned []*unstructured.Unstructured, plan Plan) error {
+	grants, err := c.grantsOf(ctx, plan.Roles.Account)
+	if err != nil {
+		return err
+	}
+	for _, g := range grants {
+		name := describe(g.binding)
+		if slices.ContainsFunc(planned, func(o *unstructured.Unstructured) bool { return describe(o) == name }) {
+			continue
+		}
+		if !plan.Prune {
+			c.say("kept", "%s (not needed with these options)", name)
+			continue
+		}
+		if len(g.otherSubjects) > 0 {
+			err = c.rewrite(ctx, g.binding, rbacFields{Subjects: g.otherSubjects})
+			name += ": the ServiceAccount"
+		} else {
+			err = failure("delete", g.binding, c.resourceOf(g.binding).Delete(ctx, g.binding.GetName(), metav1.DeleteOptions{}))
+		}
+		if err != nil {
+			return err
+		}
+		c.say("removed", "%s (not needed with these options)", name)
+	}
+	return nil
+}
+
+// LimitedTo returns the namespaces to which an account is limited today. The result is empty if it has no roles yet, or may read the
+// whole cluster.
+func (c *Cluster) LimitedTo(ctx context.Context, account rbac.Account) ([]string, error) {
+	grants, err := c.grantsOf(ctx, account)
+	var namespaces []string
+	for _, g := range grants {
+		switch g.binding.GetName() {
+		case account.SecretsRole():
+			return nil, nil
+		case account.NamespaceRole():
+			namespaces = append(namespaces, g.binding.GetNamespace())
+		}
+	}
+	return namespaces, err
+}

@@ -1,0 +1,129 @@
+package kubewatch
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+)
+
+const (
+	probeTimeout = 2 * time.Second
+	// searchPause limits the probes while no API server works.
+	searchPause = 3 * time.Second
+)
+
+// move asks Run to replace a session, whose API server has failed, with one on another server.
+type move struct {
+	from *session
+	to   netip.AddrPort // zero: the server of the kubeconfig
+}
+
+// searchServers looks for a working API server whenever the newest session fails a health check, until ctx ends.
+func (s *Source) searchServers(ctx context.Context, moves chan<- move) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.serverFailed:
+		}
+		sessions := s.sessions()
+		if len(sessions) == 0 {
+			continue
+		}
+		newest := sessions[len(sessions)-1]
+		others := s.servers.others(newest.kubeconfig.config)
+		if newest.health.condition().LastError == "" || len(others) == 0 && !newest.server.IsValid() {
+			continue
+		}
+		// The server in use comes first, so that one lost packet does not make us read the whole cluster again.
+		preferred := slices.Concat([]netip.AddrPort{newest.server, {}}, others)
+		if server, found := firstReady(ctx, newest.kubeconfig.config, preferred, s.log); found && server != newest.server {
+			select {
+			case moves <- move{from: newest, to: server}:
+			case <-ctx.Done():
+			}
+		}
+		select {
+		case <-time.After(searchPause):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// failOver starts a session on another API server. Like any new session, it takes over once it has read the whole cluster.
+func (s *Source) failOver(ctx context.Context, m move) {
+	if sessions := s.sessions(); sessions[len(sessions)-1] != m.from {
+		return // replaced during the search
+	}
+	s.log.Warn("the API server cannot be used: switching to another one",
+		"apiServer", m.from.cluster.Host, "next", redirected(m.from.kubeconfig.config, m.to).Host)
+	s.mu.Lock()
+	s.sure = false
+	s.mu.Unlock()
+	if err := s.connect(ctx, m.from.kubeconfig, m.to); err != nil {
+		s.note(err.Error())
+	}
+}
+
+// firstReady probes all servers at the same time, and returns the first of the list that is ready and accepts our credentials.
+func firstReady(ctx context.Context, config *rest.Config, servers []netip.AddrPort, log *slog.Logger) (netip.AddrPort, bool) {
+	var probes sync.WaitGroup
+	defer probes.Wait()
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	var distinct []netip.AddrPort
+	results := map[netip.AddrPort]chan error{}
+	for _, server := range servers {
+		if results[server] == nil {
+			result := make(chan error, 1) // nobody reads it if an earlier server is ready
+			results[server] = result
+			distinct = append(distinct, server)
+			probes.Go(func() { result <- probeServer(ctx, redirected(config, server)) })
+		}
+	}
+	for _, server := range distinct {
+		err := <-results[server]
+		if err == nil {
+			return server, true
+		}
+		log.Debug("an API server fails its probe", "apiServer", redirected(config, server).Host, "err", err)
+	}
+	return netip.AddrPort{}, false
+}
+
+// probeServer asks for /readyz over a new connection, which is closed when ctx ends. The TLS handshake verifies the server before the
+// token or the client certificate is sent.
+func probeServer(ctx context.Context, config *rest.Config) error {
+	// net/http detaches a dial from its request, so a silent server would otherwise hold the connection beyond the probe.
+	config.Dial = func(_ context.Context, network, address string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, network, address)
+		if err == nil {
+			context.AfterFunc(ctx, func() { _ = conn.Close() }) // the result is already known
+		}
+		return conn, err
+	}
+	client, err := kubernetes.NewForConfig(config)
+	if err != nil {
+		return err
+	}
+	return poll(ctx, client.Discovery().RESTClient())
+}
+
+// WorkingServer is for commands that connect only once. It returns client, which ClientConfig has made, unless its API server is down
+// and one of those in config.ServersFile works. In that case it returns a copy that connects to the working server.
+func WorkingServer(ctx context.Context, config Config, client *rest.Config) *rest.Config {
+	log := slog.New(slog.DiscardHandler)
+	others := loadServers(config, log).others(client)
+	if len(others) == 0 {
+		return client
+	}
+	server, _ := firstReady(ctx, client, slices.Concat([]netip.AddrPort{{}}, others), log)
+	return redirected(client, server)
+}

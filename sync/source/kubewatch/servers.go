@@ -1,0 +1,171 @@
+package kubewatch
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+
+	"headgate/internal/statefile"
+)
+
+const (
+	// ServerName is in the certificate of every API server, because pods connect to that name. Checking the address would not be enough:
+	// the cluster's CA may also sign the certificates of kubelets, which contain the addresses of their nodes.
+	ServerName = "kubernetes.default.svc"
+
+	maxServers = 16
+	// rechecksPerLearning makes the list of API servers refresh once a minute by default.
+	rechecksPerLearning = 4
+)
+
+// ListServers returns the addresses of the cluster's API servers, sorted. Each API server publishes its own address in the EndpointSlice
+// default/kubernetes. The request is a list of one name, because the roles allow no get.
+func ListServers(ctx context.Context, client kubernetes.Interface) ([]netip.AddrPort, error) {
+	ctx, cancel := context.WithTimeout(context.WithValue(ctx, optionalRequest{}, true), pollTimeout)
+	defer cancel()
+	byName := metav1.ListOptions{FieldSelector: "metadata.name=kubernetes"}
+	list, err := client.DiscoveryV1().EndpointSlices(metav1.NamespaceDefault).List(ctx, byName)
+	if err != nil {
+		return nil, fmt.Errorf("read the EndpointSlice default/kubernetes: %w", err)
+	}
+	var servers []netip.AddrPort
+	for _, slice := range list.Items {
+		for _, port := range slice.Ports {
+			if port.Port == nil || port.Name == nil || *port.Name != "https" {
+				continue
+			}
+			for _, endpoint := range slice.Endpoints {
+				for _, text := range endpoint.Addresses {
+					if address, err := netip.ParseAddr(text); err == nil {
+						servers = append(servers, netip.AddrPortFrom(address, uint16(*port.Port))) //nolint:gosec // validated by the API server
+					}
+				}
+			}
+		}
+	}
+	slices.SortFunc(servers, netip.AddrPort.Compare)
+	return slices.Compact(servers), nil
+}
+
+// canFailOver reports whether the kubeconfig can verify other API servers. That takes the cluster's own CA. A server URL with a path
+// belongs to a proxy, such as Rancher's, whose credentials are not meant for the API servers.
+func canFailOver(config *rest.Config) bool {
+	server, err := url.Parse(config.Host)
+	return err == nil && server.Scheme == "https" && strings.Trim(server.Path, "/") == "" && len(config.CAData) > 0 && !config.Insecure
+}
+
+// redirected returns a copy of config that connects to another API server. The zero address means the server of the kubeconfig.
+func redirected(config *rest.Config, server netip.AddrPort) *rest.Config {
+	config = rest.CopyConfig(config)
+	if server.IsValid() {
+		config.Host = "https://" + server.String()
+		config.ServerName = ServerName
+	}
+	return config
+}
+
+// knownServers remembers the API servers of one cluster, also across a restart. Its methods may be called from any goroutine.
+type knownServers struct {
+	file string // "": nothing is saved
+	log  *slog.Logger
+
+	mu      sync.Mutex // guards what follows
+	known   storedServers
+	unsaved bool
+}
+
+// storedServers is the content of the file.
+type storedServers struct {
+	// Cluster is the server URL in the kubeconfig with which the list was read.
+	Cluster string           `json:"cluster"`
+	Servers []netip.AddrPort `json:"servers"`
+}
+
+// loadServers starts with an empty list if the file is missing or damaged. The next successful read of the cluster repairs it.
+func loadServers(config Config, log *slog.Logger) *knownServers {
+	k := &knownServers{log: log}
+	if config.ServersFile == "" {
+		return k
+	}
+	if config.SaveServers {
+		k.file = config.ServersFile
+	}
+	if stored, err := statefile.Read(config.ServersFile, statefile.JSON[storedServers]); err == nil {
+		k.known = stored
+	}
+	return k
+}
+
+// others returns the servers that may replace the one in the kubeconfig.
+func (k *knownServers) others(config *rest.Config) []netip.AddrPort {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.known.Cluster != config.Host || !canFailOver(config) {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(k.known.Servers), func(server netip.AddrPort) bool {
+		return !server.IsValid() || "https://"+server.String() == strings.TrimRight(config.Host, "/")
+	})
+}
+
+// add puts the listed servers first, and keeps earlier ones behind them. The cluster stops listing a server while it is down, and that
+// server may be the first to come back.
+func (k *knownServers) add(cluster string, listed []netip.AddrPort) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	servers := slices.Clone(listed)
+	for _, earlier := range k.known.Servers {
+		if k.known.Cluster == cluster && !slices.Contains(servers, earlier) {
+			servers = append(servers, earlier)
+		}
+	}
+	servers = servers[:min(len(servers), maxServers)]
+	if k.known.Cluster == cluster && slices.Equal(servers, k.known.Servers) && !k.unsaved {
+		return
+	}
+	k.known = storedServers{Cluster: cluster, Servers: servers}
+	if k.file == "" {
+		return
+	}
+	err := statefile.Save(k.file, k.known, 0o640)
+	if err != nil && !k.unsaved {
+		k.log.Warn("the list of API servers cannot be saved: after a restart, only the one in the kubeconfig is known", "err", err)
+	}
+	k.unsaved = err != nil
+}
+
+// learn keeps the list up to date with what a session reads, until ctx ends.
+func (k *knownServers) learn(ctx context.Context, s *session, recheck time.Duration) {
+	if !await(ctx, s.synced) {
+		return
+	}
+	for {
+		pause := rechecksPerLearning * recheck
+		listed, err := ListServers(ctx, s.client)
+		if err != nil {
+			// Health reports a server that fails, and doctor reports a missing permission.
+			s.log.Debug("the other API servers cannot be listed", "err", err)
+			if !apierrors.IsForbidden(err) {
+				pause = recheck
+			}
+		} else if len(listed) > 0 {
+			k.add(s.host, listed)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(pause):
+		}
+	}
+}

@@ -1,0 +1,45 @@
+package kubewatch
+
+import (
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"path/filepath"
+	"testing"
+
+	"k8s.io/client-go/rest"
+)
+
+func TestKnownServers(t *testing.T) {
+	const cluster = "https://192.0.2.1:6443"
+	server := func(last int) netip.AddrPort { return netip.MustParseAddrPort(fmt.Sprintf("192.0.2.%d:6443", last)) }
+	config := Config{ServersFile: filepath.Join(t.TempDir(), "api-servers.json"), SaveServers: true}
+	log := slog.New(slog.DiscardHandler)
+	known := loadServers(config, log)
+	known.add(cluster, []netip.AddrPort{server(1), server(2), server(3)})
+	known.add(cluster, []netip.AddrPort{server(3)}) // the other two are down
+
+	withCA := rest.TLSClientConfig{CAData: []byte("ca")}
+	for name, c := range map[string]struct {
+		kubeconfig rest.Config
+		want       string
+	}{
+		"the same cluster": {rest.Config{Host: cluster, TLSClientConfig: withCA}, "[192.0.2.3:6443 192.0.2.2:6443]"},
+		"another cluster":  {rest.Config{Host: "https://192.0.2.99:6443", TLSClientConfig: withCA}, "[]"},
+		"no CA":            {rest.Config{Host: cluster}, "[]"},
+		"no verification":  {rest.Config{Host: cluster, TLSClientConfig: rest.TLSClientConfig{CAData: []byte("ca"), Insecure: true}}, "[]"},
+	} {
+		if got := fmt.Sprint(loadServers(config, log).others(&c.kubeconfig)); got != c.want {
+			t.Errorf("%s, after a restart: got %s, want %s", name, got, c.want)
+		}
+	}
+	if canFailOver(&rest.Config{Host: "https://rancher.test/k8s/clusters/c-1", TLSClientConfig: withCA}) {
+		t.Error("the credentials for a proxy would be sent to the API servers")
+	}
+	for last := range 3 * maxServers {
+		known.add(cluster, []netip.AddrPort{server(10 + last)})
+	}
+	if got := known.others(&rest.Config{Host: cluster, TLSClientConfig: withCA}); len(got) != maxServers || got[0] != server(9+3*maxServers) {
+		t.Errorf("got %v, want the %d newest servers", got, maxServers)
+	}
+}

@@ -1,0 +1,170 @@
+package cluster
+
+import (
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"headgate/sync/answers/check"
+	"headgate/sync/assemble"
+	"headgate/sync/source/kubewatch"
+	"headgate/sync/source/rbac"
+	"headgate/test/cluster/harness"
+	"headgate/test/product"
+)
+
+// controlPlaneNode is one more address of the test cluster's API server.
+type controlPlaneNode struct {
+	net.Listener
+	// silent drops all data and keeps the connections open, like a machine that has lost power.
+	silent atomic.Bool
+}
+
+func newControlPlaneNode(t *testing.T, c *harness.Cluster, address string) *controlPlaneNode {
+	t.Helper()
+	listener, err := net.Listen("tcp", address)
+	product.Must(t, err)
+	node := &controlPlaneNode{Listener: listener}
+	c.Relay(t, node)
+	return node
+}
+
+func (n *controlPlaneNode) url() string { return "https://" + n.Addr().String() }
+
+func (n *controlPlaneNode) Accept() (net.Conn, error) {
+	conn, err := n.Listener.Accept()
+	return nodeConn{conn, n}, err
+}
+
+type nodeConn struct {
+	net.Conn
+	node *controlPlaneNode
+}
+
+func (c nodeConn) Read(p []byte) (int, error) {
+	for {
+		if n, err := c.Conn.Read(p); err != nil || !c.node.silent.Load() {
+			return n, err
+		}
+	}
+}
+
+func (c nodeConn) Write(p []byte) (int, error) {
+	if c.node.silent.Load() {
+		return len(p), nil
+	}
+	return c.Conn.Write(p)
+}
+
+// publishServers writes what the API servers of a real cluster write. Only a slice of type FQDN accepts loopback addresses.
+func publishServers(t *testing.T, c *harness.Cluster, port string, addresses ...string) {
+	t.Helper()
+	c.Apply(t, fmt.Sprintf(`
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {namespace: default, name: kubernetes}
+addressType: FQDN
+ports: [{name: https, port: %s}]
+endpoints: [{addresses: [%s]}]
+`, port, strings.Join(addresses, "]}, {addresses: [")))
+}
+
+// withServer returns a copy of a kubeconfig that names another server. A nil ca keeps the CA.
+func withServer(t *testing.T, kubeconfig, server string, ca []byte) string {
+	t.Helper()
+	config, err := clientcmd.LoadFromFile(kubeconfig)
+	product.Must(t, err)
+	for _, cluster := range config.Clusters {
+		cluster.Server = server
+		if ca != nil {
+			cluster.CertificateAuthorityData = ca
+		}
+	}
+	path := filepath.Join(t.TempDir(), "kubeconfig")
+	product.Must(t, clientcmd.WriteToFile(*config, path))
+	return path
+}
+
+// TestAnotherAPIServerTakesOver uses roles that are limited to one namespace, because they allow the least.
+func TestAnotherAPIServerTakesOver(t *testing.T) {
+	t.Parallel()
+	c := harness.Start(t)
+	shop := c.Namespace(t, "shop")
+	first := newControlPlaneNode(t, c, "127.0.0.1:0")
+	second := newControlPlaneNode(t, c, "127.0.0.3:0") // this address is not in the certificate
+	_, port, _ := net.SplitHostPort(second.Addr().String())
+
+	// A server with another CA is listed first, and must never get a request.
+	stranger := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		t.Error("a server with another CA got a request")
+	}))
+	product.Must(t, stranger.Listener.Close())
+	var err error
+	stranger.Listener, err = net.Listen("tcp", "127.0.0.2:"+port)
+	product.Must(t, err)
+	stranger.Config.ErrorLog = log.New(io.Discard, "", 0) //nolint:forbidigo // the type that net/http wants
+	stranger.StartTLS()
+	t.Cleanup(stranger.Close)
+	publishServers(t, c, port, "127.0.0.2", "127.0.0.3")
+
+	settings := configured("", []string{shop}, "")
+	settings.StateDir = t.TempDir()
+	c.Apply(t, string(rbac.YAML(rbac.From(settings), "test")))
+	settings.Kubeconfig = withServer(t, c.ServiceAccountKubeconfig(t, "headgate-system", "headgate"), first.url(), nil)
+	awaitRoles(t, settings.Kubeconfig, rbac.Rules(rbac.From(settings)))
+	read := kubewatch.Config{
+		Kubeconfig: settings.Kubeconfig, Namespaces: settings.Namespaces, ServersFile: assemble.PathsOf(settings).APIServers, SaveServers: true,
+	}
+	uses := func(source *kubewatch.Source, server, other string) {
+		t.Helper()
+		product.Eventually(t, func() error {
+			if h := source.Health(); !h.Healthy || !h.Synced || h.Server != server || !slices.Contains(h.OtherServers, other) {
+				return fmt.Errorf("want %s in use, and %s known: %+v", server, other, h)
+			}
+			return nil
+		})
+	}
+
+	source, _ := watching(t, read)
+	product.Mentions(t, second.url(), func() string { return fmt.Sprint(source.Health().OtherServers) })
+	if credential := source.Health().Credential; credential.Kind != "token" || credential.Notice != kubewatch.ExpiryNotice {
+		t.Errorf("the credential is reported as %+v", credential)
+	}
+
+	first.silent.Store(true)
+	c.Apply(t, ingress(shop, "web", "moved.test"))
+	sees(t, source, hasHost(shop, "web", "moved.test"))
+	uses(source, second.url(), first.url())
+	_, err = source.Client().NetworkingV1().Ingresses(shop).Get(t.Context(), "web", metav1.GetOptions{})
+	product.Must(t, err) // the status writer and ACME use this client
+
+	// The edge host reboots while the first server is still down.
+	product.Must(t, first.Close())
+	read.SaveServers = false
+	rebooted, _ := watching(t, read)
+	sees(t, rebooted, hasHost(shop, "web", "moved.test"))
+	uses(rebooted, second.url(), first.url())
+
+	var said []string
+	settings.RuntimeDir = t.TempDir()
+	settings.Listeners.HTTP, settings.Listeners.HTTPS = nil, nil
+	for _, line := range check.Run(t.Context(), check.Subject{Config: settings, Version: "test", Host: check.This()}).Lines {
+		said = append(said, fmt.Sprint(line.Verdict, " ", line.Message))
+	}
+	for _, want := range []string{"warn the API server " + first.url() + " cannot be used", "rules are granted"} {
+		if !strings.Contains(strings.Join(said, "\n"), want) {
+			t.Errorf("check does not say %q: %q", want, said)
+		}
+	}
+}

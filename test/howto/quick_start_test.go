@@ -1,0 +1,82 @@
+package howto
+
+import (
+	"net"
+	"strings"
+	"testing"
+
+	"headgate/test/cluster/harness"
+	"headgate/test/markdown"
+	"headgate/test/product"
+)
+
+const quickStart = "quick-start"
+
+// quickStartCommands returns the lines of the page's only code block, without comments.
+func quickStartCommands(t *testing.T) []string {
+	t.Helper()
+	blocks, _ := markdown.Split(product.Read(t, "../../docs/start/quick-start.md"))
+	if len(blocks) != 1 {
+		t.Fatalf("the quick start has %d code blocks, want one", len(blocks))
+	}
+	var commands []string
+	for line := range strings.Lines(blocks[0].Text) {
+		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
+			commands = append(commands, line)
+		}
+	}
+	return commands
+}
+
+func TestQuickStartHasAtMostTenCommands(t *testing.T) {
+	commands := quickStartCommands(t)
+	if len(commands) > 10 || strings.Contains(strings.Join(commands, "\n"), "&&") || strings.Contains(strings.Join(commands, "\n"), ";") {
+		t.Errorf("want at most ten commands, one on each line: %q", commands)
+	}
+}
+
+// followQuickStart runs the commands on two empty hosts and an empty cluster. As with k3s, the administrator's kubeconfig names a
+// loopback address, which the second host cannot reach.
+func followQuickStart(t *testing.T) {
+	h := newHost(t)
+	defer func() {
+		if t.Failed() {
+			output, _ := h.run(`for host in edge1 edge2; do ssh $host 'headgate status; headgate vip status; tail -n 15 *.log'; done`)
+			t.Logf("the state of the hosts:\n%s", output)
+		}
+	}()
+	h.cluster = harness.Start(t)
+	h.save(".kube/config", product.Read(t, h.cluster.KubeconfigPath))
+	listener, err := net.Listen("tcp", "192.0.2.11:6443")
+	product.Must(t, err)
+	h.cluster.Relay(t, listener)
+	h.cluster.Apply(t, `
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {namespace: default, name: kubernetes}
+addressType: IPv4
+ports: [{name: https, port: 6443}]
+endpoints: [{addresses: [192.0.2.11]}]
+`)
+	h.mustRun(`source "$TESTDATA/quick-start.sh"`)
+	h.startCA()
+	for _, command := range quickStartCommands(t) {
+		h.mustRun(command)
+	}
+
+	for _, address := range []string{gatewayAddress, "192.0.2.11", "192.0.2.12"} {
+		product.Mentions(t, "issuer: CN=Pebble", func() string {
+			output, _ := h.run("curl -sv --max-time 5 --resolve shop.example.com:443:" + address + " https://shop.example.com/")
+			if !strings.Contains(output, "Hostname: web-0") {
+				return "no response from the application at " + address
+			}
+			return output
+		})
+	}
+	for _, host := range []string{"edge1", "edge2"} {
+		product.Mentions(t, "alive, ready", func() string {
+			output, _ := h.run("ssh " + host + " headgate vip status")
+			return output
+		})
+	}
+}
