@@ -17,8 +17,9 @@ func newReach() *cobra.Command {
 		Use:   "reach [NODE | NAMESPACE/SERVICE]",
 		Short: "Show how this host reaches the pods of each node and Service",
 		Long: `reach shows, for each node and address family, the method by which this host reaches its pods, the reason, the routes,
-and the results of the last probes. For each Service it shows the endpoints and how each is reached. An argument limits
-the answer to one node or Service. Methods:
+and the results of the last probes. For each Service it shows the endpoints and how each is reached, and whether the
+Service answers the source address of its traffic. For a blocked Service it prints the NetworkPolicy rule that admits that
+address. An argument limits the answer to one node or Service. Methods:
 
   existing  a route that headgate did not add, or a connected network
   default   the default route

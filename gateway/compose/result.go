@@ -59,6 +59,8 @@ type Result struct {
 	// Ways is the one that this build has used.
 	Backends []*reach.Backend
 	Ways     *reach.Table
+	// FailingServices are the verdicts that were passed to WithServiceVerdicts.
+	FailingServices []reach.ServiceVerdict
 	// PeerSecrets are the Secrets that objects name for TLS to their peers or for authentication, sorted. A source that does not read
 	// all Secrets reads these.
 	PeerSecrets []snapshot.Key

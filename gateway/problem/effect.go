@@ -25,10 +25,11 @@ func (e Effect) String() string {
 // that `headgate check` shows a new kind of error rather than hiding it.
 func (r Reason) usualEffect() Effect {
 	switch r {
-	case BackendNotFound, PortNotFound, InvalidBackend, InvalidExternalName, UnresolvedExternalName, AddressRefused, PodsUnreachable:
+	case BackendNotFound, PortNotFound, InvalidBackend, InvalidExternalName, UnresolvedExternalName, AddressRefused, PodsUnreachable,
+		PodsBlocked, PodsSilent:
 		return NoBackend
 	case UnreadableInput, ClassNotFound, NoRules, InvalidHost, HostConflict, PathConflict, PortConflict, CanaryUnmatched,
-		UnusedAnnotation, TooManyPorts, AllocationFailed, InvalidPool, InvalidBGP, NoMatchingParent,
+		UnusedAnnotation, TooManyPorts, AllocationFailed, InvalidPool, InvalidBGP, NoMatchingParent, StatusConflict,
 		"NotAllowedByListeners", "NoMatchingListenerHostname", "NotAllowed", "TargetNotFound", "Conflicted":
 		return LeftOut
 	default:

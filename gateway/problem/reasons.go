@@ -91,6 +91,10 @@ const (
 	AddressRefused Reason = "AddressRefused"
 	// PodsUnreachable: pods of a Service answer neither directly nor through a NodePort.
 	PodsUnreachable Reason = "PodsUnreachable"
+	// PodsBlocked: a NetworkPolicy or a firewall keeps the edge from the pods of a Service.
+	PodsBlocked Reason = "PodsBlocked"
+	// PodsSilent: the pods of a Service do not answer, because they are either blocked or full.
+	PodsSilent Reason = "PodsSilent"
 	// NoNodePort: a Service should be reached through a NodePort, and cannot be.
 	NoNodePort Reason = "NoNodePort"
 	// NodeUnreachable: a node that is Ready does not answer on the link.
@@ -135,6 +139,8 @@ const (
 	AddressOutsidePools Reason = "AddressOutsidePools"
 	// ForeignStatus: another controller has given the load balancer an address.
 	ForeignStatus Reason = "ForeignStatus"
+	// StatusConflict: another controller keeps overwriting the address that headgate writes into the status of a Service.
+	StatusConflict Reason = "StatusConflict"
 	// InvalidPool: an IPAddressPool cannot be used.
 	InvalidPool Reason = "InvalidPool"
 	// InvalidBGP: a BGPPeer or BGPAdvertisement of MetalLB cannot be used.

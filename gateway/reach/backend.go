@@ -20,6 +20,7 @@ type Backend struct {
 // Terms are the settings of a Service that decide how one of its ports is reached.
 type Terms struct {
 	Upstream   model.UpstreamID
+	Service    snapshot.Key // that has the pods; behind an ExternalName it is not the one that Upstream names
 	Mode       model.ReachMode
 	NodePort   uint16 // 0: there is none
 	Local      bool   // externalTrafficPolicy: Local

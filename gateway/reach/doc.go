@@ -6,6 +6,7 @@
 //   - A Planner turns nodes, backends, the host's network and the results of probes into the routes and probes that are wanted, and
 //     into a Table of what is reachable.
 //   - Table.Choose picks the peers of one backend: pods, or NodePorts.
+//   - A ServiceJudge decides from probes whether a NetworkPolicy blocks one Service.
 //
 // docs/design/0008-reaching-pods.md gives the reasons.
 package reach

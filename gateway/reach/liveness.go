@@ -118,7 +118,7 @@ func (p *Planner) freeze() {
 			}
 		}
 	}
-	if 2*lost <= judged {
+	if 2*lost <= judged || p.onePolicyExplainsLoss() {
 		p.frozen = ""
 		return
 	}
@@ -127,6 +127,29 @@ func (p *Planner) freeze() {
 	}
 	p.frozen = fmt.Sprintf("%d of %d ready nodes have stopped answering this host", lost, judged)
 }
+
+// onePolicyExplainsLoss reports whether the lost nodes are only known to be lost because pods of a single namespace do not answer. A
+// NetworkPolicy of that namespace has the same effect, and a tenant must not be able to make this host look faulty.
+func (p *Planner) onePolicyExplainsLoss() bool {
+	namespaces := map[string]bool{}
+	for _, n := range p.sorted {
+		if !n.object.Ready || n.lostSince.IsZero() {
+			continue
+		}
+		if n.dead || n.cut {
+			return false
+		}
+		for _, u := range n.uses {
+			if namespaces[u.terms.namespace()] = true; len(namespaces) > 1 {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// Frozen reports whether most nodes are lost at once, which is probably a fault of this host.
+func (p *Planner) Frozen() bool { return p.frozen != "" }
 
 func (s *NodeState) serves() bool {
 	return slices.Contains(s.NodePorts[:], Up) || slices.ContainsFunc(s.Pods, func(span Span) bool { return span.State == Up })

@@ -21,6 +21,9 @@ type Options struct {
 	// Resolvers are name servers besides those of the host.
 	Resolvers            []netip.Addr
 	ProbeInterval, Drain time.Duration
+	// SNAT and VIPs decide the source addresses from which Services are probed.
+	SNAT SNAT
+	VIPs []netip.Addr
 }
 
 // Input is what a plan is made from. The planner keeps it: nothing in it may be changed afterwards.

@@ -290,6 +290,8 @@ func TestDeathAndFreeze(t *testing.T) {
 	for name, world := range map[string]func(*testing.T) *world{"on the link": newWorld, "behind a router": behindARouter} {
 		t.Run(name, func(t *testing.T) {
 			w := world(t)
+			// Silent pods of one namespace could be the work of its NetworkPolicy.
+			w.others = []*reach.Backend{{Terms: reach.Terms{Upstream: "blog/web/80"}, Endpoints: w.web.Endpoints}}
 			expect := func(peers, frozen string) {
 				t.Helper()
 				if w.expect(allRoutes, peers); strings.SplitN(w.plan.Desired.LowerPriority, " ready", 2)[0] != frozen {

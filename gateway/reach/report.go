@@ -50,6 +50,8 @@ type ServiceReport struct {
 	// Unreached are live nodes whose pods cannot be reached by any method. Unreachable is set if that holds for all peers.
 	Unreached   []string `json:"unreached,omitempty"`
 	Unreachable bool     `json:"unreachable,omitempty"`
+	// Verdicts are the results of probing this Service, one for each source address that this host can probe from.
+	Verdicts []ServiceVerdict `json:"verdicts,omitempty"`
 }
 
 // Summary counts what a Report lists.
@@ -278,6 +280,17 @@ func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {
 		r.Peers = append(r.Peers, peer)
 	}
 	return r
+}
+
+// AddVerdicts puts each verdict into the report of its upstream.
+func (r *Report) AddVerdicts(verdicts []ServiceVerdict) {
+	byUpstream := map[model.UpstreamID][]ServiceVerdict{}
+	for _, v := range verdicts {
+		byUpstream[v.Upstream] = append(byUpstream[v.Upstream], v)
+	}
+	for i := range r.Services {
+		r.Services[i].Verdicts = byUpstream[r.Services[i].Upstream]
+	}
 }
 
 // Only keeps what concerns one node, or one Service: "namespace/name", with or without "/port".

@@ -12,7 +12,8 @@ func Reach(c config.Config) reach.Options {
 	r := c.Reach
 	o := reach.Options{
 		Mode: r.Mode, Routes: r.Routes, VXLAN: r.VXLAN, VXLANPort: uint16(r.VXLANPort), WatchNodes: r.WatchNodes, PodCIDRs: r.PodCIDRs,
-		ProbeInterval: time.Duration(r.ProbeInterval), Drain: time.Duration(r.Drain),
+		ProbeInterval: time.Duration(r.ProbeInterval), Drain: time.Duration(r.Drain), VIPs: vips(c.VIP),
+		SNAT: reach.SNAT{Always: c.VIP.SNAT == config.SNATVIP, Never: c.VIP.SNAT == config.SNATHost, BGP: len(c.BGP.Peers) > 0},
 	}
 	for _, server := range c.DNS.Servers {
 		o.Resolvers = append(o.Resolvers, server.Addr())

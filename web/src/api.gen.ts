@@ -1543,6 +1543,14 @@ export interface ReachServiceReport {
   peers: ReachPeer[] | null;
   unreached?: string[];
   unreachable?: boolean;
+  verdicts?: ReachServiceVerdict[];
+}
+
+export interface ReachServiceVerdict {
+  shared?: string;
+  source: string;
+  state: string;
+  advice?: string;
 }
 
 export interface ReachSummary {

@@ -40,10 +40,26 @@ func Reach(w io.Writer, r reach.Report) error {
 	for _, s := range r.Services {
 		reachOfService(t, s)
 	}
+	serviceVerdicts(t, r.Services)
 	if err := t.Flush(); err != nil {
 		return fmt.Errorf("write the report: %w", err)
 	}
 	return nil
+}
+
+// serviceVerdicts prints what the probes of each Service have shown.
+func serviceVerdicts(w io.Writer, services []reach.ServiceReport) {
+	header := "\nSERVICE\tPROBED FROM\tRESULT\n"
+	for _, s := range services {
+		for _, v := range s.Verdicts {
+			result := string(v.State)
+			if v.Advice != "" {
+				result += ": " + v.Advice
+			}
+			fmt.Fprintf(w, "%s%s\t%s\t%s\n", header, s.Upstream, v.Source, result)
+			header = ""
+		}
+	}
 }
 
 func podRoute(s reach.RouteState) string {

@@ -63,8 +63,33 @@ func (r *run) judgeWays(report reach.Report) {
 		r.fail("open the pod network to this host, or give these Services the type NodePort; headgate reach shows the probes",
 			"no endpoint answers for %s", firstFew(lost))
 	}
+	r.judgeServices(report.Services)
 	if len(working)+len(down) == 0 {
 		r.ok("there is no served pod to probe yet")
+	}
+}
+
+// judgeServices names the Services that a NetworkPolicy blocks, or may block. A policy can cover many, so only the first few get a line.
+func (r *run) judgeServices(services []reach.ServiceReport) {
+	const most = 5
+	found := 0
+	for _, s := range services {
+		for _, v := range s.Verdicts {
+			if !v.Failing() {
+				continue
+			}
+			found++
+			switch {
+			case found > most:
+			case v.State == reach.ServiceBlocked:
+				r.fail(v.Advice, "Service %s is blocked for connections from %s", s.Upstream, v.Source)
+			default:
+				r.warn(v.Advice, "Service %s does not answer connections from %s", s.Upstream, v.Source)
+			}
+		}
+	}
+	if found > most {
+		r.warn("headgate reach", "%d more Services are blocked or do not answer", found-most)
 	}
 }
 

@@ -70,7 +70,8 @@ func families() []family {
 				set(t.Denied, "denied")
 				set(t.Drops-t.Denied, "no_peer")
 			}), "reason"),
-		{"headgate_service_states", "TCP and UDP ports by state: serving, refusing (no endpoint), failed (on this host); pending counts load balancers without any.",
+		{"headgate_service_states", "TCP and UDP ports by state: serving, refusing (no endpoint), failed (on this host), " +
+			"blocked (by a NetworkPolicy; only while there are any); pending counts load balancers without any.",
 			[]string{"state"}, func(l List, set setter) {
 				counts := map[State]uint64{Serving: 0, Refusing: 0, Failed: 0, Pending: 0}
 				for _, s := range l.Services {

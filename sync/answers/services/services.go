@@ -87,6 +87,7 @@ const (
 	Refusing State = "refusing" // there is no peer
 	Pending  State = "pending"  // there is no address or port
 	Failed   State = "failed"   // this host cannot serve it
+	Blocked  State = "blocked"  // a NetworkPolicy or a firewall keeps the connections from the pods
 )
 
 // Traffic is what one host has counted. A UDP flow counts as a connection.
@@ -150,6 +151,7 @@ func Describe(r *compose.Result, s *model.Stream, observe Observer) Service {
 	}
 	out.NotDirect = r.Direct.Obstacles[forward.KeyOf(s)]
 	var refused uint32
+	blocked := ""
 	for _, b := range s.AllBackends() {
 		peers := r.Model.UpstreamNamed(b.Upstream).Peers
 		for _, p := range peers {
@@ -157,6 +159,7 @@ func Describe(r *compose.Result, s *model.Stream, observe Observer) Service {
 				out.Ready++
 			}
 		}
+		blocked = cmp.Or(blocked, r.Blocked(s, b.Upstream))
 		if len(peers) == 0 {
 			refused += b.Weight
 		}
@@ -176,6 +179,9 @@ func Describe(r *compose.Result, s *model.Stream, observe Observer) Service {
 		out.Reason = "its Service has no ready endpoint for this port and address family"
 	case out.Reason != "":
 		out.State = Failed
+	case blocked != "":
+		out.State = Blocked
+		out.Reason = blocked
 	case refused > 0:
 		out.Reason = percent(s, refused) + " of the connections are refused, because a backend is invalid or has no ready endpoint"
 	}
@@ -248,7 +254,13 @@ func URL(s *model.Stream) string {
 func pending(r *compose.Result, lease ipam.Lease) Service {
 	s := Service{Kind: lease.Owner.Kind, Namespace: lease.Owner.Namespace, Name: lease.Owner.Name, State: Pending, Reason: "it has no ports"}
 	if len(lease.Served) == 0 && len(lease.Assigned) > 0 {
-		s.Reason = fmt.Sprintf("%s is not in its status yet; that needs status.enabled and the roles of `headgate rbac`", lease.Assigned[0].Address)
+		s.Reason = fmt.Sprintf("%s is not in its status yet; that needs status.enabled and the roles of `headgate rbac`; "+
+			"if another controller removes the address, the Service has the Event StatusConflict", lease.Assigned[0].Address)
+		for _, p := range r.Problems {
+			if p.Reason == problem.StatusConflict && p.Object.Namespace == s.Namespace && p.Object.Name == s.Name {
+				s.Reason = p.Message
+			}
+		}
 		return s
 	}
 	for _, p := range r.Problems {

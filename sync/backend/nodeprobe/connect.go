@@ -16,9 +16,14 @@ import (
 // void is the outcome of an attempt that says nothing about the network: it was canceled, or this host lacks resources.
 const void reach.Outcome = ""
 
-// connect opens a TCP connection and closes it. The kernel measures the time-out (TCP_USER_TIMEOUT), so a process that gets no CPU
-// for a while still finds the answer that came in time.
+// connect is connectFrom with the source address that the kernel chooses.
 func connect(ctx context.Context, target netip.AddrPort, timeout time.Duration) reach.Outcome {
+	return connectFrom(ctx, netip.Addr{}, target, timeout)
+}
+
+// connectFrom opens a TCP connection and closes it. The kernel measures the time-out (TCP_USER_TIMEOUT), so a process that gets no CPU
+// for a while still finds the answer that came in time.
+func connectFrom(ctx context.Context, source netip.Addr, target netip.AddrPort, timeout time.Duration) reach.Outcome {
 	const backstop = 10 * time.Second
 	socket := -1 // a duplicate: the dialer closes its own when it fails
 	dialer := net.Dialer{Timeout: timeout + backstop, KeepAlive: -1, Control: func(_, _ string, raw syscall.RawConn) error {
@@ -33,7 +38,7 @@ func connect(ctx context.Context, target netip.AddrPort, timeout time.Duration) 
 		})
 		return errors.Join(closed, err)
 	}}
-	conn, err := dialer.DialTCP(ctx, "tcp", netip.AddrPort{}, target)
+	conn, err := dialer.DialTCP(ctx, "tcp", netip.AddrPortFrom(source, 0), target)
 	if socket >= 0 {
 		defer func() { _ = unix.Close(socket) }()
 	}
@@ -44,6 +49,8 @@ func connect(ctx context.Context, target netip.AddrPort, timeout time.Duration) 
 		return reach.ProbeConnected
 	case ctx.Err() != nil, errors.Is(err, unix.EMFILE), errors.Is(err, unix.ENFILE), errors.Is(err, unix.ENOMEM), errors.Is(err, unix.ENOBUFS):
 		return void
+	case source.IsValid() && (errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.EADDRINUSE)):
+		return void // the address has moved to another host, or has no free port
 	case errors.Is(err, unix.ECONNRESET), errors.Is(err, unix.EPIPE): // accepted, and reset before we looked
 		return reach.ProbeConnected
 	case errors.Is(err, unix.ECONNREFUSED) && gotSegment(socket):

@@ -1,6 +1,6 @@
-// Package nodeprobe tests with TCP connections whether this host can reach the pods of a node. It tests the network path and not the
-// application, so one response from any pod is enough, even a reset. sync/backend/health checks individual backends. gateway/reach
-// decides what to probe and acts on the results. The daemon runs the probes, without any capability.
+// Package nodeprobe tests with TCP connections whether this host can reach the pods of each node (Prober) and of each Service (Services).
+// It tests the network path and not the application, so one response from any pod is enough, even a reset. sync/backend/health checks
+// individual backends. gateway/reach decides what to probe and acts on the results. The daemon runs the probes, without any capability.
 package nodeprobe
 
 import (
@@ -58,6 +58,10 @@ type entry struct {
 
 // New makes a Prober without keys.
 func New(c Config) *Prober {
+	return &Prober{config: c.withDefaults(), connect: connect, wake: make(chan struct{}, 1), entries: map[reach.ProbeKey]*entry{}}
+}
+
+func (c Config) withDefaults() Config {
 	c.Interval = cmp.Or(c.Interval, 10*time.Second)
 	c.Timeout = cmp.Or(c.Timeout, 2*time.Second)
 	c.Rise = cmp.Or(c.Rise, 2)
@@ -65,7 +69,7 @@ func New(c Config) *Prober {
 	if c.Changed == nil {
 		c.Changed = func() {}
 	}
-	return &Prober{config: c, connect: connect, wake: make(chan struct{}, 1), entries: map[reach.ProbeKey]*entry{}}
+	return c
 }
 
 // Set replaces the keys. A new key is probed at once. One with other targets keeps its verdict, and is probed at once unless it is up.

@@ -19,9 +19,7 @@ type verdict struct {
 	backoff time.Duration // the last wait of a key that is down
 }
 
-func succeeded(a reach.Attempt) bool {
-	return a.Outcome == reach.ProbeConnected || a.Outcome == reach.ProbeRefused
-}
+func succeeded(a reach.Attempt) bool { return a.Outcome.Answered() }
 
 // count takes in a round and returns the time until the next one.
 func (v *verdict) count(attempts []reach.Attempt, c Config) time.Duration {

@@ -36,11 +36,12 @@ type Config struct {
 
 // Keeper ties the planner to the host's network, the prober and the VIP process. It is safe for concurrent use.
 type Keeper struct {
-	host    *hostnet.Watcher // nil if the network cannot be read
-	hostErr error
-	routes  *noderoutes.Client
-	prober  *nodeprobe.Prober
-	changed chan struct{} // capacity 1: changes coalesce
+	host     *hostnet.Watcher // nil if the network cannot be read
+	hostErr  error
+	routes   *noderoutes.Client
+	prober   *nodeprobe.Prober
+	services *nodeprobe.Services
+	changed  chan struct{} // capacity 1: changes coalesce
 	// idle is set while there are no nodes. The VIP process then matters only if it has routes.
 	idle atomic.Bool
 
@@ -59,6 +60,7 @@ func New(c Config) *Keeper {
 	k.idle.Store(true)
 	k.routes = noderoutes.NewClient(c.Socket, k.routesChanged, c.Log)
 	k.prober = nodeprobe.New(nodeprobe.Config{Changed: k.signal, Interval: c.ProbeInterval, Timeout: probeTimeout, Fall: probeFall})
+	k.services = nodeprobe.NewServices(nodeprobe.Config{Changed: k.signal, Interval: c.ProbeInterval, Timeout: probeTimeout})
 	if k.host, k.hostErr = hostnet.NewWatcher(c.VIPs, k.signal, c.Log); k.hostErr != nil {
 		c.Log.Error("the routes of this host cannot be read: endpoints are used as they are", "err", k.hostErr)
 	}
@@ -70,6 +72,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return k.routes.Run(ctx) })
 	g.Go(func() error { return k.prober.Run(ctx) })
+	g.Go(func() error { return k.services.Run(ctx) })
 	if k.hostErr == nil {
 		g.Go(func() error { return k.host.Run(ctx) })
 	}
@@ -128,6 +131,22 @@ func (k *Keeper) Plan(in reach.Input) reach.Plan {
 	}
 	return k.plan
 }
+
+// ProbeServices replaces the paths that are probed, and returns the verdicts that are problems. Nothing is probed without Nodes, or while
+// this host has lost most of them, because every Service would look blocked then.
+func (k *Keeper) ProbeServices(paths []reach.ServicePath, snat reach.SNAT) []reach.ServiceVerdict {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.hostErr != nil || k.idle.Load() || k.planner.Frozen() {
+		k.services.Set(reach.ServiceProbes{})
+		return nil
+	}
+	k.services.Set(reach.ServiceProbes{Paths: paths, Table: k.plan.Table, Host: k.host.Host(), SNAT: snat})
+	return k.services.Failing()
+}
+
+// ServiceVerdicts returns what the probes of all Services have shown.
+func (k *Keeper) ServiceVerdicts() []reach.ServiceVerdict { return k.services.Verdicts() }
 
 // Applied notes that the proxy has the peers of the last plan.
 func (k *Keeper) Applied() {

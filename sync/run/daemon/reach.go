@@ -9,16 +9,19 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// planWays plans for the backends that a build serves, and builds once more if that changes what is reachable.
+// planWays plans for the backends that a build serves, and builds once more if that changes what is reachable. It adds the
+// problems of the Services that are blocked.
 func (b *loopBuilder) planWays(r *compose.Result, s *snapshot.Snapshot, now time.Time) *compose.Result {
 	if b.ways == nil {
 		return r
 	}
 	plan := b.ways.Plan(reach.Input{Options: b.reach, Deny: b.DenyList(), Snapshot: s, Backends: r.Backends, Now: now})
-	if !b.UseWays(plan.Table, plan.Problems) {
-		return r
+	if b.UseWays(plan.Table, plan.Problems) {
+		r = b.Builder.Build(s, now)
 	}
-	return b.Builder.Build(s, now)
+	snat := b.reach.SNAT
+	snat.BGP = snat.BGP || !r.Model.Peering.Empty()
+	return r.WithServiceVerdicts(b.ways.ProbeServices(r.ServicePaths(b.reach.VIPs), snat), s)
 }
 
 // reachReport answers `headgate reach`.
@@ -29,5 +32,6 @@ func (d *daemon) reachReport() (reach.Report, error) {
 	}
 	r := d.ways.Report()
 	r.Services = result.Services()
+	r.AddVerdicts(d.ways.ServiceVerdicts())
 	return r, nil
 }

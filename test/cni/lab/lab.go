@@ -100,6 +100,12 @@ spec: {controller: headgate.io/ingress}`)
 // fields of the Service in YAML's flow style.
 func (l *Lab) Expose(name, annotations, spec string) {
 	l.t.Helper()
+	l.ExposeApp(name, "web", annotations, spec)
+}
+
+// ExposeApp is Expose for the pods whose label app has another value than "web".
+func (l *Lab) ExposeApp(name, app, annotations, spec string) {
+	l.t.Helper()
 	if l.config.DualStack {
 		spec += ", ipFamilyPolicy: RequireDualStack"
 	}
@@ -107,7 +113,7 @@ func (l *Lab) Expose(name, annotations, spec string) {
 apiVersion: v1
 kind: Service
 metadata: {name: %[1]s, annotations: {%[2]s}}
-spec: {selector: {app: web}, %[3]s}
+spec: {selector: {app: %[4]s}, %[3]s}
 ---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
@@ -116,7 +122,7 @@ spec:
   ingressClassName: headgate
   rules:
   - host: %[1]s
-    http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %[1]s, port: {number: 80}}}}]}`, name, annotations, spec))
+    http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %[1]s, port: {number: 80}}}}]}`, name, annotations, spec, app))
 }
 
 // Await waits until check returns nil. A check may start a process, so there is a pause between two.

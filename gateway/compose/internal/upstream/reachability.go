@@ -43,7 +43,7 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	s := u.service
 	slices.SortFunc(u.endpoints, reach.Endpoint.Compare)
 	u.backend = &reach.Backend{Endpoints: u.endpoints, Terms: reach.Terms{
-		Upstream: u.id, Mode: u.balancing.mode, NodePort: port.NodePort, Local: s.LocalTraffic,
+		Upstream: u.id, Service: s.Key, Mode: u.balancing.mode, NodePort: port.NodePort, Local: s.LocalTraffic,
 		PreferIPv6: len(s.Families) > 0 && s.Families[0] == snapshot.IPv6, UDP: u.ref.isUDP(),
 	}}
 	choice := u.Ways.Choose(u.backend)

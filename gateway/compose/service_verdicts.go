@@ -1,0 +1,108 @@
+package compose
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"headgate/gateway/forward"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+)
+
+// ServicePaths lists the ways in which traffic gets to the Services, so that each can be probed from its own source address. vips are
+// the configured VIPs.
+func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
+	ofStreams := map[model.UpstreamID][]netip.Addr{}
+	for _, s := range r.Model.Streams {
+		addresses := r.sharedAddresses(s, vips)
+		for _, b := range s.AllBackends() {
+			ofStreams[b.Upstream] = append(ofStreams[b.Upstream], addresses...)
+		}
+	}
+	paths := make([]reach.ServicePath, 0, len(r.Backends))
+	for _, b := range r.Backends {
+		if !b.ProbesByTCP() || r.Model.UpstreamNamed(b.Upstream).Reserve {
+			continue
+		}
+		addresses, ofStream := ofStreams[b.Upstream]
+		if !ofStream {
+			paths = append(paths, reach.ServicePath{Backend: b})
+		}
+		slices.SortFunc(addresses, netip.Addr.Compare)
+		for _, shared := range slices.Compact(addresses) {
+			paths = append(paths, reach.ServicePath{Backend: b, Shared: shared})
+		}
+	}
+	return paths
+}
+
+// sharedAddresses returns the values of ServicePath.Shared for a stream. There are none with direct return, where pods see the client IP.
+func (r *Result) sharedAddresses(s *model.Stream, vips []netip.Addr) []netip.Addr {
+	if direct := r.Direct.Ports[forward.KeyOf(s)]; direct != nil && direct.On {
+		return nil
+	}
+	address := s.Address.Addr()
+	addresses := []netip.Addr{{}} // the host's own
+	_, pooled := slices.BinarySearchFunc(r.Model.ServiceAddresses, address, func(a model.ServiceAddress, b netip.Addr) int {
+		return a.Address.Compare(b)
+	})
+	switch {
+	case !s.InKernel():
+	case pooled || slices.Contains(vips, address):
+		return []netip.Addr{address}
+	case address.IsUnspecified():
+		for _, vip := range vips {
+			if vip.Is4() == address.Is4() {
+				addresses = append(addresses, vip)
+			}
+		}
+	}
+	return addresses
+}
+
+// WithServiceVerdicts returns the result with a problem for each Service that is blocked or silent. r is not changed.
+func (r *Result) WithServiceVerdicts(failing []reach.ServiceVerdict, s *snapshot.Snapshot) *Result {
+	if len(failing) == 0 {
+		return r
+	}
+	kind, _ := snapshot.KindNamed("Service")
+	var problems []problem.Problem
+	for _, v := range failing {
+		at, served := slices.BinarySearchFunc(r.Backends, v.Upstream, func(b *reach.Backend, id model.UpstreamID) int {
+			return strings.Compare(string(b.Upstream), string(id))
+		})
+		if !served {
+			continue
+		}
+		service := kind.Find(s, r.Backends[at].Service)
+		if service == nil {
+			continue
+		}
+		object := problem.ObjectOf(kind.Name, service.Metadata())
+		if v.State == reach.ServiceBlocked {
+			problems = append(problems, problem.New(object, "", problem.PodsBlocked, v.Advice))
+		} else {
+			problems = append(problems, problem.New(object, "", problem.PodsSilent, v.Advice).AsWarning())
+		}
+	}
+	next := r.With(problems)
+	next.FailingServices = failing
+	return next
+}
+
+// Blocked returns the advice for a backend of a stream whose connections a NetworkPolicy or a firewall blocks, or "".
+func (r *Result) Blocked(s *model.Stream, upstream model.UpstreamID) string {
+	var shared netip.Addr
+	if s.InKernel() && !s.Address.Addr().IsUnspecified() {
+		shared = s.Address.Addr()
+	}
+	for _, v := range r.FailingServices {
+		if v.Upstream == upstream && v.Shared == shared && v.State == reach.ServiceBlocked {
+			return v.Advice
+		}
+	}
+	return ""
+}

@@ -1,0 +1,45 @@
+package reach_test
+
+import (
+	"testing"
+
+	"headgate/gateway/reach"
+)
+
+func TestTheSourceOfAProbeIsThatOfTheTraffic(t *testing.T) {
+	host := hostOn(50)
+	host.Networks = append(host.Networks, reach.Network{Prefix: cidr("203.0.113.0/24"), Interface: "eth1", Source: ip("203.0.113.2")})
+	const own, onLAN, public, routed = "10.50.0.2", "10.50.0.150", "203.0.113.9", "198.51.100.1"
+	for _, test := range []struct {
+		snat         reach.SNAT
+		shared, want string // want is "" if no probe is possible
+	}{
+		{reach.SNAT{}, onLAN, onLAN},
+		{reach.SNAT{}, public, own},
+		{reach.SNAT{}, routed, own},
+		{reach.SNAT{Never: true}, onLAN, own},
+		{reach.SNAT{Always: true}, public, public},
+		{reach.SNAT{Always: true}, routed, ""},
+		{reach.SNAT{BGP: true}, routed, ""},
+		{reach.SNAT{BGP: true, Never: true}, routed, own},
+	} {
+		got := ""
+		if source, known := test.snat.Source(host, ip("%s", test.shared), ip(own)); known {
+			got = source.Address.String()
+		}
+		if got != test.want {
+			t.Errorf("%+v, %s: got %q, want %q", test.snat, test.shared, got, test.want)
+		}
+	}
+}
+
+// Behind a router only probes tell whether nodes live, and a policy of the only served namespace silences all of them.
+func TestOneNamespaceCannotFreezeTheHost(t *testing.T) {
+	w := behindARouter(t)
+	w.expect(allRoutes, allPods)
+	w.drops = anything
+	w.settle()
+	if !w.choice().AllDown || w.planner.Frozen() {
+		t.Errorf("all pods are down: %t, frozen: %t", w.choice().AllDown, w.planner.Frozen())
+	}
+}

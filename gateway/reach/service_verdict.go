@@ -1,0 +1,150 @@
+package reach
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"headgate/gateway/model"
+)
+
+// ServiceState is what the probes of a Service have shown.
+type ServiceState string
+
+// The states of a Service. Only ServiceBlocked and ServiceSilent are reported as problems.
+const (
+	ServiceOpen     ServiceState = "open"     // a pod accepts connections
+	ServiceRefusing ServiceState = "refusing" // a pod sends a reset, for example while it starts
+	ServiceFull     ServiceState = "full"     // a pod answers on ControlPort, but not on the port of the Service
+	ServiceBlocked  ServiceState = "blocked"  // the pods answer on neither port, or their node rejects the connections
+	ServiceSilent   ServiceState = "silent"   // nothing answers, and the probes cannot tell a blocked pod from a full one
+)
+
+// ServiceVerdict is the result for one ServicePath.
+type ServiceVerdict struct {
+	Upstream model.UpstreamID `json:"-"`
+	// Shared is that of the ServicePath, and Source the address that the probes came from.
+	Shared netip.Addr   `json:"shared,omitzero"`
+	Source netip.Addr   `json:"source"`
+	State  ServiceState `json:"state"`
+	// Advice explains the states blocked and silent, and names the NetworkPolicy rule that admits the source.
+	Advice string `json:"advice,omitempty"`
+}
+
+// Failing reports whether the verdict is a problem of the Service.
+func (v ServiceVerdict) Failing() bool { return v.State == ServiceBlocked || v.State == ServiceSilent }
+
+// ServiceRound is the result of probing a sample once.
+type ServiceRound struct {
+	Source Source
+	Sample []Peer
+	// Outcomes are those on the port of the Service. Controls are those on ControlPort, and empty if that port was not probed.
+	Outcomes, Controls []Outcome
+}
+
+// Answered reports whether packets have travelled in both directions.
+func (o Outcome) Answered() bool { return o == ProbeConnected || o == ProbeRefused }
+
+const (
+	// confirmRounds must fail in a row before a Service is reported. A CNI takes some seconds to apply policies to a new pod, and a dead
+	// node takes some seconds to be noticed.
+	confirmRounds = 3
+	// controlEvery is the number of rounds after which the control port of a reachable Service is probed again.
+	controlEvery = 20
+)
+
+// ServiceJudge turns the rounds of one ServicePath into a verdict. The zero value has seen no round.
+type ServiceJudge struct {
+	// Verdict has no State before the first result.
+	Verdict ServiceVerdict
+
+	failures int  // rounds in a row without any answer
+	rejected bool // one of them was rejected; a node sends few ICMP errors, so the others may have timed out
+	// controlClosed is set if the control port was silent while the Service answered. A policy then admits only some ports, and silence
+	// on the control port proves nothing.
+	controlClosed bool
+	untilControl  int
+}
+
+// Suspicious reports whether the last round failed, so that the next one should follow soon.
+func (j *ServiceJudge) Suspicious() bool { return j.failures > 0 }
+
+// WantsControl reports whether the next round should probe the control port even if the Service answers.
+func (j *ServiceJudge) WantsControl() bool { return j.untilControl == 0 }
+
+// Count takes in a round.
+func (j *ServiceJudge) Count(path ServicePath, r ServiceRound) {
+	if j.Verdict.Source != r.Source.Address {
+		*j = ServiceJudge{Verdict: ServiceVerdict{Upstream: path.Backend.Upstream, Shared: path.Shared, Source: r.Source.Address}}
+	}
+	controlAnswered := slices.ContainsFunc(r.Controls, Outcome.Answered)
+	rejected := slices.Contains(r.Outcomes, ProbeRejected)
+	switch {
+	case slices.Contains(r.Outcomes, ProbeConnected):
+		j.pass(ServiceOpen, r)
+	case slices.Contains(r.Outcomes, ProbeRefused):
+		j.pass(ServiceRefusing, r)
+	case controlAnswered && !rejected && !j.rejected:
+		j.pass(ServiceFull, r)
+	case rejected || slices.Contains(r.Outcomes, ProbeTimedOut):
+		j.rejected = j.rejected || rejected
+		j.fail(path, r)
+	default: // the pods are gone or have no route, which the probes of their nodes report
+		*j = ServiceJudge{}
+	}
+}
+
+func (j *ServiceJudge) pass(state ServiceState, r ServiceRound) {
+	j.Verdict.State = state
+	j.Verdict.Advice = ""
+	j.failures = 0
+	j.rejected = false
+	j.untilControl = max(j.untilControl-1, 0)
+	if len(r.Controls) > 0 {
+		j.controlClosed = !slices.ContainsFunc(r.Controls, Outcome.Answered)
+		j.untilControl = controlEvery
+	}
+}
+
+func (j *ServiceJudge) fail(path ServicePath, r ServiceRound) {
+	j.untilControl = 0 // the rule that ends the failure may admit other ports than the old one
+	j.failures++
+	if j.failures < confirmRounds {
+		return
+	}
+	b := path.Backend
+	from := r.Source.Address.String() + " (an edge host)"
+	if r.Source.Interface != "" {
+		from = r.Source.Address.String() + " (the load balancer's address, which the pods see as the source)"
+	}
+	rule := fmt.Sprintf("add this ingress rule to a NetworkPolicy that selects the pods in namespace %s: %s",
+		b.Service.Namespace, admittingRule(r.Source.Address, b))
+	const either = "either they accept no more connections, or a NetworkPolicy or a firewall drops them"
+	j.Verdict.State = ServiceSilent
+	switch viaNodePort := r.Sample[0].Way == WayNodePort; {
+	case viaNodePort && !b.Local: // kube-proxy replaces the source address
+		j.Verdict.Advice = fmt.Sprintf("the pods do not answer through NodePort %d: %s; a NetworkPolicy in namespace %s needs an ipBlock "+
+			"for the addresses of the nodes and for their pod blocks, because the nodes replace the source address",
+			b.NodePort, either, b.Service.Namespace)
+	case viaNodePort || j.controlClosed && !j.rejected:
+		j.Verdict.Advice = fmt.Sprintf("the pods do not answer %s: %s; for a policy, %s", from, either, rule)
+	default:
+		j.Verdict.State = ServiceBlocked
+		j.Verdict.Advice = fmt.Sprintf("a NetworkPolicy or a firewall blocks connections from %s; %s", from, rule)
+	}
+}
+
+// admittingRule returns an entry for spec.ingress of a NetworkPolicy. It names the ports of the pods, not those of the Service.
+func admittingRule(source netip.Addr, b *Backend) string {
+	var numbers []uint16
+	for _, e := range b.Endpoints {
+		numbers = append(numbers, e.Address.Port())
+	}
+	slices.Sort(numbers)
+	var ports []string
+	for _, number := range slices.Compact(numbers) {
+		ports = append(ports, fmt.Sprintf("{port: %d}", number))
+	}
+	return fmt.Sprintf(`{from: [{ipBlock: {cidr: "%s"}}], ports: [%s]}`, single(source), strings.Join(ports, ", "))
+}

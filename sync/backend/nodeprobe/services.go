@@ -1,0 +1,263 @@
+package nodeprobe
+
+import (
+	"cmp"
+	"context"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"headgate/gateway/model"
+	"headgate/gateway/reach"
+	"headgate/internal/tick"
+	"headgate/internal/wakeup"
+)
+
+const (
+	// batchSize is the number of Services that are probed together, twice in each interval. It bounds the cost in a large cluster, where
+	// the time between two probes of a Service grows instead.
+	batchSize = 64
+	// restIntervals is how many intervals a Service that answers is left alone.
+	restIntervals = 3
+)
+
+// Services probes each Service from the source address that its traffic uses. Its methods are safe for concurrent use.
+type Services struct {
+	config  Config
+	network network
+	wake    chan struct{} // capacity 1: there are paths to probe
+	wanted  atomic.Pointer[reach.ServiceProbes]
+
+	mu      sync.Mutex // guards the rest, and all entries; only Run writes
+	entries map[pathKey]*pathEntry
+	failing []reach.ServiceVerdict
+}
+
+// network is what Services needs from the kernel. Tests replace it.
+type network struct {
+	connect func(ctx context.Context, from netip.Addr, to netip.AddrPort, timeout time.Duration) reach.Outcome
+	// sourceFor returns the address from which this host connects to a target, or zero if it has no route.
+	sourceFor func(netip.AddrPort) netip.Addr
+	// addressesOf returns the addresses of an interface.
+	addressesOf func(name string) []netip.Addr
+}
+
+type pathKey struct {
+	upstream model.UpstreamID
+	shared   netip.Addr
+}
+
+type pathEntry struct {
+	path  reach.ServicePath
+	judge reach.ServiceJudge
+	due   time.Time // zero for a new path, which therefore goes first
+}
+
+// NewServices makes a prober without Services. It calls c.Changed when Failing returns something else, and ignores c.Rise and c.Fall.
+func NewServices(c Config) *Services {
+	return &Services{
+		config:  c.withDefaults(),
+		network: network{connect: connectFrom, sourceFor: sourceFor, addressesOf: addressesOf},
+		wake:    make(chan struct{}, 1),
+	}
+}
+
+// Set replaces what is probed, from the next batch on. It does no work of its own, so it may be called in every sync run.
+func (s *Services) Set(wanted reach.ServiceProbes) {
+	if old := s.wanted.Swap(&wanted); len(wanted.Paths) > 0 && (old == nil || len(old.Paths) == 0) {
+		wakeup.Send(s.wake)
+	}
+}
+
+// Failing returns the verdicts that are problems, sorted. The slice is never changed.
+func (s *Services) Failing() []reach.ServiceVerdict {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.failing
+}
+
+// Verdicts returns all verdicts, sorted.
+func (s *Services) Verdicts() []reach.ServiceVerdict {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.collect(func(v reach.ServiceVerdict) bool { return v.State != "" })
+}
+
+func (s *Services) collect(keep func(reach.ServiceVerdict) bool) []reach.ServiceVerdict {
+	var list []reach.ServiceVerdict
+	for _, e := range s.entries {
+		if keep(e.judge.Verdict) {
+			list = append(list, e.judge.Verdict)
+		}
+	}
+	slices.SortFunc(list, func(a, b reach.ServiceVerdict) int {
+		return cmp.Or(cmp.Compare(a.Upstream, b.Upstream), a.Shared.Compare(b.Shared))
+	})
+	return list
+}
+
+// Run probes until ctx ends. It sets no timer while there is nothing to probe.
+func (s *Services) Run(ctx context.Context) error {
+	var current *reach.ServiceProbes
+	for {
+		var next <-chan time.Time
+		if len(s.entries) > 0 {
+			next = tick.After(s.config.Interval / 2)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-s.wake:
+		case <-next:
+		}
+		if wanted := s.wanted.Load(); wanted != current {
+			current = wanted
+			s.adopt(wanted.Paths)
+		}
+		s.probeBatch(ctx, current)
+		s.publish()
+	}
+}
+
+// adopt keeps the verdicts of the paths that stay, and forgets the others.
+func (s *Services) adopt(paths []reach.ServicePath) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	entries := make(map[pathKey]*pathEntry, len(paths))
+	for _, path := range paths {
+		key := pathKey{path.Backend.Upstream, path.Shared}
+		e := s.entries[key]
+		if e == nil {
+			e = &pathEntry{}
+		}
+		e.path = path
+		entries[key] = e
+	}
+	s.entries = entries
+}
+
+// nextBatch picks the paths that have been due for the longest time. Those that failed last time get up to half of the batch. They are
+// thus confirmed quickly, and many blocked Services still leave room for the others.
+func (s *Services) nextBatch(now time.Time) []*pathEntry {
+	var suspects, others []*pathEntry
+	for _, e := range s.entries {
+		switch {
+		case e.due.After(now):
+		case e.judge.Suspicious():
+			suspects = keepOldest(suspects, e, batchSize/2)
+		default:
+			others = keepOldest(others, e, batchSize)
+		}
+	}
+	return append(suspects, others[:min(len(others), batchSize-len(suspects))]...)
+}
+
+// keepOldest inserts an entry into a list that is sorted by due time and has at most limit entries.
+func keepOldest(list []*pathEntry, e *pathEntry, limit int) []*pathEntry {
+	if len(list) == limit && !e.due.Before(list[limit-1].due) {
+		return list
+	}
+	at, _ := slices.BinarySearchFunc(list, e.due, func(other *pathEntry, due time.Time) int { return other.due.Compare(due) })
+	list = slices.Insert(list, at, e)
+	return list[:min(len(list), limit)]
+}
+
+func (s *Services) probeBatch(ctx context.Context, wanted *reach.ServiceProbes) {
+	now := time.Now()
+	owned := map[string][]netip.Addr{} // by interface; each is read once, because it can have 2,000 addresses
+	var rounds sync.WaitGroup
+	for _, e := range s.nextBatch(now) {
+		round, possible := s.prepare(wanted, e.path, owned)
+		if !possible {
+			s.mu.Lock()
+			e.judge = reach.ServiceJudge{}
+			e.due = now.Add(s.config.Interval)
+			s.mu.Unlock()
+			continue
+		}
+		rounds.Go(func() { s.probe(ctx, e, round, now) })
+	}
+	rounds.Wait()
+}
+
+// prepare chooses the targets and the source of a round. The result is false if this host cannot probe the path now.
+func (s *Services) prepare(wanted *reach.ServiceProbes, path reach.ServicePath, owned map[string][]netip.Addr) (reach.ServiceRound, bool) {
+	round := reach.ServiceRound{Sample: wanted.Table.Sample(path.Backend)}
+	if len(round.Sample) == 0 {
+		return round, false
+	}
+	own := s.network.sourceFor(round.Sample[0].Address)
+	source, known := wanted.SNAT.Source(wanted.Host, path.Shared, own)
+	if !own.IsValid() || !known {
+		return round, false
+	}
+	round.Source = source
+	if source.Interface == "" {
+		return round, true
+	}
+	if _, read := owned[source.Interface]; !read {
+		owned[source.Interface] = s.network.addressesOf(source.Interface)
+	}
+	return round, slices.Contains(owned[source.Interface], source.Address)
+}
+
+// probe runs one round. It takes one connection if the first target answers, and at most twice reach.MaxProbeTargets otherwise.
+func (s *Services) probe(ctx context.Context, e *pathEntry, round reach.ServiceRound, started time.Time) {
+	var targets, controls []netip.AddrPort
+	for _, p := range round.Sample {
+		targets = append(targets, p.Address)
+		if p.Way != reach.WayNodePort { // the node itself would answer
+			controls = append(controls, netip.AddrPortFrom(p.Address.Addr(), reach.ControlPort))
+		}
+	}
+	round.Outcomes = s.connectAll(ctx, round.Source, targets[:1])
+	switch {
+	case !round.Outcomes[0].Answered():
+		outcomes := s.connectAll(ctx, round.Source, slices.Concat(targets[1:], controls))
+		round.Outcomes = append(round.Outcomes, outcomes[:len(targets)-1]...)
+		round.Controls = outcomes[len(targets)-1:]
+	case e.judge.WantsControl() && len(controls) > 0:
+		round.Controls = s.connectAll(ctx, round.Source, controls[:1])
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !slices.Contains(round.Outcomes, void) && !slices.Contains(round.Controls, void) {
+		e.judge.Count(e.path, round)
+	}
+	switch {
+	case e.judge.Verdict.Failing():
+		e.due = started.Add(s.config.Interval)
+	case e.judge.Suspicious():
+		e.due = started
+	default:
+		e.due = started.Add(restIntervals * s.config.Interval)
+	}
+}
+
+func (s *Services) connectAll(ctx context.Context, source reach.Source, targets []netip.AddrPort) []reach.Outcome {
+	var from netip.Addr // for the host's own traffic the kernel chooses, as it does for the proxy
+	if source.Interface != "" {
+		from = source.Address
+	}
+	outcomes := make([]reach.Outcome, len(targets))
+	var all sync.WaitGroup
+	for i, target := range targets {
+		all.Go(func() { outcomes[i] = s.network.connect(ctx, from, target, s.config.Timeout) })
+	}
+	all.Wait()
+	return outcomes
+}
+
+func (s *Services) publish() {
+	s.mu.Lock()
+	failing := s.collect(reach.ServiceVerdict.Failing)
+	changed := !slices.Equal(failing, s.failing)
+	s.failing = failing
+	s.mu.Unlock()
+	if changed {
+		s.config.Changed()
+	}
+}

@@ -1,0 +1,252 @@
+package nodeprobe
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"headgate/gateway/model"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+)
+
+var (
+	hostAddress    = netip.MustParseAddr("10.50.0.101")
+	serviceAddress = netip.MustParseAddr("10.50.0.150")
+)
+
+// responder says what happens to a connection.
+type responder func(from netip.Addr, to netip.AddrPort) reach.Outcome
+
+// byPort has one outcome for the port of the Service, and one for the control port.
+func byPort(service, control reach.Outcome) responder {
+	return func(_ netip.Addr, to netip.AddrPort) reach.Outcome {
+		if to.Port() == reach.ControlPort {
+			return control
+		}
+		return service
+	}
+}
+
+// cluster is a prober of Services on a simulated network with three nodes.
+type cluster struct {
+	*Services
+	probes reach.ServiceProbes
+
+	lock     sync.Mutex // guards the rest
+	respond  responder
+	owned    []netip.Addr
+	attempts int
+}
+
+func inCluster(t *testing.T, test func(*testing.T, *cluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{Services: NewServices(Config{}), respond: byPort(reach.ProbeConnected, reach.ProbeRefused)}
+		c.probes.Host.Networks = []reach.Network{{Prefix: netip.MustParsePrefix("10.50.0.0/24"), Interface: "eth0", Source: hostAddress}}
+		c.probes.Table = &reach.Table{Nodes: map[string]*reach.NodeState{}}
+		for i := range 3 {
+			c.probes.Table.Nodes[fmt.Sprint("n", i)] = &reach.NodeState{
+				Pods:      []reach.Span{{To: netip.MustParsePrefix("10.128.0.0/9"), Way: reach.WayRoute, State: reach.Up}},
+				Addresses: [2]netip.Addr{netip.AddrFrom4([4]byte{10, 50, 0, byte(11 + i)})},
+				NodePorts: [2]reach.State{reach.Up},
+			}
+		}
+		c.network = network{connect: c.connect, sourceFor: func(netip.AddrPort) netip.Addr { return hostAddress }, addressesOf: c.addresses}
+		go func() { _ = c.Run(t.Context()) }()
+		test(t, c)
+	})
+}
+
+func (c *cluster) connect(ctx context.Context, from netip.Addr, to netip.AddrPort, timeout time.Duration) reach.Outcome {
+	c.lock.Lock()
+	c.attempts++
+	outcome := c.respond(from, to)
+	c.lock.Unlock()
+	if outcome == reach.ProbeTimedOut {
+		select {
+		case <-ctx.Done():
+			return void
+		case <-time.After(timeout):
+		}
+	}
+	return outcome
+}
+
+func (c *cluster) addresses(string) []netip.Addr {
+	c.lock.Lock()
+	defer c.lock.Unlock()
+	return c.owned
+}
+
+func (c *cluster) change(change func()) {
+	c.lock.Lock()
+	defer c.lock.Unlock()
+	change()
+}
+
+// backend returns the nth Service, which has five pods.
+func backend(n int) *reach.Backend {
+	service := snapshot.Key{Namespace: "shop", Name: fmt.Sprint("web", n)}
+	b := &reach.Backend{Terms: reach.Terms{Upstream: model.UpstreamID(service.String() + "/80"), Service: service}}
+	for i := range 5 {
+		address := netip.AddrFrom4([4]byte{10, byte(128 + n>>8), byte(n), byte(i + 2)})
+		b.Endpoints = append(b.Endpoints, reach.Endpoint{Address: netip.AddrPortFrom(address, 8080), Node: fmt.Sprint("n", i%3)})
+	}
+	return b
+}
+
+func (c *cluster) serve(paths ...reach.ServicePath) {
+	c.probes.Paths = paths
+	c.Set(c.probes)
+}
+
+// expect lets a minute pass, and compares the states of all paths.
+func (c *cluster) expect(t *testing.T, want string) {
+	t.Helper()
+	<-time.After(time.Minute)
+	synctest.Wait()
+	var got []string
+	for _, v := range c.Verdicts() {
+		got = append(got, fmt.Sprint(v.Source, " ", v.State))
+	}
+	if strings.Join(got, ", ") != want {
+		t.Fatalf("got %q, want %q", got, want)
+	}
+}
+
+func TestOnlyABlockedServiceIsCalledBlocked(t *testing.T) {
+	for name, test := range map[string]struct {
+		respond responder
+		want    reach.ServiceState
+	}{
+		"healthy":               {byPort(reach.ProbeConnected, reach.ProbeRefused), reach.ServiceOpen},
+		"only its port is open": {byPort(reach.ProbeConnected, reach.ProbeTimedOut), reach.ServiceOpen},
+		"starting":              {byPort(reach.ProbeRefused, reach.ProbeRefused), reach.ServiceRefusing},
+		"accept queue is full":  {byPort(reach.ProbeTimedOut, reach.ProbeRefused), reach.ServiceFull},
+		"dropped":               {byPort(reach.ProbeTimedOut, reach.ProbeTimedOut), reach.ServiceBlocked},
+		"rejected":              {byPort(reach.ProbeRejected, reach.ProbeRejected), reach.ServiceBlocked},
+		"one pod hangs": {func(_ netip.Addr, to netip.AddrPort) reach.Outcome {
+			if to.Addr() == backend(0).Endpoints[0].Address.Addr() {
+				return reach.ProbeTimedOut
+			}
+			return reach.ProbeConnected
+		}, reach.ServiceOpen},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, func(t *testing.T, c *cluster) {
+				c.change(func() { c.respond = test.respond })
+				c.serve(reach.ServicePath{Backend: backend(0)})
+				c.expect(t, "10.50.0.101 "+string(test.want))
+				if failing := c.Failing(); (len(failing) > 0) != (test.want == reach.ServiceBlocked) {
+					t.Errorf("failing: %v", failing)
+				}
+			})
+		})
+	}
+}
+
+func TestANewPodGetsTimeForItsPolicies(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		c.config.Changed = func() { t.Error("the Service was reported") }
+		c.change(func() { c.respond = byPort(reach.ProbeTimedOut, reach.ProbeTimedOut) })
+		c.serve(reach.ServicePath{Backend: backend(0)})
+		<-time.After(10 * time.Second)
+		c.change(func() { c.respond = byPort(reach.ProbeConnected, reach.ProbeRefused) })
+		c.expect(t, "10.50.0.101 open")
+	})
+}
+
+// Behind a policy that admits only the port of the Service, a full pod is silent on both ports.
+func TestAFullPodBehindANarrowPolicyIsNotCalledBlocked(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		c.change(func() { c.respond = byPort(reach.ProbeConnected, reach.ProbeTimedOut) })
+		c.serve(reach.ServicePath{Backend: backend(0)})
+		c.expect(t, "10.50.0.101 open")
+		c.change(func() { c.respond = byPort(reach.ProbeTimedOut, reach.ProbeTimedOut) })
+		c.expect(t, "10.50.0.101 silent")
+	})
+}
+
+func TestASilentNodePortIsNotCalledBlocked(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		b := backend(0)
+		b.Mode = model.ReachNodePort
+		b.NodePort = 30080
+		c.change(func() { c.respond = byPort(reach.ProbeTimedOut, reach.ProbeRefused) })
+		c.serve(reach.ServicePath{Backend: b})
+		c.expect(t, "10.50.0.101 silent")
+		advice := c.Failing()[0].Advice
+		if !strings.Contains(advice, "NodePort 30080") || !strings.Contains(advice, "addresses of the nodes") {
+			t.Errorf("the advice does not name the nodes: %s", advice)
+		}
+	})
+}
+
+func TestALoadBalancerIsProbedFromItsAddressByItsOwner(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		c.change(func() {
+			c.respond = func(from netip.Addr, _ netip.AddrPort) reach.Outcome {
+				if from == serviceAddress {
+					return reach.ProbeTimedOut
+				}
+				return reach.ProbeConnected
+			}
+		})
+		paths := []reach.ServicePath{{Backend: backend(0)}, {Backend: backend(0), Shared: serviceAddress}}
+		c.serve(paths...)
+		c.expect(t, "10.50.0.101 open")
+
+		c.change(func() { c.owned = []netip.Addr{serviceAddress} })
+		c.expect(t, "10.50.0.101 open, 10.50.0.150 blocked")
+		const rule = `namespace shop: {from: [{ipBlock: {cidr: "10.50.0.150/32"}}], ports: [{port: 8080}]}`
+		if advice := c.Failing()[0].Advice; !strings.HasSuffix(advice, rule) {
+			t.Errorf("the advice lacks the rule: %s", advice)
+		}
+
+		c.change(func() { c.owned = nil })
+		c.expect(t, "10.50.0.101 open")
+
+		c.probes.SNAT.Never = true
+		c.serve(paths...)
+		c.expect(t, "10.50.0.101 open, 10.50.0.101 open")
+		c.serve()
+		c.expect(t, "")
+	})
+}
+
+func TestProbesAreBoundedWith50000Endpoints(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		const services, blocked = 10000, 100
+		var paths []reach.ServicePath
+		for n := range services {
+			paths = append(paths, reach.ServicePath{Backend: backend(n)})
+		}
+		c.change(func() {
+			c.respond = func(_ netip.Addr, to netip.AddrPort) reach.Outcome {
+				if to.Addr().Less(paths[blocked].Backend.Endpoints[0].Address.Addr()) {
+					return reach.ProbeTimedOut
+				}
+				return reach.ProbeConnected
+			}
+		})
+		c.serve(paths...)
+		for range 45 {
+			<-time.After(time.Minute)
+			c.change(func() {
+				const batchesPerMinute = 13
+				if most := batchesPerMinute * batchSize * 2 * reach.MaxProbeTargets; c.attempts > most {
+					t.Errorf("%d connections in a minute, want at most %d", c.attempts, most)
+				}
+				c.attempts = 0
+			})
+		}
+		if judged, failing := len(c.Verdicts()), len(c.Failing()); judged != services || failing != blocked {
+			t.Errorf("%d Services are judged and %d blocked, want %d and %d", judged, failing, services, blocked)
+		}
+	})
+}

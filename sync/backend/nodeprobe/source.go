@@ -1,0 +1,37 @@
+package nodeprobe
+
+import (
+	"net"
+	"net/netip"
+)
+
+// sourceFor returns the address from which the kernel would connect to a target, or zero if it has no route. It sends no packet.
+func sourceFor(target netip.AddrPort) netip.Addr {
+	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(target))
+	if err != nil {
+		return netip.Addr{}
+	}
+	defer func() { _ = conn.Close() }()
+	local, _ := conn.LocalAddr().(*net.UDPAddr)
+	return local.AddrPort().Addr().Unmap().WithZone("")
+}
+
+// addressesOf returns the addresses of an interface, or none if they cannot be read. A successful bind would not prove that this host owns
+// a shared address, because many load balancer hosts set ip_nonlocal_bind.
+func addressesOf(name string) []netip.Addr {
+	link, err := net.InterfaceByName(name)
+	if err != nil {
+		return nil
+	}
+	networks, err := link.Addrs()
+	if err != nil {
+		return nil
+	}
+	var addresses []netip.Addr
+	for _, network := range networks {
+		if prefix, err := netip.ParsePrefix(network.String()); err == nil {
+			addresses = append(addresses, prefix.Addr())
+		}
+	}
+	return addresses
+}

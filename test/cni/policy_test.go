@@ -1,0 +1,109 @@
+package cni
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"headgate/gateway/reach"
+	"headgate/test/cni/lab"
+)
+
+// A policy closes the pods of one Service, while the other pods of their nodes answer. The rule that admits the proxy is not enough for a
+// load balancer, whose connections come from the service address.
+func TestAPolicyBlocksOneService(t *testing.T) {
+	l := newLab(t, lab.Config{CNI: lab.Cilium, IPTables: true})
+	closed := []*lab.Pod{l.Nodes[0].AddPod(), l.Nodes[1].AddPod()}
+	address := l.Local.IPv4(150)
+	exposePods(t, l, "shop", closed)
+	admitOnly := func(sources ...netip.Addr) {
+		for _, p := range closed {
+			p.Shell("nft add table inet fault")
+			p.Accept()
+			set := strings.ReplaceAll(strings.Trim(fmt.Sprint(append(sources, p.Node.IPv4)), "[]"), " ", ",")
+			p.Drop("ip saddr != { %s }", set)
+		}
+	}
+	admitOnly()
+	edge := l.Local.AddEdge(brisk + fmt.Sprintf("loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [%s/32]}]}", address))
+	edge.Start().AwaitPeers("web", allRouted)
+	awaitVerdicts := func(fromHost, fromAddress reach.ServiceState) {
+		t.Helper()
+		want := []string{
+			fmt.Sprint("default/shop/80 ", edge.IPv4, " ", fromHost),
+			fmt.Sprint("default/shop/80#tcp4 ", address, " ", fromAddress),
+			fmt.Sprint("default/web/80 ", edge.IPv4, " ", reach.ServiceOpen),
+		}
+		edge.AwaitReport(func(r reach.Report) error {
+			var got []string
+			for _, s := range r.Services {
+				for _, v := range s.Verdicts {
+					got = append(got, fmt.Sprint(s.Upstream, " ", v.Source, " ", v.State))
+				}
+			}
+			if !slices.Equal(got, want) || r.Frozen != "" {
+				return fmt.Errorf("got %q, want %q; frozen: %q", got, want, r.Frozen)
+			}
+			return nil
+		})
+	}
+	rule := func(source netip.Addr) string {
+		return fmt.Sprintf(`{from: [{ipBlock: {cidr: "%s/32"}}], ports: [{port: 8080}]}`, source)
+	}
+
+	awaitVerdicts(reach.ServiceBlocked, reach.ServiceBlocked)
+	for _, command := range []string{"reach", "status", "doctor"} {
+		awaitOutput(t, l, edge, command, "default/shop", rule(edge.IPv4), rule(address))
+	}
+	l.Await(func() error {
+		_, err := edge.Headgate("status") // a blocked Service does not make the host degraded
+		return err
+	})
+	l.Await(func() error {
+		events, err := l.API.Client.CoreV1().Events("default").List(t.Context(),
+			metav1.ListOptions{FieldSelector: "involvedObject.kind=Service,involvedObject.name=shop,reason=PodsBlocked"})
+		if err != nil {
+			return err
+		}
+		var messages string
+		for _, event := range events.Items {
+			messages += event.Message + "\n"
+		}
+		if !strings.Contains(messages, rule(edge.IPv4)) || !strings.Contains(messages, rule(address)) {
+			return fmt.Errorf("the Events lack a rule:\n%s", messages)
+		}
+		return nil
+	})
+
+	admitOnly(edge.IPv4)
+	awaitVerdicts(reach.ServiceOpen, reach.ServiceBlocked)
+	awaitOutput(t, l, edge, "services", "blocked", rule(address))
+
+	admitOnly(edge.IPv4, address)
+	awaitVerdicts(reach.ServiceOpen, reach.ServiceOpen)
+	l.Client.AwaitAnswers("tcp", address.String()+":80", closed...)
+	l.Await(func() error {
+		if text, _ := edge.Headgate("status"); strings.Contains(text, "PodsBlocked") {
+			return fmt.Errorf("the problem stays:\n%s", text)
+		}
+		return nil
+	})
+}
+
+// exposePods applies a Service of type LoadBalancer that selects only these pods, and an Ingress for the host of the same name.
+func exposePods(t *testing.T, l *lab.Lab, name string, pods []*lab.Pod) {
+	t.Helper()
+	for _, p := range pods {
+		patch := fmt.Appendf(nil, `{"metadata": {"labels": {"app": %q}}}`, name)
+		_, err := l.API.Client.CoreV1().Pods("default").Patch(t.Context(), p.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	l.ExposeApp(name, name, "", "type: LoadBalancer, "+port)
+}
