@@ -54,7 +54,7 @@ var (
 
 // OfAddresses lists the annotations by which a Service of type LoadBalancer asks for its addresses. They have the names of MetalLB's.
 func OfAddresses() []Annotation {
-	const also = " It is also read with the prefixes metallb.io and metallb.universe.tf."
+	const also = " It is also read with the prefixes metallb.io and metallb.universe.tf, and under Cilium's name for it."
 	matching := func(pattern *regexp.Regexp, what string, set func(*Values, string)) func(string, *Values) error {
 		return func(value string, into *Values) error {
 			if !pattern.MatchString(value) {

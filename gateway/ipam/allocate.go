@@ -138,8 +138,12 @@ func (a *allocator) keep(r *request) {
 			a.others[address] = r.Key().String()
 		}
 		r.done = true
+		other := "another controller"
+		if status.OtherWriter != "" {
+			other += " (" + problem.Quote(status.OtherWriter) + ")"
+		}
 		a.problems = append(a.problems, r.Warning("status", problem.ForeignStatus,
-			"another controller has written an address that is not headgate's, so headgate leaves the "+r.Kind+" alone; "+
+			other+" has written an address that is not headgate's, so headgate leaves the "+r.Kind+" alone; "+
 				"to move it, stop that controller, and add the address to a pool or clear the status"))
 		return
 	}

@@ -19,7 +19,16 @@ const (
 	MetalLBPrefix          = "metallb.io/"
 	OldMetalLBPrefix       = "metallb.universe.tf/"
 	SourceRangesAnnotation = corev1.AnnotationLoadBalancerSourceRangesKey
+	ciliumPrefix           = "lbipam.cilium.io/"
+	oldCiliumPrefix        = "io.cilium/lb-ipam-"
 )
+
+// AddressAnnotations returns the full names under which a Service or a Gateway can carry an annotation about its addresses, such as
+// "loadBalancerIPs". The first that is set counts: headgate's, then MetalLB's, then Cilium's.
+func AddressAnnotations(name string) []string {
+	ofCilium := map[string]string{"address-pool": "pool", "allow-shared-ip": "sharing-key", "loadBalancerIPs": "ips"}[name]
+	return []string{ServicePrefix + name, MetalLBPrefix + name, OldMetalLBPrefix + name, ciliumPrefix + ofCilium, oldCiliumPrefix + ofCilium}
+}
 
 // LoadBalancer is what only a Service of that type has. Texts are as written.
 type LoadBalancer struct {
@@ -40,6 +49,8 @@ type AddressStatus struct {
 	Named bool
 	// Ours is set if headgate wrote it.
 	Ours bool
+	// OtherWriter is the field manager besides headgate that wrote to the status of a Service last, such as "cilium-operator-lb-ipam".
+	OtherWriter string `json:"-"`
 }
 
 // FamilyOf returns the family of an address.
@@ -61,7 +72,8 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 		Labels: maps.Clone(in.Labels), Annotations: maps.Clone(in.Annotations),
 	}
 	maps.DeleteFunc(out.Annotations, func(name, _ string) bool {
-		return !strings.HasPrefix(name, MetalLBPrefix) && !strings.HasPrefix(name, OldMetalLBPrefix) && name != SourceRangesAnnotation
+		prefixes := []string{MetalLBPrefix, OldMetalLBPrefix, ciliumPrefix, oldCiliumPrefix}
+		return name != SourceRangesAnnotation && !slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(name, p) })
 	})
 	for _, entry := range in.Status.LoadBalancer.Ingress {
 		if a, err := netip.ParseAddr(entry.IP); err == nil {
@@ -74,7 +86,20 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 		}
 	}
 	out.Status.Ours = wroteStatus(in.ManagedFields, "ingress")
+	out.Status.OtherWriter = otherStatusWriter(in.ManagedFields)
 	return out
+}
+
+// otherStatusWriter returns the manager besides headgate that wrote to the status last, or "". A controller that only removes addresses
+// owns no part of the list, but usually owns a condition that says why.
+func otherStatusWriter(managers []metav1.ManagedFieldsEntry) string {
+	var last metav1.ManagedFieldsEntry
+	for _, m := range managers {
+		if m.Manager != FieldManager && m.Subresource == "status" && !m.Time.Before(last.Time) {
+			last = m
+		}
+	}
+	return intern(last.Manager)
 }
 
 // wroteStatus reports whether headgate wrote a list in the status. The list is atomic, so whoever changed it last is its only manager.

@@ -88,9 +88,7 @@ func (g *gateway) readAddresses() (out *claim.Addresses, unsupported *fault) {
 // addressSetting finds an annotation of OfAddresses under our name, and else under those of MetalLB and Cilium: a Gateway that was
 // private there must not get a public address here. Cilium selects pools by labels, so these count for the pool, too.
 func addressSetting(o *snapshot.Gateway, name string) (field, text string) {
-	names := []string{snapshot.ServicePrefix + name, snapshot.MetalLBPrefix + name, snapshot.OldMetalLBPrefix + name}
-	ofCilium := map[string]string{"address-pool": "pool", "allow-shared-ip": "sharing-key", "loadBalancerIPs": "ips"}[name]
-	names = append(names, "lbipam.cilium.io/"+ofCilium, "io.cilium/lb-ipam-"+ofCilium)
+	names := snapshot.AddressAnnotations(name)
 	namesAddress := func(a gatewayv1.GatewaySpecAddress) bool {
 		return a.Value != "" && value(a.Type, gatewayv1.IPAddressType) == gatewayv1.IPAddressType
 	}

@@ -247,3 +247,13 @@ func TestNoMoreAddressesThanTheHostsCanShare(t *testing.T) {
 	r := c.build()
 	c.equal([]any{len(r.Model.ServiceAddresses), len(r.Problems)}, fmt.Sprint([]int{ipam.MaxAddresses, 1}))
 }
+
+func TestAnAddressThatIsPinnedForCilium(t *testing.T) {
+	c := newLAN(t)
+	c.balancer("new", "lbipam.cilium.io/ips: 192.0.2.3, lbipam.cilium.io/sharing-key: mail", "")
+	c.balancer("shares", "lbipam.cilium.io/ips: 192.0.2.3, lbipam.cilium.io/sharing-key: mail", "ports: [{port: 587}]")
+	c.balancer("old", "io.cilium/lb-ipam-ips: 192.0.2.2", "")
+	c.balancer("outside", "lbipam.cilium.io/ips: 198.51.100.1", "")
+	c.balancer("ours", "lbipam.cilium.io/ips: 198.51.100.1, headgate.io/loadBalancerIPs: 192.0.2.1", "")
+	c.expect("ours .1:25, old .2:25, new .3:25, shares .3:587", "outside: 198.51.100.1 is in no pool")
+}

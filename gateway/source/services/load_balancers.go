@@ -3,6 +3,7 @@
 package services
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -155,15 +156,14 @@ func readWish(c *claim.Claim, s *snapshot.Service) {
 	}
 }
 
-// annotation looks a name up under our prefix, and then under those of MetalLB.
-func annotation(s *snapshot.Service, name string) (full, value string) {
-	full, value = snapshot.ServicePrefix+name, s.Annotations[snapshot.ServicePrefix+name]
-	for _, prefix := range []string{snapshot.MetalLBPrefix, snapshot.OldMetalLBPrefix} {
-		if value == "" {
-			full, value = prefix+name, s.LoadBalancer.Annotations[prefix+name]
+// annotation returns the full name and the value of an annotation. It looks under our prefix, and then under those of MetalLB and Cilium.
+func annotation(s *snapshot.Service, name string) (string, string) {
+	for _, full := range snapshot.AddressAnnotations(name) {
+		if value := cmp.Or(s.Annotations[full], s.LoadBalancer.Annotations[full]); value != "" {
+			return full, value
 		}
 	}
-	return full, value
+	return "", ""
 }
 
 func readSourceRanges(c *claim.Claim, lb *snapshot.LoadBalancer) {
