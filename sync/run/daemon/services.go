@@ -49,6 +49,9 @@ func (d *daemon) services(ctx context.Context) (services.List, error) {
 	if result == nil {
 		return services.List{}, api.Errorf(http.StatusServiceUnavailable, "the daemon has not read the source yet; services stay as they were: see headgate status")
 	}
+	if d.source.conflicts != nil {
+		result = result.With(d.source.conflicts())
+	}
 	list := services.Of(result, d.observeStreams(ctx, result.Model))
 	if s := now.Objects; s != nil {
 		for _, u := range s.Unread {

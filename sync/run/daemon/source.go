@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
@@ -29,6 +30,8 @@ type source struct {
 	run     func(context.Context) error
 	// writer writes status and Events; it needs the source until it has ended.
 	writer func(context.Context) error
+	// conflicts lists the Services whose status another controller keeps overwriting. It is nil if no status is written.
+	conflicts func() []problem.Problem
 	// health may be called from any goroutine; Synced is left to the loop.
 	health func() admin.Source
 	// afterPass is called by the loop after each successful pass. It does not block.
@@ -149,6 +152,7 @@ func newCluster(c config.Config, version string, host *programmed.Host, log *slo
 	}
 	s.afterPass = writer.Update
 	s.writer = writer.Run
+	s.conflicts = writer.Conflicts
 	s.publish = func(p config.Publish) error {
 		return writer.Publish(kubestatus.Publishing{Addresses: p.Addresses, ClearOnStop: p.ClearOnStop})
 	}

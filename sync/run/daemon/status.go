@@ -47,6 +47,9 @@ func (d *daemon) statusAt(loop reconcile.Status) admin.Status {
 	base.Forwarding = d.kernel.Trouble()
 	base.Tracing = admin.Tracing(d.traces.Stats())
 	d.components.Status(&base)
+	if d.source.conflicts != nil {
+		loop.Problems = slices.Concat(loop.Problems, d.source.conflicts())
+	}
 	reports := assemble.Reports{Loop: loop, Process: d.proxy.Condition(), LogRevision: d.stateLog.Revision(), Checks: d.checker.Stats(), Guard: d.guard.Condition()}
 	if reports.Loop.LastKnownGood && reports.LogRevision == reports.Loop.Proxy.Revision {
 		reports.Logged = d.logged()

@@ -43,13 +43,20 @@ type noteKey struct {
 type note struct {
 	key      noteKey
 	object   problem.Object
-	kind     string    // corev1.EventTypeNormal or EventTypeWarning
-	times    int       // how often it began, as far as we know
-	reported int       // the value of times that an Event reports
-	gone     time.Time // when it ended; zero while it is there
+	about    problem.Reason // of the Problem, also in its resolution
+	kind     string         // corev1.EventTypeNormal or EventTypeWarning
+	times    int            // how often it began, as far as we know
+	reported int            // the value of times that an Event reports
+	gone     time.Time      // when it ended; zero while it is there
 
 	name string   // of its Event, for job; "" before the first
 	seen sighting // of its Event; zero while nothing is known of it
+}
+
+// ofThisHost reports whether the host that holds the Lease may be unable to see the Problem, so that this host has to write the Event. Each
+// host probes from its own address, and only the owner of a service address can probe from that.
+func (n *note) ofThisHost() bool {
+	return n.about == problem.PodsBlocked || n.about == problem.PodsSilent
 }
 
 // notes track what there is to report. Every host keeps them. An Event's name is derived from its content, so a new leader's attempt to create
@@ -78,7 +85,7 @@ func (n *notes) update(d *Desired, now time.Time) {
 		existing := n.current[key]
 		switch {
 		case existing == nil:
-			n.current[key] = &note{key: key, object: p.Object, kind: corev1.EventTypeWarning, times: 1}
+			n.current[key] = &note{key: key, object: p.Object, about: p.Reason, kind: corev1.EventTypeWarning, times: 1}
 		case !existing.gone.IsZero():
 			existing.times++
 			existing.gone = time.Time{}
@@ -134,7 +141,7 @@ func (n *notes) forgetEnds(s *snapshot.Snapshot, now time.Time) {
 
 func (n *notes) end(one *note) {
 	key := noteKey{one.key.uid, resolved, endText(one)}
-	n.ends[key] = &note{key: key, object: one.object, kind: corev1.EventTypeNormal, times: one.times, gone: one.gone}
+	n.ends[key] = &note{key: key, object: one.object, about: one.about, kind: corev1.EventTypeNormal, times: one.times, gone: one.gone}
 }
 
 func endText(one *note) string {

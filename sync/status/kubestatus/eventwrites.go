@@ -45,12 +45,17 @@ func (n *notes) missed(written, now time.Time) {
 }
 
 // eventJobs are the Events that are to be written now, new ones first, and when the next is due. It is called with w.mu held.
-func (w *Writer) eventJobs(now time.Time) (jobs []job, next time.Time) {
+func (w *Writer) eventJobs(now time.Time) ([]job, time.Time) {
+	return w.eventJobsOf(now, func(*note) bool { return true })
+}
+
+// eventJobsOf is eventJobs for some of the notes.
+func (w *Writer) eventJobsOf(now time.Time, wanted func(*note) bool) (jobs []job, next time.Time) {
 	var repeated []job
 	for _, one := range w.notes.current {
 		due := one.seen.last.Add(w.notes.period)
 		switch {
-		case !one.gone.IsZero():
+		case !one.gone.IsZero() || !wanted(one):
 		case one.reported < one.times:
 			jobs = append(jobs, w.eventJob(one, one.times))
 		case !due.After(now):
@@ -60,7 +65,7 @@ func (w *Writer) eventJobs(now time.Time) (jobs []job, next time.Time) {
 		}
 	}
 	for _, one := range w.notes.ends {
-		if one.reported < one.times {
+		if one.reported < one.times && wanted(one) {
 			jobs = append(jobs, w.eventJob(one, one.times))
 		}
 	}
@@ -83,8 +88,9 @@ func (w *Writer) eventJob(one *note, times int) job {
 	returned := times > 1 && one.reported < times && (one.reported > 0 || one.kind == corev1.EventTypeNormal)
 	known := one.seen
 	return job{
-		name:   one.name,
-		denied: eventsDenied,
+		name:    one.name,
+		denied:  eventsDenied,
+		anyHost: one.ofThisHost(),
 		do: func(ctx context.Context) error {
 			seen, err := w.writeEvent(ctx, w.event(one), known, returned)
 			if err != nil {

@@ -26,6 +26,8 @@ type job struct {
 	do   func(context.Context) error
 	// denied says what the role lacks if the API server refuses.
 	denied string
+	// anyHost is set for a write that needs no Lease.
+	anyHost bool
 }
 
 // tries counts the failures of jobs.
@@ -114,7 +116,7 @@ func (t *tries) firstTime(text string) bool {
 	return true
 }
 
-// run does jobs, some at a time, and returns when all are done. When this host stops being the leader, the rest is left.
+// run does jobs, some at a time, and returns when all are done. When this host stops being the leader, it leaves those that need the Lease.
 func (w *Writer) run(ctx context.Context, jobs []job, t *tries) {
 	queue := make(chan job)
 	var workers sync.WaitGroup
@@ -126,10 +128,9 @@ func (w *Writer) run(ctx context.Context, jobs []job, t *tries) {
 		})
 	}
 	for _, j := range jobs {
-		if _, mine := w.leader.state(); !mine || ctx.Err() != nil {
-			break
+		if _, mine := w.leader.state(); (mine || j.anyHost) && ctx.Err() == nil {
+			queue <- j
 		}
-		queue <- j
 	}
 	close(queue)
 	workers.Wait()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -20,11 +21,12 @@ const serviceStatusDenied = "may not patch services/status, so new Services of t
 
 // serviceJobs writes the addresses and modes that are not in the status yet. Nothing is ever withdrawn: the API server clears the status of a
 // Service that stops being a load balancer.
-func (w *Writer) serviceJobs(d *Desired, t *tries) []job {
+// next is when a write that is held back is due, or zero. It is called with w.mu held.
+func (w *Writer) serviceJobs(d *Desired, t *tries, now time.Time) (jobs []job, next time.Time) {
 	kind, _ := snapshot.KindNamed("Service")
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var jobs []job
+	lacking := map[string]bool{}
 	patched := map[string]string{}
 	for _, lease := range d.Leases {
 		if lease.Owner.Kind != kind.Name || len(lease.Assigned) == 0 {
@@ -38,6 +40,11 @@ func (w *Writer) serviceJobs(d *Desired, t *tries) []job {
 		case t.patched[service.UID] == service.ResourceVersion:
 			patched[service.UID] = service.ResourceVersion // the snapshot has not shown it yet
 		default:
+			lacking[service.UID] = true
+			if due := w.nextWrite(service, addresses, direct); due.After(now) {
+				next = earlier(next, due)
+				continue
+			}
 			jobs = append(jobs, job{
 				name: "assign " + service.UID, denied: serviceStatusDenied,
 				do: func(ctx context.Context) error { return w.assign(ctx, service, addresses, direct, t) },
@@ -45,7 +52,7 @@ func (w *Writer) serviceJobs(d *Desired, t *tries) []job {
 		}
 	}
 	t.patched = patched
-	return jobs
+	return jobs, earlier(next, w.settleRewrites(lacking, now))
 }
 
 // has leaves the modes of an adopted status alone, unless direct return needs another.
@@ -80,6 +87,7 @@ func (w *Writer) assign(ctx context.Context, service *snapshot.Service, addresse
 		Patch(ctx, service.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: fieldManager}, "status")
 	switch {
 	case err == nil:
+		w.noteWrite(service.UID, addresses, direct)
 		w.log.Info("addresses assigned", "service", service.String(), "addresses", addresses, "directReturn", direct)
 	case !apierrors.IsNotFound(err):
 		return fmt.Errorf("writing the status of Service %s: %w", service.Key, err)

@@ -1,6 +1,7 @@
 // Package kubestatus writes back to the cluster: the gateway's addresses in the status of Ingresses and Services, the statuses of Gateway API
 // and of EdgePolicies, and an Event for every Problem. It decides nothing about what is served. Only the edge host that holds a Lease writes. The others keep
-// count, so that they can take over without repeating Events.
+// count, so that they can take over without repeating Events. The exception are Events about blocked Services, which each
+// host writes for its own source addresses.
 //
 // sync/run/daemon runs it if the source is a cluster and status is enabled, and the loop calls Update after each pass. ProblemLog writes the
 // same Problems to the log of every host, and needs no cluster.
@@ -106,6 +107,8 @@ type Writer struct {
 	served      servedHistory
 	notes       *notes
 	problems    map[snapshot.Key]problem.Problem // that the writer has found itself, by Gateway
+	rewrites    map[string]*rewrites             // by the UID of a Service
+	conflicts   []problem.Problem                // of rewrites, sorted
 }
 
 // New makes a Writer; it writes nothing before Run. An error means a Config that cannot work.
@@ -138,6 +141,7 @@ func New(config Config) (*Writer, error) {
 		served:   servedHistory{},
 		notes:    newNotes(),
 		problems: map[snapshot.Key]problem.Problem{},
+		rewrites: map[string]*rewrites{},
 	}
 	w.gateways = newGatewayWriter(w)
 	if w.log == nil {
@@ -188,6 +192,7 @@ func (w *Writer) Update(d Desired) {
 // updateNotes is called with w.mu held.
 func (w *Writer) updateNotes(d Desired) {
 	d.Problems = slices.AppendSeq(slices.Clip(d.Problems), maps.Values(w.problems))
+	d.Problems = append(d.Problems, w.conflicts...)
 	w.notes.update(&d, time.Now())
 }
 
@@ -283,10 +288,6 @@ func (w *Writer) work(ctx context.Context) {
 		case <-w.wake:
 		case <-timer.C:
 		}
-		if _, mine := w.leader.state(); !mine {
-			timer.Stop()
-			continue
-		}
 		if next := w.pass(ctx, tries); next.IsZero() {
 			timer.Stop()
 		} else {
@@ -299,13 +300,27 @@ func (w *Writer) work(ctx context.Context) {
 func (w *Writer) pass(ctx context.Context, tries *tries) time.Time {
 	d := w.latest.Load()
 	now := time.Now()
+	_, leads := w.leader.state()
+	var jobs []job
+	var later time.Time
 	w.mu.Lock()
-	jobs := append(w.serviceJobs(d, tries), w.statusJobs(d, tries)...) // traffic waits for the former
-	events, later := w.eventJobs(now)
+	if leads {
+		jobs, later = w.leaderJobs(d, tries, now)
+	} else {
+		clear(w.rewrites)
+		w.reportConflicts()
+		jobs, later = w.eventJobsOf(now, (*note).ofThisHost)
+	}
 	w.mu.Unlock()
-	jobs = append(jobs, events...)
 	tries.forget(jobs)
 	due, next := tries.due(jobs, now)
 	w.run(ctx, due, tries)
 	return earlier(next, later)
+}
+
+// leaderJobs lists what the host that holds the Lease has to write, and when more is due. It is called with w.mu held.
+func (w *Writer) leaderJobs(d *Desired, tries *tries, now time.Time) ([]job, time.Time) {
+	services, nextService := w.serviceJobs(d, tries, now) // these go first, because traffic waits for them
+	events, nextEvent := w.eventJobs(now)
+	return slices.Concat(services, w.statusJobs(d, tries), events), earlier(nextService, nextEvent)
 }

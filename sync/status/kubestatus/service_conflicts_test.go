@@ -1,0 +1,124 @@
+package kubestatus
+
+import (
+	"io"
+	"net/http"
+	"net/netip"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/ipam"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// writeCounter is an API server that accepts everything, and counts the writes.
+type writeCounter struct {
+	mu               sync.Mutex
+	statuses, events int
+}
+
+func (c *writeCounter) RoundTrip(r *http.Request) (*http.Response, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if strings.HasSuffix(r.URL.Path, "/status") {
+		c.statuses++
+	} else if r.Method == http.MethodPost {
+		c.events++
+	}
+	header := http.Header{"Content-Type": {"application/json"}}
+	return &http.Response{StatusCode: http.StatusOK, Header: header, Body: io.NopCloser(strings.NewReader("{}"))}, nil
+}
+
+func countedWriter(t *testing.T) (*Writer, *writeCounter) {
+	counter := &writeCounter{}
+	client := kubernetes.NewForConfigOrDie(&rest.Config{Host: "http://127.0.0.1", Transport: counter, QPS: -1})
+	w := newWriter(t)
+	w.config.Client = func() kubernetes.Interface { return client }
+	return w, counter
+}
+
+// movedService is a version of a Service that should have 192.0.2.5, and to whose status Cilium has written.
+func movedService(version int, status ...corev1.LoadBalancerIngress) Desired {
+	service := snapshot.FromService(&corev1.Service{
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: "shop", Name: "moved", UID: "1", ResourceVersion: strconv.Itoa(version),
+			ManagedFields: []metav1.ManagedFieldsEntry{{Manager: "cilium-operator-lb-ipam", Subresource: "status"}, {Manager: "kubectl"}},
+		},
+		Spec:   corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer},
+		Status: corev1.ServiceStatus{LoadBalancer: corev1.LoadBalancerStatus{Ingress: status}},
+	})
+	lease := ipam.Lease{
+		Owner:    claim.Key{Kind: "Service", Key: service.Key},
+		Assigned: []model.ServiceAddress{{Address: netip.MustParseAddr("192.0.2.5")}},
+	}
+	return Desired{Snapshot: &snapshot.Snapshot{Services: []*snapshot.Service{service}}, Leases: []ipam.Lease{lease}}
+}
+
+func TestTheWriterBacksOffFromAnotherController(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, counter := countedWriter(t)
+		w.leader.begin(t.Context())
+		tries := newTries()
+		version := 0
+		run := func(seconds int, status ...corev1.LoadBalancerIngress) {
+			for range seconds {
+				version++
+				w.Update(movedService(version, status...))
+				w.pass(t.Context(), tries)
+				<-time.After(time.Second)
+			}
+		}
+
+		run(freeWrites)
+		if counter.statuses != freeWrites || len(w.Conflicts()) != 0 {
+			t.Fatalf("a cleared status is not restored at once: %d writes, %v", counter.statuses, w.Conflicts())
+		}
+		run(600) // the pauses are 10, 20, 40, 80 and 160 s, and then 5 minutes
+		if counter.statuses != freeWrites+5 || counter.events != 1 {
+			t.Errorf("%d writes and %d Events, want %d and 1", counter.statuses, counter.events, freeWrites+5)
+		}
+		if c := w.Conflicts(); len(c) != 1 || !strings.Contains(c[0].Message, `"cilium-operator-lb-ipam"`) {
+			t.Errorf("the other controller is not named: %v", c)
+		}
+
+		run(62, corev1.LoadBalancerIngress{IP: "192.0.2.5"})
+		if len(w.Conflicts()) != 0 || counter.events != 2 {
+			t.Errorf("the conflict is not resolved: %v, %d Events", w.Conflicts(), counter.events)
+		}
+	})
+}
+
+func TestAHostWithoutTheLeaseWritesOnlyEventsOfBlockedServices(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, counter := countedWriter(t)
+		tries := newTries()
+		d := movedService(1)
+		object := problem.ObjectOf("Service", &d.Snapshot.Services[0].Meta)
+		d.Problems = []problem.Problem{
+			problem.New(object, "", problem.NoNodePort, "every host sees this"),
+			problem.New(object, "", problem.PodsBlocked, "only this host sees this"),
+		}
+		w.Update(d)
+		w.pass(t.Context(), tries)
+		if counter.events != 1 || counter.statuses != 0 {
+			t.Fatalf("%d Events and %d statuses, want 1 and 0", counter.events, counter.statuses)
+		}
+		w.Update(movedService(1))
+		w.pass(t.Context(), tries)
+		if counter.events != 2 {
+			t.Errorf("%d Events, want the problem and its resolution", counter.events)
+		}
+	})
+}
