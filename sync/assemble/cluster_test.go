@@ -1,6 +1,7 @@
 package assemble
 
 import (
+	"reflect"
 	"testing"
 	"time"
 
@@ -21,7 +22,7 @@ func TestClusterHealth(t *testing.T) {
 		"kubeconfig": {kubewatch.Health{Healthy: true, Since: at, Kubeconfig: "not YAML"}, false, "not YAML"},
 	} {
 		want := admin.Source{Kind: "cluster", Detail: "/k", Healthy: c.healthy, Since: at, Error: c.err}
-		if got := ClusterHealth("/k", c.health); got != want {
+		if got := ClusterHealth("/k", c.health); !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: %+v, want %+v", name, got, want)
 		}
 	}

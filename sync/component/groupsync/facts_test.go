@@ -61,7 +61,8 @@ func stateOf(t *testing.T, host byte, issuer, audiences string) map[string]strin
 		t.Fatalf("the providers are %v, the names %v, and the problems %v", first.Providers, first.ExternalNames, first.Problems)
 	}
 	w.Snapshot = new(*w.Snapshot)
-	w.Snapshot.Resolutions = []*snapshot.Resolution{{Name: first.ExternalNames[0], Addresses: []netip.Addr{netip.AddrFrom4([4]byte{10, 0, 0, host})}}}
+	address := netip.AddrFrom4([4]byte{10, 0, 0, host})
+	w.Snapshot.Resolutions = []*snapshot.Resolution{{Name: first.ExternalNames[0], Addresses: []netip.Addr{address}}}
 	w.Snapshot.Providers = []*snapshot.Provider{{
 		ID:        first.Providers[0].Value.(provider.Provider).Fetch.ID,
 		Keys:      []webkey.Key{{ID: "one", Type: "OKP"}},
