@@ -240,6 +240,17 @@ func (p *Proxy) apply(ctx context.Context, c Conf) error {
 	return errors.Join(err, p.fallBack(back))
 }
 
+// Reload has nginx replace its workers without a change of the configuration, and does not wait for that. The old workers close idle
+// connections, and the others after their requests. It returns ErrNotRunning if there is no master.
+func (p *Proxy) Reload(ctx context.Context) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.find(ctx) {
+		return ErrNotRunning
+	}
+	return p.hangUp(ctx)
+}
+
 // notRunning returns ErrNotRunning, with the addresses that other programs hold, because those keep nginx from starting.
 func (p *Proxy) notRunning(c Conf) error {
 	if held := p.occupied(addresses(c.Text)); len(held) > 0 {

@@ -118,7 +118,7 @@ func makeDaemon(c config.Config, version string, log *slog.Logger) *daemon {
 		problems: kubestatus.NewProblemLog(log.With("component", "build")),
 		level:    new(slog.LevelVar), load: func() (config.Config, error) { return c, nil },
 		loaded:  make(chan struct{}, 1),
-		grading: grading{changed: make(chan struct{}, 1), stopped: make(chan struct{})},
+		grading: grading{changed: make(chan struct{}, 1), faulty: make(chan struct{}, 1), stopped: make(chan struct{})},
 		events:  api.NewEvents(), programmed: newProgrammed(c),
 	}
 }

@@ -32,6 +32,7 @@ type grading struct {
 	listeners        []model.Listener // of the newest build; only the loop uses them
 	listenersChanged atomic.Pointer[time.Time]
 	changed          chan struct{} // capacity 1: the listeners have changed
+	faulty           chan struct{} // capacity 1: an assessment has found a fault
 	stopped          chan struct{} // closed when the admin socket stops
 }
 
@@ -104,6 +105,9 @@ func (d *daemon) awaitGrade(ctx context.Context, known admin.GradeReport) (repor
 			last = now
 			due = time.Now().Add(gradeInterval - busyGlanceInterval) // so that a tick that is a little early counts
 			s := d.statusAt(loop)
+			if s.Grade.IsFault() {
+				wakeup.Send(d.grading.faulty)
+			}
 			report = admin.GradeReport{Assessment: s.Grade, Preparing: now.openingPorts || s.Group.LacksUnknown}
 			if s.Group.LacksUnknown && time.Since(s.Started) < time.Minute { // a partner is probably about to answer
 				due = time.Time{}
