@@ -254,7 +254,7 @@ bench-scale: ## measure memory and times up to 50,000 routes (root; QUICK=1: sho
 
 bench-vip: ## measure what clients notice of VIP failovers, beside keepalived (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
-	@$(MAKE) build
+	@$(MAKE) build testcluster
 	$(PLAIN) go build -o bin/bench-vip ./bench/vip
 	@bin/bench-vip
 

@@ -39,6 +39,7 @@ type figures struct {
 	routed       []*side
 	groups       []group
 	limits       []limits
+	stale        staleness
 	starts       []float64 // ms
 	moves        moves
 	flaps        int
@@ -87,7 +88,7 @@ func (b *bench) play(t testing.TB) {
 	for _, part := range []struct {
 		key string
 		do  func(testing.TB)
-	}{{"cluster_start", b.clusterStarts}, {"takeover_1000", b.takeovers}, {"planned_moves", b.plannedMoves}} {
+	}{{"cluster_start", b.clusterStarts}, {"takeover_1000", b.takeovers}, {"planned_moves", b.plannedMoves}, {"stale_host", b.staleHost}} {
 		if b.wanted.MatchString(part.key) {
 			parts = append(parts, part.do)
 		}

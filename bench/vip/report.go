@@ -107,6 +107,9 @@ under %d CPU hogs for %s                       moves: %d; verdicts against livin
 `, counted(f.ours), counted(f.theirs), f.moves, spread(f.takeovers), &f.beside.taken, &f.beside.back, &f.beside.quiet, spread(f.starts), f.flaps, p.load.hogs, p.load.lasts, f.moved, f.silent); err != nil {
 		return err //nolint:wrapcheck // the writer's own words
 	}
+	if err := reportStaleness(out, f.stale, result); err != nil {
+		return err
+	}
 	if err := reportBGP(out, f, result); err != nil {
 		return err
 	}

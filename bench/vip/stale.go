@@ -1,0 +1,141 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/netip"
+	"os/exec"
+	"slices"
+	"testing"
+	"time"
+
+	"k8s.io/client-go/tools/clientcmd"
+
+	"headgate/bench/figure"
+	requests "headgate/bench/load"
+	"headgate/test/cluster/harness"
+	"headgate/test/hosts"
+	"headgate/test/product"
+)
+
+const (
+	staleRate = 200 // requests a second
+	// staleLimit is how long the benchmark waits for the handover.
+	staleLimit = time.Minute
+)
+
+const staleIngress = `apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: shop}
+spec:
+  ingressClassName: edge
+  rules: [{host: shop.example.com, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]
+`
+
+// staleness is what clients noticed while the owner of the VIP served an outdated state.
+type staleness struct {
+	outages []float64 // ms from the fault to the last failed request, for each repetition
+	failed  int
+}
+
+// staleHost measures the worst case of a host that falls behind: its packets to the API server are silently dropped, and the only pod is
+// replaced at the same moment. The hosts have real daemons and a real API server.
+func (b *bench) staleHost(t testing.TB) {
+	t.Helper()
+	product.Must(t, product.Use(b.plan.headgate))
+	for range b.plan.repeats {
+		b.inLab(t, b.fallBehind)
+	}
+}
+
+func (b *bench) fallBehind(t testing.TB) {
+	t.Helper()
+	l, cluster := hosts.New(t), harness.Start(t)
+	oldPod := startPod(t, l, cluster)
+	cluster.Apply(t, product.Class("edge")+"---\n"+staleIngress)
+	pair := l.Start(2, "manifests: []\nkubeconfig: "+writeKubeconfig(t, l, cluster))
+	l.AwaitGroup()
+	owner := pair[0]
+	l.MoveVIP(owner)
+
+	clients := requests.StartClients(t.Context(), requests.Config{
+		Address: netip.AddrPortFrom(l.Address(hosts.VIP), 80).String(), Rate: staleRate, Workers: 4, Timeout: time.Second,
+		URL: func(int64) string { return "http://shop.example.com/" },
+	})
+	defer clients.Stop()
+	awaitCalm(t, clients)
+
+	// The clients have the same address as the API server, so port 80 stays open.
+	block := exec.CommandContext(t.Context(), "nft", fmt.Sprintf(`table ip stale {
+		chain requests { type filter hook output priority 0; ip daddr %[1]s tcp sport != 80 drop; }
+		chain responses { type filter hook input priority 0; ip saddr %[1]s tcp dport != 80 drop; }
+	}`, l.Address(hosts.Ours)))
+	product.Must(t, owner.Network.Start(block))
+	product.Must(t, block.Wait())
+	began := time.Now()
+	startPod(t, l, cluster)
+	product.Must(t, oldPod.Close())
+
+	failures := awaitCalm(t, clients)
+	if len(failures) == 0 {
+		t.Fatalf("stale_host: no request failed, so %s has not fallen behind", owner.Name)
+	}
+	last := slices.MaxFunc(failures, func(a, b requests.Answer) int { return a.Sent.Compare(b.Sent) })
+	outage := last.Sent.Sub(began)
+	t.Logf("stale_host: %d requests failed, the last one after %s (on a new connection: %t): %s", len(failures), outage, last.Fresh, last)
+	b.figures.stale.outages = append(b.figures.stale.outages, figure.Milliseconds(outage))
+	b.figures.stale.failed += len(failures)
+}
+
+// startPod starts a pod, and makes it the only endpoint of the Service.
+func startPod(t testing.TB, l *hosts.Lab, cluster *harness.Cluster) io.Closer {
+	t.Helper()
+	listener := l.Listen(hosts.Second, 0)
+	pod := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
+	go func() { _ = pod.Serve(listener) }() // until it is closed
+	cluster.Apply(t, product.Service{Name: "app"}.At(listener.Addr().String()))
+	return pod
+}
+
+// writeKubeconfig returns the path of a kubeconfig with which the hosts reach the API server.
+func writeKubeconfig(t testing.TB, l *hosts.Lab, cluster *harness.Cluster) string {
+	t.Helper()
+	listener := l.Listen(hosts.Ours, 0)
+	cluster.Relay(t, listener)
+	config, err := clientcmd.LoadFromFile(cluster.KubeconfigPath)
+	product.Must(t, err)
+	for _, c := range config.Clusters {
+		c.Server = "https://" + listener.Addr().String()
+		c.TLSServerName = "127.0.0.1" // the name in its certificate
+	}
+	path := l.Path("kubeconfig")
+	product.Must(t, clientcmd.WriteToFile(*config, path))
+	return path
+}
+
+// awaitCalm waits for two seconds without a failure, and returns the failures before them.
+func awaitCalm(t testing.TB, clients *requests.Generator) (failures []requests.Answer) {
+	t.Helper()
+	for began := time.Now(); time.Since(began) < staleLimit; {
+		pause(t, 2*time.Second)
+		segment := clients.Cut()
+		if segment.Failed == 0 && segment.Requests > 0 {
+			return failures
+		}
+		failures = append(failures, segment.Failures...)
+	}
+	t.Fatalf("stale_host: requests still fail after %s: %v", staleLimit, failures[max(0, len(failures)-1):])
+	return nil
+}
+
+func reportStaleness(out io.Writer, s staleness, result map[string]any) error {
+	if len(s.outages) == 0 {
+		return nil
+	}
+	outage := figure.SpreadOf(s.outages).Rounded(1)
+	result["stale_host"] = noticed{Failed: s.failed, Min: outage.Min, Median: outage.Median, Max: outage.Max}
+	_, err := fmt.Fprintf(out, "stale_host: the owner loses the API server, and the pod moves: served again after %s ms, %d failed\n\n",
+		spread(s.outages), s.failed)
+	return err //nolint:wrapcheck // the writer's own words
+}
