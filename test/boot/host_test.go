@@ -54,8 +54,8 @@ type host struct {
 	started       time.Time     // of the last boot
 }
 
-// newHost makes a host and boots it.
-func newHost(t *testing.T, l lab, name string, number int) *host {
+// newHost makes a host, lets each of prepare change its files, and boots it.
+func newHost(t *testing.T, l lab, name string, number int, prepare ...func(*testing.T, *host)) *host {
 	t.Helper()
 	if err := makeBridge(); err != nil {
 		t.Fatal(err)
@@ -83,6 +83,9 @@ func newHost(t *testing.T, l lab, name string, number int) *host {
 	wants := h.path("/etc/systemd/system/multi-user.target.wants/systemd-networkd.service")
 	if err := os.Symlink("/usr/lib/systemd/system/systemd-networkd.service", wants); err != nil && !errors.Is(err, os.ErrExist) {
 		t.Fatal(err)
+	}
+	for _, change := range prepare {
+		change(t, h)
 	}
 	h.makeCgroups(t)
 	h.boot(t, l)

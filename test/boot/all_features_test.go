@@ -1,0 +1,362 @@
+package boot
+
+import (
+	"crypto/ed25519"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	authenticationv1 "k8s.io/api/authentication/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/tools/clientcmd"
+	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+
+	"headgate/test/cluster/harness"
+	"headgate/test/mmdb"
+	"headgate/test/pebble"
+	"headgate/test/product"
+	viplab "headgate/test/vip/lab"
+)
+
+// This file sets up the pair of TestAHalfWorkingHostGivesWay, which has all features turned on.
+
+// More addresses of that pair. sharedAddress, balancerAddress and gatewayAddress move by ARP, and both hosts announce the routed ones.
+const (
+	routedAddress         = "203.0.113.10"
+	routedBalancerAddress = "203.0.113.20"
+	providerAddress       = "10.77.0.3"
+	// bannedAddress is a client that siteDirectives deny.
+	bannedAddress = "10.77.0.4"
+)
+
+const (
+	kubeconfigFile = "/etc/headgate/kubeconfig"
+	stateFolder    = "/var/lib/headgate"
+	ownLog         = "/var/log/headgate/own.log"
+)
+
+// allSettings need the host's address and the CA's URL. The failure detectors are slow, so that a busy machine moves no address.
+const allSettings = `kubeconfig: ` + kubeconfigFile + `
+publish: {addresses: [` + sharedAddress + `]}
+gossip: {members: [10.77.0.41, 10.77.0.42]}
+vip:
+  interface: host0
+  addresses: [` + sharedAddress + `, ` + routedAddress + `]
+  priority: %[3]d
+  preemptDelay: 1s
+  heartbeat: 300ms
+  misses: 10
+  proxyTimeout: 5s
+loadBalancer:
+  directReturn: true
+  pools:
+  - {name: near, addresses: [` + balancerAddress + `-` + gatewayAddress + `]}
+  - {name: routed, addresses: [` + routedBalancerAddress + `/32]}
+bgp:
+  asn: 64512
+  peers:
+  - {name: tor, address: ` + routerAddress + `, asn: 64500, passwordFile: /etc/headgate/bgp.password, bfd: true, bfdMultiplier: 20}
+  advertisements: [{from: all, vips: [` + routedAddress + `], pools: [routed]}]
+acme: {email: ops@example.com, ca: %[2]q, caFile: /etc/headgate/ca.pem, challenge: http-01}
+geoipDatabase: /var/lib/GeoIP/country.mmdb
+webhook: {listen: "` + sharedAddress + `:9443"}
+metrics: {remote: {listen: "%[1]s:9789", allow: [10.77.0.0/24]}}
+accessLog: {path: /var/log/headgate/access.log, format: json}
+limitScope: group
+`
+
+const siteDirectives = "access_log " + ownLog + ";\ndeny " + bannedAddress + ";\n"
+
+// greeterPlugin responds by itself, so only a host that has the plugin can give this response.
+const (
+	pluginWord    = "hello from the plugin"
+	greeterPlugin = `return { access = function(r) r:respond(200, "` + pluginWord + `") end }` + "\n"
+)
+
+// featurePolicies are EdgePolicies by name. Each applies to the host NAME.example.com.
+var featurePolicies = map[string]string{
+	"login":   `{authenticate: [{oidc: {issuer: "https://` + providerAddress + `", secret: sso, ca: provider}}]}`,
+	"quota":   `{limits: [{requests: 1000000, per: month, scope: group}]}`,
+	"cache":   `{cache: {ttl: 1s}}`,
+	"plugin":  `{plugins: [{name: greeter}]}`,
+	"country": `{clients: {allow: [DE]}}`,
+}
+
+// featureIngress needs a name and annotations.
+const featureIngress = `
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: %[1]s, annotations: {%[2]s}}
+spec:
+  ingressClassName: headgate
+  rules: [{host: %[1]s.example.com, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: shop, port: {number: 80}}}}]}}]
+`
+
+// featureObjects need the certificate of the identity provider.
+const featureObjects = `
+apiVersion: networking.k8s.io/v1
+kind: IngressClass
+metadata: {name: headgate}
+spec: {controller: headgate.io/ingress}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: shop}
+spec: {ports: [{port: 80}]}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: near}
+spec: {type: LoadBalancer, loadBalancerClass: headgate.io/load-balancer, loadBalancerIP: ` + balancerAddress + `, ports: [{port: 80}]}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: routed}
+spec: {type: LoadBalancer, loadBalancerClass: headgate.io/load-balancer, loadBalancerIP: ` + routedBalancerAddress + `, ports: [{port: 80}]}
+---
+apiVersion: v1
+kind: Secret
+metadata: {name: sso}
+stringData: {clientID: shop, clientSecret: a-secret-of-more-than-32-characters}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: provider}
+data: {ca.crt: %q}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: GatewayClass
+metadata: {name: headgate}
+spec: {controllerName: headgate.io/ingress}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: edge}
+spec: {gatewayClassName: headgate, addresses: [{value: ` + gatewayAddress + `}], listeners: [{name: http, protocol: HTTP, port: 81}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: shop}
+spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: shop, port: 80}]}]}
+`
+
+// podSlice needs the name of a Service and the pod's address.
+const podSlice = `
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {name: %[1]s, labels: {kubernetes.io/service-name: %[1]s}}
+addressType: IPv4
+ports: [{name: "", port: 8080}]
+endpoints: [{addresses: [%[2]s], conditions: {ready: true}}]
+`
+
+// site is the pair and everything around it.
+type site struct {
+	// test is the whole test. Servers and hosts that a stage starts must outlive that stage.
+	test *testing.T
+	lab  lab
+	// first has the higher priority, and gets all the faults.
+	first, second *host
+	router        *viplab.Router
+	cluster       *harness.Cluster
+	// apiServer is where the hosts reach the API server.
+	apiServer *cuttableListener
+	caURL     string
+	caPEM     []byte
+	roots     *x509.CertPool // verify what the CA issues
+	gossipKey string
+
+	pod      *http.Server
+	podCount int
+}
+
+func newSite(t *testing.T) *site {
+	s := &site{test: t, lab: theLab()}
+	s.lab.index(t)
+	s.first = newHost(t, s.lab, "edge21", 41, mountStateDisk)
+	s.second = newHost(t, s.lab, "edge22", 42)
+	for _, address := range []string{providerAddress, bannedAddress} {
+		addAddress(t, address)
+	}
+	s.router = (&pair{hosts: s.hosts()}).startRouter(t, viplab.BIRD, routerAddress, routedAddress, routedBalancerAddress)
+
+	pebble.Hurry()
+	nameServer := net.JoinHostPort(serverAddress, "53")
+	pebble.ServeNames(t, nameServer, sharedAddress)
+	ca := pebble.New(nameServer, 0)
+	s.caURL, s.caPEM = ca.Serve(t, listen(t, serverAddress+":0"))
+	s.roots = ca.Roots
+
+	s.cluster = harness.Start(t)
+	s.apiServer = &cuttableListener{Listener: listen(t, serverAddress+":0")}
+	s.cluster.Relay(t, s.apiServer)
+	s.cluster.InstallGatewayAPI(t, harness.Standard, "gatewayclasses", "gateways", "httproutes", "referencegrants")
+	s.cluster.Apply(t, product.Read(t, "../../packaging/crd.yaml"))
+	s.cluster.Apply(t, fmt.Sprintf(featureObjects, startProvider(t)))
+	s.cluster.Apply(t, fmt.Sprintf(featureIngress, "shop", `headgate.io/acme: "true"`))
+	for name, spec := range featurePolicies {
+		s.cluster.Apply(t, fmt.Sprintf("{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: %s}, spec: %s}", name, spec))
+		s.cluster.Apply(t, fmt.Sprintf(featureIngress, name, `headgate.io/acme: "true", headgate.io/policies: `+name))
+	}
+	s.movePod(t)
+	return s
+}
+
+func (s *site) hosts() [2]*host { return [2]*host{s.first, s.second} }
+
+func listen(t *testing.T, address string) net.Listener {
+	t.Helper()
+	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", address)
+	product.Must(t, err)
+	return l
+}
+
+func addAddress(t *testing.T, address string) {
+	t.Helper()
+	product.Must(t, shell(t.Context(), "", `ip address add "$1/24" dev "$2"`, address, bridge))
+}
+
+// mountStateDisk gives the state folder a file system of its own, which a test can fill, and which outlives a reboot of the host.
+func mountStateDisk(t *testing.T, h *host) {
+	product.Must(t, os.MkdirAll(h.path(stateFolder), 0o750))
+	product.Must(t, syscall.Mount("state", h.path(stateFolder), "tmpfs", 0, "size=4g"))
+}
+
+// movePod replaces the pod by one with another address. The old address refuses connections once the cluster has the new one.
+func (s *site) movePod(t *testing.T) {
+	t.Helper()
+	s.podCount++
+	address := fmt.Sprintf("10.77.0.%d", 200+s.podCount)
+	addAddress(t, address)
+	old := s.pod
+	pod := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)    // a client that has left needs no response
+		_, _ = io.WriteString(w, backendWord) // likewise
+	})}
+	s.pod = pod
+	listener := listen(t, address+":8080")
+	go func() { _ = pod.Serve(listener) }() // until it is closed
+	s.test.Cleanup(func() { _ = pod.Close() })
+	for _, service := range []string{"shop", "near", "routed"} {
+		s.cluster.Apply(t, fmt.Sprintf(podSlice, service, address))
+	}
+	if old != nil {
+		product.Must(t, old.Close())
+	}
+}
+
+// startProvider serves the discovery document and the keys of an identity provider, and returns its certificate. Nobody logs in.
+func startProvider(t *testing.T) (certificatePEM []byte) {
+	const issuer = "https://" + providerAddress
+	key, _, err := ed25519.GenerateKey(nil)
+	product.Must(t, err)
+	documents := map[string]map[string]any{
+		"/.well-known/openid-configuration": {
+			"issuer": issuer, "jwks_uri": issuer + "/keys", "authorization_endpoint": issuer + "/login", "token_endpoint": issuer + "/token",
+		},
+		"/keys": {"keys": []map[string]string{{"kty": "OKP", "crv": "Ed25519", "kid": "one", "x": base64.RawURLEncoding.EncodeToString(key)}}},
+	}
+	root := product.Issue(t, nil, "root of the identity provider")
+	own := product.Sign(t, root, nil, &x509.Certificate{IPAddresses: []net.IP{net.ParseIP(providerAddress)}})
+	server := &httptest.Server{
+		Listener: listen(t, providerAddress+":443"),
+		TLS:      &tls.Config{Certificates: []tls.Certificate{*own}},
+		Config: &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			_ = json.NewEncoder(w).Encode(documents[r.URL.Path]) // the daemon fetches it again
+		})},
+	}
+	server.StartTLS()
+	t.Cleanup(server.Close)
+	return product.CertificatePEM(root)
+}
+
+// cuttableListener remembers its connections, so that a test can end those of one host.
+type cuttableListener struct {
+	net.Listener
+	accepted sync.Map // the keys are net.Conn
+}
+
+func (l *cuttableListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err == nil {
+		l.accepted.Store(conn, nil)
+	}
+	return conn, err
+}
+
+func (l *cuttableListener) cut(h *host) {
+	for key := range l.accepted.Range {
+		if conn := key.(net.Conn); strings.HasPrefix(conn.RemoteAddr().String(), h.address+":") {
+			_ = conn.Close() // it may have ended already
+		}
+	}
+}
+
+// install puts the package and the configuration on a host, but no credential for the cluster and none of the administrator's files.
+func (s *site) install(t *testing.T, h *host) {
+	t.Helper()
+	h.apt(t, "install headgate="+newVersion)
+	priority := 100
+	if h == s.first {
+		priority = 150
+	}
+	if s.gossipKey == "" {
+		s.gossipKey = h.must(t, "headgate gossip genkey")
+	}
+	h.write(t, configFile, fmt.Sprintf(allSettings, h.address, s.caURL, priority))
+	h.write(t, "/etc/headgate/gossip.key", s.gossipKey)
+	h.write(t, "/etc/headgate/bgp.password", "sesame\n")
+	h.write(t, "/etc/headgate/ca.pem", string(s.caPEM))
+	h.write(t, kubeconfigFile, "")
+	h.must(t, "cd /etc/headgate && chgrp headgate gossip.key bgp.password kubeconfig && chmod 0640 gossip.key bgp.password kubeconfig")
+}
+
+// installFiles adds what never travels between hosts.
+func installFiles(t *testing.T, h *host) {
+	t.Helper()
+	h.write(t, "/etc/headgate/plugins/greeter.lua", greeterPlugin)
+	h.write(t, "/etc/headgate/nginx/server/site.conf", siteDirectives)
+	h.write(t, "/var/lib/GeoIP/country.mmdb", string(mmdb.Database(t, mmdb.Nested, map[string]string{"10.77.0.0/24": "DE"})))
+	h.must(t, "install -o headgate-proxy -g headgate-proxy -m 0660 /dev/null "+ownLog)
+}
+
+// tokenAnchor is the Secret to which a host's token is bound. Deleting it revokes the token.
+func tokenAnchor(h *host) string {
+	return "{apiVersion: v1, kind: Secret, metadata: {namespace: headgate-system, name: " + h.name + "}}"
+}
+
+// grantAccess writes a kubeconfig with a new token.
+func (s *site) grantAccess(t *testing.T, h *host) {
+	t.Helper()
+	s.cluster.Apply(t, tokenAnchor(h))
+	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{
+		BoundObjectRef: &authenticationv1.BoundObjectReference{APIVersion: "v1", Kind: "Secret", Name: h.name},
+	}}
+	accounts := s.cluster.Client.CoreV1().ServiceAccounts("headgate-system")
+	token, err := accounts.CreateToken(t.Context(), "headgate", request, metav1.CreateOptions{})
+	product.Must(t, err)
+	config, err := clientcmd.LoadFromFile(s.cluster.KubeconfigPath)
+	product.Must(t, err)
+	for user := range config.AuthInfos {
+		config.AuthInfos[user] = &clientcmdapi.AuthInfo{Token: token.Status.Token}
+	}
+	for _, c := range config.Clusters {
+		c.Server = "https://" + s.apiServer.Addr().String()
+		c.TLSServerName = "127.0.0.1" // the name in its certificate
+	}
+	text, err := clientcmd.Write(*config)
+	product.Must(t, err)
+	h.write(t, kubeconfigFile, string(text))
+}

@@ -1,0 +1,256 @@
+package boot
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"headgate/test/product"
+)
+
+// This file has the clients of TestAHalfWorkingHostGivesWay.
+
+// visit is a request, and the response that a healthy host gives.
+type visit struct {
+	// via is the address and port that the client connects to.
+	via, url string
+	// from is the client's address; "" for the usual one.
+	from      string
+	upload    bool
+	keepAlive bool
+
+	status int
+	body   string // "" accepts any
+}
+
+// visitsOf returns a visit for each feature of the Ingresses at one address.
+func visitsOf(address string) []visit {
+	via := address + ":443"
+	return []visit{
+		{via: via, url: "https://shop.example.com/", status: http.StatusOK, body: backendWord},
+		{via: via, url: "https://shop.example.com/keep-alive", keepAlive: true, status: http.StatusOK, body: backendWord},
+		{via: via, url: "https://shop.example.com/upload", upload: true, status: http.StatusOK, body: backendWord},
+		{via: via, url: "https://shop.example.com/banned", from: bannedAddress, status: http.StatusForbidden},
+		{via: via, url: "https://login.example.com/", status: http.StatusSeeOther},
+		{via: via, url: "https://quota.example.com/", status: http.StatusOK, body: backendWord},
+		{via: via, url: "https://cache.example.com/", status: http.StatusOK, body: backendWord},
+		{via: via, url: "https://country.example.com/", status: http.StatusOK, body: backendWord},
+		{via: via, url: "https://plugin.example.com/", status: http.StatusOK, body: pluginWord},
+	}
+}
+
+// groupVisits cover all addresses that the pair shares.
+func groupVisits() []visit {
+	visits := append(visitsOf(sharedAddress), visitsOf(routedAddress)...)
+	for _, via := range []string{balancerAddress + ":80", routedBalancerAddress + ":80", gatewayAddress + ":81"} {
+		visits = append(visits, visit{via: via, url: "http://any.example.com/", status: http.StatusOK, body: backendWord})
+	}
+	return visits
+}
+
+// errBanLifted is the one wrong response that is never tolerated, not even during a handover.
+var errBanLifted = errors.New("the banned client was served")
+
+func (s *site) transportFor(v visit) *http.Transport {
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(v.from)}}
+	return &http.Transport{
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return dialer.DialContext(ctx, "tcp4", v.via)
+		},
+		TLSClientConfig:   &tls.Config{RootCAs: s.roots},
+		DisableKeepAlives: !v.keepAlive,
+	}
+}
+
+// try sends the request once.
+func (v visit) try(ctx context.Context, transport *http.Transport) error {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	method, content := http.MethodGet, []byte(nil)
+	if v.upload {
+		method, content = http.MethodPost, make([]byte, 300<<10) // nginx writes a body of this size to disk
+	}
+	request, err := http.NewRequestWithContext(ctx, method, v.url, bytes.NewReader(content))
+	if err != nil {
+		return err
+	}
+	request.Header.Set("Accept", "text/html") // only browsers are redirected to the login
+	response, err := transport.RoundTrip(request)
+	if err != nil {
+		return fmt.Errorf("%s via %s: %w", v.url, v.via, err)
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	switch {
+	case v.from == bannedAddress && response.StatusCode == http.StatusOK:
+		err = errBanLifted
+	case err == nil && (response.StatusCode != v.status || v.body != "" && string(body) != v.body):
+		err = fmt.Errorf("status %d with %.40q", response.StatusCode, body)
+	}
+	if err != nil {
+		return fmt.Errorf("%s via %s: %w", v.url, v.via, err)
+	}
+	return nil
+}
+
+// awaitServed waits until each visit gets the right response.
+func (s *site) awaitServed(t *testing.T, visits []visit) {
+	t.Helper()
+	for _, v := range visits {
+		transport := s.transportFor(v)
+		patiently(t, func() error { return v.try(t.Context(), transport) })
+		transport.CloseIdleConnections()
+	}
+}
+
+// patiently repeats a check until it passes. It pauses in between, because a check on a host takes CPU time from what it waits for.
+func patiently(t *testing.T, check func() error) {
+	t.Helper()
+	product.Within(t, 2*bootLimit, func() error {
+		err := check()
+		if err != nil {
+			time.Sleep(250 * time.Millisecond) // see above
+		}
+		return err
+	})
+}
+
+// crowd repeats all groupVisits, each in a goroutine of its own, and records the failures.
+type crowd struct {
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+
+	mu       sync.Mutex // guards the rest
+	streaks  []int      // for each visit, the number of right responses since its last failure or since awaitStreaks began
+	requests int
+	failures []failedVisit
+}
+
+type failedVisit struct {
+	sent moment
+	err  error
+}
+
+func (s *site) startCrowd(t *testing.T) *crowd {
+	ctx, cancel := context.WithCancel(t.Context())
+	visits := groupVisits()
+	c := &crowd{cancel: cancel, streaks: make([]int, len(visits))}
+	t.Cleanup(c.stop)
+	for i, v := range visits {
+		c.running.Go(func() {
+			transport := s.transportFor(v)
+			defer transport.CloseIdleConnections()
+			for ; ctx.Err() == nil; time.Sleep(250 * time.Millisecond) { // the pace of a client
+				sent := thisMoment()
+				if err := v.try(ctx, transport); ctx.Err() == nil {
+					c.record(i, failedVisit{sent, err})
+				}
+			}
+		})
+	}
+	c.awaitStreaks(t, 1)
+	return c
+}
+
+func (c *crowd) record(visit int, result failedVisit) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.requests++
+	c.streaks[visit]++
+	if result.err != nil {
+		c.streaks[visit] = 0
+		c.failures = append(c.failures, result)
+	}
+}
+
+// awaitStreaks waits until each visit has got n right responses in a row, counted from now.
+func (c *crowd) awaitStreaks(t *testing.T, n int) {
+	t.Helper()
+	c.mu.Lock()
+	clear(c.streaks)
+	c.mu.Unlock()
+	patiently(t, func() error {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		for i, streak := range c.streaks {
+			if streak < n {
+				return fmt.Errorf("%+v has %d right responses in a row; the last failures: %v", groupVisits()[i], streak, c.lastErrors())
+			}
+		}
+		return nil
+	})
+}
+
+func (c *crowd) lastErrors() error {
+	var errs []error
+	for _, f := range c.failures[max(0, len(c.failures)-5):] {
+		errs = append(errs, f.err)
+	}
+	return errors.Join(errs...)
+}
+
+func (c *crowd) stop() {
+	c.cancel()
+	c.running.Wait()
+}
+
+// handoverLimit is how long clients may get wrong responses after a fault on one host.
+const handoverLimit = 15 * time.Second
+
+// finish waits until all clients are served, stops them, and checks that no request failed later than handoverLimit after the fault.
+func (c *crowd) finish(t *testing.T, fault moment) {
+	t.Helper()
+	c.awaitStreaks(t, 8) // with ECMP, each new connection may reach either host
+	c.stop()
+	for _, f := range c.failures {
+		if errors.Is(f.err, errBanLifted) {
+			t.Fatal(f.err)
+		}
+		if late := f.sent.after(fault); late > handoverLimit {
+			t.Fatalf("a request failed %s after the fault, not counting waits for a CPU: %v", late.Round(time.Millisecond), f.err)
+		}
+	}
+	if len(c.failures) == 0 {
+		t.Logf("none of %d requests failed", c.requests)
+		return
+	}
+	last := c.failures[len(c.failures)-1]
+	t.Logf("%d of %d requests failed, the last one %s after the fault: %v",
+		len(c.failures), c.requests, last.sent.wall.Sub(fault.wall).Round(100*time.Millisecond), last.err)
+}
+
+// moment is a point in time, together with how long processes of this machine had waited for a CPU by then.
+type moment struct {
+	wall    time.Time
+	starved time.Duration
+}
+
+var cpuPressure = regexp.MustCompile(`^some .* total=(\d+)`)
+
+func thisMoment() moment {
+	m := moment{wall: time.Now()}
+	text, _ := os.ReadFile("/proc/pressure/cpu") // a kernel without it gets no allowance
+	if match := cpuPressure.FindStringSubmatch(strings.TrimSpace(string(text))); match != nil {
+		microseconds, _ := strconv.ParseInt(match[1], 10, 64) // the pattern admits only digits
+		m.starved = time.Duration(microseconds) * time.Microsecond
+	}
+	return m
+}
+
+// after returns the time since an earlier moment, less the time in which the machine was short of CPUs. So a limit holds exactly on an
+// idle machine, and an overloaded one does not fail the test.
+func (m moment) after(earlier moment) time.Duration {
+	return m.wall.Sub(earlier.wall) - (m.starved - earlier.starved)
+}
