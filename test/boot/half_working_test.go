@@ -20,6 +20,7 @@ import (
 // TestAHalfWorkingHostGivesWay runs a pair with all features, and causes one fault after the other on the host that owns the VIP, under
 // load. The other host stays healthy. So the pair must serve correctly again within 15 s, and the faulty host must not say that it is ok.
 func TestAHalfWorkingHostGivesWay(t *testing.T) {
+	variantOf(t, "TestStaleHostGivesWay in test/group")
 	if runApart(t) {
 		return
 	}
