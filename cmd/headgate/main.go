@@ -4,9 +4,12 @@ package main
 
 import (
 	"context"
+	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
+
+	"headgate/sync/source/kubewatch"
 )
 
 //go:generate go test ../../sync/config -run TestDescriptionsMatchTheComments -update
@@ -20,5 +23,7 @@ var version = "unknown"
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // a second Ctrl-C exits at once
+	// client-go would print its own lines between a command's output. Commands that have a log route them there instead.
+	kubewatch.RouteKlog(slog.New(slog.DiscardHandler))
 	os.Exit(execute(ctx, os.Args[1:], os.Stdout, os.Stderr))
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // RouteKlog sends client-go's process-wide klog to log. Its errors become warnings, because we report those that matter ourselves, and the
-// rest becomes debug output. main calls it once.
+// rest becomes debug output. Call it before any client is made.
 func RouteKlog(log *slog.Logger) {
 	klog.SetSlogLogger(slog.New(quieter{log.With("component", "client-go").Handler()}))
 }
