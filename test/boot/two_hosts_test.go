@@ -153,7 +153,8 @@ func (p *pair) rebootOwner(t *testing.T) {
 	p.servesPool(t, p.hosts[0])
 }
 
-// powerCut: a connection through the kernel goes on, and the host comes back without its daemon.
+// powerCut: a connection through the kernel goes on. The host comes back without its daemon, so it stands by, but serves its last state
+// when the other host is drained.
 func (p *pair) powerCut(t *testing.T) {
 	p.hosts[0].must(t, "systemctl mask --no-reload headgate")
 	open := p.holdCopied(t)
@@ -172,10 +173,20 @@ func (p *pair) powerCut(t *testing.T) {
 	p.finish(t, open)
 	during(t, sharedAddress, "its return", func() {
 		p.hosts[0].boot(t, p.lab)
+		p.hosts[1].says(t, "headgate vip status -o json || true", `"no-daemon"`)
+		p.settled(t, p.hosts[1])
+		eventually(t, bootLimit, "the drain of "+p.hosts[1].name, func() bool { // it is refused until the other host's proxy has started
+			_, err := p.hosts[1].run(t.Context(), "headgate", "drain", "--wait", "0s")
+			return err == nil
+		})
 		p.settled(t, p.hosts[0])
 	})
 	p.servesPool(t, p.hosts[0])
 	if s := p.hosts[0].state(t, "headgate"); s != "inactive" {
 		t.Errorf("the daemon is %s", s)
 	}
+	p.hosts[0].must(t, "systemctl unmask headgate && systemctl start headgate")
+	p.hosts[0].ready(t)
+	p.hosts[1].must(t, "headgate undrain")
+	p.settled(t, p.hosts[0])
 }
