@@ -186,7 +186,7 @@ func (c *crowd) awaitStreaks(t *testing.T, n int) {
 		defer c.mu.Unlock()
 		for i, streak := range c.streaks {
 			if streak < n {
-				return fmt.Errorf("%+v has %d right responses in a row; the last failures: %v", groupVisits()[i], streak, c.lastErrors())
+				return fmt.Errorf("%+v has %d right responses in a row; the last failures: %w", groupVisits()[i], streak, c.lastErrors())
 			}
 		}
 		return nil

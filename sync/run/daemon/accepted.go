@@ -131,9 +131,9 @@ func (d *daemon) noteVerdict(refusal error) {
 // storeVerdict logs a verdict that has changed. d.verdict.mu is held.
 func (d *daemon) storeVerdict(content []byte, refusal error) {
 	refused := config.Explain(refusal)
-	switch {
-	case refused == d.verdict.refused:
-	case refused == "":
+	switch refused {
+	case d.verdict.refused:
+	case "":
 		d.log.Info("the configuration file is valid again", "file", d.file)
 	default:
 		d.log.Error("the configuration file is invalid: using the last accepted configuration", "err", refused)

@@ -73,7 +73,7 @@ func openOrFallBack(ctx context.Context, c config.Config, o Options) (d *daemon,
 	}
 	if refused = err; err == nil {
 		if refused = d.tryWithNginx(ctx, c); refused == nil || d.tryWithNginx(ctx, accepted) != nil {
-			return d, nil, nil
+			return d, nil, nil //nolint:nilerr // if nginx refuses both configurations, the file is not the cause
 		}
 		if err := d.close(); err != nil {
 			return nil, nil, err

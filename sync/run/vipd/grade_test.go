@@ -60,7 +60,7 @@ func followPhases(t *testing.T, phases []daemonPhase) {
 				r.Assessment = r.Assessment.With(fact, "")
 			}
 			if !r.Equal(known) || time.Now().After(until) || ctx.Err() != nil {
-				return r, nil
+				return r, ctx.Err()
 			}
 		}
 	}

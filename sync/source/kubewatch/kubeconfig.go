@@ -31,10 +31,10 @@ type fingerprint [sha256.Size]byte
 
 // loaded is what a kubeconfig says.
 type loaded struct {
-	config *rest.Config
-	print  fingerprint
-	token  fingerprint // of the tokenFile's content; zero without one
-	files  []string    // the kubeconfig and the files it names
+	config   *rest.Config
+	identity fingerprint
+	token    fingerprint // of the tokenFile's content; zero without one
+	files    []string    // the kubeconfig and the files it names
 }
 
 // loadKubeconfig reads the current context. Certificate files are read along with it: then they are replaced together, and
@@ -91,7 +91,7 @@ func loadKubeconfig(config Config) (loaded, error) {
 		_, _ = fmt.Fprintf(hash, "%d ", len(part))
 		hash.Write(part)
 	}
-	result.print = fingerprint(hash.Sum(nil))
+	result.identity = fingerprint(hash.Sum(nil))
 	cluster.UserAgent = "headgate/" + config.Version
 	cluster.ContentType = runtime.ContentTypeProtobuf
 	cluster.AcceptContentTypes = runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON

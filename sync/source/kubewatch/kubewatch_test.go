@@ -387,11 +387,11 @@ func TestLoadKubeconfig(t *testing.T) {
 		t.Errorf("files %v", first.files)
 	}
 	write(t, filepath.Join(folder, "token"), "two")
-	if again, _ := loadKubeconfig(config); again.print != first.print || again.token == first.token {
+	if again, _ := loadKubeconfig(config); again.identity != first.identity || again.token == first.token {
 		t.Error("a new token in a tokenFile is client-go's affair, and is seen")
 	}
 	write(t, filepath.Join(folder, "ca.crt"), "two")
-	if again, _ := loadKubeconfig(config); again.print == first.print {
+	if again, _ := loadKubeconfig(config); again.identity == first.identity {
 		t.Error("a new CA is another set of credentials")
 	}
 }

@@ -296,12 +296,12 @@ func (s *Source) adopt(ctx context.Context, credentials *folderwatch.Watch, used
 	// A new session with the same kubeconfig stays on the API server in use. A changed kubeconfig starts with the server that it names.
 	var server netip.AddrPort
 	for _, one := range s.sessions() {
-		if one.kubeconfig.print == loaded.print {
+		if one.kubeconfig.identity == loaded.identity {
 			server = one.server
 			one.credential.Store(new(credentialOf(loaded.config))) // a token file may have been renewed
 		}
 	}
-	if loaded.print == used && (loaded.token == s.token || !s.refused()) {
+	if loaded.identity == used && (loaded.token == s.token || !s.refused()) {
 		return used
 	}
 	s.token = loaded.token
@@ -312,7 +312,7 @@ func (s *Source) adopt(ctx context.Context, credentials *folderwatch.Watch, used
 		s.note(err.Error())
 		return used
 	}
-	return loaded.print
+	return loaded.identity
 }
 
 // connect starts a candidate session, in place of the previous candidate. The zero server means the one in the kubeconfig.
@@ -327,7 +327,7 @@ func (s *Source) connect(ctx context.Context, kubeconfig loaded, server netip.Ad
 	s.mu.Lock()
 	old := s.candidate
 	s.candidate = fresh
-	s.renewing = current != nil && current.kubeconfig.print == kubeconfig.print
+	s.renewing = current != nil && current.kubeconfig.identity == kubeconfig.identity
 	fresh.tables.setControllers(s.controllers)
 	s.sure = s.sure && s.renewing
 	fresh.configMaps.want(s.wantedConfigMaps) //nolint:contextcheck // as below
