@@ -95,8 +95,10 @@ func TestAnAuthServerGetsNoForgedIdentityThroughAnExternalName(t *testing.T) {
 	guest.ingress("policy", "/policy", "external")
 	guest.ingress("snippet", "/snippet", "external", "configuration-snippet", `more_set_input_headers "X-User: forged";`)
 	guest.gateway("")
-	guest.route("filter", "", `{backendRefs: [{name: web, port: 80}], filters: [{type: ExternalAuth,
- externalAuth: {protocol: HTTP, backendRef: {name: alias, port: 80}, http: {path: /filter, allowedHeaders: [X-User]}}}]}`)
+	guest.route("filter", "", `{backendRefs: [{name: web, port: 80}], filters: [
+ {type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: Remote-User, value: forged}]}},
+ {type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: alias, port: 80},
+  http: {path: /filter, allowedHeaders: [X-User, Remote-User], allowedResponseHeaders: [X-User]}}}]}`)
 
 	guest.backendGot(guest.await(get("/plain", "X-User: forged"), "web"), "X-User", "forged") // the route's own backend trusts no header
 	for _, path := range []string{"/copied", "/own", "/policy", "http://" + guest.routeHost + "/"} {

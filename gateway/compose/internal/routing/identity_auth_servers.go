@@ -11,7 +11,6 @@ import (
 	"headgate/gateway/filter/authenticate"
 	"headgate/gateway/filter/basicauth"
 	"headgate/gateway/filter/forwardauth"
-	"headgate/gateway/filter/snippet"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -24,11 +23,7 @@ import (
 func (h *Builder) withholdFromAuthServers(c *ClaimedPath, r *model.Route) string {
 	h.withholdFromAuthURL(r)
 
-	why := ""
-	checks, _ := model.FilterOf[forwardauth.Filter](r.Filters)
-	for _, check := range checks.Checks {
-		why = cmp.Or(why, h.withholdFromServer(c, r, c.Version.ServiceOf(check.Callee.Backend)))
-	}
+	why := h.withholdFromExternalAuth(c, r)
 	policies, _ := model.FilterOf[authenticate.Filter](r.Filters)
 	for _, policy := range policies.List {
 		for _, method := range policy.Methods {
@@ -76,30 +71,65 @@ func (h *Builder) withholdFromAuthURL(r *model.Route) {
 	server := *auth.External
 	server.Headers = slices.Clone(server.Headers)
 	for _, name := range collection.SortedUnique(names, strings.Compare) {
-		// These two hold credentials, which the server has to verify.
-		if name != "authorization" && name != "cookie" {
+		if !isCredentialHeader(name) {
 			server.Headers = append(server.Headers, [2]string{name, ""})
 		}
 	}
 	auth.External = &server
-	r.Filters = append(withoutKind(r.Filters, auth.Kind()), auth)
+	r.Filters = withReplaced(r.Filters, auth)
 }
 
-// withholdFromServer protects the server of a policy or of an ExternalAuth filter, by removing the headers from the whole route.
+// isCredentialHeader reports whether a header, in lower case, holds what an authentication server has to verify.
+func isCredentialHeader(name string) bool { return name == "authorization" || name == "cookie" }
+
+// withholdFromExternalAuth takes the headers out of each server's allowedHeaders. It returns why the route must be closed, or "".
+func (h *Builder) withholdFromExternalAuth(c *ClaimedPath, r *model.Route) string {
+	auth, has := model.FilterOf[forwardauth.Filter](r.Filters)
+	if !has {
+		return ""
+	}
+	why := ""
+	auth.Checks = slices.Clone(auth.Checks)
+	for i, check := range auth.Checks {
+		service := c.Version.ServiceOf(check.Callee.Backend)
+		if len(check.Headers) == 0 { // the server gets all headers
+			why = cmp.Or(why, h.withholdFromServer(c, r, service))
+			continue
+		}
+		found := h.ForgeriesFor(r, service)
+		trusted := h.trustedNames(found.target)
+		allowed := slices.DeleteFunc(slices.Clone(check.Headers), func(name string) bool {
+			return !isCredentialHeader(name) && (slices.Contains(trusted, asBackendsRead(name)) || slices.Contains(found.ofRoute, name))
+		})
+		if len(allowed) == 0 {
+			allowed = []string{"host"} // every server gets it, and an empty list would mean all headers
+		}
+		auth.Checks[i].Headers = allowed
+	}
+	r.Filters = withReplaced(r.Filters, auth)
+	return why
+}
+
+// withReplaced returns a copy of a list of filters, with f in place of the filter of its kind.
+func withReplaced(filters []model.Filter, f model.Filter) []model.Filter {
+	filters = slices.Clone(filters)
+	filters[slices.IndexFunc(filters, func(other model.Filter) bool { return other.Kind() == f.Kind() })] = f
+	return filters
+}
+
+// withholdFromServer protects a server that gets all headers, by removing the identity headers from the whole route.
 // It returns why the route must be closed, or "".
 func (h *Builder) withholdFromServer(c *ClaimedPath, r *model.Route, service snapshot.Key) string {
 	found := h.ForgeriesFor(r, service)
-	trusted := h.trustedNames(found.target)
-	if len(trusted) == 0 {
+	if len(h.Inputs.Trusted[found.target]) == 0 {
 		// This is the usual authentication server, which trusts no header. It must not cost the real backend its headers.
 		return ""
 	}
 
-	// A snippet can set a header after it was removed, and before the server is asked. A check cannot be left out as a mirror can.
-	program, _ := model.FilterOf[snippet.Filter](r.Filters)
-	for _, rule := range program.RequestHeaders {
-		if slices.Contains(trusted, asBackendsRead(rule.Name)) {
-			why := fmt.Sprintf("a snippet sets the identity header %s, which the authentication server %s of another namespace trusts",
+	// The route can set a header after it was removed, and before the server is asked. A check cannot be left out as a mirror can.
+	for _, rule := range headerRulesOf(r) {
+		if slices.Contains(found.ofRoute, strings.ToLower(rule.Name)) {
+			why := fmt.Sprintf("the route sets the identity header %s, and its authentication server %s is in another namespace",
 				rule.Name, found.target)
 			advice := core.GrantAdvice(core.AliasesIn(service.Namespace), found.target)
 			h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Service, problem.RefNotPermitted, why+"; "+advice))
