@@ -174,12 +174,13 @@ func (p *pair) powerCut(t *testing.T) {
 	during(t, sharedAddress, "its return", func() {
 		p.hosts[0].boot(t, p.lab)
 		p.hosts[1].says(t, "headgate vip status -o json || true", `"no-daemon"`)
-		p.settled(t, p.hosts[1])
-		eventually(t, bootLimit, "the drain of "+p.hosts[1].name, func() bool { // it is refused until the other host's proxy has started
-			_, err := p.hosts[1].run(t.Context(), "headgate", "drain", "--wait", "0s")
-			return err == nil
+		if p.hosts[0].has(t) {
+			t.Error("the host has taken the VIP back without its daemon")
+		}
+		eventually(t, bootLimit, "the VIP at "+p.hosts[0].name+" after a drain of its partner", func() bool {
+			_, _ = p.hosts[1].run(t.Context(), "headgate", "drain", "--wait", "0s") // refused until the other host's proxy has started
+			return p.hosts[0].has(t) && !p.hosts[1].has(t)
 		})
-		p.settled(t, p.hosts[0])
 	})
 	p.servesPool(t, p.hosts[0])
 	if s := p.hosts[0].state(t, "headgate"); s != "inactive" {
