@@ -116,7 +116,12 @@ func busyHost(t *testing.T) (*host, *lab.Host) {
 	h.configure("allow: [127.0.0.0/8]", "ingressNginx: true", shared+"gzip: {enabled: true}")
 	h.run(t, 0, "reload")
 	h.Settle(t)
-	product.Must(t, os.Symlink(filepath.Dir(vip.Socket()), filepath.Join(h.RuntimeDir, "vip")))
+	// The daemon and the VIP process have different runtime folders here. Each must find the other, or the host is stale.
+	vipFolder := filepath.Dir(vip.Socket())
+	product.Must(t, os.Symlink(vipFolder, filepath.Join(h.RuntimeDir, "vip")))
+	adminFolderOfLab := filepath.Join(filepath.Dir(vipFolder), "admin")
+	product.Must(t, os.RemoveAll(adminFolderOfLab))
+	product.Must(t, os.Symlink(filepath.Join(h.RuntimeDir, "admin"), adminFolderOfLab))
 	return h, vip
 }
 
