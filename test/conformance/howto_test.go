@@ -15,8 +15,13 @@ import (
 	"headgate/test/product"
 )
 
-// shop is what the how-to expects to exist.
+// shop is what the how-to expects to exist. On the page, `headgate bootstrap` creates the GatewayClass.
 const shop = `
+apiVersion: gateway.networking.k8s.io/v1
+kind: GatewayClass
+metadata: {name: headgate}
+spec: {controllerName: headgate.io/ingress}
+---
 apiVersion: v1
 kind: Namespace
 metadata: {name: shop}
