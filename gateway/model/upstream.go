@@ -43,6 +43,8 @@ type Upstream struct {
 	// Reconnect, when > 0, is how long a connection may take before a new one is tried, to the same peer if there is no other. A few of
 	// these count neither as tries nor against the retry budget. Retransmitted SYNs would all go to the same dead pod.
 	Reconnect time.Duration
+	// Clusters is nil unless the peers may come from several clusters.
+	Clusters *Clusters `json:",omitempty"`
 }
 
 // SeesEnds reports whether the proxy must see the end of each request to balance this upstream.
@@ -176,6 +178,9 @@ type Peer struct {
 	// Draining is an endpoint that is serving and terminating: it keeps sticky sessions and is used
 	// for new requests only when no other peer is left.
 	Draining bool
-	// Down is the verdict of the active health check: no requests while another peer is up.
+	// Down is the verdict of the active health check: no requests while another peer is up. With Upstream.Clusters, it is also set for the
+	// peers of a cluster that this host cannot reach.
 	Down bool
+	// Cluster is an index into Upstream.Clusters.Shares. Weight then only compares the peers of one cluster.
+	Cluster uint8 `json:",omitzero"`
 }

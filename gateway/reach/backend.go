@@ -15,6 +15,8 @@ type Backend struct {
 	Terms
 	// Endpoints have passed the deny-list, and are sorted by Endpoint.Compare.
 	Endpoints []Endpoint
+	// NeedsCompanion is set if the Service has no NodePort of its own for this port, and cannot be reached without one.
+	NeedsCompanion bool
 }
 
 // Terms are the settings of a Service that decide how one of its ports is reached.
@@ -26,6 +28,11 @@ type Terms struct {
 	Local      bool   // externalTrafficPolicy: Local
 	PreferIPv6 bool   // IPv6 is its primary family
 	UDP        bool   // probes use TCP, so the best answer is a reset
+	// Companion is set if NodePort and Local are those of the Service's companion.
+	Companion bool
+	Port      uint16 // of the Service
+	// Cluster is the snapshot.Cluster.Qualifier of the cluster that has the pods. An upstream has one Backend for each cluster.
+	Cluster string
 }
 
 // Endpoint is one address of a pod that is ready or draining.
@@ -47,7 +54,8 @@ func (e Endpoint) Compare(o Endpoint) int {
 
 // Equal reports whether two backends, which may be nil, have the same content.
 func (b *Backend) Equal(o *Backend) bool {
-	return b == o || b != nil && o != nil && b.Terms == o.Terms && slices.Equal(b.Endpoints, o.Endpoints)
+	return b == o || b != nil && o != nil && b.Terms == o.Terms && b.NeedsCompanion == o.NeedsCompanion &&
+		slices.Equal(b.Endpoints, o.Endpoints)
 }
 
 func (b *Backend) hasIPv6() bool {

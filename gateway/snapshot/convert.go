@@ -61,6 +61,7 @@ func FromService(in *corev1.Service) *Service {
 
 		LoadBalancer:        fromLoadBalancer(in),
 		PublishNotReady:     in.Spec.PublishNotReadyAddresses,
+		CompanionOf:         companionOf(in),
 		HasSelector:         len(in.Spec.Selector) > 0,
 		LocalTraffic:        in.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal,
 		HealthCheckNodePort: portNumber(in.Spec.HealthCheckNodePort),

@@ -95,6 +95,14 @@ type Snapshot struct {
 	Faults []Fault
 	// Classless is the record that the edge hosts share; nil if there is none.
 	Classless *Classless
+
+	// Kubeconfig is the absolute path of the file with which the objects were read. It tells which of several clusters they come from.
+	Kubeconfig string `json:",omitempty"`
+	// Clusters is empty unless several clusters are configured. It includes the home, and has the clusters in the order in which they
+	// joined the gateway.
+	Clusters []*Cluster `json:",omitempty"`
+	// ClusterTestNetworks are the client IPs that may select one of the Clusters with a request header.
+	ClusterTestNetworks []netip.Prefix `json:",omitempty"`
 }
 
 // Unread says why an optional kind cannot be read.
@@ -186,6 +194,8 @@ type Service struct {
 	LoadBalancer *LoadBalancer
 	// HasSelector is true if a controller writes its EndpointSlices.
 	HasSelector bool
+	// CompanionOf is the name of the Service whose companion this one is (see CompanionLabel), or "".
+	CompanionOf string `json:",omitempty"`
 	// ClientIP is the timeout of spec.sessionAffinity: ClientIP; 0 for None.
 	ClientIP time.Duration
 	// Annotations are those under "headgate.io/": how the service is balanced and checked.

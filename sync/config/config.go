@@ -30,6 +30,12 @@ type Config struct {
 	// With kubeconfig: only objects of these namespaces are read; empty means all.
 	Namespaces []string `mapstructure:"namespaces" values:"list of namespaces" example:"[shop, blog]" change:"restart" show:"plain"`
 
+	// [Several clusters](clusters.md) behind this gateway, up to eight. The home cluster has the routes, and the others add endpoints.
+	Clusters []Cluster `mapstructure:"clusters" values:"list of {name, kubeconfig, home, weight, standby, namespaces}" show:"plain" perHost:"true"`
+
+	// Client IPs that may select one of the clusters with the request header Headgate-Cluster, for example to test it at weight 0.
+	ClusterTestNetworks []netip.Prefix `mapstructure:"clusterTestNetworks" values:"list of CIDRs" example:"[10.0.5.0/24]" show:"plain"`
+
 	// Read neither a cluster nor a folder: serve only the manifests that headgate apply or the API stores on this host.
 	Standalone bool `mapstructure:"standalone" change:"restart"`
 

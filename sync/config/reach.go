@@ -16,6 +16,10 @@ type Reach struct {
 	// Let the VIP process add routes to the pods of nodes that this host has no route to. Routes that others made are never changed.
 	Routes bool `mapstructure:"routes" default:"true" change:"restart"`
 
+	// Create a companion Service of type NodePort for each backend that cannot be reached in any other way. This needs the right to create
+	// Services, and whoever can reach the nodes can then reach those backends without passing headgate's checks.
+	Companions bool `mapstructure:"companions"`
+
 	// Join flannel's VXLAN to reach nodes that are behind a router. Needs reach.routes.
 	VXLAN bool `mapstructure:"vxlan" default:"true"`
 

@@ -78,6 +78,7 @@ func validate(c *Config) []*FieldError {
 	v.declaredValues(c)
 	v.sources(c)
 	v.classes(c)
+	v.clusters(c)
 	v.ingressClasses(c)
 	v.compat(&c.Compat.IngressNginx)
 	v.listeners(&c.Listeners)

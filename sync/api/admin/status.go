@@ -42,6 +42,8 @@ type Status struct {
 	ConfigMap *ConfigMap    `json:"configMap,omitempty"`
 	Tracing   Tracing       `json:"tracing,omitzero"`
 	Group     Group         `json:"group,omitzero"`
+	// Clusters is empty unless the configuration lists several.
+	Clusters []Cluster `json:"clusters,omitempty"`
 
 	// LastKnownGood reports that what is served comes from the state log alone: no source has been
 	// complete since the start.

@@ -1,0 +1,81 @@
+package snapshot
+
+import (
+	"slices"
+	"strings"
+)
+
+// AllNamespaces is the entry of Cluster.Namespaces that matches every namespace.
+const AllNamespaces = "*"
+
+// Cluster is one of several clusters behind the gateway. The home cluster provides routes, policies and Secrets, and its objects are the
+// lists of the Snapshot itself. Every other cluster only adds endpoints to the home's Services of the same namespace and name.
+type Cluster struct {
+	Name string
+	Home bool
+	// Objects holds the cluster's Services, EndpointSlices, Nodes and pod blocks. It is nil for the home, and never nil otherwise.
+	Objects *Snapshot `json:",omitempty"`
+	// Namespaces are those in which the cluster may add endpoints. The home serves all namespaces.
+	Namespaces []string
+	// Share applies to every namespace that has no entry in NamespaceShares.
+	Share           Share
+	NamespaceShares map[string]Share `json:",omitempty"`
+}
+
+// Share says how much of a Service's traffic a cluster gets.
+type Share struct {
+	// Weight is relative to the weights of the other clusters. With 0, the cluster gets no new traffic unless it is a standby.
+	Weight uint16 `json:"weight"`
+	// Standby means that the cluster gets traffic only while no cluster with a weight has a healthy endpoint.
+	Standby bool `json:"standby,omitempty"`
+}
+
+// InUse reports whether a cluster with this share can get new traffic.
+func (s Share) InUse() bool { return s.Weight > 0 || s.Standby }
+
+// Covers reports whether the cluster may serve the Services of a namespace.
+func (c *Cluster) Covers(namespace string) bool {
+	return c.Home || slices.Contains(c.Namespaces, AllNamespaces) || slices.Contains(c.Namespaces, namespace)
+}
+
+// ShareIn returns the cluster's share of the Services of a namespace.
+func (c *Cluster) ShareIn(namespace string) Share {
+	if share, shifted := c.NamespaceShares[namespace]; shifted {
+		return share
+	}
+	return c.Share
+}
+
+// InUse reports whether the cluster can get new traffic in any namespace.
+func (c *Cluster) InUse() bool {
+	for _, share := range c.NamespaceShares {
+		if share.InUse() {
+			return true
+		}
+	}
+	return c.Share.InUse()
+}
+
+// Qualifier is the cluster's name in QualifiedNode and reach.Terms. It is "" for the home, so that a second cluster renames nothing.
+func (c *Cluster) Qualifier() string {
+	if c.Home {
+		return ""
+	}
+	return c.Name
+}
+
+// QualifiedNode returns a node name that is unique among all clusters, such as "green/worker-1".
+func QualifiedNode(qualifier, node string) string {
+	if qualifier == "" || node == "" {
+		return node
+	}
+	return qualifier + "/" + node
+}
+
+// QualifierOfNode returns the qualifier in a result of QualifiedNode.
+func QualifierOfNode(qualified string) string {
+	if qualifier, _, found := strings.Cut(qualified, "/"); found {
+		return qualifier
+	}
+	return ""
+}

@@ -1,0 +1,66 @@
+// Package clusters puts several Kubernetes clusters behind one gateway. The home cluster owns the routes, and the other clusters add
+// endpoints. The package watches those clusters, adds them to every snapshot, and keeps their shares of the traffic equal on all hosts of a
+// group. See docs/design/0062-several-clusters.md.
+package clusters
+
+import (
+	"time"
+
+	"headgate/gateway/snapshot"
+	"headgate/sync/api/admin"
+)
+
+// Overview is the response of GET /clusters. Clusters is empty if the configuration lists none.
+type Overview struct {
+	Clusters []Details `json:"clusters"`
+	// Shifted is the time of the last shift. It is missing while the weights of the configuration file apply.
+	Shifted time.Time `json:"shifted,omitzero"`
+	// Hosts are the other hosts of the group that are alive.
+	Hosts []Partner `json:"hosts,omitempty"`
+}
+
+// Details describes one cluster and what it can serve.
+type Details struct {
+	admin.Cluster
+	Namespaces []string `json:"namespaces"`
+	// NamespaceShares has the cluster's percentage of each namespace that was shifted by itself.
+	NamespaceShares map[string]snapshot.Share `json:"namespaceShares,omitempty"`
+	// Services counts the served Services for which the cluster has a healthy endpoint. Endpoints counts their ready pods.
+	Services  int `json:"services"`
+	Endpoints int `json:"endpoints"`
+	// Missing lists the served Services that the cluster cannot serve.
+	Missing []Missing `json:"missing,omitempty"`
+	// Overlaps names the cluster that has the same pod network. This cluster is then reached only through NodePorts.
+	Overlaps string `json:"overlaps,omitempty"`
+}
+
+// Missing is a Service that a cluster cannot serve.
+type Missing struct {
+	Service string `json:"service"` // namespace/name
+	// Why is a short reason, such as "no ready endpoint".
+	Why string `json:"why"`
+	// HomeOnly is true if the Service stays in the home on purpose, for example because it is an authentication server.
+	HomeOnly bool `json:"homeOnly,omitempty"`
+}
+
+// Partner is another host of the group.
+type Partner struct {
+	Name string `json:"name"`
+	// Error says why the host does not apply the same shares as this one. It is empty if it does.
+	Error string `json:"error,omitempty"`
+}
+
+// Shift is the body of POST /clusters/shift. The response is the Overview once the shift is in force. A shift that needs Force is refused
+// with status 409.
+type Shift struct {
+	// Percent has the new percentages of some clusters. The other clusters divide the rest in their present proportions.
+	Percent map[string]int `json:"percent,omitempty"`
+	// Standby lists the clusters that become standbys.
+	Standby []string `json:"standby,omitempty"`
+	// Namespace limits the shift to one namespace. A shift without it applies to all traffic, and ends the shifts of single namespaces.
+	Namespace string `json:"namespace,omitempty"`
+	// Reset returns to the weights of the configuration file. With Namespace, it returns that namespace to the common shares.
+	Reset bool `json:"reset,omitempty"`
+	// Force shifts even if a Service would lose all of its endpoints, or a host of the group cannot follow.
+	Force bool `json:"force,omitempty"`
+}

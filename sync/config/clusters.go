@@ -1,0 +1,111 @@
+package config
+
+import (
+	"fmt"
+	"slices"
+
+	"headgate/gateway/snapshot"
+)
+
+const (
+	maxClusters = 8
+	// MaxClusterWeight is also the default weight of the home cluster, so that weights read as percentages.
+	MaxClusterWeight = 100
+)
+
+// Cluster is an entry of clusters. docs/reference/clusters.md describes its fields.
+type Cluster struct {
+	Name string `mapstructure:"name" yaml:"name"`
+	// Kubeconfig is empty only for a home that is a folder of manifests, or standalone.
+	Kubeconfig string `mapstructure:"kubeconfig" yaml:"kubeconfig,omitempty" values:"path of a file"`
+	Home       bool   `mapstructure:"home" yaml:"home,omitempty"`
+	// Weight is nil if the file has none; see Share.
+	Weight  *int `mapstructure:"weight" yaml:"weight,omitempty"`
+	Standby bool `mapstructure:"standby" yaml:"standby,omitempty"`
+	// Namespaces are those in which the cluster adds endpoints while it is not the home.
+	Namespaces []string `mapstructure:"namespaces" yaml:"namespaces,flow,omitempty"`
+}
+
+// Share returns the share that the file gives the cluster. By default, the home gets all traffic.
+func (c Cluster) Share() snapshot.Share {
+	switch {
+	case c.Standby:
+		return snapshot.Share{Standby: true}
+	case c.Weight != nil:
+		return snapshot.Share{Weight: uint16(*c.Weight)} //nolint:gosec // Load has checked the range
+	case c.Home:
+		return snapshot.Share{Weight: MaxClusterWeight}
+	}
+	return snapshot.Share{}
+}
+
+// clusters checks the list. It also fills in kubeconfig from the home's entry, or the other way round.
+func (v *checker) clusters(c *Config) {
+	if len(c.Clusters) == 0 {
+		return
+	}
+	if len(c.Clusters) > maxClusters {
+		v.fail("clusters", "%d clusters are too many: list at most %d", len(c.Clusters), maxClusters)
+	}
+	c.Clusters = slices.Clone(c.Clusters)
+	home := slices.IndexFunc(c.Clusters, func(cluster Cluster) bool { return cluster.Home })
+	if home < 0 {
+		v.fail("clusters", "no cluster is the home: list the cluster that has the routes too, such as {name: blue, home: true}")
+		return
+	}
+	v.homeCluster(fmt.Sprintf("clusters[%d]", home), c, &c.Clusters[home])
+	for i, cluster := range c.Clusters {
+		key := fmt.Sprintf("clusters[%d]", i)
+		v.cluster(key, cluster)
+		v.distinctCluster(key, cluster, c.Clusters[:i])
+	}
+	if !slices.ContainsFunc(c.Clusters, func(cluster Cluster) bool { return cluster.Share().Weight > 0 }) {
+		v.fail("clusters", "no cluster would get traffic: give one of them a weight above 0")
+	}
+}
+
+func (v *checker) homeCluster(key string, c *Config, home *Cluster) {
+	if len(home.Namespaces) == 0 {
+		home.Namespaces = []string{snapshot.AllNamespaces}
+	}
+	switch {
+	case !c.HasSource():
+		c.Kubeconfig = home.Kubeconfig
+	case home.Kubeconfig == "" || c.Kubeconfig == "": // a flag such as --manifests replaces the home's kubeconfig
+		home.Kubeconfig = c.Kubeconfig
+	case home.Kubeconfig != c.Kubeconfig:
+		v.fail(key+".kubeconfig", "the home is read with %s, but the key kubeconfig names %s: remove that key", home.Kubeconfig, c.Kubeconfig)
+	}
+}
+
+func (v *checker) cluster(key string, cluster Cluster) {
+	v.match(key+".name", cluster.Name, dnsLabel, "a valid name: use lower-case letters, digits and hyphens, such as green")
+	if cluster.Weight != nil {
+		within(v, key+".weight", *cluster.Weight, 0, MaxClusterWeight)
+		if cluster.Standby && *cluster.Weight > 0 {
+			v.fail(key+".standby", "a standby has no weight: remove weight or standby")
+		}
+	}
+	if !cluster.Home && cluster.Kubeconfig == "" {
+		v.fail(key+".kubeconfig", "cluster %s has no kubeconfig: write the path of the file that `headgate bootstrap` makes", cluster.Name)
+	}
+	if !cluster.Home && len(cluster.Namespaces) == 0 {
+		v.fail(key+".namespaces", `list the namespaces in which cluster %s may receive traffic, or write ["*"] for all`, cluster.Name)
+	}
+	if !slices.Equal(cluster.Namespaces, []string{snapshot.AllNamespaces}) {
+		v.each(key+".namespaces", cluster.Namespaces, dnsLabel, `the name of a namespace: write names, or only "*"`)
+	}
+}
+
+func (v *checker) distinctCluster(key string, cluster Cluster, earlier []Cluster) {
+	for _, other := range earlier {
+		switch {
+		case other.Name == cluster.Name:
+			v.fail(key+".name", "%q is listed twice: give each cluster its own name", cluster.Name)
+		case other.Home && cluster.Home:
+			v.fail(key+".home", "cluster %s is the home already: keep home: true on one cluster", other.Name)
+		case other.Kubeconfig == cluster.Kubeconfig && cluster.Kubeconfig != "":
+			v.fail(key+".kubeconfig", "%s belongs to cluster %s: give each cluster its own kubeconfig", cluster.Kubeconfig, other.Name)
+		}
+	}
+}
