@@ -1,0 +1,88 @@
+package model
+
+import "slices"
+
+// ClusterPeers is one cluster of an upstream together with its best peers.
+type ClusterPeers struct {
+	ClusterShare
+	// Peers are the cluster's healthy peers. Without any, they are its draining peers, and without those, the peers that are down.
+	Peers []Peer
+	// Part is the cluster's fraction of the new traffic, from 0 to 1.
+	Part float64
+}
+
+// Healthy reports whether the cluster has a peer that is neither down nor draining.
+func (c *ClusterPeers) Healthy() bool { return len(c.Peers) > 0 && c.Peers[0].rank() == 0 }
+
+// rank orders peers by how fit they are for a new connection; 0 is the best.
+func (p Peer) rank() int {
+	rank := 0
+	if p.Draining {
+		rank++
+	}
+	if p.Down {
+		rank += 2
+	}
+	return rank
+}
+
+// Divide groups peers by their cluster, and says which part of the new traffic each cluster gets. The result has the order of Shares.
+// For example, with the weights 90 and 10 the parts are 0.9 and 0.1, or 0 and 1 while all peers of the first cluster are down.
+func (c *Clusters) Divide(peers []Peer) []ClusterPeers {
+	clusters := make([]ClusterPeers, len(c.Shares))
+	for i, share := range c.Shares {
+		clusters[i].ClusterShare = share
+	}
+	for _, p := range peers {
+		switch own := &clusters[p.Cluster]; {
+		case len(own.Peers) == 0 || p.rank() == own.Peers[0].rank():
+			own.Peers = append(own.Peers, p)
+		case p.rank() < own.Peers[0].rank():
+			own.Peers = []Peer{p}
+		}
+	}
+	serving := servingClusters(clusters)
+	total := 0.0
+	for _, cluster := range serving {
+		total += float64(max(cluster.Weight, 1))
+	}
+	for _, cluster := range serving {
+		cluster.Part = float64(max(cluster.Weight, 1)) / total
+	}
+	return clusters
+}
+
+// servingClusters returns the clusters in use that have the best peers. Among those, clusters with a weight go before standbys.
+func servingClusters(clusters []ClusterPeers) []*ClusterPeers {
+	var serving []*ClusterPeers
+	for i := range clusters {
+		switch c := &clusters[i]; {
+		case len(c.Peers) == 0 || c.Weight == 0 && !c.Standby:
+		case len(serving) == 0 || c.Peers[0].rank() == serving[0].Peers[0].rank():
+			serving = append(serving, c)
+		case c.Peers[0].rank() < serving[0].Peers[0].rank():
+			serving = []*ClusterPeers{c}
+		}
+	}
+	if slices.ContainsFunc(serving, func(c *ClusterPeers) bool { return !c.Standby }) {
+		return slices.DeleteFunc(serving, func(c *ClusterPeers) bool { return c.Standby })
+	}
+	return serving
+}
+
+// ClusterOf returns the name of a peer's cluster, or "" if the upstream has only one.
+func (u *Upstream) ClusterOf(p Peer) string {
+	if u.Clusters == nil || int(p.Cluster) >= len(u.Clusters.Shares) {
+		return ""
+	}
+	return u.Clusters.Shares[p.Cluster].Name
+}
+
+// PeersInUse returns the peers without those of the clusters that get no new traffic now. The caller must not change the result.
+func (u *Upstream) PeersInUse() []Peer {
+	if u.Clusters == nil {
+		return u.Peers
+	}
+	clusters := u.Clusters.Divide(u.Peers)
+	return slices.DeleteFunc(slices.Clone(u.Peers), func(p Peer) bool { return clusters[p.Cluster].Part == 0 })
+}
