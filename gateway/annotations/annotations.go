@@ -121,6 +121,7 @@ func OfService() []Annotation {
 		healthCheck(),
 		serviceLoadBalance(),
 		reach(),
+		clusters(),
 		retryBudget(),
 	}
 	all = slices.Concat(all, ejectFamily(), healthCheckFamily(), limitFamily(), streamFamily(), OfAddresses())

@@ -84,6 +84,7 @@ func grammars() map[string]string {
 		"headgate.io/health-check-path":     filtertest.Target,
 		"headgate.io/health-check-rise":     filtertest.Number,
 		"headgate.io/health-check-status":   `[ ,\t\n]*(0*[1-5][0-9]{2}(-0*[1-5][0-9]{2})?[ ,\t\n]*)+`,
+		"headgate.io/clusters":              `all|home`,
 		"headgate.io/reach":                 `auto|pod|nodeport|service`,
 		"headgate.io/health-check-timeout":  filtertest.Time,
 		"headgate.io/load-balance":          `round_robin|least_conn|p2c|ewma|random`,

@@ -70,7 +70,17 @@ type Balancing struct {
 	SlowStart     time.Duration      `json:",omitzero"`
 	Check         *model.HealthCheck `json:",omitzero"`
 	Stream        StreamOptions      `json:",omitzero"`
+	Clusters      ClusterScope       `json:",omitzero"`
 }
+
+// ClusterScope says which of several clusters may serve a Service.
+type ClusterScope string
+
+// The scopes.
+const (
+	AllClusters ClusterScope = "all"
+	HomeCluster ClusterScope = "home"
+)
 
 // PeerTLS is how the proxy speaks TLS to peers. It counts only with a Secret, as in ingress-nginx.
 type PeerTLS struct {

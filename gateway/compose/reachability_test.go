@@ -73,7 +73,9 @@ func TestPeersFollowTheWays(t *testing.T) {
 		if got != c.want || (len(r.Problems) == 0) != (c.problem == "") || !strings.Contains(fmt.Sprint(r.Problems), c.problem) {
 			t.Errorf("%v: got %s, %v", c, got, r.Problems)
 		}
-		if r.Backends[0] != before.Backends[0] || b.UseWays(table, nil) {
+		planned := *r.Backends[0]
+		planned.NeedsCompanion = false // it follows from the table, and the planner does not read it
+		if !planned.Equal(before.Backends[0]) || b.UseWays(table, nil) {
 			t.Errorf("%v: builds and plans would never come to rest", c)
 		}
 	}

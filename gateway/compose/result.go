@@ -100,9 +100,11 @@ func (r *Result) IsShadowed(o problem.Object) bool {
 
 // Services says how the peers of each backend are reached.
 func (r *Result) Services() []reach.ServiceReport {
-	reports := make([]reach.ServiceReport, len(r.Backends))
-	for i, b := range r.Backends {
-		reports[i] = r.Ways.Describe(b, r.Model.UpstreamNamed(b.Upstream))
+	reports := make([]reach.ServiceReport, 0, len(r.Backends))
+	for _, b := range r.Backends {
+		if b.Cluster == "" || b.HomeOnly == "" {
+			reports = append(reports, r.Ways.Describe(b, r.Model.UpstreamNamed(b.Upstream)))
+		}
 	}
 	return reports
 }

@@ -24,7 +24,7 @@ func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
 	}
 	paths := make([]reach.ServicePath, 0, len(r.Backends))
 	for _, b := range r.Backends {
-		if !b.ProbesByTCP() || r.Model.UpstreamNamed(b.Upstream).Reserve {
+		if b.Cluster != "" || !b.ProbesByTCP() || r.Model.UpstreamNamed(b.Upstream).Reserve {
 			continue
 		}
 		addresses, ofStream := ofStreams[b.Upstream]

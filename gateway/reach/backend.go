@@ -17,6 +17,8 @@ type Backend struct {
 	Endpoints []Endpoint
 	// NeedsCompanion is set if the Service has no NodePort of its own for this port, and cannot be reached without one.
 	NeedsCompanion bool
+	// HomeOnly says why only the home cluster serves the upstream, although other clusters list its namespace.
+	HomeOnly string
 }
 
 // Terms are the settings of a Service that decide how one of its ports is reached.
@@ -54,7 +56,7 @@ func (e Endpoint) Compare(o Endpoint) int {
 
 // Equal reports whether two backends, which may be nil, have the same content.
 func (b *Backend) Equal(o *Backend) bool {
-	return b == o || b != nil && o != nil && b.Terms == o.Terms && b.NeedsCompanion == o.NeedsCompanion &&
+	return b == o || b != nil && o != nil && b.Terms == o.Terms && b.NeedsCompanion == o.NeedsCompanion && b.HomeOnly == o.HomeOnly &&
 		slices.Equal(b.Endpoints, o.Endpoints)
 }
 
@@ -62,7 +64,15 @@ func (b *Backend) hasIPv6() bool {
 	return len(b.Endpoints) > 0 && b.Endpoints[len(b.Endpoints)-1].Address.Addr().Is6()
 }
 
-func (b *Backend) key() snapshot.Key { return snapshot.Key{Name: string(b.Upstream)} }
+// ID is unique among backends, such as "shop/web/80 in cluster green". IDs sort by upstream, with the home's backend first.
+func (t *Terms) ID() string {
+	if t.Cluster == "" {
+		return string(t.Upstream)
+	}
+	return string(t.Upstream) + " in cluster " + t.Cluster
+}
+
+func (b *Backend) key() snapshot.Key { return snapshot.Key{Name: b.ID()} }
 
 func (t *Terms) namespace() string {
 	namespace, _, _ := strings.Cut(string(t.Upstream), "/")

@@ -5,6 +5,8 @@ import (
 	"math"
 	"net/netip"
 	"slices"
+
+	"headgate/gateway/snapshot"
 )
 
 // Choice is where the requests of a backend go.
@@ -28,6 +30,8 @@ type Peer struct {
 	// Weight of a NodePort is the number of ready pods that it stands for.
 	Weight   uint16 `json:"weight"`
 	Draining bool   `json:"draining,omitempty"`
+
+	ambiguous bool // see Table.ambiguous
 }
 
 // Choose picks the peers of a backend. Each pod is reached by its best address or else by the NodePort of its node. Peers that are not
@@ -60,18 +64,28 @@ func (t *Table) Choose(b *Backend) Choice {
 		best := t.bestReady(peers)
 		peers = slices.DeleteFunc(peers, func(p Peer) bool { return p.State == Down || !p.Draining && t.rank(p) < best })
 	}
-	c.Peers = mergeNodePorts(peers)
+	c.Peers = mergeNodePorts(slices.DeleteFunc(peers, func(p Peer) bool { return p.ambiguous }))
 	return c
+}
+
+// podOf says how an endpoint is reached at its own address.
+func (t *Table) podOf(b *Backend, e Endpoint) Peer {
+	pod := Peer{Address: e.Address, Node: e.Node, Pod: e.Pod, Way: WayDirect, State: Up, Weight: 1, Draining: e.Draining}
+	if n := t.Nodes[e.Node]; n != nil {
+		pod.Way, pod.State = n.find(e.Address.Addr())
+	}
+	if t.ambiguous(b, pod) {
+		pod.State = Down
+		pod.ambiguous = true
+	}
+	return pod
 }
 
 // reach finds the method for one endpoint.
 func (t *Table) reach(b *Backend, e Endpoint) Peer {
-	pod := Peer{Address: e.Address, Node: e.Node, Pod: e.Pod, Way: WayDirect, State: Up, Weight: 1, Draining: e.Draining}
+	pod := t.podOf(b, e)
 	n := t.Nodes[e.Node]
-	if n != nil {
-		pod.Way, pod.State = n.find(e.Address.Addr())
-	}
-	doubtful := t.Blocked && (pod.State == Pending || n == nil && e.Node != "")
+	doubtful := (t.Blocked || n != nil && n.Later) && (pod.State == Pending || n == nil && e.Node != "")
 	if !b.allowsNodePort() || b.wantsPods() && pod.State != Down && !doubtful {
 		return pod
 	}
@@ -82,10 +96,11 @@ func (t *Table) reach(b *Backend, e Endpoint) Peer {
 		}
 		return pod
 	}
-	if b.wantsPods() && n.NodePorts[f] == Down {
+	if b.wantsPods() && n.NodePorts[f] == Down && !pod.ambiguous {
 		return pod
 	}
 	port := pod
+	port.ambiguous = false
 	port.Address, port.Way, port.State = netip.AddrPortFrom(n.Addresses[f], b.NodePort), WayNodePort, n.NodePorts[f]
 	return port
 }
@@ -172,6 +187,9 @@ func (t *Table) preference(p Peer) int {
 func (t *Table) spares(b *Backend) []Peer {
 	var peers []Peer
 	for _, name := range t.Spares {
+		if snapshot.QualifierOfNode(name) != b.Cluster {
+			continue
+		}
 		n := t.Nodes[name]
 		best := Peer{State: Down}
 		for _, e := range []Endpoint{b.Endpoints[0], b.Endpoints[len(b.Endpoints)-1]} {

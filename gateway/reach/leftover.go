@@ -98,7 +98,7 @@ func (p *Planner) neededOf(routes *prefixMap[*leftover]) map[netip.Prefix]bool {
 	for _, b := range p.backends {
 		for _, e := range b.Endpoints {
 			a := e.Address.Addr()
-			if to, l := routes.find(single(a)); l != nil {
+			if to, l := routes.find(single(a)); l != nil && p.podNetworks[b.Cluster].Overlaps == "" {
 				n := p.nodes[e.Node]
 				needed[to] = needed[to] || n == nil || n.cut || !n.sites[familyOf(a)].route.Via.IsValid()
 			}

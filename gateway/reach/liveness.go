@@ -2,6 +2,7 @@ package reach
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -20,12 +21,12 @@ func (p *Planner) watched() []netip.Addr {
 		return nil
 	}
 	list := make([]netip.Addr, 0, len(p.desired.Watch))
-	ready := 0
+	ready := map[*cluster]int{}
 	for _, n := range p.sorted {
 		if n.object.Ready {
-			ready++
+			ready[n.cluster]++
 		}
-		wanted := len(n.uses) > 0 || n.object.Ready && (n.dead || ready <= referenceNodes)
+		wanted := len(n.uses) > 0 || n.object.Ready && (n.dead || ready[n.cluster] <= referenceNodes)
 		for f := range families {
 			if a := n.sites[f].neighbour; wanted && a.IsValid() {
 				list = append(list, a)
@@ -97,9 +98,10 @@ func (p *Planner) liveness(n *node) State {
 }
 
 // freeze decides whether so many nodes are lost that the fault is probably this host's. Nodes that the cluster also reports as not
-// ready do not count.
+// ready do not count. With several clusters, all that are in use must be lost: otherwise the others take over.
 func (p *Planner) freeze() {
 	lost, judged := 0, 0
+	majority := map[*cluster]int{} // lost nodes less the others
 	for _, n := range p.sorted {
 		state := p.liveness(n)
 		switch {
@@ -111,14 +113,17 @@ func (p *Planner) freeze() {
 		if state == Up && n.state.serves() {
 			n.good = n.state
 		}
-		if n.object.Ready && state != Pending {
+		if n.object.Ready && state != Pending && p.inUse(n.cluster) {
 			judged++
 			if state == Down {
 				lost++
+				majority[n.cluster]++
+			} else {
+				majority[n.cluster]--
 			}
 		}
 	}
-	if 2*lost <= judged || p.onePolicyExplainsLoss() {
+	if lost == 0 || slices.Min(slices.Collect(maps.Values(majority))) <= 0 || p.onePolicyExplainsLoss() {
 		p.frozen = ""
 		return
 	}
@@ -133,7 +138,7 @@ func (p *Planner) freeze() {
 func (p *Planner) onePolicyExplainsLoss() bool {
 	namespaces := map[string]bool{}
 	for _, n := range p.sorted {
-		if !n.object.Ready || n.lostSince.IsZero() {
+		if !n.object.Ready || n.lostSince.IsZero() || !p.inUse(n.cluster) {
 			continue
 		}
 		if n.dead || n.cut {
@@ -166,7 +171,7 @@ func (p *Planner) toShow(n *node) *NodeState {
 	case p.held(n):
 		return n.good
 	case n.cut && p.frozen == "":
-		return &NodeState{Dead: true, Addresses: n.state.Addresses, NodePorts: n.state.NodePorts}
+		return &NodeState{Dead: true, Unproven: n.state.Unproven, Addresses: n.state.Addresses, NodePorts: n.state.NodePorts}
 	}
 	return n.state
 }

@@ -12,13 +12,19 @@ import (
 
 // node is all that the planner knows of a Node.
 type node struct {
-	object     *snapshot.Node
-	addresses  []netip.Addr // all that it names
+	object     *snapshot.Node // with its qualified name
+	addresses  []netip.Addr   // all that it names
 	sites      [families]site
 	ignored    string // why it gets neither routes nor probes
 	blocks     []netip.Prefix
 	blocksFrom string
 	problems   []Problem // of its addresses and blocks
+
+	cluster *cluster
+	// probeName stays when the node's qualified name changes.
+	probeName string
+	// unproven is set from the time when another cluster has the node's pod addresses, until one of its own pods has answered.
+	unproven bool
 
 	uses  []use
 	stale bool // its destinations must be found again
@@ -34,8 +40,8 @@ type node struct {
 	state, good, shown *NodeState
 }
 
-func newNode() *node {
-	n := &node{}
+func newNode(probeName string) *node {
+	n := &node{probeName: probeName}
 	for f := range families {
 		*n.given(f) = path{family: f, given: true, state: Pending}
 		*n.open(f) = path{family: f, state: Pending}
@@ -152,6 +158,8 @@ func (p *Planner) destinationOf(n *node, u use) netip.Prefix {
 	}
 	block, owner := p.blocks.find(single(a))
 	switch {
+	case owner == nil && n.cluster.later, owner != nil && owner.cluster != n.cluster: // the address may belong to another cluster
+		return netip.Prefix{}
 	case owner != n && u.byHand && (owner != nil || !contains(p.guard.podCIDRs, a)):
 		return netip.Prefix{}
 	case owner != n:
@@ -181,12 +189,15 @@ func (p *Planner) updateNode(n *node) {
 	for i := range n.paths {
 		pa := &n.paths[i]
 		p.follow(n, pa)
+		n.unproven = n.unproven && pa.state != Up
 		next.Rejects = next.Rejects || pa.rejects()
 		for i := range pa.destinations {
 			d := &pa.destinations[i]
 			next.Pods = append(next.Pods, Span{d.to, pa.way, pa.stateOf(d)})
 		}
 	}
+	next.Later = n.cluster.later && n.ignored == ""
+	next.Unproven = n.unproven && n.ignored == ""
 	for f, silent := range n.silent {
 		if silent { // for pods in the host network
 			next.Pods = append(next.Pods, Span{single(n.sites[f].neighbour), WayNone, Down})
@@ -215,12 +226,12 @@ func (p *Planner) updateNodePort(n *node, f family, pods *NodeState) State {
 	if c.stale || spare || n.state == nil || !slices.Equal(pods.Pods, n.state.Pods) {
 		uses := p.needNodePort(n, f, pods)
 		if spare {
-			uses = append(uses, p.sparePorts[f]...)
+			uses = append(uses, usesIn(n.cluster, p.sparePorts[f])...)
 		}
 		for i, u := range uses {
 			uses[i].address = netip.AddrPortFrom(s.address, u.terms.NodePort)
 		}
-		p.setCandidates(c, ProbeKey{n.object.Name, f == ipv6, string(WayNodePort) + " " + s.address.String()}, uses)
+		p.setCandidates(c, ProbeKey{n.probeName, f == ipv6, string(WayNodePort) + " " + s.address.String()}, uses)
 		c.stale = spare // so that its candidates are updated when it is no longer a spare
 	}
 	state := p.evaluate(c)
@@ -236,27 +247,36 @@ func (p *Planner) needNodePort(n *node, f family, pods *NodeState) []use {
 		if !u.terms.allowsNodePort() || familyOf(u.address.Addr()) != f {
 			continue
 		}
-		if _, state := pods.find(u.address.Addr()); state == Down || !u.terms.wantsPods() {
+		way, state := pods.find(u.address.Addr())
+		unsafe := (pods.Later || pods.Unproven) && (way == WayDirect || state != Up)
+		if state == Down || unsafe || !u.terms.wantsPods() {
 			uses = append(uses, u)
 		}
 	}
 	return uses
 }
 
-// maxSpares is enough to survive the loss of one or two.
+// usesIn returns the uses of one cluster. The same NodePort leads to another Service in each cluster.
+func usesIn(c *cluster, uses []use) []use {
+	return slices.DeleteFunc(slices.Clone(uses), func(u use) bool { return u.terms.Cluster != c.qualifier })
+}
+
+// maxSpares, for each cluster, is enough to survive the loss of one or two.
 const maxSpares = 3
 
 // findSpares picks the spare nodes and the ports that they are probed on, and reports whether these have changed.
 func (p *Planner) findSpares() bool {
 	var spares []string
 	var ports [families][]use
+	sparesIn := map[*cluster]int{}
 	for _, n := range p.sorted {
-		if len(spares) < maxSpares && !n.state.Avoid && !n.dead && n.ignored == "" {
+		if sparesIn[n.cluster] < maxSpares && !n.state.Avoid && !n.dead && n.ignored == "" {
+			sparesIn[n.cluster]++
 			spares = append(spares, n.object.Name)
 		}
 		for f := range families {
 			hasPods := n.ports[f].active() || len(n.open(f).destinations)+len(n.given(f).destinations) > 0
-			if hasPods && n.state.NodePorts[f] == Down && !n.dead && len(ports[f]) < MaxProbeTargets {
+			if hasPods && n.state.NodePorts[f] == Down && !n.dead && len(usesIn(n.cluster, ports[f])) < MaxProbeTargets {
 				ports[f] = append(ports[f], slices.DeleteFunc(p.needNodePort(n, f, n.state), func(u use) bool { return u.terms.Local })...)
 			}
 		}

@@ -114,14 +114,14 @@ func (p *Planner) needsRoutes(n *node, pa *path) bool {
 	}
 	for i := range pa.destinations {
 		d := &pa.destinations[i]
-		if !d.hop.usable() {
+		if !d.hop.usable() || n.unproven { // the host's own route may still lead to the cluster that had these addresses
 			return true
 		}
 		if d.lender != nil && (d.lender.open(pa.family).own || slices.Contains(d.lender.addresses, d.hop.Via)) {
 			return true // packets would go to the wrong node
 		}
 	}
-	return pa.trials == 0 && !pa.hostWorked && p.evidence[pa.hostRoute().To] == Down
+	return pa.trials == 0 && !pa.hostWorked && p.evidence[n.hostRouteKey(pa)] == Down
 }
 
 // route sets the method of a path and the routes that it needs.
@@ -229,7 +229,8 @@ func (p *Planner) probe(n *node, pa *path) State {
 				uses = append(uses, d.uses...)
 			}
 		}
-		p.setCandidates(c, ProbeKey{n.object.Name, pa.family == ipv6, fmt.Sprintf("%s %t %s %s", pa.way, pa.given, pa.via.Via, pa.via.Tunnel.MAC)}, uses)
+		method := fmt.Sprintf("%s %t %s %s", pa.way, pa.given, pa.via.Via, pa.via.Tunnel.MAC)
+		p.setCandidates(c, ProbeKey{n.probeName, pa.family == ipv6, method}, uses)
 	}
 	state := p.evaluate(c)
 	if state == Up && !c.connected && pa.way == WayDefault && !pa.hostWorked && (!c.udpOnly || p.canRoute(n, pa) && p.routeIsLikely(n, pa)) {
@@ -249,7 +250,7 @@ func (p *Planner) fail(n *node, pa *path) {
 		if first {
 			pa.state = Pending
 		}
-	case pa.routed() && !pa.ownWorked && (pa.way == WayVXLAN && !pa.rejects() || pa.hostWorked || p.evidence[pa.hostRoute().To] == Up):
+	case pa.routed() && !pa.ownWorked && (pa.way == WayVXLAN && !pa.rejects() || pa.hostWorked || p.evidence[n.hostRouteKey(pa)] == Up):
 		// The routes did not help, and would hide it when the host's own route works again. They never carried a request.
 		routes := pa.routes
 		p.setRoutes(pa, nil)
@@ -266,21 +267,31 @@ func (p *Planner) fail(n *node, pa *path) {
 // routeIsLikely reports the usual case, in which one failed round is enough: the node is on the link, and nothing suggests that the
 // default route leads to pods.
 func (p *Planner) routeIsLikely(n *node, pa *path) bool {
-	return pa.way == WayDefault && n.sites[pa.family].route.direct() && !pa.hostWorked && p.evidence[pa.hostRoute().To] != Up
+	return pa.way == WayDefault && n.sites[pa.family].route.direct() && !pa.hostWorked && p.evidence[n.hostRouteKey(pa)] != Up
+}
+
+// hostRouteKey names a route of the host as a way to the pods of one cluster.
+type hostRouteKey struct {
+	to      netip.Prefix
+	cluster string
+}
+
+func (n *node) hostRouteKey(pa *path) hostRouteKey {
+	return hostRouteKey{pa.hostRoute().To, n.cluster.name}
 }
 
 // gatherEvidence says for each route of the host whether it leads to pods: Up if it does for some node, Down if only routes of
 // headgate's do. Nodes without pods to probe use that result.
-func (p *Planner) gatherEvidence() map[netip.Prefix]State {
-	evidence := map[netip.Prefix]State{}
+func (p *Planner) gatherEvidence() map[hostRouteKey]State {
+	evidence := map[hostRouteKey]State{}
 	for _, n := range p.sorted {
 		for f := range families {
 			switch pa := n.open(f); {
 			case pa.state != Up:
 			case !pa.own:
-				evidence[pa.hostRoute().To] = Up
-			case pa.ownWorked && evidence[pa.hostRoute().To] == "":
-				evidence[pa.hostRoute().To] = Down
+				evidence[n.hostRouteKey(pa)] = Up
+			case pa.ownWorked && evidence[n.hostRouteKey(pa)] == "":
+				evidence[n.hostRouteKey(pa)] = Down
 			}
 		}
 	}

@@ -70,7 +70,7 @@ type Planner struct {
 	last Plan
 
 	backends []*Backend
-	terms    map[string]*Terms // by upstream
+	terms    map[string]*Terms // by ID
 	nodes    map[string]*node
 	sorted   []*node
 
@@ -79,12 +79,14 @@ type Planner struct {
 	guard  *guard
 	routed []netip.Prefix // see Table.Routed
 
+	podNetworks map[string]PodNetwork // see Table.PodNetworks
+
 	adopted   bool
 	holders   map[netip.Prefix]*path
 	leftovers map[netip.Prefix]*leftover
 	desired   Desired
 
-	evidence    map[netip.Prefix]State // see gatherEvidence
+	evidence    map[hostRouteKey]State // see gatherEvidence
 	spares      []string
 	sparePorts  [families][]use
 	frozen      string // why
@@ -140,10 +142,7 @@ func (p *Planner) Plan(in Input) Plan {
 }
 
 func (in *Input) movedSince(old *Input) bool {
-	a := in.Snapshot
-	b := old.Snapshot
-	return in.Deny != old.Deny || !slices.Equal(a.Nodes, b.Nodes) || !slices.Equal(a.BlockAffinities, b.BlockAffinities) ||
-		!slices.Equal(a.BlockAffinitiesV3, b.BlockAffinitiesV3) || !slices.Equal(a.CiliumNodes, b.CiliumNodes) ||
+	return in.Deny != old.Deny || !sameNodes(in.Snapshot, old.Snapshot) ||
 		!reflect.DeepEqual(in.Host, old.Host) || !reflect.DeepEqual(in.Options, old.Options)
 }
 
@@ -182,12 +181,15 @@ func (p *Planner) table() *Table {
 			n.shown = s
 			changed = true
 		}
+		if n.cluster.later {
+			continue
+		}
 		for i := range n.paths {
 			pa := &n.paths[i]
 			up, down = up || pa.state == Up && pa.check.active(), down || pa.state == Down && pa.check.active()
 		}
 	}
-	next := &Table{Spares: p.spares, Blocked: down && !up, Routed: p.routed}
+	next := &Table{Spares: p.spares, Blocked: down && !up, Routed: p.routed, PodNetworks: p.podNetworks}
 	if p.frozen != "" {
 		next.Blocked = old.Blocked
 	}
@@ -247,6 +249,9 @@ func (n *node) waiting() bool {
 func (p *Planner) problems() []Problem {
 	var problems []Problem
 	for _, n := range p.sorted {
+		if n.cluster.qualifier != "" { // problems become Events in the home; the report still shows this node
+			continue
+		}
 		problems = append(problems, n.problems...)
 		if n.dead && n.object.Ready && !p.held(n) {
 			problems = append(problems, Problem{Node: n.object, Message: "the node is Ready, but does not answer ARP or neighbor solicitations " +

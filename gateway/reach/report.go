@@ -45,8 +45,10 @@ type NodeReport struct {
 // ServiceReport is one upstream.
 type ServiceReport struct {
 	Upstream model.UpstreamID `json:"upstream"`
-	Mode     model.ReachMode  `json:"mode"`
-	Peers    []Peer           `json:"peers"`
+	// Cluster is empty for the home. With several clusters, an upstream has one report for each.
+	Cluster string          `json:"cluster,omitempty"`
+	Mode    model.ReachMode `json:"mode"`
+	Peers   []Peer          `json:"peers"`
 	// Unreached are live nodes whose pods cannot be reached by any method. Unreachable is set if that holds for all peers.
 	Unreached   []string `json:"unreached,omitempty"`
 	Unreachable bool     `json:"unreachable,omitempty"`
@@ -157,6 +159,10 @@ const silentNode = "the node does not answer ARP or neighbor solicitations"
 
 func describeIdle(n *node) NodeReport {
 	r := NodeReport{Node: n.object.Name, Way: WayDirect, State: Pending, Why: cmp.Or(n.ignored, "nothing on it needs a route or a probe")}
+	if n.cluster.overlaps != "" && n.ignored == "" {
+		r.Way = WayNodePort
+		r.Why = n.cluster.whyNodePorts()
+	}
 	if len(n.problems) > 0 {
 		r.Why = n.problems[0].Message
 	}
@@ -204,6 +210,8 @@ func (p *Planner) why(n *node, pa *path) string {
 		return "the link of this host to the node is down"
 	case n.dead || n.silent[pa.family]:
 		return silentNode
+	case n.cluster.overlaps != "":
+		return n.cluster.whyNodePorts()
 	case len(pa.destinations) == 0:
 		return "only its NodePorts are needed"
 	}
@@ -260,7 +268,7 @@ func (p *Planner) whyNoRoute(n *node, pa *path) string {
 // Describe says how the final peers of an upstream are reached.
 func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {
 	c := t.Choose(b)
-	r := ServiceReport{Upstream: u.ID, Mode: cmp.Or(b.Mode, model.ReachAuto), Peers: []Peer{}}
+	r := ServiceReport{Upstream: u.ID, Cluster: b.Cluster, Mode: cmp.Or(b.Mode, model.ReachAuto), Peers: []Peer{}}
 	if !u.Reserve {
 		r.Unreached = c.Unreached
 		r.Unreachable = c.AllDown
@@ -271,6 +279,9 @@ func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {
 	}
 	for _, served := range u.Peers {
 		peer, found := chosen[served.Address]
+		if !found && (u.Clusters != nil || b.Cluster != "") { // a peer of another cluster
+			continue
+		}
 		if !found {
 			peer = Peer{Address: served.Address, Way: WayService, State: Up}
 		}
@@ -289,7 +300,9 @@ func (r *Report) AddVerdicts(verdicts []ServiceVerdict) {
 		byUpstream[v.Upstream] = append(byUpstream[v.Upstream], v)
 	}
 	for i := range r.Services {
-		r.Services[i].Verdicts = byUpstream[r.Services[i].Upstream]
+		if r.Services[i].Cluster == "" {
+			r.Services[i].Verdicts = byUpstream[r.Services[i].Upstream]
+		}
 	}
 }
 

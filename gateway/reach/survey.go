@@ -49,41 +49,19 @@ type site struct {
 
 // survey finds the addresses and blocks of all nodes. It runs when a node, a block, the host or the options have changed.
 func (p *Planner) survey() {
-	s := p.in.Snapshot
 	p.hops, p.blocks = hopsOf(p.in.Host), prefixMap[*node]{}
-	p.listNodes(s.Nodes)
-	calico := s.CalicoBlocks()
-	cilium := map[string]snapshot.CiliumNode{}
-	for _, c := range s.CiliumNodes {
-		cilium[c.Name] = *c
+	clusters := clustersOf(p.in.Snapshot)
+	p.listNodes(clusters)
+	for _, c := range clusters {
+		p.surveyCluster(c)
 	}
-	for _, n := range p.sorted {
-		switch o := n.object; {
-		case len(cilium[o.Name].PodCIDRs) > 0:
-			n.blocks = cilium[o.Name].PodCIDRs
-			n.blocksFrom = "CiliumNode"
-		case len(calico) > 0: // Calico's own IPAM ignores spec.podCIDRs, also on a node that has no block yet
-			n.blocks = calico[o.Name]
-			n.blocksFrom = "BlockAffinity"
-		case o.OVN != nil && len(o.OVN.Subnets) > 0:
-			n.blocks = o.OVN.Subnets
-			n.blocksFrom = "k8s.ovn.org/node-subnets"
-		default:
-			n.blocks = o.PodCIDRs
-			n.blocksFrom = "spec.podCIDRs"
-		}
-		n.stale = true
-		n.problems = nil
-		before := n.sites
-		p.locate(n, cilium[n.object.Name].InternalIPs)
-		for f := range families {
-			if n.sites[f].route != before[f].route { // such as with another reach.vxlanPort: the new route is tried at once
-				n.open(f).nextTrial = time.Time{}
-			}
-		}
+	p.separateClusters(clusters)
+	for _, c := range clusters {
+		c.objects = nil // or the nodes would keep an old snapshot in memory
 	}
 	p.guard = p.newGuard()
 	p.assignBlocks()
+	p.notePodNetworks()
 	p.routed = nil
 	for to, h := range p.hops.values {
 		if _, owner := p.blocks.find(to); h.usable() && owner == nil {
@@ -95,30 +73,40 @@ func (p *Planner) survey() {
 	p.targetsChanged = true
 }
 
-// listNodes updates the list of nodes, and keeps the state of those that remain.
-func (p *Planner) listNodes(objects []*snapshot.Node) {
-	old := p.nodes
-	p.nodes, p.sorted = map[string]*node{}, make([]*node, len(objects))
-	for i, o := range objects {
-		n := old[o.Name]
-		if n == nil {
-			n = newNode()
-			p.nodes[o.Name] = n
-		}
-		delete(old, o.Name)
-		n.object, p.sorted[i] = o, n
-	}
-	if len(p.nodes) > 0 { // only the new ones so far
-		for _, b := range p.backends {
-			p.addUses(p.terms[string(b.Upstream)], b.Endpoints)
-		}
+// surveyCluster finds the addresses of the nodes of one cluster, and the blocks that they claim.
+func (p *Planner) surveyCluster(c *cluster) {
+	calico := c.objects.CalicoBlocks()
+	cilium := map[string]snapshot.CiliumNode{}
+	for _, object := range c.objects.CiliumNodes {
+		cilium[object.Name] = *object
 	}
 	for _, n := range p.sorted {
-		p.nodes[n.object.Name] = n
-	}
-	for _, n := range old {
-		for i := range n.paths {
-			p.setRoutes(&n.paths[i], nil)
+		if n.cluster != c {
+			continue
+		}
+		name := strings.TrimPrefix(n.object.Name, c.qualifier+"/")
+		switch o := n.object; {
+		case len(cilium[name].PodCIDRs) > 0:
+			n.blocks = cilium[name].PodCIDRs
+			n.blocksFrom = "CiliumNode"
+		case len(calico) > 0: // Calico's own IPAM ignores spec.podCIDRs, also on a node that has no block yet
+			n.blocks = calico[name]
+			n.blocksFrom = "BlockAffinity"
+		case o.OVN != nil && len(o.OVN.Subnets) > 0:
+			n.blocks = o.OVN.Subnets
+			n.blocksFrom = "k8s.ovn.org/node-subnets"
+		default:
+			n.blocks = o.PodCIDRs
+			n.blocksFrom = "spec.podCIDRs"
+		}
+		n.stale = true
+		n.problems = nil
+		before := n.sites
+		p.locate(n, cilium[name].InternalIPs)
+		for f := range families {
+			if n.sites[f].route != before[f].route { // such as with another reach.vxlanPort: the new route is tried at once
+				n.open(f).nextTrial = time.Time{}
+			}
 		}
 	}
 }

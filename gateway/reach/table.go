@@ -1,6 +1,7 @@
 package reach
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 )
@@ -28,6 +29,8 @@ type Table struct {
 	Blocked bool `json:"blocked,omitempty"`
 	// Routed are the destinations of the host's own routes, outside the blocks of nodes.
 	Routed []netip.Prefix `json:"routed,omitempty"`
+	// PodNetworks has the clusters by qualifier. It is empty with only one cluster.
+	PodNetworks map[string]PodNetwork `json:"podNetworks,omitempty"`
 }
 
 // NodeState is what is reachable on one node.
@@ -37,6 +40,10 @@ type NodeState struct {
 	Avoid bool `json:"avoid,omitempty"`
 	// Rejects is set if the node rejects connections to its pods, as some CNIs do for a NetworkPolicy.
 	Rejects bool `json:"rejects,omitempty"`
+	// Later is set if the node's cluster did not join first. Its pods are used only inside the cluster's known blocks.
+	Later bool `json:"later,omitempty"`
+	// Unproven is set if another cluster has, or had, the same pod addresses. Pods are used only once they have answered a probe.
+	Unproven bool `json:"unproven,omitempty"`
 	// Pods has the longest prefixes first. An endpoint in none of them is not probed, and used as it is.
 	Pods []Span `json:"pods,omitempty"`
 	// Addresses and NodePorts are by family, IPv4 first.
@@ -68,7 +75,7 @@ const (
 
 func (s *NodeState) equal(o *NodeState) bool {
 	return o != nil && s.Dead == o.Dead && s.Avoid == o.Avoid && s.Rejects == o.Rejects && s.Addresses == o.Addresses &&
-		s.NodePorts == o.NodePorts && slices.Equal(s.Pods, o.Pods)
+		s.Later == o.Later && s.Unproven == o.Unproven && s.NodePorts == o.NodePorts && slices.Equal(s.Pods, o.Pods)
 }
 
 // find returns how a pod of this node is reached.
@@ -85,11 +92,15 @@ func (s *NodeState) find(a netip.Addr) (Way, State) {
 }
 
 func (t *Table) equalButNodes(o *Table) bool {
-	return t.Blocked == o.Blocked && slices.Equal(t.Spares, o.Spares) && slices.Equal(t.Routed, o.Routed)
+	return t.Blocked == o.Blocked && slices.Equal(t.Spares, o.Spares) && slices.Equal(t.Routed, o.Routed) &&
+		maps.EqualFunc(t.PodNetworks, o.PodNetworks, PodNetwork.equal)
 }
 
 // Affects returns a function that reports whether Choose may give another answer for a backend than it did with old.
 func (t *Table) Affects(old *Table) func(*Backend) bool {
+	if !maps.EqualFunc(t.PodNetworks, old.PodNetworks, PodNetwork.equal) {
+		return func(*Backend) bool { return true }
+	}
 	changed := map[string]bool{}
 	for _, nodes := range []map[string]*NodeState{t.Nodes, old.Nodes} {
 		for name := range nodes {

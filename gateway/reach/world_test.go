@@ -99,14 +99,21 @@ func (w *world) replan() {
 	w.Snapshot.Nodes = slices.Clone(w.cluster.Nodes)
 	w.Backends = []*reach.Backend{{Terms: w.web.Terms, Endpoints: slices.Clone(w.web.Endpoints)}}
 	w.Backends = append(w.Backends, w.others...)
-	slices.SortFunc(w.Backends, func(a, b *reach.Backend) int { return cmp.Compare(a.Upstream, b.Upstream) })
+	slices.SortFunc(w.Backends, func(a, b *reach.Backend) int { return cmp.Compare(a.ID(), b.ID()) })
 	w.plan = w.planner.Plan(w.Input)
 }
 
+// nodeAt returns the name under which a node is probed. Tests with several clusters put that name into the UID.
 func (w *world) nodeAt(a netip.Addr) string {
-	for _, n := range w.cluster.Nodes {
+	nodes := slices.Clone(w.cluster.Nodes)
+	for _, c := range w.cluster.Clusters {
+		if !c.Home {
+			nodes = append(nodes, c.Objects.Nodes...)
+		}
+	}
+	for _, n := range nodes {
 		if slices.Contains(n.InternalIPs, a) {
-			return n.Name
+			return cmp.Or(n.UID, n.Name)
 		}
 	}
 	return ""

@@ -85,7 +85,9 @@ func probeRound(w io.Writer, title string, attempts []reach.Attempt) {
 }
 
 func reachOfService(w io.Writer, s reach.ServiceReport) {
-	if len(s.Peers) == 0 {
+	if len(s.Peers) == 0 && s.Cluster != "" {
+		fmt.Fprintf(w, "%s\t%s\t-\t-\t-\tno endpoints in cluster %s\n", s.Upstream, s.Mode, s.Cluster)
+	} else if len(s.Peers) == 0 {
 		fmt.Fprintf(w, "%s\t%s\t-\t-\t-\tno endpoints: 503\n", s.Upstream, s.Mode)
 	}
 	for _, p := range s.Peers {

@@ -55,7 +55,7 @@ func (r *run) judgeWays(report reach.Report) {
 		r.warn(look, "pods are not reached on %s", firstFew(down))
 	}
 	for _, s := range report.Services {
-		if s.Unreachable {
+		if s.Unreachable && s.Cluster == "" { // other clusters have a check of their own
 			lost = append(lost, string(s.Upstream))
 		}
 	}

@@ -102,7 +102,7 @@ func (k *Keeper) Plan(in reach.Input) reach.Plan {
 	if k.hostErr != nil {
 		return k.plan
 	}
-	k.idle.Store(len(in.Snapshot.Nodes) == 0)
+	k.idle.Store(!reach.HasNodes(in.Snapshot))
 	in.Host, in.Probes, in.Applied = k.host.Host(), k.prober.Results(), k.applied == k.plan.Table
 	unheard := false
 	select {

@@ -82,7 +82,7 @@ func servedItems(pushed luastate.State, r *compose.Result) iter.Seq2[string, str
 			for _, e := range b.Endpoints {
 				text = strconv.AppendBool(e.Address.AppendTo(text), e.Draining)
 			}
-			if !yield("endpoints of "+string(b.Upstream), string(text)) {
+			if !yield("endpoints of "+b.ID(), string(text)) {
 				return
 			}
 		}

@@ -137,21 +137,21 @@ func (in *Inputs) Classify(e *Entry) {
 	collection.Mark(in.WithPatterns, e, e.Parsed.HasPatterns() || (standIn && e.Served.HasPatterns()))
 }
 
-// TakeSlice replaces one version of an EndpointSlice by another. Either may be nil.
-func (in *Inputs) TakeSlice(old, slice *snapshot.EndpointSlice) {
+// TakeSlice replaces one version of an EndpointSlice by another, in the index of its cluster. Either may be nil.
+func (in *Inputs) TakeSlice(byService map[snapshot.Key][]*snapshot.EndpointSlice, old, slice *snapshot.EndpointSlice) {
 	if old != nil {
-		list := slices.DeleteFunc(slices.Clone(in.EndpointSlices[old.Service]), func(s *snapshot.EndpointSlice) bool { return s == old })
+		list := slices.DeleteFunc(slices.Clone(byService[old.Service]), func(s *snapshot.EndpointSlice) bool { return s == old })
 		if len(list) == 0 {
-			delete(in.EndpointSlices, old.Service)
+			delete(byService, old.Service)
 		} else {
-			in.EndpointSlices[old.Service] = list
+			byService[old.Service] = list
 		}
 		in.DirtyEndpoints[old.Service] = struct{}{}
 	}
 	if slice != nil {
-		list := in.EndpointSlices[slice.Service]
+		list := byService[slice.Service]
 		at, _ := slices.BinarySearchFunc(list, slice.Key, func(s *snapshot.EndpointSlice, k snapshot.Key) int { return s.Compare(k) })
-		in.EndpointSlices[slice.Service] = slices.Insert(list, at, slice)
+		byService[slice.Service] = slices.Insert(list, at, slice)
 		in.DirtyEndpoints[slice.Service] = struct{}{}
 	}
 }

@@ -14,13 +14,14 @@ func (st *Stage) Read(s *snapshot.Snapshot) {
 	for kind, reader := range st.readers {
 		st.takeClaims(kind, reader, s)
 	}
-	snapshot.EachChange(in.Last.Services, s.Services, keyOfService, func(key snapshot.Key, _, service *snapshot.Service) {
+	snapshot.EachChange(in.Last.Services, s.Services, keyOfService, func(key snapshot.Key, old, service *snapshot.Service) {
 		collection.PutOrDelete(in.Services, key, service)
 		st.upstreams.TakeService(key, service)
+		st.upstreams.MarkOriginals(old, service)
 		in.DirtyServices[key] = struct{}{}
 	})
 	snapshot.EachChange(in.Last.EndpointSlices, s.EndpointSlices, keyOfSlice, func(_ snapshot.Key, old, slice *snapshot.EndpointSlice) {
-		in.TakeSlice(old, slice)
+		in.TakeSlice(in.EndpointSlices, old, slice)
 	})
 	snapshot.EachChange(in.Last.Secrets, s.Secrets, keyOfSecret, func(key snapshot.Key, _, secret *snapshot.Secret) {
 		collection.PutOrDelete(in.Secrets, key, secret)
@@ -41,6 +42,7 @@ func (st *Stage) Read(s *snapshot.Snapshot) {
 	})
 	in.TakeProviders(s.Providers)
 	in.TakeGrants(s.ReferenceGrants)
+	st.upstreams.TakeClusters(s)
 	st.upstreams.TakeHealth(s.Verdicts)
 	st.policies.TakePolicies(s)
 	st.policies.TakePlugins(s)

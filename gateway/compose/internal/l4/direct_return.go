@@ -343,6 +343,10 @@ func (st *Stage) clusterIPFor(w *directRequest) netip.Addr {
 // nodesOf weighs the nodes of a stream by their pods. A pod that is not probed or not reachable from here counts: only its node must be.
 // It also returns the value of forward.Direct.Controls.
 func (st *Stage) nodesOf(s *model.Stream) (nodes []forward.Peer, controls map[netip.Addr]netip.AddrPort, obstacle string) {
+	if st.upstreams.ShiftedFromHome(s.Upstream) {
+		return nil, nil, "another cluster shares its traffic, and only nodes of the home cluster accept the address: " +
+			"finish the move with `headgate clusters home`, or annotate the Service with headgate.io/clusters: home"
+	}
 	peers, backend := st.upstreams.EndpointsOf(s.Upstream)
 	if backend == nil {
 		return nil, nil, ""

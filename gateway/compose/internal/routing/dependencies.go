@@ -28,6 +28,7 @@ func (st *Stage) Use(u core.Unit, out *Output) {
 	for _, key := range out.peerSecrets {
 		st.certs.PeerSecretUsers[key]++
 	}
+	st.upstreams.CountCallers(out.called, 1)
 	st.allIdentities.Use(out.identities)
 	st.allFastCGI.Use(out.fastcgis)
 	st.allClients.Use(out.clients)
@@ -63,6 +64,7 @@ func (st *Stage) Release(u core.Unit, out, next *Output) {
 			delete(st.certs.PeerSecretUsers, key)
 		}
 	}
+	st.upstreams.CountCallers(out.called, -1)
 	st.allIdentities.Release(out.identities)
 	st.allFastCGI.Release(out.fastcgis)
 	st.allClients.Release(out.clients)

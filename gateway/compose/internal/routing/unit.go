@@ -15,6 +15,7 @@ import (
 type Output struct {
 	Host       *model.Host
 	upstreams  []upstream.Ref
+	called     []upstream.Ref // those of upstreams that get requests of the gateway's own
 	services   []snapshot.Key // looked at, existing or not
 	Secrets    []snapshot.Key // likewise
 	configMaps []snapshot.Key // likewise
@@ -88,6 +89,7 @@ func (h *Builder) Done(host *model.Host) Output {
 		Secrets:     collection.SortedUnique(h.SeenSecrets, snapshot.Key.Compare),
 		peerSecrets: collection.SortedUnique(h.PeerSecretKeys, snapshot.Key.Compare),
 		upstreams:   collection.SortedUnique(append(h.UsedUpstreams, h.remoteUpstreams...), upstream.CompareRefs),
+		called:      collection.SortedUnique(h.remoteUpstreams, upstream.CompareRefs),
 		Profiles:    profiles,
 		needs:       h.needs,
 	}

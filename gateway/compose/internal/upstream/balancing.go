@@ -18,8 +18,9 @@ import (
 type balancing struct {
 	upstream model.Upstream // without ID and Peers
 	// service takes the address of the Service for the only peer.
-	service bool
-	mode    model.ReachMode
+	service  bool
+	mode     model.ReachMode
+	clusters claim.ClusterScope
 }
 
 // balancingOf joins what the configuration, the Service and the object say; the later wins. service may be nil, and so
@@ -95,6 +96,7 @@ func (p *balancing) apply(a *claim.Balancing) {
 		p.mode = a.Reach
 		p.service = a.Reach == model.ReachService
 	}
+	p.clusters = cmp.Or(a.Clusters, p.clusters)
 	if a.ServiceUpstream != nil {
 		p.service = *a.ServiceUpstream
 	}

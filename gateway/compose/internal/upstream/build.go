@@ -23,10 +23,10 @@ type upstreamOutput struct {
 	over     *claim.Balancing // what the objects say, where ref.policy is set
 	users    int              // hosts that send requests to it
 	upstream *model.Upstream
-	backend  *reach.Backend // nil where the peers are not endpoints
-	names    []string       // to be resolved
-	followed []snapshot.Key // the Services that ExternalNames have led to, existing or not
-	peers    int            // that it asks for
+	backends []*reach.Backend // one for each cluster; none where the peers are not endpoints
+	names    []string         // to be resolved
+	followed []snapshot.Key   // the Services that ExternalNames have led to, existing or not
+	peers    int              // that it asks for
 }
 
 // buildMarked makes the upstreams again that changed inputs reach, and drops those that no host uses.
@@ -54,7 +54,7 @@ func (st *Stage) buildMarked() {
 			st.upstreamsOfService.Remove(out.ref.Service, id)
 			st.AllProblems.Set("upstream", string(id), nil)
 			st.changedUpstreams[id] = nil
-			st.changedBackends[id] = nil
+			st.replaceBackends(out, nil)
 			continue
 		}
 		st.buildUpstream(id, out)
@@ -66,7 +66,7 @@ func (st *Stage) buildMarked() {
 }
 
 func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
-	u := &upstreamBuild{Stage: st, service: st.serviceOf(out.ref), ref: out.ref, id: id}
+	u := &upstreamBuild{Stage: st, cluster: st.homeIndex(), service: st.serviceOf(out.ref), ref: out.ref, id: id}
 	u.followAliases()
 	u.balancing = st.balancingOf(u.service, append(u.aliases, out.over)...)
 	u.build()
@@ -82,10 +82,7 @@ func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 		out.upstream = &next
 		st.changedUpstreams[id] = &next
 	}
-	if !out.backend.Equal(u.backend) {
-		out.backend = u.backend
-		st.changedBackends[id] = u.backend
-	}
+	st.replaceBackends(out, u.backends)
 	out.names = u.names
 	out.followed = u.followed
 	for _, name := range out.names {
@@ -99,15 +96,35 @@ func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	}
 }
 
+// replaceBackends keeps the pointers of the backends that have not changed.
+func (st *Stage) replaceBackends(out *upstreamOutput, next []*reach.Backend) {
+	for _, old := range out.backends {
+		if at := slices.IndexFunc(next, old.Equal); at >= 0 {
+			next[at] = old
+		} else {
+			st.changedBackends[backendID(old)] = nil
+		}
+	}
+	for _, b := range next {
+		if !slices.Contains(out.backends, b) {
+			st.changedBackends[backendID(b)] = b
+		}
+	}
+	out.backends = next
+}
+
+func backendID(b *reach.Backend) model.UpstreamID { return model.UpstreamID(b.ID()) }
+
 // upstreamBuild is the work on one upstream.
 type upstreamBuild struct {
 	*Stage
+	cluster   clusterIndex
 	service   *snapshot.Service // nil while a host still refers to it that is about to change
 	ref       Ref
 	balancing balancing
 	id        model.UpstreamID
 	endpoints []reach.Endpoint
-	backend   *reach.Backend
+	backends  []*reach.Backend
 	peers     []model.Peer // an address may occur more than once
 	reserve   bool         // the endpoints stand in for the address of the Service
 	outside   bool         // some peers need not be pods
@@ -115,6 +132,8 @@ type upstreamBuild struct {
 	followed  []snapshot.Key
 	aliases   []*claim.Balancing // annotations of the Services that have led to this one, the first of them last
 	problems  []problem.Problem
+	// unreachable is set if the probes of all peers fail.
+	unreachable bool
 }
 
 func (u *upstreamBuild) build() {
@@ -125,11 +144,24 @@ func (u *upstreamBuild) build() {
 	case u.service.Type == snapshot.ServiceExternalName:
 		u.fromExternalName()
 	default:
-		if u.balancing.service && (!u.ref.ofStream() || u.balancing.mode == model.ReachService) {
-			u.fromService()
+		if covering := u.coveringClusters(); len(covering) > 1 {
+			u.fromClusters(covering)
+		} else {
+			u.fromHome()
 		}
-		u.fromSlices()
 	}
+}
+
+func (u *upstreamBuild) fromHome() {
+	// Clusters with the same pod network usually have the same ClusterIPs, too, so the wrong one might answer.
+	if u.usesClusterIP() && u.Ways.PodNetworks[""].Overlaps == "" {
+		u.fromService()
+	}
+	u.fromSlices()
+}
+
+func (u *upstreamBuild) usesClusterIP() bool {
+	return u.balancing.service && (!u.ref.ofStream() || u.balancing.mode == model.ReachService)
 }
 
 // fromService takes the address of the Service itself for a peer. The endpoints serve where it has none, as in ingress-nginx, and
@@ -168,7 +200,7 @@ func (u *upstreamBuild) fromSlices() {
 	if port == nil {
 		return
 	}
-	for _, slice := range u.Inputs.EndpointSlices[u.ref.Service] {
+	for _, slice := range u.cluster.slices[u.ref.Service] {
 		number, ok := slicePort(slice, port)
 		if !ok {
 			continue
@@ -214,7 +246,8 @@ func (u *upstreamBuild) addEndpoint(slice *snapshot.EndpointSlice, e *snapshot.E
 		return
 	}
 	u.endpoints = append(u.endpoints, reach.Endpoint{
-		Address: netip.AddrPortFrom(address.Unmap(), port), Node: e.Node, Pod: e.Pod, Draining: draining,
+		Address: netip.AddrPortFrom(address.Unmap(), port), Pod: e.Pod, Draining: draining,
+		Node:   snapshot.QualifiedNode(u.cluster.qualifier, e.Node),
 		ByHand: slice.ByHand || !u.service.HasSelector, // anybody can write the controller's label
 	})
 }

@@ -88,10 +88,11 @@ func (u *upstreamBuild) setDown(out *model.Upstream) {
 	downs := 0
 	for i := range out.Peers {
 		p := &out.Peers[i]
-		_, p.Down = slices.BinarySearchFunc(ill, p.Address, netip.AddrPort.Compare)
+		_, failing := slices.BinarySearchFunc(ill, p.Address, netip.AddrPort.Compare)
+		p.Down = p.Down || failing
 		if !p.Draining {
 			candidates++
-			if p.Down {
+			if failing {
 				downs++
 			}
 		}
@@ -116,7 +117,7 @@ func (u *upstreamBuild) checkOverTCP(check model.HealthCheck, peers []reach.Peer
 		return nil
 	}
 	var ofPods uint16
-	for _, slice := range u.Inputs.EndpointSlices[u.ref.Service] {
+	for _, slice := range u.cluster.slices[u.ref.Service] {
 		if number, ok := slicePort(slice, port); ok {
 			ofPods = number
 		}

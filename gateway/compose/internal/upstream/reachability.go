@@ -42,11 +42,11 @@ func (st *Stage) UseWays(t *reach.Table, ofNodes []reach.Problem) bool {
 func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	s := u.service
 	slices.SortFunc(u.endpoints, reach.Endpoint.Compare)
-	u.backend = &reach.Backend{Endpoints: u.endpoints, Terms: reach.Terms{
-		Upstream: u.id, Service: s.Key, Mode: u.balancing.mode, NodePort: port.NodePort, Local: s.LocalTraffic,
-		PreferIPv6: len(s.Families) > 0 && s.Families[0] == snapshot.IPv6, UDP: u.ref.isUDP(),
-	}}
-	choice := u.Ways.Choose(u.backend)
+	b := &reach.Backend{Endpoints: u.endpoints, Terms: u.termsOf(port)}
+	b.NeedsCompanion = u.Ways.NeedsCompanion(b) && (!u.reserve || b.Mode != model.ReachService)
+	u.backends = append(u.backends, b)
+	choice := u.Ways.Choose(b)
+	u.unreachable = choice.AllDown
 	u.peers = slices.Grow(u.peers, len(choice.Peers))
 	nodePorts := 0
 	probed := false
@@ -74,15 +74,35 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 		}
 	}
 	if !u.reserve {
-		u.noteWays(choice, nodePorts)
+		u.noteWays(b, choice, nodePorts)
 	}
 }
 
-func (u *upstreamBuild) noteWays(c reach.Choice, nodePorts int) {
+// termsOf uses the NodePort of the Service's companion if the Service has none of its own.
+func (u *upstreamBuild) termsOf(port *snapshot.ServicePort) reach.Terms {
+	s := u.service
+	terms := reach.Terms{
+		Upstream: u.id, Cluster: u.cluster.qualifier, Service: s.Key, Port: port.Number, UDP: u.ref.isUDP(),
+		Mode: u.balancing.mode, NodePort: port.NodePort, Local: s.LocalTraffic,
+		PreferIPv6: len(s.Families) > 0 && s.Families[0] == snapshot.IPv6,
+	}
+	companion := u.cluster.services[snapshot.CompanionKey(s.Key)]
+	if port.NodePort != 0 || companion == nil || companion.CompanionOf != s.Name {
+		return terms
+	}
+	if same := servicePort(companion, port.Number, port.Protocol); same != nil && same.NodePort != 0 {
+		terms.Companion = true
+		terms.NodePort = same.NodePort
+		terms.Local = companion.LocalTraffic
+	}
+	return terms
+}
+
+func (u *upstreamBuild) noteWays(b *reach.Backend, c reach.Choice, nodePorts int) {
 	p := problem.Problem{Object: problem.ObjectOf("Service", &u.service.Meta), Reason: problem.NoNodePort, Warning: true}
-	switch b := u.backend; {
+	switch {
 	case len(c.Unreached) > 0:
-		p = problem.New(p.Object, "", problem.PodsUnreachable, u.unreachedMessage(c))
+		p = problem.New(p.Object, "", problem.PodsUnreachable, u.unreachedMessage(b, c))
 		if !c.AllDown {
 			p = p.AsWarning()
 		}
@@ -92,7 +112,7 @@ func (u *upstreamBuild) noteWays(c reach.Choice, nodePorts int) {
 		p.Field = "spec.ports"
 		p.Message = fmt.Sprintf("the mode nodeport asks for a NodePort, and port %d has none; its pods are used; "+
 			"%s, or annotate it with headgate.io/reach: pod",
-			u.ref.Port, u.nodePortAdvice())
+			u.ref.Port, u.nodePortAdvice(b))
 	case nodePorts == 0 && len(c.Peers) > 0:
 		p.Message = "the mode nodeport needs the addresses of the pods' nodes, and none is known; the pods are used; " +
 			"let headgate read Nodes (headgate rbac), or annotate the Service with headgate.io/reach: pod"
@@ -102,21 +122,27 @@ func (u *upstreamBuild) noteWays(c reach.Choice, nodePorts int) {
 	u.problems = append(u.problems, p)
 }
 
-func (u *upstreamBuild) unreachedMessage(c reach.Choice) string {
+func (u *upstreamBuild) unreachedMessage(b *reach.Backend, c reach.Choice) string {
 	const most = 3
 	nodes := strings.Join(c.Unreached[:min(len(c.Unreached), most)], ", ")
 	if len(c.Unreached) > most {
 		nodes += fmt.Sprintf(" and %d more nodes", len(c.Unreached)-most)
 	}
 	meanwhile := "they get no requests"
-	if c.AllDown {
+	if c.AllDown && len(c.Peers) > 0 {
 		meanwhile = "they are tried all the same"
 	}
 	pods := "let the edge hosts into the pod network (a route, firewalls, NetworkPolicies)"
-	if u.backend.Mode == model.ReachNodePort && u.backend.NodePort != 0 {
+	if b.Mode == model.ReachNodePort && b.NodePort != 0 {
 		pods = "annotate the Service with headgate.io/reach: auto"
 	}
-	advice := "either " + pods + ", or " + u.nodePortAdvice()
+	advice := "either " + pods + ", or " + u.nodePortAdvice(b)
+	if other := u.Ways.PodNetworks[b.Cluster].Overlaps; other != "" {
+		advice = "the pod network overlaps that of cluster " + other + ", so " + u.nodePortAdvice(b)
+	}
+	if b.NeedsCompanion && !b.Companion {
+		advice += "; with reach.companions, headgate creates a NodePort itself"
+	}
 	if c.Rejected { // a NodePort leads to the same policy
 		advice = "a NetworkPolicy or a firewall rejects the connections: allow the addresses of the edge hosts there (ipBlock)"
 	}
@@ -124,8 +150,7 @@ func (u *upstreamBuild) unreachedMessage(c reach.Choice) string {
 		u.ref.Port, nodes, meanwhile, advice)
 }
 
-func (u *upstreamBuild) nodePortAdvice() string {
-	b := u.backend
+func (u *upstreamBuild) nodePortAdvice(b *reach.Backend) string {
 	advice := "give the Service the type NodePort"
 	if b.NodePort != 0 {
 		advice = fmt.Sprintf("open NodePort %d to the edge hosts", b.NodePort)

@@ -23,6 +23,10 @@ type Stage struct {
 	upstreamsOfName    collection.Index[string, model.UpstreamID]
 	dirtyUpstreams     map[model.UpstreamID]struct{}
 	peerShares         peerShares
+	// otherClusters has the clusters besides the home, by name.
+	otherClusters map[string]clusterIndex
+	// callers counts, for each Service, the hosts that send it requests of the gateway's own.
+	callers map[snapshot.Key]int
 	// Ways says how the pods of each node are reached.
 	Ways *reach.Table
 
@@ -47,6 +51,7 @@ func New(state *core.State) *Stage {
 		upstreamsOfService: collection.Index[snapshot.Key, model.UpstreamID]{},
 		upstreamsOfName:    collection.Index[string, model.UpstreamID]{},
 		dirtyUpstreams:     map[model.UpstreamID]struct{}{},
+		callers:            map[snapshot.Key]int{},
 		Ways:               &reach.Table{},
 		serviceReader:      annotations.NewServiceReader(),
 		ServiceAnnotations: map[snapshot.Key]*claim.Balancing{},
@@ -67,7 +72,7 @@ func (st *Stage) Build() {
 	st.sharePeers()
 
 	st.upstreamList = collection.Merge(st.upstreamList, st.changedUpstreams, func(u *model.Upstream) model.UpstreamID { return u.ID })
-	st.backendList = collection.Merge(st.backendList, st.changedBackends, func(b *reach.Backend) model.UpstreamID { return b.Upstream })
+	st.backendList = collection.Merge(st.backendList, st.changedBackends, backendID)
 	st.listChecks()
 	collection.Reset(&st.changedBackends)
 	collection.Reset(&st.changedUpstreams)
@@ -120,11 +125,14 @@ func (st *Stage) MarkAll() {
 // HasPeers reports whether an upstream that is in use has somewhere to send traffic.
 func (st *Stage) HasPeers(id model.UpstreamID) bool { return len(st.upstreams[id].upstream.Peers) > 0 }
 
-// EndpointsOf returns the peers of an upstream, and the endpoints behind them. Both are nil unless the upstream has endpoints.
+// EndpointsOf returns the peers of an upstream, and its endpoints in the home cluster. Both are nil unless the upstream has endpoints.
 func (st *Stage) EndpointsOf(id model.UpstreamID) ([]model.Peer, *reach.Backend) {
-	out := st.upstreams[id]
-	if out == nil || out.backend == nil {
-		return nil, nil
+	if out := st.upstreams[id]; out != nil {
+		for _, b := range out.backends {
+			if b.Cluster == "" {
+				return out.upstream.Peers, b
+			}
+		}
 	}
-	return out.upstream.Peers, out.backend
+	return nil, nil
 }

@@ -1,0 +1,144 @@
+package compose_test
+
+import (
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/compose/composetest"
+	"headgate/gateway/snapshot"
+)
+
+// twoClusters has an Ingress for shop/web in blue, which is the home, and a pod of that Service in each cluster.
+type twoClusters struct {
+	t           *testing.T
+	blue, green *composetest.World
+	share       snapshot.Share // of green
+	namespaces  []string
+}
+
+func newTwoClusters(t *testing.T) *twoClusters {
+	t.Helper()
+	c := &twoClusters{t: t, blue: composetest.NewWorld(), green: composetest.NewWorld(), namespaces: []string{"shop"}}
+	c.blue.Spec("IngressClass edge", "controller: headgate.io/ingress")
+	c.routeToWeb("shop", "")
+	c.blue.Spec("Service shop/web", "ports: [{port: 80}]")
+	c.green.Spec("Service shop/web", "ports: [{port: 80, targetPort: 8080}]")
+	setWebEndpoint(c.blue, "10.1.0.1")
+	setWebEndpoint(c.green, "10.2.0.1")
+	return c
+}
+
+func (c *twoClusters) routeToWeb(name, annotations string) {
+	c.blue.Apply("Ingress shop/"+name, fmt.Sprintf(`{metadata: {annotations: {%s}}, spec: {ingressClassName: edge, rules: [
+  {host: %s.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, annotations, name))
+}
+
+func setWebEndpoint(w *composetest.World, address string) {
+	w.Apply("EndpointSlice shop/web-1", `{metadata: {namespace: shop, labels: {kubernetes.io/service-name: web}},
+  addressType: IPv4, ports: [{}], endpoints: [{addresses: [`+address+`]}]}`)
+}
+
+// expect also checks that the incremental build equals one from scratch.
+func (c *twoClusters) expect(peers string) *compose.Result {
+	c.t.Helper()
+	c.blue.Snapshot = new(*c.blue.Snapshot)
+	c.blue.Snapshot.Clusters = []*snapshot.Cluster{
+		{Name: "blue", Home: true, Share: snapshot.Share{Weight: 100 - c.share.Weight}},
+		{Name: "green", Objects: c.green.Snapshot, Share: c.share, Namespaces: c.namespaces},
+	}
+	r := c.blue.Build()
+	if fresh := c.blue.FromScratch(); !reflect.DeepEqual(r.Model.Upstreams, fresh.Model.Upstreams) ||
+		!reflect.DeepEqual(r.Backends, fresh.Backends) {
+		c.t.Fatal("the incremental build differs from one from scratch")
+	}
+	u := r.Model.UpstreamNamed("shop/web/80")
+	var got []string
+	for _, p := range u.Peers {
+		text := p.Address.String()
+		if u.Clusters != nil {
+			text += fmt.Sprintf(" %s=%d", u.Clusters.Shares[p.Cluster].Name, u.Clusters.Shares[p.Cluster].Weight)
+		}
+		got = append(got, text)
+	}
+	if strings.Join(got, ", ") != peers {
+		c.t.Fatalf("the peers are %q, want %q", got, peers)
+	}
+	return r
+}
+
+const (
+	onlyBlue     = "10.1.0.1:80"
+	blueAndGreen = "10.1.0.1:80 blue=100, 10.2.0.1:8080 green=0"
+)
+
+func TestAnotherClusterAddsEndpoints(t *testing.T) {
+	c := newTwoClusters(t)
+	c.expect(blueAndGreen)
+	c.share.Weight = 10
+	c.expect("10.1.0.1:80 blue=90, 10.2.0.1:8080 green=10")
+	setWebEndpoint(c.green, "10.2.0.2")
+	c.expect("10.1.0.1:80 blue=90, 10.2.0.2:8080 green=10")
+	c.green.Put("Service shop/web", nil)
+	c.expect("10.1.0.1:80 blue=90")
+	c.namespaces = []string{"blog"}
+	c.expect(onlyBlue)
+}
+
+func TestAServerThatBothClustersListStaysInUse(t *testing.T) {
+	c := newTwoClusters(t)
+	c.green.Spec("Service shop/web", "ports: [{port: 80}]")
+	setWebEndpoint(c.green, "10.1.0.1")
+	c.expect("10.1.0.1:80 blue=100")
+	c.share.Weight = 100
+	c.expect("10.1.0.1:80 green=100")
+}
+
+func TestServicesThatStayInTheHome(t *testing.T) {
+	c := newTwoClusters(t)
+	annotate := func(w *composetest.World, value string) {
+		w.Apply("Service shop/web", "{metadata: {annotations: {headgate.io/clusters: "+value+"}}, spec: {ports: [{port: 80}]}}")
+	}
+	c.expect(blueAndGreen)
+	c.routeToWeb("admin", "nginx.ingress.kubernetes.io/auth-url: 'http://web.shop.svc/check'")
+	c.expect(onlyBlue)
+	c.blue.Put("Ingress shop/admin", nil)
+	c.expect(blueAndGreen)
+
+	c.routeToWeb("admin", "nginx.ingress.kubernetes.io/auth-url: 'http://web.shop.svc/check'")
+	annotate(c.blue, "all")
+	c.expect(blueAndGreen)
+	annotate(c.blue, "hme")
+	c.expect(onlyBlue)
+	annotate(c.blue, "home")
+	annotate(c.green, "all") // another cluster cannot opt in by itself
+	c.expect(onlyBlue)
+}
+
+func TestAnotherClusterCannotAddDeniedAddresses(t *testing.T) {
+	c := newTwoClusters(t)
+	c.share.Weight = 50
+	setWebEndpoint(c.green, "224.0.0.1")
+	r := c.expect("10.1.0.1:80 blue=50")
+	if len(r.Problems) != 1 || r.Problems[0].Object.Kind != "Service" || !strings.Contains(r.Problems[0].Message, "in cluster green") {
+		t.Errorf("want one problem of the home's Service that names green, got %v", r.Problems)
+	}
+}
+
+func TestACompanionLendsItsNodePort(t *testing.T) {
+	c := newTwoClusters(t)
+	c.expect(blueAndGreen)
+	for i, w := range []*composetest.World{c.blue, c.green} {
+		w.Apply("Service shop/headgate-np-web", `{metadata: {name: headgate-np-web, labels: {headgate.io/companion-of: web}},
+  spec: {type: NodePort, externalTrafficPolicy: Local, ports: [{port: 80, nodePort: 31000}]}}`)
+		if b := c.expect(blueAndGreen).Backends[i]; !b.Companion || b.NodePort != 31000 || !b.Local {
+			t.Errorf("the companion is not used: %+v", b.Terms)
+		}
+		w.Put("Service shop/headgate-np-web", nil)
+		if b := c.expect(blueAndGreen).Backends[i]; b.NodePort != 0 {
+			t.Errorf("the NodePort of a deleted companion is still used: %+v", b.Terms)
+		}
+	}
+}

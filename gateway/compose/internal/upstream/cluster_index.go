@@ -1,0 +1,93 @@
+package upstream
+
+import (
+	"maps"
+	"slices"
+
+	"headgate/gateway/compose/internal/collection"
+	"headgate/gateway/compose/internal/core"
+	"headgate/gateway/snapshot"
+)
+
+// clusterIndex finds the Services and EndpointSlices of one cluster.
+type clusterIndex struct {
+	qualifier string // "" for the home
+	objects   *snapshot.Snapshot
+	services  map[snapshot.Key]*snapshot.Service
+	slices    map[snapshot.Key][]*snapshot.EndpointSlice // by Service
+}
+
+func (st *Stage) homeIndex() clusterIndex {
+	return clusterIndex{services: st.Inputs.Services, slices: st.Inputs.EndpointSlices}
+}
+
+// TakeClusters indexes the clusters other than the home, and marks the upstreams that their changes affect.
+func (st *Stage) TakeClusters(s *snapshot.Snapshot) {
+	last := st.Inputs.Last
+	if !slices.EqualFunc(last.Clusters, s.Clusters, sameSettings) || !slices.Equal(last.ClusterTestNetworks, s.ClusterTestNetworks) {
+		for id := range st.upstreams {
+			st.dirtyUpstreams[id] = struct{}{}
+		}
+	}
+	before := st.otherClusters
+	st.otherClusters = nil
+	for _, c := range s.Clusters {
+		if c.Home {
+			continue
+		}
+		index, known := before[c.Name]
+		if !known {
+			index = clusterIndex{
+				qualifier: c.Name, objects: &snapshot.Snapshot{},
+				services: map[snapshot.Key]*snapshot.Service{}, slices: map[snapshot.Key][]*snapshot.EndpointSlice{},
+			}
+		}
+		st.updateIndex(&index, c.Objects)
+		collection.Store(&st.otherClusters, c.Name, index)
+	}
+}
+
+func sameSettings(a, b *snapshot.Cluster) bool {
+	return a.Name == b.Name && a.Home == b.Home && a.Share == b.Share &&
+		slices.Equal(a.Namespaces, b.Namespaces) && maps.Equal(a.NamespaceShares, b.NamespaceShares)
+}
+
+func (st *Stage) updateIndex(index *clusterIndex, next *snapshot.Snapshot) {
+	keyOfService := func(s *snapshot.Service) snapshot.Key { return s.Key }
+	snapshot.EachChange(index.objects.Services, next.Services, keyOfService, func(key snapshot.Key, old, service *snapshot.Service) {
+		collection.PutOrDelete(index.services, key, service)
+		st.Inputs.DirtyEndpoints[key] = struct{}{}
+		st.MarkOriginals(old, service)
+	})
+	keyOfSlice := func(s *snapshot.EndpointSlice) snapshot.Key { return s.Key }
+	snapshot.EachChange(index.objects.EndpointSlices, next.EndpointSlices, keyOfSlice, func(_ snapshot.Key, old, s *snapshot.EndpointSlice) {
+		st.Inputs.TakeSlice(index.slices, old, s)
+	})
+	index.objects = next
+}
+
+// MarkOriginals marks the upstreams of the Services whose companions have changed. It skips nil, and Services that are no companions.
+func (st *Stage) MarkOriginals(changed ...*snapshot.Service) {
+	for _, s := range changed {
+		if s != nil && s.CompanionOf != "" {
+			st.Inputs.DirtyEndpoints[snapshot.Key{Namespace: s.Namespace, Name: s.CompanionOf}] = struct{}{}
+		}
+	}
+}
+
+// CountCallers notes that a host has begun (1) or stopped (-1) to send requests of the gateway's own to upstreams.
+func (st *Stage) CountCallers(refs []Ref, change int) {
+	for _, ref := range refs {
+		if ref.Variant == core.ByURL {
+			continue
+		}
+		before := st.callers[ref.Service]
+		st.callers[ref.Service] += change
+		if before+change == 0 {
+			delete(st.callers, ref.Service)
+		}
+		if before == 0 || before+change == 0 {
+			st.Inputs.DirtyEndpoints[ref.Service] = struct{}{}
+		}
+	}
+}

@@ -1,0 +1,150 @@
+package upstream
+
+import (
+	"cmp"
+	"reflect"
+	"slices"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+)
+
+// This file builds an upstream from several clusters. Each cluster gets an upstreamBuild of its own, called a part, which finds peers as it
+// would for a single cluster. The parts are then joined.
+
+const clustersAnnotation = snapshot.ServicePrefix + "clusters"
+
+// coveringClusters returns the clusters that may serve the Service's namespace, sorted by name.
+func (u *upstreamBuild) coveringClusters() []*snapshot.Cluster {
+	var covering []*snapshot.Cluster
+	for _, c := range u.Inputs.Last.Clusters {
+		if c.Covers(u.service.Namespace) {
+			covering = append(covering, c)
+		}
+	}
+	slices.SortFunc(covering, func(a, b *snapshot.Cluster) int { return cmp.Compare(a.Name, b.Name) })
+	return covering
+}
+
+// whyHomeOnly says why no other cluster serves the upstream, or returns "".
+func (u *upstreamBuild) whyHomeOnly() string {
+	// The Service's own annotation is read as written, so that a mistake in it or beside it does not undo an opt-out.
+	written, annotated := u.service.Annotations[clustersAnnotation]
+	switch {
+	case annotated && written != string(claim.AllClusters), u.balancing.clusters == claim.HomeCluster:
+		return "it has the annotation " + clustersAnnotation + ": home"
+	case annotated, u.balancing.clusters == claim.AllClusters:
+		return ""
+	case u.callers[u.service.Key] > 0 || u.callers[u.upstreams[u.id].ref.Service] > 0:
+		return "the gateway itself calls it, for example to authenticate clients"
+	case u.usesClusterIP():
+		return "it is reached through its ClusterIP"
+	}
+	return ""
+}
+
+func (u *upstreamBuild) fromClusters(covering []*snapshot.Cluster) {
+	if why := u.whyHomeOnly(); why != "" {
+		u.fromHomeOnly(covering, why)
+		return
+	}
+	last := u.Inputs.Last
+	clusters := &model.Clusters{First: last.Clusters[0].Name, TestNetworks: last.ClusterTestNetworks}
+	parts := make([]*upstreamBuild, len(covering))
+	for i, c := range covering {
+		share := c.ShareIn(u.service.Namespace)
+		clusters.Shares = append(clusters.Shares, model.ClusterShare{Name: c.Name, Weight: share.Weight, Standby: share.Standby})
+		parts[i] = u.buildPart(c)
+		u.joinPart(parts[i], uint8(i), share) //nolint:gosec // there are at most eight clusters
+	}
+	// Two clusters may list the same server outside them. distinctPeers keeps the first mention, so the busier cluster goes first.
+	slices.SortStableFunc(u.peers, func(a, b model.Peer) int {
+		return cmp.Compare(precedence(clusters.Shares[b.Cluster]), precedence(clusters.Shares[a.Cluster]))
+	})
+	u.balancing.upstream.Clusters = clusters
+	u.balancing.upstream.Check = commonCheck(parts)
+}
+
+func precedence(share model.ClusterShare) int {
+	if share.Standby {
+		return 1
+	}
+	return 2 * int(share.Weight)
+}
+
+// fromHomeOnly sends no traffic to the other clusters. It still has their pods probed, because one of them may become the home.
+func (u *upstreamBuild) fromHomeOnly(covering []*snapshot.Cluster, why string) {
+	for _, c := range covering {
+		if !c.Home {
+			u.backends = append(u.backends, u.buildPart(c).backends...)
+		}
+	}
+	u.fromHome()
+	for _, b := range u.backends {
+		b.HomeOnly = why
+	}
+}
+
+func (u *upstreamBuild) buildPart(c *snapshot.Cluster) *upstreamBuild {
+	part := &upstreamBuild{Stage: u.Stage, cluster: u.cluster, ref: u.ref, id: u.id, balancing: u.balancing}
+	if !c.Home {
+		part.cluster = u.otherClusters[c.Name]
+	}
+	part.service = part.cluster.services[u.ref.Service]
+	if part.service != nil && part.service.Type != snapshot.ServiceExternalName {
+		part.fromSlices()
+	}
+	return part
+}
+
+func (u *upstreamBuild) joinPart(part *upstreamBuild, index uint8, share snapshot.Share) {
+	u.backends = append(u.backends, part.backends...)
+	u.outside = u.outside || part.outside
+	for _, p := range part.peers {
+		p.Cluster = index
+		p.Down = part.unreachable
+		u.addPeer(p)
+	}
+	if !share.InUse() { // it may be half built or half removed; `headgate clusters` shows what it lacks
+		return
+	}
+	u.balancing.upstream.Reconnect = max(u.balancing.upstream.Reconnect, part.balancing.upstream.Reconnect)
+	for _, p := range part.problems {
+		if name := part.cluster.qualifier; name != "" { // only the home gets Events
+			p = problem.New(problem.ObjectOf("Service", &u.service.Meta), "", p.Reason, "in cluster "+name+": "+p.Message).AsWarning()
+		}
+		u.problems = append(u.problems, p)
+	}
+}
+
+// commonCheck returns the health check of the clusters that have peers. It is nil if they differ, as checks of a healthCheckNodePort do.
+func commonCheck(parts []*upstreamBuild) *model.HealthCheck {
+	var checks []*model.HealthCheck
+	for _, part := range parts {
+		if len(part.peers) > 0 {
+			checks = append(checks, part.balancing.upstream.Check)
+		}
+	}
+	if checks = slices.CompactFunc(checks, func(a, b *model.HealthCheck) bool { return reflect.DeepEqual(a, b) }); len(checks) == 1 {
+		return checks[0]
+	}
+	return nil
+}
+
+// ShiftedFromHome reports whether another cluster can get traffic of an upstream, or the home cannot.
+func (st *Stage) ShiftedFromHome(id model.UpstreamID) bool {
+	out := st.upstreams[id]
+	if out == nil || out.upstream.Clusters == nil {
+		return false
+	}
+	for i, share := range out.upstream.Clusters.Shares {
+		_, other := st.otherClusters[share.Name]
+		hasPeers := slices.ContainsFunc(out.upstream.Peers, func(p model.Peer) bool { return int(p.Cluster) == i })
+		if inUse := precedence(share) > 0; other && inUse && hasPeers || !other && !inUse {
+			return true
+		}
+	}
+	return false
+}

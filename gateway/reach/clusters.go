@@ -1,0 +1,158 @@
+package reach
+
+import (
+	"net/netip"
+	"slices"
+
+	"headgate/gateway/snapshot"
+)
+
+// This file keeps the pod networks of several clusters apart. Two default installations have the same pod addresses, but a host has one
+// routing table. So the cluster that joined first keeps its addresses, and a later one that overlaps it is reached only through NodePorts.
+
+// cluster is what the planner knows of one cluster.
+type cluster struct {
+	name      string // "" if only one cluster is configured
+	qualifier string
+	objects   *snapshot.Snapshot
+	// later is set for every cluster but the one that joined first.
+	later bool
+	// overlaps names the earlier cluster that has, or may have, the same pod addresses.
+	overlaps string
+	// blocks are those that its nodes claim.
+	blocks prefixMap[bool]
+}
+
+func clustersOf(s *snapshot.Snapshot) []*cluster {
+	if len(s.Clusters) == 0 {
+		return []*cluster{{objects: s}}
+	}
+	all := make([]*cluster, len(s.Clusters))
+	for i, c := range s.Clusters {
+		all[i] = &cluster{name: c.Name, qualifier: c.Qualifier(), objects: c.Objects, later: i > 0}
+		if c.Home {
+			all[i].objects = s
+		}
+	}
+	return all
+}
+
+// sameNodes reports whether two snapshots have the same clusters, nodes and pod blocks.
+func sameNodes(a, b *snapshot.Snapshot) bool {
+	sameCluster := func(x, y *snapshot.Cluster) bool {
+		return x.Name == y.Name && x.Home == y.Home && (x.Home || sameNodes(x.Objects, y.Objects))
+	}
+	return slices.Equal(a.Nodes, b.Nodes) && slices.Equal(a.CiliumNodes, b.CiliumNodes) &&
+		slices.Equal(a.BlockAffinities, b.BlockAffinities) && slices.Equal(a.BlockAffinitiesV3, b.BlockAffinitiesV3) &&
+		slices.EqualFunc(a.Clusters, b.Clusters, sameCluster)
+}
+
+// HasNodes reports whether any cluster of a snapshot has a Node.
+func HasNodes(s *snapshot.Snapshot) bool {
+	return len(s.Nodes) > 0 || slices.ContainsFunc(s.Clusters, func(c *snapshot.Cluster) bool { return !c.Home && HasNodes(c.Objects) })
+}
+
+// mayOverlap also returns true if the pod blocks of the earlier cluster are unknown.
+func (c *cluster) mayOverlap(earlier *cluster) bool {
+	if len(earlier.blocks.values) == 0 {
+		nodesUnread := slices.ContainsFunc(earlier.objects.Unread, func(u snapshot.Unread) bool { return u.Kind == "Node" })
+		return len(earlier.objects.Nodes) > 0 || nodesUnread
+	}
+	return c.hasBlockIn(earlier) || earlier.hasBlockIn(c)
+}
+
+func (c *cluster) hasBlockIn(other *cluster) bool {
+	for block := range c.blocks.values {
+		if _, covered := other.blocks.find(block); covered {
+			return true
+		}
+	}
+	return false
+}
+
+// separateClusters takes the blocks away from the nodes of each cluster that overlaps an earlier one.
+func (p *Planner) separateClusters(clusters []*cluster) {
+	p.podNetworks = nil
+	if len(clusters) == 1 {
+		return
+	}
+	for _, n := range p.sorted {
+		for _, block := range n.blocks {
+			n.cluster.blocks.add(block, true)
+		}
+	}
+	p.podNetworks = map[string]PodNetwork{}
+	for i, c := range clusters {
+		if at := slices.IndexFunc(clusters[:i], c.mayOverlap); at >= 0 {
+			c.overlaps = clusters[at].name
+			p.podNetworks[c.qualifier] = PodNetwork{Overlaps: c.overlaps}
+		}
+	}
+	for _, n := range p.sorted {
+		if n.cluster.overlaps != "" {
+			n.blocks = nil
+			n.unproven = true
+		}
+	}
+}
+
+// notePodNetworks records the blocks that assignBlocks has accepted.
+func (p *Planner) notePodNetworks() {
+	if p.podNetworks == nil {
+		return
+	}
+	for _, n := range p.sorted {
+		network := p.podNetworks[n.cluster.qualifier]
+		network.Blocks = append(network.Blocks, n.blocks...)
+		p.podNetworks[n.cluster.qualifier] = network
+	}
+}
+
+// PodNetwork says which pod addresses belong to one of several clusters.
+type PodNetwork struct {
+	Blocks []netip.Prefix `json:"blocks,omitempty"`
+	// Overlaps names the cluster that has the same addresses and keeps them. Blocks is empty then.
+	Overlaps string `json:"overlaps,omitempty"`
+}
+
+func (n PodNetwork) equal(o PodNetwork) bool {
+	return n.Overlaps == o.Overlaps && slices.Equal(n.Blocks, o.Blocks)
+}
+
+// ambiguous reports whether another cluster might answer at the address of a pod. Such an address is never used, not even as a last resort.
+func (t *Table) ambiguous(b *Backend, pod Peer) bool {
+	a := pod.Address.Addr()
+	n := t.Nodes[pod.Node]
+	switch {
+	case !a.IsGlobalUnicast():
+		return false
+	case n == nil:
+		later := b.Cluster != "" || t.PodNetworks[""].Overlaps != ""
+		return later && pod.Node != "" || t.inOtherCluster(b.Cluster, a)
+	case slices.Contains(n.Addresses[:], a): // a pod in the host network
+		return false
+	case n.Unproven:
+		return pod.Way == WayDirect || pod.State != Up
+	case len(t.PodNetworks) == 0, slices.ContainsFunc(n.Pods, func(s Span) bool { return s.To.Contains(a) }):
+		return false
+	}
+	return n.Later || t.inOtherCluster(b.Cluster, a)
+}
+
+func (t *Table) inOtherCluster(qualifier string, a netip.Addr) bool {
+	for other, network := range t.PodNetworks {
+		if other != qualifier && contains(network.Blocks, a) {
+			return true
+		}
+	}
+	return false
+}
+
+// inUse reports whether a cluster can get new traffic.
+func (p *Planner) inUse(c *cluster) bool {
+	return c.name == "" || slices.ContainsFunc(p.in.Snapshot.Clusters, func(s *snapshot.Cluster) bool { return s.Name == c.name && s.InUse() })
+}
+
+func (c *cluster) whyNodePorts() string {
+	return "its pod network overlaps that of cluster " + c.overlaps + ", so only NodePorts are used"
+}

@@ -1,0 +1,165 @@
+package reach_test
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+)
+
+const greenNodePorts = "21:31000 22:31000 23:31000"
+
+// withGreen serves blue alone, and then adds a cluster with the same node names and the pod network 10.network.0.0/16.
+func withGreen(t *testing.T, network int, share snapshot.Share) (*world, *reach.Backend) {
+	t.Helper()
+	w := newWorld(t)
+	for _, n := range w.cluster.Nodes {
+		n.UID = n.Name
+	}
+	w.expect(allRoutes, allPods)
+	objects := &snapshot.Snapshot{}
+	green := &reach.Backend{Terms: reach.Terms{Upstream: "shop/web/80", Cluster: "green"}}
+	for i := 1; i <= 3; i++ {
+		n := nodeNumber(i)
+		n.UID = "green/" + n.Name
+		n.InternalIPs = []netip.Addr{ip("10.50.0.2%d", i)}
+		n.PodCIDRs = []netip.Prefix{cidr("10.%d.%d.0/24", network, i)}
+		objects.Nodes = append(objects.Nodes, n)
+		green.Endpoints = append(green.Endpoints, reach.Endpoint{Address: netip.AddrPortFrom(ip("10.%d.%d.2", network, i), 80), Node: n.UID})
+	}
+	w.cluster.Clusters = []*snapshot.Cluster{
+		{Name: "blue", Home: true, Share: snapshot.Share{Weight: 100}}, {Name: "green", Objects: objects, Share: share},
+	}
+	w.others = []*reach.Backend{green}
+	return w, green
+}
+
+func (w *world) addCompanion() *reach.Backend {
+	green := new(*w.others[0])
+	green.Companion = true
+	green.NodePort = 31000
+	green.Local = true
+	w.others = []*reach.Backend{green}
+	return green
+}
+
+func (w *world) expectPeersOf(b *reach.Backend, want string) {
+	w.t.Helper()
+	var got []string
+	for _, p := range w.plan.Table.Choose(b).Peers {
+		got = append(got, p.Address.String())
+	}
+	if short(got) != want {
+		w.t.Fatalf("the peers of %s are %q, want %q", b.ID(), short(got), want)
+	}
+}
+
+// makeGreenTheHome turns w.web into green's backend, and w.others[0] into blue's.
+func (w *world) makeGreenTheHome() {
+	renamed := func(b reach.Backend, qualifier string) reach.Backend {
+		b.Cluster = qualifier
+		b.Endpoints = slices.Clone(b.Endpoints)
+		for i, e := range b.Endpoints {
+			b.Endpoints[i].Node = snapshot.QualifiedNode(qualifier, strings.TrimPrefix(e.Node, "green/"))
+		}
+		return b
+	}
+	blue := renamed(w.web, "blue")
+	w.web = renamed(*w.others[0], "")
+	w.others = []*reach.Backend{&blue}
+	w.cluster = snapshot.Snapshot{Nodes: w.cluster.Clusters[1].Objects.Nodes, Clusters: []*snapshot.Cluster{
+		{Name: "blue", Objects: &snapshot.Snapshot{Nodes: w.cluster.Nodes}}, {Name: "green", Home: true, Share: snapshot.Share{Weight: 100}},
+	}}
+}
+
+func TestClustersWithOwnPodNetworksBothGetRoutes(t *testing.T) {
+	w, green := withGreen(t, 245, snapshot.Share{})
+	w.expect(allRoutes+" 10.245.1.0/24>21 10.245.2.0/24>22 10.245.3.0/24>23", allPods)
+	w.expectPeersOf(green, "10.245.1.2 10.245.2.2 10.245.3.2")
+	if w.plan.Table.NeedsCompanion(green) {
+		t.Error("pods that answer need no companion")
+	}
+}
+
+func TestAnOverlappingClusterNeverUsesItsPodAddresses(t *testing.T) {
+	w, green := withGreen(t, 244, snapshot.Share{})
+	for range 8 {
+		w.step()
+		w.expectNow(allRoutes, allPods)
+		w.expectPeersOf(green, "")
+	}
+	if !w.plan.Table.NeedsCompanion(green) || w.plan.Table.NeedsCompanion(&w.web) {
+		t.Error("only green needs a companion")
+	}
+	green = w.addCompanion()
+	w.settle()
+	w.expectPeersOf(green, greenNodePorts)
+	w.expectWay("green/n1", reach.WayNodePort, "overlaps that of cluster blue")
+
+	w.dead = []string{"green/n1", "green/n2", "green/n3"}
+	w.expect(allRoutes, allPods)
+	w.expectPeersOf(green, greenNodePorts) // even the last resort is not one of blue's pods
+}
+
+func TestAnAddressInAnotherClustersBlockIsNotUsed(t *testing.T) {
+	for _, node := range []string{"green/n1", "green/deleted", ""} {
+		w, green := withGreen(t, 245, snapshot.Share{})
+		green.Endpoints = []reach.Endpoint{{Address: netip.MustParseAddrPort("10.244.1.9:80"), Node: node}}
+		w.settle()
+		w.expectPeersOf(green, "")
+		if strings.Contains(w.routes(), "/32") {
+			t.Errorf("an endpoint on node %q took an address of blue: %s", node, w.routes())
+		}
+	}
+}
+
+func TestSpareNodesAreOfTheSameCluster(t *testing.T) {
+	w, green := withGreen(t, 244, snapshot.Share{Weight: 1})
+	green.NodePort = 31000
+	green.Endpoints = green.Endpoints[:1]
+	w.drops = func(a netip.AddrPort) bool { return a.Addr() == ip("10.50.0.21") }
+	w.settle()
+	w.expectPeersOf(green, "22:31000 23:31000")
+}
+
+func TestAChangeOfHomeKeepsRoutesAndProbes(t *testing.T) {
+	w, _ := withGreen(t, 244, snapshot.Share{Weight: 100})
+	w.addCompanion()
+	w.settle()
+	probes := w.plan.Targets
+	w.makeGreenTheHome()
+	for range 4 {
+		w.step()
+		w.expectNow(allRoutes, greenNodePorts)
+		w.expectPeersOf(w.others[0], allPods)
+		if !maps.EqualFunc(probes, w.plan.Targets, slices.Equal) {
+			t.Fatalf("the probes changed from %v to %v", probes, w.plan.Targets)
+		}
+	}
+
+	// Once blue is removed, green's pods are used, but not before the routes lead to them.
+	w.cluster.Clusters = nil
+	w.others = nil
+	w.replan()
+	w.expectNow(allRoutes, greenNodePorts)
+	w.expect("1.0/24>21 2.0/24>22 3.0/24>23", allPods)
+}
+
+func TestADeadClusterFreezesOnlyIfNoOtherCanTakeOver(t *testing.T) {
+	for share, frozen := range map[snapshot.Share]bool{{}: true, {Weight: 1}: false, {Standby: true}: false} {
+		t.Run(fmt.Sprint(share), func(t *testing.T) {
+			w, _ := withGreen(t, 245, share)
+			w.settle()
+			w.dead = []string{"n1", "n2", "n3"}
+			w.settle()
+			if w.planner.Frozen() != frozen || w.choice().AllDown == frozen {
+				t.Errorf("frozen is %t and blue's peers are down is %t, want frozen %t", w.planner.Frozen(), w.choice().AllDown, frozen)
+			}
+		})
+	}
+}

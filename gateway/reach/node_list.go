@@ -1,0 +1,109 @@
+package reach
+
+import (
+	"net/netip"
+	"slices"
+
+	"headgate/gateway/snapshot"
+)
+
+// listedNode is a Node of the newest snapshot, under its qualified name.
+type listedNode struct {
+	object    *snapshot.Node
+	cluster   *cluster
+	probeName string
+}
+
+func nodesOf(clusters []*cluster) []listedNode {
+	var all []listedNode
+	for _, c := range clusters {
+		for _, o := range c.objects.Nodes {
+			listed := listedNode{object: o, cluster: c, probeName: snapshot.QualifiedNode(c.name, o.Name)}
+			if c.qualifier != "" {
+				listed.object = new(*o)
+				listed.object.Name = snapshot.QualifiedNode(c.qualifier, o.Name)
+			}
+			all = append(all, listed)
+		}
+	}
+	return all
+}
+
+// listNodes updates the list of nodes, and keeps the state of those that remain.
+func (p *Planner) listNodes(clusters []*cluster) {
+	all := nodesOf(clusters)
+	p.followRenames(all)
+	old := p.nodes
+	p.nodes = map[string]*node{}
+	p.sorted = make([]*node, len(all))
+	for i, listed := range all {
+		name := listed.object.Name
+		n := old[name]
+		if n == nil {
+			n = newNode(listed.probeName)
+			p.nodes[name] = n
+		}
+		delete(old, name)
+		n.object = listed.object
+		n.cluster = listed.cluster
+		p.sorted[i] = n
+	}
+	if len(p.nodes) > 0 { // only the new ones so far
+		for _, b := range p.backends {
+			p.addUses(p.terms[b.ID()], b.Endpoints)
+		}
+	}
+	for _, n := range p.sorted {
+		p.nodes[n.object.Name] = n
+	}
+	for _, n := range old {
+		p.releaseRoutes(n)
+	}
+}
+
+// machine identifies a node under any name. A cluster that was restored from another one's etcd has the same UIDs, but other addresses.
+type machine struct {
+	uid     string
+	address netip.Addr
+}
+
+func machineOf(o *snapshot.Node) machine {
+	if len(o.InternalIPs) == 0 {
+		return machine{uid: o.UID}
+	}
+	return machine{uid: o.UID, address: o.InternalIPs[0]}
+}
+
+// followRenames keeps routes and probe results when another cluster becomes the home, which turns "green/n1" into "n1" and "n1" into
+// "blue/n1".
+func (p *Planner) followRenames(all []listedNode) {
+	names := make(map[machine]string, len(all))
+	for _, listed := range slices.Backward(all) {
+		if listed.object.UID != "" { // Nodes from manifests have none
+			names[machineOf(listed.object)] = listed.object.Name
+		}
+	}
+	renamed := func(n *node) bool {
+		name, stays := names[machineOf(n.object)]
+		return stays && name != n.object.Name
+	}
+	if !slices.ContainsFunc(p.sorted, renamed) {
+		return
+	}
+	p.takeBackends(nil) // their endpoints have the old names
+	p.nodes = map[string]*node{}
+	for _, n := range p.sorted {
+		if name, stays := names[machineOf(n.object)]; stays && p.nodes[name] == nil {
+			p.nodes[name] = n
+			n.shown = nil // so that the next table is a new one
+		} else {
+			p.releaseRoutes(n)
+		}
+	}
+}
+
+func (p *Planner) releaseRoutes(n *node) {
+	for i := range n.paths {
+		p.setRoutes(&n.paths[i], nil)
+	}
+}
