@@ -32,6 +32,8 @@ type Component struct {
 
 	// Layer adds objects to every snapshot.
 	Layer layers.Layer
+	// Reconfigure is called after each reload of the configuration, also if no sync run can follow.
+	Reconfigure func(*config.Config)
 	// AfterBuild can return a modified copy of a build result, for example with more problems. It must not block.
 	AfterBuild func(*compose.Result) *compose.Result
 	// AfterSync is called when the proxy has accepted a build result. It must not block.

@@ -10,6 +10,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/sync/api"
 	"headgate/sync/api/admin"
+	"headgate/sync/config"
 	"headgate/sync/source/layers"
 )
 
@@ -81,6 +82,15 @@ func (s *Set) Layers() (all []layers.Layer) {
 		}
 	}
 	return all
+}
+
+// Reconfigure passes a reloaded configuration to all components.
+func (s *Set) Reconfigure(next *config.Config) {
+	for _, c := range s.components {
+		if c.Reconfigure != nil {
+			c.Reconfigure(next)
+		}
+	}
 }
 
 // AfterBuild passes a build result through all components.

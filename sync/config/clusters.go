@@ -39,6 +39,12 @@ func (c Cluster) Share() snapshot.Share {
 	return snapshot.Share{}
 }
 
+// String prints the weight instead of its pointer, so that equal entries have equal texts.
+func (c Cluster) String() string {
+	return fmt.Sprintf("{name: %s, kubeconfig: %s, home: %t, weight: %d, standby: %t, namespaces: %v}",
+		c.Name, c.Kubeconfig, c.Home, c.Share().Weight, c.Standby, c.Namespaces)
+}
+
 // clusters checks the list. It also fills in kubeconfig from the home's entry, or the other way round.
 func (v *checker) clusters(c *Config) {
 	if len(c.Clusters) == 0 {

@@ -216,6 +216,28 @@ export interface Operations {
     };
     response: AcmeImportResult;
   };
+  /** The clusters behind the gateway, with their health, shares and missing Services. */
+  listClusters: {
+    method: "GET";
+    path: "/clusters";
+    query: {};
+    body: undefined;
+    response: ClustersOverview;
+  };
+  /** Change the clusters' shares of the traffic on all hosts of the group. */
+  shiftClusters: {
+    method: "POST";
+    path: "/clusters/shift";
+    query: {};
+    body: {
+      percent?: Record<string, number>;
+      standby?: string[];
+      namespace?: string;
+      reset?: boolean;
+      force?: boolean;
+    };
+    response: ClustersOverview;
+  };
   /** What would change if these objects were added or replaced, in the form of `headgate diff`. */
   diff: {
     method: "POST";
@@ -602,6 +624,18 @@ export interface AdminCertificate {
   notBefore?: string;
 }
 
+export interface AdminCluster {
+  name: string;
+  home: boolean;
+  weight: number;
+  percent: number;
+  standby: boolean;
+  inUse: boolean;
+  source: AdminSource;
+  storedAt?: string;
+  problems?: string[];
+}
+
 export interface AdminConfigMap {
   name: string;
   keys?: string[];
@@ -787,6 +821,7 @@ export interface AdminStatus {
   configMap?: AdminConfigMap;
   tracing?: AdminTracing;
   group?: AdminGroup;
+  clusters?: AdminCluster[];
   lastKnownGood: boolean;
   lastKnownGoodState?: AdminLastKnownGoodState;
   ready: boolean;
@@ -910,6 +945,41 @@ export interface ChangesEntryPage {
   items: ChangesEntry[];
   total: number;
   next?: number;
+}
+
+export interface ClustersDetails {
+  namespaces: string[] | null;
+  namespaceShares?: Record<string, SnapshotShare>;
+  services: number;
+  endpoints: number;
+  missing?: ClustersMissing[];
+  overlaps?: string;
+  name: string;
+  home: boolean;
+  weight: number;
+  percent: number;
+  standby: boolean;
+  inUse: boolean;
+  source: AdminSource;
+  storedAt?: string;
+  problems?: string[];
+}
+
+export interface ClustersMissing {
+  service: string;
+  why: string;
+  homeOnly?: boolean;
+}
+
+export interface ClustersOverview {
+  clusters: ClustersDetails[] | null;
+  shifted?: string;
+  hosts?: ClustersPartner[];
+}
+
+export interface ClustersPartner {
+  name: string;
+  error?: string;
 }
 
 export interface DaemonGatewaysPage {
@@ -1588,6 +1658,7 @@ export interface ReachRouteState {
 
 export interface ReachServiceReport {
   upstream: string;
+  cluster?: string;
   mode: string;
   peers: ReachPeer[] | null;
   unreached?: string[];
@@ -1727,6 +1798,11 @@ export interface ServicesTraffic {
   sentBytes: number;
   drops: number;
   denied: number;
+}
+
+export interface SnapshotShare {
+  weight: number;
+  standby?: boolean;
 }
 
 export interface SpeakerMemberStatus {

@@ -62,6 +62,10 @@ type Answer struct {
 	Manifests []string           `json:"manifests,omitempty"`
 	Objects   *snapshot.Snapshot `json:"-"`
 
+	// Clusters and ClusterTestNetworks are those of Objects. A comparison of folders needs the endpoints of the other clusters.
+	Clusters            []*snapshot.Cluster `json:"clusters,omitempty"`
+	ClusterTestNetworks []netip.Prefix      `json:"clusterTestNetworks,omitempty"`
+
 	// IngressNginx and IngressClasses name the ConfigMaps that Options depend on, and Foresee gives the Options of other versions of them.
 	IngressNginx   config.IngressNginx   `json:"ingressNginx,omitzero"`
 	IngressClasses []config.IngressClass `json:"ingressClasses,omitempty"`

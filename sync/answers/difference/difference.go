@@ -88,6 +88,8 @@ func Compare(ctx context.Context, a Answer, folders []string, daemon Daemon, now
 		return Report{}, err
 	}
 	objects = pluginfolder.Read(ctx, a.PluginDir, a.StateDir, objects)
+	objects.Clusters = a.Clusters
+	objects.ClusterTestNetworks = a.ClusterTestNetworks
 	applied, unread := manifeststore.Open(a.StateDir)
 	if unread == nil {
 		objects = applied.Over(objects)

@@ -20,10 +20,13 @@ import (
 // overload do not, because they would follow the traffic to the next host.
 func (s Status) Assess() grade.Assessment {
 	a := grade.Healthy()
-	// Error is set by the first failed request, seconds before Healthy changes. The VIP process waits before it moves anything.
-	failing := s.Source.Error != "" || s.Source.Synced && !s.Source.Healthy
-	if failing && !s.Source.PreviousKubeconfig {
+	if s.Source.failing() {
 		a = a.With(grade.Source, OneLine(s.Source.Error))
+	}
+	for _, c := range s.Clusters {
+		if c.InUse && !c.Home && c.Source.failing() {
+			a = a.With(grade.Source, OneLine("cluster "+c.Name+": "+c.Source.Error))
+		}
 	}
 	if s.Error != "" && s.Proxy.Reachable && s.Revision.Applied < s.Revision.Desired && !s.overloaded() {
 		a = a.With(grade.Behind, OneLine(s.Error))
@@ -41,6 +44,11 @@ func (s Status) Assess() grade.Assessment {
 		a = a.With(grade.Network, s.Reach.Frozen)
 	}
 	return a
+}
+
+// failing is true from the first failed request, seconds before Healthy changes. The VIP process waits before it moves anything.
+func (s Source) failing() bool {
+	return (s.Error != "" || s.Synced && !s.Healthy) && !s.PreviousKubeconfig
 }
 
 // overloaded reports that clients or tenants have used up something that the proxy needs to accept a new state.

@@ -352,6 +352,11 @@ func (s Status) Degraded() []string {
 	for _, c := range s.FailedComponents {
 		add(true, "component %s has failed and is being retried: %s", c.Name, c.Error)
 	}
+	for _, c := range s.Clusters {
+		for _, fault := range c.Problems {
+			add(c.InUse && (!c.Home || fault != c.Source.Error), "cluster %s: %s", c.Name, fault) // Source covers the home's connection
+		}
+	}
 	for _, fault := range s.ACME {
 		add(true, "ACME: %s", fault)
 	}

@@ -24,7 +24,7 @@ func (d *daemon) applied(ctx context.Context) (difference.Moment, error) {
 	if options.OwnAddresses, err = assemble.OwnAddresses(); err != nil {
 		return difference.Moment{}, err
 	}
-	options.APIServers = d.source.apiServers()
+	options.APIServers = d.apiServers()
 	now := d.loop.Status()
 	answer := difference.Answer{
 		Version: d.base.Version, Revision: m.Applied.Revision, Known: m.Applied.Known,

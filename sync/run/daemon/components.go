@@ -1,9 +1,11 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"maps"
+	"net/netip"
 	"slices"
 
 	"headgate/gateway/compose"
@@ -14,6 +16,7 @@ import (
 	"headgate/sync/api/admin"
 	"headgate/sync/component"
 	"headgate/sync/component/acme"
+	"headgate/sync/component/clusters"
 	"headgate/sync/component/groupsync"
 	"headgate/sync/component/pluginfolder"
 	"headgate/sync/component/remotemetrics"
@@ -21,6 +24,7 @@ import (
 	"headgate/sync/component/webhook"
 	"headgate/sync/config"
 	"headgate/sync/reconcile"
+	"headgate/sync/source/lossguard"
 )
 
 // newComponents is the list of host features. Their snapshot layers are applied in this order: for example, a plugin installed with
@@ -33,6 +37,7 @@ func newComponents(h *component.Host) *component.Set {
 		pluginfolder.Component(h),
 		appliedManifests(h),
 		acme.Component(h),
+		clusters.Component(h),
 		groupsync.Component(h),
 		resources.Component(h),
 	)
@@ -96,9 +101,30 @@ func (d *daemon) managedCertificates() []acme.Managed {
 // addLayerFolders tells `headgate diff` where the layers keep their objects. The command reads them in its own process.
 func (d *daemon) addLayerFolders(answer *difference.Answer) {
 	answer.PluginDir = d.config.PluginDir
+	if objects := answer.Objects; objects != nil {
+		answer.Clusters = objects.Clusters
+		answer.ClusterTestNetworks = objects.ClusterTestNetworks
+	}
 	_, enabled := component.Find[*acme.Manager](d.components)
 	_, hasLeftovers := component.Find[*acme.Leftovers](d.components)
 	if enabled || hasLeftovers {
 		answer.ACMEDir = d.paths.ACME
 	}
+}
+
+// apiServers returns the addresses of the API servers of all clusters.
+func (d *daemon) apiServers() []netip.Addr {
+	if manager, enabled := component.Find[*clusters.Manager](d.components); enabled {
+		return manager.APIServers(d.source.apiServers())
+	}
+	return d.source.apiServers()
+}
+
+// acceptLosses releases what the loss guards of all clusters hold back. It prefers the home's report.
+func (d *daemon) acceptLosses() lossguard.Report {
+	report := d.guard.Accept()
+	if manager, enabled := component.Find[*clusters.Manager](d.components); enabled {
+		report = cmp.Or(report, manager.Accept())
+	}
+	return report
 }

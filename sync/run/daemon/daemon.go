@@ -208,7 +208,7 @@ func (d *daemon) buildLoop(ctx context.Context, binary string) {
 	f := d.firstInForce(ctx)
 	d.inForce.Store(f)
 	builder := &loopBuilder{
-		Builder: compose.New(f.options), apiServers: d.source.apiServers, edge: &edgeHosts{socket: vipclient.PathsOf(d.config).Socket},
+		Builder: compose.New(f.options), apiServers: d.apiServers, edge: &edgeHosts{socket: vipclient.PathsOf(d.config).Socket},
 		components: d.components, observe: d.metrics.ObserveBuild, log: d.log,
 	}
 	kept := d.lastGood.Load()

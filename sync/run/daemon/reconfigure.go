@@ -130,5 +130,6 @@ func (d *daemon) takeEffect(f *inForce) {
 		d.source.setControllers(f.config.ControllerNames)
 		d.source.setAdoption(assemble.Adoption(f.config))
 	}
+	d.components.Reconfigure(&f.config)
 	d.level.Set(loglevel.Of(f.config.Log.Level))
 }

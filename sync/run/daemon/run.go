@@ -150,7 +150,7 @@ func (d *daemon) upstreams() []*model.Upstream {
 
 // accept lets go of what the guard holds.
 func (d *daemon) accept() admin.Acceptance {
-	report := d.guard.Accept()
+	report := d.acceptLosses()
 	if report.Since.IsZero() {
 		return admin.Acceptance{}
 	}

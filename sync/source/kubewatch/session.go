@@ -143,6 +143,9 @@ func (s *session) addInformers(config Config) error {
 			s.optionals = append(s.optionals, o)
 			continue
 		}
+		if config.EndpointsOnly && kind.Name != "Service" && kind.Name != "EndpointSlice" {
+			continue
+		}
 		for _, namespace := range namespacesOf(kind, config) {
 			errs = append(errs, s.addList(kind, namespace, namespace))
 		}

@@ -35,6 +35,8 @@ type Config struct {
 	Namespaces []string
 	// Features selects the optional kinds that are read besides the required ones.
 	Features []snapshot.Feature
+	// EndpointsOnly reduces the required kinds to Services and EndpointSlices, for a cluster that is not the home.
+	EndpointsOnly bool
 	// Controllers make a GatewayClass ours. With the feature GatewayClasses, such a class has the rest of Gateway API read.
 	Controllers []string
 	Adoption    Adoption

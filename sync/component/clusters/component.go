@@ -1,0 +1,43 @@
+package clusters
+
+import (
+	"context"
+	"net/http"
+
+	"headgate/sync/api"
+	"headgate/sync/api/admin"
+	"headgate/sync/component"
+	"headgate/sync/gossip"
+)
+
+// Component always runs, because a reload can add clusters. Without any, it does no work. Its Service is the *Manager.
+func Component(h *component.Host) component.Component {
+	m := newManager(h, h.Channel(recordTopic))
+	c := component.Component{Name: "clusters", Operations: m.operations()}
+	if h.Private {
+		return c
+	}
+	c.Tasks = []component.Task{{Start: m.start, Run: m.run}, {Run: m.followGroup}}
+	c.Stop = component.StopWithSources
+	c.Layer = m
+	c.Reconfigure = m.configure
+	c.AfterSync = m.afterSync
+	c.CatchUp = m.catchUp
+	c.Status = func(s *admin.Status) { s.Clusters = m.states() }
+	c.Topics = map[gossip.Topic]http.Handler{recordTopic: m.groupHandler()}
+	c.Service = m
+	return c
+}
+
+type shiftInput struct {
+	Body Shift
+}
+
+func (m *Manager) operations() []api.Operation {
+	return []api.Operation{
+		api.Read("listClusters", "GET /clusters", "The clusters behind the gateway, with their health, shares and missing Services.",
+			func(ctx context.Context, _ api.None) (Overview, error) { return m.Overview(ctx), nil }),
+		api.Write("shiftClusters", "POST /clusters/shift", "Change the clusters' shares of the traffic on all hosts of the group.",
+			func(ctx context.Context, in shiftInput) (Overview, error) { return m.Shift(ctx, in.Body) }),
+	}
+}

@@ -1,0 +1,134 @@
+package clusters
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"headgate/gateway/model"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+	"headgate/sync/component"
+)
+
+// coverage says which cluster can serve which Service, as of one sync run.
+type coverage struct {
+	run *component.Sync
+	// backends has the backends of each upstream, by the qualifier of their cluster.
+	backends map[model.UpstreamID]map[string]*reach.Backend
+	// served has one backend of each upstream, sorted.
+	served []*reach.Backend
+}
+
+func newCoverage(run *component.Sync) coverage {
+	c := coverage{run: run, backends: map[model.UpstreamID]map[string]*reach.Backend{}}
+	for _, b := range run.Result.Backends {
+		if c.backends[b.Upstream] == nil {
+			c.backends[b.Upstream] = map[string]*reach.Backend{}
+			c.served = append(c.served, b)
+		}
+		c.backends[b.Upstream][b.Cluster] = b
+	}
+	return c
+}
+
+// gap says why a cluster has no healthy endpoint for the upstream of a served backend, or returns "".
+func (c coverage) gap(cluster *snapshot.Cluster, served *reach.Backend) string {
+	b := c.backends[served.Upstream][cluster.Qualifier()]
+	if b == nil {
+		return fmt.Sprintf("no such Service with port %d", served.Port)
+	}
+	if !slices.ContainsFunc(b.Endpoints, func(e reach.Endpoint) bool { return !e.Draining }) {
+		return "no ready endpoint"
+	}
+	why := "its pods cannot be reached; see `headgate reach`"
+	if b.NeedsCompanion && !b.Companion {
+		why = "its pods cannot be reached without a NodePort; give it one, or use reach.companions"
+	}
+	upstream := c.run.Result.Model.UpstreamNamed(b.Upstream)
+	for _, peer := range c.run.Result.Ways.Choose(b).Peers {
+		switch {
+		case peer.Draining, peer.State == reach.Down:
+		case peer.State == reach.Pending:
+			why = "its pods are being probed"
+		case failsHealthCheck(upstream, peer.Address):
+			why = "its endpoints fail their health check"
+		default:
+			return ""
+		}
+	}
+	return why
+}
+
+func failsHealthCheck(u *model.Upstream, address netip.AddrPort) bool {
+	at, found := slices.BinarySearchFunc(u.Peers, address, func(p model.Peer, a netip.AddrPort) int { return p.Address.Compare(a) })
+	return found && u.Peers[at].Down
+}
+
+// describe fills in what a cluster serves and lacks. A Service is missing if any of its served ports is.
+func (c coverage) describe(cluster *snapshot.Cluster, d *Details) {
+	missing := map[snapshot.Key]Missing{}
+	services := map[snapshot.Key]bool{}
+	pods := map[netip.Addr]bool{}
+	for _, served := range c.served {
+		key := served.Service
+		services[key] = true
+		switch {
+		case !cluster.Covers(key.Namespace):
+			missing[key] = Missing{Service: key.String(), Why: "the cluster's entry does not list the namespace", HomeOnly: true}
+		case !cluster.Home && served.HomeOnly != "":
+			missing[key] = Missing{Service: key.String(), Why: served.HomeOnly, HomeOnly: true}
+		default:
+			if why := c.gap(cluster, served); why != "" {
+				missing[key] = Missing{Service: key.String(), Why: why}
+			} else {
+				addReady(pods, c.backends[served.Upstream][cluster.Qualifier()])
+			}
+		}
+	}
+	d.Services = len(services) - len(missing)
+	d.Endpoints = len(pods)
+	d.Overlaps = c.run.Result.Ways.PodNetworks[cluster.Qualifier()].Overlaps
+	for _, key := range slices.SortedFunc(maps.Keys(missing), snapshot.Key.Compare) {
+		d.Missing = append(d.Missing, missing[key])
+	}
+}
+
+func addReady(pods map[netip.Addr]bool, b *reach.Backend) {
+	for _, e := range b.Endpoints {
+		if !e.Draining {
+			pods[e.Address.Addr()] = true
+		}
+	}
+}
+
+// lostWith lists the Services that have a healthy endpoint in use now, and would have none with other shares.
+func (c coverage) lostWith(next []*snapshot.Cluster) []string {
+	var lost []string
+	for _, served := range c.served {
+		if c.run.Result.Model.UpstreamNamed(served.Upstream).Clusters == nil || c.outage(c.run.Objects.Clusters, served) != "" {
+			continue
+		}
+		if why := c.outage(next, served); why != "" {
+			lost = append(lost, fmt.Sprintf("%s (%s)", served.Service, why))
+		}
+	}
+	return slices.Compact(lost)
+}
+
+// outage says why none of the clusters in use can serve an upstream, or returns "".
+func (c coverage) outage(clusters []*snapshot.Cluster, served *reach.Backend) string {
+	why := "no cluster with a weight lists its namespace"
+	for _, cluster := range clusters {
+		if namespace := served.Service.Namespace; !cluster.Covers(namespace) || !cluster.ShareIn(namespace).InUse() {
+			continue
+		}
+		gap := c.gap(cluster, served)
+		if gap == "" {
+			return ""
+		}
+		why = cluster.Name + ": " + gap
+	}
+	return why
+}

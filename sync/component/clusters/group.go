@@ -1,0 +1,199 @@
+package clusters
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"headgate/gateway/snapshot"
+	"headgate/internal/tick"
+	"headgate/sync/api"
+	"headgate/sync/gossip"
+	"headgate/sync/group"
+)
+
+// This file keeps the record equal on all hosts. Two hosts exchange their whole records, and both keep the newer one.
+
+const (
+	recordTopic gossip.Topic = "clusters"
+
+	exchangeInterval = 2 * time.Second
+	exchangeTimeout  = 3 * time.Second
+	// applyTimeout is how long a command waits until all hosts serve its change.
+	applyTimeout = 15 * time.Second
+)
+
+type request struct {
+	Record Record `json:"record"`
+	// Proposal means that the record is not decided yet. The host only says whether it could serve it.
+	Proposal bool `json:"proposal,omitempty"`
+}
+
+type response struct {
+	Record Record `json:"record"`
+	// Serves is the fingerprint of what the host's proxy serves.
+	Serves string `json:"serves"`
+}
+
+// fingerprint is equal for hosts that divide traffic alike. A cluster without traffic does not count, so hosts can add it one by one.
+func fingerprint(clusters []*snapshot.Cluster) string {
+	inUse := slices.DeleteFunc(slices.Clone(clusters), func(c *snapshot.Cluster) bool { return !c.InUse() && !c.Home })
+	switch len(inUse) {
+	case 0:
+		return ""
+	case 1:
+		return inUse[0].Name // the home serves everything
+	}
+	var lines []string
+	for _, c := range inUse {
+		lines = append(lines, fmt.Sprint(c.Name, c.Home, c.Share, c.NamespaceShares, slices.Sorted(slices.Values(c.Namespaces))))
+	}
+	slices.Sort(lines)
+	sum := sha256.Sum256(fmt.Append(nil, lines))
+	return hex.EncodeToString(sum[:8])
+}
+
+func (m *Manager) wantedFingerprint() string {
+	s := m.state.Load()
+	return fingerprint(s.record.settings(s.clusters, s.record.HomeAmong(s.clusters)))
+}
+
+func (m *Manager) servedFingerprint() string {
+	if run := m.served.Load(); run != nil {
+		return fingerprint(run.Objects.Clusters)
+	}
+	if len(m.state.Load().clusters) > 0 {
+		return "not synced"
+	}
+	return ""
+}
+
+func (m *Manager) groupHandler() http.Handler {
+	return group.Handler(func(_ context.Context, in group.Message[request]) group.Message[response] {
+		if in.Head.Proposal {
+			return group.Message[response]{Error: m.objection(in.Head.Record)}
+		}
+		m.adopt(in.Head.Record)
+		return group.Message[response]{Head: response{Record: m.Record(), Serves: m.servedFingerprint()}}
+	})
+}
+
+// adopt takes another host's record if it is newer.
+func (m *Manager) adopt(other Record) {
+	m.modify(func(s *state) bool {
+		if !other.replaces(s.record, s.clusters) {
+			return false
+		}
+		m.log.Info("another host has changed the clusters", "host", other.Author)
+		s.record = other
+		return true
+	})
+}
+
+// askPartners calls ask for all other hosts at once, and returns their errors.
+func (m *Manager) askPartners(ctx context.Context, ask func(ctx context.Context, host string) error) []Partner {
+	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
+	defer cancel()
+	hosts, err := m.channel.Members(ctx)
+	if err != nil {
+		return []Partner{{Name: "(group)", Error: err.Error()}}
+	}
+	partners := make([]Partner, len(hosts))
+	var asking sync.WaitGroup
+	for i, host := range slices.Sorted(slices.Values(hosts)) {
+		partners[i].Name = host
+		asking.Go(func() {
+			if err := ask(ctx, host); err != nil {
+				partners[i].Error = err.Error()
+			}
+		})
+	}
+	asking.Wait()
+	return partners
+}
+
+// exchange sends the record to the other hosts, and reports those that do not serve what it says.
+func (m *Manager) exchange(ctx context.Context) []Partner {
+	return m.askPartners(ctx, func(ctx context.Context, host string) error {
+		out, err := group.Ask[response](ctx, m.channel, host, group.Message[request]{Head: request{Record: m.Record()}})
+		if err != nil {
+			return err
+		}
+		m.adopt(out.Head.Record)
+		m.heardPartner.Store(true)
+		// A host that lists no clusters serves only the home of its file.
+		serves := cmp.Or(out.Head.Serves, Record{}.HomeAmong(m.state.Load().clusters))
+		if serves != m.wantedFingerprint() {
+			return fmt.Errorf("it divides the traffic differently: run `headgate clusters` on %s, and compare the key clusters on both hosts", host)
+		}
+		return nil
+	})
+}
+
+// followGroup exchanges the record periodically, which reaches the hosts that have missed a command. Without clusters, it sleeps.
+func (m *Manager) followGroup(ctx context.Context) error {
+	for {
+		var due <-chan time.Time
+		if len(m.state.Load().clusters) > 0 {
+			m.exchange(ctx)
+			m.modify(func(s *state) bool { return s.saveError != nil })
+			due = tick.After(exchangeInterval)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-m.groupDue:
+		case <-due:
+		}
+	}
+}
+
+// Update changes the record on all hosts of the group. change gets a copy of the newest record, and can refuse with an error. Update
+// returns when all hosts serve the result, or after applyTimeout. Only this host's failure to do so is an error; Overview names the others.
+func (m *Manager) Update(ctx context.Context, change func(*Record) error) error {
+	m.commands.Lock()
+	defer m.commands.Unlock()
+	m.exchange(ctx)
+	before := m.Record()
+	next := before.clone()
+	if err := change(&next); err != nil {
+		return err
+	}
+	if text, err := json.Marshal(next); err != nil || len(text) > group.MaxBodyBytes {
+		return api.Errorf(http.StatusConflict, "too many namespaces have shares of their own: shift all traffic, or reset some namespaces")
+	}
+	next.Number = before.nextNumber(time.Now())
+	next.Author = m.host.Name
+	next.Forgotten = 0
+	overtaken := false
+	m.modify(func(s *state) bool {
+		overtaken = s.record.Number != before.Number
+		s.record = next
+		return !overtaken
+	})
+	if overtaken {
+		return api.Errorf(http.StatusConflict, "host %s has changed the clusters just now: see `headgate clusters`, and try again",
+			m.Record().Author)
+	}
+	return m.awaitServed(ctx)
+}
+
+func (m *Manager) awaitServed(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
+	defer cancel()
+	servedHere := func() bool { return m.servedFingerprint() == m.wantedFingerprint() }
+	await(ctx, func() bool {
+		return !slices.ContainsFunc(m.exchange(ctx), func(p Partner) bool { return p.Error != "" }) && servedHere()
+	})
+	if !servedHere() {
+		return api.Errorf(http.StatusServiceUnavailable, "the change is recorded, but this host does not serve it yet: see `headgate status`")
+	}
+	return nil
+}

@@ -1,0 +1,213 @@
+package clusters
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/compose/composetest"
+	"headgate/gateway/snapshot"
+	"headgate/sync/component"
+	"headgate/sync/config"
+	"headgate/sync/gossip"
+)
+
+// shopWith returns a cluster with an Ingress for shop/web, and the given endpoints.
+func shopWith(endpoints string) *snapshot.Snapshot {
+	w := composetest.NewWorld()
+	w.Spec("IngressClass edge", "controller: headgate.io/ingress")
+	w.Spec("Ingress shop/web", "ingressClassName: edge", "defaultBackend: {service: {name: web, port: {number: 80}}}")
+	w.Spec("Service shop/web", "ports: [{port: 80}]").Metadata().UID = "with " + endpoints
+	w.Apply("EndpointSlice shop/web", `{metadata: {namespace: shop, labels: {kubernetes.io/service-name: web}},
+  addressType: IPv4, ports: [{}], endpoints: [`+endpoints+`]}`)
+	return w.Snapshot
+}
+
+const (
+	bluePod  = "{addresses: [10.1.0.1]}"
+	greenPod = "{addresses: [10.2.0.1]}"
+)
+
+// edgeHost is a Manager whose API servers are down, so it serves the stored copy of green. It plays the loop and the channel.
+type edgeHost struct {
+	*Manager
+	config  config.Config
+	partner *edgeHost
+	// older makes the host answer as release 0.3 does.
+	older bool
+}
+
+func newEdgeHost(t *testing.T, name, greenEndpoints string) *edgeHost {
+	t.Helper()
+	h := &edgeHost{config: config.Config{StateDir: t.TempDir(), Clusters: []config.Cluster{
+		{Name: "green", Kubeconfig: "/missing/green", Namespaces: []string{"*"}},
+		{Name: "blue", Kubeconfig: "/missing/blue", Namespaces: []string{"*"}, Home: true},
+	}}}
+	green := &member{folder: memberFolder(h.config.StateDir, "green")}
+	if err := saveFile(green.file(), endpoints{Read: time.Now(), Objects: shopWith(greenEndpoints)}); err != nil {
+		t.Fatal(err)
+	}
+	h.boot(t, name)
+	return h
+}
+
+func (h *edgeHost) boot(t *testing.T, name string) {
+	t.Helper()
+	m := newManager(&component.Host{Name: name, Config: h.config, Log: slog.New(slog.DiscardHandler)}, h)
+	h.Manager = m
+	if err := m.start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	go func() {
+		for {
+			select {
+			case <-t.Context().Done():
+				return
+			case <-m.Changed():
+				objects, _ := m.Over(shopWith(bluePod))
+				m.afterSync(component.Sync{Objects: objects, Result: compose.New(composetest.Defaults()).Build(objects, time.Now())})
+			}
+		}
+	}()
+	synctest.Wait()
+}
+
+func (h *edgeHost) Members(context.Context) ([]string, error) {
+	if h.partner == nil {
+		return nil, nil
+	}
+	return []string{h.partner.host.Name}, nil
+}
+
+func (h *edgeHost) Ask(ctx context.Context, _ string, body []byte) ([]byte, error) {
+	if h.partner.older {
+		return nil, gossip.ErrOlderRelease
+	}
+	out := httptest.NewRecorder()
+	h.partner.groupHandler().ServeHTTP(out, httptest.NewRequestWithContext(ctx, http.MethodPost, "/", bytes.NewReader(body)))
+	return out.Body.Bytes(), nil
+}
+
+func (h *edgeHost) shiftToGreen(t *testing.T, percent int) {
+	t.Helper()
+	if _, err := h.Shift(t.Context(), Shift{Percent: map[string]int{"green": percent, "blue": 100 - percent}}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (h *edgeHost) expectGreen(t *testing.T, weight uint16) {
+	t.Helper()
+	synctest.Wait()
+	if green := h.served.Load().Objects.Clusters[1]; green.Name != "green" || green.Share.Weight != weight {
+		t.Fatalf("%s serves %s with weight %d, want green with %d", h.host.Name, green.Name, green.Share.Weight, weight)
+	}
+}
+
+func (h *edgeHost) removeAndAddGreen() {
+	without := h.config
+	without.Clusters = h.config.Clusters[1:]
+	h.configure(&without)
+	h.configure(&h.config)
+}
+
+func TestAShiftReachesTheGroupAndSurvivesARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newEdgeHost(t, "a", greenPod)
+		a.partner = newEdgeHost(t, "b", greenPod)
+		a.shiftToGreen(t, 10)
+		a.partner.expectGreen(t, 10)
+		a.partner.boot(t, "b")
+		a.partner.expectGreen(t, 10)
+		if o := a.Overview(t.Context()); o.Hosts[0].Error != "" || o.Clusters[1].Services != 1 || o.Clusters[1].StoredAt.IsZero() {
+			t.Errorf("want an agreeing partner and green's stored Service, got %+v", o)
+		}
+	})
+}
+
+func TestTheLaterShiftWinsAfterAPartition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newEdgeHost(t, "a", greenPod)
+		b := newEdgeHost(t, "b", greenPod)
+		b.shiftToGreen(t, 10)
+		b.shiftToGreen(t, 50)
+		pause(t.Context(), time.Second) // on the fake clock
+		a.shiftToGreen(t, 5)
+		b.partner = a
+		b.exchange(t.Context())
+		a.expectGreen(t, 5)
+		b.expectGreen(t, 5)
+	})
+}
+
+func TestAShiftThatWouldLoseRequestsNeedsForce(t *testing.T) {
+	for _, c := range []struct {
+		here, there string
+		older       bool
+		want        string
+	}{
+		{here: "", there: greenPod, want: "shop/web (green: no ready endpoint)"},
+		{here: greenPod, there: "", want: "host b cannot follow: these Services"},
+		{here: greenPod, there: greenPod, older: true, want: "older release"},
+		{here: bluePod, there: bluePod, want: "green: no such Service"}, // green's kubeconfig leads to blue
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			a := newEdgeHost(t, "a", c.here)
+			a.partner = newEdgeHost(t, "b", c.there)
+			a.partner.older = c.older
+			shift := Shift{Percent: map[string]int{"green": 100}}
+			if _, err := a.Shift(t.Context(), shift); err == nil || !strings.Contains(err.Error(), c.want) {
+				t.Fatalf("got %v, want a refusal with %q", err, c.want)
+			}
+			a.expectGreen(t, 0)
+			a.partner.expectGreen(t, 0)
+			shift.Force = true
+			if _, err := a.Shift(t.Context(), shift); err != nil {
+				t.Fatal(err)
+			}
+			a.expectGreen(t, 100)
+		})
+	}
+}
+
+func TestARebuiltClusterInheritsNoTraffic(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newEdgeHost(t, "a", greenPod)
+		a.partner = newEdgeHost(t, "b", greenPod)
+		a.shiftToGreen(t, 30)
+
+		a.removeAndAddGreen() // by mistake, on one host
+		a.exchange(t.Context())
+		a.expectGreen(t, 30)
+
+		a.removeAndAddGreen()
+		a.partner.removeAndAddGreen()
+		a.exchange(t.Context())
+		a.expectGreen(t, 0)
+		a.partner.expectGreen(t, 0)
+	})
+}
+
+func TestAShiftAppliesAlthoughItCannotBeStored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newEdgeHost(t, "a", greenPod)
+		if err := os.RemoveAll(Folder(a.config.StateDir)); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(Folder(a.config.StateDir), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		a.shiftToGreen(t, 100)
+		a.expectGreen(t, 100)
+		if problems := strings.Join(a.states()[1].Problems, "\n"); !strings.Contains(problems, "cannot be stored") {
+			t.Errorf("the status does not report it: %q", problems)
+		}
+	})
+}

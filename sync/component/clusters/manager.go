@@ -1,0 +1,224 @@
+package clusters
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"k8s.io/client-go/kubernetes"
+
+	"headgate/internal/statefile"
+	"headgate/internal/wakeup"
+	"headgate/sync/assemble"
+	"headgate/sync/component"
+	"headgate/sync/config"
+	"headgate/sync/group"
+	"headgate/sync/source/layers"
+	"headgate/sync/source/lossguard"
+)
+
+// Manager keeps the clusters of one host. It is safe for concurrent use.
+type Manager struct {
+	*layers.Notifier
+	host    *component.Host
+	channel group.Channel
+	log     *slog.Logger
+
+	// state is replaced as a whole, so readers need no lock. writing serializes the replacements, and commands serializes Update.
+	state    atomic.Pointer[state]
+	writing  sync.Mutex
+	commands sync.Mutex
+
+	membersChanged chan struct{} // capacity 1: wakes run
+	groupDue       chan struct{} // capacity 1: wakes followGroup
+
+	starting     atomic.Bool                    // see awaitFirstReading
+	heardPartner atomic.Bool                    // another host has sent its record
+	served       atomic.Pointer[component.Sync] // the last successful sync run; nil without clusters
+	homeInUse    atomic.Pointer[string]         // the cluster whose routes the loop has read last
+}
+
+// state is never modified once it is published.
+type state struct {
+	clusters     []config.Cluster
+	testNetworks []netip.Prefix
+	members      map[string]*member
+	record       Record
+	saveError    error
+}
+
+func newManager(h *component.Host, channel group.Channel) *Manager {
+	m := &Manager{
+		Notifier: layers.NewNotifier(), host: h, channel: channel, log: h.Log.With("component", "clusters"),
+		membersChanged: make(chan struct{}, 1), groupDue: make(chan struct{}, 1),
+	}
+	m.state.Store(&state{})
+	return m
+}
+
+func (m *Manager) start(context.Context) error {
+	stored, err := statefile.Load(recordFile(m.host.Config.StateDir), statefile.JSON[storedRecord])
+	if err != nil {
+		m.log.Error("the stored shares are damaged: the configuration file applies, unless another host of the group has them", "err", err)
+	}
+	before := &state{record: stored.Record}
+	for _, name := range stored.Configured {
+		before.clusters = append(before.clusters, config.Cluster{Name: name})
+	}
+	m.state.Store(before)
+	m.starting.Store(len(m.host.Config.Clusters) > 0)
+	m.configure(&m.host.Config)
+	return nil
+}
+
+// configure applies the configuration, at the start and after each reload.
+func (m *Manager) configure(c *config.Config) {
+	m.modify(func(s *state) bool {
+		if len(s.clusters)+len(c.Clusters) == 0 {
+			return false
+		}
+		for _, old := range s.clusters {
+			if !isListed(c.Clusters, old.Name) {
+				s.record.forget(old.Name)
+			}
+		}
+		s.clusters = c.Clusters
+		s.testNetworks = c.ClusterTestNetworks
+		s.members = m.membersFor(c, s.members)
+		return true
+	})
+	wakeup.Send(m.membersChanged)
+	wakeup.Send(m.groupDue)
+}
+
+// membersFor keeps the members whose settings have not changed.
+func (m *Manager) membersFor(c *config.Config, before map[string]*member) map[string]*member {
+	members := map[string]*member{}
+	for _, cluster := range c.Clusters {
+		previous := before[cluster.Name]
+		switch {
+		case cluster.Kubeconfig == "": // a folder
+		case previous != nil && previous.identity == identityOf(c, cluster):
+			previous.guard.SetLimits(assemble.LossGuard(*c), 0)
+			members[cluster.Name] = previous
+		default:
+			next, err := m.newMember(c, cluster, previous)
+			if err != nil {
+				m.log.Error("the cluster is not read", "cluster", cluster.Name, "err", err)
+				continue
+			}
+			members[cluster.Name] = next
+		}
+	}
+	return members
+}
+
+// modify passes a copy of the state to change. If that returns true, the copy is stored and published. A full disk does not prevent
+// the change: the status reports it, and followGroup tries again.
+func (m *Manager) modify(change func(*state) bool) {
+	m.writing.Lock()
+	defer m.writing.Unlock()
+	next := *m.state.Load()
+	next.record = next.record.clone()
+	if !change(&next) {
+		return
+	}
+	next.record.welcome(next.clusters)
+	next.saveError = saveFile(recordFile(m.host.Config.StateDir), storedRecord{Record: next.record, Configured: namesOf(next.clusters)})
+	m.state.Store(&next)
+	m.Notify()
+}
+
+// run starts and stops the members as the configuration changes.
+func (m *Manager) run(ctx context.Context) error {
+	var running sync.WaitGroup
+	defer running.Wait()
+	running.Go(func() { m.awaitFirstReading(ctx) })
+	stops := map[*member]func(){}
+	for {
+		members := m.state.Load().members
+		for old, stop := range stops {
+			if members[old.name] != old {
+				stop()
+				delete(stops, old)
+			}
+		}
+		m.removeCopiesExcept(members)
+		for _, one := range members {
+			if stops[one] == nil {
+				stops[one] = m.runMember(ctx, one, &running)
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-m.membersChanged:
+		}
+	}
+}
+
+// runMember returns a function that stops the member and waits for its end.
+func (m *Manager) runMember(ctx context.Context, one *member, running *sync.WaitGroup) func() {
+	ctx, cancel := context.WithCancel(ctx)
+	ended := make(chan struct{})
+	running.Go(func() {
+		defer close(ended)
+		one.run(ctx, func() {
+			if m.Home() != one.name { // the daemon's own source announces the changes of the home
+				m.Notify()
+			}
+		})
+	})
+	return func() {
+		cancel()
+		<-ended
+	}
+}
+
+func (m *Manager) removeCopiesExcept(members map[string]*member) {
+	stateDir := m.host.Config.StateDir
+	entries, _ := os.ReadDir(memberFolder(stateDir, "")) // the folder is usually missing
+	for _, entry := range entries {
+		if members[entry.Name()] != nil {
+			continue
+		}
+		if err := os.RemoveAll(memberFolder(stateDir, entry.Name())); err != nil {
+			m.log.Warn("cannot delete the stored copy of a removed cluster", "cluster", entry.Name(), "err", err)
+		}
+	}
+}
+
+// Record returns this host's copy of the group's record. Do not modify it.
+func (m *Manager) Record() Record { return m.state.Load().record }
+
+// Client returns nil for a cluster that is unknown, or has not been read yet.
+func (m *Manager) Client(name string) kubernetes.Interface {
+	if one := m.state.Load().members[name]; one != nil {
+		return one.source.Client()
+	}
+	return nil
+}
+
+// APIServers adds the addresses of all clusters' API servers to those of the home, sorted. None of them may be a backend.
+func (m *Manager) APIServers(ofHome []netip.Addr) []netip.Addr {
+	all := slices.Clone(ofHome)
+	for _, one := range m.state.Load().members {
+		all = slices.Concat(all, one.source.APIServers(), one.endpoints.Load().APIServers)
+	}
+	slices.SortFunc(all, netip.Addr.Compare)
+	return slices.Compact(all)
+}
+
+// Accept releases what the loss guards of all clusters hold back. It returns one of their reports, or the zero value.
+func (m *Manager) Accept() (released lossguard.Report) {
+	for _, one := range m.state.Load().members {
+		if report := one.guard.Accept(); !report.Since.IsZero() {
+			released = report
+		}
+	}
+	return released
+}

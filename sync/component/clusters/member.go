@@ -1,0 +1,221 @@
+package clusters
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"headgate/gateway/snapshot"
+	"headgate/internal/statefile"
+	"headgate/internal/wakeup"
+	"headgate/sync/api/admin"
+	"headgate/sync/assemble"
+	"headgate/sync/config"
+	"headgate/sync/source/kubewatch"
+	"headgate/sync/source/lossguard"
+)
+
+// saveInterval bounds how often the copy of a busy cluster is written.
+const saveInterval = 10 * time.Second
+
+// member watches the endpoints of one cluster. It shares no connection, lock or file with other members, so its failure affects no other.
+// The home has a member, too, which is ready at the moment when another cluster becomes the home.
+type member struct {
+	name       string
+	kubeconfig string
+	identity   string // see identityOf
+	folder     string
+	log        *slog.Logger
+	source     *kubewatch.Source
+	guard      *lossguard.Guard
+
+	endpoints atomic.Pointer[endpoints] // never nil
+	unsaved   chan struct{}             // capacity 1: endpoints has changed
+	saveError atomic.Pointer[error]
+}
+
+// endpoints is what is known of a cluster, and the content of its stored copy.
+type endpoints struct {
+	Read       time.Time          `json:"read"` // zero if the cluster was never read
+	Objects    *snapshot.Snapshot `json:"objects"`
+	APIServers []netip.Addr       `json:"apiServers,omitempty"`
+	// live is false for a stored copy.
+	live bool
+}
+
+func memberFolder(stateDir, name string) string {
+	return filepath.Join(Folder(stateDir), "endpoints", name)
+}
+
+// watchedNamespaces returns nil for all namespaces.
+func watchedNamespaces(c *config.Config, cluster config.Cluster) []string {
+	if slices.Contains(cluster.Namespaces, snapshot.AllNamespaces) {
+		return c.Namespaces
+	}
+	return cluster.Namespaces
+}
+
+// identityOf changes if a cluster needs a new watch.
+func identityOf(c *config.Config, cluster config.Cluster) string {
+	return cluster.Kubeconfig + " " + strings.Join(watchedNamespaces(c, cluster), ",")
+}
+
+// newMember starts with the endpoints of the member that it replaces. If previous is nil, it starts with the stored copy.
+func (m *Manager) newMember(c *config.Config, cluster config.Cluster, previous *member) (*member, error) {
+	next := &member{
+		name: cluster.Name, kubeconfig: cluster.Kubeconfig, identity: identityOf(c, cluster),
+		folder: memberFolder(c.StateDir, cluster.Name), log: m.log.With("cluster", cluster.Name), unsaved: make(chan struct{}, 1),
+	}
+	features := slices.DeleteFunc(c.Features(), func(f snapshot.Feature) bool { return f != snapshot.NodeAddresses && f != snapshot.PodBlocks })
+	var err error
+	next.source, err = kubewatch.New(kubewatch.Config{
+		Kubeconfig: cluster.Kubeconfig, Namespaces: watchedNamespaces(c, cluster), Features: features, EndpointsOnly: true,
+		ServersFile: filepath.Join(next.folder, "api-servers.json"), SaveServers: true, Version: m.host.Version, Logger: next.log,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("watch cluster %s: %w", cluster.Name, err)
+	}
+	next.guard = lossguard.New(lossguard.Config{
+		Source: next.source, Relist: next.source.Relist, Limits: assemble.LossGuard(*c),
+		Signs: func() lossguard.Signs { return assemble.ClusterSigns(next.source.Health()) },
+		File:  filepath.Join(next.folder, "guard.json"), Identity: next.identity, Logger: next.log,
+	})
+	if previous == nil {
+		next.load()
+	} else {
+		inherited := *previous.endpoints.Load()
+		inherited.live = false
+		next.endpoints.Store(&inherited)
+	}
+	return next, nil
+}
+
+func (m *member) file() string { return filepath.Join(m.folder, "objects.json") }
+
+func (m *member) load() {
+	stored, err := statefile.Load(m.file(), parseEndpoints)
+	if err != nil {
+		m.log.Warn("the stored copy of the cluster is damaged: it has no endpoints until its API server answers", "err", err)
+	}
+	if stored.Objects == nil {
+		stored = endpoints{Objects: &snapshot.Snapshot{}}
+	}
+	m.endpoints.Store(&stored)
+}
+
+func parseEndpoints(text []byte) (endpoints, error) {
+	stored, err := statefile.JSON[endpoints](text)
+	s := stored.Objects
+	if err != nil || s == nil {
+		return endpoints{}, err
+	}
+	if slices.Contains(s.Services, nil) || slices.Contains(s.EndpointSlices, nil) || slices.Contains(s.Nodes, nil) ||
+		slices.Contains(s.CiliumNodes, nil) || slices.Contains(slices.Concat(s.BlockAffinities, s.BlockAffinitiesV3), nil) {
+		return endpoints{}, errors.New("a list of objects contains null")
+	}
+	return stored, nil
+}
+
+// run watches the cluster until ctx ends, and calls changed after each change.
+func (m *member) run(ctx context.Context, changed func()) {
+	_ = os.MkdirAll(m.folder, folderMode) // save tries again, and reports a failure
+	var parts sync.WaitGroup
+	defer parts.Wait()
+	parts.Go(func() { _ = m.source.Run(ctx) }) // both report their faults through Health, and return nil
+	parts.Go(func() { _ = m.guard.Run(ctx) })
+	parts.Go(func() { m.keepCopy(ctx) })
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-m.guard.Changed():
+		}
+		if objects, complete := m.guard.Snapshot(); complete {
+			m.endpoints.Store(&endpoints{Read: time.Now(), Objects: objects, APIServers: m.source.APIServers(), live: true})
+			wakeup.Send(m.unsaved)
+			changed()
+		}
+	}
+}
+
+// keepCopy writes the endpoints to disk, so that they can be served after a reboot while the API server is down.
+func (m *member) keepCopy(ctx context.Context) {
+	for ctx.Err() == nil {
+		select {
+		case <-ctx.Done():
+		case <-m.unsaved:
+			m.save()
+		}
+		pause(ctx, saveInterval)
+	}
+	if len(m.unsaved) > 0 {
+		m.save()
+	}
+}
+
+func (m *member) save() {
+	err := saveFile(m.file(), m.endpoints.Load())
+	if err == nil {
+		m.saveError.Store(nil)
+		return
+	}
+	if m.saveError.Swap(&err) == nil {
+		m.log.Warn("cannot store the endpoints of the cluster", "err", err)
+	}
+	wakeup.Send(m.unsaved)
+}
+
+func (m *member) health() admin.Source {
+	health := m.source.Health()
+	source := assemble.ClusterHealth(m.kubeconfig, health)
+	source.Synced = health.Synced
+	return source
+}
+
+// reading reports whether the first attempt to read the cluster is still under way.
+func (m *member) reading() bool {
+	return !m.endpoints.Load().live && m.health().Error == "" && !m.guard.Condition().Withheld
+}
+
+// problems lists what is wrong besides the connection.
+func (m *member) problems() []string {
+	var problems []string
+	if held := m.guard.Condition().Report; !held.Since.IsZero() {
+		problems = append(problems, held.String()+"; still serving the old endpoints; if they are really gone, run `headgate accept`")
+	}
+	for _, unread := range m.endpoints.Load().Objects.Unread {
+		if unread.Kind == "Node" {
+			problems = append(problems, unread.Message)
+		}
+	}
+	if err := m.saveError.Load(); err != nil {
+		problems = append(problems, fmt.Sprintf("its endpoints cannot be stored for the next reboot: %v", *err))
+	}
+	return problems
+}
+
+func saveFile(path string, value any) error {
+	if err := os.MkdirAll(filepath.Dir(path), folderMode); err != nil {
+		return err
+	}
+	return statefile.Save(path, value, fileMode)
+}
+
+// pause waits for the duration, and returns false if ctx has ended first.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}

@@ -1,0 +1,92 @@
+package clusters
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"headgate/gateway/snapshot"
+	"headgate/sync/api/admin"
+)
+
+// Overview describes the clusters, and asks the other hosts of the group whether they serve the same shares.
+func (m *Manager) Overview(ctx context.Context) Overview {
+	var o Overview
+	if len(m.state.Load().clusters) > 0 {
+		o.Hosts = m.exchange(ctx)
+	}
+	o.Clusters = m.Details()
+	o.Shifted = m.Record().Shifted
+	return o
+}
+
+// Details describes the clusters without asking another host. It looks at every served Service.
+func (m *Manager) Details() []Details {
+	all := m.summaries()
+	run := m.served.Load()
+	if run == nil {
+		return all
+	}
+	covered := newCoverage(run)
+	for _, cluster := range run.Objects.Clusters {
+		if at := slices.IndexFunc(all, func(d Details) bool { return d.Name == cluster.Name }); at >= 0 {
+			covered.describe(cluster, &all[at])
+		}
+	}
+	return all
+}
+
+// states returns the clusters for the status.
+func (m *Manager) states() []admin.Cluster {
+	var states []admin.Cluster
+	for _, d := range m.summaries() {
+		states = append(states, d.Cluster)
+	}
+	return states
+}
+
+// summaries returns the Details without the fields about Services.
+func (m *Manager) summaries() []Details {
+	s := m.state.Load()
+	clusters := s.record.settings(s.clusters, m.Home())
+	allWeights := 0
+	for _, c := range clusters {
+		allWeights += int(c.Share.Weight)
+	}
+	all := make([]Details, len(clusters))
+	for i, c := range clusters {
+		all[i] = Details{Cluster: m.stateOf(s, c), Namespaces: c.Namespaces, NamespaceShares: c.NamespaceShares}
+		all[i].Percent = allTraffic * float64(c.Share.Weight) / float64(max(1, allWeights))
+	}
+	return all
+}
+
+func (m *Manager) stateOf(s *state, c *snapshot.Cluster) admin.Cluster {
+	out := admin.Cluster{Name: c.Name, Home: c.Home, Weight: int(c.Share.Weight), Standby: c.Share.Standby, InUse: c.InUse()}
+	if s.saveError != nil && out.InUse {
+		out.Problems = append(out.Problems, fmt.Sprintf("its share cannot be stored for the next restart: %v", s.saveError))
+	}
+	one := s.members[c.Name]
+	if one == nil {
+		out.Source = admin.Source{Kind: "manifests", Synced: true, Healthy: true}
+		return out
+	}
+	out.Source = one.health()
+	if out.Source.Error != "" {
+		out.Problems = append(out.Problems, out.Source.Error)
+	}
+	if known := one.endpoints.Load(); !known.live {
+		out.StoredAt = known.Read
+	}
+	if c.Home { // the rest of the status covers it
+		return out
+	}
+	out.Problems = append(out.Problems, one.problems()...)
+	if run := m.served.Load(); run != nil && s.homeOf(run.Objects) != c.Name {
+		if twin := s.duplicateOf(one, s.homeOf(run.Objects), run.Objects); twin != "" {
+			out.Problems = append(out.Problems, fmt.Sprintf("%s leads to cluster %s, so it adds no endpoints: replace it with a kubeconfig of %s",
+				one.kubeconfig, twin, c.Name))
+		}
+	}
+	return out
+}

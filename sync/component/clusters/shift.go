@@ -1,0 +1,191 @@
+package clusters
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+	"headgate/sync/api"
+	"headgate/sync/config"
+	"headgate/sync/group"
+)
+
+const allTraffic = config.MaxClusterWeight
+
+// Shift changes the shares on all hosts of the group.
+func (m *Manager) Shift(ctx context.Context, shift Shift) (Overview, error) {
+	err := m.Update(ctx, func(r *Record) error {
+		if err := shift.applyTo(r, m.state.Load().clusters); err != nil {
+			return api.Errorf(http.StatusBadRequest, "%v", err)
+		}
+		if shift.Force {
+			return nil
+		}
+		if why := cmp.Or(m.unknownNamespace(shift), m.objection(*r), m.objectionOfPartners(ctx, *r)); why != "" {
+			return api.Errorf(http.StatusConflict, "nothing was shifted: %s; fix that, or shift anyway with --force", why)
+		}
+		return nil
+	})
+	if err != nil {
+		return Overview{}, err
+	}
+	return m.Overview(ctx), nil
+}
+
+func (s Shift) applyTo(r *Record, clusters []config.Cluster) error {
+	if err := s.check(r.settings(clusters, r.HomeAmong(clusters))); err != nil {
+		return err
+	}
+	var shares Shares
+	if !s.Reset {
+		var err error
+		if shares, err = s.divide(r.sharesIn(s.Namespace, clusters)); err != nil {
+			return err
+		}
+	}
+	switch {
+	case s.Namespace == "":
+		r.Shares = shares
+		r.NamespaceShares = nil
+	case s.Reset:
+		delete(r.NamespaceShares, s.Namespace)
+	default:
+		r.NamespaceShares[s.Namespace] = shares
+	}
+	r.Shifted = time.Time{}
+	if len(r.Shares)+len(r.NamespaceShares) > 0 {
+		r.Shifted = time.Now()
+	}
+	return nil
+}
+
+func (s Shift) check(clusters []*snapshot.Cluster) error {
+	named := slices.Concat(slices.Sorted(maps.Keys(s.Percent)), s.Standby)
+	switch {
+	case len(clusters) < 2:
+		return errors.New("there is only one cluster: add another to the key clusters of the configuration, and run `headgate reload`")
+	case s.Reset == (len(named) > 0):
+		return errors.New("give either new shares, such as green=10, or --reset")
+	case s.Namespace != "" && len(validation.IsDNS1123Label(s.Namespace)) > 0:
+		return fmt.Errorf("%q is not the name of a namespace", s.Namespace)
+	}
+	var known []string
+	for _, c := range clusters {
+		known = append(known, c.Name)
+	}
+	for i, name := range named {
+		at := slices.Index(known, name)
+		percent, hasPercent := s.Percent[name]
+		switch {
+		case at < 0:
+			return fmt.Errorf("there is no cluster %q: the clusters are %s", name, strings.Join(known, ", "))
+		case slices.Index(named, name) < i:
+			return fmt.Errorf("cluster %s is named twice: give it one share", name)
+		case percent < 0 || percent > allTraffic:
+			return fmt.Errorf("%s=%d is out of range: write a percentage from 0 to 100", name, percent)
+		case s.Namespace != "" && !clusters[at].Covers(s.Namespace) && (percent > 0 || !hasPercent):
+			return fmt.Errorf("cluster %s may not serve namespace %s: add it to the cluster's namespaces in the configuration", name, s.Namespace)
+		}
+	}
+	return nil
+}
+
+// divide gives the named clusters their shares, and the rest to the other clusters that have a weight now. A cluster without a weight
+// never gets traffic unless it is named, because it may be half built.
+func (s Shift) divide(before Shares) (Shares, error) {
+	shares := maps.Clone(before)
+	rest := allTraffic
+	weightOfOthers := 0
+	var others []string
+	for _, name := range slices.Sorted(maps.Keys(before)) {
+		switch percent, named := s.Percent[name]; {
+		case named:
+			shares[name] = weighted(percent)
+			rest -= percent
+		case slices.Contains(s.Standby, name):
+			shares[name] = snapshot.Share{Standby: true}
+		case before[name].Weight > 0:
+			others = append(others, name)
+			weightOfOthers += int(before[name].Weight)
+		}
+	}
+	if rest < 0 {
+		return nil, fmt.Errorf("the shares add up to %d%%: write at most 100", allTraffic-rest)
+	}
+	if rest > 0 && len(others) == 0 {
+		return nil, fmt.Errorf("no other cluster has a weight to take the remaining %d%%: name one, as in NAME=%[1]d", rest)
+	}
+	for _, name := range others { // the last one also gets what rounding has left
+		part := rest * int(before[name].Weight) / weightOfOthers
+		shares[name] = weighted(part)
+		rest -= part
+		weightOfOthers -= int(before[name].Weight)
+	}
+	return shares, nil
+}
+
+func weighted(percent int) snapshot.Share {
+	return snapshot.Share{Weight: uint16(percent)} //nolint:gosec // Shift.check allows 0 to 100
+}
+
+// unknownNamespace catches a misspelt namespace, whose shift would seem to succeed.
+func (m *Manager) unknownNamespace(shift Shift) string {
+	run := m.served.Load()
+	inNamespace := func(b *reach.Backend) bool { return b.Service.Namespace == shift.Namespace }
+	if shift.Namespace == "" || shift.Reset || run == nil || slices.ContainsFunc(run.Result.Backends, inNamespace) {
+		return ""
+	}
+	return "no Service of namespace " + shift.Namespace + " is served"
+}
+
+// objection says why this host should not serve the shares of a record, or returns "".
+func (m *Manager) objection(r Record) string {
+	clusters := m.state.Load().clusters
+	for _, shares := range append(slices.Collect(maps.Values(r.NamespaceShares)), r.Shares) {
+		for name, share := range shares {
+			if share.InUse() && !isListed(clusters, name) {
+				return "its configuration has no cluster " + name + " (add it, and run `headgate reload`)"
+			}
+		}
+	}
+	run := m.served.Load()
+	switch {
+	case len(clusters) == 0:
+		return ""
+	case run == nil:
+		return "the daemon has not completed a sync run with the clusters yet (see `headgate status`)"
+	}
+	const mostShown = 5
+	lost := newCoverage(run).lostWith(r.settings(clusters, m.Home()))
+	if len(lost) > mostShown {
+		lost = append(lost[:mostShown], fmt.Sprintf("and %d more", len(lost)-mostShown))
+	}
+	if len(lost) > 0 {
+		return "these Services would lose all their endpoints: " + strings.Join(lost, ", ")
+	}
+	return ""
+}
+
+// objectionOfPartners asks every host, because a firewall may keep one of them out of the new cluster.
+func (m *Manager) objectionOfPartners(ctx context.Context, r Record) string {
+	propose := func(ctx context.Context, host string) error {
+		_, err := group.Ask[response](ctx, m.channel, host, group.Message[request]{Head: request{Record: r, Proposal: true}})
+		return err
+	}
+	for _, partner := range m.askPartners(ctx, propose) {
+		if partner.Error != "" {
+			return fmt.Sprintf("host %s cannot follow: %s", partner.Name, partner.Error)
+		}
+	}
+	return ""
+}

@@ -1,0 +1,46 @@
+package clusters
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"headgate/sync/config"
+)
+
+func TestShiftDividesTheTraffic(t *testing.T) {
+	clusters := []config.Cluster{
+		{Name: "blue", Home: true, Weight: new(2)},
+		{Name: "green", Namespaces: []string{"shop"}},
+		{Name: "red", Weight: new(1), Namespaces: []string{"*"}},
+	}
+	type percent = map[string]int
+	for _, c := range []struct {
+		shift Shift
+		want  string // the shares, or a part of the error
+	}{
+		{Shift{Percent: percent{"green": 10}}, "blue:{60 false} green:{10 false} red:{30 false}"},
+		{Shift{Percent: percent{"green": 50}}, "blue:{33 false} green:{50 false} red:{17 false}"},
+		{Shift{Percent: percent{"blue": 0}}, "blue:{0 false} green:{0 false} red:{100 false}"},
+		{Shift{Percent: percent{"green": 100}, Standby: []string{"blue"}}, "blue:{0 true} green:{100 false} red:{0 false}"},
+		{Shift{Percent: percent{"green": 100}, Namespace: "shop"}, "blue:{0 false} green:{100 false} red:{0 false}"},
+		{Shift{Reset: true}, "blue:{2 false} green:{0 false} red:{1 false}"},
+		{Shift{Percent: percent{"blue": 50, "red": 0}}, "take the remaining 50%"},
+		{Shift{Percent: percent{"blue": 60, "green": 60}}, "add up to 120%"},
+		{Shift{Percent: percent{"green": -1}}, "out of range"},
+		{Shift{Percent: percent{"gren": 1}}, "the clusters are blue, green, red"},
+		{Shift{Percent: percent{"green": 1}, Standby: []string{"green"}}, "named twice"},
+		{Shift{Percent: percent{"green": 1}, Namespace: "blog"}, "may not serve namespace blog"},
+		{Shift{}, "give either"},
+	} {
+		record := Record{}.clone()
+		err := c.shift.applyTo(&record, clusters)
+		got := fmt.Sprint(record.sharesIn(c.shift.Namespace, clusters))
+		if err != nil {
+			got = err.Error()
+		}
+		if !strings.Contains(got, c.want) {
+			t.Errorf("%+v: got %s, want %s", c.shift, got, c.want)
+		}
+	}
+}

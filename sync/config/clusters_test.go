@@ -1,0 +1,57 @@
+package config_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"headgate/sync/config"
+)
+
+func loadClusters(t *testing.T, text string) (config.Config, error) {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "headgate.yaml")
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return config.Load(file, nil, config.Source)
+}
+
+func TestTheHomeAndTheKeyKubeconfigFillEachOtherIn(t *testing.T) {
+	const green = `{name: green, kubeconfig: /g, namespaces: ["*"]}`
+	for _, text := range []string{
+		"kubeconfig: /b\nclusters: [{name: blue, home: true}, " + green + "]",
+		"clusters: [{name: blue, home: true, kubeconfig: /b}, " + green + "]",
+	} {
+		c, err := loadClusters(t, text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if c.Kubeconfig != "/b" || c.Clusters[0].Kubeconfig != "/b" || c.Clusters[0].Share().Weight != 100 || c.Clusters[1].Share().InUse() {
+			t.Errorf("%s\ngives kubeconfig %s and %v", text, c.Kubeconfig, c.Clusters)
+		}
+	}
+}
+
+func TestMistakesInClusters(t *testing.T) {
+	const blue = "{name: blue, home: true}, "
+	for entries, want := range map[string]string{
+		"{name: green, kubeconfig: /g, namespaces: [a]}":                              "no cluster is the home",
+		"{name: blue, home: true, kubeconfig: /other}":                                "clusters[0].kubeconfig",
+		"{name: blue, home: true, weight: 0}":                                         "no cluster would get traffic",
+		blue + "{name: green, kubeconfig: /g}":                                        "clusters[1].namespaces",
+		blue + "{name: green, namespaces: [a]}":                                       "has no kubeconfig",
+		blue + "{name: ../x, kubeconfig: /g, namespaces: [a]}":                        "clusters[1].name",
+		blue + "{name: blue, kubeconfig: /g, namespaces: [a]}":                        "listed twice",
+		blue + "{name: green, kubeconfig: /b, namespaces: [a]}":                       "belongs to cluster blue",
+		blue + "{name: green, kubeconfig: /g, home: true}":                            "is the home already",
+		blue + "{name: g, kubeconfig: /g, namespaces: [a], weight: 101}":              "clusters[1].weight",
+		blue + "{name: g, kubeconfig: /g, namespaces: [a], weight: 5, standby: true}": "a standby has no weight",
+		blue + strings.Repeat("{name: g}, ", 8):                                       "at most 8",
+	} {
+		if _, err := loadClusters(t, "kubeconfig: /b\nclusters: ["+entries+"]"); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want an error with %q", entries, err, want)
+		}
+	}
+}
