@@ -43,6 +43,9 @@ The roles cover Ingresses, Gateway API, Services of type LoadBalancer and ACME c
 features on later. If this machine has a headgate.yaml, or you pass --config, they also cover what that file needs.
 --minimal grants only what the configuration needs.
 
+--companions adds the right to write companion NodePort Services, and an admission policy that admits no other Service.
+--endpoints-only prepares a cluster that only adds endpoints to the routes of another one: it gets no class and no CRD.
+
 You can run bootstrap again at any time, for example after an upgrade. It only adds permissions. It lists those that
 are no longer needed as "kept", and removes them only with --prune.
 
@@ -53,6 +56,7 @@ Exit codes:
 		Example: `  headgate bootstrap --out headgate.kubeconfig
   headgate bootstrap --namespaces shop,blog --api-server https://10.0.0.1:6443 --out headgate.kubeconfig
   headgate bootstrap --config headgate.yaml --minimal --prune
+  headgate bootstrap --endpoints-only --companions --out green.kubeconfig
   headgate bootstrap --print > headgate-cluster.yaml`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
@@ -119,7 +123,7 @@ func (f *bootstrapFlags) plan(cmd *cobra.Command, c config.Config) (clustersetup
 	if err != nil {
 		return clustersetup.Plan{}, err
 	}
-	if !f.minimal {
+	if !f.minimal && !roles.EndpointsOnly {
 		roles.GatewayAPI = true
 		roles.LoadBalancers = true
 		roles.ACMENamespace = c.ACME.SecretNamespace

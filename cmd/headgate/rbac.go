@@ -18,6 +18,7 @@ type roleFlags struct {
 	account string
 
 	gatewayAPI, gatewayServices bool
+	companions, endpointsOnly   bool
 }
 
 func (f *roleFlags) add(cmd *cobra.Command) {
@@ -27,6 +28,9 @@ func (f *roleFlags) add(cmd *cobra.Command) {
 	flags.BoolVar(&f.gatewayAPI, "gateway-api", false, "also allow reading Gateway API and writing its status")
 	flags.BoolVar(&f.gatewayServices, "gateway-services", false,
 		"as --gateway-api, and allow writing a Service for each Gateway with spec.infrastructure")
+	flags.BoolVar(&f.companions, "companions", false, "also allow writing companion NodePort Services (implied by reach.companions)")
+	flags.BoolVar(&f.endpointsOnly, "endpoints-only", false,
+		"allow reading only Services, EndpointSlices, Nodes and pod blocks, for a cluster that will never be the home")
 }
 
 func (f *roleFlags) options(cmd *cobra.Command, c config.Config) (rbac.Options, error) {
@@ -41,7 +45,14 @@ func (f *roleFlags) options(cmd *cobra.Command, c config.Config) (rbac.Options, 
 		return options, fmt.Errorf("--service-account %q: write namespace/name, such as headgate-system/headgate", f.account)
 	}
 	options.Account = rbac.Account{Namespace: namespace, Name: name}
-	return options, nil
+	options.Companions = options.Companions || f.companions
+	if !f.endpointsOnly {
+		return options, nil
+	}
+	if f.gatewayAPI || f.gatewayServices {
+		return options, errors.New("--endpoints-only reads no routes: leave out --gateway-api and --gateway-services")
+	}
+	return options.ForEndpoints(), nil
 }
 
 type rbacFlags struct {
@@ -72,6 +83,10 @@ permission. defaultCertificate and the webhook each add access to one Secret.
 
 For Gateway API, the default roles only allow reading GatewayClasses. --gateway-api and --gateway-services each add a role,
 which stays in the cluster when the others are applied again.
+
+--companions, or the key reach.companions, adds the right to write Services. It comes with a ValidatingAdmissionPolicy that
+admits only companions, which needs Kubernetes 1.30. --endpoints-only prints the roles for a cluster that only adds endpoints
+to the routes of another cluster. headgate can read no Secret there.
 
 'headgate check' asks the API server whether each of these rules is granted.
 
@@ -134,6 +149,12 @@ func (f *rbacFlags) command(c config.Config) string {
 		text += " --gateway-services"
 	} else if f.gatewayAPI {
 		text += " --gateway-api"
+	}
+	if f.companions || c.Reach.Companions {
+		text += " --companions"
+	}
+	if f.endpointsOnly {
+		text += " --endpoints-only"
 	}
 	return text
 }

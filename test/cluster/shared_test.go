@@ -32,6 +32,7 @@ func TestWithOneAPIServer(t *testing.T) {
 		{"NamedSecretsAreRead", namedSecretsAreRead},
 		{"ALastingProblemIsSeenAgain", aLastingProblemIsSeenAgain},
 		{"HostsAgreeOnIngressesWithoutAClass", hostsAgreeOnIngressesWithoutAClass},
+		{"CompanionsAreMaintained", companionsAreMaintained},
 	} {
 		t.Run(one.name, func(t *testing.T) { one.run(t, c) })
 		removeLeftovers(t, c)

@@ -14,9 +14,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
@@ -83,6 +83,8 @@ func (c *Cluster) Apply(ctx context.Context, plan Plan) error {
 			_, err = c.createIfMissing(ctx, o)
 		case "Role", "ClusterRole":
 			err = c.applyRole(ctx, o, plan)
+		case "ValidatingAdmissionPolicy", "ValidatingAdmissionPolicyBinding":
+			err = c.applyPolicy(ctx, o)
 		default:
 			err = c.applyBinding(ctx, o)
 		}
@@ -90,7 +92,7 @@ func (c *Cluster) Apply(ctx context.Context, plan Plan) error {
 			return err
 		}
 	}
-	if err := c.reviewOtherBindings(ctx, objects, plan); err != nil {
+	if err := c.reviewOtherBindings(ctx, objects, plan); err != nil || plan.Roles.EndpointsOnly {
 		return err
 	}
 	if err := c.applyCRD(ctx); err != nil {
@@ -101,6 +103,9 @@ func (c *Cluster) Apply(ctx context.Context, plan Plan) error {
 
 // Manifest returns the objects of a plan as YAML. command is the command line that prints it.
 func (p Plan) Manifest(command string) ([]byte, error) {
+	if p.Roles.EndpointsOnly {
+		return rbac.YAML(p.Roles, command), nil
+	}
 	documents := []string{string(rbac.YAML(p.Roles, command)), string(policyschema.CRD())}
 	for _, class := range p.classes() {
 		text, err := yaml.Marshal(class.Object)
@@ -181,20 +186,34 @@ func (c *Cluster) applyCRD(ctx context.Context) error {
 	if err := yaml.Unmarshal(policyschema.CRD(), crd); err != nil {
 		return fmt.Errorf("decode the CRD: %w", err)
 	}
-	before, err := c.get(ctx, crd)
+	return c.overwrite(ctx, crd)
+}
+
+// applyPolicy fails if the cluster has no admission policies, so that the right to write Services is not granted without its limit.
+func (c *Cluster) applyPolicy(ctx context.Context, policy *unstructured.Unstructured) error {
+	err := c.overwrite(ctx, policy)
+	if apierrors.IsNotFound(err) {
+		return fmt.Errorf("%w; companions need Kubernetes 1.30 or newer: leave out --companions, and turn reach.companions off", err)
+	}
+	return err
+}
+
+// overwrite creates an object, or sets its fields to those of this release.
+func (c *Cluster) overwrite(ctx context.Context, o *unstructured.Unstructured) error {
+	before, err := c.get(ctx, o)
 	if err != nil {
 		return err
 	}
-	after, err := c.resourceOf(crd).Apply(ctx, crd.GetName(), crd, metav1.ApplyOptions{FieldManager: fieldManager, Force: true})
+	after, err := c.resourceOf(o).Apply(ctx, o.GetName(), o, metav1.ApplyOptions{FieldManager: fieldManager, Force: true})
 	switch {
 	case err != nil:
-		return failure("apply", crd, err)
+		return failure("apply", o, err)
 	case before == nil:
-		c.say("created", "%s", describe(crd))
+		c.say("created", "%s", describe(o))
 	case before.GetGeneration() != after.GetGeneration():
-		c.say("updated", "%s", describe(crd))
+		c.say("updated", "%s", describe(o))
 	default:
-		c.say("unchanged", "%s", describe(crd))
+		c.say("unchanged", "%s", describe(o))
 	}
 	return nil
 }
@@ -239,13 +258,8 @@ func (c *Cluster) update(ctx context.Context, o *unstructured.Unstructured) erro
 }
 
 func (c *Cluster) resourceOf(o *unstructured.Unstructured) dynamic.ResourceInterface {
-	plural := strings.ToLower(o.GetKind()) + "s"
-	if strings.HasSuffix(o.GetKind(), "Class") {
-		plural = strings.ToLower(o.GetKind()) + "es"
-	}
-	kind := o.GroupVersionKind()
-	return c.dynamic.Resource(schema.GroupVersionResource{Group: kind.Group, Version: kind.Version, Resource: plural}).
-		Namespace(o.GetNamespace())
+	resource, _ := meta.UnsafeGuessKindToResource(o.GroupVersionKind()) // all kinds of a plan have regular plurals
+	return c.dynamic.Resource(resource).Namespace(o.GetNamespace())
 }
 
 // describe returns a name such as "Role shop/headgate-edge".

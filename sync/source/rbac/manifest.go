@@ -62,6 +62,10 @@ func whyOf(role string) string {
 		return "Gateway API. It is read once a GatewayClass names headgate."
 	case gatewayServicesRole:
 		return "A Service for each Gateway with spec.infrastructure. Whoever has this role can redirect the traffic of any Service."
+	case companionsRole:
+		return "Companion Services. Whoever has this role can open a NodePort to any pod that the role covers."
+	case companionLeaseRole:
+		return "Which host maintains the companion Services."
 	case edgeRole:
 		return "Everything that headgate does in this namespace."
 	default:
@@ -72,7 +76,7 @@ func whyOf(role string) string {
 // namespaces are those that the roles need besides those that are served.
 func namespaces(o Options) []string {
 	list := []string{o.Account.Namespace}
-	if o.Status && !slices.Contains(list, o.LeaseNamespace) {
+	if (o.Status || o.Companions) && !slices.Contains(list, o.LeaseNamespace) {
 		list = append(list, o.LeaseNamespace)
 	}
 	if o.ACMENamespace != "" && !slices.Contains(list, o.ACMENamespace) {
@@ -106,7 +110,7 @@ func YAML(o Options, command string) []byte {
 		scope = "in the namespaces " + strings.Join(o.Namespaces, ", ")
 	}
 	never := "never writes a spec and never reads a pod"
-	if o.GatewayServices {
+	if o.GatewayServices || o.Companions {
 		never = "never reads a pod"
 	}
 	fmt.Fprintf(&b, `# Made by: %s
@@ -120,6 +124,9 @@ func YAML(o Options, command string) []byte {
 		fmt.Fprintf(&b, "apiVersion: v1\nkind: Namespace\nmetadata: {name: %s}\n", text(n))
 	}
 	fmt.Fprintf(&b, "---\napiVersion: v1\nkind: ServiceAccount\nmetadata: {namespace: %s, name: %s}\n", text(o.Account.Namespace), text(o.Account.Name))
+	for _, document := range o.companionPolicy() {
+		b.WriteString("---\n" + document)
+	}
 	for _, r := range roles(o) {
 		r.yaml(&b, o.Account)
 	}
@@ -166,6 +173,13 @@ func JSON(o Options) ([]byte, error) {
 		"apiVersion": "v1", "kind": "ServiceAccount",
 		"metadata": object{"namespace": o.Account.Namespace, "name": o.Account.Name},
 	})
+	for _, document := range o.companionPolicy() {
+		var item object
+		if err := yaml.Unmarshal([]byte(document), &item); err != nil {
+			return nil, fmt.Errorf("decode the admission policy: %w", err)
+		}
+		items = append(items, item)
+	}
 	for _, r := range roles(o) {
 		metadata := object{"name": r.name}
 		if r.namespace != "" {

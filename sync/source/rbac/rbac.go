@@ -34,6 +34,10 @@ type Options struct {
 	LoadBalancers bool
 	// GatewayAPI adds reading its kinds and writing their status. GatewayServices adds that, and writing the Services of Gateways.
 	GatewayAPI, GatewayServices bool
+	// Companions adds writing companion Services, and the admission policy that allows no other Service to be written.
+	Companions bool
+	// EndpointsOnly limits reading to Services, EndpointSlices, Nodes and pod blocks. ForEndpoints sets it.
+	EndpointsOnly bool
 	// Account is whom the roles are bound to. Its name begins the names of all roles.
 	Account Account
 }
@@ -49,6 +53,7 @@ func From(c config.Config) Options {
 		Status:            c.Status.Enabled, LeaseNamespace: c.Status.LeaseNamespace, LeaseName: c.Status.LeaseName,
 		LoadBalancers: c.LoadBalancer.Enabled(), WebhookSecret: c.Webhook.WatchedSecret(), ACMENamespace: c.ACME.StoredIn(),
 		GatewayAPI: len(c.Gateways) > 0,
+		Companions: c.Reach.Companions,
 		Account:    Account{Namespace: "headgate-system", Name: "headgate"},
 	}
 }
@@ -103,7 +108,7 @@ const (
 // default since Kubernetes 1.34) do not even need list; older ones do, and client-go falls back to it.
 func Rules(o Options) []Rule {
 	var rules []Rule
-	for _, kind := range snapshot.KindsFor(o.Features) {
+	for _, kind := range o.kinds() {
 		if !kind.Namespaced {
 			rules = append(rules, o.read(kind))
 		}
@@ -139,7 +144,7 @@ func Rules(o Options) []Rule {
 	if o.Status {
 		rules = append(rules, lease(o)...)
 	}
-	return append(rules, o.gatewayRules()...)
+	return slices.Concat(rules, o.gatewayRules(), o.companionRules())
 }
 
 // read is the rule for watching a kind.
@@ -162,7 +167,7 @@ func (o Options) read(kind snapshot.Kind) Rule {
 // inOne are the rules of one namespace, or of all with "".
 func (o Options) inOne(namespace string) []Rule {
 	var rules []Rule
-	for _, kind := range snapshot.KindsFor(o.Features) {
+	for _, kind := range o.kinds() {
 		if kind.Namespaced {
 			rules = append(rules, o.read(kind))
 		}
@@ -224,7 +229,7 @@ func (o Options) apiServers() []Rule {
 func (a Account) RoleNames() []string {
 	names := []string{
 		readRole, optionalRole, secretsRole, statusRole, leaseRole, classesRole, edgeRole, compatRole, defaultRole, webhookRole, acmeRole,
-		serversRole, gatewayRole, gatewayServicesRole,
+		serversRole, gatewayRole, gatewayServicesRole, companionsRole, companionLeaseRole,
 	}
 	for i, role := range names {
 		names[i] = a.Name + "-" + role

@@ -83,57 +83,55 @@ func (w *Writer) elect(ctx context.Context) {
 	}
 }
 
-func (w *Writer) newElector() (*leaderelection.LeaderElector, error) {
-	return leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
+// electionConfig returns an election without callbacks. note completes the Lease before each write. report is called when the Lease has a
+// new fault, and with nil when the fault is over.
+func electionConfig(c Config, note func(*coordinationv1.Lease), report func(error)) leaderelection.LeaderElectionConfig {
+	return leaderelection.LeaderElectionConfig{
 		Lock: &lock{
 			LeaseLock: &resourcelock.LeaseLock{
-				LeaseMeta:  metav1.ObjectMeta{Namespace: w.config.LeaseNamespace, Name: w.config.LeaseName},
-				Client:     leases{w.config.Client, w.noteClassless},
-				LockConfig: resourcelock.ResourceLockConfig{Identity: w.config.Identity},
+				LeaseMeta:  metav1.ObjectMeta{Namespace: c.LeaseNamespace, Name: c.LeaseName},
+				Client:     leases{c.Client, note},
+				LockConfig: resourcelock.ResourceLockConfig{Identity: c.Identity},
 			},
-			tell: w.logLeaseFault,
+			report: report,
 		},
-		LeaseDuration:   w.config.LeaseDuration,
-		RenewDeadline:   w.config.RenewDeadline,
-		RetryPeriod:     w.config.RetryPeriod,
-		ReleaseOnCancel: true,
-		Name:            "headgate",
-		Callbacks: leaderelection.LeaderCallbacks{
-			OnStartedLeading: func(ctx context.Context) {
-				w.mu.Lock()
-				w.notes.doubt()
-				w.mu.Unlock()
-				if w.leader.begin(ctx) {
-					w.log.Info("this host writes status and Events")
-					w.signal()
-					w.gateways.lookAtAll()
-				}
-			},
-			OnStoppedLeading: func() {
-				if w.leader.end() {
-					w.log.Info("this host no longer writes status and Events")
-				}
-			},
-			OnNewLeader: func(identity string) {
-				w.leader.seen(identity)
-				if identity != w.config.Identity {
-					w.log.Info("another host writes status and Events", "host", identity)
-				}
-			},
-		},
-	})
+		LeaseDuration: c.LeaseDuration,
+		RenewDeadline: c.RenewDeadline,
+		RetryPeriod:   c.RetryPeriod,
+		Name:          "headgate",
+	}
 }
 
-// logLeaseFault logs a fault of the Lease once.
-func (w *Writer) logLeaseFault(l *lock, what string, err error) {
-	text := ""
-	if err != nil {
-		text = what + " " + apierrorReason(err)
+func (w *Writer) newElector() (*leaderelection.LeaderElector, error) {
+	config := electionConfig(w.config, w.noteClassless, w.logLeaseFault)
+	config.ReleaseOnCancel = true
+	config.Callbacks = leaderelection.LeaderCallbacks{
+		OnStartedLeading: func(ctx context.Context) {
+			w.mu.Lock()
+			w.notes.doubt()
+			w.mu.Unlock()
+			if w.leader.begin(ctx) {
+				w.log.Info("this host writes status and Events")
+				w.signal()
+				w.gateways.lookAtAll()
+			}
+		},
+		OnStoppedLeading: func() {
+			if w.leader.end() {
+				w.log.Info("this host no longer writes status and Events")
+			}
+		},
+		OnNewLeader: func(identity string) {
+			w.leader.seen(identity)
+			if identity != w.config.Identity {
+				w.log.Info("another host writes status and Events", "host", identity)
+			}
+		},
 	}
-	if text == l.reported {
-		return
-	}
-	l.reported = text
+	return leaderelection.NewLeaderElector(config)
+}
+
+func (w *Writer) logLeaseFault(err error) {
 	lease := w.config.LeaseNamespace + "/" + w.config.LeaseName
 	switch {
 	case err == nil:
@@ -208,7 +206,7 @@ func (l notedLeases) Update(ctx context.Context, lease *coordinationv1.Lease, op
 // lock logs the faults that client-go's election would only send to klog.
 type lock struct {
 	*resourcelock.LeaseLock
-	tell     func(l *lock, what string, err error)
+	report   func(error)
 	reported string
 }
 
@@ -243,5 +241,12 @@ func (l *lock) note(ctx context.Context, what string, err error) {
 	if err == nil && what == "get" && l.reported != "" && l.reported[:3] != "get" {
 		return // a refused write is not over because the read works
 	}
-	l.tell(l, what, err)
+	text := ""
+	if err != nil {
+		text = what + " " + apierrorReason(err)
+	}
+	if text != l.reported {
+		l.reported = text
+		l.report(err)
+	}
 }

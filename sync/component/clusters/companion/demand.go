@@ -1,0 +1,61 @@
+package companion
+
+import (
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+)
+
+// Demands has an entry for each Service of one cluster that has a companion or needs one. The key is that of the original Service.
+type Demands map[snapshot.Key]Demand
+
+// Demand says what this host wants from the companion of one Service.
+type Demand struct {
+	// Needed are the ports that this host cannot reach without a companion. Routed are all ports that it sends traffic to.
+	Needed, Routed []Port
+	// The resourceVersions tell the Keeper when to look at the two Services again, so that it needs no watch of its own.
+	originalVersion, companionVersion string
+}
+
+func (d Demand) equal(other Demand) bool {
+	return d.originalVersion == other.originalVersion && d.companionVersion == other.companionVersion &&
+		slices.Equal(d.Needed, other.Needed) && slices.Equal(d.Routed, other.Routed)
+}
+
+// DemandsOf compares the Services of a cluster with the backends of a build. qualifier is the cluster's name in reach.Terms.
+func DemandsOf(services []*snapshot.Service, backends []*reach.Backend, qualifier string) Demands {
+	demands := Demands{}
+	for _, service := range services {
+		if service.CompanionOf != "" {
+			demands[snapshot.Key{Namespace: service.Namespace, Name: service.CompanionOf}] = Demand{companionVersion: service.ResourceVersion}
+		}
+	}
+	for _, backend := range backends {
+		demand, exists := demands[backend.Service]
+		if backend.Cluster != qualifier || !exists && !backend.NeedsCompanion {
+			continue
+		}
+		port := PortOf(int32(backend.Port), corev1.ProtocolTCP)
+		if backend.UDP {
+			port = PortOf(int32(backend.Port), corev1.ProtocolUDP)
+		}
+		demand.Routed = append(demand.Routed, port)
+		if backend.NeedsCompanion {
+			demand.Needed = append(demand.Needed, port)
+		}
+		demands[backend.Service] = demand
+	}
+	if len(demands) == 0 {
+		return nil
+	}
+	for _, service := range services {
+		if demand, exists := demands[service.Key]; exists {
+			demand.originalVersion = service.ResourceVersion
+			demands[service.Key] = demand
+		}
+	}
+	return demands
+}

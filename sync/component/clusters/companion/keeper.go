@@ -1,0 +1,205 @@
+// Package companion maintains the companions of one cluster. A companion is a Service of type NodePort with the selector of a Service whose
+// pods an edge host cannot reach. The package never changes a Service that lacks snapshot.CompanionLabel.
+//
+// The host that holds a Lease writes at once, and only that host removes unneeded ports. Hosts can differ in what they reach, so every
+// other host checks a moment later whether the companions that it needs are right, and writes what is still missing.
+package companion
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"k8s.io/client-go/kubernetes"
+
+	"headgate/gateway/snapshot"
+	"headgate/internal/wakeup"
+	"headgate/sync/status/kubestatus"
+)
+
+const (
+	defaultHeadStart = 2 * time.Second
+	defaultLinger    = 5 * time.Minute
+	// The pause after a failed write doubles from firstRetry to lastRetry.
+	firstRetry = 250 * time.Millisecond
+	lastRetry  = 30 * time.Second
+)
+
+// Config describes a Keeper. Only the durations are optional.
+type Config struct {
+	// Client returns nil while there is no connection to the cluster.
+	Client func() kubernetes.Interface
+	Lease  snapshot.Key
+	// Identity is this host's name on the Lease.
+	Identity string
+	// Changed is called when Refusals has a new result. It must not block.
+	Changed func()
+	Logger  *slog.Logger
+	// HeadStart is how long other hosts leave a change to the Lease holder. The default is 2 s.
+	HeadStart time.Duration
+	// Linger is the length of each of the two steps in which a port without a route is removed. The default is 5 minutes.
+	Linger time.Duration
+}
+
+// Keeper maintains the companions of one cluster. Its methods may be called from any goroutine, and only Run blocks.
+type Keeper struct {
+	config  Config
+	wake    chan struct{} // capacity 1: several changes wake Run once
+	demands atomic.Pointer[Demands]
+	leads   atomic.Bool
+	current atomic.Bool
+	// interrupted is set when leads or current has changed. The waits before a removal then start again.
+	interrupted atomic.Bool
+	refusals    atomic.Pointer[map[snapshot.Key]string]
+	entries     map[snapshot.Key]*entry // owned by Run
+}
+
+// entry is the state of the work on one Service.
+type entry struct {
+	Demand
+	due     time.Time // zero while there is nothing to do
+	retry   time.Duration
+	refusal string
+	idle    map[Port]idlePort
+}
+
+func (e *entry) schedule(at time.Time) {
+	if e.due.IsZero() || at.Before(e.due) {
+		e.due = at
+	}
+}
+
+// New returns a Keeper that writes nothing before Run.
+func New(config Config) *Keeper {
+	config.HeadStart = cmp.Or(config.HeadStart, defaultHeadStart)
+	config.Linger = cmp.Or(config.Linger, defaultLinger)
+	k := &Keeper{config: config, wake: make(chan struct{}, 1), entries: map[snapshot.Key]*entry{}}
+	k.demands.Store(&Demands{})
+	k.refusals.Store(&map[snapshot.Key]string{})
+	return k
+}
+
+// Want replaces the demands.
+func (k *Keeper) Want(demands Demands) {
+	k.demands.Store(&demands)
+	wakeup.Send(k.wake)
+}
+
+// SetCurrent says whether the demands are based on current objects. Unneeded companions stay as long as they are not.
+func (k *Keeper) SetCurrent(current bool) { k.set(&k.current, current) }
+
+func (k *Keeper) set(condition *atomic.Bool, value bool) {
+	before := condition.Swap(value)
+	changed := before != value
+	if changed {
+		k.interrupted.Store(true)
+		wakeup.Send(k.wake)
+	}
+}
+
+// Refusals says for each Service whose needed companion cannot be written why, and what to do. Do not modify the result.
+func (k *Keeper) Refusals() map[snapshot.Key]string { return *k.refusals.Load() }
+
+// Run works until ctx ends. The companions stay in the cluster afterwards.
+func (k *Keeper) Run(ctx context.Context) {
+	election := kubestatus.Election{
+		Client: k.config.Client, Lease: k.config.Lease, Identity: k.config.Identity,
+		Leads: func(leads bool) { k.set(&k.leads, leads) },
+		Fault: func(err error) {
+			k.config.Logger.Warn("the Lease cannot be used: unneeded companions are not removed", "lease", k.config.Lease.String(), "err", err)
+		},
+	}
+	var electing sync.WaitGroup
+	defer electing.Wait()
+	electing.Go(func() { election.Run(ctx) })
+	for ctx.Err() == nil {
+		var due <-chan time.Time
+		key, next := k.next()
+		if next != nil {
+			due = time.After(time.Until(next.due))
+		}
+		select {
+		case <-ctx.Done():
+		case <-k.wake:
+			k.takeDemands()
+		case <-due:
+			k.attempt(ctx, key, next)
+		}
+		k.publishRefusals()
+	}
+}
+
+// next returns the entry that is due first, or nil.
+func (k *Keeper) next() (key snapshot.Key, first *entry) {
+	for candidate, e := range k.entries {
+		if !e.due.IsZero() && (first == nil || e.due.Before(first.due)) {
+			key, first = candidate, e
+		}
+	}
+	return key, first
+}
+
+// takeDemands schedules the Services for which something has changed.
+func (k *Keeper) takeDemands() {
+	demands := *k.demands.Load()
+	interrupted := k.interrupted.Swap(false)
+	maps.DeleteFunc(k.entries, func(key snapshot.Key, _ *entry) bool {
+		_, wanted := demands[key]
+		return !wanted
+	})
+	for key, demand := range demands {
+		e := k.entries[key]
+		switch {
+		case e == nil:
+			e = &entry{}
+			k.entries[key] = e
+		case interrupted:
+			e.idle = nil
+		case e.equal(demand):
+			continue
+		}
+		e.Demand = demand
+		if k.leads.Load() {
+			e.schedule(time.Now())
+		} else if len(e.Needed) > 0 {
+			e.schedule(time.Now().Add(k.config.HeadStart))
+		}
+	}
+}
+
+// attempt reconciles one Service, and schedules a retry if that fails.
+func (k *Keeper) attempt(ctx context.Context, key snapshot.Key, e *entry) {
+	e.due = time.Time{}
+	err := k.reconcile(ctx, key, e)
+	if err == nil {
+		e.retry = 0
+		e.refusal = ""
+		return
+	}
+	e.retry = min(max(2*e.retry, firstRetry), lastRetry)
+	e.due = time.Now().Add(e.retry)
+	switch text := refusal(err); text {
+	case "", e.refusal:
+		k.config.Logger.Debug("companion Service not written yet", "service", key.String(), "err", err)
+	default:
+		e.refusal = text
+		k.config.Logger.Warn("companion Service not written", "service", key.String(), "err", err)
+	}
+}
+
+func (k *Keeper) publishRefusals() {
+	refusals := map[snapshot.Key]string{}
+	for key, e := range k.entries {
+		if e.refusal != "" && len(e.Needed) > 0 {
+			refusals[key] = e.refusal
+		}
+	}
+	if !maps.Equal(refusals, k.Refusals()) {
+		k.refusals.Store(&refusals)
+		k.config.Changed()
+	}
+}

@@ -1,0 +1,61 @@
+package companion
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"headgate/gateway/snapshot"
+)
+
+func TestWhenAPortIsRemoved(t *testing.T) {
+	const port, never = Port("80/TCP"), -1
+	key := snapshot.Key{Namespace: "shop", Name: "web"}
+	for name, c := range map[string]struct {
+		demand      Demand
+		otherNeeds  bool
+		outageAt    int
+		wantMinutes int
+	}{
+		"no route":                        {wantMinutes: 10},
+		"a route that reaches the pods":   {demand: Demand{Routed: []Port{port}}, wantMinutes: 120},
+		"this host needs it":              {demand: Demand{Needed: []Port{port}}, wantMinutes: never},
+		"another host needs it":           {otherNeeds: true, wantMinutes: never},
+		"an outage starts the wait again": {outageAt: 9, wantMinutes: 14},
+	} {
+		k := New(Config{})
+		k.SetCurrent(true)
+		k.Want(Demands{key: c.demand})
+		ports := map[Port]bool{port: false}
+		got := never
+		for minute := 0; minute < 300 && got == never; minute++ {
+			if minute == c.outageAt {
+				k.SetCurrent(false)
+				k.SetCurrent(true)
+			}
+			k.takeDemands()
+			k.entries[key].retire(ports, defaultLinger, time.Unix(int64(60*minute), 0))
+			if len(ports) == 0 {
+				got = minute
+			} else if c.otherNeeds {
+				ports[port] = false
+			}
+		}
+		if got != c.wantMinutes {
+			t.Errorf("%s: removed after %d minutes, want %d", name, got, c.wantMinutes)
+		}
+	}
+}
+
+func TestAFullRangeIsAProblemAndAnOutageIsNot(t *testing.T) {
+	full := apierrors.NewInternalError(errors.New("failed to allocate a nodePort: range is full"))
+	if got := refusal(full); !strings.Contains(got, "--service-node-port-range") {
+		t.Errorf("a full range: %q", got)
+	}
+	if got := refusal(apierrors.NewServiceUnavailable("starting")); got != "" {
+		t.Errorf("an outage: %q", got)
+	}
+}

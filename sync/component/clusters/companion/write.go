@@ -1,0 +1,114 @@
+package companion
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
+
+	"headgate/gateway/snapshot"
+)
+
+// writeTimeout limits the requests for one Service together.
+const writeTimeout = 10 * time.Second
+
+var (
+	errNotConnected = errors.New("there is no connection to the API server yet")
+	errNoSelector   = errors.New("the Service has no selector, so a companion would have no pods; give the Service itself the type NodePort")
+	errNameTaken    = errors.New("a Service with that name exists and was not created by headgate; rename or delete it")
+)
+
+// reconcile reads a Service and its companion from the API server, and writes the companion if it differs. Each write names the version
+// that was read, so two hosts cannot overwrite each other's changes.
+func (k *Keeper) reconcile(ctx context.Context, key snapshot.Key, e *entry) error {
+	client := k.config.Client()
+	if client == nil {
+		return errNotConnected
+	}
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	services := client.CoreV1().Services(key.Namespace)
+	existing, err := read(ctx, services, snapshot.CompanionKey(key).Name)
+	if err != nil {
+		return err
+	}
+	if existing != nil && existing.Labels[snapshot.CompanionLabel] != key.Name {
+		return errNameTaken
+	}
+	original, err := read(ctx, services, key.Name)
+	if err != nil {
+		return err
+	}
+	if original != nil && original.DeletionTimestamp != nil {
+		return nil // the garbage collector removes the companion
+	}
+	ports := keptPorts(existing, e.Needed)
+	if k.leads.Load() && k.current.Load() {
+		e.retire(ports, k.config.Linger, time.Now())
+	}
+	if err := k.write(ctx, services, existing, desired(original, existing, ports)); err != nil {
+		return err
+	}
+	if original != nil && !selectsPods(original) {
+		return errNoSelector
+	}
+	return nil
+}
+
+// read returns nil if the Service does not exist.
+func read(ctx context.Context, services corev1client.ServiceInterface, name string) (*corev1.Service, error) {
+	service, err := services.Get(ctx, name, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		return nil, nil
+	}
+	return service, err
+}
+
+// write turns existing into wanted. Either may be nil.
+func (k *Keeper) write(ctx context.Context, services corev1client.ServiceInterface, existing, wanted *corev1.Service) (err error) {
+	var action string
+	subject := existing
+	switch {
+	case equality.Semantic.DeepEqual(existing, wanted):
+		return nil
+	case existing == nil:
+		action = "created"
+		subject, err = services.Create(ctx, wanted, metav1.CreateOptions{FieldManager: snapshot.FieldManager})
+	case wanted == nil:
+		action = "deleted"
+		unchanged := &metav1.Preconditions{UID: &existing.UID, ResourceVersion: &existing.ResourceVersion}
+		err = services.Delete(ctx, existing.Name, metav1.DeleteOptions{Preconditions: unchanged})
+	default:
+		action = "updated"
+		_, err = services.Update(ctx, wanted, metav1.UpdateOptions{FieldManager: snapshot.FieldManager})
+	}
+	if err == nil {
+		k.config.Logger.Info("companion Service written", "service", subject.Namespace+"/"+subject.Name, "action", action)
+	}
+	return err
+}
+
+// refusal explains an error that the administrator has to fix. It returns "" for a lost race and for an API server that is away, which
+// the health of the cluster already shows. The API server has no status codes of their own for a full range and for a quota.
+func refusal(err error) string {
+	switch {
+	case errors.Is(err, errNoSelector), errors.Is(err, errNameTaken):
+		return err.Error()
+	case apierrors.IsInternalError(err) && strings.Contains(err.Error(), "nodePort: range is full"):
+		return "the cluster has no free NodePort; delete unused Services, or widen --service-node-port-range of the API server"
+	case apierrors.IsForbidden(err) && strings.Contains(err.Error(), "quota: "):
+		return fmt.Sprintf("%v; raise services and services.nodeports in the namespace's ResourceQuota", err)
+	case apierrors.IsForbidden(err) && strings.Contains(err.Error(), `resource "services"`):
+		return "headgate may not write Services in this namespace; run `headgate bootstrap --companions` against the cluster"
+	case apierrors.IsForbidden(err), apierrors.IsInvalid(err), apierrors.IsBadRequest(err), apierrors.IsInternalError(err):
+		return fmt.Sprintf("the API server refuses it: %v; allow it, or give the Service itself the type NodePort", err)
+	}
+	return ""
+}

@@ -1,0 +1,184 @@
+package clusters
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"k8s.io/client-go/kubernetes"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/problem"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+	"headgate/internal/wakeup"
+	"headgate/sync/api/admin"
+	"headgate/sync/component"
+	"headgate/sync/component/clusters/companion"
+	"headgate/sync/source/layers"
+	"headgate/sync/source/rbac"
+)
+
+// Companions returns the component that maintains companion NodePort Services. clusters is the result of Component, and must come first in
+// the daemon's list.
+func Companions(h *component.Host, clusters component.Component) component.Component {
+	if h.Private {
+		return component.Component{Name: "companions"}
+	}
+	c := &companions{Notifier: layers.NewNotifier(), host: h, wake: make(chan struct{}, 1), keepers: map[string]*clusterKeeper{}}
+	c.clients, _ = clusters.Service.(clusterClients)
+	return component.Component{
+		Name: "companions", Tasks: []component.Task{{Run: c.run}},
+		Layer: c, AfterBuild: c.addProblems, AfterSync: c.afterSync, Status: c.observeHealth,
+	}
+}
+
+type clusterClients interface {
+	Client(name string) kubernetes.Interface
+}
+
+// companions runs a companion.Keeper for each cluster that has or needs a companion. Each one has its own goroutine, so an API server that
+// hangs delays no other cluster.
+type companions struct {
+	*layers.Notifier
+	host    *component.Host
+	clients clusterClients
+	pending atomic.Pointer[component.Sync]
+	wake    chan struct{} // capacity 1: only the newest sync run counts
+
+	mu      sync.Mutex                // guards keepers and their fields
+	keepers map[string]*clusterKeeper // by the cluster's name, which is "" if the configuration lists no clusters
+}
+
+type clusterKeeper struct {
+	*companion.Keeper
+	stop     context.CancelFunc
+	home     bool
+	services []*snapshot.Service
+}
+
+// Over implements layers.Layer. The layer adds no objects: it only causes a build when the problems have changed.
+func (c *companions) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) { return base, true }
+
+func (c *companions) afterSync(run component.Sync) {
+	c.pending.Store(&run)
+	wakeup.Send(c.wake)
+}
+
+func (c *companions) run(ctx context.Context) error {
+	var running sync.WaitGroup
+	defer running.Wait()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-c.wake:
+			if run := c.pending.Swap(nil); run != nil {
+				c.distribute(ctx, run, &running)
+			}
+		}
+	}
+}
+
+// distribute gives each cluster's keeper its demands, and starts and stops keepers. With reach.companions off, a keeper runs only until
+// it has removed the companions that are left.
+func (c *companions) distribute(ctx context.Context, run *component.Sync, running *sync.WaitGroup) {
+	var backends []*reach.Backend
+	if run.Config.Reach.Companions {
+		backends = run.Result.Backends
+	}
+	all := run.Objects.Clusters
+	if len(all) == 0 {
+		all = []*snapshot.Cluster{{Home: true}}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	active := map[string]*clusterKeeper{}
+	for _, cluster := range all {
+		services := run.Objects.Services
+		if !cluster.Home {
+			services = cluster.Objects.Services
+		}
+		demands := companion.DemandsOf(services, backends, cluster.Qualifier())
+		if len(demands) == 0 || cluster.Home && c.host.Cluster == nil { // a folder of manifests has no NodePorts to allocate
+			continue
+		}
+		keeper := c.keepers[cluster.Name]
+		if keeper == nil {
+			keeper = c.start(ctx, cluster.Name, running)
+		}
+		keeper.home = cluster.Home
+		keeper.services = services
+		keeper.Want(demands)
+		active[cluster.Name] = keeper
+	}
+	for name, keeper := range c.keepers {
+		if active[name] == nil {
+			keeper.stop()
+			c.Notify() // its problems end
+		}
+	}
+	c.keepers = active
+}
+
+func (c *companions) start(ctx context.Context, name string, running *sync.WaitGroup) *clusterKeeper {
+	config := companion.Config{
+		Lease: rbac.From(c.host.Config).CompanionLease(), Identity: c.host.Name, Changed: c.Notify,
+		Logger: c.host.Log.With("component", "companions"),
+	}
+	if name == "" {
+		config.Client = c.host.Cluster.Client
+	} else {
+		config.Client = func() kubernetes.Interface { return c.clients.Client(name) }
+		config.Logger = config.Logger.With("cluster", name)
+	}
+	ctx, stop := context.WithCancel(ctx)
+	keeper := &clusterKeeper{Keeper: companion.New(config), stop: stop}
+	running.Go(func() { keeper.Run(ctx) })
+	return keeper
+}
+
+// observeHealth pauses the removal of companions while the home's routes or a cluster's Services may be outdated.
+func (c *companions) observeHealth(status *admin.Status) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for name, keeper := range c.keepers {
+		away := slices.ContainsFunc(status.Clusters, func(other admin.Cluster) bool { return other.Name == name && !other.Source.Healthy })
+		keeper.SetCurrent(status.Source.Healthy && !away)
+	}
+}
+
+func (c *companions) addProblems(result *compose.Result) *compose.Result {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var problems []problem.Problem
+	for name, keeper := range c.keepers {
+		refusals := keeper.Refusals()
+		if len(refusals) == 0 {
+			continue
+		}
+		for _, service := range keeper.services {
+			if why, refused := refusals[service.Key]; refused {
+				problems = append(problems, keeper.problemOf(name, service, why))
+			}
+		}
+	}
+	if len(problems) == 0 {
+		return result
+	}
+	return result.With(problems)
+}
+
+// problemOf returns a warning, because the build itself reports what happens to the traffic of a Service that cannot be reached.
+func (k *clusterKeeper) problemOf(cluster string, service *snapshot.Service, why string) problem.Problem {
+	object := problem.ObjectOf("Service", &service.Meta)
+	where := ""
+	if !k.home {
+		where = " in cluster " + cluster
+		object.UID = "" // Events are written in the home, which has no object with this UID
+	}
+	message := fmt.Sprintf("the companion Service %s cannot be written%s: %s", snapshot.CompanionKey(service.Key).Name, where, why)
+	return problem.New(object, "", problem.NoNodePort, message).AsWarning()
+}

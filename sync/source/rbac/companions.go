@@ -1,0 +1,99 @@
+package rbac
+
+import (
+	"fmt"
+	"strings"
+
+	"headgate/gateway/snapshot"
+)
+
+// These roles are objects of their own, so that applying the others again takes nothing away.
+const (
+	companionsRole     = "companions"
+	companionLeaseRole = "companions-lease"
+)
+
+// CompanionLease returns the Lease that elects the host which maintains the companions of a cluster.
+func (o Options) CompanionLease() snapshot.Key {
+	return snapshot.Key{Namespace: o.LeaseNamespace, Name: o.LeaseName + "-companions"}
+}
+
+func (o Options) companionRules() (rules []Rule) {
+	if !o.Companions {
+		return nil
+	}
+	namespaces := o.Namespaces
+	if len(namespaces) == 0 {
+		namespaces = []string{""}
+	}
+	for _, namespace := range namespaces {
+		rules = append(rules, Rule{
+			Why:       "A Service of type NodePort beside each Service whose pods cannot be reached (reach.companions).",
+			Namespace: namespace, Resource: "services", Verbs: []string{"get", "create", "update", "delete"}, role: companionsRole,
+		})
+	}
+	lease := o.CompanionLease()
+	return append(rules, Rule{
+		Why:       "The Lease that elects the host which maintains the companions. A create cannot be limited to a name.",
+		Namespace: lease.Namespace, Group: "coordination.k8s.io", Resource: "leases", Verbs: []string{"create"}, role: companionLeaseRole,
+	}, Rule{
+		Why:       "Holding that Lease.",
+		Namespace: lease.Namespace, Group: "coordination.k8s.io", Resource: "leases", Names: []string{lease.Name},
+		Verbs: []string{"get", "update"}, role: companionLeaseRole,
+	})
+}
+
+// companionPolicy returns the YAML documents of the admission policy and its binding. They must be applied before the roles.
+func (o Options) companionPolicy() []string {
+	if !o.Companions {
+		return nil
+	}
+	// The name has the account's namespace too. Otherwise the policy of a second installation could replace that of the first.
+	name := o.Account.Name + "-" + companionsRole + "." + o.Account.Namespace
+	user := "system:serviceaccount:" + o.Account.Namespace + ":" + o.Account.Name
+	return strings.Split(fmt.Sprintf(companionPolicyTemplate, name, user, snapshot.CompanionPrefix, snapshot.CompanionLabel), "---\n")
+}
+
+const companionPolicyTemplate = `# RBAC cannot limit which Services an account writes, so this policy does. It needs Kubernetes 1.30.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: %[1]s}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    matchPolicy: Equivalent
+    namespaceSelector: {}
+    objectSelector: {}
+    resourceRules:
+      - {apiGroups: [""], apiVersions: [v1], resources: [services], operations: [CREATE, UPDATE, DELETE], scope: "*"}
+  matchConditions:
+    - name: written-by-headgate
+      expression: request.userInfo.username == '%[2]s'
+  variables:
+    # The Service before and after the request.
+    - name: versions
+      expression: "[oldObject, object].filter(s, s != null)"
+    # An account that also has the role of --gateway-services may still write the Services of Gateways.
+    - name: ofGateway
+      expression: >-
+        variables.versions.all(s, has(s.metadata.ownerReferences) && s.metadata.ownerReferences.exists(o, o.kind == 'Gateway')) &&
+        authorizer.group('discovery.k8s.io').resource('endpointslices').namespace(request.namespace).check('create').allowed()
+  validations:
+    - message: headgate may write only Services that are named %[3]s* and have the label %[4]s
+      expression: >-
+        variables.ofGateway || variables.versions.all(s,
+        s.metadata.name.startsWith('%[3]s') && has(s.metadata.labels) && '%[4]s' in s.metadata.labels)
+    - message: a companion must have the type NodePort, externalTrafficPolicy Local, a selector, no externalIPs, and its Service as owner
+      expression: >-
+        variables.ofGateway || object == null ||
+        object.spec.type == 'NodePort' && object.spec.externalTrafficPolicy == 'Local' &&
+        has(object.spec.selector) && !has(object.spec.externalIPs) && has(object.metadata.ownerReferences) &&
+        object.metadata.ownerReferences.all(o, o.kind == 'Service' && o.name == object.metadata.labels['%[4]s'])
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: %[1]s}
+spec:
+  policyName: %[1]s
+  validationActions: [Deny]
+`

@@ -1,0 +1,70 @@
+package kubestatus
+
+import (
+	"context"
+	"sync"
+
+	coordinationv1 "k8s.io/api/coordination/v1"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/leaderelection"
+
+	"headgate/gateway/snapshot"
+	"headgate/internal/tick"
+)
+
+// Election is the Writer's election, for other work that one host of a group does in a cluster. All fields are required.
+//
+// It does not release the Lease at the end, so an API server that hangs cannot delay a shutdown. A process that returns with the same
+// Identity continues its term.
+type Election struct {
+	// Client may return nil while there is no connection.
+	Client   func() kubernetes.Interface
+	Lease    snapshot.Key
+	Identity string
+	// Leads is called when this host gains or loses the Lease. It must not block.
+	Leads func(bool)
+	// Fault is called when the Lease cannot be used, once for each new cause.
+	Fault func(error)
+}
+
+// Run takes part in the election until ctx ends.
+func (e Election) Run(ctx context.Context) {
+	client := e.Client()
+	for ; client == nil; client = e.Client() {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.After(defaultRetryPeriod):
+		}
+	}
+	config := electionConfig(Config{
+		Client: func() kubernetes.Interface {
+			if newest := e.Client(); newest != nil {
+				return newest
+			}
+			return client
+		},
+		LeaseNamespace: e.Lease.Namespace, LeaseName: e.Lease.Name, Identity: e.Identity,
+		LeaseDuration: defaultLeaseDuration, RenewDeadline: defaultRenewDeadline, RetryPeriod: defaultRetryPeriod,
+	}, func(*coordinationv1.Lease) {}, func(err error) {
+		if err != nil {
+			e.Fault(err)
+		}
+	})
+	var mu sync.Mutex // orders the calls of Leads: client-go may report the start of a term after its end
+	config.Callbacks.OnStartedLeading = func(term context.Context) {
+		mu.Lock()
+		defer mu.Unlock()
+		if term.Err() == nil {
+			e.Leads(true)
+		}
+	}
+	config.Callbacks.OnStoppedLeading = func() {
+		mu.Lock()
+		defer mu.Unlock()
+		e.Leads(false)
+	}
+	for ctx.Err() == nil {
+		leaderelection.RunOrDie(ctx, config) // it panics only if a field of Election is missing
+	}
+}

@@ -1,0 +1,232 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+	"headgate/sync/component/clusters/companion"
+	"headgate/sync/source/kubewatch"
+	"headgate/sync/source/rbac"
+	"headgate/test/cluster/harness"
+	"headgate/test/product"
+)
+
+// companionScene is a cluster that was prepared with `headgate bootstrap --endpoints-only --companions`.
+type companionScene struct {
+	*harness.Cluster
+	shop string
+	edge kubernetes.Interface // has headgate's rights
+}
+
+// companionHost is a Keeper that gets its demands from a real watch, as in the daemon.
+type companionHost struct {
+	*companion.Keeper
+	backends atomic.Pointer[[]*reach.Backend]
+	changed  chan struct{}
+}
+
+func (h *companionHost) needs(namespace, service string, ports ...uint16) {
+	var backends []*reach.Backend
+	for _, port := range ports {
+		terms := reach.Terms{Service: snapshot.Key{Namespace: namespace, Name: service}, Port: port, UDP: port == 53}
+		backends = append(backends, &reach.Backend{Terms: terms, NeedsCompanion: true})
+	}
+	h.backends.Store(&backends)
+	h.changed <- struct{}{}
+}
+
+func (s companionScene) host(t *testing.T, name string) *companionHost {
+	source, _ := watching(t, kubewatch.Config{Kubeconfig: s.KubeconfigPath})
+	complete(t, source)
+	h := &companionHost{changed: make(chan struct{}), Keeper: companion.New(companion.Config{
+		Client: func() kubernetes.Interface { return s.edge }, Lease: rbac.From(configured("", nil, "")).CompanionLease(), Identity: name,
+		Changed: func() {}, Logger: logger(t, &product.Log{}), HeadStart: time.Millisecond, Linger: 50 * time.Millisecond,
+	})}
+	h.backends.Store(new([]*reach.Backend))
+	start(t, func(ctx context.Context) error {
+		h.Run(ctx)
+		return nil
+	})
+	start(t, func(ctx context.Context) error {
+		for {
+			select {
+			case <-ctx.Done():
+				return nil
+			case <-source.Changed():
+			case <-h.changed:
+			}
+			objects, _ := source.Snapshot()
+			h.Want(companion.DemandsOf(objects.Services, *h.backends.Load(), ""))
+		}
+	})
+	return h
+}
+
+func (s companionScene) service(t *testing.T, name, selector string, target int) {
+	s.Apply(t, fmt.Sprintf(`
+apiVersion: v1
+kind: Service
+metadata: {namespace: %s, name: %s, labels: {team: shop}}
+spec:
+  selector: {%s}
+  ports: [{name: http, port: 80, targetPort: %d}, {name: dns, port: 53, protocol: UDP}, {name: admin, port: 9000}]
+`, s.shop, name, selector, target))
+}
+
+// await waits until the companion of the Service web has a selector and target ports such as "v1 8080 53", and returns it.
+func (s companionScene) await(t *testing.T, want string) (found *corev1.Service) {
+	t.Helper()
+	product.Eventually(t, func() (err error) {
+		found, err = s.Client.CoreV1().Services(s.shop).Get(t.Context(), "headgate-np-web", metav1.GetOptions{})
+		got := found.Spec.Selector["app"]
+		for _, port := range found.Spec.Ports {
+			got += " " + port.TargetPort.String()
+		}
+		if apierrors.IsNotFound(err) {
+			got = "none"
+		}
+		if got != want {
+			return fmt.Errorf("the companion is %q, want %q", got, want)
+		}
+		return nil
+	})
+	return found
+}
+
+func companionsAreMaintained(t *testing.T, c *harness.Cluster) {
+	kubeconfig := filepath.Join(t.TempDir(), "green.kubeconfig")
+	s := companionScene{Cluster: c, shop: c.Namespace(t, "shop")}
+	flags := "--service-account headgate-system/green --endpoints-only --companions --namespaces " + s.shop
+	output := bootstrap(t, c.KubeconfigPath, flags+" --out "+kubeconfig, 0, "created ValidatingAdmissionPolicyBinding")
+	if strings.Contains(output, "IngressClass") || strings.Contains(output, "CustomResourceDefinition") {
+		t.Errorf("--endpoints-only has created more than roles: %s", output)
+	}
+	bootstrap(t, c.KubeconfigPath, flags, 0, "unchanged ValidatingAdmissionPolicy green-companions")
+	options := rbac.From(configured("", []string{s.shop}, "")).ForEndpoints()
+	options.Companions = true
+	awaitRoles(t, kubeconfig, rbac.Rules(options))
+	s.edge = clientOf(t, kubeconfig)
+	awaitRight(t, s.edge, rbac.Rule{Namespace: s.shop, Resource: "secrets"}, []string{"list"}, false)
+	s.service(t, "web", "app: v1", 8080)
+	product.Until(t, "the policy protects other Services from deletion", func() bool {
+		return deniedByPolicy(s.edge.CoreV1().Services(s.shop).Delete(t.Context(), "web", metav1.DeleteOptions{DryRun: []string{"All"}}))
+	})
+
+	holder := s.host(t, "edge-1")
+	product.Eventually(t, func() error {
+		_, err := c.Client.CoordinationV1().Leases("headgate-system").Get(t.Context(), options.CompanionLease().Name, metav1.GetOptions{})
+		return err
+	})
+	holder.needs(s.shop, "web", 80)
+	first := s.await(t, "v1 8080")
+	if len(first.Labels) != 1 {
+		t.Errorf("the companion has the original's labels: %v", first.Labels)
+	}
+	s.checkPolicy(t, first)
+
+	other := s.host(t, "edge-2")
+	other.needs(s.shop, "web", 53)
+	s.await(t, "v1 8080 53")
+	s.service(t, "web", "app: v2", 8081)
+	if got, want := s.await(t, "v2 8081 53").Spec.Ports[0].NodePort, first.Spec.Ports[0].NodePort; got != want {
+		t.Errorf("the NodePort has changed from %d to %d", want, got)
+	}
+	product.Must(t, c.Client.CoreV1().Services(s.shop).Delete(t.Context(), first.Name, metav1.DeleteOptions{}))
+	s.await(t, "v2 8081 53")
+
+	other.needs(s.shop, "web")
+	holder.SetCurrent(true)
+	s.await(t, "v2 8081")
+	holder.needs(s.shop, "web")
+	s.await(t, "none")
+	s.checkRefusals(t, holder)
+}
+
+func deniedByPolicy(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "ValidatingAdmissionPolicy")
+}
+
+func (s companionScene) checkPolicy(t *testing.T, valid *corev1.Service) {
+	services := s.edge.CoreV1().Services(s.shop)
+	ofGateway := func(s *corev1.Service) { s.OwnerReferences[0].Kind = "Gateway" }
+	create := func(change func(*corev1.Service)) error {
+		service := valid.DeepCopy()
+		service.Name += "2"
+		service.ResourceVersion = ""
+		service.Spec.ClusterIP, service.Spec.ClusterIPs = "", nil
+		service.Spec.Ports[0].NodePort = 0
+		change(service)
+		_, err := services.Create(t.Context(), service, metav1.CreateOptions{DryRun: []string{"All"}})
+		return err
+	}
+	product.Must(t, create(func(*corev1.Service) {}))
+	for name, change := range map[string]func(*corev1.Service){
+		"another name":       func(s *corev1.Service) { s.Name = "database" },
+		"no label":           func(s *corev1.Service) { s.Labels = nil },
+		"no owner":           func(s *corev1.Service) { s.OwnerReferences = nil },
+		"no selector":        func(s *corev1.Service) { s.Spec.Selector = nil },
+		"externalIPs":        func(s *corev1.Service) { s.Spec.ExternalIPs = []string{"192.0.2.1"} },
+		"another type":       func(s *corev1.Service) { s.Spec.Type = corev1.ServiceTypeLoadBalancer },
+		"a Gateway as owner": ofGateway,
+	} {
+		if err := create(change); !deniedByPolicy(err) {
+			t.Errorf("the policy does not deny a Service with %s: %v", name, err)
+		}
+	}
+	s.Apply(t, string(rbac.YAML(rbac.Options{
+		Namespaces: []string{s.shop}, Status: true, GatewayServices: true, LeaseNamespace: "headgate-system", LeaseName: "edge-status",
+		Account: rbac.Account{Namespace: "headgate-system", Name: "green"},
+	}, "")))
+	product.Eventually(t, func() error { return create(ofGateway) })
+}
+
+func (s companionScene) checkRefusals(t *testing.T, h *companionHost) {
+	s.service(t, "manual", "", 80)
+	s.service(t, "taken", "app: taken", 80)
+	s.service(t, "headgate-np-taken", "app: other", 80)
+	quotas := s.Client.CoreV1().ResourceQuotas(s.shop)
+	none := corev1.ResourceList{corev1.ResourceServicesNodePorts: resource.MustParse("0")}
+	quota := &corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "ports"}, Spec: corev1.ResourceQuotaSpec{Hard: none}}
+	quota, err := quotas.Create(t.Context(), quota, metav1.CreateOptions{})
+	product.Must(t, err)
+	quota.Status = corev1.ResourceQuotaStatus{Hard: none, Used: none} // the test cluster runs no quota controller
+	_, err = quotas.UpdateStatus(t.Context(), quota, metav1.UpdateOptions{})
+	product.Must(t, err)
+	product.Until(t, "the quota is enforced", func() bool {
+		_, err := s.Client.CoreV1().Services(s.shop).Create(t.Context(), &corev1.Service{
+			ObjectMeta: metav1.ObjectMeta{Name: "trial"},
+			Spec:       corev1.ServiceSpec{Type: corev1.ServiceTypeNodePort, Ports: []corev1.ServicePort{{Port: 80}}},
+		}, metav1.CreateOptions{DryRun: []string{"All"}})
+		return apierrors.IsForbidden(err)
+	})
+	for _, c := range []struct{ namespace, service, want string }{
+		{s.shop, "manual", "has no selector"},
+		{s.shop, "taken", "was not created by headgate"},
+		{"default", "kubernetes", "headgate bootstrap --companions"},
+		{s.shop, "web", "ResourceQuota"},
+	} {
+		h.needs(c.namespace, c.service, 80)
+		product.Eventually(t, func() error {
+			if got := h.Refusals()[snapshot.Key{Namespace: c.namespace, Name: c.service}]; !strings.Contains(got, c.want) {
+				return fmt.Errorf("the refusal of %s is %q, want %q", c.service, got, c.want)
+			}
+			return nil
+		})
+	}
+	product.Must(t, quotas.Delete(t.Context(), quota.Name, metav1.DeleteOptions{}))
+	s.await(t, "v2 8081")
+	product.Until(t, "the refusal ends", func() bool { return len(h.Refusals()) == 0 })
+}
