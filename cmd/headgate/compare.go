@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,12 +46,17 @@ from files, folders or - (standard input); without those, from the configured cl
 requests of the log are sent instead. It may have the format of ingress-nginx or headgate, nginx's combined format, or JSON.
 For a line without a host, the objects say which hosts lead to its upstream; otherwise give --host.
 
+With --cluster, compare tests one of several clusters against the home, even at weight 0. All requests go to one gateway:
+this host, or the address in --new. The header Headgate-Cluster selects the cluster, so the client IP must be in
+clusterTestNetworks. To prove that the header works, compare repeats each request for a cluster that does not exist, and
+expects an error. These errors appear in the gateway's logs and metrics.
+
 The requests reach your applications, each at least three times, and without a body.
 
 Exit codes:
   0  the responses match
   1  the responses differ
-  2  a gateway or the cluster does not respond, or the comparison was interrupted
+  2  a gateway or the cluster does not respond, the gateway ignores --cluster, or the comparison was interrupted
   3  invalid usage, a file that cannot be read, or no request to send`
 
 func newCompare() *cobra.Command {
@@ -62,13 +68,16 @@ func newCompare() *cobra.Command {
 		Example: `  headgate compare --old 192.0.2.50 --new 192.0.2.10 --class nginx
   kubectl get ingresses -A -o yaml | headgate compare --old 192.0.2.50 --new 192.0.2.10 -
   headgate compare --old 192.0.2.50 --new 192.0.2.10 --access-log access.log --host shop.example.com
-  headgate compare --old node1:30080,30443 --new 192.0.2.10 ./site --ignore header:Vary -o json`,
+  headgate compare --old node1:30080,30443 --new 192.0.2.10 ./site --ignore header:Vary -o json
+  headgate compare --cluster green --new 192.0.2.10`,
 		RunE: f.run,
 	}
 	configFlags(cmd, "kubeconfig", "manifests", "namespaces")
 	flags := cmd.Flags()
 	flags.StringVar(&f.before, "old", "", "`address` of the gateway that serves today")
 	flags.StringVar(&f.after, "new", "", "`address` of the gateway that is to replace it")
+	flags.StringVar(&f.options.NewCluster, "cluster", "", "compare the cluster with this `name` with the home, through one gateway")
+	flags.StringVar(&f.options.OldCluster, "old-cluster", "", "`name` of the cluster to compare --cluster with (default: the home)")
 	flags.StringArrayVar(&f.logs, "access-log", nil, "send the requests of this `file`; - is standard input; may be given several times")
 	flags.IntVar(&f.plan.MaxFromLog, "max-requests", 2000, "`number` of different requests to take from access logs; 0 means all")
 	flags.StringSliceVar(&f.plan.Hosts, "host", nil, "ask only for these `names`; also the host of log lines that have none")
@@ -83,10 +92,14 @@ func newCompare() *cobra.Command {
 }
 
 func (f *compareFlags) run(cmd *cobra.Command, files []string) error {
-	if err := f.parse(files); err != nil {
+	c, err := loadConfig(cmd, config.NoSource)
+	if err != nil {
+		return err
+	}
+	if err := cmp.Or(f.parseAddresses(c), f.parse(files), f.selectClusters(cmd.Context(), &c)); err != nil {
 		return usageError(err)
 	}
-	if err := f.makePlan(cmd, files); err != nil {
+	if err := f.makePlan(cmd, c, files); err != nil {
 		return err
 	}
 	screen, isFile := cmd.ErrOrStderr().(*os.File)
@@ -107,6 +120,8 @@ func (f *compareFlags) run(cmd *cobra.Command, files []string) error {
 	switch {
 	case cmd.Context().Err() != nil:
 		return &exitError{exitUnreachable, errors.New("interrupted")}
+	case report.Alike == 0 && report.Unselected > 0:
+		return &exitError{exitUnreachable, errNoClusterSelected}
 	case report.Alike == 0:
 		return &exitError{exitUnreachable, errors.New("neither gateway answered a request; check the addresses and ports")}
 	}
@@ -115,12 +130,6 @@ func (f *compareFlags) run(cmd *cobra.Command, files []string) error {
 
 func (f *compareFlags) parse(files []string) (err error) {
 	o := &f.options
-	if o.Old, err = comparison.ParseAddress(f.before); err != nil {
-		return fmt.Errorf("--old: %w", err)
-	}
-	if o.New, err = comparison.ParseAddress(f.after); err != nil {
-		return fmt.Errorf("--new: %w", err)
-	}
 	if o.Ignore, err = comparison.ParseIgnore(f.ignore); err != nil {
 		return fmt.Errorf("--ignore: %w", err)
 	}
@@ -156,11 +165,7 @@ func (f *compareFlags) parse(files []string) (err error) {
 }
 
 // makePlan returns an error with an exit code.
-func (f *compareFlags) makePlan(cmd *cobra.Command, files []string) error {
-	c, err := loadConfig(cmd, config.NoSource)
-	if err != nil {
-		return err
-	}
+func (f *compareFlags) makePlan(cmd *cobra.Command, c config.Config, files []string) error {
 	objects, err := f.objects(cmd, c, files)
 	if err != nil {
 		return err

@@ -104,7 +104,7 @@ Start with 'headgate init'. 'headgate help keys' lists the keys of the configura
 		newScrapeConfig(), newCheck(), newDoctor(), newMigrate(), newCompare())
 	group("Inspect", newStatus(), newTop(), newDashboard(), newExplain(), newBackends(), newReach(), newServices(), newGateways(), newCertificates(), newSupportBundle(), newVersion())
 	group("Operate", newReload(), newDrain(), newUndrain(), newVIP(), newBGP(), newGossip(), newAccept(), newLogLevel(), newToken(),
-		newBackup(), newRestore())
+		newClusters(), newBackup(), newRestore())
 	group("Manifests", newLint(), newApply(), newGet(), newDelete(), newRollback(), newDiff(), newRender(), newPlugin())
 	group("Run by systemd", newRun(), newProxy(), newStream())
 	root.AddCommand(newKeysTopic(), newDev())

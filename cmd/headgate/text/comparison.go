@@ -38,6 +38,9 @@ func Comparison(w io.Writer, r comparison.Report) error {
 	for _, note := range r.Notes {
 		p.line("note", "%s", note)
 	}
+	if r.Unselected > 0 {
+		p.line("skipped", "responses that did not depend on the cluster, such as redirects, refusals and cached pages: %d", r.Unselected)
+	}
 	if r.Alike > 0 {
 		p.line("alike", "with status %s", tally(r.Statuses))
 	}

@@ -17,6 +17,7 @@ func Status(w io.Writer, s admin.Status) error {
 	t := &statusPage{page{labelWidth: 13, control: ' '}, s.Time}
 	t.summary(s)
 	t.source(s)
+	t.clusters(s)
 	t.revision(s)
 	t.proxy(s)
 	t.process("vip", s.VIPProcess)

@@ -13,9 +13,11 @@ import (
 	"time"
 )
 
-// Options say whom to ask, and how. All but Header, Ignore and Progress are required.
+// Options say whom to ask, and how. All but the clusters, Header, Ignore and Progress are required.
 type Options struct {
 	Old, New Address
+	// OldCluster and NewCluster select two clusters behind one headgate. Set both or neither.
+	OldCluster, NewCluster string
 	// Rate is the most requests per second, to both gateways together.
 	Rate float64
 	// Timeout bounds one request with its body.
@@ -57,7 +59,10 @@ func Run(ctx context.Context, p *Plan, o Options) (Report, error) {
 	if len(r.after.transports) == 0 {
 		return Report{}, fmt.Errorf("the new gateway does not answer: %w", r.after.closed[schemes[0]])
 	}
-	if o.Old == o.New {
+	r.before.cluster, r.after.cluster = o.OldCluster, o.NewCluster
+	if o.NewCluster != "" {
+		p.Note("old is cluster %s, and new is cluster %s", o.OldCluster, o.NewCluster)
+	} else if o.Old == o.New {
 		p.Note("both addresses are the same, so this proves nothing")
 	}
 	report := summarize(requests, r.all(ctx, requests), o.Ignore)
@@ -103,6 +108,7 @@ func (r *run) all(ctx context.Context, requests []request) []*verdict {
 		group.Go(func() {
 			for i := range next {
 				v := r.one(ctx, requests[i])
+				v.unselected = r.NewCluster != "" && v.status != 0 && !r.selectsCluster(ctx, requests[i], v.status)
 				if ctx.Err() != nil {
 					continue
 				}

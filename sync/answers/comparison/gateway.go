@@ -14,11 +14,14 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"headgate/gateway/model"
 )
 
 // gateway sends requests to one address, whatever their host.
 type gateway struct {
 	Address
+	cluster    string // sent in model.ClusterHeader, unless it is ""
 	timeout    time.Duration
 	transports map[string]*http.Transport // by scheme, for the ports that are open
 	closed     map[string]error           // by scheme, for the others
@@ -64,12 +67,16 @@ func (g *gateway) ask(ctx context.Context, r request, more http.Header) answer {
 	out := &http.Request{Method: r.method, URL: r.url(), Header: http.Header{"User-Agent": {madeUp}, "Accept": {"*/*"}}}
 	maps.Copy(out.Header, more)
 	maps.Copy(out.Header, r.header)
+	sent := secretsOf(r.target, out.Header)
+	if g.cluster != "" {
+		out.Header.Set(model.ClusterHeader, g.cluster)
+	}
 	response, err := g.transports[r.scheme].RoundTrip(out.WithContext(ctx))
 	if err != nil {
 		return answer{failure: failure(err)}
 	}
 	defer func() { _ = response.Body.Close() }()
-	return read(r, secretsOf(r.target, out.Header), response, g.Address)
+	return read(r, sent, response, g.Address)
 }
 
 // url keeps the target as it is written.

@@ -9,6 +9,9 @@ import (
 
 // verdict is the result of one request.
 type verdict struct {
+	// unselected is true if clusters are compared, and the response did not depend on the cluster.
+	unselected bool
+
 	status   int // of the new gateway; 0 if it did not answer
 	findings []finding
 	noise    []aspect

@@ -10,12 +10,14 @@ import (
 
 // Report is the result of a comparison. It holds no value of a query or a cookie, and no body.
 type Report struct {
-	// Requests is the sum of Alike, Different and Unanswered.
+	// Requests is the sum of Alike, Different, Unanswered and Unselected.
 	Requests  int `json:"requests"`
 	Alike     int `json:"alike"`
 	Different int `json:"different"`
 	// Unanswered counts the requests that neither gateway answered.
 	Unanswered int `json:"unanswered"`
+	// Unselected counts the requests that prove nothing about two clusters, because the response did not depend on the selected one.
+	Unselected int `json:"unselected,omitempty"`
 	// Statuses counts the requests that were answered alike, by status. Nothing but 404 proves little.
 	Statuses map[int]int `json:"statuses"`
 	// Differences has the gravest cause first.
@@ -125,6 +127,8 @@ func summarize(requests []request, verdicts []*verdict, ignore Ignore) Report {
 			r.Different++
 		case v.status == 0:
 			r.Unanswered++
+		case v.unselected:
+			r.Unselected++
 		default:
 			r.Alike++
 			r.Statuses[v.status]++

@@ -34,6 +34,16 @@ type Details struct {
 	Overlaps string `json:"overlaps,omitempty"`
 }
 
+// Lacking returns the entries of Missing that are not in the home on purpose.
+func (d Details) Lacking() (lacking []Missing) {
+	for _, missing := range d.Missing {
+		if !missing.HomeOnly {
+			lacking = append(lacking, missing)
+		}
+	}
+	return lacking
+}
+
 // Missing is a Service that a cluster cannot serve.
 type Missing struct {
 	Service string `json:"service"` // namespace/name

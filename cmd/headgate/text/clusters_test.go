@@ -1,0 +1,37 @@
+package text
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/gateway/snapshot"
+	"headgate/sync/api/admin"
+	"headgate/sync/component/clusters"
+)
+
+func TestClusters(t *testing.T) {
+	at := time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)
+	blue := admin.Cluster{Name: "blue", Home: true, Weight: 100, Percent: 100, InUse: true, Source: admin.Source{Healthy: true}}
+	green := admin.Cluster{Name: "green", InUse: true, StoredAt: at, Problems: []string{"connection\nrefused"}}
+	golden(t, "clusters.txt", printed(t, ClustersShifted, clusters.Overview{
+		Shifted: at,
+		Hosts:   []clusters.Partner{{Name: "edge2"}, {Name: "edge3", Error: "it does not respond"}},
+		Clusters: []clusters.Details{{
+			Cluster: blue, Services: 3, Endpoints: 9, NamespaceShares: map[string]snapshot.Share{"shop": {Standby: true}},
+		}, {
+			Cluster: green, Services: 1, Endpoints: 2, NamespaceShares: map[string]snapshot.Share{"shop": {Weight: 100}},
+			Namespaces: []string{"shop", "blog"}, Overlaps: "blue",
+			Missing: []clusters.Missing{
+				{Service: "blog/web", Why: "no ready endpoint"},
+				{Service: "shop/login", Why: "it is an authentication server", HomeOnly: true},
+			},
+		}},
+	}))
+	status := printed(t, Status, admin.Status{Clusters: []admin.Cluster{blue, green}})
+	for _, want := range []string{"blue (home): 100%, API server healthy", "green: 0% except in shifted namespaces, API server UNHEALTHY"} {
+		if !strings.Contains(status, want) {
+			t.Errorf("the status lacks %q:\n%s", want, status)
+		}
+	}
+}

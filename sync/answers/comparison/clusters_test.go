@@ -1,0 +1,26 @@
+package comparison
+
+import (
+	"cmp"
+	"net/http"
+	"testing"
+
+	"headgate/gateway/model"
+)
+
+func TestClustersAreAlikeOnlyIfTheHeaderSelectsThem(t *testing.T) {
+	gateway := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		statuses := map[string]int{"/same blue": 200, "/same green": 200, "/differs blue": 200, "/differs green": 404}
+		if r.URL.Path != "/header-ignored" {
+			w.WriteHeader(cmp.Or(statuses[r.URL.Path+" "+r.Header.Get(model.ClusterHeader)], http.StatusServiceUnavailable))
+		}
+	})
+	o := options(gateway, gateway)
+	o.OldCluster, o.NewCluster = "blue", "green"
+	for path, want := range map[string][3]int{"/same": {1, 0, 0}, "/differs": {0, 1, 0}, "/header-ignored": {0, 0, 1}, "/down": {0, 0, 1}} {
+		r := compared(t, o, get(plain, path))
+		if got := [3]int{r.Alike, r.Different, r.Unselected}; got != want {
+			t.Errorf("%s: alike, different and unselected are %v, want %v", path, got, want)
+		}
+	}
+}
