@@ -45,6 +45,17 @@ func (c Cluster) String() string {
 		c.Name, c.Kubeconfig, c.Home, c.Share().Weight, c.Standby, c.Namespaces)
 }
 
+// Kubeconfigs returns the kubeconfig of the home and those of all other clusters.
+func (c Config) Kubeconfigs() []string {
+	files := []string{c.Kubeconfig}
+	for _, cluster := range c.Clusters {
+		if cluster.Kubeconfig != c.Kubeconfig {
+			files = append(files, cluster.Kubeconfig)
+		}
+	}
+	return slices.DeleteFunc(files, func(file string) bool { return file == "" })
+}
+
 // clusters checks the list. It also fills in kubeconfig from the home's entry, or the other way round.
 func (v *checker) clusters(c *Config) {
 	if len(c.Clusters) == 0 {

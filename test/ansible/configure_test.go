@@ -68,6 +68,9 @@ func TestTheRoleWritesWhatHeadgateAccepts(t *testing.T) {
 	const dnsToken = "token-of-the-dns-provider"
 	dnsFile := filepath.Join(s.dir, "edge1", "dns.env")
 	s.vars["edge_acme_credentials"] = map[string]string{dnsFile: "HETZNER_Token=" + dnsToken}
+	const greenToken = "token-of-the-green-cluster"
+	s.vars["edge_clusters"] = []map[string]any{{"name": "blue", "home": true}, {"name": "green", "namespaces": []string{"*"}}}
+	s.vars["edge_cluster_kubeconfigs"] = map[string]string{"green": "users: [{name: u, user: {token: " + greenToken + "}}]"}
 	dry := s.play("configure.yml", "--limit", "edge1", "--check", "--diff")
 	s.succeeds(dry)
 	if left, _ := os.ReadDir(filepath.Join(s.dir, "edge1")); len(left) != 0 {
@@ -75,7 +78,7 @@ func TestTheRoleWritesWhatHeadgateAccepts(t *testing.T) {
 	}
 	first := s.play("configure.yml", "--limit", "edge1", "--diff", "-vvv")
 	s.succeeds(first)
-	for _, secret := range []string{secretKey, secretToken, metricsToken, bgpPassword, dnsToken} {
+	for _, secret := range []string{secretKey, secretToken, metricsToken, bgpPassword, dnsToken, greenToken} {
 		if strings.Contains(dry.text+first.text, secret) {
 			t.Errorf("the output shows %q:\n%s", secret, first.text)
 		}
@@ -87,6 +90,7 @@ func TestTheRoleWritesWhatHeadgateAccepts(t *testing.T) {
 			t.Errorf("no %q in:\n%s", part, written)
 		}
 	}
+	s.modes(map[string]os.FileMode{"green.kubeconfig": 0o640})
 	s.modes(map[string]os.FileMode{"headgate.yaml": 0o644, "kubeconfig": 0o640, "gossip.key": 0o640, "bgp.password": 0o640, "dns.env": 0o640})
 	if got := product.Read(t, dnsFile); got != "HETZNER_Token="+dnsToken+"\n" {
 		t.Errorf("dns.env holds %q", got)

@@ -25,6 +25,7 @@ const otherUser = 65534
 
 const edge2Config = `# All features at once.
 kubeconfig: /etc/headgate/kubeconfig
+clusters: [{name: blue, home: true}, {name: green, kubeconfig: /srv/secrets/green, namespaces: [shop]}]
 gossip: {members: [192.0.2.11, &me 192.0.2.12]}
 vip: {interface: eth0, addresses: [192.0.2.10], priority: 150, notify: [/usr/bin/python3, /opt/notify.py]}
 bgp:
@@ -61,6 +62,8 @@ var carried = map[string]string{
 	"/etc/systemd/system/headgate.service.d/override.conf": "[Service]",
 	"/opt/notify.py":                                       "print()",
 	"/srv/secrets/bgp.password":                            "password",
+	"/srv/secrets/green":                                   strings.NewReplacer("../", "/etc/", "/token", "/green.token").Replace(kubeconfig),
+	"/srv/secrets/green.token":                             "token",
 	"/srv/secrets/own.crt":                                 "certificate",
 	"/srv/secrets/token":                                   "token",
 	"/usr/local/bin/dns-hook":                              "#!/usr/bin/perl\n",

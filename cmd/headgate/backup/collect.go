@@ -52,7 +52,9 @@ func (h Host) Collect(s Subject) (*Archive, error) {
 			c.errs = append(c.errs, fmt.Errorf("--include %s: there is no such file or folder", path))
 		}
 	}
-	c.addKubeconfigFiles(s.Config.Kubeconfig)
+	for _, kubeconfig := range s.Config.Kubeconfigs() {
+		c.addKubeconfigFiles(kubeconfig)
+	}
 	c.addAcmeShFiles(s.Config.ACME.DNS.AcmeSh)
 	c.addDirectiveFiles(s.Config.Proxy.IncludeDir)
 	c.warnOfVersionsInUse(s.Config)

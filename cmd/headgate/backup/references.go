@@ -82,9 +82,6 @@ func (c *collector) requireSearchPath(searchPath, neededBy string) {
 
 // addKubeconfigFiles adds the CA, the credentials and the credential plugin of the kubeconfig's current context.
 func (c *collector) addKubeconfigFiles(path string) {
-	if path == "" {
-		return
-	}
 	path = fromWorkingDirectory(path)
 	text, _ := textfile.Decode(c.entries[path].Content) // what cannot be decoded cannot be loaded either
 	kubeconfig, err := clientcmd.Load(text)

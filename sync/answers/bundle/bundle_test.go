@@ -116,9 +116,13 @@ users:
   - {name: key, user: {client-certificate-data: "", client-key-data: `+base64.StdEncoding.EncodeToString([]byte(key))+`}}
   - {name: exec, user: {exec: {apiVersion: client.authentication.k8s.io/v1, command: get-token, interactiveMode: Never, env: [{name: X, value: secret-of-plugin}]}}}
 `)
+	c.Clusters = []config.Cluster{
+		{Name: "blue", Home: true, Kubeconfig: c.Kubeconfig},
+		{Name: "green", Kubeconfig: write("green", "{apiVersion: v1, kind: Config, users: [{name: u, user: {token: of-the-green-cluster}}]}")},
+	}
 	return c, []string{
 		key, defaultKey, peerKey, secret.Reveal(), rotated.Reveal(), "notify-password-1", "password-in-url",
-		"opaque-token-12345", "token-of-a-file-77", "correct-horse", "secret-of-plugin",
+		"opaque-token-12345", "token-of-a-file-77", "correct-horse", "secret-of-plugin", "of-the-green-cluster",
 	}
 }
 

@@ -35,12 +35,7 @@ func parts() []part {
 		{"config.txt", func(_ context.Context, g *gathering) ([]byte, error) {
 			return configuration(g.scrubber, g.Config, g.File)
 		}, (*scrubber).text},
-		{"kubeconfig.txt", func(_ context.Context, g *gathering) ([]byte, error) {
-			if g.Config.Kubeconfig == "" {
-				return nil, errNone
-			}
-			return kubeconfigSummary(g.scrubber, g.Config.Kubeconfig)
-		}, (*scrubber).text},
+		{"kubeconfig.txt", kubeconfigs, (*scrubber).text},
 		{"doctor.json", func(ctx context.Context, g *gathering) ([]byte, error) { return g.Doctor(ctx) }, (*scrubber).text},
 		{"status.json", status, (*scrubber).text},
 		{"problems.json", problems, (*scrubber).text},
@@ -51,6 +46,7 @@ func parts() []part {
 			return indented(peers.AskList(ctx, g.Config.RuntimeDir))
 		}, (*scrubber).text},
 		{"reach.json", operation("/reach"), (*scrubber).text},
+		{"clusters.json", clusterList, (*scrubber).text},
 		{"gateways.json", gatewayList, (*scrubber).text},
 		{"goroutines.txt", func(ctx context.Context, g *gathering) ([]byte, error) {
 			return admin.Send(ctx, g.Config.RuntimeDir, admin.Request{Path: "/debug/pprof/goroutine?debug=2"})
@@ -97,6 +93,27 @@ func status(ctx context.Context, g *gathering) ([]byte, error) {
 func problems(ctx context.Context, g *gathering) ([]byte, error) {
 	s, err := admin.Ask(ctx, g.Config.RuntimeDir)
 	return indented(s.Problems, err)
+}
+
+// kubeconfigs summarizes the kubeconfig of each cluster. One that cannot be read does not hide the others.
+func kubeconfigs(_ context.Context, g *gathering) ([]byte, error) {
+	paths := g.Config.Kubeconfigs()
+	if len(paths) == 0 {
+		return nil, errNone
+	}
+	summaries := make([][]byte, len(paths))
+	errs := make([]error, len(paths))
+	for i, path := range paths {
+		summaries[i], errs[i] = kubeconfigSummary(g.scrubber, path)
+	}
+	return bytes.Join(summaries, []byte("\n")), errors.Join(errs...)
+}
+
+func clusterList(ctx context.Context, g *gathering) ([]byte, error) {
+	if len(g.Config.Clusters) == 0 {
+		return nil, errNone
+	}
+	return operation("/clusters")(ctx, g)
 }
 
 func gatewayList(ctx context.Context, g *gathering) ([]byte, error) {

@@ -44,7 +44,9 @@ func learnSecrets(s *scrubber, c config.Config) {
 			}
 		}
 	}
-	learnKubeconfig(s, c.Kubeconfig)
+	for _, kubeconfig := range c.Kubeconfigs() {
+		learnKubeconfig(s, kubeconfig)
+	}
 }
 
 // leastArgument is how long an argument of vip.notify or vip.hook must be to be taken for a secret: shorter ones are words.
@@ -80,9 +82,6 @@ func learnKeys(s *scrubber, path string) {
 }
 
 func learnKubeconfig(s *scrubber, path string) {
-	if path == "" {
-		return
-	}
 	c, err := kubewatch.ReadKubeconfig(path)
 	if err != nil {
 		return

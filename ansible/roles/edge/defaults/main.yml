@@ -13,6 +13,8 @@ edge_openresty_key: https://openresty.org/package/pubkey2.gpg
 edge_inventory_group: edge
 
 edge_kubeconfig: ""
+edge_clusters: []
+edge_cluster_kubeconfigs: {}
 edge_api_server: ""
 edge_api_ca: ""
 edge_api_token: ""

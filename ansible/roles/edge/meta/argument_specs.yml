@@ -50,9 +50,19 @@ argument_specs:
         type: str
         default: edge
       edge_kubeconfig:
-        description: The whole kubeconfig. Either this, edge_api_server, or manifests or standalone in edge_config is needed. Keep it in a vault.
+        description: The whole kubeconfig. Either this, edge_api_server, edge_clusters, or manifests or standalone in edge_config is needed. Keep it in a vault.
         type: str
         default: ""
+        no_log: true
+      edge_clusters:
+        description: Several clusters behind the gateway (C(clusters)). Each has a name, and may have home, weight, standby and namespaces.
+        type: list
+        elements: dict
+        default: []
+      edge_cluster_kubeconfigs:
+        description: The whole kubeconfig for each name in edge_clusters. The home may use edge_kubeconfig instead. Keep them in a vault.
+        type: dict
+        default: {}
         no_log: true
       edge_api_server:
         description: URL of the API server; with edge_api_ca and edge_api_token the role writes the kubeconfig.

@@ -52,6 +52,18 @@
   diff: false
   no_log: true
 
+# The daemon notices a changed kubeconfig by itself.
+- name: Write the kubeconfigs of several clusters
+  ansible.builtin.copy:
+    content: "{{ item.value }}"
+    dest: "{{ edge_directory }}/{{ item.key }}.kubeconfig"
+    owner: root
+    group: "{{ edge_group }}"
+    mode: "0640"
+  loop: "{{ edge_cluster_kubeconfigs | dict2items }}"
+  diff: false
+  no_log: true
+
 - name: Write the gossip key
   ansible.builtin.copy:
     content: "{{ edge_gossip_key | trim }}\n"

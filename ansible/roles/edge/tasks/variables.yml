@@ -5,10 +5,12 @@
     fail_msg: "{{ item.say }}"
     quiet: true
   loop:
-    - so: "{{ edge_settings.kubeconfig is defined or edge_settings.manifests is defined or edge_settings.standalone is defined }}"
+    - so: "{{ ['kubeconfig', 'clusters', 'manifests', 'standalone'] | select('in', edge_settings) | list | length > 0 }}"
       say: "Nothing to serve: set edge_kubeconfig, or edge_api_server with edge_api_ca and edge_api_token, or manifests or standalone in edge_config."
     - so: "{{ not edge_api_server or edge_kubeconfig | length > 0 or (edge_api_ca | length > 0 and edge_api_token | length > 0) }}"
       say: "edge_api_server needs edge_api_ca and edge_api_token."
+    - so: "{{ edge_cluster_kubeconfigs | list | difference(edge_clusters | map(attribute='name') | list) | length == 0 }}"
+      say: "edge_cluster_kubeconfigs names a cluster that edge_clusters does not list: correct the name, or remove the entry."
     - so: "{{ not edge_vips or edge_settings.bgp is defined or edge_settings.vip.interface | length > 0 }}"
       say: "edge_vips needs edge_interface, the interface that clients reach."
     - so: "{{ not edge_shared or edge_hosts | length < 2 or edge_gossip_key | length > 0 }}"

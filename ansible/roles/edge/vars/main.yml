@@ -17,6 +17,15 @@ edge_given: "{{ edge_hosts | map('extract', hostvars) | map(attribute='ansible_h
 edge_addresses: "{{ edge_given | zip(edge_hosts) | map('select') | map('first') | list }}"
 
 edge_settings_source: "{{ {'kubeconfig': edge_directory ~ '/kubeconfig'} if edge_kubeconfig or edge_api_server else {} }}"
+# A cluster with an entry in edge_cluster_kubeconfigs gets the path of the file that the role writes.
+edge_cluster_entries: >-
+  {%- set entries = [] -%}
+  {%- for cluster in edge_clusters -%}
+  {%- set file = {'kubeconfig': edge_directory ~ '/' ~ cluster.name ~ '.kubeconfig'} if cluster.name in edge_cluster_kubeconfigs else {} -%}
+  {%- set _ = entries.append(cluster | combine(file)) -%}
+  {%- endfor -%}
+  {{ entries }}
+edge_settings_clusters: "{{ {'clusters': edge_cluster_entries} if edge_clusters else {} }}"
 edge_settings_vip: "{{ {'vip': {'interface': edge_interface, 'addresses': edge_vips, 'priority': edge_priority}} if edge_vips else {} }}"
 edge_settings_pools: "{{ {'loadBalancer': {'pools': edge_pools}, 'vip': {'priority': edge_priority}} if edge_pools else {} }}"
 edge_pooled: "{{ (edge_config.loadBalancer.pools | default(edge_pools) or edge_config.loadBalancer.metallbNamespace | default('')) | length > 0 }}"
@@ -33,7 +42,7 @@ edge_settings_bgp: "{{ {'bgp': edge_bgp} if edge_bgp else {} }}"
 # The whole of headgate.yaml.
 edge_settings: >-
   {{ edge_settings_source | combine(edge_settings_vip, edge_settings_pools, edge_settings_gossip, edge_settings_tokens,
-  edge_settings_remote, edge_settings_names, edge_settings_bgp, edge_config, recursive=True) }}
+  edge_settings_remote, edge_settings_names, edge_settings_bgp, edge_settings_clusters, edge_config, recursive=True) }}
 
 # Whether there are addresses that the hosts share. (A condition must be true or false, and no list or string, since ansible-core 2.19.)
 edge_shared: "{{ edge_pooled or (edge_settings.vip.addresses | default([]) + edge_settings.vip.groups | default([])) | length > 0 }}"
