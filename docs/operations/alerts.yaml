@@ -100,6 +100,22 @@ groups:
         expr: headgate_source_credential_expiring == 1
         labels: {severity: warning}
         annotations: {summary: "The {{ $labels.kind }} in the kubeconfig expires soon. Create a new kubeconfig with headgate bootstrap --out."}
+      - alert: HeadgateClusterHasProblems
+        # A cluster that gets no traffic may be half built or already shut down.
+        expr: headgate_cluster_problems > 0 and headgate_cluster_in_use == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The endpoints of cluster {{ $labels.cluster }} may be outdated. Run headgate clusters."}
+      - alert: HeadgateClusterLacksServices
+        expr: headgate_cluster_missing_services > 0 and headgate_cluster_in_use == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "Cluster {{ $labels.cluster }} cannot serve {{ $value }} Services. Run headgate clusters."}
+      - alert: HeadgateClusterCredentialExpiring
+        # HeadgateCredentialExpiring covers the home.
+        expr: headgate_cluster_credential_expiring == 1 and headgate_cluster_home == 0
+        labels: {severity: warning}
+        annotations: {summary: "The kubeconfig of cluster {{ $labels.cluster }} expires soon. Renew it with headgate bootstrap --out."}
       - alert: HeadgateDeletionHeld
         expr: headgate_lossguard_held > 0
         labels: {severity: warning}

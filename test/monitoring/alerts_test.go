@@ -28,6 +28,7 @@ type sign struct{ alert, series string }
 var situations = map[string][]sign{
 	"all is well": {
 		{"", resourceAt("disk", 84)},
+		{"", `headgate_cluster_problems 1; headgate_cluster_missing_services 3; headgate_cluster_in_use 0`},
 		{"", `headgate_host_grade{grade="current"} 1; headgate_host_grade{grade="stale"} 0`},
 		{"", `up{job="headgate"} 1; up{job="other"} 0; headgate_unit_up{unit="vip"} 1`},
 		{"", `headgate_vip_active{instance="a",vip="web"} 1; headgate_vip_active{instance="b",vip="web"} 0`},
@@ -58,6 +59,9 @@ var situations = map[string][]sign{
 		{"DirectivesMissing", `headgate_config_missing_includes 1`},
 		{"SourceUnreadable", `headgate_source_healthy 0`},
 		{"CredentialExpiring", `headgate_source_credential_expiring{kind="token"} 1`},
+		{"ClusterHasProblems", `headgate_cluster_problems{cluster="a"} 1; headgate_cluster_in_use{cluster="a"} 1`},
+		{"ClusterLacksServices", `headgate_cluster_missing_services{cluster="b"} 2; headgate_cluster_in_use{cluster="b"} 1`},
+		{"ClusterCredentialExpiring", `headgate_cluster_credential_expiring 1; headgate_cluster_home 0`},
 		{"DeletionHeld", `headgate_lossguard_held{what="routes"} 40`},
 		{"PodsNotReached", `headgate_reach_nodes{way="none"} 1`},
 		{"OutOfAddresses", `headgate_service_pool_addresses{state="free"} 0`},

@@ -101,6 +101,9 @@ type run struct {
 	built     *compose.Result    // what protection has built; nil if it could not
 	area      string
 	lines     []Line
+
+	// endpointsOf names the cluster if this run checks only the kubeconfig of a cluster other than the home.
+	endpointsOf string
 }
 
 // Run checks everything, one area after the other.
@@ -143,6 +146,7 @@ func parts() []part {
 		{"folders", (*run).folders},
 		{"limits", (*run).limits},
 		{"kubeconfig", (*run).kubeconfig},
+		{"clusters", (*run).severalClusters},
 		{"manifests", (*run).manifests},
 		{"plugins", (*run).plugins},
 		{"protection", (*run).protection},

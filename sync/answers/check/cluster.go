@@ -58,6 +58,10 @@ func (r *run) cluster(ctx context.Context, config *rest.Config) {
 	}
 	r.rights(ctx, clientset, config.Host)
 	r.excessRights(ctx, clientset)
+	r.companionPolicy(ctx, clientset)
+	if r.endpointsOf != "" {
+		return
+	}
 	r.configMap(ctx, r.readConfigMaps(ctx, clientset))
 	if r.deep {
 		r.pods(ctx, clientset)
@@ -249,6 +253,9 @@ func where(rule rbac.Rule) string {
 
 // grant is the command that adds the missing rules. It needs an administrator's kubeconfig.
 func (r *run) grant(flags ...string) string {
+	if r.endpointsOf != "" {
+		return r.grantEndpoints()
+	}
 	text := strings.Join(append([]string{"headgate rbac"}, flags...), " ")
 	if r.File != "" {
 		text += " --config " + shell.Word(r.File)

@@ -18,6 +18,9 @@ import (
 // the CRDs may be there for another controller.
 func (r *run) neededRoles(ctx context.Context, client kubernetes.Interface) rbac.Options {
 	options := rbac.From(r.Config)
+	if r.endpointsOf != "" {
+		return options.ForEndpoints()
+	}
 	kind, _ := snapshot.KindNamed("GatewayClass")
 	version := kubewatch.ServedVersion(ctx, client, kind)
 	if version == "" {

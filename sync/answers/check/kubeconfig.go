@@ -12,6 +12,7 @@ import (
 
 	"headgate/gateway/shell"
 	"headgate/sync/assemble"
+	"headgate/sync/component/clusters"
 	"headgate/sync/host/account"
 	"headgate/sync/source/kubewatch"
 )
@@ -36,7 +37,11 @@ func (r *run) kubeconfig(ctx context.Context) {
 	}
 	r.credentials(client)
 	r.area = "cluster"
-	working := kubewatch.WorkingServer(ctx, kubewatch.Config{ServersFile: assemble.PathsOf(r.Config).APIServers}, client)
+	serversFile := assemble.PathsOf(r.Config).APIServers
+	if r.endpointsOf != "" {
+		serversFile = clusters.ServersFile(r.Config.StateDir, r.endpointsOf)
+	}
+	working := kubewatch.WorkingServer(ctx, kubewatch.Config{ServersFile: serversFile}, client)
 	if working.Host != client.Host {
 		r.warn("repair that API server, or write another one into "+file,
 			"the API server %s cannot be used; headgate uses another one of the cluster, such as %s", client.Host, working.Host)

@@ -47,6 +47,7 @@ func Of(f Facts) Overview {
 	all := f.Group.VIPs
 	o := Overview{
 		Time: s.Time, Host: cmp.Or(string(f.Group.Host), f.Host), Version: s.Version, Started: s.Started, Source: s.Source,
+		Clusters: s.Clusters,
 		Revision: s.Revision.Applied, Counts: s.Counts, Resources: s.Resources, Traffic: f.Traffic, GroupTraffic: f.GroupTraffic,
 		VIPs: f.Group.describe(all[:min(len(all), maxVIPs)]), MoreVIPs: max(0, len(all)-maxVIPs),
 	}

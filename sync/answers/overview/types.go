@@ -28,6 +28,8 @@ type Overview struct {
 	MoreAttention int         `json:"moreAttention"`
 	// Resources are the finite resources of this host.
 	Resources []admin.Resource `json:"resources,omitempty"`
+	// Clusters is left out unless the configuration lists clusters.
+	Clusters []admin.Cluster `json:"clusters,omitempty"`
 	// Hosts begins with this one.
 	Hosts []EdgeHost `json:"hosts"`
 	// VIPs are the first 50, and MoreVIPs counts the others.

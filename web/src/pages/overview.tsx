@@ -5,6 +5,7 @@ import { linkTo } from "../location";
 import { Accept, Drain, LogLevel, Reload, Undrain } from "../parts/actions";
 import { Badge, Card, Command, Heading, Message, Notice, Since, Tags, type Tone } from "../parts/basics";
 import { Charts } from "../parts/charts";
+import { Clusters } from "../parts/clusters";
 import { figureColumns } from "../parts/figures";
 import { type Column, Table } from "../parts/table";
 import { noVips, ownerColumns } from "./vips";
@@ -157,6 +158,7 @@ export function Overview({ overview, away }: { overview: OverviewOverview; away:
         </Notice>
       )}
       <Charts traffic={traffic} where={whose(group)} />
+      {(overview.clusters?.length ?? 0) > 1 && <Clusters />}
       <div class="columns pairs">
         <Card
           title="Hosts"

@@ -1,0 +1,90 @@
+package check
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+
+	"headgate/sync/api/admin"
+	"headgate/sync/component/clusters"
+	"headgate/sync/config"
+)
+
+// severalClusters checks the clusters other than the home, all at once, because each API server that is down costs a timeout. It then
+// reports what only the running daemon knows.
+func (r *run) severalClusters(ctx context.Context) {
+	if len(r.Config.Clusters) == 0 {
+		return
+	}
+	lines := make([][]Line, len(r.Config.Clusters))
+	var checking sync.WaitGroup
+	for i, cluster := range r.Config.Clusters {
+		if cluster.Kubeconfig != r.Config.Kubeconfig {
+			checking.Go(func() { lines[i] = r.otherCluster(ctx, cluster) })
+		}
+	}
+	checking.Wait()
+	r.lines = append(r.lines, slices.Concat(lines...)...)
+
+	var overview clusters.Overview
+	if err := admin.Call(ctx, r.Config.RuntimeDir, admin.Request{Path: "/clusters"}, &overview); err != nil {
+		r.warn("start the daemon, and run headgate check again", "pod networks and missing Services are not checked: %v", err)
+		return
+	}
+	for _, cluster := range overview.Clusters {
+		r.judgeCluster(cluster)
+	}
+	for _, host := range overview.Hosts {
+		if host.Error != "" {
+			r.fail("run headgate clusters on "+host.Name, "host %s does not apply the same shares: %s", host.Name, host.Error)
+		}
+	}
+}
+
+// otherCluster runs the checks of the home's kubeconfig on that of another cluster, and names the cluster in each line.
+func (r *run) otherCluster(ctx context.Context, cluster config.Cluster) []Line {
+	other := &run{Subject: r.Subject, deep: r.deep, endpointsOf: cluster.Name}
+	other.Config.Kubeconfig = cluster.Kubeconfig
+	other.Config.Namespaces = clusters.WatchedNamespaces(&r.Config, cluster)
+	other.kubeconfig(ctx)
+	for i := range other.lines {
+		other.lines[i].Area = r.area
+		other.lines[i].Message = cluster.Name + ": " + other.lines[i].Message
+	}
+	return other.lines
+}
+
+// grantEndpoints is the command that adds the missing rules in a cluster other than the home. Unlike kubectl apply, bootstrap keeps the
+// rules that the cluster needs to become the home.
+func (r *run) grantEndpoints() string {
+	text := "headgate bootstrap --endpoints-only"
+	if r.Config.Reach.Companions {
+		text += " --companions"
+	}
+	if len(r.Config.Namespaces) > 0 {
+		text += " --namespaces " + strings.Join(r.Config.Namespaces, ",")
+	}
+	return text + " (with an administrator's kubeconfig of cluster " + r.endpointsOf + ")"
+}
+
+func (r *run) judgeCluster(c clusters.Details) {
+	report := r.warn
+	if c.InUse {
+		report = r.fail
+	}
+	for _, problem := range c.Problems {
+		report("headgate clusters", "%s: the daemon reports: %s", c.Name, problem)
+	}
+	lacking := c.Lacking()
+	if c.Overlaps != "" && !r.Config.Reach.Companions {
+		r.warn("run headgate bootstrap --companions against "+c.Name+", set reach.companions: true, and run headgate reload",
+			"%s: its pod network overlaps that of %s, so only its Services with a NodePort can be reached", c.Name, c.Overlaps)
+	}
+	if len(lacking) == 0 {
+		r.ok("%s: no Service is missing (%d served)", c.Name, c.Services)
+		return
+	}
+	r.warn("headgate clusters lists them; deploy them before you shift traffic to "+c.Name,
+		"%s: %d of %d Services are missing, such as %s (%s)", c.Name, len(lacking), len(lacking)+c.Services, lacking[0].Service, lacking[0].Why)
+}
