@@ -1409,6 +1409,7 @@ export interface OverviewOverview {
   attention: OverviewAttention[] | null;
   moreAttention: number;
   resources?: AdminResource[];
+  clusters?: AdminCluster[];
   hosts: OverviewEdgeHost[] | null;
   vips: OverviewVIP[] | null;
   moreVips: number;

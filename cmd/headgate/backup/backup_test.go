@@ -69,6 +69,7 @@ var carried = map[string]string{
 	"/usr/local/bin/dns-hook":                              "#!/usr/bin/perl\n",
 	"/var/lib/GeoIP/country.mmdb":                          "countries",
 	"/var/lib/headgate/acme/account.json":                  "account",
+	"/var/lib/headgate/clusters/record.json":               "{}",
 	"/var/lib/headgate/gossip.keyring":                     "keyring",
 	"/var/lib/headgate/file-of-a-later-release.json":       "{}",
 	"/var/lib/headgate/applied-manifests/shop/1.json":      "{}",
@@ -86,6 +87,8 @@ var neverCarried = map[string]string{
 	"/var/lib/headgate/headgate.yaml":    "vip: {notify: [/tmp/of-the-daemons-user]}",
 	"/var/lib/headgate/includes.json":    "[]",
 	"/var/lib/headgate/plugins.json":     `{"tenant": "return {}"}`,
+
+	"/var/lib/headgate/clusters/endpoints/green/objects.json": "old pod addresses",
 
 	"/etc/headgate/.headgate.yaml.accepted": "gossip: {bind: 192.0.2.12}",
 }

@@ -110,6 +110,9 @@ func (p *statusPage) clusters(s admin.Status) {
 		partly := c.InUse && c.Weight == 0 && !c.Standby
 		p.line(choose(i == 0, "clusters", ""), "%s: %s%s, API server %s%s", clusterName(c), clusterShare(c),
 			choose(partly, " except in shifted namespaces", ""), apiServerState(c), p.since(c.Source.Since))
+		if c.InUse {
+			continue // the summary lists its problems
+		}
 		for _, problem := range c.Problems {
 			p.line("", "- %s", problem)
 		}

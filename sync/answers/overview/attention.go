@@ -49,6 +49,7 @@ func attention(f Facts) (items []Attention, more int) {
 	if err := f.Group.Err; err != nil {
 		a.add(Critical, "vip", func() (string, string, string) { return "", err.Error(), "systemctl restart headgate-vip" })
 	}
+	a.clusters(f.Status.Clusters)
 	a.degraded("vip", f.Group.Degraded, vipAdvice())
 	for _, id := range f.Status.Health.AllDown {
 		a.add(Critical, "service", func() (string, string, string) {
@@ -77,6 +78,7 @@ func attention(f Facts) (items []Attention, more int) {
 func (f Facts) hostFaults() []string {
 	s := f.Status
 	s.Resources = nil // see exhausted
+	s.Clusters = nil  // see clusters
 	if p := s.VIPProcess; f.Group.Err != nil {
 		s.VIPProcess = nil
 	} else if p != nil {
@@ -126,6 +128,19 @@ func (a *agenda) degraded(topic string, lines []string, list []advice) {
 	for _, line := range lines {
 		found := list[slices.IndexFunc(list, func(d advice) bool { return strings.Contains(line, d.phrase) })]
 		a.add(found.severity, topic, func() (string, string, string) { return "", line, found.remedy })
+	}
+}
+
+// clusters lists the problems of the clusters in use. The connection to the home is among the host's faults already.
+func (a *agenda) clusters(clusters []admin.Cluster) {
+	for _, c := range clusters {
+		for _, problem := range c.Problems {
+			if c.InUse && (!c.Home || problem != c.Source.Error) {
+				a.add(Warning, "host", func() (string, string, string) {
+					return c.Name, "cluster " + c.Name + ": " + problem, "headgate clusters"
+				})
+			}
+		}
 	}
 }
 

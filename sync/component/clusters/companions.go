@@ -28,15 +28,11 @@ func Companions(h *component.Host, clusters component.Component) component.Compo
 		return component.Component{Name: "companions"}
 	}
 	c := &companions{Notifier: layers.NewNotifier(), host: h, wake: make(chan struct{}, 1), keepers: map[string]*clusterKeeper{}}
-	c.clients, _ = clusters.Service.(clusterClients)
+	c.manager, _ = clusters.Service.(*Manager)
 	return component.Component{
 		Name: "companions", Tasks: []component.Task{{Run: c.run}},
 		Layer: c, AfterBuild: c.addProblems, AfterSync: c.afterSync, Status: c.observeHealth,
 	}
-}
-
-type clusterClients interface {
-	Client(name string) kubernetes.Interface
 }
 
 // companions runs a companion.Keeper for each cluster that has or needs a companion. Each one has its own goroutine, so an API server that
@@ -44,7 +40,7 @@ type clusterClients interface {
 type companions struct {
 	*layers.Notifier
 	host    *component.Host
-	clients clusterClients
+	manager *Manager
 	pending atomic.Pointer[component.Sync]
 	wake    chan struct{} // capacity 1: only the newest sync run counts
 
@@ -131,7 +127,7 @@ func (c *companions) start(ctx context.Context, name string, running *sync.WaitG
 	if name == "" {
 		config.Client = c.host.Cluster.Client
 	} else {
-		config.Client = func() kubernetes.Interface { return c.clients.Client(name) }
+		config.Client = func() kubernetes.Interface { return c.manager.Client(name) }
 		config.Logger = config.Logger.With("cluster", name)
 	}
 	ctx, stop := context.WithCancel(ctx)

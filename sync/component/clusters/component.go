@@ -13,7 +13,7 @@ import (
 // Component always runs, because a reload can add clusters. Without any, it does no work. Its Service is the *Manager.
 func Component(h *component.Host) component.Component {
 	m := newManager(h, h.Channel(recordTopic))
-	c := component.Component{Name: "clusters", Operations: m.operations()}
+	c := component.Component{Name: "clusters", Operations: m.operations(), MetricDocs: metricDocs()}
 	if h.Private {
 		return c
 	}
@@ -25,6 +25,7 @@ func Component(h *component.Host) component.Component {
 	c.CatchUp = m.catchUp
 	c.Status = func(s *admin.Status) { s.Clusters = m.states() }
 	c.Topics = map[gossip.Topic]http.Handler{recordTopic: m.groupHandler()}
+	c.Metrics = collector(m.Details)
 	c.Service = m
 	return c
 }

@@ -56,8 +56,13 @@ func memberFolder(stateDir, name string) string {
 	return filepath.Join(Folder(stateDir), "endpoints", name)
 }
 
-// watchedNamespaces returns nil for all namespaces.
-func watchedNamespaces(c *config.Config, cluster config.Cluster) []string {
+// ServersFile returns the file that lists the API servers of a cluster.
+func ServersFile(stateDir, name string) string {
+	return filepath.Join(memberFolder(stateDir, name), "api-servers.json")
+}
+
+// WatchedNamespaces returns the namespaces whose endpoints are read from a cluster, or nil for all.
+func WatchedNamespaces(c *config.Config, cluster config.Cluster) []string {
 	if slices.Contains(cluster.Namespaces, snapshot.AllNamespaces) {
 		return c.Namespaces
 	}
@@ -66,7 +71,7 @@ func watchedNamespaces(c *config.Config, cluster config.Cluster) []string {
 
 // identityOf changes if a cluster needs a new watch.
 func identityOf(c *config.Config, cluster config.Cluster) string {
-	return cluster.Kubeconfig + " " + strings.Join(watchedNamespaces(c, cluster), ",")
+	return cluster.Kubeconfig + " " + strings.Join(WatchedNamespaces(c, cluster), ",")
 }
 
 // newMember starts with the endpoints of the member that it replaces. If previous is nil, it starts with the stored copy.
@@ -78,8 +83,8 @@ func (m *Manager) newMember(c *config.Config, cluster config.Cluster, previous *
 	features := slices.DeleteFunc(c.Features(), func(f snapshot.Feature) bool { return f != snapshot.NodeAddresses && f != snapshot.PodBlocks })
 	var err error
 	next.source, err = kubewatch.New(kubewatch.Config{
-		Kubeconfig: cluster.Kubeconfig, Namespaces: watchedNamespaces(c, cluster), Features: features, EndpointsOnly: true,
-		ServersFile: filepath.Join(next.folder, "api-servers.json"), SaveServers: true, Version: m.host.Version, Logger: next.log,
+		Kubeconfig: cluster.Kubeconfig, Namespaces: WatchedNamespaces(c, cluster), Features: features, EndpointsOnly: true,
+		ServersFile: ServersFile(c.StateDir, cluster.Name), SaveServers: true, Version: m.host.Version, Logger: next.log,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("watch cluster %s: %w", cluster.Name, err)

@@ -30,6 +30,7 @@ import (
 // newComponents is the list of host features. Their snapshot layers are applied in this order: for example, a plugin installed with
 // `headgate apply` replaces a plugin of the same name from the folder.
 func newComponents(h *component.Host) *component.Set {
+	severalClusters := clusters.Component(h)
 	return component.NewSet(h.Log,
 		localMetrics(h),
 		remotemetrics.Component(h),
@@ -37,7 +38,8 @@ func newComponents(h *component.Host) *component.Set {
 		pluginfolder.Component(h),
 		appliedManifests(h),
 		acme.Component(h),
-		clusters.Component(h),
+		severalClusters,
+		clusters.Companions(h, severalClusters),
 		groupsync.Component(h),
 		resources.Component(h),
 	)
