@@ -35,7 +35,8 @@ type Service struct {
 	Local bool `json:"local,omitempty"`
 	// Peers get the new connections; they are sorted by address. Without any, connections are refused.
 	Peers []Peer `json:"peers,omitempty"`
-	// Shares divide the connections among several backends; Peers are then those of all.
+	// Shares divide the connections among several backends or clusters; Peers are then those of all. A peer that is in no share gets
+	// no new clients.
 	Shares []Share `json:"shares,omitempty"`
 	// Affinity is how long a client stays with its peer after its last new connection.
 	Affinity time.Duration `json:"affinity,omitempty"`

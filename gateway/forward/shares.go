@@ -6,7 +6,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// Share is one backend's part of the connections. Without peers, that part is refused.
+// Share is one backend's or one cluster's part of the connections. Without peers, that part is refused.
 type Share struct {
 	Weight uint32 `json:"weight"`
 	// Peers count only if Service.Peers has them, too.
@@ -16,6 +16,10 @@ type Share struct {
 // setPeers divides the service's limit of peers equally among its backends.
 func (s *Service) setPeers(m *model.Model, backends []model.StreamBackend, most int) {
 	s.Peers, s.Shares = nil, nil
+	if slices.ContainsFunc(backends, func(b model.StreamBackend) bool { return m.UpstreamNamed(b.Upstream).Clusters != nil }) {
+		s.setClusterPeers(m, backends, most)
+		return
+	}
 	for _, b := range backends {
 		u := m.UpstreamNamed(b.Upstream)
 		peers := usable(u.Peers, s.Address.Addr())
@@ -27,9 +31,13 @@ func (s *Service) setPeers(m *model.Model, backends []model.StreamBackend, most 
 		}
 	}
 	if s.Shares != nil {
-		slices.SortStableFunc(s.Peers, func(a, b Peer) int { return a.Address.Compare(b.Address) })
-		s.Peers = slices.CompactFunc(s.Peers, func(a, b Peer) bool { return a.Address == b.Address })
+		s.sortPeers()
 	}
+}
+
+func (s *Service) sortPeers() {
+	slices.SortStableFunc(s.Peers, func(a, b Peer) int { return a.Address.Compare(b.Address) })
+	s.Peers = slices.CompactFunc(s.Peers, func(a, b Peer) bool { return a.Address == b.Address })
 }
 
 func (s *Service) sharesFit() bool {

@@ -27,6 +27,11 @@ func clientsBefore(a, b *model.Clients) bool { return a.ID < b.ID }
 // An address is let in when an odd number of bounds of its family is not above it.
 func clientsObject(c *model.Clients) *Object {
 	var j jsonWriter
+	j.clients(c)
+	return newObject(clientsPointer+string(c.ID), j.buf)
+}
+
+func (j *jsonWriter) clients(c *model.Clients) {
 	j.object(func() {
 		j.field(fieldIPv4).array(2*len(c.IPv4), func(i int) {
 			r := c.IPv4[i/2]
@@ -39,7 +44,6 @@ func clientsObject(c *model.Clients) *Object {
 		bounds := boundsOf(c.IPv6)
 		j.field(fieldIPv6).array(len(bounds), func(i int) { j.text(bounds[i]) })
 	})
-	return newObject(clientsPointer+string(c.ID), j.buf)
 }
 
 func numberOf(a netip.Addr) int64 {

@@ -45,7 +45,7 @@ func describeUpstream(f fields) []Part {
 	w = w.Derived("reach.connectTimeout", filter.Milliseconds(read[int64](f, fieldReconnectMs)))
 	w = w.Derived("endpoints in reserve", strconv.FormatBool(read[bool](f, fieldReserve)))
 	w = w.Derived("endpoints that are not pods", strconv.FormatBool(read[bool](f, fieldOutside)))
-	return append([]Part{{Settings: w}}, describePeers(f)...)
+	return slices.Concat([]Part{{Settings: w}}, describeClusters(f), describePeers(f))
 }
 
 // hashBy writes what is hashed as the annotation has it.
@@ -125,6 +125,7 @@ func describePeers(f fields) []Part {
 	draining := read[[]string](f, fieldDraining)
 	down := read[[]string](f, fieldDown)
 	weights := read[[]int64](f, fieldWeights)
+	clusters, clusterOf := readClusters(f)
 	var parts []Part
 	for i, address := range append(ready, draining...) {
 		weight := int64(1)
@@ -134,6 +135,9 @@ func describePeers(f fields) []Part {
 		settings := filter.Settings{}.Add("weight", strconv.FormatInt(weight, 10), "1")
 		settings = settings.Add("draining", strconv.FormatBool(i >= len(ready)), "false")
 		settings = settings.Add("health", healthText(slices.Contains(down, address)), healthText(false))
+		if index, found := clusterOf[address]; found {
+			settings = settings.Add("cluster", clusters.Shares[index].Name, "")
+		}
 		parts = append(parts, Part{Name: "endpoint " + address, Settings: settings})
 	}
 	return parts

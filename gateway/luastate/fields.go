@@ -63,6 +63,14 @@ const (
 	fieldReconnectMs = "reconnectMs"
 	fieldReserve     = "reserve"
 	fieldOutside     = "outside"
+	fieldClusters    = "clusters"
+
+	// Of its clusters.
+	fieldShares      = "shares"
+	fieldWeight      = "weight"
+	fieldStandby     = "standby"
+	fieldFirst       = "first"
+	fieldTestClients = "testClients"
 
 	// Of its cookie, beside its name.
 	fieldPersistent      = "persistent"

@@ -38,9 +38,12 @@ var bodyMarks = marks{ //nolint:gochecknoglobals // never changed, and needed fo
 		"regex": harmless, "elder": object("under", nil), "pages": pageNames, "routes": routeMark(), "rest": routeMark(),
 		"rules": matchMark("regex", nil),
 	}),
-	"upstream": object("algorithm peers draining down", marks{"hash": hashParts, "cookie": object("name path domain sameSite mark port", marks{"key": randomKey})}),
-	"cert":     object("chain", marks{"key": randomKey}),
-	"sni":      object("certificate", nil),
+	"upstream": object("algorithm peers draining down", marks{
+		"hash": hashParts, "cookie": object("name path domain sameSite mark port", marks{"key": randomKey}),
+		"clusters": object("first", marks{"shares": object("name peers", nil), "testClients": object("ipv6", nil)}),
+	}),
+	"cert": object("chain", marks{"key": randomKey}),
+	"sni":  object("certificate", nil),
 
 	clientsPointer:     object("ipv6", nil),
 	AuthoritiesPointer: object("pem", nil),

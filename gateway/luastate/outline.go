@@ -39,7 +39,7 @@ func Outline(pointers map[string]string, body func(hash string) ([]byte, error))
 				Routes: append(outlineRoutes(host), outlineRules(host, load)...),
 			})
 		case "upstream":
-			m.Upstreams = append(m.Upstreams, &model.Upstream{ID: model.UpstreamID(name), Peers: outlinePeers(load(pointer))})
+			m.Upstreams = append(m.Upstreams, outlineUpstream(model.UpstreamID(name), load(pointer)))
 		case "cert":
 			m.Certificates = append(m.Certificates, outlineCertificate(model.CertificateID(name), load(pointer)))
 		}
@@ -105,16 +105,19 @@ func outlineRoute(path model.PathMatch, f fields) *model.Route {
 	return r
 }
 
-func outlinePeers(upstream fields) []model.Peer {
+func outlineUpstream(id model.UpstreamID, upstream fields) *model.Upstream {
+	clusters, clusterOf := readClusters(upstream)
 	var peers []model.Peer
 	down := read[[]string](upstream, fieldDown)
 	for _, field := range []string{fieldPeers, fieldDraining} {
 		for _, text := range read[[]string](upstream, field) {
 			address, _ := netip.ParseAddrPort(text)
-			peers = append(peers, model.Peer{Address: address, Weight: 1, Draining: field == fieldDraining, Down: slices.Contains(down, text)})
+			peers = append(peers, model.Peer{
+				Address: address, Weight: 1, Draining: field == fieldDraining, Down: slices.Contains(down, text), Cluster: clusterOf[text],
+			})
 		}
 	}
-	return peers
+	return &model.Upstream{ID: id, Peers: peers, Clusters: clusters}
 }
 
 func outlineCertificate(id model.CertificateID, f fields) *model.Certificate {

@@ -11,7 +11,8 @@ import (
 //
 //	{"algorithm", "hash": [[kind, name]], "subset": n, "sameEndpoints": true, "cookie": {…}, "clientIP": seconds, "limits": {…},
 //	 "ejection": {…}, "budget": {…}, "slowStartMs": ms, "peers": ["10.0.0.1:80"], "weights": [w] (left out when
-//	 all are 1), "draining": ["10.0.0.2:80"], "down": ["10.0.0.3:80"], "reserve": true, "outside": true, "reconnectMs": ms}
+//	 all are 1), "draining": ["10.0.0.2:80"], "down": ["10.0.0.3:80"], "reserve": true, "outside": true, "reconnectMs": ms,
+//	 "clusters": {…}}
 //
 // Peers are flat strings, which decode five times faster than objects. "down" names some of the others.
 func encodeUpstream(u *model.Upstream) []byte {
@@ -26,6 +27,7 @@ func encodeUpstream(u *model.Upstream) []byte {
 		j.milliseconds(fieldSlowStartMs, u.SlowStart)
 		j.milliseconds(fieldReconnectMs, u.Reconnect)
 		encodePeers(&j, u.Peers)
+		encodeClusters(&j, u)
 		if u.Reserve {
 			j.yes(fieldReserve)
 		}

@@ -25,7 +25,8 @@ local LONGEST_STALLS = 60000 -- ms
 --   its counted; retired: function() true when
 --   this worker must not answer any more; siblings: function() gives function(pid), which says
 --   whether there is such a worker; traffic, traces: see outbox.lua; group: see group.lua, or nil;
---   resources: function() gives the report of resources.lua; yield
+--   resources: function() gives the report of resources.lua; yield;
+--   cluster_activity: see upstream/clusters/activity.lua
 -- @treturn function
 function _M.new(o)
     local ngx, dict, meta, encode = o.ngx, o.dict, o.meta, o.encode
@@ -98,6 +99,14 @@ function _M.new(o)
         return answer(200, seen)
     end
 
+    local function get_cluster()
+        local name = ngx.req.get_uri_args().name
+        if type(name) ~= "string" then
+            return refuse(400, "record", { message = "write ?name=CLUSTER" })
+        end
+        return answer(200, o.cluster_activity:report(name))
+    end
+
     local reply = { answer = answer, refuse = refuse, body = read_body }
     local get_state, get_keys = state.new(o, reply)
     local get_peers, get_metrics = upstreams.new(o, reply)
@@ -108,6 +117,7 @@ function _M.new(o)
         ["GET /v1/metrics"] = get_metrics, ["POST /v1/plugin"] = post_plugin,
         ["GET /v1/stalls"] = get_stalls, ["PUT /v1/challenges"] = acme.handler(o, reply),
         ["GET /v1/resources"] = function() return answer(200, o.resources()) end,
+        ["GET /v1/cluster"] = get_cluster,
         ["POST /v1/traffic"] = outbox.handler(ngx, o.traffic),
         ["POST /v1/traces"] = outbox.handler(ngx, o.traces),
     }

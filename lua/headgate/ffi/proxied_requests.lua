@@ -21,6 +21,7 @@ extern volatile uintptr_t ngx_current_msec;
 void ngx_rbtree_insert(void *tree, void *node);
 void ngx_rbtree_delete(void *tree, void *node);
 int headgate_peer_name(int fd, void *address, uint32_t *length) __asm__("getpeername");
+int headgate_local_name(int fd, void *address, uint32_t *length) __asm__("getsockname");
 ]])
 
 local REQUEST = ffi.typeof("headgate_request *")
@@ -34,6 +35,7 @@ local TIMER_OFFSET = ffi.offsetof("headgate_event", "timer")
 local REQUEST_SIGNATURE = 0x50545448
 local SMALLEST_POINTER = 4096
 local SOCKADDR_BYTES = 128
+local SOCKADDR_IN_BYTES, SOCKADDR_IN6_BYTES = 16, 28
 -- Bits of ngx_http_variable_value_t.
 local VALUE_LENGTH, VALUE_NOT_FOUND = 0x0fffffff, 0x40000000
 
@@ -126,6 +128,33 @@ function _M.remote_address(connection)
     local length = ffi.new("uint32_t[1]", SOCKADDR_BYTES)
     return C.headgate_peer_name(connection.fd, address, length) == 0
         and ffi.string(address, length[0]) or ""
+end
+
+--- Both families of sockaddr have the port in their third and fourth byte.
+local function port_of(sockaddr)
+    return sockaddr[2] * 256 + sockaddr[3]
+end
+
+local function describe_pooled(connection, idle_flag)
+    if connection.io.listening ~= nil or band(layout.socket(connection).flags, idle_flag) == 0 then
+        return nil
+    end
+    local own = ffi.new("uint8_t[?]", SOCKADDR_BYTES)
+    local length = ffi.new("uint32_t[1]", SOCKADDR_BYTES)
+    local remote = _M.remote_address(connection)
+    local ip = #remote == SOCKADDR_IN_BYTES and remote:sub(5, 8)
+        or #remote == SOCKADDR_IN6_BYTES and remote:sub(9, 24)
+    if not ip or C.headgate_local_name(connection.fd, own, length) ~= 0 then
+        return nil
+    end
+    local digits = ("%02x"):rep(#ip):format(ip:byte(1, -1))
+    return ("%d/%s/%d"):format(port_of(own), digits, port_of(cast("const uint8_t *", remote)))
+end
+
+--- List all idle connections to peers, also those with TLS and those of Lua code.
+-- @treturn table of "local port/remote IP in hexadecimal/remote port", such as "41000/0a000001/80"
+function _M.list_pooled()
+    return fits.overload and collect(describe_pooled, layout.table_shape.reusable_flag / 2) or {}
 end
 
 --- Let an idle connection time out now. If a request takes it first, nginx cancels the timeout.

@@ -15,6 +15,9 @@ return {
         "Bytes of requests, with their headers." },
     { "headgate_proxy_sent_bytes_total", "counter", "host, kind, ingress, service, port",
         "Bytes of answers, with their headers." },
+    { "headgate_proxy_cluster_requests_total", "counter", "cluster",
+        "Requests and retries that were sent to a cluster, for Services that several clusters may "
+        .. "serve." },
     { "headgate_proxy_retries_total", "counter", "upstream",
         "Further attempts at another endpoint after one failed." },
     { "headgate_proxy_retries_denied_total", "counter", "upstream",

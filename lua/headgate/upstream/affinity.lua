@@ -17,17 +17,11 @@ local function kind_of(decoded)
     return decoded.clientIP and client_address or hashed
 end
 
---- @tparam table decoded an upstream as pushed, with cookie, clientIP or hash
--- @tparam table upstream of balancer.builder(): id, runtime with ready and draining
--- @tparam table o previous: the affinity that this one replaces, or nil; ngx: nginx's table;
---   get: see variable.lua; random: as math.random; now: function() seconds; crc32: of a text
---   (span.lua); dict: shared dict that may evict, and group, for clientIP
--- @treturn table with pick(upstream, ctx, pick), which gives a peer or nil. ctx is that of an
---   algorithm. The last argument picks by the algorithm, for clients without a usable binding
-function _M.new(decoded, upstream, o)
+--- The argument for the constructor of a kind. See new() for the parameters.
+function _M.options(decoded, upstream, previous, o)
     local kind, get = kind_of(decoded), o.get
-    local previous, same = o.previous, decoded.sameEndpoints
-    return kind.new({
+    local same = decoded.sameEndpoints
+    return {
         kind = kind, id = upstream.id, ready = upstream.runtime.ready,
         draining = upstream.runtime.draining,
         previous = previous and previous.kind == kind and previous or nil,
@@ -38,7 +32,18 @@ function _M.new(decoded, upstream, o)
         }),
         get = get, ngx = o.ngx, random = o.random, now = o.now, crc32 = o.crc32, dict = o.dict,
         group = o.group,
-    })
+    }
+end
+
+--- @tparam table decoded an upstream as pushed, with cookie, clientIP or hash
+-- @tparam table upstream of balancer.builder(): id, runtime with ready and draining
+-- @tparam table o previous: the affinity that this one replaces, or nil; ngx: nginx's table;
+--   get: see variable.lua; random: as math.random; now: function() seconds; crc32: of a text
+--   (span.lua); dict: shared dict that may evict, and group, for clientIP
+-- @treturn table with pick(upstream, ctx, pick), which gives a peer or nil. ctx is that of an
+--   algorithm. The last argument picks by the algorithm, for clients without a usable binding
+function _M.new(decoded, upstream, o)
+    return kind_of(decoded).new(_M.options(decoded, upstream, o.previous, o))
 end
 
 return _M

@@ -3,6 +3,7 @@
 -- docs/internals/data-plane.md describes these.
 local affinity = require "headgate.upstream.affinity"
 local chash = require "headgate.upstream.algorithm.chash"
+local clusters = require "headgate.upstream.clusters"
 local ewma = require "headgate.upstream.algorithm.ewma"
 local least_conn = require "headgate.upstream.algorithm.least_conn"
 local p2c = require "headgate.upstream.algorithm.p2c"
@@ -33,6 +34,7 @@ local BUSY = -3
 -- The status of a try whose connection was refused or broke, and of one that took too long.
 local BAD_GATEWAY, GATEWAY_TIMEOUT = 502, 504
 local CONTENT_TOO_LARGE = 413
+local UNAVAILABLE = 503
 -- How the mark of a refused request ends, by the status that its client is to get, and the reverse.
 local ENDINGS = {
     [GATEWAY_TIMEOUT] = TIMED_OUT .. REFUSED, [CONTENT_TOO_LARGE] = TOO_LARGE .. REFUSED,
@@ -117,10 +119,10 @@ local upstream_mt = { __index = { kind = DEFAULT_KIND } }
 
 --- Make the build function of state:kind("upstream").
 -- @tparam table o crc32: function(string) number; random: as math.random; now: function() monotonic
---   seconds; peers: see peers.lua; ngx: for affinity
+--   seconds; peers: see peers.lua; ngx: for affinity; activity: see clusters/activity.lua
 -- @treturn function its values have kind, count (of peers), pool, runtime, ready and draining (nil
 --   without peers), affinity (nil without), outside (nil where all peers are pods),
---   reconnect (seconds, or nil: see model.Upstream)
+--   reconnect (seconds, or nil: see model.Upstream), clusters (nil with one cluster)
 function _M.builder(o)
     local met = 0
 
@@ -137,9 +139,11 @@ function _M.builder(o)
         end
         local runtime = o.peers:runtime(name, decoded)
         local opts = options(o, decoded)
-        local same = previous and previous.kind == kind and previous or {}
+        local same = previous and previous.kind == kind and not previous.clusters and previous or {}
         local upstream = setmetatable({
-            runtime = runtime, ready = make(algorithm, runtime.ready, same.ready, opts),
+            runtime = runtime,
+            ready = not decoded.clusters and make(algorithm, runtime.ready, same.ready, opts)
+                or nil,
             count = #runtime.ready + #runtime.draining,
             pool = previous and previous.pool or next_pool(),
         }, upstream_mt)
@@ -151,6 +155,14 @@ function _M.builder(o)
         end
         if decoded.reconnectMs then
             upstream.reconnect = decoded.reconnectMs / 1000
+        end
+        if decoded.clusters then
+            upstream.id = name
+            clusters.attach(upstream, decoded, previous, function(peers, before)
+                return make(algorithm, peers, before, opts)
+            end, o)
+            runtime:observe_by(upstream.ready)
+            return upstream
         end
         if #runtime.draining > 0 then
             upstream.draining = make(algorithm, runtime.draining, same.draining, opts)
@@ -338,7 +350,7 @@ function _M.new(o)
     local policies = { [""] = DEFAULT_POLICY }
     -- One table serves all requests, because the phase cannot yield. It has all fields from the
     -- start, or each request would resize it.
-    local ctx = { any = false, tried = false, key = false }
+    local ctx = { any = false, tried = false, key = false, cluster = false }
 
     local function policy_of(runtime)
         if not runtime.policies then
@@ -388,7 +400,8 @@ function _M.new(o)
         ctx.tried, ctx.key = nil, nil
         local peer = take(upstream, ctx)
         if not peer then
-            return
+            -- A test may name a cluster without peers. Over TLS, the pool's own server gives 502.
+            return upstream.clusters and refuse(get("headgate_peer") or "", UNAVAILABLE)
         end
         if runtime.bounded then
             o.limited_tries.first_try()
@@ -461,6 +474,10 @@ function _M.new(o)
             ngx.ctx.headgate_dropped = {
                 tries = dropped.tries + 1, unsent = dropped.unsent + (last_unsent and 1 or 0),
             }
+            if upstream.clusters then -- a dropped connection is no reason to leave a cluster
+                tried = tries > dropped.tries + 1 and tried or {}
+                tried[last] = nil
+            end
             return repeat_dropped(upstream, tried, last, mark)
         end
         unsent = unsent - dropped.unsent

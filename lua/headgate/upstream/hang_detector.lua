@@ -108,7 +108,8 @@ local function probe_others(self, runtime, suspect, target)
     local others = {}
     for _, peers in ipairs({ runtime.ready, runtime.draining }) do
         for _, peer in ipairs(peers) do
-            if peer ~= suspect and not peer.blocked and not peer.until_when then
+            local in_use = not peer.cluster or peer.cluster.in_use
+            if peer ~= suspect and in_use and not peer.blocked and not peer.until_when then
                 others[#others + 1] = peer
             end
         end

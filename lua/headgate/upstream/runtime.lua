@@ -119,6 +119,7 @@ local function settle_list(peers, reserve, available)
     end
     return panic and out > 0, open
 end
+_M.settle_list = settle_list
 
 --- Decide again which peers are blocked, after something happened to one of them.
 function runtime:settle()
@@ -129,6 +130,13 @@ function runtime:settle()
     else
         settle_list(self.draining, false, false)
     end
+    self:settled(panic, open, available)
+end
+
+--- Store the outcome of settle().
+-- @tparam number open how many peers get new requests
+-- @tparam table|false available the set of those peers, if the upstream has limits
+function runtime:settled(panic, open, available)
     set(self, "panic", panic)
     if available then
         self.open = open

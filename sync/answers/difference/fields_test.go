@@ -151,6 +151,10 @@ func everything(certificate []byte) *model.Model {
 				Limits:   model.Limits{PeerRequests: 10, Queue: 20, QueueTimeout: 2 * time.Second, Requests: 30},
 				Ejection: model.Ejection{Failures: 5, Base: 6 * time.Second, Max: 70 * time.Second, Statuses: []uint16{502, 503}},
 				Budget:   model.RetryBudget{Percent: 10, MinPerSecond: 5}, SlowStart: 30 * time.Second, Peers: addresses, Reserve: true, Outside: true,
+				Clusters: &model.Clusters{
+					Shares: []model.ClusterShare{{Name: "blue", Weight: 90}, {Name: "green", Standby: true}},
+					First:  "blue", TestNetworks: []netip.Prefix{netip.MustParsePrefix("10.0.5.0/24")},
+				},
 			},
 			{ID: "shop/web/80", Ejection: model.Ejection{Off: true}, Budget: model.RetryBudget{Unlimited: true}},
 		},
@@ -209,7 +213,7 @@ type editor struct {
 
 func (e *editor) visit(v reflect.Value, path string) {
 	switch v.Interface().(type) {
-	case netip.Addr, netip.AddrPort, time.Time, []byte, model.Secret, json.RawMessage:
+	case netip.Addr, netip.AddrPort, netip.Prefix, time.Time, []byte, model.Secret, json.RawMessage:
 		e.change(v, path)
 		return
 	}
@@ -255,6 +259,8 @@ func (e *editor) change(v reflect.Value, path string) {
 		v.Set(reflect.ValueOf(old.Next()))
 	case netip.AddrPort:
 		v.Set(reflect.ValueOf(netip.AddrPortFrom(old.Addr(), old.Port()+1)))
+	case netip.Prefix:
+		v.Set(reflect.ValueOf(netip.PrefixFrom(old.Addr(), old.Bits()+1)))
 	case time.Time:
 		v.Set(reflect.ValueOf(old.Add(time.Hour)))
 	case time.Duration:

@@ -66,8 +66,8 @@ func (a *attempt) peers(ctx context.Context, origin string) ([]model.Peer, error
 			return nil, errors.New(server.Refused)
 		}
 		at, found := slices.BinarySearchFunc(upstreams, server.Upstream, func(u *model.Upstream, id model.UpstreamID) int { return u.ID.Compare(id) })
-		if found && len(upstreams[at].Peers) > 0 {
-			return upstreams[at].Peers, nil
+		if found && len(upstreams[at].PeersInUse()) > 0 {
+			return upstreams[at].PeersInUse(), nil
 		}
 		select {
 		case <-built:

@@ -19,6 +19,7 @@ type balancer struct {
 	mu        sync.Mutex // guards all; loops pick at the same time
 	peers     []*peer
 	byAddress map[netip.AddrPort]*peer
+	clusters  []*cluster // nil with one cluster
 	affinity  time.Duration
 	// bound keeps clients with their peer when others are added. Beyond maxBound clients, the hash alone decides.
 	bound    map[netip.Addr]binding
@@ -45,12 +46,17 @@ func (b *balancer) update(s Backend, maxBound int) {
 	if b.bound == nil {
 		b.bound = map[netip.Addr]binding{}
 	}
-	if slices.EqualFunc(b.peers, s.Peers, func(have *peer, want Peer) bool { return have.Peer == want }) {
+	b.updatePeers(s.allPeers())
+	b.updateClusters(s.Clusters)
+}
+
+func (b *balancer) updatePeers(wanted []Peer) {
+	if slices.EqualFunc(b.peers, wanted, func(have *peer, want Peer) bool { return have.Peer == want }) {
 		return
 	}
 	before := b.byAddress
-	b.peers, b.byAddress = nil, make(map[netip.AddrPort]*peer, len(s.Peers))
-	for _, want := range s.Peers {
+	b.peers, b.byAddress = nil, make(map[netip.AddrPort]*peer, len(wanted))
+	for _, want := range wanted {
 		p := before[want.Address]
 		if p == nil {
 			p = &peer{hash: hashOf(want.Address.AppendTo(nil))}
@@ -66,9 +72,9 @@ func (b *balancer) pick(client netip.Addr, tried []netip.AddrPort, now time.Time
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	untried := func(p *peer) bool { return !slices.Contains(tried, p.Address) }
-	p := b.choose(client, now, func(p *peer) bool { return untried(p) && now.After(p.avoidUntil) })
+	p := b.choose(client, tried, now, func(p *peer) bool { return untried(p) && now.After(p.avoidUntil) })
 	if p == nil {
-		p = b.choose(client, now, untried)
+		p = b.choose(client, tried, now, untried)
 	}
 	if p == nil {
 		return netip.AddrPort{}, false
@@ -76,14 +82,14 @@ func (b *balancer) pick(client netip.Addr, tried []netip.AddrPort, now time.Time
 	return p.Address, true
 }
 
-func (b *balancer) choose(client netip.Addr, now time.Time, eligible func(*peer) bool) *peer {
+func (b *balancer) choose(client netip.Addr, tried []netip.AddrPort, now time.Time, eligible func(*peer) bool) *peer {
 	if b.affinity == 0 {
-		return b.next(eligible)
+		return b.place(client, tried, eligible)
 	}
 	last, known := b.bound[client]
 	p := b.byAddress[last.Peer]
 	if p == nil || now.After(last.Until) || !eligible(p) {
-		p = b.rendezvous(client, eligible)
+		p = b.place(client, tried, eligible)
 	}
 	if p != nil && (known || len(b.bound) < b.maxBound) {
 		b.bound[client] = binding{p.Address, now.Add(b.affinity)}
@@ -91,10 +97,25 @@ func (b *balancer) choose(client netip.Addr, now time.Time, eligible func(*peer)
 	return p
 }
 
-func (b *balancer) next(eligible func(*peer) bool) *peer {
+// place picks the peer of a client that is not bound to one.
+func (b *balancer) place(client netip.Addr, tried []netip.AddrPort, eligible func(*peer) bool) *peer {
+	if b.clusters == nil {
+		return b.among(b.peers, client, eligible)
+	}
+	return b.among(b.pickCluster(client, tried, eligible), client, eligible)
+}
+
+func (b *balancer) among(peers []*peer, client netip.Addr, eligible func(*peer) bool) *peer {
+	if b.affinity == 0 {
+		return roundRobin(peers, eligible)
+	}
+	return rendezvous(peers, client, eligible)
+}
+
+func roundRobin(peers []*peer, eligible func(*peer) bool) *peer {
 	var best *peer
 	total := 0
-	for _, p := range b.peers {
+	for _, p := range peers {
 		if !eligible(p) {
 			continue
 		}
@@ -111,12 +132,12 @@ func (b *balancer) next(eligible func(*peer) bool) *peer {
 }
 
 // rendezvous is weighted rendezvous hashing. It gives the same peer on every edge host.
-func (b *balancer) rendezvous(client netip.Addr, eligible func(*peer) bool) *peer {
+func rendezvous(peers []*peer, client netip.Addr, eligible func(*peer) bool) *peer {
 	const golden = 0x9e3779b97f4a7c15
 	var best *peer
 	highest := -1.0
 	key := hashOf(client.AsSlice())
-	for _, p := range b.peers {
+	for _, p := range peers {
 		h := (key ^ p.hash) * golden
 		h = (h ^ h>>32) * golden
 		score := float64(p.Weight) / -math.Log(float64(h>>11)/(1<<53))

@@ -61,7 +61,7 @@ func (v *visit) pickBackend() {
 // mayRetry reports whether another peer is tried if the last one fails.
 func (v *visit) mayRetry() bool {
 	const tries = 3
-	return v.service.Retry && len(v.Tried) < min(tries, len(v.backend.Peers))
+	return v.service.Retry && len(v.Tried) < tries && v.backend.hasUntried(v.Tried)
 }
 
 // dialNext starts to connect to the first peer, or to another one after a failure.

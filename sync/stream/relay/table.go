@@ -39,6 +39,8 @@ type Stream struct {
 	Affinity    time.Duration  `json:"affinity,omitempty"`
 	// Peers are those that get new connections.
 	Peers []Peer `json:"peers,omitempty"`
+	// Clusters is nil with one cluster. A binary that does not know it uses Peers, which has no peer of a cluster at weight 0.
+	Clusters []Cluster `json:"clusters,omitempty"`
 
 	// Backends stand in place of SendProxy, Affinity and Peers, so that a binary that does not know them refuses connections.
 	Backends     []Backend             `json:"backends,omitempty"`
@@ -54,13 +56,14 @@ type Backend struct {
 	Identity  model.BackendTLSID `json:"identity,omitempty"`
 	Affinity  time.Duration      `json:"affinity,omitempty"`
 	Peers     []Peer             `json:"peers,omitempty"`
+	Clusters  []Cluster          `json:"clusters,omitempty"`
 }
 
 func (s *Stream) allBackends() []Backend {
 	if len(s.Backends) > 0 {
 		return s.Backends
 	}
-	return []Backend{{Weight: 1, SendProxy: s.SendProxy, Affinity: s.Affinity, Peers: s.Peers}}
+	return []Backend{{Weight: 1, SendProxy: s.SendProxy, Affinity: s.Affinity, Peers: s.Peers, Clusters: s.Clusters}}
 }
 
 // Empty reports whether there is nothing to do for a relay.
@@ -86,10 +89,14 @@ func TableOf(m *model.Model) Table {
 			t.TrustedProxies = m.Settings.TrustedProxies
 		}
 		u := m.UpstreamNamed(s.Upstream)
-		out.Affinity, out.Peers, out.ServerNames, out.Certificates = u.ClientIP, usable(u.Peers), s.ServerNames, s.Certificates
+		out.Affinity, out.Peers, out.ServerNames, out.Certificates = u.ClientIP, usable(u.PeersInUse()), s.ServerNames, s.Certificates
+		out.Clusters = clustersOf(u)
 		for _, b := range s.Backends {
 			u := m.UpstreamNamed(b.Upstream)
-			out.Backends = append(out.Backends, Backend{b.Upstream, b.Weight, b.SendProxy, b.Identity, u.ClientIP, usable(u.Peers)})
+			out.Backends = append(out.Backends, Backend{
+				Upstream: b.Upstream, Weight: b.Weight, SendProxy: b.SendProxy, Identity: b.Identity,
+				Affinity: u.ClientIP, Peers: usable(u.PeersInUse()), Clusters: clustersOf(u),
+			})
 		}
 		t.Streams = append(t.Streams, out)
 	}

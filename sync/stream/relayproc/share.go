@@ -18,7 +18,7 @@ func withinShares(all relay.Table) (t relay.Table, dropped []relay.Key) {
 	t.Streams, t.Certificates, t.Identities = nil, map[model.CertificateID]relaytls.Certificate{}, map[model.BackendTLSID]*relaytls.Peer{}
 	used := map[string]int{}
 	for _, s := range all.Streams {
-		entries := streamEntries + len(s.Peers) + len(s.Sources)
+		entries := streamEntries + len(s.Peers) + clusterPeers(s.Clusters) + len(s.Sources)
 		bytes := length(s.ServerNames) + length(s.Certificates)
 		certificates := map[model.CertificateID]relaytls.Certificate{}
 		identities := map[model.BackendTLSID]*relaytls.Peer{}
@@ -28,7 +28,7 @@ func withinShares(all relay.Table) (t relay.Table, dropped []relay.Key) {
 			}
 		}
 		for _, b := range s.Backends {
-			entries += 1 + len(b.Peers)
+			entries += 1 + len(b.Peers) + clusterPeers(b.Clusters)
 			if p := all.Identities[b.Identity]; p != nil && t.Identities[b.Identity] == nil {
 				identities[b.Identity] = p
 				bytes = bytes + len(p.CA) + len(p.Certificate) + len(p.Key)
@@ -43,6 +43,13 @@ func withinShares(all relay.Table) (t relay.Table, dropped []relay.Key) {
 		maps.Copy(t.Identities, identities)
 	}
 	return t, dropped
+}
+
+func clusterPeers(clusters []relay.Cluster) (sum int) {
+	for _, c := range clusters {
+		sum += len(c.Peers)
+	}
+	return sum
 }
 
 func length[T ~string | ~[]byte](list []T) (sum int) {

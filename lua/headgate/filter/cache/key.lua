@@ -29,10 +29,11 @@ local VOLATILE = set_of [[
     traceparent tracestate x-request-id
 ]]
 local ORDINARY, KEYED, FORWARDED, CREDENTIAL, COOKIE = 0, 1, 2, 3, 4
-local RANGE, CONDITION, FORBIDDEN = 5, 6, 7
+local RANGE, CONDITION, FORBIDDEN, CLUSTER = 5, 6, 7, 8
 local CLASSES = {
     origin = KEYED, cookie = COOKIE, range = RANGE, [":authority"] = ORDINARY,
     ["if-none-match"] = CONDITION, ["if-modified-since"] = CONDITION,
+    ["headgate-cluster"] = CLUSTER,
 }
 for name in pairs(set_of [[
     if-match if-unmodified-since upgrade x-http-method x-http-method-override x-method-override
@@ -212,8 +213,11 @@ function _M.new(pdk, crc32)
             local keyed = conf.keyed[name]
             local class = conf.credentials[name] and CREDENTIAL or classes[name]
                 or classify(name, pdk.reserved)
-            if class == FORBIDDEN then
-                return false
+            if class >= FORBIDDEN then
+                -- The response of a cluster under test is not for other clients, nor the reverse.
+                if class == FORBIDDEN or keyed or pdk.builtin.tests_cluster() then
+                    return false
+                end
             elseif class == RANGE or class == CONDITION then
                 ranged, conditional = ranged or class == RANGE, conditional or class == CONDITION
             elseif class == COOKIE and not keyed then

@@ -105,7 +105,7 @@ end
 -- @tparam table settings key: the template; scope: a hash that also covers its literal text
 -- @tparam function write_target of template.writer
 -- @treturn function function(buffer, r) gives false if the request has none of the credentials that
---   the template names
+--   the template names, or if it may be the test of a cluster
 function _M.key_writer(settings, write_target)
     local parts, credentials = {}, {}
     for name in gmatch(settings.key, "%${([%w_]+)}") do
@@ -128,7 +128,7 @@ function _M.key_writer(settings, write_target)
             end_part(out, from)
         end
         write_headers(out, r.header_list())
-        return identified
+        return identified and not last["headgate-cluster"]
     end
 end
 

@@ -12,6 +12,7 @@ local backend_context = require "headgate.upstream.policy.tls"
 local balancer = require "headgate.upstream.balancer"
 local bodies = require "headgate.route.bodies"
 local cached = require "headgate.upstream.cached"
+local cluster_activity = require "headgate.upstream.clusters.activity"
 local config = require "headgate.init.config"
 local connection = require "headgate.ffi.connection"
 local core = require "headgate.init.parts.core"
@@ -68,10 +69,18 @@ local requests = open_requests.new({
 local close_surplus_connections = idle_connections.new({
     dict = ngx.shared.headgate_peers, worker = ngx.worker, connections = proxied_requests,
 })
+local activity = cluster_activity.new({
+    dict = ngx.shared.headgate_peers, now = steady, worker = ngx.worker,
+    idle_sockets = proxied_requests.list_pooled,
+    count = function(cluster, amount)
+        filter_counters.new(ngx.shared.headgate_metrics, "cluster_requests_total", cluster)(amount)
+    end,
+})
 
 --- Start the timer for long requests and idle connections. Call it when a worker starts.
 local function start()
     local ok, err = ngx.timer.every(1, function(exiting)
+        activity:tick()
         if exiting then
             return requests.drain()
         end
@@ -97,7 +106,7 @@ end
 
 local upstreams = view:kind("upstream", balancer.builder({
     crc32 = crc32, get = get, random = math.random, now = steady, peers = own_peers, ngx = ngx,
-    dict = ngx.shared.headgate_clients, group = group,
+    dict = ngx.shared.headgate_clients, group = group, activity = activity,
 }))
 
 local sessions = route_sessions.new({ ngx = ngx, get = get, state = view, upstreams = upstreams })
@@ -121,6 +130,7 @@ local spare = spare_try.new({
 
 return {
     start = start,
+    cluster_activity = activity,
     hang_detector = detector,
     limited_tries = limited_tries.new({
         get = get, options = try_options, unsupported = report_unsupported,

@@ -56,6 +56,10 @@ local for_pdk = {
 for_pdk.builtin = {
     tries = own_tries, sessions = sessions, backend_tls = backend_tls,
     upstream = function() return upstreams:get(handed.upstream(), view:stamp()) end,
+    tests_cluster = function()
+        local upstream = for_pdk.builtin.upstream()
+        return upstream and upstream.clusters and upstream.clusters:tested() ~= nil
+    end,
     own_route = function(name, call, r, class)
         return own_route.find(for_pdk, name, call, r, class)
     end,

@@ -49,7 +49,7 @@ end
 _M.control = control.new({
     ngx = ngx, dict = dict, meta = meta, config = config, encode = cjson.encode,
     decode = cjson.decode, now = steady, state = view, upstreams = upstreams, peers = own_peers,
-    on_replace = balancing.on_replace,
+    on_replace = balancing.on_replace, cluster_activity = balancing.cluster_activity,
     master_pid = process.get_master_pid, nginx_version = nginx_version(),
     retired = retired, yield = pause, group = group, stores = core.stores,
     traffic = ngx.shared.headgate_traffic, traces = ngx.shared.headgate_traces,

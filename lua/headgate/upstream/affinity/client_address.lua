@@ -17,7 +17,8 @@ local mt = { __index = _M }
 local REFRESH_PART = 16
 
 --- @tparam table o kind, id, ready, draining, previous, key, timeout: seconds; get; now; crc32;
---   dict: shared dict that may evict; group: see group/sender.lua, or nil
+--   dict: shared dict that may evict; group: see group/sender.lua, or nil; ring: places new clients
+--   instead of the hash ring of all peers, or nil
 -- @treturn table with pick(upstream, ctx, pick)
 function _M.new(o)
     local previous = o.previous
@@ -25,7 +26,7 @@ function _M.new(o)
         kind = o.kind, key = o.key, get = o.get, now = o.now, dict = o.dict, peers = {},
         group = o.group, prefix = format("%08x", o.crc32(o.id)),
         refresh = max(1, floor(o.timeout / REFRESH_PART)),
-        ring = ring.new(o.ready, o.draining, previous and previous.ring, o.crc32),
+        ring = o.ring or ring.new(o.ready, o.draining, previous and previous.ring, o.crc32),
     }
     -- A binding that was not written again must not end early.
     self.ttl = o.timeout + self.refresh

@@ -28,6 +28,18 @@ end
 function _M:pick(upstream, ctx, pick)
     local name, compatible = self.jar:read()
     local own = name and (compatible and self.compatible or self.directory):peers(self)[name]
+    return self:pick_for(own, upstream, ctx, pick)
+end
+
+--- Send the cookie that binds the client to a peer.
+function _M:bind(peer)
+    local written = self.jar.compatible and self.compatible or self.directory
+    written:peers(self)
+    self.jar:send(written.names[peer.address])
+end
+
+--- @tparam table|nil own the peer of the request's session
+function _M:pick_for(own, upstream, ctx, pick)
     if own then
         ctx.any = false
         if eligible(own, ctx) then
@@ -37,9 +49,7 @@ function _M:pick(upstream, ctx, pick)
     local peer = hashed.pick(self, upstream, ctx, pick)
     -- Without changeOnFailure, a session returns to its peer. It always does if that was only full.
     if peer and (not own or self.change and not own.full) then
-        local written = self.jar.compatible and self.compatible or self.directory
-        written:peers(self)
-        self.jar:send(written.names[peer.address])
+        self:bind(peer)
     end
     return peer
 end

@@ -72,10 +72,14 @@ function _M.new(o)
         local own = d.bound and o.sessions.peer(d.session, upstream.runtime, d.bound)
         ctx.any = false
         local peer = own and eligible(own, ctx) and own
+        if peer and upstream.clusters and not upstream.clusters:resume_session(peer) then
+            peer = nil
+        end
         if not peer and upstream.affinity then
             peer = upstream.affinity:pick(upstream, ctx, pick)
+        elseif not peer then
+            peer = pick(upstream, ctx)
         end
-        peer = peer or pick(upstream, ctx)
         d.new_peer = d.session and peer ~= own and not (own and own.full) and peer
         return peer
     end

@@ -13,6 +13,7 @@ function runtime:describe_peer(p, draining)
     local left = p.until_when and max(0, p.until_when - registry.now()) or 0
     return {
         address = p.address, weight = p.weight, draining = draining, down = p.down,
+        cluster = p.cluster and p.cluster.name,
         ejectedMs = ceil(left * 1000), ejections = times, failures = failures,
         inFlight = self.tracked and registry.load(p) or nil, share = p.share or 1,
         ewmaMs = self.observer and self.observer.average

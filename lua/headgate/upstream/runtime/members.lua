@@ -1,6 +1,7 @@
 --- Applies a push to the runtime state of an upstream: its peers, weights and limits.
 local admission = require "headgate.upstream.admission"
 local budget = require "headgate.upstream.budget"
+local clusters = require "headgate.upstream.runtime.clusters"
 local ejections = require "headgate.upstream.ejections"
 local keepalive_share = require("headgate.upstream.limited_tries").keepalive_share
 local slow_start = require "headgate.upstream.slow_start"
@@ -223,6 +224,9 @@ function runtime:update(decoded)
     end
     _M.find_counters(self)
     set(self, "known", (self.tracked or left) and known or nil)
+    if decoded.clusters or self.clusters then
+        clusters.update(self, decoded.clusters)
+    end
     self:settle()
 end
 

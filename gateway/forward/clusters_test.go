@@ -1,0 +1,46 @@
+package forward
+
+import (
+	"fmt"
+	"testing"
+
+	"headgate/gateway/model"
+)
+
+func TestClustersShareTheSlots(t *testing.T) {
+	type share = model.ClusterShare
+	key := Key{at("192.0.2.1:80"), model.TCP}
+	for name, c := range map[string]struct {
+		blue, green share
+		bluePod     model.Peer
+		// slots counts those that refuse, those of blue and those of green.
+		slots     [3]int
+		keepsBlue bool
+	}{
+		"weights":                 {share{Weight: 90}, share{Weight: 10}, model.Peer{}, [3]int{0, 919, 102}, true},
+		"shifted away":            {share{}, share{Weight: 100}, model.Peer{}, [3]int{0, 0, 1021}, true},
+		"down":                    {share{Weight: 90}, share{Weight: 10}, model.Peer{Down: true}, [3]int{0, 0, 1021}, false},
+		"unused standby":          {share{Weight: 1}, share{Standby: true}, model.Peer{}, [3]int{0, 1021, 0}, true},
+		"standby takes over":      {share{Weight: 1}, share{Standby: true}, model.Peer{Draining: true}, [3]int{0, 0, 1021}, false},
+		"weight 0 is no standby":  {share{Weight: 1}, share{}, model.Peer{Down: true}, [3]int{0, 1021, 0}, true},
+		"no cluster has a weight": {share{}, share{}, model.Peer{}, [3]int{1021, 0, 0}, true},
+	} {
+		c.bluePod.Address = at("10.0.0.1:1")
+		u := &model.Upstream{ID: "a", Peers: []model.Peer{c.bluePod}, Clusters: &model.Clusters{Shares: []share{c.blue, c.green}}}
+		for i := range 30 {
+			u.Peers = append(u.Peers, model.Peer{Address: at(fmt.Sprintf("10.1.0.%d:2", i+1)), Weight: 1, Cluster: 1})
+		}
+		stream := &model.Stream{Address: key.Address, Transport: key.Transport, Upstream: u.ID}
+		s := Plan(&model.Model{Streams: []*model.Stream{stream}, Upstreams: []*model.Upstream{u}}).Services[key]
+		var slots [3]int
+		for _, peer := range s.Slots() {
+			slots[peer.Port()]++
+		}
+		if err := s.Check(); slots != c.slots || err != nil {
+			t.Errorf("%s: the slots are %v (%v), want %v", name, slots, err, c.slots)
+		}
+		if got := s.Has(c.bluePod.Address); got != c.keepsBlue {
+			t.Errorf("%s: blue keeps its flows and bound clients: %t, want %t", name, got, c.keepsBlue)
+		}
+	}
+}

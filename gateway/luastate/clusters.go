@@ -1,0 +1,89 @@
+package luastate
+
+import (
+	"net/netip"
+	"slices"
+	"strconv"
+
+	"headgate/gateway/filter"
+	"headgate/gateway/model"
+)
+
+// encodeClusters writes the field "clusters" of an upstream. Each share names its part of the upstream's ready and draining peers.
+//
+//	{"shares": [{"name": "blue", "weight": 90, "standby": true, "peers": ["10.0.0.1:80"]}], "first": "blue",
+//	 "testClients": {as in clientsObject}}
+func encodeClusters(j *jsonWriter, u *model.Upstream) {
+	c := u.Clusters
+	if c == nil {
+		return
+	}
+	j.field(fieldClusters).object(func() {
+		j.field(fieldShares).array(len(c.Shares), func(i int) {
+			peers := slices.DeleteFunc(slices.Clone(u.Peers), func(p model.Peer) bool { return int(p.Cluster) != i })
+			encodeShare(j, c.Shares[i], peers)
+		})
+		j.nonEmpty(fieldFirst, c.First)
+		if len(c.TestNetworks) > 0 {
+			j.field(fieldTestClients).clients(testClients(c))
+		}
+	})
+}
+
+func encodeShare(j *jsonWriter, share model.ClusterShare, peers []model.Peer) {
+	j.object(func() {
+		j.field(fieldName).text(share.Name)
+		j.positive(fieldWeight, int64(share.Weight))
+		if share.Standby {
+			j.yes(fieldStandby)
+		}
+		j.field(fieldPeers).addresses(peers)
+	})
+}
+
+func testClients(c *model.Clusters) *model.Clients {
+	if clients := model.NewClients(c.TestNetworks, nil); clients != nil {
+		return clients
+	}
+	return &model.Clients{ // the networks cover every address
+		IPv4: []model.AddressRange{model.RangeOf(netip.PrefixFrom(netip.IPv4Unspecified(), 0))},
+		IPv6: []model.AddressRange{model.RangeOf(netip.PrefixFrom(netip.IPv6Unspecified(), 0))},
+	}
+}
+
+// readClusters reads the shares of a pushed upstream, and the index of each peer's share by its address. Both are nil with one cluster.
+func readClusters(upstream fields) (*model.Clusters, map[string]uint8) {
+	pushed := read[fields](upstream, fieldClusters)
+	if pushed == nil {
+		return nil, nil
+	}
+	c := &model.Clusters{First: read[string](pushed, fieldFirst)}
+	indexOf := map[string]uint8{}
+	for i, share := range read[[]fields](pushed, fieldShares) {
+		c.Shares = append(c.Shares, model.ClusterShare{
+			Name: read[string](share, fieldName), Weight: read[uint16](share, fieldWeight), Standby: read[bool](share, fieldStandby),
+		})
+		for _, address := range read[[]string](share, fieldPeers) {
+			indexOf[address] = uint8(i)
+		}
+	}
+	return c, indexOf
+}
+
+func describeClusters(upstream fields) []Part {
+	c, _ := readClusters(upstream)
+	if c == nil {
+		return nil
+	}
+	common := filter.Settings{}.Add("oldest cluster", c.First, "")
+	if testers := read[fields](read[fields](upstream, fieldClusters), fieldTestClients); testers != nil {
+		common = append(common, describeClients("see the configuration", testers, "clusterTestNetworks", "outside clusterTestNetworks")...)
+	}
+	parts := []Part{{Name: "clusters", Settings: common}}
+	for _, share := range c.Shares {
+		settings := filter.Settings{}.Add("weight", strconv.Itoa(int(share.Weight)), "")
+		settings = settings.Add("standby", strconv.FormatBool(share.Standby), "false")
+		parts = append(parts, Part{Name: "cluster " + share.Name, Settings: settings})
+	}
+	return parts
+}

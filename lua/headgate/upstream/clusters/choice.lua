@@ -1,0 +1,184 @@
+--- Chooses the cluster of a try, and lets that cluster's algorithm pick the peer. It has the
+-- interface of an algorithm. ctx.cluster, if set, is the only cluster that may be used.
+local bit = require "bit"
+local known_of = require("headgate.upstream.runtime").known_of
+
+local bxor, rshift = bit.bxor, bit.rshift
+local huge, log, max = math.huge, math.log, math.max
+
+local _M = {}
+local mt = { __index = _M }
+
+-- One failed try may be the fault of one pod. After this many, a request suspects the whole cluster
+-- and may go to a standby. So the last of the default three tries reaches the standby.
+local SUSPECT_AFTER = 2
+local UNHEALTHY_RANK = 1000
+-- Steps of the golden ratio spread evenly over [0, 1) from any start. So each worker meets the
+-- weights within a few requests, and workers need not coordinate.
+local GOLDEN_STEP = 0.6180339887498949
+local MULTIPLIER = 0x9e3779b97f4a7c15ULL
+
+local function observe(_, peer, seconds, failed)
+    local algorithm = peer.cluster and peer.cluster.ready_algorithm
+    if algorithm and algorithm.observe then
+        algorithm:observe(peer, seconds, failed)
+    end
+end
+
+local function average(_, peer)
+    local algorithm = peer.cluster.ready_algorithm
+    return algorithm and algorithm:average(peer) or 0
+end
+
+--- @tparam table upstream whose runtime has clusters, each with its algorithms
+-- @tparam table|nil previous the choice that this one replaces
+-- @tparam table o random; crc32
+function _M.new(upstream, previous, o)
+    local self = {
+        runtime = upstream.runtime, reconnects = upstream.reconnect ~= nil, clusters = {},
+        random = o.random, crc32 = o.crc32, position = previous and previous.position or o.random(),
+        -- By the index in clusters. The ranks are those of the current pick.
+        weights = {}, seeds = {}, ranks = {},
+    }
+    for _, cluster in ipairs(upstream.runtime.clusters) do
+        if cluster.in_use and cluster.size > 0 then
+            table.insert(self.clusters, cluster)
+            table.insert(self.weights, max(cluster.weight, 1))
+            table.insert(self.seeds, o.crc32(cluster.name))
+        end
+        if cluster.ready_algorithm and cluster.ready_algorithm.observe then
+            self.observe = observe
+            self.average = average
+        end
+    end
+    return setmetatable(self, mt)
+end
+
+local function failed_tries(self, cluster, tried)
+    local known, count = known_of(self.runtime), 0
+    for address, failed in pairs(tried) do
+        if failed and known[address] and known[address].cluster == cluster then
+            count = count + 1
+        end
+    end
+    return count
+end
+
+--- Have so many tries of this request failed in a cluster that it should go elsewhere?
+function _M:suspects(cluster, ctx)
+    return ctx.tried and failed_tries(self, cluster, ctx.tried) >= SUSPECT_AFTER
+end
+
+--- The clusters with the lowest rank share a try. A retry prefers those that it has not tried.
+-- @treturn number infinite if the cluster must not get the try
+local function rank_of(self, cluster, tried)
+    if not tried or next(tried) == nil then
+        return cluster.serving and 0 or huge
+    end
+    local failures = failed_tries(self, cluster, tried)
+    if not cluster.healthy then
+        return UNHEALTHY_RANK + failures
+    end
+    return cluster.standby and failures + SUSPECT_AFTER - 0.5 or failures
+end
+
+--- Weighted rendezvous hashing: all hosts agree, and a shift of 10 % moves 10 % of the keys.
+local function index_by_hash(self, rank, hash)
+    local best, highest = nil, -1
+    for i = 1, #self.clusters do
+        if self.ranks[i] == rank then
+            local mixed = (hash * 0x100000000ULL + self.seeds[i]) * MULTIPLIER
+            mixed = bxor(mixed, rshift(mixed, 32)) * MULTIPLIER
+            mixed = bxor(mixed, rshift(mixed, 32)) * MULTIPLIER
+            local score = self.weights[i] / -log(tonumber(rshift(mixed, 11)) / 2 ^ 53)
+            if score > highest then
+                best, highest = i, score
+            end
+        end
+    end
+    return best
+end
+
+--- @tparam number point from 0 to the sum of the weights of that rank
+local function index_by_weight(self, rank, point)
+    local found
+    for i = 1, #self.clusters do
+        if self.ranks[i] == rank and point >= 0 then
+            found = i
+            point = point - self.weights[i]
+        end
+    end
+    return found
+end
+
+--- @treturn number the lowest rank
+-- @treturn number the sum of the weights of its clusters
+local function best_rank(self)
+    local best, total = huge, 0
+    for i = 1, #self.clusters do
+        local rank = self.ranks[i]
+        if rank < best then
+            best, total = rank, self.weights[i]
+        elseif rank == best then
+            total = total + self.weights[i]
+        end
+    end
+    return best, total
+end
+
+local function next_position(self, ctx)
+    if ctx.tried then
+        return self.random() -- retries must not disturb the sequence of first tries
+    end
+    self.position = (self.position + GOLDEN_STEP) % 1
+    return self.position
+end
+
+--- Ask the clusters for a peer, the best one first, until one of them has a peer.
+-- @param key a text whose hash chooses among equal clusters, or nil
+-- @tparam function pick_in function(cluster, ctx, key) gives a peer or nil
+function _M:search(ctx, key, pick_in)
+    if ctx.cluster then
+        return pick_in(ctx.cluster, ctx, key)
+    end
+    local clusters, ranks = self.clusters, self.ranks
+    for i = 1, #clusters do
+        ranks[i] = rank_of(self, clusters[i], ctx.tried)
+    end
+    local rank, total = best_rank(self)
+    while rank < huge do
+        local i = key and index_by_hash(self, rank, self.crc32(key))
+            or index_by_weight(self, rank, next_position(self, ctx) * total)
+        local peer = pick_in(clusters[i], ctx, key)
+        if peer then
+            return peer
+        end
+        ranks[i] = huge
+        rank, total = best_rank(self)
+    end
+    return nil
+end
+
+local function pick_draining(cluster, ctx)
+    return cluster.draining_algorithm and cluster.draining_algorithm:pick(ctx)
+end
+
+local function pick_ready(cluster, ctx)
+    return cluster.ready_algorithm and cluster.ready_algorithm:pick(ctx)
+        or cluster.reserve and pick_draining(cluster, ctx)
+end
+
+--- Has the request tried all healthy peers, although connections to them may be lost by chance?
+-- Then a second connection to a healthy NodePort is better than a first one to a dead cluster.
+local function should_reconnect(self, ctx)
+    -- A metatable means that the route forbids other peers (repeat_dropped in balancer.lua).
+    return ctx.any and self.reconnects and ctx.tried and not getmetatable(ctx.tried)
+end
+
+function _M:pick(ctx)
+    local peer = should_reconnect(self, ctx)
+        and self:search({ key = ctx.key, cluster = ctx.cluster }, ctx.key, pick_ready)
+    return peer or self:search(ctx, ctx.key, pick_ready) or self:search(ctx, ctx.key, pick_draining)
+end
+
+return _M

@@ -1,0 +1,120 @@
+--- The runtime state of an upstream with several clusters: which clusters are healthy, and which of
+-- them get new requests. Such a runtime has the list `clusters`, each of its peers has `cluster`,
+-- and the methods below replace those of runtime.lua. A cluster has these fields:
+--
+--   name, weight, standby  as pushed
+--   ready, draining, size  its peers, and how many they are
+--   in_use                 it has a weight, or is a standby
+--   healthy                it has a ready peer that is neither ejected nor down
+--   serving                it gets first tries now
+local base = require "headgate.upstream.runtime"
+
+local settle_list = base.settle_list
+
+local _M = {}
+local methods = {}
+
+local function any_healthy(peers)
+    for _, peer in ipairs(peers) do
+        if not peer.down and not peer.until_when then
+            return true
+        end
+    end
+    return false
+end
+
+--- @treturn boolean some cluster in use is healthy
+local function choose_serving(clusters)
+    local weighted, standby = false, false
+    for _, cluster in ipairs(clusters) do
+        cluster.healthy = any_healthy(cluster.ready)
+            or cluster.reserve and any_healthy(cluster.draining)
+        weighted = weighted or cluster.healthy and cluster.weight > 0
+        standby = standby or cluster.healthy and cluster.standby
+    end
+    for _, cluster in ipairs(clusters) do
+        if weighted then
+            cluster.serving = cluster.healthy and cluster.weight > 0
+        elseif standby then
+            cluster.serving = cluster.healthy and cluster.standby
+        else
+            cluster.serving = cluster.in_use
+        end
+    end
+    return weighted or standby
+end
+
+--- Panic mode is judged for each cluster. Over all peers, a dead cluster with most of the pods
+-- would cause a panic, and get requests again.
+function methods:settle()
+    local some_healthy = choose_serving(self.clusters)
+    local available = self.admission ~= base.OPEN and {}
+    local any_panic, total_open = false, 0
+    for _, cluster in ipairs(self.clusters) do
+        local replaced = some_healthy and not cluster.healthy
+        local offered = cluster.serving and available
+        local panic, open = settle_list(cluster.ready, replaced or cluster.reserve, offered)
+        if open == 0 then
+            panic, open = settle_list(cluster.draining, replaced, offered)
+        else
+            settle_list(cluster.draining, replaced, false)
+        end
+        if cluster.serving then
+            any_panic = any_panic or panic
+            total_open = total_open + open
+        end
+    end
+    self:settled(any_panic, total_open, available)
+end
+
+--- The peers of an unreachable cluster are not removed, but marked as down.
+function methods:has_left(address)
+    local peer = base.known_of(self)[address or ""]
+    return not peer or peer.gone or peer.down and peer.blocked
+end
+
+--- When a cluster dies, all of its requests need a retry, which no retry budget allows. A try that
+-- sent nothing has put no load on any pod, so its retry is free.
+function methods:retry(free)
+    local last_sent = (self.registry.get("upstream_bytes_sent") or ""):match("(%d+)%D*$")
+    return base.class.retry(self, free or last_sent == "0")
+end
+
+local function group_peers(runtime, shares)
+    local clusters, by_address = {}, {}
+    for i, share in ipairs(shares) do
+        local weight, standby = share.weight or 0, share.standby == true
+        clusters[i] = {
+            name = share.name, weight = weight, standby = standby, in_use = weight > 0 or standby,
+            ready = {}, draining = {},
+        }
+        for _, address in ipairs(share.peers) do
+            by_address[address] = clusters[i]
+        end
+    end
+    for _, list in ipairs({ "ready", "draining" }) do
+        for _, peer in ipairs(runtime[list]) do
+            peer.cluster = assert(by_address[peer.address], "an endpoint is in no cluster")
+            table.insert(peer.cluster[list], peer)
+        end
+    end
+    for _, cluster in ipairs(clusters) do
+        cluster.size = #cluster.ready + #cluster.draining
+        cluster.reserve = runtime.reserve and #cluster.ready > 0 and #cluster.draining > 0
+    end
+    return clusters
+end
+
+--- Apply a push, after the runtime has got its new peers.
+-- @tparam table|nil pushed the field clusters of the upstream; nil if it no longer has one
+function _M.update(runtime, pushed)
+    for _, peer in pairs(base.known_of(runtime)) do
+        peer.cluster = nil
+    end
+    runtime.clusters = pushed and group_peers(runtime, pushed.shares)
+    for name, method in pairs(methods) do
+        runtime[name] = pushed and method
+    end
+end
+
+return _M

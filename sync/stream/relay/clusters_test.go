@@ -1,0 +1,67 @@
+package relay
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"headgate/gateway/model"
+)
+
+// inTwoClusters returns a backend with the peers 0 to 2 in blue, and peer 3 in green. Blue has the weight that green leaves of 100.
+func inTwoClusters(green model.ClusterShare, affinity time.Duration) Backend {
+	green.Name = "green"
+	shares := []model.ClusterShare{{Name: "blue", Weight: 100 - green.Weight}, green}
+	u := &model.Upstream{ID: "u", ClientIP: affinity, Clusters: &model.Clusters{Shares: shares}}
+	for i := range 4 {
+		u.Peers = append(u.Peers, model.Peer{Address: numbered(i), Weight: 1, Cluster: uint8(i / 3)})
+	}
+	table := TableOf(&model.Model{Streams: []*model.Stream{{Upstream: u.ID, Retry: true}}, Upstreams: []*model.Upstream{u}})
+	return table.Streams[0].allBackends()[0]
+}
+
+func TestClustersShareConnections(t *testing.T) {
+	var b balancer
+	for green, want := range map[model.ClusterShare][4]int{
+		{}: {200, 200, 200, 0}, {Standby: true}: {200, 200, 200, 0}, {Weight: 10}: {180, 180, 180, 60}, {Weight: 100}: {0, 0, 0, 600},
+	} {
+		b.update(inTwoClusters(green, 0), 0)
+		if _, got := picks(&b, time.Now()); got != want {
+			t.Errorf("green has %+v: the peers get %v, want %v", green, got, want)
+		}
+	}
+}
+
+func TestRetriesReachAnotherCluster(t *testing.T) {
+	for green, wantAt := range map[model.ClusterShare]int{{Weight: 1}: 1, {Standby: true}: 2, {}: -1} {
+		var b balancer
+		backend := inTwoClusters(green, 0)
+		b.update(backend, 0)
+		var tried []netip.AddrPort
+		for backend.hasUntried(tried) {
+			p, found := b.pick(netip.Addr{}, tried, time.Now())
+			if !found {
+				t.Fatalf("green has %+v: no peer after %v", green, tried)
+			}
+			tried = append(tried, p)
+		}
+		if slices.Index(tried, numbered(3)) != wantAt {
+			t.Errorf("green has %+v: the tries are %v, want green at index %d", green, tried, wantAt)
+		}
+	}
+}
+
+func TestBoundClientsSurviveAShift(t *testing.T) {
+	var b balancer
+	now := time.Now()
+	b.update(Backend{Affinity: time.Hour, Peers: peersAt(numbered(0), numbered(1), numbered(2))}, 1000)
+	before, _ := picks(&b, now)
+	b.update(inTwoClusters(model.ClusterShare{Weight: 100}, time.Hour), 1000)
+	if after, _ := picks(&b, now); !slices.Equal(before, after) || !b.has(numbered(0)) {
+		t.Error("a shift has moved bound clients, or would end UDP sessions")
+	}
+	if _, counts := picks(&b, now.Add(2*time.Hour)); counts[3] != 600 {
+		t.Errorf("after their bindings have expired, the clients go to %v", counts)
+	}
+}

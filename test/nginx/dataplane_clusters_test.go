@@ -1,0 +1,147 @@
+package nginx_test
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/gateway/model"
+)
+
+// twoClusters returns an upstream whose peers are in the clusters blue and green. Blue has the weight that green leaves of 100.
+func twoClusters(blue, green []model.Peer, greenShare model.ClusterShare) *model.Upstream {
+	greenShare.Name = "green"
+	u := &model.Upstream{ID: dpUpstreamID, Clusters: &model.Clusters{
+		Shares: []model.ClusterShare{{Name: "blue", Weight: 100 - greenShare.Weight}, greenShare},
+		First:  "blue", TestNetworks: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")},
+	}}
+	u.Peers = append(u.Peers, blue...)
+	for _, p := range green {
+		p.Cluster = 1
+		u.Peers = append(u.Peers, p)
+	}
+	return u
+}
+
+// podsOf starts backends with names such as "blue-0".
+func podsOf(t *testing.T, cluster string, n int) []model.Peer {
+	t.Helper()
+	var backends []*dpBackend
+	for i := range n {
+		backends = append(backends, dpNewBackend(t, fmt.Sprintf("%s-%d", cluster, i)))
+	}
+	return afPeers(backends)
+}
+
+func TestClustersShareRequests(t *testing.T) {
+	t.Parallel()
+	blue, green := podsOf(t, "blue", 1), podsOf(t, "green", 3)
+	p := afServe(t, twoClusters(blue, green, model.ClusterShare{Weight: 10}))
+	for _, algorithm := range []model.Algorithm{model.RoundRobin, model.EWMA} {
+		p.change(func(u *model.Upstream) { u.Algorithm = algorithm })
+		if count, _ := afRound(p, afClients(300)); count["blue-0"] < 264 || count["blue-0"] > 276 {
+			t.Errorf("%s with the weights 90 and 10: %v", algorithm, count)
+		}
+	}
+	p.eventually("the requests of green are counted", func() error {
+		metrics := string(p.must("GET", "/v1/metrics", nil, nil).body)
+		if !strings.Contains(metrics, `headgate_proxy_cluster_requests_total{cluster="green"} `) {
+			return fmt.Errorf("the metrics are %s", metrics)
+		}
+		return nil
+	})
+}
+
+func TestClusterHeader(t *testing.T) {
+	t.Parallel()
+	blue, green := podsOf(t, "blue", 1), podsOf(t, "green", 1)
+	p := afServe(t, twoClusters(blue, green, model.ClusterShare{}))
+	expect := func(cluster, want string) {
+		t.Helper()
+		header := map[string]string{model.ClusterHeader: cluster, "X-Forwarded-For": "192.0.2.1"}
+		response := p.do(dpRequest{host: "a.test", path: "/", header: header})
+		got := fmt.Sprint(response.status)
+		if response.seen != nil {
+			got = response.seen.Backend
+		}
+		if got != want {
+			t.Errorf("a request for the cluster %q got %s, want %s", cluster, got, want)
+		}
+	}
+	expect("green", "green-0")
+	expect("blue", "blue-0")
+	expect("gren", "503")
+
+	p.setUpstream(twoClusters(blue, nil, model.ClusterShare{}))
+	expect("green", "503")
+	p.setUpstream(twoClusters(nil, green, model.ClusterShare{}))
+	expect("green", "green-0")
+	if got := p.get("a.test", "/").status; got != 503 {
+		t.Errorf("only a cluster at weight 0 has endpoints: status %d", got)
+	}
+
+	u := twoClusters(blue, green, model.ClusterShare{})
+	u.Clusters.TestNetworks = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
+	p.setUpstream(u)
+	expect("green", "blue-0")
+	expect("gren", "blue-0")
+}
+
+// Ejection is off and the retry budget is tiny, so every request has to find the other cluster by itself.
+func TestRequestsLeaveADeadCluster(t *testing.T) {
+	t.Parallel()
+	green := podsOf(t, "green", 1)
+	var silent, refusing []model.Peer
+	for range 12 {
+		silent = append(silent, dpDeaf(t))
+		refusing = append(refusing, model.Peer{Address: dpDead(t), Weight: 1})
+	}
+	p := dpServeUpstream(t, twoClusters(refusing, green, model.ClusterShare{}), func(r *model.Route) {
+		r.Timeouts.Connect = 50 * time.Millisecond
+	})
+	if got := p.get("a.test", "/").status; got != 502 {
+		t.Errorf("the only other cluster has weight 0: status %d", got)
+	}
+	for name, c := range map[string]struct {
+		blue      []model.Peer
+		reconnect time.Duration
+	}{"refusing": {refusing, 0}, "silent": {silent, 0}, "silent with reconnects": {silent, 10 * time.Millisecond}} {
+		for _, share := range []model.ClusterShare{{Weight: 1}, {Standby: true}} {
+			u := twoClusters(c.blue, green, share)
+			u.Reconnect = c.reconnect
+			u.Ejection.Off = true
+			u.Budget = model.RetryBudget{Percent: 1, MinPerSecond: 1}
+			p.setUpstream(u)
+			for range 8 {
+				if got := p.get("a.test", "/").status; got != 200 {
+					t.Fatalf("blue is %s, and green has the share %+v: status %d", name, share, got)
+				}
+			}
+		}
+	}
+}
+
+func TestSessionsStayInTheirCluster(t *testing.T) {
+	t.Parallel()
+	blue, green := podsOf(t, "blue", 3), podsOf(t, "green", 1)
+	p := afServe(t, &model.Upstream{ID: dpUpstreamID})
+	for _, cookie := range []*model.Cookie{{Key: "secret"}, {Key: "secret", Persistent: true}} {
+		p.setUpstream(&model.Upstream{Peers: blue, Cookie: cookie})
+		clients := afClients(20)
+		afRound(p, clients)
+		for _, weight := range []uint16{0, 50, 100} {
+			u := twoClusters(blue, green, model.ClusterShare{Weight: weight})
+			u.Cookie = cookie
+			p.setUpstream(u)
+			clients = append(clients, afClients(10)...)
+			if _, moved := afRound(p, clients); moved > 0 {
+				t.Errorf("%+v: %d sessions moved when green got weight %d", cookie, moved, weight)
+			}
+		}
+		if got := (&afClient{cookie: "INGRESSCOOKIE=0123456789abcdef"}).get(p, "/"); got != "green-0" {
+			t.Errorf("%+v: a made-up cookie has reached %s at weight 0", cookie, got)
+		}
+	}
+}
