@@ -160,10 +160,21 @@ type Figures struct {
 	Active      uint64 `json:"active,omitempty"`
 	Unprotected uint64 `json:"unprotected,omitempty"`
 	Connections uint64 `json:"connections,omitempty"`
+	// ActiveByPeer divides Active among the peers, also those that were removed. A node with direct return has port 0.
+	ActiveByPeer map[netip.AddrPort]uint64 `json:"activeByPeer,omitempty"`
 	// BytesIn came from clients and BytesOut went to them, both with the headers of IP and TCP or UDP.
 	BytesIn  uint64 `json:"bytesIn,omitempty"`
 	BytesOut uint64 `json:"bytesOut,omitempty"`
 	// Denied counts packets from outside the source ranges, Refused those that found no peer.
 	Denied  uint64 `json:"denied,omitempty"`
 	Refused uint64 `json:"refused,omitempty"`
+}
+
+// AddActive counts an open connection or UDP flow to a peer.
+func (f *Figures) AddActive(peer netip.AddrPort) {
+	if f.ActiveByPeer == nil {
+		f.ActiveByPeer = map[netip.AddrPort]uint64{}
+	}
+	f.Active++
+	f.ActiveByPeer[peer]++
 }

@@ -2,12 +2,16 @@ package nginx_test
 
 import (
 	"fmt"
+	"net"
 	"net/netip"
 	"strings"
 	"testing"
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/sync/backend/connections"
+	"headgate/sync/nginx/luapush"
+	"headgate/test/product"
 )
 
 // twoClusters returns an upstream whose peers are in the clusters blue and green. Blue has the weight that green leaves of 100.
@@ -144,4 +148,45 @@ func TestSessionsStayInTheirCluster(t *testing.T) {
 			t.Errorf("%+v: a made-up cookie has reached %s at weight 0", cookie, got)
 		}
 	}
+}
+
+// `headgate clusters wait` subtracts the idle connections that the workers list from the sockets that the kernel lists.
+func TestOnlyBusyConnectionsKeepAClusterInUse(t *testing.T) {
+	t.Parallel()
+	blue := podsOf(t, "blue", 1)
+	p := afServe(t, twoClusters(blue, nil, model.ClusterShare{}))
+	client := luapush.New(luapush.Config{Socket: p.layout.ControlSocket})
+	expect := func(wantBusy, wantIdle int) {
+		t.Helper()
+		p.eventually(fmt.Sprintf("%d busy and %d idle connections", wantBusy, wantIdle), func() error {
+			activity, err := client.ClusterActivity(t.Context(), "blue")
+			product.Must(t, err)
+			open, err := connections.OfOtherProcesses(model.TCP, func(a netip.AddrPort) bool { return a == blue[0].Address })
+			product.Must(t, err)
+			idle := 0
+			for _, c := range open {
+				if activity.Idle[luapush.Connection{LocalPort: c.LocalPort, Remote: c.Remote}] {
+					idle++
+				}
+			}
+			if idle != wantIdle || len(open)-idle != wantBusy || activity.LastRequest == nil || activity.LastSession != nil {
+				return fmt.Errorf("the connections are %v, and the activity is %+v", open, activity)
+			}
+			return nil
+		})
+	}
+	probe, err := net.Dial("tcp", blue[0].Address.String())
+	product.Must(t, err)
+	defer probe.Close()
+
+	webSocket, err := net.Dial("tcp", p.http.String())
+	product.Must(t, err)
+	defer webSocket.Close()
+	_, err = fmt.Fprint(webSocket, "GET / HTTP/1.1\r\nHost: a.test\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n")
+	product.Must(t, err)
+	expect(1, 0)
+	p.get("a.test", "/")
+	expect(1, 1)
+	webSocket.Close()
+	expect(0, 1)
 }

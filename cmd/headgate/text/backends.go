@@ -32,6 +32,8 @@ func upstreamNote(u peers.Upstream) string {
 		return "no endpoints: 503"
 	case u.Panic:
 		return "PANIC: too many are down or ejected, so all are used"
+	case u.Clusters != nil && u.Down < u.Peers:
+		return upstreamShares(u.Clusters)
 	case u.Down >= u.Peers-u.Draining && u.Down > 0:
 		return "all are down, so all are used"
 	}
@@ -42,11 +44,15 @@ func upstreamNote(u peers.Upstream) string {
 func Endpoints(w io.Writer, u luapush.UpstreamPeers) error {
 	t := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
 	fmt.Fprintf(w, "%s: %s, %d endpoints, revision %d%s\n", u.Upstream, u.Algorithm, len(u.Peers), u.Revision, upstreamState(u))
+	if u.Clusters != nil {
+		fmt.Fprintln(w, "clusters:", upstreamShares(u.Clusters))
+	}
 	if len(u.Peers) > 0 {
 		fmt.Fprintln(t, "ADDRESS\tWEIGHT\tSTATE\tIN FLIGHT\tFAILURES\tSHARE")
 	}
 	for _, p := range u.Peers {
-		fmt.Fprintf(t, "%s\t%d\t%s\t%d\t%d\t%.0f%%\n", p.Address, p.Weight, peerState(p), p.InFlight, p.Failures, 100*p.Share)
+		address := addressInCluster(p.Address, p.Cluster)
+		fmt.Fprintf(t, "%s\t%d\t%s\t%d\t%d\t%.0f%%\n", address, p.Weight, peerState(p), p.InFlight, p.Failures, 100*p.Share)
 	}
 	if err := t.Flush(); err != nil {
 		return fmt.Errorf("write the endpoints: %w", err)

@@ -133,13 +133,16 @@ func (p *explainPage) endpoints(e explain.Explanation) {
 	if len(u.Among) > 0 {
 		p.line("", "one of %s, by weight", strings.Join(u.Among, ", "))
 	}
+	if u.Clusters != nil {
+		p.line("clusters", "%s", upstreamShares(u.Clusters))
+	}
 	const most = 10
 	for i, peer := range u.Peers {
 		if i == most {
 			p.line("", "and %d more", len(u.Peers)-most)
 			break
 		}
-		text := peer.Address
+		text := addressInCluster(peer.Address, peer.Cluster)
 		if peer.Weight > 1 {
 			text += fmt.Sprintf(", weight %d", peer.Weight)
 		}

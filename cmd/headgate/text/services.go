@@ -38,6 +38,9 @@ func Services(w io.Writer, l services.List) error {
 		if s.NotDirect != "" {
 			s.Reason = cmp.Or(s.Reason, "without direct return, because "+s.NotDirect)
 		}
+		if s.Clusters != nil {
+			s.Reason = strings.TrimPrefix(s.Reason+"; "+upstreamShares(s.Clusters), "; ")
+		}
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", name, cmp.Or(s.Address, "-"), port, connections, strings.TrimSuffix(string(s.State)+": "+s.Reason, ": "))
 	}
 	if len(l.Pools) > 0 {

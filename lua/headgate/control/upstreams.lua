@@ -33,6 +33,7 @@ function _M.new(o, reply)
         return answer(200, json.with(encode({
             upstream = id, revision = o.state:committed(), pool = upstream.pool,
             algorithm = upstream.kind, panic = summary.panic, queued = summary.queued,
+            clusters = runtime:describe_clusters(),
         }), "peers", json.list(list, encode)))
     end
 

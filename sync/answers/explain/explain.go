@@ -149,6 +149,8 @@ type Upstream struct {
 	Peers     []luapush.Peer `json:"peers"`
 	// Among are all upstreams that share such requests by weight; this request happened to get ID.
 	Among []string `json:"among,omitempty"`
+	// Clusters is missing unless several clusters may serve the upstream.
+	Clusters []luapush.ClusterShare `json:"clusters,omitempty"`
 }
 
 // Sent is the request as a peer gets it.
@@ -241,6 +243,7 @@ func Explain(ctx context.Context, q Question, proxy Proxy, k Knowledge) (Explana
 	e.certificate()
 	e.route()
 	e.outcome()
+	e.clusters()
 	e.problems()
 	e.warnOfProvider()
 	e.gatewayProblems()
@@ -303,6 +306,11 @@ func (e *explainer) upstream(ctx context.Context, proxy Proxy) error {
 	if err != nil {
 		return err
 	}
+	var view luapush.UpstreamPeers
+	if err := json.Unmarshal(raw, &view); err != nil {
+		return fmt.Errorf("decode the endpoints: %w", err)
+	}
+	u.Clusters = view.Clusters
 	peers, err := luapush.ParsePeers(raw)
 	u.Peers = append(u.Peers, peers...)
 	return err

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"headgate/gateway/model"
-	"headgate/sync/nginx/luapush"
 )
 
 // passedThrough explains a request whose connection the proxy hands to the stream process, and reports whether it is one.
@@ -39,7 +38,7 @@ func (e *explainer) passedThrough(l model.Listener) bool {
 	case e.Upstream == nil:
 		e.Reason = RouteUnavailable
 		e.Why = "the connection is closed, because the Ingress or its Service has a problem"
-	case len(e.Upstream.Peers) == 0:
+	case len(m.UpstreamNamed(stream.Upstream).PeersInUse()) == 0:
 		e.Reason = NoEndpoints
 		e.Why = "the connection is closed, because the Service has no endpoints"
 	default:
@@ -58,8 +57,5 @@ func (e *explainer) passthroughBackend(s *model.Stream) {
 	}
 	backend, _, _ := strings.Cut(strings.TrimPrefix(string(s.Upstream), s.Namespace+"/"), "#")
 	e.Source.Service, e.Source.Port, _ = strings.Cut(backend, "/")
-	e.Upstream = &Upstream{ID: string(s.Upstream), Peers: []luapush.Peer{}}
-	for _, p := range upstreams[at].Peers {
-		e.Upstream.Peers = append(e.Upstream.Peers, luapush.Peer{Address: p.Address.String(), Weight: int(p.Weight), Draining: p.Draining})
-	}
+	e.Upstream = streamUpstream(string(s.Upstream), upstreams[at])
 }

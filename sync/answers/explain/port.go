@@ -12,7 +12,6 @@ import (
 	"headgate/gateway/problem"
 	"headgate/sync/answers/services"
 	"headgate/sync/assemble"
-	"headgate/sync/nginx/luapush"
 )
 
 // NotForwarded is the Reason for a TCP or UDP port that this host should serve and cannot.
@@ -126,9 +125,8 @@ func (e *explainer) followStream(ctx context.Context, s *model.Stream) {
 		e.Filters = append(e.Filters, fmt.Sprintf("binds each client to an endpoint for %s", upstream.ClientIP))
 	}
 	if service.Upstream != "" {
-		e.Upstream = &Upstream{ID: service.Upstream, Peers: []luapush.Peer{}}
+		e.Upstream = streamUpstream(service.Upstream, upstream)
 		for _, p := range upstream.Peers {
-			e.Upstream.Peers = append(e.Upstream.Peers, luapush.Peer{Address: p.Address.String(), Weight: int(p.Weight), Draining: p.Draining})
 			if p.Down && len(e.Hints) < mostListed {
 				e.hint("%s fails its health check", p.Address)
 			}

@@ -30,6 +30,8 @@ type Upstream struct {
 	Ejected  int    `json:"ejected"`  // of Peers
 	InFlight int    `json:"inFlight"`
 	Panic    bool   `json:"panic"`
+	// Clusters is missing unless several clusters may serve the upstream.
+	Clusters []luapush.ClusterShare `json:"clusters,omitempty"`
 }
 
 // List is the answer to a question about no upstream in particular.
@@ -102,7 +104,7 @@ func All(ctx context.Context, proxy Proxy, known []*model.Upstream) (List, error
 }
 
 func count(u *model.Upstream) Upstream {
-	out := Upstream{Upstream: string(u.ID), Peers: len(u.Peers)}
+	out := Upstream{Upstream: string(u.ID), Peers: len(u.Peers), Clusters: luapush.ClusterSharesOf(u)}
 	for i := range u.Peers {
 		if u.Peers[i].Draining {
 			out.Draining++

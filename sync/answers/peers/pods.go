@@ -38,6 +38,7 @@ type Pod struct {
 	Address string `json:"address"`
 	Name    string `json:"name,omitempty"`
 	Node    string `json:"node,omitempty"`
+	Cluster string `json:"cluster,omitempty"`
 	State   State  `json:"state"`
 	// Why explains every state but "up".
 	Why string `json:"why,omitempty"`
@@ -46,7 +47,9 @@ type Pod struct {
 }
 
 // Text is what a search looks at.
-func (p Pod) Text() string { return p.Address + " " + p.Name + " " + p.Node + " " + string(p.State) }
+func (p Pod) Text() string {
+	return strings.Join([]string{p.Address, p.Name, p.Node, string(p.State), p.Cluster}, " ")
+}
 
 // Service is what holds for all pods of an upstream.
 type Service struct {
@@ -56,6 +59,8 @@ type Service struct {
 	Algorithm string `json:"algorithm,omitempty"`
 	Panic     bool   `json:"panic"`
 	Queued    int    `json:"queued"`
+	// Clusters is missing unless several clusters may serve the upstream.
+	Clusters []luapush.ClusterShare `json:"clusters,omitempty"`
 	// ProxyError says why load and ejections are not known.
 	ProxyError string          `json:"proxyError,omitempty"`
 	Problems   []admin.Problem `json:"problems,omitempty"`
@@ -104,15 +109,23 @@ func Pods(ctx context.Context, proxy Proxy, r *compose.Result, s *snapshot.Snaps
 	if err != nil {
 		service.ProxyError = err.Error()
 	}
-	var endpoints []snapshot.Endpoint
-	for _, slice := range cmp.Or(s, &snapshot.Snapshot{}).EndpointSlices {
+	if service.Clusters = view.Clusters; service.Clusters == nil {
+		service.Clusters = luapush.ClusterSharesOf(u)
+	}
+	s = cmp.Or(s, &snapshot.Snapshot{})
+	for _, slice := range s.EndpointSlices {
 		if slice.Service == key {
-			endpoints = append(endpoints, slice.Endpoints...)
 			service.Problems = append(service.Problems, assemble.ProblemsOf(r.Problems, "EndpointSlice", slice.Namespace, slice.Name)...)
 		}
 	}
-	endpoints = slices.DeleteFunc(endpoints, func(e snapshot.Endpoint) bool { return len(e.Addresses) == 0 })
-	pods := slices.Concat(ofPeers(u, view, endpoints), leftOut(r, u, endpoints))
+	var pods []Pod
+	for _, part := range partsOf(u, s) {
+		endpoints := part.endpoints(key)
+		for _, pod := range slices.Concat(ofPeers(part.upstream, view, endpoints), leftOut(r, part, endpoints)) {
+			pod.Cluster = part.name
+			pods = append(pods, pod)
+		}
+	}
 	order := []State{Down, Ejected, Unused, NotReady, Draining, Up, Indirect}
 	slices.SortStableFunc(pods, func(a, b Pod) int { return slices.Index(order, a.State) - slices.Index(order, b.State) })
 	return service, pods, nil
@@ -138,6 +151,9 @@ func ofPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snapshot
 		e := byAddress[peer.Address.Addr()]
 		p := Pod{Address: peer.Address.String(), Name: e.Pod, Node: e.Node, State: Up, Peer: seen[peer.Address.String()]}
 		switch {
+		case peer.Down && u.Clusters != nil:
+			p.State = Down
+			p.Why = "it fails its health check, or this host cannot reach its cluster; see `headgate reach`"
 		case peer.Down:
 			p.State = Down
 			p.Why = "it fails its health check"
@@ -157,14 +173,15 @@ func ofPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snapshot
 }
 
 // leftOut lists the endpoints that are not peers. A pod with an address of each family counts once.
-func leftOut(r *compose.Result, u *model.Upstream, endpoints []snapshot.Endpoint) []Pod {
+func leftOut(r *compose.Result, part clusterPart, endpoints []snapshot.Endpoint) []Pod {
+	u := part.upstream
 	isPeer := map[netip.Addr]bool{}
 	offered := map[netip.Addr]bool{}
 	listed := map[string]bool{}
 	for _, p := range u.Peers {
 		isPeer[p.Address.Addr()] = true
 	}
-	if at := slices.IndexFunc(r.Backends, func(b *reach.Backend) bool { return b.Upstream == u.ID }); at >= 0 {
+	if at := slices.IndexFunc(r.Backends, func(b *reach.Backend) bool { return b.Upstream == u.ID && b.Cluster == part.qualifier }); at >= 0 {
 		for _, e := range r.Backends[at].Endpoints {
 			offered[e.Address.Addr()] = true
 		}

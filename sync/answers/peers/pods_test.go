@@ -57,3 +57,33 @@ func TestTroubledComeFirstAlsoWithoutTheProxy(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+func TestPodsOfClustersWithTheSameAddress(t *testing.T) {
+	pod := netip.MustParseAddrPort("10.0.0.1:80")
+	u := &model.Upstream{
+		ID: "shop/web/80", Peers: []model.Peer{{Address: pod}, {Address: netip.MustParseAddrPort("192.0.2.1:30080"), Cluster: 1}},
+		Clusters: &model.Clusters{Shares: []model.ClusterShare{{Name: "blue", Weight: 3}, {Name: "green", Weight: 1}}},
+	}
+	r := &compose.Result{Model: &model.Model{Upstreams: []*model.Upstream{u}}}
+	withPod := func(qualifier, name string) *snapshot.Snapshot {
+		terms := reach.Terms{Upstream: u.ID, Cluster: qualifier}
+		r.Backends = append(r.Backends, &reach.Backend{Terms: terms, Endpoints: []reach.Endpoint{{Address: pod}}})
+		return &snapshot.Snapshot{EndpointSlices: []*snapshot.EndpointSlice{{
+			Service:   snapshot.Key{Namespace: "shop", Name: "web"},
+			Endpoints: []snapshot.Endpoint{{Addresses: []netip.Addr{pod.Addr()}, Pod: name, Ready: true}},
+		}}}
+	}
+	s := withPod("", "old")
+	s.Clusters = []*snapshot.Cluster{{Name: "blue", Home: true}, {Name: "green", Objects: withPod("green", "new")}}
+	service, pods, err := peers.Pods(t.Context(), ejecting{}, r, s, "shop/web")
+	var got []string
+	for _, p := range pods {
+		got = append(got, p.Cluster+"/"+p.Name+" "+string(p.State))
+	}
+	if want := []string{"blue/old up", "green/ up", "green/new indirect"}; err != nil || !slices.Equal(got, want) {
+		t.Errorf("%q, %v; want %q", got, err, want)
+	}
+	if len(service.Clusters) != 2 || service.Clusters[1].Percent != 25 {
+		t.Errorf("the shares are %+v", service.Clusters)
+	}
+}

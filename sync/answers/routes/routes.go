@@ -106,7 +106,7 @@ func canaries(r *model.Route) []canary.Canary {
 	return f.List
 }
 
-func (t Table) peers(id model.UpstreamID) int { return len(t.Model.UpstreamNamed(id).Peers) }
+func (t Table) peers(id model.UpstreamID) int { return len(t.Model.UpstreamNamed(id).PeersInUse()) }
 
 func (t Table) unavailable(r *model.Route) string {
 	served := slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return t.peers(b.Upstream) > 0 })

@@ -14,6 +14,7 @@ import (
 	"headgate/gateway/ipam"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
+	"headgate/sync/nginx/luapush"
 )
 
 // List is what `headgate services -o json` prints; fields are only ever added.
@@ -45,6 +46,8 @@ type Service struct {
 	// Listener and Backends are set for the route of a Gateway; Upstream is then that of the first usable backend.
 	Listener string    `json:"listener,omitempty"`
 	Backends []Backend `json:"backends,omitempty"`
+	// Clusters are those of Upstream, if it has several. Ready and Peers count only the clusters that get new connections.
+	Clusters []luapush.ClusterShare `json:"clusters,omitempty"`
 	// MoreServerNames counts those beside ServerName.
 	MoreServerNames int `json:"moreServerNames,omitempty"`
 	// Nodes get the new connections with the way "direct". NotDirect says why a port that asks for direct return has another way.
@@ -153,7 +156,7 @@ func Describe(r *compose.Result, s *model.Stream, observe Observer) Service {
 	var refused uint32
 	blocked := ""
 	for _, b := range s.AllBackends() {
-		peers := r.Model.UpstreamNamed(b.Upstream).Peers
+		peers := r.Model.UpstreamNamed(b.Upstream).PeersInUse()
 		for _, p := range peers {
 			if out.Peers++; !p.Draining && !p.Down {
 				out.Ready++
@@ -167,6 +170,7 @@ func Describe(r *compose.Result, s *model.Stream, observe Observer) Service {
 			out.Backends = append(out.Backends, Backend{string(b.Upstream), b.Weight, len(peers)})
 		}
 	}
+	out.Clusters = luapush.ClusterSharesOf(r.Model.UpstreamNamed(model.UpstreamID(out.Upstream)))
 	if observe != nil {
 		out.Traffic, out.Reason = observe(s)
 	}

@@ -256,6 +256,7 @@ type Peer struct {
 	Address  string `json:"address"` // IP and port
 	Weight   int    `json:"weight"`
 	Draining bool   `json:"draining"`
+	Cluster  string `json:"cluster,omitempty"`
 }
 
 // ParsePeers reads the answer of Client.Peers.

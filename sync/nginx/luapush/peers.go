@@ -18,6 +18,8 @@ type UpstreamPeers struct {
 	Panic  bool       `json:"panic"`
 	Queued int        `json:"queued"` // requests that wait for a peer
 	Peers  []PeerView `json:"peers"`
+	// Clusters is missing unless several clusters may serve the upstream.
+	Clusters []ClusterShare `json:"clusters,omitempty"`
 }
 
 // PeerView is how the proxy sees one peer.
@@ -25,6 +27,7 @@ type PeerView struct {
 	Address  string `json:"address"` // IP and port
 	Weight   int    `json:"weight"`
 	Draining bool   `json:"draining"`
+	Cluster  string `json:"cluster,omitempty"`
 	// Down is the verdict of the active health check.
 	Down bool `json:"down"`
 	// EjectedMs is how long the peer stays ejected; 0: it is not.

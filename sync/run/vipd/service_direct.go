@@ -124,7 +124,7 @@ func (s *services) countDirect(v *served, all map[forward.Key]forward.Figures) e
 			}
 			for _, flow := range flows {
 				if nat.IsOpen(key, flow) {
-					f.Active++
+					f.AddActive(netip.AddrPortFrom(flow.Node, 0))
 				}
 			}
 		}

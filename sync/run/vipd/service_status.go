@@ -131,7 +131,7 @@ func (s *services) countActive(v *served, all map[forward.Key]forward.Figures) e
 			return
 		}
 		f := all[service.Key]
-		if f.Active++; !shared || !flow.Movable() {
+		if f.AddActive(flow.Peer); !shared || !flow.Movable() {
 			f.Unprotected++
 		}
 		all[service.Key] = f

@@ -21,6 +21,27 @@ function runtime:describe_peer(p, draining)
     }
 end
 
+--- @treturn table|nil the clusters with their present part of the requests, for GET /v1/peers
+function runtime:describe_clusters()
+    if not self.clusters then
+        return nil
+    end
+    local function part(cluster)
+        return cluster.serving and cluster.size > 0 and max(cluster.weight, 1) or 0
+    end
+    local list, total = {}, 0
+    for _, cluster in ipairs(self.clusters) do
+        total = total + part(cluster)
+    end
+    for i, cluster in ipairs(self.clusters) do
+        list[i] = {
+            name = cluster.name, weight = cluster.weight, standby = cluster.standby,
+            endpoints = cluster.size, percent = 100 * part(cluster) / max(total, 1),
+        }
+    end
+    return list
+end
+
 --- @treturn table of the upstream, for GET /v1/peers
 function runtime:describe()
     self:look()

@@ -1,0 +1,34 @@
+package text
+
+import (
+	"fmt"
+	"strings"
+
+	"headgate/sync/nginx/luapush"
+)
+
+// upstreamShares returns a text such as "blue 100%, green 0% (no endpoints)".
+func upstreamShares(shares []luapush.ClusterShare) string {
+	var parts []string
+	for _, s := range shares {
+		part := fmt.Sprintf("%s %.3g%%", s.Name, s.Percent)
+		switch {
+		case s.Endpoints == 0:
+			part += " (no endpoints)"
+		case s.Standby:
+			part += " (standby)"
+		case s.Weight > 0 && s.Percent == 0:
+			part += " (no healthy endpoint)"
+		}
+		parts = append(parts, part)
+	}
+	return strings.Join(parts, ", ")
+}
+
+// addressInCluster returns "10.0.0.1:80 in blue", or only the address if there is one cluster.
+func addressInCluster(address, cluster string) string {
+	if cluster == "" {
+		return address
+	}
+	return address + " in " + cluster
+}

@@ -1,0 +1,70 @@
+package explain
+
+import (
+	"fmt"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"headgate/gateway/model"
+	"headgate/sync/nginx/luapush"
+)
+
+// streamUpstream describes an upstream that the kernel or the stream process serves.
+func streamUpstream(id string, u *model.Upstream) *Upstream {
+	out := &Upstream{ID: id, Peers: []luapush.Peer{}, Clusters: luapush.ClusterSharesOf(u)}
+	for _, p := range u.Peers {
+		peer := luapush.Peer{Address: p.Address.String(), Weight: int(p.Weight), Draining: p.Draining, Cluster: u.ClusterOf(p)}
+		out.Peers = append(out.Peers, peer)
+	}
+	return out
+}
+
+// clusters explains what several clusters mean for an HTTP request. The probe ends before the balancer, which reads the test header.
+func (e *explainer) clusters() {
+	if e.Upstream == nil || e.Result == nil {
+		return
+	}
+	u := e.Result.Model.UpstreamNamed(model.UpstreamID(e.Upstream.ID))
+	if e.Upstream.Clusters == nil {
+		e.Upstream.Clusters = luapush.ClusterSharesOf(u)
+	}
+	if e.Reason == NoEndpoints && u.Clusters != nil && len(u.Peers) > 0 {
+		e.Why = "only clusters at weight 0 have endpoints for the Service"
+		e.Hints = nil // they are about the home's EndpointSlices
+		e.hint("`headgate clusters shift` gives a cluster a share")
+	}
+	name, given := e.asked.clusterHeader()
+	switch {
+	case !given:
+	case u.Clusters == nil:
+		e.hint("the header %s is ignored, because only the home cluster serves this Service", model.ClusterHeader)
+	case !slices.ContainsFunc(u.Clusters.TestNetworks, func(p netip.Prefix) bool { return p.Contains(e.asked.client) }):
+		e.hint("the header %s is ignored, because %s is not in clusterTestNetworks; --client names another address",
+			model.ClusterHeader, e.asked.client)
+	case e.Outcome == Backend:
+		e.selectCluster(name)
+	}
+}
+
+func (e *explainer) selectCluster(name string) {
+	e.Filters = append(e.Filters, fmt.Sprintf("the header %s selects the cluster %q, and bypasses the caches", model.ClusterHeader, name))
+	e.Upstream.Peers = slices.DeleteFunc(e.Upstream.Peers, func(p luapush.Peer) bool { return p.Cluster != name })
+	if len(e.Upstream.Peers) == 0 {
+		e.Outcome = Failure
+		e.Status = http.StatusServiceUnavailable
+		e.Sent = nil
+		e.Reason = NoEndpoints
+		e.Why = fmt.Sprintf("the Service has no endpoint in a cluster named %q", name)
+	}
+}
+
+func (p *parsed) clusterHeader() (value string, given bool) {
+	for _, line := range p.header {
+		if name, value, _ := strings.Cut(line, ":"); strings.EqualFold(name, model.ClusterHeader) {
+			return strings.TrimSpace(value), true
+		}
+	}
+	return "", false
+}

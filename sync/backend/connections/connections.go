@@ -1,0 +1,82 @@
+// Package connections lists the connections that the other processes of this host have open to backends (sock_diag(7)). It finds those
+// of nginx, also in workers from before a reload, and those of the stream process. It needs no privileges.
+package connections
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"headgate/gateway/model"
+)
+
+// Connection is a socket with a remote address.
+type Connection struct {
+	LocalPort uint16
+	Remote    netip.AddrPort
+	inode     uint32
+}
+
+// OfOtherProcesses lists the connections to the wanted addresses. It leaves out those of this process, such as health checks and probes.
+func OfOtherProcesses(transport model.Transport, wanted func(netip.AddrPort) bool) ([]Connection, error) {
+	before, err := list(transport, wanted)
+	if err != nil || len(before) == 0 {
+		return nil, err
+	}
+	foreign := map[uint32]bool{}
+	for _, c := range before {
+		foreign[c.inode] = true
+	}
+	if err := deleteOwnSockets(foreign); err != nil {
+		return nil, err
+	}
+	// A probe may have ended before this process's sockets were read. It is missing from a second list.
+	after, err := list(transport, wanted)
+	return slices.DeleteFunc(after, func(c Connection) bool { return !foreign[c.inode] }), err
+}
+
+func list(transport model.Transport, wanted func(netip.AddrPort) bool) ([]Connection, error) {
+	dump := netlink.SocketDiagTCP
+	if transport == model.UDP {
+		dump = netlink.SocketDiagUDP
+	}
+	var found []Connection
+	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
+		sockets, err := dump(family)
+		if family == unix.AF_INET6 && errors.Is(err, unix.ENOENT) {
+			continue // the kernel has no IPv6
+		}
+		if err != nil {
+			return nil, fmt.Errorf("list the sockets, which needs the kernel module %s_diag: %w", transport, err)
+		}
+		for _, s := range sockets {
+			ip, _ := netip.AddrFromSlice(s.ID.Destination)
+			remote := netip.AddrPortFrom(ip.Unmap(), s.ID.DestinationPort)
+			if s.INode != 0 && wanted(remote) { // a closed socket has no inode
+				found = append(found, Connection{s.ID.SourcePort, remote, s.INode})
+			}
+		}
+	}
+	return found, nil
+}
+
+func deleteOwnSockets(inodes map[uint32]bool) error {
+	const folder = "/proc/self/fd/"
+	entries, err := os.ReadDir(folder)
+	if err != nil {
+		return fmt.Errorf("list the sockets of this process: %w", err)
+	}
+	for _, entry := range entries {
+		target, _ := os.Readlink(folder + entry.Name()) // it may be closed by now
+		var inode uint32
+		if _, err := fmt.Sscanf(target, "socket:[%d]", &inode); err == nil {
+			delete(inodes, inode)
+		}
+	}
+	return nil
+}
