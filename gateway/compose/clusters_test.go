@@ -142,3 +142,14 @@ func TestACompanionLendsItsNodePort(t *testing.T) {
 		}
 	}
 }
+
+func TestBalancedCookiesGetAKeyWithSeveralClusters(t *testing.T) {
+	c := newTwoClusters(t)
+	c.routeToWeb("sticky", "nginx.ingress.kubernetes.io/affinity: cookie")
+	for _, u := range c.expect(blueAndGreen).Model.Upstreams {
+		if u.Cookie != nil && u.Cookie.Key != "" {
+			return
+		}
+	}
+	t.Error("no cookie has a key, so a client could make up a cookie for the cluster at weight 0")
+}

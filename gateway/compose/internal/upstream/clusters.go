@@ -64,6 +64,11 @@ func (u *upstreamBuild) fromClusters(covering []*snapshot.Cluster) {
 		return cmp.Compare(precedence(clusters.Shares[b.Cluster]), precedence(clusters.Shares[a.Cluster]))
 	})
 	u.balancing.upstream.Clusters = clusters
+	if cookie := u.balancing.upstream.Cookie; cookie != nil && cookie.Key == "" { // a balanced cookie names its cluster by a keyed hash
+		keyed := *cookie
+		keyed.Key = cookieKey(&u.service.Meta)
+		u.balancing.upstream.Cookie = &keyed
+	}
 	u.balancing.upstream.Check = commonCheck(parts)
 }
 
