@@ -166,7 +166,7 @@ func TestParsePeers(t *testing.T) {
 		want []Peer
 		bad  bool
 	}{
-		{`{"upstream":"u","peers":[{"address":"10.0.0.1:80","weight":2,"draining":true}]}`, []Peer{{"10.0.0.1:80", 2, true}}, false},
+		{`{"upstream":"u","peers":[{"address":"10.0.0.1:80","weight":2,"draining":true}]}`, []Peer{{"10.0.0.1:80", 2, true, ""}}, false},
 		{`{"peers":{}}`, nil, false},
 		{`{"peers":7}`, nil, true},
 		{`x`, nil, true},
