@@ -216,6 +216,16 @@ export interface Operations {
     };
     response: AcmeImportResult;
   };
+  /** What each host still has in a cluster. Idle keepalive connections count until a second after the first call. */
+  getClusterDrain: {
+    method: "GET";
+    path: "/clusters/{name}/drain";
+    query: {
+      sessionIdleSeconds?: number;
+    };
+    body: undefined;
+    response: ClustersDrain;
+  };
   /** The clusters behind the gateway, with their health, shares and missing Services. */
   listClusters: {
     method: "GET";
@@ -965,6 +975,22 @@ export interface ClustersDetails {
   problems?: string[];
 }
 
+export interface ClustersDrain {
+  cluster: string;
+  drained: boolean;
+  hosts: ClustersHostDrain[] | null;
+}
+
+export interface ClustersHostDrain {
+  name: string;
+  left?: string[];
+  connections: number;
+  kernelConnections: number;
+  lastRequestSeconds?: number;
+  lastSessionSeconds?: number;
+  error?: string;
+}
+
 export interface ClustersMissing {
   service: string;
   why: string;
@@ -1168,6 +1194,7 @@ export interface ExplainUpstream {
   algorithm?: string;
   peers: LuapushPeer[] | null;
   among?: string[];
+  clusters?: LuapushClusterShare[];
 }
 
 export interface FloatingAssignment {
@@ -1306,16 +1333,26 @@ export interface LoglevelAnswer {
   level: string;
 }
 
+export interface LuapushClusterShare {
+  name: string;
+  weight: number;
+  standby?: boolean;
+  percent: number;
+  endpoints: number;
+}
+
 export interface LuapushPeer {
   address: string;
   weight: number;
   draining: boolean;
+  cluster?: string;
 }
 
 export interface LuapushPeerView {
   address: string;
   weight: number;
   draining: boolean;
+  cluster?: string;
   down: boolean;
   ejectedMs: number;
   ejections: number;
@@ -1333,6 +1370,7 @@ export interface LuapushUpstreamPeers {
   panic: boolean;
   queued: number;
   peers: LuapushPeerView[] | null;
+  clusters?: LuapushClusterShare[];
 }
 
 export interface ManifeststoreManifest {
@@ -1475,6 +1513,7 @@ export interface PeersPod {
   address: string;
   name?: string;
   node?: string;
+  cluster?: string;
   state: string;
   why?: string;
   peer?: LuapushPeerView;
@@ -1492,6 +1531,7 @@ export interface PeersService {
   algorithm?: string;
   panic: boolean;
   queued: number;
+  clusters?: LuapushClusterShare[];
   proxyError?: string;
   problems?: AdminProblem[];
 }
@@ -1504,6 +1544,7 @@ export interface PeersUpstream {
   ejected: number;
   inFlight: number;
   panic: boolean;
+  clusters?: LuapushClusterShare[];
 }
 
 export interface PeersUpstreamPage {
@@ -1785,6 +1826,7 @@ export interface ServicesService {
   peers: number;
   listener?: string;
   backends?: ServicesBackend[];
+  clusters?: LuapushClusterShare[];
   moreServerNames?: number;
   nodes?: ServicesNode[];
   notDirect?: string;

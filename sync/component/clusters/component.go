@@ -24,7 +24,7 @@ func Component(h *component.Host) component.Component {
 	c.AfterSync = m.afterSync
 	c.CatchUp = m.catchUp
 	c.Status = func(s *admin.Status) { s.Clusters = m.states() }
-	c.Topics = map[gossip.Topic]http.Handler{recordTopic: m.groupHandler()}
+	c.Topics = map[gossip.Topic]http.Handler{recordTopic: m.groupHandler(), drainTopic: m.drainHandler()}
 	c.Metrics = collector(m.Details)
 	c.Service = m
 	return c
@@ -36,6 +36,7 @@ type shiftInput struct {
 
 func (m *Manager) operations() []api.Operation {
 	return []api.Operation{
+		m.drainOperation(),
 		api.Read("listClusters", "GET /clusters", "The clusters behind the gateway, with their health, shares and missing Services.",
 			func(ctx context.Context, _ api.None) (Overview, error) { return m.Overview(ctx), nil }),
 		api.Write("shiftClusters", "POST /clusters/shift", "Change the clusters' shares of the traffic on all hosts of the group.",

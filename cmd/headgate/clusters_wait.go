@@ -1,0 +1,103 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"headgate/sync/api/admin"
+	"headgate/sync/component/clusters"
+)
+
+// drainPollInterval is a little longer than the second in which nginx's workers report their requests.
+const drainPollInterval = 1200 * time.Millisecond
+
+func newClustersWaitCommand() *cobra.Command {
+	output := textOutput
+	var timeout, sessionIdle time.Duration
+	cmd := &cobra.Command{
+		Use:   "wait CLUSTER",
+		Short: "Wait until no host sends traffic to a cluster",
+		Long: `wait returns when a cluster has drained on all hosts of the group, so that you can shut it down. Until then, it prints
+what is left: requests in flight, WebSockets, TCP connections, UDP flows, and recent requests of sticky sessions. Idle
+keepalive connections and health checks do not count. A host that cannot be asked does not count as drained.
+
+It fails at once if the cluster still has a share of the traffic, or is the home and serves some Services alone.
+
+Exit codes:
+  0  the cluster has drained
+  1  the timeout has passed, or the cluster still gets new traffic
+  2  the daemon does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
+		Example: `  headgate clusters wait blue
+  headgate clusters wait blue --timeout 2h --session-idle 30m`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if timeout <= 0 || sessionIdle < 0 {
+				return usageError(errors.New("--timeout must be positive, and --session-idle must not be negative: write a time such as 10m"))
+			}
+			path := fmt.Sprintf("/clusters/%s/drain?sessionIdleSeconds=%.0f", url.PathEscape(args[0]), math.Ceil(sessionIdle.Seconds()))
+			drain, err := awaitClusterDrain(cmd, timeout, func() (clusters.Drain, error) {
+				return callAPI[clusters.Drain](cmd, admin.Request{Path: path})
+			})
+			if err != nil {
+				return err
+			}
+			return printWithFaults(cmd, output, drain, printClusterDrain, len(leftInCluster(drain)))
+		},
+	}
+	cmd.Flags().DurationVar(&timeout, "timeout", 10*time.Minute, "give up after this `time`")
+	cmd.Flags().DurationVar(&sessionIdle, "session-idle", time.Minute, "sticky sessions count until they have been idle for this `time`")
+	return withCallFlags(cmd, &output)
+}
+
+// awaitClusterDrain returns the last response, also after the timeout. A request that has just begun may be missing from one response,
+// so the cluster must be drained in two in a row.
+func awaitClusterDrain(cmd *cobra.Command, timeout time.Duration, ask func() (clusters.Drain, error)) (clusters.Drain, error) {
+	deadline := time.Now().Add(timeout)
+	last, err := ask() // not printed, because it still counts the idle keepalive connections
+	if err != nil {
+		return last, err
+	}
+	printed := ""
+	for {
+		select {
+		case <-cmd.Context().Done():
+			return last, fmt.Errorf("wait for cluster %s: %w", last.Cluster, cmd.Context().Err())
+		case <-time.After(drainPollInterval):
+		}
+		drain, err := ask()
+		if err != nil || drain.Drained && last.Drained || !drain.Drained && time.Now().After(deadline) {
+			return drain, err
+		}
+		if left := strings.Join(leftInCluster(drain), "\n"); left != "" && left != printed {
+			fmt.Fprintln(cmd.ErrOrStderr(), left)
+			printed = left
+		}
+		last = drain
+	}
+}
+
+// leftInCluster returns a line for each host on which the cluster has not drained.
+func leftInCluster(drain clusters.Drain) []string {
+	var lines []string
+	for _, host := range drain.Hosts {
+		if len(host.Left) > 0 {
+			lines = append(lines, host.Name+": "+strings.Join(host.Left, "; "))
+		}
+	}
+	return lines
+}
+
+func printClusterDrain(w io.Writer, drain clusters.Drain) error {
+	if drain.Drained {
+		return sentence("cluster %s has drained on all hosts", drain.Cluster)(w)
+	}
+	return sentence("cluster %s has not drained in time:\n  %s", drain.Cluster, strings.Join(leftInCluster(drain), "\n  "))(w)
+}

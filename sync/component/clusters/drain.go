@@ -1,0 +1,182 @@
+package clusters
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/snapshot"
+	"headgate/sync/api"
+	"headgate/sync/api/vipclient"
+	"headgate/sync/component"
+	"headgate/sync/gossip"
+	"headgate/sync/group"
+)
+
+// This file asks all hosts of the group whether they still use a cluster, for `headgate clusters wait`.
+
+const (
+	drainTopic gossip.Topic = "clusters-drain"
+	// recentRequest must be longer than the second in which nginx's workers report.
+	recentRequest = 3 * time.Second
+)
+
+// Drain is the response of GET /clusters/{name}/drain.
+type Drain struct {
+	Cluster string `json:"cluster"`
+	// Drained is true if no host has anything left.
+	Drained bool        `json:"drained"`
+	Hosts   []HostDrain `json:"hosts"`
+}
+
+// HostDrain is what one host still has in a cluster.
+type HostDrain struct {
+	Name string `json:"name"`
+	// Left says what keeps the cluster in use, such as "open connections: 2". It is empty if the cluster has drained on this host.
+	Left []string `json:"left,omitempty"`
+	// Connections counts the requests in flight, the WebSockets and the connections of the stream process.
+	Connections int `json:"connections"`
+	// KernelConnections counts the connections and UDP flows that the kernel forwards.
+	KernelConnections uint64 `json:"kernelConnections"`
+	// LastRequest is how many seconds ago a request went to the cluster. LastSession is the same for requests of sticky sessions.
+	LastRequest *float64 `json:"lastRequestSeconds,omitempty"`
+	LastSession *float64 `json:"lastSessionSeconds,omitempty"`
+	// Error says why the figures are not known.
+	Error string `json:"error,omitempty"`
+}
+
+type drainInput struct {
+	Name               string `path:"name" doc:"The name of the cluster."`
+	SessionIdleSeconds int    `query:"sessionIdleSeconds" doc:"Sticky sessions count until they have been idle for this long."`
+}
+
+func (m *Manager) drainOperation() api.Operation {
+	return api.Read("getClusterDrain", "GET /clusters/{name}/drain",
+		"What each host still has in a cluster. Idle keepalive connections count until a second after the first call.", m.drain)
+}
+
+func (m *Manager) drain(ctx context.Context, in drainInput) (Drain, error) {
+	if !isListed(m.state.Load().clusters, in.Name) {
+		return Drain{}, api.Errorf(http.StatusNotFound, "there is no cluster %q: `headgate clusters` lists them", in.Name)
+	}
+	if run, c := m.servedCluster(in.Name); c != nil {
+		if why := whyNeverDrains(run.Result, c); why != "" {
+			return Drain{}, api.Errorf(http.StatusConflict, "%s", why)
+		}
+	}
+	hosts := append([]HostDrain{m.drainHere(ctx, in.Name)}, m.drainOfPartners(ctx, in.Name)...)
+	return judgeDrain(in.Name, hosts, time.Duration(in.SessionIdleSeconds)*time.Second), nil
+}
+
+// servedCluster returns the last sync run and a cluster in it. The cluster is nil if that run did not have it.
+func (m *Manager) servedCluster(name string) (*component.Sync, *snapshot.Cluster) {
+	if run := m.served.Load(); run != nil {
+		for _, c := range run.Objects.Clusters {
+			if c.Name == name {
+				return run, c
+			}
+		}
+	}
+	return nil, nil
+}
+
+// whyNeverDrains says why a cluster keeps getting new traffic, or returns "".
+func whyNeverDrains(r *compose.Result, c *snapshot.Cluster) string {
+	if c.Share.Weight > 0 {
+		return fmt.Sprintf("cluster %s still has a share of the traffic: run `headgate clusters shift %[1]s=0` first", c.Name)
+	}
+	for _, namespace := range slices.Sorted(maps.Keys(c.NamespaceShares)) {
+		if c.NamespaceShares[namespace].Weight > 0 {
+			return fmt.Sprintf("cluster %s still has a share of namespace %s: run `headgate clusters shift %[1]s=0` first", c.Name, namespace)
+		}
+	}
+	alone := map[string]bool{}
+	for _, b := range r.Backends {
+		if c.Home && b.Cluster == "" && len(b.Endpoints) > 0 && r.Model.UpstreamNamed(b.Upstream).Clusters == nil {
+			alone[b.Service.String()] = true
+		}
+	}
+	if len(alone) == 0 {
+		return ""
+	}
+	const mostListed = 5
+	names := slices.Sorted(maps.Keys(alone))
+	if len(names) > mostListed {
+		names = append(names[:mostListed], fmt.Sprintf("and %d more", len(names)-mostListed))
+	}
+	return fmt.Sprintf("cluster %s is the home, and only the home serves %s: choose another home with `headgate clusters home` first",
+		c.Name, strings.Join(names, ", "))
+}
+
+func (m *Manager) drainHandler() http.Handler {
+	return group.Handler(func(ctx context.Context, in group.Message[string]) group.Message[HostDrain] {
+		return group.Message[HostDrain]{Head: m.drainHere(ctx, in.Head)}
+	})
+}
+
+func (m *Manager) drainOfPartners(ctx context.Context, cluster string) []HostDrain {
+	var mu sync.Mutex // guards byName
+	byName := m.silentHosts(ctx)
+	partners := m.askPartners(ctx, func(ctx context.Context, host string) error {
+		out, err := group.Ask[HostDrain](ctx, m.host.Channel(drainTopic), host, group.Message[string]{Head: cluster})
+		mu.Lock()
+		defer mu.Unlock()
+		byName[host] = out.Head
+		return err
+	})
+	for _, p := range partners {
+		if p.Error != "" {
+			byName[p.Name] = HostDrain{Name: p.Name, Error: "it cannot be asked: " + p.Error}
+		}
+	}
+	return slices.SortedFunc(maps.Values(byName), func(a, b HostDrain) int { return strings.Compare(a.Name, b.Name) })
+}
+
+// silentHosts returns the members of the group that this host does not hear. They may still serve clients behind a network partition.
+func (m *Manager) silentHosts(ctx context.Context) map[string]HostDrain {
+	silent := map[string]HostDrain{}
+	if !m.host.InGroup() {
+		return silent
+	}
+	status, err := vipclient.Ask(ctx, vipclient.PathsOf(m.host.Config))
+	if err != nil {
+		return map[string]HostDrain{"(group)": {Name: "(group)", Error: err.Error()}}
+	}
+	for _, member := range status.Members {
+		if name := string(member.Host); !member.Alive && name != m.host.Name {
+			silent[name] = HostDrain{Name: name, Error: "it cannot be asked, because it is down or cut off: see `headgate vip`"}
+		}
+	}
+	return silent
+}
+
+// judgeDrain fills in what is left on each host.
+func judgeDrain(cluster string, hosts []HostDrain, sessionIdle time.Duration) Drain {
+	d := Drain{Cluster: cluster, Drained: true}
+	within := func(seconds *float64, limit time.Duration) bool { return seconds != nil && *seconds < limit.Seconds() }
+	for _, h := range hosts {
+		if h.Error != "" {
+			h.Left = append(h.Left, h.Error)
+		}
+		if h.Connections > 0 {
+			h.Left = append(h.Left, fmt.Sprintf("open requests and connections: %d", h.Connections))
+		}
+		if h.KernelConnections > 0 {
+			h.Left = append(h.Left, fmt.Sprintf("connections in the kernel: %d", h.KernelConnections))
+		}
+		if within(h.LastSession, sessionIdle) {
+			h.Left = append(h.Left, fmt.Sprintf("requests of sticky sessions in the last %s", sessionIdle))
+		} else if within(h.LastRequest, recentRequest) {
+			h.Left = append(h.Left, fmt.Sprintf("requests in the last %s", recentRequest))
+		}
+		d.Drained = d.Drained && len(h.Left) == 0
+		d.Hosts = append(d.Hosts, h)
+	}
+	return d
+}

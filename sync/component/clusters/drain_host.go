@@ -1,0 +1,129 @@
+package clusters
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"headgate/gateway/forward"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+	"headgate/sync/backend/connections"
+	"headgate/sync/component"
+	"headgate/sync/nginx/luapush"
+)
+
+// drainHere counts what this host still has in a cluster.
+func (m *Manager) drainHere(ctx context.Context, name string) HostDrain {
+	h := HostDrain{Name: m.host.Name}
+	run, c := m.servedCluster(name)
+	if c == nil {
+		h.Error = fmt.Sprintf("it has not applied a configuration with cluster %s: see `headgate status` on that host", name)
+		return h
+	}
+	if h.Error = whyNeverDrains(run.Result, c); h.Error != "" {
+		return h
+	}
+	addresses := backendAddresses(run, c)
+	err := m.countSockets(ctx, &h, run.Result.Model, name, addresses)
+	if err == nil && slices.ContainsFunc(run.Result.Model.Streams, (*model.Stream).InKernel) {
+		var figures map[forward.Key]forward.Figures
+		if figures, err = m.host.Forwarded(ctx); err == nil {
+			h.KernelConnections, err = countKernelFlows(run.Result.Model, figures, addresses)
+		}
+	}
+	if err != nil {
+		h.Error = err.Error()
+	}
+	return h
+}
+
+// backendAddresses returns the addresses at which connections to a cluster end. Pods that are no longer ready are included, because they
+// keep their connections. Port 0 stands for a node with direct return.
+func backendAddresses(run *component.Sync, c *snapshot.Cluster) map[netip.AddrPort]bool {
+	addresses := map[netip.AddrPort]bool{}
+	add := func(ips []netip.Addr, port uint16) {
+		for _, ip := range ips {
+			addresses[netip.AddrPortFrom(ip.Unmap(), port)] = true
+		}
+	}
+	served := map[snapshot.Key]bool{}
+	nodePorts := map[uint16]bool{0: true}
+	for _, b := range run.Result.Backends {
+		if b.Cluster == c.Qualifier() {
+			served[b.Service] = true
+			nodePorts[b.NodePort] = true
+		}
+	}
+	objects := cmp.Or(c.Objects, run.Objects)
+	for _, slice := range objects.EndpointSlices {
+		if !served[slice.Service] {
+			continue
+		}
+		for _, endpoint := range slice.Endpoints {
+			for _, port := range slice.Ports {
+				add(endpoint.Addresses, port.Number)
+			}
+		}
+	}
+	for _, node := range objects.Nodes {
+		for port := range nodePorts {
+			add(node.InternalIPs, port)
+			add(node.ExternalIPs, port)
+		}
+	}
+	// Pod networks may overlap. The model says which cluster this host reaches at an address.
+	own := map[netip.AddrPort]bool{}
+	for _, u := range run.Result.Model.Upstreams {
+		for _, p := range u.Peers {
+			own[p.Address] = own[p.Address] || u.ClusterOf(p) == c.Name
+			addresses[p.Address] = own[p.Address]
+		}
+	}
+	return addresses
+}
+
+// countSockets counts the connections of nginx and the stream process, without nginx's idle keepalive connections.
+func (m *Manager) countSockets(ctx context.Context, h *HostDrain, served *model.Model, name string, to map[netip.AddrPort]bool) error {
+	activity, err := m.host.Proxy.ClusterActivity(ctx, name)
+	if err != nil {
+		return fmt.Errorf("ask the proxy: %w", err)
+	}
+	h.LastRequest = activity.LastRequest
+	h.LastSession = activity.LastSession
+	transports := []model.Transport{model.TCP}
+	if slices.ContainsFunc(served.Streams, func(s *model.Stream) bool { return s.Transport == model.UDP && !s.InKernel() }) {
+		transports = append(transports, model.UDP)
+	}
+	for _, transport := range transports {
+		open, err := connections.OfOtherProcesses(transport, func(remote netip.AddrPort) bool { return to[remote] })
+		if err != nil {
+			return err
+		}
+		for _, c := range open {
+			if transport == model.UDP || !activity.Idle[luapush.Connection{LocalPort: c.LocalPort, Remote: c.Remote}] {
+				h.Connections++
+			}
+		}
+	}
+	return nil
+}
+
+func countKernelFlows(served *model.Model, figures map[forward.Key]forward.Figures, to map[netip.AddrPort]bool) (uint64, error) {
+	var count uint64
+	for _, s := range served.Streams {
+		f := figures[forward.KeyOf(s)]
+		if s.InKernel() && f.Active > 0 && f.ActiveByPeer == nil {
+			return 0, errors.New("its VIP process is of an older release, and cannot count connections by cluster: restart headgate-vip")
+		}
+		for peer, active := range f.ActiveByPeer {
+			if to[peer] {
+				count += active
+			}
+		}
+	}
+	return count, nil
+}

@@ -1,0 +1,76 @@
+package clusters
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/forward"
+	"headgate/gateway/model"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+	"headgate/sync/component"
+)
+
+func TestOneHostKeepsAClusterFromDraining(t *testing.T) {
+	for want, host := range map[string]HostDrain{
+		"":                                 {LastRequest: new(4.0), LastSession: new(61.0)},
+		"it cannot be asked":               {Error: "it cannot be asked"},
+		"open requests and connections: 2": {Connections: 2},
+		"connections in the kernel: 1":     {KernelConnections: 1},
+		"requests in the last 3s":          {LastRequest: new(0.0)},
+		"requests of sticky sessions in the last 1m0s": {LastRequest: new(59.0), LastSession: new(59.0)},
+	} {
+		d := judgeDrain("blue", []HostDrain{host, {}}, time.Minute)
+		if got := strings.Join(d.Hosts[0].Left, "; "); got != want || d.Drained != (want == "") {
+			t.Errorf("drained: %t with %q left, want %q", d.Drained, got, want)
+		}
+	}
+}
+
+func TestClustersThatNeverDrain(t *testing.T) {
+	login := &reach.Backend{Terms: reach.Terms{Service: snapshot.Key{Namespace: "auth", Name: "login"}}, Endpoints: []reach.Endpoint{{}}}
+	r := &compose.Result{Model: &model.Model{}, Backends: []*reach.Backend{login}}
+	for want, cluster := range map[string]*snapshot.Cluster{
+		"":                                {Share: snapshot.Share{Standby: true}},
+		"a share of the traffic":          {Share: snapshot.Share{Weight: 1}},
+		"a share of namespace shop":       {NamespaceShares: map[string]snapshot.Share{"blog": {}, "shop": {Weight: 1}}},
+		"only the home serves auth/login": {Home: true},
+	} {
+		if got := whyNeverDrains(r, cluster); !strings.Contains(got, want) || want == "" && got != "" {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestKernelFlowsCountForTheirCluster(t *testing.T) {
+	ready := netip.MustParseAddrPort("10.0.0.1:80")
+	terminating := netip.MustParseAddrPort("10.0.0.2:80")
+	ofGreen := netip.MustParseAddrPort("10.0.0.3:80") // a pod of blue has the same address
+	slice := &snapshot.EndpointSlice{Ports: []snapshot.EndpointPort{{Number: 80}}}
+	var f forward.Figures
+	for _, pod := range []netip.AddrPort{ready, terminating, ofGreen} {
+		slice.Endpoints = append(slice.Endpoints, snapshot.Endpoint{Addresses: []netip.Addr{pod.Addr()}})
+		f.AddActive(pod)
+	}
+	stream := &model.Stream{Address: netip.MustParseAddrPort("192.0.2.1:80"), Transport: model.TCP}
+	served := &model.Model{Streams: []*model.Stream{stream}, Upstreams: []*model.Upstream{{
+		Peers:    []model.Peer{{Address: ready}, {Address: ofGreen, Cluster: 1}},
+		Clusters: &model.Clusters{Shares: []model.ClusterShare{{Name: "blue"}, {Name: "green"}}},
+	}}}
+	addresses := backendAddresses(&component.Sync{
+		Result:  &compose.Result{Model: served, Backends: []*reach.Backend{{}}},
+		Objects: &snapshot.Snapshot{EndpointSlices: []*snapshot.EndpointSlice{slice}},
+	}, &snapshot.Cluster{Name: "blue", Home: true})
+
+	figures := map[forward.Key]forward.Figures{forward.KeyOf(stream): f}
+	if got, err := countKernelFlows(served, figures, addresses); got != 2 || err != nil {
+		t.Errorf("blue has %d connections (%v), want 2", got, err)
+	}
+	figures[forward.KeyOf(stream)] = forward.Figures{Active: 3}
+	if _, err := countKernelFlows(served, figures, addresses); err == nil {
+		t.Error("the connections of an older VIP process count as drained")
+	}
+}

@@ -1,0 +1,98 @@
+package policy_test
+
+import (
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"headgate/test/product"
+)
+
+// Blue is the folder of manifests. Green cannot be read, so it has no endpoints.
+const clusterSettings = cacheSettings + `
+clusters: [{name: blue, home: true}, {name: green, kubeconfig: /nonexistent/green, namespaces: ["*"]}]
+clusterTestNetworks: [127.0.0.1/32]`
+
+const toBlue, toGreen = "Headgate-Cluster: blue", "Headgate-Cluster: green"
+
+func TestSeveralClusters(t *testing.T) {
+	t.Parallel()
+	d := newDaemon(t, clusterSettings)
+	d.Start()
+	t.Run("the response cache", func(t *testing.T) { clusterHeaderSkipsTheCache(d.site(t)) })
+	t.Run("authentication", func(t *testing.T) { clusterHeaderSkipsNoCheck(d.site(t)) })
+	t.Run("a shift", func(t *testing.T) { clusterDrainsAfterAShift(d.site(t)) })
+}
+
+func clusterHeaderSkipsTheCache(s *site) {
+	s.backend("web", &cacheOrigin{})
+	s.policy("cached", "cache: {ttl: 1h}")
+	s.ingress("web", "/", "cached")
+	c := cacheClient{site: s, base: "http://" + s.host}
+	s.await(get(c.base+"/ready"), "200")
+	c.gets("BYPASS", "/", toBlue)
+	stored := c.stores("/")
+	c.gets("BYPASS", "/", toBlue)
+	s.expect(get(c.base+"/", toGreen), "503")
+	c.via = s.transport("127.0.0.2")
+	if got := c.gets("HIT", "/", toGreen); got != stored {
+		s.t.Errorf("a client outside the test networks got %q, want %q", got, stored)
+	}
+}
+
+func clusterHeaderSkipsNoCheck(s *site) {
+	var asked atomic.Int32
+	s.backend("auth", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		asked.Add(1)
+		if r.Header.Get("X-Badge") == "" {
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	}))
+	s.ingress("web", "/", "", "auth-url", "http://auth."+s.namespace+".svc/", "auth-cache-key", "$http_x_badge")
+	url := "http://" + s.host + "/"
+	s.await(get(url, toBlue), "401")
+	s.expect(get(url, toGreen), "401")
+	asked.Store(0)
+	for range 3 {
+		s.expect(get(url, "X-Badge: 1"), "web")
+		s.expect(get(url, "X-Badge: 1", toBlue), "web")
+	}
+	if got := asked.Load(); got != 4 {
+		s.t.Errorf("the server was asked %d times, want once for the plain requests and once for each of the three tests", got)
+	}
+}
+
+func clusterDrainsAfterAShift(s *site) {
+	prints := func(want string, args ...string) {
+		s.t.Helper()
+		if got := s.Output(args...); !strings.Contains(got, want) {
+			s.t.Errorf("%q does not print %q:\n%s", args, want, got)
+		}
+	}
+	s.backend("web", &cacheOrigin{})
+	s.gateway("")
+	s.route("web", "", "{backendRefs: [{name: web, port: 80}], sessionPersistence: {type: Header, sessionName: X-Session}}")
+	url := "http://" + s.routeHost + "/"
+	session := "X-Session: " + s.await(get(url), "200").header.Get("X-Session")
+	s.expect(get(url, session), "200")
+	s.expect(get(url, session, toGreen), "503")
+	prints("blue 100%, green 0% (no endpoints)", "explain", url)
+	prints(`no endpoint in a cluster named "green"`, "explain", url, "-H", toGreen, "--client", "127.0.0.1")
+	prints(" in blue", "backends", s.namespace+"/web")
+	prints("still has a share", "clusters", "wait", "blue")
+
+	stream, err := (&http.Client{Transport: s.transport("")}).Get(url + "?live")
+	product.Must(s.t, err)
+	defer stream.Body.Close()
+	s.expect(get(url), "200") // leaves an idle keepalive connection
+	prints("100", "clusters", "shift", "green=100", "--force")
+	s.expect(get(url), "503")
+	prints("only clusters at weight 0", "explain", url)
+	product.Until(s.t, "only the stream and the session are left", func() bool {
+		got := s.Output("clusters", "wait", "blue", "--timeout=1ms", "--session-idle=1h")
+		return strings.Contains(got, "open requests and connections: 1; requests of sticky sessions")
+	})
+	stream.Body.Close()
+	prints("has drained on all hosts", "clusters", "wait", "blue", "--session-idle=0", "--timeout=30s")
+}
