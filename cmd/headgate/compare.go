@@ -217,7 +217,7 @@ func (f *compareFlags) objects(cmd *cobra.Command, c config.Config, files []stri
 		}
 		files = c.Manifests
 	}
-	if err := readManifests(cmd, files, add); err != nil {
+	if _, err := readManifests(cmd, files, add); err != nil {
 		return nil, usageError(err)
 	}
 	return all, nil

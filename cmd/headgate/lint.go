@@ -6,9 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -118,7 +116,7 @@ func lintInputs(stdin io.Reader, args []string) ([]lint.File, error) {
 	var files []lint.File
 	seen := map[string]bool{}
 	for _, arg := range args {
-		names, err := manifestsIn(arg)
+		names, _, err := manifestsIn(arg)
 		if err != nil {
 			return nil, err
 		}
@@ -144,25 +142,4 @@ func lintInputs(stdin io.Reader, args []string) ([]lint.File, error) {
 		return nil, errors.New("the input is empty: name files or folders of manifests, or pipe them in")
 	}
 	return files, nil
-}
-
-// manifestsIn lists the manifests below a folder, without hidden ones. Anything else stands for itself.
-func manifestsIn(path string) ([]string, error) {
-	if info, _ := os.Stat(path); path == "-" || info == nil || !info.IsDir() { // reading it reports the error
-		return []string{filepath.Clean(path)}, nil
-	}
-	var names []string
-	err := fs.WalkDir(os.DirFS(path), ".", func(name string, entry fs.DirEntry, err error) error {
-		hidden := name != "." && strings.HasPrefix(filepath.Base(name), ".")
-		switch {
-		case err != nil:
-			return fmt.Errorf("read the folder %s: %w", path, err)
-		case hidden && entry.IsDir():
-			return fs.SkipDir
-		case !hidden && !entry.IsDir() && slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(name))):
-			names = append(names, filepath.Join(path, name))
-		}
-		return nil
-	})
-	return names, err
 }

@@ -63,24 +63,6 @@ func (f *migrationFlags) check(paths []string, files ...string) error {
 	return nil
 }
 
-// readManifests hands add each file, and the manifests in each folder and below it.
-func readManifests(cmd *cobra.Command, paths []string, add func(name string, content []byte)) error {
-	for _, path := range paths {
-		files, err := manifestsIn(path)
-		if err != nil {
-			return err
-		}
-		for _, file := range files {
-			name, content, err := readFileOrStdin(cmd, file)
-			if err != nil {
-				return err
-			}
-			add(name, content)
-		}
-	}
-	return nil
-}
-
 // finish writes the files and the report, and prints that, or answer as JSON.
 func (f *migrationFlags) finish(cmd *cobra.Command, answer any, page *report.Page, files map[string][]byte) (err error) {
 	names := append(slices.Sorted(maps.Keys(files)), "report.txt", "report.html")

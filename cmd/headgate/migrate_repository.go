@@ -35,32 +35,22 @@ func readGitOps(cmd *cobra.Command, paths []string, namespace string, variables 
 		}
 		files.Variables[name] = value
 	}
-	files.SkippedFolders = skippedFolders(paths)
-	return files, readManifests(cmd, paths, files.Add)
+	skipped, err := readManifests(cmd, paths, files.Add)
+	if err != nil {
+		return nil, err
+	}
+	for _, folder := range skipped {
+		if mayHoldOverlay(folder) && !isNamed(folder.path, paths) {
+			files.SkippedFolders = append(files.SkippedFolders, folder.path)
+		}
+	}
+	return files, nil
 }
 
-// skippedFolders lists what manifestsIn leaves out although it may hold an overlay that protects a route: hidden folders with a
-// kustomization, and symbolic links to folders. It does not list those that the user has named, too.
-func skippedFolders(paths []string) (skipped []string) {
-	for _, root := range paths {
-		_ = fs.WalkDir(os.DirFS(root), ".", func(name string, entry fs.DirEntry, err error) error { // readManifests reports the errors
-			path := filepath.Join(root, name)
-			if err != nil || name == "." {
-				return err
-			}
-			hidden := entry.IsDir() && strings.HasPrefix(entry.Name(), ".")
-			info, statErr := os.Stat(path)
-			linked := entry.Type() == fs.ModeSymlink && statErr == nil && info.IsDir()
-			if (linked || hidden && entry.Name() != ".git" && hasKustomization(path)) && !isNamed(path, paths) {
-				skipped = append(skipped, path)
-			}
-			if hidden {
-				return fs.SkipDir
-			}
-			return nil
-		})
-	}
-	return skipped
+// mayHoldOverlay reports whether a skipped folder may hold a Kustomize overlay, which could add access control to a route. A link always
+// counts, because it may lead out of the repository, where the command reads nothing.
+func mayHoldOverlay(folder skippedFolder) bool {
+	return folder.isLink || filepath.Base(folder.path) != ".git" && hasKustomization(folder.path)
 }
 
 func hasKustomization(folder string) (found bool) {
