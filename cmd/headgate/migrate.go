@@ -1,13 +1,16 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"headgate/gateway/snapshot"
 	"headgate/migrate/convert"
 	"headgate/migrate/frame"
 	"headgate/migrate/gitops"
@@ -107,17 +110,17 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 	f.Set = f.set
 	f.Accepted = report.Accept(f.accept)
 	f.Now = time.Now()
-	cluster := &productReader{input: input}
+	var secretErr error
 	if f.kubeconfig != "" {
-		if err := cluster.read(cmd.Context(), f.kubeconfig, frame.Kinds(f.Products)); err != nil {
+		if err := f.readCluster(cmd.Context(), input, func(err error) { secretErr = err }); err != nil {
 			return err
 		}
 	}
 	files.InlineValues(input)
 	files.AddLoneValues(input, f.Products)
 	result, err := convert.Run(cmd.Context(), input, f.Options)
-	if cluster.failure != nil {
-		return &exitError{exitUnreachable, cluster.failure}
+	if secretErr != nil {
+		return secretErr
 	} else if err != nil {
 		return usageError(err)
 	}
@@ -133,6 +136,39 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 		return err
 	}
 	return &exitError{code: exitFailed}
+}
+
+// readCluster adds the objects of the cluster to the input. Secrets are fetched later, when the conversion asks for them, and onSecretError
+// receives the errors of that. All errors have an exit code.
+func (f *convertFlags) readCluster(ctx context.Context, input *frame.Input, onSecretError func(error)) error {
+	cluster, err := newClusterReader(f.kubeconfig, func(_ frame.Kind, finding report.Finding) {
+		input.Findings = append(input.Findings, finding)
+	})
+	if err != nil {
+		return err
+	}
+	input.Live = true
+	input.FetchSecret = func(key snapshot.Key) (secret frame.Map) {
+		err := cluster.get(ctx, frame.SecretKind(), key, func(_ frame.Kind, o *unstructured.Unstructured) error {
+			secret = frame.Plain(o.Object)
+			return nil
+		})
+		if err != nil {
+			onSecretError(err)
+		}
+		return secret
+	}
+	kinds := frame.Kinds(f.Products)
+	for _, k := range kinds {
+		if served := cluster.versionOf(k); k.Group == snapshot.GatewayGroup && served != "" {
+			input.Versions[k.Kind] = k.Group + "/" + served
+		}
+	}
+	return cluster.list(ctx, kinds, func(_ frame.Kind, o *unstructured.Unstructured) error {
+		o.SetManagedFields(nil)
+		input.Add(frame.NewObject("", frame.Plain(o.Object), ""))
+		return nil
+	})
 }
 
 // readFiles checks the flags first.

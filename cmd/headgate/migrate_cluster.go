@@ -2,19 +2,23 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"slices"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/rest"
 
 	"headgate/gateway/snapshot"
-	"headgate/migrate/ingressnginx"
+	"headgate/migrate/frame"
+	"headgate/migrate/report"
 	"headgate/sync/source/kubewatch"
 )
 
@@ -32,72 +36,91 @@ func dynamicClient(kubeconfig string) (dynamic.Interface, *rest.Config, error) {
 	return client, cluster, nil
 }
 
-// installationReader adds the objects of a cluster to the input of a migration.
-type installationReader struct {
+// clusterReader reads the objects of a cluster for a migration. Its constructor, list and get return errors that have an exit code.
+//
+// A kind that is not installed has no objects. A kind that cannot be read never passes for an empty one: the reader either reports it as
+// not judged or fails, as frame.Kind specifies.
+type clusterReader struct {
 	client dynamic.Interface
-	input  *ingressnginx.Input
+	// versions has the preferred version of each resource that the cluster serves.
+	versions map[schema.GroupResource]string
+	// failedGroups has the API groups whose discovery has failed, for example because Calico's own API server is down.
+	failedGroups map[string]error
+	// onUnreadable is called once for each kind that the migration has to do without, and reported has those kinds.
+	onUnreadable func(frame.Kind, report.Finding)
+	reported     map[schema.GroupResource]bool
 }
 
-// readInstallation returns errors that have an exit code.
-func readInstallation(ctx context.Context, kubeconfig string, input *ingressnginx.Input, o ingressnginx.Options) error {
-	client, _, err := dynamicClient(kubeconfig)
+// objectHandler receives the objects that a clusterReader has read.
+type objectHandler func(frame.Kind, *unstructured.Unstructured) error
+
+// newClusterReader asks the cluster which kinds it serves.
+func newClusterReader(kubeconfig string, onUnreadable func(frame.Kind, report.Finding)) (*clusterReader, error) {
+	client, cluster, err := dynamicClient(kubeconfig)
 	if err != nil {
-		return usageError(err)
+		return nil, usageError(err)
 	}
-	reader := installationReader{client, input}
-	resources := ingressnginx.Resources()
-	for _, r := range resources {
-		if r.ByName {
-			continue
+	finder, err := discovery.NewDiscoveryClientForConfig(cluster)
+	if err != nil {
+		return nil, usageError(fmt.Errorf("use %s: %w", kubeconfig, err))
+	}
+	r := &clusterReader{
+		client: client, onUnreadable: onUnreadable,
+		versions: map[schema.GroupResource]string{}, failedGroups: map[string]error{}, reported: map[schema.GroupResource]bool{},
+	}
+	lists, err := finder.ServerPreferredResources()
+	if partial, is := errors.AsType[*discovery.ErrGroupDiscoveryFailed](err); is {
+		for version := range partial.Groups {
+			r.failedGroups[version.Group] = apierrors.NewServiceUnavailable("the API " + version.String() + " is unavailable")
 		}
-		if err := reader.tolerate(r, reader.list(ctx, r)); err != nil {
-			return err
+	} else if err != nil {
+		return nil, &exitError{exitUnreachable, fmt.Errorf("list the kinds of the cluster: %w", err)}
+	}
+	for _, list := range lists {
+		version, _ := schema.ParseGroupVersion(list.GroupVersion) // the client has written it
+		for _, resource := range list.APIResources {
+			r.versions[schema.GroupResource{Group: version.Group, Resource: resource.Name}] = version.Version
 		}
 	}
-	for range 2 { // the first ConfigMaps may name others
-		wanted, err := input.Wanted(o)
-		if err != nil {
-			return usageError(err)
-		}
-		for _, ref := range wanted {
-			r := resources[slices.IndexFunc(resources, func(r ingressnginx.Resource) bool { return r.Kind == ref.Kind })]
-			if err := reader.tolerate(r, reader.get(ctx, r, ref.Key)); err != nil {
-				return err
-			}
+	if len(r.versions) == 0 {
+		return nil, &exitError{exitUnreachable, fmt.Errorf("the server in %s lists no kinds; check that it is an API server", kubeconfig)}
+	}
+	return r, nil
+}
+
+func resourceOf(k frame.Kind) schema.GroupResource {
+	return schema.GroupResource{Group: k.Group, Resource: k.Resource}
+}
+
+// versionOf returns "" if the cluster does not serve the kind.
+func (r *clusterReader) versionOf(k frame.Kind) string { return r.versions[resourceOf(k)] }
+
+func (r *clusterReader) clientOf(k frame.Kind) dynamic.NamespaceableResourceInterface {
+	return r.client.Resource(resourceOf(k).WithVersion(r.versionOf(k)))
+}
+
+// list passes the objects of the kinds, from all namespaces, to add.
+func (r *clusterReader) list(ctx context.Context, kinds []frame.Kind, add objectHandler) error {
+	for _, k := range kinds {
+		if err := r.listKind(ctx, k, add); err != nil && !r.continueWithout(k, err) {
+			return &exitError{exitUnreachable, fmt.Errorf("read %s: %w", subjectOfKind(k), err)}
 		}
 	}
 	return nil
 }
 
-// tolerate goes on without an optional kind that may not be read.
-func (c installationReader) tolerate(r ingressnginx.Resource, err error) error {
-	switch {
-	case apierrors.IsForbidden(err) && r.Without != "":
-		c.input.Forbid(r)
-	case err != nil:
-		return &exitError{exitUnreachable, fmt.Errorf("read %s: %w", r.Name, err)}
+func (r *clusterReader) listKind(ctx context.Context, k frame.Kind, add objectHandler) error {
+	if r.versionOf(k) == "" {
+		return r.failedGroups[k.Group] // nil if the kind is not installed
 	}
-	return nil
-}
-
-func (c installationReader) resource(r ingressnginx.Resource) dynamic.NamespaceableResourceInterface {
-	return c.client.Resource(schema.GroupVersionResource{Group: r.Group, Version: "v1", Resource: r.Name})
-}
-
-func (c installationReader) list(ctx context.Context, r ingressnginx.Resource) error {
-	return listAll(ctx, c.resource(r), metav1.ListOptions{FieldSelector: r.Fields, LabelSelector: r.Labels}, func(o *unstructured.Unstructured) error { return c.add(r, o) })
-}
-
-// listAll reads a list in pages.
-func listAll(ctx context.Context, resource dynamic.ResourceInterface, options metav1.ListOptions, add func(*unstructured.Unstructured) error) error {
-	options.Limit = 500
+	options := metav1.ListOptions{FieldSelector: k.FieldSelector, LabelSelector: k.LabelSelector, Limit: 500}
 	for {
-		page, err := resource.List(ctx, options)
+		page, err := r.clientOf(k).List(ctx, options)
 		if err != nil {
 			return err
 		}
 		for i := range page.Items {
-			if err := add(&page.Items[i]); err != nil {
+			if err := add(k, &page.Items[i]); err != nil {
 				return err
 			}
 		}
@@ -107,21 +130,43 @@ func listAll(ctx context.Context, resource dynamic.ResourceInterface, options me
 	}
 }
 
-func (c installationReader) get(ctx context.Context, r ingressnginx.Resource, key snapshot.Key) error {
-	object, err := c.resource(r).Namespace(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
-		return nil // the report says so
+// get passes one object to add. A missing object is no error, because the migration reports it where it is referenced.
+func (r *clusterReader) get(ctx context.Context, k frame.Kind, key snapshot.Key, add objectHandler) error {
+	object, err := r.clientOf(k).Namespace(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
+	if err == nil {
+		err = add(k, object)
 	}
-	if err != nil {
-		return err
+	if err != nil && !apierrors.IsNotFound(err) && !r.continueWithout(k, err) {
+		return &exitError{exitUnreachable, fmt.Errorf("read %s %s: %w", k.Kind, key, err)}
 	}
-	return c.add(r, object)
+	return nil
 }
 
-func (c installationReader) add(r ingressnginx.Resource, object *unstructured.Unstructured) error {
-	content, err := object.MarshalJSON()
-	if err != nil {
-		return err
+// continueWithout decides whether the migration can continue after reading a kind has failed. If so, it reports the kind as not judged.
+func (r *clusterReader) continueWithout(k frame.Kind, err error) bool {
+	finding := report.Finding{Level: report.Different, Subject: subjectOfKind(k)}
+	switch {
+	case apierrors.IsForbidden(err) && k.IfUnreadable != "":
+		finding.Message = "not judged: the kubeconfig may not read them, so " + k.IfUnreadable + "; use one that may"
+	case k.OnlyForNetworkPolicies:
+		finding.Message = fmt.Sprintf("not judged: listing them has failed (%v), so %s; try again once 'kubectl get -A %s' works",
+			err, k.IfUnreadable, finding.Subject)
+		finding.Cause = report.CauseID(finding.Subject, k.IfUnreadable) // the text of the error may change between runs
+	default:
+		return false
 	}
-	return c.input.AddLive(ingressnginx.Ref{Kind: r.Kind, Key: snapshot.Key{Namespace: object.GetNamespace(), Name: object.GetName()}}, content)
+	if !r.reported[resourceOf(k)] {
+		r.reported[resourceOf(k)] = true
+		r.onUnreadable(k, finding)
+	}
+	return true
+}
+
+// subjectOfKind names a kind as kubectl accepts it. The network policies of other products get their API group, as in
+// networkpolicies.crd.antrea.io, because several groups use the same names.
+func subjectOfKind(k frame.Kind) string {
+	if k.OnlyForNetworkPolicies && k.Group != networkingv1.GroupName && k.Group != appsv1.GroupName {
+		return resourceOf(k).String()
+	}
+	return k.Resource
 }

@@ -1,11 +1,15 @@
 package main
 
 import (
+	"context"
 	"time"
 
 	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"headgate/cmd/headgate/reference"
+	"headgate/gateway/snapshot"
+	"headgate/migrate/frame"
 	"headgate/migrate/ingressnginx"
 	"headgate/migrate/report"
 )
@@ -72,7 +76,7 @@ func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 	}
 	if releases := input.AddFiles(sources); f.kubeconfig == "" {
 		input.AddReleases(releases)
-	} else if err := readInstallation(cmd.Context(), f.kubeconfig, input, f.Options); err != nil {
+	} else if err := f.readCluster(cmd.Context(), input); err != nil {
 		return err
 	}
 	result, err := ingressnginx.Migrate(input, f.Options)
@@ -84,4 +88,34 @@ func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 		return err
 	}
 	return &exitError{code: exitFailed}
+}
+
+// readCluster adds the objects of the cluster to the input. Its errors have an exit code.
+func (f *ingressNginxFlags) readCluster(ctx context.Context, input *ingressnginx.Input) error {
+	cluster, err := newClusterReader(f.kubeconfig, input.AddUnreadable)
+	if err != nil {
+		return err
+	}
+	add := func(k frame.Kind, o *unstructured.Unstructured) error {
+		content, err := o.MarshalJSON()
+		if err != nil {
+			return err
+		}
+		return input.AddLive(k, snapshot.Key{Namespace: o.GetNamespace(), Name: o.GetName()}, content)
+	}
+	if err := cluster.list(ctx, ingressnginx.ListedKinds(), add); err != nil {
+		return err
+	}
+	for range 2 { // the first ConfigMaps may name others
+		wanted, err := input.Wanted(f.Options)
+		if err != nil {
+			return usageError(err)
+		}
+		for _, ref := range wanted {
+			if err := cluster.get(ctx, ingressnginx.KindOf(ref), ref.Key, add); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }

@@ -5,6 +5,22 @@ import (
 	"headgate/migrate/report"
 )
 
+// NetworkPolicyKinds lists the kinds that every migration reads in order to judge network policies: the policies themselves, and
+// StatefulSets for the labels of their pods. Services, Deployments and DaemonSets are needed, too, but a migration reads them anyway.
+func NetworkPolicyKinds() []Kind {
+	kinds := []Kind{{
+		Group: "apps", Kind: "StatefulSet", Resource: "statefulsets", OnlyForNetworkPolicies: true,
+		IfUnreadable: "it is unknown which network policies select their pods",
+	}}
+	for _, k := range netpol.PolicyKinds() {
+		kinds = append(kinds, Kind{
+			Group: k.Group, Kind: k.Kind, Resource: k.Resource, Cluster: k.Cluster, OnlyForNetworkPolicies: true,
+			IfUnreadable: "policies that lock the edge hosts out are not found",
+		})
+	}
+	return kinds
+}
+
 // NetworkPolicies returns the network policies of the input, with the Services and workloads that are needed to judge them.
 // members are the edge hosts, as in gossip.members.
 func (in *Input) NetworkPolicies(members []string) *netpol.Policies {

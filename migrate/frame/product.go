@@ -17,7 +17,6 @@ import (
 	"strings"
 
 	"headgate/gateway/snapshot"
-	"headgate/migrate/netpol"
 )
 
 // Map is a part of a manifest.
@@ -63,6 +62,20 @@ type Kind struct {
 	Routes bool
 	// Tunes are the fields that restrict no access, with all below them. Their paths have no indexes.
 	Tunes []string
+
+	// FieldSelector and LabelSelector limit which objects are listed in a cluster.
+	FieldSelector, LabelSelector string
+	// IfUnreadable tells the user what is lost if a cluster forbids reading the kind, such as "certificates are not checked".
+	// If it is "", the kind is required, and the command fails instead.
+	IfUnreadable string
+	// OnlyForNetworkPolicies is set if the kind is read only to judge network policies. The generated files do not depend on such a
+	// kind, so a migration also continues if the cluster fails to list it.
+	OnlyForNetworkPolicies bool
+}
+
+// SecretKind describes Secrets, which are read from a cluster by name.
+func SecretKind() Kind {
+	return Kind{Kind: "Secret", Resource: "secrets", IfUnreadable: "certificates and passwords are not checked"}
 }
 
 // RouteKinds lists the routes of Gateway API.
@@ -78,7 +91,6 @@ func Kinds(products []Product) []Kind {
 		Kind{Kind: "ConfigMap", Resource: "configmaps"},
 		Kind{Group: "apps", Kind: "Deployment", Resource: "deployments"},
 		Kind{Group: "apps", Kind: "DaemonSet", Resource: "daemonsets"},
-		Kind{Group: "apps", Kind: "StatefulSet", Resource: "statefulsets"},
 		Kind{Group: "cert-manager.io", Kind: "Certificate", Resource: "certificates"},
 		Kind{Group: "cert-manager.io", Kind: "Issuer", Resource: "issuers"},
 		Kind{Group: "cert-manager.io", Kind: "ClusterIssuer", Resource: "clusterissuers", Cluster: true},
@@ -88,14 +100,18 @@ func Kinds(products []Product) []Kind {
 		Kind{Group: "helm.cattle.io", Kind: "HelmChartConfig", Resource: "helmchartconfigs"},
 		Kind{Group: "argoproj.io", Kind: "Application", Resource: "applications"},
 	)
-	for _, k := range netpol.PolicyKinds() {
-		all = append(all, Kind{Group: k.Group, Kind: k.Kind, Resource: k.Resource, Cluster: k.Cluster})
-	}
+	all = append(all, NetworkPolicyKinds()...)
 	names := strings.Fields("Ingress IngressClass Service EndpointSlice Namespace EdgePolicy")
 	for _, k := range snapshot.Kinds() {
 		known := slices.ContainsFunc(all, func(other Kind) bool { return other.Group == k.Group && other.Kind == k.BareName() })
 		if !known && (k.Feature == snapshot.ForeignPolicies || k.Group == snapshot.GatewayGroup || slices.Contains(names, k.Name)) {
 			all = append(all, Kind{Group: k.Group, Kind: k.BareName(), Resource: k.Resource, Cluster: !k.Namespaced})
+		}
+	}
+	optional := []string{"Certificate", "HelmRelease", "OCIRepository", "Application", "EndpointSlice", "Namespace"}
+	for i, k := range all {
+		if slices.Contains(optional, k.Kind) {
+			all[i].IfUnreadable = "what depends on them is not checked"
 		}
 	}
 	return all

@@ -16,9 +16,10 @@ import (
 // product tells the frame which kinds and which chart belong to ingress-nginx.
 func product() frame.Product {
 	p := frame.Product{Name: "ingress-nginx", Charts: []string{"ingress-nginx"}, Images: []string{"ingress-nginx/controller", program}}
-	for _, r := range Resources() {
-		if !slices.ContainsFunc(frame.Kinds(nil), func(k frame.Kind) bool { return k.Kind == r.Kind }) && r.Kind != "Secret" {
-			p.Kinds = append(p.Kinds, frame.Kind{Group: r.Group, Kind: r.Kind, Resource: r.Name})
+	common := append(frame.Kinds(nil), frame.SecretKind())
+	for _, own := range allKinds() {
+		if !slices.ContainsFunc(common, func(k frame.Kind) bool { return k.Kind == own.Kind }) {
+			p.Kinds = append(p.Kinds, own)
 		}
 	}
 	return p

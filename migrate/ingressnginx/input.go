@@ -11,44 +11,49 @@ import (
 
 	admissionregistrationv1 "k8s.io/api/admissionregistration/v1"
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"headgate/gateway/snapshot"
 	"headgate/gateway/textfile"
+	"headgate/migrate/frame"
 	"headgate/migrate/gitops"
 	"headgate/migrate/netpol"
 	"headgate/sync/config"
 	"headgate/sync/source/manifests"
 )
 
-// Resource is a kind of object that the migration reads.
-type Resource struct {
-	Kind, Group, Name string
-	// Fields and Labels are selectors for its list. With ByName it is not listed at all.
-	Fields, Labels string
-	ByName         bool
-	// Without says what is lost if it may not be read; "" means that it is required.
-	Without string
+// ListedKinds returns the kinds whose objects are listed in a cluster. Wanted names the ConfigMaps and the remaining Secrets.
+func ListedKinds() []frame.Kind {
+	const controllers = "controllers of this kind are not found"
+	certificates := frame.SecretKind()
+	certificates.FieldSelector = "type=kubernetes.io/tls"
+	return append([]frame.Kind{
+		{Kind: "Ingress", Group: "networking.k8s.io", Resource: "ingresses"},
+		{Kind: "IngressClass", Group: "networking.k8s.io", Resource: "ingressclasses"},
+		{Kind: "Service", Resource: "services"},
+		{Kind: "Deployment", Group: "apps", Resource: "deployments", IfUnreadable: controllers},
+		{Kind: "DaemonSet", Group: "apps", Resource: "daemonsets", IfUnreadable: controllers},
+		certificates,
+		{Kind: "Namespace", Resource: "namespaces", IfUnreadable: "--watch-namespace-selector cannot be followed"},
+		{Kind: "EndpointSlice", Group: "discovery.k8s.io", Resource: "endpointslices",
+			IfUnreadable:  "endpoints that are written by hand are not checked",
+			LabelSelector: "endpointslice.kubernetes.io/managed-by!=endpointslice-controller.k8s.io"},
+		{Kind: "ValidatingWebhookConfiguration", Group: "admissionregistration.k8s.io", Resource: "validatingwebhookconfigurations",
+			IfUnreadable: "the plan lacks the step that turns the webhook of ingress-nginx off"},
+	}, frame.NetworkPolicyKinds()...)
 }
 
-// Resources lists what is read. All have the version v1. Secrets and ConfigMaps that are not listed are named by Wanted.
-func Resources() []Resource {
-	const controllers = "controllers of this kind are not found"
-	return []Resource{
-		{Kind: "Ingress", Group: "networking.k8s.io", Name: "ingresses"},
-		{Kind: "IngressClass", Group: "networking.k8s.io", Name: "ingressclasses"},
-		{Kind: "Service", Name: "services"},
-		{Kind: "Deployment", Group: "apps", Name: "deployments", Without: controllers},
-		{Kind: "DaemonSet", Group: "apps", Name: "daemonsets", Without: controllers},
-		{Kind: "ConfigMap", Name: "configmaps", ByName: true, Without: "the settings and headers in them are not checked"},
-		{Kind: "Secret", Name: "secrets", Fields: "type=kubernetes.io/tls", Without: "certificates and passwords are not checked"},
-		{Kind: "Namespace", Name: "namespaces", Without: "--watch-namespace-selector cannot be followed"},
-		{Kind: "EndpointSlice", Group: "discovery.k8s.io", Name: "endpointslices", Without: "endpoints that are written by hand are not checked",
-			Labels: "endpointslice.kubernetes.io/managed-by!=endpointslice-controller.k8s.io"},
-		{Kind: "NetworkPolicy", Group: "networking.k8s.io", Name: "networkpolicies", Without: "policies that lock the edge hosts out are not found"},
-		{Kind: "ValidatingWebhookConfiguration", Group: "admissionregistration.k8s.io", Name: "validatingwebhookconfigurations",
-			Without: "the plan lacks the step that turns the webhook of ingress-nginx off"},
-	}
+// allKinds returns every kind that the migration reads.
+func allKinds() []frame.Kind {
+	configMaps := frame.Kind{Kind: "ConfigMap", Resource: "configmaps", IfUnreadable: "the settings and headers in them are not checked"}
+	return append(ListedKinds(), configMaps)
+}
+
+// KindOf returns the kind of an object that Wanted has named.
+func KindOf(ref Ref) frame.Kind {
+	kinds := allKinds()
+	return kinds[slices.IndexFunc(kinds, func(k frame.Kind) bool { return k.Kind == ref.Kind })]
 }
 
 // Ref names an object.
@@ -131,18 +136,24 @@ func (in *Input) repeats(ref Ref, raw manifests.Raw) bool {
 // isRead leaves out the kinds of other products that have a familiar name, such as the Service of Knative.
 func isRead(raw manifests.Raw) bool {
 	group, _, grouped := strings.Cut(raw.APIVersion, "/")
-	return slices.ContainsFunc(Resources(), func(r Resource) bool {
-		return r.Kind == raw.Kind && (!grouped || group == r.Group || group == "extensions")
+	return slices.ContainsFunc(allKinds(), func(k frame.Kind) bool {
+		if k.OnlyForNetworkPolicies && k.Group != networkingv1.GroupName {
+			return false // only the package netpol reads it, because a Ref cannot tell Calico's NetworkPolicy from that of Kubernetes
+		}
+		return k.Kind == raw.Kind && (!grouped || group == k.Group || group == "extensions")
 	})
 }
 
-// AddLive adds an object that an API server has sent.
-func (in *Input) AddLive(ref Ref, content []byte) error {
+// AddLive adds an object that an API server has sent, unless the files have an object of the same kind and name.
+func (in *Input) AddLive(k frame.Kind, key snapshot.Key, content []byte) error {
 	in.live = true
-	if in.seen[ref] {
+	if !in.policies.Has(k.Group, k.Kind, key) {
+		in.policies.Add(key.Namespace, content)
+	}
+	ref := Ref{k.Kind, key}
+	if k.OnlyForNetworkPolicies || in.seen[ref] {
 		return nil
 	}
-	in.policies.Add(ref.Namespace, content)
 	var object snapshot.Object
 	if kind, known := snapshot.KindNamed(ref.Kind); known {
 		api := kind.New()
@@ -157,13 +168,10 @@ func (in *Input) AddLive(ref Ref, content []byte) error {
 	return nil
 }
 
-// Forbid notes that the cluster refuses to show objects of a kind.
-func (in *Input) Forbid(r Resource) {
-	if !in.unread[r.Kind] {
-		in.unread[r.Kind] = true
-		in.findings = append(in.findings, Finding{Level: Different, Subject: r.Name,
-			Message: "the kubeconfig may not read them, so " + r.Without + "; use one that may"})
-	}
+// AddUnreadable records that a kind could not be read from the cluster, with the finding that tells the user.
+func (in *Input) AddUnreadable(k frame.Kind, finding Finding) {
+	in.unread[k.Kind] = true
+	in.findings = append(in.findings, finding)
 }
 
 // add keeps the daemon's view of an object, which may be nil, and what only the migration needs of it.

@@ -70,13 +70,25 @@ type Policies struct {
 	templates map[string][]corev1.PodTemplateSpec     // by namespace
 	standard  map[string][]networkingv1.NetworkPolicy // by namespace
 	foreign   []foreignPolicy
+	added     map[objectID]bool
+}
+
+// objectID includes the API group, because Kubernetes, Calico and Antrea each have a kind named NetworkPolicy.
+type objectID struct {
+	group, kind string
+	key         snapshot.Key
+}
+
+// Has reports whether an object was added. The key of a cluster-wide policy has no namespace.
+func (p *Policies) Has(group, kind string, key snapshot.Key) bool {
+	return p.added[objectID{group, kind, key}]
 }
 
 // New returns a set without policies.
 func New() *Policies {
 	return &Policies{
 		services: map[snapshot.Key]corev1.ServiceSpec{}, templates: map[string][]corev1.PodTemplateSpec{},
-		standard: map[string][]networkingv1.NetworkPolicy{},
+		standard: map[string][]networkingv1.NetworkPolicy{}, added: map[objectID]bool{},
 	}
 }
 
@@ -100,6 +112,11 @@ func (p *Policies) Add(namespace string, manifest []byte) {
 	}
 	group := head.GroupVersionKind().Group
 	kind, isPolicy := policyKind(group, head.Kind)
+	key := snapshot.Key{Namespace: namespace, Name: head.Name}
+	if kind.Cluster {
+		key.Namespace = ""
+	}
+	p.added[objectID{group, head.Kind, key}] = true
 	var service corev1.Service
 	var standard networkingv1.NetworkPolicy
 	var workload struct {
@@ -111,11 +128,11 @@ func (p *Policies) Add(namespace string, manifest []byte) {
 	case isPolicy && group == networkingv1.GroupName && json.Unmarshal(manifest, &standard) == nil:
 		p.standard[namespace] = append(p.standard[namespace], standard)
 	case isPolicy:
-		p.foreign = append(p.foreign, readForeign(kind, snapshot.Key{Namespace: namespace, Name: head.Name}, manifest))
+		p.foreign = append(p.foreign, readForeign(kind, key, manifest))
 	case isWorkload(group, head.Kind) && json.Unmarshal(manifest, &workload) == nil:
 		p.templates[namespace] = append(p.templates[namespace], workload.Spec.Template)
 	case group == "" && head.Kind == "Service" && json.Unmarshal(manifest, &service) == nil:
-		p.services[snapshot.Key{Namespace: namespace, Name: head.Name}] = service.Spec
+		p.services[key] = service.Spec
 	}
 }
 

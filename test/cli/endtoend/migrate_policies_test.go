@@ -1,0 +1,174 @@
+package endtoend
+
+import (
+	"encoding/json"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/gateway/snapshot"
+	"headgate/migrate/netpol"
+	"headgate/migrate/report"
+	"headgate/test/cluster/harness"
+	"headgate/test/product"
+)
+
+// statefulBackend has a policy that selects a label which only the StatefulSet shows. Traefik has an Ingress for the Service, too.
+const statefulBackend = `
+{apiVersion: v1, kind: Service, metadata: {namespace: shop, name: web}, spec: {selector: {app: web}, ports: [{name: http, port: 80}]}}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {namespace: shop, name: web}
+spec:
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web, tier: front}}
+    spec: {containers: [{name: web, image: web}]}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {namespace: shop, name: deny}
+spec: {podSelector: {matchLabels: {tier: front}}}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {namespace: shop, name: behind-traefik}
+spec:
+  ingressClassName: traefik
+  rules: [{host: traefik.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]
+`
+
+// roleWithoutPolicies may read neither StatefulSets nor the network policies of a CNI.
+const roleWithoutPolicies = `
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: migration}
+rules:
+- {apiGroups: ["", networking.k8s.io, discovery.k8s.io, admissionregistration.k8s.io], resources: ["*"], verbs: [get, list]}
+- {apiGroups: [apps], resources: [deployments, daemonsets], verbs: [list]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: migration}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: migration}
+subjects: [{kind: ServiceAccount, namespace: headgate-system, name: headgate}]
+`
+
+// stoppedCalicoServer registers Calico's own API server with a Service that does not exist, so the discovery of its group fails.
+const stoppedCalicoServer = `
+apiVersion: apiregistration.k8s.io/v1
+kind: APIService
+metadata: {name: v3.projectcalico.org}
+spec: {group: projectcalico.org, version: v3, groupPriorityMinimum: 100, versionPriority: 100, service: {namespace: shop, name: missing}}
+`
+
+const ciliumEgressPolicy = `
+{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {namespace: shop, name: deny}, spec: {egress: [{}]}}
+`
+
+func TestMigrateReadsTheNetworkPoliciesOfACluster(t *testing.T) {
+	t.Parallel()
+	cluster := harness.Start(t)
+	cluster.Apply(t, ingressNginxDeployment+"---"+aroundIngressNginx+statefulBackend+"---"+roleWithoutPolicies)
+	found := []string{": the pods of Service shop/web admit no edge host because of NetworkPolicy deny"}
+	forbidden := []string{"statefulsets: not judged"}
+	for _, kind := range installForeignPolicies(t, cluster) {
+		name := "deny"
+		if kind.Namespaced {
+			name = "shop/deny"
+		}
+		found = append(found, kind.Name+" "+name+": not judged")
+		forbidden = append(forbidden, kind.Resource+"."+kind.Group+": not judged")
+	}
+	limited := cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
+	file := filepath.Join(t.TempDir(), "policy.yaml")
+	product.Replace(t, file, ciliumEgressPolicy)
+
+	forBothCommands(t, "every kind is read", func(t *testing.T, command string) {
+		findings, err := migrationFindings(t, found, command, "--kubeconfig", cluster.KubeconfigPath)
+		product.Must(t, err)
+		if strings.Contains(findings, "projectcalico.org") {
+			t.Errorf("a kind that is not installed is reported:\n%s", findings)
+		}
+	})
+	forBothCommands(t, "a file wins over the cluster", func(t *testing.T, command string) {
+		findings, err := migrationFindings(t, nil, command, "--kubeconfig", cluster.KubeconfigPath, file)
+		product.Must(t, err)
+		if strings.Contains(findings, "CiliumNetworkPolicy") {
+			t.Errorf("the policy of the cluster is reported, although a file replaces it:\n%s", findings)
+		}
+	})
+	forBothCommands(t, "forbidden kinds", func(t *testing.T, command string) {
+		_, err := migrationFindings(t, forbidden, command, "--kubeconfig", limited)
+		product.Must(t, err)
+	})
+
+	cluster.Apply(t, stoppedCalicoServer)
+	found = append(found, "globalnetworkpolicies.projectcalico.org: not judged")
+	forBothCommands(t, "an API group is unavailable", func(t *testing.T, command string) {
+		product.Eventually(t, func() error { // the API server takes a moment to add the group to its discovery
+			_, err := migrationFindings(t, found, command, "--kubeconfig", cluster.KubeconfigPath)
+			return err
+		})
+	})
+}
+
+// forBothCommands runs a subtest for ingress-nginx, and one for Traefik, which stands for all converted products.
+func forBothCommands(t *testing.T, name string, test func(t *testing.T, command string)) {
+	for _, command := range []string{"ingress-nginx", "traefik"} {
+		t.Run(name+"/"+command, func(t *testing.T) { test(t, command) })
+	}
+}
+
+// installForeignPolicies defines each kind of network policy that is a custom resource, and creates one policy of it. All policies have
+// the name of the Kubernetes NetworkPolicy, so a reader that ignores the API group loses some.
+func installForeignPolicies(t *testing.T, cluster *harness.Cluster) (kinds []snapshot.Kind) {
+	for _, k := range netpol.PolicyKinds() {
+		if k.Group != "networking.k8s.io" && k.Group != "projectcalico.org" {
+			kinds = append(kinds, snapshot.Kind{
+				Name: k.Kind, Group: k.Group, Version: "v2", Resource: k.Resource, Namespaced: !k.Cluster, Custom: true,
+			})
+		}
+	}
+	cluster.Install(t, kinds...)
+	for _, kind := range kinds {
+		metadata := "{name: deny}"
+		if kind.Namespaced {
+			metadata = "{namespace: shop, name: deny}"
+		}
+		cluster.Apply(t, fmt.Sprintf("apiVersion: %s\nkind: %s\nmetadata: %s\nspec: {}\n", kind.APIVersion(), kind.Name, metadata))
+	}
+	return kinds
+}
+
+// migrationFindings runs headgate migrate, and returns its findings as lines of the form "SUBJECT: MESSAGE". It fails unless the
+// command exits with 1 and each wanted text is the beginning of a line.
+func migrationFindings(t *testing.T, wanted []string, args ...string) (string, error) {
+	cmd := exec.Command(product.Binary(), slices.Concat([]string{"migrate"}, args, []string{"-o", "json", "--out", t.TempDir()})...)
+	output, _ := cmd.CombinedOutput() // the exit code is checked below
+	var result struct {
+		Findings          []report.Finding
+		Ingresses, Routes []report.Route
+	}
+	if cmd.ProcessState.ExitCode() != 1 || json.Unmarshal(output, &result) != nil {
+		return "", fmt.Errorf("exit code %d:\n%s", cmd.ProcessState.ExitCode(), output)
+	}
+	for _, route := range slices.Concat(result.Ingresses, result.Routes) {
+		result.Findings = append(result.Findings, route.Findings...)
+	}
+	var lines []string
+	for _, f := range result.Findings {
+		lines = append(lines, f.Subject+": "+f.Message)
+	}
+	findings := strings.Join(lines, "\n")
+	for _, text := range wanted {
+		if !strings.Contains("\n"+findings, "\n"+text) {
+			return "", fmt.Errorf("no finding begins with %q:\n%s", text, findings)
+		}
+	}
+	return findings, nil
+}
