@@ -186,6 +186,10 @@ func (c *comparison) ofBackends(ing *snapshot.Ingress) (findings []Finding) {
 	for _, backend := range backends(ing) {
 		key := snapshot.Key{Namespace: ing.Namespace, Name: backend.Name}
 		service, exists := c.in.objects["Service"][key].(*snapshot.Service)
+		if exists || !c.in.live { // files lack the Services that Helm charts create
+			port := netpol.Port{Number: backend.Port.Number, Name: backend.Port.Name}
+			findings = append(findings, c.in.policies.Review(key, port)...)
+		}
 		if !exists {
 			continue
 		}
@@ -197,8 +201,6 @@ func (c *comparison) ofBackends(ing *snapshot.Ingress) (findings []Finding) {
 				Message: fmt.Sprintf("no EndpointSlice of Service %s has a port named %q, as the Service has; headgate answers 503; give both ports the same name", key, name),
 				Lines:   []string{report.Kubectl(key.Namespace, "edit", "endpointslice", c.endpoints[key][0].Name)}})
 		}
-		port := netpol.Port{Number: backend.Port.Number, Name: backend.Port.Name}
-		findings = append(findings, c.in.policies.Review(key, port)...)
 	}
 	return findings
 }

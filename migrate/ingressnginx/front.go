@@ -12,7 +12,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"headgate/gateway/claim"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/source/services"
+	"headgate/migrate/netpol"
 	"headgate/migrate/report"
 	"headgate/migrate/settings"
 	"headgate/sync/config"
@@ -276,6 +279,12 @@ func (m *migration) reviewPorts(flag string, protocol corev1.Protocol) {
 	if found == nil {
 		return
 	}
+	// Both ConfigMaps have the same format, so the reader of tcp-services finds the backends of either.
+	services.PortMaps{TCP: key}.NewReader().Read(m.all, func(_ claim.Key, entries *claim.Claim) {
+		for _, stream := range entries.Streams {
+			m.reviewPortBackend(protocol, stream)
+		}
+	})
 	for _, port := range slices.Sorted(maps.Keys(found.Data)) {
 		outer, known := m.outerPorts(protocol, port)
 		if _, err := strconv.ParseUint(port, 10, 16); err != nil || !known || slices.Contains(outer, port) {
@@ -286,5 +295,18 @@ func (m *migration) reviewPorts(flag string, protocol corev1.Protocol) {
 			message = fmt.Sprintf("clients reach %s port %s as port %s, but headgate listens on the key itself; add the same entry under %[3]s, and remove this one after the move", protocol, port, outer[0])
 		}
 		m.say(Different, "ConfigMap "+key.String(), message, report.Kubectl(key.Namespace, "edit", "configmap", key.Name))
+	}
+}
+
+// reviewPortBackend reports the network policies that would lock the edge hosts out of the Service behind a TCP or UDP port.
+func (m *migration) reviewPortBackend(protocol corev1.Protocol, stream claim.Stream) {
+	service := snapshot.Key{Namespace: stream.Namespace, Name: stream.Backend.Service}
+	target := netpol.Port{Number: int32(stream.Backend.PortNumber), Name: stream.Backend.PortName, UDP: protocol == corev1.ProtocolUDP}
+	for _, f := range m.in.policies.Review(service, target) {
+		subject := fmt.Sprintf("%s port %d", protocol, stream.Port)
+		if f.Subject != "" {
+			subject += ", " + f.Subject
+		}
+		m.say(f.Level, subject, f.Message, f.Lines...)
 	}
 }

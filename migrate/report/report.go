@@ -70,14 +70,16 @@ type Route struct {
 	Findings  []Finding `json:"findings,omitempty"`
 }
 
-// Judge adds the findings whose messages are new, and sets the verdict.
+// Judge adds the findings that the route does not have yet, and sets the verdict.
 func (r *Route) Judge(findings ...Finding) {
 	all := Sorted(slices.Concat(r.Findings, findings))
 	r.Findings = nil
 	r.Verdict = Alike
 	for _, f := range all {
 		if !slices.ContainsFunc(r.Findings, func(other Finding) bool {
-			return other.Message == f.Message && (r.Kind == "" || other.Subject == f.Subject)
+			// In a report on Ingresses alone, a problem may be listed for both the Ingress and an object that it references.
+			sharedWithIngress := r.Kind == "" && (other.Subject == "" || f.Subject == "")
+			return other.Message == f.Message && (other.Subject == f.Subject || sharedWithIngress)
 		}) {
 			r.Findings = append(r.Findings, f)
 		}
