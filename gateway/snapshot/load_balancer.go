@@ -49,6 +49,8 @@ type AddressStatus struct {
 	Named bool
 	// Ours is set if headgate wrote it.
 	Ours bool
+	// Carried is set if the addresses come from the cluster that was the home before, and still have to be written into this status.
+	Carried bool `json:",omitempty"`
 	// OtherWriter is the field manager besides headgate that wrote to the status of a Service last, such as "cilium-operator-lb-ipam".
 	OtherWriter string `json:"-"`
 }

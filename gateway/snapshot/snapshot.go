@@ -133,6 +133,9 @@ type Meta struct {
 	Created time.Time
 	// Origin is the position of an object in a manifest ("shop.yaml:12"); "" for objects from the API.
 	Origin string
+	// FormerUID is the UID that an object with sticky sessions had in the cluster that was the home before, or "". The keys of its
+	// cookies are derived from that UID, so that sessions survive a change of the home.
+	FormerUID string `json:",omitempty"`
 	// Draft is set while the object's manifest has a mistake. It holds what could be read, with the same Meta. It is only used to
 	// find what is protected, and is never served. The object itself is the last good version, or the draft if there is none.
 	Draft Object `json:"-"`

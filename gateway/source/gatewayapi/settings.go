@@ -111,7 +111,7 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 		Lifetime: r.duration(field+"absoluteTimeout", in.AbsoluteTimeout, 0),
 	}
 	// Every host knows the UID, and no client. A manifest without one has only its name to give.
-	key := sha256.Sum256([]byte("headgate session " + cmp.Or(r.ctx.meta.UID, route) + " " + out.Name))
+	key := sha256.Sum256([]byte("headgate session " + cmp.Or(r.ctx.meta.FormerUID, r.ctx.meta.UID, route) + " " + out.Name))
 	out.Key = hex.AppendEncode(nil, key[:16])
 
 	switch kind := value(in.Type, gatewayv1.CookieBasedSessionPersistence); kind {

@@ -57,6 +57,9 @@ func (w *Writer) serviceJobs(d *Desired, t *tries, now time.Time) (jobs []job, n
 
 // has leaves the modes of an adopted status alone, unless direct return needs another.
 func has(status snapshot.AddressStatus, addresses, direct []netip.Addr) bool {
+	if status.Carried {
+		return false
+	}
 	lacks := slices.ContainsFunc(direct, func(a netip.Addr) bool { return !slices.Contains(status.Direct, a) })
 	return slices.Equal(sorted(addresses), sorted(status.Addresses)) && !lacks && (!status.Ours || len(direct) == len(status.Direct))
 }

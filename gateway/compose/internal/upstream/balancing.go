@@ -65,10 +65,7 @@ func addressAsText(parts []model.HashPart) []model.HashPart {
 // cookieKey is what every host that reads the same cluster knows, and no client: made of the UID of the Service.
 // A manifest without one has only its name to give.
 func cookieKey(m *snapshot.Meta) string {
-	secret := m.UID
-	if secret == "" {
-		secret = m.String()
-	}
+	secret := cmp.Or(m.FormerUID, m.UID, m.String())
 	sum := sha256.Sum256([]byte("headgate sticky cookie " + secret))
 	return hex.EncodeToString(sum[:16])
 }
