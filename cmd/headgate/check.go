@@ -69,5 +69,5 @@ func runCheck(cmd *cobra.Command, checks func(context.Context, check.Subject) ch
 	if file == "" {
 		file = config.DefaultFile
 	}
-	return checks(cmd.Context(), check.Subject{Config: c, File: file, Version: version, Host: check.This()}), nil
+	return checks(cmd.Context(), check.Subject{Config: withHomeInForce(cmd, c), File: file, Version: version, Host: check.This()}), nil
 }

@@ -43,7 +43,7 @@ Exit codes:
 			return printWithFaults(cmd, output, overview, text.Clusters, faults)
 		},
 	}
-	cmd.AddCommand(newClustersShiftCommand(), newClustersWaitCommand())
+	cmd.AddCommand(newClustersShiftCommand(), newClustersHomeCommand(), newClustersWaitCommand())
 	return withCallFlags(cmd, &output)
 }
 

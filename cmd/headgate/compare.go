@@ -166,7 +166,7 @@ func (f *compareFlags) parse(files []string) (err error) {
 
 // makePlan returns an error with an exit code.
 func (f *compareFlags) makePlan(cmd *cobra.Command, c config.Config, files []string) error {
-	objects, err := f.objects(cmd, c, files)
+	objects, err := f.objects(cmd, withHomeInForce(cmd, c), files)
 	if err != nil {
 		return err
 	}

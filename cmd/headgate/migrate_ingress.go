@@ -84,7 +84,7 @@ func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
 			return usageError(errors.New("nothing to read: give files, - for standard input, or --kubeconfig FILE"))
 		}
 		for _, kind := range []string{"Ingress", "Service"} {
-			if err := listObjects(cmd.Context(), c, kind, add); err != nil {
+			if err := listObjects(cmd.Context(), withHomeInForce(cmd, c), kind, add); err != nil {
 				return failed(err)
 			}
 		}

@@ -77,7 +77,7 @@ func bundleSubject(cmd *cobra.Command) (bundle.Subject, error) {
 		_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "the configuration is refused, so the default paths are used: %v\n", err)
 	}
 	return bundle.Subject{
-		Config: c, File: file, Now: time.Now(),
+		Config: withHomeInForce(cmd, c), File: file, Now: time.Now(),
 		Version: versions(),
 		Doctor: func(context.Context) ([]byte, error) {
 			report, err := runCheck(cmd, check.Doctor) //nolint:contextcheck // it takes the command's context

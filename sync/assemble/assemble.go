@@ -39,6 +39,8 @@ type Paths struct {
 	Includes    string // the administrator's directives, as nginx has run them last
 	Expected    string // the installed files that a new host has to get from its group
 	APIServers  string // the cluster's API servers, as they were last listed
+	Handover    string // what the home cluster has inherited from the previous one
+	HomeCopy    string // the objects of the home cluster, while there are several clusters
 	WebhookKeys string // copy of the Secret of the admission webhook
 
 	Conf          string // nginx.conf
@@ -71,6 +73,8 @@ func PathsOf(c config.Config) Paths {
 		ACMESocket:  run(nginxconf.ACMESocket),
 		Includes:    filepath.Join(c.StateDir, "includes.json"),
 		Expected:    filepath.Join(c.StateDir, "expected-files.json"),
+		Handover:    filepath.Join(c.StateDir, "clusters", "handover.json"),
+		HomeCopy:    filepath.Join(c.StateDir, "clusters", "home.json"),
 		WebhookKeys: filepath.Join(c.StateDir, "webhook.json"),
 		Countries:   filepath.Join(c.StateDir, "countries"),
 		Bodies:      filepath.Join(c.StateDir, "bodies"),

@@ -5,9 +5,24 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/gateway/snapshot"
 	"headgate/sync/api/admin"
+	"headgate/sync/config"
 	"headgate/sync/source/kubewatch"
 )
+
+// HomeWatch says what the daemon reads of the cluster that provides its routes. A source with these settings writes no files.
+func HomeWatch(c config.Config, kubeconfig, version string) kubewatch.Config {
+	read := kubewatch.Config{
+		Kubeconfig: kubeconfig, Version: version,
+		Namespaces: c.Namespaces, Features: c.Features(), Secrets: Secrets(c), ConfigMaps: c.ConfigMaps(),
+		MetalLBNamespace: c.LoadBalancer.MetalLBNamespace, Controllers: c.ControllerNames, Adoption: Adoption(c),
+	}
+	if c.Status.Enabled {
+		read.Lease = snapshot.Key{Namespace: c.Status.LeaseNamespace, Name: c.Status.LeaseName}
+	}
+	return read
+}
 
 // ClusterHealth translates the health of a cluster for the status. An unusable kubeconfig or a forbidden read counts as unhealthy, because
 // what is served may be outdated.

@@ -12,7 +12,7 @@ import (
 var order = strings.Fields(`
 	cmd migrate
 
-	sync/run sync/component/webhook sync/answers sync/component
+	sync/run sync/component/webhook sync/component/clusters/home sync/answers sync/component
 	sync/assemble sync/reconcile sync/status sync/source sync/stream sync/backend sync/nginx sync/telemetry
 	sync/api sync/group sync/gossip sync/config sync/host
 

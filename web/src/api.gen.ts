@@ -169,6 +169,18 @@ export interface Operations {
     };
     response: LoglevelAnswer;
   };
+  /** Make another cluster the home, on all hosts of the group. If something would be lost, changed is false, and losses says what. */
+  changeHome: {
+    method: "POST";
+    path: "/clusters/home";
+    query: {};
+    body: {
+      cluster?: string;
+      dryRun?: boolean;
+      force?: boolean;
+    };
+    response: HomeChange;
+  };
   /** Order the certificate of a name now. It does not wait for the CA. */
   renewCertificate: {
     method: "POST";
@@ -800,6 +812,8 @@ export interface AdminSource {
   since: string;
   error?: string;
   previousKubeconfig?: boolean;
+  storedAt?: string;
+  storedCopyError?: string;
   apiServer?: string;
   otherApiServers?: string[];
   credential?: AdminCredential;
@@ -1327,6 +1341,20 @@ export interface GradeCause {
   fact: string;
   message: string;
   detail?: string;
+}
+
+export interface HomeChange {
+  from: string;
+  to: string;
+  difference?: DifferenceReport;
+  losses?: HomeLoss[];
+  changed: boolean;
+  pending?: string[];
+}
+
+export interface HomeLoss {
+  kind: string;
+  message: string;
 }
 
 export interface LoglevelAnswer {

@@ -130,6 +130,10 @@ type Source struct {
 	// PreviousKubeconfig is true while the kubeconfig on disk is not in use, and the previous one still reads the cluster without a fault.
 	// Healthy is false then, because the next restart would lose that connection.
 	PreviousKubeconfig bool `json:"previousKubeconfig,omitempty"`
+	// StoredAt is the time of the stored copy that stands in for a home cluster that has not been read since the daemon started.
+	// StoredCopyError says why no such copy can be used. Both are missing unless several clusters are configured.
+	StoredAt        time.Time `json:"storedAt,omitzero"`
+	StoredCopyError string    `json:"storedCopyError,omitempty"`
 	// APIServer is the URL of the API server in use. OtherAPIServers are tried if it fails.
 	APIServer       string   `json:"apiServer,omitempty"`
 	OtherAPIServers []string `json:"otherApiServers,omitempty"`
@@ -329,6 +333,9 @@ func (s Status) Degraded() []string {
 		unhealthy = "the cluster is read with the previous kubeconfig"
 	}
 	add(s.Source.Synced && !s.Source.Healthy, "%s since %s: %s", unhealthy, stamp(s.Source.Since), orUnknown(s.Source.Error))
+	add(!s.Source.StoredAt.IsZero(), "the routes and the endpoints of the home cluster come from its stored copy of %s: "+
+		"repair that cluster, or run `headgate clusters home`", stamp(s.Source.StoredAt))
+	add(s.Source.StoredCopyError != "", "changes of all clusters wait for the home cluster: %s", s.Source.StoredCopyError)
 	if h := s.LossGuard.Held; h != nil {
 		add(true, "the source suddenly lists far fewer objects: %s; at %s it listed %s (%s); still serving the old ones, until %s at the latest; if they are really gone, run `headgate accept`",
 			h.Now, stamp(h.Since), h.Before, h.Why, stamp(h.Until))

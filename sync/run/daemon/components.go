@@ -17,6 +17,7 @@ import (
 	"headgate/sync/component"
 	"headgate/sync/component/acme"
 	"headgate/sync/component/clusters"
+	"headgate/sync/component/clusters/home"
 	"headgate/sync/component/groupsync"
 	"headgate/sync/component/pluginfolder"
 	"headgate/sync/component/remotemetrics"
@@ -29,9 +30,10 @@ import (
 
 // newComponents is the list of host features. Their snapshot layers are applied in this order: for example, a plugin installed with
 // `headgate apply` replaces a plugin of the same name from the folder.
-func newComponents(h *component.Host) *component.Set {
+func newComponents(h *component.Host, access home.Daemon) *component.Set {
 	severalClusters := clusters.Component(h)
 	return component.NewSet(h.Log,
+		home.Component(h, access),
 		localMetrics(h),
 		remotemetrics.Component(h),
 		webhook.Component(h),
@@ -47,7 +49,7 @@ func newComponents(h *component.Host) *component.Set {
 
 // componentsForDocs returns components that can describe their API operations and metrics, but cannot run.
 func componentsForDocs() *component.Set {
-	return newComponents(&component.Host{Log: slog.New(slog.DiscardHandler)})
+	return newComponents(&component.Host{Log: slog.New(slog.DiscardHandler)}, home.Daemon{})
 }
 
 // ComponentMetricDocs describes the metrics of all components for the reference page.
@@ -88,7 +90,10 @@ func (d *daemon) loggedPointers() []string {
 }
 
 func (d *daemon) newestObjects() *snapshot.Snapshot {
-	objects, _ := d.source.objects.Snapshot() // complete after the first sync run
+	objects, complete := d.source.objects.Snapshot()
+	if keeper, isCluster := component.Find[*home.Keeper](d.components); isCluster && !complete {
+		objects = cmp.Or(keeper.Stored(), objects)
+	}
 	return d.objects.Preview(objects)
 }
 

@@ -159,9 +159,9 @@ func (d *daemon) build(ctx context.Context) error {
 	d.lastGood = lastgood.New(d.paths.LastGood, d.log.With("component", "lastgood"))
 	d.geoip = geoip.Open(geoip.Config{Database: d.config.GeoIPDatabase, Table: d.paths.Countries, Log: d.log.With("component", "geoip")})
 	d.openDashboard(ctx)
-	d.components = newComponents(d.componentHost())
+	d.components = newComponents(d.componentHost(), d.homeAccess())
 	d.components.RegisterMetrics(d.metrics)
-	d.objects = layers.NewStack(d.guard, d.components.Layers()...)
+	d.stackLayers()
 	d.buildLoop(ctx, binary)
 	d.buildAPI()
 	return nil

@@ -11,6 +11,7 @@ import (
 	"headgate/sync/api/admin"
 	"headgate/sync/api/loglevel"
 	"headgate/sync/assemble"
+	"headgate/sync/component/clusters/home"
 	"headgate/sync/config"
 	"headgate/sync/reconcile"
 )
@@ -29,6 +30,9 @@ func (d *daemon) reconfiguration(next config.Config, i included) admin.Reconfigu
 	r := admin.Reconfiguration{File: d.file, Refused: i.Refused}
 	now := d.inForce.Load()
 	for _, k := range now.compat.file.Changes(next) {
+		if k.Name == "kubeconfig" && home.Decides(now.compat.file, next) {
+			k.Change = config.ByReload
+		}
 		switch k.Change {
 		case config.ByReload:
 			r.Reload = append(r.Reload, k.Name)
@@ -61,7 +65,7 @@ func (d *daemon) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	}
 	i := d.nextIncluded(ctx, next)
 	r := d.reconfiguration(next, i)
-	before, f, err := d.recompose(ctx, i, func(file config.Config) config.Config { return file.Reloaded(next) })
+	before, f, err := d.recompose(ctx, i, func(file config.Config) config.Config { return reloaded(file, next) })
 	switch {
 	case errors.Is(err, reconcile.ErrPending):
 		r.Pending = err.Error()

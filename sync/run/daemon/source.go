@@ -14,6 +14,7 @@ import (
 	"headgate/sync/api/admin"
 	"headgate/sync/assemble"
 	"headgate/sync/component"
+	"headgate/sync/component/clusters/home"
 	"headgate/sync/config"
 	"headgate/sync/reconcile"
 	"headgate/sync/source/kubewatch"
@@ -51,15 +52,23 @@ type source struct {
 	rescan func(context.Context) error
 	// secrets and configMaps read those that Ingresses name; nil where all are read.
 	secrets, configMaps reconcile.Named
-	// cluster is nil unless the source is a cluster.
+	// cluster and watch are nil unless the source is a cluster.
 	cluster *component.Cluster
+	watch   *kubewatch.Source
 }
 
 // guarded puts the guard in front of what is read.
 func (s *source) guarded(c config.Config, file string, log *slog.Logger) *lossguard.Guard {
+	var identityOf func(*snapshot.Snapshot) string
+	if s.watch != nil { // `headgate clusters home` can point it at another cluster
+		c.Kubeconfig, _ = s.watch.Kubeconfig()
+		identityOf = func(objects *snapshot.Snapshot) string {
+			return assemble.Identity(config.Config{Kubeconfig: objects.Kubeconfig, Namespaces: c.Namespaces})
+		}
+	}
 	return lossguard.New(lossguard.Config{
 		Source: s.objects, Signs: s.signs, Relist: s.relist, Limits: assemble.LossGuard(c), MaxAge: time.Duration(c.LossGuard.MaxAge),
-		File: file, Identity: assemble.Identity(c), Logger: log.With("component", "lossguard"),
+		File: file, Identity: assemble.Identity(c), IdentityOf: identityOf, Logger: log.With("component", "lossguard"),
 	})
 }
 
@@ -111,26 +120,25 @@ func newCluster(c config.Config, version string, host *programmed.Host, log *slo
 	if err := noticeDeadConnections(); err != nil {
 		return source{}, err
 	}
-	read := kubewatch.Config{
-		Kubeconfig: c.Kubeconfig, Namespaces: c.Namespaces, Secrets: assemble.Secrets(c), Version: version, Logger: log.With("component", "kubewatch"),
-		MetalLBNamespace: c.LoadBalancer.MetalLBNamespace,
-		Features:         c.Features(), ConfigMaps: c.ConfigMaps(), Controllers: c.ControllerNames, GatewayDir: assemble.PathsOf(c).Gateways,
-		Adoption: assemble.Adoption(c),
-
-		ServersFile: assemble.PathsOf(c).APIServers, SaveServers: true,
-	}
+	read := assemble.HomeWatch(c, home.InForce(c).Kubeconfig, version)
+	read.Logger = log.With("component", "kubewatch")
+	read.GatewayDir = assemble.PathsOf(c).Gateways
+	read.ServersFile = assemble.PathsOf(c).APIServers
+	read.SaveServers = true
 	var writer *kubestatus.Writer
 	if c.Status.Enabled {
 		read.StatusChanged = func(kind string, key snapshot.Key) { writer.StatusChanged(kind, key) }
-		read.Lease = snapshot.Key{Namespace: c.Status.LeaseNamespace, Name: c.Status.LeaseName}
 	}
 	cluster, err := kubewatch.New(read)
 	if err != nil {
 		return source{}, err
 	}
 	s := source{
-		kind: "cluster", objects: cluster, run: cluster.Run, writer: idle,
-		health:     func() admin.Source { return assemble.ClusterHealth(c.Kubeconfig, cluster.Health()) },
+		kind: "cluster", objects: cluster, watch: cluster, run: cluster.Run, writer: idle,
+		health: func() admin.Source {
+			kubeconfig, _ := cluster.Kubeconfig()
+			return assemble.ClusterHealth(kubeconfig, cluster.Health())
+		},
 		afterPass:  func(kubestatus.Desired) {},
 		publish:    func(config.Publish) error { return nil },
 		apiServers: cluster.APIServers,

@@ -59,7 +59,7 @@ func (s *Source) searchServers(ctx context.Context, moves chan<- move) {
 
 // failOver starts a session on another API server. Like any new session, it takes over once it has read the whole cluster.
 func (s *Source) failOver(ctx context.Context, m move) {
-	if sessions := s.sessions(); sessions[len(sessions)-1] != m.from {
+	if sessions := s.sessions(); len(sessions) == 0 || sessions[len(sessions)-1] != m.from {
 		return // replaced during the search
 	}
 	s.log.Warn("the API server cannot be used: switching to another one",

@@ -31,6 +31,7 @@ type fingerprint [sha256.Size]byte
 
 // loaded is what a kubeconfig says.
 type loaded struct {
+	path     string
 	config   *rest.Config
 	identity fingerprint
 	token    fingerprint // of the tokenFile's content; zero without one
@@ -41,7 +42,7 @@ type loaded struct {
 // client-go starts no watcher of its own for them. A tokenFile is left to client-go, which reads it each minute: a token
 // that is renewed each hour is no reason to connect again, unless the one before was refused.
 func loadKubeconfig(config Config) (loaded, error) {
-	result := loaded{files: []string{config.Kubeconfig}}
+	result := loaded{path: config.Kubeconfig, files: []string{config.Kubeconfig}}
 	raw, err := os.ReadFile(config.Kubeconfig)
 	if errors.Is(err, fs.ErrNotExist) {
 		return result, fmt.Errorf("the kubeconfig %s does not exist: create it, or name another one", config.Kubeconfig)
@@ -87,7 +88,7 @@ func loadKubeconfig(config Config) (loaded, error) {
 		}
 	}
 	hash := sha256.New()
-	for _, part := range [][]byte{raw, cluster.CertData, cluster.KeyData, cluster.CAData} {
+	for _, part := range [][]byte{[]byte(config.Kubeconfig), raw, cluster.CertData, cluster.KeyData, cluster.CAData} {
 		_, _ = fmt.Fprintf(hash, "%d ", len(part))
 		hash.Write(part)
 	}

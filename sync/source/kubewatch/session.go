@@ -98,8 +98,9 @@ func newSession(
 	}
 	changed := callbacks.changed
 	s.changed = changed
+	s.tables.lists.Kubeconfig = kubeconfig.path
 	s.lease = config.Lease
-	s.health = newHealth(s.log, config.Kubeconfig)
+	s.health = newHealth(s.log, kubeconfig.path)
 	s.health.back = s.detectRewind
 	s.health.mark = func(what string) {
 		if !s.stopping.Load() {

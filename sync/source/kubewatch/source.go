@@ -77,8 +77,10 @@ type Source struct {
 	current   atomic.Pointer[session] // the one that answers; nil before the first complete one
 
 	serverFailed chan struct{} // capacity 1: a session has failed a health check
+	redirected   chan struct{} // capacity 1: UseKubeconfig has changed the path
 
 	mu               sync.Mutex // guards what follows
+	path             string     // of the kubeconfig to use; Run copies it to config
 	candidate        *session
 	renewing         bool           // candidate has the same credentials as the current session
 	sure             bool           // candidate was started by Relist, not by a fault
@@ -114,6 +116,8 @@ func New(config Config) (*Source, error) {
 	s.store = &store{dir: config.GatewayDir, namespaces: config.Namespaces, log: s.log}
 	s.servers = loadServers(config, s.log)
 	s.serverFailed = make(chan struct{}, 1)
+	s.path = absolute
+	s.redirected = make(chan struct{}, 1)
 	s.callbacks = &callbacks{changed: s.signalFrom}
 	return s, nil
 }
@@ -197,7 +201,7 @@ func (s *Source) Health() Health {
 		if h.Healthy && since.After(h.Since) {
 			h.Since = since
 		}
-		if candidate != nil && !renewing && trouble == "" {
+		if candidate != nil && !renewing && trouble == "" && !candidate.takesOverAsPlanned(current) {
 			trouble = "the new kubeconfig is being tried; the previous connection stays until it works"
 			if tried := candidate.health.condition(); tried.LastError != "" {
 				trouble += ": " + tried.LastError
@@ -264,11 +268,15 @@ func (s *Source) Run(ctx context.Context) error {
 	background.Go(func() { s.searchServers(ctx, moves) })
 	var used fingerprint
 	for {
+		if changed := s.followPath(); changed {
+			used = fingerprint{}
+		}
 		used = s.adopt(ctx, credentials, used)
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-rescan.C:
+		case <-s.redirected:
 		case <-credentials.Changed():
 			if !credentials.Settle(ctx) {
 				return nil

@@ -34,6 +34,9 @@ type Config struct {
 	File string
 	// Identity names the source. Stored sizes of another source are ignored.
 	Identity string
+	// IdentityOf, if set, names the source of a snapshot. When the name changes, the guard starts over, so that it never serves objects
+	// of one cluster among those of another.
+	IdentityOf func(*snapshot.Snapshot) string
 	// Logger may be nil.
 	Logger *slog.Logger
 }
@@ -129,10 +132,22 @@ func (g *Guard) pass(now time.Time) (*snapshot.Snapshot, bool) {
 	if !complete {
 		return nil, false
 	}
+	g.followIdentity(s)
 	before := g.filter.Report()
 	out := g.filter.Pass(now, s, signs)
 	g.logChanges(now, before, g.filter.Report())
 	return out, out != nil
+}
+
+// followIdentity forgets all held objects and earlier sizes if s comes from another source. g.mu is held.
+func (g *Guard) followIdentity(s *snapshot.Snapshot) {
+	if g.config.IdentityOf == nil {
+		return
+	}
+	if identity := g.config.IdentityOf(s); identity != g.config.Identity {
+		g.config.Identity = identity
+		g.filter = NewFilter(g.config.Limits, Sizes{})
+	}
 }
 
 // logChanges logs what began, what grew and what ended.

@@ -299,3 +299,23 @@ func TestGuardTakesOtherLimits(t *testing.T) {
 		}
 	})
 }
+
+func TestObjectsOfAnotherClusterAreNeverHeld(t *testing.T) {
+	config := Config{IdentityOf: func(s *snapshot.Snapshot) string { return s.Kubeconfig }}
+	inBubble(t, config, func(g *Guard, s *fakeSource, _ *cluster) {
+		before := routes(t, g)
+		s.edit(func() {
+			s.signs.Healthy = false
+			s.snap = newCluster(2).snapshot()
+		})
+		if got := routes(t, g); got != before {
+			t.Fatalf("%d routes are served after a doubtful loss, want %d", got, before)
+		}
+		green := newCluster(3).snapshot()
+		green.Kubeconfig = "/etc/headgate/green"
+		s.edit(func() { s.snap = green })
+		if got, _ := g.Snapshot(); got != green {
+			t.Errorf("%d Ingresses are served, want only the 3 of the new cluster", len(got.Ingresses))
+		}
+	})
+}

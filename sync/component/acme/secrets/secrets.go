@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	typed "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"headgate/internal/tick"
 	"headgate/sync/component/acme/replica"
 )
 
@@ -77,7 +78,7 @@ func (c *Cluster) Follow(ctx context.Context, store *replica.Store, changed func
 		pause := retryPause
 		if c.client() == nil {
 			pause /= 20 // the source is starting, or reports why it has no client
-		} else if err := c.listAndWatch(ctx, store, changed); err != nil && ctx.Err() == nil {
+		} else if err := c.followClient(ctx, store, changed); err != nil && ctx.Err() == nil {
 			c.mu.Lock()
 			c.err = c.explain("read", err)
 			c.mu.Unlock()
@@ -89,6 +90,26 @@ func (c *Cluster) Follow(ctx context.Context, store *replica.Store, changed func
 		case <-time.After(pause):
 		}
 	}
+}
+
+// followClient is listAndWatch until the daemon gets another client. That client may belong to a new home cluster, which has none of
+// the Secrets yet.
+func (c *Cluster) followClient(ctx context.Context, store *replica.Store, changed func()) error {
+	client := c.client()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	ended := make(chan error)
+	go func() { ended <- c.listAndWatch(ctx, store, changed) }()
+	for c.client() == client {
+		select {
+		case err := <-ended:
+			return err
+		case <-tick.After(retryPause):
+		}
+	}
+	cancel()
+	<-ended
+	return nil
 }
 
 func (c *Cluster) listAndWatch(ctx context.Context, store *replica.Store, changed func()) error {

@@ -1,0 +1,37 @@
+package text
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"headgate/sync/component/clusters/home"
+)
+
+// HomeChange prints the difference between two homes, then what would be lost, and the outcome last.
+func HomeChange(w io.Writer, c home.Change) error {
+	var b strings.Builder
+	if c.Difference != nil {
+		_ = Difference(&b, *c.Difference) // a strings.Builder takes every write
+	}
+	for _, loss := range c.Losses {
+		fmt.Fprintf(&b, "LOSS %s: %s\n", loss.Kind, loss.Message)
+	}
+	switch {
+	case c.From == c.To:
+		fmt.Fprintf(&b, "%s is the home already\n", c.To)
+	case c.Changed:
+		fmt.Fprintf(&b, "%s is the home now; name it as the home in the configuration of every host, and run 'headgate reload'\n", c.To)
+	case len(c.Losses) > 0:
+		fmt.Fprintf(&b, "%s is still the home; fix the losses above, or accept them with --force\n", c.From)
+	default:
+		fmt.Fprintf(&b, "%s can become the home without a loss; nothing was changed\n", c.To)
+	}
+	if len(c.Pending) > 0 {
+		fmt.Fprintf(&b, "not serving the routes of %s yet: %s; run 'headgate status' there\n", c.To, strings.Join(c.Pending, ", "))
+	}
+	if _, err := io.WriteString(w, b.String()); err != nil {
+		return fmt.Errorf("write the change of the home: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,190 @@
+package home
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"headgate/sync/answers/difference"
+	"headgate/sync/api"
+)
+
+const (
+	// ChangeTimeout bounds a whole change. It is long because the new home is read twice: for the comparison, and to serve it.
+	ChangeTimeout = 3 * time.Minute
+	readTimeout   = time.Minute
+	spreadTimeout = 15 * time.Second
+	pollPeriod    = 200 * time.Millisecond
+)
+
+// Request is the body of POST /clusters/home.
+type Request struct {
+	Cluster string `json:"cluster"`
+	// DryRun only compares. Force changes the home even if something would be lost.
+	DryRun bool `json:"dryRun,omitempty"`
+	Force  bool `json:"force,omitempty"`
+}
+
+// Change is the response of POST /clusters/home.
+type Change struct {
+	// From and To are equal if the cluster was the home already. Difference is missing then.
+	From       string             `json:"from"`
+	To         string             `json:"to"`
+	Difference *difference.Report `json:"difference,omitempty"`
+	Losses     []Loss             `json:"losses,omitempty"`
+	// Changed is true if this request has made To the home of the group.
+	Changed bool `json:"changed"`
+	// Pending lists the hosts that are alive and do not serve the new home yet. They keep trying.
+	Pending []string `json:"pending,omitempty"`
+}
+
+// Outcome describes the result for the audit trail.
+func (c Change) Outcome() string {
+	if c.Changed {
+		return fmt.Sprintf("the home changed from %s to %s", c.From, c.To)
+	}
+	return "the home is still " + c.From
+}
+
+func (k *Keeper) change(ctx context.Context, r Request) (Change, error) {
+	if err := k.checkRequest(r); err != nil {
+		return Change{}, err
+	}
+	if !k.changing.TryLock() {
+		return Change{}, api.Errorf(http.StatusConflict, "another `headgate clusters home` is running on this host: wait for it to end")
+	}
+	defer k.changing.Unlock()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ChangeTimeout) // the API's own limit is too short
+	defer cancel()
+
+	change := Change{From: nameOf(k.host.CurrentConfig(), k.wanted()), To: r.Cluster}
+	if change.From != change.To {
+		if err := k.compareAndCommit(ctx, r, &change); err != nil {
+			return Change{}, api.Errorf(http.StatusConflict, "the home is still %s: %v", change.From, err)
+		}
+	}
+	if change.Changed || change.From == change.To && !r.DryRun {
+		change.Pending = k.awaitHosts(ctx, readTimeout, func(a answer) bool { return a.Home == r.Cluster })
+	}
+	return change, nil
+}
+
+func (k *Keeper) checkRequest(r Request) error {
+	c := k.host.CurrentConfig()
+	var names []string
+	for _, cluster := range c.Clusters {
+		names = append(names, cluster.Name)
+	}
+	switch {
+	case len(names) == 0:
+		return api.Errorf(http.StatusConflict, "the configuration lists no clusters: add the key clusters, and run `headgate reload`")
+	case k.daemon.Watch == nil:
+		return api.Errorf(http.StatusConflict, "the routes come from manifests on this host, and only a home that is a cluster can be changed: "+
+			"to read the routes from a cluster, edit the configuration and restart headgate")
+	case clusterNamed(c, r.Cluster) == nil:
+		return api.Errorf(http.StatusBadRequest, "cluster: there is no cluster %q: write one of %s", r.Cluster, strings.Join(names, ", "))
+	}
+	return nil
+}
+
+func (k *Keeper) compareAndCommit(ctx context.Context, r Request, change *Change) error {
+	_ = k.exchange(ctx) // unreadyHosts reports the hosts that do not answer
+	p, err := k.preview(ctx, r.Cluster)
+	if err != nil {
+		return err
+	}
+	change.Difference = &p.report
+	change.Losses = append(p.losses, k.unreadyHosts(ctx, r.Cluster)...)
+	if r.DryRun || len(change.Losses) > 0 && !r.Force {
+		return nil
+	}
+
+	// The time keeps the numbers of hosts apart that cannot see each other. The previous number covers a clock that was set back.
+	p.handover.Number = max(k.layer.current.Load().Number+1, uint64(time.Now().UnixMilli()))
+	p.handover.To = r.Cluster
+	k.layer.adopt(p.handover)
+	if err := k.layer.save(); err != nil {
+		return err
+	}
+	lacking := k.awaitHosts(ctx, spreadTimeout, func(a answer) bool { return a.Number == p.handover.Number })
+	if len(lacking) > 0 && !r.Force {
+		return fmt.Errorf("the addresses and keys to carry over have not reached %s: try again", strings.Join(lacking, ", "))
+	}
+	if err := k.record(ctx, r.Cluster); err != nil {
+		return err
+	}
+	k.log.Info("the home cluster changes", "from", change.From, "to", change.To, "losses", len(change.Losses))
+	change.Changed = true
+	return nil
+}
+
+// unreadyHosts reports the other hosts that could not follow. They would go on serving the routes of the old home.
+func (k *Keeper) unreadyHosts(ctx context.Context, cluster string) (losses []Loss) {
+	replies, err := k.askAll(ctx, question{Candidate: cluster})
+	if err != nil {
+		return []Loss{{Kind: "host", Message: err.Error()}}
+	}
+	for _, r := range replies {
+		if r.err != nil {
+			losses = append(losses, Loss{Kind: "host", Message: fmt.Sprintf("%s could not follow: %v", r.host, r.err)})
+		}
+	}
+	return losses
+}
+
+// checkCandidate says why this host could not use a cluster as its home.
+func (k *Keeper) checkCandidate(ctx context.Context, name string) error {
+	c := k.host.CurrentConfig()
+	if clusterNamed(c, name) == nil {
+		return errors.New("its configuration does not list the cluster: add it there, and run `headgate reload`")
+	}
+	client := k.daemon.Clusters().Client(name)
+	if client == nil {
+		return errors.New("it has no connection to the cluster: run `headgate clusters` there")
+	}
+	namespace := metav1.NamespaceAll
+	if len(c.Namespaces) > 0 {
+		namespace = c.Namespaces[0]
+	}
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	_, err := client.NetworkingV1().Ingresses(namespace).List(ctx, metav1.ListOptions{Limit: 1})
+	if apierrors.IsForbidden(err) {
+		return errors.New("its kubeconfig may not read Ingresses: " + fullRightsAdvice)
+	}
+	return err
+}
+
+// awaitHosts waits until done is true for this host and all others that are alive. It returns those for which the time ran out.
+func (k *Keeper) awaitHosts(ctx context.Context, limit time.Duration, done func(answer) bool) []string {
+	deadline := time.After(limit)
+	for {
+		var pending []string
+		replies, err := k.askAll(ctx, question{})
+		if err != nil {
+			pending = append(pending, "the other hosts")
+		}
+		own := reply{host: k.host.Name, answer: answer{Number: k.layer.current.Load().Number, Home: k.servedHome()}}
+		for _, r := range append(replies, own) {
+			if r.err != nil || !done(r.answer) {
+				pending = append(pending, r.host)
+			}
+		}
+		if len(pending) == 0 {
+			return nil
+		}
+		select {
+		case <-time.After(pollPeriod):
+		case <-deadline:
+			return pending
+		case <-ctx.Done():
+			return pending
+		}
+	}
+}

@@ -1,0 +1,119 @@
+package home
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"headgate/sync/component/clusters"
+	"headgate/sync/config"
+	"headgate/sync/source/kubewatch"
+)
+
+// InForce returns c with the home that `headgate clusters home` has chosen, which overrides the one in the file. It needs no daemon.
+// A user who may not read the state folder gets c unchanged.
+func InForce(c config.Config) config.Config {
+	if len(c.Clusters) == 0 || c.Kubeconfig == "" {
+		return c
+	}
+	record, _ := clusters.ReadRecord(c.StateDir) // the daemon reports a damaged record
+	chosen := clusterNamed(&c, record.Home)
+	if chosen == nil || chosen.Home {
+		return c
+	}
+	c.Kubeconfig = chosen.Kubeconfig
+	c.Clusters = slices.Clone(c.Clusters)
+	for i := range c.Clusters {
+		cluster := &c.Clusters[i]
+		cluster.Weight = new(int(cluster.Share().Weight)) // the default weight depends on the file's home
+		cluster.Home = cluster.Name == record.Home
+	}
+	return c
+}
+
+// Decides reports whether a reload from one file to another involves several clusters. CheckReload then judges the key kubeconfig,
+// which otherwise needs a restart.
+func Decides(before, next config.Config) bool {
+	return before.Kubeconfig != "" && len(before.Clusters)+len(next.Clusters) > 0
+}
+
+// CheckReload refuses a configuration whose home is not the present one. The path of the home's kubeconfig may change, as long as the
+// file names the same API server.
+func (k *Keeper) CheckReload(file string, next config.Config) error {
+	present := k.wanted()
+	reading, server := k.daemon.Watch.Kubeconfig()
+	if reading != present || server == "" {
+		server = serverOf(present)
+	}
+	key, message := refusal(k.host.CurrentConfig(), &next, k.daemon.Clusters().Record().Home, func(kubeconfig string) bool {
+		return kubeconfig != "" && (absolute(kubeconfig) == present || server != "" && serverOf(kubeconfig) == server)
+	})
+	if message == "" {
+		return nil
+	}
+	return &config.FieldError{Place: file, Key: key, Message: message}
+}
+
+// refusal says what is wrong with the home of next. chosen is Record.Home, and isHome recognizes a kubeconfig of the present home.
+func refusal(before, next *config.Config, chosen string, isHome func(kubeconfig string) bool) (key, message string) {
+	// The file may go on naming the previous home while the command's choice overrides it.
+	if isHome(homeKubeconfig(next, chosen)) && (next.Kubeconfig == before.Kubeconfig || isHome(next.Kubeconfig)) {
+		return "", ""
+	}
+	present := homeKubeconfig(before, chosen)
+	home := "the cluster of " + present
+	if name := nameOf(before, present); name != "" {
+		home = fmt.Sprintf("cluster %s (%s)", name, present)
+	}
+	const advice = "to move the routes to another cluster, run `headgate clusters home NAME` before you edit the file"
+	switch {
+	case len(next.Clusters) == 0:
+		return "kubeconfig", fmt.Sprintf("%s is the home, and the file no longer names it: write kubeconfig: %s; %s", home, present, advice)
+	case !slices.ContainsFunc(next.Clusters, func(c config.Cluster) bool { return isHome(c.Kubeconfig) }):
+		return "clusters", fmt.Sprintf("%s is the home, and the file no longer lists it: list it again; %s", home, advice)
+	case isHome(next.Kubeconfig):
+		return "clusters", fmt.Sprintf("the name %s belongs to the home, which is read with %s: give the other cluster a new name", chosen, present)
+	}
+	return "clusters", fmt.Sprintf("%s is the home, and the file names another one: move home: true to that entry; %s", home, advice)
+}
+
+// serverOf is "" for a kubeconfig that cannot be used.
+func serverOf(kubeconfig string) string {
+	client, err := kubewatch.ClientConfig(kubewatch.Config{Kubeconfig: kubeconfig})
+	if err != nil {
+		return ""
+	}
+	return client.Host
+}
+
+// homeKubeconfig returns the absolute path of the kubeconfig of the chosen cluster, or else that of the file's home.
+func homeKubeconfig(c *config.Config, chosen string) string {
+	if cluster := clusterNamed(c, chosen); cluster != nil {
+		return absolute(cluster.Kubeconfig)
+	}
+	return absolute(c.Kubeconfig)
+}
+
+func clusterNamed(c *config.Config, name string) *config.Cluster {
+	if at := slices.IndexFunc(c.Clusters, func(cluster config.Cluster) bool { return cluster.Name == name }); at >= 0 {
+		return &c.Clusters[at]
+	}
+	return nil
+}
+
+// nameOf returns the name of the cluster that has a kubeconfig, given by its absolute path, or "".
+func nameOf(c *config.Config, kubeconfig string) string {
+	for _, cluster := range c.Clusters {
+		if absolute(cluster.Kubeconfig) == kubeconfig {
+			return cluster.Name
+		}
+	}
+	return ""
+}
+
+func absolute(path string) string {
+	if full, err := filepath.Abs(path); err == nil && path != "" {
+		return full
+	}
+	return path
+}

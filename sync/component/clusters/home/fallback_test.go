@@ -1,0 +1,114 @@
+package home
+
+import (
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"headgate/gateway/snapshot"
+	"headgate/test/product"
+)
+
+// fakeHome is the source and the proxy of a host. Without objects, its API server is down.
+type fakeHome struct {
+	config   fallbackConfig
+	objects  *snapshot.Snapshot
+	pointers map[string]string
+	single   bool
+}
+
+func (*fakeHome) Changed() <-chan struct{}               { return nil }
+func (h *fakeHome) Snapshot() (*snapshot.Snapshot, bool) { return h.objects, h.objects != nil }
+
+// savedHome returns a host that has served a state and saved its copy.
+func savedHome(t *testing.T, s served) (*fakeHome, *fallback) {
+	t.Helper()
+	h := &fakeHome{objects: s.objects, pointers: map[string]string{"host/shop.test": "1", "upstream/default/web/80": "1"}}
+	h.config = fallbackConfig{
+		source: h, file: filepath.Join(t.TempDir(), "home.json"), log: slog.New(slog.DiscardHandler),
+		enabled:  func() bool { return !h.single },
+		listed:   func(string) bool { return true },
+		failing:  func() bool { return h.objects == nil },
+		pointers: func() (map[string]string, bool) { return h.pointers, h.pointers != nil },
+	}
+	f := newFallback(h.config)
+	f.Snapshot()
+	f.afterSync(s.result)
+	product.Must(t, f.save())
+	return h, f
+}
+
+func (h *fakeHome) restartDuringOutage() *fallback {
+	h.objects = nil
+	f := newFallback(h.config)
+	f.restore()
+	return f
+}
+
+func TestStoredCopyServesWhatTheHomeServed(t *testing.T) {
+	blue := blueHome(t, siteManifests(t))
+	h, f := savedHome(t, blue)
+	h.objects = new(*blue.objects)
+	h.objects.EndpointSlices = nil // a change of endpoints leaves the copy valid
+	h.pointers["upstream/default/web/80"] = "2"
+	f.Snapshot()
+
+	f = h.restartDuringOutage()
+	objects, complete := f.Snapshot()
+	if !complete {
+		t.Fatalf("the copy is not used: %s", f.rejected)
+	}
+	if got, want := pushed(build(t, objects)), pushed(blue); got != want {
+		t.Errorf("the copy serves\n%s\nwant\n%s", got, want)
+	}
+	if info, _ := os.Stat(f.file); info.Mode() != 0o600 || strings.Contains(product.Read(t, f.file), "unused") {
+		t.Errorf("the copy has mode %v, or holds a Secret that is not in use", info.Mode())
+	}
+
+	h.objects = blue.objects
+	if objects, _ := f.Snapshot(); objects != blue.objects || f.stored != nil {
+		t.Error("the copy stays in use although the home is back")
+	}
+}
+
+func TestDoubtfulCopyIsNotServed(t *testing.T) {
+	text := siteManifests(t)
+	blue := blueHome(t, text)
+	stricter := objectsOf(t, "blue", strings.Replace(text, "10.0.0.0/8", "10.0.0.0/24", 1))
+	for name, spoil := range map[string]func(*testing.T, *fakeHome, *fallback){
+		"a crash right after a new check": func(_ *testing.T, h *fakeHome, f *fallback) {
+			h.objects = stricter
+			f.Snapshot()
+		},
+		"a write that is overtaken by a new check": func(t *testing.T, h *fakeHome, f *fallback) {
+			f.afterSync(blue.result)
+			h.objects = stricter
+			f.Snapshot()
+			product.Must(t, f.save())
+		},
+		"a proxy with other routes":      func(_ *testing.T, h *fakeHome, _ *fallback) { h.pointers["host/shop.test"] = "2" },
+		"a proxy ahead of the state log": func(_ *testing.T, h *fakeHome, _ *fallback) { h.pointers = nil },
+		"another version":                func(_ *testing.T, h *fakeHome, _ *fallback) { h.config.scope = "9.9" },
+		"a removed cluster": func(_ *testing.T, h *fakeHome, _ *fallback) {
+			h.config.listed = func(string) bool { return false }
+		},
+		"a changed byte": func(t *testing.T, _ *fakeHome, f *fallback) {
+			product.Replace(t, f.file, strings.Replace(product.Read(t, f.file), "auth-type", "auth-tape", 1))
+		},
+		"half a file": func(t *testing.T, _ *fakeHome, f *fallback) { product.Must(t, os.Truncate(f.file, 500)) },
+		"a time with one cluster": func(t *testing.T, h *fakeHome, f *fallback) {
+			h.single = true
+			product.Must(t, f.save())
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h, f := savedHome(t, blue)
+			spoil(t, h, f)
+			if _, complete := h.restartDuringOutage().Snapshot(); complete {
+				t.Error("the copy is served")
+			}
+		})
+	}
+}

@@ -1,0 +1,54 @@
+package home
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"reflect"
+	"strconv"
+	"testing"
+
+	"headgate/sync/group"
+	"headgate/test/product"
+)
+
+// partner is a channel to one other host.
+type partner struct{ *Keeper }
+
+func (partner) Members(context.Context) ([]string, error) { return []string{"partner"}, nil }
+
+func (p partner) Ask(_ context.Context, _ string, request []byte) ([]byte, error) {
+	response := httptest.NewRecorder()
+	group.Handler(p.answer).ServeHTTP(response, httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(request)))
+	return response.Body.Bytes(), nil
+}
+
+func TestHostThatWasOffGetsALargeHandoverAndKeepsIt(t *testing.T) {
+	newHost := func() *Keeper {
+		return &Keeper{layer: newLayer(filepath.Join(t.TempDir(), "handover.json"), slog.New(slog.DiscardHandler))}
+	}
+	leader, late := newHost(), newHost()
+	leader.channel = partner{late}
+	late.channel = partner{leader}
+	want := &handover{Number: 7, To: "green"}
+	for i := range 2000 {
+		want.Sessions = append(want.Sessions, carriedSessions{FormerUID: strconv.Itoa(i)})
+	}
+	leader.layer.adopt(want)
+	late.layer.adopt(&handover{Number: 3, To: "blue"})
+
+	product.Must(t, leader.exchange(t.Context()))
+	if !late.behind.Load() || leader.layer.current.Load() != want {
+		t.Fatal("the late host has not noticed the newer handover, or its older one has won")
+	}
+	product.Must(t, late.exchange(t.Context()))
+	product.Must(t, late.layer.save())
+	restarted := newLayer(late.layer.file, late.layer.log)
+	product.Must(t, restarted.load(t.Context()))
+	if got := restarted.current.Load(); !reflect.DeepEqual(got, want) {
+		t.Errorf("the late host has handover %d with %d entries", got.Number, len(got.Sessions))
+	}
+}

@@ -1,0 +1,200 @@
+package home
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/compose"
+	"headgate/gateway/ipam"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+)
+
+// handover is what the objects of a new home inherit from their namesakes in the old one. Its entries name their objects by UID. So they
+// have no effect while the old home is served, and none on an object that is deleted and created again.
+//
+// A handover is never modified once it is in use. Its JSON is a state file, and is also sent to the other hosts.
+type handover struct {
+	// Number orders the handovers of a group: the highest one counts. It is 0 if the home was never changed.
+	Number uint64 `json:"number"`
+	// To is the name of the new home.
+	To        string             `json:"to"`
+	Addresses []carriedAddresses `json:"addresses,omitempty"`
+	Sessions  []carriedSessions  `json:"sessions,omitempty"`
+	// Webhook is the Secret with the admission webhook's CA. It is used until the home has such a Secret of its own.
+	Webhook *storedSecret `json:"webhook,omitempty"`
+}
+
+// objectRef names one object in one cluster.
+type objectRef struct {
+	Object claim.Key `json:"object"`
+	UID    string    `json:"uid"`
+}
+
+// carriedAddresses stand in for the status of a Service or Gateway until the status writer has written them.
+type carriedAddresses struct {
+	objectRef
+	Addresses []netip.Addr `json:"addresses"`
+	// Replaces is what the status said at the change. It is empty unless the cluster was the home before.
+	Replaces []netip.Addr `json:"replaces,omitempty"`
+}
+
+// carriedSessions keeps the sticky sessions of a Service or route valid; see snapshot.Meta.FormerUID.
+type carriedSessions struct {
+	objectRef
+	FormerUID string `json:"formerUid"`
+}
+
+// storedSecret is a Secret whose data JSON writes in the clear.
+type storedSecret struct {
+	Meta snapshot.Meta     `json:"meta"`
+	Type string            `json:"type"`
+	Data map[string][]byte `json:"data"`
+}
+
+func storeSecret(s *snapshot.Secret) storedSecret {
+	return storedSecret{Meta: s.Meta, Type: s.Type, Data: s.Data}
+}
+
+func (s storedSecret) secret() *snapshot.Secret {
+	return &snapshot.Secret{Meta: s.Meta, Type: s.Type, Data: s.Data}
+}
+
+func (h *handover) empty() bool { return len(h.Addresses)+len(h.Sessions) == 0 && h.Webhook == nil }
+
+// served is one state of the gateway: the objects, and what was built from them.
+type served struct {
+	objects *snapshot.Snapshot
+	result  *compose.Result
+}
+
+// next returns the handover from the present home to the cluster of the given objects. It keeps the entries that apply to the present
+// home, because the hosts go on serving that cluster for a moment, or for good if the change fails.
+func (h *handover) next(now served, objects *snapshot.Snapshot, webhook snapshot.Key) *handover {
+	next := &handover{}
+	for _, entry := range h.Addresses {
+		if entry.find(now.objects) != nil {
+			next.Addresses = append(next.Addresses, entry)
+		}
+	}
+	for _, entry := range h.Sessions {
+		if entry.find(now.objects) != nil {
+			next.Sessions = append(next.Sessions, entry)
+		}
+	}
+	for _, lease := range now.result.Leases {
+		next.carryAddresses(lease, find(objects, lease.Owner))
+	}
+	for _, key := range stickyObjects(now) {
+		old, successor := find(now.objects, key), find(objects, key)
+		if old != nil && successor != nil {
+			former := cmp.Or(old.Metadata().FormerUID, old.Metadata().UID)
+			next.Sessions = append(next.Sessions, carriedSessions{objectRef{key, successor.Metadata().UID}, former})
+		}
+	}
+	if secret := findSecret(now.objects, webhook); secret != nil && findSecret(objects, webhook) == nil {
+		next.Webhook = new(storeSecret(secret))
+	}
+	return next
+}
+
+// carryAddresses leaves a status alone that another controller has written. The comparison then reports the address as lost.
+func (h *handover) carryAddresses(lease ipam.Lease, successor snapshot.Object) {
+	status := addressStatus(successor)
+	addresses := ipam.Addresses(lease.Served)
+	if status == nil || len(addresses) == 0 || slices.Equal(status.Addresses, addresses) {
+		return
+	}
+	if status.Ours || len(status.Addresses) == 0 && !status.Named {
+		h.Addresses = append(h.Addresses, carriedAddresses{objectRef{lease.Owner, successor.Metadata().UID}, addresses, status.Addresses})
+	}
+}
+
+// withoutFinished drops what the home's own objects have made unnecessary. It returns h itself if there is nothing to drop.
+func (h *handover) withoutFinished(objects *snapshot.Snapshot) *handover {
+	next := *h
+	next.Addresses = slices.DeleteFunc(slices.Clone(h.Addresses), func(entry carriedAddresses) bool {
+		object := entry.find(objects)
+		return object != nil && !entry.appliesTo(object)
+	})
+	if h.Webhook != nil {
+		if own := findSecret(objects, h.Webhook.Meta.Key); own != nil && own.UID != h.Webhook.Meta.UID {
+			next.Webhook = nil
+		}
+	}
+	if len(next.Addresses) == len(h.Addresses) && next.Webhook == h.Webhook {
+		return h
+	}
+	return &next
+}
+
+func (c carriedAddresses) appliesTo(object snapshot.Object) bool {
+	status := addressStatus(object)
+	return status != nil && slices.Equal(status.Addresses, c.Replaces)
+}
+
+// stickyObjects lists the Services and routes whose UID is the key of a cookie.
+func stickyObjects(now served) (keys []claim.Key) {
+	for _, u := range now.result.Model.Upstreams {
+		if u.Cookie != nil && u.Cookie.Persistent {
+			keys = append(keys, claim.Key{Kind: "Service", Key: serviceOf(u.ID)})
+		}
+	}
+	for _, route := range now.objects.HTTPRoutes {
+		for _, rule := range route.Spec.Rules {
+			if rule.SessionPersistence != nil {
+				keys = append(keys, claim.Key{Kind: "HTTPRoute", Key: route.Key})
+			}
+		}
+	}
+	for _, route := range now.objects.GRPCRoutes {
+		for _, rule := range route.Spec.Rules {
+			if rule.SessionPersistence != nil {
+				keys = append(keys, claim.Key{Kind: "GRPCRoute", Key: route.Key})
+			}
+		}
+	}
+	return slices.Compact(keys)
+}
+
+// serviceOf returns shop/web for the upstream shop/web/80.
+func serviceOf(id model.UpstreamID) snapshot.Key {
+	namespace, rest, _ := strings.Cut(string(id), "/")
+	name, _, _ := strings.Cut(rest, "/")
+	return snapshot.Key{Namespace: namespace, Name: name}
+}
+
+func (r objectRef) find(s *snapshot.Snapshot) snapshot.Object {
+	if object := find(s, r.Object); object != nil && object.Metadata().UID == r.UID {
+		return object
+	}
+	return nil
+}
+
+func find(s *snapshot.Snapshot, key claim.Key) snapshot.Object {
+	if kind, known := snapshot.KindNamed(key.Kind); known {
+		return kind.Find(s, key.Key)
+	}
+	return nil
+}
+
+func findSecret(s *snapshot.Snapshot, key snapshot.Key) *snapshot.Secret {
+	secret, _ := find(s, claim.Key{Kind: "Secret", Key: key}).(*snapshot.Secret)
+	return secret
+}
+
+// addressStatus is nil for everything but a Gateway and a Service of type LoadBalancer.
+func addressStatus(object snapshot.Object) *snapshot.AddressStatus {
+	switch o := object.(type) {
+	case *snapshot.Gateway:
+		return &o.Status
+	case *snapshot.Service:
+		if o.LoadBalancer != nil {
+			return &o.LoadBalancer.Status
+		}
+	}
+	return nil
+}

@@ -1,0 +1,220 @@
+package home
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/ipam"
+	"headgate/gateway/luastate"
+	"headgate/gateway/snapshot"
+	"headgate/sync/assemble"
+	"headgate/sync/config"
+	"headgate/sync/source/manifests"
+	"headgate/test/product"
+)
+
+const site = `
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: shop
+  creationTimestamp: "2020-01-01T00:00:00Z"
+  annotations: {nginx.ingress.kubernetes.io/affinity: cookie, nginx.ingress.kubernetes.io/affinity-mode: persistent}
+spec:
+  ingressClassName: headgate
+  tls: [{hosts: [shop.test], secretName: tls}]
+  rules: [{host: shop.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: rival, creationTimestamp: "2021-01-01T00:00:00Z"}
+spec:
+  ingressClassName: headgate
+  rules: [{host: shop.test, http: {paths: [{pathType: Prefix, path: /, backend: {service: {name: web, port: {number: 80}}}}]}}]
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: admin
+  annotations: {nginx.ingress.kubernetes.io/auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: users}
+spec:
+  ingressClassName: headgate
+  rules: [{host: shop.test, http: {paths: [{path: /admin, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]
+---
+apiVersion: v1
+kind: Secret
+metadata: {name: users}
+stringData: {auth: "ada:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=", cookieKey: first}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: GatewayClass
+metadata: {name: edge}
+spec: {controllerName: headgate.io/ingress}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: edge, annotations: {headgate.io/address-pool: lan}}
+spec: {gatewayClassName: edge, listeners: [{name: http, port: 80, protocol: HTTP}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: blog}
+spec: {parentRefs: [{name: edge}], hostnames: [blog.test], rules: [{sessionPersistence: {}, backendRefs: [{name: web, port: 80}]}]}
+`
+
+func siteManifests(t *testing.T) string {
+	t.Helper()
+	certificate := product.Issue(t, nil, "shop", "shop.test")
+	return site + product.Class("headgate") + product.TLSSecret("tls", certificate) + product.TLSSecret("unused", certificate) +
+		product.Service{Name: "web"}.At("10.1.0.1:80") +
+		product.Service{Name: "db", Port: 5432, Spec: "type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8]"}.At("10.1.0.2:5432")
+}
+
+// objectsOf reads manifests as if they had been applied to a cluster, which gives each object a UID of its own.
+func objectsOf(t *testing.T, cluster, text string) *snapshot.Snapshot {
+	t.Helper()
+	dir := t.TempDir()
+	product.Replace(t, filepath.Join(dir, "site.yaml"), text)
+	s, err := manifests.Read(manifests.Config{Folders: []string{dir}}, time.Now())
+	if err != nil || len(s.Faults) > 0 {
+		t.Fatal(err, s)
+	}
+	s.Kubeconfig = "/" + cluster
+	for _, kind := range snapshot.Kinds() {
+		for object := range kind.All(s) {
+			object.Metadata().UID = cluster + kind.Name + object.Metadata().Name
+		}
+	}
+	return s
+}
+
+func build(t *testing.T, objects *snapshot.Snapshot) served {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "headgate.yaml")
+	const settings = "kubeconfig: /blue\nloadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [192.0.2.20-192.0.2.29]}]}\n"
+	product.Must(t, os.WriteFile(file, []byte(settings), 0o600))
+	c, err := config.Load(file, nil, config.Source)
+	product.Must(t, err)
+	return served{objects, compose.New(assemble.Build(c)).Build(objects, time.Now())}
+}
+
+func statusWith(address string) snapshot.AddressStatus {
+	return snapshot.AddressStatus{Addresses: []netip.Addr{netip.MustParseAddr(address)}, Ours: true}
+}
+
+// blueHome has addresses that a new allocation would not choose.
+func blueHome(t *testing.T, text string) served {
+	t.Helper()
+	objects := objectsOf(t, "blue", text)
+	objects.Services[0].LoadBalancer.Status = statusWith("192.0.2.27")
+	objects.Gateways[0].Status = statusWith("192.0.2.28")
+	return build(t, objects)
+}
+
+func moveTo(t *testing.T, previous *handover, from served, objects *snapshot.Snapshot) (*handover, served) {
+	t.Helper()
+	h := previous.next(from, objects, snapshot.Key{})
+	return h, build(t, withObjects(objects, h.changesTo(objects)))
+}
+
+// pushed returns all that the proxy and the VIP process would get.
+func pushed(s served) string {
+	var text strings.Builder
+	for _, object := range luastate.NewEncoder().Encode(s.result.Model).Objects() {
+		fmt.Fprintf(&text, "%s %s\n", object.Pointer, digestOf(object.Body))
+	}
+	for _, lease := range s.result.Leases {
+		fmt.Fprintln(&text, lease.Owner, ipam.Addresses(lease.Served))
+	}
+	return text.String()
+}
+
+func TestEqualManifestsAreServedAlikeAfterTwoChanges(t *testing.T) {
+	text := siteManifests(t)
+	blue := blueHome(t, text)
+	first, green := moveTo(t, &handover{}, blue, objectsOf(t, "green", text))
+	if len(first.Addresses) != 2 || len(first.Sessions) != 2 {
+		t.Fatalf("the handover is %+v, want the addresses and sessions of two objects each", first)
+	}
+	second, red := moveTo(t, first, green, objectsOf(t, "red", text))
+	lagging := objectsOf(t, "green", text)
+	for name, s := range map[string]served{
+		"green": green, "red": red, "a host that still reads green": build(t, withObjects(lagging, second.changesTo(lagging))),
+	} {
+		if got, want := pushed(s), pushed(blue); got != want {
+			t.Errorf("%s serves\n%s\nwant\n%s", name, got, want)
+		}
+	}
+	if changes := first.changesTo(objectsOf(t, "recreated", text)); len(changes) > 0 {
+		t.Errorf("objects with other UIDs inherit something: %v", changes)
+	}
+}
+
+func TestCarriedAddressEndsWithTheWrittenStatus(t *testing.T) {
+	text := siteManifests(t)
+	green := objectsOf(t, "green", text)
+	green.Services[0].LoadBalancer.Status = statusWith("192.0.2.21") // from an earlier time as the home
+	h, after := moveTo(t, &handover{}, blueHome(t, text), green)
+	if !strings.Contains(pushed(after), "192.0.2.27") || h.withoutFinished(green) != h {
+		t.Fatalf("the address is not carried over:\n%s", pushed(after))
+	}
+	green.Services[0].LoadBalancer.Status = statusWith("192.0.2.27")
+	if left := h.withoutFinished(green).Addresses; len(left) != 1 || left[0].Object.Kind != "Gateway" {
+		t.Errorf("still carried: %+v, want only the Gateway's address", left)
+	}
+}
+
+func TestWebhookKeepsItsCAUntilTheHomeHasOne(t *testing.T) {
+	text := siteManifests(t)
+	key := snapshot.Key{Namespace: "default", Name: "unused"}
+	blue := blueHome(t, text)
+	green := objectsOf(t, "green", strings.Replace(text, "name: unused", "name: other", 1))
+	h := new(handover).next(blue, green, key).withoutFinished(blue.objects).withoutFinished(green)
+	if secret := findSecret(withObjects(green, h.changesTo(green)), key); secret == nil || len(secret.Data["tls.key"]) == 0 {
+		t.Error("the new home lacks the Secret of the webhook")
+	}
+	if h.withoutFinished(objectsOf(t, "green", text)).Webhook != nil {
+		t.Error("the old CA is kept although the new home has its own")
+	}
+}
+
+func TestLosses(t *testing.T) {
+	text := siteManifests(t)
+	blue := blueHome(t, text)
+	for _, c := range []struct{ name, old, replacement, want string }{
+		{"equal manifests", "", "", ""},
+		{"a renamed Ingress", "name: admin", "name: backoffice", ""},
+		{"a new path", "Prefix, path: /,", "Prefix, path: /new,", ""},
+		{"a missing path", "path: /admin", "path: /other", "route"},
+		{"a missing password file", "{name: users}", "{name: others}", "route"},
+		{"a missing hostname of a route", "blog.test", "news.test", "route"},
+		{"another winner", "2021-", "2019-", "conflict"},
+		{"no password", "nginx.ingress.kubernetes.io/auth-", "example.org/was-", "check"},
+		{"other users", "ada:", "eve:", "check"},
+		{"an open path below a protected one", "Prefix, path: /,", "Prefix, path: /admin/api,", "check"},
+		{"no source ranges", "[10.0.0.0/8]", "[]", "check"},
+		{"another key of logins", "cookieKey: first", "cookieKey: second", "login"},
+		{"no certificate", "{name: tls}", "{name: renamed}", "certificate"},
+		{"another address", "type: LoadBalancer", "type: LoadBalancer, loadBalancerIP: 192.0.2.22", "address"},
+		{"no endpoints", "service-name: web", "service-name: other", "endpoints"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			_, green := moveTo(t, &handover{}, blue, objectsOf(t, "green", strings.ReplaceAll(text, c.old, c.replacement)))
+			losses := findLosses(blue, green, time.Now())
+			var kinds []string
+			for _, loss := range losses {
+				kinds = append(kinds, loss.Kind)
+			}
+			if got := strings.Join(slices.Compact(kinds), " "); got != c.want {
+				t.Errorf("losses: %v, want those of kind %q", losses, c.want)
+			}
+		})
+	}
+}

@@ -1,0 +1,214 @@
+// Package home changes which of several clusters is the home, for a whole group of hosts and without a restart. It also keeps a copy of
+// the home's objects on disk, so that a daemon can start while the home's API server is down.
+//
+// A change has three steps. The host that gets the command reads the new cluster, and compares its routes with those that are served.
+// It then gives the other hosts a handover: the addresses and keys that the new cluster's objects inherit. Finally it writes the new
+// home into the group's record, and each host points its watch at that cluster. See docs/reference/clusters.md.
+package home
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/snapshot"
+	"headgate/internal/tick"
+	"headgate/internal/wakeup"
+	"headgate/sync/answers/difference"
+	"headgate/sync/api"
+	"headgate/sync/api/admin"
+	"headgate/sync/assemble"
+	"headgate/sync/component"
+	"headgate/sync/component/clusters"
+	"headgate/sync/config"
+	"headgate/sync/gossip"
+	"headgate/sync/group"
+	"headgate/sync/source/kubewatch"
+	"headgate/sync/source/layers"
+)
+
+const (
+	followPeriod   = time.Second
+	exchangePeriod = 5 * time.Second
+)
+
+// Daemon is what this component needs besides the component.Host, because it steers the daemon's own source.
+type Daemon struct {
+	// Watch reads the home. It is nil if the home is a folder of manifests, or standalone.
+	Watch *kubewatch.Source
+	// Guarded provides the snapshots of Watch behind the loss guard.
+	Guarded layers.Source
+	// Clusters returns the manager of the component clusters.
+	Clusters func() *clusters.Manager
+	// Applied returns what the proxy serves, to compare with.
+	Applied func(context.Context) (difference.Moment, error)
+	// PreviewAbove adds the layers above the given one to a snapshot.
+	PreviewAbove func(layers.Layer, *snapshot.Snapshot) *snapshot.Snapshot
+	// Pointers returns the objects in the proxy with their hashes. known is false if the state log cannot tell.
+	Pointers func() (pointers map[string]string, known bool)
+}
+
+// Keeper makes this host follow the home of its group. Its methods may be called from any goroutine.
+type Keeper struct {
+	host     *component.Host
+	daemon   Daemon
+	log      *slog.Logger
+	channel  group.Channel
+	layer    *layer
+	fallback *fallback
+
+	wake     chan struct{}          // capacity 1: a signal, not a queue
+	behind   atomic.Bool            // another host has a newer handover
+	applied  atomic.Pointer[string] // the kubeconfig of the last successful sync run
+	changing sync.Mutex             // held during a change that this host leads
+}
+
+// Component connects the feature to the daemon. Its layer must be the lowest. If the home is a cluster, its Service is the *Keeper.
+func Component(h *component.Host, d Daemon) component.Component {
+	k := &Keeper{host: h, daemon: d, log: h.Log.With("component", "home"), wake: make(chan struct{}, 1)}
+	c := component.Component{
+		Name: "home",
+		Operations: []api.Operation{api.Write("changeHome", "POST /clusters/home",
+			"Make another cluster the home, on all hosts of the group. If something would be lost, changed is false, and losses says what.",
+			func(ctx context.Context, in struct{ Body Request }) (Change, error) { return k.change(ctx, in.Body) })},
+	}
+	if d.Watch == nil {
+		return c
+	}
+	k.channel = h.Channel(topic)
+	k.layer = newLayer(h.Paths.Handover, k.log)
+	k.fallback = newFallback(fallbackConfig{
+		source:   d.Guarded,
+		file:     h.Paths.HomeCopy,
+		scope:    fmt.Sprint(h.Version, h.Config.Namespaces, h.Config.Features(), h.Config.ConfigMaps()),
+		secrets:  assemble.Secrets(h.Config),
+		enabled:  func() bool { return len(h.CurrentConfig().Clusters) > 1 },
+		listed:   func(kubeconfig string) bool { return nameOf(h.CurrentConfig(), kubeconfig) != "" },
+		failing:  func() bool { return assemble.ClusterHealth("", d.Watch.Health()).Error != "" },
+		pointers: d.Pointers,
+		log:      k.log,
+	})
+	c.Tasks = []component.Task{{Start: k.layer.load}, {Run: k.follow}, {Run: k.fallback.forward}, {Run: k.fallback.run}}
+	c.Stop = component.StopWithSources
+	c.Layer = k.layer
+	c.AfterBuild = func(r *compose.Result) *compose.Result {
+		k.wakeUp() // a new record causes a build
+		return r
+	}
+	c.AfterSync = func(run component.Sync) {
+		k.applied.Store(new(run.Objects.Kubeconfig))
+		k.fallback.afterSync(run.Result)
+	}
+	c.Reconfigure = func(*config.Config) { k.wakeUp() }
+	c.Status = k.addToStatus
+	c.Topics = map[gossip.Topic]http.Handler{topic: group.Handler(k.answer)}
+	c.Service = k
+	return c
+}
+
+// Source provides the home's objects to the reconcile loop: those of Daemon.Guarded, or else the stored copy.
+func (k *Keeper) Source() layers.Source { return k.fallback }
+
+// Stored returns the stored copy while it stands in for the home, and otherwise nil.
+func (k *Keeper) Stored() *snapshot.Snapshot {
+	if stored, _ := k.fallback.inUse(); stored != nil {
+		return stored.Objects
+	}
+	return nil
+}
+
+// wakeUp makes follow check which cluster is the home. It does not block.
+func (k *Keeper) wakeUp() { wakeup.Send(k.wake) }
+
+func (k *Keeper) addToStatus(s *admin.Status) {
+	stored, rejected := k.fallback.inUse()
+	s.Source.StoredCopyError = rejected
+	if stored != nil {
+		s.Source.StoredAt = stored.ReadAt
+	}
+}
+
+// servedHome is the name of the cluster whose routes the proxy has. It is "" before the first sync run.
+func (k *Keeper) servedHome() string {
+	if kubeconfig := k.applied.Load(); kubeconfig != nil {
+		return nameOf(k.host.CurrentConfig(), *kubeconfig)
+	}
+	return ""
+}
+
+// wanted returns the kubeconfig of the cluster that should be the home.
+func (k *Keeper) wanted() string {
+	chosen := k.daemon.Clusters().Record().Home
+	return homeKubeconfig(k.host.CurrentConfig(), chosen)
+}
+
+// record makes a cluster the home of the group. It is no error if the hosts need longer to read it than Update waits.
+func (k *Keeper) record(ctx context.Context, name string) error {
+	err := k.daemon.Clusters().Update(ctx, func(record *clusters.Record) error {
+		record.Home = name
+		return nil
+	})
+	if k.daemon.Clusters().Record().Home != name {
+		return err
+	}
+	k.wakeUp()
+	return nil
+}
+
+// lostChoice returns the present home if the record has lost it, and otherwise "". That happens when a host that has missed the change
+// shifts traffic, because the newest record wins as a whole. The group must not return to the file's home without a comparison.
+func (k *Keeper) lostChoice(wanted string) string {
+	reading, _ := k.daemon.Watch.Kubeconfig()
+	name := nameOf(k.host.CurrentConfig(), reading)
+	if wanted != reading && k.daemon.Clusters().Record().Home == "" && k.layer.current.Load().To == name {
+		return name
+	}
+	return ""
+}
+
+// follow keeps the handover equal on all hosts, and points the watch at the group's home, until ctx ends. With one cluster and no
+// handover, it sets no timer and sends no message.
+func (k *Keeper) follow(ctx context.Context) error {
+	var exchanged time.Time
+	for {
+		wanted := k.wanted()
+		if lost := k.lostChoice(wanted); lost != "" {
+			if err := k.record(ctx, lost); err != nil {
+				return fmt.Errorf("record again that cluster %s is the home: %w", lost, err)
+			}
+			continue
+		}
+		name := nameOf(k.host.CurrentConfig(), wanted)
+		reading, _ := k.daemon.Watch.Kubeconfig()
+		// A host that was off learns of the new home first. Without the handover, it would give out new addresses.
+		lacksHandover := func() bool { return wanted != reading && name != "" && k.layer.current.Load().To != name }
+		active := name != "" || !k.layer.current.Load().empty()
+		var err error
+		if k.behind.Swap(false) || lacksHandover() || active && time.Since(exchanged) >= exchangePeriod {
+			err = k.exchange(ctx)
+			exchanged = time.Now()
+		}
+		if err != nil && lacksHandover() {
+			return fmt.Errorf("cluster %s is the home now, and this host waits for the addresses and keys from the previous one: %w", name, err)
+		}
+		k.daemon.Watch.UseKubeconfig(wanted)
+		if err := k.layer.save(); err != nil {
+			return err
+		}
+		var again <-chan time.Time
+		if active {
+			again = tick.After(followPeriod)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-k.wake:
+		case <-again:
+		}
+	}
+}

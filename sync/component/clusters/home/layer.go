@@ -1,0 +1,177 @@
+package home
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"reflect"
+	"sync"
+	"sync/atomic"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/snapshot"
+	"headgate/internal/statefile"
+	"headgate/sync/source/layers"
+)
+
+// Both files of this package hold secrets.
+const (
+	fileMode   = 0o600
+	folderMode = 0o750
+)
+
+// layer applies the handover to every snapshot, and keeps it on disk.
+type layer struct {
+	*layers.Notifier
+	file    string
+	log     *slog.Logger
+	current atomic.Pointer[handover] // never nil
+	// base is the snapshot that the loop has read last. It is nil while the handover is empty.
+	base atomic.Pointer[snapshot.Snapshot]
+
+	saving sync.Mutex // guards saved and the file
+	saved  *handover
+
+	mu      sync.Mutex // guards patched
+	patched map[claim.Key]snapshot.Object
+}
+
+func newLayer(file string, log *slog.Logger) *layer {
+	l := &layer{Notifier: layers.NewNotifier(), file: file, log: log, saved: &handover{}}
+	l.current.Store(l.saved)
+	return l
+}
+
+// load reads the file. It runs before the first sync run.
+func (l *layer) load(context.Context) error {
+	stored, err := statefile.Load(l.file, statefile.JSON[handover])
+	if err != nil {
+		l.log.Warn("the cookie keys from the previous home cluster are lost, unless another host of the group has them", "err", err)
+		return nil
+	}
+	l.saved = &stored
+	l.current.Store(&stored)
+	l.Notify()
+	return nil
+}
+
+// adopt puts a handover in force, unless this host has a newer one.
+func (l *layer) adopt(next *handover) {
+	for old := l.current.Load(); old.Number < next.Number; old = l.current.Load() {
+		if l.current.CompareAndSwap(old, next) {
+			l.Notify()
+		}
+	}
+}
+
+// save drops the entries that have done their job, and brings the file up to date.
+func (l *layer) save() error {
+	l.saving.Lock()
+	defer l.saving.Unlock()
+	if base := l.base.Load(); base != nil {
+		old := l.current.Load()
+		l.current.CompareAndSwap(old, old.withoutFinished(base))
+	}
+	current := l.current.Load()
+	if current == l.saved {
+		return nil
+	}
+	text, err := json.Marshal(current)
+	if err == nil {
+		err = writePrivate(l.file, text)
+	}
+	if err != nil {
+		return fmt.Errorf("the addresses and keys from the previous home cannot be saved: %w", err)
+	}
+	l.saved = current
+	return nil
+}
+
+func writePrivate(path string, text []byte) error {
+	if err := os.MkdirAll(filepath.Dir(path), folderMode); err != nil {
+		return err
+	}
+	return statefile.WriteExact(path, text, fileMode)
+}
+
+// Track implements layers.Tracker.
+func (l *layer) Track(base *snapshot.Snapshot, _ uint64) {
+	if l.current.Load().empty() {
+		base = nil
+	}
+	l.base.Store(base)
+}
+
+// Over implements layers.Layer. An unchanged object keeps its pointer from one call to the next, so the builder does not rebuild it.
+func (l *layer) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
+	current := l.current.Load()
+	if current.empty() {
+		return base, true
+	}
+	changes := current.changesTo(base)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for key, object := range changes {
+		if reflect.DeepEqual(l.patched[key], object) {
+			changes[key] = l.patched[key]
+		}
+	}
+	l.patched = changes
+	return withObjects(base, changes), true
+}
+
+// changesTo returns modified copies of the objects that inherit something.
+func (h *handover) changesTo(base *snapshot.Snapshot) map[claim.Key]snapshot.Object {
+	changes := map[claim.Key]snapshot.Object{}
+	modifiable := func(key claim.Key, object snapshot.Object) snapshot.Object {
+		if changes[key] == nil {
+			changes[key] = copyOf(object)
+		}
+		return changes[key]
+	}
+	for _, entry := range h.Sessions {
+		if object := entry.find(base); object != nil {
+			modifiable(entry.Object, object).Metadata().FormerUID = entry.FormerUID
+		}
+	}
+	for _, entry := range h.Addresses {
+		if object := entry.find(base); entry.appliesTo(object) {
+			*addressStatus(modifiable(entry.Object, object)) = snapshot.AddressStatus{Addresses: entry.Addresses, Ours: true, Carried: true}
+		}
+	}
+	if h.Webhook != nil && findSecret(base, h.Webhook.Meta.Key) == nil {
+		changes[claim.Key{Kind: "Secret", Key: h.Webhook.Meta.Key}] = h.Webhook.secret()
+	}
+	return changes
+}
+
+// copyOf copies an object deeply enough to change its metadata and its status.
+func copyOf(object snapshot.Object) snapshot.Object {
+	original := reflect.ValueOf(object).Elem()
+	pointer := reflect.New(original.Type())
+	pointer.Elem().Set(original)
+	copied := pointer.Interface().(snapshot.Object)
+	if service, is := copied.(*snapshot.Service); is && service.LoadBalancer != nil {
+		service.LoadBalancer = new(*service.LoadBalancer)
+	}
+	return copied
+}
+
+func withObjects(base *snapshot.Snapshot, objects map[claim.Key]snapshot.Object) *snapshot.Snapshot {
+	byKind := map[string]map[snapshot.Key]snapshot.Object{}
+	for key, object := range objects {
+		if byKind[key.Kind] == nil {
+			byKind[key.Kind] = map[snapshot.Key]snapshot.Object{}
+		}
+		byKind[key.Kind][key.Key] = object
+	}
+	out := *base
+	for name, changes := range byKind {
+		kind, _ := snapshot.KindNamed(name) // find has found objects of it
+		kind.Patch(&out, changes)
+	}
+	return &out
+}

@@ -1,0 +1,307 @@
+package home
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/filter"
+	"headgate/gateway/filter/all"
+	"headgate/gateway/ipam"
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+	"headgate/sync/api/admin"
+)
+
+// Loss is one reason to refuse a change of the home.
+type Loss struct {
+	// Kind is "route", "conflict", "check", "login", "address", "certificate", "endpoints", "host" or "unknown".
+	Kind    string `json:"kind"`
+	Message string `json:"message"`
+}
+
+// comparison finds what the gateway serves with the present home, and would not serve with the next one.
+type comparison struct {
+	old, next served
+	// validBefore and validAfter have the certificates that are usable and have not expired.
+	validBefore, validAfter map[model.CertificateID]bool
+	losses                  []Loss
+}
+
+func findLosses(old, next served, now time.Time) []Loss {
+	c := comparison{old: old, next: next, validBefore: validCertificates(old, now), validAfter: validCertificates(next, now)}
+	c.compareHosts()
+	c.compareListeners()
+	c.compareStreams()
+	c.compareDefaultCertificates()
+	c.compareAddresses()
+	c.compareEndpoints()
+	c.compareLogins()
+	return slices.Compact(c.losses)
+}
+
+func (c *comparison) lose(kind, format string, args ...any) {
+	c.losses = append(c.losses, Loss{Kind: kind, Message: admin.OneLine(fmt.Sprintf(format, args...))})
+}
+
+// indexBy keeps the first element of each key.
+func indexBy[K comparable, T any](list []T, key func(T) K) map[K]T {
+	index := make(map[K]T, len(list))
+	for _, element := range slices.Backward(list) {
+		index[key(element)] = element
+	}
+	return index
+}
+
+func validCertificates(s served, now time.Time) map[model.CertificateID]bool {
+	valid := map[model.CertificateID]bool{}
+	for _, certificate := range s.result.Model.Certificates {
+		valid[certificate.ID] = certificate.NotAfter.After(now)
+	}
+	return valid
+}
+
+func (c *comparison) compareHosts() {
+	hosts := indexBy(c.next.result.Model.Hosts, (*model.Host).Key)
+	for _, old := range c.old.result.Model.Hosts {
+		next := cmp.Or(hosts[old.Key()], &model.Host{})
+		if c.validBefore[old.Certificate] && !c.validAfter[next.Certificate] {
+			c.lose("certificate", "%s would have no valid certificate; it now has that of Secret %s", old.Key(), old.Certificate)
+		}
+		c.compareRoutes(old, next)
+	}
+}
+
+// matchOf identifies the requests of a route. Messages show only the path, because a condition on a header may hold a token.
+func matchOf(r *model.Route) string { return fmt.Sprintln(r.Match, r.Variant.Number) }
+
+func ownerOf(s model.Source) claim.Key {
+	return claim.Key{Kind: s.Kind, Key: snapshot.Key{Namespace: s.Namespace, Name: s.Name}}
+}
+
+func (c *comparison) compareRoutes(oldHost, nextHost *model.Host) {
+	before := indexBy(oldHost.Routes, matchOf)
+	after := indexBy(nextHost.Routes, matchOf)
+	for _, old := range oldHost.Routes {
+		if match := matchOf(old); before[match] == old {
+			c.compareRoute(fmt.Sprintf("%s %s of %s", oldHost.Key(), old.Match.Path.Value, ownerOf(old.Source)), old, after[match])
+		}
+	}
+	// A new, more specific route can take requests away from a check: for example, an open /admin/api below a protected /admin.
+	for _, added := range nextHost.Routes {
+		if before[matchOf(added)] != nil || added.Unavailable != "" {
+			continue
+		}
+		if old := routeFor(oldHost, added.Match.Path.Value); old != nil && !keepsChecks(old, added) {
+			c.lose("check", "the new route %s %s of %s lacks the access control that %s applies to these requests now",
+				oldHost.Key(), added.Match.Path.Value, ownerOf(added.Source), ownerOf(old.Source))
+		}
+	}
+}
+
+// compareRoute takes nil for a route that the next home lacks.
+func (c *comparison) compareRoute(name string, old, next *model.Route) {
+	switch {
+	case next == nil:
+		if old.Unavailable == "" || old.Checks != "" { // a closed route with a check keeps its requests from other routes
+			c.lose("route", "%s would disappear", name)
+		}
+	case next.Unavailable != "":
+		if old.Unavailable == "" {
+			c.lose("route", "%s would return an error: %s", name, next.Unavailable)
+		}
+	case ownerOf(old.Source) != ownerOf(next.Source) && find(c.next.objects, ownerOf(old.Source)) != nil:
+		c.lose("conflict", "%s would go to %s; of two objects that conflict, the older one wins", name, ownerOf(next.Source))
+	case !keepsChecks(old, next):
+		c.lose("check", "the access control of %s would be removed or changed", name)
+	case !slices.Equal(old.Backends, next.Backends) && c.old.canServe(old) && !c.next.canServe(next):
+		c.lose("endpoints", "%s would get other backends, and none of them has a healthy endpoint", name)
+	}
+}
+
+// routeFor returns the first route without conditions that matches a path, or nil. It runs no regular expressions.
+func routeFor(host *model.Host, path string) *model.Route {
+	for _, r := range host.Routes {
+		own := r.Match.Path
+		below := own.Type != model.PathExact && strings.HasPrefix(path+"/", strings.TrimSuffix(own.Value, "/")+"/")
+		if r.Match.When == nil && (below || own.Value == path) {
+			return r
+		}
+	}
+	return nil
+}
+
+// keepsChecks reports whether next has all the access control of old, unchanged. Nobody can tell whether a changed check is weaker, so
+// every change counts as a loss.
+func keepsChecks(old, next *model.Route) bool {
+	if old.Clients != "" && old.Clients != next.Clients || len(next.Closings) < len(old.Closings) {
+		return false
+	}
+	if old.Checks == "" {
+		return true
+	}
+	if !strings.Contains(next.Checks, old.Checks) {
+		return false
+	}
+	// Checks has only the names of policies and Secrets. Their content shows in the filters.
+	for _, f := range old.Filters {
+		if isCheck(f) && !slices.ContainsFunc(next.Filters, func(other model.Filter) bool { return sameFilter(f, other) }) {
+			return false
+		}
+	}
+	return true
+}
+
+func isCheck(f model.Filter) bool {
+	return slices.ContainsFunc(all.Kinds(), func(k filter.Kind) bool { return k.Access != filter.Open && k.Zero.Kind() == f.Kind() })
+}
+
+// sameFilter compares what the proxy gets of two filters.
+func sameFilter(a, b model.Filter) bool {
+	first, firstErr := json.Marshal(a)
+	second, secondErr := json.Marshal(b)
+	return a.Kind() == b.Kind() && firstErr == nil && secondErr == nil && bytes.Equal(first, second)
+}
+
+func listenersOf(s served) []*model.PortListener {
+	return cmp.Or(s.result.Model.Gateways, &model.Gateways{}).Listeners
+}
+
+func (c *comparison) compareListeners() {
+	listeners := indexBy(listenersOf(c.next), func(l *model.PortListener) model.ListenerID { return l.ID })
+	for _, old := range listenersOf(c.old) {
+		next := listeners[old.ID]
+		switch {
+		case old.Closed:
+		case next == nil || next.Closed:
+			c.lose("route", "listener %s would not be served", old.ID)
+		case old.Clients != nil && !reflect.DeepEqual(old.Clients, next.Clients):
+			c.lose("check", "the validation of client certificates on listener %s would be removed or changed", old.ID)
+		default:
+			c.compareListenerCertificates(old, next)
+		}
+	}
+}
+
+func (c *comparison) compareListenerCertificates(old, next *model.PortListener) {
+	for _, certificate := range old.Certificates {
+		replaces := func(other model.NamedCertificate) bool {
+			return c.validAfter[other.ID] && (other.ID == certificate.ID || slices.Equal(other.Names, certificate.Names))
+		}
+		if c.validBefore[certificate.ID] && !slices.ContainsFunc(next.Certificates, replaces) {
+			c.lose("certificate", "listener %s would lose the certificate of Secret %s", old.ID, certificate.ID)
+		}
+	}
+}
+
+func (c *comparison) compareDefaultCertificates() {
+	settings := c.old.result.Model.Settings
+	defaults := []model.CertificateID{settings.DefaultCertificate}
+	for _, class := range settings.Classes {
+		defaults = append(defaults, class.DefaultCertificate)
+	}
+	for _, id := range defaults {
+		if c.validBefore[id] && !c.validAfter[id] {
+			c.lose("certificate", "the default certificate, Secret %s, would be missing or invalid", id)
+		}
+	}
+}
+
+func portOf(s *model.Stream) string {
+	return strings.TrimSpace(fmt.Sprintf("%s://%s %s", s.Transport, s.Address, string(s.ServerName)))
+}
+
+func (c *comparison) compareStreams() {
+	streams := indexBy(c.next.result.Model.Streams, portOf)
+	for _, old := range c.old.result.Model.Streams {
+		name := fmt.Sprintf("%s of %s %s/%s", portOf(old), old.Kind, old.Namespace, old.Name)
+		switch next := streams[portOf(old)]; {
+		case next == nil:
+			c.lose("route", "%s would disappear", name)
+		case next.Kind != old.Kind || next.Namespace != old.Namespace || next.Name != old.Name:
+			c.lose("conflict", "%s would go to %s %s/%s", name, next.Kind, next.Namespace, next.Name)
+		case old.Sources != nil && (next.Sources == nil || !slices.Equal(old.Sources, next.Sources)):
+			c.lose("check", "the source ranges of %s would be removed or changed", name)
+		case len(next.Certificates) < len(old.Certificates):
+			c.lose("certificate", "%s would lose a certificate", name)
+		case len(next.ServerNames) < len(old.ServerNames):
+			c.lose("route", "%s would lose a hostname", name)
+		}
+	}
+}
+
+func (c *comparison) compareAddresses() {
+	leases := indexBy(c.next.result.Leases, func(l ipam.Lease) claim.Key { return l.Owner })
+	for _, old := range c.old.result.Leases {
+		kept := ipam.Addresses(leases[old.Owner].Assigned)
+		for _, address := range slices.DeleteFunc(ipam.Addresses(old.Served), func(a netip.Addr) bool { return slices.Contains(kept, a) }) {
+			c.lose("address", "%s would lose the address %s", old.Owner, address)
+		}
+	}
+}
+
+// compareEndpoints looks at all ports of Services that the next home sends traffic to, and at those whose Service it lacks.
+func (c *comparison) compareEndpoints() {
+	before := servingPorts(c.old)
+	after := servingPorts(c.next)
+	for _, u := range c.next.result.Model.Upstreams {
+		if before[servicePortOf(u)] && !after[servicePortOf(u)] {
+			c.lose("endpoints", "Service %s would have no healthy endpoint that gets traffic", serviceOf(u.ID))
+		}
+	}
+	for _, u := range c.old.result.Model.Upstreams {
+		service := claim.Key{Kind: "Service", Key: serviceOf(u.ID)}
+		if before[servicePortOf(u)] && find(c.old.objects, service) != nil && find(c.next.objects, service) == nil {
+			c.lose("endpoints", "%s does not exist in the new home", service)
+		}
+	}
+}
+
+func servicePortOf(u *model.Upstream) string {
+	port, _, _ := strings.Cut(string(u.ID), "#")
+	return port
+}
+
+// servingPorts says for each port of a Service, such as shop/web/80, whether it has a healthy peer in a cluster that gets traffic.
+func servingPorts(s served) map[string]bool {
+	serving := map[string]bool{}
+	for _, u := range s.result.Model.Upstreams {
+		serving[servicePortOf(u)] = serving[servicePortOf(u)] || serves(u)
+	}
+	return serving
+}
+
+func serves(u *model.Upstream) bool {
+	return u != nil && slices.ContainsFunc(u.Peers, func(p model.Peer) bool {
+		if u.Clusters == nil {
+			return !p.Down
+		}
+		share := u.Clusters.Shares[p.Cluster]
+		return !p.Down && (share.Weight > 0 || share.Standby)
+	})
+}
+
+// canServe reports whether some backend of a route has an endpoint.
+func (s served) canServe(r *model.Route) bool {
+	return slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return serves(s.result.Model.UpstreamNamed(b.Upstream)) })
+}
+
+// compareLogins checks the Secrets of OpenID Connect clients. The key of the login cookies is derived from their content.
+func (c *comparison) compareLogins() {
+	cookieKey := func(s *snapshot.Secret) string {
+		return cmp.Or(strings.TrimSpace(string(s.Data["cookieKey"])), strings.TrimSpace(string(s.Data["clientSecret"])))
+	}
+	for _, key := range c.old.result.PeerSecrets {
+		old, next := findSecret(c.old.objects, key), findSecret(c.next.objects, key)
+		if old != nil && next != nil && cookieKey(old) != cookieKey(next) {
+			c.lose("login", "Secret %s has another cookieKey or clientSecret, so its users would have to log in again; copy the Secret", key)
+		}
+	}
+}

@@ -1,0 +1,165 @@
+package home
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"headgate/gateway/compose"
+	"headgate/gateway/model"
+	"headgate/gateway/reach"
+	"headgate/gateway/snapshot"
+	"headgate/sync/answers/difference"
+	"headgate/sync/assemble"
+	"headgate/sync/config"
+	"headgate/sync/config/compat"
+	"headgate/sync/source/kubewatch"
+	"headgate/sync/source/lastgood"
+)
+
+const (
+	fullRightsAdvice = "run `headgate bootstrap` for that cluster without --endpoints-only"
+	// failureGrace is how long the new home may fail to answer before the command gives up.
+	failureGrace = 5 * time.Second
+)
+
+// preview is what a change of the home would do.
+type preview struct {
+	report   difference.Report
+	result   *compose.Result
+	losses   []Loss
+	handover *handover
+}
+
+// preview reads a cluster with a watch of its own, and builds it as if it were the home. Password files and ConfigMaps are read only by
+// name, so it builds again until it has all those that the objects reference.
+func (k *Keeper) preview(ctx context.Context, name string) (*preview, error) {
+	c := k.host.CurrentConfig()
+	watch, err := kubewatch.New(assemble.HomeWatch(*c, homeKubeconfig(c, name), k.host.Version))
+	if err != nil {
+		return nil, err
+	}
+	var running sync.WaitGroup
+	defer running.Wait()
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	running.Go(func() { _ = watch.Run(ctx) }) // it returns nil
+
+	var secrets, configMaps []snapshot.Key
+	for {
+		objects, err := awaitObjects(ctx, watch, secrets, configMaps)
+		if err != nil {
+			return nil, fmt.Errorf("cluster %s cannot be read: %w", name, err)
+		}
+		p, err := k.compare(ctx, name, objects)
+		if err != nil {
+			return nil, err
+		}
+		known := len(secrets) + len(configMaps)
+		_, ofSettings := compat.Inputs(*c, objects)
+		secrets = union(secrets, p.result.PeerSecrets, p.result.CertificateSecrets)
+		configMaps = union(configMaps, p.result.ConfigMaps, ofSettings)
+		if len(secrets)+len(configMaps) == known {
+			return p, nil
+		}
+	}
+}
+
+func union(lists ...[]snapshot.Key) []snapshot.Key {
+	return slices.Compact(slices.SortedFunc(slices.Values(slices.Concat(lists...)), snapshot.Key.Compare))
+}
+
+func awaitObjects(ctx context.Context, watch *kubewatch.Source, secrets, configMaps []snapshot.Key) (*snapshot.Snapshot, error) {
+	for began := time.Now(); ; {
+		hasSecrets := watch.Want(secrets)                    //nolint:contextcheck // the watches end with watch.Run
+		hasConfigMaps := watch.ConfigMaps().Want(configMaps) //nolint:contextcheck // the watches end with watch.Run
+		if objects, complete := watch.Snapshot(); complete && hasSecrets && hasConfigMaps {
+			return objects, nil
+		}
+		health := watch.Health()
+		if len(health.Forbidden) > 0 {
+			return nil, fmt.Errorf("its kubeconfig lacks rights that a home needs: %s (%s)", fullRightsAdvice, health.Forbidden[0])
+		}
+		if health.LastError != "" && time.Since(began) > failureGrace {
+			return nil, fmt.Errorf("%s; see `headgate clusters`", health.LastError)
+		}
+		select {
+		case <-watch.Changed():
+		case <-time.After(pollPeriod):
+		case <-ctx.Done():
+			return nil, fmt.Errorf("its API server has not listed all objects within %s", readTimeout)
+		}
+	}
+}
+
+// compare builds the objects of the named cluster with the handover and all other layers.
+func (k *Keeper) compare(ctx context.Context, name string, objects *snapshot.Snapshot) (*preview, error) {
+	moment, err := k.daemon.Applied(ctx)
+	if err != nil {
+		return nil, err
+	}
+	p := &preview{}
+	loop := k.host.Loop()
+	now := served{loop.Objects, loop.Result}
+	if now.result == nil || now.objects == nil {
+		kept, _ := lastgood.Read(k.host.Paths.LastGood) // its keeper reports a damaged file
+		now = served{&snapshot.Snapshot{}, &compose.Result{Model: &model.Model{}, Leases: kept.Leases}}
+		p.losses = []Loss{{Kind: "unknown", Message: "this host has not read the present home since its start, and has no copy of it. " +
+			"It cannot compare routes and checks, or carry over sticky sessions: prefer another host of the group"}}
+	}
+	webhook, _ := config.ParseKey(k.host.Config.Webhook.WatchedSecret()) // the zero key without a webhook
+	p.handover = k.layer.current.Load().next(now, objects, webhook)
+	objects = k.daemon.PreviewAbove(k.layer, withObjects(objects, p.handover.changesTo(objects)))
+
+	moment.Answer.Ways = withHome(moment.Answer.Ways, nameOf(k.host.CurrentConfig(), now.objects.Kubeconfig), name)
+	moment.Answer.Objects = objects // a broken route in the new home cannot fall back to the rules of its namesake
+	if p.report, p.result, err = moment.Compare(ctx, objects, k.host.Proxy); err != nil {
+		return nil, err
+	}
+	p.losses = append(p.losses, findLosses(now, served{objects, p.result}, time.Now())...)
+	if p.handover.Webhook != nil {
+		p.report.Notes = append(p.report.Notes, fmt.Sprintf(
+			"the admission webhook keeps its CA, but cluster %s does not call it until you run `headgate webhook install` there", name))
+	}
+	return p, nil
+}
+
+// withHome returns the probe results under the names that the nodes have after a change of the home. For example, node-1 becomes
+// blue/node-1, and green/node-1 becomes node-1.
+func withHome(table *reach.Table, oldHome, newHome string) *reach.Table {
+	if table == nil || oldHome == newHome {
+		return table
+	}
+	requalify := func(qualifier string) string {
+		switch qualifier {
+		case "":
+			return oldHome
+		case newHome:
+			return ""
+		}
+		return qualifier
+	}
+	rename := func(node string) string {
+		qualifier := snapshot.QualifierOfNode(node)
+		return snapshot.QualifiedNode(requalify(qualifier), strings.TrimPrefix(node, qualifier+"/"))
+	}
+	out := *table
+	out.Nodes = renameKeys(table.Nodes, rename)
+	out.PodNetworks = renameKeys(table.PodNetworks, requalify)
+	out.Spares = nil
+	for _, node := range table.Spares {
+		out.Spares = append(out.Spares, rename(node))
+	}
+	return &out
+}
+
+func renameKeys[T any](m map[string]T, rename func(string) string) map[string]T {
+	renamed := make(map[string]T, len(m))
+	for key, value := range m {
+		renamed[rename(key)] = value
+	}
+	return renamed
+}

@@ -1,0 +1,134 @@
+package home
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"headgate/gateway/snapshot"
+)
+
+// storedHome is the copy of the home's objects on disk.
+type storedHome struct {
+	Scope string `json:"scope"`
+	// Rules is the rulesDigest of the proxy when the copy was written.
+	Rules   string             `json:"rules"`
+	ReadAt  time.Time          `json:"readAt"`
+	Objects *snapshot.Snapshot `json:"objects"`
+	// Secrets and PeerPasswords hold what the JSON of a snapshot hides. The passwords are in the order of Objects.BGPPeers.
+	Secrets       []storedSecret      `json:"secrets,omitempty"`
+	PeerPasswords []map[string][]byte `json:"peerPasswords,omitempty"`
+}
+
+// checksummed is the content of the file. The checksum finds damage that leaves the JSON valid, such as a changed annotation name.
+type checksummed struct {
+	SHA256 string          `json:"sha256"`
+	Home   json.RawMessage `json:"home"`
+}
+
+func (s storedHome) write(path string) error {
+	for _, secret := range s.Objects.Secrets {
+		s.Secrets = append(s.Secrets, storeSecret(secret))
+	}
+	for _, peer := range s.Objects.BGPPeers {
+		s.PeerPasswords = append(s.PeerPasswords, peer.Password)
+	}
+	s.Objects = new(*s.Objects)
+	s.Objects.Secrets = nil
+	text, err := json.Marshal(s)
+	if err != nil {
+		return err
+	}
+	return writePrivate(path, slices.Concat([]byte(`{"sha256":"`+digestOf(text)+`","home":`), text, []byte("}\n")))
+}
+
+// readStoredHome returns errors that quote nothing of the file.
+func readStoredHome(path string) (*storedHome, error) {
+	text, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, errors.New("no copy of its newest state was saved")
+	}
+	if err != nil {
+		return nil, err
+	}
+	var file checksummed
+	var s storedHome
+	intact := json.Unmarshal(text, &file) == nil && digestOf(file.Home) == file.SHA256 && json.Unmarshal(file.Home, &s) == nil
+	if !intact || s.Objects == nil || len(s.PeerPasswords) != len(s.Objects.BGPPeers) {
+		return nil, fmt.Errorf("%s is damaged", path)
+	}
+	for _, secret := range s.Secrets {
+		s.Objects.Secrets = append(s.Objects.Secrets, secret.secret())
+	}
+	for i, peer := range s.Objects.BGPPeers {
+		peer.Password = s.PeerPasswords[i]
+	}
+	return &s, nil
+}
+
+// check says why the copy must not be served.
+func (s storedHome) check(scope, rules string, listed func(kubeconfig string) bool) error {
+	switch {
+	case s.Scope != scope:
+		return errors.New("the copy was made by another version of headgate, or for other namespaces or kinds of objects")
+	case !listed(s.Objects.Kubeconfig):
+		return fmt.Errorf("the copy was read with %s, which the configuration no longer lists", s.Objects.Kubeconfig)
+	case s.Rules != rules:
+		return errors.New("the copy does not match the routes that the proxy serves")
+	}
+	return nil
+}
+
+// rulesDigest identifies all objects in the proxy but the upstreams, which change with every pod.
+func rulesDigest(pointers map[string]string) string {
+	hash := sha256.New()
+	for _, pointer := range slices.Sorted(maps.Keys(pointers)) {
+		if !strings.HasPrefix(pointer, "upstream/") {
+			_, _ = fmt.Fprintln(hash, pointer, pointers[pointer]) // a hash takes every write
+		}
+	}
+	return fmt.Sprintf("%x", hash.Sum(nil))
+}
+
+// sameRules reports whether two snapshots differ at most in endpoints and nodes, which never decide who gets access. old may be nil.
+func sameRules(old, next *snapshot.Snapshot) bool {
+	if old == nil || old.Kubeconfig != next.Kubeconfig {
+		return false
+	}
+	same := slices.Equal(old.Faults, next.Faults) && old.Classless.Equal(next.Classless)
+	for _, kind := range snapshot.Kinds() {
+		if same && kind.Name != "EndpointSlice" && kind.Feature != snapshot.NodeAddresses && kind.Feature != snapshot.PodBlocks {
+			kind.EachChange(old, next, func(snapshot.Key, snapshot.Object, snapshot.Object) { same = false })
+		}
+	}
+	return same
+}
+
+// withSecretsInUse returns the objects without the Secrets that the gateway does not need, such as the TLS keys of other programs.
+func withSecretsInUse(s served, configured []snapshot.Key) *snapshot.Snapshot {
+	used := map[string]bool{}
+	for _, key := range slices.Concat(configured, s.result.PeerSecrets, s.result.CertificateSecrets) {
+		used[key.String()] = true
+	}
+	for _, certificate := range s.result.Model.Certificates {
+		used[string(certificate.ID)] = true
+	}
+	// A host can have several certificates, of which the model has only the best one.
+	for _, ingress := range s.objects.Ingresses {
+		if _, ours := slices.BinarySearchFunc(s.result.Served["Ingress"], ingress.Key, snapshot.Key.Compare); ours {
+			for _, tls := range ingress.Spec.TLS {
+				used[ingress.Namespace+"/"+tls.SecretName] = true
+			}
+		}
+	}
+	out := *s.objects
+	out.Secrets = slices.DeleteFunc(slices.Clone(out.Secrets), func(secret *snapshot.Secret) bool { return !used[secret.String()] })
+	return &out
+}
