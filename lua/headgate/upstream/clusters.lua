@@ -103,6 +103,7 @@ function _M.attach(upstream, decoded, previous, new_algorithm, o)
         cluster.ready_algorithm = new_algorithm(cluster.ready, old.ready_algorithm)
         cluster.draining_algorithm = new_algorithm(cluster.draining, old.draining_algorithm)
         cluster.earlier_rings = old.rings or old.earlier_rings
+        old.earlier_rings = nil -- a removed peer refers to its cluster, which would form a chain
         self.by_name[cluster.name] = cluster
         self.peers_in_use = self.peers_in_use + (cluster.in_use and cluster.size or 0)
     end

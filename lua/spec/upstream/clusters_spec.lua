@@ -199,6 +199,19 @@ describe("several clusters", function()
         assert.equal(2, g.upstream.count)
     end)
 
+    it("free the clusters of earlier pushes", function()
+        local g = gateway(STICKY["a balanced cookie"])
+        local first = setmetatable({}, { __mode = "v" })
+        for pods = 9, 1, -1 do
+            g.push(cluster("blue", 100, pods), cluster("green", 0, 1))
+            g.request({})
+            first[1] = pods == 9 and g.upstream.clusters.by_name.blue or first[1]
+        end
+        require("jit").flush() -- traces refer to the functions that they have called
+        collectgarbage()
+        assert.is_true(first[1] == nil)
+    end)
+
     for name, settings in pairs(STICKY) do
         it("keep sessions by " .. name .. " while a cluster is replaced", function()
             local g, clients = gateway(settings), {}
@@ -235,6 +248,9 @@ describe("several clusters", function()
             assert.equal(own, (g.request(client)))
             assert.equal(2, g.upstream.count) -- so the balancer allows a retry
             assert.equal("green:1", (g.request(client, { [own] = true })))
+            assert.equal(own, (g.request(client))) -- one lost connection does not end the session
+            g.eject("blue", 3)
+            assert.equal("green:1", (g.request(client)))
         end)
 
         it("let the test header override a session by " .. name, function()

@@ -76,7 +76,8 @@ local function send_tagged_key(self, peer)
 end
 
 --- @treturn table|nil the peer for the session of the request
--- @treturn boolean|nil true if the session must not move, because its peer is only full
+-- @treturn boolean|nil true if the session must not move, because its peer is only full, or has
+--   failed only this request
 local function resume_session(self, ctx)
     local key, compatible = self.jar:read()
     local tagged = key and self.by_tag[key:sub(1, TAG_LENGTH)]
@@ -87,14 +88,15 @@ local function resume_session(self, ctx)
     local ring = ring_of(cluster, self.crc32, compatible)
     local owner = ring:owner(key)
     local failed = not eligible(owner, ctx) and not owner.full
+    local stays = owner.full or not owner.blocked and not self.change
     if failed and (self.change or not cluster.in_use or self.choice:suspects(cluster, ctx)) then
-        return nil
+        return nil, stays
     end
     local peer = ring:keep(key, ctx)
     if peer == owner and not tagged then
         send_tagged_key(self, owner)
     end
-    return peer, owner.full
+    return peer, stays
 end
 
 --- Pick the peer of the session, or begin one.
