@@ -420,6 +420,7 @@ func readers() map[string]string {
 		"host routes redirect": "redirect|rule", "host routes guarded redirect": "redirect|rule",
 		"host routes closings": "closing|rule", "host routes closings except": "rule",
 		"upstream": "decoded", "upstream cookie": "cookie", "upstream limits": "limits", "upstream ejection": "pushed", "upstream budget": "pushed",
+		"upstream clusters": "clusters|pushed", "upstream clusters shares": "share", "upstream clusters testClients": "decoded",
 		"cert": "decoded|pem", "sni": "decoded", "setting": "decoded|settings",
 	}
 }
