@@ -64,6 +64,7 @@ func startBackend(ctx context.Context, a side) error {
 	}
 	files["nginx.conf"] = fmt.Sprintf(backendConf, &modules, backendPort, strings.Repeat("x", 1024), &locations)
 	a.address, a.plan.nginx = backendAddress, "nginx"
+	a.site.workers = 1
 	_, err := startNginx(ctx, a, files)
 	return err
 }

@@ -40,8 +40,12 @@ func newClient(a side, p protocol, sessions tls.ClientSessionCache) client {
 	}
 	return client{a.site, p, &http.Transport{
 		Protocols: protocols, DisableCompression: true, MaxConnsPerHost: 1, ResponseHeaderTimeout: waitTimeout,
-		HTTP2:           &http.HTTP2Config{MaxReadFrameSize: 16 << 10},                                                                              // as browsers have it
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true, ServerName: a.site.host(0), GetClientCertificate: own, ClientSessionCache: sessions}, //nolint:gosec // the benchmark's own certificate
+		HTTP2: &http.HTTP2Config{MaxReadFrameSize: 16 << 10}, // as browsers have it
+		TLSClientConfig: &tls.Config{
+			InsecureSkipVerify: true, ServerName: a.site.host(0), GetClientCertificate: own, ClientSessionCache: sessions,
+			// A rival with a newer OpenSSL would otherwise choose a post-quantum key exchange, and do more work.
+			CurvePreferences: []tls.CurveID{tls.X25519},
+		},
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, network, a.address)
 		},

@@ -67,13 +67,13 @@ type counter struct {
 }
 
 func (c *counter) command(ctx context.Context, words ...string) error {
-	pid, err := c.worker.pid(ctx)
+	pids, err := c.worker.pids(ctx)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
-	arguments := append([]string{c.pipes(), fmt.Sprint("--pid=", pid)}, words...)
+	arguments := append([]string{c.pipes(), fmt.Sprint("--pid=", pids[0])}, words...)
 	if out, err := exec.CommandContext(ctx, "vgdb", arguments...).CombinedOutput(); err != nil { //nolint:gosec // our own arguments
 		return fmt.Errorf("vgdb %s: %w\n%s", words[0], err, out)
 	}

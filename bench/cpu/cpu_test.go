@@ -122,7 +122,7 @@ func TestChoiceOfRows(t *testing.T) {
 		{plan{}, "traefik_1 traefik_1000 long_cookie mirror_nginx unused_feature", "caddy_1"},
 		{plan{quick: true}, "static_1 answer_16k_haproxy answer_128k_haproxy short_path long_path", "long_cookie instructions_1"},
 		{plan{quick: true, only: "long_cookie,cors_nginx"}, "short_cookie long_cookie cors_nginx", "static_1"},
-		{plan{instructions: true}, "haproxy_1", "traefik_1"},
+		{plan{instructions: true}, "haproxy_1", "traefik_1 workers_32"},
 		{plan{features: true, only: "tracing"}, "tracing", "cors"},
 	} {
 		rows, err := c.plan.rows()
@@ -136,6 +136,13 @@ func TestChoiceOfRows(t *testing.T) {
 	}
 	if _, err := (plan{only: "static_1,caddy_1"}).rows(); err == nil || !strings.Contains(err.Error(), `"caddy_1"`) {
 		t.Errorf("a row whose program is missing gives the error %v", err)
+	}
+}
+
+func TestCostOfSeveralWorkers(t *testing.T) {
+	got := costBetween(served{requests: 10}, []time.Duration{100, 200, 300}, []time.Duration{700, 590, 310})
+	if got.cpu != 100 || got.busyWorkers != 2 {
+		t.Errorf("a request costs %d in %d busy workers, want 100 in 2", got.cpu, got.busyWorkers)
 	}
 }
 

@@ -133,7 +133,8 @@ func answerHeaders(h http.Header) (lines []string) {
 }
 
 // logLine is headgate's default format, with every field filled that a request of a browser fills.
-var logLine = regexp.MustCompile(`(?m)^127\.0\.0\.1 - - \[[^]]+\] "GET /[^ ?]+ HTTP/[\d.]+" 200 \d+ "https://[^"]+" "Mozilla[^"]+" \d+ [\d.]+ ` +
+var logLine = regexp.MustCompile(`(?m)^127\.0\.0\.1 - \S+ \[[^]]+\] "GET /[^ ?]+ HTTP/[\d.]+" 200 \d+ ` +
+	`"https://[^"]+" "Mozilla[^"]+" \d+ [\d.]+ ` +
 	`\[[^]]+\] \[\] 10\.244\.[\d.]+:\d+ \d+ [\d.]+ 200 [\da-f-]{32,36}$`)
 
 // logs waits until the access log, if the site has one, has a line with all fields.

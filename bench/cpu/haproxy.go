@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"headgate/test/debian"
 )
 
 // One thread; the headers that headgate and static nginx set, too.
@@ -44,8 +46,10 @@ ring access
     format raw
     maxlen 4096
     size 1048576
-    server receiver unix@log.sock
-`
+    server receiver ` + logReceiver + "\n"
+
+// logReceiver is a TCP address, because newer releases of HAProxy refuse a Unix socket for a ring.
+const logReceiver = "127.0.0.1:5140"
 
 // haproxyLog has the fields of headgate's default format.
 const haproxyLog = `    log ring@access len 4096 format raw local0 info
@@ -56,13 +60,42 @@ const haproxyLog = `    log ring@access len 4096 format raw local0 info
 `
 
 // haproxy starts HAProxy with its default buffers, a backend for each upstream and a rule for each prefix.
-func haproxy(ctx context.Context, a side) (worker, error) { return haproxyWith(ctx, a, "") }
-
-func tunedHAProxy(ctx context.Context, a side) (worker, error) {
-	return haproxyWith(ctx, a, haproxyTuning)
+func haproxy(ctx context.Context, a side) (worker, error) {
+	return haproxyWith(ctx, a, "", "haproxy")
 }
 
-func haproxyWith(ctx context.Context, a side, settings string) (worker, error) {
+// tunedHAProxy starts the HAProxy of this machine, which is 2.6 on Debian 12.
+func tunedHAProxy(ctx context.Context, a side) (worker, error) {
+	return haproxyWith(ctx, a, haproxyTuning, "haproxy")
+}
+
+// tunedHAProxy3 starts the HAProxy of Debian 13, with the OpenSSL and the other libraries of that release.
+func tunedHAProxy3(ctx context.Context, a side) (worker, error) {
+	command, err := haproxy3Command(ctx)
+	if err != nil {
+		return worker{}, err
+	}
+	return haproxyWith(ctx, a, haproxyTuning, command...)
+}
+
+func haproxy3Command(ctx context.Context) ([]string, error) {
+	tree, err := debian.Tree(ctx, debian.Unpacked, "haproxy")
+	if err != nil {
+		return nil, err
+	}
+	return debian.Command(tree, "usr/sbin/haproxy")
+}
+
+// downloadHAProxy3 fills the cache while there is still a network, if the plan needs that HAProxy.
+func downloadHAProxy3(ctx context.Context, p plan) error {
+	if !p.runs(haproxy3Row) {
+		return nil
+	}
+	_, err := haproxy3Command(ctx)
+	return err
+}
+
+func haproxyWith(ctx context.Context, a side, settings string, command ...string) (worker, error) {
 	var b strings.Builder
 	files := set{}
 	if id := a.site.tls; id != nil {
@@ -97,11 +130,11 @@ func haproxyWith(ctx context.Context, a side, settings string) (worker, error) {
 	}
 	log := filepath.Join(dir, "access.log")
 	if a.site.accessLog {
-		if err := receiveLog(ctx, filepath.Join(dir, "log.sock"), log); err != nil {
+		if err := receiveLog(ctx, log); err != nil {
 			return worker{}, fmt.Errorf("receive the log of HAProxy: %w", err)
 		}
 	}
-	p, err := a.run(ctx, "haproxy", "-db", "-C", dir, "-f", "haproxy.cfg")
+	p, err := a.run(ctx, append(command, "-db", "-C", dir, "-f", "haproxy.cfg")...)
 	w := itself(p)
 	w.accessLog = log
 	return w, err
@@ -109,21 +142,23 @@ func haproxyWith(ctx context.Context, a side, settings string) (worker, error) {
 
 // receiveLog stands in for a syslog daemon, because HAProxy opens no files. Its work is not charged to HAProxy. It ends when HAProxy
 // does; if it fails before, the check of the access log reports that.
-func receiveLog(ctx context.Context, socket, path string) error {
+func receiveLog(ctx context.Context, path string) error {
 	file, err := os.Create(path) //nolint:gosec // in the benchmark's own folder
 	if err != nil {
 		return err
 	}
-	listener, err := new(net.ListenConfig).Listen(ctx, "unix", socket)
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", logReceiver)
 	if err != nil {
 		return errors.Join(err, file.Close())
 	}
 	go func() {
-		if conn, err := listener.Accept(); err == nil {
+		conn, err := listener.Accept()
+		_ = listener.Close() // the next row needs the port
+		if err == nil {
 			_, _ = io.Copy(file, conn)
 			_ = conn.Close()
 		}
-		_, _ = listener.Close(), file.Close()
+		_ = file.Close()
 	}()
 	return nil
 }

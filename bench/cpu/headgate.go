@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"headgate/bench/edge"
@@ -33,7 +32,7 @@ func headgate(ctx context.Context, a side, config edge.Config) (worker, error) {
 	if err != nil {
 		return worker{}, err
 	}
-	config.Name, config.Binary, config.Proxy, config.Workers = a.name, a.plan.binary, a.plan.nginx, 1
+	config.Name, config.Binary, config.Proxy, config.Workers = a.name, a.plan.binary, a.plan.nginx, a.site.workerCount()
 	config.Manifests = filepath.Join(dir, "manifests")
 	config.HTTP, config.HTTPS = a.listeners()
 	w := worker{accessLog: filepath.Join(dir, "access.log")}
@@ -71,10 +70,7 @@ func headgate(ctx context.Context, a side, config edge.Config) (worker, error) {
 	if has := strings.Contains(conf, "metrics = true"); has != (config.Metrics != "") {
 		return worker{}, fmt.Errorf("that headgate's nginx.conf turns metrics on is %t, against its configuration", has)
 	}
-	w.pid = func(ctx context.Context) (int, error) {
-		children, err := g.Workers(ctx)
-		return only(slices.DeleteFunc(children, managesCache), err)
-	}
+	w.pids = func(ctx context.Context) ([]int, error) { return a.workersAmong(g.Workers(ctx)) }
 	if a.counted {
 		return recount(ctx, a, g, w)
 	}
@@ -112,6 +108,6 @@ func recount(ctx context.Context, a side, g *edge.Gateway, w worker) (worker, er
 		return w, fmt.Errorf("write nginx.conf: %w", err)
 	}
 	counted, err := runNginx(ctx, a, dir, file)
-	w.pid = counted.pid
+	w.pids = counted.pids
 	return w, err
 }

@@ -38,8 +38,8 @@ func keptConnections() load {
 	return load{connect: inTurn(http1), requests: 1, warm: 3000, counted: 2000, during: wrk}
 }
 
-// keptOverTLS takes three times as long, unless the plan is quick, so that the handshakes at the start of a pair hardly count.
-func keptOverTLS() load {
+// keptForLonger takes three times as long, unless the plan is quick, so that opening the connections of a pair hardly counts.
+func keptForLonger() load {
 	l := keptConnections()
 	l.during = func(ctx context.Context, a side, d time.Duration) (served, error) {
 		if !a.plan.quick {

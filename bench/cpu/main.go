@@ -60,6 +60,7 @@ func main() {
 			flags.IntVar(&p.connections, "connections", p.connections, "connections of one side")
 			flags.DurationVar(&p.fixed, "latency", p.fixed, "how long latency is measured after the row metrics_1; 0 leaves it out")
 		},
+		Prepare: func(ctx context.Context) error { return downloadHAProxy3(ctx, p) },
 		Run: func(ctx context.Context, _ *stage.Stage, out io.Writer) error {
 			outcomes, err := measure(ctx, p)
 			if err != nil {

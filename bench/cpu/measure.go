@@ -65,6 +65,11 @@ func (o *outcome) add(ctx context.Context, s *stage.Stage, p plan) error {
 	if p.counts(o.row) {
 		return o.addCounts(ctx, sides)
 	}
+	if o.site.workers > 1 { // the requests above have warmed up only one of them
+		if _, err := pair(ctx, o.row, sides); err != nil {
+			return err
+		}
+	}
 	if err := o.addPairs(ctx, sides, p.pairs); err != nil {
 		return err
 	}

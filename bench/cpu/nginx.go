@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"headgate/test/netns"
@@ -16,11 +15,11 @@ import (
 // the backend is compared before anything is measured.
 const staticConf = `daemon off;
 user root;
-worker_processes 1;
+worker_processes %d;
 pid nginx.pid;
 error_log stderr crit;
 pcre_jit on;
-events { worker_connections 16384; multi_accept on; }
+events { worker_connections 16384; multi_accept %s; }
 http {
     server_tokens off;
     sendfile on;
@@ -124,7 +123,11 @@ func staticWith(ctx context.Context, a side, settings string) (worker, error) {
 	if libraries := filepath.Join(a.plan.nginx, "../../../lualib"); exists(libraries) {
 		settings += fmt.Sprintf("    lua_package_path \"%s/?.lua;;\";\n", libraries)
 	}
-	files["nginx.conf"] = fmt.Sprintf(staticConf, settings+log+a.site.nginxServers(listen))
+	multiAccept := "on"
+	if a.site.workers > 1 {
+		multiAccept = "off" // or the first worker would take all connections
+	}
+	files["nginx.conf"] = fmt.Sprintf(staticConf, a.site.workerCount(), multiAccept, settings+log+a.site.nginxServers(listen))
 	return startNginx(ctx, a, files)
 }
 
@@ -156,7 +159,7 @@ func (s site) nginxServers(listen string) string {
 	return b.String()
 }
 
-// startNginx starts an nginx with one worker in a folder with the files.
+// startNginx starts an nginx in a folder with the files.
 func startNginx(ctx context.Context, a side, files set) (worker, error) {
 	dir, err := a.write(files)
 	if err != nil {
@@ -175,9 +178,8 @@ func runNginx(ctx context.Context, a side, dir, conf string) (worker, error) {
 		return itself(p), err
 	}
 	p, err := a.run(ctx, argv...)
-	return worker{pid: func(context.Context) (int, error) {
-		children, err := netns.Children(p.PID())
-		return only(slices.DeleteFunc(children, managesCache), err)
+	return worker{pids: func(context.Context) ([]int, error) {
+		return a.workersAmong(netns.Children(p.PID()))
 	}}, err
 }
 

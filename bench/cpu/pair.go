@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -18,6 +19,8 @@ type sample [2]cost
 type cost struct {
 	served
 	cpu time.Duration // of a request
+	// busyWorkers have done at least a quarter of an equal share of the work.
+	busyWorkers int
 }
 
 // errStarved is of a pair in which a side was not served at all: other work had the cores.
@@ -49,7 +52,7 @@ func loadBoth(ctx context.Context, r row, sides [2]side) (s sample, err error) {
 }
 
 func costOf(ctx context.Context, l load, a side) (cost, error) {
-	pid, err := a.worker.pid(ctx)
+	pids, err := a.worker.pids(ctx)
 	if err != nil {
 		return cost{}, err
 	}
@@ -57,10 +60,12 @@ func costOf(ctx context.Context, l load, a side) (cost, error) {
 	if err != nil {
 		return cost{}, err
 	}
-	if err := stage.Pin(pid, core); err != nil {
-		return cost{}, err
+	for _, pid := range pids {
+		if err := stage.Pin(pid, core); err != nil {
+			return cost{}, err
+		}
 	}
-	before, err := stage.ProcessCPU(pid)
+	before, err := cpuTimes(pids)
 	if err != nil {
 		return cost{}, err
 	}
@@ -68,17 +73,44 @@ func costOf(ctx context.Context, l load, a side) (cost, error) {
 	if err != nil {
 		return cost{}, err
 	}
-	after, err := stage.ProcessCPU(pid)
+	after, err := cpuTimes(pids)
 	if err != nil {
 		return cost{}, err
 	}
-	switch same, err := a.worker.pid(ctx); {
+	switch same, err := a.worker.pids(ctx); {
 	case err != nil:
 		return cost{}, err
-	case same != pid:
-		return cost{}, fmt.Errorf("worker %d was replaced by %d while it was measured", pid, same)
+	case !slices.Equal(same, pids):
+		return cost{}, fmt.Errorf("the workers changed from %v to %v while they were measured", pids, same)
 	case s.requests == 0:
 		return cost{}, errStarved
 	}
-	return cost{s, (after - before) / time.Duration(s.requests)}, nil
+	return costBetween(s, before, after), nil
+}
+
+func cpuTimes(pids []int) ([]time.Duration, error) {
+	times := make([]time.Duration, len(pids))
+	for i, pid := range pids {
+		var err error
+		if times[i], err = stage.ProcessCPU(pid); err != nil {
+			return nil, err
+		}
+	}
+	return times, nil
+}
+
+// costBetween adds up what the workers have spent between two readings of their CPU times.
+func costBetween(s served, before, after []time.Duration) cost {
+	var total time.Duration
+	for i := range before {
+		total += after[i] - before[i]
+	}
+	c := cost{served: s, cpu: total / time.Duration(s.requests)}
+	equalShare := total / time.Duration(len(before))
+	for i := range before {
+		if after[i]-before[i] >= equalShare/4 {
+			c.busyWorkers++
+		}
+	}
+	return c
 }

@@ -98,6 +98,9 @@ func result(p plan, outcomes []outcome) object {
 		default:
 			r[o.key] = o.spread()
 		}
+		if o.site.workers > 1 {
+			r[o.key+"_busy"] = object{"base": o.fewestBusy(0), "candidate": o.fewestBusy(1)}
+		}
 		if o.dropped > inFlight {
 			r[o.key+"_dropped"] = figure.Round(o.dropped, 3)
 		}
@@ -116,6 +119,11 @@ func heading(ctx context.Context, p plan) figure.Heading {
 	h := figure.Heading{
 		Command: stage.Command("bench-cpu"), Machine: stage.Machine(),
 		Versions: stage.Versions(ctx, []string{p.binary, "version"}, []string{p.nginx, "-v"}, []string{"haproxy", "-v"}),
+	}
+	if p.runs(haproxy3Row) {
+		if command, err := haproxy3Command(ctx); err == nil {
+			h.Versions += ", " + stage.Versions(ctx, append(command, "-v"))
+		}
 	}
 	if p.gateway {
 		h.Command = stage.Command("bench-gateway")
@@ -158,6 +166,15 @@ func (o outcome) spread() figure.Spread {
 		}
 	}
 	return figure.SpreadOf(values).Rounded(3)
+}
+
+// fewestBusy is the lowest number of workers that shared the load of one side in any pair.
+func (o outcome) fewestBusy(side int) int {
+	fewest := o.site.workers
+	for _, s := range o.samples {
+		fewest = min(fewest, s[side].busyWorkers)
+	}
+	return fewest
 }
 
 func (o outcome) format(value float64) string {

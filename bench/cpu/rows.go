@@ -41,16 +41,25 @@ const (
 // latencyRow is followed by the measurement of latency.
 const latencyRow = "metrics_1"
 
+// haproxy3Row needs a download.
+const haproxy3Row = "site_haproxy3"
+
 // table has the rows of `make bench-cpu`.
 func table(id *identity) []row {
-	one, secure, web := oneUpstream(1), oneUpstream(1), webSite(id)
+	one, secure := oneUpstream(1), oneUpstream(1)
 	secure.tls = id
 	kept := keptConnections()
 	rows := []row{
 		{key: "control", what: "static nginx / a copy of itself", site: one, base: static, candidate: static, load: kept},
-		{key: "site_haproxy", what: "a web site / tuned HAProxy", site: web, base: tunedHAProxy, candidate: packaged, load: visits(), quick: true},
-		{key: "site_nginx", what: "a web site / tuned nginx", site: web, base: tunedNginx, candidate: packaged, load: visits(), quick: true},
+		webSiteRow(id, "site_haproxy", "tuned HAProxy", tunedHAProxy, 0.95),
+		webSiteRow(id, haproxy3Row, "tuned HAProxy of Debian 13", tunedHAProxy3, 0.95),
+		webSiteRow(id, "site_nginx", "tuned nginx", tunedNginx, 1.05),
+		protectedRow(id),
 		{key: "metrics_1", what: "1 host", site: one, base: static, candidate: packaged, load: kept, budget: 1.10, quick: true},
+		{
+			key: "workers_32", what: "1 host, 32 workers on each side", site: site{hosts: 1, upstreams: 1, peers: 4, workers: 32},
+			base: static, candidate: packaged, load: keptForLonger(),
+		},
 		{key: "instructions_1", what: "1 host, instructions", site: one, base: static, candidate: packaged, load: kept, budget: 1.10, unit: ratioOfInstructions},
 		{key: "static_1", what: "1 host, metrics off", site: one, base: static, candidate: bare, load: kept, budget: 1.05, quick: true},
 		{key: "static_1000", what: "1,000 hosts, metrics off", site: oneUpstream(1000), base: static, candidate: bare, load: kept, budget: 0.92, quick: true},
@@ -59,7 +68,10 @@ func table(id *identity) []row {
 			key: "upstreams_250", what: "1,000 endpoints in 250 upstreams, metrics off", site: site{hosts: 250, upstreams: 250, peers: 4},
 			base: static, candidate: bare, load: kept, budget: 1.00, quick: true,
 		},
-		{key: "tls_keepalive", what: "https over kept connections, metrics off", site: secure, base: static, candidate: bare, load: keptOverTLS(), quick: true},
+		{
+			key: "tls_keepalive", what: "https over kept connections, metrics off", site: secure,
+			base: static, candidate: bare, load: keptForLonger(), quick: true,
+		},
 		{key: "http2", what: "HTTP/2 over kept connections, metrics off", site: secure, base: static, candidate: bare, load: http2Streams(), quick: true},
 		{key: "tls_handshake", what: "TLS handshakes, metrics off", site: secure, base: static, candidate: bare, load: handshakes(), budget: 1.05, quick: true},
 	}
@@ -73,6 +85,13 @@ func table(id *identity) []row {
 		{key: "traefik_1000", what: "Traefik, 1,000 hosts", site: oneUpstream(1000), base: static, candidate: traefik, load: kept, program: "traefik"},
 		{key: "caddy_1", what: "Caddy, 1 host", site: one, base: static, candidate: caddy, load: kept, program: "caddy", quick: true},
 	})
+}
+
+func webSiteRow(id *identity, key, rivalName string, rival proxy, budget float64) row {
+	return row{
+		key: key, what: "a web site / " + rivalName, site: webSite(id),
+		base: rival, candidate: packaged, load: visits(), budget: budget, quick: true,
+	}
 }
 
 func answerRows() (rows []row) {
@@ -102,6 +121,7 @@ func (p plan) rows() ([]row, error) {
 		all = featureRows(id)
 	}
 	all = slices.DeleteFunc(all, func(r row) bool { return r.program != "" && (p.instructions || !installed(r.program)) })
+	all = slices.DeleteFunc(all, func(r row) bool { return p.instructions && r.site.workers > 1 }) // callgrind watches one process
 	if p.only == "" {
 		return slices.DeleteFunc(all, func(r row) bool { return p.quick && !r.quick }), nil
 	}
@@ -114,6 +134,12 @@ func (p plan) rows() ([]row, error) {
 		wanted[key], wanted[all[i].twin] = true, true
 	}
 	return slices.DeleteFunc(all, func(r row) bool { return !wanted[r.key] }), nil
+}
+
+// runs reports whether the plan includes a row.
+func (p plan) runs(key string) bool {
+	rows, _ := p.rows() // measure reports an invalid plan
+	return slices.Contains(keysOf(rows), key)
 }
 
 // counts reports whether a row is measured in instructions.

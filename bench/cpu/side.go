@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 
 	"headgate/bench/stage"
@@ -28,10 +29,10 @@ type side struct {
 // proxy starts what serves a side.
 type proxy func(context.Context, side) (worker, error)
 
-// worker is the process that does the work.
+// worker is the process that does the work, or all of them in a row with several workers.
 type worker struct {
-	// pid is asked before and after each load: a worker that was replaced meanwhile spoils the sample.
-	pid func(context.Context) (int, error)
+	// pids is asked before and after each load: a worker that was replaced meanwhile spoils the sample.
+	pids func(context.Context) ([]int, error)
 	// accessLog is the file of the access log, if the site has one.
 	accessLog string
 	// collector is the address at which a counted worker collects the garbage of Lua; "" if it runs no Lua.
@@ -69,15 +70,22 @@ func (a side) run(ctx context.Context, argv ...string) (*stage.Process, error) {
 
 // itself is the worker of a proxy that has only one process.
 func itself(p *stage.Process) worker {
-	return worker{pid: func(context.Context) (int, error) { return p.PID(), nil }}
+	return worker{pids: func(context.Context) ([]int, error) { return []int{p.PID()}, nil }}
 }
 
-func only(pids []int, err error) (int, error) {
-	if err == nil && len(pids) != 1 {
-		err = fmt.Errorf("%d workers, want one", len(pids))
-	}
+// workersAmong picks the workers from the children of an nginx master, and checks their number.
+func (a side) workersAmong(children []int, err error) ([]int, error) {
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
-	return pids[0], nil
+	workers := slices.DeleteFunc(children, managesCache)
+	if len(workers) != a.site.workerCount() {
+		return nil, fmt.Errorf("%d workers, want %d", len(workers), a.site.workerCount())
+	}
+	slices.Sort(workers)
+	return workers, nil
 }
+
+// connections is how many the clients keep open. nginx lets another worker accept after every 16 connections, so it takes that many
+// for each worker to reach them all.
+func (a side) connections() int { return max(a.plan.connections, 16*a.site.workers) }

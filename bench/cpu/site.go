@@ -18,6 +18,8 @@ type site struct {
 	// unused are the features of further hosts, one each.
 	unused    []feature
 	accessLog bool
+	// workers is the number of nginx workers on each side; 0 means one.
+	workers int
 	// gatewayPort is that of a Gateway whose HTTPRoutes replace the Ingresses, or 0.
 	gatewayPort uint16
 	// requests are sent in turn; without any, clients ask for /.
@@ -90,6 +92,8 @@ func (s site) asked() []request {
 	}
 	return s.requests
 }
+
+func (s site) workerCount() int { return max(1, s.workers) }
 
 func (s site) hasFeatures() bool { return s.feature != nil || len(s.unused) > 0 }
 

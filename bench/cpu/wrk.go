@@ -59,15 +59,15 @@ func wrk(ctx context.Context, a side, d time.Duration) (served, error) {
 	if err := os.WriteFile(script, fmt.Appendf(nil, wrkScript, a.sent.Load(), list.String()), 0o600); err != nil {
 		return served{}, fmt.Errorf("write the script of wrk: %w", err)
 	}
-	cmd := exec.CommandContext(ctx, "wrk", "-t", "1", "-c", strconv.Itoa(a.plan.connections), "-d", fmt.Sprintf("%ds", int(d.Seconds())), //nolint:gosec // our own arguments
-		"-s", script, a.site.scheme()+"://"+a.address+"/")
+	cmd := exec.CommandContext(ctx, "wrk", "-t", "1", "-c", strconv.Itoa(a.connections()),
+		"-d", fmt.Sprintf("%ds", int(d.Seconds())), "-s", script, a.site.scheme()+"://"+a.address+"/")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		return served{}, fmt.Errorf("wrk: %w\n%s", err, out)
 	}
 	s, err := parseDone(string(out))
-	a.sent.Add(int64(s.requests + a.plan.connections))
+	a.sent.Add(int64(s.requests + a.connections()))
 	return s, err
 }
 

@@ -123,10 +123,13 @@ func Pin(pid, core int) error {
 }
 
 // Machine describes the host in one line: processor, cores, memory, kernel, load.
-func Machine() string {
+func Machine() string { return Hardware() + ", load " + first("/proc/loadavg") }
+
+// Hardware is the part of Machine that stays the same from one benchmark to the next.
+func Hardware() string {
 	model := field("/proc/cpuinfo", "model name")
 	kib, _ := strconv.ParseInt(strings.TrimSuffix(field("/proc/meminfo", "MemTotal"), " kB"), 10, 64) // 0 GiB reports that it is unknown
-	return fmt.Sprintf("%s, %d cores, %d GiB, Linux %s, load %s", model, cores(), kib>>20, first("/proc/sys/kernel/osrelease"), first("/proc/loadavg"))
+	return fmt.Sprintf("%s, %d cores, %d GiB, Linux %s", model, cores(), kib>>20, first("/proc/sys/kernel/osrelease"))
 }
 
 // cores counts those of the machine, not those of this process.

@@ -21,6 +21,8 @@ type Program struct {
 	Flags func(*flag.FlagSet)
 	// Binaries are paths that are flags with a default, made absolute before Run.
 	Binaries []Binary
+	// Prepare runs before the benchmark enters its network namespace, so it can download something. It may be nil.
+	Prepare func(ctx context.Context) error
 	// Run measures, in the namespace of the benchmark, and prints to out.
 	Run func(ctx context.Context, s *Stage, out io.Writer) error
 }
@@ -75,13 +77,22 @@ func (p Program) Main() int {
 	if Isolated() {
 		err = p.run(ctx)
 	} else {
-		code, err = Isolate(ctx, p.Division)
+		code, err = p.isolate(ctx)
 	}
 	if err != nil {
 		_, _ = fmt.Fprintln(os.Stderr, p.Name+":", err) // there is nobody left to report it to
 		return 1
 	}
 	return code
+}
+
+func (p Program) isolate(ctx context.Context) (exitCode int, err error) {
+	if p.Prepare != nil {
+		if err := p.Prepare(ctx); err != nil {
+			return 0, err
+		}
+	}
+	return Isolate(ctx, p.Division)
 }
 
 func (p Program) run(ctx context.Context) (err error) {

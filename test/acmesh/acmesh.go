@@ -5,9 +5,10 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"headgate/test/debian"
 )
 
 // programVariable holds the path of acme.sh. Set it to test another version.
@@ -19,17 +20,9 @@ func Download() {
 	if os.Getenv(programVariable) != "" || os.Geteuid() != 0 {
 		return
 	}
-	cache, err := os.UserCacheDir()
+	tree, err := debian.Tree(context.Background(), debian.Unpacked, "acme.sh")
 	if err != nil {
-		cache = "/var/cache"
-	}
-	tree := filepath.Join(cache, "headgate", "acme.sh", "trixie")
-	const script = `mkdir -p "${0%/*}"; exec 9>"$0.lock"; flock 9; [ ! -d "$0" ] || exit 0
-		rm -rf --one-file-system "$0.new"
-		unshare --mount mmdebstrap --quiet --variant=extract --include=acme.sh trixie "$0.new"
-		mv "$0.new" "$0"`
-	if out, err := exec.CommandContext(context.Background(), "sh", "-ec", script, tree).CombinedOutput(); err != nil {
-		fmt.Fprintf(os.Stderr, "download acme.sh: %v\n%s", err, out)
+		fmt.Fprintln(os.Stderr, err)
 	}
 	_ = os.Setenv(programVariable, filepath.Join(tree, "usr/share/acme.sh/acme.sh")) // the name is valid
 }

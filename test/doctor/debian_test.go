@@ -3,12 +3,11 @@ package doctor
 import (
 	"flag"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"testing"
 
+	"headgate/test/debian"
 	"headgate/test/netns"
 	"headgate/test/product"
 	"headgate/test/vip/lab"
@@ -19,17 +18,8 @@ var allWalls = flag.Bool("all-firewalls", false, "run each case with each firewa
 // debianTree is a Debian with the firewalls, from the cache or made now. It is never booted, and nothing is installed on this machine.
 func debianTree(t *testing.T) string {
 	t.Helper()
-	const suite, packages = "trixie", "ufw,firewalld,dbus" // firewalld has StrictForwardPorts since 2.3
-	cache, err := os.UserCacheDir()
-	if err != nil {
-		cache = "/var/cache"
-	}
-	tree := filepath.Join(cache, "headgate", "firewalls", suite+"-"+strings.ReplaceAll(packages, ",", "-"))
-	const script = `mkdir -p "${0%/*}"; exec 9>"$0.lock"; flock 9; [ ! -d "$0" ] || exit 0
-		rm -rf --one-file-system "$0.new"; unshare --mount mmdebstrap --quiet --variant=essential --include="$2" "$1" "$0.new"; mv "$0.new" "$0"`
-	if out, err := exec.CommandContext(t.Context(), "sh", "-ec", script, tree, suite, packages).CombinedOutput(); err != nil {
-		t.Fatalf("make %s: %v\n%s", tree, err, out)
-	}
+	tree, err := debian.Tree(t.Context(), debian.Installed, "ufw", "firewalld", "dbus") // firewalld has StrictForwardPorts since 2.3
+	product.Must(t, err)
 	return tree
 }
 
