@@ -49,14 +49,17 @@ func (c conf) accessLogFile(w *writer) {
 
 // combinedFormat starts like nginx's combined format, with "-" for missing values. A map turns a missing value into an empty
 // string, so the maps write the "-" themselves. A request line that is not HTTP is not logged: it may be the rest of a body.
+//
+// The patterns run for every request, so they must read a path only once. One that backtracks, such as "[^?]*.* $", takes time that
+// grows with the square of the path's length.
 func combinedFormat(w *writer) {
 	w.lines(
-		`map "$request_uri $server_protocol" $headgate_logged_request {`,
-		`    default "$request_method $request_uri $server_protocol";`,
-		`    "~^(?<headgate_logged_path>[^? ]*)\?.* (?<headgate_logged_protocol>HTTP/[0-9.]+)$"`,
-		`        "$request_method $headgate_logged_path $headgate_logged_protocol";`,
-		`    "~^ " -;`,
-		`    "~^(?<headgate_logged_old_path>[^? ]*).* $" "$request_method $headgate_logged_old_path";`,
+		`# HTTP/0.9 names no protocol.`,
+		`map $server_protocol $headgate_logged_protocol { default " $server_protocol"; "" ""; }`,
+		`map $request_uri $headgate_logged_request {`,
+		`    default "$request_method $request_uri$headgate_logged_protocol";`,
+		`    "" -;`,
+		`    "~^(?<headgate_logged_path>[^?]*+)\?" "$request_method $headgate_logged_path$headgate_logged_protocol";`,
 		`}`,
 		`map $http_referer $headgate_logged_referer {`,
 		`    default $http_referer;`,

@@ -82,6 +82,9 @@ func (c conf) clientSettings(w *writer) {
 	w.directive("large_client_header_buffers", number(h.LargeHeaderBuffers), formatSize(h.LargeHeaderBufferBytes))
 	w.lines("client_body_buffer_size 8k;")
 	w.directive("http2_max_concurrent_streams", number(h.MaxConcurrentStreams))
+	if !c.includesSetChunkSize { // nginx refuses a second one
+		w.lines("http2_chunk_size 16k;") // the largest frame that every client accepts; nginx's default is 8k
+	}
 	if h.Underscores {
 		w.lines("underscores_in_headers on;")
 	}
@@ -116,11 +119,19 @@ func (c conf) globalCompression(w *writer) {
 	}
 }
 
+// tls13Ciphers are OpenSSL's default ciphers for TLS 1.3, in the order that our default list has for TLS 1.2. OpenSSL itself prefers
+// AES-256, which takes more CPU time. An administrator who has configured a cipher list may depend on that, and so keeps OpenSSL's order.
+// An ssl_conf_command in an included file comes later in nginx.conf, and replaces this one.
+const tls13Ciphers = "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256"
+
 func (c conf) tls(w *writer) {
 	t := c.http.TLS
 	w.directive("ssl_protocols", asNames(t.Protocols)...)
 	w.lines("ssl_prefer_server_ciphers on;")
 	w.directive("ssl_ciphers", name(t.Ciphers))
+	if t.Ciphers == model.DefaultHTTP().TLS.Ciphers {
+		w.lines("ssl_conf_command Ciphersuites " + tls13Ciphers + ";")
+	}
 	w.directive("ssl_ecdh_curve", name(t.Curves))
 	if t.SessionCacheBytes > 0 {
 		// A new name empties the cache. A resumed session would keep the result of a verification with outdated authorities and

@@ -33,6 +33,18 @@ type Include struct {
 	// Hash stands for Text where a Layout is sent to another process.
 	Hash string
 	Text []byte `json:"-"`
+	// SetsChunkSize says that the file has http2_chunk_size at the level of http, where it replaces headgate's default.
+	SetsChunkSize bool `json:",omitempty"`
+}
+
+// RestoreInclude makes the Include of a file that NewInclude has accepted earlier, perhaps in another release.
+func RestoreInclude(context Context, file, hash string, text []byte) Include {
+	directives, _ := nginxsyntax.Parse(string(text)) // nginx -t reports a text that is damaged
+	isChunkSize := func(d nginxsyntax.Directive) bool { return d.Name == "http2_chunk_size" }
+	return Include{
+		Context: context, Name: file, Hash: hash, Text: text,
+		SetsChunkSize: context == HTTPContext && slices.ContainsFunc(directives, isChunkSize),
+	}
 }
 
 // NewInclude checks what nginx -t cannot: that the directives fit every nginx.conf that objects of the cluster may lead to, and
@@ -48,7 +60,7 @@ func NewInclude(context Context, file string, text []byte) (Include, error) {
 	if err := checkDirectives(context, directives); err != nil {
 		return Include{}, err
 	}
-	return Include{Context: context, Name: file, Hash: shortHash(text), Text: text}, nil
+	return RestoreInclude(context, file, shortHash(text), text), nil
 }
 
 var includeName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,128}$`)
@@ -139,6 +151,7 @@ func (c *conf) checkIncludes(l Layout) error {
 			return fmt.Errorf("%w: Includes: %w", ErrLayout, err)
 		}
 		c.includes[i.Context] = append(c.includes[i.Context], copied)
+		c.includesSetChunkSize = c.includesSetChunkSize || i.SetsChunkSize
 		c.copies = append(c.copies, File{Path: copied.text, Content: i.Text})
 	}
 	return nil

@@ -133,6 +133,8 @@ type conf struct {
 	includes  map[Context][]path
 	copies    []File // of the includes
 
+	includesSetChunkSize bool // see Include.SetsChunkSize
+
 	modules                           []path
 	user, group                       name
 	daemon                            bool

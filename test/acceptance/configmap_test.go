@@ -237,6 +237,11 @@ func TestConfigMapTLS(t *testing.T) {
 		defer func() { _ = conn.Close() }()
 		return tls.CipherSuiteName(conn.ConnectionState().CipherSuite)
 	}
+	// TLS 1.3 prefers AES-128 only as long as nobody has chosen ciphers.
+	g.mentions(suite("www.a.test"), "TLS_AES_128_GCM_SHA256")
+	g.setConfigMap(entries{"ssl-ciphers": "ECDHE-ECDSA-AES256-GCM-SHA384:ECDHE-ECDSA-AES128-GCM-SHA256"})
+	g.await("TLS 1.3 has OpenSSL's order", func() bool { return suite("www.a.test") == "TLS_AES_256_GCM_SHA384" })
+
 	g.setConfigMap(entries{"ssl-protocols": "TLSv1.2", "ssl-ciphers": "ECDHE-ECDSA-AES256-GCM-SHA384"})
 	g.setConfigMap(entries{
 		"ssl-protocols": "TLSv1.2", "ssl-ciphers": "NO-SUCH-CIPHER", "ssl-reject-handshake": "true",

@@ -1,6 +1,7 @@
 package acceptance
 
 import (
+	"crypto/tls"
 	"os"
 	"path/filepath"
 	"strings"
@@ -52,6 +53,7 @@ func TestOwnDirectives(t *testing.T) {
 	routes := join(o.service("echo"), ingress("plain", "plain.test", "/", "Prefix", "echo"),
 		ingress("cors", "cors.test", "/", "Prefix", "echo", annotations("enable-cors", "true")))
 	o.apply(routes)
+	o.write("http/tuning.conf", "http2_chunk_size 4k;\nssl_conf_command Ciphersuites TLS_CHACHA20_POLY1305_SHA256:TLS_AES_128_GCM_SHA256;\n")
 	o.write("main/priority.conf", "worker_shutdown_timeout 1h;\n")
 	o.write("http/site.conf", "\ufeffmap $host $site { default one; }\r\n")
 	o.write("server/site.conf", "add_header X-Site $site always;\nclient_body_buffer_size 16k;\n")
@@ -60,6 +62,12 @@ func TestOwnDirectives(t *testing.T) {
 		t.Errorf("reload: %s", out)
 	}
 	o.serves("one")
+	o.await("the file's order of TLS 1.3 ciphers replaces headgate's", func() bool {
+		conn, err := tls.Dial("tcp", o.HTTPS, &tls.Config{InsecureSkipVerify: true})
+		product.Must(t, err)
+		defer func() { _ = conn.Close() }()
+		return conn.ConnectionState().CipherSuite == tls.TLS_CHACHA20_POLY1305_SHA256
+	})
 
 	// Mistakes block neither the other files nor a route that needs a reload, and the last good versions outlast a restart.
 	o.write("http/site.conf", "map $host $site { default two; }\n")

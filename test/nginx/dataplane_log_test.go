@@ -148,13 +148,14 @@ func TestCombinedAccessLog(t *testing.T) {
 	for _, request := range []string{
 		"GET /plain" + end, "GET /all" + end + "Referer: http://x.test/y\r\nUser-Agent: a \"b\r\nAuthorization: Basic YTpi\r\n",
 		"GET /empty" + end + "Referer:\r\n", "GET /q?token=s3cret" + end + "Referer: http://x.test/y?token=s3cret\r\n", "GET / HTTP/1.0\r\n",
-		"GET /odd\"\\%20" + end,
+		"GET /odd\"\\%20" + end, "GET /?token=s3cret?token=s3cret" + end, "GET /" + strings.Repeat("long/", 1500) + "?token=s3cret" + end,
 	} {
 		p.raw(request + "\r\n")
 	}
 	p.raw("GET /old\r\n")
+	p.raw("GET /older?token=s3cret\r\n")
 	p.raw("password=s3cret\r\n\r\n")
-	lines := p.logged(8)
+	lines := p.logged(11)
 	b, err := os.ReadFile(own)
 	product.Must(t, err)
 	for _, native := range strings.Split(strings.TrimSpace(string(b)), "\n") {

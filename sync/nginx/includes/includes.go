@@ -115,7 +115,7 @@ func Load(path string) (Set, error) {
 	files, err := statefile.Read(path, statefile.JSON[[]stored])
 	var s Set
 	for _, f := range files {
-		s = append(s, nginxconf.Include(f))
+		s = append(s, nginxconf.RestoreInclude(f.Context, f.Name, f.Hash, f.Text))
 	}
 	return s, err
 }
@@ -127,7 +127,7 @@ func (s Set) Save(path string) error {
 	}
 	files := make([]stored, len(s))
 	for i, file := range s {
-		files[i] = stored(file)
+		files[i] = stored{Context: file.Context, Name: file.Name, Hash: file.Hash, Text: file.Text}
 	}
 	return statefile.Save(path, files, 0o640)
 }
