@@ -197,6 +197,20 @@ testprovider: ## build bin/testprovider, the real OpenID provider of the tests
 testconformance: ## build bin/testconformance, the official suite of Gateway API
 	@test/testconformance/build.sh
 
+.PHONY: bench-report bench-programs
+
+# The programs that bench/report/plan.go runs. One go command builds them all, and links only those that have changed.
+REPORT_PROGRAMS := report cpu vip propagation rollout scale idle clusters l4 restart overload websockets regex
+
+bench-programs: ## build everything that bench-report runs
+	@scripts/install-deps.sh bench
+	@$(MAKE) build testcluster testflannel
+	$(PLAIN) go build -ldflags '-s -w' -o build/bench-programs/ $(addprefix ./,$(wildcard $(addprefix bench/,$(REPORT_PROGRAMS))))
+	@for program in build/bench-programs/*; do cp -f "$$program" "bin/bench-$${program##*/}"; done
+
+bench-report: need-root bench-programs ## run the main benchmarks and write docs/performance.md (root, idle machine; FOR=13m: time limit; SKIP=NAME,NAME)
+	@bin/bench-report -skip '$(SKIP)' $(if $(FOR),-for $(FOR))
+
 bench-cpu: ## measure CPU time and latency a request beside static nginx and HAProxy (root; QUICK=1: short; FEATURES=1: cost of annotations)
 	@scripts/install-deps.sh bench
 	@$(MAKE) build

@@ -1,5 +1,6 @@
 // Command bouncer is `make bench-bouncer`: what the example plugin crowdsec.lua costs with 100,000 bans. It measures the CPU time of a
-// request beside a route without a policy, the memory, and the longest stall of the worker during a download. See docs/performance.md.
+// request beside a route without a policy, the memory, and the longest stall of the worker during a download.
+// See docs/further-measurements.md.
 package main
 
 import (

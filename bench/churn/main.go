@@ -1,7 +1,7 @@
 // Command churn is `make bench-churn`: what clients notice while endpoints come and go. One service grows and
 // shrinks between 5 and 7 endpoints every second, and one of 1,000 others changes 20 times a second, in a real API
 // server; beside it, stretches without any change, and nginx that is reloaded for each change of its own file at the
-// same pace. See docs/performance.md.
+// same pace. See docs/further-measurements.md.
 package main
 
 import (

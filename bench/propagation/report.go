@@ -24,6 +24,10 @@ type result struct {
 	Ingress  percentiles `json:"ingress_ms"`
 	Reloads  uint64      `json:"reloads"`
 	Errors   int         `json:"errors"`
+
+	// These count from the API server's response, as the budget does.
+	EndpointAfter percentiles `json:"endpoint_after_response_ms"`
+	IngressAfter  percentiles `json:"ingress_after_response_ms"`
 }
 
 func of(times []time.Duration) percentiles {
@@ -52,6 +56,8 @@ func report(ctx context.Context, out io.Writer, p plan, all []figures) error {
 		table.Row(row(f.routes, "endpoint change", f.endpoint)...)
 		table.Row(row(f.routes, "new Ingress", f.ingress)...)
 		r.Routes, r.Endpoint, r.Ingress = f.routes, of(f.endpoint.served), of(f.ingress.served)
+		r.EndpointAfter = of(f.endpoint.afterResponse())
+		r.IngressAfter = of(f.ingress.afterResponse())
 		r.Reloads += f.reloads
 		r.Errors += f.errors()
 	}
@@ -77,12 +83,17 @@ func row(routes int, kind string, s series) []string {
 	return rowWithin(routes, kind, s, budgetP50, budgetP99)
 }
 
-func rowWithin(routes int, kind string, s series, p50, p99 float64) []string {
-	afterAnswer := make([]time.Duration, len(s.served))
+// afterResponse returns how long each event took once the API server had responded to its write.
+func (s series) afterResponse() []time.Duration {
+	times := make([]time.Duration, len(s.served))
 	for i := range s.served {
-		afterAnswer[i] = s.served[i] - s.api[i]
+		times[i] = s.served[i] - s.api[i]
 	}
-	p, after := of(s.served), of(afterAnswer)
+	return times
+}
+
+func rowWithin(routes int, kind string, s series, p50, p99 float64) []string {
+	p, after := of(s.served), of(s.afterResponse())
 	limit := fmt.Sprintf("%g / %g", p50, p99)
 	if after.P50 > p50 || after.P99 > p99 {
 		limit += " MISSED"

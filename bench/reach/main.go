@@ -1,6 +1,6 @@
 // Command reach is `make bench-reach`: how soon an edge host with the default settings follows a node that dies or a pod
 // network that is blocked, and what clients notice, in the cluster of test/cni/lab; and how long planning takes for
-// 1,000 nodes. See docs/performance.md.
+// 1,000 nodes. See docs/further-measurements.md.
 package main
 
 import (

@@ -1,6 +1,6 @@
 // Command soak is `make bench-soak`: a pair of hosts serves mixed load for 30 minutes, while endpoints, routes and certificates change,
 // nginx is reloaded and the VIP moves. It counts failed requests, and measures how much the memory of each process grows.
-// See docs/performance.md.
+// See docs/further-measurements.md.
 package main
 
 import (

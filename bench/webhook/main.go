@@ -1,5 +1,5 @@
 // Command webhook is `make bench-webhook`: how long the admission webhook takes for one Ingress among 10,000, behind a real API server.
-// See docs/performance.md.
+// See docs/further-measurements.md.
 //
 // Each write is a dry run, and is timed from the client, with all of the API server's work. The same writes without a registration are
 // shown beside it.

@@ -57,7 +57,7 @@ func movedToIntegration() map[string]string {
 
 // withoutGoroutines matches the unit packages that only compute, and so gain nothing from the race detector.
 var withoutGoroutines = regexp.MustCompile(`^(gateway/.*|migrate/.*|cmd/headgate/(reference|text)|sync/(answers/difference|config.*)|` +
-	`vip/(election|speaker)|bench/(churn|cpu|figure|planning|propagation)|lua|web)$`)
+	`vip/(election|speaker)|bench/(churn|cpu|figure|planning|propagation|report)|lua|web)$`)
 
 // allowedSkips matches the only reasons for which CI may skip a test: another make target runs it, or Debian 12's nginx cannot.
 var allowedSkips = regexp.MustCompile(`make test-(matrix|kernel|cache-suite)|has no HTTP/3`)

@@ -1,0 +1,46 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"math"
+	"slices"
+)
+
+// The size of the chart's bars, in pixels.
+const (
+	longestBar  = 420
+	barDistance = 34
+)
+
+// bar is one proxy in the chart.
+type bar struct {
+	Label string
+	// Cost is the CPU time of a request of the web site, relative to headgate.
+	Cost     float64
+	Y, Width int
+}
+
+// bars returns headgate and its rivals, the cheapest first.
+func (all results) bars() ([]bar, error) {
+	bars := []bar{{Label: "headgate", Cost: 1}}
+	for _, rival := range []struct {
+		row, program string
+		position     int
+	}{{"site_nginx", "nginx", 0}, {"site_haproxy", "HAProxy", 0}, {"site_haproxy3", "HAProxy", 1}} {
+		ratio, valueErr := all.value("site." + rival.row + ".median")
+		version, versionErr := all.version("site", rival.program, rival.position)
+		if err := errors.Join(valueErr, versionErr); err != nil {
+			return nil, err
+		}
+		if !math.IsNaN(ratio) {
+			bars = append(bars, bar{Label: "tuned " + rival.program + " " + version, Cost: 1 / ratio})
+		}
+	}
+	slices.SortStableFunc(bars, func(a, b bar) int { return cmp.Compare(a.Cost, b.Cost) })
+	for i := range bars {
+		bars[i].Y = i * barDistance
+		bars[i].Width = int(math.Round(longestBar * bars[i].Cost / bars[len(bars)-1].Cost))
+	}
+	return bars, nil
+}

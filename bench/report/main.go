@@ -1,0 +1,75 @@
+// Command report is `make bench-report`. It runs the benchmarks of plan.go on one machine and one commit, and writes docs/performance.md,
+// its chart and the table in README.md from their results.
+//
+// Each result is saved as soon as its benchmark ends, so an interrupted run continues where it stopped. The results of a complete run
+// are committed as results.json. From that file, `make generate` writes the pages again after somebody has edited a template.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+	"time"
+)
+
+//go:generate go run . -root ../.. -pages-only
+
+// The paths are relative to the root of the repository.
+const (
+	workFolder    = "build/bench-report"
+	publishedFile = "bench/report/results.json"
+)
+
+func main() {
+	root := flag.String("root", ".", "the `folder` of the repository")
+	pagesOnly := flag.Bool("pages-only", false, "measure nothing, and write the pages from "+publishedFile)
+	skip := flag.String("skip", "", "`names` of benchmarks to leave out, separated by commas; the page says that they were not measured")
+	timeLimit := flag.Duration("for", time.Hour, "leave out the benchmarks that have not ended after this `time`")
+	flag.Parse()
+
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM) //nolint:forbidigo // main makes the context
+	err := os.Chdir(*root)
+	if err == nil && !*pagesOnly {
+		err = measureAndPublish(ctx, strings.FieldsFunc(*skip, func(r rune) bool { return r == ',' }), *timeLimit)
+	}
+	if err == nil {
+		err = writePublishedPages()
+	}
+	stop()
+	if err != nil {
+		_, _ = fmt.Fprintln(os.Stderr, "bench-report:", err)
+		os.Exit(1) //nolint:forbidigo // main exits
+	}
+}
+
+func measureAndPublish(ctx context.Context, skip []string, timeLimit time.Duration) error {
+	here, err := currentOrigin(ctx)
+	if err != nil {
+		return err
+	}
+	r := runner{folder: workFolder, origin: here, skip: skip, timeLimit: timeLimit, progress: os.Stdout}
+	all, err := r.runAll(ctx, plan())
+	if err != nil {
+		return err
+	}
+	return writeJSON(publishedFile, all)
+}
+
+// writePublishedPages leaves the pages as they are if no run has been published.
+func writePublishedPages() error {
+	var all results
+	err := readJSON(publishedFile, &all)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return writePages(all)
+}

@@ -1,0 +1,63 @@
+package main
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+
+	"headgate/bench/stage"
+)
+
+// origin says what was measured, and where. Only results with equal origins may share a page.
+type origin struct {
+	Commit  string `json:"commit"`
+	Machine string `json:"machine"`
+	// MachineHash tells two machines of the same type apart, without naming them.
+	MachineHash string `json:"machineHash"`
+}
+
+func (o origin) String() string {
+	return fmt.Sprintf("commit %s on machine %s (%s)", o.Commit, o.MachineHash, o.Machine)
+}
+
+// currentOrigin fails unless bin/headgate was built from exactly the commit that is checked out.
+func currentOrigin(ctx context.Context) (origin, error) {
+	commit, err := outputOf(ctx, "git", "rev-parse", "--short=12", "HEAD")
+	if err != nil {
+		return origin{}, err
+	}
+	// What this command writes may differ from the commit, so that one benchmark can be repeated after a complete run.
+	changes, err := outputOf(ctx, "git", "status", "--porcelain", "--", ":!"+pageFile, ":!"+chartFile, ":!"+readmeFile, ":!bench/report")
+	if err != nil {
+		return origin{}, err
+	}
+	if changes != "" {
+		return origin{}, fmt.Errorf("the figures must describe one commit; commit or remove these changes first:\n%s", changes)
+	}
+	version, err := outputOf(ctx, "bin/headgate", "version")
+	if err != nil {
+		return origin{}, err
+	}
+	if !strings.Contains(version, commit) {
+		return origin{}, fmt.Errorf("bin/headgate is %q, but commit %s is checked out; run make bench-report, which builds it", version, commit)
+	}
+	return origin{Commit: commit, Machine: stage.Hardware(), MachineHash: machineHash()}, nil
+}
+
+// machineHash uses both the host name and the machine ID, because a container may lack either one.
+func machineHash() string {
+	name, _ := os.Hostname()
+	id, _ := os.ReadFile("/etc/machine-id")
+	return fmt.Sprintf("%.4x", sha256.Sum256(append(id, name...)))
+}
+
+func outputOf(ctx context.Context, command ...string) (string, error) {
+	out, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput()
+	if err != nil {
+		return "", fmt.Errorf("%s: %w\n%s", strings.Join(command, " "), err, out)
+	}
+	return strings.TrimSpace(string(out)), nil
+}

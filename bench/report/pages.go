@@ -1,0 +1,130 @@
+package main
+
+import (
+	"embed"
+	"fmt"
+	"math"
+	"os"
+	"strconv"
+	"strings"
+	"text/template"
+)
+
+// The files that are written, relative to the root of the repository.
+const (
+	pageFile   = "docs/performance.md"
+	chartFile  = "docs/images/performance.svg"
+	readmeFile = "README.md"
+)
+
+// The generated table of the README stands between these lines.
+const (
+	readmeStart = "<!-- `make bench-report` writes this table. -->\n"
+	readmeEnd   = "<!-- End of the table. -->\n"
+)
+
+// notMeasured stands for a figure of a skipped benchmark.
+const notMeasured = "–"
+
+//go:embed templates
+var templates embed.FS
+
+// writePages writes no file unless all of them can be rendered.
+func writePages(all results) error {
+	readme, err := os.ReadFile(readmeFile)
+	if err != nil {
+		return err
+	}
+	files, err := renderPages(all, string(readme))
+	if err != nil {
+		return err
+	}
+	for path, text := range files {
+		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// renderPages returns the new text of each file by its path.
+func renderPages(all results, readme string) (map[string]string, error) {
+	if err := all.checkOrigins(); err != nil {
+		return nil, err
+	}
+	parsed, err := template.New("").Funcs(functions(all)).ParseFS(templates, "templates/*")
+	if err != nil {
+		return nil, err
+	}
+	files := map[string]string{}
+	for path, name := range map[string]string{pageFile: "page.tmpl", chartFile: "chart.tmpl", readmeFile: "headlines.tmpl"} {
+		var text strings.Builder
+		if err := parsed.ExecuteTemplate(&text, name, all); err != nil {
+			return nil, err
+		}
+		files[path] = text.String()
+	}
+	before, rest, _ := strings.Cut(readme, readmeStart)
+	_, after, found := strings.Cut(rest, readmeEnd)
+	if !found {
+		return nil, fmt.Errorf("%s must have the lines %q and %q around its table of figures", readmeFile, readmeStart, readmeEnd)
+	}
+	table := strings.ReplaceAll(files[readmeFile], "](#", "]("+pageFile+"#")
+	files[readmeFile] = before + readmeStart + "\n" + table + "\n" + readmeEnd + after
+	return files, nil
+}
+
+// functions are those that the templates can call. For example, {{value "scale.build_ms" | atMost 700 0}} may give the two table cells
+// "1,371 | 700, **missed**".
+func functions(all results) template.FuncMap {
+	return template.FuncMap{
+		"value":   all.value,
+		"version": all.version,
+		"bars":    all.bars,
+		"digits":  formatNumber,
+		"divide":  func(a, b float64) float64 { return a / b },
+		"min":     math.Min,
+		"max":     math.Max,
+		"named":   all.named,
+		"inCell":  strings.NewReplacer("|", `\|`).Replace,
+		"atMost":  atMost,
+		"atLeast": atLeast,
+	}
+}
+
+func atMost(budget float64, digits int, value float64) string {
+	return besideBudget(value, budget, digits, value-budget)
+}
+
+func atLeast(budget float64, digits int, value float64) string {
+	return besideBudget(value, budget, digits, budget-value)
+}
+
+// besideBudget returns two table cells. The budget is missed if the shortfall is positive.
+func besideBudget(value, budget float64, digits int, shortfall float64) string {
+	valueText := formatNumber(digits, value)
+	budgetText := formatNumber(digits, budget)
+	if shortfall > 0 {
+		if valueText == budgetText { // rounding would hide why
+			valueText = formatNumber(digits+1, value)
+		}
+		budgetText += ", **missed**"
+	}
+	return valueText + " | " + budgetText
+}
+
+// formatNumber rounds to some digits after the point, and separates thousands with commas.
+func formatNumber(digits int, value float64) string {
+	if math.IsNaN(value) {
+		return notMeasured
+	}
+	if value < 0 {
+		return "−" + formatNumber(digits, -value)
+	}
+	text := strconv.FormatFloat(value, 'f', digits, 64)
+	whole, _, _ := strings.Cut(text, ".")
+	for i := len(whole) - 3; i > 0; i -= 3 {
+		text = text[:i] + "," + text[i:]
+	}
+	return text
+}

@@ -1,0 +1,37 @@
+package main
+
+// benchmark is one step of the run. Templates find its figures under its name.
+type benchmark struct {
+	name string
+	// command is a program with its arguments in the syntax of the shell. Environment variables may precede it.
+	command string
+}
+
+// plan lists the benchmarks. The most important ones come first, because a time limit cuts off the last ones.
+//
+// The whole run should fit into a quarter of an hour on two cores, so most benchmarks repeat less often than their own make targets do.
+// templates/page.tmpl tells the reader how often: change both together.
+func plan() []benchmark {
+	const cpu = "bin/bench-cpu -pairs 3 -latency 0 "
+	const vip = "bin/bench-vip -router= "
+	return []benchmark{
+		{"site", cpu + "-starts 3 -only site_haproxy,site_haproxy3,site_nginx,site_protected"},
+		{"vip", vip + "-keepalived=false -repeats 3 -events 'planned_stop|link_down|silent_cut|proxy_dead|proxy_hung'"},
+		{"keepalived", vip + "-repeats 0 -rivals 1 -events 'planned_stop|link_down|proxy_dead'"},
+		{"propagation", "bin/bench-propagation -events 100"},
+		{"rollout", "bin/bench-rollout -requests 50000"},
+		{"scale", "bin/bench-scale -ingresses 10000"},
+		{"idle", "QUICK=1 bin/bench-idle"},
+		{"clusters", "QUICK=1 bin/bench-clusters"},
+		{"requests", cpu + "-only control,metrics_1,workers_32,static_1,static_1000,static_10000,upstreams_250,http2,tls_handshake," +
+			"answer_16k_haproxy,answer_128k_haproxy,answer_16k_nginx,answer_128k_nginx,haproxy_1,instructions_1"},
+		{"filters", cpu + "-only cors_nginx,headers_nginx,prefix_nginx,limit_rps_nginx,canary_nginx,basic_auth_nginx,auth_cached_nginx," +
+			"auth_url_nginx,mirror_nginx"},
+		{"policies", cpu + "-only policy_jwt,policy_api_key,policy_session,policy_cache_hit,policy_plugin,policy_plugin_loop"},
+		{"l4", "QUICK=1 bin/bench-l4"},
+		{"restart", "QUICK=1 bin/bench-restart -repeats 1"},
+		{"overload", "QUICK=1 bin/bench-overload -protocol http1"},
+		{"websockets", "bin/bench-websockets -sockets 2000"},
+		{"regex", "QUICK=1 bin/bench-regex"},
+	}
+}

@@ -1,0 +1,124 @@
+package main
+
+import (
+	"io"
+	"math"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+func newRunner(t *testing.T) runner {
+	return runner{folder: t.TempDir(), origin: origin{"abc", "Xeon", "01"}, timeLimit: time.Hour, progress: io.Discard}
+}
+
+func wantError(t *testing.T, err error, text string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) {
+		t.Errorf("the error is %v, want one with %q", err, text)
+	}
+}
+
+func TestASecondCallRepeatsOnlyWhatFailed(t *testing.T) {
+	t.Parallel()
+	r := newRunner(t)
+	outputs := t.TempDir()
+	prints := func(name, figures string) {
+		if err := os.WriteFile(filepath.Join(outputs, name), []byte("a table\nRESULT "+figures+"\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	plan := []benchmark{{"a", "cat " + outputs + "/a"}, {"b", "cat " + outputs + "/b"}}
+	prints("b", `{"ms": 1}`)
+	_, err := r.runAll(t.Context(), plan)
+	wantError(t, err, "SKIP=a ")
+
+	prints("a", `{"rows": [{"ms": 2}]}`)
+	prints("b", `{"ms": 3}`)
+	all, err := r.runAll(t.Context(), plan)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for path, want := range map[string]float64{"a.rows.0.ms": 2, "b.ms": 1} {
+		if got, err := all.value(path); got != want || err != nil {
+			t.Errorf("%s is %v (%v), want %v", path, got, err, want)
+		}
+	}
+	_, err = all.value("a.rows.1.ms")
+	wantError(t, err, "no number at a.rows.1.ms")
+
+	for _, other := range []origin{{"def", "Xeon", "01"}, {"abc", "EPYC", "01"}, {"abc", "Xeon", "02"}} {
+		r.origin = other
+		_, err = r.runAll(t.Context(), plan)
+		wantError(t, err, "to start a new run")
+		all[1].Origin = other
+		_, err = renderPages(all, "")
+		wantError(t, err, "b is from "+other.String())
+	}
+}
+
+// With no time at all, this also proves that the templates name only benchmarks of the plan.
+func TestThePageNamesWhatTheTimeLimitCutOff(t *testing.T) {
+	r := newRunner(t)
+	r.timeLimit = 0
+	all, err := r.runAll(t.Context(), plan())
+	if err != nil {
+		t.Fatal(err)
+	}
+	files, err := renderPages(all, "before\n"+readmeStart+"outdated\n"+readmeEnd+"after\n")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if page := files[pageFile]; !strings.Contains(page, "left out these benchmarks: site, vip,") || strings.Contains(page, "NaN") {
+		t.Errorf("the page is\n%s", page)
+	}
+	readme := files[readmeFile]
+	keepsTheRest := strings.HasPrefix(readme, "before\n") && strings.HasSuffix(readme, "after\n")
+	if !keepsTheRest || strings.Contains(readme, "outdated") || !strings.Contains(readme, "(docs/performance.md#vip)") {
+		t.Errorf("the README is\n%s", readme)
+	}
+	_, err = renderPages(all, "no markers")
+	wantError(t, err, "must have the lines")
+
+	r.skip = []string{"typo"}
+	_, err = r.runAll(t.Context(), plan())
+	wantError(t, err, `no benchmark "typo"`)
+}
+
+func TestMissedBudgetsAreMarked(t *testing.T) {
+	for want, got := range map[string]string{
+		"1.10 | 1.10":              atMost(1.10, 2, 1.10),
+		"1.101 | 1.10, **missed**": atMost(1.10, 2, 1.101),
+		"1,371 | 700, **missed**":  atMost(700, 0, 1371.2),
+		"– | 700":                  atMost(700, 0, math.NaN()),
+		"100.0 | 99.9":             atLeast(99.9, 1, 100),
+		"99.8 | 99.9, **missed**":  atLeast(99.9, 1, 99.78),
+	} {
+		if got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestTheChartShowsRivalsRelativeToHeadgate(t *testing.T) {
+	site := result{Name: "site"}
+	err := site.parse("versions  headgate 0.4.0, nginx/1.22.1, HAProxy version 2.6.12-1, HAProxy version 3.0.11-1\n" +
+		`RESULT {"site_nginx": {"median": 2}, "site_haproxy": {"median": 0.25}, "site_haproxy3": {"median": 0.5}}`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	bars, err := results{site}.bars()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, want := range []bar{
+		{"tuned nginx 1.22.1", 0.5, 0, 53}, {"headgate", 1, 34, 105},
+		{"tuned HAProxy 3.0.11", 2, 68, 210}, {"tuned HAProxy 2.6.12", 4, 102, 420},
+	} {
+		if bars[i] != want {
+			t.Errorf("bar %d is %+v, want %+v", i, bars[i], want)
+		}
+	}
+}

@@ -1,0 +1,159 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// result is what one benchmark has measured.
+type result struct {
+	Name    string `json:"name"`
+	Command string `json:"command"`
+	Origin  origin `json:"origin"`
+	// Skipped results have none of the fields below.
+	Skipped bool    `json:"skipped,omitempty"`
+	Seconds float64 `json:"seconds"`
+	// BusyPercent is the share of the machine's CPU time that other programs used just before the benchmark.
+	BusyPercent float64 `json:"busyPercent"`
+	// Versions and Figures are the benchmark's lines "versions" and "RESULT".
+	Versions string         `json:"versions"`
+	Figures  map[string]any `json:"figures"`
+}
+
+// parse takes the versions and the figures from what a benchmark has printed.
+func (r *result) parse(output string) error {
+	for line := range strings.Lines(output) {
+		if versions, found := strings.CutPrefix(line, "versions "); found {
+			r.Versions = strings.TrimSpace(versions)
+		}
+		if figures, found := strings.CutPrefix(line, "RESULT "); found {
+			if err := json.Unmarshal([]byte(figures), &r.Figures); err != nil {
+				return fmt.Errorf("read the RESULT line: %w", err)
+			}
+		}
+	}
+	for key, value := range r.Figures {
+		if value == nil { // a row that did not run
+			delete(r.Figures, key)
+		}
+	}
+	if len(r.Figures) == 0 {
+		return errors.New("the output has no RESULT line with figures")
+	}
+	return nil
+}
+
+// results are those of one run, in the order of the plan.
+type results []result
+
+func (all results) checkOrigins() error {
+	for _, r := range all {
+		if first := all[0]; r.Origin != first.Origin {
+			return fmt.Errorf("%s is from %s, but %s is from %s; run make bench-report again", r.Name, r.Origin, first.Name, first.Origin)
+		}
+	}
+	return nil
+}
+
+func (all results) named(name string) (result, error) {
+	i := slices.IndexFunc(all, func(r result) bool { return r.Name == name })
+	if i < 0 {
+		return result{}, fmt.Errorf("there is no result of a benchmark %q", name)
+	}
+	return all[i], nil
+}
+
+// value returns the number at a path such as "vip.link_down.median_ms": the name of a benchmark, followed by keys of its RESULT line
+// or positions in a list. The number is NaN if the benchmark was skipped.
+func (all results) value(path string) (float64, error) {
+	steps := strings.Split(path, ".")
+	r, err := all.named(steps[0])
+	if err != nil || r.Skipped {
+		return math.NaN(), err
+	}
+	var node any = r.Figures
+	for _, step := range steps[1:] {
+		node = child(node, step)
+	}
+	number, ok := node.(float64)
+	if !ok {
+		return 0, fmt.Errorf("the results have no number at %s", path)
+	}
+	return number, nil
+}
+
+// child returns a member of a JSON object or list, or nil.
+func child(node any, step string) any {
+	switch node := node.(type) {
+	case map[string]any:
+		return node[step]
+	case []any:
+		if i, err := strconv.Atoi(step); err == nil && i >= 0 && i < len(node) {
+			return node[i]
+		}
+	}
+	return nil
+}
+
+// version returns the version of a program that a benchmark has used. If it has used several, position counts them from 0.
+func (all results) version(benchmark, program string, position int) (string, error) {
+	r, err := all.named(benchmark)
+	if err != nil || r.Skipped {
+		return "", err
+	}
+	found := regexp.MustCompile(regexp.QuoteMeta(program)+`[ /a-z]+(\d+\.\d+\.\d+)`).FindAllStringSubmatch(r.Versions, -1)
+	if position >= len(found) {
+		return "", fmt.Errorf("the benchmark %s names too few versions of %s: %q", benchmark, program, r.Versions)
+	}
+	return found[position][1], nil
+}
+
+// Minutes is how long the whole run took.
+func (all results) Minutes() float64 {
+	var seconds float64
+	for _, r := range all {
+		seconds += r.Seconds
+	}
+	return seconds / 60
+}
+
+// Skipped lists the names of the benchmarks that were left out.
+func (all results) Skipped() string {
+	var names []string
+	for _, r := range all {
+		if r.Skipped {
+			names = append(names, r.Name)
+		}
+	}
+	return strings.Join(names, ", ")
+}
+
+func readJSON(path string, into any) error {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(text, into); err != nil {
+		return fmt.Errorf("read %s: %w", path, err)
+	}
+	return nil
+}
+
+// writeJSON never leaves half a file behind under the path, even if the run is interrupted.
+func writeJSON(path string, value any) error {
+	text, err := json.MarshalIndent(value, "", " ")
+	if err != nil {
+		return fmt.Errorf("encode %s: %w", path, err)
+	}
+	if err := os.WriteFile(path+".new", append(text, '\n'), 0o644); err != nil {
+		return err
+	}
+	return os.Rename(path+".new", path)
+}
