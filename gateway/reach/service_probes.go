@@ -21,7 +21,9 @@ type ServicePath struct {
 
 // ServiceProbes is everything that the prober of Services needs. Nothing in it is changed later.
 type ServiceProbes struct {
-	Paths []ServicePath
+	// Paths lists what to probe, and may be nil. It walks all Services, so the prober calls it once for a batch of probes, however
+	// many sync runs there were since the previous batch.
+	Paths func() []ServicePath
 	Table *Table
 	Host  Host
 	SNAT  SNAT

@@ -27,7 +27,7 @@ const (
 type Services struct {
 	config  Config
 	network network
-	wake    chan struct{} // capacity 1: there are paths to probe
+	wake    chan struct{} // capacity 1: there may be paths to probe
 	wanted  atomic.Pointer[reach.ServiceProbes]
 
 	mu      sync.Mutex // guards the rest, and all entries; only Run writes
@@ -66,7 +66,8 @@ func NewServices(c Config) *Services {
 
 // Set replaces what is probed, from the next batch on. It does no work of its own, so it may be called in every sync run.
 func (s *Services) Set(wanted reach.ServiceProbes) {
-	if old := s.wanted.Swap(&wanted); len(wanted.Paths) > 0 && (old == nil || len(old.Paths) == 0) {
+	s.wanted.Store(&wanted)
+	if wanted.Paths != nil {
 		wakeup.Send(s.wake)
 	}
 }
@@ -103,18 +104,20 @@ func (s *Services) Run(ctx context.Context) error {
 	var current *reach.ServiceProbes
 	for {
 		var next <-chan time.Time
+		wake := s.wake
 		if len(s.entries) > 0 {
+			wake = nil // changes wait for the next batch
 			next = tick.After(s.config.Interval / 2)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-s.wake:
+		case <-wake:
 		case <-next:
 		}
 		if wanted := s.wanted.Load(); wanted != current {
 			current = wanted
-			s.adopt(wanted.Paths)
+			s.adopt(wanted)
 		}
 		s.probeBatch(ctx, current)
 		s.publish()
@@ -122,7 +125,11 @@ func (s *Services) Run(ctx context.Context) error {
 }
 
 // adopt keeps the verdicts of the paths that stay, and forgets the others.
-func (s *Services) adopt(paths []reach.ServicePath) {
+func (s *Services) adopt(wanted *reach.ServiceProbes) {
+	var paths []reach.ServicePath
+	if wanted.Paths != nil {
+		paths = wanted.Paths()
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	entries := make(map[pathKey]*pathEntry, len(paths))

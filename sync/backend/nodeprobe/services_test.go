@@ -101,7 +101,7 @@ func backend(n int) *reach.Backend {
 }
 
 func (c *cluster) serve(paths ...reach.ServicePath) {
-	c.probes.Paths = paths
+	c.probes.Paths = func() []reach.ServicePath { return paths }
 	c.Set(c.probes)
 }
 
@@ -247,6 +247,26 @@ func TestProbesAreBoundedWith50000Endpoints(t *testing.T) {
 		}
 		if judged, failing := len(c.Verdicts()), len(c.Failing()); judged != services || failing != blocked {
 			t.Errorf("%d Services are judged and %d blocked, want %d and %d", judged, failing, services, blocked)
+		}
+	})
+}
+
+func TestManySyncRunsListThePathsOnce(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		c.serve(reach.ServicePath{Backend: backend(0)})
+		synctest.Wait()
+		lists := 0
+		c.probes.Paths = func() []reach.ServicePath {
+			lists++
+			return nil
+		}
+		for range 100 {
+			c.Set(c.probes)
+			synctest.Wait()
+		}
+		c.expect(t, "")
+		if lists != 1 {
+			t.Errorf("the paths were listed %d times, want once", lists)
 		}
 	})
 }

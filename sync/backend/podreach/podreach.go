@@ -134,7 +134,7 @@ func (k *Keeper) Plan(in reach.Input) reach.Plan {
 
 // ProbeServices replaces the paths that are probed, and returns the verdicts that are problems. Nothing is probed without Nodes, or while
 // this host has lost most of them, because every Service would look blocked then.
-func (k *Keeper) ProbeServices(paths []reach.ServicePath, snat reach.SNAT) []reach.ServiceVerdict {
+func (k *Keeper) ProbeServices(paths func() []reach.ServicePath, snat reach.SNAT) []reach.ServiceVerdict {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.hostErr != nil || k.idle.Load() || k.planner.Frozen() {

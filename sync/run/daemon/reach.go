@@ -21,7 +21,9 @@ func (b *loopBuilder) planWays(r *compose.Result, s *snapshot.Snapshot, now time
 	}
 	snat := b.reach.SNAT
 	snat.BGP = snat.BGP || r.Model.Peering.ReplacesARP()
-	return r.WithServiceVerdicts(b.ways.ProbeServices(r.ServicePaths(b.reach.VIPs), snat), s)
+	vips := b.reach.VIPs // the prober calls paths from another goroutine
+	paths := func() []reach.ServicePath { return r.ServicePaths(vips) }
+	return r.WithServiceVerdicts(b.ways.ProbeServices(paths, snat), s)
 }
 
 // reachReport answers `headgate reach`.
