@@ -26,10 +26,14 @@ type servedHistory map[string]bool
 
 // sameServed is true when there is nothing new about Ingresses, as after most passes: then their list is the same slice.
 func sameServed(a, b *Desired) bool {
-	was := a.Snapshot.Ingresses
-	is := b.Snapshot.Ingresses
-	return len(was) == len(is) && (len(is) == 0 || &was[0] == &is[0]) && slices.Equal(a.Served, b.Served)
+	if !sameSlice(a.Snapshot.Ingresses, b.Snapshot.Ingresses) {
+		return false
+	}
+	return (sameSlice(a.Served, b.Served) || slices.Equal(a.Served, b.Served)) && maps.Equal(a.Classes, b.Classes)
 }
+
+// sameSlice reports whether both slices are the same memory. It does not look at their elements.
+func sameSlice[T any](a, b []T) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }
 
 // update takes a pass in. What is gone from the cluster is forgotten. Both lists are sorted by key, so that each of 10,000
 // Ingresses costs a look into the history and no search.
@@ -78,7 +82,7 @@ func find(sorted []*snapshot.Ingress, key snapshot.Key) *snapshot.Ingress {
 
 // statusJobs compares what is with what should be. It is called with w.mu held.
 func (w *Writer) statusJobs(d *Desired, t *tries) []job {
-	if len(w.addresses)+len(w.ofClass) == 0 {
+	if len(w.addresses)+len(w.ofClass) == 0 || w.ingressesDone {
 		return nil
 	}
 	var jobs []job
@@ -113,6 +117,7 @@ func (w *Writer) statusJobs(d *Desired, t *tries) []job {
 			return !known || !alive[uid]
 		})
 	}
+	w.ingressesDone = len(jobs) == 0
 	return jobs
 }
 

@@ -116,6 +116,8 @@ type Writer struct {
 	problems    map[snapshot.Key]problem.Problem // that the writer has found itself, by Gateway
 	rewrites    map[string]*rewrites             // by the UID of a Service
 	conflicts   []problem.Problem                // of rewrites, sorted
+	// ingressesDone is set while no Ingress needs a write. A changed endpoint then causes no comparison of all Ingresses.
+	ingressesDone bool
 }
 
 // New makes a Writer; it writes nothing before Run. An error means a Config that cannot work.
@@ -192,6 +194,7 @@ func (w *Writer) Update(d Desired) {
 	w.mu.Lock()
 	if before := w.latest.Load(); before == nil || !sameServed(before, &d) {
 		w.served.update(&d)
+		w.ingressesDone = false
 	}
 	w.updateNotes(d)
 	w.latest.Store(&d)
@@ -235,6 +238,7 @@ func (w *Writer) Publish(p Publishing) error {
 	}
 	w.mu.Lock()
 	w.addresses = addresses
+	w.ingressesDone = false
 	w.clearOnStop = p.ClearOnStop
 	w.mu.Unlock()
 	w.signal()
@@ -309,14 +313,13 @@ func (w *Writer) work(ctx context.Context) {
 
 // pass writes one batch and says when the next is due; zero: when something changes.
 func (w *Writer) pass(ctx context.Context, tries *tries) time.Time {
-	d := w.latest.Load()
 	now := time.Now()
 	_, leads := w.leader.state()
 	var jobs []job
 	var later time.Time
 	w.mu.Lock()
 	if leads {
-		jobs, later = w.leaderJobs(d, tries, now)
+		jobs, later = w.leaderJobs(w.latest.Load(), tries, now)
 	} else {
 		clear(w.rewrites)
 		w.reportConflicts()
