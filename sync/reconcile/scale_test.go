@@ -8,6 +8,7 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
+	"math"
 	"math/big"
 	"net/netip"
 	"runtime"
@@ -49,25 +50,7 @@ func (s sink) Push(_ context.Context, p luapush.Push) (uint64, error) {
 // (budget with the source's work: 20 ms of CPU). cpu-ms/op holds the collector's work, too; live-MiB is the heap that is left after a collection.
 func BenchmarkOneIngress(b *testing.B) {
 	ctx := b.Context()
-	w := newWorld(b)
-	w.nginx.capacity = 1 << 30
-	settings := model.Settings{WorkerConnections: 512, StateMemoryBytes: 1 << 30}
-	w.cfg.Builder = compose.New(compose.Options{
-		Sources: []claim.Source{ingress.Source{IngressClass: "headgate"}}, Settings: settings, Listeners: w.cfg.Listeners, DefaultMaxBodyBytes: 1 << 20,
-		ProfileName: nginxconf.ProfileName,
-	})
-	w.cfg.Settings, w.cfg.Control, w.cfg.Log = settings, sink{session{w.nginx, "me"}}, nil
-	w.cfg.Applied = nil
-	s := bigSite(b)
-	w.source.snap, w.source.complete = s, true
-	loop := New(w.cfg)
-	loop.begin(ctx)
-	if err := loop.run(ctx, time.Now()); err != nil {
-		b.Fatal(err)
-	}
-	if got := len(loop.result.Model.Certificates); got != scaleIngresses/2 {
-		b.Fatalf("%d certificates, problems %v", got, loop.result.Problems[:min(3, len(loop.result.Problems))])
-	}
+	w, loop := serveSite(b, bigSite(b, scaleIngresses))
 	pushes := loop.now.Pushes
 	runtime.GC()
 	var memory runtime.MemStats
@@ -90,9 +73,106 @@ func BenchmarkOneIngress(b *testing.B) {
 	if got := loop.now.Pushes - pushes; got != uint64(n) { //nolint:gosec // counts up
 		b.Fatalf("%d pushes for %d changes", got, n)
 	}
-	if err := w.log.Close(); err != nil {
-		b.Fatal(err)
+}
+
+// BenchmarkFullBuild builds 50,000 routes from scratch (budget: 700 ms).
+func BenchmarkFullBuild(b *testing.B) {
+	site := bigSite(b, scaleIngresses)
+	b.ReportAllocs()
+	before := processCPU(b)
+	for b.Loop() {
+		compose.New(bigOptions()).Build(site, time.Now())
 	}
+	b.ReportMetric(float64((processCPU(b)-before).Milliseconds())/float64(b.N), "cpu-ms/op")
+}
+
+// Pods change all day, and every host pays for each change. Most of that cost is garbage collection, so the test counts allocations.
+func TestAChangedEndpointAllocatesLittleMoreInALargerSite(t *testing.T) {
+	const (
+		smallSite = 400 // Ingresses
+		largeSite = 2400
+		// A build copies two sorted lists with a pointer for each upstream: Model.Upstreams and Result.Backends. The rest is for the
+		// size classes of the allocator, and is too little for a third list.
+		bytesPerUpstream = 22
+		spareObjects     = 20 // the race detector drops pooled objects at random
+	)
+	small := allocatedForOneEndpoint(t, smallSite)
+	large := allocatedForOneEndpoint(t, largeSite)
+	t.Logf("small site: %+v, large site: %+v", small, large)
+	if large.objects > small.objects+spareObjects {
+		t.Errorf("the number of allocations grows with the site, from %d to %d", small.objects, large.objects)
+	}
+	if limit := small.bytes + bytesPerUpstream*(largeSite-smallSite)/scaleIngressesPerService; large.bytes > limit {
+		t.Errorf("the large site allocates %d bytes, want at most %d", large.bytes, limit)
+	}
+}
+
+type allocated struct{ objects, bytes uint64 }
+
+// allocatedForOneEndpoint returns the minimum of several sync runs, because the counters include all other goroutines.
+func allocatedForOneEndpoint(t *testing.T, ingresses int) allocated {
+	t.Helper()
+	w, loop := serveSite(t, bigSite(t, ingresses))
+	least := allocated{objects: math.MaxUint64, bytes: math.MaxUint64}
+	for i := range 20 {
+		next := *w.source.snap
+		next.EndpointSlices = slices.Clone(next.EndpointSlices)
+		changed := *next.EndpointSlices[i]
+		changed.Endpoints = changed.Endpoints[1:]
+		next.EndpointSlices[i] = &changed
+		w.source.snap = &next
+
+		pushes := loop.now.Pushes
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		err := loop.run(t.Context(), time.Now())
+		runtime.ReadMemStats(&after)
+		if err != nil || loop.now.Pushes != pushes+1 {
+			t.Fatalf("the change was not pushed: %v", err)
+		}
+		least.objects = min(least.objects, after.Mallocs-before.Mallocs)
+		least.bytes = min(least.bytes, after.TotalAlloc-before.TotalAlloc)
+	}
+	return least
+}
+
+func bigOptions() compose.Options {
+	return compose.Options{
+		Sources:             []claim.Source{ingress.Source{IngressClass: "headgate"}},
+		Settings:            model.Settings{WorkerConnections: 512, StateMemoryBytes: 1 << 30},
+		DefaultMaxBodyBytes: 1 << 20,
+		ProfileName:         nginxconf.ProfileName,
+	}
+}
+
+// serveSite returns a loop that has applied the site, with the real builder, encoder, plan and state log.
+func serveSite(tb testing.TB, site *snapshot.Snapshot) (*world, *Loop) {
+	tb.Helper()
+	w := newWorld(tb)
+	tb.Cleanup(func() {
+		if err := w.log.Close(); err != nil {
+			tb.Error(err)
+		}
+	})
+	w.nginx.capacity = 1 << 30
+	options := bigOptions()
+	options.Listeners = w.cfg.Listeners
+	w.cfg.Builder = compose.New(options)
+	w.cfg.Settings = options.Settings
+	w.cfg.Control = sink{session{w.nginx, "me"}}
+	w.cfg.Log = nil
+	w.cfg.Applied = nil
+	w.source.snap = site
+	w.source.complete = true
+	loop := New(w.cfg)
+	loop.begin(tb.Context())
+	if err := loop.run(tb.Context(), time.Now()); err != nil {
+		tb.Fatal(err)
+	}
+	if got := len(loop.result.Model.Certificates); got != len(site.Secrets) {
+		tb.Fatalf("%d certificates, problems %v", got, loop.result.Problems[:min(3, len(loop.result.Problems))])
+	}
+	return w, loop
 }
 
 func processCPU(b *testing.B) time.Duration {
@@ -104,15 +184,15 @@ func processCPU(b *testing.B) time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// bigSite is 10,000 Ingresses of five paths over 5,000 Services of ten endpoints, every other one with a certificate.
-func bigSite(b *testing.B) *snapshot.Snapshot {
+// bigSite makes Ingresses of five paths. Two of them share a Service of ten endpoints, and every other one has a certificate.
+func bigSite(b testing.TB, ingresses int) *snapshot.Snapshot {
 	b.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		b.Fatal(err)
 	}
 	s := &snapshot.Snapshot{}
-	for i := range scaleIngresses {
+	for i := range ingresses {
 		s.Ingresses = append(s.Ingresses, bigIngress(i, "/"))
 		if i%2 == 0 {
 			s.Secrets = append(s.Secrets, bigSecret(b, i, key))
@@ -177,7 +257,7 @@ func bigSlice(service snapshot.Key, i int) *snapshot.EndpointSlice {
 	return s
 }
 
-func bigSecret(b *testing.B, i int, key *ecdsa.PrivateKey) *snapshot.Secret {
+func bigSecret(b testing.TB, i int, key *ecdsa.PrivateKey) *snapshot.Secret {
 	b.Helper()
 	name := bigKey("h", i)
 	template := &x509.Certificate{
