@@ -1,0 +1,39 @@
+package kubestatus
+
+import (
+	"testing"
+
+	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/client-go/kubernetes"
+
+	"headgate/gateway/snapshot"
+)
+
+func TestIngressesAreComparedOnlyAfterAChange(t *testing.T) {
+	w, err := New(Config{Client: func() kubernetes.Interface { return nil }, Addresses: []string{"192.0.2.1"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	web := &snapshot.Ingress{
+		Meta:      snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "web"}, UID: "u1", ResourceVersion: "1"},
+		Published: []networkingv1.IngressLoadBalancerIngress{{IP: "192.0.2.1"}},
+	}
+	d := Desired{Snapshot: &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{web}}, Served: []snapshot.Key{web.Key}}
+	tries := newTries()
+	w.Update(d)
+	if jobs := w.statusJobs(&d, tries); len(jobs) != 0 {
+		t.Fatalf("%d writes for a correct status", len(jobs))
+	}
+
+	w.Update(d) // as after a changed endpoint
+	if n := testing.AllocsPerRun(100, func() { w.statusJobs(&d, tries) }); n != 0 {
+		t.Errorf("%v allocations although no Ingress has changed", n)
+	}
+
+	if err := w.Publish(Publishing{Addresses: []string{"192.0.2.2"}}); err != nil {
+		t.Fatal(err)
+	}
+	if jobs := w.statusJobs(&d, tries); len(jobs) != 1 {
+		t.Errorf("%d writes after the address has changed, want 1", len(jobs))
+	}
+}
