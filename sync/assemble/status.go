@@ -31,6 +31,15 @@ type Reports struct {
 
 // Status adds what was reported to base, which holds what never changes and the source's health.
 func Status(base admin.Status, t Reports) admin.Status {
+	s := StatusWithoutCertificates(base, t)
+	if result := t.Loop.Result; result != nil {
+		s.Certificates = withCertificates(s.Certificates, result.Model)
+	}
+	return s
+}
+
+// StatusWithoutCertificates is for callers that look at the host's health every second. Listing 5,000 certificates allocates 320 KB.
+func StatusWithoutCertificates(base admin.Status, t Reports) admin.Status {
 	s := base
 	l := t.Loop
 	s.Source.Synced = l.Synced
@@ -64,7 +73,6 @@ func Status(base admin.Status, t Reports) admin.Status {
 		s.Counts = counts(l.Result.Model)
 		s.Counts.Gateways, s.Counts.UnprogrammedGateways = gatewayapi.StatusesOf(l.Result.Report).CountGateways()
 		s.Health.AllDown = allDown(l.Result.Checks)
-		s.Certificates = withCertificates(s.Certificates, l.Result.Model)
 	}
 	return s
 }
@@ -176,8 +184,7 @@ func counts(m *model.Model) admin.Counts {
 	return c
 }
 
-// withCertificates returns a list with those of the model added, but for those of which only "keep what you have" is known. It allocates
-// once, because the status is made every second.
+// withCertificates returns a list with those of the model added, but for those of which only "keep what you have" is known.
 func withCertificates(own []admin.Certificate, m *model.Model) []admin.Certificate {
 	out := slices.Grow(slices.Clip(own), len(m.Certificates))
 	for _, c := range m.Certificates {

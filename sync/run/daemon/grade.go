@@ -104,7 +104,7 @@ func (d *daemon) awaitGrade(ctx context.Context, known admin.GradeReport) (repor
 		if now := d.glance(loop); now != last || !time.Now().Before(due) {
 			last = now
 			due = time.Now().Add(gradeInterval - busyGlanceInterval) // so that a tick that is a little early counts
-			s := d.statusAt(loop)
+			s := d.healthAt(loop)
 			if s.Grade.IsFault() {
 				wakeup.Send(d.grading.faulty)
 			}

@@ -131,7 +131,8 @@ func (d *daemon) run(ctx context.Context) error {
 }
 
 func (d *daemon) notifySystemd(ctx context.Context) error {
-	return notify.Run(ctx, d.ownStatus, d.loop.Beats, notify.Send)
+	status := func() admin.Status { return d.healthAt(d.loop.Status()) }
+	return notify.Run(ctx, status, d.loop.Beats, notify.Send)
 }
 
 func (d *daemon) serveAdmin(ctx context.Context) error {

@@ -32,6 +32,20 @@ const (
 func (d *daemon) ownStatus() admin.Status { return d.statusAt(d.loop.Status()) }
 
 func (d *daemon) statusAt(loop reconcile.Status) admin.Status {
+	s := assemble.Status(d.reportsAt(loop))
+	s.Grade = assess(s, loop)
+	return s
+}
+
+// healthAt is statusAt without the list of certificates, which is long on a large site.
+func (d *daemon) healthAt(loop reconcile.Status) admin.Status {
+	s := assemble.StatusWithoutCertificates(d.reportsAt(loop))
+	s.Grade = assess(s, loop)
+	return s
+}
+
+// reportsAt collects what the parts of the daemon say about themselves.
+func (d *daemon) reportsAt(loop reconcile.Status) (admin.Status, assemble.Reports) {
 	base := d.base
 	base.Time = time.Now()
 	base.Proxy.Mode = string(d.config.Proxy.Mode)
@@ -57,9 +71,7 @@ func (d *daemon) statusAt(loop reconcile.Status) admin.Status {
 	if info, err := os.Stat(d.paths.StateLog); err == nil {
 		reports.LogBytes = info.Size()
 	}
-	s := assemble.Status(base, reports)
-	s.Grade = assess(s, loop)
-	return s
+	return base, reports
 }
 
 // status is that of the whole host.
