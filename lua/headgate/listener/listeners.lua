@@ -218,6 +218,33 @@ function _M:choose(port, name)
     return listener
 end
 
+--- Find the listeners, on any port, that can have routes for a host name. For "a.shop.test", these
+-- are the listeners for "a.shop.test", "*.shop.test" and "*.test", and those without a host name.
+-- @treturn table the set of their IDs
+function _M:covering(name, stamp)
+    if not self:in_use(stamp) then
+        return NONE
+    end
+    local names = { "" }
+    most_specific(name, function(n) names[#names + 1] = n end)
+    local ids = {}
+    for _, addresses in pairs(self.index.numbers) do
+        for _, port_name in pairs(addresses) do
+            local port = self.ports:get(port_name, stamp) or CLOSED
+            if port.kept and port.kept[name] then
+                ids[port.kept[name]] = true
+            end
+            for _, n in ipairs(names) do
+                local id = port.listeners[n]
+                if id then
+                    ids[id] = true
+                end
+            end
+        end
+    end
+    return ids
+end
+
 --- @treturn table the classes with addresses of their own, each with its name
 function _M:classes(stamp)
     return self:in_use(stamp) and self.index.classes or NONE

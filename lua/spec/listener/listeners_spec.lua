@@ -52,3 +52,28 @@ describe("the addresses of classes", function()
         assert.is_false(withholds("192.0.2.11", "of-a-gateway.test"))
     end)
 end)
+
+describe("the listeners that cover a host name", function()
+    local function covering(name, pushed)
+        local function kind(_, _, build)
+            return { get = function(_, key) return pushed[key] and build(pushed[key], key) end }
+        end
+        local all = listeners.new({ state = { kind = kind }, config = { gateway_ports = {} } })
+        return all:covering(name, 1)
+    end
+
+    it("are found on all ports", function()
+        local pushed = {
+            ports = { addresses = {}, ports = { "0.0.0.0:80", "[::]:443", "0.0.0.0:81" } },
+            ["port/0.0.0.0:80"] = { listeners = { [""] = "any", ["b.test"] = "other" } },
+            ["port/[::]:443"] = { listeners = { ["*.test"] = "wide", ["a.shop.test"] = "exact" } },
+        }
+        assert.same({ any = true, wide = true, exact = true }, covering("a.shop.test", pushed))
+        assert.same({ any = true, wide = true }, covering("*.shop.test", pushed))
+        assert.same({ any = true }, covering("", pushed))
+    end)
+
+    it("are none without a Gateway", function()
+        assert.same({}, covering("a.test", {}))
+    end)
+end)

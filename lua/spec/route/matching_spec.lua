@@ -123,10 +123,9 @@ describe("the hosts of a Gateway's listener", function()
     end)
 
     it("keep the series of their routes in the metrics", function()
-        function dict.get_keys() return { "body/1", "host/b.test", POINTER } end
-        local has = rule_hosts.label_finder({
-            dict = dict, state = view, hosts = hosts, now = os.time,
-        })
+        function dict.get_keys() error("listing all keys stalls the workers of a large site") end
+        local listeners = { covering = function() return { [LISTENER] = true } end }
+        local has = rule_hosts.label_finder({ state = view, hosts = hosts, listeners = listeners })
         assert.is_true(has("a.test", label("a.test", source("old"))))
         assert.is_true(has("a.test", label("a.test")))
         assert.is_false(has("a.test", label("a.test", source("new"))))

@@ -44,7 +44,7 @@ local function request_start()
 end
 
 local on_a_listener = rule_hosts.label_finder({
-    dict = dict, state = view, hosts = hosts, now = steady,
+    state = view, hosts = hosts, listeners = routing.listeners,
 })
 
 --- Does the host of some Ingress class with addresses of its own have the label?

@@ -258,31 +258,17 @@ local function labels_of(host)
     return labels
 end
 
--- How long one listing of all keys is reused, in seconds. That covers a sweep of the metrics, which
--- deletes a series only after it was missing in several.
-local LISTED_SECONDS = 30
-
 --- Make function(name, label), which reports whether some listener has a label of the metrics.
 -- Labels hold the plain host name, so that all listeners count in one series.
--- @tparam table o dict, state; hosts: state:kind("host"); now
+-- @tparam table o state; hosts: state:kind("host"); listeners: see listener/listeners.lua
 function _M.label_finder(o)
-    local ids, listed_at, listed_stamp
     return function(name, wanted)
         if match(wanted, "^[^\n]*\n[^\n]+\n[^\n]*\n[^\n]*$") then
             return false -- that of an Ingress
         end
         local stamp = o.state:stamp()
-        if not ids or listed_stamp ~= stamp and o.now() - listed_at > LISTED_SECONDS then
-            ids, listed_at, listed_stamp = {}, o.now(), stamp
-            for _, key in ipairs(o.dict:get_keys(0)) do
-                local id, plain = match(key, "^host/(([^/]*)/.*)$")
-                if id then
-                    append(ids, plain, id)
-                end
-            end
-        end
-        for _, id in ipairs(ids[name] or NONE) do
-            local host = o.hosts:get(id, stamp)
+        for id in pairs(o.listeners:covering(name, stamp)) do
+            local host = o.hosts:get(name .. "/" .. id, stamp)
             if host then
                 host.labels = host.labels or labels_of(host)
                 if host.labels[wanted] then
