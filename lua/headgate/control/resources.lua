@@ -55,12 +55,14 @@ function _M.new(o)
     local self = {}
 
     --- Publish this worker's number of file descriptors. Every worker calls it once a second.
-    function self.tick()
-        if ticks % TICKS_PER_COUNT == 0 and ngx.worker.id() then -- helper processes have no ID
-            local open, limit = descriptors.count()
+    -- @tparam function yield lets others run
+    function self.tick(yield)
+        local due = ticks % TICKS_PER_COUNT == 0
+        ticks = ticks + 1
+        if due and ngx.worker.id() then -- helper processes have no ID
+            local open, limit = descriptors.count(yield)
             meta:safe_set(OPEN_FILES .. ngx.worker.id(), open, 0, limit) -- the flags hold the limit
         end
-        ticks = ticks + 1
     end
 
     --- Count the lines that a log has lost.

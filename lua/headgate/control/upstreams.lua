@@ -40,7 +40,7 @@ function _M.new(o, reply)
     --- Describe the upstreams that are used, or have something to report.
     local function used_upstreams()
         local list = {}
-        for i, id in ipairs(o.peers:used()) do
+        for i, id in ipairs(o.peers:used(o.yield)) do
             local upstream = o.upstreams:get(id, o.state:stamp())
             if upstream then
                 list[#list + 1] = upstream.runtime:describe()

@@ -27,6 +27,7 @@ local POLLNVAL = 0x20
 local EAGAIN, EMFILE = 11, 24
 
 local FIRST_AFTER_STDERR = 3
+local PROBES_PER_POLL = 1024
 local PIPE_BYTES = 1024 * 1024
 
 --- @treturn number|nil a bound for the numbers of open descriptors; nil if /proc is not readable
@@ -40,21 +41,32 @@ local function table_size()
     return size and math.min(size, C.headgate_fd_limit())
 end
 
---- Count the open descriptors with one poll, which is much faster than listing /proc/self/fd.
+--- Count the open descriptors with poll, which is much faster than listing /proc/self/fd. It still
+-- takes about a millisecond for a thousand sockets.
+-- @tparam function|nil yield lets others run between two polls
 -- @treturn number|nil how many are open
 -- @treturn number how many may be
-function _M.count()
+function _M.count(yield)
     local size = table_size() or 0
-    local probes = ffi.new("headgate_fd_probe[?]", size)
-    for fd = 0, size - 1 do
-        probes[fd].fd = fd
-    end
-    if size == 0 or C.headgate_fd_poll(probes, size, 0) < 0 then
+    if size == 0 then
         return nil
     end
+    local probes = ffi.new("headgate_fd_probe[?]", PROBES_PER_POLL)
     local open = 0
-    for fd = 0, size - 1 do
-        open = open + (probes[fd].returned == POLLNVAL and 0 or 1)
+    for first = 0, size - 1, PROBES_PER_POLL do
+        if yield and first > 0 then
+            yield()
+        end
+        local count = math.min(size - first, PROBES_PER_POLL)
+        for i = 0, count - 1 do
+            probes[i].fd = first + i
+        end
+        if C.headgate_fd_poll(probes, count, 0) < 0 then
+            return nil
+        end
+        for i = 0, count - 1 do
+            open = open + (probes[i].returned == POLLNVAL and 0 or 1)
+        end
     end
     return open, C.headgate_fd_limit()
 end

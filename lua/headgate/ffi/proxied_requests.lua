@@ -56,18 +56,40 @@ local function connection_of(node)
     return connection
 end
 
+-- The last entry is the node being looked at, and the others are its ancestors that have not been
+-- visited yet. A Lua table would allocate an object for each pointer. No red-black tree is so deep.
+local path = ffi.new("headgate_timer_node *[128]")
+
 --- Call describe(connection, argument) for each timer of a connection, and list the results.
-local function collect(describe, argument)
+-- @tparam number|nil from skip the timers with an earlier deadline
+-- @tparam number|nil limit stop after about this many timers
+-- @treturn table
+-- @treturn number|nil the value of `from` that continues the list; nil if it is complete
+local function collect(describe, argument, from, limit)
+    from = from or 0
+    local remaining = limit or math.huge
     local found = {}
-    local tree = C.headgate_timer_tree
-    local stack = { tree.root }
-    while #stack > 0 do
-        local node = table.remove(stack)
-        while node ~= tree.sentinel do
-            local connection = connection_of(node)
+    local sentinel = C.headgate_timer_tree.sentinel
+    local previous_deadline = 0
+    local depth = 0
+    path[0] = C.headgate_timer_tree.root
+    while depth > 0 or path[0] ~= sentinel do
+        if path[depth] == sentinel then
+            depth = depth - 1
+            local deadline = tonumber(path[depth].key)
+            if remaining <= 0 and deadline > previous_deadline then
+                return found, deadline
+            end
+            remaining = remaining - 1
+            previous_deadline = deadline
+            local connection = connection_of(path[depth])
             found[#found + 1] = connection and describe(connection, argument)
-            stack[#stack + 1] = node.right
-            node = node.left
+            path[depth] = path[depth].right
+        elseif tonumber(path[depth].key) < from then
+            path[depth] = path[depth].right
+        else
+            path[depth + 1] = path[depth].left
+            depth = depth + 1
         end
     end
     return found
@@ -91,12 +113,15 @@ end
 -- through nginx's tree of timers. An address in `wanted` is never followed by itself, because its
 -- request may have been freed.
 -- @tparam table wanted has the addresses of the requests of interest as its keys
+-- @tparam number|nil from where to continue; the caller may have yielded since it got this value
+-- @tparam number|nil limit about how many timers to look at; nil for all
 -- @treturn table their addresses; one that waits to read and to write is listed twice
-function _M.list(wanted)
+-- @treturn number|nil the next value of `from`, if the limit has cut the list short
+function _M.list(wanted, from, limit)
     if not (fits.upstream and fits.variable) or next(wanted) == nil then
         return {}
     end
-    return collect(owner_of, wanted)
+    return collect(owner_of, wanted, from, limit)
 end
 
 local function describe_idle(connection, idle_flag)
@@ -117,9 +142,13 @@ end
 --- List the idle keepalive connections to peers, except those with TLS, which are costly to reopen.
 -- @treturn table each entry has connection; ms_left until its timeout; and id, which is unique on
 --   the host and changes whenever a request uses the connection
-function _M.list_idle()
+-- @treturn number|nil the next value of `from`; both parameters are those of list()
+function _M.list_idle(from, limit)
+    if not fits.overload then
+        return {}
+    end
     -- nginx declares the flag idle just before the flag reusable.
-    return fits.overload and collect(describe_idle, layout.table_shape.reusable_flag / 2) or {}
+    return collect(describe_idle, layout.table_shape.reusable_flag / 2, from, limit)
 end
 
 --- @treturn string the peer's IP address and port, in binary form

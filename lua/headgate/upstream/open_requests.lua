@@ -6,6 +6,7 @@
 -- * A response that has begun ends when its client leaves, also on an upstream with limits.
 local known_of = require("headgate.upstream.runtime").known_of
 local proxied = require "headgate.ffi.proxied_requests"
+local timer_scan = require "headgate.upstream.timer_scan"
 local try_options = require "headgate.ffi.try_options"
 
 local _M = {}
@@ -48,9 +49,9 @@ function _M.new(o)
     end
 
     --- @treturn boolean some request is an event stream, or may still become one
-    function self.tick()
+    local function inspect(places)
         local any_stream = false
-        for _, place in ipairs(proxied.list(upstreams)) do
+        for _, place in ipairs(places) do
             local request = proxied.at(place)
             if proxied.has_response(request) then
                 try_options.resume_client_abort(request)
@@ -65,10 +66,17 @@ function _M.new(o)
         return any_stream
     end
 
+    local function list(from, limit)
+        return proxied.list(upstreams, from, limit)
+    end
+
+    --- Look at all open requests. It may yield.
+    self.tick = timer_scan.new(list, inspect, o.sleep)
+
     --- After a reload, nginx runs no more periodic timers in the old worker. This keeps ticking
     -- until that worker's last event stream has ended.
     function self.drain()
-        while self.tick() do
+        while inspect(list()) do
             o.sleep(1)
         end
     end

@@ -22,6 +22,7 @@ local NO_HTTP, NONE = requests.NO_HTTP, base.NONE
 local RENEW_SECONDS = 60
 -- A worker may have 10,000 upstreams, each of which takes locks of dicts: others run in between.
 local RENEWED_PER_YIELD = 100
+local LISTED_PER_YIELD = 500
 
 local function nothing() end
 local function one() return 1 end
@@ -180,14 +181,19 @@ function _M:sweep(exists, yield)
 end
 
 --- The ids of the upstreams that some worker used recently, sorted.
-function _M:used()
+-- @tparam function|nil yield lets others run
+function _M:used(yield)
+    yield = yield or nothing
     local ids, list = {}, {}
     for id, own in pairs(self.runtimes) do
         if used(self, own) then
             ids[id] = true
         end
     end
-    for _, key in ipairs(self.dict:get_keys(0)) do
+    for i, key in ipairs(self.dict:get_keys(0)) do
+        if i % LISTED_PER_YIELD == 0 then
+            yield()
+        end
         local _, slash = find(key, "^used/")
         if slash then
             ids[key:sub(slash + 1)] = true

@@ -68,6 +68,7 @@ local requests = open_requests.new({
 })
 local close_surplus_connections = idle_connections.new({
     dict = ngx.shared.headgate_peers, worker = ngx.worker, connections = proxied_requests,
+    sleep = function(seconds) ngx.sleep(seconds) end,
 })
 local activity = cluster_activity.new({
     dict = ngx.shared.headgate_peers, now = steady, worker = ngx.worker,
@@ -85,8 +86,8 @@ local function start()
             return requests.drain()
         end
         requests.tick()
-        close_surplus_connections()
         detector:tick()
+        close_surplus_connections()
     end)
     if not ok then
         ngx.log(ngx.ERR, "cannot start the timer that detects hung endpoints: ", err)

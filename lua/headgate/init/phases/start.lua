@@ -57,7 +57,7 @@ end
 local function tick()
     own_heap:tick()
     overload.tick()
-    resources.tick()
+    resources.tick(pause)
     if config.listeners ~= 0 then -- the temporary gateway of `headgate explain` must call nobody
         filtering.filters.tick()
     end

@@ -1,0 +1,41 @@
+--- Goes through a list of ffi/proxied_requests.lua in batches, and lets requests run in between.
+-- Those lists come from nginx's timers, and every connection has one, even an idle one. Looking at
+-- 10,000 in one go would stall the worker for tens of milliseconds.
+local _M = {}
+
+local TIMERS_PER_BATCH = 500
+-- A busy worker may set new timers as fast as they are looked at, so the last batch has no limit.
+local MAX_BATCHES = 400
+local PAUSE_SECONDS = 0.001
+
+--- @tparam function list function(from, limit) returns a batch, and the next `from` if there is one
+-- @tparam function visit function(batch), which must not yield
+-- @tparam function sleep ngx.sleep
+-- @treturn function runs one scan, unless the previous one is still running
+function _M.new(list, visit, sleep)
+    local running = false
+
+    local function scan()
+        local batch, from
+        for number = 1, MAX_BATCHES do
+            batch, from = list(from, number < MAX_BATCHES and TIMERS_PER_BATCH or nil)
+            visit(batch)
+            if not from then
+                return
+            end
+            sleep(PAUSE_SECONDS)
+        end
+    end
+
+    return function()
+        if running then
+            return
+        end
+        running = true
+        local ok, err = pcall(scan)
+        running = false
+        assert(ok, err)
+    end
+end
+
+return _M

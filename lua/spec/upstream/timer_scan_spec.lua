@@ -1,0 +1,36 @@
+local timer_scan = require "headgate.upstream.timer_scan"
+
+local function nothing() end
+
+describe("a scan of the timers", function()
+    it("pauses between batches, and does not start again meanwhile", function()
+        local events = {}
+        local scan
+        local function list(from)
+            return from or "first", not from and "second" or nil
+        end
+        local function sleep()
+            table.insert(events, "pause")
+            scan()
+        end
+        scan = timer_scan.new(list, function(batch) table.insert(events, batch) end, sleep)
+        scan()
+        assert.same({ "first", "pause", "second" }, events)
+    end)
+
+    it("ends although new timers keep coming", function()
+        local complete = false
+        local function list(_, limit)
+            complete = limit == nil
+            return {}, limit
+        end
+        timer_scan.new(list, nothing, nothing)()
+        assert.is_true(complete)
+    end)
+
+    it("runs again after an error", function()
+        local scan = timer_scan.new(function() error("broken") end, nothing, nothing)
+        assert.has_error(scan)
+        assert.has_error(scan)
+    end)
+end)
