@@ -84,8 +84,8 @@ func (c *counter) measure(s *snapshot.Snapshot) Sizes {
 	})
 	snapshot.EachChange(c.last.Services, s.Services, serviceKey, func(_ snapshot.Key, old, next *snapshot.Service) {
 		c.sizes.LoadBalancers += loadBalancers(next) - loadBalancers(old)
+		c.sizes.Services += services(next) - services(old)
 	})
-	c.sizes.Services = len(s.Services)
 	c.sizes.Secrets = len(s.Secrets)
 	c.sizes.GatewayRoutes = c.gatewayRoutes(s)
 	c.last = *s
@@ -140,7 +140,7 @@ func paths(in *snapshot.Ingress) int {
 }
 
 func endpoints(slice *snapshot.EndpointSlice) int {
-	if slice == nil {
+	if slice == nil || strings.HasPrefix(slice.Service.Name, snapshot.CompanionPrefix) { // a companion repeats its Service's endpoints
 		return 0
 	}
 	n := 0
@@ -150,6 +150,14 @@ func endpoints(slice *snapshot.EndpointSlice) int {
 		}
 	}
 	return n
+}
+
+// services leaves companions out, because headgate itself may remove all of them at once.
+func services(s *snapshot.Service) int {
+	if s == nil || s.CompanionOf != "" {
+		return 0
+	}
+	return 1
 }
 
 func loadBalancers(s *snapshot.Service) int {

@@ -1,0 +1,24 @@
+package lossguard
+
+import (
+	"net/netip"
+	"testing"
+
+	"headgate/gateway/snapshot"
+)
+
+func TestCompanionsAreNotCounted(t *testing.T) {
+	web := snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "web"}}
+	companion := snapshot.Meta{Key: snapshot.CompanionKey(web.Key)}
+	pods := []snapshot.Endpoint{{Ready: true, Addresses: []netip.Addr{netip.MustParseAddr("10.244.0.1")}}}
+	got := new(counter).measure(&snapshot.Snapshot{
+		Services: []*snapshot.Service{{Meta: companion, CompanionOf: web.Name}, {Meta: web}},
+		EndpointSlices: []*snapshot.EndpointSlice{
+			{Meta: companion, Service: companion.Key, Endpoints: pods},
+			{Meta: web, Service: web.Key, Endpoints: pods},
+		},
+	})
+	if want := (Sizes{Services: 1, Endpoints: 1}); got != want {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
