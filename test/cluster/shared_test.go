@@ -33,6 +33,7 @@ func TestWithOneAPIServer(t *testing.T) {
 		{"ALastingProblemIsSeenAgain", aLastingProblemIsSeenAgain},
 		{"HostsAgreeOnIngressesWithoutAClass", hostsAgreeOnIngressesWithoutAClass},
 		{"CompanionsAreMaintained", companionsAreMaintained},
+		{"ASecondClusterIsOperated", aSecondClusterIsOperated},
 	} {
 		t.Run(one.name, func(t *testing.T) { one.run(t, c) })
 		removeLeftovers(t, c)

@@ -1,0 +1,100 @@
+package cluster
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"headgate/test/cluster/harness"
+	"headgate/test/product"
+)
+
+const secondClusterIngress = `
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {namespace: %s, name: %s}
+spec:
+  ingressClassName: headgate
+  rules: [{host: %[2]s.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %[2]s, port: {number: 80}}}}]}}]
+`
+
+// emptyPod responds with an empty page.
+func emptyPod(t *testing.T, ip string) (address string) {
+	listener, err := net.Listen("tcp", ip+":0")
+	product.Must(t, err)
+	server := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
+	go func() { _ = server.Serve(listener) }()
+	t.Cleanup(func() { _ = server.Close() })
+	return listener.Addr().String()
+}
+
+// aSecondClusterIsOperated runs the commands against a daemon whose home is a folder, and whose second cluster has the smallest roles.
+func aSecondClusterIsOperated(t *testing.T, green *harness.Cluster) {
+	shop := green.Namespace(t, "shop")
+	kubeconfig := filepath.Join(t.TempDir(), "green.kubeconfig")
+	flags := "--service-account headgate-system/second --endpoints-only --namespaces " + shop
+	bootstrap(t, green.KubeconfigPath, flags+" --out "+kubeconfig, 0)
+	web := product.Service{Namespace: shop, Name: "web"}
+	cart := product.Service{Namespace: shop, Name: "cart", Annotations: "headgate.io/reach: nodeport", Spec: "selector: {app: cart}"}
+	bluePod, greenPod := emptyPod(t, "10.244.73.1"), emptyPod(t, "10.244.74.1")
+	green.Apply(t, web.At(greenPod))
+
+	settings := fmt.Sprintf("status: {enabled: false}\nclusters: [{name: blue, home: true}, {name: green, kubeconfig: %q, namespaces: [%s]}]\n",
+		kubeconfig, shop)
+	g := product.NewGateway(t, settings)
+	g.Write("shop.yaml", product.Class("headgate"), web.At(bluePod), cart.At(bluePod),
+		fmt.Sprintf(secondClusterIngress, shop, "web"), fmt.Sprintf(secondClusterIngress, shop, "cart"))
+	g.Start()
+	g.Settle(t)
+	prints := func(command, want string) {
+		t.Helper()
+		product.Mentions(t, want, func() string { return g.Output(strings.Fields(command)...) })
+	}
+	prints("clusters", "green does not serve "+shop+"/cart")
+	prints("check", "green: 1 of 2 Services are missing")
+	prints("compare --cluster green --host web.test --rate 1000", "clusterTestNetworks")
+
+	g.Configure(settings + "clusterTestNetworks: [127.0.0.0/8]\nreach: {companions: true}")
+	product.Must(t, g.Command("reload").Run())
+	g.Settle(t)
+	prints("compare --cluster green --host web.test --rate 1000", "with status 200")
+	prints("compare --cluster green --host cart.test --rate 1000", "differs")
+	prints("clusters shift green=100", shop+"/cart")
+	product.Must(t, g.Command("clusters", "shift", "green=10").Run())
+	response, err := (&http.Client{Timeout: product.WaitTimeout}).Get("http://" + g.Metrics + "/metrics")
+	product.Must(t, err)
+	defer func() { _ = response.Body.Close() }()
+	metrics, err := io.ReadAll(response.Body)
+	product.Must(t, err)
+	for _, want := range []string{`weight{cluster="green"} 10`, `missing_services{cluster="green"} 1`, `home{cluster="blue"} 1`} {
+		if !strings.Contains(string(metrics), "headgate_cluster_"+want+"\n") {
+			t.Errorf("the metrics lack %s", want)
+		}
+	}
+
+	_, err = green.Client.CoreV1().Nodes().Create(t.Context(), &corev1.Node{
+		ObjectMeta: metav1.ObjectMeta{Name: "worker"},
+		Status: corev1.NodeStatus{
+			Addresses:  []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "10.244.75.1"}},
+			Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}},
+		},
+	}, metav1.CreateOptions{})
+	product.Must(t, err)
+	defer green.Delete(t, "apiVersion: v1\nkind: Node\nmetadata: {name: worker}")
+	green.Apply(t, strings.Replace(cart.At(greenPod), "{addresses:", "{nodeName: worker, addresses:", 1))
+	prints("status", "headgate-np-cart cannot be written in cluster green: headgate may not write Services")
+	prints("check", "green: may not get, create, update, delete services")
+	bootstrap(t, green.KubeconfigPath, flags+" --companions", 0)
+	product.Eventually(t, func() error {
+		_, err := green.Client.CoreV1().Services(shop).Get(t.Context(), "headgate-np-cart", metav1.GetOptions{})
+		return err
+	})
+	product.Until(t, "the problem ends", func() bool { return !strings.Contains(g.Output("status"), "cannot be written") })
+}
