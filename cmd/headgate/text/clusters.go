@@ -62,7 +62,12 @@ func clusterShare(c admin.Cluster) string {
 	return choose(c.Standby, "standby", fmt.Sprintf("%.3g%%", c.Percent))
 }
 
-func apiServerState(c admin.Cluster) string { return choose(c.Source.Healthy, "healthy", "UNHEALTHY") }
+func apiServerState(c admin.Cluster) string {
+	if c.Source.Kind == "manifests" {
+		return "not used"
+	}
+	return choose(c.Source.Healthy, "healthy", "UNHEALTHY")
+}
 
 func (p *page) clusterShifts(o clusters.Overview) {
 	if o.Shifted.IsZero() {
