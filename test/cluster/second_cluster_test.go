@@ -46,8 +46,8 @@ func aSecondClusterIsOperated(t *testing.T, green *harness.Cluster) {
 	bluePod, greenPod := emptyPod(t, "10.244.73.1"), emptyPod(t, "10.244.74.1")
 	green.Apply(t, web.At(greenPod))
 
-	settings := fmt.Sprintf("status: {enabled: false}\nclusters: [{name: blue, home: true}, {name: green, kubeconfig: %q, namespaces: [%s]}]\n",
-		kubeconfig, shop)
+	settings := "status: {enabled: false}\n" +
+		fmt.Sprintf("clusters: [{name: blue, home: true}, {name: green, kubeconfig: %q, namespaces: [%s]}]\n", kubeconfig, shop)
 	g := product.NewGateway(t, settings)
 	g.Write("shop.yaml", product.Class("headgate"), web.At(bluePod), cart.At(bluePod),
 		fmt.Sprintf(secondClusterIngress, shop, "web"), fmt.Sprintf(secondClusterIngress, shop, "cart"))
