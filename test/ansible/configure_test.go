@@ -110,7 +110,9 @@ func (s *site) accepted(host string) {
 	if out, err := exec.CommandContext(s.t.Context(), binary, "rbac", "--config", file).CombinedOutput(); err != nil { //nolint:gosec // the product
 		s.t.Errorf("%v\n%s", err, out)
 	}
-	out, err := exec.CommandContext(s.t.Context(), binary, "check", "--config", file, "-o", "json").Output() //nolint:gosec // the product
+	// The command contacts the configured API server and name servers, so it gets an empty network namespace.
+	isolated := []string{"--user", "--map-current-user", "--net", binary, "check", "--config", file, "-o", "json"}
+	out, err := exec.CommandContext(s.t.Context(), "unshare", isolated...).Output() //nolint:gosec // the product
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
 		s.t.Fatal(err)
