@@ -72,7 +72,7 @@ func refusal(before, next *config.Config, chosen string, isHome func(kubeconfig 
 	case !slices.ContainsFunc(next.Clusters, func(c config.Cluster) bool { return isHome(c.Kubeconfig) }):
 		return "clusters", fmt.Sprintf("%s is the home, and the file no longer lists it: list it again; %s", home, advice)
 	case isHome(next.Kubeconfig):
-		return "clusters", fmt.Sprintf("the name %s belongs to the home, which is read with %s: give the other cluster a new name", chosen, present)
+		return "clusters", fmt.Sprintf("the name %s belongs to the home (%s): give the other cluster a new name", chosen, present)
 	}
 	return "clusters", fmt.Sprintf("%s is the home, and the file names another one: move home: true to that entry; %s", home, advice)
 }

@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"headgate/gateway/snapshot"
-	"headgate/test/product"
 )
 
 // fakeHome is the source and the proxy of a host. Without objects, its API server is down.
@@ -36,7 +35,7 @@ func savedHome(t *testing.T, s served) (*fakeHome, *fallback) {
 	f := newFallback(h.config)
 	f.Snapshot()
 	f.afterSync(s.result)
-	product.Must(t, f.save())
+	must(t, f.save())
 	return h, f
 }
 
@@ -63,7 +62,7 @@ func TestStoredCopyServesWhatTheHomeServed(t *testing.T) {
 	if got, want := pushed(build(t, objects)), pushed(blue); got != want {
 		t.Errorf("the copy serves\n%s\nwant\n%s", got, want)
 	}
-	if info, _ := os.Stat(f.file); info.Mode() != 0o600 || strings.Contains(product.Read(t, f.file), "unused") {
+	if info, _ := os.Stat(f.file); info.Mode() != 0o600 || strings.Contains(readFile(t, f.file), "unused") {
 		t.Errorf("the copy has mode %v, or holds a Secret that is not in use", info.Mode())
 	}
 
@@ -86,7 +85,7 @@ func TestDoubtfulCopyIsNotServed(t *testing.T) {
 			f.afterSync(blue.result)
 			h.objects = stricter
 			f.Snapshot()
-			product.Must(t, f.save())
+			must(t, f.save())
 		},
 		"a proxy with other routes":      func(_ *testing.T, h *fakeHome, _ *fallback) { h.pointers["host/shop.test"] = "2" },
 		"a proxy ahead of the state log": func(_ *testing.T, h *fakeHome, _ *fallback) { h.pointers = nil },
@@ -95,12 +94,12 @@ func TestDoubtfulCopyIsNotServed(t *testing.T) {
 			h.config.listed = func(string) bool { return false }
 		},
 		"a changed byte": func(t *testing.T, _ *fakeHome, f *fallback) {
-			product.Replace(t, f.file, strings.Replace(product.Read(t, f.file), "auth-type", "auth-tape", 1))
+			writeFile(t, f.file, strings.Replace(readFile(t, f.file), "auth-type", "auth-tape", 1))
 		},
-		"half a file": func(t *testing.T, _ *fakeHome, f *fallback) { product.Must(t, os.Truncate(f.file, 500)) },
+		"half a file": func(t *testing.T, _ *fakeHome, f *fallback) { must(t, os.Truncate(f.file, 500)) },
 		"a time with one cluster": func(t *testing.T, h *fakeHome, f *fallback) {
 			h.single = true
-			product.Must(t, f.save())
+			must(t, f.save())
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

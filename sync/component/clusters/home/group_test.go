@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"headgate/sync/group"
-	"headgate/test/product"
 )
 
 // partner is a channel to one other host.
@@ -40,14 +39,14 @@ func TestHostThatWasOffGetsALargeHandoverAndKeepsIt(t *testing.T) {
 	leader.layer.adopt(want)
 	late.layer.adopt(&handover{Number: 3, To: "blue"})
 
-	product.Must(t, leader.exchange(t.Context()))
+	must(t, leader.exchange(t.Context()))
 	if !late.behind.Load() || leader.layer.current.Load() != want {
 		t.Fatal("the late host has not noticed the newer handover, or its older one has won")
 	}
-	product.Must(t, late.exchange(t.Context()))
-	product.Must(t, late.layer.save())
+	must(t, late.exchange(t.Context()))
+	must(t, late.layer.save())
 	restarted := newLayer(late.layer.file, late.layer.log)
-	product.Must(t, restarted.load(t.Context()))
+	must(t, restarted.load(t.Context()))
 	if got := restarted.current.Load(); !reflect.DeepEqual(got, want) {
 		t.Errorf("the late host has handover %d with %d entries", got.Number, len(got.Sessions))
 	}

@@ -17,71 +17,13 @@ import (
 	"headgate/sync/assemble"
 	"headgate/sync/config"
 	"headgate/sync/source/manifests"
-	"headgate/test/product"
 )
-
-const site = `
-apiVersion: networking.k8s.io/v1
-kind: Ingress
-metadata:
-  name: shop
-  creationTimestamp: "2020-01-01T00:00:00Z"
-  annotations: {nginx.ingress.kubernetes.io/affinity: cookie, nginx.ingress.kubernetes.io/affinity-mode: persistent}
-spec:
-  ingressClassName: headgate
-  tls: [{hosts: [shop.test], secretName: tls}]
-  rules: [{host: shop.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]
----
-apiVersion: networking.k8s.io/v1
-kind: Ingress
-metadata: {name: rival, creationTimestamp: "2021-01-01T00:00:00Z"}
-spec:
-  ingressClassName: headgate
-  rules: [{host: shop.test, http: {paths: [{pathType: Prefix, path: /, backend: {service: {name: web, port: {number: 80}}}}]}}]
----
-apiVersion: networking.k8s.io/v1
-kind: Ingress
-metadata:
-  name: admin
-  annotations: {nginx.ingress.kubernetes.io/auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: users}
-spec:
-  ingressClassName: headgate
-  rules: [{host: shop.test, http: {paths: [{path: /admin, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]
----
-apiVersion: v1
-kind: Secret
-metadata: {name: users}
-stringData: {auth: "ada:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=", cookieKey: first}
----
-apiVersion: gateway.networking.k8s.io/v1
-kind: GatewayClass
-metadata: {name: edge}
-spec: {controllerName: headgate.io/ingress}
----
-apiVersion: gateway.networking.k8s.io/v1
-kind: Gateway
-metadata: {name: edge, annotations: {headgate.io/address-pool: lan}}
-spec: {gatewayClassName: edge, listeners: [{name: http, port: 80, protocol: HTTP}]}
----
-apiVersion: gateway.networking.k8s.io/v1
-kind: HTTPRoute
-metadata: {name: blog}
-spec: {parentRefs: [{name: edge}], hostnames: [blog.test], rules: [{sessionPersistence: {}, backendRefs: [{name: web, port: 80}]}]}
-`
-
-func siteManifests(t *testing.T) string {
-	t.Helper()
-	certificate := product.Issue(t, nil, "shop", "shop.test")
-	return site + product.Class("headgate") + product.TLSSecret("tls", certificate) + product.TLSSecret("unused", certificate) +
-		product.Service{Name: "web"}.At("10.1.0.1:80") +
-		product.Service{Name: "db", Port: 5432, Spec: "type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8]"}.At("10.1.0.2:5432")
-}
 
 // objectsOf reads manifests as if they had been applied to a cluster, which gives each object a UID of its own.
 func objectsOf(t *testing.T, cluster, text string) *snapshot.Snapshot {
 	t.Helper()
 	dir := t.TempDir()
-	product.Replace(t, filepath.Join(dir, "site.yaml"), text)
+	writeFile(t, filepath.Join(dir, "site.yaml"), text)
 	s, err := manifests.Read(manifests.Config{Folders: []string{dir}}, time.Now())
 	if err != nil || len(s.Faults) > 0 {
 		t.Fatal(err, s)
@@ -99,9 +41,9 @@ func build(t *testing.T, objects *snapshot.Snapshot) served {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "headgate.yaml")
 	const settings = "kubeconfig: /blue\nloadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [192.0.2.20-192.0.2.29]}]}\n"
-	product.Must(t, os.WriteFile(file, []byte(settings), 0o600))
+	must(t, os.WriteFile(file, []byte(settings), 0o600))
 	c, err := config.Load(file, nil, config.Source)
-	product.Must(t, err)
+	must(t, err)
 	return served{objects, compose.New(assemble.Build(c)).Build(objects, time.Now())}
 }
 

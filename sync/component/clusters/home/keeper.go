@@ -201,8 +201,10 @@ func (k *Keeper) follow(ctx context.Context) error {
 			return err
 		}
 		var again <-chan time.Time
-		if active {
+		if name != "" {
 			again = tick.After(followPeriod)
+		} else if active {
+			again = tick.After(exchangePeriod)
 		}
 		select {
 		case <-ctx.Done():

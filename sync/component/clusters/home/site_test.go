@@ -1,0 +1,121 @@
+package home
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"os"
+	"testing"
+	"time"
+)
+
+const site = `
+apiVersion: networking.k8s.io/v1
+kind: IngressClass
+metadata: {name: headgate}
+spec: {controller: headgate.io/ingress}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: shop
+  creationTimestamp: "2020-01-01T00:00:00Z"
+  annotations: {nginx.ingress.kubernetes.io/affinity: cookie, nginx.ingress.kubernetes.io/affinity-mode: persistent}
+spec:
+  ingressClassName: headgate
+  tls: [{hosts: [shop.test], secretName: tls}]
+  rules: [{host: shop.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: rival, creationTimestamp: "2021-01-01T00:00:00Z"}
+spec:
+  ingressClassName: headgate
+  rules: [{host: shop.test, http: {paths: [{pathType: Prefix, path: /, backend: {service: {name: web, port: {number: 80}}}}]}}]
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: admin
+  annotations: {nginx.ingress.kubernetes.io/auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: users}
+spec:
+  ingressClassName: headgate
+  rules: [{host: shop.test, http: {paths: [{path: /admin, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]
+---
+apiVersion: v1
+kind: Secret
+metadata: {name: users}
+stringData: {auth: "ada:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=", cookieKey: first}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: GatewayClass
+metadata: {name: edge}
+spec: {controllerName: headgate.io/ingress}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: edge, annotations: {headgate.io/address-pool: lan}}
+spec: {gatewayClassName: edge, listeners: [{name: http, port: 80, protocol: HTTP}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: blog}
+spec: {parentRefs: [{name: edge}], hostnames: [blog.test], rules: [{sessionPersistence: {}, backendRefs: [{name: web, port: 80}]}]}
+`
+
+const serviceTemplate = `---
+apiVersion: v1
+kind: Service
+metadata: {name: %[1]s}
+spec: {ports: [{port: 80}], %[2]s}
+---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {name: %[1]s, labels: {kubernetes.io/service-name: %[1]s}}
+addressType: IPv4
+ports: [{port: 80}]
+endpoints: [{addresses: [10.1.0.1]}]
+`
+
+func siteManifests(t *testing.T) string {
+	t.Helper()
+	return site + tlsSecret(t, "tls") + tlsSecret(t, "unused") + fmt.Sprintf(serviceTemplate, "web", "type: ClusterIP") +
+		fmt.Sprintf(serviceTemplate, "db", "type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8]")
+}
+
+func tlsSecret(t *testing.T, name string) string {
+	t.Helper()
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	must(t, err)
+	template := &x509.Certificate{DNSNames: []string{"shop.test"}, NotBefore: time.Now(), NotAfter: time.Now().AddDate(1, 0, 0)}
+	certificate, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	must(t, err)
+	private, err := x509.MarshalPKCS8PrivateKey(key)
+	must(t, err)
+	const manifest = "---\napiVersion: v1\nkind: Secret\nmetadata: {name: %s}\ntype: kubernetes.io/tls\n" +
+		"stringData: {tls.crt: %q, tls.key: %q}\n"
+	return fmt.Sprintf(manifest, name, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}),
+		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private}))
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func writeFile(t *testing.T, path, text string) {
+	t.Helper()
+	must(t, os.WriteFile(path, []byte(text), 0o600))
+}
+
+func readFile(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	must(t, err)
+	return string(text)
+}

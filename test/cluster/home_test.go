@@ -1,0 +1,198 @@
+package cluster
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"headgate/sync/api/admin"
+	"headgate/test/cluster/harness"
+	"headgate/test/product"
+)
+
+const homeIngress = `---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: %[1]s, annotations: {%[2]s}}
+spec:
+  ingressClassName: headgate
+  rules: [{host: shop.test, http: {paths: [{path: /%[1]s, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]
+`
+
+const homeBasics = `
+apiVersion: v1
+kind: Namespace
+metadata: {name: headgate-system}
+---
+apiVersion: v1
+kind: Secret
+metadata: {name: users}
+stringData: {auth: "ada:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="}
+`
+
+// namedPod responds with its name.
+func namedPod(t *testing.T, name, ip string) (address string) {
+	t.Helper()
+	listener, err := net.Listen("tcp", ip+":0")
+	product.Must(t, err)
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, name) })}
+	go func() { _ = server.Serve(listener) }()
+	t.Cleanup(func() { _ = server.Close() })
+	return listener.Addr().String()
+}
+
+// homeEdge is a gateway in front of two clusters.
+type homeEdge struct {
+	*product.Gateway
+	t *testing.T
+}
+
+// get returns the pod's name, or else the status or the error, and the cookie that the response sets.
+func (e homeEdge) get(path, cookie string) (answer, newCookie string) {
+	request, _ := http.NewRequest(http.MethodGet, "http://"+e.HTTP+path, nil)
+	request.Host = "shop.test"
+	request.Close = true // an idle connection would delay the stop of the proxy
+	request.Header.Set("Cookie", cookie)
+	response, err := (&http.Client{Timeout: product.WaitTimeout}).Do(request)
+	if err != nil {
+		return err.Error(), ""
+	}
+	defer func() { _ = response.Body.Close() }()
+	body, _ := io.ReadAll(response.Body)
+	if response.StatusCode != http.StatusOK {
+		return response.Status, ""
+	}
+	newCookie, _, _ = strings.Cut(response.Header.Get("Set-Cookie"), ";")
+	return string(body), newCookie
+}
+
+func (e homeEdge) awaitAnswer(path, want string) {
+	e.t.Helper()
+	product.Mentions(e.t, want, func() string {
+		answer, _ := e.get(path, "")
+		return answer
+	})
+}
+
+func (e homeEdge) command(line string, wantCode int, wantText string) {
+	e.t.Helper()
+	cmd := e.Command(strings.Fields(line)...)
+	output, _ := cmd.CombinedOutput()
+	if code := cmd.ProcessState.ExitCode(); code != wantCode || !strings.Contains(string(output), wantText) {
+		e.t.Fatalf("headgate %s: exit code %d, want %d and %q:\n%s", line, code, wantCode, wantText, output)
+	}
+}
+
+// keepSession sends requests with a cookie until stop is called. Each must reach the pod, and none may get another cookie.
+func (e homeEdge) keepSession(cookie, pod string) (stop func()) {
+	done := make(chan struct{})
+	var running sync.WaitGroup
+	running.Go(func() {
+		for {
+			if answer, renewed := e.get("/cart", cookie); answer != pod || renewed != "" && renewed != cookie {
+				e.t.Errorf("the session %s got the response %q and the cookie %q, want %q", cookie, answer, renewed, pod)
+				return
+			}
+			select {
+			case <-done:
+				return
+			case <-time.After(10 * time.Millisecond):
+			}
+		}
+	})
+	stop = sync.OnceFunc(func() {
+		close(done)
+		running.Wait()
+	})
+	e.t.Cleanup(stop)
+	return stop
+}
+
+func loadBalancerStatus(t *testing.T, c *harness.Cluster) string {
+	t.Helper()
+	service, err := c.Client.CoreV1().Services("default").Get(t.Context(), "db", metav1.GetOptions{})
+	product.Must(t, err)
+	return service.Status.LoadBalancer.String()
+}
+
+func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
+	t.Parallel()
+	const (
+		sticky   = "nginx.ingress.kubernetes.io/affinity: cookie, nginx.ingress.kubernetes.io/affinity-mode: persistent"
+		password = "nginx.ingress.kubernetes.io/auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: users"
+		address  = "192.0.2.27"
+		common   = "manifests: []\nloadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [192.0.2.20-192.0.2.29]}]}\n"
+	)
+	blue, green := harness.Start(t), harness.Start(t)
+	site := homeBasics + product.Class("headgate") + fmt.Sprintf(homeIngress, "cart", sticky)
+	web := product.Service{Name: "web"}
+	blue.Apply(t, site+fmt.Sprintf(homeIngress, "admin", password)+web.At(namedPod(t, "blue", "10.244.71.1"))+
+		product.Service{Name: "db", Port: 5432, Spec: "type: LoadBalancer, loadBalancerIP: " + address}.At("10.244.71.1:5432"))
+	green.Apply(t, site+fmt.Sprintf(homeIngress, "admin", "")+web.At(namedPod(t, "green-1", "10.244.72.1"))+
+		product.Service{Name: "db", Port: 5432, Spec: "type: LoadBalancer"}.At("10.244.72.1:5432"))
+	both := common + fmt.Sprintf(`clusters: [{name: blue, home: true, kubeconfig: %q}, {name: green, kubeconfig: %q, namespaces: ["*"]}]`,
+		blue.KubeconfigPath, green.KubeconfigPath)
+	onlyGreen := common + "kubeconfig: " + green.KubeconfigPath
+	e := homeEdge{product.NewGateway(t, both), t}
+	e.Start()
+	product.Mentions(t, address, func() string { return loadBalancerStatus(t, blue) })
+	e.Settle(t)
+
+	t.Log("neither the command nor a reload gives up a check")
+	e.command("clusters home green", 1, "LOSS check: the access control of shop.test /admin")
+	e.Configure(onlyGreen)
+	e.command("reload", 1, "run `headgate clusters home NAME` before")
+	e.Configure(both)
+	green.Apply(t, fmt.Sprintf(homeIngress, "admin", password))
+	e.command("clusters home green --dry-run", 0, "nothing would change")
+
+	t.Log("after a restart without blue, shifts and green's endpoints are still applied")
+	blue.Kill(t)
+	e.Stop()
+	e.Start()
+	e.Await(t, "the stored copy is served", func(s admin.Status) bool { return s.Ready && !s.Source.StoredAt.IsZero() })
+	e.command("status", 1, "stored copy")
+	e.command("clusters shift green=100", 0, "green")
+	green.Apply(t, web.At(namedPod(t, "green-2", "10.244.72.2")))
+	e.awaitAnswer("/cart", "green-2")
+	e.awaitAnswer("/admin", "401")
+	if status := loadBalancerStatus(t, green); strings.Contains(status, "192.0.2.") {
+		t.Errorf("green has a status before it is the home: %s", status)
+	}
+
+	t.Log("green becomes the home, and keeps the session and the address")
+	before := e.Settle(t)
+	_, cookie := e.get("/cart", "")
+	stop := e.keepSession(cookie, "green-2")
+	e.command("clusters home green", 0, "green is the home now")
+	product.Mentions(t, address, func() string { return loadBalancerStatus(t, green) })
+	product.Mentions(t, green.URL, func() string { return e.Output("check") })
+	e.Configure(onlyGreen)
+	e.command("reload", 0, "kubeconfig")
+	after := e.Settle(t)
+	stop()
+	if !after.Source.Healthy || len(after.PendingRestart)+len(after.FailedComponents) > 0 || after.RefusedConfig != "" {
+		t.Errorf("the status after the reload:\n%s", e.Output("status"))
+	}
+	if after.Proxy.Generation != before.Proxy.Generation {
+		t.Error("nginx was reloaded")
+	}
+
+	t.Log("the session outlives the list of clusters and a restart, and the copy is gone")
+	e.Stop()
+	if _, err := os.Stat(filepath.Join(e.StateDir, "clusters", "home.json")); err == nil {
+		t.Error("the copy of the home is still there")
+	}
+	e.Start()
+	e.Settle(t)
+	e.keepSession(cookie, "green-2")()
+}
