@@ -99,6 +99,23 @@ func TestEqualManifestsAreServedAlikeAfterTwoChanges(t *testing.T) {
 	}
 }
 
+// With several clusters, a balanced cookie names its cluster by a keyed hash.
+func TestBalancedCookiesKeepTheirKey(t *testing.T) {
+	text := strings.Replace(siteManifests(t), "persistent", "balanced", 1)
+	withClusters := func(home string) *snapshot.Snapshot {
+		objects := objectsOf(t, home, text)
+		objects.Clusters = []*snapshot.Cluster{
+			{Name: "first", Home: true, Share: snapshot.Share{Weight: 100}},
+			{Name: "second", Objects: &snapshot.Snapshot{}, Namespaces: []string{snapshot.AllNamespaces}},
+		}
+		return objects
+	}
+	blue := build(t, withClusters("blue"))
+	if _, green := moveTo(t, &handover{}, blue, withClusters("green")); pushed(green) != pushed(blue) {
+		t.Errorf("green serves\n%s\nwant\n%s", pushed(green), pushed(blue))
+	}
+}
+
 func TestCarriedAddressEndsWithTheWrittenStatus(t *testing.T) {
 	text := siteManifests(t)
 	green := objectsOf(t, "green", text)
