@@ -125,6 +125,7 @@ func describePeers(f fields) []Part {
 	draining := read[[]string](f, fieldDraining)
 	down := read[[]string](f, fieldDown)
 	weights := read[[]int64](f, fieldWeights)
+	pods := read[[]string](f, fieldPods)
 	clusters, clusterOf := readClusters(f)
 	var parts []Part
 	for i, address := range append(ready, draining...) {
@@ -135,6 +136,9 @@ func describePeers(f fields) []Part {
 		settings := filter.Settings{}.Add("weight", strconv.FormatInt(weight, 10), "1")
 		settings = settings.Add("draining", strconv.FormatBool(i >= len(ready)), "false")
 		settings = settings.Add("health", healthText(slices.Contains(down, address)), healthText(false))
+		if i < len(pods) {
+			settings = settings.Add("leads to the pod", pods[i], "")
+		}
 		if index, found := clusterOf[address]; found {
 			settings = settings.Add("cluster", clusters.Shares[index].Name, "")
 		}

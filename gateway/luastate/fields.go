@@ -59,6 +59,7 @@ const (
 	fieldSlowStartMs = "slowStartMs"
 	fieldPeers       = "peers"
 	fieldDraining    = "draining"
+	fieldPods        = "pods"
 	fieldDown        = "down"
 	fieldReconnectMs = "reconnectMs"
 	fieldReserve     = "reserve"

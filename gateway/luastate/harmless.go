@@ -38,7 +38,7 @@ var bodyMarks = marks{ //nolint:gochecknoglobals // never changed, and needed fo
 		"regex": harmless, "elder": object("under", nil), "pages": pageNames, "routes": routeMark(), "rest": routeMark(),
 		"rules": matchMark("regex", nil),
 	}),
-	"upstream": object("algorithm peers draining down", marks{
+	"upstream": object("algorithm peers draining down pods", marks{
 		"hash": hashParts, "cookie": object("name path domain sameSite mark port", marks{"key": randomKey}),
 		"clusters": object("first", marks{"shares": object("name peers", nil), "testClients": object("ipv6", nil)}),
 	}),

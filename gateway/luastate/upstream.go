@@ -12,7 +12,7 @@ import (
 //	{"algorithm", "hash": [[kind, name]], "subset": n, "sameEndpoints": true, "cookie": {…}, "clientIP": seconds, "limits": {…},
 //	 "ejection": {…}, "budget": {…}, "slowStartMs": ms, "peers": ["10.0.0.1:80"], "weights": [w] (left out when
 //	 all are 1), "draining": ["10.0.0.2:80"], "down": ["10.0.0.3:80"], "reserve": true, "outside": true, "reconnectMs": ms,
-//	 "clusters": {…}}
+//	 "pods": ["10.244.1.2:80"], "clusters": {…}}
 //
 // Peers are flat strings, which decode five times faster than objects. "down" names some of the others.
 func encodeUpstream(u *model.Upstream) []byte {
@@ -27,6 +27,7 @@ func encodeUpstream(u *model.Upstream) []byte {
 		j.milliseconds(fieldSlowStartMs, u.SlowStart)
 		j.milliseconds(fieldReconnectMs, u.Reconnect)
 		encodePeers(&j, u.Peers)
+		encodePods(&j, u)
 		encodeClusters(&j, u)
 		if u.Reserve {
 			j.yes(fieldReserve)
@@ -149,6 +150,27 @@ func encodePeers(j *jsonWriter, peers []model.Peer) {
 	if len(down) > 0 {
 		j.field(fieldDown).addresses(down)
 	}
+}
+
+// encodePods writes one entry for each ready peer, and then one for each draining peer. It is "" for a peer that is not in u.Pods.
+func encodePods(j *jsonWriter, u *model.Upstream) {
+	if len(u.Pods) == 0 {
+		return
+	}
+	var pods, ofDraining []string
+	for _, p := range u.Peers {
+		text := ""
+		if pod, found := u.Pods[p.Address]; found {
+			text = peer(pod)
+		}
+		if p.Draining {
+			ofDraining = append(ofDraining, text)
+		} else {
+			pods = append(pods, text)
+		}
+	}
+	pods = append(pods, ofDraining...)
+	j.field(fieldPods).array(len(pods), func(i int) { j.text(pods[i]) })
 }
 
 func (j *jsonWriter) addresses(peers []model.Peer) {

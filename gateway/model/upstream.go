@@ -43,6 +43,9 @@ type Upstream struct {
 	// Reconnect, when > 0, is how long a connection may take before a new one is tried, to the same peer if there is no other. A few of
 	// these count neither as tries nor against the retry budget. Retransmitted SYNs would all go to the same dead pod.
 	Reconnect time.Duration
+	// Pods maps the address of a NodePort peer to the only pod behind it. Affinity uses the pod's address, so that sticky sessions survive
+	// when headgate stops using the NodePort, for example after an overlapping cluster was removed.
+	Pods map[netip.AddrPort]netip.AddrPort `json:",omitempty"`
 	// Clusters is nil unless the peers may come from several clusters.
 	Clusters *Clusters `json:",omitempty"`
 }

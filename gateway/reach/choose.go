@@ -30,6 +30,9 @@ type Peer struct {
 	// Weight of a NodePort is the number of ready pods that it stands for.
 	Weight   uint16 `json:"weight"`
 	Draining bool   `json:"draining,omitempty"`
+	// OnlyPod is the address of the pod behind a NodePort, if kube-proxy has no other choice. It is only set for companions and overlapping
+	// clusters, because hosts of release 0.3 bind the sessions of all other NodePorts to the node's address.
+	OnlyPod netip.AddrPort `json:"-"`
 
 	ambiguous bool // see Table.ambiguous
 }
@@ -101,6 +104,9 @@ func (t *Table) reach(b *Backend, e Endpoint) Peer {
 	}
 	port := pod
 	port.ambiguous = false
+	if b.Local && (b.Companion || n.Unproven) {
+		port.OnlyPod = e.Address
+	}
 	port.Address, port.Way, port.State = netip.AddrPortFrom(n.Addresses[f], b.NodePort), WayNodePort, n.NodePorts[f]
 	return port
 }
@@ -222,6 +228,7 @@ func mergeNodePorts(peers []Peer) []Peer {
 			out[i] = p
 		case !p.Draining && out[i].Weight < math.MaxUint16:
 			out[i].Weight++
+			out[i].OnlyPod = netip.AddrPort{}
 		}
 	}
 	return out

@@ -95,7 +95,8 @@ local function same(self, previous)
     end
     for i = 1, #peers do
         local a, b = peers[i], previous.peers[i]
-        if a.address ~= b.address or a.weight ~= previous.weights[i] then
+        if a.address ~= b.address or a.weight ~= previous.weights[i]
+            or a.pod ~= previous.pods[i] then
             return false
         end
     end
@@ -132,7 +133,9 @@ local function build(self, hash)
     local places, at = ffi.new("uint32_t[?]", count), 0
     local starts = ffi.new("int32_t[?]", slots + 1)
     for i = 1, #peers do
-        local first, step = hash(peers[i].address), fnv(peers[i].address)
+        -- A NodePort with one pod behind it takes that pod's place on the ring.
+        local address = peers[i].pod or peers[i].address
+        local first, step = hash(address), fnv(address)
         self.seeds[i] = step
         local p = 0
         for j = 1, counter(peers[i]) do
@@ -171,10 +174,11 @@ end
 function _M.new(peers, previous, hash, as_ketama)
     local self = setmetatable({
         peers = peers, hash = hash, weights = {}, seeds = {}, chosen = {}, round = 0,
-        ketama = as_ketama or false,
+        ketama = as_ketama or false, pods = {},
     }, mt)
     for i = 1, #peers do
         self.weights[i], self.chosen[i] = peers[i].weight, 0
+        self.pods[i] = peers[i].pod
     end
     if same(self, previous) then
         self.count, self.slots, self.starts = previous.count, previous.slots, previous.starts

@@ -7,7 +7,7 @@ local TESTER, STRANGER = "\10\0\5\1", "\10\0\6\1"
 local TEST_CLIENTS = { ipv4 = { 0x0a000500, 0x0a000600 }, ipv6 = {} }
 
 local function digest(text)
-    return ("%08x"):format(fixture.crc32(text)):rep(4)
+    return ("%08x%08x"):format(fixture.crc32(text), fixture.crc32(text .. "2")):rep(2)
 end
 
 --- A cluster whose peers are "blue:1", "blue:2" and so on. The weight may be "standby".
@@ -32,7 +32,7 @@ local function gateway(settings, random)
     local ngx = {
         var = var, ctx = {}, md5 = digest, get_phase = function() return "balancer" end,
         hmac_sha1 = function(key, text) return digest(key .. text) end,
-        encode_base64 = function(text) return text end,
+        encode_base64 = function(text) return text .. text:sub(1, #text / 3) end,
     }
     local build = balancer.builder({
         crc32 = fixture.crc32, random = random or crowd.random(), now = proxy.clock.now, ngx = ngx,
@@ -46,6 +46,10 @@ local function gateway(settings, random)
         local shares, pushed = { ... }, setmetatable({ peers = {} }, { __index = settings })
         for _, share in ipairs(shares) do
             table.move(share.peers, 1, #share.peers, #pushed.peers + 1, pushed.peers)
+            for i = 1, #share.peers do
+                pushed.pods = pushed.pods or {}
+                table.insert(pushed.pods, share.pods and share.pods[i] or "")
+            end
         end
         if #shares > 1 then
             pushed.clusters = { shares = shares, first = "blue", testClients = TEST_CLIENTS }
@@ -213,6 +217,34 @@ describe("several clusters", function()
     end)
 
     for name, settings in pairs(STICKY) do
+        it("keep sessions by " .. name .. " when pods replace their NodePorts", function()
+            local g, clients = gateway(settings), {}
+            local blue, green = cluster("blue", 0, 3), cluster("green", 100, 3)
+            green.pods = blue.peers -- both clusters have the same pod addresses
+            g.push(blue, green)
+            for i = 1, 100 do
+                clients[i] = { ip = "client " .. i }
+                local address, peer = g.request(clients[i])
+                assert.equal("green", cluster_of(address))
+                assert.equal(address, (g.request(clients[i])))
+                clients[i].pod = peer.pod
+            end
+            g.push({ peers = green.pods })
+            for _, client in ipairs(clients) do
+                assert.equal(client.pod, (g.request(client)))
+            end
+        end)
+
+        it("move no session by " .. name .. " to an equal pod of another cluster", function()
+            local g, client = gateway(settings), {}
+            local blue, green = cluster("blue", 0, 1), cluster("green", 100, 1)
+            green.pods = blue.peers
+            g.push(blue, green)
+            g.request(client)
+            g.push(blue, { name = "green", weight = 100, peers = { "green:2" } })
+            assert.equal("green:2", (g.request(client)))
+        end)
+
         it("keep sessions by " .. name .. " while a cluster is replaced", function()
             local g, clients = gateway(settings), {}
             local function arrive()

@@ -151,6 +151,7 @@ func everything(certificate []byte) *model.Model {
 				Limits:   model.Limits{PeerRequests: 10, Queue: 20, QueueTimeout: 2 * time.Second, Requests: 30},
 				Ejection: model.Ejection{Failures: 5, Base: 6 * time.Second, Max: 70 * time.Second, Statuses: []uint16{502, 503}},
 				Budget:   model.RetryBudget{Percent: 10, MinPerSecond: 5}, SlowStart: 30 * time.Second, Peers: addresses, Reserve: true, Outside: true,
+				Pods: map[netip.AddrPort]netip.AddrPort{addresses[0].Address: netip.MustParseAddrPort("10.244.1.2:80")},
 				Clusters: &model.Clusters{
 					Shares: []model.ClusterShare{{Name: "blue", Weight: 90}, {Name: "green", Standby: true}},
 					First:  "blue", TestNetworks: []netip.Prefix{netip.MustParsePrefix("10.0.5.0/24")},
@@ -234,6 +235,13 @@ func (e *editor) visit(v reflect.Value, path string) {
 		}
 		if v.Len() > 0 {
 			e.change(v, path)
+		}
+	case reflect.Map:
+		for _, key := range v.MapKeys() {
+			own := reflect.New(v.Type().Elem()).Elem()
+			own.Set(v.MapIndex(key))
+			e.visit(own, path)
+			v.SetMapIndex(key, own)
 		}
 	case reflect.Pointer:
 		if !v.IsNil() {

@@ -73,6 +73,7 @@ func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	next := u.balancing.upstream
 	next.ID = id
 	next.Peers = u.sortedPeers()
+	next.Pods = u.pods
 	next.Reserve = u.reserve
 	next.Outside = u.outside
 	st.peerShares.count(out, len(next.Peers))
@@ -134,6 +135,7 @@ type upstreamBuild struct {
 	problems  []problem.Problem
 	// unreachable is set if the probes of all peers fail.
 	unreachable bool
+	pods        map[netip.AddrPort]netip.AddrPort // see model.Upstream.Pods
 }
 
 func (u *upstreamBuild) build() {

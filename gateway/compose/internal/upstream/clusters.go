@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"headgate/gateway/claim"
+	"headgate/gateway/compose/internal/collection"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -106,6 +107,9 @@ func (u *upstreamBuild) buildPart(c *snapshot.Cluster) *upstreamBuild {
 
 func (u *upstreamBuild) joinPart(part *upstreamBuild, index uint8, share snapshot.Share) {
 	u.backends = append(u.backends, part.backends...)
+	for nodePort, pod := range part.pods {
+		collection.Store(&u.pods, nodePort, pod)
+	}
 	u.outside = u.outside || part.outside
 	for _, p := range part.peers {
 		p.Cluster = index

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"headgate/gateway/compose/internal/collection"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/reach"
@@ -56,6 +57,9 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 				continue
 			}
 			nodePorts++
+		}
+		if p.OnlyPod.IsValid() {
+			collection.Store(&u.pods, p.Address, p.OnlyPod)
 		}
 		probed = probed || p.Way != reach.WayDirect
 		u.addPeer(model.Peer{Address: p.Address, Weight: p.Weight, Draining: p.Draining || u.reserve})

@@ -24,10 +24,19 @@ function _M.new(o)
     }, mt)
 end
 
+--- @tparam boolean|nil compatible true if the name is in the format of ingress-nginx
+-- @treturn table|nil the peer that a cookie names
+function _M:find(name, compatible)
+    if compatible then
+        return self.compatible:peers(self)[name]
+    end
+    return self.directory:find(self, name)
+end
+
 --- Pick the peer of the session, or begin one.
 function _M:pick(upstream, ctx, pick)
     local name, compatible = self.jar:read()
-    local own = name and (compatible and self.compatible or self.directory):peers(self)[name]
+    local own = name and self:find(name, compatible)
     return self:pick_for(own, upstream, ctx, pick)
 end
 
@@ -35,7 +44,7 @@ end
 function _M:bind(peer)
     local written = self.jar.compatible and self.compatible or self.directory
     written:peers(self)
-    self.jar:send(written.names[peer.address])
+    self.jar:send(self.jar.compatible and written.names[peer.address] or written:name(peer))
 end
 
 --- @tparam table|nil own the peer of the request's session

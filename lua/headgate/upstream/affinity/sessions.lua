@@ -25,6 +25,11 @@ function _M.new(o)
         return directory.new(function(address) return hash(session, address) end)
     end
 
+    local function directory_of(session)
+        session.directory = session.directory or new_directory(session)
+        return session.directory
+    end
+
     --- @treturn string|nil the name of the peer in the request's token, if that is valid
     function self.read(session)
         session.variable = session.variable
@@ -41,13 +46,12 @@ function _M.new(o)
 
     --- @treturn table|nil the peer of that name
     function self.peer(session, runtime, name)
-        session.directory = session.directory or new_directory(session)
-        return session.directory:peers(runtime)[name]
+        return directory_of(session):find(runtime, name)
     end
 
     --- Begin a session, in the header filter.
     function self.begin(session, peer, scheme)
-        local signed = string.format("%s.%d", hash(session, peer.address), ngx.now() * 1000)
+        local signed = string.format("%s.%d", directory_of(session):name(peer), ngx.now() * 1000)
         local token = signed .. "." .. hash(session, signed)
         if session.header then
             ngx.header[session.name] = token

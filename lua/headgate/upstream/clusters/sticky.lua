@@ -14,7 +14,7 @@ local _M = {}
 -- names, and never lead to a cluster at weight 0.
 local function pick_persistent(self, upstream, ctx, pick)
     local name, guessable = self.jar:read()
-    local own = name and (guessable and self.compatible or self.directory):peers(self)[name]
+    local own = name and self:find(name, guessable)
     if own and (ctx.cluster and ctx.cluster ~= own.cluster
         or guessable and not own.cluster.in_use) then
         own = nil

@@ -86,6 +86,7 @@ local function list_of(self, addresses, weights, known, kept)
         local p = peer_of(self, known, address)
         set(p, "weight", weights and weights[i] or 1)
         set(p, "down", false)
+        set(p, "pod", nil)
         if self.slow_start then
             begin_slow_start(self, p)
         end
@@ -217,6 +218,10 @@ function runtime:update(decoded)
         if kept[address] then
             kept[address].down = true
         end
+    end
+    for i, pod in ipairs(decoded.pods or NONE) do
+        local peer = self.ready[i] or self.draining[i - #self.ready]
+        peer.pod = pod ~= "" and pod or nil
     end
     local left = forget(self, known, kept)
     if self.tracked or self.placed or left then
