@@ -29,7 +29,7 @@ type Config struct {
 	ConnectTimeout time.Duration
 	// Dial opens the connections, such as from another network namespace; nil means a net.Dialer with ConnectTimeout.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// Wrap may change the transport of a client of StartClients, and returns what sends its requests; nil is fine.
+	// Wrap may change the transport of a client of Start or StartClients, and returns what sends its requests; nil is fine.
 	Wrap func(*http.Transport) http.RoundTripper
 	// URL returns that of the n-th request, without a port. Its host name is never resolved.
 	URL func(n int64) string
@@ -107,6 +107,9 @@ func Start(ctx context.Context, c Config) *Generator {
 	pool := g.config.transport()
 	// One pool for all hosts: connections belong to clients, not to host names.
 	client := g.config.client(hostInHeader{pool})
+	if c.Wrap != nil {
+		client.Transport = c.Wrap(pool)
+	}
 	for range g.config.Workers {
 		g.done.Go(func() {
 			defer pool.CloseIdleConnections()

@@ -31,6 +31,11 @@ func Hurry() {
 	}
 }
 
+// SkipChallenges makes every later CA of this process accept challenges unchecked. Use it where the CA cannot reach the gateway.
+func SkipChallenges() {
+	_ = os.Setenv("PEBBLE_VA_ALWAYS_VALID", "1") // the name is valid
+}
+
 // CA checks names on the ports 80 and 443.
 type CA struct {
 	// Handler may be replaced before Serve.
@@ -55,7 +60,7 @@ func New(nameServer string, lifetime time.Duration) *CA {
 }
 
 // Serve returns the values of acme.ca and of the file acme.caFile.
-func (c *CA) Serve(t *testing.T, l net.Listener) (directory string, rootPEM []byte) {
+func (c *CA) Serve(t testing.TB, l net.Listener) (directory string, rootPEM []byte) {
 	t.Helper()
 	host, _, err := net.SplitHostPort(l.Addr().String())
 	product.Must(t, err)

@@ -6,8 +6,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
-	"k8s.io/client-go/tools/clientcmd"
+	"sigs.k8s.io/yaml"
 
 	"headgate/gateway/reach"
 	"headgate/sync/api/admin"
@@ -33,28 +34,48 @@ func (n *Network) AddEdge(settings string) *Edge {
 	e := &Edge{Host: n.add(fmt.Sprint("edge", l.edges), 100+l.edges)}
 	dir := filepath.Join(l.dir, e.Name)
 	l.must(os.Mkdir(dir, 0o755))
-	e.config = l.write(e.Name+".yaml", fmt.Sprintf(`
-kubeconfig: %[1]s/kubeconfig
-stateDir: %[1]s/state
-runtimeDir: %[1]s/run
-proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2}
-%[2]s`, dir, settings))
+	e.Configure(settings)
 	roles, err := e.Headgate("rbac")
 	l.must(err)
 	l.API.Apply(l.t, roles)
 
-	kubeconfig, err := clientcmd.LoadFromFile(l.API.ServiceAccountKubeconfig(l.t, "headgate-system", "headgate"))
-	l.must(err)
-	for _, cluster := range kubeconfig.Clusters {
-		cluster.Server, cluster.TLSServerName = "https://"+l.apiAddress(), "127.0.0.1"
-	}
-	l.must(clientcmd.WriteToFile(*kubeconfig, filepath.Join(dir, "kubeconfig")))
+	l.WriteKubeconfig(e.Path("kubeconfig"))
 	l.t.Cleanup(func() {
 		if l.t.Failed() {
 			l.t.Logf("error log of nginx on %s:\n%s", e.Name, tail(product.ErrorLogs(dir)))
 		}
 	})
 	return e
+}
+
+// Path returns the path of a file in the host's own folder, such as "kubeconfig".
+func (e *Edge) Path(name string) string { return filepath.Join(e.lab.dir, e.Name, name) }
+
+// Configure writes headgate.yaml anew, without a reload. A top-level key in settings replaces the lab's default for that key.
+func (e *Edge) Configure(settings string) {
+	var keys map[string]any
+	e.lab.must(yaml.Unmarshal([]byte(settings), &keys))
+	var text strings.Builder
+	for _, setting := range []struct{ key, value string }{
+		{"kubeconfig", e.Path("kubeconfig")},
+		{"stateDir", e.Path("state")},
+		{"runtimeDir", e.Path("run")},
+		{"proxy", "{mode: managed, stopWithDaemon: true, workerProcesses: 2}"},
+	} {
+		if _, replaced := keys[setting.key]; !replaced {
+			fmt.Fprintf(&text, "%s: %s\n", setting.key, setting.value)
+		}
+	}
+	e.config = e.lab.write(e.Name+".yaml", text.String()+settings)
+}
+
+// Reboot stops all processes, removes what a host loses with its power, and starts the processes again.
+func (e *Edge) Reboot() {
+	e.VIP.Stop(syscall.SIGTERM)
+	e.Daemon.Stop(syscall.SIGTERM)
+	e.lab.must(os.RemoveAll(e.Path("run")))
+	e.Shell("nft flush ruleset; ip route flush proto %d; ip neigh flush all", RouteProtocol)
+	e.Start()
 }
 
 // Start starts both processes at once, as a boot does.
@@ -94,12 +115,17 @@ func (e *Edge) Headgate(arguments ...string) (string, error) {
 	return e.output(slices.Concat([]string{e.lab.config.Headgate}, arguments, []string{"--config", e.config})...)
 }
 
+// Query decodes the daemon's response for a path of its API, such as "/status". That is much cheaper than running a command.
+func (e *Edge) Query(path string, response any) error {
+	return admin.Call(e.lab.t.Context(), e.Path("run"), admin.Request{Path: path}, response)
+}
+
 // AwaitReport waits until check accepts what `headgate reach` shows. It asks the daemon itself: the command would take a third of a core.
 func (e *Edge) AwaitReport(check func(reach.Report) error) {
 	e.lab.t.Helper()
 	e.lab.Await(func() error {
 		var report reach.Report
-		if err := admin.Call(e.lab.t.Context(), filepath.Join(e.lab.dir, e.Name, "run"), admin.Request{Path: "/reach"}, &report); err != nil {
+		if err := e.Query("/reach", &report); err != nil {
 			return err
 		}
 		return check(report)

@@ -128,7 +128,8 @@ func (h *Host) output(argv ...string) (string, error) {
 	return stdout.String(), nil
 }
 
-func (h *Host) dial(ctx context.Context, network, address string) (conn net.Conn, err error) {
+// Dial opens a connection from the host. Unlike the other methods, it may be called from any goroutine.
+func (h *Host) Dial(ctx context.Context, network, address string) (conn net.Conn, err error) {
 	err = h.Namespace.Do(func() (err error) {
 		conn, err = new(net.Dialer).DialContext(ctx, network, address)
 		return err
@@ -136,24 +137,14 @@ func (h *Host) dial(ctx context.Context, network, address string) (conn net.Conn
 	return conn, err
 }
 
-func (h *Host) listen(address string) (listener net.Listener) {
+// Listen opens a TCP port on the host until the test ends.
+func (h *Host) Listen(address string) (listener net.Listener) {
 	h.lab.must(h.Namespace.Do(func() (err error) {
 		listener, err = new(net.ListenConfig).Listen(h.lab.t.Context(), "tcp", address)
 		return err
 	}))
 	h.lab.t.Cleanup(func() { _ = listener.Close() })
 	return listener
-}
-
-// apiAddress is where edge hosts find the API server: on a node that also runs pods, as with k3s.
-func (l *Lab) apiAddress() string { return netip.AddrPortFrom(l.Local.IPv4(firstNode), 6443).String() }
-
-// loopbackAPI is where the API server really listens, in the namespace of the test.
-func (l *Lab) loopbackAPI() string { return strings.TrimPrefix(l.API.URL, "https://") }
-
-// relayAPI makes the API server answer at an address of a host.
-func (l *Lab) relayAPI(h *Host, address string) {
-	l.API.Relay(l.t, h.listen(address))
 }
 
 // MonitorRoutes starts a process whose log lists every change of the host's IPv4 routes from now on.

@@ -1,10 +1,11 @@
-// Package lab builds a Kubernetes cluster and its edge hosts out of network namespaces, for test/cni and bench/reach.
+// Package lab builds a Kubernetes cluster and its edge hosts out of network namespaces, for test/cni and the benchmarks.
 // The API server, the EndpointSlice controller, kube-proxy, flannel, headgate and nginx are real. The lab plays the
 // kubelet, and emulates Calico, Cilium and kube-router by their objects, devices, routes and iptables rules. It needs root.
 //
 //	client 10.70.0.2 ── router ─┬─ 10.50.0.0/24  nodes .11 …, edge hosts .101 …; the API server is on the first node
 //	                            └─ 10.60.0.0/24  remote edge hosts .101 …
 //
+// AddCluster puts a second cluster on 10.50.0.0/24, with the nodes .21 ….
 // The router drops what is for other networks, pods included. No host accepts ICMP redirects, which hide wrong routes.
 package lab
 
@@ -29,6 +30,8 @@ const WaitTimeout = 2 * time.Minute
 type Config struct {
 	Headgate string // the binary
 	CNI      CNI
+	// Name is in the responses of the pods, so that a client can tell two clusters apart.
+	Name string
 	// DualStack gives nodes, pods and Services IPv6 addresses, too. Only with flannel.
 	DualStack bool
 	// IPTables runs kube-proxy and flannel in iptables mode instead of nftables mode. Calico needs it.
@@ -54,6 +57,9 @@ type Lab struct {
 	dir    string
 	pods   int // how many were made
 	edges  int
+	// firstNode is the last part of the addresses of the first node.
+	firstNode int
+	apiPort   *trackingListener // where edge hosts connect to the API server
 }
 
 // New starts a cluster of three nodes with one pod each, and a NodePort Service "web" of all pods with an Ingress for
@@ -61,20 +67,49 @@ type Lab struct {
 func New(t testing.TB, c Config) *Lab {
 	t.Helper()
 	netns.Require(t)
-	l := &Lab{t: t, config: c, plugin: c.CNI.plugin()}
+	l := &Lab{t: t, config: c, plugin: c.CNI.plugin(), firstNode: 11}
 	var err error
 	l.dir, err = os.MkdirTemp("", "cni-") //nolint:usetesting // its paths are too long for sockets
 	l.must(err)
 	t.Cleanup(func() { _ = os.RemoveAll(l.dir) })
 	l.must(os.Chmod(l.dir, 0o755)) // nginx's workers are of another user
 
-	l.API = harness.Start(t, harness.WithDualStack())
 	l.Router = l.newHost("router")
 	l.Router.forward()
 	l.Router.Shell("ip route add blackhole default; ip -6 route add blackhole default")
 	l.Local, l.Remote = l.newNetwork(50), l.newNetwork(60)
 	l.Client = l.newNetwork(70).add("client", 2)
+	l.startCluster()
+	return l
+}
 
+// AddCluster starts a second cluster like the first one, on the same network. As with two default installations, both clusters have
+// the same pod network, pod addresses and node names. It can be called once, and only with flannel or Cilium.
+func (l *Lab) AddCluster(name string) *Lab {
+	l.t.Helper()
+	second := &Lab{
+		Local: l.Local, Remote: l.Remote, Router: l.Router, Client: l.Client,
+		t: l.t, config: l.config, plugin: l.plugin, dir: filepath.Join(l.dir, name), firstNode: 21,
+	}
+	second.config.Name = name
+	l.must(os.Mkdir(second.dir, 0o755))
+	second.startCluster()
+	return second
+}
+
+// Destroy ends the cluster for good: its nodes lose power, and its API server is killed.
+func (l *Lab) Destroy() {
+	for _, n := range l.Nodes {
+		n.Cut()
+		n.killDaemons()
+	}
+	l.API.Kill(l.t)
+}
+
+func (l *Lab) startCluster() {
+	t := l.t
+	t.Helper()
+	l.API = harness.Start(t, harness.WithDualStack())
 	l.API.Apply(t, `
 apiVersion: v1
 kind: Namespace
@@ -91,9 +126,8 @@ spec: {controller: headgate.io/ingress}`)
 	for block := 1; block <= 3; block++ {
 		l.AddNode(block).AddPod()
 	}
-	l.relayAPI(l.Nodes[0].Host, l.apiAddress())
+	l.OpenAPI()
 	l.AwaitNodePorts()
-	return l
 }
 
 // Expose applies a Service of all pods, and an Ingress for the host of the same name. annotations and spec are

@@ -13,10 +13,7 @@ import (
 	"headgate/test/product"
 )
 
-const (
-	firstNode = 11    // the last part of its addresses
-	nodePort  = 30080 // of the Service "web"
-)
+const nodePort = 30080 // of the Service "web"
 
 // Node is a host that runs kube-proxy and the CNI.
 type Node struct {
@@ -31,10 +28,11 @@ type Node struct {
 
 // AddNode makes a host and lets it join with the pod networks of a number.
 func (l *Lab) AddNode(block int) *Node {
-	n := &Node{Host: l.Local.add(fmt.Sprint("n", len(l.Nodes)+1), firstNode+len(l.Nodes))}
+	n := &Node{Host: l.Local.add(fmt.Sprint("n", len(l.Nodes)+1), l.firstNode+len(l.Nodes))}
+	n.lab = l // the network belongs to the first cluster
 	l.Nodes = append(l.Nodes, n)
 	n.forward()
-	l.relayAPI(n.Host, l.loopbackAPI())
+	l.API.Relay(l.t, n.Listen(l.loopbackAPI()))
 	n.Join(block)
 	return n
 }
@@ -69,12 +67,16 @@ func (n *Node) Join(block int) {
 
 // Leave stops the daemons of a node that has no pods, and deletes its object. Only with flannel.
 func (n *Node) Leave() {
+	n.killDaemons()
+	n.stopFlannel()
+	n.lab.must(n.lab.API.Client.CoreV1().Nodes().Delete(n.lab.t.Context(), n.Name, metav1.DeleteOptions{}))
+}
+
+func (n *Node) killDaemons() {
 	for _, daemon := range n.daemons {
 		daemon.Stop(syscall.SIGKILL)
 	}
 	n.daemons = nil
-	n.stopFlannel()
-	n.lab.must(n.lab.API.Client.CoreV1().Nodes().Delete(n.lab.t.Context(), n.Name, metav1.DeleteOptions{}))
 }
 
 func (h *Host) addresses() []netip.Addr {

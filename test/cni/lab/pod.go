@@ -27,8 +27,9 @@ type Pod struct {
 
 // Answer is what a pod says to every request.
 type Answer struct {
-	Pod  string
-	From netip.Addr // the source address that it sees
+	Cluster string // Config.Name
+	Pod     string
+	From    netip.Addr // the source address that it sees
 }
 
 // AddPod starts a ready pod with addresses from the node's blocks.
@@ -58,7 +59,7 @@ func (n *Node) AddPodAt(addresses ...netip.Addr) *Pod {
 
 	p.server = &http.Server{Handler: http.HandlerFunc(p.answer)}
 	for _, address := range addresses {
-		listener := p.listen(netip.AddrPortFrom(address, podPort).String())
+		listener := p.Listen(netip.AddrPortFrom(address, podPort).String())
 		go func() { _ = p.server.Serve(listener) }()
 	}
 	l.t.Cleanup(func() { _ = p.server.Close() })
@@ -74,10 +75,15 @@ spec: {nodeName: %s, containers: [{name: web, image: web}]}`, p.Name, n.Name))
 
 // answer closes every tenth connection, so that a fault meets both new and kept ones.
 func (p *Pod) answer(w http.ResponseWriter, r *http.Request) {
+	answer := Answer{Cluster: p.lab.config.Name, Pod: p.Name, From: netip.MustParseAddrPort(r.RemoteAddr).Addr()}
+	if r.Header.Get("Upgrade") != "" {
+		serveConversation(w, answer)
+		return
+	}
 	if p.requests.Add(1)%10 == 0 {
 		w.Header().Set("Connection", "close")
 	}
-	_ = json.NewEncoder(w).Encode(Answer{Pod: p.Name, From: netip.MustParseAddrPort(r.RemoteAddr).Addr()})
+	_ = json.NewEncoder(w).Encode(answer)
 }
 
 // SetReady writes the pod's status, as the kubelet or the node controller does.
@@ -117,7 +123,7 @@ func (h *Host) get(to netip.AddrPort, host string) (Answer, error) {
 		return Answer{}, err
 	}
 	request.Host = host
-	client := http.Client{Timeout: time.Second, Transport: &http.Transport{DialContext: h.dial, DisableKeepAlives: true}}
+	client := http.Client{Timeout: time.Second, Transport: &http.Transport{DialContext: h.Dial, DisableKeepAlives: true}}
 	response, err := client.Do(request)
 	if err != nil {
 		return Answer{}, err
@@ -134,8 +140,8 @@ func (h *Host) get(to netip.AddrPort, host string) (Answer, error) {
 func (p *Pod) SourceOutside() netip.Addr {
 	l := p.lab
 	l.t.Helper()
-	listener := l.Client.listen(netip.AddrPortFrom(l.Client.IPv4, 0).String())
-	out, err := p.dial(l.t.Context(), "tcp", listener.Addr().String())
+	listener := l.Client.Listen(netip.AddrPortFrom(l.Client.IPv4, 0).String())
+	out, err := p.Dial(l.t.Context(), "tcp", listener.Addr().String())
 	l.must(err)
 	defer func() { _ = out.Close() }()
 	in, err := listener.Accept()

@@ -29,7 +29,7 @@ func (p *Pod) answerUDP(socket *net.UDPConn) {
 		if err != nil {
 			return
 		}
-		answer, _ := json.Marshal(Answer{Pod: p.Name, From: from.Addr().Unmap()})
+		answer, _ := json.Marshal(Answer{Cluster: p.lab.config.Name, Pod: p.Name, From: from.Addr().Unmap()})
 		_, _ = socket.WriteToUDPAddrPort(answer, from)
 	}
 }
@@ -39,7 +39,7 @@ func (h *Host) Ask(network, address string) (answer Answer, err error) {
 	if network == "tcp" {
 		return h.get(netip.MustParseAddrPort(address), "")
 	}
-	conn, err := h.dial(h.lab.t.Context(), network, address)
+	conn, err := h.Dial(h.lab.t.Context(), network, address)
 	if err != nil {
 		return answer, err
 	}
@@ -55,7 +55,7 @@ func (h *Host) Ask(network, address string) (answer Answer, err error) {
 func (h *Host) Connect(address string) (conn net.Conn) {
 	h.lab.t.Helper()
 	h.lab.Await(func() (err error) {
-		conn, err = h.dial(h.lab.t.Context(), "tcp", address)
+		conn, err = h.Dial(h.lab.t.Context(), "tcp", address)
 		return err
 	})
 	return conn

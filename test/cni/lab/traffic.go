@@ -15,8 +15,8 @@ const (
 	// InFlight is how many requests of one Traffic can be under way at a time, by default.
 	InFlight = 8
 	rate     = 100 // requests a second
-	// clientTimeout is below the proxy's read time-out, so a request that waits for that counts as failed.
-	clientTimeout = 45 * time.Second
+	// ClientTimeout is below the proxy's read time-out, so a request that waits for that counts as failed.
+	ClientTimeout = 45 * time.Second
 )
 
 // Traffic is steady load from the client, over kept and new connections.
@@ -35,25 +35,32 @@ func (l *Lab) StartTraffic(to netip.Addr, host string) *Traffic {
 		_, err := l.Client.get(address, host)
 		return err
 	})
-	tr := &Traffic{lab: l}
-	tr.config = load.Config{
-		Address: address.String(), Dial: l.Client.dial, Timeout: clientTimeout,
-		Rate: cmp.Or(l.config.Rate, rate), Workers: cmp.Or(l.config.Clients, InFlight),
-		URL: func(int64) string { return "http://" + host + "/" },
-		Heard: func(a load.Answer) {
-			var answer Answer
-			if json.Unmarshal([]byte(a.Body), &answer) == nil {
-				tr.heard.Store(answer.Pod, answer)
-			}
-		},
+	return l.StartLoad(load.Config{Address: address.String(), URL: func(int64) string { return "http://" + host + "/" }})
+}
+
+// StartLoad starts the load at once. The caller says in c where the requests go, and the lab sets their source, rate and timeout.
+func (l *Lab) StartLoad(c load.Config) *Traffic {
+	tr := &Traffic{lab: l, config: c}
+	tr.config.Dial = l.Client.Dial
+	tr.config.Timeout = ClientTimeout
+	tr.config.Rate = cmp.Or(l.config.Rate, rate)
+	tr.config.Workers = cmp.Or(l.config.Clients, InFlight)
+	tr.config.Heard = func(a load.Answer) {
+		var answer Answer
+		if json.Unmarshal([]byte(a.Body), &answer) == nil {
+			tr.heard.Store(answer.Pod, answer)
+		}
 	}
 	tr.generator = load.StartClients(l.t.Context(), tr.config)
-	l.t.Cleanup(tr.Stop)
+	l.t.Cleanup(func() { tr.Stop() })
 	return tr
 }
 
-// Stop ends the load.
-func (tr *Traffic) Stop() { tr.generator.Stop() }
+// Stop ends the load, waits for the requests in flight, and returns all that have not been counted yet.
+func (tr *Traffic) Stop() *load.Segment { return tr.generator.Stop() }
+
+// Cut returns the requests that have ended and have not been counted yet. Unlike Count, it does not interrupt the clients.
+func (tr *Traffic) Cut() *load.Segment { return tr.generator.Cut() }
 
 // AwaitPods waits until each pod has answered another request. If from is valid, the pod must have seen that source address.
 func (tr *Traffic) AwaitPods(from netip.Addr, pods ...*Pod) {

@@ -1,0 +1,79 @@
+package lab
+
+import (
+	"net"
+	"net/netip"
+	"strings"
+	"sync"
+
+	"k8s.io/client-go/tools/clientcmd"
+)
+
+// apiAddress is where edge hosts find the API server: on a node that also runs pods, as with k3s.
+func (l *Lab) apiAddress() string { return netip.AddrPortFrom(l.Nodes[0].IPv4, 6443).String() }
+
+// loopbackAPI is where the API server really listens, in the namespace of the test.
+func (l *Lab) loopbackAPI() string { return strings.TrimPrefix(l.API.URL, "https://") }
+
+// CloseAPI closes the API server's port and all connections to it. To the edge hosts, the API server has been killed.
+// The test and the nodes can still use it, and OpenAPI is much faster than a restart.
+func (l *Lab) CloseAPI() { l.must(l.apiPort.Close()) }
+
+// OpenAPI lets the edge hosts connect to the API server.
+func (l *Lab) OpenAPI() {
+	l.apiPort = &trackingListener{Listener: l.Nodes[0].Listen(l.apiAddress())}
+	l.API.Relay(l.t, l.apiPort)
+}
+
+// Bootstrap runs `headgate bootstrap` as the cluster's administrator, with the configuration of an edge host.
+func (l *Lab) Bootstrap(e *Edge, flags ...string) {
+	l.t.Helper()
+	command := []string{l.config.Headgate, "bootstrap", "--kubeconfig", l.API.KubeconfigPath, "--config", e.config}
+	_, err := l.Nodes[0].output(append(command, flags...)...)
+	l.must(err)
+}
+
+// WriteKubeconfig writes the file with which an edge host reads this cluster. headgate's ServiceAccount must exist.
+func (l *Lab) WriteKubeconfig(path string) {
+	kubeconfig, err := clientcmd.LoadFromFile(l.API.ServiceAccountKubeconfig(l.t, "headgate-system", "headgate"))
+	l.must(err)
+	for _, cluster := range kubeconfig.Clusters {
+		cluster.Server = "https://" + l.apiAddress()
+		cluster.TLSServerName = "127.0.0.1"
+	}
+	l.must(clientcmd.WriteToFile(*kubeconfig, path))
+}
+
+// trackingListener is a listener whose Close also closes the connections that it has accepted.
+type trackingListener struct {
+	net.Listener
+
+	mu       sync.Mutex // guards the rest
+	accepted []net.Conn
+	closed   bool
+}
+
+func (l *trackingListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.closed {
+		_ = conn.Close()
+		return nil, net.ErrClosed
+	}
+	l.accepted = append(l.accepted, conn)
+	return conn, nil
+}
+
+func (l *trackingListener) Close() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.closed = true
+	for _, conn := range l.accepted {
+		_ = conn.Close()
+	}
+	return l.Listener.Close()
+}
