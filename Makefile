@@ -31,6 +31,7 @@ FAST_PACKAGES = $$(go list ./... | grep -vE '^headgate/test/' ) ./test/arch/...
 .PHONY: help run build package test test-boot test-kernel test-matrix test-traefik test-conformance test-cache-suite test-random-long test-chaos-long test-protection-long check lint go-lint unit arch lua-lint lua-test shell-lint generate \
 	generate-check vulncheck tidy-check testcluster testflannel testcollector testprovider testconformance deps clean fuzz bench-cpu bench-propagation bench-gateway \
 	bench-churn bench-rollout bench-restart bench-scale bench-vip bench-idle bench-reach bench-l4 bench-soak bench-websockets bench-overload bench-regex bench-bouncer bench-webhook bench-policies
+.PHONY: bench-clusters
 
 help: ## print this list
 	@awk -F ':[^#]*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -284,6 +285,12 @@ bench-reach: ## measure how fast a dead node or a blocked pod network is left (r
 	@$(MAKE) build testcluster testflannel
 	$(PLAIN) go build -o bin/bench-reach ./bench/reach
 	@bin/bench-reach
+
+bench-clusters: ## replace a cluster under load, and measure the failover when a whole cluster dies (root; QUICK=1: short)
+	@scripts/install-deps.sh bench
+	@$(MAKE) build testcluster testflannel
+	$(PLAIN) go build -o bin/bench-clusters ./bench/clusters
+	@bin/bench-clusters
 
 bench-l4: ## measure TCP services beside nginx stream, HAProxy and Go splice (root; QUICK=1: short)
 	@scripts/install-deps.sh bench

@@ -1,0 +1,193 @@
+package replacement
+
+import (
+	"fmt"
+	"net/http/cookiejar"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"headgate/bench/load"
+	"headgate/test/cni/lab"
+	"headgate/test/product"
+)
+
+const (
+	// smallSample is large enough that a cluster with a share of 10 % is missed less than once in a billion samples.
+	smallSample = 200
+	// longLived is how many connections of each kind, and how many sticky sessions, each cluster gets.
+	longLived = 4
+)
+
+// clients are those that stay active from step to step.
+type clients struct {
+	traffic       []*lab.Traffic
+	conversations []*lab.Conversation
+	sessions      []session
+}
+
+// session is a browser that has a sticky cookie.
+type session struct {
+	target
+	with lab.Answer
+}
+
+func (s *scenario) recordFailure(format string, args ...any) {
+	s.current.Failures = append(s.current.Failures, fmt.Sprintf(format, args...))
+}
+
+func (s *scenario) record(segment *load.Segment) {
+	s.current.Requests += segment.Requests
+	for _, failure := range segment.Failures {
+		s.recordFailure("request sent at %s: %s", failure.Sent.Format(time.StampMilli), failure)
+	}
+}
+
+func (s *scenario) startLoad() {
+	for _, to := range s.targets() {
+		s.traffic = append(s.traffic, s.network.StartLoad(s.loadConfig(to)))
+	}
+}
+
+func (s *scenario) stopLoad() {
+	for _, traffic := range s.traffic {
+		s.record(traffic.Stop())
+	}
+	s.traffic = nil
+}
+
+// sample sends requests as fast as the gateway responds, and returns the number of responses from each cluster.
+// The number of requests must be a multiple of 20. A sender gives up after its first failure.
+func (s *scenario) sample(to target, requests int) map[string]int {
+	const senders = 20
+	var running sync.WaitGroup
+	var mu sync.Mutex // guards responses and s.current
+	responses := map[string]int{}
+	count := func(pod lab.Answer, err error) bool {
+		mu.Lock()
+		defer mu.Unlock()
+		s.current.Requests++
+		if err != nil {
+			s.recordFailure("%s: %v", to.kind, err)
+			return false
+		}
+		responses[pod.Cluster]++
+		return true
+	}
+	for range senders {
+		running.Go(func() {
+			client := s.newClient(to)
+			defer client.CloseIdleConnections()
+			for range requests / senders {
+				if !count(s.get(client, to)) {
+					return
+				}
+			}
+		})
+	}
+	running.Wait()
+	return responses
+}
+
+// expectOnly checks that new requests and connections all go to one cluster, on both hosts.
+func (s *scenario) expectOnly(cluster string) {
+	s.t.Helper()
+	for _, to := range append(s.targets(), s.ingress.through(s.hosts[1])) {
+		if responses := s.sample(to, smallSample); len(responses) != 1 || responses[cluster] == 0 {
+			s.t.Errorf("%s: the %s at %s should lead only to %s, but led to %v", s.current.Name, to.kind, to.address, cluster, responses)
+		}
+	}
+}
+
+// expectBoth checks that both clusters get requests.
+func (s *scenario) expectBoth(targets ...target) {
+	s.t.Helper()
+	for _, to := range targets {
+		if responses := s.sample(to, smallSample); len(responses) != 2 {
+			s.t.Errorf("%s: the %s at %s should lead to both clusters, but led to %v", s.current.Name, to.kind, to.address, responses)
+		}
+	}
+}
+
+// collect calls try until it has succeeded longLived times. A client cannot choose its cluster, so most tries may reach the wrong one.
+func (s *scenario) collect(what string, try func() bool) {
+	found := 0
+	for range longLived * smallSample {
+		if try() {
+			found++
+		}
+		if found == longLived {
+			return
+		}
+	}
+	s.t.Fatalf("%s: got only %d %s", s.current.Name, found, what)
+}
+
+// openConversations opens WebSockets and plain TCP connections to a cluster.
+func (s *scenario) openConversations(cluster string) {
+	for _, to := range []target{s.route, s.balancer} {
+		s.collect("connections to "+cluster+" through the "+to.kind, func() bool {
+			conversation := s.network.StartConversation(to.address, strings.TrimPrefix(to.url, "http://"))
+			if conversation.With.Cluster != cluster {
+				conversation.Close()
+				return false
+			}
+			s.conversations = append(s.conversations, conversation)
+			return true
+		})
+	}
+}
+
+func (s *scenario) closeConversations(cluster string) {
+	s.checkConversations()
+	s.conversations = slices.DeleteFunc(s.conversations, func(c *lab.Conversation) bool {
+		if c.With.Cluster == cluster {
+			c.Close()
+		}
+		return c.With.Cluster == cluster
+	})
+}
+
+func (s *scenario) openSessions(cluster string) {
+	s.collect("sticky sessions in "+cluster, func() bool {
+		jar, err := cookiejar.New(nil)
+		product.Must(s.t, err)
+		browser := s.sticky
+		browser.cookies = jar
+		pod, err := s.getOnce(browser)
+		product.Must(s.t, err)
+		if pod.Cluster == cluster {
+			s.sessions = append(s.sessions, session{target: browser, with: pod})
+		}
+		return pod.Cluster == cluster
+	})
+}
+
+// checkClients adds what the clients have noticed to the current step. A broken connection or session is recorded only once.
+func (s *scenario) checkClients() {
+	s.checkConversations()
+	s.sessions = slices.DeleteFunc(s.sessions, func(browser session) bool {
+		pod, err := s.getOnce(browser.target)
+		moved := pod.Cluster != browser.with.Cluster || pod.Pod != browser.with.Pod
+		if err != nil {
+			s.recordFailure("a sticky session with %v has failed: %v", browser.with, err)
+		} else if moved {
+			s.recordFailure("a sticky session has moved from %v to %v", browser.with, pod)
+		}
+		return moved
+	})
+	for _, traffic := range s.traffic {
+		s.record(traffic.Cut())
+	}
+}
+
+func (s *scenario) checkConversations() {
+	s.conversations = slices.DeleteFunc(s.conversations, func(c *lab.Conversation) bool {
+		err := c.Ping()
+		if err != nil {
+			s.recordFailure("an open connection to %v is broken: %v", c.With, err)
+		}
+		return err != nil
+	})
+}

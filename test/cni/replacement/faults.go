@@ -1,0 +1,189 @@
+package replacement
+
+import (
+	"fmt"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"headgate/bench/load"
+	"headgate/gateway/reach"
+	"headgate/sync/component/clusters"
+	"headgate/test/cni/lab"
+	"headgate/test/product"
+)
+
+// FailoverTimeout is how long a client waits for a response while blue's nodes die. A slower response counts as a failure.
+const FailoverTimeout = time.Second
+
+// addGreenWithWrongKubeconfig gives green's API server the token for blue. That must be a problem of green only.
+func (s *scenario) addGreenWithWrongKubeconfig() {
+	for _, host := range s.hosts {
+		path := host.Path(greenKubeconfig)
+		s.labs[green].WriteKubeconfig(path)
+		wrong, err := clientcmd.LoadFromFile(path)
+		product.Must(s.t, err)
+		ofBlue, err := clientcmd.LoadFromFile(host.Path("kubeconfig"))
+		product.Must(s.t, err)
+		wrong.AuthInfos = ofBlue.AuthInfos
+		product.Must(s.t, clientcmd.WriteToFile(*wrong, path))
+		s.reload(host, s.bothClusters(host))
+	}
+	s.awaitCluster(green, "have a problem", func(c clusters.Details) bool { return c.Source.Error != "" && len(c.Problems) > 0 })
+	s.awaitServing(blue)
+	if output, err := s.hosts[1].Headgate("clusters", "shift", "green=100"); err == nil {
+		s.t.Fatalf("green cannot be read, but all traffic was shifted to it: %s", output)
+	}
+	const hostname = "blue-goes-on.example.com"
+	s.publishNewHostname(blue, hostname)
+	s.labs[green].API.Apply(s.t, ingressFor(hostname))
+	s.expectOnly(blue)
+}
+
+// emptyGreen scales green down to no pods while it has half of the traffic. An empty cluster must not keep its share.
+func (s *scenario) emptyGreen() {
+	s.shift("green=50")
+	s.expectBoth(s.targets()...)
+	pods := s.labs[green].Pods()
+	evictAll(pods, func() {
+		s.awaitCluster(green, "have no endpoints", func(c clusters.Details) bool { return c.Endpoints == 0 })
+		for _, to := range s.targets() {
+			s.awaitNoRequestsTo(green, to)
+		}
+		s.stopLoad() // waits for the requests that are still on their way to these pods
+		s.startLoad()
+	})
+	s.acceptLossOfPods(green)
+	s.expectOnly(blue)
+	s.shift("green=100 blue=standby")
+	s.expectOnly(blue)
+
+	s.shift("--reset")
+	for _, pod := range pods {
+		pod.Node.AddPodAt(pod.IPv4)
+	}
+	s.labs[green].AwaitNodePorts()
+	s.awaitServing(green)
+}
+
+// acceptLossOfPods waits until no host has an endpoint of a cluster left. The loss guard distrusts such a loss if the API server had
+// trouble shortly before, so this confirms it as an administrator would.
+func (s *scenario) acceptLossOfPods(cluster string) {
+	for _, host := range s.hosts {
+		host.AwaitReport(func(report reach.Report) error {
+			for _, service := range report.Services {
+				if service.Cluster == cluster && len(service.Peers) > 0 {
+					output, _ := host.Headgate("accept") // the guard may not be holding anything yet
+					return fmt.Errorf("%s still has the endpoints %v; `headgate accept` prints %q", host.Name, service.Peers, output)
+				}
+			}
+			return nil
+		})
+	}
+}
+
+// evictAll marks all pods as terminating, runs preStop, and then removes the pods.
+func evictAll(pods []*lab.Pod, preStop func()) {
+	if len(pods) == 0 {
+		preStop()
+		return
+	}
+	pods[0].Evict(func() { evictAll(pods[1:], preStop) })
+}
+
+func (s *scenario) awaitNoRequestsTo(cluster string, to target) {
+	s.await(func() error {
+		if responses := s.sample(to, smallSample); responses[cluster] > 0 {
+			return fmt.Errorf("the %s still leads to %s: %v", to.kind, cluster, responses)
+		}
+		return nil
+	})
+}
+
+// rebootWithoutAPI takes one cluster's API server away, and reboots the second host. Both hosts must keep that cluster's endpoints and
+// share, and must still follow the changes in the other cluster.
+func (s *scenario) rebootWithoutAPI(dead, alive string) {
+	s.labs[dead].CloseAPI()
+	host := s.hosts[1]
+	s.current.Reloads += s.newReloads(host)
+	host.Reboot()
+	s.awaitCluster(dead, "be unreadable", func(c clusters.Details) bool { return !c.Source.Healthy && c.Endpoints > 0 })
+
+	s.selectPods(alive, "nothing")
+	s.awaitCluster(alive, "lack one Service", func(c clusters.Details) bool { return len(c.Missing) == 1 })
+	s.selectPods(alive, "web")
+	s.awaitServing(alive)
+	for _, cluster := range []string{alive, dead} {
+		to := s.ingress.through(host)
+		to.cluster = cluster
+		s.awaitPods(to, cluster)
+	}
+	s.proxies[host] = s.proxyState(host) // the reboot has started a new nginx
+	s.expectBoth(append(s.targets(), s.ingress.through(host))...)
+
+	s.labs[dead].OpenAPI()
+	s.awaitServing(dead)
+}
+
+// selectPods changes the selector of the lab's own Service "web", which the load does not use.
+func (s *scenario) selectPods(cluster, app string) {
+	patch := fmt.Appendf(nil, `{"spec": {"selector": {"app": %q}}}`, app)
+	services := s.labs[cluster].API.Client.CoreV1().Services("default")
+	_, err := services.Patch(s.t.Context(), "web", types.MergePatchType, patch, metav1.PatchOptions{})
+	product.Must(s.t, err)
+}
+
+// failOver cuts off all of blue's nodes, and with them its API server, while blue is the home and has 90 % of the traffic.
+// Requests that are under way may fail, so the regular load pauses until green has taken over. Connections to green must survive.
+func (s *scenario) failOver() {
+	s.closeConversations(blue)
+	s.stopLoad()
+	s.result.Failovers = append(s.result.Failovers, s.killBlue())
+	s.startLoad()
+	s.expectOnly(green)
+
+	for _, node := range s.labs[blue].Nodes {
+		node.Heal()
+	}
+	s.awaitServing(blue)
+	for _, to := range s.targets() {
+		s.awaitPods(to, blue)
+	}
+	s.openConversations(blue)
+}
+
+// killBlue waits until GETs succeed again, and returns how long after the death of the nodes the last failed one was sent.
+func (s *scenario) killBlue() time.Duration {
+	var generators []*load.Generator
+	for _, to := range s.targets() {
+		config := s.loadConfig(to)
+		config.Timeout = FailoverTimeout
+		config.Rate = 50 // on a fixed schedule, so that requests that hang do not hold up later ones
+		generator := load.Start(s.t.Context(), config)
+		defer generator.Stop()
+		generators = append(generators, generator)
+	}
+	died := time.Now()
+	for _, node := range s.labs[blue].Nodes {
+		node.Cut()
+	}
+	s.awaitCluster(blue, "serve no Service", func(c clusters.Details) bool { return c.Services == 0 })
+
+	var failover time.Duration
+	quietSince := time.Now()
+	s.await(func() error {
+		for _, generator := range generators {
+			for _, failure := range generator.Cut().Failures {
+				failover = max(failover, failure.Sent.Sub(died))
+				quietSince = time.Now()
+			}
+		}
+		if time.Since(quietSince) < FailoverTimeout || time.Since(died) < s.config.Outage {
+			return fmt.Errorf("a GET has failed %s after the death of blue's nodes", failover)
+		}
+		return nil
+	})
+	return failover
+}

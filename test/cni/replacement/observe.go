@@ -1,0 +1,130 @@
+package replacement
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/sync/api/admin"
+	"headgate/sync/component/clusters"
+	"headgate/test/cni/lab"
+	"headgate/test/product"
+)
+
+// addressesInStatus are the addresses that headgate has written into the statuses of the application's objects.
+type addressesInStatus struct{ ingress, gateway, service string }
+
+func (s *site) publishedAddresses(cluster string) (addresses addressesInStatus) {
+	ctx := s.t.Context()
+	client := s.labs[cluster].API.Client
+	ingress, err := client.NetworkingV1().Ingresses("default").Get(ctx, "shop", metav1.GetOptions{})
+	product.Must(s.t, err)
+	for _, entry := range ingress.Status.LoadBalancer.Ingress {
+		addresses.ingress += entry.IP
+	}
+	service, err := client.CoreV1().Services("default").Get(ctx, "database", metav1.GetOptions{})
+	product.Must(s.t, err)
+	for _, entry := range service.Status.LoadBalancer.Ingress {
+		addresses.service += entry.IP
+	}
+	const gatewayPath = "/apis/gateway.networking.k8s.io/v1/namespaces/default/gateways/edge"
+	text, err := client.Discovery().RESTClient().Get().AbsPath(gatewayPath).DoRaw(ctx)
+	product.Must(s.t, err)
+	var gateway gatewayv1.Gateway
+	product.Must(s.t, json.Unmarshal(text, &gateway))
+	for _, entry := range gateway.Status.Addresses {
+		addresses.gateway += entry.Value
+	}
+	return addresses
+}
+
+// acmeSecrets returns the name and a hash of each Secret in which headgate stores its ACME account and certificates.
+func (s *site) acmeSecrets(cluster string) (secrets []string) {
+	list, err := s.labs[cluster].API.Client.CoreV1().Secrets("headgate-acme").List(s.t.Context(), metav1.ListOptions{})
+	product.Must(s.t, err)
+	for _, secret := range list.Items {
+		secrets = append(secrets, fmt.Sprintf("%s %.4x", secret.Name, sha256.Sum256(fmt.Append(nil, secret.Data))))
+	}
+	return secrets
+}
+
+// awaitCluster waits until what `headgate clusters` shows about a cluster meets a condition on both hosts.
+func (s *site) awaitCluster(name, expectation string, holds func(clusters.Details) bool) {
+	s.t.Helper()
+	for _, host := range s.hosts {
+		s.await(func() error {
+			var overview clusters.Overview
+			if err := host.Query("/clusters", &overview); err != nil {
+				return err
+			}
+			if !slices.ContainsFunc(overview.Clusters, func(c clusters.Details) bool { return c.Name == name && holds(c) }) {
+				return fmt.Errorf("%s should %s, but %s shows %+v", name, expectation, host.Name, overview)
+			}
+			return nil
+		})
+	}
+}
+
+// awaitServing waits until a cluster has no problem, and all of its pods respond to requests that select it with the header.
+func (s *site) awaitServing(cluster string) {
+	s.t.Helper()
+	s.awaitCluster(cluster, "serve all Services", func(c clusters.Details) bool {
+		return c.Source.Healthy && len(c.Problems) == 0 && c.Services > 0 && len(c.Missing) == 0
+	})
+	for _, to := range []target{s.ingress, s.sticky} {
+		to.cluster = cluster
+		s.awaitPods(to, cluster)
+	}
+}
+
+// awaitRouted waits until the host sends requests directly to the pods of its only cluster.
+func (s *site) awaitRouted(host *lab.Edge, cluster string) {
+	s.t.Helper()
+	host.AwaitRoutes(s.labs[cluster].BlockRoutes()...)
+	host.AwaitPeers("cart", "n1 route, n2 route, n3 route")
+}
+
+// awaitHealthy waits until the host serves its newest state, and `headgate status` has no complaint.
+func (s *site) awaitHealthy(host *lab.Edge) {
+	s.t.Helper()
+	s.await(func() error {
+		if output, err := host.Headgate("status", "--wait"); err != nil {
+			return fmt.Errorf("%w\n%s", err, output)
+		}
+		return nil
+	})
+}
+
+// proxyState changes when nginx is reloaded or restarted.
+type proxyState struct{ masterPID, reloads int }
+
+func (s *site) proxyState(host *lab.Edge) proxyState {
+	var status admin.Status
+	s.await(func() error {
+		err := host.Query("/status", &status)
+		if err == nil && !status.Proxy.Reachable {
+			return fmt.Errorf("the proxy on %s does not respond: %s", host.Name, status.Proxy.Error)
+		}
+		return err
+	})
+	state := proxyState{masterPID: status.Proxy.MasterPID}
+	for _, count := range status.Reloads {
+		state.reloads += int(count)
+	}
+	return state
+}
+
+// newReloads returns how often nginx was reloaded or restarted since the last call.
+func (s *site) newReloads(host *lab.Edge) int {
+	before := s.proxies[host]
+	now := s.proxyState(host)
+	s.proxies[host] = now
+	if now == before {
+		return 0
+	}
+	return max(1, now.reloads-before.reloads)
+}

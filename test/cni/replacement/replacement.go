@@ -1,0 +1,228 @@
+// Package replacement follows docs/howto/replace-a-cluster.md under load: the cluster green replaces the cluster blue behind a pair of
+// edge hosts. Both clusters have the same pod addresses and node names. test/cni checks the result, and bench/clusters prints it.
+package replacement
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/sync/component/clusters"
+	"headgate/test/cni/lab"
+)
+
+// The names of the clusters.
+const (
+	blue  = "blue"
+	green = "green"
+)
+
+// Config says how much of the scenario runs.
+type Config struct {
+	Headgate string // the binary
+	// Faults adds steps that clients must not notice: a wrong kubeconfig, a cluster without pods, and reboots without an API server.
+	Faults bool
+	// Failovers is how often all of blue's nodes die.
+	Failovers int
+	// Outage is the least time for which they stay dead. With 0, they come back as soon as green serves all requests.
+	Outage time.Duration
+}
+
+// Result is what the clients and the edge hosts have seen.
+type Result struct {
+	Steps []Step
+	// Shares are measured after 10 % of the traffic was shifted to green.
+	Shares []Share
+	// Failovers has, for each death of blue's nodes, how much later the last GET was sent that failed or exceeded FailoverTimeout.
+	Failovers []time.Duration
+}
+
+// Step is what happened during one step of the scenario.
+type Step struct {
+	Name     string
+	Requests int
+	// Failures describes each failed request, each broken connection, and each sticky session that has moved.
+	Failures []string
+	// Reloads counts the reloads and restarts of nginx on both hosts.
+	Reloads int
+}
+
+// Share is green's part of the requests to one kind of object, such as "Ingress".
+type Share struct {
+	Kind     string  `json:"kind"`
+	Requests int     `json:"requests"`
+	Percent  float64 `json:"percent"`
+}
+
+type scenario struct {
+	*site
+	clients
+	config  Config
+	result  Result
+	current Step
+}
+
+// Run plays the scenario. It counts what clients notice in the Result. Anything else that goes wrong, such as a command that fails or
+// an address that changes, fails t.
+func Run(t testing.TB, c Config) Result {
+	s := &scenario{site: newSite(t, c.Headgate), config: c}
+	s.step("serve blue alone", s.serveBlue)
+	if c.Faults {
+		s.step("add green with a wrong kubeconfig", s.addGreenWithWrongKubeconfig)
+	}
+	s.step("add green", s.addGreen)
+	s.step("test green at weight 0", s.testGreen)
+	if c.Faults {
+		s.step("green loses all pods", s.emptyGreen)
+	}
+	s.step("shift 10 %", s.shiftTenPercent)
+	if c.Faults {
+		s.step("reboot without green's API server", func() { s.rebootWithoutAPI(green, blue) })
+		s.step("reboot without blue's API server", func() { s.rebootWithoutAPI(blue, green) })
+	}
+	for range c.Failovers {
+		s.step("blue's nodes are dead, and come back", s.failOver)
+	}
+	s.step("shift 100 %", s.shiftAll)
+	s.step("make green the home", s.changeHome)
+	s.step("wait until blue has drained", s.drainBlue)
+	s.step("delete blue", s.deleteBlue)
+	return s.result
+}
+
+// step plays one step, and then checks the load, the open connections, the sticky sessions and nginx.
+func (s *scenario) step(name string, play func()) {
+	began := time.Now()
+	s.current = Step{Name: name}
+	play()
+	s.checkClients()
+	for _, host := range s.hosts {
+		s.current.Reloads += s.newReloads(host)
+	}
+	step := s.current
+	s.result.Steps = append(s.result.Steps, step)
+	s.t.Logf("%s: %d requests, %d failures, %d reloads in %.1f s",
+		name, step.Requests, len(step.Failures), step.Reloads, time.Since(began).Seconds())
+	for _, failure := range step.Failures[:min(len(step.Failures), 10)] {
+		s.t.Logf("  %s", failure)
+	}
+}
+
+func (s *scenario) serveBlue() {
+	s.startLoad()
+	s.openConversations(blue)
+	s.openSessions(blue)
+	s.expectOnly(blue)
+}
+
+func (s *scenario) addGreen() {
+	for _, host := range s.hosts {
+		s.labs[green].WriteKubeconfig(host.Path(greenKubeconfig))
+		s.reload(host, s.bothClusters(host))
+	}
+	s.awaitServing(green)
+	s.expectOnly(blue)
+	for _, host := range s.hosts {
+		host.AwaitRoutes(s.labs[blue].BlockRoutes()...)
+	}
+}
+
+func (s *scenario) testGreen() {
+	for _, to := range []target{s.ingress, s.route} {
+		to.cluster = green
+		if responses := s.sample(to, smallSample); responses[blue] > 0 {
+			s.t.Errorf("%s: the header selects green, but the responses came from %v", to.kind, responses)
+		}
+	}
+	s.run(s.hosts[0], "compare", "--cluster", green, "--new", vip, "--host", shopHost, "--ignore", "body")
+	if addresses := s.publishedAddresses(green); addresses != (addressesInStatus{}) {
+		s.t.Errorf("green is not the home, but its objects have the addresses %+v", addresses)
+	}
+}
+
+func (s *scenario) shiftTenPercent() {
+	s.shift("green=10")
+	for _, to := range s.targets() {
+		requests := 10_000
+		if to.perConnection {
+			requests = 4_000 // a connection costs the lab far more than a request; two points are still four standard deviations
+		}
+		percent := 100 * float64(s.sample(to, requests)[green]) / float64(requests)
+		s.result.Shares = append(s.result.Shares, Share{Kind: to.kind, Requests: requests, Percent: percent})
+	}
+	s.openConversations(green)
+	s.openSessions(green)
+}
+
+func (s *scenario) shiftAll() {
+	s.shift("green=100 blue=standby")
+	s.expectOnly(green)
+}
+
+func (s *scenario) changeHome() {
+	secrets := s.acmeSecrets(blue)
+	if len(secrets) < 2 {
+		s.t.Fatalf("blue should store an ACME account and a certificate, but has the Secrets %q", secrets)
+	}
+	s.run(s.hosts[1], "clusters", "home", green)
+	s.awaitCluster(green, "be the home", func(c clusters.Details) bool { return c.Home && c.Source.Healthy })
+	s.await(func() error {
+		if addresses := s.publishedAddresses(green); addresses != s.addresses {
+			return fmt.Errorf("green's objects have the addresses %+v, but blue's had %+v", addresses, s.addresses)
+		}
+		if copies := s.acmeSecrets(green); !slices.Equal(copies, secrets) {
+			return fmt.Errorf("green has the ACME Secrets %q, but blue had %q", copies, secrets)
+		}
+		return nil
+	})
+	s.publishNewHostname(green, "new-home.example.com")
+	s.expectOnly(green)
+}
+
+func (s *scenario) drainBlue() {
+	s.shift("green=100 blue=0")
+	s.expectOnly(green)
+	s.checkClients()
+	// The connections go through the other host, so this host must ask its partner.
+	if output, err := s.hosts[1].Headgate("clusters", "wait", blue, "--timeout", "1s"); err == nil || !strings.Contains(output, "edge1") {
+		s.t.Errorf("blue has open connections, but `headgate clusters wait` prints %q (%v)", output, err)
+	}
+	s.closeConversations(blue)
+	s.sessions = slices.DeleteFunc(s.sessions, func(session session) bool { return session.with.Cluster == blue })
+	s.run(s.hosts[1], "clusters", "wait", blue, "--session-idle", "1s", "--timeout", "90s")
+}
+
+// deleteBlue ends with the configuration of a single cluster. The pod network is free then, so the hosts reach green's pods by routes.
+func (s *scenario) deleteBlue() {
+	s.labs[blue].Destroy()
+	s.expectOnly(green)
+	for _, host := range s.hosts {
+		s.reload(host, "kubeconfig: "+host.Path(greenKubeconfig)+"\nreach: {companions: true}")
+	}
+	for _, host := range s.hosts {
+		s.awaitRouted(host, green)
+		s.awaitHealthy(host)
+	}
+	s.publishNewHostname(green, "green-alone.example.com")
+	s.expectOnly(green)
+	if addresses := s.publishedAddresses(green); addresses != s.addresses {
+		s.t.Errorf("the addresses have changed from %+v to %+v", s.addresses, addresses)
+	}
+	s.stopLoad()
+}
+
+// shift runs the command on the host that owns no address, so the shift has an effect only if it reaches the whole group.
+func (s *scenario) shift(arguments string) {
+	s.run(s.hosts[1], strings.Fields("clusters shift "+arguments)...)
+}
+
+func (s *scenario) bothClusters(host *lab.Edge) string {
+	return fmt.Sprintf(`
+clusters:
+  - {name: blue, home: true}
+  - {name: green, kubeconfig: %s, namespaces: ["*"]}
+clusterTestNetworks: [%s/32, %s/24]
+reach: {companions: true}`, host.Path(greenKubeconfig), s.network.Client.IPv4, s.network.Local.IPv4(0))
+}

@@ -1,0 +1,204 @@
+package replacement
+
+import (
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	_ "embed" // for application.yaml
+	"encoding/base64"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"headgate/test/cluster/harness"
+	"headgate/test/cni/lab"
+	"headgate/test/pebble"
+	"headgate/test/product"
+)
+
+//go:embed application.yaml
+var application string
+
+// placeholder occupies the first address of the pool while blue's objects get theirs. If headgate allocated the addresses anew for green,
+// they would therefore change.
+const placeholder = `
+apiVersion: v1
+kind: Service
+metadata: {name: a-placeholder}
+spec: {type: LoadBalancer, loadBalancerIP: 10.50.0.150, ports: [{port: 5432}]}`
+
+const (
+	vip             = "10.50.0.200"
+	shopHost        = "shop.example.com"
+	greenKubeconfig = "green.kubeconfig"
+)
+
+// site is the two clusters and the pair of edge hosts.
+type site struct {
+	t       testing.TB
+	labs    map[string]*lab.Lab // by the name of the cluster
+	network *lab.Lab            // for the parts that both clusters share, such as the client
+	// The first host owns all addresses.
+	hosts    []*lab.Edge
+	settings map[*lab.Edge]string // the keys of headgate.yaml that never change
+	proxies  map[*lab.Edge]proxyState
+
+	addresses                        addressesInStatus
+	ingress, route, balancer, sticky target
+}
+
+// newSite starts both clusters with the application, and returns when the edge hosts serve blue. They know nothing of green yet.
+func newSite(t testing.TB, headgate string) *site {
+	first := lab.New(t, lab.Config{Headgate: headgate, Name: blue, CNI: lab.FlannelVXLAN, Rate: 40})
+	s := &site{
+		t: t, network: first, labs: map[string]*lab.Lab{blue: first, green: first.AddCluster(green)},
+		settings: map[*lab.Edge]string{}, proxies: map[*lab.Edge]proxyState{},
+	}
+	acmeSettings, roots := s.startCA()
+	s.addHosts(acmeSettings)
+	first.API.Apply(t, placeholder)
+	s.deploy(blue)
+	for _, host := range s.hosts {
+		host.Start()
+	}
+	s.deploy(green, "--companions")
+	s.awaitAddresses()
+	first.API.Delete(t, placeholder)
+
+	s.ingress = target{kind: "Ingress", address: vip + ":443", url: "https://" + shopHost, certificate: s.awaitCertificate(roots)}
+	s.route = target{kind: "HTTPRoute", address: s.addresses.gateway + ":80", url: "http://api.example.com"}
+	s.balancer = target{kind: "LoadBalancer", address: s.addresses.service + ":5432", url: "http://database", perConnection: true}
+	s.sticky = target{kind: "sticky Ingress", address: vip + ":80", url: "http://cart.example.com"}
+	for _, host := range s.hosts {
+		s.awaitRouted(host, blue)
+		s.awaitHealthy(host)
+		s.proxies[host] = s.proxyState(host)
+	}
+	for _, to := range s.targets() {
+		s.awaitPods(to, blue)
+	}
+	return s
+}
+
+// targets returns one target for each kind of object.
+func (s *site) targets() []target { return []target{s.ingress, s.route, s.balancer} }
+
+// startCA starts an ACME server on the router. It returns the settings for the edge hosts, and the roots for the clients.
+func (s *site) startCA() (string, *x509.CertPool) {
+	pebble.Hurry()
+	pebble.SkipChallenges()
+	router := s.network.Local.IPv4(1).String()
+	ca := pebble.New("", 0)
+	directory, root := ca.Serve(s.t, s.network.Router.Listen(router+":14000"))
+	return fmt.Sprintf("acme: {email: ops@example.com, ca: %q, caFile: %s}\ndns: {servers: [%s]}", directory, s.write(root), router), ca.Roots
+}
+
+// addHosts configures the pair. The first host has many workers, because each worker balances by itself and the shares must still add up.
+// The heartbeat is slow, so that a busy machine moves no address.
+func (s *site) addHosts(acmeSettings string) {
+	key := make([]byte, 32)
+	_, _ = rand.Read(key) // it never fails
+	keyFile := s.write(base64.StdEncoding.AppendEncode(nil, key))
+	for i, host := range []struct{ priority, workers int }{{200, 32}, {100, 2}} {
+		settings := fmt.Sprintf(`
+gossip: {host: edge%d, keyFile: %s, members: [10.50.0.101, 10.50.0.102]}
+vip: {interface: eth0, addresses: [%s], priority: %d, preemptDelay: 0s, heartbeat: 200ms, misses: 25, proxyTimeout: 10s}
+proxy: {mode: managed, stopWithDaemon: true, workerProcesses: %d}
+loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [10.50.0.150-10.50.0.159]}]}
+%s
+publish: {addresses: [%[3]s]}
+`, i+1, keyFile, vip, host.priority, host.workers, acmeSettings)
+		edge := s.network.Local.AddEdge(settings)
+		s.hosts = append(s.hosts, edge)
+		s.settings[edge] = settings
+	}
+}
+
+func (s *site) deploy(cluster string, bootstrapFlags ...string) {
+	l := s.labs[cluster]
+	l.API.InstallGatewayAPI(s.t, harness.Standard, "gatewayclasses", "gateways", "httproutes")
+	l.Bootstrap(s.hosts[0], bootstrapFlags...)
+	l.API.Apply(s.t, application)
+}
+
+// awaitAddresses waits until blue's objects have their addresses, and the first host owns them all.
+func (s *site) awaitAddresses() {
+	s.await(func() error {
+		s.addresses = s.publishedAddresses(blue)
+		owned := s.hosts[0].Namespace.Addresses(s.t, "eth0")
+		for _, address := range []string{s.addresses.ingress, s.addresses.gateway, s.addresses.service} {
+			if !slices.ContainsFunc(owned, func(p netip.Prefix) bool { return p.Addr().String() == address }) {
+				return fmt.Errorf("blue's objects have the addresses %+v, and the first host owns %v", s.addresses, owned)
+			}
+		}
+		return nil
+	})
+}
+
+// awaitCertificate waits until both hosts serve a certificate of the CA, and returns it.
+func (s *site) awaitCertificate(roots *x509.CertPool) (certificate *x509.Certificate) {
+	for _, host := range s.hosts {
+		s.await(func() error {
+			conn := tls.Client(s.network.Client.Connect(host.IPv4.String()+":443"), &tls.Config{ServerName: shopHost, RootCAs: roots})
+			defer func() { _ = conn.Close() }()
+			if err := conn.HandshakeContext(s.t.Context()); err != nil {
+				return err
+			}
+			certificate = conn.ConnectionState().PeerCertificates[0]
+			return nil
+		})
+	}
+	return certificate
+}
+
+// publishNewHostname creates an Ingress in a cluster, and waits until both hosts serve it. That shows that they follow this cluster.
+func (s *site) publishNewHostname(cluster, hostname string) {
+	s.labs[cluster].API.Apply(s.t, ingressFor(hostname))
+	for _, host := range s.hosts {
+		s.await(func() error {
+			_, err := s.getOnce(target{address: host.IPv4.String() + ":80", url: "http://" + hostname})
+			return err
+		})
+	}
+}
+
+func ingressFor(hostname string) string {
+	return fmt.Sprintf(`
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: %[1]s}
+spec:
+  ingressClassName: headgate
+  rules:
+  - host: %[1]s
+    http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: shop, port: {number: 80}}}}]}`, hostname)
+}
+
+// reload replaces the keys about clusters in a host's configuration.
+func (s *site) reload(host *lab.Edge, clusterSettings string) {
+	host.Configure(s.settings[host] + clusterSettings)
+	s.run(host, "reload")
+}
+
+// run runs a command of headgate, which must succeed.
+func (s *site) run(host *lab.Edge, arguments ...string) {
+	s.t.Helper()
+	if output, err := host.Headgate(arguments...); err != nil {
+		s.t.Fatalf("%v\n%s", err, output)
+	}
+}
+
+func (s *site) await(check func() error) {
+	s.t.Helper()
+	s.network.Await(check)
+}
+
+// write saves a temporary file, and returns its path.
+func (s *site) write(content []byte) string {
+	path := filepath.Join(s.t.TempDir(), "file")
+	product.Must(s.t, os.WriteFile(path, content, 0o600))
+	return path
+}

@@ -1,0 +1,114 @@
+package replacement
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/netip"
+
+	"headgate/bench/load"
+	"headgate/gateway/model"
+	"headgate/test/cni/lab"
+)
+
+// target says how a client reaches the application.
+type target struct {
+	kind    string // of the object that publishes it
+	address string // "address:port"
+	url     string
+	// certificate is the only one that the client accepts.
+	certificate *x509.Certificate
+	// perConnection is true for a TCP service, where only a new connection can reach another pod.
+	perConnection bool
+	// cluster, if set, is sent in the header that selects a cluster.
+	cluster string
+	cookies http.CookieJar
+}
+
+// through returns the target at a host's own address instead of the VIP.
+func (to target) through(host *lab.Edge) target {
+	to.address = netip.AddrPortFrom(host.IPv4, netip.MustParseAddrPort(to.address).Port()).String()
+	return to
+}
+
+func (s *site) loadConfig(to target) load.Config {
+	return load.Config{
+		Address: to.address, TLSAddress: to.address, Dial: s.network.Client.Dial, Timeout: lab.ClientTimeout,
+		URL: func(int64) string { return to.url },
+		Wrap: func(transport *http.Transport) http.RoundTripper {
+			transport.DisableKeepAlives = transport.DisableKeepAlives || to.perConnection
+			transport.TLSClientConfig.VerifyConnection = to.verifyCertificate
+			return selectingTransport{Transport: transport, cluster: to.cluster}
+		},
+	}
+}
+
+func (to target) verifyCertificate(state tls.ConnectionState) error {
+	if got := state.PeerCertificates[0]; !got.Equal(to.certificate) {
+		return fmt.Errorf("the certificate has changed to number %x of %q", got.SerialNumber, got.Issuer)
+	}
+	return nil
+}
+
+// selectingTransport adds the header that selects a cluster, unless cluster is empty.
+type selectingTransport struct {
+	*http.Transport
+	cluster string
+}
+
+func (t selectingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if t.cluster != "" {
+		r = r.Clone(r.Context())
+		r.Header.Set(model.ClusterHeader, t.cluster)
+	}
+	return t.Transport.RoundTrip(r)
+}
+
+// newClient returns a client for single requests. The caller closes its idle connections.
+func (s *site) newClient(to target) *http.Client {
+	config := s.loadConfig(to)
+	client := config.Client()
+	client.Transport = config.Wrap(client.Transport.(*http.Transport))
+	client.Jar = to.cookies
+	return client
+}
+
+// get sends one request, and returns which pod has responded.
+func (s *site) get(client *http.Client, to target) (pod lab.Answer, err error) {
+	response := load.Get(s.t.Context(), client, to.url)
+	if response.Err != nil || response.Status != http.StatusOK {
+		return pod, fmt.Errorf("GET at %s: %s", to.address, response)
+	}
+	err = json.Unmarshal([]byte(response.Body), &pod)
+	return pod, err
+}
+
+// getOnce is get over a new connection.
+func (s *site) getOnce(to target) (lab.Answer, error) {
+	client := s.newClient(to)
+	defer client.CloseIdleConnections()
+	return s.get(client, to)
+}
+
+// awaitPods waits until each pod of a cluster has responded.
+func (s *site) awaitPods(to target, cluster string) {
+	s.t.Helper()
+	seen := map[string]bool{}
+	s.await(func() error {
+		for range 20 {
+			pod, err := s.getOnce(to)
+			if err != nil {
+				return err
+			}
+			if pod.Cluster == cluster {
+				seen[pod.Pod] = true
+			}
+			if len(seen) == len(s.labs[cluster].Pods()) {
+				return nil
+			}
+		}
+		return fmt.Errorf("%s at %s: of %s's pods, only these respond: %v", to.kind, to.address, cluster, seen)
+	})
+}
