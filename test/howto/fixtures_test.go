@@ -30,6 +30,7 @@ var fixtures = map[string]func(*host){
 	"grpc-and-websockets": (*host).startGRPCServer,
 	"import-certificates": (*host).startCA,
 	"http3":               (*host).checkHTTP3Support,
+	"replace-a-cluster":   (*host).startSecondCluster,
 
 	"wildcard-certificates": (*host).startCAAndDNSProvider,
 }
