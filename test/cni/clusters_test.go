@@ -1,0 +1,27 @@
+package cni
+
+import (
+	"math"
+	"testing"
+
+	"headgate/test/cni/replacement"
+	"headgate/test/product"
+)
+
+// Clients notice nothing while one cluster replaces another. bench/clusters runs the same scenario, and reports the failover time.
+func TestReplaceACluster(t *testing.T) {
+	product.LookAt(t, "vip", "test/testcluster", "test/testflannel")
+	t.Parallel()
+	result := replacement.Run(t, replacement.Config{Headgate: binary, Faults: true, Failovers: 1})
+	for _, step := range result.Steps {
+		if step.Requests == 0 || len(step.Failures) > 0 || step.Reloads > 0 {
+			t.Errorf("%s: %d failures in %d requests, and %d reloads", step.Name, len(step.Failures), step.Requests, step.Reloads)
+		}
+	}
+	for _, share := range result.Shares {
+		if math.Abs(share.Percent-10) > 2 {
+			t.Errorf("%s: green got %.1f %% of %d requests, want 8 to 12 %%", share.Kind, share.Percent, share.Requests)
+		}
+	}
+	t.Logf("green's shares: %v; failover: %v", result.Shares, result.Failovers)
+}
