@@ -78,7 +78,9 @@ func (g *gatewayWriter) updateStatus(ctx context.Context, d *Desired, o object, 
 	if err := json.Unmarshal(seen.Status, have); err != nil {
 		return 0, fmt.Errorf("decoding the status: %w", err)
 	}
-	if gateway, ok := built.(*snapshot.Gateway); ok && !slices.Equal(gateway.Status.Addresses, ipAddresses(have.Addresses)) {
+	// Addresses that come from the previous home cluster are not in the status until they are written here.
+	gateway, isGateway := built.(*snapshot.Gateway)
+	if isGateway && !gateway.Status.Carried && !slices.Equal(gateway.Status.Addresses, ipAddresses(have.Addresses)) {
 		return 0, nil // the addresses in the status count, and the loop has not seen them yet
 	}
 	want := g.wanted(d, o)
