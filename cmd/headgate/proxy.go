@@ -54,6 +54,7 @@ func commandOf(as unit, cmd *cobra.Command, run func(*cobra.Command, *unitProxy)
 		if err != nil {
 			return err
 		}
+		defer u.control.Close()
 		return failed(run(cmd, u))
 	})
 	configFlags(cmd, "state-dir", "runtime-dir", "log-level", "log-format")

@@ -141,6 +141,7 @@ func (s *site) daemon(stop nginxproc.StopMode) {
 	s.stop = sync.OnceFunc(func() {
 		cancel()
 		running.Wait()
+		s.control.Close()
 		if err := log.Close(); err != nil {
 			s.t.Error(err)
 		}
@@ -323,6 +324,7 @@ func TestRealProxyTwoPushers(t *testing.T) {
 	s.daemon(nginxproc.StopWithDaemon)
 	s.applied("a.test")
 	other := luapush.New(luapush.Config{Socket: s.layout.ControlSocket, Pusher: "other"})
+	defer other.Close()
 	st, err := other.State(t.Context())
 	if err != nil {
 		t.Fatal(err)

@@ -47,6 +47,7 @@ func newGateway(t *testing.T, rate int, settings string) *gateway {
 	t.Cleanup(func() {
 		g.t = t
 		g.Stop()
+		g.control.Close()
 		for _, p := range g.nginx() {
 			_ = syscall.Kill(p.pid, syscall.SIGTERM)
 		}

@@ -249,6 +249,7 @@ func twoDaemons(w *world) {
 
 	// One that has pushed: its state is not ours, ours comes back.
 	rival := luapush.New(luapush.Config{Socket: filepath.Join(w.RuntimeDir, "proxy", "control.sock"), Pusher: "usurper"})
+	defer rival.Close()
 	state := w.mustProxyState()
 	ctx, cancel := context.WithTimeout(w.t.Context(), product.WaitTimeout)
 	defer cancel()

@@ -262,6 +262,7 @@ func startProxy(t *testing.T) *proxy {
 	}
 	product.Run(t, exec.Command(found.Binary, "-p", dir, "-c", conf, "-e", dir+"/error.log"), dir)
 	p.client = luapush.New(luapush.Config{Socket: l.ControlSocket, Timeout: product.WaitTimeout})
+	t.Cleanup(p.client.Close)
 	product.Eventually(t, func() error {
 		_, err := p.client.State(t.Context())
 		return err

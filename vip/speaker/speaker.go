@@ -34,7 +34,6 @@ import (
 	"time"
 
 	"headgate/internal/tick"
-	"headgate/internal/wakeup"
 	"headgate/vip/election"
 	"headgate/vip/grade"
 )
@@ -182,8 +181,6 @@ type Config struct {
 	KernelChanged <-chan struct{} // an address or a link changed
 	// RoutersChanged signals that Routers.Path may give other answers.
 	RoutersChanged <-chan struct{}
-	// Every is tick.Every, whose timer costs an idle process much less than one of Go. If it is nil or fails, Go's timers are used.
-	Every func(ctx context.Context, period time.Duration, f func()) error
 }
 
 // Timing holds the speaker's durations. Zero values get their defaults.
@@ -288,21 +285,19 @@ const conflictBatch = 2 * time.Millisecond
 // the wire and the kernel must live until it has returned. It returns no error: what goes wrong is logged and tried again.
 func (s *Speaker) Run(ctx context.Context) error {
 	defer close(s.ended)
-	var tasks sync.WaitGroup
-	defer tasks.Wait()
-	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	var probes sync.WaitGroup
+	defer probes.Wait()
+	probing, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	s.machine.probe = func(p probe) {
-		tasks.Go(func() {
-			result := p.ask(running, s.config.Wire)
+		probes.Go(func() {
+			result := p.ask(probing, s.config.Wire)
 			select {
 			case s.results <- result:
-			case <-running.Done():
+			case <-probing.Done():
 			}
 		})
 	}
-	ticks := make(chan struct{}, 1) // capacity 1: missed ticks are not made up for
-	tasks.Go(func() { s.sendTicks(running, ticks) })
 	s.machine.begin(time.Now())
 	var stepped time.Time
 	var history owners
@@ -334,7 +329,6 @@ func (s *Speaker) Run(ctx context.Context) error {
 		case c := <-s.commands:
 			c.done <- c.do(time.Now())
 		case <-timer.C:
-		case <-ticks:
 		}
 		now := time.Now()
 		stepped = now
@@ -345,26 +339,7 @@ func (s *Speaker) Run(ctx context.Context) error {
 		if s.machine.stopped {
 			return nil
 		}
-		if wait := next.Sub(now); wait < maxSleep {
-			timer.Reset(wait)
-		} else {
-			timer.Stop() // the next tick is early enough
-		}
-	}
-}
-
-// sendTicks wakes the loop once in maxSleep until ctx ends.
-func (s *Speaker) sendTicks(ctx context.Context, ticks chan struct{}) {
-	if s.config.Every != nil {
-		_ = s.config.Every(ctx, maxSleep, func() { wakeup.Send(ticks) }) // after an error, the loop below takes over
-	}
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.After(maxSleep):
-			wakeup.Send(ticks)
-		}
+		timer.Reset(min(next.Sub(now), tick.Until(maxSleep)))
 	}
 }
 

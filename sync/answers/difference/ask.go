@@ -29,6 +29,7 @@ func Ask(ctx context.Context, runtimeDir string) (Answer, error) {
 // this binary.
 func CompareRunning(ctx context.Context, a Answer, c config.Config, version string) (Report, error) {
 	control := luapush.New(luapush.Config{Socket: assemble.PathsOf(c).ControlSocket})
+	defer control.Close()
 	report, err := Compare(ctx, a, c.Manifests, running{control, c.RuntimeDir}, time.Now())
 	if err == nil && a.Version != version {
 		report.Notes = append(report.Notes, fmt.Sprintf("the daemon is version %s, this binary is %s: what differs between them is shown, too", a.Version, version))

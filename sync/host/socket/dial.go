@@ -73,8 +73,10 @@ func become(owner unix.Stat_t) error {
 // Client speaks HTTP to the socket at path, with a connection for each request. timeout bounds a request with its answer; 0 leaves that to its
 // context. It follows no redirects, which would let the server choose what is asked.
 func Client(path string, timeout time.Duration) *http.Client {
-	dial := func(ctx context.Context) (net.Conn, error) { return Dial(ctx, path) }
-	return &http.Client{Timeout: timeout, CheckRedirect: NoRedirect, Transport: Transport(dial)}
+	return &http.Client{Timeout: timeout, CheckRedirect: NoRedirect, Transport: &http.Transport{
+		DisableKeepAlives: true,
+		DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return Dial(ctx, path) },
+	}}
 }
 
 // NoRedirect is for http.Client.CheckRedirect: see Client.

@@ -63,7 +63,17 @@ func New(c Config) *Client {
 		failFastWhenFull: c.FailFastWhenFull,
 		http: &http.Client{
 			CheckRedirect: socket.NoRedirect,
-			Transport:     socket.Transport(func(ctx context.Context) (net.Conn, error) { return dialWatched(ctx, c.Socket) }),
+			Transport: &http.Transport{
+				DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+					ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+					defer cancel()
+					return dialWatched(ctx, c.Socket)
+				},
+				// nginx closes after each answer. The pool would hold only the unused connections of cancelled
+				// requests, and a worker cannot end while it has one.
+				DisableKeepAlives:  true,
+				DisableCompression: true,
+			},
 		},
 	}
 }
@@ -76,6 +86,9 @@ func randomName() string {
 
 // Pusher is the name under which this client pushes.
 func (c *Client) Pusher() string { return c.pusher }
+
+// Close ends the dials that no request waits for. The client stays usable.
+func (c *Client) Close() { c.http.CloseIdleConnections() }
 
 type answer struct {
 	status int

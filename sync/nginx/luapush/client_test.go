@@ -33,6 +33,7 @@ func serve(t *testing.T, h http.HandlerFunc) *Client {
 	go func() { done <- s.Serve(l) }()
 	c := New(Config{Socket: socket, Pusher: "me", Timeout: 10 * time.Second})
 	t.Cleanup(func() {
+		c.Close()
 		if err := s.Close(); err != nil {
 			t.Error(err)
 		}

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -20,7 +22,7 @@ const (
 	fullPause = 20 * time.Millisecond
 )
 
-// droppedKey is the context key of a *bool that is set if the proxy closes the request's connection unread.
+// droppedKey is the context key of an *atomic.Bool that is set if the proxy closes the request's connection unread.
 type droppedKey struct{}
 
 // retryWhileFull makes a request, and repeats it for as long as workers drop it. That is safe for every call, because no worker
@@ -28,14 +30,14 @@ type droppedKey struct{}
 func (c *Client) retryWhileFull(ctx context.Context, req request) (answer, error) {
 	full := func() (answer, error) { return answer{}, fmt.Errorf("%s %s: %w", req.method, req.path, ErrFull) }
 	for try := 1; ; try++ {
-		dropped := false
+		var dropped atomic.Bool
 		a, err := c.once(context.WithValue(ctx, droppedKey{}, &dropped), req)
 		switch {
 		case err == nil:
 			return a, nil
 		case try > dropsOfAFullProxy && ctx.Err() != nil:
 			return full()
-		case !dropped:
+		case !dropped.Load():
 			return a, err
 		case try < dropsOfAFullProxy:
 			continue
@@ -52,7 +54,7 @@ func (c *Client) retryWhileFull(ctx context.Context, req request) (answer, error
 
 func dialWatched(ctx context.Context, path string) (net.Conn, error) {
 	conn, err := socket.Dial(ctx, path)
-	if dropped, ok := ctx.Value(droppedKey{}).(*bool); ok && err == nil {
+	if dropped, ok := ctx.Value(droppedKey{}).(*atomic.Bool); ok && err == nil {
 		return &watchedConn{Conn: conn, dropped: dropped}, nil
 	}
 	return conn, err
@@ -62,12 +64,16 @@ func dialWatched(ctx context.Context, path string) (net.Conn, error) {
 // handles a request looks different: it has read everything, so the connection ends with a plain EOF.
 type watchedConn struct {
 	net.Conn
-	dropped  *bool
-	answered bool
-	wrote    bool
+	dropped  *atomic.Bool
+	answered atomic.Bool
+
+	writing sync.Mutex
+	wrote   bool
 }
 
 func (c *watchedConn) Write(p []byte) (int, error) {
+	c.writing.Lock()
+	defer c.writing.Unlock()
 	n, err := c.Conn.Write(p)
 	c.wrote = c.wrote || n > 0
 	c.noteError(err)
@@ -76,14 +82,21 @@ func (c *watchedConn) Write(p []byte) (int, error) {
 
 func (c *watchedConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
-	c.answered = c.answered || n > 0
-	c.noteError(err)
+	if n > 0 {
+		c.answered.Store(true)
+	}
+	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
+		c.writing.Lock() // a write that is under way fails too, and must be taken into account
+		defer c.writing.Unlock()
+		c.noteError(err)
+	}
 	return n, err
 }
 
+// noteError needs the lock c.writing.
 func (c *watchedConn) noteError(err error) {
 	unread := errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, io.EOF) && !c.wrote
-	if unread && !c.answered {
-		*c.dropped = true
+	if unread && !c.answered.Load() {
+		c.dropped.Store(true)
 	}
 }

@@ -97,6 +97,7 @@ func newBench(t *testing.T) *bench {
 	}
 	b.client = luapush.New(luapush.Config{Socket: b.path("control.sock"), Timeout: 10 * time.Second})
 	t.Cleanup(func() {
+		b.client.Close()
 		// Again, for a master may have replaced a worker before it was killed itself.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 2*time.Minute)
 		defer cancel()

@@ -74,6 +74,7 @@ func TestHelperLaunch(t *testing.T) {
 		t.Fatal(err)
 	}
 	b := &bench{t: t, dir: dir, inst: inst, client: luapush.New(luapush.Config{Socket: filepath.Join(dir, "control.sock"), Timeout: 10 * time.Second})}
+	defer b.client.Close()
 	if err := b.unit().Launch(t.Context()); err != nil {
 		t.Fatal(err)
 	}

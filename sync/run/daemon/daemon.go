@@ -285,6 +285,9 @@ func (d *daemon) guardFile() string {
 // close gives up what was opened; nothing runs any more.
 func (d *daemon) close() error {
 	var errs []error
+	if d.control != nil {
+		d.control.Close()
+	}
 	if d.stateLog != nil {
 		errs = append(errs, d.stateLog.Close())
 	}

@@ -79,46 +79,16 @@ func becomeGovernor() (*unix.SchedAttr, error) {
 	return usual, nil
 }
 
-// awaitBurst waits until the process takes over half a core for the length of a burst. It returns false if a signal ends the wait.
+// awaitBurst waits until the process has used more CPU time, and reports whether it took over half a core for that.
 func awaitBurst() bool {
-	if sleepUntilBusy() {
-		return true
+	begin, usedBefore := processClock()
+	t := unix.NsecToTimespec(int64(burst))
+	if unix.ClockNanosleep(unix.CLOCK_PROCESS_CPUTIME_ID, 0, &t, nil) != nil {
+		time.Sleep(time.Millisecond) //nolint:forbidigo // never spin at this priority
 	}
-	time.Sleep(time.Millisecond) //nolint:forbidigo // never spin at this priority
-	return false
+	end, used := processClock()
+	return 2*(used-usedBefore) > end-begin
 }
-
-// sleepUntilBusy looks like one long system call to Go's runtime, although the thread wakes after each burst of CPU time. Whenever a
-// blocking call begins, the runtime's monitor thread polls for 10 ms, which takes about 60 wake-ups. An idle host would pay for that
-// several times a second.
-//
-// Between enterSyscall and exitSyscall, the code must neither allocate nor grow the stack.
-//
-//go:nosplit
-//go:norace
-func sleepUntilBusy() (busy bool) {
-	length := unix.NsecToTimespec(int64(burst))
-	enterSyscall()
-	for !busy {
-		begin, usedBefore := processClock()
-		_, _, errno := syscall.RawSyscall(unix.SYS_CLOCK_NANOSLEEP, unix.CLOCK_PROCESS_CPUTIME_ID, 0, uintptr(unsafe.Pointer(&length)))
-		if errno != 0 {
-			break
-		}
-		end, used := processClock()
-		busy = 2*(used-usedBefore) > end-begin
-	}
-	exitSyscall()
-	return busy
-}
-
-// syscall.Syscall calls these two around each system call. The runtime keeps them available to other packages (go.dev/issue/67401).
-
-//go:linkname enterSyscall runtime.entersyscall
-func enterSyscall()
-
-//go:linkname exitSyscall runtime.exitsyscall
-func exitSyscall()
 
 func demote(usual *unix.SchedAttr) {
 	scheduling.Lock()

@@ -21,7 +21,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"headgate/internal/tick"
 	"headgate/sync/api/vipclient"
 	"headgate/sync/backend/noderoutes"
 	"headgate/sync/component"
@@ -246,7 +245,6 @@ func (p *Process) openSpeaker() error {
 		KeepFlows: p.flows.lasts(), Kept: p.flows.kept(), Share: p.flows.share,
 		Routers: p.routers, RoutersChanged: p.routers.changed, Serve: p.serve, Resumed: p.routers.resumed,
 		MemberEvents: p.memberEvents, Conflicts: p.wire.conflicts, Health: p.health, KernelChanged: p.addresses.Changes(),
-		Every: tick.Every,
 	})
 	return err
 }
@@ -365,6 +363,9 @@ func (p *Process) close() error {
 	}
 	if p.routes != nil {
 		p.routes.Close()
+	}
+	if p.proxy != nil {
+		p.proxy.close()
 	}
 	if p.socket != nil {
 		errs = append(errs, p.socket.Close())

@@ -27,6 +27,7 @@ type proxyCheck struct {
 	state   func(ctx context.Context) (luapush.State, error)
 	echo    func(ctx context.Context) (echoer, error) // nil: only the state is polled
 	every   func(ctx context.Context, period time.Duration, f func()) error
+	close   func()
 	timeout time.Duration // after which a silent proxy counts as hung
 	look    func(pids []int) condition
 	veto    func() string // why this host must not serve although its proxy can; "" when it may
@@ -55,7 +56,7 @@ const (
 func newProxyCheck(c config.Config, log *slog.Logger) *proxyCheck {
 	client := luapush.New(luapush.Config{Socket: assemble.PathsOf(c).ControlSocket, Timeout: questionLimit, FailFastWhenFull: true})
 	p := &proxyCheck{
-		log: log, state: client.State, timeout: time.Duration(c.VIP.ProxyTimeout), look: diagnose,
+		log: log, state: client.State, close: client.Close, timeout: time.Duration(c.VIP.ProxyTimeout), look: diagnose,
 		every: tick.Every, veto: func() string { return "" },
 	}
 	if p.timeout >= 2*echoEvery { // echoes are too far apart for a shorter one

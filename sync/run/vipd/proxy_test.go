@@ -43,7 +43,7 @@ func serving() luapush.State {
 
 func check(f *fakeProxy, look condition) *proxyCheck {
 	return &proxyCheck{
-		log: slog.New(slog.DiscardHandler), state: f.ask, timeout: 100 * time.Millisecond,
+		log: slog.New(slog.DiscardHandler), state: f.ask, close: func() {}, timeout: 100 * time.Millisecond,
 		look: func([]int) condition { return look }, veto: func() string { return "" },
 	}
 }

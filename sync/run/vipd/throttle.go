@@ -4,7 +4,6 @@ import (
 	"runtime"
 	"runtime/debug"
 	"sync"
-	"syscall"
 	"time"
 	"unsafe"
 
@@ -62,20 +61,16 @@ func (r *throttle) yield() {
 	r.used = used
 }
 
-// processClock returns the monotonic time and the CPU time of the process. It does not involve Go's runtime: see sleepUntilBusy.
-//
-//go:nosplit
-//go:norace
 func processClock() (now, used time.Duration) {
 	return timeOf(unix.CLOCK_MONOTONIC), timeOf(unix.CLOCK_PROCESS_CPUTIME_ID)
 }
 
-//go:nosplit
-//go:norace
-func timeOf(clock uintptr) time.Duration {
+func timeOf(clock int32) time.Duration {
 	var t unix.Timespec
-	_, _, _ = syscall.RawSyscall(unix.SYS_CLOCK_GETTIME, clock, uintptr(unsafe.Pointer(&t)), 0) // both clocks always exist
-	return time.Duration(t.Sec)*time.Second + time.Duration(t.Nsec)
+	if err := unix.ClockGettime(clock, &t); err != nil {
+		return 0 // both clocks always exist
+	}
+	return time.Duration(t.Nano())
 }
 
 // rawSleep sleeps without telling Go's scheduler, which would run other goroutines on this core meanwhile.

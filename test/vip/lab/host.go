@@ -53,6 +53,7 @@ func newHost(t testing.TB, l *Lab, name string, number int) *Host {
 	if l.config.Proxy != nil {
 		l.config.Proxy.copyTo(t, h.dir)
 		h.control = luapush.New(luapush.Config{Socket: filepath.Join(h.dir, "run", "proxy", "control.sock"), Timeout: time.Second})
+		t.Cleanup(h.control.Close)
 	}
 	return h
 }

@@ -1,0 +1,36 @@
+package luapush
+
+import (
+	"context"
+	"io"
+	"net"
+	"net/http"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// A worker cannot end while it waits for the first request of a connection.
+func TestACancelledRequestLeavesNoConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := New(Config{Socket: "control.sock"})
+		defer client.Close()
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		ours, proxy := net.Pipe()
+		connected := make(chan struct{})
+		client.http.Transport.(*http.Transport).DialContext = func(context.Context, string, string) (net.Conn, error) {
+			cancel()
+			<-connected
+			return ours, nil
+		}
+		if _, err := client.State(ctx); err == nil {
+			t.Error("the cancelled request succeeded")
+		}
+		close(connected)
+		_ = proxy.SetReadDeadline(time.Now().Add(time.Second))
+		if _, err := io.ReadAll(proxy); err != nil {
+			t.Errorf("the unused connection stays open: %v", err)
+		}
+	})
+}
