@@ -41,6 +41,9 @@ func Comparison(w io.Writer, r comparison.Report) error {
 	if r.Unselected > 0 {
 		p.line("skipped", "responses that did not depend on the cluster, such as redirects, refusals and cached pages: %d", r.Unselected)
 	}
+	if len(r.Untested) > 0 {
+		p.line("untested", "%s; for a Gateway or class with its own address, repeat with --new ADDRESS", strings.Join(r.Untested, ", "))
+	}
 	if r.Alike > 0 {
 		p.line("alike", "with status %s", tally(r.Statuses))
 	}

@@ -2,7 +2,9 @@ package comparison
 
 import (
 	"context"
+	"maps"
 	"net/http"
+	"slices"
 )
 
 // noSuchCluster cannot be the name of a cluster, because of its underscores.
@@ -16,4 +18,15 @@ func (r *run) selectsCluster(ctx context.Context, q request, status int) bool {
 	nowhere.cluster = noSuchCluster
 	control := r.ask(ctx, &nowhere, q)
 	return control.status >= http.StatusInternalServerError && control.status != status
+}
+
+// untestedObjects lists the objects of which no request has reached the two clusters.
+func untestedObjects(requests []request, verdicts []*verdict) []string {
+	tested := map[string]bool{}
+	for i, v := range verdicts {
+		if object := requests[i].object; v != nil && object != "" {
+			tested[object] = tested[object] || len(v.findings) > 0 || v.status != 0 && !v.unselected
+		}
+	}
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(tested)), func(object string) bool { return tested[object] })
 }

@@ -18,7 +18,12 @@ func TestClustersAreAlikeOnlyIfTheHeaderSelectsThem(t *testing.T) {
 	o := options(gateway, gateway)
 	o.OldCluster, o.NewCluster = "blue", "green"
 	for path, want := range map[string][3]int{"/same": {1, 0, 0}, "/differs": {0, 1, 0}, "/header-ignored": {0, 0, 1}, "/down": {0, 0, 1}} {
-		r := compared(t, o, get(plain, path))
+		asked := get(plain, path)
+		asked.object = "Ingress shop/web"
+		r := compared(t, o, asked)
+		if len(r.Untested) != r.Unselected {
+			t.Errorf("%s: the untested objects are %v, with %d unselected requests", path, r.Untested, r.Unselected)
+		}
 		if got := [3]int{r.Alike, r.Different, r.Unselected}; got != want {
 			t.Errorf("%s: alike, different and unselected are %v, want %v", path, got, want)
 		}

@@ -65,7 +65,11 @@ func Run(ctx context.Context, p *Plan, o Options) (Report, error) {
 	} else if o.Old == o.New {
 		p.Note("both addresses are the same, so this proves nothing")
 	}
-	report := summarize(requests, r.all(ctx, requests), o.Ignore)
+	verdicts := r.all(ctx, requests)
+	report := summarize(requests, verdicts, o.Ignore)
+	if o.NewCluster != "" {
+		report.Untested = untestedObjects(requests, verdicts)
+	}
 	if left := len(requests) - report.Requests; left > 0 {
 		p.Note("interrupted; requests that were not compared: %d", left)
 	}

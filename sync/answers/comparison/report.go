@@ -18,6 +18,8 @@ type Report struct {
 	Unanswered int `json:"unanswered"`
 	// Unselected counts the requests that prove nothing about two clusters, because the response did not depend on the selected one.
 	Unselected int `json:"unselected,omitempty"`
+	// Untested lists the objects that have only such requests.
+	Untested []string `json:"untested,omitempty"`
 	// Statuses counts the requests that were answered alike, by status. Nothing but 404 proves little.
 	Statuses map[int]int `json:"statuses"`
 	// Differences has the gravest cause first.
