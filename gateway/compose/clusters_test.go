@@ -33,7 +33,8 @@ func newTwoClusters(t *testing.T) *twoClusters {
 
 func (c *twoClusters) routeToWeb(name, annotations string) {
 	c.blue.Apply("Ingress shop/"+name, fmt.Sprintf(`{metadata: {annotations: {%s}}, spec: {ingressClassName: edge, rules: [
-  {host: %s.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, annotations, name))
+  {host: %s.test,
+   http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, annotations, name))
 }
 
 func setWebEndpoint(w *composetest.World, address string) {

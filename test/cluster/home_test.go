@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -37,6 +38,16 @@ apiVersion: v1
 kind: Secret
 metadata: {name: users}
 stringData: {auth: "ada:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: GatewayClass
+metadata: {name: headgate}
+spec: {controllerName: headgate.io/ingress}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: edge}
+spec: {gatewayClassName: headgate, listeners: [{name: tcp, protocol: TCP, port: 7000}]}
 `
 
 // namedPod responds with its name.
@@ -124,6 +135,18 @@ func loadBalancerStatus(t *testing.T, c *harness.Cluster) string {
 	return service.Status.LoadBalancer.String()
 }
 
+// awaitGatewayAddress returns the address in the Gateway's status, once it has one.
+func awaitGatewayAddress(t *testing.T, c *harness.Cluster) (address string) {
+	t.Helper()
+	const path = "/apis/gateway.networking.k8s.io/v1/namespaces/default/gateways/edge"
+	product.Until(t, "the Gateway has an address", func() bool {
+		text, _ := c.Client.Discovery().RESTClient().Get().AbsPath(path).DoRaw(t.Context())
+		address = regexp.MustCompile(`192\.0\.2\.\d+`).FindString(string(text))
+		return address != ""
+	})
+	return address
+}
+
 func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 	t.Parallel()
 	const (
@@ -133,6 +156,9 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 		common   = "manifests: []\nloadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [192.0.2.20-192.0.2.29]}]}\n"
 	)
 	blue, green := harness.Start(t), harness.Start(t)
+	for _, c := range []*harness.Cluster{blue, green} {
+		c.InstallGatewayAPI(t, harness.Standard, "gatewayclasses", "gateways")
+	}
 	site := homeBasics + product.Class("headgate") + fmt.Sprintf(homeIngress, "cart", sticky)
 	web := product.Service{Name: "web"}
 	blue.Apply(t, site+fmt.Sprintf(homeIngress, "admin", password)+web.At(namedPod(t, "blue", "10.244.71.1"))+
@@ -145,6 +171,7 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 	e := homeEdge{product.NewGateway(t, both), t}
 	e.Start()
 	product.Mentions(t, address, func() string { return loadBalancerStatus(t, blue) })
+	gatewayAddress := awaitGatewayAddress(t, blue)
 	e.Settle(t)
 
 	t.Log("neither the command nor a reload gives up a check")
@@ -154,6 +181,13 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 	e.Configure(both)
 	green.Apply(t, fmt.Sprintf(homeIngress, "admin", password))
 	e.command("clusters home green --dry-run", 0, "nothing would change")
+
+	t.Log("green's kubeconfig in the place of blue's does not change the home")
+	ofBlue := product.Read(t, blue.KubeconfigPath)
+	product.Must(t, os.WriteFile(blue.KubeconfigPath, []byte(product.Read(t, green.KubeconfigPath)), 0o600))
+	e.Await(t, "the file is refused", func(s admin.Status) bool { return strings.Contains(s.Source.Error, "API server of cluster green") })
+	e.awaitAnswer("/cart", "blue")
+	product.Must(t, os.WriteFile(blue.KubeconfigPath, []byte(ofBlue), 0o600))
 
 	t.Log("after a restart without blue, shifts and green's endpoints are still applied")
 	blue.Kill(t)
@@ -175,6 +209,9 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 	stop := e.keepSession(cookie, "green-2")
 	e.command("clusters home green", 0, "green is the home now")
 	product.Mentions(t, address, func() string { return loadBalancerStatus(t, green) })
+	if got := awaitGatewayAddress(t, green); got != gatewayAddress {
+		t.Errorf("the Gateway has the address %s in green, want %s", got, gatewayAddress)
+	}
 	product.Mentions(t, green.URL, func() string { return e.Output("check") })
 	e.Configure(onlyGreen)
 	e.command("reload", 0, "kubeconfig")

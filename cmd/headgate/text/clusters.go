@@ -43,6 +43,9 @@ func Clusters(w io.Writer, o clusters.Overview) error {
 		} else {
 			p.line("PROBLEM", "host %s does not apply these shares: %s", host.Name, host.Error)
 		}
+		for _, warning := range host.Warnings {
+			p.line("warning", "host %s: %s", host.Name, warning)
+		}
 	}
 	return p.write(w)
 }

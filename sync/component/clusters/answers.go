@@ -15,7 +15,7 @@ type Overview struct {
 	Clusters []Details `json:"clusters"`
 	// Shifted is the time of the last shift. It is missing while the weights of the configuration file apply.
 	Shifted time.Time `json:"shifted,omitzero"`
-	// Hosts are the other hosts of the group that are alive.
+	// Hosts are the other hosts of the group.
 	Hosts []Partner `json:"hosts,omitempty"`
 }
 
@@ -58,6 +58,8 @@ type Partner struct {
 	Name string `json:"name"`
 	// Error says why the host does not apply the same shares as this one. It is empty if it does.
 	Error string `json:"error,omitempty"`
+	// Warnings name the clusters that the host lacks, or has a problem with.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // Shift is the body of POST /clusters/shift. The response is the Overview once the shift is in force. A shift that needs Force is refused

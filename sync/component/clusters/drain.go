@@ -1,6 +1,7 @@
 package clusters
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -66,7 +67,7 @@ func (m *Manager) drain(ctx context.Context, in drainInput) (Drain, error) {
 		return Drain{}, api.Errorf(http.StatusNotFound, "there is no cluster %q: `headgate clusters` lists them", in.Name)
 	}
 	if run, c := m.servedCluster(in.Name); c != nil {
-		if why := whyNeverDrains(run.Result, c); why != "" {
+		if why := cmp.Or(whyNeverDrains(run.Result, c), whyStillNeeded(run, c)); why != "" {
 			return Drain{}, api.Errorf(http.StatusConflict, "%s", why)
 		}
 	}
@@ -105,13 +106,17 @@ func whyNeverDrains(r *compose.Result, c *snapshot.Cluster) string {
 	if len(alone) == 0 {
 		return ""
 	}
-	const mostListed = 5
-	names := slices.Sorted(maps.Keys(alone))
-	if len(names) > mostListed {
-		names = append(names[:mostListed], fmt.Sprintf("and %d more", len(names)-mostListed))
-	}
 	return fmt.Sprintf("cluster %s is the home, and only the home serves %s: choose another home with `headgate clusters home` first",
-		c.Name, strings.Join(names, ", "))
+		c.Name, firstFew(slices.Sorted(maps.Keys(alone))))
+}
+
+// whyStillNeeded finds a standby that has taken over a Service. That Service may be quiet now, but would fail without the cluster.
+func whyStillNeeded(run *component.Sync, c *snapshot.Cluster) string {
+	others := slices.DeleteFunc(slices.Clone(run.Objects.Clusters), func(other *snapshot.Cluster) bool { return other == c })
+	if lost := newCoverage(run).lostWith(others); len(lost) > 0 {
+		return fmt.Sprintf("cluster %s is the only one that can serve %s: deploy them in another cluster first", c.Name, firstFew(lost))
+	}
+	return ""
 }
 
 func (m *Manager) drainHandler() http.Handler {
@@ -123,11 +128,11 @@ func (m *Manager) drainHandler() http.Handler {
 func (m *Manager) drainOfPartners(ctx context.Context, cluster string) []HostDrain {
 	var mu sync.Mutex // guards byName
 	byName := m.silentHosts(ctx)
-	partners := m.askPartners(ctx, func(ctx context.Context, host string) error {
-		out, err := group.Ask[HostDrain](ctx, m.host.Channel(drainTopic), host, group.Message[string]{Head: cluster})
+	partners := m.askPartners(ctx, func(ctx context.Context, p *Partner) error {
+		out, err := group.Ask[HostDrain](ctx, m.host.Channel(drainTopic), p.Name, group.Message[string]{Head: cluster})
 		mu.Lock()
 		defer mu.Unlock()
-		byName[host] = out.Head
+		byName[p.Name] = out.Head
 		return err
 	})
 	for _, p := range partners {

@@ -24,7 +24,7 @@ func (m *Manager) drainHere(ctx context.Context, name string) HostDrain {
 		h.Error = fmt.Sprintf("it has not applied a configuration with cluster %s: see `headgate status` on that host", name)
 		return h
 	}
-	if h.Error = whyNeverDrains(run.Result, c); h.Error != "" {
+	if h.Error = cmp.Or(whyNeverDrains(run.Result, c), whyStillNeeded(run, c)); h.Error != "" {
 		return h
 	}
 	addresses := backendAddresses(run, c)

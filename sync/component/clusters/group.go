@@ -15,6 +15,7 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/internal/tick"
 	"headgate/sync/api"
+	"headgate/sync/config"
 	"headgate/sync/gossip"
 	"headgate/sync/group"
 )
@@ -40,6 +41,20 @@ type response struct {
 	Record Record `json:"record"`
 	// Serves is the fingerprint of what the host's proxy serves.
 	Serves string `json:"serves"`
+	// Troubled has each cluster that the host lists, and says whether the host has a problem with it.
+	Troubled map[string]bool `json:"troubled,omitempty"`
+}
+
+func (r response) warnings(clusters []config.Cluster) []string {
+	var warnings []string
+	for _, c := range clusters {
+		if troubled, listed := r.Troubled[c.Name]; !listed {
+			warnings = append(warnings, "its configuration has no cluster "+c.Name)
+		} else if troubled {
+			warnings = append(warnings, "it has a problem with cluster "+c.Name+"; run `headgate clusters` there")
+		}
+	}
+	return warnings
 }
 
 // fingerprint is equal for hosts that divide traffic alike. A cluster without traffic does not count, so hosts can add it one by one.
@@ -81,7 +96,11 @@ func (m *Manager) groupHandler() http.Handler {
 			return group.Message[response]{Error: m.objection(in.Head.Record)}
 		}
 		m.adopt(in.Head.Record)
-		return group.Message[response]{Head: response{Record: m.Record(), Serves: m.servedFingerprint()}}
+		out := response{Record: m.Record(), Serves: m.servedFingerprint(), Troubled: map[string]bool{}}
+		for _, c := range m.states() {
+			out.Troubled[c.Name] = len(c.Problems) > 0
+		}
+		return group.Message[response]{Head: out}
 	})
 }
 
@@ -98,7 +117,7 @@ func (m *Manager) adopt(other Record) {
 }
 
 // askPartners calls ask for all other hosts at once, and returns their errors.
-func (m *Manager) askPartners(ctx context.Context, ask func(ctx context.Context, host string) error) []Partner {
+func (m *Manager) askPartners(ctx context.Context, ask func(context.Context, *Partner) error) []Partner {
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
 	hosts, err := m.channel.Members(ctx)
@@ -110,7 +129,7 @@ func (m *Manager) askPartners(ctx context.Context, ask func(ctx context.Context,
 	for i, host := range slices.Sorted(slices.Values(hosts)) {
 		partners[i].Name = host
 		asking.Go(func() {
-			if err := ask(ctx, host); err != nil {
+			if err := ask(ctx, &partners[i]); err != nil {
 				partners[i].Error = err.Error()
 			}
 		})
@@ -121,17 +140,18 @@ func (m *Manager) askPartners(ctx context.Context, ask func(ctx context.Context,
 
 // exchange sends the record to the other hosts, and reports those that do not serve what it says.
 func (m *Manager) exchange(ctx context.Context) []Partner {
-	return m.askPartners(ctx, func(ctx context.Context, host string) error {
-		out, err := group.Ask[response](ctx, m.channel, host, group.Message[request]{Head: request{Record: m.Record()}})
+	return m.askPartners(ctx, func(ctx context.Context, p *Partner) error {
+		out, err := group.Ask[response](ctx, m.channel, p.Name, group.Message[request]{Head: request{Record: m.Record()}})
 		if err != nil {
 			return err
 		}
 		m.adopt(out.Head.Record)
 		m.heardPartner.Store(true)
+		p.Warnings = out.Head.warnings(m.state.Load().clusters)
 		// A host that lists no clusters serves only the home of its file.
 		serves := cmp.Or(out.Head.Serves, Record{}.HomeAmong(m.state.Load().clusters))
 		if serves != m.wantedFingerprint() {
-			return fmt.Errorf("it divides the traffic differently: run `headgate clusters` on %s, and compare the key clusters on both hosts", host)
+			return fmt.Errorf("it divides the traffic differently: run `headgate clusters` on %s, and compare the two configurations", p.Name)
 		}
 		return nil
 	})

@@ -61,7 +61,8 @@ func newEdgeHost(t *testing.T, name, greenEndpoints string) *edgeHost {
 
 func (h *edgeHost) boot(t *testing.T, name string) {
 	t.Helper()
-	m := newManager(&component.Host{Name: name, Config: h.config, Log: slog.New(slog.DiscardHandler)}, h)
+	current := func() *config.Config { return &h.config }
+	m := newManager(&component.Host{Name: name, Config: h.config, CurrentConfig: current, Log: slog.New(slog.DiscardHandler)}, h)
 	h.Manager = m
 	if err := m.start(t.Context()); err != nil {
 		t.Fatal(err)
@@ -209,5 +210,61 @@ func TestAShiftAppliesAlthoughItCannotBeStored(t *testing.T) {
 		if problems := strings.Join(a.states()[1].Problems, "\n"); !strings.Contains(problems, "cannot be stored") {
 			t.Errorf("the status does not report it: %q", problems)
 		}
+	})
+}
+
+func TestADamagedRecordIsAProblemUntilItIsReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newEdgeHost(t, "a", greenPod)
+		b := newEdgeHost(t, "b", greenPod)
+		if err := os.WriteFile(recordFile(b.config.StateDir), []byte("{"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		b.boot(t, "b")
+		b.boot(t, "b") // another restart does not hide it
+		a.partner = b
+		if got := a.Overview(t.Context()).Hosts[0].Warnings; len(got) != 1 || !strings.Contains(got[0], "problem with cluster blue") {
+			t.Errorf("the partner's warnings are %q, and its problems %q", got, b.states()[0].Problems)
+		}
+		a.shiftToGreen(t, 10)
+		if got := b.states()[0].Problems; len(got) > 0 {
+			t.Errorf("the problem has stayed: %q", got)
+		}
+	})
+}
+
+func TestAStandbyThatServesAloneHasNotDrained(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newEdgeHost(t, "a", "")
+		if _, err := a.Shift(t.Context(), Shift{Percent: map[string]int{"green": 100}, Standby: []string{"blue"}}); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := a.drain(t.Context(), drainInput{Name: "blue"}); err == nil || !strings.Contains(err.Error(), "can serve shop/web") {
+			t.Errorf("got %v, want an error that names shop/web", err)
+		}
+	})
+}
+
+func TestAHostThatMissedTheWholeMoveLearnsItsResult(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newEdgeHost(t, "a", greenPod)
+		b := newEdgeHost(t, "b", greenPod)
+		a.shiftToGreen(t, 100)
+		err := a.Update(t.Context(), func(r *Record) error {
+			r.Home = "green"
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		a.configure(&config.Config{StateDir: a.config.StateDir})
+		b.partner = a
+		b.exchange(t.Context())
+		if r := b.Record(); r.Home != "green" || r.sharesIn("", b.config.Clusters)["blue"].InUse() {
+			t.Errorf("the host returns to blue: %+v", r)
+		}
+
+		a.configure(&a.config) // the next move starts from the file
+		a.expectGreen(t, 0)
 	})
 }

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"path/filepath"
-	"slices"
 	"time"
 
 	"headgate/gateway/snapshot"
@@ -62,43 +60,7 @@ func (m *Manager) Home() string {
 
 // homeOf returns the name of the cluster that a snapshot was read from.
 func (s *state) homeOf(base *snapshot.Snapshot) string {
-	for _, c := range s.clusters {
-		if path, err := filepath.Abs(c.Kubeconfig); err == nil && path == base.Kubeconfig {
-			return c.Name
-		}
-	}
-	return s.record.HomeAmong(s.clusters)
-}
-
-// duplicateOf names the home or the earlier cluster to which a member's kubeconfig leads by mistake, or returns "". Such a member would
-// pass every test, and its traffic would end when the "old" cluster is deleted.
-func (s *state) duplicateOf(one *member, home string, ofHome *snapshot.Snapshot) string {
-	objects := one.endpoints.Load().Objects
-	if sameCluster(objects, ofHome) {
-		return home
-	}
-	for _, name := range s.record.Order {
-		if name == one.name {
-			break
-		}
-		if other := s.members[name]; other != nil && sameCluster(objects, other.endpoints.Load().Objects) {
-			return name
-		}
-	}
-	return ""
-}
-
-// sameCluster also compares addresses, because a cluster that was restored from another one's etcd has the same UIDs.
-func sameCluster(a, b *snapshot.Snapshot) bool {
-	if len(a.Nodes) > 0 && len(b.Nodes) > 0 {
-		return a.Nodes[0].UID == b.Nodes[0].UID && slices.Equal(a.Nodes[0].InternalIPs, b.Nodes[0].InternalIPs)
-	}
-	if len(a.Services) == 0 {
-		return false
-	}
-	services, _ := snapshot.KindNamed("Service")
-	twin := services.Find(b, a.Services[0].Key)
-	return twin != nil && twin.Metadata().UID == a.Services[0].UID
+	return cmp.Or(s.ownerOf(base.Kubeconfig), s.record.HomeAmong(s.clusters))
 }
 
 // awaitFirstReading holds the first sync run back for a moment. The proxy may have newer endpoints than the stored copies, and the group

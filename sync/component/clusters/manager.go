@@ -49,6 +49,8 @@ type state struct {
 	members      map[string]*member
 	record       Record
 	saveError    error
+	// setAside is true if a damaged record was found. It matters until there is a numbered record again.
+	setAside bool
 }
 
 func newManager(h *component.Host, channel group.Channel) *Manager {
@@ -63,9 +65,10 @@ func newManager(h *component.Host, channel group.Channel) *Manager {
 func (m *Manager) start(context.Context) error {
 	stored, err := statefile.Load(recordFile(m.host.Config.StateDir), statefile.JSON[storedRecord])
 	if err != nil {
-		m.log.Error("the stored shares are damaged: the configuration file applies, unless another host of the group has them", "err", err)
+		m.log.Error("the stored shares and home are damaged: the configuration file applies, unless another host has them", "err", err)
 	}
-	before := &state{record: stored.Record}
+	_, missing := os.Stat(statefile.Aside(recordFile(m.host.Config.StateDir)))
+	before := &state{record: stored.Record, setAside: err != nil || missing == nil}
 	for _, name := range stored.Configured {
 		before.clusters = append(before.clusters, config.Cluster{Name: name})
 	}
@@ -81,11 +84,7 @@ func (m *Manager) configure(c *config.Config) {
 		if len(s.clusters)+len(c.Clusters) == 0 {
 			return false
 		}
-		for _, old := range s.clusters {
-			if !isListed(c.Clusters, old.Name) {
-				s.record.forget(old.Name)
-			}
-		}
+		s.record.follow(s.clusters, c.Clusters)
 		s.clusters = c.Clusters
 		s.testNetworks = c.ClusterTestNetworks
 		s.members = m.membersFor(c, s.members)

@@ -48,6 +48,8 @@ type endpoints struct {
 	Read       time.Time          `json:"read"` // zero if the cluster was never read
 	Objects    *snapshot.Snapshot `json:"objects"`
 	APIServers []netip.Addr       `json:"apiServers,omitempty"`
+	// Server is the result of digestOfServer for the URL in the kubeconfig.
+	Server string `json:"server,omitempty"`
 	// live is false for a stored copy.
 	live bool
 }
@@ -80,7 +82,9 @@ func (m *Manager) newMember(c *config.Config, cluster config.Cluster, previous *
 		name: cluster.Name, kubeconfig: cluster.Kubeconfig, identity: identityOf(c, cluster),
 		folder: memberFolder(c.StateDir, cluster.Name), log: m.log.With("cluster", cluster.Name), unsaved: make(chan struct{}, 1),
 	}
-	features := slices.DeleteFunc(c.Features(), func(f snapshot.Feature) bool { return f != snapshot.NodeAddresses && f != snapshot.PodBlocks })
+	features := slices.DeleteFunc(c.Features(), func(f snapshot.Feature) bool {
+		return f != snapshot.NodeAddresses && f != snapshot.PodBlocks
+	})
 	var err error
 	next.source, err = kubewatch.New(kubewatch.Config{
 		Kubeconfig: cluster.Kubeconfig, Namespaces: WatchedNamespaces(c, cluster), Features: features, EndpointsOnly: true,
@@ -89,6 +93,7 @@ func (m *Manager) newMember(c *config.Config, cluster config.Cluster, previous *
 	if err != nil {
 		return nil, fmt.Errorf("watch cluster %s: %w", cluster.Name, err)
 	}
+	next.source.VetWith(m.VetKubeconfig)
 	next.guard = lossguard.New(lossguard.Config{
 		Source: next.source, Relist: next.source.Relist, Limits: assemble.LossGuard(*c),
 		Signs: func() lossguard.Signs { return assemble.ClusterSigns(next.source.Health()) },
@@ -145,7 +150,10 @@ func (m *member) run(ctx context.Context, changed func()) {
 		case <-m.guard.Changed():
 		}
 		if objects, complete := m.guard.Snapshot(); complete {
-			m.endpoints.Store(&endpoints{Read: time.Now(), Objects: objects, APIServers: m.source.APIServers(), live: true})
+			_, server := m.source.Kubeconfig()
+			m.endpoints.Store(&endpoints{
+				Read: time.Now(), Objects: objects, APIServers: m.source.APIServers(), Server: digestOfServer(server), live: true,
+			})
 			wakeup.Send(m.unsaved)
 			changed()
 		}

@@ -3,6 +3,7 @@ package clusters
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"headgate/gateway/snapshot"
@@ -13,11 +14,22 @@ import (
 func (m *Manager) Overview(ctx context.Context) Overview {
 	var o Overview
 	if len(m.state.Load().clusters) > 0 {
-		o.Hosts = m.exchange(ctx)
+		o.Hosts = m.partners(ctx)
 	}
 	o.Clusters = m.Details()
 	o.Shifted = m.Record().Shifted
 	return o
+}
+
+// partners describes the other hosts, including those that are down.
+func (m *Manager) partners(ctx context.Context) []Partner {
+	partners := m.exchange(ctx)
+	for _, name := range slices.Sorted(maps.Keys(m.silentHosts(ctx))) {
+		if !slices.ContainsFunc(partners, func(p Partner) bool { return p.Name == name }) {
+			partners = append(partners, Partner{Name: name, Error: "it is down or cut off; it follows when it returns, if it lists the clusters"})
+		}
+	}
+	return partners
 }
 
 // Details describes the clusters without asking another host. It looks at every served Service.
@@ -65,6 +77,10 @@ func (m *Manager) stateOf(s *state, c *snapshot.Cluster) admin.Cluster {
 	out := admin.Cluster{Name: c.Name, Home: c.Home, Weight: int(c.Share.Weight), Standby: c.Share.Standby, InUse: c.InUse()}
 	if s.saveError != nil && out.InUse {
 		out.Problems = append(out.Problems, fmt.Sprintf("its share cannot be stored for the next restart: %v", s.saveError))
+	}
+	if s.setAside && s.record.Number == 0 && out.InUse {
+		out.Problems = append(out.Problems, "its share and the home come from the configuration file, because the stored record was damaged: "+
+			"start another host of the group, or repeat `headgate clusters shift` and `headgate clusters home`")
 	}
 	one := s.members[c.Name]
 	if one == nil {

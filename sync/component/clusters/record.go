@@ -54,6 +54,9 @@ func recordFile(stateDir string) string { return filepath.Join(Folder(stateDir),
 // ReadRecord reads this host's record without a daemon. If there is none, it returns the zero value.
 func ReadRecord(stateDir string) (Record, error) {
 	stored, err := statefile.Read(recordFile(stateDir), statefile.JSON[storedRecord])
+	if stored.Record.isFinished(len(stored.Configured)) {
+		return Record{}, nil
+	}
 	return stored.Record, err
 }
 
@@ -84,6 +87,23 @@ func (r Record) replaces(own Record, clusters []config.Cluster) bool {
 	return r.Number > 0 && r.Forgotten < own.Forgotten && !slices.ContainsFunc(r.Order, unknown)
 }
 
+// follow adapts the record to a changed list of clusters. The home stays in the record even if the list is gone, because a host that was
+// down still has the old list, and must learn where the traffic went.
+func (r *Record) follow(before, next []config.Cluster) {
+	if len(next) > 1 && r.isFinished(len(before)) {
+		*r = Record{Number: r.Number, Author: r.Author, Forgotten: r.Forgotten}
+		return
+	}
+	for _, old := range before {
+		if stillTheHome := len(next) == 0 && old.Name == r.Home; !stillTheHome && !isListed(next, old.Name) {
+			r.forget(old.Name)
+		}
+	}
+}
+
+// isFinished reports whether the record belongs to a move that has ended, on a host that lists so many clusters.
+func (r Record) isFinished(clusters int) bool { return r.Forgotten > 0 && clusters < 2 }
+
 // forget drops a removed cluster, so that a new cluster of the same name does not inherit its traffic.
 func (r *Record) forget(name string) {
 	r.Forgotten++
@@ -94,11 +114,6 @@ func (r *Record) forget(name string) {
 	delete(r.Shares, name)
 	for _, shares := range r.NamespaceShares {
 		delete(shares, name)
-	}
-	if len(r.Order) < 2 {
-		r.Shares = nil
-		r.NamespaceShares = nil
-		r.Shifted = time.Time{}
 	}
 }
 

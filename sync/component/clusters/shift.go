@@ -123,7 +123,7 @@ func (s Shift) divide(before Shares) (Shares, error) {
 		return nil, fmt.Errorf("the shares add up to %d%%: write at most 100", allTraffic-rest)
 	}
 	if rest > 0 && len(others) == 0 {
-		return nil, fmt.Errorf("no other cluster has a weight to take the remaining %d%%: name one, as in NAME=%[1]d", rest)
+		return nil, fmt.Errorf("no other cluster has a weight to take the remaining %d%%: write shares that add up to 100", rest)
 	}
 	for _, name := range others { // the last one also gets what rounding has left
 		part := rest * int(before[name].Weight) / weightOfOthers
@@ -165,21 +165,25 @@ func (m *Manager) objection(r Record) string {
 	case run == nil:
 		return "the daemon has not completed a sync run with the clusters yet (see `headgate status`)"
 	}
-	const mostShown = 5
-	lost := newCoverage(run).lostWith(r.settings(clusters, m.Home()))
-	if len(lost) > mostShown {
-		lost = append(lost[:mostShown], fmt.Sprintf("and %d more", len(lost)-mostShown))
-	}
-	if len(lost) > 0 {
-		return "these Services would lose all their endpoints: " + strings.Join(lost, ", ")
+	if lost := newCoverage(run).lostWith(r.settings(clusters, m.Home())); len(lost) > 0 {
+		return "these Services would lose all their endpoints: " + firstFew(lost)
 	}
 	return ""
 }
 
+// firstFew joins the start of a list for a message.
+func firstFew(names []string) string {
+	const most = 5
+	if len(names) > most {
+		return fmt.Sprintf("%s, and %d more", strings.Join(names[:most], ", "), len(names)-most)
+	}
+	return strings.Join(names, ", ")
+}
+
 // objectionOfPartners asks every host, because a firewall may keep one of them out of the new cluster.
 func (m *Manager) objectionOfPartners(ctx context.Context, r Record) string {
-	propose := func(ctx context.Context, host string) error {
-		_, err := group.Ask[response](ctx, m.channel, host, group.Message[request]{Head: request{Record: r, Proposal: true}})
+	propose := func(ctx context.Context, p *Partner) error {
+		_, err := group.Ask[response](ctx, m.channel, p.Name, group.Message[request]{Head: request{Record: r, Proposal: true}})
 		return err
 	}
 	for _, partner := range m.askPartners(ctx, propose) {

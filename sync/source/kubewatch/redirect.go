@@ -55,3 +55,7 @@ func (s *session) takesOverAsPlanned(current *session) bool {
 	h := s.health.condition()
 	return s.kubeconfig.path != current.kubeconfig.path && h.LastError == "" && len(h.Forbidden) == 0 && time.Since(s.began) < plannedTakeover
 }
+
+// VetWith sets a check for every version of the kubeconfig, which gets the file's absolute path and its server URL. A refused file counts
+// as unusable, so the previous connection stays. Call VetWith before Run.
+func (s *Source) VetWith(vet func(path, server string) error) { s.vet = vet }

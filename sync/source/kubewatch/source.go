@@ -76,6 +76,8 @@ type Source struct {
 	token     fingerprint             // of the tokenFile when the last session began; owned by Run
 	current   atomic.Pointer[session] // the one that answers; nil before the first complete one
 
+	vet func(path, server string) error // see VetWith; may be nil
+
 	serverFailed chan struct{} // capacity 1: a session has failed a health check
 	redirected   chan struct{} // capacity 1: UseKubeconfig has changed the path
 
@@ -303,6 +305,9 @@ func (s *Source) adopt(ctx context.Context, credentials *folderwatch.Watch, used
 	if credentials.Follow(loaded.files) {
 		// What changed before the watch was set has sent no event.
 		loaded, err = loadKubeconfig(s.config)
+	}
+	if err == nil && s.vet != nil {
+		err = s.vet(loaded.path, loaded.config.Host)
 	}
 	if err != nil {
 		s.note(err.Error())

@@ -80,6 +80,7 @@ func Component(h *component.Host, d Daemon) component.Component {
 	if d.Watch == nil {
 		return c
 	}
+	d.Watch.VetWith(func(path, server string) error { return d.Clusters().VetKubeconfig(path, server) })
 	k.channel = h.Channel(topic)
 	k.layer = newLayer(h.Paths.Handover, k.log)
 	k.fallback = newFallback(fallbackConfig{

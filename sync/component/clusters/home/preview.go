@@ -122,7 +122,8 @@ func (k *Keeper) compare(ctx context.Context, name string, objects *snapshot.Sna
 	p.losses = append(p.losses, findLosses(now, served{objects, p.result}, time.Now())...)
 	if p.handover.Webhook != nil {
 		p.report.Notes = append(p.report.Notes, fmt.Sprintf(
-			"the admission webhook keeps its CA, but cluster %s does not call it until you run `headgate webhook install` there", name))
+			"the admission webhook keeps its CA, but cluster %s does not call it: after the change, run `headgate webhook uninstall` "+
+				"against the old home, and then `headgate webhook install` against the new one", name))
 	}
 	return p, nil
 }

@@ -1,0 +1,75 @@
+package clusters
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"headgate/gateway/snapshot"
+)
+
+// This file finds kubeconfigs that work, but lead to the wrong cluster. That happens easily: `headgate bootstrap` uses whichever context
+// kubectl has.
+
+// ownerOf returns the name of the cluster whose kubeconfig has this absolute path, or "".
+func (s *state) ownerOf(kubeconfig string) string {
+	for _, c := range s.clusters {
+		if path, err := filepath.Abs(c.Kubeconfig); err == nil && path == kubeconfig {
+			return c.Name
+		}
+	}
+	return ""
+}
+
+// digestOfServer keeps a password in the URL out of the stored copy.
+func digestOfServer(url string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(url))) }
+
+// VetKubeconfig refuses a cluster's kubeconfig that has changed to the API server of another listed cluster. For the home, that would
+// replace all routes and checks without the comparison of `headgate clusters home`.
+func (m *Manager) VetKubeconfig(path, server string) error {
+	s := m.state.Load()
+	digest := digestOfServer(server)
+	own := s.members[s.ownerOf(path)]
+	if own == nil || slices.Contains([]string{"", digest}, own.endpoints.Load().Server) {
+		return nil
+	}
+	for name, other := range s.members {
+		if other.endpoints.Load().Server == digest {
+			return fmt.Errorf("%s belongs to cluster %s, but now names the API server of cluster %s: restore the file; "+
+				"if the change is intended, remove the outdated entry from clusters first", path, own.name, name)
+		}
+	}
+	return nil
+}
+
+// duplicateOf names the home or the earlier cluster to which a member's kubeconfig leads by mistake, or returns "". Such a member would
+// pass every test, and its traffic would end when the "old" cluster is deleted.
+func (s *state) duplicateOf(one *member, home string, ofHome *snapshot.Snapshot) string {
+	objects := one.endpoints.Load().Objects
+	if sameCluster(objects, ofHome) {
+		return home
+	}
+	for _, name := range s.record.Order {
+		if name == one.name {
+			break
+		}
+		if other := s.members[name]; other != nil && sameCluster(objects, other.endpoints.Load().Objects) {
+			return name
+		}
+	}
+	return ""
+}
+
+// sameCluster also compares addresses, because a cluster that was restored from another one's etcd has the same UIDs.
+func sameCluster(a, b *snapshot.Snapshot) bool {
+	if len(a.Nodes) > 0 && len(b.Nodes) > 0 {
+		return a.Nodes[0].UID == b.Nodes[0].UID && slices.Equal(a.Nodes[0].InternalIPs, b.Nodes[0].InternalIPs)
+	}
+	if len(a.Services) == 0 {
+		return false
+	}
+	services, _ := snapshot.KindNamed("Service")
+	twin := services.Find(b, a.Services[0].Key)
+	return twin != nil && twin.Metadata().UID == a.Services[0].UID
+}
