@@ -1020,6 +1020,7 @@ export interface ClustersOverview {
 export interface ClustersPartner {
   name: string;
   error?: string;
+  warnings?: string[];
 }
 
 export interface DaemonGatewaysPage {
