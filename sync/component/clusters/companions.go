@@ -17,6 +17,7 @@ import (
 	"headgate/sync/api/admin"
 	"headgate/sync/component"
 	"headgate/sync/component/clusters/companion"
+	"headgate/sync/config"
 	"headgate/sync/source/layers"
 	"headgate/sync/source/rbac"
 )
@@ -32,6 +33,7 @@ func Companions(h *component.Host, clusters component.Component) component.Compo
 	return component.Component{
 		Name: "companions", Tasks: []component.Task{{Run: c.run}},
 		Layer: c, AfterBuild: c.addProblems, AfterSync: c.afterSync, Status: c.observeHealth,
+		Reconfigure: c.reconfigure,
 	}
 }
 
@@ -57,6 +59,15 @@ type clusterKeeper struct {
 
 // Over implements layers.Layer. The layer adds no objects: it only causes a build when the problems have changed.
 func (c *companions) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) { return base, true }
+
+// reconfigure causes another build, because the reload's own build still saw the previous value of reach.companions.
+func (c *companions) reconfigure(*config.Config) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.keepers) > 0 {
+		c.Notify()
+	}
+}
 
 func (c *companions) afterSync(run component.Sync) {
 	c.pending.Store(&run)
@@ -120,18 +131,18 @@ func (c *companions) distribute(ctx context.Context, run *component.Sync, runnin
 }
 
 func (c *companions) start(ctx context.Context, name string, running *sync.WaitGroup) *clusterKeeper {
-	config := companion.Config{
+	settings := companion.Config{
 		Lease: rbac.From(c.host.Config).CompanionLease(), Identity: c.host.Name, Changed: c.Notify,
 		Logger: c.host.Log.With("component", "companions"),
 	}
 	if name == "" {
-		config.Client = c.host.Cluster.Client
+		settings.Client = c.host.Cluster.Client
 	} else {
-		config.Client = func() kubernetes.Interface { return c.manager.Client(name) }
-		config.Logger = config.Logger.With("cluster", name)
+		settings.Client = func() kubernetes.Interface { return c.manager.Client(name) }
+		settings.Logger = settings.Logger.With("cluster", name)
 	}
 	ctx, stop := context.WithCancel(ctx)
-	keeper := &clusterKeeper{Keeper: companion.New(config), stop: stop}
+	keeper := &clusterKeeper{Keeper: companion.New(settings), stop: stop}
 	running.Go(func() { keeper.Run(ctx) })
 	return keeper
 }
@@ -151,13 +162,16 @@ func (c *companions) addProblems(result *compose.Result) *compose.Result {
 	defer c.mu.Unlock()
 	var problems []problem.Problem
 	for name, keeper := range c.keepers {
+		if !c.host.CurrentConfig().Reach.Companions {
+			problems = append(problems, keeper.stillNeeded(name, result.Backends)...)
+		}
 		refusals := keeper.Refusals()
 		if len(refusals) == 0 {
 			continue
 		}
 		for _, service := range keeper.services {
 			if why, refused := refusals[service.Key]; refused {
-				problems = append(problems, keeper.problemOf(name, service, why))
+				problems = append(problems, keeper.problemOf(name, service, "cannot be written", why))
 			}
 		}
 	}
@@ -167,14 +181,32 @@ func (c *companions) addProblems(result *compose.Result) *compose.Result {
 	return result.With(problems)
 }
 
+// stillNeeded warns about the Services that will be unreachable once their companions are removed.
+func (k *clusterKeeper) stillNeeded(name string, backends []*reach.Backend) (problems []problem.Problem) {
+	cluster := snapshot.Cluster{Name: name, Home: k.home}
+	needed := map[snapshot.Key]bool{}
+	for _, b := range backends {
+		if b.Companion && b.NeedsCompanion && b.Cluster == cluster.Qualifier() {
+			needed[b.Service] = true
+		}
+	}
+	const why = "reach.companions is off, but the pods cannot be reached without it; turn it on again, or give the Service a NodePort"
+	for _, service := range k.services {
+		if needed[service.Key] {
+			problems = append(problems, k.problemOf(name, service, "will be removed", why))
+		}
+	}
+	return problems
+}
+
 // problemOf returns a warning, because the build itself reports what happens to the traffic of a Service that cannot be reached.
-func (k *clusterKeeper) problemOf(cluster string, service *snapshot.Service, why string) problem.Problem {
+func (k *clusterKeeper) problemOf(cluster string, service *snapshot.Service, what, why string) problem.Problem {
 	object := problem.ObjectOf("Service", &service.Meta)
 	where := ""
 	if !k.home {
 		where = " in cluster " + cluster
 		object.UID = "" // Events are written in the home, which has no object with this UID
 	}
-	message := fmt.Sprintf("the companion Service %s cannot be written%s: %s", snapshot.CompanionKey(service.Key).Name, where, why)
+	message := fmt.Sprintf("the companion Service %s %s%s: %s", snapshot.CompanionKey(service.Key).Name, what, where, why)
 	return problem.New(object, "", problem.NoNodePort, message).AsWarning()
 }

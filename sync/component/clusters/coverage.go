@@ -37,7 +37,7 @@ func newCoverage(run *component.Sync) coverage {
 func (c coverage) gap(cluster *snapshot.Cluster, served *reach.Backend) string {
 	b := c.backends[served.Upstream][cluster.Qualifier()]
 	if b == nil {
-		return fmt.Sprintf("no such Service with port %d", served.Port)
+		return fmt.Sprintf("no such Service with port %d is known", served.Port)
 	}
 	if !slices.ContainsFunc(b.Endpoints, func(e reach.Endpoint) bool { return !e.Draining }) {
 		return "no ready endpoint"

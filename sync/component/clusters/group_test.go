@@ -268,3 +268,15 @@ func TestAHostThatMissedTheWholeMoveLearnsItsResult(t *testing.T) {
 		a.expectGreen(t, 0)
 	})
 }
+
+func TestAClusterWithAShareCannotBeRemoved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newEdgeHost(t, "a", greenPod)
+		for _, percent := range []int{50, 0} {
+			a.shiftToGreen(t, percent)
+			if err := a.CheckReload("", config.Config{}); (err != nil) != (percent > 0) {
+				t.Errorf("with %d%% for green, its removal gives %v", percent, err)
+			}
+		}
+	})
+}

@@ -2,6 +2,7 @@ package clusters
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"net/netip"
 	"os"
@@ -75,6 +76,22 @@ func (m *Manager) start(context.Context) error {
 	m.state.Store(before)
 	m.starting.Store(len(m.host.Config.Clusters) > 0)
 	m.configure(&m.host.Config)
+	return nil
+}
+
+// CheckReload refuses to remove a cluster to which a shift still sends traffic. The other hosts would keep that share, and a new cluster
+// of the same name would inherit it.
+func (m *Manager) CheckReload(file string, next config.Config) error {
+	s := m.state.Load()
+	if s.record.Shifted.IsZero() {
+		return nil
+	}
+	for _, c := range s.record.settings(s.clusters, m.Home()) {
+		if c.InUse() && !c.Home && !isListed(next.Clusters, c.Name) {
+			return &config.FieldError{Place: file, Key: "clusters", Message: fmt.Sprintf(
+				"cluster %s still has a share or is a standby: run `headgate clusters shift %[1]s=0` before you remove it", c.Name)}
+		}
+	}
 	return nil
 }
 

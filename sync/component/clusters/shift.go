@@ -32,7 +32,7 @@ func (m *Manager) Shift(ctx context.Context, shift Shift) (Overview, error) {
 			return nil
 		}
 		if why := cmp.Or(m.unknownNamespace(shift), m.objection(*r), m.objectionOfPartners(ctx, *r)); why != "" {
-			return api.Errorf(http.StatusConflict, "nothing was shifted: %s; fix that, or shift anyway with --force", why)
+			return api.Errorf(http.StatusConflict, "nothing was shifted (--force shifts anyway): %s", why)
 		}
 		return nil
 	})

@@ -56,15 +56,20 @@ func (n namedOrStored) Want(keys []snapshot.Key) bool {
 	return n.Named.Want(keys) || n.keeper.Stored() != nil
 }
 
-// checkHome refuses a configuration that would change the home cluster without the comparison of `headgate clusters home`.
-func (d *daemon) checkHome(next config.Config) error {
+// checkClusters refuses a configuration that would remove a cluster in use, or change the home without `headgate clusters home`.
+func (d *daemon) checkClusters(next config.Config) error {
 	if keeper, isCluster := component.Find[*home.Keeper](d.components); isCluster && home.Decides(d.inForce.Load().config, next) {
-		return keeper.CheckReload(d.file, next)
+		if err := keeper.CheckReload(d.file, next); err != nil {
+			return err
+		}
+	}
+	if manager, enabled := component.Find[*clusters.Manager](d.components); enabled {
+		return manager.CheckReload(d.file, next)
 	}
 	return nil
 }
 
-// reloaded is file.Reloaded(next). It also takes over a kubeconfig that checkHome has accepted.
+// reloaded is file.Reloaded(next). It also takes over a kubeconfig that checkClusters has accepted.
 func reloaded(file, next config.Config) config.Config {
 	if home.Decides(file, next) {
 		file.Kubeconfig = next.Kubeconfig

@@ -51,7 +51,7 @@ func (d *daemon) loadNext() (config.Config, error) {
 	if err := CheckNewPaths(d.file, d.config, next); err != nil {
 		return next, err
 	}
-	if err := d.checkHome(next); err != nil {
+	if err := d.checkClusters(next); err != nil {
 		return next, err
 	}
 	return next, checkPools(d.file, next, d.leases)
