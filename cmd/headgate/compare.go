@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -96,7 +95,13 @@ func (f *compareFlags) run(cmd *cobra.Command, files []string) error {
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(f.parseAddresses(c), f.parse(files), f.selectClusters(cmd.Context(), &c)); err != nil {
+	if err := f.parseAddresses(c); err != nil {
+		return usageError(err)
+	}
+	if err := f.parse(files); err != nil {
+		return usageError(err)
+	}
+	if err := f.selectClusters(cmd.Context(), &c); err != nil {
 		return usageError(err)
 	}
 	if err := f.makePlan(cmd, c, files); err != nil {

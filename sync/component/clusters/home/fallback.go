@@ -150,7 +150,7 @@ func (f *fallback) run(ctx context.Context) error {
 			return fmt.Errorf("the copy of the home cluster cannot be saved, so after a restart all clusters would wait for the home: %w", err)
 		}
 		if stopping {
-			return nil
+			return nil //nolint:nilerr // the end of ctx is the normal way to stop
 		}
 		select {
 		case <-ctx.Done():
