@@ -69,10 +69,13 @@ func TestResultKeys(t *testing.T) {
 	var b strings.Builder
 	ms := time.Millisecond
 	r := result{Routes: 10000, Endpoint: of([]time.Duration{2 * ms, 3 * ms, 4 * ms}), Ingress: of([]time.Duration{5 * ms}), Reloads: 1, Errors: 2}
+	r.EndpointAfter = of([]time.Duration{ms})
+	r.IngressAfter = of([]time.Duration{2 * ms})
 	if err := figure.Result(&b, r); err != nil {
 		t.Fatal(err)
 	}
-	const want = `RESULT {"routes":10000,"endpoint_ms":{"p50":3,"p99":4},"ingress_ms":{"p50":5,"p99":5},"reloads":1,"errors":2}` + "\n"
+	const want = `RESULT {"routes":10000,"endpoint_ms":{"p50":3,"p99":4},"ingress_ms":{"p50":5,"p99":5},"reloads":1,"errors":2,` +
+		`"endpoint_after_response_ms":{"p50":1,"p99":1},"ingress_after_response_ms":{"p50":2,"p99":2}}` + "\n"
 	if b.String() != want {
 		t.Errorf("got %swant %s", b.String(), want)
 	}
