@@ -25,6 +25,6 @@ func main() {
 }
 
 func measure(ctx context.Context, _ *stage.Stage, config replacement.Config) (result replacement.Result, err error) {
-	err = stage.Within(ctx, func(t testing.TB) { result = replacement.Run(t, config) }) //nolint:contextcheck // t carries the context
+	err = stage.Within(ctx, func(t testing.TB) { result = replacement.Run(t, config) })
 	return result, err
 }
