@@ -26,9 +26,14 @@ const provider = new Provider(issuer, {
   features: { jwtUserinfo: { enabled: true }, revocation: { enabled: true } },
   findAccount,
   jwks: { keys: [privateKey.export({ format: "jwk" })] },
-  // headgate asks the provider again when the access token expires. The tolerance keeps the token valid on a slow machine.
-  ttl: { AccessToken: 1 },
-  clockTolerance: 120,
+  ttl: { AccessToken: 120 },
+});
+// headgate asks the provider again after expires_in. The token itself lives longer, because signed userinfo expires with it.
+provider.use(async (context, next) => {
+  await next();
+  if (context.body?.expires_in) {
+    context.body.expires_in = 1;
+  }
 });
 provider.on("server_error", (_context, error) => console.error(error));
 const handle = provider.callback();
