@@ -39,7 +39,7 @@ func emptyPod(t *testing.T, ip string) (address string) {
 func aSecondClusterIsOperated(t *testing.T, green *harness.Cluster) {
 	shop := green.Namespace(t, "shop")
 	kubeconfig := filepath.Join(t.TempDir(), "green.kubeconfig")
-	flags := "--service-account headgate-system/second --endpoints-only --namespaces " + shop
+	flags := "--service-account headgate-system/endpoints-reader --endpoints-only --namespaces " + shop
 	bootstrap(t, green.KubeconfigPath, flags+" --out "+kubeconfig, 0)
 	web := product.Service{Namespace: shop, Name: "web"}
 	cart := product.Service{Namespace: shop, Name: "cart", Annotations: "headgate.io/reach: nodeport", Spec: "selector: {app: cart}"}
