@@ -46,6 +46,9 @@ type companions struct {
 	pending atomic.Pointer[component.Sync]
 	wake    chan struct{} // capacity 1: only the newest sync run counts
 
+	// searched has the Services of each cluster at the last sync run. Only run uses it.
+	searched map[string][]*snapshot.Service
+
 	mu      sync.Mutex                // guards keepers and their fields
 	keepers map[string]*clusterKeeper // by the cluster's name, which is "" if the configuration lists no clusters
 }
@@ -103,10 +106,16 @@ func (c *companions) distribute(ctx context.Context, run *component.Sync, runnin
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	active := map[string]*clusterKeeper{}
+	searchedBefore := c.searched
+	c.searched = map[string][]*snapshot.Service{}
 	for _, cluster := range all {
 		services := run.Objects.Services
 		if !cluster.Home {
 			services = cluster.Objects.Services
+		}
+		c.searched[cluster.Name] = services
+		if !run.Config.Reach.Companions && c.keepers[cluster.Name] == nil && sameList(services, searchedBefore[cluster.Name]) {
+			continue // the list had no leftover companion, so a changed endpoint need not cause another search
 		}
 		demands := companion.DemandsOf(services, backends, cluster.Qualifier())
 		if len(demands) == 0 || cluster.Home && c.host.Cluster == nil { // a folder of manifests has no NodePorts to allocate
@@ -128,6 +137,11 @@ func (c *companions) distribute(ctx context.Context, run *component.Sync, runnin
 		}
 	}
 	c.keepers = active
+}
+
+// sameList looks at no element. That is enough, because the lists of a snapshot are replaced instead of modified.
+func sameList(a, b []*snapshot.Service) bool {
+	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0])
 }
 
 func (c *companions) start(ctx context.Context, name string, running *sync.WaitGroup) *clusterKeeper {
