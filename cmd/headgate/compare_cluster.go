@@ -12,6 +12,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/sync/answers/comparison"
 	"headgate/sync/api/admin"
+	"headgate/sync/component/clusters"
 	"headgate/sync/config"
 )
 
@@ -100,10 +101,5 @@ func currentHome(ctx context.Context, c config.Config) string {
 			return cluster.Name
 		}
 	}
-	for _, cluster := range c.Clusters {
-		if cluster.Home {
-			return cluster.Name
-		}
-	}
-	return ""
+	return clusters.Record{}.HomeAmong(c.Clusters)
 }

@@ -189,7 +189,7 @@ func (m *Manager) Update(ctx context.Context, change func(*Record) error) error 
 	if text, err := json.Marshal(next); err != nil || len(text) > group.MaxBodyBytes {
 		return api.Errorf(http.StatusConflict, "too many namespaces have shares of their own: shift all traffic, or reset some namespaces")
 	}
-	next.Number = before.nextNumber(time.Now())
+	next.Number = NextNumber(before.Number, time.Now())
 	next.Author = m.host.Name
 	next.Forgotten = 0
 	overtaken := false

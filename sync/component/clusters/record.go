@@ -72,9 +72,10 @@ func (r Record) clone() Record {
 	return r
 }
 
-// nextNumber always rises. It follows the clock, so that the later change wins even if its host has missed several earlier ones.
-func (r Record) nextNumber(now time.Time) uint64 {
-	return max(r.Number+1, uint64(max(0, now.UnixMilli())))
+// NextNumber numbers a change that the hosts share. The result always rises, and it follows the clock, so that the later change wins even
+// if its host has missed several earlier ones.
+func NextNumber(previous uint64, now time.Time) uint64 {
+	return max(previous+1, uint64(max(0, now.UnixMilli())))
 }
 
 // replaces reports whether a host with the given clusters should take r in place of its own record.

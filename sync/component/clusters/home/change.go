@@ -13,6 +13,7 @@ import (
 
 	"headgate/sync/answers/difference"
 	"headgate/sync/api"
+	"headgate/sync/component/clusters"
 )
 
 const (
@@ -105,8 +106,7 @@ func (k *Keeper) compareAndCommit(ctx context.Context, r Request, change *Change
 		return nil
 	}
 
-	// The time keeps the numbers of hosts apart that cannot see each other. The previous number covers a clock that was set back.
-	p.handover.Number = max(k.layer.current.Load().Number+1, uint64(time.Now().UnixMilli()))
+	p.handover.Number = clusters.NextNumber(k.layer.current.Load().Number, time.Now())
 	p.handover.To = r.Cluster
 	k.layer.adopt(p.handover)
 	if err := k.layer.save(); err != nil {
