@@ -35,8 +35,6 @@ func onlyFailuresInARowEject(s *site) {
 	s.await("ejections", 1)
 }
 
-const retryOn503 = "nginx.ingress.kubernetes.io/proxy-next-upstream: error http_503"
-
 func retryBudgetIsShared(s *site) {
 	var seen sync.Map
 	handler := func(w http.ResponseWriter, r *http.Request) {

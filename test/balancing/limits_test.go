@@ -67,7 +67,7 @@ func queueServesEverybodyUnderLoad(s *site) {
 func abortedRequestsStillCount(s *site) {
 	release := make(chan struct{})
 	p := s.pod(s.respondAfter(release))
-	s.ingressAnnotations = `nginx.ingress.kubernetes.io/proxy-request-buffering: "off"`
+	s.ingressAnnotations = streamUploads
 	s.serve(limit(2, 10), p)
 	clients := s.clients(4)
 	clients[0].send("/")
@@ -145,9 +145,9 @@ func hostKeepsOneUnusedConnectionForEachPod(s *site) {
 // WebSockets keep the workers of eight earlier generations alive, so that the newest ones are beyond the first 256.
 func TestLimitsHoldAfterEightReloads(t *testing.T) {
 	g := startGateway(t, 40, "")
+	g.loadProfiles(t) // a ninth reload would end the oldest workers
 	sockets := g.site(t, "sockets")
-	// The first use of retryOn503 needs a reload. Later, that would be the ninth, which ends the oldest workers.
-	sockets.ingressAnnotations = `nginx.ingress.kubernetes.io/proxy-read-timeout: "3600", ` + retryOn503
+	sockets.ingressAnnotations = `nginx.ingress.kubernetes.io/proxy-read-timeout: "3600"`
 	sockets.serve("", sockets.pod(acceptWebSocket))
 	for range 8 {
 		for _, c := range sockets.clients(3 * g.workers / 2) {

@@ -4,6 +4,7 @@ package balancing_test
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"sync"
 	"testing"
@@ -33,6 +34,8 @@ func TestBalancing(t *testing.T) {
 	for _, workers := range []int{1, 64} {
 		t.Run(fmt.Sprint(workers, "-workers"), func(t *testing.T) {
 			g := startGateway(t, workers, "")
+			g.loadProfiles(t)
+			reloads := g.Status(t).Reloads
 			var all sync.WaitGroup // the scenarios mostly wait, so they all run at once
 			for name, scenario := range scenarios {
 				all.Go(func() {
@@ -40,6 +43,9 @@ func TestBalancing(t *testing.T) {
 				})
 			}
 			all.Wait()
+			if now := g.Settle(t).Reloads; !maps.Equal(now, reloads) {
+				t.Errorf("a reload closed the connections of other scenarios (%v, then %v): add its cause to loadProfiles", reloads, now)
+			}
 		})
 	}
 }

@@ -20,6 +20,12 @@ import (
 // acceptsPerTurn is how many connections an nginx worker accepts before the next worker gets its turn.
 const acceptsPerTurn = 16
 
+// These annotations change nginx.conf when a route uses them for the first time.
+const (
+	retryOn503    = "nginx.ingress.kubernetes.io/proxy-next-upstream: error http_503"
+	streamUploads = `nginx.ingress.kubernetes.io/proxy-request-buffering: "off"`
+)
+
 type gateway struct {
 	*product.Gateway
 	workers  int
@@ -35,6 +41,16 @@ func startGateway(t *testing.T, workers int, settings string) *gateway {
 	g.Start()
 	g.Settle(t)
 	return g
+}
+
+// loadProfiles serves a route for each annotation of the scenarios that needs a reload, so that the scenarios cause none.
+func (g *gateway) loadProfiles(t *testing.T) {
+	for name, annotations := range map[string]string{"retry-profile": retryOn503, "upload-profile": streamUploads} {
+		s := g.site(t, name)
+		s.ingressAnnotations = annotations
+		s.write("", s.pod(respond))
+	}
+	g.Settle(t)
 }
 
 // reload starts a new generation of workers.
@@ -58,6 +74,12 @@ func (g *gateway) site(t *testing.T, name string) *site { return &site{gateway: 
 
 // serve routes the site's host to the pods, through a Service with these annotations.
 func (s *site) serve(annotations string, pods ...*pod) {
+	s.write(annotations, pods...)
+	s.Settle(s.t)
+}
+
+// write is serve without the wait for the change to take effect.
+func (s *site) write(annotations string, pods ...*pod) {
 	service := product.Service{Name: "web", Namespace: s.name, Annotations: annotations}
 	documents := []string{service.At(), fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress,
  metadata: {name: web, namespace: %[1]s, annotations: {%[2]s}}, spec: {ingressClassName: edge, rules: [{host: %[1]s.test,
@@ -66,7 +88,6 @@ func (s *site) serve(annotations string, pods ...*pod) {
 		documents = append(documents, service.Slice(fmt.Sprint("pod-", i), p.address))
 	}
 	s.Write(s.name+".yaml", documents...)
-	s.Settle(s.t)
 }
 
 func (s *site) addBreaker() {
