@@ -20,7 +20,7 @@ var order = strings.Fields(`
 
 	gateway/compose/composetest gateway/judge gateway/source gateway/plan gateway/nginxconf gateway/compose gateway/luastate gateway/foreign
 	gateway/ipam gateway/edgepolicy gateway/filter/all gateway/filter gateway/annotations gateway/claim gateway/snippet gateway/problem gateway/reach gateway/forward gateway/snapshot
-	gateway/redact gateway
+	gateway/redact gateway gateway/sorted
 
 	internal web lua`)
 

@@ -1,0 +1,126 @@
+// Package sorted has an immutable sorted list, for the lists that change whenever a pod comes or goes.
+//
+// A new version of a slice costs a copy of all elements, and finding out what has changed costs a look at all of them. A new version of
+// a List shares nearly all memory with the old one, so both take about a dozen steps among 5,000 elements:
+//
+//	next := upstreams.With(changed)
+//	for before, after := range upstreams.Changes(next) { … } // yields one pair
+package sorted
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"iter"
+	"slices"
+	"strings"
+)
+
+// Key identifies an element of a List. Keys are sorted by Group and then by Name.
+type Key struct{ Group, Name string }
+
+func (k Key) compare(other Key) int {
+	return cmp.Or(strings.Compare(k.Group, other.Group), strings.Compare(k.Name, other.Name))
+}
+
+// Element is a pointer to a value whose key never changes.
+type Element interface {
+	comparable
+	SortKey() Key
+}
+
+// List has at most one element for each key. The zero value is empty. No method but UnmarshalJSON modifies a List, so goroutines may
+// share one. Lists with equal elements are equal for reflect.DeepEqual, in whatever order they were built.
+type List[E Element] struct{ root *node[E] }
+
+// Of returns a list of the elements, which may be in any order. If several have the same key, the first one counts.
+func Of[E Element](elements ...E) List[E] {
+	elements = slices.Clone(elements)
+	slices.SortStableFunc(elements, func(a, b E) int { return a.SortKey().compare(b.SortKey()) })
+	elements = slices.CompactFunc(elements, func(a, b E) bool { return a.SortKey() == b.SortKey() })
+	leaves := make([]*node[E], len(elements))
+	for i, e := range elements {
+		leaves[i] = newLeaf(e)
+	}
+	return List[E]{link(leaves)}
+}
+
+// With returns a list that also has the elements. They replace those with the same keys.
+func (l List[E]) With(elements ...E) List[E] { return List[E]{union(l.root, Of(elements...).root)} }
+
+// Without returns a list that has no element with the key.
+func (l List[E]) Without(key Key) List[E] {
+	before, found, after := l.root.split(key)
+	if found == nil {
+		return l
+	}
+	return List[E]{join(before, after)}
+}
+
+// Patch returns a list with the changes applied. A nil element removes its key.
+func (l List[E]) Patch(changes map[Key]E) List[E] {
+	var none E
+	added := make([]E, 0, len(changes))
+	for key, e := range changes {
+		if e == none {
+			l = l.Without(key)
+		} else {
+			added = append(added, e)
+		}
+	}
+	return l.With(added...)
+}
+
+// Len returns the number of elements.
+func (l List[E]) Len() int { return l.root.count() }
+
+// Find returns the element with the key, or nil.
+func (l List[E]) Find(key Key) (found E) {
+	for n := l.root; n != nil; {
+		switch order := key.compare(n.key()); {
+		case order < 0:
+			n = n.left
+		case order > 0:
+			n = n.right
+		default:
+			return n.element
+		}
+	}
+	return found
+}
+
+// All yields the elements in order.
+func (l List[E]) All() iter.Seq[E] {
+	return func(yield func(E) bool) { l.root.walk(yield) }
+}
+
+// ContainsFunc reports whether an element matches.
+func (l List[E]) ContainsFunc(matches func(E) bool) bool {
+	return !l.root.walk(func(e E) bool { return !matches(e) })
+}
+
+// Slice copies the elements into a new slice, which is nil for an empty list.
+func (l List[E]) Slice() []E { return slices.AppendSeq(slices.Grow([]E(nil), l.Len()), l.All()) }
+
+// Changes yields the old and the new element of each key for which next has another pointer, in order. The old one is nil for an added
+// key, and the new one is nil for a removed key. It works for any two lists, and is fast if one was made from the other.
+func (l List[E]) Changes(next List[E]) iter.Seq2[E, E] {
+	return func(yield func(old, next E) bool) { diff(l.root, next.root, yield) }
+}
+
+// MarshalJSON writes the same JSON as a slice of the elements would.
+func (l List[E]) MarshalJSON() ([]byte, error) { return json.Marshal(l.Slice()) }
+
+// UnmarshalJSON reads an array.
+func (l *List[E]) UnmarshalJSON(text []byte) error {
+	var elements []E
+	if err := json.Unmarshal(text, &elements); err != nil {
+		return err
+	}
+	var none E
+	if slices.Contains(elements, none) {
+		return errors.New("a list of objects contains null")
+	}
+	*l = Of(elements...)
+	return nil
+}

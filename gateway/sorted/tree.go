@@ -1,0 +1,125 @@
+package sorted
+
+import "hash/maphash"
+
+// node is a treap: a binary search tree in which each node has a higher priority than its children. The priority is a hash of the key.
+// That keeps the tree balanced, and gives it the same shape for the same keys, so that diff can skip the subtrees that two versions share.
+// The usual libraries of immutable trees offer no such comparison.
+//
+// A node is never modified once it is part of a List. nil is the empty tree.
+type node[E Element] struct {
+	element     E
+	left, right *node[E]
+	priority    uint32
+	size        uint32 // of this subtree
+}
+
+// seed is random, so that nobody can choose names that unbalance a tree.
+var seed = maphash.MakeSeed() //nolint:gochecknoglobals // never changes, and all trees must agree on it
+
+func newLeaf[E Element](e E) *node[E] {
+	return &node[E]{element: e, priority: uint32(maphash.Comparable(seed, e.SortKey())), size: 1}
+}
+
+func (n *node[E]) key() Key { return n.element.SortKey() }
+
+func (n *node[E]) count() int {
+	if n == nil {
+		return 0
+	}
+	return int(n.size)
+}
+
+// isAbove reports whether n belongs nearer to the root than other.
+func (n *node[E]) isAbove(other *node[E]) bool {
+	return n.priority > other.priority || n.priority == other.priority && n.key().compare(other.key()) < 0
+}
+
+// withChildren returns n itself if it has these children, or else a copy.
+func (n *node[E]) withChildren(left, right *node[E]) *node[E] {
+	if left == n.left && right == n.right {
+		return n
+	}
+	return &node[E]{n.element, left, right, n.priority, uint32(left.count() + 1 + right.count())}
+}
+
+// link makes a tree of leaves that are sorted by key.
+func link[E Element](leaves []*node[E]) *node[E] {
+	if len(leaves) == 0 {
+		return nil
+	}
+	top := 0
+	for i, leaf := range leaves {
+		if leaf.isAbove(leaves[top]) {
+			top = i
+		}
+	}
+	return leaves[top].withChildren(link(leaves[:top]), link(leaves[top+1:]))
+}
+
+// split returns the trees of the smaller and the greater keys, and the node of the key itself if there is one.
+func (n *node[E]) split(key Key) (before, found, after *node[E]) {
+	if n == nil {
+		return nil, nil, nil
+	}
+	switch order := key.compare(n.key()); {
+	case order < 0:
+		before, found, after = n.left.split(key)
+		return before, found, n.withChildren(after, n.right)
+	case order > 0:
+		before, found, after = n.right.split(key)
+		return n.withChildren(n.left, before), found, after
+	}
+	return n.left, n, n.right
+}
+
+// join makes one tree of two. All keys of before must be smaller than those of after.
+func join[E Element](before, after *node[E]) *node[E] {
+	switch {
+	case before == nil:
+		return after
+	case after == nil:
+		return before
+	case before.isAbove(after):
+		return before.withChildren(before.left, join(before.right, after))
+	}
+	return after.withChildren(join(before, after.left), after.right)
+}
+
+// union makes one tree of two. If both have a key, it takes the element of added.
+func union[E Element](old, added *node[E]) *node[E] {
+	switch {
+	case old == nil:
+		return added
+	case added == nil:
+		return old
+	case old.isAbove(added): // added lacks this key, or it would be its root, too
+		before, _, after := added.split(old.key())
+		return old.withChildren(union(old.left, before), union(old.right, after))
+	}
+	before, _, after := old.split(added.key())
+	return added.withChildren(union(before, added.left), union(after, added.right))
+}
+
+// walk yields the elements in order. It returns false as soon as yield does.
+func (n *node[E]) walk(yield func(E) bool) bool {
+	return n == nil || n.left.walk(yield) && yield(n.element) && n.right.walk(yield)
+}
+
+// diff implements List.Changes. It returns false as soon as yield does.
+func diff[E Element](old, next *node[E], yield func(old, next E) bool) bool {
+	var none E
+	switch {
+	case old == next:
+		return true
+	case next == nil, old != nil && old.isAbove(next): // the root of old was removed
+		before, _, after := next.split(old.key())
+		return diff(old.left, before, yield) && yield(old.element, none) && diff(old.right, after, yield)
+	case old == nil, next.isAbove(old): // the root of next was added
+		before, _, after := old.split(next.key())
+		return diff(before, next.left, yield) && yield(none, next.element) && diff(after, next.right, yield)
+	}
+	return diff(old.left, next.left, yield) &&
+		(old.element == next.element || yield(old.element, next.element)) &&
+		diff(old.right, next.right, yield)
+}
