@@ -3,6 +3,7 @@ package ingresshost
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 
@@ -44,7 +45,8 @@ func (st *Stage) Build(shares routing.BackendCache) {
 	st.markBorrowers()
 	st.Inputs.MarkAliases()
 	copies := aliasRoutes{}
-	for key := range st.Inputs.DirtyHosts {
+	// In this order, a host is appended to the sorted users of a Service or Secret. Inserting 10,000 hosts at random takes quadratic time.
+	for _, key := range slices.SortedFunc(maps.Keys(st.Inputs.DirtyHosts), model.HostKey.Compare) {
 		h := st.newIngressBuild(key, shares)
 		switch alias := st.chooseAlias(key, h.entries); {
 		case alias != nil:
