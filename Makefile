@@ -129,9 +129,11 @@ lint: lua-lint shell-lint web-lint go-lint ## run golangci-lint, luacheck, shell
 
 go-lint:
 	export $(PLAIN) GOGC=300; lint="$$($(TOOL) -n golangci-lint) run --allow-parallel-runners"; status=0; \
-	$$lint ./... || status=1; \
+	scripts/at-fixed-path.sh $$lint ./... || status=1; \
 	scripts/lint-line-length.sh || status=1; \
-	for module in testflannel testcollector testprovider testconformance; do (cd test/$$module && $$lint --disable forbidigo ./...) || status=1; done; \
+	for module in testflannel testcollector testprovider testconformance; do \
+		scripts/at-fixed-path.sh sh -c "cd test/$$module && $$lint --disable forbidigo ./..." || status=1; \
+	done; \
 	exit $$status
 
 lua-lint:
