@@ -9,7 +9,7 @@ type benchmark struct {
 
 // plan lists the benchmarks. The most important ones come first, because a time limit cuts off the last ones.
 //
-// The whole run should fit into a quarter of an hour on two cores, so most benchmarks repeat less often than their own make targets do.
+// The whole run should fit into twenty minutes on two cores, so most benchmarks repeat less often than their own make targets do.
 // templates/page.tmpl tells the reader how often: change both together.
 func plan() []benchmark {
 	const cpu = "bin/bench-cpu -pairs 3 -latency 0 "
@@ -21,6 +21,7 @@ func plan() []benchmark {
 		{"propagation", "bin/bench-propagation -events 100"},
 		{"rollout", "bin/bench-rollout -requests 50000"},
 		{"scale", "bin/bench-scale -ingresses 10000"},
+		{"scale_small", "bin/bench-scale -ingresses 200"},
 		{"idle", "QUICK=1 bin/bench-idle"},
 		{"clusters", "QUICK=1 bin/bench-clusters"},
 		{"requests", cpu + "-only control,metrics_1,workers_32,static_1,static_1000,static_10000,upstreams_250,http2,tls_handshake," +

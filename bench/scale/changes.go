@@ -19,6 +19,9 @@ const (
 	// churn changes so many upstreams a second, for so long.
 	changesPerSecond = 100
 	churnTime        = 5 * time.Second
+	// endpointChangesFactor is how many more endpoints than Ingresses are changed. One garbage collection costs as much as a hundred
+	// of these changes, so a fair average must span several collections.
+	endpointChangesFactor = 30
 )
 
 // changeIngresses measures what one changed Ingress costs the daemon.
@@ -27,9 +30,9 @@ func changeIngresses(ctx context.Context, g *edge.Gateway, site *bed, p plan, f 
 	return err
 }
 
-// changeEndpoints measures what it costs that one endpoint of a Service is replaced. It takes more changes, because each costs less.
+// changeEndpoints measures what it costs that one endpoint of a Service is replaced.
 func changeEndpoints(ctx context.Context, g *edge.Gateway, site *bed, p plan, f *figures) (err error) {
-	f.endpoint, err = cpuOfChange(ctx, g, f, 4*p.changes, 30*time.Millisecond, func(i int) error {
+	f.endpoint, err = cpuOfChange(ctx, g, f, endpointChangesFactor*p.changes, 30*time.Millisecond, func(i int) error {
 		backend := i % site.services()
 		if backend == 0 {
 			site.turn++
@@ -58,17 +61,25 @@ func cpuOfChange(ctx context.Context, g *edge.Gateway, f *figures, changes int, 
 			return 0, err //nolint:wrapcheck // Ctrl-C
 		}
 	}
+	// The CPU time is read before each request for the status, which costs as much as dozens of changes.
+	after, err := stage.ProcessCPU(g.PID())
+	if err != nil {
+		return 0, err //nolint:wrapcheck // it says what it did
+	}
 	var passes uint64
 	if err := g.Await(ctx, func(now admin.Status) error {
 		passes = now.Pushes - status.Pushes
+		pending := holds(f.routes)(now)
 		if passes < uint64(max(1, changes/2)) {
-			return fmt.Errorf("%d changes led to %d pushes", changes, passes)
+			pending = fmt.Errorf("%d changes led to %d pushes", changes, passes)
 		}
-		return holds(f.routes)(now)
+		if pending != nil {
+			after, err = stage.ProcessCPU(g.PID())
+		}
+		return pending
 	}); err != nil {
 		return 0, err //nolint:wrapcheck // it says what it did
 	}
-	after, err := stage.ProcessCPU(g.PID())
 	return (after - before) / time.Duration(passes), err //nolint:gosec,wrapcheck // as many as changes at most; it says what it did
 }
 
