@@ -15,6 +15,7 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 	"headgate/sync/stream/forwarding"
 	"headgate/sync/stream/relay"
 	"headgate/test/netns"
@@ -107,7 +108,7 @@ func (l *cpuLab) file(dir, name, format string, args ...any) string {
 func (l *cpuLab) model(address netip.AddrPort) *model.Model {
 	return &model.Model{
 		Streams:   []*model.Stream{{Address: address, Transport: model.TCP, Upstream: "pod"}},
-		Upstreams: []*model.Upstream{{ID: "pod", Peers: []model.Peer{{Address: l.pod, Weight: 1}}}},
+		Upstreams: sorted.Of(&model.Upstream{ID: "pod", Peers: []model.Peer{{Address: l.pod, Weight: 1}}}),
 	}
 }
 

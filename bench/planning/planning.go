@@ -95,7 +95,7 @@ func newCluster() *cluster {
 		for e := first; e < first+podsOfAService; e++ {
 			b.Endpoints = append(b.Endpoints, pod(e%Nodes, 2+e/Nodes))
 		}
-		in.Backends = append(in.Backends, b)
+		in.Backends = in.Backends.With(b)
 	}
 	return &cluster{in: in, planner: reach.NewPlanner(), plan: reach.Plan{Table: &reach.Table{}}}
 }
@@ -108,7 +108,7 @@ func (c *cluster) time(changed *reach.Backend) float64 {
 	}
 	if c.plan = c.planner.Plan(c.in); c.plan.Table != old {
 		affects := c.plan.Table.Affects(old)
-		for _, b := range c.in.Backends {
+		for b := range c.in.Backends.All() {
 			if affects(b) {
 				c.plan.Table.Choose(b)
 			}
@@ -131,10 +131,9 @@ func (c *cluster) answer() {
 
 // replacePod moves a pod that is being probed to another node: the most that one endpoint can cause.
 func (c *cluster) replacePod(i int) *reach.Backend {
-	b := *c.in.Backends[i]
+	b := *c.in.Backends.Slice()[i]
 	b.Endpoints = slices.Concat(b.Endpoints[1:], []reach.Endpoint{pod(Nodes-1-i, 200)})
-	c.in.Backends = slices.Clone(c.in.Backends)
-	c.in.Backends[i] = &b
+	c.in.Backends = c.in.Backends.With(&b)
 	return &b
 }
 

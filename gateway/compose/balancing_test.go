@@ -51,7 +51,7 @@ func routeOf(t *testing.T, m *model.Model, name string) (*model.Route, *model.Up
 		if r.Source.Name != name || len(r.Backends) == 0 {
 			continue
 		}
-		for _, u := range m.Upstreams {
+		for u := range m.Upstreams.All() {
 			if u.ID == r.Backends[0].Upstream {
 				return r, u
 			}

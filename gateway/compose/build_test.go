@@ -28,7 +28,7 @@ func cluster(hosts int) *snapshot.Snapshot {
 			Meta: snapshot.Meta{Key: key}, Type: snapshot.ServiceClusterIP,
 			Ports: []snapshot.ServicePort{{Name: "http", Number: 80, Protocol: "TCP"}},
 		})
-		s.EndpointSlices = append(s.EndpointSlices, appSlice(key, i, 5))
+		s.EndpointSlices = s.EndpointSlices.With(appSlice(key, i, 5))
 	}
 	return s
 }
@@ -85,7 +85,7 @@ func TestRouteDefaults(t *testing.T) {
 	if diff := cmp.Diff(want, r.Model.Hosts[0].Routes[0]); diff != "" {
 		t.Errorf("route (-want +got):\n%s", diff)
 	}
-	if got := r.Model.Upstreams[0]; got.Algorithm != model.RoundRobin || got.Peers[0].Weight != 1 {
+	if got := r.Model.Upstreams.Slice()[0]; got.Algorithm != model.RoundRobin || got.Peers[0].Weight != 1 {
 		t.Errorf("upstream %+v", got)
 	}
 }
@@ -99,7 +99,7 @@ func TestPointersStay(t *testing.T) {
 
 	key := s.Ingresses[7].Key
 	touched := *s
-	touched.EndpointSlices = changed(s.EndpointSlices, 7, appSlice(key, 7, 2))
+	touched.EndpointSlices = s.EndpointSlices.With(appSlice(key, 7, 2))
 	// Equal content at another address, as after a resync.
 	touched.Ingresses = changed(s.Ingresses, 3, appIngress(s.Ingresses[3].Key, 3, "/path/%d"))
 	touched.Services = changed(s.Services, 4, &snapshot.Service{Meta: s.Services[4].Meta, Type: s.Services[4].Type, Ports: s.Services[4].Ports})
@@ -108,12 +108,12 @@ func TestPointersStay(t *testing.T) {
 	if !slices.Equal(first.Model.Hosts, second.Model.Hosts) {
 		t.Error("a host got a new pointer although none changed")
 	}
-	for i, u := range second.Model.Upstreams {
-		if same := u == first.Model.Upstreams[i]; same == (i == 7) {
+	for i, u := range second.Model.Upstreams.Slice() {
+		if same := u == first.Model.Upstreams.Slice()[i]; same == (i == 7) {
 			t.Errorf("upstream %s: pointer stays: %v", u.ID, same)
 		}
 	}
-	if len(first.Model.Upstreams[7].Peers) != 5 || len(second.Model.Upstreams[7].Peers) != 2 {
+	if len(first.Model.Upstreams.Slice()[7].Peers) != 5 || len(second.Model.Upstreams.Slice()[7].Peers) != 2 {
 		t.Error("an earlier model was changed, or the new one was not")
 	}
 
@@ -146,7 +146,7 @@ func TestRejectProfile(t *testing.T) {
 	if len(r.Problems) != 5 || r.Problems[0].Reason != problem.ConfigRejected || !strings.Contains(r.Problems[0].Message, `unknown directive "x"`) {
 		t.Errorf("problems %v", r.Problems)
 	}
-	if len(r.Model.Upstreams) != 0 {
+	if r.Model.Upstreams.Len() != 0 {
 		t.Errorf("upstreams that nobody uses: %v", r.Model.Upstreams)
 	}
 }
@@ -214,8 +214,8 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 	}
 	b := compose.New(composetest.Defaults())
 	good := run(b, read(service("u1", "p2c")+certificate))
-	if len(good.Model.Identities) != 1 || good.Model.Upstreams[0].Algorithm != model.PowerOfTwo {
-		t.Fatalf("identities %v, upstream %+v", good.Model.Identities, good.Model.Upstreams[0])
+	if len(good.Model.Identities) != 1 || good.Model.Upstreams.Slice()[0].Algorithm != model.PowerOfTwo {
+		t.Fatalf("identities %v, upstream %+v", good.Model.Identities, good.Model.Upstreams.Slice()[0])
 	}
 	if kept := b.LastGood(); len(kept.Services) != 0 || len(kept.PeerSecrets) != 1 {
 		t.Errorf("kept while all is well: %+v", kept)
@@ -239,7 +239,7 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 	}
 	restarted := compose.New(composetest.Defaults())
 	restarted.Remember(kept)
-	if r := run(restarted, read(service("u2", "best")+certificate)); r.Model.Upstreams[0].Algorithm == model.PowerOfTwo {
+	if r := run(restarted, read(service("u2", "best")+certificate)); r.Model.Upstreams.Slice()[0].Algorithm == model.PowerOfTwo {
 		t.Error("another Service of the name inherits the annotations of its predecessor")
 	}
 	if r := run(restarted, &snapshot.Snapshot{}); len(restarted.LastGood().PeerSecrets) != 0 || len(r.PeerSecrets) != 0 {
@@ -351,7 +351,7 @@ func BenchmarkOneEndpoint(b *testing.B) {
 	builder.Build(s, composetest.Now())
 	for n := 0; b.Loop(); n++ {
 		next := *s
-		next.EndpointSlices = changed(s.EndpointSlices, 5_000, appSlice(s.Services[5_000].Key, 5_000, 4+n%2))
+		next.EndpointSlices = s.EndpointSlices.With(appSlice(s.Services[5_000].Key, 5_000, 4+n%2))
 		builder.Build(&next, composetest.Now())
 	}
 }

@@ -60,6 +60,10 @@ type Builder struct {
 	placement *placement.Stage
 	streams   *l4.Stage
 	conflicts *conflict.Stage
+
+	// These stay valid while only endpoints change. nil means that they must be made again.
+	references *references
+	kept       *Kept
 }
 
 // New returns a Builder that has seen no snapshot yet.
@@ -89,6 +93,7 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	b.placement.TakePools(s) // it compares with the previous snapshot, which Read replaces
 	b.intake.Read(s)
 	b.certs.Advance(now)
+	objectsChanged := b.state.Inputs.TakeObjectsChanged()
 	b.policies.Resolve()
 	b.intake.ChooseVersions()
 	b.intake.LimitMemory()
@@ -113,13 +118,11 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	b.upstreams.Build()
 	b.certs.Collect()
 
-	b.intake.ForgetRegexes()
-	b.routing.ForgetUnused()
-	r := b.result(s)
-	if len(r.UnknownRegexes) == 0 { // otherwise an object that may reference a Secret is still waiting for the proxy
-		b.certs.ForgetUnused()
+	if objectsChanged || b.references == nil {
+		b.references = b.listReferences()
+		b.kept = nil
 	}
-	return r
+	return b.result(s)
 }
 
 // buildHosts builds the hosts that the changes affect, and returns those whose objects may have changed.

@@ -134,11 +134,11 @@ func TestACompanionLendsItsNodePort(t *testing.T) {
 	for i, w := range []*composetest.World{c.blue, c.green} {
 		w.Apply("Service shop/headgate-np-web", `{metadata: {name: headgate-np-web, labels: {headgate.io/companion-of: web}},
   spec: {type: NodePort, externalTrafficPolicy: Local, ports: [{port: 80, nodePort: 31000}]}}`)
-		if b := c.expect(blueAndGreen).Backends[i]; !b.Companion || b.NodePort != 31000 || !b.Local {
+		if b := c.expect(blueAndGreen).Backends.Slice()[i]; !b.Companion || b.NodePort != 31000 || !b.Local {
 			t.Errorf("the companion is not used: %+v", b.Terms)
 		}
 		w.Put("Service shop/headgate-np-web", nil)
-		if b := c.expect(blueAndGreen).Backends[i]; b.NodePort != 0 {
+		if b := c.expect(blueAndGreen).Backends.Slice()[i]; b.NodePort != 0 {
 			t.Errorf("the NodePort of a deleted companion is still used: %+v", b.Terms)
 		}
 	}
@@ -147,7 +147,7 @@ func TestACompanionLendsItsNodePort(t *testing.T) {
 func TestBalancedCookiesGetAKeyWithSeveralClusters(t *testing.T) {
 	c := newTwoClusters(t)
 	c.routeToWeb("sticky", "nginx.ingress.kubernetes.io/affinity: cookie")
-	for _, u := range c.expect(blueAndGreen).Model.Upstreams {
+	for u := range c.expect(blueAndGreen).Model.Upstreams.All() {
 		if u.Cookie != nil && u.Cookie.Key != "" {
 			return
 		}

@@ -13,13 +13,13 @@ func TestRefuseAddresses(t *testing.T) {
 	s := cluster(2)
 	b := compose.New(composetest.Defaults())
 	first := b.Build(s, composetest.Now())
-	if n := len(first.Model.Upstreams[0].Peers); n != 5 || len(first.Problems) != 0 {
+	if n := len(first.Model.Upstreams.Slice()[0].Peers); n != 5 || len(first.Problems) != 0 {
 		t.Fatalf("%d peers, problems %v", n, first.Problems)
 	}
 	own, server := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.1.2")
 	b.RefuseAddresses([]netip.Addr{own}, []netip.Addr{server}, nil)
 	second := b.Build(s, composetest.Now())
-	for i, upstream := range second.Model.Upstreams {
+	for i, upstream := range second.Model.Upstreams.Slice() {
 		if len(upstream.Peers) != 4 {
 			t.Errorf("upstream %s has the peers %v", upstream.ID, upstream.Peers)
 		}
@@ -28,11 +28,11 @@ func TestRefuseAddresses(t *testing.T) {
 		}
 	}
 	b.RefuseAddresses([]netip.Addr{own}, []netip.Addr{server}, nil)
-	if third := b.Build(s, composetest.Now()); third.Model.Upstreams[0] != second.Model.Upstreams[0] {
+	if third := b.Build(s, composetest.Now()); third.Model.Upstreams.Slice()[0] != second.Model.Upstreams.Slice()[0] {
 		t.Error("the same addresses again made an upstream anew")
 	}
 	b.RefuseAddresses(nil, nil, nil)
-	if last := b.Build(s, composetest.Now()); len(last.Model.Upstreams[0].Peers) != 5 || len(last.Problems) != 0 {
-		t.Errorf("allowed again: peers %v, problems %v", last.Model.Upstreams[0].Peers, last.Problems)
+	if last := b.Build(s, composetest.Now()); len(last.Model.Upstreams.Slice()[0].Peers) != 5 || len(last.Problems) != 0 {
+		t.Errorf("allowed again: peers %v, problems %v", last.Model.Upstreams.Slice()[0].Peers, last.Problems)
 	}
 }

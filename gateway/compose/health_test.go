@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 // checkedCluster has a Service with a health check, and three pods of which the last one drains.
@@ -32,7 +33,7 @@ func checkedCluster() *snapshot.Snapshot {
 			Ports:       []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}},
 			Annotations: map[string]string{"headgate.io/health-check": "tcp"},
 		}},
-		EndpointSlices: []*snapshot.EndpointSlice{{
+		EndpointSlices: sorted.Of(&snapshot.EndpointSlice{
 			Meta:    snapshot.Meta{Key: snapshot.Key{Namespace: "n", Name: "s-1"}},
 			Service: snapshot.Key{Namespace: "n", Name: "s"},
 			Ports:   []snapshot.EndpointPort{{Number: 8080, Protocol: "TCP"}},
@@ -41,7 +42,7 @@ func checkedCluster() *snapshot.Snapshot {
 				{Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.2")}, Ready: true, Serving: true},
 				{Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.3")}, Serving: true, Terminating: true},
 			},
-		}},
+		}),
 	}
 }
 
@@ -49,10 +50,10 @@ func TestVerdicts(t *testing.T) {
 	b := New(Options{Sources: ourIngresses()})
 	s := checkedCluster()
 	first := b.Build(s, testNow)
-	if len(first.Checks) != 1 || len(first.Checks[0].Peers) != 3 || first.Checks[0].Check.Protocol != model.ProtocolTCP {
+	if first.Checks.Len() != 1 || len(first.Checks.Slice()[0].Peers) != 3 || first.Checks.Slice()[0].Check.Protocol != model.ProtocolTCP {
 		t.Fatalf("checks %+v", first.Checks)
 	}
-	id := string(first.Checks[0].Upstream)
+	id := string(first.Checks.Slice()[0].Upstream)
 	for _, c := range []struct {
 		name     string
 		verdicts []snapshot.Verdict
@@ -66,11 +67,11 @@ func TestVerdicts(t *testing.T) {
 		{"one that is gone, and another upstream's", append(verdictsOn(id, "10.0.0.9"), verdictsOn("n/t/80", "10.0.0.1")...), "", false},
 		{"nothing", nil, "", false},
 	} {
-		before := b.Build(s, testNow).Model.Upstreams[0]
+		before := b.Build(s, testNow).Model.Upstreams.Slice()[0]
 		next := *s
 		next.Verdicts = c.verdicts
 		result := b.Build(&next, testNow)
-		u := result.Model.Upstreams[0]
+		u := result.Model.Upstreams.Slice()[0]
 		var down []string
 		for _, p := range u.Peers {
 			if p.Down {
@@ -95,8 +96,8 @@ func TestVerdicts(t *testing.T) {
 	plain.Annotations = nil
 	unchecked.Services, unchecked.Verdicts = []*snapshot.Service{&plain}, verdictsOn(id, "10.0.0.1")
 	result := b.Build(&unchecked, testNow)
-	if len(result.Checks) != 0 || slices.ContainsFunc(result.Model.Upstreams[0].Peers, func(p model.Peer) bool { return p.Down }) {
-		t.Errorf("a verdict outlives its check: %+v", result.Model.Upstreams[0])
+	if result.Checks.Len() != 0 || slices.ContainsFunc(result.Model.Upstreams.Slice()[0].Peers, func(p model.Peer) bool { return p.Down }) {
+		t.Errorf("a verdict outlives its check: %+v", result.Model.Upstreams.Slice()[0])
 	}
 }
 

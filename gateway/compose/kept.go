@@ -42,14 +42,15 @@ func (k Kept) Equal(o Kept) bool {
 
 // LastGood returns what must survive a restart of the daemon.
 func (b *Builder) LastGood() Kept {
-	k := Kept{
-		Kept:         b.intake.Kept(),
-		Services:     b.upstreams.Kept(),
-		PeerSecrets:  b.certs.Kept(),
-		Certificates: certs.SortedSecrets(b.placement.Gateways.Kept),
-		Leases:       b.placement.Leases,
+	if b.kept == nil { // these take a walk through all Services, Secrets and policies
+		b.kept = &Kept{Services: b.upstreams.Kept(), PeerSecrets: b.certs.Kept()}
+		b.kept.EdgePolicies = b.policies.Kept()
 	}
-	k.EdgePolicies = b.policies.Kept()
+	k := *b.kept
+	k.Kept = b.intake.Kept()
+	k.EdgePolicies = b.kept.EdgePolicies
+	k.Certificates = certs.SortedSecrets(b.placement.Gateways.Kept)
+	k.Leases = b.placement.Leases
 	return k
 }
 

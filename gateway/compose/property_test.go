@@ -16,6 +16,7 @@ import (
 	"headgate/gateway/compose/internal/core"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 	"headgate/gateway/source/ingress"
 )
 
@@ -55,7 +56,7 @@ func listed[T any](m map[snapshot.Key]*T) []*T {
 func (w *world) snapshot() *snapshot.Snapshot {
 	return &snapshot.Snapshot{
 		Ingresses: listed(w.ingresses), IngressClasses: listed(w.classes), Services: listed(w.services),
-		EndpointSlices: listed(w.slices), Secrets: listed(w.secrets), Resolutions: listed(w.answers),
+		EndpointSlices: sorted.Of(listed(w.slices)...), Secrets: listed(w.secrets), Resolutions: listed(w.answers),
 		Verdicts: w.verdicts, Classless: w.classless,
 	}
 }
@@ -124,7 +125,7 @@ func (w *world) edit(t *rapid.T, certificates []*snapshot.Secret) {
 }
 
 // judge says of some peers that are checked that they are down, in a new list as a checker's; some verdicts are older than that.
-func (w *world) judge(t *rapid.T, checks []Check) {
+func (w *world) judge(t *rapid.T, checks []*Check) {
 	if rapid.IntRange(0, 2).Draw(t, "judge") == 0 {
 		return
 	}
@@ -293,7 +294,11 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			scratch.inherit(b)
 			got, want := b.Build(s, now), scratch.Build(s, now)
 			requireEqual(t, got, want)
-			w.judge(t, got.Checks)
+			if got, want := b.LastGood(), scratch.LastGood(); !reflect.DeepEqual(got.Services, want.Services) ||
+				!reflect.DeepEqual(got.PeerSecrets, want.PeerSecrets) {
+				t.Fatalf("the last good versions differ:\nincremental  %+v\nfrom scratch %+v", got, want)
+			}
+			w.judge(t, got.Checks.Slice())
 			switch rapid.IntRange(0, 5).Draw(t, "proxy") {
 			case 0, 1, 2:
 				verdicts := map[string]string{}
@@ -319,10 +324,10 @@ func requireEqual(t *rapid.T, got, want *Result) {
 	t.Helper()
 	parts := func(r *Result) map[string]any {
 		return map[string]any{
-			"settings": r.Model.Settings, "hosts": slices.Concat(r.Model.Hosts), "upstreams": slices.Concat(r.Model.Upstreams),
+			"settings": r.Model.Settings, "hosts": slices.Concat(r.Model.Hosts), "upstreams": r.Model.Upstreams.Slice(),
 			"certificates": slices.Concat(r.Model.Certificates), "problems": slices.Concat(r.Problems),
 			"served": slices.Concat(r.Served[ingress.Kind]), "names": slices.Concat(r.ExternalNames), "regexes": slices.Concat(r.UnknownRegexes),
-			"checks": slices.Concat(r.Checks), "identities": slices.Concat(r.Model.Identities), "fastcgi": slices.Concat(r.Model.FastCGI),
+			"checks": r.Checks.Slice(), "identities": slices.Concat(r.Model.Identities), "fastcgi": slices.Concat(r.Model.FastCGI),
 			"streams": slices.Concat(r.Model.Streams), "peer secrets": slices.Concat(r.PeerSecrets), "profiles": slices.Concat(r.Model.Profiles),
 			"certificate secrets": slices.Concat(r.CertificateSecrets), "orders": slices.Concat(r.Orders),
 		}

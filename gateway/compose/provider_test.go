@@ -68,7 +68,7 @@ func TestAProviderWithoutDNSIsNotCalledOverLoopback(t *testing.T) {
 		w.Snapshot.Resolutions = []*snapshot.Resolution{{Name: "id.example", Err: "no such name", Unknown: true}}
 
 		var called []netip.AddrPort
-		for _, upstream := range w.Build().Model.Upstreams {
+		for upstream := range w.Build().Model.Upstreams.All() {
 			for _, peer := range upstream.Peers {
 				called = append(called, peer.Address)
 			}

@@ -65,7 +65,7 @@ func TestPeersFollowTheWays(t *testing.T) {
 		}}}
 		b.UseWays(table, nil)
 		r := b.Build(s, composetest.Now())
-		u, peer := r.Model.Upstreams[0], r.Services()[0].Peers[0]
+		u, peer := r.Model.Upstreams.Slice()[0], r.Services()[0].Peers[0]
 		got := fmt.Sprintf("%s %s %s", peer.Way, peer.Address, u.Reconnect)
 		if u.Check != nil {
 			got += fmt.Sprintf(" %d%s", u.Check.Port, u.Check.Path)
@@ -73,9 +73,9 @@ func TestPeersFollowTheWays(t *testing.T) {
 		if got != c.want || (len(r.Problems) == 0) != (c.problem == "") || !strings.Contains(fmt.Sprint(r.Problems), c.problem) {
 			t.Errorf("%v: got %s, %v", c, got, r.Problems)
 		}
-		planned := *r.Backends[0]
+		planned := *r.Backends.Slice()[0]
 		planned.NeedsCompanion = false // it follows from the table, and the planner does not read it
-		if !planned.Equal(before.Backends[0]) || b.UseWays(table, nil) {
+		if !planned.Equal(before.Backends.Slice()[0]) || b.UseWays(table, nil) {
 			t.Errorf("%v: builds and plans would never come to rest", c)
 		}
 	}
@@ -89,7 +89,7 @@ func TestEndpointsOfAServiceWithoutASelectorAreWrittenByHand(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := compose.New(composetest.Defaults()).Build(s, composetest.Now()).Backends[0].Endpoints[0].ByHand; got != want {
+		if got := compose.New(composetest.Defaults()).Build(s, composetest.Now()).Backends.Slice()[0].Endpoints[0].ByHand; got != want {
 			t.Errorf("selector %s: ByHand is %t", selector, got)
 		}
 	}

@@ -2,7 +2,6 @@ package compose
 
 import (
 	"cmp"
-	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"headgate/gateway/problem"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 type (
@@ -59,10 +59,10 @@ type Result struct {
 	// ExternalNames are to be resolved, sorted; the answers belong into Snapshot.Resolutions.
 	ExternalNames []string
 	// Checks are the active health checks to be run, sorted by upstream; the answers belong into Snapshot.Verdicts.
-	Checks []Check
+	Checks sorted.List[*Check]
 	// Backends are what the planner of gateway/reach has to find ways for, sorted by upstream. Its answer belongs into UseWays, and
 	// Ways is the one that this build has used.
-	Backends []*reach.Backend
+	Backends sorted.List[*reach.Backend]
 	Ways     *reach.Table
 	// FailingServices are the verdicts that were passed to WithServiceVerdicts.
 	FailingServices []reach.ServiceVerdict
@@ -100,8 +100,8 @@ func (r *Result) IsShadowed(o problem.Object) bool {
 
 // Services says how the peers of each backend are reached.
 func (r *Result) Services() []reach.ServiceReport {
-	reports := make([]reach.ServiceReport, 0, len(r.Backends))
-	for _, b := range r.Backends {
+	reports := make([]reach.ServiceReport, 0, r.Backends.Len())
+	for b := range r.Backends.All() {
 		if b.Cluster == "" || b.HomeOnly == "" {
 			reports = append(reports, r.Ways.Describe(b, r.Model.UpstreamNamed(b.Upstream)))
 		}
@@ -113,7 +113,7 @@ func (r *Result) Services() []reach.ServiceReport {
 func (b *Builder) result(s *snapshot.Snapshot) *Result {
 	open, closed := b.streams.Streams()
 	m := &model.Model{Streams: open, HostTLS: b.ingresses.HostTLS()}
-	m.LoginDomains = b.policies.LoginDomains()
+	m.LoginDomains = b.references.loginDomains
 	b.placement.AddTo(m)
 	b.conflicts.AddTo(m)
 	b.routing.AddTo(m)
@@ -146,20 +146,13 @@ func (b *Builder) result(s *snapshot.Snapshot) *Result {
 		Checks:             b.upstreams.HealthChecks(),
 		Backends:           b.upstreams.Backends(),
 		Ways:               b.upstreams.Ways,
-		PeerSecrets:        collection.Union(b.referencedSecrets(), secrets),
-		CertificateSecrets: b.routing.CertificateSecrets(),
+		PeerSecrets:        collection.Union(b.references.peerSecrets, secrets),
+		CertificateSecrets: b.references.certificateSecrets,
 		Orders:             b.state.Orders.Sorted,
 		CertificatesChange: b.certs.NextChange(),
-		ConfigMaps:         collection.Union(b.routing.ConfigMaps(), configMaps),
-		UnknownRegexes:     b.intake.UnknownRegexes(),
+		ConfigMaps:         collection.Union(b.references.configMaps, configMaps),
+		UnknownRegexes:     b.references.unknownRegexes,
 	}
-}
-
-// referencedSecrets lists the Secrets that routes, policies and BGP peers need, sorted.
-func (b *Builder) referencedSecrets() []snapshot.Key {
-	keys := append(slices.Collect(maps.Keys(b.certs.PeerSecretUsers)), b.placement.MetalLB.Secrets...)
-	slices.SortFunc(keys, snapshot.Key.Compare)
-	return slices.Compact(keys)
 }
 
 // faultProblems reports the inputs that could not be read as objects.

@@ -3,7 +3,6 @@ package compose
 import (
 	"net/netip"
 	"slices"
-	"strings"
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
@@ -22,8 +21,8 @@ func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
 			ofStreams[b.Upstream] = append(ofStreams[b.Upstream], addresses...)
 		}
 	}
-	paths := make([]reach.ServicePath, 0, len(r.Backends))
-	for _, b := range r.Backends {
+	paths := make([]reach.ServicePath, 0, r.Backends.Len())
+	for b := range r.Backends.All() {
 		if b.Cluster != "" || !b.ProbesByTCP() || r.Model.UpstreamNamed(b.Upstream).Reserve {
 			continue
 		}
@@ -71,13 +70,11 @@ func (r *Result) WithServiceVerdicts(failing []reach.ServiceVerdict, s *snapshot
 	kind, _ := snapshot.KindNamed("Service")
 	var problems []problem.Problem
 	for _, v := range failing {
-		at, served := slices.BinarySearchFunc(r.Backends, v.Upstream, func(b *reach.Backend, id model.UpstreamID) int {
-			return strings.Compare(string(b.Upstream), string(id))
-		})
-		if !served {
+		backend := r.Backends.Find(reach.BackendKey(v.Upstream, "")) // only the home's are probed
+		if backend == nil {
 			continue
 		}
-		service := kind.Find(s, r.Backends[at].Service)
+		service := kind.Find(s, backend.Service)
 		if service == nil {
 			continue
 		}

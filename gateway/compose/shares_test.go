@@ -14,6 +14,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 // onHost gives an Ingress other paths, all on one host.
@@ -303,12 +304,12 @@ func TestPeersAreShared(t *testing.T) {
 			}
 			return out
 		}
-		s.EndpointSlices = []*snapshot.EndpointSlice{slice("m", 3), slice("n", endpoints)}
+		s.EndpointSlices = sorted.Of(slice("m", 3), slice("n", endpoints))
 		return s
 	}
 	peers := func(r *Result) string {
 		var counts []string
-		for _, u := range r.Model.Upstreams {
+		for u := range r.Model.Upstreams.All() {
 			counts = append(counts, fmt.Sprint(len(u.Peers)))
 		}
 		return strings.Join(counts, " ")

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 )
 
 func TestClustersShareTheSlots(t *testing.T) {
@@ -31,7 +32,7 @@ func TestClustersShareTheSlots(t *testing.T) {
 			u.Peers = append(u.Peers, model.Peer{Address: at(fmt.Sprintf("10.1.0.%d:2", i+1)), Weight: 1, Cluster: 1})
 		}
 		stream := &model.Stream{Address: key.Address, Transport: key.Transport, Upstream: u.ID}
-		s := Plan(&model.Model{Streams: []*model.Stream{stream}, Upstreams: []*model.Upstream{u}}).Services[key]
+		s := Plan(&model.Model{Streams: []*model.Stream{stream}, Upstreams: sorted.Of(u)}).Services[key]
 		var slots [3]int
 		for _, peer := range s.Slots() {
 			slots[peer.Port()]++

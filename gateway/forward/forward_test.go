@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 )
 
 var at, prefix = netip.MustParseAddrPort, netip.MustParsePrefix
@@ -18,7 +19,7 @@ func TestPlanPrefersHealthyPeers(t *testing.T) {
 	for i, want := range []string{"[{10.0.0.1:80 1}]", "[{10.0.0.2:80 1}]", "[{10.0.0.3:80 1}]", "[]"} {
 		s := Plan(&model.Model{
 			Streams:   []*model.Stream{{Address: key.Address, Transport: key.Transport, Upstream: "b"}},
-			Upstreams: []*model.Upstream{{ID: "a"}, {ID: "b", Peers: peers[i:], ClientIP: time.Hour}},
+			Upstreams: sorted.Of(&model.Upstream{ID: "a"}, &model.Upstream{ID: "b", Peers: peers[i:], ClientIP: time.Hour}),
 		}).Services[key]
 		if fmt.Sprint(s.Peers) != want || s.Affinity != time.Hour || s.Check() != nil {
 			t.Errorf("got %+v (%v), want the peers %s", *s, s.Check(), want)
@@ -65,9 +66,9 @@ func TestCheckRefuses(t *testing.T) {
 }
 
 func TestPlanBoundsTheSlotsOfANamespace(t *testing.T) {
-	m := &model.Model{Upstreams: []*model.Upstream{{ID: "u"}}}
+	m := &model.Model{Upstreams: sorted.Of(&model.Upstream{ID: "u"})}
 	for _, p := range withPeers(200).Peers {
-		m.Upstreams[0].Peers = append(m.Upstreams[0].Peers, model.Peer{Address: p.Address})
+		m.Upstreams.Slice()[0].Peers = append(m.Upstreams.Slice()[0].Peers, model.Peer{Address: p.Address})
 	}
 	key := func(port int) Key { return Key{Address: at(fmt.Sprint("192.0.2.1:", port))} }
 	for port := range 201 {

@@ -8,6 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 )
 
 func TestSum(t *testing.T) {
@@ -20,7 +21,7 @@ func TestSum(t *testing.T) {
 			{Name: "", Routes: []*model.Route{route(model.PathPrefix, "/")}},
 			{Name: "a.test", Routes: []*model.Route{other, route(model.PathPrefix, "/")}},
 		},
-		Upstreams: []*model.Upstream{{ID: "d/a/80", Peers: []model.Peer{peerOf("10.0.0.1:80", 1), draining}}},
+		Upstreams: sorted.Of(&model.Upstream{ID: "d/a/80", Peers: []model.Peer{peerOf("10.0.0.1:80", 1), draining}}),
 	})
 	pointers, bodies := map[string]string{}, map[string][]byte{}
 	for _, o := range state.Objects() {

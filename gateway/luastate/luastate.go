@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/plugins"
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 )
 
 // Schema numbers the shape of pointers and bodies. The proxy refuses any other.
@@ -39,13 +40,15 @@ type Encoder struct {
 	profiles     *profileNames
 	certificates section[model.Certificate]
 	hosts, snis  section[model.Host]
-	upstreams    section[model.Upstream]
+	upstreams    upstreamSection
 	clients      section[model.Clients]
 	shared       section[model.Shared]
 	gateways     gatewaySection
 	pages        pagedHosts
 	logins       loginHosts
-	copies       *checkCopies // nil unless CopyChecks was called
+	loginNames   []model.HostName
+	loginDomains []model.HostName // from which loginNames was made
+	copies       *checkCopies     // nil unless CopyChecks was called
 	last         State
 }
 
@@ -55,8 +58,10 @@ func NewEncoder() *Encoder {
 }
 
 // Encode turns m into its objects. Equal models give equal states. Where a model breaks its promise
-// and names a host, upstream or certificate twice, the first one counts. The State is never changed later.
+// and names a host or certificate twice, the first one counts. The State is never changed later, and the caller
+// must not modify the lists of m either.
 func (e *Encoder) Encode(m *model.Model) State {
+	hostsChanged := !sorted.SameSlice(e.hosts.parts, m.Hosts)
 	if e.profiles.inlined != m.Settings.DefaultProfile {
 		// Routes name every profile but the default one.
 		e.hosts, e.profiles = section[model.Host]{}, newProfileNames(m.Settings.DefaultProfile)
@@ -81,13 +86,17 @@ func (e *Encoder) Encode(m *model.Model) State {
 		c.more = c.more || hadPages || e.pages[h.Key()] != nil
 		return o
 	})
-	e.pages.forget(m.Hosts)
+	if hostsChanged || !slices.Equal(e.loginDomains, m.LoginDomains) {
+		e.pages.forget(m.Hosts)
+		e.loginNames = e.logins.names(m)
+		e.loginDomains = m.LoginDomains
+	}
 	e.snis.encode(&c, m.Hosts, hostBefore, sniObject)
-	e.upstreams.encode(&c, m.Upstreams, upstreamBefore, upstreamObject)
+	e.upstreams.encode(&c, m.Upstreams)
 	e.clients.encode(&c, m.Clients, clientsBefore, clientsObject)
 	e.shared.encode(&c, plugins.WithTaskList(m.Shared), sharedBefore, sharedObject)
 	c.more = e.gateways.encode(m.Gateways, m.Settings.Classes) || c.more
-	settings := newObject(settingsPointer, encodeSettings(m.Settings, e.logins.names(m)))
+	settings := newObject(settingsPointer, encodeSettings(m.Settings, e.loginNames))
 	if old := e.last.Find(settingsPointer); old == nil || old.Hash != settings.Hash {
 		c.replaced = append(c.replaced, replacement{old, settings})
 	} else {
@@ -141,7 +150,6 @@ func rising(all, sorted []*Object) bool {
 func HostPointer(h *model.Host) string { return "host/" + h.Key().Text() }
 
 func hostBefore(a, b *model.Host) bool               { return a.Key().Compare(b.Key()) < 0 }
-func upstreamBefore(a, b *model.Upstream) bool       { return a.ID < b.ID }
 func certificateBefore(a, b *model.Certificate) bool { return a.ID < b.ID }
 
 func certificateObject(c *model.Certificate) *Object {
@@ -149,10 +157,6 @@ func certificateObject(c *model.Certificate) *Object {
 		return &Object{Pointer: "cert/" + string(c.ID), Keep: true}
 	}
 	return newObject("cert/"+string(c.ID), encodeCertificate(c))
-}
-
-func upstreamObject(u *model.Upstream) *Object {
-	return newObject("upstream/"+string(u.ID), encodeUpstream(u))
 }
 
 // sniObject leads from a host to the certificate of its own; nil where it has none.

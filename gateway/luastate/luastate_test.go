@@ -15,6 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 	"headgate/test/seed"
 )
 
@@ -147,7 +148,7 @@ func testModel(hosts int) *model.Model {
 		h := &model.Host{Name: model.HostName(fmt.Sprintf("h%d.test", i)), TLS: true, Certificate: "d/c", Routes: []*model.Route{route(model.PathPrefix, "/")}}
 		m.Hosts = append(m.Hosts, h)
 	}
-	m.Upstreams = []*model.Upstream{{ID: "d/a/80", Peers: []model.Peer{peerOf("10.0.0.1:80", 1)}}}
+	m.Upstreams = sorted.Of(&model.Upstream{ID: "d/a/80", Peers: []model.Peer{peerOf("10.0.0.1:80", 1)}})
 	m.Certificates = []*model.Certificate{
 		{ID: "d/c", Chain: [][]byte{[]byte("leaf"), []byte("ca")}, Key: model.Secret("very secret")}, {ID: "d/kept", Keep: true},
 	}
@@ -189,7 +190,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 		m := testModel(rapid.IntRange(0, 8).Draw(t, "hosts"))
 		for range rapid.IntRange(1, 8).Draw(t, "edits") {
 			next := *m
-			next.Hosts, next.Upstreams, next.Certificates = slices.Clone(m.Hosts), slices.Clone(m.Upstreams), slices.Clone(m.Certificates)
+			next.Hosts, next.Certificates = slices.Clone(m.Hosts), slices.Clone(m.Certificates)
 			switch rapid.IntRange(0, 4).Draw(t, "edit") {
 			case 0:
 				next.Hosts = append(next.Hosts, &model.Host{Name: model.HostName(rapid.StringMatching(`[a-z]{1,3}`).Draw(t, "name"))})
@@ -198,7 +199,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			case 2:
 				next.Settings.DefaultProfile.Buffering = !next.Settings.DefaultProfile.Buffering
 			case 3:
-				next.Upstreams[0] = &model.Upstream{ID: "d/a/80", Peers: []model.Peer{peerOf("10.0.0.2:80", rapid.Uint16Range(1, 3).Draw(t, "weight"))}}
+				next.Upstreams = next.Upstreams.With(&model.Upstream{ID: "d/a/80", Peers: []model.Peer{peerOf("10.0.0.2:80", rapid.Uint16Range(1, 3).Draw(t, "weight"))}})
 			case 4:
 				next.Certificates[0] = &model.Certificate{ID: "d/c", Keep: rapid.Bool().Draw(t, "keep")}
 			}
@@ -236,9 +237,9 @@ func TestRedacted(t *testing.T) {
 			t.Errorf("does not hold %s:\n%s", want, got)
 		}
 	}
-	sticky := &model.Model{Upstreams: []*model.Upstream{{
+	sticky := &model.Model{Upstreams: sorted.Of(&model.Upstream{
 		ID: "d/s/80", Cookie: &model.Cookie{Name: "key", Persistent: true, Key: `a "very" {secret} key`, Path: "/"},
-	}}}
+	})}
 	got = string(Redacted(NewEncoder().Encode(sticky)))
 	if strings.Contains(got, "{secret}") || !strings.Contains(got, `"key": "sha256:`) || !strings.Contains(got, `"name": "key"`) {
 		t.Errorf("the key of a cookie: %s", got)
@@ -293,7 +294,7 @@ func TestPropertyRememberedEqualsFresh(t *testing.T) {
 			m := &model.Model{Settings: model.Settings{NoTLSRedirectPrefixes: rapid.SampledFrom([][]string{nil, {"/x"}}).Draw(t, "prefixes")}}
 			shuffled := rapid.IntRange(0, 5).Draw(t, "shuffled") == 0
 			m.Hosts = listOf(t, hosts, shuffled, func(h *model.Host) string { return string(h.Name) })
-			m.Upstreams = listOf(t, upstreams, shuffled, func(u *model.Upstream) string { return string(u.ID) })
+			m.Upstreams = sorted.Of(listOf(t, upstreams, shuffled, func(u *model.Upstream) string { return string(u.ID) })...)
 			m.Certificates = listOf(t, certificates, shuffled, func(c *model.Certificate) string { return string(c.ID) })
 			if rapid.IntRange(0, 4).Draw(t, "profile") == 0 {
 				m.Settings.DefaultProfile.Buffering = true
@@ -317,13 +318,17 @@ func listOf[T any](t *rapid.T, parts map[int]*T, shuffled bool, name func(*T) st
 	return list
 }
 
-// A list that is changed in place is another one.
-func TestEncoderKeepsItsOwnLists(t *testing.T) {
-	m := &model.Model{Upstreams: []*model.Upstream{{ID: "a"}, {ID: "b"}}}
+// The encoder keeps the lists of a model to recognize them later, and others may still be reading that model.
+func TestEncoderLeavesEarlierModelsAlone(t *testing.T) {
+	a, b := &model.Host{Name: "a.test"}, &model.Host{Name: "b.test"}
+	earlier := &model.Model{Hosts: []*model.Host{a, b}}
 	e := NewEncoder()
-	first := e.Encode(m)
-	m.Upstreams[1] = &model.Upstream{ID: "b", Peers: []model.Peer{peerOf("10.0.0.1:80", 1)}}
+	first := e.Encode(earlier)
+	m := &model.Model{Hosts: []*model.Host{a, {Name: "c.test"}}}
 	second := e.Encode(m)
+	if earlier.Hosts[1] != b {
+		t.Error("the earlier model was modified")
+	}
 	if diff := cmp.Diff(NewEncoder().Encode(m).Objects(), second.Objects()); diff != "" {
 		t.Error(diff)
 	}

@@ -39,7 +39,7 @@ func Outline(pointers map[string]string, body func(hash string) ([]byte, error))
 				Routes: append(outlineRoutes(host), outlineRules(host, load)...),
 			})
 		case "upstream":
-			m.Upstreams = append(m.Upstreams, outlineUpstream(model.UpstreamID(name), load(pointer)))
+			m.Upstreams = m.Upstreams.With(outlineUpstream(model.UpstreamID(name), load(pointer)))
 		case "cert":
 			m.Certificates = append(m.Certificates, outlineCertificate(model.CertificateID(name), load(pointer)))
 		}

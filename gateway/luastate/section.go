@@ -1,10 +1,10 @@
 package luastate
 
-import "slices"
+import "headgate/gateway/sorted"
 
 // section remembers the objects of one list of the model, one for each part.
 type section[T any] struct {
-	parts   []*T // a list of its own: whoever made the model may make the next one in place
+	parts   []*T // the model's own list, which nobody modifies
 	objects []*Object
 }
 
@@ -21,6 +21,9 @@ const inPlace = 64
 // encode brings the section to a list, and notes what has changed. A part that is known by its pointer is not encoded
 // again, unless the list is not sorted by name.
 func (s *section[T]) encode(c *changes, parts []*T, before func(a, b *T) bool, encode func(*T) *Object) {
+	if sorted.SameSlice(parts, s.parts) {
+		return
+	}
 	if len(parts) == len(s.parts) {
 		if places := s.differing(parts); len(places) <= inPlace {
 			// A part whose name has changed moves its neighbours, which keep their objects.
@@ -30,13 +33,14 @@ func (s *section[T]) encode(c *changes, parts []*T, before func(a, b *T) bool, e
 			}
 			for _, i := range places {
 				old := s.objects[i]
-				if s.parts[i], s.objects[i] = parts[i], moved[parts[i]]; s.objects[i] == nil {
+				if s.objects[i] = moved[parts[i]]; s.objects[i] == nil {
 					s.objects[i] = encode(parts[i])
 				}
 				if old != s.objects[i] {
 					c.replaced = append(c.replaced, replacement{old, s.objects[i]})
 				}
 			}
+			s.parts = parts
 			return
 		}
 	}
@@ -53,7 +57,7 @@ func (s *section[T]) encode(c *changes, parts []*T, before func(a, b *T) bool, e
 			objects[i] = encode(p)
 		}
 	}
-	s.parts = slices.Clone(parts)
+	s.parts = parts
 	s.objects = objects
 	c.more = true
 }

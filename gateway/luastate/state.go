@@ -38,7 +38,17 @@ const runLength = 256
 type run struct {
 	objects []*Object
 	buckets [runLength]uint16 // of their hashes
+	// occupied has a bit for each value in buckets, so that a search for a hash can skip most runs.
+	occupied [1 << bucketBits / 8]byte
 }
+
+func (r *run) markOccupied() {
+	for _, bucket := range r.buckets[:len(r.objects)] {
+		r.occupied[bucket/8] |= 1 << (bucket % 8)
+	}
+}
+
+func (r *run) isOccupied(bucket uint16) bool { return r.occupied[bucket/8]&(1<<(bucket%8)) != 0 }
 
 // bucketBits makes one object in 4,000 share its bucket with another given one.
 const bucketBits = 12
@@ -63,6 +73,7 @@ func NewState(objects ...*Object) State {
 				s.kept = append(s.kept, o)
 			}
 		}
+		r.markOccupied()
 		s.runs = append(s.runs, r)
 	}
 	return s
@@ -99,11 +110,14 @@ func (s State) Find(pointer string) *Object {
 	return nil
 }
 
+func comparePointer(o *Object, pointer string) int { return strings.Compare(o.Pointer, pointer) }
+
 func (s State) search(pointer string) (r, at int, found bool) {
-	compare := func(o *Object, pointer string) int { return strings.Compare(o.Pointer, pointer) }
-	r, _ = slices.BinarySearchFunc(s.runs, pointer, func(r *run, pointer string) int { return compare(r.objects[len(r.objects)-1], pointer) })
+	r, _ = slices.BinarySearchFunc(s.runs, pointer, func(r *run, pointer string) int {
+		return comparePointer(r.objects[len(r.objects)-1], pointer)
+	})
 	if r < len(s.runs) {
-		at, found = slices.BinarySearchFunc(s.runs[r].objects, pointer, compare)
+		at, found = slices.BinarySearchFunc(s.runs[r].objects, pointer, comparePointer)
 	}
 	return r, at, found
 }
@@ -134,10 +148,17 @@ func (s State) EachChange(next State, change func(old, next *Object)) {
 // RemoveNamed removes from a set of hashes those that an object has, unless it is Kept.
 func (s State) RemoveNamed(hashes map[string]struct{}) {
 	var maybe [1 << bucketBits]bool
+	var wanted []uint16
 	for hash := range hashes {
-		maybe[bucketOf(hash)] = true
+		if bucket := bucketOf(hash); !maybe[bucket] {
+			maybe[bucket] = true
+			wanted = append(wanted, bucket)
+		}
 	}
 	for _, r := range s.runs {
+		if !slices.ContainsFunc(wanted, r.isOccupied) {
+			continue
+		}
 		for i, bucket := range r.buckets[:len(r.objects)] {
 			if maybe[bucket] && !r.objects[i].Kept() {
 				delete(hashes, r.objects[i].Hash)
@@ -163,8 +184,9 @@ func (s State) replace(list []replacement) (next State, ok bool) {
 		if !found || s.runs[r].objects[at] != c.old {
 			return State{}, false
 		}
-		changed := &run{slices.Clone(s.runs[r].objects), s.runs[r].buckets}
+		changed := &run{objects: slices.Clone(s.runs[r].objects), buckets: s.runs[r].buckets}
 		changed.objects[at], changed.buckets[at] = c.next, bucketOf(c.next.Hash)
+		changed.markOccupied()
 		s.runs[r] = changed
 		s.dictBytes += c.next.dictBytes() - c.old.dictBytes()
 	}

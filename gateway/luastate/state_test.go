@@ -16,18 +16,18 @@ func TestStatesShareTheRunsThatStay(t *testing.T) {
 	random := seed.Rand(t)
 	m := &model.Model{}
 	for i := range 3*runLength + 7 {
-		m.Upstreams = append(m.Upstreams, &model.Upstream{ID: model.UpstreamID(fmt.Sprintf("u%04d", i))})
+		m.Upstreams = m.Upstreams.With(&model.Upstream{ID: model.UpstreamID(fmt.Sprintf("u%04d", i))})
 	}
 	e := NewEncoder()
 	last := e.Encode(m)
 	for turn := range 40 {
 		before := last.Objects()
-		i := random.IntN(len(m.Upstreams))
-		pointer, wantRuns := "upstream/"+string(m.Upstreams[i].ID), 1
+		id := m.Upstreams.Slice()[random.IntN(m.Upstreams.Len())].ID
+		pointer, wantRuns := "upstream/"+string(id), 1
 		if turn%5 == 0 {
-			m.Upstreams, wantRuns = slices.Delete(m.Upstreams, i, i+1), len(last.runs)
+			m.Upstreams, wantRuns = m.Upstreams.Without(id.SortKey()), len(last.runs)
 		} else {
-			m.Upstreams[i] = &model.Upstream{ID: m.Upstreams[i].ID, Peers: []model.Peer{peerOf(fmt.Sprintf("10.0.0.%d:80", turn), 1)}}
+			m.Upstreams = m.Upstreams.With(&model.Upstream{ID: id, Peers: []model.Peer{peerOf(fmt.Sprintf("10.0.0.%d:80", turn), 1)}})
 		}
 		next := e.Encode(m)
 		if !reflect.DeepEqual(next, NewEncoder().Encode(m)) || !slices.Equal(before, last.Objects()) {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"headgate/gateway/peering"
+	"headgate/gateway/sorted"
 )
 
 // Model is one complete, servable configuration.
@@ -21,7 +22,7 @@ type Model struct {
 	Settings     Settings
 	Listeners    []Listener
 	Hosts        []*Host
-	Upstreams    []*Upstream
+	Upstreams    sorted.List[*Upstream]
 	Certificates []*Certificate
 	// Identities are how the proxy shows itself to, and verifies, upstreams over TLS; profiles name them.
 	Identities []*Identity
@@ -102,7 +103,7 @@ type Settings struct {
 // LogPhase reports whether the proxy must see the end of each request: to count or trace it, or because an
 // upstream's balancing or health needs it. nginx.conf depends on it, so it changes rarely, and never with the routes of a Gateway.
 func (m *Model) LogPhase() bool {
-	return m.Settings.RequestMetrics || m.Settings.Tracing.Enabled || m.Gateways != nil || slices.ContainsFunc(m.Upstreams, (*Upstream).SeesEnds)
+	return m.Settings.RequestMetrics || m.Settings.Tracing.Enabled || m.Gateways != nil || m.Upstreams.ContainsFunc((*Upstream).SeesEnds)
 }
 
 // HSTS is the Strict-Transport-Security header of https answers of hosts with Host.HSTS (RFC 6797).

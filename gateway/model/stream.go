@@ -81,8 +81,8 @@ func ServerNamePatterns(name string) iter.Seq[HostName] {
 
 // UpstreamNamed returns an empty upstream if the model has none of that ID.
 func (m *Model) UpstreamNamed(id UpstreamID) *Upstream {
-	if at, found := slices.BinarySearchFunc(m.Upstreams, id, func(u *Upstream, id UpstreamID) int { return strings.Compare(string(u.ID), string(id)) }); found {
-		return m.Upstreams[at]
+	if u := m.Upstreams.Find(id.SortKey()); u != nil {
+		return u
 	}
 	return &Upstream{}
 }

@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"strings"
 	"time"
+
+	"headgate/gateway/sorted"
 )
 
 // UpstreamID names an upstream: "namespace/service/port", followed by "#" and a hash of its policy where
@@ -187,3 +189,9 @@ type Peer struct {
 	// Cluster is an index into Upstream.Clusters.Shares. Weight then only compares the peers of one cluster.
 	Cluster uint8 `json:",omitzero"`
 }
+
+// SortKey returns the key under which Model.Upstreams has the upstream.
+func (id UpstreamID) SortKey() sorted.Key { return sorted.Key{Name: string(id)} }
+
+// SortKey implements sorted.Element.
+func (u *Upstream) SortKey() sorted.Key { return u.ID.SortKey() }

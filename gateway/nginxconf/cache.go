@@ -4,6 +4,7 @@ import (
 	"reflect"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 )
 
 // Cache avoids rendering again after a change that is only pushed: each profile takes a fraction of a millisecond. The zero value
@@ -25,7 +26,7 @@ func (c *Cache) Render(m *model.Model, l Layout) (Config, error) {
 	in := &renderInput{*m, l, m.LogPhase()}
 	in.model.Profiles = profilesOf(m)
 	in.model.Hosts = nil
-	in.model.Upstreams = nil
+	in.model.Upstreams = sorted.List[*model.Upstream]{}
 	in.model.Certificates = nil
 	if reflect.DeepEqual(in, c.from) {
 		return c.config, nil

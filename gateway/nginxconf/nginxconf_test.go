@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 	"headgate/test/goldenconf"
 	"headgate/test/seed"
 )
@@ -222,7 +223,7 @@ func TestNothingFromObjectsIsWritten(t *testing.T) {
 		return &model.Model{
 			Settings: s, Listeners: []model.Listener{httpListener("127.0.0.1:80")},
 			Hosts:        []*model.Host{{Name: model.HostName(evil("a.test")), Routes: []*model.Route{r}, Certificate: model.CertificateID(evil("d/c"))}},
-			Upstreams:    []*model.Upstream{{ID: model.UpstreamID(evil("d/a/80")), Algorithm: model.Algorithm(evil("round_robin"))}},
+			Upstreams:    sorted.Of(&model.Upstream{ID: model.UpstreamID(evil("d/a/80")), Algorithm: model.Algorithm(evil("round_robin"))}),
 			Certificates: []*model.Certificate{{ID: model.CertificateID(evil("d/c")), Key: model.Secret(evil("key"))}},
 		}
 	}
@@ -275,10 +276,10 @@ func TestFacts(t *testing.T) {
 			l.LuaDir, l.LuaBuild = "/run/headgate/lua/f", "f"
 		}},
 		"a larger state":                       {text: true, change: func(m *model.Model, _ *Layout) { m.Settings.StateMemoryBytes *= 2 }},
-		"an upstream that needs the log phase": {text: true, change: func(m *model.Model, _ *Layout) { m.Upstreams = []*model.Upstream{{}} }},
+		"an upstream that needs the log phase": {text: true, change: func(m *model.Model, _ *Layout) { m.Upstreams = sorted.Of(&model.Upstream{}) }},
 		"a log phase that is kept":             {text: true, change: func(_ *model.Model, l *Layout) { l.KeepLogPhase = true }},
 		"an upstream that does not": {change: func(m *model.Model, _ *Layout) {
-			m.Upstreams = []*model.Upstream{{Ejection: model.Ejection{Off: true}}}
+			m.Upstreams = sorted.Of(&model.Upstream{Ejection: model.Ejection{Off: true}})
 		}},
 		"counting":        {text: true, globals: true, change: func(m *model.Model, _ *Layout) { m.Settings.RequestMetrics = true }},
 		"HSTS":            {text: true, globals: true, change: func(m *model.Model, _ *Layout) { m.Settings.HSTS.Preload = true; m.Listeners[0].Scheme = model.HTTPS }, listeners: true},
@@ -309,9 +310,9 @@ func TestLogPhase(t *testing.T) {
 	}{
 		"nobody needs it": {func(*Layout) {}, false},
 		"it is kept":      {func(l *Layout) { l.KeepLogPhase = true }, true},
-		"an upstream's":   {func(*Layout) { m.Upstreams = []*model.Upstream{{}} }, true},
+		"an upstream's":   {func(*Layout) { m.Upstreams = sorted.Of(&model.Upstream{}) }, true},
 	} {
-		m.Upstreams = nil
+		m.Upstreams = sorted.List[*model.Upstream]{}
 		l := testLayout()
 		c.change(&l)
 		config, err := Render(m, l)

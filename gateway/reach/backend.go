@@ -8,6 +8,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 // Backend is a port of a Service that is served. It is never changed, and keeps its pointer while it stays equal.
@@ -64,7 +65,7 @@ func (b *Backend) hasIPv6() bool {
 	return len(b.Endpoints) > 0 && b.Endpoints[len(b.Endpoints)-1].Address.Addr().Is6()
 }
 
-// ID is unique among backends, such as "shop/web/80 in cluster green". IDs sort by upstream, with the home's backend first.
+// ID is unique among backends, such as "shop/web/80 in cluster green".
 func (t *Terms) ID() string {
 	if t.Cluster == "" {
 		return string(t.Upstream)
@@ -72,7 +73,13 @@ func (t *Terms) ID() string {
 	return string(t.Upstream) + " in cluster " + t.Cluster
 }
 
-func (b *Backend) key() snapshot.Key { return snapshot.Key{Name: b.ID()} }
+// BackendKey returns the key of an upstream's backend in a cluster. The home cluster is "", so its backend comes first.
+func BackendKey(upstream model.UpstreamID, cluster string) sorted.Key {
+	return sorted.Key{Group: string(upstream), Name: cluster}
+}
+
+// SortKey implements sorted.Element.
+func (b *Backend) SortKey() sorted.Key { return BackendKey(b.Upstream, b.Cluster) }
 
 func (t *Terms) namespace() string {
 	namespace, _, _ := strings.Cut(string(t.Upstream), "/")
@@ -92,8 +99,9 @@ type use struct {
 }
 
 // takeBackends updates the endpoint lists of the nodes whose endpoints have changed.
-func (p *Planner) takeBackends(next []*Backend) {
-	snapshot.EachChange(p.backends, next, (*Backend).key, func(key snapshot.Key, old, b *Backend) {
+func (p *Planner) takeBackends(next sorted.List[*Backend]) {
+	for old, b := range p.backends.Changes(next) {
+		id := cmp.Or(b, old).ID()
 		var gone, added []Endpoint
 		if old != nil {
 			gone = old.Endpoints
@@ -101,18 +109,18 @@ func (p *Planner) takeBackends(next []*Backend) {
 		if b != nil {
 			added = b.Endpoints
 		}
-		before := p.terms[key.Name]
+		before := p.terms[id]
 		switch {
 		case b == nil:
-			delete(p.terms, key.Name)
+			delete(p.terms, id)
 		case old != nil && old.Terms == b.Terms:
 			gone, added = difference(gone, added)
 		default:
-			p.terms[key.Name] = new(b.Terms) // a copy, which does not keep old endpoints alive
+			p.terms[id] = new(b.Terms) // a copy, which does not keep old endpoints alive
 		}
 		p.dropUses(before, gone)
-		p.addUses(p.terms[key.Name], added)
-	})
+		p.addUses(p.terms[id], added)
+	}
 	p.backends = next
 }
 

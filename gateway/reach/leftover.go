@@ -95,7 +95,7 @@ func (p *Planner) harmful(r Route) bool {
 // link to it is down.
 func (p *Planner) neededOf(routes *prefixMap[*leftover]) map[netip.Prefix]bool {
 	needed := map[netip.Prefix]bool{}
-	for _, b := range p.backends {
+	for b := range p.backends.All() {
 		for _, e := range b.Endpoints {
 			a := e.Address.Addr()
 			if to, l := routes.find(single(a)); l != nil && p.podNetworks[b.Cluster].Overlaps == "" {

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 // listedNode is a Node of the newest snapshot, under its qualified name.
@@ -49,7 +50,7 @@ func (p *Planner) listNodes(clusters []*cluster) {
 		p.sorted[i] = n
 	}
 	if len(p.nodes) > 0 { // only the new ones so far
-		for _, b := range p.backends {
+		for b := range p.backends.All() {
 			p.addUses(p.terms[b.ID()], b.Endpoints)
 		}
 	}
@@ -90,7 +91,7 @@ func (p *Planner) followRenames(all []listedNode) {
 	if !slices.ContainsFunc(p.sorted, renamed) {
 		return
 	}
-	p.takeBackends(nil) // their endpoints have the old names
+	p.takeBackends(sorted.List[*Backend]{}) // their endpoints have the old names
 	p.nodes = map[string]*node{}
 	for _, n := range p.sorted {
 		if name, stays := names[machineOf(n.object)]; stays && p.nodes[name] == nil {

@@ -9,6 +9,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 // Options are the configuration keys under reach.
@@ -31,7 +32,7 @@ type Input struct {
 	Options  Options
 	Deny     *List
 	Snapshot *snapshot.Snapshot
-	Backends []*Backend // sorted by upstream
+	Backends sorted.List[*Backend]
 	Host     Host
 	Observed Observed
 	Probes   map[ProbeKey]Probe
@@ -69,7 +70,7 @@ type Planner struct {
 	in   Input
 	last Plan
 
-	backends []*Backend
+	backends sorted.List[*Backend]
 	terms    map[string]*Terms // by ID
 	nodes    map[string]*node
 	sorted   []*node

@@ -12,6 +12,7 @@ import (
 
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 func ip(format string, args ...any) netip.Addr {
@@ -97,9 +98,8 @@ func (w *world) dropPods(node string) {
 func (w *world) replan() {
 	w.Snapshot = new(w.cluster)
 	w.Snapshot.Nodes = slices.Clone(w.cluster.Nodes)
-	w.Backends = []*reach.Backend{{Terms: w.web.Terms, Endpoints: slices.Clone(w.web.Endpoints)}}
-	w.Backends = append(w.Backends, w.others...)
-	slices.SortFunc(w.Backends, func(a, b *reach.Backend) int { return cmp.Compare(a.ID(), b.ID()) })
+	w.Backends = sorted.Of(&reach.Backend{Terms: w.web.Terms, Endpoints: slices.Clone(w.web.Endpoints)})
+	w.Backends = w.Backends.With(w.others...)
 	w.plan = w.planner.Plan(w.Input)
 }
 

@@ -1,6 +1,10 @@
 package snapshot
 
-import "slices"
+import (
+	"slices"
+
+	"headgate/gateway/sorted"
+)
 
 // EachChange calls back for every key whose object is not the same pointer in both lists. Lists of a
 // Snapshot are sorted and hold a key once; one that is not is sorted here, in a copy.
@@ -28,7 +32,7 @@ func EachChange[T any](old, next []*T, key func(*T) Key, change func(key Key, ol
 // withoutEqualEnds removes the common prefix and suffix of two lists. Few of 10,000 objects change at a time, and comparing
 // pointers is ten times as fast as comparing keys.
 func withoutEqualEnds[T any](old, next []*T) (oldRest, nextRest []*T) {
-	if len(old) == len(next) && (len(old) == 0 || &old[0] == &next[0]) {
+	if sorted.SameSlice(old, next) {
 		return nil, nil
 	}
 	for len(old) > 0 && len(next) > 0 && old[0] == next[0] {

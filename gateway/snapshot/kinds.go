@@ -30,7 +30,7 @@ func listKinds() []Kind {
 	}, {
 		Name: "EndpointSlice", Group: "discovery.k8s.io", Version: "v1", Resource: "endpointslices", Namespaced: true,
 		Why:  "Addresses of the pods.",
-		List: listOf(sliceOfAddresses, func(s *Snapshot) *[]*EndpointSlice { return &s.EndpointSlices }),
+		List: newEndpointSliceList(),
 	}, {
 		Name: "Secret", Version: "v1", Resource: "secrets", Namespaced: true,
 		Selector: "type=kubernetes.io/tls", // keeps others, such as helm's releases, out of memory

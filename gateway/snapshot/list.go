@@ -27,7 +27,7 @@ type List interface {
 	// Find returns the object of a key in s, or nil.
 	Find(s *Snapshot, key Key) Object
 	// Patch gives s, which is still being made, a new sorted list with the changes applied; nil removes a key.
-	// It costs a copy of the pointers (240 KB at 30,000 objects), not a sort. The old list is left as it is.
+	// It costs at most a copy of the pointers (240 KB at 30,000 objects), not a sort. The old list is left as it is.
 	Patch(s *Snapshot, changes map[Key]Object)
 	// EachChange calls back for each object that is not the same in both snapshots, with nil where it is missing.
 	EachChange(old, next *Snapshot, change func(key Key, old, next Object))
@@ -38,25 +38,38 @@ type pointerTo[T any] interface {
 	Object
 }
 
-// typedList implements List for the trimmed type T of the type API.
-type typedList[API, T any, P pointerTo[T]] struct {
+// converter implements List.New and List.Trim for the trimmed type T of the type API.
+type converter[API, T any, P pointerTo[T]] struct {
 	convert func(*API) (*T, error)
-	field   func(*Snapshot) *[]*T
 }
 
-func listOf[API, T any, P pointerTo[T]](convert func(*API) (*T, error), field func(*Snapshot) *[]*T) List {
-	return typedList[API, T, P]{convert, field}
-}
+func (converter[API, T, P]) New() any { return new(API) }
 
-func (typedList[API, T, P]) New() any { return new(API) }
-
-func (l typedList[API, T, P]) Trim(api any) (Object, error) {
+func (l converter[API, T, P]) Trim(api any) (Object, error) {
 	in, ok := api.(*API)
 	if !ok {
 		return nil, fmt.Errorf("got a %T, want a %T", api, in)
 	}
 	out, err := l.convert(in)
 	return l.object(out), err
+}
+
+// object turns a nil pointer into a nil interface.
+func (converter[API, T, P]) object(o *T) Object {
+	if o == nil {
+		return nil
+	}
+	return P(o)
+}
+
+// typedList implements List for a field of Snapshot that is a slice.
+type typedList[API, T any, P pointerTo[T]] struct {
+	converter[API, T, P]
+	field func(*Snapshot) *[]*T
+}
+
+func listOf[API, T any, P pointerTo[T]](convert func(*API) (*T, error), field func(*Snapshot) *[]*T) List {
+	return typedList[API, T, P]{converter[API, T, P]{convert}, field}
 }
 
 func (l typedList[API, T, P]) All(s *Snapshot) iter.Seq[Object] {
@@ -106,11 +119,3 @@ func (l typedList[API, T, P]) search(list []*T, key Key) (at int, found bool) {
 }
 
 func (typedList[API, T, P]) key(o *T) Key { return P(o).Metadata().Key }
-
-// object turns a nil pointer into a nil interface.
-func (typedList[API, T, P]) object(o *T) Object {
-	if o == nil {
-		return nil
-	}
-	return P(o)
-}

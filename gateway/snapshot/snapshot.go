@@ -8,6 +8,8 @@ import (
 	"time"
 
 	networkingv1 "k8s.io/api/networking/v1"
+
+	"headgate/gateway/sorted"
 )
 
 // Key names an object within its kind. Namespace is "" for cluster-scoped kinds.
@@ -38,6 +40,9 @@ func (k Key) Compare(o Key) int {
 	return 0
 }
 
+// SortKey makes every object a sorted.Element.
+func (k Key) SortKey() sorted.Key { return sorted.Key{Group: k.Namespace, Name: k.Name} }
+
 // Snapshot is everything read at one moment. Each list is sorted by key and holds a key once.
 // An object that did not change between two snapshots of one source keeps its pointer: consumers
 // may memoise by pointer.
@@ -45,7 +50,7 @@ type Snapshot struct {
 	Ingresses      []*Ingress
 	IngressClasses []*IngressClass
 	Services       []*Service
-	EndpointSlices []*EndpointSlice
+	EndpointSlices sorted.List[*EndpointSlice]
 	Secrets        []*Secret
 	// ConfigMaps holds at least those that the last build asked for.
 	ConfigMaps []*ConfigMap

@@ -48,7 +48,7 @@ func (m *migration) newComparison(listed []*snapshot.Ingress, result *compose.Re
 			}
 		}
 	}
-	for _, slice := range m.all.EndpointSlices {
+	for slice := range m.all.EndpointSlices.All() {
 		c.endpoints[slice.Service] = append(c.endpoints[slice.Service], slice)
 	}
 	return c

@@ -7,6 +7,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
+	"headgate/gateway/sorted"
 	"headgate/gateway/source/gatewayapi"
 	"headgate/sync/api/admin"
 	"headgate/sync/backend/health"
@@ -85,9 +86,9 @@ func checks(h health.Stats) admin.Health {
 }
 
 // allDown names the upstreams of which every peer that could get new requests is down.
-func allDown(list []compose.Check) []string {
+func allDown(list sorted.List[*compose.Check]) []string {
 	var ids []string
-	for _, c := range list {
+	for c := range list.All() {
 		candidates, down := 0, 0
 		for i := range c.Peers {
 			if p := &c.Peers[i]; !p.Draining {
@@ -174,11 +175,11 @@ func Problem(p problem.Problem) admin.Problem {
 }
 
 func counts(m *model.Model) admin.Counts {
-	c := admin.Counts{Hosts: len(m.Hosts), Upstreams: len(m.Upstreams), Certificates: len(m.Certificates)}
+	c := admin.Counts{Hosts: len(m.Hosts), Upstreams: m.Upstreams.Len(), Certificates: len(m.Certificates)}
 	for _, h := range m.Hosts {
 		c.Routes += len(h.Routes)
 	}
-	for _, u := range m.Upstreams {
+	for u := range m.Upstreams.All() {
 		c.Peers += len(u.Peers)
 	}
 	return c

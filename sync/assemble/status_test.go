@@ -13,6 +13,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/plan"
 	"headgate/gateway/problem"
+	"headgate/gateway/sorted"
 	"headgate/sync/api/admin"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
@@ -35,7 +36,7 @@ func TestStatus(t *testing.T) {
 			Synced: true, Ready: true, Desired: 7, Applied: 6, Err: errors.New("push"), LogErr: errors.New("disk"), Rival: "r", TooLarge: []string{"host/x"},
 			Result: &compose.Result{Model: &model.Model{
 				Hosts:     []*model.Host{{Routes: []*model.Route{{}, {}}}, {Routes: []*model.Route{{}}}},
-				Upstreams: []*model.Upstream{{Peers: []model.Peer{{Address: netip.MustParseAddrPort("10.0.0.1:80")}}}},
+				Upstreams: sorted.Of(&model.Upstream{Peers: []model.Peer{{Address: netip.MustParseAddrPort("10.0.0.1:80")}}}),
 				Certificates: []*model.Certificate{
 					{ID: "a/b", NotAfter: at.Add(time.Hour), Key: model.Secret("secret")}, {ID: "a/kept", Keep: true},
 				},

@@ -10,12 +10,13 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 type fakeChecker struct {
 	changed chan struct{}
 	mu      sync.Mutex
-	wanted  []compose.Check
+	wanted  []*compose.Check
 	known   []snapshot.Verdict
 	delayed []string
 }
@@ -24,10 +25,10 @@ func (c *fakeChecker) Delayed() []string { return c.delayed }
 
 func (c *fakeChecker) Changed() <-chan struct{} { return c.changed }
 
-func (c *fakeChecker) Want(checks []compose.Check) {
+func (c *fakeChecker) Want(checks sorted.List[*compose.Check]) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.wanted = checks
+	c.wanted = checks.Slice()
 }
 
 func (c *fakeChecker) Verdicts() []snapshot.Verdict {
@@ -42,7 +43,7 @@ type checkedBuilder struct{ *fakeBuilder }
 func (b checkedBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
 	r := b.fakeBuilder.Build(s, now)
 	for _, h := range r.Model.Hosts {
-		r.Checks = append(r.Checks, compose.Check{Upstream: model.UpstreamID(h.Name)})
+		r.Checks = r.Checks.With(&compose.Check{Upstream: model.UpstreamID(h.Name)})
 	}
 	for _, v := range s.Verdicts {
 		r.Model.Hosts = append(r.Model.Hosts, &model.Host{Name: model.HostName("z-down-" + v.Upstream)})
@@ -77,7 +78,7 @@ func TestLateChecksAreReportedOnTheirServices(t *testing.T) {
 	for _, key := range []snapshot.Key{{Namespace: "shop", Name: "web"}, {Namespace: "slow", Name: "unchecked"}, {Namespace: "slow", Name: "web"}} {
 		s.Services = append(s.Services, &snapshot.Service{Meta: snapshot.Meta{Key: key, UID: key.String()}})
 	}
-	r := &compose.Result{Checks: []compose.Check{{Upstream: "shop/web/80"}, {Upstream: "slow/web/80"}, {Upstream: "slow/web/443#policy"}}}
+	r := &compose.Result{Checks: sorted.Of(&compose.Check{Upstream: "shop/web/80"}, &compose.Check{Upstream: "slow/web/80"}, &compose.Check{Upstream: "slow/web/443#policy"})}
 	l := &Loop{cfg: Config{Checker: &fakeChecker{delayed: []string{"slow"}}}}
 	got := l.withLateChecks(r, s).Problems
 	if len(got) != 1 || got[0].Object.UID != "slow/web" || got[0].Reason != problem.HealthChecksLate || !got[0].Warning {

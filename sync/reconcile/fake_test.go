@@ -418,7 +418,7 @@ func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 		if service := upstreams[i.Name]; service != "" {
 			u := fakeUpstream(service, i.Generation)
 			route.Backends = []model.Backend{{Upstream: u.ID, Weight: 1}}
-			r.Model.Upstreams = append(r.Model.Upstreams, u)
+			r.Model.Upstreams = r.Model.Upstreams.With(u)
 		}
 		if why, no := b.refusals()[nginxconf.ProfileName(route.Profile)]; no {
 			route.Profile, route.Unavailable = model.Profile{}, why

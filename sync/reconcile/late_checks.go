@@ -20,7 +20,7 @@ func (l *Loop) withLateChecks(r *compose.Result, s *snapshot.Snapshot) *compose.
 		return r
 	}
 	late := map[snapshot.Key]bool{}
-	for _, check := range r.Checks {
+	for check := range r.Checks.All() {
 		namespace, rest, _ := strings.Cut(string(check.Upstream), "/")
 		name, _, _ := strings.Cut(rest, "/")
 		late[snapshot.Key{Namespace: namespace, Name: name}] = slices.Contains(delayed, namespace)

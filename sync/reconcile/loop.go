@@ -18,6 +18,7 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 	"headgate/internal/tick"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
@@ -40,14 +41,14 @@ type Resolver interface {
 // Providers keeps the keys of identity providers current; *providers.Keeper does.
 type Providers interface {
 	Changed() <-chan struct{}
-	Want(providers []*model.Shared, upstreams []*model.Upstream)
+	Want(providers []*model.Shared, upstreams sorted.List[*model.Upstream])
 	Known() []*snapshot.Provider
 }
 
 // Checker runs active health checks; *health.Checker does.
 type Checker interface {
 	Changed() <-chan struct{}
-	Want(checks []compose.Check)
+	Want(checks sorted.List[*compose.Check])
 	Verdicts() []snapshot.Verdict
 	Delayed() []string
 }
@@ -215,6 +216,8 @@ type Loop struct {
 	conflict daemonConflict
 	pace     pace
 	ports    ports
+	// wantedSecrets saves asking the source again after each changed endpoint.
+	wantedSecrets wantedSecrets
 	// copyChecksUntil is zero unless workers of release 0.3 may still route requests.
 	copyChecksUntil time.Time
 	// certificatesChanged is the last Result.CertificatesChange for which a pass was requested.

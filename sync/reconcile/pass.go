@@ -113,7 +113,7 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 	s := l.completed(snap)
 	r := l.compose(s)
 	l.want(r)
-	if l.waitForNames(s, r.ExternalNames) || l.waitForNamed(r) || l.waitForWays() {
+	if l.waitForNames(s, r.ExternalNames) || l.waitForNamed(r, s) || l.waitForWays() {
 		return nil, nil
 	}
 	if len(r.UnknownRegexes) == 0 {
@@ -177,53 +177,6 @@ func (l *Loop) completed(snap *snapshot.Snapshot) *snapshot.Snapshot {
 		s.Providers = l.cfg.Providers.Known()
 	}
 	return &s
-}
-
-// asking tracks the wait for objects that are read on demand.
-type asking struct {
-	since time.Time
-	given []snapshot.Key // no longer waited for; sorted
-}
-
-// waitForNamed holds a pass back for Secrets and ConfigMaps that are named for the first time.
-func (l *Loop) waitForNamed(r *compose.Result) bool {
-	// Certificates come last: where too many Secrets are named, those that are not issued yet must not crowd out passwords.
-	secrets := l.waitFor(l.cfg.Secrets, &l.asking.secrets, slices.Concat(r.PeerSecrets, r.CertificateSecrets))
-	return l.waitFor(l.cfg.ConfigMaps, &l.asking.configMaps, r.ConfigMaps) || secrets
-}
-
-func (l *Loop) waitFor(source Named, a *asking, wanted []snapshot.Key) bool {
-	if source == nil {
-		return false
-	}
-	known := source.Want(wanted)
-	wanted = slices.SortedFunc(slices.Values(wanted), snapshot.Key.Compare)
-	isGiven := func(key snapshot.Key) bool {
-		_, given := slices.BinarySearchFunc(a.given, key, snapshot.Key.Compare)
-		return given
-	}
-	if known || !slices.ContainsFunc(wanted, func(key snapshot.Key) bool { return !isGiven(key) }) {
-		waited := !a.since.IsZero()
-		a.since = time.Time{}
-		if known {
-			a.given = wanted // each has been looked up once
-		}
-		if waited {
-			l.retry.soon(time.Now(), 0) // this pass's snapshot may not have them yet
-		}
-		return waited
-	}
-	now := time.Now()
-	if a.since.IsZero() {
-		a.since = now
-	}
-	left := secretTimeout - now.Sub(a.since)
-	if left <= 0 {
-		*a = asking{given: wanted}
-		return false
-	}
-	l.retry.soon(now, left)
-	return true
 }
 
 // waitForNames holds the first pass back until all external names have been looked up.

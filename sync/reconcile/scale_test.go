@@ -87,14 +87,14 @@ func BenchmarkFullBuild(b *testing.B) {
 }
 
 // Pods change all day, and every host pays for each change. Most of that cost is garbage collection, so the test counts allocations.
-func TestAChangedEndpointAllocatesLittleMoreInALargerSite(t *testing.T) {
+func TestAChangedEndpointAllocatesNoMoreInALargerSite(t *testing.T) {
 	const (
 		smallSite = 400 // Ingresses
 		largeSite = 2400
-		// A build copies two sorted lists with a pointer for each upstream: Model.Upstreams and Result.Backends. The rest is for the
-		// size classes of the allocator, and is too little for a third list.
-		bytesPerUpstream = 22
-		spareObjects     = 20 // the race detector drops pooled objects at random
+		// The trees of gateway/sorted are a few levels deeper, and the race detector drops pooled objects at random. A list with a pointer
+		// for each Service would take 8,000 bytes more.
+		spareBytes   = 4000
+		spareObjects = 50
 	)
 	small := allocatedForOneEndpoint(t, smallSite)
 	large := allocatedForOneEndpoint(t, largeSite)
@@ -102,9 +102,60 @@ func TestAChangedEndpointAllocatesLittleMoreInALargerSite(t *testing.T) {
 	if large.objects > small.objects+spareObjects {
 		t.Errorf("the number of allocations grows with the site, from %d to %d", small.objects, large.objects)
 	}
-	if limit := small.bytes + bytesPerUpstream*(largeSite-smallSite)/scaleIngressesPerService; large.bytes > limit {
+	if limit := small.bytes + spareBytes; large.bytes > limit {
 		t.Errorf("the large site allocates %d bytes, want at most %d", large.bytes, limit)
 	}
+}
+
+// BenchmarkOneEndpoint should report the same cost for both sizes.
+func BenchmarkOneEndpoint(b *testing.B) {
+	for _, ingresses := range []int{scaleIngresses / 50, scaleIngresses} {
+		b.Run(fmt.Sprint(ingresses*scalePaths, "-routes"), func(b *testing.B) {
+			w, loop := serveSite(b, withFeatures(bigSite(b, ingresses)))
+			b.ReportAllocs()
+			for n := 0; b.Loop(); n++ {
+				w.toggleEndpoint(n % (ingresses / scaleIngressesPerService))
+				if err := loop.run(b.Context(), time.Now()); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
+}
+
+// toggleEndpoint makes the first endpoint of a Service of bigSite unready, or ready again.
+func (w *world) toggleEndpoint(service int) {
+	next := *w.source.snap
+	key := bigKey("s", service)
+	key.Name += "-1"
+	changed := *next.EndpointSlices.Find(key.SortKey())
+	changed.Endpoints = slices.Clone(changed.Endpoints)
+	first := &changed.Endpoints[0]
+	first.Ready = !first.Ready
+	first.Serving = first.Ready
+	next.EndpointSlices = next.EndpointSlices.With(&changed)
+	w.source.snap = &next
+}
+
+// withFeatures adds what makes other lists grow with a real site: health checks, Secrets with passwords, and warnings.
+func withFeatures(site *snapshot.Snapshot) *snapshot.Snapshot {
+	const prefix = "nginx.ingress.kubernetes.io/"
+	for _, service := range site.Services {
+		service.Annotations = map[string]string{"headgate.io/health-check": "tcp"}
+	}
+	for i, in := range site.Ingresses {
+		switch i % 10 {
+		case 0:
+			in.Annotations[prefix+"no-such-annotation"] = "true"
+		case 1:
+			key := bigKey("users", i)
+			in.Annotations[prefix+"auth-type"] = "basic"
+			in.Annotations[prefix+"auth-secret"] = key.Name
+			users := snapshot.SecretData{"auth": []byte(key.Name + ":{PLAIN}example")}
+			site.Secrets = append(site.Secrets, &snapshot.Secret{Meta: snapshot.Meta{Key: key}, Type: "Opaque", Data: users})
+		}
+	}
+	return site
 }
 
 type allocated struct{ objects, bytes uint64 }
@@ -112,16 +163,10 @@ type allocated struct{ objects, bytes uint64 }
 // allocatedForOneEndpoint returns the minimum of several sync runs, because the counters include all other goroutines.
 func allocatedForOneEndpoint(t *testing.T, ingresses int) allocated {
 	t.Helper()
-	w, loop := serveSite(t, bigSite(t, ingresses))
+	w, loop := serveSite(t, withFeatures(bigSite(t, ingresses)))
 	least := allocated{objects: math.MaxUint64, bytes: math.MaxUint64}
 	for i := range 20 {
-		next := *w.source.snap
-		next.EndpointSlices = slices.Clone(next.EndpointSlices)
-		changed := *next.EndpointSlices[i]
-		changed.Endpoints = changed.Endpoints[1:]
-		next.EndpointSlices[i] = &changed
-		w.source.snap = &next
-
+		w.toggleEndpoint(i)
 		pushes := loop.now.Pushes
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
@@ -169,7 +214,7 @@ func serveSite(tb testing.TB, site *snapshot.Snapshot) (*world, *Loop) {
 	if err := loop.run(tb.Context(), time.Now()); err != nil {
 		tb.Fatal(err)
 	}
-	if got := len(loop.result.Model.Certificates); got != len(site.Secrets) {
+	if got := len(loop.result.Model.Certificates); got != len(site.Ingresses)/2 {
 		tb.Fatalf("%d certificates, problems %v", got, loop.result.Problems[:min(3, len(loop.result.Problems))])
 	}
 	return w, loop
@@ -203,7 +248,7 @@ func bigSite(b testing.TB, ingresses int) *snapshot.Snapshot {
 				Meta: snapshot.Meta{Key: name}, Type: snapshot.ServiceClusterIP,
 				Ports: []snapshot.ServicePort{{Name: "http", Number: 80, Protocol: "TCP"}},
 			})
-			s.EndpointSlices = append(s.EndpointSlices, bigSlice(name, i))
+			s.EndpointSlices = s.EndpointSlices.With(bigSlice(name, i))
 		}
 	}
 	return s

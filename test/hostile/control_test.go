@@ -14,6 +14,7 @@ import (
 
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 	"headgate/test/product"
 )
 
@@ -44,7 +45,7 @@ func (p *proxy) call(method, target string, header map[string]string, body []byt
 func (p *proxy) serveOne(address string) {
 	p.t.Helper()
 	p.push(&model.Model{
-		Upstreams: []*model.Upstream{{ID: "a/b/80", Peers: []model.Peer{{Address: netip.MustParseAddrPort(address), Weight: 1}}}},
+		Upstreams: sorted.Of(&model.Upstream{ID: "a/b/80", Peers: []model.Peer{{Address: netip.MustParseAddrPort(address), Weight: 1}}}),
 		Hosts: []*model.Host{{Name: "one.test", Routes: []*model.Route{{
 			Match: model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/"}}, Backends: []model.Backend{{Upstream: "a/b/80", Weight: 1}}, Retry: model.Retry{Tries: 1},
 		}}}},

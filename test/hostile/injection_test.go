@@ -17,6 +17,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
+	"headgate/gateway/sorted"
 	"headgate/lua"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
@@ -70,7 +71,7 @@ func hostileModel(s string) *model.Model {
 				route(model.PathPrefix, "/r", model.RedirectHTTPS{Status: 308}, model.RewritePath{Parts: []model.RewritePart{{Literal: "/" + s}, {Group: 1}}}),
 			},
 		}},
-		Upstreams:    []*model.Upstream{{ID: id, Algorithm: model.Algorithm(s), Peers: []model.Peer{{Address: netip.MustParseAddrPort("127.0.0.1:1"), Weight: 1}}}},
+		Upstreams:    sorted.Of(&model.Upstream{ID: id, Algorithm: model.Algorithm(s), Peers: []model.Peer{{Address: netip.MustParseAddrPort("127.0.0.1:1"), Weight: 1}}}),
 		Certificates: []*model.Certificate{{ID: model.CertificateID("default/" + s), Chain: [][]byte{[]byte(s)}, Key: model.Secret(s)}},
 	}
 }
@@ -240,7 +241,6 @@ func TestLayoutRefusesSyntax(t *testing.T) {
 type proxy struct {
 	gateway  // for exchange
 	client   *luapush.Client
-	encoder  *luastate.Encoder
 	revision uint64
 }
 
@@ -248,7 +248,7 @@ func startProxy(t *testing.T) *proxy {
 	t.Helper()
 	dir := product.PublicDir(t)
 	l, found := layout(t, dir)
-	p := &proxy{gateway: gateway{t: t, Gateway: &product.Gateway{Dir: dir, HTTP: product.FreeAddress(t)}}, encoder: luastate.NewEncoder()}
+	p := &proxy{gateway: gateway{t: t, Gateway: &product.Gateway{Dir: dir, HTTP: product.FreeAddress(t)}}}
 	m := &model.Model{Settings: settings(), Listeners: []model.Listener{{Address: netip.MustParseAddrPort(p.HTTP), Scheme: model.HTTP}}}
 	config, err := nginxconf.Render(m, l)
 	product.Must(t, err)
@@ -281,7 +281,7 @@ func (p *proxy) push(m *model.Model) {
 		bodies[b] = 1
 	}
 	p.revision++
-	records := plan.Changes(keys.Pointers, bodies, p.encoder.Encode(m)).Records(p.revision)
+	records := plan.Changes(keys.Pointers, bodies, luastate.NewEncoder().Encode(m)).Records(p.revision)
 	if _, err := p.client.Push(p.t.Context(), luapush.Push{AnyBase: true, Revision: p.revision, Records: records}); err != nil {
 		p.t.Fatal(err)
 	}
@@ -324,7 +324,7 @@ func TestHostilePathsAreLiteral(t *testing.T) {
 		return &model.Route{Match: model.Match{Path: model.PathMatch{Type: kind, Value: value}}, Backends: []model.Backend{{Upstream: up.ID, Weight: 1}}, Retry: model.Retry{Tries: 1}}
 	}
 	kinds := map[model.PathType]string{model.PathExact: "exact.test", model.PathPrefix: "prefix.test", model.PathRegex: "regex.test"}
-	m := &model.Model{Upstreams: []*model.Upstream{up}}
+	m := &model.Model{Upstreams: sorted.Of(up)}
 	for kind, name := range kinds {
 		host := &model.Host{Name: model.HostName(name), Regex: kind == model.PathRegex}
 		for _, s := range hostileStrings() {
@@ -383,7 +383,7 @@ func TestHostileNamesAreKeys(t *testing.T) {
 			continue // could not be listed; ParseHostName and the API server refuse them
 		}
 		up := &model.Upstream{ID: model.UpstreamID("default/" + s + "/80"), Algorithm: model.RoundRobin, Peers: []model.Peer{{Address: netip.MustParseAddrPort(b.address), Weight: 1}}}
-		m.Upstreams = append(m.Upstreams, up)
+		m.Upstreams = m.Upstreams.With(up)
 		good := model.HostName(fmt.Sprintf("h%d.test", i))
 		for _, name := range []model.HostName{good, model.HostName(s)} {
 			m.Hosts = append(m.Hosts, &model.Host{Name: name, Routes: []*model.Route{{

@@ -58,7 +58,7 @@ func (o *objects) snapshot() *snapshot.Snapshot {
 	}
 	for i := range o.Slices {
 		if in := snapshot.FromEndpointSlice(&o.Slices[i]); in != nil && fresh("e", in.Meta) {
-			s.EndpointSlices = insert(s.EndpointSlices, in, func(x *snapshot.EndpointSlice) snapshot.Key { return x.Key })
+			s.EndpointSlices = s.EndpointSlices.With(in)
 		}
 	}
 	for i := range o.Secrets {
@@ -145,7 +145,7 @@ func render(tb testing.TB, m *model.Model, l nginxconf.Layout) string {
 func checkModel(t *testing.T, m *model.Model) {
 	t.Helper()
 	upstreams := map[model.UpstreamID]bool{}
-	for _, u := range m.Upstreams {
+	for u := range m.Upstreams.All() {
 		upstreams[u.ID] = true
 		for _, p := range u.Peers {
 			if a := p.Address.Addr(); !p.Address.IsValid() || p.Address.Port() == 0 || p.Weight == 0 || a.IsLoopback() || a.IsUnspecified() || a.IsMulticast() || a.IsLinkLocalUnicast() {

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 	"headgate/test/product"
 )
 
@@ -41,7 +42,7 @@ func afServe(t *testing.T, u *model.Upstream, hosts ...*model.Host) *dpProxy {
 	if len(hosts) == 0 {
 		hosts = []*model.Host{dpHost("a.test", dpRoute(model.PathPrefix, "/", u.ID))}
 	}
-	p.model.Upstreams, p.model.Hosts = []*model.Upstream{u}, hosts
+	p.model.Upstreams, p.model.Hosts = sorted.Of(u), hosts
 	p.push()
 	return p
 }
@@ -49,9 +50,9 @@ func afServe(t *testing.T, u *model.Upstream, hosts ...*model.Host) *dpProxy {
 // change pushes an upstream made of the present one.
 func (p *dpProxy) change(edit func(*model.Upstream)) {
 	p.t.Helper()
-	u := *p.model.Upstreams[0]
+	u := *p.model.Upstreams.Slice()[0]
 	edit(&u)
-	p.model.Upstreams = []*model.Upstream{&u}
+	p.model.Upstreams = sorted.Of(&u)
 	p.push()
 }
 
@@ -414,7 +415,7 @@ func afRevive(t *testing.T, p *dpProxy, dead *dpBackend, clients []*afClient, fi
 	afRound(p, clients)
 	for _, client := range clients {
 		want := first[client]
-		if p.model.Upstreams[0].Cookie.ChangeOnFailure {
+		if p.model.Upstreams.Slice()[0].Cookie.ChangeOnFailure {
 			want = now[client]
 		}
 		if client.peer != want {
@@ -441,7 +442,7 @@ func TestClientIPAffinity(t *testing.T) {
 	p := dpStart(t, settings)
 	u := dpUpstream(afUpstream, backends[:2]...)
 	u.ClientIP = 3 * time.Hour
-	p.model.Upstreams = []*model.Upstream{u}
+	p.model.Upstreams = sorted.Of(u)
 	p.model.Hosts = []*model.Host{dpHost("a.test", dpRoute(model.PathPrefix, "/", u.ID))}
 	p.push()
 	clients := append(afAddresses(60, "192.0.2.%d"), afAddresses(60, "2001:db8::%x")...)
@@ -486,7 +487,7 @@ func TestClientIPEnds(t *testing.T) {
 	p := dpStart(t, settings)
 	u := dpUpstream(afUpstream, backends[0])
 	u.ClientIP = timeout
-	p.model.Upstreams = []*model.Upstream{u}
+	p.model.Upstreams = sorted.Of(u)
 	p.model.Hosts = []*model.Host{dpHost("a.test", dpRoute(model.PathPrefix, "/", u.ID))}
 	p.push()
 	clients := afAddresses(800, "2001:db8::%x")
@@ -629,8 +630,8 @@ func TestBindingsAndCountersSurvivePushes(t *testing.T) {
 	backends := afBackends(t, 3)
 	p := dpStart(t, settings)
 	u := dpUpstream(afUpstream, backends...)
-	p.model.Upstreams = []*model.Upstream{u, dpUpstream("d/b/80", backends...)}
-	p.model.Upstreams[1].Cookie = &model.Cookie{Persistent: true}
+	p.model.Upstreams = sorted.Of(u, dpUpstream("d/b/80", backends...))
+	p.model.Upstreams.Slice()[1].Cookie = &model.Cookie{Persistent: true}
 	p.model.Hosts = []*model.Host{
 		dpHost("rr.test", dpRoute(model.PathPrefix, "/", afUpstream)), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/b/80")),
 	}
@@ -644,9 +645,9 @@ func TestBindingsAndCountersSurvivePushes(t *testing.T) {
 			peers = append(peers, model.Peer{Address: extra.address, Weight: 1})
 			slices.SortFunc(peers, func(a, b model.Peer) int { return a.Address.Compare(b.Address) })
 		}
-		one, two := *p.model.Upstreams[0], *p.model.Upstreams[1]
+		one, two := *p.model.Upstreams.Slice()[0], *p.model.Upstreams.Slice()[1]
 		one.Peers, two.Peers = peers, peers
-		p.model.Upstreams = []*model.Upstream{&one, &two}
+		p.model.Upstreams = sorted.Of(&one, &two)
 		p.push()
 		count[p.get("rr.test", "/").seen.Backend]++
 		c := clients[i%len(clients)]
@@ -688,7 +689,7 @@ func TestEWMAPrefersTheFaster(t *testing.T) {
 	u.Algorithm = model.EWMA
 	u.Peers = append(u.Peers, model.Peer{Address: netip.MustParseAddrPort(l.Addr().String()), Weight: 1})
 	slices.SortFunc(u.Peers, func(a, b model.Peer) int { return a.Address.Compare(b.Address) })
-	p.model.Upstreams = []*model.Upstream{u}
+	p.model.Upstreams = sorted.Of(u)
 	p.model.Hosts = []*model.Host{dpHost("a.test", dpRoute(model.PathPrefix, "/", u.ID))}
 	p.model.Settings = settings
 	old := p.workerPIDs()
@@ -735,7 +736,7 @@ func TestEWMAAvoidsWhoFailsFast(t *testing.T) {
 		u.Algorithm, u.Ejection.Off, u.Budget.Unlimited = model.EWMA, true, true
 		u.Peers = append(u.Peers, model.Peer{Address: bad, Weight: 1})
 		slices.SortFunc(u.Peers, func(a, b model.Peer) int { return a.Address.Compare(b.Address) })
-		p.model.Upstreams = []*model.Upstream{u}
+		p.model.Upstreams = sorted.Of(u)
 		p.model.Hosts = []*model.Host{dpHost("a.test", dpRoute(model.PathPrefix, "/", u.ID))}
 		old := p.workerPIDs()
 		p.reload() // nginx.conf gets the log phase, which measures
@@ -784,7 +785,7 @@ func TestAffinityErrorsAreToldOf(t *testing.T) {
 	settings := dpSettings()
 	settings.WorkerProcesses = 1 // only a worker that used the good version has it
 	p := dpStart(t, settings)
-	p.model.Upstreams = []*model.Upstream{dpUpstream(afUpstream, dpNewBackend(t, "a"))}
+	p.model.Upstreams = sorted.Of(dpUpstream(afUpstream, dpNewBackend(t, "a")))
 	p.model.Hosts = []*model.Host{dpHost("a.test", dpRoute(model.PathPrefix, "/", afUpstream))}
 	p.push()
 	p.get("a.test", "/")

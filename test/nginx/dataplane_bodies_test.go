@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 	"headgate/test/product"
 )
 
@@ -101,7 +102,7 @@ func TestABodyOfUnknownLengthIsBounded(t *testing.T) {
 	buffered.Profile, buffered.MaxBodyBytes = model.Profile{BodyClass: model.BodyUnlimited}, 0
 	streamed.Profile, streamed.MaxBodyBytes = model.Profile{BodyClass: model.BodyUnlimited, RequestUnbuffered: true}, 0
 	p := dpStart(t, settings, buffered.Profile, streamed.Profile)
-	p.model.Upstreams = []*model.Upstream{dpUpstream("d/a/80", dpNewBackend(t, "a"))}
+	p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", dpNewBackend(t, "a")))
 	p.model.Hosts = []*model.Host{dpHost("a.test", buffered, streamed)}
 	p.push()
 	chunk := fmt.Sprintf("%x\r\n%s\r\n", 1<<20, strings.Repeat("x", 1<<20))
@@ -138,7 +139,7 @@ func TestGrowingBodiesAreCounted(t *testing.T) {
 	route.Profile, route.MaxBodyBytes = model.Profile{BodyClass: model.Body256M}, 200<<20
 	p := dpStart(t, settings, route.Profile)
 	p.diskFills = true
-	p.model.Upstreams = []*model.Upstream{dpUpstream("d/a/80", dpNewBackend(t, "a"))}
+	p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", dpNewBackend(t, "a")))
 	p.model.Hosts = []*model.Host{dpHost("a.test", route)}
 	p.push()
 	for _, http2 := range []bool{false, true} {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 )
 
 // TestErrorLogHoldsNoQueries: what nginx says about a request names client, path, host and peer, and no query, wherever that stood. Of bodies
@@ -14,7 +15,7 @@ func TestErrorLogHoldsNoQueries(t *testing.T) {
 	t.Parallel()
 	dead := dpFreePort(t)
 	p, a := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/dead", "d/dead/80"), dpRoute(model.PathPrefix, "/", "d/a/80")))
-	p.model.Upstreams = []*model.Upstream{dpUpstream("d/a/80", a), dpBack("d/dead/80", dead)}
+	p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", a), dpBack("d/dead/80", dead))
 	p.push()
 	secret := map[string]string{"Referer": "http://a.test/from?token=s3cret"}
 	for path, want := range map[string]int{"/dead/x?token=s3cret": 502, "/big?token=s3cret": 200} {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 	"headgate/test/product"
 )
 
@@ -40,7 +41,7 @@ func TestRoutesOfWorkersOfTheLoadBefore(t *testing.T) {
 			peer := dpNewPeer(t, c.peer, nil)
 			route := dpProtocolRoute("/", "d/a/80", c.before)
 			p := dpLoad(t, dpSettings(), model.Model{
-				Identities: []*model.Identity{id}, Upstreams: []*model.Upstream{dpAddressed("d/a/80", peer.address)},
+				Identities: []*model.Identity{id}, Upstreams: sorted.Of(dpAddressed("d/a/80", peer.address)),
 				Hosts: []*model.Host{dpHost("a.test", route)},
 			})
 			for _, w := range p.workerPIDs() { // each knows the host

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 )
 
 // dpForged are headers by which backends take somebody for a proxy, in all spellings that one could try.
@@ -43,7 +44,7 @@ func TestForwardingHeadersOfStrangers(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			a := dpNewBackend(t, "a")
 			p := dpStart(t, c.settings, named.Profile)
-			p.model.Upstreams = []*model.Upstream{dpUpstream("d/a/80", a)}
+			p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", a))
 			p.model.Hosts = []*model.Host{dpHost("p.test", named, dpRoute(model.PathPrefix, "/", "d/a/80"))}
 			p.push()
 			for _, r := range []dpRequest{{path: "/"}, {path: "/", tls: true, http2: true}, {path: "/named"}} {

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 	"headgate/test/product"
 )
 
@@ -178,7 +179,7 @@ func TestTheFirstResponseOverH2CEndsOnce(t *testing.T) {
 		}
 	})
 	p := dpLoad(t, dpSettings(), model.Model{
-		Upstreams: []*model.Upstream{dpAddressed("d/grpc/80", peer.address), dpAddressed("d/web/80", peer.address)},
+		Upstreams: sorted.Of(dpAddressed("d/grpc/80", peer.address), dpAddressed("d/web/80", peer.address)),
 		Hosts: []*model.Host{dpHost("a.test",
 			dpProtocolRoute("/grpc", "d/grpc/80", model.Profile{Protocol: model.ProtocolGRPC}), dpRoute(model.PathPrefix, "/", "d/web/80"),
 		)},

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 	"headgate/test/product"
 	"headgate/test/seed"
 )
@@ -97,7 +98,7 @@ func TestJoinedHeaders(t *testing.T) {
 		_, err := fmt.Fprintf(conn, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(head), head)
 		return err == nil
 	})
-	p.model.Upstreams = []*model.Upstream{{ID: "d/a/80", Algorithm: model.RoundRobin, Peers: []model.Peer{echo}}}
+	p.model.Upstreams = sorted.Of(&model.Upstream{ID: "d/a/80", Algorithm: model.RoundRobin, Peers: []model.Peer{echo}})
 	p.model.Hosts = []*model.Host{dpHost("", apart, dpRoute(model.PathPrefix, "/", "d/a/80"))}
 	p.push()
 	ownID := regexp.MustCompile(`X-Request-ID: [0-9a-f]{32}\r`)

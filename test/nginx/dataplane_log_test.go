@@ -12,6 +12,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
+	"headgate/gateway/sorted"
 	"headgate/test/product"
 )
 
@@ -25,7 +26,7 @@ func dpLogged(t *testing.T, format nginxconf.AccessLogFormat) (*dpProxy, *dpBack
 	quiet.NoAccessLog = true
 	redirected := dpRoute(model.PathPrefix, "/quiet-redirect", "d/a/80", model.RedirectHTTPS{Status: 308})
 	redirected.NoAccessLog = true
-	p.model.Upstreams = []*model.Upstream{dpUpstream("d/a/80", a)}
+	p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", a))
 	p.model.Hosts = []*model.Host{dpHost("a.test", quiet, redirected, dpRoute(model.PathPrefix, "/", "d/a/80"))}
 	p.load()
 	return p, a

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 )
 
 // dpBack is an upstream that leads back to a gateway.
@@ -23,9 +24,9 @@ func TestLoopEnds(t *testing.T) {
 	grpc := model.Profile{Protocol: model.ProtocolGRPCS}
 	a, b := dpStart(t, settings, grpc), dpStart(t, settings)
 	over := dpProtocolRoute("/grpc", "d/tls/80", grpc)
-	a.model.Upstreams = []*model.Upstream{dpBack("d/b/80", b.http), dpBack("d/tls/80", a.https)}
+	a.model.Upstreams = sorted.Of(dpBack("d/b/80", b.http), dpBack("d/tls/80", a.https))
 	a.model.Hosts = []*model.Host{dpHost("loop.test", over, dpRoute(model.PathPrefix, "/", "d/b/80"))}
-	b.model.Upstreams = []*model.Upstream{dpBack("d/a/80", a.http)}
+	b.model.Upstreams = sorted.Of(dpBack("d/a/80", a.http))
 	b.model.Hosts = []*model.Host{dpHost("loop.test", dpRoute(model.PathPrefix, "/", "d/a/80"))}
 	a.push()
 	b.push()
@@ -62,10 +63,10 @@ func TestLoopEnds(t *testing.T) {
 func TestGatewaysInARow(t *testing.T) {
 	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
-	for i, u := range p.model.Upstreams {
+	for u := range p.model.Upstreams.All() {
 		outside := *u
 		outside.Outside = true
-		p.model.Upstreams[i] = &outside
+		p.model.Upstreams = p.model.Upstreams.With(&outside)
 	}
 	p.push()
 	for sent, want := range map[string]string{

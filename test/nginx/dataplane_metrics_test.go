@@ -21,6 +21,7 @@ import (
 	prometheus "github.com/prometheus/common/model"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 	"headgate/lua"
 	"headgate/test/product"
 )
@@ -36,7 +37,7 @@ func dpCounted(t *testing.T, settings model.Settings) (*dpProxy, *dpBackend) {
 	}
 	settings.RequestMetrics = true
 	p := dpLoad(t, settings, model.Model{
-		Upstreams: []*model.Upstream{dpUpstream("d/a/80", a)},
+		Upstreams: sorted.Of(dpUpstream("d/a/80", a)),
 		Hosts:     []*model.Host{dpHost("*.wild.test", route("/", "wild")), dpHost("a.test", route("/x", "one"), route("/y", "two"))},
 	})
 	return p, a
@@ -214,7 +215,7 @@ func TestCountersOutliveWorkers(t *testing.T) {
 	t.Parallel()
 	p, _ := dpCounted(t, dpSettings())
 	peer := dpNewPeer(t, nil, dpSlow)
-	p.model.Upstreams = append(p.model.Upstreams, dpAddressed("d/slow/80", peer.address))
+	p.model.Upstreams = p.model.Upstreams.With(dpAddressed("d/slow/80", peer.address))
 	p.model.Hosts = append(p.model.Hosts, dpHost("slow.test", dpRoute(model.PathPrefix, "/", "d/slow/80")))
 	p.push()
 	const each = 20

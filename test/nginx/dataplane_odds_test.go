@@ -13,6 +13,7 @@ import (
 
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 	"headgate/test/product"
 )
 
@@ -22,7 +23,7 @@ func TestWorkersKilledInPush(t *testing.T) {
 	t.Parallel()
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	b := dpNewBackend(t, "b")
-	p.model.Upstreams = append(p.model.Upstreams, dpUpstream("d/b/80", b))
+	p.model.Upstreams = p.model.Upstreams.With(dpUpstream("d/b/80", b))
 	for round := range 6 {
 		p.model.Hosts = append(p.model.Hosts, dpHost(model.HostName(fmt.Sprintf("b%d.test", round)), dpRoute(model.PathPrefix, "/", "d/b/80")))
 		var n atomic.Int64
@@ -96,7 +97,7 @@ func TestFullPeersDict(t *testing.T) {
 		for i := range 10_000 {
 			crowd.Peers = append(crowd.Peers, model.Peer{Address: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, byte(round), byte(i >> 8), byte(i)}), 80), Weight: 1})
 		}
-		p.model.Upstreams = []*model.Upstream{crowd, &u}
+		p.model.Upstreams = sorted.Of(crowd, &u)
 		p.push()
 		p.must(http.MethodGet, "/v1/peers?upstream=d/crowd/80", nil, nil)
 	}
@@ -105,7 +106,7 @@ func TestFullPeersDict(t *testing.T) {
 	// A failure is counted in the dict anyway, and what it forgets for that must be nothing of the above.
 	both := u
 	both.Peers = dpWirePeers(peer, bad)
-	p.model.Upstreams = []*model.Upstream{crowd, &both}
+	p.model.Upstreams = sorted.Of(crowd, &both)
 	p.push()
 	peer.is(dpAnswers)
 	for range 8 {
@@ -222,7 +223,7 @@ func TestClockJumpsKeepClients(t *testing.T) {
 	p := dpStart(t, settings)
 	u := dpUpstream(afUpstream, backends[:2]...)
 	u.ClientIP = time.Hour
-	p.model.Upstreams = []*model.Upstream{u}
+	p.model.Upstreams = sorted.Of(u)
 	p.model.Hosts = []*model.Host{dpHost("a.test", dpRoute(model.PathPrefix, "/", u.ID))}
 	p.push()
 	clients := afAddresses(60, "192.0.2.%d")

@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 	"headgate/test/product"
 )
 
@@ -113,7 +114,7 @@ func TestGRPC(t *testing.T) {
 	id := &model.Identity{ID: "0123456789ab", CA: ca.pem, Verify: true, Name: "grpc.internal", ServerName: true}
 	p := dpLoad(t, dpSettings(), model.Model{
 		Identities: []*model.Identity{id},
-		Upstreams:  []*model.Upstream{dpAddressed("d/clear/80", open.address), dpAddressed("d/secure/80", secure.address), dpAddressed("d/none/80")},
+		Upstreams:  sorted.Of(dpAddressed("d/clear/80", open.address), dpAddressed("d/secure/80", secure.address), dpAddressed("d/none/80")),
 		Hosts: []*model.Host{dpHost("g.test",
 			dpProtocolRoute("/clear.Service", "d/clear/80", model.Profile{Protocol: model.ProtocolGRPC}),
 			dpProtocolRoute("/secure.Service", "d/secure/80", model.Profile{Protocol: model.ProtocolGRPCS, Identity: id.ID}),
@@ -174,9 +175,9 @@ func TestHTTPS(t *testing.T) {
 	)
 	p := dpLoad(t, dpSettings(), model.Model{
 		Identities: identities, Hosts: []*model.Host{h},
-		Upstreams: []*model.Upstream{
+		Upstreams: sorted.Of(
 			dpAddressed("d/only13/443", only13.address), dpAddressed("d/plain/443", plain.address), dpAddressed("d/strict/443", strict.address),
-		},
+		),
 	})
 	for _, c := range []struct {
 		path   string
@@ -207,7 +208,7 @@ func TestIdentitiesShareNoConnection(t *testing.T) {
 	ca := dpNewCA(t, "ca")
 	peer := dpNewPeer(t, &tls.Config{Certificates: []tls.Certificate{ca.keyPair("a.internal")}, ClientAuth: tls.RequestClientCert}, dpEchoAnything)
 	open := dpNewPeer(t, nil, dpEchoAnything)
-	m := model.Model{Upstreams: []*model.Upstream{dpAddressed("d/clear/80", open.address), dpAddressed("d/peer/443", peer.address)}}
+	m := model.Model{Upstreams: sorted.Of(dpAddressed("d/clear/80", open.address), dpAddressed("d/peer/443", peer.address))}
 	h := dpHost("k.test")
 	want := map[string][3]string{} // path to protocol, name, certificate
 	add := func(path string, upstream model.UpstreamID, pr model.Protocol, id *model.Identity) {
@@ -287,7 +288,7 @@ func TestProfileThatIsMissing(t *testing.T) {
 	t.Parallel()
 	open := dpNewPeer(t, nil, nil)
 	p := dpStart(t, dpSettings())
-	p.model.Upstreams = []*model.Upstream{dpAddressed("d/a/80", open.address)}
+	p.model.Upstreams = sorted.Of(dpAddressed("d/a/80", open.address))
 	p.model.Hosts = []*model.Host{dpHost("m.test",
 		dpProtocolRoute("/tls", "d/a/80", model.Profile{Protocol: model.ProtocolHTTPS}),
 		dpProtocolRoute("/buffered", "d/a/80", model.Profile{Buffering: true}),
@@ -328,7 +329,7 @@ func TestFastCGI(t *testing.T) {
 		{Name: "SERVER_NAME", Value: "own.name"},
 	}}
 	p := dpLoad(t, dpSettings(), model.Model{
-		FastCGI: []*model.FastCGI{params}, Upstreams: []*model.Upstream{dpAddressed("d/php/9000", address)},
+		FastCGI: []*model.FastCGI{params}, Upstreams: sorted.Of(dpAddressed("d/php/9000", address)),
 		Hosts: []*model.Host{dpHost("f.test",
 			dpProtocolRoute("/app", "d/php/9000", model.Profile{Protocol: model.ProtocolFastCGI, FastCGI: params.ID}),
 			dpProtocolRoute("/bare", "d/php/9000", model.Profile{Protocol: model.ProtocolFastCGI, Buffering: true}),
@@ -392,7 +393,7 @@ func TestRetryConditions(t *testing.T) {
 		return dpProtocolRoute(path, upstream, model.Profile{RetryOn: on})
 	}
 	p := dpLoad(t, dpSettings(), model.Model{
-		Upstreams: []*model.Upstream{both("d/bad/80", bad), both("d/gone/80", gone)},
+		Upstreams: sorted.Of(both("d/bad/80", bad), both("d/gone/80", gone)),
 		Hosts: []*model.Host{dpHost("r.test",
 			route("/502", "d/bad/80", model.RetryError|model.Retry502), route("/default", "d/bad/80", 0),
 			route("/404", "d/gone/80", model.Retry404), route("/never", "d/gone/80", model.RetryNever),
@@ -416,7 +417,7 @@ func TestHTTP10ToPeers(t *testing.T) {
 	t.Parallel()
 	peer := dpNewPeer(t, nil, nil)
 	p := dpLoad(t, dpSettings(), model.Model{
-		Upstreams: []*model.Upstream{dpAddressed("d/a/80", peer.address)},
+		Upstreams: sorted.Of(dpAddressed("d/a/80", peer.address)),
 		Hosts: []*model.Host{dpHost("v.test",
 			dpProtocolRoute("/old", "d/a/80", model.Profile{HTTP10: true}), dpProtocolRoute("/new", "d/a/80", model.Profile{}))},
 	})
@@ -441,7 +442,7 @@ func TestPeersCannotRedirectInside(t *testing.T) {
 		_, _ = w.Write([]byte("the answer itself"))
 	})
 	p := dpLoad(t, dpSettings(), model.Model{
-		Upstreams: []*model.Upstream{dpAddressed("d/a/80", peer.address)},
+		Upstreams: sorted.Of(dpAddressed("d/a/80", peer.address)),
 		Hosts:     []*model.Host{dpHost("x.test", dpProtocolRoute("/plain", "d/a/80", model.Profile{}), dpProtocolRoute("/named", "d/a/80", target))},
 	})
 	for _, path := range []string{"/plain", "/named"} {
@@ -466,7 +467,7 @@ func TestBuffersHoldLargeHeaders(t *testing.T) {
 		}
 	})
 	p := dpLoad(t, dpSettings(), model.Model{
-		Upstreams: []*model.Upstream{dpAddressed("d/a/80", dpNewPeer(t, nil, cookies).address), dpAddressed("d/php/80", dpNewFastCGI(t, cookies))},
+		Upstreams: sorted.Of(dpAddressed("d/a/80", dpNewPeer(t, nil, cookies).address), dpAddressed("d/php/80", dpNewFastCGI(t, cookies))),
 		Hosts: []*model.Host{dpHost("b.test",
 			dpProtocolRoute("/default", "d/a/80", model.Profile{}),
 			dpProtocolRoute("/stored", "d/a/80", model.Profile{Buffering: true, BufferSize: 8, Buffers: 2, BusyBuffers: 8}),

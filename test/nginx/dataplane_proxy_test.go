@@ -44,7 +44,6 @@ type dpProxy struct {
 	model    *model.Model
 	cmd      *exec.Cmd
 	control  *http.Client
-	encoder  *luastate.Encoder
 	revision uint64
 	killed   []int // workers that the test killed: nginx logs an alert of each
 	http     netip.AddrPort
@@ -119,7 +118,7 @@ func dpStartIn(t *testing.T, inside *netns.Namespace, settings model.Settings, p
 	t.Helper()
 	dir := t.TempDir()
 	p := &dpProxy{
-		t: t, dir: dir, layout: dpLayout(t, dir), encoder: luastate.NewEncoder(),
+		t: t, dir: dir, layout: dpLayout(t, dir),
 		http: dpFreePort(t), https: dpFreePort(t), inside: inside,
 	}
 	p.layout.KeepProfiles = profiles
@@ -359,7 +358,7 @@ func (p *dpProxy) records(revision uint64) []luastate.Record {
 	pointers, bodies := p.keys()
 	var add, set, late, del, drop []luastate.Record
 	used := map[string]bool{}
-	for _, o := range p.encoder.Encode(p.model).Objects() {
+	for _, o := range luastate.NewEncoder().Encode(p.model).Objects() {
 		had, known := pointers[o.Pointer]
 		delete(pointers, o.Pointer)
 		if o.Keep {

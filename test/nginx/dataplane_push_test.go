@@ -19,6 +19,7 @@ import (
 
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 	"headgate/test/product"
 )
 
@@ -179,7 +180,7 @@ func (p *dpProxy) fullRecords(revision uint64) []luastate.Record {
 	rs := []luastate.Record{{Op: luastate.OpBody, Key: luastate.SchemaKey, Value: strconv.AppendInt(nil, luastate.Schema, 10)}}
 	var pointers []luastate.Record
 	seen := map[string]bool{}
-	for _, o := range p.encoder.Encode(p.model).Objects() {
+	for _, o := range luastate.NewEncoder().Encode(p.model).Objects() {
 		if !seen[o.Hash] {
 			rs = append(rs, luastate.Record{Op: luastate.OpBody, Key: o.Hash, Value: o.Body})
 		}
@@ -343,12 +344,12 @@ func dpDead(t *testing.T) netip.AddrPort {
 func TestRetriesAndDraining(t *testing.T) {
 	t.Parallel()
 	p, a := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
-	u := p.model.Upstreams[0]
+	u := p.model.Upstreams.Slice()[0]
 	drain := dpNewBackend(t, "drain")
 	with := func(peers ...model.Peer) {
-		p.model.Upstreams = []*model.Upstream{{
+		p.model.Upstreams = sorted.Of(&model.Upstream{
 			ID: u.ID, Algorithm: model.RoundRobin, Budget: model.RetryBudget{Unlimited: true}, Peers: peers,
-		}}
+		})
 		p.push()
 	}
 	good := model.Peer{Address: a.address, Weight: 1}
@@ -411,7 +412,7 @@ func TestPeersGoneAtPick(t *testing.T) {
 		}()
 	}
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
-	p.model.Upstreams = []*model.Upstream{{ID: "d/a/80", Peers: peers}}
+	p.model.Upstreams = sorted.Of(&model.Upstream{ID: "d/a/80", Peers: peers})
 	p.push()
 	type result struct {
 		res dpResponse
@@ -423,7 +424,7 @@ func TestPeersGoneAtPick(t *testing.T) {
 		done <- result{res, err}
 	}()
 	<-taken
-	p.model.Upstreams = []*model.Upstream{{ID: "d/a/80"}}
+	p.model.Upstreams = sorted.Of(&model.Upstream{ID: "d/a/80"})
 	p.push()
 	close(hanging)
 	r := <-done
@@ -530,7 +531,7 @@ func TestPushesUnderLoadDropNothing(t *testing.T) {
 		if i%2 == 1 {
 			mine, gone = b, a
 		}
-		p.model.Upstreams = []*model.Upstream{dpUpstream("d/a/80", mine)}
+		p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", mine))
 		p.push()
 		twoEach() // requests that had picked their peer before the acknowledgement may still arrive
 		before := gone.requests.Load()

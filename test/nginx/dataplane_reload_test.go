@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 	"headgate/test/product"
 )
 
@@ -26,7 +27,7 @@ func TestKeptConnectionsEndBeforeAReload(t *testing.T) {
 	settings.HTTP = model.DefaultHTTP()
 	settings.HTTP.KeepAliveRequests = 1_000_000
 	p := dpLoad(t, settings, model.Model{
-		Upstreams: []*model.Upstream{dpUpstream("d/a/80", dpNewBackend(t, "a"))}, Hosts: []*model.Host{dpHost("a.test", tuned, plain)},
+		Upstreams: sorted.Of(dpUpstream("d/a/80", dpNewBackend(t, "a"))), Hosts: []*model.Host{dpHost("a.test", tuned, plain)},
 	})
 	for _, path := range []string{"/", "/tuned"} {
 		p.eventually("a request between the start of the new workers and the end of the old", func() error { return p.askDuringReload(path) })

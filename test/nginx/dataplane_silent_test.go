@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 	"headgate/test/product"
 )
 
@@ -27,7 +28,7 @@ func TestSilentStreams(t *testing.T) {
 		}
 		_, _ = io.Copy(io.Discard, r.Body)
 	})
-	p.model.Upstreams = []*model.Upstream{dpUpstream("d/a/80", &peer.dpBackend)}
+	p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", &peer.dpBackend))
 	p.model.Hosts = []*model.Host{dpHost("a.test",
 		dpProtocolRoute("/grpc", "d/a/80", grpc), dpProtocolRoute("/unbuffered", "d/a/80", unbuffered), dpRoute(model.PathPrefix, "/", "d/a/80"))}
 	p.push()

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 	"headgate/test/product"
 )
 
@@ -21,7 +22,7 @@ func TestAStalledLogBlocksNoRequest(t *testing.T) {
 			t.Parallel()
 			p, healthy := dpServe(t, dpSettings(),
 				dpHost("a.test", dpRoute(model.PathPrefix, "/dead", "d/dead/80"), dpRoute(model.PathPrefix, "/", "d/a/80")))
-			p.model.Upstreams = []*model.Upstream{dpUpstream("d/a/80", healthy), dpBack("d/dead/80", dpFreePort(t))}
+			p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", healthy), dpBack("d/dead/80", dpFreePort(t)))
 			p.push()
 			path := p.dir + "/pipe"
 			product.Must(t, syscall.Mkfifo(path, 0o600))

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 	"headgate/test/product"
 )
 
@@ -26,7 +27,7 @@ func dpServe(t *testing.T, settings model.Settings, hosts ...*model.Host) (*dpPr
 	t.Helper()
 	a := dpNewBackend(t, "a")
 	p := dpStart(t, settings)
-	p.model.Upstreams = []*model.Upstream{dpUpstream("d/a/80", a)}
+	p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", a))
 	p.model.Hosts = hosts
 	p.push()
 	return p, a
@@ -76,7 +77,7 @@ func TestPathMatching(t *testing.T) {
 		for _, m := range row.paths {
 			if backends[m.path] == nil {
 				backends[m.path] = dpNewBackend(t, m.path)
-				p.model.Upstreams = append(p.model.Upstreams, dpUpstream(model.UpstreamID("d"+m.path), backends[m.path]))
+				p.model.Upstreams = p.model.Upstreams.With(dpUpstream(model.UpstreamID("d"+m.path), backends[m.path]))
 			}
 			h.Routes = append(h.Routes, dpRoute(m.kind, m.path, model.UpstreamID("d"+m.path)))
 		}
@@ -379,7 +380,7 @@ func TestBodyLimits(t *testing.T) {
 	open.MaxBodyBytes, open.Profile.BodyClass = 0, model.BodyUnlimited
 	routes := []*model.Route{big, small, open, dpRoute(model.PathPrefix, "/", "d/a/80")}
 	p := dpStart(t, dpSettings(), big.Profile, open.Profile)
-	p.model.Upstreams = []*model.Upstream{dpUpstream("d/a/80", dpNewBackend(t, "a"))}
+	p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", dpNewBackend(t, "a")))
 	p.model.Hosts = []*model.Host{dpHost("a.test", routes...)}
 	p.push()
 	for _, c := range []struct {
@@ -429,7 +430,7 @@ func TestUnavailable(t *testing.T) {
 	broken.Unavailable = "its Secret is missing"
 	p, _ := dpServe(t, dpSettings(), dpHost("a.test", broken,
 		dpRoute(model.PathPrefix, "/missing", "d/missing/80"), dpRoute(model.PathPrefix, "/none", "d/none/80")))
-	p.model.Upstreams = append(p.model.Upstreams, dpUpstream("d/none/80"))
+	p.model.Upstreams = p.model.Upstreams.With(dpUpstream("d/none/80"))
 	p.push()
 	for _, path := range []string{"/broken", "/missing", "/none"} {
 		if got := p.get("a.test", path); got.status != 503 || strings.Contains(got.body, "Secret") {
@@ -535,7 +536,7 @@ func TestWebSocketOutlivesPushes(t *testing.T) {
 	p.model.Hosts = append(p.model.Hosts, dpHost("more.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	p.push()
 	echo("after a new host")
-	p.model.Upstreams = []*model.Upstream{dpUpstream("d/a/80", dpNewBackend(t, "other"))}
+	p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", dpNewBackend(t, "other")))
 	p.push()
 	echo("after its peer left")
 	p.reload()
@@ -547,7 +548,7 @@ func TestAccessLogHoldsNoQueries(t *testing.T) {
 	t.Parallel()
 	a := dpNewBackend(t, "a")
 	p := dpStart(t, dpSettings())
-	p.model.Upstreams = []*model.Upstream{dpUpstream("d/a/80", a)}
+	p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", a))
 	p.model.Hosts = []*model.Host{dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80"))}
 	p.layout.AccessLog = p.dir + "/access.log"
 	old := p.workerPIDs()

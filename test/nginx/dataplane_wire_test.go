@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 	"headgate/test/product"
 )
 
@@ -157,7 +158,7 @@ func TestHostilePeers(t *testing.T) {
 			route.Timeouts.Read = time.Second
 		}
 		p.model.Hosts = append(p.model.Hosts, dpHost(host, route))
-		p.model.Upstreams = append(p.model.Upstreams, &model.Upstream{ID: "d/" + model.UpstreamID(host) + "/80", Peers: []model.Peer{addresses[name]}})
+		p.model.Upstreams = p.model.Upstreams.With(&model.Upstream{ID: "d/" + model.UpstreamID(host) + "/80", Peers: []model.Peer{addresses[name]}})
 	}
 	p.push()
 	for name, c := range cases {
@@ -266,7 +267,7 @@ func TestStrictAnswers(t *testing.T) {
 		route := dpRoute(model.PathPrefix, "/", model.UpstreamID("d/"+host+"/80"))
 		dpPatient(1)(route)
 		p.model.Hosts = append(p.model.Hosts, dpHost(host, route))
-		p.model.Upstreams = append(p.model.Upstreams, &model.Upstream{
+		p.model.Upstreams = p.model.Upstreams.With(&model.Upstream{
 			ID: "d/" + model.UpstreamID(host) + "/80", Peers: []model.Peer{peer}, Ejection: model.Ejection{Off: true},
 		})
 	}
@@ -331,7 +332,7 @@ func TestStrictAnswersKeepTunnels(t *testing.T) {
 	p := dpStart(t, settings)
 	peer := dpScripted(t, dpSays("HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\nthrough the tunnel", false))
 	p.model.Hosts = []*model.Host{dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80"))}
-	p.model.Upstreams = []*model.Upstream{{ID: "d/a/80", Peers: []model.Peer{peer}}}
+	p.model.Upstreams = sorted.Of(&model.Upstream{ID: "d/a/80", Peers: []model.Peer{peer}})
 	p.push()
 	got := p.raw("GET / HTTP/1.1\r\nHost: a.test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
 	if !strings.HasPrefix(got, "HTTP/1.1 101 ") || !strings.HasSuffix(got, "through the tunnel") {

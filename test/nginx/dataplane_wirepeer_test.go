@@ -17,6 +17,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 	"headgate/test/product"
 )
 
@@ -174,7 +175,7 @@ func dpServeUpstream(t *testing.T, u *model.Upstream, change func(*model.Route),
 func (p *dpProxy) setUpstream(u *model.Upstream) {
 	p.t.Helper()
 	u.ID = dpUpstreamID
-	p.model.Upstreams = []*model.Upstream{u}
+	p.model.Upstreams = sorted.Of(u)
 	p.push()
 }
 

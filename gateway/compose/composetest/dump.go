@@ -21,7 +21,7 @@ func Dump(r *compose.Result) []byte {
 	for _, h := range r.Model.Hosts {
 		dumpHost(&w, h)
 	}
-	for _, u := range r.Model.Upstreams {
+	for u := range r.Model.Upstreams.All() {
 		dumpUpstream(&w, u)
 	}
 	for _, s := range r.Model.Streams {
@@ -51,7 +51,7 @@ func Dump(r *compose.Result) []byte {
 	for _, c := range r.Model.Clients {
 		fmt.Fprintf(&w, "clients %s ipv4=%v ipv6=%v\n", c.ID, c.IPv4, c.IPv6)
 	}
-	for _, c := range r.Checks {
+	for c := range r.Checks.All() {
 		fmt.Fprintf(&w, "check %s %+v of %d peers\n", c.Upstream, c.Check, len(c.Peers))
 	}
 	for _, c := range r.Model.Certificates {

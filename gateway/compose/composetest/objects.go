@@ -14,6 +14,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 // objects is a parsed in.yaml.
@@ -51,7 +52,7 @@ func (o *objects) add(document []byte) error {
 		return decode(document, func(in *corev1.Service) { o.Services = append(o.Services, snapshot.FromService(in)) })
 	case "EndpointSlice":
 		return decode(document, func(in *discoveryv1.EndpointSlice) {
-			o.EndpointSlices = append(o.EndpointSlices, snapshot.FromEndpointSlice(in))
+			o.EndpointSlices = o.EndpointSlices.With(snapshot.FromEndpointSlice(in))
 		})
 	case "Secret":
 		return decode(document, func(in *corev1.Secret) { o.Secrets = append(o.Secrets, snapshot.FromSecret(in)) })
@@ -93,7 +94,7 @@ func (o *objects) snapshot(shuffle *rand.Rand) *snapshot.Snapshot {
 		Ingresses:      arranged(o.Ingresses, shuffle, func(v *snapshot.Ingress) string { return v.String() }),
 		IngressClasses: arranged(o.IngressClasses, shuffle, func(v *snapshot.IngressClass) string { return v.String() }),
 		Services:       arranged(o.Services, shuffle, func(v *snapshot.Service) string { return v.String() }),
-		EndpointSlices: arranged(o.shuffledSlices(shuffle), shuffle, func(v *snapshot.EndpointSlice) string { return v.String() }),
+		EndpointSlices: sorted.Of(o.shuffledSlices(shuffle)...),
 		Secrets:        arranged(o.Secrets, shuffle, func(v *snapshot.Secret) string { return v.String() }),
 		ConfigMaps:     arranged(o.ConfigMaps, shuffle, func(v *snapshot.ConfigMap) string { return v.String() }),
 		Resolutions:    arranged(o.Resolutions, shuffle, func(v *snapshot.Resolution) string { return v.Name }),
@@ -104,10 +105,10 @@ func (o *objects) snapshot(shuffle *rand.Rand) *snapshot.Snapshot {
 // shuffledSlices also changes the order of the endpoints.
 func (o *objects) shuffledSlices(shuffle *rand.Rand) []*snapshot.EndpointSlice {
 	if shuffle == nil {
-		return o.EndpointSlices
+		return o.EndpointSlices.Slice()
 	}
 	var out []*snapshot.EndpointSlice
-	for _, slice := range o.EndpointSlices {
+	for slice := range o.EndpointSlices.All() {
 		c := *slice
 		c.Endpoints = slices.Clone(slice.Endpoints)
 		shuffle.Shuffle(len(c.Endpoints), func(i, j int) { c.Endpoints[i], c.Endpoints[j] = c.Endpoints[j], c.Endpoints[i] })

@@ -113,7 +113,7 @@ func (s scene) expect(lines ...string) {
 		_, listener := h.Listener.Owner()
 		add("hosts", string(h.Name), "@", listener)
 	}
-	for _, u := range r.Model.Upstreams {
+	for u := range r.Model.Upstreams.All() {
 		add("upstreams", u.ID)
 	}
 	for _, p := range r.Problems {

@@ -14,11 +14,12 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 // takeProblems finds the rules that failed after their translation.
 func (b *board) takeProblems(problems []problem.Problem) {
-	if len(problems) == len(b.problems) && (len(problems) == 0 || &problems[0] == &b.problems[0]) {
+	if sorted.SameSlice(problems, b.problems) {
 		return
 	}
 	closing := []problem.Reason{problem.InvalidRegex, problem.TooManyPaths, problem.TooManySettings, problem.TooManyPorts, problem.ConfigRejected}

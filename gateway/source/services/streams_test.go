@@ -12,7 +12,7 @@ import (
 
 func peers(m *model.Model) map[model.UpstreamID][]netip.AddrPort {
 	all := map[model.UpstreamID][]netip.AddrPort{}
-	for _, u := range m.Upstreams {
+	for u := range m.Upstreams.All() {
 		for _, p := range u.Peers {
 			all[u.ID] = append(all[u.ID], p.Address)
 		}
@@ -29,7 +29,7 @@ func TestUpstreams(t *testing.T) {
 	c.endpoints("x6", "x", ports, "{addresses: ['fd00::1']}")
 	before := c.expect(streams)
 	c.equal(peers(before), "map[a/x/53#tcp4:[10.0.0.1:1] a/x/53#tcp6:[[fd00::1]:1] a/x/53#udp4:[10.0.0.1:2] a/x/53#udp6:[[fd00::1]:2]]")
-	c.equal([]any{before.Upstreams[2].Check.Port, before.Upstreams[2].ClientIP}, "[1 3h0m0s]")
+	c.equal([]any{before.Upstreams.Slice()[2].Check.Port, before.Upstreams.Slice()[2].ClientIP}, "[1 3h0m0s]")
 
 	c.balancer("x", "", spec+", publishNotReadyAddresses: true")
 	c.endpoints("x6", "x", ports, "{addresses: ['2001:db8::1']}")

@@ -28,6 +28,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/plan"
+	"headgate/gateway/sorted"
 )
 
 // filled returns a value of the type of zero in which every pushed field says something.
@@ -140,8 +141,8 @@ func everything(certificate []byte) *model.Model {
 				route(model.PathExact, "/exact"), route(model.PathPrefix, "/new"), guarded, renamed, pattern, elsewhere, broken, stepped,
 			}, Rest: &model.Route{Inline: []model.Inline{model.RedirectHTTPS{Status: 308}}, Source: broken.Source}},
 		},
-		Upstreams: []*model.Upstream{
-			{
+		Upstreams: sorted.Of(
+			&model.Upstream{
 				ID: "shop/new/80", Algorithm: model.ConsistentHash, Subset: 3, SameEndpoints: true, ClientIP: time.Hour,
 				Hash: []model.HashPart{{Kind: model.HashVariable, Name: "uri"}, {Kind: model.HashHeader, Name: "x-user"}, {Kind: model.HashLiteral, Name: "-"}},
 				Cookie: &model.Cookie{
@@ -157,8 +158,8 @@ func everything(certificate []byte) *model.Model {
 					First:  "blue", TestNetworks: []netip.Prefix{netip.MustParsePrefix("10.0.5.0/24")},
 				},
 			},
-			{ID: "shop/web/80", Ejection: model.Ejection{Off: true}, Budget: model.RetryBudget{Unlimited: true}},
-		},
+			&model.Upstream{ID: "shop/web/80", Ejection: model.Ejection{Off: true}, Budget: model.RetryBudget{Unlimited: true}},
+		),
 		Certificates: []*model.Certificate{{ID: "shop/tls", Chain: [][]byte{certificate, certificate}, Key: model.Secret("very secret")}},
 		Clients:      []*model.Clients{clients},
 		Shared:       shared,
@@ -216,6 +217,11 @@ func (e *editor) visit(v reflect.Value, path string) {
 	switch v.Interface().(type) {
 	case netip.Addr, netip.AddrPort, netip.Prefix, time.Time, []byte, model.Secret, json.RawMessage:
 		e.change(v, path)
+		return
+	case sorted.List[*model.Upstream]:
+		upstreams := v.Interface().(sorted.List[*model.Upstream]).Slice()
+		e.visit(reflect.ValueOf(&upstreams).Elem(), path)
+		v.Set(reflect.ValueOf(sorted.Of(upstreams...)))
 		return
 	}
 	switch v.Kind() {

@@ -525,7 +525,7 @@ func (e *explainer) slices(s *Source) []*snapshot.EndpointSlice {
 		return nil
 	}
 	var found []*snapshot.EndpointSlice
-	for _, slice := range e.Snapshot.EndpointSlices {
+	for slice := range e.Snapshot.EndpointSlices.All() {
 		if slice.Service == s.ServiceKey() {
 			found = append(found, slice)
 		}

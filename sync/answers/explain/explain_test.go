@@ -23,6 +23,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 	"headgate/sync/nginx/luapush"
 )
 
@@ -109,10 +110,10 @@ func knowledge() Knowledge {
 				{Meta: meta("shop", "plain", ""), Spec: networkingv1.IngressSpec{Rules: []networkingv1.IngressRule{rule("*.foreign.test")}}},
 				{Meta: meta("shop", "web", "web.yaml:1"), Spec: networkingv1.IngressSpec{Rules: []networkingv1.IngressRule{rule("shop.test")}}},
 			},
-			EndpointSlices: []*snapshot.EndpointSlice{{
+			EndpointSlices: sorted.Of(&snapshot.EndpointSlice{
 				Meta: meta("shop", "empty-1", ""), Service: snapshot.Key{Namespace: "shop", Name: "empty"},
 				Endpoints: []snapshot.Endpoint{{Ready: true}, {}},
-			}},
+			}),
 		},
 	}
 }

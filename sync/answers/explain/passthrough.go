@@ -50,12 +50,11 @@ func (e *explainer) passedThrough(l model.Listener) bool {
 
 func (e *explainer) passthroughBackend(s *model.Stream) {
 	e.nameSource(Source{Kind: s.Kind, Namespace: s.Namespace, Name: s.Name})
-	upstreams := e.Result.Model.Upstreams
-	at := slices.IndexFunc(upstreams, func(u *model.Upstream) bool { return u.ID == s.Upstream })
-	if at < 0 {
+	upstream := e.Result.Model.Upstreams.Find(s.Upstream.SortKey())
+	if upstream == nil {
 		return
 	}
 	backend, _, _ := strings.Cut(strings.TrimPrefix(string(s.Upstream), s.Namespace+"/"), "#")
 	e.Source.Service, e.Source.Port, _ = strings.Cut(backend, "/")
-	e.Upstream = streamUpstream(string(s.Upstream), upstreams[at])
+	e.Upstream = streamUpstream(string(s.Upstream), upstream)
 }

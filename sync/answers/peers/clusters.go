@@ -38,7 +38,7 @@ func partsOf(u *model.Upstream, s *snapshot.Snapshot) []clusterPart {
 
 func (part clusterPart) endpoints(service snapshot.Key) []snapshot.Endpoint {
 	var endpoints []snapshot.Endpoint
-	for _, slice := range part.objects.EndpointSlices {
+	for slice := range part.objects.EndpointSlices.All() {
 		if slice.Service == service {
 			endpoints = append(endpoints, slice.Endpoints...)
 		}

@@ -89,11 +89,11 @@ func (u Upstream) trouble() int {
 // Pods joins the peers of an upstream with the endpoints of its Service; those that are out come first. s is what r was built from,
 // or nil. The error wraps ErrUnknown.
 func Pods(ctx context.Context, proxy Proxy, r *compose.Result, s *snapshot.Snapshot, name string) (Service, []Pod, error) {
-	id, err := find(r.Model.Upstreams, name)
+	id, err := find(r.Model.Upstreams.Slice(), name)
 	if err != nil {
 		return Service{}, nil, err
 	}
-	u := r.Model.Upstreams[slices.IndexFunc(r.Model.Upstreams, func(u *model.Upstream) bool { return string(u.ID) == id })]
+	u := r.Model.UpstreamNamed(model.UpstreamID(id))
 	var view luapush.UpstreamPeers
 	stream := slices.ContainsFunc(r.Model.Streams, func(s *model.Stream) bool {
 		return slices.ContainsFunc(s.AllBackends(), func(b model.StreamBackend) bool { return b.Upstream == u.ID })
@@ -113,7 +113,7 @@ func Pods(ctx context.Context, proxy Proxy, r *compose.Result, s *snapshot.Snaps
 		service.Clusters = luapush.ClusterSharesOf(u)
 	}
 	s = cmp.Or(s, &snapshot.Snapshot{})
-	for _, slice := range s.EndpointSlices {
+	for slice := range s.EndpointSlices.All() {
 		if slice.Service == key {
 			service.Problems = append(service.Problems, assemble.ProblemsOf(r.Problems, "EndpointSlice", slice.Namespace, slice.Name)...)
 		}
@@ -181,8 +181,8 @@ func leftOut(r *compose.Result, part clusterPart, endpoints []snapshot.Endpoint)
 	for _, p := range u.Peers {
 		isPeer[p.Address.Addr()] = true
 	}
-	if at := slices.IndexFunc(r.Backends, func(b *reach.Backend) bool { return b.Upstream == u.ID && b.Cluster == part.qualifier }); at >= 0 {
-		for _, e := range r.Backends[at].Endpoints {
+	if backend := r.Backends.Find(reach.BackendKey(u.ID, part.qualifier)); backend != nil {
+		for _, e := range backend.Endpoints {
 			offered[e.Address.Addr()] = true
 		}
 	}

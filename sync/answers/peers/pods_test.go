@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 	"headgate/sync/answers/peers"
 	"headgate/sync/nginx/luapush"
 )
@@ -38,8 +39,8 @@ func TestPodsSayWhyTheyAreOut(t *testing.T) {
 			u.Peers = append(u.Peers, model.Peer{Address: address, Down: pod == "sick"})
 		}
 	}
-	r := &compose.Result{Model: &model.Model{Upstreams: []*model.Upstream{u}}, Backends: []*reach.Backend{backend}}
-	_, pods, err := peers.Pods(t.Context(), ejecting{}, r, &snapshot.Snapshot{EndpointSlices: []*snapshot.EndpointSlice{slice}}, "shop/web")
+	r := &compose.Result{Model: &model.Model{Upstreams: sorted.Of(u)}, Backends: sorted.Of(backend)}
+	_, pods, err := peers.Pods(t.Context(), ejecting{}, r, &snapshot.Snapshot{EndpointSlices: sorted.Of(slice)}, "shop/web")
 	var got []string
 	for _, p := range pods {
 		if got = append(got, p.Name+" "+string(p.State)); (p.Why == "") != (p.State == peers.Up) {
@@ -64,14 +65,14 @@ func TestPodsOfClustersWithTheSameAddress(t *testing.T) {
 		ID: "shop/web/80", Peers: []model.Peer{{Address: pod}, {Address: netip.MustParseAddrPort("192.0.2.1:30080"), Cluster: 1}},
 		Clusters: &model.Clusters{Shares: []model.ClusterShare{{Name: "blue", Weight: 3}, {Name: "green", Weight: 1}}},
 	}
-	r := &compose.Result{Model: &model.Model{Upstreams: []*model.Upstream{u}}}
+	r := &compose.Result{Model: &model.Model{Upstreams: sorted.Of(u)}}
 	withPod := func(qualifier, name string) *snapshot.Snapshot {
 		terms := reach.Terms{Upstream: u.ID, Cluster: qualifier}
-		r.Backends = append(r.Backends, &reach.Backend{Terms: terms, Endpoints: []reach.Endpoint{{Address: pod}}})
-		return &snapshot.Snapshot{EndpointSlices: []*snapshot.EndpointSlice{{
+		r.Backends = r.Backends.With(&reach.Backend{Terms: terms, Endpoints: []reach.Endpoint{{Address: pod}}})
+		return &snapshot.Snapshot{EndpointSlices: sorted.Of(&snapshot.EndpointSlice{
 			Service:   snapshot.Key{Namespace: "shop", Name: "web"},
 			Endpoints: []snapshot.Endpoint{{Addresses: []netip.Addr{pod.Addr()}, Pod: name, Ready: true}},
-		}}}
+		})}
 	}
 	s := withPod("", "old")
 	s.Clusters = []*snapshot.Cluster{{Name: "blue", Home: true}, {Name: "green", Objects: withPod("green", "new")}}

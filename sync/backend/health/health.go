@@ -20,6 +20,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 	"headgate/internal/wakeup"
 )
 
@@ -57,7 +58,7 @@ type Checker struct {
 	stats     atomic.Pointer[Stats]
 
 	mu     sync.Mutex // guards wanted
-	wanted []compose.Check
+	wanted sorted.List[*compose.Check]
 }
 
 // Stats are the statistics of a Checker.
@@ -94,7 +95,7 @@ func New(config Config) *Checker {
 
 // Want sets the checks to be run, replacing the former set; the state of what stays is kept. It never blocks. The
 // caller does not change checks afterwards.
-func (c *Checker) Want(checks []compose.Check) {
+func (c *Checker) Want(checks sorted.List[*compose.Check]) {
 	c.mu.Lock()
 	c.wanted = checks
 	c.mu.Unlock()
@@ -121,6 +122,7 @@ type outcome struct {
 // scheduler is the state of Run; one goroutine owns it.
 type scheduler struct {
 	*Checker
+	adopted        sorted.List[*compose.Check]
 	probes         map[key]*probe
 	watched        map[model.UpstreamID]*watch
 	queue          queue
@@ -317,17 +319,20 @@ func (w *scheduler) adopt(beat *time.Ticker) {
 	wanted := w.wanted
 	w.mu.Unlock()
 	idle := len(w.probes) == 0
-	stays := make(map[model.UpstreamID]struct{}, len(wanted))
-	for i := range wanted {
-		stays[wanted[i].Upstream] = struct{}{}
-		w.adoptOne(wanted[i])
-	}
-	for id, old := range w.watched {
-		if _, ok := stays[id]; !ok {
-			delete(w.watched, id)
-			w.release(id, old.probes)
+	var removed []model.UpstreamID
+	for old, check := range w.adopted.Changes(wanted) {
+		if check == nil {
+			removed = append(removed, old.Upstream)
+		} else {
+			w.adoptOne(*check)
 		}
 	}
+	for _, id := range removed { // last, so that a probe keeps its state when it passes to another upstream
+		old := w.watched[id]
+		delete(w.watched, id)
+		w.release(id, old.probes)
+	}
+	w.adopted = wanted
 	if idle && len(w.probes) > 0 {
 		w.stalls.look(time.Now())
 		beat.Reset(tickInterval)
@@ -423,7 +428,7 @@ func (w *scheduler) release(id model.UpstreamID, probes []*probe) {
 }
 
 func samePeers(a, b []model.Peer) bool {
-	if len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) {
+	if sorted.SameSlice(a, b) {
 		return true
 	}
 	return slices.EqualFunc(a, b, func(a, b model.Peer) bool { return a.Address == b.Address })

@@ -18,6 +18,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 	"headgate/test/script"
 )
 
@@ -49,8 +50,8 @@ func inBubble(t *testing.T, config Config, test func(c *Checker, s peersInPlay))
 	})
 }
 
-func check(id string, c model.HealthCheck, peers ...string) compose.Check {
-	one := compose.Check{Upstream: model.UpstreamID(id), Check: c}
+func check(id string, c model.HealthCheck, peers ...string) *compose.Check {
+	one := &compose.Check{Upstream: model.UpstreamID(id), Check: c}
 	for _, p := range peers {
 		one.Peers = append(one.Peers, model.Peer{Address: netip.MustParseAddrPort(p), Weight: 1})
 	}
@@ -92,7 +93,7 @@ func TestFallAndRise(t *testing.T) {
 	log := slog.New(slog.NewTextHandler(&logged, nil))
 	inBubble(t, Config{Logger: log}, func(c *Checker, s peersInPlay) {
 		s.set("10.0.0.1:80", errIll)
-		c.Want([]compose.Check{check("n/s/80", tcp(), "10.0.0.1:80", "10.0.0.2:80")})
+		c.Want(sorted.Of(check("n/s/80", tcp(), "10.0.0.1:80", "10.0.0.2:80")))
 		script.After(time.Minute)
 		requireDowns(t, c, "n/s/80 10.0.0.1:80")
 		if !changedNow(c) {
@@ -159,12 +160,12 @@ func TestAStreakThatBreaksCountsAnew(t *testing.T) {
 func TestWhatStaysKeepsItsState(t *testing.T) {
 	inBubble(t, Config{}, func(c *Checker, s peersInPlay) {
 		s.set("10.0.0.1:80", errIll)
-		c.Want([]compose.Check{check("n/s/80", tcp(), "10.0.0.1:80")})
+		c.Want(sorted.Of(check("n/s/80", tcp(), "10.0.0.1:80")))
 		script.After(time.Minute)
 		requireDowns(t, c, "n/s/80 10.0.0.1:80")
 		before := s.times("10.0.0.1:80")
 
-		c.Want([]compose.Check{check("n/s/80", tcp(), "10.0.0.1:80", "10.0.0.3:80"), check("n/t/80", tcp(), "10.0.0.4:80")})
+		c.Want(sorted.Of(check("n/s/80", tcp(), "10.0.0.1:80", "10.0.0.3:80"), check("n/t/80", tcp(), "10.0.0.4:80")))
 		script.After(11 * time.Second)
 		requireDowns(t, c, "n/s/80 10.0.0.1:80")
 		got := s.times("10.0.0.1:80")
@@ -178,11 +179,11 @@ func TestWhatStaysKeepsItsState(t *testing.T) {
 		}
 		slower := tcp()
 		slower.Interval = 20 * time.Second
-		c.Want([]compose.Check{check("n/s/80", slower, "10.0.0.1:80", "10.0.0.3:80")})
+		c.Want(sorted.Of(check("n/s/80", slower, "10.0.0.1:80", "10.0.0.3:80")))
 		script.After(time.Second)
 		requireDowns(t, c, "n/s/80 10.0.0.1:80") // another check of the same upstream: the verdict stays until it has found out
 
-		c.Want(nil)
+		c.Want(sorted.List[*compose.Check]{})
 		script.After(time.Second)
 		requireDowns(t, c, "")
 		asked := len(s.times("10.0.0.3:80"))
@@ -199,13 +200,13 @@ func TestWhatStaysKeepsItsState(t *testing.T) {
 func TestEqualChecksOfAPeerAreOne(t *testing.T) {
 	inBubble(t, Config{}, func(c *Checker, s peersInPlay) {
 		s.set("10.0.0.1:80", errIll)
-		c.Want([]compose.Check{check("n/s/80", tcp(), "10.0.0.1:80"), check("n/s/80#1", tcp(), "10.0.0.1:80")})
+		c.Want(sorted.Of(check("n/s/80", tcp(), "10.0.0.1:80"), check("n/s/80#1", tcp(), "10.0.0.1:80")))
 		script.After(time.Minute)
 		requireDowns(t, c, "n/s/80 10.0.0.1:80, n/s/80#1 10.0.0.1:80")
 		if got := len(s.times("10.0.0.1:80")); got > 8 {
 			t.Errorf("asked %d times in a minute", got)
 		}
-		c.Want([]compose.Check{check("n/s/80#1", tcp(), "10.0.0.1:80")})
+		c.Want(sorted.Of(check("n/s/80#1", tcp(), "10.0.0.1:80")))
 		script.After(time.Second)
 		requireDowns(t, c, "n/s/80#1 10.0.0.1:80")
 	})
@@ -218,7 +219,7 @@ func TestVariantsOfAServiceShareProbes(t *testing.T) {
 		const address = "10.0.0.1:80"
 		usual, variant := check("n/s/80", tcp(), address), check("n/s/80#0a1b2c3d", tcp(), address)
 		s.set(address, errIll)
-		c.Want([]compose.Check{usual, variant})
+		c.Want(sorted.Of(usual, variant))
 		script.After(10 * time.Minute)
 		requireDowns(t, c, "n/s/80 "+address+", n/s/80#0a1b2c3d "+address)
 		// 60 checks of one probe, a few more or less for their jitter.
@@ -229,14 +230,14 @@ func TestVariantsOfAServiceShareProbes(t *testing.T) {
 			t.Errorf("%d peers down, want 1", got.Down)
 		}
 		// One goes, and the other keeps what is known.
-		c.Want([]compose.Check{variant})
+		c.Want(sorted.Of(variant))
 		script.After(time.Second)
 		requireDowns(t, c, "n/s/80#0a1b2c3d "+address)
 		// Another check is another question.
 		other := tcp()
 		other.Interval = 5 * time.Second
 		before := len(s.times(address))
-		c.Want([]compose.Check{check("n/s/80", other, address), variant})
+		c.Want(sorted.Of(check("n/s/80", other, address), variant))
 		script.After(10 * time.Minute)
 		if n := len(s.times(address)) - before; n < 165 || n > 195 {
 			t.Errorf("asked %d times in 10 min, want about 180", n)
@@ -252,7 +253,7 @@ func TestEvenSpread(t *testing.T) {
 		for i := range peers {
 			one.Peers = append(one.Peers, model.Peer{Address: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}), 80), Weight: 1})
 		}
-		c.Want([]compose.Check{one})
+		c.Want(sorted.Of(one))
 		script.After(minutes * time.Minute)
 		bySecond := map[int]int{}
 		for _, times := range s.Asked() {
@@ -278,7 +279,7 @@ func TestNeverMoreThanConcurrency(t *testing.T) {
 		s.Slow(3 * time.Second)
 		fast := tcp()
 		fast.Interval = time.Second
-		c.Want([]compose.Check{check("n/s/80", fast, "10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80", "10.0.0.4:80", "10.0.0.5:80", "10.0.0.6:80")})
+		c.Want(sorted.Of(check("n/s/80", fast, "10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80", "10.0.0.4:80", "10.0.0.5:80", "10.0.0.6:80")))
 		script.After(time.Minute)
 		if _, most := s.Running(); most != 3 {
 			t.Errorf("%d checks at once", most)
@@ -297,9 +298,9 @@ func TestNeverMoreThanConcurrency(t *testing.T) {
 func TestACheckThatOutlivesTheLastPeerStopsCountingAsRunning(t *testing.T) {
 	inBubble(t, Config{}, func(c *Checker, s peersInPlay) {
 		s.Slow(time.Hour)
-		c.Want([]compose.Check{check("n/s/80", tcp(), "10.0.0.1:80")})
+		c.Want(sorted.Of(check("n/s/80", tcp(), "10.0.0.1:80")))
 		script.After(time.Minute)
-		c.Want(nil)
+		c.Want(sorted.List[*compose.Check]{})
 		script.After(time.Hour)
 		if n := c.Stats().Running; n != 0 {
 			t.Errorf("%d checks count as running", n)
@@ -316,7 +317,7 @@ func TestShutdownWaitsForNoTimeout(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() { ended <- c.Run(ctx) }()
-		c.Want([]compose.Check{check("n/s/80", tcp(), "10.0.0.1:80")})
+		c.Want(sorted.Of(check("n/s/80", tcp(), "10.0.0.1:80")))
 		script.After(time.Minute)
 		if now, _ := s.Running(); now != 1 {
 			t.Fatalf("%d checks run", now)
@@ -333,7 +334,7 @@ func TestMeansThatLackSayNothing(t *testing.T) {
 	var logged bytes.Buffer
 	inBubble(t, Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))}, func(c *Checker, s peersInPlay) {
 		s.set("10.0.0.1:80", fmt.Errorf("%w: too many open files", errNoResources))
-		c.Want([]compose.Check{check("n/s/80", tcp(), "10.0.0.1:80")})
+		c.Want(sorted.Of(check("n/s/80", tcp(), "10.0.0.1:80")))
 		script.After(time.Hour)
 		requireDowns(t, c, "")
 		if got := c.Stats(); got.Void < 100 || got.Failed != 0 || got.Unknown != 1 {
@@ -354,7 +355,7 @@ func TestAWholeClusterIsNotToldLineByLine(t *testing.T) {
 			one.Peers = append(one.Peers, model.Peer{Address: a, Weight: 1})
 			s.set(a.String(), errIll)
 		}
-		c.Want([]compose.Check{one})
+		c.Want(sorted.Of(one))
 		script.After(3 * time.Minute)
 		if got := len(c.Verdicts()); got != 1000 {
 			t.Errorf("%d are down", got)
@@ -399,7 +400,7 @@ func TestVerdictsFollowAnyHistory(t *testing.T) {
 				for _, a := range addresses {
 					s.set(a, rapid.SampledFrom([]error{nil, errIll}).Draw(r, a))
 				}
-				var wanted []compose.Check
+				var wanted sorted.List[*compose.Check]
 				targets := map[string]bool{}
 				probes := map[string]bool{}
 				for _, id := range []string{"a", "b", "c"} {
@@ -415,7 +416,7 @@ func TestVerdictsFollowAnyHistory(t *testing.T) {
 							targets[id+" "+a], probes[a+how.Interval.String()] = true, true
 						}
 					}
-					wanted = append(wanted, check(id, how, peers...))
+					wanted = wanted.With(check(id, how, peers...))
 				}
 				c.Want(wanted)
 				script.After(time.Duration(rapid.IntRange(1, 40_000).Draw(r, "ms")) * time.Millisecond)

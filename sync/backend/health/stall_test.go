@@ -19,13 +19,14 @@ import (
 
 	"headgate/gateway/compose"
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 )
 
 // impatient is a check of which one is always on its way, and of which one failure is enough.
-func impatient(address string) []compose.Check {
-	return []compose.Check{check("n/s/80", model.HealthCheck{
+func impatient(address string) sorted.List[*compose.Check] {
+	return sorted.Of(check("n/s/80", model.HealthCheck{
 		Protocol: model.ProtocolHTTP, Interval: 300 * time.Millisecond, Timeout: 300 * time.Millisecond, Fall: 1, Rise: 1,
-	}, address)}
+	}, address))
 }
 
 // checkForever is the child of TestAStoppedProcessBlamesNobody: it prints a line when a verdict changes.
@@ -175,7 +176,7 @@ func benchmarkPeers(b *testing.B, peers int, protocol model.Protocol) {
 	ctx, cancel := context.WithCancel(b.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- c.Run(ctx) }()
-	c.Want([]compose.Check{one})
+	c.Want(sorted.Of(one))
 	for c.Stats().Unknown != 0 || c.Stats().Up == 0 {
 		<-time.After(tickInterval)
 	}

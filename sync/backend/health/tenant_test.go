@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"headgate/gateway/compose"
+	"headgate/gateway/sorted"
 	"headgate/test/script"
 )
 
@@ -25,10 +26,10 @@ func TestSlowPeersOfOneNamespaceDelayNobodyElse(t *testing.T) {
 		s.Slow(8 * time.Second)
 		often := tcp()
 		often.Interval = 10 * time.Second
-		c.Want([]compose.Check{
+		c.Want(sorted.Of(
 			check("aaa/s/80", often, append(manyPeers(1, 400), "10.9.0.1:80")...), check("aab/s/80", often, manyPeers(2, 400)...),
 			check("shop/s/80", often, "10.9.0.1:80"),
-		})
+		))
 		script.After(5 * time.Minute)
 		asked := s.times("10.9.0.1:80")
 		if len(asked) < 14 { // each takes 8 s, and the next one is due 10 s later
@@ -52,12 +53,12 @@ func TestSlowPeersOfOneNamespaceDelayNobodyElse(t *testing.T) {
 func TestWaitingChecksAreForgotten(t *testing.T) {
 	inBubble(t, Config{Concurrency: 2}, func(c *Checker, s peersInPlay) {
 		s.Slow(20 * time.Second)
-		c.Want([]compose.Check{check("n/s/80", tcp(), manyPeers(1, 30)...)})
+		c.Want(sorted.Of(check("n/s/80", tcp(), manyPeers(1, 30)...)))
 		script.After(15 * time.Second)
 		if late := c.Stats().Late; late == 0 {
 			t.Error("nothing is late")
 		}
-		c.Want(nil)
+		c.Want(sorted.List[*compose.Check]{})
 		before := len(s.Asked())
 		script.After(5 * time.Minute)
 		if after := len(s.Asked()); after != before {

@@ -65,9 +65,8 @@ func (a *attempt) peers(ctx context.Context, origin string) ([]model.Peer, error
 		if server.Refused != "" {
 			return nil, errors.New(server.Refused)
 		}
-		at, found := slices.BinarySearchFunc(upstreams, server.Upstream, func(u *model.Upstream, id model.UpstreamID) int { return u.ID.Compare(id) })
-		if found && len(upstreams[at].PeersInUse()) > 0 {
-			return upstreams[at].PeersInUse(), nil
+		if u := upstreams.Find(server.Upstream.SortKey()); u != nil && len(u.PeersInUse()) > 0 {
+			return u.PeersInUse(), nil
 		}
 		select {
 		case <-built:

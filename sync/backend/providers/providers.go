@@ -19,6 +19,7 @@ import (
 	"headgate/gateway/filter/authenticate/provider"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 	"headgate/internal/statefile"
 	"headgate/internal/wakeup"
 )
@@ -39,7 +40,7 @@ type Keeper struct {
 	mu        sync.Mutex // guards the rest
 	shared    []*model.Shared
 	wanted    map[string]*provider.Fetch // nil before the first build
-	upstreams []*model.Upstream
+	upstreams sorted.List[*model.Upstream]
 	built     chan struct{} // closed and replaced by each Want
 	known     map[string]*snapshot.Provider
 	sorted    []*snapshot.Provider // of known; nil after a change
@@ -61,8 +62,8 @@ func New(file string, log *slog.Logger) *Keeper {
 	return k
 }
 
-// Want sets the providers to keep current, and the upstreams of the same build, sorted. It never blocks.
-func (k *Keeper) Want(shared []*model.Shared, upstreams []*model.Upstream) {
+// Want sets the providers to keep current, and the upstreams of the same build. It never blocks.
+func (k *Keeper) Want(shared []*model.Shared, upstreams sorted.List[*model.Upstream]) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.upstreams = upstreams

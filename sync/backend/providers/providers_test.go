@@ -29,6 +29,7 @@ import (
 	"headgate/gateway/filter/blocktest"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -94,7 +95,7 @@ func build(t *testing.T, specs []provider.Spec, ca string, known []*snapshot.Pro
 			}
 		}
 	}
-	m.Upstreams = slices.SortedFunc(maps.Values(upstreams), func(a, b *model.Upstream) int { return a.ID.Compare(b.ID) })
+	m.Upstreams = sorted.Of(slices.Collect(maps.Values(upstreams))...)
 	return m
 }
 

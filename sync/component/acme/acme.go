@@ -16,6 +16,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
+	"headgate/gateway/sorted"
 	"headgate/internal/wakeup"
 	"headgate/sync/component"
 	"headgate/sync/component/acme/dns01"
@@ -153,7 +154,7 @@ func (m *Manager) signal() { wakeup.Send(m.wake) }
 func (m *Manager) Want(orders []claim.Order) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if same := len(orders) == len(m.wanted) && (len(orders) == 0 || &orders[0] == &m.wanted[0] || slices.Equal(orders, m.wanted)); !same || !m.built {
+	if !sorted.EqualSlices(orders, m.wanted) || !m.built {
 		m.wanted = orders
 		m.built = true
 		m.signal()

@@ -9,6 +9,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 	"headgate/sync/component/acme/replica"
 	"headgate/sync/source/layers"
 )
@@ -33,7 +34,7 @@ func (o *overlay) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	if len(o.issued) == 0 {
 		return base, !o.restoring
 	}
-	if o.merged == nil || !slices.Equal(base.Secrets, o.below) {
+	if o.merged == nil || !sorted.EqualSlices(base.Secrets, o.below) {
 		o.below = base.Secrets
 		o.merged = over(base, o.issued).Secrets
 	}

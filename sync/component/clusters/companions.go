@@ -13,6 +13,7 @@ import (
 	"headgate/gateway/problem"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 	"headgate/internal/wakeup"
 	"headgate/sync/api/admin"
 	"headgate/sync/component"
@@ -46,8 +47,9 @@ type companions struct {
 	pending atomic.Pointer[component.Sync]
 	wake    chan struct{} // capacity 1: only the newest sync run counts
 
-	// searched has the Services of each cluster at the last sync run. Only run uses it.
+	// searched has the Services of each cluster at the last sync run, and backends that run's backends. Only run uses them.
 	searched map[string][]*snapshot.Service
+	backends sorted.List[*reach.Backend]
 
 	mu      sync.Mutex                // guards keepers and their fields
 	keepers map[string]*clusterKeeper // by the cluster's name, which is "" if the configuration lists no clusters
@@ -95,10 +97,12 @@ func (c *companions) run(ctx context.Context) error {
 // distribute gives each cluster's keeper its demands, and starts and stops keepers. With reach.companions off, a keeper runs only until
 // it has removed the companions that are left.
 func (c *companions) distribute(ctx context.Context, run *component.Sync, running *sync.WaitGroup) {
-	var backends []*reach.Backend
+	var backends sorted.List[*reach.Backend]
 	if run.Config.Reach.Companions {
 		backends = run.Result.Backends
 	}
+	sameBackends := companion.SameDemands(c.backends, backends)
+	c.backends = backends
 	all := run.Objects.Clusters
 	if len(all) == 0 {
 		all = []*snapshot.Cluster{{Home: true}}
@@ -114,14 +118,17 @@ func (c *companions) distribute(ctx context.Context, run *component.Sync, runnin
 			services = cluster.Objects.Services
 		}
 		c.searched[cluster.Name] = services
-		if !run.Config.Reach.Companions && c.keepers[cluster.Name] == nil && sameList(services, searchedBefore[cluster.Name]) {
-			continue // the list had no leftover companion, so a changed endpoint need not cause another search
+		keeper := c.keepers[cluster.Name]
+		if sameBackends && sorted.SameSlice(services, searchedBefore[cluster.Name]) && (keeper == nil || keeper.home == cluster.Home) {
+			if keeper != nil {
+				active[cluster.Name] = keeper
+			}
+			continue // a changed endpoint must not cause a search through all Services
 		}
-		demands := companion.DemandsOf(services, backends, cluster.Qualifier())
+		demands := companion.DemandsOf(services, backends.Slice(), cluster.Qualifier())
 		if len(demands) == 0 || cluster.Home && c.host.Cluster == nil { // a folder of manifests has no NodePorts to allocate
 			continue
 		}
-		keeper := c.keepers[cluster.Name]
 		if keeper == nil {
 			keeper = c.start(ctx, cluster.Name, running)
 		}
@@ -137,11 +144,6 @@ func (c *companions) distribute(ctx context.Context, run *component.Sync, runnin
 		}
 	}
 	c.keepers = active
-}
-
-// sameList looks at no element. That is enough, because the lists of a snapshot are replaced instead of modified.
-func sameList(a, b []*snapshot.Service) bool {
-	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0])
 }
 
 func (c *companions) start(ctx context.Context, name string, running *sync.WaitGroup) *clusterKeeper {
@@ -177,7 +179,7 @@ func (c *companions) addProblems(result *compose.Result) *compose.Result {
 	var problems []problem.Problem
 	for name, keeper := range c.keepers {
 		if !c.host.CurrentConfig().Reach.Companions {
-			problems = append(problems, keeper.stillNeeded(name, result.Backends)...)
+			problems = append(problems, keeper.stillNeeded(name, result.Backends.Slice())...)
 		}
 		refusals := keeper.Refusals()
 		if len(refusals) == 0 {

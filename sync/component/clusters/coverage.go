@@ -23,7 +23,7 @@ type coverage struct {
 
 func newCoverage(run *component.Sync) coverage {
 	c := coverage{run: run, backends: map[model.UpstreamID]map[string]*reach.Backend{}}
-	for _, b := range run.Result.Backends {
+	for b := range run.Result.Backends.All() {
 		if c.backends[b.Upstream] == nil {
 			c.backends[b.Upstream] = map[string]*reach.Backend{}
 			c.served = append(c.served, b)

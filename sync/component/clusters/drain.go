@@ -98,7 +98,7 @@ func whyNeverDrains(r *compose.Result, c *snapshot.Cluster) string {
 		}
 	}
 	alone := map[string]bool{}
-	for _, b := range r.Backends {
+	for b := range r.Backends.All() {
 		if c.Home && b.Cluster == "" && len(b.Endpoints) > 0 && r.Model.UpstreamNamed(b.Upstream).Clusters == nil {
 			alone[b.Service.String()] = true
 		}

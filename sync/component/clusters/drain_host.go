@@ -52,14 +52,14 @@ func backendAddresses(run *component.Sync, c *snapshot.Cluster) map[netip.AddrPo
 	}
 	served := map[snapshot.Key]bool{}
 	nodePorts := map[uint16]bool{0: true}
-	for _, b := range run.Result.Backends {
+	for b := range run.Result.Backends.All() {
 		if b.Cluster == c.Qualifier() {
 			served[b.Service] = true
 			nodePorts[b.NodePort] = true
 		}
 	}
 	objects := cmp.Or(c.Objects, run.Objects)
-	for _, slice := range objects.EndpointSlices {
+	for slice := range objects.EndpointSlices.All() {
 		if !served[slice.Service] {
 			continue
 		}
@@ -77,7 +77,7 @@ func backendAddresses(run *component.Sync, c *snapshot.Cluster) map[netip.AddrPo
 	}
 	// Pod networks may overlap. The model says which cluster this host reaches at an address.
 	own := map[netip.AddrPort]bool{}
-	for _, u := range run.Result.Model.Upstreams {
+	for u := range run.Result.Model.Upstreams.All() {
 		for _, p := range u.Peers {
 			own[p.Address] = own[p.Address] || u.ClusterOf(p) == c.Name
 			addresses[p.Address] = own[p.Address]

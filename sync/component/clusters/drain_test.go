@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 	"headgate/sync/component"
 )
 
@@ -32,7 +33,7 @@ func TestOneHostKeepsAClusterFromDraining(t *testing.T) {
 
 func TestClustersThatNeverDrain(t *testing.T) {
 	login := &reach.Backend{Terms: reach.Terms{Service: snapshot.Key{Namespace: "auth", Name: "login"}}, Endpoints: []reach.Endpoint{{}}}
-	r := &compose.Result{Model: &model.Model{}, Backends: []*reach.Backend{login}}
+	r := &compose.Result{Model: &model.Model{}, Backends: sorted.Of(login)}
 	for want, cluster := range map[string]*snapshot.Cluster{
 		"":                                {Share: snapshot.Share{Standby: true}},
 		"a share of the traffic":          {Share: snapshot.Share{Weight: 1}},
@@ -56,13 +57,13 @@ func TestKernelFlowsCountForTheirCluster(t *testing.T) {
 		f.AddActive(pod)
 	}
 	stream := &model.Stream{Address: netip.MustParseAddrPort("192.0.2.1:80"), Transport: model.TCP}
-	served := &model.Model{Streams: []*model.Stream{stream}, Upstreams: []*model.Upstream{{
+	served := &model.Model{Streams: []*model.Stream{stream}, Upstreams: sorted.Of(&model.Upstream{
 		Peers:    []model.Peer{{Address: ready}, {Address: ofGreen, Cluster: 1}},
 		Clusters: &model.Clusters{Shares: []model.ClusterShare{{Name: "blue"}, {Name: "green"}}},
-	}}}
+	})}
 	addresses := backendAddresses(&component.Sync{
-		Result:  &compose.Result{Model: served, Backends: []*reach.Backend{{}}},
-		Objects: &snapshot.Snapshot{EndpointSlices: []*snapshot.EndpointSlice{slice}},
+		Result:  &compose.Result{Model: served, Backends: sorted.Of(&reach.Backend{})},
+		Objects: &snapshot.Snapshot{EndpointSlices: sorted.Of(slice)},
 	}, &snapshot.Cluster{Name: "blue", Home: true})
 
 	figures := map[forward.Key]forward.Figures{forward.KeyOf(stream): f}

@@ -128,7 +128,7 @@ func parseEndpoints(text []byte) (endpoints, error) {
 	if err != nil || s == nil {
 		return endpoints{}, err
 	}
-	if slices.Contains(s.Services, nil) || slices.Contains(s.EndpointSlices, nil) || slices.Contains(s.Nodes, nil) ||
+	if slices.Contains(s.Services, nil) || slices.Contains(s.Nodes, nil) ||
 		slices.Contains(s.CiliumNodes, nil) || slices.Contains(slices.Concat(s.BlockAffinities, s.BlockAffinitiesV3), nil) {
 		return endpoints{}, errors.New("a list of objects contains null")
 	}

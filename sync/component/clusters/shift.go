@@ -142,7 +142,7 @@ func weighted(percent int) snapshot.Share {
 func (m *Manager) unknownNamespace(shift Shift) string {
 	run := m.served.Load()
 	inNamespace := func(b *reach.Backend) bool { return b.Service.Namespace == shift.Namespace }
-	if shift.Namespace == "" || shift.Reset || run == nil || slices.ContainsFunc(run.Result.Backends, inNamespace) {
+	if shift.Namespace == "" || shift.Reset || run == nil || run.Result.Backends.ContainsFunc(inNamespace) {
 		return ""
 	}
 	return "no Service of namespace " + shift.Namespace + " is served"

@@ -77,7 +77,7 @@ func servedItems(pushed luastate.State, r *compose.Result) iter.Seq2[string, str
 			return
 		}
 		var text []byte
-		for _, b := range r.Backends {
+		for b := range r.Backends.All() {
 			text = text[:0]
 			for _, e := range b.Endpoints {
 				text = strconv.AppendBool(e.Address.AppendTo(text), e.Draining)

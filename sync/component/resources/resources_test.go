@@ -12,6 +12,7 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 	"headgate/sync/api/admin"
 	"headgate/sync/config"
 	"headgate/sync/nginx/luapush"
@@ -150,7 +151,7 @@ func TestUsersOfConntrackAndSharedDicts(t *testing.T) {
 	dns := &model.Stream{Kind: "Service", Namespace: "infra", Name: "dns", Address: netip.MustParseAddrPort("192.0.2.53:53")}
 	blog := &model.Route{Source: model.Source{Namespace: "blog"}}
 	served := &model.Model{
-		Upstreams: []*model.Upstream{upstreamAt("shop/web/80", "192.0.2.2:80")},
+		Upstreams: sorted.Of(upstreamAt("shop/web/80", "192.0.2.2:80")),
 		Streams:   []*model.Stream{dns},
 		Hosts:     []*model.Host{{Routes: []*model.Route{blog, blog, {Source: model.Source{Namespace: "api"}}}}},
 	}

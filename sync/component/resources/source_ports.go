@@ -60,7 +60,7 @@ func (m *monitor) scanSockets(ctx context.Context) error {
 		}
 		start := time.Now()
 		if result := m.host.Loop().Result; result != nil && start.After(due) {
-			m.busiest.Store(new(findBusiestEndpoint(ctx, procDir, result.Model.Upstreams)))
+			m.busiest.Store(new(findBusiestEndpoint(ctx, procDir, result.Model.Upstreams.Slice())))
 			m.conntrackUsers.Store(new(m.scanConntrack(ctx, result.Model)))
 			due = start.Add(pausePerScanTime * time.Since(start))
 		}

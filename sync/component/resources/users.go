@@ -38,7 +38,7 @@ func serviceOf(upstream model.UpstreamID) string {
 // counts the host's TCP sockets, including those in TIME_WAIT, and the open connections that the kernel forwards.
 func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwarded map[forward.Key]forward.Figures) map[string]int64 {
 	serviceAt := map[netip.AddrPort]string{}
-	for _, upstream := range m.Upstreams {
+	for upstream := range m.Upstreams.All() {
 		for _, peer := range upstream.Peers {
 			serviceAt[peer.Address] = serviceOf(upstream.ID)
 		}
@@ -90,7 +90,7 @@ func (s *sample) sharedDicts() map[string]luapush.Usage {
 
 func endpointsByNamespace(m *model.Model) map[string]int64 {
 	counts := map[string]int64{}
-	for _, upstream := range m.Upstreams {
+	for upstream := range m.Upstreams.All() {
 		namespace, _, _ := strings.Cut(string(upstream.ID), "/")
 		counts[namespace] += int64(len(upstream.Peers))
 	}

@@ -144,7 +144,7 @@ func (d *daemon) serveAdmin(ctx context.Context) error {
 // upstreams are those of the last build.
 func (d *daemon) upstreams() []*model.Upstream {
 	if r := d.loop.Status().Result; r != nil {
-		return r.Model.Upstreams
+		return r.Model.Upstreams.Slice()
 	}
 	return nil
 }

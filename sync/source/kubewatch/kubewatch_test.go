@@ -167,16 +167,16 @@ func TestSlicesWithoutAddressesAreTold(t *testing.T) {
 	fqdn := convert(t, m, &discoveryv1.EndpointSlice{ObjectMeta: meta("web-1", "u1", "5"), AddressType: discoveryv1.AddressTypeFQDN})
 	tables.put(fqdn)
 	s := tables.snapshot()
-	if len(s.EndpointSlices) != 0 || len(s.Faults) != 1 || s.Faults[0].Key.Name != "web-1" || !tables.has(fqdn.id) {
+	if s.EndpointSlices.Len() != 0 || len(s.Faults) != 1 || s.Faults[0].Key.Name != "web-1" || !tables.has(fqdn.id) {
 		t.Errorf("got %+v", s)
 	}
 	tables.put(convert(t, m, &discoveryv1.EndpointSlice{ObjectMeta: meta("web-1", "u1", "6"), AddressType: discoveryv1.AddressTypeIPv4}))
-	if s := tables.snapshot(); len(s.EndpointSlices) != 1 || len(s.Faults) != 0 {
+	if s := tables.snapshot(); s.EndpointSlices.Len() != 1 || len(s.Faults) != 0 {
 		t.Errorf("got %+v", s)
 	}
 	tables.put(fqdn)
 	tables.remove(fqdn.id)
-	if s := tables.snapshot(); len(s.EndpointSlices) != 0 || len(s.Faults) != 0 {
+	if s := tables.snapshot(); s.EndpointSlices.Len() != 0 || len(s.Faults) != 0 {
 		t.Errorf("got %+v", s)
 	}
 }

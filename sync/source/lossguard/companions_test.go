@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 func TestCompanionsAreNotCounted(t *testing.T) {
@@ -13,10 +14,10 @@ func TestCompanionsAreNotCounted(t *testing.T) {
 	pods := []snapshot.Endpoint{{Ready: true, Addresses: []netip.Addr{netip.MustParseAddr("10.244.0.1")}}}
 	got := new(counter).measure(&snapshot.Snapshot{
 		Services: []*snapshot.Service{{Meta: companion, CompanionOf: web.Name}, {Meta: web}},
-		EndpointSlices: []*snapshot.EndpointSlice{
-			{Meta: companion, Service: companion.Key, Endpoints: pods},
-			{Meta: web, Service: web.Key, Endpoints: pods},
-		},
+		EndpointSlices: sorted.Of(
+			&snapshot.EndpointSlice{Meta: companion, Service: companion.Key, Endpoints: pods},
+			&snapshot.EndpointSlice{Meta: web, Service: web.Key, Endpoints: pods},
+		),
 	})
 	if want := (Sizes{Services: 1, Endpoints: 1}); got != want {
 		t.Errorf("got %v, want %v", got, want)

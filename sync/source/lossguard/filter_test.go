@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 // cluster makes snapshots as sources do: what did not change keeps its pointer.
@@ -78,7 +79,8 @@ func listed[T any](m map[snapshot.Key]*T) []*T {
 
 func (c *cluster) snapshot() *snapshot.Snapshot {
 	return &snapshot.Snapshot{
-		Ingresses: listed(c.ingresses), IngressClasses: listed(c.classes), Services: listed(c.services), EndpointSlices: listed(c.slices),
+		Ingresses: listed(c.ingresses), IngressClasses: listed(c.classes), Services: listed(c.services),
+		EndpointSlices: sorted.Of(listed(c.slices)...),
 	}
 }
 
@@ -114,9 +116,6 @@ func (s *scene) serves(routes, endpoints int) {
 	got := new(counter).measure(out)
 	if got.Routes != routes || got.Endpoints != endpoints {
 		s.t.Errorf("serves %s, want %d routes and %d endpoints", got, routes, endpoints)
-	}
-	if !slices.IsSortedFunc(out.EndpointSlices, func(a, b *snapshot.EndpointSlice) int { return a.Compare(b.Key) }) {
-		s.t.Error("not sorted")
 	}
 }
 
@@ -456,10 +455,10 @@ func TestAnyHistory(t *testing.T) {
 				r.Fatalf("counted %s of the output, from scratch %s", got, want)
 			}
 			served := map[snapshot.Key]*snapshot.EndpointSlice{}
-			for _, o := range out.EndpointSlices {
+			for o := range out.EndpointSlices.All() {
 				served[o.Key] = o
 			}
-			for _, o := range s.EndpointSlices {
+			for o := range s.EndpointSlices.All() {
 				if got := served[o.Key]; got == nil || (got != o && endpoints(got) <= endpoints(o)) {
 					r.Fatalf("%s is served as %v", o.Key, got)
 				}

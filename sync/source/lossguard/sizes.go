@@ -79,9 +79,9 @@ func (c *counter) measure(s *snapshot.Snapshot) Sizes {
 	snapshot.EachChange(c.last.Ingresses, s.Ingresses, ingressKey, func(_ snapshot.Key, old, next *snapshot.Ingress) {
 		c.sizes.Routes += c.routes(next) - c.routes(old)
 	})
-	snapshot.EachChange(c.last.EndpointSlices, s.EndpointSlices, sliceKey, func(_ snapshot.Key, old, next *snapshot.EndpointSlice) {
+	for old, next := range c.last.EndpointSlices.Changes(s.EndpointSlices) {
 		c.sizes.Endpoints += endpoints(next) - endpoints(old)
-	})
+	}
 	snapshot.EachChange(c.last.Services, s.Services, serviceKey, func(_ snapshot.Key, old, next *snapshot.Service) {
 		c.sizes.LoadBalancers += loadBalancers(next) - loadBalancers(old)
 		c.sizes.Services += services(next) - services(old)
@@ -167,6 +167,5 @@ func loadBalancers(s *snapshot.Service) int {
 	return 1
 }
 
-func serviceKey(o *snapshot.Service) snapshot.Key     { return o.Key }
-func ingressKey(o *snapshot.Ingress) snapshot.Key     { return o.Key }
-func sliceKey(o *snapshot.EndpointSlice) snapshot.Key { return o.Key }
+func serviceKey(o *snapshot.Service) snapshot.Key { return o.Key }
+func ingressKey(o *snapshot.Ingress) snapshot.Key { return o.Key }

@@ -111,7 +111,7 @@ func show(s *snapshot.Snapshot) []string {
 	for _, o := range s.Services {
 		lines = append(lines, "Service "+o.String()+" @"+o.Origin)
 	}
-	for _, o := range s.EndpointSlices {
+	for o := range s.EndpointSlices.All() {
 		lines = append(lines, "EndpointSlice "+o.String()+" @"+o.Origin)
 	}
 	for _, o := range s.Secrets {

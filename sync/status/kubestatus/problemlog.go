@@ -4,6 +4,7 @@ import (
 	"log/slog"
 
 	"headgate/gateway/problem"
+	"headgate/gateway/sorted"
 )
 
 // maxLines bounds what one pass logs. Ten thousand Problems at once usually have one cause.
@@ -13,6 +14,7 @@ const maxLines = 100
 // goroutine-safe: the loop owns it.
 type ProblemLog struct {
 	log  *slog.Logger
+	last []problem.Problem
 	seen map[problem.Problem]struct{}
 }
 
@@ -42,6 +44,10 @@ func concernOf(p problem.Problem) concern {
 
 // Observe takes the Problems of a pass in: all there are, not only new ones.
 func (l *ProblemLog) Observe(problems []problem.Problem) {
+	if sorted.EqualSlices(problems, l.last) {
+		return
+	}
+	l.last = problems
 	now := make(map[problem.Problem]struct{}, len(problems))
 	concerns := make(map[concern]struct{}, len(problems))
 	lines, unsaid := 0, 0

@@ -61,10 +61,10 @@ func has(status snapshot.AddressStatus, addresses, direct []netip.Addr) bool {
 		return false
 	}
 	lacks := slices.ContainsFunc(direct, func(a netip.Addr) bool { return !slices.Contains(status.Direct, a) })
-	return slices.Equal(sorted(addresses), sorted(status.Addresses)) && !lacks && (!status.Ours || len(direct) == len(status.Direct))
+	return slices.Equal(sortedCopy(addresses), sortedCopy(status.Addresses)) && !lacks && (!status.Ours || len(direct) == len(status.Direct))
 }
 
-func sorted(addresses []netip.Addr) []netip.Addr {
+func sortedCopy(addresses []netip.Addr) []netip.Addr {
 	return slices.SortedFunc(slices.Values(addresses), netip.Addr.Compare)
 }
 

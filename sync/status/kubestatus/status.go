@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/util/flowcontrol"
 
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 const statusDenied = `may not patch ingresses/status: add to the ClusterRole of headgate's ServiceAccount: ` +
@@ -26,14 +27,11 @@ type servedHistory map[string]bool
 
 // sameServed is true when there is nothing new about Ingresses, as after most passes: then their list is the same slice.
 func sameServed(a, b *Desired) bool {
-	if !sameSlice(a.Snapshot.Ingresses, b.Snapshot.Ingresses) {
+	if !sorted.SameSlice(a.Snapshot.Ingresses, b.Snapshot.Ingresses) {
 		return false
 	}
-	return (sameSlice(a.Served, b.Served) || slices.Equal(a.Served, b.Served)) && maps.Equal(a.Classes, b.Classes)
+	return sorted.EqualSlices(a.Served, b.Served) && maps.Equal(a.Classes, b.Classes)
 }
-
-// sameSlice reports whether both slices are the same memory. It does not look at their elements.
-func sameSlice[T any](a, b []T) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }
 
 // update takes a pass in. What is gone from the cluster is forgotten. Both lists are sorted by key, so that each of 10,000
 // Ingresses costs a look into the history and no search.

@@ -30,6 +30,7 @@ import (
 	"headgate/gateway/ipam"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 	"headgate/gateway/source/gatewayapi"
 	"headgate/internal/wakeup"
 	"headgate/sync/status/programmed"
@@ -192,15 +193,27 @@ func parseAddresses(list []string) ([]networkingv1.IngressLoadBalancerIngress, e
 // Update hands over the result of a pass. It never blocks. Only the newest result is written, but every host counts the changes between them.
 func (w *Writer) Update(d Desired) {
 	w.mu.Lock()
-	if before := w.latest.Load(); before == nil || !sameServed(before, &d) {
+	before := w.latest.Swap(&d)
+	servedChanged := before == nil || !sameServed(before, &d)
+	if servedChanged {
 		w.served.update(&d)
 		w.ingressesDone = false
 	}
-	w.updateNotes(d)
-	w.latest.Store(&d)
+	if !servedChanged && onlyEndpointsChanged(before, &d) {
+		w.notes.forgetEnds(d.Snapshot, time.Now())
+	} else {
+		w.updateNotes(d)
+		w.signal()
+	}
 	w.mu.Unlock()
-	w.signal()
 	w.gateways.poke()
+}
+
+// onlyEndpointsChanged reports whether a pass was for a changed pod, and has changed nothing that Events and the statuses of Services show.
+// Such passes are frequent, and must not cause a walk through all problems and Services.
+func onlyEndpointsChanged(a, b *Desired) bool {
+	return a.Snapshot.EndpointSlices != b.Snapshot.EndpointSlices && sorted.SameSlice(a.Snapshot.Services, b.Snapshot.Services) &&
+		sorted.EqualSlices(a.Problems, b.Problems) && sorted.SameSlice(a.Leases, b.Leases) && maps.EqualFunc(a.Direct, b.Direct, slices.Equal)
 }
 
 // updateNotes is called with w.mu held.

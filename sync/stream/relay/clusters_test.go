@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/gateway/sorted"
 )
 
 // inTwoClusters returns a backend with the peers 0 to 2 in blue, and peer 3 in green. Blue has the weight that green leaves of 100.
@@ -17,7 +18,7 @@ func inTwoClusters(green model.ClusterShare, affinity time.Duration) Backend {
 	for i := range 4 {
 		u.Peers = append(u.Peers, model.Peer{Address: numbered(i), Weight: 1, Cluster: uint8(i / 3)})
 	}
-	table := TableOf(&model.Model{Streams: []*model.Stream{{Upstream: u.ID, Retry: true}}, Upstreams: []*model.Upstream{u}})
+	table := TableOf(&model.Model{Streams: []*model.Stream{{Upstream: u.ID, Retry: true}}, Upstreams: sorted.Of(u)})
 	return table.Streams[0].allBackends()[0]
 }
 

@@ -63,6 +63,16 @@ type Inputs struct {
 	DirtyNames     map[string]struct{}       // external names
 	DirtySecrets   map[snapshot.Key]struct{}
 	DirtyPolicies  map[snapshot.Key]struct{}
+	forgotEntry    bool
+}
+
+// TakeObjectsChanged reports whether this build has more to do than to update endpoints. Call it once, before the stages empty the sets.
+func (in *Inputs) TakeObjectsChanged() bool {
+	marked := len(in.Unsettled) + len(in.DirtyHosts) + len(in.DirtyWildcards) + len(in.DirtyObjects) +
+		len(in.DirtyServices) + len(in.DirtySecrets) + len(in.DirtyPolicies)
+	changed := marked > 0 || in.DirtyStreams || in.forgotEntry
+	in.forgotEntry = false
+	return changed
 }
 
 func (in *Inputs) linkAliases(e *Entry, host *claim.Host) {
@@ -121,6 +131,7 @@ func (in *Inputs) noteLender(e *Entry, key model.HostKey) {
 
 // Forget takes an entry out of everything but the entries.
 func (in *Inputs) Forget(e *Entry) {
+	in.forgotEntry = true
 	in.Unlink(e)
 	in.CountSize(e, stateSize{})
 	in.CountProtected(e, nil)

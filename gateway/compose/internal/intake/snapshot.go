@@ -20,9 +20,9 @@ func (st *Stage) Read(s *snapshot.Snapshot) {
 		st.upstreams.MarkOriginals(old, service)
 		in.DirtyServices[key] = struct{}{}
 	})
-	snapshot.EachChange(in.Last.EndpointSlices, s.EndpointSlices, keyOfSlice, func(_ snapshot.Key, old, slice *snapshot.EndpointSlice) {
+	for old, slice := range in.Last.EndpointSlices.Changes(s.EndpointSlices) {
 		in.TakeSlice(in.EndpointSlices, old, slice)
-	})
+	}
 	snapshot.EachChange(in.Last.Secrets, s.Secrets, keyOfSecret, func(key snapshot.Key, _, secret *snapshot.Secret) {
 		collection.PutOrDelete(in.Secrets, key, secret)
 		if secret == nil {
@@ -96,8 +96,6 @@ func (st *Stage) takeClaim(source string, key claim.Key, c *claim.Claim) {
 }
 
 func keyOfService(o *snapshot.Service) snapshot.Key { return o.Key }
-
-func keyOfSlice(o *snapshot.EndpointSlice) snapshot.Key { return o.Key }
 
 func keyOfConfigMap(o *snapshot.ConfigMap) snapshot.Key { return o.Key }
 

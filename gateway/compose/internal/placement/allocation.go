@@ -10,12 +10,13 @@ import (
 	"headgate/gateway/ipam"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 // TakePools has the addresses allocated again if pools, namespaces or nodes differ from those of the previous snapshot.
 func (st *Stage) TakePools(next *snapshot.Snapshot) {
 	old := st.Inputs.Last
-	if st.MetalLB.Outdated(old, next) || !slices.Equal(old.Namespaces, next.Namespaces) || !slices.Equal(old.Nodes, next.Nodes) {
+	if st.MetalLB.Outdated(old, next) || !sorted.EqualSlices(old.Namespaces, next.Namespaces) || !sorted.EqualSlices(old.Nodes, next.Nodes) {
 		st.Inputs.DirtyStreams = true
 	}
 }

@@ -53,7 +53,7 @@ func (st *Stage) buildMarked() {
 			delete(st.upstreams, id)
 			st.upstreamsOfService.Remove(out.ref.Service, id)
 			st.AllProblems.Set("upstream", string(id), nil)
-			st.changedUpstreams[id] = nil
+			st.changedUpstreams[id.SortKey()] = nil
 			st.replaceBackends(out, nil)
 			continue
 		}
@@ -81,7 +81,7 @@ func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	u.setDown(&next)
 	if out.upstream == nil || !reflect.DeepEqual(out.upstream, &next) {
 		out.upstream = &next
-		st.changedUpstreams[id] = &next
+		st.changedUpstreams[id.SortKey()] = &next
 	}
 	st.replaceBackends(out, u.backends)
 	out.names = u.names
@@ -103,18 +103,16 @@ func (st *Stage) replaceBackends(out *upstreamOutput, next []*reach.Backend) {
 		if at := slices.IndexFunc(next, old.Equal); at >= 0 {
 			next[at] = old
 		} else {
-			st.changedBackends[backendID(old)] = nil
+			st.changedBackends[old.SortKey()] = nil
 		}
 	}
 	for _, b := range next {
 		if !slices.Contains(out.backends, b) {
-			st.changedBackends[backendID(b)] = b
+			st.changedBackends[b.SortKey()] = b
 		}
 	}
 	out.backends = next
 }
-
-func backendID(b *reach.Backend) model.UpstreamID { return model.UpstreamID(b.ID()) }
 
 // upstreamBuild is the work on one upstream.
 type upstreamBuild struct {

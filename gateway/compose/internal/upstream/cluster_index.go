@@ -59,10 +59,9 @@ func (st *Stage) updateIndex(index *clusterIndex, next *snapshot.Snapshot) {
 		st.Inputs.DirtyEndpoints[key] = struct{}{}
 		st.MarkOriginals(old, service)
 	})
-	keyOfSlice := func(s *snapshot.EndpointSlice) snapshot.Key { return s.Key }
-	snapshot.EachChange(index.objects.EndpointSlices, next.EndpointSlices, keyOfSlice, func(_ snapshot.Key, old, s *snapshot.EndpointSlice) {
+	for old, s := range index.objects.EndpointSlices.Changes(next.EndpointSlices) {
 		st.Inputs.TakeSlice(index.slices, old, s)
-	})
+	}
 	index.objects = next
 }
 

@@ -3,15 +3,14 @@ package upstream
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 
-	"headgate/gateway/compose/internal/collection"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 // Check asks for active health checks of the peers of one upstream.
@@ -21,29 +20,24 @@ type Check struct {
 	Check    model.HealthCheck
 }
 
-// listChecks brings the list of checks up to date with the changed upstreams. It keeps the order of the model.
+// SortKey implements sorted.Element.
+func (c *Check) SortKey() sorted.Key { return c.Upstream.SortKey() }
+
+// listChecks brings the list of checks up to date with the changed upstreams.
 func (st *Stage) listChecks() {
-	if len(st.changedUpstreams) == 0 {
-		return
-	}
-	st.checkList = collection.MergeSorted(st.checkList, slices.Sorted(maps.Keys(st.changedUpstreams)),
-		func(c Check, id model.UpstreamID) int { return c.Upstream.Compare(id) },
-		func(id model.UpstreamID) (Check, bool) {
-			if u := st.changedUpstreams[id]; u != nil && u.Check != nil {
-				return Check{id, u.Peers, *u.Check}, true
-			}
-			return Check{}, false
-		})
-	if len(st.checkList) == 0 {
-		st.checkList = nil
+	for key, u := range st.changedUpstreams {
+		if u != nil && u.Check != nil {
+			st.checkList = st.checkList.With(&Check{u.ID, u.Peers, *u.Check})
+		} else {
+			st.checkList = st.checkList.Without(key)
+		}
 	}
 }
 
 // TakeHealth marks the upstreams of which a peer went down or came back.
 func (st *Stage) TakeHealth(next []snapshot.Verdict) {
 	in := &st.Inputs
-	last := in.Last.Verdicts
-	if len(last) == len(next) && (len(next) == 0 || &last[0] == &next[0]) {
+	if sorted.SameSlice(in.Last.Verdicts, next) {
 		return
 	}
 	ill := map[model.UpstreamID][]netip.AddrPort{}

@@ -30,7 +30,7 @@ func (st *Stage) UseWays(t *reach.Table, ofNodes []reach.Problem) bool {
 		return st.AllProblems.Changed()
 	}
 	affects := t.Affects(st.Ways)
-	for _, backend := range st.backendList {
+	for backend := range st.backendList.All() {
 		if affects(backend) {
 			st.dirtyUpstreams[backend.Upstream] = struct{}{}
 		}

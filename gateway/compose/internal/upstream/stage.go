@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 // Stage holds the upstreams that routes and streams use.
@@ -36,11 +37,11 @@ type Stage struct {
 	lastServices       map[snapshot.Key]*serviceAnnotations
 
 	// These are the lists of the previous build, and the changes since. A removed entry is nil.
-	upstreamList     []*model.Upstream
-	backendList      []*reach.Backend
-	checkList        []Check
-	changedUpstreams map[model.UpstreamID]*model.Upstream
-	changedBackends  map[model.UpstreamID]*reach.Backend
+	upstreamList     sorted.List[*model.Upstream]
+	backendList      sorted.List[*reach.Backend]
+	checkList        sorted.List[*Check]
+	changedUpstreams map[sorted.Key]*model.Upstream
+	changedBackends  map[sorted.Key]*reach.Backend
 }
 
 // New returns the stage as it is before the first build.
@@ -56,8 +57,8 @@ func New(state *core.State) *Stage {
 		serviceReader:      annotations.NewServiceReader(),
 		ServiceAnnotations: map[snapshot.Key]*claim.Balancing{},
 		lastServices:       map[snapshot.Key]*serviceAnnotations{},
-		changedUpstreams:   map[model.UpstreamID]*model.Upstream{},
-		changedBackends:    map[model.UpstreamID]*reach.Backend{},
+		changedUpstreams:   map[sorted.Key]*model.Upstream{},
+		changedBackends:    map[sorted.Key]*reach.Backend{},
 	}
 }
 
@@ -71,8 +72,8 @@ func (st *Stage) Build() {
 	st.buildMarked()
 	st.sharePeers()
 
-	st.upstreamList = collection.Merge(st.upstreamList, st.changedUpstreams, func(u *model.Upstream) model.UpstreamID { return u.ID })
-	st.backendList = collection.Merge(st.backendList, st.changedBackends, backendID)
+	st.upstreamList = st.upstreamList.Patch(st.changedUpstreams)
+	st.backendList = st.backendList.Patch(st.changedBackends)
 	st.listChecks()
 	collection.Reset(&st.changedBackends)
 	collection.Reset(&st.changedUpstreams)
@@ -82,10 +83,10 @@ func (st *Stage) Build() {
 func (st *Stage) AddTo(m *model.Model) { m.Upstreams = st.upstreamList }
 
 // Backends returns the endpoints that the daemon must find a way to, sorted by upstream.
-func (st *Stage) Backends() []*reach.Backend { return st.backendList }
+func (st *Stage) Backends() sorted.List[*reach.Backend] { return st.backendList }
 
 // HealthChecks returns the active health checks that the daemon must run, sorted by upstream.
-func (st *Stage) HealthChecks() []Check { return st.checkList }
+func (st *Stage) HealthChecks() sorted.List[*Check] { return st.checkList }
 
 // ExternalNames returns the DNS names that the daemon must resolve, sorted.
 func (st *Stage) ExternalNames() []string { return slices.Sorted(maps.Keys(st.upstreamsOfName)) }

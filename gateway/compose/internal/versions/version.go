@@ -12,6 +12,7 @@ import (
 	"headgate/gateway/edgepolicy"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 // Version is a claim together with what is derived from it alone. It is never changed once it is made.
@@ -39,7 +40,7 @@ func (v *Version) EachBackendPath(visit func(*claim.Path)) {
 		if host.Fallback != nil && host.Fallback.Backend.Service != "" {
 			visit(host.Fallback)
 		}
-		if i > 0 && sharesPaths(host.Paths, v.Hosts[i-1].Paths) {
+		if i > 0 && sorted.SameSlice(host.Paths, v.Hosts[i-1].Paths) {
 			continue
 		}
 		for k := range host.Paths {
@@ -159,7 +160,7 @@ func RuleLists(hosts []claim.Host) []ruleList {
 	var lists []ruleList
 	for i := range hosts {
 		paths := hosts[i].Paths
-		at := slices.IndexFunc(lists, func(l ruleList) bool { return sharesPaths(l.Paths, paths) })
+		at := slices.IndexFunc(lists, func(l ruleList) bool { return sorted.SameSlice(l.Paths, paths) })
 		if at < 0 {
 			at = len(lists)
 			lists = append(lists, ruleList{Paths: paths})
@@ -168,8 +169,6 @@ func RuleLists(hosts []claim.Host) []ruleList {
 	}
 	return lists
 }
-
-func sharesPaths(a, b []claim.Path) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }
 
 // rulePatterns lists what the proxy must check of the matches of some paths.
 func rulePatterns(paths []claim.Path) []string {

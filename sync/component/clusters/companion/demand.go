@@ -7,6 +7,7 @@ import (
 
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 // Demands has an entry for each Service of one cluster that has a companion or needs one. The key is that of the original Service.
@@ -58,4 +59,14 @@ func DemandsOf(services []*snapshot.Service, backends []*reach.Backend, qualifie
 		}
 	}
 	return demands
+}
+
+// SameDemands reports whether two builds differ in nothing that DemandsOf reads from their backends.
+func SameDemands(old, next sorted.List[*reach.Backend]) bool {
+	for before, after := range old.Changes(next) {
+		if before == nil || after == nil || before.Terms != after.Terms || before.NeedsCompanion != after.NeedsCompanion {
+			return false
+		}
+	}
+	return true
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 // fakeHome is the source and the proxy of a host. Without objects, its API server is down.
@@ -50,7 +51,7 @@ func TestStoredCopyServesWhatTheHomeServed(t *testing.T) {
 	blue := blueHome(t, siteManifests(t))
 	h, f := savedHome(t, blue)
 	h.objects = new(*blue.objects)
-	h.objects.EndpointSlices = nil // a change of endpoints leaves the copy valid
+	h.objects.EndpointSlices = sorted.List[*snapshot.EndpointSlice]{} // a change of endpoints leaves the copy valid
 	h.pointers["upstream/default/web/80"] = "2"
 	f.Snapshot()
 

@@ -138,7 +138,7 @@ func (c carriedAddresses) appliesTo(object snapshot.Object) bool {
 
 // stickyObjects lists the Services and routes whose UID is the key of a cookie.
 func stickyObjects(now served) (keys []claim.Key) {
-	for _, u := range now.result.Model.Upstreams {
+	for u := range now.result.Model.Upstreams.All() {
 		if u.Cookie != nil && u.Cookie.Key != "" {
 			keys = append(keys, claim.Key{Kind: "Service", Key: serviceOf(u.ID)})
 		}

@@ -251,12 +251,12 @@ func (c *comparison) compareAddresses() {
 func (c *comparison) compareEndpoints() {
 	before := servingPorts(c.old)
 	after := servingPorts(c.next)
-	for _, u := range c.next.result.Model.Upstreams {
+	for u := range c.next.result.Model.Upstreams.All() {
 		if before[servicePortOf(u)] && !after[servicePortOf(u)] {
 			c.lose("endpoints", "Service %s would have no healthy endpoint that gets traffic", serviceOf(u.ID))
 		}
 	}
-	for _, u := range c.old.result.Model.Upstreams {
+	for u := range c.old.result.Model.Upstreams.All() {
 		service := claim.Key{Kind: "Service", Key: serviceOf(u.ID)}
 		if before[servicePortOf(u)] && find(c.old.objects, service) != nil && find(c.next.objects, service) == nil {
 			c.lose("endpoints", "%s does not exist in the new home", service)
@@ -272,7 +272,7 @@ func servicePortOf(u *model.Upstream) string {
 // servingPorts says for each port of a Service, such as shop/web/80, whether it has a healthy peer in a cluster that gets traffic.
 func servingPorts(s served) map[string]bool {
 	serving := map[string]bool{}
-	for _, u := range s.result.Model.Upstreams {
+	for u := range s.result.Model.Upstreams.All() {
 		serving[servicePortOf(u)] = serving[servicePortOf(u)] || serves(u)
 	}
 	return serving

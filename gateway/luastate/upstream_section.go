@@ -1,0 +1,35 @@
+package luastate
+
+import (
+	"cmp"
+	"slices"
+
+	"headgate/gateway/model"
+	"headgate/gateway/sorted"
+)
+
+// upstreamSection remembers the objects of the upstreams. It looks only at those that have changed.
+type upstreamSection struct {
+	upstreams sorted.List[*model.Upstream]
+	objects   []*Object // sorted by pointer
+}
+
+func (s *upstreamSection) encode(c *changes, upstreams sorted.List[*model.Upstream]) {
+	for old, next := range s.upstreams.Changes(upstreams) {
+		pointer := "upstream/" + string(cmp.Or(next, old).ID)
+		at, _ := slices.BinarySearchFunc(s.objects, pointer, comparePointer)
+		switch {
+		case next == nil:
+			s.objects = slices.Delete(s.objects, at, at+1)
+			c.more = true
+		case old == nil:
+			s.objects = slices.Insert(s.objects, at, newObject(pointer, encodeUpstream(next)))
+			c.more = true
+		default:
+			object := newObject(pointer, encodeUpstream(next))
+			c.replaced = append(c.replaced, replacement{s.objects[at], object})
+			s.objects[at] = object
+		}
+	}
+	s.upstreams = upstreams
+}
