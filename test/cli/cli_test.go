@@ -36,7 +36,7 @@ func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.RacedHeadga
 func TestScripts(t *testing.T) {
 	product.LookAt(t)
 	bin := t.TempDir()
-	product.Must(t, os.Symlink(product.Binary(), filepath.Join(bin, "headgate")))
+	product.Install(t, bin)
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata",
 		WorkdirRoot:         product.PublicDir(t),
