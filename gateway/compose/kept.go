@@ -8,6 +8,7 @@ import (
 	"headgate/gateway/compose/internal/upstream"
 	"headgate/gateway/ipam"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 // Kept is what a Builder remembers and cannot compute from a snapshot. The daemon stores it, so that a broken object is served in
@@ -36,7 +37,7 @@ type (
 
 // Equal reports whether both hold the same pointers.
 func (k Kept) Equal(o Kept) bool {
-	return k.Kept.Equal(o.Kept) && slices.Equal(k.Services, o.Services) && slices.Equal(k.PeerSecrets, o.PeerSecrets) &&
+	return k.Kept.Equal(o.Kept) && slices.Equal(k.Services, o.Services) && sorted.EqualSlices(k.PeerSecrets, o.PeerSecrets) &&
 		slices.Equal(k.Certificates, o.Certificates) && slices.EqualFunc(k.Leases, o.Leases, ipam.Lease.Equal)
 }
 

@@ -1,6 +1,10 @@
 package snapshot
 
-import "slices"
+import (
+	"slices"
+
+	"headgate/gateway/sorted"
+)
 
 // Kept is what the sources of claims store over a restart of the daemon. Lists are sorted by key. The field names are part of the
 // format of last-good.json.
@@ -23,7 +27,8 @@ type Kept struct {
 
 // Equal reports whether both hold the same keys and pointers.
 func (k Kept) Equal(o Kept) bool {
-	return (k.Classless == nil) == (o.Classless == nil) && slices.Equal(k.Classless, o.Classless) && slices.Equal(k.Ingresses, o.Ingresses) &&
+	return (k.Classless == nil) == (o.Classless == nil) && sorted.EqualSlices(k.Classless, o.Classless) &&
+		slices.Equal(k.Ingresses, o.Ingresses) &&
 		slices.Equal(k.PortMaps, o.PortMaps) && slices.Equal(k.HTTPRoutes, o.HTTPRoutes) && slices.Equal(k.GRPCRoutes, o.GRPCRoutes) &&
 		slices.Equal(k.TLSRoutes, o.TLSRoutes) && slices.Equal(k.TCPRoutes, o.TCPRoutes) && slices.Equal(k.UDPRoutes, o.UDPRoutes) &&
 		slices.Equal(k.EdgePolicies, o.EdgePolicies)

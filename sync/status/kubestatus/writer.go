@@ -199,9 +199,7 @@ func (w *Writer) Update(d Desired) {
 		w.served.update(&d)
 		w.ingressesDone = false
 	}
-	if !servedChanged && onlyEndpointsChanged(before, &d) {
-		w.notes.forgetEnds(d.Snapshot, time.Now())
-	} else {
+	if servedChanged || !onlyEndpointsChanged(before, &d) {
 		w.updateNotes(d)
 		w.signal()
 	}

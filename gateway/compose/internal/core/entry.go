@@ -101,6 +101,9 @@ func (s *servedKeys) Sorted() map[string][]snapshot.Key {
 		keys := slices.SortedFunc(maps.Keys(changes), snapshot.Key.Compare)
 		lists[kind] = collection.MergeSorted(lists[kind], keys, snapshot.Key.Compare,
 			func(k snapshot.Key) (snapshot.Key, bool) { return k, changes[k] })
+		if len(lists[kind]) == 0 {
+			delete(lists, kind)
+		}
 	}
 	s.lists = lists
 	s.changes = nil
