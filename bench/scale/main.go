@@ -63,7 +63,8 @@ func main() {
 		Name: "bench-scale", Division: stage.AllShared,
 		Binaries: []stage.Binary{stage.Headgate(&p.headgate), stage.Testcluster(&p.testcluster)},
 		Flags: func(flags *flag.FlagSet) {
-			flags.IntVar(&p.changes, "changes", p.changes, "`Ingresses` that are changed, one at a time, at each size; 30 times as many endpoints are")
+			flags.IntVar(&p.changes, "changes", p.changes,
+				"`Ingresses` that are changed, one at a time, at each size; 30 times as many endpoints are")
 			flags.IntVar(&p.only, "ingresses", 0, "measure one size, of so many `Ingresses`")
 			flags.Func("part", "measure one `site`: usual or tenfold", p.setPart)
 		},

@@ -16,6 +16,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
+	"headgate/gateway/sorted"
 )
 
 // cluster makes hosts of five paths each, a service with five endpoints a host.
@@ -147,7 +148,7 @@ func TestRejectProfile(t *testing.T) {
 		t.Errorf("problems %v", r.Problems)
 	}
 	if r.Model.Upstreams.Len() != 0 {
-		t.Errorf("upstreams that nobody uses: %v", r.Model.Upstreams)
+		t.Errorf("upstreams that nobody uses: %v", r.Model.Upstreams.Slice())
 	}
 }
 
@@ -230,7 +231,7 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 		restarted := compose.New(composetest.Defaults())
 		restarted.Remember(kept)
 		after := run(restarted, s)
-		if diff := cmp.Diff(before.Model, after.Model); diff != "" {
+		if diff := cmp.Diff(before.Model, after.Model, cmp.Transformer("Slice", sorted.List[*model.Upstream].Slice)); diff != "" {
 			t.Errorf("%s: the model changed over a restart (-before +after):\n%s", name, diff)
 		}
 		if got := restarted.LastGood(); len(got.Services) != 1 || len(got.PeerSecrets) != 1 {

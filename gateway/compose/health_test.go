@@ -51,7 +51,7 @@ func TestVerdicts(t *testing.T) {
 	s := checkedCluster()
 	first := b.Build(s, testNow)
 	if first.Checks.Len() != 1 || len(first.Checks.Slice()[0].Peers) != 3 || first.Checks.Slice()[0].Check.Protocol != model.ProtocolTCP {
-		t.Fatalf("checks %+v", first.Checks)
+		t.Fatalf("checks %+v", first.Checks.Slice())
 	}
 	id := string(first.Checks.Slice()[0].Upstream)
 	for _, c := range []struct {

@@ -294,9 +294,8 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			scratch.inherit(b)
 			got, want := b.Build(s, now), scratch.Build(s, now)
 			requireEqual(t, got, want)
-			if got, want := b.LastGood(), scratch.LastGood(); !reflect.DeepEqual(got.Services, want.Services) ||
-				!reflect.DeepEqual(got.PeerSecrets, want.PeerSecrets) {
-				t.Fatalf("the last good versions differ:\nincremental  %+v\nfrom scratch %+v", got, want)
+			if kept := b.LastGood(); !slices.Equal(kept.Services, b.upstreams.Kept()) || !slices.Equal(kept.PeerSecrets, b.certs.Kept()) {
+				t.Fatalf("the cached last good versions are stale: %+v", kept)
 			}
 			w.judge(t, got.Checks.Slice())
 			switch rapid.IntRange(0, 5).Draw(t, "proxy") {

@@ -23,7 +23,8 @@ func TestSharesFollowWeightsAndNotPods(t *testing.T) {
 		for i, id := range []model.UpstreamID{"a", "b", "empty", ""} {
 			stream.Backends = append(stream.Backends, model.StreamBackend{Upstream: id, Weight: weights[i]})
 		}
-		return Plan(&model.Model{Streams: []*model.Stream{stream}, Upstreams: sorted.Of(upstream("a", 1, 2), upstream("b", 2, pods), upstream("empty", 3, 0))}).Services[key]
+		upstreams := sorted.Of(upstream("a", 1, 2), upstream("b", 2, pods), upstream("empty", 3, 0))
+		return Plan(&model.Model{Streams: []*model.Stream{stream}, Upstreams: upstreams}).Services[key]
 	}
 	usual := [4]uint32{69, 1, 10, 20}
 	for weights, want := range map[[4]uint32][3]int{usual: {306, 704, 11}, {1_000_000, 1, 1, 1}: {2, 1018, 1}, {1, 1, 1, 1_000_000}: {1019, 1, 1}} {

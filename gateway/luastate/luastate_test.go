@@ -199,7 +199,8 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			case 2:
 				next.Settings.DefaultProfile.Buffering = !next.Settings.DefaultProfile.Buffering
 			case 3:
-				next.Upstreams = next.Upstreams.With(&model.Upstream{ID: "d/a/80", Peers: []model.Peer{peerOf("10.0.0.2:80", rapid.Uint16Range(1, 3).Draw(t, "weight"))}})
+				peer := peerOf("10.0.0.2:80", rapid.Uint16Range(1, 3).Draw(t, "weight"))
+				next.Upstreams = next.Upstreams.With(&model.Upstream{ID: "d/a/80", Peers: []model.Peer{peer}})
 			case 4:
 				next.Certificates[0] = &model.Certificate{ID: "d/c", Keep: rapid.Bool().Draw(t, "keep")}
 			}

@@ -275,9 +275,11 @@ func TestFacts(t *testing.T) {
 		"other Lua files": {text: true, change: func(_ *model.Model, l *Layout) {
 			l.LuaDir, l.LuaBuild = "/run/headgate/lua/f", "f"
 		}},
-		"a larger state":                       {text: true, change: func(m *model.Model, _ *Layout) { m.Settings.StateMemoryBytes *= 2 }},
-		"an upstream that needs the log phase": {text: true, change: func(m *model.Model, _ *Layout) { m.Upstreams = sorted.Of(&model.Upstream{}) }},
-		"a log phase that is kept":             {text: true, change: func(_ *model.Model, l *Layout) { l.KeepLogPhase = true }},
+		"a larger state": {text: true, change: func(m *model.Model, _ *Layout) { m.Settings.StateMemoryBytes *= 2 }},
+		"an upstream that needs the log phase": {text: true, change: func(m *model.Model, _ *Layout) {
+			m.Upstreams = sorted.Of(&model.Upstream{})
+		}},
+		"a log phase that is kept": {text: true, change: func(_ *model.Model, l *Layout) { l.KeepLogPhase = true }},
 		"an upstream that does not": {change: func(m *model.Model, _ *Layout) {
 			m.Upstreams = sorted.Of(&model.Upstream{Ejection: model.Ejection{Off: true}})
 		}},

@@ -8,14 +8,23 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// asSlice converts a sorted.List, and returns any other value as it is.
+func asSlice(v reflect.Value) reflect.Value {
+	if slice := v.MethodByName("Slice"); slice.IsValid() {
+		return slice.Call(nil)[0]
+	}
+	return v
+}
+
 func TestEveryListOfObjectsBelongsToOneKind(t *testing.T) {
 	lists := 0
 	for field := range reflect.TypeFor[snapshot.Snapshot]().Fields() {
-		if field.Type.Kind() != reflect.Slice || !field.Type.Elem().Implements(reflect.TypeFor[snapshot.Object]()) {
+		list := asSlice(reflect.Zero(field.Type)).Type()
+		if list.Kind() != reflect.Slice || !list.Elem().Implements(reflect.TypeFor[snapshot.Object]()) {
 			continue
 		}
 		lists++
-		element := field.Type.Elem().Elem()
+		element := list.Elem().Elem()
 		name := element.Name()
 		if field.Name == "BlockAffinitiesV3" {
 			name = snapshot.BlockAffinityV3
@@ -28,7 +37,7 @@ func TestEveryListOfObjectsBelongsToOneKind(t *testing.T) {
 		var s snapshot.Snapshot
 		o := reflect.New(element).Interface().(snapshot.Object)
 		kind.Patch(&s, map[snapshot.Key]snapshot.Object{{}: o})
-		if reflect.ValueOf(s).FieldByIndex(field.Index).Len() != 1 || kind.Find(&s, snapshot.Key{}) != o {
+		if asSlice(reflect.ValueOf(s).FieldByIndex(field.Index)).Len() != 1 || kind.Find(&s, snapshot.Key{}) != o {
 			t.Errorf("the kind %s does not fill Snapshot.%s", kind.Name, field.Name)
 		}
 	}

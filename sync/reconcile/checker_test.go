@@ -78,7 +78,11 @@ func TestLateChecksAreReportedOnTheirServices(t *testing.T) {
 	for _, key := range []snapshot.Key{{Namespace: "shop", Name: "web"}, {Namespace: "slow", Name: "unchecked"}, {Namespace: "slow", Name: "web"}} {
 		s.Services = append(s.Services, &snapshot.Service{Meta: snapshot.Meta{Key: key, UID: key.String()}})
 	}
-	r := &compose.Result{Checks: sorted.Of(&compose.Check{Upstream: "shop/web/80"}, &compose.Check{Upstream: "slow/web/80"}, &compose.Check{Upstream: "slow/web/443#policy"})}
+	r := &compose.Result{Checks: sorted.Of(
+		&compose.Check{Upstream: "shop/web/80"},
+		&compose.Check{Upstream: "slow/web/80"},
+		&compose.Check{Upstream: "slow/web/443#policy"},
+	)}
 	l := &Loop{cfg: Config{Checker: &fakeChecker{delayed: []string{"slow"}}}}
 	got := l.withLateChecks(r, s).Problems
 	if len(got) != 1 || got[0].Object.UID != "slow/web" || got[0].Reason != problem.HealthChecksLate || !got[0].Warning {

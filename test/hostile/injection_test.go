@@ -71,7 +71,9 @@ func hostileModel(s string) *model.Model {
 				route(model.PathPrefix, "/r", model.RedirectHTTPS{Status: 308}, model.RewritePath{Parts: []model.RewritePart{{Literal: "/" + s}, {Group: 1}}}),
 			},
 		}},
-		Upstreams:    sorted.Of(&model.Upstream{ID: id, Algorithm: model.Algorithm(s), Peers: []model.Peer{{Address: netip.MustParseAddrPort("127.0.0.1:1"), Weight: 1}}}),
+		Upstreams: sorted.Of(&model.Upstream{
+			ID: id, Algorithm: model.Algorithm(s), Peers: []model.Peer{{Address: netip.MustParseAddrPort("127.0.0.1:1"), Weight: 1}},
+		}),
 		Certificates: []*model.Certificate{{ID: model.CertificateID("default/" + s), Chain: [][]byte{[]byte(s)}, Key: model.Secret(s)}},
 	}
 }

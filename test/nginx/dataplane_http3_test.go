@@ -177,7 +177,8 @@ func TestHTTP3AfterReload(t *testing.T) {
 		_, _ = io.WriteString(w, strings.Repeat("x", 5000))
 	}))
 	t.Cleanup(slow.Close)
-	p.model.Upstreams = p.model.Upstreams.With(dpUpstream("d/slow/80", &dpBackend{address: netip.MustParseAddrPort(slow.Listener.Addr().String())}))
+	slowBackend := &dpBackend{address: netip.MustParseAddrPort(slow.Listener.Addr().String())}
+	p.model.Upstreams = p.model.Upstreams.With(dpUpstream("d/slow/80", slowBackend))
 	p.model.Hosts = append(p.model.Hosts, dpHost("slow.test", dpRoute(model.PathPrefix, "/", "d/slow/80")))
 	p.push()
 	late := make(chan dpResponse, 1)

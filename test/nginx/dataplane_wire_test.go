@@ -158,7 +158,9 @@ func TestHostilePeers(t *testing.T) {
 			route.Timeouts.Read = time.Second
 		}
 		p.model.Hosts = append(p.model.Hosts, dpHost(host, route))
-		p.model.Upstreams = p.model.Upstreams.With(&model.Upstream{ID: "d/" + model.UpstreamID(host) + "/80", Peers: []model.Peer{addresses[name]}})
+		p.model.Upstreams = p.model.Upstreams.With(&model.Upstream{
+			ID: "d/" + model.UpstreamID(host) + "/80", Peers: []model.Peer{addresses[name]},
+		})
 	}
 	p.push()
 	for name, c := range cases {

@@ -202,7 +202,8 @@ func TestHostsAgree(t *testing.T) {
 			}
 			r := c.build()
 			got, want := r.Model, compose.New(c.options).Build(new(c.objects), time.Time{}).Model
-			if !reflect.DeepEqual([]any{got.Streams, got.ServiceAddresses, got.Upstreams}, []any{want.Streams, want.ServiceAddresses, want.Upstreams}) {
+			if !reflect.DeepEqual([]any{got.Streams, got.ServiceAddresses, got.Upstreams},
+				[]any{want.Streams, want.ServiceAddresses, want.Upstreams}) {
 				t.Fatalf("one host serves %+v, another %+v", got, want)
 			}
 			holders := map[netip.Addr]string{}

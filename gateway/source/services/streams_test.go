@@ -39,7 +39,7 @@ func TestUpstreams(t *testing.T) {
 		t.Error("equal streams are in a new list")
 	}
 	c.set("Service", "x", nil)
-	c.equal(c.expect("").Upstreams, "[]")
+	c.equal(c.expect("").Upstreams.Slice(), "[]")
 }
 
 func TestLocalTrafficPolicyGetsAWarning(t *testing.T) {

@@ -32,7 +32,11 @@ func shop() Table {
 				{Name: "a.test", Routes: []*model.Route{route(model.PathExact, "/Cart", "cart", cors.Filter{}), route(model.PathPrefix, "/", "web")}},
 				{Name: "b.test", Regex: true, Routes: []*model.Route{route(model.PathRegex, "/x+", "empty")}},
 			},
-			Upstreams: sorted.Of(&model.Upstream{ID: "shop/cart/80", Peers: make([]model.Peer, 1)}, &model.Upstream{ID: "shop/empty/80"}, &model.Upstream{ID: "shop/web/80", Peers: make([]model.Peer, 2)}),
+			Upstreams: sorted.Of(
+				&model.Upstream{ID: "shop/cart/80", Peers: make([]model.Peer, 1)},
+				&model.Upstream{ID: "shop/empty/80"},
+				&model.Upstream{ID: "shop/web/80", Peers: make([]model.Peer, 2)},
+			),
 		},
 		Problems: []problem.Problem{
 			{Object: problem.Object{Kind: "Ingress", Namespace: "shop", Name: "web"}, Reason: problem.BackendNotFound, Field: "spec.rules[1]"}, // of another path

@@ -109,7 +109,8 @@ func (d *daemon) getRoute(_ context.Context, in routeQuery) (routes.Detail, erro
 
 func (d *daemon) listUpstreams(ctx context.Context, in api.Paging) (api.Page[peers.Upstream], error) {
 	r, _ := d.listed()
-	return api.Paginate(in, peers.Troubled(ctx, d.control, r.Model.Upstreams.Slice()), func(u peers.Upstream) string { return u.Upstream }), nil
+	upstreams := peers.Troubled(ctx, d.control, r.Model.Upstreams.Slice())
+	return api.Paginate(in, upstreams, func(u peers.Upstream) string { return u.Upstream }), nil
 }
 
 type podsQuery struct {

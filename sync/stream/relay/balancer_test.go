@@ -64,7 +64,8 @@ func TestTableHasTheBestPeers(t *testing.T) {
 	peers := []model.Peer{{Address: numbered(0), Weight: 1}, {Address: numbered(1), Weight: 1, Draining: true}, {Address: numbered(2), Weight: 1, Down: true}}
 	for i := range peers {
 		table := TableOf(&model.Model{
-			Upstreams: sorted.Of(&model.Upstream{ID: "u", Peers: peers[i:]}), Streams: []*model.Stream{{Upstream: "u"}, {Upstream: "u", Retry: true}},
+			Upstreams: sorted.Of(&model.Upstream{ID: "u", Peers: peers[i:]}),
+			Streams:   []*model.Stream{{Upstream: "u"}, {Upstream: "u", Retry: true}},
 		})
 		if len(table.Streams) != 1 || !slices.Equal(table.Streams[0].Peers, peersAt(numbered(i))) {
 			t.Errorf("of %v: %+v", peers[i:], table)
