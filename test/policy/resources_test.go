@@ -9,7 +9,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"headgate/sync/api/admin"
 	"headgate/test/product"
@@ -36,6 +38,23 @@ func TestResourcesAreReported(t *testing.T) {
 	t.Log(s.Output("status"))
 }
 
+// floodFromManyClients sends one request for each client IP. It uses several connections, so that the flood ends before its first
+// buckets expire, even if a busy machine delays each response.
+func (s *site) floodFromManyClients(clients int) {
+	const connections = 8
+	var senders sync.WaitGroup
+	for first := range connections {
+		senders.Go(func() {
+			via := s.transport("")
+			defer via.CloseIdleConnections()
+			for client := first; client < clients; client += connections {
+				s.expect(request{url: "/", via: via, header: []string{fmt.Sprintf("X-Forwarded-For: 2001:db8:%x::1", client)}}, "web")
+			}
+		})
+	}
+	senders.Wait()
+}
+
 func TestAFloodEvictsNoStateOfAnotherNamespace(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]")
@@ -51,9 +70,17 @@ func TestAFloodEvictsNoStateOfAnotherNamespace(t *testing.T) {
 			<-t.Context().Done()
 		}
 	}))
-	quiet.policy("rate", "limits: [{requests: 1, per: minute}]")
 	quiet.policy("breaker", "breaker: {minRequests: 1, pause: 1h}")
-	quiet.ingress("rate", "/rate", "rate")
+	const burst = 10
+	quiet.ingress("rate", "/rate", "", "limit-rpm", "1", "limit-burst-multiplier", strconv.Itoa(burst-1))
+	admitted := func(from string) (count int) {
+		for range 2 * burst {
+			if quiet.send(request{url: "/rate", from: from}).status == http.StatusOK {
+				count++
+			}
+		}
+		return count
+	}
 	quiet.ingress("breaker", "/breaker", "breaker")
 	quiet.ingress("single", "/single", "", "limit-connections", "1", "proxy-read-timeout", "600")
 
@@ -73,17 +100,21 @@ func TestAFloodEvictsNoStateOfAnotherNamespace(t *testing.T) {
 	quiet.await(get("/breaker"), "500")
 	go quiet.send(get("/single/hang"))
 	product.Until(t, "a request is in flight", func() bool { return len(arrived) > 0 })
-	quiet.expect(get("/rate"), "200")
-	via := noisy.transport("")
-	defer via.CloseIdleConnections()
-	for client := range 1200 {
-		noisy.expect(request{url: "/", via: via, header: []string{fmt.Sprintf("X-Forwarded-For: 2001:db8:%x::1", client)}}, "web")
+	began := time.Now()
+	before := admitted("")
+	noisy.floodFromManyClients(1200)
+	after := admitted("")
+	newcomer := admitted("127.0.0.2")
+	// A client earns one request per minute, and the flood can take that long. An evicted bucket would admit a second burst.
+	most := burst + int(time.Since(began).Minutes())
+	if before < burst || before+after > most {
+		t.Errorf("%d requests were admitted before the flood and %d after it, want %d before and at most %d in all", before, after, burst, most)
 	}
-	quiet.expect(get("/rate"), "429")
+	if newcomer < burst || newcomer > most {
+		t.Errorf("%d requests of a new client were admitted, want %d to %d", newcomer, burst, most)
+	}
 	quiet.expect(get("/breaker"), "503")
 	quiet.expect(get("/single"), "503")
-	quiet.expect(request{url: "/rate", from: "127.0.0.2"}, "200")
-	quiet.expect(request{url: "/rate", from: "127.0.0.2"}, "429")
 
 	noisy.awaitResource("store", func(r admin.Resource) bool { return r.State == admin.ResourceLow && r.Percent() <= 100 })
 	for _, text := range []string{d.Output("status"), d.Output("top", "--once")} {
