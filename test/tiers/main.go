@@ -55,7 +55,7 @@ func runTier(ctx context.Context, name, only string) error {
 		return fmt.Errorf("there is no tier %q: name test, test-integration or test-system", name)
 	}
 
-	r := &runner{root: root, logs: filepath.Join("build", "logs", name), out: os.Stdout, skipsFail: needs.InCI()}
+	r := &runner{root: root, logs: filepath.Join("build", "logs", name), cache: binaryCache(root), out: os.Stdout, skipsFail: needs.InCI()}
 	var results []result
 	for _, s := range tiers[index].stages {
 		if !s.essential {

@@ -21,6 +21,7 @@ import (
 type runner struct {
 	root      string // the absolute path of the repository
 	logs      string // the folder of the log files, relative to root
+	cache     string // the absolute path of the folder that keeps test binaries between runs
 	skipsFail bool
 
 	printing sync.Mutex // guards out
@@ -36,19 +37,17 @@ func (r *runner) runStage(ctx context.Context, s stage) ([]result, error) {
 	if err := os.MkdirAll(filepath.Join(r.root, r.logs), 0o755); err != nil {
 		return nil, err
 	}
-	// The binaries of a stage take some gigabytes, which is too much for a /tmp in memory.
-	binaries, err := os.MkdirTemp(filepath.Join(r.root, "build"), "test-binaries-")
+	binaries, err := takeBinaries(r.cache, s.jobs)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = os.RemoveAll(binaries) }()
-	binaryOf := func(j job) string { return filepath.Join(binaries, j.fileName()+".test") }
+	defer binaries.giveBack()
 
 	results := make([]result, len(s.jobs))
 	started := time.Now()
 	forEach(ctx, s.jobs, runtime.NumCPU(), func(i int, j job) {
 		if j.pkg != "" {
-			results[i] = r.compile(ctx, j, binaryOf(j))
+			results[i] = r.compile(ctx, j, binaries.of(j))
 		}
 	})
 	compiling := time.Since(started)
@@ -57,13 +56,13 @@ func (r *runner) runStage(ctx context.Context, s stage) ([]result, error) {
 		case j.pkg == "":
 			results[i] = r.runCommand(j, r.command(ctx, "make", strings.Fields(j.makeArguments)...))
 		case !results[i].failed():
-			results[i] = r.runTests(ctx, j, binaryOf(j), j.fileName())
+			results[i] = r.runTests(ctx, j, binaries.of(j), j.fileName())
 		}
 		r.printf("%s\n", results[i].progressLine())
 	})
 	forEach(ctx, s.jobs, 1, func(i int, j job) {
 		if s.rerunSetup {
-			r.rerunAfterSetupTimeouts(ctx, &results[i], binaryOf(j))
+			r.rerunAfterSetupTimeouts(ctx, &results[i], binaries.of(j))
 		}
 	})
 	r.printf("== %s, of which %s to compile tests\n", time.Since(started).Round(time.Second), compiling.Round(time.Second))

@@ -55,7 +55,7 @@ func TestReportOfAStage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			got := endOfReport(t, c.source)
+			got := endOfReport(t, t.TempDir(), c.source)
 			for _, want := range c.want {
 				if !strings.Contains(got, want) {
 					t.Errorf("the report lacks %q:\n%s", want, got)
@@ -65,9 +65,25 @@ func TestReportOfAStage(t *testing.T) {
 	}
 }
 
-func endOfReport(t *testing.T, source string) string {
+func TestACachedBinaryRunsOnlyIfItIsUpToDate(t *testing.T) {
+	cache := t.TempDir()
+	for _, step := range []struct{ body, want string }{
+		{``, "1 passed, 0 failed"},
+		{`missing()`, "undefined: missing"},
+		{`t.Error("the new code ran")`, "the new code ran"},
+	} {
+		if got := endOfReport(t, cache, "func TestA(t *testing.T) {"+step.body+"}"); !strings.Contains(got, step.want) {
+			t.Errorf("the report lacks %q:\n%s", step.want, got)
+		}
+		if kept, _ := os.ReadDir(cache); len(kept) != 1 || kept[0].Name() != "sample.test" {
+			t.Errorf("the cache holds %v, want only sample.test", kept)
+		}
+	}
+}
+
+func endOfReport(t *testing.T, cache, source string) string {
 	t.Helper()
-	r := &runner{root: t.TempDir(), logs: "build/logs", out: io.Discard, skipsFail: true}
+	r := &runner{root: t.TempDir(), logs: "build/logs", cache: cache, out: io.Discard, skipsFail: true}
 	if err := os.Mkdir(filepath.Join(r.root, "sample"), 0o700); err != nil {
 		t.Fatal(err)
 	}

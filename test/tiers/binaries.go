@@ -1,0 +1,54 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+)
+
+// binaries holds the test binaries of one stage in a folder that no other run uses.
+//
+// Linking takes a quarter of the time of `make test`, and Go does not cache it. But Go skips it if the output file is up to date. So a
+// run takes the binaries that the last run has left in a cache, lets Go check or replace them, and returns them afterwards. The files
+// are moved, not shared, so that two checkouts can run their tests at the same time.
+type binaries struct {
+	cache  string
+	folder string
+	jobs   []job
+}
+
+// binaryCache returns the folder in which test binaries stay between runs. They take some gigabytes.
+func binaryCache(root string) string {
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		return filepath.Join(root, "build", "test-binaries")
+	}
+	return filepath.Join(cache, "headgate", "test-binaries")
+}
+
+func takeBinaries(cache string, jobs []job) (*binaries, error) {
+	if err := os.MkdirAll(cache, 0o755); err != nil {
+		return nil, err
+	}
+	folder, err := os.MkdirTemp(cache, "in-use-")
+	if err != nil {
+		return nil, err
+	}
+	b := &binaries{cache: cache, folder: folder, jobs: jobs}
+	b.move(cache, folder)
+	return b, nil
+}
+
+// of returns the path of a job's binary. The file may be missing or outdated until the job is compiled.
+func (b *binaries) of(j job) string { return filepath.Join(b.folder, j.fileName()+".test") }
+
+func (b *binaries) giveBack() {
+	b.move(b.folder, b.cache)
+	_ = os.RemoveAll(b.folder)
+}
+
+func (b *binaries) move(from, to string) {
+	for _, j := range b.jobs {
+		name := filepath.Base(b.of(j))
+		_ = os.Rename(filepath.Join(from, name), filepath.Join(to, name)) // Go links a missing binary again
+	}
+}
