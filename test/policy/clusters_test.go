@@ -22,6 +22,7 @@ func TestSeveralClusters(t *testing.T) {
 	d.Start()
 	t.Run("the response cache", func(t *testing.T) { clusterHeaderSkipsTheCache(d.site(t)) })
 	t.Run("authentication", func(t *testing.T) { clusterHeaderSkipsNoCheck(d.site(t)) })
+	t.Run("failed test requests", func(t *testing.T) { clusterHeaderEjectsNoEndpoint(d.site(t)) })
 	t.Run("a shift", func(t *testing.T) { clusterDrainsAfterAShift(d.site(t)) })
 }
 
@@ -61,6 +62,28 @@ func clusterHeaderSkipsNoCheck(s *site) {
 	if got := asked.Load(); got != 4 {
 		s.t.Errorf("the server was asked %d times, want once for the plain requests and once for each of the three tests", got)
 	}
+}
+
+// An administrator tests a cluster while it is half built. That must not keep its share from it after the repair.
+func clusterHeaderEjectsNoEndpoint(s *site) {
+	s.backend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/broken" {
+			panic(http.ErrAbortHandler)
+		}
+		w.Header().Set("Connection", "close")
+	}))
+	s.ingress("web", "/", "")
+	s.await(get("/"), "200")
+	ejects := func(header ...string) bool {
+		for range 5 {
+			s.expect(get("/broken", header...), "502")
+		}
+		return strings.Contains(s.Output("backends", s.namespace+"/web"), "ejected for")
+	}
+	if ejects(toBlue) {
+		s.t.Error("failed test requests have ejected the endpoint")
+	}
+	product.Until(s.t, "other failed requests eject the endpoint", func() bool { return ejects() })
 }
 
 func clusterDrainsAfterAShift(s *site) {

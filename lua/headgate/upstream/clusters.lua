@@ -111,6 +111,7 @@ function _M.attach(upstream, decoded, previous, new_algorithm, o)
     self.sticky = sticky.new(decoded, upstream, self.choice, before.sticky, o)
     self.jar = self.sticky.jar -- the canary filter asks the affinity for it
 
+    upstream.runtime.is_test = function() return self:tested() ~= nil end
     upstream.clusters = self
     upstream.affinity = self
     upstream.ready = self.choice

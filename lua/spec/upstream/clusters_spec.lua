@@ -195,6 +195,19 @@ describe("several clusters", function()
         end
     end)
 
+    it("keep the share of a cluster whose tries failed only for test requests", function()
+        for ip, share in pairs({ [TESTER] = 50, [STRANGER] = 0 }) do
+            local g = gateway({})
+            g.push(cluster("blue", 100, 1), cluster("green", 0, 1))
+            for _ = 1, 5 do
+                g.request({ header = "green", ip = ip })
+                g.upstream.runtime:failed("green:1", 502, "-", "")
+            end
+            g.push(cluster("blue", 50, 1), cluster("green", 50, 1))
+            assert.near(share, g.spread(100).green or 0, 2)
+        end
+    end)
+
     it("have no endpoints if all are at weight 0, except for a test", function()
         local g = gateway({})
         g.push(cluster("blue", 100, 0), cluster("green", 0, 2))

@@ -45,8 +45,6 @@ func (s *scenario) addGreenWithWrongKubeconfig() {
 // emptyGreen scales green down to no pods while it has half of the traffic. An empty cluster must not keep its share.
 func (s *scenario) emptyGreen() {
 	s.shift("green=50")
-	// The first test requests may have reached a new companion before kube-proxy served it. That ejects its endpoints for some seconds.
-	s.awaitPods(s.ingress, green)
 	s.expectBoth(s.targets()...)
 	pods := s.labs[green].Pods()
 	evictAll(pods, func() {

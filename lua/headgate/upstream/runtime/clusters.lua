@@ -112,6 +112,7 @@ function _M.update(runtime, pushed)
         peer.cluster = nil
     end
     runtime.clusters = pushed and group_peers(runtime, pushed.shares)
+    runtime.is_test = nil -- upstream/clusters.lua sets it again
     for name, method in pairs(methods) do
         runtime[name] = pushed and method
     end

@@ -169,6 +169,14 @@ local function count_failure(self, p)
     end
 end
 
+--- Count a failed try of a client's request. An administrator's test of a half-built cluster does
+-- not count: its ejections would keep traffic away for minutes after the cluster was repaired.
+local function count_failed_try(self, p)
+    if not (self.is_test and self.is_test()) then
+        count_failure(self, p)
+    end
+end
+
 --- The mark of a request says where it is counted: "" nowhere, "+" in the upstream, and then the
 -- address of its peer.
 local function read_mark(mark)
@@ -209,7 +217,7 @@ function runtime:failed(address, status, header_time, mark)
     end
     local p = known[address or ""]
     if p and is_failure(self, status, header_time) and not lacked_port(self, p, status) then
-        count_failure(self, p)
+        count_failed_try(self, p)
         if self.observer then
             self.observer:observe(p, 0, true)
         end
@@ -260,7 +268,7 @@ local function record_outcome(self, p, status, get)
     local seconds = (observer or p.watched)
         and tonumber(last_of(get("upstream_response_time")) or "")
     if failed then
-        count_failure(self, p)
+        count_failed_try(self, p)
     elseif header_time then
         count_success(self, p, (seconds or header_time) - header_time)
     elseif status == CLIENT_CLOSED then
