@@ -124,12 +124,19 @@ func (c conf) globalCompression(w *writer) {
 // An ssl_conf_command in an included file comes later in nginx.conf, and replaces this one.
 const tls13Ciphers = "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256"
 
+// hasCipherList reports whether anybody has chosen ciphers. The list of a single host counts, too, because the order for TLS 1.3 is
+// set once for all hosts.
+func (c conf) hasCipherList() bool {
+	return c.http.TLS.Ciphers != model.DefaultHTTP().TLS.Ciphers ||
+		slices.ContainsFunc(c.hostTLS.servers, func(s tlsServer) bool { return s.List != "" })
+}
+
 func (c conf) tls(w *writer) {
 	t := c.http.TLS
 	w.directive("ssl_protocols", asNames(t.Protocols)...)
 	w.lines("ssl_prefer_server_ciphers on;")
 	w.directive("ssl_ciphers", name(t.Ciphers))
-	if t.Ciphers == model.DefaultHTTP().TLS.Ciphers {
+	if !c.hasCipherList() {
 		w.lines("ssl_conf_command Ciphersuites " + tls13Ciphers + ";")
 	}
 	w.directive("ssl_ecdh_curve", name(t.Curves))

@@ -200,6 +200,9 @@ func TestCiphersOfOneHost(t *testing.T) {
 			t.Errorf("%s chose %s", host, tls.CipherSuiteName(got))
 		}
 	}
+	if got := g.overTLS(tlsClient{version: tls.VersionTLS13}, "only.test", 200).state.CipherSuite; got != tls.TLS_AES_256_GCM_SHA384 {
+		t.Errorf("with TLS 1.3, a host with its own ciphers chose %s instead of OpenSSL's default", tls.CipherSuiteName(got))
+	}
 	g.overTLS(offering(cbc), "usual.test", 0)
 	g.overTLS(offering(gcm), "only.test", 0)
 	if chain := g.overTLS(offering(cbc), "only.test", 200).state.PeerCertificates; len(chain) == 0 || chain[0].Subject.CommonName != "own" {
