@@ -78,17 +78,18 @@ func renderPages(all results, readme string) (map[string]string, error) {
 // "1,371 | 700, **missed**".
 func functions(all results) template.FuncMap {
 	return template.FuncMap{
-		"value":   all.value,
-		"version": all.version,
-		"bars":    all.bars,
-		"digits":  formatNumber,
-		"divide":  func(a, b float64) float64 { return a / b },
-		"min":     math.Min,
-		"max":     math.Max,
-		"named":   all.named,
-		"inCell":  strings.NewReplacer("|", `\|`).Replace,
-		"atMost":  atMost,
-		"atLeast": atLeast,
+		"value":    all.value,
+		"version":  all.version,
+		"bars":     all.bars,
+		"digits":   formatNumber,
+		"divide":   func(a, b float64) float64 { return a / b },
+		"distance": func(a, b float64) float64 { return math.Abs(a - b) },
+		"min":      math.Min,
+		"max":      math.Max,
+		"named":    all.named,
+		"inCell":   strings.NewReplacer("|", `\|`).Replace,
+		"atMost":   atMost,
+		"atLeast":  atLeast,
 	}
 }
 

@@ -11,7 +11,7 @@ type Metrics struct {
 	// Prometheus metrics, read-only, under /metrics; "" turns them off.
 	Listen string `mapstructure:"listen" default:"127.0.0.1:9790" values:"loopback address:port" change:"restart" show:"plain" perHost:"true"`
 
-	// Count requests by host, Ingress, service, method and status, with their times (headgate_proxy_…). This costs the proxy about 4 %
+	// Count requests by host, Ingress, service, method and status, with their times (headgate_proxy_…). This costs the proxy a few percent
 	// of CPU per request. Nothing is counted if metrics.listen and metrics.remote.listen are empty.
 	Requests bool `mapstructure:"requests" default:"true"`
 
