@@ -101,7 +101,7 @@ func hungPodIsEjected(s *site, clientsAbort bool) {
 		}
 	})
 	hung.ignoresProbes.Store(true)
-	s.ingressAnnotations = `nginx.ingress.kubernetes.io/proxy-read-timeout: "3600"`
+	s.ingressAnnotations = waitAnHour
 	s.serve("", hung, s.pod(respond), s.pod(respond))
 	began := time.Now()
 	product.Until(s.t, "the hung pod is ejected", func() bool {

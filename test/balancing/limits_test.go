@@ -93,7 +93,7 @@ func abortedStreamFreesItsCapacity(s *site) {
 		_ = http.NewResponseController(w).Flush()
 		s.hang(w, r)
 	})
-	s.ingressAnnotations = `nginx.ingress.kubernetes.io/proxy-read-timeout: "3600"`
+	s.ingressAnnotations = waitAnHour
 	s.serve(limit(1, 1), p)
 	c := s.client()
 	c.send("/")
@@ -147,7 +147,7 @@ func TestLimitsHoldAfterEightReloads(t *testing.T) {
 	g := startGateway(t, 40, "")
 	g.loadProfiles(t) // a ninth reload would end the oldest workers
 	sockets := g.site(t, "sockets")
-	sockets.ingressAnnotations = `nginx.ingress.kubernetes.io/proxy-read-timeout: "3600"`
+	sockets.ingressAnnotations = waitAnHour
 	sockets.serve("", sockets.pod(acceptWebSocket))
 	for range 8 {
 		for _, c := range sockets.clients(3 * g.workers / 2) {

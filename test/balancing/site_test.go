@@ -20,10 +20,11 @@ import (
 // acceptsPerTurn is how many connections an nginx worker accepts before the next worker gets its turn.
 const acceptsPerTurn = 16
 
-// These annotations change nginx.conf when a route uses them for the first time.
+// These annotations can change nginx.conf when a route uses them for the first time.
 const (
 	retryOn503    = "nginx.ingress.kubernetes.io/proxy-next-upstream: error http_503"
 	streamUploads = `nginx.ingress.kubernetes.io/proxy-request-buffering: "off"`
+	waitAnHour    = `nginx.ingress.kubernetes.io/proxy-read-timeout: "3600"`
 )
 
 type gateway struct {
@@ -43,14 +44,17 @@ func startGateway(t *testing.T, workers int, settings string) *gateway {
 	return g
 }
 
-// loadProfiles serves a route for each annotation of the scenarios that needs a reload, so that the scenarios cause none.
+// loadProfiles serves a route for each annotation and policy of the scenarios that can need a reload, so that the scenarios cause none.
 func (g *gateway) loadProfiles(t *testing.T) {
-	for name, annotations := range map[string]string{"retry-profile": retryOn503, "upload-profile": streamUploads} {
+	profiles := map[string]string{"retry-profile": retryOn503, "upload-profile": streamUploads, "slow-profile": waitAnHour}
+	for name, annotations := range profiles {
 		s := g.site(t, name)
 		s.ingressAnnotations = annotations
 		s.write("", s.pod(respond))
 	}
-	g.Settle(t)
+	guarded := g.site(t, "breaker-profile")
+	guarded.addBreaker()
+	guarded.serve("", guarded.pod(respond))
 }
 
 // reload starts a new generation of workers.
