@@ -3,6 +3,15 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"strings"
+	"time"
+)
+
+const (
+	// inUsePrefix starts the name of each run's folder in the cache.
+	inUsePrefix = "in-use-"
+	// abandonedAfter is far longer than any stage takes.
+	abandonedAfter = 24 * time.Hour
 )
 
 // binaries holds the test binaries of one stage in a folder that no other run uses.
@@ -29,13 +38,26 @@ func takeBinaries(cache string, jobs []job) (*binaries, error) {
 	if err := os.MkdirAll(cache, 0o755); err != nil {
 		return nil, err
 	}
-	folder, err := os.MkdirTemp(cache, "in-use-")
+	removeAbandoned(cache)
+	folder, err := os.MkdirTemp(cache, inUsePrefix)
 	if err != nil {
 		return nil, err
 	}
 	b := &binaries{cache: cache, folder: folder, jobs: jobs}
 	b.move(cache, folder)
 	return b, nil
+}
+
+// removeAbandoned removes the folders of runs that were killed before they could return their binaries. After an error, the next run
+// tries again.
+func removeAbandoned(cache string) {
+	entries, _ := os.ReadDir(cache)
+	for _, entry := range entries {
+		info, err := entry.Info()
+		if err == nil && strings.HasPrefix(entry.Name(), inUsePrefix) && time.Since(info.ModTime()) > abandonedAfter {
+			_ = os.RemoveAll(filepath.Join(cache, entry.Name()))
+		}
+	}
 }
 
 // of returns the path of a job's binary. The file may be missing or outdated until the job is compiled.

@@ -1,0 +1,32 @@
+package main
+
+import (
+	"os"
+	"testing"
+	"time"
+)
+
+func TestOnlyTheBinariesOfAKilledRunAreRemoved(t *testing.T) {
+	cache := t.TempDir()
+	startRun := func() (folder string) {
+		b, err := takeBinaries(cache, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return b.folder
+	}
+	killed, running := startRun(), startRun()
+	twoDaysAgo := time.Now().AddDate(0, 0, -2)
+	if err := os.Chtimes(killed, twoDaysAgo, twoDaysAgo); err != nil {
+		t.Fatal(err)
+	}
+
+	startRun()
+
+	if _, err := os.Stat(killed); err == nil {
+		t.Error("the folder of the killed run is still there")
+	}
+	if _, err := os.Stat(running); err != nil {
+		t.Errorf("the folder of a run in progress is gone: %v", err)
+	}
+}
