@@ -197,7 +197,12 @@ func (p *dpProxy) end() {
 	_ = p.cmd.Wait()
 	p.control.CloseIdleConnections()
 	log := p.errorLog()
+	stopping := false
 	for line := range strings.Lines(log) {
+		stopping = stopping || strings.Contains(line, fmt.Sprintf("(SIGTERM) received from %d,", os.Getpid()))
+		if stopping && isCausedByFastShutdown(line) {
+			continue
+		}
 		if p.tellsOfKilled(line) || p.diskFills && strings.Contains(line, "No space left on device") {
 			continue
 		}
@@ -209,6 +214,13 @@ func (p *dpProxy) end() {
 	if p.t.Failed() {
 		p.t.Logf("error log:\n%s", log)
 	}
+}
+
+// isCausedByFastShutdown recognises the alerts that SIGTERM itself can cause. In nginx 1.22, a worker that is still draining after a
+// reload reports its open connections as leaked. And the master removes a socket that a worker may be using for its self-test.
+func isCausedByFastShutdown(line string) bool {
+	return strings.Contains(line, " left in connection ") || strings.HasSuffix(line, ": aborting\n") ||
+		strings.Contains(line, "/retry.sock failed (2: ")
 }
 
 // tellsOfKilled recognises nginx's alert of a worker that the test itself killed.

@@ -6,6 +6,7 @@ import (
 	"bufio"
 	"bytes"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -540,7 +541,14 @@ func TestWebSocketOutlivesPushes(t *testing.T) {
 	p.push()
 	echo("after its peer left")
 	p.reload()
+	product.Until(t, "all old workers are draining", func() bool {
+		return strings.Count(p.errorLog(), "gracefully shutting down") >= p.model.Settings.WorkerProcesses
+	})
 	echo("after a reload")
+	p.end()
+	if _, err := r.ReadByte(); !errors.Is(err, io.EOF) {
+		t.Errorf("after nginx has stopped, reading from the tunnel returns %v, want EOF", err)
+	}
 }
 
 // TestAccessLogHoldsNoQueries: tokens and codes travel in queries; the log must not keep them.
