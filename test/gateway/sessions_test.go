@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"headgate/cmd/headgate/echo"
@@ -13,7 +15,11 @@ import (
 
 // secondPod adds an echo to a Service.
 func (s *site) secondPod(service, name string) *httptest.Server {
-	server := httptest.NewServer(echo.Handler{Name: name})
+	return s.addPod(service, name, echo.Handler{Name: name})
+}
+
+func (s *site) addPod(service, name string, handler http.Handler) *httptest.Server {
+	server := httptest.NewServer(handler)
 	s.t.Cleanup(server.Close)
 	s.apply("pod-"+name, fmt.Sprintf(`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: %s, labels: {kubernetes.io/service-name: %s}},
  addressType: IPv4, ports: [{name: main, port: %d}], endpoints: [{addresses: [127.0.0.1]}]}`, name, service, server.Listener.Addr().(*net.TCPAddr).Port))
@@ -76,4 +82,37 @@ func TestSessionPersistence(t *testing.T) {
 	}
 	s.apply("service-old", "{apiVersion: v1, kind: Service, metadata: {name: old}, spec: {ports: [{name: other, port: 80}]}}")
 	s.await(sessions["old"][0], "new")
+}
+
+// A pod that has closed an idle keepalive connection is still healthy, and still holds the client's session.
+func TestSessionPersistsAfterADroppedConnection(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.gateway()
+	s.echoes("shop")
+	var usedConnections sync.Map
+	var dropped atomic.Int32
+	s.addPod("shop", "dropping", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, used := usedConnections.LoadAndDelete(r.RemoteAddr); used {
+			dropped.Add(1)
+			panic(http.ErrAbortHandler) // closes the connection without a response
+		}
+		usedConnections.Store(r.RemoteAddr, true)
+		echo.Handler{Name: "dropping"}.ServeHTTP(w, r)
+	}))
+	s.apply("route", fmt.Sprintf(`{kind: HTTPRoute, metadata: {name: shop}, spec: {parentRefs: [{name: edge}], rules: [
+ {%[1]s, matches: [{path: {value: /plain}}]},
+ {%[1]s, matches: [{path: {value: /retry}}], retry: {attempts: 1}}]}}`,
+		"backendRefs: [{name: shop, port: 80}], sessionPersistence: {type: Header, sessionName: X-Session}"))
+
+	for _, url := range []string{"http://a.test/plain", "http://a.test/retry"} {
+		token := s.await(request{url: url}, "dropping").header.Get("X-Session")
+		dropped.Store(0)
+		for range 10 {
+			s.expect(request{url: url, header: []string{"X-Session: " + token}}, "dropping")
+		}
+		if dropped.Load() == 0 {
+			t.Errorf("%s: the proxy has reused no connection", url)
+		}
+	}
 }

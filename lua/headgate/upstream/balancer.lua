@@ -421,8 +421,8 @@ function _M.new(o)
 
     --- Did the last try break on a kept connection before a byte of an answer? Its peer had closed
     -- or forgotten that connection, which says nothing of the peer's health.
-    -- @tparam number before how many tries of the request did so
-    local function was_dropped(failure, status, before)
+    local function was_dropped(failure, status)
+        local before = (ngx.ctx.headgate_dropped or NONE_DROPPED).tries
         if failure ~= "failed" or status ~= BAD_GATEWAY or before >= DROPPED_TRIES
             or (get("upstream_bytes_received") or ""):match("(%d+)%D*$") ~= "0" then
             return false
@@ -458,10 +458,9 @@ function _M.new(o)
         return set(runtime, peer, mark)
     end
 
-    local function again(upstream, failure, status, final)
+    local function again(upstream, failure, status, last_dropped, final)
         local runtime, tried, last, tries = upstream.runtime, _M.tried(get("upstream_addr"))
         local dropped = ngx.ctx.headgate_dropped or NONE_DROPPED
-        local last_dropped = was_dropped(failure, status, dropped.tries)
         local mark = runtime:failed(not last_dropped and last or nil, status,
             get("upstream_header_time"), get("headgate_peer") or "")
         if final then
@@ -474,7 +473,8 @@ function _M.new(o)
             ngx.ctx.headgate_dropped = {
                 tries = dropped.tries + 1, unsent = dropped.unsent + (last_unsent and 1 or 0),
             }
-            if upstream.clusters then -- a dropped connection is no reason to leave a cluster
+            -- A dropped connection is no reason to leave a session's peer, or a cluster.
+            if upstream.affinity then
                 tried = tries > dropped.tries + 1 and tried or {}
                 tried[last] = nil
             end
@@ -546,12 +546,13 @@ function _M.new(o)
             return
         end
         local failure, status = api.get_last_failure()
+        local dropped = failure and was_dropped(failure, status)
         local final
         if policy_tries.used then
-            upstream, final = policy_tries.balance(upstream, failure)
+            upstream, final = policy_tries.balance(upstream, failure, dropped)
         end
         if failure then
-            return again(upstream, failure, status, final)
+            return again(upstream, failure, status, dropped, final)
         end
         return first(upstream)
     end

@@ -18,6 +18,14 @@ local BODIES = { [BAD_GATEWAY] = "502 Bad Gateway\n", [GATEWAY_TIMEOUT] = "504 G
 local NOT_IDEMPOTENT = { POST = true, PATCH = true, LOCK = true }
 local JITTER = 0.25
 
+--- Every upstream with several clusters has an affinity, even if it has no sessions.
+local function is_sticky(upstream)
+    if upstream.clusters then
+        return upstream.clusters.has_sessions
+    end
+    return upstream.affinity ~= nil
+end
+
 --- @tparam table o ngx; get: reads variables of nginx; get_request: of resty.core.base; place: see
 --   handover.lua; state; tls: pushed settings, built by tls.lua; sessions; now; random;
 --   closed: see ffi/connection.lua
@@ -122,15 +130,18 @@ function _M.new(o)
     end
 
     --- The balancer phase is about to pick a peer.
+    -- @tparam boolean|nil dropped the last try has used a keepalive connection that was closed
     -- @treturn table the upstream to pick from
     -- @treturn boolean|nil true if a try has failed that only retry() may repeat
-    function self.balance(upstream, failure)
+    function self.balance(upstream, failure, dropped)
         local d = requests[place()]
         if not d then
             return upstream
         end
         d.runtime = upstream.runtime
-        if failure and d.retries and sent() then
+        -- retry() would choose another peer, but a dropped connection must not move a session.
+        local keeps_peer = dropped and (d.bound or is_sticky(upstream))
+        if failure and d.retries and sent() and not keeps_peer then
             return upstream, true
         end
         begin_try(d)

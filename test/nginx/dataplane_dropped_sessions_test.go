@@ -1,0 +1,43 @@
+package nginx_test
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/gateway/model"
+)
+
+// A pod that has closed an idle keepalive connection is still healthy, and still holds the client's session.
+func TestSessionStaysAfterADroppedConnection(t *testing.T) {
+	t.Parallel()
+	for name, upstream := range map[string]*model.Upstream{
+		"balanced cookie":   {Cookie: &model.Cookie{}},
+		"persistent cookie": {Cookie: &model.Cookie{Persistent: true, ChangeOnFailure: true}},
+		"client IP":         {ClientIP: time.Hour},
+		"hash":              {Algorithm: model.ConsistentHash, Hash: []model.HashPart{{Kind: model.HashArgument, Name: "user"}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			pods := []*dpWirePeer{dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpAnswers)}
+			upstream.Peers = dpWirePeers(pods...)
+			p := dpServeUpstream(t, upstream, dpPatient(3))
+			p.awaitRetryProbe()
+			p.only(p.workerPIDs()[0], func() {
+				request := dpRequest{host: "a.test", path: "/?user=1"}
+				cookie, _, _ := strings.Cut(p.do(request).header.Get("Set-Cookie"), ";")
+				request.header = map[string]string{"Cookie": cookie}
+				for _, pod := range pods {
+					pod.forgotten.Add(1)
+				}
+				if got := p.do(request); got.status != http.StatusOK || got.header.Get("Set-Cookie") != "" {
+					t.Errorf("the second response has the status %d and the headers %v", got.status, got.header)
+				}
+			})
+			if requests := []int64{pods[0].requests.Load(), pods[1].requests.Load()}; slices.Max(requests) != 2 {
+				t.Errorf("the pods got %v requests, but one of them should get both", requests)
+			}
+		})
+	}
+}
