@@ -25,8 +25,9 @@ func newClustersWaitCommand() *cobra.Command {
 		Use:   "wait CLUSTER",
 		Short: "Wait until no host sends traffic to a cluster",
 		Long: `wait returns when a cluster has drained on all hosts of the group, so that you can shut it down. Until then, it prints
-what is left: requests in flight, WebSockets, TCP connections, UDP flows, and recent requests of sticky sessions. Idle
-keepalive connections and health checks do not count. A host that cannot be asked does not count as drained.
+what is left: requests in flight, WebSockets, TCP connections, UDP flows, and recent requests of sticky sessions. Last,
+it waits for the proxy's idle keepalive connections to time out, which takes a minute by default. Health checks do not
+count. A host that cannot be asked does not count as drained.
 
 It fails at once if the cluster still has a share of the traffic, or is the home and serves some Services alone.
 
@@ -61,7 +62,7 @@ Exit codes:
 // so the cluster must be drained in two in a row.
 func awaitClusterDrain(cmd *cobra.Command, timeout time.Duration, ask func() (clusters.Drain, error)) (clusters.Drain, error) {
 	deadline := time.Now().Add(timeout)
-	last, err := ask() // not printed, because it still counts the idle keepalive connections
+	last, err := ask() // not printed, because it still counts the idle keepalive connections as busy
 	if err != nil {
 		return last, err
 	}

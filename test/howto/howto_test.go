@@ -51,10 +51,11 @@ func TestPages(t *testing.T) {
 	if len(files) == 0 {
 		t.Fatalf("no pages in %s: %v", pagesDir, err)
 	}
-	groups := append(slices.Clone(sharedClusters), []string{quickStart})
+	// The slowest pages start first. Replacing a cluster waits a minute for its idle connections to end.
+	groups := append(slices.Clone(sharedClusters), []string{quickStart}, []string{"replace-a-cluster"})
 	for _, file := range files {
 		name := strings.TrimSuffix(filepath.Base(file), ".md")
-		if !slices.Contains(slices.Concat(sharedClusters...), name) {
+		if !slices.Contains(slices.Concat(groups...), name) {
 			groups = append(groups, []string{name})
 		}
 	}

@@ -150,8 +150,8 @@ func TestSessionsStayInTheirCluster(t *testing.T) {
 	}
 }
 
-// `headgate clusters wait` subtracts the idle connections that the workers list from the sockets that the kernel lists.
-func TestOnlyBusyConnectionsKeepAClusterInUse(t *testing.T) {
+// `headgate clusters wait` gets the sockets from the kernel, and learns from the workers which of them are idle.
+func TestWorkersReportTheirIdleConnections(t *testing.T) {
 	t.Parallel()
 	blue := podsOf(t, "blue", 1)
 	p := afServe(t, twoClusters(blue, nil, model.ClusterShare{}))

@@ -12,7 +12,8 @@ import (
 // Blue is the folder of manifests. Green cannot be read, so it has no endpoints.
 const clusterSettings = cacheSettings + `
 clusters: [{name: blue, home: true}, {name: green, kubeconfig: /nonexistent/green, namespaces: ["*"]}]
-clusterTestNetworks: [127.0.0.1/32]`
+clusterTestNetworks: [127.0.0.1/32]
+upstreamKeepAlive: {timeout: 5s}`
 
 const toBlue, toGreen = "Headgate-Cluster: blue", "Headgate-Cluster: green"
 
@@ -117,5 +118,5 @@ func clusterDrainsAfterAShift(s *site) {
 		return strings.Contains(got, "open requests and connections: 1; requests of sticky sessions")
 	})
 	stream.Body.Close()
-	prints("has drained on all hosts", "clusters", "wait", "blue", "--session-idle=0", "--timeout=30s")
+	prints("has drained on all hosts", "clusters", "wait", "blue", "--session-idle=0", "--timeout=90s")
 }

@@ -228,7 +228,7 @@ export interface Operations {
     };
     response: AcmeImportResult;
   };
-  /** What each host still has in a cluster. Idle keepalive connections count until a second after the first call. */
+  /** What each host still has in a cluster. Idle keepalive connections count as busy until a second after the first call. */
   getClusterDrain: {
     method: "GET";
     path: "/clusters/{name}/drain";
@@ -999,6 +999,7 @@ export interface ClustersHostDrain {
   name: string;
   left?: string[];
   connections: number;
+  idleConnections: number;
   kernelConnections: number;
   lastRequestSeconds?: number;
   lastSessionSeconds?: number;

@@ -43,6 +43,9 @@ type HostDrain struct {
 	Left []string `json:"left,omitempty"`
 	// Connections counts the requests in flight, the WebSockets and the connections of the stream process.
 	Connections int `json:"connections"`
+	// IdleConnections counts the proxy's idle keepalive connections. They must end before the cluster does: if another cluster takes
+	// over its pod addresses, the proxy would reuse a dead connection, and a POST would fail.
+	IdleConnections int `json:"idleConnections"`
 	// KernelConnections counts the connections and UDP flows that the kernel forwards.
 	KernelConnections uint64 `json:"kernelConnections"`
 	// LastRequest is how many seconds ago a request went to the cluster. LastSession is the same for requests of sticky sessions.
@@ -59,7 +62,7 @@ type drainInput struct {
 
 func (m *Manager) drainOperation() api.Operation {
 	return api.Read("getClusterDrain", "GET /clusters/{name}/drain",
-		"What each host still has in a cluster. Idle keepalive connections count until a second after the first call.", m.drain)
+		"What each host still has in a cluster. Idle keepalive connections count as busy until a second after the first call.", m.drain)
 }
 
 func (m *Manager) drain(ctx context.Context, in drainInput) (Drain, error) {
@@ -179,6 +182,9 @@ func judgeDrain(cluster string, hosts []HostDrain, sessionIdle time.Duration) Dr
 			h.Left = append(h.Left, fmt.Sprintf("requests of sticky sessions in the last %s", sessionIdle))
 		} else if within(h.LastRequest, recentRequest) {
 			h.Left = append(h.Left, fmt.Sprintf("requests in the last %s", recentRequest))
+		}
+		if h.IdleConnections > 0 && len(h.Left) == 0 { // they are not worth a mention while clients are left
+			h.Left = append(h.Left, "idle keepalive connections, which end after upstreamKeepAlive.timeout")
 		}
 		d.Drained = d.Drained && len(h.Left) == 0
 		d.Hosts = append(d.Hosts, h)

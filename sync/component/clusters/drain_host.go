@@ -86,7 +86,7 @@ func backendAddresses(run *component.Sync, c *snapshot.Cluster) map[netip.AddrPo
 	return addresses
 }
 
-// countSockets counts the connections of nginx and the stream process, without nginx's idle keepalive connections.
+// countSockets counts the busy and the idle connections of nginx and the stream process.
 func (m *Manager) countSockets(ctx context.Context, h *HostDrain, served *model.Model, name string, to map[netip.AddrPort]bool) error {
 	activity, err := m.host.Proxy.ClusterActivity(ctx, name)
 	if err != nil {
@@ -106,6 +106,8 @@ func (m *Manager) countSockets(ctx context.Context, h *HostDrain, served *model.
 		for _, c := range open {
 			if transport == model.UDP || !activity.Idle[luapush.Connection{LocalPort: c.LocalPort, Remote: c.Remote}] {
 				h.Connections++
+			} else {
+				h.IdleConnections++
 			}
 		}
 	}

@@ -23,6 +23,8 @@ func TestOneHostKeepsAClusterFromDraining(t *testing.T) {
 		"connections in the kernel: 1":     {KernelConnections: 1},
 		"requests in the last 3s":          {LastRequest: new(0.0)},
 		"requests of sticky sessions in the last 1m0s": {LastRequest: new(59.0), LastSession: new(59.0)},
+
+		"idle keepalive connections, which end after upstreamKeepAlive.timeout": {IdleConnections: 1},
 	} {
 		d := judgeDrain("blue", []HostDrain{host, {}}, time.Minute)
 		if got := strings.Join(d.Hosts[0].Left, "; "); got != want || d.Drained != (want == "") {

@@ -4,6 +4,7 @@ package replacement
 
 import (
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -191,7 +192,7 @@ func (s *scenario) drainBlue() {
 	}
 	s.closeConversations(blue)
 	s.sessions = slices.DeleteFunc(s.sessions, func(session session) bool { return session.with.Cluster == blue })
-	s.run(s.hosts[1], "clusters", "wait", blue, "--session-idle", "1s", "--timeout", "90s")
+	s.run(s.hosts[1], "clusters", "wait", blue, "--session-idle", "1s", "--timeout", "100s")
 }
 
 // deleteBlue ends with the configuration of a single cluster. The pod network is free then, so the hosts reach green's pods by routes.
@@ -204,6 +205,12 @@ func (s *scenario) deleteBlue() {
 	for _, host := range s.hosts {
 		s.awaitRouted(host, green)
 		s.awaitHealthy(host)
+	}
+	// Green's pods have the addresses that blue's had. A POST is not retried, so it fails if a connection to blue is still pooled.
+	for _, host := range s.hosts {
+		to := s.ingress.through(host)
+		to.method = http.MethodPost
+		s.sample(to, smallSample)
 	}
 	s.publishNewHostname(green, "green-alone.example.com")
 	s.expectOnly(green)

@@ -1,6 +1,7 @@
 package replacement
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
@@ -24,6 +25,8 @@ type target struct {
 	perConnection bool
 	// cluster, if set, is sent in the header that selects a cluster.
 	cluster string
+	// method replaces GET, if it is set.
+	method  string
 	cookies http.CookieJar
 }
 
@@ -40,7 +43,7 @@ func (s *site) loadConfig(to target) load.Config {
 		Wrap: func(transport *http.Transport) http.RoundTripper {
 			transport.DisableKeepAlives = transport.DisableKeepAlives || to.perConnection
 			transport.TLSClientConfig.VerifyConnection = to.verifyCertificate
-			return selectingTransport{Transport: transport, cluster: to.cluster}
+			return targetTransport{Transport: transport, to: to}
 		},
 	}
 }
@@ -52,16 +55,17 @@ func (to target) verifyCertificate(state tls.ConnectionState) error {
 	return nil
 }
 
-// selectingTransport adds the header that selects a cluster, unless cluster is empty.
-type selectingTransport struct {
+// targetTransport gives each request the target's method, and the header that selects its cluster.
+type targetTransport struct {
 	*http.Transport
-	cluster string
+	to target
 }
 
-func (t selectingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	if t.cluster != "" {
-		r = r.Clone(r.Context())
-		r.Header.Set(model.ClusterHeader, t.cluster)
+func (t targetTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	r = r.Clone(r.Context())
+	r.Method = cmp.Or(t.to.method, r.Method)
+	if t.to.cluster != "" {
+		r.Header.Set(model.ClusterHeader, t.to.cluster)
 	}
 	return t.Transport.RoundTrip(r)
 }
@@ -79,7 +83,7 @@ func (s *site) newClient(to target) *http.Client {
 func (s *site) get(client *http.Client, to target) (pod lab.Answer, err error) {
 	response := load.Get(s.t.Context(), client, to.url)
 	if response.Err != nil || response.Status != http.StatusOK {
-		return pod, fmt.Errorf("GET at %s: %s", to.address, response)
+		return pod, fmt.Errorf("request to %s: %s", to.address, response)
 	}
 	err = json.Unmarshal([]byte(response.Body), &pod)
 	return pod, err
