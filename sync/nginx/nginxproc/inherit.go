@@ -163,10 +163,8 @@ func (l *listeners) close() {
 // replaceOrphans ends the orphans once the new master has a worker that accepts connections. If it gets none, they go on serving. So do its own
 // workers if it dies now.
 func (p *Proxy) replaceOrphans(ctx context.Context, logs *logTails, m process, orphans []process) error {
-	waiting, cancel := context.WithTimeout(ctx, p.cfg.ReloadTimeout)
-	defer cancel()
 	var failed error
-	err := poll(waiting, 5*time.Millisecond, func() bool {
+	err := p.pollMaster(ctx, m, 5*time.Millisecond, func() bool {
 		switch {
 		case !m.alive():
 			failed = errExited

@@ -94,6 +94,13 @@ func readProc(name string) (string, error) {
 	}
 }
 
+// isBusy reports whether a process runs, or waits for a CPU or a disk: its state is R or D.
+func isBusy(pid int) bool {
+	stat, _ := readProc(strconv.Itoa(pid) + "/stat") // a process that has ended is not busy
+	state := stat[strings.LastIndexByte(stat, ')')+1:]
+	return strings.HasPrefix(state, " R") || strings.HasPrefix(state, " D")
+}
+
 // alive reports whether p still runs (and is not another process by now).
 func (p process) alive() bool {
 	now, ok := inspect(p.pid)

@@ -67,7 +67,7 @@ type Config struct {
 	Output string
 	// LogDir is the folder in which a test of a configuration creates missing log files for an nginx of another user; it may be "".
 	LogDir string
-	// ReloadTimeout is how long a worker of the new generation may take to report; 0 means 10 s.
+	// ReloadTimeout is how long a worker of the new generation may take to report; 0 means 10 s. A busy nginx gets more: see pollMaster.
 	ReloadTimeout time.Duration
 	// StopTimeout is how long open requests may take when nginx is stopped; 0 means 5 s.
 	StopTimeout time.Duration

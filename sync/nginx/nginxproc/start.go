@@ -87,7 +87,7 @@ func (p *Proxy) reload(ctx context.Context, generation string, binds []endpoint)
 	if err := p.hangUp(ctx); err != nil {
 		return err
 	}
-	if err := p.await(ctx, logs, func(s luapush.State) bool { return reported(s, generation) }); err != nil {
+	if err := p.await(ctx, logs, func(s luapush.State) bool { return reported(s, generation) }, p.master); err != nil {
 		return p.failed("reload", logs, err)
 	}
 	return nil
@@ -184,18 +184,14 @@ func (p *Proxy) discard(ctx context.Context, child *os.Process, m process) error
 const bindTimeout = 3 * time.Second
 
 // await polls the proxy's state until done returns true. It fails at the deadline, when nginx logs that it gave up, when another program holds
-// an address, or when one of the living processes ends.
-func (p *Proxy) await(ctx context.Context, logs *logTails, done func(luapush.State) bool, living ...process) error {
-	ctx, cancel := context.WithTimeout(ctx, p.cfg.ReloadTimeout)
-	defer cancel()
+// an address, or when the master ends.
+func (p *Proxy) await(ctx context.Context, logs *logTails, done func(luapush.State) bool, master process) error {
 	var broken error
 	late := time.Now().Add(bindTimeout)
-	err := poll(ctx, 10*time.Millisecond, func() bool {
-		for _, l := range living {
-			if !l.alive() {
-				broken = errExited
-				return true
-			}
+	err := p.pollMaster(ctx, master, 10*time.Millisecond, func() bool {
+		if !master.alive() {
+			broken = errExited
+			return true
 		}
 		// No worker may be left to answer.
 		asking, cancel := context.WithTimeout(ctx, time.Second)

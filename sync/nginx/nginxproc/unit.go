@@ -133,11 +133,9 @@ func (p *Proxy) detach(ctx context.Context, inherited *listeners) (process, erro
 
 // awaitLaunch waits for the master that PIDFile names, and for its first worker. child is that master where it is known.
 func (p *Proxy) awaitLaunch(ctx context.Context, child process) (process, error) {
-	ctx, cancel := context.WithTimeout(ctx, p.cfg.ReloadTimeout)
-	defer cancel()
 	var m process
 	var died error
-	err := poll(ctx, 5*time.Millisecond, func() bool {
+	err := p.pollMaster(ctx, child, 5*time.Millisecond, func() bool {
 		if child.pid != 0 && !child.alive() {
 			died = errExited
 			return true
@@ -256,11 +254,9 @@ const lingering = time.Second
 // successor waits until the new master has a worker that takes requests. It does not ask the control socket, where old workers may still
 // answer.
 func (p *Proxy) successor(ctx context.Context, before process) (process, error) {
-	ctx, cancel := context.WithTimeout(ctx, p.cfg.ReloadTimeout)
-	defer cancel()
 	var after process
 	gone := false
-	err := poll(ctx, 5*time.Millisecond, func() bool {
+	err := p.pollMaster(ctx, before, 5*time.Millisecond, func() bool {
 		m, ok := p.masterByPIDFile()
 		if ok && !m.same(before) && accepts(m) {
 			after = m
@@ -280,9 +276,7 @@ func (p *Proxy) completeUpgrade(ctx context.Context, before, after process) erro
 	if err := before.signal(unix.SIGWINCH); err != nil {
 		return err
 	}
-	retiring, cancel := context.WithTimeout(ctx, p.cfg.ReloadTimeout)
-	defer cancel()
-	err := poll(retiring, 5*time.Millisecond, func() bool { return !accepts(before) })
+	err := p.pollMaster(ctx, after, 5*time.Millisecond, func() bool { return !accepts(before) })
 	if err == nil {
 		err = p.await(ctx, &logTails{}, func(s luapush.State) bool { return s.MasterPID == after.pid && reported(s, "") }, after)
 	}

@@ -1,0 +1,42 @@
+package nginxproc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+)
+
+// busyFor returns Lua code that keeps nginx runnable, as it is on a host whose CPUs are all in use. nginx -t does not run it.
+func busyFor(d time.Duration) string {
+	return fmt.Sprintf(`if ngx.shared.meta:get_keys(0)[2] then
+		ngx.update_time()
+		local finish = ngx.now() + %f
+		repeat ngx.update_time() until ngx.now() > finish
+	end`, d.Seconds())
+}
+
+// runningProxy returns a proxy that serves the generation "first", and has this timeout for later reloads.
+func (b *bench) runningProxy(reloadTimeout time.Duration) *Proxy {
+	p := New(b.config())
+	b.apply(p, b.conf("first", "", ""))
+	p.cfg.ReloadTimeout = reloadTimeout
+	b.run(p)
+	return p
+}
+
+func TestSlowReloadIsNotRolledBack(t *testing.T) {
+	b := newBench(t)
+	p := b.runningProxy(3 * time.Second)
+	b.apply(p, b.conf("slow", busyFor(4*time.Second), ""))
+	b.eventually("the slow generation", b.serves("slow"))
+}
+
+func TestBusyMasterIsNotAwaitedForever(t *testing.T) {
+	b := newBench(t)
+	p := b.runningProxy(100 * time.Millisecond)
+	if err := p.Apply(t.Context(), b.conf("endless", busyFor(time.Hour), "")); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("got %v, want a timeout", err)
+	}
+}
