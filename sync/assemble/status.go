@@ -24,6 +24,8 @@ type Reports struct {
 	Process     nginxproc.Condition
 	LogRevision uint64 // newest in the state log
 	LogBytes    int64  // length of the state log
+	// MasterEnded is true if the master that the proxy has last reported no longer runs.
+	MasterEnded bool
 	// Logged is what the state log holds, while it alone is served.
 	Logged lastgood.State
 	Checks health.Stats
@@ -147,6 +149,8 @@ func proxy(mode string, t Reports) admin.Proxy {
 	}
 	if t.Process.Err != nil {
 		out.Error = t.Process.Err.Error() // says more than that nobody answers
+	} else if t.MasterEnded && out.Reachable {
+		out.Error = "headgate is starting a new one"
 	}
 	for _, w := range p.Workers {
 		out.Workers = append(out.Workers, worker(w))

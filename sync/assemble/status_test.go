@@ -3,6 +3,7 @@ package assemble
 import (
 	"errors"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -93,6 +94,19 @@ func TestStatusOfTheLastKnownGood(t *testing.T) {
 	}
 	if s := got.LastKnownGoodState; s == nil || s.Revision != 5 || !s.Pushed.Equal(pushed) {
 		t.Errorf("serves state %+v, want revision 5 of %v", s, pushed)
+	}
+}
+
+func TestWorkersWithoutAMasterDegradeTheStatus(t *testing.T) {
+	serving := reconcile.Status{Synced: true, Ready: true, Proxy: luapush.State{Boot: "b", MasterPID: 9}}
+	for cause, reports := range map[string]Reports{
+		"headgate is starting a new one": {Loop: serving, MasterEnded: true},
+		"no space left on device":        {Loop: serving, MasterEnded: true, Process: nginxproc.Condition{Err: errors.New("no space left on device")}},
+	} {
+		want := "nginx has lost its master process, but its workers still serve: " + cause
+		if got := Status(admin.Status{}, reports).Degraded(); !slices.Contains(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
 }
 

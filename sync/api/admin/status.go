@@ -346,6 +346,7 @@ func (s Status) Degraded() []string {
 		"%s: their endpoints are kept, and this host is graded down; check its link, and see `headgate reach`", s.Reach.Frozen)
 	add(s.LastKnownGood, "serving the last known good state from the state log%s", s.LastKnownGoodState)
 	add(!s.Proxy.Reachable, "the proxy does not answer: %s", orUnknown(s.Proxy.Error))
+	add(s.Proxy.Reachable && s.Proxy.Error != "", "nginx has lost its master process, but its workers still serve: %s", s.Proxy.Error)
 	add(s.Error != "", "the last sync run failed and is being retried: %s", s.Error)
 	add(s.Error == "" && s.Source.Synced && !s.Ready, "the proxy has not acknowledged a complete state yet")
 	add(s.Forwarding != "", "TCP and UDP services are not updated in the kernel: %s", s.Forwarding)

@@ -154,6 +154,11 @@ type Condition struct {
 // Condition returns the state of the process. It never blocks.
 func (p *Proxy) Condition() Condition { return *p.condition.Load() }
 
+// HasEnded reports whether a managed master with this PID no longer runs. Its workers may still serve, and report that PID.
+func (p *Proxy) HasEnded(masterPID int) bool {
+	return p.cfg.Mode == Managed && masterPID > 0 && errors.Is(unix.Kill(masterPID, 0), unix.ESRCH)
+}
+
 func (p *Proxy) publish() {
 	c := p.known
 	c.MasterPID = p.master.pid

@@ -65,6 +65,7 @@ func (d *daemon) reportsAt(loop reconcile.Status) (admin.Status, assemble.Report
 		loop.Problems = slices.Concat(loop.Problems, d.source.conflicts())
 	}
 	reports := assemble.Reports{Loop: loop, Process: d.proxy.Condition(), LogRevision: d.stateLog.Revision(), Checks: d.checker.Stats(), Guard: d.guard.Condition()}
+	reports.MasterEnded = d.proxy.HasEnded(loop.Proxy.MasterPID)
 	if reports.Loop.LastKnownGood && reports.LogRevision == reports.Loop.Proxy.Revision {
 		reports.Logged = d.logged()
 	}
