@@ -28,6 +28,7 @@ type settings struct {
 	trustsProxy, guardsExpress bool
 	filters                    []*filter
 	requiresGrants             bool
+	twoClusters                bool
 	policies                   []string // the entries of the key policies
 	luaPath                    string
 }
@@ -39,7 +40,7 @@ func isGlobalAuth(f *filter) bool { return f.name == "globalAuth" }
 // settingsOf takes one bit of the seed for each setting, so that a few seeds can cover them.
 func settingsOf(seed uint64) settings {
 	if seed >= siteSeeds {
-		return settings{requiresGrants: seed&1 != 0, filters: either(seed&2 != 0, where(filters, isGlobalAuth), nil)}
+		return settings{requiresGrants: seed&1 != 0, filters: either(seed&2 != 0, where(filters, isGlobalAuth), nil), twoClusters: seed&8 != 0}
 	}
 	s := settings{trustsProxy: seed&1 != 0, guardsExpress: seed&2 != 0}
 	for i, f := range where(filters, func(f *filter) bool { return f.setting != "" }) {
@@ -58,11 +59,19 @@ func (s settings) String() string {
 	if s.requiresGrants {
 		text += "upstreams: {requireReferenceGrants: true}\n"
 	}
+	if s.twoClusters {
+		text += clusterSettings
+	}
 	if s.policies != nil {
 		text += "policies: [" + strings.Join(s.policies, ", ") + "]\n"
 	}
 	return text
 }
+
+// clusterSettings let the office select a cluster by a header. Green cannot be read, so it has no endpoints.
+const clusterSettings = `clusters: [{name: blue, home: true}, {name: green, kubeconfig: /nonexistent/green, namespaces: ["*"]}]
+clusterTestNetworks: [127.1.0.0/16]
+`
 
 const configuration = `
 stateDir: %[1]s/state

@@ -69,7 +69,11 @@ var (
 		{source: folder, seed: siteSeeds, worlds: 40},
 	}
 	// morePlans do not fit into the time of `make test`.
-	morePlans    = []plan{{source: folder, seed: 1, worlds: 96}, {source: folder, seed: siteSeeds + 3, worlds: 15}}
+	morePlans = []plan{
+		{source: folder, seed: 1, worlds: 96},
+		{source: folder, seed: siteSeeds + 3, worlds: 15},
+		{source: folder, seed: siteSeeds + 10, worlds: 15},
+	}
 	clusterPlans = []plan{{source: cluster, seed: 21, worlds: 20}, {source: cluster, seed: siteSeeds + 5, worlds: 5}}
 )
 

@@ -265,6 +265,9 @@ func (p passage) judgeResponse(got outcome) string {
 	if (got.cached || got.status == fixedStatus) && (p.failed != nil || p.closed != "") {
 		return fmt.Sprintf("content leaked: the client got a cached or fixed response in spite of %v %s", p.failed, p.closed)
 	}
+	if got.cached && p.cluster != "" && p.has(officeAddress) && !p.usesAlias() {
+		return "test request cached: the client selected cluster " + p.cluster + ", and got a cached response"
+	}
 	if got.cached && !strings.HasPrefix(got.servedBy, p.namespace+"/") && got.servedBy != p.service() {
 		return fmt.Sprintf("wrong namespace: the client got a cached response of %s", got.servedBy)
 	}
@@ -290,7 +293,7 @@ func (p passage) judgeQuotas(got outcome) string {
 func (p passage) mustBeServed() bool {
 	all := p.site.featuresOf(p.entrance)
 	switch {
-	case p.closed != "", p.failed != nil, p.usesAlias() && p.site.lacksGrants():
+	case p.closed != "", p.failed != nil, p.usesAlias() && p.site.lacksGrants(), p.selectsEmptyCluster():
 		return false
 	case strings.Split(p.target, "?")[0] != p.path, p.hostname != p.site.host():
 		return false

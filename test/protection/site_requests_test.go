@@ -52,9 +52,15 @@ var pathsBelow = []string{"/admin", "/missing", "/en/admin", "/en/missing", "/he
 // call is a request to a site.
 type call struct {
 	request
-	path   string // normalized, and without the query
-	proofs []proof
-	logins map[*policy]string // the values of its login cookies
+	path    string // normalized, and without the query
+	proofs  []proof
+	logins  map[*policy]string // the values of its login cookies
+	cluster string             // the value of its header Headgate-Cluster, or ""
+}
+
+// selectsEmptyCluster reports whether the client may use the test header, and names a cluster without endpoints in it.
+func (c call) selectsEmptyCluster() bool {
+	return c.has(officeAddress) && c.cluster != "" && c.cluster != "blue"
 }
 
 func (c call) has(p proof) bool { return slices.Contains(c.proofs, p) }
@@ -112,6 +118,10 @@ func (s *site) callWith(q request, proofs []proof, number int) call {
 	c.client = fmt.Sprintf("127.%d.%d.%d", either(c.has(officeAddress), 1, 2), s.step, number+1)
 	c.headers = []string{pick(s.world, "X-User: ", "x-uSER: ", "X-User: again\r\nX-User: ") + forgedUser}
 	c.headers = append(c.headers, "X-Access-Token: "+forgedToken)
+	if s.settings.twoClusters && !s.oneIn(4) {
+		c.cluster = pick(s.world, "blue", "blue", "green", "unknown")
+		c.headers = append(c.headers, "Headgate-Cluster: "+c.cluster)
+	}
 	var realms, cookies []string
 	for _, p := range where(allProofs, c.has) {
 		switch p {
