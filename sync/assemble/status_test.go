@@ -99,9 +99,10 @@ func TestStatusOfTheLastKnownGood(t *testing.T) {
 
 func TestWorkersWithoutAMasterDegradeTheStatus(t *testing.T) {
 	serving := reconcile.Status{Synced: true, Ready: true, Proxy: luapush.State{Boot: "b", MasterPID: 9}}
+	failedRestart := nginxproc.Condition{Err: errors.New("no space left on device")}
 	for cause, reports := range map[string]Reports{
 		"headgate is starting a new one": {Loop: serving, MasterEnded: true},
-		"no space left on device":        {Loop: serving, MasterEnded: true, Process: nginxproc.Condition{Err: errors.New("no space left on device")}},
+		"no space left on device":        {Loop: serving, MasterEnded: true, Process: failedRestart},
 	} {
 		want := "nginx has lost its master process, but its workers still serve: " + cause
 		if got := Status(admin.Status{}, reports).Degraded(); !slices.Contains(got, want) {
