@@ -38,6 +38,8 @@ type Service struct {
 	// Shares divide the connections among several backends or clusters; Peers are then those of all. A peer that is in no share gets
 	// no new clients.
 	Shares []Share `json:"shares,omitempty"`
+	// BypassedNodePorts are no peers, but keep their UDP flows: see model.Model.BypassedNodePorts.
+	BypassedNodePorts []netip.AddrPort `json:"bypassedNodePorts,omitempty"`
 	// Affinity is how long a client stays with its peer after its last new connection.
 	Affinity time.Duration `json:"affinity,omitempty"`
 	// Restricted admits only clients in Sources.
@@ -58,7 +60,7 @@ type Peer struct {
 
 // Equal reports whether both are served in the same way.
 func (s *Service) Equal(o *Service) bool {
-	return s == o || s.EqualButPeers(o) && slices.Equal(s.Peers, o.Peers) &&
+	return s == o || s.EqualButPeers(o) && slices.Equal(s.Peers, o.Peers) && slices.Equal(s.BypassedNodePorts, o.BypassedNodePorts) &&
 		slices.EqualFunc(s.Shares, o.Shares, func(a, b Share) bool { return a.Weight == b.Weight && slices.Equal(a.Peers, b.Peers) })
 }
 
@@ -72,6 +74,11 @@ func (s *Service) EqualButPeers(o *Service) bool {
 func (s *Service) Has(peer netip.AddrPort) bool {
 	_, found := slices.BinarySearchFunc(s.Peers, peer, func(p Peer, a netip.AddrPort) int { return p.Address.Compare(a) })
 	return found
+}
+
+// KeepsFlowsTo reports whether existing UDP flows may stay with an address.
+func (s *Service) KeepsFlowsTo(address netip.AddrPort) bool {
+	return s.Has(address) || slices.Contains(s.BypassedNodePorts, address)
 }
 
 // Desired is everything that the VIP process should forward.
@@ -110,6 +117,8 @@ func Plan(m *model.Model, vips ...netip.Addr) Desired {
 		}
 		if backends := stream.AllBackends(); !s.Local {
 			s.setPeers(m, backends, MaxPeers)
+			nodePorts := m.BypassedNodePorts(stream)
+			s.BypassedNodePorts = nodePorts[:min(len(nodePorts), MaxPeers)]
 			if slots[stream.Namespace] += s.SlotCount(); slots[stream.Namespace] > namespaceSlots {
 				s.setPeers(m, backends, fewPeers)
 			}

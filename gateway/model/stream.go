@@ -109,3 +109,22 @@ type ServiceAddress struct {
 	// Interface is "" for the one whose network holds the address.
 	Interface string
 }
+
+// BypassedNodePorts returns the NodePorts on the nodes of a UDP stream's healthy pods, as far as those pods are reached directly. They get
+// no new flows, but keep those from the time when the pods were reached through them. The result is sorted.
+func (m *Model) BypassedNodePorts(s *Stream) []netip.AddrPort {
+	if s.Transport != UDP {
+		return nil
+	}
+	var nodePorts []netip.AddrPort
+	for _, backend := range s.AllBackends() {
+		u := m.UpstreamNamed(backend.Upstream)
+		for _, p := range u.Peers {
+			if nodePort, found := u.NodePorts[p.Address]; found && !p.Down && !p.Draining {
+				nodePorts = append(nodePorts, nodePort)
+			}
+		}
+	}
+	slices.SortFunc(nodePorts, netip.AddrPort.Compare)
+	return slices.Compact(nodePorts)
+}

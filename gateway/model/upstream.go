@@ -48,6 +48,8 @@ type Upstream struct {
 	// Pods maps the address of a NodePort peer to the only pod behind it. Affinity uses the pod's address, so that sticky sessions survive
 	// when headgate stops using the NodePort, for example after an overlapping cluster was removed.
 	Pods map[netip.AddrPort]netip.AddrPort `json:",omitempty"`
+	// NodePorts maps each directly reached pod of a UDP Service to the NodePort on its node. See Model.BypassedNodePorts.
+	NodePorts map[netip.AddrPort]netip.AddrPort `json:",omitempty"`
 	// Clusters is nil unless the peers may come from several clusters.
 	Clusters *Clusters `json:",omitempty"`
 }

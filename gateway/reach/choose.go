@@ -111,6 +111,16 @@ func (t *Table) reach(b *Backend, e Endpoint) Peer {
 	return port
 }
 
+// BypassedNodePort returns the backend's NodePort on the node of a pod that is reached directly, if there is one.
+func (t *Table) BypassedNodePort(b *Backend, pod Peer) (nodePort netip.AddrPort, found bool) {
+	n := t.Nodes[pod.Node]
+	if n == nil || pod.Way == WayNodePort || !b.allowsNodePort() {
+		return netip.AddrPort{}, false
+	}
+	nodePort = netip.AddrPortFrom(n.Addresses[familyOf(pod.Address.Addr())], b.NodePort)
+	return nodePort, nodePort.IsValid()
+}
+
 func (t *Table) rank(p Peer) int {
 	if p.Way == WayNodePort && p.State == Up && t.Nodes[p.Node].Avoid {
 		return Pending.rank()

@@ -85,18 +85,23 @@ func (v *served) outdates(f conntrack.Flow) bool {
 	case s == nil:
 		return v.own[f.Service.Addr()] || f.Movable()
 	}
-	return (f.Protocol == unix.IPPROTO_UDP || f.State == conntrack.SynSent) && !s.Has(f.Peer)
+	return (f.Protocol == unix.IPPROTO_UDP || f.State == conntrack.SynSent) && !s.KeepsFlowsTo(f.Peer)
 }
 
 // mayOutdate reports whether the change from old can have outdated a flow.
 func (v *served) mayOutdate(old *served) bool {
 	for key, before := range old.services {
 		s := v.services[key]
-		if s != before && (s == nil || s.Local != before.Local || slices.ContainsFunc(before.Peers, func(p forward.Peer) bool { return !s.Has(p.Address) })) {
+		if s != before && (s == nil || s.Local != before.Local || losesAddresses(before, s)) {
 			return true
 		}
 	}
 	return len(v.services) > len(old.services) || v.flushes != old.flushes || old.err != nil && v.err == nil
+}
+
+func losesAddresses(before, next *forward.Service) bool {
+	return !slices.Equal(before.BypassedNodePorts, next.BypassedNodePorts) ||
+		slices.ContainsFunc(before.Peers, func(p forward.Peer) bool { return !next.Has(p.Address) })
 }
 
 func (v *served) serviceOf(f conntrack.Flow) *forward.Service {

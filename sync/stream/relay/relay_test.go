@@ -196,6 +196,25 @@ func TestServerNames(t *testing.T) {
 	l.expect(l.dial(exact), "GET / HTTP/1.1\r\n", "")
 }
 
+func TestUDPSessionStaysWithABypassedNodePort(t *testing.T) {
+	l := startRelay(t, 100)
+	nodePort, pod := l.udpPod("node"), l.udpPod("pod")
+	s := l.stream(model.UDP, nodePort)
+	l.load(s)
+	c := l.dial(s)
+	l.expect(c, "1", "node1")
+
+	s.Peers = peersAt(pod)
+	s.BypassedNodePorts = []netip.AddrPort{nodePort}
+	l.load(s)
+	l.expect(c, "2", "node2")
+	l.expect(l.dial(s), "3", "pod3")
+
+	s.BypassedNodePorts = nil
+	l.load(s)
+	l.expect(c, "4", "pod4")
+}
+
 func TestUDP(t *testing.T) {
 	l := startRelay(t, 100)
 	a, b := l.udpPod("a"), l.udpPod("b")

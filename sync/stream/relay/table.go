@@ -41,6 +41,8 @@ type Stream struct {
 	Peers []Peer `json:"peers,omitempty"`
 	// Clusters is nil with one cluster. A binary that does not know it uses Peers, which has no peer of a cluster at weight 0.
 	Clusters []Cluster `json:"clusters,omitempty"`
+	// BypassedNodePorts are no peers, but keep their UDP flows: see model.Model.BypassedNodePorts.
+	BypassedNodePorts []netip.AddrPort `json:"bypassedNodePorts,omitempty"`
 
 	// Backends stand in place of SendProxy, Affinity and Peers, so that a binary that does not know them refuses connections.
 	Backends     []Backend             `json:"backends,omitempty"`
@@ -91,6 +93,7 @@ func TableOf(m *model.Model) Table {
 		u := m.UpstreamNamed(s.Upstream)
 		out.Affinity, out.Peers, out.ServerNames, out.Certificates = u.ClientIP, usable(u.PeersInUse()), s.ServerNames, s.Certificates
 		out.Clusters = clustersOf(u)
+		out.BypassedNodePorts = m.BypassedNodePorts(s)
 		for _, b := range s.Backends {
 			u := m.UpstreamNamed(b.Upstream)
 			out.Backends = append(out.Backends, Backend{

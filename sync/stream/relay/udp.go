@@ -3,6 +3,7 @@ package relay
 import (
 	"bytes"
 	"net/netip"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -95,7 +96,10 @@ func (s *session) join(l *loop, li *listener) {
 
 // current reports whether the table still has the session's service and peer.
 func (s *session) current() bool {
-	return s.listener.services[""] == s.service && s.service.split.named(s.Upstream).balancer.has(s.peer())
+	if s.listener.services[""] != s.service {
+		return false
+	}
+	return s.service.split.named(s.Upstream).balancer.has(s.peer()) || slices.Contains(s.service.BypassedNodePorts, s.peer())
 }
 
 // connect takes the first peer or the next one, or ends the session.

@@ -48,4 +48,9 @@ spec:
 apiVersion: v1
 kind: Service
 metadata: {name: database}
-spec: {type: LoadBalancer, selector: {app: web}, ports: [{port: 5432, targetPort: 8080}]}
+spec:
+  type: LoadBalancer
+  selector: {app: web}
+  ports:
+    - {name: tcp, port: 5432, targetPort: 8080}
+    - {name: udp, port: 5432, targetPort: 9053, protocol: UDP}

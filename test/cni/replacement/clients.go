@@ -25,6 +25,7 @@ type clients struct {
 	traffic       []*lab.Traffic
 	conversations []*lab.Conversation
 	sessions      []session
+	flows         []flow
 }
 
 // session is a browser that has a sticky cookie.
@@ -166,6 +167,7 @@ func (s *scenario) openSessions(cluster string) {
 
 // checkClients adds what the clients have noticed to the current step. A broken connection or session is recorded only once.
 func (s *scenario) checkClients() {
+	s.checkFlows()
 	s.checkConversations()
 	s.sessions = slices.DeleteFunc(s.sessions, func(browser session) bool {
 		pod, err := s.getOnce(browser.target)

@@ -44,7 +44,7 @@ type Result struct {
 type Step struct {
 	Name     string
 	Requests int
-	// Failures describes each failed request, each broken connection, and each sticky session that has moved.
+	// Failures describes each failed request, each broken connection, and each sticky session or UDP flow that has moved.
 	Failures []string
 	// Reloads counts the reloads and restarts of nginx on both hosts.
 	Reloads int
@@ -160,6 +160,7 @@ func (s *scenario) shiftTenPercent() {
 func (s *scenario) shiftAll() {
 	s.shift("green=100 blue=standby")
 	s.expectOnly(green)
+	s.openFlows(green)
 }
 
 func (s *scenario) changeHome() {

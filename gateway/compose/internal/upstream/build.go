@@ -74,6 +74,7 @@ func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	next.ID = id
 	next.Peers = u.sortedPeers()
 	next.Pods = u.pods
+	next.NodePorts = u.nodePorts
 	next.Reserve = u.reserve
 	next.Outside = u.outside
 	st.peerShares.count(out, len(next.Peers))
@@ -134,6 +135,7 @@ type upstreamBuild struct {
 	// unreachable is set if the probes of all peers fail.
 	unreachable bool
 	pods        map[netip.AddrPort]netip.AddrPort // see model.Upstream.Pods
+	nodePorts   map[netip.AddrPort]netip.AddrPort // see model.Upstream.NodePorts
 }
 
 func (u *upstreamBuild) build() {

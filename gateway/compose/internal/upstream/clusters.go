@@ -110,6 +110,9 @@ func (u *upstreamBuild) joinPart(part *upstreamBuild, index uint8, share snapsho
 	for nodePort, pod := range part.pods {
 		collection.Store(&u.pods, nodePort, pod)
 	}
+	for pod, nodePort := range part.nodePorts {
+		collection.Store(&u.nodePorts, pod, nodePort)
+	}
 	u.outside = u.outside || part.outside
 	for _, p := range part.peers {
 		p.Cluster = index

@@ -61,6 +61,11 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 		if p.OnlyPod.IsValid() {
 			collection.Store(&u.pods, p.Address, p.OnlyPod)
 		}
+		if b.UDP {
+			if nodePort, found := u.Ways.BypassedNodePort(b, p); found {
+				collection.Store(&u.nodePorts, p.Address, nodePort)
+			}
+		}
 		probed = probed || p.Way != reach.WayDirect
 		u.addPeer(model.Peer{Address: p.Address, Weight: p.Weight, Draining: p.Draining || u.reserve})
 	}

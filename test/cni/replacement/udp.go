@@ -1,0 +1,58 @@
+package replacement
+
+import (
+	"encoding/json"
+	"net"
+	"slices"
+	"time"
+
+	"headgate/test/cni/lab"
+	"headgate/test/product"
+)
+
+// udpTargetPort is that of the Service "database" in application.yaml.
+const udpTargetPort = 9053
+
+// flow is a UDP client that keeps its socket, as a game or a VPN does.
+type flow struct {
+	conn net.Conn
+	with lab.Answer
+}
+
+func (f flow) ask() (pod lab.Answer, err error) {
+	if err := f.conn.SetDeadline(time.Now().Add(lab.ClientTimeout)); err != nil {
+		return pod, err
+	}
+	if _, err := f.conn.Write([]byte("?")); err != nil {
+		return pod, err
+	}
+	err = json.NewDecoder(f.conn).Decode(&pod)
+	return pod, err
+}
+
+// openFlows needs a cluster that gets all traffic. A flow to another cluster would delay its draining until the kernel forgets the flow.
+func (s *scenario) openFlows(cluster string) {
+	for _, pod := range s.labs[cluster].Pods() {
+		pod.ServeUDP(udpTargetPort)
+	}
+	for range longLived {
+		conn, err := s.network.Client.Dial(s.t.Context(), "udp", s.balancer.address)
+		product.Must(s.t, err)
+		s.t.Cleanup(func() { _ = conn.Close() })
+		f := flow{conn: conn}
+		f.with, err = f.ask()
+		product.Must(s.t, err)
+		s.flows = append(s.flows, f)
+	}
+}
+
+// checkFlows compares the whole response, because a pod recognizes a flow by its source address.
+func (s *scenario) checkFlows() {
+	s.flows = slices.DeleteFunc(s.flows, func(f flow) bool {
+		pod, err := f.ask()
+		if pod != f.with {
+			s.recordFailure("a UDP flow has moved from %v to %v (error: %v)", f.with, pod, err)
+		}
+		return pod != f.with
+	})
+}
