@@ -45,7 +45,7 @@ func (k *Keeper) CheckReload(file string, next config.Config) error {
 	if reading != present || server == "" {
 		server = serverOf(present)
 	}
-	key, message := refusal(k.host.CurrentConfig(), &next, k.daemon.Clusters().Record().Home, func(kubeconfig string) bool {
+	key, message := refusal(k.host.CurrentConfig(), &next, k.daemon.Clusters().Record(), func(kubeconfig string) bool {
 		return kubeconfig != "" && (absolute(kubeconfig) == present || server != "" && serverOf(kubeconfig) == server)
 	})
 	if message == "" {
@@ -54,8 +54,13 @@ func (k *Keeper) CheckReload(file string, next config.Config) error {
 	return &config.FieldError{Place: file, Key: key, Message: message}
 }
 
-// refusal says what is wrong with the home of next. chosen is Record.Home, and isHome recognizes a kubeconfig of the present home.
-func refusal(before, next *config.Config, chosen string, isHome func(kubeconfig string) bool) (key, message string) {
+// refusal says what is wrong with the home of next. isHome recognizes a kubeconfig of the present home.
+func refusal(before, next *config.Config, record clusters.Record, isHome func(kubeconfig string) bool) (key, message string) {
+	chosen := record.Home
+	// The group has chosen a cluster that this host did not list then. The host must be able to list it now, and follow.
+	if record.Forgotten == 0 && clusterNamed(before, chosen) == nil && isHome(next.Kubeconfig) {
+		return "", ""
+	}
 	// The file may go on naming the previous home while the command's choice overrides it.
 	if isHome(homeKubeconfig(next, chosen)) && (next.Kubeconfig == before.Kubeconfig || isHome(next.Kubeconfig)) {
 		return "", ""

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/sync/component/clusters"
 	"headgate/sync/config"
 )
 
@@ -32,9 +33,22 @@ func TestReloadKeepsTheHome(t *testing.T) {
 		{"the home is removed", "green", fileWith("blue", "blue"), "no longer lists it"},
 		{"only the old kubeconfig", "green", fileWith("blue"), "write kubeconfig: /green"},
 	} {
-		_, got := refusal(before, c.next, c.chosen, func(kubeconfig string) bool { return kubeconfig == homeKubeconfig(before, c.chosen) })
+		isHome := func(kubeconfig string) bool { return kubeconfig == homeKubeconfig(before, c.chosen) }
+		_, got := refusal(before, c.next, clusters.Record{Home: c.chosen}, isHome)
 		if !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%s: the refusal is %q, want %q", c.name, got, c.want)
 		}
+	}
+}
+
+func TestHostCanAddTheHomeThatItsGroupHasChosen(t *testing.T) {
+	before, next := fileWith("blue"), fileWith("blue", "blue", "green")
+	isBlue := func(kubeconfig string) bool { return kubeconfig == "/blue" }
+	if _, got := refusal(before, next, clusters.Record{Home: "green"}, isBlue); got != "" {
+		t.Errorf("the reload is refused: %s", got)
+	}
+	// After a finished move, the name in the record stands for the cluster that the host already reads.
+	if _, got := refusal(before, next, clusters.Record{Home: "green", Forgotten: 1}, isBlue); !strings.Contains(got, "a new name") {
+		t.Errorf("a new cluster has the name of the home, and the refusal is %q", got)
 	}
 }
