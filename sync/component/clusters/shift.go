@@ -125,8 +125,15 @@ func (s Shift) divide(before Shares) (Shares, error) {
 	if rest > 0 && len(others) == 0 {
 		return nil, fmt.Errorf("no other cluster has a weight to take the remaining %d%%: write shares that add up to 100", rest)
 	}
-	for _, name := range others { // the last one also gets what rounding has left
+	if rest > 0 && rest < len(others) {
+		return nil, fmt.Errorf("the remaining %d%% cannot be divided among %s: leave 1%% for each, or write %s=0",
+			rest, strings.Join(others, ", "), others[0])
+	}
+	for i, name := range others { // the last one also gets what rounding has left
 		part := rest * int(before[name].Weight) / weightOfOthers
+		if later := len(others) - 1 - i; rest > 0 {
+			part = min(max(part, 1), rest-later) // a cluster that was rounded to 0 would not even take over after a failure
+		}
 		shares[name] = weighted(part)
 		rest -= part
 		weightOfOthers -= int(before[name].Weight)

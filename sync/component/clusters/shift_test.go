@@ -31,6 +31,7 @@ func TestShiftDividesTheTraffic(t *testing.T) {
 		{Shift{Percent: percent{"gren": 1}}, "the clusters are blue, green, red"},
 		{Shift{Percent: percent{"green": 1}, Standby: []string{"green"}}, "named twice"},
 		{Shift{Percent: percent{"green": 1}, Namespace: "blog"}, "may not serve namespace blog"},
+		{Shift{Percent: percent{"green": 99}}, "cannot be divided among blue, red"},
 		{Shift{}, "give either"},
 	} {
 		record := Record{}.clone()
@@ -42,5 +43,12 @@ func TestShiftDividesTheTraffic(t *testing.T) {
 		if !strings.Contains(got, c.want) {
 			t.Errorf("%+v: got %s, want %s", c.shift, got, c.want)
 		}
+	}
+}
+
+func TestShiftRoundsNoClusterToZero(t *testing.T) {
+	shares, err := Shift{Percent: map[string]int{"d": 96}}.divide(Shares{"a": weighted(1), "b": weighted(98), "c": weighted(1), "d": {}})
+	if got, want := fmt.Sprint(shares), "map[a:{1 false} b:{2 false} c:{1 false} d:{96 false}]"; got != want || err != nil {
+		t.Errorf("got %s (%v), want %s", got, err, want)
 	}
 }
