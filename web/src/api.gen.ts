@@ -1001,6 +1001,7 @@ export interface ClustersHostDrain {
   connections: number;
   idleConnections: number;
   kernelConnections: number;
+  kernelServices?: string[];
   lastRequestSeconds?: number;
   lastSessionSeconds?: number;
   error?: string;

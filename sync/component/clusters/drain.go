@@ -48,6 +48,8 @@ type HostDrain struct {
 	IdleConnections int `json:"idleConnections"`
 	// KernelConnections counts the connections and UDP flows that the kernel forwards.
 	KernelConnections uint64 `json:"kernelConnections"`
+	// KernelServices are the objects that have such connections, for example "dns/resolver (udp)".
+	KernelServices []string `json:"kernelServices,omitempty"`
 	// LastRequest is how many seconds ago a request went to the cluster. LastSession is the same for requests of sticky sessions.
 	LastRequest *float64 `json:"lastRequestSeconds,omitempty"`
 	LastSession *float64 `json:"lastSessionSeconds,omitempty"`
@@ -176,7 +178,7 @@ func judgeDrain(cluster string, hosts []HostDrain, sessionIdle time.Duration) Dr
 			h.Left = append(h.Left, fmt.Sprintf("open requests and connections: %d", h.Connections))
 		}
 		if h.KernelConnections > 0 {
-			h.Left = append(h.Left, fmt.Sprintf("connections in the kernel: %d", h.KernelConnections))
+			h.Left = append(h.Left, fmt.Sprintf("connections in the kernel: %d, of %s", h.KernelConnections, firstFew(h.KernelServices)))
 		}
 		if within(h.LastSession, sessionIdle) {
 			h.Left = append(h.Left, fmt.Sprintf("requests of sticky sessions in the last %s", sessionIdle))

@@ -32,7 +32,7 @@ func (m *Manager) drainHere(ctx context.Context, name string) HostDrain {
 	if err == nil && slices.ContainsFunc(run.Result.Model.Streams, (*model.Stream).InKernel) {
 		var figures map[forward.Key]forward.Figures
 		if figures, err = m.host.Forwarded(ctx); err == nil {
-			h.KernelConnections, err = countKernelFlows(run.Result.Model, figures, addresses)
+			err = h.countKernelFlows(run.Result.Model, figures, addresses)
 		}
 	}
 	if err != nil {
@@ -114,18 +114,20 @@ func (m *Manager) countSockets(ctx context.Context, h *HostDrain, served *model.
 	return nil
 }
 
-func countKernelFlows(served *model.Model, figures map[forward.Key]forward.Figures, to map[netip.AddrPort]bool) (uint64, error) {
-	var count uint64
+func (h *HostDrain) countKernelFlows(served *model.Model, figures map[forward.Key]forward.Figures, to map[netip.AddrPort]bool) error {
 	for _, s := range served.Streams {
 		f := figures[forward.KeyOf(s)]
 		if s.InKernel() && f.Active > 0 && f.ActiveByPeer == nil {
-			return 0, errors.New("its VIP process is of an older release, and cannot count connections by cluster: restart headgate-vip")
+			return errors.New("its VIP process is of an older release, and cannot count connections by cluster: restart headgate-vip")
 		}
 		for peer, active := range f.ActiveByPeer {
 			if to[peer] {
-				count += active
+				h.KernelConnections += active
+				h.KernelServices = append(h.KernelServices, fmt.Sprintf("%s/%s (%s)", s.Namespace, s.Name, s.Transport))
 			}
 		}
 	}
-	return count, nil
+	slices.Sort(h.KernelServices)
+	h.KernelServices = slices.Compact(h.KernelServices)
+	return nil
 }

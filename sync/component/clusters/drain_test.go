@@ -20,11 +20,12 @@ func TestOneHostKeepsAClusterFromDraining(t *testing.T) {
 		"":                                 {LastRequest: new(4.0), LastSession: new(61.0)},
 		"it cannot be asked":               {Error: "it cannot be asked"},
 		"open requests and connections: 2": {Connections: 2},
-		"connections in the kernel: 1":     {KernelConnections: 1},
 		"requests in the last 3s":          {LastRequest: new(0.0)},
 		"requests of sticky sessions in the last 1m0s": {LastRequest: new(59.0), LastSession: new(59.0)},
 
 		"idle keepalive connections, which end after upstreamKeepAlive.timeout": {IdleConnections: 1},
+
+		"connections in the kernel: 1, of dns/resolver (udp)": {KernelConnections: 1, KernelServices: []string{"dns/resolver (udp)"}},
 	} {
 		d := judgeDrain("blue", []HostDrain{host, {}}, time.Minute)
 		if got := strings.Join(d.Hosts[0].Left, "; "); got != want || d.Drained != (want == "") {
@@ -58,7 +59,7 @@ func TestKernelFlowsCountForTheirCluster(t *testing.T) {
 		slice.Endpoints = append(slice.Endpoints, snapshot.Endpoint{Addresses: []netip.Addr{pod.Addr()}})
 		f.AddActive(pod)
 	}
-	stream := &model.Stream{Address: netip.MustParseAddrPort("192.0.2.1:80"), Transport: model.TCP}
+	stream := &model.Stream{Namespace: "shop", Name: "db", Address: netip.MustParseAddrPort("192.0.2.1:80"), Transport: model.TCP}
 	served := &model.Model{Streams: []*model.Stream{stream}, Upstreams: sorted.Of(&model.Upstream{
 		Peers:    []model.Peer{{Address: ready}, {Address: ofGreen, Cluster: 1}},
 		Clusters: &model.Clusters{Shares: []model.ClusterShare{{Name: "blue"}, {Name: "green"}}},
@@ -69,11 +70,13 @@ func TestKernelFlowsCountForTheirCluster(t *testing.T) {
 	}, &snapshot.Cluster{Name: "blue", Home: true})
 
 	figures := map[forward.Key]forward.Figures{forward.KeyOf(stream): f}
-	if got, err := countKernelFlows(served, figures, addresses); got != 2 || err != nil {
-		t.Errorf("blue has %d connections (%v), want 2", got, err)
+	var h HostDrain
+	err := h.countKernelFlows(served, figures, addresses)
+	if h.KernelConnections != 2 || strings.Join(h.KernelServices, ", ") != "shop/db (tcp)" || err != nil {
+		t.Errorf("blue has %+v (%v), want 2 connections of shop/db", h, err)
 	}
 	figures[forward.KeyOf(stream)] = forward.Figures{Active: 3}
-	if _, err := countKernelFlows(served, figures, addresses); err == nil {
+	if err := h.countKernelFlows(served, figures, addresses); err == nil {
 		t.Error("the connections of an older VIP process count as drained")
 	}
 }
