@@ -111,8 +111,9 @@ func manyNames(l *lab) {
 	l.apply(ingress("many", asks, names...))
 	for _, h := range l.hosts {
 		product.Within(l.t, 10*time.Minute, func() error {
-			if served := h.Status(l.t).Counts.Certificates; served < len(names) {
-				return fmt.Errorf("%s has %d certificates", h.Name, served)
+			if s := h.Status(l.t); s.Counts.Certificates < len(names) {
+				return fmt.Errorf("%s has %d certificates, and the CA has issued %d; faults: %q; first problem: %v",
+					h.Name, s.Counts.Certificates, l.ca.count(), s.ACME, s.Problems[:min(1, len(s.Problems))])
 			}
 			return nil
 		})

@@ -2,6 +2,7 @@
 package pebble
 
 import (
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"io"
@@ -10,6 +11,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"sync"
 	"testing"
 	"time"
 
@@ -55,8 +57,26 @@ func New(nameServer string, lifetime time.Duration) *CA {
 	issuer := ca.New(silent, c.Store, "", "ecdsa", 0, 1, profiles)
 	c.Roots.AddCert(issuer.GetRootCert(0).Cert)
 	front := wfe.New(silent, c.Store, va.New(silent, 80, 443, true, nameServer, c.Store), issuer, []string{"pebble.test"}, true, lifetime > 0, 0, 0)
-	c.Handler = front.Handler()
+	c.Handler = oneAtATime(front.Handler())
 	return c
+}
+
+// oneAtATime keeps pebble 2.10 from deadlocking. It locks its store and then each authorization when it creates an order, but takes the
+// same locks in the opposite order when it shows an authorization. Challenges are still validated concurrently, in the background.
+func oneAtATime(pebble http.Handler) http.Handler {
+	var mu sync.Mutex
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		// The body is read first, so that a host that is cut off during its request does not block the others.
+		body, err := io.ReadAll(r.Body)
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		mu.Lock()
+		defer mu.Unlock()
+		pebble.ServeHTTP(w, r)
+	})
 }
 
 // Serve returns the values of acme.ca and of the file acme.caFile.

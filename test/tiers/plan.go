@@ -36,7 +36,7 @@ const (
 	// Second tier. The race detector is only of use where the product runs inside the test, or is built by it.
 	integrationRaced = "test/cluster test/cli test/cli/endtoend"
 	integration      = `test/hostile test/balancing test/dashboard test/migration test/api test/monitoring test/stream test/explain
-		test/bundle test/cli/terminal test/cluster/harness test/instructions`
+		test/bundle test/cli/terminal test/cluster/harness test/instructions test/pebble`
 
 	// Third tier.
 	severalHosts = `test/cni test/chaos test/acme test/doctor test/login test/group test/rehash test/direct test/peering test/bgp
