@@ -14,6 +14,7 @@ import (
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
 
 	"headgate/gateway/snapshot"
+	"headgate/internal/grace"
 )
 
 // leadership tracks which host writes.
@@ -70,8 +71,10 @@ func (l *leadership) end() bool {
 
 // elect stands for election until ctx ends: a lost term is followed by the next try.
 func (w *Writer) elect(ctx context.Context) {
+	releasing, cancel := grace.After(ctx, releaseGrace)
+	defer cancel()
 	for ctx.Err() == nil {
-		elector, err := w.newElector()
+		elector, err := w.newElector(releasing.Done())
 		if err != nil {
 			// New has made one with the same values.
 			panic(fmt.Sprintf("leader election: %v", err))
@@ -102,8 +105,10 @@ func electionConfig(c Config, note func(*coordinationv1.Lease), report func(erro
 	}
 }
 
-func (w *Writer) newElector() (*leaderelection.LeaderElector, error) {
+// newElector returns an elector that releases the Lease at its end, unless giveUp is closed first.
+func (w *Writer) newElector(giveUp <-chan struct{}) (*leaderelection.LeaderElector, error) {
 	config := electionConfig(w.config, w.noteClassless, w.logLeaseFault)
+	config.Lock = abortableLock{config.Lock, giveUp}
 	config.ReleaseOnCancel = true
 	config.Callbacks = leaderelection.LeaderCallbacks{
 		OnStartedLeading: func(ctx context.Context) {

@@ -161,7 +161,7 @@ func New(config Config) (*Writer, error) {
 	if w.log == nil {
 		w.log = slog.New(slog.DiscardHandler)
 	}
-	if _, err := w.newElector(); err != nil {
+	if _, err := w.newElector(nil); err != nil {
 		return nil, fmt.Errorf("lease times: %w", err)
 	}
 	return w, nil

@@ -17,6 +17,7 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 	"github.com/miekg/dns"
 
+	"headgate/internal/grace"
 	"headgate/sync/config"
 )
 
@@ -159,16 +160,8 @@ func (s *Solver) CleanUp(ctx context.Context, _ acme.Challenge) error {
 
 // remove gives the provider until cleanupGrace after the end of ctx.
 func (c *Client) remove(ctx context.Context, record Record) error {
-	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	longer, cancel := grace.After(ctx, cleanupGrace)
 	defer cancel()
-	stop := context.AfterFunc(ctx, func() {
-		select {
-		case <-time.After(cleanupGrace):
-			cancel()
-		case <-longer.Done():
-		}
-	})
-	defer stop()
 	limited, cancelTimeout := context.WithTimeout(longer, 2*changeTimeout) // acme.sh may first have to wait for its turn
 	defer cancelTimeout()
 	return c.provider.Remove(limited, record)
