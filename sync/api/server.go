@@ -112,6 +112,9 @@ func (o Operation) admit(r *http.Request, caller Caller, in reflect.Value) error
 	return Errorf(http.StatusForbidden, "%s needs the role %s, and you have the role %s", o.ID, o.Needs, caller.Role)
 }
 
+// NoSuchOperation is the error message for an unknown path. Commands recognize it, and daemons since release 0.2 send the same text.
+const NoSuchOperation = "no such operation: " + Prefix + "/openapi.json lists them"
+
 // unknown answers as ServeMux would, but in JSON.
 func (s *Server) unknown(w http.ResponseWriter, r *http.Request) {
 	var allowed []string
@@ -122,7 +125,7 @@ func (s *Server) unknown(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	if len(allowed) == 0 {
-		WriteError(w, Errorf(http.StatusNotFound, "no such operation: %s/openapi.json lists them", Prefix))
+		WriteError(w, &Error{Status: http.StatusNotFound, Message: NoSuchOperation})
 		return
 	}
 	w.Header().Set("Allow", strings.Join(allowed, ", "))

@@ -106,6 +106,9 @@ func Send(ctx context.Context, runtimeDir string, r Request) ([]byte, error) {
 		return body, nil
 	case json.Unmarshal(body, &refused) == nil:
 		refused.Status = status
+		if refused.Message == api.NoSuchOperation {
+			refused.Message = "the daemon does not know this request; if `headgate status` shows an older version, restart the daemon"
+		}
 		return nil, apiRefusal{refusal(printable(refused.Error())), &refused}
 	case status == http.StatusNotFound:
 		return nil, errTooOld
