@@ -69,6 +69,9 @@ func apiServerState(c admin.Cluster) string {
 	if c.Source.Kind == "manifests" {
 		return "not used"
 	}
+	if c.Source.Healthy && c.Source.Error != "" {
+		return "failing" // it counts as unhealthy only after several failures in a row
+	}
 	return choose(c.Source.Healthy, "healthy", "UNHEALTHY")
 }
 

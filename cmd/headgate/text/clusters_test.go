@@ -35,3 +35,10 @@ func TestClusters(t *testing.T) {
 		}
 	}
 }
+
+func TestAnAPIServerThatHasJustFailedIsNotCalledHealthy(t *testing.T) {
+	blue := admin.Cluster{Name: "blue", Source: admin.Source{Healthy: true, Error: "timeout"}}
+	if status := printed(t, Status, admin.Status{Clusters: []admin.Cluster{blue}}); !strings.Contains(status, "API server failing") {
+		t.Errorf("the status does not say that the API server is failing:\n%s", status)
+	}
+}
