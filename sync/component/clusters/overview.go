@@ -75,12 +75,8 @@ func (m *Manager) summaries() []Details {
 
 func (m *Manager) stateOf(s *state, c *snapshot.Cluster) admin.Cluster {
 	out := admin.Cluster{Name: c.Name, Home: c.Home, Weight: int(c.Share.Weight), Standby: c.Share.Standby, InUse: c.InUse()}
-	if s.saveError != nil && out.InUse {
-		out.Problems = append(out.Problems, fmt.Sprintf("its share cannot be stored for the next restart: %v", s.saveError))
-	}
-	if s.setAside && s.record.Number == 0 && out.InUse {
-		out.Problems = append(out.Problems, "its share and the home come from the configuration file, because the stored record was damaged: "+
-			"start another host of the group, or repeat `headgate clusters shift` and `headgate clusters home`")
+	if out.InUse {
+		out.Problems = s.problemsOfRecord()
 	}
 	one := s.members[c.Name]
 	if one == nil {
@@ -105,4 +101,23 @@ func (m *Manager) stateOf(s *state, c *snapshot.Cluster) admin.Cluster {
 		}
 	}
 	return out
+}
+
+// problemsOfRecord lists the reasons why this host may not divide the traffic as its group does. They apply to each cluster in use.
+func (s *state) problemsOfRecord() []string {
+	var problems []string
+	if s.saveError != nil {
+		problems = append(problems, fmt.Sprintf("its share cannot be stored for the next restart: %v", s.saveError))
+	}
+	if s.setAside && s.record.Number == 0 {
+		problems = append(problems, "its share and the home come from the configuration file, because the stored record was damaged: "+
+			"start another host of the group, or repeat `headgate clusters shift` and `headgate clusters home`")
+	}
+	if s.record.isFinished(len(s.clusters)) { // the remaining cluster may have been renamed since
+		return problems
+	}
+	for _, name := range s.record.missingFrom(s.clusters) {
+		problems = append(problems, "the group uses cluster "+name+", which this host's configuration lacks: add it, and run `headgate reload`")
+	}
+	return problems
 }

@@ -142,6 +142,29 @@ func (r Record) HomeAmong(clusters []config.Cluster) string {
 	return ""
 }
 
+// missingFrom returns the clusters that are the group's home or have a share, but are not in a host's list.
+func (r Record) missingFrom(clusters []config.Cluster) []string {
+	used := r.withShare()
+	if r.Home != "" && !slices.Contains(used, r.Home) {
+		used = append(used, r.Home)
+	}
+	return slices.DeleteFunc(used, func(name string) bool { return isListed(clusters, name) })
+}
+
+// withShare returns the sorted names of the clusters to which a shift has given a share, in any namespace.
+func (r Record) withShare() []string {
+	var names []string
+	for _, shares := range append(slices.Collect(maps.Values(r.NamespaceShares)), r.Shares) {
+		for name, share := range shares {
+			if share.InUse() {
+				names = append(names, name)
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
 // sharesIn returns the shares that apply to a namespace, or the common ones for "". A shift is ignored if it gives no configured cluster
 // a weight. A cluster that was added after a shift has no weight.
 func (r Record) sharesIn(namespace string, clusters []config.Cluster) Shares {

@@ -158,11 +158,9 @@ func (m *Manager) unknownNamespace(shift Shift) string {
 // objection says why this host should not serve the shares of a record, or returns "".
 func (m *Manager) objection(r Record) string {
 	clusters := m.state.Load().clusters
-	for _, shares := range append(slices.Collect(maps.Values(r.NamespaceShares)), r.Shares) {
-		for name, share := range shares {
-			if share.InUse() && !isListed(clusters, name) {
-				return "its configuration has no cluster " + name + " (add it, and run `headgate reload`)"
-			}
+	for _, name := range r.withShare() {
+		if !isListed(clusters, name) {
+			return "its configuration has no cluster " + name + " (add it, and run `headgate reload`)"
 		}
 	}
 	run := m.served.Load()

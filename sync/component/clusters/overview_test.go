@@ -1,0 +1,29 @@
+package clusters
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+)
+
+func TestAHostThatLacksAClusterOfItsGroupHasAProblem(t *testing.T) {
+	for name, c := range map[string]struct {
+		record   Record
+		reported bool
+	}{
+		"red is the home":            {Record{Home: "red"}, true},
+		"red has a weight":           {Record{Shares: Shares{"blue": {Weight: 90}, "red": {Weight: 10}}}, true},
+		"red serves one namespace":   {Record{NamespaceShares: map[string]Shares{"shop": {"red": {Weight: 100}}}}, true},
+		"red is not used at present": {Record{Shares: Shares{"blue": {Weight: 100}, "red": {}}}, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			late := newEdgeHost(t, "late", greenPod)
+			c.record.Number = 1
+			late.adopt(c.record)
+			problems := strings.Join(late.states()[0].Problems, "\n")
+			if strings.Contains(problems, "the group uses cluster red") != c.reported {
+				t.Errorf("%s: the problems are %q", name, problems)
+			}
+		})
+	}
+}
