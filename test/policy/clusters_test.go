@@ -24,6 +24,7 @@ func TestSeveralClusters(t *testing.T) {
 	t.Run("the response cache", func(t *testing.T) { clusterHeaderSkipsTheCache(d.site(t)) })
 	t.Run("authentication", func(t *testing.T) { clusterHeaderSkipsNoCheck(d.site(t)) })
 	t.Run("failed test requests", func(t *testing.T) { clusterHeaderEjectsNoEndpoint(d.site(t)) })
+	t.Run("a Service that stays home", func(t *testing.T) { explainSaysWhyAServiceStaysHome(d.site(t)) })
 	t.Run("a shift", func(t *testing.T) { clusterDrainsAfterAShift(d.site(t)) })
 }
 
@@ -85,6 +86,14 @@ func clusterHeaderEjectsNoEndpoint(s *site) {
 		s.t.Error("failed test requests have ejected the endpoint")
 	}
 	product.Until(s.t, "other failed requests eject the endpoint", func() bool { return ejects() })
+}
+
+func explainSaysWhyAServiceStaysHome(s *site) {
+	s.apply("service-web", product.Service{Name: "web", Annotations: "headgate.io/clusters: home"}.At("127.0.0.1:9"))
+	s.ingress("web", "/", "")
+	product.Until(s.t, "explain names the annotation", func() bool {
+		return strings.Contains(s.Output("explain", "http://"+s.host+"/"), "it has the annotation headgate.io/clusters: home")
+	})
 }
 
 func clusterDrainsAfterAShift(s *site) {

@@ -35,6 +35,7 @@ func (e *explainer) clusters() {
 		e.Hints = nil // they are about the home's EndpointSlices
 		e.hint("`headgate clusters shift` gives a cluster a share")
 	}
+	e.hintHomeOnly()
 	name, given := e.asked.clusterHeader()
 	switch {
 	case !given:
@@ -45,6 +46,16 @@ func (e *explainer) clusters() {
 			model.ClusterHeader, e.asked.client)
 	case e.Outcome == Backend:
 		e.selectCluster(name)
+	}
+}
+
+// hintHomeOnly says why a Service ignores the weights of the clusters, if it does.
+func (e *explainer) hintHomeOnly() {
+	for b := range e.Result.Backends.All() {
+		if b.HomeOnly != "" && b.Upstream == model.UpstreamID(e.Upstream.ID) {
+			e.hint("only the home cluster serves this Service, because %s", b.HomeOnly)
+			return
+		}
 	}
 }
 
