@@ -36,7 +36,7 @@ func Claim(path string) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open the lock: %w", err)
 	}
-	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil { //nolint:gosec // a file descriptor fits
+	if err := lockExclusively(int(lock.Fd())); err != nil { //nolint:gosec // a file descriptor fits
 		pid := noted(lock)
 		_ = lock.Close()
 		if errors.Is(err, unix.EWOULDBLOCK) {
@@ -52,6 +52,27 @@ func Claim(path string) (*os.File, error) {
 		return nil, errors.Join(fmt.Errorf("write the PID into the lock: %w", err), lock.Close())
 	}
 	return lock, nil
+}
+
+// lockExclusively fails at once if another process has claimed the lock. It waits if the lock is only shared, because Holder shares it
+// for a moment, for example when `headgate status` runs while the daemon starts.
+func lockExclusively(fd int) error {
+	deadline := time.Now().Add(2 * time.Second)
+	retry := time.NewTicker(5 * time.Millisecond)
+	defer retry.Stop()
+	for {
+		err := unix.Flock(fd, unix.LOCK_EX|unix.LOCK_NB)
+		if !errors.Is(err, unix.EWOULDBLOCK) || time.Now().After(deadline) {
+			return err
+		}
+		if err := unix.Flock(fd, unix.LOCK_SH|unix.LOCK_NB); err != nil {
+			return err // another process has claimed it
+		}
+		if err := unix.Flock(fd, unix.LOCK_UN); err != nil {
+			return err
+		}
+		<-retry.C
+	}
 }
 
 // noted gives the PID that the lock's holder wrote into it.

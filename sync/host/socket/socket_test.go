@@ -12,9 +12,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
+	"golang.org/x/sys/unix"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -197,4 +199,24 @@ func TestReason(t *testing.T) {
 			t.Errorf("%v: %q, want %q", c.err, got, c.want)
 		}
 	}
+}
+
+// A script may poll `headgate status` while the daemon starts. That command calls Holder, which shares the lock for a moment.
+func TestClaimWhileAnotherProcessLooksForTheHolder(t *testing.T) {
+	path := newPlace(t).lock
+	synctest.Test(t, func(t *testing.T) {
+		probe, err := os.Create(path)
+		if err = errors.Join(err, unix.Flock(int(probe.Fd()), unix.LOCK_SH)); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := Claim(path); !errors.As(err, new(*HeldError)) {
+			t.Errorf("a probe that never ends: got %v, want a HeldError", err)
+		}
+		time.AfterFunc(100*time.Millisecond, func() { _ = probe.Close() })
+		lock, err := Claim(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = lock.Close()
+	})
 }
