@@ -30,7 +30,7 @@ linters:
 
   settings:
     # The directions between the rooms, as an editor shows them while one types. Which
-    # library each single room may use is the table in test/arch.
+    # library each single room may use is the table in test/check/arch.
     depguard:
       rules:
         gateway:
@@ -117,7 +117,7 @@ linters:
       - path: _test\.go$
         linters: [revive]
         text: '^(argument-limit|flag-parameter|exported)'
-      # Tests poll a deadline where the real world gives no signal; test/arch wants the reason beside it.
+      # Tests poll a deadline where the real world gives no signal; test/check/arch wants the reason beside it.
       - path: (_test\.go$|^test/)
         linters: [forbidigo]
         text: 'time\.Sleep|context\.Background|fmt\.Print|os\.Exit'

@@ -20,12 +20,12 @@ VERSION := $(shell packaging/version.sh)
 PLAIN := CGO_ENABLED=0 GOFLAGS="-trimpath -buildvcs=false"
 TOOL := go tool -modfile=tools/go.mod
 
-# Property tests get the seed of all other random tests (test/seed). To rapid, 0 means a fresh one.
+# Property tests get the seed of all other random tests (test/kit/seed). To rapid, 0 means a fresh one.
 export RAPID_SEED := $(subst random,0,$(or $(HEADGATE_TEST_SEED),1))
-RANDOM_PACKAGES = $$(git grep -lE '"(headgate/test/seed|pgregory.net/rapid)"' -- '*_test.go' | xargs dirname | sort -u | sed 's|^|./|')
+RANDOM_PACKAGES = $$(git grep -lE '"(headgate/test/kit/seed|pgregory.net/rapid)"' -- '*_test.go' | xargs dirname | sort -u | sed 's|^|./|')
 
 # The fast level: every room, and of test/ what starts neither nginx nor an API server.
-FAST_PACKAGES = $$(go list ./... | grep -vE '^headgate/test/' ) ./test/arch/...
+FAST_PACKAGES = $$(go list ./... | grep -vE '^headgate/test/' ) ./test/check/arch/...
 
 .PHONY: test-integration test-system test-package need-root
 .PHONY: help run build package test test-boot test-kernel test-matrix test-traefik test-conformance test-cache-suite test-random-long test-chaos-long test-protection-long check lint go-lint unit arch lua-lint lua-test shell-lint generate \
@@ -64,7 +64,7 @@ test-system: need-root ## run the tests with booted hosts, several hosts and Deb
 	@scripts/web-deps.sh
 	@$(RUN_TIER)
 
-test-package: ## run one package with the seeds and flags of the tiers (PACKAGE=test/policy; TESTS=REGEX; RACE=1; FLAGS=…)
+test-package: ## run one package with the seeds and flags of the tiers (PACKAGE=test/e2e/policy; TESTS=REGEX; RACE=1; FLAGS=…)
 	$(PLAIN) $(if $(RACE),CGO_ENABLED=1) go test -vet=off -v -count=1 -parallel 4 -timeout 30m $(if $(RACE),-race) \
 		-shuffle=$(subst random,on,$(or $(HEADGATE_TEST_SEED),1)) -run '$(value TESTS)' ./$(PACKAGE) $(FLAGS)
 
@@ -74,17 +74,17 @@ need-root:
 test-conformance: ## run the official suite of Gateway API (root; TESTS=quick or REGEX; UPDATE=1 rewrites docs/conformance)
 	@scripts/install-deps.sh integration
 	@$(MAKE) testcluster testconformance
-	$(PLAIN) go test -vet=off -v -count=1 -timeout 30m ./test/conformance -tests '$(or $(TESTS),all)' -hosts $(or $(HOSTS),1) -suite-flags '$(FLAGS)' $(if $(UPDATE),-update)
-	$(if $(UPDATE),$(PLAIN) go generate ./test/conformance/...)
+	$(PLAIN) go test -vet=off -v -count=1 -timeout 30m ./test/integration/conformance -tests '$(or $(TESTS),all)' -hosts $(or $(HOSTS),1) -suite-flags '$(FLAGS)' $(if $(UPDATE),-update)
+	$(if $(UPDATE),$(PLAIN) go generate ./test/integration/conformance/...)
 
 test-cache-suite: ## run npm's http-cache-tests against the response cache and plain nginx, side by side
-	mkdir -p build/http-cache-tests && cp -r test/policy/testdata/http-cache-tests/. build/http-cache-tests && cd build/http-cache-tests && npm ci --silent
-	$(PLAIN) go test -vet=off -v -count=1 ./test/policy -run TestCacheSuite -cache-suite '$(CURDIR)/build/http-cache-tests/node_modules/http-cache-tests'
+	mkdir -p build/http-cache-tests && cp -r test/e2e/policy/testdata/http-cache-tests/. build/http-cache-tests && cd build/http-cache-tests && npm ci --silent
+	$(PLAIN) go test -vet=off -v -count=1 ./test/e2e/policy -run TestCacheSuite -cache-suite '$(CURDIR)/build/http-cache-tests/node_modules/http-cache-tests'
 
 test-boot: ## boot hosts (systemd-nspawn), install the package and try what an administrator does (root; DEBIAN=13; FROM=0.1, the release to upgrade from; TESTS=REGEX)
 	@scripts/install-deps.sh system
 	@$(MAKE) testcluster
-	$(PLAIN) go test -vet=off -v -count=1 -timeout 40m -parallel 4 ./test/boot -variants -run '$(TESTS)' $(if $(DEBIAN),-debian $(DEBIAN)) $(if $(FROM),-from $(FROM))
+	$(PLAIN) go test -vet=off -v -count=1 -timeout 40m -parallel 4 ./test/system/boot -variants -run '$(TESTS)' $(if $(DEBIAN),-debian $(DEBIAN)) $(if $(FROM),-from $(FROM))
 
 test-kernel: ## run the tests of the kernel side in qemu, under Debian's own kernel (KERNEL=6.12 for another; PACKAGES=REGEX, TESTS=REGEX)
 	@scripts/install-deps.sh system
@@ -92,10 +92,10 @@ test-kernel: ## run the tests of the kernel side in qemu, under Debian's own ker
 
 test-matrix: need-root testcluster ## run the variants that CI leaves out: kernel 6.12, all firewalls, the newest Ansible, more of the rpm, Debian 13, releases 0.1 and 0.2
 	@$(MAKE) test-kernel KERNEL=6.12
-	$(PLAIN) go test -vet=off -count=1 -timeout 30m ./test/doctor -run TestFirewalls -all-firewalls
-	$(PLAIN) go test -vet=off -count=1 -timeout 30m ./test/acme -run TestThreeHosts -names 500
-	$(PLAIN) go test -vet=off -count=1 ./test/rehash -run TestConnectionsSurvive/one -hosts 16
-	$(PLAIN) go test -vet=off -v -count=1 -timeout 30m ./test/ansible -skip Linter -newest
+	$(PLAIN) go test -vet=off -count=1 -timeout 30m ./test/system/doctor -run TestFirewalls -all-firewalls
+	$(PLAIN) go test -vet=off -count=1 -timeout 30m ./test/system/acme -run TestThreeHosts -names 500
+	$(PLAIN) go test -vet=off -count=1 ./test/system/rehash -run TestConnectionsSurvive/one -hosts 16
+	$(PLAIN) go test -vet=off -v -count=1 -timeout 30m ./test/system/ansible -skip Linter -newest
 	@$(MAKE) test-boot FROM=0.2 TESTS='TestUpgrade|RPM|OpenResty|Certificates|BGP'
 	@$(MAKE) test-boot DEBIAN=13
 	@$(MAKE) test-boot FROM=0.1 TESTS=TestUpgrade
@@ -105,7 +105,7 @@ test-traefik: testcluster ## compare conversions with the real Traefik, and move
 	@export PATH="$$PATH:$(CURDIR)/bin/traefik/bin"; { command -v traefik && command -v helm; } >/dev/null || \
 		micromamba create -y -p $(CURDIR)/bin/traefik -c conda-forge traefik kubernetes-helm || \
 		{ echo "put traefik and helm on the PATH, or install micromamba, which fetches them" >&2; exit 1; }
-	PATH="$$PATH:$(CURDIR)/bin/traefik/bin" $(PLAIN) go test -vet=off -count=1 -tags traefik ./test/migration -run TheRealTraefik
+	PATH="$$PATH:$(CURDIR)/bin/traefik/bin" $(PLAIN) go test -vet=off -count=1 -tags traefik ./test/integration/migration -run TheRealTraefik
 
 test-random-long: ## run all packages with random tests with fresh seeds, ten times (root; ROUNDS=N)
 	@$(MAKE) deps testcluster testflannel testcollector testprovider
@@ -116,12 +116,12 @@ test-random-long: ## run all packages with random tests with fresh seeds, ten ti
 test-chaos-long: ## kill random parts for five minutes under load (HEADGATE_CHAOS=20m for longer)
 	@scripts/install-deps.sh integration
 	@$(MAKE) testcluster
-	HEADGATE_CHAOS=$${HEADGATE_CHAOS:-5m} $(PLAIN) go test -vet=off -v -count=1 -timeout 2h -run 'TestChaos/random_kills' ./test/chaos
+	HEADGATE_CHAOS=$${HEADGATE_CHAOS:-5m} $(PLAIN) go test -vet=off -v -count=1 -timeout 2h -run 'TestChaos/random_kills' ./test/system/chaos
 
 test-protection-long: testcluster ## test with fresh seeds that protected paths stay protected, for an hour (root; FOR=10m for another time)
 	@scripts/install-deps.sh integration
 	@$(MAKE) testcluster
-	$(PLAIN) go test -vet=off -v -count=1 -timeout 0 ./test/protection -run StayProtected -for $(or $(FOR),1h)
+	$(PLAIN) go test -vet=off -v -count=1 -timeout 0 ./test/e2e/protection -run StayProtected -for $(or $(FOR),1h)
 
 check: lint lua-test unit ## run the fast levels: lint, unit, arch, Lua (warm: under two minutes)
 
@@ -132,7 +132,7 @@ go-lint:
 	scripts/at-fixed-path.sh $$lint ./... || status=1; \
 	scripts/lint-line-length.sh || status=1; \
 	for module in testflannel testcollector testprovider testconformance; do \
-		scripts/at-fixed-path.sh sh -c "cd test/$$module && $$lint --disable forbidigo ./..." || status=1; \
+		scripts/at-fixed-path.sh sh -c "cd test/programs/$$module && $$lint --disable forbidigo ./..." || status=1; \
 	done; \
 	exit $$status
 
@@ -159,7 +159,7 @@ unit:
 	$(PLAIN) go test -vet=off -short $(FAST_PACKAGES)
 
 arch: ## test the rules of the rooms alone
-	go test ./test/arch/...
+	go test ./test/check/arch/...
 
 lua-test: ## run the Lua specs (busted under LuaJIT)
 	cd lua && luajit /usr/bin/busted
@@ -176,29 +176,29 @@ generate-check: ## fail when a generated file is not what `make generate` writes
 tidy-check: ## fail when a go.mod or go.sum is not tidy
 	go mod tidy -diff
 	cd tools && go mod tidy -diff
-	cd test/testflannel && go mod tidy -diff
-	cd test/testcollector && go mod tidy -diff
-	cd test/testprovider && go mod tidy -diff
-	cd test/testconformance && go mod tidy -diff
+	cd test/programs/testflannel && go mod tidy -diff
+	cd test/programs/testcollector && go mod tidy -diff
+	cd test/programs/testprovider && go mod tidy -diff
+	cd test/programs/testconformance && go mod tidy -diff
 
 vulncheck: ## look for known vulnerabilities that our code calls
 	cd tools && go test ./...
 	@$(PLAIN) scripts/vulncheck.sh
 
 testcluster: ## build bin/testcluster, the real API server of the tests
-	@test/testcluster/build.sh
+	@test/programs/testcluster/build.sh
 
-testflannel: ## build bin/testflannel, the real flannel of test/cni
-	@test/testflannel/build.sh
+testflannel: ## build bin/testflannel, the real flannel of test/system/cni
+	@test/programs/testflannel/build.sh
 
 testcollector: ## build bin/testcollector, the real OTLP receiver of the tests
-	@test/testcollector/build.sh
+	@test/programs/testcollector/build.sh
 
 testprovider: ## build bin/testprovider, the real OpenID provider of the tests
-	@test/testprovider/build.sh
+	@test/programs/testprovider/build.sh
 
 testconformance: ## build bin/testconformance, the official suite of Gateway API
-	@test/testconformance/build.sh
+	@test/programs/testconformance/build.sh
 
 .PHONY: bench-report bench-programs
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/needs"
+	"headgate/test/kit/needs"
 )
 
 func TestWrite(t *testing.T) {

@@ -13,14 +13,14 @@ suite=(
   vip/firewall .
   vip/flows '^Test(FlowsSurviveAMove|AllExpiresByItself|ANewProcessGoesOn|Available|ErrorMessagesReachTheOldOwner|AFlowFromAPortThatWasUsedBefore)$'
   vip/flowsync .
-  test/rehash '^TestConnectionsSurvive$/^two_subnets'
+  test/system/rehash '^TestConnectionsSurvive$/^two_subnets'
   vip/addr .
   vip/arp .
   vip/ndp .
   sync/backend/hostnet .
   sync/backend/noderoutes .
-  test/direct '^Test(Packets|Probes)$'
-  test/vip 'TestVIP/^services:_(failover|all_rules_flushed|guests_of_a_bridge|an_address_on_a_bridge|source_routing)$'
+  test/system/direct '^Test(Packets|Probes)$'
+  test/system/vip 'TestVIP/^services:_(failover|all_rules_flushed|guests_of_a_bridge|an_address_on_a_bridge|source_routing)$'
 )
 skip='Thousand|KilledAtAnyMoment'
 

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 
 	"headgate/bench/cluster"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 const (

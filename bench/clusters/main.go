@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"headgate/bench/stage"
-	"headgate/test/cni/replacement"
+	"headgate/test/kit/replacement"
 )
 
 func main() {

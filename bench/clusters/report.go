@@ -7,7 +7,7 @@ import (
 
 	"headgate/bench/figure"
 	"headgate/bench/stage"
-	"headgate/test/cni/replacement"
+	"headgate/test/kit/replacement"
 )
 
 // summary is the RESULT line.

@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"headgate/test/debian"
+	"headgate/test/kit/debian"
 )
 
 // One thread; the headers that headgate and static nginx set, too.

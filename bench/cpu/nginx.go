@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 // The directives are those that headgate's own nginx.conf has for the same work; what a request looks like at

@@ -3,7 +3,7 @@ package main
 import (
 	"fmt"
 
-	"headgate/test/session"
+	"headgate/test/kit/session"
 )
 
 func benchLogin() session.Login {

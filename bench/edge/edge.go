@@ -21,7 +21,7 @@ import (
 
 	"headgate/bench/stage"
 	"headgate/sync/api/admin"
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 const (

@@ -14,9 +14,9 @@ import (
 	"headgate/sync/api/admin"
 	"headgate/sync/api/vipclient"
 	"headgate/sync/config"
-	"headgate/test/netns"
-	"headgate/test/product"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
+	"headgate/test/kit/viplab"
 )
 
 // configuration is the packaged default but for folders, the source and the number of workers.
@@ -43,23 +43,23 @@ const podNumber = 50
 
 // host runs the four units.
 type host struct {
-	*lab.Host
+	*viplab.Host
 	paths               config.Config // only its folders are set
-	daemon, stream, vip *lab.Process
+	daemon, stream, vip *viplab.Process
 	master              int // of nginx
 }
 
 // start starts the units, with a socket in place of systemd.
-func start(t testing.TB, binary string, on *lab.Host) *host {
+func start(t testing.TB, binary string, on *viplab.Host) *host {
 	t.Helper()
 	h := &host{Host: on, paths: config.Default()}
 	h.paths.StateDir, h.paths.RuntimeDir = h.path("state"), h.path("run")
 	product.Must(t, os.Mkdir(h.path("manifests"), 0o755))
 	h.write(t, "web.yaml", product.Class("headgate")+ingress+product.Service{Name: "web"}.At(pod()))
 	product.Replace(t, h.path("headgate.yaml"), fmt.Sprintf(configuration, h.path("manifests"), h.paths.StateDir, h.paths.RuntimeDir, workers,
-		h.Name, lab.Address4(1), lab.Address4(2), h.Key, lab.Interface, lab.Web4()))
+		h.Name, viplab.Address4(1), viplab.Address4(2), h.Key, viplab.Interface, viplab.Web4()))
 	notify := "NOTIFY_SOCKET=" + h.listenAsSystemd(t)
-	unit := func(name string, command ...string) *lab.Process {
+	unit := func(name string, command ...string) *viplab.Process {
 		argv := slices.Concat([]string{"env", notify}, product.ProxyVariables(), []string{binary}, command)
 		return h.Run(t, name, append(argv, "--config", h.path("headgate.yaml"))...)
 	}
@@ -74,9 +74,9 @@ func start(t testing.TB, binary string, on *lab.Host) *host {
 func (h *host) startProxy(t testing.TB) {
 	t.Helper()
 	conf := filepath.Join(h.paths.RuntimeDir, "nginx.conf")
-	product.Must(t, product.Poll(lab.WaitTimeout, func() error { _, err := os.Stat(conf); return err }))
+	product.Must(t, product.Poll(viplab.WaitTimeout, func() error { _, err := os.Stat(conf); return err }))
 	h.Run(t, "proxy", product.Proxy(), "-p", h.paths.RuntimeDir+"/", "-c", conf, "-g", "pid proxy/nginx.pid;")
-	product.Must(t, product.Poll(lab.WaitTimeout, func() error {
+	product.Must(t, product.Poll(viplab.WaitTimeout, func() error {
 		text, err := os.ReadFile(filepath.Join(h.paths.RuntimeDir, "proxy", "nginx.pid"))
 		if err == nil {
 			h.master, err = strconv.Atoi(strings.TrimSpace(string(text)))
@@ -86,7 +86,7 @@ func (h *host) startProxy(t testing.TB) {
 	t.Cleanup(func() { _ = syscall.Kill(-h.master, syscall.SIGKILL) })
 }
 
-func pod() string { return fmt.Sprintf("%s:%d", lab.Address4(podNumber), lab.PodPort) }
+func pod() string { return fmt.Sprintf("%s:%d", viplab.Address4(podNumber), viplab.PodPort) }
 
 func (h *host) path(name string) string { return filepath.Join(h.Dir(), name) }
 
@@ -113,7 +113,7 @@ func (h *host) listenAsSystemd(t testing.TB) string {
 
 func (h *host) await(t testing.TB, what string, holds func(admin.Status) bool) {
 	t.Helper()
-	err := product.Poll(lab.WaitTimeout, func() error {
+	err := product.Poll(viplab.WaitTimeout, func() error {
 		s, err := admin.Ask(t.Context(), h.paths.RuntimeDir)
 		if err == nil && !holds(s) {
 			return fmt.Errorf("faults %q", s.Degraded())
@@ -121,14 +121,14 @@ func (h *host) await(t testing.TB, what string, holds func(admin.Status) bool) {
 		return err
 	})
 	if err != nil {
-		t.Fatalf("%s: not within %s: %s: %v\n%s", h.Name, lab.WaitTimeout, what, err, h.daemon.Tail())
+		t.Fatalf("%s: not within %s: %s: %v\n%s", h.Name, viplab.WaitTimeout, what, err, h.daemon.Tail())
 	}
 }
 
 // awaitVIPs waits until the host is ready, hears the other one, and knows an owner for that many VIPs.
 func (h *host) awaitVIPs(t testing.TB, count int) {
 	t.Helper()
-	err := product.Poll(lab.WaitTimeout, func() error {
+	err := product.Poll(viplab.WaitTimeout, func() error {
 		s, err := vipclient.Ask(t.Context(), vipclient.PathsOf(h.paths))
 		if err != nil {
 			return err

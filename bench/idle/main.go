@@ -1,5 +1,5 @@
 // Command idle is `make bench-idle`: the CPU time and the wake-ups of the four units of a host that shares a VIP with another one and gets
-// no request. Hosts are network namespaces with the real binary and a real nginx (test/vip/lab). See docs/performance.md.
+// no request. Hosts are network namespaces with the real binary and a real nginx (test/kit/viplab). See docs/performance.md.
 package main
 
 import (

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"headgate/bench/stage"
-	"headgate/test/product"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/product"
+	"headgate/test/kit/viplab"
 )
 
 // cost has one value for each window.
@@ -26,7 +26,7 @@ type figures struct{ plain, service []costs }
 
 func measure(ctx context.Context, _ *stage.Stage, p plan) (f figures, err error) {
 	err = stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // that of t
-		l := lab.New(t, lab.Config{Hosts: []string{"a", "b"}})
+		l := viplab.New(t, viplab.Config{Hosts: []string{"a", "b"}})
 		l.NewPods(t, podNumber)
 		hosts := []*host{start(t, p.headgate, l.Hosts[0]), start(t, p.headgate, l.Hosts[1])}
 		f.plain = p.watch(t, hosts, 1)

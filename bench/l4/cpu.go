@@ -17,15 +17,15 @@ import (
 
 	"headgate/bench/figure"
 	"headgate/bench/stage"
-	"headgate/test/netns"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/viplab"
 )
 
 // cpuLab is a client, edge hosts and a pod on one Ethernet.
 type cpuLab struct {
 	testing.TB
 	*bench
-	edge   *lab.Lab
+	edge   *viplab.Lab
 	client *netns.Namespace
 	node   *netns.Namespace // of the pod
 	pod    netip.AddrPort
@@ -103,7 +103,7 @@ func withoutIdle(turns []usage, idleShare float64) (added []float64) {
 const clientNumber, podNumber = 201, 50
 
 func newCPULab(t testing.TB, b *bench) *cpuLab {
-	l := &cpuLab{TB: t, bench: b, pod: netip.AddrPortFrom(lab.Address4(podNumber), lab.PodPort), common: []int{os.Getpid()}}
+	l := &cpuLab{TB: t, bench: b, pod: netip.AddrPortFrom(viplab.Address4(podNumber), viplab.PodPort), common: []int{os.Getpid()}}
 	l.edge = newPair(t, b.headgate)
 	l.edge.Start(t)
 	l.useOneCore()

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 // The pod answers a message with the same message. One that begins with wantsBulk gets bulkBytes instead.

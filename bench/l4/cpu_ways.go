@@ -18,9 +18,9 @@ import (
 	"headgate/gateway/sorted"
 	"headgate/sync/stream/forwarding"
 	"headgate/sync/stream/relay"
-	"headgate/test/netns"
-	"headgate/test/product"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
+	"headgate/test/kit/viplab"
 )
 
 // way is how the edge host forwards one port to the pod.
@@ -38,7 +38,7 @@ func (l *cpuLab) startWays() []way {
 	ways := []way{
 		{key: "kernel_alone", name: "headgate, kernel, one host", command: l.kernel},
 		{key: "nftables", name: "two nftables rules", command: l.nftables},
-		{key: "nftables_fwd", name: "one nftables rule with fwd", command: l.handOver, address: netip.AddrPortFrom(lab.Address4(122), lab.PodPort)},
+		{key: "nftables_fwd", name: "one nftables rule with fwd", command: l.handOver, address: netip.AddrPortFrom(viplab.Address4(122), viplab.PodPort)},
 		{key: "process", name: "headgate, process", command: l.process},
 		{key: "nginx_stream", name: "nginx stream", command: l.nginx},
 		{key: "haproxy", name: "HAProxy", command: l.haproxy},
@@ -48,7 +48,7 @@ func (l *cpuLab) startWays() []way {
 	}
 	const firstNumber = 60
 	for i := range ways {
-		ways[i].address = cmp.Or(ways[i].address, netip.AddrPortFrom(lab.Address4(firstNumber+i), servicePort))
+		ways[i].address = cmp.Or(ways[i].address, netip.AddrPortFrom(viplab.Address4(firstNumber+i), servicePort))
 		host := l.host(firstNumber + i)
 		// The kernel writes conntrack events in all namespaces while the pair listens in its own. On a machine of its own, this host would write none.
 		host.Sysctl(l, "net/netfilter/nf_conntrack_events", "0")
@@ -64,12 +64,12 @@ const pairWays = 2
 
 // startPair serves addresses of the pool. Their owner copies flows to the other host, and all work of its VIP process counts.
 func (l *cpuLab) startPair() []way {
-	owner, translated := l.edge.Hosts[0], lab.Service(model.TCP, lab.Address4(120), servicePort, podNumber)
-	direct := lab.WithDirectReturn(lab.Service(model.TCP, lab.Address4(121), lab.PodPort, podNumber))
+	owner, translated := l.edge.Hosts[0], viplab.Service(model.TCP, viplab.Address4(120), servicePort, podNumber)
+	direct := viplab.WithDirectReturn(viplab.Service(model.TCP, viplab.Address4(121), viplab.PodPort, podNumber))
 	l.node.AddAddress(l, "lo", netip.PrefixFrom(direct.Address.Addr(), 32))
 	l.edge.Serve(l, translated, direct)
 	l.edge.Gather(l, owner)
-	netns.Eventually(l, lab.WaitTimeout, "the pair has direct return", func() bool { return owner.Daemon(l).Verdicts()[direct.Key].Ready })
+	netns.Eventually(l, viplab.WaitTimeout, "the pair has direct return", func() bool { return owner.Daemon(l).Verdicts()[direct.Key].Ready })
 	return []way{
 		{key: "kernel", name: "headgate, kernel", address: translated.Address, pids: []int{owner.PID()}},
 		{key: "direct_return", name: "headgate, direct return", address: direct.Address, pids: []int{owner.PID()}},
@@ -142,7 +142,7 @@ func (l *cpuLab) handOver(dir string, address netip.AddrPort) []string {
 table netdev bench {
   chain hand_over { type filter hook ingress device %[1]s priority 0; ip daddr %s fwd ip to %s device %[1]s; }
 }
-`, lab.Interface, address.Addr(), l.pod.Addr()), address.Addr().String(), lab.Interface}
+`, viplab.Interface, address.Addr(), l.pod.Addr()), address.Addr().String(), viplab.Interface}
 }
 
 func (l *cpuLab) process(dir string, address netip.AddrPort) []string {

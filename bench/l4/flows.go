@@ -11,8 +11,8 @@ import (
 	"headgate/bench/stage"
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
-	"headgate/test/netns"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/viplab"
 )
 
 // survival counts flows once for each death that they met.
@@ -46,10 +46,10 @@ func measureFlows(ctx context.Context, b *bench) error {
 }
 
 type mortalEdge struct {
-	*lab.Lab
-	pods     *lab.Pods
+	*viplab.Lab
+	pods     *viplab.Pods
 	services []forward.Service
-	flows    []*lab.Flow
+	flows    []*viplab.Flow
 	opened   int
 }
 
@@ -57,8 +57,8 @@ type mortalEdge struct {
 const flowClients, firstFlowClient = 5, 201
 
 // newPair makes two edge hosts with an address pool.
-func newPair(t testing.TB, binary string) *lab.Lab {
-	l := lab.New(t, lab.Config{Binary: binary, Proxy: lab.Assemble(t, binary), Hosts: []string{"a", "b"}, Pool: true})
+func newPair(t testing.TB, binary string) *viplab.Lab {
+	l := viplab.New(t, viplab.Config{Binary: binary, Proxy: viplab.Assemble(t, binary), Hosts: []string{"a", "b"}, Pool: true})
 	for _, h := range l.Hosts {
 		h.Settings = []string{"nopreempt: true", "proxyTimeout: 2s"}
 	}
@@ -68,11 +68,11 @@ func newPair(t testing.TB, binary string) *lab.Lab {
 func newMortalEdge(t testing.TB, binary string) *mortalEdge {
 	e := &mortalEdge{Lab: newPair(t, binary)}
 	for n := range flowClients {
-		lab.AddAddresses(t, e.Client, firstFlowClient+n)
+		viplab.AddAddresses(t, e.Client, firstFlowClient+n)
 	}
 	e.pods = e.NewPods(t, 50, 51, 52)
-	for _, ip := range []netip.Addr{lab.Address4(120), lab.Address6(120)} {
-		e.services = append(e.services, lab.Service(model.TCP, ip, 5000, 50, 51, 52), lab.Service(model.UDP, ip, 5000, 50, 51, 52))
+	for _, ip := range []netip.Addr{viplab.Address4(120), viplab.Address6(120)} {
+		e.services = append(e.services, viplab.Service(model.TCP, ip, 5000, 50, 51, 52), viplab.Service(model.UDP, ip, 5000, 50, 51, 52))
 	}
 	e.Start(t)
 	e.Serve(t, e.services...)
@@ -86,12 +86,12 @@ func (e *mortalEdge) renew(t testing.TB, count int) {
 		e.flows = e.flows[1:]
 	}
 	for ; len(e.flows) < count; e.opened++ {
-		round, address := e.opened/flowClients, lab.Address6
+		round, address := e.opened/flowClients, viplab.Address6
 		s := e.services[round%len(e.services)]
 		if s.Address.Addr().Is4() {
-			address = lab.Address4
+			address = viplab.Address4
 		}
-		f, err := lab.Dial(t.Context(), e.Client, netip.AddrPortFrom(address(firstFlowClient+e.opened%flowClients), uint16(20000+round)), s.Key)
+		f, err := viplab.Dial(t.Context(), e.Client, netip.AddrPortFrom(address(firstFlowClient+e.opened%flowClients), uint16(20000+round)), s.Key)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -101,15 +101,15 @@ func (e *mortalEdge) renew(t testing.TB, count int) {
 }
 
 // kill returns the number of survivors. The pods talk first, while short connections come and go.
-func (e *mortalEdge) kill(t testing.TB, owner *lab.Host, count int, word string) int {
+func (e *mortalEdge) kill(t testing.TB, owner *viplab.Host, count int, word string) int {
 	e.Gather(t, owner)
-	ctx, stop := context.WithTimeout(t.Context(), lab.WaitTimeout)
+	ctx, stop := context.WithTimeout(t.Context(), viplab.WaitTimeout)
 	var load sync.WaitGroup
 	defer load.Wait()
 	defer stop()
 	load.Go(func() {
 		for ctx.Err() == nil {
-			if f, err := lab.Dial(ctx, e.Client, netip.AddrPort{}, e.services[0].Key); err == nil {
+			if f, err := viplab.Dial(ctx, e.Client, netip.AddrPort{}, e.services[0].Key); err == nil {
 				_ = f.Close() // it is only load
 			}
 			<-time.After(time.Millisecond)
@@ -117,10 +117,10 @@ func (e *mortalEdge) kill(t testing.TB, owner *lab.Host, count int, word string)
 	})
 	e.renew(t, count)
 	<-time.After(100 * time.Millisecond) // the age of the youngest flow; nobody waits for the copies
-	e.LAN.Unplug(t, owner.Namespace, lab.Interface)
+	e.LAN.Unplug(t, owner.Namespace, viplab.Interface)
 	owner.KillVIP(t)
 	e.pods.Push(word)
-	var alive []*lab.Flow
+	var alive []*viplab.Flow
 	for _, f := range e.flows {
 		if err := f.Survives(ctx, e.pods, word); err == nil {
 			alive = append(alive, f)
@@ -132,8 +132,8 @@ func (e *mortalEdge) kill(t testing.TB, owner *lab.Host, count int, word string)
 	e.flows = alive
 	owner.Cleanup(t)
 	owner.ForgetFlows(t)
-	e.LAN.Plug(t, owner.Namespace, lab.Interface)
+	e.LAN.Plug(t, owner.Namespace, viplab.Interface)
 	owner.StartVIP(t)
-	netns.Eventually(t, lab.WaitTimeout, "the host is back", func() bool { return len(owner.Status(t).Degraded) == 0 })
+	netns.Eventually(t, viplab.WaitTimeout, "the host is back", func() bool { return len(owner.Status(t).Degraded) == 0 })
 	return len(alive)
 }

@@ -11,7 +11,7 @@ import (
 	"headgate/bench/stage"
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/viplab"
 )
 
 // measureUpdates times changes from the daemon's call until the VIP process has acknowledged that the kernel has them.
@@ -23,12 +23,12 @@ func measureUpdates(ctx context.Context, b *bench) error {
 	}
 	var services []forward.Service
 	for i := range count {
-		services = append(services, lab.Service(model.TCP, lab.Address4(120+i%50), uint16(1000+i), 50, 51, 52, 53, 54, 55, 56, 57, 58, 59))
+		services = append(services, viplab.Service(model.TCP, viplab.Address4(120+i%50), uint16(1000+i), 50, 51, 52, 53, 54, 55, 56, 57, 58, 59))
 	}
 	var full, delta []float64
 	//nolint:contextcheck // the lab takes the context from t
 	err := stage.Within(ctx, func(t testing.TB) {
-		l := lab.New(t, lab.Config{Binary: b.headgate, Proxy: lab.Assemble(t, b.headgate), Hosts: []string{"a"}, Pool: true})
+		l := viplab.New(t, viplab.Config{Binary: b.headgate, Proxy: viplab.Assemble(t, b.headgate), Hosts: []string{"a"}, Pool: true})
 		l.Start(t)
 		h := l.Hosts[0]
 		set := func(d forward.Desired) float64 {
@@ -41,7 +41,7 @@ func measureUpdates(ctx context.Context, b *bench) error {
 			}
 			return figure.Milliseconds(took)
 		}
-		d := lab.Desire(services...)
+		d := viplab.Desire(services...)
 		for range loads {
 			set(forward.Desired{})
 			full = append(full, set(d))

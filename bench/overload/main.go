@@ -14,7 +14,7 @@ import (
 
 	"headgate/bench/figure"
 	"headgate/bench/stage"
-	"headgate/test/overload/flood"
+	"headgate/test/kit/flood"
 )
 
 // plan says how much is measured.

@@ -16,9 +16,9 @@ import (
 
 	"headgate/bench/figure"
 	"headgate/bench/stage"
-	"headgate/test/hosts"
-	"headgate/test/overload/flood"
-	"headgate/test/product"
+	"headgate/test/kit/flood"
+	"headgate/test/kit/hosts"
+	"headgate/test/kit/product"
 )
 
 const (

@@ -10,10 +10,10 @@ import (
 
 	"headgate/bench/edge"
 	"headgate/bench/stage"
-	"headgate/test/hosts"
-	"headgate/test/netns"
-	"headgate/test/overload/flood"
-	"headgate/test/product"
+	"headgate/test/kit/flood"
+	"headgate/test/kit/hosts"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"headgate/bench/stage"
-	"headgate/test/overload/flood"
+	"headgate/test/kit/flood"
 )
 
 const (

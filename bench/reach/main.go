@@ -1,5 +1,5 @@
 // Command reach is `make bench-reach`: how soon an edge host with the default settings follows a node that dies or a pod
-// network that is blocked, and what clients notice, in the cluster of test/cni/lab; and how long planning takes for
+// network that is blocked, and what clients notice, in the cluster of test/kit/cnilab; and how long planning takes for
 // 1,000 nodes. See docs/further-measurements.md.
 package main
 

@@ -8,7 +8,7 @@ import (
 	"headgate/bench/load"
 	"headgate/bench/planning"
 	"headgate/bench/stage"
-	"headgate/test/cni/lab"
+	"headgate/test/kit/cnilab"
 )
 
 const (
@@ -31,7 +31,7 @@ type event struct {
 	traffic load.Segment
 }
 
-func events(l *lab.Lab, edge *lab.Edge) []*event {
+func events(l *cnilab.Lab, edge *cnilab.Edge) []*event {
 	node := l.Nodes[2]
 	block := func() { node.Drop("ip saddr %s ip daddr %s", edge.IPv4, l.PodNetwork()) }
 	return []*event{
@@ -45,7 +45,7 @@ func events(l *lab.Lab, edge *lab.Edge) []*event {
 func measure(ctx context.Context, _ *stage.Stage, p plan) (*figures, error) {
 	f := &figures{planning: planning.Measure(p.repeats)}
 	return f, stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // that of t
-		l := lab.New(t, lab.Config{Headgate: p.headgate, CNI: lab.FlannelVXLAN, Clients: clients, Rate: rate})
+		l := cnilab.New(t, cnilab.Config{Headgate: p.headgate, CNI: cnilab.FlannelVXLAN, Clients: clients, Rate: rate})
 		edge := l.Local.AddEdge("").Start()
 		edge.AwaitPeers("web", allRouted)
 		traffic := l.StartTraffic(edge.IPv4, "web")
@@ -66,7 +66,7 @@ func measure(ctx context.Context, _ *stage.Stage, p plan) (*figures, error) {
 }
 
 // replacePod gives the next fault a pod without a history: passive health checks eject a pod for twice as long each time.
-func replacePod(node *lab.Node, edge *lab.Edge, traffic *lab.Traffic) {
+func replacePod(node *cnilab.Node, edge *cnilab.Edge, traffic *cnilab.Traffic) {
 	node.Pods[0].Evict(func() { edge.AwaitPeers("web", "n1 route, n2 route") })
 	traffic.AwaitPods(edge.IPv4, node.AddPod())
 	traffic.Count()

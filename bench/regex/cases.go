@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"headgate/bench/cluster"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // patterns are those of one host, and the path that is requested there.

@@ -17,7 +17,7 @@ import (
 	"headgate/bench/load"
 	"headgate/bench/stage"
 	"headgate/sync/api/admin"
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 const (

@@ -16,7 +16,7 @@ import (
 	"headgate/bench/edge"
 	"headgate/bench/stage"
 	"headgate/sync/api/admin"
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 
 	"headgate/bench/load"
 	"headgate/bench/stage"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 const (

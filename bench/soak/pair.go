@@ -20,10 +20,10 @@ import (
 	"headgate/bench/stage"
 	"headgate/sync/api/admin"
 	"headgate/sync/api/vipclient"
-	"headgate/test/cluster/harness"
-	"headgate/test/netns"
-	"headgate/test/product"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
+	"headgate/test/kit/viplab"
 )
 
 const (
@@ -41,18 +41,18 @@ type pair struct {
 
 // host runs all four processes of the package, with its defaults. Only the daemon starts the proxy and the stream process in systemd's place.
 type host struct {
-	*lab.Host
+	*viplab.Host
 	binary, settings string
-	vip              *lab.Process
+	vip              *viplab.Process
 }
 
 func startPair(t testing.TB, binary string, api *cluster.Cluster) *pair {
-	l := lab.New(t, lab.Config{Binary: binary, Hosts: []string{"a", "b"}})
+	l := viplab.New(t, viplab.Config{Binary: binary, Hosts: []string{"a", "b"}})
 	servePods(t, l.Join(t, podMachine))
 	p := &pair{client: l.Client}
 	for _, each := range l.Hosts {
 		h := &host{Host: each, binary: binary}
-		h.start(t, api, lab.Address4(l.Other(each).Number))
+		h.start(t, api, viplab.Address4(l.Other(each).Number))
 		p.hosts = append(p.hosts, h)
 	}
 	for _, h := range p.hosts {
@@ -62,9 +62,9 @@ func startPair(t testing.TB, binary string, api *cluster.Cluster) *pair {
 }
 
 func (h *host) start(t testing.TB, api *cluster.Cluster, other netip.Addr) {
-	h.Namespace.AddRoute(t, lab.Interface, netip.MustParsePrefix(podNetwork), lab.Address4(podMachine))
+	h.Namespace.AddRoute(t, viplab.Interface, netip.MustParsePrefix(podNetwork), viplab.Address4(podMachine))
 	// The kubeconfig names a loopback address, which is relayed from the host's namespace.
-	(&harness.Cluster{URL: api.URL}).Relay(t, listen(t, h.Namespace, strings.TrimPrefix(api.URL, "https://")))
+	(&apiserver.Cluster{URL: api.URL}).Relay(t, listen(t, h.Namespace, strings.TrimPrefix(api.URL, "https://")))
 	h.settings = fmt.Sprintf(`kubeconfig: %q
 stateDir: %q
 runtimeDir: %q
@@ -73,7 +73,7 @@ status: {leaseNamespace: default}
 gossip: {host: %s, keyFile: %q, members: [%s]}
 vip: {interface: eth0, groups: [{name: web, addresses: [%[8]s], nopreempt: true}]}
 loadBalancer: {pools: [{name: web, addresses: [%[8]s]}]}
-`, api.Kubeconfig, filepath.Join(h.Dir(), "state"), h.runtimeDir(), workers, h.Name, h.Key, other, lab.Web4())
+`, api.Kubeconfig, filepath.Join(h.Dir(), "state"), h.runtimeDir(), workers, h.Name, h.Key, other, viplab.Web4())
 	product.Replace(t, h.file(), h.settings)
 	h.vip = h.Run(t, "vip", h.binary, "vip", "run", "--config", h.file())
 	product.RunWith(t, h.Namespace.Start, h.command(t, "run"), h.Dir())
@@ -131,7 +131,7 @@ func (h *host) processes(t testing.TB) map[string]int {
 		t.Fatalf("a process of %s has ended:\n%s", h.Name, h.Tail())
 	}
 	all := map[string]int{"daemon": s.PID, "VIP process": h.vip.PID(), "stream process": s.StreamProcess.PID, "nginx master": s.Proxy.MasterPID}
-	serving := slices.DeleteFunc(lab.Children(s.Proxy.MasterPID), func(pid int) bool {
+	serving := slices.DeleteFunc(viplab.Children(s.Proxy.MasterPID), func(pid int) bool {
 		title, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // a process that has ended has none
 		return strings.TrimRight(string(title), "\x00 ") != "nginx: worker process"
 	})
@@ -194,7 +194,7 @@ func (p *pair) dialTLS(ctx context.Context, name string) (*tls.Conn, error) {
 	return conn, conn.HandshakeContext(ctx)
 }
 
-func atVIP(port uint16) string { return netip.AddrPortFrom(lab.Web4(), port).String() }
+func atVIP(port uint16) string { return netip.AddrPortFrom(viplab.Web4(), port).String() }
 
 func dialFrom(n *netns.Namespace) func(ctx context.Context, network, address string) (net.Conn, error) {
 	return func(ctx context.Context, network, address string) (conn net.Conn, err error) {

@@ -11,8 +11,8 @@ import (
 
 	"headgate/bench/cluster"
 	"headgate/bench/load"
-	"headgate/test/netns"
-	"headgate/test/product"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 )
 
 // servePods answers at every address of the pod network, with as many bytes as the query's "size" asks for.

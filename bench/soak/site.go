@@ -15,8 +15,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"headgate/bench/cluster"
-	"headgate/test/product"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/product"
+	"headgate/test/kit/viplab"
 )
 
 const (
@@ -100,7 +100,7 @@ func (s *site) balance(t testing.TB, name string, port int32, with annotations) 
 	product.Must(t, err)
 	with["headgate.io/allow-shared-ip"] = "web"
 	service.Annotations, service.Spec.Ports[0].Port = with, port
-	service.Spec.Type, service.Spec.LoadBalancerClass, service.Spec.LoadBalancerIP = corev1.ServiceTypeLoadBalancer, &class, lab.Web4().String()
+	service.Spec.Type, service.Spec.LoadBalancerClass, service.Spec.LoadBalancerIP = corev1.ServiceTypeLoadBalancer, &class, viplab.Web4().String()
 	_, err = services.Update(t.Context(), service, metav1.UpdateOptions{})
 	product.Must(t, err)
 }

@@ -8,7 +8,7 @@ import (
 
 	"headgate/bench/cluster"
 	"headgate/bench/stage"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // figures is what a run has measured.

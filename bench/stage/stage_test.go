@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/bench/stage"
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 func TestProcessesEndWithTheStage(t *testing.T) {

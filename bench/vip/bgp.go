@@ -9,25 +9,25 @@ import (
 
 	"headgate/bench/figure"
 	"headgate/bench/stage"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/viplab"
 )
 
 // routed is headgate behind a router.
 type routed struct {
 	headgate
-	hosts []*lab.Host // those that announce while all is well
+	hosts []*viplab.Host // those that announce while all is well
 }
 
 func (r routed) Settled(t testing.TB) {
-	r.lab.AwaitRoutes(t, lab.Web("")[0].Addrs(), r.hosts...)
+	r.lab.AwaitRoutes(t, viplab.Web("")[0].Addrs(), r.hosts...)
 	r.lab.Settled(t)
 }
 
-func (b *bench) routedLab(t testing.TB, from string, hosts ...string) *lab.Lab {
+func (b *bench) routedLab(t testing.TB, from string, hosts ...string) *viplab.Lab {
 	t.Helper()
-	return lab.New(t, lab.Config{
-		Binary: b.plan.headgate, Proxy: b.proxy, Hosts: hosts, VIPs: lab.Web("preemptDelay: 300ms"),
-		Router: lab.Software(b.plan.router), PeerSettings: "bfd: true", Advertisements: "[{from: " + from + "}]",
+	return viplab.New(t, viplab.Config{
+		Binary: b.plan.headgate, Proxy: b.proxy, Hosts: hosts, VIPs: viplab.Web("preemptDelay: 300ms"),
+		Router: viplab.Software(b.plan.router), PeerSettings: "bfd: true", Advertisements: "[{from: " + from + "}]",
 	})
 }
 
@@ -72,7 +72,7 @@ type usage struct {
 	accepted                     []int
 }
 
-func usageOf(t testing.TB, l *lab.Lab) usage {
+func usageOf(t testing.TB, l *viplab.Lab) usage {
 	t.Helper()
 	u := usage{at: time.Now()}
 	for _, h := range l.Hosts {
@@ -80,7 +80,7 @@ func usageOf(t testing.TB, l *lab.Lab) usage {
 		if err != nil {
 			t.Fatal(err)
 		}
-		sent := h.Namespace.Link(t, lab.Interface).Attrs().Statistics
+		sent := h.Namespace.Link(t, viplab.Interface).Attrs().Statistics
 		u.cpuSeconds, u.packets, u.kilobit = u.cpuSeconds+cpu.Seconds(), u.packets+float64(sent.TxPackets), u.kilobit+float64(sent.TxBytes)*8/1000
 		u.accepted = append(u.accepted, h.Accepted(t))
 	}
@@ -114,14 +114,14 @@ func (b *bench) groupOf(t testing.TB, size int) group {
 	begin := usageOf(t, l)
 	pause(t, b.plan.groupTime)
 	idle := usageOf(t, l)
-	client := lab.NewPatientClient(t, l.Client, lab.Web4(), time.Millisecond, hangLimit)
+	client := viplab.NewPatientClient(t, l.Client, viplab.Web4(), time.Millisecond, hangLimit)
 	pause(t, 2*b.plan.groupTime)
 	loaded := usageOf(t, l)
 	l.Hosts[0].StopVIP(t)
 	l.Hosts[0].StartVIP(t)
 	all.Settled(t)
 	pause(t, time.Second)
-	damage := lab.Assess(client.Finish(t))
+	damage := viplab.Assess(client.Finish(t))
 
 	var shares []float64
 	total := 0.0

@@ -12,34 +12,34 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/vip/lab"
+	"headgate/test/kit/viplab"
 )
 
 // contender is what moves a VIP between two hosts, the first of which has the higher priority.
 type contender interface {
 	// Start begins on a host and returns when it runs; Stop ends it as its unit does.
-	Start(t testing.TB, h *lab.Host)
-	Stop(t testing.TB, h *lab.Host)
-	Kill(t testing.TB, h *lab.Host)
-	KillBoth(t testing.TB, h *lab.Host)
-	Freeze(t testing.TB, h *lab.Host)
-	Thaw(t testing.TB, h *lab.Host)
+	Start(t testing.TB, h *viplab.Host)
+	Stop(t testing.TB, h *viplab.Host)
+	Kill(t testing.TB, h *viplab.Host)
+	KillBoth(t testing.TB, h *viplab.Host)
+	Freeze(t testing.TB, h *viplab.Host)
+	Thaw(t testing.TB, h *viplab.Host)
 	// Talk is what its hosts say to each other.
-	Talk() lab.Talk
+	Talk() viplab.Talk
 	// Settled waits until the first host owns the VIP and all is well.
 	Settled(t testing.TB)
 }
 
 // headgate is ours.
-type headgate struct{ lab *lab.Lab }
+type headgate struct{ lab *viplab.Lab }
 
-func (g headgate) Start(t testing.TB, h *lab.Host)    { h.StartVIP(t) }
-func (g headgate) Stop(t testing.TB, h *lab.Host)     { h.StopVIP(t) }
-func (g headgate) Kill(t testing.TB, h *lab.Host)     { h.KillVIP(t) }
-func (g headgate) KillBoth(t testing.TB, h *lab.Host) { h.KillBoth(t) }
-func (g headgate) Freeze(t testing.TB, h *lab.Host)   { h.FreezeVIP(t) }
-func (g headgate) Thaw(t testing.TB, h *lab.Host)     { h.ThawVIP(t) }
-func (g headgate) Talk() lab.Talk                     { return lab.Heartbeats }
+func (g headgate) Start(t testing.TB, h *viplab.Host)    { h.StartVIP(t) }
+func (g headgate) Stop(t testing.TB, h *viplab.Host)     { h.StopVIP(t) }
+func (g headgate) Kill(t testing.TB, h *viplab.Host)     { h.KillVIP(t) }
+func (g headgate) KillBoth(t testing.TB, h *viplab.Host) { h.KillBoth(t) }
+func (g headgate) Freeze(t testing.TB, h *viplab.Host)   { h.FreezeVIP(t) }
+func (g headgate) Thaw(t testing.TB, h *viplab.Host)     { h.ThawVIP(t) }
+func (g headgate) Talk() viplab.Talk                     { return viplab.Heartbeats }
 
 func (g headgate) Settled(t testing.TB) {
 	until(t, "the first host owns the VIP again", func() bool { return g.lab.Settled(t) == g.lab.Hosts[0] })
@@ -48,9 +48,9 @@ func (g headgate) Settled(t testing.TB) {
 // keepalived is Debian's, with one VRRP instance: advertisements each second, and a script that looks each second
 // whether nginx lives.
 type keepalived struct {
-	lab     *lab.Lab
-	kernel  *lab.Kernel
-	running map[*lab.Host]*lab.Process
+	lab     *viplab.Lab
+	kernel  *viplab.Kernel
+	running map[*viplab.Host]*viplab.Process
 }
 
 const keepalivedText = `global_defs {
@@ -75,7 +75,7 @@ vrrp_instance web {
 }
 `
 
-func (k *keepalived) Start(t testing.TB, h *lab.Host) {
+func (k *keepalived) Start(t testing.TB, h *viplab.Host) {
 	t.Helper()
 	const best, other = 150, 100
 	priority := other
@@ -92,7 +92,7 @@ func (k *keepalived) Start(t testing.TB, h *lab.Host) {
 	}
 	text := fmt.Sprintf("#!/bin/sh\nkill -0 \"$(cat %s)\"\n", filepath.Join(h.Dir(), "run", "nginx.pid"))
 	write(t, script, text, 0o700)
-	write(t, file, fmt.Sprintf(keepalivedText, h.Name, script, lab.Interface, priority, lab.Web4(), lab.Web6()), 0o600)
+	write(t, file, fmt.Sprintf(keepalivedText, h.Name, script, viplab.Interface, priority, viplab.Web4(), viplab.Web6()), 0o600)
 	k.running[h] = h.Run(t, "keepalived", "/usr/sbin/keepalived", "--dont-fork", "--vrrp", "--log-console", "--log-detail", "-f", file,
 		"-p", pid, "-r", vrrp)
 }
@@ -104,14 +104,14 @@ func write(t testing.TB, path, text string, mode os.FileMode) {
 	}
 }
 
-func (k *keepalived) signal(t testing.TB, h *lab.Host, sig syscall.Signal) {
+func (k *keepalived) signal(t testing.TB, h *viplab.Host, sig syscall.Signal) {
 	t.Helper()
 	k.running[h].Signal(t, sig)
 	k.running[h].Wait(t)
 }
 
 // Stop implements contender: SIGTERM goes to the parent, as systemd's KillMode=process of Debian's unit has it.
-func (k *keepalived) Stop(t testing.TB, h *lab.Host) {
+func (k *keepalived) Stop(t testing.TB, h *viplab.Host) {
 	t.Helper()
 	if err := syscall.Kill(k.running[h].PID(), syscall.SIGTERM); err != nil {
 		t.Fatal(err)
@@ -120,10 +120,10 @@ func (k *keepalived) Stop(t testing.TB, h *lab.Host) {
 }
 
 // Kill implements contender.
-func (k *keepalived) Kill(t testing.TB, h *lab.Host) { t.Helper(); k.signal(t, h, syscall.SIGKILL) }
+func (k *keepalived) Kill(t testing.TB, h *viplab.Host) { t.Helper(); k.signal(t, h, syscall.SIGKILL) }
 
 // KillBoth implements contender.
-func (k *keepalived) KillBoth(t testing.TB, h *lab.Host) {
+func (k *keepalived) KillBoth(t testing.TB, h *viplab.Host) {
 	t.Helper()
 	k.running[h].Signal(t, syscall.SIGKILL)
 	h.KillProxy(t)
@@ -131,16 +131,16 @@ func (k *keepalived) KillBoth(t testing.TB, h *lab.Host) {
 }
 
 // Freeze implements contender.
-func (k *keepalived) Freeze(t testing.TB, h *lab.Host) { t.Helper(); k.running[h].Freeze(t) }
+func (k *keepalived) Freeze(t testing.TB, h *viplab.Host) { t.Helper(); k.running[h].Freeze(t) }
 
 // Thaw implements contender.
-func (k *keepalived) Thaw(t testing.TB, h *lab.Host) {
+func (k *keepalived) Thaw(t testing.TB, h *viplab.Host) {
 	t.Helper()
 	k.running[h].Signal(t, syscall.SIGCONT)
 }
 
 // Talk implements contender.
-func (k *keepalived) Talk() lab.Talk { return lab.VRRP }
+func (k *keepalived) Talk() viplab.Talk { return viplab.VRRP }
 
 // Settled implements contender.
 func (k *keepalived) Settled(t testing.TB) {
@@ -148,7 +148,7 @@ func (k *keepalived) Settled(t testing.TB) {
 	host := k.lab.Hosts[0]
 	first := []string{host.Name}
 	for deadline := time.Now().Add(waitTimeout); ; pause(t, poll) {
-		four, six := k.kernel.Holders(lab.Web4()), k.kernel.Holders(lab.Web6())
+		four, six := k.kernel.Holders(viplab.Web4()), k.kernel.Holders(viplab.Web6())
 		if slices.Equal(four, first) && slices.Equal(six, first) && master(t, host) {
 			return
 		}
@@ -162,7 +162,7 @@ func (k *keepalived) Settled(t testing.TB) {
 }
 
 // master reports whether keepalived says so of the host: its addresses may be those of a run before.
-func master(t testing.TB, h *lab.Host) bool {
+func master(t testing.TB, h *viplab.Host) bool {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(h.Dir(), "keepalived.log"))
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 
 	"headgate/bench/figure"
 	"headgate/bench/stage"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/viplab"
 )
 
 // clusterStarts starts three hosts at once.
@@ -26,7 +26,7 @@ func (b *bench) clusterStarts(t testing.TB) {
 
 func (b *bench) clusterStart(t testing.TB) {
 	t.Helper()
-	l := lab.New(t, lab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b", "c"}, VIPs: lab.Web("")})
+	l := viplab.New(t, viplab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("")})
 	kernel := l.Watch(t)
 	for _, h := range l.Hosts {
 		h.StartProxy(t)
@@ -40,9 +40,9 @@ func (b *bench) clusterStart(t testing.TB) {
 	}
 	l.Settled(t)
 	pause(t, time.Second)
-	owned := kernel.Events(t, lab.Web4(), began)[0].At
+	owned := kernel.Events(t, viplab.Web4(), began)[0].At
 	b.figures.starts = append(b.figures.starts, figure.Milliseconds(owned.Sub(began)))
-	b.figures.flaps += kernel.Shares(t, lab.Web4(), began).Changes - 1
+	b.figures.flaps += kernel.Shares(t, viplab.Web4(), began).Changes - 1
 }
 
 // The thousand addresses move in groups.
@@ -51,10 +51,10 @@ const (
 	members = 25
 )
 
-func thousand() ([]lab.VIP, int) {
-	var vips []lab.VIP
+func thousand() ([]viplab.VIP, int) {
+	var vips []viplab.VIP
 	for g := range groups {
-		v := lab.VIP{Name: fmt.Sprintf("g%d", g), Settings: "preemptDelay: 1s"}
+		v := viplab.VIP{Name: fmt.Sprintf("g%d", g), Settings: "preemptDelay: 1s"}
 		for m := range members {
 			v.Addresses = append(v.Addresses, netip.AddrFrom4([4]byte{10, 64, byte(g), byte(m + 1)}).String())
 		}
@@ -67,25 +67,25 @@ func thousand() ([]lab.VIP, int) {
 func (b *bench) takeovers(t testing.TB) {
 	t.Helper()
 	vips, count := thousand()
-	l := lab.New(t, lab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: vips})
+	l := viplab.New(t, viplab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: vips})
 	l.Hosts[0].Settings = []string{"priority: 150"}
 	l.Start(t)
 	// The host that takes over serves more than that: its own address stands for it.
-	others := lab.NewClient(t, l.Client, lab.Address4(l.Hosts[1].Number), time.Millisecond)
+	others := viplab.NewClient(t, l.Client, viplab.Address4(l.Hosts[1].Number), time.Millisecond)
 	for range b.plan.takeovers {
 		headgate{l}.Settled(t)
 		b.takeover(t, l, others, count)
 	}
 }
 
-func (b *bench) takeover(t testing.TB, l *lab.Lab, others *lab.Client, count int) {
+func (b *bench) takeover(t testing.TB, l *viplab.Lab, others *viplab.Client, count int) {
 	t.Helper()
 	first, second := l.Hosts[0], l.Hosts[1]
 	pause(t, time.Second) // its own announcements are over
 	b.figures.beside.quiet.add(others.Cut(t))
 	if err := stage.Within(t.Context(), func(t testing.TB) {
-		heard := lab.Announced(t, l.Client)
-		mac := second.Namespace.HardwareAddr(t, lab.Interface)
+		heard := viplab.Announced(t, l.Client)
+		mac := second.Namespace.HardwareAddr(t, viplab.Interface)
 		began := time.Now()
 		first.KillBoth(t)
 		until(t, "all addresses are announced", func() bool { return len(heard.By(mac)) == count })
@@ -115,7 +115,7 @@ type waits struct {
 	longest []float64 // ms, of each event
 }
 
-func (w *waits) add(attempts []lab.Attempt) {
+func (w *waits) add(attempts []viplab.Attempt) {
 	longest := time.Duration(0)
 	for _, a := range attempts {
 		longest = max(longest, a.Ended.Sub(a.Began))
@@ -141,7 +141,7 @@ const hogs = 8
 // underLoad lets two hosts with much competition alone for a while: nothing must move.
 func (b *bench) underLoad(t testing.TB) {
 	t.Helper()
-	l := lab.New(t, lab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: lab.Web("nopreempt: true")})
+	l := viplab.New(t, viplab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	kernel := l.Watch(t)
 	l.Start(t)
 	if b.plan.load.quota > 0 {
@@ -160,7 +160,7 @@ func (b *bench) underLoad(t testing.TB) {
 	}
 	began := time.Now()
 	pause(t, b.plan.load.lasts)
-	b.figures.moved += kernel.Shares(t, lab.Web4(), began).Changes + kernel.Shares(t, lab.Web6(), began).Changes
+	b.figures.moved += kernel.Shares(t, viplab.Web4(), began).Changes + kernel.Shares(t, viplab.Web6(), began).Changes
 	for _, h := range l.Hosts {
 		if b.figures.moved > 0 {
 			t.Logf("%s, whose VIP moved under load:\n%s", h.Name, h.Tail())
@@ -173,7 +173,7 @@ func (b *bench) underLoad(t testing.TB) {
 
 // limitCPU puts the VIP process and the proxy of a host into a control group with a share of one CPU (cpu.max of
 // cgroup-v2, or cpu.cfs_quota_us of the version before, where real-time processes have a limit of their own).
-func limitCPU(t testing.TB, h *lab.Host, percent int) {
+func limitCPU(t testing.TB, h *viplab.Host, percent int) {
 	t.Helper()
 	const period = 100000 // microseconds
 	root, file, text := "/sys/fs/cgroup", "cpu.max", fmt.Sprintf("%d %d", period*percent/100, period)
@@ -206,6 +206,6 @@ func exists(path string) bool {
 }
 
 // processes are those of a host.
-func processes(h *lab.Host) []int {
-	return slices.Concat([]int{h.PID(), h.ProxyPID()}, lab.Children(h.ProxyPID()))
+func processes(h *viplab.Host) []int {
+	return slices.Concat([]int{h.PID(), h.ProxyPID()}, viplab.Children(h.ProxyPID()))
 }

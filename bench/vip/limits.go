@@ -12,8 +12,8 @@ import (
 
 	"headgate/bench/figure"
 	"headgate/sync/api/admin"
-	"headgate/test/hosts"
-	"headgate/test/product"
+	"headgate/test/kit/hosts"
+	"headgate/test/kit/product"
 )
 
 // The limits of the group, and for how many seconds clients exceed the rate.

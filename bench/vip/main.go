@@ -1,5 +1,5 @@
 // Command vip is `make bench-vip`: what clients notice when the owner of a VIP stops, dies, is cut off or hangs, beside
-// keepalived in the same run, by ARP and by BGP. Hosts are network namespaces with the real binary and a real nginx (test/vip/lab); a client
+// keepalived in the same run, by ARP and by BGP. Hosts are network namespaces with the real binary and a real nginx (test/kit/viplab); a client
 // opens a new connection each 1 ms by IPv4 and each 2 ms by IPv6. See docs/performance.md.
 package main
 
@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"headgate/bench/stage"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/viplab"
 	"headgate/vip/speaker"
 )
 
@@ -51,7 +51,7 @@ func (p *plan) setSizes(text string) error {
 func main() {
 	p := plan{
 		repeats: 7, rivals: 7, longPause: 10 * time.Second, load: load{lasts: time.Minute, hogs: hogs}, flows: 50, starts: 7, takeovers: 7, moves: 20, keepalived: true,
-		router: string(lab.FRR), sizes: []int{2, 4, 8, speaker.MaxHosts}, groupTime: 15 * time.Second,
+		router: string(viplab.FRR), sizes: []int{2, 4, 8, speaker.MaxHosts}, groupTime: 15 * time.Second,
 	}
 	if stage.Quick() {
 		p.repeats, p.rivals, p.longPause, p.load.lasts, p.starts, p.takeovers = 1, 1, 2500*time.Millisecond, 2*time.Second, 1, 1

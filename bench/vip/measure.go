@@ -12,13 +12,13 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"headgate/bench/stage"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/viplab"
 )
 
 // outcome is what clients noticed of one event, one value for each time that it was played.
 type outcome struct {
 	key        string
-	four, six  []lab.Damage
+	four, six  []viplab.Damage
 	dual       []time.Duration // how long both hosts had the address
 	unfinished int             // times that it went on when we stopped looking
 }
@@ -67,7 +67,7 @@ func measure(ctx context.Context, p plan) (*figures, error) {
 		return nil, fmt.Errorf("-events: %w", err)
 	}
 	err = stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // that of t
-		proxy := lab.Assemble(t, p.headgate)
+		proxy := viplab.Assemble(t, p.headgate)
 		b := &bench{plan: p, proxy: proxy, wanted: wanted, figures: f}
 		b.play(t)
 	})
@@ -117,7 +117,7 @@ func (b *bench) play(t testing.TB) {
 
 type bench struct {
 	plan    plan
-	proxy   *lab.Proxy
+	proxy   *viplab.Proxy
 	wanted  *regexp.Regexp
 	figures *figures
 }
@@ -132,7 +132,7 @@ func (b *bench) inLab(t testing.TB, part func(testing.TB)) {
 
 func (b *bench) headgate(t testing.TB) {
 	t.Helper()
-	l := lab.New(t, lab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: lab.Web("preemptDelay: 300ms")})
+	l := viplab.New(t, viplab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: viplab.Web("preemptDelay: 300ms")})
 	l.Hosts[0].Settings = []string{"priority: 150"}
 	b.figures.ours = &side{name: "headgate"}
 	b.playEvents(t, l, headgate{l}, b.figures.ours, b.plan.repeats)
@@ -140,12 +140,12 @@ func (b *bench) headgate(t testing.TB) {
 
 func (b *bench) keepalived(t testing.TB) {
 	t.Helper()
-	l := lab.New(t, lab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: lab.Web("")})
+	l := viplab.New(t, viplab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: viplab.Web("")})
 	b.figures.theirs = &side{name: "keepalived"}
-	b.playEvents(t, l, &keepalived{lab: l, running: map[*lab.Host]*lab.Process{}}, b.figures.theirs, b.plan.rivals)
+	b.playEvents(t, l, &keepalived{lab: l, running: map[*viplab.Host]*viplab.Process{}}, b.figures.theirs, b.plan.rivals)
 }
 
-func (b *bench) playEvents(t testing.TB, l *lab.Lab, c contender, into *side, repeats int) {
+func (b *bench) playEvents(t testing.TB, l *viplab.Lab, c contender, into *side, repeats int) {
 	t.Helper()
 	r := &round{plan: b.plan, lab: l, side: into, contender: c, kernel: l.Watch(t)}
 	events := slices.DeleteFunc(r.events(), func(e event) bool {
@@ -167,8 +167,8 @@ func (b *bench) playEvents(t testing.TB, l *lab.Lab, c contender, into *side, re
 		c.Start(t, h)
 	}
 	c.Settled(t)
-	r.clients = []*lab.Client{
-		lab.NewClient(t, l.Client, lab.Web4(), time.Millisecond), lab.NewClient(t, l.Client, lab.Web6(), 2*time.Millisecond),
+	r.clients = []*viplab.Client{
+		viplab.NewClient(t, l.Client, viplab.Web4(), time.Millisecond), viplab.NewClient(t, l.Client, viplab.Web6(), 2*time.Millisecond),
 	}
 	for _, e := range events {
 		for range repeats {
@@ -180,11 +180,11 @@ func (b *bench) playEvents(t testing.TB, l *lab.Lab, c contender, into *side, re
 // round is one contender in its lab.
 type round struct {
 	plan      plan
-	lab       *lab.Lab
+	lab       *viplab.Lab
 	side      *side
 	contender contender
-	kernel    *lab.Kernel
-	clients   []*lab.Client
+	kernel    *viplab.Kernel
+	clients   []*viplab.Client
 }
 
 // event is a fault that comes over the first host, and its end.
@@ -213,10 +213,10 @@ func (r *round) events() []event {
 	a, b := r.lab.Hosts[0], r.lab.Hosts[1]
 	c := r.contender
 	split, dead := 1500*time.Millisecond, 2500*time.Millisecond // long enough for every detector and address, and for keepalived's
-	if c.Talk() == lab.VRRP {
+	if c.Talk() == viplab.VRRP {
 		split, dead = 4*time.Second, 4*time.Second
 	}
-	var walls []*lab.Firewall
+	var walls []*viplab.Firewall
 	start := func(t testing.TB) { c.Start(t, a) }
 	startProxy := func(t testing.TB) { a.StartProxy(t) }
 	return []event{
@@ -224,16 +224,16 @@ func (r *round) events() []event {
 		{key: "planned_stop", hold: short, fault: func(t testing.TB) { c.Stop(t, a) }, mend: start, back: "preferred_returns"},
 		{key: "kill_daemon", tedious: true, hold: dead, fault: func(t testing.TB) { c.Kill(t, a) }, mend: r.restart},
 		{key: "kill_both", hold: short, fault: func(t testing.TB) { c.KillBoth(t, a) }, mend: func(t testing.TB) { startProxy(t); r.restart(t) }},
-		{key: "link_down", tedious: true, hold: short, fault: func(t testing.TB) { r.unplug(t, a) }, mend: func(t testing.TB) { r.lab.LAN.Plug(t, a.Namespace, lab.Interface) }},
+		{key: "link_down", tedious: true, hold: short, fault: func(t testing.TB) { r.unplug(t, a) }, mend: func(t testing.TB) { r.lab.LAN.Plug(t, a.Namespace, viplab.Interface) }},
 		{
-			key: "silent_cut", tedious: true, hold: short, fault: func(t testing.TB) { r.lab.LAN.Cut(t, a.Namespace, lab.Interface) },
-			mend: func(t testing.TB) { r.lab.LAN.Heal(t, a.Namespace, lab.Interface) }, back: "heal",
+			key: "silent_cut", tedious: true, hold: short, fault: func(t testing.TB) { r.lab.LAN.Cut(t, a.Namespace, viplab.Interface) },
+			mend: func(t testing.TB) { r.lab.LAN.Heal(t, a.Namespace, viplab.Interface) }, back: "heal",
 		},
 		{key: "proxy_dead", tedious: true, hold: short, fault: func(t testing.TB) { a.KillProxy(t) }, mend: startProxy},
 		{key: "proxy_hung", tedious: true, hold: short, fault: func(t testing.TB) { a.FreezeProxy(t) }, mend: func(t testing.TB) { a.ThawProxy(t) }},
 		{
 			key: "partition", tedious: true, hold: split,
-			fault: func(t testing.TB) { walls = lab.Both(t, a, b, c.Talk()) },
+			fault: func(t testing.TB) { walls = viplab.Both(t, a, b, c.Talk()) },
 			mend: func(t testing.TB) {
 				walls[1].Dropped(t)
 				for _, w := range walls {
@@ -251,12 +251,12 @@ func (r *round) restart(t testing.TB) {
 	r.contender.Start(t, r.lab.Hosts[0])
 }
 
-func (r *round) unplug(t testing.TB, h *lab.Host) {
+func (r *round) unplug(t testing.TB, h *viplab.Host) {
 	t.Helper()
-	r.lab.LAN.Unplug(t, h.Namespace, lab.Interface)
+	r.lab.LAN.Unplug(t, h.Namespace, viplab.Interface)
 	const noCarrier = "down"
 	until(t, "the carrier is gone", func() bool {
-		state := h.Namespace.Link(t, lab.Interface).Attrs().OperState.String()
+		state := h.Namespace.Link(t, viplab.Interface).Attrs().OperState.String()
 		return state == noCarrier || state == "lower-layer-down"
 	})
 }
@@ -264,9 +264,9 @@ func (r *round) unplug(t testing.TB, h *lab.Host) {
 // play plays one event, at any phase of the heartbeats.
 func (r *round) play(t testing.TB, e event) {
 	t.Helper()
-	var flows []*lab.Flows
+	var flows []*viplab.Flows
 	if e.key == "planned_stop" {
-		flows = append(flows, lab.OpenFlows(t, r.lab.Client, lab.Web4(), r.plan.flows), lab.OpenFlows(t, r.lab.Client, lab.Web6(), r.plan.flows))
+		flows = append(flows, viplab.OpenFlows(t, r.lab.Client, viplab.Web4(), r.plan.flows), viplab.OpenFlows(t, r.lab.Client, viplab.Web6(), r.plan.flows))
 	}
 	r.mark(t)
 	pause(t, rand.N(200*time.Millisecond)) //nolint:gosec // a phase
@@ -295,10 +295,10 @@ func (r *round) look(t testing.TB, key string, began time.Time, least time.Durat
 	if rest := least - time.Since(began); rest > 0 {
 		pause(t, rest)
 	}
-	var all [2][]lab.Attempt
+	var all [2][]viplab.Attempt
 	last := time.Now()
 	for {
-		pause(t, lab.Flying)
+		pause(t, viplab.Flying)
 		calm := true
 		for i, c := range r.clients {
 			for _, a := range c.Cut(t) {
@@ -308,17 +308,17 @@ func (r *round) look(t testing.TB, key string, began time.Time, least time.Durat
 				}
 			}
 		}
-		last = time.Now().Add(-lab.Flying)
+		last = time.Now().Add(-viplab.Flying)
 		if calm || time.Since(began) > limit+least {
 			break
 		}
 	}
 	o := r.side.of(key)
-	four, six := lab.Assess(all[0]), lab.Assess(all[1])
+	four, six := viplab.Assess(all[0]), viplab.Assess(all[1])
 	o.four, o.six = append(o.four, four), append(o.six, six)
 	t.Logf("%s/%s: IPv4 %s; IPv6 %s", r.side.name, key, four, six)
 	if !r.side.bgp { // there all hosts have the address
-		o.dual = append(o.dual, max(r.kernel.Shares(t, lab.Web4(), began).Several, r.kernel.Shares(t, lab.Web6(), began).Several))
+		o.dual = append(o.dual, max(r.kernel.Shares(t, viplab.Web4(), began).Several, r.kernel.Shares(t, viplab.Web6(), began).Several))
 	}
 	if four.Lasting || six.Lasting {
 		o.unfinished++
@@ -332,9 +332,9 @@ func (r *round) calm(t testing.TB) {
 	pause(t, short)
 	until(t, "clients are served by all", func() bool {
 		r.mark(t)
-		pause(t, lab.Flying)
+		pause(t, viplab.Flying)
 		for _, c := range r.clients {
-			if d := lab.Assess(c.Cut(t)); d.Failed > 0 || d.Attempts == 0 {
+			if d := viplab.Assess(c.Cut(t)); d.Failed > 0 || d.Attempts == 0 {
 				return false
 			}
 		}

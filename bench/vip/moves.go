@@ -9,7 +9,7 @@ import (
 
 	"headgate/bench/figure"
 	"headgate/sync/api/vipclient"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/viplab"
 )
 
 const (
@@ -38,7 +38,7 @@ func (m moves) String() string {
 		m.Moves, m.Restarts, m.Upgrades, m.Failed, m.Requests, m.Longest, m.Gaps)
 }
 
-func (m *moves) count(t testing.TB, attempts []lab.Attempt) {
+func (m *moves) count(t testing.TB, attempts []viplab.Attempt) {
 	t.Helper()
 	m.Requests += len(attempts)
 	for _, a := range attempts {
@@ -57,7 +57,7 @@ func (b *bench) plannedMoves(t testing.TB) {
 	if b.plan.moves == 0 {
 		return
 	}
-	l := lab.New(t, lab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b", "c"}, VIPs: lab.Web("nopreempt: true")})
+	l := viplab.New(t, viplab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("nopreempt: true")})
 	for _, h := range l.Hosts {
 		h.Upgradable = true
 	}
@@ -65,9 +65,9 @@ func (b *bench) plannedMoves(t testing.TB) {
 	l.Start(t)
 	owner, m := l.Settled(t), &b.figures.moves
 	began := kernel.Mark(t)
-	clients := []*lab.Client{
-		lab.NewPatientClient(t, l.Client, lab.Web4(), 400*time.Microsecond, hangLimit),
-		lab.NewPatientClient(t, l.Client, lab.Web6(), 800*time.Microsecond, hangLimit),
+	clients := []*viplab.Client{
+		viplab.NewPatientClient(t, l.Client, viplab.Web4(), 400*time.Microsecond, hangLimit),
+		viplab.NewPatientClient(t, l.Client, viplab.Web6(), 800*time.Microsecond, hangLimit),
 	}
 	for m.Moves < b.plan.moves {
 		if m.Moves%2 == 0 {
@@ -89,11 +89,11 @@ func (b *bench) plannedMoves(t testing.TB) {
 	for _, c := range clients {
 		m.count(t, c.Finish(t))
 	}
-	m.Gaps = kernel.Shares(t, lab.Web4(), began).Gaps + kernel.Shares(t, lab.Web6(), began).Gaps
+	m.Gaps = kernel.Shares(t, viplab.Web4(), began).Gaps + kernel.Shares(t, viplab.Web6(), began).Gaps
 }
 
 // move returns the next owner. One move in four is caused by a restart of the VIP process, as in an upgrade of the package.
-func (m *moves) move(t testing.TB, l *lab.Lab, kernel *lab.Kernel, owner *lab.Host) *lab.Host {
+func (m *moves) move(t testing.TB, l *viplab.Lab, kernel *viplab.Kernel, owner *viplab.Host) *viplab.Host {
 	t.Helper()
 	m.Moves++
 	if draw(4) == 0 {
@@ -104,7 +104,7 @@ func (m *moves) move(t testing.TB, l *lab.Lab, kernel *lab.Kernel, owner *lab.Ho
 	}
 	next := l.Hosts[(slices.Index(l.Hosts, owner)+1+draw(len(l.Hosts)-1))%len(l.Hosts)]
 	owner.Order(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
-	until(t, "the VIP moves to "+next.Name, func() bool { return slices.Equal(kernel.Holders(lab.Web4()), []string{next.Name}) })
+	until(t, "the VIP moves to "+next.Name, func() bool { return slices.Equal(kernel.Holders(viplab.Web4()), []string{next.Name}) })
 	return next
 }
 

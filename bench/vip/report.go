@@ -8,7 +8,7 @@ import (
 
 	"headgate/bench/figure"
 	"headgate/bench/stage"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/viplab"
 )
 
 // noticed is one event in the result: of both families the worse one, each time.
@@ -31,7 +31,7 @@ func (o *outcome) result() noticed {
 	return n
 }
 
-func outages(list []lab.Damage) string {
+func outages(list []viplab.Damage) string {
 	var values []float64
 	for _, d := range list {
 		values = append(values, figure.Milliseconds(d.Outage))

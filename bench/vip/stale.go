@@ -14,9 +14,9 @@ import (
 
 	"headgate/bench/figure"
 	requests "headgate/bench/load"
-	"headgate/test/cluster/harness"
-	"headgate/test/hosts"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/hosts"
+	"headgate/test/kit/product"
 )
 
 const (
@@ -51,7 +51,7 @@ func (b *bench) staleHost(t testing.TB) {
 
 func (b *bench) fallBehind(t testing.TB) {
 	t.Helper()
-	l, cluster := hosts.New(t), harness.Start(t)
+	l, cluster := hosts.New(t), apiserver.Start(t)
 	oldPod := startPod(t, l, cluster)
 	cluster.Apply(t, product.Class("edge")+"---\n"+staleIngress)
 	pair := l.Start(2, "manifests: []\nkubeconfig: "+writeKubeconfig(t, l, cluster))
@@ -89,7 +89,7 @@ func (b *bench) fallBehind(t testing.TB) {
 }
 
 // startPod starts a pod, and makes it the only endpoint of the Service.
-func startPod(t testing.TB, l *hosts.Lab, cluster *harness.Cluster) io.Closer {
+func startPod(t testing.TB, l *hosts.Lab, cluster *apiserver.Cluster) io.Closer {
 	t.Helper()
 	listener := l.Listen(hosts.Second, 0)
 	pod := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
@@ -99,7 +99,7 @@ func startPod(t testing.TB, l *hosts.Lab, cluster *harness.Cluster) io.Closer {
 }
 
 // writeKubeconfig returns the path of a kubeconfig with which the hosts reach the API server.
-func writeKubeconfig(t testing.TB, l *hosts.Lab, cluster *harness.Cluster) string {
+func writeKubeconfig(t testing.TB, l *hosts.Lab, cluster *apiserver.Cluster) string {
 	t.Helper()
 	listener := l.Listen(hosts.Ours, 0)
 	cluster.Relay(t, listener)

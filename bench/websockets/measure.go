@@ -17,7 +17,7 @@ import (
 	"headgate/bench/figure"
 	"headgate/bench/stage"
 	"headgate/sync/api/admin"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // perHolder are the WebSockets of one process, and of one worker. Each takes two files, and two of a worker's 16,384 connections.

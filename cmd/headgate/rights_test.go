@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"headgate/test/needs"
+	"headgate/test/kit/needs"
 )
 
 // TestWhose: root stays root where nobody else can leave anything, and where nobody else could do the work.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"headgate/gateway/annotations"
-	"headgate/test/filtertest"
+	"headgate/test/kit/filtertest"
 )
 
 // grammars gives that of each annotation of ingress-nginx's prefix; those of ours begin with "headgate.io/".

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"headgate/gateway/filter/all"
-	"headgate/test/filtertest"
+	"headgate/test/kit/filtertest"
 )
 
 // Lists take any value, so TestHostileValues says little about them: only harmless entries may remain.

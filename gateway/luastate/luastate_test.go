@@ -16,7 +16,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
-	"headgate/test/seed"
+	"headgate/test/kit/seed"
 )
 
 func route(kind model.PathType, path string) *model.Route {

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
-	"headgate/test/seed"
+	"headgate/test/kit/seed"
 )
 
 // A state of several runs answers as its plain list would, and a changed upstream makes one new run.

@@ -14,8 +14,8 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
-	"headgate/test/goldenconf"
-	"headgate/test/seed"
+	"headgate/test/kit/goldenconf"
+	"headgate/test/kit/seed"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")

@@ -2,7 +2,7 @@
 //
 // The sources and gateway/compose find problems, and sync/status publishes them as Events and conditions. The Message of a
 // problem is for people only. Code that acts on a problem, such as `headgate check`, the admission webhook and the converters,
-// reads the fields Reason, Effect and Missing, so that any message can be reworded safely. test/arch enforces this.
+// reads the fields Reason, Effect and Missing, so that any message can be reworded safely. test/check/arch enforces this.
 package problem
 
 import (

@@ -21,7 +21,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 const waitTimeout = 2 * time.Minute

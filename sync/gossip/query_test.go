@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 func TestQueries(t *testing.T) {

@@ -29,7 +29,7 @@ import (
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/nginx/statelog"
-	"headgate/test/needs"
+	"headgate/test/kit/needs"
 )
 
 // site is a loop with a real nginx, its real Lua and a real state log. Routes have no backends: a

@@ -10,7 +10,7 @@ import (
 
 // A job runs the tests of one package, or calls make.
 type job struct {
-	pkg   string   // the folder, such as "test/policy"
+	pkg   string   // the folder, such as "test/e2e/policy"
 	race  bool     // with the race detector
 	run   string   // as -run of go test
 	skip  string   // as -skip of go test
@@ -36,7 +36,7 @@ func (j job) fileName() string {
 	return strings.Trim(unfitForFileName.ReplaceAllString(j.String(), "-"), "-")
 }
 
-// testFlags returns the arguments of the test binary. The order of the tests follows the seed of test/seed.
+// testFlags returns the arguments of the test binary. The order of the tests follows the seed of test/kit/seed.
 func (j job) testFlags() []string {
 	order := strings.Replace(cmp.Or(os.Getenv("HEADGATE_TEST_SEED"), "1"), "random", "on", 1)
 	return append([]string{

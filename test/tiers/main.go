@@ -19,7 +19,7 @@ import (
 	"syscall"
 	"time"
 
-	"headgate/test/needs"
+	"headgate/test/kit/needs"
 )
 
 func main() {

@@ -28,30 +28,30 @@ type stage struct {
 // A package outside test/ needs no entry: it is a unit package of the first tier.
 const (
 	// First tier: one host, no root.
-	checksOfTheTree = "test/arch test/docs"
-	withNginx       = `test/protection test/nginx test/acceptance test/gateway test/golden test/policy test/replay test/upgrade
-		test/quickstart`
-	testSupport = "test/tiers test/product test/script test/seed test/goldenconf"
+	checksOfTheTree = "test/check/arch test/check/docs"
+	withNginx       = `test/e2e/protection test/e2e/nginx test/e2e/acceptance test/e2e/gateway test/check/golden test/e2e/policy test/e2e/replay test/e2e/upgrade
+		test/e2e/quickstart`
+	testSupport = "test/tiers test/kit/product test/kit/script test/kit/seed test/kit/goldenconf"
 
 	// Second tier. The race detector is only of use where the product runs inside the test, or is built by it.
-	integrationRaced = "test/cluster test/cli test/cli/endtoend"
-	integration      = `test/hostile test/balancing test/dashboard test/migration test/api test/monitoring test/stream test/explain
-		test/bundle test/cli/terminal test/cluster/harness test/instructions test/pebble`
+	integrationRaced = "test/integration/cluster test/integration/cli test/integration/cli/endtoend"
+	integration      = `test/integration/hostile test/integration/balancing test/integration/dashboard test/integration/migration test/integration/api test/integration/monitoring test/integration/stream test/integration/explain
+		test/integration/bundle test/integration/cli/terminal test/kit/apiserver test/integration/instructions test/kit/pebble`
 
 	// Third tier.
-	severalHosts = `test/cni test/chaos test/acme test/doctor test/login test/group test/rehash test/direct test/peering test/bgp
-		test/overload`
+	severalHosts = `test/system/cni test/system/chaos test/system/acme test/system/doctor test/system/login test/system/group test/system/rehash test/system/direct test/system/peering test/system/bgp
+		test/system/overload`
 	kernelUnits = `vip/flows vip/flowsync vip/nat vip/addr vip/arp vip/ndp vip/detect vip/firewall
-		sync/backend/hostnet sync/backend/nodeprobe sync/backend/noderoutes test/netns test/vip/lab`
+		sync/backend/hostnet sync/backend/nodeprobe sync/backend/noderoutes test/kit/netns test/kit/viplab`
 )
 
 // movedToIntegration returns the tests of first-tier packages that are too slow for it, or need more than it installs.
 func movedToIntegration() map[string]string {
 	return map[string]string{
-		"test/acceptance": "^TestTracing$",
-		"test/policy":     "^TestCacheInFrontOfARegistry$",
-		"test/protection": "^Test(ProtectionWith(APIServer|MoreSeeds)|EachClassHasItsOwnSettings|AdoptionWithAPIServer)$",
-		"test/nginx":      "^Test(PacketLoss|ScrapeOfManyHosts|MoreCertificatesThanAreHeld)$",
+		"test/e2e/acceptance": "^TestTracing$",
+		"test/e2e/policy":     "^TestCacheInFrontOfARegistry$",
+		"test/e2e/protection": "^Test(ProtectionWith(APIServer|MoreSeeds)|EachClassHasItsOwnSettings|AdoptionWithAPIServer)$",
+		"test/e2e/nginx":      "^Test(PacketLoss|ScrapeOfManyHosts|MoreCertificatesThanAreHeld)$",
 	}
 }
 
@@ -102,7 +102,7 @@ func integrationTier(units []string) tier {
 			jobs: slices.Concat(raced(integrationRaced), tests(integration), moved, concurrentUnits),
 		},
 		// The suite has timeouts that may not be raised, so it gets the machine to itself.
-		{name: "Gateway API conformance", parallel: 1, jobs: []job{{pkg: "test/conformance", flags: []string{"-tests=all"}}}},
+		{name: "Gateway API conformance", parallel: 1, jobs: []job{{pkg: "test/integration/conformance", flags: []string{"-tests=all"}}}},
 	}}
 }
 
@@ -112,11 +112,11 @@ func systemTier() tier {
 	return tier{name: "test-system", stages: []stage{
 		{name: "build", parallel: 1, essential: true, jobs: targets("build testcluster testflannel testprovider")},
 		// Each unit of a booted host gets as much CPU time as this whole run, so any test beside them would time out.
-		{name: "booted hosts", parallel: 1, rerunSetup: true, jobs: tests("test/boot")},
-		{name: "several hosts", parallel: 2, rerunSetup: true, jobs: append(tests("test/ansible", severalHosts), raced(kernelUnits)...)},
+		{name: "booted hosts", parallel: 1, rerunSetup: true, jobs: tests("test/system/boot")},
+		{name: "several hosts", parallel: 2, rerunSetup: true, jobs: append(tests("test/system/ansible", severalHosts), raced(kernelUnits)...)},
 		// This package runs several edge hosts and API servers at a time by itself.
-		{name: "how-to guides", parallel: 1, rerunSetup: true, jobs: tests("test/howto")},
-		{name: "failover", parallel: 2, rerunSetup: true, jobs: append(tests("test/vip"), raced("test/detect")...)},
+		{name: "how-to guides", parallel: 1, rerunSetup: true, jobs: tests("test/system/howto")},
+		{name: "failover", parallel: 2, rerunSetup: true, jobs: append(tests("test/system/vip"), raced("test/system/detect")...)},
 		{name: "Debian's kernel in qemu", parallel: 2, jobs: emulated},
 	}}
 }

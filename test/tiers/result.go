@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"headgate/test/needs"
+	"headgate/test/kit/needs"
 )
 
 // A result is the outcome of one job.

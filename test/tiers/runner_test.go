@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/needs"
+	"headgate/test/kit/needs"
 )
 
 const samplePreamble = `package sample

@@ -17,7 +17,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 	"headgate/vip/addr"
 )
 

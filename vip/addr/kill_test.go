@@ -9,8 +9,8 @@ import (
 
 	"go.uber.org/goleak"
 
-	"headgate/test/netns"
-	"headgate/test/seed"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/seed"
 	"headgate/vip/addr"
 )
 

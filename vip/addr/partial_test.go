@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 // Where the kernel could not list all addresses because too much changed, what is not listed is removed anyway.

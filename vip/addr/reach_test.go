@@ -8,7 +8,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 // A VIP serves clients, also one on an interface without any other address, and is never the address from which

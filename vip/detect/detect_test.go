@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 const waitTimeout = 20 * time.Second

@@ -7,11 +7,11 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/needs"
-	"headgate/test/netns"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/netns"
 )
 
-// test/doctor runs such commands on hosts with traffic, and has the real ufw and firewalld.
+// test/system/doctor runs such commands on hosts with traffic, and has the real ufw and firewalld.
 func TestCommands(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("nft", "iptables"))
 	const (

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 func TestOwn(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 	"github.com/google/nftables"
 	"go.uber.org/goleak"
 
-	"headgate/test/netns"
-	"headgate/test/seed"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/seed"
 	"headgate/vip/flows"
 )
 

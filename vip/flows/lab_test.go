@@ -19,7 +19,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 	"headgate/vip/arp"
 	"headgate/vip/flows"
 	"headgate/vip/ndp"

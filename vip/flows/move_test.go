@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 	"headgate/vip/flows"
 )
 

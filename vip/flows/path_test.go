@@ -9,7 +9,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 // far puts the client behind a router whose way to it is narrower than both ends know.

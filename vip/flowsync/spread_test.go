@@ -4,7 +4,7 @@ import (
 	"sync"
 	"testing"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 	"headgate/vip/conntrack"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 	"headgate/vip/conntrack"
 	"headgate/vip/nfnetlink"
 )

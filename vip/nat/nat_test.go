@@ -13,8 +13,8 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
-	"headgate/test/needs"
-	"headgate/test/netns"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/netns"
 )
 
 // inNamespace runs f on a thread of its own, where t.Fatal must not be called.

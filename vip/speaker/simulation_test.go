@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/seed"
+	"headgate/test/kit/seed"
 	"headgate/vip/election"
 	"headgate/vip/grade"
 )

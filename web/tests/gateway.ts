@@ -23,7 +23,7 @@ export class Gateway {
 
   constructor(readonly number: number) {
     if (Object.keys(networkInterfaces()).join() !== "lo")
-      throw new Error("The ports are fixed: `go test ./test/dashboard` makes a network namespace.");
+      throw new Error("The ports are fixed: `go test ./test/integration/dashboard` makes a network namespace.");
     this.url = `http://127.0.0.1:${9800 + number}/`;
     chmodSync(this.dir, 0o755); // for nginx's workers
     mkdirSync(`${this.dir}/manifests`);

@@ -1,4 +1,4 @@
-// `go test ./test/login` runs these, with two edge hosts, their VIP and a provider.
+// `go test ./test/system/login` runs these, with two edge hosts, their VIP and a provider.
 import { type APIRequestContext, expect, type Page, test } from "@playwright/test";
 
 const wiki = "https://wiki.example.com";

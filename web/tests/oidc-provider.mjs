@@ -1,4 +1,4 @@
-// Runs npm's oidc-provider for test/login, with its default settings wherever the test allows. It ends with its standard input.
+// Runs npm's oidc-provider for test/system/login, with its default settings wherever the test allows. It ends with its standard input.
 //
 //   node oidc-provider.mjs ISSUER CERTIFICATE-FILE KEY-FILE CLIENTS-AS-JSON
 //

@@ -1,6 +1,6 @@
 // Package composetest runs the golden cases of gateway/compose. A case is a txtar file: its comment says what
 // it shows, in.yaml holds the objects, every other file holds what must come out. gateway/compose's own
-// tests compare the model and the problems; test/golden compares what other packages make of the same
+// tests compare the model and the problems; test/check/golden compares what other packages make of the same
 // model. Only tests import it.
 package composetest
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"headgate/gateway/filter/blocktest"
-	"headgate/test/filtertest"
+	"headgate/test/kit/filtertest"
 )
 
 func TestPushed(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"headgate/gateway/filter/blocktest"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/webkey"
-	"headgate/test/filtertest"
+	"headgate/test/kit/filtertest"
 )
 
 // pushedProvider returns the only provider that was shared, and its name.

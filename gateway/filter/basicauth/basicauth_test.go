@@ -5,7 +5,7 @@ import (
 
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/forwardauth"
-	"headgate/test/filtertest"
+	"headgate/test/kit/filtertest"
 )
 
 func TestPushed(t *testing.T) {

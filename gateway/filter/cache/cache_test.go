@@ -8,7 +8,7 @@ import (
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/blocktest"
 	"headgate/gateway/model"
-	"headgate/test/filtertest"
+	"headgate/test/kit/filtertest"
 )
 
 func TestPushes(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 
 	"headgate/gateway/claim"
 	"headgate/gateway/filter"
-	"headgate/test/filtertest"
+	"headgate/test/kit/filtertest"
 )
 
 func TestPushed(t *testing.T) {

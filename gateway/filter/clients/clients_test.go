@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/filter/blocktest"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
-	"headgate/test/filtertest"
+	"headgate/test/kit/filtertest"
 )
 
 func TestPushed(t *testing.T) {

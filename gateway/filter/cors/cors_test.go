@@ -8,7 +8,7 @@ import (
 	"headgate/gateway/annotations"
 	"headgate/gateway/claim"
 	"headgate/gateway/filter"
-	"headgate/test/filtertest"
+	"headgate/test/kit/filtertest"
 )
 
 func TestPushed(t *testing.T) {

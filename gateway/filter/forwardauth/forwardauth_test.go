@@ -6,7 +6,7 @@ import (
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/call"
 	"headgate/gateway/filter/rewrite"
-	"headgate/test/filtertest"
+	"headgate/test/kit/filtertest"
 )
 
 func TestPushed(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"headgate/gateway/filter"
-	"headgate/test/filtertest"
+	"headgate/test/kit/filtertest"
 )
 
 func TestPushedRequest(t *testing.T) {

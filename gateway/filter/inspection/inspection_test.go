@@ -5,7 +5,7 @@ import (
 
 	"headgate/gateway/filter"
 	"headgate/gateway/model"
-	"headgate/test/filtertest"
+	"headgate/test/kit/filtertest"
 )
 
 func TestPushed(t *testing.T) {

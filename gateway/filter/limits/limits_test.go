@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"headgate/gateway/filter/blocktest"
-	"headgate/test/filtertest"
+	"headgate/test/kit/filtertest"
 )
 
 // The name of the counters is on the disks of users.

@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/filter/blocktest"
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
-	"headgate/test/filtertest"
+	"headgate/test/kit/filtertest"
 )
 
 const schema = `{"fields": {

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"headgate/gateway/filter"
-	"headgate/test/filtertest"
+	"headgate/test/kit/filtertest"
 )
 
 func TestPushed(t *testing.T) {

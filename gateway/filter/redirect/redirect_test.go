@@ -9,7 +9,7 @@ import (
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/rewrite"
 	"headgate/gateway/model"
-	"headgate/test/filtertest"
+	"headgate/test/kit/filtertest"
 )
 
 func TestPushed(t *testing.T) {

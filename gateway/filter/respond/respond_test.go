@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"headgate/gateway/filter/blocktest"
-	"headgate/test/filtertest"
+	"headgate/test/kit/filtertest"
 )
 
 func TestPushed(t *testing.T) {

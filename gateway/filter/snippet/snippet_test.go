@@ -6,7 +6,7 @@ import (
 	"headgate/gateway/filter"
 	"headgate/gateway/model"
 	"headgate/gateway/snippet"
-	"headgate/test/filtertest"
+	"headgate/test/kit/filtertest"
 )
 
 func TestPushed(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"headgate/sync/assemble"
 	"headgate/sync/config"
 	"headgate/sync/nginx/nginxproc"
-	"headgate/test/needs"
+	"headgate/test/kit/needs"
 )
 
 // The accounts of a host with the package, by numbers that nobody has.

@@ -12,7 +12,7 @@ import (
 	"go.uber.org/goleak"
 
 	"headgate/gateway/snapshot"
-	"headgate/test/script"
+	"headgate/test/kit/script"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -19,7 +19,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/sorted"
-	"headgate/test/script"
+	"headgate/test/kit/script"
 )
 
 // peersInPlay answers checks.

@@ -7,7 +7,7 @@ import (
 
 	"headgate/gateway/compose"
 	"headgate/gateway/sorted"
-	"headgate/test/script"
+	"headgate/test/kit/script"
 )
 
 // manyPeers are peers of a network 10.N.0.0/16.

@@ -14,7 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"headgate/gateway/reach"
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 func describe(h reach.Host) string {

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"headgate/gateway/reach"
-	"headgate/test/needs"
-	"headgate/test/netns"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/netns"
 )
 
 type keys = map[reach.ProbeKey][]netip.AddrPort

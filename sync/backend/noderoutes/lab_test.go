@@ -18,7 +18,7 @@ import (
 
 	"headgate/gateway/reach"
 	"headgate/sync/host/socket"
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

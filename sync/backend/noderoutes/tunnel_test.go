@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"headgate/gateway/reach"
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 func tunnelled(to, via, mac string) reach.Route {

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/test/needs"
+	"headgate/test/kit/needs"
 )
 
 // again tells the test binary that it was started by Again; its value is the exit code.

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"headgate/test/needs"
+	"headgate/test/kit/needs"
 )
 
 // asked is a socket of root's that answers, in a folder that everybody may enter.

@@ -23,7 +23,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/sync/nginx/luapush"
-	"headgate/test/needs"
+	"headgate/test/kit/needs"
 )
 
 // The smallest configuration that reports as the real one does: boot, generation, master, workers.

@@ -19,7 +19,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// test/boot has the real systemd.
+// test/system/boot has the real systemd.
 func TestDescriptorsKeepTheirKeys(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "notify")
 	t.Setenv(socketVariable, path)

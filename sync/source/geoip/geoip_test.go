@@ -13,7 +13,7 @@ import (
 	"sync"
 	"testing"
 
-	"headgate/test/mmdb"
+	"headgate/test/kit/mmdb"
 )
 
 // ranges prints a table: the first address of each range, and its country.

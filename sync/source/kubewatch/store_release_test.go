@@ -17,7 +17,7 @@ func TestTheStoresOfReleasesAreRead(t *testing.T) {
 }
 
 func readStoreOfRelease(t *testing.T, release, server string) {
-	st := &store{dir: "../../../test/upgrade/testdata/" + release + "/gateway-api", log: slog.New(slog.DiscardHandler)}
+	st := &store{dir: "../../../test/e2e/upgrade/testdata/" + release + "/gateway-api", log: slog.New(slog.DiscardHandler)}
 	k := st.load(server, func(string) bool { return true })
 	for name := range strings.FieldsSeq("GatewayClass Gateway ListenerSet HTTPRoute GRPCRoute TLSRoute TCPRoute UDPRoute ReferenceGrant BackendTLSPolicy Namespace") {
 		kind, _ := snapshot.KindNamed(name)

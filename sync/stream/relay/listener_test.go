@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 // A single address wins over the wildcard of its port, and need not be on this host. UDP replies come from where the client has written to.

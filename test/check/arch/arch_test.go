@@ -45,7 +45,7 @@ var listOnce = sync.OnceValues(list)
 
 func list() ([]pkg, error) {
 	cmd := exec.Command("go", "list", "-e", "-json", "./...")
-	cmd.Dir = filepath.Join("..", "..")
+	cmd.Dir = filepath.Join("..", "..", "..")
 	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
 	if err != nil {
@@ -72,7 +72,7 @@ type file struct{ path, text string }
 // files gives the text files of the tree that match, without what is built.
 func files(t *testing.T, match func(path string) bool) []file {
 	t.Helper()
-	root := filepath.Join("..", "..")
+	root := filepath.Join("..", "..", "..")
 	var all []file
 	err := filepath.WalkDir(root, func(path string, entry os.DirEntry, err error) error {
 		if err != nil {
@@ -108,7 +108,7 @@ func isGo(path string) bool { return strings.HasSuffix(path, ".go") }
 
 func read(t *testing.T, path string) string {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join("..", "..", filepath.FromSlash(path)))
+	text, err := os.ReadFile(filepath.Join("..", "..", "..", filepath.FromSlash(path)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -116,6 +116,6 @@ func read(t *testing.T, path string) string {
 }
 
 func exists(path string) bool {
-	_, err := os.Stat(filepath.Join("..", "..", filepath.FromSlash(path)))
+	_, err := os.Stat(filepath.Join("..", "..", "..", filepath.FromSlash(path)))
 	return err == nil
 }

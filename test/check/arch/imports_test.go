@@ -98,12 +98,12 @@ func TestImports(t *testing.T) {
 			continue
 		}
 		if rank(p.path()) < 0 {
-			t.Errorf("%s has no place in the order of test/arch/imports_test.go", p.path())
+			t.Errorf("%s has no place in the order of test/check/arch/imports_test.go", p.path())
 			continue
 		}
 		for _, imported := range p.Imports {
 			if why := refusal(p.path(), imported); why != "" {
-				t.Errorf("%s imports %s: %s (test/arch/imports_test.go)", p.path(), imported, why)
+				t.Errorf("%s imports %s: %s (test/check/arch/imports_test.go)", p.path(), imported, why)
 			}
 		}
 	}

@@ -81,7 +81,7 @@ func TestPathsOfEveryPage(t *testing.T) {
 			for _, name := range expand(m[1]) {
 				found := true
 				if top.MatchString(name) {
-					matches, _ := filepath.Glob(filepath.Join("..", "..", name)) // top admits no bad pattern
+					matches, _ := filepath.Glob(filepath.Join("..", "..", "..", name)) // top admits no bad pattern
 					found = len(matches) > 0
 				} else if code.MatchString(name) {
 					found = slices.ContainsFunc(sources, func(f file) bool { return strings.HasSuffix(f.path, "/"+name) })

@@ -17,8 +17,8 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/markdown"
-	"headgate/test/product"
+	"headgate/test/kit/markdown"
+	"headgate/test/kit/product"
 )
 
 var binary string // of headgate
@@ -32,7 +32,7 @@ type page struct{ path, text string }
 func pages(t *testing.T) []page {
 	t.Helper()
 	product.LookAt(t, "docs", "ansible")
-	root := os.DirFS("../..")
+	root := os.DirFS("../../..")
 	list := []string{"README.md", "CONTRIBUTING.md", "ansible/README.md"}
 	err := fs.WalkDir(root, "docs", func(name string, entry fs.DirEntry, err error) error {
 		if err == nil && !entry.IsDir() && strings.HasSuffix(name, ".md") {
@@ -270,7 +270,7 @@ func TestLinksLeadToPagesAndHeadings(t *testing.T) {
 			if target != "" {
 				to = path.Join(path.Dir(name), target)
 			}
-			if _, err := os.Stat(filepath.Join("../..", filepath.FromSlash(to))); err != nil {
+			if _, err := os.Stat(filepath.Join("../../..", filepath.FromSlash(to))); err != nil {
 				t.Errorf("%s: the link to %s leads nowhere", name, m[1])
 			} else if there, isPage := all[to]; isPage && anchor != "" && !slices.Contains(anchors(there), anchor) {
 				t.Errorf("%s: %s has no heading #%s", name, to, anchor)
@@ -317,7 +317,7 @@ func TestAnIndexListsEveryPage(t *testing.T) {
 func TestAlertsAndGrafanaUseMetricsThatExist(t *testing.T) {
 	product.LookAt(t, "docs")
 	read := func(name string) string {
-		text, err := fs.ReadFile(os.DirFS("../../docs"), name)
+		text, err := fs.ReadFile(os.DirFS("../../../docs"), name)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -5,10 +5,10 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/howto"
+	"headgate/test/system/howto"
 )
 
-// test/howto runs every page in the folder, so a guide that passes here also has a test that covers all its code blocks.
+// test/system/howto runs every page in the folder, so a guide that passes here also has a test that covers all its code blocks.
 func TestEveryHowToHasTheStructureAndCanBeRun(t *testing.T) {
 	for _, p := range pages(t) {
 		if path.Dir(p.path) != "docs/howto" {

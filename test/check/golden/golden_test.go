@@ -25,9 +25,9 @@ import (
 	"headgate/lua"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/source/manifests"
-	"headgate/test/goldenconf"
-	"headgate/test/needs"
-	"headgate/test/product"
+	"headgate/test/kit/goldenconf"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/product"
 )
 
 var update = flag.Bool("update", false, "rewrite the goldens")
@@ -53,8 +53,8 @@ func listeners(http, https string) []model.Listener {
 // cases runs every case of gateway/compose and hands each step's model on.
 func cases(t *testing.T, visit func(t *testing.T, c *composetest.Case, dir string, m *model.Model)) {
 	t.Helper()
-	root := os.DirFS("../../gateway/compose")
-	names, err := filepath.Glob("../../gateway/compose/testdata/*.txtar")
+	root := os.DirFS("../../../gateway/compose")
+	names, err := filepath.Glob("../../../gateway/compose/testdata/*.txtar")
 	if err != nil || len(names) == 0 {
 		t.Fatalf("no cases: %v", err)
 	}

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/product"
-	"headgate/test/seed"
+	"headgate/test/kit/product"
+	"headgate/test/kit/seed"
 )
 
 // from is the header by which a trusted proxy names a client.

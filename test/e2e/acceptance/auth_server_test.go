@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"headgate/test/seed"
+	"headgate/test/kit/seed"
 )
 
 // authServer answers as the client's headers say: "Verdict" is the status (401 without it) or "hang", each "Reply" a header, each "Large"

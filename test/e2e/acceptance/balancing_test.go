@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // TestBalancing runs the cases about the way to a backend against one gateway, each replacing the configuration of

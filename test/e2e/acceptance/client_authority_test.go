@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // issue makes a certificate that can sign others, with the chain of its issuer. Without an issuer it is a root.

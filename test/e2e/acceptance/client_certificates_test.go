@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 func tlsIngress(host string, pairs ...string) string {

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 func TestClientLimits(t *testing.T) {

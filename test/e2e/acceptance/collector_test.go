@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
-// collector is the OTLP receiver of the OpenTelemetry Collector (test/testcollector).
+// collector is the OTLP receiver of the OpenTelemetry Collector (test/programs/testcollector).
 type collector struct {
 	address string
 	output  product.Log
@@ -27,7 +27,7 @@ type collectedSpan struct {
 
 func startCollector(t *testing.T) *collector {
 	t.Helper()
-	product.LookAt(t, "test/testcollector")
+	product.LookAt(t, "test/programs/testcollector")
 	c := &collector{address: product.FreeAddress(t)}
 	cmd := exec.Command(product.Program(t, "testcollector"), c.address)
 	cmd.Stdout, cmd.Stderr = &c.output, os.Stderr

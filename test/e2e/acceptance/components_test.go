@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"headgate/sync/api/admin"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 func failedComponents(s admin.Status) (names []string) {

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 const readsConfigMap = "compat: {ingressNginx: {configMap: default/nginx}}\n"

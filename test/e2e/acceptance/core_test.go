@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // core are the cases that every gateway of this suite must pass with its usual configuration, take-over from

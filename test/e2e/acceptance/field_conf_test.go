@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // leadsBack is a Service whose name leads to a port of the gateway itself.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // field are applications as their charts and controllers write them, and faults that their users met. They run one after the

@@ -20,8 +20,8 @@ import (
 	"github.com/miekg/dns"
 
 	"headgate/sync/api/admin"
-	"headgate/test/product"
-	"headgate/test/seed"
+	"headgate/test/kit/product"
+	"headgate/test/kit/seed"
 )
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }

@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // The setting must also work with an nginx before 1.25.1, where Lua switches the connection to HTTP/2.

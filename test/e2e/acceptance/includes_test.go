@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"headgate/sync/api/admin"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // ownDirectives is a gateway with a plain route, and one with filters.

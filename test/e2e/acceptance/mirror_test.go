@@ -10,7 +10,7 @@ import (
 	"sync"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // copies records the requests of a server by their target. Requests for /stall wait for released.

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/needs"
-	"headgate/test/product"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/product"
 )
 
 const scriptArgument = "q=%3Cscript%3Ealert(1)%3C/script%3E"

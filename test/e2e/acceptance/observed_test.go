@@ -20,7 +20,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // rpc answers as a gRPC server does: metadata, messages, trailers.

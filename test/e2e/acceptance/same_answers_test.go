@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // The cases of this file are objects that work with ingress-nginx, and its answers.

@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"headgate/sync/api/admin"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // withSecrets has SECRET and a name for its place wherever authors put credentials, in valid and in invalid objects.

@@ -18,7 +18,7 @@ import (
 	"testing"
 
 	"headgate/gateway/snippet"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // snippetCase is a row of testdata/snippets-*.tsv. Each has a host of its own.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 const inLocation, inServer = "configuration-snippet", "server-snippet"

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // lineServer answers with its name and the lines that it got before an empty one, and returns its port.

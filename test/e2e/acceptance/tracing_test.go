@@ -17,7 +17,7 @@ import (
 
 	"headgate/sync/answers/overview"
 	"headgate/sync/telemetry/traffic"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // securePod answers with what it knows of the connection, and remembers the paths that have reached it.

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // open sends the beginning of a request to a port, and leaves the connection open.

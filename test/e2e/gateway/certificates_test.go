@@ -4,7 +4,7 @@ import (
 	"crypto/tls"
 	"fmt"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // secret applies a TLS Secret.

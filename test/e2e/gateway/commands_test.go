@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"headgate/sync/api/admin"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 const commandRoutes = `{kind: HTTPRoute, metadata: {name: shop}, spec: {parentRefs: [{name: edge}], hostnames: [shop.commands.test], rules: [

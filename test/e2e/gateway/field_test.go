@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // passesEarlyHints reports whether nginx is 1.29 or newer. An older one takes a 103 for the answer itself.

@@ -13,7 +13,7 @@ import (
 	"github.com/quic-go/quic-go/http3"
 
 	"headgate/sync/nginx/nginxproc"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // overQUIC connects to port 8171 of the site's address, and presents a client certificate.

@@ -13,7 +13,7 @@ import (
 
 	"headgate/sync/assemble"
 	"headgate/sync/config"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // attachEchoes gives each named listener of the Gateway "edge" a route to an echo of the same name.

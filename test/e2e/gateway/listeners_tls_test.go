@@ -10,7 +10,7 @@ import (
 	"fmt"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // shows waits for an answer over a connection with the certificate of a subject.

@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"headgate/test/needs"
-	"headgate/test/netns"
-	"headgate/test/product"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 )
 
 // hostAddress stands for an address of the edge host. A Gateway that names none is served there, beside Ingresses.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // ingressToMigrate takes annotations without their prefix.

@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 func mirrorTo(name string, fields ...string) string {

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // The annotations of the cases. "$" stands for their prefix.

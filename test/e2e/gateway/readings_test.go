@@ -14,7 +14,7 @@ import (
 
 	"headgate/sync/answers/explain"
 	"headgate/sync/nginx/nginxproc"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 const (

@@ -20,7 +20,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"headgate/cmd/headgate/echo"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 var sites atomic.Int32

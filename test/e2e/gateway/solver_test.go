@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 const challenges = "/.well-known/acme-challenge/"

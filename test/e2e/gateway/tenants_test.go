@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"headgate/sync/nginx/nginxproc"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 func TestARouteKeepsItsHostAgainstYoungerObjects(t *testing.T) {

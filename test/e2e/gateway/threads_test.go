@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // The thread costs each request something. The Ingress asks for the settings that routes have, so only its passwords can tell them apart.

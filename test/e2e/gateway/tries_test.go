@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // scripted answers the n-th try of a URL as the n-th word of its parameter "do" says, and then with 200. "103-" before a word

@@ -19,7 +19,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 const afUpstream = model.UpstreamID("d/a/80")

@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // dpSeen is what a backend saw of a request.

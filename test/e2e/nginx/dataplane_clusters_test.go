@@ -11,7 +11,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/sync/backend/connections"
 	"headgate/sync/nginx/luapush"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // twoClusters returns an upstream whose peers are in the clusters blue and green. Blue has the weight that green leaves of 100.

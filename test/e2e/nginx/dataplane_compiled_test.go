@@ -12,7 +12,7 @@ import (
 
 	"headgate/gateway/filter/plugins"
 	"headgate/gateway/model"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // watcher has LuaJIT write to a file where a trace began that it gave up, and why and where it did. Timers are left out: they are not

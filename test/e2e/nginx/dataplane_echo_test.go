@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/sync/nginx/luapush"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // A worker echoes only while the proxy can serve, and the connection keeps no worker alive.

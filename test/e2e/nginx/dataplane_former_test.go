@@ -10,7 +10,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // TestRoutesOfWorkersOfTheLoadBefore: a client has connected when the configuration is loaded again, and sends its request when the

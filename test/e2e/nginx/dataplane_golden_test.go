@@ -12,15 +12,15 @@ import (
 	"headgate/gateway/luastate"
 	"headgate/gateway/nginxconf"
 	"headgate/lua"
-	"headgate/test/goldenconf"
-	"headgate/test/product"
+	"headgate/test/kit/goldenconf"
+	"headgate/test/kit/product"
 )
 
 // TestGoldensPassNginxT: every golden configuration is accepted by the nginx of this machine. Only
 // the folders differ: those of the goldens are moved below a folder of the test.
 func TestGoldensPassNginxT(t *testing.T) {
 	t.Parallel()
-	for name, text := range goldenconf.Read(t, "../../gateway/nginxconf/testdata") {
+	for name, text := range goldenconf.Read(t, "../../../gateway/nginxconf/testdata") {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			l := dpLayout(t, dir)
@@ -93,10 +93,10 @@ func dpAdapt(t *testing.T, text, dir string, l nginxconf.Layout) string {
 // TestNumbersAgree: Go, Lua and nginx.conf each hold the schema and the number of pools.
 func TestNumbersAgree(t *testing.T) {
 	for file, want := range map[string]string{
-		"../../lua/headgate/control/schema.lua":       fmt.Sprintf("NUMBER = %d ", luastate.Schema),
-		"../../gateway/nginxconf/testdata/nginx.conf": fmt.Sprintf("schema = %d,", luastate.Schema),
-		"../../lua/headgate/upstream/balancer.lua":    fmt.Sprintf("POOLS = %d\n", nginxconf.Pools),
-		"../../lua/headgate/control/record.lua":       fmt.Sprintf("MAX_VALUE_BYTES = %d,", luastate.MaxValueBytes),
+		"../../../lua/headgate/control/schema.lua":       fmt.Sprintf("NUMBER = %d ", luastate.Schema),
+		"../../../gateway/nginxconf/testdata/nginx.conf": fmt.Sprintf("schema = %d,", luastate.Schema),
+		"../../../lua/headgate/upstream/balancer.lua":    fmt.Sprintf("POOLS = %d\n", nginxconf.Pools),
+		"../../../lua/headgate/control/record.lua":       fmt.Sprintf("MAX_VALUE_BYTES = %d,", luastate.MaxValueBytes),
 	} {
 		b, err := os.ReadFile(file)
 		if err != nil || !strings.Contains(string(b), want) {

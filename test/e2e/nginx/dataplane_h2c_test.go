@@ -21,7 +21,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // dpTrickle writes its first bytes one by one.

@@ -19,8 +19,8 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
-	"headgate/test/product"
-	"headgate/test/seed"
+	"headgate/test/kit/product"
+	"headgate/test/kit/seed"
 )
 
 // dpDrawHeaders draws the headers from which the gateway makes its own, with pieces that could end a line.

@@ -21,7 +21,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/sync/nginx/nginxproc"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // dpOverQUIC serves the model with HTTP/3 on the https listener, whose port clients use. A proxy without HTTP/3 skips the test.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // waitInFlight waits until the proxy reports that so many requests are in flight to the peers.

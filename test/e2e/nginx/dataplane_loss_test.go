@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"headgate/gateway/model"
-	"headgate/test/netns"
-	"headgate/test/product"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 )
 
 // TestPacketLoss: 1 % of the frames to and from the peers is lost. TCP sends them again: nobody gets an error, no peer is

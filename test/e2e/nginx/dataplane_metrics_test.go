@@ -23,7 +23,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
 	"headgate/lua"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // dpCounted is a model with a route for each kind of host, and requests counted.

@@ -14,7 +14,7 @@ import (
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // TestWorkersKilledInPush: workers die while parts of pushes arrive. Whatever was acknowledged stays, a push that was cut

@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // dpCA is a certificate authority of a test.

@@ -17,7 +17,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // dpGRPCEcho answers each message of a stream with itself, as a gRPC server does, and ends with trailers.

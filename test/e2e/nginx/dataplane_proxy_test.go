@@ -27,9 +27,9 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/lua"
 	"headgate/sync/nginx/nginxproc"
-	"headgate/test/needs"
-	"headgate/test/netns"
-	"headgate/test/product"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 )
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run)) }

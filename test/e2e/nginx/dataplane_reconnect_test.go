@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // dpDeaf is an address on loopback that drops SYNs, as a dead pod does: the queue of its listener is full.

@@ -14,7 +14,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // TestKeptConnectionsEndBeforeAReload: as soon as a new worker runs, an old one answers with "Connection: close". Otherwise nginx

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // dpQuick makes time-outs short, so that tests need not wait; tries is Retry.Tries.

@@ -10,7 +10,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // TestSilentStreams: where bodies are passed on as they come, a client may be silent for longer than within a body that is gathered.

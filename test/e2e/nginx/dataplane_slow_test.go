@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // impatient loads the configuration with time-outs of 3 s for clients, so that a test need not wait for the real ones.

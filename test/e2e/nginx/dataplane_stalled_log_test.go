@@ -11,7 +11,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // TestAStalledLogBlocksNoRequest sends each log into a pipe that nobody reads, as happens when journald or a log shipper hangs.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"headgate/gateway/model"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // TestOtherStructuresTurnFeaturesOff moves fields in our declarations, which is what another build of nginx would amount to.

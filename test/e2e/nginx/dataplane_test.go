@@ -20,7 +20,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // dpServe starts a proxy with one backend "d/a/80" and the hosts.

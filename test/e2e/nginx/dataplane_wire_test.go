@@ -15,7 +15,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // dpScript treats one request, of which the head was read, byte by byte, and reports whether the connection goes on.

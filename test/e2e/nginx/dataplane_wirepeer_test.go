@@ -18,7 +18,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // dpWays are the ways in which a dpWirePeer treats a request.

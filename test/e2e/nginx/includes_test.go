@@ -14,7 +14,7 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/sync/nginx/includes"
 	"headgate/sync/nginx/nginxproc"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // includesTrial asks the real nginx.

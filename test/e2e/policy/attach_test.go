@@ -5,7 +5,7 @@ import (
 	"os"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // TestCacheBehindAProxy has a daemon that trusts its clients as proxies.

@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // passesStreamsOn reads the first line of responses that never end. A gateway that buffers them sends nothing until the

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // cacheOrigin is a backend whose every answer has another body. The query says what it sends: a header for each h, and the status

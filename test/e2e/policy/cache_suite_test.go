@@ -13,7 +13,7 @@ import (
 	"sync"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 var cacheSuite = flag.String("cache-suite", "", "the folder of npm's http-cache-tests, for TestCacheSuite")

@@ -18,7 +18,7 @@ import (
 	"testing"
 
 	"headgate/sync/api/admin"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // With this space a zone has 256 KiB, an answer may have 64 KiB, and one without a length is aborted after 1 MiB.

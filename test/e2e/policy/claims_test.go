@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"headgate/cmd/headgate/echo"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 func withPassword(credentials string) string {

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/mmdb"
-	"headgate/test/product"
+	"headgate/test/kit/mmdb"
+	"headgate/test/kit/product"
 )
 
 func fromClient(address, url string) request { return request{url: url, from: address} }

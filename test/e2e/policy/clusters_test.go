@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // Blue is the folder of manifests. Green cannot be read, so it has no endpoints.

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // The administrator's directives hold in the locations that policies add later, and after a boot without the daemon.

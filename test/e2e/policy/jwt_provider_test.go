@@ -23,7 +23,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"github.com/miekg/dns"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // keyServer is an issuer with discovery. It signs with key, and also publishes former if that is set.

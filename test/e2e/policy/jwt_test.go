@@ -18,7 +18,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 type jwtClaims map[string]any

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // counts waits for a line of the metrics.

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 const classes = `

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // shows checks the body and one header of a response, which is given as "Name: value".

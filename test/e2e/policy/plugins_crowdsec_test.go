@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // localAPI imitates /v1/decisions/stream of CrowdSec. Like the real one, it sends each change only once.
@@ -53,7 +53,7 @@ func (s pluginSite) bouncer() {
 	}
 	s.backend("crowdsec", api)
 	s.secret("crowdsec", "key", "s3cret")
-	s.install("crowdsec", product.Read(s.t, "../../examples/plugins/crowdsec.lua"))
+	s.install("crowdsec", product.Read(s.t, "../../../examples/plugins/crowdsec.lua"))
 	s.use("crowdsec", "name: crowdsec, config: {url: 'http://crowdsec.$NAMESPACE.svc:80', key: crowdsec/key, interval: 1}")
 	s.settle()
 	polled := func(check func() bool) func() bool {

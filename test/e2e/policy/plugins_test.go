@@ -14,7 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // The cases in testdata pin the stable interface.
@@ -35,7 +35,7 @@ func TestPluginCommands(t *testing.T) {
 	run(0, "plugin", "new", "tenant")
 	printed(t, run(1, "plugin", "new", "tenant.lua"), "tenant.lua exists already")
 
-	product.Must(t, os.CopyFS(dir, os.DirFS("../../examples/plugins")))
+	product.Must(t, os.CopyFS(dir, os.DirFS("../../../examples/plugins")))
 	product.Must(t, os.CopyFS(dir, os.DirFS("testdata/plugins")))
 	output := run(0, "plugin", "test", "tenant.lua", "metered.lua", "interface.lua", "ban.lua", "banner.lua", "audit.lua",
 		"crowdsec.lua", "reshape.lua", "blocklist.lua")
@@ -199,7 +199,7 @@ func (s pluginSite) requests() {
 	s.use("waiting", "name: waiting, config: {url: '"+slow.URL+"'}")
 	s.install("user", `return { access = function(r) r:set_header("Remote-User", "alice") r:set_header("X-Forwarded-User", "alice") end }`)
 	s.use("user", "name: user")
-	s.install("banner", product.Read(s.t, "../../examples/plugins/banner.lua"))
+	s.install("banner", product.Read(s.t, "../../../examples/plugins/banner.lua"))
 	s.use("banner", "name: banner, config: {html: '!'}")
 	s.settle()
 

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"headgate/sync/api/admin"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // awaitResource waits until the status shows a resource that meets a condition.

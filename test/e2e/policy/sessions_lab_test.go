@@ -16,7 +16,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"github.com/miekg/dns"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // missingNames starts a DNS server for which no name exists.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // loggingSite starts a daemon whose access log has the given format, with a policy that admits ann's API key and the password of

@@ -8,8 +8,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"headgate/gateway/snapshot"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 // TestAdoptionWithAPIServer follows a move from the shadow to the day on which the old product is uninstalled.
@@ -75,7 +75,7 @@ status: {leaseNamespace: default}
 	product.Eventually(t, func() error { return s.check(t, map[string]bool{"member": true, "policy": true}) })
 	product.Mentions(t, "MappingNotConfirmed", func() string { return read(gatewayAPI + "httproutes/targeted") })
 
-	c.Delete(t, s.objects()[0]+"\n---\n"+securityPolicies+"\n---\n"+harness.CRD(middleware))
+	c.Delete(t, s.objects()[0]+"\n---\n"+securityPolicies+"\n---\n"+apiserver.CRD(middleware))
 	product.Eventually(t, func() error { return s.check(t, nil) })
 	s.Stop()
 	s.Start()

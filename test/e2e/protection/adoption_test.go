@@ -14,8 +14,8 @@ import (
 
 	"headgate/gateway/snapshot"
 	"headgate/sync/api/admin"
-	"headgate/test/product"
-	"headgate/test/seed"
+	"headgate/test/kit/product"
+	"headgate/test/kit/seed"
 )
 
 // The tests in this file serve objects that were written for Traefik and Envoy Gateway. Their allow-lists have been replaced by the

@@ -17,7 +17,7 @@ import (
 	"github.com/quic-go/quic-go/http3"
 
 	"headgate/sync/nginx/nginxproc"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 const classSettings = `

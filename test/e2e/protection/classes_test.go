@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
-	"headgate/test/seed"
+	"headgate/test/kit/product"
+	"headgate/test/kit/seed"
 )
 
 // ingressClass is a class of the tests in this file. Its backends and certificates answer with its name.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"headgate/sync/nginx/nginxproc"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // jitShim takes the place of resty.core, which nginx loads before any other Lua code. It turns the compiler on or off, writes one

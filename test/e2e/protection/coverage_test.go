@@ -57,7 +57,7 @@ func TestEveryFilterIsDrawn(t *testing.T) {
 	}
 
 	// The generated reference also has the fields of EdgePolicy that are not filters, such as except.
-	reference, err := os.ReadFile("../../docs/reference/edgepolicy.md")
+	reference, err := os.ReadFile("../../../docs/reference/edgepolicy.md")
 	noError(t, err)
 	headings := regexp.MustCompile(`(?m)^## ([a-z]\w*)$`).FindAllStringSubmatch(string(reference), -1)
 	if len(headings) == 0 {

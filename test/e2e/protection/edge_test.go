@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // waitTimeout is long, because the machine may be busy.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"headgate/test/session"
+	"headgate/test/kit/session"
 )
 
 // block is a check of an EdgePolicy. In runs with policies, each world has one, in the policy "guard" of both its namespaces.

@@ -141,7 +141,7 @@ func (w *world) examine(r *run, status status, deadline time.Time) {
 }
 
 func (r *run) report(w *world, v violation, description string) {
-	r.t.Errorf("seed %d, world %d, step %d: %s\nreplay: go test ./test/protection -run StayProtected -replay %s/%d/%d\n%s",
+	r.t.Errorf("seed %d, world %d, step %d: %s\nreplay: go test ./test/e2e/protection -run StayProtected -replay %s/%d/%d\n%s",
 		r.seed, w.number, w.step, v.why, r.source, r.seed, w.number, description)
 }
 

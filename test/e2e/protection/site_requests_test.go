@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/test/session"
+	"headgate/test/kit/session"
 )
 
 // proof is something that a check asks of a client. A client can have any combination of them.

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/cluster/harness"
+	"headgate/test/kit/apiserver"
 )
 
 type sourceKind string
@@ -51,7 +51,7 @@ func join(documents []document) string {
 }
 
 type clusterSource struct {
-	*harness.Cluster
+	*apiserver.Cluster
 	t       *testing.T
 	written map[string][]document
 }
@@ -69,10 +69,10 @@ spec:
 
 func startCluster(t *testing.T) clusterSource {
 	t.Helper()
-	c := clusterSource{harness.Start(t), t, map[string][]document{}}
+	c := clusterSource{apiserver.Start(t), t, map[string][]document{}}
 	c.Apply(t, securityPolicies)
 	c.Apply(t, edgePolicies)
-	c.InstallGatewayAPI(t, harness.Experimental,
+	c.InstallGatewayAPI(t, apiserver.Experimental,
 		"gatewayclasses", "gateways", "httproutes", "grpcroutes", "tlsroutes", "referencegrants", "backendtlspolicies")
 	return c
 }

@@ -19,12 +19,12 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/needs"
-	"headgate/test/product"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/product"
 )
 
 const (
-	root    = "../.."
+	root    = "../../.."
 	patient = 2 * time.Minute // for a machine that builds beside the test
 )
 

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // request is one of a client. Only Host and Path are required.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // recordedCase is a few objects, and what ingress-nginx did with requests for them. The cases of a suite share the ConfigMap, the flags

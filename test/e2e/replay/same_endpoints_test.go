@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // theirBackend picks pods as the Lua code of ingress-nginx v1.15.1 does.

@@ -11,8 +11,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"headgate/test/netns"
-	"headgate/test/product"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 )
 
 // The addresses of the recording. All are local to the namespace of the tests.

@@ -10,15 +10,15 @@ import (
 	"testing"
 
 	"headgate/sync/config"
-	"headgate/test/markdown"
-	"headgate/test/needs"
-	"headgate/test/product"
+	"headgate/test/kit/markdown"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/product"
 )
 
 // downgradeSection returns the text of upgrade.md from a heading to the next one.
 func downgradeSection(t *testing.T, heading string) string {
 	t.Helper()
-	_, rest, found := strings.Cut(string(read(t, "../../docs/operations/upgrade.md")), "# "+heading+"\n")
+	_, rest, found := strings.Cut(string(read(t, "../../../docs/operations/upgrade.md")), "# "+heading+"\n")
 	if !found {
 		t.Fatalf("upgrade.md has no section %q", heading)
 	}

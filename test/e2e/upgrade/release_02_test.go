@@ -12,7 +12,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // release02 was written by the daemon and the VIP process of release 0.2. They served site.yaml as the first release did, and at first good

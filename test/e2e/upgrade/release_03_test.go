@@ -20,7 +20,7 @@ import (
 	"headgate/sync/component/acme/replica"
 	"headgate/sync/component/acme/secrets"
 	"headgate/sync/component/webhook"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // release03 is the state of the host of release02 after it had run release 0.3, with the manifests of both samples.

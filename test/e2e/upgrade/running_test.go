@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // guardedSite is an Ingress for the host NAME, with a policy of its own.

@@ -22,8 +22,8 @@ import (
 	"regexp"
 	"testing"
 
-	"headgate/test/netns"
-	"headgate/test/product"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	"headgate/sync/api"
 	"headgate/sync/api/dashboard"
 	"headgate/sync/run/daemon"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 func cookieOf(t *testing.T, a answer) string {

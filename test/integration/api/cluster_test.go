@@ -5,13 +5,13 @@ import (
 	"testing"
 
 	"headgate/sync/api/admin"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 func TestApplyBesideACluster(t *testing.T) {
 	t.Parallel()
-	cluster := harness.Start(t)
+	cluster := apiserver.Start(t)
 	inCluster := func(name, host string) {
 		cluster.Apply(t, ingress(name+", namespace: default, annotations: {kubernetes.io/ingress.class: headgate}", host, "web"))
 	}

@@ -17,7 +17,7 @@ import (
 
 	"headgate/sync/api/admin"
 	"headgate/sync/host/socket"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate, "testcluster")) }

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 func TestApplyWithoutACluster(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"headgate/sync/api"
 	"headgate/sync/api/spec"
 	"headgate/sync/run/daemon"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // document is the OpenAPI document as an independent library reads it.

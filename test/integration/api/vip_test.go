@@ -6,14 +6,14 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/netns"
-	"headgate/test/product"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
+	"headgate/test/kit/viplab"
 )
 
 func TestSteeringVIPs(t *testing.T) {
 	netns.Require(t)
-	l := lab.New(t, lab.Config{Binary: product.Binary(), Proxy: lab.Assemble(t, product.Binary()), Hosts: []string{"a", "b"}, VIPs: lab.Web("nopreempt: true")})
+	l := viplab.New(t, viplab.Config{Binary: product.Binary(), Proxy: viplab.Assemble(t, product.Binary()), Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	for _, edge := range l.Hosts {
 		edge.Settings = append(edge.Settings, "proxyTimeout: 2s") // a busy machine's nginx is not a hung one
 	}
@@ -24,7 +24,7 @@ func TestSteeringVIPs(t *testing.T) {
 	product.Must(t, os.Symlink(filepath.Dir(own.Socket()), filepath.Join(h.Dir, "run", "vip")))
 
 	// On a busy machine a host may be unable to take the VIP for a moment.
-	steer := func(route, body string, owner *lab.Host) {
+	steer := func(route, body string, owner *viplab.Host) {
 		t.Helper()
 		product.Until(t, route+" brings the VIP to "+owner.Name, func() bool {
 			h.call(t, anyStatus, route, body)

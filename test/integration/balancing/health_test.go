@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/needs"
-	"headgate/test/netns"
-	"headgate/test/product"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 )
 
 func onlyFailuresInARowEject(s *site) {

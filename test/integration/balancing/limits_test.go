@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 func limit(perPod, queue int) string {

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // The pod is ejected only if its healthy sibling understands the probe.

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // acceptsPerTurn is how many connections an nginx worker accepts before the next worker gets its turn.

@@ -19,7 +19,7 @@ import (
 
 	"headgate/sync/api/admin"
 	"headgate/sync/gossip"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }

@@ -19,8 +19,8 @@ import (
 
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/rbac"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 // bootstrap runs the command as on a workstation without a configuration. It expects an exit code, and some texts in the output.
@@ -43,7 +43,7 @@ func bootstrap(t *testing.T, admin, args string, code int, want ...string) strin
 
 func TestBootstrap(t *testing.T) {
 	t.Parallel()
-	c := harness.Start(t)
+	c := apiserver.Start(t)
 	admin := c.KubeconfigPath
 	shop := c.Namespace(t, "shop")
 	edge := filepath.Join(t.TempDir(), "headgate.kubeconfig")
@@ -135,7 +135,7 @@ func TestBootstrap(t *testing.T) {
 
 // startRancherProxy stands in for Rancher: it has a CA of its own, refuses the tokens of ServiceAccounts, and forwards the other
 // requests with an administrator's rights.
-func startRancherProxy(t *testing.T, c *harness.Cluster) (server string, ca []byte) {
+func startRancherProxy(t *testing.T, c *apiserver.Cluster) (server string, ca []byte) {
 	t.Helper()
 	const path = "/k8s/clusters/c-m-test"
 	target, err := url.Parse(c.URL)

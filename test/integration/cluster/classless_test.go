@@ -9,12 +9,12 @@ import (
 
 	"headgate/gateway/snapshot"
 	"headgate/sync/source/kubewatch"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 // hostsAgreeOnIngressesWithoutAClass by what the one that writes has noted on the Lease.
-func hostsAgreeOnIngressesWithoutAClass(t *testing.T, c *harness.Cluster) {
+func hostsAgreeOnIngressesWithoutAClass(t *testing.T, c *apiserver.Cluster) {
 	kubeconfig := shippedRoles(t, c)
 	read := kubewatch.Config{Kubeconfig: kubeconfig, Version: "test", Lease: snapshot.Key{Namespace: "headgate-system", Name: "edge-status"}}
 	joins := func(want *snapshot.Classless) {

@@ -17,13 +17,13 @@ import (
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/rbac"
 	"headgate/sync/status/kubestatus"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 func TestMain(m *testing.M) {
 	kubewatch.RouteKlog(slog.New(slog.DiscardHandler))
-	harness.Main(m, product.Headgate)
+	apiserver.Main(m, product.Headgate)
 }
 
 // logger writes to j, which is shown if the test fails.
@@ -137,9 +137,9 @@ func hasHost(namespace, name, want string) func(*snapshot.Snapshot) error {
 }
 
 // shippedRoles applies packaging/rbac.yaml and gives a kubeconfig of its ServiceAccount.
-func shippedRoles(t *testing.T, c *harness.Cluster) string {
+func shippedRoles(t *testing.T, c *apiserver.Cluster) string {
 	t.Helper()
-	c.Apply(t, product.Read(t, "../../packaging/rbac.yaml"))
+	c.Apply(t, product.Read(t, "../../../packaging/rbac.yaml"))
 	kubeconfig := c.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
 	awaitRoles(t, kubeconfig, rbac.Rules(rbac.From(configured("", nil, ""))))
 	return kubeconfig

@@ -20,13 +20,13 @@ import (
 	"headgate/sync/component/clusters/companion"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/rbac"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 // companionScene is a cluster that was prepared with `headgate bootstrap --endpoints-only --companions`.
 type companionScene struct {
-	*harness.Cluster
+	*apiserver.Cluster
 	shop string
 	edge kubernetes.Interface // has headgate's rights
 }
@@ -106,7 +106,7 @@ func (s companionScene) await(t *testing.T, want string) (found *corev1.Service)
 	return found
 }
 
-func companionsAreMaintained(t *testing.T, c *harness.Cluster) {
+func companionsAreMaintained(t *testing.T, c *apiserver.Cluster) {
 	kubeconfig := filepath.Join(t.TempDir(), "green.kubeconfig")
 	s := companionScene{Cluster: c, shop: c.Namespace(t, "shop")}
 	flags := "--service-account headgate-system/green --endpoints-only --companions --namespaces " + s.shop

@@ -6,14 +6,14 @@ import (
 
 	"headgate/gateway/snapshot"
 	"headgate/sync/source/kubewatch"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 // Only ConfigMaps that are named are read. Roles that forbid them block nothing, and can be extended without a restart.
 func TestNamedConfigMapsAreRead(t *testing.T) {
 	t.Parallel()
-	c := harness.Start(t)
+	c := apiserver.Start(t)
 	object := func(name, value string) string {
 		return fmt.Sprintf("apiVersion: v1\nkind: ConfigMap\nmetadata: {namespace: default, name: %s}\ndata: {a: %s}\n---\n", name, value)
 	}

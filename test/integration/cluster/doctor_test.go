@@ -11,15 +11,15 @@ import (
 	"headgate/sync/answers/check"
 	"headgate/sync/config"
 	"headgate/sync/source/rbac"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 // TestDoctorAsksForEachRule: without roles every rule is named with the command that grants it, and no pod is tried; with them all
 // is well.
 func TestDoctorAsksForEachRule(t *testing.T) {
 	t.Parallel()
-	c := harness.Start(t)
+	c := apiserver.Start(t)
 	c.Install(t, snapshot.Kinds()...)
 	shop := c.Namespace(t, "shop")
 	settings := configured("", []string{shop}, "")

@@ -20,8 +20,8 @@ import (
 	"headgate/sync/assemble"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/rbac"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 // controlPlaneNode is one more address of the test cluster's API server.
@@ -31,7 +31,7 @@ type controlPlaneNode struct {
 	silent atomic.Bool
 }
 
-func newControlPlaneNode(t *testing.T, c *harness.Cluster, address string) *controlPlaneNode {
+func newControlPlaneNode(t *testing.T, c *apiserver.Cluster, address string) *controlPlaneNode {
 	t.Helper()
 	listener, err := net.Listen("tcp", address)
 	product.Must(t, err)
@@ -68,7 +68,7 @@ func (c nodeConn) Write(p []byte) (int, error) {
 }
 
 // publishServers writes what the API servers of a real cluster write. Only a slice of type FQDN accepts loopback addresses.
-func publishServers(t *testing.T, c *harness.Cluster, port string, addresses ...string) {
+func publishServers(t *testing.T, c *apiserver.Cluster, port string, addresses ...string) {
 	t.Helper()
 	c.Apply(t, fmt.Sprintf(`
 apiVersion: discovery.k8s.io/v1
@@ -99,7 +99,7 @@ func withServer(t *testing.T, kubeconfig, server string, ca []byte) string {
 // TestAnotherAPIServerTakesOver uses roles that are limited to one namespace, because they allow the least.
 func TestAnotherAPIServerTakesOver(t *testing.T) {
 	t.Parallel()
-	c := harness.Start(t)
+	c := apiserver.Start(t)
 	shop := c.Namespace(t, "shop")
 	first := newControlPlaneNode(t, c, "127.0.0.1:0")
 	second := newControlPlaneNode(t, c, "127.0.0.3:0") // this address is not in the certificate

@@ -13,18 +13,18 @@ import (
 	"headgate/sync/assemble"
 	"headgate/sync/source/rbac"
 	"headgate/sync/status/programmed"
-	"headgate/test/cluster/harness"
+	"headgate/test/kit/apiserver"
 )
 
 func TestPoliciesOfOtherProducts(t *testing.T) {
 	t.Parallel()
-	g := &gatewayScene{Cluster: harness.Start(t), dir: t.TempDir(), version: "v1"}
+	g := &gatewayScene{Cluster: apiserver.Start(t), dir: t.TempDir(), version: "v1"}
 	g.settings = configured(grant(t, g.Cluster, nil), nil, "")
 	g.holder.Store(&programmed.Answer{})
 	kind, _ := snapshot.ForeignKind("gateway.envoyproxy.io", "SecurityPolicy")
 	kind.Version = "v7" // which no release has heard of
 	g.Install(t, kind)
-	g.InstallGatewayAPI(t, harness.Standard, "gatewayclasses", "gateways", "httproutes")
+	g.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes")
 	policy := "---\n{apiVersion: gateway.envoyproxy.io/v7, kind: SecurityPolicy, metadata: {name: office}, " +
 		"spec: {targetRefs: [{kind: HTTPRoute, name: shop}], authorization: {defaultAction: Deny}}}\n"
 	g.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: shop}\nspec: {ports: [{port: 80}]}\n"+policy+g.object("Gateway/web", plainGateway)+

@@ -24,13 +24,13 @@ import (
 	"headgate/sync/source/rbac"
 	"headgate/sync/status/kubestatus"
 	"headgate/sync/status/programmed"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 // gatewayScene is a cluster, and what an edge host keeps over a restart.
 type gatewayScene struct {
-	*harness.Cluster
+	*apiserver.Cluster
 	settings config.Config
 	dir      string
 	version  string // of Gateway API

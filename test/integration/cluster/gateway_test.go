@@ -13,7 +13,7 @@ import (
 	"headgate/sync/assemble"
 	"headgate/sync/source/rbac"
 	"headgate/sync/status/programmed"
-	"headgate/test/cluster/harness"
+	"headgate/test/kit/apiserver"
 )
 
 const (
@@ -27,7 +27,7 @@ const (
 // The steps build on one another.
 func TestGatewayAPI(t *testing.T) {
 	t.Parallel()
-	g := &gatewayScene{Cluster: harness.Start(t), dir: t.TempDir(), version: "v1beta1"}
+	g := &gatewayScene{Cluster: apiserver.Start(t), dir: t.TempDir(), version: "v1beta1"}
 	g.settings = configured(grant(t, g.Cluster, nil), nil, "") // the roles of the first release
 	g.holder.Store(&programmed.Answer{})
 	_ = t.Run("kinds and roles arrive", g.arrival) && t.Run("routes", g.routes) && t.Run("policies", g.policies) && t.Run("Programmed", g.programmed) &&
@@ -67,7 +67,7 @@ func (g *gatewayScene) arrival(t *testing.T) {
 	g.allow(t, "")
 	g.await(t, "HTTPRoute/shop", "{.status.parents[*]."+isAccepted+".status}", "True")
 
-	g.InstallGatewayAPI(t, harness.Standard, "gatewayclasses", "gateways", "httproutes", "backendtlspolicies", "listenersets")
+	g.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes", "backendtlspolicies", "listenersets")
 	g.version = "v1" // v1alpha3 is not served any more
 	g.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: shop}\nspec: {ports: [{port: 443}]}\n"+
 		g.object("BackendTLSPolicy/shop", `targetRefs: [{group: "", kind: Service, name: shop}], validation: {hostname: shop.test, wellKnownCACertificates: System}`)+
@@ -183,19 +183,19 @@ func (g *gatewayScene) departure(t *testing.T) {
 	g.await(t, "HTTPRoute/shop", "{.status.parents}", "[]")
 	g.await(t, "BackendTLSPolicy/shop", "{.status.ancestors}", "[]")
 	g.await(t, "Gateway/second", "{.status.addresses[*].value} {.status."+isProgrammed+".status}{.status.listeners}", "192.0.2.10 Unknown")
-	g.Delete(t, harness.GatewayCRDs(t, harness.Standard, "httproutes"))
+	g.Delete(t, apiserver.GatewayCRDs(t, apiserver.Standard, "httproutes"))
 	mentions(t, "HTTPRoute NotInstalled", func() any { return complete(t, h.Source).Unread })
 }
 
 func TestBackendTLSPolicyOfGatewayAPI10(t *testing.T) {
 	t.Parallel()
-	g := &gatewayScene{Cluster: harness.Start(t), dir: t.TempDir(), version: "v1"}
+	g := &gatewayScene{Cluster: apiserver.Start(t), dir: t.TempDir(), version: "v1"}
 	g.settings = configured(grant(t, g.Cluster, nil), nil, "")
 	g.holder.Store(&programmed.Answer{})
 	policies, _ := snapshot.KindNamed("BackendTLSPolicy")
 	policies.Version = "v1alpha2"
 	g.Install(t, policies)
-	g.InstallGatewayAPI(t, harness.Standard, "gatewayclasses", "gateways", "httproutes")
+	g.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes")
 	g.allow(t, "")
 	g.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: shop}\nspec: {ports: [{port: 443}]}\n"+g.object("GatewayClass/ours", ourClass)+
 		g.object("Gateway/web", plainGateway)+g.object("HTTPRoute/shop", "parentRefs: [{name: web}], rules: [{backendRefs: [{name: shop, port: 443}]}]"))

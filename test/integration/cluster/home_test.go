@@ -16,8 +16,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"headgate/sync/api/admin"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 const homeIngress = `---
@@ -128,7 +128,7 @@ func (e homeEdge) keepSession(cookie, pod string) (stop func()) {
 	return stop
 }
 
-func loadBalancerStatus(t *testing.T, c *harness.Cluster) string {
+func loadBalancerStatus(t *testing.T, c *apiserver.Cluster) string {
 	t.Helper()
 	service, err := c.Client.CoreV1().Services("default").Get(t.Context(), "db", metav1.GetOptions{})
 	product.Must(t, err)
@@ -136,7 +136,7 @@ func loadBalancerStatus(t *testing.T, c *harness.Cluster) string {
 }
 
 // awaitGatewayAddress returns the address in the Gateway's status, once it has one.
-func awaitGatewayAddress(t *testing.T, c *harness.Cluster) (address string) {
+func awaitGatewayAddress(t *testing.T, c *apiserver.Cluster) (address string) {
 	t.Helper()
 	const path = "/apis/gateway.networking.k8s.io/v1/namespaces/default/gateways/edge"
 	product.Until(t, "the Gateway has an address", func() bool {
@@ -155,9 +155,9 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 		address  = "192.0.2.27"
 		common   = "manifests: []\nloadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [192.0.2.20-192.0.2.29]}]}\n"
 	)
-	blue, green := harness.Start(t), harness.Start(t)
-	for _, c := range []*harness.Cluster{blue, green} {
-		c.InstallGatewayAPI(t, harness.Standard, "gatewayclasses", "gateways")
+	blue, green := apiserver.Start(t), apiserver.Start(t)
+	for _, c := range []*apiserver.Cluster{blue, green} {
+		c.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways")
 	}
 	site := homeBasics + product.Class("headgate") + fmt.Sprintf(homeIngress, "cart", sticky)
 	web := product.Service{Name: "web"}

@@ -19,8 +19,8 @@ import (
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/manifests"
 	"headgate/sync/source/rbac"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 func sampleOf(kind snapshot.Kind, s *snapshot.Snapshot) snapshot.Object {
@@ -38,7 +38,7 @@ func allFeatures() (features []snapshot.Feature) {
 }
 
 // grant applies the roles for the features, and returns a kubeconfig that has them.
-func grant(t *testing.T, c *harness.Cluster, features []snapshot.Feature) string {
+func grant(t *testing.T, c *apiserver.Cluster, features []snapshot.Feature) string {
 	t.Helper()
 	options := rbac.From(configured("", nil, ""))
 	options.Features = features
@@ -51,7 +51,7 @@ func grant(t *testing.T, c *harness.Cluster, features []snapshot.Feature) string
 // An entry in the table is enough for a kind to be granted, watched, and read from manifests with the same result.
 func TestEveryKindIsRead(t *testing.T) {
 	t.Parallel()
-	c := harness.Start(t)
+	c := apiserver.Start(t)
 	c.Install(t, snapshot.Kinds()...)
 	c.Apply(t, product.Read(t, "testdata/kinds.yaml"))
 	source, _ := watching(t, kubewatch.Config{Kubeconfig: grant(t, c, allFeatures()), Features: allFeatures()})
@@ -140,7 +140,7 @@ func nodes(want string) func(*snapshot.Snapshot) error {
 
 func TestOptionalKindsComeAndGo(t *testing.T) {
 	t.Parallel()
-	c := harness.Start(t)
+	c := apiserver.Start(t)
 	kubeconfig := grant(t, c, nil) // the roles of the first release
 	source, log := watching(t, kubewatch.Config{Kubeconfig: kubeconfig, Features: allFeatures(), Recheck: 200 * time.Millisecond})
 	expect := func(builtIn, custom snapshot.Cause) *snapshot.Snapshot {
@@ -191,7 +191,7 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 
 	for _, kind := range snapshot.Kinds() {
 		if kind.Custom {
-			c.Delete(t, harness.CRD(kind))
+			c.Delete(t, apiserver.CRD(kind))
 		}
 	}
 	if s := expect("", snapshot.NotInstalled); len(s.BlockAffinities)+len(s.CiliumNodes) > 0 {
@@ -202,7 +202,7 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 // Calico's own API server has the group of the v3 CRDs, too. It only mirrors v1, so it is not read, and no role is missed for it.
 func TestCalicosV3CRDsUnderOlderRoles(t *testing.T) {
 	t.Parallel()
-	c := harness.Start(t)
+	c := apiserver.Start(t)
 	options := rbac.From(configured("", nil, ""))
 	roles := slices.DeleteFunc(strings.Split(string(rbac.YAML(options, "test")), "\n"), func(line string) bool { return strings.Contains(line, "[projectcalico.org]") })
 	c.Apply(t, strings.Join(roles, "\n"))
@@ -246,7 +246,7 @@ spec: {group: projectcalico.org, version: v3, groupPriorityMinimum: 1500, versio
 
 func TestPasswordsAreReadInMetalLBsNamespaceOnly(t *testing.T) {
 	t.Parallel()
-	c := harness.Start(t)
+	c := apiserver.Start(t)
 	keys := []snapshot.Key{{Namespace: c.Namespace(t, "metallb"), Name: "tor"}, {Namespace: c.Namespace(t, "shop"), Name: "tor"}}
 	for _, key := range keys {
 		c.Apply(t, "apiVersion: v1\nkind: Secret\ntype: kubernetes.io/basic-auth\nstringData: {password: sesame}\nmetadata: {name: tor, namespace: "+key.Namespace+"}")

@@ -10,12 +10,12 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"headgate/gateway/problem"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 // aLastingProblemIsSeenAgain: whoever writes repeats an Event that the API server would forget soon, and no other.
-func aLastingProblemIsSeenAgain(t *testing.T, c *harness.Cluster) {
+func aLastingProblemIsSeenAgain(t *testing.T, c *apiserver.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test"))
 	kubeconfig := shippedRoles(t, c)

@@ -9,8 +9,8 @@ import (
 	"headgate/sync/assemble"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/lossguard"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 // guarding puts a guard before a source, as the daemon does.
@@ -41,7 +41,7 @@ func passes(t *testing.T, g *lossguard.Guard, want int) {
 func TestAnAbsurdLoss(t *testing.T) {
 	t.Parallel()
 	const many = 20
-	c := harness.Start(t)
+	c := apiserver.Start(t)
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, "apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: headgate}\nspec: {controller: headgate.io/ingress}\n")
 	all := ""
@@ -91,7 +91,7 @@ func TestAnAbsurdLoss(t *testing.T) {
 }
 
 // relistReadsEverythingOnceMore: the new reading is a later one, is not a sign of trouble, and keeps what did not change.
-func relistReadsEverythingOnceMore(t *testing.T, c *harness.Cluster) {
+func relistReadsEverythingOnceMore(t *testing.T, c *apiserver.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test"))
 	source, _ := watching(t, kubewatch.Config{Kubeconfig: c.KubeconfigPath, Namespaces: []string{shop}})

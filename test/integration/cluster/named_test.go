@@ -8,8 +8,8 @@ import (
 
 	"headgate/gateway/snapshot"
 	"headgate/sync/source/kubewatch"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 // generic is what `kubectl create secret generic` makes.
@@ -40,7 +40,7 @@ func hasSecrets(want ...string) func(*snapshot.Snapshot) error {
 
 // namedSecretsAreRead: a Secret of type Opaque is read once it is named, followed as long as it is, with the rights that the shipped
 // roles give; no other is.
-func namedSecretsAreRead(t *testing.T, c *harness.Cluster) {
+func namedSecretsAreRead(t *testing.T, c *apiserver.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, generic(shop, "peers", "Opaque", "one")+generic(shop, "private", "Opaque", "no")+generic(shop, "usual", "kubernetes.io/tls", "tls"))
 	source, log := watching(t, kubewatch.Config{Kubeconfig: shippedRoles(t, c)})

@@ -8,7 +8,7 @@ import (
 	"headgate/gateway/edgepolicy/schema"
 	"headgate/gateway/snapshot"
 	"headgate/sync/source/rbac"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 func edgePolicy(namespace, name, spec string) string {

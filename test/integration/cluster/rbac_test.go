@@ -25,8 +25,8 @@ import (
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/rbac"
 	"headgate/sync/status/kubestatus"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 // configured is what the two sides of the test share: what `headgate rbac` reads, and what the daemon does.
@@ -60,7 +60,7 @@ func clientOf(t *testing.T, kubeconfig string) kubernetes.Interface {
 // any other.
 func TestNamespacedRoles(t *testing.T) {
 	t.Parallel()
-	c := harness.Start(t)
+	c := apiserver.Start(t)
 	shop, blog, other, certs := c.Namespace(t, "shop"), c.Namespace(t, "blog"), c.Namespace(t, "other"), c.Namespace(t, "certs")
 	for _, n := range []string{shop, blog, other} {
 		c.Apply(t, ingress(n, "a", n+".test"))
@@ -190,7 +190,7 @@ func rights(t *testing.T, c config.Config) []string {
 // lacks. list is left out where a server streams it through the watch, as this one does (see rbac.Rules).
 func TestEachRuleIsNeeded(t *testing.T) {
 	t.Parallel()
-	c := harness.Start(t)
+	c := apiserver.Start(t)
 	c.Install(t, snapshot.Kinds()...)
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test"))
@@ -308,7 +308,7 @@ func awaitRight(t *testing.T, client kubernetes.Interface, rule rbac.Rule, verbs
 }
 
 // told runs what needs the rule, and waits for the word.
-func told(t *testing.T, c *harness.Cluster, read kubewatch.Config, shop string, rule rbac.Rule, without []string) {
+func told(t *testing.T, c *apiserver.Cluster, read kubewatch.Config, shop string, rule rbac.Rule, without []string) {
 	t.Helper()
 	if slices.Equal(rule.Names, []string{"kubernetes"}) {
 		_, log := watching(t, read)

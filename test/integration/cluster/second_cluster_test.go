@@ -12,8 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 const secondClusterIngress = `
@@ -36,7 +36,7 @@ func emptyPod(t *testing.T, ip string) (address string) {
 }
 
 // aSecondClusterIsOperated runs the commands against a daemon whose home is a folder, and whose second cluster has the smallest roles.
-func aSecondClusterIsOperated(t *testing.T, green *harness.Cluster) {
+func aSecondClusterIsOperated(t *testing.T, green *apiserver.Cluster) {
 	shop := green.Namespace(t, "shop")
 	kubeconfig := filepath.Join(t.TempDir(), "green.kubeconfig")
 	flags := "--service-account headgate-system/endpoints-reader --endpoints-only --namespaces " + shop

@@ -6,18 +6,18 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 // TestWithOneAPIServer runs, in turn, the cases that neither stop the server nor install kinds, and that use full rights or apply
 // the shipped roles first. A start costs more than most of them.
 func TestWithOneAPIServer(t *testing.T) {
 	t.Parallel()
-	c := harness.Start(t)
+	c := apiserver.Start(t)
 	for _, one := range []struct {
 		name string
-		run  func(*testing.T, *harness.Cluster)
+		run  func(*testing.T, *apiserver.Cluster)
 	}{
 		{"TheSnapshotFollowsTheCluster", theSnapshotFollowsTheCluster},
 		{"RelistReadsEverythingOnceMore", relistReadsEverythingOnceMore},
@@ -41,7 +41,7 @@ func TestWithOneAPIServer(t *testing.T) {
 }
 
 // removeLeftovers deletes what the next case would see. The namespaces of a case take seconds to go.
-func removeLeftovers(t *testing.T, c *harness.Cluster) {
+func removeLeftovers(t *testing.T, c *apiserver.Cluster) {
 	t.Helper()
 	ctx, now, all := t.Context(), metav1.DeleteOptions{}, metav1.ListOptions{}
 	namespaces, err := c.Client.CoreV1().Namespaces().List(ctx, all)

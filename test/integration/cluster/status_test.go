@@ -21,11 +21,11 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/sync/source/rbac"
 	"headgate/sync/status/kubestatus"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
-func addresses(t *testing.T, c *harness.Cluster, namespace, name string) []string {
+func addresses(t *testing.T, c *apiserver.Cluster, namespace, name string) []string {
 	t.Helper()
 	o, err := c.Client.NetworkingV1().Ingresses(namespace).Get(t.Context(), name, metav1.GetOptions{})
 	product.Must(t, err)
@@ -36,7 +36,7 @@ func addresses(t *testing.T, c *harness.Cluster, namespace, name string) []strin
 	return list
 }
 
-func hasAddresses(t *testing.T, c *harness.Cluster, namespace, name string, want ...string) {
+func hasAddresses(t *testing.T, c *apiserver.Cluster, namespace, name string, want ...string) {
 	t.Helper()
 	product.Eventually(t, func() error {
 		if got := addresses(t, c, namespace, name); !slices.Equal(got, want) {
@@ -46,7 +46,7 @@ func hasAddresses(t *testing.T, c *harness.Cluster, namespace, name string, want
 	})
 }
 
-func patchStatus(t *testing.T, c *harness.Cluster, namespace, name, ingress string) {
+func patchStatus(t *testing.T, c *apiserver.Cluster, namespace, name, ingress string) {
 	t.Helper()
 	_, err := c.Client.NetworkingV1().Ingresses(namespace).Patch(t.Context(), name, types.MergePatchType,
 		[]byte(`{"status":{"loadBalancer":{"ingress":`+ingress+`}}}`), metav1.PatchOptions{}, "status")
@@ -54,7 +54,7 @@ func patchStatus(t *testing.T, c *harness.Cluster, namespace, name, ingress stri
 }
 
 // events are "type reason count: note" of one object, oldest first.
-func events(t *testing.T, c *harness.Cluster, namespace, uid string) []string {
+func events(t *testing.T, c *apiserver.Cluster, namespace, uid string) []string {
 	t.Helper()
 	list, err := c.Client.EventsV1().Events(namespace).List(t.Context(), metav1.ListOptions{})
 	product.Must(t, err)
@@ -74,7 +74,7 @@ func events(t *testing.T, c *harness.Cluster, namespace, uid string) []string {
 }
 
 // hasEvents ignores the order: Events that are due together are written in any.
-func hasEvents(t *testing.T, c *harness.Cluster, namespace, uid string, want ...string) {
+func hasEvents(t *testing.T, c *apiserver.Cluster, namespace, uid string, want ...string) {
 	t.Helper()
 	want = slices.Sorted(slices.Values(want))
 	product.Eventually(t, func() error {
@@ -92,7 +92,7 @@ func problemOf(i *snapshot.Ingress, reason problem.Reason, message string) probl
 	}
 }
 
-func theShippedRoles(t *testing.T, c *harness.Cluster) {
+func theShippedRoles(t *testing.T, c *apiserver.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test"))
 	kubeconfig := shippedRoles(t, c)
@@ -173,7 +173,7 @@ func denied(t *testing.T, client kubernetes.Interface, namespace string) {
 	}
 }
 
-func twoHosts(t *testing.T, c *harness.Cluster) {
+func twoHosts(t *testing.T, c *apiserver.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test"))
 	kubeconfig := shippedRoles(t, c)
@@ -219,7 +219,7 @@ func twoHosts(t *testing.T, c *harness.Cluster) {
 }
 
 // steadyVersion is the resourceVersion once it has not changed for a second.
-func steadyVersion(t *testing.T, c *harness.Cluster, namespace, name string) string {
+func steadyVersion(t *testing.T, c *apiserver.Cluster, namespace, name string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), product.WaitTimeout)
 	defer cancel()
@@ -239,7 +239,7 @@ func steadyVersion(t *testing.T, c *harness.Cluster, namespace, name string) str
 	return last
 }
 
-func anIngressThatIsNoLongerOurs(t *testing.T, c *harness.Cluster) {
+func anIngressThatIsNoLongerOurs(t *testing.T, c *apiserver.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test")+ingress(shop, "b", "b.test")+
 		strings.Replace(ingress(shop, "never", "c.test"), "ingressClassName: headgate", "ingressClassName: other", 1))
@@ -267,7 +267,7 @@ func anIngressThatIsNoLongerOurs(t *testing.T, c *harness.Cluster) {
 	hasAddresses(t, c, shop, "a", "192.0.2.10", "edge.example.org")
 }
 
-func eventsOncePerTransition(t *testing.T, c *harness.Cluster) {
+func eventsOncePerTransition(t *testing.T, c *apiserver.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test"))
 	e := newEdge(t, shippedRoles(t, c), "host-1", nil)
@@ -304,7 +304,7 @@ func eventsOncePerTransition(t *testing.T, c *harness.Cluster) {
 	})
 }
 
-func aRefusedWriteIsTold(t *testing.T, c *harness.Cluster) {
+func aRefusedWriteIsTold(t *testing.T, c *apiserver.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test"))
 	kubeconfig := shippedRoles(t, c)

@@ -12,11 +12,11 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/rbac"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
-func theSnapshotFollowsTheCluster(t *testing.T, c *harness.Cluster) {
+func theSnapshotFollowsTheCluster(t *testing.T, c *apiserver.Cluster) {
 	shop, other, third := c.Namespace(t, "shop"), c.Namespace(t, "other"), c.Namespace(t, "third")
 	c.Apply(t, ingress(shop, "a", "a.test")+ingress(other, "b", "b.test")+ingress(third, "c", "c.test")+fmt.Sprintf(`
 apiVersion: networking.k8s.io/v1
@@ -141,7 +141,7 @@ data: {tls.crt: YQ==, tls.key: Yg==}
 
 func TestAnOutageChangesNothing(t *testing.T) {
 	t.Parallel()
-	c := harness.Start(t)
+	c := apiserver.Start(t)
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test")+ingress(shop, "b", "b.test"))
 	source, log := watching(t, kubewatch.Config{Kubeconfig: c.KubeconfigPath})
@@ -193,7 +193,7 @@ func healthy(t *testing.T, source *kubewatch.Source, want bool) {
 	})
 }
 
-func aRefusedReadIsTold(t *testing.T, c *harness.Cluster) {
+func aRefusedReadIsTold(t *testing.T, c *apiserver.Cluster) {
 	kubeconfig := shippedRoles(t, c)
 	const role = `
 apiVersion: rbac.authorization.k8s.io/v1
@@ -229,7 +229,7 @@ rules:
 	})
 }
 
-func aReplacedKubeconfigIsTakenUp(t *testing.T, c *harness.Cluster) {
+func aReplacedKubeconfigIsTakenUp(t *testing.T, c *apiserver.Cluster) {
 	shop := c.Namespace(t, "shop")
 	c.Apply(t, ingress(shop, "a", "a.test"))
 	first := shippedRoles(t, c)
@@ -292,7 +292,7 @@ func aReplacedKubeconfigIsTakenUp(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-func aKubeconfigThatAppearsLater(t *testing.T, c *harness.Cluster) {
+func aKubeconfigThatAppearsLater(t *testing.T, c *apiserver.Cluster) {
 	path := t.TempDir() + "/kubeconfig"
 	source, _ := watching(t, kubewatch.Config{Kubeconfig: path})
 	product.Eventually(t, func() error {

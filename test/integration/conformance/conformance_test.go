@@ -13,11 +13,11 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/cluster/harness"
+	"headgate/test/kit/apiserver"
 )
 
 // results is the folder for the logs and the report.
-const results = "../../build/conformance"
+const results = "../../../build/conformance"
 
 // quick has tests of each profile.
 const quick = "HTTPRouteMatching|HTTPRouteHTTPSListener|HTTPRouteRequestMirror|BackendTLSPolicy|GRPCExactMethodMatching|" +
@@ -30,7 +30,7 @@ var (
 	update     = flag.Bool("update", false, "with -tests all: replace the report in docs/conformance")
 )
 
-func TestMain(m *testing.M) { harness.Main(m, "testconformance") }
+func TestMain(m *testing.M) { apiserver.Main(m, "testconformance") }
 
 func TestGatewayAPI(t *testing.T) {
 	l := newLab(t)

@@ -12,7 +12,7 @@ import (
 
 	"k8s.io/client-go/util/cert"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // shop is what the how-to expects to exist. On the page, `headgate bootstrap` creates the GatewayClass.
@@ -50,7 +50,7 @@ func (l *lab) firstGateway(t *testing.T) {
 	must(t, os.WriteFile(authority, chain, 0o600))
 	l.api.Apply(t, fmt.Sprintf(shop, chain, key))
 
-	page := string(read(t, "../../docs/start/first-gateway.md"))
+	page := string(read(t, "../../../docs/start/first-gateway.md"))
 	for _, block := range regexp.MustCompile("(?s)```yaml\n(apiVersion:.*?)```").FindAllStringSubmatch(page, -1) {
 		l.api.Apply(t, block[1])
 	}

@@ -12,9 +12,9 @@ import (
 
 	kernel "github.com/vishvananda/netns"
 
-	"headgate/test/cluster/harness"
-	"headgate/test/netns"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 )
 
 const (
@@ -27,7 +27,7 @@ const (
 // lab is one Ethernet with a node, a client and edge hosts. The node is the network namespace of the test. Its pods are
 // behind it, and headgate has to add the route to them.
 type lab struct {
-	api      *harness.Cluster
+	api      *apiserver.Cluster
 	lan      *netns.LAN
 	client   *netns.Namespace
 	programs string // the folder of the suite and of its pods
@@ -42,7 +42,7 @@ func must(t *testing.T, err error) {
 }
 
 func newLab(t *testing.T) *lab {
-	product.LookAt(t, "test/testconformance", "test/testcluster")
+	product.LookAt(t, "test/programs/testconformance", "test/programs/testcluster")
 	programs := product.Program(t, "testconformance")
 	l := &lab{lan: netns.NewLAN(t), programs: programs, headgate: filepath.Join(product.PublicDir(t), "headgate")}
 	must(t, product.Build(l.headgate))
@@ -50,10 +50,10 @@ func newLab(t *testing.T) *lab {
 	must(t, os.MkdirAll(results, 0o755))
 
 	l.joinNode(t)
-	l.api = harness.Start(t, harness.WithIsolatedPods(nodeIP),
-		harness.WithImage("*/gateway-api/echo-basic:*", filepath.Join(programs, "echo-basic")),
-		harness.WithImage("*/coredns/coredns:*", filepath.Join(programs, "dns")))
-	l.api.InstallGatewayAPI(t, harness.Experimental)
+	l.api = apiserver.Start(t, apiserver.WithIsolatedPods(nodeIP),
+		apiserver.WithImage("*/gateway-api/echo-basic:*", filepath.Join(programs, "echo-basic")),
+		apiserver.WithImage("*/coredns/coredns:*", filepath.Join(programs, "dns")))
+	l.api.InstallGatewayAPI(t, apiserver.Experimental)
 	l.client = l.newHost(t, "192.0.2.3")
 	var peers []string
 	for i := range *hosts {

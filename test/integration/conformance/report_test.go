@@ -11,7 +11,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-const published = "../../docs/conformance"
+const published = "../../../docs/conformance"
 
 // runAll runs the whole suite, and compares its report with the published one.
 func (l *lab) runAll(t *testing.T) {

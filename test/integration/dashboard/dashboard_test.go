@@ -9,9 +9,9 @@ import (
 	"os/exec"
 	"testing"
 
-	"headgate/test/needs"
-	"headgate/test/netns"
-	"headgate/test/product"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 )
 
 var binary string
@@ -22,9 +22,9 @@ func TestMain(m *testing.M) { product.Main(m, &binary) }
 func TestInChromium(t *testing.T) {
 	netns.Require(t)
 	product.LookAt(t, "web/src", "web/tests", "web/playwright.config.ts", "web/package-lock.json")
-	needs.OrSkip(t, needs.File("../../web/node_modules", "make deps"), needs.Programs("chromium"))
+	needs.OrSkip(t, needs.File("../../../web/node_modules", "make deps"), needs.Programs("chromium"))
 	cmd := exec.Command("node_modules/.bin/playwright", "test", "--project=tests", "--output", t.TempDir(), "--grep", cmp.Or(os.Getenv("HEADGATE_TEST_GREP"), "."))
-	cmd.Dir, cmd.Env = "../../web", append(os.Environ(), "HEADGATE_TEST_BINARY="+binary)
+	cmd.Dir, cmd.Env = "../../../web", append(os.Environ(), "HEADGATE_TEST_BINARY="+binary)
 	// VIPs get namespaces of their own: Chromium cancels its requests whenever an address of its host changes.
 	lan := netns.NewLAN(t)
 	for number := 1; number <= 2; number++ {

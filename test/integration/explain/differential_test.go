@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"headgate/sync/answers/explain"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // site is a configuration with every kind of rule, host and fault. Names of services are those of backends.

@@ -18,7 +18,7 @@ import (
 
 	"headgate/sync/answers/explain"
 	"headgate/sync/api/admin"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }

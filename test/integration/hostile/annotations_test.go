@@ -16,7 +16,7 @@ import (
 	"headgate/gateway/annotations"
 	filters "headgate/gateway/filter/all"
 	"headgate/sync/api/admin"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // hostileValues are what people, or those who want to be taken for them, write where a number, a time, a size, a word

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // A host that nobody claims is served by the catch-all, and there any name goes: what a client writes into Host

@@ -15,7 +15,7 @@ import (
 	"sync"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // seen is one request as a backend got it.

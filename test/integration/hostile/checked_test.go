@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // manyPeers answers on all addresses of loopback: 500 on those whose last byte ends in 0, 200 on the others.

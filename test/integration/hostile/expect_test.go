@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // TestExpectContinue: a client that asks before it sends its body (RFC 9110 section 10.1.1) is told at once what will not be

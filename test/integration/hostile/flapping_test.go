@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
-	"headgate/test/seed"
+	"headgate/test/kit/product"
+	"headgate/test/kit/seed"
 )
 
 // TestFlappingPeers: of five peers four die and come back all the time, each in a rhythm of its own, with requests in flight.

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // site is what the requests of these tests meet: two hosts with paths of each kind, one for the sentinel, one

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // field is one header field as it goes into a HEADERS frame: order, case and doubles as written.

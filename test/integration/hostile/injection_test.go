@@ -21,7 +21,7 @@ import (
 	"headgate/lua"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // mark stands in every hostile string.

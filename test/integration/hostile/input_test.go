@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // badInput is a file that nobody should have written, and what the daemon has to say about it. Beside it, the

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"headgate/bench/load"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // traffic is load of which no request may fail.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // path is one path of an Ingress.

@@ -8,7 +8,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // profileModel has one profile with a TLS identity and one with FastCGI parameters, neither seen by any parser of ours;

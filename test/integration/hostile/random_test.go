@@ -17,8 +17,8 @@ import (
 
 	"golang.org/x/net/http2"
 
-	"headgate/test/product"
-	"headgate/test/seed"
+	"headgate/test/kit/product"
+	"headgate/test/kit/seed"
 )
 
 // oddities make requests and answers that no parser was written for. Its randomness is that of a seed.

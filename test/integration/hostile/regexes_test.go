@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // A regex may take its match limit on each request: then that request gets 503 after as many steps, the

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // scrapeBound is what Prometheus waits for a scrape by default: an answer that comes later is none.

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // Clients that send a header or a body byte by byte, or never read, hold a connection each and nobody up. How

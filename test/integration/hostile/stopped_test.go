@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // children are the workers of nginx that live, those on their way out among them.

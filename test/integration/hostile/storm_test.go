@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // tunnelled is an open WebSocket to the backend "one".

@@ -13,9 +13,9 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/needs"
-	"headgate/test/netns"
-	"headgate/test/product"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 )
 
 // recorded is the ratio of headgate as packaged to static nginx with Debian 12's nginx. Lower it after an improvement: the test

@@ -24,7 +24,7 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/migrate/frame"
 	"headgate/sync/source/manifests"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // podAddress is for backends that an API server knows, because it refuses endpoints on loopback.

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 // TestTheMoveOfTwoControllers moves an internal and a public ingress-nginx to one edge host. Both serve the same 60 host names from
@@ -14,7 +14,7 @@ import (
 func TestTheMoveOfTwoControllers(t *testing.T) {
 	external := class{name: "external", oldAddress: oldAddress, newAddress: newAddress, podNetwork: 1}
 	internal := class{name: "internal", prefix: "internal-", oldAddress: "192.0.2.51", newAddress: "192.0.2.11", podNetwork: 2}
-	r := &operator{t: t, cluster: harness.Start(t), edge: product.NewGateway(t, "")}
+	r := &operator{t: t, cluster: apiserver.Start(t), edge: product.NewGateway(t, "")}
 	r.cluster.Apply(t, product.Read(t, "testdata/two-controllers.yaml"))
 	var olds []oldGateway
 	var loads []*clients

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // visit is a request of the clients, and the response that they expect.

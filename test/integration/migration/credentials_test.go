@@ -13,7 +13,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 
 	"headgate/migrate/frame"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 var authorities sync.Map

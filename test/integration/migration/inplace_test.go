@@ -15,8 +15,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 // TestTheMoveInPlace moves the charts of testdata/charts from Traefik to headgate under load. A plain nginx stands in for Traefik, and
@@ -41,10 +41,10 @@ type moveInPlace struct {
 
 func prepareMoveInPlace(t *testing.T) *moveInPlace {
 	addAddresses(t, oldAddress, newAddress)
-	m := &moveInPlace{operator: &operator{t: t, cluster: harness.Start(t), edge: product.NewGateway(t, "")}, pods: map[string]string{}}
+	m := &moveInPlace{operator: &operator{t: t, cluster: apiserver.Start(t), edge: product.NewGateway(t, "")}, pods: map[string]string{}}
 	m.certificate = product.Issue(t, product.Issue(t, nil, "authority"), "wildcard", "*.example.test")
 	installTraefikCRDs(t, m.cluster)
-	m.cluster.InstallGatewayAPI(t, harness.Standard)
+	m.cluster.InstallGatewayAPI(t, apiserver.Standard)
 	crd, err := exec.Command(product.Binary(), "crd").Output()
 	product.Must(t, err)
 	m.cluster.Apply(t, string(crd))
@@ -54,7 +54,7 @@ func prepareMoveInPlace(t *testing.T) *moveInPlace {
 }
 
 // installTraefikCRDs installs Traefik's kinds without their schemas.
-func installTraefikCRDs(t *testing.T, cluster *harness.Cluster) {
+func installTraefikCRDs(t *testing.T, cluster *apiserver.Cluster) {
 	const kinds = "IngressRoute IngressRouteTCP IngressRouteUDP Middleware MiddlewareTCP TraefikService ServersTransport " +
 		"ServersTransportTCP TLSOption TLSStore"
 	for kind := range strings.FieldsSeq(kinds) {

@@ -12,7 +12,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // TestTheMoveInPlaceFromTheRealTraefik is TestTheMoveInPlace with the real Traefik and the real Helm.

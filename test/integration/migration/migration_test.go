@@ -1,5 +1,5 @@
 // Package migration tests the converters, and a move from ingress-nginx under load: with a real API server, 60 Ingresses, and a plain
-// nginx in place of ingress-nginx. test/howto runs the commands of the migration guides.
+// nginx in place of ingress-nginx. test/system/howto runs the commands of the migration guides.
 package migration
 
 import (
@@ -14,9 +14,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"headgate/sync/answers/comparison"
-	"headgate/test/cluster/harness"
-	"headgate/test/netns"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 )
 
 // The addresses of the two gateways.
@@ -25,12 +25,12 @@ const (
 	newAddress = "192.0.2.10"
 )
 
-func TestMain(m *testing.M) { harness.Main(m, product.Headgate) }
+func TestMain(m *testing.M) { apiserver.Main(m, product.Headgate) }
 
 func TestTheMoveFromIngressNginx(t *testing.T) {
 	addAddresses(t, oldAddress, newAddress)
 	site := startSite(t, onlyClass)
-	r := &operator{t: t, cluster: harness.Start(t), old: startOldGateway(t, site), edge: product.NewGateway(t, "")}
+	r := &operator{t: t, cluster: apiserver.Start(t), old: startOldGateway(t, site), edge: product.NewGateway(t, "")}
 	r.cluster.Apply(t, product.Read(t, "testdata/controller.yaml")+site.manifests)
 	load := startClients(t, onlyClass)
 	load.moveTo(t, oldAddress)
@@ -76,7 +76,7 @@ func addAddresses(t *testing.T, addresses ...string) {
 // operator carries out the migration. Its working directory is that of the edge host.
 type operator struct {
 	t       *testing.T
-	cluster *harness.Cluster
+	cluster *apiserver.Cluster
 	old     oldGateway
 	edge    *product.Gateway
 }

@@ -20,7 +20,7 @@ import (
 	"headgate/migrate/products"
 	"headgate/migrate/report"
 	"headgate/sync/source/manifests"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // TestConvertedObjectsAnswerAsDocumented converts each case of testdata, and serves the result. A case PRODUCT/NAME.txtar has the

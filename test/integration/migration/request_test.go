@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // request is a line of a case. Single quotes keep spaces within a word.

@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // kind is a kind of Ingress, what ingress-nginx makes of it, and a request of a client. Each has a Service of its name.

@@ -17,14 +17,14 @@ import (
 
 	"headgate/gateway/snapshot"
 	"headgate/migrate/frame"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 // TestBesideTheRealTraefik gives each case of testdata/traefik to Traefik through an API server, and its conversion to headgate.
 // Traefik must give the answers that the case expects, and `headgate compare` must find no other difference than those it names.
 func TestBesideTheRealTraefik(t *testing.T) {
-	cluster := harness.Start(t)
+	cluster := apiserver.Start(t)
 	installTraefikCRDs(t, cluster)
 	product.Must(t, exec.Command("ip", "address", "replace", podAddress+"/32", "dev", "lo").Run())
 	for _, cases := range bySettings(readCases(t, "traefik", podAddress)) {
@@ -52,7 +52,7 @@ const chartArguments = `--entryPoints.web.address=:80 --entryPoints.websecure.ad
 	--providers.kubernetesCRD.allowCrossNamespace=true --serversTransport.insecureSkipVerify=true`
 
 // startTraefik runs Traefik with the arguments of the case's Deployment, and waits until both providers have delivered.
-func startTraefik(t *testing.T, cluster *harness.Cluster, c *example) {
+func startTraefik(t *testing.T, cluster *apiserver.Cluster, c *example) {
 	binary, err := exec.LookPath("traefik")
 	if err != nil {
 		t.Fatal("there is no traefik on the PATH; run make test-traefik")

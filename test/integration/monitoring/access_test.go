@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"headgate/gateway/textfile"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // noAnswer is the status of a request whose connection or handshake failed.

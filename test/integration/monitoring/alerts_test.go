@@ -9,14 +9,14 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // shipped returns the path of a file that the packages install for Prometheus or Grafana.
 func shipped(t *testing.T, name string) string {
 	t.Helper()
 	product.LookAt(t, "docs/operations")
-	path, err := filepath.Abs("../../docs/operations/" + name)
+	path, err := filepath.Abs("../../../docs/operations/" + name)
 	product.Must(t, err)
 	return path
 }

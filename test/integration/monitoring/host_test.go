@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/needs"
-	"headgate/test/product"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/product"
 )
 
 func TestMain(m *testing.M) {

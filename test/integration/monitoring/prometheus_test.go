@@ -15,8 +15,8 @@ import (
 	"testing"
 
 	"headgate/sync/api/nginxmetrics"
-	"headgate/test/product"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/product"
+	"headgate/test/kit/viplab"
 )
 
 // prometheus is a running one that scrapes a host.
@@ -89,9 +89,9 @@ func ingress(name, annotations, spec, service string) string {
 }
 
 // busyHost has something for each panel: a VIP, requests, a stream, a problem and a reload. Its VIP process runs in a lab.
-func busyHost(t *testing.T) (*host, *lab.Host) {
+func busyHost(t *testing.T) (*host, *viplab.Host) {
 	t.Helper()
-	l := lab.New(t, lab.Config{Binary: product.Binary(), Proxy: lab.Assemble(t, product.Binary()), Hosts: []string{"a"}, VIPs: lab.Web("")})
+	l := viplab.New(t, viplab.Config{Binary: product.Binary(), Proxy: viplab.Assemble(t, product.Binary()), Hosts: []string{"a"}, VIPs: viplab.Web("")})
 	vip := l.Hosts[0]
 	vip.Settings = append(vip.Settings, "proxyTimeout: 10s") // a busy machine's nginx is not a hung one
 	l.Start(t)

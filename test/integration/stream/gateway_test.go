@@ -21,7 +21,7 @@ import (
 
 	"headgate/sync/api/admin"
 	"headgate/sync/stream/relay"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"headgate/sync/stream/relay"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 func ports(name, address, target string) string {

@@ -18,7 +18,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"headgate/sync/stream/relay"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 const terminated = "terminated for 127.0.0.2"

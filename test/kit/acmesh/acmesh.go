@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"headgate/test/debian"
+	"headgate/test/kit/debian"
 )
 
 // programVariable holds the path of acme.sh. Set it to test another version.

@@ -1,4 +1,4 @@
-package harness
+package apiserver
 
 import (
 	"fmt"
@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"headgate/gateway/snapshot"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // CRD is the definition of a custom kind, with a schema that accepts everything.

@@ -1,4 +1,4 @@
-package harness
+package apiserver
 
 import (
 	"context"
@@ -14,7 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/client-go/dynamic"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 const gatewayGroup = "gateway.networking.k8s.io"

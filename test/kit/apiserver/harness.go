@@ -1,4 +1,4 @@
-// Package harness gives a test a real Kubernetes API server: it builds and starts bin/testcluster as a child process,
+// Package apiserver gives a test a real Kubernetes API server: it builds and starts bin/testcluster as a child process,
 // hands out clients and credentials, and stops, kills and resumes the server to play an outage.
 //
 // A test package uses it like this:
@@ -14,7 +14,7 @@
 // Main moves the package's tests into a network namespace of their own in which all of 10.244.0.0/16 is local. Backends
 // belong there: the API server refuses EndpointSlices with loopback addresses. Pods get addresses in 10.244.128.0/17,
 // so hand-written slices use the lower half.
-package harness
+package apiserver
 
 import (
 	"bufio"
@@ -37,8 +37,8 @@ import (
 	"k8s.io/client-go/restmapper"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"headgate/test/needs"
-	"headgate/test/product"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/product"
 )
 
 const (

@@ -1,4 +1,4 @@
-package harness_test
+package apiserver_test
 
 import (
 	"context"
@@ -21,11 +21,11 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
-func TestMain(m *testing.M) { harness.Main(m) }
+func TestMain(m *testing.M) { apiserver.Main(m) }
 
 const edgeObjects = `
 apiVersion: networking.k8s.io/v1
@@ -62,7 +62,7 @@ spec:
 `
 
 func TestObjects(t *testing.T) {
-	cluster := harness.Start(t)
+	cluster := apiserver.Start(t)
 	client, ctx := cluster.Client, t.Context()
 	watch, err := client.NetworkingV1().Ingresses("default").Watch(ctx, metav1.ListOptions{})
 	product.Must(t, err)
@@ -140,7 +140,7 @@ subjects:
 `
 
 func TestServiceAccount(t *testing.T) {
-	cluster := harness.Start(t)
+	cluster := apiserver.Start(t)
 	cluster.Apply(t, reader)
 	config, err := clientcmd.BuildConfigFromFlags("", cluster.ServiceAccountKubeconfig(t, "edge", "reader"))
 	product.Must(t, err)
@@ -191,15 +191,15 @@ spec:
 `
 
 func TestPods(t *testing.T) {
-	cluster := harness.Start(t, harness.WithPods())
+	cluster := apiserver.Start(t, apiserver.WithPods())
 	apply := func(replicas int, image string) { cluster.Apply(t, fmt.Sprintf(deployment, replicas, image)) }
 	start := time.Now()
-	apply(3, harness.EchoImage+":v1")
-	waitImages(t, cluster, 3, harness.EchoImage+":v1")
+	apply(3, apiserver.EchoImage+":v1")
+	waitImages(t, cluster, 3, apiserver.EchoImage+":v1")
 	t.Logf("3 pods ready after %s", time.Since(start))
 
 	cluster.Kill(t)
-	if echo, err := ask(t.Context(), firstPodIP); err != nil || echo.Image != harness.EchoImage+":v1" {
+	if echo, err := ask(t.Context(), firstPodIP); err != nil || echo.Image != apiserver.EchoImage+":v1" {
 		t.Errorf("pod %s while the API server is away: %+v, %v", firstPodIP, echo, err)
 	}
 	cluster.Resume(t)
@@ -212,8 +212,8 @@ func TestPods(t *testing.T) {
 		{"scale up", 5, "v1"}, {"rollout", 5, "v2"}, {"scale down", 1, "v2"}, {"to zero", 0, "v2"},
 	} {
 		start := time.Now()
-		apply(step.replicas, harness.EchoImage+":"+step.image)
-		waitImages(t, cluster, step.replicas, harness.EchoImage+":"+step.image)
+		apply(step.replicas, apiserver.EchoImage+":"+step.image)
+		waitImages(t, cluster, step.replicas, apiserver.EchoImage+":"+step.image)
 		t.Logf("%s after %s", step.name, time.Since(start))
 	}
 
@@ -238,7 +238,7 @@ func TestPods(t *testing.T) {
 const firstPodIP = "10.244.128.1"
 
 // waitImages waits until the Service has exactly n ready endpoints and each answers as a pod of image.
-func waitImages(t *testing.T, cluster *harness.Cluster, n int, image string) {
+func waitImages(t *testing.T, cluster *apiserver.Cluster, n int, image string) {
 	t.Helper()
 	product.Within(t, 30*time.Second, func() error {
 		slices, err := cluster.Client.DiscoveryV1().EndpointSlices("default").List(t.Context(),
@@ -269,10 +269,10 @@ func waitImages(t *testing.T, cluster *harness.Cluster, n int, image string) {
 	})
 }
 
-func ask(ctx context.Context, ip string) (harness.Echo, error) {
+func ask(ctx context.Context, ip string) (apiserver.Echo, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	var echo harness.Echo
+	var echo apiserver.Echo
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+net.JoinHostPort(ip, "8080")+"/", nil)
 	if err != nil {
 		return echo, err
@@ -288,10 +288,10 @@ func ask(ctx context.Context, ip string) (harness.Echo, error) {
 func TestNothingStays(t *testing.T) {
 	var dir string
 	t.Run("cluster", func(t *testing.T) {
-		cluster := harness.Start(t, harness.WithPods())
+		cluster := apiserver.Start(t, apiserver.WithPods())
 		dir = filepath.Dir(cluster.KubeconfigPath)
-		cluster.Apply(t, fmt.Sprintf(deployment, 2, harness.EchoImage+":v1"))
-		waitImages(t, cluster, 2, harness.EchoImage+":v1")
+		cluster.Apply(t, fmt.Sprintf(deployment, 2, apiserver.EchoImage+":v1"))
+		waitImages(t, cluster, 2, apiserver.EchoImage+":v1")
 	})
 	if _, err := os.Stat(dir); !os.IsNotExist(err) {
 		t.Errorf("folder %s: %v, want none", dir, err)

@@ -1,4 +1,4 @@
-package harness
+package apiserver
 
 import (
 	"fmt"
@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/needs"
-	"headgate/test/product"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/product"
 )
 
 // Main is for TestMain. It is [product.Isolate] with bin/testcluster among the programs. Without root it skips the package.

@@ -1,4 +1,4 @@
-package harness
+package apiserver
 
 import (
 	"context"
@@ -22,7 +22,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 const requestTimeout = time.Minute // the machine may be busy

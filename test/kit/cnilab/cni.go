@@ -1,11 +1,11 @@
-package lab
+package cnilab
 
 import (
 	"fmt"
 	"net/netip"
 
 	"headgate/gateway/snapshot"
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 // CNI is the network plugin of a cluster.

@@ -1,4 +1,4 @@
-package lab
+package cnilab
 
 import (
 	"fmt"
@@ -12,7 +12,7 @@ import (
 
 	"headgate/gateway/reach"
 	"headgate/sync/api/admin"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // RouteProtocol marks headgate's routes in the kernel.

@@ -1,4 +1,4 @@
-package lab
+package cnilab
 
 import (
 	"context"
@@ -9,7 +9,7 @@ import (
 	"os/exec"
 	"strings"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 // Network is an Ethernet with the addresses 10.N.0.0/24 and fd00:N::/64. The router has the first of each.

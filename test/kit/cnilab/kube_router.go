@@ -1,4 +1,4 @@
-package lab
+package cnilab
 
 // startKubeRouter follows pkg/controllers of kube-router 2.11, beside kube-proxy. Its tunnel is only for nodes of other networks.
 func (n *Node) startKubeRouter() {

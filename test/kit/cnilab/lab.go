@@ -1,4 +1,4 @@
-// Package lab builds a Kubernetes cluster and its edge hosts out of network namespaces, for test/cni and the benchmarks.
+// Package cnilab builds a Kubernetes cluster and its edge hosts out of network namespaces, for test/system/cni and the benchmarks.
 // The API server, the EndpointSlice controller, kube-proxy, flannel, headgate and nginx are real. The lab plays the
 // kubelet, and emulates Calico, Cilium and kube-router by their objects, devices, routes and iptables rules. It needs root.
 //
@@ -7,7 +7,7 @@
 //
 // AddCluster puts a second cluster on 10.50.0.0/24, with the nodes .21 ….
 // The router drops what is for other networks, pods included. No host accepts ICMP redirects, which hide wrong routes.
-package lab
+package cnilab
 
 import (
 	"fmt"
@@ -18,9 +18,9 @@ import (
 	"time"
 
 	"headgate/gateway/snapshot"
-	"headgate/test/cluster/harness"
-	"headgate/test/netns"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 )
 
 // WaitTimeout bounds every wait. It is long because the machine may be busy.
@@ -46,7 +46,7 @@ type Config struct {
 // Lab is a running cluster. Its methods, and those of its parts, fail the test that it was made for, and belong to
 // that test's goroutine.
 type Lab struct {
-	API            *harness.Cluster
+	API            *apiserver.Cluster
 	Local, Remote  *Network
 	Router, Client *Host
 	Nodes          []*Node
@@ -109,7 +109,7 @@ func (l *Lab) Destroy() {
 func (l *Lab) startCluster() {
 	t := l.t
 	t.Helper()
-	l.API = harness.Start(t, harness.WithDualStack())
+	l.API = apiserver.Start(t, apiserver.WithDualStack())
 	l.API.Apply(t, `
 apiVersion: v1
 kind: Namespace

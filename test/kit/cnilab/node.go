@@ -1,4 +1,4 @@
-package lab
+package cnilab
 
 import (
 	"fmt"
@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 const nodePort = 30080 // of the Service "web"

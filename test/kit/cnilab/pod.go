@@ -1,4 +1,4 @@
-package lab
+package cnilab
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package lab
+package cnilab
 
 import (
 	"context"
@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // Process is a daemon on a host. It must run until it is stopped or the test ends.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"headgate/bench/load"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // Protocol is how clients talk to the proxy.

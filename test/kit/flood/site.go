@@ -1,5 +1,5 @@
 // Package flood overloads a proxy that a test has started. It provides a site with a hung and a healthy Service, the clients
-// that use up the proxy's connections, and the ordinary clients that must not notice. test/overload and bench/overload share it.
+// that use up the proxy's connections, and the ordinary clients that must not notice. test/system/overload and bench/overload share it.
 package flood
 
 import (
@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"headgate/bench/load"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // The names of the site's applications. Each is a namespace, a Service, and the host NAME.test.

@@ -19,8 +19,8 @@ import (
 
 	"headgate/sync/api/admin"
 	"headgate/sync/gossip"
-	"headgate/test/netns"
-	"headgate/test/product"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 )
 
 // The last bytes of addresses. The test process has the first two.

@@ -1,4 +1,4 @@
-// Package markdown finds the code blocks and headings of a page. test/docs uses it to check the manual, and test/howto to run the
+// Package markdown finds the code blocks and headings of a page. test/check/docs uses it to check the manual, and test/system/howto to run the
 // how-to guides.
 package markdown
 

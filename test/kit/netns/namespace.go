@@ -23,7 +23,7 @@ import (
 	kernel "github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
-	"headgate/test/needs"
+	"headgate/test/kit/needs"
 )
 
 // Require skips the test where no network namespace can be made. That takes root, or a TestMain that calls [Isolate].

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 var (

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/test/needs"
+	"headgate/test/kit/needs"
 )
 
 // Fault is what happens to the frames that go one way, from one interface to another. The zero value

@@ -21,7 +21,7 @@ import (
 	"github.com/letsencrypt/pebble/v2/va"
 	"github.com/letsencrypt/pebble/v2/wfe"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 var silent = log.New(io.Discard, "", 0) //nolint:forbidigo,gochecknoglobals // pebble takes no other

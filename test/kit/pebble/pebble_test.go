@@ -14,8 +14,8 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 	"golang.org/x/sync/errgroup"
 
-	"headgate/test/pebble"
-	"headgate/test/product"
+	"headgate/test/kit/pebble"
+	"headgate/test/kit/product"
 )
 
 // An edge host with many new names creates orders while it polls the authorizations of others. The CA must not deadlock over that.

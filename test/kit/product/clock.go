@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/needs"
+	"headgate/test/kit/needs"
 )
 
 // Clock is the wall clock as nginx sees it. A preloaded library shifts it, so the machine's clock and Go programs are not affected.
@@ -28,7 +28,7 @@ func NewClock(tb testing.TB) *Clock {
 	Must(tb, err)
 	dir := PublicDir(tb)
 	library := filepath.Join(dir, "clock.so")
-	source := filepath.Join(root, "test/product/testdata/clock.c")
+	source := filepath.Join(root, "test/kit/product/testdata/clock.c")
 	compile := exec.CommandContext(tb.Context(), "cc", "-shared", "-fPIC", "-O1", "-o", library, source, "-ldl")
 	if out, err := compile.CombinedOutput(); err != nil {
 		tb.Fatalf("build a clock: %v\n%s", err, out)

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 // Run starts a daemon or a proxy whose files lie below dir, and gives what it writes. At the end of the test it is stopped

@@ -12,11 +12,11 @@ import (
 	"slices"
 	"testing"
 
-	"headgate/test/needs"
-	"headgate/test/netns"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/netns"
 )
 
-// These are programs for Isolate. Any other name is that of a folder below test/ with a build.sh.
+// These are programs for Isolate. Any other name is that of a folder in test/programs with a build.sh.
 const (
 	// Headgate is the binary as it is shipped, or the one that HEADGATE_TEST_BINARY names.
 	Headgate = "headgate"
@@ -129,7 +129,7 @@ func update(name string) error {
 	if err != nil {
 		return err
 	}
-	if out, err := exec.CommandContext(context.Background(), filepath.Join(root, "test", name, "build.sh")).CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(context.Background(), filepath.Join(root, "test", "programs", name, "build.sh")).CombinedOutput(); err != nil {
 		return fmt.Errorf("build %s: %w\n%s", name, err, out)
 	}
 	return nil

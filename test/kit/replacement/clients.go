@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"headgate/bench/load"
-	"headgate/test/cni/lab"
-	"headgate/test/product"
+	"headgate/test/kit/cnilab"
+	"headgate/test/kit/product"
 )
 
 const (
@@ -22,8 +22,8 @@ const (
 
 // clients are those that stay active from step to step.
 type clients struct {
-	traffic       []*lab.Traffic
-	conversations []*lab.Conversation
+	traffic       []*cnilab.Traffic
+	conversations []*cnilab.Conversation
 	sessions      []session
 	flows         []flow
 }
@@ -31,7 +31,7 @@ type clients struct {
 // session is a browser that has a sticky cookie.
 type session struct {
 	target
-	with lab.Answer
+	with cnilab.Answer
 }
 
 func (s *scenario) recordFailure(format string, args ...any) {
@@ -65,7 +65,7 @@ func (s *scenario) sample(to target, requests int) map[string]int {
 	var running sync.WaitGroup
 	var mu sync.Mutex // guards responses and s.current
 	responses := map[string]int{}
-	count := func(pod lab.Answer, err error) bool {
+	count := func(pod cnilab.Answer, err error) bool {
 		mu.Lock()
 		defer mu.Unlock()
 		s.current.Requests++
@@ -142,7 +142,7 @@ func (s *scenario) openConversations(cluster string) {
 
 func (s *scenario) closeConversations(cluster string) {
 	s.checkConversations()
-	s.conversations = slices.DeleteFunc(s.conversations, func(c *lab.Conversation) bool {
+	s.conversations = slices.DeleteFunc(s.conversations, func(c *cnilab.Conversation) bool {
 		if c.With.Cluster == cluster {
 			c.Close()
 		}
@@ -185,7 +185,7 @@ func (s *scenario) checkClients() {
 }
 
 func (s *scenario) checkConversations() {
-	s.conversations = slices.DeleteFunc(s.conversations, func(c *lab.Conversation) bool {
+	s.conversations = slices.DeleteFunc(s.conversations, func(c *cnilab.Conversation) bool {
 		err := c.Ping()
 		if err != nil {
 			s.recordFailure("an open connection to %v is broken: %v", c.With, err)

@@ -11,8 +11,8 @@ import (
 	"headgate/bench/load"
 	"headgate/gateway/reach"
 	"headgate/sync/component/clusters"
-	"headgate/test/cni/lab"
-	"headgate/test/product"
+	"headgate/test/kit/cnilab"
+	"headgate/test/kit/product"
 )
 
 // FailoverTimeout is how long a client waits for a response while blue's nodes die. A slower response counts as a failure.
@@ -85,7 +85,7 @@ func (s *scenario) acceptLossOfPods(cluster string) {
 }
 
 // evictAll marks all pods as terminating, runs preStop, and then removes the pods.
-func evictAll(pods []*lab.Pod, preStop func()) {
+func evictAll(pods []*cnilab.Pod, preStop func()) {
 	if len(pods) == 0 {
 		preStop()
 		return

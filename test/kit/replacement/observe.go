@@ -11,8 +11,8 @@ import (
 
 	"headgate/sync/api/admin"
 	"headgate/sync/component/clusters"
-	"headgate/test/cni/lab"
-	"headgate/test/product"
+	"headgate/test/kit/cnilab"
+	"headgate/test/kit/product"
 )
 
 // addressesInStatus are the addresses that headgate has written into the statuses of the application's objects.
@@ -82,14 +82,14 @@ func (s *site) awaitServing(cluster string) {
 }
 
 // awaitRouted waits until the host sends requests directly to the pods of its only cluster.
-func (s *site) awaitRouted(host *lab.Edge, cluster string) {
+func (s *site) awaitRouted(host *cnilab.Edge, cluster string) {
 	s.t.Helper()
 	host.AwaitRoutes(s.labs[cluster].BlockRoutes()...)
 	host.AwaitPeers("cart", "n1 route, n2 route, n3 route")
 }
 
 // awaitHealthy waits until the host serves its newest state, and `headgate status` has no complaint.
-func (s *site) awaitHealthy(host *lab.Edge) {
+func (s *site) awaitHealthy(host *cnilab.Edge) {
 	s.t.Helper()
 	s.await(func() error {
 		if output, err := host.Headgate("status", "--wait"); err != nil {
@@ -102,7 +102,7 @@ func (s *site) awaitHealthy(host *lab.Edge) {
 // proxyState changes when nginx is reloaded or restarted.
 type proxyState struct{ masterPID, reloads int }
 
-func (s *site) proxyState(host *lab.Edge) proxyState {
+func (s *site) proxyState(host *cnilab.Edge) proxyState {
 	var status admin.Status
 	s.await(func() error {
 		err := host.Query("/status", &status)
@@ -119,7 +119,7 @@ func (s *site) proxyState(host *lab.Edge) proxyState {
 }
 
 // newReloads returns how often nginx was reloaded or restarted since the last call.
-func (s *site) newReloads(host *lab.Edge) int {
+func (s *site) newReloads(host *cnilab.Edge) int {
 	before := s.proxies[host]
 	now := s.proxyState(host)
 	s.proxies[host] = now

@@ -1,5 +1,5 @@
 // Package replacement follows docs/howto/replace-a-cluster.md under load: the cluster green replaces the cluster blue behind a pair of
-// edge hosts. Both clusters have the same pod addresses and node names. test/cni checks the result, and bench/clusters prints it.
+// edge hosts. Both clusters have the same pod addresses and node names. test/system/cni checks the result, and bench/clusters prints it.
 package replacement
 
 import (
@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"headgate/sync/component/clusters"
-	"headgate/test/cni/lab"
+	"headgate/test/kit/cnilab"
 )
 
 // The names of the clusters.
@@ -226,7 +226,7 @@ func (s *scenario) shift(arguments string) {
 	s.run(s.hosts[1], strings.Fields("clusters shift "+arguments)...)
 }
 
-func (s *scenario) bothClusters(host *lab.Edge) string {
+func (s *scenario) bothClusters(host *cnilab.Edge) string {
 	return fmt.Sprintf(`
 clusters:
   - {name: blue, home: true}

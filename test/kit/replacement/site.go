@@ -13,10 +13,10 @@ import (
 	"slices"
 	"testing"
 
-	"headgate/test/cluster/harness"
-	"headgate/test/cni/lab"
-	"headgate/test/pebble"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/cnilab"
+	"headgate/test/kit/pebble"
+	"headgate/test/kit/product"
 )
 
 //go:embed application.yaml
@@ -39,12 +39,12 @@ const (
 // site is the two clusters and the pair of edge hosts.
 type site struct {
 	t       testing.TB
-	labs    map[string]*lab.Lab // by the name of the cluster
-	network *lab.Lab            // for the parts that both clusters share, such as the client
+	labs    map[string]*cnilab.Lab // by the name of the cluster
+	network *cnilab.Lab            // for the parts that both clusters share, such as the client
 	// The first host owns all addresses.
-	hosts    []*lab.Edge
-	settings map[*lab.Edge]string // the keys of headgate.yaml that never change
-	proxies  map[*lab.Edge]proxyState
+	hosts    []*cnilab.Edge
+	settings map[*cnilab.Edge]string // the keys of headgate.yaml that never change
+	proxies  map[*cnilab.Edge]proxyState
 
 	addresses                        addressesInStatus
 	ingress, route, balancer, sticky target
@@ -52,10 +52,10 @@ type site struct {
 
 // newSite starts both clusters with the application, and returns when the edge hosts serve blue. They know nothing of green yet.
 func newSite(t testing.TB, headgate string) *site {
-	first := lab.New(t, lab.Config{Headgate: headgate, Name: blue, CNI: lab.FlannelVXLAN, Rate: 40})
+	first := cnilab.New(t, cnilab.Config{Headgate: headgate, Name: blue, CNI: cnilab.FlannelVXLAN, Rate: 40})
 	s := &site{
-		t: t, network: first, labs: map[string]*lab.Lab{blue: first, green: first.AddCluster(green)},
-		settings: map[*lab.Edge]string{}, proxies: map[*lab.Edge]proxyState{},
+		t: t, network: first, labs: map[string]*cnilab.Lab{blue: first, green: first.AddCluster(green)},
+		settings: map[*cnilab.Edge]string{}, proxies: map[*cnilab.Edge]proxyState{},
 	}
 	acmeSettings, roots := s.startCA()
 	s.addHosts(acmeSettings)
@@ -119,7 +119,7 @@ publish: {addresses: [%[3]s]}
 
 func (s *site) deploy(cluster string, bootstrapFlags ...string) {
 	l := s.labs[cluster]
-	l.API.InstallGatewayAPI(s.t, harness.Standard, "gatewayclasses", "gateways", "httproutes")
+	l.API.InstallGatewayAPI(s.t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes")
 	l.Bootstrap(s.hosts[0], bootstrapFlags...)
 	l.API.Apply(s.t, application)
 }
@@ -178,13 +178,13 @@ spec:
 }
 
 // reload replaces the keys about clusters in a host's configuration.
-func (s *site) reload(host *lab.Edge, clusterSettings string) {
+func (s *site) reload(host *cnilab.Edge, clusterSettings string) {
 	host.Configure(s.settings[host] + clusterSettings)
 	s.run(host, "reload")
 }
 
 // run runs a command of headgate, which must succeed.
-func (s *site) run(host *lab.Edge, arguments ...string) {
+func (s *site) run(host *cnilab.Edge, arguments ...string) {
 	s.t.Helper()
 	if output, err := host.Headgate(arguments...); err != nil {
 		s.t.Fatalf("%v\n%s", err, output)

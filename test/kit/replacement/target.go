@@ -11,7 +11,7 @@ import (
 
 	"headgate/bench/load"
 	"headgate/gateway/model"
-	"headgate/test/cni/lab"
+	"headgate/test/kit/cnilab"
 )
 
 // target says how a client reaches the application.
@@ -31,14 +31,14 @@ type target struct {
 }
 
 // through returns the target at a host's own address instead of the VIP.
-func (to target) through(host *lab.Edge) target {
+func (to target) through(host *cnilab.Edge) target {
 	to.address = netip.AddrPortFrom(host.IPv4, netip.MustParseAddrPort(to.address).Port()).String()
 	return to
 }
 
 func (s *site) loadConfig(to target) load.Config {
 	return load.Config{
-		Address: to.address, TLSAddress: to.address, Dial: s.network.Client.Dial, Timeout: lab.ClientTimeout,
+		Address: to.address, TLSAddress: to.address, Dial: s.network.Client.Dial, Timeout: cnilab.ClientTimeout,
 		URL: func(int64) string { return to.url },
 		Wrap: func(transport *http.Transport) http.RoundTripper {
 			transport.DisableKeepAlives = transport.DisableKeepAlives || to.perConnection
@@ -80,7 +80,7 @@ func (s *site) newClient(to target) *http.Client {
 }
 
 // get sends one request, and returns which pod has responded.
-func (s *site) get(client *http.Client, to target) (pod lab.Answer, err error) {
+func (s *site) get(client *http.Client, to target) (pod cnilab.Answer, err error) {
 	response := load.Get(s.t.Context(), client, to.url)
 	if response.Err != nil || response.Status != http.StatusOK {
 		return pod, fmt.Errorf("request to %s: %s", to.address, response)
@@ -90,7 +90,7 @@ func (s *site) get(client *http.Client, to target) (pod lab.Answer, err error) {
 }
 
 // getOnce is get over a new connection.
-func (s *site) getOnce(to target) (lab.Answer, error) {
+func (s *site) getOnce(to target) (cnilab.Answer, error) {
 	client := s.newClient(to)
 	defer client.CloseIdleConnections()
 	return s.get(client, to)

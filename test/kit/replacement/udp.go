@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"headgate/test/cni/lab"
-	"headgate/test/product"
+	"headgate/test/kit/cnilab"
+	"headgate/test/kit/product"
 )
 
 // udpTargetPort is that of the Service "database" in application.yaml.
@@ -16,11 +16,11 @@ const udpTargetPort = 9053
 // flow is a UDP client that keeps its socket, as a game or a VPN does.
 type flow struct {
 	conn net.Conn
-	with lab.Answer
+	with cnilab.Answer
 }
 
-func (f flow) ask() (pod lab.Answer, err error) {
-	if err := f.conn.SetDeadline(time.Now().Add(lab.ClientTimeout)); err != nil {
+func (f flow) ask() (pod cnilab.Answer, err error) {
+	if err := f.conn.SetDeadline(time.Now().Add(cnilab.ClientTimeout)); err != nil {
 		return pod, err
 	}
 	if _, err := f.conn.Write([]byte("?")); err != nil {

@@ -1,4 +1,4 @@
-package lab
+package viplab
 
 import (
 	"encoding/binary"
@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 // Announcements are the ARP announcements that come to a machine: for each address when it was heard first from whom.

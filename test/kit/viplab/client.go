@@ -1,4 +1,4 @@
-package lab
+package viplab
 
 import (
 	"bytes"
@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 // Attempt is one new TCP connection with one request.

@@ -1,4 +1,4 @@
-package lab
+package viplab
 
 import (
 	"errors"
@@ -10,7 +10,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 // Firewall drops frames that come to the interface of one machine.

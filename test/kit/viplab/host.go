@@ -1,4 +1,4 @@
-package lab
+package viplab
 
 import (
 	"context"
@@ -16,7 +16,7 @@ import (
 	"headgate/sync/config"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/stream/forwarding"
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 // Host is an edge host. Its fields may be changed before its VIP process starts (again).

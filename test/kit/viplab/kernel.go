@@ -1,4 +1,4 @@
-package lab
+package viplab
 
 import (
 	"encoding/binary"
@@ -14,7 +14,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 // Kernel is notified of each address that comes to a host and goes, and keeps who had what when. The news of all hosts come through

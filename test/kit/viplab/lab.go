@@ -1,7 +1,7 @@
-// Package lab is a small edge to break: hosts in network namespaces on one Ethernet, each with a real nginx and the VIP
+// Package viplab is a small edge to break: hosts in network namespaces on one Ethernet, each with a real nginx and the VIP
 // process of the real binary, and a client that asks for the VIPs without a pause. It judges nothing: the tests of
-// test/vip and the benchmark bench/vip do. It needs root and touches no network but those it made.
-package lab
+// test/system/vip and the benchmark bench/vip do. It needs root and touches no network but those it made.
+package viplab
 
 import (
 	"bytes"
@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 // Interface is the one interface of each host and of the client.

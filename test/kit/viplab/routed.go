@@ -1,4 +1,4 @@
-package lab
+package viplab
 
 import (
 	"cmp"
@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 // The ASNs of a lab with a router.

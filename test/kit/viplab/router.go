@@ -1,4 +1,4 @@
-package lab
+package viplab
 
 import (
 	"cmp"
@@ -16,7 +16,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 )
 
 // Software is a routing daemon from Debian.

@@ -1,4 +1,4 @@
-package lab
+package viplab
 
 import (
 	"bufio"
@@ -19,7 +19,7 @@ import (
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/sync/stream/forwarding"
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 	"headgate/vip/conntrack"
 )
 

@@ -4,7 +4,7 @@
 # The first build takes minutes (a whole kube-apiserver); several callers at once share one.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
-root=$(cd "$here/../.." && pwd)
+root=$(cd "$here/../../.." && pwd)
 bin=$root/bin/testcluster
 mkdir -p "$root/bin"
 

@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"headgate/test/testcluster/pods"
+	"headgate/test/programs/testcluster/pods"
 )
 
 const (

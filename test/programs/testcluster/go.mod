@@ -1,4 +1,4 @@
-module headgate/test/testcluster
+module headgate/test/programs/testcluster
 
 go 1.26.0
 

@@ -22,7 +22,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"headgate/test/testcluster/pods"
+	"headgate/test/programs/testcluster/pods"
 )
 
 func main() {

@@ -2,6 +2,6 @@
 # Brings bin/testcollector up to date. The flags are those of `make build`, so that both share what is compiled.
 set -eu
 cd "$(dirname "$0")"
-mkdir -p ../../bin
+mkdir -p ../../../bin
 GOTOOLCHAIN=auto CGO_ENABLED=0 GOFLAGS='-trimpath -buildvcs=false' \
-    flock ../../bin/testcollector.lock go build -ldflags '-s -w' -o ../../bin/testcollector .
+    flock ../../../bin/testcollector.lock go build -ldflags '-s -w' -o ../../../bin/testcollector .

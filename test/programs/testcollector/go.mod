@@ -1,4 +1,4 @@
-module headgate/test/testcollector
+module headgate/test/programs/testcollector
 
 go 1.26.0
 

@@ -3,7 +3,7 @@
 # `make build`, so that both share what is compiled.
 set -eu
 cd "$(dirname "$0")"
-bin=../../bin/testconformance
+bin=../../../bin/testconformance
 mkdir -p $bin
 exec 9>$bin.lock
 flock 9

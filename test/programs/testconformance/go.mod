@@ -1,4 +1,4 @@
-module headgate/test/testconformance
+module headgate/test/programs/testconformance
 
 go 1.26.0
 

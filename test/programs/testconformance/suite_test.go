@@ -1,4 +1,4 @@
-// Package testconformance is the official conformance suite of Gateway API as a program, which test/conformance runs. It is
+// Package testconformance is the official conformance suite of Gateway API as a program, which test/integration/conformance runs. It is
 // a module of its own, because the suite needs controller-runtime and gRPC.
 package testconformance
 

@@ -2,6 +2,6 @@
 # Brings bin/testflannel up to date. The flags are those of `make build`, so that both share what is compiled.
 set -eu
 cd "$(dirname "$0")"
-mkdir -p ../../bin
+mkdir -p ../../../bin
 GOTOOLCHAIN=auto CGO_ENABLED=0 GOFLAGS='-trimpath -buildvcs=false' \
-    flock ../../bin/testflannel.lock go build -ldflags '-s -w' -o ../../bin/testflannel .
+    flock ../../../bin/testflannel.lock go build -ldflags '-s -w' -o ../../../bin/testflannel .

@@ -1,4 +1,4 @@
-module headgate/test/testflannel
+module headgate/test/programs/testflannel
 
 go 1.26.8
 

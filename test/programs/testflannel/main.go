@@ -3,7 +3,7 @@
 //
 //	NODE_NAME=n1 testflannel KUBECONFIG NET-CONF.JSON
 //
-// It ends when its stdin closes. It is a module of its own because flannel needs a newer etcd than test/testcluster.
+// It ends when its stdin closes. It is a module of its own because flannel needs a newer etcd than test/programs/testcluster.
 // Keep the libraries that it shares with the main module at the same versions: they are then compiled once.
 package main
 

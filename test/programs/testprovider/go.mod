@@ -1,4 +1,4 @@
-module headgate/test/testprovider
+module headgate/test/programs/testprovider
 
 go 1.26.0
 

@@ -14,9 +14,9 @@ import (
 
 	"headgate/sync/component/acme/dns01"
 	"headgate/sync/config"
-	"headgate/test/acmesh"
-	"headgate/test/needs"
-	"headgate/test/product"
+	"headgate/test/kit/acmesh"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/product"
 )
 
 // TestAcmeShWithKnot orders through dns_nsupdate. The wildcard's challenge is below a wildcard CNAME that leads into a foreign zone.

@@ -15,8 +15,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"headgate/test/pebble"
-	"headgate/test/product"
+	"headgate/test/kit/pebble"
+	"headgate/test/kit/product"
 )
 
 // Paths of pebble.

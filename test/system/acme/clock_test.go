@@ -17,7 +17,7 @@ import (
 	"headgate/sync/component"
 	"headgate/sync/component/acme"
 	"headgate/sync/config"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // TestAClockThatJumps runs the manager inside the test, because the wall clock belongs to the whole machine.

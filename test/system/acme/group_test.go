@@ -18,9 +18,9 @@ import (
 	"headgate/sync/api/admin"
 	"headgate/sync/component/acme"
 	"headgate/sync/component/acme/replica"
-	"headgate/test/cluster/harness"
-	"headgate/test/pebble"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/pebble"
+	"headgate/test/kit/product"
 )
 
 func (l *lab) await(reached chan struct{}) {
@@ -123,7 +123,7 @@ func manyNames(l *lab) {
 }
 
 // kubeconfig leads to the API server over the lab's Ethernet, with the roles that headgate prints.
-func (l *lab) kubeconfig(cluster *harness.Cluster, settings string) string {
+func (l *lab) kubeconfig(cluster *apiserver.Cluster, settings string) string {
 	roles, err := product.NewGateway(l.t, settings).Command("rbac").Output()
 	product.Must(l.t, err)
 	cluster.Apply(l.t, string(roles))
@@ -140,7 +140,7 @@ func (l *lab) kubeconfig(cluster *harness.Cluster, settings string) string {
 
 // TestAPairWithACluster has a CA that demands an external account, and checks on port 443.
 func TestAPairWithACluster(t *testing.T) {
-	l, cluster := newLab(t, 12*time.Second), harness.Start(t)
+	l, cluster := newLab(t, 12*time.Second), apiserver.Start(t)
 	product.Must(t, os.WriteFile(l.Path("eab.key"), []byte(eabSecret+"\n"), 0o600))
 	settings := "acme:\n  email: ops@example.com\n  challenge: tls-alpn-01\n  profile: short\n  eab: {keyID: kid-1, keyFile: " + l.Path("eab.key") + "}"
 	hosts := l.startHosts(2, "manifests: []\nkubeconfig: "+l.kubeconfig(cluster, settings)+"\n"+settings)

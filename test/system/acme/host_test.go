@@ -17,7 +17,7 @@ import (
 	"github.com/miekg/dns"
 
 	"headgate/sync/component/acme"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 const gateway = `apiVersion: gateway.networking.k8s.io/v1

@@ -20,7 +20,7 @@ import (
 
 	"headgate/sync/component/acme"
 	"headgate/sync/nginx/defaultcert"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // traefikFile returns an acme.json with the certificates.

@@ -22,19 +22,19 @@ import (
 	"headgate/sync/api"
 	"headgate/sync/api/admin"
 	"headgate/sync/component/acme"
-	"headgate/test/acmesh"
-	"headgate/test/cluster/harness"
-	"headgate/test/hosts"
-	"headgate/test/needs"
-	"headgate/test/pebble"
-	"headgate/test/product"
+	"headgate/test/kit/acmesh"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/hosts"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/pebble"
+	"headgate/test/kit/product"
 )
 
 func TestMain(m *testing.M) {
 	needs.OrSkipPackage(needs.Programs("/usr/sbin/knotd"))
 	pebble.Hurry()
 	acmesh.Download()
-	harness.Main(m, product.Headgate)
+	apiserver.Main(m, product.Headgate)
 }
 
 // The last bytes of addresses. Only the backend listens at nowhere.

@@ -15,9 +15,9 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/ansible/newest"
-	"headgate/test/needs"
-	"headgate/test/product"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/product"
+	"headgate/test/system/ansible/newest"
 )
 
 var binary string // of headgate
@@ -32,7 +32,7 @@ func collections(t *testing.T, tools ...string) string {
 	product.LookAt(t, "ansible")
 	needs.OrSkip(t, needs.Programs(tools...))
 	dir := t.TempDir()
-	if err := os.CopyFS(filepath.Join(dir, "ansible_collections", "headgate", "edge"), os.DirFS("../../ansible")); err != nil {
+	if err := os.CopyFS(filepath.Join(dir, "ansible_collections", "headgate", "edge"), os.DirFS("../../../ansible")); err != nil {
 		t.Fatal(err)
 	}
 	return dir

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 const onlyConfigure = `- hosts: edge

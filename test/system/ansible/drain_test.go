@@ -6,15 +6,15 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/vip/lab"
+	"headgate/test/kit/viplab"
 )
 
 // edgeOfTwo is two hosts that share an address, and a site that knows them. A host's processes live in a network
 // namespace of its own; its commands ask over unix sockets, so that Ansible runs them from here.
-func edgeOfTwo(t *testing.T) (*site, *lab.Lab) {
+func edgeOfTwo(t *testing.T) (*site, *viplab.Lab) {
 	t.Helper()
 	s := newSite(t, "edge1", "edge2")
-	l := lab.New(t, lab.Config{Binary: binary, Proxy: lab.Assemble(t, binary), Hosts: s.hosts, VIPs: lab.Web("preemptDelay: 0s")})
+	l := viplab.New(t, viplab.Config{Binary: binary, Proxy: viplab.Assemble(t, binary), Hosts: s.hosts, VIPs: viplab.Web("preemptDelay: 0s")})
 	l.Start(t)
 	files := map[string]string{}
 	for _, h := range l.Hosts {
@@ -29,7 +29,7 @@ func edgeOfTwo(t *testing.T) (*site, *lab.Lab) {
 }
 
 // configOf reads the file from the command line of the host's process.
-func configOf(t *testing.T, h *lab.Host) string {
+func configOf(t *testing.T, h *viplab.Host) string {
 	t.Helper()
 	line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", h.PID()))
 	if err != nil {

@@ -6,14 +6,14 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/markdown"
-	"headgate/test/product"
+	"headgate/test/kit/markdown"
+	"headgate/test/kit/product"
 )
 
 // The collection's playbooks do not lie beside the inventory, so Ansible does not find a file by a relative path.
 func TestTheInventoryOfTheReadmeWorksWithAPlaybookElsewhere(t *testing.T) {
 	s := newSite(t)
-	readme, err := os.ReadFile("../../ansible/README.md")
+	readme, err := os.ReadFile("../../../ansible/README.md")
 	product.Must(t, err)
 	blocks, _ := markdown.Split(string(readme))
 	write(t, filepath.Join(s.dir, "inventory.yml"), blocks[0].Text)
@@ -43,7 +43,7 @@ func TestOpenRestysRepositoryIsAddedOnlyWhereNoProxyIsAvailable(t *testing.T) {
 		t.Errorf("a host that can install OpenResty got the repository:\n%s", got)
 	}
 	got := repositoryAfter("echo 'Error: No matching Packages to list' >&2; exit 1")
-	manual, err := os.ReadFile("../../docs/start/install.md")
+	manual, err := os.ReadFile("../../../docs/start/install.md")
 	product.Must(t, err)
 	if !strings.Contains(got, "gpgcheck=1") || !strings.Contains(got, "baseurl=https://") {
 		t.Errorf("a host without a proxy got the repository %q", got)

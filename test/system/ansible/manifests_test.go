@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"headgate/sync/api/admin"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 func TestTheRoleAppliesManifests(t *testing.T) {

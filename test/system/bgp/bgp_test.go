@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/needs"
-	"headgate/test/netns"
-	"headgate/test/product"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
+	"headgate/test/kit/viplab"
 )
 
 var headgate string
@@ -23,15 +23,15 @@ func TestMain(m *testing.M) {
 // TestBGP shares what the hosts serve between its tests.
 func TestBGP(t *testing.T) {
 	netns.Require(t)
-	proxy := lab.Assemble(t, headgate)
-	for name, test := range map[string]func(*testing.T, *lab.Proxy){
+	proxy := viplab.Assemble(t, headgate)
+	for name, test := range map[string]func(*testing.T, *viplab.Proxy){
 		"planned changes in three subnets": plannedChanges,
 		"failures":                         failures,
 		"services survive":                 servicesSurvive,
 		"ARP and pools":                    arpAndPools,
 		"a pool of both ARP and BGP":       poolOfBoth,
-		"a lone host restarts behind BIRD": func(t *testing.T, p *lab.Proxy) { loneRestart(t, p, lab.BIRD) },
-		"a lone host restarts behind FRR":  func(t *testing.T, p *lab.Proxy) { loneRestart(t, p, lab.FRR) },
+		"a lone host restarts behind BIRD": func(t *testing.T, p *viplab.Proxy) { loneRestart(t, p, viplab.BIRD) },
+		"a lone host restarts behind FRR":  func(t *testing.T, p *viplab.Proxy) { loneRestart(t, p, viplab.FRR) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -41,15 +41,15 @@ func TestBGP(t *testing.T) {
 }
 
 // All hosts announce shared, and its owner announces owned.
-var shared, owned = lab.Routed("shared", 1, ""), lab.Routed("owned", 2, "preemptDelay: 1ms")
+var shared, owned = viplab.Routed("shared", 1, ""), viplab.Routed("owned", 2, "preemptDelay: 1ms")
 
 const advertisements = "{vips: [shared]}, {vips: [owned], from: owner}"
 
 // patientLab takes no host, proxy or router for dead that a busy machine delays for up to 8 s. The first host is the preferred owner.
-func patientLab(t *testing.T, proxy *lab.Proxy, c lab.Config) *lab.Lab {
+func patientLab(t *testing.T, proxy *viplab.Proxy, c viplab.Config) *viplab.Lab {
 	t.Helper()
 	c.Binary, c.Proxy, c.PeerSettings = headgate, proxy, "bfd: true, bfdInterval: 200ms, bfdMultiplier: 40, holdTime: 90s"
-	l := lab.New(t, c)
+	l := viplab.New(t, c)
 	for _, h := range l.Hosts {
 		h.Settings = []string{"heartbeat: 200ms", "misses: 40", "proxyTimeout: 10s"}
 	}
@@ -62,18 +62,18 @@ func patientLab(t *testing.T, proxy *lab.Proxy, c lab.Config) *lab.Lab {
 
 // load opens new connections to each address all the time, and keeps some open.
 type load struct {
-	clients []*lab.Client
-	flows   []*lab.Flows
+	clients []*viplab.Client
+	flows   []*viplab.Flows
 }
 
 const openFlows = 10
 
-func startLoad(t *testing.T, l *lab.Lab, addresses []netip.Addr) *load {
+func startLoad(t *testing.T, l *viplab.Lab, addresses []netip.Addr) *load {
 	t.Helper()
 	d := &load{}
 	for _, a := range addresses {
-		d.clients = append(d.clients, lab.NewPatientClient(t, l.Client, a, 20*time.Millisecond, lab.WaitTimeout))
-		d.flows = append(d.flows, lab.OpenPatientFlows(t, l.Client, a, openFlows, lab.WaitTimeout))
+		d.clients = append(d.clients, viplab.NewPatientClient(t, l.Client, a, 20*time.Millisecond, viplab.WaitTimeout))
+		d.flows = append(d.flows, viplab.OpenPatientFlows(t, l.Client, a, openFlows, viplab.WaitTimeout))
 	}
 	return d
 }
@@ -88,22 +88,22 @@ func (d *load) unharmed(t *testing.T, after string) {
 	}
 	for i, c := range d.clients {
 		c.Land(t)
-		if damage := lab.Assess(c.Cut(t)); damage.Failed > 0 {
+		if damage := viplab.Assess(c.Cut(t)); damage.Failed > 0 {
 			t.Fatalf("after %s, at address %d: %+v", after, i, damage)
 		}
 	}
 }
 
 // serves checks that new connections to the addresses are answered, and that each of the hosts gets some.
-func serves(t *testing.T, l *lab.Lab, addresses []netip.Addr, hosts ...*lab.Host) {
+func serves(t *testing.T, l *viplab.Lab, addresses []netip.Addr, hosts ...*viplab.Host) {
 	t.Helper()
 	const connections = 60 // one of three hosts gets none once in 10^10 times
 	for _, a := range addresses {
-		before := map[*lab.Host]int{}
+		before := map[*viplab.Host]int{}
 		for _, h := range hosts {
 			before[h] = h.Accepted(t)
 		}
-		flows := lab.OpenPatientFlows(t, l.Client, a, connections, lab.WaitTimeout)
+		flows := viplab.OpenPatientFlows(t, l.Client, a, connections, viplab.WaitTimeout)
 		if n, why := flows.Survivors(t, time.Time{}); n != connections {
 			t.Fatalf("%s answers on %d of %d connections: %s", a, n, connections, why)
 		}

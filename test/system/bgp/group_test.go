@@ -15,15 +15,15 @@ import (
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/sync/api/vipclient"
-	"headgate/test/netns"
-	"headgate/test/product"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
+	"headgate/test/kit/viplab"
 	"headgate/vip/arp"
 	"headgate/vip/ndp"
 )
 
 // says repeats a command until it prints a text: a host may hear of a change later than the router.
-func says(t *testing.T, h *lab.Host, want string, command ...string) {
+func says(t *testing.T, h *viplab.Host, want string, command ...string) {
 	t.Helper()
 	product.Mentions(t, want, func() string {
 		out, _ := h.Command(t, command...)
@@ -31,7 +31,7 @@ func says(t *testing.T, h *lab.Host, want string, command ...string) {
 	})
 }
 
-func healthy(t *testing.T, l *lab.Lab) {
+func healthy(t *testing.T, l *viplab.Lab) {
 	t.Helper()
 	for _, h := range l.Hosts {
 		product.Eventually(t, func() error {
@@ -43,13 +43,13 @@ func healthy(t *testing.T, l *lab.Lab) {
 	}
 }
 
-func plannedChanges(t *testing.T, proxy *lab.Proxy) {
-	l := patientLab(t, proxy, lab.Config{
-		Hosts: []string{"a", "b", "c"}, VIPs: []lab.VIP{shared, owned}, Router: lab.BIRD, Subnets: true, Advertisements: "[" + advertisements + "]",
+func plannedChanges(t *testing.T, proxy *viplab.Proxy) {
+	l := patientLab(t, proxy, viplab.Config{
+		Hosts: []string{"a", "b", "c"}, VIPs: []viplab.VIP{shared, owned}, Router: viplab.BIRD, Subnets: true, Advertisements: "[" + advertisements + "]",
 	})
 	a, b, c := l.Hosts[0], l.Hosts[1], l.Hosts[2]
 	a.Upgradable = true
-	routes := func(owner *lab.Host, all ...*lab.Host) {
+	routes := func(owner *viplab.Host, all ...*viplab.Host) {
 		t.Helper()
 		l.AwaitRoutes(t, shared.Addrs(), all...)
 		l.AwaitRoutes(t, owned.Addrs(), owner)
@@ -91,8 +91,8 @@ func plannedChanges(t *testing.T, proxy *lab.Proxy) {
 	load.unharmed(t, "an upgrade of nginx")
 }
 
-func failures(t *testing.T, proxy *lab.Proxy) {
-	l := patientLab(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: []lab.VIP{shared, owned}, Router: lab.FRR, Advertisements: "[" + advertisements + "]"})
+func failures(t *testing.T, proxy *viplab.Proxy) {
+	l := patientLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: []viplab.VIP{shared, owned}, Router: viplab.FRR, Advertisements: "[" + advertisements + "]"})
 	a, b := l.Hosts[0], l.Hosts[1]
 	both := slices.Concat(shared.Addrs(), owned.Addrs())
 	calls := filepath.Join(a.Dir(), "calls")
@@ -112,7 +112,7 @@ func failures(t *testing.T, proxy *lab.Proxy) {
 		{"the proxy dies", a.KillProxy, a.StartProxy},
 		{"the VIP process is killed", a.KillVIP, a.StartVIP},
 		// The hold time is longer than the test's waitTimeout, so it is BFD that takes the host out.
-		{"the host is cut off", func(t testing.TB) { l.LAN.Cut(t, a.Namespace, lab.Interface) }, func(t testing.TB) { l.LAN.Heal(t, a.Namespace, lab.Interface) }},
+		{"the host is cut off", func(t testing.TB) { l.LAN.Cut(t, a.Namespace, viplab.Interface) }, func(t testing.TB) { l.LAN.Heal(t, a.Namespace, viplab.Interface) }},
 	} {
 		t.Log(fault.name)
 		fault.begin(t)
@@ -142,9 +142,9 @@ func answered(t *testing.T, from *netns.Namespace, a netip.Addr) (is bool) {
 			Close() error
 		}
 		if log := slog.New(slog.DiscardHandler); a.Is4() {
-			link, err = arp.Open(lab.Interface, log)
+			link, err = arp.Open(viplab.Interface, log)
 		} else {
-			link, err = ndp.Open(lab.Interface, log)
+			link, err = ndp.Open(viplab.Interface, log)
 		}
 		if err != nil {
 			return err
@@ -159,19 +159,19 @@ func answered(t *testing.T, from *netns.Namespace, a netip.Addr) (is bool) {
 	return is
 }
 
-func arpAndPools(t *testing.T, proxy *lab.Proxy) {
-	l := patientLab(t, proxy, lab.Config{
-		Hosts: []string{"a", "b"}, VIPs: append(lab.Web("preemptDelay: 1ms"), shared), Pool: true, Router: lab.BIRD, Advertisements: "[{vips: [shared], pools: [lab]}]",
+func arpAndPools(t *testing.T, proxy *viplab.Proxy) {
+	l := patientLab(t, proxy, viplab.Config{
+		Hosts: []string{"a", "b"}, VIPs: append(viplab.Web("preemptDelay: 1ms"), shared), Pool: true, Router: viplab.BIRD, Advertisements: "[{vips: [shared], pools: [lab]}]",
 	})
 	a, b := l.Hosts[0], l.Hosts[1]
 	const pod = 50
-	pods, pooled := l.NewPods(t, pod), []netip.Addr{lab.Address4(130), lab.Address6(0x130)}
-	tcp, udp := lab.Service(model.TCP, pooled[0], 5432, pod), lab.Service(model.UDP, pooled[1], 53, pod)
+	pods, pooled := l.NewPods(t, pod), []netip.Addr{viplab.Address4(130), viplab.Address6(0x130)}
+	tcp, udp := viplab.Service(model.TCP, pooled[0], 5432, pod), viplab.Service(model.UDP, pooled[1], 53, pod)
 	forwards := func() {
 		t.Helper()
 		for range 10 {
 			for _, s := range []*forward.Service{&tcp, &udp} {
-				f, err := lab.Dial(t.Context(), l.Client, netip.AddrPort{}, s.Key)
+				f, err := viplab.Dial(t.Context(), l.Client, netip.AddrPort{}, s.Key)
 				if err != nil {
 					t.Fatalf("%s: %v", s.Key, err)
 				}
@@ -184,7 +184,7 @@ func arpAndPools(t *testing.T, proxy *lab.Proxy) {
 	l.AwaitRoutes(t, slices.Concat(shared.Addrs(), pooled), a, b)
 	forwards()
 
-	web := lab.Web("")[0].Addrs()
+	web := viplab.Web("")[0].Addrs()
 	for _, address := range web {
 		product.Until(t, "the VIP of ARP is answered", func() bool { return answered(t, pods.Namespace, address) })
 	}
@@ -208,8 +208,8 @@ func arpAndPools(t *testing.T, proxy *lab.Proxy) {
 	})
 }
 
-func loneRestart(t *testing.T, proxy *lab.Proxy, router lab.Software) {
-	l := patientLab(t, proxy, lab.Config{Hosts: []string{"a"}, VIPs: []lab.VIP{shared, owned}, Router: router, Advertisements: "[" + advertisements + "]"})
+func loneRestart(t *testing.T, proxy *viplab.Proxy, router viplab.Software) {
+	l := patientLab(t, proxy, viplab.Config{Hosts: []string{"a"}, VIPs: []viplab.VIP{shared, owned}, Router: router, Advertisements: "[" + advertisements + "]"})
 	a, both := l.Hosts[0], slices.Concat(shared.Addrs(), owned.Addrs())
 	l.Start(t)
 	l.AwaitRoutes(t, both, a)
@@ -226,21 +226,21 @@ func loneRestart(t *testing.T, proxy *lab.Proxy, router lab.Software) {
 	l.AwaitRoutes(t, shared.Addrs()) // the routes are those of the new process
 }
 
-func poolOfBoth(t *testing.T, proxy *lab.Proxy) {
-	l := patientLab(t, proxy, lab.Config{
-		Hosts: []string{"a", "b"}, VIPs: lab.Web(""), Pool: true, Router: lab.BIRD, Advertisements: "[{pools: [lab], from: arp-owner}]",
+func poolOfBoth(t *testing.T, proxy *viplab.Proxy) {
+	l := patientLab(t, proxy, viplab.Config{
+		Hosts: []string{"a", "b"}, VIPs: viplab.Web(""), Pool: true, Router: viplab.BIRD, Advertisements: "[{pools: [lab], from: arp-owner}]",
 	})
 	a, b := l.Hosts[0], l.Hosts[1]
 	const pod = 50
 	pods := l.NewPods(t, pod)
-	pooled := []netip.Addr{lab.Address4(130)}
-	service := lab.Service(model.TCP, pooled[0], 5432, pod)
-	servedBy := func(owner *lab.Host) {
+	pooled := []netip.Addr{viplab.Address4(130)}
+	service := viplab.Service(model.TCP, pooled[0], 5432, pod)
+	servedBy := func(owner *viplab.Host) {
 		t.Helper()
 		l.AwaitRoutes(t, pooled, owner)
 		product.Until(t, "the address is answered on the link", func() bool { return answered(t, pods.Namespace, pooled[0]) })
 		product.Eventually(t, func() error {
-			flow, err := lab.Dial(t.Context(), l.Client, netip.AddrPort{}, service.Key)
+			flow, err := viplab.Dial(t.Context(), l.Client, netip.AddrPort{}, service.Key)
 			if err != nil {
 				return err
 			}
@@ -251,7 +251,7 @@ func poolOfBoth(t *testing.T, proxy *lab.Proxy) {
 	l.Serve(t, service)
 	b.Order(t, "drain", vipclient.Order{})
 	servedBy(a)
-	l.AwaitRoutes(t, lab.Web("")[0].Addrs())
+	l.AwaitRoutes(t, viplab.Web("")[0].Addrs())
 	b.Order(t, "undrain", vipclient.Order{})
 
 	t.Log("the router accepts only the host with the lower priority")

@@ -9,16 +9,16 @@ import (
 	"time"
 
 	"headgate/sync/api/admin"
-	"headgate/test/netns"
-	"headgate/test/product"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
+	"headgate/test/kit/viplab"
 )
 
 // metalLBSite is one edge host, a client and a pod, each on its own link to a router.
 type metalLBSite struct {
-	router *lab.Router
+	router *viplab.Router
 	host   *netns.Namespace
-	link   lab.Subnet // of the host
+	link   viplab.Subnet // of the host
 }
 
 // TestObjectsOfMetalLB follows MetalLB's objects through the daemon and the VIP process to a router, and a client's connection back.
@@ -28,64 +28,64 @@ func TestObjectsOfMetalLB(t *testing.T) {
 	const layer2 = "{apiVersion: metallb.io/v1beta1, kind: L2Advertisement, metadata: {namespace: metallb, name: all}}"
 	for _, c := range []struct {
 		name   string
-		router lab.Software
+		router viplab.Software
 		more   string // a further object
 		// prepare returns the fields of the BGPPeer, and the host as the router expects it.
-		prepare func(*testing.T, metalLBSite) (string, lab.Neighbor)
+		prepare func(*testing.T, metalLBSite) (string, viplab.Neighbor)
 		// settings are further keys of headgate.yaml.
 		settings string
 		// nextHop is a network that holds the router's next hop for the pool.
 		nextHop string
 	}{{
-		name: "both advertisements, a link-local router, and a minimum hold time", router: lab.OpenBGPD, more: layer2,
-		prepare: func(t *testing.T, s metalLBSite) (string, lab.Neighbor) {
+		name: "both advertisements, a link-local router, and a minimum hold time", router: viplab.OpenBGPD, more: layer2,
+		prepare: func(t *testing.T, s metalLBSite) (string, viplab.Neighbor) {
 			s.router.Namespace.AddAddress(t, "port1", netip.MustParsePrefix("169.254.77.1/24"))
 			return "peerASN: 64500, peerAddress: 169.254.77.1, ebgpMultiHop: true",
-				lab.Neighbor{Address: s.link.Host4, Settings: []string{"holdtime min 20"}}
+				viplab.Neighbor{Address: s.link.Host4, Settings: []string{"holdtime min 20"}}
 		},
 		nextHop: "10.0.1.2/32",
 	}, {
-		name: "a distant router without ebgpMultiHop", router: lab.BIRD,
-		prepare: func(_ *testing.T, s metalLBSite) (string, lab.Neighbor) {
-			distant := lab.SubnetOf(2).Router4
-			return "peerASN: 64500, holdTime: 90s, peerAddress: " + distant.String(), lab.Neighbor{Address: s.link.Host4, Multihop: distant}
+		name: "a distant router without ebgpMultiHop", router: viplab.BIRD,
+		prepare: func(_ *testing.T, s metalLBSite) (string, viplab.Neighbor) {
+			distant := viplab.SubnetOf(2).Router4
+			return "peerASN: 64500, holdTime: 90s, peerAddress: " + distant.String(), viplab.Neighbor{Address: s.link.Host4, Multihop: distant}
 		},
 		nextHop: "10.0.1.2/32",
 	}, {
-		name: "an unnumbered router", router: lab.FRR,
-		prepare: func(*testing.T, metalLBSite) (string, lab.Neighbor) {
-			return "dynamicASN: external, interface: eth0, holdTime: 90s", lab.Neighbor{Port: "port1"}
+		name: "an unnumbered router", router: viplab.FRR,
+		prepare: func(*testing.T, metalLBSite) (string, viplab.Neighbor) {
+			return "dynamicASN: external, interface: eth0, holdTime: 90s", viplab.Neighbor{Port: "port1"}
 		},
 		nextHop: "fe80::/64",
 	}, {
-		name: "an unnumbered router whose address is in the configuration", router: lab.FRR,
+		name: "an unnumbered router whose address is in the configuration", router: viplab.FRR,
 		settings: `bgp: {asn: 64512, peers: [{name: tor, address: "fe80::1%eth0", asn: 64500, holdTime: 90s}]}`,
-		prepare: func(t *testing.T, s metalLBSite) (string, lab.Neighbor) {
+		prepare: func(t *testing.T, s metalLBSite) (string, viplab.Neighbor) {
 			s.router.Namespace.AddAddress(t, "port1", netip.MustParsePrefix("fe80::1/64"))
-			return "peerASN: 64500, interface: ens5", lab.Neighbor{Port: "port1"}
+			return "peerASN: 64500, interface: ens5", viplab.Neighbor{Port: "port1"}
 		},
 		nextHop: "10.0.1.2/32",
 	}} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			s := metalLBSite{router: lab.NewRouter(t, c.router), host: netns.New(t)}
+			s := metalLBSite{router: viplab.NewRouter(t, c.router), host: netns.New(t)}
 			client, pod := netns.New(t), netns.New(t)
 			for i, machine := range []*netns.Namespace{s.host, client, pod} {
 				s.router.Connect(t, machine, i+1).RouteThrough(t, machine)
 			}
-			s.link = lab.SubnetOf(1)
+			s.link = viplab.SubnetOf(1)
 			peerFields, neighbor := c.prepare(t, s)
-			neighbor.ASN = lab.HostASN
-			s.router.Neighbors = []lab.Neighbor{neighbor}
+			neighbor.ASN = viplab.HostASN
+			s.router.Neighbors = []viplab.Neighbor{neighbor}
 			s.router.Start(t)
 
-			endpoint := netip.AddrPortFrom(lab.SubnetOf(3).Host4, lab.PodPort)
+			endpoint := netip.AddrPortFrom(viplab.SubnetOf(3).Host4, viplab.PodPort)
 			greetAt(t, pod, endpoint)
 			service := product.Service{Name: "web", Spec: "type: LoadBalancer"}.At(endpoint.String())
 			g := s.startHost(t, fmt.Sprintf(metalLBObjects, peerFields, c.more), service, c.settings)
 
 			address := netip.MustParseAddr("198.51.100.32")
-			if c.router == lab.OpenBGPD { // it installs no routes
+			if c.router == viplab.OpenBGPD { // it installs no routes
 				s.router.Namespace.AddRoute(t, "port1", netip.PrefixFrom(address, 32), s.link.Host4)
 			}
 			product.Eventually(t, func() error {

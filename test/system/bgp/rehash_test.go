@@ -8,28 +8,28 @@ import (
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/sync/api/vipclient"
-	"headgate/test/product"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/product"
+	"headgate/test/kit/viplab"
 )
 
 // servicesSurvive holds connections of services open while hosts join, drain, restart and die.
-func servicesSurvive(t *testing.T, proxy *lab.Proxy) {
-	l := patientLab(t, proxy, lab.Config{
-		Hosts: []string{"a", "b", "c"}, VIPs: []lab.VIP{shared, owned}, Pool: true, Router: lab.BIRD, Advertisements: "[" + advertisements + "]",
+func servicesSurvive(t *testing.T, proxy *viplab.Proxy) {
+	l := patientLab(t, proxy, viplab.Config{
+		Hosts: []string{"a", "b", "c"}, VIPs: []viplab.VIP{shared, owned}, Pool: true, Router: viplab.BIRD, Advertisements: "[" + advertisements + "]",
 	})
 	a, b, c := l.Hosts[0], l.Hosts[1], l.Hosts[2]
 	const pod = 50
 	pods := l.NewPods(t, pod)
-	for _, key := range []string{"ipv4/conf/all", "ipv4/conf/" + lab.Interface, "ipv6/conf/" + lab.Interface} {
+	for _, key := range []string{"ipv4/conf/all", "ipv4/conf/" + viplab.Interface, "ipv6/conf/" + viplab.Interface} {
 		pods.Namespace.Sysctl(t, "net/"+key+"/accept_redirects", "0")
 	}
 	var services []forward.Service
 	for _, address := range slices.Concat(shared.Addrs(), owned.Addrs()) {
-		services = append(services, lab.Service(model.TCP, address, 5432, pod), lab.Service(model.UDP, address, 53, pod))
+		services = append(services, viplab.Service(model.TCP, address, 5432, pod), viplab.Service(model.UDP, address, 53, pod))
 	}
-	var flows []*lab.Flow
+	var flows []*viplab.Flow
 	// survive checks the open flows once the router has acted.
-	survive := func(after string, owner *lab.Host, all ...*lab.Host) {
+	survive := func(after string, owner *viplab.Host, all ...*viplab.Host) {
 		t.Helper()
 		l.AwaitRoutes(t, shared.Addrs(), all...)
 		l.AwaitRoutes(t, owned.Addrs(), owner)
@@ -41,11 +41,11 @@ func servicesSurvive(t *testing.T, proxy *lab.Proxy) {
 		}
 	}
 	// step also opens more.
-	step := func(after string, owner *lab.Host, all ...*lab.Host) {
+	step := func(after string, owner *viplab.Host, all ...*viplab.Host) {
 		t.Helper()
 		survive(after, owner, all...)
 		for _, s := range slices.Repeat(services, 3) {
-			f, err := lab.Dial(t.Context(), l.Client, netip.AddrPort{}, s.Key)
+			f, err := viplab.Dial(t.Context(), l.Client, netip.AddrPort{}, s.Key)
 			if err != nil {
 				t.Fatalf("after %s, %s: %v", after, s.Key, err)
 			}
@@ -79,14 +79,14 @@ func servicesSurvive(t *testing.T, proxy *lab.Proxy) {
 		}
 		return b.Tracks(t, flows) == len(flows) && c.Tracks(t, flows) == len(flows)
 	})
-	l.LAN.Cut(t, a.Namespace, lab.Interface)
+	l.LAN.Cut(t, a.Namespace, viplab.Interface)
 	a.KillBoth(t)
 	survive("a death", b, b, c)
 	// Heartbeats are so patient here that the tunnel misses the dead host first. Until they do, too, new flows get the address of their host.
 	l.Settled(t)
 	product.Until(t, "both hosts use the service address again", func() bool {
 		return !slices.ContainsFunc(slices.Repeat(services, 8), func(s forward.Service) bool {
-			f, err := lab.Dial(t.Context(), l.Client, netip.AddrPort{}, s.Key)
+			f, err := viplab.Dial(t.Context(), l.Client, netip.AddrPort{}, s.Key)
 			if err != nil {
 				t.Fatalf("after a death, %s: %v", s.Key, err)
 			}

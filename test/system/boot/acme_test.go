@@ -7,13 +7,13 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/pebble"
-	"headgate/test/product"
+	"headgate/test/kit/pebble"
+	"headgate/test/kit/product"
 )
 
 // TestCertificatesDuringAnUpgrade orders under the units' users and sandboxes, first beside a host of a release without ACME.
 func TestCertificatesDuringAnUpgrade(t *testing.T) {
-	variantOf(t, "the tests of test/acme")
+	variantOf(t, "the tests of test/system/acme")
 	if runApart(t) {
 		return
 	}

@@ -23,11 +23,11 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
-	"headgate/test/cluster/harness"
-	"headgate/test/mmdb"
-	"headgate/test/pebble"
-	"headgate/test/product"
-	viplab "headgate/test/vip/lab"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/mmdb"
+	"headgate/test/kit/pebble"
+	"headgate/test/kit/product"
+	"headgate/test/kit/viplab"
 )
 
 // This file sets up the pair of TestAHalfWorkingHostGivesWay, which has all features turned on.
@@ -170,7 +170,7 @@ type site struct {
 	// first has the higher priority, and gets all the faults.
 	first, second *host
 	router        *viplab.Router
-	cluster       *harness.Cluster
+	cluster       *apiserver.Cluster
 	// apiServer is where the hosts reach the API server.
 	apiServer *cuttableListener
 	caURL     string
@@ -199,11 +199,11 @@ func newSite(t *testing.T) *site {
 	s.caURL, s.caPEM = ca.Serve(t, listen(t, serverAddress+":0"))
 	s.roots = ca.Roots
 
-	s.cluster = harness.Start(t)
+	s.cluster = apiserver.Start(t)
 	s.apiServer = &cuttableListener{Listener: listen(t, serverAddress+":0")}
 	s.cluster.Relay(t, s.apiServer)
-	s.cluster.InstallGatewayAPI(t, harness.Standard, "gatewayclasses", "gateways", "httproutes", "referencegrants")
-	s.cluster.Apply(t, product.Read(t, "../../packaging/crd.yaml"))
+	s.cluster.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes", "referencegrants")
+	s.cluster.Apply(t, product.Read(t, "../../../packaging/crd.yaml"))
 	s.cluster.Apply(t, fmt.Sprintf(featureObjects, startProvider(t)))
 	s.cluster.Apply(t, fmt.Sprintf(featureIngress, "shop", `headgate.io/acme: "true"`))
 	for name, spec := range featurePolicies {

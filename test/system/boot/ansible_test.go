@@ -16,7 +16,7 @@ import (
 
 	"k8s.io/client-go/tools/clientcmd"
 
-	"headgate/test/ansible/newest"
+	"headgate/test/system/ansible/newest"
 )
 
 // control is the machine that Ansible runs on, and all it has of the hosts is ssh to their root.

@@ -18,9 +18,9 @@ import (
 	"github.com/quic-go/quic-go/http3"
 
 	"headgate/bench/load"
-	"headgate/test/netns"
-	"headgate/test/product"
-	viplab "headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
+	"headgate/test/kit/viplab"
 )
 
 // The routers on the hosts' Ethernet. Only the objects of MetalLB name the second one.
@@ -39,7 +39,7 @@ const bgpSettings = `bgp:
 
 // TestBGP takes two hosts from a release and ARP to this tree and BGP. The clients are behind a router from the start.
 func TestBGP(t *testing.T) {
-	variantOf(t, "the tests of test/bgp")
+	variantOf(t, "the tests of test/system/bgp")
 	if *release == "0.1" || *release == "0.2" && !kernelSince(t, 6, 5) {
 		t.Skip("it begins with TCP services: 0.1 has none, and 0.2 has none on Linux before 6.5")
 	}

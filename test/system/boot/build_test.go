@@ -18,7 +18,7 @@ var releases = map[string]struct{ commit, version string }{
 // buildPackages puts those of this tree and those of the release into the repository.
 func (l lab) buildPackages(ctx context.Context) error {
 	// The files that git does not know yet are copied, too.
-	err := shell(ctx, "../..", `mkdir "$1" && git ls-files -coz --exclude-standard | while IFS= read -r -d '' f; do [ ! -f "$f" ] || printf '%s\0' "$f"; done |
+	err := shell(ctx, "../../..", `mkdir "$1" && git ls-files -coz --exclude-standard | while IFS= read -r -d '' f; do [ ! -f "$f" ] || printf '%s\0' "$f"; done |
 		tar --null -T - -cf - | tar -C "$1" -xf -
 		ln -s "$(CGO_ENABLED=0 GOFLAGS="-trimpath -buildvcs=false" go tool -modfile=tools/go.mod -n nfpm)" "$2"`, l.source(), l.nfpm())
 	if err != nil {
@@ -37,14 +37,14 @@ func (l lab) buildPackages(ctx context.Context) error {
 // buildRelease builds the packages of the release from the history, with the release's own script.
 func (l lab) buildRelease(ctx context.Context, to string) error {
 	commit := releases[*release].commit
-	if err := shell(ctx, "../..", `git cat-file -e "$1"`, commit); err != nil {
+	if err := shell(ctx, "../../..", `git cat-file -e "$1"`, commit); err != nil {
 		return fmt.Errorf("release %s is built from commit %s, which this checkout lacks: run 'git fetch --unshallow', or clone the whole history", *release, commit)
 	}
 	dir, err := os.MkdirTemp(l.dir, "release-")
 	if err != nil {
 		return err
 	}
-	if err := shell(ctx, "../..", `git archive "$1" | tar -C "$2" -xf -`, commit, dir); err != nil {
+	if err := shell(ctx, "../../..", `git archive "$1" | tar -C "$2" -xf -`, commit, dir); err != nil {
 		return err
 	}
 	// 0.1 names no toolchain. With today's, most of what it needs is compiled already.

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // This file has the clients of TestAHalfWorkingHostGivesWay.

@@ -14,13 +14,13 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"headgate/sync/api/admin"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // TestAHalfWorkingHostGivesWay runs a pair with all features, and causes one fault after the other on the host that owns the VIP, under
 // load. The other host stays healthy. So the pair must serve correctly again within 15 s, and the faulty host must not say that it is ok.
 func TestAHalfWorkingHostGivesWay(t *testing.T) {
-	variantOf(t, "TestStaleHostGivesWay in test/group")
+	variantOf(t, "TestStaleHostGivesWay in test/system/group")
 	if runApart(t) {
 		return
 	}

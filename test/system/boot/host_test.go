@@ -16,9 +16,9 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/needs"
-	"headgate/test/netns"
-	"headgate/test/product"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 )
 
 // The network of the lab. The API server and the backend have addresses of their own: the gateway refuses to proxy to an

@@ -19,10 +19,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"headgate/test/ansible/newest"
-	"headgate/test/cluster/harness"
-	"headgate/test/needs"
-	"headgate/test/netns"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/netns"
+	"headgate/test/system/ansible/newest"
 )
 
 var (
@@ -48,13 +48,13 @@ func TestMain(m *testing.M) {
 		os.Exit(2)
 	}
 	if os.Getenv(labFolder) != "" {
-		harness.Main(m)
+		apiserver.Main(m)
 	}
 	os.Exit(prepareAndRun(m))
 }
 
 func prepareAndRun(m *testing.M) int {
-	needs.OrSkipPackage(needs.Root(), enoughTime(), needs.File("../../bin/testcluster", "make testcluster"),
+	needs.OrSkipPackage(needs.Root(), enoughTime(), needs.File("../../../bin/testcluster", "make testcluster"),
 		needs.Programs("systemd-nspawn", "mmdebstrap", "dpkg-scanpackages", "createrepo_c", "ansible-playbook", "ssh", "ip", "gpg", "gpg-agent"))
 	dir, err := os.MkdirTemp("", "headgate-boot-")
 	if err != nil {
@@ -153,7 +153,7 @@ func (l lab) rpm(version string) string { return strings.TrimSuffix(l.deb(versio
 
 // prepare makes the tree of the hosts and the packages, side by side.
 func (l lab) prepare(ctx context.Context) error {
-	version, err := exec.CommandContext(ctx, "../../packaging/version.sh").Output()
+	version, err := exec.CommandContext(ctx, "../../../packaging/version.sh").Output()
 	if err != nil {
 		return fmt.Errorf("packaging/version.sh: %w", err)
 	}

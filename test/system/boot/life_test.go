@@ -14,14 +14,14 @@ import (
 
 	"headgate/gateway/nginxconf"
 	"headgate/sync/answers/check"
-	"headgate/test/cluster/harness"
+	"headgate/test/kit/apiserver"
 )
 
 // life is one host from the first install to the last trace, in the order in which things happen to it.
 type life struct {
 	*host
 	lab        lab
-	cluster    *harness.Cluster
+	cluster    *apiserver.Cluster
 	kubeconfig string
 	vault      *httptest.Server
 }

@@ -61,7 +61,7 @@ func TestLintianFindsNoError(t *testing.T) {
 func TestMaintainerScriptsAreShort(t *testing.T) {
 	t.Parallel()
 	const most = 20
-	scripts, err := filepath.Glob("../../packaging/*/*")
+	scripts, err := filepath.Glob("../../../packaging/*/*")
 	if err != nil || len(scripts) == 0 {
 		t.Fatalf("no scripts: %v", err)
 	}

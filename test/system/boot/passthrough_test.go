@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 const passedSite = `

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"headgate/bench/load"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // guardedSite admits the user ann with the password "secret".

@@ -11,8 +11,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"headgate/test/cluster/harness"
-	"headgate/test/netns"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/netns"
 )
 
 // The lab's router does not know the pod's network, as in a stock cluster.
@@ -23,7 +23,7 @@ const (
 )
 
 // moveBackendToNode makes the backend a pod that hosts reach only by a route through its node.
-func moveBackendToNode(t *testing.T, cluster *harness.Cluster) {
+func moveBackendToNode(t *testing.T, cluster *apiserver.Cluster) {
 	t.Helper()
 	must := func(err error) {
 		t.Helper()

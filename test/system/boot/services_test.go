@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"headgate/bench/load"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // Addresses of the pool.

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	viplab "headgate/test/vip/lab"
+	"headgate/test/kit/viplab"
 )
 
 // sharedAddress is the VIP of the two hosts.

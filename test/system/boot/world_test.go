@@ -14,8 +14,8 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"headgate/bench/load"
-	"headgate/test/cluster/harness"
-	"headgate/test/netns"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/netns"
 )
 
 // backendWord is what the backend answers.
@@ -130,13 +130,13 @@ func startBackend(t *testing.T) *backend {
 
 // startCluster gives a real API server with the objects and the shipped roles, and a kubeconfig with which the
 // lab's hosts reach it.
-func startCluster(t *testing.T) (cluster *harness.Cluster, kubeconfig string) {
+func startCluster(t *testing.T) (cluster *apiserver.Cluster, kubeconfig string) {
 	t.Helper()
 	if err := makeBridge(); err != nil {
 		t.Fatal(err)
 	}
-	cluster = harness.Start(t)
-	roles, err := os.ReadFile("../../packaging/rbac.yaml")
+	cluster = apiserver.Start(t)
+	roles, err := os.ReadFile("../../../packaging/rbac.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}

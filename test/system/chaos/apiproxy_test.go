@@ -20,8 +20,8 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 // apiProxy stands between the daemon and the API server and plays a bad network and a busy server.
@@ -33,7 +33,7 @@ type apiProxy struct {
 	gone    atomic.Int64 // answers that told of a resourceVersion that is too old
 }
 
-func startAPIProxy(t *testing.T, c *harness.Cluster) *apiProxy {
+func startAPIProxy(t *testing.T, c *apiserver.Cluster) *apiProxy {
 	t.Helper()
 	to, err := url.Parse(c.URL)
 	product.Must(t, err)

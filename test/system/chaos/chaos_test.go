@@ -7,11 +7,11 @@ package chaos
 import (
 	"testing"
 
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
-func TestMain(m *testing.M) { harness.Main(m, product.Headgate) }
+func TestMain(m *testing.M) { apiserver.Main(m, product.Headgate) }
 
 // part is one fault. It leaves the world well.
 type part struct {

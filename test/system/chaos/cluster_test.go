@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"headgate/sync/api/admin"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 func unwell(s admin.Status) bool { return s.Source.Synced && !s.Source.Healthy }

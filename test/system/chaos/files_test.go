@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/sync/api/admin"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // files breaks what lies on disk and in memory, with a folder of manifests in the cluster's place.

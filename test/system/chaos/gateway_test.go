@@ -18,7 +18,7 @@ import (
 
 	"headgate/sync/api/admin"
 	"headgate/sync/nginx/luapush"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // gateway is one headgate with the nginx that it keeps. The proxy outlives the daemon, as on an edge host.

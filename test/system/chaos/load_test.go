@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"headgate/bench/load"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // target is what the load asks for, and what must come back.

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"headgate/test/product"
-	"headgate/test/seed"
+	"headgate/test/kit/product"
+	"headgate/test/kit/seed"
 )
 
 // identity is an Ingress whose peers are spoken to with a certificate of its own: nginx.conf needs a profile for it, and that

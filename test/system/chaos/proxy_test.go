@@ -20,7 +20,7 @@ import (
 	"headgate/gateway/luastate"
 	"headgate/sync/api/admin"
 	"headgate/sync/nginx/luapush"
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // daemonKilled: the proxy goes on, and the next daemon takes it over as it is.

@@ -5,8 +5,8 @@ import (
 	"os"
 	"time"
 
-	"headgate/test/product"
-	"headgate/test/seed"
+	"headgate/test/kit/product"
+	"headgate/test/kit/seed"
 )
 
 // randomKills kills a random part at a random moment, for 30 s or HEADGATE_CHAOS, while requests run and the cluster

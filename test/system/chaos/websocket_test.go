@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // echoWebSocket agrees to the upgrade and sends back what comes. The frames of RFC 6455 are none of the gateway's

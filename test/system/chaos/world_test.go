@@ -20,14 +20,14 @@ import (
 
 	"headgate/sync/api/admin"
 	"headgate/sync/nginx/statelog"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 // world is a cluster with a gateway in front.
 type world struct {
 	*gateway
-	cluster    *harness.Cluster
+	cluster    *apiserver.Cluster
 	api        *apiProxy // between the daemon and the API server
 	kubeconfig string    // where the daemon looks
 	changes    int
@@ -48,7 +48,7 @@ func always() []target {
 
 func newWorld(t *testing.T, rate int) *world {
 	t.Helper()
-	w := &world{cluster: harness.Start(t), kubeconfig: filepath.Join(t.TempDir(), "kubeconfig")}
+	w := &world{cluster: apiserver.Start(t), kubeconfig: filepath.Join(t.TempDir(), "kubeconfig")}
 	w.api = startAPIProxy(t, w.cluster)
 	w.gateway = newGateway(t, rate, `
 manifests: []
@@ -56,7 +56,7 @@ kubeconfig: "`+w.kubeconfig+`"
 proxy: {mode: managed, workerProcesses: 2}
 publish: {addresses: [192.0.2.1]}
 `)
-	w.cluster.Apply(t, product.Read(t, "../../packaging/rbac.yaml"))
+	w.cluster.Apply(t, product.Read(t, "../../../packaging/rbac.yaml"))
 	w.cluster.Apply(t, objects(certificate(t, "tls.test", time.Now().Add(-time.Hour))))
 	w.replaceKubeconfig(w.api.kubeconfig(w.token("headgate")))
 	w.start()

@@ -13,8 +13,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"headgate/test/cluster/harness"
-	"headgate/test/cni/lab"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/cnilab"
 )
 
 // poolOfTwo gives the settings of each of two edge hosts that share a pool.
@@ -34,7 +34,7 @@ loadBalancer: {withoutClass: true, directReturn: true, pools: [{name: lan, addre
 
 // Addresses stay with their Services, and new ones are given, when another host gets the Lease and after an outage of the API server.
 func TestAllocationOutlivesItsWriter(t *testing.T) {
-	l := newLab(t, lab.Config{CNI: lab.FlannelHostGW, IPTables: true})
+	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, IPTables: true})
 	pool, services := poolOfTwo(t), l.API.Client.CoreV1().Services("default")
 	var names []string // in the order of their addresses
 	add := func(name string) {
@@ -47,7 +47,7 @@ func TestAllocationOutlivesItsWriter(t *testing.T) {
 			l.Client.AwaitAnswers("tcp", l.Local.IPv4(150+i).String()+":80", l.Pods()...)
 		}
 	}
-	serves := func(e *lab.Edge) {
+	serves := func(e *cnilab.Edge) {
 		t.Helper()
 		l.Await(func() error {
 			text, err := e.Headgate("services")
@@ -110,8 +110,8 @@ func TestAllocationOutlivesItsWriter(t *testing.T) {
 
 // Each host serves a Gateway alone on the same VIP while the API server is away, also after a restart of its daemon.
 func TestHostsAgreeOnTheVIPOfAGatewayWithoutTheAPI(t *testing.T) {
-	l := newLab(t, lab.Config{CNI: lab.FlannelHostGW})
-	l.API.InstallGatewayAPI(t, harness.Standard, "gatewayclasses", "gateways", "httproutes")
+	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW})
+	l.API.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes")
 	pool := poolOfTwo(t)
 	first, second := l.Local.AddEdge(brisk+pool("first")), l.Local.AddEdge(brisk+pool("second"))
 	roles, err := first.Headgate("rbac", "--gateway-api")
@@ -128,7 +128,7 @@ func TestHostsAgreeOnTheVIPOfAGatewayWithoutTheAPI(t *testing.T) {
 	first.Start()
 	second.Start()
 	vip := l.Local.IPv4(150).String()
-	for _, e := range []*lab.Edge{first, second} {
+	for _, e := range []*cnilab.Edge{first, second} {
 		l.Await(func() error {
 			text, err := e.Headgate("explain", "http://any.test/", "--address", vip)
 			if !strings.HasPrefix(text, "BACKEND") || !strings.Contains(text, "httproute") {
@@ -140,7 +140,7 @@ func TestHostsAgreeOnTheVIPOfAGatewayWithoutTheAPI(t *testing.T) {
 	}
 
 	l.API.Kill(t)
-	for _, turn := range [][2]*lab.Edge{{first, second}, {second, first}} {
+	for _, turn := range [][2]*cnilab.Edge{{first, second}, {second, first}} {
 		alone, other := turn[0], turn[1]
 		alone.Daemon.Stop(syscall.SIGTERM)
 		alone.StartDaemon()

@@ -5,14 +5,14 @@ import (
 	"syscall"
 	"testing"
 
-	"headgate/test/cni/lab"
+	"headgate/test/kit/cnilab"
 )
 
 // The pods see the service address as source, and their replies must find it by each way, past kube-proxy's rules for that address.
 func TestLoadBalancerByEachWay(t *testing.T) {
-	l := newLab(t, lab.Config{CNI: lab.FlannelVXLAN})
-	var edge *lab.Edge
-	for i, network := range []*lab.Network{l.Local, l.Remote} {
+	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelVXLAN})
+	var edge *cnilab.Edge
+	for i, network := range []*cnilab.Network{l.Local, l.Remote} {
 		way, address := []string{"route", "vxlan"}[i], network.IPv4(150)
 		edge = network.AddEdge(fmt.Sprintf("%s\nloadBalancer: {class: example.com/%s, pools: [{name: lan, addresses: [%s/32]}]}", brisk, way, address))
 		l.Expose(way, "", "type: LoadBalancer, ports: [{port: 80, targetPort: 8080}], loadBalancerClass: example.com/"+way)

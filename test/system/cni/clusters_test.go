@@ -4,13 +4,13 @@ import (
 	"math"
 	"testing"
 
-	"headgate/test/cni/replacement"
-	"headgate/test/product"
+	"headgate/test/kit/product"
+	"headgate/test/kit/replacement"
 )
 
 // Clients notice nothing while one cluster replaces another. bench/clusters runs the same scenario, and reports the failover time.
 func TestReplaceACluster(t *testing.T) {
-	product.LookAt(t, "vip", "test/testcluster", "test/testflannel")
+	product.LookAt(t, "vip", "test/programs/testcluster", "test/programs/testflannel")
 	t.Parallel()
 	result := replacement.Run(t, replacement.Config{Headgate: binary, Faults: true, Failovers: 1})
 	for _, step := range result.Steps {

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/cni/lab"
-	"headgate/test/needs"
-	"headgate/test/product"
+	"headgate/test/kit/cnilab"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/product"
 )
 
 var binary string
@@ -39,16 +39,16 @@ const (
 // anySource is for requests that a node masquerades.
 var anySource netip.Addr
 
-func newLab(t *testing.T, c lab.Config) *lab.Lab {
+func newLab(t *testing.T, c cnilab.Config) *cnilab.Lab {
 	t.Helper()
-	product.LookAt(t, "vip", "test/testcluster", "test/testflannel")
+	product.LookAt(t, "vip", "test/programs/testcluster", "test/programs/testflannel")
 	t.Parallel()
 	c.Headgate = binary
-	return lab.New(t, c)
+	return cnilab.New(t, c)
 }
 
 // serve starts an edge host, and puts it under load once it has these peers for "web".
-func serve(t *testing.T, l *lab.Lab, edge *lab.Edge, peers string) *lab.Traffic {
+func serve(t *testing.T, l *cnilab.Lab, edge *cnilab.Edge, peers string) *cnilab.Traffic {
 	t.Helper()
 	edge.Start().AwaitPeers("web", peers)
 	return l.StartTraffic(edge.IPv4, "web")
@@ -58,9 +58,9 @@ func serve(t *testing.T, l *lab.Lab, edge *lab.Edge, peers string) *lab.Traffic 
 // although the API still calls it and its pods ready.
 func TestStockClustersAndTheDeathOfANode(t *testing.T) {
 	t.Parallel()
-	for _, c := range []lab.Config{
-		{CNI: lab.FlannelHostGW}, {CNI: lab.FlannelVXLAN, IPTables: true},
-		{CNI: lab.CalicoV3, IPTables: true}, {CNI: lab.Cilium, IPTables: true}, {CNI: lab.KubeRouter, IPTables: true},
+	for _, c := range []cnilab.Config{
+		{CNI: cnilab.FlannelHostGW}, {CNI: cnilab.FlannelVXLAN, IPTables: true},
+		{CNI: cnilab.CalicoV3, IPTables: true}, {CNI: cnilab.Cilium, IPTables: true}, {CNI: cnilab.KubeRouter, IPTables: true},
 	} {
 		t.Run(string(c.CNI), func(t *testing.T) {
 			l := newLab(t, c)
@@ -87,7 +87,7 @@ func TestStockClustersAndTheDeathOfANode(t *testing.T) {
 
 			l.Nodes[2].Cut()
 			edge.AwaitPeers("plain", twoRouted)
-			traffic.Expect("a node dies", lab.InFlight)
+			traffic.Expect("a node dies", cnilab.InFlight)
 
 			l.Nodes[2].Heal()
 			edge.AwaitPeers("plain", allRouted)

@@ -3,12 +3,12 @@ package cni
 import (
 	"testing"
 
-	"headgate/test/cni/lab"
+	"headgate/test/kit/cnilab"
 )
 
 // Behind a router, an edge host has no way into Cilium's pod network. It serves a ClusterIP Service through a companion NodePort Service.
 func TestCompanionBehindARouter(t *testing.T) {
-	l := newLab(t, lab.Config{CNI: lab.Cilium, IPTables: true})
+	l := newLab(t, cnilab.Config{CNI: cnilab.Cilium, IPTables: true})
 	l.Expose("plain", "", port)
 	edge := l.Remote.AddEdge("reach: {companions: true, probeInterval: 1s, drain: 2s}").Start()
 	edge.AwaitPeers("plain", allNodePorts)

@@ -11,13 +11,13 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"headgate/test/cni/lab"
+	"headgate/test/kit/cnilab"
 )
 
 // checkDirectReturn has the real kube-proxy serve addresses of the edge's pool, with a strict reverse path filter. The pods answer UDP on
 // port 5353.
-func checkDirectReturn(t *testing.T, l *lab.Lab, edge *lab.Edge, annotations string, addresses ...string) {
-	for _, h := range []*lab.Host{edge.Host, l.Nodes[0].Host, l.Nodes[1].Host, l.Nodes[2].Host} {
+func checkDirectReturn(t *testing.T, l *cnilab.Lab, edge *cnilab.Edge, annotations string, addresses ...string) {
+	for _, h := range []*cnilab.Host{edge.Host, l.Nodes[0].Host, l.Nodes[1].Host, l.Nodes[2].Host} {
 		h.Shell("for i in all eth0; do echo 1 >/proc/sys/net/ipv4/conf/$i/rp_filter; done")
 	}
 	apply := func(annotations string) {
@@ -34,7 +34,7 @@ func checkDirectReturn(t *testing.T, l *lab.Lab, edge *lab.Edge, annotations str
 			return nil
 		})
 	}
-	awaitPods := func(seen func(netip.Addr) netip.Addr, pods ...*lab.Pod) {
+	awaitPods := func(seen func(netip.Addr) netip.Addr, pods ...*cnilab.Pod) {
 		t.Helper()
 		for _, text := range addresses {
 			a := netip.MustParseAddr(text)

@@ -8,11 +8,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"headgate/gateway/reach"
-	"headgate/test/cni/lab"
+	"headgate/test/kit/cnilab"
 )
 
 // awaitOutput waits until a command of headgate prints all the words.
-func awaitOutput(t *testing.T, l *lab.Lab, edge *lab.Edge, command string, words ...string) {
+func awaitOutput(t *testing.T, l *cnilab.Lab, edge *cnilab.Edge, command string, words ...string) {
 	t.Helper()
 	l.Await(func() error {
 		text, _ := edge.Headgate(command) // fails when it has something to report
@@ -26,7 +26,7 @@ func awaitOutput(t *testing.T, l *lab.Lab, edge *lab.Edge, command string, words
 }
 
 // rejectAndAllow has the nodes enforce a NetworkPolicy as k3s does, and follows headgate's advice. The way stays the same.
-func rejectAndAllow(t *testing.T, l *lab.Lab, edge *lab.Edge, way reach.Way) {
+func rejectAndAllow(t *testing.T, l *cnilab.Lab, edge *cnilab.Edge, way reach.Way) {
 	t.Helper()
 	for _, n := range l.Nodes {
 		n.DenyIngress()
@@ -47,7 +47,7 @@ func rejectAndAllow(t *testing.T, l *lab.Lab, edge *lab.Edge, way reach.Way) {
 }
 
 func TestThePodNetworkIsBlocked(t *testing.T) {
-	l := newLab(t, lab.Config{CNI: lab.FlannelVXLAN})
+	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelVXLAN})
 	l.Expose("plain", "", port)
 	edge := l.Local.AddEdge(brisk)
 	traffic := serve(t, l, edge, allRouted)
@@ -78,7 +78,7 @@ func TestThePodNetworkIsBlocked(t *testing.T) {
 
 // A pod with two addresses is one peer, reached by the family that works.
 func TestOneFamilyIsDead(t *testing.T) {
-	l := newLab(t, lab.Config{CNI: lab.FlannelHostGW, DualStack: true})
+	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, DualStack: true})
 	edge := l.Local.AddEdge(brisk)
 	traffic := serve(t, l, edge, allRouted)
 	edge.AwaitRoutes(l.BlockRoutes()...)
@@ -112,7 +112,7 @@ func TestOneFamilyIsDead(t *testing.T) {
 }
 
 func TestNodePortsAndClusterIPsByChoice(t *testing.T) {
-	l := newLab(t, lab.Config{CNI: lab.FlannelVXLAN, IPTables: true})
+	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelVXLAN, IPTables: true})
 	l.Expose("local", "", "type: LoadBalancer, externalTrafficPolicy: Local, "+port)
 	l.AddNode(4) // has no pod, so it drops what comes for "local"
 	l.AwaitNodePorts()
@@ -138,16 +138,16 @@ func TestNodePortsAndClusterIPsByChoice(t *testing.T) {
 	dead.Cut()
 	edge.AwaitPeers("local", "n1 nodeport, n2 nodeport")
 	edge.AwaitPeers("web", "n1 nodeport, n2 nodeport")
-	local.Expect("a node dies, policy Local", lab.InFlight)
-	cluster.Expect("a node dies, policy Cluster", lab.InFlight)
+	local.Expect("a node dies, policy Local", cnilab.InFlight)
+	cluster.Expect("a node dies, policy Cluster", cnilab.InFlight)
 	dead.Pods[0].SetReady(corev1.ConditionFalse)
 	cluster.AwaitPods(anySource, l.Pods()[:2]...)
-	cluster.Expect("its pod is marked as not ready", lab.InFlight)
+	cluster.Expect("its pod is marked as not ready", cnilab.InFlight)
 }
 
 func TestAnotherNetworkJoinsFlannelsVXLAN(t *testing.T) {
 	const allTunnelled = "n1 vxlan, n2 vxlan, n3 vxlan"
-	l := newLab(t, lab.Config{CNI: lab.FlannelVXLAN, VXLANPort: 4789}) // as on Talos
+	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelVXLAN, VXLANPort: 4789}) // as on Talos
 	edge := l.Remote.AddEdge("reach:\n  probeInterval: 1s\n  drain: 2s\n")
 	traffic := l.StartTraffic(edge.Start().IPv4, "web")
 	tunnelled := func(what string) {
@@ -184,11 +184,11 @@ func TestAnotherNetworkJoinsFlannelsVXLAN(t *testing.T) {
 
 	node.Cut() // there is no neighbour state here: only probes notice
 	edge.AwaitPeers("web", "n1 vxlan, n2 vxlan")
-	traffic.Expect("a node dies", lab.InFlight)
+	traffic.Expect("a node dies", cnilab.InFlight)
 }
 
 func TestAnotherNetworkWithoutATunnel(t *testing.T) {
-	l := newLab(t, lab.Config{CNI: lab.Calico, IPTables: true})
+	l := newLab(t, cnilab.Config{CNI: cnilab.Calico, IPTables: true})
 	edge := l.Remote.AddEdge(brisk)
 	traffic := l.StartTraffic(edge.Start().IPv4, "web")
 	edge.AwaitPeers("web", allNodePorts)

@@ -11,12 +11,12 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"headgate/gateway/snapshot"
-	"headgate/test/cni/lab"
+	"headgate/test/kit/cnilab"
 )
 
 // A Service gets addresses into its status, and a client behind a router reaches its pods there by TCP and UDP.
 func TestLoadBalancers(t *testing.T) {
-	l := newLab(t, lab.Config{CNI: lab.FlannelHostGW, DualStack: true})
+	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, DualStack: true})
 	pods, services := l.Pods(), l.API.Client.CoreV1().Services("default")
 	for _, p := range pods {
 		p.ServeUDP(5353)

@@ -10,11 +10,11 @@ import (
 	"testing"
 
 	"headgate/gateway/reach"
-	"headgate/test/cni/lab"
+	"headgate/test/kit/cnilab"
 )
 
 // evict ends a pod with a preStop hook that lasts until the edge host has the given peers.
-func evict(t *testing.T, pod *lab.Pod, edge *lab.Edge, traffic *lab.Traffic, peers string) {
+func evict(t *testing.T, pod *cnilab.Pod, edge *cnilab.Edge, traffic *cnilab.Traffic, peers string) {
 	t.Helper()
 	pod.Evict(func() {
 		edge.AwaitPeers("web", peers)
@@ -24,13 +24,13 @@ func evict(t *testing.T, pod *lab.Pod, edge *lab.Edge, traffic *lab.Traffic, pee
 
 // Calico lends addresses of one node's block to another node. Through the block's owner such a pod does not answer.
 func TestAPodInTheBlockOfAnotherNode(t *testing.T) {
-	l := newLab(t, lab.Config{CNI: lab.Calico, IPTables: true})
+	l := newLab(t, cnilab.Config{CNI: cnilab.Calico, IPTables: true})
 	edge := l.Local.AddEdge(brisk)
 	traffic := serve(t, l, edge, allRouted)
 
 	pod := l.Nodes[2].Pods[0]
 	for _, move := range []struct {
-		to    *lab.Node
+		to    *cnilab.Node
 		peers string
 	}{{l.Nodes[1], "n1 route, n2 route, n2 route"}, {l.Nodes[0], "n1 route, n1 route, n2 route"}} {
 		evict(t, pod, edge, traffic, twoRouted)
@@ -49,7 +49,7 @@ func TestAPodInTheBlockOfAnotherNode(t *testing.T) {
 }
 
 func TestNodesLeaveAndJoin(t *testing.T) {
-	l := newLab(t, lab.Config{CNI: lab.FlannelHostGW, IPTables: true})
+	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, IPTables: true})
 	edge := l.Local.AddEdge(brisk)
 	traffic := serve(t, l, edge, allRouted)
 	node := l.Nodes[2]
@@ -83,13 +83,13 @@ func TestNodesLeaveAndJoin(t *testing.T) {
 
 // A host that loses most nodes at once is probably the one at fault: it keeps its peers, and the VIP moves.
 func TestAnEdgeHostLosesMostNodes(t *testing.T) {
-	l := newLab(t, lab.Config{CNI: lab.Cilium})
+	l := newLab(t, cnilab.Config{CNI: cnilab.Cilium})
 	vip, key := l.Local.IPv4(200), filepath.Join(t.TempDir(), "gossip.key")
 	if err := os.WriteFile(key, []byte(l.Client.Shell("head -c 32 /dev/urandom | base64")), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	// The long time-outs keep a busy machine from moving the VIP.
-	add := func(name string, priority int) *lab.Edge {
+	add := func(name string, priority int) *cnilab.Edge {
 		edge := l.Local.AddEdge(brisk + fmt.Sprintf(`
 gossip: {host: %s, keyFile: %q, peers: [%s, %s]}
 vip: {interface: eth0, addresses: [%s], priority: %d, preemptDelay: 1s, heartbeat: 200ms, misses: 15, proxyTimeout: 10s}`,
@@ -118,7 +118,7 @@ vip: {interface: eth0, addresses: [%s], priority: %d, preemptDelay: 1s, heartbea
 	})
 	first.AwaitRoutes(l.BlockRoutes()...)
 	traffic.AwaitPods(second.IPv4, l.Nodes[1].Pods[0], l.Nodes[2].Pods[0])
-	traffic.Expect("the owner loses two of three nodes", lab.InFlight)
+	traffic.Expect("the owner loses two of three nodes", cnilab.InFlight)
 
 	l.Nodes[1].Accept()
 	l.Nodes[2].Accept()

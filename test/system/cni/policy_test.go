@@ -11,14 +11,14 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"headgate/gateway/reach"
-	"headgate/test/cni/lab"
+	"headgate/test/kit/cnilab"
 )
 
 // A policy closes the pods of one Service, while the other pods of their nodes answer. The rule that admits the proxy is not enough for a
 // load balancer, whose connections come from the service address.
 func TestAPolicyBlocksOneService(t *testing.T) {
-	l := newLab(t, lab.Config{CNI: lab.Cilium, IPTables: true})
-	closed := []*lab.Pod{l.Nodes[0].AddPod(), l.Nodes[1].AddPod()}
+	l := newLab(t, cnilab.Config{CNI: cnilab.Cilium, IPTables: true})
+	closed := []*cnilab.Pod{l.Nodes[0].AddPod(), l.Nodes[1].AddPod()}
 	address := l.Local.IPv4(150)
 	exposePods(t, l, "shop", closed)
 	admitOnly := func(sources ...netip.Addr) {
@@ -96,7 +96,7 @@ func TestAPolicyBlocksOneService(t *testing.T) {
 }
 
 // exposePods applies a Service of type LoadBalancer that selects only these pods, and an Ingress for the host of the same name.
-func exposePods(t *testing.T, l *lab.Lab, name string, pods []*lab.Pod) {
+func exposePods(t *testing.T, l *cnilab.Lab, name string, pods []*cnilab.Pod) {
 	t.Helper()
 	for _, p := range pods {
 		patch := fmt.Appendf(nil, `{"metadata": {"labels": {"app": %q}}}`, name)

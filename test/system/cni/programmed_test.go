@@ -12,19 +12,19 @@ import (
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"headgate/test/cluster/harness"
-	"headgate/test/cni/lab"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/cnilab"
 )
 
 // One host has the Lease, the other one the address.
 func TestProgrammedWaitsForTheHolderOfTheVIP(t *testing.T) {
-	l := newLab(t, lab.Config{CNI: lab.Cilium})
-	l.API.InstallGatewayAPI(t, harness.Standard, "gatewayclasses", "gateways", "httproutes")
+	l := newLab(t, cnilab.Config{CNI: cnilab.Cilium})
+	l.API.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes")
 	vip, key := l.Local.IPv4(200), filepath.Join(t.TempDir(), "gossip.key")
 	if err := os.WriteFile(key, []byte(l.Client.Shell("head -c 32 /dev/urandom | base64")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	add := func(name string, writes bool) *lab.Edge {
+	add := func(name string, writes bool) *cnilab.Edge {
 		return l.Local.AddEdge(brisk + fmt.Sprintf(`
 gossip: {host: %s, keyFile: %q, peers: [%s, %s]}
 vip: {heartbeat: 200ms, misses: 15, proxyTimeout: 10s}

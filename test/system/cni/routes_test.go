@@ -10,11 +10,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"headgate/gateway/reach"
-	"headgate/test/cni/lab"
+	"headgate/test/kit/cnilab"
 )
 
 func TestTheLinkFlaps(t *testing.T) {
-	l := newLab(t, lab.Config{CNI: lab.FlannelVXLAN, DualStack: true})
+	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelVXLAN, DualStack: true})
 	edge := l.Local.AddEdge(brisk)
 	traffic := serve(t, l, edge, allRouted)
 	noticed := func(r reach.Report) error {
@@ -31,7 +31,7 @@ func TestTheLinkFlaps(t *testing.T) {
 		traffic.Expect(what, allowed)
 	}
 
-	edge.Shell("ip route flush proto %[1]d; ip -6 route flush proto %[1]d", lab.RouteProtocol)
+	edge.Shell("ip route flush proto %[1]d; ip -6 route flush proto %[1]d", cnilab.RouteProtocol)
 	expect("somebody flushes the routes", 0)
 
 	edge.Unplug()
@@ -43,16 +43,16 @@ func TestTheLinkFlaps(t *testing.T) {
 	edge.Shell("ip link set eth0 down")
 	edge.AwaitReport(noticed)
 	edge.LinkUp()
-	expect("the link is set down and up", lab.InFlight)
+	expect("the link is set down and up", cnilab.InFlight)
 }
 
 func TestStaleRoutesAndRestarts(t *testing.T) {
-	l := newLab(t, lab.Config{CNI: lab.FlannelHostGW, IPTables: true})
+	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, IPTables: true})
 	n1, n2, n3 := l.Nodes[0], l.Nodes[1], l.Nodes[2]
 	edge := l.Local.AddEdge(brisk)
 	// A predecessor left routes through the wrong node, through one that is gone, and to a block that is gone.
 	for _, route := range [][2]any{{n2.Blocks[0], n3.IPv4}, {n3.Pods[0].IPv4, l.Local.IPv4(99)}, {"10.244.9.0/24", n2.IPv4}} {
-		edge.Shell("ip route add %s via %s src %s proto %d metric 4096", route[0], route[1], edge.IPv4, lab.RouteProtocol)
+		edge.Shell("ip route add %s via %s src %s proto %d metric 4096", route[0], route[1], edge.IPv4, cnilab.RouteProtocol)
 	}
 	edge.Shell("ip route add %s via %[2]s proto static; ip route add 10.244.8.0/24 via %[2]s proto static", n1.Blocks[0], n1.IPv4)
 	foreign := edge.Shell("ip route show proto static")

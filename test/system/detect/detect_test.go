@@ -11,7 +11,7 @@ import (
 
 	"github.com/mdlayher/packet"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 	"headgate/vip/detect"
 )
 

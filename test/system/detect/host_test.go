@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/netns"
+	"headgate/test/kit/netns"
 	"headgate/vip/detect"
 )
 

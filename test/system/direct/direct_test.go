@@ -1,4 +1,4 @@
-// Package direct tests direct return with real kernels. The nodes translate the address as kube-proxy does; test/cni has the real one.
+// Package direct tests direct return with real kernels. The nodes translate the address as kube-proxy does; test/system/cni has the real one.
 package direct
 
 import (
@@ -8,10 +8,10 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
-	"headgate/test/needs"
-	"headgate/test/netns"
-	"headgate/test/product"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
+	"headgate/test/kit/viplab"
 )
 
 var headgate string
@@ -23,13 +23,13 @@ func TestMain(m *testing.M) {
 
 const port = 5432
 
-var pool4, pool6 = lab.Address4(120), lab.Address6(0x120)
+var pool4, pool6 = viplab.Address4(120), viplab.Address6(0x120)
 
 // ports are TCP and UDP in both families. Each node has one pod.
 func ports(nodes ...int) (all []forward.Service) {
 	for _, address := range []netip.Addr{pool4, pool6} {
 		for _, transport := range []model.Transport{model.TCP, model.UDP} {
-			all = append(all, lab.WithDirectReturn(lab.Service(transport, address, port, nodes...)))
+			all = append(all, viplab.WithDirectReturn(viplab.Service(transport, address, port, nodes...)))
 		}
 	}
 	return all
@@ -43,15 +43,15 @@ func changed(services []forward.Service, change func(*forward.Service)) []forwar
 }
 
 // addNodes returns them by their numbers.
-func addNodes(t *testing.T, l *lab.Lab, numbers ...int) map[int]*lab.Pods {
-	nodes := map[int]*lab.Pods{}
+func addNodes(t *testing.T, l *viplab.Lab, numbers ...int) map[int]*viplab.Pods {
+	nodes := map[int]*viplab.Pods{}
 	for _, n := range numbers {
 		nodes[n] = l.NewPods(t, n)
 		nodes[n].Namespace.Sysctl(t, "net/ipv4/conf/all/rp_filter", "1")
 		shell(t, nodes[n].Namespace, `nft 'add table inet node; add chain inet node in { type nat hook prerouting priority dstnat; }
 			add rule inet node in ip daddr %s meta l4proto { tcp, udp } th dport %d dnat ip to %s
 			add rule inet node in ip6 daddr %s meta l4proto { tcp, udp } th dport %[2]d dnat ip6 to %[5]s'`,
-			pool4, port, netip.AddrPortFrom(lab.Address4(n), lab.PodPort), pool6, netip.AddrPortFrom(lab.Address6(n), lab.PodPort))
+			pool4, port, netip.AddrPortFrom(viplab.Address4(n), viplab.PodPort), pool6, netip.AddrPortFrom(viplab.Address6(n), viplab.PodPort))
 	}
 	return nodes
 }
@@ -65,10 +65,10 @@ func useIPVS(t *testing.T, node *netns.Namespace, number int) {
 	node.Sysctl(t, "net/ipv4/conf/all/arp_ignore", "1")
 	node.Sysctl(t, "net/ipv4/conf/all/arp_announce", "2")
 	rules := ""
-	for address, pod := range map[netip.Addr]netip.Addr{pool4: lab.Address4(number), pool6: lab.Address6(number)} {
+	for address, pod := range map[netip.Addr]netip.Addr{pool4: viplab.Address4(number), pool6: viplab.Address6(number)} {
 		node.AddAddress(t, "lo", netip.PrefixFrom(address, address.BitLen()))
 		for _, transport := range []string{"-t", "-u"} {
-			rules += fmt.Sprintf("-A %s %s -s rr\n-a %[1]s %[2]s -r %s -m\n", transport, netip.AddrPortFrom(address, port), netip.AddrPortFrom(pod, lab.PodPort))
+			rules += fmt.Sprintf("-A %s %s -s rr\n-a %[1]s %[2]s -r %s -m\n", transport, netip.AddrPortFrom(address, port), netip.AddrPortFrom(pod, viplab.PodPort))
 		}
 	}
 	shell(t, node, "nft flush chain inet node in; ipvsadm --restore <<END\n%sEND", rules)
@@ -84,11 +84,11 @@ func shell(t *testing.T, n *netns.Namespace, format string, args ...any) string 
 }
 
 // connect opens that many flows to each service.
-func connect(t *testing.T, client *netns.Namespace, each int, services ...forward.Service) (flows []*lab.Flow) {
+func connect(t *testing.T, client *netns.Namespace, each int, services ...forward.Service) (flows []*viplab.Flow) {
 	t.Helper()
 	for _, s := range services {
 		for range each {
-			f, err := lab.Dial(t.Context(), client, netip.AddrPort{}, s.Key)
+			f, err := viplab.Dial(t.Context(), client, netip.AddrPort{}, s.Key)
 			if err != nil {
 				t.Fatalf("%s: %v", s.Key, err)
 			}
@@ -99,13 +99,13 @@ func connect(t *testing.T, client *netns.Namespace, each int, services ...forwar
 	return flows
 }
 
-func seesClient(f *lab.Flow) bool { return f.Source.String() == f.LocalAddr().String() }
+func seesClient(f *viplab.Flow) bool { return f.Source.String() == f.LocalAddr().String() }
 
-func isUDP(f *lab.Flow) bool { return f.LocalAddr().Network() == "udp" }
+func isUDP(f *viplab.Flow) bool { return f.LocalAddr().Network() == "udp" }
 
-func nodeOf(f *lab.Flow) int {
+func nodeOf(f *viplab.Flow) int {
 	for n := range 256 {
-		if a := f.Pod.Addr(); a == lab.Address4(n) || a == lab.Address6(n) {
+		if a := f.Pod.Addr(); a == viplab.Address4(n) || a == viplab.Address6(n) {
 			return n
 		}
 	}
@@ -113,7 +113,7 @@ func nodeOf(f *lab.Flow) int {
 }
 
 // stay wants each flow to be answered by the same pod as before, which sees the same source.
-func stay(t *testing.T, when string, flows []*lab.Flow) {
+func stay(t *testing.T, when string, flows []*viplab.Flow) {
 	t.Helper()
 	for _, f := range flows {
 		pod, source := f.Pod, f.Source

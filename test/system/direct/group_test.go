@@ -11,14 +11,14 @@ import (
 	"testing"
 
 	"headgate/gateway/forward"
-	"headgate/test/netns"
-	"headgate/test/product"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
+	"headgate/test/kit/viplab"
 	"headgate/vip/nat"
 )
 
 // awaitVerdict waits until a host calls all IPv4 ports ready, or with a text, names such an obstacle.
-func awaitVerdict(t *testing.T, h *lab.Host, text string) {
+func awaitVerdict(t *testing.T, h *viplab.Host, text string) {
 	t.Helper()
 	product.Until(t, h.Name+" has the verdict "+text, func() bool {
 		return !slices.ContainsFunc(ports()[:2], func(s forward.Service) bool {
@@ -29,10 +29,10 @@ func awaitVerdict(t *testing.T, h *lab.Host, text string) {
 }
 
 // awaitPins waits until the kernels of all hosts have the same pins, and some for each of the ports.
-func awaitPins(t *testing.T, hosts []*lab.Host, services ...forward.Service) {
+func awaitPins(t *testing.T, hosts []*viplab.Host, services ...forward.Service) {
 	t.Helper()
 	settings := filepath.Join(t.TempDir(), "settings")
-	read := func(h *lab.Host) (pins []map[uint32]netip.Addr, err error) {
+	read := func(h *viplab.Host) (pins []map[uint32]netip.Addr, err error) {
 		err = h.Namespace.Do(func() error {
 			rules, err := nat.Open(settings, func() {})
 			if err != nil {
@@ -64,23 +64,23 @@ func awaitPins(t *testing.T, hosts []*lab.Host, services ...forward.Service) {
 }
 
 // awaitPath waits until new flows to all ports take that path.
-func awaitPath(t *testing.T, l *lab.Lab, direct bool) {
+func awaitPath(t *testing.T, l *viplab.Lab, direct bool) {
 	t.Helper()
 	product.Until(t, "the path has changed", func() bool {
-		return !slices.ContainsFunc(connect(t, l.Client, 1, ports()...), func(f *lab.Flow) bool { return seesClient(f) != direct })
+		return !slices.ContainsFunc(connect(t, l.Client, 1, ports()...), func(f *viplab.Flow) bool { return seesClient(f) != direct })
 	})
 }
 
 // steer sends the client's packets to a host, as a router with ECMP may.
-func steer(t *testing.T, l *lab.Lab, h *lab.Host) {
+func steer(t *testing.T, l *viplab.Lab, h *viplab.Host) {
 	t.Helper()
-	shell(t, l.Client, "for a in %s %s; do ip neighbour replace $a lladdr %s dev %s nud permanent; done", pool4, pool6, h.Namespace.HardwareAddr(t, lab.Interface), lab.Interface)
+	shell(t, l.Client, "for a in %s %s; do ip neighbour replace $a lladdr %s dev %s nud permanent; done", pool4, pool6, h.Namespace.HardwareAddr(t, viplab.Interface), viplab.Interface)
 }
 
-func start(t *testing.T, c lab.Config) (l *lab.Lab, a, b *lab.Host, nodes map[int]*lab.Pods) {
+func start(t *testing.T, c viplab.Config) (l *viplab.Lab, a, b *viplab.Host, nodes map[int]*viplab.Pods) {
 	t.Parallel()
 	c.Binary, c.Hosts, c.Pool = headgate, []string{"a", "b"}, true
-	l = lab.New(t, c)
+	l = viplab.New(t, c)
 	for _, h := range l.Hosts {
 		h.Settings = append(h.Settings, "nopreempt: true", "heartbeat: 100ms", "misses: 100", "proxyTimeout: 10s")
 		t.Cleanup(func() {
@@ -98,7 +98,7 @@ func TestGroup(t *testing.T) {
 	t.Parallel()
 	netns.Require(t)
 	product.LookAt(t, "vip")
-	proxy := lab.Assemble(t, headgate)
+	proxy := viplab.Assemble(t, headgate)
 	t.Run("nodes change", func(t *testing.T) { nodesChange(t, proxy) })
 	t.Run("all hosts serve", func(t *testing.T) { allServe(t, proxy) })
 	t.Run("the path changes", func(t *testing.T) { pathChanges(t, proxy) })
@@ -106,14 +106,14 @@ func TestGroup(t *testing.T) {
 }
 
 // No connection of a node that stays breaks, on a host that has never seen it.
-func nodesChange(t *testing.T, proxy *lab.Proxy) {
-	l, a, b, _ := start(t, lab.Config{Proxy: proxy})
+func nodesChange(t *testing.T, proxy *viplab.Proxy) {
+	l, a, b, _ := start(t, viplab.Config{Proxy: proxy})
 	l.Serve(t, changed(ports(50, 51), func(s *forward.Service) { s.Direct.Nodes[1].Weight = 3 })...)
 	l.Gather(t, a)
 	steer(t, l, a)
 	awaitPath(t, l, true)
 	flows := connect(t, l.Client, 100, ports()...)
-	light := slices.DeleteFunc(slices.Clone(flows), func(f *lab.Flow) bool { return nodeOf(f) != 50 })
+	light := slices.DeleteFunc(slices.Clone(flows), func(f *viplab.Flow) bool { return nodeOf(f) != 50 })
 	if n := len(light); n < 50 || n > 150 { // six standard deviations
 		t.Errorf("the node with a quarter of the pods has %d of %d flows", n, len(flows))
 	}
@@ -123,7 +123,7 @@ func nodesChange(t *testing.T, proxy *lab.Proxy) {
 
 	l.Serve(t, ports(51, 52, 53)...)
 	awaitPins(t, l.Hosts, ports()...)
-	flows = slices.DeleteFunc(flows, func(f *lab.Flow) bool { return isUDP(f) && nodeOf(f) == 50 })
+	flows = slices.DeleteFunc(flows, func(f *viplab.Flow) bool { return isUDP(f) && nodeOf(f) == 50 })
 	stay(t, "the nodes have changed", flows)
 
 	// The other host saves and loads its rules, and loses them.
@@ -149,12 +149,12 @@ func nodesChange(t *testing.T, proxy *lab.Proxy) {
 }
 
 // Direct return waits for all hosts and yields to obstacles. Connections keep the path on which they began.
-func pathChanges(t *testing.T, proxy *lab.Proxy) {
-	l, a, b, nodes := start(t, lab.Config{Proxy: proxy})
+func pathChanges(t *testing.T, proxy *viplab.Proxy) {
+	l, a, b, nodes := start(t, viplab.Config{Proxy: proxy})
 	translated := changed(ports(50, 51), func(s *forward.Service) { s.Direct = nil })
 	l.Serve(t, translated...)
 	l.Gather(t, a)
-	a.Daemon(t).Set(t.Context(), lab.Desire(ports(50, 51)...))
+	a.Daemon(t).Set(t.Context(), viplab.Desire(ports(50, 51)...))
 	old := connect(t, l.Client, 5, ports()...)
 	if slices.ContainsFunc(old, seesClient) || len(a.Daemon(t).Verdicts()) > 0 && a.Daemon(t).Verdicts()[ports()[0].Key].Ready {
 		t.Fatal("one host does not wait for the other")
@@ -178,8 +178,8 @@ func pathChanges(t *testing.T, proxy *lab.Proxy) {
 	steer(t, l, a)
 
 	// Only one host has an obstacle, and the other one names it.
-	a.Daemon(t).Set(t.Context(), lab.Desire(changed(ports(50, 51), func(s *forward.Service) { s.Direct.On = false })...))
-	b.Daemon(t).Set(t.Context(), lab.Desire(changed(ports(50)[:2], func(s *forward.Service) { s.Direct.Nodes[0].Address = netip.MustParseAddrPort("198.51.100.7:0") })...))
+	a.Daemon(t).Set(t.Context(), viplab.Desire(changed(ports(50, 51), func(s *forward.Service) { s.Direct.On = false })...))
+	b.Daemon(t).Set(t.Context(), viplab.Desire(changed(ports(50)[:2], func(s *forward.Service) { s.Direct.Nodes[0].Address = netip.MustParseAddrPort("198.51.100.7:0") })...))
 	awaitVerdict(t, a, "the node 198.51.100.7 is in another subnet than edge host b")
 
 	// kube-proxy in IPVS mode has put a ClusterIP on a node.
@@ -201,8 +201,8 @@ func pathChanges(t *testing.T, proxy *lab.Proxy) {
 }
 
 // A router spreads the flows over both hosts, and gives them all to one when the other dies.
-func allServe(t *testing.T, proxy *lab.Proxy) {
-	l, a, _, _ := start(t, lab.Config{Proxy: proxy, Router: lab.BIRD, PeerSettings: "holdTime: 90s"})
+func allServe(t *testing.T, proxy *viplab.Proxy) {
+	l, a, _, _ := start(t, viplab.Config{Proxy: proxy, Router: viplab.BIRD, PeerSettings: "holdTime: 90s"})
 	awaitHops := func(n int) {
 		product.Until(t, "the router has its next hops", func() bool {
 			return len(l.Router.NextHops(t, pool4)) == n && len(l.Router.NextHops(t, pool6)) == n
@@ -213,13 +213,13 @@ func allServe(t *testing.T, proxy *lab.Proxy) {
 	for _, h := range l.Hosts {
 		awaitVerdict(t, h, "")
 	}
-	var flows []*lab.Flow
+	var flows []*viplab.Flow
 	product.Until(t, "both hosts have direct return", func() bool {
 		flows = connect(t, l.Client, 120, ports()...)
-		return !slices.ContainsFunc(flows, func(f *lab.Flow) bool { return !seesClient(f) })
+		return !slices.ContainsFunc(flows, func(f *viplab.Flow) bool { return !seesClient(f) })
 	})
-	flows = slices.DeleteFunc(flows, func(f *lab.Flow) bool { return isUDP(f) && nodeOf(f) == 50 })
-	a.Daemon(t).Set(t.Context(), lab.Desire(ports(51, 52, 53)...)) // first alone, so that the pins that follow are its own
+	flows = slices.DeleteFunc(flows, func(f *viplab.Flow) bool { return isUDP(f) && nodeOf(f) == 50 })
+	a.Daemon(t).Set(t.Context(), viplab.Desire(ports(51, 52, 53)...)) // first alone, so that the pins that follow are its own
 	awaitPins(t, l.Hosts, ports()...)
 	l.Serve(t, ports(51, 52, 53)...)
 	stay(t, "the nodes have changed", flows)

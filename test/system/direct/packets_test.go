@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"headgate/gateway/forward"
-	"headgate/test/netns"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/viplab"
 	ring "headgate/vip/flows"
 	"headgate/vip/nat"
 )
@@ -19,11 +19,11 @@ import (
 // The rules alone, for a client behind a router whose way back has a small MTU. It starts no process, so it is quick in an emulator.
 func TestPackets(t *testing.T) {
 	t.Parallel()
-	l := lab.New(t, lab.Config{})
+	l := viplab.New(t, viplab.Config{})
 	nodes, edge, router, client := addNodes(t, l, 50, 51, 52), l.Join(t, 1), l.Client, netns.New(t)
 	useIPVS(t, nodes[51].Namespace, 51)
-	edge.AddAddress(t, lab.Interface, netip.PrefixFrom(pool4, 32))
-	edge.AddAddress(t, lab.Interface, netip.PrefixFrom(pool6, 128))
+	edge.AddAddress(t, viplab.Interface, netip.PrefixFrom(pool4, 32))
+	edge.AddAddress(t, viplab.Interface, netip.PrefixFrom(pool6, 128))
 	netns.Veth(t, netns.End{Namespace: router, Interface: "out"}, netns.End{Namespace: client, Interface: "out"})
 	router.Sysctl(t, "net/ipv4/ip_forward", "1")
 	router.Sysctl(t, "net/ipv6/conf/all/forwarding", "1")
@@ -42,8 +42,8 @@ func TestPackets(t *testing.T) {
 		route add default via 198.51.100.1
 		route add default via 2001:db8:1::1`)
 	for _, n := range []*netns.Namespace{edge, nodes[50].Namespace, nodes[51].Namespace, nodes[52].Namespace} {
-		n.AddRoute(t, lab.Interface, netip.MustParsePrefix("198.51.100.0/24"), lab.Address4(200))
-		n.AddRoute(t, lab.Interface, netip.MustParsePrefix("2001:db8:1::/64"), lab.Address6(200))
+		n.AddRoute(t, viplab.Interface, netip.MustParsePrefix("198.51.100.0/24"), viplab.Address4(200))
+		n.AddRoute(t, viplab.Interface, netip.MustParsePrefix("2001:db8:1::/64"), viplab.Address6(200))
 	}
 
 	var rules *nat.Rules
@@ -57,7 +57,7 @@ func TestPackets(t *testing.T) {
 				}
 				t.Cleanup(rules.Close)
 			}
-			return rules.Apply(lab.Desire(services...).Services, network)
+			return rules.Apply(viplab.Desire(services...).Services, network)
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -71,15 +71,15 @@ func TestPackets(t *testing.T) {
 
 	serve(ports(50, 51))
 	flows := connect(t, client, 8, ports()...)
-	if at := slices.IndexFunc(flows, func(f *lab.Flow) bool { return !seesClient(f) }); at >= 0 {
+	if at := slices.IndexFunc(flows, func(f *viplab.Flow) bool { return !seesClient(f) }); at >= 0 {
 		t.Fatalf("a pod sees %s", flows[at].Source)
 	}
-	if f := connect(t, edge, 1, ports()[0])[0]; f.Source.Addr() != lab.Address4(1) {
+	if f := connect(t, edge, 1, ports()[0])[0]; f.Source.Addr() != viplab.Address4(1) {
 		t.Errorf("a client on the edge host arrives from %s", f.Source)
 	}
 
 	// Connections stay with a node that leaves, and UDP flows go. After that, most flows are off their hash.
-	left := slices.DeleteFunc(slices.Clone(flows), func(f *lab.Flow) bool { return !isUDP(f) || nodeOf(f) != 50 })
+	left := slices.DeleteFunc(slices.Clone(flows), func(f *viplab.Flow) bool { return !isUDP(f) || nodeOf(f) != 50 })
 	for _, f := range left { // a question that was repeated has a second answer, which must be read before the node leaves
 		push := func() { nodes[50].PushTo(f, "end") }
 		push()
@@ -88,7 +88,7 @@ func TestPackets(t *testing.T) {
 		}
 	}
 	serve(ports(51, 52))
-	flows = slices.DeleteFunc(flows, func(f *lab.Flow) bool { return slices.Contains(left, f) })
+	flows = slices.DeleteFunc(flows, func(f *viplab.Flow) bool { return slices.Contains(left, f) })
 	stay(t, "the nodes have changed", flows)
 	for _, f := range slices.Concat(left, connect(t, client, 4, ports()...)) {
 		if err := f.Ask(t.Context()); err != nil || nodeOf(f) == 50 {
@@ -105,11 +105,11 @@ func TestPackets(t *testing.T) {
 		ring.Priority, ring.LatePriority, port, ring.Unsorted, nat.TableName, pool4, strings.ReplaceAll(pool6.String(), ":", "_"))
 	stay(t, "the flow table is empty", onHash)
 	shell(t, edge, "nft delete table inet ring")
-	flows = append(onHash, slices.DeleteFunc(flows, func(f *lab.Flow) bool { return !isUDP(f) })...)
+	flows = append(onHash, slices.DeleteFunc(flows, func(f *viplab.Flow) bool { return !isUDP(f) })...)
 
 	// A node learns the MTU only from the router's errors, which come to the edge.
 	long := strings.Repeat("x", 3000)
-	for _, f := range slices.CompactFunc(slices.Concat(flows, left), func(a, b *lab.Flow) bool {
+	for _, f := range slices.CompactFunc(slices.Concat(flows, left), func(a, b *viplab.Flow) bool {
 		return a.RemoteAddr().String() == b.RemoteAddr().String() && isUDP(a) == isUDP(b)
 	}) {
 		node := nodes[nodeOf(f)]
@@ -146,7 +146,7 @@ func TestPackets(t *testing.T) {
 	serve(changed(ports(50), sticky))
 	connect(t, client, 1, ports()...)
 	serve(changed(ports(50, 51, 52), func(s *forward.Service) { sticky(s); s.Direct.Nodes[2].Weight = 1000 }))
-	if slices.ContainsFunc(connect(t, client, 3, ports()...), func(f *lab.Flow) bool { return nodeOf(f) != 50 }) {
+	if slices.ContainsFunc(connect(t, client, 3, ports()...), func(f *viplab.Flow) bool { return nodeOf(f) != 50 }) {
 		t.Error("a client with affinity has changed its node")
 	}
 
@@ -159,7 +159,7 @@ func TestPackets(t *testing.T) {
 	refused := func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		_, err := lab.Dial(ctx, client, netip.AddrPort{}, ports()[0].Key)
+		_, err := viplab.Dial(ctx, client, netip.AddrPort{}, ports()[0].Key)
 		return err != nil
 	}
 	shell(t, edge, "nft 'add table ip ban; add chain ip ban in { type filter hook prerouting priority raw; }; add rule ip ban in ip saddr 198.51.100.2 drop'")

@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"headgate/gateway/forward"
-	"headgate/test/netns"
-	"headgate/test/product"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
+	"headgate/test/kit/viplab"
 	"headgate/vip/pathprobe"
 )
 
@@ -22,18 +22,18 @@ func filterSources(t *testing.T, node, edge *netns.Namespace, number int) {
 	shell(t, node, `nft 'add table inet switch; add chain inet switch port { type filter hook prerouting priority -450; }
 		add rule inet switch port ether saddr %s ip saddr != { %s, %s } drop
 		add rule inet switch port ether saddr %[1]s ip6 saddr != { %[4]s, %[5]s, fe80::/10 } drop'`,
-		edge.HardwareAddr(t, lab.Interface), lab.Address4(number), pool4, lab.Address6(number), pool6)
+		edge.HardwareAddr(t, viplab.Interface), viplab.Address4(number), pool4, viplab.Address6(number), pool6)
 }
 
 // The probes alone, against real kernels. The edge host owns the address and forwards nothing.
 func TestProbes(t *testing.T) {
 	t.Parallel()
 	const healthy, withIPVS, withoutRules, filtered = 50, 51, 52, 53
-	l := lab.New(t, lab.Config{})
+	l := viplab.New(t, viplab.Config{})
 	nodes := addNodes(t, l, healthy, withIPVS, withoutRules, filtered)
 	edge := l.Join(t, 1)
-	edge.AddAddress(t, lab.Interface, netip.PrefixFrom(pool4, 32))
-	edge.AddAddress(t, lab.Interface, netip.PrefixFrom(pool6, 128))
+	edge.AddAddress(t, viplab.Interface, netip.PrefixFrom(pool4, 32))
+	edge.AddAddress(t, viplab.Interface, netip.PrefixFrom(pool6, 128))
 	useIPVS(t, nodes[withIPVS].Namespace, withIPVS)
 	shell(t, nodes[withoutRules].Namespace, "nft flush ruleset")
 	filterSources(t, nodes[filtered].Namespace, edge, 1)
@@ -57,15 +57,15 @@ func TestProbes(t *testing.T) {
 			return err
 		})
 	}
-	for _, address := range []func(int) netip.Addr{lab.Address4, lab.Address6} {
+	for _, address := range []func(int) netip.Addr{viplab.Address4, viplab.Address6} {
 		own, client := address(1), address(222)
 		service := netip.AddrPortFrom(pool6, port)
 		if own.Is4() {
 			service = netip.AddrPortFrom(pool4, port)
 		}
 		for _, n := range []int{healthy, withIPVS, withoutRules, filtered} {
-			path := pathprobe.Path{Interface: lab.Interface, Source: own, Node: address(n), To: service}
-			pod := netip.AddrPortFrom(address(n), lab.PodPort)
+			path := pathprobe.Path{Interface: viplab.Interface, Source: own, Node: address(n), To: service}
+			pod := netip.AddrPortFrom(address(n), viplab.PodPort)
 			name := "node " + path.Node.String()
 			expect(name+", pod", true, func() (bool, error) { return prober.Connects(t.Context(), own, pod), nil })
 			expect(name+", service address", n != withoutRules, func() (bool, error) { return prober.Answers(t.Context(), path) })
@@ -79,8 +79,8 @@ func TestProbes(t *testing.T) {
 }
 
 // A node without kube-proxy's rules is left out. Behind a switch that filters source addresses, the ports fall back to NAT.
-func pathIsBroken(t *testing.T, proxy *lab.Proxy) {
-	l, a, b, nodes := start(t, lab.Config{Proxy: proxy})
+func pathIsBroken(t *testing.T, proxy *viplab.Proxy) {
+	l, a, b, nodes := start(t, viplab.Config{Proxy: proxy})
 	awaitFault := func(text string, reached func(forward.Verdict) bool) {
 		t.Helper()
 		product.Eventually(t, func() error {
@@ -99,7 +99,7 @@ func pathIsBroken(t *testing.T, proxy *lab.Proxy) {
 	l.Gather(t, a)
 	steer(t, l, a)
 	awaitFault("check kube-proxy", func(v forward.Verdict) bool { return len(v.LeftOut) == 1 && !v.Fallback })
-	if slices.ContainsFunc(connect(t, l.Client, 20, ports()...), func(f *lab.Flow) bool { return nodeOf(f) != 50 || !seesClient(f) }) {
+	if slices.ContainsFunc(connect(t, l.Client, 20, ports()...), func(f *viplab.Flow) bool { return nodeOf(f) != 50 || !seesClient(f) }) {
 		t.Error("the remaining node does not get all flows by direct return")
 	}
 
@@ -109,7 +109,7 @@ func pathIsBroken(t *testing.T, proxy *lab.Proxy) {
 	l.Serve(t, ports(52, 53)...)
 	awaitFault("source address filtering", func(v forward.Verdict) bool { return v.Fallback })
 	for _, f := range connect(t, l.Client, 20, ports()...) {
-		if from := f.Source.Addr(); from != lab.Address4(1) && from != lab.Address6(1) {
+		if from := f.Source.Addr(); from != viplab.Address4(1) && from != viplab.Address6(1) {
 			t.Fatalf("a pod sees %s instead of the edge host, whose packets kube-proxy accepts in every mode", from)
 		}
 	}

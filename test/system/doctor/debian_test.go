@@ -7,10 +7,10 @@ import (
 	"strconv"
 	"testing"
 
-	"headgate/test/debian"
-	"headgate/test/netns"
-	"headgate/test/product"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/debian"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
+	"headgate/test/kit/viplab"
 )
 
 var allWalls = flag.Bool("all-firewalls", false, "run each case with each firewall; ufw and firewalld are downloaded from Debian 13 once")
@@ -33,7 +33,7 @@ func (h *walledHost) enterDebian(t *testing.T, tree string) {
 		mkdir -p root/run/dbus; exec chroot root dbus-daemon --system --nofork --nopidfile`
 	system := h.Run(t, "dbus", "unshare", "--mount", "sh", "-ec", script, t.TempDir(), tree, filepath.Dir(h.Dir()), binary)
 	pid := strconv.Itoa(system.PID())
-	netns.Eventually(t, lab.WaitTimeout, "D-Bus listens", func() bool {
+	netns.Eventually(t, viplab.WaitTimeout, "D-Bus listens", func() bool {
 		if !system.Running() {
 			t.Fatal(system.Tail())
 		}
@@ -48,7 +48,7 @@ func (h *walledHost) enterDebian(t *testing.T, tree string) {
 func (h *walledHost) startFirewalld(t *testing.T) {
 	t.Helper()
 	h.sh(t, "sed -i 's/^StrictForwardPorts=no/StrictForwardPorts=yes/' /etc/firewalld/firewalld.conf; grep -q ^StrictForwardPorts=yes /etc/firewalld/firewalld.conf")
-	h.sh(t, "firewall-offline-cmd --zone=dmz --add-interface="+lab.Interface)
+	h.sh(t, "firewall-offline-cmd --zone=dmz --add-interface="+viplab.Interface)
 	daemon := h.Run(t, "firewalld", append(h.enter, "firewalld", "--nofork", "--nopid", "--log-target=console")...)
 	product.Until(t, "firewalld runs", func() bool {
 		if !daemon.Running() {

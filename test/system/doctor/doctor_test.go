@@ -18,9 +18,9 @@ import (
 
 	"headgate/sync/answers/check"
 	"headgate/sync/gossip"
-	"headgate/test/needs"
-	"headgate/test/netns"
-	"headgate/test/product"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 )
 
 var binary string

@@ -17,9 +17,9 @@ import (
 	"headgate/gateway/model"
 	"headgate/sync/answers/check"
 	"headgate/sync/api/vipclient"
-	"headgate/test/netns"
-	"headgate/test/product"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
+	"headgate/test/kit/viplab"
 )
 
 // wall is a real firewall. enable closes all ports, and forwarding.
@@ -51,7 +51,7 @@ func walls() []wall {
 func TestFirewalls(t *testing.T) {
 	netns.Require(t)
 	product.LookAt(t, "vip")
-	proxy := lab.Assemble(t, binary)
+	proxy := viplab.Assemble(t, binary)
 	run := func(name string, test func(*testing.T)) {
 		t.Run(name, func(t *testing.T) { t.Parallel(); test(t) })
 	}
@@ -75,7 +75,7 @@ func TestFirewalls(t *testing.T) {
 
 // walledHost is one of the lab, with the programs of this machine or those of a Debian.
 type walledHost struct {
-	*lab.Host
+	*viplab.Host
 	enter []string
 }
 
@@ -141,14 +141,14 @@ func (h *walledHost) follow(t *testing.T, lines []check.Line, want string) {
 
 // site has a VIP and TCP services of both families, all at host a, and has served connections.
 type site struct {
-	*lab.Lab
+	*viplab.Lab
 	wall
 	hosts    []*walledHost
 	services []forward.Service
 }
 
-func newSite(t *testing.T, proxy *lab.Proxy, w wall, names ...string) *site {
-	s := &site{wall: w, Lab: lab.New(t, lab.Config{Binary: binary, Proxy: proxy, Hosts: names, VIPs: lab.Web(""), Pool: true})}
+func newSite(t *testing.T, proxy *viplab.Proxy, w wall, names ...string) *site {
+	s := &site{wall: w, Lab: viplab.New(t, viplab.Config{Binary: binary, Proxy: proxy, Hosts: names, VIPs: viplab.Web(""), Pool: true})}
 	for i, h := range s.Hosts {
 		// A busy machine must not move an address.
 		h.Settings = append(h.Settings, "proxyTimeout: 10s", "realtime: false", "heartbeat: 500ms", "misses: 20", "preemptDelay: 0s", fmt.Sprint("priority: ", 200-i))
@@ -158,12 +158,12 @@ func newSite(t *testing.T, proxy *lab.Proxy, w wall, names ...string) *site {
 		}
 	}
 	s.NewPods(t, 50)
-	s.services = []forward.Service{lab.Service(model.TCP, lab.Address4(120), 5000, 50), lab.Service(model.TCP, lab.Address6(120), 5000, 50)}
+	s.services = []forward.Service{viplab.Service(model.TCP, viplab.Address4(120), 5000, 50), viplab.Service(model.TCP, viplab.Address6(120), 5000, 50)}
 	// b starts last, so that it never has an address that it would keep for open connections.
 	for _, h := range s.Hosts {
 		h.StartProxy(t)
 		h.StartVIP(t)
-		h.Daemon(t).Set(t.Context(), lab.Desire(s.services...))
+		h.Daemon(t).Set(t.Context(), viplab.Desire(s.services...))
 		s.serves(t)
 	}
 	s.Settled(t)
@@ -183,13 +183,13 @@ func (s *site) connects(t *testing.T, to netip.AddrPort) bool {
 }
 
 func (s *site) ports() []netip.AddrPort {
-	return []netip.AddrPort{netip.AddrPortFrom(lab.Web4(), 80), netip.AddrPortFrom(lab.Web6(), 80), s.services[0].Address, s.services[1].Address}
+	return []netip.AddrPort{netip.AddrPortFrom(viplab.Web4(), 80), netip.AddrPortFrom(viplab.Web6(), 80), s.services[0].Address, s.services[1].Address}
 }
 
 func (s *site) serves(t *testing.T) {
 	t.Helper()
 	for _, to := range s.ports() {
-		netns.Eventually(t, lab.WaitTimeout, "a client connects to "+to.String(), func() bool { return s.connects(t, to) })
+		netns.Eventually(t, viplab.WaitTimeout, "a client connects to "+to.String(), func() bool { return s.connects(t, to) })
 	}
 }
 
@@ -218,7 +218,7 @@ func onTheOwner(t *testing.T, s *site) {
 	if text := listing(a.doctor(t, healthy)); strings.Contains(text, "forwarded packets are dropped") || strings.Contains(text, "a firewall of this host") {
 		t.Errorf("doctor remembers what is over:\n%s", text)
 	}
-	if s.connects(t, netip.AddrPortFrom(lab.Address4(1), 7946)) {
+	if s.connects(t, netip.AddrPortFrom(viplab.Address4(1), 7946)) {
 		t.Error("the port of the gossip is open to everybody")
 	}
 }
@@ -270,7 +270,7 @@ func onASingleHost(t *testing.T, s *site) {
 	lines := a.doctor(t, "fail a firewall of this host drops…IPv4", "fail a firewall of this host drops…IPv6", "ok not tried: …Make sure that TCP port 80 can pass")
 	a.follow(t, lines, "fail ")
 	for _, service := range s.services {
-		netns.Eventually(t, lab.WaitTimeout, "the service is back", func() bool { return s.connects(t, service.Address) })
+		netns.Eventually(t, viplab.WaitTimeout, "the service is back", func() bool { return s.connects(t, service.Address) })
 	}
 	a.doctor(t, "ok no forward chain")
 
@@ -289,18 +289,18 @@ func onASingleHost(t *testing.T, s *site) {
 func notTried(t *testing.T, s *site) {
 	a, b := s.hosts[0], s.hosts[1]
 	service := func(port uint16, pods ...int) forward.Service {
-		return lab.Service(model.TCP, lab.Address4(120), port, pods...)
+		return viplab.Service(model.TCP, viplab.Address4(120), port, pods...)
 	}
 	restricted, empty, dead, deaf, onlyAtA := service(1, 50), service(2), service(3, 50), service(4), service(5, 50)
-	restricted.Restricted, restricted.Sources = true, []netip.Prefix{netip.PrefixFrom(lab.Address4(200), 32)}
-	dead.Peers[0].Address = netip.AddrPortFrom(lab.Address4(50), 9)
+	restricted.Restricted, restricted.Sources = true, []netip.Prefix{netip.PrefixFrom(viplab.Address4(200), 32)}
+	dead.Peers[0].Address = netip.AddrPortFrom(viplab.Address4(50), 9)
 	deaf.Local = true
 	all := append(s.services, restricted, empty, dead, deaf)
 	for port := range uint16(100) { // more than one question holds
-		all = append(all, lab.Service(model.TCP, lab.Address6(120), 10000+port, 50))
+		all = append(all, viplab.Service(model.TCP, viplab.Address6(120), 10000+port, 50))
 	}
-	a.Daemon(t).Set(t.Context(), lab.Desire(append(all, onlyAtA)...))
-	b.Daemon(t).Set(t.Context(), lab.Desire(all...))
+	a.Daemon(t).Set(t.Context(), viplab.Desire(append(all, onlyAtA)...))
+	b.Daemon(t).Set(t.Context(), viplab.Desire(all...))
 	a.doctor(t, "ok b has connected to a at … and 104 more", "ok not tried from b: 192.0.2.120:1: it is outside the source ranges",
 		"ok not tried from b: 192.0.2.120:2: …lack of pods", "ok not tried from b: 192.0.2.120:5: it does not know the port",
 		"fail b cannot connect to 192.0.2.120:3 (refused)…the pods do not accept it… -> headgate explain tcp://192.0.2.120:3",

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"headgate/sync/stream/relay"
-	"headgate/test/netns"
-	"headgate/test/product"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 	"headgate/vip/nat"
 )
 

@@ -17,8 +17,8 @@ import (
 	"headgate/sync/answers/overview"
 	"headgate/sync/api/admin"
 	"headgate/sync/telemetry/traffic"
-	"headgate/test/hosts"
-	"headgate/test/product"
+	"headgate/test/kit/hosts"
+	"headgate/test/kit/product"
 )
 
 func TestThreeHosts(t *testing.T) {

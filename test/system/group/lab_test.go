@@ -16,9 +16,9 @@ import (
 	"testing"
 
 	"headgate/sync/api/admin"
-	"headgate/test/hosts"
-	"headgate/test/needs"
-	"headgate/test/product"
+	"headgate/test/kit/hosts"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/product"
 )
 
 func TestMain(m *testing.M) {

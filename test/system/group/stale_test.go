@@ -8,8 +8,8 @@ import (
 
 	"headgate/sync/api/admin"
 	"headgate/sync/api/vipclient"
-	"headgate/test/hosts"
-	"headgate/test/product"
+	"headgate/test/kit/hosts"
+	"headgate/test/kit/product"
 	"headgate/vip/grade"
 )
 

@@ -14,10 +14,10 @@ import (
 	"strings"
 	"time"
 
-	"headgate/test/acmesh"
-	"headgate/test/cluster/harness"
-	"headgate/test/pebble"
-	"headgate/test/product"
+	"headgate/test/kit/acmesh"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/pebble"
+	"headgate/test/kit/product"
 )
 
 // fixtures start the servers that a page expects the reader to have. Prerequisites that a shell can provide are in testdata/before.
@@ -165,7 +165,7 @@ func (h *host) startGRPCServer() {
 
 func (h *host) startClusterWithGatewayAPI() {
 	h.startCluster()
-	h.cluster.InstallGatewayAPI(h.t, harness.Standard)
+	h.cluster.InstallGatewayAPI(h.t, apiserver.Standard)
 }
 
 // checkHTTP3Support leaves out the last step for a proxy such as the nginx of Debian 12. testdata/after then checks the fallback.

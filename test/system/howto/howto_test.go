@@ -12,15 +12,15 @@ import (
 	"syscall"
 	"testing"
 
-	"headgate/test/acmesh"
-	"headgate/test/cluster/harness"
-	"headgate/test/needs"
-	"headgate/test/netns"
-	"headgate/test/product"
+	"headgate/test/kit/acmesh"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 )
 
 const (
-	pagesDir = "../../docs/howto/"
+	pagesDir = "../../../docs/howto/"
 	// scratchVariable is set by testdata/isolate.sh. It names a folder that disappears with the namespaces of one page.
 	scratchVariable = "HOWTO_SCRATCH"
 )
@@ -39,7 +39,7 @@ func TestMain(m *testing.M) {
 		runWhoamiPod()
 	}
 	acmesh.Download()
-	harness.Main(m, product.Headgate, "testprovider")
+	apiserver.Main(m, product.Headgate, "testprovider")
 }
 
 // TestPages follows the quick start, and every guide in docs/howto.
@@ -84,7 +84,7 @@ func TestPages(t *testing.T) {
 // rerunIsolated runs one subtest again in new namespaces. There a page can use port 443 and /etc/headgate without
 // touching this machine, and every process ends with the test.
 func rerunIsolated(t *testing.T, name string) {
-	product.LookAt(t, "docs/howto", "docs/start", "test/howto/testdata")
+	product.LookAt(t, "docs/howto", "docs/start", "test/system/howto/testdata")
 	self, err := os.Executable()
 	product.Must(t, err)
 	cmd := exec.CommandContext(t.Context(), "unshare", "--net", "--mount", "--uts", "--pid", "--mount-proc", "--kill-child",

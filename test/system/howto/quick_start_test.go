@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/cluster/harness"
-	"headgate/test/markdown"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/markdown"
+	"headgate/test/kit/product"
 )
 
 const quickStart = "quick-start"
@@ -15,7 +15,7 @@ const quickStart = "quick-start"
 // quickStartCommands returns the lines of the page's only code block, without comments.
 func quickStartCommands(t *testing.T) []string {
 	t.Helper()
-	blocks, _ := markdown.Split(product.Read(t, "../../docs/start/quick-start.md"))
+	blocks, _ := markdown.Split(product.Read(t, "../../../docs/start/quick-start.md"))
 	if len(blocks) != 1 {
 		t.Fatalf("the quick start has %d code blocks, want one", len(blocks))
 	}
@@ -45,7 +45,7 @@ func followQuickStart(t *testing.T) {
 			t.Logf("the state of the hosts:\n%s", output)
 		}
 	}()
-	h.cluster = harness.Start(t)
+	h.cluster = apiserver.Start(t)
 	h.save(".kube/config", product.Read(t, h.cluster.KubeconfigPath))
 	listener, err := net.Listen("tcp", "192.0.2.11:6443")
 	product.Must(t, err)

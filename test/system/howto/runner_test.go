@@ -11,9 +11,9 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"headgate/test/cluster/harness"
-	"headgate/test/netns"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 )
 
 // host is the edge host on which a reader follows one page.
@@ -25,7 +25,7 @@ type host struct {
 	env      []string
 	// outside is all other machines: the router, nodes, identity providers and old gateways.
 	outside *netns.Namespace
-	cluster *harness.Cluster
+	cluster *apiserver.Cluster
 	// configured is true if the page expects headgate to be running already.
 	configured bool
 	// unsupported is the anchor of a section that the proxy under test cannot run.
@@ -100,7 +100,7 @@ func (h *host) provide(links []string) {
 			h.mustRun(`source "$TESTDATA/first-cluster.sh"`)
 			h.configured = true
 		case file == "../start/first-gateway.md":
-			h.cluster.InstallGatewayAPI(h.t, harness.Standard)
+			h.cluster.InstallGatewayAPI(h.t, apiserver.Standard)
 			h.mustRun(`source "$TESTDATA/first-gateway.sh"`)
 		case !strings.Contains(file, "/"):
 			h.provideHowTo(readPage(h.t, file), section)
@@ -125,7 +125,7 @@ func (h *host) startCluster() {
 	self, err := os.Executable()
 	product.Must(h.t, err)
 	product.Must(h.t, os.Symlink(self, h.scratch+"/whoami"))
-	h.cluster = harness.Start(h.t, harness.WithImage("traefik/whoami:*", h.scratch+"/whoami"))
+	h.cluster = apiserver.Start(h.t, apiserver.WithImage("traefik/whoami:*", h.scratch+"/whoami"))
 	h.save(".kube/config", product.Read(h.t, h.cluster.KubeconfigPath))
 	h.cluster.Apply(h.t, product.Read(h.t, "testdata/account.yaml"))
 	h.save("headgate.kubeconfig", product.Read(h.t, h.cluster.ServiceAccountKubeconfig(h.t, "headgate-system", "headgate")))

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // browser keeps cookies, and follows no redirect by itself.

@@ -19,9 +19,9 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/needs"
-	"headgate/test/netns"
-	"headgate/test/product"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 )
 
 func TestMain(m *testing.M) {
@@ -34,7 +34,7 @@ const (
 	// The browser, the provider and the backend are on one machine.
 	backendAddress = "192.0.2.200:7000"
 	issuer         = "https://192.0.2.200:9443"
-	clientSecret   = "a secret+of the:client/with 40% of length" // as in test/testprovider
+	clientSecret   = "a secret+of the:client/with 40% of length" // as in test/programs/testprovider
 	wiki           = "https://wiki.example.com"
 	callback       = "/.headgate/callback"
 	logout         = "/.headgate/logout"
@@ -48,12 +48,12 @@ type lab struct {
 // seen is what the backend answers.
 type seen struct{ Target, User, Cookie, Edge string }
 
-// counts are those of test/testprovider.
+// counts are those of test/programs/testprovider.
 type counts struct{ Logins, Refreshes, Reuses, Revocations, Logouts int }
 
 func newLab(t *testing.T) *lab {
 	netns.Require(t)
-	product.LookAt(t, "test/testprovider")
+	product.LookAt(t, "test/programs/testprovider")
 	lan, l := netns.NewLAN(t), &lab{client: netns.New(t)}
 	l.client.Sysctl(t, "net/ipv6/conf/default/disable_ipv6", "1") // Chromium cancels its requests whenever an address appears
 	lan.Join(t, l.client, "eth0", netip.MustParsePrefix("192.0.2.200/24"))
@@ -124,7 +124,7 @@ func (l *lab) startBackend(t *testing.T) {
 
 // startProvider returns its certificate.
 func (l *lab) startProvider(t *testing.T) string {
-	cmd := exec.Command("../../bin/testprovider", strings.TrimPrefix(issuer, "https://"), wiki+callback, "https://shop.example.com"+callback,
+	cmd := exec.Command("../../../bin/testprovider", strings.TrimPrefix(issuer, "https://"), wiki+callback, "https://shop.example.com"+callback,
 		"http://wiki.example.com"+callback, "http://shop.example.com"+callback, "http://wrong.example.com"+callback, "http://a.teams.example.com"+callback)
 	var log product.Log
 	cmd.Stderr = &log

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/needs"
-	"headgate/test/product"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/product"
 )
 
 const (
@@ -268,14 +268,14 @@ func (l *lab) balanced(t *testing.T) {
 // chromium leaves the VIP on the second host.
 func (l *lab) chromium(t *testing.T) {
 	product.LookAt(t, "web/tests", "web/playwright.config.ts", "web/package-lock.json")
-	needs.OrSkip(t, needs.File("../../web/node_modules", "make deps"), needs.Programs("chromium"))
+	needs.OrSkip(t, needs.File("../../../web/node_modules", "make deps"), needs.Programs("chromium"))
 	l.listen(t, "127.0.0.1:7001", func(w http.ResponseWriter, _ *http.Request) {
 		if err := l.retireFirst(); err != nil {
 			http.Error(w, fmt.Sprint(err), http.StatusInternalServerError)
 		}
 	})
 	cmd := exec.Command("node_modules/.bin/playwright", "test", "--project=login", "--output", t.TempDir())
-	cmd.Dir, cmd.Stdout, cmd.Stderr = "../../web", t.Output(), t.Output()
+	cmd.Dir, cmd.Stdout, cmd.Stderr = "../../../web", t.Output(), t.Output()
 	product.Must(t, l.client.Start(cmd))
 	product.Must(t, cmd.Wait())
 }

@@ -16,8 +16,8 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/needs"
-	"headgate/test/product"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/product"
 )
 
 // npmLab is one gateway on loopback, with a login at npm's oidc-provider (web/tests/oidc-provider.mjs).
@@ -55,7 +55,7 @@ spec:
 
 func newNPMLab(t *testing.T) *npmLab {
 	product.LookAt(t, "web/tests", "web/package-lock.json")
-	needs.OrSkip(t, needs.File("../../web/node_modules/oidc-provider", "make deps"), needs.Programs("node"))
+	needs.OrSkip(t, needs.File("../../../web/node_modules/oidc-provider", "make deps"), needs.Programs("node"))
 	l := &npmLab{gateway: product.NewGateway(t, ""), issuer: "https://" + product.FreeAddress(t)}
 	ca := l.startProvider(t)
 	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -87,7 +87,7 @@ func (l *npmLab) startProvider(t *testing.T) []byte {
 	product.Must(t, os.WriteFile(dir+"/tls.crt", ca, 0o600))
 	product.Must(t, os.WriteFile(dir+"/tls.key", product.PEM("PRIVATE KEY", key), 0o600))
 
-	cmd := exec.Command("node", "../../web/tests/oidc-provider.mjs", l.issuer, dir+"/tls.crt", dir+"/tls.key",
+	cmd := exec.Command("node", "../../../web/tests/oidc-provider.mjs", l.issuer, dir+"/tls.crt", dir+"/tls.key",
 		fmt.Sprintf(npmClients, clientSecret))
 	var log product.Log
 	cmd.Stdout, cmd.Stderr = &log, &log

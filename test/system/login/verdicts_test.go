@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 // refusedUser: a user whom allow refuses learns which account is signed in, and the administrator learns why.

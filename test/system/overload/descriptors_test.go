@@ -17,9 +17,9 @@ import (
 
 	"headgate/sync/api/admin"
 	"headgate/sync/nginx/luapush"
-	"headgate/test/needs"
-	"headgate/test/overload/flood"
-	"headgate/test/product"
+	"headgate/test/kit/flood"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/product"
 )
 
 // The worker has fewer file descriptors than proxy.workerConnections needs. The protection must start before they run out.

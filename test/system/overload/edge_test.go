@@ -10,9 +10,9 @@ import (
 	"os"
 	"testing"
 
-	"headgate/test/needs"
-	"headgate/test/overload/flood"
-	"headgate/test/product"
+	"headgate/test/kit/flood"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/product"
 )
 
 func TestMain(m *testing.M) {

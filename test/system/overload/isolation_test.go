@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"headgate/test/overload/flood"
-	"headgate/test/product"
+	"headgate/test/kit/flood"
+	"headgate/test/kit/product"
 )
 
 func TestHungService(t *testing.T) {

@@ -13,9 +13,9 @@ import (
 
 	"headgate/sync/api/admin"
 	"headgate/sync/nginx/luapush"
-	"headgate/test/hosts"
-	"headgate/test/overload/flood"
-	"headgate/test/product"
+	"headgate/test/kit/flood"
+	"headgate/test/kit/hosts"
+	"headgate/test/kit/product"
 )
 
 func TestFullHostKeepsItsVIP(t *testing.T) {

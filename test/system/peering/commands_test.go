@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
-	"headgate/test/needs"
-	"headgate/test/product"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/product"
+	"headgate/test/kit/viplab"
 )
 
 var binary string
@@ -18,7 +18,7 @@ func TestMain(m *testing.M) {
 
 func TestStatusAndDoctor(t *testing.T) {
 	t.Parallel()
-	l := lab.New(t, lab.Config{Binary: binary, Hosts: []string{"edge1"}, VIPs: []lab.VIP{{Name: "web", Addresses: []string{vip4.String()}}}, Router: lab.BIRD})
+	l := viplab.New(t, viplab.Config{Binary: binary, Hosts: []string{"edge1"}, VIPs: []viplab.VIP{{Name: "web", Addresses: []string{vip4.String()}}}, Router: viplab.BIRD})
 	says := func(want string, command ...string) {
 		t.Helper()
 		out := ""

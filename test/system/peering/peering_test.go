@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"headgate/gateway/peering"
-	"headgate/test/netns"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/viplab"
 	"headgate/vip/bgp"
 )
 
@@ -34,30 +34,30 @@ var (
 // host is a speaker on a link of its own to the router.
 type host struct {
 	*bgp.Speaker
-	lab.Subnet
+	viplab.Subnet
 	namespace *netns.Namespace
-	router    *lab.Router
+	router    *viplab.Router
 	peer      peering.Peer
 	announces peering.Advertisement
 	stop      func()
 }
 
-func withEachRouter(t *testing.T, test func(*testing.T, *lab.Router, lab.Software)) {
+func withEachRouter(t *testing.T, test func(*testing.T, *viplab.Router, viplab.Software)) {
 	t.Parallel()
-	for _, software := range []lab.Software{lab.FRR, lab.BIRD} {
+	for _, software := range []viplab.Software{viplab.FRR, viplab.BIRD} {
 		t.Run(string(software), func(t *testing.T) {
 			t.Parallel()
-			test(t, lab.NewRouter(t, software), software)
+			test(t, viplab.NewRouter(t, software), software)
 		})
 	}
 }
 
 // attach connects a host, and adds it to the router's neighbors. change may alter the settings of both.
-func attach(t *testing.T, r *lab.Router, change func(*host, *lab.Neighbor)) *host {
+func attach(t *testing.T, r *viplab.Router, change func(*host, *viplab.Neighbor)) *host {
 	h := &host{namespace: netns.New(t), router: r, announces: peering.Advertisement{Ranges: everything, From: peering.All}}
 	h.Subnet = r.Connect(t, h.namespace, len(r.Neighbors)+1)
-	h.peer = peering.Peer{Name: "router", Address: netip.AddrPortFrom(h.Router4, 179), ASN: lab.RouterASN, LocalASN: lab.HostASN, HoldTime: 10 * time.Minute}
-	neighbor := lab.Neighbor{Address: h.Host4, ASN: lab.HostASN}
+	h.peer = peering.Peer{Name: "router", Address: netip.AddrPortFrom(h.Router4, 179), ASN: viplab.RouterASN, LocalASN: viplab.HostASN, HoldTime: 10 * time.Minute}
+	neighbor := viplab.Neighbor{Address: h.Host4, ASN: viplab.HostASN}
 	if change != nil {
 		change(h, &neighbor)
 	}
@@ -92,7 +92,7 @@ func (h *host) until(t *testing.T, what string, holds func() bool) {
 
 func until(t *testing.T, what string, state func() string, holds func() bool) {
 	t.Helper()
-	deadline := time.Now().Add(2 * lab.WaitTimeout)
+	deadline := time.Now().Add(2 * viplab.WaitTimeout)
 	for pause := 5 * time.Millisecond; !holds(); pause = min(2*pause, 200*time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("%s: not so: %s", what, state())

@@ -14,18 +14,18 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"headgate/gateway/peering"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/viplab"
 	"headgate/vip/bgp"
 )
 
 // One host speaks IPv4 with a password, the other IPv6 with one; both announce both families.
 func TestFlapsAndRestarts(t *testing.T) {
-	withEachRouter(t, func(t *testing.T, r *lab.Router, _ lab.Software) {
-		a := attach(t, r, func(h *host, n *lab.Neighbor) {
+	withEachRouter(t, func(t *testing.T, r *viplab.Router, _ viplab.Software) {
+		a := attach(t, r, func(h *host, n *viplab.Neighbor) {
 			h.peer.PasswordFile, n.Password = passwordFile(t, "sesame"), "sesame"
 			h.peer.BFD, n.BFD = patientBFD, true
 		})
-		b := attach(t, r, func(h *host, n *lab.Neighbor) {
+		b := attach(t, r, func(h *host, n *viplab.Neighbor) {
 			h.peer.Address, n.Address = netip.AddrPortFrom(h.Router6, 179), h.Host6
 			h.peer.Password, n.Password = "other", "other"
 			h.peer.BFD, n.BFD = patientBFD, true
@@ -73,7 +73,7 @@ func TestFlapsAndRestarts(t *testing.T) {
 }
 
 // deletions watches the router's kernel. The function that it returns ends that, and lists the destinations of the routes that were deleted.
-func deletions(t *testing.T, r *lab.Router) func() []netip.Addr {
+func deletions(t *testing.T, r *viplab.Router) func() []netip.Addr {
 	updates, done := make(chan netlink.RouteUpdate), make(chan struct{})
 	if err := r.Namespace.Do(func() error { return netlink.RouteSubscribe(updates, done) }); err != nil {
 		t.Fatal(err)
@@ -96,21 +96,21 @@ func deletions(t *testing.T, r *lab.Router) func() []netip.Addr {
 }
 
 func TestAttributesAndManyAddresses(t *testing.T) {
-	withEachRouter(t, func(t *testing.T, r *lab.Router, software lab.Software) {
+	withEachRouter(t, func(t *testing.T, r *viplab.Router, software viplab.Software) {
 		attributes := peering.Attributes{
 			Communities: []peering.Community{"64512:100", "4200000000:1:2"}, LocalPref: new(uint32(250)), MED: new(uint32(7)), Prepend: 2,
 		}
-		external := attach(t, r, func(h *host, n *lab.Neighbor) {
+		external := attach(t, r, func(h *host, n *viplab.Neighbor) {
 			h.peer.LocalASN, n.ASN, h.announces.Attributes = 4200000000, 4200000000, attributes
 		})
-		internal := attach(t, r, func(h *host, n *lab.Neighbor) {
-			h.peer.LocalASN, n.ASN, h.announces.Attributes, h.announces.Length4 = lab.RouterASN, lab.RouterASN, attributes, 24
+		internal := attach(t, r, func(h *host, n *viplab.Neighbor) {
+			h.peer.LocalASN, n.ASN, h.announces.Attributes, h.announces.Length4 = viplab.RouterASN, viplab.RouterASN, attributes, 24
 		})
 		r.Start(t)
 		external.start(t, both...)
 		internal.start(t, vip4)
 		path, rest, preference := "4200000000 4200000000 4200000000", []string{"64512:100", "4200000000:1:2", "metric 7"}, "localpref 250"
-		if software == lab.BIRD {
+		if software == viplab.BIRD {
 			rest, preference = []string{"(64512,100)", "(4200000000, 1, 2)", "med: 7"}, "local_pref: 250"
 		}
 		external.shows(t, "198.51.100.1/32", append(rest, path)...)
@@ -125,7 +125,7 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 		plan.Peers = append(plan.Peers, external.peer)
 		plan.Peers[1].Name, plan.Peers[1].Address = "second", netip.AddrPortFrom(external.Router6, 1179)
 		external.Configure(plan)
-		external.shows(t, "198.51.100.1/32", map[lab.Software]string{lab.FRR: "64512:200", lab.BIRD: "(64512,200)"}[software])
+		external.shows(t, "198.51.100.1/32", map[viplab.Software]string{viplab.FRR: "64512:200", viplab.BIRD: "(64512,200)"}[software])
 
 		var many []netip.Addr
 		for a, b := vip4, vip6; len(many) < 1000; a, b = a.Next(), b.Next() {
@@ -145,7 +145,7 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 }
 
 func TestFaultsAreToldApart(t *testing.T) {
-	withEachRouter(t, func(t *testing.T, r *lab.Router, _ lab.Software) {
+	withEachRouter(t, func(t *testing.T, r *viplab.Router, _ viplab.Software) {
 		wrong, open := passwordFile(t, "hidden"), passwordFile(t, "hidden")
 		if err := os.Chmod(open, 0o644); err != nil {
 			t.Fatal(err)
@@ -153,31 +153,31 @@ func TestFaultsAreToldApart(t *testing.T) {
 		cases := []struct {
 			fault  peering.Fault
 			says   string
-			change func(*host, *lab.Neighbor)
+			change func(*host, *viplab.Neighbor)
 			host   *host
 		}{
-			{fault: peering.WrongPassword, says: "compare the passwords", change: func(h *host, n *lab.Neighbor) { h.peer.PasswordFile, n.Password = wrong, "sesame" }},
-			{fault: peering.WrongPassword, says: "only without a password", change: func(h *host, _ *lab.Neighbor) { h.peer.Password = "hidden" }},
-			{fault: peering.NoAnswer, says: "write passwordFile", change: func(_ *host, n *lab.Neighbor) { n.Password = "sesame" }},
-			{fault: peering.WrongPeerASN, says: "write asn: 64500", change: func(h *host, _ *lab.Neighbor) { h.peer.ASN++ }},
-			{fault: peering.WrongLocalASN, says: "ASN 64513", change: func(h *host, _ *lab.Neighbor) { h.peer.LocalASN++ }},
-			{fault: peering.PortClosed, change: func(h *host, _ *lab.Neighbor) { h.peer.Address = netip.AddrPortFrom(h.Router4, 1179) }},
-			{fault: peering.PortClosed, change: func(h *host, _ *lab.Neighbor) {
+			{fault: peering.WrongPassword, says: "compare the passwords", change: func(h *host, n *viplab.Neighbor) { h.peer.PasswordFile, n.Password = wrong, "sesame" }},
+			{fault: peering.WrongPassword, says: "only without a password", change: func(h *host, _ *viplab.Neighbor) { h.peer.Password = "hidden" }},
+			{fault: peering.NoAnswer, says: "write passwordFile", change: func(_ *host, n *viplab.Neighbor) { n.Password = "sesame" }},
+			{fault: peering.WrongPeerASN, says: "write asn: 64500", change: func(h *host, _ *viplab.Neighbor) { h.peer.ASN++ }},
+			{fault: peering.WrongLocalASN, says: "ASN 64513", change: func(h *host, _ *viplab.Neighbor) { h.peer.LocalASN++ }},
+			{fault: peering.PortClosed, change: func(h *host, _ *viplab.Neighbor) { h.peer.Address = netip.AddrPortFrom(h.Router4, 1179) }},
+			{fault: peering.PortClosed, change: func(h *host, _ *viplab.Neighbor) {
 				h.peer.Address, h.peer.Password = netip.AddrPortFrom(h.Router4, 1179), "hidden"
 			}},
-			{fault: peering.Rejected, says: "as a neighbor", change: func(_ *host, n *lab.Neighbor) { n.Address = n.Address.Next() }},
-			{fault: peering.Unreachable, change: func(h *host, _ *lab.Neighbor) { h.peer.Address = netip.AddrPortFrom(h.Host4.Next(), 179) }},
-			{fault: peering.Unreachable, says: "multihop: true", change: func(h *host, _ *lab.Neighbor) {
+			{fault: peering.Rejected, says: "as a neighbor", change: func(_ *host, n *viplab.Neighbor) { n.Address = n.Address.Next() }},
+			{fault: peering.Unreachable, change: func(h *host, _ *viplab.Neighbor) { h.peer.Address = netip.AddrPortFrom(h.Host4.Next(), 179) }},
+			{fault: peering.Unreachable, says: "multihop: true", change: func(h *host, _ *viplab.Neighbor) {
 				h.RouteThrough(t, h.namespace)
-				h.peer.Address = netip.AddrPortFrom(lab.SubnetOf(1).Router4, 179)
+				h.peer.Address = netip.AddrPortFrom(viplab.SubnetOf(1).Router4, 179)
 			}},
-			{fault: peering.LocalError, says: "0640", change: func(h *host, _ *lab.Neighbor) { h.peer.PasswordFile = open }},
+			{fault: peering.LocalError, says: "0640", change: func(h *host, _ *viplab.Neighbor) { h.peer.PasswordFile = open }},
 		}
 		for i := range cases {
 			cases[i].host = attach(t, r, cases[i].change)
 		}
 		// Neither router knows TCP-AO, and few kernels do. In no case may the session come up unsigned.
-		ao := attach(t, r, func(h *host, _ *lab.Neighbor) {
+		ao := attach(t, r, func(h *host, _ *viplab.Neighbor) {
 			h.peer.Password, h.peer.AO = "hidden", peering.AO{Algorithm: peering.HMACSHA1}
 		})
 		r.Start(t)
@@ -202,17 +202,17 @@ func TestFaultsAreToldApart(t *testing.T) {
 
 // The hold time is ten minutes, so only BFD can take the routes away.
 func TestBFDFindsDeadHosts(t *testing.T) {
-	withEachRouter(t, func(t *testing.T, r *lab.Router, software lab.Software) {
+	withEachRouter(t, func(t *testing.T, r *viplab.Router, software viplab.Software) {
 		standard := peering.BFD{Transmit: peering.DefaultBFDInterval, Receive: peering.DefaultBFDInterval, Multiplier: peering.DefaultBFDMultiplier}
-		near := attach(t, r, func(h *host, n *lab.Neighbor) { h.peer.BFD, n.BFD = standard, true })
-		far := attach(t, r, func(h *host, n *lab.Neighbor) {
+		near := attach(t, r, func(h *host, n *viplab.Neighbor) { h.peer.BFD, n.BFD = standard, true })
+		far := attach(t, r, func(h *host, n *viplab.Neighbor) {
 			h.RouteThrough(t, h.namespace)
 			h.peer.Address, h.peer.Multihop, h.peer.BFD = netip.AddrPortFrom(near.Router4, 179), true, standard
 			n.Multihop, n.BFD = near.Router4, true
 		})
 		// A routing daemon on the host itself has the ports of BGP and BFD.
-		local := lab.RouterIn(t, software, near.namespace)
-		local.Neighbors = []lab.Neighbor{{Address: near.Host4.Next(), ASN: lab.HostASN, BFD: true}}
+		local := viplab.RouterIn(t, software, near.namespace)
+		local.Neighbors = []viplab.Neighbor{{Address: near.Host4.Next(), ASN: viplab.HostASN, BFD: true}}
 		local.Start(t)
 		r.Start(t)
 		near.start(t, vip4)
@@ -234,8 +234,8 @@ func TestBFDFindsDeadHosts(t *testing.T) {
 }
 
 func TestGracefulRestart(t *testing.T) {
-	withEachRouter(t, func(t *testing.T, r *lab.Router, _ lab.Software) {
-		h := attach(t, r, func(h *host, n *lab.Neighbor) {
+	withEachRouter(t, func(t *testing.T, r *viplab.Router, _ viplab.Software) {
+		h := attach(t, r, func(h *host, n *viplab.Neighbor) {
 			h.peer.GracefulRestart, h.peer.BFD, n.BFD = 2*time.Minute, patientBFD, true
 		})
 		r.Start(t)
@@ -258,11 +258,11 @@ func TestGracefulRestart(t *testing.T) {
 
 func TestHostWithoutIPv4AnnouncesIPv4(t *testing.T) {
 	t.Parallel()
-	r := lab.NewRouter(t, lab.BIRD)
-	h := attach(t, r, func(h *host, n *lab.Neighbor) {
+	r := viplab.NewRouter(t, viplab.BIRD)
+	h := attach(t, r, func(h *host, n *viplab.Neighbor) {
 		h.peer.Address, n.Address = netip.AddrPortFrom(h.Router6, 179), h.Host6
 	})
-	h.namespace.RemoveAddress(t, lab.Interface, netip.PrefixFrom(h.Host4, 24))
+	h.namespace.RemoveAddress(t, viplab.Interface, netip.PrefixFrom(h.Host4, 24))
 	r.Start(t)
 	h.start(t, vip4)
 	h.routed(t, vip4, h.Host6)
@@ -272,12 +272,12 @@ func TestHostWithoutIPv4AnnouncesIPv4(t *testing.T) {
 
 // The host has two sessions. BFD fails on one, while its TCP still passes.
 func TestRouterWithFailedBFDGetsRoutesOnlyAsLastResort(t *testing.T) {
-	withEachRouter(t, func(t *testing.T, r *lab.Router, _ lab.Software) {
-		h := attach(t, r, func(h *host, n *lab.Neighbor) {
+	withEachRouter(t, func(t *testing.T, r *viplab.Router, _ viplab.Software) {
+		h := attach(t, r, func(h *host, n *viplab.Neighbor) {
 			h.peer.BFD = peering.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 10}
 			n.BFD = true
 		})
-		r.Neighbors = append(r.Neighbors, lab.Neighbor{Address: h.Host6, ASN: lab.HostASN})
+		r.Neighbors = append(r.Neighbors, viplab.Neighbor{Address: h.Host6, ASN: viplab.HostASN})
 		firewall := func(command string) {
 			if out, err := r.Namespace.Shell("nft '" + command + "'"); err != nil {
 				t.Fatal(err, out)
@@ -312,11 +312,11 @@ func TestRouterWithFailedBFDGetsRoutesOnlyAsLastResort(t *testing.T) {
 
 func TestOpenBGPDTakesBothFamiliesAndNamesItsHoldTime(t *testing.T) {
 	t.Parallel()
-	r := lab.NewRouter(t, lab.OpenBGPD)
-	good := attach(t, r, func(h *host, _ *lab.Neighbor) {
+	r := viplab.NewRouter(t, viplab.OpenBGPD)
+	good := attach(t, r, func(h *host, _ *viplab.Neighbor) {
 		h.announces.Communities = []peering.Community{"64512:100", "64512:1:2"}
 	})
-	hasty := attach(t, r, func(h *host, n *lab.Neighbor) {
+	hasty := attach(t, r, func(h *host, n *viplab.Neighbor) {
 		h.peer.HoldTime = 9 * time.Second
 		n.Settings = []string{"holdtime min 20"}
 	})
@@ -332,9 +332,9 @@ func TestOpenBGPDTakesBothFamiliesAndNamesItsHoldTime(t *testing.T) {
 
 func TestOptionsOfFRR(t *testing.T) {
 	t.Parallel()
-	r := lab.NewRouter(t, lab.FRR)
-	extended := attach(t, r, func(_ *host, n *lab.Neighbor) { n.Settings = []string{"extended-optional-parameters"} })
-	limited := attach(t, r, func(_ *host, n *lab.Neighbor) { n.Settings = []string{"maximum-prefix 1"} })
+	r := viplab.NewRouter(t, viplab.FRR)
+	extended := attach(t, r, func(_ *host, n *viplab.Neighbor) { n.Settings = []string{"extended-optional-parameters"} })
+	limited := attach(t, r, func(_ *host, n *viplab.Neighbor) { n.Settings = []string{"maximum-prefix 1"} })
 	r.Start(t)
 	extended.start(t, vip4)
 	var tooMany []netip.Addr // FRR 8.4 tolerates one prefix beyond its limit

@@ -1,5 +1,5 @@
 // Package rehash_test runs the kernel side of several hosts behind a router with a static multipath route: the ring of vip/flows, the rules
-// of vip/nat and the copies of vip/flowsync. test/bgp does the same with the whole product and real routers.
+// of vip/nat and the copies of vip/flowsync. test/system/bgp does the same with the whole product and real routers.
 package rehash_test
 
 import (
@@ -17,7 +17,7 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
-	"headgate/test/needs"
+	"headgate/test/kit/needs"
 	"headgate/vip/conntrack"
 	"headgate/vip/flows"
 	"headgate/vip/flowsync"

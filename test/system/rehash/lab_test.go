@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/netns"
-	"headgate/test/product"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 	"headgate/vip/conntrack"
 	"headgate/vip/flows"
 )

@@ -15,8 +15,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/test/netns"
-	"headgate/test/product"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
 	"headgate/vip/conntrack"
 	"headgate/vip/flows"
 )

@@ -7,16 +7,16 @@ import (
 	"time"
 
 	"headgate/sync/api/vipclient"
-	"headgate/test/netns"
-	"headgate/test/seed"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/seed"
+	"headgate/test/kit/viplab"
 )
 
 // lifetime is how long the kernel keeps an address at most after its speaker's last word.
 const lifetime = 2500 * time.Millisecond
 
 // The dead speaker's kernel answers until the address expires; the new owner takes it at once, and clients notice nothing.
-func speakerKilled(t *testing.T, proxy *lab.Proxy) {
+func speakerKilled(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
 	other := e.Other(owner)
@@ -34,18 +34,18 @@ func speakerKilled(t *testing.T, proxy *lab.Proxy) {
 
 // What is under way when the owner's speaker dies goes on at its host, whose proxy lives: connections that are open, and those
 // that are being opened. With systemd a cleanup follows at once, without it the kernel takes the address off later.
-func underWay(t *testing.T, proxy *lab.Proxy) {
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: lab.Web("nopreempt: true")})
+func underWay(t *testing.T, proxy *viplab.Proxy) {
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	e.Start(t)
 	for _, cleanup := range []bool{false, true} {
 		owner := e.Settled(t)
 		other := e.Other(owner)
 		const some = 10
-		for _, ip := range []netip.Addr{lab.Web4(), lab.Web6()} {
+		for _, ip := range []netip.Addr{viplab.Web4(), viplab.Web6()} {
 			time.Sleep(lifetime) // the other host's own second chance is over
-			opened := lab.Open(t, e.Client, ip, some)
-			wall := lab.OpenOnly(t, e.Client)
-			opening := lab.Open(t, e.Client, ip, some)
+			opened := viplab.Open(t, e.Client, ip, some)
+			wall := viplab.OpenOnly(t, e.Client)
+			opening := viplab.Open(t, e.Client, ip, some)
 			wall.Dropped(t)
 			owner.KillVIP(t)
 			if cleanup {
@@ -54,7 +54,7 @@ func underWay(t *testing.T, proxy *lab.Proxy) {
 			e.client(t, other, ip)
 			wall.Open(t)
 			for what, conns := range map[string][]net.Conn{"open": opened, "being opened": opening} {
-				if answered, why := lab.Answered(conns); answered < some {
+				if answered, why := viplab.Answered(conns); answered < some {
 					t.Errorf("of %d connections of %s that were %s %d are answered; cleanup: %t: %s", some, ip, what, answered, cleanup, why)
 				}
 			}
@@ -65,7 +65,7 @@ func underWay(t *testing.T, proxy *lab.Proxy) {
 	}
 }
 
-func everythingKilled(t *testing.T, proxy *lab.Proxy) {
+func everythingKilled(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	for range 2 {
 		owner := e.Settled(t)
@@ -82,8 +82,8 @@ func everythingKilled(t *testing.T, proxy *lab.Proxy) {
 }
 
 // A host that nobody could replace loses nothing by a kill -9, a stop or a cleanup of its speaker.
-func alone(t *testing.T, proxy *lab.Proxy) {
-	e := open(t, proxy, lab.Config{Hosts: []string{"a"}, VIPs: lab.Web("")})
+func alone(t *testing.T, proxy *viplab.Proxy) {
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a"}, VIPs: viplab.Web("")})
 	e.Start(t)
 	e.ask(t)
 	h := e.Hosts[0]
@@ -108,7 +108,7 @@ func alone(t *testing.T, proxy *lab.Proxy) {
 }
 
 // However it is hit, nothing is left behind and there is one owner in the end.
-func killedAtRandom(t *testing.T, proxy *lab.Proxy) {
+func killedAtRandom(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	e.mark(t)
 	const kills = 12
@@ -131,19 +131,19 @@ func killedAtRandom(t *testing.T, proxy *lab.Proxy) {
 // killedAroundMoves kills the preferred host, lets it start again, and kills somebody at any instant of what follows: while
 // the preferred one looks around, takes the VIP back, or has just taken it. One of the two lives at any time, so hardly
 // anybody is refused, and clients know the owner in the end.
-func killedAroundMoves(t *testing.T, proxy *lab.Proxy) {
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: lab.Web("preemptDelay: 300ms")})
+func killedAroundMoves(t *testing.T, proxy *viplab.Proxy) {
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("preemptDelay: 300ms")})
 	e.Hosts[0].Settings = append(e.Hosts[0].Settings, "priority: 150")
 	e.Start(t)
 	// These clients give up before they would send a request again and learn that its connection is gone.
-	e.clients = []*lab.Client{lab.NewClient(t, e.Client, lab.Web4(), 2*time.Millisecond), lab.NewClient(t, e.Client, lab.Web6(), 4*time.Millisecond)}
+	e.clients = []*viplab.Client{viplab.NewClient(t, e.Client, viplab.Web4(), 2*time.Millisecond), viplab.NewClient(t, e.Client, viplab.Web6(), 4*time.Millisecond)}
 	e.served(t)
 	e.mark(t)
 	const rounds = 24
 	random := seed.Rand(t)
 	for range rounds {
 		preferred, other := e.Hosts[0], e.Hosts[1]
-		netns.Eventually(t, lab.WaitTimeout, "the preferred host has the VIP", func() bool {
+		netns.Eventually(t, viplab.WaitTimeout, "the preferred host has the VIP", func() bool {
 			return preferred.Owner() == preferred.Name && other.Owner() == preferred.Name && e.alone(preferred)
 		})
 		preferred.KillVIP(t)
@@ -170,7 +170,7 @@ func killedAroundMoves(t *testing.T, proxy *lab.Proxy) {
 }
 
 // A speaker that hangs loses its addresses by their lifetime, and does not ask for them when it goes on.
-func stoppedAndContinued(t *testing.T, proxy *lab.Proxy) {
+func stoppedAndContinued(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
 	other := e.Other(owner)
@@ -179,7 +179,7 @@ func stoppedAndContinued(t *testing.T, proxy *lab.Proxy) {
 	e.taken(t, other, "the speaker hangs")
 	time.Sleep(7500 * time.Millisecond) // it hangs for 10 s in all
 	if !e.alone(other) {
-		t.Fatalf("meanwhile %v have the VIP", e.kernel.Holders(lab.Web4()))
+		t.Fatalf("meanwhile %v have the VIP", e.kernel.Holders(viplab.Web4()))
 	}
 	owner.ThawVIP(t)
 	e.Settled(t)
@@ -191,13 +191,13 @@ func stoppedAndContinued(t *testing.T, proxy *lab.Proxy) {
 
 // A clock that is set moves nothing, neither on the owner's host nor on another one, and what follows is as ever: nothing that
 // hosts tell each other and no deadline is a wall clock's.
-func clockJumps(t *testing.T, proxy *lab.Proxy) {
+func clockJumps(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
 	other := e.Other(owner)
 	e.mark(t)
 	for _, later := range []time.Duration{time.Hour, -time.Hour, 0} {
-		for _, h := range []*lab.Host{owner, other} {
+		for _, h := range []*viplab.Host{owner, other} {
 			h.SetClock(t, later)
 			time.Sleep(lifetime) // an address that is no longer refreshed has expired
 			e.unnoticed(t, h.Name+"'s clock is set")
@@ -221,7 +221,7 @@ func clockJumps(t *testing.T, proxy *lab.Proxy) {
 	const open = 10
 	for _, later := range []time.Duration{time.Hour, -time.Hour} { // between two hosts whose clocks are apart
 		owner, other = e.Settled(t), e.Other(e.Settled(t))
-		flows := lab.OpenFlows(t, e.Client, lab.Web4(), open)
+		flows := viplab.OpenFlows(t, e.Client, viplab.Web4(), open)
 		other.SetClock(t, later)
 		e.mark(t)
 		owner.Order(t, "move", vipclient.Order{VIP: "web", Host: other.Name})
@@ -242,8 +242,8 @@ func clockJumps(t *testing.T, proxy *lab.Proxy) {
 	e.recovered(t, "the owner dies, and clocks are apart")
 }
 
-func proxyFails(t *testing.T, proxy *lab.Proxy) {
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: lab.Web("nopreempt: true")})
+func proxyFails(t *testing.T, proxy *viplab.Proxy) {
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	for _, h := range e.Hosts {
 		h.Settings = []string{"proxyTimeout: 300ms"}
 	}
@@ -264,6 +264,6 @@ func proxyFails(t *testing.T, proxy *lab.Proxy) {
 	e.recovered(t, "the proxy hangs")
 	e.came(t, "the proxy hangs", 1)
 	other.ThawProxy(t)
-	netns.Eventually(t, lab.WaitTimeout, "it is ready again", func() bool { return other.Status(t).Ready })
+	netns.Eventually(t, viplab.WaitTimeout, "it is ready again", func() bool { return other.Status(t).Ready })
 	e.known(t, owner)
 }

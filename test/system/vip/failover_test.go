@@ -10,41 +10,41 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
-	"headgate/test/netns"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/viplab"
 )
 
 // serviceFailover keeps flows that no hash could find: their clients share a port, their pod is removed, and only the pod talks.
-func serviceFailover(t *testing.T, proxy *lab.Proxy) {
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: lab.Web(""), Pool: true})
+func serviceFailover(t *testing.T, proxy *viplab.Proxy) {
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web(""), Pool: true})
 	a, b, pods := e.Hosts[0], e.Hosts[1], e.NewPods(t, 50, 51, 52)
 	for _, h := range e.Hosts {
 		h.Settings = append(h.Settings, "nopreempt: true", "misses: 20")
 	}
 	for n := range 4 {
-		lab.AddAddresses(t, e.Client, 201+n)
+		viplab.AddAddresses(t, e.Client, 201+n)
 	}
 	e.Start(t)
-	process := lab.Service(model.TCP, pool4, 993)
+	process := viplab.Service(model.TCP, pool4, 993)
 	process.Local = true
 	serve := func(tcp ...int) {
 		all := slices.Concat(everyKind(pool4, pool6, 80, 50, 51), everyKind(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 5000, 50, 51))
 		for i, s := range all {
 			if s.Transport == model.TCP {
-				all[i] = lab.Service(model.TCP, s.Address.Addr(), s.Address.Port(), tcp...)
+				all[i] = viplab.Service(model.TCP, s.Address.Addr(), s.Address.Port(), tcp...)
 			}
 		}
 		e.Serve(t, append(all, process)...)
 	}
-	var flows []*lab.Flow
+	var flows []*viplab.Flow
 	port := uint16(20000)
 	more := func() {
-		for _, s := range slices.Concat(everyKind(pool4, pool6, 80), everyKind(lab.Web4(), lab.Web6(), 5000)) {
+		for _, s := range slices.Concat(everyKind(pool4, pool6, 80), everyKind(viplab.Web4(), viplab.Web6(), 5000)) {
 			port++
 			for n := range 4 {
-				from := lab.Address6(201 + n)
+				from := viplab.Address6(201 + n)
 				if s.Address.Addr().Is4() {
-					from = lab.Address4(201 + n)
+					from = viplab.Address4(201 + n)
 				}
 				flows = append(flows, connect(t, e.Client, netip.AddrPortFrom(from, port), s))
 			}
@@ -52,7 +52,7 @@ func serviceFailover(t *testing.T, proxy *lab.Proxy) {
 	}
 	copied := func() {
 		t.Helper()
-		netns.Eventually(t, lab.WaitTimeout, "both hosts know all flows", func() bool {
+		netns.Eventually(t, viplab.WaitTimeout, "both hosts know all flows", func() bool {
 			return a.Tracks(t, flows)+b.Tracks(t, flows) == 2*len(flows)
 		})
 	}
@@ -71,10 +71,10 @@ func serviceFailover(t *testing.T, proxy *lab.Proxy) {
 	more()
 	serve(52)
 	for _, h := range e.Hosts {
-		(&lab.Pods{Namespace: h.Namespace}).Listen(t, process.Address)
+		(&viplab.Pods{Namespace: h.Namespace}).Listen(t, process.Address)
 	}
-	var sockets []*lab.Flow
-	for _, to := range []*lab.Host{b, a} {
+	var sockets []*viplab.Flow
+	for _, to := range []*viplab.Host{b, a} {
 		copied()
 		sockets = append(sockets, connect(t, e.Client, anyPort, process))
 		e.Gather(t, to)
@@ -87,33 +87,33 @@ func serviceFailover(t *testing.T, proxy *lab.Proxy) {
 	}
 	copied()
 	_ = flows[0].Close()
-	netns.Eventually(t, lab.WaitTimeout, "the copy of a closed connection goes", func() bool { return b.Tracks(t, flows[:1]) == 0 })
+	netns.Eventually(t, viplab.WaitTimeout, "the copy of a closed connection goes", func() bool { return b.Tracks(t, flows[:1]) == 0 })
 	flows = flows[1:]
 
-	e.LAN.Unplug(t, a.Namespace, lab.Interface)
+	e.LAN.Unplug(t, a.Namespace, viplab.Interface)
 	a.KillVIP(t)
 	survive("died")
 	a.Cleanup(t)
 	a.ForgetFlows(t)
-	e.LAN.Plug(t, a.Namespace, lab.Interface)
+	e.LAN.Plug(t, a.Namespace, viplab.Interface)
 	a.StartVIP(t)
 	e.Gather(t, b)
 	copied()
-	netns.Eventually(t, lab.WaitTimeout, "a could take all VIPs", func() bool { return len(a.Status(t).Degraded) == 0 })
+	netns.Eventually(t, viplab.WaitTimeout, "a could take all VIPs", func() bool { return len(a.Status(t).Degraded) == 0 })
 	b.StopVIP(t)
 	survive("stopped")
 }
 
 // serviceThreeHosts loses two owners in turn. The clients were bound to their pod before the other pods came.
-func serviceThreeHosts(t *testing.T, proxy *lab.Proxy) {
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b", "c"}, Pool: true})
+func serviceThreeHosts(t *testing.T, proxy *viplab.Proxy) {
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, Pool: true})
 	pods := e.NewPods(t, 50, 51, 52)
 	for i, h := range e.Hosts {
 		h.Settings = append(h.Settings, "nopreempt: true", "misses: 20", fmt.Sprint("priority: ", 150-i))
 	}
 	const clients = 6
 	for n := range clients {
-		lab.AddAddresses(t, e.Client, 201+n)
+		viplab.AddAddresses(t, e.Client, 201+n)
 	}
 	e.Start(t)
 	var all []forward.Service
@@ -124,12 +124,12 @@ func serviceThreeHosts(t *testing.T, proxy *lab.Proxy) {
 		}
 		e.Serve(t, all...)
 	}
-	var flows []*lab.Flow
+	var flows []*viplab.Flow
 	more := func() {
 		for _, s := range all {
-			address := lab.Address6
+			address := viplab.Address6
 			if s.Address.Addr().Is4() {
-				address = lab.Address4
+				address = viplab.Address4
 			}
 			for n := range clients {
 				f := connect(t, e.Client, netip.AddrPortFrom(address(201+n), uint16(20000+len(flows))), s)
@@ -145,11 +145,11 @@ func serviceThreeHosts(t *testing.T, proxy *lab.Proxy) {
 	serve(50, 51, 52)
 	for i, owner := range e.Hosts[:2] {
 		for _, h := range e.Hosts[i+1:] {
-			netns.Eventually(t, lab.WaitTimeout, h.Name+" knows all flows and bindings", func() bool {
+			netns.Eventually(t, viplab.WaitTimeout, h.Name+" knows all flows and bindings", func() bool {
 				return h.Tracks(t, flows) == len(flows) && strings.Count(shell(t, h.Namespace, "nft list ruleset"), " expires ") == 2*clients*len(all)
 			})
 		}
-		e.LAN.Unplug(t, owner.Namespace, lab.Interface)
+		e.LAN.Unplug(t, owner.Namespace, viplab.Interface)
 		owner.KillVIP(t)
 		pods.Push(owner.Name)
 		for _, f := range flows {
@@ -162,9 +162,9 @@ func serviceThreeHosts(t *testing.T, proxy *lab.Proxy) {
 }
 
 // The hash still leads such a connection to its pod, and it is counted because that may fail.
-func serviceWithoutCopy(t *testing.T, proxy *lab.Proxy) {
+func serviceWithoutCopy(t *testing.T, proxy *viplab.Proxy) {
 	e, h := single(t, proxy)
-	s := lab.Service(model.TCP, pool4, 5000, 50, 51, 52)
+	s := viplab.Service(model.TCP, pool4, 5000, 50, 51, 52)
 	e.Serve(t, s)
 	e.Settled(t)
 	f := connect(t, e.Client, anyPort, s)
@@ -175,5 +175,5 @@ func serviceWithoutCopy(t *testing.T, proxy *lab.Proxy) {
 	if err := f.Ask(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	netns.Eventually(t, lab.WaitTimeout, "the connection is counted", func() bool { return h.Status(t).Services.Uncopied > 0 })
+	netns.Eventually(t, viplab.WaitTimeout, "the connection is counted", func() bool { return h.Status(t).Services.Uncopied > 0 })
 }

@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"headgate/sync/config"
-	"headgate/test/netns"
-	"headgate/test/product"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
+	"headgate/test/kit/viplab"
 	"headgate/vip/floating"
 )
 
@@ -38,32 +38,32 @@ func newMockProvider(t *testing.T, e *edge) *mockProvider {
 func (p *mockProvider) path(name string) string { return filepath.Join(p.dir, name) }
 
 // settings are the keys of vip for a host with the hook.
-func (p *mockProvider) settings(h *lab.Host, timeout string) []string {
+func (p *mockProvider) settings(h *viplab.Host, timeout string) []string {
 	return []string{"proxyTimeout: 10s", fmt.Sprintf("hook: [%q, %s]", p.path("hook"), h.Name), "hookTimeout: " + timeout}
 }
 
 // grant waits for the request of a host, routes the VIPs to it, and lets its hook succeed.
-func (p *mockProvider) grant(t *testing.T, h *lab.Host) {
+func (p *mockProvider) grant(t *testing.T, h *viplab.Host) {
 	t.Helper()
-	netns.Eventually(t, lab.WaitTimeout, "the hook of "+h.Name+" gets both addresses", func() bool {
+	netns.Eventually(t, viplab.WaitTimeout, "the hook of "+h.Name+" gets both addresses", func() bool {
 		request, _ := os.ReadFile(p.path("request-" + h.Name))
-		return string(request) == fmt.Sprintln(h.Name, lab.Web4(), lab.Web6())
+		return string(request) == fmt.Sprintln(h.Name, viplab.Web4(), viplab.Web6())
 	})
 	shell(t, p.Client, fmt.Sprintf("ip route replace %s via %s; ip route replace %s via %s",
-		lab.Web4(), lab.Address4(h.Number), lab.Web6(), lab.Address6(h.Number)))
+		viplab.Web4(), viplab.Address4(h.Number), viplab.Web6(), viplab.Address6(h.Number)))
 	product.Must(t, os.WriteFile(p.path("routed-"+h.Name), nil, 0o600))
 }
 
-func awaitHook(t *testing.T, h *lab.Host, want floating.State) {
+func awaitHook(t *testing.T, h *viplab.Host, want floating.State) {
 	t.Helper()
-	netns.Eventually(t, lab.WaitTimeout, fmt.Sprintf("%s reports the hook as %s", h.Name, want), func() bool {
+	netns.Eventually(t, viplab.WaitTimeout, fmt.Sprintf("%s reports the hook as %s", h.Name, want), func() bool {
 		a, _ := h.Status(t).Assignment("web")
 		return a.State == want
 	})
 }
 
-func floatingIP(t *testing.T, proxy *lab.Proxy) {
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: lab.Web("nopreempt: true")})
+func floatingIP(t *testing.T, proxy *viplab.Proxy) {
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	p := newMockProvider(t, e)
 	// The drain of a runs into its timeout. That of b must not, however slow the machine is.
 	a, b := e.Hosts[0], e.Hosts[1]
@@ -134,7 +134,7 @@ func floatingIP(t *testing.T, proxy *lab.Proxy) {
 	if out, err := b.Command(t, "undrain"); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	netns.Eventually(t, lab.WaitTimeout, "a drains to a member without a hook", func() bool {
+	netns.Eventually(t, viplab.WaitTimeout, "a drains to a member without a hook", func() bool {
 		out, err := a.Command(t, "drain", "--wait", "0s")
 		return err == nil && strings.Contains(out, "b owns web but has no vip.hook")
 	})

@@ -15,16 +15,16 @@ import (
 	"golang.org/x/sys/unix"
 
 	"headgate/sync/api/vipclient"
-	"headgate/test/netns"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/viplab"
 	"headgate/vip/arp"
 	"headgate/vip/ether"
 	"headgate/vip/ndp"
 )
 
 // The newcomer that bears the owner's name must serve nothing, and say why.
-func sameName(t *testing.T, proxy *lab.Proxy) {
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: lab.Web("nopreempt: true")})
+func sameName(t *testing.T, proxy *viplab.Proxy) {
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	a, b := e.Hosts[0], e.Hosts[1]
 	for _, h := range e.Hosts {
 		h.StartProxy(t)
@@ -35,7 +35,7 @@ func sameName(t *testing.T, proxy *lab.Proxy) {
 	e.mark(t)
 	b.GossipName = a.Name
 	b.StartVIP(t)
-	netns.Eventually(t, lab.WaitTimeout, "the newcomer says that the name is taken", func() bool {
+	netns.Eventually(t, viplab.WaitTimeout, "the newcomer says that the name is taken", func() bool {
 		s := b.Status(t)
 		return !s.Ready && strings.Contains(strings.Join(s.Degraded, "\n"), a.Name)
 	})
@@ -48,8 +48,8 @@ func sameName(t *testing.T, proxy *lab.Proxy) {
 }
 
 // A host with another key hears nobody: it must find out on the wire that the VIP is taken, and its status names the key.
-func wrongKey(t *testing.T, proxy *lab.Proxy) {
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: lab.Web("nopreempt: true")})
+func wrongKey(t *testing.T, proxy *viplab.Proxy) {
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	a, b := e.Hosts[0], e.Hosts[1]
 	for _, h := range e.Hosts {
 		h.StartProxy(t)
@@ -61,12 +61,12 @@ func wrongKey(t *testing.T, proxy *lab.Proxy) {
 	b.Key = filepath.Join(b.Dir(), "other.key")
 	e.WriteKey(t, b.Key)
 	b.StartVIP(t)
-	netns.Eventually(t, lab.WaitTimeout, "the host says that its key is another one", func() bool {
+	netns.Eventually(t, viplab.WaitTimeout, "the host says that its key is another one", func() bool {
 		return strings.Contains(strings.Join(b.Status(t).Degraded, "\n"), "key")
 	})
 	time.Sleep(time.Second) // time for a move that must not come
 	e.single(t, "a host has another key", 0)
-	if s := b.Status(t); s.VIPs[0].Occupant != a.Namespace.HardwareAddr(t, lab.Interface).String() {
+	if s := b.Status(t); s.VIPs[0].Occupant != a.Namespace.HardwareAddr(t, viplab.Interface).String() {
 		t.Errorf("occupant %q", s.VIPs[0].Occupant)
 	}
 	b.StopVIP(t)
@@ -75,12 +75,12 @@ func wrongKey(t *testing.T, proxy *lab.Proxy) {
 	e.Settled(t)
 }
 
-func portTaken(t *testing.T, proxy *lab.Proxy) {
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: lab.Web("")})
+func portTaken(t *testing.T, proxy *viplab.Proxy) {
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("")})
 	a := e.Hosts[0]
 	var taken net.Listener
 	err := a.Namespace.Do(func() (err error) {
-		taken, err = net.Listen("tcp", netip.AddrPortFrom(lab.Address4(a.Number), 7946).String())
+		taken, err = net.Listen("tcp", netip.AddrPortFrom(viplab.Address4(a.Number), 7946).String())
 		return err
 	})
 	if err != nil {
@@ -88,11 +88,11 @@ func portTaken(t *testing.T, proxy *lab.Proxy) {
 	}
 	defer func() { _ = taken.Close() }()
 	a.SpawnVIP(t)
-	netns.Eventually(t, lab.WaitTimeout, "the process gives up", func() bool { return !a.Running() })
+	netns.Eventually(t, viplab.WaitTimeout, "the process gives up", func() bool { return !a.Running() })
 	if log := a.Log(); !strings.Contains(log, "7946") || !strings.Contains(log, "in use") {
 		t.Errorf("it says:\n%s", log)
 	}
-	if len(e.kernel.Holders(lab.Web4())) > 0 {
+	if len(e.kernel.Holders(viplab.Web4())) > 0 {
 		t.Error("it took the VIP")
 	}
 }
@@ -111,10 +111,10 @@ func newAttack(t *testing.T, e *edge) *attack {
 	a := &attack{namespace: e.Join(t, attacker)}
 	log := slog.New(slog.DiscardHandler)
 	err := a.namespace.Do(func() (err error) {
-		if a.arp, err = arp.Open(lab.Interface, log); err != nil {
+		if a.arp, err = arp.Open(viplab.Interface, log); err != nil {
 			return err
 		}
-		a.ndp, err = ndp.Open(lab.Interface, log)
+		a.ndp, err = ndp.Open(viplab.Interface, log)
 		return err
 	})
 	if err != nil {
@@ -129,19 +129,19 @@ func newAttack(t *testing.T, e *edge) *attack {
 }
 
 // A forged announcement is reported and answered, and moves nothing.
-func forgedAnnouncements(t *testing.T, proxy *lab.Proxy) {
+func forgedAnnouncements(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
 	a := newAttack(t, e)
-	mac := a.namespace.HardwareAddr(t, lab.Interface)
+	mac := a.namespace.HardwareAddr(t, viplab.Interface)
 	e.mark(t)
 	for range 5 {
-		if err := errors.Join(a.arp.Announce(lab.Web4()), a.ndp.Announce(lab.Web6())); err != nil {
+		if err := errors.Join(a.arp.Announce(viplab.Web4()), a.ndp.Announce(viplab.Web6())); err != nil {
 			t.Fatal(err)
 		}
 		e.known(t, owner)
 	}
-	netns.Eventually(t, lab.WaitTimeout, "the conflict is told with the address of the machine", func() bool {
+	netns.Eventually(t, viplab.WaitTimeout, "the conflict is told with the address of the machine", func() bool {
 		v := owner.Status(t).VIPs[0]
 		return v.Conflicts > 0 && v.Rival == mac.String()
 	})
@@ -181,14 +181,14 @@ func (r *recorder) all() [][]byte {
 }
 
 // Recorded heartbeats of a host that has died must not bring it back, and invented ones must move nothing.
-func forgedHeartbeats(t *testing.T, proxy *lab.Proxy) {
+func forgedHeartbeats(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
 	other := e.Other(owner)
 	machine := e.Join(t, attacker)
 	var socket *ether.Socket
 	if err := machine.Do(func() (err error) {
-		socket, err = ether.Open(lab.Interface, heartbeatType)
+		socket, err = ether.Open(viplab.Interface, heartbeatType)
 		return err
 	}); err != nil {
 		t.Fatal(err)
@@ -200,7 +200,7 @@ func forgedHeartbeats(t *testing.T, proxy *lab.Proxy) {
 		_ = socket.Close()
 		reader.Wait()
 	})
-	netns.Eventually(t, lab.WaitTimeout, "heartbeats are recorded", func() bool { return len(tape.all()) > 50 })
+	netns.Eventually(t, viplab.WaitTimeout, "heartbeats are recorded", func() bool { return len(tape.all()) > 50 })
 	e.mark(t)
 	owner.KillBoth(t)
 	e.taken(t, other, "the owner dies")
@@ -230,20 +230,20 @@ func forgedHeartbeats(t *testing.T, proxy *lab.Proxy) {
 }
 
 // A VIP that some machine has already is left to it, and the status names it. When it goes the VIP is taken.
-func foreignMachine(t *testing.T, proxy *lab.Proxy) {
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: lab.Web("")})
+func foreignMachine(t *testing.T, proxy *viplab.Proxy) {
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("")})
 	machine := e.Join(t, attacker)
-	addresses := []netip.Prefix{netip.PrefixFrom(lab.Web4(), 32), netip.PrefixFrom(lab.Web6(), 128)}
+	addresses := []netip.Prefix{netip.PrefixFrom(viplab.Web4(), 32), netip.PrefixFrom(viplab.Web6(), 128)}
 	for _, a := range addresses {
-		machine.AddAddress(t, lab.Interface, a)
+		machine.AddAddress(t, viplab.Interface, a)
 	}
 	e.mark(t)
 	for _, h := range e.Hosts {
 		h.StartProxy(t)
 		h.StartVIP(t)
 	}
-	mac := machine.HardwareAddr(t, lab.Interface).String()
-	netns.Eventually(t, lab.WaitTimeout, "a host says who has the VIP", func() bool {
+	mac := machine.HardwareAddr(t, viplab.Interface).String()
+	netns.Eventually(t, viplab.WaitTimeout, "a host says who has the VIP", func() bool {
 		for _, h := range e.Hosts {
 			if s := h.Status(t); s.VIPs[0].Occupant == mac && strings.Contains(strings.Join(s.Degraded, "\n"), mac) {
 				return true
@@ -253,20 +253,20 @@ func foreignMachine(t *testing.T, proxy *lab.Proxy) {
 	})
 	e.single(t, "a foreign machine has the VIP", 0)
 	for _, a := range addresses {
-		machine.RemoveAddress(t, lab.Interface, a)
+		machine.RemoveAddress(t, viplab.Interface, a)
 	}
 	e.Settled(t)
 }
 
-func addressDeleted(t *testing.T, proxy *lab.Proxy) {
+func addressDeleted(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
 	e.mark(t)
-	for _, a := range []netip.Prefix{netip.PrefixFrom(lab.Web4(), 32), netip.PrefixFrom(lab.Web6(), 128)} {
-		owner.Namespace.RemoveAddress(t, lab.Interface, a)
+	for _, a := range []netip.Prefix{netip.PrefixFrom(viplab.Web4(), 32), netip.PrefixFrom(viplab.Web6(), 128)} {
+		owner.Namespace.RemoveAddress(t, viplab.Interface, a)
 	}
-	netns.Eventually(t, lab.WaitTimeout, "they went and came back", func() bool {
-		return len(e.kernel.Events(t, lab.Web4(), e.marked)) >= 2 && len(e.kernel.Events(t, lab.Web6(), e.marked)) >= 2
+	netns.Eventually(t, viplab.WaitTimeout, "they went and came back", func() bool {
+		return len(e.kernel.Events(t, viplab.Web4(), e.marked)) >= 2 && len(e.kernel.Events(t, viplab.Web6(), e.marked)) >= 2
 	})
 	e.taken(t, owner, "somebody deleted the addresses")
 	e.single(t, "somebody deleted the addresses", 1)
@@ -277,51 +277,51 @@ func addressDeleted(t *testing.T, proxy *lab.Proxy) {
 }
 
 // networkd, when it configures an interface again, removes what it does not know and adds its own addresses again.
-func reconfigured(t *testing.T, proxy *lab.Proxy) {
+func reconfigured(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
 	n := owner.Namespace
 	for range 3 {
 		e.mark(t)
-		for _, a := range n.Addresses(t, lab.Interface) {
-			n.RemoveAddress(t, lab.Interface, a)
+		for _, a := range n.Addresses(t, viplab.Interface) {
+			n.RemoveAddress(t, viplab.Interface, a)
 		}
-		n.AddAddress(t, lab.Interface, netip.PrefixFrom(lab.Address4(owner.Number), 24))
-		n.AddAddress(t, lab.Interface, netip.PrefixFrom(lab.Address6(owner.Number), 64))
+		n.AddAddress(t, viplab.Interface, netip.PrefixFrom(viplab.Address4(owner.Number), 24))
+		n.AddAddress(t, viplab.Interface, netip.PrefixFrom(viplab.Address6(owner.Number), 64))
 		e.known(t, e.Settled(t))
 		owner = e.Settled(t)
 		n = owner.Namespace
 	}
 }
 
-func interfaceMadeAnew(t *testing.T, proxy *lab.Proxy) {
+func interfaceMadeAnew(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
 	other := e.Other(owner)
 	e.mark(t)
-	if err := owner.Namespace.Netlink().LinkDel(owner.Namespace.Link(t, lab.Interface)); err != nil {
+	if err := owner.Namespace.Netlink().LinkDel(owner.Namespace.Link(t, viplab.Interface)); err != nil {
 		t.Fatal(err)
 	}
 	e.taken(t, other, "the interface is gone")
 	e.recovered(t, "the interface is gone")
-	e.LAN.Join(t, owner.Namespace, lab.Interface,
-		netip.PrefixFrom(lab.Address4(owner.Number), 24), netip.PrefixFrom(lab.Address6(owner.Number), 64))
+	e.LAN.Join(t, owner.Namespace, viplab.Interface,
+		netip.PrefixFrom(viplab.Address4(owner.Number), 24), netip.PrefixFrom(viplab.Address6(owner.Number), 64))
 	e.Settled(t)
 	other.Order(t, "move", vipclient.Order{VIP: "web", Host: owner.Name})
 	e.taken(t, owner, "a move to the new interface")
 	e.known(t, owner)
 }
 
-func interfaceRenamed(t *testing.T, proxy *lab.Proxy) {
+func interfaceRenamed(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
 	other := e.Other(owner)
 	e.mark(t)
-	rename(t, owner.Namespace, lab.Interface, "other0")
-	netns.Eventually(t, lab.WaitTimeout, "the other one has the VIP", func() bool { return e.has(other) })
+	rename(t, owner.Namespace, viplab.Interface, "other0")
+	netns.Eventually(t, viplab.WaitTimeout, "the other one has the VIP", func() bool { return e.has(other) })
 	e.recovered(t, "the interface is renamed")
 	e.taken(t, other, "the interface is renamed")
-	rename(t, owner.Namespace, "other0", lab.Interface)
+	rename(t, owner.Namespace, "other0", viplab.Interface)
 	e.Settled(t)
 	e.known(t, e.Settled(t))
 }
@@ -345,8 +345,8 @@ func rename(t *testing.T, n *netns.Namespace, from, to string) {
 	}
 }
 
-func smallMTU(t *testing.T, proxy *lab.Proxy) {
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: lab.Web("nopreempt: true")})
+func smallMTU(t *testing.T, proxy *viplab.Proxy) {
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	for _, h := range e.Hosts {
 		mtu(t, h.Namespace, 1280)
 	}
@@ -361,19 +361,19 @@ func smallMTU(t *testing.T, proxy *lab.Proxy) {
 
 func mtu(t *testing.T, n *netns.Namespace, bytes int) {
 	t.Helper()
-	if err := n.Netlink().LinkSetMTU(n.Link(t, lab.Interface), bytes); err != nil {
+	if err := n.Netlink().LinkSetMTU(n.Link(t, viplab.Interface), bytes); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // The hosts have no address of IPv4, and share VIPs of both families anyway.
-func ipv6Only(t *testing.T, proxy *lab.Proxy) {
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: lab.Web("nopreempt: true"), NoIPv4: true})
+func ipv6Only(t *testing.T, proxy *viplab.Proxy) {
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true"), NoIPv4: true})
 	e.Start(t)
 	owner := e.Settled(t)
 	e.taken(t, owner, "a start")
-	client := lab.NewClient(t, e.Client, lab.Web6(), 4*time.Millisecond)
-	e.clients = []*lab.Client{client}
+	client := viplab.NewClient(t, e.Client, viplab.Web6(), 4*time.Millisecond)
+	e.clients = []*viplab.Client{client}
 	e.served(t)
 	e.mark(t)
 	owner.KillBoth(t)

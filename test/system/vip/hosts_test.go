@@ -16,14 +16,14 @@ import (
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
-	"headgate/test/netns"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/viplab"
 	"headgate/vip/detect"
 )
 
 // patientPair is two hosts with a pool that leave all addresses where they are. Nothing runs yet.
-func patientPair(t *testing.T, proxy *lab.Proxy) (e *edge, a, b *lab.Host) {
-	e = open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: lab.Web(""), Pool: true})
+func patientPair(t *testing.T, proxy *viplab.Proxy) (e *edge, a, b *viplab.Host) {
+	e = open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web(""), Pool: true})
 	for _, h := range e.Hosts {
 		h.Settings = append(h.Settings, "nopreempt: true", "misses: 20")
 		h.Namespace.Sysctl(t, "net/ipv4/ip_forward", "0") // a new namespace inherits it
@@ -31,7 +31,7 @@ func patientPair(t *testing.T, proxy *lab.Proxy) (e *edge, a, b *lab.Host) {
 	return e, e.Hosts[0], e.Hosts[1]
 }
 
-func connectAll(t *testing.T, n *netns.Namespace, all []forward.Service) (flows []*lab.Flow) {
+func connectAll(t *testing.T, n *netns.Namespace, all []forward.Service) (flows []*viplab.Flow) {
 	t.Helper()
 	for _, s := range all {
 		flows = append(flows, connect(t, n, anyPort, s))
@@ -39,7 +39,7 @@ func connectAll(t *testing.T, n *netns.Namespace, all []forward.Service) (flows 
 	return flows
 }
 
-func survive(t *testing.T, flows []*lab.Flow, pods *lab.Pods, event string) {
+func survive(t *testing.T, flows []*viplab.Flow, pods *viplab.Pods, event string) {
 	t.Helper()
 	pods.Push(event)
 	for _, f := range flows {
@@ -50,23 +50,23 @@ func survive(t *testing.T, flows []*lab.Flow, pods *lab.Pods, event string) {
 }
 
 // awaitCopies returns once a host has got all copies that are due: it has those of flows that are opened now.
-func (e *edge) awaitCopies(t *testing.T, h *lab.Host, all []forward.Service) {
+func (e *edge) awaitCopies(t *testing.T, h *viplab.Host, all []forward.Service) {
 	t.Helper()
 	for range 2 { // flows of one round may overtake earlier ones
 		later := connectAll(t, e.Client, all)
-		netns.Eventually(t, lab.WaitTimeout, h.Name+" has the copies", func() bool { return h.Tracks(t, later) == len(later) })
+		netns.Eventually(t, viplab.WaitTimeout, h.Name+" has the copies", func() bool { return h.Tracks(t, later) == len(later) })
 	}
 }
 
 // The copy of a connection has the same ends as the entry of its client, or of a router on its way.
-func serviceFromStandby(t *testing.T, proxy *lab.Proxy) {
+func serviceFromStandby(t *testing.T, proxy *viplab.Proxy) {
 	e, a, b := patientPair(t, proxy)
 	pods, behind, prefix := e.NewPods(t, 50), netns.New(t), netip.MustParsePrefix
 	netns.Veth(t, netns.End{Namespace: b.Namespace, Interface: "eth1"}, netns.End{Namespace: behind, Interface: "eth0"})
 	shell(t, b.Namespace, "ip address add 198.51.100.1/24 dev eth1; echo 1 >/proc/sys/net/ipv4/ip_forward")
 	behind.AddAddress(t, "eth0", prefix("198.51.100.2/24"))
 	behind.AddRoute(t, "eth0", prefix("0.0.0.0/0"), netip.MustParseAddr("198.51.100.1"))
-	a.Namespace.AddRoute(t, lab.Interface, prefix("198.51.100.0/24"), lab.Address4(b.Number))
+	a.Namespace.AddRoute(t, viplab.Interface, prefix("198.51.100.0/24"), viplab.Address4(b.Number))
 	e.Start(t)
 	all := everyKind(pool4, pool6, 5000, 50)
 	e.Serve(t, all...)
@@ -106,28 +106,28 @@ func (e *edge) newPublic(t *testing.T) public {
 }
 
 // The owner loses the network of the nodes, of gossip and of the configured VIP. Only the pool's network is left to hand over.
-func serviceOnSecondInterface(t *testing.T, proxy *lab.Proxy) {
+func serviceOnSecondInterface(t *testing.T, proxy *viplab.Proxy) {
 	e, a, b := patientPair(t, proxy)
 	e.NewPods(t, 50)
-	clients, s := e.newPublic(t), lab.Service(model.TCP, public4(25), 5000, 50)
+	clients, s := e.newPublic(t), viplab.Service(model.TCP, public4(25), 5000, 50)
 	e.Start(t)
 	e.Serve(t, s)
 	e.Gather(t, a)
 	connect(t, clients.router, anyPort, s)
-	e.LAN.Unplug(t, a.Namespace, lab.Interface)
-	netns.Eventually(t, lab.WaitTimeout, "b hears a on the pool's interface alone", func() bool {
+	e.LAN.Unplug(t, a.Namespace, viplab.Interface)
+	netns.Eventually(t, viplab.WaitTimeout, "b hears a on the pool's interface alone", func() bool {
 		heard := b.Status(t).Detectors[0]
 		return heard.Word == detect.Up.String() && slices.ContainsFunc(heard.Detectors, func(d detect.DetectorStatus) bool { return d.Lost })
 	})
 	daemonOf(t, a).Set(reach.Desired{LowerPriority: "3 of 3 nodes do not answer"})
-	netns.Eventually(t, lab.WaitTimeout, "b alone has the address", func() bool {
+	netns.Eventually(t, viplab.WaitTimeout, "b alone has the address", func() bool {
 		return hasAddress(t, b, public4(25)) && !hasAddress(t, a, public4(25))
 	})
 	connect(t, clients.router, anyPort, s)
 }
 
 // bridge turns the interface of a host into a bridge that shows its frames to the IP firewall, as after Docker has loaded br_netfilter.
-func bridge(t *testing.T, h *lab.Host) {
+func bridge(t *testing.T, h *viplab.Host) {
 	t.Helper()
 	if shell(t, h.Namespace, "ls /proc/sys/net/bridge 2>/dev/null || true") == "" {
 		t.Skip("the module br_netfilter is not loaded; 'make test-kernel' runs this test with it")
@@ -135,41 +135,41 @@ func bridge(t *testing.T, h *lab.Host) {
 	shell(t, h.Namespace, fmt.Sprintf(`
 		ip address flush dev eth0; ip link set eth0 down; ip link set eth0 name uplink
 		ip link add eth0 address 02:00:00:00:00:%02[1]x type bridge mcast_snooping 0; ip link set uplink master eth0 up; ip link set eth0 up
-		ip address add %[2]s/24 dev eth0; ip address add %[3]s/64 dev eth0 nodad`, h.Number, lab.Address4(h.Number), lab.Address6(h.Number)))
+		ip address add %[2]s/24 dev eth0; ip address add %[3]s/64 dev eth0 nodad`, h.Number, viplab.Address4(h.Number), viplab.Address6(h.Number)))
 	filterBridges(t, h, "1")
 }
 
-func filterBridges(t *testing.T, h *lab.Host, value string) {
+func filterBridges(t *testing.T, h *viplab.Host, value string) {
 	h.Namespace.Sysctl(t, "net/bridge/bridge-nf-call-iptables", value)
 	h.Namespace.Sysctl(t, "net/bridge/bridge-nf-call-ip6tables", value)
 }
 
 // The guests of a host's bridge reach everybody and are reached, also as clients and pods of the other host. The host is no router.
-func serviceBesideGuests(t *testing.T, proxy *lab.Proxy) {
+func serviceBesideGuests(t *testing.T, proxy *viplab.Proxy) {
 	e, a, b := patientPair(t, proxy)
 	bridge(t, b)
-	guest, pods := &lab.Pods{Namespace: netns.New(t)}, e.NewPods(t, 50)
-	netns.Veth(t, netns.End{Namespace: b.Namespace, Interface: "tap0"}, netns.End{Namespace: guest.Namespace, Interface: lab.Interface})
+	guest, pods := &viplab.Pods{Namespace: netns.New(t)}, e.NewPods(t, 50)
+	netns.Veth(t, netns.End{Namespace: b.Namespace, Interface: "tap0"}, netns.End{Namespace: guest.Namespace, Interface: viplab.Interface})
 	shell(t, b.Namespace, "ip link set tap0 master eth0")
-	lab.AddAddresses(t, guest.Namespace, 60)
-	guest.Listen(t, netip.AddrPortFrom(lab.Address4(60), lab.PodPort))
-	guest.Listen(t, netip.AddrPortFrom(lab.Address6(60), lab.PodPort))
+	viplab.AddAddresses(t, guest.Namespace, 60)
+	guest.Listen(t, netip.AddrPortFrom(viplab.Address4(60), viplab.PodPort))
+	guest.Listen(t, netip.AddrPortFrom(viplab.Address6(60), viplab.PodPort))
 	e.Start(t)
 	toPods, toGuest := everyKind(pool4, pool6, 5000, 50), everyKind(pool4, pool6, 5001, 60)
 	e.Serve(t, slices.Concat(toPods, toGuest)...)
 	e.Gather(t, a)
-	direct := everyKind(lab.Address4(60), lab.Address6(60), lab.PodPort)
+	direct := everyKind(viplab.Address4(60), viplab.Address6(60), viplab.PodPort)
 	in := connectAll(t, e.Client, slices.Concat(direct, toGuest))
-	out := connectAll(t, guest.Namespace, slices.Concat(everyKind(lab.Address4(50), lab.Address6(50), lab.PodPort), toPods))
+	out := connectAll(t, guest.Namespace, slices.Concat(everyKind(viplab.Address4(50), viplab.Address6(50), viplab.PodPort), toPods))
 	e.awaitCopies(t, b, toPods)
 	survive(t, in, guest, "to-the-guest")
 	survive(t, out, pods, "from-the-guest")
 
 	outsider := e.newPublic(t).router
 	shell(t, outsider, fmt.Sprintf("ip route add default via %s; ip route add default via %s", public4(b.Number), public6(b.Number)))
-	shell(t, guest.Namespace, fmt.Sprintf("ip route add default via %s; ip route add default via %s", lab.Address4(b.Number), lab.Address6(b.Number)))
+	shell(t, guest.Namespace, fmt.Sprintf("ip route add default via %s; ip route add default via %s", viplab.Address4(b.Number), viplab.Address6(b.Number)))
 	shell(t, b.Namespace, "nft 'add table inet seen; add chain inet seen c { type filter hook forward priority 0; }; add rule inet seen c iifname pub0 counter'")
-	netns.Eventually(t, lab.WaitTimeout, "forwarding is on for the new interface", func() bool {
+	netns.Eventually(t, viplab.WaitTimeout, "forwarding is on for the new interface", func() bool {
 		return b.Namespace.ReadSysctl(t, "net/ipv4/conf/pub0/forwarding") == "1"
 	})
 	for _, s := range direct {
@@ -181,36 +181,36 @@ func serviceBesideGuests(t *testing.T, proxy *lab.Proxy) {
 }
 
 // The VIP process is stopped, so the moment without rules lasts for as long as the test needs.
-func serviceFlushed(t *testing.T, proxy *lab.Proxy) {
-	e := open(t, proxy, lab.Config{Hosts: []string{"a"}, VIPs: lab.Web(""), Pool: true})
+func serviceFlushed(t *testing.T, proxy *viplab.Proxy) {
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a"}, VIPs: viplab.Web(""), Pool: true})
 	h, pods := e.Hosts[0], e.NewPods(t, 50)
 	e.Start(t)
 	e.Serve(t, slices.Concat(everyKind(pool4, pool6, 5000, 50), everyKind(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 5001, 50))...)
 	e.Settled(t)
-	all := slices.Concat(everyKind(pool4, pool6, 5000), everyKind(lab.Web4(), lab.Web6(), 5001))
+	all := slices.Concat(everyKind(pool4, pool6, 5000), everyKind(viplab.Web4(), viplab.Web6(), 5001))
 	flows := connectAll(t, e.Client, all)
 	h.FreezeVIP(t)
 	shell(t, h.Namespace, "nft flush ruleset")
 	survive(t, flows, pods, "without-rules")
 	for _, s := range all {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond) // no answer may come, however long one waits
-		_, err := lab.Dial(ctx, e.Client, anyPort, s.Key)
+		_, err := viplab.Dial(ctx, e.Client, anyPort, s.Key)
 		if cancel(); errors.Is(err, syscall.ECONNREFUSED) {
 			t.Errorf("%s is refused while its rules are missing", s.Key)
 		}
 	}
 	h.ThawVIP(t)
-	netns.Eventually(t, lab.WaitTimeout, "the rules are back", func() bool { return h.Status(t).Services.Flushes > 0 })
+	netns.Eventually(t, viplab.WaitTimeout, "the rules are back", func() bool { return h.Status(t).Services.Flushes > 0 })
 	survive(t, append(flows, connectAll(t, e.Client, all)...), pods, "with-rules")
-	if _, err := lab.Dial(t.Context(), e.Client, anyPort, lab.Service(model.TCP, pool4, 22).Key); !errors.Is(err, syscall.ECONNREFUSED) {
+	if _, err := viplab.Dial(t.Context(), e.Client, anyPort, viplab.Service(model.TCP, pool4, 22).Key); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("a closed port: %v", err)
 	}
 }
 
 // failure returns the remedy that doctor gives for a failed check, up to the first comma, where the explanation begins.
-func failure(t *testing.T, h *lab.Host, words string) (command string) {
+func failure(t *testing.T, h *viplab.Host, words string) (command string) {
 	t.Helper()
-	netns.Eventually(t, lab.WaitTimeout, h.Name+" has an obstacle", func() bool { return len(h.Status(t).Services.Obstacles) > 0 })
+	netns.Eventually(t, viplab.WaitTimeout, h.Name+" has an obstacle", func() bool { return len(h.Status(t).Services.Obstacles) > 0 })
 	out := doctor(t, h)
 	command, _, _ = strings.Cut(h.Status(t).Services.Obstacles[0].Fix, ",")
 	if !regexp.MustCompile(`(?m)^FAIL.*`+words).MatchString(out) || !strings.Contains(out, command) {
@@ -220,7 +220,7 @@ func failure(t *testing.T, h *lab.Host, words string) (command string) {
 }
 
 // One host cannot forward IPv4 on its bridge. It gives away that address alone, and serves it once the remedy is applied.
-func serviceOnBridge(t *testing.T, proxy *lab.Proxy) {
+func serviceOnBridge(t *testing.T, proxy *viplab.Proxy) {
 	e, a, b := patientPair(t, proxy)
 	bridge(t, a)
 	filterBridges(t, a, "0")
@@ -233,7 +233,7 @@ func serviceOnBridge(t *testing.T, proxy *lab.Proxy) {
 
 	a.Namespace.Sysctl(t, "net/bridge/bridge-nf-call-iptables", "1")
 	remedy := failure(t, a, "br_netfilter")
-	netns.Eventually(t, lab.WaitTimeout, "b alone has the address", func() bool { return hasAddress(t, b, pool4) && !hasAddress(t, a, pool4) })
+	netns.Eventually(t, viplab.WaitTimeout, "b alone has the address", func() bool { return hasAddress(t, b, pool4) && !hasAddress(t, a, pool4) })
 	connectAll(t, e.Client, all[2:])
 	connectAll(t, e.Join(t, 201), all[:2])
 	if !hasAddress(t, a, pool6) || !e.alone(a) {
@@ -241,33 +241,33 @@ func serviceOnBridge(t *testing.T, proxy *lab.Proxy) {
 	}
 
 	b.StopVIP(t)
-	netns.Eventually(t, lab.WaitTimeout, "the last host reports that the service is blocked", func() bool {
+	netns.Eventually(t, viplab.WaitTimeout, "the last host reports that the service is blocked", func() bool {
 		return strings.Contains(figures(t, a, all[0]).Error, "br_netfilter")
 	})
 	unanswered(t, e.Client, all[0])
 	shell(t, a.Namespace, remedy)
-	netns.Eventually(t, lab.WaitTimeout, "the obstacle is gone", func() bool { return figures(t, a, all[0]).Error == "" })
+	netns.Eventually(t, viplab.WaitTimeout, "the obstacle is gone", func() bool { return figures(t, a, all[0]).Error == "" })
 	connectAll(t, e.Client, all)
 }
 
 // The default route leads to a router that knows nothing of the clients. Only rules for the source lead back to them.
-func serviceSourceRouted(t *testing.T, proxy *lab.Proxy) {
+func serviceSourceRouted(t *testing.T, proxy *viplab.Proxy) {
 	e, h := single(t, proxy)
 	router, far4, far6 := e.newPublic(t).router, netip.MustParseAddr("198.51.100.7"), netip.MustParseAddr("2001:db8:3::7")
 	shell(t, router, fmt.Sprintf("ip address add %s dev lo; ip address add %s dev lo", far4, far6))
 	shell(t, h.Namespace, fmt.Sprintf(`
 		ip route add default via %s; ip route add default via %s
 		ip route add default via %s table 100; ip route add default via %s table 100
-		cd /proc/sys/net/ipv4/conf; echo 0 | tee all/rp_filter pub0/rp_filter`, lab.Address4(200), lab.Address6(200), public4(routerNumber), public6(routerNumber)))
+		cd /proc/sys/net/ipv4/conf; echo 0 | tee all/rp_filter pub0/rp_filter`, viplab.Address4(200), viplab.Address6(200), public4(routerNumber), public6(routerNumber)))
 	outer, inner := everyKind(public4(21), public6(21), 5000, 50), everyKind(pool4, pool6, 5000, 50)
-	netns.Eventually(t, lab.WaitTimeout, "the addresses are on pub0", func() bool {
+	netns.Eventually(t, viplab.WaitTimeout, "the addresses are on pub0", func() bool {
 		e.Serve(t, slices.Concat(outer, inner)...)
 		return strings.Count(shell(t, h.Namespace, "ip -o address show pub0 to 203.0.113.21; ip -o address show pub0 to "+public6(21).String()), "\n") == 2
 	})
 	shell(t, h.Namespace, "ip rule add from 203.0.113.0/24 lookup 100; ip -6 rule add from 2001:db8:2::/64 lookup 100")
 	served := func() {
 		t.Helper()
-		netns.Eventually(t, lab.WaitTimeout, "a twin and a jump in each family", func() bool {
+		netns.Eventually(t, viplab.WaitTimeout, "a twin and a jump in each family", func() bool {
 			return strings.Count(shell(t, h.Namespace, "ip rule; ip -6 rule"), "fwmark") == 4
 		})
 		for i, s := range outer {
@@ -286,27 +286,27 @@ func serviceSourceRouted(t *testing.T, proxy *lab.Proxy) {
 	served()
 
 	e.Serve(t)
-	netns.Eventually(t, lab.WaitTimeout, "only the administrator's rules are left", func() bool {
+	netns.Eventually(t, viplab.WaitTimeout, "only the administrator's rules are left", func() bool {
 		rules := shell(t, h.Namespace, "ip rule; ip -6 rule")
 		return strings.Count(rules, "lookup 100") == 2 && !strings.Contains(rules, "fwmark")
 	})
 }
 
 // The router sends two blocks to the VIP. Their addresses would otherwise fall into different groups.
-func serviceRoutedBlock(t *testing.T, proxy *lab.Proxy) {
+func serviceRoutedBlock(t *testing.T, proxy *viplab.Proxy) {
 	e, a, b := patientPair(t, proxy)
 	pods, address := e.NewPods(t, 50), netip.MustParseAddr
 	for _, n := range []*netns.Namespace{e.Client, pods.Namespace} {
-		shell(t, n, fmt.Sprintf("ip route add 198.18.0.0/28 via %s; ip route add 2001:db8:4::/64 via %s", lab.Web4(), lab.Web6()))
+		shell(t, n, fmt.Sprintf("ip route add 198.18.0.0/28 via %s; ip route add 2001:db8:4::/64 via %s", viplab.Web4(), viplab.Web6()))
 	}
-	routed := fmt.Sprintf(`routed: [{to: 198.18.0.0/28, via: %s}, {to: "2001:db8:4::/64", via: "%s"}]`, lab.Web4(), lab.Web6())
+	routed := fmt.Sprintf(`routed: [{to: 198.18.0.0/28, via: %s}, {to: "2001:db8:4::/64", via: "%s"}]`, viplab.Web4(), viplab.Web6())
 	a.Settings, b.Settings = append(a.Settings, "snat: vip"), append(b.Settings, "snat: vip")
 	e.Start(t)
 	all := slices.Concat(everyKind(address("198.18.0.5"), address("2001:db8:4::5"), 5000, 50), everyKind(address("198.18.0.6"), address("2001:db8:4::6"), 5000, 50))
-	process := lab.Service(model.TCP, address("198.18.0.7"), 993)
+	process := viplab.Service(model.TCP, address("198.18.0.7"), 993)
 	process.Local = true
 	for _, h := range e.Hosts {
-		(&lab.Pods{Namespace: h.Namespace}).Listen(t, netip.AddrPortFrom(netip.IPv4Unspecified(), 993))
+		(&viplab.Pods{Namespace: h.Namespace}).Listen(t, netip.AddrPortFrom(netip.IPv4Unspecified(), 993))
 	}
 	e.Serve(t, append(all, process)...)
 	e.Gather(t, a)
@@ -315,8 +315,8 @@ func serviceRoutedBlock(t *testing.T, proxy *lab.Proxy) {
 		t.Errorf("doctor does not warn:\n%s", out)
 	}
 
-	for _, h := range []*lab.Host{b, a} {
-		netns.Eventually(t, lab.WaitTimeout, "b has the copies", func() bool { return b.Tracks(t, flows) == len(flows) })
+	for _, h := range []*viplab.Host{b, a} {
+		netns.Eventually(t, viplab.WaitTimeout, "b has the copies", func() bool { return b.Tracks(t, flows) == len(flows) })
 		h.StopVIP(t)
 		h.Settings = append(h.Settings, routed)
 		h.StartVIP(t)
@@ -327,7 +327,7 @@ func serviceRoutedBlock(t *testing.T, proxy *lab.Proxy) {
 		}
 	}
 	socket := connect(t, e.Client, anyPort, process)
-	netns.Eventually(t, lab.WaitTimeout, "b has the copies", func() bool { return b.Tracks(t, flows) == len(flows) })
+	netns.Eventually(t, viplab.WaitTimeout, "b has the copies", func() bool { return b.Tracks(t, flows) == len(flows) })
 	e.Gather(t, b)
 	survive(t, flows, pods, "moved")
 	if err := socket.Ask(t.Context()); err != nil || len(b.Status(t).VIPs) != 1 {
@@ -335,10 +335,10 @@ func serviceRoutedBlock(t *testing.T, proxy *lab.Proxy) {
 	}
 	flows = append(flows, connectAll(t, e.Client, all)...)
 	e.awaitCopies(t, a, all)
-	e.LAN.Unplug(t, b.Namespace, lab.Interface)
+	e.LAN.Unplug(t, b.Namespace, viplab.Interface)
 	b.KillVIP(t)
 	survive(t, flows, pods, "died")
-	a.Daemon(t).Set(t.Context(), lab.Desire(all[:4]...))
-	netns.Eventually(t, lab.WaitTimeout, "an address goes with its service", func() bool { return !hasAddress(t, a, address("198.18.0.6")) })
+	a.Daemon(t).Set(t.Context(), viplab.Desire(all[:4]...))
+	netns.Eventually(t, viplab.WaitTimeout, "an address goes with its service", func() bool { return !hasAddress(t, a, address("198.18.0.6")) })
 	connectAll(t, e.Client, all[:4])
 }

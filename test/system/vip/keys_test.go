@@ -7,14 +7,14 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/netns"
-	"headgate/test/seed"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/seed"
+	"headgate/test/kit/viplab"
 )
 
 // A host whose key file is damaged starts with the keys of its last run, joins its partner, and reports the file.
-func damagedKeyFile(t *testing.T, proxy *lab.Proxy) {
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: lab.Web("nopreempt: true")})
+func damagedKeyFile(t *testing.T, proxy *viplab.Proxy) {
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	e.Start(t)
 	b := e.Hosts[1]
 	b.StopVIP(t)
@@ -31,8 +31,8 @@ func damagedKeyFile(t *testing.T, proxy *lab.Proxy) {
 
 // A rotation of the key whose host is killed at any of its steps keeps nobody out: the hosts hear each other with the keys that
 // they have then, the VIP stays where it is unless its owner was killed, and --finish leaves all with one key.
-func rotationInterrupted(t *testing.T, proxy *lab.Proxy) {
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b", "c"}, VIPs: lab.Web("nopreempt: true")})
+func rotationInterrupted(t *testing.T, proxy *viplab.Proxy) {
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("nopreempt: true")})
 	e.Start(t)
 	const rounds = 10
 	cut, random := 0, seed.Rand(t)
@@ -48,7 +48,7 @@ func rotationInterrupted(t *testing.T, proxy *lab.Proxy) {
 		// Each step changes the file, the first one that of this host.
 		keyring := filepath.Join(by.Dir(), "state", "gossip.keyring")
 		before := read(t, keyring)
-		netns.Eventually(t, lab.WaitTimeout, "the rotation begins", func() bool { return read(t, keyring) != before })
+		netns.Eventually(t, viplab.WaitTimeout, "the rotation begins", func() bool { return read(t, keyring) != before })
 		pause(random, 8*time.Millisecond)
 		by.KillVIP(t)
 		<-ended

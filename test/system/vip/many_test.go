@@ -10,16 +10,16 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/netns"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/viplab"
 )
 
 // Five hosts, the most that there may be, share three VIPs: a rolling restart that nobody notices, and then one after the other
 // dies until one has them all.
-func fiveHosts(t *testing.T, proxy *lab.Proxy) {
-	vips := append(lab.Web("preemptDelay: 200ms"), lab.VIP{Name: "two", Addresses: []string{"192.0.2.101"}},
-		lab.VIP{Name: "three", Addresses: []string{"192.0.2.102", "2001:db8::102"}})
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b", "c", "d", "e"}, VIPs: vips})
+func fiveHosts(t *testing.T, proxy *viplab.Proxy) {
+	vips := append(viplab.Web("preemptDelay: 200ms"), viplab.VIP{Name: "two", Addresses: []string{"192.0.2.101"}},
+		viplab.VIP{Name: "three", Addresses: []string{"192.0.2.102", "2001:db8::102"}})
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c", "d", "e"}, VIPs: vips})
 	e.Start(t)
 	e.ask(t)
 	for _, h := range e.Hosts {
@@ -38,7 +38,7 @@ func fiveHosts(t *testing.T, proxy *lab.Proxy) {
 	e.recovered(t, "four of five die")
 	for _, text := range []string{"192.0.2.101", "2001:db8::102"} {
 		ip := netip.MustParseAddr(text)
-		netns.Eventually(t, lab.WaitTimeout, "the last host alone has "+text, func() bool {
+		netns.Eventually(t, viplab.WaitTimeout, "the last host alone has "+text, func() bool {
 			holders := e.kernel.Holders(ip)
 			return len(holders) == 1 && holders[0] == last.Name
 		})
@@ -46,7 +46,7 @@ func fiveHosts(t *testing.T, proxy *lab.Proxy) {
 }
 
 // Whatever comes over the admin socket, and however many come and say nothing, moves no VIP and stops no answer.
-func socketGarbage(t *testing.T, proxy *lab.Proxy) {
+func socketGarbage(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
 	path := filepath.Join(owner.Dir(), "run", "vip", "vip.sock")
@@ -98,27 +98,27 @@ func socketGarbage(t *testing.T, proxy *lab.Proxy) {
 }
 
 // A VIP that a host has as an address of its own is not taken there, and the status says why; nor is that address taken off.
-func ownAddress(t *testing.T, proxy *lab.Proxy) {
+func ownAddress(t *testing.T, proxy *viplab.Proxy) {
 	const ip = "192.0.2.77"
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: []lab.VIP{{Name: "web", Addresses: []string{ip}}}})
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: []viplab.VIP{{Name: "web", Addresses: []string{ip}}}})
 	a, b := e.Hosts[0], e.Hosts[1]
 	own := netip.PrefixFrom(netip.MustParseAddr(ip), 24)
-	a.Namespace.AddAddress(t, lab.Interface, own)
+	a.Namespace.AddAddress(t, viplab.Interface, own)
 	for _, h := range e.Hosts {
 		h.StartProxy(t)
 	}
 	a.StartVIP(t)
-	netns.Eventually(t, lab.WaitTimeout, "the host says that the address is there already", func() bool {
+	netns.Eventually(t, viplab.WaitTimeout, "the host says that the address is there already", func() bool {
 		return strings.Contains(a.Log(), "the address is there already and is not ours")
 	})
 	b.StartVIP(t)
-	netns.Eventually(t, lab.WaitTimeout, "the other one says who has the VIP", func() bool {
+	netns.Eventually(t, viplab.WaitTimeout, "the other one says who has the VIP", func() bool {
 		v := b.Status(t).VIPs[0]
-		return v.Owner == "" && v.Occupant == a.Namespace.HardwareAddr(t, lab.Interface).String()
+		return v.Owner == "" && v.Occupant == a.Namespace.HardwareAddr(t, viplab.Interface).String()
 	})
 	if holders := e.kernel.Holders(own.Addr()); len(holders) != 1 || holders[0] != a.Name {
 		t.Errorf("%v have the address", holders)
 	}
-	a.Namespace.RemoveAddress(t, lab.Interface, own)
+	a.Namespace.RemoveAddress(t, viplab.Interface, own)
 	e.Settled(t)
 }

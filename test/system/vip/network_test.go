@@ -13,41 +13,41 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"headgate/sync/api/vipclient"
-	"headgate/test/netns"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/viplab"
 )
 
-func linkDown(t *testing.T, proxy *lab.Proxy) {
+func linkDown(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
 	other := e.Other(owner)
 	e.mark(t)
-	e.LAN.Unplug(t, owner.Namespace, lab.Interface)
-	netns.Eventually(t, lab.WaitTimeout, "the carrier is gone", func() bool {
-		return owner.Namespace.Link(t, lab.Interface).Attrs().RawFlags&syscall.IFF_RUNNING == 0
+	e.LAN.Unplug(t, owner.Namespace, viplab.Interface)
+	netns.Eventually(t, viplab.WaitTimeout, "the carrier is gone", func() bool {
+		return owner.Namespace.Link(t, viplab.Interface).Attrs().RawFlags&syscall.IFF_RUNNING == 0
 	})
 	e.taken(t, other, "the link is down")
 	e.recovered(t, "the link is down")
-	e.LAN.Plug(t, owner.Namespace, lab.Interface)
+	e.LAN.Plug(t, owner.Namespace, viplab.Interface)
 	e.Settled(t)
 	e.known(t, other)
 	e.came(t, "the link was down", 1)
 }
 
 // While the cut lasts nobody can know better; after it there is one owner at once, and the client knows which.
-func cutAndHeal(t *testing.T, proxy *lab.Proxy) {
+func cutAndHeal(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
 	other := e.Other(owner)
 	e.mark(t)
-	e.LAN.Cut(t, owner.Namespace, lab.Interface)
-	netns.Eventually(t, lab.WaitTimeout, "the other one has the VIP, too", func() bool { return e.has(other) })
+	e.LAN.Cut(t, owner.Namespace, viplab.Interface)
+	netns.Eventually(t, viplab.WaitTimeout, "the other one has the VIP, too", func() bool { return e.has(other) })
 	e.recovered(t, "a silent cut")
 	if !e.has(owner) {
 		t.Error("the owner that is cut off gave its addresses away: nobody could take them")
 	}
 	e.mark(t)
-	e.LAN.Heal(t, owner.Namespace, lab.Interface)
+	e.LAN.Heal(t, owner.Namespace, viplab.Interface)
 	e.taken(t, other, "the cut is healed")
 	e.Settled(t)
 	e.known(t, other)
@@ -56,13 +56,13 @@ func cutAndHeal(t *testing.T, proxy *lab.Proxy) {
 }
 
 // What the hosts say to each other is lost, and ARP is not: the owner is seen, and stays.
-func blocked(t *testing.T, proxy *lab.Proxy) {
+func blocked(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
 	other := e.Other(owner)
 	e.mark(t)
-	walls := lab.Both(t, owner, other, lab.Heartbeats)
-	netns.Eventually(t, lab.WaitTimeout, "both miss each other", func() bool {
+	walls := viplab.Both(t, owner, other, viplab.Heartbeats)
+	netns.Eventually(t, viplab.WaitTimeout, "both miss each other", func() bool {
 		return !owner.Status(t).Members[0].Alive && !other.Status(t).Members[0].Alive
 	})
 	time.Sleep(2 * time.Second) // time for a move that must not come
@@ -85,9 +85,9 @@ func blocked(t *testing.T, proxy *lab.Proxy) {
 }
 
 // onSwitch is a pair on cables that can be bad.
-func onSwitch(t *testing.T, proxy *lab.Proxy) *edge {
+func onSwitch(t *testing.T, proxy *viplab.Proxy) *edge {
 	t.Helper()
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: lab.Web("nopreempt: true"), Switch: true})
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true"), Switch: true})
 	for _, h := range e.Hosts {
 		// The switch is part of this process, which has no real-time scheduler: on a busy machine it carries nothing for a while.
 		h.Settings = append(h.Settings, "heartbeat: 200ms", "misses: 5")
@@ -96,27 +96,29 @@ func onSwitch(t *testing.T, proxy *lab.Proxy) *edge {
 	return e
 }
 
-func end(h *lab.Host) netns.End { return netns.End{Namespace: h.Namespace, Interface: lab.Interface} }
+func end(h *viplab.Host) netns.End {
+	return netns.End{Namespace: h.Namespace, Interface: viplab.Interface}
+}
 
 // The other host hears nothing of the owner, not even its answer to a probe. It must take the VIP, for the owner may be
 // dead; the owner hears that, and gives it up.
-func oneWay(t *testing.T, proxy *lab.Proxy) {
+func oneWay(t *testing.T, proxy *viplab.Proxy) {
 	e := onSwitch(t, proxy)
 	owner := e.Settled(t)
 	other := e.Other(owner)
 	e.mark(t)
 	e.Switch.Set(end(owner), end(other), netns.Fault{Cut: true})
-	netns.Eventually(t, lab.WaitTimeout, "the other one hears nothing", func() bool { return !other.Status(t).Members[0].Alive })
+	netns.Eventually(t, viplab.WaitTimeout, "the other one hears nothing", func() bool { return !other.Status(t).Members[0].Alive })
 	if !owner.Status(t).Members[0].Alive {
 		t.Error("the owner does not hear the other one")
 	}
 	time.Sleep(2 * time.Second) // time for the other one to take the VIP
-	netns.Eventually(t, lab.WaitTimeout, "there is one owner", func() bool { return e.alone(owner) || e.alone(other) })
+	netns.Eventually(t, viplab.WaitTimeout, "there is one owner", func() bool { return e.alone(owner) || e.alone(other) })
 	e.Switch.Set(end(owner), end(other), netns.Fault{})
 	e.taken(t, e.Settled(t), "the cable is whole")
 }
 
-func lossAndDuplicates(t *testing.T, proxy *lab.Proxy) {
+func lossAndDuplicates(t *testing.T, proxy *viplab.Proxy) {
 	e := onSwitch(t, proxy)
 	owner := e.Settled(t)
 	other := e.Other(owner)
@@ -140,8 +142,8 @@ func lossAndDuplicates(t *testing.T, proxy *lab.Proxy) {
 }
 
 // Other processes want all of the CPU: nothing moves.
-func busy(t *testing.T, proxy *lab.Proxy) {
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: lab.Web("nopreempt: true")})
+func busy(t *testing.T, proxy *viplab.Proxy) {
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	e.Start(t)
 	const hogs = 8
 	for range hogs {
@@ -168,24 +170,24 @@ func busy(t *testing.T, proxy *lab.Proxy) {
 
 // Hosts that save public addresses have none of IPv4 but the VIP, whose prefix says what network it is in. It is as good as another:
 // neighbours are answered, the strictest setting of ARP included, a planned move cuts nobody, and the administrator's routes stay.
-func onlyAddress(t *testing.T, proxy *lab.Proxy) {
-	e := open(t, proxy, lab.Config{
+func onlyAddress(t *testing.T, proxy *viplab.Proxy) {
+	e := open(t, proxy, viplab.Config{
 		Hosts: []string{"a", "b"}, NoIPv4: true,
-		VIPs: []lab.VIP{{Name: "web", Addresses: []string{lab.Web4().String() + "/24", lab.Web6().String()}, Settings: "nopreempt: true"}},
+		VIPs: []viplab.VIP{{Name: "web", Addresses: []string{viplab.Web4().String() + "/24", viplab.Web6().String()}, Settings: "nopreempt: true"}},
 	})
-	e.Client.AddAddress(t, lab.Interface, netip.PrefixFrom(lab.Address4(222), 24))
-	gateway := lab.Address4(222)
-	hasRoute := func(h *lab.Host) bool {
-		routes, err := h.Namespace.Netlink().RouteList(h.Namespace.Link(t, lab.Interface), netlink.FAMILY_V4)
+	e.Client.AddAddress(t, viplab.Interface, netip.PrefixFrom(viplab.Address4(222), 24))
+	gateway := viplab.Address4(222)
+	hasRoute := func(h *viplab.Host) bool {
+		routes, err := h.Namespace.Netlink().RouteList(h.Namespace.Link(t, viplab.Interface), netlink.FAMILY_V4)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return slices.ContainsFunc(routes, func(r netlink.Route) bool { return r.Gw.Equal(gateway.AsSlice()) })
 	}
 	for _, h := range e.Hosts {
-		h.Namespace.Sysctl(t, "net/ipv4/conf/"+lab.Interface+"/arp_ignore", "2")
+		h.Namespace.Sysctl(t, "net/ipv4/conf/"+viplab.Interface+"/arp_ignore", "2")
 		if err := h.Namespace.Netlink().RouteAdd(&netlink.Route{
-			LinkIndex: h.Namespace.Link(t, lab.Interface).Attrs().Index, Gw: gateway.AsSlice(), Flags: int(netlink.FLAG_ONLINK),
+			LinkIndex: h.Namespace.Link(t, viplab.Interface).Attrs().Index, Gw: gateway.AsSlice(), Flags: int(netlink.FLAG_ONLINK),
 			Dst: &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)},
 		}); err != nil {
 			t.Fatal(err)
@@ -197,7 +199,7 @@ func onlyAddress(t *testing.T, proxy *lab.Proxy) {
 		const open = 10
 		owner := e.Settled(t)
 		other := e.Other(owner)
-		flows := lab.OpenFlows(t, e.Client, lab.Web4(), open)
+		flows := viplab.OpenFlows(t, e.Client, viplab.Web4(), open)
 		e.known(t, owner)
 		e.mark(t)
 		owner.Order(t, "move", vipclient.Order{VIP: "web", Host: other.Name})
@@ -225,27 +227,27 @@ func onlyAddress(t *testing.T, proxy *lab.Proxy) {
 }
 
 // A VIP without a prefix needs an address of the host in its network. Where none has one nobody takes it, and the status says why.
-func nobodyCouldAnswer(t *testing.T, proxy *lab.Proxy) {
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, NoIPv4: true, VIPs: []lab.VIP{{Name: "web", Addresses: []string{lab.Web4().String()}}}})
+func nobodyCouldAnswer(t *testing.T, proxy *viplab.Proxy) {
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, NoIPv4: true, VIPs: []viplab.VIP{{Name: "web", Addresses: []string{viplab.Web4().String()}}}})
 	for _, h := range e.Hosts {
 		h.StartProxy(t)
 		h.StartVIP(t)
 	}
 	for _, h := range e.Hosts {
-		netns.Eventually(t, lab.WaitTimeout, h.Name+" says why it does not take the VIP", func() bool {
+		netns.Eventually(t, viplab.WaitTimeout, h.Name+" says why it does not take the VIP", func() bool {
 			why := h.Status(t).VIPs[0].Why
-			return strings.Contains(why, "neither an IPv4 address of its own nor a route") && strings.Contains(why, lab.Web4().String()+"/24")
+			return strings.Contains(why, "neither an IPv4 address of its own nor a route") && strings.Contains(why, viplab.Web4().String()+"/24")
 		})
 	}
-	if holders := e.kernel.Holders(lab.Web4()); len(holders) > 0 {
+	if holders := e.kernel.Holders(viplab.Web4()); len(holders) > 0 {
 		t.Errorf("%v have the VIP", holders)
 	}
 	able := e.Hosts[1]
-	able.Namespace.AddAddress(t, lab.Interface, netip.PrefixFrom(lab.Address4(able.Number), 24))
+	able.Namespace.AddAddress(t, viplab.Interface, netip.PrefixFrom(viplab.Address4(able.Number), 24))
 	if owner := e.Settled(t); owner != able {
 		t.Errorf("%s has the VIP, want the one with an address", owner.Name)
 	}
-	able.Namespace.RemoveAddress(t, lab.Interface, netip.PrefixFrom(lab.Address4(able.Number), 24))
-	netns.Eventually(t, lab.WaitTimeout, "the VIP is let go when the address is lost",
-		func() bool { return len(e.kernel.Holders(lab.Web4())) == 0 })
+	able.Namespace.RemoveAddress(t, viplab.Interface, netip.PrefixFrom(viplab.Address4(able.Number), 24))
+	netns.Eventually(t, viplab.WaitTimeout, "the VIP is let go when the address is lost",
+		func() bool { return len(e.kernel.Holders(viplab.Web4())) == 0 })
 }

@@ -8,31 +8,31 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/sync/api/vipclient"
-	"headgate/test/netns"
-	"headgate/test/seed"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/seed"
+	"headgate/test/kit/viplab"
 )
 
 // Nobody is refused, and open connections go on, through a move, a drain and a stop.
-func plannedMoves(t *testing.T, proxy *lab.Proxy) {
+func plannedMoves(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	for _, c := range []struct {
 		what string
-		do   func(owner, other *lab.Host)
-		undo func(owner *lab.Host)
+		do   func(owner, other *viplab.Host)
+		undo func(owner *viplab.Host)
 	}{
-		{"move", func(owner, other *lab.Host) { owner.Order(t, "move", vipclient.Order{VIP: "web", Host: other.Name}) }, func(*lab.Host) {}},
-		{"move, asked for elsewhere", func(_, other *lab.Host) {
+		{"move", func(owner, other *viplab.Host) { owner.Order(t, "move", vipclient.Order{VIP: "web", Host: other.Name}) }, func(*viplab.Host) {}},
+		{"move, asked for elsewhere", func(_, other *viplab.Host) {
 			other.Order(t, "move", vipclient.Order{VIP: "192.0.2.100", Host: other.Name})
-		}, func(*lab.Host) {}},
-		{"release", func(owner, _ *lab.Host) { owner.Order(t, "release", vipclient.Order{VIP: "web"}) }, func(o *lab.Host) { o.Order(t, "undrain", vipclient.Order{}) }},
-		{"drain", func(owner, _ *lab.Host) { owner.Order(t, "drain", vipclient.Order{}) }, func(o *lab.Host) { o.Order(t, "undrain", vipclient.Order{}) }},
-		{"stop", func(owner, _ *lab.Host) { owner.StopVIP(t) }, func(o *lab.Host) { o.StartVIP(t) }},
+		}, func(*viplab.Host) {}},
+		{"release", func(owner, _ *viplab.Host) { owner.Order(t, "release", vipclient.Order{VIP: "web"}) }, func(o *viplab.Host) { o.Order(t, "undrain", vipclient.Order{}) }},
+		{"drain", func(owner, _ *viplab.Host) { owner.Order(t, "drain", vipclient.Order{}) }, func(o *viplab.Host) { o.Order(t, "undrain", vipclient.Order{}) }},
+		{"stop", func(owner, _ *viplab.Host) { owner.StopVIP(t) }, func(o *viplab.Host) { o.StartVIP(t) }},
 	} {
 		const open = 20
 		owner := e.Settled(t)
 		other := e.Other(owner)
-		flows := []*lab.Flows{lab.OpenFlows(t, e.Client, lab.Web4(), open), lab.OpenFlows(t, e.Client, lab.Web6(), open)}
+		flows := []*viplab.Flows{viplab.OpenFlows(t, e.Client, viplab.Web4(), open), viplab.OpenFlows(t, e.Client, viplab.Web6(), open)}
 		e.served(t)
 		e.mark(t)
 		c.do(owner, other)
@@ -52,8 +52,8 @@ func plannedMoves(t *testing.T, proxy *lab.Proxy) {
 }
 
 // Each host in turn is drained by its stop, gets a new proxy and a new process; nobody notices.
-func rollingRestart(t *testing.T, proxy *lab.Proxy) {
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b", "c"}, VIPs: lab.Web("preemptDelay: 100ms")})
+func rollingRestart(t *testing.T, proxy *viplab.Proxy) {
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("preemptDelay: 100ms")})
 	e.Start(t)
 	e.ask(t)
 	for _, h := range e.Hosts {
@@ -69,31 +69,31 @@ func rollingRestart(t *testing.T, proxy *lab.Proxy) {
 
 // The VIP goes from host to host in any order, the next move at any distance from the one before, while proxies are upgraded. No
 // client waits in vain, and what is open goes on, wherever it was opened.
-func anyPath(t *testing.T, proxy *lab.Proxy) {
+func anyPath(t *testing.T, proxy *viplab.Proxy) {
 	const moves, upgradeEvery, most = 30, 4, 200 * time.Millisecond
 	random := seed.Rand(t)
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b", "c"}, VIPs: lab.Web("nopreempt: true")})
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("nopreempt: true")})
 	for _, h := range e.Hosts {
 		h.Upgradable = true
 	}
 	e.Client.Sysctl(t, "net/ipv4/ip_local_port_range", "40000 41999") // each is used again soon, while a host remembers it
 	e.Start(t)
-	clients := []*lab.Client{
-		lab.NewPatientClient(t, e.Client, lab.Web4(), 2*time.Millisecond, answerLimit),
-		lab.NewPatientClient(t, e.Client, lab.Web6(), 4*time.Millisecond, answerLimit),
+	clients := []*viplab.Client{
+		viplab.NewPatientClient(t, e.Client, viplab.Web4(), 2*time.Millisecond, answerLimit),
+		viplab.NewPatientClient(t, e.Client, viplab.Web6(), 4*time.Millisecond, answerLimit),
 	}
-	var flows []*lab.Flows
+	var flows []*viplab.Flows
 	owner := e.Settled(t)
 	e.mark(t)
 	move := func() {
 		next := e.Hosts[(slices.Index(e.Hosts, owner)+1+random.IntN(len(e.Hosts)-1))%len(e.Hosts)] // any other
 		owner.Order(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
-		netns.Eventually(t, lab.WaitTimeout, "the VIP moves to "+next.Name, func() bool { return e.has(next) })
+		netns.Eventually(t, viplab.WaitTimeout, "the VIP moves to "+next.Name, func() bool { return e.has(next) })
 		owner = next
 		pause(random, most)
 	}
 	for range moves / 2 {
-		flows = append(flows, lab.OpenFlows(t, e.Client, lab.Web4(), 1), lab.OpenFlows(t, e.Client, lab.Web6(), 1))
+		flows = append(flows, viplab.OpenFlows(t, e.Client, viplab.Web4(), 1), viplab.OpenFlows(t, e.Client, viplab.Web6(), 1))
 		move()
 	}
 	for i, f := range flows {
@@ -110,15 +110,15 @@ func anyPath(t *testing.T, proxy *lab.Proxy) {
 	}
 	for _, c := range clients {
 		attempts := c.Finish(t)
-		if d := lab.Assess(attempts); d.Failed > 0 || d.Attempts == 0 {
+		if d := viplab.Assess(attempts); d.Failed > 0 || d.Attempts == 0 {
 			t.Errorf("%+v, want that nobody notices", d)
 		}
 	}
 	e.gapless(t, "moves in any order")
 }
 
-func startAtOnce(t *testing.T, proxy *lab.Proxy) {
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b", "c"}, VIPs: lab.Web("")})
+func startAtOnce(t *testing.T, proxy *viplab.Proxy) {
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("")})
 	for _, h := range e.Hosts {
 		h.StartProxy(t)
 	}
@@ -126,7 +126,7 @@ func startAtOnce(t *testing.T, proxy *lab.Proxy) {
 	for _, h := range e.Hosts {
 		h.SpawnVIP(t)
 	}
-	netns.Eventually(t, lab.WaitTimeout, "somebody has the VIP", func() bool { return len(e.kernel.Holders(lab.Web4())) > 0 })
+	netns.Eventually(t, viplab.WaitTimeout, "somebody has the VIP", func() bool { return len(e.kernel.Holders(viplab.Web4())) > 0 })
 	for _, h := range e.Hosts {
 		h.AwaitVIP(t)
 	}
@@ -137,24 +137,24 @@ func startAtOnce(t *testing.T, proxy *lab.Proxy) {
 }
 
 // The stream process listens on the VIP itself, so the new owner's socket lookup takes its listener for the connection.
-func processPortMoves(t *testing.T, proxy *lab.Proxy) {
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: lab.Web("nopreempt: true")})
-	port := lab.Service(model.TCP, lab.Web4(), 993)
+func processPortMoves(t *testing.T, proxy *viplab.Proxy) {
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
+	port := viplab.Service(model.TCP, viplab.Web4(), 993)
 	port.Local = true
 	for _, h := range e.Hosts {
 		h.Namespace.Sysctl(t, "net/ipv4/ip_nonlocal_bind", "1")
-		(&lab.Pods{Namespace: h.Namespace}).Listen(t, port.Address)
+		(&viplab.Pods{Namespace: h.Namespace}).Listen(t, port.Address)
 	}
 	e.Start(t)
 	e.Serve(t, port)
-	var flows []*lab.Flow
+	var flows []*viplab.Flow
 	for range 2 {
 		owner := e.Settled(t)
 		next := e.Other(owner)
 		flows = append(flows, connect(t, e.Client, netip.AddrPort{}, port))
 		owner.Order(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
-		netns.Eventually(t, lab.WaitTimeout, "the client sends to the new owner", func() bool {
-			return e.Settled(t) == next && slices.Equal(e.Client.Neighbour(t, lab.Interface, lab.Web4()), next.Namespace.HardwareAddr(t, lab.Interface))
+		netns.Eventually(t, viplab.WaitTimeout, "the client sends to the new owner", func() bool {
+			return e.Settled(t) == next && slices.Equal(e.Client.Neighbour(t, viplab.Interface, viplab.Web4()), next.Namespace.HardwareAddr(t, viplab.Interface))
 		})
 		for i, f := range flows {
 			if err := f.Ask(t.Context()); err != nil {

@@ -10,12 +10,12 @@ import (
 
 	"headgate/gateway/reach"
 	"headgate/sync/backend/noderoutes"
-	"headgate/test/netns"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/viplab"
 )
 
 // daemonOf talks to a host's VIP process as its daemon would.
-func daemonOf(t *testing.T, h *lab.Host) *noderoutes.Client {
+func daemonOf(t *testing.T, h *viplab.Host) *noderoutes.Client {
 	client, ended := noderoutes.NewClient(h.Socket(), func() {}, slog.New(slog.DiscardHandler)), make(chan error)
 	go func() { ended <- client.Run(t.Context()) }()
 	t.Cleanup(func() { <-ended })
@@ -23,7 +23,7 @@ func daemonOf(t *testing.T, h *lab.Host) *noderoutes.Client {
 }
 
 // priorityLowered: the VIP leaves a host that cannot reach the nodes, in spite of nopreempt.
-func priorityLowered(t *testing.T, proxy *lab.Proxy) {
+func priorityLowered(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
 	daemon := daemonOf(t, owner)
@@ -34,11 +34,11 @@ func priorityLowered(t *testing.T, proxy *lab.Proxy) {
 		t.Errorf("vip status: %v\n%s", err, out)
 	}
 	daemon.Set(reach.Desired{})
-	netns.Eventually(t, lab.WaitTimeout, "the host is no longer down", func() bool { return owner.Status(t).Lowered == "" })
+	netns.Eventually(t, viplab.WaitTimeout, "the host is no longer down", func() bool { return owner.Status(t).Lowered == "" })
 }
 
 // manyRoutes: the owner replaces a thousand routes again and again, and neither the other host nor a client notices.
-func manyRoutes(t *testing.T, proxy *lab.Proxy) {
+func manyRoutes(t *testing.T, proxy *viplab.Proxy) {
 	e := pair(t, proxy)
 	owner := e.Settled(t)
 	daemon, term := daemonOf(t, owner), owner.Status(t).VIPs[0].Term
@@ -46,11 +46,11 @@ func manyRoutes(t *testing.T, proxy *lab.Proxy) {
 		routes := make([]reach.Route, 1000)
 		for i := range routes {
 			block := netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 18, byte(i / 4), byte(i % 4 * 64)}), 26)
-			routes[i] = reach.Route{To: block, Via: lab.Address4(50 + round), Interface: lab.Interface, Source: lab.Address4(owner.Number)}
+			routes[i] = reach.Route{To: block, Via: viplab.Address4(50 + round), Interface: viplab.Interface, Source: viplab.Address4(owner.Number)}
 		}
 		began := time.Now()
 		daemon.Set(reach.Desired{Routes: routes})
-		netns.Eventually(t, lab.WaitTimeout, "all routes are installed", func() bool {
+		netns.Eventually(t, viplab.WaitTimeout, "all routes are installed", func() bool {
 			return !slices.ContainsFunc(routes, func(r reach.Route) bool { return !daemon.Observed().Installed(r) })
 		})
 		t.Logf("%d routes in %s", len(routes), time.Since(began).Round(time.Millisecond))

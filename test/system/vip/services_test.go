@@ -15,18 +15,18 @@ import (
 
 	"headgate/gateway/forward"
 	"headgate/gateway/model"
-	"headgate/test/netns"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/viplab"
 )
 
 var (
-	pool4, pool6 = lab.Address4(120), lab.Address6(120)
+	pool4, pool6 = viplab.Address4(120), viplab.Address6(120)
 	anyPort      netip.AddrPort
 )
 
 // single is one host that has a pool and no configured VIP, and pods at 50 to 52.
-func single(t *testing.T, proxy *lab.Proxy) (*edge, *lab.Host) {
-	e := open(t, proxy, lab.Config{Hosts: []string{"a"}, Pool: true})
+func single(t *testing.T, proxy *viplab.Proxy) (*edge, *viplab.Host) {
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a"}, Pool: true})
 	e.Hosts[0].Namespace.Sysctl(t, "net/ipv4/ip_forward", "0") // a new namespace inherits it
 	e.NewPods(t, 50, 51, 52)
 	e.Start(t)
@@ -36,14 +36,14 @@ func single(t *testing.T, proxy *lab.Proxy) (*edge, *lab.Host) {
 // everyKind is TCP and UDP on one port of two addresses.
 func everyKind(v4, v6 netip.Addr, port uint16, pods ...int) (all []forward.Service) {
 	for _, ip := range []netip.Addr{v4, v6} {
-		all = append(all, lab.Service(model.TCP, ip, port, pods...), lab.Service(model.UDP, ip, port, pods...))
+		all = append(all, viplab.Service(model.TCP, ip, port, pods...), viplab.Service(model.UDP, ip, port, pods...))
 	}
 	return all
 }
 
-func connect(t *testing.T, n *netns.Namespace, from netip.AddrPort, to forward.Service) *lab.Flow {
+func connect(t *testing.T, n *netns.Namespace, from netip.AddrPort, to forward.Service) *viplab.Flow {
 	t.Helper()
-	f, err := lab.Dial(t.Context(), n, from, to.Key)
+	f, err := viplab.Dial(t.Context(), n, from, to.Key)
 	if err != nil {
 		t.Fatalf("%s: %v", to.Key, err)
 	}
@@ -56,7 +56,7 @@ func unanswered(t *testing.T, n *netns.Namespace, to forward.Service) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	if f, err := lab.Dial(ctx, n, anyPort, to.Key); err == nil {
+	if f, err := viplab.Dial(ctx, n, anyPort, to.Key); err == nil {
 		t.Fatalf("%s is answered by %s", to.Key, f.Pod)
 	}
 }
@@ -70,7 +70,7 @@ func shell(t *testing.T, n *netns.Namespace, script string) string {
 	return string(out)
 }
 
-func figures(t *testing.T, h *lab.Host, s forward.Service) forward.Figures {
+func figures(t *testing.T, h *viplab.Host, s forward.Service) forward.Figures {
 	t.Helper()
 	all, err := h.Daemon(t).Figures(t.Context())
 	if err != nil {
@@ -79,16 +79,16 @@ func figures(t *testing.T, h *lab.Host, s forward.Service) forward.Figures {
 	return all[s.Key]
 }
 
-func doctor(t *testing.T, h *lab.Host) string {
+func doctor(t *testing.T, h *viplab.Host) string {
 	out, _ := h.Command(t, "doctor", "--set", "manifests="+t.TempDir(), "--set", "dns.servers=127.0.0.1:53")
 	return out
 }
 
-func hasAddress(t *testing.T, h *lab.Host, ip netip.Addr) bool {
+func hasAddress(t *testing.T, h *viplab.Host, ip netip.Addr) bool {
 	return strings.Contains(shell(t, h.Namespace, "ip -br address"), " "+ip.String()+"/")
 }
 
-func serviceShares(t *testing.T, proxy *lab.Proxy) {
+func serviceShares(t *testing.T, proxy *viplab.Proxy) {
 	e, h := single(t, proxy)
 	for round, refused := range []int{1, 0, 2} { // slots lose and get their peers
 		all := everyKind(pool4, pool6, 5000, 50, 51)
@@ -99,8 +99,8 @@ func serviceShares(t *testing.T, proxy *lab.Proxy) {
 		e.Settled(t)
 		for _, s := range all {
 			seen := map[netip.AddrPort]bool{}
-			netns.Eventually(t, lab.WaitTimeout, "both backends answer, and a share is refused", func() bool {
-				if f, err := lab.Dial(t.Context(), e.Client, anyPort, s.Key); err == nil {
+			netns.Eventually(t, viplab.WaitTimeout, "both backends answer, and a share is refused", func() bool {
+				if f, err := viplab.Dial(t.Context(), e.Client, anyPort, s.Key); err == nil {
 					seen[f.Pod] = true
 					_ = f.Close()
 				} else if errors.Is(err, syscall.ECONNREFUSED) {
@@ -115,12 +115,12 @@ func serviceShares(t *testing.T, proxy *lab.Proxy) {
 	}
 }
 
-func servicePodsChange(t *testing.T, proxy *lab.Proxy) {
+func servicePodsChange(t *testing.T, proxy *viplab.Proxy) {
 	e, h := single(t, proxy)
 	all := everyKind(pool4, pool6, 5000, 50)
 	e.Serve(t, all...)
 	e.Settled(t)
-	var old []*lab.Flow
+	var old []*viplab.Flow
 	for _, s := range all {
 		old = append(old, connect(t, e.Client, anyPort, s))
 		if f := figures(t, h, s); f.Connections != 1 || f.Active != 1 || f.Unprotected != 0 || f.BytesIn == 0 || f.BytesOut == 0 || f.Error != "" {
@@ -143,13 +143,13 @@ func servicePodsChange(t *testing.T, proxy *lab.Proxy) {
 		if len(seen) != 2 {
 			t.Errorf("%s leads only to %v", s.Key, seen)
 		}
-		netns.Eventually(t, lab.WaitTimeout, "UDP leaves the removed pod, and TCP stays", func() bool {
+		netns.Eventually(t, viplab.WaitTimeout, "UDP leaves the removed pod, and TCP stays", func() bool {
 			return old[i].Ask(t.Context()) == nil && s.Has(old[i].Pod) == (s.Transport == model.UDP)
 		})
 	}
 	e.Serve(t, everyKind(pool4, pool6, 5000)...)
 	for _, s := range all {
-		if _, err := lab.Dial(t.Context(), e.Client, anyPort, s.Key); !errors.Is(err, syscall.ECONNREFUSED) || figures(t, h, s).Refused == 0 {
+		if _, err := viplab.Dial(t.Context(), e.Client, anyPort, s.Key); !errors.Is(err, syscall.ECONNREFUSED) || figures(t, h, s).Refused == 0 {
 			t.Errorf("%s without pods: %v, %+v", s.Key, err, figures(t, h, s))
 		}
 	}
@@ -163,18 +163,18 @@ func servicePodsChange(t *testing.T, proxy *lab.Proxy) {
 	if hasAddress(t, h, pool4) || strings.Contains(shell(t, h.Namespace, listing), "udp/") {
 		t.Error("removed services have left their address or their rules")
 	}
-	netns.Eventually(t, lab.WaitTimeout, "their flows are deleted", func() bool { return h.Tracks(t, old) == 1 })
+	netns.Eventually(t, viplab.WaitTimeout, "their flows are deleted", func() bool { return h.Tracks(t, old) == 1 })
 }
 
-func serviceAffinity(t *testing.T, proxy *lab.Proxy) {
+func serviceAffinity(t *testing.T, proxy *viplab.Proxy) {
 	e, _ := single(t, proxy)
 	for n := range 8 {
-		lab.AddAddresses(t, e.Client, 201+n)
+		viplab.AddAddresses(t, e.Client, 201+n)
 	}
-	for _, address := range []func(int) netip.Addr{lab.Address4, lab.Address6} {
+	for _, address := range []func(int) netip.Addr{viplab.Address4, viplab.Address6} {
 		// at51 connects from eight clients, and counts those that reach that pod.
 		at51 := func(timeout time.Duration, pods ...int) (count int) {
-			s := lab.Service(model.TCP, address(120), 5000, pods...)
+			s := viplab.Service(model.TCP, address(120), 5000, pods...)
 			s.Affinity = timeout
 			e.Serve(t, s)
 			e.Settled(t)
@@ -188,32 +188,32 @@ func serviceAffinity(t *testing.T, proxy *lab.Proxy) {
 		if got := []int{at51(time.Hour, 50), at51(time.Hour, 50, 51), at51(time.Hour, 51), at51(time.Second, 50, 51)}; !slices.Equal(got, []int{0, 0, 8, 8}) {
 			t.Errorf("clients must stay with their pod until it goes: %v", got)
 		}
-		netns.Eventually(t, lab.WaitTimeout, "idle clients are spread again", func() bool {
+		netns.Eventually(t, viplab.WaitTimeout, "idle clients are spread again", func() bool {
 			time.Sleep(1100 * time.Millisecond) // each try renews the affinity
 			return at51(time.Second, 50, 51) < 8
 		})
 	}
 }
 
-func serviceAccess(t *testing.T, proxy *lab.Proxy) {
+func serviceAccess(t *testing.T, proxy *viplab.Proxy) {
 	e, h := single(t, proxy)
-	(&lab.Pods{Namespace: h.Namespace}).Listen(t, netip.AddrPortFrom(netip.IPv6Unspecified(), 22))
-	stranger, process := e.Join(t, 201), lab.Service(model.TCP, lab.Address4(121), 22)
-	walled := lab.Service(model.TCP, pool6, 993)
+	(&viplab.Pods{Namespace: h.Namespace}).Listen(t, netip.AddrPortFrom(netip.IPv6Unspecified(), 22))
+	stranger, process := e.Join(t, 201), viplab.Service(model.TCP, viplab.Address4(121), 22)
+	walled := viplab.Service(model.TCP, pool6, 993)
 	process.Local, walled.Local = true, true
 	restricted := append(everyKind(pool4, pool6, 5000, 50), process)
 	for i := range restricted {
-		s, client := &restricted[i], lab.Address6(200)
+		s, client := &restricted[i], viplab.Address6(200)
 		if s.Address.Addr().Is4() {
-			client = lab.Address4(200)
+			client = viplab.Address4(200)
 		}
 		s.Restricted, s.Sources = true, []netip.Prefix{netip.PrefixFrom(client.Prev(), client.BitLen()), netip.PrefixFrom(client, client.BitLen())}
 	}
-	nobody, everybody := lab.Service(model.TCP, pool4, 5001, 50), lab.Service(model.TCP, pool4, 5002, 50)
+	nobody, everybody := viplab.Service(model.TCP, pool4, 5001, 50), viplab.Service(model.TCP, pool4, 5002, 50)
 	nobody.Restricted, everybody.Restricted, everybody.Sources = true, true, []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}
 	wildcards := slices.Concat(everyKind(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 22, 50), everyKind(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 23, 50))
 	// 192.0.2.128 is in the group of 192.0.2.120.
-	own, occupied, inward := lab.Service(model.TCP, lab.Address4(1), 22, 50), lab.Service(model.TCP, lab.Address4(128), 22, 50), lab.Service(model.TCP, pool4, 5003, 1)
+	own, occupied, inward := viplab.Service(model.TCP, viplab.Address4(1), 22, 50), viplab.Service(model.TCP, viplab.Address4(128), 22, 50), viplab.Service(model.TCP, pool4, 5003, 1)
 	occupant := e.Join(t, 128)
 	connect(t, occupant, anyPort, own)
 	e.Serve(t, slices.Concat(restricted, wildcards, []forward.Service{nobody, everybody, own, occupied, inward, walled})...)
@@ -222,14 +222,14 @@ func serviceAccess(t *testing.T, proxy *lab.Proxy) {
 		// With UDP, the pod then replies to the service's own port.
 		from := netip.AddrPortFrom(s.Sources[1].Addr(), s.Address.Port())
 		connect(t, e.Client, from, s)
-		netns.Eventually(t, lab.WaitTimeout, "denied packets are counted", func() bool {
+		netns.Eventually(t, viplab.WaitTimeout, "denied packets are counted", func() bool {
 			unanswered(t, stranger, s)
 			return figures(t, h, s).Denied > 0
 		})
 	}
 	connect(t, stranger, anyPort, everybody)
 	shell(t, h.Namespace, "nft 'add table inet own; add chain inet own in { type filter hook input priority 10; }; add rule inet own in tcp dport 993 drop'")
-	netns.Eventually(t, lab.WaitTimeout, "doctor names the port of a process that the firewall closes, and no other", func() bool {
+	netns.Eventually(t, viplab.WaitTimeout, "doctor names the port of a process that the firewall closes, and no other", func() bool {
 		unanswered(t, e.Client, walled)
 		out := doctor(t, h)
 		return strings.Contains(out, "nft insert rule inet own in tcp dport 993 accept") && strings.Count(out, "nft insert") == 1
@@ -237,8 +237,8 @@ func serviceAccess(t *testing.T, proxy *lab.Proxy) {
 	for _, s := range append(everyKind(pool4, pool6, 22), nobody) {
 		unanswered(t, e.Client, s)
 	}
-	for port, want := range map[uint16]uint16{22: 22, 23: lab.PodPort} {
-		for _, s := range everyKind(lab.Address4(1), lab.Address6(1), port) {
+	for port, want := range map[uint16]uint16{22: 22, 23: viplab.PodPort} {
+		for _, s := range everyKind(viplab.Address4(1), viplab.Address6(1), port) {
 			if f := connect(t, e.Client, anyPort, s); f.Pod.Port() != want {
 				t.Errorf("%s is answered by %s", s.Key, f.Pod)
 			}
@@ -249,22 +249,22 @@ func serviceAccess(t *testing.T, proxy *lab.Proxy) {
 			t.Errorf("%s: want %q in %q and in\n%s", s.Key, want, figures(t, h, s).Error, out)
 		}
 	}
-	occupant.Down(t, lab.Interface)
-	netns.Eventually(t, lab.WaitTimeout, "the address is taken once it is free", func() bool { return hasAddress(t, h, lab.Address4(128)) })
+	occupant.Down(t, viplab.Interface)
+	netns.Eventually(t, viplab.WaitTimeout, "the address is taken once it is free", func() bool { return hasAddress(t, h, viplab.Address4(128)) })
 }
 
 // serviceHost has its pods on a second interface, and a firewall of its own.
-func serviceHost(t *testing.T, proxy *lab.Proxy) {
+func serviceHost(t *testing.T, proxy *viplab.Proxy) {
 	e, h := single(t, proxy)
-	inner, pods, prefix := netns.NewLAN(t), &lab.Pods{Namespace: netns.New(t)}, netip.MustParsePrefix
+	inner, pods, prefix := netns.NewLAN(t), &viplab.Pods{Namespace: netns.New(t)}, netip.MustParsePrefix
 	inner.Join(t, h.Namespace, "eth1", prefix("198.51.100.1/24"), prefix("2001:db8:1::1/64"))
 	inner.Join(t, pods.Namespace, "eth0", prefix("198.51.100.2/24"), prefix("2001:db8:1::2/64"))
-	pods.Listen(t, netip.AddrPortFrom(netip.IPv6Unspecified(), lab.PodPort))
+	pods.Listen(t, netip.AddrPortFrom(netip.IPv6Unspecified(), viplab.PodPort))
 	shell(t, pods.Namespace, "ip route add default via 198.51.100.1; ip route add default via 2001:db8:1::1")
 	shell(t, e.Client, "ip route add default via 192.0.2.1; ip route add default via 2001:db8::1")
 	const state = "nft list ruleset; cd /proc/sys/net; grep . ipv?/conf/*/*forwarding ipv6/conf/*/accept_ra netfilter/nf_conntrack_tcp_be_liberal"
 	before := shell(t, h.Namespace, state)
-	direct, all := everyKind(netip.MustParseAddr("198.51.100.2"), netip.MustParseAddr("2001:db8:1::2"), lab.PodPort), everyKind(pool4, pool6, 5000)
+	direct, all := everyKind(netip.MustParseAddr("198.51.100.2"), netip.MustParseAddr("2001:db8:1::2"), viplab.PodPort), everyKind(pool4, pool6, 5000)
 	for i := range all {
 		all[i].Peers, all[i].Affinity = []forward.Peer{{Address: direct[i].Address, Weight: 1}}, time.Duration(i%2)*time.Hour
 	}
@@ -285,11 +285,11 @@ func serviceHost(t *testing.T, proxy *lab.Proxy) {
 	// Administrators save all rules, ours included, and load them again.
 	saved := filepath.Join(t.TempDir(), "rules")
 	shell(t, h.Namespace, "(echo flush ruleset; nft list ruleset) >"+saved+"; nft -f "+saved)
-	netns.Eventually(t, lab.WaitTimeout, "the rules are taken over",
+	netns.Eventually(t, viplab.WaitTimeout, "the rules are taken over",
 		func() bool { s := h.Status(t).Services; return s.Flushes > 0 && len(s.Problems) == 0 })
 	forwardsOnlyServices()
 	shell(t, h.Namespace, "nft 'flush ruleset; add table inet own; add chain inet own out { type filter hook forward priority 0; policy drop; }'")
-	netns.Eventually(t, lab.WaitTimeout, "the firewall keeps its say", func() bool {
+	netns.Eventually(t, viplab.WaitTimeout, "the firewall keeps its say", func() bool {
 		unanswered(t, e.Client, all[0])
 		return h.Status(t).Services.Blocked > 0
 	})
@@ -317,7 +317,7 @@ func serviceHost(t *testing.T, proxy *lab.Proxy) {
 	h.StopVIP(t)
 	out, err := h.Command(t, "vip", "cleanup", "--routes")
 	_, stored := os.Stat(filepath.Join(h.Dir(), "state", "services.jsonl"))
-	if now := shell(t, h.Namespace, state); err != nil || strings.Contains(out, "stay") || now != before || stored == nil || hasAddress(t, h, pool4) || h.Tracks(t, []*lab.Flow{held}) > 0 {
+	if now := shell(t, h.Namespace, state); err != nil || strings.Contains(out, "stay") || now != before || stored == nil || hasAddress(t, h, pool4) || h.Tracks(t, []*viplab.Flow{held}) > 0 {
 		t.Errorf("something is left: %v\n%s\n%s", err, out, now)
 	}
 

@@ -10,11 +10,11 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/needs"
-	"headgate/test/netns"
-	"headgate/test/product"
-	"headgate/test/seed"
-	"headgate/test/vip/lab"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
+	"headgate/test/kit/seed"
+	"headgate/test/kit/viplab"
 )
 
 var headgate string
@@ -28,13 +28,13 @@ func TestMain(m *testing.M) {
 func TestVIP(t *testing.T) {
 	netns.Require(t)
 	product.LookAt(t, "vip")
-	proxy := lab.Assemble(t, headgate)
+	proxy := viplab.Assemble(t, headgate)
 	t.Run("busy machine", func(t *testing.T) { busy(t, proxy) }) // alone: it takes all of the CPU
 	// Alone, too: the cleanup and the requests must fit into the two seconds for which connections are forwarded.
 	t.Run("connections under way when the speaker is killed", func(t *testing.T) { underWay(t, proxy) })
 	for _, c := range []struct {
 		name string
-		test func(t *testing.T, proxy *lab.Proxy)
+		test func(t *testing.T, proxy *viplab.Proxy)
 	}{
 		{"planned moves", plannedMoves},
 		{"floating IP", floatingIP},
@@ -108,16 +108,16 @@ const (
 
 // edge is a lab with clients.
 type edge struct {
-	*lab.Lab
-	kernel  *lab.Kernel
-	clients []*lab.Client
+	*viplab.Lab
+	kernel  *viplab.Kernel
+	clients []*viplab.Client
 	marked  time.Time
 }
 
-func open(t *testing.T, proxy *lab.Proxy, c lab.Config) *edge {
+func open(t *testing.T, proxy *viplab.Proxy, c viplab.Config) *edge {
 	t.Helper()
 	c.Binary, c.Proxy = headgate, proxy
-	e := &edge{Lab: lab.New(t, c)}
+	e := &edge{Lab: viplab.New(t, c)}
 	for _, h := range e.Hosts {
 		// A busy machine's nginx is not a hung one.
 		h.Settings = append(h.Settings, "proxyTimeout: 2s")
@@ -135,9 +135,9 @@ func open(t *testing.T, proxy *lab.Proxy, c lab.Config) *edge {
 }
 
 // pair is two hosts that share the VIP and leave it where it is, with clients.
-func pair(t *testing.T, proxy *lab.Proxy) *edge {
+func pair(t *testing.T, proxy *viplab.Proxy) *edge {
 	t.Helper()
-	e := open(t, proxy, lab.Config{Hosts: []string{"a", "b"}, VIPs: lab.Web("nopreempt: true")})
+	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	e.Start(t)
 	e.ask(t)
 	return e
@@ -146,9 +146,9 @@ func pair(t *testing.T, proxy *lab.Proxy) *edge {
 // ask starts the clients.
 func (e *edge) ask(t *testing.T) {
 	t.Helper()
-	e.clients = []*lab.Client{
-		lab.NewPatientClient(t, e.Client, lab.Web4(), 2*time.Millisecond, answerLimit),
-		lab.NewPatientClient(t, e.Client, lab.Web6(), 4*time.Millisecond, answerLimit),
+	e.clients = []*viplab.Client{
+		viplab.NewPatientClient(t, e.Client, viplab.Web4(), 2*time.Millisecond, answerLimit),
+		viplab.NewPatientClient(t, e.Client, viplab.Web6(), 4*time.Millisecond, answerLimit),
 	}
 	e.served(t)
 	e.mark(t)
@@ -159,7 +159,7 @@ func (e *edge) served(t *testing.T) {
 	t.Helper()
 	for _, c := range e.clients {
 		inARow := 0
-		netns.Eventually(t, lab.WaitTimeout, "clients are served", func() bool {
+		netns.Eventually(t, viplab.WaitTimeout, "clients are served", func() bool {
 			for _, a := range c.Cut(t) {
 				inARow++
 				if a.Error != "" {
@@ -186,14 +186,14 @@ func pause(random *rand.Rand, limit time.Duration) {
 }
 
 // noticed is what the clients have noticed since mark until they are served again.
-func (e *edge) noticed(t *testing.T) []lab.Damage {
+func (e *edge) noticed(t *testing.T) []viplab.Damage {
 	t.Helper()
 	time.Sleep(aftermath) // no event says that nothing more will happen
-	var all []lab.Damage
+	var all []viplab.Damage
 	for _, c := range e.clients {
 		c.Land(t)
 		attempts, good := c.Cut(t), 0
-		netns.Eventually(t, lab.WaitTimeout, "clients are served again", func() bool {
+		netns.Eventually(t, viplab.WaitTimeout, "clients are served again", func() bool {
 			for _, a := range c.Cut(t) {
 				attempts = append(attempts, a)
 				good++
@@ -203,7 +203,7 @@ func (e *edge) noticed(t *testing.T) []lab.Damage {
 			}
 			return good > 10
 		})
-		all = append(all, lab.Assess(slices.DeleteFunc(attempts, func(a lab.Attempt) bool { return a.Began.Before(e.marked) })))
+		all = append(all, viplab.Assess(slices.DeleteFunc(attempts, func(a viplab.Attempt) bool { return a.Began.Before(e.marked) })))
 	}
 	return all
 }
@@ -230,25 +230,25 @@ func (e *edge) recovered(t *testing.T, what string) {
 }
 
 // taken waits until a host alone has both addresses.
-func (e *edge) taken(t *testing.T, by *lab.Host, what string) {
+func (e *edge) taken(t *testing.T, by *viplab.Host, what string) {
 	t.Helper()
-	netns.Eventually(t, lab.WaitTimeout, what+": "+by.Name+" alone has the VIP", func() bool { return e.alone(by) })
+	netns.Eventually(t, viplab.WaitTimeout, what+": "+by.Name+" alone has the VIP", func() bool { return e.alone(by) })
 }
 
-func (e *edge) alone(h *lab.Host) bool {
+func (e *edge) alone(h *viplab.Host) bool {
 	one := []string{h.Name}
-	return slices.Equal(e.kernel.Holders(lab.Web4()), one) && slices.Equal(e.kernel.Holders(lab.Web6()), one)
+	return slices.Equal(e.kernel.Holders(viplab.Web4()), one) && slices.Equal(e.kernel.Holders(viplab.Web6()), one)
 }
 
 // has reports whether a host has both addresses, whoever else has.
-func (e *edge) has(h *lab.Host) bool {
-	return slices.Contains(e.kernel.Holders(lab.Web4()), h.Name) && slices.Contains(e.kernel.Holders(lab.Web6()), h.Name)
+func (e *edge) has(h *viplab.Host) bool {
+	return slices.Contains(e.kernel.Holders(viplab.Web4()), h.Name) && slices.Contains(e.kernel.Holders(viplab.Web6()), h.Name)
 }
 
 // shares is what the kernels had of the two addresses since mark.
-func (e *edge) shares(t *testing.T) []lab.Shares {
+func (e *edge) shares(t *testing.T) []viplab.Shares {
 	t.Helper()
-	return []lab.Shares{e.kernel.Shares(t, lab.Web4(), e.marked), e.kernel.Shares(t, lab.Web6(), e.marked)}
+	return []viplab.Shares{e.kernel.Shares(t, viplab.Web4(), e.marked), e.kernel.Shares(t, viplab.Web6(), e.marked)}
 }
 
 // came asserts that since mark each address came to a host so many times.
@@ -284,17 +284,17 @@ func (e *edge) gapless(t *testing.T, what string) {
 }
 
 // known asserts that the client's neighbour cache names the host, and that it is served.
-func (e *edge) known(t *testing.T, h *lab.Host) {
+func (e *edge) known(t *testing.T, h *viplab.Host) {
 	t.Helper()
-	e.client(t, h, lab.Web4(), lab.Web6())
+	e.client(t, h, viplab.Web4(), viplab.Web6())
 	e.served(t)
 }
 
 // client waits until the client's neighbour cache names the host for the addresses.
-func (e *edge) client(t *testing.T, h *lab.Host, addresses ...netip.Addr) {
+func (e *edge) client(t *testing.T, h *viplab.Host, addresses ...netip.Addr) {
 	t.Helper()
-	mac := h.Namespace.HardwareAddr(t, lab.Interface).String()
-	netns.Eventually(t, lab.WaitTimeout, "the client knows "+h.Name, func() bool {
-		return !slices.ContainsFunc(addresses, func(ip netip.Addr) bool { return e.Client.Neighbour(t, lab.Interface, ip).String() != mac })
+	mac := h.Namespace.HardwareAddr(t, viplab.Interface).String()
+	netns.Eventually(t, viplab.WaitTimeout, "the client knows "+h.Name, func() bool {
+		return !slices.ContainsFunc(addresses, func(ip netip.Addr) bool { return e.Client.Neighbour(t, viplab.Interface, ip).String() != mac })
 	})
 }

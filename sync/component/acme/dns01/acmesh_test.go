@@ -20,7 +20,7 @@ import (
 	"headgate/sync/config"
 )
 
-// These tests use a stand-in for acme.sh. test/acme uses the real one.
+// These tests use a stand-in for acme.sh. test/system/acme uses the real one.
 
 // installProvider returns the settings for a provider with this script. The variable OUT names a file that the script may write.
 func installProvider(t *testing.T, script string) (settings config.AcmeSh, out string) {

@@ -10,8 +10,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"headgate/gateway/snapshot"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 // classless is an Ingress that names no class.
@@ -23,8 +23,8 @@ func classless(name string) string {
 // the hosts that run a previous release.
 func TestTheDefaultClassInACluster(t *testing.T) {
 	t.Parallel()
-	cluster := harness.Start(t)
-	cluster.Apply(t, product.Read(t, "../../../packaging/rbac.yaml"))
+	cluster := apiserver.Start(t)
+	cluster.Apply(t, product.Read(t, "../../../../packaging/rbac.yaml"))
 	cluster.Apply(t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n")
 	cluster.Apply(t, classless("old"))
 	cluster.Apply(t, `

@@ -5,14 +5,14 @@ import (
 	"os"
 	"testing"
 
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 // The ConfigMap lies outside of the served namespaces, so only the rule with its name lets headgate read it.
 func TestTheConfigMapInACluster(t *testing.T) {
 	t.Parallel()
-	cluster := harness.Start(t)
+	cluster := apiserver.Start(t)
 	settings := func(data string) string {
 		return "apiVersion: v1\nkind: ConfigMap\nmetadata: {namespace: default, name: nginx}\ndata: {" + data + "}\n"
 	}
@@ -54,7 +54,7 @@ func TestTheConfigMapInACluster(t *testing.T) {
 // Password files and ConfigMaps are read only by name. check must read them too, or it would report them as missing.
 func TestCheckReadsReferencedObjects(t *testing.T) {
 	t.Parallel()
-	cluster := harness.Start(t)
+	cluster := apiserver.Start(t)
 	users := func(file string) string {
 		return "apiVersion: v1\nkind: Secret\nmetadata: {namespace: default, name: users}\nstringData: {auth: '" + file + "'}\n"
 	}

@@ -19,11 +19,11 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
-func TestMain(m *testing.M) { harness.Main(m, product.RacedHeadgate) }
+func TestMain(m *testing.M) { apiserver.Main(m, product.RacedHeadgate) }
 
 // gateway is one running daemon with its proxy.
 type gateway struct {
@@ -56,7 +56,7 @@ type answer struct {
 	status   int
 	location string
 	leaf     string // common name of the certificate
-	echo     harness.Echo
+	echo     apiserver.Echo
 }
 
 func (g *gateway) get(url string) (answer, error) {
@@ -170,8 +170,8 @@ spec:
 
 func TestFromARealClusterToAServedRequest(t *testing.T) {
 	t.Parallel()
-	cluster := harness.Start(t, harness.WithPods())
-	cluster.Apply(t, product.Read(t, "../../../packaging/rbac.yaml"))
+	cluster := apiserver.Start(t, apiserver.WithPods())
+	cluster.Apply(t, product.Read(t, "../../../../packaging/rbac.yaml"))
 	cluster.Apply(t, site+ingress("web", "shop.test", ""))
 	g := start(t, cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"))
 

@@ -12,8 +12,8 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/migrate/netpol"
 	"headgate/migrate/report"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 // statefulBackend has a policy that selects a label which only the StatefulSet shows. Traefik has an Ingress for the Service, too.
@@ -72,7 +72,7 @@ const ciliumEgressPolicy = `
 
 func TestMigrateReadsTheNetworkPoliciesOfACluster(t *testing.T) {
 	t.Parallel()
-	cluster := harness.Start(t)
+	cluster := apiserver.Start(t)
 	cluster.Apply(t, ingressNginxDeployment+"---"+aroundIngressNginx+statefulBackend+"---"+roleWithoutPolicies)
 	found := []string{": the pods of Service shop/web admit no edge host because of NetworkPolicy deny"}
 	forbidden := []string{"statefulsets: not judged"}
@@ -126,7 +126,7 @@ func forBothCommands(t *testing.T, name string, test func(t *testing.T, command 
 
 // installForeignPolicies defines each kind of network policy that is a custom resource, and creates one policy of it. All policies have
 // the name of the Kubernetes NetworkPolicy, so a reader that ignores the API group loses some.
-func installForeignPolicies(t *testing.T, cluster *harness.Cluster) (kinds []snapshot.Kind) {
+func installForeignPolicies(t *testing.T, cluster *apiserver.Cluster) (kinds []snapshot.Kind) {
 	for _, k := range netpol.PolicyKinds() {
 		if k.Group != "networking.k8s.io" && k.Group != "projectcalico.org" {
 			kinds = append(kinds, snapshot.Kind{

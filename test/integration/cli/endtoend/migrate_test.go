@@ -15,8 +15,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"headgate/migrate/ingressnginx"
-	"headgate/test/cluster/harness"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
 )
 
 const ingressNginxDeployment = `
@@ -89,7 +89,7 @@ func migrateInto(out string, args ...string) (report ingressnginx.Report, _ erro
 // What migrate writes for a cluster serves its Ingresses, and the cluster accepts the commands of its plan.
 func TestMigrateFromACluster(t *testing.T) {
 	t.Parallel()
-	cluster := harness.Start(t)
+	cluster := apiserver.Start(t)
 	cluster.Apply(t, ingressNginxDeployment+"---"+aroundIngressNginx+ingress("web", "web.test", ""))
 	limited, out := cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"), t.TempDir()
 	report, err := migrateInto(out, "--kubeconfig", cluster.KubeconfigPath, "--set", "kubeconfig="+limited)
@@ -127,7 +127,7 @@ func TestMigrateFromACluster(t *testing.T) {
 	follow(report.WayBack, "2 --update-status=true LoadBalancer 192.0.2.50 example.com/metal Local [0.0.0.0/0]")
 
 	// With an account that may not read everything, the report says what it lacks.
-	cluster.Apply(t, product.Read(t, "../../../packaging/rbac.yaml"))
+	cluster.Apply(t, product.Read(t, "../../../../packaging/rbac.yaml"))
 	file := filepath.Join(out, "controller.yaml")
 	product.Replace(t, file, ingressNginxDeployment)
 	product.Eventually(t, func() (err error) { // the API server takes a moment to apply new roles
@@ -139,7 +139,7 @@ func TestMigrateFromACluster(t *testing.T) {
 	}
 }
 
-func stateOfIngressNginx(t *testing.T, cluster *harness.Cluster) string {
+func stateOfIngressNginx(t *testing.T, cluster *apiserver.Cluster) string {
 	t.Helper()
 	d, err := cluster.Client.AppsV1().Deployments("default").Get(t.Context(), "nginx", metav1.GetOptions{})
 	product.Must(t, err)

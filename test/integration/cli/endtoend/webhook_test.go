@@ -17,9 +17,9 @@ import (
 	"sync"
 	"testing"
 
-	"headgate/test/cluster/harness"
-	"headgate/test/needs"
-	"headgate/test/product"
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/product"
 )
 
 // vip leads connections to the host that holds it.
@@ -104,8 +104,8 @@ func newProvider(t *testing.T) (url string, authority []byte) {
 func TestTheWebhookWithKubectl(t *testing.T) {
 	t.Parallel()
 	needs.OrSkip(t, needs.Programs("kubectl"))
-	cluster := harness.Start(t)
-	cluster.InstallGatewayAPI(t, harness.Standard, "gatewayclasses", "gateways", "httproutes", "referencegrants")
+	cluster := apiserver.Start(t)
+	cluster.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes", "referencegrants")
 	broken := func(name string) string {
 		return annotated(ingress(name, name+".test", ""), "whitelist-source-range: nonsense")
 	}

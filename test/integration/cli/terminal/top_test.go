@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/test/product"
+	"headgate/test/kit/product"
 )
 
 func TestTopIsLiveAndRestoresTheTerminal(t *testing.T) {

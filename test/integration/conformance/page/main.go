@@ -2,7 +2,7 @@
 // that the Gateway API project asks for, and tables of results and features.
 package main
 
-//go:generate go run . ../../../docs/conformance
+//go:generate go run . ../../../../docs/conformance
 
 import (
 	"bytes"

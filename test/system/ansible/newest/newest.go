@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"headgate/test/needs"
+	"headgate/test/kit/needs"
 )
 
 // release is what is installed: another one is another folder in the cache.

@@ -12,7 +12,7 @@ ip route add default via 192.0.2.1
 
 groupadd --force --system headgate
 install -d -m 2755 -g headgate /etc/headgate
-cp "$TESTDATA/../../../packaging/headgate.yaml" /etc/headgate/
+cp "$TESTDATA/../../../../packaging/headgate.yaml" /etc/headgate/
 
 # These are the only settings that differ from the defaults. There is no systemd to run the proxy, and other tests share the CPU.
 export HEADGATE_PROXY_MODE=managed

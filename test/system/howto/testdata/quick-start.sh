@@ -27,7 +27,7 @@ echo "192.0.2.10 shop.example.com" >>/etc/hosts
 echo insecure >~/.curlrc # the test checks the issuer instead
 touch headgate_1_amd64.deb
 
-# Stand-ins for the tools that reach other machines or install packages. test/boot installs the real package.
+# Stand-ins for the tools that reach other machines or install packages. test/system/boot installs the real package.
 ssh() {
   local host=${1#root@} enter=()
   if [ "$host" = edge2 ]; then enter=(nsenter --target "$(<"$SCRATCH/edge2.pid")" --mount --net --uts); fi

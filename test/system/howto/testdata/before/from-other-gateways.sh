@@ -1,5 +1,5 @@
 #!/bin/bash
-# The objects of Traefik with an Ingress and an IngressRoute. test/migration tests the converters of all products.
+# The objects of Traefik with an Ingress and an IngressRoute. test/integration/migration tests the converters of all products.
 # shellcheck disable=SC2016 # the variable belongs to nginx
 old_gateway 192.0.2.50 'set $request_for $scheme://$host; if ($request_for = https://shop.example.com) { return 404; }' # it has no TLS
 outside_service shop web 80 8081
