@@ -46,3 +46,21 @@ describe("a long value of a login", function()
         assert.same({ "__Host-headgate-session-0123456789ab=" .. value }, set)
     end)
 end)
+
+describe("every cookie of a login", function()
+    --- The attributes of each Set-Cookie header, for a value that needs two cookies.
+    local function attributes_over(scheme)
+        local r = request(nil)
+        local attributes = {}
+        r.scheme = function() return scheme end
+        r.response.add = function(_, line) attributes[#attributes + 1] = line:match("; (.*)") end
+        cookies.set({ name = "headgate-session", path = "/" }, r, ("a"):rep(5000), 60)
+        return attributes
+    end
+
+    it("is hidden from scripts, and is Secure over TLS", function()
+        local plain = "Path=/; Max-Age=60; HttpOnly; SameSite=Lax"
+        assert.same({ plain, plain }, attributes_over("http"))
+        assert.same({ plain .. "; Secure", plain .. "; Secure" }, attributes_over("https"))
+    end)
+end)

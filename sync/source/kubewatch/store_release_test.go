@@ -2,17 +2,35 @@ package kubewatch
 
 import (
 	"log/slog"
+	"os"
 	"slices"
 	"strings"
 	"testing"
 
 	"headgate/gateway/snapshot"
+	"headgate/test/kit/samples"
 )
 
-// The samples were written by the binaries of the releases, from a real API server, and must never be regenerated.
+// The samples were written by the binaries of the releases, and must never be regenerated.
 func TestTheStoresOfReleasesAreRead(t *testing.T) {
-	for release, server := range map[string]string{"0.2": "https://127.0.0.1:44413", "0.3": "https://127.0.0.1:31329"} {
+	for release, server := range map[string]string{
+		"0.2":               "https://127.0.0.1:44413",
+		"0.3":               "https://127.0.0.1:31329",
+		"0.4/cluster-state": "https://192.0.2.1:6443",
+	} {
 		t.Run(release, func(t *testing.T) { readStoreOfRelease(t, release, server) })
+	}
+}
+
+func TestFilesOfRelease04LoseNoField(t *testing.T) {
+	const stateDir = "../../../test/e2e/upgrade/testdata/0.4/cluster-state/"
+	samples.Decode[storedServers](t, samples.File(t, stateDir+"api-servers.json"))
+	kinds, err := os.ReadDir(stateDir + "gateway-api")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, kind := range kinds {
+		samples.Decode[storedKind](t, samples.File(t, stateDir+"gateway-api/"+kind.Name()))
 	}
 }
 

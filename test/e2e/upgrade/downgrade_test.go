@@ -41,7 +41,7 @@ func listedKeys(section string) []string {
 // testdata/keys-*.txt have the keys from the configuration reference of each release.
 func TestTheDowngradeListsEveryKeyThatTheOlderReleaseRefuses(t *testing.T) {
 	var listed []string
-	for _, release := range []string{"0.3", "0.2"} { // the list for 0.2 continues the one for 0.3
+	for _, release := range []string{"0.4", "0.3", "0.2"} { // each list continues the one before it
 		listed = append(listed, listedKeys(downgradeSection(t, "Back to "+release))...)
 		known := strings.Fields(string(read(t, "testdata/keys-"+release+".txt")))
 		for _, key := range config.Keys() {

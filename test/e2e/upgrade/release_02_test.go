@@ -90,10 +90,11 @@ func TestRelease02KeepsGoodVersionsAddressesAndCredentials(t *testing.T) {
 // After a reboot, the VIP process and the stream process have only their files until the daemon has its cluster.
 func TestRelease02IsServedWithoutADaemon(t *testing.T) {
 	t.Parallel()
-	newHost02(t).servesWithoutADaemon(t)
+	newHost02(t).servesWithoutADaemon(t, "388d3f58")
 }
 
-func (h host) servesWithoutADaemon(t *testing.T) {
+// servesWithoutADaemon takes the ID of the gossip key that the sample's rotation has put in use.
+func (h host) servesWithoutADaemon(t *testing.T, keyID string) {
 	t.Helper()
 	product.Must(t, os.MkdirAll(filepath.Join(h.RuntimeDir, "proxy"), 0o750))
 	for _, process := range []string{"vip", "stream"} {
@@ -101,7 +102,7 @@ func (h host) servesWithoutADaemon(t *testing.T) {
 	}
 	h.await(t, `routes +1 to pods installed`, "vip", "status")
 	h.await(t, `services +3 addresses, 1 ports`, "vip", "status")
-	h.await(t, `388d3f58 in use\s+key +9a3d15a7 retired`, "gossip", "status")
+	h.await(t, keyID+` in use\s+key +9a3d15a7 retired`, "gossip", "status")
 	product.Until(t, "the stream to be served", func() bool { return h.curl(t, "http://192.0.2.29:7000/relayed") == "/relayed" })
 }
 

@@ -30,8 +30,14 @@ import (
 // gateway-api, and webhook.json, come from a daemon with a real API server. The default certificate is left out, as for 0.2.
 const release03 = "testdata/0.3"
 
-// recorded03 is a time shortly after the sample was written, when its cookie, JWT, quota and cached response were valid.
-var recorded03 = time.Date(2026, time.December, 28, 13, 12, 0, 0, time.UTC)
+var sample03 = policySample{dir: release03, recorded: time.Date(2026, time.December, 28, 13, 12, 0, 0, time.UTC)}
+
+// policySample is the state of a host that has served the manifests of release02 and EdgePolicies, as release03 describes.
+type policySample struct {
+	dir string
+	// recorded is a time shortly after the sample was written, when its cookie, JWT, quota and cached response were valid.
+	recorded time.Time
+}
 
 const settings03 = `
 proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2, binary: DIR/nginx, includeDir: DIR}
@@ -40,9 +46,9 @@ geoipDatabase: DIR/countries.mmdb
 acme: {email: ops@example.com, ca: "https://127.0.0.1:14000/dir"}
 `
 
-// newHost03 can reach neither the CA nor the provider, and its plugin, directive and database are damaged. So whatever it serves
+// newHost can reach neither the CA nor the provider, and its plugin, directive and database are damaged. So whatever it serves
 // comes from the stored files.
-func newHost03(t *testing.T) host {
+func (s policySample) newHost(t *testing.T) host {
 	t.Helper()
 	dir := product.PublicDir(t)
 	for _, folder := range []string{"/plugins", "/server"} {
@@ -53,14 +59,14 @@ func newHost03(t *testing.T) host {
 	}
 
 	clock := product.NewClock(t)
-	clock.Jump(t, time.Until(recorded03))
+	clock.Jump(t, time.Until(s.recorded))
 	wrapper := "#!/bin/sh\n"
 	for name, value := range clock.Variables {
 		wrapper += fmt.Sprintf("export %s='%s'\n", name, value)
 	}
 	product.Must(t, os.WriteFile(dir+"/nginx", []byte(wrapper+"exec "+product.Proxy()+` "$@"`), 0o755))
 
-	h := newHostWithVIP(t, release03, strings.ReplaceAll(settings03, "DIR", dir))
+	h := newHostWithVIP(t, s.dir, strings.ReplaceAll(settings03, "DIR", dir))
 	_, err := h.network.Shell("chmod -R a+rwX " + h.stored("bodies/*")) // git keeps no owner, and the workers may be another user
 	product.Must(t, err)
 	return h
@@ -68,36 +74,44 @@ func newHost03(t *testing.T) host {
 
 func TestRelease03IsServedWithoutASource(t *testing.T) {
 	t.Parallel()
-	h := newHost03(t)
+	sample03.isServedWithoutASource(t)
+}
+
+func (s policySample) isServedWithoutASource(t *testing.T) {
+	h := s.newHost(t)
 	h.start(t)
 	h.await(t, `it listed 21 routes`, "status")
 	h.await(t, `serves +16 hosts`, "status")
-	h.servesSample03(t)
+	s.isServedBy(t, h)
 }
 
 func TestRelease03KeepsSessionsQuotasCertificatesAndGoodVersions(t *testing.T) {
 	t.Parallel()
-	h := newHost03(t)
+	sample03.isRebuiltFromItsManifests(t)
+}
+
+func (s policySample) isRebuiltFromItsManifests(t *testing.T) {
+	h := s.newHost(t)
 	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(release02+"/manifests")))
-	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(release03+"/manifests")))
+	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(s.dir+"/manifests")))
 	product.Must(t, os.Remove(h.stored("state.log"))) // so that all that is served was built now
 	h.start(t)
 	h.await(t, `serves +16 hosts, 21 routes`, "status")
 	h.await(t, `acme.example.com +ACME, valid +CN=Pebble`, "certificates")
 	h.await(t, `name: note`, "get", "note")
 	h.Settle(t)
-	h.servesSample03(t)
-	if got := h.curl(t, "--oauth2-bearer", line03(t, "token"), "http://127.0.0.1:9792/api/v1/problems"); !strings.Contains(got, "Conflict") {
+	s.isServedBy(t, h)
+	if got := h.curl(t, "--oauth2-bearer", s.line(t, "token"), "http://127.0.0.1:9792/api/v1/problems"); !strings.Contains(got, "Conflict") {
 		t.Errorf("the token gets %q", got)
 	}
 }
 
 func TestRelease03IsServedWithoutADaemon(t *testing.T) {
 	t.Parallel()
-	newHostWithVIP(t, release03, "").servesWithoutADaemon(t)
+	newHostWithVIP(t, release03, "").servesWithoutADaemon(t, "388d3f58")
 }
 
-func (h host) servesSample03(t *testing.T) {
+func (s policySample) isServedBy(t *testing.T, h host) {
 	t.Helper()
 	h.servesSample02(t)
 	expect := func(want, url string, options ...string) {
@@ -107,9 +121,9 @@ func (h host) servesSample03(t *testing.T) {
 			t.Errorf("GET %s: want %q in:\n%s", url, want, got)
 		}
 	}
-	expect("200 OK", "http://login.example.com/", "--cookie", line03(t, "cookie"))
+	expect("200 OK", "http://login.example.com/", "--cookie", s.line(t, "cookie"))
 	expect("error: 401", "http://login.example.com/", "--data", "x")
-	expect("200 OK", "http://jwt.example.com/", "--oauth2-bearer", line03(t, "jwt"))
+	expect("200 OK", "http://jwt.example.com/", "--oauth2-bearer", s.line(t, "jwt"))
 	expect("error: 401", "http://jwt.example.com/")
 	expect("200 OK", "http://quota.example.com/third")
 	expect("error: 429", "http://quota.example.com/fourth")
@@ -121,15 +135,15 @@ func (h host) servesSample03(t *testing.T) {
 	expect("issuer: CN=Pebble", "https://acme.example.com/", "--insecure", "--verbose")
 }
 
-func line03(t *testing.T, name string) string {
+func (s policySample) line(t *testing.T, name string) string {
 	t.Helper()
-	return strings.TrimSpace(string(read(t, release03+"/"+name)))
+	return strings.TrimSpace(string(read(t, s.dir+"/"+name)))
 }
 
 // A new host has no files, and takes the account and the certificates from the cluster.
 func TestACMESecretsOfRelease03AreRead(t *testing.T) {
 	// kubectl has saved a List, and the API server sends a SecretList.
-	list := strings.Replace(line03(t, "secrets/acme.json"), `"List"`, `"SecretList"`, 1)
+	list := strings.Replace(sample03.line(t, "secrets/acme.json"), `"List"`, `"SecretList"`, 1)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = fmt.Fprint(w, list)

@@ -13,14 +13,16 @@ var releases = map[string]struct{ commit, version string }{
 	"0.1": {"db51b5235537a4ff5668c662ad70ac027d20f75a", "0.0.0+85.gdb51b5235537"},
 	"0.2": {"b0fddf53fa6caa53278034b58bcf822bc6efd429", "0.0.0+670.gb0fddf53fa6c"},
 	"0.3": {"97204fd189953042e4a4923c03c806bd392b6bc1", "0.3.0+1319.g97204fd18995"},
+	"0.4": {"a82aa044fea0012c72f7a8571683eddbc4bef510", "0.4.0+1628.ga82aa044fea0"},
 }
 
 // buildPackages puts those of this tree and those of the release into the repository.
 func (l lab) buildPackages(ctx context.Context) error {
 	// The files that git does not know yet are copied, too.
-	err := shell(ctx, "../../..", `mkdir "$1" && git ls-files -coz --exclude-standard | while IFS= read -r -d '' f; do [ ! -f "$f" ] || printf '%s\0' "$f"; done |
+	err := shell(ctx, "../../..", `mkdir "$1" && git ls-files -coz --exclude-standard |
+		while IFS= read -r -d '' f; do [ ! -f "$f" ] || printf '%s\0' "$f"; done |
 		tar --null -T - -cf - | tar -C "$1" -xf -
-		ln -s "$(CGO_ENABLED=0 GOFLAGS="-trimpath -buildvcs=false" go tool -modfile=tools/go.mod -n nfpm)" "$2"`, l.source(), l.nfpm())
+		ln -s "$(scripts/go-env.sh go tool -modfile=tools/go.mod -n nfpm)" "$2"`, l.source(), l.nfpm())
 	if err != nil {
 		return err
 	}
@@ -33,6 +35,12 @@ func (l lab) buildPackages(ctx context.Context) error {
 	}
 	return shell(ctx, l.dir, `cp "$1"/* repo && mv source/dist/* repo && rm -r source/build`, old)
 }
+
+// shareBuildCache makes the script of a release use today's compiler flags, so that Go finds most packages in its build cache. Up to
+// 0.4, that script sets GOFLAGS itself, so its go build is wrapped. Release 0.1 names no toolchain, and gets today's.
+const shareBuildCache = `cp ../source/scripts/go-env.sh scripts/
+	sed -i 's| go build | scripts/go-env.sh go build |' packaging/build.sh
+	export GOTOOLCHAIN=$(sed -n 's/^toolchain //p' ../source/go.mod)`
 
 // buildRelease builds the packages of the release from the history, with the release's own script.
 func (l lab) buildRelease(ctx context.Context, to string) error {
@@ -47,8 +55,7 @@ func (l lab) buildRelease(ctx context.Context, to string) error {
 	if err := shell(ctx, "../../..", `git archive "$1" | tar -C "$2" -xf -`, commit, dir); err != nil {
 		return err
 	}
-	// 0.1 names no toolchain. With today's, most of what it needs is compiled already.
-	if err := l.build(ctx, dir, oldVersion, `export GOTOOLCHAIN=$(sed -n 's/^toolchain //p' ../source/go.mod)`); err != nil {
+	if err := l.build(ctx, dir, oldVersion, shareBuildCache); err != nil {
 		return err
 	}
 	return shell(ctx, dir, `cp dist/* "$1"`, to)

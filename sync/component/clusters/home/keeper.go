@@ -86,7 +86,7 @@ func Component(h *component.Host, d Daemon) component.Component {
 	k.fallback = newFallback(fallbackConfig{
 		source:   d.Guarded,
 		file:     h.Paths.HomeCopy,
-		scope:    fmt.Sprint(h.Version, h.Config.Namespaces, h.Config.Features(), h.Config.ConfigMaps()),
+		scope:    fmt.Sprint(copyFormat, h.Config.Namespaces, h.Config.Features(), h.Config.ConfigMaps()),
 		secrets:  assemble.Secrets(h.Config),
 		enabled:  func() bool { return len(h.CurrentConfig().Clusters) > 1 },
 		listed:   func(kubeconfig string) bool { return nameOf(h.CurrentConfig(), kubeconfig) != "" },

@@ -8,12 +8,20 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"headgate/gateway/snapshot"
 )
+
+// copyFormat begins the scope of a copy. Raise it when the snapshot gains a field that controls access, so that an older release refuses
+// the copy instead of ignoring that field. readStoredHome must then convert the earlier formats.
+const copyFormat = "format 1"
+
+// versionOfRelease04 matches what release 0.4 wrote in place of copyFormat, such as "0.4.0+1628.ga82aa044fea0".
+var versionOfRelease04 = regexp.MustCompile(`^0\.4\.[^[]*`)
 
 // storedHome is the copy of the home's objects on disk.
 type storedHome struct {
@@ -64,6 +72,7 @@ func readStoredHome(path string) (*storedHome, error) {
 	if !intact || s.Objects == nil || len(s.PeerPasswords) != len(s.Objects.BGPPeers) {
 		return nil, fmt.Errorf("%s is damaged", path)
 	}
+	s.Scope = versionOfRelease04.ReplaceAllLiteralString(s.Scope, copyFormat)
 	for _, secret := range s.Secrets {
 		s.Objects.Secrets = append(s.Objects.Secrets, secret.secret())
 	}
@@ -77,7 +86,7 @@ func readStoredHome(path string) (*storedHome, error) {
 func (s storedHome) check(scope, rules string, listed func(kubeconfig string) bool) error {
 	switch {
 	case s.Scope != scope:
-		return errors.New("the copy was made by another version of headgate, or for other namespaces or kinds of objects")
+		return errors.New("the copy was made by a newer version of headgate, or for other namespaces or kinds of objects")
 	case !listed(s.Objects.Kubeconfig):
 		return fmt.Errorf("the copy was read with %s, which the configuration no longer lists", s.Objects.Kubeconfig)
 	case s.Rules != rules:

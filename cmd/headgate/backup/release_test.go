@@ -1,0 +1,34 @@
+package backup
+
+import (
+	"bytes"
+	"crypto/tls"
+	"os"
+	"testing"
+
+	"headgate/test/kit/samples"
+)
+
+func TestABackupOfRelease04IsRestored(t *testing.T) {
+	const folder = "../../../test/e2e/upgrade/testdata/0.4/"
+	a, err := Read(bytes.NewReader(samples.File(t, folder+"backup.tar.gz")))
+	must(t, err)
+	fresh := newHost(t, "edge1", "eth0", "192.0.2.1/24")
+	if os.Geteuid() != 0 { // an ordinary user cannot give files to root
+		own := backUp(t, fresh).Entries[0].Owner
+		for i := range a.Entries {
+			a.Entries[i].Owner = own
+		}
+	}
+	if plan, _ := restore(t, fresh, a, Options{}); plan.FromPartner || len(plan.Changes) > 0 {
+		t.Errorf("from a partner: %t, changes: %q", plan.FromPartner, plan.Changes)
+	}
+	restored := filesOf(t, fresh)
+	for _, e := range a.Entries {
+		if content, found := restored[e.Path]; !e.isFolder() && (!found || checksum([]byte(content)) != e.SHA256) {
+			t.Errorf("%s is missing or differs", e.Path)
+		}
+	}
+	_, err = tls.X509KeyPair([]byte(restored["/var/lib/headgate/default.crt"]), []byte(restored["/var/lib/headgate/default.key"]))
+	must(t, err)
+}

@@ -1,0 +1,23 @@
+package acme
+
+import (
+	"testing"
+
+	"headgate/sync/component/acme/replica"
+	"headgate/test/kit/samples"
+)
+
+func TestMessagesOfRelease04(t *testing.T) {
+	const file = "testdata/0.4/" + string(topic) + ".txt"
+	samples.DecodeExchanges[request, answer](t, file)
+	records := 0
+	for _, sample := range samples.Messages(t, file, "response") {
+		if record := samples.Decode[answer](t, sample).Record; record != nil {
+			samples.Decode[*replica.Record](t, record)
+			records++
+		}
+	}
+	if records == 0 {
+		t.Error("no response has a record")
+	}
+}

@@ -1,0 +1,54 @@
+package gossip
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"testing"
+
+	"github.com/hashicorp/memberlist"
+
+	"headgate/test/kit/samples"
+)
+
+// The secrets in these samples protect nothing.
+const (
+	control04  = "testdata/0.4/control.txt"
+	identity04 = "testdata/0.4/identity.txt"
+)
+
+func TestControlMessagesOfRelease04(t *testing.T) {
+	samples.DecodeExchanges[request, answer](t, control04)
+	for _, sample := range samples.Messages(t, control04, "request") {
+		if op := samples.Decode[request](t, sample).Op; !op.isControl() {
+			t.Errorf("the operation %q is no longer known", op)
+		}
+	}
+}
+
+func TestTheCertificateOfRelease04ProvesTheSecret(t *testing.T) {
+	secret, err := ParseSecret(string(samples.Messages(t, identity04, "secret")[0]))
+	if err != nil {
+		t.Fatal(err)
+	}
+	certificate, err := x509.ParseCertificate(samples.Messages(t, identity04, "certificate")[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	state := tls.ConnectionState{PeerCertificates: []*x509.Certificate{certificate}}
+	if !provesSecret(state, secret) {
+		t.Error("the key of the channel is no longer derived as in release 0.4")
+	}
+	if got, want := greetingOf(state), (greeting{Host: "edge1", Cluster: "headgate", KeyID: secret.ID()}); got != want {
+		t.Errorf("the greeting is %+v, want %+v", got, want)
+	}
+}
+
+func TestMemberMetadataOfRelease04(t *testing.T) {
+	sample := samples.Messages(t, identity04, "metadata")[0]
+	if got := string(parseMeta(sample)); got != "vip=7947 policies 192.0.2.1" {
+		t.Errorf("the metadata is %q", got)
+	}
+	if got := processOf(&memberlist.Node{Meta: sample}); got.instance != 1<<40 || got.legacy {
+		t.Errorf("the process is %+v", got)
+	}
+}

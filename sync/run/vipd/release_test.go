@@ -1,0 +1,48 @@
+package vipd
+
+import (
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"headgate/sync/api/vipclient"
+	"headgate/sync/gossip"
+	"headgate/sync/status/programmed"
+	"headgate/test/kit/samples"
+	"headgate/vip/floating"
+)
+
+func TestMessagesOfRelease04(t *testing.T) {
+	fileOf := func(topic gossip.Topic) string { return "testdata/0.4/" + string(topic) + ".txt" }
+	samples.DecodeExchanges[[]netip.AddrPort, []vipclient.Outcome](t, fileOf(gossip.Connect))
+	samples.DecodeExchanges[vipclient.HolderQuestion, programmed.Answer](t, fileOf(gossip.Holder))
+	for _, sample := range samples.Messages(t, fileOf(gossip.Holder), "request") {
+		samples.Decode[programmed.Question](t, samples.Decode[vipclient.HolderQuestion](t, sample).Question)
+	}
+	for _, sample := range samples.Messages(t, fileOf(gossip.Floating), "response") {
+		samples.Decode[[]floating.Assignment](t, sample)
+	}
+}
+
+func TestMemberMetadataOfRelease04(t *testing.T) {
+	sample := samples.Messages(t, "testdata/0.4/metadata.txt", "metadata")[0]
+	got := memberOf(gossip.Member{Meta: sample}, 1)
+	if got.address.Port() != 7947 || got.lacksHook || len(got.own) != 2 {
+		t.Errorf("%q is read as %+v", sample, got)
+	}
+}
+
+func TestMemberHistoryOfRelease04(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "gossip-members.json") // a copy, because loading renames a file that it cannot read
+	sample := samples.File(t, "../../../test/e2e/upgrade/testdata/0.4/state/gossip-members.json")
+	if err := os.WriteFile(path, sample, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	history := loadMemberHistory(path, nil, slog.New(slog.DiscardHandler))
+	if got := fmt.Sprint(history.addresses); got != "[192.0.2.1:7946 192.0.2.2:7946]" {
+		t.Errorf("the earlier members are %s", got)
+	}
+}

@@ -1,0 +1,29 @@
+package traffic
+
+import (
+	"bytes"
+	"testing"
+
+	"headgate/sync/group"
+	"headgate/test/kit/samples"
+)
+
+func TestMessagesOfRelease04(t *testing.T) {
+	const file = "testdata/0.4/traffic.txt"
+	samples.DecodeExchanges[group.Message[shareQuestion], group.Message[shareHead]](t, file)
+	sample := samples.Messages(t, file, "response")[0]
+	response := samples.Decode[group.Message[shareHead]](t, sample)
+	_, response.Body, _ = bytes.Cut(sample, []byte("\n"))
+	var got share
+	if err := got.take(response); err != nil {
+		t.Fatal(err)
+	}
+	// The head has the sum of the newest steps as JSON, and the body has each step in binary.
+	if sum := ring(got.hour[:]).window(got.newest); sum != got.Window || sum.Requests == 0 {
+		t.Errorf("the steps add up to %+v, want %+v", sum, got.Window)
+	}
+}
+
+func TestFileOfRelease04(t *testing.T) {
+	samples.Decode[[]step](t, samples.File(t, "../../../test/e2e/upgrade/testdata/0.4/run/admin/traffic.json"))
+}

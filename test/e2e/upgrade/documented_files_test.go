@@ -1,0 +1,76 @@
+package upgrade
+
+import (
+	"bytes"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/cmd/headgate/backup"
+	"headgate/test/kit/product"
+)
+
+// sampleFolders says where release04 keeps the samples of each folder in docs/reference/files.md.
+var sampleFolders = map[string]string{
+	"/etc/headgate/":     "etc",
+	"/var/lib/headgate/": "*state",
+	"/run/headgate/":     "run",
+	"/var/log/headgate/": "log",
+}
+
+// withoutSample says why a documented path has no sample. List a file that release 0.4 does not write here, too.
+var withoutSample = map[string]string{
+	"/etc/headgate/kubeconfig": "Kubernetes defines its format",
+	"/run/headgate/proxy/":     "sockets and working files of running processes; test/system/boot upgrades those processes",
+	"/run/headgate/tls/":       "the daemon writes it again from applied.json and includes.json",
+	"/tmp/headgate-acme.sh-*/": "it is deleted after each challenge",
+}
+
+func TestEveryDocumentedFileHasASample(t *testing.T) {
+	archive, err := backup.Read(bytes.NewReader(read(t, release04+"/backup.tar.gz")))
+	product.Must(t, err)
+	documented := documentedPaths(t)
+	for _, path := range documented {
+		inBackup := slices.ContainsFunc(archive.Entries, func(e backup.Entry) bool { return e.Path == filepath.Clean(path) })
+		if !inBackup && !hasSample(path) && withoutSample[path] == "" {
+			t.Errorf("files.md lists %s, but %s has no sample of it; if the file is new, add it to withoutSample", path, release04)
+		}
+	}
+	for path := range withoutSample {
+		if !slices.Contains(documented, path) {
+			t.Errorf("files.md no longer lists %s: remove it from withoutSample", path)
+		}
+	}
+}
+
+func hasSample(path string) bool {
+	for folder, sampleFolder := range sampleFolders {
+		if name, found := strings.CutPrefix(path, folder); found {
+			matches, _ := filepath.Glob(filepath.Join(release04, sampleFolder, name)) // an invalid pattern matches nothing
+			return len(matches) > 0
+		}
+	}
+	return false
+}
+
+// documentedPaths returns the paths in the first column of files.md. A relative one belongs to the last absolute folder above it.
+func documentedPaths(t *testing.T) []string {
+	t.Helper()
+	page := strings.Replace(string(read(t, "../../../docs/reference/files.md")), "cache00/` to `cache63/", "cache*/", 1)
+	inBackticks := regexp.MustCompile("`([^`]+)`")
+	var paths []string
+	var folder string
+	for _, cell := range regexp.MustCompile(`(?m)^\|[^|]*`).FindAllString(page, -1) {
+		for _, match := range inBackticks.FindAllStringSubmatch(cell, -1) {
+			if name := match[1]; filepath.IsAbs(name) {
+				folder = name
+				paths = append(paths, folder)
+			} else {
+				paths = append(paths, folder+name)
+			}
+		}
+	}
+	return paths
+}

@@ -1,0 +1,69 @@
+package upgrade
+
+import (
+	"testing"
+	"time"
+
+	"headgate/cmd/headgate/setup"
+	"headgate/gateway/compose"
+	"headgate/gateway/snapshot"
+	"headgate/sync/component/webhook"
+	"headgate/sync/config"
+	"headgate/sync/config/compat"
+	"headgate/sync/stream/relay"
+	"headgate/test/kit/product"
+	"headgate/test/kit/samples"
+)
+
+// release04 was written by release 0.4 on a pair of hosts. It has these parts:
+//
+//   - state, etc, run, log, backup.tar.gz and join: the first host, after the steps that release03 describes.
+//   - new-host-state: the second host, while it lacked the plugin, the directive and the GeoIP database.
+//   - cluster-state: the first host with simulated API servers. It read one cluster at first, and then two, blue and green. The
+//     traffic was shifted, and green became the home.
+//
+// A file whose Go type is not exported is checked by release_test.go in the package that reads it.
+const release04 = "testdata/0.4"
+
+var sample04 = policySample{dir: release04, recorded: time.Date(2026, time.December, 30, 13, 38, 0, 0, time.UTC)}
+
+func TestRelease04IsServedWithoutASource(t *testing.T) {
+	t.Parallel()
+	sample04.isServedWithoutASource(t)
+}
+
+func TestRelease04KeepsSessionsQuotasCertificatesAndGoodVersions(t *testing.T) {
+	t.Parallel()
+	sample04.isRebuiltFromItsManifests(t)
+}
+
+func TestRelease04IsServedWithoutADaemon(t *testing.T) {
+	t.Parallel()
+	newHostWithVIP(t, release04, "").servesWithoutADaemon(t, "be0166d0")
+}
+
+func TestFilesOfRelease04LoseNoField(t *testing.T) {
+	samples.Decode[compose.Kept](t, read(t, release04+"/state/last-good.json"))
+	samples.Decode[[]snapshot.Provider](t, read(t, release04+"/state/providers.json"))
+	samples.Decode[compat.Kept](t, read(t, release04+"/state/configmap.json"))
+	samples.Decode[relay.Table](t, read(t, release04+"/state/streams.json"))
+	samples.Decode[webhook.Keys](t, read(t, release04+"/cluster-state/webhook.json"))
+}
+
+func TestAcceptedConfigurationsOfRelease04AreValid(t *testing.T) {
+	for _, name := range []string{"/state/headgate.yaml", "/etc/.headgate.yaml.accepted"} {
+		c, err := config.Load(release04+name, nil, config.NoSource)
+		if err != nil || !c.InGroup() {
+			t.Errorf("%s: in a group: %t, error: %v", name, c.InGroup(), err)
+		}
+	}
+}
+
+func TestTheJoinStringOfRelease04IsRead(t *testing.T) {
+	sample := sample04.line(t, "join")
+	join, err := setup.ParseJoin(sample)
+	product.Must(t, err)
+	if join.Reveal() != sample {
+		t.Error("the string changes when it is written again")
+	}
+}

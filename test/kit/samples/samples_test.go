@@ -1,0 +1,20 @@
+package samples
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestLostValues(t *testing.T) {
+	sample := firstValue[any](t, []byte(`{"hosts": [{"id": 9007199254740993}], "home": null}`))
+	for encoded, want := range map[string]string{
+		`{"hosts": [{"id": 9007199254740993}], "home": null, "added": 1}`: "",
+		`{"hosts": [{"id": 9007199254740992}], "home": null}`:             ".hosts[0].id",
+		`{"hosts": [{"id": 9007199254740993}], "renamed": null}`:          ".home",
+		`{"hosts": [], "home": null}`:                                     ".hosts",
+	} {
+		if got := strings.Join(lostValues("", sample, firstValue[any](t, []byte(encoded))), " "); got != want {
+			t.Errorf("%s: lost %q, want %q", encoded, got, want)
+		}
+	}
+}

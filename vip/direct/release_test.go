@@ -1,0 +1,11 @@
+package direct
+
+import (
+	"testing"
+
+	"headgate/test/kit/samples"
+)
+
+func TestMessagesOfRelease04(t *testing.T) {
+	samples.DecodeExchanges[question, answer](t, "testdata/0.4/direct.txt")
+}

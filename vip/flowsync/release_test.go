@@ -1,0 +1,39 @@
+package flowsync
+
+import (
+	"bytes"
+	"net/netip"
+	"testing"
+
+	"headgate/test/kit/samples"
+	"headgate/vip/conntrack"
+)
+
+// Release 0.4 has encoded this flow once with each of these operations.
+var (
+	flowOfSamples = conntrack.Flow{
+		Key: conntrack.Key{
+			Protocol: 6,
+			Client:   netip.MustParseAddrPort("198.51.100.7:40000"),
+			Service:  netip.MustParseAddrPort("192.0.2.24:5432"),
+		},
+		Peer:           netip.MustParseAddrPort("10.244.1.5:5433"),
+		Source:         netip.MustParseAddrPort("192.0.2.1:50000"),
+		TimeoutSeconds: 86400,
+	}
+	operationsOfSamples = map[string]byte{
+		"put": opPut, "delete": opDelete, "fin": opFIN, "closed": opClosed, "bind": opBind, "cover": opCover, "end": opEnd, "ping": opPing,
+	}
+)
+
+func TestRecordsOfRelease04(t *testing.T) {
+	for label, operation := range operationsOfSamples {
+		sample := samples.Messages(t, "testdata/0.4/records.txt", label)[0]
+		if got := appendRecord(nil, operation, flowOfSamples); !bytes.Equal(got, sample) {
+			t.Fatalf("%s: encoded %q, but release 0.4 expects %q", label, got, sample)
+		}
+		if got, flow := parseRecord((*[recordBytes]byte)(sample)); got != operation || flow != flowOfSamples {
+			t.Errorf("%s: decoded %c %+v", label, got, flow)
+		}
+	}
+}

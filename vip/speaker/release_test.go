@@ -1,0 +1,43 @@
+package speaker
+
+import (
+	"bytes"
+	"net"
+	"reflect"
+	"testing"
+
+	"headgate/test/kit/samples"
+)
+
+// statesOfRelease04 returns what release 0.4 has encoded for the samples, by label. Together they set every field.
+func statesOfRelease04() map[string]*message {
+	vip := vipID("192.0.2.10")
+	return map[string]*message{
+		"owner": {
+			Boot: 1 << 40, Sequence: 300, Ready: true, Lasting: true, Ring: true, Sharing: true, Graded: true,
+			Hardware: []net.HardwareAddr{{2, 0, 0, 0, 0, 1}},
+			Entries:  []entry{{ID: vip, Claim: claimActive, Able: true, Priority: 150, Term: 4, Offered: hostID("edge2"), Manual: true}},
+		},
+		"degraded": {
+			Boot: 2, Sequence: 1, Ready: true, Draining: true, Ring: true, Graded: true, Level: 2, Facts: 0b101, Impeded: true,
+			Entries:  []entry{{ID: vip, Claim: claimProbing, Able: true, Priority: 1, Term: 4}},
+			Requests: []request{{Nonce: 9, VIP: vip, To: hostID("edge1")}},
+		},
+		"leaving": {
+			Boot: 3, Sequence: 2, Leaving: true, Lasting: true, Ring: true, Graded: true, HoldsBack: true,
+			Entries: []entry{{ID: vip, Claim: claimAdopting, Priority: 100}},
+		},
+	}
+}
+
+func TestStatesOfRelease04(t *testing.T) {
+	for label, want := range statesOfRelease04() {
+		sample := samples.Messages(t, "testdata/0.4/states.txt", label)[0]
+		if got, err := decode(sample); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: decoded %+v, %v; want %+v", label, got, err, want)
+		}
+		if got := want.encode(); !bytes.Equal(got, sample) {
+			t.Errorf("%s: encoded %q, but release 0.4 expects %q", label, got, sample)
+		}
+	}
+}
