@@ -31,11 +31,12 @@ const StagingMark = "staging"
 
 // ACME is what the administrator says about ordering certificates. The zero value orders none.
 type ACME struct {
-	On bool `json:",omitempty"`
+	On bool `json:"On,omitempty"`
 	// Hosts below Domains, and those of Namespaces, get a certificate if they name no Secret.
-	Domains, Namespaces []string `json:",omitempty"`
+	Domains    []string `json:"Domains,omitempty"`
+	Namespaces []string `json:"Namespaces,omitempty"`
 	// Wildcards may be ordered, and serve the hosts that they cover.
-	Wildcards []string `json:",omitempty"`
+	Wildcards []string `json:"Wildcards,omitempty"`
 }
 
 // ACMEWish is what an object says in ACMEAnnotation.

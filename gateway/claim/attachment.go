@@ -4,9 +4,9 @@ import "strings"
 
 // Target is an object to which the configuration attaches a policy.
 type Target struct {
-	Object Key
+	Object Key `json:"Object"`
 	// Section is the name of a listener, or the name or index of a rule. It is "" for the whole object.
-	Section string `json:",omitempty"`
+	Section string `json:"Section,omitempty"`
 }
 
 // ParseTarget reads "Kind/namespace/name" or "Kind/name", with an optional "#section". It does not validate the parts.
@@ -32,10 +32,10 @@ func (t Target) String() string {
 
 // Replaced is access control of another product that a policy replaces: either an object or an annotation.
 type Replaced struct {
-	Object     Key    `json:",omitzero"`
-	Annotation string `json:",omitempty"`
+	Object     Key    `json:"Object,omitzero"`
+	Annotation string `json:"Annotation,omitempty"`
 	// Fingerprint identifies the access rules that the administrator has confirmed. It is "" until they have.
-	Fingerprint string `json:",omitempty"`
+	Fingerprint string `json:"Fingerprint,omitempty"`
 }
 
 // Fingerprints lists foreign objects with their confirmed fingerprints. It is a string so that a PolicyRef stays comparable.

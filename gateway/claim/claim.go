@@ -14,7 +14,7 @@ import (
 
 // Key names the object behind a claim. Objects of different kinds may share a name.
 type Key struct {
-	Kind string
+	Kind string `json:"Kind"`
 	snapshot.Key
 }
 

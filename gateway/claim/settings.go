@@ -51,26 +51,26 @@ type Proxying struct {
 // Balancing is how requests are shared among the peers of a service, and how these are watched. The zero value of
 // a field, or nil, means that it is not set. A path sets the first block, a Service all but Hash and Cookie.
 type Balancing struct {
-	Algorithm       model.Algorithm  `json:",omitzero"`
-	Hash            []model.HashPart `json:",omitzero"`
-	HashSubset      bool             `json:",omitzero"`
-	HashSubsetSize  int              `json:",omitzero"`
-	Affinity        bool             `json:",omitzero"`
-	Cookie          model.Cookie     `json:",omitzero"`
-	ServiceUpstream *bool            `json:",omitzero"`
+	Algorithm       model.Algorithm  `json:"Algorithm,omitzero"`
+	Hash            []model.HashPart `json:"Hash,omitzero"`
+	HashSubset      bool             `json:"HashSubset,omitzero"`
+	HashSubsetSize  int              `json:"HashSubsetSize,omitzero"`
+	Affinity        bool             `json:"Affinity,omitzero"`
+	Cookie          model.Cookie     `json:"Cookie,omitzero"`
+	ServiceUpstream *bool            `json:"ServiceUpstream,omitzero"`
 
-	Reach         model.ReachMode    `json:",omitzero"`
-	Limits        model.Limits       `json:",omitzero"`
-	Eject         *bool              `json:",omitzero"`
-	EjectFailures uint16             `json:",omitzero"`
-	EjectStatuses []uint16           `json:",omitzero"`
-	EjectTime     time.Duration      `json:",omitzero"`
-	EjectMaxTime  time.Duration      `json:",omitzero"`
-	RetryBudget   model.RetryBudget  `json:",omitzero"`
-	SlowStart     time.Duration      `json:",omitzero"`
-	Check         *model.HealthCheck `json:",omitzero"`
-	Stream        StreamOptions      `json:",omitzero"`
-	Clusters      ClusterScope       `json:",omitzero"`
+	Reach         model.ReachMode    `json:"Reach,omitzero"`
+	Limits        model.Limits       `json:"Limits,omitzero"`
+	Eject         *bool              `json:"Eject,omitzero"`
+	EjectFailures uint16             `json:"EjectFailures,omitzero"`
+	EjectStatuses []uint16           `json:"EjectStatuses,omitzero"`
+	EjectTime     time.Duration      `json:"EjectTime,omitzero"`
+	EjectMaxTime  time.Duration      `json:"EjectMaxTime,omitzero"`
+	RetryBudget   model.RetryBudget  `json:"RetryBudget,omitzero"`
+	SlowStart     time.Duration      `json:"SlowStart,omitzero"`
+	Check         *model.HealthCheck `json:"Check,omitzero"`
+	Stream        StreamOptions      `json:"Stream,omitzero"`
+	Clusters      ClusterScope       `json:"Clusters,omitzero"`
 }
 
 // ClusterScope says which of several clusters may serve a Service.

@@ -58,12 +58,12 @@ const (
 
 // StreamOptions say how the connections of a stream are carried. See model.Stream.
 type StreamOptions struct {
-	AcceptProxy bool
-	SendProxy   uint8
-	Retry       bool
-	AccessLog   bool
+	AcceptProxy bool  `json:"AcceptProxy"`
+	SendProxy   uint8 `json:"SendProxy"`
+	Retry       bool  `json:"Retry"`
+	AccessLog   bool  `json:"AccessLog"`
 	// DirectReturn overrides the configuration.
-	DirectReturn Choice `json:",omitzero"`
+	DirectReturn Choice `json:"DirectReturn,omitzero"`
 }
 
 // NeedProcess reports whether a feature needs to see the bytes of a TCP connection.

@@ -16,14 +16,14 @@ import (
 type Kept struct {
 	snapshot.Kept
 	// Services are the versions whose annotations hold in place of newer, broken ones.
-	Services []*KeptService
+	Services []*KeptService `json:"Services"`
 	// PeerSecrets are the good versions of all Secrets that are named for TLS to peers: one that cannot be read when the daemon
 	// starts is no reason to answer 503.
-	PeerSecrets []*KeptSecret
+	PeerSecrets []*KeptSecret `json:"PeerSecrets"`
 	// Certificates are the last good versions of the broken Secrets of listeners, whose status must say that they still serve.
-	Certificates []*KeptSecret `json:",omitempty"`
+	Certificates []*KeptSecret `json:"Certificates,omitempty"`
 	// Leases keep addresses stable where no status records them, or their pool is gone. The oldest object comes first.
-	Leases []ipam.Lease `json:",omitempty"`
+	Leases []ipam.Lease `json:"Leases,omitempty"`
 }
 
 type (

@@ -72,15 +72,15 @@ func Misspelled(name string) bool {
 
 // Default is an entry of the key "policies" of the configuration.
 type Default struct {
-	Use snapshot.Key
+	Use snapshot.Key `json:"Use"`
 	// Namespaces are patterns; none means all.
-	Namespaces []string `json:",omitempty"`
+	Namespaces []string `json:"Namespaces,omitempty"`
 	// Targets limit the policy to single objects, instead of Namespaces.
-	Targets []claim.Target `json:",omitempty"`
+	Targets []claim.Target `json:"Targets,omitempty"`
 	// Replaces is the access control of other products whose work the policy does. With it, Use may be the zero value.
-	Replaces []claim.Replaced `json:",omitempty"`
+	Replaces []claim.Replaced `json:"Replaces,omitempty"`
 	// WhereNamed limits the policy to the objects that name something in Replaces, instead of Namespaces and Targets.
-	WhereNamed bool `json:",omitempty"`
+	WhereNamed bool `json:"WhereNamed,omitempty"`
 }
 
 // Ref returns the reference that the entry gives to an object.

@@ -36,10 +36,11 @@ type Options struct {
 
 // FirewallOptions say what this host has of ModSecurity, and how it is used.
 type FirewallOptions struct {
-	HasModule, HasCoreRules bool
+	HasModule    bool `json:"HasModule"`
+	HasCoreRules bool `json:"HasCoreRules"`
 	// Required closes paths that ask for what the host lacks.
-	Required bool
-	Block    bool
+	Required bool `json:"Required"`
+	Block    bool `json:"Block"`
 }
 
 // World is the only way to other objects. gateway/compose implements it and records each read, so that the daemon watches the object

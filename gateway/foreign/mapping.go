@@ -14,10 +14,10 @@ import (
 // Mappings is the part of the configuration that attaches EdgePolicies to unchanged objects, in place of foreign access control.
 type Mappings struct {
 	// Entries are those of the key "policies" that have targets or replace something.
-	Entries []edgepolicy.Default `json:",omitempty"`
+	Entries []edgepolicy.Default `json:"Entries,omitempty"`
 	// Adopting is set if the configuration serves objects of another controller. Their authors are not expected to edit them, so a
 	// problem then advises a mapping instead of an edit.
-	Adopting bool `json:",omitempty"`
+	Adopting bool `json:"Adopting,omitempty"`
 }
 
 // Mapper applies Mappings to findings. It decides whether something is mapped. Whether a mapped object has changed since is checked

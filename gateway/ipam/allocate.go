@@ -16,16 +16,16 @@ const MaxAddresses = 2000
 
 // Config holds the administrator's settings for addresses.
 type Config struct {
-	Pools []Pool
+	Pools []Pool `json:"Pools"`
 	// MetalLBNamespace is where IPAddressPools count; "" means nowhere.
-	MetalLBNamespace string
+	MetalLBNamespace string `json:"MetalLBNamespace"`
 	// ByStatus makes the status of the objects the record that all hosts agree on: an address is served once it is in the status.
 	// Otherwise an address is served at once.
-	ByStatus bool
+	ByStatus bool `json:"ByStatus"`
 	// ByHash chooses by a hash of the name instead of the lowest free address, for hosts that have no common record.
-	ByHash bool
+	ByHash bool `json:"ByHash"`
 	// PerNamespace bounds the objects of a namespace that get addresses; 0 sets no bound.
-	PerNamespace int
+	PerNamespace int `json:"PerNamespace"`
 }
 
 // Input is what an allocation is made from.
@@ -44,9 +44,10 @@ type Input struct {
 
 // Lease is what one object has. The field names are part of the format of last-good.json.
 type Lease struct {
-	Owner claim.Key
+	Owner claim.Key `json:"Owner"`
 	// Assigned are the addresses for the status. Served differs from them until the status has them.
-	Assigned, Served []model.ServiceAddress
+	Assigned []model.ServiceAddress `json:"Assigned"`
+	Served   []model.ServiceAddress `json:"Served"`
 }
 
 // Equal reports whether two leases say the same.

@@ -23,19 +23,20 @@ import (
 
 // Pool is a set of addresses, and who may have them.
 type Pool struct {
-	Name   string
-	Ranges []Range
+	Name   string  `json:"Name"`
+	Ranges []Range `json:"Ranges"`
 	// Interface is "" for the one whose network holds the address.
-	Interface string
+	Interface string `json:"Interface"`
 	// Manual assigns addresses only to objects that ask for the pool or for one of its addresses.
-	Manual bool
+	Manual bool `json:"Manual"`
 	// AvoidBuggyIPs leaves out IPv4 addresses that end in .0 or .255.
-	AvoidBuggyIPs bool
+	AvoidBuggyIPs bool `json:"AvoidBuggyIPs"`
 	// Priority orders the pools: 1 is tried first, and 0 last.
-	Priority int
+	Priority int `json:"Priority"`
 	// An object must be in one of Namespaces or match one of NamespaceSelectors, if there are any, and match one of Selectors, if there are any.
-	Namespaces                    []string
-	NamespaceSelectors, Selectors []Selector
+	Namespaces         []string   `json:"Namespaces"`
+	NamespaceSelectors []Selector `json:"NamespaceSelectors"`
+	Selectors          []Selector `json:"Selectors"`
 }
 
 // Contains reports whether the pool gives out the address.

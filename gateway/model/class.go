@@ -12,12 +12,12 @@ type ClassName string
 // Class is an Ingress class with addresses of its own. On those addresses, the configured listeners serve the hosts of this class and
 // no others.
 type Class struct {
-	Name      ClassName
-	Addresses []netip.Addr
+	Name      ClassName    `json:"Name"`
+	Addresses []netip.Addr `json:"Addresses"`
 	// Published are other addresses by which clients reach the class, such as that of a NAT router in front.
-	Published []netip.Addr `json:",omitempty"`
+	Published []netip.Addr `json:"Published,omitempty"`
 	// DefaultCertificate takes the place of Settings.DefaultCertificate. If it is "", the generated certificate is served.
-	DefaultCertificate CertificateID `json:",omitempty"`
+	DefaultCertificate CertificateID `json:"DefaultCertificate,omitempty"`
 }
 
 // Classes are sorted by name. No two of them share an address.

@@ -21,13 +21,17 @@ func (id ClientsID) Name() string { return ClientsPrefix + string(id) }
 // Clients are the client addresses that a route is open to; all others get 403. The zero value lets nobody in. An IPv4
 // address that is written as IPv6 (::ffff:10.0.0.1) is the IPv4 address.
 type Clients struct {
-	ID ClientsID
+	ID ClientsID `json:"ID"`
 	// IPv4 and IPv6 are sorted; no two ranges overlap or touch.
-	IPv4, IPv6 []AddressRange
+	IPv4 []AddressRange `json:"IPv4"`
+	IPv6 []AddressRange `json:"IPv6"`
 }
 
 // AddressRange holds both of its ends.
-type AddressRange struct{ First, Last netip.Addr }
+type AddressRange struct {
+	First netip.Addr `json:"First"`
+	Last  netip.Addr `json:"Last"`
+}
 
 // NewClients lets in the addresses of allow but those of deny. A nil allow means every address; an empty one none.
 // It gives nil when nobody is kept out.

@@ -8,11 +8,11 @@ import (
 
 // Firewall is how ModSecurity inspects the requests of a profile. The zero value inspects nothing.
 type Firewall struct {
-	Enabled   bool
-	CoreRules bool // the OWASP Core Rule Set
-	Block     bool // refuse what the rules find, instead of only logging it
+	Enabled   bool `json:"Enabled"`
+	CoreRules bool `json:"CoreRules"` // the OWASP Core Rule Set
+	Block     bool `json:"Block"`     // refuse what the rules find, instead of only logging it
 	// TransactionID passed ParseTransactionID; "" leaves the ID to ModSecurity.
-	TransactionID Template
+	TransactionID Template `json:"TransactionID"`
 }
 
 var transactionID = regexp.MustCompile(`^([A-Za-z0-9_.:-]|\$\{(request_id|req_id|http_x_request_id|host|remote_addr)\}){1,64}$`)

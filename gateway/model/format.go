@@ -101,8 +101,8 @@ func (f Format) Uses(prefix string) bool { return strings.Contains(string(f), "$
 
 // FormatHeader is a header that the administrator sets for all hosts.
 type FormatHeader struct {
-	Name  string
-	Value Format
+	Name  string `json:"Name"`
+	Value Format `json:"Value"`
 }
 
 // ParseFormatHeader reads "Name: value". Errors never quote the value.

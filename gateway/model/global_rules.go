@@ -11,15 +11,16 @@ import (
 // GlobalRules apply to the requests of all hosts. They are pushed; nginx.conf only says whether there are any.
 type GlobalRules struct {
 	// Clients are admitted; nil admits everybody. Requests with one of UserAgents or Referers get 403, too.
-	Clients              *Clients
-	UserAgents, Referers []TextPattern
+	Clients    *Clients      `json:"Clients"`
+	UserAgents []TextPattern `json:"UserAgents"`
+	Referers   []TextPattern `json:"Referers"`
 	// Unlogged are the request targets that the access log leaves out.
-	Unlogged []TextPattern
+	Unlogged []TextPattern `json:"Unlogged"`
 	// ResponseHeaders are set on every response; an empty value removes one. HiddenHeaders are removed from those of peers.
-	ResponseHeaders []FormatHeader
-	HiddenHeaders   []string
+	ResponseHeaders []FormatHeader `json:"ResponseHeaders"`
+	HiddenHeaders   []string       `json:"HiddenHeaders"`
 	// RejectUnknownNames ends TLS handshakes for names that no host has.
-	RejectUnknownNames bool
+	RejectUnknownNames bool `json:"RejectUnknownNames"`
 }
 
 // SeesRequests reports whether a rule runs before the router. r may be nil.

@@ -8,52 +8,61 @@ import (
 
 // HTTPSettings are the native settings of all HTTP listeners. A change costs a reload.
 type HTTPSettings struct {
-	HeaderBufferBytes, LargeHeaderBufferBytes int64
-	LargeHeaderBuffers                        int
-	HeaderTimeout                             time.Duration
-	KeepAliveTimeout                          time.Duration
-	KeepAliveRequests, MaxConcurrentStreams   int
+	HeaderBufferBytes      int64         `json:"HeaderBufferBytes"`
+	LargeHeaderBufferBytes int64         `json:"LargeHeaderBufferBytes"`
+	LargeHeaderBuffers     int           `json:"LargeHeaderBuffers"`
+	HeaderTimeout          time.Duration `json:"HeaderTimeout"`
+	KeepAliveTimeout       time.Duration `json:"KeepAliveTimeout"`
+	KeepAliveRequests      int           `json:"KeepAliveRequests"`
+	MaxConcurrentStreams   int           `json:"MaxConcurrentStreams"`
 	// Underscores and InvalidHeaders pass on request headers with such names, which nginx drops by default.
-	Underscores, InvalidHeaders bool
+	Underscores    bool `json:"Underscores"`
+	InvalidHeaders bool `json:"InvalidHeaders"`
 	// ServerTokens shows the version of nginx; PeerServerHeader passes on the Server header of peers.
-	ServerTokens, PeerServerHeader bool
+	ServerTokens     bool `json:"ServerTokens"`
+	PeerServerHeader bool `json:"PeerServerHeader"`
 	// RealIP takes the client's address from ClientHeader of Settings.TrustedProxies, and believes nothing else of them.
-	RealIP       bool
-	ClientHeader string
+	RealIP       bool   `json:"RealIP"`
+	ClientHeader string `json:"ClientHeader"`
 	// FullForwardedFor appends to the X-Forwarded-For of trusted proxies instead of replacing it.
-	FullForwardedFor bool
+	FullForwardedFor bool `json:"FullForwardedFor"`
 	// NoRequestID sends peers only the X-Request-ID of the client.
-	NoRequestID    bool
-	RequestHeaders []FormatHeader
+	NoRequestID    bool           `json:"NoRequestID"`
+	RequestHeaders []FormatHeader `json:"RequestHeaders"`
 	// LogFormat replaces the built-in formats of the access log; LogEscape is "default", "json" or "none".
-	LogFormat    Format
-	LogEscape    string
-	TLS          TLSSettings
-	Gzip, Brotli Compression
-	Pool         PoolSettings
+	LogFormat Format       `json:"LogFormat"`
+	LogEscape string       `json:"LogEscape"`
+	TLS       TLSSettings  `json:"TLS"`
+	Gzip      Compression  `json:"Gzip"`
+	Brotli    Compression  `json:"Brotli"`
+	Pool      PoolSettings `json:"Pool"`
 }
 
 // TLSSettings apply to the handshakes of all clients.
 type TLSSettings struct {
-	Protocols       []string
-	Ciphers, Curves string
+	Protocols []string `json:"Protocols"`
+	Ciphers   string   `json:"Ciphers"`
+	Curves    string   `json:"Curves"`
 	// SessionCacheBytes is 0 if sessions are not cached.
-	SessionCacheBytes, BufferBytes int64
-	SessionTimeout                 time.Duration
-	SessionTickets                 bool
+	SessionCacheBytes int64         `json:"SessionCacheBytes"`
+	BufferBytes       int64         `json:"BufferBytes"`
+	SessionTimeout    time.Duration `json:"SessionTimeout"`
+	SessionTickets    bool          `json:"SessionTickets"`
 }
 
 // Compression compresses responses of the given media types, and text/html. Level 0 means off.
 type Compression struct {
-	Level    int
-	MinBytes int64
-	Types    []string
+	Level    int      `json:"Level"`
+	MinBytes int64    `json:"MinBytes"`
+	Types    []string `json:"Types"`
 }
 
 // PoolSettings bound the idle connections to peers. With no Connections, none is kept.
 type PoolSettings struct {
-	Connections, Requests int
-	Time, Timeout         time.Duration
+	Connections int           `json:"Connections"`
+	Requests    int           `json:"Requests"`
+	Time        time.Duration `json:"Time"`
+	Timeout     time.Duration `json:"Timeout"`
 }
 
 // DefaultHTTP returns the defaults of ingress-nginx.

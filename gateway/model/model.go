@@ -52,52 +52,53 @@ type Model struct {
 // Settings hold for the whole proxy. They come from the administrator's configuration.
 type Settings struct {
 	// WorkerProcesses is the number of nginx workers; 0 means one a core ("auto").
-	WorkerProcesses int
+	WorkerProcesses int `json:"WorkerProcesses"`
 	// WorkerConnections is nginx's worker_connections.
-	WorkerConnections int
+	WorkerConnections int `json:"WorkerConnections"`
 	// StateMemoryBytes is the size of the shared dict for pushed state.
-	StateMemoryBytes int64
+	StateMemoryBytes int64 `json:"StateMemoryBytes"`
 	// BodySpaceBytes is how much disk request bodies may take together; 0 sets no bound.
-	BodySpaceBytes int64
+	BodySpaceBytes int64 `json:"BodySpaceBytes"`
 	// CacheSpaceBytes is how much disk the response cache may take; 0 means 4 GiB.
-	CacheSpaceBytes int64 `json:",omitzero"`
+	CacheSpaceBytes int64 `json:"CacheSpaceBytes,omitzero"`
 	// TrustedProxies are the networks whose X-Forwarded-* headers are believed; empty trusts nobody.
-	TrustedProxies []netip.Prefix
+	TrustedProxies []netip.Prefix `json:"TrustedProxies"`
 	// UseForwardedHeaders turns on belief in X-Forwarded-* of TrustedProxies.
-	UseForwardedHeaders bool
-	HSTS                HSTS
+	UseForwardedHeaders bool `json:"UseForwardedHeaders"`
+	HSTS                HSTS `json:"HSTS"`
 	// ClientBodyTimeout is how long a client may send nothing of a body that it has begun; 0 means 60 s.
-	ClientBodyTimeout time.Duration
+	ClientBodyTimeout time.Duration `json:"ClientBodyTimeout"`
 	// RedirectPort is the port that clients use for https: it stands in redirects, where 443 is left out, and peers get
 	// it. 0: that of the listener.
-	RedirectPort uint16
+	RedirectPort uint16 `json:"RedirectPort"`
 	// HTTPPort is the port that clients use for http where it is not that of a listener; 0: it is.
-	HTTPPort uint16
+	HTTPPort uint16 `json:"HTTPPort"`
 	// NoTLSRedirectPrefixes are path prefixes that are never redirected to https
 	// (ingress-nginx: no-tls-redirect-locations).
-	NoTLSRedirectPrefixes []string
+	NoTLSRedirectPrefixes []string `json:"NoTLSRedirectPrefixes"`
 	// GuardLoosePaths counts other letter case and a trailing slash among the readings of a path that must not escape a check.
-	GuardLoosePaths bool `json:",omitempty"`
+	GuardLoosePaths bool `json:"GuardLoosePaths,omitempty"`
 	// DefaultCertificate serves names that have none of their own; "" means the generated one.
-	DefaultCertificate CertificateID
+	DefaultCertificate CertificateID `json:"DefaultCertificate"`
 	// Classes are the Ingress classes that have addresses of their own.
-	Classes Classes `json:",omitempty"`
+	Classes Classes `json:"Classes,omitempty"`
 	// ReservedHost is served only by routes of ReservedFor, a namespace, whatever wildcards others have; "" reserves none.
-	ReservedHost HostName `json:",omitempty"`
-	ReservedFor  string   `json:",omitempty"`
+	ReservedHost HostName `json:"ReservedHost,omitempty"`
+	ReservedFor  string   `json:"ReservedFor,omitempty"`
 	// DefaultProfile is the profile of routes that ask for nothing else; it is inlined.
-	DefaultProfile Profile
+	DefaultProfile Profile `json:"DefaultProfile"`
 	// HTTP is nil for DefaultHTTP; Rules is nil if there are none.
-	HTTP  *HTTPSettings `json:",omitempty"`
-	Rules *GlobalRules  `json:",omitempty"`
+	HTTP  *HTTPSettings `json:"HTTP,omitempty"`
+	Rules *GlobalRules  `json:"Rules,omitempty"`
 	// RequestMetrics counts requests in the data plane, for which each one enters one more phase (log_by_lua).
-	RequestMetrics bool
-	Tracing        Tracing
+	RequestMetrics bool    `json:"RequestMetrics"`
+	Tracing        Tracing `json:"Tracing"`
 	// ACME has the proxy answer the tokens of HTTP-01, and ACMEByTLS hand the connections of TLS-ALPN-01 to the daemon.
-	ACME, ACMEByTLS bool `json:",omitzero"`
+	ACME      bool `json:"ACME,omitzero"`
+	ACMEByTLS bool `json:"ACMEByTLS,omitzero"`
 	// StrictAnswers refuses what a peer answers below 200 without being asked for it, and what is not HTTP: nginx passes both on
 	// without framing. Each answer enters one more phase for it (header_filter_by_lua).
-	StrictAnswers bool
+	StrictAnswers bool `json:"StrictAnswers"`
 }
 
 // LogPhase reports whether the proxy must see the end of each request: to count or trace it, or because an
@@ -108,10 +109,10 @@ func (m *Model) LogPhase() bool {
 
 // HSTS is the Strict-Transport-Security header of https answers of hosts with Host.HSTS (RFC 6797).
 type HSTS struct {
-	Enabled           bool
-	MaxAge            time.Duration // whole seconds
-	IncludeSubdomains bool
-	Preload           bool
+	Enabled           bool          `json:"Enabled"`
+	MaxAge            time.Duration `json:"MaxAge"` // whole seconds
+	IncludeSubdomains bool          `json:"IncludeSubdomains"`
+	Preload           bool          `json:"Preload"`
 }
 
 // Scheme is "http" or "https".
@@ -125,14 +126,14 @@ const (
 
 // Listener is one address that the proxy accepts on.
 type Listener struct {
-	Address netip.AddrPort // the unspecified address of a family means all of its addresses
-	Scheme  Scheme
-	HTTP2   bool // beside HTTP/1.1
-	HTTP3   bool // only for HTTPS: over UDP, on the same port; a proxy without HTTP/3 leaves it out
+	Address netip.AddrPort `json:"Address"` // the unspecified address of a family means all of its addresses
+	Scheme  Scheme         `json:"Scheme"`
+	HTTP2   bool           `json:"HTTP2"` // beside HTTP/1.1
+	HTTP3   bool           `json:"HTTP3"` // only for HTTPS: over UDP, on the same port; a proxy without HTTP/3 leaves it out
 	// ProxyProtocol expects a header of the PROXY protocol on each TCP connection. That of Settings.TrustedProxies names the client.
-	ProxyProtocol bool `json:",omitempty"`
+	ProxyProtocol bool `json:"ProxyProtocol,omitempty"`
 	// OpenedBy is "" for a listener of the configuration. Any other serves only Gateways, and has the namespace that asked first.
-	OpenedBy string `json:",omitempty"`
+	OpenedBy string `json:"OpenedBy,omitempty"`
 }
 
 // HostName is a lower-case DNS name, "*." and a DNS name (one label), or "" for any host that
@@ -249,11 +250,11 @@ const HostOfRequest = "$host"
 
 // Source is what a route came from, for metrics, logs and explain.
 type Source struct {
-	Kind      string // "Ingress"
-	Namespace string
-	Name      string
-	Service   string // "namespace/name" if it is in another namespace
-	Port      string
+	Kind      string `json:"Kind"` // "Ingress"
+	Namespace string `json:"Namespace"`
+	Name      string `json:"Name"`
+	Service   string `json:"Service"` // "namespace/name" if it is in another namespace
+	Port      string `json:"Port"`
 }
 
 // ServiceName returns the Service with its namespace.
@@ -272,16 +273,18 @@ type Backend struct {
 
 // Timeouts towards the peer; zero means nginx's meaning of the default (5 s, 60 s, 60 s are filled in by build).
 type Timeouts struct {
-	Connect, Send, Read time.Duration
+	Connect time.Duration `json:"Connect"`
+	Send    time.Duration `json:"Send"`
+	Read    time.Duration `json:"Read"`
 }
 
 // Retry follows proxy_next_upstream; its conditions stand in the profile (RetryOn).
 type Retry struct {
-	Tries int // attempts in all, ≥ 1
+	Tries int `json:"Tries"` // attempts in all, ≥ 1
 	// Total bounds the time in which further attempts begin (proxy_next_upstream_timeout); 0 means no limit.
-	Total time.Duration
+	Total time.Duration `json:"Total"`
 	// NonIdempotent allows a retry of POST, LOCK and PATCH after something was sent.
-	NonIdempotent bool
+	NonIdempotent bool `json:"NonIdempotent"`
 }
 
 // Inline changes or answers a request in the router itself, so it needs no profile. The set is closed.

@@ -13,53 +13,53 @@ import (
 // are one named location; its name is a hash of this content. The zero value of a field means nginx's
 // (or ingress-nginx's) default as documented beside it. It is small and comparable: each route holds one.
 type Profile struct {
-	Protocol          Protocol // "" means ProtocolHTTP
-	HTTP10            bool     // proxy_http_version 1.0; default 1.1
-	Buffering         bool     // proxy_buffering; default off, as ingress-nginx
-	RequestUnbuffered bool     // proxy_request_buffering off; default on
+	Protocol          Protocol `json:"Protocol"`          // "" means ProtocolHTTP
+	HTTP10            bool     `json:"HTTP10"`            // proxy_http_version 1.0; default 1.1
+	Buffering         bool     `json:"Buffering"`         // proxy_buffering; default off, as ingress-nginx
+	RequestUnbuffered bool     `json:"RequestUnbuffered"` // proxy_request_buffering off; default on
 	// RetryNonIdempotent is Retry.NonIdempotent of the routes of this profile: nginx has it as a
 	// native condition only (proxy_next_upstream non_idempotent).
-	RetryNonIdempotent bool
-	BodyClass          BodyClass // cap of chunked bodies
+	RetryNonIdempotent bool      `json:"RetryNonIdempotent"`
+	BodyClass          BodyClass `json:"BodyClass"` // cap of chunked bodies
 	// BodyBuffer is client_body_buffer_size in KiB; 0 means 8.
-	BodyBuffer uint16
+	BodyBuffer uint16 `json:"BodyBuffer"`
 	// PeerHost sends Route.PeerHost to peers in place of the Host of the request.
-	PeerHost bool
-	RetryOn  RetryOn // proxy_next_upstream; 0 means RetryError|RetryTimeout
+	PeerHost bool    `json:"PeerHost"`
+	RetryOn  RetryOn `json:"RetryOn"` // proxy_next_upstream; 0 means RetryError|RetryTimeout
 	// BufferSize is proxy_buffer_size, and the size of each of Buffers, in KiB. Read it with BufferKiB.
-	BufferSize uint16
-	Buffers    uint16 // number of proxy_buffers, ≥ 2; 0 means 4
+	BufferSize uint16 `json:"BufferSize"`
+	Buffers    uint16 `json:"Buffers"` // number of proxy_buffers, ≥ 2; 0 means 4
 	// BusyBuffers is proxy_busy_buffers_size in KiB; 0 means nginx's twice BufferSize.
-	BusyBuffers uint16
+	BusyBuffers uint16 `json:"BusyBuffers"`
 	// MaxTempFile is proxy_max_temp_file_size in MiB; 0 means 1024, -1 none at all.
-	MaxTempFile int32
+	MaxTempFile int32 `json:"MaxTempFile"`
 	// Identity is how peers are spoken to over TLS; "" means no verification, no name, no certificate.
-	Identity IdentityID
-	FastCGI  FastCGIID // "" means no parameters beside nginx's usual ones
+	Identity IdentityID `json:"Identity"`
+	FastCGI  FastCGIID  `json:"FastCGI"` // "" means no parameters beside nginx's usual ones
 	// BodyMinutes is client_body_timeout where bodies are passed on as they come (Streams): a client may be silent for as long as a
 	// peer may. 0 means a minute.
-	BodyMinutes uint16
+	BodyMinutes uint16 `json:"BodyMinutes"`
 	// Steps adds the phases that run Route.Filters.
-	Steps bool
+	Steps bool `json:"Steps"`
 	// ErrorPages are the statuses that go to the filter of that name: those of the gateway, and with InterceptErrors those of peers.
-	ErrorPages      Statuses
-	InterceptErrors bool
+	ErrorPages      Statuses `json:"ErrorPages"`
+	InterceptErrors bool     `json:"InterceptErrors"`
 	// AutoHTTP, with ProtocolHTTPS, speaks TLS to the peer only if the request came over TLS.
-	AutoHTTP bool
-	Firewall Firewall
-	Tuning   Tuning
+	AutoHTTP bool     `json:"AutoHTTP"`
+	Firewall Firewall `json:"Firewall"`
+	Tuning   Tuning   `json:"Tuning"`
 	// NoBrotli turns off what the configuration has turned on for all routes. gzip is part of Tuning.
-	NoBrotli bool `json:",omitzero"`
+	NoBrotli bool `json:"NoBrotli,omitzero"`
 	// Calls marks the profile of a Callee. It serves no clients.
-	Calls bool `json:",omitzero"`
+	Calls bool `json:"Calls,omitzero"`
 	// Supervised leaves retries and TLS to the filter of package delivery. Without that filter, every handshake fails.
-	Supervised bool `json:",omitzero"`
+	Supervised bool `json:"Supervised,omitzero"`
 	// Filters marks a profile whose filters are those of Gateway API. None of them hashes passwords.
-	Filters bool `json:",omitzero"`
+	Filters bool `json:"Filters,omitzero"`
 	// BodyFilter, with Steps, adds the phase in which filters see the body of a response.
-	BodyFilter bool `json:",omitzero"`
+	BodyFilter bool `json:"BodyFilter,omitzero"`
 	// Cache lets the filter of that name store answers. It needs Buffering, and ProtocolHTTP or ProtocolHTTPS.
-	Cache bool `json:",omitzero"`
+	Cache bool `json:"Cache,omitzero"`
 }
 
 // DefaultBufferKiB is the size of a buffer for answers. With 4 KiB, an answer of 128 KiB costs 70 system calls and 2.5 times the CPU.
@@ -117,21 +117,21 @@ type IdentityID string
 // Identity is how the proxy shows itself to peers over TLS, and what it asks of them (proxy_ssl_*). Two
 // identities never share a kept connection.
 type Identity struct {
-	ID IdentityID
+	ID IdentityID `json:"ID"`
 	// Certificate and Key (PEM) are shown to the peer; empty shows none.
-	Certificate []byte
-	Key         Secret
+	Certificate []byte `json:"Certificate"`
+	Key         Secret `json:"Key"`
 	// CA (PEM) is what the peer's certificate is verified against when Verify is set.
-	CA     []byte
-	Verify bool
-	Depth  uint8 // proxy_ssl_verify_depth; 0 means 1
+	CA     []byte `json:"CA"`
+	Verify bool   `json:"Verify"`
+	Depth  uint8  `json:"Depth"` // proxy_ssl_verify_depth; 0 means 1
 	// Name is compared with the peer's certificate and, with ServerName, sent as SNI; "" means the name of the pool.
-	Name       HostName
-	ServerName bool
+	Name       HostName `json:"Name"`
+	ServerName bool     `json:"ServerName"`
 	// Protocols are of TLSv1, TLSv1.1, TLSv1.2, TLSv1.3; none means the last two.
-	Protocols []string
+	Protocols []string `json:"Protocols"`
 	// Ciphers is an OpenSSL cipher list that passed ParseCiphers; "" means DEFAULT.
-	Ciphers string
+	Ciphers string `json:"Ciphers"`
 }
 
 // FastCGIID is a hash of a FastCGI's content: 32 hex digits, the first 128 bits of a SHA-256: users choose the content.
@@ -140,16 +140,16 @@ type FastCGIID string
 // FastCGI is the fastcgi_index and the parameters of a route. Names are of [A-Z0-9_]; values are text
 // with variables of nginx from a fixed list.
 type FastCGI struct {
-	ID     FastCGIID
-	Index  string
-	Params []FastCGIParam // sorted by name
+	ID     FastCGIID      `json:"ID"`
+	Index  string         `json:"Index"`
+	Params []FastCGIParam `json:"Params"` // sorted by name
 }
 
 // FastCGIParam is one fastcgi_param.
 type FastCGIParam struct {
-	Name     string
-	Variable string // of nginx, without "$"; "" means Value
-	Value    string // a "$" occurs only in "${name}" of FastCGIVariables
+	Name     string `json:"Name"`
+	Variable string `json:"Variable"` // of nginx, without "$"; "" means Value
+	Value    string `json:"Value"`    // a "$" occurs only in "${name}" of FastCGIVariables
 }
 
 // Name is the name of the profile's location in nginx.conf, without the "@" that starts it: a hash

@@ -10,43 +10,45 @@ import (
 // Stream is a TCP or UDP service: what arrives at one address and port goes to the peers of an upstream.
 type Stream struct {
 	// Kind, Namespace and Name are those of the object that asks for it.
-	Kind, Namespace, Name string
+	Kind      string `json:"Kind"`
+	Namespace string `json:"Namespace"`
+	Name      string `json:"Name"`
 	// Address is where clients connect. The unspecified address of a family means all addresses of the host, VIPs included.
-	Address   netip.AddrPort
-	Transport Transport
+	Address   netip.AddrPort `json:"Address"`
+	Transport Transport      `json:"Transport"`
 	// ServerName selects TLS connections by SNI. With "", the stream has its port to itself.
-	ServerName HostName
+	ServerName HostName `json:"ServerName"`
 	// Upstream is in Model.Upstreams, and its ClientIP is the session affinity. With "", connections are refused.
-	Upstream UpstreamID
+	Upstream UpstreamID `json:"Upstream"`
 	// Sources are the only clients that may connect; nil means all, and empty means none.
-	Sources []netip.Prefix
+	Sources []netip.Prefix `json:"Sources"`
 
 	// AcceptProxy expects a PROXY protocol header from clients.
-	AcceptProxy bool
+	AcceptProxy bool `json:"AcceptProxy"`
 	// SendProxy is the version of the PROXY protocol header that peers get; 0 sends none.
-	SendProxy uint8
+	SendProxy uint8 `json:"SendProxy"`
 	// Retry tries another peer when a connection cannot be made.
-	Retry     bool
-	AccessLog bool
+	Retry     bool `json:"Retry"`
+	AccessLog bool `json:"AccessLog"`
 
 	// Listener is set for the route of a Gateway. That has Backends in place of Upstream and SendProxy.
-	Listener ListenerID      `json:",omitempty"`
-	Backends []StreamBackend `json:",omitempty"`
+	Listener ListenerID      `json:"Listener,omitempty"`
+	Backends []StreamBackend `json:"Backends,omitempty"`
 	// ServerNames are all that a route has on a TLS listener, sorted; see ServerNamePatterns. ServerName is the first.
-	ServerNames []HostName `json:",omitempty"`
+	ServerNames []HostName `json:"ServerNames,omitempty"`
 	// Certificates are in Model.Certificates. With any, TLS ends at the gateway.
-	Certificates []CertificateID `json:",omitempty"`
+	Certificates []CertificateID `json:"Certificates,omitempty"`
 }
 
 // StreamBackend gets a share of the connections of a stream. A stream names each upstream once.
 type StreamBackend struct {
 	// Upstream is "" for a share that is refused. That of an upstream without peers is refused, too.
-	Upstream  UpstreamID
-	Weight    uint32 // ≥ 1
-	SendProxy uint8  `json:",omitzero"`
+	Upstream  UpstreamID `json:"Upstream"`
+	Weight    uint32     `json:"Weight"` // ≥ 1
+	SendProxy uint8      `json:"SendProxy,omitzero"`
 	// TLS is nil if the gateway speaks none to the peers. Only its ID leaves the daemon, as Identity.
 	TLS      *BackendTLS  `json:"-"`
-	Identity BackendTLSID `json:",omitzero"`
+	Identity BackendTLSID `json:"Identity,omitzero"`
 }
 
 // AllBackends returns Backends, or else the one that Upstream stands for.
@@ -104,10 +106,10 @@ func (s *Stream) InKernel() bool {
 
 // ServiceAddress is an address from a pool, which the edge hosts share like a VIP of the configuration.
 type ServiceAddress struct {
-	Address netip.Addr
-	Pool    string
+	Address netip.Addr `json:"Address"`
+	Pool    string     `json:"Pool"`
 	// Interface is "" for the one whose network holds the address.
-	Interface string
+	Interface string `json:"Interface"`
 }
 
 // BypassedNodePorts returns the NodePorts on the nodes of a UDP stream's healthy pods, as far as those pods are reached directly. They get

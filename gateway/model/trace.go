@@ -4,20 +4,21 @@ import "time"
 
 // Tracing says which requests the proxy records for export as spans.
 type Tracing struct {
-	Enabled bool
+	Enabled bool `json:"Enabled"`
 	// AllRoutes and TrustIncoming hold where RouteTrace says nothing.
-	AllRoutes, TrustIncoming bool
+	AllRoutes     bool `json:"AllRoutes"`
+	TrustIncoming bool `json:"TrustIncoming"`
 	// ParentBased follows the sampled flag of a trusted traceparent.
-	ParentBased bool
+	ParentBased bool `json:"ParentBased"`
 	// PropagateUnsampled also gives a traceparent to requests that have none and are not sampled.
-	PropagateUnsampled bool
+	PropagateUnsampled bool `json:"PropagateUnsampled"`
 	// PerMillion is the share of the other requests that is sampled.
-	PerMillion int
+	PerMillion int `json:"PerMillion"`
 	// Errors and Slow select requests at their end; a Slow of 0 selects none.
-	Errors bool
-	Slow   time.Duration
+	Errors bool          `json:"Errors"`
+	Slow   time.Duration `json:"Slow"`
 	// MaxPerSecond bounds what is recorded beyond the share, for each worker, namespace and reason.
-	MaxPerSecond int
+	MaxPerSecond int `json:"MaxPerSecond"`
 }
 
 // RouteTrace is where a route differs from Tracing. Distrust is the filter of package newtrace, which also works while tracing is off.

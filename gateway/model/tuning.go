@@ -10,16 +10,22 @@ const MaxReplacements = 16
 // Tuning is the part of a Profile that only snippets and filters ask for. It holds numbers and flags, never their text. A zero field inherits.
 type Tuning struct {
 	// Headers lets Rules replace the headers that have a HeaderVariable.
-	Headers bool
+	Headers bool `json:"Headers"`
 	// Replace lets Rules replace text in response bodies: the first occurrence, or with ReplaceAll each.
-	Replace, ReplaceAll, KeepLastModified bool
+	Replace          bool `json:"Replace"`
+	ReplaceAll       bool `json:"ReplaceAll"`
+	KeepLastModified bool `json:"KeepLastModified"`
 	// BodySeconds and SendSeconds are how long a client may pause in sending and in reading.
-	BodySeconds, SendSeconds uint32
-	Gzip, GzipVary           Toggle
-	GzipLevel, GzipMinBytes  uint32
-	GzipTypes, GzipProxied   WordSet // of GzipTypeWords and GzipProxiedWords
+	BodySeconds  uint32  `json:"BodySeconds"`
+	SendSeconds  uint32  `json:"SendSeconds"`
+	Gzip         Toggle  `json:"Gzip"`
+	GzipVary     Toggle  `json:"GzipVary"`
+	GzipLevel    uint32  `json:"GzipLevel"`
+	GzipMinBytes uint32  `json:"GzipMinBytes"`
+	GzipTypes    WordSet `json:"GzipTypes"`   // of GzipTypeWords
+	GzipProxied  WordSet `json:"GzipProxied"` // of GzipProxiedWords
 	// SkippedRules are IDs of ModSecurity rules, as pairs of first and last: "1-1 5-9 ".
-	SkippedRules string
+	SkippedRules string `json:"SkippedRules"`
 }
 
 // Toggle is a flag that may be unset.

@@ -75,8 +75,8 @@ const (
 
 // HashPart is a piece of what is hashed: a literal, or a value of the request.
 type HashPart struct {
-	Kind HashKind
-	Name string // of the variable (without "$"), header (lower case), cookie or argument; or the literal itself
+	Kind HashKind `json:"Kind"`
+	Name string   `json:"Name"` // of the variable (without "$"), header (lower case), cookie or argument; or the literal itself
 }
 
 // HashKind says where the value of a HashPart comes from.
@@ -93,29 +93,30 @@ const (
 
 // Cookie is a sticky cookie, as ingress-nginx has it.
 type Cookie struct {
-	Name string // a token (RFC 6265 section 4.1.1); "" means INGRESSCOOKIE
+	Name string `json:"Name"` // a token (RFC 6265 section 4.1.1); "" means INGRESSCOOKIE
 	// Persistent never moves a session while its peer is there; otherwise (balanced) the cookie holds a
 	// random key of a consistent hash, and new peers take their share of the sessions.
-	Persistent bool
+	Persistent bool `json:"Persistent"`
 	// Key keys the hash that names a peer in a persistent cookie, which therefore does not reveal its address. Every
 	// host must have the same; "" means the ID of the upstream, which can be guessed.
-	Key    string
-	Path   string // "" means Route.CookiePath
-	Domain string // "" leaves it out
+	Key    string `json:"Key"`
+	Path   string `json:"Path"`   // "" means Route.CookiePath
+	Domain string `json:"Domain"` // "" leaves it out
 	// Expires and MaxAge are whole seconds; 0 leaves the attribute out.
-	Expires, MaxAge time.Duration
-	SameSite        SameSite
+	Expires  time.Duration `json:"Expires"`
+	MaxAge   time.Duration `json:"MaxAge"`
+	SameSite SameSite      `json:"SameSite"`
 	// ConditionalSameSiteNone leaves SameSite=None out for clients that misread it.
-	ConditionalSameSiteNone bool
+	ConditionalSameSiteNone bool `json:"ConditionalSameSiteNone"`
 	// Secure is nil for "when the request came over https".
-	Secure *bool
+	Secure *bool `json:"Secure"`
 	// ChangeOnFailure binds the session to the peer that answered when its own failed.
-	ChangeOnFailure bool
+	ChangeOnFailure bool `json:"ChangeOnFailure"`
 	// Mark (hex digits) begins the values of a canary, whose cookie has the same name as that of its main upstream.
-	Mark string `json:",omitzero"`
+	Mark string `json:"Mark,omitzero"`
 	// Port is the port of the backend as the Ingress writes it, if that is not the number in the UpstreamID. The cookies of
 	// ingress-nginx depend on it.
-	Port string `json:",omitzero"`
+	Port string `json:"Port,omitzero"`
 }
 
 // SameSite is the attribute of a cookie; "" leaves it out.
@@ -131,52 +132,56 @@ const (
 // Limits bound what is in flight; 0 means no limit.
 type Limits struct {
 	// PeerRequests bounds the requests in flight to one peer, over all workers of this proxy.
-	PeerRequests uint32
+	PeerRequests uint32 `json:"PeerRequests"`
 	// Queue is how many requests may wait, in all workers together, for a peer below its bound; 0 answers 503 at once.
-	Queue uint32
+	Queue uint32 `json:"Queue"`
 	// QueueTimeout is how long one waits; 0 means 1 s.
-	QueueTimeout time.Duration
+	QueueTimeout time.Duration `json:"QueueTimeout"`
 	// Requests bounds the requests in flight to the whole upstream (circuit breaker): those above get 503.
-	Requests uint32
+	Requests uint32 `json:"Requests"`
 }
 
 // Ejection is passive health: a peer that fails again and again gets no requests for a while. Never more
 // than half of the peers of an upstream are out: beyond that all are used (panic).
 type Ejection struct {
 	// Off turns it off.
-	Off bool
+	Off bool `json:"Off"`
 	// Failures is how many in a row eject a peer; 0 means 3. Connect errors and time-outs count, and answers of Statuses.
-	Failures uint16
+	Failures uint16 `json:"Failures"`
 	// Base is the first back-off, doubled with each ejection, up to Max, with jitter; 0 means 5 s and 300 s.
-	Base, Max time.Duration
+	Base time.Duration `json:"Base"`
+	Max  time.Duration `json:"Max"`
 	// Statuses (400–599, sorted) of answers that count as failures; none by default.
-	Statuses []uint16
+	Statuses []uint16 `json:"Statuses"`
 }
 
 // RetryBudget bounds retries to a share of the requests, so that they cannot multiply an overload.
 type RetryBudget struct {
-	Percent uint8 // 1–100; 0 means 20
+	Percent uint8 `json:"Percent"` // 1–100; 0 means 20
 	// MinPerSecond retries are always allowed; 0 means 3.
-	MinPerSecond uint16
+	MinPerSecond uint16 `json:"MinPerSecond"`
 	// Unlimited turns the budget off.
-	Unlimited bool
+	Unlimited bool `json:"Unlimited"`
 }
 
 // HealthCheck asks each peer of an upstream whether it is well. Zero values mean the defaults in brackets.
 type HealthCheck struct {
-	Protocol Protocol      // ProtocolHTTP, ProtocolHTTPS (not verified) or ProtocolTCP
-	Port     uint16        `json:",omitzero"` // [that of the peer]
-	Path     string        // of HTTP ["/"]
-	Host     string        // Host header of HTTP [the address]
-	Interval time.Duration // 1 s to 1 h [10 s]
-	Timeout  time.Duration // 50 ms to Interval [1 s]
-	Rise     uint8         // successes that bring a peer back [2]
-	Fall     uint8         // failures that take it out [3]
-	Statuses []StatusRange // of HTTP that are well [200–399]
+	Protocol Protocol      `json:"Protocol"`      // ProtocolHTTP, ProtocolHTTPS (not verified) or ProtocolTCP
+	Port     uint16        `json:"Port,omitzero"` // [that of the peer]
+	Path     string        `json:"Path"`          // of HTTP ["/"]
+	Host     string        `json:"Host"`          // Host header of HTTP [the address]
+	Interval time.Duration `json:"Interval"`      // 1 s to 1 h [10 s]
+	Timeout  time.Duration `json:"Timeout"`       // 50 ms to Interval [1 s]
+	Rise     uint8         `json:"Rise"`          // successes that bring a peer back [2]
+	Fall     uint8         `json:"Fall"`          // failures that take it out [3]
+	Statuses []StatusRange `json:"Statuses"`      // of HTTP that are well [200–399]
 }
 
 // StatusRange is a range of HTTP statuses, both ends included.
-type StatusRange struct{ From, To uint16 }
+type StatusRange struct {
+	From uint16 `json:"From"`
+	To   uint16 `json:"To"`
+}
 
 // Peer is one address of an upstream.
 type Peer struct {

@@ -17,22 +17,22 @@ import (
 // Problem says what is wrong with an object. It becomes an Event, a line of
 // "headgate status" and a metric.
 type Problem struct {
-	Object Object
+	Object Object `json:"Object"`
 	// Field is the place within the object, such as "spec.rules[0].http.paths[1].path", or "" for the
 	// object as a whole.
-	Field  string
-	Reason Reason
+	Field  string `json:"Field"`
+	Reason Reason `json:"Reason"`
 	// Message says what is wrong, what is served meanwhile and what to write instead. It holds no
 	// secret and no time that passes: equal inputs give equal messages.
-	Message string
+	Message string `json:"Message"`
 	// Warning is true when the object is served anyway.
-	Warning bool
+	Warning bool `json:"Warning"`
 	// Effect is what happens to traffic until the problem is fixed.
-	Effect Effect
+	Effect Effect `json:"Effect"`
 	// Consequence is the end of Message that puts the effect into words, such as "; until then the paths return 503". It may be empty.
-	Consequence string
+	Consequence string `json:"Consequence"`
 	// Missing is the referenced object that does not exist, or has no usable content yet. It is zero for all other problems.
-	Missing Ref
+	Missing Ref `json:"Missing"`
 }
 
 // New returns an error with the usual effect of its reason.
@@ -58,8 +58,8 @@ func (p Problem) Cause() string { return strings.TrimSuffix(p.Message, p.Consequ
 
 // Ref identifies an object that need not exist.
 type Ref struct {
-	Kind string
-	Key  snapshot.Key
+	Kind string       `json:"Kind"`
+	Key  snapshot.Key `json:"Key"`
 }
 
 // IsZero reports whether the reference is empty.
@@ -67,11 +67,11 @@ func (r Ref) IsZero() bool { return r.Kind == "" }
 
 // Object names the object that a Problem is about.
 type Object struct {
-	Kind      string // "Ingress", "Service", "EndpointSlice", "Secret", …
-	Namespace string
-	Name      string
-	UID       string // "" for objects from manifests, and for objects that do not exist
-	Origin    string // "shop.yaml:12" for objects from manifests
+	Kind      string `json:"Kind"` // "Ingress", "Service", "EndpointSlice", "Secret", …
+	Namespace string `json:"Namespace"`
+	Name      string `json:"Name"`
+	UID       string `json:"UID"`    // "" for objects from manifests, and for objects that do not exist
+	Origin    string `json:"Origin"` // "shop.yaml:12" for objects from manifests
 }
 
 // String returns all parts of the problem on one line, for tests.

@@ -13,8 +13,8 @@ const BlockAffinityV3 = "BlockAffinity.projectcalico.org"
 // A node may hold several. Only confirmed affinities that are not being deleted are in a Snapshot.
 type BlockAffinity struct {
 	Meta
-	Node string
-	CIDR netip.Prefix
+	Node string       `json:"Node"`
+	CIDR netip.Prefix `json:"CIDR"`
 }
 
 // CalicoBlocks lists the blocks of each node. A migration to v3 leaves the old objects behind, so v3 decides about a block that both have.

@@ -10,9 +10,9 @@ import (
 // CiliumNode is a cilium.io/v2 CiliumNode. It has the name of its Node.
 type CiliumNode struct {
 	Meta
-	InternalIPs []netip.Addr
+	InternalIPs []netip.Addr `json:"InternalIPs"`
 	// PodCIDRs are spec.ipam.podCIDRs and the blocks allocated from pools.
-	PodCIDRs []netip.Prefix
+	PodCIDRs []netip.Prefix `json:"PodCIDRs"`
 }
 
 // rawCiliumNode is the part of the custom resource that is read.

@@ -22,9 +22,9 @@ const (
 // Classless is the shared record of the served Ingresses that name no class, so that all edge hosts serve the same ones.
 type Classless struct {
 	// All is set while an older release runs that records none of them. It serves all if the default class is its own.
-	All bool
+	All bool `json:"All"`
 	// Served are those that a host serves, sorted.
-	Served []Key
+	Served []Key `json:"Served"`
 }
 
 // FromLease reads the record from the Lease. The result is never nil.

@@ -11,15 +11,15 @@ const AllNamespaces = "*"
 // Cluster is one of several clusters behind the gateway. The home cluster provides routes, policies and Secrets, and its objects are the
 // lists of the Snapshot itself. Every other cluster only adds endpoints to the home's Services of the same namespace and name.
 type Cluster struct {
-	Name string
-	Home bool
+	Name string `json:"Name"`
+	Home bool   `json:"Home"`
 	// Objects holds the cluster's Services, EndpointSlices, Nodes and pod blocks. It is nil for the home, and never nil otherwise.
-	Objects *Snapshot `json:",omitempty"`
+	Objects *Snapshot `json:"Objects,omitempty"`
 	// Namespaces are those in which the cluster may add endpoints. The home serves all namespaces.
-	Namespaces []string
+	Namespaces []string `json:"Namespaces"`
 	// Share applies to every namespace that has no entry in NamespaceShares.
-	Share           Share
-	NamespaceShares map[string]Share `json:",omitempty"`
+	Share           Share            `json:"Share"`
+	NamespaceShares map[string]Share `json:"NamespaceShares,omitempty"`
 }
 
 // Share says how much of a Service's traffic a cluster gets.

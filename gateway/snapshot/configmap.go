@@ -19,12 +19,12 @@ const (
 // ConfigMap is a v1 ConfigMap, or a placeholder for one that cannot be read.
 type ConfigMap struct {
 	Meta
-	Data map[string]string
+	Data map[string]string `json:"Data"`
 	// TooLarge is set if Data was dropped, except for a CA bundle.
-	TooLarge bool
+	TooLarge bool `json:"TooLarge"`
 	// Unreadable says why nothing is known of the object, and what to do. Forbidden is set if the roles are the cause.
-	Unreadable string
-	Forbidden  bool
+	Unreadable string `json:"Unreadable"`
+	Forbidden  bool   `json:"Forbidden"`
 }
 
 // FromConfigMap keeps the text entries, and a CA bundle in UTF-16, which kubectl stores as binary data.

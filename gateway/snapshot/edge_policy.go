@@ -22,11 +22,11 @@ const (
 type EdgePolicy struct {
 	Meta
 	// Spec is JSON with sorted keys, and has the unknown fields, too. gateway/edgepolicy reads it.
-	Spec json.RawMessage
+	Spec json.RawMessage `json:"Spec"`
 	// Misplaced are the unknown fields beside spec.
-	Misplaced []string `json:",omitempty"`
+	Misplaced []string `json:"Misplaced,omitempty"`
 	// Targets are read from fields such as targetRefs, which only the policies of other products have.
-	Targets []PolicyTarget `json:",omitempty"`
+	Targets []PolicyTarget `json:"Targets,omitempty"`
 }
 
 // AllTargets returns Targets together with those of the draft.

@@ -28,23 +28,27 @@ func IgnoresForeign(annotations map[string]string) bool {
 // ForeignPolicy is what is kept of an object of a PolicyKind: what it targets, and whether it restricts access.
 type ForeignPolicy struct {
 	Meta
-	Product, Kind      string
-	Restricts, Ignored bool // Ignored: by IgnoreForeign
-	Targets            []PolicyTarget
+	Product   string         `json:"Product"`
+	Kind      string         `json:"Kind"`
+	Restricts bool           `json:"Restricts"`
+	Ignored   bool           `json:"Ignored"` // by IgnoreForeign
+	Targets   []PolicyTarget `json:"Targets"`
 	// Digest is a hash of its access rules, without its targets.
-	Digest string `json:",omitempty"`
+	Digest string `json:"Digest,omitempty"`
 	// Members are the Middlewares of a chain, as they are written: a namespace may be missing.
-	Members []Key `json:",omitempty"`
+	Members []Key `json:"Members,omitempty"`
 }
 
 // PolicyTarget is a reference to one object, or a selector.
 type PolicyTarget struct {
 	// Kind is "" if it is missing or misspelt. Namespace is "" for that of the policy.
-	Kind, Namespace string
+	Kind      string `json:"Kind"`
+	Namespace string `json:"Namespace"`
 	// Name is "" for a selector. Selector is in the syntax of kubectl --selector; "" selects all.
-	Name, Selector string
+	Name     string `json:"Name"`
+	Selector string `json:"Selector"`
 	// Section is the name of a listener or a rule, or "".
-	Section string
+	Section string `json:"Section"`
 }
 
 // Selects reports whether an object with the labels is selected.

@@ -15,21 +15,23 @@ const GatewayGroup = gatewayv1.GroupName
 // Gateway is a gateway.networking.k8s.io/v1 Gateway.
 type Gateway struct {
 	Meta
-	Spec                gatewayv1.GatewaySpec
-	Labels, Annotations map[string]string
+	Spec        gatewayv1.GatewaySpec `json:"Spec"`
+	Labels      map[string]string     `json:"Labels"`
+	Annotations map[string]string     `json:"Annotations"`
 	// Status is status.addresses: the only part of a status that makes a new version of the object.
-	Status AddressStatus
+	Status AddressStatus `json:"Status"`
 }
 
 // GatewayClass is a gateway.networking.k8s.io/v1 GatewayClass.
 type GatewayClass struct {
 	Meta
-	Spec gatewayv1.GatewayClassSpec
+	Spec gatewayv1.GatewayClassSpec `json:"Spec"`
 }
 
 // Marks are the labels and annotations of a route or a ListenerSet. They say whether other products protect it.
 type Marks struct {
-	Labels, Annotations map[string]string `json:",omitempty"`
+	Labels      map[string]string `json:"Labels,omitempty"`
+	Annotations map[string]string `json:"Annotations,omitempty"`
 }
 
 // Marked gives access to the Marks of an object of any kind.
@@ -43,59 +45,59 @@ func marksOf(in *metav1.ObjectMeta) Marks {
 type ListenerSet struct {
 	Meta
 	Marks
-	Spec gatewayv1.ListenerSetSpec
+	Spec gatewayv1.ListenerSetSpec `json:"Spec"`
 }
 
 // HTTPRoute is a gateway.networking.k8s.io/v1 HTTPRoute.
 type HTTPRoute struct {
 	Meta
 	Marks
-	Spec gatewayv1.HTTPRouteSpec
+	Spec gatewayv1.HTTPRouteSpec `json:"Spec"`
 }
 
 // GRPCRoute is a gateway.networking.k8s.io/v1 GRPCRoute.
 type GRPCRoute struct {
 	Meta
 	Marks
-	Spec gatewayv1.GRPCRouteSpec
+	Spec gatewayv1.GRPCRouteSpec `json:"Spec"`
 }
 
 // TLSRoute is a gateway.networking.k8s.io/v1 TLSRoute.
 type TLSRoute struct {
 	Meta
 	Marks
-	Spec gatewayv1.TLSRouteSpec
+	Spec gatewayv1.TLSRouteSpec `json:"Spec"`
 }
 
 // TCPRoute is a gateway.networking.k8s.io/v1 TCPRoute.
 type TCPRoute struct {
 	Meta
 	Marks
-	Spec gatewayv1.TCPRouteSpec
+	Spec gatewayv1.TCPRouteSpec `json:"Spec"`
 }
 
 // UDPRoute is a gateway.networking.k8s.io/v1 UDPRoute.
 type UDPRoute struct {
 	Meta
 	Marks
-	Spec gatewayv1.UDPRouteSpec
+	Spec gatewayv1.UDPRouteSpec `json:"Spec"`
 }
 
 // ReferenceGrant is a gateway.networking.k8s.io/v1 ReferenceGrant.
 type ReferenceGrant struct {
 	Meta
-	Spec gatewayv1.ReferenceGrantSpec
+	Spec gatewayv1.ReferenceGrantSpec `json:"Spec"`
 }
 
 // BackendTLSPolicy is a gateway.networking.k8s.io/v1 BackendTLSPolicy.
 type BackendTLSPolicy struct {
 	Meta
-	Spec gatewayv1.BackendTLSPolicySpec
+	Spec gatewayv1.BackendTLSPolicySpec `json:"Spec"`
 	// V1alpha2 is set if Spec was converted from that version. TargetNamespace is then spec.targetRef.namespace.
-	V1alpha2        bool   `json:",omitempty"`
-	TargetNamespace string `json:",omitempty"`
+	V1alpha2        bool   `json:"V1alpha2,omitempty"`
+	TargetNamespace string `json:"TargetNamespace,omitempty"`
 	// Unreadable is set for a manifest with a mistake. Only its targets are known, and they must get no requests.
-	Unreadable bool `json:",omitempty"`
+	Unreadable bool `json:"Unreadable,omitempty"`
 }
 
 // Observed is the status of an EdgePolicy or an object of Gateway API as the cluster has it. It is not part of a Snapshot.

@@ -10,19 +10,19 @@ import (
 // format of last-good.json.
 type Kept struct {
 	// Ingresses are the versions that are served in place of a newer, broken one, or whose paths stay closed beside it.
-	Ingresses []*Ingress
+	Ingresses []*Ingress `json:"Ingresses"`
 	// Classless are the Ingresses without a class that stay served because they were before; nil if that was never recorded.
-	Classless []Key
+	Classless []Key `json:"Classless"`
 	// PortMaps are the last good entries of tcp-services and udp-services.
-	PortMaps []*ConfigMap `json:",omitempty"`
+	PortMaps []*ConfigMap `json:"PortMaps,omitempty"`
 	// These routes are the last valid versions of those that are invalid now.
-	HTTPRoutes []*HTTPRoute `json:",omitempty"`
-	GRPCRoutes []*GRPCRoute `json:",omitempty"`
-	TLSRoutes  []*TLSRoute  `json:",omitempty"`
-	TCPRoutes  []*TCPRoute  `json:",omitempty"`
-	UDPRoutes  []*UDPRoute  `json:",omitempty"`
+	HTTPRoutes []*HTTPRoute `json:"HTTPRoutes,omitempty"`
+	GRPCRoutes []*GRPCRoute `json:"GRPCRoutes,omitempty"`
+	TLSRoutes  []*TLSRoute  `json:"TLSRoutes,omitempty"`
+	TCPRoutes  []*TCPRoute  `json:"TCPRoutes,omitempty"`
+	UDPRoutes  []*UDPRoute  `json:"UDPRoutes,omitempty"`
 	// EdgePolicies are the versions that are served in place of a newer, broken one.
-	EdgePolicies []*EdgePolicy `json:",omitempty"`
+	EdgePolicies []*EdgePolicy `json:"EdgePolicies,omitempty"`
 }
 
 // Equal reports whether both hold the same keys and pointers.

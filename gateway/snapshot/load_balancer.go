@@ -32,25 +32,28 @@ func AddressAnnotations(name string) []string {
 
 // LoadBalancer is what only a Service of that type has. Texts are as written.
 type LoadBalancer struct {
-	Class, IP    string
-	SourceRanges []string
+	Class        string   `json:"Class"`
+	IP           string   `json:"IP"`
+	SourceRanges []string `json:"SourceRanges"`
 	// DualStack is true for both policies that ask for two families, and RequireDualStack for the strict one.
-	DualStack, RequireDualStack bool
-	Labels, Annotations         map[string]string
-	Status                      AddressStatus
+	DualStack        bool              `json:"DualStack"`
+	RequireDualStack bool              `json:"RequireDualStack"`
+	Labels           map[string]string `json:"Labels"`
+	Annotations      map[string]string `json:"Annotations"`
+	Status           AddressStatus     `json:"Status"`
 }
 
 // AddressStatus is what the status of an object says about its addresses.
 type AddressStatus struct {
-	Addresses []netip.Addr
+	Addresses []netip.Addr `json:"Addresses"`
 	// Direct are those of them that kube-proxy serves itself, because their ipMode is not Proxy.
-	Direct []netip.Addr `json:",omitempty"`
+	Direct []netip.Addr `json:"Direct,omitempty"`
 	// Named is set if there is an entry without an address, such as the host name of a cloud's load balancer.
-	Named bool
+	Named bool `json:"Named"`
 	// Ours is set if headgate wrote it.
-	Ours bool
+	Ours bool `json:"Ours"`
 	// Carried is set if the addresses come from the cluster that was the home before, and still have to be written into this status.
-	Carried bool `json:",omitempty"`
+	Carried bool `json:"Carried,omitempty"`
 	// OtherWriter is the field manager besides headgate that wrote to the status of a Service last, such as "cilium-operator-lb-ipam".
 	OtherWriter string `json:"-"`
 }
@@ -118,7 +121,7 @@ func wroteStatus(managers []metav1.ManagedFieldsEntry, list string) bool {
 // Namespace is a core/v1 Namespace.
 type Namespace struct {
 	Meta
-	Labels map[string]string
+	Labels map[string]string `json:"Labels"`
 }
 
 func fromNamespace(in *corev1.Namespace) *Namespace {

@@ -10,16 +10,21 @@ import (
 // IPAddressPool is a metallb.io/v1beta1 IPAddressPool. Selectors are in the syntax of kubectl --selector.
 type IPAddressPool struct {
 	Meta
-	Labels                                           map[string]string
-	Addresses                                        []string
-	Manual, AvoidBuggyIPs                            bool
-	Priority                                         int
-	Namespaces, NamespaceSelectors, ServiceSelectors []string
+	Labels             map[string]string `json:"Labels"`
+	Addresses          []string          `json:"Addresses"`
+	Manual             bool              `json:"Manual"`
+	AvoidBuggyIPs      bool              `json:"AvoidBuggyIPs"`
+	Priority           int               `json:"Priority"`
+	Namespaces         []string          `json:"Namespaces"`
+	NamespaceSelectors []string          `json:"NamespaceSelectors"`
+	ServiceSelectors   []string          `json:"ServiceSelectors"`
 }
 
 // PoolSelection is what an advertisement is for. Without Pools and PoolSelectors it is for all pools.
 type PoolSelection struct {
-	Pools, PoolSelectors, ServiceSelectors []string
+	Pools            []string `json:"Pools"`
+	PoolSelectors    []string `json:"PoolSelectors"`
+	ServiceSelectors []string `json:"ServiceSelectors"`
 }
 
 // L2Advertisement is a metallb.io/v1beta1 L2Advertisement.
@@ -27,7 +32,7 @@ type L2Advertisement struct {
 	Meta
 	PoolSelection
 	// Interfaces are those of the nodes, not of the edge hosts.
-	Interfaces []string
+	Interfaces []string `json:"Interfaces"`
 }
 
 type rawIPAddressPool struct {

@@ -11,19 +11,24 @@ import (
 // BGPPeer is a metallb.io/v1beta2 or v1beta1 BGPPeer. Selectors are in the syntax of kubectl --selector.
 type BGPPeer struct {
 	Meta
-	Address, Interface, VRF string
-	Port                    uint16
-	ASN, LocalASN           uint32
-	DynamicASN              string
-	HoldTime                time.Duration
-	Multihop, OneFamily     bool
-	BFDProfile              string
+	Address    string        `json:"Address"`
+	Interface  string        `json:"Interface"`
+	VRF        string        `json:"VRF"`
+	Port       uint16        `json:"Port"`
+	ASN        uint32        `json:"ASN"`
+	LocalASN   uint32        `json:"LocalASN"`
+	DynamicASN string        `json:"DynamicASN"`
+	HoldTime   time.Duration `json:"HoldTime"`
+	Multihop   bool          `json:"Multihop"`
+	OneFamily  bool          `json:"OneFamily"`
+	BFDProfile string        `json:"BFDProfile"`
 	// Password holds spec.password under PasswordKey. PasswordSecret names a Secret of the peer's namespace.
 	Password       SecretData `json:"-"`
-	PasswordSecret string
+	PasswordSecret string     `json:"PasswordSecret"`
 	// Source, RouterID and NodeSelectors are about the nodes, not about the edge hosts.
-	Source, RouterID string
-	NodeSelectors    []string
+	Source        string   `json:"Source"`
+	RouterID      string   `json:"RouterID"`
+	NodeSelectors []string `json:"NodeSelectors"`
 }
 
 // PasswordKey is the key of the password in a Secret of type kubernetes.io/basic-auth.
@@ -34,16 +39,20 @@ type BGPAdvertisement struct {
 	Meta
 	PoolSelection
 	// Length4 and Length6 are nil for single addresses.
-	Length4, Length6                  *int
-	LocalPref                         uint32
-	Communities, Peers, NodeSelectors []string
+	Length4       *int     `json:"Length4"`
+	Length6       *int     `json:"Length6"`
+	LocalPref     uint32   `json:"LocalPref"`
+	Communities   []string `json:"Communities"`
+	Peers         []string `json:"Peers"`
+	NodeSelectors []string `json:"NodeSelectors"`
 }
 
 // BFDProfile is a metallb.io/v1beta1 BFDProfile, with MetalLB's defaults.
 type BFDProfile struct {
 	Meta
-	Transmit, Receive time.Duration
-	Multiplier        uint32
+	Transmit   time.Duration `json:"Transmit"`
+	Receive    time.Duration `json:"Receive"`
+	Multiplier uint32        `json:"Multiplier"`
 }
 
 // NewBFDProfile takes milliseconds, and 0 for a default.
@@ -55,7 +64,7 @@ func NewBFDProfile(meta Meta, transmit, receive, multiplier uint32) *BFDProfile 
 // Community is a metallb.io/v1beta1 Community: names for BGP communities.
 type Community struct {
 	Meta
-	Values map[string]string
+	Values map[string]string `json:"Values"`
 }
 
 func metalLBKinds() []Kind {

@@ -15,43 +15,45 @@ import (
 type Node struct {
 	Meta
 	// InternalIPs and ExternalIPs are status.addresses, in the order listed.
-	InternalIPs, ExternalIPs []netip.Addr
+	InternalIPs []netip.Addr `json:"InternalIPs"`
+	ExternalIPs []netip.Addr `json:"ExternalIPs"`
 	// PodCIDRs is spec.podCIDRs. Calico and Cilium ignore it by default, although it is often set.
-	PodCIDRs []netip.Prefix
+	PodCIDRs []netip.Prefix `json:"PodCIDRs"`
 	// Ready is true while the condition Ready is True.
-	Ready bool
+	Ready bool `json:"Ready"`
 	// Excluded is true for a node whose NodePorts load balancers should not use: it has the label
 	// node.kubernetes.io/exclude-from-external-load-balancers (kubeadm puts it on the control plane), or is being deleted.
-	Excluded bool
+	Excluded bool `json:"Excluded"`
 	// What the CNI wrote into the annotations; nil if it wrote nothing.
-	Flannel *FlannelNode
-	Calico  *CalicoNode
-	OVN     *OVNNode
+	Flannel *FlannelNode `json:"Flannel"`
+	Calico  *CalicoNode  `json:"Calico"`
+	OVN     *OVNNode     `json:"OVN"`
 }
 
 // FlannelNode holds the annotations under flannel.alpha.coreos.com/.
 type FlannelNode struct {
-	Backend    string // "vxlan", "host-gw", "wireguard", …
-	IPv4, IPv6 FlannelEnd
+	Backend string     `json:"Backend"` // "vxlan", "host-gw", "wireguard", …
+	IPv4    FlannelEnd `json:"IPv4"`
+	IPv6    FlannelEnd `json:"IPv6"`
 }
 
 // FlannelEnd is where other nodes send the pod traffic of one address family.
 type FlannelEnd struct {
-	PublicIP netip.Addr // zero where the family is not in use
+	PublicIP netip.Addr `json:"PublicIP"` // zero where the family is not in use
 	// VNI and MAC describe the node's VXLAN device; both are zero with other backends.
-	VNI uint32
-	MAC [6]byte
+	VNI uint32  `json:"VNI"`
+	MAC [6]byte `json:"MAC"`
 }
 
 // CalicoNode holds the annotations under projectcalico.org/.
 type CalicoNode struct {
-	Addresses []netip.Addr // IPv4Address, IPv6Address
+	Addresses []netip.Addr `json:"Addresses"` // IPv4Address, IPv6Address
 }
 
 // OVNNode holds the annotations under k8s.ovn.org/.
 type OVNNode struct {
-	Addresses []netip.Addr   // node-primary-ifaddr
-	Subnets   []netip.Prefix // node-subnets of the default network
+	Addresses []netip.Addr   `json:"Addresses"` // node-primary-ifaddr
+	Subnets   []netip.Prefix `json:"Subnets"`   // node-subnets of the default network
 }
 
 // FromNode makes the trimmed copy of a Node.

@@ -8,16 +8,16 @@ import (
 // Plugin is a Lua file that the administrator of this host has installed. It is not one of Kinds, so that neither a cluster nor a
 // manifest can bring code.
 type Plugin struct {
-	Name string
+	Name string `json:"Name"`
 	// Origin is the file, or begins with AppliedOrigin.
-	Origin string
+	Origin string `json:"Origin"`
 	Source string `json:"-"`
 	// Hooks are the names of those that it has, sorted.
-	Hooks []string
+	Hooks []string `json:"Hooks"`
 	// Finite is set if it has no loop and no function besides its hooks, so that each hook ends by itself.
-	Finite bool
+	Finite bool `json:"Finite"`
 	// Schema describes its configuration, as an object. It is nil if the plugin takes any.
-	Schema *PluginField
+	Schema *PluginField `json:"Schema"`
 }
 
 // PluginField describes a value in the configuration of a plugin.

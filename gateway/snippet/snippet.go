@@ -95,7 +95,9 @@ type Result struct {
 
 // Global holds the administrator's snippets.
 type Global struct {
-	HTTP, Server, Location string
+	HTTP     string `json:"HTTP"`
+	Server   string `json:"Server"`
+	Location string `json:"Location"`
 }
 
 // Check reports what cannot be translated.

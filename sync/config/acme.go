@@ -19,7 +19,7 @@ type ACME struct {
 	CA string `mapstructure:"ca" default:"letsencrypt" values:"letsencrypt, staging or an https URL" change:"restart" show:"plain"`
 
 	// PEM file with the root that verifies the CA's own server; empty: the system's.
-	CAFile string `mapstructure:"caFile" values:"absolute path" example:"/etc/headgate/acme-root.pem" change:"restart" show:"plain"`
+	CAFile string `mapstructure:"caFile" values:"absolute path" example:"/etc/headgate/acme-root.pem" change:"restart" show:"plain" path:"input"`
 
 	// The profile that the CA is asked for; empty: its default. Let's Encrypt's shortlived gives six days.
 	Profile string `mapstructure:"profile" values:"name" example:"shortlived" change:"restart" show:"plain"`
@@ -61,7 +61,7 @@ type EAB struct {
 	KeyID string `mapstructure:"keyID" values:"text" example:"kid-1" change:"restart"`
 
 	// File with the HMAC key of that binding, in base64url.
-	KeyFile string `mapstructure:"keyFile" values:"absolute path" example:"/etc/headgate/acme-eab.key" change:"restart" show:"plain"`
+	KeyFile string `mapstructure:"keyFile" values:"absolute path" example:"/etc/headgate/acme-eab.key" change:"restart" show:"plain" path:"input"`
 }
 
 // Challenge is how the CA checks a name.

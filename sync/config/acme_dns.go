@@ -15,7 +15,7 @@ type ACMEDNS struct {
 	RFC2136 RFC2136 `mapstructure:"rfc2136"`
 
 	// File with an API token of Cloudflare that has Zone:Read and DNS:Edit.
-	CloudflareTokenFile string `mapstructure:"cloudflareTokenFile" values:"absolute path" example:"/etc/headgate/cloudflare.token" change:"restart" show:"plain"`
+	CloudflareTokenFile string `mapstructure:"cloudflareTokenFile" values:"absolute path" example:"/etc/headgate/cloudflare.token" change:"restart" show:"plain" path:"input"`
 
 	AcmeSh AcmeSh `mapstructure:"acmeSh"`
 
@@ -36,7 +36,7 @@ type AcmeSh struct {
 	Provider string `mapstructure:"provider" values:"name that begins with dns_" example:"dns_hetzner" change:"restart" show:"plain"`
 
 	// File with the provider's variables, one NAME=value on each line.
-	CredentialsFile string `mapstructure:"credentialsFile" values:"absolute path" example:"/etc/headgate/dns.env" change:"restart" show:"plain"`
+	CredentialsFile string `mapstructure:"credentialsFile" values:"absolute path" example:"/etc/headgate/dns.env" change:"restart" show:"plain" path:"input"`
 
 	// The script acme.sh, with its folder dnsapi beside it. If empty, headgate looks for acme.sh in PATH.
 	Program string `mapstructure:"program" values:"absolute path" example:"/opt/acme.sh/acme.sh" change:"restart" show:"plain" perHost:"true" path:"installed"`
@@ -51,7 +51,7 @@ type RFC2136 struct {
 	KeyName string `mapstructure:"keyName" values:"name" example:"headgate" change:"restart" show:"plain"`
 
 	// File with the secret of that key, in base64.
-	KeyFile string `mapstructure:"keyFile" values:"absolute path" example:"/etc/headgate/tsig.key" change:"restart" show:"plain"`
+	KeyFile string `mapstructure:"keyFile" values:"absolute path" example:"/etc/headgate/tsig.key" change:"restart" show:"plain" path:"input"`
 
 	// The algorithm of that key.
 	Algorithm string `mapstructure:"algorithm" default:"hmac-sha256" values:"hmac-sha1, -sha224, -sha256, -sha384, -sha512" change:"restart" show:"plain"`

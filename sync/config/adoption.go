@@ -13,18 +13,18 @@ import (
 
 // Gateway is an entry of gateways: a Gateway of another controller that is served by its name.
 type Gateway struct {
-	Name string `mapstructure:"name" yaml:"name"`
+	Name string `mapstructure:"name" yaml:"name" json:"Name"`
 	// Addresses replace those that the Gateway asks for.
-	Addresses []netip.Addr `mapstructure:"addresses" yaml:"addresses,flow"`
+	Addresses []netip.Addr `mapstructure:"addresses" yaml:"addresses,flow" json:"Addresses"`
 	// Shadow serves the Gateway beside its controller, and writes nothing about it to the cluster.
-	Shadow bool `mapstructure:"shadow" yaml:"shadow,omitempty"`
+	Shadow bool `mapstructure:"shadow" yaml:"shadow,omitempty" json:"Shadow"`
 }
 
 // Replaced names access control of another product that a policy replaces. It has either an Object or an Annotation.
 type Replaced struct {
-	Object      string `mapstructure:"object" yaml:"object,omitempty"`
-	Annotation  string `mapstructure:"annotation" yaml:"annotation,omitempty"`
-	Fingerprint string `mapstructure:"fingerprint" yaml:"fingerprint,omitempty"`
+	Object      string `mapstructure:"object" yaml:"object,omitempty" json:"Object"`
+	Annotation  string `mapstructure:"annotation" yaml:"annotation,omitempty" json:"Annotation"`
+	Fingerprint string `mapstructure:"fingerprint" yaml:"fingerprint,omitempty" json:"Fingerprint"`
 }
 
 // Adopting reports whether the configuration serves objects that were written for another controller, or replaces its access control.

@@ -13,61 +13,61 @@ import (
 // BGP says which addresses are announced to routers, and how.
 type BGP struct {
 	// The ASN of this host in its [BGP](bgp.md) sessions, unless a peer has a localASN.
-	ASN int `mapstructure:"asn" yaml:"asn,omitempty" values:"1–4294967294" example:"64512"`
+	ASN int `mapstructure:"asn" yaml:"asn,omitempty" values:"1–4294967294" example:"64512" json:"ASN"`
 
 	// The BGP identifier, which must differ between hosts; empty: an IPv4 address of the interface towards the peer, or one made from
 	// the host's name.
-	RouterID string `mapstructure:"routerID" yaml:"routerID,omitempty" values:"IPv4 address" example:"10.0.0.11" show:"plain"`
+	RouterID string `mapstructure:"routerID" yaml:"routerID,omitempty" values:"IPv4 address" example:"10.0.0.11" show:"plain" json:"RouterID"`
 
 	// The [routers](bgp.md#peers). A reload only restarts the sessions of peers that have changed.
-	Peers []BGPPeer `mapstructure:"peers" yaml:"peers,omitempty" values:"list of {address, asn, …}" example:"[{address: 10.0.0.1, asn: 64500, bfd: true}]" show:"plain"`
+	Peers []BGPPeer `mapstructure:"peers" yaml:"peers,omitempty" values:"list of {address, asn, …}" example:"[{address: 10.0.0.1, asn: 64500, bfd: true}]" show:"plain" json:"Peers"`
 
 	// The [VIPs and pools that are announced by BGP](bgp.md#advertisements), from all healthy hosts or from their owner. All others are
 	// announced by ARP. Changing that for a configured VIP needs a restart of headgate-vip.
-	Advertisements []BGPAdvertisement `mapstructure:"advertisements" yaml:"advertisements,omitempty" values:"list of {vips, pools, from, …}" example:"[{from: all}]" show:"plain"`
+	Advertisements []BGPAdvertisement `mapstructure:"advertisements" yaml:"advertisements,omitempty" values:"list of {vips, pools, from, …}" example:"[{from: all}]" show:"plain" json:"Advertisements"`
 }
 
 // BGPPeer is a peering.Peer as it is written. A zero field has its default. Its JSON is part of a join string, in which older releases
 // refuse fields that they do not know, so newer fields are left out when they are empty.
 type BGPPeer struct {
-	Name          string   `mapstructure:"name" yaml:"name,omitempty"`
-	Address       string   `mapstructure:"address" yaml:"address,omitempty"`
-	Interface     string   `mapstructure:"interface" yaml:"interface,omitempty" json:",omitempty"`
-	Port          int      `mapstructure:"port" yaml:"port,omitempty"`
-	ASN           int      `mapstructure:"asn" yaml:"asn"`
-	LocalASN      int      `mapstructure:"localASN" yaml:"localASN,omitempty"`
-	Hosts         []string `mapstructure:"hosts" yaml:"hosts,flow,omitempty"`
-	Source        string   `mapstructure:"source" yaml:"source,omitempty"`
-	Multihop      bool     `mapstructure:"multihop" yaml:"multihop,omitempty"`
-	Families      []string `mapstructure:"families" yaml:"families,flow,omitempty"`
-	HoldTime      Duration `mapstructure:"holdTime" yaml:"holdTime,omitempty"`
-	PasswordFile  string   `mapstructure:"passwordFile" yaml:"passwordFile,omitempty"`
-	TCPAO         TCPAO    `mapstructure:"tcpAO" yaml:"tcpAO,omitempty"`
-	BFD           bool     `mapstructure:"bfd" yaml:"bfd,omitempty"`
-	BFDInterval   Duration `mapstructure:"bfdInterval" yaml:"bfdInterval,omitempty"`
-	BFDMultiplier int      `mapstructure:"bfdMultiplier" yaml:"bfdMultiplier,omitempty"`
+	Name          string   `mapstructure:"name" yaml:"name,omitempty" json:"Name"`
+	Address       string   `mapstructure:"address" yaml:"address,omitempty" json:"Address"`
+	Interface     string   `mapstructure:"interface" yaml:"interface,omitempty" json:"Interface,omitempty"`
+	Port          int      `mapstructure:"port" yaml:"port,omitempty" json:"Port"`
+	ASN           int      `mapstructure:"asn" yaml:"asn" json:"ASN"`
+	LocalASN      int      `mapstructure:"localASN" yaml:"localASN,omitempty" json:"LocalASN"`
+	Hosts         []string `mapstructure:"hosts" yaml:"hosts,flow,omitempty" json:"Hosts"`
+	Source        string   `mapstructure:"source" yaml:"source,omitempty" json:"Source"`
+	Multihop      bool     `mapstructure:"multihop" yaml:"multihop,omitempty" json:"Multihop"`
+	Families      []string `mapstructure:"families" yaml:"families,flow,omitempty" json:"Families"`
+	HoldTime      Duration `mapstructure:"holdTime" yaml:"holdTime,omitempty" json:"HoldTime"`
+	PasswordFile  string   `mapstructure:"passwordFile" yaml:"passwordFile,omitempty" json:"PasswordFile" path:"input"`
+	TCPAO         TCPAO    `mapstructure:"tcpAO" yaml:"tcpAO,omitempty" json:"TCPAO"`
+	BFD           bool     `mapstructure:"bfd" yaml:"bfd,omitempty" json:"BFD"`
+	BFDInterval   Duration `mapstructure:"bfdInterval" yaml:"bfdInterval,omitempty" json:"BFDInterval"`
+	BFDMultiplier int      `mapstructure:"bfdMultiplier" yaml:"bfdMultiplier,omitempty" json:"BFDMultiplier"`
 }
 
 // TCPAO is a peering.AO as it is written.
 type TCPAO struct {
-	Algorithm string `mapstructure:"algorithm" yaml:"algorithm"`
-	SendID    int    `mapstructure:"sendID" yaml:"sendID"`
-	ReceiveID int    `mapstructure:"receiveID" yaml:"receiveID"`
+	Algorithm string `mapstructure:"algorithm" yaml:"algorithm" json:"Algorithm"`
+	SendID    int    `mapstructure:"sendID" yaml:"sendID" json:"SendID"`
+	ReceiveID int    `mapstructure:"receiveID" yaml:"receiveID" json:"ReceiveID"`
 }
 
 // BGPAdvertisement is a peering.Advertisement as it is written. Without VIPs and Pools it selects all of both.
 type BGPAdvertisement struct {
-	VIPs                []string `mapstructure:"vips" yaml:"vips,flow,omitempty"`
-	Pools               []string `mapstructure:"pools" yaml:"pools,flow,omitempty"`
-	From                string   `mapstructure:"from" yaml:"from,omitempty"`
-	AggregationLength   int      `mapstructure:"aggregationLength" yaml:"aggregationLength,omitempty"`
-	AggregationLengthV6 int      `mapstructure:"aggregationLengthV6" yaml:"aggregationLengthV6,omitempty"`
-	Communities         []string `mapstructure:"communities" yaml:"communities,flow,omitempty"`
-	LocalPref           *int     `mapstructure:"localPref" yaml:"localPref,omitempty"`
-	MED                 *int     `mapstructure:"med" yaml:"med,omitempty"`
-	Prepend             int      `mapstructure:"prepend" yaml:"prepend,omitempty"`
-	Peers               []string `mapstructure:"peers" yaml:"peers,flow,omitempty"`
-	Hosts               []string `mapstructure:"hosts" yaml:"hosts,flow,omitempty"`
+	VIPs                []string `mapstructure:"vips" yaml:"vips,flow,omitempty" json:"VIPs"`
+	Pools               []string `mapstructure:"pools" yaml:"pools,flow,omitempty" json:"Pools"`
+	From                string   `mapstructure:"from" yaml:"from,omitempty" json:"From"`
+	AggregationLength   int      `mapstructure:"aggregationLength" yaml:"aggregationLength,omitempty" json:"AggregationLength"`
+	AggregationLengthV6 int      `mapstructure:"aggregationLengthV6" yaml:"aggregationLengthV6,omitempty" json:"AggregationLengthV6"`
+	Communities         []string `mapstructure:"communities" yaml:"communities,flow,omitempty" json:"Communities"`
+	LocalPref           *int     `mapstructure:"localPref" yaml:"localPref,omitempty" json:"LocalPref"`
+	MED                 *int     `mapstructure:"med" yaml:"med,omitempty" json:"MED"`
+	Prepend             int      `mapstructure:"prepend" yaml:"prepend,omitempty" json:"Prepend"`
+	Peers               []string `mapstructure:"peers" yaml:"peers,flow,omitempty" json:"Peers"`
+	Hosts               []string `mapstructure:"hosts" yaml:"hosts,flow,omitempty" json:"Hosts"`
 }
 
 // Peering returns the plan of the key bgp, without the values that Load refuses.

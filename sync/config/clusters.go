@@ -15,15 +15,15 @@ const (
 
 // Cluster is an entry of clusters. docs/reference/clusters.md describes its fields.
 type Cluster struct {
-	Name string `mapstructure:"name" yaml:"name"`
+	Name string `mapstructure:"name" yaml:"name" json:"Name"`
 	// Kubeconfig is empty only for a home that is a folder of manifests, or standalone.
-	Kubeconfig string `mapstructure:"kubeconfig" yaml:"kubeconfig,omitempty" values:"path of a file"`
-	Home       bool   `mapstructure:"home" yaml:"home,omitempty"`
+	Kubeconfig string `mapstructure:"kubeconfig" yaml:"kubeconfig,omitempty" values:"path of a file" json:"Kubeconfig" path:"input"`
+	Home       bool   `mapstructure:"home" yaml:"home,omitempty" json:"Home"`
 	// Weight is nil if the file has none; see Share.
-	Weight  *int `mapstructure:"weight" yaml:"weight,omitempty"`
-	Standby bool `mapstructure:"standby" yaml:"standby,omitempty"`
+	Weight  *int `mapstructure:"weight" yaml:"weight,omitempty" json:"Weight"`
+	Standby bool `mapstructure:"standby" yaml:"standby,omitempty" json:"Standby"`
 	// Namespaces are those in which the cluster adds endpoints while it is not the home.
-	Namespaces []string `mapstructure:"namespaces" yaml:"namespaces,flow,omitempty"`
+	Namespaces []string `mapstructure:"namespaces" yaml:"namespaces,flow,omitempty" json:"Namespaces"`
 }
 
 // Share returns the share that the file gives the cluster. By default, the home gets all traffic.

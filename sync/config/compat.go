@@ -15,17 +15,17 @@ type Compat struct {
 // IngressNginx names the ConfigMaps of ingress-nginx, each as "namespace/name"; "" means none.
 type IngressNginx struct {
 	// The ConfigMap of ingress-nginx (its flag --configmap). It is watched, and its keys apply wherever this file says nothing.
-	ConfigMap string `mapstructure:"configMap" values:"namespace/name" example:"ingress-nginx/ingress-nginx-controller" change:"restart" show:"plain"`
+	ConfigMap string `mapstructure:"configMap" values:"namespace/name" example:"ingress-nginx/ingress-nginx-controller" change:"restart" show:"plain" json:"ConfigMap"`
 
 	// The ConfigMap of TCP ports of ingress-nginx (its flag --tcp-services-configmap), watched.
-	TCPServices string `mapstructure:"tcpServices" values:"namespace/name" example:"ingress-nginx/tcp-services" change:"restart" show:"plain"`
+	TCPServices string `mapstructure:"tcpServices" values:"namespace/name" example:"ingress-nginx/tcp-services" change:"restart" show:"plain" json:"TCPServices"`
 
 	// The ConfigMap of UDP ports of ingress-nginx (its flag --udp-services-configmap), watched.
-	UDPServices string `mapstructure:"udpServices" values:"namespace/name" example:"ingress-nginx/udp-services" change:"restart" show:"plain"`
+	UDPServices string `mapstructure:"udpServices" values:"namespace/name" example:"ingress-nginx/udp-services" change:"restart" show:"plain" json:"UDPServices"`
 
 	// Pick the pods that ingress-nginx picks for upstream-hash-by, and set session cookies that it understands, so that
 	// [both can serve side by side](../operations/health-and-balancing.md#beside-ingress-nginx).
-	SameEndpoints bool `json:",omitzero" mapstructure:"sameEndpoints"`
+	SameEndpoints bool `json:"SameEndpoints,omitzero" mapstructure:"sameEndpoints"`
 }
 
 // ConfigMaps returns the ConfigMaps that are read whether or not an object names them, sorted.

@@ -22,10 +22,10 @@ const EnvPrefix = "HEADGATE"
 type Config struct {
 	// Credentials of the cluster to read. The folder is watched: a renewed file is used without a restart. This, manifests or standalone
 	// is needed.
-	Kubeconfig string `mapstructure:"kubeconfig" values:"path of a file" example:"/etc/headgate/kubeconfig" change:"restart" show:"plain" perHost:"true"`
+	Kubeconfig string `mapstructure:"kubeconfig" values:"path of a file" example:"/etc/headgate/kubeconfig" change:"restart" show:"plain" perHost:"true" path:"input"`
 
 	// Folders of Kubernetes objects in YAML or JSON, watched. A relative path starts at the working directory.
-	Manifests []string `mapstructure:"manifests" values:"list of folders" example:"[/etc/headgate/manifests]" change:"restart" show:"plain" perHost:"true"`
+	Manifests []string `mapstructure:"manifests" values:"list of folders" example:"[/etc/headgate/manifests]" change:"restart" show:"plain" perHost:"true" path:"input"`
 
 	// With kubeconfig: only objects of these namespaces are read; empty means all.
 	Namespaces []string `mapstructure:"namespaces" values:"list of namespaces" example:"[shop, blog]" change:"restart" show:"plain"`
@@ -109,7 +109,7 @@ type Config struct {
 
 	// Database of countries in the MMDB format, for the countries in an EdgePolicy. A replaced file is picked up. Empty: a policy that
 	// names a country closes its routes.
-	GeoIPDatabase string `mapstructure:"geoipDatabase" values:"absolute path" example:"/var/lib/GeoIP/GeoLite2-Country.mmdb" change:"restart" perHost:"true"`
+	GeoIPDatabase string `mapstructure:"geoipDatabase" values:"absolute path" example:"/var/lib/GeoIP/GeoLite2-Country.mmdb" change:"restart" perHost:"true" path:"input"`
 
 	// TLS Secret for names that have no certificate of their own; empty: a self-signed one, generated once and kept in stateDir.
 	DefaultCertificate string `mapstructure:"defaultCertificate" values:"namespace/name" example:"headgate-system/default-tls" change:"restart" show:"plain"`
@@ -186,7 +186,7 @@ type Config struct {
 	BGP    BGP    `mapstructure:"bgp" perHost:"true"`
 
 	// Folder of Lua plugins, one file NAME.lua for each. Changes of the files are served at once. It need not exist.
-	PluginDir string `mapstructure:"pluginDir" default:"/etc/headgate/plugins" values:"absolute path" change:"restart" show:"plain" perHost:"true"`
+	PluginDir string `mapstructure:"pluginDir" default:"/etc/headgate/plugins" values:"absolute path" change:"restart" show:"plain" perHost:"true" path:"input"`
 
 	// Files that must survive a reboot: the state log, the default certificate, first-seen times and last good versions of manifests.
 	StateDir string `mapstructure:"stateDir" default:"/var/lib/headgate" values:"absolute path" change:"restart" show:"plain" perHost:"true" path:"managed"`

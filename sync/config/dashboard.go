@@ -31,9 +31,9 @@ type Dashboard struct {
 
 // Token lets a program use the API. The configuration holds only its hash.
 type Token struct {
-	Name   string `mapstructure:"name"`
-	Role   string `mapstructure:"role"`
-	SHA256 string `mapstructure:"sha256"`
+	Name   string `mapstructure:"name" json:"Name"`
+	Role   string `mapstructure:"role" json:"Role"`
+	SHA256 string `mapstructure:"sha256" json:"SHA256"`
 }
 
 var (

@@ -9,24 +9,24 @@ import (
 
 // IngressClass is an entry of ingressClasses. docs/reference/ingress-classes.md describes its fields.
 type IngressClass struct {
-	Name string `mapstructure:"name" yaml:"name"`
+	Name string `mapstructure:"name" yaml:"name" json:"Name"`
 	// Aliases are other names by which Ingresses select the class.
-	Aliases []string `mapstructure:"aliases" yaml:"aliases,flow,omitempty"`
+	Aliases []string `mapstructure:"aliases" yaml:"aliases,flow,omitempty" json:"Aliases"`
 	// WatchIngressWithoutClass gives the class the Ingresses that name none.
-	WatchIngressWithoutClass bool `mapstructure:"watchIngressWithoutClass" yaml:"watchIngressWithoutClass,omitempty"`
+	WatchIngressWithoutClass bool `mapstructure:"watchIngressWithoutClass" yaml:"watchIngressWithoutClass,omitempty" json:"WatchIngressWithoutClass"`
 	// Except are Ingresses of the class that are not served, as namespace/name.
-	Except []string `mapstructure:"except" yaml:"except,omitempty"`
+	Except []string `mapstructure:"except" yaml:"except,omitempty" json:"Except"`
 	// Addresses serve this class and no other. Without any, the class shares the remaining addresses with the unlisted classes.
-	Addresses []netip.Addr `mapstructure:"addresses" yaml:"addresses,flow,omitempty"`
+	Addresses []netip.Addr `mapstructure:"addresses" yaml:"addresses,flow,omitempty" json:"Addresses"`
 	// PublishAddresses go into the status of the class's Ingresses; see Published.
-	PublishAddresses   []string        `mapstructure:"publishAddresses" yaml:"publishAddresses,flow,omitempty"`
-	DefaultCertificate string          `mapstructure:"defaultCertificate" yaml:"defaultCertificate,omitempty"`
-	ConfigMap          string          `mapstructure:"configMap" yaml:"configMap,omitempty"`
-	TCPServices        string          `mapstructure:"tcpServices" yaml:"tcpServices,omitempty"`
-	UDPServices        string          `mapstructure:"udpServices" yaml:"udpServices,omitempty"`
-	Policies           []DefaultPolicy `mapstructure:"policies" yaml:"policies,omitempty"`
+	PublishAddresses   []string        `mapstructure:"publishAddresses" yaml:"publishAddresses,flow,omitempty" json:"PublishAddresses"`
+	DefaultCertificate string          `mapstructure:"defaultCertificate" yaml:"defaultCertificate,omitempty" json:"DefaultCertificate"`
+	ConfigMap          string          `mapstructure:"configMap" yaml:"configMap,omitempty" json:"ConfigMap"`
+	TCPServices        string          `mapstructure:"tcpServices" yaml:"tcpServices,omitempty" json:"TCPServices"`
+	UDPServices        string          `mapstructure:"udpServices" yaml:"udpServices,omitempty" json:"UDPServices"`
+	Policies           []DefaultPolicy `mapstructure:"policies" yaml:"policies,omitempty" json:"Policies"`
 	// Shadow serves the class beside its controller, and writes nothing about its Ingresses to the cluster.
-	Shadow bool `mapstructure:"shadow" yaml:"shadow,omitempty"`
+	Shadow bool `mapstructure:"shadow" yaml:"shadow,omitempty" json:"Shadow"`
 }
 
 // Published returns the addresses for the status of the class's Ingresses. If there are none, publish.addresses applies.

@@ -39,15 +39,15 @@ type LoadBalancer struct {
 
 // Pool is an ipam.Pool as it is written.
 type Pool struct {
-	Name               string   `mapstructure:"name" yaml:"name"`
-	Addresses          []string `mapstructure:"addresses" yaml:"addresses,flow"`
-	Interface          string   `mapstructure:"interface" yaml:"interface,omitempty"`
-	AutoAssign         *bool    `mapstructure:"autoAssign" yaml:"autoAssign,omitempty"` // nil means true
-	AvoidBuggyIPs      bool     `mapstructure:"avoidBuggyIPs" yaml:"avoidBuggyIPs,omitempty"`
-	Priority           int      `mapstructure:"priority" yaml:"priority,omitempty"`
-	Namespaces         []string `mapstructure:"namespaces" yaml:"namespaces,flow,omitempty"`
-	NamespaceSelectors []string `mapstructure:"namespaceSelectors" yaml:"namespaceSelectors,flow,omitempty"`
-	ServiceSelectors   []string `mapstructure:"serviceSelectors" yaml:"serviceSelectors,flow,omitempty"`
+	Name               string   `mapstructure:"name" yaml:"name" json:"Name"`
+	Addresses          []string `mapstructure:"addresses" yaml:"addresses,flow" json:"Addresses"`
+	Interface          string   `mapstructure:"interface" yaml:"interface,omitempty" json:"Interface"`
+	AutoAssign         *bool    `mapstructure:"autoAssign" yaml:"autoAssign,omitempty" json:"AutoAssign"` // nil means true
+	AvoidBuggyIPs      bool     `mapstructure:"avoidBuggyIPs" yaml:"avoidBuggyIPs,omitempty" json:"AvoidBuggyIPs"`
+	Priority           int      `mapstructure:"priority" yaml:"priority,omitempty" json:"Priority"`
+	Namespaces         []string `mapstructure:"namespaces" yaml:"namespaces,flow,omitempty" json:"Namespaces"`
+	NamespaceSelectors []string `mapstructure:"namespaceSelectors" yaml:"namespaceSelectors,flow,omitempty" json:"NamespaceSelectors"`
+	ServiceSelectors   []string `mapstructure:"serviceSelectors" yaml:"serviceSelectors,flow,omitempty" json:"ServiceSelectors"`
 }
 
 // Enabled reports whether there are pools, or may be.

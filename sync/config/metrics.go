@@ -33,13 +33,13 @@ type RemoteMetrics struct {
 
 	// PEM file with the certificate chain of metrics.remote.listen, read for each connection; empty: the self-signed default
 	// certificate.
-	CertificateFile string `mapstructure:"certificateFile" values:"absolute path" example:"/etc/headgate/metrics.crt" show:"plain"`
+	CertificateFile string `mapstructure:"certificateFile" values:"absolute path" example:"/etc/headgate/metrics.crt" show:"plain" path:"input"`
 
 	// PEM file with the key of that certificate.
-	KeyFile string `mapstructure:"keyFile" values:"absolute path" example:"/etc/headgate/metrics.key" show:"plain"`
+	KeyFile string `mapstructure:"keyFile" values:"absolute path" example:"/etc/headgate/metrics.key" show:"plain" path:"input"`
 
 	// PEM file with the authorities whose client certificates are accepted in place of a token, read for each scrape.
-	ClientCAFile string `mapstructure:"clientCAFile" values:"absolute path" example:"/etc/headgate/metrics-clients.crt" show:"plain"`
+	ClientCAFile string `mapstructure:"clientCAFile" values:"absolute path" example:"/etc/headgate/metrics-clients.crt" show:"plain" path:"input"`
 }
 
 // CountsRequests reports whether requests are to be counted, and a listener serves the counts.

@@ -8,7 +8,7 @@ import (
 // PathKind says what a path in the configuration leads to.
 type PathKind string
 
-// The kinds of paths. A key gets its kind from the tag "path", or else from its name and its tag "values" (see pathKindOf).
+// The kinds of paths. A key gets its kind from the tag "path". A test fails if a key that looks like a path has none.
 const (
 	// InputPath is a file or folder that headgate reads, such as a certificate or the folder of plugins.
 	InputPath PathKind = "input"
@@ -62,21 +62,7 @@ func pathsIn(value reflect.Value, key string) []NamedPaths {
 }
 
 // pathKindOf returns "" for a field that names no file.
-func pathKindOf(f reflect.StructField) PathKind {
-	values := f.Tag.Get("values")
-	switch {
-	case f.Tag.Get("path") != "":
-		return PathKind(f.Tag.Get("path"))
-	case strings.Contains(values, "program"):
-		return CommandPath
-	case values == "Lua search path":
-		return SearchPath
-	case strings.HasSuffix(f.Name, "File"), strings.Contains(values, "absolute path"), strings.Contains(values, "path of a file"),
-		strings.Contains(values, "folder"):
-		return InputPath
-	}
-	return ""
-}
+func pathKindOf(f reflect.StructField) PathKind { return PathKind(f.Tag.Get("path")) }
 
 // textsOf returns a string that is not empty, or the entries of a list of strings.
 func textsOf(value reflect.Value) []string {

@@ -35,6 +35,7 @@ func TestEveryKeyThatNamesAFileHasAPathKind(t *testing.T) {
 	notFiles := []string{"NoTLSRedirectLocations", "NoAuthLocations", "Skip", "ProxyCookiePath"} // these hold URL paths
 	suspiciousName := regexp.MustCompile(`(Files?|Dir|Folder|Paths?|Hooks?|Command|Script|Program)$`)
 	suspiciousValue := regexp.MustCompile(`(^|[\[ "])/\w`)
+	suspiciousDescription := regexp.MustCompile(`absolute path|path of a file|search path|folder|program`)
 	known := []PathKind{InputPath, CommandPath, LogPath, InstalledPath, SearchPath, ManagedPath}
 	var check func(section reflect.Type)
 	check = func(section reflect.Type) {
@@ -45,7 +46,7 @@ func TestEveryKeyThatNamesAFileHasAPathKind(t *testing.T) {
 			}
 			kind := pathKindOf(f)
 			looksLikeAPath := suspiciousName.MatchString(f.Name) || suspiciousValue.MatchString(f.Tag.Get("example")) ||
-				strings.HasPrefix(f.Tag.Get("default"), "/")
+				strings.HasPrefix(f.Tag.Get("default"), "/") || suspiciousDescription.MatchString(f.Tag.Get("values"))
 			switch {
 			case kind != "" && (!slices.Contains(known, kind) || element.Kind() != reflect.String):
 				t.Errorf("%s.%s has the PathKind %q, but the kind is unknown or the field holds no strings", section.Name(), f.Name, kind)

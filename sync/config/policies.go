@@ -8,10 +8,10 @@ import (
 // DefaultPolicy gives an EdgePolicy to all Ingresses and routes of some namespaces, to single targets, or to the objects that
 // name the foreign access control that it replaces. docs/reference/adoption.md describes the last two.
 type DefaultPolicy struct {
-	Use        string     `mapstructure:"use" yaml:"use,omitempty"`
-	Namespaces []string   `mapstructure:"namespaces" yaml:"namespaces,flow,omitempty"` // nil means all
-	Targets    []string   `mapstructure:"targets" yaml:"targets,flow,omitempty"`
-	Replaces   []Replaced `mapstructure:"replaces" yaml:"replaces,flow,omitempty"`
+	Use        string     `mapstructure:"use" yaml:"use,omitempty" json:"Use"`
+	Namespaces []string   `mapstructure:"namespaces" yaml:"namespaces,flow,omitempty" json:"Namespaces"` // nil means all
+	Targets    []string   `mapstructure:"targets" yaml:"targets,flow,omitempty" json:"Targets"`
+	Replaces   []Replaced `mapstructure:"replaces" yaml:"replaces,flow,omitempty" json:"Replaces"`
 }
 
 var namespacePattern = regexp.MustCompile(`^[a-z0-9*-]{1,63}$`)

@@ -52,10 +52,10 @@ type Proxy struct {
 	Modules []string `mapstructure:"modules" values:"list of absolute paths" example:"[/usr/lib/nginx/modules/ndk_http_module.so, /usr/lib/nginx/modules/ngx_http_lua_module.so]" change:"restart" show:"plain" path:"installed"`
 
 	// lua_package_path with lua-resty-core and lua-resty-lrucache; empty: detected.
-	LuaPath string `mapstructure:"luaPath" values:"Lua search path" example:"/usr/share/lua/5.1/?.lua" change:"restart" show:"plain"`
+	LuaPath string `mapstructure:"luaPath" values:"Lua search path" example:"/usr/share/lua/5.1/?.lua" change:"restart" show:"plain" path:"search"`
 
 	// lua_package_cpath with cjson; empty: detected.
-	LuaCPath string `mapstructure:"luaCPath" values:"Lua search path" example:"/usr/lib/x86_64-linux-gnu/lua/5.1/?.so" change:"restart" show:"plain"`
+	LuaCPath string `mapstructure:"luaCPath" values:"Lua search path" example:"/usr/lib/x86_64-linux-gnu/lua/5.1/?.so" change:"restart" show:"plain" path:"search"`
 
 	// User of the proxy's workers when the master runs as root; empty: the distribution's.
 	User string `mapstructure:"user" values:"user name" example:"www-data" change:"restart" show:"plain"`
@@ -72,7 +72,7 @@ type Proxy struct {
 
 	// Folder of nginx directives of your own, in its folders main, http, server and location. They are read at the start and by a
 	// reload.
-	IncludeDir string `mapstructure:"includeDir" default:"/etc/headgate/nginx" values:"absolute path" show:"plain"`
+	IncludeDir string `mapstructure:"includeDir" default:"/etc/headgate/nginx" values:"absolute path" show:"plain" path:"input"`
 
 	// Disk space in stateDir for request bodies that are incomplete or wait for a backend. A body that does not fit gets 507; other
 	// requests are served. A host that uses half of the space leaves the rest to others. Bodies up to 64 KiB are never refused. A body

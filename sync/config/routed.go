@@ -8,8 +8,8 @@ import (
 
 // RoutedBlock is a route of the upstream router that leads service addresses to a VIP.
 type RoutedBlock struct {
-	To  string `mapstructure:"to"`
-	Via string `mapstructure:"via"`
+	To  string `mapstructure:"to" json:"To"`
+	Via string `mapstructure:"via" json:"Via"`
 }
 
 // RoutedTo returns the VIP to which the router sends an address.

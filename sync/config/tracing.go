@@ -17,10 +17,10 @@ type Tracing struct {
 	Endpoint string `mapstructure:"endpoint" values:"http or https URL" example:"http://127.0.0.1:4318" show:"url"`
 
 	// File with headers for the receiver, such as credentials: one 'Name: value' per line. It is read for each export.
-	HeadersFile string `mapstructure:"headersFile" values:"absolute path" example:"/etc/headgate/otlp-headers" show:"plain"`
+	HeadersFile string `mapstructure:"headersFile" values:"absolute path" example:"/etc/headgate/otlp-headers" show:"plain" path:"input"`
 
 	// PEM file with the authorities that verify an https receiver; empty: those of the system.
-	CAFile string `mapstructure:"caFile" values:"absolute path" example:"/etc/headgate/otlp-ca.pem" show:"plain"`
+	CAFile string `mapstructure:"caFile" values:"absolute path" example:"/etc/headgate/otlp-ca.pem" show:"plain" path:"input"`
 
 	// service.name of the spans.
 	ServiceName string `mapstructure:"serviceName" default:"headgate" values:"one line of text" show:"plain"`

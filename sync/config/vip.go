@@ -32,7 +32,7 @@ type Gossip struct {
 
 	// File with the secret that all hosts share, mode 0600 or 0640 ('headgate gossip genkey' writes one). It encrypts gossip and
 	// authenticates heartbeats. Required with gossip.members.
-	KeyFile string `mapstructure:"keyFile" default:"/etc/headgate/gossip.key" values:"absolute path" change:"restart of headgate-vip" show:"plain"`
+	KeyFile string `mapstructure:"keyFile" default:"/etc/headgate/gossip.key" values:"absolute path" change:"restart of headgate-vip" show:"plain" path:"input"`
 
 	// Smallest MTU between the hosts, in bytes; lower it for overlay networks.
 	MTU int `mapstructure:"mtu" default:"1500" range:"1280–9216" change:"restart of headgate-vip"`
@@ -104,11 +104,11 @@ type VIP struct {
 
 	// Program to run at each change of state, without a shell. It gets four more arguments, as from keepalived: INSTANCE, the VIP's
 	// name, MASTER, BACKUP, FAULT or STOP, and the priority.
-	Notify []string `mapstructure:"notify" values:"list: program and arguments" example:"[/usr/local/bin/vip-changed]" change:"restart of headgate-vip" perHost:"true"`
+	Notify []string `mapstructure:"notify" values:"list: program and arguments" example:"[/usr/local/bin/vip-changed]" change:"restart of headgate-vip" perHost:"true" path:"command"`
 
 	// Program that asks a hosting provider to route a [floating IP](../howto/floating-ips.md) to this host. The owner of a VIP runs it
 	// without a shell, with the VIP's addresses as further arguments, and retries it until it exits with 0.
-	Hook []string `mapstructure:"hook" values:"list: program and arguments" example:"[/etc/headgate/assign-ip]" change:"restart of headgate-vip" perHost:"true"`
+	Hook []string `mapstructure:"hook" values:"list: program and arguments" example:"[/etc/headgate/assign-ip]" change:"restart of headgate-vip" perHost:"true" path:"command"`
 
 	// Longest time for one run of vip.hook, and for which 'headgate drain' waits for the hook of the new owner.
 	HookTimeout Duration `mapstructure:"hookTimeout" default:"60s" range:"1s–10m" change:"restart of headgate-vip" perHost:"true"`
@@ -126,12 +126,12 @@ const (
 
 // VIPGroup is a VIP of several addresses. A zero field is as in VIP.
 type VIPGroup struct {
-	Name         string   `mapstructure:"name"`
-	Addresses    []string `mapstructure:"addresses"`
-	Interface    string   `mapstructure:"interface"`
-	Priority     int      `mapstructure:"priority"`
-	NoPreempt    bool     `mapstructure:"nopreempt"`
-	PreemptDelay Duration `mapstructure:"preemptDelay"`
+	Name         string   `mapstructure:"name" json:"Name"`
+	Addresses    []string `mapstructure:"addresses" json:"Addresses"`
+	Interface    string   `mapstructure:"interface" json:"Interface"`
+	Priority     int      `mapstructure:"priority" json:"Priority"`
+	NoPreempt    bool     `mapstructure:"nopreempt" json:"NoPreempt"`
+	PreemptDelay Duration `mapstructure:"preemptDelay" json:"PreemptDelay"`
 }
 
 // Name is the name of this host: the one that is set, or the host name up to its first dot.

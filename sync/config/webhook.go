@@ -19,7 +19,7 @@ type Webhook struct {
 
 	// Authorities in PEM. If set, a caller of the webhook needs a client certificate from one of them. The file is read for each
 	// connection.
-	ClientCA string `mapstructure:"clientCA" values:"path of a file" example:"/etc/headgate/webhook-clients.crt" change:"restart" show:"plain" perHost:"true"`
+	ClientCA string `mapstructure:"clientCA" values:"path of a file" example:"/etc/headgate/webhook-clients.crt" change:"restart" show:"plain" perHost:"true" path:"input"`
 
 	// The webhook and headgate lint refuse Ingress paths of type Exact or Prefix with other characters than letters, digits and /._- as
 	// ingress-nginx does. It does not change what is served.

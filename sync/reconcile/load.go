@@ -75,6 +75,7 @@ func (l *Loop) layout(keep []model.Profile) nginxconf.Layout {
 	layout.KeepFastCGI = kept.fastcgi
 	// Before the first push, the proxy serves its old state or that of the state log.
 	layout.KeepLogPhase = l.served == nil && l.storedConfig.LogPhase
+	layout.KeepLimited = l.served == nil && l.storedConfig.Limited
 	layout.KeepPassthrough = l.result == nil && l.storedConfig.Passthrough
 	return layout
 }

@@ -217,6 +217,7 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Pl
 	layout.KeepIdentities = slices.Concat(runs.Identities, full.Identities)
 	layout.KeepFastCGI = slices.Concat(runs.FastCGI, full.FastCGI)
 	layout.KeepLogPhase = runs.LogPhase || m.LogPhase()
+	layout.KeepLimited = runs.Limited || full.Limited
 	layout.KeepPassthrough = runs.Passthrough || full.Passthrough
 	for _, profile := range full.ProfileList {
 		if l.cleared[nginxconf.ProfileName(profile)] && l.lacks(m, profile) {

@@ -22,6 +22,7 @@ type storedConfig struct {
 	Default    model.Profile `json:"default"`
 	Listeners  []string      `json:"listeners"`
 	LogPhase   bool          `json:"logPhase"`
+	Limited    bool          `json:"limited,omitzero"`
 	Globals    string        `json:"globals"`
 	StateBytes int64         `json:"stateBytes"`
 
@@ -32,7 +33,7 @@ type storedConfig struct {
 
 func remember(c nginxconf.Config, standard model.Profile, stateBytes int64) storedConfig {
 	m := storedConfig{
-		Generation: c.Generation, Profiles: c.Profiles, ProfileList: c.ProfileList, FastCGI: c.FastCGI, Default: standard,
+		Generation: c.Generation, Profiles: c.Profiles, ProfileList: c.ProfileList, FastCGI: c.FastCGI, Default: standard, Limited: c.Limited,
 		Listeners: c.Listeners, LogPhase: c.LogPhase, Passthrough: c.Passthrough, Globals: c.Globals, StateBytes: stateBytes, HostTLS: c.HostTLS,
 	}
 	for _, i := range c.Identities {
@@ -44,7 +45,10 @@ func remember(c nginxconf.Config, standard model.Profile, stateBytes int64) stor
 // identity adds the certificate, key and CA, which model.Identity leaves out of JSON.
 type identity struct {
 	model.Identity
-	Certificate, Key, CA []byte // these shadow the fields of Identity
+	// These shadow the fields of Identity.
+	Certificate []byte `json:"Certificate"`
+	Key         []byte `json:"Key"`
+	CA          []byte `json:"CA"`
 }
 
 func (m storedConfig) parts() parts {
@@ -60,7 +64,7 @@ func (m storedConfig) parts() parts {
 
 func (m storedConfig) config() nginxconf.Config {
 	return nginxconf.Config{
-		Generation: m.Generation, Profiles: m.Profiles, ProfileList: m.ProfileList, HostTLS: m.HostTLS,
+		Generation: m.Generation, Profiles: m.Profiles, ProfileList: m.ProfileList, HostTLS: m.HostTLS, Limited: m.Limited,
 		FastCGI: m.FastCGI, Identities: m.parts().identities, Listeners: m.Listeners, LogPhase: m.LogPhase, Passthrough: m.Passthrough, Globals: m.Globals,
 	}
 }

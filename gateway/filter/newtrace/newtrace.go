@@ -12,7 +12,7 @@ import (
 func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Open, Module: "newtrace.handler", Skippable: true, Annotations: family(), Ingress: fromIngress,
-		Proofs: []filter.Proof{{Names: "*", Test: "TestTracing", Difference: "Spans are sent over OTLP/HTTP."}},
+		Proofs: []filter.Proof{{Names: "*", Test: "TestTracing_Integration", Difference: "Spans are sent over OTLP/HTTP."}},
 	}
 }
 

@@ -15,11 +15,11 @@ import (
 
 // Adopted is a Gateway that is served because the configuration names it, whatever controller its class has.
 type Adopted struct {
-	Key snapshot.Key
+	Key snapshot.Key `json:"Key"`
 	// Addresses replace all that the Gateway says about its addresses, which was written for the other controller.
-	Addresses []netip.Addr
+	Addresses []netip.Addr `json:"Addresses"`
 	// Shadow is set while the other controller still serves the Gateway, and writes its status.
-	Shadow bool `json:",omitempty"`
+	Shadow bool `json:"Shadow,omitempty"`
 }
 
 // NoController is the controller in the status entries for a shadowed Gateway. Such entries are shown by commands, but never written.

@@ -39,16 +39,16 @@ const (
 // Source is the claim.Source of all kinds of Gateway API.
 type Source struct {
 	// ControllerNames are the values of spec.controllerName that make a GatewayClass ours.
-	ControllerNames []string
+	ControllerNames []string `json:"ControllerNames"`
 	// AnnotationPrefix is that of Ingresses, whose access control closes a route that has it; "" means annotations.DefaultPrefix.
-	AnnotationPrefix string `json:",omitempty"`
+	AnnotationPrefix string `json:"AnnotationPrefix,omitempty"`
 	// IgnoreForeign serves routes although other products restrict access to them.
-	IgnoreForeign bool       `json:",omitempty"`
-	ACME          claim.ACME `json:",omitzero"`
+	IgnoreForeign bool       `json:"IgnoreForeign,omitempty"`
+	ACME          claim.ACME `json:"ACME,omitzero"`
 	// Adopted are the Gateways of other controllers that are served, too.
-	Adopted []Adopted `json:",omitempty"`
+	Adopted []Adopted `json:"Adopted,omitempty"`
 	// Mappings attach policies to objects that do not name them.
-	Mappings foreign.Mappings `json:",omitzero"`
+	Mappings foreign.Mappings `json:"Mappings,omitzero"`
 }
 
 // Kind implements claim.Source.

@@ -22,42 +22,43 @@ const Kind = "Ingress"
 type Source struct {
 	// IngressClass is the value of the annotation kubernetes.io/ingress.class that means us.
 	// The zero value matches no annotation.
-	IngressClass string
+	IngressClass string `json:"IngressClass"`
 	// ControllerNames are the values of an IngressClass's spec.controller that mean us. The zero value
 	// matches none.
-	ControllerNames []string
+	ControllerNames []string `json:"ControllerNames"`
 	// Classes are served by their names.
 	Classes []Class `json:"IngressClasses,omitempty"`
 	// TakeOver also serves what belongs to ingress-nginx: controller "k8s.io/ingress-nginx" and the
 	// annotation value "nginx".
-	TakeOver bool
+	TakeOver bool `json:"TakeOver"`
 	// WatchWithoutClass also serves Ingresses that name no class at all.
-	WatchWithoutClass bool
+	WatchWithoutClass bool `json:"WatchWithoutClass"`
 	// AnnotationPrefix stands before "/" in the names of our annotations; "" means
 	// annotations.DefaultPrefix.
-	AnnotationPrefix string
+	AnnotationPrefix string `json:"AnnotationPrefix"`
 	// SSLRedirect is the default of the annotation ssl-redirect.
-	SSLRedirect bool
+	SSLRedirect bool `json:"SSLRedirect"`
 	// GlobalAuth holds the defaults of auth-url and its companions, by their names; empty means none.
-	GlobalAuth map[string]string
+	GlobalAuth map[string]string `json:"GlobalAuth"`
 	// AnnotationDefaults apply where an Ingress says nothing.
-	AnnotationDefaults annotations.Defaults `json:",omitzero"`
+	AnnotationDefaults annotations.Defaults `json:"AnnotationDefaults,omitzero"`
 	// NoAuthLocations are the beginnings of paths, as rules write them, that need no authentication.
-	NoAuthLocations []string
+	NoAuthLocations []string `json:"NoAuthLocations"`
 	// LimitRateStatus and LimitInFlightStatus answer requests over a limit; 0 means 503.
-	LimitRateStatus, LimitInFlightStatus int
+	LimitRateStatus     int `json:"LimitRateStatus"`
+	LimitInFlightStatus int `json:"LimitInFlightStatus"`
 	// LimitForGroup has the hosts of the group count limit-rps and limit-rpm together.
-	LimitForGroup bool `json:",omitzero"`
+	LimitForGroup bool `json:"LimitForGroup,omitzero"`
 	// IgnoreSnippets turns the translation of snippet annotations off. Typed annotations can then set only TypedResponseHeaders.
-	IgnoreSnippets       bool
-	TypedResponseHeaders []string
+	IgnoreSnippets       bool     `json:"IgnoreSnippets"`
+	TypedResponseHeaders []string `json:"TypedResponseHeaders"`
 	// IgnoreForeign serves paths although other products restrict access to them.
-	IgnoreForeign bool       `json:",omitempty"`
+	IgnoreForeign bool       `json:"IgnoreForeign,omitempty"`
 	ACME          claim.ACME `json:"IngressACME,omitzero"` // headgate diff sends it beside that of compose.Options
 	// Mappings attach policies to Ingresses that do not name them.
 	Mappings foreign.Mappings `json:"IngressMappings,omitzero"`
 	// GlobalSnippets apply to every Ingress.
-	GlobalSnippets snippet.Global
+	GlobalSnippets snippet.Global `json:"GlobalSnippets"`
 }
 
 // Kind implements claim.Source.

@@ -11,20 +11,20 @@ import (
 
 // Class is an entry of the configuration's ingressClasses. Its Ingresses are served whichever controller its IngressClass names.
 type Class struct {
-	Name string
+	Name string `json:"Name"`
 	// Aliases are other names by which Ingresses select the class.
-	Aliases []string `json:",omitempty"`
+	Aliases []string `json:"Aliases,omitempty"`
 	// Except are Ingresses of the class that are not served, for example because a route replaces them.
-	Except []snapshot.Key `json:",omitempty"`
+	Except []snapshot.Key `json:"Except,omitempty"`
 	// OwnAddresses keeps the hosts of the class apart from those of all other classes.
-	OwnAddresses bool `json:",omitzero"`
+	OwnAddresses bool `json:"OwnAddresses,omitzero"`
 	// WithoutClass gives the class the Ingresses that name none.
-	WithoutClass bool `json:",omitzero"`
+	WithoutClass bool `json:"WithoutClass,omitzero"`
 	// Shadow is set while another controller still owns the class.
-	Shadow bool `json:",omitzero"`
+	Shadow bool `json:"Shadow,omitzero"`
 	// Defaults takes the place of the Source for reading the annotations of the class's Ingresses. It is nil unless the class has a
 	// ConfigMap of its own.
-	Defaults *Source `json:",omitempty"`
+	Defaults *Source `json:"Defaults,omitempty"`
 }
 
 // listedClass is a Class, and the reader that has its defaults.

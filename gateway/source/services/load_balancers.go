@@ -22,8 +22,8 @@ const Kind = "Service"
 // LoadBalancers is the claim.Source of Services of type LoadBalancer.
 type LoadBalancers struct {
 	// Class is the spec.loadBalancerClass that is served. WithoutClass also serves Services that have none.
-	Class        string
-	WithoutClass bool
+	Class        string `json:"Class"`
+	WithoutClass bool   `json:"WithoutClass"`
 }
 
 // Kind implements claim.Source.

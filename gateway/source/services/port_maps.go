@@ -17,15 +17,17 @@ import (
 
 // PortMaps is the claim.Source of the ConfigMaps tcp-services and udp-services. A key without a name stands for none.
 type PortMaps struct {
-	TCP, UDP snapshot.Key
+	TCP snapshot.Key `json:"TCP"`
+	UDP snapshot.Key `json:"UDP"`
 	// Classes has the ConfigMaps whose ports are served only on the addresses of one Ingress class. No ConfigMap is named twice.
-	Classes []ClassPortMaps `json:",omitempty"`
+	Classes []ClassPortMaps `json:"Classes,omitempty"`
 }
 
 // ClassPortMaps names the ConfigMaps tcp-services and udp-services of one Ingress class.
 type ClassPortMaps struct {
-	Class    model.ClassName
-	TCP, UDP snapshot.Key
+	Class model.ClassName `json:"Class"`
+	TCP   snapshot.Key    `json:"TCP"`
+	UDP   snapshot.Key    `json:"UDP"`
 }
 
 // Kind implements claim.Source.

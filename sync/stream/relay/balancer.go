@@ -34,8 +34,8 @@ type peer struct {
 }
 
 type binding struct {
-	Peer  netip.AddrPort
-	Until time.Time
+	Peer  netip.AddrPort `json:"Peer"`
+	Until time.Time      `json:"Until"`
 }
 
 func (b *balancer) update(s Backend, maxBound int) {

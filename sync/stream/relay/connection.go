@@ -22,19 +22,23 @@ const (
 )
 
 // flow is who has connected to which address.
-type flow struct{ Client, Local netip.AddrPort }
+type flow struct {
+	Client netip.AddrPort `json:"Client"`
+	Local  netip.AddrPort `json:"Local"`
+}
 
 // visit is what TCP connections and UDP sessions have in common. Here and in both of them, exported fields outlive an upgrade.
 type visit struct {
 	service *service
 	// backend is nil until it is picked. Upstream names it for the next binary.
 	backend  *backend
-	Upstream model.UpstreamID `json:",omitempty"`
+	Upstream model.UpstreamID `json:"Upstream,omitempty"`
 	// flow is what a PROXY header says, if there is one.
 	flow
-	Started, Deadline time.Time
+	Started  time.Time `json:"Started"`
+	Deadline time.Time `json:"Deadline"`
 	// Tried are the peers so far; the last one is in use.
-	Tried []netip.AddrPort
+	Tried []netip.AddrPort `json:"Tried"`
 }
 
 // admit counts the visit for a service, and says whether it may go on.
@@ -89,12 +93,15 @@ func (v *visit) dialNext(kind int, now time.Time) (int, outcome) {
 type connection struct {
 	visit
 	// Sender is the address that source ranges apply to.
-	Sender                            netip.Addr
-	NeedsHeader, NeedsName, Connected bool
-	Front, Back                       side
+	Sender      netip.Addr `json:"Sender"`
+	NeedsHeader bool       `json:"NeedsHeader"`
+	NeedsName   bool       `json:"NeedsName"`
+	Connected   bool       `json:"Connected"`
+	Front       side       `json:"Front"`
+	Back        side       `json:"Back"`
 	// PeerTLS is set if the peer expects TLS from the gateway. Handshake is nil unless one is under way.
-	PeerTLS   bool       `json:",omitempty"`
-	Handshake *handshake `json:",omitempty"`
+	PeerTLS   bool       `json:"PeerTLS,omitempty"`
+	Handshake *handshake `json:"Handshake,omitempty"`
 }
 
 func newConnection(fd int, f flow, now time.Time) *connection {

@@ -18,12 +18,13 @@ const (
 
 // side is one socket of a connection, and the state of what is read from it.
 type side struct {
-	FD int
+	FD int `json:"FD"`
 	// Pending was read from this side, and is not yet written to the other.
-	Pending []byte `json:",omitempty"`
-	Bytes   uint64
+	Pending []byte `json:"Pending,omitempty"`
+	Bytes   uint64 `json:"Bytes"`
 	// Done is set once nothing more goes from this side to the other, and Told once the other was sent a FIN for it.
-	Done, Told bool
+	Done bool `json:"Done"`
+	Told bool `json:"Told"`
 
 	of                 *connection
 	readable, writable bool

@@ -15,7 +15,11 @@ import (
 
 // folder is the descriptors of the lock and the two unix sockets. They stay open during an upgrade, so that callers wait and no
 // second process starts.
-type folder struct{ Lock, Control, Intake int }
+type folder struct {
+	Lock    int `json:"Lock"`
+	Control int `json:"Control"`
+	Intake  int `json:"Intake"`
+}
 
 // open takes the lock, and opens the sockets that the folder lacks.
 func (f folder) open(dir string) (folder, error) {

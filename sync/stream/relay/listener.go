@@ -12,8 +12,8 @@ import (
 
 // port is where clients connect.
 type port struct {
-	Address   netip.AddrPort
-	Transport model.Transport
+	Address   netip.AddrPort  `json:"Address"`
+	Transport model.Transport `json:"Transport"`
 }
 
 func (k Key) port() port { return port{k.Address, k.Transport} }

@@ -18,9 +18,9 @@ type tlsUser struct {
 
 // handshake is the step in which the child takes one socket of a connection. From then on, that side is a Unix socket with plain text.
 type handshake struct {
-	WithPeer bool
+	WithPeer bool `json:"WithPeer"`
 	// Given is set once the child has the socket.
-	Given bool
+	Given bool `json:"Given"`
 }
 
 // complainEvery bounds the log lines of one stream about its peers.

@@ -21,11 +21,12 @@ const (
 type session struct {
 	visit
 	// Sender is where replies go, whatever a PROXY header says.
-	Sender            flow
-	FD                int
-	BytesIn, BytesOut uint64
-	Answered          bool
-	Timeout           time.Duration
+	Sender   flow          `json:"Sender"`
+	FD       int           `json:"FD"`
+	BytesIn  uint64        `json:"BytesIn"`
+	BytesOut uint64        `json:"BytesOut"`
+	Answered bool          `json:"Answered"`
+	Timeout  time.Duration `json:"Timeout"`
 
 	listener *listener
 	last     []byte // for a retry, until the peer has answered

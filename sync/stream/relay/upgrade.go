@@ -32,27 +32,27 @@ const stateVariable = "RELAY_STATE_FD"
 
 // state is all that the next binary or process needs to go on with the open sockets. A new descriptor in it needs a line in renumber.
 type state struct {
-	Format     string // "" from release 0.2
-	Upgrades   int
-	Table      []byte
-	Folder     folder
-	Deliveries []delivery
-	Listeners  map[int]port
-	Services   []*serviceState
-	Children   []int
+	Format     string          `json:"Format"` // "" from release 0.2
+	Upgrades   int             `json:"Upgrades"`
+	Table      []byte          `json:"Table"`
+	Folder     folder          `json:"Folder"`
+	Deliveries []delivery      `json:"Deliveries"`
+	Listeners  map[int]port    `json:"Listeners"`
+	Services   []*serviceState `json:"Services"`
+	Children   []int           `json:"Children"`
 }
 
 type serviceState struct {
-	Stream      Stream
-	Removed     time.Time
-	Counters    StreamStatus
-	Bound       map[netip.Addr]binding
-	Connections []*connection
-	Sessions    []*session
+	Stream      Stream                 `json:"Stream"`
+	Removed     time.Time              `json:"Removed"`
+	Counters    StreamStatus           `json:"Counters"`
+	Bound       map[netip.Addr]binding `json:"Bound"`
+	Connections []*connection          `json:"Connections"`
+	Sessions    []*session             `json:"Sessions"`
 	// BoundTo is Bound for each of Stream.Backends.
-	BoundTo map[model.UpstreamID]map[netip.Addr]binding
+	BoundTo map[model.UpstreamID]map[netip.Addr]binding `json:"BoundTo"`
 	// Securing are the connections that wait for TLS. They stand apart, so that a binary without TLS cannot forward them in the clear.
-	Securing []*connection
+	Securing []*connection `json:"Securing"`
 }
 
 // upgrade executes the binary in place of this one. The process keeps its PID and all its sockets. It returns only if that fails.

@@ -39,6 +39,10 @@ var apart = map[string]string{
 	"sync/run/vipd": "sync/run sync/answers sync/reconcile sync/status sync/source",
 	// The loop reaches everything but nginx through its own interfaces.
 	"sync/reconcile": "sync/status sync/source sync/stream sync/backend sync/api vip",
+	// Nearly everything depends on these, so a new condition would recompile the whole tree.
+	"gateway":     "internal/health",
+	"vip":         "internal/health",
+	"sync/config": "internal/health",
 	// All hosts must come to the same result.
 	"vip/election": "time",
 }

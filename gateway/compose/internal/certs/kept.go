@@ -12,11 +12,11 @@ import (
 // KeptSecret is the last good version of a Secret for TLS, in PEM. It is never changed once it is made.
 type KeptSecret struct {
 	snapshot.Key
-	Certificate []byte   `json:",omitempty"`
-	PrivateKey  KeptData `json:",omitempty"`
-	CA          []byte   `json:",omitempty"`
+	Certificate []byte   `json:"Certificate,omitempty"`
+	PrivateKey  KeptData `json:"PrivateKey,omitempty"`
+	CA          []byte   `json:"CA,omitempty"`
 	// Verified is the newest version before that had authorities, for one that has none any more.
-	Verified *KeptSecret `json:",omitempty"`
+	Verified *KeptSecret `json:"Verified,omitempty"`
 }
 
 // secret returns a Secret that holds the parts, so that they can be read again.

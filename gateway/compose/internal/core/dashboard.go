@@ -15,11 +15,11 @@ import (
 // Dashboard lets one namespace publish the daemon's own dashboard. The zero value publishes nothing.
 type Dashboard struct {
 	// Service has Address as its only peer, although that is a loopback address.
-	Service snapshot.Key
+	Service snapshot.Key `json:"Service"`
 	// Address is the zero value unless the daemon listens there: another program's port must not be published.
-	Address netip.AddrPort
+	Address netip.AddrPort `json:"Address"`
 	// Host is reserved for the namespace of Service. A path on it would receive the credentials of the dashboard's users.
-	Host model.HostName
+	Host model.HostName `json:"Host"`
 }
 
 // Refuses reports whether v, which may be nil, asks for the reserved host from another namespace.

@@ -12,8 +12,8 @@ import (
 // KeptService is the last good version of a Service whose annotations are broken.
 type KeptService struct {
 	snapshot.Key
-	UID         string
-	Annotations map[string]string
+	UID         string            `json:"UID"`
+	Annotations map[string]string `json:"Annotations"`
 }
 
 // serviceAnnotations are the last good annotations of a Service.

@@ -1,0 +1,36 @@
+package ipam
+
+import (
+	"fmt"
+	"net/netip"
+	"testing"
+
+	"headgate/gateway/claim"
+	"headgate/gateway/snapshot"
+)
+
+// A VIP serves the Ingresses. A Service that got it by chance could take over their ports.
+func TestAPoolDoesNotHandOutAVIP(t *testing.T) {
+	for addresses, want := range map[string]string{
+		"192.0.2.10-192.0.2.11": "[192.0.2.11]",
+		"192.0.2.10":            "[]", // not even as the last free address
+	} {
+		poolRange, err := ParseRange(addresses)
+		if err != nil {
+			t.Fatal(err)
+		}
+		service := &claim.Claim{
+			Kind:      "Service",
+			Meta:      &snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "db"}},
+			Addresses: &claim.Addresses{Families: []snapshot.Family{snapshot.FamilyOf(poolRange.First)}},
+		}
+		leases, _ := Allocate(Input{
+			Config: Config{Pools: []Pool{{Name: "lan", Ranges: []Range{poolRange}}}},
+			Claims: []*claim.Claim{service},
+			VIPs:   []netip.Addr{netip.MustParseAddr("192.0.2.10")},
+		})
+		if got := fmt.Sprint(Addresses(leases[0].Assigned)); got != want {
+			t.Errorf("the pool %s assigned %s, want %s", addresses, got, want)
+		}
+	}
+}
