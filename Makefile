@@ -13,20 +13,18 @@ export PATH := $(PATH):/usr/local/go/bin
 # one is installed. Without a network: make GOTOOLCHAIN=local …
 export GOTOOLCHAIN := auto
 
-VERSION := $(shell packaging/version.sh)
-
-# One set of flags for the binary and for everything that only reads export data
-# (lint, vulncheck): builds with other flags share no cache with each other.
-PLAIN := CGO_ENABLED=0 GOFLAGS="-trimpath -buildvcs=false"
-TOOL := go tool -modfile=tools/go.mod
+# Every Go command starts with this, so that all targets share one build cache.
+GO_ENV := $(CURDIR)/scripts/go-env.sh
+TOOL := $(GO_ENV) go tool -modfile=tools/go.mod
 
 # Property tests get the seed of all other random tests (test/kit/seed). To rapid, 0 means a fresh one.
 export RAPID_SEED := $(subst random,0,$(or $(HEADGATE_TEST_SEED),1))
 RANDOM_PACKAGES = $$(git grep -lE '"(headgate/test/kit/seed|pgregory.net/rapid)"' -- '*_test.go' | xargs dirname | sort -u | sed 's|^|./|')
 
-# The fast level: every room, and of test/ what starts neither nginx nor an API server.
-FAST_PACKAGES = $$(go list ./... | grep -vE '^headgate/test/' ) ./test/check/arch/...
+# The packages with unit tests: all outside test/. Those that change the kernel's network state run only in `make test-system`.
+UNIT_PACKAGES = $$($(GO_ENV) go run ./test/tiers -list-units)
 
+.PHONY: check-tree programs-lint
 .PHONY: test-integration test-system test-package need-root
 .PHONY: help run build package test test-boot test-kernel test-matrix test-traefik test-conformance test-cache-suite test-random-long test-chaos-long test-protection-long check lint go-lint unit arch lua-lint lua-test shell-lint generate \
 	generate-check vulncheck tidy-check testcluster testflannel testcollector testprovider testconformance deps clean fuzz bench-cpu bench-propagation bench-gateway \
@@ -42,19 +40,20 @@ run: ## install what is needed, build, and show the quick start on 127.0.0.1:808
 	@scripts/quickstart.sh
 
 build: ## build bin/headgate
-	$(PLAIN) go build -ldflags '-s -w -X main.version=$(VERSION)' -o bin/headgate ./cmd/headgate
+	@scripts/build.sh
 
 package: ## build dist/headgate_<version>_{amd64,arm64}.{deb,rpm}; the same bytes wherever it is run (SIGNING_KEY=FILE signs them)
 	@packaging/build.sh
 
-# test/tiers/plan.go says what each of the three tiers runs. ONLY=REGEX picks some of its jobs.
-RUN_TIER = $(PLAIN) go run ./test/tiers -only '$(value ONLY)' $@
+# test/tiers/plan.go says what each tier runs. ONLY=REGEX picks some of its jobs.
+RUN_TIER = $(GO_ENV) go run ./test/tiers -only '$(value ONLY)' $@
 
-test: ## run the unit tests, the Lua specs, the checks of the docs, and the binary with real nginx (no root needed)
+test: ## run the unit tests, the Lua specs, and the binary with real nginx (no root needed)
 	@scripts/install-deps.sh test
+	@$(MAKE) build
 	@$(RUN_TIER)
 
-test-integration: need-root ## run the linters, the race detector, and the tests with an API server or a browser (root)
+test-integration: need-root ## run the race detector, and the tests with an API server or a browser (root)
 	@scripts/install-deps.sh integration
 	@scripts/web-deps.sh
 	@$(RUN_TIER)
@@ -64,8 +63,15 @@ test-system: need-root ## run the tests with booted hosts, several hosts and Deb
 	@scripts/web-deps.sh
 	@$(RUN_TIER)
 
+.PHONY: test-proxy
+test-proxy: need-root ## run the tests that depend on the proxy, on Debian 13's nginx (root; PROXY=path: any other; SUITE=unstable)
+	@scripts/install-deps.sh proxy
+	@$(MAKE) build
+	@proxy=$(or $(abspath $(PROXY)),$$(scripts/debian-nginx.sh $(or $(SUITE),trixie))) && "$$proxy" -v && \
+		HEADGATE_TEST_PROXY="$$proxy" $(RUN_TIER)
+
 test-package: ## run one package with the seeds and flags of the tiers (PACKAGE=test/e2e/policy; TESTS=REGEX; RACE=1; FLAGS=…)
-	$(PLAIN) $(if $(RACE),CGO_ENABLED=1) go test -vet=off -v -count=1 -parallel 4 -timeout 30m $(if $(RACE),-race) \
+	$(GO_ENV) $(if $(RACE),CGO_ENABLED=1) go test -v -count=1 -parallel 4 -timeout 30m $(if $(RACE),-race) \
 		-shuffle=$(subst random,on,$(or $(HEADGATE_TEST_SEED),1)) -run '$(value TESTS)' ./$(PACKAGE) $(FLAGS)
 
 need-root:
@@ -74,67 +80,78 @@ need-root:
 test-conformance: ## run the official suite of Gateway API (root; TESTS=quick or REGEX; UPDATE=1 rewrites docs/conformance)
 	@scripts/install-deps.sh integration
 	@$(MAKE) testcluster testconformance
-	$(PLAIN) go test -vet=off -v -count=1 -timeout 30m ./test/integration/conformance -tests '$(or $(TESTS),all)' -hosts $(or $(HOSTS),1) -suite-flags '$(FLAGS)' $(if $(UPDATE),-update)
-	$(if $(UPDATE),$(PLAIN) go generate ./test/integration/conformance/...)
+	$(GO_ENV) go test -v -count=1 -timeout 30m ./test/integration/conformance -tests '$(or $(TESTS),all)' -hosts $(or $(HOSTS),1) -suite-flags '$(FLAGS)' $(if $(UPDATE),-update)
+	$(if $(UPDATE),$(GO_ENV) go generate ./test/integration/conformance/...)
 
 test-cache-suite: ## run npm's http-cache-tests against the response cache and plain nginx, side by side
 	mkdir -p build/http-cache-tests && cp -r test/e2e/policy/testdata/http-cache-tests/. build/http-cache-tests && cd build/http-cache-tests && npm ci --silent
-	$(PLAIN) go test -vet=off -v -count=1 ./test/e2e/policy -run TestCacheSuite -cache-suite '$(CURDIR)/build/http-cache-tests/node_modules/http-cache-tests'
+	$(GO_ENV) go test -v -count=1 ./test/e2e/policy -run TestCacheSuite -cache-suite '$(CURDIR)/build/http-cache-tests/node_modules/http-cache-tests'
 
 test-boot: ## boot hosts (systemd-nspawn), install the package and try what an administrator does (root; DEBIAN=13; FROM=0.1, the release to upgrade from; TESTS=REGEX)
 	@scripts/install-deps.sh system
 	@$(MAKE) testcluster
-	$(PLAIN) go test -vet=off -v -count=1 -timeout 40m -parallel 4 ./test/system/boot -variants -run '$(TESTS)' $(if $(DEBIAN),-debian $(DEBIAN)) $(if $(FROM),-from $(FROM))
+	$(GO_ENV) go test -v -count=1 -timeout 40m -parallel 4 ./test/system/boot -variants -run '$(TESTS)' $(if $(DEBIAN),-debian $(DEBIAN)) $(if $(FROM),-from $(FROM))
 
 test-kernel: ## run the tests of the kernel side in qemu, under Debian's own kernel (KERNEL=6.12 for another; PACKAGES=REGEX, TESTS=REGEX)
 	@scripts/install-deps.sh system
 	@scripts/test-kernel.sh $(KERNEL)
 
-test-matrix: need-root testcluster ## run the variants that CI leaves out: kernel 6.12, all firewalls, the newest Ansible, more of the rpm, Debian 13, releases 0.1 and 0.2
+test-matrix: need-root testcluster ## run the variants that CI leaves out: kernel 6.12, all firewalls, the newest Ansible, more of the rpm, Debian 13, releases 0.1 to 0.3
 	@$(MAKE) test-kernel KERNEL=6.12
-	$(PLAIN) go test -vet=off -count=1 -timeout 30m ./test/system/doctor -run TestFirewalls -all-firewalls
-	$(PLAIN) go test -vet=off -count=1 -timeout 30m ./test/system/acme -run TestThreeHosts -names 500
-	$(PLAIN) go test -vet=off -count=1 ./test/system/rehash -run TestConnectionsSurvive/one -hosts 16
-	$(PLAIN) go test -vet=off -v -count=1 -timeout 30m ./test/system/ansible -skip Linter -newest
+	$(GO_ENV) go test -count=1 -timeout 30m ./test/system/doctor -run TestFirewalls -all-firewalls
+	$(GO_ENV) go test -count=1 -timeout 30m ./test/system/acme -run TestThreeHosts -names 500
+	$(GO_ENV) go test -count=1 ./test/system/rehash -run TestConnectionsSurvive/one -hosts 16
+	$(GO_ENV) go test -v -count=1 -timeout 30m ./test/system/ansible -skip Linter -newest
+	@$(MAKE) test-boot FROM=0.3 TESTS='TestUpgrade|Certificates|BGP'
 	@$(MAKE) test-boot FROM=0.2 TESTS='TestUpgrade|RPM|OpenResty|Certificates|BGP'
 	@$(MAKE) test-boot DEBIAN=13
 	@$(MAKE) test-boot FROM=0.1 TESTS=TestUpgrade
 	@$(MAKE) test-traefik
+	@$(MAKE) test-proxy SUITE=unstable
 
 test-traefik: testcluster ## compare conversions with the real Traefik, and move Helm charts off it (root; needs traefik and helm, or micromamba)
 	@export PATH="$$PATH:$(CURDIR)/bin/traefik/bin"; { command -v traefik && command -v helm; } >/dev/null || \
 		micromamba create -y -p $(CURDIR)/bin/traefik -c conda-forge traefik kubernetes-helm || \
 		{ echo "put traefik and helm on the PATH, or install micromamba, which fetches them" >&2; exit 1; }
-	PATH="$$PATH:$(CURDIR)/bin/traefik/bin" $(PLAIN) go test -vet=off -count=1 -tags traefik ./test/integration/migration -run TheRealTraefik
+	PATH="$$PATH:$(CURDIR)/bin/traefik/bin" $(GO_ENV) go test -count=1 -tags traefik ./test/integration/migration -run TheRealTraefik
 
 test-random-long: ## run all packages with random tests with fresh seeds, ten times (root; ROUNDS=N)
 	@$(MAKE) deps testcluster testflannel testcollector testprovider
 	for _ in $$(seq $(or $(ROUNDS),10)); do \
-		HEADGATE_TEST_SEED=random RAPID_SEED=0 $(PLAIN) go test -vet=off -count=1 -shuffle=on -p 1 -timeout 40m $(RANDOM_PACKAGES); \
+		HEADGATE_TEST_SEED=random RAPID_SEED=0 $(GO_ENV) go test -count=1 -shuffle=on -p 1 -timeout 40m $(RANDOM_PACKAGES); \
 	done
 
 test-chaos-long: ## kill random parts for five minutes under load (HEADGATE_CHAOS=20m for longer)
 	@scripts/install-deps.sh integration
 	@$(MAKE) testcluster
-	HEADGATE_CHAOS=$${HEADGATE_CHAOS:-5m} $(PLAIN) go test -vet=off -v -count=1 -timeout 2h -run 'TestChaos/random_kills' ./test/system/chaos
+	HEADGATE_CHAOS=$${HEADGATE_CHAOS:-5m} $(GO_ENV) go test -v -count=1 -timeout 2h -run 'TestChaos/random_kills' ./test/system/chaos
 
 test-protection-long: testcluster ## test with fresh seeds that protected paths stay protected, for an hour (root; FOR=10m for another time)
 	@scripts/install-deps.sh integration
 	@$(MAKE) testcluster
-	$(PLAIN) go test -vet=off -v -count=1 -timeout 0 ./test/e2e/protection -run StayProtected -for $(or $(FOR),1h)
+	$(GO_ENV) go test -v -count=1 -timeout 0 ./test/e2e/protection -run StayProtected -for $(or $(FOR),1h)
 
-check: lint lua-test unit ## run the fast levels: lint, unit, arch, Lua (warm: under two minutes)
+check: ## before a merge: the checks of check-tree, the Lua specs, and the unit tests that your change affects (two minutes)
+check-tree: ## run the linters, and check the generated files, the architecture and the docs
+check check-tree:
+	@scripts/install-deps.sh check
+	@$(RUN_TIER)
 
-lint: lua-lint shell-lint web-lint go-lint ## run golangci-lint, luacheck, shellcheck, tsc and Biome
+lint: lua-lint shell-lint web-lint go-lint programs-lint ## run golangci-lint, luacheck, shellcheck, tsc and Biome
+
+GO_LINT = $(GO_ENV) GOGC=300 "$$($(TOOL) -n golangci-lint)" run --allow-parallel-runners
 
 go-lint:
-	export $(PLAIN) GOGC=300; lint="$$($(TOOL) -n golangci-lint) run --allow-parallel-runners"; status=0; \
-	scripts/at-fixed-path.sh $$lint ./... || status=1; \
+	status=0; \
 	scripts/lint-line-length.sh || status=1; \
-	for module in testflannel testcollector testprovider testconformance; do \
-		scripts/at-fixed-path.sh sh -c "cd test/programs/$$module && $$lint --disable forbidigo ./..." || status=1; \
-	done; \
+	scripts/at-fixed-path.sh $(GO_LINT) ./... || status=1; \
 	exit $$status
+
+# These modules seldom change and have large dependencies, so the tier that builds them also lints them.
+programs-lint:
+	for module in testflannel testcollector testprovider testconformance; do \
+		scripts/at-fixed-path.sh env -C "test/programs/$$module" $(GO_LINT) --disable forbidigo ./...; \
+	done
 
 lua-lint:
 	@if [ -d lua ]; then luacheck --quiet lua; fi
@@ -153,13 +170,13 @@ web: web-deps ## build web/dist, the files of the dashboard that the binary embe
 shell-lint:
 	shellcheck --severity=warning .ci/run $$(git ls-files -co --exclude-standard '*.sh')
 
-# Without -shuffle, Go skips packages whose inputs have not changed; without -race, it reuses what lint
-# has compiled. The tiers have both. Lint includes vet. -short: a fifth of the rounds of property tests.
+# Without -count and -shuffle, Go neither links nor runs a package whose inputs have not changed. `make test` runs them all afresh.
+# With -short, the property tests run a fifth of their rounds.
 unit:
-	$(PLAIN) go test -vet=off -short $(FAST_PACKAGES)
+	$(GO_ENV) GOGC=400 go test -short -skip '_Integration$$' $(UNIT_PACKAGES)
 
-arch: ## test the rules of the rooms alone
-	go test ./test/check/arch/...
+arch: ## test only the rules of the architecture
+	$(GO_ENV) go test ./test/check/arch/...
 
 lua-test: ## run the Lua specs (busted under LuaJIT)
 	cd lua && luajit /usr/bin/busted
@@ -168,7 +185,7 @@ fuzz: ## run every fuzz target for FUZZTIME (10s); FUZZ=REGEX picks some, KEEP=N
 	@scripts/fuzz.sh
 
 generate: web ## rewrite the generated files
-	$(PLAIN) go generate ./...
+	$(GO_ENV) go generate ./...
 
 generate-check: ## fail when a generated file is not what `make generate` writes
 	@scripts/generate-check.sh
@@ -182,8 +199,8 @@ tidy-check: ## fail when a go.mod or go.sum is not tidy
 	cd test/programs/testconformance && go mod tidy -diff
 
 vulncheck: ## look for known vulnerabilities that our code calls
-	cd tools && go test ./...
-	@$(PLAIN) scripts/vulncheck.sh
+	cd tools && $(GO_ENV) go test ./...
+	@$(GO_ENV) scripts/vulncheck.sh
 
 testcluster: ## build bin/testcluster, the real API server of the tests
 	@test/programs/testcluster/build.sh
@@ -208,7 +225,7 @@ REPORT_PROGRAMS := report cpu vip propagation rollout scale idle clusters l4 res
 bench-programs: ## build everything that bench-report runs
 	@scripts/install-deps.sh bench
 	@$(MAKE) build testcluster testflannel
-	$(PLAIN) go build -ldflags '-s -w' -o build/bench-programs/ $(addprefix ./,$(wildcard $(addprefix bench/,$(REPORT_PROGRAMS))))
+	$(GO_ENV) go build -ldflags '-s -w' -o build/bench-programs/ $(addprefix ./,$(wildcard $(addprefix bench/,$(REPORT_PROGRAMS))))
 	@for program in build/bench-programs/*; do cp -f "$$program" "bin/bench-$${program##*/}"; done
 
 bench-report: need-root bench-programs ## run the main benchmarks and write docs/performance.md (root, idle machine; FOR=13m: time limit; SKIP=NAME,NAME)
@@ -217,117 +234,117 @@ bench-report: need-root bench-programs ## run the main benchmarks and write docs
 bench-cpu: ## measure CPU time and latency a request beside static nginx and HAProxy (root; QUICK=1: short; FEATURES=1: cost of annotations)
 	@scripts/install-deps.sh bench
 	@$(MAKE) build
-	$(PLAIN) go build -o bin/bench-cpu ./bench/cpu
+	$(GO_ENV) go build -o bin/bench-cpu ./bench/cpu
 	@bin/bench-cpu $(if $(FEATURES),-features)
 
 bench-propagation: ## measure how fast a change in a real API server is served (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
 	@$(MAKE) build testcluster
-	$(PLAIN) go build -o bin/bench-propagation ./bench/propagation
+	$(GO_ENV) go build -o bin/bench-propagation ./bench/propagation
 	@bin/bench-propagation
 
 bench-gateway: ## measure changes among 5,000 HTTPRoutes, and a request beside one of an Ingress (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
 	@$(MAKE) build testcluster
-	$(PLAIN) go build -o bin/bench-cpu ./bench/cpu
-	$(PLAIN) go build -o bin/bench-propagation ./bench/propagation
+	$(GO_ENV) go build -o bin/bench-cpu ./bench/cpu
+	$(GO_ENV) go build -o bin/bench-propagation ./bench/propagation
 	@bin/bench-cpu -gateway -pairs $(if $(filter-out 0,$(QUICK)),2,7) >bin/bench-gateway-cpu.txt
 	@bin/bench-propagation -cpu bin/bench-gateway-cpu.txt -gateway "$$(go list -m -f '{{.Dir}}' sigs.k8s.io/gateway-api)/config/crd/standard"
 
 bench-policies: ## measure changes among 1,000 policies with 100,000 API keys (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
 	@$(MAKE) build testcluster
-	$(PLAIN) go build -o bin/bench-propagation ./bench/propagation
+	$(GO_ENV) go build -o bin/bench-propagation ./bench/propagation
 	@bin/bench-propagation -policies packaging/crd.yaml
 
 bench-webhook: ## measure how long the admission webhook takes among 10,000 Ingresses (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
 	@$(MAKE) build testcluster
-	$(PLAIN) go build -o bin/bench-webhook ./bench/webhook
+	$(GO_ENV) go build -o bin/bench-webhook ./bench/webhook
 	@bin/bench-webhook
 
 bench-churn: ## measure what clients notice while endpoints come and go (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
 	@$(MAKE) build testcluster
-	$(PLAIN) go build -o bin/bench-churn ./bench/churn
+	$(GO_ENV) go build -o bin/bench-churn ./bench/churn
 	@bin/bench-churn
 
 bench-rollout: ## measure failed requests during rollouts of a Deployment (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
 	@$(MAKE) build testcluster
-	$(PLAIN) go build -o bin/bench-rollout ./bench/rollout
+	$(GO_ENV) go build -o bin/bench-rollout ./bench/rollout
 	@bin/bench-rollout
 
 bench-restart: ## measure what clients notice of restarts and reloads (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
 	@$(MAKE) build
-	$(PLAIN) go build -o bin/bench-restart ./bench/restart
+	$(GO_ENV) go build -o bin/bench-restart ./bench/restart
 	@bin/bench-restart
 
 bench-scale: ## measure memory and times up to 50,000 routes (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
 	@$(MAKE) build testcluster
-	$(PLAIN) go build -o bin/bench-scale ./bench/scale
+	$(GO_ENV) go build -o bin/bench-scale ./bench/scale
 	@bin/bench-scale
 
 bench-vip: ## measure what clients notice of VIP failovers, beside keepalived (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
 	@$(MAKE) build testcluster
-	$(PLAIN) go build -o bin/bench-vip ./bench/vip
+	$(GO_ENV) go build -o bin/bench-vip ./bench/vip
 	@bin/bench-vip
 
 bench-idle: ## measure CPU time and wake-ups of an idle host of a pair (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
 	@$(MAKE) build
-	$(PLAIN) go build -o bin/bench-idle ./bench/idle
+	$(GO_ENV) go build -o bin/bench-idle ./bench/idle
 	@bin/bench-idle
 
 bench-reach: ## measure how fast a dead node or a blocked pod network is left (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
 	@$(MAKE) build testcluster testflannel
-	$(PLAIN) go build -o bin/bench-reach ./bench/reach
+	$(GO_ENV) go build -o bin/bench-reach ./bench/reach
 	@bin/bench-reach
 
 bench-clusters: ## replace a cluster under load, and measure the failover when a whole cluster dies (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
 	@$(MAKE) build testcluster testflannel
-	$(PLAIN) go build -o bin/bench-clusters ./bench/clusters
+	$(GO_ENV) go build -o bin/bench-clusters ./bench/clusters
 	@bin/bench-clusters
 
 bench-l4: ## measure TCP services beside nginx stream, HAProxy and Go splice (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
 	@$(MAKE) build
-	$(PLAIN) go build -o bin/bench-l4 ./bench/l4
+	$(GO_ENV) go build -o bin/bench-l4 ./bench/l4
 	@bin/bench-l4
 
 bench-soak: ## count failed requests and measure the growth of memory in 30 minutes of load and changes (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
 	@$(MAKE) build testcluster
-	$(PLAIN) go build -o bin/bench-soak ./bench/soak
+	$(GO_ENV) go build -o bin/bench-soak ./bench/soak
 	@bin/bench-soak
 
 bench-overload: ## measure what other Services notice of a hung one and of slow clients, beside HAProxy (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
 	@$(MAKE) build
-	$(PLAIN) go build -o bin/bench-overload ./bench/overload
+	$(GO_ENV) go build -o bin/bench-overload ./bench/overload
 	@bin/bench-overload
 
 bench-websockets: ## measure the memory for 100,000 idle WebSockets (root, 12 GiB free; QUICK=1: short)
 	@scripts/install-deps.sh bench
 	@$(MAKE) build
-	$(PLAIN) go build -o bin/bench-websockets ./bench/websockets
+	$(GO_ENV) go build -o bin/bench-websockets ./bench/websockets
 	@bin/bench-websockets
 
 bench-regex: ## measure how long bad regular expressions hold a worker (root; QUICK=1: short; NGINX=path: another nginx)
 	@scripts/install-deps.sh bench
 	@$(MAKE) build
-	$(PLAIN) go build -o bin/bench-regex ./bench/regex
+	$(GO_ENV) go build -o bin/bench-regex ./bench/regex
 	@bin/bench-regex
 
 bench-bouncer: ## measure what the CrowdSec example plugin costs with 100,000 bans (root; QUICK=1: short)
 	@scripts/install-deps.sh bench
 	@$(MAKE) build
-	$(PLAIN) go build -o bin/bench-bouncer ./bench/bouncer
+	$(GO_ENV) go build -o bin/bench-bouncer ./bench/bouncer
 	@bin/bench-bouncer
 
 bench-dashboard: deps ## measure the first paint at 50,000 routes, and the cost of an open dashboard (root; QUICK=1: short)

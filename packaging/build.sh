@@ -23,13 +23,12 @@ export PACKAGE_VERSION SOURCE_DATE_EPOCH
 # Exactly this Go, also where a newer one is installed: another one writes other bytes.
 GOTOOLCHAIN=$(sed -n 's/^toolchain //p' go.mod)
 export GOTOOLCHAIN
-export CGO_ENABLED=0 GOFLAGS="-trimpath -buildvcs=false"
 out=build/package
 rm -rf "$out"
 mkdir -p "$out" dist
 
 binary() { # path architecture
-  GOOS=linux GOARCH=$2 go build -ldflags "-s -w -X main.version=$PACKAGE_VERSION" -o "$1" ./cmd/headgate
+  GOOS=linux GOARCH=$2 scripts/go-env.sh go build -ldflags "-s -w -X main.version=$PACKAGE_VERSION" -o "$1" ./cmd/headgate
 }
 
 pages() {
@@ -47,7 +46,7 @@ changelog() {
 
 # Of every module that is linked in: its licence must go with the binary.
 licenses() {
-  go list -deps -f '{{with .Module}}{{if .Version}}{{.Path}} {{.Version}} {{.Dir}}{{end}}{{end}}' ./cmd/headgate | sort -u |
+  scripts/go-env.sh go list -deps -f '{{with .Module}}{{if .Version}}{{.Path}} {{.Version}} {{.Dir}}{{end}}{{end}}' ./cmd/headgate | sort -u |
     while read -r path version dir; do
       local file
       for file in "$dir"/LICENSE* "$dir"/LICENCE* "$dir"/COPYING* "$dir"/NOTICE*; do
@@ -74,6 +73,6 @@ for ARCH in ${ARCHES:-amd64 arm64}; do
     binary "$out/$ARCH/headgate" "$ARCH"
   fi
   for packager in ${PACKAGERS:-deb rpm}; do
-    ${NFPM:-go tool -modfile=tools/go.mod nfpm} package -f packaging/nfpm.yaml -p "$packager" -t "dist/headgate_${PACKAGE_VERSION}_$ARCH.$packager"
+    ${NFPM:-scripts/go-env.sh go tool -modfile=tools/go.mod nfpm} package -f packaging/nfpm.yaml -p "$packager" -t "dist/headgate_${PACKAGE_VERSION}_$ARCH.$packager"
   done
 done

@@ -4,7 +4,9 @@
 #
 #   scripts/install-deps.sh run           for `make run`: nginx with Lua, curl and openssl
 #   scripts/install-deps.sh test          for `make test`
+#   scripts/install-deps.sh check         for `make check`
 #   scripts/install-deps.sh integration   for `make test-integration`
+#   scripts/install-deps.sh proxy         for `make test-proxy`
 #   scripts/install-deps.sh system        for `make test-system`
 #   scripts/install-deps.sh bench         for the benchmarks
 #   scripts/install-deps.sh all
@@ -24,8 +26,10 @@ test_packages=(
   "$luajit" lua-busted gcc libc6-dev
   libnginx-mod-http-modsecurity modsecurity-crs libnginx-mod-http-brotli-filter
 )
-integration_packages=(util-linux nftables shellcheck lua-check wrk valgrind haproxy chromium fonts-liberation prometheus)
+check_packages=(shellcheck lua-check)
+integration_packages=(util-linux nftables wrk valgrind haproxy chromium fonts-liberation prometheus)
 integration_packages+=(docker-registry skopeo)
+proxy_packages=(util-linux nftables mmdebstrap debian-archive-keyring patchelf)
 system_packages=(
   iptables ipvsadm knot bind9-dnsutils frr bird2 openbgpd keepalived jq qemu-system-x86
   ansible-core ansible-lint openssh-client
@@ -33,8 +37,9 @@ system_packages=(
 )
 bench_packages=(util-linux wrk valgrind haproxy libnginx-mod-stream keepalived nftables iptables ipvsadm frr bird2 mmdebstrap debian-archive-keyring)
 # A Node from elsewhere brings its own npm, and conflicts with Debian's packages.
-command -v node >/dev/null || integration_packages+=(nodejs)
-command -v npm >/dev/null || integration_packages+=(npm)
+command -v node >/dev/null || check_packages+=(nodejs)
+command -v npm >/dev/null || check_packages+=(npm)
+integration_packages+=("${check_packages[@]}")
 command -v kubectl >/dev/null || integration_packages+=(kubernetes-client)
 
 say() { printf 'install-deps: %s\n' "$*"; }
@@ -116,11 +121,13 @@ packages=("${run_packages[@]}")
 case "${1:-}" in
   run) ;;
   test) packages+=("${test_packages[@]}") ;;
+  check) packages+=("${test_packages[@]}" "${check_packages[@]}") ;;
   integration) packages+=("${test_packages[@]}" "${integration_packages[@]}") ;;
+  proxy) packages+=("${test_packages[@]}" "${proxy_packages[@]}") ;;
   system) packages+=("${test_packages[@]}" "${integration_packages[@]}" "${system_packages[@]}") ;;
   bench) packages+=("${test_packages[@]}" "${bench_packages[@]}") ;;
-  all) packages+=("${test_packages[@]}" "${integration_packages[@]}" "${system_packages[@]}" "${bench_packages[@]}") ;;
-  *) die "name what to install for: run, test, integration, system, bench or all" ;;
+  all) packages+=("${test_packages[@]}" "${integration_packages[@]}" "${proxy_packages[@]}" "${system_packages[@]}" "${bench_packages[@]}") ;;
+  *) die "name what to install for: run, test, check, integration, proxy, system, bench or all" ;;
 esac
 
 # Only make needs Go. When root installs on behalf of a user, Go is often not on its PATH.

@@ -2,7 +2,7 @@
 # Runs a command under another kernel, in qemu, and exits with its status. The guest has no network device. It sees this machine's
 # files, and what it writes is lost.
 #
-#   CGO_ENABLED=0 go test -exec "$PWD/scripts/on-kernel.sh $(scripts/debian-kernel.sh 6.12)" ./vip/nat
+#   scripts/go-env.sh go test -exec "$PWD/scripts/on-kernel.sh $(scripts/debian-kernel.sh 6.12)" ./vip/nat
 #
 # The guest's clock counts its instructions, one a nanosecond, and follows the real clock only while the guest is idle. So the slow
 # emulation makes no test and no heartbeat late.

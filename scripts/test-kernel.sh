@@ -49,15 +49,14 @@ fi
 kernel=$(scripts/debian-kernel.sh "${1:-}")
 binaries=$(mktemp -d)
 trap 'rm -rf "$binaries"' EXIT
-export CGO_ENABLED=0 GOFLAGS="-trimpath -buildvcs=false"
 for ((i = 0; i < ${#suite[@]}; i += 2)); do
   if [[ ${suite[i]} =~ ${PACKAGES:-.} ]]; then
-    go test -vet=off -c -ldflags '-s -w' -o "$binaries/${suite[i]}.test" "./${suite[i]}"
+    scripts/go-env.sh go test -vet=off -c -ldflags '-s -w' -o "$binaries/${suite[i]}.test" "./${suite[i]}"
   fi
 done
 [ -n "$(ls "$binaries")" ] || { echo "test-kernel: PACKAGES='$PACKAGES' matches no package in $0" >&2; exit 2; }
 if [ -d "$binaries/test" ] && [ -z "${HEADGATE_TEST_BINARY:-}" ]; then
   export HEADGATE_TEST_BINARY=$binaries/headgate
-  go build -ldflags '-s -w' -o "$HEADGATE_TEST_BINARY" ./cmd/headgate
+  scripts/go-env.sh go build -ldflags '-s -w' -o "$HEADGATE_TEST_BINARY" ./cmd/headgate
 fi
 scripts/on-kernel.sh "$kernel" scripts/test-kernel.sh --in-guest "$binaries" "${TESTS:-}"

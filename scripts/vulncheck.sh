@@ -24,5 +24,10 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 echo "vulncheck: database $version"
 tool indexdb -vulns "$source_dir/data/osv" -out "$work/db"
-tool govulncheck -db "file://$work/db" -format json ./... >"$work/findings.json"
+scan() { GOGC=300 tool govulncheck -db "file://$work/db" -format json -scan "$1" ./... >"$work/findings.json"; }
+# Finding out what the code calls takes minutes. That is needed only if it imports a vulnerable package at all.
+scan package
+if grep -q '"package": *"' "$work/findings.json"; then
+  scan symbol
+fi
 (cd tools && go run ./vulnreport) <"$work/findings.json"

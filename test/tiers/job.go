@@ -15,6 +15,8 @@ type job struct {
 	run   string   // as -run of go test
 	skip  string   // as -skip of go test
 	flags []string // the package's own flags
+	// mustNotSkip makes every skip a failure in CI, even one that allowedSkips matches.
+	mustNotSkip bool
 
 	makeArguments string // set instead of pkg
 }
@@ -54,6 +56,9 @@ func (j job) rerunCommand(test string) string {
 	command := "make test-package PACKAGE=" + j.pkg
 	if test != "" {
 		command += " TESTS=" + topLevel(test)
+	}
+	if proxy := os.Getenv("HEADGATE_TEST_PROXY"); proxy != "" && j.mustNotSkip {
+		command = "HEADGATE_TEST_PROXY=" + proxy + " " + command
 	}
 	if j.race {
 		command += " RACE=1"

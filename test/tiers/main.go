@@ -1,4 +1,4 @@
-// Command tiers runs one tier of the tests. It is behind `make test`, `make test-integration` and `make test-system`.
+// Command tiers runs one tier of the tests. It is behind `make check`, `make test`, `make test-integration` and `make test-system`.
 //
 // plan.go says what each tier runs, and in which order. Each job gets a log file in build/logs. The last lines of a failed run name
 // the test, the assertion, the log file and the command that reruns the test.
@@ -10,12 +10,10 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
@@ -24,14 +22,31 @@ import (
 
 func main() {
 	only := flag.String("only", "", "a regular expression; run only the build and the jobs whose names match it")
+	listUnits := flag.Bool("list-units", false, "print the packages with unit tests that need no root, and run nothing")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := runTier(ctx, flag.Arg(0), *only)
+	var err error
+	if *listUnits {
+		err = printUnits(ctx)
+	} else {
+		err = runTier(ctx, flag.Arg(0), *only)
+	}
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
+}
+
+func printUnits(ctx context.Context) error {
+	packages, err := readTree(ctx, ".")
+	if err != nil {
+		return err
+	}
+	for _, folder := range packages.units() {
+		fmt.Println("./" + folder)
+	}
+	return nil
 }
 
 // runTier expects the root of the repository as the current folder.
@@ -45,14 +60,14 @@ func runTier(ctx context.Context, name, only string) error {
 	if err != nil {
 		return err
 	}
-	packages, err := packagesWithTests(ctx, root)
+	packages, err := readTree(ctx, root)
 	if err != nil {
 		return err
 	}
 	tiers := plan(packages)
 	index := slices.IndexFunc(tiers, func(t tier) bool { return t.name == name })
 	if index < 0 {
-		return fmt.Errorf("there is no tier %q: name test, test-integration or test-system", name)
+		return fmt.Errorf("there is no tier %q: test/tiers/plan.go lists them", name)
 	}
 
 	r := &runner{root: root, logs: filepath.Join("build", "logs", name), cache: binaryCache(root), out: os.Stdout, skipsFail: needs.InCI()}
@@ -70,25 +85,16 @@ func runTier(ctx context.Context, name, only string) error {
 			break
 		}
 	}
-	report(os.Stdout, results, time.Since(started))
+	report(os.Stdout, results, time.Since(started), cpuOfChildren())
 	if slices.ContainsFunc(results, result.failed) {
 		return errors.New("make " + name + " failed")
 	}
 	return nil
 }
 
-// packagesWithTests returns their folders, relative to root.
-func packagesWithTests(ctx context.Context, root string) ([]string, error) {
-	list := exec.CommandContext(ctx, "go", "list", "-e", "-f", "{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}", "./...")
-	list.Dir = root
-	list.Stderr = os.Stderr
-	out, err := list.Output()
-	if err != nil {
-		return nil, fmt.Errorf("list the packages: %w", err)
-	}
-	var folders []string
-	for importPath := range strings.FieldsSeq(string(out)) {
-		folders = append(folders, strings.TrimPrefix(importPath, "headgate/"))
-	}
-	return folders, nil
+// cpuOfChildren returns the CPU time of all commands that this run has waited for, including the compiler and the linker.
+func cpuOfChildren() time.Duration {
+	var usage syscall.Rusage
+	_ = syscall.Getrusage(syscall.RUSAGE_CHILDREN, &usage) // it fails only for invalid arguments
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }

@@ -24,101 +24,107 @@ type stage struct {
 	jobs       []job
 }
 
-// These lists give each package its tier. Within a list, the slowest packages come first, so that no core idles at the end.
-// A package outside test/ needs no entry: it is a unit package of the first tier.
+// The folder of a package gives its tier: test/check, test/e2e, test/integration or test/system. All other packages have unit tests,
+// and belong to the first tier unless they are listed here.
 const (
-	// First tier: one host, no root.
-	checksOfTheTree = "test/check/arch test/check/docs"
-	withNginx       = `test/e2e/protection test/e2e/nginx test/e2e/acceptance test/e2e/gateway test/check/golden test/e2e/policy test/e2e/replay test/e2e/upgrade
-		test/e2e/quickstart`
-	testSupport = "test/tiers test/kit/product test/kit/script test/kit/seed test/kit/goldenconf"
-
-	// Second tier. The race detector is only of use where the product runs inside the test, or is built by it.
-	integrationRaced = "test/integration/cluster test/integration/cli test/integration/cli/endtoend"
-	integration      = `test/integration/hostile test/integration/balancing test/integration/dashboard test/integration/migration test/integration/api test/integration/monitoring test/integration/stream test/integration/explain
-		test/integration/bundle test/integration/cli/terminal test/kit/apiserver test/integration/instructions test/kit/pebble`
-
-	// Third tier.
-	severalHosts = `test/system/cni test/system/chaos test/system/acme test/system/doctor test/system/login test/system/group test/system/rehash test/system/direct test/system/peering test/system/bgp
-		test/system/overload`
+	// kernelUnits need root, because they change the kernel's network state. They belong to the third tier.
 	kernelUnits = `vip/flows vip/flowsync vip/nat vip/addr vip/arp vip/ndp vip/detect vip/firewall
 		sync/backend/hostnet sync/backend/nodeprobe sync/backend/noderoutes test/kit/netns test/kit/viplab`
+	// kitWithServers start an API server or a CA. They belong to the second tier.
+	kitWithServers = "test/kit/apiserver test/kit/pebble"
 )
-
-// movedToIntegration returns the tests of first-tier packages that are too slow for it, or need more than it installs.
-func movedToIntegration() map[string]string {
-	return map[string]string{
-		"test/e2e/acceptance": "^TestTracing$",
-		"test/e2e/policy":     "^TestCacheInFrontOfARegistry$",
-		"test/e2e/protection": "^Test(ProtectionWith(APIServer|MoreSeeds)|EachClassHasItsOwnSettings|AdoptionWithAPIServer)$",
-		"test/e2e/nginx":      "^Test(PacketLoss|ScrapeOfManyHosts|MoreCertificatesThanAreHeld)$",
-	}
-}
 
 // withoutGoroutines matches the unit packages that only compute, and so gain nothing from the race detector.
 var withoutGoroutines = regexp.MustCompile(`^(gateway/.*|migrate/.*|cmd/headgate/(reference|text)|sync/(answers/difference|config.*)|` +
 	`vip/(election|speaker)|bench/(churn|cpu|figure|planning|propagation|report)|lua|web)$`)
 
-// allowedSkips matches the only reasons for which CI may skip a test: another make target runs it, or Debian 12's nginx cannot.
+// allowedSkips matches the only reasons for which CI may skip a test: another make target runs it. For HTTP/3, that is test-proxy.
 var allowedSkips = regexp.MustCompile(`make test-(matrix|kernel|cache-suite)|has no HTTP/3`)
 
-// plan returns the tiers for a tree in which these packages have tests.
-func plan(packages []string) []tier {
-	units := slices.DeleteFunc(slices.Clone(packages), func(name string) bool {
-		return strings.HasPrefix(name, "test/") || slices.Contains(strings.Fields(kernelUnits), name)
-	})
-	return []tier{basicTier(units), integrationTier(units), systemTier()}
+// plan returns the tiers of a tree.
+func plan(t tree) []tier {
+	return []tier{
+		checkTier("check", t, targets("unit", "lua-test")),
+		checkTier("check-tree", t, nil),
+		basicTier(t),
+		integrationTier(t),
+		systemTier(t),
+		proxyTier(),
+	}
 }
 
-func basicTier(units []string) tier {
-	jobs := tests(append([]string{withNginx, testSupport}, units...)...)
-	for i := range jobs {
-		jobs[i].skip = movedToIntegration()[jobs[i].pkg]
-	}
-	return tier{name: "test", stages: []stage{
-		{name: "build", parallel: 1, essential: true, jobs: targets("build")},
-		{name: "architecture, docs and Lua specs", parallel: 2, jobs: append(targets("lua-test"), tests(checksOfTheTree)...)},
-		{name: "unit tests, and the binary with nginx", parallel: 3, jobs: jobs},
+// checkTier has the cheap checks, which start no server. CI leaves out their unit tests, because `make test` runs them next.
+func checkTier(name string, t tree, unitTests []job) tier {
+	linters := targets("go-lint", "web-lint", "lua-lint", "shell-lint")
+	checks := withoutIntegrationTests(tests(t.below("test/check")...))
+	return tier{name: name, stages: []stage{
+		// This check rewrites files that the other jobs read.
+		{name: "generated files", parallel: 1, jobs: targets("generate-check")},
+		{name: "linters, architecture and docs", parallel: 3, jobs: slices.Concat(unitTests, linters, checks)},
 	}}
 }
 
-func integrationTier(units []string) tier {
-	var moved []job
-	for _, j := range tests(append([]string{withNginx}, units...)...) {
-		if j.run = movedToIntegration()[j.pkg]; j.run != "" {
-			moved = append(moved, j)
-		}
+func basicTier(t tree) tier {
+	ofTheKit := append(t.below("test/kit", kernelUnits, kitWithServers), "test/tiers")
+	jobs := withoutIntegrationTests(tests(slices.Concat(t.below("test/e2e"), ofTheKit, t.units())...))
+	return tier{name: "test", stages: []stage{
+		{name: "unit tests, and the binary with nginx", parallel: 4, jobs: append(targets("lua-test"), jobs...)},
+	}}
+}
+
+func integrationTier(t tree) tier {
+	const (
+		conformance = "test/integration/conformance"
+		// The race detector is only of use where the product runs inside the test, or is built by it.
+		racedSuites = "test/integration/cluster test/integration/cli test/integration/cli/endtoend"
+	)
+	suites := tests(t.below("test/integration", conformance, racedSuites)...)
+	for _, pkg := range t.withIntegrationTests {
+		suites = append(suites, job{pkg: pkg, run: integrationTests})
 	}
-	concurrentUnits := append(raced(slices.DeleteFunc(slices.Clone(units), withoutGoroutines.MatchString)...),
+	concurrentUnits := withoutIntegrationTests(raced(slices.DeleteFunc(t.units(), withoutGoroutines.MatchString)...))
+	concurrentUnits = append(concurrentUnits,
 		job{pkg: "gateway/compose", race: true, run: "^TestManySecretsAtOnceEqualOneByOne$"},
 		job{pkg: "vip/speaker", race: true, run: "^TestRun$"})
 	return tier{name: "test-integration", stages: []stage{
 		{name: "build", parallel: 1, essential: true, jobs: targets("build testcluster testcollector testprovider testconformance")},
-		// This check rewrites files that the other jobs read.
-		{name: "generated files", parallel: 1, jobs: targets("generate-check")},
-		{name: "linters", parallel: 2, jobs: targets("go-lint", "vulncheck", "web-lint", "lua-lint", "shell-lint", "tidy-check")},
+		{name: "dependencies", parallel: 2, jobs: targets("vulncheck", "tidy-check", "programs-lint")},
 		{
-			name: "API server, browser and race detector", parallel: 3,
-			jobs: slices.Concat(raced(integrationRaced), tests(integration), moved, concurrentUnits),
+			name: "API server, browser and race detector", parallel: 4,
+			jobs: slices.Concat(raced(racedSuites), suites, tests(kitWithServers), concurrentUnits),
 		},
 		// The suite has timeouts that may not be raised, so it gets the machine to itself.
-		{name: "Gateway API conformance", parallel: 1, jobs: []job{{pkg: "test/integration/conformance", flags: []string{"-tests=all"}}}},
+		{name: "Gateway API conformance", parallel: 1, jobs: []job{{pkg: conformance, flags: []string{"-tests=all"}}}},
 	}}
 }
 
-func systemTier() tier {
-	// Each emulated machine keeps one core busy. Its clock counts instructions, so that load cannot make its tests late.
-	emulated := targets("test-kernel PACKAGES=^test/", "test-kernel PACKAGES=^vip/", "test-kernel PACKAGES=^sync/")
+func systemTier(t tree) tier {
+	const (
+		boot  = "test/system/boot"
+		howto = "test/system/howto"
+		// These two run heartbeats at the product's own pace, so that a busy machine would cause failovers.
+		vip    = "test/system/vip"
+		detect = "test/system/detect"
+	)
+	// An emulated machine keeps one core busy, while the other suites mostly wait. Its clock counts instructions, so that load cannot make
+	// its tests late.
+	severalHosts := slices.Concat(targets("test-kernel"), tests(t.below("test/system", boot, howto, vip, detect)...), raced(kernelUnits))
 	return tier{name: "test-system", stages: []stage{
 		{name: "build", parallel: 1, essential: true, jobs: targets("build testcluster testflannel testprovider")},
 		// Each unit of a booted host gets as much CPU time as this whole run, so any test beside them would time out.
-		{name: "booted hosts", parallel: 1, rerunSetup: true, jobs: tests("test/system/boot")},
-		{name: "several hosts", parallel: 2, rerunSetup: true, jobs: append(tests("test/system/ansible", severalHosts), raced(kernelUnits)...)},
+		{name: "booted hosts", parallel: 1, rerunSetup: true, jobs: tests(boot)},
+		{name: "several hosts, and Debian's kernel in qemu", parallel: 3, rerunSetup: true, jobs: severalHosts},
 		// This package runs several edge hosts and API servers at a time by itself.
-		{name: "how-to guides", parallel: 1, rerunSetup: true, jobs: tests("test/system/howto")},
-		{name: "failover", parallel: 2, rerunSetup: true, jobs: append(tests("test/system/vip"), raced("test/system/detect")...)},
-		{name: "Debian's kernel in qemu", parallel: 2, jobs: emulated},
+		{name: "how-to guides", parallel: 1, rerunSetup: true, jobs: tests(howto)},
+		{name: "failover", parallel: 2, rerunSetup: true, jobs: append(tests(vip), raced(detect)...)},
 	}}
+}
+
+func withoutIntegrationTests(jobs []job) []job {
+	for i := range jobs {
+		jobs[i].skip = integrationTests
+	}
+	return jobs
 }
 
 // tests returns a job for each package in the lists, whose entries are separated by white space.

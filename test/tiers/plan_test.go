@@ -2,46 +2,70 @@ package main
 
 import (
 	"os"
+	"regexp"
 	"slices"
-	"strings"
 	"testing"
 )
 
-// A package counts if one job runs it whole, or if one job runs exactly the tests that another skips.
 func TestEveryTestBelongsToATier(t *testing.T) {
-	packages, err := packagesWithTests(t.Context(), "../..")
+	tree, err := readTree(t.Context(), "../..")
 	if err != nil {
 		t.Fatal(err)
 	}
 	jobsOf := map[string][]job{}
-	for _, tier := range plan(packages) {
+	for _, tier := range plan(tree) {
 		for _, stage := range tier.stages {
 			for _, j := range stage.jobs {
 				jobsOf[j.pkg] = append(jobsOf[j.pkg], j)
-				if j.pkg != "" && !slices.Contains(packages, j.pkg) {
-					t.Errorf("plan.go lists %s, which has no tests", j.pkg)
+				if j.pkg != "" && !slices.Contains(tree.packages, j.pkg) {
+					t.Errorf("the tier %s lists %s, which has no tests", tier.name, j.pkg)
 				}
 			}
 		}
 	}
-	for _, pkg := range packages {
-		runsWhole := func(j job) bool {
-			return j.run == "" && (j.skip == "" || slices.ContainsFunc(jobsOf[pkg], func(other job) bool { return other.run == j.skip }))
+	runsOrdinaryTests := func(j job) bool { return j.run == "" && (j.skip == "" || j.skip == integrationTests) }
+	for _, pkg := range tree.packages {
+		if !slices.ContainsFunc(jobsOf[pkg], runsOrdinaryTests) {
+			t.Errorf("no tier runs the tests of %s: move it to test/e2e, test/integration or test/system", pkg)
 		}
-		if !slices.ContainsFunc(jobsOf[pkg], runsWhole) {
-			t.Errorf("no tier runs all tests of %s: add it to a list in test/tiers/plan.go", pkg)
-		}
+	}
+	if !slices.ContainsFunc(jobsOf["test/e2e/protection"], func(j job) bool { return j.run == integrationTests }) {
+		t.Error("no tier runs the tests of test/e2e/protection whose names end in _Integration")
 	}
 }
 
-func TestCIRunsEveryTier(t *testing.T) {
+func TestCIRunsEveryTierAndTheCheapChecksFirst(t *testing.T) {
 	script, err := os.ReadFile("../../.ci/run")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, tier := range plan(nil) {
-		if !strings.Contains(string(script), "\nmake "+tier.name+"\n") {
+	var called []string
+	for _, call := range regexp.MustCompile(`(?m)^make (\S+)`).FindAllStringSubmatch(string(script), -1) {
+		called = append(called, call[1])
+	}
+	if want := []string{"check-tree", "test"}; len(called) < len(want) || !slices.Equal(called[:len(want)], want) {
+		t.Errorf(".ci/run calls %v, but must begin with %v", called, want)
+	}
+	for _, tier := range plan(tree{}) {
+		// `make check` runs nothing that check-tree and test do not run.
+		if tier.name != "check" && !slices.Contains(called, tier.name) {
 			t.Errorf(".ci/run does not call make %s", tier.name)
 		}
+	}
+}
+
+func TestPackagesOfOneNameAreCompiledApart(t *testing.T) {
+	jobs := slices.Concat(tests("sync/config vip/config vip/arp"), raced("vip/addr"), targets("build"))
+	var got [][]string
+	for _, batch := range compileBatches(jobs) {
+		var names []string
+		for _, j := range batch {
+			names = append(names, j.pkg)
+		}
+		got = append(got, names)
+	}
+	want := [][]string{{"sync/config", "vip/arp"}, {"vip/config"}, {"vip/addr"}}
+	if !slices.EqualFunc(got, want, slices.Equal) {
+		t.Errorf("the batches are %v, want %v", got, want)
 	}
 }

@@ -26,7 +26,7 @@ func (r result) progressLine() string {
 }
 
 // report prints the end of a run: skipped tests, flaky tests, failures and totals.
-func report(out io.Writer, results []result, took time.Duration) {
+func report(out io.Writer, results []result, took, cpu time.Duration) {
 	var skipped, flaky, details, further []string
 	var passed, failed int
 	for _, r := range results {
@@ -50,7 +50,8 @@ func report(out io.Writer, results []result, took time.Duration) {
 	if len(further) > 0 {
 		text += fmt.Sprintf("\nALSO FAILED: %.2000s\n", strings.Join(further, ", "))
 	}
-	_, _ = fmt.Fprintf(out, "%s\n%s in all\n%d passed, %d failed, %d skipped\n", text, took.Round(time.Second), passed, failed, len(skipped))
+	text += fmt.Sprintf("\n%s and %.0f CPU seconds in all\n", took.Round(time.Second), cpu.Seconds())
+	_, _ = fmt.Fprintf(out, "%s%d passed, %d failed, %d skipped\n", text, passed, failed, len(skipped))
 }
 
 func describe(r result, f failure) string {

@@ -127,7 +127,7 @@ func telltaleLines(output string) []string {
 
 func (r *result) failUnexpectedSkips() {
 	for _, s := range r.skips {
-		if !allowedSkips.MatchString(s.reason) {
+		if r.job.mustNotSkip || !allowedSkips.MatchString(s.reason) {
 			r.failures = append(r.failures, failure{test: s.test, lines: []string{"CI may not skip this test: " + s.reason}})
 		}
 	}

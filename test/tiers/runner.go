@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"sync"
 	"syscall"
@@ -33,7 +32,7 @@ func (r *runner) runStage(ctx context.Context, s stage) ([]result, error) {
 	if len(s.jobs) == 0 {
 		return nil, nil
 	}
-	r.printf("\n== %s\n", s.name)
+	r.printf("\n== %s (%d jobs)\n", s.name, len(s.jobs))
 	if err := os.MkdirAll(filepath.Join(r.root, r.logs), 0o755); err != nil {
 		return nil, err
 	}
@@ -45,17 +44,15 @@ func (r *runner) runStage(ctx context.Context, s stage) ([]result, error) {
 
 	results := make([]result, len(s.jobs))
 	started := time.Now()
-	forEach(ctx, s.jobs, runtime.NumCPU(), func(i int, j job) {
-		if j.pkg != "" {
-			results[i] = r.compile(ctx, j, binaries.of(j))
-		}
-	})
+	compileFailures := r.compileAll(ctx, s.jobs, binaries)
 	compiling := time.Since(started)
 	forEach(ctx, s.jobs, s.parallel, func(i int, j job) {
 		switch {
 		case j.pkg == "":
 			results[i] = r.runCommand(j, r.command(ctx, "make", strings.Fields(j.makeArguments)...))
-		case !results[i].failed():
+		case compileFailures[j.String()].failed():
+			results[i] = compileFailures[j.String()]
+		default:
 			results[i] = r.runTests(ctx, j, binaries.of(j), j.fileName())
 		}
 		r.printf("%s\n", results[i].progressLine())
@@ -84,17 +81,6 @@ func forEach(ctx context.Context, jobs []job, limit int, do func(int, job)) {
 	_ = group.Wait() // no call returns an error
 }
 
-func (r *runner) compile(ctx context.Context, j job, binary string) result {
-	cmd := r.command(ctx, "go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-o", binary, "./"+j.pkg)
-	// The compiler and the linker need a third less CPU time if they seldom collect garbage.
-	cmd.Env = append(cmd.Env, "GOGC=off", "GOMEMLIMIT=1500MiB")
-	if j.race {
-		cmd.Args = append(cmd.Args, "-race")
-		cmd.Env = append(cmd.Env, "CGO_ENABLED=1")
-	}
-	return r.runCommand(j, cmd)
-}
-
 // runCommand runs a command that is judged by its exit code alone.
 func (r *runner) runCommand(j job, cmd *exec.Cmd) result {
 	res, output, err := r.execute(j, cmd, j.fileName())
@@ -107,6 +93,10 @@ func (r *runner) runCommand(j job, cmd *exec.Cmd) result {
 func (r *runner) runTests(ctx context.Context, j job, binary, logName string) result {
 	cmd := r.command(ctx, binary, j.testFlags()...)
 	cmd.Dir = filepath.Join(r.root, j.pkg)
+	if withoutGoroutines.MatchString(j.pkg) || strings.HasPrefix(j.pkg, "test/check/") {
+		// These tests make much garbage on a small heap, and start no daemon that would inherit the setting.
+		cmd.Env = append(cmd.Env, "GOGC=600")
+	}
 	res, output, exitErr := r.execute(j, cmd, logName)
 
 	convert := r.command(ctx, "go", "tool", "test2json")

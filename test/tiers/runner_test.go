@@ -97,7 +97,7 @@ func endOfReport(t *testing.T, cache, source string) string {
 		t.Fatal(err)
 	}
 	var out strings.Builder
-	report(&out, results, 0)
+	report(&out, results, 0, 0)
 	const linesAfterTheReport = 3 // of this command and of make
 	lines := strings.SplitAfter(out.String(), "\n")
 	return strings.Join(lines[max(0, len(lines)-60+linesAfterTheReport):], "")

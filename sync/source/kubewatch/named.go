@@ -12,7 +12,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/fields"
-	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
@@ -197,13 +196,13 @@ func (n *named) watch(key snapshot.Key) *namedWatch {
 			fields.OneTermNotEqualSelector("type", string(corev1.SecretTypeTLS)))
 	}
 	selector := fields.AndSelectors(fields.OneTermEqualSelector("metadata.name", key.Name), ofType)
-	f := informers.NewSharedInformerFactoryWithOptions(n.client, 0,
-		informers.WithNamespace(key.Namespace), selecting(selector), informers.WithTransform(n.memo.transformNamed))
-	w := &namedWatch{informer: f.Core().V1().Secrets().Informer()}
+	requests := cache.NewListWatchFromClient(n.client.CoreV1().RESTClient(), "secrets", key.Namespace, selector)
+	w := &namedWatch{informer: cache.NewSharedIndexInformerWithOptions(requests, &corev1.Secret{}, cache.SharedIndexInformerOptions{})}
 	h := &namedHandler{handler{kind: namedKind, tables: n.tables, memo: n.memo, changed: n.changed}, n, w}
-	// Both refuse an informer that runs or has ended only; this one is new.
+	// These three calls fail only on an informer that was started.
 	registration, err := w.informer.AddEventHandler(h)
-	if err := errors.Join(err, w.informer.SetWatchErrorHandlerWithContext(n.failed)); err != nil {
+	err = errors.Join(err, w.informer.SetTransform(n.memo.transformNamed), w.informer.SetWatchErrorHandlerWithContext(n.failed))
+	if err != nil {
 		panic(fmt.Sprintf("kubewatch: a new informer on Secret %s: %v", key, err))
 	}
 	w.read = registration.HasSyncedChecker()

@@ -16,7 +16,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
-	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
@@ -180,10 +179,6 @@ func namespacesOf(kind snapshot.Kind, config Config) []string {
 		return []string{metav1.NamespaceAll}
 	}
 	return config.Namespaces
-}
-
-func selecting(selector fields.Selector) informers.SharedInformerOption {
-	return informers.WithTweakListOptions(func(o *metav1.ListOptions) { o.FieldSelector = selector.String() })
 }
 
 // otherSecrets are those of Config.Secrets that no list of a namespace brings.

@@ -15,7 +15,7 @@ version=$(sed -n 's/^\tk8s\.io\/kubernetes \(v[0-9.]*\)$/\1/p' "$here/go.mod")
 minor=${version#v1.}
 minor=${minor%%.*}
 v=k8s.io/component-base/version
-set -- -trimpath -buildvcs=false -ldflags \
+set -- -ldflags \
     "-s -w -X $v.gitVersion=$version -X $v.gitMajor=1 -X $v.gitMinor=$minor -X $v.gitTreeState=clean"
 
 cd "$here"
@@ -28,7 +28,6 @@ if [ -x "$bin" ] && [ "$(cat "$bin.stamp" 2>/dev/null)" = "$stamp" ]; then
 fi
 
 echo "building bin/testcluster (minutes, the first time)" >&2
-# Its own flags only: a GOFLAGS with -race would compile the API server a second time.
-CGO_ENABLED=0 GOFLAGS='' nice go build "$@" -o "$bin.new" .
+nice "$root/scripts/go-env.sh" go build "$@" -o "$bin.new" .
 mv "$bin.new" "$bin"
 echo "$stamp" >"$bin.stamp"

@@ -3,5 +3,5 @@
 set -eu
 cd "$(dirname "$0")"
 mkdir -p ../../../bin
-GOTOOLCHAIN=auto CGO_ENABLED=0 GOFLAGS='-trimpath -buildvcs=false' \
+../../../scripts/go-env.sh \
     flock ../../../bin/testflannel.lock go build -ldflags '-s -w' -o ../../../bin/testflannel .
