@@ -91,3 +91,13 @@ func TestFiltersKeepTheirStateInTheStore(t *testing.T) {
 		}
 	}
 }
+
+// TestBackgroundWorkSurvivesALostTimer guards against code that relies on ngx.timer.at, whose timers nginx may drop.
+func TestBackgroundWorkSurvivesALostTimer(t *testing.T) {
+	allowed := []string{"headgate/shared/timers.lua", "headgate/init/parts/core.lua"}
+	for _, f := range list() {
+		if strings.Contains(string(f.content), "timer.at") && !slices.Contains(allowed, f.name) {
+			t.Errorf("%s uses ngx.timer.at; use later() of shared/timers.lua, or pdk.later in a filter", f.name)
+		}
+	}
+}

@@ -10,8 +10,13 @@ func (c conf) autoHTTP(w *writer) {
 		return
 	}
 	c.keptPool(w, literal("headgate_auto"), c.unavailable)
+	plainPool := literal("headgate_auto")
+	if c.limited {
+		plainPool = "$headgate_auto_pool"
+		w.lines(`map $hg_pool $headgate_auto_pool { default headgate_auto; "~^limited_" limited_http; }`)
+	}
 	w.lines(
 		`map $hg_pool $headgate_auto_target { default ""; "~^[^/]*(?<headgate_behind_pool>/.*)" $headgate_behind_pool; }`,
-		`map $https $headgate_auto { default http://headgate_auto$headgate_auto_target; on https://$hg_pool; }`,
+		`map $https $headgate_auto { default http://`+plainPool+`$headgate_auto_target; on https://$hg_pool; }`,
 	)
 }

@@ -19,11 +19,12 @@ type renderInput struct {
 	model    model.Model // without hosts, upstreams and certificates
 	layout   Layout
 	logPhase bool
+	limited  bool
 }
 
 // Render is like the function Render. The caller must not change the result.
 func (c *Cache) Render(m *model.Model, l Layout) (Config, error) {
-	in := &renderInput{*m, l, m.LogPhase()}
+	in := &renderInput{*m, l, m.LogPhase(), m.Upstreams.ContainsFunc(hasLimits)}
 	in.model.Profiles = profilesOf(m)
 	in.model.Hosts = nil
 	in.model.Upstreams = sorted.List[*model.Upstream]{}

@@ -25,8 +25,8 @@ type identity struct {
 
 // File is a file that nginx.conf refers to. It must exist before nginx reads the configuration.
 type File struct {
-	Path    string
-	Content model.Secret
+	Path    string       `json:"Path"`
+	Content model.Secret `json:"Content"`
 }
 
 var (

@@ -27,14 +27,14 @@ func Contexts() []Context { return []Context{MainContext, HTTPContext, ServerCon
 // Include is a file with the administrator's own directives. nginx.conf names a copy of it, so that an edit changes nothing before
 // it is tested.
 type Include struct {
-	Context Context
+	Context Context `json:"Context"`
 	// Name is that of the file, without its folder.
-	Name string
+	Name string `json:"Name"`
 	// Hash stands for Text where a Layout is sent to another process.
-	Hash string
+	Hash string `json:"Hash"`
 	Text []byte `json:"-"`
 	// SetsChunkSize says that the file has http2_chunk_size at the level of http, where it replaces headgate's default.
-	SetsChunkSize bool `json:",omitempty"`
+	SetsChunkSize bool `json:"SetsChunkSize,omitempty"`
 }
 
 // RestoreInclude makes the Include of a file that NewInclude has accepted earlier, perhaps in another release.

@@ -19,72 +19,84 @@ var ErrLayout = errors.New("layout")
 type Layout struct {
 	// HTTP2Directive and HTTP3 are features of nginx (nginxproc.Features): http2 is a directive instead of a parameter of listen,
 	// and QUIC listeners exist. Without HTTP3, Listener.HTTP3 is ignored.
-	HTTP2Directive, HTTP3 bool
+	HTTP2Directive bool `json:"HTTP2Directive"`
+	HTTP3          bool `json:"HTTP3"`
 	// NoThreads is set if nginx does not know thread_pool.
-	NoThreads bool
+	NoThreads bool `json:"NoThreads"`
 	// NginxVersion is for a headgate diff of the first release, which renders by it. Render does not read it.
-	NginxVersion string
+	NginxVersion string `json:"NginxVersion"`
 	// Modules are the .so files to load; none where nginx has Lua built in (OpenResty). ndk is moved
 	// before lua, which needs it.
-	Modules []string
+	Modules []string `json:"Modules"`
 	// ModSecurity and CoreRules are those of nginxproc.Features. They are loaded while a profile needs them.
-	ModSecurity, CoreRules string
+	ModSecurity string `json:"ModSecurity"`
+	CoreRules   string `json:"CoreRules"`
 	// Brotli is the file of that module. Without it, nothing is compressed with Brotli.
-	Brotli string `json:",omitempty"`
+	Brotli string `json:"Brotli,omitempty"`
 	// User and Group become nginx's "user" directive; empty leaves it out (nginx does not run as root).
-	User, Group string
+	User  string `json:"User"`
+	Group string `json:"Group"`
 	// Daemon lets nginx detach itself. False: the supervisor keeps it in the foreground.
-	Daemon bool
+	Daemon bool `json:"Daemon"`
 	// OpenFiles is worker_rlimit_nofile; 0 leaves the limit that nginx inherits.
-	OpenFiles int
+	OpenFiles int `json:"OpenFiles"`
 
 	// PIDFile and TempDir (for bodies that are too large for memory) are in the runtime directory. nginx creates the
 	// subdirectories of TempDir. PIDFile is "" if nginx gets it on its command line.
-	PIDFile, TempDir string
+	PIDFile string `json:"PIDFile"`
+	TempDir string `json:"TempDir"`
 	// ControlSocket is in a directory of mode 0750, because nginx makes its sockets world-writable. The other sockets are in the
 	// same directory; see Sockets.
-	ControlSocket string
+	ControlSocket string `json:"ControlSocket"`
 	// ErrorLog is a file or "stderr". AccessLog is a file; "" turns it off.
-	ErrorLog, AccessLog string
+	ErrorLog  string `json:"ErrorLog"`
+	AccessLog string `json:"AccessLog"`
 	// ErrorQueue is a file in memory that receives nginx's messages about requests, which contain their queries. Lua copies them
 	// to the error log without the queries (error_log.lua). The daemon and the workers must both be able to write to it. With "",
 	// the messages go to the error log unchanged.
-	ErrorQueue string
+	ErrorQueue string `json:"ErrorQueue"`
 	// AccessLogFormat says how lines of AccessLog look.
-	AccessLogFormat AccessLogFormat
+	AccessLogFormat AccessLogFormat `json:"AccessLogFormat"`
 	// StateLog is read when nginx starts with an empty shared dict; "" reads nothing.
-	StateLog string
+	StateLog string `json:"StateLog"`
 
 	// LuaDir is the folder that holds "headgate/…" of LuaBuild (package lua).
-	LuaDir, LuaBuild string
+	LuaDir   string `json:"LuaDir"`
+	LuaBuild string `json:"LuaBuild"`
 	// LuaPath and LuaCPath find lua-resty-core, lua-resty-lrucache and cjson, as in lua_package_path:
 	// absolute patterns with a "?", joined by ";". Empty means what nginx was built with.
-	LuaPath, LuaCPath string
+	LuaPath  string `json:"LuaPath"`
+	LuaCPath string `json:"LuaCPath"`
 
 	// DefaultCertificate and DefaultKey are PEM files that nginx reads at start: the certificate of
 	// handshakes for which no other one is found. Required with a listener of scheme https.
-	DefaultCertificate, DefaultKey string
+	DefaultCertificate string `json:"DefaultCertificate"`
+	DefaultKey         string `json:"DefaultKey"`
+	// CAPaths are files and folders, separated by colons, with authorities that the daemon trusts besides those of the distribution.
+	CAPaths string `json:"CAPaths,omitzero"`
 
 	// KeepProfiles are rendered in addition to those of the model. Pass the ProfileList of the running configuration, so that the
 	// routes of the old state stay served between a reload and the following push.
-	KeepProfiles []model.Profile
+	KeepProfiles []model.Profile `json:"KeepProfiles"`
 	// KeepIdentities and KeepFastCGI are what KeepProfiles refer to. Those of the model take precedence.
-	KeepIdentities []*model.Identity
-	KeepFastCGI    []*model.FastCGI
+	KeepIdentities []*model.Identity `json:"KeepIdentities"`
+	KeepFastCGI    []*model.FastCGI  `json:"KeepFastCGI"`
 	// TLSDir is the folder of Config.Files. A profile with a TLS identity is refused without one.
-	TLSDir string
+	TLSDir string `json:"TLSDir"`
 	// Includes are copied into TLSDir.
-	Includes []Include `json:",omitempty"`
+	Includes []Include `json:"Includes,omitempty"`
 	// KeepLogPhase writes the log phase even if the model does not need it, because the running configuration has it
 	// (Config.LogPhase).
-	KeepLogPhase bool
+	KeepLogPhase bool `json:"KeepLogPhase"`
 	// KeepPassthrough does the same for Config.Passthrough.
-	KeepPassthrough bool
+	KeepPassthrough bool `json:"KeepPassthrough"`
+	// KeepLimited does the same for Config.Limited.
+	KeepLimited bool `json:"KeepLimited,omitzero"`
 	// InGroup gives the workers a queue for what the other hosts of the group are to know.
-	InGroup bool `json:",omitzero"`
+	InGroup bool `json:"InGroup,omitzero"`
 	// Private omits the model's listeners, so that this nginx is only reachable through its unix sockets. It is for `headgate
 	// explain --manifests`.
-	Private bool
+	Private bool `json:"Private"`
 }
 
 // AccessLogFormat is how a line of the access log looks.
@@ -156,6 +168,8 @@ type conf struct {
 	hasPIDFile                        bool
 	brotli, proxyProtocol             bool
 	private, logPhase, passthrough    bool
+	limited                           bool
+	caPaths                           string
 	inGroup                           bool
 	http2Directive, noThreads         bool
 	listener                          *model.Listener // whose server is being written; nil for any other text
@@ -164,6 +178,7 @@ type conf struct {
 // check turns the layout into values that can be written.
 func (l Layout) check(m *model.Model) (conf, error) {
 	c := conf{daemon: l.Daemon, openFiles: l.OpenFiles, private: l.Private, inGroup: l.InGroup && !l.Private, http2Directive: l.HTTP2Directive, noThreads: l.NoThreads}
+	c.caPaths = l.CAPaths
 	var errs []error
 	set := func(field, value string, to *path) {
 		p, err := parsePath(value)

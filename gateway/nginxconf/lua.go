@@ -87,6 +87,8 @@ func (c conf) lua(w *writer, generation name) {
 				c.assignValue(w, "body_folder", path{c.tempDir.text + "/client_body"})
 			}
 			c.cacheSwitches(w)
+			c.limitedSwitches(w)
+			c.authorityPaths(w)
 			if c.hasErrorQueue {
 				c.assignValue(w, "error_queue", c.errorQueue)
 			}
@@ -122,6 +124,19 @@ func (c conf) lua(w *writer, generation name) {
 		}, `require("headgate.load")`)
 	}, "init_by_lua_block")
 	w.lines(`init_worker_by_lua_block { headgate.start() }`, "")
+}
+
+// authorityPaths passes Layout.CAPaths to Lua. It leaves out a path that cannot be written safely, such as a relative one.
+func (c conf) authorityPaths(w *writer) {
+	var usable []string
+	for text := range strings.SplitSeq(c.caPaths, ":") {
+		if p, err := parsePath(text); err == nil {
+			usable = append(usable, p.text)
+		}
+	}
+	if len(usable) > 0 {
+		c.assignValue(w, "ca_paths", path{strings.Join(usable, ":")})
+	}
 }
 
 // reservedHost leaves out an IPv6 address, which no wildcard covers.

@@ -19,34 +19,36 @@ import (
 // Config is a rendered configuration and what gateway/plan compares of it.
 type Config struct {
 	// Text is nginx.conf, byte-exact for equal inputs.
-	Text []byte
+	Text []byte `json:"Text"`
 	// Generation is a hash of the text (16 hex digits). It appears in the text once, so that a worker can report which text it was
 	// started with.
-	Generation string
+	Generation string `json:"Generation"`
 	// Profiles maps the name of each profile's location to the hash of its text. The default
 	// profile is not among them: it is inlined and part of Globals.
-	Profiles map[string]string
+	Profiles map[string]string `json:"Profiles"`
 	// ProfileList holds the profiles themselves, sorted by name (see Layout.KeepProfiles).
-	ProfileList []model.Profile
+	ProfileList []model.Profile `json:"ProfileList"`
 	// Identities and FastCGI are what ProfileList names, sorted by ID (see Layout.KeepIdentities).
-	Identities []*model.Identity
-	FastCGI    []*model.FastCGI
+	Identities []*model.Identity `json:"Identities"`
+	FastCGI    []*model.FastCGI  `json:"FastCGI"`
 	// HostTLS is that of the model. Its files are among Files, and its servers may be Refused, by ID.
-	HostTLS model.HostTLS
+	HostTLS model.HostTLS `json:"HostTLS"`
 	// Files hold the certificates of Identities and the copies of includes: the text names them. Sorted by path.
-	Files []File
+	Files []File `json:"Files"`
 	// Refused says, by name, why profiles of the model could not be written: their parts are missing or invalid. compose should
 	// never produce such a profile.
-	Refused map[string]string
+	Refused map[string]string `json:"Refused"`
 	// Listeners names every listener ("https [::]:443 http2"), sorted.
-	Listeners []string
+	Listeners []string `json:"Listeners"`
 	// LogPhase reports that the proxy sees the end of each request (see model.LogPhase).
-	LogPhase bool
+	LogPhase bool `json:"LogPhase"`
 	// Passthrough reports that the proxy can hand TLS connections to the stream process.
-	Passthrough bool
+	Passthrough bool `json:"Passthrough"`
+	// Limited reports that the proxy has the locations and pools for upstreams with concurrency limits.
+	Limited bool `json:"Limited,omitzero"`
 	// Globals is a hash of everything that is neither a listener, a profile, the log phase, the Lua folder
 	// nor the size of the state: a change means a reload for a global setting.
-	Globals string
+	Globals string `json:"Globals"`
 }
 
 // ProfileName is the name of the profile's named location, without the "@". The default profile
@@ -79,6 +81,7 @@ func Render(m *model.Model, l Layout) (Config, error) {
 	c.profiles, refused = collectProfiles(m, l.KeepProfiles, found)
 	c.hostTLS = newHostTLS(m.HostTLS, c.tlsDir, refused)
 	c.logPhase = m.LogPhase() || l.KeepLogPhase || c.caches() || c.countsResponses()
+	c.limited = l.KeepLimited || m.Upstreams.ContainsFunc(hasLimits)
 	c.passthrough = passesThrough(m) || seesHellos(m.Gateways) || l.KeepPassthrough || m.Settings.ACMEByTLS
 
 	text := c.text(generationMark)
@@ -93,6 +96,7 @@ func Render(m *model.Model, l Layout) (Config, error) {
 		config.Profiles[p.Name()] = shortHash(w.bytes())
 		config.ProfileList = append(config.ProfileList, p.Profile)
 	}
+	config.Limited = c.limited
 	config.HostTLS = m.HostTLS
 	config.Files = slices.Concat(c.hostTLS.files, c.copies)
 	config.keepParts(c.profiles, found)
@@ -129,6 +133,7 @@ func (c *Config) keepParts(profiles []profile, found parts) {
 func (c conf) globals() string {
 	c.profiles = nil
 	c.logPhase = false
+	c.limited = false
 	c.hostTLS = hostTLS{}
 	c.passthrough = false
 	// One listener of each scheme covers what all servers have in common.

@@ -37,6 +37,7 @@ func (c conf) pools(w *writer) {
 	}
 	c.ownPools(w)
 	c.securedPools(w)
+	c.limitedPools(w)
 }
 
 // poolName returns the name of the i-th pool, as the balancer in Lua computes it. For each request nginx compares the name with
@@ -75,6 +76,14 @@ func (c conf) ownPools(w *writer) {
 func picked(w *writer, instead path) {
 	w.directive("server", path{"unix:" + instead.text}, literal("max_fails=0"))
 	w.lines(`balancer_by_lua_block { headgate.balance() }`)
+}
+
+// unkeptPool writes a pool that closes each connection after its response.
+func unkeptPool(w *writer, name literal, instead path) {
+	w.block(func() {
+		picked(w, instead)
+		w.lines(keepNone)
+	}, "upstream", name)
 }
 
 func (c conf) keptPool(w *writer, name value, instead path) {

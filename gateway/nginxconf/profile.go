@@ -16,6 +16,7 @@ type profile struct {
 	identity *identity // nil: no client certificate, and peers are not verified
 	fastcgi  fastcgi
 	firewall *firewall // nil: requests are not inspected
+	limited  bool      // this is the copy for upstreams with concurrency limits
 }
 
 // compareProfiles orders by name.
@@ -138,7 +139,7 @@ func (c conf) profile(w *writer, p profile) {
 		c.inspect(w, p)
 		c.tuning(w, p)
 		c.directives(w, p)
-	}, "location", literal("@"+p.Name()))
+	}, "location", p.location())
 	c.retries(w, p)
 }
 
@@ -170,6 +171,7 @@ func (c conf) proxied(w *writer, p profile) {
 	cached(w, p)
 	c.requestBody(w, p)
 	nextUpstream(w, "proxy", p)
+	ignoreClientAbort(w, "proxy", p)
 	if p.Protocol != model.ProtocolHTTPS {
 		w.lines("proxy_pass http://$hg_pool;")
 		return
@@ -374,6 +376,7 @@ func (c conf) fastCGI(w *writer, p profile) {
 	timeouts(w, "fastcgi")
 	c.requestBody(w, p)
 	nextUpstream(w, "fastcgi", p)
+	ignoreClientAbort(w, "fastcgi", p)
 	if p.fastcgi.index != "" {
 		w.directive("fastcgi_index", p.fastcgi.index)
 	}

@@ -41,17 +41,23 @@ func (c conf) serverBody(w *writer, l model.Listener) {
 		c.requestHeaders(w, c.serverHeaders())
 	}
 	c.includeInServer(w)
+	c.defaultLocation(w, "/")
+	for _, p := range c.profiles {
+		c.profile(w, p)
+	}
+	c.limitedLocations(w)
+	w.block(func() { refusedRetry(w) }, "location @headgate_refused")
+	c.filterLocations(w)
+	c.fullDiskLocation(w)
+}
+
+// defaultLocation writes a location with the default profile.
+func (c conf) defaultLocation(w *writer, name literal) {
 	w.block(func() {
 		c.bufferingPhase(w, c.standard)
 		c.fullDisk(w, c.standard)
 		c.directives(w, c.standard)
-	}, "location /")
-	for _, p := range c.profiles {
-		c.profile(w, p)
-	}
-	w.block(func() { refusedRetry(w) }, "location @headgate_refused")
-	c.filterLocations(w)
-	c.fullDiskLocation(w)
+	}, "location", name)
 }
 
 // serverHeaders are the request headers that a location of a server inherits.

@@ -37,15 +37,11 @@ func (c conf) securedPools(w *writer) {
 			c.keepConnections(w, min(c.http.Pool.Timeout, securedIdle))
 		}, "upstream", join{literal("headgate_https_"), i})
 	}
-	for _, pool := range []literal{"headgate_https_unkept", "headgate_grpcs_unkept"} {
-		w.block(func() {
-			picked(w, c.unavailableTLS)
-			w.lines(keepNone)
-		}, "upstream", pool)
-	}
+	unkeptPool(w, "headgate_https_unkept", c.unavailableTLS)
+	unkeptPool(w, "headgate_grpcs_unkept", c.unavailableTLS)
 }
 
-func (p profile) retryLocation() literal { return literal("@" + p.Name() + "_again") }
+func (p profile) retryLocation() literal { return p.location() + "_again" }
 
 // failedTries writes where the failed tries of a supervised profile go, and its other errors.
 func failedTries(w *writer, p profile) {
@@ -62,7 +58,10 @@ func (c conf) retries(w *writer, p profile) {
 		return
 	}
 	w.block(func() {
-		w.lines("rewrite_by_lua_block { headgate.retry() }", "lua_check_client_abort on;") // a pause may last for hours
+		w.lines("rewrite_by_lua_block { headgate.retry() }")
+		if !p.limited { // there the directive would also end the next try, so Lua alone watches the client during the pause
+			w.lines("lua_check_client_abort on;") // a pause may last for hours
+		}
 		c.responsePhasesWith(w, c.bufferingCall(p))
 		bodyFilter(w, p)
 		failedTries(w, p)

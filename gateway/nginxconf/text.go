@@ -13,7 +13,7 @@ func (c conf) text(generation name) []byte {
 	c.include(w, MainContext)
 	w.block(func() {
 		// multi_accept must stay off. With it, nginx does not rotate its workers, and one worker takes nearly all connections.
-		w.directive("worker_connections", number(c.settings.WorkerConnections))
+		w.directive("worker_connections", number(c.workerConnections()))
 	}, "events")
 	w.block(func() {
 		c.lua(w, generation)
@@ -38,6 +38,16 @@ func (c conf) text(generation name) []byte {
 		c.callsServer(w)
 	}, "http")
 	return w.bytes()
+}
+
+// workerConnections lowers the configured number to what the limit of open files allows. nginx then closes idle clients, and the
+// overload protection starts, before a worker runs out of file descriptors. A sixteenth of them is left for temporary files.
+func (c conf) workerConnections() int {
+	const alwaysOpen = 32 // such as logs, and the spare descriptors of the control socket
+	if c.openFiles <= alwaysOpen {
+		return c.settings.WorkerConnections
+	}
+	return min(c.settings.WorkerConnections, (c.openFiles-alwaysOpen)*15/16)
 }
 
 func (c conf) main(w *writer) {

@@ -22,7 +22,7 @@ const (
 	LuaVersion Reason = "lua-version"
 	// Listener: a listener was added, removed or changed, or the first host uses TLS passthrough.
 	Listener Reason = "listener"
-	// NewProfile: a route needs a combination of native directives that is not in nginx.conf.
+	// NewProfile: a route needs a combination of native directives that is not in nginx.conf, or the first Service has a concurrency limit.
 	NewProfile Reason = "new-profile"
 	// NewIdentity: TLS to peers needs a certificate, CA, name or setting that is not in nginx.conf.
 	NewIdentity Reason = "new-identity"
@@ -117,7 +117,7 @@ func reasons(a Applied, d Desired, size int64) []Reason {
 	if !unknown {
 		add(Listener, !slices.Equal(a.Config.Listeners, d.Config.Listeners) || d.Config.Passthrough && !a.Config.Passthrough)
 		profile, identity := newProfiles(a.Config, d.Config)
-		add(NewProfile, profile)
+		add(NewProfile, profile || d.Config.Limited && !a.Config.Limited)
 		add(NewIdentity, identity)
 		add(HostTLS, len(ChangedHandshakes(a.Config.HostTLS, d.Config.HostTLS)) > 0)
 		// A log phase that is no longer needed stays until the next reload: it costs less than a reload.

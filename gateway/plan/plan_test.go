@@ -85,6 +85,8 @@ func TestReasons(t *testing.T) {
 			}, []Reason{NewProfile, NewIdentity}},
 		"identity no longer used": {
 			func(a *Applied, _ *Desired) { use(&a.Config, model.Profile{Identity: "a"}) }, nil},
+		"the first limit":          {func(_ *Applied, d *Desired) { d.Config.Limited = true }, []Reason{NewProfile}},
+		"the last limit is gone":   {func(a *Applied, _ *Desired) { a.Config.Limited = true }, nil},
 		"log phase":                {func(_ *Applied, d *Desired) { d.Config.LogPhase = true }, []Reason{LogPhase}},
 		"log phase is there":       {func(a *Applied, d *Desired) { a.Config.LogPhase, d.Config.LogPhase = true, true }, nil},
 		"log phase needed no more": {func(a *Applied, _ *Desired) { a.Config.LogPhase = true }, nil},

@@ -17,6 +17,7 @@ type Machine struct {
 	LuaDir, LuaBuild  string // of the Lua files that were written
 	Worker            Account
 	OpenFiles         int
+	CAPaths           string // see nginxconf.Layout
 	Certificate       defaultcert.Files
 }
 
@@ -36,7 +37,7 @@ func Layout(c config.Config, p Paths, m Machine) nginxconf.Layout {
 		HTTP2Directive: m.Features.HTTP2Directive, HTTP3: m.Features.HTTP3, NoThreads: m.Features.NoThreads, Modules: m.Modules, NginxVersion: m.Version,
 		ModSecurity: m.Features.ModSecurity, CoreRules: m.Features.CoreRules, Brotli: m.Features.Brotli,
 		User: m.Worker.User, Group: m.Worker.Group,
-		OpenFiles: m.OpenFiles, InGroup: c.InGroup(),
+		OpenFiles: m.OpenFiles, InGroup: c.InGroup(), CAPaths: m.CAPaths,
 		PIDFile: pid, TempDir: p.Temp, ControlSocket: p.ControlSocket,
 		ErrorLog: p.ErrorLog, ErrorQueue: p.ErrorQueue, StateLog: p.StateLog, TLSDir: p.TLS,
 		AccessLog: accessLog(c), AccessLogFormat: format,

@@ -196,6 +196,7 @@ func Prepare(c config.Config, p Paths, found nginxproc.Installation, now time.Ti
 	m.LuaPath = found.LuaPath
 	m.LuaCPath = found.LuaCPath
 	m.Version = found.Version
+	m.CAPaths = strings.Trim(os.Getenv("SSL_CERT_FILE")+":"+os.Getenv("SSL_CERT_DIR"), ":")
 	m.LuaDir, m.LuaBuild, m.OpenFiles = lua.Dir(p.Lua), lua.Build(), OpenFiles(c)
 	return m, nil
 }

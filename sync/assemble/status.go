@@ -145,7 +145,7 @@ func proxy(mode string, t Reports) admin.Proxy {
 	out := admin.Proxy{
 		Mode: mode, Reachable: t.Loop.ProxyErr == nil && p.Boot != "", Error: text(t.Loop.ProxyErr), Restarts: t.Process.Restarts,
 		MasterPID: p.MasterPID, NginxVersion: p.NginxVersion, LuaBuild: p.LuaBuild, Generation: p.Generation,
-		DictCapacityBytes: p.Dict.Capacity, DictFreeBytes: p.Dict.Free,
+		DictCapacityBytes: p.Dict.Capacity, DictFreeBytes: p.Dict.Free, WorkerCrashes: p.WorkerCrashes, LastCrashMs: p.LastCrashMs,
 	}
 	if t.Process.Err != nil {
 		out.Error = t.Process.Err.Error() // says more than that nobody answers
@@ -159,7 +159,9 @@ func proxy(mode string, t Reports) admin.Proxy {
 }
 
 func worker(w luapush.Worker) admin.Worker {
-	return admin.Worker{PID: w.PID, Generation: w.Generation, Revision: w.Revision, SeenMs: w.SeenMs, Errors: w.Errors}
+	return admin.Worker{
+		PID: w.PID, Generation: w.Generation, Revision: w.Revision, SeenMs: w.SeenMs, Errors: w.Errors, FailingTasks: w.FailingTasks,
+	}
 }
 
 func problems(list []problem.Problem) []admin.Problem {

@@ -10,7 +10,8 @@ local MAX_ERRORS = 20
 -- Any client can make a request fail. One alone must not last until the alert on a degraded status.
 local REQUEST_ERROR_SECONDS = 180
 
---- The worker sets pid and generation when it starts.
+--- The worker sets pid and generation when it starts. It may also set on_leave, a function that
+-- is called once when it begins to shut down, and failing_tasks (see pdk.report_tasks).
 -- @tparam table o meta: dict, now: function() monotonic seconds, encode; leaving:
 --   function() true once this worker takes no new connections, nil for one that always does
 function _M.new(o)
@@ -51,10 +52,15 @@ function _M:write()
         end
     end
     table.sort(errors)
+    local leaving = self.leaving and self.leaving() or nil
+    if leaving and self.on_leave then
+        self.on_leave()
+        self.on_leave = nil
+    end
     return self.meta:safe_set("w/" .. self.pid, self.encode({
         pid = self.pid, generation = self.generation, revision = self.revision,
         at = self.now(), errors = errors,
-        leaving = self.leaving and self.leaving() or nil,
+        leaving = leaving, failing_tasks = not leaving and self.failing_tasks or nil,
     }))
 end
 

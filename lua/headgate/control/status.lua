@@ -1,6 +1,7 @@
 --- GET /v1/state and /v1/keys: what the proxy holds, and which revision its workers use.
 local KINDS = require("headgate.control.apply").KINDS
 local checksum = require "headgate.control.checksum"
+local crashes = require "headgate.control.crashes"
 local json = require "headgate.control.json"
 local report = require "headgate.control.report"
 local schema = require "headgate.control.schema"
@@ -40,6 +41,7 @@ function _M.new(o, reply)
             local head = encode({
                 pid = w.pid, generation = w.generation, revision = w.revision,
                 seenMs = math.max(0, math.floor((now - w.at) * 1000)), leaving = w.leaving,
+                failingTasks = w.failing_tasks,
             })
             list[i] = json.with(head, "errors", json.list(w.errors or {}, encode))
         end
@@ -47,6 +49,7 @@ function _M.new(o, reply)
     end
 
     local function get_state()
+        local crash_count, last_crash_ms = crashes.read(meta, o.now())
         local head = encode({
             boot = meta:get("boot"), schema = schema.NUMBER, luaBuild = o.config.build,
             generation = o.config.generation, listeners = o.config.listeners,
@@ -55,6 +58,7 @@ function _M.new(o, reply)
             dict = { capacity = dict:capacity(), free = dict:free_space() },
             pusher = meta:get("pusher") or "",
             storedChecks = true,
+            workerCrashes = crash_count, lastCrashMs = last_crash_ms,
         })
         head = json.with(head, "loaded", meta:get("loaded") or "{}")
         return answer(200, json.with(head, "workers", workers()))

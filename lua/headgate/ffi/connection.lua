@@ -6,6 +6,7 @@ local ffi = require "ffi"
 local ssl = require "ngx.ssl"
 local get_request = require("resty.core.base").get_request
 
+local client_has_left = require("headgate.ffi.proxied_requests").client_has_left
 local fits = require("headgate.ffi.layout").fits
 local handshake = require "headgate.ffi.handshake"
 local native = require "headgate.ffi.native"
@@ -156,11 +157,13 @@ function _M.verify_again(id, authorities)
     return valid and C.SSL_SESSION_set1_id_context(session, id, #id) == 1
 end
 
---- Has the client of a request closed its connection? lua_check_client_abort misses an end that
--- follows unread bytes, as it does with TLS.
+--- Has the client of a request closed its connection or its stream? lua_check_client_abort misses
+-- an end that follows unread bytes, as it does with TLS.
 function _M.closed()
     if not fits.connection then
         return false
+    elseif fits.upstream and client_has_left(current()) then
+        return true
     end
     local socket = ffi.new("headgate_polled", current().fd, POLLRDHUP)
     return C.headgate_poll(socket, 1, 0) == 1 and bit.band(socket.found, POLLRDHUP) ~= 0

@@ -18,6 +18,9 @@ return function(shape, trusted)
     local REQUEST = ffi.typeof("headgate_request *")
     local BYTES = ffi.typeof("char *")
     local FAMILY = ffi.typeof("uint16_t *")
+    local QUIC_STREAM = ffi.typeof("headgate_quic_stream *")
+    local QUEUE_OFFSET = ffi.offsetof("headgate_socket", "queue")
+    local SOCK_STREAM = 1
     local AF_UNIX, AF_INET, AF_INET6 = 1, 2, 10
     -- nginx declares the flags idle, reusable, close and shared in this order.
     local REUSABLE = shape.reusable_flag
@@ -26,17 +29,32 @@ return function(shape, trusted)
     -- A client that has received no more than this is still waiting for its response.
     local INTERIM_BYTES = #"HTTP/1.1 100 Continue\r\n\r\n"
 
-    local cycle = C.ngx_cycle
-    local limit = tonumber(cycle.connection_n)
+    local cycle = cast("headgate_cycle *", cast(BYTES, C.ngx_cycle) + shape.cycle_shift)
+    local slot_count = tonumber(cycle.connection_n)
+    local limit = shape.capacity
     -- A client IP with more slow connections than this is the first to lose them.
     local slow_per_client = limit / 16
 
-    local _M = { limit = limit }
+    local _M = { limit = limit, slots = slot_count }
 
     --- The connections in use, without those of idle clients, which nginx itself closes on demand.
     function _M.busy()
         local available = tonumber(cycle.free_connection_n + cycle.reusable_connections_n)
-        return limit - available
+        return slot_count - available
+    end
+
+    --- @return the connection that nginx will use next, or NULL
+    function _M.next_free()
+        local c = cast(CONNECTION, cycle.free_connections)
+        return c
+    end
+
+    --- @treturn number how many idle clients there are
+    -- @return the connection that has been idle for longest; it is valid only if there is one
+    function _M.idle_clients()
+        local link = cast(BYTES, cycle.reusable_connections_queue[0])
+        local oldest = cast(CONNECTION, link - QUEUE_OFFSET - shape.socket_offset)
+        return tonumber(cycle.reusable_connections_n), oldest
     end
 
     --- @return the connection in a slot of the table
@@ -81,12 +99,24 @@ return function(shape, trusted)
     end
     _M.ip_of = ip_of
 
+    --- Each HTTP/3 stream takes a slot, and a client keeps about five control streams open even
+    -- while it is idle. nginx frees them when it closes that client to make room.
+    local function is_stream_of_idle_client(c)
+        local stream = cast(QUIC_STREAM, c.ssl[0])
+        if c.type ~= SOCK_STREAM or stream == nil or stream.connection ~= c then
+            return false
+        end
+        local client = cast(SOCKET, cast(BYTES, stream.parent) + shape.socket_offset)
+        return band(client.flags, REUSABLE) ~= 0
+    end
+
     --- Classify the connection in a slot.
     -- @treturn string|nil one of these; nil for a free slot, an idle client or an internal socket:
     --   "pooled"      to a backend, and kept for a later request
     --   "backend"     to a backend, and in use
     --   "incomplete"  from a client that has no admitted request, as during the TLS handshake
     --   "receiving"   from a client that may still owe a part of a request: a body, or HTTP/2
+    --   "idle stream" a control stream of an idle HTTP/3 client
     --   "client"      from any other client
     local function kind_of(slot)
         local c, socket = at(slot)
@@ -97,7 +127,8 @@ return function(shape, trusted)
         elseif c.sockaddr == nil or cast(FAMILY, c.sockaddr)[0] == AF_UNIX then
             return nil
         elseif band(socket.flags, SHARED) ~= 0 then
-            return "client" -- HTTP/3, whose socket belongs to all of its clients
+            -- This is HTTP/3, whose socket belongs to all of its clients.
+            return is_stream_of_idle_client(c) and "idle stream" or "client"
         elseif c.log.account >= 0 then
             return "incomplete"
         end
@@ -157,13 +188,15 @@ return function(shape, trusted)
     --   excess        the slots of those connections
     --   incomplete    the slots of other clients that have no admitted request
     --   pooled        the slots of idle connections to backends
+    --   idle_streams  the number of slots that the streams of idle HTTP/3 clients take
     function _M.census()
         local census = {
             accounts = {}, slow_clients = {}, excess = {}, incomplete = {}, pooled = {},
+            idle_streams = 0,
         }
         local has_backend = {} -- by the number of a client's connection
         local maybe_slow = {}
-        for slot = 0, limit - 1 do
+        for slot = 0, slot_count - 1 do
             local kind = kind_of(slot)
             if kind == "backend" then
                 has_backend[tonumber(at(slot).log.connection)] = true
@@ -172,6 +205,8 @@ return function(shape, trusted)
                 add_to_account(census.accounts, slot)
             elseif kind == "pooled" then
                 table.insert(census.pooled, slot)
+            elseif kind == "idle stream" then
+                census.idle_streams = census.idle_streams + 1
             elseif kind then
                 table.insert(maybe_slow, slot)
             end

@@ -28,10 +28,15 @@ local function received(peer)
         and tonumber(info[BYTES_RECEIVED]) or nil
 end
 
---- In the header filter. The result must be dropped when the request ends.
-function _M.current()
-    local peer = ffi.cast(REQUEST, get_request()).upstream.peer
+--- Watch the response of a request. The result must be dropped when that request ends.
+function _M.of(request)
+    local peer = ffi.cast(REQUEST, request).upstream.peer
     return setmetatable({ peer = peer, before = received(peer) or 0 }, mt)
+end
+
+--- The same for the current request, in its header filter.
+function _M.current()
+    return _M.of(get_request())
 end
 
 --- @treturn number|nil the bytes that have arrived since the header filter; nil after the last one
@@ -40,7 +45,7 @@ function _M:bytes()
     return all and all - self.before
 end
 
---- Reset the connection, right after bytes() gave a number. nginx would take a mere shutdown for
+--- Reset the connection, which must still be open. nginx would take a mere shutdown for
 -- the end of an answer without a length, and store it.
 function _M:abort()
     C.headgate_reconnect(self.peer.connection.fd, NO_ADDRESS, ffi.sizeof(NO_ADDRESS))

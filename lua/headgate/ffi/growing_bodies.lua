@@ -42,7 +42,7 @@ local function make_full(fd)
     end
 end
 
---- @tparam table o ngx; get_request: of resty.core.base
+--- @tparam table o ngx; get_request: of resty.core.base; later: see shared/timers.lua
 -- @treturn function function(has_room) watches the current request; has_room(bytes, complete) says
 --   whether it may go on
 function _M.new(o)
@@ -91,7 +91,7 @@ function _M.new(o)
         local ended = ffi.new("int64_t[1]")
         watched[ended] = { request = request, has_room = has_room }
         cleanup.handler, cleanup.data = ffi.cast("void *", C.headgate_stamp), ended
-        running = running or ngx.timer.at(0, run) ~= nil
+        running = running or o.later(0, run) ~= nil
     end
 end
 

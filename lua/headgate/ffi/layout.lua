@@ -4,6 +4,7 @@
 -- in place.
 local bit = require "bit"
 local ffi = require "ffi"
+local challenges = require "headgate.ffi.challenges"
 local structures = require "headgate.ffi.structures"
 local unbuffered = require "headgate.ffi.unbuffered"
 local variable = require "headgate.ffi.variable"
@@ -18,6 +19,7 @@ headgate_pool *headgate_create_pool(size_t size, void *log) __asm__("ngx_create_
 void headgate_destroy_pool(void *pool) __asm__("ngx_destroy_pool");
 headgate_buffer *ngx_create_temp_buf(void *pool, size_t size);
 void ngx_reusable_connection(void *connection, uintptr_t reusable);
+intptr_t ngx_http_upstream_create(void *request);
 intptr_t ngx_http_file_cache_new(void *request);
 void ngx_http_file_cache_create_key(void *request);
 intptr_t ngx_http_file_cache_set_header(void *request, void *buffer);
@@ -33,13 +35,15 @@ local ENTRY, HEAD = ffi.typeof("headgate_cache_entry *"), ffi.typeof("headgate_c
 -- headgate_cache_entry begins within this many words, and has the MD5 of an empty key twice.
 local BEFORE_ENTRY = 48
 local EMPTY_KEYS = ("\xd4\x1d\x8c\xd9\x8f\x00\xb2\x04\xe9\x80\x09\x98\xec\xf8\x42\x7e"):rep(2)
+-- By how many bytes ngx_log_t may be longer than it is declared.
+local LOG_PADDINGS = { 0, 5 * ffi.sizeof(WORDS) }
 -- From this version on, nginx serves HTTP/2 beside HTTP/1.1 by itself.
 local NATIVE_H2C = 1025001
 
 --- Which groups of structures are as declared. All are false until check() has run.
 _M.fits = {
     variable = false, connection = false, cleanup = false, upstream = false, cache = false,
-    h2c = false, overload = false,
+    h2c = false, overload = false, challenges = false,
 }
 
 --- For connection_table.lua; valid if fits.overload is true.
@@ -99,10 +103,19 @@ local function events_fit(c)
         and timer.handler ~= nil and timer.log == C.ngx_cycle.log
 end
 
---- No request has an upstream yet: what lies in one is compared at each use (peer.lua, hooks.lua).
+--- Have nginx make an upstream, and find the log in its peer. The later fields get their values
+-- only in a real request, so hooks.lua and response_buffering.lua compare those at each use.
+local function peer_fits(r)
+    if r.upstream ~= nil or C.ngx_http_upstream_create(r) ~= 0 or r.upstream == nil then
+        return false
+    end
+    local rest = r.upstream.peer.rest
+    return rest[0] == r.connection.log or rest[1] == r.connection.log
+end
+
 local function check_upstream(r)
-    return fits.connection and fits.cleanup and r.pool == r.connection.pool
-        and r.upstream == nil and r.states == nil and events_fit(r.connection)
+    return fits.connection and fits.cleanup and r.pool == r.connection.pool and r.states == nil
+        and events_fit(r.connection) and peer_fits(r)
 end
 
 --- Have nginx make an entry, and write the head of its file. Nothing else ever uses that entry, so
@@ -133,10 +146,26 @@ local function check_cache(r)
     return false
 end
 
+--- Find the table of connections in nginx's cycle.
+-- @return the cycle, shifted so that its later fields are in place; nil if they were not found
+-- @treturn number the slot of the connection c
+local function find_table(c)
+    for _, padding in ipairs(LOG_PADDINGS) do
+        local cycle = cast("headgate_cycle *", cast("char *", C.ngx_cycle) + padding)
+        local slot = c.read - cycle.read_events
+        if slot > 0 and slot < cycle.connection_n and cycle.write_events + slot == c.write then
+            _M.table_shape.cycle_shift = padding
+            _M.table_shape.capacity = cycle.connection_n
+            return cycle, slot
+        end
+    end
+    return nil
+end
+
 local function check_h2c(r)
     local cycle = C.ngx_cycle
     if not fits.variable or words ~= WITHOUT_QUIC or not events_fit(r.connection)
-        or cycle.log ~= cycle.new_log then
+        or cycle.log ~= cycle.new_log or find_table(r.connection) ~= cycle then
         return false
     end
     local pool = C.headgate_create_pool(1024, cycle.log)
@@ -156,11 +185,9 @@ local function check_overload(r)
     if not fits.upstream then
         return false
     end
-    local cycle = C.ngx_cycle
     local c = r.connection
-    local slot = c.read - cycle.read_events
-    if slot <= 0 or slot >= cycle.connection_n or cycle.write_events + slot ~= c.write
-        or c.log.account ~= 0 or C.ngx_event_accept == nil then
+    local cycle, slot = find_table(c)
+    if not cycle or c.log.account ~= 0 or C.ngx_event_accept == nil then
         return false
     end
     local socket = _M.socket(c)
@@ -175,7 +202,9 @@ local function check_overload(r)
     _M.table_shape.connection_bytes = connection_bytes
     _M.table_shape.socket_offset = words * ffi.sizeof(WORDS)
     _M.table_shape.reusable_flag = flag
-    return counted and flag ~= 0 and connection_bytes % ffi.sizeof(WORDS) == 0
+    -- The Lua module marks its stand-in connections as broken.
+    local has_error_flag = band(flags_before, C.HEADGATE_SOCKET_ERROR) ~= 0
+    return counted and has_error_flag and flag ~= 0 and connection_bytes % ffi.sizeof(WORDS) == 0
 end
 
 -- Later groups build on earlier ones.
@@ -202,6 +231,10 @@ local GROUPS = {
     {
         name = "overload", check = check_overload,
         without = "one hung Service or slow client can use up all connections",
+    },
+    {
+        name = "challenges", check = function(r) return challenges.check(fits.connection and r) end,
+        without = "a response gets only its last WWW-Authenticate line",
     },
     {
         name = "h2c", check = check_h2c, before = NATIVE_H2C,

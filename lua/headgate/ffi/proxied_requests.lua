@@ -34,6 +34,7 @@ local INTEGER = ffi.typeof("intptr_t")
 local TIMER_OFFSET = ffi.offsetof("headgate_event", "timer")
 local REQUEST_SIGNATURE = 0x50545448
 local SMALLEST_POINTER = 4096
+local SWITCHING_PROTOCOLS = 101
 local SOCKADDR_BYTES = 128
 local SOCKADDR_IN_BYTES, SOCKADDR_IN6_BYTES = 16, 28
 -- Bits of ngx_http_variable_value_t.
@@ -191,11 +192,33 @@ function _M.close_idle(connection)
     move_deadline(connection.read, C.ngx_current_msec)
 end
 
---- Has the peer sent the response headers?
-function _M.has_response(request)
+local function current_try(request)
     local tries = request.states
     local current = cast(TRY, tries.first + (tries.count - 1) * tries.size)
-    return cast(INTEGER, current.header_time) >= 0
+    return current
+end
+
+--- Has the peer sent the response headers?
+function _M.has_response(request)
+    return cast(INTEGER, current_try(request).header_time) >= 0
+end
+
+--- Has nginx seen the client close its connection, or reset its stream of HTTP/2 or HTTP/3?
+function _M.client_has_left(client)
+    return band(client.read.flags, C.HEADGATE_PENDING_EOF) ~= 0
+        or fits.overload and band(layout.socket(client).flags, C.HEADGATE_SOCKET_ERROR) ~= 0
+        or band(client.write.flags, C.HEADGATE_EVENT_ERROR) ~= 0
+end
+
+--- Is nginx reading a response that nobody needs any more? It ends WebSockets by itself, and a
+-- response that goes into the cache is still of use.
+function _M.is_abandoned(request)
+    if not _M.client_has_left(request.connection) then
+        return false
+    end
+    local entry = layout.cache_entry(request)
+    local is_stored = entry and entry.valid_sec > 0
+    return not is_stored and current_try(request).status ~= SWITCHING_PROTOCOLS
 end
 
 --- Milliseconds since the first try began.

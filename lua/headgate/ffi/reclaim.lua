@@ -39,7 +39,6 @@ return function(interface, exports, open_table, open_reserve)
     -- handshakes. In each period, it may replace only this share of the worker's connections.
     local REPLACED_TLS_SHARE = 1 / 256
     local PERIOD_MS = 1000
-    local CONNECTION = ffi.typeof("headgate_connection *")
 
     local reserve = open_reserve()
     local connections, start_at, flood_start_at
@@ -88,15 +87,15 @@ return function(interface, exports, open_table, open_reserve)
 
     --- Append the oldest of some slots to the candidates, and leave out the newest `spared`.
     local function add_candidates(slots, spared)
-        local limit = connections.limit
         local keys = {}
         for i, slot in ipairs(slots) do
-            keys[i] = time_left(slot) * limit + slot -- plain numbers sort much faster than tables
+            -- Plain numbers sort much faster than tables.
+            keys[i] = time_left(slot) * connections.slots + slot
         end
-        local count = math.min(#keys - spared, limit - start_at)
+        local count = math.min(#keys - spared, connections.limit - start_at)
         local oldest = smallest(keys, count)
         for i = 1, math.min(#oldest, count) do
-            local slot = oldest[i] % limit
+            local slot = oldest[i] % connections.slots
             local _, socket = connections.at(slot)
             table.insert(candidates, {
                 slot = slot, kind = connections.kind_of(slot),
@@ -175,7 +174,25 @@ return function(interface, exports, open_table, open_reserve)
         return true
     end
 
+    --- nginx closes idle clients only when its table is nearly full. If the file descriptors would
+    -- run out before that, close them here. Idle clients may take half of the remaining capacity,
+    -- because each needs a second descriptor for its next request.
+    local function close_idle_clients()
+        for _ = 1, MAX_CLOSED_AT_ONCE do
+            local count, oldest = connections.idle_clients()
+            local remaining = connections.limit - connections.busy()
+            if count <= math.max(remaining / 2, connections.limit * SPARED_SHARE) then
+                return
+            end
+            time_out(oldest)
+        end
+    end
+    jit.off(close_idle_clients)
+
     local function make_room()
+        if connections.limit < connections.slots then
+            close_idle_clients()
+        end
         if connections.busy() <= flood_start_at then
             return
         end
@@ -208,7 +225,7 @@ return function(interface, exports, open_table, open_reserve)
 
     local function on_accept(event)
         safely(make_room)
-        local next_free = period_end > 0 and cast(CONNECTION, C.ngx_cycle.free_connections)
+        local next_free = period_end > 0 and connections.next_free()
         C.ngx_event_accept(event)
         reserve.keep_listening()
         if next_free and C.ngx_current_msec < period_end then
@@ -248,7 +265,7 @@ return function(interface, exports, open_table, open_reserve)
         local earliest = connections.limit * EARLIEST_SHARE
         flood_start_at = math.min(start_at, math.floor(math.max(below_burst, earliest)))
         local hook = cast("void (*)(headgate_event *)", on_accept)
-        for slot = 0, connections.limit - 1 do
+        for slot = 0, connections.slots - 1 do
             local c = connections.at(slot)
             if c.fd ~= -1 and cast("void *", c.read.handler) == cast("void *", C.ngx_event_accept)
             then

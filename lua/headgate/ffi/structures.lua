@@ -5,7 +5,7 @@ return [[
 typedef struct headgate_request headgate_request;
 typedef struct { size_t len; const char *data; } headgate_text;
 
-/* ngx_log_t, whole */
+/* ngx_log_t, whole before nginx 1.29.7. Since then, --with-compat adds five words at its end. */
 typedef struct {
     uintptr_t level, file, connection;
     /* nginx's disk_full_time, which it only compares with the current time. A negative value is
@@ -23,7 +23,8 @@ typedef struct {
 /* ngx_buf_t */
 typedef struct { unsigned char *pos, *last; int64_t file[2]; unsigned char *start; }
     headgate_buffer;
-/* ngx_cycle_t */
+/* ngx_cycle_t. A longer ngx_log_t moves all fields behind new_log. To read those, add cycle_shift
+   of headgate_table_shape to the address of the cycle. */
 typedef struct {
     void *conf, *pool;
     headgate_log *log, new_log[1];
@@ -46,6 +47,7 @@ typedef struct headgate_event {
 } headgate_event;
 enum { HEADGATE_WRITE = 1, HEADGATE_TIMED_OUT = 0x400, HEADGATE_TIMER_SET = 0x800 };
 enum { HEADGATE_READY = 0x20, HEADGATE_DELAYED = 0x1000, HEADGATE_POSTED = 0x8000 };
+enum { HEADGATE_EVENT_ERROR = 0x200, HEADGATE_PENDING_EOF = 0x4000 };
 /* ngx_proxy_protocol_t */
 typedef struct { headgate_text src, dst; uint16_t src_port, dst_port; } headgate_proxy_header;
 
@@ -74,8 +76,14 @@ typedef struct {
     uintptr_t number, start_time, requests;
     int flags;
 } headgate_socket;
+enum { HEADGATE_SOCKET_ERROR = 0x1000 };
 /* What layout.lua measures about the table of connections, because it depends on the build */
-typedef struct { int connection_bytes, socket_offset, reusable_flag; } headgate_table_shape;
+typedef struct {
+    int connection_bytes, socket_offset, reusable_flag, cycle_shift;
+    int capacity; /* how many connections the worker has file descriptors for */
+} headgate_table_shape;
+/* ngx_quic_stream_t */
+typedef struct { void *node[5], *queue[2], *parent, *connection; } headgate_quic_stream;
 
 /* ngx_peer_connection_t */
 typedef struct {

@@ -20,23 +20,14 @@ local load_reclaim = native.loader(reclaim, "headgate_reclaim", open_table, open
 -- Connections may take this share of the free file descriptors. The rest is for temporary files.
 local DESCRIPTOR_SHARE = 15 / 16
 
---- Shorten nginx's table of connections to what the limit of open files allows. All thresholds,
--- including nginx's own for closing idle clients, then apply before the descriptors run out.
-local function fit_table_to_descriptors()
+--- Lower the worker's capacity to what its limit of open files allows, so that all thresholds apply
+-- before the descriptors run out. If the daemon knows that limit, nginx.conf already respects it.
+local function fit_capacity_to_descriptors()
     local open, most_files = descriptors.count()
-    local whole = open_table(layout.table_shape, "")
-    local usable = open and whole.busy() + math.floor((most_files - open) * DESCRIPTOR_SHARE)
-    if not usable or usable >= whole.limit then
-        return
-    end
-    -- In a worker that has just started, each free slot still links to the next one.
-    local last = whole.at(usable - 1)
-    local first_removed = whole.at(usable)
-    if last.fd == -1 and cast("void *", last.data) == cast("void *", first_removed) then
-        local cycle = ffi.C.ngx_cycle
-        last.data = nil
-        cycle.free_connection_n = cycle.free_connection_n - (whole.limit - usable)
-        cycle.connection_n = usable
+    if open then
+        local whole = open_table(layout.table_shape, "")
+        local usable = whole.busy() + math.floor((most_files - open) * DESCRIPTOR_SHARE)
+        layout.table_shape.capacity = math.min(usable, whole.slots)
     end
 end
 
@@ -48,7 +39,7 @@ function _M.open(trusted)
     if not layout.fits.overload then
         return nil
     end
-    fit_table_to_descriptors()
+    fit_capacity_to_descriptors()
     local connections = open_table(layout.table_shape, trusted)
     local reclaimer = load_reclaim()
     local reclaim_above = reclaimer.install(layout.table_shape, trusted)

@@ -23,7 +23,8 @@ function _M.prepare(dict)
     end
 end
 
---- @tparam table o dict; quotas: see quotas.lua, or nil; later: ngx.timer.at; now: Unix seconds
+--- @tparam table o dict; quotas: see quotas.lua, or nil; later: see shared/timers.lua;
+--   now: Unix seconds
 function _M.new(o)
     local self = setmetatable({
         dict = o.dict, quotas = o.quotas, later = o.later, now = o.now, out = buffer.new(),
@@ -44,7 +45,7 @@ local function queue(self)
     end
 end
 
---- Queue what has been gathered. For each second, too: nginx may skip a timer.
+--- Queue what has been gathered.
 function _M:flush()
     if self.gathered == 0 then
         return

@@ -12,6 +12,8 @@ local _M = {
     metrics = false, -- requests are counted
     tracing = nil, -- see tracing.lua
     log_phase = false, -- the end of each request is seen
+    limited = false, default_body_limit = 0, -- see route/limited.lua
+    ca_paths = "", -- see upstream/policy/system_authorities.lua
     access_log = false, -- there is one
     hsts = false, -- hosts with TLS get Strict-Transport-Security
     loose_paths = false, -- guardLoosePaths: see route/protection/loose.lua

@@ -82,14 +82,15 @@ local function queue_pipes(o, own)
         if not own[fd] then
             own[fd] = true
             descriptors.never_block(fd)
-            ngx.timer.at(0, forward, fd)
+            o.later(0, forward, fd)
         end
     end
 end
 
 --- Call this when a worker starts.
 -- @tparam table o ngx; yield: lets others run; error_queue: its path, or nil; dropped:
---   function(log, lines) counts the lost lines of the log "error" or "access"
+--   function(log, lines) counts the lost lines of the log "error" or "access"; later: see
+--   shared/timers.lua
 function _M.start(o)
     -- The master and the other workers share this flag, so their own messages cannot block either.
     descriptors.never_block(STDERR)

@@ -75,6 +75,7 @@ function _M.new(o)
         census.time = o.now()
         census.busy = busy
         census.reclaimable = #census.excess + #census.incomplete + #census.pooled
+            + census.idle_streams
         census.largest_waiting = largest_user(census, accounts, "waiting")
         census.largest_total = largest_user(census, accounts, "total")
         -- The connections of requests that are admitted after the census, in all and by account.

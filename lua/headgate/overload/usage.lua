@@ -5,6 +5,8 @@ local _M = {}
 local KEY = "connections/"
 -- A census is only worth its cost in a worker that is at least this full.
 local NAME_USERS_FROM = 0.5
+-- With HTTP/3 it is needed earlier, because only a census can tell which streams are idle.
+local COUNT_STREAMS_FROM = 0.02
 local CENSUS_SECONDS = 5
 local MAX_USERS = 3
 local REMEMBER_SHEDDING_SECONDS = 60
@@ -38,9 +40,11 @@ local function largest_users(census)
 end
 
 --- @tparam table o meta: a shared dict; encode, decode: JSON; now: function() monotonic seconds;
---   worker: ngx.worker; shedding: see shedding.lua; count_closed: function(amount)
+--   worker: ngx.worker; shedding: see shedding.lua; count_closed: function(amount);
+--   http3: whether a listener has HTTP/3
 function _M.new(o)
     local self = {}
+    local census_from = o.http3 and COUNT_STREAMS_FROM or NAME_USERS_FROM
     local closed_at = -math.huge
 
     --- Publish the figures of this worker. Call this once a second.
@@ -56,10 +60,13 @@ function _M.new(o)
             used = connections.busy(), limit = connections.limit, users = {},
             refused = o.now() - shed_at < REMEMBER_SHEDDING_SECONDS,
         }
-        if report.used >= NAME_USERS_FROM * report.limit then
+        if report.used >= census_from * report.limit then
             local census = o.shedding.census(CENSUS_SECONDS)
+            report.used = report.used - census.idle_streams
+            if report.used >= NAME_USERS_FROM * report.limit then
+                report.users = largest_users(census)
+            end
             report.used = math.max(0, report.used - #census.pooled) -- they give way on demand
-            report.users = largest_users(census)
         end
         o.meta:safe_set(KEY .. o.worker.id(), o.encode(report))
     end

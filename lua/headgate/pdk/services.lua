@@ -35,13 +35,13 @@ function _M.new_stores(ngx, counters)
 end
 
 --- @tparam table o ngx, get, now, random, config, state, counters, handover, group, builtin,
---   stores, upstreams and, in specs, send, which replaces the HTTP client
+--   later, defer, stores, upstreams, report and, in specs, send, which replaces the HTTP client
 function _M.new(o)
     local ngx, config = o.ngx, o.config
     local pdk = {
         get = o.get, now = o.now, random = o.random, sign = new_signer(ngx), builtin = o.builtin,
         odd_headers = config.odd_headers, trusts_headers = config.trusts_headers, group = o.group,
-        max_header_bytes = config.max_header_bytes,
+        max_header_bytes = config.max_header_bytes, later = o.later, defer = o.defer,
     }
 
     pdk.reserved = forwarding.reserved(config.forwarding or {})
@@ -60,6 +60,10 @@ function _M.new(o)
 
     function pdk.background()
         return setmetatable({ stamp = o.state:stamp() }, background_mt)
+    end
+
+    function pdk.report_tasks(failures)
+        o.report.failing_tasks = failures
     end
 
     function pdk.setting(build)

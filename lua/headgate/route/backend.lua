@@ -79,7 +79,17 @@ function _M.new(context, o)
         return ok, retry_after
     end
 
-    --- Send "Connection: close" if the connection will not be kept (upstream/limited_tries.lua).
+    --- A rewrite can fail after the admission, and before the upstream is handed to the log phase.
+    local function leave_unless_dispatched(id)
+        peers.defer(function()
+            if not handover.upstream() and get("headgate_peer") == ADMITTED then
+                peers:finished(id, 0, get)
+                var.headgate_peer = ""
+            end
+        end)
+    end
+
+    --- Send "Connection: close" if the connection will not be kept (limited.lua).
     -- The peer then closes first, and TIME_WAIT blocks no source port of this host.
     -- @treturn boolean the header is set
     local function announce_close(runtime, r)
@@ -139,6 +149,8 @@ function _M.new(context, o)
             local ok, retry_after = wait_for_admission(upstream)
             if not ok and lack_backend(r, retry_after) then
                 return
+            elseif route.rewrite and upstream.runtime.bounded then
+                leave_unless_dispatched(id)
             end
         end
 

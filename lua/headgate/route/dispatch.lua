@@ -19,6 +19,8 @@ function _M.new(context)
     local var = ngx.var
     local get = context.variables.get
     local set = context.variables.set
+    local body_length = context.variables.body
+    local limited = context.limited
     local profiles = context.config.profiles
     local has_access_log = context.config.access_log
     local handover = context.handover
@@ -50,21 +52,26 @@ function _M.new(context)
             var.headgate_peer_host = peer_host(route.peerHost)
         end
         local profile = route.profile
-        if r or not profile then
-            set("hg_pool", proxy_pass(pool_for(upstream, route.pool), target))
-            return
-        end
         -- A profile may be missing between a reload and the push that follows it: the default one
         -- serves then, if it speaks the same protocol.
-        if not profiles[profile] then
+        if profile and not r and not profiles[profile] then
             if route.pool then
                 return answer(503)
             end
-            set("hg_pool", proxy_pass(upstream.pool, target))
-            return
+            profile = nil
         end
-        set("hg_pool", proxy_pass(pool_for(upstream, route.pool), target))
-        return ngx.exec("@" .. profile)
+        local has_limits = limited and upstream.runtime.bounded
+        local pool = has_limits and limited.pool(route, upstream.runtime)
+            or pool_for(upstream, route.pool)
+        set("hg_pool", proxy_pass(pool, target))
+        if r then
+            return -- a request with filters is in its location already
+        end
+        local location = has_limits and limited.location(route, profile, body_length())
+            or profile and "@" .. profile
+        if location then
+            return ngx.exec(location)
+        end
     end
 end
 

@@ -24,6 +24,7 @@ function _M.new(context, o)
     local get = context.variables.get
     local body_length = context.variables.body
     local profiles = context.config.profiles
+    local limited = context.limited
     local router = context.router
     local responses = context.responses
     local answer = responses.answer
@@ -89,6 +90,10 @@ function _M.new(context, o)
         end
         if doubtful then
             ambiguity.judge(r) -- before a filter changes the request
+        end
+        local location = limited and limited.location_for_filters(route, r.stamp)
+        if location then
+            return ngx.exec(location)
         end
         if route.profile == o.plain_steps and body_length() == 0 and filters.run_early(r) then
             return

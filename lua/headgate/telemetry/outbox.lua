@@ -27,11 +27,10 @@ end
 
 --- Join small items, which mark their own ends, in the worker, to call the shared dict less
 -- often. A worker that is killed loses those of its last moment uncounted.
--- @tparam function later ngx.timer.at, which fails once the worker is told to leave
+-- @tparam function later see shared/timers.lua; it fails once the worker is told to leave
 -- @treturn string.buffer where the next item is written
 -- @treturn function function() to be called after each
--- @treturn function function() queues them now. For each second, too: nginx skips a timer when a
---   worker has no connection to spare.
+-- @treturn function function() queues them now.
 function _M.batch(dict, later)
     local out, n = buffer.new(), 0
     local function flush()

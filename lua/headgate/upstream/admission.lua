@@ -17,11 +17,12 @@ local FAST_POLL_SECONDS, SLOW_POLL_SECONDS = 0.001, 0.01
 local CLIENT_POLL_SECONDS = 0.5
 
 --- @tparam table|nil runtime see runtime.lua
--- @tparam table o counters, dict, now, semaphore, client_closed: see peers.lua
+-- @tparam table o counters, dict, now, semaphore, client_closed, defer: see peers.lua
 function _M.new(runtime, o)
     return setmetatable({
         runtime = runtime, counters = o.counters, now = o.now, client_closed = o.client_closed,
         running = 0, queue = queue.new(runtime and runtime.id or "", o), bounded = false,
+        defer = o.defer,
     }, mt)
 end
 
@@ -87,7 +88,6 @@ end
 --- @treturn string "admitted", "timeout" or "client closed"
 local function wait(self, waiter)
     while not self.client_closed() do
-        self.queue:drop_abandoned()
         local pause = CLIENT_POLL_SECONDS
         if self.queue.first == waiter then
             local admitted
@@ -106,12 +106,12 @@ local function wait(self, waiter)
 end
 
 local function wait_in_queue(self)
-    self.queue:drop_abandoned()
     local waiter = self.queue:join(self.queue_size, self.now() + self.queue_timeout)
     local outcome = "full"
     if waiter then
+        local leave_queue = self.defer(function() self.queue:remove(waiter) end)
         outcome = wait(self, waiter)
-        self.queue:remove(waiter)
+        leave_queue()
     end
     if outcome == "full" or outcome == "timeout" then
         self.runtime:note("overflowed")

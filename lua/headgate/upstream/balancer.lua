@@ -340,7 +340,7 @@ end
 --- Make the function of the balancer phase.
 -- @tparam table o ngx, api: ngx.balancer; get: reads variables of nginx; handover: see
 --   handover.lua; state, upstreams; spare: see spare_try.lua; policy_tries: see delivery/, or nil;
---   was_kept: see ffi/peer.lua; claim: see cached.lua, or nil; limited_tries: see that file
+--   was_kept: see ffi/peer.lua; claim: see cached.lua, or nil
 -- @treturn function
 function _M.new(o)
     local ngx, get, api = o.ngx, o.get, o.api
@@ -376,9 +376,6 @@ function _M.new(o)
         end
         if runtime.tracked then
             ngx.var.headgate_peer = runtime:mark(peer, mark or get("headgate_peer") or "")
-            if runtime.limited then
-                o.limited_tries.picked(runtime, peer)
-            end
         end
     end
 
@@ -402,9 +399,6 @@ function _M.new(o)
         if not peer then
             -- A test may name a cluster without peers. Over TLS, the pool's own server gives 502.
             return upstream.clusters and refuse(get("headgate_peer") or "", UNAVAILABLE)
-        end
-        if runtime.bounded then
-            o.limited_tries.first_try()
         end
         local short = upstream.reconnect and reconnect_of(upstream, policy)
         if short or policy.connect then

@@ -14,7 +14,8 @@ local _M = {}
 local WATCH_SECONDS = 0.2
 
 --- @tparam table o ngx; get, set: see variable.lua; handover; peers; tries: see policy/tries.lua;
---   space: bytes of the cache; free: function() bytes that may be written to its disk
+--   space: bytes of the cache; free: function() bytes that may be written to its disk;
+--   later: see shared/timers.lua
 -- @treturn table for pdk.builtin.cache. Its functions take the state c of a request, a table with
 --   only: it must not reach a peer; conf.updated(c): the header filter of its update in the
 --   background
@@ -97,13 +98,13 @@ function _M.new(o)
                 watched.download:abort()
             end
         end
-        watching = not premature and next(downloads) and ngx.timer.at(WATCH_SECONDS, look)
+        watching = not premature and next(downloads) and o.later(WATCH_SECONDS, look)
     end
 
     --- In the header filter: abort the answer as soon as allows(c, bytes so far) is false.
     -- @treturn boolean false if it cannot be watched
     function self.watch(c, allows)
-        watching = watching or ngx.timer.at(WATCH_SECONDS, look)
+        watching = watching or o.later(WATCH_SECONDS, look)
         downloads[c] = watching and { download = download.current(), allows = allows } or nil
         return downloads[c] ~= nil
     end

@@ -27,10 +27,10 @@ local VERDICT_SECONDS = 5
 local MAX_CHECKS, MAX_CHECKS_PER_UPSTREAM = 32, 4
 
 --- @tparam table o peers: see peers.lua; ngx; semaphore: ngx.semaphore; send: function(address,
---   target), see probe.lua
+--   target), see probe.lua; later: see shared/timers.lua
 function _M.new(o)
     return setmetatable({
-        peers = o.peers, ngx = o.ngx, semaphore = o.semaphore, send = o.send,
+        peers = o.peers, ngx = o.ngx, semaphore = o.semaphore, send = o.send, later = o.later,
         upstreams = {}, running = 0,
     }, mt)
 end
@@ -200,7 +200,7 @@ local function start_checks(self, runtime, work)
     local timers = math.min(#work.order, MAX_CHECKS_PER_UPSTREAM - work.running,
         MAX_CHECKS - self.running)
     for _ = 1, timers do
-        if self.ngx.timer.at(0, run_checks, self, runtime, work) then
+        if self.later(0, run_checks, self, runtime, work) then
             work.running = work.running + 1
             work.started_at = self.peers.now()
             self.running = self.running + 1

@@ -4,10 +4,10 @@
 -- * A request that has no response yet makes its peer a suspect for hang_detector.lua.
 -- * A stream of server-sent events on an HTTPRoute gets a longer read timeout.
 -- * A response that has begun ends when its client leaves, also on an upstream with limits.
+local download = require "headgate.ffi.download"
 local known_of = require("headgate.upstream.runtime").known_of
 local proxied = require "headgate.ffi.proxied_requests"
 local timer_scan = require "headgate.upstream.timer_scan"
-local try_options = require "headgate.ffi.try_options"
 
 local _M = {}
 
@@ -20,7 +20,8 @@ local function is_event_stream(request)
     return content_type:lower():match("^[^;%s]*") == "text/event-stream"
 end
 
---- @tparam table o handover; peers; hang_detector; sleep: ngx.sleep
+--- @tparam table o handover; peers; hang_detector; sleep: ngx.sleep; limited: whether some
+--   locations ignore a client that leaves (route/limited.lua)
 -- @treturn table with tick() and drain()
 function _M.new(o)
     local upstreams = o.handover.upstreams
@@ -54,7 +55,9 @@ function _M.new(o)
         for _, place in ipairs(places) do
             local request = proxied.at(place)
             if proxied.has_response(request) then
-                try_options.resume_client_abort(request)
+                if o.limited and proxied.is_abandoned(request) then
+                    download.of(request):abort()
+                end
                 if streams[place] then
                     extend_event_stream(request, place)
                 end

@@ -26,12 +26,14 @@ local LISTED_PER_YIELD = 500
 
 local function nothing() end
 local function one() return 1 end
+local function run_only_when_called(cleanup) return cleanup end
 
 --- @tparam table o dict: shared; counters: see shared/counters.lua; now: function() monotonic
 --   seconds; random: as math.random; log: function(...); semaphore: ngx.semaphore. Optional are
 --   workers: ngx.worker.count; get: reads variables of nginx; client_closed: function() reports
 --   whether the current client has left; lacks_ports: see source_ports.lua; on_abandoned:
---   function(runtime, peer, get), called when a client has left before the peer's response
+--   function(runtime, peer, get), called when a client has left before the peer's response;
+--   defer: see shared/cleanups.lua
 -- @treturn table
 function _M.new(o)
     local self = {
@@ -41,6 +43,7 @@ function _M.new(o)
         workers = o.workers or one,
         get = o.get or nothing,
         client_closed = o.client_closed or nothing,
+        defer = o.defer or run_only_when_called,
         lacks_ports = o.lacks_ports or nothing,
         on_abandoned = o.on_abandoned or nothing,
         ejections = ejections.new({

@@ -15,8 +15,6 @@ local mt = { __index = _M }
 local TICKETS = 2 ^ 30
 -- A request that does not use its turn for this long is skipped: its worker is probably stuck.
 local STALL_SECONDS = 0.5
--- A waiter that is still listed this long after its deadline was terminated by nginx.
-local ABANDONED_SECONDS = 1
 
 --- @tparam string id of the upstream
 -- @tparam table o counters; dict: shared; now: function() monotonic seconds; semaphore:
@@ -89,10 +87,6 @@ end
 
 --- Take a request out of the queue, wherever it stands.
 function _M:remove(waiter)
-    if waiter.removed then
-        return
-    end
-    waiter.removed = true
     if waiter.next then
         waiter.next.previous = waiter.previous
     else
@@ -106,13 +100,6 @@ function _M:remove(waiter)
         self:wake()
     end
     publish(self, self.length, self.length.value - 1)
-end
-
---- Remove requests that ended without leaving the queue, so that they cannot block it.
-function _M:drop_abandoned()
-    while self.first and self.shared.now() > self.first.deadline + ABANDONED_SECONDS do
-        self:remove(self.first)
-    end
 end
 
 --- Estimate how many requests of other workers are ahead of this worker's oldest one. The estimate

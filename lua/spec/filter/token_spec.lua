@@ -105,10 +105,11 @@ describe("the keys of a provider", function()
         dict.set, dict.add = dict.safe_set, dict.safe_add
         local newest = rotation.new({
             dict = dict, now = function() return clock end,
-            ngx = { log = function() end, timer = { at = function(_, f, ...)
+            ngx = { log = function() end },
+            later = function(_, f, ...)
                 f(false, ...)
                 return true
-            end } },
+            end,
             prepare = function() return "upstream", {} end,
             call = function()
                 calls = calls + 1

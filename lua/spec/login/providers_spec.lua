@@ -181,7 +181,7 @@ describe("a login", function()
             end,
         }
         method = require(METHOD_MODULE).new({
-            now = clock, sign = same, store = new_dict, max_header_bytes = 8192,
+            now = clock, sign = same, store = new_dict, max_header_bytes = 8192, defer = same,
             counter = function(name, _, result)
                 return function() counted[#counted + 1] = table.concat({ name, result }, " ") end
             end,

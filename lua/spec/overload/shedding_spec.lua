@@ -27,6 +27,7 @@ local function new_worker()
             end
             return {
                 accounts = copy, slow_clients = {}, excess = {}, incomplete = {}, pooled = w.pooled,
+                idle_streams = 0,
             }
         end,
     }

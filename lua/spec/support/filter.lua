@@ -60,6 +60,7 @@ return function(steps, o)
         config = { streaming = {} }, upstreams = objects, clients = objects,
         state = { stamp = nothing, kind = function() return objects end },
         handover = fixture.handover(), counters = fixture.counters(),
+        later = function(...) return ngx.timer.at(...) end, defer = same,
         builtin = o.builtin or {}, country = function() return o.country end,
         append = function(out, name) out:put(o.var[name] or "") end,
         find_header = function(name) return seen.sent[name], seen.sent[name] and 1 or 0 end,

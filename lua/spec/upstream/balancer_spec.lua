@@ -57,7 +57,6 @@ describe("balancer", function()
             api = api, state = { stamp = function() return 1 end },
             upstreams = { get = function() return upstream end, last = function() end },
             spare = { given = not o.no_spare }, was_kept = function() return o.kept end,
-            limited_tries = { first_try = function() end, picked = function() end },
         })()
         return calls
     end

@@ -92,25 +92,27 @@ type RouterView struct {
 // RouteView is a route as the router has it.
 type RouteView struct {
 	// Type and Path are the rule: "exact", "prefix" or "regex". Type is "rest" for model.Host.Rest.
-	Type, Path string
+	Type string `json:"Type"`
+	Path string `json:"Path"`
 	// When are its other conditions, as model.Conditions prints them.
-	When string
+	When string `json:"When"`
 	// Source is kind, namespace, name, service and port.
-	Source [5]string
+	Source [5]string `json:"Source"`
 	// Unavailable: the objects behind the route are broken.
-	Unavailable bool
+	Unavailable bool `json:"Unavailable"`
 	// Protected: Source is an object that protects the request, and the route of another one lacks its check.
-	Protected bool
+	Protected bool `json:"Protected"`
 	// MaxBody is the cap of the body in bytes that the router checks; 0 leaves it to the profile.
-	MaxBody int64
+	MaxBody int64 `json:"MaxBody"`
 	// Policy is "connect,send,read,tries" in milliseconds; "" for the defaults.
-	Policy string
+	Policy string `json:"Policy"`
 	// Profile names the location; "" is the default one.
-	Profile string
+	Profile string `json:"Profile"`
 	// Redirects and Rewrites describe filters.
-	Redirects, Rewrites bool
+	Redirects bool `json:"Redirects"`
+	Rewrites  bool `json:"Rewrites"`
 	// Backends are the upstreams that share the requests.
-	Backends []string
+	Backends []string `json:"Backends"`
 }
 
 // UpstreamView is an upstream as the worker that answered has it.

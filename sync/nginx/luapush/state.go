@@ -38,6 +38,9 @@ type State struct {
 	Pusher string `json:"pusher"`
 	// StoredChecks is true if the Lua code resolves references to large checks. That of release 0.3 does not.
 	StoredChecks bool `json:"storedChecks"`
+	// WorkerCrashes counts the workers that nginx has had to replace. LastCrashMs is the time since the last one.
+	WorkerCrashes uint64 `json:"workerCrashes,omitempty"`
+	LastCrashMs   int64  `json:"lastCrashMs,omitempty"`
 }
 
 // Worker is the report of one nginx worker.
@@ -52,6 +55,8 @@ type Worker struct {
 	Errors []string `json:"errors"`
 	// Leaving reports that the worker takes no new connections: a later load of the configuration is in force.
 	Leaving bool `json:"leaving"`
+	// FailingTasks has the last error of each plugin task that fails. Only the worker that runs the tasks reports any.
+	FailingTasks map[string]string `json:"failingTasks,omitempty"`
 }
 
 // Dict is the usage of the shared dict, in bytes. Free counts whole free pages only.

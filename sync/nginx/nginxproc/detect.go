@@ -109,6 +109,7 @@ func Detect(ctx context.Context, s Search) (Installation, error) {
 	if inst.Binary == "" {
 		return Installation{}, errors.New("no nginx found: install nginx with libnginx-mod-http-lua, or OpenResty, or set proxy.binary")
 	}
+	s.Root = s.treeOf(inst.Binary)
 	b, err := askVersion(ctx, inst.Binary, s.As)
 	if err != nil {
 		return Installation{}, err
@@ -276,6 +277,16 @@ func (s Search) lua(inst *Installation, b build) error {
 		inst.LuaCPath = dir + "/?.so"
 	}
 	return errors.Join(errs...)
+}
+
+// treeOf returns the folder below which the modules and libraries of a binary are. Debian's packages may have been unpacked into a
+// folder, as in /opt/trixie/usr/sbin/nginx. The host's own modules would not fit that nginx.
+func (s Search) treeOf(binary string) string {
+	tree, found := strings.CutSuffix(binary, "/usr/sbin/nginx")
+	if found && tree != "" && (Search{Root: tree}).folderWith(modulePlaces(), "ngx_http_lua_module.so") != "" {
+		return tree
+	}
+	return s.Root
 }
 
 // choose fills in the binary, and why it is that one.

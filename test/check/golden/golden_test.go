@@ -105,7 +105,7 @@ func TestConfigurations(t *testing.T) {
 		name := goldenconf.Base
 		usual := composetest.Defaults()
 		if !cmp.Equal(c.Options.Settings, usual.Settings) || c.Options.DefaultMaxBodyBytes != usual.DefaultMaxBodyBytes ||
-			len(config.ProfileList) > 0 || config.Passthrough {
+			len(config.ProfileList) > 0 || config.Passthrough || config.Limited {
 			name = c.Name
 		}
 		if dir != "" && name != goldenconf.Base {

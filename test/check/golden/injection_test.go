@@ -14,7 +14,7 @@ import (
 // TestNoAnnotationIsSyntaxOfNginx gives each annotation values that would be syntax in nginx.conf, beside all that it
 // takes to be looked at: none of them may stand there, and what stands there must be what stands there without them
 // but for profiles.
-func TestNoAnnotationIsSyntaxOfNginx(t *testing.T) {
+func TestNoAnnotationIsSyntaxOfNginx_Integration(t *testing.T) {
 	const objects = `kind: TestCertificate
 metadata: {namespace: shop, name: peers}
 dnsNames: [client.example]
@@ -30,14 +30,14 @@ kind: Ingress
 metadata: {namespace: shop, name: web, annotations: {kubernetes.io/ingress.class: headgate}}
 spec: {rules: [{host: h.example, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: a, port: {number: 80}}}}]}}]}
 `
+	s, err := composetest.Snapshot([]byte(objects))
+	if err != nil {
+		t.Fatal(err)
+	}
 	for _, a := range all.Annotations() {
 		for _, hostile := range []string{
 			"evil;", "evil }", "{evil", "evil\"", "'evil", "evil\nx", "$evil", "evil#", "evil\\", a.Example + ";evil", a.Example + "\nevil", a.Example + " evil;",
 		} {
-			s, err := composetest.Snapshot([]byte(objects))
-			if err != nil {
-				t.Fatal(err)
-			}
 			for _, protocol := range []string{"HTTPS", "FCGI", "HTTP"} {
 				in := *s.Ingresses[0]
 				in.Annotations = map[string]string{"kubernetes.io/ingress.class": "headgate"}

@@ -47,7 +47,7 @@ function _M.new(pdk)
     local ngx, pushed = ngx, pdk.setting(build)
     local newest = rotation.new({
         ngx = ngx, dict = ngx.shared.headgate_verdicts, now = pdk.now, call = pdk.call,
-        prepare = prepare,
+        prepare = prepare, later = pdk.later,
     })
     local self = {}
 

@@ -17,8 +17,8 @@ local function read(body)
     return list and list[1] and list or nil
 end
 
---- @tparam table o ngx, dict, now, call: of the PDK; prepare(endpoint, r, request): gives the
---   arguments of call, or nil and an error
+--- @tparam table o ngx, dict, now, call, later: of the PDK; prepare(endpoint, r, request): gives
+--   the arguments of call, or nil and an error
 -- @treturn table current(provider, r) and renewed(provider, r)
 function _M.new(o)
     local ngx, dict, now = o.ngx, o.dict, o.now
@@ -44,7 +44,7 @@ function _M.new(o)
         local upstream, request = o.prepare(provider.jwks, r, REQUEST)
         if upstream and dict:add("keys asked " .. provider.keysID, true, PAUSE) then
             dict:set(running, true, TIMEOUT)
-            if not ngx.timer.at(0, fetch, provider, upstream, request) then
+            if not o.later(0, fetch, provider, upstream, request) then
                 dict:delete(running)
             end
         end

@@ -24,7 +24,7 @@ local function new_checker(pdk)
         ngx = ngx, get = pdk.get, store = pdk.store, sign = pdk.sign, now = pdk.now,
         dict = ngx.shared.headgate_verdicts, -- a client whose nonce was evicted just gets another
         hasher = hasher.new({
-            semaphore = require "ngx.semaphore", spawn = function(f) return ngx.timer.at(0, f) end,
+            semaphore = require "ngx.semaphore", spawn = function(f) return pdk.later(0, f) end,
         }),
     }
     local check_basic, check_digest = basic.new(o), digest.new(o)

@@ -40,7 +40,7 @@ end
 
 --- Make a function that adds up the counts of counters for a second, so that hits need not take the
 -- lock of the metrics.
-local function new_batch()
+local function new_batch(later)
     local pending, scheduled = {}, false
     local function flush()
         local counts = pending
@@ -51,7 +51,7 @@ local function new_batch()
     end
     return function(counter)
         pending[counter] = (pending[counter] or 0) + 1
-        scheduled = scheduled or ngx.timer.at(1, flush) or flush()
+        scheduled = scheduled or later(1, flush) or flush()
     end
 end
 
@@ -63,7 +63,7 @@ function _M.new(pdk)
     local keys = key.new(pdk, cache.crc32)
     local shares = zones.new({ dict = dict, now = pdk.now, crc32 = cache.crc32 })
     local entries = store.new({ ngx = ngx, get = get, now = pdk.now, dict = dict, cache = cache })
-    local hooks, count = {}, new_batch()
+    local hooks, count = {}, new_batch(pdk.later)
 
     local function updated(c)
         local result = get("upstream_cache_status")

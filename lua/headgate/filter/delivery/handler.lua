@@ -85,7 +85,10 @@ function _M.new(pdk)
             return r:answer(503)
         end
         -- The target of the request may follow the name of the pool.
-        ngx.var.hg_pool = pool .. match(pdk.get("hg_pool"), "^[%w_]*(.*)$")
+        local current, target = match(pdk.get("hg_pool"), "^([%w_]*)(.*)$")
+        if current ~= "limited_https" then -- that pool keeps no connections, so anybody may use it
+            ngx.var.hg_pool = pool .. target
+        end
     end
 
     function hooks.header(conf, r)

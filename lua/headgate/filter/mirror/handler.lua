@@ -80,7 +80,7 @@ function _M.new(pdk)
     end
 
     local pool = senders.new({
-        run = deliver, timer = ngx.timer.at, semaphore = require "ngx.semaphore",
+        run = deliver, timer = pdk.later, semaphore = require "ngx.semaphore",
     })
 
     local function start(conf, r, copy)

@@ -8,7 +8,7 @@ local IDLE_SECONDS = 0.1
 -- nginx frees what the sockets of a timer have allocated only when the timer ends.
 local JOBS_EACH = 200
 
---- @tparam table o run: function(job), which must not raise an error; timer: ngx.timer.at;
+--- @tparam table o run: function(job), which must not raise an error; timer: pdk.later;
 --   semaphore: ngx.semaphore
 function _M.new(o)
     -- The queue, from first to last, never has more jobs than there are senders waiting.

@@ -187,8 +187,8 @@ describe("plugins", function()
 
         it("leave room for the r:send of other namespaces", function()
             run({})
-            _G.ngx.timer.at = function() return true end -- nothing is ever delivered
-            local send = calls.new({}).send
+            local function never_deliver() return true end
+            local send = calls.new({ later = never_deliver }).send
             local function anything() return {} end
             local r = { refresh = anything, get = anything, upstream = anything, permit = anything }
             local function accepted(policy)
@@ -402,11 +402,12 @@ describe("shared values of plugins", function()
 end)
 
 describe("tasks of plugins", function()
-    local now, store, timers, objects, runs, logged, worker_id, exiting
+    local now, store, timers, objects, runs, logged, worker_id, exiting, reported
 
     local function new_worker()
         local pdk = {
             now = function() return now end, background = function() return {} end,
+            report_tasks = function(failures) reported = failures end,
             setting = function(build)
                 local built = {}
                 return { get = function(_, name)
@@ -416,6 +417,7 @@ describe("tasks of plugins", function()
                 end }
             end,
         }
+        pdk.later = _G.ngx.timer.at
         return tasks.new(pdk, {
             prepare = function(entry) entry.title, entry.store = entry.policy, store end,
             load = function(entry)
@@ -491,6 +493,20 @@ describe("tasks of plugins", function()
             assert.equal(2, #runs)
             assert.matches("^a/p has failed: task: .*" .. why, logged[#logged])
         end
+    end)
+
+    it("are reported as failing until they succeed or are removed", function()
+        local tick = new_worker()
+        push({ policy = "a/p", code = "if #config.runs ~= 2 then error('down') end return 5" })
+        pass(2, tick, finish_timers)
+        assert.matches("down", reported["a/p"])
+        pass(12, tick, finish_timers)
+        assert.is_nil(reported)
+        pass(6, tick, finish_timers)
+        assert.matches("down", reported["a/p"])
+        push()
+        pass(1, tick)
+        assert.is_nil(reported)
     end)
 
     it("never overlap, but a new version starts as soon as the old one has ended", function()

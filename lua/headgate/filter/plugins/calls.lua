@@ -205,7 +205,7 @@ function _M.new(pdk)
         elseif own >= MOST_SENT - sent then
             return nil, "too many requests are under way"
         end
-        local ok, err = ngx.timer.at(0, deliver, namespace, state.entry.title, upstream, request)
+        local ok, err = pdk.later(0, deliver, namespace, state.entry.title, upstream, request)
         if not ok then
             return nil, err
         end

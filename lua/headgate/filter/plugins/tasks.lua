@@ -14,6 +14,8 @@ local DEFAULT_SECONDS, RETRY_SECONDS, MOST_SECONDS = 60, 10, 86400
 local LEASE_SECONDS = 10
 -- Each running task takes one of the worker's 256 timers. A namespace may have as many as are free.
 local MOST_RUNNING = 32
+-- These bound the failures in the report of the worker, which is kept in a small shared dict.
+local MAX_REPORTED, MAX_ERROR_BYTES = 10, 200
 
 --- @tparam table o load: function(entry, r) loads an entry's code and configuration; prepare:
 --   function(entry) adds its title and store; view_mt: see view.lua
@@ -65,6 +67,7 @@ function _M.new(pdk, o)
             ngx.log(ngx.NOTICE, entry.title, ": the task has succeeded")
         end
         entry.succeeds = not err
+        entry.last_error = err and err:sub(1, MAX_ERROR_BYTES)
     end
 
     local function has_room(namespace)
@@ -80,7 +83,7 @@ function _M.new(pdk, o)
             return
         end
         if has_room(entry.namespace) and (entry.used or o.load(entry, r))
-            and ngx.timer.at(0, run, entry) then
+            and pdk.later(0, run, entry) then
             running[entry.title] = entry
         end
     end
@@ -90,12 +93,18 @@ function _M.new(pdk, o)
             return
         end
         local r = pdk.background()
+        local failures, failure_count = {}, 0
         for _, name in ipairs(lists:get(LIST, r.stamp) or {}) do
             local entry = entries:get(name, r.stamp)
             if entry then
                 start_if_due(entry, r)
+                if entry.last_error and failure_count < MAX_REPORTED then
+                    failures[entry.title] = entry.last_error
+                    failure_count = failure_count + 1
+                end
             end
         end
+        pdk.report_tasks(failure_count > 0 and failures or nil)
         for _, entry in pairs(running) do
             postpone(entry, LEASE_SECONDS)
         end

@@ -19,7 +19,6 @@ local core = require "headgate.init.parts.core"
 local filter_counters = require "headgate.telemetry.filter_counters"
 local hang_detector = require "headgate.upstream.hang_detector"
 local idle_connections = require "headgate.upstream.idle_connections"
-local limited_tries = require "headgate.upstream.limited_tries"
 local open_requests = require "headgate.upstream.open_requests"
 local peers = require "headgate.upstream.peers"
 local probe = require "headgate.upstream.probe"
@@ -31,7 +30,6 @@ local span = require "headgate.ffi.span"
 local spare_try = require "headgate.upstream.spare_try"
 local tally = require "headgate.shared.tally"
 local tries = require "headgate.upstream.policy.tries"
-local try_options = require "headgate.ffi.try_options"
 
 local ngx = ngx
 local steady = core.now
@@ -55,15 +53,16 @@ local own_peers = peers.new({
     dict = ngx.shared.headgate_peers, counters = own_counters, now = steady, random = math.random,
     semaphore = semaphore, log = function(...) ngx.log(ngx.NOTICE, ...) end,
     workers = ngx.worker.count, get = get, client_closed = connection.closed,
+    defer = core.cleanups.defer,
     lacks_ports = source_ports.new({ now = steady, report = report_port_error }),
     on_abandoned = function(runtime, peer, read) detector:suspect(runtime, peer, read) end,
 })
 detector = hang_detector.new({
-    peers = own_peers, ngx = ngx, semaphore = semaphore,
+    peers = own_peers, ngx = ngx, semaphore = semaphore, later = core.timers.later,
     send = function(address, target) return probe.send(ngx.socket.tcp, address, target) end,
 })
 local requests = open_requests.new({
-    handover = handed, peers = own_peers, hang_detector = detector,
+    handover = handed, peers = own_peers, hang_detector = detector, limited = config.limited,
     sleep = function(seconds) ngx.sleep(seconds) end,
 })
 local close_surplus_connections = idle_connections.new({
@@ -94,11 +93,6 @@ local function start()
     end
 end
 
-local function report_unsupported(consequence)
-    core.report:failed("nginx/limits", "this build of nginx has other structures than headgate "
-        .. "knows, so " .. consequence .. ": upgrade headgate, or install a supported nginx")
-end
-
 --- ngx.crc32_long for a text (span.lua).
 local function crc32(text)
     local sum = ffi.C.ngx_http_lua_ffi_crc32_long(span.data(text), #text)
@@ -111,7 +105,7 @@ local upstreams = view:kind("upstream", balancer.builder({
 }))
 
 local sessions = route_sessions.new({ ngx = ngx, get = get, state = view, upstreams = upstreams })
-local backend_tls = view:kind("setting", backend_context.builder(ssl))
+local backend_tls = view:kind("setting", backend_context.builder(ssl, config.ca_paths))
 local own_tries = tries.new({
     ngx = ngx, get = get, get_request = base.get_request, place = handed.place, state = view,
     tls = backend_tls, sessions = sessions, now = steady, random = math.random,
@@ -120,7 +114,7 @@ local own_tries = tries.new({
 
 local own_cache = config.cache_folder and cached.new({
     ngx = ngx, get = get, set = variables.set, handover = handed, peers = own_peers,
-    tries = own_tries, space = config.cache_space,
+    tries = own_tries, space = config.cache_space, later = core.timers.later,
     free = function() return bodies.free(config.cache_folder) end,
 })
 
@@ -133,9 +127,6 @@ return {
     start = start,
     cluster_activity = activity,
     hang_detector = detector,
-    limited_tries = limited_tries.new({
-        get = get, options = try_options, unsupported = report_unsupported,
-    }),
     on_replace = slow_start.push_observer({
         state = core.dict, dict = ngx.shared.headgate_peers, decode = cjson.decode, now = steady,
     }),

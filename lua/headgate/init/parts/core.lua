@@ -5,6 +5,7 @@ local ffi = require "ffi"
 local base = require "resty.core.base"
 require "resty.core.request" -- for header_list.lua and query.lua
 
+local cleanups = require "headgate.shared.cleanups"
 local clients = require "headgate.http.address_list"
 local config = require "headgate.init.config"
 local group_quotas = require "headgate.group.quotas"
@@ -18,6 +19,7 @@ local report = require "headgate.control.report"
 local request_fields = require "headgate.ffi.request_fields"
 local shared_counters = require "headgate.shared.counters"
 local state = require "headgate.shared.state"
+local timers = require "headgate.shared.timers"
 local variable = require "headgate.ffi.variable"
 
 local ngx = ngx
@@ -37,6 +39,7 @@ local function pause()
     ngx.sleep(0.001)
 end
 
+local own_timers = timers.new({ at = ngx.timer.at, now = steady })
 local own_report = report.new({
     meta = meta, now = steady, encode = cjson.encode,
     leaving = function() return ngx.worker.exiting() end,
@@ -76,7 +79,7 @@ end
 
 local own_quotas = config.quota_folder and quota_files.new(config.quota_folder)
 local group = ngx.shared.headgate_group and group_sender.new({
-    dict = ngx.shared.headgate_group, later = ngx.timer.at, now = ngx.now,
+    dict = ngx.shared.headgate_group, later = own_timers.later, now = ngx.now,
     quotas = own_quotas and group_quotas.new(own_quotas, ngx.md5_bin),
 })
 
@@ -85,6 +88,8 @@ return {
     meta = meta,
     now = steady,
     yield = pause,
+    timers = own_timers,
+    cleanups = cleanups.new(handed.place),
     report = own_report,
     counters = own_counters,
     state = view,

@@ -16,7 +16,7 @@ local filters = require "headgate.route.filters"
 local growing_bodies = require "headgate.ffi.growing_bodies"
 local own_route = require "headgate.route.own_route"
 local pdk = require "headgate.pdk.services"
-local response_lines = require "headgate.ffi.response_lines"
+local response_lines = require "headgate.http.response_lines"
 local routing = require "headgate.init.parts.routing"
 
 local ngx = ngx
@@ -29,6 +29,7 @@ local variables = core.variables
 local get = core.get
 local handed = core.handover
 local headers = core.headers
+local later = core.timers.later
 local group = core.group
 local own_quotas = core.quota_files
 local upstreams = balancing.upstreams
@@ -41,17 +42,20 @@ local own_router = routing.router
 
 local own_bodies = config.body_space and bodies.new({
     space = config.body_space, most = config.body_most, counters = own_counters,
-    place = handed.place, watch = growing_bodies.new({ ngx = ngx, get_request = base.get_request }),
+    place = handed.place,
+    watch = growing_bodies.new({ ngx = ngx, get_request = base.get_request, later = later }),
     ends = config.log_phase, meta = core.meta, file_limit = descriptors.limit,
     free = function() return bodies.free(config.body_folder) end,
 }) or nil
 
 local for_pdk = {
+    report = own_report,
     ngx = ngx, get = get, body = variables.body, re = re, response = response_lines, now = steady,
     random = math.random, config = config, state = view, counters = own_counters, handover = handed,
     router = own_router, upstreams = upstreams, clients = client_lists, bodies = own_bodies,
     append = variables.append, header_list = headers.list, find_header = headers.find,
     country = countries.finder(config.countries, steady), group = group, stores = core.stores,
+    later = later, defer = core.cleanups.defer,
 }
 for_pdk.builtin = {
     tries = own_tries, sessions = sessions, backend_tls = backend_tls,

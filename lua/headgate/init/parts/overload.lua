@@ -27,7 +27,7 @@ _M.shedding = shedding.new({
 
 _M.usage = usage.new({
     meta = core.meta, encode = cjson.encode, decode = cjson.decode, now = core.now,
-    worker = ngx.worker, shedding = _M.shedding,
+    worker = ngx.worker, shedding = _M.shedding, http3 = config.http3,
     count_closed = filter_counters.new(metrics, "overload_closed_total"),
 })
 

@@ -83,7 +83,7 @@ local trace_ids = traceparent.generator()
 local tracer = config.tracing and tracing.new({
     settings = config.tracing, dict = ngx.shared.headgate_traces, get = get, handover = handed,
     req = ngx.req, ids = trace_ids, random = math.random, now = steady,
-    may_have = headers.may_have, append = variables.append, later = ngx.timer.at,
+    may_have = headers.may_have, append = variables.append, later = core.timers.later,
     clock = tracing.clock, started = request_start, age = request_age,
 })
 

@@ -17,6 +17,7 @@ local ngx = ngx
 local view = core.state
 local get = core.get
 local handed = core.handover
+local cleanups = core.cleanups
 local status_now = core.status
 local own_peers = balancing.peers
 local upstreams = balancing.upstreams
@@ -40,7 +41,7 @@ _M.balance_retry = spare.balance
 _M.balance = balancer.new({
     ngx = ngx, api = ngx_balancer, get = get, handover = handed, state = view,
     upstreams = upstreams, spare = spare, policy_tries = own_tries, was_kept = was_kept,
-    claim = own_cache and own_cache.claim, limited_tries = balancing.limited_tries,
+    claim = own_cache and own_cache.claim,
 })
 if tracer then
     _M.balance = tracer.timed(_M.balance)
@@ -61,6 +62,9 @@ function _M.log()
     end
     if tracer then
         tracer.finish(status)
+    end
+    if cleanups.pending > 0 then
+        cleanups.finish()
     end
     handed.forget()
 end
@@ -106,6 +110,8 @@ end
 function _M.log_steps()
     if config.log_phase then
         _M.log()
+    else
+        cleanups.finish()
     end
     own_filters.log()
 end

@@ -18,6 +18,7 @@ local guarded = require "headgate.route.guarded"
 local h2c = require "headgate.listener.h2c"
 local handover = require "headgate.route.handover"
 local last_request = require "headgate.listener.last_request"
+local limited = require "headgate.route.limited"
 local overload = require "headgate.init.parts.overload"
 local passthrough = require "headgate.listener.passthrough"
 local request = require "headgate.route.request"
@@ -73,6 +74,7 @@ local function new_route(o)
     local context = {
         ngx = ngx, variables = variables, config = config, state = view, shedding = o.shedding,
         router = o.router, handover = o.handover, metrics = o.metrics, explain = o.explain,
+        limited = o.limited,
         responses = responses.new({
             ngx = ngx, get = get, settings = settings, re_find = find_or_refuse,
         }),
@@ -108,6 +110,7 @@ _M.route = last_request.around(new_route({
     upstreams = upstreams, clients = client_lists, handover = handed,
     peers = own_peers, metrics = config.metrics and own_metrics or nil, bodies = own_bodies,
     trace = tracer and tracer.begin, plain_steps = config.plain_steps,
+    limited = limited.new(config, upstreams),
     head = not config.trusts and request_head.new(variables, headers.list),
 }), { get = get, counters = own_counters, load = config.load })
 

@@ -4,6 +4,7 @@ local base = require "resty.core.base"
 local balancing = require "headgate.init.parts.balancing"
 local config = require "headgate.init.config"
 local core = require "headgate.init.parts.core"
+local crashes = require "headgate.control.crashes"
 local filtering = require "headgate.init.parts.filtering"
 local heap = require "headgate.init.heap"
 local layout = require "headgate.ffi.layout"
@@ -91,6 +92,9 @@ end
 function _M.start()
     own_report.pid = ngx.worker.pid()
     own_report.generation = config.generation
+    if ngx.worker.id() then -- nginx's cache manager and cache loader have no ID
+        own_report.on_leave = crashes.register(meta, ngx.worker.id(), config.load, steady())
+    end
     own_metrics.pid = own_report.pid
     math.randomseed(ngx.now() * 1000 + ngx.worker.pid())
     own_ids.seed(random.bytes(16))
@@ -101,8 +105,9 @@ function _M.start()
         ngx.log(ngx.WARN, "there are too many workers: this one counts its requests for itself")
     end
     own_heap:start()
-    ngx.timer.at(0, spare.tick)
+    core.timers.later(0, spare.tick)
     local ok, err = ngx.timer.every(1, function(premature)
+        core.timers.recover()
         if not premature then
             tick()
         elseif config.http3 then
@@ -129,7 +134,7 @@ function _M.start()
     own_report:write()
     log_output.start({
         ngx = ngx, yield = pause, error_queue = config.error_queue,
-        dropped = resources.dropped_lines,
+        dropped = resources.dropped_lines, later = core.timers.later,
     })
 end
 

@@ -1,6 +1,7 @@
 --- Makes an OpenSSL context of a pushed model.BackendTLS.
 local ffi = require "ffi"
 local native = require "headgate.ffi.native"
+local system_authorities = require "headgate.upstream.policy.system_authorities"
 
 local C = ffi.C
 
@@ -16,8 +17,6 @@ void SSL_CTX_set1_cert_store(void *context, void *store);
 void SSL_CTX_set_cert_verify_callback(void *context, void *callback, void *argument);
 int SSL_CTX_use_certificate(void *context, void *certificate);
 int SSL_CTX_use_PrivateKey(void *context, void *key);
-void *X509_STORE_new(void);
-int X509_STORE_set_default_paths(void *store);
 int X509_STORE_set_flags(void *store, unsigned long flags);
 int X509_STORE_add_cert(void *store, void *certificate);
 int OPENSSL_sk_num(const void *stack);
@@ -29,16 +28,7 @@ local ADD_TO_CHAIN = 89
 -- An intermediate authority may stand in the bundle without its root.
 local PARTIAL_CHAIN = 0x80000
 
-local system
-
-local function system_store()
-    if not system then
-        local store = C.X509_STORE_new()
-        assert(store ~= nil and C.X509_STORE_set_default_paths(store) == 1, "out of memory")
-        system = store
-    end
-    return system
-end
+local system_store -- loaded when it is first needed
 
 local function each_certificate(ssl, pem, use)
     local all, ok = assert(ssl.parse_pem_cert(pem)), true
@@ -49,14 +39,15 @@ local function each_certificate(ssl, pem, use)
     assert(ok, "OpenSSL refuses a certificate")
 end
 
-local function new_context(ssl, decoded)
+local function new_context(ssl, decoded, ca_paths)
     local context = ffi.gc(C.SSL_CTX_new(C.TLS_client_method()), C.SSL_CTX_free)
     assert(context ~= nil, "out of memory")
     if not decoded.unverified then
         C.SSL_CTX_set_cert_verify_callback(context, native.hooks().verify, nil)
     end
     if decoded.systemCA then
-        C.SSL_CTX_set1_cert_store(context, system_store())
+        system_store = system_store or system_authorities.load(ca_paths)
+        C.SSL_CTX_set1_cert_store(context, system_store)
     elseif decoded.ca then
         local store = C.SSL_CTX_get_cert_store(context)
         C.X509_STORE_set_flags(store, PARTIAL_CHAIN)
@@ -75,10 +66,11 @@ end
 
 --- Make the build function of state:kind("setting").
 -- @tparam table ssl ngx.ssl
+-- @tparam string ca_paths see system_authorities.lua
 -- @treturn function its values have context, server_name and names, as hooks.lua takes them
-function _M.builder(ssl)
+function _M.builder(ssl, ca_paths)
     return function(decoded)
-        local ok, context = pcall(new_context, ssl, decoded)
+        local ok, context = pcall(new_context, ssl, decoded, ca_paths)
         C.ERR_clear_error()
         if not ok then
             return nil, context

@@ -3,7 +3,6 @@ local admission = require "headgate.upstream.admission"
 local budget = require "headgate.upstream.budget"
 local clusters = require "headgate.upstream.runtime.clusters"
 local ejections = require "headgate.upstream.ejections"
-local keepalive_share = require("headgate.upstream.limited_tries").keepalive_share
 local slow_start = require "headgate.upstream.slow_start"
 local base = require "headgate.upstream.runtime"
 
@@ -42,6 +41,12 @@ local function ejection_of(pushed)
         return runtime.ejection, CLIENT_CLOSED
     end
     return read_ejection(pushed)
+end
+
+--- How many keepalive connections to one peer each worker may have. Together they stay below the
+-- limit, so the peer always has a thread for a new connection: 3 each for 100 and 32 workers.
+local function keepalive_share(limit, workers)
+    return workers == 1 and limit or math.floor((limit - 1) / workers)
 end
 
 --- A table for a peer: the one that there was, or a new one.

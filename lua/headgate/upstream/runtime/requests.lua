@@ -68,9 +68,20 @@ function runtime:leave(p)
     end
 end
 
---- Does this worker have more requests to an upstream with limits than it may keep connections?
+--- Could the request that was just admitted give this worker more connections to a peer than it may
+-- keep? Its pool is chosen before its peer, so this assumes that it goes to the busiest peer.
 function runtime:exceeds_keepalive_share()
-    return self.admission.running > self.keepalive_share * self.open
+    local share = self.keepalive_share
+    if share >= self.peer_limit or self.admission.running <= share then
+        return false
+    end
+    local without_peer = self.admission.running - self.counted
+    for _, p in ipairs(self.ready[1] and self.ready or self.draining) do
+        if p.mine + without_peer > share then
+            return true
+        end
+    end
+    return false
 end
 
 --- The first try of a request.

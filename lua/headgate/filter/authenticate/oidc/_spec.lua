@@ -105,6 +105,7 @@ describe("a session", function()
             end,
         }
         o.client = clients.new(o)
+        o.defer = function(cleanup) return cleanup end
         return o.client, refreshes.new(o)
     end
 

@@ -69,6 +69,7 @@ function _M.new(pdk)
     local o = {
         providers = providers.new(pdk), dict = ngx.shared.headgate_logins,
         now = pdk.now, group = pdk.group,
+        defer = pdk.defer,
         proxy = base64url.encode(pdk.sign("oidc proxy"):sub(1, 6)),
     }
     function o.count_login(conf, result)

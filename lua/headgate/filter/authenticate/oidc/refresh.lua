@@ -16,7 +16,8 @@ local RETRY_SECONDS = 10
 -- How many versions a cookie may be behind.
 local MAX_STEPS = 8
 
---- @tparam table o client: see client.lua; dict: shared; group: pdk.group; proxy: its own name
+--- @tparam table o client: see client.lua; dict: shared; group: pdk.group; proxy: its own name;
+--   defer: pdk.defer
 -- @treturn table due(session) and renew(conf, r, session)
 function _M.new(o)
     local client, dict = o.client, o.dict
@@ -59,9 +60,15 @@ function _M.new(o)
         local known = dict:get(key)
         local provider = not known and client.reach(conf, r)
         if provider and dict:add(key, BUSY, BUSY_SECONDS) then
+            local unlock = o.defer(function()
+                if dict:get(key) == BUSY then -- the request has ended without a result
+                    dict:delete(key)
+                end
+            end)
             local result = ask(conf, provider, r, session)
             local sealed = type(result) == "table" and seal.close(conf.secret, bound, result)
             dict:set(key, sealed or result, result == POSTPONED and RETRY_SECONDS or RESULT_SECONDS)
+            unlock()
             if sealed and o.group then
                 o.group:copy("LOGIN", key, sealed, RESULT_SECONDS)
             end

@@ -1,0 +1,59 @@
+package nginxconf
+
+import "headgate/gateway/model"
+
+// A Service with concurrency limits needs two things that nginx cannot set for a single request: waiting for the response after the
+// client has left, and a connection that is not kept. So as soon as any Service has limits, each location gets a copy whose name
+// ends in "_limited", and there are two more pools. lua/headgate/route/limited.lua chooses among them.
+
+func hasLimits(u *model.Upstream) bool { return u.Limits.PeerRequests > 0 || u.Limits.Requests > 0 }
+
+// location returns the name of the profile's location, or of its copy.
+func (p profile) location() literal {
+	if p.limited {
+		return literal("@" + p.Name() + "_limited")
+	}
+	return literal("@" + p.Name())
+}
+
+// limitedLocations writes the copies. gRPC needs none, because its servers stop working on a request that was cancelled.
+func (c conf) limitedLocations(w *writer) {
+	if !c.limited {
+		return
+	}
+	c.standard.limited = true
+	c.defaultLocation(w, "@headgate_limited")
+	for _, p := range c.profiles {
+		if p.Protocol != model.ProtocolGRPC && p.Protocol != model.ProtocolGRPCS {
+			p.limited = true
+			c.profile(w, p)
+		}
+	}
+}
+
+// ignoreClientAbort writes the directive for which the copies exist; module is "proxy" or "fastcgi".
+func ignoreClientAbort(w *writer, module literal, p profile) {
+	if p.limited {
+		w.lines(module + "_ignore_client_abort on;")
+	}
+}
+
+func (c conf) limitedPools(w *writer) {
+	if c.limited {
+		unkeptPool(w, "limited_http", c.unavailable)
+		unkeptPool(w, "limited_https", c.unavailableTLS)
+	}
+}
+
+// limitedSwitches tells Lua that the copies exist, and above which Content-Length "location /" responds with 413.
+func (c conf) limitedSwitches(w *writer) {
+	if !c.limited {
+		return
+	}
+	bodyLimit := c.standard.BodyClass.Bytes()
+	if c.standard.BodyClass == model.BodyUnlimited && !c.standard.Streams() {
+		bodyLimit = c.settings.BodySpaceBytes
+	}
+	w.lines("limited = true,")
+	c.assignValue(w, "default_body_limit", number(bodyLimit))
+}

@@ -1,0 +1,45 @@
+--- Starts background work, and makes sure that it runs.
+--
+-- ngx.timer.at can succeed although its function is never called: nginx drops a timer that expires
+-- while the worker has no free connection, or already runs 256 timers. Code that has noted "a timer
+-- is on its way" would then wait forever. This module remembers each job until it has started.
+--
+-- ngx.timer.every needs no such help. nginx may skip one run, but it schedules the next one first.
+local _M = {}
+
+--- @tparam table o at: ngx.timer.at; now: function() monotonic seconds
+function _M.new(o)
+    local pending = {} -- for each job that has not started, the time at which it is due
+    local self = {}
+
+    --- A timer that was only late may have got a replacement. The first of the two runs the job.
+    local function start(premature, job)
+        if pending[job] then
+            pending[job] = nil
+            job.run(premature, unpack(job, 1, job.argument_count))
+        end
+    end
+
+    --- Call run(premature, ...) once in a timer. Arguments and results are those of ngx.timer.at.
+    function self.later(seconds, run, ...)
+        local job = { run = run, argument_count = select("#", ...), ... }
+        local ok, err = o.at(seconds, start, job)
+        if ok then
+            pending[job] = o.now() + seconds
+        end
+        return ok, err
+    end
+
+    --- Set a new timer for each job that is overdue. The worker calls this once a second.
+    function self.recover()
+        for job, due in pairs(pending) do
+            if due < o.now() then
+                o.at(0, start, job) -- if this timer fails too, the next call tries again
+            end
+        end
+    end
+
+    return self
+end
+
+return _M

@@ -1,0 +1,63 @@
+local timers = require "headgate.shared.timers"
+
+describe("background work", function()
+    local background, now, scheduled, runs, refusal
+
+    local function record(...)
+        table.insert(runs, { ... })
+    end
+
+    local function fire_timers()
+        while scheduled[1] do
+            table.remove(scheduled, 1)()
+        end
+    end
+
+    before_each(function()
+        now = 0
+        scheduled = {}
+        runs = {}
+        refusal = nil
+        background = timers.new({
+            now = function() return now end,
+            at = function(_, start, job)
+                if refusal then
+                    return nil, refusal
+                end
+                table.insert(scheduled, function() start(false, job) end)
+                return true
+            end,
+        })
+    end)
+
+    it("runs with its arguments although nginx drops its timer several times", function()
+        background.later(0, record, "a", nil, "c")
+        for _ = 1, 3 do
+            scheduled = {}
+            now = now + 1
+            background.recover()
+        end
+        fire_timers()
+        assert.same({ { false, "a", nil, "c" } }, runs)
+    end)
+
+    it("runs neither early nor twice", function()
+        background.later(5, record)
+        background.recover()
+        assert.equal(1, #scheduled)
+        now = 6
+        background.recover()
+        fire_timers()
+        background.recover()
+        assert.same({ 1, 0 }, { #runs, #scheduled })
+    end)
+
+    it("is forgotten if the caller got an error", function()
+        refusal = "process exiting"
+        assert.same({ nil, refusal }, { background.later(1, record) })
+        refusal = nil
+        now = 2
+        background.recover()
+        assert.same({}, scheduled)
+    end)
+end)

@@ -1,0 +1,51 @@
+local tries = require "headgate.upstream.policy.tries"
+
+local function nothing() end
+
+--- Let the first try of a request fail without a response, on a route that allows one retry.
+-- @tparam string method
+-- @tparam number bytes_sent how much of the request the backend has received
+-- @treturn string|number "retried", or the status that the client gets
+local function outcome(method, bytes_sent)
+    local variables = {
+        headgate_peer = "",
+        request_method = method,
+        upstream_bytes_sent = tostring(bytes_sent),
+        upstream_header_time = "-",
+        upstream_status = "502",
+    }
+    local current = tries.new({
+        ngx = { var = {} },
+        get = function(name) return variables[name] end,
+        place = function() return 1 end,
+        now = function() return 0 end,
+        random = function() return 0 end,
+    })
+    local policy = {
+        retries = 1,
+        backoff = 0,
+        request = { error_page = function(_, status) return status end },
+    }
+    current.begin(policy)
+    current.balance({ runtime = { failed = function() return "" end, note = nothing } })
+    local status = current.retry()
+    return policy.retries == 0 and "retried" or status
+end
+
+describe("a request whose backend did not respond", function()
+    it("is retried if its method is idempotent", function()
+        for _, method in ipairs({ "GET", "HEAD", "PUT", "DELETE" }) do
+            assert.equal("retried", outcome(method, 100), method)
+        end
+    end)
+
+    for _, method in ipairs({ "POST", "PATCH", "LOCK" }) do
+        it("is never sent twice with " .. method, function()
+            assert.equal(502, outcome(method, 100))
+        end)
+
+        it("is retried with " .. method .. " if nothing was sent", function()
+            assert.equal("retried", outcome(method, 0))
+        end)
+    end
+end)

@@ -1,0 +1,131 @@
+package proxies_test
+
+import (
+	"bufio"
+	"encoding/base64"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"headgate/test/kit/flood"
+	"headgate/test/kit/httpclient"
+	"headgate/test/kit/product"
+)
+
+func application(t *testing.T, annotations string) string {
+	t.Helper()
+	pod := flood.Serve(t, "127.0.0.1", func(http.ResponseWriter, *http.Request) {})
+	return flood.Application{Name: "app", Backend: pod, IngressAnnotations: annotations}.Manifests()
+}
+
+// reloadWith changes a file of the running proxy behind the daemon's back, and waits until its only worker has been replaced.
+func (e edge) reloadWith(t *testing.T, file, pattern, replacement string) {
+	t.Helper()
+	before := product.Read(t, file)
+	after := regexp.MustCompile(pattern).ReplaceAllString(before, replacement)
+	if after == before {
+		t.Fatalf("%s has no %s", file, pattern)
+	}
+	product.Must(t, os.WriteFile(file, []byte(after), 0o600))
+	master := e.Status(t).Proxy.MasterPID
+	old := product.Children(t, master)
+	product.Must(t, syscall.Kill(master, syscall.SIGHUP))
+	product.Until(t, "the worker is replaced", func() bool {
+		workers := product.Children(t, master)
+		return len(workers) == 1 && !slices.Contains(old, workers[0])
+	})
+}
+
+// connectionsInUse returns the figure that `headgate status` shows.
+func (e edge) connectionsInUse(t *testing.T) int {
+	t.Helper()
+	var report struct {
+		Usage struct {
+			Connections map[string]struct {
+				Used int `json:"used"`
+			} `json:"connections"`
+		} `json:"usage"`
+	}
+	product.Must(t, e.control(t, "/v1/resources").Decode(&report))
+	return report.Usage.Connections["fullest-worker"].Used
+}
+
+func TestIdleHTTP3ClientsDoNotCountAsLoad(t *testing.T) {
+	t.Parallel()
+	const idleClients = 50 // each has at least two control streams
+	const busyClients = 60
+	const ownSockets = 30 // at most so many listeners and timers
+	e := newEdge(t, 1)
+	var clients []http.RoundTripper
+	for range idleClients {
+		clients = append(clients, e.overHTTP3(t))
+	}
+	e.serve(t, application(t, ""))
+	for _, via := range clients {
+		product.Must(t, e.client.Do(t.Context(), httpclient.Request{URL: "https://app.test/", Via: via}).Expect(http.StatusOK))
+	}
+	// The figure is updated once a second. It is new enough when it includes these clients, which come last.
+	for range busyClients {
+		e.sendRaw(t, "GET / HTTP/1.1\r\n")
+	}
+	product.Until(t, "the busy clients are counted", func() bool { return e.connectionsInUse(t) >= busyClients })
+	if used := e.connectionsInUse(t); used > busyClients+ownSockets {
+		t.Errorf("%d connections count as used, with %d busy clients", used, busyClients)
+	}
+}
+
+// Under systemd the proxy has its own unit, so the daemon cannot fit worker_connections to its limit of open files.
+func TestIdleClientsGiveWayBeforeFileDescriptorsRunOut(t *testing.T) {
+	t.Parallel()
+	const openFiles = workerConnections / 2
+	e := newEdge(t, 1)
+	e.serve(t, application(t, ""))
+	e.reloadWith(t, filepath.Join(e.RuntimeDir, "nginx.conf"), `worker_rlimit_nofile \d+`, fmt.Sprint("worker_rlimit_nofile ", openFiles))
+	for _, e.client.Protocol = range []httpclient.Protocol{httpclient.HTTP1, httpclient.HTTP2} {
+		for range openFiles {
+			staysOpen := e.client.Transport()
+			t.Cleanup(staysOpen.CloseIdleConnections)
+			product.Must(t, e.client.Do(t.Context(), httpclient.Request{URL: "https://app.test/", Via: staysOpen}).Expect(http.StatusOK))
+		}
+	}
+}
+
+// A password is checked in a timer, and nginx drops a timer for which the worker has no free connection.
+func TestALostTimerOnlyDelaysALogin(t *testing.T) {
+	t.Parallel()
+	const users = "ann:$5$salt$kpa26zwgX83BPSR8d7w93OIXbFt/d3UOTZaAu5vsTM6" // her password is "secret"
+	encode := func(text string) string { return base64.StdEncoding.EncodeToString([]byte(text)) }
+	e := newEdge(t, 1)
+	e.ProxyIsKilled = true // nginx logs an alert for each timer that it drops
+	e.serve(t, application(t, "nginx.ingress.kubernetes.io/auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: users"),
+		`{apiVersion: v1, kind: Secret, metadata: {name: users, namespace: app}, data: {auth: "`+encode(users)+`"}}`)
+	// The overload protection would keep the worker from filling up. A wrong declaration turns it off.
+	luaDir := regexp.MustCompile(`lua_package_path "?([^?]+)`).FindStringSubmatch(e.NginxConf())[1]
+	e.reloadWith(t, filepath.Join(luaDir, "headgate", "ffi", "structures.lua"), `modules\[3\]`, "modules[4]")
+
+	login := e.sendRaw(t, "GET / HTTP/1.1\r\nHost: app.test\r\nAuthorization: Basic "+encode("ann:secret")+"\r\n")
+	var slowClients []net.Conn
+	product.Until(t, "the worker is too full to run its periodic timer", func() bool {
+		for range workerConnections / 8 {
+			slowClients = append(slowClients, e.sendRaw(t, "GET / HTTP/1.1\r\n"))
+		}
+		return strings.Contains(product.ErrorLogs(e.Dir), "phases/start.lua")
+	})
+	_, err := io.WriteString(login, "\r\n")
+	product.Must(t, err)
+	product.Mentions(t, "shared/timers.lua", func() string { return product.ErrorLogs(e.Dir) })
+	for _, conn := range slowClients {
+		_ = conn.Close()
+	}
+	if line, err := bufio.NewReader(login).ReadString('\n'); !strings.HasPrefix(line, "HTTP/1.1 200") {
+		t.Errorf("the correct password got %q, %v", line, err)
+	}
+}

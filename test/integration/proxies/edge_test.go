@@ -1,0 +1,139 @@
+// Package proxies_test checks behaviour that differs between releases of nginx, of its Lua module, and OpenResty.
+// `make test-proxy` runs it, along with parts of other suites, on any proxy.
+package proxies_test
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/quic-go/quic-go"
+	"github.com/quic-go/quic-go/http3"
+
+	"headgate/sync/nginx/nginxproc"
+	"headgate/test/kit/httpclient"
+	"headgate/test/kit/product"
+)
+
+func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
+
+// workerConnections is small, so that a test can fill a worker.
+const workerConnections = 256
+
+// edge is a gateway that also listens for HTTP/3 if its proxy can.
+type edge struct {
+	*product.Gateway
+	client   httpclient.Client
+	hasHTTP3 bool
+}
+
+func newEdge(t *testing.T, workers int) edge {
+	t.Helper()
+	found, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
+	product.Must(t, err)
+	g := product.NewGateway(t, "")
+	g.Configure(fmt.Sprintf(`listeners: {http: [%q], https: [%q], http3: %t}
+proxy: {mode: managed, stopWithDaemon: true, workerProcesses: %d, workerConnections: %d}`,
+		g.HTTP, g.HTTPS, found.Features.HTTP3, workers, workerConnections))
+	g.Write("class.yaml", product.Class("headgate"))
+	return edge{Gateway: g, client: httpclient.Client{HTTP: g.HTTP, HTTPS: g.HTTPS}, hasHTTP3: found.Features.HTTP3}
+}
+
+// serve starts the gateway with these manifests.
+func (e edge) serve(t *testing.T, manifests ...string) {
+	t.Helper()
+	e.Write("site.yaml", manifests...)
+	e.Start()
+	e.Settle(t)
+}
+
+// overHTTP3 returns a transport with a QUIC connection of its own.
+func (e edge) overHTTP3(t *testing.T) *http3.Transport {
+	t.Helper()
+	if !e.hasHTTP3 {
+		t.Skip("this proxy has no HTTP/3; run make test-proxy")
+	}
+	transport := &http3.Transport{
+		TLSClientConfig: httpclient.SNI(""),
+		QUICConfig:      &quic.Config{HandshakeIdleTimeout: product.WaitTimeout, MaxIdleTimeout: product.WaitTimeout},
+		Dial: func(ctx context.Context, _ string, tlsConfig *tls.Config, config *quic.Config) (*quic.Conn, error) {
+			return quic.DialAddr(ctx, e.HTTPS, tlsConfig, config)
+		},
+	}
+	t.Cleanup(func() { _ = transport.Close() })
+	return transport
+}
+
+// forEachProtocol runs a subtest with a transport for each version of HTTP.
+func (e edge) forEachProtocol(t *testing.T, run func(*testing.T, http.RoundTripper)) {
+	t.Helper()
+	for i, protocol := range []httpclient.Protocol{httpclient.HTTP1, httpclient.HTTP2} {
+		transport := httpclient.Client{HTTPS: e.HTTPS, Protocol: protocol}.Transport()
+		t.Run(fmt.Sprint("HTTP", i+1), func(t *testing.T) { run(t, transport) })
+		transport.CloseIdleConnections()
+	}
+	t.Run("HTTP3", func(t *testing.T) { run(t, e.overHTTP3(t)) })
+}
+
+// sendRaw opens a connection to the HTTP listener, and writes some bytes.
+func (e edge) sendRaw(t *testing.T, text string) net.Conn {
+	t.Helper()
+	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", e.HTTP)
+	product.Must(t, err)
+	t.Cleanup(func() { _ = conn.Close() })
+	_, _ = conn.Write([]byte(text)) // a full worker may have closed the connection already
+	return conn
+}
+
+// control reads a page of the proxy's control socket.
+func (e edge) control(t *testing.T, path string) httpclient.Response {
+	t.Helper()
+	return httpclient.Unix(filepath.Join(e.RuntimeDir, "proxy", "control.sock")).Get(t.Context(), "http://proxy"+path).Must(t)
+}
+
+// count returns a figure of the proxy's report on an application with one pod, such as "queued" or "inFlight".
+func (e edge) count(t *testing.T, application, field string) int {
+	t.Helper()
+	report := e.control(t, fmt.Sprintf("/v1/peers?upstream=%[1]s/%[1]s/80", application)).Body
+	match := regexp.MustCompile(`"` + field + `":(\d+)`).FindStringSubmatch(report)
+	if match == nil {
+		t.Fatalf("no %s in %s", field, report)
+	}
+	n, err := strconv.Atoi(match[1])
+	product.Must(t, err)
+	return n
+}
+
+func (e edge) awaitCount(t *testing.T, application, field string, want int) {
+	t.Helper()
+	product.Within(t, 50*time.Second, func() error {
+		if got := e.count(t, application, field); got != want {
+			return fmt.Errorf("%s of %s is %d, want %d", field, application, got, want)
+		}
+		return nil
+	})
+}
+
+// httpRoute returns a Gateway on the HTTPS listener, and a route for NAME.test to the Service NAME/NAME.
+// ruleFields are further entries of the rule's YAML mapping.
+func (e edge) httpRoute(t *testing.T, name, ruleFields string) string {
+	t.Helper()
+	_, port, _ := net.SplitHostPort(e.HTTPS)
+	return product.TLSSecret("tls, namespace: "+name, product.Issue(t, nil, name, name+".test")) + fmt.Sprintf(`---
+{%[1]s, kind: GatewayClass, metadata: {name: %[2]s}, spec: {controllerName: headgate.io/ingress}}
+---
+{%[1]s, kind: Gateway, metadata: {name: edge, namespace: %[2]s}, spec: {gatewayClassName: %[2]s,
+ listeners: [{name: https, protocol: HTTPS, port: %[3]s, hostname: %[2]s.test, tls: {certificateRefs: [{name: tls}]}}]}}
+---
+{%[1]s, kind: HTTPRoute, metadata: {name: web, namespace: %[2]s},
+ spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: %[2]s, port: 80}], %[4]s}]}}
+`, "apiVersion: gateway.networking.k8s.io/v1", name, port, ruleFields)
+}

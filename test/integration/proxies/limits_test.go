@@ -1,0 +1,160 @@
+package proxies_test
+
+import (
+	"bufio"
+	"context"
+	"net/http"
+	"strings"
+	"testing"
+
+	"headgate/test/kit/flood"
+	"headgate/test/kit/httpclient"
+	"headgate/test/kit/product"
+)
+
+// oneAtATime has a queue timeout that is longer than awaitCount waits, so only the client's leaving can empty the queue.
+const oneAtATime = `headgate.io/max-requests-per-peer: "1", headgate.io/queue: "5", headgate.io/queue-timeout: 1m`
+
+// slowPod holds each request for /slow until the test sends on release. It sends only the headers for /stream.
+func slowPod(t *testing.T) (address string, release chan<- struct{}) {
+	t.Helper()
+	released := make(chan struct{})
+	return flood.Serve(t, "127.0.0.1", func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/slow":
+			select {
+			case <-released:
+			case <-t.Context().Done():
+			}
+		case "/stream":
+			_ = http.NewResponseController(w).Flush()
+			<-r.Context().Done()
+		}
+	}), released
+}
+
+// begin sends a request in the background. The returned function cancels it.
+func (e edge) begin(t *testing.T, url string, via http.RoundTripper) (leave func()) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		e.client.Do(ctx, httpclient.Request{URL: url, Via: via})
+	}()
+	return func() {
+		cancel()
+		<-ended
+	}
+}
+
+func TestAnAbandonedRequestCountsUntilThePodResponds(t *testing.T) {
+	t.Parallel()
+	e := newEdge(t, 1)
+	pod, release := slowPod(t)
+	limited := func(name, annotations string) string {
+		return flood.Application{Name: name, Backend: pod, ServiceAnnotations: oneAtATime, IngressAnnotations: annotations}.Manifests()
+	}
+	// Each of these routes is served by another kind of location.
+	e.serve(t,
+		limited("plain", ""),
+		limited("profile", `nginx.ingress.kubernetes.io/proxy-request-buffering: "off"`),
+		limited("filter", `nginx.ingress.kubernetes.io/enable-cors: "true"`),
+		product.Service{Name: "retry", Namespace: "retry", Annotations: oneAtATime}.At(pod),
+		e.httpRoute(t, "retry", "retry: {attempts: 1}"),
+	)
+	e.forEachProtocol(t, func(t *testing.T, via http.RoundTripper) {
+		for _, name := range []string{"plain", "profile", "filter", "retry"} {
+			site := "https://" + name + ".test"
+			leavePod := e.begin(t, site+"/slow", via)
+			e.awaitCount(t, name, "inFlight", 1)
+			leaveQueue := e.begin(t, site+"/", via)
+			e.awaitCount(t, name, "queued", 1)
+			leavePod()
+			leaveQueue()
+			e.awaitCount(t, name, "queued", 0)
+			if e.count(t, name, "inFlight") != 1 {
+				t.Errorf("%s: the request no longer counts, although the pod is still working on it", name)
+			}
+			release <- struct{}{}
+			e.awaitCount(t, name, "inFlight", 0)
+		}
+	})
+}
+
+func TestASilentResponseEndsWhenItsClientLeaves(t *testing.T) {
+	t.Parallel()
+	e := newEdge(t, 1)
+	pod, _ := slowPod(t)
+	e.serve(t, flood.Application{
+		Name: "app", Backend: pod, ServiceAnnotations: oneAtATime, IngressAnnotations: `nginx.ingress.kubernetes.io/proxy-read-timeout: "3600"`,
+	}.Manifests())
+	e.forEachProtocol(t, func(t *testing.T, via http.RoundTripper) {
+		response := e.client.Open(t, httpclient.Request{URL: "https://app.test/stream", Via: via})
+		e.awaitCount(t, "app", "inFlight", 1)
+		_ = response.Body.Close()
+		e.awaitCount(t, "app", "inFlight", 0)
+	})
+}
+
+// nginx discards the Lua coroutines of these requests, instead of resuming them.
+func TestAClosedHTTP3ConnectionLeavesTheQueue(t *testing.T) {
+	t.Parallel()
+	e := newEdge(t, 1)
+	connection := e.overHTTP3(t)
+	pod, release := slowPod(t)
+	e.serve(t, flood.Application{Name: "app", Backend: pod, ServiceAnnotations: oneAtATime}.Manifests())
+	e.begin(t, "https://app.test/slow", nil)
+	e.awaitCount(t, "app", "inFlight", 1)
+	e.begin(t, "https://app.test/", connection)
+	e.begin(t, "https://app.test/", connection)
+	e.awaitCount(t, "app", "queued", 2)
+
+	product.Must(t, connection.Close())
+	e.awaitCount(t, "app", "queued", 0)
+	release <- struct{}{}
+	product.Must(t, e.client.Get(t.Context(), "https://app.test/").Expect(http.StatusOK))
+}
+
+// Two workers cannot share a limit of 1, so neither may keep a connection. That holds even if the pod ignores "Connection: close".
+func TestIdleConnectionsTakeNoThreadOfASmallPod(t *testing.T) {
+	t.Parallel()
+	pod := flood.Serve(t, "127.0.0.1", func(w http.ResponseWriter, _ *http.Request) {
+		conn, stream, err := http.NewResponseController(w).Hijack()
+		if err != nil {
+			return
+		}
+		defer func() { _ = conn.Close() }()
+		_, _ = conn.Write([]byte("HTTP/1.1 204 No Content\r\n\r\n"))
+		if _, err := stream.ReadByte(); err == nil {
+			t.Error("the proxy has kept a connection, and has sent another request on it")
+		}
+	})
+	e := newEdge(t, 2)
+	// The limit is added while the proxy runs, so nginx.conf has no pool for it at first.
+	e.serve(t, flood.Application{Name: "app", Backend: pod}.Manifests())
+	e.Write("site.yaml", flood.Application{Name: "app", Backend: pod, ServiceAnnotations: oneAtATime}.Manifests())
+	master := e.Settle(t).Proxy.MasterPID
+	product.Until(t, "the old workers have ended", func() bool { return len(product.Children(t, master)) == 2 })
+	oneWorker := e.client.Transport()
+	defer oneWorker.CloseIdleConnections()
+	for range 2 {
+		product.Must(t, e.client.Do(t.Context(), httpclient.Request{URL: "http://app.test/", Via: oneWorker}).Expect(http.StatusNoContent))
+	}
+}
+
+// Requests to a Service with limits are served in a named location, where nginx itself does not check Content-Length.
+func TestTheBodyLimitHoldsForALimitedService(t *testing.T) {
+	t.Parallel()
+	e := newEdge(t, 1)
+	pod, _ := slowPod(t)
+	e.serve(t, flood.Application{Name: "app", Backend: pod, ServiceAnnotations: oneAtATime}.Manifests())
+	for length, want := range map[string]string{"1048576": "HTTP/1.1 100", "1048577": "HTTP/1.1 413"} {
+		conn := e.sendRaw(t, "POST / HTTP/1.1\r\nHost: app.test\r\nExpect: 100-continue\r\nContent-Length: "+length+"\r\n\r\n")
+		if line, err := bufio.NewReader(conn).ReadString('\n'); !strings.HasPrefix(line, want) {
+			t.Errorf("a body of %s bytes got %q, %v; want %s", length, line, err, want)
+		}
+		_ = conn.Close()
+		e.awaitCount(t, "app", "inFlight", 0)
+	}
+}
