@@ -20,6 +20,8 @@ keeps serving the old objects, and 'headgate status' reports DEGRADED (see lossG
 doing so when the objects come back, when a complete and non-empty listing confirms the deletion, when lossGuard.hold
 has passed, or when you run this command.
 
+The command also ends the conditions MostRoutesLost and MostEndpointsLost, which report a deletion that was applied.
+
 Each host has its own daemon: run the command on each of them.
 
 Exit codes:
@@ -42,6 +44,8 @@ Exit codes:
 			text := sentence("there is no loss to accept: exactly what the source lists is served")
 			if a.Held != nil {
 				text = sentence("accepted: the source listed %s before, and now lists %s", a.Held.Before, a.Held.Now)
+			} else if a.Dismissed {
+				text = sentence("accepted: the status no longer reports the loss of routes or endpoints")
 			}
 			return printAs(cmd.OutOrStdout(), output, a, text)
 		},

@@ -10,7 +10,10 @@ func newDoctor() *cobra.Command {
 	return checkCommand(&cobra.Command{
 		Use:   "doctor",
 		Short: "Check this host and its network, and show how to fix each fault",
-		Long: `doctor runs all tests of 'headgate check', and adds tests of the network around this host:
+		Long: `doctor first lists the conditions of the running host, as 'headgate status' does. It fails for a critical condition of
+the host itself, such as a hung nginx worker or a daemon that does not respond, and warns about the others.
+
+Then it runs all tests of 'headgate check', and adds tests of the network around this host:
 
   - the capabilities of the VIP process
   - the secret and the ports of the group; whether each other member answers and has the same secret; the MTU

@@ -20,22 +20,24 @@ func newStatus() *cobra.Command {
 		Short: "Show the health of this host, and the problems of objects",
 		Long: `status shows the state of this host: whether its cluster or folders can be read, the desired revision and
 the one that the proxy acknowledged, each worker, the VIP process and the stream process, the last reload and its
-reason, the state log, and every problem of an object with what to change. Faults are printed first.
+reason, the state log, and every problem of an object with what to change. It begins with the state of the host and
+its conditions, each with a code and a remedy:
 
-The status is ok only if all required processes respond and run the version of this binary, the kernel forwards the
-TCP and UDP services, and every VIP has an owner and could fail over to this host. A problem affects only one object,
-so problems alone do not make the status degraded. A drain and the faults of other hosts do not either; 'headgate vip
-status' shows those.
+  ok               there is no condition; single objects may still have problems
+  NEEDS ATTENTION  the host does its work, but for example a route fails, a worker has crashed, or a partner is down
+  DRAINED          'headgate drain' has moved the traffic away
+  DEGRADED         the host cannot do all of its own work
 
-In a group, status also names each host whose version, configuration, applied manifests or served state has differed
-from this host's for some seconds. That does not make the status degraded either.
+A host is degraded unless all required processes respond and run the version of this binary, the kernel forwards the
+TCP and UDP services, and every VIP has an owner and could fail over to this host. Only that state changes the exit
+code, so a broken application or a fault of another host does not stop a script.
 
 With --wait, the daemon rereads its folders and applies all pending changes. The command returns when every worker,
-the kernel and the stream process have those changes, and the status is ok. It also waits for a daemon that is still
-starting. After a timeout, it prints what is missing.
+the kernel and the stream process have those changes, and the host is not degraded. It also waits for a daemon that is
+still starting. After a timeout, it prints what is missing.
 
 Exit codes:
-  0  no faults
+  0  the host does its work, even if something needs attention
   1  degraded: the gateway cannot do all of its work; the reason is printed
   2  the daemon does not respond, or this user has no access to it
   3  invalid usage or configuration`,
@@ -65,10 +67,10 @@ Exit codes:
 			if err != nil {
 				return &exitError{exitUnreachable, fmt.Errorf("ask the daemon: %w", err)}
 			}
-			return printWithFaults(cmd, output, status, text.Status, len(status.Degraded()))
+			return printWithFaults(cmd, output, status.Normal(), text.Status, len(status.Degraded()))
 		},
 	}
-	cmd.Flags().DurationVar(&wait, "wait", 0, "wait at most this `time` until the newest state is in force and the status is ok")
+	cmd.Flags().DurationVar(&wait, "wait", 0, "wait at most this `time` until the newest state is in force and the host is not degraded")
 	cmd.Flags().Lookup("wait").NoOptDefVal = "2m"
 	configFlags(cmd, "runtime-dir")
 	outputFlag(cmd, &output)

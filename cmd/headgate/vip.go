@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/cmd/headgate/text"
+	"headgate/internal/health"
 	"headgate/internal/logqueue"
 	"headgate/sync/api/loglevel"
 	"headgate/sync/api/vipclient"
@@ -147,7 +148,9 @@ Exit codes:
 				return &exitError{exitUnreachable, err}
 			}
 			if s.StartedWithoutVIPs(c) {
-				s.Degraded = append(s.Degraded, "the VIP process was started before a VIP was configured: systemctl restart headgate-vip")
+				late := health.New(health.VIPRestartNeeded, "the VIP process was started before a VIP was configured: systemctl restart headgate-vip")
+				s.Conditions = append(s.AllConditions(), late)
+				s.Degraded = s.Conditions.Messages()
 			}
 			return printWithFaults(cmd, as, s, text.VIPStatus, len(s.Degraded))
 		},

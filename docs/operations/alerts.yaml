@@ -60,6 +60,35 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations: {summary: "More than 5 % of the requests fail. Run headgate top."}
+      - alert: HeadgateWorkerHung
+        expr: headgate_host_conditions{code="WorkerHung"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "An nginx worker hangs, and so do its connections. Run headgate status."}
+      - alert: HeadgateWorkersCrash
+        expr: increase(headgate_nginx_worker_crashes_total[10m]) > 0
+        labels: {severity: warning}
+        annotations: {summary: "nginx workers have crashed or were killed. Run headgate status."}
+      - alert: HeadgateMostBackendsLost
+        expr: headgate_host_conditions{code=~"MostRoutesLost|MostEndpointsLost|NoEndpoints"} > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "Most routes or endpoints are gone ({{ $labels.code }}). Run headgate status."}
+      - alert: HeadgateRoutesFailing
+        expr: headgate_host_conditions{code="RouteFailing"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $value }} routes keep responding with a status of 500 or above. Run headgate status."}
+      - alert: HeadgatePluginTaskFailing
+        expr: headgate_host_conditions{code="PluginTaskFailing"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The periodic task of a plugin keeps failing. Run headgate status."}
+      - alert: HeadgateBuildsSlow
+        expr: headgate_host_conditions{code="BuildSlow"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "Computing the routes repeatedly takes over 10 seconds, so changes arrive late. Run headgate status."}
       - alert: HeadgateResourceExhausted
         expr: headgate_resource_exhausted == 1
         labels: {severity: critical}

@@ -9,9 +9,10 @@ import (
 // Defaults are the administrator's values for annotations that an Ingress does not have, or whose wrong value means the default.
 type Defaults struct {
 	// Values are written as in annotations, by name. Each can be parsed.
-	Values map[string]string `json:",omitempty"`
+	Values map[string]string `json:"Values,omitempty"`
 	// Allow and Deny stand for allowlist-source-range and denylist-source-range.
-	Allow, Deny []netip.Prefix `json:",omitempty"`
+	Allow []netip.Prefix `json:"Allow,omitempty"`
+	Deny  []netip.Prefix `json:"Deny,omitempty"`
 }
 
 // Parse reads the administrator's values for annotations, which are named without a prefix. It returns the errors by name.

@@ -3,6 +3,7 @@ package annotations
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 
 	"headgate/gateway/problem"
@@ -47,5 +48,17 @@ func (r *Reader) wrongValue(a Annotation, err error, in map[string]string, into 
 }
 
 func (a Of[S]) invalid(full string, err error) Fault {
-	return Fault{Name: full, Kind: Invalid, Closes: a.Guards, Message: fmt.Sprintf("annotation %s: %v; for example %q", full, err, a.Example)}
+	return Fault{Name: full, Kind: Invalid, Closes: a.Guards, Message: "annotation " + full + ": " + withExample(err.Error(), a.Example)}
+}
+
+// genericAmount matches the example with which the parsers of sizes and times end their advice. It may be out of range for an annotation.
+var genericAmount = regexp.MustCompile(` such as "\d+[a-z]+"$`)
+
+// withExample returns the advice of a parser with exactly one example: its own, or else that of the annotation.
+func withExample(advice, example string) string {
+	advice = genericAmount.ReplaceAllString(advice, "")
+	if strings.Contains(advice, " such as ") {
+		return advice
+	}
+	return fmt.Sprintf("%s; for example %q", advice, example)
 }

@@ -11,6 +11,7 @@ import (
 
 	"headgate/gateway/compose"
 	"headgate/gateway/snapshot"
+	"headgate/internal/health"
 	"headgate/sync/api"
 	"headgate/sync/api/admin"
 	"headgate/sync/config"
@@ -44,6 +45,8 @@ type Component struct {
 
 	// Status fills in the component's fields of the status. It is called every second and must not block.
 	Status func(*admin.Status)
+	// Conditions returns what needs attention, with codes from internal/health. It is called every second and must not block.
+	Conditions func() health.List
 	// Metrics are included in every scrape.
 	Metrics admin.Collector
 	// MetricDocs describe the metrics for the reference page.

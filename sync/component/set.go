@@ -64,12 +64,15 @@ func (s *Set) Failures() (failed []admin.FailedComponent) {
 	return failed
 }
 
-// Status adds the failed tasks and each component's own fields to a status.
+// Status adds the failed tasks and each component's own fields and conditions to a status.
 func (s *Set) Status(status *admin.Status) {
 	status.FailedComponents = append(status.FailedComponents, s.Failures()...)
 	for _, c := range s.components {
 		if c.Status != nil {
 			c.Status(status)
+		}
+		if c.Conditions != nil {
+			status.Conditions = append(status.Conditions, c.Conditions()...)
 		}
 	}
 }

@@ -629,6 +629,7 @@ export interface AcmeManaged {
 
 export interface AdminAcceptance {
   held: AdminHeld | null;
+  dismissed?: boolean;
 }
 
 export interface AdminAmount {
@@ -765,6 +766,8 @@ export interface AdminProxy {
   dictCapacityBytes: number;
   dictFreeBytes: number;
   droppedLogLines?: number;
+  workerCrashes?: number;
+  lastCrashMs?: number;
 }
 
 export interface AdminReconfiguration {
@@ -831,6 +834,8 @@ export interface AdminStatus {
   started: string;
   time: string;
   binaryVersion?: string;
+  state?: string;
+  conditions: HealthCondition[] | null;
   grade?: GradeAssessment;
   source: AdminSource;
   revision: AdminRevision;
@@ -887,6 +892,7 @@ export interface AdminWorker {
   revision: number;
   seenMs: number;
   errors?: string[];
+  failingTasks?: Record<string, string>;
 }
 
 export interface AgreementDifference {
@@ -1346,6 +1352,18 @@ export interface GradeCause {
   detail?: string;
 }
 
+export interface HealthCondition {
+  code: string;
+  severity: string;
+  degrades: boolean;
+  topic: string;
+  subject?: string;
+  message: string;
+  remedy: string;
+  gradeFact?: string;
+  gradeDetail?: string;
+}
+
 export interface HomeChange {
   from: string;
   to: string;
@@ -1446,6 +1464,7 @@ export interface OverviewAttention {
   subject: string;
   sentence: string;
   remedy: string;
+  code?: string;
 }
 
 export interface OverviewCandidate {
@@ -1458,6 +1477,7 @@ export interface OverviewCandidate {
 export interface OverviewEdgeHost {
   name: string;
   self: boolean;
+  state: string;
   health: string;
   reason?: string;
   grade?: GradeAssessment;
@@ -1489,6 +1509,7 @@ export interface OverviewOverview {
 export interface OverviewVIP {
   name: string;
   addresses: string[] | null;
+  usedBy?: string[];
   owner: string;
   since?: string;
   ecmp?: boolean;
@@ -1647,6 +1668,7 @@ export interface ProcessStatus {
   time: string;
   scheduler: string;
   degraded: string[] | null;
+  conditions?: HealthCondition[];
   detectors: DetectMemberStatus[] | null;
   strangers: DetectStranger[] | null;
   gossip?: GossipStatus;

@@ -38,7 +38,7 @@ test("two hosts share VIPs", async ({ page, gateway, second }) => {
     });
   await gateway.signIn(page);
   await owned("edge1");
-  await expect(card(page, "Hosts")).toContainText(/edge2\s*current/);
+  await expect(card(page, "Hosts")).toContainText(/edge2\s*ok/);
   const requests = page.getByRole("region", { name: "Requests" });
   await eventually(async () => {
     await hurry(page);

@@ -33,6 +33,7 @@ func Pages(root *cobra.Command) map[string]string {
 		"configuration.md": generated + configuration(),
 		"annotations.md":   generated + annotationList(),
 		"metrics.md":       generated + metrics(),
+		"conditions.md":    generated + conditions(),
 
 		"other-products.md":              generated + products(),
 		"conversions.md":                 generated + conversions(),

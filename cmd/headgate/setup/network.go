@@ -13,8 +13,8 @@ import (
 
 // Interface is a network interface of this host.
 type Interface struct {
-	Name      string
-	Addresses []netip.Prefix // without link-local addresses
+	Name      string         `json:"Name"`
+	Addresses []netip.Prefix `json:"Addresses"` // without link-local addresses
 }
 
 // Interfaces are those of this host that are up and not loopback, in the order of the kernel.

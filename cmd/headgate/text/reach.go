@@ -55,6 +55,8 @@ func serviceVerdicts(w io.Writer, services []reach.ServiceReport) {
 			result := string(v.State)
 			if v.Advice != "" {
 				result += ": " + v.Advice
+			} else if v.State == reach.ServiceRefusing {
+				result += ": the pods are reached, but nothing listens on the port; check targetPort"
 			}
 			fmt.Fprintf(w, "%s%s\t%s\t%s\n", header, s.Upstream, v.Source, result)
 			header = ""
@@ -94,6 +96,8 @@ func reachOfService(w io.Writer, s reach.ServiceReport) {
 		state := string(p.State)
 		if p.State == reach.Up && (p.Way == reach.WayDirect || p.Way == reach.WayService) {
 			state = "not probed"
+		} else if p.State == reach.Up { // the state describes the network; the pod itself may still refuse connections
+			state = "node reachable"
 		}
 		if p.Draining {
 			state += ", draining"

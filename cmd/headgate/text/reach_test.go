@@ -27,7 +27,7 @@ n1    IPv4    route    up     pods answer
 n2    IPv4    default  down   pods do not answer
 
 SERVICE      MODE  ENDPOINT       NODE  METHOD  STATE
-shop/web/80  auto  10.244.1.2:80  n1    route   up
+shop/web/80  auto  10.244.1.2:80  n1    route   node reachable
 shop/web/80  auto  10.9.0.1:80    -     direct  not probed
 shop/web/80  auto  -              n2    none    its pods are left out
 `

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"headgate/internal/health"
 	"headgate/sync/api/admin"
 )
 
@@ -50,15 +51,17 @@ func (p *statusPage) since(t time.Time) string {
 	return " for " + p.now.Sub(t).Round(time.Second).String()
 }
 
+// stateWord writes every state but "ok" in capitals, so that it stands out.
+func stateWord(state health.State) string {
+	return choose(state == health.OK, string(state), strings.ToUpper(string(state)))
+}
+
 func (p *statusPage) summary(s admin.Status) {
-	why := s.Degraded()
-	if len(why) == 0 {
-		p.line("headgate", "ok")
-	} else {
-		p.line("headgate", "DEGRADED")
-		for _, w := range why {
-			p.line("", "- %s", w)
-		}
+	conditions := s.AllConditions()
+	p.line("headgate", "%s", stateWord(conditions.State()))
+	for _, c := range conditions.Abridged() {
+		p.line("", "- %s", admin.OneLine(c.Message))
+		p.line("", "  %s (%s) → %s", c.Code, c.Severity, c.Remedy)
 	}
 	if s.Grade.Grade != "" { // a daemon of an older release has none
 		p.line("grade", "%s", s.Grade)
@@ -71,11 +74,6 @@ func (p *statusPage) source(s admin.Status) {
 		choose(s.Source.Synced, "synced", "NOT SYNCED"), choose(s.Source.Healthy, "healthy", "UNHEALTHY"), p.since(s.Source.Since))
 	if others := s.Source.OtherAPIServers; len(others) > 0 {
 		p.line("", "API server %s; if it fails: %s", s.Source.APIServer, strings.Join(others, ", "))
-	}
-	if s.CredentialExpiring() {
-		c := s.Source.Credential
-		p.line("", "WARNING: the %s in the kubeconfig %s at %s; create a new kubeconfig with `headgate bootstrap --out FILE`",
-			c.Kind, choose(s.Time.Before(c.Expires), "expires", "expired"), c.Expires.UTC().Format(time.RFC3339))
 	}
 	if c := s.ConfigMap; c != nil {
 		p.line("configmap", "%s changes %s", c.Name, choose(len(c.Settings) > 0, strings.Join(c.Settings, ", "), "nothing"))
@@ -125,6 +123,9 @@ func (p *statusPage) proxy(s admin.Status) {
 		used := x.DictCapacityBytes - x.DictFreeBytes
 		p.line("", "state memory %s of %s used", size(used), size(x.DictCapacityBytes))
 	}
+	if x.WorkerCrashes > 0 {
+		p.line("", "worker crashes: %d, the last %s ago", x.WorkerCrashes, (time.Duration(x.LastCrashMs) * time.Millisecond).Round(time.Second))
+	}
 	for _, w := range x.Workers {
 		p.line("  worker", "PID %d: revision %d, generation %s, seen %s ago", w.PID, w.Revision, short(w.Generation),
 			(time.Duration(w.SeenMs) * time.Millisecond).String())
@@ -145,18 +146,12 @@ func (p *statusPage) process(label string, x *admin.Process) {
 	}
 }
 
-// group prints nothing while no other host is known.
+// group prints nothing while no other host is known. The differences themselves are among the conditions.
 func (p *statusPage) group(g admin.Group) {
 	if g.Compared+len(g.Replication.Behind) == 0 {
 		return
 	}
 	p.line("group", "compared with %d other host%s: %s", g.Compared, choose(g.Compared == 1, "", "s"), choose(len(g.Differences) == 0, "no difference", "THEY DIFFER"))
-	for _, d := range g.Differences {
-		p.line("", "- %s", admin.OneLine(d.String()))
-	}
-	for _, host := range slices.Sorted(maps.Keys(g.Replication.Behind)) {
-		p.line("", "- %s", admin.OneLine("limits and sessions are not shared with "+host+": "+g.Replication.Behind[host]))
-	}
 }
 
 func size(n int64) string {

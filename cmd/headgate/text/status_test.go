@@ -14,11 +14,11 @@ func TestStatusWarnsAboutAnExpiringCredential(t *testing.T) {
 	s.Source.Credential = &admin.Credential{Kind: "token", Expires: expires, WarnFrom: expires.AddDate(0, 0, -30)}
 	for days, want := range map[int]string{
 		-31: "",
-		-29: "WARNING: the token in the kubeconfig expires at 2026-12-31T00:00:00Z",
-		1:   "WARNING: the token in the kubeconfig expired at 2026-12-31T00:00:00Z",
+		-29: "needs a new kubeconfig: the token expires at 2026-12-31T00:00:00Z",
+		1:   "needs a new kubeconfig: the token expired at 2026-12-31T00:00:00Z",
 	} {
 		s.Time = expires.AddDate(0, 0, days)
-		if got := printed(t, Status, s); !strings.Contains(got, want) || strings.Contains(got, "WARNING") != (want != "") {
+		if got := printed(t, Status, s); !strings.Contains(got, want) || strings.Contains(got, "CredentialExpiring") != (want != "") {
 			t.Errorf("on day %d, want %q:\n%s", days, want, got)
 		}
 	}

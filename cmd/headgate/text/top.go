@@ -9,6 +9,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"headgate/internal/health"
 	"headgate/sync/answers/overview"
 	"headgate/sync/answers/services"
 	"headgate/sync/api/admin"
@@ -158,19 +159,38 @@ func (v TopView) group(w io.Writer, o overview.Overview) {
 	}
 	fmt.Fprintln(w)
 	for _, h := range o.Hosts {
-		health := h.Health + choose(h.Reason != "", ": "+h.Reason, "")
-		if h.Health == "degraded" && h.Grade.Grade.Level() > 0 {
-			health = h.Grade.String()
+		reason := h.Reason
+		if h.State == health.Degraded && h.Grade.Grade.Level() > 0 {
+			reason = "grade " + h.Grade.String()
 		}
-		fmt.Fprintf(w, "host\t%s\t%s%s\n", admin.OneLine(h.Name), shareOf(o.GroupTraffic, h.Name), admin.OneLine(health))
+		state := cmp.Or(stateWord(h.State), h.Health) // a daemon of release 0.4 or older sends no state
+		state += choose(reason != "", ": "+reason, "")
+		fmt.Fprintf(w, "host\t%s\t%s%s\n", admin.OneLine(h.Name), shareOf(o.GroupTraffic, h.Name), admin.OneLine(state))
 	}
 	shown := v.rows(len(o.VIPs))
 	for _, vip := range o.VIPs[:shown] {
-		fmt.Fprintf(w, "VIP\t%s\t%s%s\n", admin.OneLine(vip.Name), choose(vip.Owner != "", "at "+admin.OneLine(vip.Owner), "NO OWNER"), lasting(vip.Since))
+		owner := choose(vip.Owner != "", "at "+vip.Owner, "NO OWNER")
+		fmt.Fprintf(w, "VIP\t%s\t%s\n", admin.OneLine(vip.Name), admin.OneLine(owner+lasting(vip.Since)+purposeOf(vip)))
 	}
 	if n := len(o.VIPs) - shown + o.MoreVIPs; n > 0 {
 		fmt.Fprintf(w, "and %d more: headgate vip status\n", n)
 	}
+}
+
+// purposeOf returns what the name of a VIP does not tell, such as ": 192.0.2.7, Gateway shop/public".
+func purposeOf(vip overview.VIP) string {
+	var addresses, parts []string
+	for _, withInterface := range vip.Addresses {
+		if address, _, _ := strings.Cut(withInterface, "/"); address != vip.Name {
+			addresses = append(addresses, address)
+		}
+	}
+	for _, names := range [][]string{addresses, vip.UsedBy} {
+		if len(names) > 0 {
+			parts = append(parts, names[0]+more(len(names)-1))
+		}
+	}
+	return choose(len(parts) > 0, ": "+strings.Join(parts, ", "), "")
 }
 
 // shareOf returns the traffic of one host, to precede its health.

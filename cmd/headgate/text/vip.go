@@ -135,7 +135,10 @@ func (p *vipPage) vip(v speaker.VIPStatus) {
 	}
 	const most = 4
 	p.line("", "%s%s", strings.Join(v.Addresses[:min(len(v.Addresses), most)], ", "), more(len(v.Addresses)-most))
-	p.line("", "here %s%s, because %s; priority %d; %s", v.State, p.since(v.Since), v.Reason, v.Priority, v.Wants)
+	p.line("", "this host is %s with priority %d, and %s", v.State, v.Priority, v.Wants)
+	if v.Reason != "" {
+		p.line("", "it has been %s%s, because %s", v.State, p.since(v.Since), explainReason(v.Reason))
+	}
 	if v.Manual {
 		p.line("", "moved here by the administrator: it stays while this host can serve it")
 	}
@@ -192,22 +195,17 @@ func (p *vipPage) hosts(s vipclient.Status) {
 }
 
 func (p *vipPage) member(member speaker.MemberStatus, d detect.MemberStatus) {
-	state := "alive"
-	if !member.Alive {
-		state = "NOT ALIVE (" + member.Reason + ")"
+	state := stateWord(vipclient.StateOf(member))
+	if member.Alive {
+		state += choose(member.Since.IsZero(), "", ", up"+p.since(member.Since))
+		state += choose(member.Ready, "", "; its proxy cannot serve")
+	} else {
+		state += p.since(member.Since) + "; " + vipclient.WhyDown(member)
 	}
-	if member.Crashed {
-		state += ", its process ended"
-	}
-	for _, w := range []struct {
-		so   bool
-		word string
-	}{{member.Alive && member.Ready, "ready"}, {member.Alive && !member.Ready, "NOT READY"}, {member.Draining, "drained"}, {member.Leaving, "stopping"}} {
-		if w.so {
-			state += ", " + w.word
-		}
-	}
-	p.line("member", "%s: %s%s", member.Host, state, p.since(member.Since))
+	state += choose(member.Crashed, "; its process ended", "")
+	state += choose(member.Draining, "; it is drained", "")
+	state += choose(member.Leaving, "; it is stopping", "")
+	p.line("member", "%s: %s", member.Host, state)
 	if member.Alive && member.Grade.Grade != "" {
 		p.line("", "grade %s", member.Grade)
 	}

@@ -18,6 +18,8 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/textfile"
+	"headgate/internal/health"
+	"headgate/sync/api/admin"
 	"headgate/sync/api/vipclient"
 	"headgate/sync/config"
 	"headgate/sync/nginx/nginxproc"
@@ -41,6 +43,8 @@ type Line struct {
 	Message string  `json:"message"`
 	// Fix is the command or the edit that fixes it; "" when all is well.
 	Fix string `json:"fix,omitempty"`
+	// Code is set if the line shows a condition of the running host.
+	Code health.Code `json:"code,omitempty"`
 }
 
 // Report is everything that was found.
@@ -102,6 +106,10 @@ type run struct {
 	area      string
 	lines     []Line
 
+	// askDaemon sets these two. daemonStatus is nil if no daemon responds.
+	daemonStatus *admin.Status
+	conditions   health.List
+
 	// endpointsOf names the cluster if this run checks only the kubeconfig of a cluster other than the home.
 	endpointsOf string
 }
@@ -109,6 +117,7 @@ type run struct {
 // Run checks everything, one area after the other.
 func Run(ctx context.Context, s Subject) Report {
 	r := start(s)
+	r.askDaemon(ctx)
 	for _, part := range parts() {
 		r.area = part.area
 		part.look(r, ctx)

@@ -6,11 +6,11 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"headgate/gateway/shell"
+	"headgate/internal/health"
 	"headgate/sync/api/admin"
 	"headgate/sync/host/account"
 )
@@ -32,13 +32,20 @@ func (r *run) configuration(ctx context.Context) {
 	if _, packaged := r.daemon(); packaged {
 		r.readableConfig()
 	}
-	asking, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	status, err := admin.Ask(asking, r.Config.RuntimeDir)
-	if err != nil {
+	switch {
+	case r.daemonStatus != nil:
+		r.compareWithDaemon(ctx, *r.daemonStatus)
+	case !r.conditions.Has(health.DaemonUnresponsive):
 		r.ok("no daemon answers in %s", r.Config.RuntimeDir)
-		return
+	case !r.deep: // doctor has already failed for it; check must still allow the restart that fixes it
+		r.addCondition(Warn, r.conditions[0])
 	}
+}
+
+// compareWithDaemon warns if the running daemon has another version or configuration than the one that is checked.
+func (r *run) compareWithDaemon(ctx context.Context, status admin.Status) {
+	asking, cancel := context.WithTimeout(ctx, daemonTimeout)
+	defer cancel()
 	if status.Version != r.Version {
 		r.warn(byRestart, "the running daemon (PID %d) is version %s, this binary is %s", status.PID, status.Version, r.Version)
 	} else {

@@ -9,9 +9,12 @@ import (
 // Doctor looks at everything that Run does, and at what only a host in its place can show: capabilities, the other hosts and the
 // way to them, the VIPs, pods, other services that get in the way. It sends a few packets: probes for the VIPs, a greeting and
 // pings to the other hosts, connections to some pods, and connections between the hosts to each port that they serve.
+// The report begins with the conditions of the running host.
 func Doctor(ctx context.Context, s Subject) Report {
 	r := start(s)
 	r.deep = true
+	r.askDaemon(ctx)
+	r.reportConditions()
 	// The other hosts are contacted first, so that the kernel knows their hardware addresses, which identify the owner of a VIP.
 	for _, p := range append(parts(), []part{
 		{"privileges", (*run).capabilities},

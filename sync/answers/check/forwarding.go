@@ -42,11 +42,7 @@ func (r *run) forwarding(ctx context.Context) {
 			"%d connections have reached pods from an address of this host, so a failover would have cut them", s.Unprotected)
 	}
 	if !r.Config.SharesAddresses() { // otherwise they are listed with the VIPs
-		for _, problem := range s.Problems {
-			if !r.explained(s, problem) {
-				r.warn("headgate vip status", "%s", problem)
-			}
-		}
+		r.reportVIPConditions(vipclient.Status{RoutesOnly: true, Services: s}.AllConditions())
 	}
 	if len(r.lines) == before {
 		r.ok("no forward chain of a firewall and no kernel setting stands in the way of TCP and UDP services")
@@ -108,10 +104,4 @@ func (r *run) stoppedPorts(ctx context.Context) {
 	if len(ports) > 0 {
 		r.warn(r.openToClients(ctx, ports), "a firewall has stopped the connections to %s of the service addresses, which a process on this host serves", portList(ports))
 	}
-}
-
-// explained reports whether a problem is of a kind that forwarding reports itself, with its remedy.
-func (r *run) explained(s *vipclient.Services, problem string) bool {
-	return s != nil && (len(r.tried.Drops) > 0 && slices.Contains(s.Firewalled, problem) ||
-		slices.ContainsFunc(s.Obstacles, func(o nat.Obstacle) bool { return o.Message == problem }))
 }

@@ -14,14 +14,16 @@ import (
 type rival struct {
 	process, unit string
 	what          string
+	// takesVIPs is true if the service always manages addresses, so that it cannot run beside our VIPs.
+	takesVIPs bool
 }
 
 func rivals() []rival {
 	return []rival{
-		{"keepalived", "keepalived.service", "moves addresses of its own between hosts"},
-		{"ucarp", "ucarp.service", "moves addresses of its own between hosts"},
-		{"corosync", "corosync.service", "may move addresses of its own between hosts"},
-		{"haproxy", "haproxy.service", "may take the ports of the listeners"},
+		{"keepalived", "keepalived.service", "moves addresses of its own between hosts", true},
+		{"ucarp", "ucarp.service", "moves addresses of its own between hosts", true},
+		{"corosync", "corosync.service", "may move addresses of its own between hosts", false},
+		{"haproxy", "haproxy.service", "may take the ports of the listeners", false},
 	}
 }
 
@@ -31,8 +33,8 @@ func (r *run) services(context.Context) {
 	names := r.processNames()
 	for _, s := range rivals() {
 		_, err := os.Lstat(r.path("/etc/systemd/system/multi-user.target.wants/" + s.unit))
-		switch moves := strings.Contains(s.what, "moves addresses of its own"); {
-		case names[s.process] != 0 && moves && len(r.Config.VIP.All()) > 0:
+		switch {
+		case names[s.process] != 0 && s.takesVIPs && len(r.Config.VIP.All()) > 0:
 			r.fail("systemctl disable --now "+s.unit, "%s runs (PID %d) and %s: two of them fight over one VIP", s.process, names[s.process], s.what)
 		case names[s.process] != 0:
 			r.warn("systemctl disable --now "+s.unit+", unless it is meant", "%s runs (PID %d): it %s", s.process, names[s.process], s.what)

@@ -40,11 +40,7 @@ func (r *run) vips(ctx context.Context) {
 		if status.StartedWithoutVIPs(r.Config) {
 			r.fail("systemctl restart headgate-vip", "the VIP process was started before a VIP was configured")
 		}
-		for _, what := range status.Degraded {
-			if !r.explained(status.Services, what) && !strings.HasPrefix(what, "BGP peer ") { // those have their own area
-				r.warn("headgate vip status", "%s", what)
-			}
-		}
+		r.reportVIPConditions(status.AllConditions())
 	}
 	if hook := r.Config.VIP.Hook; len(hook) > 0 {
 		r.program("vip.hook", hook[0])

@@ -235,6 +235,9 @@ func (c *comparison) reloads(p plan.Plan, d plan.Desired) {
 				}
 			}
 			slices.Sort(names)
+			if d.Config.Limited && !c.answer.Config.Limited {
+				names = append(names, "the first concurrency limit")
+			}
 			detail = strings.Join(names, ", ")
 		case plan.HostTLS:
 			var names []string

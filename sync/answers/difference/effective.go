@@ -31,8 +31,8 @@ type Foresee func(context.Context, *snapshot.Snapshot) (Effective, error)
 func (f Foresee) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	const mostBytes = 16 << 20
 	var sent struct {
-		ConfigMaps []snapshot.ConfigMap
-		Faults     []snapshot.Fault
+		ConfigMaps []snapshot.ConfigMap `json:"ConfigMaps"`
+		Faults     []snapshot.Fault     `json:"Faults"`
 	}
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, mostBytes)).Decode(&sent); err != nil {
 		http.Error(w, "decode the ConfigMaps: "+err.Error(), http.StatusBadRequest)

@@ -21,11 +21,12 @@ type Options struct {
 type sentOptions struct {
 	compose.Options
 	ingress.Source
-	LoadBalancers *services.LoadBalancers `json:",omitempty"`
-	PortMaps      *services.PortMaps      `json:",omitempty"`
-	GatewayAPI    *gatewayapi.Source      `json:",omitempty"`
+	LoadBalancers *services.LoadBalancers `json:"LoadBalancers,omitempty"`
+	PortMaps      *services.PortMaps      `json:"PortMaps,omitempty"`
+	GatewayAPI    *gatewayapi.Source      `json:"GatewayAPI,omitempty"`
 	// These hide the fields of compose.Options that JSON cannot carry.
-	Sources, ProfileName *struct{} `json:",omitempty"`
+	Sources     *struct{} `json:"Sources,omitempty"`
+	ProfileName *struct{} `json:"ProfileName,omitempty"`
 }
 
 // MarshalJSON implements json.Marshaler.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/gateway/ipam"
 	"headgate/gateway/model"
 	"headgate/sync/api/admin"
 	"headgate/sync/api/vipclient"
@@ -28,6 +29,8 @@ type Facts struct {
 	Traffic traffic.Traffic
 	// Upstreams are those of the last build; nil before the first.
 	Upstreams []*model.Upstream
+	// Leases say which object has which address of a pool.
+	Leases []ipam.Lease
 	// GroupTraffic may be nil.
 	GroupTraffic *traffic.GroupTraffic
 	// Closed says why the gateway itself refuses requests of a route, or returns "".
@@ -51,13 +54,14 @@ func Of(f Facts) Overview {
 		Revision: s.Revision.Applied, Counts: s.Counts, Resources: s.Resources, Traffic: f.Traffic, GroupTraffic: f.GroupTraffic,
 		VIPs: f.Group.describe(all[:min(len(all), maxVIPs)]), MoreVIPs: max(0, len(all)-maxVIPs),
 	}
+	nameUsers(o.VIPs, f.Leases)
 	o.Services, o.Pods = f.countBackends()
 	o.Attention, o.MoreAttention = attention(f)
-	self := EdgeHost{Name: o.Host, Self: true, Since: s.Started, Grade: s.Grade}
+	self := EdgeHost{Name: o.Host, Self: true, State: s.AllConditions().State(), Since: s.Started, Grade: s.Grade}
 	self.Health, self.Reason = f.health()
 	o.Hosts = []EdgeHost{self}
 	for _, m := range f.Group.Members {
-		h := EdgeHost{Name: string(m.Host), Since: m.Since, Grade: m.Grade}
+		h := EdgeHost{Name: string(m.Host), State: vipclient.StateOf(m), Since: m.Since, Grade: m.Grade}
 		h.Health, h.Reason = healthOf(m)
 		o.Hosts = append(o.Hosts, h)
 	}
@@ -113,7 +117,7 @@ func (f Facts) health() (health, reason string) {
 func healthOf(m speaker.MemberStatus) (health, reason string) {
 	switch {
 	case !m.Alive:
-		return "down", cmp.Or(m.Reason, "it is not heard")
+		return "down", vipclient.WhyDown(m)
 	case m.Error != "":
 		return "degraded", m.Error
 	case m.Leaving:

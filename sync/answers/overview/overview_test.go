@@ -12,6 +12,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"headgate/gateway/peering"
+	"headgate/internal/health"
 	"headgate/sync/api/admin"
 	"headgate/sync/telemetry/traffic"
 	"headgate/vip/speaker"
@@ -39,7 +41,6 @@ func TestATroubledGroup(t *testing.T) {
 		{Kind: "Ingress", Namespace: "shop", Name: "a;b", Message: "two\nlines\x1b[31m", Warning: true},
 		{Kind: "Ingress", Namespace: "blog", Name: "web", Origin: "blog.yaml:12", Field: "spec.rules[0].host", Message: "write a DNS name"},
 	}
-	f.Group.Degraded = []string{"this host is drained: 'headgate undrain' ends that", "edge-3 is not there: silent"}
 	f.Group.Status.Status = speaker.Status{
 		Host: "edge-1", Ready: true, Draining: true,
 		Members: []speaker.MemberStatus{{Host: "edge-2", Alive: true, Ready: true}, {Host: "edge-3", Reason: "silent"}},
@@ -47,6 +48,7 @@ func TestATroubledGroup(t *testing.T) {
 			{Host: "edge-1", Able: true, Priority: 150}, {Host: "edge-2", Able: true, Priority: 100}, {Host: "edge-3", Able: true, Priority: 200},
 		}}},
 	}
+	f.Status.Conditions = f.Group.AllConditions()
 	figures := traffic.Figures{Requests: 3000, Rate: 100, ErrorShare: 0.2, P50Ms: 3, P99Ms: 1800}
 	routes := []traffic.RouteFigures{{RouteKey: traffic.ParseLabel("shop.test\nshop/web\ncart\n80"), Figures: figures}}
 	f.Traffic = traffic.Traffic{Now: figures, Busiest: routes, Failing: routes, Hour: traffic.Series{Rate: []*float64{nil, new(0.0), new(60.0), new(120.0)}}}
@@ -70,7 +72,7 @@ func TestRemedies(t *testing.T) {
 	}
 	for want, fault := range map[string]func(*Facts){
 		"systemctl restart headgate-proxy": func(f *Facts) { f.Status.Proxy.Reachable = false },
-		"systemctl restart headgate-vip":   func(f *Facts) { f.Group.Err = errors.New("no answer") },
+		"systemctl restart headgate-vip":   func(f *Facts) { f.Status.VIPProcess = &admin.Process{Error: "no answer"} },
 		"headgate accept":                  func(f *Facts) { f.Status.LossGuard.Held = &admin.Held{} },
 		"headgate reach":                   func(f *Facts) { f.Status.Reach.Frozen = "most nodes are lost" },
 		"headgate doctor":                  func(f *Facts) { f.Status.Source.Healthy = false },
@@ -91,13 +93,14 @@ func TestAVIPThatNoRouterKnowsIsCritical(t *testing.T) {
 		{Name: "192.0.2.10", Mode: speaker.ByAll, State: speaker.Backup},
 		{Name: "192.0.2.11", Mode: speaker.ByOwner, State: speaker.Active, Owner: "edge-1", Unrouted: true},
 	}}
-	f.Group.Degraded = append(f.Group.Faults(), "BGP peer tor: the port is closed")
+	f.Group.BGP = []peering.Session{{Peer: "tor", Fault: peering.Lost, Message: "the port is closed"}}
+	f.Status.Conditions = f.Group.AllConditions()
 	var got []string
 	for _, a := range Of(f).Attention {
 		got = append(got, fmt.Sprint(a.Severity == Critical, " ", a.Remedy))
 	}
 	if want := []string{"true headgate vip status", "true headgate bgp status", "false headgate bgp status"}; !slices.Equal(got, want) {
-		t.Errorf("got %q of %q", got, f.Group.Degraded)
+		t.Errorf("got %q of %q", got, f.Status.Conditions.Messages())
 	}
 }
 
@@ -109,7 +112,7 @@ func TestAClosedPathDoesNotBlameItsService(t *testing.T) {
 	f.Closed = func(traffic.RouteKey) string { return "/cart is closed: its allow-list is invalid" }
 	want := []Attention{{Critical, "route", "shop.test",
 		"100% of the requests for shop.test to Ingress shop/web end with a status of 500 or above, and /cart is closed: its allow-list is invalid",
-		"headgate status"}}
+		"headgate status", health.RouteFailing}}
 	if diff := cmp.Diff(want, Of(f).Attention); diff != "" {
 		t.Error(diff)
 	}

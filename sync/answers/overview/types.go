@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"headgate/gateway/peering"
+	"headgate/internal/health"
 	"headgate/sync/api/admin"
 	"headgate/sync/telemetry/traffic"
 	"headgate/vip/grade"
@@ -41,12 +42,12 @@ type Overview struct {
 }
 
 // Severity is "critical" if clients are affected, else "warning".
-type Severity string
+type Severity = health.Severity
 
 // The severities.
 const (
-	Critical Severity = "critical"
-	Warning  Severity = "warning"
+	Critical = health.Critical
+	Warning  = health.Warning
 )
 
 // Attention is one thing that needs a person.
@@ -58,13 +59,17 @@ type Attention struct {
 	Sentence string `json:"sentence"`
 	// Remedy is the command that solves it, or else the one that shows the cause; for a manifest, the file and line to edit.
 	Remedy string `json:"remedy"`
+	// Code is that of the condition. Certificates and the problems of objects have none.
+	Code health.Code `json:"code,omitempty"`
 }
 
 // EdgeHost is a host of the group, as this one sees it.
 type EdgeHost struct {
 	Name string `json:"name"`
 	Self bool   `json:"self"`
-	// Health is "healthy", "degraded", "drained", "unready" or "down".
+	// State is the word that `headgate status` uses. For another host, it covers only what the heartbeats show.
+	State health.State `json:"state"`
+	// Health is the older form of State: "healthy", "degraded", "drained", "unready" or "down".
 	Health string `json:"health"`
 	Reason string `json:"reason,omitempty"`
 	// Grade is the health grade that the host reports of itself. It is left out for a host of release 0.3 or older.
@@ -90,6 +95,8 @@ type VIPs struct {
 type VIP struct {
 	Name      string   `json:"name"`
 	Addresses []string `json:"addresses"`
+	// UsedBy names the objects that have these addresses from a pool, such as "Gateway shop/public". Only the overview sets it.
+	UsedBy []string `json:"usedBy,omitempty"`
 	// Owner is empty if there is none. Since is when this host first saw that owner.
 	Owner string    `json:"owner"`
 	Since time.Time `json:"since,omitzero"`

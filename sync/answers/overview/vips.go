@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"headgate/gateway/ipam"
 	"headgate/vip/election"
 	"headgate/vip/speaker"
 )
@@ -35,6 +36,25 @@ func (g Group) describe(list []speaker.VIPStatus) []VIP {
 		vips[i].ECMP = v.Mode == speaker.ByAll
 	}
 	return vips
+}
+
+// nameUsers fills in UsedBy. The name of a VIP from a pool, such as services-ipv4-4, does not say what it is for.
+func nameUsers(vips []VIP, leases []ipam.Lease) {
+	users := map[string][]string{}
+	for _, lease := range leases {
+		for _, served := range lease.Served {
+			address := served.Address.String()
+			users[address] = append(users[address], lease.Owner.String())
+		}
+	}
+	for i := range vips {
+		for _, withInterface := range vips[i].Addresses {
+			address, _, _ := strings.Cut(withInterface, "/")
+			vips[i].UsedBy = append(vips[i].UsedBy, users[address]...)
+		}
+		slices.Sort(vips[i].UsedBy)
+		vips[i].UsedBy = slices.Compact(vips[i].UsedBy)
+	}
 }
 
 func candidates(v speaker.VIPStatus, self election.Host, hosts map[election.Host]speaker.MemberStatus) []Candidate {

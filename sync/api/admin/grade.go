@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -16,32 +15,14 @@ import (
 	"headgate/vip/grade"
 )
 
-// Assess derives the health grade from the facts in the status. Only facts about the host count. Problems of objects, failing pods and
+// Assess derives the health grade from the conditions. Only facts about the host count. Problems of objects, failing pods and
 // overload do not, because they would follow the traffic to the next host.
 func (s Status) Assess() grade.Assessment {
 	a := grade.Healthy()
-	if s.Source.failing() {
-		a = a.With(grade.Source, OneLine(s.Source.Error))
-	}
-	for _, c := range s.Clusters {
-		if c.InUse && !c.Home && c.Source.failing() {
-			a = a.With(grade.Source, OneLine("cluster "+c.Name+": "+c.Source.Error))
+	for _, c := range s.AllConditions() {
+		if c.GradeFact != "" {
+			a = a.With(grade.Fact(c.GradeFact), OneLine(c.GradeDetail))
 		}
-	}
-	if s.Error != "" && s.Proxy.Reachable && s.Revision.Applied < s.Revision.Desired && !s.overloaded() {
-		a = a.With(grade.Behind, OneLine(s.Error))
-	}
-	if missing := slices.Concat(s.Group.Lacks, s.MissingIncludes); len(missing) > 0 {
-		a = a.With(grade.Files, OneLine(strings.Join(missing, ", ")))
-	}
-	if disk, full := s.fullDisk(); full {
-		a = a.With(grade.Disk, fmt.Sprintf("stateDir is %d%% full", disk.Percent()))
-	}
-	if s.StateLog.Error != "" {
-		a = a.With(grade.Disk, OneLine(s.StateLog.Error))
-	}
-	if s.Reach.Frozen != "" {
-		a = a.With(grade.Network, s.Reach.Frozen)
 	}
 	return a
 }

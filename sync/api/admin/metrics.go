@@ -103,7 +103,8 @@ func truth(b bool) float64 { //nolint:revive // flag-parameter: the boolean is t
 }
 
 func metricList() []metric {
-	list := slices.Concat(daemonMetrics(), componentMetrics(), configMetrics(), tracingMetrics(), groupMetrics(), gradeMetrics())
+	list := slices.Concat(daemonMetrics(), componentMetrics(), configMetrics(), tracingMetrics(), groupMetrics(), gradeMetrics(),
+		conditionMetrics())
 	for _, m := range list {
 		if former := formerName(m.name); former != "" {
 			list = append(list, metric{former, aliasHelp + m.name + ".", m.kind, m.label, m.read})

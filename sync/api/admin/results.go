@@ -33,4 +33,6 @@ func (r Reconfiguration) Changed() bool {
 type Acceptance struct {
 	// Held is the loss that was accepted; null if there was none.
 	Held *Held `json:"held"`
+	// Dismissed is true if nothing was held back, but the status reported a loss that had already been applied.
+	Dismissed bool `json:"dismissed,omitempty"`
 }

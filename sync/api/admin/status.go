@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/problem"
 	"headgate/gateway/reach"
 	"headgate/gateway/textfile"
+	"headgate/internal/health"
 	"headgate/vip/grade"
 )
 
@@ -23,6 +24,11 @@ type Status struct {
 	// BinaryVersion is that of the command that asked, which adds it.
 	BinaryVersion string `json:"binaryVersion,omitempty"`
 
+	// State sums up the conditions: "ok", "needs attention", "drained" or "degraded". Normal sets it.
+	State health.State `json:"state,omitempty"`
+	// Conditions is complete after Normal. Before that, it holds only what components and other processes have reported.
+	// Code should read AllConditions, which is right in both cases.
+	Conditions health.List `json:"conditions"`
 	// Grade is the health of the host, by which the group places its addresses.
 	Grade grade.Assessment `json:"grade,omitzero"`
 
@@ -176,6 +182,9 @@ type Proxy struct {
 	DictFreeBytes     int64 `json:"dictFreeBytes"`
 	// DroppedLogLines counts the lines that a stalled journal or pipe has not accepted since nginx started.
 	DroppedLogLines uint64 `json:"droppedLogLines,omitempty"`
+	// WorkerCrashes counts the workers that have crashed or were killed since nginx started. LastCrashMs is the time since the last one.
+	WorkerCrashes uint64 `json:"workerCrashes,omitempty"`
+	LastCrashMs   int64  `json:"lastCrashMs,omitempty"`
 }
 
 // Worker is one nginx worker. An idle one catches up with its next request.
@@ -185,6 +194,8 @@ type Worker struct {
 	Revision   uint64   `json:"revision"`
 	SeenMs     int64    `json:"seenMs"` // milliseconds since its last report
 	Errors     []string `json:"errors,omitempty"`
+	// FailingTasks has the last error of each plugin task that fails, by a key such as "plugin crowdsec of policy shop/bans".
+	FailingTasks map[string]string `json:"failingTasks,omitempty"`
 }
 
 // hungAfter is above the age at which the proxy drops the report of a worker that is leaving.
@@ -314,87 +325,6 @@ func (c Certificate) ExpiresSoon(now time.Time) bool {
 	return c.NotAfter.Sub(now) < min(c.NotAfter.Sub(c.NotBefore)/6, 30*24*time.Hour)
 }
 
-// Degraded lists what is wrong with the host; it is empty if the host is healthy. Problems are not included, because each affects only its own
-// object.
-func (s Status) Degraded() []string {
-	var why []string
-	add := func(bad bool, format string, args ...any) {
-		if bad {
-			why = append(why, OneLine(fmt.Sprintf(format, args...)))
-		}
-	}
-	unread := "the source has not been read completely yet"
-	if !s.Source.Healthy && s.Source.Error != "" {
-		unread += ": " + s.Source.Error
-	}
-	add(!s.Source.Synced, "%s", unread)
-	unhealthy := "the source cannot be read"
-	if s.Source.PreviousKubeconfig {
-		unhealthy = "the cluster is read with the previous kubeconfig"
-	}
-	add(s.Source.Synced && !s.Source.Healthy, "%s since %s: %s", unhealthy, stamp(s.Source.Since), orUnknown(s.Source.Error))
-	add(!s.Source.StoredAt.IsZero(), "the routes and the endpoints of the home cluster come from its stored copy of %s: "+
-		"repair that cluster, or run `headgate clusters home`", stamp(s.Source.StoredAt))
-	add(s.Source.StoredCopyError != "", "changes of all clusters wait for the home cluster: %s", s.Source.StoredCopyError)
-	if h := s.LossGuard.Held; h != nil {
-		add(true, "the source suddenly lists far fewer objects: %s; at %s it listed %s (%s); still serving the old ones, until %s at the latest; if they are really gone, run `headgate accept`",
-			h.Now, stamp(h.Since), h.Before, h.Why, stamp(h.Until))
-	}
-	add(s.LossGuard.TooOld, "the served state is %s old, and lossGuard.maxAge is %s: still serving it; repair the source",
-		seconds(s.LossGuard.AgeSeconds), seconds(s.LossGuard.MaxAgeSeconds))
-	add(s.Reach.Frozen != "",
-		"%s: their endpoints are kept, and this host is graded down; check its link, and see `headgate reach`", s.Reach.Frozen)
-	add(s.LastKnownGood, "serving the last known good state from the state log%s", s.LastKnownGoodState)
-	add(!s.Proxy.Reachable, "the proxy does not answer: %s", orUnknown(s.Proxy.Error))
-	add(s.Proxy.Reachable && s.Proxy.Error != "", "nginx has lost its master process, but its workers still serve: %s", s.Proxy.Error)
-	add(s.Error != "", "the last sync run failed and is being retried: %s", s.Error)
-	add(s.Error == "" && s.Source.Synced && !s.Ready, "the proxy has not acknowledged a complete state yet")
-	add(s.Forwarding != "", "TCP and UDP services are not updated in the kernel: %s", s.Forwarding)
-	add(s.Rival != "", "another daemon (%s) pushes to the same proxy: run only one, or give each its own runtimeDir", s.Rival)
-	add(len(s.TooLarge) > 0, "%d objects are too large for the proxy, such as %s", len(s.TooLarge), first(s.TooLarge))
-	for _, w := range s.Proxy.Workers {
-		add(len(w.Errors) > 0, "worker %d reports %d errors", w.PID, len(w.Errors))
-		add(w.SeenMs > hungAfter.Milliseconds(), "worker %d hangs, and so do its connections: run `kill -KILL %[1]d`, and nginx replaces it", w.PID)
-	}
-	add(s.StateLog.Error != "", "the state log cannot be written: %s", s.StateLog.Error)
-	for _, c := range s.FailedComponents {
-		add(true, "component %s has failed and is being retried: %s", c.Name, c.Error)
-	}
-	for _, c := range s.Clusters {
-		for _, fault := range c.Problems {
-			add(c.InUse && (!c.Home || fault != c.Source.Error), "cluster %s: %s", c.Name, fault) // Source covers the home's connection
-		}
-	}
-	for _, fault := range s.ACME {
-		add(true, "ACME: %s", fault)
-	}
-	add(s.RefusedConfig != "", "the configuration file is invalid, so the last accepted one is in use; run `headgate check`: %s",
-		s.RefusedConfig)
-	for _, pending := range s.PendingRestart {
-		add(true, "a restart is pending: %s", pending)
-	}
-	for _, refused := range s.RefusedIncludes {
-		add(true, "nginx directives are refused: %s", refused)
-	}
-	add(len(s.MissingIncludes) > 0, "nginx directives are not in force: %s", strings.Join(s.MissingIncludes, ", "))
-	for _, file := range s.Group.Lacks {
-		add(true, "this host lacks the %s, which its group has: copy it from another host and run `headgate reload`", file)
-	}
-	for _, fault := range s.processFaults() {
-		add(true, "%s", fault)
-	}
-	for _, r := range s.Resources {
-		add(r.State == ResourceExhausted, "out of %s", r)
-	}
-	if disk, full := s.fullDisk(); full && disk.State != ResourceExhausted {
-		add(true, "large uploads are rejected, because the disk is full: %s", disk)
-	}
-	for _, pending := range s.Pending {
-		add(true, "the newest state is not in force yet: %s", pending)
-	}
-	return why
-}
-
 // OneLine makes a text fit one line of a terminal or of sd_notify, where a line feed would begin another assignment. The JSON has the whole
 // text.
 func OneLine(text string) string {
@@ -426,8 +356,10 @@ func seconds(s float64) time.Duration {
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// Normal replaces nil lists and maps by empty ones, and sorts the certificates by expiry.
+// Normal completes the conditions, replaces nil lists and maps by empty ones, and sorts the certificates by expiry.
 func (s Status) Normal() Status {
+	s.Conditions = append(health.List{}, s.AllConditions()...)
+	s.State = s.Conditions.State()
 	if s.Reloads == nil {
 		s.Reloads = map[string]uint64{}
 	}

@@ -3,6 +3,7 @@ package vipclient
 import (
 	"time"
 
+	"headgate/internal/health"
 	"headgate/vip/floating"
 )
 
@@ -33,21 +34,25 @@ func (s Status) assignments() []floating.Assignment {
 	return s.Hook.Assignments
 }
 
-// hookFaults lists the hooks that fail, on this host or on the owner of a VIP.
-func (s Status) hookFaults() (list []string) {
+// failingHooks lists the hooks that fail, on this host or on the owner of a VIP.
+func (s Status) failingHooks() (list health.List) {
 	for _, a := range s.assignments() {
-		if a.State == floating.Failing {
-			list = append(list, a.String())
+		switch {
+		case a.State != floating.Failing:
+		case a.Owner == string(s.Host):
+			list = append(list, health.New(health.VIPHookFailing, "%s", a).About(a.VIP))
+		default:
+			list = append(list, health.New(health.MemberDegraded, "%s", a).About(a.Owner))
 		}
 	}
 	return list
 }
 
-// unassigned lists the VIPs of this host whose hook fails, or has not finished yet.
-func (s Status) unassigned() (list []string) {
+// runningHooks lists the VIPs of this host whose hook has not finished yet.
+func (s Status) runningHooks() (list health.List) {
 	for _, a := range s.assignments() {
-		if a.Owner == string(s.Host) && a.State != floating.Assigned {
-			list = append(list, a.String())
+		if a.Owner == string(s.Host) && a.State != floating.Assigned && a.State != floating.Failing {
+			list = append(list, health.New(health.VIPPending, "%s", a).About(a.VIP))
 		}
 	}
 	return list

@@ -1,17 +1,15 @@
 package vipclient
 
 import (
-	"cmp"
-	"fmt"
 	"time"
 
 	"headgate/gateway/peering"
+	"headgate/internal/health"
 	"headgate/sync/config"
 	"headgate/sync/gossip"
 	"headgate/vip/detect"
 	"headgate/vip/flows"
 	"headgate/vip/flowsync"
-	"headgate/vip/grade"
 	"headgate/vip/nat"
 	"headgate/vip/speaker"
 )
@@ -25,6 +23,8 @@ type Status struct {
 	Scheduler string    `json:"scheduler"`
 	// Degraded says what keeps the VIPs from being as safe as they could be; empty when nothing does.
 	Degraded []string `json:"degraded"`
+	// Conditions has the same entries with their codes. Read it through AllConditions, which also covers older releases.
+	Conditions health.List `json:"conditions,omitempty"`
 
 	speaker.Status
 
@@ -99,91 +99,3 @@ type Services struct {
 
 // StartedWithoutVIPs reports whether VIPs were configured only after the process had started.
 func (s Status) StartedWithoutVIPs(c config.Config) bool { return s.RoutesOnly && c.SharesAddresses() }
-
-// Faults lists what somebody should look at, the gravest first.
-func (s Status) Faults() []string {
-	list := []string{}
-	add := func(format string, args ...any) { list = append(list, fmt.Sprintf(format, args...)) }
-	if s.Gossip != nil && s.Gossip.Clash != "" {
-		add("%s", s.Gossip.Clash)
-	}
-	for _, v := range s.VIPs {
-		if fault := s.vipFault(v); fault != "" {
-			add("%s", fault)
-		}
-	}
-	list = append(list, s.hookFaults()...)
-	if !s.Ready {
-		add("the proxy of this host cannot serve: %s", s.Health)
-	}
-	if s.Lowered != "" {
-		own := cmp.Or(s.Grade.Grade, grade.Down) // a process of an older release lowers its priority only when it is down
-		add("this host is %s, and gives way to healthier hosts: %s; see '%s'", own, s.Lowered, s.gradeCommand())
-	}
-	if s.Draining {
-		add("this host is drained: 'headgate undrain' ends that")
-	}
-	for _, p := range s.Members {
-		switch {
-		case p.Error != "":
-			add("%s is not understood: %s", p.Host, p.Error)
-		case !p.Alive:
-			add("%s is not there: %s", p.Host, p.Reason)
-		case !p.Ready:
-			add("%s is alive, but its proxy cannot serve", p.Host)
-		case p.Grade.IsFault():
-			add("%s is %s; see 'headgate status' there", p.Host, p.Grade)
-		}
-	}
-	if s.Lasting && len(s.Members) > 0 {
-		add("no other host could take over")
-	}
-	if len(s.Members) >= speaker.MaxHosts {
-		add("the group has %d hosts, and at most %d are supported: split it into groups with VIPs of their own", len(s.Members)+1, speaker.MaxHosts)
-	}
-	return append(list, s.weak()...)
-}
-
-// gradeCommand is the command that says more about this host's grade.
-func (s Status) gradeCommand() string {
-	if s.Grade.Has(grade.Network) {
-		return "headgate reach"
-	}
-	return "headgate status"
-}
-
-// vipFault says why a VIP has no owner, or why this host could not own it; "" if neither is so.
-func (s Status) vipFault(v speaker.VIPStatus) string {
-	switch {
-	case len(v.Occupied) > 0 && len(v.Addresses) == 0: // reported with the services
-	case v.Owner == "" && v.Occupant != "":
-		return v.Name + " has no owner: " + s.occupant(v.Occupant)
-	case v.Unrouted:
-		return v.Name + " reaches no router, because no BGP session carries it: see 'headgate bgp status'"
-	case v.Owner == "" && v.State != speaker.Init && v.Mode == speaker.ByAll:
-		return fmt.Sprintf("no host announces %s: this host %s", v.Name, v.Wants)
-	case v.Owner == "" && v.State != speaker.Init:
-		return fmt.Sprintf("%s has no owner: this host %s", v.Name, v.Wants)
-	case v.Why != "" && !v.Excluded:
-		return fmt.Sprintf("this host cannot take %s: %s", v.Name, v.Why)
-	}
-	return ""
-}
-
-// weak lists the detectors and gossip paths that fail although the host is heard.
-func (s Status) weak() []string {
-	var list []string
-	for _, p := range s.Detectors {
-		for _, d := range p.Detectors {
-			if d.Lost {
-				list = append(list, fmt.Sprintf("%s is not heard by %s, only by others", p.Host, d.Detector))
-			}
-		}
-	}
-	if s.Gossip != nil {
-		for _, c := range s.Gossip.Conditions {
-			list = append(list, c.Peer+": "+c.Message)
-		}
-	}
-	return list
-}

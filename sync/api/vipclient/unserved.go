@@ -1,39 +1,47 @@
 package vipclient
 
 import (
-	"fmt"
 	"slices"
 
+	"headgate/internal/health"
 	"headgate/sync/config"
 	"headgate/vip/speaker"
 )
 
-// Unserved lists what this host should serve by its configuration c, and does not or could not. Unlike Degraded, it leaves out
-// the state of other hosts, the mistakes of single Services, and what 'headgate undrain' ends.
-func (s Status) Unserved(c config.Config) (list []string) {
+// HostConditions returns what the VIP process contributes to the status of a host with the configuration c. In addition to AllConditions,
+// it has the transitions that `headgate status --wait` must wait for, such as a VIP that is not announced yet.
+func (s Status) HostConditions(c config.Config) (list health.List) {
 	if s.StartedWithoutVIPs(c) {
-		return []string{"the VIP process was started before VIPs or pools were configured: run `systemctl restart headgate-vip`"}
+		list.Add(health.VIPRestartNeeded,
+			"the VIP process was started before VIPs or pools were configured: run `systemctl restart headgate-vip`")
+		list.AddEach(health.VIPConfigNotInUse, s.ConfigFaults)
+		return list
 	}
 	if s.Stopping {
-		return []string{"the VIP process is stopping"}
+		return health.List{health.New(health.VIPProcessStopping, "the VIP process is stopping")}
 	}
-	if s.Services != nil {
-		list = append(list, s.Services.Unserved...)
+	list = slices.Concat(s.AllConditions().Without(health.VIPProxyNotReady), s.pendingVIPs(), s.runningHooks())
+	if len(s.VIPs) > 0 && !s.Ready { // without VIPs, the daemon's own view of the proxy is enough
+		list.Add(health.VIPProxyNotReady, "this host takes no VIPs, because its proxy cannot serve: %s", s.Health)
 	}
+	return list
+}
+
+// Unserved returns the messages of those HostConditions that make the host degraded.
+func (s Status) Unserved(c config.Config) []string { return s.HostConditions(c).Degrading().Messages() }
+
+// pendingVIPs lists the VIPs that have no fault, but are not served yet.
+func (s Status) pendingVIPs() (list health.List) {
 	for _, v := range s.VIPs {
-		switch fault := s.vipFault(v); {
-		case v.Released && v.Owner != "":
-		case fault != "":
-			list = append(list, fault)
+		_, hasFault := s.vipCondition(v)
+		joining := slices.Contains(v.Servers, speaker.Server{Host: s.Host, Role: speaker.Joining})
+		switch {
+		case hasFault, v.Released && v.Owner != "":
 		case v.Owner == "" && len(v.Addresses) > 0:
-			list = append(list, v.Name+" has no owner yet: the VIP process is starting")
-		case v.Mode == speaker.ByAll && (v.State == speaker.Init || slices.Contains(v.Servers, speaker.Server{Host: s.Host, Role: speaker.Joining})):
-			list = append(list, v.Name+" is not announced by this host yet")
+			list = append(list, health.New(health.VIPPending, "%s has no owner yet: the VIP process is starting", v.Name).About(v.Name))
+		case v.Mode == speaker.ByAll && (v.State == speaker.Init || joining):
+			list = append(list, health.New(health.VIPPending, "%s is not announced by this host yet", v.Name).About(v.Name))
 		}
-	}
-	list = append(list, s.unassigned()...)
-	if len(s.VIPs) > 0 && !s.Ready {
-		list = append(list, fmt.Sprintf("this host takes no VIPs, because its proxy cannot serve: %s", s.Health))
 	}
 	return list
 }

@@ -60,6 +60,8 @@ type world struct {
 	validated  map[string]bool
 	chains     map[string][]byte
 	revokedBy  []string
+	// suggestedRenewal, if it is set, makes the CA offer renewal information (ARI) with a window that begins then.
+	suggestedRenewal time.Time
 }
 
 const gatewayAddress = "192.0.2.1"
@@ -229,7 +231,16 @@ func (w *world) respond(header http.Header, r *http.Request) any {
 	}
 	switch resource {
 	case "directory":
-		return acme.Directory{NewNonce: base + "nonce", NewAccount: base + "account", NewOrder: base + "order", RevokeCert: base + "revoke"}
+		urls := acme.Directory{NewNonce: base + "nonce", NewAccount: base + "account", NewOrder: base + "order", RevokeCert: base + "revoke"}
+		if !w.suggestedRenewal.IsZero() {
+			urls.RenewalInfo = base + "renewal"
+		}
+		return urls
+	case "renewal":
+		var info acme.RenewalInfo
+		info.SuggestedWindow.Start = w.suggestedRenewal
+		info.SuggestedWindow.End = w.suggestedRenewal.Add(time.Minute)
+		return info
 	case "account":
 		if request.OnlyReturnExisting && w.accounts[account] == "" {
 			return acme.Problem{Type: acme.ProblemTypeAccountDoesNotExist, Status: http.StatusBadRequest}

@@ -31,15 +31,18 @@ const (
 // and no waiting: hosts and API servers that are one rotation apart still accept each other.
 type Keys struct {
 	// Address is the host:port at which the API server calls.
-	Address                 string
-	Previous, Current, Next Generation
+	Address  string     `json:"Address"`
+	Previous Generation `json:"Previous"`
+	Current  Generation `json:"Current"`
+	Next     Generation `json:"Next"`
 }
 
 // Generation is a CA and a secret path. The registration names the Current path and trusts all three CAs; hosts sign with the Current
 // CA and answer on all three paths.
 type Generation struct {
-	Certificate, Key []byte // DER
-	Path             string
+	Certificate []byte `json:"Certificate"` // DER
+	Key         []byte `json:"Key"`         // DER
+	Path        string `json:"Path"`
 }
 
 // String implements fmt.Stringer.

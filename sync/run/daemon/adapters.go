@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
+	"headgate/sync/answers/symptoms"
 	"headgate/sync/assemble"
 	"headgate/sync/backend/podreach"
 	"headgate/sync/component"
@@ -31,6 +32,7 @@ type loopBuilder struct {
 	compat     fromConfigMap
 	components *component.Set
 	observe    func(time.Duration)
+	timer      *symptoms.BuildTimer
 	log        *slog.Logger
 }
 
@@ -51,8 +53,8 @@ func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result
 	if b.kernel != nil {
 		b.UseDirectVerdicts(b.kernel.Verdicts())
 	}
-	start := time.Now()
-	defer func() { b.observe(time.Since(start)) }()
+	b.timer.Start(time.Now())
+	defer func() { b.observe(b.timer.Stop(time.Now())) }()
 	return b.components.AfterBuild(b.compat.complete(b.planWays(b.Builder.Build(s, now), s, now)))
 }
 

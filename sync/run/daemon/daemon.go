@@ -87,6 +87,7 @@ type daemon struct {
 
 	components *component.Set
 	grading    grading
+	symptoms   symptomState
 
 	inventory  *inventory
 	programmed *programmed.Host
@@ -209,7 +210,7 @@ func (d *daemon) buildLoop(ctx context.Context, binary string) {
 	d.inForce.Store(f)
 	builder := &loopBuilder{
 		Builder: compose.New(f.options), apiServers: d.apiServers, edge: &edgeHosts{socket: vipclient.PathsOf(d.config).Socket},
-		components: d.components, observe: d.metrics.ObserveBuild, log: d.log,
+		components: d.components, observe: d.metrics.ObserveBuild, timer: &d.symptoms.builds, log: d.log,
 	}
 	kept := d.lastGood.Load()
 	if kept.Classless == nil { // as former versions leave it: all that was served may stay served

@@ -42,10 +42,6 @@ func (d *daemon) overview(ctx context.Context, q overviewQuery) (overview.Overvi
 	if q.Routes < 0 || q.Routes > maxRoutes {
 		return overview.Overview{}, api.Errorf(http.StatusBadRequest, "routes: %d is out of range: write 1 to %d", q.Routes, maxRoutes)
 	}
-	closed := func(key traffic.RouteKey) string {
-		table, _ := d.routeTable()
-		return table.Closed(key)
-	}
 	top := cmp.Or(q.Routes, defaultRoutes)
 	groupTraffic, _ := component.Find[*traffic.Group](d.components) // this component is never off
 	together, err := groupTraffic.Traffic(ctx, top, q.Host)
@@ -54,7 +50,7 @@ func (d *daemon) overview(ctx context.Context, q overviewQuery) (overview.Overvi
 	}
 	return overview.Of(overview.Facts{
 		Host: d.hostName(), Status: d.status(ctx), Group: d.group(ctx), Traffic: d.traffic.Traffic(top),
-		GroupTraffic: together, Closed: closed, Upstreams: d.upstreams(),
+		GroupTraffic: together, Closed: d.whyClosed, Upstreams: d.upstreams(), Leases: d.leases(),
 	}), nil
 }
 

@@ -149,11 +149,12 @@ func (d *daemon) upstreams() []*model.Upstream {
 	return nil
 }
 
-// accept lets go of what the guard holds.
+// accept lets go of what the guard holds, and dismisses the report of a loss that has already been applied.
 func (d *daemon) accept() admin.Acceptance {
 	report := d.acceptLosses()
 	if report.Since.IsZero() {
-		return admin.Acceptance{}
+		return admin.Acceptance{Dismissed: d.symptoms.acceptLosses(0)}
 	}
+	d.symptoms.acceptLosses(releaseTime)
 	return admin.Acceptance{Held: assemble.Held(report)}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"headgate/gateway/reach"
+	"headgate/internal/health"
 	"headgate/sync/api/admin"
 	"headgate/sync/api/vipclient"
 	"headgate/sync/assemble"
@@ -60,6 +61,7 @@ func (d *daemon) reportsAt(loop reconcile.Status) (admin.Status, assemble.Report
 	base.Reach = d.ways.Summary()
 	base.Forwarding = d.kernel.Trouble()
 	base.Tracing = admin.Tracing(d.traces.Stats())
+	base.Conditions = d.observeSymptoms()
 	d.components.Status(&base)
 	if d.source.conflicts != nil {
 		loop.Problems = slices.Concat(loop.Problems, d.source.conflicts())
@@ -87,9 +89,14 @@ func (d *daemon) withProcesses(ctx context.Context, s admin.Status) admin.Status
 	defer cancel()
 	var asking sync.WaitGroup
 	var graded grade.Assessment
-	asking.Go(func() { s.VIPProcess, graded = d.vipProcess(ctx, s.Reach) })
+	var ofProcesses health.List
+	asking.Go(func() { s.VIPProcess, graded, ofProcesses = d.vipProcess(ctx, s.Reach) })
 	s.StreamProcess = d.streamProcess(ctx)
 	asking.Wait()
+	if s.StreamProcess != nil {
+		ofProcesses.AddEach(health.StreamsOutdated, s.StreamProcess.Faults)
+	}
+	s.Conditions = slices.Concat(s.Conditions, ofProcesses)
 	s.Grade = d.shownGrade(s, graded)
 	if s.VIPProcess != nil {
 		s.PendingRestart = slices.Concat(s.PendingRestart, pendingRestart("headgate-vip", s.VIPProcess.ChangedKeys))
@@ -98,18 +105,17 @@ func (d *daemon) withProcesses(ctx context.Context, s admin.Status) admin.Status
 }
 
 // vipProcess is nil if the process neither answers nor has anything to do. The grade is empty unless the process reports one.
-func (d *daemon) vipProcess(ctx context.Context, ways reach.Summary) (*admin.Process, grade.Assessment) {
+func (d *daemon) vipProcess(ctx context.Context, ways reach.Summary) (*admin.Process, grade.Assessment, health.List) {
 	c := d.inForce.Load().config
 	s, err := vipclient.Ask(ctx, vipclient.PathsOf(c))
 	if err == nil {
-		faults := append(s.Unserved(c), s.ConfigFaults...)
-		return &admin.Process{PID: s.PID, Version: s.Version, Faults: faults, ChangedKeys: s.ChangedKeys}, s.Grade
+		return &admin.Process{PID: s.PID, Version: s.Version, Faults: s.Unserved(c), ChangedKeys: s.ChangedKeys}, s.Grade, s.HostConditions(c)
 	}
 	// A node that is not reached may lack a route that only this process could add.
 	if c.SharesAddresses() || d.kernel.Needed() || ways.Routes+ways.MissingRoutes+ways.Ways[reach.WayNone] > 0 {
-		return &admin.Process{Error: whySilent(err)}, grade.Assessment{}
+		return &admin.Process{Error: whySilent(err)}, grade.Assessment{}, nil
 	}
-	return nil, grade.Assessment{}
+	return nil, grade.Assessment{}, nil
 }
 
 // streamProcess is nil if the process neither answers nor has anything to do.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/coreos/go-systemd/v22/daemon"
 
+	"headgate/internal/health"
 	"headgate/internal/tick"
 	"headgate/sync/api/admin"
 )
@@ -64,10 +65,18 @@ func Run(ctx context.Context, status func() admin.Status, beats func() uint64, s
 	}
 }
 
-// line is the text of STATUS. It has no times in it, so it changes only with the state.
+// line is the text of STATUS: the state of the host, and its first condition.
 func line(s admin.Status) string {
-	if why := s.Degraded(); len(why) > 0 {
-		return "degraded: " + why[0]
+	served := fmt.Sprintf("revision %d: %d hosts, %d routes; %d problems",
+		s.Revision.Applied, s.Counts.Hosts, s.Counts.Routes, len(s.Problems))
+	conditions := s.AllConditions()
+	if len(conditions) == 0 {
+		return served
 	}
-	return fmt.Sprintf("revision %d: %d hosts, %d routes; %d problems", s.Revision.Applied, s.Counts.Hosts, s.Counts.Routes, len(s.Problems))
+	state := conditions.State()
+	text := string(state) + ": " + admin.OneLine(conditions[0].Message)
+	if state != health.Degraded {
+		text += "; " + served
+	}
+	return text
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"runtime"
@@ -122,10 +123,7 @@ func (p *proxyCheck) ask(ctx context.Context, overdue func() bool) speaker.Healt
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	answers := make(chan answer, 1) // so that the goroutine ends when nobody waits any more
-	go func() {
-		state, err := p.state(ctx)
-		answers <- answer{state, err}
-	}()
+	go func() { answers <- p.poll(ctx) }()
 	for waits, short := 0, overdue(); waits < starvedTimeouts; short = false {
 		limit := p.timeout
 		if short {
@@ -145,6 +143,19 @@ func (p *proxyCheck) ask(ctx context.Context, overdue func() bool) speaker.Healt
 		}
 	}
 	return speaker.Health{Why: speaker.Silent, Reason: fmt.Sprintf("the proxy says nothing for %s", p.timeout)}
+}
+
+// poll requests the proxy's state. If a worker crashes while it responds, poll tries again at once: a client may have caused the crash,
+// so it must not move the VIPs. This does not delay a failover, because a dead proxy refuses the next connection.
+func (p *proxyCheck) poll(ctx context.Context) (a answer) {
+	const maxTries = 3
+	for range maxTries {
+		a.state, a.err = p.state(ctx)
+		if !errors.Is(a.err, io.EOF) && !errors.Is(a.err, io.ErrUnexpectedEOF) {
+			break
+		}
+	}
+	return a
 }
 
 // await waits for an answer. in reports that the timer fired in time.

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"headgate/internal/health"
 	"headgate/sync/api/vipclient"
 	"headgate/vip/detect"
 	"headgate/vip/election"
@@ -55,22 +56,18 @@ func (p *Process) status() vipclient.Status {
 		s.Flows = p.flows.status()
 		s.Hook = p.floating.status()
 		s.Counts = p.transitionCounts.list()
-		s.Degraded = s.Faults()
 	}
-	if s.Services = p.services.status(s); s.Services != nil {
-		s.Degraded = append(s.Degraded, s.Services.Problems...)
-	}
+	s.Services = p.services.status(s)
 	s.Tunnel = p.rehash.status()
-	s.Degraded = append(s.Degraded, slices.Concat(p.rehash.problems(), p.faults, p.metricsProblems())...)
 	s.ConfigFaults = p.ConfigFaults
-	s.Degraded = append(s.Degraded, p.ConfigFaults...)
 	if keys := p.changedKeys.Load(); keys != nil {
 		s.ChangedKeys = *keys
 	}
-	sessions := p.bgpStatus(now)
-	s.BGP = sessions.Sessions
-	s.Degraded = append(s.Degraded, sessions.Problems()...)
+	s.BGP = p.bgpStatus(now).Sessions
 	toWallClock(&s, now)
+	var setup health.List
+	setup.AddEach(health.VIPSetupIncomplete, slices.Concat(p.rehash.problems(), p.faults, p.metricsProblems()))
+	s.Diagnose(setup...)
 	return s
 }
 

@@ -68,7 +68,7 @@ func healthy() vipclient.Status {
 		Flows:  []vipclient.Flow{{VIP: "192.0.2.10", Role: "forwarding", To: "10.0.0.12", Until: at.Add(4 * time.Minute)}},
 		Counts: []vipclient.Count{{VIP: "192.0.2.10", State: "active", Reason: speaker.OwnerCrashed, Count: 2}},
 	}
-	s.Degraded = s.Faults()
+	s.Diagnose()
 	return s
 }
 
@@ -87,7 +87,7 @@ func broken() vipclient.Status {
 	s.Strangers = []detect.Stranger{{Detector: detect.UDP, From: "10.0.0.99:1", Count: 3, Last: moment(), Reason: "made with a key that this host does not have"}}
 	s.Gossip.Clash = "another host is called edge1"
 	s.Gossip.Conditions = []gossip.Condition{{Kind: gossip.WrongKey, Peer: "10.0.0.12", Message: "it has another key"}}
-	s.Degraded = s.Faults()
+	s.Diagnose()
 	return s
 }
 

@@ -21,8 +21,8 @@ const (
 
 // step holds the counts of the ten seconds that begin at the Unix time Number*stepSeconds.
 type step struct {
-	Number uint32
-	Counts counts
+	Number uint32 `json:"Number"`
+	Counts counts `json:"Counts"`
 }
 
 // ring holds the newest steps, each at its number modulo the length.
@@ -171,15 +171,30 @@ func (m *Meter) Traffic(top int) Traffic {
 	defer m.mu.RUnlock()
 	last := stepOf(m.now)
 	busiest, failing := m.rank(top)
-	figures := func(label string) Figures { return new(ring(m.routes[label][:]).window(last)).figures(m.seconds) }
 	sum := ring(m.hour[:]).window(last)
 	t := Traffic{
-		WindowSeconds: round(m.seconds, 10), Now: sum.figures(m.seconds), Hour: m.series(), Busiest: busiest.list(figures), Failing: failing.list(figures),
+		WindowSeconds: round(m.seconds, 10), Now: sum.figures(m.seconds), Hour: m.series(),
+		Busiest: busiest.list(m.figuresOf), Failing: failing.list(m.figuresOf),
 	}
 	if m.err != nil {
 		t.Unavailable = m.err.Error()
 	}
 	return t
+}
+
+// Failing returns only the routes with the most errors, which is much cheaper than Traffic while no request fails.
+func (m *Meter) Failing(top int) []RouteFigures {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	if ring(m.hour[:]).window(stepOf(m.now)).Errors == 0 {
+		return nil
+	}
+	_, failing := m.rank(top)
+	return failing.list(m.figuresOf)
+}
+
+func (m *Meter) figuresOf(label string) Figures {
+	return new(ring(m.routes[label][:]).window(stepOf(m.now))).figures(m.seconds)
 }
 
 func (m *Meter) rank(top int) (busiest, failing ranking) {

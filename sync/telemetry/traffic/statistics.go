@@ -86,9 +86,12 @@ func AppendLabel(b []byte, host model.HostName, s model.Source) []byte {
 
 // counts are sums over at most a window, for which 32 bits are enough.
 type counts struct {
-	Requests, ClientErrors, Errors uint32
-	Durations                      [Buckets]uint32
-	Received, Sent                 float32
+	Requests     uint32          `json:"Requests"`
+	ClientErrors uint32          `json:"ClientErrors"`
+	Errors       uint32          `json:"Errors"`
+	Durations    [Buckets]uint32 `json:"Durations"`
+	Received     float32         `json:"Received"`
+	Sent         float32         `json:"Sent"`
 }
 
 func (c *counts) add(other *counts) {

@@ -41,7 +41,7 @@ function Attention({ overview: { attention, moreAttention, host } }: { overview:
     <section class="card" aria-label="Attention">
       <ul class="list">
         {attention.slice(0, all ? undefined : fewItems).map((item) => (
-          <li key={item.subject + item.remedy}>
+          <li key={`${item.code} ${item.subject} ${item.remedy}`}>
             <Badge tone={item.severity === "critical" ? "bad" : "warn"}>{item.severity}</Badge>
             <div>
               <p>
@@ -49,8 +49,8 @@ function Attention({ overview: { attention, moreAttention, host } }: { overview:
               </p>
               <div class="row">
                 <Command text={item.remedy} />
-                {item.remedy === "headgate accept" && <Accept />}
-                {item.remedy === "headgate undrain" && <Undrain host={host} />}
+                {item.code === "DeletionHeld" && <Accept />}
+                {item.code === "HostDrained" && <Undrain host={host} />}
                 {details(item) && <a href={details(item)}>Details</a>}
               </div>
             </div>
@@ -69,16 +69,15 @@ function Attention({ overview: { attention, moreAttention, host } }: { overview:
   );
 }
 
-const tones: Record<string, Tone> = { healthy: "good", degraded: "warn", drained: "idle", current: "good", impaired: "warn" };
+const tones: Record<string, Tone> = { ok: "good", "needs attention": "warn", degraded: "warn", drained: "idle" };
 
-/** Shows the grade, which is the same on every member. A host of an older release has none. */
-function hostHealth({ grade, health, reason }: OverviewEdgeHost) {
-  const word = grade?.grade ?? health;
+/** Shows the state in the words of `headgate status`. A lowered grade follows, because it explains why addresses move. */
+function hostHealth({ grade, state, reason }: OverviewEdgeHost) {
   const reasons = grade?.reasons?.map(({ message, detail }) => (detail ? `${message} (${detail})` : message));
   return (
     <>
-      <Badge tone={tones[word] ?? "bad"}>{word}</Badge> {grade && health === "drained" && <Badge tone="idle">drained</Badge>}{" "}
-      <span class="soft">{reasons?.join("; ") ?? reason}</span>
+      <Badge tone={tones[state] ?? "bad"}>{state}</Badge>{" "}
+      <span class="soft">{reasons ? `grade ${grade?.grade}: ${reasons.join("; ")}` : reason}</span>
     </>
   );
 }

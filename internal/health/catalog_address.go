@@ -1,0 +1,118 @@
+package health
+
+// The codes of conditions about the addresses of this host. addressKinds explains each.
+const (
+	VIPWithoutOwner      Code = "VIPWithoutOwner"
+	VIPNotRouted         Code = "VIPNotRouted"
+	VIPNotEligible       Code = "VIPNotEligible"
+	VIPReleased          Code = "VIPReleased"
+	VIPPending           Code = "VIPPending"
+	VIPHookFailing       Code = "VIPHookFailing"
+	VIPProxyNotReady     Code = "VIPProxyNotReady"
+	VIPProcessStopping   Code = "VIPProcessStopping"
+	VIPRestartNeeded     Code = "VIPRestartNeeded"
+	VIPConfigNotInUse    Code = "VIPConfigNotInUse"
+	VIPSetupIncomplete   Code = "VIPSetupIncomplete"
+	BGPSessionFailing    Code = "BGPSessionFailing"
+	ForwardingFailed     Code = "ForwardingFailed"
+	ForwardingBlocked    Code = "ForwardingBlocked"
+	ForwardingFirewalled Code = "ForwardingFirewalled"
+	ForwardingIncomplete Code = "ForwardingIncomplete"
+	HostGivesWay         Code = "HostGivesWay"
+	HostDrained          Code = "HostDrained"
+)
+
+func addressKinds() []Kind {
+	return []Kind{
+		{
+			Code: VIPWithoutOwner, Severity: Critical, Degrades: true, Topic: TopicVIP,
+			Meaning: "No host serves a VIP.",
+			Remedy:  "headgate vip status",
+		},
+		{
+			Code: VIPNotRouted, Severity: Critical, Degrades: true, Topic: TopicVIP,
+			Meaning: "This host should announce a VIP, but no BGP session carries it.",
+			Remedy:  "headgate bgp status",
+		},
+		{
+			Code: VIPNotEligible, Severity: Warning, Degrades: true, Topic: TopicVIP,
+			Meaning: "This host could not take over a VIP, for example because its link is down.",
+			Remedy:  "headgate vip status",
+		},
+		{
+			Code: VIPReleased, Severity: Warning, Topic: TopicVIP,
+			Meaning: "The administrator has released a VIP on this host, and another host serves it.",
+			Remedy:  "headgate vip status",
+		},
+		{
+			Code: VIPPending, Severity: Warning, Degrades: true, Topic: TopicVIP,
+			Meaning: "A VIP is about to be served: the VIP process is starting, or `vip.hook` is still running.",
+			Remedy:  "headgate status --wait",
+		},
+		{
+			Code: VIPHookFailing, Severity: Critical, Degrades: true, Topic: TopicVIP,
+			Meaning: "`vip.hook` fails on this host, so the provider may not route the VIP here.",
+			Remedy:  "journalctl -u headgate-vip -n 50",
+		},
+		{
+			Code: VIPProxyNotReady, Severity: Warning, Degrades: true, Topic: TopicVIP,
+			Meaning: "This host takes no VIPs, because its proxy cannot serve.",
+			Remedy:  "systemctl status headgate-proxy",
+		},
+		{
+			Code: VIPProcessStopping, Severity: Warning, Degrades: true, Topic: TopicVIP,
+			Meaning: "The VIP process is handing over its addresses before it stops.",
+			Remedy:  "systemctl status headgate-vip",
+		},
+		{
+			Code: VIPRestartNeeded, Severity: Critical, Degrades: true, Topic: TopicVIP,
+			Meaning: "The VIP process was started before VIPs or pools were configured.",
+			Remedy:  "systemctl restart headgate-vip",
+		},
+		{
+			Code: VIPConfigNotInUse, Severity: Warning, Degrades: true, Topic: TopicVIP,
+			Meaning: "The VIP process does not use a part of the configuration.",
+			Remedy:  "headgate check",
+		},
+		{
+			Code: VIPSetupIncomplete, Severity: Warning, Topic: TopicVIP,
+			Meaning: "The VIP process works, but has a problem with a setting, its metrics port or its tunnel.",
+			Remedy:  "journalctl -u headgate-vip -n 50",
+		},
+		{
+			Code: BGPSessionFailing, Severity: Warning, Topic: TopicVIP,
+			Meaning: "A BGP session is down, or does not carry all routes.",
+			Remedy:  "headgate bgp status",
+		},
+		{
+			Code: ForwardingFailed, Severity: Critical, Degrades: true, Topic: TopicVIP,
+			Meaning: "The kernel does not have the TCP and UDP services, or their address cannot be served.",
+			Remedy:  "headgate services",
+		},
+		{
+			Code: ForwardingBlocked, Severity: Critical, Degrades: true, Topic: TopicVIP,
+			Meaning: "A network setting of this host keeps TCP and UDP services from working.",
+			Remedy:  RunDoctor,
+		},
+		{
+			Code: ForwardingFirewalled, Severity: Critical, Degrades: true, Topic: TopicVIP,
+			Meaning: "A firewall of this host drops the packets of TCP and UDP services.",
+			Remedy:  RunDoctor,
+		},
+		{
+			Code: ForwardingIncomplete, Severity: Warning, Topic: TopicVIP,
+			Meaning: "A single TCP or UDP service has a problem, or connections would not survive a failover.",
+			Remedy:  "headgate services",
+		},
+		{
+			Code: HostGivesWay, Severity: Warning, Topic: TopicVIP,
+			Meaning: "The grade of this host is lowered, so healthier hosts get its addresses.",
+			Remedy:  "headgate status",
+		},
+		{
+			Code: HostDrained, Severity: Warning, Topic: TopicVIP,
+			Meaning: "The administrator has drained this host.",
+			Remedy:  "headgate undrain",
+		},
+	}
+}

@@ -1,0 +1,46 @@
+package health
+
+// The codes of conditions about the applications behind the gateway. applicationKinds explains each.
+const (
+	RouteFailing       Code = "RouteFailing"
+	EndpointsUnhealthy Code = "EndpointsUnhealthy"
+	NoEndpoints        Code = "NoEndpoints"
+	MostRoutesLost     Code = "MostRoutesLost"
+	MostEndpointsLost  Code = "MostEndpointsLost"
+	PluginTaskFailing  Code = "PluginTaskFailing"
+)
+
+func applicationKinds() []Kind {
+	return []Kind{
+		{
+			Code: RouteFailing, Severity: Critical, Topic: TopicRoute,
+			Meaning: "In the last half minute, at least 5 requests and 5 % of a route's requests ended with a status of 500 or above.",
+			Remedy:  "headgate backends SERVICE",
+		},
+		{
+			Code: EndpointsUnhealthy, Severity: Critical, Topic: TopicService,
+			Meaning: "All pods of a Service fail their active health check.",
+			Remedy:  "headgate backends SERVICE",
+		},
+		{
+			Code: NoEndpoints, Severity: Critical, Topic: TopicService,
+			Meaning: "There are routes, but none of them has an endpoint. The message also says if no node is Ready.",
+			Remedy:  "kubectl get nodes,endpointslices -A",
+		},
+		{
+			Code: MostRoutesLost, Severity: Critical, Topic: TopicRoute,
+			Meaning: "More than half of the routes have vanished within 5 minutes.",
+			Remedy:  "kubectl get ingressclasses,ingresses,httproutes -A",
+		},
+		{
+			Code: MostEndpointsLost, Severity: Critical, Topic: TopicService,
+			Meaning: "More than half of the endpoints have vanished within 5 minutes.",
+			Remedy:  "kubectl get nodes,endpointslices -A",
+		},
+		{
+			Code: PluginTaskFailing, Severity: Warning, Topic: TopicHost,
+			Meaning: "The last run of a plugin's periodic task has failed, so the plugin may work with old data.",
+			Remedy:  "journalctl -u headgate-proxy -g 'has failed: task'",
+		},
+	}
+}

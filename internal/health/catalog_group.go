@@ -1,0 +1,64 @@
+package health
+
+// The codes of conditions about the other hosts of the group. groupKinds explains each.
+const (
+	MemberDown         Code = "MemberDown"
+	MemberDegraded     Code = "MemberDegraded"
+	MemberIncompatible Code = "MemberIncompatible"
+	MemberLinkFailing  Code = "MemberLinkFailing"
+	NoStandby          Code = "NoStandby"
+	HostNameClash      Code = "HostNameClash"
+	GroupTooLarge      Code = "GroupTooLarge"
+	HostsDiffer        Code = "HostsDiffer"
+	CountsNotShared    Code = "CountsNotShared"
+)
+
+func groupKinds() []Kind {
+	return []Kind{
+		{
+			Code: MemberDown, Severity: Warning, Topic: TopicVIP,
+			Meaning: "Another host sends no heartbeats. It is off or unplugged, or its VIP process has stopped.",
+			Remedy:  "systemctl restart headgate-vip  # on that host",
+		},
+		{
+			Code: MemberDegraded, Severity: Warning, Topic: TopicVIP,
+			Meaning: "Another host reports a fault of its proxy or of `vip.hook`, or a lowered grade.",
+			Remedy:  "headgate status  # on that host",
+		},
+		{
+			Code: MemberIncompatible, Severity: Warning, Topic: TopicVIP,
+			Meaning: "This host cannot decode the heartbeats of another host.",
+			Remedy:  "headgate version  # on both hosts",
+		},
+		{
+			Code: MemberLinkFailing, Severity: Warning, Topic: TopicVIP,
+			Meaning: "One of the connections to another host fails, for example because of a firewall or a wrong key.",
+			Remedy:  RunDoctor,
+		},
+		{
+			Code: NoStandby, Severity: Warning, Topic: TopicVIP,
+			Meaning: "No other host of the group could take over.",
+			Remedy:  "headgate vip status",
+		},
+		{
+			Code: HostNameClash, Severity: Warning, Topic: TopicVIP,
+			Meaning: "Two hosts of the group have the same name.",
+			Remedy:  "headgate gossip status",
+		},
+		{
+			Code: GroupTooLarge, Severity: Warning, Topic: TopicVIP,
+			Meaning: "The group has more hosts than are supported.",
+			Remedy:  "headgate vip status",
+		},
+		{
+			Code: HostsDiffer, Severity: Warning, Topic: TopicHost,
+			Meaning: "Another host has a different version, configuration or state.",
+			Remedy:  "headgate status  # on both hosts",
+		},
+		{
+			Code: CountsNotShared, Severity: Warning, Topic: TopicHost,
+			Meaning: "Rate limits and sessions are not shared with another host.",
+			Remedy:  "headgate status  # on that host",
+		},
+	}
+}

@@ -1,0 +1,52 @@
+package health
+
+// The codes of conditions about nginx. proxyKinds explains each.
+const (
+	ProxyUnreachable Code = "ProxyUnreachable"
+	ProxyMasterLost  Code = "ProxyMasterLost"
+	WorkerHung       Code = "WorkerHung"
+	WorkerErrors     Code = "WorkerErrors"
+	WorkerCrashed    Code = "WorkerCrashed"
+	RivalDaemon      Code = "RivalDaemon"
+	ObjectsTooLarge  Code = "ObjectsTooLarge"
+)
+
+func proxyKinds() []Kind {
+	return []Kind{
+		{
+			Code: ProxyUnreachable, Severity: Critical, Degrades: true, Topic: TopicHost,
+			Meaning: "nginx does not respond on its control socket. It is stopped, or all workers hang.",
+			Remedy:  "systemctl restart headgate-proxy",
+		},
+		{
+			Code: ProxyMasterLost, Severity: Warning, Degrades: true, Topic: TopicHost,
+			Meaning: "nginx's master process has ended, but its workers still serve.",
+			Remedy:  "journalctl -u headgate -n 50",
+		},
+		{
+			Code: WorkerHung, Severity: Critical, Degrades: true, Topic: TopicHost,
+			Meaning: "A worker has not reported for 15 seconds, and its connections hang.",
+			Remedy:  "kill -KILL PID",
+		},
+		{
+			Code: WorkerErrors, Severity: Warning, Degrades: true, Topic: TopicHost,
+			Meaning: "A worker cannot use some objects. `status` lists them below the worker.",
+			Remedy:  "headgate status",
+		},
+		{
+			Code: WorkerCrashed, Severity: Warning, Topic: TopicHost,
+			Meaning: "A worker has crashed or was killed in the last 10 minutes. No address moves, because a client may be the cause.",
+			Remedy:  "journalctl -u headgate-proxy -g 'exited (on|with)'",
+		},
+		{
+			Code: RivalDaemon, Severity: Warning, Degrades: true, Topic: TopicHost,
+			Meaning: "Another daemon pushes its state to the same proxy.",
+			Remedy:  "pgrep -a headgate",
+		},
+		{
+			Code: ObjectsTooLarge, Severity: Warning, Degrades: true, Topic: TopicHost,
+			Meaning: "Some objects are too large for the proxy, which keeps their previous versions.",
+			Remedy:  "headgate status -o json",
+		},
+	}
+}

@@ -1,0 +1,42 @@
+package health
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"testing"
+)
+
+func TestEachCodeHasOneCompleteKind(t *testing.T) {
+	files, err := filepath.Glob("catalog_*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	declared := 0
+	for _, file := range files {
+		source, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, match := range regexp.MustCompile(`Code = "(\w+)"`).FindAllSubmatch(source, -1) {
+			declared++
+			if k := kindOf(Code(match[1])); k.Code != Code(match[1]) || k.Severity == "" || k.Topic == "" || k.Meaning == "" || k.Remedy == "" {
+				t.Errorf("the kind of %s is missing or incomplete", match[1])
+			}
+		}
+	}
+	if declared != len(Catalog()) {
+		t.Errorf("%d codes are declared, but the catalog has %d kinds", declared, len(Catalog()))
+	}
+}
+
+func TestManyConditionsOfOneCodeHideNoOther(t *testing.T) {
+	list := List{New(MemberDown, "partner")}
+	list.AddEach(RouteFailing, slices.Repeat([]string{"route"}, 1000))
+	list.Add(RestartPending, "own fault")
+	want := slices.Concat([]string{"own fault"}, slices.Repeat([]string{"route"}, 10), []string{"and 990 more of this kind", "partner"})
+	if got := list.Sorted().Abridged().Messages(); !slices.Equal(got, want) {
+		t.Errorf("got %q", got)
+	}
+}

@@ -1,0 +1,113 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+)
+
+// State sums up a host in the word that all commands and the dashboard use.
+type State string
+
+// The states, from the best to the worst.
+const (
+	OK             State = "ok"              // there is no condition
+	NeedsAttention State = "needs attention" // the host does its work, but there is a condition, such as a failing route
+	Drained        State = "drained"         // the administrator has moved the traffic away
+	Degraded       State = "degraded"        // the host cannot do all of its own work
+	Down           State = "down"            // the other hosts get no heartbeats from it
+)
+
+// List holds the conditions of one host.
+type List []Condition
+
+// Add appends a new condition. The arguments are those of New.
+func (l *List) Add(code Code, format string, args ...any) {
+	*l = append(*l, New(code, format, args...))
+}
+
+// AddEach appends one condition for each message.
+func (l *List) AddEach(code Code, messages []string) {
+	for _, message := range messages {
+		l.Add(code, "%s", message)
+	}
+}
+
+// State returns the state of a host that has these conditions.
+func (l List) State() State {
+	switch {
+	case len(l) == 0:
+		return OK
+	case len(l.Degrading()) > 0:
+		return Degraded
+	case l.Has(HostDrained):
+		return Drained
+	}
+	return NeedsAttention
+}
+
+// Has reports whether any condition has the code.
+func (l List) Has(code Code) bool {
+	return slices.ContainsFunc(l, func(c Condition) bool { return c.Code == code })
+}
+
+// Without returns a copy that lacks the conditions with the code.
+func (l List) Without(code Code) List {
+	return slices.DeleteFunc(slices.Clone(l), func(c Condition) bool { return c.Code == code })
+}
+
+// Degrading returns the conditions that make the host degraded.
+func (l List) Degrading() List {
+	return slices.DeleteFunc(slices.Clone(l), func(c Condition) bool { return !c.Degrades })
+}
+
+// Messages returns the message of each condition. The result is never nil.
+func (l List) Messages() []string {
+	messages := make([]string, len(l))
+	for i, c := range l {
+		messages[i] = c.Message
+	}
+	return messages
+}
+
+// Sorted returns a copy that begins with the host's own faults, followed by the other critical conditions. The host's faults keep their
+// order, because causes are detected before their effects: an unreadable cluster explains why a new host has no proxy yet.
+func (l List) Sorted() List {
+	rank := func(c Condition) int {
+		switch {
+		case c.Degrades:
+			return 0
+		case c.Severity == Critical:
+			return 1
+		}
+		return 2
+	}
+	return slices.SortedStableFunc(slices.Values(l), func(a, b Condition) int { return rank(a) - rank(b) })
+}
+
+// Abridged returns a list for a terminal, in which a thousand dead Services do not hide a lost partner. It keeps ten conditions of each
+// code, and replaces the rest by one that counts them.
+func (l List) Abridged() (short List) {
+	const keptPerCode = 10
+	total := l.CountByCode()
+	seen := map[Code]int{}
+	for _, c := range l {
+		seen[c.Code]++
+		switch {
+		case seen[c.Code] <= keptPerCode:
+			short = append(short, c)
+		case seen[c.Code] == keptPerCode+1:
+			c.Message = fmt.Sprintf("and %d more of this kind", total[c.Code]-keptPerCode)
+			short = append(short, c.About("").WithRemedy("headgate status -o json"))
+		}
+	}
+	return short
+}
+
+// CountByCode returns the number of conditions for each code that occurs.
+func (l List) CountByCode() map[Code]int {
+	counts := map[Code]int{}
+	for _, c := range l {
+		counts[c.Code]++
+	}
+	return counts
+}

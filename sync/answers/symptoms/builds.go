@@ -1,0 +1,57 @@
+package symptoms
+
+import (
+	"sync"
+	"time"
+
+	"headgate/internal/health"
+)
+
+const (
+	// slowBuild is well below the 90 s after which systemd's watchdog restarts a daemon that is stuck in one build.
+	slowBuild = 10 * time.Second
+	// slowBuildShownFor lets an administrator still find the cause of a late change after the build has ended.
+	slowBuildShownFor = 5 * time.Minute
+)
+
+// BuildTimer notices slow builds of the model. The zero value is ready, and all methods may be called from any goroutine.
+type BuildTimer struct {
+	mu           sync.Mutex // guards all other fields
+	runningSince time.Time  // zero between builds
+	lastSlowEnd  time.Time
+	lastSlowTook time.Duration
+}
+
+// Start records that a build begins.
+func (b *BuildTimer) Start(now time.Time) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.runningSince = now
+}
+
+// Stop records that the build has ended, and returns how long it took.
+func (b *BuildTimer) Stop(now time.Time) time.Duration {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	took := now.Sub(b.runningSince)
+	b.runningSince = time.Time{}
+	if took > slowBuild {
+		b.lastSlowEnd = now
+		b.lastSlowTook = took
+	}
+	return took
+}
+
+// Conditions reports a slow build that is still running, or that has ended recently.
+func (b *BuildTimer) Conditions(now time.Time) (list health.List) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch running := now.Sub(b.runningSince); {
+	case !b.runningSince.IsZero() && running > slowBuild:
+		list.Add(health.BuildSlow, "the daemon has been computing the routes for %s, and all changes wait for it", running.Round(time.Second))
+	case now.Sub(b.lastSlowEnd) < slowBuildShownFor:
+		list.Add(health.BuildSlow, "the daemon recently needed %s to compute the routes, which delayed all changes",
+			b.lastSlowTook.Round(time.Second))
+	}
+	return list
+}

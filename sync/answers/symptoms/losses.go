@@ -1,0 +1,115 @@
+package symptoms
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+	"headgate/internal/health"
+)
+
+const (
+	// lossWindow is the time within which a decline counts as sudden.
+	lossWindow = 5 * time.Minute
+	// lossShownFor ends the report of a partial loss, which by then is probably the new normal. A total loss does not expire.
+	lossShownFor = 30 * time.Minute
+	// minPartialLoss and minTotalLoss keep everyday changes of a small site quiet, such as scaling from three pods to one.
+	minPartialLoss = 10
+	minTotalLoss   = 2
+)
+
+// Inventory counts what a host serves at one time.
+type Inventory struct {
+	Routes, Upstreams, Endpoints int
+	Nodes, ReadyNodes            int
+}
+
+// InventoryOf counts a model and the nodes of its cluster.
+func InventoryOf(m *model.Model, nodes []*snapshot.Node) Inventory {
+	inventory := Inventory{Upstreams: m.Upstreams.Len(), Nodes: len(nodes)}
+	for _, host := range m.Hosts {
+		inventory.Routes += len(host.Routes)
+	}
+	for upstream := range m.Upstreams.All() {
+		inventory.Endpoints += len(upstream.Peers)
+	}
+	for _, node := range nodes {
+		if node.Ready {
+			inventory.ReadyNodes++
+		}
+	}
+	return inventory
+}
+
+// Losses notices when most routes or endpoints vanish. The loss guard holds back a deletion that looks like a fault of the source;
+// Losses reports the deletions that were applied. The zero value is ready. It is not safe for concurrent use.
+type Losses struct {
+	routes, endpoints decline
+}
+
+// Observe records what the host serves now, and returns the resulting conditions. Call it about once a second.
+func (l *Losses) Observe(now time.Time, served Inventory) (list health.List) {
+	l.routes.observe(now, served.Routes)
+	l.endpoints.observe(now, served.Endpoints)
+	aboutNodes := ""
+	if served.Nodes > 0 && served.ReadyNodes == 0 {
+		aboutNodes = ", and no node is Ready"
+	} else if served.ReadyNodes < served.Nodes {
+		aboutNodes = fmt.Sprintf(", and %d of %d nodes are Ready", served.ReadyNodes, served.Nodes)
+	}
+	const format = "most %s vanished at %s: %d of %d are left%s; if that is intended, run `headgate accept`"
+	if d := l.routes; d.isLost() {
+		list.Add(health.MostRoutesLost, format, "routes", d.lostAt.UTC().Format(time.RFC3339), served.Routes, d.before, "")
+	}
+	switch d := l.endpoints; {
+	case served.Routes > 0 && served.Upstreams > 0 && served.Endpoints == 0:
+		list.Add(health.NoEndpoints, "no route has an endpoint%s", aboutNodes)
+	case d.isLost() && !l.routes.isLost(): // deleted routes take their endpoints with them
+		list.Add(health.MostEndpointsLost, format, "endpoints", d.lostAt.UTC().Format(time.RFC3339), served.Endpoints, d.before, aboutNodes)
+	}
+	return list
+}
+
+// Accept makes the next observation the new normal. It reports whether there was a loss.
+func (l *Losses) Accept() bool {
+	hadLoss := l.routes.isLost() || l.endpoints.isLost()
+	*l = Losses{}
+	return hadLoss
+}
+
+// decline follows one count over time.
+type decline struct {
+	// peaks holds the samples of the last lossWindow that no later sample has reached. The first one is therefore the maximum.
+	peaks []sample
+	// before is the count before the loss that is being reported, or 0 if there is none.
+	before int
+	lostAt time.Time
+}
+
+type sample struct {
+	at    time.Time
+	count int
+}
+
+func (d *decline) isLost() bool { return d.before > 0 }
+
+func (d *decline) observe(now time.Time, count int) {
+	d.peaks = slices.DeleteFunc(d.peaks, func(s sample) bool { return s.count <= count || now.Sub(s.at) > lossWindow })
+	d.peaks = append(d.peaks, sample{now, count})
+	if !isMostLost(d.before, count) || count > 0 && now.Sub(d.lostAt) > lossShownFor {
+		d.before = 0
+	}
+	if peak := d.peaks[0].count; !d.isLost() && isMostLost(peak, count) {
+		d.before = peak
+		d.lostAt = now
+	}
+}
+
+func isMostLost(before, now int) bool {
+	if now == 0 {
+		return before >= minTotalLoss
+	}
+	return 2*now < before && before-now >= minPartialLoss
+}

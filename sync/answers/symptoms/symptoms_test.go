@@ -1,0 +1,70 @@
+package symptoms
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"headgate/gateway/model"
+	"headgate/gateway/snapshot"
+	"headgate/internal/health"
+)
+
+func TestOnlyASuddenLargeLossIsReported(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		interval time.Duration
+		routes   []int
+		want     bool
+	}{
+		{"at once", time.Second, []int{100, 49}, true},
+		{"in steps", time.Minute, []int{100, 80, 60, 40}, true},
+		{"exactly half", time.Second, []int{100, 50}, false},
+		{"a slow decline", 4 * time.Minute, []int{100, 80, 60, 40, 30}, false},
+		{"a small site shrinks", time.Second, []int{6, 1}, false},
+		{"a small site vanishes", time.Second, []int{3, 0}, true},
+		{"a new host", time.Second, []int{0, 0}, false},
+		{"they return", time.Second, []int{100, 0, 90}, false},
+		{"it outlasts the window", time.Minute, append([]int{100}, slices.Repeat([]int{10}, 20)...), true},
+		{"a partial loss expires", time.Minute, append([]int{100}, slices.Repeat([]int{10}, 40)...), false},
+		{"a total loss stays", time.Minute, append([]int{100}, make([]int, 40)...), true},
+	} {
+		var losses Losses
+		var last health.List
+		now := time.Now()
+		for _, routes := range c.routes {
+			now = now.Add(c.interval)
+			last = losses.Observe(now, Inventory{Routes: routes})
+		}
+		if last.Has(health.MostRoutesLost) != c.want {
+			t.Errorf("%s: got %q", c.name, last.Messages())
+		}
+	}
+}
+
+func TestNodesThatAreNotReadyExplainMissingEndpoints(t *testing.T) {
+	served := InventoryOf(new(model.Model), []*snapshot.Node{{Ready: false}, {Ready: false}})
+	served.Routes = 3
+	served.Upstreams = 3
+	got := new(Losses).Observe(time.Now(), served).Messages()
+	if !slices.Equal(got, []string{"no route has an endpoint, and no node is Ready"}) {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestASlowBuildIsReportedWhileItRunsAndForAWhileAfter(t *testing.T) {
+	var timer BuildTimer
+	start := time.Now()
+	expect := func(after time.Duration, count int) {
+		t.Helper()
+		if got := timer.Conditions(start.Add(after)); len(got) != count {
+			t.Errorf("after %s: got %q", after, got.Messages())
+		}
+	}
+	timer.Start(start)
+	expect(9*time.Second, 0)
+	expect(11*time.Second, 1)
+	timer.Stop(start.Add(time.Minute))
+	expect(5*time.Minute, 1)
+	expect(7*time.Minute, 0)
+}

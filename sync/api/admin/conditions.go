@@ -1,0 +1,192 @@
+package admin
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"headgate/gateway/shell"
+	"headgate/internal/health"
+)
+
+// crashShownFor is how long the crash of a worker remains a condition. The counter stays after that.
+const crashShownFor = 10 * time.Minute
+
+// AllConditions returns everything that needs attention: the conditions that follow from the fields of the status, and those in
+// s.Conditions. A command therefore gets typed conditions even from a daemon of an older release, which sends only the fields.
+func (s Status) AllConditions() health.List {
+	type key struct {
+		code    health.Code
+		subject string
+	}
+	listed := map[key]bool{}
+	for _, c := range s.Conditions {
+		listed[key{c.Code, c.Subject}] = true
+	}
+	derived := slices.Concat(s.sourceConditions(), s.servedStateConditions(), s.proxyConditions(), s.workerConditions(),
+		s.resourceConditions(), s.featureConditions(), s.clusterConditions(), s.configConditions(), s.processConditions(), s.Group.conditions())
+	for _, pending := range s.Pending {
+		derived.Add(health.ChangePending, "the newest state is not in force yet: %s", pending)
+	}
+	derived = slices.DeleteFunc(derived, func(c health.Condition) bool { return listed[key{c.Code, c.Subject}] })
+	return append(derived, s.Conditions...).Sorted()
+}
+
+// Degraded returns one line for each condition that keeps the host from doing its own work. `headgate status` exits with 1 if there is any.
+func (s Status) Degraded() (lines []string) {
+	for _, c := range s.AllConditions().Degrading() {
+		lines = append(lines, OneLine(c.Message))
+	}
+	return lines
+}
+
+func (s Status) proxyConditions() (list health.List) {
+	if !s.Proxy.Reachable {
+		c := health.New(health.ProxyUnreachable, "the proxy does not answer: %s", orUnknown(s.Proxy.Error))
+		if s.Proxy.Mode == "managed" { // the daemon starts nginx, so there is no unit to restart
+			c = c.WithRemedy("journalctl -u headgate -n 50")
+		}
+		list = append(list, c)
+	} else if s.Proxy.Error != "" {
+		list.Add(health.ProxyMasterLost, "nginx has lost its master process, but its workers still serve: %s", s.Proxy.Error)
+	}
+	if s.Error != "" {
+		c := health.New(health.SyncFailed, "the last sync run failed and is being retried: %s", s.Error)
+		if s.Proxy.Reachable && s.Revision.Applied < s.Revision.Desired && !s.overloaded() {
+			c = c.LoweringGrade(s.Error)
+		}
+		list = append(list, c)
+	} else if s.Source.Synced && !s.Ready {
+		list.Add(health.StateIncomplete, "the proxy has not acknowledged a complete state yet")
+	}
+	if s.Rival != "" {
+		list.Add(health.RivalDaemon, "another daemon (%s) pushes to the same proxy: run only one, or give each its own runtimeDir", s.Rival)
+	}
+	if len(s.TooLarge) > 0 {
+		list.Add(health.ObjectsTooLarge, "%d objects are too large for the proxy, such as %s", len(s.TooLarge), s.TooLarge[0])
+	}
+	return list
+}
+
+func (s Status) workerConditions() (list health.List) {
+	for _, w := range s.Proxy.Workers {
+		pid := strconv.Itoa(w.PID)
+		if len(w.Errors) > 0 {
+			list = append(list, health.New(health.WorkerErrors, "worker %s reports %d errors", pid, len(w.Errors)).About(pid))
+		}
+		if w.SeenMs > hungAfter.Milliseconds() {
+			c := health.New(health.WorkerHung, "worker %s hangs, and so do its connections: run `kill -KILL %[1]s`, and nginx replaces it", pid)
+			list = append(list, c.About(pid).WithRemedy("kill -KILL "+pid))
+		}
+		for _, plugin := range slices.Sorted(maps.Keys(w.FailingTasks)) {
+			list = append(list, health.New(health.PluginTaskFailing, "the task of %s fails: %s", plugin, w.FailingTasks[plugin]).About(plugin))
+		}
+	}
+	if s.Proxy.WorkerCrashes > 0 && s.Proxy.LastCrashMs < crashShownFor.Milliseconds() {
+		list.Add(health.WorkerCrashed, "an nginx worker has crashed or was killed, which cut its connections; crashes since nginx started: %d",
+			s.Proxy.WorkerCrashes)
+	}
+	return list
+}
+
+func (s Status) resourceConditions() (list health.List) {
+	disk, isFull := s.fullDisk()
+	if isFull {
+		c := health.New(health.DiskFull, "large uploads are rejected, because the disk is full: %s", disk)
+		if disk.State == ResourceExhausted {
+			c = health.New(health.DiskFull, "out of %s", disk)
+		}
+		list = append(list, c.LoweringGrade("stateDir is "+strconv.FormatInt(disk.Percent(), 10)+"% full"))
+	}
+	for _, r := range s.Resources {
+		listedAbove := isFull && r.Kind == disk.Kind && r.Name == disk.Name
+		if r.State == ResourceExhausted && !listedAbove {
+			list = append(list, health.New(health.ResourceExhausted, "out of %s", r).About(r.Kind))
+		}
+	}
+	if why := s.StateLog.Error; why != "" {
+		list = append(list, health.New(health.StateLogFailing, "the state log cannot be written: %s", why).LoweringGrade(why))
+	}
+	return list
+}
+
+func (s Status) featureConditions() (list health.List) {
+	if s.Forwarding != "" {
+		list.Add(health.ForwardingOutdated, "TCP and UDP services are not updated in the kernel: %s", s.Forwarding)
+	}
+	for _, failed := range s.FailedComponents {
+		c := health.New(health.ComponentFailed, "component %s has failed and is being retried: %s", failed.Name, failed.Error)
+		list = append(list, c.About(failed.Name))
+	}
+	for _, fault := range s.ACME {
+		list.Add(health.ACMEFailing, "ACME: %s", fault)
+	}
+	if s.Tracing.Error != "" {
+		list.Add(health.TracingFailing, "traces are not exported: %s", s.Tracing.Error)
+	}
+	for _, upstream := range s.Health.AllDown {
+		c := health.New(health.EndpointsUnhealthy, "all pods of %s fail their health check", upstream)
+		list = append(list, c.About(upstream).WithRemedy("headgate backends "+shell.Word(upstream)))
+	}
+	return list
+}
+
+func (s Status) configConditions() (list health.List) {
+	if s.RefusedConfig != "" {
+		list.Add(health.ConfigRefused, "the configuration file is invalid, so the last accepted one is in use; run `headgate check`: %s",
+			s.RefusedConfig)
+	}
+	for _, pending := range s.PendingRestart {
+		list.Add(health.RestartPending, "a restart is pending: %s", pending)
+	}
+	for _, refused := range s.RefusedIncludes {
+		list.Add(health.DirectivesRefused, "nginx directives are refused: %s", refused)
+	}
+	allMissing := strings.Join(slices.Concat(s.Group.Lacks, s.MissingIncludes), ", ")
+	if len(s.MissingIncludes) > 0 {
+		c := health.New(health.DirectivesMissing, "nginx directives are not in force: %s", strings.Join(s.MissingIncludes, ", "))
+		list = append(list, c.LoweringGrade(allMissing))
+	}
+	for _, file := range s.Group.Lacks {
+		c := health.New(health.FilesMissing,
+			"this host lacks the %s, which its group has: copy it from another host and run `headgate reload`", file)
+		list = append(list, c.About(file).LoweringGrade(allMissing))
+	}
+	return list
+}
+
+func (g Group) conditions() (list health.List) {
+	for _, d := range g.Differences {
+		list = append(list, health.New(health.HostsDiffer, "%s", d).About(first(d.Hosts)))
+	}
+	for _, host := range slices.Sorted(maps.Keys(g.Replication.Behind)) {
+		c := health.New(health.CountsNotShared, "limits and sessions are not shared with %s: %s", host, g.Replication.Behind[host])
+		list = append(list, c.About(host))
+	}
+	return list
+}
+
+// conditionMetrics read a status that Normal has completed.
+func conditionMetrics() []metric {
+	byCode := func(s Status, set func(string, float64)) {
+		for code, count := range s.Conditions.CountByCode() {
+			set(string(code), float64(count))
+		}
+	}
+	byState := func(s Status, set func(string, float64)) {
+		for _, state := range []health.State{health.OK, health.NeedsAttention, health.Drained, health.Degraded} {
+			set(string(state), truth(s.State == state))
+		}
+	}
+	crashes := single(func(s Status) float64 { return float64(s.Proxy.WorkerCrashes) })
+	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
+	return []metric{
+		{"headgate_host_conditions", "Current conditions of this host, by code. Codes that do not apply have no series.", gauge, "code", byCode},
+		{"headgate_host_state", "1 for the state that `headgate status` shows: ok, needs attention, drained, degraded.", gauge, "state", byState},
+		{"headgate_nginx_worker_crashes_total", "nginx workers that crashed or were killed, and that nginx has replaced.", counter, "", crashes},
+	}
+}

@@ -1,0 +1,94 @@
+package admin
+
+import "headgate/internal/health"
+
+// sourceConditions describes the connection to the home cluster, or the folders of manifests.
+func (s Status) sourceConditions() (list health.List) {
+	if c, found := s.Source.condition(); found {
+		if s.Source.failing() {
+			c = c.LoweringGrade(s.Source.Error)
+		}
+		list = append(list, c)
+	}
+	if !s.Source.StoredAt.IsZero() {
+		list.Add(health.HomeClusterUnavailable, "the routes and the endpoints of the home cluster come from its stored copy of %s: "+
+			"repair that cluster, or run `headgate clusters home`", stamp(s.Source.StoredAt))
+	}
+	if s.Source.StoredCopyError != "" {
+		list.Add(health.HomeClusterUnavailable, "changes of all clusters wait for the home cluster: %s", s.Source.StoredCopyError)
+	}
+	if credential := s.Source.Credential; s.CredentialExpiring() {
+		verb := "expires"
+		if !s.Time.Before(credential.Expires) {
+			verb = "expired"
+		}
+		list.Add(health.CredentialExpiring, "this host needs a new kubeconfig: the %s %s at %s", credential.Kind, verb, stamp(credential.Expires))
+	}
+	return list
+}
+
+// condition says why the source is not read as it should be. It returns false if all is well.
+func (s Source) condition() (health.Condition, bool) {
+	switch {
+	case !s.Synced && !s.Healthy && s.Error != "":
+		return health.New(health.SourceNotSynced, "the source has not been read completely yet: %s", s.Error), true
+	case !s.Synced:
+		return health.New(health.SourceNotSynced, "the source has not been read completely yet"), true
+	case !s.Healthy && s.PreviousKubeconfig:
+		return health.New(health.KubeconfigNotInUse, "the cluster is read with the previous kubeconfig since %s: %s",
+			stamp(s.Since), orUnknown(s.Error)), true
+	case !s.Healthy:
+		return health.New(health.SourceUnreadable, "the source cannot be read since %s: %s", stamp(s.Since), orUnknown(s.Error)), true
+	case s.failing():
+		return health.New(health.SourceFailing, "the last request to the source has failed: %s", s.Error), true
+	}
+	return health.Condition{}, false
+}
+
+// servedStateConditions lists the reasons for which the host serves something other than what the source lists now.
+func (s Status) servedStateConditions() (list health.List) {
+	if h := s.LossGuard.Held; h != nil {
+		list.Add(health.DeletionHeld, "the source suddenly lists far fewer objects: %s; at %s it listed %s (%s); "+
+			"still serving the old ones, until %s at the latest; if they are really gone, run `headgate accept`",
+			h.Now, stamp(h.Since), h.Before, h.Why, stamp(h.Until))
+	}
+	if s.LossGuard.TooOld {
+		list.Add(health.StateTooOld, "the served state is %s old, and lossGuard.maxAge is %s: still serving it; repair the source",
+			seconds(s.LossGuard.AgeSeconds), seconds(s.LossGuard.MaxAgeSeconds))
+	}
+	if lost := s.Reach.Frozen; lost != "" {
+		c := health.New(health.MostNodesLost,
+			"%s: their endpoints are kept, and this host is graded down; check its link, and see `headgate reach`", lost)
+		list = append(list, c.LoweringGrade(lost))
+	}
+	if s.LastKnownGood {
+		list.Add(health.ServingLastKnownGood, "serving the last known good state from the state log%s", s.LastKnownGoodState)
+	}
+	return list
+}
+
+// clusterConditions ignores the clusters that get no traffic, because they may be half built or already shut down.
+func (s Status) clusterConditions() (list health.List) {
+	for _, cluster := range s.Clusters {
+		if cluster.InUse {
+			list = append(list, cluster.conditions()...)
+		}
+	}
+	return list
+}
+
+func (c Cluster) conditions() (list health.List) {
+	for _, problem := range c.Problems {
+		if !c.Home || problem != c.Source.Error { // sourceConditions reports the connection to the home
+			list = append(list, health.New(health.ClusterProblem, "cluster %s: %s", c.Name, problem).About(c.Name))
+		}
+	}
+	if !c.Home && c.Source.failing() {
+		detail := "cluster " + c.Name + ": " + c.Source.Error
+		if len(list) == 0 {
+			list = append(list, health.New(health.SourceFailing, "%s", detail).About(c.Name))
+		}
+		list[0] = list[0].LoweringGrade(detail)
+	}
+	return list
+}

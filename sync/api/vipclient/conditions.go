@@ -1,0 +1,181 @@
+package vipclient
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"headgate/gateway/peering"
+	"headgate/internal/health"
+	"headgate/vip/grade"
+	"headgate/vip/nat"
+	"headgate/vip/speaker"
+)
+
+// Diagnose fills in Conditions and Degraded from the other fields. extra holds the conditions that no field shows.
+func (s *Status) Diagnose(extra ...health.Condition) {
+	s.Conditions = append(s.deriveConditions(), extra...)
+	s.Degraded = s.Conditions.Messages()
+}
+
+// AllConditions returns the conditions of the VIP process. A process of release 0.4 or older sends only sentences. Its conditions are then
+// derived from the other fields, and each remaining sentence gets the code Unknown.
+func (s Status) AllConditions() health.List {
+	if len(s.Conditions) > 0 {
+		return s.Conditions
+	}
+	list := s.deriveConditions()
+	list.AddEach(health.Unknown, without(s.Degraded, list.Messages()))
+	return list
+}
+
+func without(all, unwanted []string) []string {
+	return slices.DeleteFunc(slices.Clone(all), func(entry string) bool { return slices.Contains(unwanted, entry) })
+}
+
+func (s Status) deriveConditions() (list health.List) {
+	if !s.RoutesOnly {
+		list = slices.Concat(s.ownConditions(), s.memberConditions(), s.linkConditions())
+	}
+	if s.Services != nil {
+		list = append(list, s.Services.conditions()...)
+	}
+	list.AddEach(health.VIPConfigNotInUse, s.ConfigFaults)
+	list.AddEach(health.BGPSessionFailing, peering.Status{Sessions: s.BGP}.Problems())
+	return list
+}
+
+// ownConditions describes this host and its VIPs.
+func (s Status) ownConditions() (list health.List) {
+	if s.Gossip != nil && s.Gossip.Clash != "" {
+		list.Add(health.HostNameClash, "%s", s.Gossip.Clash)
+	}
+	for _, v := range s.VIPs {
+		if c, found := s.vipCondition(v); found {
+			if v.Released && v.Owner != "" { // the administrator wants it so
+				c = health.New(health.VIPReleased, "%s", c.Message)
+			}
+			list = append(list, c.About(v.Name))
+		}
+	}
+	list = append(list, s.failingHooks()...)
+	if !s.Ready {
+		list.Add(health.VIPProxyNotReady, "the proxy of this host cannot serve: %s", s.Health)
+	}
+	if s.Lowered != "" {
+		own := cmp.Or(s.Grade.Grade, grade.Down) // a process of an older release lowers its priority only when it is down
+		command := "headgate status"
+		if s.Grade.Has(grade.Network) {
+			command = "headgate reach"
+		}
+		c := health.New(health.HostGivesWay, "this host is %s, and gives way to healthier hosts: %s; see '%s'", own, s.Lowered, command)
+		list = append(list, c.WithRemedy(command))
+	}
+	if s.Draining {
+		list.Add(health.HostDrained, "this host is drained: 'headgate undrain' ends that")
+	}
+	return list
+}
+
+// vipCondition says why a VIP has no owner, or why this host could not own it. It returns false if neither is the case.
+func (s Status) vipCondition(v speaker.VIPStatus) (health.Condition, bool) {
+	switch {
+	case len(v.Occupied) > 0 && len(v.Addresses) == 0: // reported with the services
+	case v.Owner == "" && v.Occupant != "":
+		return health.New(health.VIPWithoutOwner, "%s has no owner: %s", v.Name, s.occupant(v.Occupant)), true
+	case v.Unrouted:
+		return health.New(health.VIPNotRouted, "%s reaches no router, because no BGP session carries it: see 'headgate bgp status'", v.Name), true
+	case v.Owner == "" && v.State != speaker.Init && v.Mode == speaker.ByAll:
+		return health.New(health.VIPWithoutOwner, "no host announces %s: this host %s", v.Name, v.Wants), true
+	case v.Owner == "" && v.State != speaker.Init:
+		return health.New(health.VIPWithoutOwner, "%s has no owner: this host %s", v.Name, v.Wants), true
+	case v.Why != "" && !v.Excluded:
+		return health.New(health.VIPNotEligible, "this host cannot take %s: %s", v.Name, v.Why), true
+	}
+	return health.Condition{}, false
+}
+
+func (s Status) memberConditions() (list health.List) {
+	for _, m := range s.Members {
+		var c health.Condition
+		switch {
+		case m.Error != "":
+			c = health.New(health.MemberIncompatible, "%s is not understood: %s", m.Host, m.Error)
+		case !m.Alive:
+			c = health.New(health.MemberDown, "%s is down: %s", m.Host, WhyDown(m))
+		case !m.Ready:
+			c = health.New(health.MemberDegraded, "%s is alive, but its proxy cannot serve", m.Host)
+		case m.Grade.IsFault():
+			c = health.New(health.MemberDegraded, "%s is %s; see 'headgate status' there", m.Host, m.Grade)
+		default:
+			continue
+		}
+		list = append(list, c.About(string(m.Host)))
+	}
+	if s.Lasting && len(s.Members) > 0 {
+		list.Add(health.NoStandby, "no other host could take over")
+	}
+	if len(s.Members) >= speaker.MaxHosts {
+		list.Add(health.GroupTooLarge, "the group has %d hosts, and at most %d are supported: split it into groups with VIPs of their own",
+			len(s.Members)+1, speaker.MaxHosts)
+	}
+	return list
+}
+
+// WhyDown describes a member that is not alive. The member's Reason dates from the moment of the loss: "quiet for 151ms" does not say
+// how long the member has been away.
+func WhyDown(m speaker.MemberStatus) string {
+	text := "it has sent no heartbeat"
+	if !m.Since.IsZero() {
+		text += " since " + m.Since.UTC().Format(time.RFC3339)
+	}
+	if m.Reason != "" {
+		text += " (first sign: " + m.Reason + ")"
+	}
+	return text
+}
+
+// StateOf returns the state of another host, as far as its heartbeats show it.
+func StateOf(m speaker.MemberStatus) health.State {
+	switch {
+	case !m.Alive:
+		return health.Down
+	case m.Error != "" || m.Leaving || !m.Ready || m.Grade.Grade.Level() > 0:
+		return health.Degraded
+	case m.Draining:
+		return health.Drained
+	}
+	return health.OK
+}
+
+// linkConditions lists the heartbeat paths and gossip connections that fail.
+func (s Status) linkConditions() (list health.List) {
+	for _, member := range s.Detectors {
+		for _, d := range member.Detectors {
+			if d.Lost {
+				list.Add(health.MemberLinkFailing, "%s is not heard by %s, only by others", member.Host, d.Detector)
+			}
+		}
+	}
+	if s.Gossip != nil {
+		for _, c := range s.Gossip.Conditions {
+			list.Add(health.MemberLinkFailing, "%s: %s", c.Peer, c.Message)
+		}
+	}
+	return list
+}
+
+// conditions gives each problem the code of the most specific list that contains it.
+func (s *Services) conditions() (list health.List) {
+	for _, problem := range s.Unserved {
+		code := health.ForwardingFailed
+		if slices.Contains(s.Firewalled, problem) {
+			code = health.ForwardingFirewalled
+		} else if slices.ContainsFunc(s.Obstacles, func(o nat.Obstacle) bool { return o.Message == problem }) {
+			code = health.ForwardingBlocked
+		}
+		list.Add(code, "%s", problem)
+	}
+	list.AddEach(health.ForwardingIncomplete, without(s.Problems, s.Unserved))
+	return list
+}

@@ -1,0 +1,27 @@
+package acme
+
+import (
+	"testing"
+	"time"
+)
+
+// The fake CA issues certificates for 90 days, and suggests a renewal time through ARI (RFC 9773).
+func TestTheCACannotPostponeARenewalIntoTheLastTenth(t *testing.T) {
+	for name, c := range map[string]struct{ suggested, want time.Duration }{
+		"a time well before the expiry is followed": {suggested: 70 * day, want: 70 * day},
+		"a time after the expiry is moved forward":  {suggested: 100 * day, want: 81 * day},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, w *world) {
+				began := time.Now()
+				w.suggestedRenewal = began.Add(c.suggested)
+				w.start()
+				w.want("shop", "shop.example.com")
+				w.pass(time.Hour)
+				if got := w.store.Get("shop.example.com").State.RenewAt.Sub(began); (got - c.want).Abs() > time.Hour {
+					t.Errorf("the renewal is planned after %s, want %s", got, c.want)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,67 @@
+package daemon
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"headgate/gateway/compose"
+	"headgate/internal/health"
+	"headgate/sync/answers/symptoms"
+	"headgate/sync/telemetry/traffic"
+)
+
+const (
+	// failingRoutesInterval matches how often the traffic meter gets new figures. Ranking all routes more often would find nothing new.
+	failingRoutesInterval = 2 * time.Second
+	maxFailingRoutes      = 50
+	// releaseTime is how long a deletion that `headgate accept` has released may take to be applied, without counting as a new loss.
+	releaseTime = 30 * time.Second
+)
+
+// symptomState is what the daemon remembers in order to detect the conditions of package symptoms.
+type symptomState struct {
+	builds symptoms.BuildTimer
+
+	mu            sync.Mutex // guards the fields below
+	losses        symptoms.Losses
+	acceptUntil   time.Time
+	inventory     symptoms.Inventory
+	counted       *compose.Result // the build that inventory describes
+	failingRoutes health.List
+	rankedAt      time.Time
+}
+
+// observeSymptoms takes a sample, and returns the conditions. It needs no timer, because notifySystemd reads the status every second.
+func (d *daemon) observeSymptoms() health.List {
+	s := &d.symptoms
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+	if loop := d.loop.Status(); loop.Result != nil && loop.Objects != nil && loop.Result != s.counted {
+		s.counted = loop.Result
+		s.inventory = symptoms.InventoryOf(loop.Result.Model, loop.Objects.Nodes)
+	}
+	if now.Sub(s.rankedAt) >= failingRoutesInterval {
+		s.rankedAt = now
+		s.failingRoutes = symptoms.FailingRoutes(d.traffic.Failing(maxFailingRoutes), d.whyClosed)
+	}
+	if now.Before(s.acceptUntil) {
+		s.losses.Accept()
+	}
+	return slices.Concat(s.losses.Observe(now, s.inventory), s.failingRoutes, s.builds.Conditions(now))
+}
+
+// acceptLosses dismisses the current loss, and those of the given time from now on. It reports whether there was a loss.
+func (s *symptomState) acceptLosses(during time.Duration) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.acceptUntil = time.Now().Add(during)
+	return s.losses.Accept()
+}
+
+// whyClosed says why the gateway itself refuses the requests of a route, or returns "".
+func (d *daemon) whyClosed(key traffic.RouteKey) string {
+	table, _ := d.routeTable()
+	return table.Closed(key)
+}

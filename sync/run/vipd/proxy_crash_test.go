@@ -1,0 +1,38 @@
+package vipd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"syscall"
+	"testing"
+	"testing/synctest"
+
+	"headgate/sync/nginx/luapush"
+)
+
+func TestAWorkerThatCrashesDuringAPollIsNoDeadProxy(t *testing.T) {
+	for name, c := range map[string]struct {
+		failures  []error // of the first requests; later ones succeed
+		wantReady bool
+	}{
+		"before its response":     {[]error{io.EOF}, true},
+		"within its response":     {[]error{io.ErrUnexpectedEOF}, true},
+		"all of nginx was killed": {[]error{io.EOF, syscall.ECONNREFUSED}, false},
+		"no worker survives":      {[]error{io.EOF, io.EOF, io.EOF}, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := check(nil, hung)
+			requests := 0
+			p.state = func(context.Context) (luapush.State, error) {
+				if requests++; requests <= len(c.failures) {
+					return luapush.State{}, fmt.Errorf("%w: %w", luapush.ErrUnreachable, c.failures[requests-1])
+				}
+				return serving(), nil
+			}
+			if got := p.ask(t.Context(), func() bool { return false }); got.Ready != c.wantReady {
+				t.Errorf("%s: got %+v", name, got)
+			}
+		})
+	}
+}

@@ -1,0 +1,219 @@
+package conditions
+
+import (
+	"slices"
+	"time"
+
+	"headgate/gateway/peering"
+	"headgate/internal/health"
+	"headgate/sync/answers/symptoms"
+	"headgate/sync/api/admin"
+	"headgate/sync/api/vipclient"
+	"headgate/sync/config"
+	"headgate/sync/gossip"
+	"headgate/sync/group/agreement"
+	"headgate/sync/telemetry/traffic"
+	"headgate/vip/floating"
+	"headgate/vip/nat"
+	"headgate/vip/speaker"
+)
+
+// host holds the raw facts from which the daemon derives its conditions.
+type host struct {
+	admin.Status
+	vip     vipclient.Status
+	served  symptoms.Inventory
+	failing []traffic.RouteFigures
+	builds  symptoms.BuildTimer
+}
+
+// healthyHost returns the standby of a pair.
+func healthyHost() *host {
+	h := &host{served: symptoms.Inventory{Routes: 40, Upstreams: 20, Endpoints: 60}}
+	h.Status = admin.Status{
+		Version: "v1", Time: time.Now(), Ready: true,
+		Source: admin.Source{Synced: true, Healthy: true},
+		Proxy:  admin.Proxy{Reachable: true, Workers: []admin.Worker{{PID: 8}}},
+	}
+	h.vip.Status = speaker.Status{
+		Host: "edge1", Ready: true,
+		Members: []speaker.MemberStatus{{Host: "edge2", Alive: true, Ready: true}},
+		VIPs:    []speaker.VIPStatus{{Name: "web", Addresses: []string{"192.0.2.10/32 eth0"}, Owner: "edge2", State: speaker.Backup}},
+	}
+	return h
+}
+
+func neverClosed(traffic.RouteKey) string { return "" }
+
+// status combines the facts as the daemon does. A second earlier, the host was healthy.
+func (h *host) status() admin.Status {
+	var losses symptoms.Losses
+	losses.Observe(h.Time.Add(-time.Second), healthyHost().served)
+	withVIP := config.Config{VIP: config.VIP{Interface: "eth0", Addresses: []string{"192.0.2.10"}}}
+	s := h.Status
+	s.Conditions = slices.Concat(s.Conditions, losses.Observe(h.Time, h.served), symptoms.FailingRoutes(h.failing, neverClosed),
+		h.builds.Conditions(h.Time), h.vip.HostConditions(withVIP))
+	return s
+}
+
+// effect is what a condition does to the exit codes. The table states it independently of the catalog, because scripts rely on it.
+type effect int
+
+const (
+	noFailure effect = iota
+	statusFails
+	statusAndDoctorFail
+)
+
+type cause struct {
+	code   health.Code
+	effect effect
+	apply  func(*host)
+}
+
+func causes() []cause {
+	return slices.Concat(sourceCauses(), hostCauses(), vipCauses(), outsideCauses())
+}
+
+func sourceCauses() []cause {
+	return []cause{
+		{health.SourceNotSynced, statusFails, func(h *host) { h.Source = admin.Source{Error: "refused"} }},
+		{health.SourceFailing, noFailure, func(h *host) { h.Source.Error = "timeout" }},
+		{health.SourceUnreadable, statusFails, func(h *host) { h.Source.Healthy = false }},
+		{health.KubeconfigNotInUse, statusFails, func(h *host) { h.Source = admin.Source{Synced: true, PreviousKubeconfig: true} }},
+		{health.CredentialExpiring, noFailure, func(h *host) { h.Source.Credential = &admin.Credential{Kind: "token"} }},
+		{health.HomeClusterUnavailable, statusFails, func(h *host) { h.Source.StoredAt = h.Time }},
+		{health.ClusterProblem, statusFails, func(h *host) {
+			h.Clusters = []admin.Cluster{{Name: "green", InUse: true, Source: admin.Source{Error: "401"}, Problems: []string{"401"}}}
+		}},
+		{health.DeletionHeld, statusFails, func(h *host) { h.LossGuard.Held = &admin.Held{} }},
+		{health.StateTooOld, statusFails, func(h *host) { h.LossGuard.TooOld = true }},
+		{health.ServingLastKnownGood, statusFails, func(h *host) { h.LastKnownGood = true }},
+		{health.SyncFailed, statusFails, func(h *host) {
+			h.Error = "push: timeout"
+			h.Revision.Desired++
+		}},
+		{health.StateIncomplete, statusFails, func(h *host) { h.Ready = false }},
+		{health.ChangePending, statusFails, func(h *host) { h.Pending = []string{"a sync run is under way"} }},
+		{health.BuildSlow, noFailure, func(h *host) { h.builds.Start(h.Time.Add(-time.Minute)) }},
+	}
+}
+
+func hostCauses() []cause {
+	return []cause{
+		{health.ProxyUnreachable, statusAndDoctorFail, func(h *host) { h.Proxy.Reachable = false }},
+		{health.ProxyMasterLost, statusFails, func(h *host) { h.Proxy.Error = "the port is in use" }},
+		{health.WorkerHung, statusAndDoctorFail, func(h *host) { h.Proxy.Workers[0].SeenMs = 16_000 }},
+		{health.WorkerErrors, statusFails, func(h *host) { h.Proxy.Workers[0].Errors = []string{"host/a: invalid"} }},
+		{health.WorkerCrashed, noFailure, func(h *host) { h.Proxy.WorkerCrashes = 5 }},
+		{health.RivalDaemon, statusFails, func(h *host) { h.Rival = "other" }},
+		{health.ObjectsTooLarge, statusFails, func(h *host) { h.TooLarge = []string{"host/a"} }},
+		{health.DaemonOutdated, statusFails, func(h *host) { h.BinaryVersion = "v2" }},
+		{health.ProcessOutdated, statusFails, func(h *host) { h.VIPProcess = &admin.Process{Version: "v0"} }},
+		{health.VIPProcessUnreachable, statusAndDoctorFail, func(h *host) { h.VIPProcess = &admin.Process{Error: "stopped"} }},
+		{health.StreamProcessUnreachable, statusAndDoctorFail, func(h *host) { h.StreamProcess = &admin.Process{Error: "stopped"} }},
+		{health.StreamsOutdated, statusFails, func(h *host) { h.Conditions.Add(health.StreamsOutdated, "the table is refused") }},
+		{health.ForwardingOutdated, statusFails, func(h *host) { h.Forwarding = "timeout" }},
+		{health.MostNodesLost, statusAndDoctorFail, func(h *host) { h.Reach.Frozen = "3 of 3 nodes are lost" }},
+		{health.ResourceExhausted, statusAndDoctorFail, func(h *host) {
+			h.Resources = []admin.Resource{{Kind: "connections", State: admin.ResourceExhausted}}
+		}},
+		{health.DiskFull, statusAndDoctorFail, func(h *host) {
+			h.Resources = []admin.Resource{{Kind: "disk", Name: "stateDir", Used: 99, Limit: 100, State: admin.ResourceExhausted}}
+		}},
+		{health.StateLogFailing, statusFails, func(h *host) { h.StateLog.Error = "read-only file system" }},
+		{health.ComponentFailed, statusFails, func(h *host) {
+			h.FailedComponents = []admin.FailedComponent{{Name: "metrics", Error: "in use"}}
+		}},
+		{health.ACMEFailing, statusFails, func(h *host) { h.ACME = []string{"the clock is wrong"} }},
+		{health.TracingFailing, noFailure, func(h *host) { h.Tracing.Error = "refused" }},
+		{health.ConfigRefused, statusFails, func(h *host) { h.RefusedConfig = "unknown key" }},
+		{health.RestartPending, statusFails, func(h *host) { h.PendingRestart = []string{"stateDir"} }},
+		{health.DirectivesRefused, statusFails, func(h *host) { h.RefusedIncludes = []string{"site.conf"} }},
+		{health.DirectivesMissing, statusAndDoctorFail, func(h *host) { h.MissingIncludes = []string{"site.conf"} }},
+		{health.FilesMissing, statusFails, func(h *host) { h.Group.Lacks = []string{"plugin tenant.lua"} }},
+		{health.Unknown, statusFails, func(h *host) {
+			h.VIPProcess = &admin.Process{Version: h.Version, Faults: []string{"from an older daemon"}}
+		}},
+		{health.Unknown, noFailure, func(h *host) { h.vip.Degraded = []string{"from an older VIP process"} }},
+	}
+}
+
+func vipCauses() []cause {
+	return []cause{
+		{health.VIPWithoutOwner, statusAndDoctorFail, func(h *host) {
+			h.vip.VIPs[0].Owner = ""
+			h.vip.VIPs[0].Wants = "waits"
+		}},
+		{health.VIPNotRouted, statusAndDoctorFail, func(h *host) { h.vip.VIPs[0].Unrouted = true }},
+		{health.VIPNotEligible, statusFails, func(h *host) { h.vip.VIPs[0].Why = "eth0 is down" }},
+		{health.VIPReleased, noFailure, func(h *host) {
+			h.vip.VIPs[0].Released = true
+			h.vip.VIPs[0].Why = "it was released"
+		}},
+		{health.VIPPending, statusFails, func(h *host) {
+			h.vip.VIPs[0].Owner = ""
+			h.vip.VIPs[0].State = speaker.Init
+		}},
+		{health.VIPHookFailing, statusAndDoctorFail, func(h *host) { h.vip.Hook = failingHookOn("edge1") }},
+		{health.VIPProxyNotReady, statusFails, func(h *host) {
+			h.vip.Ready = false
+			h.vip.Health = "it hangs"
+		}},
+		{health.VIPProcessStopping, statusFails, func(h *host) { h.vip.Stopping = true }},
+		{health.VIPRestartNeeded, statusAndDoctorFail, func(h *host) { h.vip.RoutesOnly = true }},
+		{health.VIPConfigNotInUse, statusFails, func(h *host) { h.vip.ConfigFaults = []string{"gossip.keyFile cannot be used"} }},
+		{health.VIPSetupIncomplete, noFailure, func(h *host) {
+			h.vip.Diagnose(health.New(health.VIPSetupIncomplete, "the port is in use"))
+		}},
+		{health.BGPSessionFailing, noFailure, func(h *host) {
+			h.vip.BGP = []peering.Session{{Peer: "tor", Fault: peering.Lost, Message: "closed"}}
+		}},
+		{health.ForwardingFailed, statusAndDoctorFail, func(h *host) {
+			h.vip.Services = &vipclient.Services{Unserved: []string{"no table"}}
+		}},
+		{health.ForwardingBlocked, statusAndDoctorFail, func(h *host) {
+			h.vip.Services = &vipclient.Services{Unserved: []string{"rp_filter"}, Obstacles: []nat.Obstacle{{Message: "rp_filter"}}}
+		}},
+		{health.ForwardingFirewalled, statusAndDoctorFail, func(h *host) {
+			h.vip.Services = &vipclient.Services{Unserved: []string{"ufw drops"}, Firewalled: []string{"ufw drops"}}
+		}},
+		{health.ForwardingIncomplete, noFailure, func(h *host) { h.vip.Services = &vipclient.Services{Problems: []string{"not copied"}} }},
+		{health.HostGivesWay, noFailure, func(h *host) { h.vip.Lowered = "the daemon has stopped answering" }},
+		{health.HostDrained, noFailure, func(h *host) { h.vip.Draining = true }},
+	}
+}
+
+func outsideCauses() []cause {
+	return []cause{
+		{health.MemberDown, noFailure, func(h *host) { h.vip.Members[0].Alive = false }},
+		{health.MemberDegraded, noFailure, func(h *host) { h.vip.Members[0].Ready = false }},
+		{health.MemberDegraded, noFailure, func(h *host) { h.vip.Hook = failingHookOn("edge2") }},
+		{health.MemberIncompatible, noFailure, func(h *host) { h.vip.Members[0].Error = "version 9" }},
+		{health.MemberLinkFailing, noFailure, func(h *host) {
+			h.vip.Gossip = &gossip.Status{Conditions: []gossip.Condition{{Peer: "edge2", Message: "it has another key"}}}
+		}},
+		{health.NoStandby, noFailure, func(h *host) { h.vip.Lasting = true }},
+		{health.HostNameClash, noFailure, func(h *host) { h.vip.Gossip = &gossip.Status{Clash: "another host is called edge1"} }},
+		{health.GroupTooLarge, noFailure, func(h *host) { h.vip.Members = slices.Repeat(h.vip.Members, speaker.MaxHosts) }},
+		{health.HostsDiffer, noFailure, func(h *host) {
+			h.Group.Differences = []agreement.Difference{{Hosts: []string{"edge2"}, Part: agreement.Version, Items: []string{"v0"}}}
+		}},
+		{health.CountsNotShared, noFailure, func(h *host) { h.Group.Replication.Behind = map[string]string{"edge2": "timeout"} }},
+		{health.RouteFailing, noFailure, func(h *host) {
+			route := traffic.ParseLabel("shop.test\nshop/web\ncart\n80")
+			h.failing = []traffic.RouteFigures{{RouteKey: route, Figures: traffic.Figures{Requests: 100, ErrorShare: 0.86}}}
+		}},
+		{health.EndpointsUnhealthy, noFailure, func(h *host) { h.Health.AllDown = []string{"shop/web/80"} }},
+		{health.NoEndpoints, noFailure, func(h *host) { h.served.Endpoints = 0 }},
+		{health.MostRoutesLost, noFailure, func(h *host) { h.served = symptoms.Inventory{} }},
+		{health.MostEndpointsLost, noFailure, func(h *host) { h.served.Endpoints = 5 }},
+		{health.PluginTaskFailing, noFailure, func(h *host) {
+			h.Proxy.Workers[0].FailingTasks = map[string]string{"plugin bans": "timeout"}
+		}},
+	}
+}
+
+func failingHookOn(owner string) *vipclient.Hook {
+	return &vipclient.Hook{Assignments: []floating.Assignment{{VIP: "web", Owner: owner, State: floating.Failing, Error: "exit status 1"}}}
+}

@@ -1,0 +1,173 @@
+// Package conditions checks that every place that shows the health of a host tells the same truth. One table derives each condition
+// from raw facts in this process. The tests in faults_test.go cause real faults on a running gateway.
+package conditions
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"headgate/cmd/headgate/text"
+	"headgate/internal/health"
+	"headgate/sync/answers/check"
+	"headgate/sync/answers/overview"
+	"headgate/sync/api/admin"
+	"headgate/sync/config"
+	"headgate/sync/run/notify"
+	"headgate/sync/telemetry/traffic"
+	"headgate/test/kit/product"
+	"headgate/vip/grade"
+)
+
+func TestEveryConditionHasACause(t *testing.T) {
+	for _, kind := range health.Catalog() {
+		hasCause := slices.ContainsFunc(causes(), func(c cause) bool { return c.code == kind.Code })
+		if !hasCause && kind.Code != health.DaemonUnresponsive { // see TestDoctorFailsWhileAProcessHangs_Integration
+			t.Errorf("add a cause of %s to causes_test.go", kind.Code)
+		}
+	}
+}
+
+func TestEveryConsumerShowsEveryCondition(t *testing.T) {
+	if got := healthyHost().status().Normal(); got.State != health.OK {
+		t.Fatalf("the healthy host has the conditions %+v", got.Conditions)
+	}
+	for _, c := range causes() {
+		t.Run(string(c.code), func(t *testing.T) {
+			h := healthyHost()
+			c.apply(h)
+			runtimeDir := serve(t, h.status)
+			received, err := admin.Ask(t.Context(), runtimeDir)
+			product.Must(t, err)
+			all := received.AllConditions()
+			if len(all) != 1 || all[0].Code != c.code {
+				t.Fatalf("got the conditions %+v", all)
+			}
+			want := expectation{Condition: all[0], effect: c.effect, state: health.NeedsAttention}
+			if c.effect != noFailure {
+				want.state = health.Degraded
+			} else if c.code == health.HostDrained {
+				want.state = health.Drained
+			}
+			want.inStatus(t, received)
+			want.inDoctor(t, runtimeDir)
+			want.inDashboardAndTop(t, h)
+			want.inMetrics(t, h)
+			want.inSystemd(t, h)
+			want.inGrade(t, h)
+		})
+	}
+}
+
+// serve opens an admin socket until the test ends, and returns its runtime folder.
+func serve(t *testing.T, status func() admin.Status) string {
+	dir := product.PublicDir(t)
+	socket, err := admin.Open(t.Context(), dir)
+	product.Must(t, err)
+	ended := make(chan error, 1)
+	go func() { ended <- socket.Serve(t.Context(), admin.Answers{Status: status}) }()
+	t.Cleanup(func() {
+		product.Must(t, <-ended)
+		product.Must(t, socket.Close())
+	})
+	return dir
+}
+
+func mustContain(t *testing.T, output string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(output, part) {
+			t.Errorf("the output lacks %q:\n%s", part, output)
+		}
+	}
+}
+
+// expectation is the only condition of a host. Each method checks one consumer.
+type expectation struct {
+	health.Condition
+	effect effect
+	state  health.State
+}
+
+func (e expectation) inStatus(t *testing.T, s admin.Status) {
+	var page strings.Builder
+	product.Must(t, text.Status(&page, s))
+	lines := strings.Split(page.String(), "\n")
+	mustContain(t, lines[0], strings.ToUpper(string(e.state)))
+	mustContain(t, lines[1], e.Message)
+	mustContain(t, lines[2], string(e.Code), string(e.Severity), e.Remedy)
+	if fails := len(s.Degraded()) > 0; fails != (e.effect != noFailure) || s.State != e.state {
+		t.Errorf("status fails: %t; its JSON has the state %q", fails, s.State)
+	}
+}
+
+func (e expectation) inDoctor(t *testing.T, runtimeDir string) {
+	want := check.Warn
+	if e.effect == statusAndDoctorFail {
+		want = check.Fail
+	}
+	got := check.Conditions(t.Context(), check.Subject{Config: config.Config{RuntimeDir: runtimeDir}}).Lines
+	if len(got) != 1 || got[0].Verdict != want || got[0].Code != e.Code || got[0].Message != e.Message || got[0].Fix == "" {
+		t.Errorf("doctor reports %+v, want the verdict %s", got, want)
+	}
+}
+
+func (e expectation) inDashboardAndTop(t *testing.T, h *host) {
+	o := overview.Of(overview.Facts{
+		Status: h.status(), Group: overview.Group{Status: h.vip}, Traffic: traffic.Traffic{Failing: h.failing}, Closed: neverClosed,
+	})
+	want := overview.Attention{
+		Code: e.Code, Severity: e.Severity, Topic: string(e.Topic), Subject: e.Subject, Sentence: e.Message, Remedy: e.Remedy,
+	}
+	if len(o.Attention) != 1 || o.Attention[0] != want || o.Hosts[0].State != e.state {
+		t.Errorf("the dashboard gets %+v and the state %q", o.Attention, o.Hosts[0].State)
+	}
+	var page strings.Builder
+	product.Must(t, text.TopView{}.Top(&page, o))
+	mustContain(t, page.String(), e.Message, e.Remedy, strings.ToUpper(string(e.state)))
+}
+
+func (e expectation) inMetrics(t *testing.T, h *host) {
+	families, err := admin.NewMetrics(h.status).Gatherer().Gather()
+	product.Must(t, err)
+	var series strings.Builder
+	for _, family := range families {
+		for _, metric := range family.GetMetric() {
+			for _, label := range metric.GetLabel() {
+				fmt.Fprintf(&series, "%s{%s} %g\n", family.GetName(), label.GetValue(), metric.GetGauge().GetValue())
+			}
+		}
+	}
+	mustContain(t, series.String(), "headgate_host_conditions{"+string(e.Code)+"} 1\n", "headgate_host_state{"+string(e.state)+"} 1\n")
+}
+
+func (e expectation) inSystemd(t *testing.T, h *host) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel() // Run then reports once
+	var sent []string
+	product.Must(t, notify.Run(ctx, h.status, func() uint64 { return 0 }, func(message string) error {
+		sent = append(sent, message)
+		return nil
+	}))
+	mustContain(t, strings.Join(sent, "\n"), "STATUS="+string(e.state)+": "+e.Message)
+}
+
+func (e expectation) inGrade(t *testing.T, h *host) {
+	fact, lowers := map[health.Code]grade.Fact{
+		health.SourceNotSynced:   grade.Source,
+		health.SourceFailing:     grade.Source,
+		health.SourceUnreadable:  grade.Source,
+		health.ClusterProblem:    grade.Source,
+		health.SyncFailed:        grade.Behind,
+		health.DirectivesMissing: grade.Files,
+		health.FilesMissing:      grade.Files,
+		health.DiskFull:          grade.Disk,
+		health.StateLogFailing:   grade.Disk,
+		health.MostNodesLost:     grade.Network,
+	}[e.Code]
+	if got := h.status().Assess(); lowers && !got.HasOnly(fact) || !lowers && got.Grade != grade.Current {
+		t.Errorf("the grade is %q, want the fact %q", got, fact)
+	}
+}

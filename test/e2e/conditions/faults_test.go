@@ -1,0 +1,140 @@
+package conditions
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"testing"
+
+	"headgate/internal/health"
+	"headgate/sync/api/admin"
+	"headgate/test/kit/product"
+	"headgate/vip/grade"
+)
+
+func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
+
+// ingress returns an Ingress that routes NAME.test to the Service web. annotations are entries of a YAML flow mapping.
+func ingress(name, annotations string) string {
+	return fmt.Sprintf(`apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: %s, annotations: {%s}}
+spec:
+  ingressClassName: edge
+  rules: [{host: %[1]s.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]`,
+		name, annotations)
+}
+
+// startGateway serves two routes to a pod that refuses connections. The host is ok, because no client has tried yet.
+func startGateway(t *testing.T, settings string) *product.Gateway {
+	g := product.NewGateway(t, settings)
+	g.Write("class.yaml", product.Class("edge"))
+	g.Write("service.yaml", product.Service{Name: "web"}.At(product.FreeAddress(t)))
+	g.Write("routes.yaml", ingress("shop", ""), ingress("blog", ""))
+	g.Start()
+	g.Settle(t)
+	awaitOK(t, g)
+	return g
+}
+
+func awaitOK(t *testing.T, g *product.Gateway) {
+	t.Helper()
+	g.Await(t, "the host is ok", func(s admin.Status) bool { return s.State == health.OK })
+}
+
+// awaitAttention waits for a condition that must neither fail `headgate status` nor lower the grade.
+func awaitAttention(t *testing.T, g *product.Gateway, code health.Code, message string) {
+	t.Helper()
+	s := g.Await(t, string(code), func(s admin.Status) bool { return s.Conditions.Has(code) })
+	output, err := g.Command("status", "--wait=30s").Output()
+	if err != nil || s.Grade.Grade != grade.Current {
+		t.Errorf("status ends with %v, and the grade is %s", err, s.Grade)
+	}
+	mustContain(t, string(output), "headgate      NEEDS ATTENTION\n", message)
+}
+
+func TestAFailingRouteIsNamed(t *testing.T) {
+	t.Parallel()
+	g := startGateway(t, "")
+	for range 10 {
+		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+g.HTTP, nil)
+		product.Must(t, err)
+		request.Host = "shop.test"
+		response, err := (&http.Client{Timeout: product.WaitTimeout}).Do(request)
+		product.Must(t, err)
+		product.Must(t, response.Body.Close())
+	}
+	awaitAttention(t, g, health.RouteFailing, "100% of the requests for shop.test to the Service default/web")
+}
+
+func TestLostEndpointsAndRoutesAreNamed(t *testing.T) {
+	t.Parallel()
+	g := startGateway(t, "")
+	g.Write("service.yaml", product.Service{Name: "web"}.At())
+	awaitAttention(t, g, health.NoEndpoints, "no route has an endpoint")
+	g.Remove("routes.yaml")
+	awaitAttention(t, g, health.MostRoutesLost, "0 of 2 are left")
+	mustContain(t, g.Output("accept"), "accepted: ")
+	awaitOK(t, g)
+}
+
+func TestAFailingPluginTaskIsNamed(t *testing.T) {
+	t.Parallel()
+	plugin := filepath.Join(product.PublicDir(t), "bans.lua")
+	product.Replace(t, plugin, `return { access = function() end, task = function() error("no list of bans") end }`)
+	g := startGateway(t, "pluginDir: "+filepath.Dir(plugin))
+	g.Write("policy.yaml", ingress("guarded", "headgate.io/policies: bans"),
+		"{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: bans}, spec: {plugins: [{name: bans}]}}")
+	awaitAttention(t, g, health.PluginTaskFailing, "plugin bans of policy default/bans fails: bans.lua:1: no list of bans")
+	product.Replace(t, plugin, `return { access = function() end, task = function() end }`)
+	awaitOK(t, g)
+}
+
+func TestWorkerCrashesAreCountedButReloadsAreNot(t *testing.T) {
+	t.Parallel()
+	g := startGateway(t, "")
+	g.ProxyIsKilled = true
+	before := g.Status(t).Proxy.Generation
+	g.Configure("proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 3}")
+	product.Must(t, g.Command("reload").Run())
+	s := g.Await(t, "only the new workers are left", func(s admin.Status) bool {
+		isOld := func(w admin.Worker) bool { return w.Generation == before }
+		return len(s.Proxy.Workers) == 3 && !slices.ContainsFunc(s.Proxy.Workers, isOld)
+	})
+	if s.Proxy.WorkerCrashes != 0 {
+		t.Fatalf("a reload counts as %d crashes", s.Proxy.WorkerCrashes)
+	}
+	for _, worker := range s.Proxy.Workers[:2] {
+		product.Must(t, syscall.Kill(worker.PID, syscall.SIGKILL))
+	}
+	g.Await(t, "both crashes are counted", func(s admin.Status) bool { return s.Proxy.WorkerCrashes == 2 })
+	awaitAttention(t, g, health.WorkerCrashed, "crashes since nginx started: 2")
+}
+
+// freeze stops a process until the test ends.
+func freeze(t *testing.T, pid int) {
+	product.Must(t, syscall.Kill(pid, syscall.SIGSTOP))
+	t.Cleanup(func() { product.Must(t, syscall.Kill(pid, syscall.SIGCONT)) })
+}
+
+// This test is slow because a worker counts as hung only after 15 seconds.
+func TestDoctorFailsWhileAProcessHangs_Integration(t *testing.T) {
+	t.Parallel()
+	g := startGateway(t, `dns: {servers: ["127.0.0.1:53"]}`)
+	workers := g.Await(t, "both workers report", func(s admin.Status) bool { return len(s.Proxy.Workers) == 2 }).Proxy.Workers
+	mustContain(t, g.Output("doctor"), "ok    health ")
+
+	freeze(t, workers[0].PID)
+	g.Await(t, "one worker hangs", func(s admin.Status) bool { return s.Conditions.Has(health.WorkerHung) })
+	mustContain(t, g.Output("doctor"), "FAIL  health ", fmt.Sprint("-> kill -KILL ", workers[0].PID))
+
+	freeze(t, workers[1].PID)
+	g.Await(t, "all workers hang", func(s admin.Status) bool { return s.Conditions.Has(health.ProxyUnreachable) })
+	mustContain(t, g.Output("doctor"), "FAIL  health      the proxy does not answer")
+
+	freeze(t, g.Cmd.Process.Pid)
+	mustContain(t, g.Output("doctor"), "FAIL  health      the daemon runs", "-> systemctl restart headgate")
+}

@@ -1,0 +1,48 @@
+package group_test
+
+import (
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"headgate/internal/health"
+	"headgate/sync/api/admin"
+	"headgate/sync/api/vipclient"
+	"headgate/test/kit/product"
+)
+
+func TestCrashesMoveNoAddressAndALostPartnerIsNamed(t *testing.T) {
+	l := newLab(t, 2)
+	owner, partner := l.hosts[0], l.hosts[1]
+	l.MoveVIP(owner)
+	takeoversByPartner := func() uint64 {
+		s, err := vipclient.Ask(t.Context(), vipclient.Paths{Socket: filepath.Join(partner.RuntimeDir, "vip", "vip.sock")})
+		product.Must(t, err)
+		return s.VIPs[0].Moves
+	}
+
+	t.Log("the only worker of the owner is killed three times")
+	owner.ProxyIsKilled = true
+	before := takeoversByPartner()
+	awaitWorkerAfter := func(crashes uint64) (pid int) {
+		return owner.Await(t, "a new worker reports", func(s admin.Status) bool {
+			return s.Proxy.WorkerCrashes == crashes && len(s.Proxy.Workers) == 1
+		}).Proxy.Workers[0].PID
+	}
+	for crashes := range uint64(3) {
+		product.Must(t, syscall.Kill(awaitWorkerAfter(crashes), syscall.SIGKILL))
+	}
+	awaitWorkerAfter(3)
+	if after := takeoversByPartner(); after != before {
+		t.Errorf("the partner has taken the VIP %d times", after-before)
+	}
+
+	t.Log("the partner is unplugged")
+	partner.Namespace.Down(t, "eth0")
+	owner.Await(t, "it misses its partner", func(s admin.Status) bool { return s.Conditions.Has(health.MemberDown) })
+	output, err := owner.Gateway.Command("status").Output()
+	if err != nil || !strings.Contains(string(output), "NEEDS ATTENTION") || !strings.Contains(string(output), "- b is down: ") {
+		t.Errorf("status ends with %v:\n%s", err, output)
+	}
+}
