@@ -14,6 +14,7 @@ import (
 	"headgate/sync/api/admin"
 	"headgate/sync/api/vipclient"
 	"headgate/sync/config"
+	"headgate/test/kit/labhost"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
 	"headgate/test/kit/viplab"
@@ -45,7 +46,7 @@ const podNumber = 50
 type host struct {
 	*viplab.Host
 	paths               config.Config // only its folders are set
-	daemon, stream, vip *viplab.Process
+	daemon, stream, vip *labhost.Process
 	master              int // of nginx
 }
 
@@ -59,7 +60,7 @@ func start(t testing.TB, binary string, on *viplab.Host) *host {
 	product.Replace(t, h.path("headgate.yaml"), fmt.Sprintf(configuration, h.path("manifests"), h.paths.StateDir, h.paths.RuntimeDir, workers,
 		h.Name, viplab.Address4(1), viplab.Address4(2), h.Key, viplab.Interface, viplab.Web4()))
 	notify := "NOTIFY_SOCKET=" + h.listenAsSystemd(t)
-	unit := func(name string, command ...string) *viplab.Process {
+	unit := func(name string, command ...string) *labhost.Process {
 		argv := slices.Concat([]string{"env", notify}, product.ProxyVariables(), []string{binary}, command)
 		return h.Run(t, name, append(argv, "--config", h.path("headgate.yaml"))...)
 	}

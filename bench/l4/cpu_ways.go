@@ -38,7 +38,10 @@ func (l *cpuLab) startWays() []way {
 	ways := []way{
 		{key: "kernel_alone", name: "headgate, kernel, one host", command: l.kernel},
 		{key: "nftables", name: "two nftables rules", command: l.nftables},
-		{key: "nftables_fwd", name: "one nftables rule with fwd", command: l.handOver, address: netip.AddrPortFrom(viplab.Address4(122), viplab.PodPort)},
+		{
+			key: "nftables_fwd", name: "one nftables rule with fwd", command: l.handOver,
+			address: netip.AddrPortFrom(viplab.Address4(122), viplab.PodPort),
+		},
 		{key: "process", name: "headgate, process", command: l.process},
 		{key: "nginx_stream", name: "nginx stream", command: l.nginx},
 		{key: "haproxy", name: "HAProxy", command: l.haproxy},

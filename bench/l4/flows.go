@@ -91,7 +91,8 @@ func (e *mortalEdge) renew(t testing.TB, count int) {
 		if s.Address.Addr().Is4() {
 			address = viplab.Address4
 		}
-		f, err := viplab.Dial(t.Context(), e.Client, netip.AddrPortFrom(address(firstFlowClient+e.opened%flowClients), uint16(20000+round)), s.Key)
+		f, err := viplab.Dial(t.Context(), e.Client,
+			netip.AddrPortFrom(address(firstFlowClient+e.opened%flowClients), uint16(20000+round)), s.Key)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -21,6 +21,7 @@ import (
 	"headgate/sync/api/admin"
 	"headgate/sync/api/vipclient"
 	"headgate/test/kit/apiserver"
+	"headgate/test/kit/labhost"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
 	"headgate/test/kit/viplab"
@@ -43,7 +44,7 @@ type pair struct {
 type host struct {
 	*viplab.Host
 	binary, settings string
-	vip              *viplab.Process
+	vip              *labhost.Process
 }
 
 func startPair(t testing.TB, binary string, api *cluster.Cluster) *pair {
@@ -131,7 +132,7 @@ func (h *host) processes(t testing.TB) map[string]int {
 		t.Fatalf("a process of %s has ended:\n%s", h.Name, h.Tail())
 	}
 	all := map[string]int{"daemon": s.PID, "VIP process": h.vip.PID(), "stream process": s.StreamProcess.PID, "nginx master": s.Proxy.MasterPID}
-	serving := slices.DeleteFunc(viplab.Children(s.Proxy.MasterPID), func(pid int) bool {
+	serving := slices.DeleteFunc(labhost.Children(s.Proxy.MasterPID), func(pid int) bool {
 		title, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // a process that has ended has none
 		return strings.TrimRight(string(title), "\x00 ") != "nginx: worker process"
 	})

@@ -100,7 +100,9 @@ func (s *site) balance(t testing.TB, name string, port int32, with annotations) 
 	product.Must(t, err)
 	with["headgate.io/allow-shared-ip"] = "web"
 	service.Annotations, service.Spec.Ports[0].Port = with, port
-	service.Spec.Type, service.Spec.LoadBalancerClass, service.Spec.LoadBalancerIP = corev1.ServiceTypeLoadBalancer, &class, viplab.Web4().String()
+	service.Spec.Type = corev1.ServiceTypeLoadBalancer
+	service.Spec.LoadBalancerClass = &class
+	service.Spec.LoadBalancerIP = viplab.Web4().String()
 	_, err = services.Update(t.Context(), service, metav1.UpdateOptions{})
 	product.Must(t, err)
 }

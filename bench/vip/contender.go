@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/kit/labhost"
 	"headgate/test/kit/viplab"
 )
 
@@ -50,7 +51,7 @@ func (g headgate) Settled(t testing.TB) {
 type keepalived struct {
 	lab     *viplab.Lab
 	kernel  *viplab.Kernel
-	running map[*viplab.Host]*viplab.Process
+	running map[*viplab.Host]*labhost.Process
 }
 
 const keepalivedText = `global_defs {

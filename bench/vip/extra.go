@@ -13,6 +13,7 @@ import (
 
 	"headgate/bench/figure"
 	"headgate/bench/stage"
+	"headgate/test/kit/labhost"
 	"headgate/test/kit/viplab"
 )
 
@@ -207,5 +208,5 @@ func exists(path string) bool {
 
 // processes are those of a host.
 func processes(h *viplab.Host) []int {
-	return slices.Concat([]int{h.PID(), h.ProxyPID()}, viplab.Children(h.ProxyPID()))
+	return slices.Concat([]int{h.PID(), h.ProxyPID()}, labhost.Children(h.ProxyPID()))
 }

@@ -1,6 +1,6 @@
-// Command vip is `make bench-vip`: what clients notice when the owner of a VIP stops, dies, is cut off or hangs, beside
-// keepalived in the same run, by ARP and by BGP. Hosts are network namespaces with the real binary and a real nginx (test/kit/viplab); a client
-// opens a new connection each 1 ms by IPv4 and each 2 ms by IPv6. See docs/performance.md.
+// Command vip is `make bench-vip`: what clients notice when the owner of a VIP stops, dies, is cut off or hangs, beside keepalived in the
+// same run, by ARP and by BGP. Hosts are network namespaces with the real binary and a real nginx (test/kit/viplab); a client opens a new
+// connection each 1 ms by IPv4 and each 2 ms by IPv6. See docs/performance.md.
 package main
 
 import (

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"headgate/bench/stage"
+	"headgate/test/kit/labhost"
 	"headgate/test/kit/viplab"
 )
 
@@ -132,7 +133,9 @@ func (b *bench) inLab(t testing.TB, part func(testing.TB)) {
 
 func (b *bench) headgate(t testing.TB) {
 	t.Helper()
-	l := viplab.New(t, viplab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: viplab.Web("preemptDelay: 300ms")})
+	l := viplab.New(t, viplab.Config{
+		Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: viplab.Web("preemptDelay: 300ms"),
+	})
 	l.Hosts[0].Settings = []string{"priority: 150"}
 	b.figures.ours = &side{name: "headgate"}
 	b.playEvents(t, l, headgate{l}, b.figures.ours, b.plan.repeats)
@@ -142,7 +145,7 @@ func (b *bench) keepalived(t testing.TB) {
 	t.Helper()
 	l := viplab.New(t, viplab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: viplab.Web("")})
 	b.figures.theirs = &side{name: "keepalived"}
-	b.playEvents(t, l, &keepalived{lab: l, running: map[*viplab.Host]*viplab.Process{}}, b.figures.theirs, b.plan.rivals)
+	b.playEvents(t, l, &keepalived{lab: l, running: map[*viplab.Host]*labhost.Process{}}, b.figures.theirs, b.plan.rivals)
 }
 
 func (b *bench) playEvents(t testing.TB, l *viplab.Lab, c contender, into *side, repeats int) {
@@ -224,7 +227,11 @@ func (r *round) events() []event {
 		{key: "planned_stop", hold: short, fault: func(t testing.TB) { c.Stop(t, a) }, mend: start, back: "preferred_returns"},
 		{key: "kill_daemon", tedious: true, hold: dead, fault: func(t testing.TB) { c.Kill(t, a) }, mend: r.restart},
 		{key: "kill_both", hold: short, fault: func(t testing.TB) { c.KillBoth(t, a) }, mend: func(t testing.TB) { startProxy(t); r.restart(t) }},
-		{key: "link_down", tedious: true, hold: short, fault: func(t testing.TB) { r.unplug(t, a) }, mend: func(t testing.TB) { r.lab.LAN.Plug(t, a.Namespace, viplab.Interface) }},
+		{
+			key: "link_down", tedious: true, hold: short, fault: func(t testing.TB) { r.unplug(t, a) }, mend: func(t testing.TB) {
+				r.lab.LAN.Plug(t, a.Namespace, viplab.Interface)
+			},
+		},
 		{
 			key: "silent_cut", tedious: true, hold: short, fault: func(t testing.TB) { r.lab.LAN.Cut(t, a.Namespace, viplab.Interface) },
 			mend: func(t testing.TB) { r.lab.LAN.Heal(t, a.Namespace, viplab.Interface) }, back: "heal",
@@ -266,7 +273,8 @@ func (r *round) play(t testing.TB, e event) {
 	t.Helper()
 	var flows []*viplab.Flows
 	if e.key == "planned_stop" {
-		flows = append(flows, viplab.OpenFlows(t, r.lab.Client, viplab.Web4(), r.plan.flows), viplab.OpenFlows(t, r.lab.Client, viplab.Web6(), r.plan.flows))
+		flows = append(flows, viplab.OpenFlows(t, r.lab.Client, viplab.Web4(), r.plan.flows),
+			viplab.OpenFlows(t, r.lab.Client, viplab.Web6(), r.plan.flows))
 	}
 	r.mark(t)
 	pause(t, rand.N(200*time.Millisecond)) //nolint:gosec // a phase

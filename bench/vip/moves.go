@@ -57,7 +57,9 @@ func (b *bench) plannedMoves(t testing.TB) {
 	if b.plan.moves == 0 {
 		return
 	}
-	l := viplab.New(t, viplab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("nopreempt: true")})
+	l := viplab.New(t, viplab.Config{
+		Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("nopreempt: true"),
+	})
 	for _, h := range l.Hosts {
 		h.Upgradable = true
 	}

@@ -71,7 +71,7 @@ func (b *bench) fallBehind(t testing.TB) {
 		chain requests { type filter hook output priority 0; ip daddr %[1]s tcp sport != 80 drop; }
 		chain responses { type filter hook input priority 0; ip saddr %[1]s tcp dport != 80 drop; }
 	}`, l.Address(hosts.Ours)))
-	product.Must(t, owner.Network.Start(block))
+	product.Must(t, owner.Namespace.Start(block))
 	product.Must(t, block.Wait())
 	began := time.Now()
 	startPod(t, l, cluster)

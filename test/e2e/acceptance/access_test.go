@@ -1,15 +1,12 @@
 package acceptance
 
 import (
-	"context"
-	"crypto/tls"
 	"fmt"
-	"net"
 	"net/http"
 	"strings"
 	"testing"
 
-	"headgate/test/kit/product"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/seed"
 )
 
@@ -126,8 +123,8 @@ func TestSourceRangesOfConnections(t *testing.T) {
 	}
 	g.wants("http://rewrite-out.test/new/x", "404")
 	for host, want := range map[string]int{"rpc-in.test": http.StatusOK, "rpc-out.test": http.StatusForbidden} {
-		if res, _, err := g.call(host, "\x00\x00\x00\x00\x05hello"); err != nil || res.StatusCode != want {
-			t.Errorf("a call to %s: %+v, %v; want %d", host, res, err, want)
+		if res := g.call(host, "\x00\x00\x00\x00\x05hello"); res.Expect(want) != nil {
+			g.t.Errorf("gRPC call to %s: got %+v, want %d", host, res, want)
 		}
 	}
 	for host, want := range map[string]int{"in.test": http.StatusSwitchingProtocols, "out.test": http.StatusForbidden} {
@@ -163,23 +160,8 @@ func TestSourceRangesOfPaths(t *testing.T) {
 // overHTTP2 asks as a client behind a trusted proxy, and gives the status.
 func (g *gateway) overHTTP2(url, client string) int {
 	g.t.Helper()
-	protocols := new(http.Protocols)
-	protocols.SetHTTP2(true)
-	transport := &http.Transport{
-		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, network, g.HTTPS)
-		},
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // the certificate is not what is looked at
-		Protocols:       protocols,
-	}
-	defer transport.CloseIdleConnections()
-	req, err := http.NewRequestWithContext(g.t.Context(), http.MethodGet, url, http.NoBody)
-	product.Must(g.t, err)
-	req.Header.Set("X-Forwarded-For", client)
-	res, err := transport.RoundTrip(req)
-	product.Must(g.t, err)
-	_ = res.Body.Close()
-	return res.StatusCode
+	http2 := httpclient.Client{HTTPS: g.HTTPS, Protocol: httpclient.HTTP2}
+	return http2.Get(g.t.Context(), url, "X-Forwarded-For: "+client).Must(g.t).Status
 }
 
 // TestExplainSourceRanges: explain judges the client that it is asked about, with and without trusted proxies, and says why.

@@ -8,32 +8,18 @@ import (
 	"net/http/httptest"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"headgate/test/kit/seed"
 )
 
-// authServer answers as the client's headers say: "Verdict" is the status (401 without it) or "hang", each "Reply" a header, each "Large"
-// the name of one with 16 KiB, and "Raw" a whole answer with "|" for the ends of lines.
-type authServer struct {
-	*httptest.Server
-	asked atomic.Int64
-	last  atomic.Pointer[http.Request]
+func (g *gateway) startAuthServer(name string, start func(http.Handler) *httptest.Server) backendServer {
+	return g.startBackend(name, start, respondWithVerdict)
 }
 
-// startAuthServer starts the endpoint of g.service(name).
-func (g *gateway) startAuthServer(name string, start func(http.Handler) *httptest.Server) *authServer {
-	s := &authServer{}
-	s.Server = start(s)
-	g.owner.Cleanup(s.Close)
-	g.echoes[name] = &echo{name: name, address: s.Listener.Addr().String()}
-	return s
-}
-
-func (s *authServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	s.asked.Add(1)
-	s.last.Store(r.Clone(r.Context()))
+// respondWithVerdict is an authentication server that the client's headers control. "Verdict" is the status (401 without it) or "hang".
+// Each "Reply" is a response header, and each "Large" names one with 16 KiB. "Raw" is a whole response, with "|" for the line ends.
+func respondWithVerdict(w http.ResponseWriter, r *http.Request) {
 	if raw := r.Header.Get("Raw"); raw != "" {
 		if conn, _, err := http.NewResponseController(w).Hijack(); err == nil {
 			_, _ = io.WriteString(conn, strings.ReplaceAll(raw, "|", "\r\n"))
@@ -63,7 +49,7 @@ func protected(name string, pairs ...string) string {
 }
 
 // runAuthCases runs each case against the same gateway and server.
-func runAuthCases(t *testing.T, extra string, cases map[string]func(*gateway, *authServer)) {
+func runAuthCases(t *testing.T, extra string, cases map[string]func(*gateway, backendServer)) {
 	t.Helper()
 	g := start(t, extra)
 	server := g.startAuthServer("auth", httptest.NewServer)

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -50,9 +51,9 @@ func (g *gateway) pods(name string, more string, pods ...string) string {
 }
 
 // cookieOf gives the one cookie that an answer sets, or nil.
-func cookieOf(t *testing.T, a answer) *http.Cookie {
+func cookieOf(t *testing.T, a httpclient.Response) *http.Cookie {
 	t.Helper()
-	cookies := (&http.Response{Header: a.header}).Cookies()
+	cookies := a.Cookies()
 	switch len(cookies) {
 	case 0:
 		return nil
@@ -63,29 +64,29 @@ func cookieOf(t *testing.T, a answer) *http.Cookie {
 	return nil
 }
 
-func (g *gateway) withCookie(url string, c *http.Cookie) answer {
+func (g *gateway) withCookie(url string, c *http.Cookie) httpclient.Response {
 	g.t.Helper()
-	return g.ask(request{url: url, header: []string{"Cookie: " + c.Name + "=" + c.Value}})
+	return g.ask(httpclient.Request{URL: url, Header: []string{"Cookie: " + c.Name + "=" + c.Value}})
 }
 
 // binds asks with the cookie of a first answer again and again: it must lead to the same pod and set no other.
 func (g *gateway) binds(t *testing.T, url string) (*http.Cookie, string) {
 	t.Helper()
-	first := g.ask(request{url: url})
+	first := g.ask(httpclient.Request{URL: url})
 	c := cookieOf(t, first)
 	if c == nil {
-		t.Fatalf("no cookie in %v", first.header)
+		t.Fatalf("no cookie in %v", first.Header)
 	}
 	for range 10 {
 		again := g.withCookie(url, c)
-		if again.echoed.Name != first.echoed.Name {
-			t.Fatalf("the cookie of %s leads to %q", first.echoed.Name, again.echoed.Name)
+		if again.Echo.Name != first.Echo.Name {
+			t.Fatalf("the cookie of %s leads to %q", first.Echo.Name, again.Echo.Name)
 		}
 		if other := cookieOf(t, again); other != nil {
 			t.Fatalf("a new cookie %v for one that is good", other)
 		}
 	}
-	return c, first.echoed.Name
+	return c, first.Echo.Name
 }
 
 func stickyCookie(t *testing.T, g *gateway) {
@@ -97,10 +98,10 @@ func stickyCookie(t *testing.T, g *gateway) {
 	g.apply(join(ingress("one", "h.test", "/shop", "Prefix", "svc", annotations("affinity", "cookie")), g.pods("svc", "", "pod1", "pod2", "pod3")))
 	seen := map[string]bool{}
 	for range 80 {
-		a := g.ask(request{url: "http://h.test/shop"})
-		seen[a.echoed.Name] = true
-		if again := g.withCookie("http://h.test/shop", cookieOf(t, a)); again.echoed.Name != a.echoed.Name {
-			t.Fatalf("the cookie of %s leads to %q", a.echoed.Name, again.echoed.Name)
+		a := g.ask(httpclient.Request{URL: "http://h.test/shop"})
+		seen[a.Echo.Name] = true
+		if again := g.withCookie("http://h.test/shop", cookieOf(t, a)); again.Echo.Name != a.Echo.Name {
+			t.Fatalf("the cookie of %s leads to %q", a.Echo.Name, again.Echo.Name)
 		}
 	}
 	if len(seen) != 3 {
@@ -113,7 +114,7 @@ func cookieAttributes(t *testing.T, g *gateway) {
 		"affinity", "cookie", "session-cookie-name", "SERVERID", "session-cookie-expires", "172800", "session-cookie-max-age", "259200",
 		"session-cookie-domain", "foo.bar", "session-cookie-path", "/foo/bar", "session-cookie-samesite", "Lax")), g.pods("svc", "", "pod1", "pod2")))
 	before := time.Now().Truncate(time.Second)
-	c := cookieOf(t, g.ask(request{url: "http://h.foo.bar/foo/bar"}))
+	c := cookieOf(t, g.ask(httpclient.Request{URL: "http://h.foo.bar/foo/bar"}))
 	if c == nil || c.Name != "SERVERID" || c.MaxAge != 259200 || c.Domain != "foo.bar" || c.Path != "/foo/bar" || c.SameSite != http.SameSiteLaxMode || !c.HttpOnly {
 		t.Fatalf("cookie %v", c)
 	}
@@ -126,7 +127,7 @@ func cookieAttributes(t *testing.T, g *gateway) {
 
 func cookieSecure(t *testing.T, g *gateway) {
 	secure := func(url string) bool {
-		c := cookieOf(t, g.ask(request{url: url}))
+		c := cookieOf(t, g.ask(httpclient.Request{URL: url}))
 		if c == nil {
 			t.Fatalf("%s sets no cookie", url)
 		}
@@ -157,8 +158,8 @@ func persistentSession(t *testing.T, g *gateway) {
 	g.apply(join(rules, g.pods("svc", "", "pod1", "pod2", "pod3", "pod4", "pod5")))
 	for c, pod := range sessions {
 		a := g.withCookie("http://h.test/", c)
-		if a.echoed.Name != pod || cookieOf(t, a) != nil {
-			t.Errorf("a session of %s went to %q when pods were added", pod, a.echoed.Name)
+		if a.Echo.Name != pod || cookieOf(t, a) != nil {
+			t.Errorf("a session of %s went to %q when pods were added", pod, a.Echo.Name)
 		}
 	}
 }
@@ -168,7 +169,7 @@ func hashBy(t *testing.T, g *gateway) {
 	reached := func(url string, times int) map[string]bool {
 		seen := map[string]bool{}
 		for range times {
-			seen[g.ask(request{url: url}).echoed.Name] = true
+			seen[g.ask(httpclient.Request{URL: url}).Echo.Name] = true
 		}
 		return seen
 	}
@@ -308,8 +309,8 @@ func peerHost(t *testing.T, g *gateway) {
 		ingress("usual", "usual.test", "/", "Prefix", "echo"), g.service("echo")))
 	for name, want := range map[string]string{"fixed": "upstreamvhost.bar.com", "named": "echo.default.svc:80", "usual": "usual.test"} {
 		a := g.wants("http://"+name+".test/x?y=z", "200 echo")
-		if a.echoed.Host != want || a.echoed.URI != "/x?y=z" {
-			t.Errorf("the peer of %s was asked for %q, %q, want %q", name, a.echoed.Host, a.echoed.URI, want)
+		if a.Echo.Host != want || a.Echo.URI != "/x?y=z" {
+			t.Errorf("the peer of %s was asked for %q, %q, want %q", name, a.Echo.Host, a.Echo.URI, want)
 		}
 		_, port, _ := net.SplitHostPort(g.HTTP)
 		expectHeaders(t, a, map[string]string{
@@ -326,8 +327,8 @@ func peerHost(t *testing.T, g *gateway) {
 		t.Errorf("%v reloads for one profile", after-before)
 	}
 	g.apply(join(rule("fixed", "other.bar.com"), g.service("echo")))
-	if a := g.wants("http://fixed.test/", "200 echo"); a.echoed.Host != "other.bar.com" {
-		t.Errorf("the peer was asked for %q", a.echoed.Host)
+	if a := g.wants("http://fixed.test/", "200 echo"); a.Echo.Host != "other.bar.com" {
+		t.Errorf("the peer was asked for %q", a.Echo.Host)
 	}
 	if again := g.reloads(); again != after {
 		t.Errorf("another host caused %v reloads", again-after)
@@ -403,7 +404,7 @@ func nextUpstream(t *testing.T, g *gateway) {
 	statuses := func(method string) map[int]int {
 		counted := map[int]int{}
 		for range 20 {
-			counted[g.ask(request{url: "http://h.test/", method: method, body: "x"}).status]++
+			counted[g.ask(httpclient.Request{URL: "http://h.test/", Method: method, Body: "x"}).Status]++
 		}
 		return counted
 	}
@@ -441,7 +442,7 @@ func serviceAlgorithm(t *testing.T, g *gateway) {
 			g.pods("svc", fmt.Sprintf(`, annotations: {headgate.io/load-balance: %q}`, algorithm), "pod1", "pod2")))
 		seen := map[string]int{}
 		for range 40 {
-			seen[g.ask(request{url: "http://h.test/"}).echoed.Name]++
+			seen[g.ask(httpclient.Request{URL: "http://h.test/"}).Echo.Name]++
 		}
 		if seen["pod1"]+seen["pod2"] != 40 || len(seen) == 0 {
 			t.Errorf("%s: %v", algorithm, seen)
@@ -458,8 +459,7 @@ func serviceAlgorithm(t *testing.T, g *gateway) {
 // startTLS is a pod that speaks TLS with a certificate for one name, and the authority of that as a Secret's ca.crt.
 func (g *gateway) startTLS(name, host string) (address, ca string) {
 	g.t.Helper()
-	backend := &echo{name: name}
-	server := httptest.NewUnstartedServer(backend)
+	server := httptest.NewUnstartedServer(newEcho(name))
 	secret := tlsSecret(g.t, "unused", host, host)
 	decode := func(key string) []byte {
 		_, rest, _ := strings.Cut(secret, key+": ")

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"headgate/test/kit/httpclient"
 )
 
 // awaitProblem waits for a problem of an Ingress.
@@ -36,7 +38,7 @@ func (g *gateway) wantsShares(host string, want map[string]int, header ...string
 	}
 	got := map[string]int{}
 	for range requests {
-		got[g.ask(request{url: "http://" + host + ".test/", header: header}).echoed.Name]++
+		got[g.ask(httpclient.Request{URL: "http://" + host + ".test/", Header: header}).Echo.Name]++
 	}
 	for name, percent := range want {
 		if off := 100*got[name]/requests - percent; off > tolerance || off < -tolerance || len(got) != len(want) {
@@ -109,7 +111,7 @@ func TestCanaries(t *testing.T) {
 			main("b", "rewrite-target", "/main", "server-alias", "alias.test", "default-backend", "next"), canaryIngress("b", "new", "canary-weight", "100", "rewrite-target", "/canary")))
 		g.wants("http://a.test/", "403")
 		g.wants("http://alias.test/", "200 new")
-		if uri := g.wants("http://b.test/x", "200 new").echoed.URI; uri != "/main" {
+		if uri := g.wants("http://b.test/x", "200 new").Echo.URI; uri != "/main" {
 			t.Errorf("the canary got %s", uri)
 		}
 	})
@@ -117,7 +119,7 @@ func TestCanaries(t *testing.T) {
 		g.scene("sticky sessions, "+mode, func(t *testing.T) {
 			sticky := join(services, main("a", "affinity", "cookie", "affinity-mode", mode, "session-cookie-name", "route"))
 			session := func(backend string, header ...string) string {
-				cookie, _, _ := strings.Cut(g.wants("http://a.test/", "200 "+backend, header...).header.Get("Set-Cookie"), ";")
+				cookie, _, _ := strings.Cut(g.wants("http://a.test/", "200 "+backend, header...).Header.Get("Set-Cookie"), ";")
 				return cookie
 			}
 			g.apply(join(sticky, canaryIngress("a", "new", "canary-weight", "50", "canary-by-header", "X")))

@@ -1,21 +1,19 @@
 package acceptance
 
 import (
-	"context"
+	"cmp"
 	"crypto"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"fmt"
 	"io"
 	"math/big"
-	"net"
 	"net/http"
 	"slices"
 	"testing"
-	"time"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -63,47 +61,35 @@ type tlsClient struct {
 }
 
 type tlsAnswer struct {
-	answer
-	state tls.ConnectionState
+	httpclient.Response
 	asked bool // for a certificate
 }
 
 // overTLS requests https://target on a new connection, with forged certificate headers. Status 0 is a failed connection.
 func (g *gateway) overTLS(c tlsClient, target string, want ...int) (a tlsAnswer) {
 	g.t.Helper()
-	transport := &http.Transport{
-		ForceAttemptHTTP2: c.http2, DisableKeepAlives: true,
-		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
-			return (&net.Dialer{}).DialContext(ctx, network, g.HTTPS)
-		},
-		TLSClientConfig: &tls.Config{
-			InsecureSkipVerify: true, ServerName: c.sni, MaxVersion: c.version, CipherSuites: c.ciphers, ClientSessionCache: c.sessions, //nolint:gosec // the server is the test's own
-			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-				if a.asked = true; c.certificate == nil {
-					return &tls.Certificate{}, nil
-				}
-				return c.certificate, nil
-			},
+	client := g.HTTPClient()
+	if c.http2 {
+		client.Protocol = httpclient.Negotiated
+	}
+	client.TLS = &tls.Config{
+		InsecureSkipVerify: true, ServerName: c.sni, MaxVersion: c.version, CipherSuites: c.ciphers, ClientSessionCache: c.sessions,
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			a.asked = true
+			return cmp.Or(c.certificate, &tls.Certificate{}), nil
 		},
 	}
-	ctx, cancel := context.WithTimeout(g.t.Context(), time.Minute)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+target, c.body)
-	product.Must(g.t, err)
+	request := httpclient.Request{URL: "https://" + target, BodyReader: c.body}
 	if c.body != nil {
-		req.Method = http.MethodPost
+		request.Method = http.MethodPost
 	}
 	for _, name := range []string{"Verify", "Subject-Dn", "Cert"} {
-		req.Header.Set("Ssl-Client-"+name, "forged")
+		request.Header = append(request.Header, "Ssl-Client-"+name+": forged")
 	}
-	res, err := transport.RoundTrip(req)
-	if err == nil {
-		defer res.Body.Close()
-		a.status, a.header, a.state = res.StatusCode, res.Header, *res.TLS
-		_ = json.NewDecoder(res.Body).Decode(&a.echoed) // errors are not JSON
-	}
-	if len(want) > 0 && !slices.Contains(want, a.status) {
-		g.t.Errorf("GET https://%s (SNI %q, HTTP/2 %t): got %d (%v), want %v; problems %v", target, c.sni, c.http2, a.status, err, want, g.Status(g.t).Problems)
+	a.Response = client.Do(g.t.Context(), request)
+	if len(want) > 0 && !slices.Contains(want, a.Status) {
+		g.t.Errorf("GET https://%s (SNI %q, HTTP/2 %t): got %d (%v), want %v; problems %v",
+			target, c.sni, c.http2, a.Status, a.Err, want, g.Status(g.t).Problems)
 	}
 	return a
 }

@@ -72,7 +72,7 @@ func TestClientCertificates(t *testing.T) {
 			{good, "on.test", "SUCCESS|CN=b|CN=ca|"}, {tlsClient{}, "optional.test", "NONE|||"},
 			{stranger, "no-ca.test", "FAILED|CN=b|CN=ca|"}, {good, "open.test", "|||"},
 		} {
-			h := g.overTLS(c.client, c.host, 200).echoed.Header
+			h := g.overTLS(c.client, c.host, 200).Echo.Header
 			certificate, err := url.PathUnescape(h.Get("Ssl-Client-Cert"))
 			result, _, _ := strings.Cut(h.Get("Ssl-Client-Verify"), ":")
 			if got := strings.Join([]string{result, h.Get("Ssl-Client-Subject-Dn"), h.Get("Ssl-Client-Issuer-Dn"), certificate}, "|"); got != c.want || err != nil {
@@ -106,7 +106,7 @@ func TestClientCertificates(t *testing.T) {
 	})
 	g.scene("variables show only a certificate that the route has checked", func(t *testing.T) {
 		for host, want := range map[string]bool{"checked.test": true, "variables.test": false} {
-			to := g.overTLS(tlsClient{certificate: good.certificate, sni: "checked.test"}, host, 302, 421).header.Get("Location")
+			to := g.overTLS(tlsClient{certificate: good.certificate, sni: "checked.test"}, host, 302, 421).Header.Get("Location")
 			if strings.Contains(to, "SUCCESS") != want {
 				t.Errorf("%s redirects to %q", host, to)
 			}
@@ -144,7 +144,7 @@ func TestClientCertificates(t *testing.T) {
 		g.overTLS(good, "on.test", 200)
 		g.overTLS(revoked, "on.test", 400)
 		g.overTLS(tlsClient{certificate: revoked.certificate, http2: true}, "no-ca.test", 400)
-		if to := g.overTLS(revoked, "page.test", 302).header.Get("Location"); to != "https://open.test/help" {
+		if to := g.overTLS(revoked, "page.test", 302).Header.Get("Location"); to != "https://open.test/help" {
 			t.Errorf("redirected to %q", to)
 		}
 	})
@@ -196,16 +196,17 @@ func TestCiphersOfOneHost(t *testing.T) {
 	g.awaitProblem("wrong.test", "ConfigRejected", "no cipher match")
 	offering := func(ciphers ...uint16) tlsClient { return tlsClient{version: tls.VersionTLS12, ciphers: ciphers} }
 	for host, want := range map[string]uint16{"usual.test": gcm, "wrong.test": gcm, "server.test": cbc, "client.test": gcm} {
-		if got := g.overTLS(offering(gcm, cbc), host, 200).state.CipherSuite; got != want {
+		if got := g.overTLS(offering(gcm, cbc), host, 200).Must(g.t).TLS.CipherSuite; got != want {
 			t.Errorf("%s chose %s", host, tls.CipherSuiteName(got))
 		}
 	}
-	if got := g.overTLS(tlsClient{version: tls.VersionTLS13}, "only.test", 200).state.CipherSuite; got != tls.TLS_AES_256_GCM_SHA384 {
+	if got := g.overTLS(tlsClient{version: tls.VersionTLS13}, "only.test", 200).Must(g.t).TLS.CipherSuite; got != tls.TLS_AES_256_GCM_SHA384 {
 		t.Errorf("with TLS 1.3, a host with its own ciphers chose %s instead of OpenSSL's default", tls.CipherSuiteName(got))
 	}
 	g.overTLS(offering(cbc), "usual.test", 0)
 	g.overTLS(offering(gcm), "only.test", 0)
-	if chain := g.overTLS(offering(cbc), "only.test", 200).state.PeerCertificates; len(chain) == 0 || chain[0].Subject.CommonName != "own" {
+	if chain := g.overTLS(offering(cbc), "only.test", 200).Must(g.t).TLS.PeerCertificates; len(chain) == 0 ||
+		chain[0].Subject.CommonName != "own" {
 		t.Error("the host does not show its own certificate")
 	}
 	g.overTLS(tlsClient{}, "guarded.test", 400)

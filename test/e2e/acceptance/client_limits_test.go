@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -28,10 +29,10 @@ func TestClientLimits(t *testing.T) {
 		began := time.Now()
 		for range 60 {
 			clients.Go(func() {
-				if a, err := g.try(request{url: "http://" + host, header: []string{from(client)}}); a.status == http.StatusOK {
+				if a, err := g.try(httpclient.Request{URL: "http://" + host, Header: []string{from(client)}}); a.Status == http.StatusOK {
 					n.Add(1)
-				} else if a.status != http.StatusTooManyRequests {
-					t.Errorf("status %d, %v", a.status, err)
+				} else if a.Status != http.StatusTooManyRequests {
+					t.Errorf("status %d, %v", a.Status, err)
 				}
 			})
 		}
@@ -45,7 +46,7 @@ func TestClientLimits(t *testing.T) {
 	admitted("a.test", "10.9.0.1", 60)
 	admitted("b.test", "10.0.0.1", 6)
 	for _, status := range []int{http.StatusTooManyRequests, http.StatusUnauthorized} { // guesses count, and the bucket drains
-		g.await(http.StatusText(status), func() bool { return g.ask(request{url: "http://login.test"}).status == status })
+		g.await(http.StatusText(status), func() bool { return g.ask(httpclient.Request{URL: "http://login.test"}).Status == status })
 	}
 }
 
@@ -60,7 +61,7 @@ func TestLimitConnections(t *testing.T) {
 		g.wants("http://h.test/", "502", "Raw: HTTP/1.1 200 OK|")
 	}
 	var conn net.Conn
-	before := backend.asked.Load()
+	before := backend.Count()
 	for i := range int64(limit) {
 		const slow = "GET / HTTP/1.1\r\nHost: h.test\r\nVerdict: hang\r\n\r\n"
 		conn = g.keepOpen(slow)
@@ -70,7 +71,7 @@ func TestLimitConnections(t *testing.T) {
 			if n, _ := conn.Read(make([]byte, 1)); n > 0 {
 				conn = g.keepOpen(slow)
 			}
-			return backend.asked.Load() == before+i+1
+			return backend.Count() == before+i+1
 		})
 	}
 	for range limit {
@@ -78,7 +79,7 @@ func TestLimitConnections(t *testing.T) {
 	}
 	_ = conn.Close()
 	g.await("a free place", func() bool {
-		return g.ask(request{url: "http://h.test/", header: []string{signedIn}}).status == http.StatusOK
+		return g.ask(httpclient.Request{URL: "http://h.test/", Header: []string{signedIn}}).Status == http.StatusOK
 	})
 }
 

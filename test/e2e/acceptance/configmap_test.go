@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/test/kit/backend"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -112,7 +114,7 @@ func TestConfigMapRestrictions(t *testing.T) {
 		g.setConfigMap(entries{"allow-snippet-annotations": "false", "server-snippet": "location /metrics { deny all; }"})
 		g.wants(plain+"metrics", "403")
 		g.wants(plain, "200 echo")
-		g.hasExactly(g.ask(request{url: "http://wide.test/"}).header, entries{"X-Snippet": ""})
+		g.hasExactly(g.ask(httpclient.Request{URL: "http://wide.test/"}).Header, entries{"X-Snippet": ""})
 	})
 	g.scene("A10 global-auth", func(t *testing.T) {
 		g.setConfigMap(entries{"global-auth-url": "no url"})
@@ -124,8 +126,9 @@ func TestConfigMapRestrictions(t *testing.T) {
 		})
 		g.wants(plain, "401")
 		g.wants(plain+"noauth", "200 echo")
-		g.hasExactly(g.wants(plain, "200 echo", "Verdict: 200", "Reply: X-User: ann", "X_User: bob").echoed.Header, entries{"X-User": "ann", "X_User": ""})
-		if asked := auth.last.Load(); asked == nil || asked.Method != http.MethodPost || asked.Header.Get("X-Site") != "plain.test" {
+		g.hasExactly(g.wants(plain, "200 echo", "Verdict: 200", "Reply: X-User: ann", "X_User: bob").Echo.Header,
+			entries{"X-User": "ann", "X_User": ""})
+		if asked := auth.Last(); asked == nil || asked.Method != http.MethodPost || asked.Header.Get("X-Site") != "plain.test" {
 			t.Errorf("the server was asked %+v", asked)
 		}
 	})
@@ -145,7 +148,7 @@ func (g *gateway) viaBalancer(address, preface string, header ...string) http.He
 	_, _ = io.WriteString(conn, "GET / HTTP/1.1\r\n"+strings.Join(append(header, "Host: plain.test"), "\r\n")+"\r\n\r\n")
 	res, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	product.Must(g.t, err)
-	var e echoed
+	var e backend.Request
 	if err := json.NewDecoder(res.Body).Decode(&e); err != nil {
 		g.t.Fatalf("status %d: %v", res.StatusCode, err)
 	}
@@ -197,15 +200,15 @@ func TestConfigMapHeaders(t *testing.T) {
 		entries{"X-Route": "${namespace}/$ingress_name", "X-Odd": odd, "x-forwarded-proto": "https", "X-Drop": ""}.named("in"))
 	for name, frames := range map[string]string{"plain": "DENY", "own": "SAMEORIGIN"} {
 		a := g.wants("http://"+name+".test/a?b", "200 echo", token, "Api_Key: 1", "X_Forwarded_For: 10.0.0.1", "Remote_User: bob", "X-Drop: 1")
-		g.hasExactly(a.echoed.Header, entries{
+		g.hasExactly(a.Echo.Header, entries{
 			"Api_Key": "1", "X_Forwarded_For": "", "Remote_User": "", "X-Drop": "", "X-Route": "default/" + name, "X-Odd": odd,
 			"X-Forwarded-Proto": "https", "X-Original-URI": "/a?b", "X-Request-ID": "",
 		})
-		g.hasExactly(a.header, entries{"X-Frame-Options": frames, "X_Host": name + ".test$", "Server": ""})
+		g.hasExactly(a.Header, entries{"X-Frame-Options": frames, "X_Host": name + ".test$", "Server": ""})
 	}
-	g.hasExactly(g.wants("https://replies.test/", "401", "Reply: X-Powered-By: PHP", "Reply: X-Frame-Options: ALLOW").header,
+	g.hasExactly(g.wants("https://replies.test/", "401", "Reply: X-Powered-By: PHP", "Reply: X-Frame-Options: ALLOW").Header,
 		entries{"X-Powered-By": "", "X-Frame-Options": "DENY"})
-	g.hasExactly(g.wants("http://unknown.test/", "404").header, entries{"X-Frame-Options": "DENY", "Server": ""})
+	g.hasExactly(g.wants("http://unknown.test/", "404").Header, entries{"X-Frame-Options": "DENY", "Server": ""})
 	g.wants("http://plain.test/", "400", token+token)
 }
 
@@ -218,10 +221,14 @@ func TestConfigMapCompression(t *testing.T) {
 		"use-gzip": "true", "gzip-level": "5", "gzip-min-length": "1k", "gzip-types": "text/html application/json",
 		"enable-brotli": "true", "brotli-level": "6", "brotli-min-length": "10", "brotli-types": "text/plain",
 	})
-	g.hasExactly(g.wants("http://unknown.test/", "404", "Accept-Encoding: gzip, br").header, entries{"Content-Encoding": "br", "Vary": "Accept-Encoding"})
-	g.hasExactly(g.wants("http://plain.test/", "200 echo", "Accept-Encoding: gzip, br").header, entries{"Content-Encoding": ""})
+	g.hasExactly(g.wants("http://unknown.test/", "404", "Accept-Encoding: gzip, br").Header, entries{
+		"Content-Encoding": "br", "Vary": "Accept-Encoding",
+	})
+	g.hasExactly(g.wants("http://plain.test/", "200 echo", "Accept-Encoding: gzip, br").Header, entries{"Content-Encoding": ""})
 	// The client asks for gzip by itself, and unpacks it.
-	g.hasExactly(g.wants("http://plain.test/"+strings.Repeat("a", 1024), "200 echo").header, entries{"Vary": "Accept-Encoding", "Content-Length": ""})
+	g.hasExactly(g.wants("http://plain.test/"+strings.Repeat("a", 1024), "200 echo").Header, entries{
+		"Vary": "Accept-Encoding", "Content-Length": "",
+	})
 	g.mentions(g.NginxConf(), "gzip_comp_level 5;", "brotli_comp_level 6;")
 }
 
@@ -253,7 +260,7 @@ func TestConfigMapTLS(t *testing.T) {
 	g.mentions(suite("unknown.test"), "remote error")
 	g.mentions(suite(""), "remote error")
 	g.wants("http://www.a.test/", "301")
-	g.hasExactly(g.wants("https://www.a.test/", "200 echo").header, entries{"Strict-Transport-Security": "max-age=60; preload"})
+	g.hasExactly(g.wants("https://www.a.test/", "200 echo").Header, entries{"Strict-Transport-Security": "max-age=60; preload"})
 }
 
 func TestConfigMapDefaults(t *testing.T) {
@@ -266,10 +273,11 @@ func TestConfigMapDefaults(t *testing.T) {
 	g.setConfigMap(data)
 	large := "Reply: X-Large: " + strings.Repeat("a", 40_000)
 	post := func(host string) string {
-		return fmt.Sprint(g.ask(request{url: "http://" + host + "/x", method: http.MethodPost, body: strings.Repeat("a", 2000)}).status)
+		return fmt.Sprint(g.ask(httpclient.Request{URL: "http://" + host + "/x", Method: http.MethodPost,
+			Body: strings.Repeat("a", 2000)}).Status)
 	}
 	g.wants("http://a.test/", "302")
-	g.hasExactly(g.wants("http://a.test/x", "401", large, "Reply: Set-Cookie: a=b; Path=/in").header, entries{"Set-Cookie": "a=b; Path=/out"})
+	g.hasExactly(g.wants("http://a.test/x", "401", large, "Reply: Set-Cookie: a=b; Path=/in").Header, entries{"Set-Cookie": "a=b; Path=/out"})
 	g.wants("http://own.test/x", "502", large)
 	g.wants("http://a.test/x", "200 echo", "Verdict: 404")
 	g.wants("http://own.test/x", "404", "Verdict: 404")
@@ -358,5 +366,5 @@ func TestConfigMapDirectives(t *testing.T) {
 	}
 	g.setConfigMap(data)
 	g.mentions(g.NginxConf(), directives...)
-	g.hasExactly(g.wants("https://plain.test/", "200 echo", "A.B: 1", "X.Real.IP: 1").echoed.Header, entries{"A.B": "1", "X.Real.IP": ""})
+	g.hasExactly(g.wants("https://plain.test/", "200 echo", "A.B: 1", "X.Real.IP: 1").Echo.Header, entries{"A.B": "1", "X.Real.IP": ""})
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -89,11 +90,11 @@ func longestPrefix(_ *testing.T, g *gateway) {
 		ingress("acme", "h.test", "/.well-known/acme/challenge", "Prefix", "a"),
 		ingress("rest", "h.test", "/", "Prefix", "b", annotations("rewrite-target", "/new/backend")),
 		g.service("a"), g.service("b")))
-	if a := g.wants("http://h.test/.well-known/acme/challenge", "200 a"); a.echoed.URI != "/.well-known/acme/challenge" {
-		g.t.Errorf("the challenge was rewritten to %q", a.echoed.URI)
+	if a := g.wants("http://h.test/.well-known/acme/challenge", "200 a"); a.Echo.URI != "/.well-known/acme/challenge" {
+		g.t.Errorf("the challenge was rewritten to %q", a.Echo.URI)
 	}
-	if a := g.wants("http://h.test/other", "200 b"); a.echoed.URI != "/new/backend" {
-		g.t.Errorf("the rest was asked for %q, want /new/backend", a.echoed.URI)
+	if a := g.wants("http://h.test/other", "200 b"); a.Echo.URI != "/new/backend" {
+		g.t.Errorf("the rest was asked for %q, want /new/backend", a.Echo.URI)
 	}
 }
 
@@ -101,8 +102,8 @@ func olderWins(_ *testing.T, g *gateway) {
 	older := ingress("zz-older", "h.test", "/x", "Prefix", "a", created("2020-01-01T00:00:00Z"))
 	younger := ingress("aa-younger", "h.test", "/x", "Prefix", "b", created("2021-01-01T00:00:00Z"), annotations("rewrite-target", "/hijacked"))
 	g.apply(join(younger, older, g.service("a"), g.service("b")))
-	if a := g.wants("http://h.test/x", "200 a"); a.echoed.URI != "/x" {
-		g.t.Errorf("the younger Ingress's annotation took effect: %q", a.echoed.URI)
+	if a := g.wants("http://h.test/x", "200 a"); a.Echo.URI != "/x" {
+		g.t.Errorf("the younger Ingress's annotation took effect: %q", a.Echo.URI)
 	}
 	if told := g.problemsOf("aa-younger"); len(told) != 1 || told[0].reason != "PathConflict" || !strings.Contains(told[0].message, "default/zz-older") {
 		g.t.Errorf("the younger Ingress is told %+v, want the name of the older", told)
@@ -128,11 +129,11 @@ func wildcardHost(_ *testing.T, g *gateway) {
 
 func unknownHost(_ *testing.T, g *gateway) {
 	g.apply(join(ingress("one", "h.test", "/", "Prefix", "echo"), g.service("echo")))
-	if a := g.wants("http://stranger.test/", "404"); !strings.Contains(a.body, "default backend - 404") {
-		g.t.Errorf("body %q", a.body)
+	if a := g.wants("http://stranger.test/", "404"); !strings.Contains(a.Body, "default backend - 404") {
+		g.t.Errorf("body %q", a.Body)
 	}
-	if a := g.wants("https://stranger.test/", "404"); a.leaf != "headgate default certificate" {
-		g.t.Errorf("certificate of %q", a.leaf)
+	if a := g.wants("https://stranger.test/", "404"); a.CommonName() != "headgate default certificate" {
+		g.t.Errorf("certificate of %q", a.CommonName())
 	}
 }
 
@@ -167,8 +168,8 @@ func redirects(t *testing.T, g *gateway) {
 		ingress("plain", "plain.test", "/", "Prefix", "echo"),
 		g.service("echo"), tlsSecret(t, "cert", "cert", "tls.test", "off.test")))
 	location := func(url, want string) {
-		if a := g.wants(url, "308"); a.header.Get("Location") != want {
-			t.Errorf("GET %s: Location %q, want %q", url, a.header.Get("Location"), want)
+		if a := g.wants(url, "308"); a.Header.Get("Location") != want {
+			t.Errorf("GET %s: Location %q, want %q", url, a.Header.Get("Location"), want)
 		}
 	}
 	location("http://tls.test/", "https://tls.test")
@@ -190,11 +191,11 @@ func hsts(t *testing.T, g *gateway) {
 	g.apply(join(ingress("tls", "tls.test", "/", "Prefix", "echo", tlsSection("cert", "tls.test"), annotations("ssl-redirect", "false")),
 		g.service("echo"), tlsSecret(t, "cert", "cert", "tls.test")))
 	a := g.wants("https://tls.test/", "200 echo")
-	if got := a.header.Values("Strict-Transport-Security"); len(got) != 1 || got[0] != "max-age=31536000; includeSubDomains" {
+	if got := a.Header.Values("Strict-Transport-Security"); len(got) != 1 || got[0] != "max-age=31536000; includeSubDomains" {
 		t.Errorf("Strict-Transport-Security: %q", got)
 	}
 	a = g.wants("http://tls.test/", "200 echo")
-	if got := a.header.Values("Strict-Transport-Security"); len(got) == 1 && strings.Contains(got[0], "31536000") {
+	if got := a.Header.Values("Strict-Transport-Security"); len(got) == 1 && strings.Contains(got[0], "31536000") {
 		t.Errorf("HSTS over plain http: %q", got)
 	}
 }
@@ -233,15 +234,16 @@ spec: {type: ExternalName, externalName: nowhere.example, ports: [{port: 80}]}
 	serves := func(host string) {
 		t.Helper()
 		g.await(host+" through ExternalName", func() bool {
-			a, err := g.try(request{url: "http://" + host + "/"})
-			return err == nil && a.status == http.StatusOK && a.echoed.Name == "ext"
+			a, err := g.try(httpclient.Request{URL: "http://" + host + "/"})
+			return err == nil && a.Status == http.StatusOK && a.Echo.Name == "ext"
 		})
 	}
 	g.apply(join(rules, service("one.example.")))
 	serves("name.test")
 	serves("numb.test")
-	if a := g.ask(request{url: "http://gone.test/"}); a.status != http.StatusServiceUnavailable && a.status != http.StatusBadGateway {
-		t.Errorf("an unresolvable name: %d, want 502 or 503", a.status)
+	if a := g.ask(httpclient.Request{URL: "http://gone.test/"}); a.Status != http.StatusServiceUnavailable &&
+		a.Status != http.StatusBadGateway {
+		t.Errorf("an unresolvable name: %d, want 502 or 503", a.Status)
 	}
 	// The new name is honoured, and the change from a name that does not resolve to one that does.
 	g.apply(join(rules, service("later.example")))
@@ -265,7 +267,7 @@ spec: {ports: [{name: web, port: 80}]}
 	g.apply(join(rules, service, one, two))
 	seen := map[string]int{}
 	for range 20 {
-		seen[g.ask(request{url: "http://h.test/"}).echoed.Name]++
+		seen[g.ask(httpclient.Request{URL: "http://h.test/"}).Echo.Name]++
 	}
 	if seen["pod1"] == 0 || seen["pod2"] == 0 {
 		t.Errorf("two endpoints were used %v", seen)
@@ -318,15 +320,15 @@ func forwardedUntrusted(t *testing.T, g *gateway) {
 		"X-Forwarded-Scheme": "http", "X-Scheme": "http", "X-Real-Ip": "127.0.0.1", "X-Original-Forwarded-For": "1.2.3.4", "X-Original-Forwarded-Host": "myhost",
 		"Proxy": "",
 	})
-	if a.echoed.Host != "h.test" {
-		t.Errorf("Host %q", a.echoed.Host)
+	if a.Echo.Host != "h.test" {
+		t.Errorf("Host %q", a.Echo.Host)
 	}
 }
 
-func expectHeaders(t *testing.T, a answer, want map[string]string) {
+func expectHeaders(t *testing.T, a httpclient.Response, want map[string]string) {
 	t.Helper()
 	for name, value := range want {
-		if got := strings.Join(a.echoed.Header[name], " | "); got != value {
+		if got := strings.Join(a.Echo.Header[name], " | "); got != value {
 			t.Errorf("the backend saw %s: %q, want %q", name, got, value)
 		}
 	}
@@ -350,12 +352,12 @@ func TestForwardedTrusted(t *testing.T) {
 
 func requestID(t *testing.T, g *gateway) {
 	g.apply(join(ingress("one", "h.test", "/", "Prefix", "echo"), g.service("echo")))
-	first := g.wants("http://h.test/", "200 echo").echoed.Header.Get("X-Request-Id")
-	second := g.wants("http://h.test/", "200 echo").echoed.Header.Get("X-Request-Id")
+	first := g.wants("http://h.test/", "200 echo").Echo.Header.Get("X-Request-Id")
+	second := g.wants("http://h.test/", "200 echo").Echo.Header.Get("X-Request-Id")
 	if len(first) != 32 || first == second {
 		t.Errorf("generated request ids %q and %q, want 32 digits, never the same", first, second)
 	}
-	if kept := g.wants("http://h.test/", "200 echo", "X-Request-ID: mine-1").echoed.Header.Get("X-Request-Id"); kept != "mine-1" {
+	if kept := g.wants("http://h.test/", "200 echo", "X-Request-ID: mine-1").Echo.Header.Get("X-Request-Id"); kept != "mine-1" {
 		t.Errorf("the client's request id became %q", kept)
 	}
 }
@@ -399,8 +401,8 @@ func certificates(t *testing.T, g *gateway) {
 	before := g.clear()
 	shows := func(host, want string) {
 		t.Helper()
-		if a := g.wants("https://"+host+"/", "200 echo"); a.leaf != want {
-			t.Errorf("https://%s shows the certificate %q, want %q", host, a.leaf, want)
+		if a := g.wants("https://"+host+"/", "200 echo"); a.CommonName() != want {
+			t.Errorf("https://%s shows the certificate %q, want %q", host, a.CommonName(), want)
 		}
 	}
 	g.apply(join(rules, tlsSecret(t, "one", "first", "one.test")))
@@ -421,8 +423,8 @@ func certificates(t *testing.T, g *gateway) {
 func secretBreaks(t *testing.T, g *gateway) {
 	rules := join(ingress("one", "one.test", "/", "Prefix", "echo", tlsSection("one", "one.test")), g.service("echo"))
 	g.apply(join(rules, tlsSecret(t, "one", "good", "one.test")))
-	if a := g.wants("https://one.test/", "200 echo"); a.leaf != "good" {
-		t.Fatalf("certificate %q", a.leaf)
+	if a := g.wants("https://one.test/", "200 echo"); a.CommonName() != "good" {
+		t.Fatalf("certificate %q", a.CommonName())
 	}
 	g.apply(join(rules, `
 apiVersion: v1
@@ -431,23 +433,24 @@ metadata: {name: one}
 type: kubernetes.io/tls
 data: {tls.crt: Z2FyYmFnZQ==, tls.key: Z2FyYmFnZQ==}
 `))
-	if a := g.wants("https://one.test/", "200 echo"); a.leaf != "good" {
-		t.Errorf("a broken update of the Secret left %q, want the last good certificate", a.leaf)
+	if a := g.wants("https://one.test/", "200 echo"); a.CommonName() != "good" {
+		t.Errorf("a broken update of the Secret left %q, want the last good certificate", a.CommonName())
 	}
 	g.apply(rules)
-	if a := g.wants("https://one.test/", "200 echo"); a.leaf != "headgate default certificate" {
-		t.Errorf("a deleted Secret left %q", a.leaf)
+	if a := g.wants("https://one.test/", "200 echo"); a.CommonName() != "headgate default certificate" {
+		t.Errorf("a deleted Secret left %q", a.CommonName())
 	}
 }
 
 func tlsVersions(t *testing.T, g *gateway) {
 	g.apply(join(ingress("one", "h.test", "/", "Prefix", "echo"), g.service("echo")))
-	if _, err := g.try(request{url: "https://h.test/", maxTLS: tls.VersionTLS11}); err == nil || !strings.Contains(err.Error(), "protocol version") {
+	if _, err := g.try(httpclient.Request{URL: "https://h.test/", TLS: upTo(tls.VersionTLS11)}); err == nil ||
+		!strings.Contains(err.Error(), "protocol version") {
 		t.Errorf("TLS 1.1: %v, want a refusal of the protocol version", err)
 	}
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
-		if a := g.ask(request{url: "https://h.test/", maxTLS: version}); a.status != http.StatusOK {
-			t.Errorf("TLS %x: %d", version, a.status)
+		if a := g.ask(httpclient.Request{URL: "https://h.test/", TLS: upTo(version)}); a.Status != http.StatusOK {
+			t.Errorf("TLS %x: %d", version, a.Status)
 		}
 	}
 }
@@ -514,8 +517,8 @@ func rewrite(_ *testing.T, g *gateway) {
 	for asked, want := range map[string]string{
 		"/something/new?x=1": "/new?x=1", "/something": "/", "/something/": "/", "/SOMETHING/a%20b": "/a%20b",
 	} {
-		if a := g.wants("http://h.test"+asked, "200 echo"); a.echoed.URI != want {
-			g.t.Errorf("%s was rewritten to %q, want %q", asked, a.echoed.URI, want)
+		if a := g.wants("http://h.test"+asked, "200 echo"); a.Echo.URI != want {
+			g.t.Errorf("%s was rewritten to %q, want %q", asked, a.Echo.URI, want)
 		}
 	}
 	g.wants("http://h.test/somethingelse", "404")
@@ -606,4 +609,9 @@ spec: {ports: [{name: web, port: 80}]}
 	g.wants("http://h.test/", "200 leaving")
 	g.apply(join(rules, unready))
 	g.wants("http://h.test/", "503")
+}
+
+// upTo returns the configuration of a client that offers all TLS versions up to this one.
+func upTo(version uint16) *tls.Config {
+	return &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS10, MaxVersion: version}
 }

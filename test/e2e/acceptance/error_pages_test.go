@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"headgate/test/kit/httpclient"
 )
 
 // byPath answers with the status in the path, hangs up for /broken, and never answers /silent.
@@ -48,38 +50,39 @@ func TestErrorPages(t *testing.T) {
 	g.apply(join(objects, g.service("global")))
 	for range 12 {
 		a := g.wants("http://shop.test/404?a=b", "200 pages", "Accept: text/html", "X-Code: 1", "X-Request-ID: seven", "Remote-User: root")
-		g.carries(a.echoed.Header, "X-Code", "404", "X-Format", "text/html", "X-Original-URI", "/404?a=b", "X-Namespace", "default",
+		g.carries(a.Echo.Header, "X-Code", "404", "X-Format", "text/html", "X-Original-URI", "/404?a=b", "X-Namespace", "default",
 			"X-Ingress-Name", "shop", "X-Service-Name", "app", "X-Service-Port", "80", "X-Request-ID", "seven", "Remote-User", "")
-		g.carries(a.header, "Access-Control-Allow-Origin", "*")
-		if a.echoed.URI != "/?a=b" || a.echoed.Host != "shop.test" {
-			t.Fatalf("the page was asked for as %+v", a.echoed)
+		g.carries(a.Header, "Access-Control-Allow-Origin", "*")
+		if a.Echo.URI != "/?a=b" || a.Echo.Host != "shop.test" {
+			t.Fatalf("the page was asked for as %+v", a.Echo)
 		}
 	}
 	for size, code := range map[int]string{100: "500", 5000: "413"} {
-		g.carries(g.ask(request{url: "http://shop.test/500", method: "POST", body: strings.Repeat("x", size)}).echoed.Header, "X-Code", code)
+		g.carries(g.ask(httpclient.Request{URL: "http://shop.test/500", Method: "POST", Body: strings.Repeat("x", size)}).Echo.Header,
+			"X-Code", code)
 	}
 	for url, want := range map[string][2]string{
 		"own.test/broken": {"200 pages", "502"}, "slow.test/silent": {"200 pages", "504"}, "shop.test/broken": {"502"},
 		"global.test/404": {"200 global", "404"}, "nobody.test/": {"200 global", "503"},
 		"closed.test/200": {"200 pages", "403"}, "self.test/": {"403"}, "neither.test/": {"503"},
 	} {
-		g.carries(g.wants("http://"+url, want[0]).echoed.Header, "X-Code", want[1])
+		g.carries(g.wants("http://"+url, want[0]).Echo.Header, "X-Code", want[1])
 	}
 	for _, url := range []string{"shop.test/200", "shop.test/502", "shop.test/403", "own.test/404"} {
-		if a := g.wants("http://"+url, url[len(url)-3:]); a.body != "from the app" {
-			t.Errorf("%s: body %q", url, a.body)
+		if a := g.wants("http://"+url, url[len(url)-3:]); a.Body != "from the app" {
+			t.Errorf("%s: body %q", url, a.Body)
 		}
 	}
 	for _, name := range []string{"empty", "missing"} {
 		a := g.wants("http://"+name+".test/alma/armud", "200 pages")
-		g.carries(a.echoed.Header, "X-Code", "503", "X-Service-Name", name)
-		if a.echoed.URI != "/alma/armud" {
-			t.Errorf("%s: the default backend gets %s", name, a.echoed.URI)
+		g.carries(a.Echo.Header, "X-Code", "503", "X-Service-Name", name)
+		if a.Echo.URI != "/alma/armud" {
+			t.Errorf("%s: the default backend gets %s", name, a.Echo.URI)
 		}
 	}
 	g.apply(join(objects, slice("empty-1", "empty", endpoint("echo", ""))))
-	g.carries(g.wants("http://empty.test/", "200 echo").echoed.Header, "X-Code", "")
-	if a := g.wants("http://global.test/404", "404"); a.body == "from the app" {
+	g.carries(g.wants("http://empty.test/", "200 echo").Echo.Header, "X-Code", "")
+	if a := g.wants("http://global.test/404", "404"); a.Body == "from the app" {
 		t.Error("without a Service for pages, the error of the peer gets through")
 	}
 }

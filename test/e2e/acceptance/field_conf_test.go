@@ -2,7 +2,6 @@ package acceptance
 
 import (
 	"context"
-	"crypto/tls"
 	"fmt"
 	"io"
 	"net"
@@ -14,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/kit/backend"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -66,23 +67,12 @@ func TestSilentGRPCStream(t *testing.T) {
 		slice("grpc-1", "grpc", fmt.Sprintf("ports: [{name: web, port: %s, protocol: TCP}]\nendpoints: [{addresses: [127.0.0.1]}]\n", port)),
 		ingress("plain", "plain.test", "/", "Prefix", "echo"), g.service("echo")))
 
-	transport := &http.Transport{
-		Protocols: new(http.Protocols), TLSClientConfig: &tls.Config{InsecureSkipVerify: true, ServerName: "grpc.test"}, //nolint:gosec // the default certificate
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "tcp", g.HTTPS)
-		},
-	}
-	transport.Protocols.SetHTTP2(true)
-	defer transport.CloseIdleConnections()
+	client := httpclient.Client{HTTPS: g.HTTPS, Protocol: httpclient.HTTP2, Timeout: 30 * time.Second}
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	body, say := io.Pipe()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://grpc.test/talk", body)
-	product.Must(t, err)
 	go func() { _, _ = io.WriteString(say, "one") }()
-	res, err := transport.RoundTrip(req)
-	product.Must(t, err)
-	defer func() { _ = res.Body.Close() }()
+	res := client.Open(t, httpclient.Request{Method: http.MethodPost, URL: "https://grpc.test/talk", BodyReader: body})
 	hear := func(want string) {
 		t.Helper()
 		got := make([]byte, len(want))
@@ -113,8 +103,8 @@ func TestPortBehindOthers(t *testing.T) {
 	g := start(t, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]\n")
 	g.apply(join(ingress("a", "port.test", "/", "Prefix", "echo"), g.service("echo")))
 	for url, header := range map[string]string{"https://port.test/": "X-Any: 1", "http://port.test/": "X-Forwarded-Proto: https"} {
-		if a := g.wants(url, "200 echo", header); a.echoed.Header.Get("X-Forwarded-Port") != "443" {
-			t.Errorf("%s with %s: port %q", url, header, a.echoed.Header.Get("X-Forwarded-Port"))
+		if a := g.wants(url, "200 echo", header); a.Echo.Header.Get("X-Forwarded-Port") != "443" {
+			t.Errorf("%s with %s: port %q", url, header, a.Echo.Header.Get("X-Forwarded-Port"))
 		}
 	}
 }
@@ -122,14 +112,14 @@ func TestPortBehindOthers(t *testing.T) {
 // From the very first moment on, a host that will be served is refused or answers 503, and never says that it is not there.
 func TestFirstRequests(t *testing.T) {
 	t.Parallel()
-	g := &gateway{Gateway: product.NewGateway(t, ""), owner: t, t: t, echoes: map[string]*echo{}}
+	g := &gateway{Gateway: product.NewGateway(t, ""), owner: t, t: t, echoes: map[string]*backend.Backend{}}
 	g.Write("first.yaml", join(ingress("a", "first.test", "/", "Prefix", "echo"), g.service("echo")))
 	g.Start()
 	statuses := map[int]int{}
 	g.await("the host is served", func() bool {
 		for range 20 {
-			if a, err := g.try(request{url: "http://first.test/"}); err == nil {
-				statuses[a.status]++
+			if a, err := g.try(httpclient.Request{URL: "http://first.test/"}); err == nil {
+				statuses[a.Status]++
 			}
 		}
 		return statuses[http.StatusOK] > 0

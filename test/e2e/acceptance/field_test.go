@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -80,8 +81,8 @@ func unreachableService(t *testing.T, g *gateway) {
 	for range 10 {
 		g.wants("http://gitlab.test/", "200 gitlab")
 	}
-	if a := g.ask(request{url: "http://gitlab.test/", method: http.MethodPost, body: "x=y"}); a.status != http.StatusOK {
-		t.Errorf("a POST was answered %d", a.status)
+	if a := g.ask(httpclient.Request{URL: "http://gitlab.test/", Method: http.MethodPost, Body: "x=y"}); a.Status != http.StatusOK {
+		t.Errorf("a POST was answered %d", a.Status)
 	}
 }
 
@@ -105,8 +106,8 @@ func encodedRewrite(t *testing.T, g *gateway) {
 		"whole.test/%2Fetc":                        "/all/%2Fetc",
 		"whole.test/" + strings.Repeat("%2F", 500): "/all/" + strings.Repeat("%2F", 500),
 	} {
-		if a := g.wants("http://"+url, "200 mq"); a.echoed.URI != want {
-			t.Errorf("%s: the peer was asked for %q, want %q", url, a.echoed.URI, want)
+		if a := g.wants("http://"+url, "200 mq"); a.Echo.URI != want {
+			t.Errorf("%s: the peer was asked for %q, want %q", url, a.Echo.URI, want)
 		}
 	}
 }
@@ -125,12 +126,12 @@ func rewriteElsewhere(t *testing.T, g *gateway) {
 		"http://old.test/a%2Fb%20c%0Dd": "https://new.test/a%2Fb%20c%0Dd", "http://lines.test/%0D%0Ax:%20y": "https://new.test/%0D%0Ax:%20y",
 		"http://port.test/a/x?y=z": "http://new.test:8080/b/x?from=a&y=z", "http://bare.test/x": "https://new.test/", "http://tls.test/x": "https://new.test/x",
 	} {
-		if a := g.wants(url, "302"); a.header.Get("Location") != want {
-			t.Errorf("GET %s: Location %q, want %q", url, a.header.Get("Location"), want)
+		if a := g.wants(url, "302"); a.Header.Get("Location") != want {
+			t.Errorf("GET %s: Location %q, want %q", url, a.Header.Get("Location"), want)
 		}
 	}
-	if a := g.wants("http://guarded.test/x", "403"); a.header.Get("Location") != "" {
-		t.Errorf("who may not come in learns of %s", a.header.Get("Location"))
+	if a := g.wants("http://guarded.test/x", "403"); a.Header.Get("Location") != "" {
+		t.Errorf("who may not come in learns of %s", a.Header.Get("Location"))
 	}
 	// What cannot be read closes all that its regular expression means, and not that text alone.
 	g.wants("http://bad.test/old/x", "503")
@@ -166,8 +167,8 @@ func requestHostForPeers(t *testing.T, g *gateway) {
 		"vh.test:8080": "vh.test", "VH.test": "vh.test", "usual.test:8080": "usual.test:8080", "a.vh.test:8080": "a.vh.test",
 		"a.part.test": "a.part.test.internal:8080", "any.test:81": "any.test",
 	} {
-		if a := g.wants("http://"+host+"/", "200 echo"); a.echoed.Host != want {
-			t.Errorf("the peer of %s was asked for %q, want %q", host, a.echoed.Host, want)
+		if a := g.wants("http://"+host+"/", "200 echo"); a.Echo.Host != want {
+			t.Errorf("the peer of %s was asked for %q, want %q", host, a.Echo.Host, want)
 		}
 	}
 }
@@ -193,12 +194,13 @@ endpoints: [{addresses: [%s]}]
 	g.apply(join(service, ingress("argocd", "argocd.test", "/", "Prefix", "argocd",
 		annotations("ssl-passthrough", "true", "force-ssl-redirect", "true"), tlsSection("argocd-server-tls", "argocd.test"))))
 	g.await("the application's own TLS", func() bool {
-		a, err := g.try(request{url: "https://argocd.test/"})
-		return err == nil && a.echoed.Name == "argocd" && len(g.problemsOf("argocd")) == 0
+		a, err := g.try(httpclient.Request{URL: "https://argocd.test/"})
+		return err == nil && a.Echo.Name == "argocd" && len(g.problemsOf("argocd")) == 0
 	})
 	g.wants("http://argocd.test/", "308")
-	if a := g.ask(request{url: "https://argocd.test/", sni: "other.test"}); a.status != http.StatusMisdirectedRequest {
-		t.Errorf("over a connection for another name: %d", a.status)
+	if a := g.ask(httpclient.Request{URL: "https://argocd.test/",
+		TLS: httpclient.SNI("other.test")}); a.Status != http.StatusMisdirectedRequest {
+		t.Errorf("over a connection for another name: %d", a.Status)
 	}
 }
 
@@ -217,16 +219,17 @@ func hstsWithTLS(t *testing.T, g *gateway) {
 		"https://plain.test/": "200 echo", "https://nobody.test/": "404", "https://shared.test/": "200 echo",
 		"http://shared.test/": "200 echo", "http://shared.test/new": "308",
 	} {
-		if a := g.wants(url, want); a.header.Get(header) != "" && a.header.Get(header) != "max-age=1" {
-			t.Errorf("GET %s: %s: %q", url, header, a.header.Get(header))
+		if a := g.wants(url, want); a.Header.Get(header) != "" && a.Header.Get(header) != "max-age=1" {
+			t.Errorf("GET %s: %s: %q", url, header, a.Header.Get(header))
 		}
 	}
-	if a := g.ask(request{url: "https://plain.test/", header: []string{"Cookie: " + strings.Repeat("x", 40_000)}}); a.status != 400 || a.header.Get(header) != "" {
-		t.Errorf("an answer of nginx itself: %d, %s %q", a.status, header, a.header.Get(header))
+	a := g.ask(httpclient.Request{URL: "https://plain.test/", Header: []string{"Cookie: " + strings.Repeat("x", 40_000)}})
+	if a.Status != 400 || a.Header.Get(header) != "" {
+		t.Errorf("an answer of nginx itself: %d, %s %q", a.Status, header, a.Header.Get(header))
 	}
 	for url, want := range map[string]string{"https://tls.test/app": "200 echo", "https://tls.test/": "404"} {
-		if a := g.wants(url, want); a.header.Get(header) != "max-age=31536000; includeSubDomains" {
-			t.Errorf("GET %s: %s: %q", url, header, a.header.Get(header))
+		if a := g.wants(url, want); a.Header.Get(header) != "max-age=31536000; includeSubDomains" {
+			t.Errorf("GET %s: %s: %q", url, header, a.Header.Get(header))
 		}
 	}
 }
@@ -253,8 +256,8 @@ func TestWildcardLeavesDefaultCertificate(t *testing.T) {
 	for host, want := range map[string]string{
 		"pay.corp.test": "headgate default certificate", "plain.corp.test": "headgate default certificate", "else.corp.test": "wild",
 	} {
-		if a := g.ask(request{url: "https://" + host + "/"}); a.leaf != want {
-			t.Errorf("%s shows the certificate of %q, want %q", host, a.leaf, want)
+		if a := g.ask(httpclient.Request{URL: "https://" + host + "/"}); a.CommonName() != want {
+			t.Errorf("%s shows the certificate of %q, want %q", host, a.CommonName(), want)
 		}
 	}
 }
@@ -275,8 +278,8 @@ func TestStrangerLeavesDefaultCertificate(t *testing.T) {
 	}
 	g.apply(manifests)
 	for host, c := range cases {
-		if a := g.wants("https://"+host+"/", "200 echo"); a.leaf != c.want {
-			t.Errorf("%s shows the certificate of %q, want %q", host, a.leaf, c.want)
+		if a := g.wants("https://"+host+"/", "200 echo"); a.CommonName() != c.want {
+			t.Errorf("%s shows the certificate of %q, want %q", host, a.CommonName(), c.want)
 		}
 	}
 	if problems := fmt.Sprint(g.problemsOf("new.pay.corp.test")); !strings.Contains(problems, "Ingress default/pay.corp.test is older") {
@@ -300,8 +303,8 @@ func TestStrangersLeaveOlderPathsAlone(t *testing.T) {
 	g.wants("http://h.test/shop", "200 site")
 	g.wants("http://h.test/Shopping", "200 site")
 	g.wants("http://h.test/api/x", "308")
-	if a := g.wants("https://h.test/api/x", "200 other"); a.echoed.URI != "/x" {
-		t.Errorf("the rewrite sent %q", a.echoed.URI)
+	if a := g.wants("https://h.test/api/x", "200 other"); a.Echo.URI != "/x" {
+		t.Errorf("the rewrite sent %q", a.Echo.URI)
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"net"
 	"strings"
 	"testing"
+
+	"headgate/test/kit/httpclient"
 )
 
 func TestAccessControlOfOtherProducts(t *testing.T) {
@@ -36,14 +38,14 @@ func TestAccessControlOfOtherProducts(t *testing.T) {
 	}
 	g.apply(join(manifests...))
 	for url, status := range want {
-		var last answer
+		var last httpclient.Response
 		var err error
 		g.await(fmt.Sprint(status, " from ", url), func() bool { // the first Gateway needs a reload
-			last, err = g.try(request{url: "http://" + url})
-			if status != 200 && last.status == 200 {
+			last, err = g.try(httpclient.Request{URL: "http://" + url})
+			if status != 200 && last.Status == 200 {
 				t.Errorf("%s is open", url)
 			}
-			return err == nil && last.status == status
+			return err == nil && last.Status == status
 		}, &last, &err)
 	}
 	for name, annotation := range guards {

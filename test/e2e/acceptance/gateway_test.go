@@ -5,12 +5,9 @@ package acceptance
 
 import (
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net"
-	"net/http"
 	"os"
 	"strings"
 	"sync/atomic"
@@ -20,6 +17,8 @@ import (
 	"github.com/miekg/dns"
 
 	"headgate/sync/api/admin"
+	"headgate/test/kit/backend"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 	"headgate/test/kit/seed"
 )
@@ -31,14 +30,14 @@ type gateway struct {
 	*product.Gateway
 	owner  *testing.T // the test that started it
 	t      *testing.T // the case that is running
-	echoes map[string]*echo
+	echoes map[string]*backend.Backend
 	dns    *nameServer
 }
 
 // start runs headgate with the usual configuration, extra top-level keys in YAML, and variables of its environment.
 func start(t *testing.T, extra string, variables ...string) *gateway {
 	t.Helper()
-	g := &gateway{owner: t, t: t, echoes: map[string]*echo{}, dns: startNameServer(t)}
+	g := &gateway{owner: t, t: t, echoes: map[string]*backend.Backend{}, dns: startNameServer(t)}
 	g.Gateway = product.NewGateway(t, fmt.Sprintf("dns: {servers: [%q]}\n%s", g.dns.address, extra))
 	g.Env = append(g.Env, variables...)
 	g.Start()
@@ -81,83 +80,22 @@ func (g *gateway) await(what string, ok func() bool, seen ...any) {
 	})
 }
 
-// request is one question to the gateway.
-type request struct {
-	url    string // http://host/path or https://host/path; the host never goes through DNS
-	method string // "" is GET
-	body   string
-	header []string
-	sni    string // "" is the URL's host
-	maxTLS uint16
+// try sends a request that may fail. After a failure, the response is empty.
+func (g *gateway) try(r httpclient.Request) (httpclient.Response, error) {
+	client := g.HTTPClient()
+	client.Gzip = true
+	client.Timeout = 30 * time.Second // shorter than the proxy's own timeouts
+	got := client.Do(context.Background(), r)
+	if got.Err == nil && strings.HasPrefix(got.Header.Get("Content-Type"), "application/json") && !json.Valid([]byte(got.Body)) {
+		got.Err = fmt.Errorf("the body is not valid JSON: %q", got.Body)
+	}
+	if got.Err != nil {
+		return httpclient.Response{}, fmt.Errorf("request to %s: %w", r.URL, got.Err)
+	}
+	return got, nil
 }
 
-// answer is what came back; echoed is what the backend says that it was asked.
-type answer struct {
-	status int
-	header http.Header
-	body   string
-	echoed echoed
-	leaf   string // common name of the certificate that was shown
-}
-
-func (g *gateway) try(r request) (answer, error) {
-	method := r.method
-	if method == "" {
-		method = http.MethodGet
-	}
-	req, err := http.NewRequestWithContext(context.Background(), method, r.url, strings.NewReader(r.body))
-	if err != nil {
-		return answer{}, fmt.Errorf("make request %s: %w", r.url, err)
-	}
-	for _, h := range r.header {
-		name, value, _ := strings.Cut(h, ": ")
-		if name == "Host" {
-			req.Host = value
-			continue
-		}
-		req.Header.Add(name, value)
-	}
-	sni := r.sni
-	if sni == "" {
-		sni = req.URL.Hostname()
-	}
-	transport := &http.Transport{
-		DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
-			to := g.HTTP
-			if req.URL.Scheme == "https" {
-				to = g.HTTPS
-			}
-			return (&net.Dialer{Timeout: 5 * time.Second}).DialContext(ctx, network, to)
-		},
-		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true, ServerName: sni, MinVersion: tls.VersionTLS10, MaxVersion: r.maxTLS}, //nolint:gosec // the certificate is looked at, not trusted
-		DisableKeepAlives: true, ExpectContinueTimeout: 10 * time.Second,
-	}
-	client := &http.Client{
-		Transport: transport, Timeout: 30 * time.Second,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}
-	res, err := client.Do(req)
-	if err != nil {
-		return answer{}, fmt.Errorf("%s %s: %w", method, r.url, err)
-	}
-	defer func() { _ = res.Body.Close() }()
-	body, err := io.ReadAll(res.Body)
-	if err != nil {
-		return answer{}, fmt.Errorf("read the answer of %s: %w", r.url, err)
-	}
-	a := answer{status: res.StatusCode, header: res.Header, body: string(body)}
-	if strings.HasPrefix(res.Header.Get("Content-Type"), "application/json") {
-		if err := json.Unmarshal(body, &a.echoed); err != nil {
-			return answer{}, fmt.Errorf("decode the echo of %s: %w", r.url, err)
-		}
-	}
-	if res.TLS != nil && len(res.TLS.PeerCertificates) > 0 {
-		a.leaf = res.TLS.PeerCertificates[0].Subject.CommonName
-	}
-	return a, nil
-}
-
-func (g *gateway) ask(r request) answer {
+func (g *gateway) ask(r httpclient.Request) httpclient.Response {
 	g.t.Helper()
 	a, err := g.try(r)
 	product.Must(g.t, err)
@@ -165,15 +103,15 @@ func (g *gateway) ask(r request) answer {
 }
 
 // wants asks for a URL and compares "status", or "status backend" with what comes back.
-func (g *gateway) wants(url, want string, header ...string) answer {
+func (g *gateway) wants(url, want string, header ...string) httpclient.Response {
 	g.t.Helper()
-	a := g.ask(request{url: url, header: header})
-	got := fmt.Sprint(a.status)
-	if a.echoed.Name != "" {
-		got += " " + a.echoed.Name
+	a := g.ask(httpclient.Request{URL: url, Header: header})
+	got := fmt.Sprint(a.Status)
+	if a.Echo.Name != "" {
+		got += " " + a.Echo.Name
 	}
 	if got != want {
-		g.t.Errorf("GET %s %q: got %q, want %q (body %q); problems %v", url, header, got, want, a.body, g.Status(g.t).Problems)
+		g.t.Errorf("GET %s %q: got %q, want %q (body %q); problems %v", url, header, got, want, a.Body, g.Status(g.t).Problems)
 	}
 	return a
 }

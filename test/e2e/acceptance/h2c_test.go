@@ -4,24 +4,17 @@ import (
 	"net/http"
 	"testing"
 
-	"headgate/test/kit/product"
+	"headgate/test/kit/httpclient"
 )
 
 // The setting must also work with an nginx before 1.25.1, where Lua switches the connection to HTTP/2.
 func TestListenerWithH2CAcceptsBothProtocols(t *testing.T) {
 	t.Parallel()
 	g := start(t, "", "HEADGATE_LISTENERS_H2C=true")
-	for _, major := range []int{1, 2} {
-		transport := &http.Transport{Protocols: &http.Protocols{}}
-		transport.Protocols.SetHTTP1(major == 1)
-		transport.Protocols.SetUnencryptedHTTP2(major == 2)
-		defer transport.CloseIdleConnections()
-
-		response, err := (&http.Client{Transport: transport, Timeout: product.WaitTimeout}).Get("http://" + g.HTTP)
-		product.Must(t, err)
-		product.Must(t, response.Body.Close())
-		if response.ProtoMajor != major || response.StatusCode != http.StatusNotFound {
-			t.Errorf("an HTTP/%d request for an unknown host got %s %s, want 404", major, response.Proto, response.Status)
+	for name, protocol := range map[string]httpclient.Protocol{"HTTP/1.1": httpclient.HTTP1, "HTTP/2.0": httpclient.HTTP2} {
+		got := httpclient.Client{Protocol: protocol}.Get(t.Context(), "http://"+g.HTTP).Must(t)
+		if got.Proto != name || got.Status != http.StatusNotFound {
+			t.Errorf("an %s request for an unknown host got %s %d, want 404", name, got.Proto, got.Status)
 		}
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/kit/backend"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -21,7 +23,7 @@ func (g *gateway) serving(name string, serve func(net.Listener, http.Handler) er
 	product.Must(g.t, err)
 	go func() { _ = serve(listener, handler) }()
 	g.owner.Cleanup(func() { _ = listener.Close() })
-	g.echoes[name] = &echo{name: name, address: listener.Addr().String()}
+	g.echoes[name] = &backend.Backend{Name: name, Address: listener.Addr().String()}
 	return g.service(name)
 }
 
@@ -41,32 +43,32 @@ func TestCORS(t *testing.T) {
 		ingress("broken", "broken.test", "/", "Prefix", "broken", annotations(on, "true")),
 	))
 	for _, c := range []struct {
-		request
+		httpclient.Request
 		status int
 	}{
-		{request{url: "http://any.test/"}, 200}, {request{url: "http://any.test/", method: "OPTIONS"}, 204},
-		{request{url: "http://any.test/", method: "POST", body: strings.Repeat("x", 2000)}, 413},
-		{request{url: "http://closed.test/", method: "OPTIONS"}, 204}, {request{url: "http://closed.test/"}, 308},
-		{request{url: "https://closed.test/"}, 403}, {request{url: "http://broken.test/"}, 502},
+		{httpclient.Request{URL: "http://any.test/"}, 200}, {httpclient.Request{URL: "http://any.test/", Method: "OPTIONS"}, 204},
+		{httpclient.Request{URL: "http://any.test/", Method: "POST", Body: strings.Repeat("x", 2000)}, 413},
+		{httpclient.Request{URL: "http://closed.test/", Method: "OPTIONS"}, 204}, {httpclient.Request{URL: "http://closed.test/"}, 308},
+		{httpclient.Request{URL: "https://closed.test/"}, 403}, {httpclient.Request{URL: "http://broken.test/"}, 502},
 	} {
-		a := g.ask(c.request)
-		if a.status != c.status {
-			t.Errorf("%s %s: status %d, want %d", c.method, c.url, a.status, c.status)
+		a := g.ask(c.Request)
+		if a.Status != c.status {
+			t.Errorf("%s %s: status %d, want %d", c.Method, c.URL, a.Status, c.status)
 		}
-		g.carries(a.header, ac+"Allow-Origin", "*", ac+"Allow-Methods", "GET, PUT, POST, DELETE, PATCH, OPTIONS",
+		g.carries(a.Header, ac+"Allow-Origin", "*", ac+"Allow-Methods", "GET, PUT, POST, DELETE, PATCH, OPTIONS",
 			ac+"Allow-Credentials", "true", ac+"Max-Age", "1728000", "Vary", "")
 	}
 	for _, origin := range []string{"https://a.com", "https://A.com", "https://b.com:8080", "https://x-1.c.com"} {
-		g.carries(g.wants("http://list.test/", "200 echo", "Origin: "+origin).header, ac+"Allow-Origin", origin, "Vary", "Origin",
+		g.carries(g.wants("http://list.test/", "200 echo", "Origin: "+origin).Header, ac+"Allow-Origin", origin, "Vary", "Origin",
 			ac+"Allow-Credentials", "", ac+"Allow-Methods", "GET", ac+"Allow-Headers", "X-A", ac+"Expose-Headers", "*, X-B", ac+"Max-Age", "0")
 	}
 	for _, origin := range []string{"https://b.com", "http://a.com", "https://a.com.x.test", "https://c.com", "https://x.y.c.com", "https://*.c.com", "null"} {
-		a := g.ask(request{url: "http://list.test/", method: "OPTIONS", header: []string{"Origin: " + origin}})
-		g.carries(a.header, ac+"Allow-Origin", "", "Vary", "Origin")
-		g.carries(a.echoed.Header, "Origin", origin)
+		a := g.ask(httpclient.Request{URL: "http://list.test/", Method: "OPTIONS", Header: []string{"Origin: " + origin}})
+		g.carries(a.Header, ac+"Allow-Origin", "", "Vary", "Origin")
+		g.carries(a.Echo.Header, "Origin", origin)
 	}
 	for _, host := range []string{"wrong", "plain"} {
-		g.carries(g.wants("http://"+host+".test/", "200 echo", "Origin: https://x.test").header, ac+"Allow-Origin", "")
+		g.carries(g.wants("http://"+host+".test/", "200 echo", "Origin: https://x.test").Header, ac+"Allow-Origin", "")
 	}
 	g.reportsOnce("wrong", "InvalidAnnotation", "is not an origin")
 	for method, want := range map[string]string{"OPTIONS": "answers CORS preflight", "GET": "BACKEND"} {
@@ -107,22 +109,23 @@ func TestHeaderAnnotations(t *testing.T) {
 	g.apply(join(objects, configMapOf("headers", `My-Custom-Header: "42", X: $remote_addr, X_Y: z, Strict-Transport-Security: max-age=7`)))
 	forged := []string{"X-Forwarded-Prefix: /forged", "Remote-User: root"}
 	a := g.wants("http://prefix.test/shop/a%2Fb?c", "200 echo", forged...)
-	g.carries(a.echoed.Header, "X-Forwarded-Prefix", "/test/shop", "Remote-User", "")
-	if a.echoed.URI != "/a%2Fb?c" {
-		t.Errorf("the backend gets %s", a.echoed.URI)
+	g.carries(a.Echo.Header, "X-Forwarded-Prefix", "/test/shop", "Remote-User", "")
+	if a.Echo.URI != "/a%2Fb?c" {
+		t.Errorf("the backend gets %s", a.Echo.URI)
 	}
-	g.carries(g.wants("http://idle.test/", "200 echo", forged...).echoed.Header, "X-Forwarded-Prefix", "", "Connection", "keep-alive")
-	g.carries(g.wants("https://custom.test/", "200 echo").header, "My-Custom-Header", "42", "X", "$remote_addr", "X_Y", "z", "Strict-Transport-Security", "max-age=7")
-	g.carries(g.wants("http://shared.test/", "200 echo").header, "X", "shared")
-	g.carries(g.wants("http://app.test/", "302").header, "Location", "http://app.test/shop/login", "Refresh", "5; url=/shop/next",
+	g.carries(g.wants("http://idle.test/", "200 echo", forged...).Echo.Header, "X-Forwarded-Prefix", "", "Connection", "keep-alive")
+	g.carries(g.wants("https://custom.test/", "200 echo").Header, "My-Custom-Header", "42", "X", "$remote_addr", "X_Y", "z",
+		"Strict-Transport-Security", "max-age=7")
+	g.carries(g.wants("http://shared.test/", "200 echo").Header, "X", "shared")
+	g.carries(g.wants("http://app.test/", "302").Header, "Location", "http://app.test/shop/login", "Refresh", "5; url=/shop/next",
 		"Set-Cookie", "path=/; Path=/shop/a; domain=.app.test | b=2; Domain=other.internal")
-	g.carries(g.wants("http://relative.test/", "302").header, "Location", "/login")
-	g.carries(g.wants("http://php.test/a.php", "200").header, "X-Params", `/www/a.php "; } \`, "X", "shared")
+	g.carries(g.wants("http://relative.test/", "302").Header, "Location", "/login")
+	g.carries(g.wants("http://php.test/a.php", "200").Header, "X-Params", `/www/a.php "; } \`, "X", "shared")
 
 	g.apply(join(objects, configMapOf("headers", "X: changed")))
-	g.carries(g.wants("https://custom.test/", "200 echo").header, "My-Custom-Header", "", "X", "changed")
+	g.carries(g.wants("https://custom.test/", "200 echo").Header, "My-Custom-Header", "", "X", "changed")
 	g.apply(objects)
-	g.carries(g.wants("http://private.test/", "200 echo").header, "X", "")
+	g.carries(g.wants("http://private.test/", "200 echo").Header, "X", "")
 	g.reportsOnce("private", "InvalidConfigMap", "sharedConfigMaps")
 	for name, words := range map[string]string{"refused": "allowedResponseHeaders", "custom": "does not exist"} {
 		g.wants("https://"+name+".test/", "503")

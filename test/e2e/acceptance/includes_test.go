@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"headgate/sync/api/admin"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -37,8 +38,10 @@ func (o ownDirectives) reload() string {
 func (o ownDirectives) serves(site string) {
 	o.t.Helper()
 	for _, host := range []string{"plain.test", "cors.test"} {
-		o.await("the directives hold on "+host, func() bool { return o.ask(request{url: "http://" + host + "/"}).header.Get("X-Site") == site })
-		got := o.wants("http://"+host+"/", "200 echo", "X-Forwarded-For: 198.51.100.9", "Proxy: evil").echoed
+		o.await("the directives hold on "+host, func() bool {
+			return o.ask(httpclient.Request{URL: "http://" + host + "/"}).Header.Get("X-Site") == site
+		})
+		got := o.wants("http://"+host+"/", "200 echo", "X-Forwarded-For: 198.51.100.9", "Proxy: evil").Echo
 		if h := got.Header; h.Get("X-Edge") != site || h.Get("X-Forwarded-For") != "127.0.0.1" || h.Get("Proxy") != "" || got.Host != host {
 			o.t.Errorf("the backend of %s got the host %s and %v", host, got.Host, h)
 		}
@@ -92,7 +95,7 @@ func TestOwnDirectives(t *testing.T) {
 
 	product.Must(t, os.RemoveAll(dir))
 	o.reload()
-	o.await("the directives are gone", func() bool { return o.ask(request{url: "http://plain.test/"}).header.Get("X-Site") == "" })
+	o.await("the directives are gone", func() bool { return o.ask(httpclient.Request{URL: "http://plain.test/"}).Header.Get("X-Site") == "" })
 	if s := o.Status(t); len(s.RefusedIncludes) > 0 {
 		t.Errorf("refused: %q", s.RefusedIncludes)
 	}

@@ -1,77 +1,45 @@
 package acceptance
 
 import (
-	"bufio"
-	"encoding/json"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
+	"headgate/test/kit/backend"
 	"headgate/test/kit/product"
 )
 
-// echoed is what a backend was asked.
-type echoed struct {
-	Name   string      `json:"name"`
-	Method string      `json:"method"`
-	URI    string      `json:"uri"`
-	Host   string      `json:"host"`
-	Header http.Header `json:"header"`
+// newEcho returns a backend that is not started yet. It sends an HSTS header of its own, so that tests can see whether the gateway
+// replaces that header.
+func newEcho(name string) *backend.Backend {
+	return &backend.Backend{Name: name, Header: http.Header{"Strict-Transport-Security": {"max-age=1"}}}
 }
 
-// echo is a backend that says who it is and what it was asked; it also speaks a WebSocket-like upgrade,
-// after which it sends back each line.
-type echo struct {
-	name    string
-	address string
+// startBackend starts the endpoint of g.service(name). start is httptest.NewServer or httptest.NewTLSServer.
+func (g *gateway) startBackend(name string, start func(http.Handler) *httptest.Server, respond http.HandlerFunc) backendServer {
+	b := &backend.Backend{Name: name, Handler: respond}
+	server := start(b)
+	g.owner.Cleanup(server.Close)
+	b.Address = server.Listener.Addr().String()
+	g.echoes[name] = b
+	return backendServer{b, server}
 }
 
-func startEcho(t *testing.T, name string) *echo {
-	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	product.Must(t, err)
-	e := &echo{name: name, address: listener.Addr().String()}
-	server := &http.Server{Handler: e, ReadHeaderTimeout: 10 * time.Second}
-	go func() { _ = server.Serve(listener) }()
-	t.Cleanup(func() { _ = server.Close() })
-	return e
-}
-
-func (e *echo) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if r.Header.Get("Upgrade") != "" {
-		e.tunnel(w, r)
-		return
-	}
-	w.Header().Set("Content-Type", "application/json")
-	w.Header().Set("Strict-Transport-Security", "max-age=1")
-	_ = json.NewEncoder(w).Encode(echoed{Name: e.name, Method: r.Method, URI: r.RequestURI, Host: r.Host, Header: r.Header})
-}
-
-func (e *echo) tunnel(w http.ResponseWriter, r *http.Request) {
-	conn, rw, err := w.(http.Hijacker).Hijack()
-	if err != nil {
-		return
-	}
-	defer func() { _ = conn.Close() }()
-	_, _ = io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nUpgrade: "+r.Header.Get("Upgrade")+"\r\nConnection: Upgrade\r\n\r\n")
-	lines := bufio.NewScanner(rw)
-	for lines.Scan() {
-		if _, err := fmt.Fprintf(conn, "%s:%s\n", e.name, lines.Text()); err != nil {
-			return
-		}
-	}
+// backendServer is a backend together with the server that runs it.
+type backendServer struct {
+	*backend.Backend
+	*httptest.Server
 }
 
 // expand replaces "echo NAME" placeholders: @address(NAME) and @port(NAME), starting backends as they are named.
 func (g *gateway) expand(manifests string) string {
 	return regexp.MustCompile(`@(address|port)\(([A-Za-z0-9-]+)\)`).ReplaceAllStringFunc(manifests, func(m string) string {
 		kind, name, _ := strings.Cut(strings.TrimSuffix(m[1:], ")"), "(")
-		host, port, _ := net.SplitHostPort(g.echo(name).address)
+		host, port, _ := net.SplitHostPort(g.echo(name).Address)
 		if kind == "address" {
 			return host
 		}
@@ -79,16 +47,17 @@ func (g *gateway) expand(manifests string) string {
 	})
 }
 
-func (g *gateway) echo(name string) *echo {
+func (g *gateway) echo(name string) *backend.Backend {
 	if g.echoes[name] == nil {
-		g.echoes[name] = startEcho(g.owner, name)
+		g.echoes[name] = newEcho(name).Start(g.owner)
 	}
 	return g.echoes[name]
 }
 
 // service is a Service NAME:80 with one EndpointSlice at the echo of that name.
 func (g *gateway) service(name string) string {
-	return "\n" + product.Service{Name: name, PortName: "web", PortFields: "targetPort: http", Spec: "clusterIP: 10.96.0.10"}.At(g.echo(name).address)
+	return "\n" + product.Service{Name: name, PortName: "web", PortFields: "targetPort: http",
+		Spec: "clusterIP: 10.96.0.10"}.At(g.echo(name).Address)
 }
 
 // slice is an EndpointSlice of a Service; every endpoint brings its own ports in this suite's one-backend slices.

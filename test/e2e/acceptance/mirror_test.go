@@ -7,48 +7,41 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
-	"sync"
 	"testing"
 
+	"headgate/test/kit/backend"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
-
-// copies records the requests of a server by their target. Requests for /stall wait for released.
-type copies struct {
-	sync.Map
-	released <-chan struct{}
-}
 
 func copyText(method, host, client, body string) string {
 	return fmt.Sprintf("%s %s from %s, %d bytes %.4x", method, host, client, len(body), sha256.Sum256([]byte(body)))
 }
 
-func (c *copies) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
-	body, _ := io.ReadAll(r.Body) // a short one fails the comparison
-	c.Store(r.RequestURI, copyText(r.Method, r.Host, r.Header.Get("X-Forwarded-For"), string(body)))
-	if r.URL.Path == "/stall" {
-		<-c.released
-	}
-}
-
-func (c *copies) await(g *gateway, target, method, host, body string) {
+// awaitCopy waits until a backend has received a request for target, and checks that request.
+func (g *gateway) awaitCopy(b *backend.Backend, target, method, host, body string) {
 	g.t.Helper()
-	g.await("a request for "+target, func() bool { _, seen := c.Load(target); return seen })
-	if got, _ := c.Load(target); got != copyText(method, host, "127.0.0.1", body) {
-		g.t.Errorf("%s: got %s, want %s", target, got, copyText(method, host, "127.0.0.1", body))
+	g.await("a request for "+target, func() bool { return b.LastFor(target) != nil })
+	r := b.LastFor(target)
+	got := copyText(r.Method, r.Host, r.Header.Get("X-Forwarded-For"), string(r.Body))
+	if want := copyText(method, host, "127.0.0.1", body); got != want {
+		g.t.Errorf("%s: got %s, want %s", target, got, want)
 	}
 }
 
 func TestMirror(t *testing.T) {
 	t.Parallel()
-	var originals, mirrored copies
-	mirrored.released = t.Context().Done()
-	backend, shadow, secure := httptest.NewServer(&originals), httptest.NewServer(&mirrored), httptest.NewTLSServer(&mirrored)
-	for _, s := range []*httptest.Server{backend, shadow, secure} {
-		t.Cleanup(s.Close)
+	stall := func(_ http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/stall" {
+			<-t.Context().Done()
+		}
 	}
 	g := start(t, "modsecurity: {block: true}")
-	g.echoes["main"], g.echoes["shadow"] = &echo{address: backend.Listener.Addr().String()}, &echo{address: shadow.Listener.Addr().String()}
+	originals := g.startBackend("main", httptest.NewServer, stall).Backend
+	shadow := g.startBackend("shadow", httptest.NewServer, stall)
+	mirrored := shadow.Backend
+	secure := httptest.NewTLSServer(mirrored)
+	t.Cleanup(secure.Close)
 	mirroring := func(host, target string, pairs ...string) string {
 		return ingress(host, host+".test", "/", "Prefix", "main", annotations(append(pairs, "mirror-target", target)...))
 	}
@@ -60,21 +53,22 @@ func TestMirror(t *testing.T) {
 		mirroring("slow", shadow.URL+"/stall")))
 	post := func(url, body string, want int) {
 		g.t.Helper()
-		if a := g.ask(request{url: url, method: "POST", body: body, header: []string{"Content-Type: application/json"}}); a.status != want {
-			g.t.Errorf("POST %s: %d, want %d", url, a.status, want)
+		a := g.ask(httpclient.Request{URL: url, Method: "POST", Body: body, Header: []string{"Content-Type: application/json"}})
+		if a.Status != want {
+			g.t.Errorf("POST %s: %d, want %d", url, a.Status, want)
 		}
 	}
 	g.scene("target, host and body", func(*testing.T) {
 		g.wants("http://a.test/x%2Fy?z", "200", "X-Forwarded-For: 192.0.2.1")
-		mirrored.await(g, "/x%2Fy?z", "GET", name, "")
+		g.awaitCopy(mirrored, "/x%2Fy?z", "GET", name, "")
 		for target, body := range map[string]string{"/small": "abc", "/large": strings.Repeat("0123456789", 300_000)} {
 			post("http://a.test"+target, body, 200)
-			originals.await(g, target, "POST", "a.test", body)
-			mirrored.await(g, target, "POST", name, body)
+			g.awaitCopy(originals, target, "POST", "a.test", body)
+			g.awaitCopy(mirrored, target, "POST", name, body)
 		}
 		post("http://b.test/b", "abc", 200)
-		originals.await(g, "/b", "POST", "b.test", "abc")
-		mirrored.await(g, "/copy/b", "POST", "other.test", "")
+		g.awaitCopy(originals, "/b", "POST", "b.test", "abc")
+		g.awaitCopy(mirrored, "/copy/b", "POST", "other.test", "")
 	})
 	g.scene("senders that take one copy after another", func(*testing.T) {
 		target := func(i int) string { return fmt.Sprintf("/%s/%d", strings.Repeat("p", 300), i) }
@@ -82,14 +76,14 @@ func TestMirror(t *testing.T) {
 			post("http://a.test"+target(i), target(i), 200)
 		}
 		for i := range 50 {
-			mirrored.await(g, target(i), "POST", name, target(i))
+			g.awaitCopy(mirrored, target(i), "POST", name, target(i))
 		}
 	})
 	g.scene("bodies of unknown length", func(*testing.T) {
 		for target, http2 := range map[string]bool{"/chunked": false, "/http2": true} {
 			g.overTLS(tlsClient{http2: http2, body: io.MultiReader(strings.NewReader("abc"))}, "a.test"+target, 200)
-			originals.await(g, target, "POST", "a.test", "abc")
-			mirrored.await(g, target, "POST", name, "abc")
+			g.awaitCopy(originals, target, "POST", "a.test", "abc")
+			g.awaitCopy(mirrored, target, "POST", name, "abc")
 		}
 	})
 	g.scene("refused requests are not copied", func(t *testing.T) {
@@ -98,9 +92,9 @@ func TestMirror(t *testing.T) {
 		post("http://inspected.test/refused", "{", 400)
 		g.explainSays("http://a.test/refused", "a copy of the request goes to default/shadow/80")
 		post("http://inspected.test/admitted", "{}", 200)
-		mirrored.await(g, "/admitted", "POST", "127.0.0.1", "{}")
-		if got, copied := mirrored.Load("/refused"); copied {
-			t.Errorf("the mirror got %s", got)
+		g.awaitCopy(mirrored, "/admitted", "POST", "127.0.0.1", "{}")
+		if got := mirrored.LastFor("/refused"); got != nil {
+			t.Errorf("the mirror got %+v", got)
 		}
 	})
 	g.scene("a mirror that fails breaks nothing", func(*testing.T) {

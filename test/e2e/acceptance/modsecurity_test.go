@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/product"
 )
@@ -34,7 +35,7 @@ func startInspecting(t *testing.T, config string) *gateway {
 func TestModSecurityDetects(t *testing.T) {
 	t.Parallel()
 	g := startInspecting(t, "")
-	id := g.wants("http://crs.test/?"+scriptArgument, "200 echo").echoed.Header.Get("X-Request-Id")
+	id := g.wants("http://crs.test/?"+scriptArgument, "200 echo").Echo.Header.Get("X-Request-Id")
 	g.await("the finding is logged with its ID", func() bool { return strings.Contains(product.ErrorLogs(g.Dir), `[unique_id "edge-`+id+`"]`) })
 }
 
@@ -54,9 +55,11 @@ func TestModSecurityBlocks(t *testing.T) {
 		{"crs", "json", `{"q": "\u003cscript>alert(1)"}`, 403}, {"crs", "json", `{"q": "shoes"}`, 200}, {"base", "json", "{", 400}, {"plain", "json", "{", 200},
 		{"base", "x-www-form-urlencoded", "a=" + strings.Repeat("a", 200_000), 400},
 	} {
-		a := g.ask(request{url: "http://" + c.host + ".test/", method: "POST", body: c.body, header: []string{"Content-Type: application/" + c.kind}})
-		if a.status != c.want {
-			t.Errorf("POST %.40q to %s: %d, want %d", c.body, c.host, a.status, c.want)
+		a := g.ask(httpclient.Request{
+			URL: "http://" + c.host + ".test/", Method: "POST", Body: c.body, Header: []string{"Content-Type: application/" + c.kind},
+		})
+		if a.Status != c.want {
+			t.Errorf("POST %.40q to %s: %d, want %d", c.body, c.host, a.Status, c.want)
 		}
 	}
 	for _, size := range []string{"48k", "64k"} { // the second reload unloads the module

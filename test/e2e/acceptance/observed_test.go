@@ -2,12 +2,10 @@ package acceptance
 
 import (
 	"bytes"
-	"context"
 	"crypto/tls"
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -20,6 +18,8 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
+	"headgate/test/kit/backend"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -34,7 +34,7 @@ func rpc(w http.ResponseWriter, r *http.Request) {
 }
 
 // startGRPC is a peer of HTTP/2 in the clear, or over TLS where there is a configuration for that.
-func startGRPC(t *testing.T, name string, over *tls.Config) *echo {
+func startGRPC(t *testing.T, name string, over *tls.Config) *backend.Backend {
 	t.Helper()
 	server := httptest.NewUnstartedServer(http.HandlerFunc(rpc))
 	server.Config.ReadHeaderTimeout = 10 * time.Second
@@ -48,35 +48,15 @@ func startGRPC(t *testing.T, name string, over *tls.Config) *echo {
 		server.StartTLS()
 	}
 	t.Cleanup(server.Close)
-	return &echo{name: name, address: server.Listener.Addr().String()}
+	return &backend.Backend{Name: name, Address: server.Listener.Addr().String()}
 }
 
 // call makes one call of gRPC over h2 TLS.
-func (g *gateway) call(host, message string) (*http.Response, string, error) {
-	protocols := new(http.Protocols)
-	protocols.SetHTTP2(true)
-	transport := &http.Transport{
-		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
-			return (&net.Dialer{Timeout: 5 * time.Second}).DialContext(ctx, network, g.HTTPS)
-		},
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true, ServerName: host}, //nolint:gosec // the certificate is not what is looked at
-		Protocols:       protocols,
-	}
-	defer transport.CloseIdleConnections()
-	req, err := http.NewRequestWithContext(g.t.Context(), http.MethodPost, "https://"+host+"/pkg.Service/Method", strings.NewReader(message))
-	if err != nil {
-		return nil, "", err
-	}
-	req.Header.Set("Content-Type", "application/grpc")
-	req.Header.Set("Te", "trailers")
-	req.Header.Set("X-Metadata", "mine")
-	res, err := transport.RoundTrip(req)
-	if err != nil {
-		return nil, "", err
-	}
-	defer func() { _ = res.Body.Close() }()
-	body, err := io.ReadAll(res.Body)
-	return res, string(body), err
+func (g *gateway) call(host, message string) httpclient.Response {
+	return httpclient.Client{HTTPS: g.HTTPS, Protocol: httpclient.HTTP2}.Do(g.t.Context(), httpclient.Request{
+		Method: http.MethodPost, URL: "https://" + host + "/pkg.Service/Method", Body: message,
+		Header: []string{"Content-Type: application/grpc", "Te: trailers", "X-Metadata: mine"},
+	})
 }
 
 // Row S14: backend-protocol GRPC and GRPCS, a call over h2 TLS, with trailers and metadata.
@@ -89,14 +69,10 @@ func TestGRPCBackend(t *testing.T) {
 		g.service("rpcs"), ingress("rpcs", "rpcs.test", "/", "Prefix", "rpcs", annotations("backend-protocol", "GRPCS"))))
 	const message = "\x00\x00\x00\x00\x05hello"
 	for _, host := range []string{"rpc.test", "rpcs.test"} {
-		res, body, err := g.call(host, message)
-		if err != nil {
-			t.Errorf("%s: %v", host, err)
-			continue
-		}
-		if res.StatusCode != 200 || body != message || res.Header.Get("X-Metadata") != "HTTP/2.0 mine trailers" ||
+		res := g.call(host, message).Must(t)
+		if res.Status != 200 || res.Body != message || res.Header.Get("X-Metadata") != "HTTP/2.0 mine trailers" ||
 			res.Trailer.Get("Grpc-Status") != "0" || res.Trailer.Get("Grpc-Message") != "well" {
-			t.Errorf("%s: %d %q, header %v, trailer %v", host, res.StatusCode, body, res.Header, res.Trailer)
+			t.Errorf("%s: %d %q, header %v, trailer %v", host, res.Status, res.Body, res.Header, res.Trailer)
 		}
 	}
 }
@@ -104,14 +80,8 @@ func TestGRPCBackend(t *testing.T) {
 // scrape asks the daemon; a series is named by its family and labels, a histogram counts its observations.
 func scrape(t *testing.T, address string) (text []byte, series map[string]float64) {
 	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+address+"/metrics", nil)
-	product.Must(t, err)
-	res, err := (&http.Client{Timeout: 10 * time.Second}).Do(req)
-	product.Must(t, err)
-	defer func() { _ = res.Body.Close() }()
-	if text, err = io.ReadAll(res.Body); err != nil {
-		t.Fatal(err)
-	}
+	client := httpclient.Client{Gzip: true, Timeout: 10 * time.Second}
+	text = []byte(client.Get(t.Context(), "http://"+address+"/metrics").Must(t).Body)
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	families, err := parser.TextToMetricFamilies(bytes.NewReader(text))
 	if err != nil {

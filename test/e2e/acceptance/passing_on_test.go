@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+
+	"headgate/test/kit/backend"
 )
 
 // eitherScheme accepts connections with and without TLS on one port.
@@ -38,20 +40,20 @@ func (l eitherScheme) Accept() (net.Conn, error) {
 
 func TestAutoHTTP(t *testing.T) {
 	t.Parallel()
-	backend := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Seen", fmt.Sprint(r.TLS != nil, " ", r.RequestURI))
 	}))
-	backend.Listener = eitherScheme{backend.Listener, &tls.Config{Certificates: []tls.Certificate{*issue(t, nil, "peer")}}}
-	backend.Start()
-	t.Cleanup(backend.Close)
+	server.Listener = eitherScheme{server.Listener, &tls.Config{Certificates: []tls.Certificate{*issue(t, nil, "peer")}}}
+	server.Start()
+	t.Cleanup(server.Close)
 	g := start(t, "")
-	g.echoes["both"] = &echo{address: backend.Listener.Addr().String()}
+	g.echoes["both"] = &backend.Backend{Address: server.Listener.Addr().String()}
 	g.apply(join(g.service("both"),
 		ingress("auto", "a.test", "/x/(.*)", "ImplementationSpecific", "both", annotations("backend-protocol", "AUTO_HTTP", "rewrite-target", "/$1"))))
 	for range 4 { // also over kept connections
 		for _, target := range []string{"/a?b", "/a%2Fb?c"} {
 			for scheme, want := range map[string]string{"http": "false ", "https": "true "} {
-				if got := g.wants(scheme+"://a.test/x"+target, "200").header.Get("Seen"); got != want+target {
+				if got := g.wants(scheme+"://a.test/x"+target, "200").Header.Get("Seen"); got != want+target {
 					t.Errorf("over %s the backend saw %q, want %q", scheme, got, want+target)
 				}
 			}
@@ -66,7 +68,7 @@ func TestTraceContext(t *testing.T) {
 	for trust, want := range map[string]string{"true": parent + "a=1", "false": ""} {
 		g.apply(join(g.service("echo"),
 			ingress("a", "a.test", "/", "Prefix", "echo", annotations("enable-opentelemetry", "true", "opentelemetry-trust-incoming-span", trust))))
-		h := g.wants("http://a.test/", "200 echo", "traceparent: "+parent, "tracestate: a=1").echoed.Header
+		h := g.wants("http://a.test/", "200 echo", "traceparent: "+parent, "tracestate: a=1").Echo.Header
 		if got := h.Get("Traceparent") + h.Get("Tracestate"); got != want {
 			t.Errorf("trust %s: the backend got %q, want %q", trust, got, want)
 		}

@@ -44,11 +44,11 @@ func TestBasicAuth(t *testing.T) {
 			ingress("acme", "basic.test", "/.well-known/acme-challenge/x", "Exact", "echo", annotations(basic()...))))
 	}
 	apply(usersSecret("users", "auth", passwordFile))
-	g.carries(g.wants("http://basic.test/", "401").header, "WWW-Authenticate", `Basic realm="Staff \"only\" $host; }"`)
+	g.carries(g.wants("http://basic.test/", "401").Header, "WWW-Authenticate", `Basic realm="Staff \"only\" $host; }"`)
 	for line := range strings.Lines(passwordFile) {
 		user, hash, _ := strings.Cut(strings.TrimSpace(line), ":")
 		for range 2 { // the second time from the cache
-			g.carries(g.wants("http://basic.test/", "200 echo", basicAuth(user, "secret")).echoed.Header, "Authorization", "")
+			g.carries(g.wants("http://basic.test/", "200 echo", basicAuth(user, "secret")).Echo.Header, "Authorization", "")
 			for _, wrong := range []string{"wrong", "", "secret\x00x", hash} {
 				g.wants("http://basic.test/", "401", basicAuth(user, wrong))
 			}
@@ -120,7 +120,7 @@ func TestDigestAuth(t *testing.T) {
 	g.apply(join(g.service("echo"), usersSecret("users", "auth", "ann:Staff:"+sum("ann", "Staff", "secret")),
 		protected("digest", "auth-type", "digest", "auth-secret", "users", "auth-realm", "Staff")))
 	const uri, url = "/a?b=1,2", "http://digest.test/a?b=1,2"
-	challenge := g.wants(url, "401").header.Get("WWW-Authenticate")
+	challenge := g.wants(url, "401").Header.Get("WWW-Authenticate")
 	found := regexp.MustCompile(`^Digest .*realm="Staff", nonce="(\w+)"$`).FindStringSubmatch(challenge)
 	if found == nil {
 		t.Fatalf("challenge %q", challenge)
@@ -137,7 +137,7 @@ func TestDigestAuth(t *testing.T) {
 		digest("secret", nonce, "00000001"): true, digest("secret", "unknown", "00000001"): true, digest("wrong", nonce, "00000004"): false,
 		basicAuth("ann", "secret"): false, `Authorization: Digest username="ann`: false, `Authorization: Digest username="ann"`: false,
 	} {
-		if got := g.wants(url, "401", header).header.Get("WWW-Authenticate"); strings.Contains(got, "stale=true") != stale {
+		if got := g.wants(url, "401", header).Header.Get("WWW-Authenticate"); strings.Contains(got, "stale=true") != stale {
 			t.Errorf("%s: challenge %q, want stale=%v", header, got, stale)
 		}
 	}

@@ -79,9 +79,9 @@ func TestRedirectAnnotations(t *testing.T) {
 		"http://port.test/a":                 {"308", "https://port.test:443/a"},
 		"http://push.test/":                  {"200 echo"},
 	} {
-		g.carries(g.wants(url, want[0]).header, "Location", want[1])
+		g.carries(g.wants(url, want[0]).Header, "Location", want[1])
 	}
-	if leaf := g.wants("https://www.bar.test/", "308").leaf; leaf != "bar" {
+	if leaf := g.wants("https://www.bar.test/", "308").CommonName(); leaf != "bar" {
 		t.Errorf("the other name has the certificate %q", leaf)
 	}
 	g.reportsOnce("wrong", "InvalidAnnotation", "from 300 to 308")
@@ -98,8 +98,8 @@ func TestServerAlias(t *testing.T) {
 			"spec:tls: [{hosts: [shop.test], secretName: shop}, {hosts: [store.test], secretName: store}]"))
 	g.apply(shop)
 	for name, leaf := range map[string]string{"store.test": "store", "a.shop.test": "shop"} {
-		if a := g.wants("https://"+name+"/admin", "200 echo"); a.leaf != leaf || a.echoed.Host != name+".internal" {
-			t.Errorf("%s: certificate %q, Host %q", name, a.leaf, a.echoed.Host)
+		if a := g.wants("https://"+name+"/admin", "200 echo"); a.CommonName() != leaf || a.Echo.Host != name+".internal" {
+			t.Errorf("%s: certificate %q, Host %q", name, a.CommonName(), a.Echo.Host)
 		}
 	}
 	g.wants("http://store.test/", "308")

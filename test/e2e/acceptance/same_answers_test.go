@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -14,16 +15,18 @@ func clusterNames(_ *testing.T, g *gateway) {
 	alias := func(name, to string) string {
 		return fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {type: ExternalName, externalName: %s, ports: [{port: 80}]}}", name, to)
 	}
-	g.apply(join(g.service("echo"), product.Service{Name: "two", Namespace: "u"}.At(g.echo("two").address),
+	g.apply(join(g.service("echo"), product.Service{Name: "two", Namespace: "u"}.At(g.echo("two").Address),
 		alias("across", "two.u.svc.cluster.local"), alias("domain", "two.u.svc.k8s.example.test"),
 		ingress("across", "across.test", "/", "Prefix", "across"), ingress("domain", "domain.test", "/", "Prefix", "domain"),
 		ingress("auth", "auth.test", "/", "Prefix", "echo", annotations("auth-url", "http://across.default.svc.cluster.local/")),
 		ingress("auth-domain", "auth-domain.test", "/", "Prefix", "echo", annotations("auth-url", "http://two.u.svc.k8s.example.test/"))))
 	g.wants("http://across.test/", "200 two")
-	g.explainSays("http://across.test/", g.echo("two").address)
+	g.explainSays("http://across.test/", g.echo("two").Address)
 	g.wants("http://auth.test/", "200 echo")
 	for host, want := range map[string]string{"domain.test": "two", "auth-domain.test": "echo"} {
-		g.await(host+" is served once DNS has denied the name", func() bool { return g.ask(request{url: "http://" + host}).echoed.Name == want })
+		g.await(host+" is served once DNS has denied the name", func() bool {
+			return g.ask(httpclient.Request{URL: "http://" + host}).Echo.Name == want
+		})
 	}
 
 	g.apply(join(g.service("echo"), alias("alias", "echo.default.svc.cluster.local"), g.edgeGateway(),
@@ -34,7 +37,7 @@ func clusterNames(_ *testing.T, g *gateway) {
 }
 
 func borrowedCertificates(t *testing.T, g *gateway) {
-	g.apply(join(g.service("echo"), product.Service{Name: "echo", Namespace: "u"}.At(g.echo("echo").address),
+	g.apply(join(g.service("echo"), product.Service{Name: "echo", Namespace: "u"}.At(g.echo("echo").Address),
 		strings.Replace(tlsSecret(t, "opaque", "opaque", "opaque.test"), "kubernetes.io/tls", "Opaque", 1),
 		tlsSecret(t, "wild", "wild", "*.example.test", "*.www.example.test"),
 		ingress("opaque", "opaque.test", "/", "Prefix", "echo", tlsSection("opaque", "opaque.test")),
@@ -44,14 +47,14 @@ func borrowedCertificates(t *testing.T, g *gateway) {
 		ingress("c", "c.www.example.test", "/", "Prefix", "echo", "namespace: u")))
 	for host, want := range map[string]string{"opaque.test": "opaque", "shop.example.test": "wild", "b.www.example.test": "wild"} {
 		g.wants("http://"+host+"/", "308")
-		if a := g.wants("https://"+host+"/", "200 echo"); a.leaf != want || a.header.Get("Strict-Transport-Security") == "" {
-			t.Errorf("%s shows the certificate %q, want %q with HSTS: %v", host, a.leaf, want, a.header)
+		if a := g.wants("https://"+host+"/", "200 echo"); a.CommonName() != want || a.Header.Get("Strict-Transport-Security") == "" {
+			t.Errorf("%s shows the certificate %q, want %q with HSTS: %v", host, a.CommonName(), want, a.Header)
 		}
 		g.explainSays("https://"+host+"/", `"default/`+want+`"`)
 	}
 	g.wants("http://c.www.example.test/", "200 echo")
-	if a := g.wants("https://c.www.example.test/", "200 echo"); a.leaf != "headgate default certificate" {
-		t.Errorf("a host of another namespace shows the certificate %q", a.leaf)
+	if a := g.wants("https://c.www.example.test/", "200 echo"); a.CommonName() != "headgate default certificate" {
+		t.Errorf("a host of another namespace shows the certificate %q", a.CommonName())
 	}
 }
 
@@ -62,14 +65,14 @@ func TestHSTSWithTheDefaultCertificate(t *testing.T) {
 		ingress("app", "app.example.test", "/", "Prefix", "echo", annotations("force-ssl-redirect", "true")),
 		ingress("other", "other.test", "/", "Prefix", "echo")))
 	for host, want := range map[string]string{"app.example.test": "max-age=31536000; includeSubDomains", "other.test": ""} {
-		if got := g.wants("https://"+host+"/", "200 echo").header.Get("Strict-Transport-Security"); got != want {
+		if got := g.wants("https://"+host+"/", "200 echo").Header.Get("Strict-Transport-Security"); got != want {
 			t.Errorf("%s: Strict-Transport-Security is %q, want %q", host, got, want)
 		}
 	}
 }
 
 func targetPort(_ *testing.T, g *gateway) {
-	g.apply(join(product.Service{Name: "echo", Port: 8000, PortFields: "targetPort: 80"}.At(g.echo("echo").address),
+	g.apply(join(product.Service{Name: "echo", Port: 8000, PortFields: "targetPort: 80"}.At(g.echo("echo").Address),
 		ingress("port", "port.test", "/", "Prefix", "echo")))
 	g.wants("http://port.test/", "200 echo")
 	g.explainSays("http://port.test/", "default/echo/8000")
@@ -90,7 +93,7 @@ func restOfHost(t *testing.T, g *gateway) {
 		"http://tls.test/x": "308 https://tls.test", "http://force.test/x": "308 https://force.test",
 	} {
 		status, location, _ := strings.Cut(want, " ")
-		if got := g.wants(url, status).header.Get("Location"); !strings.HasPrefix(got, location) {
+		if got := g.wants(url, status).Header.Get("Location"); !strings.HasPrefix(got, location) {
 			t.Errorf("%s leads to %q, want %s", url, got, location)
 		}
 		g.mentions(g.Output("explain", url), location, "the oldest Ingress of the host answers")
@@ -99,8 +102,8 @@ func restOfHost(t *testing.T, g *gateway) {
 		g.wants(url, "404")
 		g.explainSays(url, "PathNotFound")
 	}
-	if a := g.wants("http://old.test/old/x", "200 echo"); a.echoed.URI != "/app/x" {
-		t.Errorf("the backend got %s", a.echoed.URI)
+	if a := g.wants("http://old.test/old/x", "200 echo"); a.Echo.URI != "/app/x" {
+		t.Errorf("the backend got %s", a.Echo.URI)
 	}
 	g.wants("http://closed.test/old/x", "403")
 }

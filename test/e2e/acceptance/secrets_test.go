@@ -48,7 +48,7 @@ func (g *gateway) withSecrets(secret string) string {
 	), "SECRET", secret)
 }
 
-func TestOutputHasNoSecrets(t *testing.T) {
+func TestOutputHasNoSecrets_Integration(t *testing.T) {
 	t.Parallel()
 	g := start(t, `allowedResponseHeaders: [X-Key]
 headers: {request: ["X-Edge-Key: hunter2request"], response: ["X-Edge-Key: hunter2response"]}

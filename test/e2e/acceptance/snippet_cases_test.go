@@ -14,10 +14,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"headgate/gateway/snippet"
+	"headgate/test/kit/backend"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -88,21 +89,18 @@ func (c snippetCase) manifest() string {
 	return join(manifests...)
 }
 
-// pageServer is the backend that the tables describe.
-type pageServer struct{ last atomic.Pointer[http.Request] }
-
-func (g *gateway) startPageServer(name string, start func(http.Handler) *httptest.Server) *pageServer {
-	p := &pageServer{}
-	server := start(p)
-	g.owner.Cleanup(server.Close)
-	g.echoes[name] = &echo{name: name, address: server.Listener.Addr().String()}
-	return p
+// takeLast returns the newest request of a backend with Host among its headers, or nil. The backend then forgets its requests.
+func takeLast(server backendServer) *backend.Request {
+	last := server.Last()
+	server.Reset()
+	if last != nil {
+		last.Header.Set("Host", last.Host)
+	}
+	return last
 }
 
-func (p *pageServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	seen := r.Clone(r.Context())
-	seen.Header.Set("Host", r.Host)
-	p.last.Store(seen)
+// respondWithPage is the backend that the tables describe.
+func respondWithPage(w http.ResponseWriter, r *http.Request) {
 	for line := range strings.SplitSeq("X-Powered-By: demo ++ X-Auth-User: ann ++ "+r.Header.Get("X-Want-Header"), " ++ ") {
 		if name, value, ok := strings.Cut(line, ": "); ok {
 			w.Header().Add(name, value)
@@ -117,29 +115,26 @@ func (p *pageServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // exchange is what client and servers saw of one request. The status is 0 without an answer.
 type exchange struct {
-	answer
-	up, auth *http.Request
+	httpclient.Response
+	up, auth *backend.Request
 }
 
-func sendCase(t *testing.T, address, host, written string) answer {
+func sendCase(t *testing.T, address, host, written string) httpclient.Response {
 	t.Helper()
 	lines := strings.Split(written, " | ")
 	method, target, _ := strings.Cut(lines[0], " ")
-	req, err := http.NewRequestWithContext(t.Context(), method, "http://"+address+target, strings.NewReader(map[string]string{"POST": "a body"}[method]))
-	product.Must(t, err)
+	request := httpclient.Request{Method: method, URL: "http://" + address + target}
+	if method == http.MethodPost {
+		request.Body = "a body"
+	}
 	for _, line := range lines[1:] {
-		name, value, _ := strings.Cut(strings.Replace(line, "from: ", from(""), 1), ": ")
-		req.Header.Add(name, value)
+		request.Header = append(request.Header, strings.Replace(line, "from: ", from(""), 1))
 	}
-	req.Host = cmp.Or(req.Header.Get("Host"), host)
-	res, err := (&http.Transport{DisableKeepAlives: true, DisableCompression: true}).RoundTrip(req)
-	if err != nil {
-		return answer{body: err.Error()}
+	got := httpclient.Client{Header: []string{"Host: " + host, "Connection: close"}}.Do(t.Context(), request)
+	if got.Status == 0 { // some snippets close the connection on purpose
+		return httpclient.Response{Body: got.Err.Error()}
 	}
-	defer func() { _ = res.Body.Close() }()
-	body, err := io.ReadAll(res.Body)
-	product.Must(t, err)
-	return answer{status: res.StatusCode, header: res.Header, body: string(body)}
+	return got.Must(t)
 }
 
 func hasLine(h http.Header, line string) bool {
@@ -152,32 +147,32 @@ func (e exchange) holds(fact string, others func(kind, rest string) bool) bool {
 	kind, rest, _ := strings.Cut(fact, " ")
 	switch kind {
 	case "no":
-		return !e.holds(rest, others) && e.status != 0 && (e.up != nil || !strings.HasPrefix(rest, "up "))
+		return !e.holds(rest, others) && e.Status != 0 && (e.up != nil || !strings.HasPrefix(rest, "up "))
 	case "status":
-		return strconv.Itoa(e.status) == rest
+		return strconv.Itoa(e.Status) == rest
 	case "header":
-		return hasLine(e.header, rest)
+		return hasLine(e.Header, rest)
 	case "body":
-		return strings.Contains(e.body, strings.TrimPrefix(rest, "has "))
+		return strings.Contains(e.Body, strings.TrimPrefix(rest, "has "))
 	case "backend":
 		return e.up != nil
 	case "up":
 		return e.up != nil && hasLine(e.up.Header, rest)
 	case "uri":
-		return e.up != nil && e.up.RequestURI == rest
+		return e.up != nil && e.up.URI == rest
 	case "auth":
 		return e.auth != nil && hasLine(e.auth.Header, rest)
 	}
 	return others(kind, rest)
 }
 
-func (c snippetCase) run(t *testing.T, address string, app, auth *pageServer, others func(kind, rest string) bool) {
+func (c snippetCase) run(t *testing.T, address string, app, auth backendServer, others func(kind, rest string) bool) {
 	t.Helper()
 	for i, written := range c.requests {
-		e := exchange{sendCase(t, address, c.hosts[0], written), app.last.Swap(nil), auth.last.Swap(nil)}
+		e := exchange{sendCase(t, address, c.hosts[0], written), takeLast(app), takeLast(auth)}
 		for fact := range strings.SplitSeq(c.expected[i], " && ") {
-			if up := cmp.Or(e.up, &http.Request{}); !e.holds(fact, others) {
-				t.Errorf("%s: not true: %s\nanswer: %d %v %.80q\nbackend: %s %v", written, fact, e.status, e.header, e.body, up.RequestURI, up.Header)
+			if up := cmp.Or(e.up, &backend.Request{}); !e.holds(fact, others) {
+				t.Errorf("%s: not true: %s\nanswer: %d %v %.80q\nbackend: %s %v", written, fact, e.Status, e.Header, e.Body, up.URI, up.Header)
 			}
 		}
 	}
@@ -195,7 +190,7 @@ func TestSnippetCases(t *testing.T) {
 	// The ConfigMap has the name of the case that expects its problems.
 	manifests = append(manifests, fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: s60}, data: {http-snippet: %q, main-snippet: %q}}", httpSnippet, mainSnippet))
 	g := start(t, trusting+"compat: {ingressNginx: {configMap: default/s60}}\n")
-	app, auth := g.startPageServer("app", httptest.NewServer), g.startPageServer("auth", httptest.NewServer)
+	app, auth := g.startBackend("app", httptest.NewServer, respondWithPage), g.startBackend("auth", httptest.NewServer, respondWithPage)
 	all := join(append(manifests, g.service("app"), g.service("auth"))...)
 	g.apply(all)
 	var problems map[string]string
@@ -249,7 +244,7 @@ func (g *gateway) startPlainNginx(httpSnippet string, cases []snippetCase) strin
 	conf := fmt.Sprintf(`daemon off; master_process off; pid pid; events {} http {
 		access_log off; port_in_redirect off; server_names_hash_bucket_size 128; set_real_ip_from 127.0.0.0/8; real_ip_header X-Forwarded-For;
 		client_body_temp_path t; proxy_temp_path t; fastcgi_temp_path t; uwsgi_temp_path t; scgi_temp_path t; root t; proxy_http_version 1.1;
-		upstream upstream_balancer { server %s; } %s`, g.echo("app").address, httpSnippet)
+		upstream upstream_balancer { server %s; } %s`, g.echo("app").Address, httpSnippet)
 	for _, c := range cases {
 		conf += fmt.Sprintf("server { listen %s; server_name %s; %s\nlocation %s { proxy_set_header Host $host; %s\nproxy_pass http://upstream_balancer; } }\n",
 			address, strings.Join(c.hosts, " "), c.snippets[snippet.Server], c.path, c.snippets[snippet.Configuration])
@@ -259,7 +254,7 @@ func (g *gateway) startPlainNginx(httpSnippet string, cases []snippetCase) strin
 	cmd.Stderr = log
 	product.Must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() })
-	g.await("plain nginx answers", func() bool { return sendCase(t, address, "s22.test", "GET /").status != 0 }, log)
+	g.await("plain nginx answers", func() bool { return sendCase(t, address, "s22.test", "GET /").Status != 0 }, log)
 	return address
 }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -16,7 +17,7 @@ const inLocation, inServer = "configuration-snippet", "server-snippet"
 func TestSnippetsBesideOtherObjects(t *testing.T) {
 	t.Parallel()
 	g := start(t, "globalSnippets: {server: 'location /.git { deny all; }', location: 'more_set_headers \"X-Edge: 1\";'}\n")
-	secure := g.startPageServer("secure", httptest.NewTLSServer)
+	secure := g.startBackend("secure", httptest.NewTLSServer, respondWithPage)
 	on := func(name, path string, more ...string) string {
 		return ingress(name, "shared.test", path, "Prefix", "other", more...)
 	}
@@ -36,16 +37,16 @@ func TestSnippetsBesideOtherObjects(t *testing.T) {
 		g.await("a warning", func() bool { return strings.Contains(g.messages()["shared"], "only for the paths of this Ingress") })
 	})
 	g.scene("a rewritten path is routed and checked again", func(t *testing.T) {
-		if a := g.wants("http://shared.test/to/open/a%3Fb%25?c", "200 other"); a.echoed.URI != "/open/a%3Fb%25?c" {
-			t.Errorf("the backend got %s", a.echoed.URI)
+		if a := g.wants("http://shared.test/to/open/a%3Fb%25?c", "200 other"); a.Echo.URI != "/open/a%3Fb%25?c" {
+			t.Errorf("the backend got %s", a.Echo.URI)
 		}
 		g.wants("http://shared.test/to/listed", "403")
 		g.wants("http://shared.test/to/foreign", "404")
 	})
 	g.scene("global snippets", func(t *testing.T) {
 		g.wants("http://edited.test/.git/config", "403")
-		if a := g.wants("http://edited.test/", "200 echo"); a.header.Get("X-Edge") != "1" {
-			t.Errorf("headers: %v", a.header)
+		if a := g.wants("http://edited.test/", "200 echo"); a.Header.Get("X-Edge") != "1" {
+			t.Errorf("headers: %v", a.Header)
 		}
 	})
 	g.scene("a redirect needs no Service", func(*testing.T) {
@@ -54,7 +55,7 @@ func TestSnippetsBesideOtherObjects(t *testing.T) {
 	})
 	g.scene("SNI", func(t *testing.T) {
 		g.wants("http://sni.test/", "200")
-		if seen := secure.last.Load(); seen == nil || seen.TLS.ServerName != "sni.test" {
+		if seen := secure.Last(); seen == nil || seen.ServerName != "sni.test" {
 			t.Errorf("the backend got %+v", seen)
 		}
 	})
@@ -102,7 +103,7 @@ func TestSnippetsAndPlainRoutes(t *testing.T) {
 		protected("large", inLocation, "set $a $uri;"+strings.Repeat("set $a $a$a;", 60))))
 	g.wants("http://a.test/to/pages", "200 other")
 	g.wants("http://a.test/", "410 other")
-	if got := g.wants("http://id.test/to", "200 other").echoed; got.URI != "/pages?id="+got.Header.Get("X-Request-Id") {
+	if got := g.wants("http://id.test/to", "200 other").Echo; got.URI != "/pages?id="+got.Header.Get("X-Request-Id") {
 		t.Errorf("the request changed its ID on the way to another route: %s, %q", got.URI, got.Header.Get("X-Request-Id"))
 	}
 	g.wants("http://open.test/", "200 echo")
@@ -110,7 +111,7 @@ func TestSnippetsAndPlainRoutes(t *testing.T) {
 	g.wants("http://guarded.test/?ban=1", "403")
 	g.wants("http://large.test/", "500")
 	g.wants("http://slow-regex.test/"+strings.Repeat("a", 60)+"b", "500")
-	if got := g.wants("https://hsts.test/", "200 echo").header.Values("Strict-Transport-Security"); strings.Join(got, ",") != "max-age=5" {
+	if got := g.wants("https://hsts.test/", "200 echo").Header.Values("Strict-Transport-Security"); strings.Join(got, ",") != "max-age=5" {
 		t.Errorf("HSTS: %q", got)
 	}
 
@@ -118,10 +119,10 @@ func TestSnippetsAndPlainRoutes(t *testing.T) {
 	product.Must(t, err)
 	defer func() { _ = conn.Close() }()
 	_, _ = conn.Write([]byte("GET / HTTP/1.1\r\nHost: one.test\r\nVerdict: hang\r\n\r\n"))
-	g.await("a request is in flight", func() bool { return slow.asked.Load() > 0 })
+	g.await("a request is in flight", func() bool { return slow.Count() > 0 })
 	g.wants("http://one.test/", "429")
 	_ = conn.Close()
-	g.await("its place is free", func() bool { return g.ask(request{url: "http://one.test/"}).status == 401 })
+	g.await("its place is free", func() bool { return g.ask(httpclient.Request{URL: "http://one.test/"}).Status == 401 })
 }
 
 // Row I05.

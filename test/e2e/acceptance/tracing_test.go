@@ -3,7 +3,6 @@ package acceptance
 import (
 	"encoding/json"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -60,14 +59,14 @@ func moodyService(t *testing.T) string {
 	return serviceOfAddresses("moody", a.Listener.Addr().String(), b.Listener.Addr().String())
 }
 
-func TestTracing(t *testing.T) {
+func TestTracing_Integration(t *testing.T) {
 	t.Parallel()
 	c := startCollector(t)
 	settings := func(more string) string {
 		return fmt.Sprintf("tracing: {endpoint: 'http://%s', interval: 20ms, %s}", c.address, more)
 	}
 	g := start(t, settings("share: 0%, propagateUnsampled: true"))
-	_, port, _ := net.SplitHostPort(g.echo("echo").address)
+	_, port, _ := net.SplitHostPort(g.echo("echo").Address)
 	site := func(name, service string, pairs ...string) string {
 		return ingress(name, name+".test", "/", "Prefix", service, annotations(pairs...))
 	}
@@ -81,7 +80,7 @@ func TestTracing(t *testing.T) {
 		site("guarded", "echo", "auth-url", "http://moody.default.svc/", "auth-response-headers", "Seen"),
 		site("wary", "echo", "opentelemetry-trust-incoming-span", "false")))
 	sent := func(url string, header ...string) (traceparent, tracestate string) {
-		h := g.wants(url, "200 echo", header...).echoed.Header
+		h := g.wants(url, "200 echo", header...).Echo.Header
 		return strings.Join(h.Values("Traceparent"), ","), h.Get("Tracestate")
 	}
 	file := g.Config
@@ -95,14 +94,7 @@ func TestTracing(t *testing.T) {
 		g.Settle(g.t)
 	}
 	scrape := func() string {
-		address := regexp.MustCompile(`metrics: {listen: "(.*?)"`).FindSubmatch(configuration)[1]
-		req, _ := http.NewRequest(http.MethodGet, "http://"+string(address)+"/metrics", nil)
-		req.Header.Set("Accept", "application/openmetrics-text;version=1.0.0,text/plain;q=0.5")
-		res, err := (&http.Client{Timeout: time.Minute}).Do(req)
-		product.Must(g.t, err)
-		defer func() { _ = res.Body.Close() }()
-		body, _ := io.ReadAll(res.Body)
-		return string(body)
+		return g.Scrape(g.t.Context(), "Accept: application/openmetrics-text;version=1.0.0,text/plain;q=0.5").Must(g.t).Body
 	}
 
 	g.scene("unsampled requests get a context, or keep theirs", func(t *testing.T) {
@@ -119,7 +111,7 @@ func TestTracing(t *testing.T) {
 			}
 			seen[got[3:35]] = true
 		}
-		if got := g.wants("http://untraced.test/fail/quiet", "500", sampledParent).header.Get("Seen"); "traceparent: "+got != sampledParent {
+		if got := g.wants("http://untraced.test/fail/quiet", "500", sampledParent).Header.Get("Seen"); "traceparent: "+got != sampledParent {
 			t.Errorf("without tracing, the backend got %q", got)
 		}
 	})
@@ -137,14 +129,14 @@ func TestTracing(t *testing.T) {
 		g.await("an exemplar", func() bool { return exemplar.MatchString(scrape()) })
 	})
 	g.scene("an auth server gets the same context", func(t *testing.T) {
-		h := g.wants("http://guarded.test/guarded", "200 echo", sampledParent).echoed.Header
+		h := g.wants("http://guarded.test/guarded", "200 echo", sampledParent).Echo.Header
 		s := c.await(g, "/guarded", "GET /, pick, GET")
 		if want := "00-" + clientTrace + "-" + s[2].ID + "-01"; h.Get("Seen") != want || !slices.Equal(h["Traceparent"], []string{want}) {
 			t.Errorf("the backend got %v, want %s", h, want)
 		}
 	})
 	g.scene("each try says how it ended", func(t *testing.T) {
-		got := g.wants("http://moody.test/busy-once", "200", sampledParent).header.Get("Seen")
+		got := g.wants("http://moody.test/busy-once", "200", sampledParent).Header.Get("Seen")
 		s := c.await(g, "/busy-once", "GET /, pick, GET !503, pick, GET")
 		s[4].has(t, "http.request.resend_count=1", "headgate.try.reason=503")
 		if !strings.Contains(got, s[4].ID) || s[2].Attributes["server.port"] == s[4].Attributes["server.port"] {
@@ -159,7 +151,7 @@ func TestTracing(t *testing.T) {
 		c.await(g, "/nowhere", "GET")[0].has(t, "user_agent.original=<nil>")
 	})
 	g.scene("errors are exported under the ID that the backend got", func(t *testing.T) {
-		got := g.wants("http://moody.test/fail", "500").header.Get("Seen")
+		got := g.wants("http://moody.test/fail", "500").Header.Get("Seen")
 		s := c.await(g, "/fail", "GET / !500, pick, GET !500")
 		s[0].has(t, "headgate.sampling.reason=error")
 		if got != "00-"+s[2].Trace+"-"+s[2].ID+"-00" {
@@ -185,7 +177,7 @@ func TestTracing(t *testing.T) {
 	})
 	g.scene("slow requests are exported without having had a context", func(t *testing.T) {
 		reload(settings("share: 0%, slow: 50ms"))
-		if got := g.wants("http://moody.test/slow", "200").header.Get("Seen"); got != "" {
+		if got := g.wants("http://moody.test/slow", "200").Header.Get("Seen"); got != "" {
 			t.Errorf("the backend got %q", got)
 		}
 		c.await(g, "/slow", "GET /, pick, GET")[0].has(t, "headgate.sampling.reason=slow")

@@ -5,21 +5,24 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"headgate/test/kit/backend"
+	"headgate/test/kit/httpclient"
 )
 
 // asksServer sends a request that must be admitted after so many questions to the authentication server.
-func (g *gateway) asksServer(s *authServer, times int64, r request) {
+func (g *gateway) asksServer(s backendServer, times int64, r httpclient.Request) {
 	g.t.Helper()
-	before := s.asked.Load()
-	if a := g.ask(r); a.status != http.StatusOK || s.asked.Load()-before != times {
-		g.t.Errorf("%+v: status %d after %d questions, want 200 after %d", r, a.status, s.asked.Load()-before, times)
+	before := s.Count()
+	if a := g.ask(r); a.Status != http.StatusOK || s.Count()-before != times {
+		g.t.Errorf("%+v: status %d after %d questions, want 200 after %d", r, a.Status, s.Count()-before, times)
 	}
 }
 
 // A check decides about the request that is served, also where every client is a trusted proxy.
 func TestChecksBehindProxies(t *testing.T) {
 	t.Parallel()
-	runAuthCases(t, trusting+"globalAuth: {url: '"+authURL+"'}\n", map[string]func(*gateway, *authServer){
+	runAuthCases(t, trusting+"globalAuth: {url: '"+authURL+"'}\n", map[string]func(*gateway, backendServer){
 		"the server": serverGetsRoutedHost, "the backend": backendGetsCheckedHost, "conditions and redirects": rulesGetRoutedHost,
 		"ExternalAuth": routeAuthGetsRoutedHost, "cache": verdictsStayWithCredentials,
 	})
@@ -36,50 +39,51 @@ func misleading(more ...string) []string {
 	return append(more, "X-Forwarded-Host: forged.test:4711")
 }
 
-func (g *gateway) notMisled(r *http.Request) {
+func (g *gateway) notMisled(r *backend.Request) {
 	g.t.Helper()
-	if got := fmt.Sprint(r.Host, r.RequestURI, r.Header); strings.Contains(got, "forged") || r.Header.Get("X-Forwarded-Port") == "4711" {
+	if got := fmt.Sprint(r.Host, r.URI, r.Header); strings.Contains(got, "forged") || r.Header.Get("X-Forwarded-Port") == "4711" {
 		g.t.Errorf("the server got %s", got)
 	}
 }
 
-func serverGetsRoutedHost(g *gateway, s *authServer) {
+func serverGetsRoutedHost(g *gateway, s backendServer) {
 	g.applyAuth(protected("global"), protected("h", "auth-url", authURL+"?host=$http_host", "auth-signin", "https://$http_host/start",
 		"auth-snippet", "proxy_set_header X-Host $best_http_host;"))
 	for _, host := range []string{"global.test", "h.test"} {
 		g.wants("http://"+host+"/a", "200 echo", misleading(signedIn)...)
-		g.notMisled(s.last.Load())
-		g.carries(s.last.Load().Header, "X-Original-URL", "http://"+host+"/a", "X-Forwarded-Host", host)
+		g.notMisled(s.Last())
+		g.carries(s.Last().Header, "X-Original-URL", "http://"+host+"/a", "X-Forwarded-Host", host)
 	}
-	g.carries(g.wants("http://H.test./a", "302", misleading()...).header, "Location", "https://h.test/start?rd=http://h.test%2Fa")
-	g.carries(s.last.Load().Header, "X-Original-URL", "http://h.test/a", "X-Host", "h.test")
+	g.carries(g.wants("http://H.test./a", "302", misleading()...).Header, "Location", "https://h.test/start?rd=http://h.test%2Fa")
+	g.carries(s.Last().Header, "X-Original-URL", "http://h.test/a", "X-Host", "h.test")
 }
 
-func backendGetsCheckedHost(g *gateway, _ *authServer) {
+func backendGetsCheckedHost(g *gateway, _ backendServer) {
 	g.applyAuth(protected("h"), protected("admin"), protected("copied", inLocation, "proxy_set_header X-Real-IP 192.0.2.1;"),
 		protected("ban", "enable-global-auth", "false", inLocation, "if ($http_host = admin.test) { return 403; }"),
 		protected("open", "enable-global-auth", "false"), protected("tuned", "enable-global-auth", "false", "proxy-buffering", "on"),
 		protected("www", "enable-global-auth", "false"))
-	if a := g.wants("http://open.test/", "200 echo", "X-Forwarded-Host: www.test"); a.echoed.Host != "www.test" {
-		g.t.Errorf("between open hosts, the backend got %s", a.echoed.Host)
+	if a := g.wants("http://open.test/", "200 echo", "X-Forwarded-Host: www.test"); a.Echo.Host != "www.test" {
+		g.t.Errorf("between open hosts, the backend got %s", a.Echo.Host)
 	}
 	for _, host := range []string{"h.test", "copied.test", "ban.test", "open.test", "tuned.test"} {
 		for claimed, want := range map[string]string{"admin.test": host, "ADMIN.test.:80": host, "cdn.test": "cdn.test"} {
 			a := g.wants("http://"+host+"/", "200 echo", signedIn, "X-Forwarded-Host: "+claimed)
-			if got := a.echoed.Header.Get("X-Forwarded-Host"); a.echoed.Host != want || got != want {
-				g.t.Errorf("%s as %s: the backend got %s and %s, want %s", host, claimed, a.echoed.Host, got, want)
+			if got := a.Echo.Header.Get("X-Forwarded-Host"); a.Echo.Host != want || got != want {
+				g.t.Errorf("%s as %s: the backend got %s and %s, want %s", host, claimed, a.Echo.Host, got, want)
 			}
 		}
 	}
 }
 
-func rulesGetRoutedHost(g *gateway, _ *authServer) {
+func rulesGetRoutedHost(g *gateway, _ backendServer) {
 	g.applyAuth(protected("ban", inLocation, "if ($http_host = ban.test) { return 403; }"), protected("root", "app-root", "/app"),
 		protected("moved", inLocation, "return 302 /app;"), protected("tls", "force-ssl-redirect", "true"))
 	g.wants("http://ban.test/", "403", misleading(signedIn)...)
 	g.wants("http://BAN.test./", "403", signedIn)
 	for host, want := range map[string]string{"root.test": "http://root.test/app", "moved.test": "http://moved.test/app", "tls.test": "https://tls.test"} {
-		if got := g.ask(request{url: "http://" + host + "/", header: misleading()}).header.Get("Location"); !strings.HasPrefix(got, want) {
+		got := g.ask(httpclient.Request{URL: "http://" + host + "/", Header: misleading()}).Header.Get("Location")
+		if !strings.HasPrefix(got, want) {
 			g.t.Errorf("redirect to %q, want %s", got, want)
 		}
 	}
@@ -94,7 +98,7 @@ func (g *gateway) edgeGateway() string {
 `
 }
 
-func routeAuthGetsRoutedHost(g *gateway, s *authServer) {
+func routeAuthGetsRoutedHost(g *gateway, s backendServer) {
 	g.applyAuth(protected("admin"), g.edgeGateway(), `apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata: {name: route}
@@ -112,14 +116,14 @@ spec:
             http: {allowedHeaders: [Verdict, Forwarded, X-Forwarded-Host, X-Forwarded-Port, X-Forwarded-Prefix, X-Original-Forwarded-Host, X-Original-URL]}
 `)
 	g.wants("http://route.test/a", "200 echo", misleading(signedIn)...)
-	g.notMisled(s.last.Load())
-	g.carries(s.last.Load().Header, "X-Forwarded-Host", "route.test", "X-Forwarded-Prefix", "/own")
-	if a := g.wants("http://route.test/a", "200 echo", signedIn, "X-Forwarded-Host: admin.test"); a.echoed.Host != "route.test" {
-		g.t.Errorf("the backend got the host %s", a.echoed.Host)
+	g.notMisled(s.Last())
+	g.carries(s.Last().Header, "X-Forwarded-Host", "route.test", "X-Forwarded-Prefix", "/own")
+	if a := g.wants("http://route.test/a", "200 echo", signedIn, "X-Forwarded-Host: admin.test"); a.Echo.Host != "route.test" {
+		g.t.Errorf("the backend got the host %s", a.Echo.Host)
 	}
 }
 
-func verdictsStayWithCredentials(g *gateway, s *authServer) {
+func verdictsStayWithCredentials(g *gateway, s backendServer) {
 	cached := func(name, key string) string { return protected(name, "auth-url", authURL, "auth-cache-key", key) }
 	g.applyAuth(cached("path", "$cookie_sess$request_uri"), cached("cookie", "$cookie_sess"), cached("constant", "$host"))
 
@@ -131,14 +135,14 @@ func verdictsStayWithCredentials(g *gateway, s *authServer) {
 	for host, otherPath := range map[string]int64{"path.test": 1, "cookie.test": 0, "constant.test": 1} {
 		url := "http://" + host + "/a"
 		with := func(more ...string) []string { return append(more, signedIn, "Cookie: sess=1") }
-		g.asksServer(s, 1, request{url: url, header: with()})
-		g.asksServer(s, 0, request{url: url, header: with("Accept: text/css")})
-		g.asksServer(s, otherPath, request{url: url + "b", header: with()})
-		for _, other := range []request{
-			{url: url, header: []string{signedIn, "Cookie: sess=1; sess_0=good"}},
-			{url: url, header: with("Authorization: Bearer good")}, {url: url, header: with("X-Any-Key: good")},
-			{url: url, header: with("X-Forwarded-For: 192.0.2.1")}, {url: url, header: with("SSL-Client-Subject-DN: CN=ann")},
-			{url: url + "?token=good", header: with()}, {url: url, method: http.MethodDelete, header: with()},
+		g.asksServer(s, 1, httpclient.Request{URL: url, Header: with()})
+		g.asksServer(s, 0, httpclient.Request{URL: url, Header: with("Accept: text/css")})
+		g.asksServer(s, otherPath, httpclient.Request{URL: url + "b", Header: with()})
+		for _, other := range []httpclient.Request{
+			{URL: url, Header: []string{signedIn, "Cookie: sess=1; sess_0=good"}},
+			{URL: url, Header: with("Authorization: Bearer good")}, {URL: url, Header: with("X-Any-Key: good")},
+			{URL: url, Header: with("X-Forwarded-For: 192.0.2.1")}, {URL: url, Header: with("SSL-Client-Subject-DN: CN=ann")},
+			{URL: url + "?token=good", Header: with()}, {URL: url, Method: http.MethodDelete, Header: with()},
 		} {
 			g.asksServer(s, 1, other)
 			g.asksServer(s, 0, other)
@@ -189,7 +193,7 @@ func TestBansOnRemovedHeaders(t *testing.T) {
 		g.wants("http://moved.test/to/behind", "403", address)
 		g.wants("http://limit.test/", "200 echo", address)
 		g.wants("http://limit.test/", "429", address)
-		g.carries(g.wants("http://copies.test/", "200 echo", user).echoed.Header, "X-Forwarded-User", "", "A", "", "B", "", "C", "", "D", "")
+		g.carries(g.wants("http://copies.test/", "200 echo", user).Echo.Header, "X-Forwarded-User", "", "A", "", "B", "", "C", "", "D", "")
 		g.awaitProblem("tunnel", "DoubtfulInput", "clients can forge")
 	}
 }

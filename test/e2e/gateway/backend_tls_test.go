@@ -13,6 +13,7 @@ import (
 	"sync"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -86,24 +87,24 @@ func TestBackendTLSPolicy(t *testing.T) {
 	oneWorker := s.transport(nil)
 	defer oneWorker.CloseIdleConnections()
 	s.eventually(func() error {
-		r := request{url: "http://a.test/name", via: oneWorker}
-		if a, b := s.send(r).header.Get("From"), s.send(r).header.Get("From"); a == "" || a != b {
+		r := httpclient.Request{URL: "http://a.test/name", Via: oneWorker}
+		if a, b := s.send(r).Header.Get("From"), s.send(r).Header.Get("From"); a == "" || a != b {
 			return fmt.Errorf("no connection is kept: %q, %q", a, b)
 		}
 		return nil
 	})
 	for range 2 {
 		for _, c := range cases {
-			got := s.await(request{url: "http://a.test/" + c.name, via: oneWorker}, c.want)
-			if _, sent := reached.Load("/" + c.name); sent != (c.body != "") || sent && got.body != c.body {
-				t.Errorf("%s: sent %t, got %q, want %q", c.name, sent, got.body, c.body)
+			got := s.await(httpclient.Request{URL: "http://a.test/" + c.name, Via: oneWorker}, c.want)
+			if _, sent := reached.Load("/" + c.name); sent != (c.body != "") || sent && got.Body != c.body {
+				t.Errorf("%s: sent %t, got %q, want %q", c.name, sent, got.Body, c.body)
 			}
 		}
 	}
 	s.bundle("ca", product.Issue(s.t, nil, "another"))
-	s.await(request{url: "http://a.test/name", via: oneWorker}, "502")
+	s.await(httpclient.Request{URL: "http://a.test/name", Via: oneWorker}, "502")
 	s.bundle("ca", product.Issue(s.t, nil, "another"), ca)
-	s.await(request{url: "http://a.test/name", via: oneWorker}, "200")
+	s.await(httpclient.Request{URL: "http://a.test/name", Via: oneWorker}, "200")
 }
 
 func TestClientCertificateOfEachGateway(t *testing.T) {
@@ -118,19 +119,19 @@ func TestClientCertificateOfEachGateway(t *testing.T) {
 		strings.Replace(routeOfService("pod"), "{name: edge}", "{name: edge}, {name: known}", 1)+
 		`{kind: Gateway, metadata: {name: known}, spec: {gatewayClassName: headgate, addresses: [{value: `+other.address+`}],
  listeners: [{name: http, port: 80, protocol: HTTP}], tls: {backend: {clientCertificateRef: {name: client}}}}}`)
-	r := request{url: "http://a.test/pod"}
+	r := httpclient.Request{URL: "http://a.test/pod"}
 	s.await(r, "200")
 	other.await(r, "500")
 	for _, subject := range []string{"first", "renewed"} {
 		s.secret("client", product.Issue(s.t, ca, subject, "gateway.test"))
 		s.eventually(func() error {
-			if got := other.send(r); got.body != "HTTP/1.1 pod.shop.test "+subject {
-				return fmt.Errorf("got %s %q", got, got.body)
+			if got := other.send(r); got.Body != "HTTP/1.1 pod.shop.test "+subject {
+				return fmt.Errorf("got %s %q", got, got.Body)
 			}
 			return nil
 		})
-		if got := s.expect(r, "200"); got.body != "HTTP/1.1 pod.shop.test" {
-			t.Errorf("the Gateway without a certificate: %q", got.body)
+		if got := s.expect(r, "200"); got.Body != "HTTP/1.1 pod.shop.test" {
+			t.Errorf("the Gateway without a certificate: %q", got.Body)
 		}
 	}
 }
@@ -144,7 +145,7 @@ func TestAPolicyThatCannotBeReadClosesItsBackend(t *testing.T) {
 	s.bundle("ca", ca)
 	s.service("pod", s.securePod(ca, &reached))
 	s.apply("routes", routeOfService("pod")+backendPolicy("pod", trustCA+"hostName: pod.shop.test"))
-	r := request{url: "http://a.test/pod"}
+	r := httpclient.Request{URL: "http://a.test/pod"}
 	s.expect(r, "500")
 	s.apply("routes", routeOfService("pod")+backendPolicy("pod", trustCA+"hostname: pod.shop.test"))
 	s.await(r, "200")

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -61,10 +62,11 @@ func TestUploadsAreStreamedUnlessTheBodyIsNeeded(t *testing.T) {
 		if length == unknown {
 			size = large
 		}
-		s.await(request{url: "http://a.test" + path}, "200")
-		got := s.expect(request{method: http.MethodPut, url: "http://a.test" + path, body: strings.Repeat("x", size), via: withoutLength{transport}}, "200")
-		if want := fmt.Sprint(length, " ", size); got.body != want {
-			t.Errorf("%s: the backend got a Content-Length and bytes of %s, want %s", path, got.body, want)
+		s.await(httpclient.Request{URL: "http://a.test" + path}, "200")
+		got := s.expect(httpclient.Request{Method: http.MethodPut, URL: "http://a.test" + path, Body: strings.Repeat("x", size),
+			Via: httpclient.WithoutLength(transport)}, "200")
+		if want := fmt.Sprint(length, " ", size); got.Body != want {
+			t.Errorf("%s: the backend got a Content-Length and bytes of %s, want %s", path, got.Body, want)
 		}
 		if length != unknown {
 			continue
@@ -85,7 +87,7 @@ func TestAWebSocketOutlastsTheReadTimeout(t *testing.T) {
 	s.apply("routes", ruleRoute("HTTPRoute", "main", "", filtered("/plain"), filtered("/filter", "{type: URLRewrite, urlRewrite: {hostname: b.test}}")))
 	var checks []func()
 	for _, path := range []string{"/plain", "/filter"} {
-		s.await(request{url: "http://a.test:8391" + path}, "200")
+		s.await(httpclient.Request{URL: "http://a.test:8391" + path}, "200")
 		conn, from := s.open("8391", "GET "+path+"?do=upgrade HTTP/1.1\r\nHost: a.test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
 		s.readsStatus(from, http.StatusSwitchingProtocols)
 		checks = append(checks, func() {
@@ -95,7 +97,7 @@ func TestAWebSocketOutlastsTheReadTimeout(t *testing.T) {
 			}
 		})
 	}
-	s.expect(request{url: "http://a.test:8391/plain?do=hang,hang,hang"}, "504") // so the timeout has passed
+	s.expect(httpclient.Request{URL: "http://a.test:8391/plain?do=hang,hang,hang"}, "504") // so the timeout has passed
 	for _, check := range checks {
 		check()
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"headgate/sync/api/admin"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -41,8 +42,8 @@ func TestCommandsKnowGateways(t *testing.T) {
 	s.apply("routes", strings.ReplaceAll(commandRoutes, "OTHER", other.namespace))
 	other.gateway()
 	other.apply("routes", `{kind: HTTPRoute, metadata: {name: twin}, spec: {parentRefs: [{name: edge}], hostnames: [shop.commands.test], rules: [{backendRefs: [{name: far, port: 80}]}]}}`)
-	s.await(request{url: "https://shop.commands.test/cart"}, "web")
-	other.await(request{url: "http://shop.commands.test/"}, "far")
+	s.await(httpclient.Request{URL: "https://shop.commands.test/cart"}, "web")
+	other.await(httpclient.Request{URL: "http://shop.commands.test/"}, "far")
 
 	// The answers may lag behind the proxy for a moment.
 	shows := func(answer func() string, parts ...string) {

@@ -3,6 +3,8 @@ package gateway_test
 import (
 	"net/http"
 	"testing"
+
+	"headgate/test/kit/httpclient"
 )
 
 // A backend that resolves no dot segments would serve /admin/../open from /admin, whose rule was not asked.
@@ -16,7 +18,7 @@ func TestBackendsGetThePathThatWasMatched(t *testing.T) {
 		s.apply(name, ruleRoute("HTTPRoute", name, name+".test", `{path: {value: /open}} -> `+name,
 			`{matches: [{path: {value: /steps}}], retry: {}, `+to+`}`,
 			`{matches: [{path: {value: /old}}], filters: [{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /new}}}], `+to+`}`))
-		s.await(request{url: "http://" + name + ".test/open"}, "200")
+		s.await(httpclient.Request{URL: "http://" + name + ".test/open"}, "200")
 		for sent, want := range map[string]string{
 			"/admin/../open?a=%2F":       "/open?a=%2F",
 			"/admin/..%2Fopen":           "/open",
@@ -27,7 +29,7 @@ func TestBackendsGetThePathThatWasMatched(t *testing.T) {
 			"/open//.a%2Fb..?/../":       "/open//.a%2Fb..?/../",
 			"/old/..;/admin":             map[string]string{"http": "/new/..%3B/admin", "h2c": "/new/..%253B/admin"}[name],
 		} {
-			if got := s.expect(request{url: "http://" + name + ".test" + sent}, "200").header.Get("Target"); got != want {
+			if got := s.expect(httpclient.Request{URL: "http://" + name + ".test" + sent}, "200").Header.Get("Target"); got != want {
 				t.Errorf("%s over %s: the backend got %s, want %s", sent, name, got, want)
 			}
 		}

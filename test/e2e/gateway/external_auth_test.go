@@ -8,6 +8,9 @@ import (
 	"testing"
 
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"headgate/test/kit/backend"
+	"headgate/test/kit/httpclient"
 )
 
 func authBy(name, fields string) string {
@@ -16,8 +19,9 @@ func authBy(name, fields string) string {
 
 // httpAuthz does what Authorization says, and tells in Saw what it was asked.
 func httpAuthz(w http.ResponseWriter, r *http.Request) {
-	a := arrivalOf("", r)
-	w.Header().Set("Saw", fmt.Sprintf("%s %s%s tenant=%s cookie=%s %d", a.Method, a.Host, a.Target, a.Header.Get("Tenant"), a.Header.Get("Cookie"), len(a.Payload)))
+	a := backend.Read("", r)
+	w.Header().Set("Saw", fmt.Sprintf("%s %s%s tenant=%s cookie=%s %d", a.Method, a.Host, a.URI, a.Header.Get("Tenant"),
+		a.Header.Get("Cookie"), len(a.Body)))
 	switch r.Header.Get("Authorization") {
 	case "ann":
 		w.Header().Set("User", "ann")
@@ -48,22 +52,23 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 		filtered("/both", authBy("plain", listed), authBy("impostor", listed)),
 		filtered("/away", authBy("plain", listed), `{type: RequestRedirect, requestRedirect: {statusCode: 307}}`),
 		filtered("/body", `{type: RequestHeaderModifier, requestHeaderModifier: {remove: [User]}}`, authBy("plain", "protocol: HTTP, forwardBody: {maxSize: 20000}")))
-	as := func(user, target, body string) request {
-		return request{method: "PUT", url: "http://shop.test" + target, body: body, header: []string{
+	as := func(user, target, body string) httpclient.Request {
+		return httpclient.Request{Method: "PUT", URL: "http://shop.test" + target, Body: body, Header: []string{
 			"Authorization: " + user, "Tenant: a", "Cookie: a=1", "Role: admin", "Content-Type: text/csv",
 		}}
 	}
 	for _, path := range []string{"/plain", "/secured"} {
-		a := s.expect(as("ann", "/x/.."+path+"?q", "body"), "web").arrival()
+		a := s.expect(as("ann", "/x/.."+path+"?q", "body"), "web").Echo
 		hasHeaders(t, a.Header, "Saw: PUT shop.test/check"+path+"?q tenant=a cookie= 0", "Role:", "User:")
-		if a.Target != path+"?q" || string(a.Payload) != "body" {
+		if a.URI != path+"?q" || string(a.Body) != "body" {
 			t.Errorf("the backend got %+v", a)
 		}
 		refused := s.expect(as("bob", path, "body"), "302")
-		if hasHeaders(t, refused.header, "Location: https://login.test/", "Set-Cookie: a=1|b=2", "WWW-Authenticate: Negotiate|Bearer"); len(refused.body) != 50_000 {
-			t.Errorf("the refusal has %d bytes", len(refused.body))
+		if hasHeaders(t, refused.Header, "Location: https://login.test/", "Set-Cookie: a=1|b=2",
+			"WWW-Authenticate: Negotiate|Bearer"); len(refused.Body) != 50_000 {
+			t.Errorf("the refusal has %d bytes", len(refused.Body))
 		}
-		hasHeaders(t, s.expect(as("new session", path, ""), "302").header, "Set-Cookie: "+strings.Repeat("x", 16<<10))
+		hasHeaders(t, s.expect(as("new session", path, ""), "302").Header, "Set-Cookie: "+strings.Repeat("x", 16<<10))
 		s.expect(as("no content", path, ""), "403")
 		s.expect(as("crash", path, ""), "500")
 	}
@@ -72,18 +77,18 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 	s.expect(as("bob", "/away", ""), "302")
 	chunked := s.transport(nil)
 	chunked.DisableKeepAlives = true
-	for _, via := range []http.RoundTripper{nil, withoutLength{chunked}} {
+	for _, via := range []http.RoundTripper{nil, httpclient.WithoutLength(chunked)} {
 		r := as("ann", "/body", strings.Repeat("x", 20_000))
-		r.via = via
-		hasHeaders(t, s.expect(r, "web").arrival().Header, "Saw: PUT shop.test/body tenant= cookie= 20000", "User: ann", "Content-Type: text/csv")
-		r.body += "x"
+		r.Via = via
+		hasHeaders(t, s.expect(r, "web").Echo.Header, "Saw: PUT shop.test/body tenant= cookie= 20000", "User: ann", "Content-Type: text/csv")
+		r.Body += "x"
 		s.expect(r, "413")
 	}
 	h2c := s.transport(nil)
 	defer h2c.CloseIdleConnections()
 	h2c.Protocols = &http.Protocols{}
 	h2c.Protocols.SetUnencryptedHTTP2(true)
-	s.await(request{url: "http://shop.test/body", header: []string{"Authorization: ann"}, via: h2c}, "web") // has no Content-Length
+	s.await(httpclient.Request{URL: "http://shop.test/body", Header: []string{"Authorization: ann"}, Via: h2c}, "web") // has no Content-Length
 }
 
 func grpcFrameOf(message []byte) []byte {
@@ -112,7 +117,7 @@ func protoFields(message []byte, path ...protowire.Number) (values []string) {
 
 // grpcAuthz is httpAuthz for envoy.service.auth.v3.
 func grpcAuthz(w http.ResponseWriter, r *http.Request) {
-	check := arrivalOf("", r).Payload[5:]
+	check := backend.Read("", r).Body[5:]
 	field := func(path ...protowire.Number) []string {
 		return protoFields(check, append([]protowire.Number{1, 4, 2}, path...)...)
 	}
@@ -158,18 +163,20 @@ func TestExternalAuthOverGRPC(t *testing.T) {
 	s.serveFiltered(filtered("/plain", authBy("plain", "protocol: GRPC")), filtered("/not-grpc", authBy("web", "protocol: GRPC")),
 		filtered("/secured", authBy("secured", "protocol: GRPC, grpc: {allowedHeaders: [Authorization]}, forwardBody: {maxSize: 9}")))
 	for path, rest := range map[string]string{"/plain": "[]a!", "/secured": "[bödy]"} {
-		as := func(user string) request {
-			return request{method: "PUT", url: "http://shop.test" + path + "?token=1&q", body: "bödy", header: []string{"Authorization: " + user, "Tenant: a\xff"}}
+		as := func(user string) httpclient.Request {
+			return httpclient.Request{
+				Method: "PUT", URL: "http://shop.test" + path + "?token=1&q", Body: "bödy", Header: []string{"Authorization: " + user, "Tenant: a\xff"},
+			}
 		}
 		got := s.expect(as("ann"), "web")
-		a := got.arrival()
+		a := got.Echo
 		hasHeaders(t, a.Header, "Saw: /envoy.service.auth.v3.Authorization/Check[PUT] [shop.test] ["+path+"?token=1&q] "+rest, "Authorization:")
-		if hasHeaders(t, got.header, "Left: 9"); a.Target != path+"?q&user=a%26b" || string(a.Payload) != "bödy" {
+		if hasHeaders(t, got.Header, "Left: 9"); a.URI != path+"?q&user=a%26b" || string(a.Body) != "bödy" {
 			t.Errorf("the backend got %+v", a)
 		}
 		got = s.expect(as("bob"), "401")
-		if hasHeaders(t, got.header, "WWW-Authenticate: Bearer"); got.body != "sign in" {
-			t.Errorf("the refusal says %q", got.body)
+		if hasHeaders(t, got.Header, "WWW-Authenticate: Bearer"); got.Body != "sign in" {
+			t.Errorf("the refusal says %q", got.Body)
 		}
 		s.expect(as("terse"), "403")
 		s.expect(as("error"), "500")
@@ -177,7 +184,7 @@ func TestExternalAuthOverGRPC(t *testing.T) {
 		s.expect(as("two lines"), "500")
 		s.expect(as("endless"), "500")
 	}
-	s.expect(request{url: "http://shop.test/not-grpc"}, "500")
+	s.expect(httpclient.Request{URL: "http://shop.test/not-grpc"}, "500")
 }
 
 // nginx takes 103 for the final status, and passes on all that follows as its body. That must not answer later checks.
@@ -192,7 +199,7 @@ func TestAServerAnswersOnlyItsOwnChecks(t *testing.T) {
 	oneWorker := s.transport(nil)
 	defer oneWorker.CloseIdleConnections()
 	for range 2 {
-		s.expect(request{url: "http://shop.test/chatty", via: oneWorker}, "web")
-		s.expect(request{url: "http://shop.test/strict", via: oneWorker}, "302")
+		s.expect(httpclient.Request{URL: "http://shop.test/chatty", Via: oneWorker}, "web")
+		s.expect(httpclient.Request{URL: "http://shop.test/strict", Via: oneWorker}, "302")
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -18,13 +19,13 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 		s.apply("routes", ruleRoute("HTTPRoute", "shop", "fallback.test",
 			"{name: "+name+", matches: [{path: {type: RegularExpression, value: '"+pattern+"'}}], backendRefs: [{name: "+service+", port: 80}]}"))
 	}
-	certificate, cart := product.Issue(s.t, nil, "shop", "fallback.test"), request{url: "https://fallback.test:8371/cart/1"}
+	certificate, cart := product.Issue(s.t, nil, "shop", "fallback.test"), httpclient.Request{URL: "https://fallback.test:8371/cart/1"}
 	s.echoes("old", "new")
 	s.secret("cert", certificate)
 	s.gateway("{name: web, port: 8371, protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}}")
 	route("first", "/cart/(.+)", "old")
 	s.await(cart, "old")
-	s.says("explain "+cart.url, "(first)")
+	s.says("explain "+cart.URL, "(first)")
 
 	t.Log("diff foresees the fall back")
 	draft, file := t.TempDir(), s.namespace+"-routes.yaml"
@@ -40,9 +41,9 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 	s.apply("secret-cert", "{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {name: cert}, stringData: {tls.crt: garbage, tls.key: garbage}}")
 	unchanged := func() {
 		t.Helper()
-		s.says("explain "+cart.url, "spec.rules[0] (first) of the last valid rules", "is not accepted")
+		s.says("explain "+cart.URL, "spec.rules[0] (first) of the last valid rules", "is not accepted")
 		s.says("gateways "+s.namespace+"/edge", "Fall Back", "last good certificate")
-		if got := s.await(cart, "old"); !bytes.Equal(got.tls.PeerCertificates[0].Raw, certificate.Certificate[0]) {
+		if got := s.await(cart, "old"); !bytes.Equal(got.TLS.PeerCertificates[0].Raw, certificate.Certificate[0]) {
 			t.Error("another certificate is served")
 		}
 		if out := s.Output("gateways", s.namespace+"/edge"); strings.Contains(out, "not serving") {

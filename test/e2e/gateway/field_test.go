@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -33,12 +34,12 @@ func TestLargeResponseHeadersAndEarlyHints(t *testing.T) {
 	}))
 	s.apply("routes", ruleRoute("HTTPRoute", "main", "", `-> web`))
 	for _, url := range []string{"http://a.test/", "https://a.test/"} {
-		if got := s.await(request{url: url}, "200"); len(got.header["Set-Cookie"]) != 30 {
-			t.Errorf("%s: %d cookies", url, len(got.header["Set-Cookie"]))
+		if got := s.await(httpclient.Request{URL: url}, "200"); len(got.Header["Set-Cookie"]) != 30 {
+			t.Errorf("%s: %d cookies", url, len(got.Header["Set-Cookie"]))
 		}
 	}
 	// docs/reference/limits.md names this limit.
-	if got := s.send(request{url: "https://a.test/hints"}); (got.String() == "200") != s.passesEarlyHints() {
+	if got := s.send(httpclient.Request{URL: "https://a.test/hints"}); (got.String() == "200") != s.passesEarlyHints() {
 		t.Errorf("over HTTP/2, an answer behind early hints gives %s", got)
 	}
 }
@@ -58,8 +59,10 @@ func TestGRPCAndHTTPShareAHostName(t *testing.T) {
 		{"/", "text/plain", "page HTTP/1.1"}, {"/blog.Post/Get", "application/grpc+proto", "grpc HTTP/2.0"}, {"/shop.Cart/Add", "text/plain", "grpc HTTP/2.0"},
 	} {
 		s.eventually(func() error {
-			got := s.send(request{method: http.MethodPost, url: "https://a.test" + c[0], header: []string{"Content-Type: " + c[1]}, body: "x"})
-			if backend := got.header.Get("Backend"); backend != c[2] {
+			got := s.send(httpclient.Request{
+				Method: http.MethodPost, URL: "https://a.test" + c[0], Header: []string{"Content-Type: " + c[1]}, Body: "x",
+			})
+			if backend := got.Header.Get("Backend"); backend != c[2] {
 				return fmt.Errorf("%q: got %s from %q", c, got, backend)
 			}
 			return nil
@@ -81,7 +84,7 @@ func TestARedirectToAPathWithAQuery(t *testing.T) {
 		"/login": "/authorize?provider=sso", "/login?provider=other": "/authorize?provider=sso", "/bare?a=b": "/home", "/app?q=1": "/?q=1#/start?a=b",
 		"/odd": "/a%20b?c=d%20e%0D%0AX:%20y#f%23g", "/old/page?a": "/new/page?moved=1",
 	} {
-		if got := s.expect(request{url: "http://shop.test" + target}, "302").header.Get("Location"); got != "http://shop.test"+want {
+		if got := s.expect(httpclient.Request{URL: "http://shop.test" + target}, "302").Header.Get("Location"); got != "http://shop.test"+want {
 			t.Errorf("%s leads to %s, want %s", target, got, want)
 		}
 	}

@@ -4,40 +4,25 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"headgate/test/kit/backend"
+	"headgate/test/kit/httpclient"
 )
 
-// arrival is a request as a backend got it.
-type arrival struct {
-	Name, Method, Target, Host, Proto string
-	Header                            http.Header
-	Payload                           []byte
-}
-
-func arrivalOf(name string, r *http.Request) arrival {
-	body, _ := io.ReadAll(r.Body) // a short one fails the comparison
-	return arrival{name, r.Method, r.RequestURI, r.Host, r.Proto, r.Header, body}
-}
-
-func (r response) arrival() (a arrival) {
-	_ = json.Unmarshal([]byte(r.body), &a) // zero if the gateway has answered
-	return a
-}
-
-// reporter answers with the arrival, and with the headers that the request lists in Answer-With.
+// reporter echoes the request including its body. It adds the headers that the request lists in Answer-With.
 func reporter(name string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		for _, line := range r.Header.Values("Answer-With") {
 			key, value, _ := strings.Cut(line, "=")
 			w.Header().Add(key, value)
 		}
-		_ = json.NewEncoder(w).Encode(arrivalOf(name, r))
+		_ = json.NewEncoder(w).Encode(backend.Read(name, r))
 	}
 }
 
@@ -53,7 +38,7 @@ func (s *site) serveFiltered(rules ...string) {
 	ready := filtered("/ready", `{type: URLRewrite, urlRewrite: {hostname: ready.test}}`)
 	s.apply("filtered", `{kind: HTTPRoute, metadata: {name: filtered}, spec: {parentRefs: [{name: edge}], hostnames: [shop.test], rules: [`+
 		strings.Join(append(rules, ready), ", ")+`]}}`)
-	s.await(request{url: "http://shop.test/ready"}, "web")
+	s.await(httpclient.Request{URL: "http://shop.test/ready"}, "web")
 }
 
 // hasHeaders takes "Name: value|value"; nothing behind the colon means that the header is missing.
@@ -82,19 +67,19 @@ func TestHeaderFilters(t *testing.T) {
 		 {type: RequestHeaderModifier, requestHeaderModifier: {add: [{name: list, value: d}], remove: [data]}}]}]}`)
 
 	for _, name := range []string{"web", "h2c"} {
-		got := s.expect(request{method: "POST", url: "http://shop.test/" + name, body: "body", header: []string{
+		got := s.expect(httpclient.Request{Method: "POST", URL: "http://shop.test/" + name, Body: "body", Header: []string{
 			"Gone: 1", "Gone: 2", "Data: 1", "Data: 2", "List: a", "List: b", "Cookie: a=1", "Answer-With: Gone=1", "Answer-With: Set-Cookie=a=1",
 		}}, name)
-		a := got.arrival()
+		a := got.Echo
 		hasHeaders(t, a.Header, "Gone:", "X-Real-IP:", `Data: ${host} "$1";`, "List: a,b,c", "Cookie: a=1; b=2", "X-Forwarded-Proto: https",
 			"X-Forwarded-Prefix: /p", "X-Forwarded-Host: shop.test")
-		hasHeaders(t, got.header, "Server:", "Gone:", "A_b: $1", "Set-Cookie: a=1|b=2")
-		if a.Host != "inner.test" || string(a.Payload) != "body" || !strings.HasSuffix(a.Header.Get("X-Forwarded-For"), ",192.0.2.1") {
+		hasHeaders(t, got.Header, "Server:", "Gone:", "A_b: $1", "Set-Cookie: a=1|b=2")
+		if a.Host != "inner.test" || string(a.Body) != "body" || !strings.HasSuffix(a.Header.Get("X-Forwarded-For"), ",192.0.2.1") {
 			t.Errorf("the backend got %+v", a)
 		}
 	}
-	hasHeaders(t, s.expect(request{url: "http://shop.test/server"}, "web").header, "Server: shop")
-	hasHeaders(t, s.expect(request{url: "http://shop.test/backend"}, "web").arrival().Header, "List: c,d", "Data:")
+	hasHeaders(t, s.expect(httpclient.Request{URL: "http://shop.test/server"}, "web").Header, "Server: shop")
+	hasHeaders(t, s.expect(httpclient.Request{URL: "http://shop.test/backend"}, "web").Echo.Header, "List: c,d", "Data:")
 }
 
 func TestRedirectsAndRewrites(t *testing.T) {
@@ -111,7 +96,7 @@ func TestRedirectsAndRewrites(t *testing.T) {
 		filtered("/full", rewrite(`hostname: inner.test, path: {type: ReplaceFullPath, replaceFullPath: "/a%2Fb $1\r\n"}`)),
 		strings.Replace(filtered("/h2c", rewrite(prefix+"/new}")), "web", "h2c", 1),
 		`{matches: [{path: {value: /backend}}], backendRefs: [{name: web, port: 80, filters: [`+redirect("scheme: http, statusCode: 307")+`]}]}`)
-	s.await(request{url: "http://shop.test:8080/ready"}, "web")
+	s.await(httpclient.Request{URL: "http://shop.test:8080/ready"}, "web")
 
 	for target, want := range map[string]string{
 		"/host/a%2Fb/?q=%26":      "302 http://new.test/host/a%2Fb/?q=%26",
@@ -133,8 +118,8 @@ func TestRedirectsAndRewrites(t *testing.T) {
 		"/full/a?q":               "200 inner.test/a%2Fb%20$1%0D%0A?q",
 		"/h2c/a%20b?q":            "200 shop.test/new/a%20b?q",
 	} {
-		r := s.send(request{url: "http://shop.test" + target})
-		if got := fmt.Sprint(r.status, " ", cmp.Or(r.header.Get("Location"), r.arrival().Host+r.arrival().Target)); got != want {
+		r := s.send(httpclient.Request{URL: "http://shop.test" + target})
+		if got := fmt.Sprint(r.Status, " ", cmp.Or(r.Header.Get("Location"), r.Echo.Host+r.Echo.URI)); got != want {
 			t.Errorf("%s: got %s, want %s", target, got, want)
 		}
 	}
@@ -158,19 +143,22 @@ func TestCORSFilter(t *testing.T) {
 		if allowed {
 			want = []string{allow + "Origin: " + origin, allow + "Methods: PUT, GET", "Access-Control-Max-Age: 5"}
 		}
-		r := request{method: "OPTIONS", url: "http://shop.test/some", header: []string{"Origin: " + origin, "Answer-With: " + allow + "Origin=*"}}
-		hasHeaders(t, s.expect(r, "web").header, want[0], "Vary: Origin", allow+"Credentials:")
-		r.header = append(r.header, "Access-Control-Request-Method: PUT")
-		hasHeaders(t, s.expect(r, "204").header, want...)
+		r := httpclient.Request{
+			Method: "OPTIONS", URL: "http://shop.test/some", Header: []string{"Origin: " + origin, "Answer-With: " + allow + "Origin=*"},
+		}
+		hasHeaders(t, s.expect(r, "web").Header, want[0], "Vary: Origin", allow+"Credentials:")
+		r.Header = append(r.Header, "Access-Control-Request-Method: PUT")
+		hasHeaders(t, s.expect(r, "204").Header, want...)
 	}
-	r := request{url: "http://shop.test/all", header: []string{
+	r := httpclient.Request{URL: "http://shop.test/all", Header: []string{
 		"Origin: https://c.test", "Access-Control-Request-Method: PUT", "Access-Control-Request-Headers: a, b", "Answer-With: Total=1",
 	}}
-	if exposed := s.expect(r, "web").header.Get("Access-Control-Expose-Headers"); !strings.Contains(exposed, "total") {
+	if exposed := s.expect(r, "web").Header.Get("Access-Control-Expose-Headers"); !strings.Contains(exposed, "total") {
 		t.Errorf("exposed are %q", exposed)
 	}
-	r.method = "OPTIONS"
-	hasHeaders(t, s.expect(r, "204").header, allow+"Origin: https://c.test", allow+"Methods: PUT", allow+"Headers: a, b", allow+"Credentials: true")
+	r.Method = "OPTIONS"
+	hasHeaders(t, s.expect(r, "204").Header, allow+"Origin: https://c.test", allow+"Methods: PUT", allow+"Headers: a, b",
+		allow+"Credentials: true")
 }
 
 func TestBadFiltersCloseTheirRule(t *testing.T) {
@@ -194,7 +182,7 @@ func TestBadFiltersCloseTheirRule(t *testing.T) {
 	}
 	s.serveFiltered(rules...)
 	for i := range bad {
-		s.expect(request{url: fmt.Sprint("http://shop.test/", i)}, "500")
+		s.expect(httpclient.Request{URL: fmt.Sprint("http://shop.test/", i)}, "500")
 	}
 	s.eventually(func() error {
 		status := strings.ReplaceAll(s.Output("status", "-o", "json"), `\"`, `"`)

@@ -13,6 +13,7 @@ import (
 	"github.com/quic-go/quic-go/http3"
 
 	"headgate/sync/nginx/nginxproc"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -61,35 +62,36 @@ publish: {httpsPort: 8171}`)
 	}
 	const url = "https://a.quic.test:8171/"
 	gateway("")
-	if got := s.await(request{url: url}, "a").header.Get("Alt-Svc"); got != `h3=":8171"; ma=86400` {
+	if got := s.await(httpclient.Request{URL: url}, "a").Header.Get("Alt-Svc"); got != `h3=":8171"; ma=86400` {
 		t.Errorf("Alt-Svc is %q", got)
 	}
 	client := s.overQUIC(nobody)
-	s.shows(request{url: url, via: client}, "a", "server")
+	s.shows(httpclient.Request{URL: url, Via: client}, "a", "server")
 	for target, want := range map[string]string{"pod": "200", "retry?do=409": "200", "h2c?do=409": "200", "deadline?do=hang": "504", "host": "b"} {
-		s.expect(request{url: url + target, via: client}, want)
+		s.expect(httpclient.Request{URL: url + target, Via: client}, want)
 	}
 	for _, target := range []string{"retry", "h2c"} {
-		if got := s.expect(request{method: "POST", url: url + target + "?do=409,409", body: "again", via: client}, "200"); got.body != "again" {
-			t.Errorf("%s: the last try has the body %q", target, got.body)
+		got := s.expect(httpclient.Request{Method: "POST", URL: url + target + "?do=409,409", Body: "again", Via: client}, "200")
+		if got.Body != "again" {
+			t.Errorf("%s: the last try has the body %q", target, got.Body)
 		}
 	}
-	if got := s.expect(request{url: url + "old/x", via: client}, "302").header.Get("Location"); got != url+"new/x" {
+	if got := s.expect(httpclient.Request{URL: url + "old/x", Via: client}, "302").Header.Get("Location"); got != url+"new/x" {
 		t.Errorf("Location is %q", got)
 	}
-	s.expect(request{url: url, header: []string{"Host: b.quic.test"}, via: client}, "421")
-	s.expect(request{url: "https://unknown.test:8171/", via: client}, "closed")
+	s.expect(httpclient.Request{URL: url, Header: []string{"Host: b.quic.test"}, Via: client}, "421")
+	s.expect(httpclient.Request{URL: "https://unknown.test:8171/", Via: client}, "closed")
 
 	t.Log("client certificates")
 	gateway(`tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: ConfigMap, name: clients}]}}}}`)
-	s.await(request{url: url}, "closed")
+	s.await(httpclient.Request{URL: url}, "closed")
 	lasting := s.overQUIC(employee)
-	s.await(request{url: url, via: lasting}, "a")
-	s.await(request{url: url, via: s.overQUIC(nobody)}, "closed")
-	s.await(request{url: url, via: s.overQUIC(partner)}, "closed")
+	s.await(httpclient.Request{URL: url, Via: lasting}, "a")
+	s.await(httpclient.Request{URL: url, Via: s.overQUIC(nobody)}, "closed")
+	s.await(httpclient.Request{URL: url, Via: s.overQUIC(partner)}, "closed")
 	s.bundle("clients", partners, ca)
-	s.await(request{url: url, via: s.overQUIC(partner)}, "a")
-	s.expect(request{method: "POST", url: url, via: lasting}, "a")
+	s.await(httpclient.Request{URL: url, Via: s.overQUIC(partner)}, "a")
+	s.expect(httpclient.Request{Method: "POST", URL: url, Via: lasting}, "a")
 	s.bundle("clients", partners)
-	s.await(request{url: url, via: lasting}, "closed")
+	s.await(httpclient.Request{URL: url, Via: lasting}, "closed")
 }

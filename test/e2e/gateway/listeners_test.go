@@ -13,6 +13,7 @@ import (
 
 	"headgate/sync/assemble"
 	"headgate/sync/config"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -86,13 +87,13 @@ func TestTheMostSpecificListenerGetsTheRequest(t *testing.T) {
 		{"iso.example", "any"}, {"x.y.iso.example", "wide"}, {"b.iso.example", "wide"}, {"x.a.b.iso.example", "narrow"}, {"A.b.iso.example.", "exact"},
 		{"a.b.iso.example:443", "other"}, {"empty.iso.example", "404"}, {"iso.example:443", "404"},
 	} {
-		s.await(request{url: "http://" + c[0] + "/"}, c[1])
+		s.await(httpclient.Request{URL: "http://" + c[0] + "/"}, c[1])
 	}
-	got := s.expect(request{url: "http://a.b.iso.example:443/", header: []string{"Host: a.b.iso.example:80"}}, "other").echo.Header
+	got := s.expect(httpclient.Request{URL: "http://a.b.iso.example:443/", Header: []string{"Host: a.b.iso.example:80"}}, "other").Echo.Header
 	if got.Get("X-Forwarded-Port") != "443" || got.Get("X-Forwarded-Proto") != "http" {
 		t.Errorf("the backend got %v", got)
 	}
-	s.at(hostAddress).expect(request{url: "http://a.b.iso.example/"}, "404")
+	s.at(hostAddress).expect(httpclient.Request{URL: "http://a.b.iso.example/"}, "404")
 	s.says("explain http://x.a.b.iso.example/", s.address+":80", s.namespace+"/edge, listener narrow", "httproute")
 	s.says("explain http://empty.iso.example/ --address "+s.address, "no route that is attached to listener empty of Gateway "+s.namespace+"/edge")
 }
@@ -107,22 +108,22 @@ func TestGatewaysBesideIngresses(t *testing.T) {
 	s.attachEchoes("secure", "extra")
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: extra, port: 8101, protocol: HTTP},
   {name: secure, port: 443, protocol: HTTPS, hostname: "*.beside.example", tls: {certificateRefs: [{name: gateway}]}}]}}`)
-	s.shows(request{url: "https://blog.beside.example/"}, "secure", "gateway")
-	s.shows(request{url: "https://shop.beside.example/"}, "ingress", "ingress")
-	s.expect(request{url: "https://shop.beside.example/", header: []string{"Host: blog.beside.example"}}, "421")
-	s.await(request{url: "http://shop.beside.example:8101/"}, "extra")
+	s.shows(httpclient.Request{URL: "https://blog.beside.example/"}, "secure", "gateway")
+	s.shows(httpclient.Request{URL: "https://shop.beside.example/"}, "ingress", "ingress")
+	s.expect(httpclient.Request{URL: "https://shop.beside.example/", Header: []string{"Host: blog.beside.example"}}, "421")
+	s.await(httpclient.Request{URL: "http://shop.beside.example:8101/"}, "extra")
 	s.says("explain https://shop.beside.example/", "an Ingress goes first")
 
-	own.await(request{url: "http://shop.beside.example/"}, "http")
-	own.expect(request{url: "https://shop.beside.example/"}, "closed")
-	own.expect(request{url: "http://shop.beside.example:8101/"}, "closed")
+	own.await(httpclient.Request{URL: "http://shop.beside.example/"}, "http")
+	own.expect(httpclient.Request{URL: "https://shop.beside.example/"}, "closed")
+	own.expect(httpclient.Request{URL: "http://shop.beside.example:8101/"}, "closed")
 
 	// The socket for all addresses outlives the Gateway that opened it.
 	own.gateway("{name: http, port: 8101, protocol: HTTP}")
-	own.await(request{url: "http://any.example:8101/"}, "http")
+	own.await(httpclient.Request{URL: "http://any.example:8101/"}, "http")
 	s.apply("gateway", "{apiVersion: v1, kind: ConfigMap, metadata: {name: nothing}}")
-	s.await(request{url: "http://shop.beside.example:8101/"}, "closed")
-	own.expect(request{url: "http://any.example:8101/"}, "http")
+	s.await(httpclient.Request{URL: "http://shop.beside.example:8101/"}, "closed")
+	own.expect(httpclient.Request{URL: "http://any.example:8101/"}, "http")
 }
 
 func TestPortsOfOneHost(t *testing.T) {
@@ -134,10 +135,10 @@ func TestPortsOfOneHost(t *testing.T) {
 	other := s.occupy("0.0.0.0:8112")
 	s.attachEchoes("first", "taken", "named", "known")
 	s.gateway(first, taken, "{name: known, port: 8110, protocol: HTTP}", "{name: ssh, port: 22, protocol: HTTP}")
-	s.await(request{url: "http://a.example:8111/"}, "first")
+	s.await(httpclient.Request{URL: "http://a.example:8111/"}, "first")
 	s.says("status", s.address+":8112 is taken by", "the edge hosts need port 22")
 	product.Must(t, other.Close())
-	s.await(request{url: "http://a.example:8112/"}, "taken")
+	s.await(httpclient.Request{URL: "http://a.example:8112/"}, "taken")
 
 	t.Log("a listener on a known port, and a Gateway on a configured one, cost no reload")
 	before, err := os.ReadFile(s.Path("run/nginx.conf"))
@@ -146,9 +147,9 @@ func TestPortsOfOneHost(t *testing.T) {
 	next.daemon = s.daemon
 	next.attachEchoes("next")
 	next.gateway("{name: next, port: 8110, protocol: HTTP}")
-	next.await(request{url: "http://a.example:8110/"}, "next")
+	next.await(httpclient.Request{URL: "http://a.example:8110/"}, "next")
 	s.gateway(first, taken, "{name: named, port: 8111, protocol: HTTP, hostname: a.example}")
-	s.await(request{url: "http://a.example:8111/"}, "named")
+	s.await(httpclient.Request{URL: "http://a.example:8111/"}, "named")
 	after, err := os.ReadFile(s.Path("run/nginx.conf"))
 	if err != nil || !bytes.Equal(before, after) {
 		t.Errorf("nginx.conf has changed (%v)", err)
@@ -160,8 +161,8 @@ func TestPortsOfOneHost(t *testing.T) {
 	s.Configure(commonSettings + listeners + "\nmanifests: []\nkubeconfig: " + s.Path("kubeconfig"))
 	s.occupy("0.0.0.0:8112")
 	s.Start()
-	s.await(request{url: "http://a.example:8111/"}, "named")
-	next.expect(request{url: "http://a.example:8110/"}, "next")
+	s.await(httpclient.Request{URL: "http://a.example:8111/"}, "named")
+	next.expect(httpclient.Request{URL: "http://a.example:8110/"}, "next")
 	s.says("explain http://a.example:8111/", "BACKEND "+s.namespace+"/named/80")
 	s.says("explain http://a.example:8110/ --address "+next.address, "BACKEND "+next.namespace+"/next/80")
 }
@@ -177,7 +178,7 @@ func TestAPortOnIPv6OutlivesTheMasterOfNginx(t *testing.T) {
 	s.attachEchoes("before", "after")
 	const listener = "{name: %s, port: 8131, protocol: HTTPS, tls: {certificateRefs: [{name: six}]}}"
 	s.gateway(fmt.Sprintf(listener, "before"))
-	s.shows(request{url: "https://six.example:8131/"}, "before", "six")
+	s.shows(httpclient.Request{URL: "https://six.example:8131/"}, "before", "six")
 
 	text, err := os.ReadFile(assemble.PathsOf(config.Config{RuntimeDir: s.Path("run")}).PID)
 	product.Must(t, err)
@@ -185,8 +186,8 @@ func TestAPortOnIPv6OutlivesTheMasterOfNginx(t *testing.T) {
 	product.Must(t, err)
 	product.Must(t, syscall.Kill(master, syscall.SIGKILL))
 	s.gateway(fmt.Sprintf(listener, "after"), "{name: before, port: 8132, protocol: HTTP}")
-	s.await(request{url: "http://six.example:8132/"}, "before")
-	s.await(request{url: "https://six.example:8131/"}, "after")
+	s.await(httpclient.Request{URL: "http://six.example:8132/"}, "before")
+	s.await(httpclient.Request{URL: "https://six.example:8131/"}, "after")
 	if log := s.Log.String(); strings.Contains(log, "PortConflict") {
 		t.Error("the proxy's own socket was taken for that of another program")
 	}

@@ -10,15 +10,16 @@ import (
 	"fmt"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
 // shows waits for an answer over a connection with the certificate of a subject.
-func (s *site) shows(r request, want, subject string) {
+func (s *site) shows(r httpclient.Request, want, subject string) {
 	s.t.Helper()
 	s.eventually(func() error {
-		if got := s.await(r, want).tls.PeerCertificates[0].Subject.CommonName; got != subject {
-			return fmt.Errorf("%s has the certificate %q, want %q", r.url, got, subject)
+		if got := s.await(r, want).TLS.PeerCertificates[0].Subject.CommonName; got != subject {
+			return fmt.Errorf("%s has the certificate %q, want %q", r.URL, got, subject)
 		}
 		return nil
 	})
@@ -38,29 +39,29 @@ func TestCertificatesBelongToListeners(t *testing.T) {
 		"{name: broken, port: 443, protocol: HTTPS, hostname: broken.cert.example, tls: {certificateRefs: [{name: missing}]}}")
 	for subject, suite := range map[string]uint16{"rsa": tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, "ecdsa": tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256} {
 		only := &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12, CipherSuites: []uint16{suite}}
-		s.shows(request{url: "https://a.cert.example/", tls: only}, "wide", subject)
+		s.shows(httpclient.Request{URL: "https://a.cert.example/", TLS: only}, "wide", subject)
 	}
-	s.shows(request{url: "https://a.b.cert.example/"}, "wide", "deep")
-	s.shows(request{url: "https://exact.cert.example/"}, "exact", "exact")
-	s.expect(request{url: "https://broken.cert.example/"}, "closed")
-	s.expect(request{url: "https://unknown.example/"}, "closed")
+	s.shows(httpclient.Request{URL: "https://a.b.cert.example/"}, "wide", "deep")
+	s.shows(httpclient.Request{URL: "https://exact.cert.example/"}, "exact", "exact")
+	s.expect(httpclient.Request{URL: "https://broken.cert.example/"}, "closed")
+	s.expect(httpclient.Request{URL: "https://unknown.example/"}, "closed")
 	for host, want := range map[string]string{"b.cert.example": "wide", "exact.cert.example": "421", "broken.cert.example": "421", "unknown.example": "404"} {
-		s.expect(request{url: "https://a.cert.example/", header: []string{"Host: " + host}}, want)
+		s.expect(httpclient.Request{URL: "https://a.cert.example/", Header: []string{"Host: " + host}}, want)
 	}
 	s.says("explain https://exact.cert.example/ -o json", `"id": "`+s.namespace+`/exact"`, `"outcome": "backend"`)
 	s.says("explain https://broken.cert.example/", "the connection is closed", "missing")
 
 	s.secret("exact", product.Issue(s.t, nil, "renewed", "exact.cert.example"))
-	s.shows(request{url: "https://exact.cert.example/"}, "exact", "renewed")
+	s.shows(httpclient.Request{URL: "https://exact.cert.example/"}, "exact", "renewed")
 	s.apply("secret-exact", "{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {name: exact}, stringData: {tls.crt: x, tls.key: x}}")
 	s.says("status", "Secret "+s.namespace+"/exact cannot be used")
-	s.shows(request{url: "https://exact.cert.example/"}, "exact", "renewed")
+	s.shows(httpclient.Request{URL: "https://exact.cert.example/"}, "exact", "renewed")
 
 	// An Ingress that asks for client certificates has no say on the address of a Gateway.
 	s.apply("ca", fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}", product.CertificatePEM(product.Issue(s.t, nil, "ca"))))
 	s.ingress("a.cert.example", "nginx.ingress.kubernetes.io/auth-tls-secret: $NAMESPACE/ca", "tls: [{hosts: [a.cert.example], secretName: ecdsa}]")
-	s.at(hostAddress).await(request{url: "https://a.cert.example/"}, "400")
-	s.await(request{url: "https://a.cert.example/", header: []string{"Host: b.cert.example"}}, "wide")
+	s.at(hostAddress).await(httpclient.Request{URL: "https://a.cert.example/"}, "400")
+	s.await(httpclient.Request{URL: "https://a.cert.example/", Header: []string{"Host: b.cert.example"}}, "wide")
 }
 
 // presenting is a client that resumes sessions, and sends its certificate whichever authorities the server names.
@@ -92,23 +93,23 @@ func TestClientCertificatesPerPort(t *testing.T) {
     {name: lax, port: 8122, protocol: HTTPS, tls: {certificateRefs: [{name: server}]}}]}}`)
 	const strict, other, lax = "https://mtls.example/", "https://mtls.example:8121/", "https://mtls.example:8122/"
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
-		s.await(request{url: strict, tls: presenting(employee, version)}, "staff")
+		s.await(httpclient.Request{URL: strict, TLS: presenting(employee, version)}, "staff")
 		// Each client brings the session of one port to the next.
 		for _, c := range []struct {
 			certificate *tls.Certificate
 			url, want   string
 		}{{partner, other, "partners"}, {partner, lax, "lax"}, {stranger, lax, "lax"}, {nobody, lax, "lax"}} {
 			client := presenting(c.certificate, version)
-			s.await(request{url: c.url, tls: client}, c.want)
-			s.expect(request{url: strict, tls: client}, "closed")
+			s.await(httpclient.Request{URL: c.url, TLS: client}, c.want)
+			s.expect(httpclient.Request{URL: strict, TLS: client}, "closed")
 		}
-		s.expect(request{url: "https://" + s.address + "/", tls: presenting(nobody, version)}, "closed")
+		s.expect(httpclient.Request{URL: "https://" + s.address + "/", TLS: presenting(nobody, version)}, "closed")
 	}
 	s.says("explain "+strict+" --address "+s.address, "requires a valid client certificate")
 
 	client := presenting(employee, tls.VersionTLS13)
 	s.eventually(func() error {
-		if !s.await(request{url: strict, tls: client}, "staff").tls.DidResume {
+		if !s.await(httpclient.Request{URL: strict, TLS: client}, "staff").TLS.DidResume {
 			return errors.New("the session is not resumed")
 		}
 		return nil
@@ -117,13 +118,13 @@ func TestClientCertificatesPerPort(t *testing.T) {
 	t.Log("connections and sessions last as long as their authority")
 	lasting := s.transport(presenting(employee, tls.VersionTLS13))
 	defer lasting.CloseIdleConnections()
-	s.expect(request{url: strict, via: lasting}, "staff")
+	s.expect(httpclient.Request{URL: strict, Via: lasting}, "staff")
 	s.bundle("staff", partners, staff)
-	s.await(request{url: strict, tls: presenting(partner, tls.VersionTLS13)}, "staff")
-	s.expect(request{method: "POST", url: strict, via: lasting}, "staff")
-	s.expect(request{url: strict, tls: client}, "staff")
+	s.await(httpclient.Request{URL: strict, TLS: presenting(partner, tls.VersionTLS13)}, "staff")
+	s.expect(httpclient.Request{Method: "POST", URL: strict, Via: lasting}, "staff")
+	s.expect(httpclient.Request{URL: strict, TLS: client}, "staff")
 	s.bundle("staff", partners)
-	s.await(request{url: strict, tls: presenting(employee, tls.VersionTLS13)}, "closed")
-	s.await(request{url: strict, via: lasting}, "closed")
-	s.await(request{url: strict, tls: client}, "closed")
+	s.await(httpclient.Request{URL: strict, TLS: presenting(employee, tls.VersionTLS13)}, "closed")
+	s.await(httpclient.Request{URL: strict, Via: lasting}, "closed")
+	s.await(httpclient.Request{URL: strict, TLS: client}, "closed")
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"headgate/test/kit/httpclient"
 )
 
 // Lua makes no string of a client's text of 128 bytes or more. In these tests, what matters stands behind that many.
@@ -54,7 +56,7 @@ func TestLongTargetsAreSentAndRedirectedWhole(t *testing.T) {
 	}
 	ingresses := *s
 	ingresses.address = hostAddress
-	ingresses.await(request{url: "http://path.long.test/old"}, "web")
+	ingresses.await(httpclient.Request{URL: "http://path.long.test/old"}, "web")
 
 	for _, line := range lengthen(
 		"shop.test/old/~a?~b -> /new/~a?~b",
@@ -73,8 +75,8 @@ func TestLongTargetsAreSentAndRedirectedWhole(t *testing.T) {
 		if strings.Contains(url, ".long.test") {
 			from = &ingresses
 		}
-		answer := from.send(request{url: "http://" + url})
-		if got := answer.arrival().Target + answer.header.Get("Location"); got != want {
+		answer := from.send(httpclient.Request{URL: "http://" + url})
+		if got := answer.Echo.URI + answer.Header.Get("Location"); got != want {
 			t.Errorf("%s: got %s with %s, want %s", url, answer, got, want)
 		}
 	}

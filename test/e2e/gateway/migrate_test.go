@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -47,12 +48,13 @@ func TestMigratedRoutesAnswerLikeTheIngresses(t *testing.T) {
 	}
 	s.apply("migrated", regexp.MustCompile(`(?m)^  gatewayClassName`).ReplaceAllLiteralString(string(out), "  addresses: [{value: $ADDRESS}]\n  gatewayClassName"))
 
-	s.await(request{url: "http://shop.migrate.test/digest"}, "500") // until then, the Ingresses answer on this address, too
+	s.await(httpclient.Request{URL: "http://shop.migrate.test/digest"}, "500") // until then, the Ingresses answer on this address, too
 	old := *s
 	old.address = hostAddress
-	summary := func(r response) string {
-		a := r.arrival()
-		return fmt.Sprintln(r.header.Get("Location"), r.header.Get("Access-Control-Allow-Origin"), a.Host, a.Target, a.Header.Get("X-Forwarded-Prefix"))
+	summary := func(r httpclient.Response) string {
+		a := r.Echo
+		return fmt.Sprintln(r.Header.Get("Location"), r.Header.Get("Access-Control-Allow-Origin"), a.Host, a.URI,
+			a.Header.Get("X-Forwarded-Prefix"))
 	}
 	for _, c := range [][]string{
 		{"web", "http://api.migrate.test/api/a%2Fb?q"}, {"next", "http://api.migrate.test/ITEMS/12/a"}, {"404", "http://api.migrate.test/items/a"},
@@ -62,7 +64,7 @@ func TestMigratedRoutesAnswerLikeTheIngresses(t *testing.T) {
 		{"web", "http://shop.migrate.test/a", "Canary: never", "Cookie: beta=always"},
 		{"308", "http://secure.migrate.test/a?q"}, {"next", "https://secure.migrate.test/a"},
 	} {
-		r := request{url: c[1], header: c[2:]}
+		r := httpclient.Request{URL: c[1], Header: c[2:]}
 		s.eventually(func() error { // an Ingress is served without CORS until nginx has reloaded
 			if was, is := summary(old.await(r, c[0])), summary(s.await(r, c[0])); is != was {
 				return fmt.Errorf("%q: the Ingress gives %q, the route %q", c, was, is)
@@ -71,7 +73,7 @@ func TestMigratedRoutesAnswerLikeTheIngresses(t *testing.T) {
 		})
 	}
 	for _, url := range []string{"http://shop.migrate.test/admin/a", "http://alias.migrate.test/admin"} {
-		old.expect(request{url: url}, "403")
-		s.expect(request{url: url, header: []string{"Canary: always"}}, "403")
+		old.expect(httpclient.Request{URL: url}, "403")
+		s.expect(httpclient.Request{URL: url, Header: []string{"Canary: always"}}, "403")
 	}
 }

@@ -9,10 +9,11 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 
+	"headgate/test/kit/backend"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -34,31 +35,32 @@ func (s *site) securedBackend(name, host string, handler http.Handler) {
 	s.service(name, server.Listener.Addr())
 }
 
-// copies holds the last request of each mirror.
-type copies struct{ sync.Map }
+// copies holds the recording backend of each mirror by its name.
+type copies map[string]*backend.Backend
 
-func (c *copies) of(name string) http.HandlerFunc {
-	return func(_ http.ResponseWriter, r *http.Request) { c.Store(name, arrivalOf(name, r)) }
+func (c copies) of(name string) *backend.Backend {
+	c[name] = &backend.Backend{Name: name}
+	return c[name]
 }
 
 // awaitCopy repeats a request until a mirror has it: copies may be lost.
-func (s *site) awaitCopy(c *copies, name string, r request) (a arrival) {
+func (s *site) awaitCopy(c copies, name string, r httpclient.Request) (a backend.Request) {
 	s.t.Helper()
 	s.eventually(func() error {
-		last, _ := c.Load(name)
-		if a, _ = last.(arrival); string(a.Payload) == r.body {
+		if last := c[name].Last(); last != nil && string(last.Body) == r.Body {
+			a = *last
 			return nil
 		}
-		if got := s.send(r); string(got.arrival().Payload) != r.body {
+		if got := s.send(r); string(got.Echo.Body) != r.Body {
 			s.t.Fatalf("the backend has not got the body: %s", got)
 		}
-		return fmt.Errorf("mirror %s has no copy of %d bytes", name, len(r.body))
+		return fmt.Errorf("mirror %s has no copy of %d bytes", name, len(r.Body))
 	})
 	return a
 }
 
 func TestMirrorFilters(t *testing.T) {
-	s, seen := newSite(t), &copies{}
+	s, seen := newSite(t), copies{}
 	var half, none atomic.Int32
 	s.gateway()
 	s.backend("plain", seen.of("plain"))
@@ -77,8 +79,10 @@ func TestMirrorFilters(t *testing.T) {
 		for name, want := range map[string]string{
 			"plain": "PUT shop.test/old/a%2Fb?q HTTP/1.1", "h2c": "PUT inner.test/new/a%2Fb?q HTTP/2.0", "secured": "PUT inner.test/new/a%2Fb?q HTTP/1.1",
 		} {
-			a := s.awaitCopy(seen, name, request{method: "PUT", url: "http://shop.test/old/a%2Fb?q", body: body, header: []string{"A: b", "X-Headgate-Call: a"}})
-			if got := a.Method + " " + a.Host + a.Target + " " + a.Proto; got != want {
+			a := s.awaitCopy(seen, name, httpclient.Request{
+				Method: "PUT", URL: "http://shop.test/old/a%2Fb?q", Body: body, Header: []string{"A: b", "X-Headgate-Call: a"},
+			})
+			if got := a.Method + " " + a.Host + a.URI + " " + a.Proto; got != want {
 				t.Errorf("mirror %s got %s, want %s", name, got, want)
 			}
 			hasHeaders(t, a.Header, "A: b", "X-Forwarded-Proto: http", "X-Headgate-Call:")
@@ -86,24 +90,24 @@ func TestMirrorFilters(t *testing.T) {
 	}
 	kept := s.transport(nil)
 	defer kept.CloseIdleConnections()
-	s.expect(request{url: "http://shop.test/silent", via: kept}, "web")
+	s.expect(httpclient.Request{URL: "http://shop.test/silent", Via: kept}, "web")
 	var sent int32
 	s.eventually(func() error {
 		for range 20 {
-			s.expect(request{url: "http://shop.test/share", via: kept}, "web")
+			s.expect(httpclient.Request{URL: "http://shop.test/share", Via: kept}, "web")
 		}
 		if sent += 20; half.Load() < 100 {
 			return errors.New("too few copies")
 		}
 		return nil
 	})
-	if _, trusted := seen.Load("impostor"); trusted || none.Load() > 0 || half.Load() > sent*4/5 {
+	if trusted := seen["impostor"].Count() > 0; trusted || none.Load() > 0 || half.Load() > sent*4/5 {
 		t.Errorf("of %d requests, %d went to half and %d to none; the impostor got one: %t", sent, half.Load(), none.Load(), trusted)
 	}
 }
 
 func TestMirrorOfGRPC(t *testing.T) {
-	s, seen := newSite(t), &copies{}
+	s, seen := newSite(t), copies{}
 	s.secret("tls", product.Issue(s.t, nil, "shop", "shop.test"))
 	s.gateway("{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: tls}]}}")
 	s.backend("copy", seen.of("copy"))
@@ -115,23 +119,21 @@ func TestMirrorOfGRPC(t *testing.T) {
 		reporter("web")(w, r)
 	}))
 	s.apply("route", `{kind: GRPCRoute, metadata: {name: a}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}], filters: [`+mirrorTo("copy")+`]}]}}`)
-	call := request{method: "POST", url: "https://shop.test/shop.Cart/Add", header: []string{"Content-Type: application/grpc"}}
+	call := httpclient.Request{Method: "POST", URL: "https://shop.test/shop.Cart/Add", Header: []string{"Content-Type: application/grpc"}}
 	s.await(call, "web")
 	transport := s.transport(nil)
 	defer transport.CloseIdleConnections()
-	call.via = withoutLength{transport}
+	call.Via = httpclient.WithoutLength(transport)
 	for _, size := range []int{1, 12_000} {
-		call.body = string(grpcFrameOf(make([]byte, size)))
+		call.Body = string(grpcFrameOf(make([]byte, size)))
 		hasHeaders(t, s.awaitCopy(seen, "copy", call).Header, "Content-Type: application/grpc", "Te: trailers")
 	}
 
 	// This client ends its body only after the answer has begun.
 	body, more := io.Pipe()
-	stream, err := http.NewRequestWithContext(t.Context(), "POST", "https://shop.test/shop.Cart/Stream", body)
-	product.Must(t, err)
-	stream.Header.Set("Content-Type", "application/grpc")
-	res, err := (&http.Client{Transport: transport, Timeout: product.WaitTimeout}).Do(stream)
-	product.Must(t, err)
+	res := s.httpClient().Open(t, httpclient.Request{
+		Method: "POST", URL: "https://shop.test/shop.Cart/Stream", Header: call.Header, BodyReader: body, Via: transport,
+	})
 	product.Must(t, errors.Join(more.Close(), res.Body.Close()))
 	if res.StatusCode != http.StatusOK {
 		t.Errorf("the stream got %d", res.StatusCode)

@@ -14,6 +14,7 @@ import (
 
 	"headgate/sync/answers/explain"
 	"headgate/sync/nginx/nginxproc"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -122,8 +123,8 @@ func (s *spelled) overHTTP2(host, target string, header []string) string {
 		transport.Protocols.SetUnencryptedHTTP2(true)
 		url = fmt.Sprintf("http://%s:%d", host, port)
 	}
-	got := s.send(request{url: url, header: header, via: asWritten{transport, target}})
-	return strings.TrimSpace(got.String() + " " + got.header.Get("Target"))
+	got := s.send(httpclient.Request{URL: url, Header: header, Via: asWritten{transport, target}})
+	return strings.TrimSpace(got.String() + " " + got.Header.Get("Target"))
 }
 
 func (s *spelled) explained(host, target string) (e explain.Explanation) {

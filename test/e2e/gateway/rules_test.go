@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"headgate/test/kit/httpclient"
 )
 
 // ruleRoute writes a route of the Gateway "edge". Each rule is "matches -> Service", or written out.
@@ -26,9 +28,9 @@ func (s *site) answers(lines ...string) {
 		for _, line := range lines {
 			text, want, _ := strings.Cut(line, " -> ")
 			parts := strings.Split(text, " | ")
-			r := request{url: "http://" + parts[0], header: parts[1:]}
+			r := httpclient.Request{URL: "http://" + parts[0], Header: parts[1:]}
 			if method, target, named := strings.Cut(parts[0], " "); named {
-				r.method, r.url = method, "http://"+target
+				r.Method, r.URL = method, "http://"+target
 			}
 			if got := s.send(r); got.String() != want {
 				return fmt.Errorf("%s: got %s", line, got)
@@ -110,7 +112,7 @@ func TestWeightsIncludeBrokenBackends(t *testing.T) {
 	s.eventually(func() error {
 		got := map[string]int{}
 		for range 300 {
-			got[s.send(request{url: "http://a.test/", via: transport}).String()]++
+			got[s.send(httpclient.Request{URL: "http://a.test/", Via: transport}).String()]++
 		}
 		if len(got) != 3 || got["most"] < 180 || got["500"] < 35 || got["503"] < 35 {
 			return fmt.Errorf("got %v, want about 200 from most, and 50 each of 500 and 503", got)
@@ -142,19 +144,12 @@ func TestHTTPRoutesTakeLargeBodies(t *testing.T) {
 	}))
 	s.apply("routes", ruleRoute("HTTPRoute", "main", "", `-> sink`))
 	s.answers("a.test/ -> 200")
-	upload := request{method: http.MethodPost, url: "http://a.test/", body: strings.Repeat("x", size)}
+	upload := httpclient.Request{Method: http.MethodPost, URL: "http://a.test/", Body: strings.Repeat("x", size)}
 	s.await(upload, "201")
 	transport := s.transport(nil)
 	defer transport.CloseIdleConnections()
-	upload.via = withoutLength{transport}
+	upload.Via = httpclient.WithoutLength(transport)
 	s.await(upload, "201")
-}
-
-type withoutLength struct{ http.RoundTripper }
-
-func (w withoutLength) RoundTrip(r *http.Request) (*http.Response, error) {
-	r.ContentLength = -1
-	return w.RoundTripper.RoundTrip(r)
 }
 
 func TestManyRulesOnOneHost(t *testing.T) {

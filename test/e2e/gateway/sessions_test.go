@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"headgate/cmd/headgate/echo"
+	"headgate/test/kit/httpclient"
 )
 
 // secondPod adds an echo to a Service.
@@ -38,28 +39,29 @@ func TestSessionPersistence(t *testing.T) {
  {%[1]s, matches: [{path: {value: /header}}], sessionPersistence: {type: Header, sessionName: X-Session}, retry: {attempts: 1}},
  {%[1]s, matches: [{path: {value: /short}}, {path: {value: /weight-%[2]d}}], sessionPersistence: {absoluteTimeout: 100ms}}]}}`,
 			fmt.Sprintf("backendRefs: [{name: old, port: 80, weight: %d}, {name: new, port: 80}]", old), old))
-		s.await(request{url: fmt.Sprint("http://a.test/weight-", old)}, "new")
+		s.await(httpclient.Request{URL: fmt.Sprint("http://a.test/weight-", old)}, "new")
 	}
-	token := func(got response) string {
-		if cookie, err := http.ParseSetCookie(got.header.Get("Set-Cookie")); err == nil {
+	token := func(got httpclient.Response) string {
+		if cookie, err := http.ParseSetCookie(got.Header.Get("Set-Cookie")); err == nil {
 			return "Cookie: other=1; " + cookie.Name + "=" + cookie.Value
 		}
-		if value := got.header.Get("X-Session"); value != "" {
+		if value := got.Header.Get("X-Session"); value != "" {
 			return "X-Session: " + value
 		}
 		return ""
 	}
 	weigh(2)
-	sessions := map[string][]request{}
+	sessions := map[string][]httpclient.Request{}
 	for _, pod := range []string{"old", "second", "new"} {
 		for _, url := range []string{"http://a.test/cookie", "http://a.test/header"} {
-			sessions[pod] = append(sessions[pod], request{url: url, header: []string{token(s.await(request{url: url}, pod))}})
+			sessions[pod] = append(sessions[pod], httpclient.Request{URL: url, Header: []string{token(s.await(httpclient.Request{URL: url}, pod))}})
 		}
 	}
-	short := s.await(request{url: "http://a.test/short"}, "old")
-	permanent := s.send(request{url: "http://a.test/cookie"}).header.Get("Set-Cookie")
-	if !strings.HasSuffix(permanent, "; Path=/; Max-Age=3600; HttpOnly; SameSite=Lax") || strings.Contains(short.header.Get("Set-Cookie"), "Max-Age") {
-		t.Errorf("cookies: %q and %q", permanent, short.header.Get("Set-Cookie"))
+	short := s.await(httpclient.Request{URL: "http://a.test/short"}, "old")
+	permanent := s.send(httpclient.Request{URL: "http://a.test/cookie"}).Header.Get("Set-Cookie")
+	if !strings.HasSuffix(permanent, "; Path=/; Max-Age=3600; HttpOnly; SameSite=Lax") ||
+		strings.Contains(short.Header.Get("Set-Cookie"), "Max-Age") {
+		t.Errorf("cookies: %q and %q", permanent, short.Header.Get("Set-Cookie"))
 	}
 
 	weigh(0) // sessions stay
@@ -70,14 +72,14 @@ func TestSessionPersistence(t *testing.T) {
 			}
 		}
 	}
-	s.await(request{url: "http://a.test/short", header: []string{token(short)}}, "new")
-	prolonged := strings.Replace(sessions["old"][0].header[0], ".1", ".2", 1)
-	s.expect(request{url: "http://a.test/cookie", header: []string{prolonged}}, "new")
+	s.await(httpclient.Request{URL: "http://a.test/short", Header: []string{token(short)}}, "new")
+	prolonged := strings.Replace(sessions["old"][0].Header[0], ".1", ".2", 1)
+	s.expect(httpclient.Request{URL: "http://a.test/cookie", Header: []string{prolonged}}, "new")
 
 	second.Close()
 	for _, r := range sessions["second"] {
-		if got := s.send(r); got.status != http.StatusOK || token(got) == "" {
-			t.Errorf("the session of a dead pod has not moved: %s, %v", got, got.header)
+		if got := s.send(r); got.Status != http.StatusOK || token(got) == "" {
+			t.Errorf("the session of a dead pod has not moved: %s, %v", got, got.Header)
 		}
 	}
 	s.apply("service-old", "{apiVersion: v1, kind: Service, metadata: {name: old}, spec: {ports: [{name: other, port: 80}]}}")
@@ -106,10 +108,10 @@ func TestSessionPersistsAfterADroppedConnection(t *testing.T) {
 		"backendRefs: [{name: shop, port: 80}], sessionPersistence: {type: Header, sessionName: X-Session}"))
 
 	for _, url := range []string{"http://a.test/plain", "http://a.test/retry"} {
-		token := s.await(request{url: url}, "dropping").header.Get("X-Session")
+		token := s.await(httpclient.Request{URL: url}, "dropping").Header.Get("X-Session")
 		dropped.Store(0)
 		for range 10 {
-			s.expect(request{url: url, header: []string{"X-Session: " + token}}, "dropping")
+			s.expect(httpclient.Request{URL: url, Header: []string{"X-Session: " + token}}, "dropping")
 		}
 		if dropped.Load() == 0 {
 			t.Errorf("%s: the proxy has reused no connection", url)

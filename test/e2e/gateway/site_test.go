@@ -2,17 +2,12 @@ package gateway_test
 
 import (
 	"cmp"
-	"context"
 	"crypto/tls"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -20,6 +15,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"headgate/cmd/headgate/echo"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -103,83 +99,30 @@ func (s *site) echoes(names ...string) {
 	}
 }
 
-// request goes to the site's address, whatever host its URL names.
-type request struct {
-	method, url, body string
-	header            []string    // "Name: value", Host included
-	tls               *tls.Config // nil verifies nothing
-	via               http.RoundTripper
+// httpClient connects to the site's address, whatever host a URL names.
+func (s *site) httpClient() httpclient.Client {
+	return httpclient.Client{HTTP: s.address, HTTPS: s.address, Protocol: httpclient.Negotiated, Gzip: true}
 }
 
-type response struct {
-	err    error
-	status int
-	header http.Header
-	body   string
-	echo   echo.Answer
-	tls    *tls.ConnectionState
-}
-
-// String is "closed", the name of the echo that has answered with 200, or the status.
-func (r response) String() string {
-	switch {
-	case errors.Is(r.err, context.DeadlineExceeded):
-		return "no answer"
-	case r.err != nil:
-		return "closed"
-	case r.status == http.StatusOK && r.echo.Name != "":
-		return r.echo.Name
-	}
-	return strconv.Itoa(r.status)
-}
-
-// transport connects to the site's address. Over TLS it prefers HTTP/2.
+// transport returns a connection pool for Request.Via. With a nil config, it accepts any certificate.
 func (s *site) transport(config *tls.Config) *http.Transport {
-	return &http.Transport{
-		TLSClientConfig: cmp.Or(config.Clone(), &tls.Config{InsecureSkipVerify: true}), ForceAttemptHTTP2: true,
-		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-			_, port, _ := net.SplitHostPort(address)
-			return (&net.Dialer{}).DialContext(ctx, network, net.JoinHostPort(s.address, port))
-		},
-	}
+	client := s.httpClient()
+	client.TLS = config
+	return client.Transport()
 }
 
-// send makes a new connection unless the request says via what it goes. It follows no redirect.
-func (s *site) send(r request) response {
+// send waits until the files that were written are served, and sends the request.
+func (s *site) send(r httpclient.Request) httpclient.Response {
 	s.settle()
-	ctx, cancel := context.WithTimeout(s.t.Context(), product.WaitTimeout)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, r.method, r.url, strings.NewReader(r.body))
-	if err != nil {
-		return response{err: err}
-	}
-	for _, line := range r.header {
-		name, value, _ := strings.Cut(line, ": ")
-		req.Header.Add(name, value)
-	}
-	req.Host = cmp.Or(req.Header.Get("Host"), req.Host)
-	if r.via == nil {
-		transport := s.transport(r.tls)
-		defer transport.CloseIdleConnections()
-		r.via = transport
-	}
-	res, err := r.via.RoundTrip(req)
-	if err != nil {
-		return response{err: err}
-	}
-	defer func() { _ = res.Body.Close() }()
-	body, err := io.ReadAll(res.Body)
-	got := response{err: err, status: res.StatusCode, header: res.Header, body: string(body), tls: res.TLS}
-	_ = json.Unmarshal(body, &got.echo) // not every backend is an echo
-	return got
+	return s.httpClient().Do(s.t.Context(), r)
 }
 
-// await repeats a request until response.String is as wanted.
-func (s *site) await(r request, want string) (got response) {
+// await repeats a request until Response.String is as wanted.
+func (s *site) await(r httpclient.Request, want string) (got httpclient.Response) {
 	s.t.Helper()
 	s.eventually(func() error {
 		if got = s.send(r); got.String() != want {
-			return fmt.Errorf("%s %q: got %s (%s), want %s", r.url, r.header, got, fmt.Sprint(got.err), want)
+			return fmt.Errorf("%s %q: got %s (%s), want %s", r.URL, r.Header, got, fmt.Sprint(got.Err), want)
 		}
 		return nil
 	})
@@ -187,11 +130,11 @@ func (s *site) await(r request, want string) (got response) {
 }
 
 // expect sends a request once.
-func (s *site) expect(r request, want string) response {
+func (s *site) expect(r httpclient.Request, want string) httpclient.Response {
 	s.t.Helper()
 	got := s.send(r)
 	if got.String() != want {
-		s.t.Errorf("%s %q: got %s (%v), want %s", r.url, r.header, got, got.err, want)
+		s.t.Errorf("%s %q: got %s (%v), want %s", r.URL, r.Header, got, got.Err, want)
 	}
 	return got
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -45,8 +46,8 @@ func TestASolverIsServedBesideARoute(t *testing.T) {
 			at := host + challenges
 			edge.answers(at+"gateway -> gateway", at+"route -> route", at+"stranger -> 401", at+"other -> 401", at+"route/x -> 401", at+" -> 401",
 				at+"route/../../../admin -> 401", host+"/ -> 401", host+"/open -> web")
-			edge.shows(request{url: "https://" + host + "/open"}, "web", "listener")
-			edge.expect(request{url: "https://" + at + "route"}, "401")
+			edge.shows(httpclient.Request{URL: "https://" + host + "/open"}, "web", "listener")
+			edge.expect(httpclient.Request{URL: "https://" + at + "route"}, "401")
 			if out := edge.Output("explain", "http://"+at+"route"); !strings.Contains(out, shop.namespace+"/cm-acme-http-solver") {
 				t.Error(out)
 			}
@@ -71,5 +72,5 @@ func TestASolverLeavesTheRestOfAWildcardToItsRoute(t *testing.T) {
 {kind: HTTPRoute, metadata: {name: web}, spec: {parentRefs: [{name: edge, sectionName: https}], rules: [`+filtered("/")+`]}}`)
 	s.solver("shop."+domain, "token")
 	s.answers("shop."+domain+challenges+"token -> token", "shop."+domain+"/ -> 308", "blog."+domain+challenges+"token -> 308")
-	s.shows(request{url: "https://shop." + domain + "/"}, "web", "listener")
+	s.shows(httpclient.Request{URL: "https://shop." + domain + "/"}, "web", "listener")
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -115,7 +116,7 @@ func TestTLSRoutes(t *testing.T) {
 	s.tlsRoute("db", "db", `db.sni.test`, `{name: plain, port: 80}`)
 	s.tlsRoute("many", "any", strings.Join(many, ","), `{name: two, port: 80}`)
 	s.tlsRoute("split", "any", `split.test`, `{name: one, port: 80, weight: 3}, {name: two, port: 80, weight: 0}, {name: gone, port: 80}`)
-	s.await(request{url: "https://web.sni.test/"}, "web")
+	s.await(httpclient.Request{URL: "https://web.sni.test/"}, "web")
 	s.awaitGreetings(map[string]string{
 		"x.y.sni.test:443": "one as pod", "x.y.b.sni.test:443": "two as pod", "db.sni.test:443": "plain as edge", "x.idle.sni.test:443": "closed",
 		"other.test:443": "closed", "n4095.many.test:8883": "two as pod", "x.sni.test:8883": "closed", "split.test:8883": "one as pod",

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"headgate/sync/nginx/nginxproc"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -34,11 +35,11 @@ func TestARouteKeepsItsHostAgainstYoungerObjects(t *testing.T) {
 	employee := product.Issue(s.t, staff, "employee", "e")
 	unharmed := func() {
 		t.Helper()
-		s.shows(request{url: shop, tls: presenting(employee, tls.VersionTLS13)}, "route", "own")
-		s.expect(request{url: shop, tls: presenting(product.Issue(s.t, strangers, "stranger", "s"), tls.VersionTLS13)}, "closed")
-		s.expect(request{url: shop}, "closed")
+		s.shows(httpclient.Request{URL: shop, TLS: presenting(employee, tls.VersionTLS13)}, "route", "own")
+		s.expect(httpclient.Request{URL: shop, TLS: presenting(product.Issue(s.t, strangers, "stranger", "s"), tls.VersionTLS13)}, "closed")
+		s.expect(httpclient.Request{URL: shop}, "closed")
 		for _, host := range []string{"shop.old.example", "blog.example", "unnamed.example"} {
-			s.expect(request{url: "http://" + host + ":8150/"}, "route")
+			s.expect(httpclient.Request{URL: "http://" + host + ":8150/"}, "route")
 		}
 		s.awaitGreetings(map[string]string{"a.db.example:8151": "db as pod", "b.db.example:8151": "db as pod"})
 	}
@@ -51,7 +52,7 @@ func TestARouteKeepsItsHostAgainstYoungerObjects(t *testing.T) {
 	rival.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [
   {name: blog, port: 8150, protocol: HTTP, hostname: blog.example}, {name: free, port: 8150, protocol: HTTP, hostname: free.example},
   {name: db, port: 8151, protocol: TLS, hostname: b.db.example, tls: {mode: Passthrough}}]}}`)
-	s.await(request{url: "http://free.example:8150/"}, "free")
+	s.await(httpclient.Request{URL: "http://free.example:8150/"}, "free")
 	unharmed()
 	s.says("status", "blog.example on port 8150 belongs to the older HTTPRoute "+s.namespace+"/named")
 
@@ -69,7 +70,7 @@ func TestARouteKeepsItsHostAgainstYoungerObjects(t *testing.T) {
 
 	t.Log("nor do the authorities of an Ingress admit anybody")
 	rival.ingress("*.old.example", "nginx.ingress.kubernetes.io/auth-tls-secret: $NAMESPACE/ca", `tls: [{hosts: ["*.old.example"], secretName: rival}]`)
-	s.await(request{url: "https://other.old.example:8151/"}, "400")
+	s.await(httpclient.Request{URL: "https://other.old.example:8151/"}, "400")
 	unharmed()
 }
 
@@ -139,7 +140,7 @@ func TestATeamOpensPortsWithAListenerSet(t *testing.T) {
 	team.apply("set", `{kind: ListenerSet, metadata: {name: db}, spec: {parentRef: {name: edge, namespace: `+s.namespace+`}, listeners: [
   {name: tcp, port: 8154, protocol: TCP}, {name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}}, {name: loser, port: 80, protocol: TCP}]}}`)
 	s.awaitGreetings(map[string]string{":8154": "db", "db.example:443": "db as pod"})
-	s.await(request{url: "http://a.example/"}, "404")
+	s.await(httpclient.Request{URL: "http://a.example/"}, "404")
 	s.gateway()
 	s.awaitGreetings(map[string]string{":8154": "closed"})
 }

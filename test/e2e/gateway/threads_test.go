@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -18,7 +19,7 @@ func TestOnlyIngressesStartTheThreadForPasswords(t *testing.T) {
 	s.echoes("route")
 	s.apply("route", `{kind: HTTPRoute, metadata: {name: route}, spec: {parentRefs: [{name: edge}], hostnames: [route.example], rules: [{
   filters: [{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: X-A, value: b}]}}], backendRefs: [{name: route, port: 80}]}]}}`)
-	s.await(request{url: "http://route.example:8190/"}, "route")
+	s.await(httpclient.Request{URL: "http://route.example:8190/"}, "route")
 	conf, err := os.ReadFile(s.Path("run/nginx.conf"))
 	if product.Must(t, err); strings.Contains(string(conf), "thread_pool") {
 		t.Error("nginx.conf has a thread pool")
@@ -29,5 +30,5 @@ func TestOnlyIngressesStartTheThreadForPasswords(t *testing.T) {
 	s.ingress("closed.example", prefix+"auth-type: basic, "+prefix+"auth-secret: users, "+prefix+`proxy-body-size: "0", `+
 		prefix+`configuration-snippet: "proxy_set_header X-Forwarded-Proto https;"`, "")
 	login := "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte("ann:secret"))
-	s.await(request{url: "http://closed.example:8190/", header: []string{login}}, "ingress")
+	s.await(httpclient.Request{URL: "http://closed.example:8190/", Header: []string{login}}, "ingress")
 }

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -78,7 +79,7 @@ func (s *site) scriptedRules(rules map[string]string) *scripted {
 			all = append(all, fmt.Sprintf("{matches: [{path: {value: %s}}], backendRefs: [{name: %s, port: 80}], %s}", last, service, fields))
 		}
 		s.apply(service, `{kind: HTTPRoute, metadata: {name: `+service+`}, spec: {parentRefs: [{name: edge}], rules: [`+strings.Join(all, ", ")+`]}}`)
-		s.await(request{url: "http://a.test" + last}, "200")
+		s.await(httpclient.Request{URL: "http://a.test" + last}, "200")
 	}
 	return b
 }
@@ -111,19 +112,19 @@ func TestRetries(t *testing.T) {
 			{"GET", "pause?do=503", "200", 2, 0},
 		} {
 			body := strings.Repeat("0123456789", c.bodyBytes/10)
-			got := s.expect(request{method: c.method, url: "http://a.test" + service + c.target, body: body}, c.want)
+			got := s.expect(httpclient.Request{Method: c.method, URL: "http://a.test" + service + c.target, Body: body}, c.want)
 			if n := len(b.seen(service + c.target)); n != c.tries {
 				t.Errorf("%s%s: %d tries, want %d", service, c.target, n, c.tries)
 			}
 			if !strings.HasSuffix(c.target, "reset") || c.want == "200" {
-				if try := strings.Join(got.header["Try"], ","); got.body != body || try != fmt.Sprint(c.tries, " a.test []") {
-					t.Errorf("%s%s: try %q with %d bytes is not the last answer", service, c.target, try, len(got.body))
+				if try := strings.Join(got.Header["Try"], ","); got.Body != body || try != fmt.Sprint(c.tries, " a.test []") {
+					t.Errorf("%s%s: try %q with %d bytes is not the last answer", service, c.target, try, len(got.Body))
 				}
 			}
 		}
 		if s.passesEarlyHints() {
 			const hinted = "two?do=103-409,103-599,103-200"
-			s.expect(request{url: "http://a.test" + service + hinted}, "200")
+			s.expect(httpclient.Request{URL: "http://a.test" + service + hinted}, "200")
 			if n := len(b.seen(service + hinted)); n != 3 {
 				t.Errorf("%s%s: %d tries, want 3", service, hinted, n)
 			}
@@ -132,16 +133,16 @@ func TestRetries(t *testing.T) {
 		if at := b.seen(service + "pause?do=503"); len(at) == 2 && at[1].Sub(at[0]) < 80*time.Millisecond {
 			t.Errorf("the retry came after %v", at[1].Sub(at[0]))
 		}
-		got := s.expect(request{url: "http://a.test" + service + "filters?do=503&" + service}, "200")
-		if got.header.Get("Try") != "2 b.test [once]" || len(b.seen("/new?do=503&"+service)) != 2 {
-			t.Errorf("the retry differs from the first try: %v", got.header)
+		got := s.expect(httpclient.Request{URL: "http://a.test" + service + "filters?do=503&" + service}, "200")
+		if got.Header.Get("Try") != "2 b.test [once]" || len(b.seen("/new?do=503&"+service)) != 2 {
+			t.Errorf("the retry differs from the first try: %v", got.Header)
 		}
 	}
 	for i := range 50 { // far beyond the retry budget
-		s.expect(request{url: fmt.Sprint("http://a.test/http/two?do=409,reset&", i)}, "200")
+		s.expect(httpclient.Request{URL: fmt.Sprint("http://a.test/http/two?do=409,reset&", i)}, "200")
 	}
 	// A body that is passed on as it comes cannot be sent again.
-	s.expect(request{method: "PUT", url: "http://a.test/h2c/two?do=409&large", body: strings.Repeat("x", 100_000)}, "409")
+	s.expect(httpclient.Request{Method: "PUT", URL: "http://a.test/h2c/two?do=409&large", Body: strings.Repeat("x", 100_000)}, "409")
 }
 
 func TestDeadlines(t *testing.T) {
@@ -155,19 +156,20 @@ func TestDeadlines(t *testing.T) {
 		"none":    "timeouts: {request: 0s}",
 	})
 	for _, url := range []string{"http://a.test/http/", "http://a.test/h2c/"} {
-		s.expect(request{url: url + "none"}, "200")
+		s.expect(httpclient.Request{URL: url + "none"}, "200")
 		var all sync.WaitGroup
 		for _, target := range []string{"request?do=hang", "try?do=hang", "again?do=hang,hang", "pause?do=503"} {
-			all.Go(func() { s.expect(request{url: url + target}, "504") })
+			all.Go(func() { s.expect(httpclient.Request{URL: url + target}, "504") })
 		}
 		all.Wait()
 		// On a busy machine, a try may time out that was not meant to.
 		n := 0
 		s.eventually(func() error {
 			n++
-			cut, retried := s.send(request{url: fmt.Sprint(url, "request?do=trickle&", n)}), s.send(request{url: fmt.Sprint(url, "again?do=hang&", n)})
-			if cut.status != 200 || fmt.Sprint(cut.err) != io.ErrUnexpectedEOF.Error() || retried.String() != "200" {
-				return fmt.Errorf("a trickling answer: %d, %s; a second try: %s", cut.status, fmt.Sprint(cut.err), retried)
+			cut := s.send(httpclient.Request{URL: fmt.Sprint(url, "request?do=trickle&", n)})
+			retried := s.send(httpclient.Request{URL: fmt.Sprint(url, "again?do=hang&", n)})
+			if cut.Status != 200 || fmt.Sprint(cut.Err) != io.ErrUnexpectedEOF.Error() || retried.String() != "200" {
+				return fmt.Errorf("a trickling answer: %d, %s; a second try: %s", cut.Status, fmt.Sprint(cut.Err), retried)
 			}
 			return nil
 		})
@@ -188,7 +190,7 @@ func TestDeadlines(t *testing.T) {
 		return nil
 	})
 	defer func() { _ = conn.Close() }()
-	s.expect(request{url: "http://a.test/http/request?do=hang&later"}, "504")
+	s.expect(httpclient.Request{URL: "http://a.test/http/request?do=hang&later"}, "504")
 	_, _ = io.WriteString(conn, "still open\n")
 	if line, err := bufio.NewReader(conn).ReadString('\n'); line != "still open\n" {
 		t.Errorf("the deadline has ended an upgraded connection: %v", err)
@@ -210,7 +212,7 @@ func TestAPauseEndsWhenItsClientLeaves(t *testing.T) {
 		}
 		return nil
 	})
-	s.expect(request{url: "http://a.test/http/pause"}, "200") // meanwhile the pause begins
+	s.expect(httpclient.Request{URL: "http://a.test/http/pause"}, "200") // meanwhile the pause begins
 	// nginx does not see an end that follows unread bytes, such as the last alert of TLS.
 	_, _ = io.WriteString(conn, "\r\n")
 	product.Must(t, conn.CloseWrite())

@@ -3,7 +3,6 @@ package nginx_test
 import (
 	"encoding/json"
 	"fmt"
-	"io"
 	"maps"
 	"math"
 	"net"
@@ -19,6 +18,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
+	"headgate/test/kit/backend"
 	"headgate/test/kit/product"
 )
 
@@ -75,10 +75,10 @@ func (c *afClient) get(p *dpProxy, path string) string {
 		header["Cookie"] = "other=1; " + c.cookie
 	}
 	got := p.do(dpRequest{host: "a.test", path: path, header: header, tls: c.tls})
-	if got.seen == nil {
-		p.t.Fatalf("%d %s", got.status, got.body)
+	if !got.Echoed() {
+		p.t.Fatalf("%d %s", got.Status, got.Body)
 	}
-	set := got.header.Values("Set-Cookie")
+	set := got.Header.Values("Set-Cookie")
 	if len(set) > 1 {
 		p.t.Fatalf("set %d times: %q", len(set), set)
 	}
@@ -86,7 +86,7 @@ func (c *afClient) get(p *dpProxy, path string) string {
 	if c.set != "" {
 		c.cookie, _, _ = strings.Cut(c.set, ";")
 	}
-	c.peer = got.seen.Backend
+	c.peer = got.MustEcho(p.t).Name
 	return c.peer
 }
 
@@ -151,8 +151,8 @@ func TestStickyCookie(t *testing.T) {
 			}
 			if !cookie.Persistent {
 				for _, b := range backends {
-					if !afNear(count[b.name], 40, 0.2) {
-						t.Errorf("%s serves %d of 200 clients", b.name, count[b.name])
+					if !afNear(count[b.Name], 40, 0.2) {
+						t.Errorf("%s serves %d of 200 clients", b.Name, count[b.Name])
 					}
 				}
 			}
@@ -178,8 +178,8 @@ func afDrain(t *testing.T, p *dpProxy, first *dpBackend, clients []*afClient) {
 	if _, moved := afRound(p, clients); moved != 0 {
 		t.Errorf("draining: %d clients moved", moved)
 	}
-	if fresh, _ := afRound(p, afClients(60)); fresh[first.name] != 0 {
-		t.Errorf("a draining peer gets %d new clients", fresh[first.name])
+	if fresh, _ := afRound(p, afClients(60)); fresh[first.Name] != 0 {
+		t.Errorf("a draining peer gets %d new clients", fresh[first.Name])
 	}
 }
 
@@ -188,7 +188,7 @@ func afLeave(t *testing.T, p *dpProxy, first *dpBackend, clients []*afClient) {
 	t.Helper()
 	own := 0
 	for _, c := range clients {
-		if c.peer == first.name {
+		if c.peer == first.Name {
 			own++
 		}
 	}
@@ -202,11 +202,11 @@ func afLeave(t *testing.T, p *dpProxy, first *dpBackend, clients []*afClient) {
 	_, moved := afRound(p, clients)
 	heirs := map[string]bool{}
 	for _, c := range clients {
-		if before[c] == first.name {
+		if before[c] == first.Name {
 			heirs[c.peer] = true
 		}
 	}
-	if moved != own || heirs[first.name] || len(heirs) < 3 {
+	if moved != own || heirs[first.Name] || len(heirs) < 3 {
 		t.Errorf("one of 5 leaves: %d clients moved, of %d that were its own, to %v", moved, own, heirs)
 	}
 	if _, moved := afRound(p, clients); moved != 0 {
@@ -217,7 +217,7 @@ func afLeave(t *testing.T, p *dpProxy, first *dpBackend, clients []*afClient) {
 // afNamed finds the backend of that name.
 func afNamed(t *testing.T, backends []*dpBackend, name string) *dpBackend {
 	t.Helper()
-	i := slices.IndexFunc(backends, func(b *dpBackend) bool { return b.name == name })
+	i := slices.IndexFunc(backends, func(b *dpBackend) bool { return b.Name == name })
 	if i < 0 {
 		t.Fatalf("no peer is called %s", name)
 	}
@@ -311,15 +311,15 @@ func TestStickyCookieBesideOthers(t *testing.T) {
 	p := afServe(t, u, secure)
 	for path, status := range map[string]int{"/": 200, "/missing": 404} {
 		got := p.do(dpRequest{host: "a.test", path: path, tls: true})
-		set := got.header.Values("Set-Cookie")
-		if got.status != status || len(set) != 2 || len(got.header.Values("Strict-Transport-Security")) != 1 {
-			t.Errorf("%s: %d %v", path, got.status, got.header)
+		set := got.Header.Values("Set-Cookie")
+		if got.Status != status || len(set) != 2 || len(got.Header.Values("Strict-Transport-Security")) != 1 {
+			t.Errorf("%s: %d %v", path, got.Status, got.Header)
 		}
 	}
 	// What the proxy itself answers binds nobody.
 	p.change(func(u *model.Upstream) { u.Peers = nil })
-	if got := p.get("a.test", "/"); got.status != 503 || got.header.Get("Set-Cookie") != "" {
-		t.Errorf("%d %v", got.status, got.header)
+	if got := p.get("a.test", "/"); got.Status != 503 || got.Header.Get("Set-Cookie") != "" {
+		t.Errorf("%d %v", got.Status, got.Header)
 	}
 }
 
@@ -375,12 +375,12 @@ func TestStickyCookieFailure(t *testing.T) {
 			dead.server.CloseClientConnections()
 			dead.server.Close()
 			count, _ := afRound(p, clients)
-			if count[dead.name] != 0 {
+			if count[dead.Name] != 0 {
 				t.Fatalf("a dead peer answered")
 			}
 			for _, client := range clients {
-				if changed := client.set != ""; changed != (c.cookie.ChangeOnFailure && first[client] == dead.name) {
-					t.Errorf("a client of %s, %s being dead, gets %q", first[client], dead.name, client.set)
+				if changed := client.set != ""; changed != (c.cookie.ChangeOnFailure && first[client] == dead.Name) {
+					t.Errorf("a client of %s, %s being dead, gets %q", first[client], dead.Name, client.set)
 				}
 			}
 			if _, moved := afRound(p, clients); c.cookie.ChangeOnFailure && moved != 0 {
@@ -419,7 +419,7 @@ func afRevive(t *testing.T, p *dpProxy, dead *dpBackend, clients []*afClient, fi
 			want = now[client]
 		}
 		if client.peer != want {
-			t.Errorf("a client of %s is at %s after the return of %s", first[client], client.peer, dead.name)
+			t.Errorf("a client of %s is at %s after the return of %s", first[client], client.peer, dead.Name)
 		}
 	}
 }
@@ -448,8 +448,8 @@ func TestClientIPAffinity(t *testing.T) {
 	clients := append(afAddresses(60, "192.0.2.%d"), afAddresses(60, "2001:db8::%x")...)
 	count, _ := afRound(p, clients)
 	for _, b := range backends[:2] {
-		if !afNear(count[b.name], 60, 0.2) {
-			t.Errorf("%s serves %d of 120 clients", b.name, count[b.name])
+		if !afNear(count[b.Name], 60, 0.2) {
+			t.Errorf("%s serves %d of 120 clients", b.Name, count[b.Name])
 		}
 	}
 	if _, moved := afRound(p, clients); moved != 0 || clients[0].set != "" {
@@ -504,7 +504,7 @@ func TestClientIPEnds(t *testing.T) {
 			t.Fatal("no binding ended")
 		}
 		idle := time.Since(last[next])
-		if clients[next].get(p, "/") == backends[0].name {
+		if clients[next].get(p, "/") == backends[0].Name {
 			return fmt.Errorf("client %d stays after %s", next, idle)
 		}
 		if now := time.Since(last[next]); now < timeout {
@@ -545,7 +545,7 @@ func TestConsistentHash(t *testing.T) {
 				for i := range 120 {
 					r := c.make(i)
 					r.host = "a.test"
-					out[i] = p.do(r).seen.Backend
+					out[i] = p.do(r).MustEcho(t).Name
 				}
 				return out
 			}
@@ -555,8 +555,8 @@ func TestConsistentHash(t *testing.T) {
 				count[name]++
 			}
 			for _, b := range backends {
-				if !afNear(count[b.name], 24, 0.2) {
-					t.Errorf("%s gets %d of 120 keys", b.name, count[b.name])
+				if !afNear(count[b.Name], 24, 0.2) {
+					t.Errorf("%s gets %d of 120 keys", b.Name, count[b.Name])
 				}
 			}
 			if again := round(); !maps.Equal(all, again) {
@@ -564,8 +564,8 @@ func TestConsistentHash(t *testing.T) {
 			}
 			p.change(func(u *model.Upstream) { u.Peers = afPeers(backends[1:]) })
 			for i, name := range round() {
-				if all[i] != backends[0].name && all[i] != name {
-					t.Errorf("key %d moved from %s to %s when %s left", i, all[i], name, backends[0].name)
+				if all[i] != backends[0].Name && all[i] != name {
+					t.Errorf("key %d moved from %s to %s when %s left", i, all[i], name, backends[0].Name)
 				}
 			}
 		})
@@ -604,7 +604,7 @@ func TestAlgorithms(t *testing.T) {
 				count := map[string]int{}
 				// The better of two is seldom the third best of four: 32 requests may miss it.
 				for i := 0; i < 32 || i < 128 && len(count) < 3; i++ {
-					count[p.get("a.test", fmt.Sprintf("/?n=%d", i)).seen.Backend]++
+					count[p.get("a.test", fmt.Sprintf("/?n=%d", i)).MustEcho(t).Name]++
 				}
 				if len(count) < 3 {
 					t.Errorf("%s to %s, at %s: %v", from, to, algorithm, count)
@@ -649,7 +649,7 @@ func TestBindingsAndCountersSurvivePushes(t *testing.T) {
 		one.Peers, two.Peers = peers, peers
 		p.model.Upstreams = sorted.Of(&one, &two)
 		p.push()
-		count[p.get("rr.test", "/").seen.Backend]++
+		count[p.get("rr.test", "/").MustEcho(t).Name]++
 		c := clients[i%len(clients)]
 		if before := c.peer; c.get(p, "/") != before || c.set != "" {
 			t.Errorf("push %d: from %s to %s, %q", i, before, c.peer, c.set)
@@ -657,7 +657,7 @@ func TestBindingsAndCountersSurvivePushes(t *testing.T) {
 	}
 	for _, b := range backends {
 		for _, other := range backends {
-			if d := count[b.name] - count[other.name]; d > 1 || d < -1 {
+			if d := count[b.Name] - count[other.Name]; d > 1 || d < -1 {
 				t.Errorf("round robin over pushes: %v", count)
 			}
 		}
@@ -679,8 +679,7 @@ func TestEWMAPrefersTheFaster(t *testing.T) {
 		case <-time.After(2 * time.Second): // how slow it is: slower than the other one on a busy machine
 		case <-r.Context().Done():
 		}
-		w.Header().Set("X-Echo", "1")
-		_, _ = io.WriteString(w, `{"Backend":"slow"}`)
+		backend.Echo(w, backend.Read("slow", r))
 	})}
 	t.Cleanup(func() { _ = slow.Close() })
 	go func() { _ = slow.Serve(l) }()
@@ -698,7 +697,7 @@ func TestEWMAPrefersTheFaster(t *testing.T) {
 	p.push()
 	seen := map[string]int{}
 	for seen["slow"] == 0 {
-		seen[p.get("a.test", "/").seen.Backend]++
+		seen[p.get("a.test", "/").MustEcho(t).Name]++
 		if seen["fast"] > 200 {
 			t.Fatalf("the slow peer is never tried: %v", seen)
 		}
@@ -750,8 +749,8 @@ func TestEWMAAvoidsWhoFailsFast(t *testing.T) {
 				}
 			}
 			a := p.must(http.MethodGet, "/v1/peers?upstream="+string(afUpstream), nil, nil)
-			if err := json.Unmarshal(a.body, &answer); err != nil {
-				t.Fatalf("%s: %v", a.body, err)
+			if err := json.Unmarshal([]byte(a.Body), &answer); err != nil {
+				t.Fatalf("%s: %v", a.Body, err)
 			}
 			out := map[string]float64{}
 			for _, peer := range answer.Peers {
@@ -766,11 +765,11 @@ func TestEWMAAvoidsWhoFailsFast(t *testing.T) {
 			}
 			return nil
 		})
-		before := good.requests.Load()
+		before := good.Count()
 		for range 50 {
 			p.get("a.test", "/")
 		}
-		if n := good.requests.Load() - before; n < 48 {
+		if n := good.Count() - before; n < 48 {
 			t.Errorf("%s: the good peer got %d of 50 requests", name, n)
 		}
 	}
@@ -790,8 +789,8 @@ func TestAffinityErrorsAreToldOf(t *testing.T) {
 	p.push()
 	p.get("a.test", "/")
 	p.change(func(u *model.Upstream) { u.Hash = []model.HashPart{{Kind: "magic", Name: "x"}} })
-	if got := p.get("a.test", "/"); got.status != 200 {
-		t.Errorf("the last good version serves: %d", got.status)
+	if got := p.get("a.test", "/"); got.Status != 200 {
+		t.Errorf("the last good version serves: %d", got.Status)
 	}
 	p.eventually("it is told of", func() error {
 		for _, w := range p.state().Workers {

@@ -75,8 +75,8 @@ func TestBodiesOnDiskAreBounded(t *testing.T) {
 		"no body": {host: "a.test", path: "/"}, "a small one": {host: "a.test", path: "/", method: "POST", body: strings.NewReader(rest[:60_000])},
 		"another host": {host: "b.test", path: "/", method: "POST", body: strings.NewReader(rest)},
 	} {
-		if got := p.do(r); got.status != 200 {
-			t.Errorf("%s: %d %s", name, got.status, got.body)
+		if got := p.do(r); got.Status != 200 {
+			t.Errorf("%s: %d %s", name, got.Status, got.Body)
 		}
 	}
 	for _, u := range []*dpUpload{first, second} {
@@ -86,8 +86,8 @@ func TestBodiesOnDiskAreBounded(t *testing.T) {
 		}
 	}
 	p.eventually("there is room again", func() error {
-		if got := p.do(dpRequest{host: "a.test", path: "/", method: "POST", body: strings.NewReader(rest)}); got.status != 200 {
-			return fmt.Errorf("%d", got.status)
+		if got := p.do(dpRequest{host: "a.test", path: "/", method: "POST", body: strings.NewReader(rest)}); got.Status != 200 {
+			return fmt.Errorf("%d", got.Status)
 		}
 		return nil
 	})
@@ -144,13 +144,13 @@ func TestGrowingBodiesAreCounted(t *testing.T) {
 	p.push()
 	for _, http2 := range []bool{false, true} {
 		r := dpRequest{host: "a.test", path: "/", method: "POST", tls: http2, http2: http2, body: &dpEndless{first: 5 << 20}}
-		if got := p.do(r); got.status != 507 {
-			t.Errorf("HTTP/2 %v: a body beyond the space gets %d", http2, got.status)
+		if got := p.do(r); got.Status != 507 {
+			t.Errorf("HTTP/2 %v: a body beyond the space gets %d", http2, got.Status)
 		}
 		p.eventually("there is room again", func() error {
 			r.body = io.LimitReader(&dpEndless{first: 2 << 20}, 2<<20+100<<10)
-			if got := p.do(r); got.status != 200 {
-				return fmt.Errorf("%d", got.status)
+			if got := p.do(r); got.Status != 200 {
+				return fmt.Errorf("%d", got.Status)
 			}
 			return nil
 		})

@@ -14,7 +14,7 @@ import (
 
 // TestMoreCertificatesThanAreHeld: a worker frees parsed certificates as soon as it holds too many. Whoever asks for one of
 // them gets it anyway, connections that were made with it go on, and nothing is freed twice.
-func TestMoreCertificatesThanAreHeld(t *testing.T) {
+func TestMoreCertificatesThanAreHeld_Integration(t *testing.T) {
 	t.Parallel()
 	const held, all = 1024, 1100 // CERTIFICATES of lua/headgate/init/phases/tls.lua
 	settings := dpSettings()

@@ -40,10 +40,10 @@ func TestClientCertificatesOverHTTP3(t *testing.T) {
 		{"b.test", "b.test", "", []int{400, 421}}, {"b.test", "b.test", "a.test", []int{400, 421}},
 	} {
 		client := p.quicClient()
-		config := client.Transport.(*http3.Transport).TLSClientConfig
+		config := client.(*http3.Transport).TLSClientConfig
 		config.ServerName, config.Certificates, config.ClientSessionCache = c.sni, certificates[c.certificate], sessions
-		if got := p.over3(client, dpRequest{host: c.host, path: "/"}); !slices.Contains(c.want, got.status) {
-			t.Errorf("%+v: got %d", c, got.status)
+		if got := p.over3(client, dpRequest{host: c.host, path: "/"}); !slices.Contains(c.want, got.Status) {
+			t.Errorf("%+v: got %d", c, got.Status)
 		}
 	}
 }

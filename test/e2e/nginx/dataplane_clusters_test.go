@@ -50,7 +50,7 @@ func TestClustersShareRequests(t *testing.T) {
 		}
 	}
 	p.eventually("the requests of green are counted", func() error {
-		metrics := string(p.must("GET", "/v1/metrics", nil, nil).body)
+		metrics := string(p.must("GET", "/v1/metrics", nil, nil).Body)
 		if !strings.Contains(metrics, `headgate_proxy_cluster_requests_total{cluster="green"} `) {
 			return fmt.Errorf("the metrics are %s", metrics)
 		}
@@ -66,9 +66,9 @@ func TestClusterHeader(t *testing.T) {
 		t.Helper()
 		header := map[string]string{model.ClusterHeader: cluster, "X-Forwarded-For": "192.0.2.1"}
 		response := p.do(dpRequest{host: "a.test", path: "/", header: header})
-		got := fmt.Sprint(response.status)
-		if response.seen != nil {
-			got = response.seen.Backend
+		got := fmt.Sprint(response.Status)
+		if response.Echoed() {
+			got = response.Echo.Name
 		}
 		if got != want {
 			t.Errorf("a request for the cluster %q got %s, want %s", cluster, got, want)
@@ -82,7 +82,7 @@ func TestClusterHeader(t *testing.T) {
 	expect("green", "503")
 	p.setUpstream(twoClusters(nil, green, model.ClusterShare{}))
 	expect("green", "green-0")
-	if got := p.get("a.test", "/").status; got != 503 {
+	if got := p.get("a.test", "/").Status; got != 503 {
 		t.Errorf("only a cluster at weight 0 has endpoints: status %d", got)
 	}
 
@@ -105,7 +105,7 @@ func TestRequestsLeaveADeadCluster(t *testing.T) {
 	p := dpServeUpstream(t, twoClusters(refusing, green, model.ClusterShare{}), func(r *model.Route) {
 		r.Timeouts.Connect = 50 * time.Millisecond
 	})
-	if got := p.get("a.test", "/").status; got != 502 {
+	if got := p.get("a.test", "/").Status; got != 502 {
 		t.Errorf("the only other cluster has weight 0: status %d", got)
 	}
 	for name, c := range map[string]struct {
@@ -119,7 +119,7 @@ func TestRequestsLeaveADeadCluster(t *testing.T) {
 			u.Budget = model.RetryBudget{Percent: 1, MinPerSecond: 1}
 			p.setUpstream(u)
 			for range 8 {
-				if got := p.get("a.test", "/").status; got != 200 {
+				if got := p.get("a.test", "/").Status; got != 200 {
 					t.Fatalf("blue is %s, and green has the share %+v: status %d", name, share, got)
 				}
 			}

@@ -2,7 +2,6 @@ package nginx_test
 
 import (
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -12,6 +11,7 @@ import (
 
 	"headgate/gateway/filter/plugins"
 	"headgate/gateway/model"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -41,7 +41,7 @@ end
 // TestHotPathIsCompiled: LuaJIT compiles all that a request runs. A function that ends in a call of a built-in cannot be
 // compiled when a trace starts in it; by chance that happens in some workers, often enough that it is given up for ever
 // ("blacklisted"), and with it whatever calls it. Those workers then need up to a third more CPU time for each request.
-func TestHotPathIsCompiled(t *testing.T) {
+func TestHotPathIsCompiled_Integration(t *testing.T) {
 	t.Parallel()
 	names, err := filepath.Glob("/usr/*/luajit*/jit/vmdef.lua")
 	if more, _ := filepath.Glob("/usr/local/openresty/luajit/share/luajit*/jit/vmdef.lua"); err != nil || len(names)+len(more) == 0 {
@@ -136,18 +136,16 @@ func (p *dpProxy) addHTTPRoutes() []string {
 // ask sends requests to hosts in turn over one kept connection. A third of them has a long path.
 func (p *dpProxy) ask(n int, hosts ...string) {
 	p.t.Helper()
-	client := &http.Client{Transport: &http.Transport{MaxConnsPerHost: 1}}
-	defer client.CloseIdleConnections()
+	client := p.httpClient(httpclient.HTTP1)
+	client.Gzip = true
+	connection := client.Transport()
+	connection.MaxConnsPerHost = 1
+	defer connection.CloseIdleConnections()
 	paths := []string{"/b", "/b", "/b/" + strings.Repeat("long", 50)}
 	for i := range n {
-		req, err := http.NewRequestWithContext(p.t.Context(), http.MethodGet, "http://"+p.http.String()+paths[i/len(hosts)%len(paths)]+"?q=1", http.NoBody)
-		product.Must(p.t, err)
-		req.Host = hosts[i%len(hosts)]
-		res, err := client.Do(req)
-		product.Must(p.t, err)
-		_, err = io.Copy(io.Discard, res.Body)
-		if _ = res.Body.Close(); err != nil || res.StatusCode != http.StatusOK {
-			p.t.Fatalf("%s: %d, %v", req.Host, res.StatusCode, err)
+		url := "http://" + hosts[i%len(hosts)] + paths[i/len(hosts)%len(paths)] + "?q=1"
+		if err := client.Do(p.t.Context(), httpclient.Request{URL: url, Via: connection}).Expect(http.StatusOK); err != nil {
+			p.t.Fatalf("%s: %v", url, err)
 		}
 	}
 }

@@ -26,13 +26,13 @@ func TestSessionStaysAfterADroppedConnection(t *testing.T) {
 			p.awaitRetryProbe()
 			p.only(p.workerPIDs()[0], func() {
 				request := dpRequest{host: "a.test", path: "/?user=1"}
-				cookie, _, _ := strings.Cut(p.do(request).header.Get("Set-Cookie"), ";")
+				cookie, _, _ := strings.Cut(p.do(request).Header.Get("Set-Cookie"), ";")
 				request.header = map[string]string{"Cookie": cookie}
 				for _, pod := range pods {
 					pod.forgotten.Add(1)
 				}
-				if got := p.do(request); got.status != http.StatusOK || got.header.Get("Set-Cookie") != "" {
-					t.Errorf("the second response has the status %d and the headers %v", got.status, got.header)
+				if got := p.do(request); got.Status != http.StatusOK || got.Header.Get("Set-Cookie") != "" {
+					t.Errorf("the second response has the status %d and the headers %v", got.Status, got.Header)
 				}
 			})
 			if requests := []int64{pods[0].requests.Load(), pods[1].requests.Load()}; slices.Max(requests) != 2 {

@@ -19,8 +19,9 @@ func TestErrorLogHoldsNoQueries(t *testing.T) {
 	p.push()
 	secret := map[string]string{"Referer": "http://a.test/from?token=s3cret"}
 	for path, want := range map[string]int{"/dead/x?token=s3cret": 502, "/big?token=s3cret": 200} {
-		if got := p.do(dpRequest{host: "a.test", path: path, method: "POST", header: secret, body: strings.NewReader(strings.Repeat("x", 100_000))}); got.status != want {
-			t.Errorf("%s: %d %s", path, got.status, got.body)
+		got := p.do(dpRequest{host: "a.test", path: path, method: "POST", header: secret, body: strings.NewReader(strings.Repeat("x", 100_000))})
+		if got.Status != want {
+			t.Errorf("%s: %d %s", path, got.Status, got.Body)
 		}
 	}
 	log := p.errorLog()

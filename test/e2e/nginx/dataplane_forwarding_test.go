@@ -51,12 +51,12 @@ func TestForwardingHeadersOfStrangers(t *testing.T) {
 				r.host, r.header = "p.test", dpForged()
 				r.header["X-Application"] = "kept"
 				got := p.do(r)
-				if got.seen == nil || got.seen.Header.Get("X-Application") != "kept" {
-					t.Fatalf("%+v: %d %s", r, got.status, got.body)
+				if !got.Echoed() || got.Echo.Header.Get("X-Application") != "kept" {
+					t.Fatalf("%+v: %d %s", r, got.Status, got.Body)
 				}
 				for header := range dpForged() {
 					want := c.kept && !strings.Contains(header, "_") // nginx ignores names with underscores
-					if have := got.seen.Header.Get(header) != ""; have != want {
+					if have := got.Echo.Header.Get(header) != ""; have != want {
 						t.Errorf("%s: %s reached the backend: %v, want %v", r.path, header, have, want)
 					}
 				}
@@ -103,8 +103,8 @@ func TestPortOfClients(t *testing.T) {
 					want = fmt.Sprint(p.http.Port())
 				}
 				got := p.do(dpRequest{host: "p.test", path: "/", tls: a.tls, header: a.header})
-				if got.seen == nil || got.seen.Header.Get("X-Forwarded-Port") != want {
-					t.Errorf("%+v: %d %s, want port %s", a, got.status, got.body, want)
+				if !got.Echoed() || got.Echo.Header.Get("X-Forwarded-Port") != want {
+					t.Errorf("%+v: %d %s, want port %s", a, got.Status, got.Body, want)
 				}
 			}
 		})

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"net"
@@ -21,6 +20,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -43,27 +43,23 @@ func (c *dpTrickle) Write(b []byte) (n int, err error) {
 
 // postOverH2C sends two bodies over a new connection that begins with header, and checks what the backend saw.
 func (p *dpProxy) postOverH2C(header, client string, trickle, size int) error {
-	protocols := new(http.Protocols)
-	protocols.SetUnencryptedHTTP2(true)
-	transport := &http.Transport{Protocols: protocols, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+	h2c := httpclient.Client{Protocol: httpclient.HTTP2, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		conn, err := p.dial(ctx, p.http)
 		if err == nil {
 			_, err = io.WriteString(conn, header)
 		}
 		return &dpTrickle{conn, trickle}, err
 	}}
+	transport := h2c.Transport()
 	defer transport.CloseIdleConnections()
+	request := httpclient.Request{Method: http.MethodPost, URL: "http://a.test/", Body: strings.Repeat("x", size), Via: transport}
 	for range 2 {
-		req, _ := http.NewRequestWithContext(p.t.Context(), http.MethodPost, "http://a.test/", strings.NewReader(strings.Repeat("x", size)))
-		res, err := transport.RoundTrip(req)
-		if err != nil {
-			return err
+		got := h2c.Do(p.t.Context(), request)
+		if got.Err != nil {
+			return got.Err
 		}
-		var seen dpSeen
-		body, _ := io.ReadAll(res.Body)
-		_ = res.Body.Close()
-		if json.Unmarshal(body, &seen) != nil || res.ProtoMajor != 2 || seen.BodyBytes != int64(size) || seen.Header.Get("X-Real-Ip") != client {
-			return fmt.Errorf("%d bytes: %s %s %s", size, res.Proto, res.Status, body)
+		if got.Proto != "HTTP/2.0" || got.Echo.BodyBytes != int64(size) || got.Echo.Header.Get("X-Real-Ip") != client {
+			return fmt.Errorf("%d bytes: %+v", size, got)
 		}
 	}
 	return nil
@@ -90,8 +86,8 @@ func TestHTTP2WithoutTLS(t *testing.T) {
 	}
 	p.model.Listeners[0].HTTP2 = true
 	reload()
-	if got := p.get("a.test", "/"); got.status != http.StatusOK || got.proto != "HTTP/1.1" {
-		t.Errorf("%s %d", got.proto, got.status)
+	if got := p.get("a.test", "/"); got.Status != http.StatusOK || got.Proto != "HTTP/1.1" {
+		t.Errorf("%s %d", got.Proto, got.Status)
 	}
 	post("", "127.0.0.1")
 	p.counted(1 + 2*connections) // a preface is no request

@@ -30,8 +30,8 @@ func TestEjectionIsShared(t *testing.T) {
 	bad.is(dpResets)
 	p.only(workers[0], func() {
 		for range 20 {
-			if got := p.do(dpGet()); got.status != 200 {
-				t.Fatalf("%d", got.status)
+			if got := p.do(dpGet()); got.Status != 200 {
+				t.Fatalf("%d", got.Status)
 			}
 		}
 	})
@@ -41,8 +41,8 @@ func TestEjectionIsShared(t *testing.T) {
 	}
 	p.only(workers[1], func() {
 		for range 20 {
-			if got := p.do(dpGet()); got.status != 200 {
-				t.Fatalf("%d", got.status)
+			if got := p.do(dpGet()); got.Status != 200 {
+				t.Fatalf("%d", got.Status)
 			}
 		}
 	})
@@ -98,7 +98,7 @@ func TestStatusesEject(t *testing.T) {
 	p := dpServeUpstream(t, &u, nil)
 	count := func() (bad503 int) {
 		for range 12 {
-			if p.do(dpGet()).status == 503 {
+			if p.do(dpGet()).Status == 503 {
 				bad503++
 				p.idle()
 			}
@@ -166,8 +166,8 @@ func TestDownPeers(t *testing.T) {
 	all.Peers[0].Down, all.Peers[1].Down = true, true
 	p.setUpstream(&all)
 	for range 8 {
-		if got := p.do(dpGet()); got.status != 200 {
-			t.Errorf("all are down: %d", got.status)
+		if got := p.do(dpGet()); got.Status != 200 {
+			t.Errorf("all are down: %d", got.Status)
 		}
 	}
 	if down.requests.Load() == 0 || up.requests.Load() == 8 {

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"fmt"
 	"io"
 	"net"
@@ -21,6 +20,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/sync/nginx/nginxproc"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -41,7 +41,7 @@ func dpOverQUIC(t *testing.T, settings model.Settings, hosts ...*model.Host) *dp
 }
 
 // quicClient speaks HTTP/3 with the proxy, over connections of its own.
-func (p *dpProxy) quicClient() *http.Client {
+func (p *dpProxy) quicClient() http.RoundTripper {
 	transport := &http3.Transport{
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // the test looks at the certificate itself
 		Dial: func(ctx context.Context, _ string, t *tls.Config, q *quic.Config) (*quic.Conn, error) {
@@ -49,35 +49,15 @@ func (p *dpProxy) quicClient() *http.Client {
 		},
 	}
 	p.t.Cleanup(func() { _ = transport.Close() })
-	return &http.Client{Transport: transport, Timeout: product.WaitTimeout,
-		CheckRedirect: func(*http.Request, []*http.Request) error {
-			return http.ErrUseLastResponse
-		}}
+	return transport
 }
 
 // over3 makes a request of HTTP/3 as a client does that was led there by Alt-Svc: its URL has the port of the listener.
-func (p *dpProxy) over3(c *http.Client, r dpRequest) dpResponse {
+func (p *dpProxy) over3(c http.RoundTripper, r dpRequest) httpclient.Response {
 	p.t.Helper()
-	req, err := http.NewRequestWithContext(p.t.Context(), r.method, fmt.Sprintf("https://%s:%d%s", r.host, p.https.Port(), r.path), r.body)
-	product.Must(p.t, err)
-	for k, v := range r.header {
-		req.Header.Set(k, v)
-	}
-	res, err := c.Do(req)
-	if err != nil {
-		p.t.Fatalf("%s%s: %v", r.host, r.path, err)
-	}
-	defer res.Body.Close()
-	b, err := io.ReadAll(res.Body)
-	if err != nil {
-		p.t.Fatalf("%s%s: %v", r.host, r.path, err)
-	}
-	out := dpResponse{status: res.StatusCode, header: res.Header, body: string(b), proto: res.Proto, peer: res.TLS.PeerCertificates[0]}
-	if res.Header.Get("X-Echo") != "" {
-		out.seen = &dpSeen{}
-		product.Must(p.t, json.Unmarshal(b, out.seen))
-	}
-	return out
+	request := r.at(fmt.Sprintf("https://%s:%d", r.host, p.https.Port()))
+	request.Via = c
+	return httpclient.Client{}.Do(p.t.Context(), request).Must(p.t)
 }
 
 // TestHTTP3 looks for what holds on https listeners in requests of HTTP/3.
@@ -94,20 +74,20 @@ func TestHTTP3(t *testing.T) {
 	c := p.quicClient()
 
 	got := p.over3(c, dpRequest{host: "a.test", path: "/a/x?q=1", header: map[string]string{"X-Forwarded-For": "1.2.3.4", "Forwarded": "for=1.2.3.4"}})
-	if got.proto != "HTTP/3.0" || got.status != http.StatusOK || got.seen == nil {
-		t.Fatalf("%s %d %s", got.proto, got.status, got.body)
+	if got.Proto != "HTTP/3.0" || got.Status != http.StatusOK || !got.Echoed() {
+		t.Fatalf("%s %d %s", got.Proto, got.Status, got.Body)
 	}
-	if name := got.peer.Subject.CommonName; name != "a.test" {
+	if name := got.CommonName(); name != "a.test" {
 		t.Errorf("certificate of %s", name)
 	}
-	if got.seen.Host != "a.test:"+port || got.seen.URI != "/a/x?q=1" {
-		t.Errorf("the backend was asked for %s%s", got.seen.Host, got.seen.URI)
+	if got.Echo.Host != "a.test:"+port || got.Echo.URI != "/a/x?q=1" {
+		t.Errorf("the backend was asked for %s%s", got.Echo.Host, got.Echo.URI)
 	}
 	for name, want := range map[string]string{
 		"X-Forwarded-For": "127.0.0.1", "X-Forwarded-Port": port, "X-Forwarded-Proto": "https", "X-Forwarded-Host": "a.test:" + port, "Forwarded": "",
 		"X-Original-Forwarded-For": "1.2.3.4",
 	} {
-		if have := got.seen.Header.Get(name); have != want {
+		if have := got.Echo.Header.Get(name); have != want {
 			t.Errorf("%s: %q, want %q", name, have, want)
 		}
 	}
@@ -123,13 +103,13 @@ func TestHTTP3(t *testing.T) {
 		{"too large a body", dpRequest{host: "a.test", path: "/a", method: http.MethodPost, body: strings.NewReader(strings.Repeat("x", 1<<20+1))}, 413},
 	} {
 		got := p.over3(c, r.dpRequest)
-		if got.status != r.status {
-			t.Errorf("%s: %d, want %d", r.name, got.status, r.status)
+		if got.Status != r.status {
+			t.Errorf("%s: %d, want %d", r.name, got.Status, r.status)
 		}
-		if r.body != nil && got.seen != nil && got.seen.BodyBytes != 300_000 {
-			t.Errorf("%s: the backend got %d bytes", r.name, got.seen.BodyBytes)
+		if r.body != nil && got.Echoed() && got.Echo.BodyBytes != 300_000 {
+			t.Errorf("%s: the backend got %d bytes", r.name, got.Echo.BodyBytes)
 		}
-		if hsts := got.header.Get("Strict-Transport-Security"); (hsts != "") != (r.host == "a.test") {
+		if hsts := got.Header.Get("Strict-Transport-Security"); (hsts != "") != (r.host == "a.test") {
 			t.Errorf("%s: Strict-Transport-Security %q", r.name, hsts)
 		}
 	}
@@ -143,11 +123,11 @@ func TestHTTP3(t *testing.T) {
 	want := `h3=":` + port + `"; ma=86400`
 	for _, http2 := range []bool{false, true} {
 		got := p.do(dpRequest{host: "a.test", path: "/a", tls: true, http2: http2})
-		if have := got.header.Values("Alt-Svc"); len(have) != 1 || have[0] != want {
-			t.Errorf("%s: Alt-Svc %q, want %q", got.proto, have, want)
+		if have := got.Header.Values("Alt-Svc"); len(have) != 1 || have[0] != want {
+			t.Errorf("%s: Alt-Svc %q, want %q", got.Proto, have, want)
 		}
 	}
-	if have := p.get("a.test", "/a").header.Get("Alt-Svc"); have != "" {
+	if have := p.get("a.test", "/a").Header.Get("Alt-Svc"); have != "" {
 		t.Errorf("over http: Alt-Svc %q", have)
 	}
 }
@@ -159,8 +139,8 @@ func TestHTTP3BehindProxies(t *testing.T) {
 	settings.UseForwardedHeaders, settings.TrustedProxies = true, []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	p := dpOverQUIC(t, settings, dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	got := p.over3(p.quicClient(), dpRequest{host: "a.test", path: "/", header: map[string]string{"X-Forwarded-For": "1.2.3.4", "X-Forwarded-Host": "shop.test"}})
-	if got.seen == nil || got.seen.Host != "shop.test" || got.seen.Header.Get("X-Forwarded-For") != "1.2.3.4" {
-		t.Errorf("%d %s", got.status, got.body)
+	if !got.Echoed() || got.Echo.Host != "shop.test" || got.Echo.Header.Get("X-Forwarded-For") != "1.2.3.4" {
+		t.Errorf("%d %s", got.Status, got.Body)
 	}
 }
 
@@ -181,7 +161,7 @@ func TestHTTP3AfterReload(t *testing.T) {
 	p.model.Upstreams = p.model.Upstreams.With(dpUpstream("d/slow/80", slowBackend))
 	p.model.Hosts = append(p.model.Hosts, dpHost("slow.test", dpRoute(model.PathPrefix, "/", "d/slow/80")))
 	p.push()
-	late := make(chan dpResponse, 1)
+	late := make(chan httpclient.Response, 1)
 	go func() { late <- p.over3(p.quicClient(), dpRequest{host: "slow.test", path: "/"}) }()
 	<-arrived
 	for range 8 { // one for each worker, most likely
@@ -211,12 +191,12 @@ func TestHTTP3AfterReload(t *testing.T) {
 		t.Fatal("no old worker lives on")
 	}
 	close(answer)
-	if got := <-late; got.status != http.StatusOK || len(got.body) != 5000 {
-		t.Errorf("the request that was under way: %d, %d bytes", got.status, len(got.body))
+	if got := <-late; got.Status != http.StatusOK || len(got.Body) != 5000 {
+		t.Errorf("the request that was under way: %d, %d bytes", got.Status, len(got.Body))
 	}
 	for i := range 16 {
-		if got := p.over3(p.quicClient(), dpRequest{host: "a.test", path: "/"}); got.status != http.StatusOK {
-			t.Errorf("client %d: %d", i, got.status)
+		if got := p.over3(p.quicClient(), dpRequest{host: "a.test", path: "/"}); got.Status != http.StatusOK {
+			t.Errorf("client %d: %d", i, got.Status)
 		}
 	}
 }
@@ -270,7 +250,7 @@ func TestHTTP3IsLeftOut(t *testing.T) {
 		t.Errorf("listeners: %q", c.Listeners)
 	}
 	got := p.do(dpRequest{host: "a.test", path: "/", tls: true, http2: true})
-	if got.status != http.StatusOK || got.header.Get("Alt-Svc") != "" {
-		t.Errorf("%d, Alt-Svc %q", got.status, got.header.Get("Alt-Svc"))
+	if got.Status != http.StatusOK || got.Header.Get("Alt-Svc") != "" {
+		t.Errorf("%d, Alt-Svc %q", got.Status, got.Header.Get("Alt-Svc"))
 	}
 }

@@ -36,8 +36,8 @@ func (p *dpProxy) waitHeld(peer *dpWirePeer, n int64) {
 func dpWant(t *testing.T, ends []<-chan dpEnd, status int) {
 	t.Helper()
 	for _, e := range ends {
-		if got := <-e; got.err != nil || got.status != status {
-			t.Errorf("%d %v, want %d", got.status, got.err, status)
+		if got := <-e; got.err != nil || got.Status != status {
+			t.Errorf("%d %v, want %d", got.Status, got.err, status)
 		}
 	}
 }
@@ -63,8 +63,8 @@ func TestPeerLimit(t *testing.T) {
 	for _, w := range p.workerPIDs() {
 		p.only(w, func() {
 			got := p.do(dpGet())
-			if after, err := strconv.Atoi(got.header.Get("Retry-After")); got.status != 503 || err != nil || after < 1 {
-				t.Errorf("the fifth request: %d, Retry-After %q", got.status, got.header.Get("Retry-After"))
+			if after, err := strconv.Atoi(got.Header.Get("Retry-After")); got.Status != 503 || err != nil || after < 1 {
+				t.Errorf("the fifth request: %d, Retry-After %q", got.Status, got.Header.Get("Retry-After"))
 			}
 		})
 	}
@@ -79,8 +79,8 @@ func TestPeerLimit(t *testing.T) {
 			t.Errorf("peer %d had %d requests at once", i, n)
 		}
 	}
-	if got := p.do(dpGet()); got.status != 200 {
-		t.Errorf("after all ended: %d", got.status)
+	if got := p.do(dpGet()); got.Status != 200 {
+		t.Errorf("after all ended: %d", got.Status)
 	}
 }
 
@@ -122,8 +122,8 @@ func TestQueue(t *testing.T) {
 			}
 			return nil
 		})
-		if got := p.do(dpGet()); got.status != 503 || got.header.Get("Retry-After") == "" {
-			t.Errorf("the queue is full: %d, Retry-After %q", got.status, got.header.Get("Retry-After"))
+		if got := p.do(dpGet()); got.Status != 503 || got.Header.Get("Retry-After") == "" {
+			t.Errorf("the queue is full: %d, Retry-After %q", got.Status, got.Header.Get("Retry-After"))
 		}
 		for i := range int64(3) {
 			p.waitHeld(peer, 1)
@@ -149,8 +149,9 @@ func TestQueue(t *testing.T) {
 	begun := time.Now()
 	got := p.do(dpGet())
 	// The clock of nginx counts whole milliseconds.
-	if waited := time.Since(begun); got.status != 503 || got.header.Get("Retry-After") != "2" || waited < short.Limits.QueueTimeout-time.Millisecond {
-		t.Errorf("%d, Retry-After %q after %s", got.status, got.header.Get("Retry-After"), waited)
+	if waited := time.Since(begun); got.Status != 503 || got.Header.Get("Retry-After") != "2" ||
+		waited < short.Limits.QueueTimeout-time.Millisecond {
+		t.Errorf("%d, Retry-After %q after %s", got.Status, got.Header.Get("Retry-After"), waited)
 	}
 	peer.release()
 	dpWant(t, []<-chan dpEnd{end}, 200)
@@ -170,8 +171,8 @@ func TestCircuitBreaker(t *testing.T) {
 	}
 	for _, w := range p.workerPIDs() {
 		p.only(w, func() {
-			if got := p.do(dpGet()); got.status != 503 || got.header.Get("Retry-After") == "" {
-				t.Errorf("the third request: %d", got.status)
+			if got := p.do(dpGet()); got.Status != 503 || got.Header.Get("Retry-After") == "" {
+				t.Errorf("the third request: %d", got.Status)
 			}
 		})
 	}
@@ -179,8 +180,8 @@ func TestCircuitBreaker(t *testing.T) {
 	dpWant(t, held, 200)
 	peer.is(dpAnswers)
 	p.waitInFlight(0)
-	if got := p.do(dpGet()); got.status != 200 {
-		t.Errorf("after the others ended: %d", got.status)
+	if got := p.do(dpGet()); got.Status != 200 {
+		t.Errorf("after the others ended: %d", got.Status)
 	}
 	// The bound is gone by a push, and no request is refused any more.
 	p.setUpstream(&model.Upstream{Peers: dpWirePeers(peer)})
@@ -213,21 +214,21 @@ func TestKilledWorkerLeaksNothing(t *testing.T) {
 		p.waitHeld(peer, 3)
 	})
 	p.waitInFlight(3)
-	if got := p.do(dpGet()); got.status != 503 {
-		t.Fatalf("a fourth request: %d", got.status)
+	if got := p.do(dpGet()); got.Status != 503 {
+		t.Fatalf("a fourth request: %d", got.Status)
 	}
 	p.killed = append(p.killed, workers[0])
 	product.Must(t, syscall.Kill(workers[0], syscall.SIGKILL))
 	for _, d := range doomed {
 		if got := <-d; got.err == nil {
-			t.Errorf("a request outlived its worker: %d", got.status)
+			t.Errorf("a request outlived its worker: %d", got.Status)
 		}
 	}
 	p.waitInFlight(1)
 	peer.is(dpAnswers)
 	for range 6 {
-		if got := p.do(dpGet()); got.status != 200 {
-			t.Errorf("after the death of a worker: %d", got.status)
+		if got := p.do(dpGet()); got.Status != 200 {
+			t.Errorf("after the death of a worker: %d", got.Status)
 		}
 	}
 	peer.release()
@@ -274,7 +275,7 @@ func TestQueueOutlivesAWorker(t *testing.T) {
 	product.Must(t, syscall.Kill(workers[0], syscall.SIGKILL))
 	for _, d := range doomed {
 		if got := <-d; got.err == nil {
-			t.Errorf("a request outlived its worker: %d", got.status)
+			t.Errorf("a request outlived its worker: %d", got.Status)
 		}
 	}
 	// The peer has not seen yet that two of its clients are gone.
@@ -324,8 +325,8 @@ func TestReloadKeepsCounting(t *testing.T) {
 	p.waitInFlight(1)
 	held = append(held, p.start(dpGet()))
 	p.waitHeld(peer, 2)
-	if got := p.do(dpGet()); got.status != 503 {
-		t.Errorf("a third request beside one of an old worker: %d", got.status)
+	if got := p.do(dpGet()); got.Status != 503 {
+		t.Errorf("a third request beside one of an old worker: %d", got.Status)
 	}
 	peer.release()
 	dpWant(t, held, 200)

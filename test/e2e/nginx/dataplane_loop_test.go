@@ -39,8 +39,8 @@ func TestLoopEnds(t *testing.T) {
 		"a CDN in front":               {path: "/", header: map[string]string{"CDN-Loop": "cdn.example; v=1"}},
 	} {
 		r.host = "loop.test"
-		if got := a.do(r); got.status != 508 || !strings.Contains(got.body, "leads back to the gateway") {
-			t.Errorf("%s: %d %s", name, got.status, got.body)
+		if got := a.do(r); got.Status != 508 || !strings.Contains(got.Body, "leads back to the gateway") {
+			t.Errorf("%s: %d %s", name, got.Status, got.Body)
 		}
 	}
 	a.eventually("each request is counted in each gateway that it went through", func() error {
@@ -81,11 +81,12 @@ func TestGatewaysInARow(t *testing.T) {
 			r.header["CDN-Loop"] = sent
 		}
 		got := p.do(r)
-		if got.seen == nil || got.seen.Header.Get("CDN-Loop") != want {
-			t.Errorf("%q: %d %s", sent, got.status, got.body)
+		if !got.Echoed() || got.Echo.Header.Get("CDN-Loop") != want {
+			t.Errorf("%q: %d %s", sent, got.Status, got.Body)
 		}
 	}
-	if got := p.do(dpRequest{host: "a.test", path: "/", header: map[string]string{"CDN-Loop": strings.Repeat("headgate,", 5)}}); got.status != 508 {
-		t.Errorf("after five: %d", got.status)
+	if got := p.do(dpRequest{host: "a.test", path: "/",
+		header: map[string]string{"CDN-Loop": strings.Repeat("headgate,", 5)}}); got.Status != 508 {
+		t.Errorf("after five: %d", got.Status)
 	}
 }

@@ -19,7 +19,7 @@ import (
 
 // TestPacketLoss: 1 % of the frames to and from the peers is lost. TCP sends them again: nobody gets an error, no peer is
 // ejected for it, and what had to be tried again is counted.
-func TestPacketLoss(t *testing.T) {
+func TestPacketLoss_Integration(t *testing.T) {
 	t.Parallel()
 	edge, pods := netns.New(t), netns.New(t)
 	s := netns.NewSwitch(t, 7)
@@ -63,8 +63,8 @@ func TestPacketLoss(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), product.WaitTimeout)
 				got, err := p.try(ctx, dpGet())
 				cancel()
-				if err != nil || got.status != 200 || len(got.body) != len(body) {
-					t.Errorf("%d, %d bytes, %v", got.status, len(got.body), err)
+				if err != nil || got.Status != 200 || len(got.Body) != len(body) {
+					t.Errorf("%d, %d bytes, %v", got.Status, len(got.Body), err)
 				}
 			}
 		})
@@ -83,13 +83,13 @@ func TestPacketLoss(t *testing.T) {
 	slow.Timeouts = model.Timeouts{Connect: 200 * time.Millisecond, Send: 200 * time.Millisecond, Read: 200 * time.Millisecond}
 	p.model.Hosts = []*model.Host{dpHost("a.test", &slow)}
 	p.push()
-	if got := p.do(dpGet()); got.status != 504 && got.status != 502 {
-		t.Errorf("with the cable cut: %d", got.status)
+	if got := p.do(dpGet()); got.Status != 504 && got.Status != 502 {
+		t.Errorf("with the cable cut: %d", got.Status)
 	}
 	faults(netns.Fault{})
 	p.eventually("all is well again", func() error {
-		if got := p.do(dpGet()); got.status != 200 {
-			return fmt.Errorf("%d", got.status)
+		if got := p.do(dpGet()); got.Status != 200 {
+			return fmt.Errorf("%d", got.Status)
 		}
 		return nil
 	})

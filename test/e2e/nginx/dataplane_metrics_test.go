@@ -2,7 +2,6 @@ package nginx_test
 
 import (
 	"bufio"
-	"bytes"
 	"fmt"
 	"io"
 	"maps"
@@ -48,9 +47,9 @@ func (p *dpProxy) metrics() map[string]*dto.MetricFamily {
 	p.t.Helper()
 	a := p.must(http.MethodGet, "/v1/metrics", nil, nil)
 	parser := expfmt.NewTextParser(prometheus.LegacyValidation)
-	families, err := parser.TextToMetricFamilies(bytes.NewReader(a.body))
-	if err != nil || a.status != http.StatusOK {
-		p.t.Fatalf("GET /v1/metrics: %d, %v\n%s", a.status, err, a.body)
+	families, err := parser.TextToMetricFamilies(strings.NewReader(a.Body))
+	if err != nil || a.Status != http.StatusOK {
+		p.t.Fatalf("GET /v1/metrics: %d, %v\n%s", a.Status, err, a.Body)
 	}
 	return families
 }
@@ -193,7 +192,7 @@ func (p *dpProxy) documented(families map[string]*dto.MetricFamily) {
 	if got := dpSeries(families["headgate_proxy_revision"])[""]; got != float64(p.revision) {
 		p.t.Errorf("revision %v, want %d", got, p.revision)
 	}
-	problems, err := promlint.New(bytes.NewReader(p.must(http.MethodGet, "/v1/metrics", nil, nil).body)).Lint()
+	problems, err := promlint.New(strings.NewReader(p.must(http.MethodGet, "/v1/metrics", nil, nil).Body)).Lint()
 	if err != nil || len(problems) > 0 {
 		p.t.Errorf("promlint: %v %v", problems, err)
 	}
@@ -357,7 +356,7 @@ func TestExplainedRequestsLeaveNothing(t *testing.T) {
 
 // TestScrapeOfManyHosts: telling of 10,000 hosts goes on in pieces, and between two of them the worker serves others. What it
 // computes for a piece is counted in lua/spec/telemetry/metrics_spec.lua, and timed by bench-scale.
-func TestScrapeOfManyHosts(t *testing.T) {
+func TestScrapeOfManyHosts_Integration(t *testing.T) {
 	t.Parallel()
 	settings := dpSettings()
 	settings.WorkerProcesses, settings.StateMemoryBytes = 1, 64<<20
@@ -374,13 +373,13 @@ func TestScrapeOfManyHosts(t *testing.T) {
 	}
 	p.eventually("all hosts are told", func() error {
 		a := p.must(http.MethodGet, "/v1/metrics", nil, nil)
-		if n := bytes.Count(a.body, []byte("\nheadgate_proxy_request_duration_seconds_count{")); n < hosts {
+		if n := strings.Count(a.Body, "\nheadgate_proxy_request_duration_seconds_count{"); n < hosts {
 			return fmt.Errorf("%d hosts", n)
 		}
-		if !bytes.HasSuffix(a.body, []byte("\nheadgate_proxy_metrics_dropped_total 0\n")) {
-			return fmt.Errorf("...%s", a.body[len(a.body)-200:])
+		if !strings.HasSuffix(a.Body, "\nheadgate_proxy_metrics_dropped_total 0\n") {
+			return fmt.Errorf("...%s", a.Body[len(a.Body)-200:])
 		}
-		t.Logf("%d bytes", len(a.body))
+		t.Logf("%d bytes", len(a.Body))
 		return nil
 	})
 	all, pieces, largest := p.pieces("/v1/metrics")

@@ -40,13 +40,13 @@ func TestWorkersKilledInPush(t *testing.T) {
 		if got := p.state().Revision; got != p.revision && got != p.revision-1 {
 			t.Fatalf("revision %d after the push of %d was cut", got, p.revision)
 		}
-		if got := p.get("a.test", "/"); got.status != 200 || got.seen.Backend != "a" {
-			t.Errorf("after part %d of %d: %d %+v", n.Load(), cut, got.status, got.seen)
+		if got := p.get("a.test", "/"); got.Status != 200 || got.Echo.Name != "a" {
+			t.Errorf("after part %d of %d: %d %+v", n.Load(), cut, got.Status, got.Echo)
 		}
 		p.push()
 		for i := range round + 1 {
-			if got := p.get(fmt.Sprintf("b%d.test", i), "/"); got.status != 200 || got.seen.Backend != "b" {
-				t.Errorf("round %d: b%d.test: %d %+v", round, i, got.status, got.seen)
+			if got := p.get(fmt.Sprintf("b%d.test", i), "/"); got.Status != 200 || got.Echo.Name != "b" {
+				t.Errorf("round %d: b%d.test: %d %+v", round, i, got.Status, got.Echo)
 			}
 		}
 		if got := p.state().Revision; got != p.revision {
@@ -78,7 +78,7 @@ func (p *dpProxy) pushWhile(at int64, sent *atomic.Int64, disturb func()) int {
 
 // TestFullPeersDict: what is remembered of peers fills its dict. What the proxy cannot do without stays in it: requests
 // that an old worker serves are counted by the new ones, and peers still fail and are ejected.
-func TestFullPeersDict(t *testing.T) {
+func TestFullPeersDict_Integration(t *testing.T) {
 	t.Parallel()
 	peer, bad := dpNewWirePeer(t, dpHolds), dpNewWirePeer(t, dpResets)
 	u := model.Upstream{
@@ -121,8 +121,8 @@ func TestFullPeersDict(t *testing.T) {
 	peer.is(dpHolds)
 	held = append(held, p.start(dpGet()))
 	p.waitHeld(peer, 2)
-	if got := p.do(dpGet()); got.status != 503 {
-		t.Errorf("a third request beside one of an old worker: %d", got.status)
+	if got := p.do(dpGet()); got.Status != 503 {
+		t.Errorf("a third request beside one of an old worker: %d", got.Status)
 	}
 	peer.release()
 	dpWant(t, held, 200)
@@ -142,8 +142,8 @@ func TestClockJumps(t *testing.T) {
 		// A pusher begins and dies.
 		p.revision++
 		begun := p.must(http.MethodPut, "/v1/state", dpHeaders(p.revision, "*", "1/2"), dpEncode([]luastate.Record{{Op: luastate.OpBody, Key: strings.Repeat("0", 32), Value: []byte("{}")}}))
-		if begun.status != http.StatusAccepted {
-			t.Fatalf("%d %s", begun.status, begun.body)
+		if begun.Status != http.StatusAccepted {
+			t.Fatalf("%d %s", begun.Status, begun.Body)
 		}
 		clock.Jump(t, jump)
 		peer.release()
@@ -152,8 +152,8 @@ func TestClockJumps(t *testing.T) {
 		h := dpHeaders(p.revision, "*", "1/1")
 		h["X-Headgate-Pusher"] = "other"
 		p.eventually("another pusher gets in", func() error {
-			if a := p.must(http.MethodPut, "/v1/state", h, dpEncode(p.records(p.revision))); a.status != http.StatusOK {
-				return fmt.Errorf("%d %s", a.status, a.body)
+			if a := p.must(http.MethodPut, "/v1/state", h, dpEncode(p.records(p.revision))); a.Status != http.StatusOK {
+				return fmt.Errorf("%d %s", a.Status, a.Body)
 			}
 			return nil
 		})

@@ -64,7 +64,7 @@ type dpConnKey struct{}
 // dpNewPeer serves http (HTTP/1 and h2c), or https (HTTP/1 and HTTP/2) where config is not nil.
 func dpNewPeer(t *testing.T, config *tls.Config, handler http.HandlerFunc) *dpPeer {
 	t.Helper()
-	p := &dpPeer{dpBackend: dpBackend{name: "peer"}}
+	p := &dpPeer{dpBackend: dpBackend{Backend: dpEcho("peer")}}
 	if handler == nil {
 		handler = p.ServeHTTP
 	}

@@ -2,7 +2,6 @@ package nginx_test
 
 import (
 	"bytes"
-	"context"
 	"crypto/tls"
 	"encoding/binary"
 	"encoding/json"
@@ -17,7 +16,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
-	"headgate/test/kit/product"
+	"headgate/test/kit/httpclient"
 )
 
 // dpGRPCEcho answers each message of a stream with itself, as a gRPC server does, and ends with trailers.
@@ -54,36 +53,18 @@ func dpReadGRPC(r io.Reader) (string, error) {
 	return string(b), err
 }
 
-// http2Transport speaks HTTP/2 over TLS to the proxy.
-func (p *dpProxy) http2Transport(host string) *http.Transport {
-	protocols := new(http.Protocols)
-	protocols.SetHTTP2(true)
-	return &http.Transport{
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return (&net.Dialer{}).DialContext(ctx, "tcp", p.https.String())
-		},
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true, ServerName: host}, //nolint:gosec // the test is about what lies behind
-		Protocols:       protocols,
-	}
-}
-
 // dpGRPCCall holds a conversation over one stream and returns the end of it.
 func dpGRPCCall(t *testing.T, p *dpProxy, host, path string, messages ...string) *http.Response {
 	t.Helper()
-	transport := p.http2Transport(host)
+	client := p.httpClient(httpclient.HTTP2)
+	transport := client.Transport()
 	defer transport.CloseIdleConnections()
-	ctx, cancel := context.WithTimeout(t.Context(), product.WaitTimeout)
-	defer cancel()
 	body, say := io.Pipe()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+host+path, body)
-	product.Must(t, err)
-	req.Header.Set("Content-Type", "application/grpc")
-	req.Header.Set("TE", "trailers")
-	req.Header.Set("X-Metadata", "mine")
-	req.Header.Set("X-Forwarded-For", "6.6.6.6")
 	go func() { _, _ = say.Write(dpGRPC(messages[0])) }()
-	res, err := transport.RoundTrip(req)
-	product.Must(t, err)
+	res := client.Open(t, httpclient.Request{
+		Method: http.MethodPost, URL: "https://" + host + path, BodyReader: body, Via: transport,
+		Header: []string{"Content-Type: application/grpc", "TE: trailers", "X-Metadata: mine", "X-Forwarded-For: 6.6.6.6"},
+	})
 	defer res.Body.Close()
 	if res.StatusCode == http.StatusOK {
 		for i, m := range messages {
@@ -187,11 +168,11 @@ func TestHTTPS(t *testing.T) {
 		{"/client", 200}, {"/nobody", 502}, {"/new", 200}, {"/mismatch", 502},
 	} {
 		got := p.get("t.test", c.path)
-		if got.status != c.status {
-			t.Errorf("%s: %d, want %d", c.path, got.status, c.status)
+		if got.Status != c.status {
+			t.Errorf("%s: %d, want %d", c.path, got.Status, c.status)
 		}
-		if c.status == 200 && (got.seen == nil || got.seen.Host != "t.test" || got.seen.URI != c.path) {
-			t.Errorf("%s: %+v", c.path, got.seen)
+		if c.status == 200 && (!got.Echoed() || got.Echo.Host != "t.test" || got.Echo.URI != c.path) {
+			t.Errorf("%s: %+v", c.path, got.Echo)
 		}
 	}
 	for _, c := range strict.seen() {
@@ -252,8 +233,8 @@ func TestIdentitiesShareNoConnection(t *testing.T) {
 	const rounds = 10
 	for range rounds {
 		for path := range want {
-			if got := p.get("k.test", path); got.status != 200 {
-				t.Fatalf("%s: %d %s", path, got.status, got.body)
+			if got := p.get("k.test", path); got.Status != 200 {
+				t.Fatalf("%s: %d %s", path, got.Status, got.Body)
 			}
 		}
 	}
@@ -294,11 +275,11 @@ func TestProfileThatIsMissing(t *testing.T) {
 		dpProtocolRoute("/buffered", "d/a/80", model.Profile{Buffering: true}),
 	)}
 	p.push() // without a reload
-	if got := p.get("m.test", "/tls"); got.status != 503 {
-		t.Errorf("another protocol: %d", got.status)
+	if got := p.get("m.test", "/tls"); got.Status != 503 {
+		t.Errorf("another protocol: %d", got.Status)
 	}
-	if got := p.get("m.test", "/buffered"); got.status != 200 {
-		t.Errorf("the same protocol: %d", got.status)
+	if got := p.get("m.test", "/buffered"); got.Status != 200 {
+		t.Errorf("the same protocol: %d", got.Status)
 	}
 	if n := len(open.seen()); n != 1 {
 		t.Errorf("the peer saw %d requests, want 1", n)
@@ -335,12 +316,12 @@ func TestFastCGI(t *testing.T) {
 			dpProtocolRoute("/bare", "d/php/9000", model.Profile{Protocol: model.ProtocolFastCGI, Buffering: true}),
 		)},
 	})
-	ask := func(r dpRequest) (dpResponse, map[string]string) {
+	ask := func(r dpRequest) (httpclient.Response, map[string]string) {
 		t.Helper()
 		got := p.do(r)
 		seen := map[string]string{}
-		if err := json.Unmarshal([]byte(got.body), &seen); err != nil {
-			t.Fatalf("%d %q: %v", got.status, got.body, err)
+		if err := json.Unmarshal([]byte(got.Body), &seen); err != nil {
+			t.Fatalf("%d %q: %v", got.Status, got.Body, err)
 		}
 		return got, seen
 	}
@@ -348,8 +329,8 @@ func TestFastCGI(t *testing.T) {
 		method: http.MethodPost, host: "f.test", path: "/app/?q=1", body: bytes.NewReader(make([]byte, 100_000)),
 		header: map[string]string{"Proxy": "http://evil", "X-Forwarded-For": "6.6.6.6", "X-Real-IP": "6.6.6.6", "X-Own": "mine"},
 	})
-	if got.status != 200 || got.header.Get("X-From") != "fastcgi" {
-		t.Fatalf("%d %v", got.status, got.header)
+	if got.Status != 200 || got.Header.Get("X-From") != "fastcgi" {
+		t.Fatalf("%d %v", got.Status, got.Header)
 	}
 	for name, want := range map[string]string{
 		"METHOD": "POST", "HOST": "f.test", "URI": "/app/?q=1", "BODY": "100000", "REMOTE": "127.0.0.1", "APP_EVIL": value, "APP_HOST": "f.test",
@@ -362,8 +343,9 @@ func TestFastCGI(t *testing.T) {
 			t.Errorf("%s: %q, want %q", name, seen[name], want)
 		}
 	}
-	if got, seen = ask(dpRequest{host: "f.test", path: "/app/fail", tls: true, http2: true}); got.status != http.StatusTeapot || seen["REQUEST_SCHEME"] != "https" {
-		t.Errorf("a status of the peer: %d, %v", got.status, seen)
+	if got, seen = ask(dpRequest{host: "f.test", path: "/app/fail", tls: true, http2: true}); got.Status != http.StatusTeapot ||
+		seen["REQUEST_SCHEME"] != "https" {
+		t.Errorf("a status of the peer: %d, %v", got.Status, seen)
 	}
 	if _, seen = ask(dpRequest{host: "f.test", path: "/bare/x.php"}); seen["URI"] != "/bare/x.php" || seen["SERVER_NAME"] != "f.test" {
 		t.Errorf("without parameters: %v", seen)
@@ -404,7 +386,7 @@ func TestRetryConditions(t *testing.T) {
 	} {
 		got := map[int]bool{}
 		for range 12 {
-			got[p.get("r.test", path).status] = true
+			got[p.get("r.test", path).Status] = true
 		}
 		if fmt.Sprint(got) != fmt.Sprint(want) {
 			t.Errorf("%s: statuses %v, want %v", path, got, want)
@@ -448,8 +430,8 @@ func TestPeersCannotRedirectInside(t *testing.T) {
 	for _, path := range []string{"/plain", "/named"} {
 		for _, want := range []string{"@" + target.Name(), "/named", "/nowhere"} {
 			got := p.do(dpRequest{host: "x.test", path: path, header: map[string]string{"X-Want": want}})
-			if got.status != 200 || got.body != "the answer itself" || got.header.Get("X-Accel-Redirect") != "" {
-				t.Errorf("%s to %s: %d %q", path, want, got.status, got.body)
+			if got.Status != 200 || got.Body != "the answer itself" || got.Header.Get("X-Accel-Redirect") != "" {
+				t.Errorf("%s to %s: %d %q", path, want, got.Status, got.Body)
 			}
 		}
 	}
@@ -483,8 +465,8 @@ func TestBuffersHoldLargeHeaders(t *testing.T) {
 	}{{"/default", 4, 200}, {"/stored", 4, 200}, {"/grpc", 4, 200}, {"/fastcgi", 4, 200}, {"/default", 10, 502}, {"/large", 10, 200}, {"/small", 1, 502}} {
 		for _, http2 := range []bool{false, true} {
 			got := p.do(dpRequest{host: "b.test", path: c.path, header: map[string]string{"Cookies": strconv.Itoa(c.cookies)}, tls: http2, http2: http2})
-			if n := len(got.header.Values("Set-Cookie")); got.status != c.want || c.want == 200 && n != c.cookies {
-				t.Errorf("%s with %d cookies, HTTP/2 %t: status %d with %d cookies, want %d", c.path, c.cookies, http2, got.status, n, c.want)
+			if n := len(got.Header.Values("Set-Cookie")); got.Status != c.want || c.want == 200 && n != c.cookies {
+				t.Errorf("%s with %d cookies, HTTP/2 %t: status %d with %d cookies, want %d", c.path, c.cookies, http2, got.Status, n, c.want)
 			}
 		}
 	}

@@ -2,9 +2,8 @@ package nginx_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -27,6 +26,7 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/lua"
 	"headgate/sync/nginx/nginxproc"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
@@ -43,7 +43,7 @@ type dpProxy struct {
 	layout   nginxconf.Layout
 	model    *model.Model
 	cmd      *exec.Cmd
-	control  *http.Client
+	control  *http.Transport
 	revision uint64
 	killed   []int // workers that the test killed: nginx logs an alert of each
 	http     netip.AddrPort
@@ -125,11 +125,7 @@ func dpStartIn(t *testing.T, inside *netns.Namespace, settings model.Settings, p
 	p.model = &model.Model{Settings: settings, Listeners: []model.Listener{
 		{Address: p.http, Scheme: model.HTTP}, {Address: p.https, Scheme: model.HTTPS, HTTP2: true},
 	}}
-	p.control = &http.Client{Timeout: product.WaitTimeout, Transport: &http.Transport{
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return (&net.Dialer{}).DialContext(ctx, "unix", p.layout.ControlSocket)
-		},
-	}}
+	p.control = httpclient.Unix(p.layout.ControlSocket).Transport()
 	product.Must(t, lua.Write(dir+"/lua"))
 	dpWriteCertificate(t, p.layout.DefaultCertificate, p.layout.DefaultKey, "default.invalid")
 	p.writeConf()
@@ -282,38 +278,23 @@ func (p *dpProxy) eventually(what string, check func() error) {
 	}
 }
 
-type dpAnswer struct {
-	status int
-	body   []byte
-}
-
 // call asks a worker; as the contract wants it, one that is on its way out is not the last that is asked.
-func (p *dpProxy) call(method, path string, header map[string]string, body []byte) (a dpAnswer, err error) {
+func (p *dpProxy) call(method, path string, header map[string]string, body []byte) (a httpclient.Response, err error) {
 	product.Until(p.t, "a worker answers that is not exiting", func() bool {
 		a, err = p.callOnce(method, path, header, body)
-		return err != nil || a.status != http.StatusServiceUnavailable || !bytes.Contains(a.body, []byte(`"exiting"`))
+		return err != nil || a.Status != http.StatusServiceUnavailable || !strings.Contains(a.Body, `"exiting"`)
 	})
 	return a, err
 }
 
-func (p *dpProxy) callOnce(method, path string, header map[string]string, body []byte) (dpAnswer, error) {
-	req, err := http.NewRequestWithContext(context.Background(), method, "http://control"+path, bytes.NewReader(body))
-	if err != nil {
-		return dpAnswer{}, err
-	}
-	for k, v := range header {
-		req.Header.Set(k, v)
-	}
-	res, err := p.control.Do(req)
-	if err != nil {
-		return dpAnswer{}, err
-	}
-	defer res.Body.Close()
-	b, err := io.ReadAll(res.Body)
-	return dpAnswer{res.StatusCode, b}, err
+func (p *dpProxy) callOnce(method, path string, header map[string]string, body []byte) (httpclient.Response, error) {
+	got := httpclient.Client{}.Do(context.Background(), httpclient.Request{
+		Method: method, URL: "http://control" + path, Header: httpclient.HeaderLines(header), Body: string(body), Via: p.control,
+	})
+	return got, got.Err
 }
 
-func (p *dpProxy) must(method, path string, header map[string]string, body []byte) dpAnswer {
+func (p *dpProxy) must(method, path string, header map[string]string, body []byte) httpclient.Response {
 	p.t.Helper()
 	a, err := p.call(method, path, header, body)
 	if err != nil {
@@ -343,8 +324,8 @@ func (p *dpProxy) state() dpState {
 	p.t.Helper()
 	a := p.must(http.MethodGet, "/v1/state", nil, nil)
 	var s dpState
-	if err := json.Unmarshal(a.body, &s); err != nil {
-		p.t.Fatalf("GET /v1/state: %v\n%s", err, a.body)
+	if err := json.Unmarshal([]byte(a.Body), &s); err != nil {
+		p.t.Fatalf("GET /v1/state: %v\n%s", err, a.Body)
 	}
 	return s
 }
@@ -353,7 +334,7 @@ func (p *dpProxy) state() dpState {
 func (p *dpProxy) keys() (map[string]string, map[string]bool) {
 	p.t.Helper()
 	pointers, bodies := map[string]string{}, map[string]bool{}
-	for line := range strings.Lines(string(p.must(http.MethodGet, "/v1/keys", nil, nil).body)) {
+	for line := range strings.Lines(string(p.must(http.MethodGet, "/v1/keys", nil, nil).Body)) {
 		key, hash, pointer := strings.Cut(strings.TrimSpace(line), " ")
 		if pointer {
 			pointers[key] = hash
@@ -433,23 +414,23 @@ func dpHeaders(revision uint64, base, part string) map[string]string {
 }
 
 // push brings the proxy to the model and returns the answer to the last part.
-func (p *dpProxy) tryPush() dpAnswer {
+func (p *dpProxy) tryPush() httpclient.Response {
 	p.t.Helper()
 	p.revision++
 	parts := dpParts(p.records(p.revision), 256<<10)
 	for i, part := range parts {
 		a := p.must(http.MethodPut, "/v1/state", dpHeaders(p.revision, "*", fmt.Sprintf("%d/%d", i+1, len(parts))), part)
-		if a.status != http.StatusAccepted || i == len(parts)-1 {
+		if a.Status != http.StatusAccepted || i == len(parts)-1 {
 			return a
 		}
 	}
-	return dpAnswer{}
+	return httpclient.Response{}
 }
 
 func (p *dpProxy) push() {
 	p.t.Helper()
-	if a := p.tryPush(); a.status != http.StatusOK {
-		p.t.Fatalf("push of revision %d: %d %s", p.revision, a.status, a.body)
+	if a := p.tryPush(); a.Status != http.StatusOK {
+		p.t.Fatalf("push of revision %d: %d %s", p.revision, a.Status, a.Body)
 	}
 }
 
@@ -515,69 +496,40 @@ type dpRequest struct {
 	http2              bool
 }
 
-type dpResponse struct {
-	status int
-	header http.Header
-	body   string
-	peer   *x509.Certificate
-	proto  string
-	// seen is what the echo backend saw; nil when the answer is not its.
-	seen *dpSeen
+// httpClient connects to the proxy's listeners, from inside its network namespace if it has one.
+func (p *dpProxy) httpClient(protocol httpclient.Protocol) httpclient.Client {
+	client := httpclient.Client{HTTP: p.http.String(), HTTPS: p.https.String(), Protocol: protocol}
+	if p.inside != nil {
+		client.Dial = p.inside.Dial
+	}
+	return client
 }
 
-func (p *dpProxy) try(ctx context.Context, r dpRequest) (dpResponse, error) {
-	scheme, address := "http", p.http
+// at returns the request for an origin such as "https://a.test".
+func (r dpRequest) at(origin string) httpclient.Request {
+	return httpclient.Request{Method: r.method, URL: origin + r.path, Header: httpclient.HeaderLines(r.header), BodyReader: r.body}
+}
+
+// try sends a request that may fail. After a failure, the response is empty.
+func (p *dpProxy) try(ctx context.Context, r dpRequest) (httpclient.Response, error) {
+	client := p.httpClient(httpclient.HTTP1)
+	client.Header = []string{"Host: " + r.host}
+	origin := "http://" + client.HTTP
 	if r.tls {
-		scheme, address = "https", p.https
-	}
-	name := r.sni
-	if name == "" {
-		name = r.host
-	}
-	protocols := new(http.Protocols)
-	protocols.SetHTTP1(!r.http2)
-	protocols.SetHTTP2(r.http2)
-	transport := &http.Transport{
-		DialContext:     func(ctx context.Context, _, _ string) (net.Conn, error) { return p.dial(ctx, address) },
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true, ServerName: name}, //nolint:gosec // the test looks at the certificate itself
-		Protocols:       protocols, DisableCompression: true,
-	}
-	defer transport.CloseIdleConnections()
-	method := r.method
-	if method == "" {
-		method = http.MethodGet
-	}
-	req, err := http.NewRequestWithContext(ctx, method, scheme+"://"+address.String()+r.path, r.body)
-	if err != nil {
-		return dpResponse{}, err
-	}
-	req.Host = r.host
-	for k, v := range r.header {
-		req.Header.Set(k, v)
-	}
-	res, err := transport.RoundTrip(req)
-	if err != nil {
-		return dpResponse{}, err
-	}
-	defer res.Body.Close()
-	b, err := io.ReadAll(res.Body)
-	if err != nil {
-		return dpResponse{}, err
-	}
-	out := dpResponse{status: res.StatusCode, header: res.Header, body: string(b), proto: res.Proto}
-	if res.TLS != nil {
-		out.peer = res.TLS.PeerCertificates[0]
-	}
-	if res.Header.Get("X-Echo") != "" {
-		out.seen = &dpSeen{}
-		if err := json.Unmarshal(b, out.seen); err != nil {
-			return dpResponse{}, err
+		origin = "https://" + client.HTTPS
+		client.TLS = httpclient.SNI(cmp.Or(r.sni, r.host))
+		if r.http2 {
+			client.Protocol = httpclient.HTTP2
 		}
 	}
-	return out, nil
+	got := client.Do(ctx, r.at(origin))
+	if got.Err != nil {
+		return httpclient.Response{}, got.Err
+	}
+	return got, nil
 }
 
-func (p *dpProxy) do(r dpRequest) dpResponse {
+func (p *dpProxy) do(r dpRequest) httpclient.Response {
 	p.t.Helper()
 	ctx, cancel := context.WithTimeout(p.t.Context(), product.WaitTimeout)
 	defer cancel()
@@ -589,7 +541,7 @@ func (p *dpProxy) do(r dpRequest) dpResponse {
 }
 
 // get makes a plain request and returns the answer.
-func (p *dpProxy) get(host, path string) dpResponse {
+func (p *dpProxy) get(host, path string) httpclient.Response {
 	p.t.Helper()
 	return p.do(dpRequest{host: host, path: path})
 }

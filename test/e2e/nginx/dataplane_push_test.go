@@ -20,12 +20,14 @@ import (
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
-func (a dpAnswer) reason() string {
+// dpReason returns the error in a response of the control socket.
+func dpReason(a httpclient.Response) string {
 	var e struct{ Error string }
-	_ = json.Unmarshal(a.body, &e)
+	_ = json.Unmarshal([]byte(a.Body), &e)
 	return e.Error
 }
 
@@ -63,18 +65,18 @@ func TestPushRefusals(t *testing.T) {
 		{"a delete before the commit", dpHeaders(9, "1", "1/1"), dpEncode([]luastate.Record{{Op: luastate.OpDelete, Key: "host/a.test"}}), 400, "record"},
 	} {
 		a := p.must(http.MethodPut, "/v1/state", c.header, c.body)
-		if a.status != c.status || a.reason() != c.reason {
-			t.Errorf("%s: %d %s, want %d %s", c.name, a.status, a.body, c.status, c.reason)
+		if a.Status != c.status || dpReason(a) != c.reason {
+			t.Errorf("%s: %d %s, want %d %s", c.name, a.Status, a.Body, c.status, c.reason)
 		}
 	}
 	if s := p.state(); s.Revision != 1 {
 		t.Errorf("revision %d after refused pushes", s.Revision)
 	}
-	if got := p.get("a.test", "/"); got.status != 200 {
-		t.Errorf("after refused pushes: %d", got.status)
+	if got := p.get("a.test", "/"); got.Status != 200 {
+		t.Errorf("after refused pushes: %d", got.Status)
 	}
-	if got := p.must(http.MethodGet, "/v1/other", nil, nil); got.status != 404 {
-		t.Errorf("unknown call: %d", got.status)
+	if got := p.must(http.MethodGet, "/v1/other", nil, nil); got.Status != 404 {
+		t.Errorf("unknown call: %d", got.Status)
 	}
 }
 
@@ -90,22 +92,24 @@ func TestPushCutHalfWay(t *testing.T) {
 	}
 	n := len(parts)
 	first := p.must(http.MethodPut, "/v1/state", dpHeaders(2, "1", fmt.Sprintf("1/%d", n)), parts[0])
-	if first.status != http.StatusAccepted {
-		t.Fatalf("first part: %d %s", first.status, first.body)
+	if first.Status != http.StatusAccepted {
+		t.Fatalf("first part: %d %s", first.Status, first.Body)
 	}
 	other := dpHeaders(2, "1", fmt.Sprintf("1/%d", n))
 	other["X-Headgate-Pusher"] = "other"
-	if a := p.must(http.MethodPut, "/v1/state", other, parts[0]); a.status != 409 || a.reason() != "busy" || !strings.Contains(string(a.body), `"pusher":"test"`) {
-		t.Errorf("another pusher: %d %s", a.status, a.body)
+	if a := p.must(http.MethodPut, "/v1/state", other, parts[0]); a.Status != 409 || dpReason(a) != "busy" ||
+		!strings.Contains(a.Body, `"pusher":"test"`) {
+		t.Errorf("another pusher: %d %s", a.Status, a.Body)
 	}
 	if s := p.state(); s.Revision != 1 {
 		t.Errorf("revision %d", s.Revision)
 	}
-	if got := p.get("a.test", "/"); got.status != 200 {
-		t.Errorf("the old state: %d", got.status)
+	if got := p.get("a.test", "/"); got.Status != 200 {
+		t.Errorf("the old state: %d", got.Status)
 	}
-	if a := p.must(http.MethodPut, "/v1/state", dpHeaders(2, "1", fmt.Sprintf("3/%d", n)), parts[2]); a.status != 409 || a.reason() != "base" {
-		t.Errorf("a part is left out: %d %s", a.status, a.body)
+	if a := p.must(http.MethodPut, "/v1/state", dpHeaders(2, "1", fmt.Sprintf("3/%d", n)), parts[2]); a.Status != 409 ||
+		dpReason(a) != "base" {
+		t.Errorf("a part is left out: %d %s", a.Status, a.Body)
 	}
 	for i, part := range parts {
 		a := p.must(http.MethodPut, "/v1/state", dpHeaders(2, "1", fmt.Sprintf("%d/%d", i+1, n)), part)
@@ -113,12 +117,12 @@ func TestPushCutHalfWay(t *testing.T) {
 		if i == n-1 {
 			want = http.StatusOK
 		}
-		if a.status != want {
-			t.Fatalf("part %d of %d: %d %s", i+1, n, a.status, a.body)
+		if a.Status != want {
+			t.Fatalf("part %d of %d: %d %s", i+1, n, a.Status, a.Body)
 		}
 	}
-	if got := p.get("b.test", "/"); got.status != 200 {
-		t.Errorf("the new state: %d", got.status)
+	if got := p.get("b.test", "/"); got.Status != 200 {
+		t.Errorf("the new state: %d", got.Status)
 	}
 }
 
@@ -138,16 +142,16 @@ func TestNoMemory(t *testing.T) {
 		p.model.Hosts = append(p.model.Hosts, h)
 	}
 	records := p.records(2)
-	var last dpAnswer
+	var last httpclient.Response
 	parts := dpParts(records, 256<<10)
 	for i, part := range parts {
 		last = p.must(http.MethodPut, "/v1/state", dpHeaders(2, "1", fmt.Sprintf("%d/%d", i+1, len(parts))), part)
-		if last.status != http.StatusAccepted {
+		if last.Status != http.StatusAccepted {
 			break
 		}
 	}
-	if last.status != 507 || last.reason() != "memory" {
-		t.Fatalf("%d %s", last.status, last.body)
+	if last.Status != 507 || dpReason(last) != "memory" {
+		t.Fatalf("%d %s", last.Status, last.Body)
 	}
 	after, _ := p.keys()
 	if len(after) != len(before) {
@@ -156,8 +160,8 @@ func TestNoMemory(t *testing.T) {
 	if s := p.state(); s.Revision != 1 {
 		t.Errorf("revision %d", s.Revision)
 	}
-	if got := p.get("a.test", "/"); got.status != 200 {
-		t.Errorf("the old state: %d", got.status)
+	if got := p.get("a.test", "/"); got.Status != 200 {
+		t.Errorf("the old state: %d", got.Status)
 	}
 	// A reload with a larger dict makes it again; what was served goes on from the log.
 	p.model.Hosts = small
@@ -170,8 +174,8 @@ func TestNoMemory(t *testing.T) {
 	if s.Boot == boot || s.Revision != 1 || s.Loaded.From != "log" || s.Dict.Capacity != 8<<20 {
 		t.Errorf("after the resize: %+v", s)
 	}
-	if got := p.get("a.test", "/"); got.status != 200 {
-		t.Errorf("after the resize: %d", got.status)
+	if got := p.get("a.test", "/"); got.Status != 200 {
+		t.Errorf("after the resize: %d", got.Status)
 	}
 }
 
@@ -260,7 +264,7 @@ func TestStateLog(t *testing.T) {
 		if s.Loaded.From != c.from || s.Loaded.Revision != c.revision || s.Revision != c.revision || (s.Loaded.Error != "") != c.err {
 			t.Errorf("%s: loaded %+v, revision %d", c.name, s.Loaded, s.Revision)
 		}
-		if a, b := p.get("a.test", "/").status, p.get("b.test", "/").status; a != c.a || b != c.b {
+		if a, b := p.get("a.test", "/").Status, p.get("b.test", "/").Status; a != c.a || b != c.b {
 			t.Errorf("%s: %d and %d, want %d and %d", c.name, a, b, c.a, c.b)
 		}
 	}
@@ -272,8 +276,8 @@ func TestStateLog(t *testing.T) {
 	if s := p.state(); s.Boot != boot || s.Revision != p.revision {
 		t.Errorf("after a reload: %+v", s)
 	}
-	if got := p.get("b.test", "/"); got.status != 200 {
-		t.Errorf("after a reload: %d", got.status)
+	if got := p.get("b.test", "/"); got.Status != 200 {
+		t.Errorf("after a reload: %d", got.Status)
 	}
 }
 
@@ -298,8 +302,8 @@ func TestWorkerRespawn(t *testing.T) {
 		}
 		return nil
 	})
-	if got := p.get("a.test", "/"); got.status != 200 {
-		t.Errorf("%d", got.status)
+	if got := p.get("a.test", "/"); got.Status != 200 {
+		t.Errorf("%d", got.Status)
 	}
 }
 
@@ -311,27 +315,28 @@ func TestRegexCheckAndPeers(t *testing.T) {
 	product.Must(t, err)
 	var verdicts []*string
 	answer := p.must(http.MethodPost, "/v1/regex", nil, body)
-	if err := json.Unmarshal(answer.body, &verdicts); err != nil || len(verdicts) != len(patterns) {
-		t.Fatalf("%s: %v", answer.body, err)
+	if err := json.Unmarshal([]byte(answer.Body), &verdicts); err != nil || len(verdicts) != len(patterns) {
+		t.Fatalf("%s: %v", answer.Body, err)
 	}
 	for i, broken := range []bool{false, true, false, true, false} {
 		if (verdicts[i] != nil) != broken {
 			t.Errorf("%q: %v", patterns[i], verdicts[i])
 		}
 	}
-	if got := p.must(http.MethodPost, "/v1/regex", nil, []byte("[]")); string(got.body) != "[]" {
-		t.Errorf("no patterns: %s", got.body)
+	if got := p.must(http.MethodPost, "/v1/regex", nil, []byte("[]")); got.Body != "[]" {
+		t.Errorf("no patterns: %s", got.Body)
 	}
-	if got := p.must(http.MethodPost, "/v1/regex", nil, []byte("nonsense")); got.status != 400 {
-		t.Errorf("no JSON: %d", got.status)
+	if got := p.must(http.MethodPost, "/v1/regex", nil, []byte("nonsense")); got.Status != 400 {
+		t.Errorf("no JSON: %d", got.Status)
 	}
 	var peers struct{ Peers []struct{ Address string } }
 	answer = p.must(http.MethodGet, "/v1/peers?upstream=d/a/80", nil, nil)
-	if err := json.Unmarshal(answer.body, &peers); err != nil || len(peers.Peers) != 1 || peers.Peers[0].Address != a.address.String() {
-		t.Errorf("%s: %v", answer.body, err)
+	if err := json.Unmarshal([]byte(answer.Body), &peers); err != nil || len(peers.Peers) != 1 ||
+		peers.Peers[0].Address != a.address.String() {
+		t.Errorf("%s: %v", answer.Body, err)
 	}
-	if got := p.must(http.MethodGet, "/v1/peers?upstream=none", nil, nil); got.status != 404 {
-		t.Errorf("unknown upstream: %d", got.status)
+	if got := p.must(http.MethodGet, "/v1/peers?upstream=none", nil, nil); got.Status != 404 {
+		t.Errorf("unknown upstream: %d", got.Status)
 	}
 }
 
@@ -357,33 +362,33 @@ func TestRetriesAndDraining(t *testing.T) {
 
 	with(good, dead1, dead2)
 	for range 12 {
-		if got := p.get("a.test", "/"); got.status != 200 {
-			t.Fatalf("two of three peers are dead: %d", got.status)
+		if got := p.get("a.test", "/"); got.Status != 200 {
+			t.Fatalf("two of three peers are dead: %d", got.Status)
 		}
 	}
-	before := a.requests.Load()
+	before := a.Count()
 	with(good, model.Peer{Address: drain.address, Weight: 1, Draining: true})
 	for range 6 {
 		p.get("a.test", "/")
 	}
-	if drain.requests.Load() != 0 || a.requests.Load() != before+6 {
-		t.Errorf("a draining peer got %d requests beside a ready one", drain.requests.Load())
+	if drain.Count() != 0 || a.Count() != before+6 {
+		t.Errorf("a draining peer got %d requests beside a ready one", drain.Count())
 	}
 	with(dead1, model.Peer{Address: drain.address, Weight: 1, Draining: true})
-	if got := p.get("a.test", "/"); got.status != 200 || got.seen.Backend != "drain" {
-		t.Errorf("a retry does not reach the draining peer: %d", got.status)
+	if got := p.get("a.test", "/"); got.Status != 200 || got.Echo.Name != "drain" {
+		t.Errorf("a retry does not reach the draining peer: %d", got.Status)
 	}
 	with(model.Peer{Address: drain.address, Weight: 1, Draining: true})
-	if got := p.get("a.test", "/"); got.status != 200 {
-		t.Errorf("only a draining peer is left: %d", got.status)
+	if got := p.get("a.test", "/"); got.Status != 200 {
+		t.Errorf("only a draining peer is left: %d", got.Status)
 	}
 	with(dead1, dead2)
-	if got := p.get("a.test", "/"); got.status != 502 {
-		t.Errorf("all peers are dead: %d", got.status)
+	if got := p.get("a.test", "/"); got.Status != 502 {
+		t.Errorf("all peers are dead: %d", got.Status)
 	}
 	with()
-	if got := p.get("a.test", "/"); got.status != 503 {
-		t.Errorf("no peer: %d", got.status)
+	if got := p.get("a.test", "/"); got.Status != 503 {
+		t.Errorf("no peer: %d", got.Status)
 	}
 }
 
@@ -415,7 +420,7 @@ func TestPeersGoneAtPick(t *testing.T) {
 	p.model.Upstreams = sorted.Of(&model.Upstream{ID: "d/a/80", Peers: peers})
 	p.push()
 	type result struct {
-		res dpResponse
+		res httpclient.Response
 		err error
 	}
 	done := make(chan result, 1)
@@ -428,8 +433,8 @@ func TestPeersGoneAtPick(t *testing.T) {
 	p.push()
 	close(hanging)
 	r := <-done
-	if r.err != nil || r.res.status != 503 {
-		t.Errorf("%d %q, %v; want 503", r.res.status, r.res.body, r.err)
+	if r.err != nil || r.res.Status != 503 {
+		t.Errorf("%d %q, %v; want 503", r.res.Status, r.res.Body, r.err)
 	}
 }
 
@@ -444,7 +449,7 @@ func TestDeletesInALaterPart(t *testing.T) {
 	each := func(want int) (odd string) {
 		for range 30 {
 			for _, name := range names {
-				if got := p.get(name, "/").status; got != want {
+				if got := p.get(name, "/").Status; got != want {
 					odd += fmt.Sprintf(" %s %d", name, got)
 				}
 			}
@@ -459,19 +464,19 @@ func TestDeletesInALaterPart(t *testing.T) {
 	deletes := []luastate.Record{
 		{Op: luastate.OpDelete, Key: "host/"}, {Op: luastate.OpDelete, Key: "host/*.w.test"}, {Op: luastate.OpDelete, Key: "host/h.test"},
 	}
-	if a := p.must(http.MethodPut, "/v1/state", dpHeaders(p.revision, "*", "1/2"), dpEncode(commit)); a.status != http.StatusAccepted {
-		t.Fatalf("first part: %d %s", a.status, a.body)
+	if a := p.must(http.MethodPut, "/v1/state", dpHeaders(p.revision, "*", "1/2"), dpEncode(commit)); a.Status != http.StatusAccepted {
+		t.Fatalf("first part: %d %s", a.Status, a.Body)
 	}
 	if odd := each(200); odd != "" {
 		t.Errorf("between the parts: %s", odd)
 	}
-	if a := p.must(http.MethodPut, "/v1/state", dpHeaders(p.revision, "*", "2/2"), dpEncode(deletes)); a.status != http.StatusOK {
-		t.Fatalf("second part: %d %s", a.status, a.body)
+	if a := p.must(http.MethodPut, "/v1/state", dpHeaders(p.revision, "*", "2/2"), dpEncode(deletes)); a.Status != http.StatusOK {
+		t.Fatalf("second part: %d %s", a.Status, a.Body)
 	}
 	if odd := each(404); odd != "" {
 		t.Errorf("after the acknowledgement: %s", odd)
 	}
-	if got := p.get("stays.test", "/").status; got != 200 {
+	if got := p.get("stays.test", "/").Status; got != 200 {
 		t.Errorf("a host that stays: %d", got)
 	}
 }
@@ -489,22 +494,16 @@ func TestPushesUnderLoadDropNothing(t *testing.T) {
 	var failed atomic.Int64
 	for i := range served {
 		wg.Go(func() {
-			transport := &http.Transport{}
+			client := p.httpClient(httpclient.HTTP1)
+			transport := client.Transport()
 			defer transport.CloseIdleConnections()
 			for ctx.Err() == nil {
-				req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+p.http.String()+"/", nil)
-				if err != nil {
-					failed.Add(1)
-					return
-				}
-				req.Host = "a.test"
-				res, err := transport.RoundTrip(req)
-				if err != nil {
+				res := client.Do(t.Context(), httpclient.Request{URL: "http://a.test/", Via: transport})
+				if res.Err != nil {
 					failed.Add(1)
 					continue
 				}
-				_ = res.Body.Close()
-				if res.StatusCode != http.StatusOK {
+				if res.Status != http.StatusOK {
 					failed.Add(1)
 				}
 				served[i].Add(1)
@@ -534,9 +533,9 @@ func TestPushesUnderLoadDropNothing(t *testing.T) {
 		p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", mine))
 		p.push()
 		twoEach() // requests that had picked their peer before the acknowledgement may still arrive
-		before := gone.requests.Load()
+		before := gone.Count()
 		twoEach()
-		if late := gone.requests.Load() - before; late != 0 {
+		if late := gone.Count() - before; late != 0 {
 			t.Errorf("push %d: %d requests to a peer that is gone", i, late)
 		}
 	}
@@ -566,8 +565,8 @@ func TestLargePush(t *testing.T) {
 	go func() {
 		n := 0
 		for ctx.Err() == nil {
-			if res, err := p.try(t.Context(), dpRequest{host: "a.test", path: "/"}); err != nil || res.status != 200 {
-				t.Errorf("during the push: %d %v", res.status, err)
+			if res, err := p.try(t.Context(), dpRequest{host: "a.test", path: "/"}); err != nil || res.Status != 200 {
+				t.Errorf("during the push: %d %v", res.Status, err)
 				break
 			}
 			n++
@@ -575,8 +574,8 @@ func TestLargePush(t *testing.T) {
 		served <- n
 	}()
 	for i, part := range parts {
-		if a := p.must(http.MethodPut, "/v1/state", dpHeaders(2, "1", fmt.Sprintf("%d/%d", i+1, len(parts))), part); a.status >= 300 {
-			t.Fatalf("part %d: %d %s", i+1, a.status, a.body)
+		if a := p.must(http.MethodPut, "/v1/state", dpHeaders(2, "1", fmt.Sprintf("%d/%d", i+1, len(parts))), part); a.Status >= 300 {
+			t.Fatalf("part %d: %d %s", i+1, a.Status, a.Body)
 		}
 	}
 	cancel()
@@ -585,8 +584,8 @@ func TestLargePush(t *testing.T) {
 	if n < 2 {
 		t.Errorf("%d requests were served while %d parts came: they wait for the whole push", n, len(parts))
 	}
-	if got := p.get("h19999.test", "/path/4"); got.status != 200 {
-		t.Errorf("a host of the push: %d", got.status)
+	if got := p.get("h19999.test", "/path/4"); got.Status != 200 {
+		t.Errorf("a host of the push: %d", got.Status)
 	}
 }
 
@@ -598,8 +597,8 @@ func TestBrokenObjectKeepsTheOldOne(t *testing.T) {
 	old := p.workerPIDs()
 	p.reload()
 	p.settle(old)
-	if got := p.get("a.test", "/"); got.status != 200 {
-		t.Fatal(got.status)
+	if got := p.get("a.test", "/"); got.Status != 200 {
+		t.Fatal(got.Status)
 	}
 	for n, body := range []string{"nonsense", `{"routes":[],"exact":{"/":3}}`, `[]`, `{}`} {
 		hash := luastate.Hash([]byte(body))
@@ -610,14 +609,15 @@ func TestBrokenObjectKeepsTheOldOne(t *testing.T) {
 			{Op: luastate.OpPointer, Key: "host/b.test", Value: []byte(hash)},
 			{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, revision, 10)},
 		}
-		if a := p.must(http.MethodPut, "/v1/state", dpHeaders(revision, strconv.FormatUint(revision-1, 10), "1/1"), dpEncode(records)); a.status != 200 {
-			t.Fatalf("%s: %d %s", body, a.status, a.body)
+		a := p.must(http.MethodPut, "/v1/state", dpHeaders(revision, strconv.FormatUint(revision-1, 10), "1/1"), dpEncode(records))
+		if a.Status != 200 {
+			t.Fatalf("%s: %d %s", body, a.Status, a.Body)
 		}
-		if got := p.get("a.test", "/"); got.status != 200 {
-			t.Errorf("%s: the old object: %d", body, got.status)
+		if got := p.get("a.test", "/"); got.Status != 200 {
+			t.Errorf("%s: the old object: %d", body, got.Status)
 		}
-		if got := p.get("b.test", "/"); got.status != 503 {
-			t.Errorf("%s: an object that never could be used: %d", body, got.status)
+		if got := p.get("b.test", "/"); got.Status != 503 {
+			t.Errorf("%s: an object that never could be used: %d", body, got.Status)
 		}
 		p.eventually("the error is reported", func() error {
 			for _, w := range p.state().Workers {
@@ -634,11 +634,11 @@ func TestBrokenObjectKeepsTheOldOne(t *testing.T) {
 func TestBeforeTheFirstPush(t *testing.T) {
 	t.Parallel()
 	p := dpStart(t, dpSettings())
-	if got := p.get("a.test", "/"); got.status != 503 {
-		t.Errorf("before the first push: %d, want 503", got.status)
+	if got := p.get("a.test", "/"); got.Status != 503 {
+		t.Errorf("before the first push: %d, want 503", got.Status)
 	}
 	p.push()
-	if got := p.get("a.test", "/"); got.status != 404 {
-		t.Errorf("once it is known that there is none: %d, want 404", got.status)
+	if got := p.get("a.test", "/"); got.Status != 404 {
+		t.Errorf("once it is known that there is none: %d, want 404", got.Status)
 	}
 }

@@ -38,8 +38,8 @@ func TestReconnectsAreFree(t *testing.T) {
 		Ejection: model.Ejection{Off: true}, Budget: model.RetryBudget{Percent: 1, MinPerSecond: 1}, Reconnect: 20 * time.Millisecond,
 	}, func(r *model.Route) { r.Timeouts.Connect, r.Retry.Tries = time.Hour, 2 })
 	for range 10 {
-		if got := p.do(dpRequest{host: "a.test", path: "/", method: "POST", body: strings.NewReader("body")}); got.status != 200 {
-			t.Fatalf("status %d", got.status)
+		if got := p.do(dpRequest{host: "a.test", path: "/", method: "POST", body: strings.NewReader("body")}); got.Status != 200 {
+			t.Fatalf("status %d", got.Status)
 		}
 	}
 	if got := good.requests.Load(); got != 10 {
@@ -51,17 +51,17 @@ func TestReconnectsEnd(t *testing.T) {
 	t.Parallel()
 	u := &model.Upstream{Peers: []model.Peer{dpDeaf(t)}, Reconnect: 10 * time.Millisecond}
 	p := dpServeUpstream(t, u, dpQuick(3))
-	if got := p.get("a.test", "/").status; got != 504 {
+	if got := p.get("a.test", "/").Status; got != 504 {
 		t.Errorf("the only peer drops SYNs: status %d", got)
 	}
 	u = &model.Upstream{Peers: []model.Peer{{Address: dpDead(t), Weight: 1}}, Reconnect: u.Reconnect}
 	p.setUpstream(u)
-	if got := p.get("a.test", "/").status; got != 502 {
+	if got := p.get("a.test", "/").Status; got != 502 {
 		t.Errorf("the only peer refuses: status %d", got)
 	}
 	silent := dpNewWirePeer(t, dpSilent)
 	p.setUpstream(&model.Upstream{Peers: dpWirePeers(silent), Reconnect: u.Reconnect})
-	if got := p.get("a.test", "/").status; got != 504 || silent.requests.Load() > 1 {
+	if got := p.get("a.test", "/").Status; got != 504 || silent.requests.Load() > 1 {
 		t.Errorf("the only peer is slow: status %d, and it got the request %d times", got, silent.requests.Load())
 	}
 }

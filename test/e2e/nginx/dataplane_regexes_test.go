@@ -26,12 +26,12 @@ func TestThousandsOfRegexes(t *testing.T) {
 		"/shop/x999/123": "", "/letter77/a": "", "/ab/y42": "",
 	} {
 		got := p.get("re.test", path)
-		if uri := ""; got.seen != nil {
-			if uri = got.seen.URI; uri != want {
+		if uri := ""; got.Echoed() {
+			if uri = got.Echo.URI; uri != want {
 				t.Errorf("%s: reaches %s, want %q", path, uri, want)
 			}
-		} else if want != "" || got.status != 404 {
-			t.Errorf("%s: %d %s, want %q", path, got.status, got.body, want)
+		} else if want != "" || got.Status != 404 {
+			t.Errorf("%s: %d %s, want %q", path, got.Status, got.Body, want)
 		}
 	}
 }

@@ -1,10 +1,8 @@
 package nginx_test
 
 import (
-	"context"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"strings"
 	"sync"
@@ -13,6 +11,7 @@ import (
 	"time"
 
 	"headgate/gateway/model"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -79,7 +78,7 @@ func TestRetries(t *testing.T) {
 				if c.method == "POST" {
 					r.body = strings.NewReader("body")
 				}
-				statuses[p.do(r).status]++
+				statuses[p.do(r).Status]++
 			}
 			if c.again && statuses[200] != 8 || !c.again && (statuses[c.status] < 3 || statuses[200] < 3) {
 				t.Errorf("answers by status: %v", statuses)
@@ -142,9 +141,9 @@ func TestRetryBudget(t *testing.T) {
 					wave.Go(func() {
 						res, err := p.try(t.Context(), dpGet())
 						switch {
-						case err != nil || res.status != 502 && res.status != 504:
-							t.Errorf("%d %v", res.status, err)
-						case res.status != c.status:
+						case err != nil || res.Status != 502 && res.Status != 504:
+							t.Errorf("%d %v", res.Status, err)
+						case res.Status != c.status:
 							others.Add(1)
 						}
 					})
@@ -182,7 +181,7 @@ func TestRetryTotal(t *testing.T) {
 				dpQuick(3)(r)
 				r.Retry.Total = total
 			})
-			if got := p.do(dpGet()).status; got != 504 {
+			if got := p.do(dpGet()).Status; got != 504 {
 				t.Errorf("%d, want 504", got)
 			}
 			p.eventually("the peers have read their requests", func() error {
@@ -214,12 +213,12 @@ func TestKeptConnectionsThatPeersClose(t *testing.T) {
 	p.awaitRetryProbe()
 	for _, w := range p.workerPIDs() {
 		p.only(w, func() {
-			if got := p.do(dpGet()); got.status != 200 {
-				t.Fatalf("%d", got.status)
+			if got := p.do(dpGet()); got.Status != 200 {
+				t.Fatalf("%d", got.Status)
 			}
 			peer.is(dpResetsOnce)
-			if got := p.do(dpGet()); got.status != 200 {
-				t.Errorf("after the peer closed a kept connection: %d", got.status)
+			if got := p.do(dpGet()); got.Status != 200 {
+				t.Errorf("after the peer closed a kept connection: %d", got.Status)
 			}
 		})
 	}
@@ -251,8 +250,8 @@ func TestManyDroppedConnections(t *testing.T) {
 		peer.release()
 		dpWant(t, held, 200)
 		peer.forgotten.Add(1)
-		if got := p.do(dpGet()); got.status != 200 {
-			t.Errorf("after the peer dropped %d kept connections: %d", kept, got.status)
+		if got := p.do(dpGet()); got.Status != 200 {
+			t.Errorf("after the peer dropped %d kept connections: %d", kept, got.Status)
 		}
 	})
 	if s := p.peers(); s.ejected() != 0 || s.Peers[0].Failures != 0 {
@@ -263,20 +262,15 @@ func TestManyDroppedConnections(t *testing.T) {
 // awaitRetryProbe returns when the workers know whether this nginx grants a try after a connection that the peer had closed.
 func (p *dpProxy) awaitRetryProbe() {
 	p.t.Helper()
-	client := &http.Client{Timeout: product.WaitTimeout,
-		Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return (&net.Dialer{}).DialContext(ctx, "unix", p.dir+"/retry.sock")
-		}}}
-	defer client.CloseIdleConnections()
+	client := httpclient.Unix(p.dir + "/retry.sock")
+	oneWorker := client.Transport()
+	defer oneWorker.CloseIdleConnections()
 	for {
-		r, err := client.Get("http://retry/ask")
-		product.Must(p.t, err)
-		_, _ = io.Copy(io.Discard, r.Body)
-		_ = r.Body.Close()
+		r := client.Do(p.t.Context(), httpclient.Request{URL: "http://retry/ask", Via: oneWorker}).Must(p.t)
 		if strings.Contains(r.Header.Get("Tries"), ",") {
 			return
 		}
-		if r.StatusCode == http.StatusBadGateway {
+		if r.Status == http.StatusBadGateway {
 			break
 		}
 	}

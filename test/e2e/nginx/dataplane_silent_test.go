@@ -1,7 +1,6 @@
 package nginx_test
 
 import (
-	"context"
 	"io"
 	"net/http"
 	"strings"
@@ -10,7 +9,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
-	"headgate/test/kit/product"
+	"headgate/test/kit/httpclient"
 )
 
 // TestSilentStreams: where bodies are passed on as they come, a client may be silent for longer than within a body that is gathered.
@@ -33,18 +32,11 @@ func TestSilentStreams(t *testing.T) {
 		dpProtocolRoute("/grpc", "d/a/80", grpc), dpProtocolRoute("/unbuffered", "d/a/80", unbuffered), dpRoute(model.PathPrefix, "/", "d/a/80"))}
 	p.push()
 
-	transport := p.http2Transport("a.test")
-	defer transport.CloseIdleConnections()
-	ctx, cancel := context.WithTimeout(t.Context(), product.WaitTimeout)
-	defer cancel()
 	body, say := io.Pipe()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://a.test/grpc", body)
-	product.Must(t, err)
-	req.Header.Set("Content-Type", "application/grpc")
 	go func() { _, _ = say.Write(dpGRPC("one")) }()
-	res, err := transport.RoundTrip(req)
-	product.Must(t, err)
-	defer res.Body.Close()
+	res := p.httpClient(httpclient.HTTP2).Open(t, httpclient.Request{
+		Method: http.MethodPost, URL: "https://a.test/grpc", Header: []string{"Content-Type: application/grpc"}, BodyReader: body,
+	})
 	if got, err := dpReadGRPC(res.Body); got != "one" || err != nil {
 		t.Fatalf("the first message: %q, %v", got, err)
 	}

@@ -51,8 +51,8 @@ func TestAStalledLogBlocksNoRequest(t *testing.T) {
 				return nil
 			})
 			for range 20 {
-				if got := p.get("a.test", "/"); got.status != http.StatusOK {
-					t.Fatalf("status %d while the log is stalled", got.status)
+				if got := p.get("a.test", "/"); got.Status != http.StatusOK {
+					t.Fatalf("status %d while the log is stalled", got.Status)
 				}
 			}
 

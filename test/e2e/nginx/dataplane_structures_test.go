@@ -29,6 +29,8 @@ func TestOtherStructuresTurnFeaturesOff(t *testing.T) {
 		{"structures", "uint16_t before_etag", "cache"},
 		{"structures", "void *modules[3]", "overload"},
 		{"structures", "int flags;", "overload"},
+		{"structures", "int type, rcvbuf;", "cache overload upstream"},
+		{"structures", "void *log_use_stderr", "overload"},
 		{"variable", "uint32_t bits;", "variable"},
 	} {
 		file := fmt.Sprintf("%s/headgate/ffi/%s.lua", p.layout.LuaDir, c.file)
@@ -50,16 +52,16 @@ func TestOtherStructuresTurnFeaturesOff(t *testing.T) {
 				group, _, _ := strings.Cut(strings.TrimPrefix(e, "nginx/"), ":")
 				groups = append(groups, group)
 			}
-			if c.field != "" { // only some versions of nginx need that group
-				groups = slices.DeleteFunc(groups, func(g string) bool { return g == "h2c" })
+			if c.field != "" { // only some versions of nginx need these groups
+				groups = slices.DeleteFunc(groups, func(g string) bool { return g == "h2c" || g == "challenges" })
 			}
 			if w.Generation == generation && strings.Join(groups, " ") != c.want {
 				t.Errorf("with %q moved, worker %d reports %q, want %q", c.field, w.PID, w.Errors, c.want)
 			}
 		}
 		// A worker that crashed would leave an alert in the log, which fails the test at its end.
-		if got := p.do(dpGet()); got.status != 200 {
-			t.Errorf("with %q moved: %d", c.field, got.status)
+		if got := p.do(dpGet()); got.Status != 200 {
+			t.Errorf("with %q moved: %d", c.field, got.Status)
 		}
 		if got := p.upload("a.test", "/", "Transfer-Encoding: chunked", "1\r\nx\r\n0\r\n\r\n").answer(); got.StatusCode != 200 || got.Body.Close() != nil {
 			t.Errorf("with %q moved, a body of unknown length: %d", c.field, got.StatusCode)

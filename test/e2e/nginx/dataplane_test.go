@@ -20,6 +20,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -88,10 +89,10 @@ func TestPathMatching(t *testing.T) {
 	for i, row := range rows {
 		got := p.get(fmt.Sprintf("row%d.test", i), row.request)
 		switch {
-		case row.want == "" && (got.status != 404 || got.body != "default backend - 404"):
-			t.Errorf("%v %s: %d %q, want 404", row.paths, row.request, got.status, got.body)
-		case row.want != "" && (got.seen == nil || got.seen.Backend != row.want):
-			t.Errorf("%v %s: %d %q, want %s", row.paths, row.request, got.status, got.body, row.want)
+		case row.want == "" && (got.Status != 404 || got.Body != "default backend - 404"):
+			t.Errorf("%v %s: %d %q, want 404", row.paths, row.request, got.Status, got.Body)
+		case row.want != "" && (!got.Echoed() || got.Echo.Name != row.want):
+			t.Errorf("%v %s: %d %q, want %s", row.paths, row.request, got.Status, got.Body, row.want)
 		}
 	}
 }
@@ -118,15 +119,15 @@ func TestHosts(t *testing.T) {
 		{"x.test", "/", 404},
 		{strings.Repeat("a", 300) + ".test", "/", 404},
 	} {
-		if got := p.get(c.host, c.path); got.status != c.want {
-			t.Errorf("Host %s %s: %d, want %d", c.host, c.path, got.status, c.want)
+		if got := p.get(c.host, c.path); got.Status != c.want {
+			t.Errorf("Host %s %s: %d, want %d", c.host, c.path, got.Status, c.want)
 		}
 	}
 	p.model.Hosts = append(p.model.Hosts, dpHost("", dpRoute(model.PathPrefix, "/", "d/a/80")))
 	p.push()
 	for _, host := range []string{"x.test", "a.b.foo.test", strings.Repeat("a", 300) + ".test"} {
-		if got := p.get(host, "/"); got.status != 200 {
-			t.Errorf("any host: Host %s: %d", host, got.status)
+		if got := p.get(host, "/"); got.Status != 200 {
+			t.Errorf("any host: Host %s: %d", host, got.Status)
 		}
 	}
 }
@@ -158,8 +159,8 @@ func TestRegexHost(t *testing.T) {
 		{"/plain42/a//b%2Fc", "/plain42/a//b%2Fc"},
 	} {
 		got := p.get("re.test", c.path)
-		if got.seen == nil || got.seen.URI != c.want {
-			t.Errorf("%s: %d %s, want URI %s", c.path, got.status, got.body, c.want)
+		if !got.Echoed() || got.Echo.URI != c.want {
+			t.Errorf("%s: %d %s, want URI %s", c.path, got.Status, got.Body, c.want)
 		}
 	}
 	for path, want := range map[string]int{
@@ -167,8 +168,8 @@ func TestRegexHost(t *testing.T) {
 		"/plain":                            404,
 		"/" + strings.Repeat("a", 40) + "!": 503, // the match limit ends it
 	} {
-		if got := p.get("re.test", path); got.status != want {
-			t.Errorf("%s: %d, want %d", path, got.status, want)
+		if got := p.get("re.test", path); got.Status != want {
+			t.Errorf("%s: %d, want %d", path, got.Status, want)
 		}
 	}
 }
@@ -185,11 +186,11 @@ func TestURIs(t *testing.T) {
 		{"/a/b/%E4%BD%A0", 200}, {"/a/b/..", 404}, {"/A/b", 404}, {"/a/b%00", 400},
 	} {
 		got := p.get("a.test", c.path)
-		if got.status != c.want {
-			t.Errorf("%s: %d, want %d", c.path, got.status, c.want)
+		if got.Status != c.want {
+			t.Errorf("%s: %d, want %d", c.path, got.Status, c.want)
 		}
-		if got.seen != nil && got.seen.URI != c.path {
-			t.Errorf("%s: the peer saw %s", c.path, got.seen.URI)
+		if got.Echoed() && got.Echo.URI != c.path {
+			t.Errorf("%s: the peer saw %s", c.path, got.Echo.URI)
 		}
 	}
 }
@@ -204,11 +205,11 @@ func TestOddRequests(t *testing.T) {
 	for _, c := range []struct {
 		name, request, want string
 	}{
-		{"absolute form wins over Host", "GET http://a.test/x HTTP/1.1\r\nHost: b.test" + closing, `"Host":"a.test"`},
-		{"absolute form with a port", "GET http://a.test:81/x HTTP/1.1\r\nHost: a.test:81" + closing, `"Host":"a.test:81"`},
-		{"absolute form without a path", "GET http://a.test HTTP/1.1\r\nHost: a.test" + closing, `"URI":"/"`},
+		{"absolute form wins over Host", "GET http://a.test/x HTTP/1.1\r\nHost: b.test" + closing, `"host":"a.test"`},
+		{"absolute form with a port", "GET http://a.test:81/x HTTP/1.1\r\nHost: a.test:81" + closing, `"host":"a.test:81"`},
+		{"absolute form without a path", "GET http://a.test HTTP/1.1\r\nHost: a.test" + closing, `"uri":"/"`},
 		{"HTTP/1.0 without Host", "GET / HTTP/1.0\r\n\r\n", " 404 "},
-		{"HTTP/1.0 with an absolute form", "GET http://a.test/ HTTP/1.0\r\n\r\n", `"Host":"a.test"`},
+		{"HTTP/1.0 with an absolute form", "GET http://a.test/ HTTP/1.0\r\n\r\n", `"host":"a.test"`},
 		{"HTTP/1.1 without Host", "GET / HTTP/1.1" + closing, " 400 "},
 		{"two Hosts", "GET / HTTP/1.1\r\nHost: a.test\r\nHost: b.test" + closing, " 400 "},
 		{"Host with a slash", "GET / HTTP/1.1\r\nHost: a.test/../b" + closing, " 400 "},
@@ -216,12 +217,12 @@ func TestOddRequests(t *testing.T) {
 		{"Host of an address", "GET / HTTP/1.1\r\nHost: [::1]:80" + closing, " 404 "},
 		{"asterisk", "OPTIONS * HTTP/1.1\r\nHost: a.test" + closing, " 400 "},
 		{"CONNECT", "CONNECT a.test:443 HTTP/1.1\r\nHost: a.test" + closing, " 40"},
-		{"unknown method", "BREW / HTTP/1.1\r\nHost: a.test" + closing, `"Method":"BREW"`},
+		{"unknown method", "BREW / HTTP/1.1\r\nHost: a.test" + closing, `"method":"BREW"`},
 		{"HEAD", "HEAD / HTTP/1.1\r\nHost: x.test" + closing, " 404 "},
 		{"garbage", "\x16\x03\x01\x02\x00\r\n\r\n", "400"},
 		{"space in the target", "GET /a b HTTP/1.1\r\nHost: a.test" + closing, " 400 "},
 		{"a body that is not awaited", "POST / HTTP/1.1\r\nHost: x.test\r\nContent-Length: 36\r\n\r\nGET /smuggled HTTP/1.1\r\nHost: a.test" +
-			"GET /next HTTP/1.1\r\nHost: a.test" + closing, `"URI":"/next"`},
+			"GET /next HTTP/1.1\r\nHost: a.test" + closing, `"uri":"/next"`},
 	} {
 		got := p.raw(c.request)
 		if !strings.Contains(got, c.want) || strings.Contains(got, " 500 ") {
@@ -231,7 +232,7 @@ func TestOddRequests(t *testing.T) {
 			t.Errorf("%s: the body became a request: %q", c.name, got)
 		}
 	}
-	if a.requests.Load() == 0 {
+	if a.Count() == 0 {
 		t.Error("no request reached the backend")
 	}
 }
@@ -255,16 +256,16 @@ func TestRedirects(t *testing.T) {
 		{"plain.test", "/", ""},
 	} {
 		got := p.get(c.host, c.path)
-		if got.header.Get("Location") != c.location || (c.location != "") != (got.status == 308) {
-			t.Errorf("%s%s: %d to %q, want %q", c.host, c.path, got.status, got.header.Get("Location"), c.location)
+		if got.Header.Get("Location") != c.location || (c.location != "") != (got.Status == 308) {
+			t.Errorf("%s%s: %d to %q, want %q", c.host, c.path, got.Status, got.Header.Get("Location"), c.location)
 		}
 	}
-	if got := p.do(dpRequest{host: "tls.test", path: "/", tls: true}); got.status != 200 {
-		t.Errorf("https is redirected too: %d", got.status)
+	if got := p.do(dpRequest{host: "tls.test", path: "/", tls: true}); got.Status != 200 {
+		t.Errorf("https is redirected too: %d", got.Status)
 	}
 	p.model.Settings.RedirectPort = 8443
 	p.push()
-	if got := p.get("tls.test", "/x").header.Get("Location"); got != "https://tls.test:8443/x" {
+	if got := p.get("tls.test", "/x").Header.Get("Location"); got != "https://tls.test:8443/x" {
 		t.Errorf("with a port: %q", got)
 	}
 }
@@ -276,12 +277,12 @@ func TestHSTSOnEveryHTTPSAnswer(t *testing.T) {
 	p, _ := dpServe(t, dpSettings(), secure)
 	const want = "max-age=31536000; includeSubDomains"
 	for _, path := range []string{"/a", "/unknown"} {
-		got := p.do(dpRequest{host: "a.test", path: path, tls: true}).header.Values("Strict-Transport-Security")
+		got := p.do(dpRequest{host: "a.test", path: path, tls: true}).Header.Values("Strict-Transport-Security")
 		if len(got) != 1 || got[0] != want {
 			t.Errorf("%s: %q", path, got)
 		}
 	}
-	if got := p.get("a.test", "/unknown").header.Values("Strict-Transport-Security"); len(got) != 0 {
+	if got := p.get("a.test", "/unknown").Header.Values("Strict-Transport-Security"); len(got) != 0 {
 		t.Errorf("over http: %q", got)
 	}
 }
@@ -307,16 +308,16 @@ func TestRequestHeaders(t *testing.T) {
 			"X-Original-Forwarded-For": "1.2.3.4", "X-Original-Forwarded-Host": "a.com, b", "Proxy": "",
 		}
 	}
-	check := func(t *testing.T, got dpResponse, wantHost string, want map[string]string) {
+	check := func(t *testing.T, got httpclient.Response, wantHost string, want map[string]string) {
 		t.Helper()
-		if got.seen == nil {
-			t.Fatalf("%d %s", got.status, got.body)
+		if !got.Echoed() {
+			t.Fatalf("%d %s", got.Status, got.Body)
 		}
-		if got.seen.Host != wantHost {
-			t.Errorf("Host %q, want %q", got.seen.Host, wantHost)
+		if got.Echo.Host != wantHost {
+			t.Errorf("Host %q, want %q", got.Echo.Host, wantHost)
 		}
 		for name, value := range want {
-			if have := got.seen.Header.Get(name); have != value {
+			if have := got.Echo.Header.Get(name); have != value {
 				t.Errorf("%s: %q, want %q", name, have, value)
 			}
 		}
@@ -327,8 +328,8 @@ func TestRequestHeaders(t *testing.T) {
 			check(t, p.do(dpRequest{host: "p.test", path: "/", header: sent}), "p.test", untrusted(p.http.Port()))
 			// A stranger's X-Forwarded-Proto does not switch the redirect off.
 			h := map[string]string{"X-Forwarded-Proto": "https"}
-			if got := p.do(dpRequest{host: "h.test", path: "/", header: h}); got.status != 308 {
-				t.Errorf("redirect: %d", got.status)
+			if got := p.do(dpRequest{host: "h.test", path: "/", header: h}); got.Status != 308 {
+				t.Errorf("redirect: %d", got.Status)
 			}
 		})
 	}
@@ -344,13 +345,13 @@ func TestRequestHeaders(t *testing.T) {
 			"X-Forwarded-Port": fmt.Sprint(p.http.Port()), "X-Original-Forwarded-For": "",
 		})
 		h := map[string]string{"X-Forwarded-Proto": "https"}
-		if got := p.do(dpRequest{host: "h.test", path: "/", header: h}); got.status != 200 {
-			t.Errorf("a trusted proxy says https: %d", got.status)
+		if got := p.do(dpRequest{host: "h.test", path: "/", header: h}); got.Status != 200 {
+			t.Errorf("a trusted proxy says https: %d", got.Status)
 		}
 		h = map[string]string{"X-Forwarded-Host": "first.test:81, second", "X-Forwarded-Proto": "http"}
 		got := p.do(dpRequest{host: "h.test", path: "/x", header: h, tls: true})
-		if got.status != 308 || got.header.Get("Location") != "https://h.test/x" {
-			t.Errorf("a trusted proxy says http: %d to %q", got.status, got.header.Get("Location"))
+		if got.Status != 308 || got.Header.Get("Location") != "https://h.test/x" {
+			t.Errorf("a trusted proxy says http: %d to %q", got.Status, got.Header.Get("Location"))
 		}
 	})
 	t.Run("request id", func(t *testing.T) {
@@ -358,14 +359,14 @@ func TestRequestHeaders(t *testing.T) {
 		digits := regexp.MustCompile(`^[0-9a-f]{32}$`)
 		seen := map[string]bool{}
 		for range 500 {
-			id := p.get("p.test", "/").seen.Header.Get("X-Request-Id")
+			id := p.get("p.test", "/").MustEcho(t).Header.Get("X-Request-Id")
 			if !digits.MatchString(id) || seen[id] {
 				t.Fatalf("generated: %q, made before: %t", id, seen[id])
 			}
 			seen[id] = true
 		}
 		got := p.do(dpRequest{host: "p.test", path: "/", header: map[string]string{"X-Request-ID": "mine"}})
-		if id := got.seen.Header.Get("X-Request-Id"); id != "mine" {
+		if id := got.Echo.Header.Get("X-Request-Id"); id != "mine" {
 			t.Errorf("kept: %q", id)
 		}
 	})
@@ -412,14 +413,14 @@ func TestBodyLimits(t *testing.T) {
 				body = io.MultiReader(body) // hides the length
 			}
 			got := p.do(dpRequest{method: http.MethodPost, host: "a.test", path: c.path, body: body, tls: over.tls, http2: over.http2})
-			if got.status != c.want {
-				t.Errorf("%+v over %+v: %d, want %d", c, over, got.status, c.want)
+			if got.Status != c.want {
+				t.Errorf("%+v over %+v: %d, want %d", c, over, got.Status, c.want)
 			}
-			if got.seen != nil && (got.seen.BodyBytes != int64(c.size) || got.seen.URI != c.path) {
-				t.Errorf("%+v over %+v: the peer saw %s with %d bytes", c, over, got.seen.URI, got.seen.BodyBytes)
+			if got.Echoed() && (got.Echo.BodyBytes != int64(c.size) || got.Echo.URI != c.path) {
+				t.Errorf("%+v over %+v: the peer saw %s with %d bytes", c, over, got.Echo.URI, got.Echo.BodyBytes)
 			}
-			if over.http2 && got.proto != "HTTP/2.0" {
-				t.Errorf("%+v: %s", c, got.proto)
+			if over.http2 && got.Proto != "HTTP/2.0" {
+				t.Errorf("%+v: %s", c, got.Proto)
 			}
 		}
 	}
@@ -434,8 +435,8 @@ func TestUnavailable(t *testing.T) {
 	p.model.Upstreams = p.model.Upstreams.With(dpUpstream("d/none/80"))
 	p.push()
 	for _, path := range []string{"/broken", "/missing", "/none"} {
-		if got := p.get("a.test", path); got.status != 503 || strings.Contains(got.body, "Secret") {
-			t.Errorf("%s: %d %q", path, got.status, got.body)
+		if got := p.get("a.test", path); got.Status != 503 || strings.Contains(got.Body, "Secret") {
+			t.Errorf("%s: %d %q", path, got.Status, got.Body)
 		}
 	}
 }
@@ -459,8 +460,8 @@ func TestCertificatesBySNI(t *testing.T) {
 		t.Helper()
 		for sni, want := range cases {
 			got := p.do(dpRequest{host: "x.test", path: "/", tls: true, sni: sni})
-			if got.peer.Subject.CommonName != want {
-				t.Errorf("SNI %q: %s, want %s", sni, got.peer.Subject.CommonName, want)
+			if got.CommonName() != want {
+				t.Errorf("SNI %q: %s, want %s", sni, got.CommonName(), want)
 			}
 		}
 	}
@@ -529,7 +530,7 @@ func TestWebSocketOutlivesPushes(t *testing.T) {
 		if _, err := fmt.Fprintln(conn, line); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := r.ReadString('\n'); err != nil || got != line+"\n" {
+		if got, err := r.ReadString('\n'); err != nil || got != "a:"+line+"\n" {
 			t.Fatalf("%q, %v; want %q", got, err, line)
 		}
 	}

@@ -316,8 +316,8 @@ func TestStrictAnswers(t *testing.T) {
 	for name := range dpUnframed(t) {
 		t.Run("HTTP/2 "+name, func(t *testing.T) {
 			res, err := p.try(t.Context(), dpRequest{host: hosts[name], path: "/", tls: true, http2: true})
-			if err == nil && res.status != 502 || err != nil && !strings.Contains(err.Error(), "stream error") {
-				t.Errorf("%d %q %v, want 502 or the end of the stream", res.status, res.body, err)
+			if err == nil && res.Status != 502 || err != nil && !strings.Contains(err.Error(), "stream error") {
+				t.Errorf("%d %q %v, want 502 or the end of the stream", res.Status, res.Body, err)
 			}
 		})
 	}
@@ -361,11 +361,11 @@ func TestLateContinue(t *testing.T) {
 			})
 			for range 4 {
 				got := p.do(dpRequest{host: "a.test", path: "/", method: http.MethodPost, body: strings.NewReader("body"), header: map[string]string{"Expect": "100-continue"}})
-				if got.status != 200 || got.body != "ok\n" {
-					t.Errorf("the client that it was for: %d %q", got.status, got.body)
+				if got.Status != 200 || got.Body != "ok\n" {
+					t.Errorf("the client that it was for: %d %q", got.Status, got.Body)
 				}
-				if got := p.get("a.test", "/"); got.status != 200 || got.body != "ok\n" {
-					t.Errorf("another client: %d %q", got.status, got.body)
+				if got := p.get("a.test", "/"); got.Status != 200 || got.Body != "ok\n" {
+					t.Errorf("another client: %d %q", got.Status, got.Body)
 				}
 			}
 		})
@@ -383,8 +383,8 @@ func TestManyPeersThatRefuse(t *testing.T) {
 	p := dpServeUpstream(t, u, dpQuick(3))
 	const requests = 5
 	for range requests {
-		if got := p.do(dpGet()); got.status != 502 {
-			t.Errorf("%d", got.status)
+		if got := p.do(dpGet()); got.Status != 502 {
+			t.Errorf("%d", got.Status)
 		}
 	}
 	if tried := strings.Count(p.errorLog(), "connect() failed"); tried > requests*most {

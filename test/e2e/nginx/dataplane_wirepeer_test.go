@@ -18,6 +18,7 @@ import (
 
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -205,8 +206,8 @@ func (p *dpProxy) peersOf(id string) dpPeers {
 	p.t.Helper()
 	a := p.must(http.MethodGet, "/v1/peers?upstream="+id, nil, nil)
 	var s dpPeers
-	if err := json.Unmarshal(a.body, &s); err != nil {
-		p.t.Fatalf("GET /v1/peers: %v\n%s", err, a.body)
+	if err := json.Unmarshal([]byte(a.Body), &s); err != nil {
+		p.t.Fatalf("GET /v1/peers: %v\n%s", err, a.Body)
 	}
 	return s
 }
@@ -254,7 +255,7 @@ func (p *dpProxy) only(worker int, do func()) {
 
 // dpEnd is the end of a request that was made aside.
 type dpEnd struct {
-	dpResponse
+	httpclient.Response
 	err error
 }
 

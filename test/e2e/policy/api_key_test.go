@@ -8,28 +8,29 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
 // backendGot checks headers, given as names and values in turns. "" means that the header is absent.
-func (s *site) backendGot(got response, headers ...string) {
+func (s *site) backendGot(got httpclient.Response, headers ...string) {
 	s.t.Helper()
 	for pair := range slices.Chunk(headers, 2) {
-		if values := got.echo.Header.Values(pair[0]); strings.Join(values, "|") != pair[1] {
-			s.t.Errorf("%s: the backend got %s: %q, want %q", got.echo.URI, pair[0], values, pair[1])
+		if values := got.Echo.Header.Values(pair[0]); strings.Join(values, "|") != pair[1] {
+			s.t.Errorf("%s: the backend got %s: %q, want %q", got.Echo.URI, pair[0], values, pair[1])
 		}
 	}
 }
 
-func (s *site) challenges(got response, want ...string) {
+func (s *site) challenges(got httpclient.Response, want ...string) {
 	s.t.Helper()
-	if values := got.header.Values("WWW-Authenticate"); !slices.Equal(values, want) {
+	if values := got.Header.Values("WWW-Authenticate"); !slices.Equal(values, want) {
 		s.t.Errorf("the challenges are %q, want %q", values, want)
 	}
 }
 
-func posting(url string, header ...string) request {
-	return request{method: http.MethodPost, url: url, header: header, body: "{}"}
+func posting(url string, header ...string) httpclient.Request {
+	return httpclient.Request{Method: http.MethodPost, URL: url, Header: header, Body: "{}"}
 }
 
 // apiKeyOf is the key that the tests give a consumer.

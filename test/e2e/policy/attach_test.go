@@ -5,6 +5,7 @@ import (
 	"os"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -25,10 +26,10 @@ func TestOnlyItsOwnExceptLiftsAPolicy(t *testing.T) {
  filters: [{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /}}}]}`)
 	routes := "http://" + s.routeHost
 
-	s.await(request{url: routes + "/old/a", from: officeAddress}, "web")
-	s.await(request{url: "/", from: officeAddress}, "web")
-	s.expect(request{method: "HEAD", url: "/"}, "200")
-	s.expect(request{method: "HEAD", url: "/", header: []string{"X-HTTP-Method-Override: GET"}}, "403")
+	s.await(httpclient.Request{URL: routes + "/old/a", From: officeAddress}, "web")
+	s.await(httpclient.Request{URL: "/", From: officeAddress}, "web")
+	s.expect(httpclient.Request{Method: "HEAD", URL: "/"}, "200")
+	s.expect(httpclient.Request{Method: "HEAD", URL: "/", Header: []string{"X-HTTP-Method-Override: GET"}}, "403")
 	for url, want := range map[string]string{
 		"/": "403", "/public": "web", "/public/a?b": "web", "/publicity": "403", "/?/public": "403", "/both/public": "503",
 		"/public/../a": "403", "/public/..;/a": "403", "/public/%2e%2e/a": "403", "/public/%252e%252e/a": "403", "/a/../public": "403",
@@ -51,10 +52,10 @@ func TestAuthURLPassesNoPolicyOfTheServersRoute(t *testing.T) {
 		s.ingress(name, "/"+name, "", "auth-url", "http://$host/server/"+name)
 	}
 	for _, path := range []string{"/office", "/closed"} {
-		s.await(request{url: path, from: officeAddress}, "web")
+		s.await(httpclient.Request{URL: path, From: officeAddress}, "web")
 		s.expect(get(path), "500")
 	}
-	s.expect(request{url: "/keys", from: officeAddress}, "500")
+	s.expect(httpclient.Request{URL: "/keys", From: officeAddress}, "500")
 }
 
 func TestPoliciesOfTheConfigurationArePushedAndSurviveABoot(t *testing.T) {
@@ -79,7 +80,7 @@ func TestPoliciesOfTheConfigurationArePushedAndSurviveABoot(t *testing.T) {
 	const key = "X-Api-Key: 0123456789abcdef0123"
 	s.expect(get("/"), "401")
 	s.expect(get("/", key), "web")
-	s.expect(request{url: "/", from: officeAddress, header: []string{key}}, "403")
+	s.expect(httpclient.Request{URL: "/", From: officeAddress, Header: []string{key}}, "403")
 	if now, nowErr := os.Stat(d.Path("run/nginx.conf")); err != nil || nowErr != nil || !now.ModTime().Equal(conf.ModTime()) {
 		t.Errorf("nginx.conf was written again (%v, %v)", err, nowErr)
 	}
@@ -93,5 +94,5 @@ func TestPoliciesOfTheConfigurationArePushedAndSurviveABoot(t *testing.T) {
 	defer func() { product.Must(t, d.Command("proxy", "stop").Run()) }()
 	s.expect(get("/"), "401")
 	s.expect(get("/", key), "web")
-	s.expect(request{url: "/", from: officeAddress, header: []string{key}}, "403")
+	s.expect(httpclient.Request{URL: "/", From: officeAddress, Header: []string{key}}, "403")
 }

@@ -30,7 +30,7 @@ func TestBreaker(t *testing.T) {
 	}
 	before := asked.Load()
 	for _, url := range []string{"/", routes + "/", "/", routes + "/"} {
-		if h := s.expect(get(url), "503").header; h.Get("Retry-After") == "" || asked.Load() != before {
+		if h := s.expect(get(url), "503").Header; h.Get("Retry-After") == "" || asked.Load() != before {
 			t.Errorf("the open breaker gives %v, and has let %d requests through", h, asked.Load()-before)
 		}
 	}

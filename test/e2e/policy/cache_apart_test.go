@@ -53,7 +53,7 @@ func TestCacheBehindAProxy(t *testing.T) {
 	})
 	t.Run("a rewrite into another route", func(t *testing.T) {
 		c := client(t, s.host)
-		if c.ask("/moved", "X-Org: ann").body == c.ask("/moved", "X-Org: bob").body {
+		if c.ask("/moved", "X-Org: ann").Body == c.ask("/moved", "X-Org: bob").Body {
 			t.Error("two paths have the same answer")
 		}
 	})
@@ -81,7 +81,7 @@ func (c cacheClient) keepsForwardedApart() {
 	c.gets("HIT", "/me", "X-Forwarded-For: 192.0.2.1", "X-Real-IP: 192.0.2.1", "CF-Connecting-IP: 192.0.2.1", "X-Request-ID: 1")
 	for _, vary := range []string{"X-Original-Forwarded-For", "Accept,\tX-Org"} {
 		target := sending("/varying", "Vary: "+vary)
-		if c.ask(target, "X-Forwarded-For: 192.0.2.1", "X-Org: ann").body == c.ask(target, "X-Forwarded-For: 192.0.2.2", "X-Org: bob").body {
+		if c.ask(target, "X-Forwarded-For: 192.0.2.1", "X-Org: ann").Body == c.ask(target, "X-Forwarded-For: 192.0.2.2", "X-Org: bob").Body {
 			c.t.Errorf("Vary: %q has no effect", vary)
 		}
 	}
@@ -100,7 +100,7 @@ func (c cacheClient) coversATLSBackend(origin *cacheOrigin) {
 	}
 	c.apply("service-secure", product.Service{Name: "secure"}.At())
 	c.gets("STALE", covered)
-	if got := c.ask("/unknown"); got.status != http.StatusServiceUnavailable || c.gets("HIT", "/fresh?chunked&size=9000") != fresh {
+	if got := c.ask("/unknown"); got.Status != http.StatusServiceUnavailable || c.gets("HIT", "/fresh?chunked&size=9000") != fresh {
 		c.t.Errorf("without endpoints: %+v", got)
 	}
 }

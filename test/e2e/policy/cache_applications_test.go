@@ -2,11 +2,11 @@ package policy_test
 
 import (
 	"bufio"
-	"context"
 	"fmt"
 	"net/http"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -24,29 +24,18 @@ func (s *cacheSite) passesStreamsOn(t *testing.T) {
 	} {
 		target := sending(fmt.Sprint("/stream", i), "Content-Type: "+stream.contentType, "Cache-Control: "+stream.cacheControl) + "&live"
 		for _, base := range []string{"http://live.test", "https://live.test"} {
-			ctx, cancel := context.WithTimeout(t.Context(), product.WaitTimeout)
-			req, err := http.NewRequestWithContext(ctx, stream.method, base+target, nil)
-			product.Must(t, err)
+			request := httpclient.Request{Method: stream.method, URL: base + target}
 			if stream.cookie != "" {
-				req.Header.Set("Cookie", stream.cookie)
+				request.Header = []string{"Cookie: " + stream.cookie}
 			}
-			if line, err := firstLine(c.transport(""), req); line != "first event\n" {
+			events := c.httpClient().Open(t, request).Body
+			if line, err := bufio.NewReader(events).ReadString('\n'); line != "first event\n" {
 				t.Fatalf("%s, %+v: got %q, %v", base, stream, line, err)
 			}
-			cancel()
+			_ = events.Close()
 		}
 	}
 	product.Until(t, "the backend notices that the clients have left", func() bool { return s.origin.live.Load() == 0 })
-}
-
-func firstLine(transport *http.Transport, req *http.Request) (string, error) {
-	defer transport.CloseIdleConnections()
-	res, err := transport.RoundTrip(req)
-	if err != nil {
-		return "", err
-	}
-	defer func() { _ = res.Body.Close() }()
-	return bufio.NewReader(res.Body).ReadString('\n')
 }
 
 func (s *cacheSite) leavesSignedLinksToTheBackend(t *testing.T) {
@@ -56,7 +45,7 @@ func (s *cacheSite) leavesSignedLinksToTheBackend(t *testing.T) {
 		link := sending(path, "Cache-Control: public, max-age=3600") + "&" + parameters
 		c.gets("BYPASS", link)
 		s.origin.failures.Store(path, http.StatusForbidden) // the link has expired
-		if got := c.ask(link); got.status != http.StatusForbidden {
+		if got := c.ask(link); got.Status != http.StatusForbidden {
 			t.Errorf("%s: %+v", parameters, got)
 		}
 	}
@@ -85,7 +74,7 @@ func (s *cacheSite) invalidatesByLocation(t *testing.T) {
 	s.origin.failures.Store("/orders/8", http.StatusNotFound)
 	c.with(http.MethodHead).gets("MISS", "/orders/8")
 	s.origin.failures.Delete("/orders/8")
-	if got := c.ask("/orders/8"); got.status != http.StatusOK {
+	if got := c.ask("/orders/8"); got.Status != http.StatusOK {
 		t.Errorf("after a probe: %+v", got)
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"headgate/test/kit/product"
+	"headgate/test/kit/httpclient"
 )
 
 // cacheOrigin is a backend whose every answer has another body. The query says what it sends: a header for each h, and the status
@@ -93,17 +93,12 @@ type cacheClient struct {
 	via          http.RoundTripper
 }
 
-type cachedAnswer struct {
-	status       int
-	result, body string
-	header       http.Header
-}
+// cacheStatus is the response header that says what the cache has done, such as HIT.
+const cacheStatus = "X-Cache-Status"
 
-func (c cacheClient) ask(target string, headers ...string) cachedAnswer {
+func (c cacheClient) ask(target string, headers ...string) httpclient.Response {
 	c.t.Helper()
-	got := c.send(request{method: c.method, url: c.base + target, header: headers, via: c.via})
-	product.Must(c.t, got.err)
-	return cachedAnswer{got.status, got.header.Get("X-Cache-Status"), got.body, got.header}
+	return c.send(httpclient.Request{Method: c.method, URL: c.base + target, Header: headers, Via: c.via}).Must(c.t)
 }
 
 func (c cacheClient) with(method string) cacheClient {
@@ -115,10 +110,10 @@ func (c cacheClient) with(method string) cacheClient {
 func (c cacheClient) gets(results, target string, headers ...string) string {
 	c.t.Helper()
 	got := c.ask(target, headers...)
-	if got.result == "" || !strings.Contains(results, got.result) {
-		c.t.Fatalf("%s%s with %q: %d %s %.40q, want %s", c.base, target, headers, got.status, got.result, got.body, results)
+	if result := got.Header.Get(cacheStatus); result == "" || !strings.Contains(results, result) {
+		c.t.Fatalf("%s%s with %q: %d %s %.40q, want %s", c.base, target, headers, got.Status, result, got.Body, results)
 	}
-	return got.body
+	return got.Body
 }
 
 // stores checks that a request has no stored answer yet, and has one afterwards.

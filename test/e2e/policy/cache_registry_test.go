@@ -40,7 +40,7 @@ func writeImage(t *testing.T, content string) (dir, layerFile string) {
 }
 
 // A push asks for each blob, gets 404, and then uploads it to another URL. A pull must not get that 404, nor an older image of the tag.
-func TestCacheInFrontOfARegistry(t *testing.T) {
+func TestCacheInFrontOfARegistry_Integration(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("docker-registry", "skopeo"))
 	t.Parallel()
 	dir, address := t.TempDir(), product.FreeAddress(t)

@@ -1,14 +1,12 @@
 package policy_test
 
 import (
-	"context"
 	"crypto/tls"
 	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -18,6 +16,7 @@ import (
 	"testing"
 
 	"headgate/sync/api/admin"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -147,14 +146,14 @@ func (s *cacheSite) hitsAndPurges(t *testing.T) {
 	c.stores("/", "Accept-Language: de")
 	c.gets("HIT", "/", "Cookie: _ga_X1=1; theme=dark", "Cache-Control: no-cache")
 	c.gets("BYPASS", "/", "Cookie: theme=dark", "Cookie: cart=1")
-	if got := c.with(http.MethodHead).ask("/"); got.result != "HIT" || got.header.Get("Age") == "" {
+	if got := c.with(http.MethodHead).ask("/"); got.Header.Get(cacheStatus) != "HIT" || got.Header.Get("Age") == "" {
 		t.Errorf("HEAD: %+v", got)
 	}
-	if got := c.ask("/", "Range: bytes=1-3"); got.result != "HIT" || got.body != first[1:4] {
+	if got := c.ask("/", "Range: bytes=1-3"); got.Header.Get(cacheStatus) != "HIT" || got.Body != first[1:4] {
 		t.Errorf("a range: %+v", got)
 	}
 	product.Mentions(t, `headgate_proxy_cache_requests_total{policy="default/site",result="HIT"} 5`, func() string {
-		return c.send(request{url: "http://" + s.Metrics + "/metrics", via: http.DefaultTransport}).body
+		return c.send(httpclient.Request{URL: "http://" + s.Metrics + "/metrics", Via: http.DefaultTransport}).Body
 	})
 
 	s.Write("cached-shop.yaml", strings.Replace(manifests, "version: 1", "version: 2", 1))
@@ -175,8 +174,8 @@ func (s *cacheSite) keepsLifetimes(t *testing.T) {
 	short.gets("MISS", "/default")
 	stated := sending("/stated", "Cache-Control: max-age=3600", "Age: 1000")
 	short.stores(stated)
-	product.Until(t, "the ttl ends", func() bool { return short.ask("/default").result == "EXPIRED" })
-	if got := short.ask(stated); got.result != "HIT" || len(got.header.Get("Age")) != len("1000") {
+	product.Until(t, "the ttl ends", func() bool { return short.ask("/default").Header.Get(cacheStatus) == "EXPIRED" })
+	if got := short.ask(stated); got.Header.Get(cacheStatus) != "HIT" || len(got.Header.Get("Age")) != len("1000") {
 		t.Errorf("%+v", got)
 	}
 	c.stores("/chunked?chunked&size=9000")
@@ -188,7 +187,7 @@ func (s *cacheSite) keepsLifetimes(t *testing.T) {
 	}
 	c.gets("REVALIDATED", checked)
 	renewed := sending("/renewed", append(expired, `ETag: "1"`)...)
-	if got := c.ask(renewed, `If-None-Match: "1"`); got.status != http.StatusNotModified {
+	if got := c.ask(renewed, `If-None-Match: "1"`); got.Status != http.StatusNotModified {
 		t.Errorf("%+v", got)
 	}
 	c.gets("REVALIDATED", renewed)
@@ -232,21 +231,17 @@ func (s *cacheSite) keepsUsersApart(t *testing.T) {
 		if again := c.gets("HIT", "/me", users[0]); again != first {
 			t.Errorf("%s: %q, and then %q", host, first, again)
 		}
-		if got := c.ask("/me", basic("ann:wrong")); got.status != http.StatusUnauthorized {
+		if got := c.ask("/me", basic("ann:wrong")); got.Status != http.StatusUnauthorized {
 			t.Errorf("%s without credentials: %+v", host, got)
 		}
 	}
 	c := s.client(t, "certificate")
 	for range 2 { // they have the same subject
-		dialer := &tls.Dialer{Config: &tls.Config{
-			InsecureSkipVerify: true, ServerName: "certificate.test", Certificates: []tls.Certificate{*product.Issue(t, s.ca, "client")},
-		}}
-		c.base, c.via = "https://certificate.test", &http.Transport{
-			DisableKeepAlives: true,
-			DialTLSContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
-				return dialer.DialContext(ctx, network, s.HTTPS)
-			},
-		}
+		client := c.HTTPClient()
+		client.TLS = &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{*product.Issue(t, s.ca, "client")}}
+		transport := client.Transport()
+		transport.DisableKeepAlives = true
+		c.base, c.via = "https://certificate.test", transport
 		c.stores("/me")
 	}
 	s.walkCache(t, func(path string, _ fs.FileInfo) {
@@ -262,7 +257,7 @@ func (s *cacheSite) keepsVariantsApart(t *testing.T) {
 	split.stores("/")
 	for _, origin := range []string{"https://a.test", "https://b.test"} {
 		cors.stores("/", "Origin: "+origin)
-		if got := cors.ask("/", "Origin: "+origin); got.header.Get("Access-Control-Allow-Origin") != origin {
+		if got := cors.ask("/", "Origin: "+origin); got.Header.Get("Access-Control-Allow-Origin") != origin {
 			t.Errorf("%s: %+v", origin, got)
 		}
 	}
@@ -302,12 +297,12 @@ func (s *cacheSite) updatesInTheBackground(t *testing.T) {
 	c.gets("STALE UPDATING", target)
 	c.gets("STALE UPDATING", target)
 	s.origin.failures.Store("/updated", http.StatusForbidden)
-	product.Until(t, "an answer that is no longer given is dropped", func() bool { return c.ask(target).status == http.StatusForbidden })
+	product.Until(t, "an answer that is no longer given is dropped", func() bool { return c.ask(target).Status == http.StatusForbidden })
 
 	paged, deleted := s.client(t, "pages"), sending("/deleted", expired...)
 	paged.gets("MISS", deleted)
 	s.origin.failures.Store("/deleted", http.StatusNotFound)
-	product.Until(t, "the error page replaces it", func() bool { return paged.ask(deleted).body == "gone" })
+	product.Until(t, "the error page replaces it", func() bool { return paged.ask(deleted).Body == "gone" })
 }
 
 func (s *cacheSite) coversErrors(t *testing.T) {
@@ -317,10 +312,10 @@ func (s *cacheSite) coversErrors(t *testing.T) {
 	c.gets("MISS", tooOld)
 	for _, failure := range []int{http.StatusInternalServerError, http.StatusServiceUnavailable, hangUp} {
 		s.origin.failures.Store("/failing", failure)
-		if got := c.ask(covered); got.status != http.StatusOK || got.result != "STALE" || got.body != stored {
+		if got := c.ask(covered); got.Status != http.StatusOK || got.Header.Get(cacheStatus) != "STALE" || got.Body != stored {
 			t.Errorf("failure %d: %+v", failure, got)
 		}
-		if got := c.ask(tooOld); got.status < http.StatusInternalServerError || failure != hangUp && !strings.Contains(got.body, "own page") {
+		if got := c.ask(tooOld); got.Status < http.StatusInternalServerError || failure != hangUp && !strings.Contains(got.Body, "own page") {
 			t.Errorf("failure %d after the time: %+v", failure, got)
 		}
 	}
@@ -329,8 +324,8 @@ func (s *cacheSite) coversErrors(t *testing.T) {
 	if c.gets("STALE", covered) != stored || c.gets("HIT", "/fresh") != fresh {
 		t.Error("other answers without endpoints")
 	}
-	for _, got := range []cachedAnswer{c.ask(tooOld), c.ask("/unknown"), c.ask("/fresh", "Cookie: a=b")} {
-		if got.status != http.StatusServiceUnavailable {
+	for _, got := range []httpclient.Response{c.ask(tooOld), c.ask("/unknown"), c.ask("/fresh", "Cookie: a=b")} {
+		if got.Status != http.StatusServiceUnavailable {
 			t.Errorf("without endpoints: %+v", got)
 		}
 	}
@@ -347,7 +342,7 @@ func (s *cacheSite) servesBehindABreaker(t *testing.T) {
 	if got := c.gets("STALE", covered); got != stored {
 		t.Errorf("%q, and then %q", stored, got)
 	}
-	if got := c.ask("/unknown"); got.status != http.StatusServiceUnavailable || got.header.Get("Retry-After") == "" {
+	if got := c.ask("/unknown"); got.Status != http.StatusServiceUnavailable || got.Header.Get("Retry-After") == "" {
 		t.Errorf("%+v", got)
 	}
 }
@@ -357,7 +352,7 @@ func (s *cacheSite) servesRules(t *testing.T) {
 	c.stores("/")
 	c.stores("/", "X-Version: 2")
 	c.stores("/", "X-Version: 3")
-	if got := c.ask("/live"); got.status != http.StatusOK || got.result != "" {
+	if got := c.ask("/live"); got.Status != http.StatusOK || got.Header.Get(cacheStatus) != "" {
 		t.Errorf("cache.disabled: %+v", got)
 	}
 	// The first rule has a deadline and retries.
@@ -396,8 +391,8 @@ func (s *cacheSite) boundsTheDisk(t *testing.T) {
 		greedy.gets("MISS", fmt.Sprintf("/%d?size=%d", i, size))
 	}
 	const endless = "/?endless&chunked&size=10000"
-	if got := greedy.send(get(greedy.base + endless)); !errors.Is(got.err, io.ErrUnexpectedEOF) {
-		t.Errorf("an endless answer: %v after %d bytes", got.err, len(got.body))
+	if got := greedy.send(get(greedy.base + endless)); !errors.Is(got.Err, io.ErrUnexpectedEOF) {
+		t.Errorf("an endless answer: %v after %d bytes", got.Err, len(got.Body))
 	}
 	greedy.with(http.MethodHead).gets("BYPASS", endless)
 	product.Eventually(t, func() error {

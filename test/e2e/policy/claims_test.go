@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"headgate/cmd/headgate/echo"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -40,8 +41,8 @@ func TestPoliciesAddUpAndHandTheirClaimsDown(t *testing.T) {
 	s.expect(get(at+"/ann", bob), "403")
 	s.expect(get(at+"/ann/open", ann), "403")
 	s.expect(get(at+"/x/..;/ann", bob), "400")
-	s.expect(request{method: http.MethodPost, url: at + "/ann", header: []string{bob}, from: "127.0.0.9"}, "web")
-	s.expect(request{url: at + "/ann", header: []string{bob}, from: "127.0.0.9"}, "403")
+	s.expect(httpclient.Request{Method: http.MethodPost, URL: at + "/ann", Header: []string{bob}, From: "127.0.0.9"}, "web")
+	s.expect(httpclient.Request{URL: at + "/ann", Header: []string{bob}, From: "127.0.0.9"}, "403")
 
 	s.expect(get(at+"/both", ann), "401")
 	s.expect(get(at+"/both", withAPIKey("robot")), "401")
@@ -91,7 +92,7 @@ func TestAServerForForwardAuth(t *testing.T) {
 	s.ingress("login", "/", "login")
 
 	s.backendGot(s.await(get("/", "Cookie: user=zoe"), "web"), "X-User", "zoe")
-	got := s.expect(get("/a?b", "X-Forwarded-Uri: /public", "X-Forwarded-Method: OPTIONS"), "303").header
+	got := s.expect(get("/a?b", "X-Forwarded-Uri: /public", "X-Forwarded-Method: OPTIONS"), "303").Header
 	if got.Get("Location") != "https://id.test/?GET,http,/a?b" || len(got.Values("Set-Cookie")) != 1 {
 		t.Errorf("the client gets %v", got)
 	}
@@ -118,7 +119,7 @@ func TestAServerAndOtherMethods(t *testing.T) {
 
 	got := s.await(get("/", "Cookie: user=zoe", "Authorization: Bearer for-the-backend"), "web")
 	s.backendGot(got, "X-User", "zoe", "Authorization", "Bearer for-the-backend")
-	if cookie := got.header.Get("Set-Cookie"); cookie != "renewed=1" {
+	if cookie := got.Header.Get("Set-Cookie"); cookie != "renewed=1" {
 		t.Errorf("the client gets the cookie %q", cookie)
 	}
 	s.backendGot(s.expect(get("/", "Cookie: name=nobody", "X-User: root"), "web"), "X-User", "")
@@ -129,7 +130,7 @@ func TestAServerAndOtherMethods(t *testing.T) {
 	s.challenges(s.expect(get("/"), "401"), "Bearer", `Basic realm="Restricted"`, "Session")
 	s.challenges(s.expect(get("/", "Cookie: banned"), "403"))
 
-	if to := s.expect(get("/login"), "302").header.Get("Location"); !strings.Contains(to, "/start?rd=http://"+s.host) {
+	if to := s.expect(get("/login"), "302").Header.Get("Location"); !strings.Contains(to, "/start?rd=http://"+s.host) {
 		t.Errorf("the client is sent to %q", to)
 	}
 	s.expect(get("/login", withAPIKey("nobody")), "401")

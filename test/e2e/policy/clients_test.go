@@ -6,11 +6,14 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/mmdb"
 	"headgate/test/kit/product"
 )
 
-func fromClient(address, url string) request { return request{url: url, from: address} }
+func fromClient(address, url string) httpclient.Request {
+	return httpclient.Request{URL: url, From: address}
+}
 
 func TestClientsAndMaintenance(t *testing.T) {
 	t.Parallel()
@@ -25,12 +28,12 @@ func TestClientsAndMaintenance(t *testing.T) {
 	s.expect(fromClient("127.0.0.3", "/"), "403")
 	s.expect(fromClient("127.0.0.9", "/"), "403")
 	s.expect(fromClient("127.0.0.9", "/healthz"), "web")
-	s.expect(request{url: "/", from: "127.0.0.9", method: "POST", body: "a", header: []string{"X-Forwarded-For: 127.0.0.2"}}, "403")
+	s.expect(httpclient.Request{URL: "/", From: "127.0.0.9", Method: "POST", Body: "a", Header: []string{"X-Forwarded-For: 127.0.0.2"}}, "403")
 	s.expect(fromClient("127.0.0.2", "/nobody"), "403")
 
 	s.expect(fromClient("127.0.0.2", "/works"), "web")
 	s.expect(fromClient("127.0.0.9", "/works"), "403")
-	if got := s.expect(fromClient("127.0.0.4", "/works"), "503").header.Get("Retry-After"); got != "1800" {
+	if got := s.expect(fromClient("127.0.0.4", "/works"), "503").Header.Get("Retry-After"); got != "1800" {
 		t.Errorf("Retry-After is %q", got)
 	}
 }

@@ -107,7 +107,7 @@ func clusterDrainsAfterAShift(s *site) {
 	s.gateway("")
 	s.route("web", "", "{backendRefs: [{name: web, port: 80}], sessionPersistence: {type: Header, sessionName: X-Session}}")
 	url := "http://" + s.routeHost + "/"
-	session := "X-Session: " + s.await(get(url), "200").header.Get("X-Session")
+	session := "X-Session: " + s.await(get(url), "200").Header.Get("X-Session")
 	s.expect(get(url, session), "200")
 	s.expect(get(url, session, toGreen), "503")
 	prints("blue 100%, green 0% (no endpoints)", "explain", url)
@@ -115,9 +115,7 @@ func clusterDrainsAfterAShift(s *site) {
 	prints(" in blue", "backends", s.namespace+"/web")
 	prints("still has a share", "clusters", "wait", "blue")
 
-	stream, err := (&http.Client{Transport: s.transport("")}).Get(url + "?live")
-	product.Must(s.t, err)
-	defer stream.Body.Close()
+	stream := s.httpClient().Open(s.t, get(url+"?live"))
 	s.expect(get(url), "200") // leaves an idle keepalive connection
 	prints("100", "clusters", "shift", "green=100", "--force")
 	s.expect(get(url), "503")

@@ -3,6 +3,8 @@ package policy_test
 import (
 	"net/http"
 	"testing"
+
+	"headgate/test/kit/httpclient"
 )
 
 func TestARewriteDoesNotWidenAnException(t *testing.T) {
@@ -39,8 +41,8 @@ func TestARewriteDoesNotWidenAnException(t *testing.T) {
 		added + "/healthz": "/app/healthz", added + "/public/a%20b/": "/app/public/a%20b/", alone + "/healthz": "/status",
 		beside + "/public/logo.png": "/logo.png",
 	} {
-		if got := s.expect(get(url), "web"); got.echo.URI != target {
-			t.Errorf("%s: the backend got %q, want %q", url, got.echo.URI, target)
+		if got := s.expect(get(url), "web"); got.Echo.URI != target {
+			t.Errorf("%s: the backend got %q, want %q", url, got.Echo.URI, target)
 		}
 	}
 	printed(t, s.Output("explain", fixed+"/healthz"), "does not apply, because the path is rewritten to /graphql")
@@ -62,7 +64,7 @@ func TestAnExemptRequestReachesNoCheckedPathSideways(t *testing.T) {
 	s.await(get(harmless+"/healthz/missing"), "side")
 	s.expect(get(harmless), "side")
 	for path, want := range map[string]string{"/": "401", "/healthz/missing": "404", "/open/missing": "404"} {
-		s.expect(request{method: http.MethodDelete, url: page + path + "?id=7"}, want)
+		s.expect(httpclient.Request{Method: http.MethodDelete, URL: page + path + "?id=7"}, want)
 	}
 	s.expect(get(mirror+"/healthz?id=7"), "web")
 	s.expect(get(mirror+"/a?id=8", withAPIKey("bob")), "web")

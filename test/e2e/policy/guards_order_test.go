@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"slices"
 	"testing"
+
+	"headgate/test/kit/httpclient"
 )
 
 func TestAGatewayChecksBeforeItsRoutes(t *testing.T) {
@@ -64,7 +66,7 @@ func TestARouteCannotLiftTheChecksOfTheConfiguration(t *testing.T) {
 		"127.0.0.2": "/quota/retry", "127.0.0.3": "/quota/skip?skip=1", "127.0.0.4": "/quota/once/missing",
 	} {
 		for _, want := range []string{"web", "web", "429", "429"} {
-			s.expect(request{url: url, from: client}, want)
+			s.expect(httpclient.Request{URL: url, From: client}, want)
 		}
 	}
 }
@@ -90,10 +92,10 @@ func TestAListenerSetChecksBetweenItsGatewayAndItsRoutes(t *testing.T) {
  spec: {parentRefs: [{kind: ListenerSet, name: set}], rules: [`+rule("/")+`]}}`)
 	s.await(get("/"), "web")
 
-	before := len(auth.String())
+	before := len(recorded(auth))
 	s.expect(get("/"), "web")
 	s.expect(posting("/"), "403")
-	asked := regexp.MustCompile(`/of-\w+`).FindAllString(auth.String()[before:], -1)
+	asked := regexp.MustCompile(`/of-\w+`).FindAllString(recorded(auth)[before:], -1)
 	if want := []string{"/of-gateway", "/of-set", "/of-route", "/of-gateway", "/of-set"}; !slices.Equal(asked, want) {
 		t.Errorf("the authentication server got %q, want %q", asked, want)
 	}

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
-	"sync"
 	"testing"
 
 	"headgate/cmd/headgate/echo"
+	"headgate/test/kit/backend"
 )
 
 // The tests in the files guards*_test.go combine policies with the other features of a route (docs/design/0031-guards.md).
@@ -28,48 +28,43 @@ func basicHeader(user string) string {
 	return "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte(user+":password-of-"+user))
 }
 
-// recorder is an echo that remembers its requests. It responds with 404 to a path that contains "missing".
-type recorder struct {
-	mu       sync.Mutex // guards requests
-	requests []string
-}
-
-func (s *site) recordingBackend(name string) *recorder {
-	rec := &recorder{}
-	s.backend(name, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		rec.mu.Lock()
-		rec.requests = append(rec.requests, fmt.Sprintln(r.Method, r.RequestURI, r.Header))
-		rec.mu.Unlock()
+// recordingBackend serves an echo that responds with 404 to a path that contains "missing".
+func (s *site) recordingBackend(name string) *backend.Backend {
+	rec := &backend.Backend{Name: name, Handler: func(w http.ResponseWriter, r *http.Request) {
 		if strings.Contains(r.URL.Path, "missing") {
 			http.NotFound(w, r)
 			return
 		}
 		echo.Handler{Name: name}.ServeHTTP(w, r)
-	}))
+	}}
+	s.backend(name, rec)
 	return rec
 }
 
-func (rec *recorder) String() string {
-	rec.mu.Lock()
-	defer rec.mu.Unlock()
-	return strings.Join(rec.requests, "")
+// recorded returns one line for each request that a backend has received.
+func recorded(rec *backend.Backend) string {
+	var lines strings.Builder
+	for _, r := range rec.Requests() {
+		fmt.Fprintln(&lines, r.Method, r.URI, r.Header)
+	}
+	return lines.String()
 }
 
-func (s *site) awaitRecorded(rec *recorder, text string) {
+func (s *site) awaitRecorded(rec *backend.Backend, text string) {
 	s.t.Helper()
 	s.eventually(func() error {
-		if !strings.Contains(rec.String(), text) {
-			return fmt.Errorf("no request has %q:\n%s", text, rec)
+		if !strings.Contains(recorded(rec), text) {
+			return fmt.Errorf("no request has %q:\n%s", text, recorded(rec))
 		}
 		return nil
 	})
 }
 
-func (s *site) neverRecorded(rec *recorder, texts ...string) {
+func (s *site) neverRecorded(rec *backend.Backend, texts ...string) {
 	s.t.Helper()
 	for _, text := range texts {
-		if strings.Contains(rec.String(), text) {
-			s.t.Errorf("a request has %q:\n%s", text, rec)
+		if strings.Contains(recorded(rec), text) {
+			s.t.Errorf("a request has %q:\n%s", text, recorded(rec))
 		}
 	}
 }
@@ -115,7 +110,7 @@ func TestALargePolicyIsStoredOnce(t *testing.T) {
 	s.route("all", "", rule("/"))
 	urls := []string{"http://" + s.routeHost, s.subdomainIngress("a", "/", "large"), s.subdomainIngress("b", "/", "large")}
 	for _, url := range urls {
-		if got := s.await(get(url, withAPIKey("bob")), "web").header.Get("RateLimit-Limit"); got != "500" {
+		if got := s.await(get(url, withAPIKey("bob")), "web").Header.Get("RateLimit-Limit"); got != "500" {
 			t.Errorf("%s: RateLimit-Limit is %q, want 500", url, got)
 		}
 		s.expect(get(url+"/open"), "web")

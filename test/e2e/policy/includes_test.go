@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -34,15 +35,15 @@ func TestOwnDirectivesWithPolicies(t *testing.T) {
 	hold := func(when string) {
 		t.Helper()
 		for _, url := range []string{"/", "/site", "http://" + s.routeHost + "/"} {
-			if h := s.await(get(url), "web").header; h.Get("X-Edge") != "own" {
+			if h := s.await(get(url), "web").Header; h.Get("X-Edge") != "own" {
 				t.Errorf("%s: %s has %v", when, url, h)
 			}
 			s.expect(get(url, "User-Agent: examplebot"), "403")
-			s.expect(request{url: url, from: officeAddress}, "403")
+			s.expect(httpclient.Request{URL: url, From: officeAddress}, "403")
 		}
 	}
 	hold("after the start")
-	s.shows(request{url: "/site", from: officeAddress}, "403", "refused", "X-Edge: own")
+	s.shows(httpclient.Request{URL: "/site", From: officeAddress}, "403", "refused", "X-Edge: own")
 	for _, log := range []string{"own.log", "access.log"} {
 		product.Mentions(t, "examplebot", func() string { return product.Read(t, filepath.Join(dir, log)) })
 	}

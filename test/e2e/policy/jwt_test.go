@@ -18,6 +18,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -40,18 +41,18 @@ func signJWT(t *testing.T, algorithm jose.SignatureAlgorithm, key any, changes j
 	return token
 }
 
-func withJWT(url, token string) request { return get(url, "Authorization: Bearer "+token) }
+func withJWT(url, token string) httpclient.Request { return get(url, "Authorization: Bearer "+token) }
 
 // forgedJWT has the claims of one token, and the signature of another.
 func forgedJWT(token, other string) string {
 	return token[:strings.LastIndex(token, ".")] + other[strings.LastIndex(other, "."):]
 }
 
-func (s *site) refusesJWT(r request, why string) {
+func (s *site) refusesJWT(r httpclient.Request, why string) {
 	s.t.Helper()
 	want := `Bearer realm="headgate", error="invalid_token", error_description="` + why + `"`
-	if got := s.expect(r, "401").header.Values("WWW-Authenticate"); len(got) != 1 || got[0] != want {
-		s.t.Errorf("%s %q: the challenge is %q, want %s", r.url, r.header, got, want)
+	if got := s.expect(r, "401").Header.Values("WWW-Authenticate"); len(got) != 1 || got[0] != want {
+		s.t.Errorf("%s %q: the challenge is %q, want %s", r.URL, r.Header, got, want)
 	}
 }
 
@@ -93,8 +94,8 @@ func TestJWTAlgorithms(t *testing.T) {
 	for algorithm, key := range keys {
 		token := signJWT(t, algorithm, key, nil, nil)
 		good, bad := withJWT("https://"+s.host+"/all", token), withJWT("https://"+s.host+"/all", forgedJWT(signJWT(t, algorithm, key, nil, nil), token))
-		good.via, bad.via = connection, connection
-		if got := s.await(good, "web").echo.Header.Get("Authorization"); got != "Bearer "+token {
+		good.Via, bad.Via = connection, connection
+		if got := s.await(good, "web").Echo.Header.Get("Authorization"); got != "Bearer "+token {
 			t.Errorf("%s: the backend gets %q", algorithm, got)
 		}
 		s.refusesJWT(bad, "the signature of the token is invalid") // it ends like a remembered token
@@ -103,7 +104,7 @@ func TestJWTAlgorithms(t *testing.T) {
 	// One in 128 of these has a number that begins with a zero byte.
 	for range 200 {
 		r := withJWT("/all", signJWT(t, jose.ES256, keys[jose.ES256], nil, nil))
-		r.via = connection
+		r.Via = connection
 		s.expect(r, "web")
 	}
 
@@ -139,9 +140,11 @@ func TestJWTClaimsAndPlaces(t *testing.T) {
 	}
 	s.expect(get("/shop", "Authorization: bearer  "+token), "web")
 
-	for _, r := range []request{get("/shop"), get("/shop", "Authorization: Basic YTpi"), get("/shop", "Authorization: "+token), withJWT("/header", token)} {
-		if got := s.expect(r, "401").header.Values("WWW-Authenticate"); fmt.Sprint(got) != `[Bearer realm="headgate"]` {
-			t.Errorf("%s %q: the challenge is %q", r.url, r.header, got)
+	for _, r := range []httpclient.Request{
+		get("/shop"), get("/shop", "Authorization: Basic YTpi"), get("/shop", "Authorization: "+token), withJWT("/header", token),
+	} {
+		if got := s.expect(r, "401").Header.Values("WWW-Authenticate"); fmt.Sprint(got) != `[Bearer realm="headgate"]` {
+			t.Errorf("%s %q: the challenge is %q", r.URL, r.Header, got)
 		}
 	}
 	parts := strings.Split(token, ".")
@@ -185,18 +188,18 @@ func TestJWTClaimsAndPlaces(t *testing.T) {
 	// One connection has one worker, which remembers a token only for one policy, for its keys, and until it expires.
 	connection := s.transport("")
 	defer connection.CloseIdleConnections()
-	send := func(path, token string) response {
+	send := func(path, token string) httpclient.Response {
 		r := withJWT(path, token)
-		r.via = connection
+		r.Via = connection
 		return s.send(r)
 	}
 	expiry := time.Now().Add(2 * time.Second).Truncate(time.Second)
 	short := sign(jwtClaims{"exp": expiry.Unix()})
 	s.eventually(func() error {
 		late := time.Since(expiry) > time.Second/2
-		if got := send("/shop", short); got.status != 401 && late {
+		if got := send("/shop", short); got.Status != 401 && late {
 			t.Errorf("an expired token gets %s", got)
-		} else if got.status != 401 {
+		} else if got.Status != 401 {
 			return fmt.Errorf("the token still gets %s", got)
 		}
 		return nil
@@ -205,7 +208,7 @@ func TestJWTClaimsAndPlaces(t *testing.T) {
 		t.Errorf("a token for the shop gets %s", got)
 	}
 	s.secret("keys", "a.hmac", rand.Text()+rand.Text())
-	if got := send("/shop", token); got.status != 401 {
+	if got := send("/shop", token); got.Status != 401 {
 		t.Errorf("a token of a replaced key gets %s", got)
 	}
 	s.remove("secret-keys")
@@ -227,7 +230,7 @@ func TestJWTTrustEmailAppliesOnlyToItsOwnPolicy(t *testing.T) {
 	for _, verified := range []any{false, nil} {
 		token := signJWT(t, jose.HS256, key, jwtClaims{"email": "ann@shop.test", "email_verified": verified}, nil)
 		trusting, strict := withJWT("/trusting", token), withJWT("/strict", token)
-		trusting.via, strict.via = connection, connection
+		trusting.Via, strict.Via = connection, connection
 		s.await(trusting, "web")
 		s.await(strict, "403")
 	}
@@ -243,13 +246,13 @@ func TestJWTFailuresOfAnAddressAreBounded(t *testing.T) {
 	bad := withJWT("/", signJWT(t, jose.HS256, []byte(rand.Text()+rand.Text()), nil, nil))
 	connection := s.transport("127.0.0.2")
 	defer connection.CloseIdleConnections()
-	bad.via = connection
+	bad.Via = connection
 	got := s.expect(bad, "401")
-	for deadline := time.Now().Add(product.WaitTimeout); got.status == 401 && time.Now().Before(deadline); {
+	for deadline := time.Now().Add(product.WaitTimeout); got.Status == 401 && time.Now().Before(deadline); {
 		got = s.send(bad)
 	}
-	if got.status != 429 || got.header.Get("Retry-After") != "1" {
-		t.Errorf("a flood of bad signatures ends with %s and %v", got, got.header)
+	if got.Status != 429 || got.Header.Get("Retry-After") != "1" {
+		t.Errorf("a flood of bad signatures ends with %s and %v", got, got.Header)
 	}
 	s.expect(withJWT("/", signJWT(t, jose.HS256, key, nil, nil)), "web")
 }

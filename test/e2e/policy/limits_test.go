@@ -1,7 +1,6 @@
 package policy_test
 
 import (
-	"net/http"
 	"os"
 	"strconv"
 	"strings"
@@ -9,14 +8,15 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
 // counts waits for a line of the metrics.
 func (s *site) counts(line string) {
 	s.t.Helper()
-	via := &http.Transport{DisableKeepAlives: true}
-	product.Mentions(s.t, "\n"+line+"\n", func() string { return s.send(request{url: "http://" + s.Metrics + "/metrics", via: via}).body })
+	s.settle()
+	product.Mentions(s.t, "\n"+line+"\n", func() string { return s.Scrape(s.t.Context()).Body })
 }
 
 func TestLimitsByAddress(t *testing.T) {
@@ -34,16 +34,16 @@ func TestLimitsByAddress(t *testing.T) {
 		t.Errorf("explain says\n%s", text)
 	}
 
-	if h := s.expect(get("/"), "web").header; h.Get("RateLimit-Limit") != "2" || h.Get("RateLimit-Remaining") != "1" {
+	if h := s.expect(get("/"), "web").Header; h.Get("RateLimit-Limit") != "2" || h.Get("RateLimit-Remaining") != "1" {
 		t.Errorf("the first response has %v", h)
 	}
 	s.expect(get(routes+"/"), "web")
-	h := s.expect(get("/"), "429").header
+	h := s.expect(get("/"), "429").Header
 	if wait, _ := strconv.Atoi(h.Get("Retry-After")); wait < 1 || h.Get("RateLimit-Reset") != h.Get("Retry-After") || h.Get("RateLimit-Remaining") != "0" {
 		t.Errorf("the refusal has %v", h)
 	}
 	s.expect(get("/free"), "web")
-	s.expect(request{url: "/", from: "127.0.0.2"}, "web")
+	s.expect(httpclient.Request{URL: "/", From: "127.0.0.2"}, "web")
 	s.counts(`headgate_proxy_limited_total{by="address",per="month",policy="` + s.namespace + `/quota"} 1`)
 
 	s.expect(get(routes+"/rate"), "web")
@@ -54,7 +54,7 @@ func TestLimitsByIdentity(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	key := func(name string) string { return strings.Repeat(name, 12) }
-	as := func(name string) request { return get("/", "X-Api-Key: "+key(name)) }
+	as := func(name string) httpclient.Request { return get("/", "X-Api-Key: "+key(name)) }
 	s.secret("free", "ann", key("ann"), "bob", key("bob"))
 	s.secret("paid", "ann", key("eve"), "joe", key("joe"))
 	s.policy("keys", "authenticate: [{apiKey: {secret: free, claims: {plan: free}}}, {apiKey: {secret: paid, claims: {plan: paid}}}]")
@@ -79,7 +79,7 @@ func TestQuotasSurvive(t *testing.T) {
 	left := func(after, want string) {
 		t.Helper()
 		s.await(get("/free"), "web")
-		if got := s.expect(get("/"), "web").header.Get("RateLimit-Remaining"); got != want {
+		if got := s.expect(get("/"), "web").Header.Get("RateLimit-Remaining"); got != want {
 			t.Errorf("after %s, %q requests are left; want %s", after, got, want)
 		}
 	}

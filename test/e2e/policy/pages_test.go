@@ -6,15 +6,16 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
 // shows checks the body and one header of a response, which is given as "Name: value".
-func (s *site) shows(r request, status, body, header string) {
+func (s *site) shows(r httpclient.Request, status, body, header string) {
 	s.t.Helper()
 	got := s.expect(r, status)
-	if name, value, _ := strings.Cut(header, ": "); got.body != body || !strings.HasPrefix(got.header.Get(name), value) {
-		s.t.Errorf("%s %q: got %q with %v; want %q with %s", r.url, r.header, got.body, got.header, body, header)
+	if name, value, _ := strings.Cut(header, ": "); got.Body != body || !strings.HasPrefix(got.Header.Get(name), value) {
+		s.t.Errorf("%s %q: got %q with %v; want %q with %s", r.URL, r.Header, got.Body, got.Header, body, header)
 	}
 }
 
@@ -53,7 +54,7 @@ func TestPages(t *testing.T) {
 	const html = "Content-Type: text/html"
 	for _, url := range []string{"/", routes + "/", routes + "/timed"} {
 		s.shows(get(url+"?404"), "404", "gone", html)
-		s.shows(request{method: http.MethodPost, url: url + "?503", body: "a=b"}, "503", "error 503", "Retry-After: 7")
+		s.shows(httpclient.Request{Method: http.MethodPost, URL: url + "?503", Body: "a=b"}, "503", "error 503", "Retry-After: 7")
 		s.shows(get(url+"?502", "Accept: application/json"), "502", `{"status":502}`, "Content-Type: application/json")
 		s.shows(get(url+"?abort"), "502", "error 502", html)
 		s.shows(get(url+"?403"), "403", "own", "Retry-After: 7")

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -62,7 +63,7 @@ func (s pluginSite) bouncer() {
 			return holds
 		}
 	}
-	from := func(client string) request { return request{url: "/crowdsec", from: client} }
+	from := func(client string) httpclient.Request { return httpclient.Request{URL: "/crowdsec", From: client} }
 
 	product.Until(s.t, "the task runs before the first request", polled(func() bool { return api.downloads > 0 }))
 	s.await(from("127.1.19.250"), "403")

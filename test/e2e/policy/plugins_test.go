@@ -14,6 +14,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -203,10 +204,10 @@ func (s pluginSite) requests() {
 	s.use("banner", "name: banner, config: {html: '!'}")
 	s.settle()
 
-	if got := s.expect(get("/user", "Remote-User: root"), "web").body; strings.Count(got, "alice") != 2 || strings.Contains(got, "root") {
+	if got := s.expect(get("/user", "Remote-User: root"), "web").Body; strings.Count(got, "alice") != 2 || strings.Contains(got, "root") {
 		s.t.Errorf("the backend gets %s", got)
 	}
-	done := make(chan response, 1)
+	done := make(chan httpclient.Response, 1)
 	go func() { done <- s.send(get("/waiting?wait=1")) }()
 	select {
 	case <-arrived:
@@ -219,8 +220,8 @@ func (s pluginSite) requests() {
 	}
 	newer := s.expect(get("/waiting"), "web")
 	close(release)
-	if older := <-done; older.String() != "web" || older.header.Get("X-Version") != "1" || newer.header.Get("X-Version") != "2" {
-		s.t.Errorf("in flight: %s, %v; afterwards: %v", older, older.header, newer.header)
+	if older := <-done; older.String() != "web" || older.Header.Get("X-Version") != "1" || newer.Header.Get("X-Version") != "2" {
+		s.t.Errorf("in flight: %s, %v; afterwards: %v", older, older.Header, newer.Header)
 	}
 
 	// The tag is split over two pieces of a long page.
@@ -233,7 +234,7 @@ func (s pluginSite) requests() {
 		}
 	}))
 	s.route("pages", "", strings.Replace(rule("/page", "banner"), "name: web", "name: pages", 1))
-	if got := s.expect(get("http://"+s.routeHost+"/page"), "200").body; got != page+"!</body></html>" {
+	if got := s.expect(get("http://"+s.routeHost+"/page"), "200").Body; got != page+"!</body></html>" {
 		s.t.Errorf("the page has %d bytes, and ends in %q", len(got), got[max(0, len(got)-30):])
 	}
 }
@@ -274,22 +275,22 @@ func (s pluginSite) withOtherBlocks() {
 		s.ingress(name, "/"+name, name)
 	}
 	s.eventually(func() error {
-		if got := s.send(get("/plain", "Accept-Encoding: gzip")); got.err != nil || got.header.Get("Content-Encoding") != "gzip" {
-			return fmt.Errorf("it is not compressed: %s, %v", got, got.header)
+		if got := s.send(get("/plain", "Accept-Encoding: gzip")); got.Err != nil || got.Header.Get("Content-Encoding") != "gzip" {
+			return fmt.Errorf("it is not compressed: %s, %v", got, got.Header)
 		}
 		return nil
 	})
 	for name := range reads {
 		for _, user := range []string{"alice", "robert"} {
-			var got response
+			var got httpclient.Response
 			s.eventually(func() error {
-				if got = s.send(get("/"+name, "X-Badge: "+user, "Cookie: badge="+user)); got.header.Get("X-Cache-Status") != "HIT" {
-					return fmt.Errorf("%s: %s gets no hit: %s, %v", name, user, got, got.header)
+				if got = s.send(get("/"+name, "X-Badge: "+user, "Cookie: badge="+user)); got.Header.Get("X-Cache-Status") != "HIT" {
+					return fmt.Errorf("%s: %s gets no hit: %s, %v", name, user, got, got.Header)
 				}
 				return nil
 			})
-			if !strings.Contains(got.body, user) {
-				s.t.Errorf("%s: %s gets %s", name, user, got.body)
+			if !strings.Contains(got.Body, user) {
+				s.t.Errorf("%s: %s gets %s", name, user, got.Body)
 			}
 		}
 		s.expect(get("/"+name), "401")
@@ -306,16 +307,14 @@ func (s pluginSite) replacesBodies() {
 	}))
 	for _, scheme := range []string{"http", "https"} {
 		for _, size := range []int{0, 10, 200_000} {
-			got := s.send(request{method: http.MethodPost, url: scheme + "://" + s.host + "/short", body: strings.Repeat("x", size)})
-			if got.body != "3 new" {
-				s.t.Errorf("%s, %d bytes: %s %.40q", scheme, size, got, got.body)
+			got := s.send(httpclient.Request{Method: http.MethodPost, URL: scheme + "://" + s.host + "/short", Body: strings.Repeat("x", size)})
+			if got.Body != "3 new" {
+				s.t.Errorf("%s, %d bytes: %s %.40q", scheme, size, got, got.Body)
 			}
 		}
 	}
 	withoutLength := io.MultiReader(strings.NewReader("old"))
-	chunked, err := http.NewRequestWithContext(s.t.Context(), http.MethodPost, "http://"+s.host+"/short", withoutLength)
-	product.Must(s.t, err)
-	if got, _ := firstLine(s.transport(""), chunked); got != "3 new" { // the line ends with the body
+	if got := s.send(httpclient.Request{Method: http.MethodPost, URL: "/short", BodyReader: withoutLength}).Body; got != "3 new" {
 		s.t.Errorf("in chunks: %q", got)
 	}
 }

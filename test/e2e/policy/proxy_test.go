@@ -7,17 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
-
-// chunked sends bodies without their length.
-type chunked struct{ http.RoundTripper }
-
-func (c chunked) RoundTrip(r *http.Request) (*http.Response, error) {
-	r = r.Clone(r.Context())
-	r.ContentLength = -1
-	return c.RoundTripper.RoundTrip(r)
-}
 
 func TestProxyAndCompress(t *testing.T) {
 	t.Parallel()
@@ -44,16 +36,19 @@ func TestProxyAndCompress(t *testing.T) {
 	s.await(get(routes+"/?header"), "200")
 
 	// A client that asks first gets the refusal before it sends the body.
-	upload := func(url string, bytes int) request {
+	upload := func(url string, bytes int) httpclient.Request {
 		via := s.transport("")
 		via.ExpectContinueTimeout, via.DisableKeepAlives = product.WaitTimeout, true
-		return request{method: http.MethodPost, url: url, body: strings.Repeat("a", bytes), header: []string{"Expect: 100-continue"}, via: via}
+		return httpclient.Request{
+			Method: http.MethodPost, URL: url, Body: strings.Repeat("a", bytes), Header: []string{"Expect: 100-continue"}, Via: via,
+		}
 	}
 	for _, url := range []string{"/", routes + "/", routes + "/timed"} {
 		s.expect(get(url+"?header"), "200")
 		s.expect(upload(url, 2<<20), "200")
 		s.expect(upload(url, 2<<20+1), "413")
-		if h := s.expect(get(url, "Accept-Encoding: gzip"), "200").header; h.Get("Content-Encoding") != "gzip" || h.Get("Vary") != "Accept-Encoding" {
+		if h := s.expect(get(url, "Accept-Encoding: gzip"), "200").Header; h.Get("Content-Encoding") != "gzip" ||
+			h.Get("Vary") != "Accept-Encoding" {
 			t.Errorf("%s has %v", url, h)
 		}
 	}
@@ -62,14 +57,14 @@ func TestProxyAndCompress(t *testing.T) {
 	// The nearest block wins whole.
 	for path, length := range map[string]string{"/": "3", "/other": "-1"} {
 		r := upload(routes+path, 3)
-		r.via = chunked{r.via}
-		if got := s.await(r, "200").header.Get("X-Length"); got != length {
+		r.Via = httpclient.WithoutLength(r.Via)
+		if got := s.await(r, "200").Header.Get("X-Length"); got != length {
 			t.Errorf("the backend of %s has got a body of length %s; want %s", path, got, length)
 		}
 	}
 	s.expect(get(routes+"/other?hang"), "504")
 	s.await(get(routes+"/other?header"), "502")
-	if h := s.await(get(routes+"/other", "Accept-Encoding: gzip"), "200").header; h.Get("Content-Encoding") != "" {
+	if h := s.await(get(routes+"/other", "Accept-Encoding: gzip"), "200").Header; h.Get("Content-Encoding") != "" {
 		t.Errorf("compress: false gives %v", h)
 	}
 

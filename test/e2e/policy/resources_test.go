@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"headgate/sync/api/admin"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -48,14 +49,14 @@ func (s *site) floodFromManyClients(clients int) {
 			via := s.transport("")
 			defer via.CloseIdleConnections()
 			for client := first; client < clients; client += connections {
-				s.expect(request{url: "/", via: via, header: []string{fmt.Sprintf("X-Forwarded-For: 2001:db8:%x::1", client)}}, "web")
+				s.expect(httpclient.Request{URL: "/", Via: via, Header: []string{fmt.Sprintf("X-Forwarded-For: 2001:db8:%x::1", client)}}, "web")
 			}
 		})
 	}
 	senders.Wait()
 }
 
-func TestAFloodEvictsNoStateOfAnotherNamespace(t *testing.T) {
+func TestAFloodEvictsNoStateOfAnotherNamespace_Integration(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]")
 	d.Start()
@@ -75,7 +76,7 @@ func TestAFloodEvictsNoStateOfAnotherNamespace(t *testing.T) {
 	quiet.ingress("rate", "/rate", "", "limit-rpm", "1", "limit-burst-multiplier", strconv.Itoa(burst-1))
 	admitted := func(from string) (count int) {
 		for range 2 * burst {
-			if quiet.send(request{url: "/rate", from: from}).status == http.StatusOK {
+			if quiet.send(httpclient.Request{URL: "/rate", From: from}).Status == http.StatusOK {
 				count++
 			}
 		}
@@ -159,19 +160,16 @@ func TestSlowDownloadsStayWithinTheBodySpace(t *testing.T) {
 	neighbor.ingress("web", "/", "")
 	neighbor.await(get("/"), "web")
 
-	client := &http.Client{Transport: files.transport("")}
-	defer client.CloseIdleConnections()
 	var downloads []io.Reader
 	for _, path := range []string{"/plain?chunked", "/plain", "/plain", "/filtered", "/filtered?chunked", "/unbuffered"} {
-		response, err := client.Get("http://" + files.host + path)
-		product.Must(t, err)
+		response := files.httpClient().Open(t, get("http://"+files.host+path))
 		defer response.Body.Close()
 		downloads = append(downloads, response.Body)
 	}
 	workers := d.Status(t).Proxy.Workers
 	product.Until(t, "responses are buffered on disk", func() bool { return bufferedBytes(workers) > namespaceShare/2 })
 	files.awaitResource("body-space", func(r admin.Resource) bool { return strings.Contains(r.String(), files.namespace) })
-	neighbor.expect(request{method: http.MethodPost, url: "/", body: strings.Repeat("x", 900_000)}, "web")
+	neighbor.expect(httpclient.Request{Method: http.MethodPost, URL: "/", Body: strings.Repeat("x", 900_000)}, "web")
 	for i, download := range downloads {
 		if used := bufferedBytes(workers); used > namespaceShare {
 			t.Errorf("responses take %d bytes of the disk, want at most %d", used, namespaceShare)

@@ -1,6 +1,10 @@
 package policy_test
 
-import "testing"
+import (
+	"testing"
+
+	"headgate/test/kit/httpclient"
+)
 
 func TestAFixedAnswerNeedsNoBackendAndFollowsTheChecks(t *testing.T) {
 	t.Parallel()
@@ -12,9 +16,9 @@ func TestAFixedAnswerNeedsNoBackendAndFollowsTheChecks(t *testing.T) {
 	s.ingress("fixed", "/", "empty")
 
 	s.await(get("/"), "204")
-	teapot := request{url: "http://" + s.routeHost, from: officeAddress}
-	if got := s.await(teapot, "418"); got.body != `{"tea": "$host"}` || got.header.Get("Content-Type") != "application/json" {
-		t.Errorf("got %q with %v", got.body, got.header)
+	teapot := httpclient.Request{URL: "http://" + s.routeHost, From: officeAddress}
+	if got := s.await(teapot, "418"); got.Body != `{"tea": "$host"}` || got.Header.Get("Content-Type") != "application/json" {
+		t.Errorf("got %q with %v", got.Body, got.Header)
 	}
-	s.expect(get(teapot.url), "403")
+	s.expect(get(teapot.URL), "403")
 }

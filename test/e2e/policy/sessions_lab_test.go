@@ -16,6 +16,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"github.com/miekg/dns"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -112,10 +113,10 @@ func (v visitor) parse(page string) *url.URL {
 }
 
 // load requests a page until the response is as wanted, and stores its cookies.
-func (v visitor) load(page, want string, headers ...string) response {
+func (v visitor) load(page, want string, headers ...string) httpclient.Response {
 	v.t.Helper()
 	got := v.await(get(page, slices.Concat(headers, []string{"Accept: text/html", v.cookieHeader(page)})...), want)
-	cookies := (&http.Response{Header: got.header}).Cookies()
+	cookies := got.Cookies()
 	for _, cookie := range cookies {
 		if size := len(cookie.Name + cookie.Value); size > 4096 {
 			v.t.Errorf("browsers would drop the cookie %s, which has %d bytes", cookie.Name, size)
@@ -128,13 +129,13 @@ func (v visitor) load(page, want string, headers ...string) response {
 // begin opens a page without a session, and returns the URL to which the provider would send a user with that many groups.
 func (v visitor) begin(origin string, groups int) string {
 	v.t.Helper()
-	query := v.parse(v.load(origin+"/", "303").header.Get("Location")).Query()
+	query := v.parse(v.load(origin+"/", "303").Header.Get("Location")).Query()
 	code := fmt.Sprint(query.Get("nonce"), " ", groups)
 	return origin + "/.headgate/callback?" + url.Values{"state": {query.Get("state")}, "code": {code}}.Encode()
 }
 
 // logIn returns the response of the application.
-func (v visitor) logIn(origin string, groups int) response {
+func (v visitor) logIn(origin string, groups int) httpclient.Response {
 	v.t.Helper()
 	v.load(v.begin(origin, groups), "303")
 	return v.load(origin+"/", "web")

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -59,7 +60,7 @@ func abandonedLoginsAreForgotten(s *site, _ *clusterProvider) {
 		tabs = append(tabs, v.begin(app, 0))
 	}
 	for i, callback := range tabs {
-		if got := v.load(callback, "303"); !strings.Contains(fmt.Sprint(got.header["Set-Cookie"]), "headgate-session-") {
+		if got := v.load(callback, "303"); !strings.Contains(fmt.Sprint(got.Header["Set-Cookie"]), "headgate-session-") {
 			s.t.Errorf("tab %d has not finished its own login", i)
 		}
 	}
@@ -86,14 +87,14 @@ func largeSessionsAreSplit(s *site, _ *clusterProvider) {
 
 	// A session that would make the Cookie header too long is refused, because each later request would get 400.
 	v = s.visitor()
-	if got := v.load(v.begin(app, 100), "502"); !strings.Contains(got.body, "http.largeHeaderBufferSize") {
-		s.t.Errorf("the page does not say what to change: %s", got.body)
+	if got := v.load(v.begin(app, 100), "502"); !strings.Contains(got.Body, "http.largeHeaderBufferSize") {
+		s.t.Errorf("the page does not say what to change: %s", got.Body)
 	}
 
 	// The ID token, which some providers need for the logout, is split too.
 	staff := s.subdomainIngress("staff", "/", "staff")
 	v.logIn(staff, 50)
-	if to := v.load(staff+"/.headgate/logout", "303").header.Get("Location"); !strings.Contains(to, "id_token_hint=ey") {
+	if to := v.load(staff+"/.headgate/logout", "303").Header.Get("Location"); !strings.Contains(to, "id_token_hint=ey") {
 		s.t.Errorf("the logout leads to %s", to)
 	}
 	if left := v.cookieHeader(staff + "/.headgate/logout"); left != "Cookie: " {
@@ -114,7 +115,7 @@ func backendGetsTheTokens(s *site, provider *clusterProvider) {
 	// The session began without the tokens, so the user logs in again.
 	s.policy("login", loginAtService("forwardTokens: {accessToken: Authorization, idToken: X-Id-Token}")+public)
 	provider.seconds.Store(1)
-	first := v.logIn(app, 0).echo.Header
+	first := v.logIn(app, 0).Echo.Header
 	if !strings.HasPrefix(first.Get("Authorization"), "Bearer access-") || !strings.HasPrefix(first.Get("X-Id-Token"), "ey") {
 		s.t.Fatalf("the backend got %v", first)
 	}
@@ -123,7 +124,7 @@ func backendGetsTheTokens(s *site, provider *clusterProvider) {
 	s.eventually(func() error {
 		got := v.load(app+"/", "web", forged...)
 		s.backendGot(got, "X-Id-Token", first.Get("X-Id-Token"))
-		if got.echo.Header.Get("Authorization") == first.Get("Authorization") {
+		if got.Echo.Header.Get("Authorization") == first.Get("Authorization") {
 			return errors.New("the access token is not refreshed")
 		}
 		s.backendGot(got, "Authorization", fmt.Sprint("Bearer access-", provider.issued.Load()))
@@ -154,7 +155,7 @@ func oneSessionServesADomain(s *site, provider *clusterProvider) {
 	v.logIn(wiki, 10)
 	provider.seconds.Store(3600)
 	s.eventually(func() error {
-		if len(v.load(board+"/", "web").header["Set-Cookie"]) == 0 {
+		if len(v.load(board+"/", "web").Header["Set-Cookie"]) == 0 {
 			return errors.New("the session is not refreshed")
 		}
 		return nil
@@ -167,7 +168,7 @@ func oneSessionServesADomain(s *site, provider *clusterProvider) {
 	s.expect(get(outside+"/", copied), "401")
 	v.logIn(outside, 0)
 
-	if to := v.load(board+"/.headgate/logout", "303").header.Get("Location"); !strings.Contains(to, "id_token_hint=ey") {
+	if to := v.load(board+"/.headgate/logout", "303").Header.Get("Location"); !strings.Contains(to, "id_token_hint=ey") {
 		s.t.Errorf("the logout leads to %s", to)
 	}
 	v.load(wiki+"/", "303")
@@ -245,11 +246,11 @@ func TestListedNetworksNeedNoLogin(t *testing.T) {
 	s.policy("guard", `authenticate: [{apiKey: {secret: keys}}], forward: {X-User: sub},
  except: [{clients: [127.0.1.0/24, "2001:db8::/32"]}, {clients: [127.0.2.7], path: /metrics, methods: [GET]}]`)
 	s.ingress("app", "/", "guard")
-	s.backendGot(s.await(request{url: "/", from: "127.0.1.9", header: []string{"X-User: root"}}, "web"), "X-User", "")
-	s.expect(request{url: "/", from: "127.0.2.7", header: []string{"X-Forwarded-For: 127.0.1.9"}}, "401")
-	s.expect(request{url: "/metrics", from: "127.0.2.7"}, "web")
-	s.expect(request{url: "/metrics", from: "127.0.2.7", method: "POST"}, "401")
-	s.expect(request{url: "/metrics", from: "127.0.2.8"}, "401")
+	s.backendGot(s.await(httpclient.Request{URL: "/", From: "127.0.1.9", Header: []string{"X-User: root"}}, "web"), "X-User", "")
+	s.expect(httpclient.Request{URL: "/", From: "127.0.2.7", Header: []string{"X-Forwarded-For: 127.0.1.9"}}, "401")
+	s.expect(httpclient.Request{URL: "/metrics", From: "127.0.2.7"}, "web")
+	s.expect(httpclient.Request{URL: "/metrics", From: "127.0.2.7", Method: "POST"}, "401")
+	s.expect(httpclient.Request{URL: "/metrics", From: "127.0.2.8"}, "401")
 }
 
 func TestTheBackendGetsThePasswordOnlyIfAllPoliciesAgree(t *testing.T) {

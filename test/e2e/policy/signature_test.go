@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"headgate/test/kit/httpclient"
 )
 
 const signingSecret, formerSecret = "whsec_MDEyMzQ1Njc4OWFiY2RlZg==", "whsec_ZmVkY2JhOTg3NjU0MzIxMA=="
@@ -35,14 +37,6 @@ var webhookSigners = map[string]func(secret, body string, at time.Time) []string
 	},
 }
 
-// unknownLength sends bodies without Content-Length.
-type unknownLength struct{ http.RoundTripper }
-
-func (u unknownLength) RoundTrip(r *http.Request) (*http.Response, error) {
-	r.ContentLength = -1
-	return u.RoundTripper.RoundTrip(r)
-}
-
 // digestOfBody lets the client see which body has arrived.
 func digestOfBody(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
@@ -59,8 +53,8 @@ func TestSignedWebhooks(t *testing.T) {
 		s.ingress(style, "/"+style, style)
 	}
 	for style, sign := range webhookSigners {
-		send := func(body string, headers ...string) request {
-			return request{method: http.MethodPost, url: "/" + style, body: body, header: headers}
+		send := func(body string, headers ...string) httpclient.Request {
+			return httpclient.Request{Method: http.MethodPost, URL: "/" + style, Body: body, Header: headers}
 		}
 		s.await(send("{}"), "401")
 		right := sign(signingSecret, "{}", time.Now())
@@ -103,11 +97,11 @@ func TestTheSignatureCoversAnyBody(t *testing.T) {
 				// A kept connection could be closed by the reload of another test.
 				transport := s.transport("")
 				transport.DisableKeepAlives = true
-				for _, via := range []http.RoundTripper{transport, unknownLength{transport}} {
-					r := request{method: http.MethodPost, url: url, body: sent, header: signed, via: via}
+				for _, via := range []http.RoundTripper{transport, httpclient.WithoutLength(transport)} {
+					r := httpclient.Request{Method: http.MethodPost, URL: url, Body: sent, Header: signed, Via: via}
 					if sent != body {
 						s.expect(r, "401")
-					} else if s.expect(r, "200").body != fmt.Sprintf("%x", sha256.Sum256([]byte(body))) {
+					} else if s.expect(r, "200").Body != fmt.Sprintf("%x", sha256.Sum256([]byte(body))) {
 						t.Errorf("%s via %T: the backend did not get the %d bytes", url, via, size)
 					}
 				}

@@ -2,16 +2,12 @@ package policy_test
 
 import (
 	"cmp"
-	"context"
-	"crypto/tls"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -19,6 +15,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"headgate/cmd/headgate/echo"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -159,93 +156,38 @@ func (s *site) backend(name string, handler http.Handler) *httptest.Server {
 	return server
 }
 
-// request goes to the site's daemon, whatever host and port its URL names. A URL that is only a path means http://s.host.
-type request struct {
-	method, url, body string
-	header            []string // "Name: value"
-	from              string   // the client's address, such as 127.0.0.2
-	via               http.RoundTripper
-}
-
 // get is a request with some headers.
-func get(url string, header ...string) request { return request{url: url, header: header} }
-
-type response struct {
-	err    error
-	status int
-	header http.Header
-	body   string
-	echo   echo.Answer
+func get(url string, header ...string) httpclient.Request {
+	return httpclient.Request{URL: url, Header: header}
 }
 
-// String is "closed", the name of the echo that has answered with 200, or the status.
-func (r response) String() string {
-	switch {
-	case r.err != nil:
-		return "closed"
-	case r.status == http.StatusOK && r.echo.Name != "":
-		return r.echo.Name
-	}
-	return strconv.Itoa(r.status)
+// httpClient connects to the daemon's listeners. Over TLS it prefers HTTP/2.
+func (s *site) httpClient() httpclient.Client {
+	return httpclient.Client{HTTP: s.HTTP, HTTPS: s.HTTPS, Protocol: httpclient.Negotiated}
 }
 
-// transport connects to the daemon's listeners from an address, or from any for "". It neither verifies TLS nor asks for compression.
+// transport returns a connection pool for Request.Via. from is the client IP, or "" for any.
 func (s *site) transport(from string) *http.Transport {
-	dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}}
-	secure := &tls.Dialer{NetDialer: dialer}
-	return &http.Transport{
-		DisableCompression: true, ForceAttemptHTTP2: true,
-		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
-			return dialer.DialContext(ctx, network, s.HTTP)
-		},
-		DialTLSContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-			named := *secure
-			name, _, _ := net.SplitHostPort(address)
-			named.Config = &tls.Config{InsecureSkipVerify: true, ServerName: name, NextProtos: []string{"h2", "http/1.1"}}
-			return named.DialContext(ctx, network, s.HTTPS)
-		},
-	}
+	client := s.httpClient()
+	client.From = from
+	return client.Transport()
 }
 
-// send first waits for the files that were written. It makes a new connection unless the request says via what it goes, and follows
-// no redirect.
-func (s *site) send(r request) response {
+// send waits until the files that were written are served, and sends the request. A URL that is only a path means http://s.host.
+func (s *site) send(r httpclient.Request) httpclient.Response {
 	s.settle()
-	ctx, cancel := context.WithTimeout(s.t.Context(), product.WaitTimeout)
-	defer cancel()
-	if strings.HasPrefix(r.url, "/") {
-		r.url = "http://" + s.host + r.url
+	if strings.HasPrefix(r.URL, "/") {
+		r.URL = "http://" + s.host + r.URL
 	}
-	req, err := http.NewRequestWithContext(ctx, r.method, r.url, strings.NewReader(r.body))
-	if err != nil {
-		return response{err: err}
-	}
-	for _, line := range r.header {
-		name, value, _ := strings.Cut(line, ": ")
-		req.Header.Add(name, value)
-	}
-	if r.via == nil {
-		transport := s.transport(r.from)
-		defer transport.CloseIdleConnections()
-		r.via = transport
-	}
-	res, err := r.via.RoundTrip(req)
-	if err != nil {
-		return response{err: err}
-	}
-	defer func() { _ = res.Body.Close() }()
-	body, err := io.ReadAll(res.Body)
-	got := response{err: err, status: res.StatusCode, header: res.Header, body: string(body)}
-	_ = json.Unmarshal(body, &got.echo) // not every backend is an echo
-	return got
+	return s.httpClient().Do(s.t.Context(), r)
 }
 
-// await repeats a request until response.String is as wanted. Use it for the first request after a change that may need a reload.
-func (s *site) await(r request, want string) (got response) {
+// await repeats a request until Response.String is as wanted. Use it for the first request after a change that may need a reload.
+func (s *site) await(r httpclient.Request, want string) (got httpclient.Response) {
 	s.t.Helper()
 	s.eventually(func() error {
 		if got = s.send(r); got.String() != want {
-			return fmt.Errorf("%s %q: got %s (%s), want %s", r.url, r.header, got, fmt.Sprint(got.err), want)
+			return fmt.Errorf("%s %q: got %s (%s), want %s", r.URL, r.Header, got, fmt.Sprint(got.Err), want)
 		}
 		return nil
 	})
@@ -253,11 +195,11 @@ func (s *site) await(r request, want string) (got response) {
 }
 
 // expect sends a request once.
-func (s *site) expect(r request, want string) response {
+func (s *site) expect(r httpclient.Request, want string) httpclient.Response {
 	s.t.Helper()
 	got := s.send(r)
 	if got.String() != want {
-		s.t.Errorf("%s %s %q from %q: got %s (%v), want %s", r.method, r.url, r.header, r.from, got, got.err, want)
+		s.t.Errorf("%s %s %q from %q: got %s (%v), want %s", r.Method, r.URL, r.Header, r.From, got, got.Err, want)
 	}
 	return got
 }

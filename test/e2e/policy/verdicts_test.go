@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -50,30 +51,30 @@ func TestEveryVerdictHasAUserAndAReason(t *testing.T) {
 	policy := s.namespace + "/login"
 	bob := withPassword("bob b:other")
 	cases := []struct {
-		request
+		httpclient.Request
 		want, user, refusal string
 	}{
 		{get("/by-key", withAPIKey("app")), "web", "ann", ""},
 		{get("/by-password", bob), "web", "bob%20b", ""},
 		{get("/anonymous"), "401", "", "authenticate: the client needs an API key or a password"},
 		{get("/wrong-key", withAPIKey("nobody")), "401", "", "authenticate: an API key was rejected"},
-		{request{url: "/banned", from: "127.0.0.9"}, "403", "", "clients: the client IP is not admitted"},
+		{httpclient.Request{URL: "/banned", From: "127.0.0.9"}, "403", "", "clients: the client IP is not admitted"},
 		{
-			request{method: http.MethodDelete, url: "/writes", header: []string{bob}}, "403", "bob%20b",
+			httpclient.Request{Method: http.MethodDelete, URL: "/writes", Header: []string{bob}}, "403", "bob%20b",
 			"allow: rule 1: the claim sub has no listed value; rule 2: the method is not listed; rule 3: the claim groups is missing",
 		},
 	}
 	for _, c := range cases {
-		s.expect(c.request, c.want)
+		s.expect(c.Request, c.want)
 	}
 	for _, c := range cases {
 		var got struct{ RemoteUser, Refusal string }
-		product.Must(t, json.Unmarshal([]byte(loggedLine(t, accessLog, c.url)), &got))
+		product.Must(t, json.Unmarshal([]byte(loggedLine(t, accessLog, c.URL)), &got))
 		if c.refusal != "" {
 			c.refusal = "EdgePolicy " + policy + ": " + c.refusal
 		}
 		if got.RemoteUser != c.user || got.Refusal != c.refusal {
-			t.Errorf("%s: the log has %+v, want the user %q and the refusal %q", c.url, got, c.user, c.refusal)
+			t.Errorf("%s: the log has %+v, want the user %q and the refusal %q", c.URL, got, c.user, c.refusal)
 		}
 	}
 	for reason, check := range map[string]string{"no-credentials": "authenticate", "invalid-credentials": "authenticate", "denied": "allow"} {

@@ -13,7 +13,7 @@ import (
 )
 
 // TestAdoptionWithAPIServer follows a move from the shadow to the day on which the old product is uninstalled.
-func TestAdoptionWithAPIServer(t *testing.T) {
+func TestAdoptionWithAPIServer_Integration(t *testing.T) {
 	c := startCluster(t)
 	middleware, _ := snapshot.ForeignFilterKind("traefik.io", snapshot.KindMiddleware)
 	c.Install(t, middleware)

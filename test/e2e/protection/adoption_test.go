@@ -14,6 +14,7 @@ import (
 
 	"headgate/gateway/snapshot"
 	"headgate/sync/api/admin"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 	"headgate/test/kit/seed"
 )
@@ -133,17 +134,7 @@ func (s *adoptedSite) advisedPolicies(t *testing.T) string {
 // statusFor sends one request from a client IP. It returns 0 if there is no response.
 func (s *adoptedSite) statusFor(t *testing.T, client, address, host string) int {
 	t.Helper()
-	dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(client)}}
-	transport := &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}
-	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+net.JoinHostPort(address, s.port), nil)
-	noError(t, err)
-	request.Host = host
-	response, err := transport.RoundTrip(request)
-	if err != nil {
-		return 0
-	}
-	_ = response.Body.Close()
-	return response.StatusCode
+	return httpclient.Client{From: client}.Get(t.Context(), "http://"+net.JoinHostPort(address, s.port), "Host: "+host).Status
 }
 
 // check expects the hosts of the changed objects to fail closed, and the others to admit the office alone.

@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"encoding/base64"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -17,6 +16,7 @@ import (
 	"github.com/quic-go/quic-go/http3"
 
 	"headgate/sync/nginx/nginxproc"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -40,7 +40,7 @@ const classSettings = `
 `
 
 // TestEachClassHasItsOwnSettings gives the same host names other access control in each class.
-func TestEachClassHasItsOwnSettings(t *testing.T) {
+func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 	t.Parallel()
 	internal, external, shared := ingressClasses[0], ingressClasses[1], ingressClasses[2]
 	s := newClassSite(t, "configMap: default/internal", "policies: [{use: default/closed, namespaces: [guarded]}]",
@@ -71,10 +71,10 @@ func TestEachClassHasItsOwnSettings(t *testing.T) {
 	s.Start()
 	s.Settle(t)
 
-	expect := func(t *testing.T, q classRequest, status int) classResponse {
+	expect := func(t *testing.T, q classRequest, status int) httpclient.Response {
 		t.Helper()
 		got := s.send(t, q)
-		if got.status != status || status == http.StatusOK && got.body != q.to.name {
+		if got.Status != status || status == http.StatusOK && got.Body != q.to.name {
 			t.Errorf("%s%s in class %s: got %+v, want status %d", q.host, q.target, q.to.name, got, status)
 		}
 		return got
@@ -109,7 +109,7 @@ func TestEachClassHasItsOwnSettings(t *testing.T) {
 		for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
 			partner.MaxVersion = version
 			expect(t, classRequest{external, "b.test", "/x", partner}, http.StatusOK)
-			if got := expect(t, classRequest{internal, "b.test", "/x", partner}, http.StatusBadRequest); got.resumed {
+			if got := expect(t, classRequest{internal, "b.test", "/x", partner}, http.StatusBadRequest); got.TLS != nil && got.TLS.DidResume {
 				t.Error("a TLS session of class external was resumed in class internal")
 			}
 		}
@@ -155,13 +155,9 @@ func (s *classSite) overHTTP3(t *testing.T) {
 			},
 		}
 		for host, isServed := range map[string]bool{"a.test": true, "private.test": class.name == "internal"} {
-			response, err := (&http.Client{Transport: transport}).Get("https://" + host + "/x")
-			noError(t, err)
-			body, _ := io.ReadAll(response.Body)
-			_ = response.Body.Close()
-			certificate := response.TLS.PeerCertificates[0].Subject.CommonName
-			if certificate != class.name || isServed && string(body) != class.name || !isServed && response.StatusCode != http.StatusNotFound {
-				t.Errorf("%s in class %s: got %s with the certificate of %s: %s", host, class.name, response.Status, certificate, body)
+			got := httpclient.Client{}.Do(t.Context(), httpclient.Request{URL: "https://" + host + "/x", Via: transport}).Must(t)
+			if got.CommonName() != class.name || isServed && got.Body != class.name || !isServed && got.Status != http.StatusNotFound {
+				t.Errorf("%s in class %s: got %+v with the certificate of %s", host, class.name, got, got.CommonName())
 			}
 		}
 		_ = transport.Close()

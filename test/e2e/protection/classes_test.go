@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 	"headgate/test/kit/seed"
 )
@@ -72,15 +73,8 @@ type classRequest struct {
 	config       *tls.Config
 }
 
-type classResponse struct {
-	status int // 0 if the connection has failed
-	body   string
-	// certificate is the common name of the server's certificate.
-	certificate string
-	resumed     bool
-}
-
-func (s *classSite) send(t *testing.T, q classRequest) (got classResponse) {
+// send writes the request as raw bytes. The result has the TLS state even if no response follows the handshake.
+func (s *classSite) send(t *testing.T, q classRequest) (got httpclient.Response) {
 	t.Helper()
 	conn, err := net.Dial("tcp", net.JoinHostPort(q.to.address, either(q.config == nil, s.httpPort, s.httpsPort)))
 	noError(t, err)
@@ -91,8 +85,8 @@ func (s *classSite) send(t *testing.T, q classRequest) (got classResponse) {
 		if secure.Handshake() != nil {
 			return got
 		}
-		got.certificate = secure.ConnectionState().PeerCertificates[0].Subject.CommonName
-		got.resumed = secure.ConnectionState().DidResume
+		state := secure.ConnectionState()
+		got.TLS = &state
 		conn = secure
 	}
 	_, _ = fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", q.target, q.host)
@@ -100,11 +94,8 @@ func (s *classSite) send(t *testing.T, q classRequest) (got classResponse) {
 	if err != nil {
 		return got
 	}
-	defer func() { _ = response.Body.Close() }()
-	body, _ := io.ReadAll(response.Body)
-	got.status = response.StatusCode
-	got.body = string(body)
-	return got
+	response.TLS = got.TLS
+	return httpclient.Read(response)
 }
 
 func withServerName(name string) *tls.Config {
@@ -175,14 +166,14 @@ func TestClassesStayApart(t *testing.T) {
 		s.Settle(t)
 		for _, q := range allClassRequests() {
 			got := s.send(t, q)
-			wrongBackend := got.status == http.StatusOK && got.body != q.to.name
-			wrongCertificate := got.certificate != "" && got.certificate != q.to.name
-			notServed := q.host == "plain.example" && q.config == nil && got.status != http.StatusOK
+			wrongBackend := got.Status == http.StatusOK && got.Body != q.to.name
+			wrongCertificate := got.CommonName() != "" && got.CommonName() != q.to.name
+			notServed := q.host == "plain.example" && q.config == nil && got.Status != http.StatusOK
 			if wrongBackend || wrongCertificate || notServed {
 				t.Fatalf("Host %q with SNI %q on the address of class %s got %+v from:\n%s",
 					q.host, either(q.config == nil, &tls.Config{}, q.config).ServerName, q.to.name, got, strings.Join(documents, "\n"))
 			}
-			if got.status == http.StatusOK && q.host != "plain.example" {
+			if got.Status == http.StatusOK && q.host != "plain.example" {
 				served[q.to.name]++
 			}
 		}

@@ -27,7 +27,7 @@ return dofile(assert(package.searchpath("resty.core", others)))
 
 // TestCompiledVerdictsEqualInterpreted sends the same requests to a proxy that only interprets Lua, and many times to one that compiles
 // it. LuaJIT once miscompiled the search of an allow-list, in some workers only, so the second proxy is also restarted.
-func TestCompiledVerdictsEqualInterpreted(t *testing.T) {
+func TestCompiledVerdictsEqualInterpreted_Integration(t *testing.T) {
 	const (
 		starts       = 2
 		repetitions  = 5

@@ -2,12 +2,8 @@ package protection_test
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"net"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -193,18 +190,7 @@ type status struct {
 }
 
 func (e *edge) ask(socket, what string, answer any) error {
-	client := http.Client{Timeout: waitTimeout, Transport: &http.Transport{DisableKeepAlives: true,
-		DialContext: func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", e.path(socket)) }}}
-	response, err := client.Get("http://localhost/v1/" + what)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = response.Body.Close() }()
-	body, err := io.ReadAll(response.Body)
-	if err != nil || response.StatusCode != http.StatusOK {
-		return errors.Join(err, fmt.Errorf("%s: %s", response.Status, body))
-	}
-	return json.Unmarshal(body, answer)
+	return httpclient.Unix(e.path(socket)).Get(context.Background(), "http://localhost/v1/"+what).Decode(answer)
 }
 
 // settle waits until all that was written is in force, and no worker of an earlier nginx.conf takes connections. The markers are

@@ -61,23 +61,24 @@ func isFocused(seed uint64) bool { return seed >= focusedSeeds && seed < policyS
 
 // The low bits of the seeds choose the settings: see settingsOf.
 var (
-	folderPlans = []plan{
+	// quickPlans fit into the time of `make test`: one run with conflicting objects, and one with sites that combine features.
+	quickPlans = []plan{
 		{source: folder, seed: 37, worlds: 24},
+		{source: folder, seed: siteSeeds + 3, worlds: 15},
+	}
+	// morePlans together reach every check and every feature, which checkCoverage verifies.
+	morePlans = []plan{
+		{source: folder, seed: 1, worlds: 96},
 		{source: folder, seed: 10, worlds: 48},
 		{source: folder, seed: focusedSeeds + 2433, worlds: 16},
 		{source: folder, seed: policySeeds, worlds: 4*len(blocks) + delegatingWorlds},
 		{source: folder, seed: siteSeeds, worlds: 40},
-	}
-	// morePlans do not fit into the time of `make test`.
-	morePlans = []plan{
-		{source: folder, seed: 1, worlds: 96},
-		{source: folder, seed: siteSeeds + 3, worlds: 15},
 		{source: folder, seed: siteSeeds + 10, worlds: 15},
 	}
 	clusterPlans = []plan{{source: cluster, seed: 21, worlds: 20}, {source: cluster, seed: siteSeeds + 5, worlds: 5}}
 )
 
-// TestProtectedPathsStayProtected runs the fixed seeds that read a folder. With -replay or -for it runs other seeds instead.
+// TestProtectedPathsStayProtected runs two fixed seeds that read a folder. With -replay or -for it runs other seeds instead.
 func TestProtectedPathsStayProtected(t *testing.T) {
 	switch {
 	case *replay != "":
@@ -85,17 +86,19 @@ func TestProtectedPathsStayProtected(t *testing.T) {
 	case *duration > 0:
 		runPlans(t, freshPlans)
 	default:
-		if seen := runPlans(t, slices.Values(folderPlans)); seen["seeds"] == len(folderPlans) && !t.Failed() {
-			checkCoverage(t, seen)
-		}
+		runPlans(t, slices.Values(quickPlans))
 	}
 }
 
 // TestProtectionWithAPIServer runs the fixed seeds that read a cluster.
-func TestProtectionWithAPIServer(t *testing.T) { runPlans(t, slices.Values(clusterPlans)) }
+func TestProtectionWithAPIServer_Integration(t *testing.T) { runPlans(t, slices.Values(clusterPlans)) }
 
 // TestProtectionWithMoreSeeds runs further fixed seeds that read a folder.
-func TestProtectionWithMoreSeeds(t *testing.T) { runPlans(t, slices.Values(morePlans)) }
+func TestProtectionWithMoreSeeds_Integration(t *testing.T) {
+	if seen := runPlans(t, slices.Values(morePlans)); seen["seeds"] == len(morePlans) && !t.Failed() {
+		checkCoverage(t, seen)
+	}
+}
 
 // freshPlans draws seeds until the time of -for is over. Half of them are sites.
 func freshPlans(yield func(plan) bool) {

@@ -7,9 +7,7 @@ import (
 	"bufio"
 	"context"
 	"fmt"
-	"io"
 	"net"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/product"
 )
@@ -192,20 +191,7 @@ func (r *run) named(t *testing.T, words string) int {
 
 // status asks the proxy for a path of a host; 0 when it does not answer.
 func status(ctx context.Context, host, path string) int {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://127.0.0.1:8080"+path, nil)
-	if err != nil {
-		return 0
-	}
-	request.Host = host
-	answer, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(request)
-	if err != nil {
-		return 0
-	}
-	defer func() { _ = answer.Body.Close() }()
-	_, _ = io.Copy(io.Discard, answer.Body)
-	return answer.StatusCode
+	return httpclient.Client{Timeout: 2 * time.Second}.Get(ctx, "http://127.0.0.1:8080"+path, "Host: "+host).Status
 }
 
 func becomes(t *testing.T, host, path string, want int) {

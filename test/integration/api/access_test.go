@@ -15,10 +15,11 @@ import (
 	"headgate/sync/api"
 	"headgate/sync/api/dashboard"
 	"headgate/sync/run/daemon"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
-func cookieOf(t *testing.T, a answer) string {
+func cookieOf(t *testing.T, a httpclient.Response) string {
 	t.Helper()
 	has(t, a.Header.Get("Set-Cookie"), "HttpOnly", "SameSite=Strict")
 	pair, _, _ := strings.Cut(a.Header.Get("Set-Cookie"), ";")
@@ -56,7 +57,7 @@ func TestWhoMayLook(t *testing.T) {
 	})
 
 	t.Run("a link works once", func(t *testing.T) {
-		has(t, h.call(t, 200, "GET /session", "", noToken, cookie).body, "for alice", `"role":"admin"`)
+		has(t, h.call(t, 200, "GET /session", "", noToken, cookie).Body, "for alice", `"role":"admin"`)
 		if again := send(t, 303, "GET", link, ""); len(again.Cookies()) > 0 {
 			t.Error("the link opened a second session")
 		}
@@ -90,7 +91,7 @@ func TestWhoMayLook(t *testing.T) {
 		token := strings.Repeat("fleet", 8)
 		h.configure(fmt.Sprintf("  tokens: [{name: fleet, role: viewer, sha256: %x}]\n%s", sha256.Sum256([]byte(token)), standalone))
 		h.run(t, 0, "reload")
-		has(t, h.call(t, 200, "GET /session", "", bearer(token)).body, "token fleet", "viewer")
+		has(t, h.call(t, 200, "GET /session", "", bearer(token)).Body, "token fleet", "viewer")
 		h.configure(standalone)
 		h.run(t, 0, "reload")
 		h.call(t, 401, "GET /session", "", bearer(token))
@@ -143,9 +144,9 @@ func TestPublishing(t *testing.T) {
 
 	// Other namespaces get neither a path of the host nor loopback.
 	path := strings.Replace(ingress("other", "edge.test", "web"), "path: /", "path: /api", 1)
-	has(t, h.call(t, 200, "PUT /manifests/other?force", path).body, "reserved for the dashboard")
+	has(t, h.call(t, 200, "PUT /manifests/other?force", path).Body, "reserved for the dashboard")
 	send(t, 401, "GET", public+"/api/v1/status", "", name)
-	has(t, h.call(t, 422, "PUT /manifests/other", backend(t, "dashboard")+ingress("other", "other.test", "dashboard")).body, "loopback")
+	has(t, h.call(t, 422, "PUT /manifests/other", backend(t, "dashboard")+ingress("other", "other.test", "dashboard")).Body, "loopback")
 }
 
 func TestNobodyElseGetsTheHostOfTheDashboard(t *testing.T) {

@@ -19,14 +19,14 @@ func TestApplyBesideACluster(t *testing.T) {
 	h := newHost(t, "status: {enabled: false}\nkubeconfig: "+cluster.KubeconfigPath)
 	h.startUntil(t, func(s admin.Status) bool { return s.Ready && s.Counts.Routes > 0 })
 	web := backend(t, "web")
-	has(t, h.call(t, 409, "PUT /manifests/shop", web+ingress("theirs", "mine.test", "web")).body, "the cluster defines it already")
-	has(t, h.call(t, 422, "PUT /manifests/shop", web+ingress("mine", "theirs.test", "web")).body, "PathConflict")
+	has(t, h.call(t, 409, "PUT /manifests/shop", web+ingress("theirs", "mine.test", "web")).Body, "the cluster defines it already")
+	has(t, h.call(t, 422, "PUT /manifests/shop", web+ingress("mine", "theirs.test", "web")).Body, "PathConflict")
 	h.call(t, 200, "PUT /manifests/shop", web+ingress("mine", "mine.test", "web"))
 	h.serves(t, "theirs.test", 200)
 
 	inCluster("mine", "later.test")
 	product.Until(t, "the second definition is reported", func() bool {
-		return strings.Contains(h.call(t, 200, "GET /problems", "").body, "the applied one is served")
+		return strings.Contains(h.call(t, 200, "GET /problems", "").Body, "the applied one is served")
 	})
 	h.serves(t, "mine.test", 200)
 
@@ -38,6 +38,6 @@ func TestApplyBesideACluster(t *testing.T) {
 	h.Stop()
 	h.startUntil(t, func(s admin.Status) bool { return s.LastKnownGood })
 	h.readAll(t)
-	has(t, h.call(t, 503, "DELETE /manifests/shop", "").body, "has not read its source")
+	has(t, h.call(t, 503, "DELETE /manifests/shop", "").Body, "has not read its source")
 	h.serves(t, "outage.test", 200)
 }

@@ -4,19 +4,18 @@ package api
 
 import (
 	"bytes"
-	"crypto/tls"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"headgate/sync/api/admin"
-	"headgate/sync/host/socket"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -78,39 +77,19 @@ func (h *host) run(t *testing.T, code int, args ...string) string {
 	return strings.TrimSpace(out.String())
 }
 
-type answer struct {
-	*http.Response
-	body string
-}
-
-// open sends a request. header are lines "Name: value".
+// open starts a request whose response is a stream. header are lines "Name: value".
 func open(t *testing.T, method, url, body string, header ...string) *http.Response {
 	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader(body))
-	product.Must(t, err)
-	for _, line := range header {
-		name, value, _ := strings.Cut(line, ": ")
-		r.Header.Set(name, value)
-	}
-	r.Host = r.Header.Get("Host")
-	client := http.Client{Timeout: product.WaitTimeout, CheckRedirect: socket.NoRedirect, Transport: &http.Transport{
-		DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // the default certificate
-	}}
-	res, err := client.Do(r)
-	product.Must(t, err)
-	t.Cleanup(func() { _ = res.Body.Close() })
-	return res
+	return httpclient.Client{Gzip: true}.Open(t, httpclient.Request{Method: method, URL: url, Body: body, Header: header})
 }
 
-func send(t *testing.T, status int, method, url, body string, header ...string) answer {
+func send(t *testing.T, status int, method, url, body string, header ...string) httpclient.Response {
 	t.Helper()
-	res := open(t, method, url, body, header...)
-	text, err := io.ReadAll(res.Body)
-	product.Must(t, err)
-	if status != anyStatus && res.StatusCode != status {
-		t.Fatalf("%s %s %q: status %d, want %d: %s", method, url, header, res.StatusCode, status, text)
+	got := httpclient.Client{Gzip: true}.Do(t.Context(), httpclient.Request{Method: method, URL: url, Body: body, Header: header}).Must(t)
+	if status != anyStatus && got.Status != status {
+		t.Fatalf("%s %s %q: status %d, want %d: %s", method, url, header, got.Status, status, got.Body)
 	}
-	return answer{res, string(text)}
+	return got
 }
 
 const (
@@ -121,10 +100,13 @@ const (
 func bearer(token string) string { return "Authorization: Bearer " + token }
 
 // call sends a request such as "GET /status" with the host's token, unless header has another.
-func (h *host) call(t *testing.T, status int, route, body string, header ...string) answer {
+func (h *host) call(t *testing.T, status int, route, body string, header ...string) httpclient.Response {
 	t.Helper()
 	method, path, _ := strings.Cut(route, " ")
-	a := send(t, status, method, "http://"+h.dashboard+"/api/v1"+path, body, append([]string{bearer(h.token)}, header...)...)
+	if !slices.ContainsFunc(header, func(line string) bool { return strings.HasPrefix(line, "Authorization:") }) {
+		header = append([]string{bearer(h.token)}, header...)
+	}
+	a := send(t, status, method, "http://"+h.dashboard+"/api/v1"+path, body, header...)
 	h.document.check(t, a)
 	return a
 }

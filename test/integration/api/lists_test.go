@@ -20,11 +20,11 @@ func TestServicesAndGatewaysAreWholeUnlessLessIsAskedFor(t *testing.T) {
 	}
 	h.call(t, 200, "PUT /manifests/lists?force", manifests)
 	for _, list := range []string{"GET /services", "GET /gateways"} {
-		has(t, h.call(t, 200, list, "").body, "first", "second", `"total":2}`)
-		page := h.call(t, 200, list+"?limit=1", "").body
+		has(t, h.call(t, 200, list, "").Body, "first", "second", `"total":2}`)
+		page := h.call(t, 200, list+"?limit=1", "").Body
 		has(t, page, "first", `"total":2,"next":1`)
 		lacks(t, page, "second")
-		has(t, h.call(t, 200, list+"?limit=1&offset=1", "").body, "second", `"total":2}`)
-		has(t, h.call(t, 200, list+"?q=SECOND", "").body, "second", `"total":1}`)
+		has(t, h.call(t, 200, list+"?limit=1&offset=1", "").Body, "second", `"total":2}`)
+		has(t, h.call(t, 200, list+"?q=SECOND", "").Body, "second", `"total":1}`)
 	}
 }

@@ -87,12 +87,13 @@ func TestApplyWithoutACluster(t *testing.T) {
 		encoded := base64.StdEncoding.EncodeToString([]byte(value))
 		shown := h.call(t, 200, "PUT /manifests/users", fmt.Sprintf(`# %s
 {apiVersion: v1, kind: SecretList, items: [{metadata: {name: users, annotations: {copy: %[1]q}}, stringData: {auth: %[1]q}, data: {other: %q}}]}
-`, value, encoded)+ingress("closed, annotations: {nginx.ingress.kubernetes.io/auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: users}", "closed.test", "web")).body
+`, value, encoded)+ingress("closed, annotations: {nginx.ingress.kubernetes.io/auth-type: basic, "+
+			"nginx.ingress.kubernetes.io/auth-secret: users}", "closed.test", "web")).Body
 		h.serves(t, "closed.test", 401)
 		got := h.run(t, 0, "get", "users")
 		has(t, got, "auth: '[redacted]'", "closed.test")
-		has(t, h.call(t, 422, "PUT /manifests/users?force", got).body, "write the real values")
-		shown += got + h.call(t, 200, "DELETE /manifests/users?purge", "").body
+		has(t, h.call(t, 422, "PUT /manifests/users?force", got).Body, "write the real values")
+		shown += got + h.call(t, 200, "DELETE /manifests/users?purge", "").Body
 		lacks(t, shown+h.Log.String(), "sesame", encoded)
 		h.call(t, 409, "POST /manifests/users/rollback", "")
 	})
@@ -122,7 +123,7 @@ func TestApplyBesideAFolder(t *testing.T) {
 	folder := t.TempDir()
 	write(t, filepath.Join(folder, "web.yaml"), backend(t, "web"))
 	h := newHost(t, "manifests: ["+folder+"]").start(t)
-	has(t, h.call(t, 409, "PUT /manifests/many", backend(t, "web")).body, "web.yaml:2 defines it already")
+	has(t, h.call(t, 409, "PUT /manifests/many", backend(t, "web")).Body, "web.yaml:2 defines it already")
 	var many strings.Builder
 	for i := range 30 {
 		many.WriteString(ingress(fmt.Sprint("h", i), fmt.Sprintf("h%d.test", i), "web"))
@@ -133,7 +134,9 @@ func TestApplyBesideAFolder(t *testing.T) {
 
 	// The loss guard would hold a loss of this size while the source is in trouble.
 	product.Must(t, os.Rename(folder, folder+".away"))
-	product.Until(t, "the folder is missed", func() bool { return strings.Contains(h.call(t, 200, "GET /status", "").body, `"healthy":false`) })
+	product.Until(t, "the folder is missed", func() bool {
+		return strings.Contains(h.call(t, 200, "GET /status", "").Body, `"healthy":false`)
+	})
 	h.run(t, 0, "delete", "many")
 	h.serves(t, "h7.test", 404)
 }

@@ -13,6 +13,7 @@ import (
 	"headgate/sync/api"
 	"headgate/sync/api/spec"
 	"headgate/sync/run/daemon"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -41,10 +42,10 @@ func newDocument(t *testing.T) *document {
 	return d
 }
 
-func (d *document) check(t *testing.T, a answer) {
+func (d *document) check(t *testing.T, a httpclient.Response) {
 	t.Helper()
 	response := d.Components.Responses["Error"]
-	if a.StatusCode == http.StatusOK {
+	if a.Status == http.StatusOK {
 		_, pattern := d.routes.Handler(a.Request)
 		method, path, found := strings.Cut(pattern, " "+api.Prefix)
 		if !found {
@@ -52,7 +53,7 @@ func (d *document) check(t *testing.T, a answer) {
 		}
 		response = d.Paths.Value(path).GetOperation(method).Responses.Status(http.StatusOK)
 	}
-	if err := response.Value.Content["application/json"].Schema.Value.VisitJSON(decode[any](t, a.body)); err != nil {
+	if err := response.Value.Content["application/json"].Schema.Value.VisitJSON(decode[any](t, a.Body)); err != nil {
 		t.Errorf("%s %s does not answer as documented: %v", a.Request.Method, a.Request.URL, err)
 	}
 }
@@ -64,8 +65,8 @@ func (h *host) readAll(t *testing.T) {
 		if o.Method != http.MethodGet || strings.Contains(o.Path, "{") {
 			continue
 		}
-		if a := h.call(t, anyStatus, "GET "+o.Path, ""); a.StatusCode == http.StatusInternalServerError {
-			t.Errorf("%s: %s", o.ID, a.body)
+		if a := h.call(t, anyStatus, "GET "+o.Path, ""); a.Status == http.StatusInternalServerError {
+			t.Errorf("%s: %s", o.ID, a.Body)
 		}
 	}
 }
@@ -93,7 +94,7 @@ func TestAnswers(t *testing.T) {
 			{"get shop --history", "GET /manifests/shop/versions", "", "items"},
 		} {
 			printed := decode[map[string]any](t, h.run(t, 0, strings.Fields(c.command+" -o json")...))
-			answered := decode[map[string]any](t, h.call(t, 200, c.route, c.body).body)
+			answered := decode[map[string]any](t, h.call(t, 200, c.route, c.body).Body)
 			for field := range strings.FieldsSeq(c.fields) { // the others move with the time
 				if want, there := printed[field]; !there || !cmp.Equal(want, answered[field]) {
 					t.Errorf("%s: %s is %v, but the command prints %v", c.route, field, answered[field], printed)
@@ -103,24 +104,24 @@ func TestAnswers(t *testing.T) {
 	})
 
 	t.Run("are paged and filtered", func(t *testing.T) {
-		has(t, h.call(t, 200, "GET /peers?limit=1", "").body, "default/cart", `"total":2,"next":1`)
-		has(t, h.call(t, 200, "GET /peers?q=WEB", "").body, "default/web", `"total":1}`)
-		has(t, h.call(t, 200, "GET /problems?namespace=default", "").body, "BackendNotFound")
-		has(t, h.call(t, 200, "GET /problems?namespace=other", "").body, `"items":[]`)
+		has(t, h.call(t, 200, "GET /peers?limit=1", "").Body, "default/cart", `"total":2,"next":1`)
+		has(t, h.call(t, 200, "GET /peers?q=WEB", "").Body, "default/web", `"total":1}`)
+		has(t, h.call(t, 200, "GET /problems?namespace=default", "").Body, "BackendNotFound")
+		has(t, h.call(t, 200, "GET /problems?namespace=other", "").Body, `"items":[]`)
 	})
 
 	t.Run("say what is wrong", func(t *testing.T) {
-		has(t, h.call(t, 404, "GET /peers/nothing", "").body, "no such upstream")
-		has(t, h.call(t, 400, "POST /explain", `{"url": "ftp://x"}`).body, "cannot be explained")
-		has(t, h.call(t, 503, "POST /drain", "").body, "no VIP process")
-		has(t, h.call(t, 400, "PUT /log-level", `{"level": "loud"}`).body, "write debug")
+		has(t, h.call(t, 404, "GET /peers/nothing", "").Body, "no such upstream")
+		has(t, h.call(t, 400, "POST /explain", `{"url": "ftp://x"}`).Body, "cannot be explained")
+		has(t, h.call(t, 503, "POST /drain", "").Body, "no VIP process")
+		has(t, h.call(t, 400, "PUT /log-level", `{"level": "loud"}`).Body, "write debug")
 	})
 
 	t.Run("to what if change nothing", func(t *testing.T) {
-		body := h.call(t, 200, "POST /diff", fmt.Sprintf(`{"manifests": %q}`, ingress("a", "new.test", "web"))).body
+		body := h.call(t, 200, "POST /diff", fmt.Sprintf(`{"manifests": %q}`, ingress("a", "new.test", "web"))).Body
 		has(t, body, `"action":"add","kind":"host","name":"new.test"`, `"action":"remove","kind":"host","name":"a.test"`)
 		lacks(t, body, "b.test")
-		has(t, h.call(t, 200, "POST /diff", `{"manifests": "a: ["}`).body, "this is not YAML")
+		has(t, h.call(t, 200, "POST /diff", `{"manifests": "a: ["}`).Body, "this is not YAML")
 		h.serves(t, "a.test", 200)
 	})
 

@@ -13,7 +13,9 @@ import (
 
 func TestSteeringVIPs(t *testing.T) {
 	netns.Require(t)
-	l := viplab.New(t, viplab.Config{Binary: product.Binary(), Proxy: viplab.Assemble(t, product.Binary()), Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
+	l := viplab.New(t, viplab.Config{
+		Binary: product.Binary(), Proxy: viplab.Assemble(t, product.Binary()), Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true"),
+	})
 	for _, edge := range l.Hosts {
 		edge.Settings = append(edge.Settings, "proxyTimeout: 2s") // a busy machine's nginx is not a hung one
 	}
@@ -33,7 +35,7 @@ func TestSteeringVIPs(t *testing.T) {
 	}
 	steer("POST /vips/192.0.2.100/move", `{"host": "`+own.Name+`"}`, own)
 	steer("POST /drain", "", other)
-	has(t, h.call(t, 200, "GET /vips", "").body, `"draining":true`)
+	has(t, h.call(t, 200, "GET /vips", "").Body, `"draining":true`)
 	h.readAll(t)
 	h.call(t, 200, "POST /undrain", "")
 	h.call(t, 409, "POST /vips/web/move", `{"host": "nobody"}`)

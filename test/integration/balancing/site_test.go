@@ -54,7 +54,7 @@ func (g *gateway) loadProfiles(t *testing.T) {
 	}
 	guarded := g.site(t, "breaker-profile")
 	guarded.addBreaker()
-	guarded.serve("", guarded.pod(respond))
+	guarded.serve(limit(1, 1), guarded.pod(respond))
 }
 
 // reload starts a new generation of workers.

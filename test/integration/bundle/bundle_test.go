@@ -19,6 +19,7 @@ import (
 
 	"headgate/sync/api/admin"
 	"headgate/sync/gossip"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -117,15 +118,9 @@ vip: {interface: lo, addresses: [192.0.2.99], notify: [/bin/true, notify-passwor
 // request meets a peer that is not there, which nginx tells in its log with the request.
 func request(t *testing.T, to, token, password string) {
 	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+to+"/cart?token="+token, nil)
-	product.Must(t, err)
-	r.Host = "shop.test"
-	r.Header.Set("Authorization", "Basic "+password)
-	res, err := (&http.Client{Timeout: product.WaitTimeout}).Do(r)
-	product.Must(t, err)
-	defer func() { _ = res.Body.Close() }()
-	if res.StatusCode != http.StatusBadGateway {
-		t.Errorf("status %d", res.StatusCode)
+	got := httpclient.To(to).Get(t.Context(), "http://shop.test/cart?token="+token, "Authorization: Basic "+password)
+	if err := got.Expect(http.StatusBadGateway); err != nil {
+		t.Error(err)
 	}
 }
 

@@ -5,14 +5,11 @@ package cli
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
-	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -25,6 +22,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/product"
 )
@@ -113,37 +111,18 @@ func fetch(ts *testscript.TestScript, neg bool, args []string) {
 
 // request gives the status, or 0 and the error as text.
 func request(to string) (int, string) {
-	u, err := url.Parse(to)
-	if err != nil {
-		return 0, err.Error()
+	client := httpclient.Client{HTTP: "127.0.0.1", HTTPS: "127.0.0.1", Gzip: true, Timeout: 5 * time.Second}
+	got := client.Get(context.Background(), to)
+	if got.Err != nil {
+		return 0, got.Err.Error()
 	}
-	local := net.JoinHostPort("127.0.0.1", u.Port())
-	client := &http.Client{
-		Timeout:       5 * time.Second,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-		Transport: &http.Transport{
-			DisableKeepAlives: true,
-			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-				return new(net.Dialer).DialContext(ctx, "tcp", local)
-			},
-			TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // the certificate is looked at, not trusted
-		},
+	var head strings.Builder
+	fmt.Fprintln(&head, got.Status, http.StatusText(got.Status))
+	if got.TLS != nil {
+		fmt.Fprintln(&head, "Certificate:", got.TLS.PeerCertificates[0].Subject)
 	}
-	res, err := client.Get(to)
-	if err != nil {
-		return 0, err.Error()
-	}
-	defer func() { _ = res.Body.Close() }()
-	var text bytes.Buffer
-	fmt.Fprintln(&text, res.Status)
-	if res.TLS != nil {
-		fmt.Fprintln(&text, "Certificate:", res.TLS.PeerCertificates[0].Subject)
-	}
-	_ = res.Header.Write(&text)
-	if _, err := io.Copy(&text, res.Body); err != nil {
-		return 0, err.Error()
-	}
-	return res.StatusCode, text.String()
+	_ = got.Header.Write(&head)
+	return got.Status, head.String() + got.Body
 }
 
 // poll reports whether ok came to hold. A script fails by its own means.

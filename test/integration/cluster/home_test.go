@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -69,21 +70,15 @@ type homeEdge struct {
 
 // get returns the pod's name, or else the status or the error, and the cookie that the response sets.
 func (e homeEdge) get(path, cookie string) (answer, newCookie string) {
-	request, _ := http.NewRequest(http.MethodGet, "http://"+e.HTTP+path, nil)
-	request.Host = "shop.test"
-	request.Close = true // an idle connection would delay the stop of the proxy
-	request.Header.Set("Cookie", cookie)
-	response, err := (&http.Client{Timeout: product.WaitTimeout}).Do(request)
-	if err != nil {
-		return err.Error(), ""
+	got := e.HTTPClient().Get(context.Background(), "http://shop.test"+path, "Cookie: "+cookie)
+	if got.Err != nil {
+		return got.Err.Error(), ""
 	}
-	defer func() { _ = response.Body.Close() }()
-	body, _ := io.ReadAll(response.Body)
-	if response.StatusCode != http.StatusOK {
-		return response.Status, ""
+	if got.Status != http.StatusOK {
+		return fmt.Sprint(got.Status, " ", http.StatusText(got.Status)), ""
 	}
-	newCookie, _, _ = strings.Cut(response.Header.Get("Set-Cookie"), ";")
-	return string(body), newCookie
+	newCookie, _, _ = strings.Cut(got.Header.Get("Set-Cookie"), ";")
+	return got.Body, newCookie
 }
 
 func (e homeEdge) awaitAnswer(path, want string) {

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"path/filepath"
@@ -68,18 +67,14 @@ func aSecondClusterIsOperated(t *testing.T, green *apiserver.Cluster) {
 	prints("compare --cluster green --host cart.test --rate 1000", "differs")
 	prints("clusters shift green=100", shop+"/cart")
 	product.Must(t, g.Command("clusters", "shift", "green=10").Run())
-	response, err := (&http.Client{Timeout: product.WaitTimeout}).Get("http://" + g.Metrics + "/metrics")
-	product.Must(t, err)
-	defer func() { _ = response.Body.Close() }()
-	metrics, err := io.ReadAll(response.Body)
-	product.Must(t, err)
+	metrics := g.Scrape(t.Context()).Must(t).Body
 	for _, want := range []string{`weight{cluster="green"} 10`, `missing_services{cluster="green"} 1`, `home{cluster="blue"} 1`} {
-		if !strings.Contains(string(metrics), "headgate_cluster_"+want+"\n") {
+		if !strings.Contains(metrics, "headgate_cluster_"+want+"\n") {
 			t.Errorf("the metrics lack %s", want)
 		}
 	}
 
-	_, err = green.Client.CoreV1().Nodes().Create(t.Context(), &corev1.Node{
+	_, err := green.Client.CoreV1().Nodes().Create(t.Context(), &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: "worker"},
 		Status: corev1.NodeStatus{
 			Addresses:  []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "10.244.75.1"}},

@@ -13,6 +13,7 @@ import (
 	kernel "github.com/vishvananda/netns"
 
 	"headgate/test/kit/apiserver"
+	"headgate/test/kit/labhost"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
 )
@@ -54,7 +55,7 @@ func newLab(t *testing.T) *lab {
 		apiserver.WithImage("*/gateway-api/echo-basic:*", filepath.Join(programs, "echo-basic")),
 		apiserver.WithImage("*/coredns/coredns:*", filepath.Join(programs, "dns")))
 	l.api.InstallGatewayAPI(t, apiserver.Experimental)
-	l.client = l.newHost(t, "192.0.2.3")
+	l.client = l.connect(t, labhost.New(t, "client"), "192.0.2.3")
 	var peers []string
 	for i := range *hosts {
 		peers = append(peers, fmt.Sprint("192.0.2.", 11+i))
@@ -87,9 +88,9 @@ echo 1 >/proc/sys/net/ipv4/ip_forward`
 	}
 }
 
-// newHost makes a host on whose loopback the API server answers, so that its kubeconfigs are valid there.
-func (l *lab) newHost(t *testing.T, ip string) *netns.Namespace {
-	host := netns.New(t)
+// connect puts a machine on the LAN. The API server answers on its loopback, so that its kubeconfigs are valid there.
+func (l *lab) connect(t *testing.T, machine *labhost.Host, ip string) *netns.Namespace {
+	host := machine.Namespace
 	l.lan.Join(t, host, "eth0", netip.MustParsePrefix(ip+"/24"))
 	must(t, host.Do(func() error {
 		listener, err := net.Listen("tcp", strings.TrimPrefix(l.api.URL, "https://"))
@@ -103,10 +104,8 @@ func (l *lab) newHost(t *testing.T, ip string) *netns.Namespace {
 
 // startEdge runs the VIP process and the daemon, which starts nginx and the stream process.
 func (l *lab) startEdge(t *testing.T, ip, settings string) {
-	host, dir := l.newHost(t, ip), product.PublicDir(t)
-	host.Sysctl(t, "net/ipv4/ip_forward", "0")       // a new namespace inherits it
-	host.Sysctl(t, "net/ipv4/ip_nonlocal_bind", "1") // as the package sets it
-	host.Sysctl(t, "net/ipv6/ip_nonlocal_bind", "1")
+	host := l.connect(t, labhost.NewEdge(t, "edge"), ip)
+	dir := product.PublicDir(t)
 	config := filepath.Join(dir, "headgate.yaml")
 	must(t, os.WriteFile(config, fmt.Appendf(nil, `
 kubeconfig: %[1]s/kubeconfig

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"testing"
 
+	"headgate/test/kit/labhost"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
@@ -28,7 +29,7 @@ func TestInChromium(t *testing.T) {
 	// VIPs get namespaces of their own: Chromium cancels its requests whenever an address of its host changes.
 	lan := netns.NewLAN(t)
 	for number := 1; number <= 2; number++ {
-		host := netns.New(t)
+		host := labhost.NewEdge(t, "edge").Namespace
 		lan.Join(t, host, "eth0", netip.MustParsePrefix(fmt.Sprintf("192.0.2.%d/24", number)))
 		cmd.Env = append(cmd.Env, fmt.Sprintf("HEADGATE_TEST_NETNS%d=%s", number, pathOf(t, host)))
 	}

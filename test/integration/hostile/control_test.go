@@ -2,11 +2,8 @@ package hostile
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
 	"net/netip"
 	"strings"
@@ -15,31 +12,15 @@ import (
 	"headgate/gateway/luastate"
 	"headgate/gateway/model"
 	"headgate/gateway/sorted"
-	"headgate/test/kit/product"
+	"headgate/test/kit/httpclient"
 )
 
 // call speaks to the control socket as nobody should.
 func (p *proxy) call(method, target string, header map[string]string, body []byte) (int, string, error) {
-	client := &http.Client{Timeout: product.WaitTimeout, Transport: &http.Transport{
-		DisableKeepAlives: true,
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return (&net.Dialer{}).DialContext(ctx, "unix", p.Dir+"/control.sock")
-		},
-	}}
-	req, err := http.NewRequestWithContext(p.t.Context(), method, "http://control"+target, bytes.NewReader(body))
-	if err != nil {
-		return 0, "", err
-	}
-	for k, v := range header {
-		req.Header.Set(k, v)
-	}
-	res, err := client.Do(req)
-	if err != nil {
-		return 0, "", err
-	}
-	defer func() { _ = res.Body.Close() }()
-	text, err := io.ReadAll(res.Body)
-	return res.StatusCode, string(text), err
+	got := httpclient.Unix(p.Dir+"/control.sock").Do(p.t.Context(), httpclient.Request{
+		Method: method, URL: "http://control" + target, Header: httpclient.HeaderLines(header), Body: string(body),
+	})
+	return got.Status, got.Body, got.Err
 }
 
 func (p *proxy) serveOne(address string) {

@@ -97,6 +97,7 @@ func FuzzObjects(f *testing.F) {
 	f.Add([]byte(`{"Services":[{"spec":{"type":"ExternalName","externalName":"a;b{}$x","ports":[{"port":70000,"targetPort":-1}]}}],"Slices":[{"addressType":"IPv6","ports":[{"port":-1},{}],"endpoints":[{"addresses":["::1%lo","::ffff:10.0.0.1",""]},{}]}]}`))
 	l, _ := layout(f, f.TempDir())
 	l.KeepLogPhase = true // any upstream needs it
+	l.KeepLimited = true  // any Service may have limits
 	empty := render(f, compose.New(options()).Build(&snapshot.Snapshot{}, time.Unix(0, 0)).Model, l)
 	f.Fuzz(func(t *testing.T, text []byte) {
 		var o objects

@@ -1,18 +1,15 @@
 package hostile
 
 import (
-	"bufio"
 	"context"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
 
-	"headgate/test/kit/product"
+	"headgate/test/kit/httpclient"
 )
 
 // scrapeBound is what Prometheus waits for a scrape by default: an answer that comes later is none.
@@ -23,20 +20,15 @@ type series map[string]float64
 
 // scrape reads /metrics as Prometheus does.
 func (g *gateway) scrape() (series, error) {
-	client := &http.Client{Timeout: scrapeBound}
-	res, err := client.Get("http://" + g.Metrics + "/metrics")
+	ctx, cancel := context.WithTimeout(context.Background(), scrapeBound)
+	defer cancel()
+	res := g.Scrape(ctx)
+	err := res.Expect(http.StatusOK)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = res.Body.Close() }()
-	if res.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("status %d", res.StatusCode)
-	}
 	all := series{}
-	lines := bufio.NewScanner(res.Body)
-	lines.Buffer(nil, 1<<20)
-	for lines.Scan() {
-		line := lines.Text()
+	for line := range strings.SplitSeq(res.Body, "\n") {
 		at := strings.LastIndexByte(line, ' ')
 		if strings.HasPrefix(line, "#") || at < 0 {
 			continue
@@ -45,7 +37,7 @@ func (g *gateway) scrape() (series, error) {
 			return nil, fmt.Errorf("%q: %w", line, err)
 		}
 	}
-	return all, lines.Err()
+	return all, nil
 }
 
 // sum adds the series of a family whose labels hold all parts, such as `status="200"`.
@@ -92,16 +84,6 @@ func (g *gateway) goroutines() int {
 // profile is one of the daemon's, as text.
 func (g *gateway) profile(name string) string {
 	g.t.Helper()
-	client := &http.Client{Timeout: product.WaitTimeout, Transport: &http.Transport{
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return (&net.Dialer{}).DialContext(ctx, "unix", filepath.Join(g.Dir, "run", "admin", "admin.sock"))
-		},
-		DisableKeepAlives: true,
-	}}
-	res, err := client.Get("http://admin/debug/pprof/" + name + "?debug=1")
-	product.Must(g.t, err)
-	defer func() { _ = res.Body.Close() }()
-	text, err := io.ReadAll(res.Body)
-	product.Must(g.t, err)
-	return string(text)
+	client := httpclient.Unix(filepath.Join(g.Dir, "run", "admin", "admin.sock"))
+	return client.Get(g.t.Context(), "http://admin/debug/pprof/"+name+"?debug=1").Must(g.t).Body
 }

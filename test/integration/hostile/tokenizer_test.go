@@ -229,7 +229,7 @@ func directiveNames() map[string][]string {
 		for _, word := range []string{
 			"buffering", "request_buffering", "buffer_size", "buffers", "busy_buffers_size", "max_temp_file_size", "next_upstream", "pass",
 			"connect_timeout", "send_timeout", "read_timeout", "ssl_protocols", "ssl_ciphers", "ssl_name", "ssl_server_name", "ssl_verify",
-			"ssl_conf_command", "ssl_verify_depth", "ssl_trusted_certificate", "ssl_certificate", "ssl_certificate_key",
+			"ignore_client_abort", "ssl_conf_command", "ssl_verify_depth", "ssl_trusted_certificate", "ssl_certificate", "ssl_certificate_key",
 		} {
 			profile = append(profile, module+"_"+word)
 		}

@@ -49,7 +49,7 @@ func TestAPlainRequestDoesNotGrow(t *testing.T) {
 	build := buildOf(t)
 	factor, known := builds[build]
 	bench := filepath.Join(t.TempDir(), "bench-cpu")
-	run(t, "go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", bench, "headgate/bench/cpu")
+	product.Must(t, product.GoBuild(bench, "headgate/bench/cpu"))
 	for range starts {
 		c := count(t, bench)
 		t.Logf("%s: headgate takes %.0f instructions, static nginx %.0f; the ratio is %.3f", build, c.Candidate, c.Base, c.Ratio)
@@ -96,7 +96,7 @@ func count(t *testing.T, bench string) counts {
 func run(t *testing.T, argv ...string) []byte {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), argv[0], argv[1:]...)
-	cmd.Env = append(product.Environment(), "CGO_ENABLED=0")
+	cmd.Env = product.Environment()
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	out, err := cmd.CombinedOutput()
 	if err != nil {

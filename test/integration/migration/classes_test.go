@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"headgate/test/kit/apiserver"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -51,9 +52,9 @@ func TestTheMoveOfTwoControllers(t *testing.T) {
 	r.cluster.Apply(t, later.ingress(internal, ofEachKind))
 	url := "http://" + later.host(ofEachKind)
 	product.Eventually(t, func() error {
-		return get(transportTo(internal.newAddress), url, kind{name: internal.prefix + later.name, status: http.StatusOK})
+		return get(httpclient.To(internal.newAddress).Transport(), url, kind{name: internal.prefix + later.name, status: http.StatusOK})
 	})
-	product.Must(t, get(transportTo(external.newAddress), url, kind{status: http.StatusNotFound}))
+	product.Must(t, get(httpclient.To(external.newAddress).Transport(), url, kind{status: http.StatusNotFound}))
 	for _, load := range loads {
 		load.finish(t)
 	}

@@ -2,16 +2,14 @@ package migration
 
 import (
 	"context"
-	"crypto/tls"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -49,7 +47,9 @@ func startClients(t *testing.T, of class) *clients { return startVisits(t, of, s
 
 func startVisits(t *testing.T, of class, visits []visit) *clients {
 	c := &clients{class: of, visits: visits, dns: of.oldAddress, answered: map[string]int{}, open: map[string]int{}}
-	transports := map[string]*http.Transport{of.oldAddress: transportTo(of.oldAddress), of.newAddress: transportTo(of.newAddress)}
+	transports := map[string]*http.Transport{
+		of.oldAddress: httpclient.To(of.oldAddress).Transport(), of.newAddress: httpclient.To(of.newAddress).Transport(),
+	}
 	ctx, cancel := context.WithCancel(t.Context())
 	var group sync.WaitGroup
 	for range 4 {
@@ -71,16 +71,6 @@ func startVisits(t *testing.T, of class, visits []visit) *clients {
 	return c
 }
 
-func transportTo(address string) *http.Transport {
-	return &http.Transport{
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // get checks the name
-		DialContext: func(ctx context.Context, network, target string) (net.Conn, error) {
-			_, port, _ := net.SplitHostPort(target)
-			return new(net.Dialer).DialContext(ctx, network, net.JoinHostPort(address, port))
-		},
-	}
-}
-
 func (c *clients) ask(transports map[string]*http.Transport) {
 	c.mu.Lock()
 	address, n := c.dns, c.sent
@@ -100,21 +90,12 @@ func (c *clients) ask(transports map[string]*http.Transport) {
 }
 
 func get(transport *http.Transport, url string, k kind) error {
-	client := http.Client{Transport: transport, Timeout: product.WaitTimeout,
-		CheckRedirect: func(*http.Request, []*http.Request) error {
-			return http.ErrUseLastResponse
-		}}
-	response, err := client.Get(url)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = response.Body.Close() }()
-	body, err := io.ReadAll(response.Body)
+	response := httpclient.Client{}.Do(context.Background(), httpclient.Request{URL: url, Via: transport})
 	switch {
-	case err != nil:
-		return err
-	case response.StatusCode != k.status || k.status == http.StatusOK && !strings.HasPrefix(string(body), k.name+" "):
-		return fmt.Errorf("%s: %q", response.Status, body)
+	case response.Err != nil:
+		return response.Err
+	case response.Status != k.status || k.status == http.StatusOK && !strings.HasPrefix(response.Body, k.name+" "):
+		return fmt.Errorf("status %d: %q", response.Status, response.Body)
 	case k.tls:
 		return response.TLS.PeerCertificates[0].VerifyHostname(response.Request.URL.Host)
 	}

@@ -16,6 +16,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"headgate/test/kit/apiserver"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -167,7 +168,7 @@ func (m *moveInPlace) takeOver() {
 
 func (m *moveInPlace) await(v visit) {
 	m.t.Helper()
-	transport := transportTo(newAddress)
+	transport := httpclient.To(newAddress).Transport()
 	defer transport.CloseIdleConnections()
 	product.Eventually(m.t, func() error { return get(transport, v.url, v.kind) })
 }

@@ -12,6 +12,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -61,7 +62,7 @@ func (m *moveInPlace) startRealTraefik(visits []visit) {
 		}
 	})
 	t.Cleanup(m.old.stop)
-	transport := transportTo(oldAddress)
+	transport := httpclient.To(oldAddress).Transport()
 	defer transport.CloseIdleConnections()
 	for _, v := range visits {
 		product.Eventually(t, func() error { return get(transport, v.url, v.kind) })

@@ -15,6 +15,7 @@ import (
 
 	"headgate/sync/answers/comparison"
 	"headgate/test/kit/apiserver"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
 )
@@ -156,7 +157,7 @@ func (r *operator) findsADifference() {
 	r.cluster.Apply(t, redirecting.ingress(onlyClass, ofEachKind))
 	host := kinds[0].host(ofEachKind)
 	product.Eventually(t, func() error {
-		return get(transportTo(newAddress), "http://"+host, kind{status: 302})
+		return get(httpclient.To(newAddress).Transport(), "http://"+host, kind{status: 302})
 	})
 	r.edge.Settle(t)
 	var report comparison.Report

@@ -2,19 +2,18 @@ package migration
 
 import (
 	"cmp"
-	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"net"
-	"net/http"
+	"net/url"
 	"regexp"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -105,51 +104,32 @@ func (r request) ask(t *testing.T, address, wanted string) (wrong string) {
 
 // send returns the parts of the answer by their names.
 func (r request) send(t *testing.T, address string) (func(name string) string, error) {
-	ctx, cancel := context.WithTimeout(t.Context(), product.WaitTimeout)
-	defer cancel()
-	out, err := http.NewRequestWithContext(ctx, r.method, withTokens(t, r.url), strings.NewReader(r.options["body"]))
+	out := httpclient.Request{
+		Method: r.method, URL: withTokens(t, r.url), Body: r.options["body"], From: cmp.Or(r.options["from"], "127.0.0.1"), TLS: r.tlsConfig(t),
+	}
+	target, err := url.Parse(out.URL)
 	product.Must(t, err)
 	if r.method == "UDP" {
-		return sendDatagram(net.JoinHostPort(address, out.URL.Port()))
-	}
-	if password, has := out.URL.User.Password(); has {
-		out.SetBasicAuth(out.URL.User.Username(), password)
+		return sendDatagram(net.JoinHostPort(address, target.Port()))
 	}
 	for _, header := range r.headers {
 		name, value, _ := strings.Cut(header, ":")
 		if name == "Authorization" && strings.HasSuffix(value, "}") {
 			value = "Bearer " + value
 		}
-		out.Header.Add(name, withTokens(t, value))
+		out.Header = append(out.Header, name+": "+withTokens(t, value))
 	}
-	dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(cmp.Or(r.options["from"], "127.0.0.1"))}}
-	dial := func(ctx context.Context, network, target string) (net.Conn, error) {
-		_, port, _ := net.SplitHostPort(target)
-		return dialer.DialContext(ctx, network, net.JoinHostPort(address, port))
-	}
-	transport := &http.Transport{DisableKeepAlives: true, DialContext: dial}
-	transport.DialTLSContext = func(ctx context.Context, network, target string) (net.Conn, error) {
-		conn, err := dial(ctx, network, target)
-		if err != nil {
-			return nil, err
-		}
-		return tls.Client(conn, r.tlsConfig(t, out.URL.Hostname())), nil
-	}
-	response, err := transport.RoundTrip(out)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = response.Body.Close() }()
-	return partsOf(response)
+	response := httpclient.Client{HTTP: address, HTTPS: address, Gzip: true}.Do(t.Context(), out)
+	return partsOf(response), response.Err
 }
 
 var versions = map[string]uint16{"1.0": tls.VersionTLS10, "1.1": tls.VersionTLS11, "1.2": tls.VersionTLS12, "1.3": tls.VersionTLS13}
 
-func (r request) tlsConfig(t *testing.T, host string) *tls.Config {
+func (r request) tlsConfig(t *testing.T) *tls.Config {
 	version := versions[r.options["tls"]]
-	config := &tls.Config{ServerName: host, MinVersion: version, MaxVersion: version, InsecureSkipVerify: true} // the answer names the certificate
+	config := &tls.Config{MinVersion: version, MaxVersion: version, InsecureSkipVerify: true} // the answer names the certificate
 	if name, given := r.options["sni"]; given {
-		config.ServerName = name
+		config.ServerName = cmp.Or(name, "127.0.0.1") // with an address, the client sends no name
 	}
 	if name := r.options["client"]; name != "" {
 		own := product.Issue(t, authority(t, name), "client", "client.test")
@@ -158,9 +138,8 @@ func (r request) tlsConfig(t *testing.T, host string) *tls.Config {
 	return config
 }
 
-func partsOf(response *http.Response) (func(name string) string, error) {
-	body, err := io.ReadAll(response.Body)
-	parts := map[string]string{"status": strconv.Itoa(response.StatusCode), "body": strings.TrimSpace(string(body))}
+func partsOf(response httpclient.Response) func(name string) string {
+	parts := map[string]string{"status": strconv.Itoa(response.Status), "body": strings.TrimSpace(response.Body)}
 	if state := response.TLS; state != nil {
 		parts["certificate"], parts["tls"] = state.PeerCertificates[0].Subject.CommonName, strings.TrimPrefix(tls.VersionName(state.Version), "TLS ")
 	}
@@ -169,7 +148,7 @@ func partsOf(response *http.Response) (func(name string) string, error) {
 			return strings.Join(response.Header.Values(header), ",")
 		}
 		return cmp.Or(parts[name], strings.Join(response.Header.Values("Echo-"+strings.Replace(name, ".", "-", 1)), ","))
-	}, err
+	}
 }
 
 // sendDatagram gives an answer the status 200.

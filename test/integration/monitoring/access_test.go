@@ -5,13 +5,13 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
-	"io"
 	"net/http"
 	"strings"
 	"testing"
 	"time"
 
 	"headgate/gateway/textfile"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -19,36 +19,29 @@ import (
 const noAnswer = 0
 
 // client verifies the host as `headgate scrape-config` says, and keeps its connection as Prometheus does.
-func (h *host) client(t *testing.T, serverName string, certificate *tls.Certificate, flags ...string) *http.Client {
+func (h *host) client(t *testing.T, serverName string, certificate *tls.Certificate, flags ...string) http.RoundTripper {
 	t.Helper()
 	c := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: serverName}
 	c.RootCAs.AppendCertsFromPEM([]byte(h.run(t, 0, append([]string{"scrape-config", "--format", "certificate"}, flags...)...)))
 	if certificate != nil {
 		c.Certificates = []tls.Certificate{*certificate}
 	}
-	client := &http.Client{Timeout: product.WaitTimeout, Transport: &http.Transport{TLSClientConfig: c}}
+	client := httpclient.Client{TLS: c, Gzip: true}.Transport()
 	t.Cleanup(client.CloseIdleConnections)
 	return client
 }
 
-func get(t *testing.T, status int, client *http.Client, url, token string) string {
+func get(t *testing.T, status int, client http.RoundTripper, url, token string) string {
 	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
-	product.Must(t, err)
+	request := httpclient.Request{URL: url, Via: client}
 	if token != "" {
-		r.Header.Set("Authorization", "Bearer "+token)
+		request.Header = []string{"Authorization: Bearer " + token}
 	}
-	got, body := noAnswer, []byte(nil)
-	res, err := client.Do(r)
-	if err == nil {
-		got = res.StatusCode
-		body, err = io.ReadAll(res.Body)
-		_ = res.Body.Close()
+	got := httpclient.Client{Gzip: true}.Do(t.Context(), request)
+	if got.Status != status || status != http.StatusOK && strings.Contains(got.Body, "headgate_") {
+		t.Fatalf("%s: got %+v, want status %d", url, got, status)
 	}
-	if got != status || status != http.StatusOK && strings.Contains(string(body), "headgate_") {
-		t.Fatalf("%s: status %d, want %d: %v\n%.300s", url, got, status, err, body)
-	}
-	return string(body)
+	return got.Body
 }
 
 // TestWhoMayScrape writes its PEM files with a byte order mark, as editors on Windows do.

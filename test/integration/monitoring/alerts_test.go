@@ -28,6 +28,7 @@ type sign struct{ alert, series string }
 var situations = map[string][]sign{
 	"all is well": {
 		{"", resourceAt("disk", 84)},
+		{"", `headgate_nginx_worker_crashes_total 3; headgate_host_conditions{code="HostDrained"} 1`},
 		{"", `headgate_cluster_problems 1; headgate_cluster_missing_services 3; headgate_cluster_in_use 0`},
 		{"", `headgate_host_grade{grade="current"} 1; headgate_host_grade{grade="stale"} 0`},
 		{"", `up{job="headgate"} 1; up{job="other"} 0; headgate_unit_up{unit="vip"} 1`},
@@ -78,6 +79,14 @@ var situations = map[string][]sign{
 		{"CountsNotShared", `headgate_group_hosts_behind 1`},
 		{"FlowTableFull", `headgate_vip_unrecorded_packets_total 0+1`},
 		{"BGPSessionDown", `headgate_bgp_session_up 0; headgate_bgp_bfd_up 0`},
+		{"WorkersCrash", `headgate_nginx_worker_crashes_total 0+1`},
+		{"WorkerHung", `headgate_host_conditions{code="WorkerHung"} 1`},
+		{"MostBackendsLost", `headgate_host_conditions{code="MostRoutesLost"} 1`},
+		{"MostBackendsLost", `headgate_host_conditions{code="MostEndpointsLost"} 1`},
+		{"MostBackendsLost", `headgate_host_conditions{code="NoEndpoints"} 1`},
+		{"RoutesFailing", `headgate_host_conditions{code="RouteFailing"} 1`},
+		{"PluginTaskFailing", `headgate_host_conditions{code="PluginTaskFailing"} 1`},
+		{"BuildsSlow", `headgate_host_conditions{code="BuildSlow"} 1`},
 		{"ResourceExhausted", `headgate_resource_exhausted 1`},
 		{"ConnectionsDropped", `headgate_proxy_connections_dropped_total 0+1`},
 		{"StoreOverflows", `headgate_proxy_store_overflows_total 0+1`},

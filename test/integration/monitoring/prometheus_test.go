@@ -1,9 +1,9 @@
 package monitoring
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"headgate/sync/api/nginxmetrics"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 	"headgate/test/kit/viplab"
 )
@@ -40,16 +41,7 @@ func startPrometheus(t *testing.T, h *host) *prometheus {
 }
 
 func (p *prometheus) ask(path string, answer any) error {
-	res, err := (&http.Client{Timeout: product.WaitTimeout}).Get("http://" + p.address + "/api/v1/" + path)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = res.Body.Close() }()
-	body, err := io.ReadAll(res.Body)
-	if err != nil || res.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s: %s %w", res.Status, body, err)
-	}
-	return json.Unmarshal(body, &struct{ Data any }{answer})
+	return httpclient.Get(context.Background(), "http://"+p.address+"/api/v1/"+path).Decode(&struct{ Data any }{answer})
 }
 
 // shows sends requests until each query has a number to show.
@@ -74,12 +66,7 @@ func (p *prometheus) shows(t *testing.T, queries ...string) {
 
 func (h *host) request(t *testing.T, path string) {
 	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+h.HTTP+path, nil)
-	product.Must(t, err)
-	r.Host = "shop.test"
-	res, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(r)
-	product.Must(t, err)
-	_ = res.Body.Close()
+	h.HTTPClient().Get(t.Context(), "http://shop.test"+path).Must(t)
 }
 
 func ingress(name, annotations, spec, service string) string {
@@ -91,7 +78,9 @@ func ingress(name, annotations, spec, service string) string {
 // busyHost has something for each panel: a VIP, requests, a stream, a problem and a reload. Its VIP process runs in a lab.
 func busyHost(t *testing.T) (*host, *viplab.Host) {
 	t.Helper()
-	l := viplab.New(t, viplab.Config{Binary: product.Binary(), Proxy: viplab.Assemble(t, product.Binary()), Hosts: []string{"a"}, VIPs: viplab.Web("")})
+	l := viplab.New(t, viplab.Config{
+		Binary: product.Binary(), Proxy: viplab.Assemble(t, product.Binary()), Hosts: []string{"a"}, VIPs: viplab.Web(""),
+	})
 	vip := l.Hosts[0]
 	vip.Settings = append(vip.Settings, "proxyTimeout: 10s") // a busy machine's nginx is not a hung one
 	l.Start(t)
@@ -183,11 +172,10 @@ func TestPrometheus(t *testing.T) {
 	})
 
 	t.Run("on loopback, only the path of the whole host repeats the VIP process", func(t *testing.T) {
-		client := &http.Client{Timeout: product.WaitTimeout}
-		if strings.Contains(get(t, 200, client, "http://"+h.Metrics+"/metrics", ""), "headgate_vip_active") {
+		if strings.Contains(get(t, 200, nil, "http://"+h.Metrics+"/metrics", ""), "headgate_vip_active") {
 			t.Error("a Prometheus that scrapes both processes would count each VIP twice")
 		}
-		product.Mentions(t, "headgate_vip_active", func() string { return get(t, 200, client, "http://"+h.Metrics+"/metrics/host", "") })
+		product.Mentions(t, "headgate_vip_active", func() string { return get(t, 200, nil, "http://"+h.Metrics+"/metrics/host", "") })
 	})
 
 	t.Run("a unit that is down shows as such, and the others stay", func(t *testing.T) {

@@ -2,10 +2,8 @@ package apiserver_test
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -22,6 +20,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"headgate/test/kit/apiserver"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -269,20 +268,9 @@ func waitImages(t *testing.T, cluster *apiserver.Cluster, n int, image string) {
 	})
 }
 
-func ask(ctx context.Context, ip string) (apiserver.Echo, error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	var echo apiserver.Echo
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+net.JoinHostPort(ip, "8080")+"/", nil)
-	if err != nil {
-		return echo, err
-	}
-	resp, err := (&http.Client{Timeout: time.Second}).Do(req)
-	if err != nil {
-		return echo, err
-	}
-	defer func() { _ = resp.Body.Close() }()
-	return echo, json.NewDecoder(resp.Body).Decode(&echo)
+func ask(ctx context.Context, ip string) (echo apiserver.Echo, err error) {
+	err = httpclient.Client{Timeout: time.Second}.Get(ctx, "http://"+net.JoinHostPort(ip, "8080")+"/").Decode(&echo)
+	return echo, err
 }
 
 func TestNothingStays(t *testing.T) {

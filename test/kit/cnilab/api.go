@@ -29,7 +29,7 @@ func (l *Lab) OpenAPI() {
 func (l *Lab) Bootstrap(e *Edge, flags ...string) {
 	l.t.Helper()
 	command := []string{l.config.Headgate, "bootstrap", "--kubeconfig", l.API.KubeconfigPath, "--config", e.config}
-	_, err := l.Nodes[0].output(append(command, flags...)...)
+	_, err := l.Nodes[0].Exec(append(command, flags...)...)
 	l.must(err)
 }
 

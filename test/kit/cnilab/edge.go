@@ -12,6 +12,7 @@ import (
 
 	"headgate/gateway/reach"
 	"headgate/sync/api/admin"
+	"headgate/test/kit/labhost"
 	"headgate/test/kit/product"
 )
 
@@ -31,7 +32,8 @@ type Edge struct {
 func (n *Network) AddEdge(settings string) *Edge {
 	l := n.lab
 	l.edges++
-	e := &Edge{Host: n.add(fmt.Sprint("edge", l.edges), 100+l.edges)}
+	host := &Host{Host: labhost.NewEdge(l.t, fmt.Sprint("edge", l.edges)), lab: l}
+	e := &Edge{Host: n.connect(host, 100+l.edges)}
 	dir := filepath.Join(l.dir, e.Name)
 	l.must(os.Mkdir(dir, 0o755))
 	e.Configure(settings)
@@ -112,7 +114,7 @@ func (e *Edge) Reload(settings string) {
 
 // Headgate runs a command of the binary on the host, with its configuration.
 func (e *Edge) Headgate(arguments ...string) (string, error) {
-	return e.output(slices.Concat([]string{e.lab.config.Headgate}, arguments, []string{"--config", e.config})...)
+	return e.Exec(slices.Concat([]string{e.lab.config.Headgate}, arguments, []string{"--config", e.config})...)
 }
 
 // Query decodes the daemon's response for a path of its API, such as "/status". That is much cheaper than running a command.

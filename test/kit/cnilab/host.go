@@ -1,14 +1,12 @@
 package cnilab
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
-	"os/exec"
-	"strings"
 
+	"headgate/test/kit/labhost"
 	"headgate/test/kit/netns"
 )
 
@@ -35,26 +33,30 @@ func (n *Network) ipv6(host int) netip.Addr {
 }
 
 func (n *Network) add(name string, number int) *Host {
-	h := n.lab.newHost(name)
+	return n.connect(n.lab.newHost(name), number)
+}
+
+func (n *Network) connect(h *Host, number int) *Host {
 	h.network, h.IPv4, h.IPv6 = n, n.IPv4(number), n.ipv6(number)
-	h.Namespace.Sysctl(n.lab.t, "net/ipv4/conf/default/rp_filter", "2") // as systemd sets it
+	h.Namespace.Sysctl(n.lab.t, "net/ipv4/conf/default/rp_filter", "2") // systemd's 50-default.conf sets this on real hosts
 	n.lan.Join(n.lab.t, h.Namespace, "eth0")
 	h.LinkUp()
 	return h
 }
 
-// Host is a network namespace whose interface is eth0.
+// Host is a machine of the lab whose interface is eth0.
 type Host struct {
-	Name       string
+	*labhost.Host
 	IPv4, IPv6 netip.Addr
-	Namespace  *netns.Namespace
 
 	lab     *Lab
 	network *Network
 }
 
+// newHost creates a machine other than an edge host. It ignores ICMP redirects, which would silently repair a wrong route in the lab's
+// cluster network. Its reverse path filter is reset, because a namespace inherits that from the machine that runs the tests.
 func (l *Lab) newHost(name string) *Host {
-	h := &Host{Name: name, Namespace: netns.New(l.t), lab: l}
+	h := &Host{Host: labhost.New(l.t, name), lab: l}
 	for _, scope := range []string{"all", "default"} {
 		h.Namespace.Sysctl(l.t, "net/ipv4/conf/"+scope+"/accept_redirects", "0")
 		h.Namespace.Sysctl(l.t, "net/ipv6/conf/"+scope+"/accept_redirects", "0")
@@ -111,30 +113,9 @@ func (h *Host) Accept() {
 // Shell runs commands on the host, which must succeed, and returns their output.
 func (h *Host) Shell(format string, args ...any) string {
 	h.lab.t.Helper()
-	out, err := h.output("sh", "-ec", fmt.Sprintf(format, args...))
+	out, err := h.Exec("sh", "-ec", fmt.Sprintf(format, args...))
 	h.lab.must(err)
 	return out
-}
-
-func (h *Host) output(argv ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.lab.t.Context()), WaitTimeout) // also when the test has ended
-	defer cancel()
-	var stdout, stderr strings.Builder
-	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
-	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	if err := h.Namespace.Do(cmd.Run); err != nil {
-		return stdout.String(), fmt.Errorf("%s: %q: %w: %s", h.Name, argv, err, &stderr)
-	}
-	return stdout.String(), nil
-}
-
-// Dial opens a connection from the host. Unlike the other methods, it may be called from any goroutine.
-func (h *Host) Dial(ctx context.Context, network, address string) (conn net.Conn, err error) {
-	err = h.Namespace.Do(func() (err error) {
-		conn, err = new(net.Dialer).DialContext(ctx, network, address)
-		return err
-	})
-	return conn, err
 }
 
 // Listen opens a TCP port on the host until the test ends.
@@ -151,7 +132,7 @@ func (h *Host) Listen(address string) (listener net.Listener) {
 func (h *Host) MonitorRoutes() *Process {
 	monitor := h.start("ip monitor", "ip", "-4", "monitor", "route")
 	h.lab.Await(func() error {
-		if monitor.Log.String() != "" {
+		if monitor.Log() != "" {
 			return nil
 		}
 		h.Shell("ip route add blackhole 192.0.2.0/24; ip route del blackhole 192.0.2.0/24")

@@ -6,7 +6,7 @@
 //	                            └─ 10.60.0.0/24  remote edge hosts .101 …
 //
 // AddCluster puts a second cluster on 10.50.0.0/24, with the nodes .21 ….
-// The router drops what is for other networks, pods included. No host accepts ICMP redirects, which hide wrong routes.
+// The router drops what is for other networks, pods included. The edge hosts have the sysctl settings of the packages.
 package cnilab
 
 import (

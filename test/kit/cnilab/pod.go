@@ -12,6 +12,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"headgate/test/kit/httpclient"
 )
 
 const podPort = 8080
@@ -118,20 +120,10 @@ func (p *Pod) Evict(preStop func()) {
 
 // get sends one request over a new connection. It gives up soon: its callers try again.
 func (h *Host) get(to netip.AddrPort, host string) (Answer, error) {
-	request, err := http.NewRequestWithContext(h.lab.t.Context(), http.MethodGet, "http://"+to.String(), nil)
-	if err != nil {
-		return Answer{}, err
-	}
-	request.Host = host
-	client := http.Client{Timeout: time.Second, Transport: &http.Transport{DialContext: h.Dial, DisableKeepAlives: true}}
-	response, err := client.Do(request)
-	if err != nil {
-		return Answer{}, err
-	}
-	defer func() { _ = response.Body.Close() }()
+	client := httpclient.Client{Dial: h.Dial, Timeout: time.Second}
 	var answer Answer
-	if err := json.NewDecoder(response.Body).Decode(&answer); err != nil {
-		return Answer{}, fmt.Errorf("%s answers %s: %w", to, response.Status, err)
+	if err := client.Get(h.lab.t.Context(), "http://"+to.String(), "Host: "+host, "Connection: close").Decode(&answer); err != nil {
+		return Answer{}, fmt.Errorf("request to %s: %w", to, err)
 	}
 	return answer, nil
 }

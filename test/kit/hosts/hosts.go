@@ -19,6 +19,7 @@ import (
 
 	"headgate/sync/api/admin"
 	"headgate/sync/gossip"
+	"headgate/test/kit/labhost"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
 )
@@ -83,9 +84,8 @@ func (l *Lab) Listen(last byte, port uint16) net.Listener {
 // Host is an edge host. Their names are a, b, c and so on.
 type Host struct {
 	*product.Gateway
-	Name    string
+	*labhost.Host
 	Address netip.Addr
-	Network *netns.Namespace
 	VIPLog  *product.Log // of its VIP process; nil for a single host
 
 	t testing.TB
@@ -98,14 +98,14 @@ func (l *Lab) Start(count int, settings string) []*Host {
 		members = append(members, l.Address(firstHost+byte(i)).String())
 	}
 	for i := range count {
-		h := &Host{t: l.t, Name: string(rune('a' + i)), Address: l.Address(firstHost + byte(i)), Network: netns.New(l.t)}
+		h := &Host{t: l.t, Host: labhost.NewEdge(l.t, string(rune('a'+i))), Address: l.Address(firstHost + byte(i))}
 		group := fmt.Sprintf("vip: {interface: eth0, addresses: [%s], nopreempt: true, %s}\n"+
 			"gossip: {host: %s, listen: \"%s:7946\", members: [%s], keyFile: %s}\n",
 			l.Address(VIP), l.VIP, h.Name, h.Address, strings.Join(members, ", "), l.Path("gossip.key"))
 		if count == 1 {
 			h.Address, group = l.Address(VIP), ""
 		}
-		l.LAN.Join(l.t, h.Network, "eth0", netip.PrefixFrom(h.Address, 24))
+		l.LAN.Join(l.t, h.Namespace, "eth0", netip.PrefixFrom(h.Address, 24))
 		h.Gateway = product.NewGateway(l.t, fmt.Sprintf(`listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
 proxy: {mode: managed, stopWithDaemon: %t, %s}
 reach: {mode: pod}
@@ -118,7 +118,7 @@ reach: {mode: pod}
 		}
 		h.StartDaemon()
 		if count > 1 {
-			h.VIPLog = product.RunWith(l.t, h.Network.Start, h.Command("vip", "run"), l.t.TempDir())
+			h.VIPLog = product.RunWith(l.t, h.Namespace.Start, h.Command("vip", "run"), l.t.TempDir())
 		}
 		l.started = append(l.started, h)
 	}
@@ -150,7 +150,7 @@ func (l *Lab) MoveVIP(to *Host) {
 func (h *Host) StartDaemon() {
 	cmd := h.Command("run")
 	cmd.Stdout, cmd.Stderr = h.Log, h.Log
-	product.Must(h.t, h.Network.Start(cmd))
+	product.Must(h.t, h.Namespace.Start(cmd))
 	h.Cmd = cmd
 	h.Await(h.t, "the daemon is ready", func(s admin.Status) bool { return s.Ready })
 }

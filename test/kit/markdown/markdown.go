@@ -1,5 +1,5 @@
-// Package markdown finds the code blocks and headings of a page. test/check/docs uses it to check the manual, and test/system/howto to run the
-// how-to guides.
+// Package markdown finds the code blocks and headings of a page. test/check/docs uses it to check the manual, and test/system/howto to
+// run the how-to guides.
 package markdown
 
 import (

@@ -7,6 +7,7 @@
 package netns
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -115,6 +116,15 @@ func (n *Namespace) Do(f func() error) error {
 
 // Start starts the process inside the namespace. Ending it is the caller's.
 func (n *Namespace) Start(cmd *exec.Cmd) error { return n.Do(cmd.Start) }
+
+// Dial opens a connection from inside the namespace. The address must not need a DNS lookup.
+func (n *Namespace) Dial(ctx context.Context, network, address string) (conn net.Conn, err error) {
+	err = n.Do(func() (err error) {
+		conn, err = new(net.Dialer).DialContext(ctx, network, address)
+		return err
+	})
+	return conn, err
+}
 
 // Shell runs a script in the namespace, and returns its output. The error has the script and the output, too.
 func (n *Namespace) Shell(script string) (string, error) {

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"headgate/sync/api/admin"
+	"headgate/test/kit/httpclient"
 )
 
 // Gateway is one daemon with the proxy that it keeps, on addresses of its own, over a folder of manifests. Methods that wait take
@@ -59,6 +60,16 @@ func NewGateway(tb testing.TB, settings string) *Gateway {
 		}
 	})
 	return g
+}
+
+// HTTPClient returns a client that sends each request to this gateway's listeners, whatever host the URL names.
+func (g *Gateway) HTTPClient() httpclient.Client {
+	return httpclient.Client{HTTP: g.HTTP, HTTPS: g.HTTPS}
+}
+
+// Scrape requests the daemon's metrics. Like Prometheus, it accepts a compressed response.
+func (g *Gateway) Scrape(ctx context.Context, header ...string) httpclient.Response {
+	return httpclient.Client{Gzip: true}.Get(ctx, "http://"+g.Metrics+"/metrics", header...)
 }
 
 // Path returns that of a file below Dir.

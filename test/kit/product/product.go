@@ -77,7 +77,7 @@ func provide(name, path string) (err error) {
 		return update(name)
 	case name == RacedHeadgate && race:
 		// By default, a program with the race detector sleeps for a second before it exits.
-		err = errors.Join(goBuild(path, []string{"CGO_ENABLED=1"}, "-race", "-ldflags=-s -w"), os.Setenv("GORACE", "atexit_sleep_ms=0"))
+		err = errors.Join(GoBuild(path, "headgate/cmd/headgate", "-race"), os.Setenv("GORACE", "atexit_sleep_ms=0"))
 	case Binary() == "":
 		err = Build(path)
 	default:
@@ -90,15 +90,21 @@ func provide(name, path string) (err error) {
 }
 
 // Build builds the binary with the flags of `make build`: tests run what is shipped, and nothing is compiled a second time.
-func Build(path string) error {
-	return goBuild(path, []string{"CGO_ENABLED=0"}, "-trimpath", "-buildvcs=false", "-ldflags=-s -w")
-}
+func Build(path string) error { return GoBuild(path, "headgate/cmd/headgate") }
 
-func goBuild(path string, env []string, flags ...string) error {
-	build := exec.CommandContext(context.Background(), "go", slices.Concat([]string{"build", "-o", path}, flags, []string{"headgate/cmd/headgate"})...)
-	build.Env = append(os.Environ(), env...)
+// GoBuild builds a program of this module at path, with the settings that all make targets share.
+func GoBuild(path, importPath string, flags ...string) error {
+	root, err := root()
+	if err != nil {
+		return err
+	}
+	command := slices.Concat([]string{"go", "build", "-ldflags=-s -w", "-o", path}, flags, []string{importPath})
+	if slices.Contains(flags, "-race") {
+		command = slices.Insert(command, 0, "CGO_ENABLED=1")
+	}
+	build := exec.CommandContext(context.Background(), filepath.Join(root, "scripts", "go-env.sh"), command...)
 	if out, err := build.CombinedOutput(); err != nil {
-		return fmt.Errorf("build headgate: %w\n%s", err, out)
+		return fmt.Errorf("build %s: %w\n%s", importPath, err, out)
 	}
 	return nil
 }
@@ -129,7 +135,8 @@ func update(name string) error {
 	if err != nil {
 		return err
 	}
-	if out, err := exec.CommandContext(context.Background(), filepath.Join(root, "test", "programs", name, "build.sh")).CombinedOutput(); err != nil {
+	script := filepath.Join(root, "test", "programs", name, "build.sh")
+	if out, err := exec.CommandContext(context.Background(), script).CombinedOutput(); err != nil {
 		return fmt.Errorf("build %s: %w\n%s", name, err, out)
 	}
 	return nil

@@ -15,6 +15,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"headgate/test/kit/labhost"
 )
 
 // A process reads the clock through code that the kernel maps into it (vdso(7)). The lab writes its own code there, which asks
@@ -28,7 +30,7 @@ func (h *Host) SetClock(t testing.TB, later time.Duration) {
 	if runtime.GOARCH != "amd64" {
 		t.Skip("the lab can set the clock of a process on amd64 only")
 	}
-	pids := append([]int{h.PID(), h.ProxyPID()}, Children(h.ProxyPID())...)
+	pids := append([]int{h.PID(), h.ProxyPID()}, labhost.Children(h.ProxyPID())...)
 	for _, pid := range pids {
 		if err := setClock(pid, later); err != nil {
 			t.Fatalf("set the clock of process %d: %v", pid, err)

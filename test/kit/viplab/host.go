@@ -3,7 +3,6 @@ package viplab
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,14 +15,13 @@ import (
 	"headgate/sync/config"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/stream/forwarding"
-	"headgate/test/kit/netns"
+	"headgate/test/kit/labhost"
 )
 
 // Host is an edge host. Its fields may be changed before its VIP process starts (again).
 type Host struct {
-	Name       string
-	Number     int // the last part of its addresses
-	Namespace  *netns.Namespace
+	*labhost.Host
+	Number     int      // the last part of its addresses
 	GossipName string   // Name, unless two are to have the same
 	Key        string   // file with the secret of gossip
 	Settings   []string // more keys of vip, as "priority: 150"
@@ -36,16 +34,17 @@ type Host struct {
 	lab     *Lab
 	dir     string
 	control *luapush.Client
-	proxy   *Process
+	proxy   *labhost.Process
 	master  int // of nginx, with Upgradable
-	vip     *Process
+	vip     *labhost.Process
 	starts  int
 	daemon  *forwarding.Client
 }
 
 func newHost(t testing.TB, l *Lab, name string, number int) *Host {
 	t.Helper()
-	h := &Host{Name: name, GossipName: name, Number: number, Namespace: netns.New(t), Key: l.key, lab: l, dir: filepath.Join(l.dir, name)}
+	h := &Host{Host: labhost.NewEdge(t, name), GossipName: name, Number: number, Key: l.key, lab: l, dir: filepath.Join(l.dir, name)}
+	h.LogDir = h.dir
 	l.join(t, h.Namespace, number)
 	if err := os.MkdirAll(h.dir, 0o755); err != nil { //nolint:gosec // nginx's workers are of another user
 		t.Fatal(err)
@@ -102,7 +101,7 @@ func (h *Host) StopVIP(t testing.TB) {
 	t.Helper()
 	h.vip.Signal(t, syscall.SIGTERM)
 	h.vip.Wait(t)
-	if code := h.vip.code(); code != 0 {
+	if code := h.vip.ExitCode(); code != 0 {
 		t.Fatalf("the VIP process of %s ended with %d:\n%s", h.Name, code, h.Tail())
 	}
 	h.Cleanup(t)
@@ -131,10 +130,10 @@ func (h *Host) FreezeVIP(t testing.TB) { t.Helper(); h.vip.Freeze(t) }
 func (h *Host) ThawVIP(t testing.TB) { t.Helper(); h.vip.Signal(t, syscall.SIGCONT) }
 
 // PID is that of the VIP process.
-func (h *Host) PID() int { return h.vip.cmd.Process.Pid }
+func (h *Host) PID() int { return h.vip.PID() }
 
 // ProxyPID is that of nginx's master, which leads a process group.
-func (h *Host) ProxyPID() int { return h.proxy.cmd.Process.Pid }
+func (h *Host) ProxyPID() int { return h.proxy.PID() }
 
 // Cleanup does what ExecStopPost does.
 func (h *Host) Cleanup(t testing.TB) {
@@ -213,135 +212,7 @@ func (h *Host) Socket() string { return h.paths().Socket }
 func (h *Host) Dir() string { return h.dir }
 
 // Log is what the VIP process has said so far, over all its runs.
-func (h *Host) Log() string {
-	text, err := os.ReadFile(filepath.Join(h.dir, "vip.log"))
-	if err != nil {
-		return err.Error()
-	}
-	return string(text)
-}
+func (h *Host) Log() string { return h.LogOf("vip") }
 
 // Tail is the end of Log.
-func (h *Host) Tail() string { return tail(h.Log()) }
-
-func tail(text string) string {
-	const lines = 60
-	all := strings.Split(strings.TrimSpace(text), "\n")
-	return strings.Join(all[max(0, len(all)-lines):], "\n")
-}
-
-// Process is a child with a process group of its own. It is killed when the test ends.
-type Process struct {
-	cmd   *exec.Cmd
-	log   string
-	ended chan struct{} // closed once it has ended
-	// children are those that it had when it was last signalled.
-	children []int
-}
-
-// Run starts a program in the host's namespace; its output is added to NAME.log.
-func (h *Host) Run(t testing.TB, name string, argv ...string) *Process {
-	t.Helper()
-	p := &Process{log: filepath.Join(h.dir, name+".log"), ended: make(chan struct{})}
-	out, err := os.OpenFile(p.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644) //nolint:gosec // no secret in it
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = out.Close() }()
-	p.cmd = exec.Command(argv[0], argv[1:]...) //nolint:gosec,noctx // ended by signals
-	p.cmd.Stdout, p.cmd.Stderr = out, out
-	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	if err := h.Namespace.Start(p.cmd); err != nil {
-		t.Fatalf("start %s on %s: %v", name, h.Name, err)
-	}
-	go func() {
-		_ = p.cmd.Wait()
-		close(p.ended)
-	}()
-	t.Cleanup(func() {
-		_ = syscall.Kill(-p.cmd.Process.Pid, syscall.SIGKILL)
-		<-p.ended
-	})
-	return p
-}
-
-// Running reports whether it lives.
-func (p *Process) Running() bool {
-	select {
-	case <-p.ended:
-		return false
-	default:
-		return true
-	}
-}
-
-// code is the exit code, -1 when a signal ended it.
-func (p *Process) code() int { return p.cmd.ProcessState.ExitCode() }
-
-// Tail is the end of its log.
-func (p *Process) Tail() string {
-	text, err := os.ReadFile(p.log)
-	if err != nil {
-		return err.Error()
-	}
-	return tail(string(text))
-}
-
-// Signal sends a signal to the whole group.
-func (p *Process) Signal(t testing.TB, sig syscall.Signal) {
-	t.Helper()
-	p.children = Children(p.cmd.Process.Pid)
-	if err := syscall.Kill(-p.cmd.Process.Pid, sig); err != nil {
-		t.Fatalf("signal %s: %v\n%s", p.cmd.Path, err, p.Tail())
-	}
-}
-
-// Freeze stops a process group where it stands and waits until it has stopped.
-func (p *Process) Freeze(t testing.TB) {
-	t.Helper()
-	p.Signal(t, syscall.SIGSTOP)
-	for deadline := time.Now().Add(WaitTimeout); state(p.cmd.Process.Pid) != 'T'; rest() {
-		if time.Now().After(deadline) {
-			t.Fatalf("process %d did not stop", p.cmd.Process.Pid)
-		}
-	}
-}
-
-// Wait waits for the end, and for that of the children that it had when it was last signalled.
-func (p *Process) Wait(t testing.TB) {
-	t.Helper()
-	select {
-	case <-p.ended:
-	case <-time.After(WaitTimeout):
-		t.Fatalf("%s did not end within %s:\n%s", p.cmd.Path, WaitTimeout, p.Tail())
-	}
-	for _, pid := range p.children {
-		for deadline := time.Now().Add(WaitTimeout); state(pid) != gone; rest() {
-			if time.Now().After(deadline) {
-				t.Fatalf("a child of %s did not end", p.cmd.Path)
-			}
-		}
-	}
-}
-
-// gone is the state of a process that has ended: a zombie, whoever is to reap it, holds nothing any more.
-const gone = 'Z'
-
-// state is the letter of a process's state (proc_pid_stat(5)); gone for none.
-func state(pid int) byte {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	at := strings.LastIndexByte(string(text), ')')
-	if err != nil || at < 0 || len(text) < at+3 {
-		return gone
-	}
-	return text[at+2]
-}
-
-// Children is [netns.Children] for a process that may have ended.
-func Children(pid int) []int {
-	children, _ := netns.Children(pid) // an ended process has none
-	return children
-}
-
-// PID is that of the process, which leads the group.
-func (p *Process) PID() int { return p.cmd.Process.Pid }
+func (h *Host) Tail() string { return labhost.Tail(h.Log()) }

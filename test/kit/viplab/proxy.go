@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"headgate/test/kit/labhost"
 )
 
 // Proxy is what a daemon made of no routes at all: nginx.conf, Lua and state log. Its listeners answer 404 to
@@ -194,11 +196,11 @@ func (h *Host) proxyServes(ctx context.Context) error {
 // UpgradeProxy has nginx start its successor on the same listeners, and ends the old one once that serves.
 func (h *Host) UpgradeProxy(t testing.TB) {
 	t.Helper()
-	old, before := h.master, Children(h.master)
+	old, before := h.master, labhost.Children(h.master)
 	h.signalMaster(t, syscall.SIGUSR2)
 	for deadline := time.Now().Add(WaitTimeout); h.master == old; rest() {
-		for _, pid := range Children(old) {
-			if !slices.Contains(before, pid) && len(Children(pid)) > 0 {
+		for _, pid := range labhost.Children(old) {
+			if !slices.Contains(before, pid) && len(labhost.Children(pid)) > 0 {
 				h.master = pid
 			}
 		}
@@ -211,7 +213,7 @@ func (h *Host) UpgradeProxy(t testing.TB) {
 	h.master = old
 	h.signalMaster(t, syscall.SIGQUIT)
 	h.master = next
-	for deadline := time.Now().Add(WaitTimeout); state(old) != gone; rest() { // until then the new one takes no upgrade
+	for deadline := time.Now().Add(WaitTimeout); !labhost.Ended(old); rest() { // until then the new one takes no upgrade
 		if time.Now().After(deadline) {
 			t.Fatalf("the old nginx of %s does not end:\n%s", h.Name, h.proxy.Tail())
 		}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"headgate/test/kit/labhost"
 	"headgate/test/kit/netns"
 )
 
@@ -37,8 +38,8 @@ type Router struct {
 	Neighbors []Neighbor
 
 	software  Software
-	machine   *Host
-	processes []*Process
+	machine   *labhost.Host
+	processes []*labhost.Process
 }
 
 // Neighbor is a host as the router expects it.
@@ -76,7 +77,8 @@ func RouterIn(t testing.TB, software Software, n *netns.Namespace) *Router {
 	if err := os.Chmod(dir, 0o777); err != nil { //nolint:gosec // FRR runs as its own user
 		t.Fatal(err)
 	}
-	return &Router{Namespace: n, ASN: RouterASN, software: software, machine: &Host{Name: string(software), Namespace: n, dir: dir}}
+	machine := &labhost.Host{Name: string(software), Namespace: n, LogDir: dir}
+	return &Router{Namespace: n, ASN: RouterASN, software: software, machine: machine}
 }
 
 const birdConfig = `log stderr all;
@@ -115,7 +117,7 @@ const bfddConfig = `bfd
   detect-multiplier 100
 `
 
-func (r *Router) path(name string) string { return filepath.Join(r.machine.dir, name) }
+func (r *Router) path(name string) string { return filepath.Join(r.machine.LogDir, name) }
 
 func (r *Router) configure(t testing.TB, daemon, text string) string {
 	t.Helper()
@@ -151,7 +153,7 @@ func (r *Router) runFRR(t testing.TB, daemon, config string, more ...string) {
 	r.run(t, daemon+".vty", append([]string{
 		"unshare", "--mount", "sh", "-c", `mkdir -p /var/tmp/frr && mount -t tmpfs none /var/tmp/frr && exec "$@"`, "sh",
 		"/usr/lib/frr/" + daemon, "-f", r.configure(t, daemon, config), "-i", r.path(daemon + ".pid"), "-z", r.path("zserv.api"),
-		"--vty_socket", r.machine.dir, "-P", "0", "--log", "stdout",
+		"--vty_socket", r.machine.LogDir, "-P", "0", "--log", "stdout",
 	}, more...)...)
 }
 
@@ -184,7 +186,7 @@ func (r *Router) Stop(t testing.TB) {
 }
 
 // Tail is the end of the daemons' log.
-func (r *Router) Tail() string { return (&Process{log: r.path("router.log")}).Tail() }
+func (r *Router) Tail() string { return labhost.Tail(r.machine.LogOf("router")) }
 
 // Show returns what the daemon prints about its BGP routes to a prefix.
 func (r *Router) Show(t testing.TB, prefix netip.Prefix) string {
@@ -195,7 +197,7 @@ func (r *Router) Show(t testing.TB, prefix netip.Prefix) string {
 		if prefix.Addr().Is4() {
 			family = "ipv4"
 		}
-		argv = []string{"vtysh", "--vty_socket", r.machine.dir, "-d", "bgpd", "-c", "show bgp " + family + " unicast " + prefix.String()}
+		argv = []string{"vtysh", "--vty_socket", r.machine.LogDir, "-d", "bgpd", "-c", "show bgp " + family + " unicast " + prefix.String()}
 	}
 	if r.software == OpenBGPD {
 		argv = []string{"/usr/sbin/bgpctl", "-s", r.path(openBGPDSocket), "show", "rib", "detail", prefix.String()}

@@ -85,13 +85,13 @@ func TestThreeHostsWithoutACluster(t *testing.T) {
 
 	t.Log("a host is cut off during a renewal")
 	l.MoveVIP(b.Host)
-	l.LAN.Cut(t, c.Network, "eth0")
+	l.LAN.Cut(t, c.Namespace, "eth0")
 	a.Run("certificates", "renew", "one.example.com")
 	l.served("one.example.com", first, a, b)
 	if m := c.managed()["one.example.com"]; m.State != acme.Valid {
 		t.Errorf("the host that is cut off: %+v", m)
 	}
-	l.LAN.Heal(t, c.Network, "eth0")
+	l.LAN.Heal(t, c.Namespace, "eth0")
 	l.served("one.example.com", first)
 	l.hasIssued(3)
 	l.AwaitGroup()

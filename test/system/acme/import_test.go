@@ -20,6 +20,7 @@ import (
 
 	"headgate/sync/component/acme"
 	"headgate/sync/nginx/defaultcert"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -130,17 +131,13 @@ func TestBehindACDN(t *testing.T) {
 	cdn := l.Listen(nowhere, 80) // away.example.com resolves to this address
 	go func() {
 		_ = http.Serve(cdn, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			request, _ := http.NewRequestWithContext(r.Context(), http.MethodGet, "https://"+origin+r.URL.Path, nil)
-			request.Host = "away.example.com"
-			transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{ServerName: request.Host, InsecureSkipVerify: true}}
-			response, err := transport.RoundTrip(request)
-			if err != nil {
-				http.Error(w, err.Error(), http.StatusBadGateway)
+			response := httpclient.To(origin).Get(r.Context(), "https://away.example.com"+r.URL.Path)
+			if response.Err != nil {
+				http.Error(w, response.Err.Error(), http.StatusBadGateway)
 				return
 			}
-			defer response.Body.Close()
-			w.WriteHeader(response.StatusCode)
-			_, _ = io.Copy(w, response.Body)
+			w.WriteHeader(response.Status)
+			_, _ = io.WriteString(w, response.Body)
 		}))
 	}()
 	withOneListener, _, _ := strings.Cut(strings.ReplaceAll(gateway, "gateway.example.com", "away.example.com"), "  - {name: tls")

@@ -4,13 +4,11 @@ package acme_test
 
 import (
 	"context"
-	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -25,6 +23,7 @@ import (
 	"headgate/test/kit/acmesh"
 	"headgate/test/kit/apiserver"
 	"headgate/test/kit/hosts"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/pebble"
 	"headgate/test/kit/product"
@@ -97,30 +96,23 @@ func ingress(name, annotations string, hosts ...string) string {
 // get sends a request to an address over a new connection, and returns "STATUS BODY". A certificate must be the CA's and valid for the
 // name. Its end is not judged: a busy machine may outlast it.
 func (l *lab) get(at netip.Addr, url string) (answer string, served *x509.Certificate, err error) {
-	request, _ := http.NewRequest(http.MethodGet, url, nil)
-	verify := func(s tls.ConnectionState) error {
-		served = s.PeerCertificates[0]
-		options := x509.VerifyOptions{DNSName: request.URL.Hostname(), Roots: l.ca.Roots, Intermediates: x509.NewCertPool(), CurrentTime: served.NotBefore}
-		for _, c := range s.PeerCertificates[1:] {
+	got := httpclient.To(at.String()).Get(context.Background(), url)
+	if got.Err != nil {
+		return "", nil, got.Err
+	}
+	if got.TLS != nil {
+		served = got.TLS.PeerCertificates[0]
+		options := x509.VerifyOptions{
+			DNSName: got.Request.URL.Hostname(), Roots: l.ca.Roots, Intermediates: x509.NewCertPool(), CurrentTime: served.NotBefore,
+		}
+		for _, c := range got.TLS.PeerCertificates[1:] {
 			options.Intermediates.AddCert(c)
 		}
-		_, err := served.Verify(options)
-		return err
+		if _, err := served.Verify(options); err != nil {
+			return "", nil, err
+		}
 	}
-	transport := &http.Transport{
-		DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true, VerifyConnection: verify}, ResponseHeaderTimeout: time.Minute,
-		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-			_, port, _ := net.SplitHostPort(address)
-			return (&net.Dialer{Timeout: time.Minute}).DialContext(ctx, "tcp", net.JoinHostPort(at.String(), port))
-		},
-	}
-	response, err := transport.RoundTrip(request)
-	if err != nil {
-		return "", nil, err
-	}
-	defer response.Body.Close()
-	body, err := io.ReadAll(response.Body)
-	return fmt.Sprint(response.StatusCode, " ", string(body)), served, err
+	return fmt.Sprint(got.Status, " ", got.Body), served, nil
 }
 
 func (l *lab) answers(at netip.Addr, url, want string) {

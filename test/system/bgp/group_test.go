@@ -45,7 +45,8 @@ func healthy(t *testing.T, l *viplab.Lab) {
 
 func plannedChanges(t *testing.T, proxy *viplab.Proxy) {
 	l := patientLab(t, proxy, viplab.Config{
-		Hosts: []string{"a", "b", "c"}, VIPs: []viplab.VIP{shared, owned}, Router: viplab.BIRD, Subnets: true, Advertisements: "[" + advertisements + "]",
+		Hosts: []string{"a", "b", "c"}, VIPs: []viplab.VIP{shared, owned}, Router: viplab.BIRD, Subnets: true,
+		Advertisements: "[" + advertisements + "]",
 	})
 	a, b, c := l.Hosts[0], l.Hosts[1], l.Hosts[2]
 	a.Upgradable = true
@@ -92,7 +93,9 @@ func plannedChanges(t *testing.T, proxy *viplab.Proxy) {
 }
 
 func failures(t *testing.T, proxy *viplab.Proxy) {
-	l := patientLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: []viplab.VIP{shared, owned}, Router: viplab.FRR, Advertisements: "[" + advertisements + "]"})
+	l := patientLab(t, proxy, viplab.Config{
+		Hosts: []string{"a", "b"}, VIPs: []viplab.VIP{shared, owned}, Router: viplab.FRR, Advertisements: "[" + advertisements + "]",
+	})
 	a, b := l.Hosts[0], l.Hosts[1]
 	both := slices.Concat(shared.Addrs(), owned.Addrs())
 	calls := filepath.Join(a.Dir(), "calls")
@@ -112,7 +115,11 @@ func failures(t *testing.T, proxy *viplab.Proxy) {
 		{"the proxy dies", a.KillProxy, a.StartProxy},
 		{"the VIP process is killed", a.KillVIP, a.StartVIP},
 		// The hold time is longer than the test's waitTimeout, so it is BFD that takes the host out.
-		{"the host is cut off", func(t testing.TB) { l.LAN.Cut(t, a.Namespace, viplab.Interface) }, func(t testing.TB) { l.LAN.Heal(t, a.Namespace, viplab.Interface) }},
+		{
+			"the host is cut off", func(t testing.TB) { l.LAN.Cut(t, a.Namespace, viplab.Interface) }, func(t testing.TB) {
+				l.LAN.Heal(t, a.Namespace, viplab.Interface)
+			},
+		},
 	} {
 		t.Log(fault.name)
 		fault.begin(t)
@@ -161,7 +168,8 @@ func answered(t *testing.T, from *netns.Namespace, a netip.Addr) (is bool) {
 
 func arpAndPools(t *testing.T, proxy *viplab.Proxy) {
 	l := patientLab(t, proxy, viplab.Config{
-		Hosts: []string{"a", "b"}, VIPs: append(viplab.Web("preemptDelay: 1ms"), shared), Pool: true, Router: viplab.BIRD, Advertisements: "[{vips: [shared], pools: [lab]}]",
+		Hosts: []string{"a", "b"}, VIPs: append(viplab.Web("preemptDelay: 1ms"), shared), Pool: true, Router: viplab.BIRD,
+		Advertisements: "[{vips: [shared], pools: [lab]}]",
 	})
 	a, b := l.Hosts[0], l.Hosts[1]
 	const pod = 50
@@ -209,7 +217,9 @@ func arpAndPools(t *testing.T, proxy *viplab.Proxy) {
 }
 
 func loneRestart(t *testing.T, proxy *viplab.Proxy, router viplab.Software) {
-	l := patientLab(t, proxy, viplab.Config{Hosts: []string{"a"}, VIPs: []viplab.VIP{shared, owned}, Router: router, Advertisements: "[" + advertisements + "]"})
+	l := patientLab(t, proxy, viplab.Config{
+		Hosts: []string{"a"}, VIPs: []viplab.VIP{shared, owned}, Router: router, Advertisements: "[" + advertisements + "]",
+	})
 	a, both := l.Hosts[0], slices.Concat(shared.Addrs(), owned.Addrs())
 	l.Start(t)
 	l.AwaitRoutes(t, both, a)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"headgate/sync/api/admin"
+	"headgate/test/kit/labhost"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
 	"headgate/test/kit/viplab"
@@ -68,7 +69,7 @@ func TestObjectsOfMetalLB(t *testing.T) {
 	}} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			s := metalLBSite{router: viplab.NewRouter(t, c.router), host: netns.New(t)}
+			s := metalLBSite{router: viplab.NewRouter(t, c.router), host: labhost.NewEdge(t, "edge").Namespace}
 			client, pod := netns.New(t), netns.New(t)
 			for i, machine := range []*netns.Namespace{s.host, client, pod} {
 				s.router.Connect(t, machine, i+1).RouteThrough(t, machine)

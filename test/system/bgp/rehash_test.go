@@ -15,7 +15,8 @@ import (
 // servicesSurvive holds connections of services open while hosts join, drain, restart and die.
 func servicesSurvive(t *testing.T, proxy *viplab.Proxy) {
 	l := patientLab(t, proxy, viplab.Config{
-		Hosts: []string{"a", "b", "c"}, VIPs: []viplab.VIP{shared, owned}, Pool: true, Router: viplab.BIRD, Advertisements: "[" + advertisements + "]",
+		Hosts: []string{"a", "b", "c"}, VIPs: []viplab.VIP{shared, owned}, Pool: true, Router: viplab.BIRD,
+		Advertisements: "[" + advertisements + "]",
 	})
 	a, b, c := l.Hosts[0], l.Hosts[1], l.Hosts[2]
 	const pod = 50

@@ -4,7 +4,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/netip"
@@ -18,6 +17,7 @@ import (
 	"github.com/quic-go/quic-go/http3"
 
 	"headgate/bench/load"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
 	"headgate/test/kit/viplab"
@@ -244,19 +244,13 @@ func openHTTP3(t *testing.T) (use func() error) {
 	conn, err := quic.DialAddr(t.Context(), net.JoinHostPort(sharedAddress, "443"), config, &quic.Config{KeepAlivePeriod: time.Second})
 	product.Must(t, err)
 	t.Cleanup(func() { _ = conn.CloseWithError(0, "") })
-	client := &http.Client{Transport: new(http3.Transport).NewClientConn(conn), Timeout: bootLimit}
+	request := httpclient.Request{
+		Method: http.MethodPost, URL: "https://" + hostName + "/", Body: strings.Repeat("x", bulk), Via: new(http3.Transport).NewClientConn(conn),
+	}
 	return func() error {
-		request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "https://"+hostName+"/", strings.NewReader(strings.Repeat("x", bulk)))
-		if err != nil {
-			return err
-		}
-		response, err := client.Do(request)
-		if err != nil {
-			return err
-		}
-		defer response.Body.Close()
-		if body, err := io.ReadAll(response.Body); err != nil || string(body) != backendWord {
-			return fmt.Errorf("%s, %q: %w", response.Status, body, err)
+		got := httpclient.Client{Timeout: bootLimit}.Do(t.Context(), request)
+		if got.Err != nil || got.Body != backendWord {
+			return fmt.Errorf("over HTTP/3: %+v", got)
 		}
 		return nil
 	}

@@ -1,13 +1,10 @@
 package boot
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
 	"os"
 	"regexp"
@@ -17,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -64,40 +62,26 @@ func groupVisits() []visit {
 var errBanLifted = errors.New("the banned client was served")
 
 func (s *site) transportFor(v visit) *http.Transport {
-	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(v.from)}}
-	return &http.Transport{
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return dialer.DialContext(ctx, "tcp4", v.via)
-		},
-		TLSClientConfig:   &tls.Config{RootCAs: s.roots},
-		DisableKeepAlives: !v.keepAlive,
-	}
+	transport := httpclient.Client{HTTP: v.via, HTTPS: v.via, From: v.from, TLS: &tls.Config{RootCAs: s.roots}, Gzip: true}.Transport()
+	transport.DisableKeepAlives = !v.keepAlive
+	return transport
 }
 
 // try sends the request once.
 func (v visit) try(ctx context.Context, transport *http.Transport) error {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	method, content := http.MethodGet, []byte(nil)
+	// Only browsers are redirected to the login.
+	request := httpclient.Request{URL: v.url, Header: []string{"Accept: text/html"}, Via: transport}
 	if v.upload {
-		method, content = http.MethodPost, make([]byte, 300<<10) // nginx writes a body of this size to disk
+		request.Method = http.MethodPost
+		request.Body = string(make([]byte, 300<<10)) // nginx writes a body of this size to disk
 	}
-	request, err := http.NewRequestWithContext(ctx, method, v.url, bytes.NewReader(content))
-	if err != nil {
-		return err
-	}
-	request.Header.Set("Accept", "text/html") // only browsers are redirected to the login
-	response, err := transport.RoundTrip(request)
-	if err != nil {
-		return fmt.Errorf("%s via %s: %w", v.url, v.via, err)
-	}
-	defer response.Body.Close()
-	body, err := io.ReadAll(response.Body)
+	got := httpclient.Client{Timeout: 5 * time.Second}.Do(ctx, request)
+	err := got.Err
 	switch {
-	case v.from == bannedAddress && response.StatusCode == http.StatusOK:
+	case v.from == bannedAddress && got.Status == http.StatusOK:
 		err = errBanLifted
-	case err == nil && (response.StatusCode != v.status || v.body != "" && string(body) != v.body):
-		err = fmt.Errorf("status %d with %.40q", response.StatusCode, body)
+	case err == nil && (got.Status != v.status || v.body != "" && got.Body != v.body):
+		err = fmt.Errorf("status %d with %.40q", got.Status, got.Body)
 	}
 	if err != nil {
 		return fmt.Errorf("%s via %s: %w", v.url, v.via, err)

@@ -27,7 +27,7 @@ import (
 
 var (
 	debian   = flag.String("debian", "12", "the release of Debian that the hosts run: 12 or 13")
-	release  = flag.String("from", "0.3", "the release of headgate that is upgraded: 0.1, 0.2 or 0.3")
+	release  = flag.String("from", "0.4", "the release of headgate that is upgraded: 0.1, 0.2, 0.3 or 0.4")
 	variants = flag.Bool("variants", false, "also run the tests that repeat another one with the rpm or with OpenResty")
 )
 
@@ -44,7 +44,7 @@ func TestMain(m *testing.M) {
 	flag.Parse()
 	oldVersion, newVersion = releases[*release].version, os.Getenv("PACKAGE_VERSION")
 	if oldVersion == "" || suites[*debian] == "" {
-		fmt.Fprintf(os.Stderr, "-debian %s -from %s: write 12 or 13, and 0.1, 0.2 or 0.3\n", *debian, *release)
+		fmt.Fprintf(os.Stderr, "-debian %s -from %s: write 12 or 13, and 0.1, 0.2, 0.3 or 0.4\n", *debian, *release)
 		os.Exit(2)
 	}
 	if os.Getenv(labFolder) != "" {

@@ -87,7 +87,7 @@ func TestStaleRoutesAndRestarts(t *testing.T) {
 	expect("the VIP process is stopped", peers)
 	edge.StartVIP()
 	expect("it is started", peers)
-	if text := changes.Log.String(); strings.Contains(text, "10.244.") {
+	if text := changes.Log(); strings.Contains(text, "10.244.") {
 		t.Errorf("restarts changed routes:\n%s", text)
 	}
 

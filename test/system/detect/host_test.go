@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/kit/labhost"
 	"headgate/test/kit/netns"
 	"headgate/vip/detect"
 )
@@ -136,7 +137,7 @@ func on(t testing.TB, l network, names ...string) []*host {
 	t.Helper()
 	var hosts []*host
 	for i, name := range names {
-		h := &host{Namespace: netns.New(t), setup: setup{
+		h := &host{Namespace: labhost.NewEdge(t, "edge").Namespace, setup: setup{
 			Host: name, Key: []byte(strings.Repeat("k", 32)), Interfaces: []string{"eth0"}, Interval: 100 * time.Millisecond, Misses: 3,
 			Listen: netip.AddrPortFrom(address(i), port),
 		}}

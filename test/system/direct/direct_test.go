@@ -1,4 +1,5 @@
-// Package direct tests direct return with real kernels. The nodes translate the address as kube-proxy does; test/system/cni has the real one.
+// Package direct tests direct return with real kernels. The nodes translate the address as kube-proxy does; test/system/cni has the real
+// one.
 package direct
 
 import (
@@ -68,7 +69,8 @@ func useIPVS(t *testing.T, node *netns.Namespace, number int) {
 	for address, pod := range map[netip.Addr]netip.Addr{pool4: viplab.Address4(number), pool6: viplab.Address6(number)} {
 		node.AddAddress(t, "lo", netip.PrefixFrom(address, address.BitLen()))
 		for _, transport := range []string{"-t", "-u"} {
-			rules += fmt.Sprintf("-A %s %s -s rr\n-a %[1]s %[2]s -r %s -m\n", transport, netip.AddrPortFrom(address, port), netip.AddrPortFrom(pod, viplab.PodPort))
+			rules += fmt.Sprintf("-A %s %s -s rr\n-a %[1]s %[2]s -r %s -m\n", transport, netip.AddrPortFrom(address, port),
+				netip.AddrPortFrom(pod, viplab.PodPort))
 		}
 	}
 	shell(t, node, "nft flush chain inet node in; ipvsadm --restore <<END\n%sEND", rules)

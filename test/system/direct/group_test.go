@@ -74,7 +74,8 @@ func awaitPath(t *testing.T, l *viplab.Lab, direct bool) {
 // steer sends the client's packets to a host, as a router with ECMP may.
 func steer(t *testing.T, l *viplab.Lab, h *viplab.Host) {
 	t.Helper()
-	shell(t, l.Client, "for a in %s %s; do ip neighbour replace $a lladdr %s dev %s nud permanent; done", pool4, pool6, h.Namespace.HardwareAddr(t, viplab.Interface), viplab.Interface)
+	shell(t, l.Client, "for a in %s %s; do ip neighbour replace $a lladdr %s dev %s nud permanent; done", pool4, pool6,
+		h.Namespace.HardwareAddr(t, viplab.Interface), viplab.Interface)
 }
 
 func start(t *testing.T, c viplab.Config) (l *viplab.Lab, a, b *viplab.Host, nodes map[int]*viplab.Pods) {
@@ -179,7 +180,8 @@ func pathChanges(t *testing.T, proxy *viplab.Proxy) {
 
 	// Only one host has an obstacle, and the other one names it.
 	a.Daemon(t).Set(t.Context(), viplab.Desire(changed(ports(50, 51), func(s *forward.Service) { s.Direct.On = false })...))
-	b.Daemon(t).Set(t.Context(), viplab.Desire(changed(ports(50)[:2], func(s *forward.Service) { s.Direct.Nodes[0].Address = netip.MustParseAddrPort("198.51.100.7:0") })...))
+	b.Daemon(t).Set(t.Context(), viplab.Desire(changed(ports(50)[:2],
+		func(s *forward.Service) { s.Direct.Nodes[0].Address = netip.MustParseAddrPort("198.51.100.7:0") })...))
 	awaitVerdict(t, a, "the node 198.51.100.7 is in another subnet than edge host b")
 
 	// kube-proxy in IPVS mode has put a ClusterIP on a node.

@@ -18,6 +18,7 @@ import (
 
 	"headgate/sync/answers/check"
 	"headgate/sync/gossip"
+	"headgate/test/kit/labhost"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
@@ -49,7 +50,7 @@ func network(t *testing.T) (edge1, edge2 *edge, other *netns.Namespace) {
 	t.Parallel() // most of the time they wait for answers that do not come
 	lan := netns.NewLAN(t)
 	host := func(number int) *edge {
-		e := &edge{netns.New(t), fmt.Sprintf("10.9.0.%d", number), t.TempDir()}
+		e := &edge{labhost.NewEdge(t, "edge").Namespace, fmt.Sprintf("10.9.0.%d", number), t.TempDir()}
 		lan.Join(t, e.Namespace, iface, netip.MustParsePrefix(e.address+"/24"), netip.MustParsePrefix(fmt.Sprintf("2001:db8:9::%d/64", number)))
 		return e
 	}
@@ -206,7 +207,8 @@ func TestTwoHostsThatAgree(t *testing.T) {
 		own = edge1.doctor(t, "gossip", "vip", "privileges")
 		return strings.Contains(fmt.Sprint(own), "h10-9-0-12 (10.9.0.12:7946) is a member, with our key")
 	})
-	says(t, own, "warn the proxy of this host cannot serve… -> headgate vip status", "ok the VIP process (PID … has CAP_NET_ADMIN")
+	says(t, own, "warn the proxy of this host cannot serve… -> systemctl status headgate-proxy",
+		"ok the VIP process (PID … has CAP_NET_ADMIN")
 }
 
 func TestThePeerIsNotThere(t *testing.T) {

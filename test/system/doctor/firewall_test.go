@@ -158,7 +158,9 @@ func newSite(t *testing.T, proxy *viplab.Proxy, w wall, names ...string) *site {
 		}
 	}
 	s.NewPods(t, 50)
-	s.services = []forward.Service{viplab.Service(model.TCP, viplab.Address4(120), 5000, 50), viplab.Service(model.TCP, viplab.Address6(120), 5000, 50)}
+	s.services = []forward.Service{
+		viplab.Service(model.TCP, viplab.Address4(120), 5000, 50), viplab.Service(model.TCP, viplab.Address6(120), 5000, 50),
+	}
 	// b starts last, so that it never has an address that it would keep for open connections.
 	for _, h := range s.Hosts {
 		h.StartProxy(t)
@@ -183,7 +185,9 @@ func (s *site) connects(t *testing.T, to netip.AddrPort) bool {
 }
 
 func (s *site) ports() []netip.AddrPort {
-	return []netip.AddrPort{netip.AddrPortFrom(viplab.Web4(), 80), netip.AddrPortFrom(viplab.Web6(), 80), s.services[0].Address, s.services[1].Address}
+	return []netip.AddrPort{
+		netip.AddrPortFrom(viplab.Web4(), 80), netip.AddrPortFrom(viplab.Web6(), 80), s.services[0].Address, s.services[1].Address,
+	}
 }
 
 func (s *site) serves(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"headgate/sync/stream/relay"
+	"headgate/test/kit/labhost"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
 	"headgate/vip/nat"
@@ -67,7 +68,7 @@ type host struct {
 
 func newHost(t *testing.T) host {
 	t.Helper()
-	h := host{Namespace: netns.New(t), client: netns.New(t), Gateway: product.NewGateway(t, `
+	h := host{Namespace: labhost.NewEdge(t, "edge").Namespace, client: netns.New(t), Gateway: product.NewGateway(t, `
 vip: {realtime: false, metricsListen: "", proxyTimeout: 5s}
 loadBalancer: {pools: [{name: lan, addresses: [10.9.0.20/32]}]}
 compat: {ingressNginx: {tcpServices: default/tcp}}`)}

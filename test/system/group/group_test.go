@@ -43,14 +43,14 @@ func (l *lab) rates() {
 		product.Eventually(l.t, func() error { // a busy machine may lose a message, or outlast the period
 			c := l.newClient()
 			for range 2 {
-				if got := c.get(l.hosts[0].Address, name); got.StatusCode != http.StatusOK {
-					l.t.Fatalf("%s: a new client gets %s", name, got.Status)
+				if got := c.get(l.hosts[0].Address, name); got.Status != http.StatusOK {
+					l.t.Fatalf("%s: a new client gets %s", name, got)
 				}
 			}
 			l.flush()
 			for _, h := range l.hosts[1:] {
-				if got := c.get(h.Address, name); got.StatusCode != want {
-					return fmt.Errorf("%s: %s answers %s, want %d", name, h.Name, got.Status, want)
+				if got := c.get(h.Address, name); got.Status != want {
+					return fmt.Errorf("%s: %s answers %s, want %d", name, h.Name, got, want)
 				}
 			}
 			return nil
@@ -66,8 +66,8 @@ func (l *lab) tickets(first *hosts.Host, others ...*hosts.Host) {
 			c.tls = &tls.Config{InsecureSkipVerify: true, MaxVersion: version, ClientSessionCache: tls.NewLRUClientSessionCache(1)} // the certificate is the test's own
 			c.get(first.Address, "hash")
 			for _, h := range append(others, first) {
-				if got := c.get(h.Address, "hash"); !got.TLS.DidResume || got.StatusCode != http.StatusOK {
-					return fmt.Errorf("%s does not resume a session of %s: %s", h.Name, tls.VersionName(version), got.Status)
+				if got := c.get(h.Address, "hash"); !got.TLS.DidResume || got.Status != http.StatusOK {
+					return fmt.Errorf("%s does not resume a session of %s: %s", h.Name, tls.VersionName(version), got)
 				}
 			}
 			return nil
@@ -81,12 +81,12 @@ func (l *lab) cookiesAndHashes() {
 			c := l.newClient()
 			first := c.get(l.hosts[0].Address, name)
 			c.cookie, _, _ = strings.Cut(first.Header.Get("Set-Cookie"), ";")
-			if seen[first.pod]++; !slices.Contains(l.pods, first.pod) || seen[first.pod] > 100 {
+			if seen[first.Body]++; !slices.Contains(l.pods, first.Body) || seen[first.Body] > 100 {
 				l.t.Fatalf("%s: the clients get %v", name, seen)
 			}
 			for _, h := range l.hosts[1:] {
-				if got := c.get(h.Address, name).pod; got != first.pod {
-					l.t.Errorf("%s: %s sends the client of %s to %s", name, h.Name, first.pod, got)
+				if got := c.get(h.Address, name).Body; got != first.Body {
+					l.t.Errorf("%s: %s sends the client of %s to %s", name, h.Name, first.Body, got)
 				}
 			}
 		}
@@ -165,13 +165,13 @@ func (l *lab) clientAddresses() {
 		l.flush()
 		l.write("sticky.yaml", sticky.At(l.pods...), ingress("sticky", "sticky"))
 		for _, c := range clients {
-			if got := c.get(l.hosts[1].Address, "sticky").pod; got != l.pods[0] {
+			if got := c.get(l.hosts[1].Address, "sticky").Body; got != l.pods[0] {
 				return fmt.Errorf("%s is sent to %s", c.address, got)
 			}
 		}
 		return nil
 	})
-	product.Until(l.t, "new clients get the new pod", func() bool { return l.newClient().get(l.hosts[1].Address, "sticky").pod == l.pods[1] })
+	product.Until(l.t, "new clients get the new pod", func() bool { return l.newClient().get(l.hosts[1].Address, "sticky").Body == l.pods[1] })
 }
 
 func TestAPairThatRestarts(t *testing.T) {
@@ -215,13 +215,13 @@ func TestAPairThatIsCutApart(t *testing.T) {
 
 	t.Log("the hosts cannot reach each other")
 	blackhole := &netlink.Route{Type: unix.RTN_BLACKHOLE, Dst: netlink.NewIPNet(b.Address.AsSlice())}
-	product.Must(t, a.Network.Netlink().RouteAdd(blackhole))
+	product.Must(t, a.Namespace.Netlink().RouteAdd(blackhole))
 	for _, h := range l.hosts {
 		if before, after := c.use(h.Address, 1), c.use(h.Address, 20); after < before+20 || after > c.counted {
 			t.Errorf("%s counts from %d to %d", h.Name, before, after)
 		}
 	}
 	a.Await(t, "it misses b", func(s admin.Status) bool { return s.Group.Replication.Behind["b"] != "" || s.Group.Compared == 0 })
-	product.Must(t, a.Network.Netlink().RouteDel(blackhole))
+	product.Must(t, a.Namespace.Netlink().RouteDel(blackhole))
 	c.isCountedBy(a, b, a)
 }

@@ -2,11 +2,9 @@
 package group_test
 
 import (
-	"context"
 	"crypto/tls"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/netip"
 	"os"
@@ -17,6 +15,7 @@ import (
 
 	"headgate/sync/api/admin"
 	"headgate/test/kit/hosts"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/product"
 )
@@ -118,33 +117,16 @@ func (l *lab) newClient() *client {
 	return &client{t: l.t, address: netip.AddrFrom4([4]byte{198, 18, byte(n >> 8), byte(n)}).String()}
 }
 
-type answer struct {
-	*http.Response
-	pod string
-}
-
 // get asks for NAME.example.com over a new connection.
-func (c *client) get(at netip.Addr, name string) answer {
+func (c *client) get(at netip.Addr, name string) httpclient.Response {
 	c.t.Helper()
-	request, _ := http.NewRequest(http.MethodGet, "http://"+name+".example.com/", nil)
+	scheme := "http://"
 	if c.tls != nil {
-		request.URL.Scheme = "https"
+		scheme = "https://"
 	}
-	request.Header.Set("X-Forwarded-For", c.address)
-	request.Header.Set("Cookie", c.cookie)
-	transport := &http.Transport{
-		DisableKeepAlives: true, TLSClientConfig: c.tls, ResponseHeaderTimeout: product.WaitTimeout,
-		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-			_, port, _ := net.SplitHostPort(address)
-			return (&net.Dialer{Timeout: product.WaitTimeout}).DialContext(ctx, "tcp", net.JoinHostPort(at.String(), port))
-		},
-	}
-	response, err := transport.RoundTrip(request)
-	product.Must(c.t, err)
-	defer response.Body.Close()
-	body, err := io.ReadAll(response.Body)
-	product.Must(c.t, err)
-	return answer{response, string(body)}
+	return httpclient.To(at.String()).Do(c.t.Context(), httpclient.Request{
+		URL: scheme + name + ".example.com/", Header: []string{"X-Forwarded-For: " + c.address, "Cookie: " + c.cookie}, TLS: c.tls,
+	}).Must(c.t)
 }
 
 // use sends requests for the quota, and returns how many the host has counted after the last.
@@ -153,8 +135,8 @@ func (c *client) use(at netip.Addr, requests int) (used int) {
 	for range requests {
 		a := c.get(at, "quota")
 		left, err := strconv.Atoi(a.Header.Get("RateLimit-Remaining"))
-		if err != nil || a.StatusCode != http.StatusOK {
-			c.t.Fatalf("%s answers %s, %v", at, a.Status, a.Header)
+		if err != nil || a.Status != http.StatusOK {
+			c.t.Fatalf("%s answers %s, %v", at, a, a.Header)
 		}
 		c.counted, used = c.counted+1, quota-left
 	}

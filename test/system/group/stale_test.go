@@ -46,7 +46,7 @@ func TestStaleHostGivesWay(t *testing.T) {
 		return nil
 	})
 	product.Eventually(t, func() error {
-		if got := l.newClient().get(l.Address(hosts.VIP), "moving").pod; got != l.pods[1] {
+		if got := l.newClient().get(l.Address(hosts.VIP), "moving").Body; got != l.pods[1] {
 			return fmt.Errorf("the VIP leads to %q, want the new pod %s", got, l.pods[1])
 		}
 		return nil

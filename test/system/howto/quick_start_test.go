@@ -74,7 +74,7 @@ endpoints: [{addresses: [192.0.2.11]}]
 		})
 	}
 	for _, host := range []string{"edge1", "edge2"} {
-		product.Mentions(t, "alive, ready", func() string {
+		product.Mentions(t, ": ok, up for ", func() string {
 			output, _ := h.run("ssh " + host + " headgate vip status")
 			return output
 		})

@@ -1,85 +1,86 @@
 package login
 
 import (
+	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
-	"io"
+	"net"
 	"net/http"
 	"net/http/cookiejar"
 	"net/url"
 	"strings"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
 // browser keeps cookies, and follows no redirect by itself.
-type browser struct{ *http.Client }
+type browser struct{ httpclient.Client }
 
-type answer struct {
-	*http.Response
-	body string
-}
-
-func (l *lab) browser(address string) browser {
+// newBrowser connects to gateway for all host names. A URL with an IP address, such as the provider's, is opened directly.
+// gateway may have a port.
+func newBrowser(gateway string, dial func(ctx context.Context, network, address string) (net.Conn, error)) browser {
 	jar, _ := cookiejar.New(nil) // it never fails
-	stay := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	return browser{&http.Client{Transport: l.transport(address), Jar: jar, CheckRedirect: stay, Timeout: product.WaitTimeout}}
+	gatewayIP, gatewayPort, _ := strings.Cut(gateway, ":")
+	return browser{httpclient.Client{
+		Jar:    jar,
+		Header: []string{"Accept: text/html", "Content-Type: application/x-www-form-urlencoded"},
+		Dial: func(ctx context.Context, network, to string) (net.Conn, error) {
+			if host, port, _ := net.SplitHostPort(to); net.ParseIP(host) == nil {
+				to = net.JoinHostPort(gatewayIP, cmp.Or(gatewayPort, port))
+			}
+			return dial(ctx, network, to)
+		},
+	}}
 }
 
-func (a answer) seen() (s seen) {
-	_ = json.Unmarshal([]byte(a.body), &s) // it stays empty for an answer of the gateway
+// browser runs on the client's machine.
+func (l *lab) browser(address string) browser { return newBrowser(address, l.client.Dial) }
+
+func seenIn(a httpclient.Response) (s seen) {
+	_ = json.Unmarshal([]byte(a.Body), &s) // it stays empty for an answer of the gateway
 	return s
 }
 
 // send loads a page, unless headers ("Name: value") say otherwise.
-func (b browser) send(method, to, form string, headers ...string) (answer, error) {
-	request, err := http.NewRequest(method, to, strings.NewReader(form))
-	if err != nil {
-		return answer{}, err
-	}
-	request.Header.Set("Accept", "text/html")
-	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	for _, header := range headers {
-		name, value, _ := strings.Cut(header, ": ")
-		request.Header.Set(name, value)
-	}
-	response, err := b.Do(request)
-	if err != nil {
-		return answer{}, err
-	}
-	defer func() { _ = response.Body.Close() }()
-	body, err := io.ReadAll(response.Body)
-	return answer{response, string(body)}, err
+func (b browser) send(method, to, form string, headers ...string) (httpclient.Response, error) {
+	got := b.Do(context.Background(), httpclient.Request{Method: method, URL: to, Body: form, Header: headers})
+	return got, got.Err
 }
 
 func (b browser) expect(page string, status int, headers ...string) error {
 	got, err := b.send(http.MethodGet, page, "", headers...)
-	if err == nil && got.StatusCode != status {
-		return fmt.Errorf("%s %q: %d, want %d: %s", page, headers, got.StatusCode, status, got.body)
+	if err == nil && got.Status != status {
+		return fmt.Errorf("%s %q: %d, want %d: %s", page, headers, got.Status, status, got.Body)
 	}
 	return err
 }
 
-func (b browser) get(t *testing.T, page string, status int, headers ...string) answer {
+func (b browser) get(t *testing.T, page string, status int, headers ...string) httpclient.Response {
 	t.Helper()
-	var got answer
+	var got httpclient.Response
 	product.Eventually(t, func() (err error) {
 		got, err = b.send(http.MethodGet, page, "", headers...)
 		if err == nil && got.Header.Get("Retry-After") != "" { // on a busy machine the probe of the provider may time out
-			return fmt.Errorf("%s: %d %s", page, got.StatusCode, got.body)
+			return fmt.Errorf("%s: %d %s", page, got.Status, got.Body)
 		}
 		return err
 	})
-	if got.StatusCode != status {
-		t.Fatalf("%s %q: %d, want %d: %s", page, headers, got.StatusCode, status, got.body)
+	if got.Status != status {
+		t.Fatalf("%s %q: %d, want %d: %s", page, headers, got.Status, status, got.Body)
 	}
 	return got
 }
 
-func (a answer) location(t *testing.T) *url.URL {
+func locationOf(t *testing.T, a httpclient.Response) *url.URL {
 	t.Helper()
-	to, err := a.Location()
+	location := a.Header.Get("Location")
+	if location == "" {
+		t.Fatalf("the response is not a redirect: %+v", a)
+	}
+	to, err := a.Request.URL.Parse(location)
 	product.Must(t, err)
 	return to
 }
@@ -91,16 +92,16 @@ func (b browser) authorize(t *testing.T, page, user string) string {
 }
 
 // follow is authorize for a login that has begun.
-func (b browser) follow(t *testing.T, begun answer, user string) string {
+func (b browser) follow(t *testing.T, begun httpclient.Response, user string) string {
 	t.Helper()
-	form := b.get(t, begun.location(t).String(), http.StatusFound).location(t)
+	form := locationOf(t, b.get(t, locationOf(t, begun).String(), http.StatusFound))
 	done, err := b.send(http.MethodPost, issuer+form.Path, "password=secret&username="+user+"&id="+form.Query().Get("authRequestID"))
 	product.Must(t, err)
-	return b.get(t, done.location(t).String(), http.StatusFound).location(t).String()
+	return locationOf(t, b.get(t, locationOf(t, done).String(), http.StatusFound)).String()
 }
 
 // login returns the answer of the callback, which must lead back to the page.
-func (b browser) login(t *testing.T, page, user string) answer {
+func (b browser) login(t *testing.T, page, user string) httpclient.Response {
 	t.Helper()
 	got := b.get(t, b.authorize(t, page, user), http.StatusSeeOther)
 	if to := got.Header.Get("Location"); to != page {
@@ -109,8 +110,8 @@ func (b browser) login(t *testing.T, page, user string) answer {
 	return got
 }
 
-// session returns the session cookie that an answer sets, or nil.
-func (a answer) session() *http.Cookie {
+// sessionOf returns the session cookie that an answer sets, or nil.
+func sessionOf(a httpclient.Response) *http.Cookie {
 	for _, cookie := range a.Cookies() {
 		if strings.Contains(cookie.Name, "headgate-session-") {
 			return cookie

@@ -4,10 +4,7 @@
 package login
 
 import (
-	"bytes"
-	"context"
 	"crypto/rand"
-	"crypto/tls"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
@@ -19,6 +16,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/kit/labhost"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
@@ -63,7 +61,8 @@ func newLab(t *testing.T) *lab {
 	key := make([]byte, 32)
 	_, _ = rand.Read(key) // it never fails
 	for number := 1; number <= 2; number++ {
-		host, g := netns.New(t), product.NewGateway(t, "")
+		host := labhost.NewEdge(t, fmt.Sprint("edge", number)).Namespace
+		g := product.NewGateway(t, "")
 		lan.Join(t, host, "eth0", netip.MustParsePrefix(fmt.Sprintf("192.0.2.%d/24", number)))
 		product.Must(t, os.WriteFile(g.Path("gossip.key"), []byte(base64.StdEncoding.EncodeToString(key)), 0o600))
 		// The time-outs keep a busy machine from looking like a dead host. The second host takes the client for a load balancer.
@@ -124,7 +123,8 @@ func (l *lab) startBackend(t *testing.T) {
 
 // startProvider returns its certificate.
 func (l *lab) startProvider(t *testing.T) string {
-	cmd := exec.Command("../../../bin/testprovider", strings.TrimPrefix(issuer, "https://"), wiki+callback, "https://shop.example.com"+callback,
+	cmd := exec.Command("../../../bin/testprovider", strings.TrimPrefix(issuer, "https://"), wiki+callback,
+		"https://shop.example.com"+callback,
 		"http://wiki.example.com"+callback, "http://shop.example.com"+callback, "http://wrong.example.com"+callback, "http://a.teams.example.com"+callback)
 	var log product.Log
 	cmd.Stderr = &log
@@ -144,37 +144,19 @@ func (l *lab) startProvider(t *testing.T) string {
 	return started.CA
 }
 
-// transport sends requests from the client's machine. All host names lead to one address.
-func (l *lab) transport(address string) *http.Transport {
-	return &http.Transport{
-		DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // the certificates are the test's own
-		DialContext: func(ctx context.Context, network, to string) (conn net.Conn, err error) {
-			if host, port, _ := net.SplitHostPort(to); net.ParseIP(host) == nil {
-				to = net.JoinHostPort(address, port)
-			}
-			err = l.client.Do(func() (err error) {
-				conn, err = (&net.Dialer{}).DialContext(ctx, network, to)
-				return err
-			})
-			return conn, err
-		},
-	}
-}
-
 // provider changes settings of the provider, which are JSON.
 func (l *lab) provider(t *testing.T, settings string) (c counts) {
 	t.Helper()
-	response, err := (&http.Client{Transport: l.transport("")}).Post(issuer+"/control", "application/json", bytes.NewBufferString(settings))
+	got, err := l.browser("").send(http.MethodPost, issuer+"/control", settings, "Content-Type: application/json")
 	product.Must(t, err)
-	defer func() { _ = response.Body.Close() }()
-	product.Must(t, json.NewDecoder(response.Body).Decode(&c))
+	product.Must(t, got.Decode(&c))
 	return c
 }
 
 func (l *lab) servedBy(edge string) error {
 	got, err := l.browser(vip).send(http.MethodGet, wiki+"/app/healthz", "")
-	if err == nil && got.seen().Edge != edge {
-		return fmt.Errorf("the VIP is not served by %s: %d %s", edge, got.StatusCode, got.body)
+	if err == nil && seenIn(got).Edge != edge {
+		return fmt.Errorf("the VIP is not served by %s: %d %s", edge, got.Status, got.Body)
 	}
 	return err
 }

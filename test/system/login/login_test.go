@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/product"
 )
@@ -52,22 +53,23 @@ func (l *lab) navigations(t *testing.T) {
 			t.Errorf("%s begins an attempt: %v", header, got.Cookies())
 		}
 	}
-	if got, err := b.send(http.MethodPost, wiki+"/app", "a=b"); err != nil || got.StatusCode != http.StatusUnauthorized {
-		t.Errorf("a form: %v, %v", got.Response, err)
+	if got, err := b.send(http.MethodPost, wiki+"/app", "a=b"); err != nil || got.Status != http.StatusUnauthorized {
+		t.Errorf("a form: %+v", got)
 	}
-	contains(t, b.get(t, wiki+"/app", http.StatusSeeOther).location(t).RawQuery,
+	contains(t, locationOf(t, b.get(t, wiki+"/app", http.StatusSeeOther)).RawQuery,
 		"code_challenge_method=S256", "nonce=", "scope=openid%20email%20profile%20offline_access")
 }
 
 func (l *lab) cookies(t *testing.T) {
-	cookie := l.browser(first).login(t, wiki+"/app", "staff").session()
+	cookie := sessionOf(l.browser(first).login(t, wiki+"/app", "staff"))
 	if !strings.HasPrefix(cookie.Name, "__Host-") || !cookie.Secure || !cookie.HttpOnly || cookie.SameSite != http.SameSiteLaxMode {
 		t.Errorf("the session cookie is %s", cookie.Raw)
 	}
 	b, sent := l.browser(second), cookie.Name+"="+cookie.Value
 	for range 4 { // a worker remembers the header
 		for path, user := range map[string]string{"/app": "staff@example.test", "/app/healthz": ""} {
-			if got := b.get(t, wiki+path, http.StatusOK, "Cookie: a=1; "+sent+"; b=2", "X-User: root").seen(); got.User != user || got.Cookie != "a=1; b=2" {
+			if got := seenIn(b.get(t, wiki+path, http.StatusOK, "Cookie: a=1; "+sent+"; b=2", "X-User: root")); got.User != user ||
+				got.Cookie != "a=1; b=2" {
 				t.Errorf("%s: the backend sees %+v", path, got)
 			}
 		}
@@ -78,8 +80,8 @@ func (l *lab) cookies(t *testing.T) {
 	}
 
 	// Two hosts with the same policy, and two policies with the same Secret.
-	cookie = l.browser(first).login(t, shop+"/admin", "staff").session()
-	other := l.browser(first).login(t, shop+"/groups", "guest").session()
+	cookie = sessionOf(l.browser(first).login(t, shop+"/admin", "staff"))
+	other := sessionOf(l.browser(first).login(t, shop+"/groups", "guest"))
 	for range 4 {
 		b.get(t, shop+"/admin", http.StatusOK, "Cookie: "+cookie.Name+"="+cookie.Value)
 		b.get(t, "http://a.teams.example.com/app", http.StatusUnauthorized, "Cookie: "+cookie.Name+"="+cookie.Value, "Accept: */*")
@@ -90,7 +92,7 @@ func (l *lab) cookies(t *testing.T) {
 func (l *lab) callbacks(t *testing.T) {
 	b := l.browser(first)
 	to := b.authorize(t, wiki+"/app/page?a=%2F&b=//other.example.com", "staff")
-	contains(t, l.browser(first).get(t, to, http.StatusBadRequest).body, "another browser")
+	contains(t, l.browser(first).get(t, to, http.StatusBadRequest).Body, "another browser")
 	b.get(t, strings.Replace(to, "state=", "state=A", 1), http.StatusBadRequest)
 	b.get(t, strings.Replace(to, wiki, shop, 1), http.StatusBadRequest)
 	for range 2 { // the second is the Back button
@@ -103,11 +105,13 @@ func (l *lab) callbacks(t *testing.T) {
 	b = l.browser(first)
 	stolen, err := url.Parse(l.browser(first).authorize(t, wiki+"/app", "staff"))
 	product.Must(t, err)
-	state := func() string { return b.get(t, wiki+"/app", http.StatusSeeOther).location(t).Query().Get("state") }
-	contains(t, b.get(t, wiki+callback+"?code="+stolen.Query().Get("code")+"&state="+state(), http.StatusBadGateway).body, "invalid_grant", wiki+callback)
-	contains(t, b.get(t, wiki+callback+"?code=1&iss=https://other.example.com&state="+state(), http.StatusBadRequest).body, "another provider")
-	contains(t, b.get(t, wiki+callback+"?error=access_denied&state="+state(), http.StatusForbidden).body, "not assigned to the client edge")
-	contains(t, b.get(t, wiki+callback+"?error=%3Cscript%3E&error_description=two%0Alines&state="+state(), http.StatusBadGateway).body, "unknown_error")
+	state := func() string { return locationOf(t, b.get(t, wiki+"/app", http.StatusSeeOther)).Query().Get("state") }
+	contains(t, b.get(t, wiki+callback+"?code="+stolen.Query().Get("code")+"&state="+state(), http.StatusBadGateway).Body, "invalid_grant",
+		wiki+callback)
+	contains(t, b.get(t, wiki+callback+"?code=1&iss=https://other.example.com&state="+state(), http.StatusBadRequest).Body, "another provider")
+	contains(t, b.get(t, wiki+callback+"?error=access_denied&state="+state(), http.StatusForbidden).Body, "not assigned to the client edge")
+	contains(t, b.get(t, wiki+callback+"?error=%3Cscript%3E&error_description=two%0Alines&state="+state(), http.StatusBadGateway).Body,
+		"unknown_error")
 	product.Mentions(t, `the provider says "two?lines"`, func() string { return product.ErrorLogs(l.hosts[0].Dir) })
 	b.get(t, wiki+"/app", http.StatusUnauthorized, "Accept: */*")
 
@@ -120,7 +124,7 @@ func (l *lab) routes(t *testing.T) {
 	b.login(t, shop+"/admin", "staff")
 	b.login(t, shop+"/groups", "guest")
 	for path, user := range map[string]string{"/admin": "staff@example.test", "/groups": "guest"} {
-		if got := b.get(t, shop+path, http.StatusOK).seen(); got.User != user || got.Cookie != "" {
+		if got := seenIn(b.get(t, shop+path, http.StatusOK)); got.User != user || got.Cookie != "" {
 			t.Errorf("%s: the backend sees %+v", path, got)
 		}
 	}
@@ -129,7 +133,7 @@ func (l *lab) routes(t *testing.T) {
 	b.get(t, shop+"/groups", http.StatusSeeOther)
 
 	b.login(t, shop+"/groups", "guest")
-	contains(t, b.get(t, shop+logout, http.StatusSeeOther).location(t).RawQuery, "post_logout_redirect_uri="+url.QueryEscape(shop+"/bye"))
+	contains(t, locationOf(t, b.get(t, shop+logout, http.StatusSeeOther)).RawQuery, "post_logout_redirect_uri="+url.QueryEscape(shop+"/bye"))
 
 	// Only this path of the host is served without TLS.
 	b.login(t, "http://wiki.example.com/x", "staff")
@@ -141,7 +145,8 @@ func (l *lab) routes(t *testing.T) {
 
 func (l *lab) errors(t *testing.T) {
 	b := l.browser(first)
-	contains(t, b.get(t, b.authorize(t, "http://wrong.example.com/", "staff"), http.StatusBadGateway).body, "invalid_client", "clientID and clientSecret in the Secret")
+	contains(t, b.get(t, b.authorize(t, "http://wrong.example.com/", "staff"), http.StatusBadGateway).Body, "invalid_client",
+		"clientID and clientSecret in the Secret")
 	contains(t, l.hosts[0].Output("explain", wiki+callback), "register "+wiki+callback+" as a redirect URI")
 	for _, path := range []string{callback, logout} {
 		contains(t, l.hosts[0].Output("explain", wiki+path), "exact "+path)
@@ -150,7 +155,7 @@ func (l *lab) errors(t *testing.T) {
 	// Of 400 groups, the session keeps the one that is named. If all are to be forwarded, the user gets an error and no loop.
 	b.login(t, wiki+"/app", "busy")
 	b.get(t, wiki+"/app", http.StatusOK)
-	contains(t, b.get(t, b.authorize(t, shop+"/groups", "busy"), http.StatusBadGateway).body, "forward fewer claims")
+	contains(t, b.get(t, b.authorize(t, shop+"/groups", "busy"), http.StatusBadGateway).Body, "forward fewer claims")
 	// That does not concern the other login of the host.
 	b.login(t, shop+"/admin", "busy")
 	b.get(t, shop+"/admin", http.StatusOK)
@@ -166,9 +171,9 @@ func (l *lab) blocked(t *testing.T) {
 func (l *lab) copied(t *testing.T) {
 	l.provider(t, `{"seconds": 1}`)
 	b := l.browser(first)
-	cookie := b.login(t, wiki+"/app", "staff").session()
-	contains(t, b.get(t, wiki+logout, http.StatusForbidden, "Sec-Fetch-Site: cross-site").body, "still logged in")
-	contains(t, b.get(t, wiki+logout, http.StatusSeeOther).location(t).RawQuery, "id_token_hint=")
+	cookie := sessionOf(b.login(t, wiki+"/app", "staff"))
+	contains(t, b.get(t, wiki+logout, http.StatusForbidden, "Sec-Fetch-Site: cross-site").Body, "still logged in")
+	contains(t, locationOf(t, b.get(t, wiki+logout, http.StatusSeeOther)).RawQuery, "id_token_hint=")
 	for _, host := range []string{first, second} {
 		product.Eventually(t, func() error {
 			return l.browser(host).expect(wiki+"/app", http.StatusUnauthorized, "Accept: */*", "Cookie: "+cookie.Name+"="+cookie.Value)
@@ -181,20 +186,20 @@ func (l *lab) shared(t *testing.T) {
 	sent := func(c *http.Cookie) []string { return []string{"Accept: */*", "Cookie: " + c.Name + "=" + c.Value} }
 	product.Eventually(t, func() error { // a busy machine may lose a message
 		l.provider(t, `{"seconds": 1}`)
-		old := sent(l.browser(first).login(t, wiki+"/app", "staff").session())
+		old := sent(sessionOf(l.browser(first).login(t, wiki+"/app", "staff")))
 		before := l.provider(t, `{"seconds": 3600}`)
 		product.Until(t, "the session is refreshed", func() bool {
 			l.browser(first).get(t, wiki+"/app", http.StatusOK, old...)
 			return l.provider(t, "{}").Refreshes > before.Refreshes
 		})
 		b := l.browser(first)
-		ended := sent(b.login(t, wiki+"/app", "staff").session())
+		ended := sent(sessionOf(b.login(t, wiki+"/app", "staff")))
 		b.get(t, wiki+logout, http.StatusSeeOther)
 		err := product.Poll(10*time.Second, func() error { return l.browser(second).expect(wiki+"/app", http.StatusUnauthorized, ended...) })
 		for err == nil {
-			var got answer
-			if got, err = l.browser(second).send(http.MethodGet, wiki+"/app", "", old...); err == nil && got.StatusCode != http.StatusOK {
-				err = fmt.Errorf("the old cookie gets %d", got.StatusCode)
+			var got httpclient.Response
+			if got, err = l.browser(second).send(http.MethodGet, wiki+"/app", "", old...); err == nil && got.Status != http.StatusOK {
+				err = fmt.Errorf("the old cookie gets %d", got.Status)
 			} else if err == nil && len(got.Cookies()) > 0 {
 				break // the session was due on this host, too
 			}
@@ -216,15 +221,15 @@ func (l *lab) changed(t *testing.T) {
 			t.Errorf("%s: the redirect to the provider has Cache-Control %q", page, got)
 		}
 		b.login(t, page, "staff")
-		var got answer
+		var got httpclient.Response
 		product.Eventually(t, func() error {
-			if got = b.get(t, page, http.StatusOK); got.session() == nil {
+			if got = b.get(t, page, http.StatusOK); sessionOf(got) == nil {
 				return fmt.Errorf("%s sets no refreshed cookie", page)
 			}
 			return nil
 		})
-		if got.session().Path != "/" {
-			t.Errorf("%s: the refreshed cookie has the path %s", page, got.session().Path)
+		if sessionOf(got).Path != "/" {
+			t.Errorf("%s: the refreshed cookie has the path %s", page, sessionOf(got).Path)
 		}
 		contains(t, strings.Join(got.Header.Values("Cache-Control"), ", "), "private")
 	}
@@ -236,8 +241,8 @@ func (l *lab) cache(t *testing.T) {
 		b.login(t, shop+"/static/page", user)
 		product.Eventually(t, func() error {
 			got := b.get(t, shop+"/static/page", http.StatusOK)
-			if got.seen().User != user+"@example.test" {
-				t.Fatalf("%s gets %s", user, got.body)
+			if seenIn(got).User != user+"@example.test" {
+				t.Fatalf("%s gets %s", user, got.Body)
 			}
 			if status := got.Header.Get("X-Cache-Status"); status != "HIT" {
 				return fmt.Errorf("the status of the cache is %q", status)
@@ -251,18 +256,19 @@ func (l *lab) cache(t *testing.T) {
 // The load balancer ends TLS. Only the second host trusts it.
 func (l *lab) balanced(t *testing.T) {
 	const secure, overTLS = "https://shop.example.com", "X-Forwarded-Proto: https"
-	if got := l.browser(first).get(t, shop+"/admin", http.StatusSeeOther, overTLS).location(t).Query().Get("redirect_uri"); got != shop+callback {
+	got := locationOf(t, l.browser(first).get(t, shop+"/admin", http.StatusSeeOther, overTLS)).Query().Get("redirect_uri")
+	if got != shop+callback {
 		t.Errorf("the first host names the callback %s", got)
 	}
 	b := l.browser(second)
 	sent := func(c *http.Cookie) string { return "Cookie: " + c.Name + "=" + c.Value }
 	begun := b.get(t, shop+"/admin", http.StatusSeeOther, overTLS, "X-Forwarded-Host: other.example.com")
 	done := b.get(t, strings.Replace(b.follow(t, begun, "staff"), secure, shop, 1), http.StatusSeeOther, overTLS, sent(begun.Cookies()[0]))
-	if to := done.Header.Get("Location"); to != secure+"/admin" || !done.session().Secure {
-		t.Fatalf("the login leads to %s, with %s", to, done.session().Raw)
+	if to := done.Header.Get("Location"); to != secure+"/admin" || !sessionOf(done).Secure {
+		t.Fatalf("the login leads to %s, with %s", to, sessionOf(done).Raw)
 	}
-	b.get(t, shop+"/admin", http.StatusOK, overTLS, sent(done.session()))
-	b.get(t, shop+"/admin", http.StatusUnauthorized, "Accept: */*", sent(done.session()))
+	b.get(t, shop+"/admin", http.StatusOK, overTLS, sent(sessionOf(done)))
+	b.get(t, shop+"/admin", http.StatusUnauthorized, "Accept: */*", sent(sessionOf(done)))
 }
 
 // chromium leaves the VIP on the second host.

@@ -1,13 +1,10 @@
 package login
 
 import (
-	"context"
-	"crypto/tls"
 	"crypto/x509"
 	"fmt"
 	"net"
 	"net/http"
-	"net/http/cookiejar"
 	"net/http/httptest"
 	"net/url"
 	"os"
@@ -16,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/needs"
 	"headgate/test/kit/product"
 )
@@ -105,30 +103,17 @@ func (l *npmLab) startProvider(t *testing.T) []byte {
 }
 
 // browser sends the requests for all host names to the gateway.
-func (l *npmLab) browser() browser {
-	transport := &http.Transport{
-		DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // the certificate is the test's own
-		DialContext: func(ctx context.Context, network, to string) (net.Conn, error) {
-			if host, _, _ := net.SplitHostPort(to); net.ParseIP(host) == nil {
-				to = l.gateway.HTTP
-			}
-			return (&net.Dialer{}).DialContext(ctx, network, to)
-		},
-	}
-	jar, _ := cookiejar.New(nil) // it never fails
-	stay := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	return browser{&http.Client{Transport: transport, Jar: jar, CheckRedirect: stay, Timeout: product.WaitTimeout}}
-}
+func (l *npmLab) browser() browser { return newBrowser(l.gateway.HTTP, new(net.Dialer).DialContext) }
 
 // arrive follows redirects, and returns the page at which they end.
-func (b browser) arrive(t *testing.T, got answer) answer {
+func (b browser) arrive(t *testing.T, got httpclient.Response) httpclient.Response {
 	t.Helper()
 	for range 20 {
-		if got.StatusCode/100 != 3 {
+		if got.Status/100 != 3 {
 			return got
 		}
 		var err error
-		got, err = b.send(http.MethodGet, got.location(t).String(), "")
+		got, err = b.send(http.MethodGet, locationOf(t, got).String(), "")
 		product.Must(t, err)
 	}
 	t.Fatalf("the redirects do not end: %s", got.Request.URL)
@@ -142,17 +127,17 @@ func (l *npmLab) logIn(t *testing.T, b browser, page, user string) string {
 	t.Helper()
 	got := b.arrive(t, b.get(t, page, http.StatusSeeOther))
 	for _, want := range []string{"login", "consent"} {
-		if prompt := npmPrompt.FindStringSubmatch(got.body); prompt == nil || prompt[1] != want {
-			t.Fatalf("%s is not the form for the %s: %d %s", got.Request.URL, want, got.StatusCode, got.body)
+		if prompt := npmPrompt.FindStringSubmatch(got.Body); prompt == nil || prompt[1] != want {
+			t.Fatalf("%s is not the form for the %s: %d %s", got.Request.URL, want, got.Status, got.Body)
 		}
 		sent, err := b.send(http.MethodPost, got.Request.URL.String(), "prompt="+want+"&password=any&login="+user)
 		product.Must(t, err)
 		got = b.arrive(t, sent)
 	}
-	if got.StatusCode != http.StatusOK || got.Request.URL.String() != page {
-		t.Fatalf("the login ends at %s: %d %s", got.Request.URL, got.StatusCode, got.body)
+	if got.Status != http.StatusOK || got.Request.URL.String() != page {
+		t.Fatalf("the login ends at %s: %d %s", got.Request.URL, got.Status, got.Body)
 	}
-	return got.body
+	return got.Body
 }
 
 func (l *npmLab) deleteUser(t *testing.T, user string) {
@@ -161,16 +146,16 @@ func (l *npmLab) deleteUser(t *testing.T, user string) {
 }
 
 // awaitRecheck loads a page until headgate redirects it to the provider, and returns the page at which the browser then arrives.
-func (l *npmLab) awaitRecheck(t *testing.T, b browser, page string) answer {
+func (l *npmLab) awaitRecheck(t *testing.T, b browser, page string) httpclient.Response {
 	t.Helper()
-	var got answer
+	var got httpclient.Response
 	product.Eventually(t, func() (err error) {
-		if got, err = b.send(http.MethodGet, page, ""); err == nil && got.StatusCode != http.StatusSeeOther {
-			return fmt.Errorf("the page still gets %d", got.StatusCode)
+		if got, err = b.send(http.MethodGet, page, ""); err == nil && got.Status != http.StatusSeeOther {
+			return fmt.Errorf("the page still gets %d", got.Status)
 		}
 		return err
 	})
-	contains(t, got.location(t).RawQuery, "prompt=none")
+	contains(t, locationOf(t, got).RawQuery, "prompt=none")
 	return b.arrive(t, got)
 }
 
@@ -190,8 +175,8 @@ func TestWithOIDCProviderOfNPM(t *testing.T) {
 		for _, warning := range []string{"has issued no refresh token", "email address is not verified"} {
 			product.Mentions(t, warning, func() string { return product.ErrorLogs(l.gateway.Dir) })
 		}
-		if got := l.awaitRecheck(t, b, page); got.StatusCode != http.StatusOK || got.Request.URL.String() != page {
-			t.Errorf("the recheck ends at %s: %d %s", got.Request.URL, got.StatusCode, got.body)
+		if got := l.awaitRecheck(t, b, page); got.Status != http.StatusOK || got.Request.URL.String() != page {
+			t.Errorf("the recheck ends at %s: %d %s", got.Request.URL, got.Status, got.Body)
 		}
 	})
 
@@ -204,7 +189,7 @@ func TestWithOIDCProviderOfNPM(t *testing.T) {
 		for _, cookie := range b.Jar.Cookies(provider) {
 			b.Jar.SetCookies(provider, []*http.Cookie{{Name: cookie.Name, Path: "/", MaxAge: -1}})
 		}
-		contains(t, l.awaitRecheck(t, b, page).body, `name="prompt" value="login"`)
+		contains(t, l.awaitRecheck(t, b, page).Body, `name="prompt" value="login"`)
 		b.get(t, page, http.StatusUnauthorized, fromScript)
 	})
 
@@ -214,7 +199,7 @@ func TestWithOIDCProviderOfNPM(t *testing.T) {
 		b, page := l.browser(), "http://plain.test/"
 		l.logIn(t, b, page, "bob")
 		l.deleteUser(t, "bob")
-		if got := l.awaitRecheck(t, b, page); strings.HasPrefix(got.body, "user=") {
+		if got := l.awaitRecheck(t, b, page); strings.HasPrefix(got.Body, "user=") {
 			t.Error("the user gets the page")
 		}
 	})
@@ -225,7 +210,7 @@ func TestWithOIDCProviderOfNPM(t *testing.T) {
 		if got := l.logIn(t, b, page, "eve"); got != "user=eve@example.test" {
 			t.Errorf("the backend says %q", got)
 		}
-		product.Until(t, "the session is refreshed", func() bool { return b.get(t, page, http.StatusOK, fromScript).session() != nil })
+		product.Until(t, "the session is refreshed", func() bool { return sessionOf(b.get(t, page, http.StatusOK, fromScript)) != nil })
 		l.deleteUser(t, "eve")
 		product.Eventually(t, func() error { return b.expect(page, http.StatusUnauthorized, fromScript) })
 	})
@@ -234,8 +219,8 @@ func TestWithOIDCProviderOfNPM(t *testing.T) {
 		t.Parallel()
 		b := l.browser()
 		l.logIn(t, b, "http://consent.test/", "joe")
-		to := b.get(t, "http://consent.test"+logout, http.StatusSeeOther).location(t)
+		to := locationOf(t, b.get(t, "http://consent.test"+logout, http.StatusSeeOther))
 		contains(t, to.RawQuery, "id_token_hint=", "post_logout_redirect_uri=")
-		contains(t, b.get(t, to.String(), http.StatusOK).body, "op.logoutForm")
+		contains(t, b.get(t, to.String(), http.StatusOK).Body, "op.logoutForm")
 	})
 }

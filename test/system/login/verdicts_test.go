@@ -15,12 +15,12 @@ func (l *lab) refusedUser(t *testing.T) {
 	b.login(t, page, "guest")
 
 	refusal := b.get(t, page, http.StatusForbidden, "X-Request-ID: <b>id</b>")
-	contains(t, refusal.body, "You are signed in as guest", `<a href="`+logout+`">Log out</a>`, "&#60;b&#62;id")
+	contains(t, refusal.Body, "You are signed in as guest", `<a href="`+logout+`">Log out</a>`, "&#60;b&#62;id")
 	if got := refusal.Header.Get("Cache-Control"); got != "no-store" {
 		t.Errorf("the page has Cache-Control %q", got)
 	}
-	if forScript := b.get(t, page, http.StatusForbidden, "Accept: application/json"); strings.Contains(forScript.body, "guest") {
-		t.Errorf("a script gets the page: %s", forScript.body)
+	if forScript := b.get(t, page, http.StatusForbidden, "Accept: application/json"); strings.Contains(forScript.Body, "guest") {
+		t.Errorf("a script gets the page: %s", forScript.Body)
 	}
 	product.Mentions(t, "is refused by EdgePolicy platform/login: allow: rule 1: the claim groups",
 		func() string { return product.ErrorLogs(l.hosts[0].Dir) })

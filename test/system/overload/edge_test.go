@@ -4,9 +4,7 @@ package overload_test
 import (
 	"context"
 	"fmt"
-	"io"
 	"maps"
-	"net/http"
 	"os"
 	"testing"
 
@@ -51,13 +49,11 @@ func (e edge) client(protocol flood.Protocol, ip string) flood.Client {
 }
 
 func (e edge) metrics() string {
-	response, err := (&http.Client{Timeout: product.WaitTimeout}).Get("http://" + e.Metrics + "/metrics")
-	if err != nil {
-		return err.Error()
+	got := e.Scrape(context.Background())
+	if got.Err != nil {
+		return got.Err.Error()
 	}
-	defer func() { _ = response.Body.Close() }()
-	text, _ := io.ReadAll(response.Body)
-	return string(text)
+	return got.Body
 }
 
 func mustGet(t *testing.T, c flood.Client, application string) {

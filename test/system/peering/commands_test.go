@@ -18,7 +18,9 @@ func TestMain(m *testing.M) {
 
 func TestStatusAndDoctor(t *testing.T) {
 	t.Parallel()
-	l := viplab.New(t, viplab.Config{Binary: binary, Hosts: []string{"edge1"}, VIPs: []viplab.VIP{{Name: "web", Addresses: []string{vip4.String()}}}, Router: viplab.BIRD})
+	l := viplab.New(t, viplab.Config{
+		Binary: binary, Hosts: []string{"edge1"}, VIPs: []viplab.VIP{{Name: "web", Addresses: []string{vip4.String()}}}, Router: viplab.BIRD,
+	})
 	says := func(want string, command ...string) {
 		t.Helper()
 		out := ""

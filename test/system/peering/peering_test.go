@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"headgate/gateway/peering"
+	"headgate/test/kit/labhost"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/viplab"
 	"headgate/vip/bgp"
@@ -54,9 +55,13 @@ func withEachRouter(t *testing.T, test func(*testing.T, *viplab.Router, viplab.S
 
 // attach connects a host, and adds it to the router's neighbors. change may alter the settings of both.
 func attach(t *testing.T, r *viplab.Router, change func(*host, *viplab.Neighbor)) *host {
-	h := &host{namespace: netns.New(t), router: r, announces: peering.Advertisement{Ranges: everything, From: peering.All}}
+	h := &host{
+		namespace: labhost.NewEdge(t, "edge").Namespace, router: r, announces: peering.Advertisement{Ranges: everything, From: peering.All},
+	}
 	h.Subnet = r.Connect(t, h.namespace, len(r.Neighbors)+1)
-	h.peer = peering.Peer{Name: "router", Address: netip.AddrPortFrom(h.Router4, 179), ASN: viplab.RouterASN, LocalASN: viplab.HostASN, HoldTime: 10 * time.Minute}
+	h.peer = peering.Peer{
+		Name: "router", Address: netip.AddrPortFrom(h.Router4, 179), ASN: viplab.RouterASN, LocalASN: viplab.HostASN, HoldTime: 10 * time.Minute,
+	}
 	neighbor := viplab.Neighbor{Address: h.Host4, ASN: viplab.HostASN}
 	if change != nil {
 		change(h, &neighbor)

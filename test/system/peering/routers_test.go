@@ -156,8 +156,14 @@ func TestFaultsAreToldApart(t *testing.T) {
 			change func(*host, *viplab.Neighbor)
 			host   *host
 		}{
-			{fault: peering.WrongPassword, says: "compare the passwords", change: func(h *host, n *viplab.Neighbor) { h.peer.PasswordFile, n.Password = wrong, "sesame" }},
-			{fault: peering.WrongPassword, says: "only without a password", change: func(h *host, _ *viplab.Neighbor) { h.peer.Password = "hidden" }},
+			{
+				fault: peering.WrongPassword, says: "compare the passwords", change: func(h *host, n *viplab.Neighbor) {
+					h.peer.PasswordFile, n.Password = wrong, "sesame"
+				},
+			},
+			{
+				fault: peering.WrongPassword, says: "only without a password", change: func(h *host, _ *viplab.Neighbor) { h.peer.Password = "hidden" },
+			},
 			{fault: peering.NoAnswer, says: "write passwordFile", change: func(_ *host, n *viplab.Neighbor) { n.Password = "sesame" }},
 			{fault: peering.WrongPeerASN, says: "write asn: 64500", change: func(h *host, _ *viplab.Neighbor) { h.peer.ASN++ }},
 			{fault: peering.WrongLocalASN, says: "ASN 64513", change: func(h *host, _ *viplab.Neighbor) { h.peer.LocalASN++ }},

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/kit/labhost"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
 	"headgate/vip/conntrack"
@@ -74,12 +75,12 @@ func newLab(t *testing.T, o options) *lab {
 	l.client = l.machine(clientNet, 2)
 	l.echo(l.machine(podNet, 2), "pod", at(podNet, 2))
 	for i := range o.hosts {
-		h := &host{Namespace: l.machine(i%o.subnets, 10+i), addresses: at(i%o.subnets, 10+i)}
+		h := &host{Namespace: l.connect(labhost.NewEdge(t, "edge").Namespace, i%o.subnets, 10+i), addresses: at(i%o.subnets, 10+i)}
 		h.setup = setup{fmt.Sprintf("edge%02d", i), filepath.Join(t.TempDir(), "settings"), h.addresses[o.family], at(sharedNet, 1), at(podNet, 2), o.hostSource}
 		for _, a := range h.Shared {
 			h.AddAddress(t, "lo", netip.PrefixFrom(a, a.BitLen()))
 		}
-		h.Sysctl(t, "net/ipv4/conf/all/rp_filter", "1")
+		h.Sysctl(t, "net/ipv4/conf/all/rp_filter", "1") // flows must also survive on a hardened host with a strict filter
 		l.shell(h.Namespace, "echo '"+firewall+"' | nft -f -")
 		l.echo(h.Namespace, h.Name, h.Shared)
 		l.all = append(l.all, h)
@@ -108,6 +109,11 @@ func (l *lab) shell(n *netns.Namespace, script string) string {
 }
 
 func (l *lab) machine(network, number int) *netns.Namespace {
+	return l.connect(netns.New(l), network, number)
+}
+
+// connect puts a machine on a network, with default routes through the router.
+func (l *lab) connect(n *netns.Namespace, network, number int) *netns.Namespace {
 	join := func(n *netns.Namespace, iface string, addresses []netip.Addr) {
 		l.lans[network].Join(l, n, iface, netip.PrefixFrom(addresses[0], 24), netip.PrefixFrom(addresses[1], 64))
 	}
@@ -115,7 +121,6 @@ func (l *lab) machine(network, number int) *netns.Namespace {
 		l.lans[network] = netns.NewLAN(l)
 		join(l.router, fmt.Sprint("net", network), at(network, 1))
 	}
-	n := netns.New(l)
 	join(n, "eth0", at(network, number))
 	for _, gateway := range at(network, 1) {
 		n.AddRoute(l, "eth0", netip.PrefixFrom(gateway, 0).Masked(), gateway)

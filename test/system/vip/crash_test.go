@@ -136,7 +136,9 @@ func killedAroundMoves(t *testing.T, proxy *viplab.Proxy) {
 	e.Hosts[0].Settings = append(e.Hosts[0].Settings, "priority: 150")
 	e.Start(t)
 	// These clients give up before they would send a request again and learn that its connection is gone.
-	e.clients = []*viplab.Client{viplab.NewClient(t, e.Client, viplab.Web4(), 2*time.Millisecond), viplab.NewClient(t, e.Client, viplab.Web6(), 4*time.Millisecond)}
+	e.clients = []*viplab.Client{
+		viplab.NewClient(t, e.Client, viplab.Web4(), 2*time.Millisecond), viplab.NewClient(t, e.Client, viplab.Web6(), 4*time.Millisecond),
+	}
 	e.served(t)
 	e.mark(t)
 	const rounds = 24

@@ -26,7 +26,6 @@ func patientPair(t *testing.T, proxy *viplab.Proxy) (e *edge, a, b *viplab.Host)
 	e = open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web(""), Pool: true})
 	for _, h := range e.Hosts {
 		h.Settings = append(h.Settings, "nopreempt: true", "misses: 20")
-		h.Namespace.Sysctl(t, "net/ipv4/ip_forward", "0") // a new namespace inherits it
 	}
 	return e, e.Hosts[0], e.Hosts[1]
 }
@@ -135,10 +134,12 @@ func bridge(t *testing.T, h *viplab.Host) {
 	shell(t, h.Namespace, fmt.Sprintf(`
 		ip address flush dev eth0; ip link set eth0 down; ip link set eth0 name uplink
 		ip link add eth0 address 02:00:00:00:00:%02[1]x type bridge mcast_snooping 0; ip link set uplink master eth0 up; ip link set eth0 up
-		ip address add %[2]s/24 dev eth0; ip address add %[3]s/64 dev eth0 nodad`, h.Number, viplab.Address4(h.Number), viplab.Address6(h.Number)))
+		ip address add %[2]s/24 dev eth0; ip address add %[3]s/64 dev eth0 nodad`, h.Number, viplab.Address4(h.Number),
+		viplab.Address6(h.Number)))
 	filterBridges(t, h, "1")
 }
 
+// filterBridges turns br_netfilter on or off. Docker turns it on, and headgate must work on such a host.
 func filterBridges(t *testing.T, h *viplab.Host, value string) {
 	h.Namespace.Sysctl(t, "net/bridge/bridge-nf-call-iptables", value)
 	h.Namespace.Sysctl(t, "net/bridge/bridge-nf-call-ip6tables", value)
@@ -167,7 +168,8 @@ func serviceBesideGuests(t *testing.T, proxy *viplab.Proxy) {
 
 	outsider := e.newPublic(t).router
 	shell(t, outsider, fmt.Sprintf("ip route add default via %s; ip route add default via %s", public4(b.Number), public6(b.Number)))
-	shell(t, guest.Namespace, fmt.Sprintf("ip route add default via %s; ip route add default via %s", viplab.Address4(b.Number), viplab.Address6(b.Number)))
+	shell(t, guest.Namespace, fmt.Sprintf("ip route add default via %s; ip route add default via %s", viplab.Address4(b.Number),
+		viplab.Address6(b.Number)))
 	shell(t, b.Namespace, "nft 'add table inet seen; add chain inet seen c { type filter hook forward priority 0; }; add rule inet seen c iifname pub0 counter'")
 	netns.Eventually(t, viplab.WaitTimeout, "forwarding is on for the new interface", func() bool {
 		return b.Namespace.ReadSysctl(t, "net/ipv4/conf/pub0/forwarding") == "1"
@@ -231,9 +233,11 @@ func serviceOnBridge(t *testing.T, proxy *viplab.Proxy) {
 	e.Gather(t, a)
 	connectAll(t, e.Client, all)
 
-	a.Namespace.Sysctl(t, "net/bridge/bridge-nf-call-iptables", "1")
+	a.Namespace.Sysctl(t, "net/bridge/bridge-nf-call-iptables", "1") // a fault that headgate must report
 	remedy := failure(t, a, "br_netfilter")
-	netns.Eventually(t, viplab.WaitTimeout, "b alone has the address", func() bool { return hasAddress(t, b, pool4) && !hasAddress(t, a, pool4) })
+	netns.Eventually(t, viplab.WaitTimeout, "b alone has the address", func() bool {
+		return hasAddress(t, b, pool4) && !hasAddress(t, a, pool4)
+	})
 	connectAll(t, e.Client, all[2:])
 	connectAll(t, e.Join(t, 201), all[:2])
 	if !hasAddress(t, a, pool6) || !e.alone(a) {
@@ -258,7 +262,8 @@ func serviceSourceRouted(t *testing.T, proxy *viplab.Proxy) {
 	shell(t, h.Namespace, fmt.Sprintf(`
 		ip route add default via %s; ip route add default via %s
 		ip route add default via %s table 100; ip route add default via %s table 100
-		cd /proc/sys/net/ipv4/conf; echo 0 | tee all/rp_filter pub0/rp_filter`, viplab.Address4(200), viplab.Address6(200), public4(routerNumber), public6(routerNumber)))
+		cd /proc/sys/net/ipv4/conf; echo 0 | tee all/rp_filter pub0/rp_filter`, viplab.Address4(200), viplab.Address6(200), public4(routerNumber),
+		public6(routerNumber)))
 	outer, inner := everyKind(public4(21), public6(21), 5000, 50), everyKind(pool4, pool6, 5000, 50)
 	netns.Eventually(t, viplab.WaitTimeout, "the addresses are on pub0", func() bool {
 		e.Serve(t, slices.Concat(outer, inner)...)
@@ -281,7 +286,7 @@ func serviceSourceRouted(t *testing.T, proxy *viplab.Proxy) {
 	shell(t, h.Namespace, "(echo flush ruleset; nft list ruleset) >"+saved+"; nft -f "+saved+"; ip rule flush protocol 171") // as systemd-networkd does
 	served()
 
-	h.Namespace.Sysctl(t, "net/ipv4/conf/pub0/rp_filter", "1")
+	h.Namespace.Sysctl(t, "net/ipv4/conf/pub0/rp_filter", "1") // a fault that headgate must report
 	shell(t, h.Namespace, failure(t, h, "reverse path filter"))
 	served()
 
@@ -339,6 +344,8 @@ func serviceRoutedBlock(t *testing.T, proxy *viplab.Proxy) {
 	b.KillVIP(t)
 	survive(t, flows, pods, "died")
 	a.Daemon(t).Set(t.Context(), viplab.Desire(all[:4]...))
-	netns.Eventually(t, viplab.WaitTimeout, "an address goes with its service", func() bool { return !hasAddress(t, a, address("198.18.0.6")) })
+	netns.Eventually(t, viplab.WaitTimeout, "an address goes with its service", func() bool {
+		return !hasAddress(t, a, address("198.18.0.6"))
+	})
 	connectAll(t, e.Client, all[:4])
 }

@@ -173,7 +173,9 @@ func busy(t *testing.T, proxy *viplab.Proxy) {
 func onlyAddress(t *testing.T, proxy *viplab.Proxy) {
 	e := open(t, proxy, viplab.Config{
 		Hosts: []string{"a", "b"}, NoIPv4: true,
-		VIPs: []viplab.VIP{{Name: "web", Addresses: []string{viplab.Web4().String() + "/24", viplab.Web6().String()}, Settings: "nopreempt: true"}},
+		VIPs: []viplab.VIP{
+			{Name: "web", Addresses: []string{viplab.Web4().String() + "/24", viplab.Web6().String()}, Settings: "nopreempt: true"},
+		},
 	})
 	e.Client.AddAddress(t, viplab.Interface, netip.PrefixFrom(viplab.Address4(222), 24))
 	gateway := viplab.Address4(222)
@@ -185,7 +187,7 @@ func onlyAddress(t *testing.T, proxy *viplab.Proxy) {
 		return slices.ContainsFunc(routes, func(r netlink.Route) bool { return r.Gw.Equal(gateway.AsSlice()) })
 	}
 	for _, h := range e.Hosts {
-		h.Namespace.Sysctl(t, "net/ipv4/conf/"+viplab.Interface+"/arp_ignore", "2")
+		h.Namespace.Sysctl(t, "net/ipv4/conf/"+viplab.Interface+"/arp_ignore", "2") // the VIP must also work on a host hardened like this
 		if err := h.Namespace.Netlink().RouteAdd(&netlink.Route{
 			LinkIndex: h.Namespace.Link(t, viplab.Interface).Attrs().Index, Gw: gateway.AsSlice(), Flags: int(netlink.FLAG_ONLINK),
 			Dst: &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)},
@@ -228,7 +230,9 @@ func onlyAddress(t *testing.T, proxy *viplab.Proxy) {
 
 // A VIP without a prefix needs an address of the host in its network. Where none has one nobody takes it, and the status says why.
 func nobodyCouldAnswer(t *testing.T, proxy *viplab.Proxy) {
-	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, NoIPv4: true, VIPs: []viplab.VIP{{Name: "web", Addresses: []string{viplab.Web4().String()}}}})
+	e := open(t, proxy, viplab.Config{
+		Hosts: []string{"a", "b"}, NoIPv4: true, VIPs: []viplab.VIP{{Name: "web", Addresses: []string{viplab.Web4().String()}}},
+	})
 	for _, h := range e.Hosts {
 		h.StartProxy(t)
 		h.StartVIP(t)

@@ -21,12 +21,22 @@ func plannedMoves(t *testing.T, proxy *viplab.Proxy) {
 		do   func(owner, other *viplab.Host)
 		undo func(owner *viplab.Host)
 	}{
-		{"move", func(owner, other *viplab.Host) { owner.Order(t, "move", vipclient.Order{VIP: "web", Host: other.Name}) }, func(*viplab.Host) {}},
+		{
+			"move", func(owner, other *viplab.Host) { owner.Order(t, "move", vipclient.Order{VIP: "web", Host: other.Name}) }, func(*viplab.Host) {},
+		},
 		{"move, asked for elsewhere", func(_, other *viplab.Host) {
 			other.Order(t, "move", vipclient.Order{VIP: "192.0.2.100", Host: other.Name})
 		}, func(*viplab.Host) {}},
-		{"release", func(owner, _ *viplab.Host) { owner.Order(t, "release", vipclient.Order{VIP: "web"}) }, func(o *viplab.Host) { o.Order(t, "undrain", vipclient.Order{}) }},
-		{"drain", func(owner, _ *viplab.Host) { owner.Order(t, "drain", vipclient.Order{}) }, func(o *viplab.Host) { o.Order(t, "undrain", vipclient.Order{}) }},
+		{
+			"release", func(owner, _ *viplab.Host) { owner.Order(t, "release", vipclient.Order{VIP: "web"}) }, func(o *viplab.Host) {
+				o.Order(t, "undrain", vipclient.Order{})
+			},
+		},
+		{
+			"drain", func(owner, _ *viplab.Host) { owner.Order(t, "drain", vipclient.Order{}) }, func(o *viplab.Host) {
+				o.Order(t, "undrain", vipclient.Order{})
+			},
+		},
 		{"stop", func(owner, _ *viplab.Host) { owner.StopVIP(t) }, func(o *viplab.Host) { o.StartVIP(t) }},
 	} {
 		const open = 20
@@ -142,7 +152,6 @@ func processPortMoves(t *testing.T, proxy *viplab.Proxy) {
 	port := viplab.Service(model.TCP, viplab.Web4(), 993)
 	port.Local = true
 	for _, h := range e.Hosts {
-		h.Namespace.Sysctl(t, "net/ipv4/ip_nonlocal_bind", "1")
 		(&viplab.Pods{Namespace: h.Namespace}).Listen(t, port.Address)
 	}
 	e.Start(t)
@@ -154,7 +163,8 @@ func processPortMoves(t *testing.T, proxy *viplab.Proxy) {
 		flows = append(flows, connect(t, e.Client, netip.AddrPort{}, port))
 		owner.Order(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
 		netns.Eventually(t, viplab.WaitTimeout, "the client sends to the new owner", func() bool {
-			return e.Settled(t) == next && slices.Equal(e.Client.Neighbour(t, viplab.Interface, viplab.Web4()), next.Namespace.HardwareAddr(t, viplab.Interface))
+			return e.Settled(t) == next && slices.Equal(e.Client.Neighbour(t, viplab.Interface, viplab.Web4()),
+				next.Namespace.HardwareAddr(t, viplab.Interface))
 		})
 		for i, f := range flows {
 			if err := f.Ask(t.Context()); err != nil {

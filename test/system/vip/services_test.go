@@ -27,7 +27,6 @@ var (
 // single is one host that has a pool and no configured VIP, and pods at 50 to 52.
 func single(t *testing.T, proxy *viplab.Proxy) (*edge, *viplab.Host) {
 	e := open(t, proxy, viplab.Config{Hosts: []string{"a"}, Pool: true})
-	e.Hosts[0].Namespace.Sysctl(t, "net/ipv4/ip_forward", "0") // a new namespace inherits it
 	e.NewPods(t, 50, 51, 52)
 	e.Start(t)
 	return e, e.Hosts[0]
@@ -213,7 +212,9 @@ func serviceAccess(t *testing.T, proxy *viplab.Proxy) {
 	nobody.Restricted, everybody.Restricted, everybody.Sources = true, true, []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}
 	wildcards := slices.Concat(everyKind(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 22, 50), everyKind(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 23, 50))
 	// 192.0.2.128 is in the group of 192.0.2.120.
-	own, occupied, inward := viplab.Service(model.TCP, viplab.Address4(1), 22, 50), viplab.Service(model.TCP, viplab.Address4(128), 22, 50), viplab.Service(model.TCP, pool4, 5003, 1)
+	own := viplab.Service(model.TCP, viplab.Address4(1), 22, 50)
+	occupied := viplab.Service(model.TCP, viplab.Address4(128), 22, 50)
+	inward := viplab.Service(model.TCP, pool4, 5003, 1)
 	occupant := e.Join(t, 128)
 	connect(t, occupant, anyPort, own)
 	e.Serve(t, slices.Concat(restricted, wildcards, []forward.Service{nobody, everybody, own, occupied, inward, walled})...)
@@ -250,7 +251,9 @@ func serviceAccess(t *testing.T, proxy *viplab.Proxy) {
 		}
 	}
 	occupant.Down(t, viplab.Interface)
-	netns.Eventually(t, viplab.WaitTimeout, "the address is taken once it is free", func() bool { return hasAddress(t, h, viplab.Address4(128)) })
+	netns.Eventually(t, viplab.WaitTimeout, "the address is taken once it is free", func() bool {
+		return hasAddress(t, h, viplab.Address4(128))
+	})
 }
 
 // serviceHost has its pods on a second interface, and a firewall of its own.
@@ -264,7 +267,8 @@ func serviceHost(t *testing.T, proxy *viplab.Proxy) {
 	shell(t, e.Client, "ip route add default via 192.0.2.1; ip route add default via 2001:db8::1")
 	const state = "nft list ruleset; cd /proc/sys/net; grep . ipv?/conf/*/*forwarding ipv6/conf/*/accept_ra netfilter/nf_conntrack_tcp_be_liberal"
 	before := shell(t, h.Namespace, state)
-	direct, all := everyKind(netip.MustParseAddr("198.51.100.2"), netip.MustParseAddr("2001:db8:1::2"), viplab.PodPort), everyKind(pool4, pool6, 5000)
+	direct := everyKind(netip.MustParseAddr("198.51.100.2"), netip.MustParseAddr("2001:db8:1::2"), viplab.PodPort)
+	all := everyKind(pool4, pool6, 5000)
 	for i := range all {
 		all[i].Peers, all[i].Affinity = []forward.Peer{{Address: direct[i].Address, Weight: 1}}, time.Duration(i%2)*time.Hour
 	}
@@ -293,7 +297,7 @@ func serviceHost(t *testing.T, proxy *viplab.Proxy) {
 		unanswered(t, e.Client, all[0])
 		return h.Status(t).Services.Blocked > 0
 	})
-	h.Namespace.Sysctl(t, "net/netfilter/nf_conntrack_tcp_loose", "0")
+	h.Namespace.Sysctl(t, "net/netfilter/nf_conntrack_tcp_loose", "0") // a fault that doctor must report
 	const fix = "nft insert rule inet own out ct mark and 0x10000000 != 0 accept"
 	if out := doctor(t, h); !strings.Contains(out, fix) || !strings.Contains(out, "sysctl -w net.netfilter.nf_conntrack_tcp_loose=1") {
 		t.Errorf("doctor:\n%s", out)
@@ -317,7 +321,8 @@ func serviceHost(t *testing.T, proxy *viplab.Proxy) {
 	h.StopVIP(t)
 	out, err := h.Command(t, "vip", "cleanup", "--routes")
 	_, stored := os.Stat(filepath.Join(h.Dir(), "state", "services.jsonl"))
-	if now := shell(t, h.Namespace, state); err != nil || strings.Contains(out, "stay") || now != before || stored == nil || hasAddress(t, h, pool4) || h.Tracks(t, []*viplab.Flow{held}) > 0 {
+	if now := shell(t, h.Namespace, state); err != nil || strings.Contains(out, "stay") || now != before || stored == nil ||
+		hasAddress(t, h, pool4) || h.Tracks(t, []*viplab.Flow{held}) > 0 {
 		t.Errorf("something is left: %v\n%s\n%s", err, out, now)
 	}
 

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"headgate/test/kit/apiserver"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -39,13 +40,13 @@ func TestTheConfigMapInACluster(t *testing.T) {
 	cluster.Kill(t)
 	product.Must(t, os.RemoveAll(g.RuntimeDir))
 	g.Start()
-	var first answer
+	var first httpclient.Response
 	product.Eventually(t, func() (err error) {
 		first, err = g.get("http://any.test/")
 		return err
 	})
-	if first.status != http.StatusForbidden {
-		t.Errorf("the first answer is %d", first.status)
+	if first.Status != http.StatusForbidden {
+		t.Errorf("the first answer is %d", first.Status)
 	}
 	// nginx answers before the daemon has seen it start, and the clean-up expects an orderly stop.
 	says("serving the last known good state", "status")

@@ -3,23 +3,19 @@
 package endtoend
 
 import (
-	"context"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
 	"strings"
 	"testing"
-	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"headgate/test/kit/apiserver"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -51,53 +47,21 @@ func (g *gateway) stop() {
 	}
 }
 
-// answer is what came back.
-type answer struct {
-	status   int
-	location string
-	leaf     string // common name of the certificate
-	echo     apiserver.Echo
-}
-
-func (g *gateway) get(url string) (answer, error) {
-	var a answer
-	to := g.HTTP
-	if strings.HasPrefix(url, "https:") {
-		to = g.HTTPS
+// get also returns an error if a response with status 200 does not come from a pod.
+func (g *gateway) get(url string) (httpclient.Response, error) {
+	got := g.HTTPClient().Get(g.t.Context(), url)
+	if got.Status == http.StatusOK && !got.Echoed() {
+		return got, fmt.Errorf("%s: the response is not from a pod: %+v", url, got)
 	}
-	request, err := http.NewRequestWithContext(g.t.Context(), http.MethodGet, url, nil)
-	if err != nil {
-		return a, err
-	}
-	transport := &http.Transport{
-		DisableKeepAlives: true,
-		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
-			return (&net.Dialer{Timeout: 5 * time.Second}).DialContext(ctx, network, to)
-		},
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // the certificate is looked at, not trusted
-	}
-	res, err := transport.RoundTrip(request)
-	if err != nil {
-		return a, err
-	}
-	defer func() { _ = res.Body.Close() }()
-	a.status, a.location = res.StatusCode, res.Header.Get("Location")
-	if res.TLS != nil {
-		a.leaf = res.TLS.PeerCertificates[0].Subject.CommonName
-	}
-	body, err := io.ReadAll(res.Body)
-	if err == nil && a.status == http.StatusOK {
-		err = json.Unmarshal(body, &a.echo)
-	}
-	return a, err
+	return got, got.Err
 }
 
 func (g *gateway) answers(url string, status int) {
 	g.t.Helper()
 	product.Eventually(g.t, func() error {
 		a, err := g.get(url)
-		if err == nil && a.status != status {
-			err = fmt.Errorf("GET %s: status %d, want %d", url, a.status, status)
+		if err == nil && a.Status != status {
+			err = fmt.Errorf("GET %s: status %d, want %d", url, a.Status, status)
 		}
 		return err
 	})
@@ -183,11 +147,15 @@ func TestFromARealClusterToAServedRequest(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		if pods[a.echo.Pod] = true; len(pods) < 2 {
+		var echo apiserver.Echo
+		if err := a.Decode(&echo); err != nil {
+			return err
+		}
+		if pods[echo.Pod] = true; len(pods) < 2 {
 			return fmt.Errorf("only %v answered", pods)
 		}
-		if a.echo.URI != "/cart?x=1" || a.echo.Host != "shop.test" {
-			return fmt.Errorf("the pod was asked %+v", a.echo)
+		if a.Echo.URI != "/cart?x=1" || a.Echo.Host != "shop.test" {
+			return fmt.Errorf("the pod was asked %+v", a.Echo)
 		}
 		return nil
 	})
@@ -208,10 +176,11 @@ func TestFromARealClusterToAServedRequest(t *testing.T) {
 		cluster.Apply(t, product.TLSSecret("tls, namespace: shop", product.Issue(t, nil, "tls.test", "tls.test")))
 		cluster.Apply(t, ingress("tls", "tls.test", "tls"))
 		g.answers("https://tls.test/", http.StatusOK)
-		if a, err := g.get("https://tls.test/"); err != nil || a.leaf != "tls.test" {
-			t.Errorf("certificate %q, %v", a.leaf, err)
+		if a, err := g.get("https://tls.test/"); err != nil || a.CommonName() != "tls.test" {
+			t.Errorf("certificate %q, %v", a.CommonName(), err)
 		}
-		if a, err := g.get("http://tls.test/x"); err != nil || a.status != http.StatusPermanentRedirect || a.location != "https://tls.test/x" {
+		if a, err := g.get("http://tls.test/x"); err != nil || a.Status != http.StatusPermanentRedirect ||
+			a.Header.Get("Location") != "https://tls.test/x" {
 			t.Errorf("plain http: %+v, %v", a, err)
 		}
 		s, _ := g.status()

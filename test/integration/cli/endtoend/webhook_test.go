@@ -212,13 +212,11 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	providerIs(", ca: ca", `api +True +True +True +True +0 `)
 
 	product.Eventually(t, func() error {
-		response, err := (&http.Client{Timeout: product.WaitTimeout}).Get("http://" + hosts[0].Metrics + "/metrics")
-		if err != nil {
-			return err
+		metrics := hosts[0].Scrape(t.Context())
+		if metrics.Err != nil {
+			return metrics.Err
 		}
-		defer response.Body.Close()
-		text, _ := io.ReadAll(response.Body)
-		return matches(string(text), `\nheadgate_webhook_ready 1\n.*headgate_webhook_reviews_total\{outcome="refused"\} [1-9]`)
+		return matches(metrics.Body, `\nheadgate_webhook_ready 1\n.*headgate_webhook_reviews_total\{outcome="refused"\} [1-9]`)
 	})
 
 	// The other host is trusted, too: before and after a rotation, and after a restart.

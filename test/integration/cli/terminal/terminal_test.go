@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"headgate/test/kit/labhost"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
 )
@@ -147,7 +148,7 @@ func edge(t *testing.T) (host *netns.Namespace, home string) {
 	t.Helper()
 	product.LookAt(t)
 	netns.Require(t)
-	host, home = netns.New(t), t.TempDir()
+	host, home = labhost.NewEdge(t, "edge").Namespace, t.TempDir()
 	netns.NewLAN(t).Join(t, host, "eth0", netip.MustParsePrefix("192.0.2.11/24"))
 	product.Must(t, os.WriteFile(filepath.Join(home, "edge.kubeconfig"), []byte(kubeconfig), 0o600))
 	return host, home

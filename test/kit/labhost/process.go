@@ -1,0 +1,166 @@
+package labhost
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"headgate/test/kit/netns"
+)
+
+// Process is a child with a process group of its own. It is killed when the test ends.
+type Process struct {
+	cmd      *exec.Cmd
+	log      string
+	logStart int           // earlier processes of the same name have written the file up to here
+	ended    chan struct{} // closed once it has ended
+	// children are those that it had when it was last signalled.
+	children []int
+}
+
+// Run starts a program in the host's namespace; its output is added to NAME.log.
+func (h *Host) Run(t testing.TB, name string, argv ...string) *Process {
+	t.Helper()
+	if h.LogDir == "" {
+		h.LogDir = t.TempDir()
+	}
+	p := &Process{log: filepath.Join(h.LogDir, name+".log"), ended: make(chan struct{})}
+	out, err := os.OpenFile(p.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644) //nolint:gosec // no secret in it
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = out.Close() }()
+	if info, err := out.Stat(); err == nil {
+		p.logStart = int(info.Size())
+	}
+	p.cmd = exec.Command(argv[0], argv[1:]...) //nolint:gosec,noctx // ended by signals
+	p.cmd.Stdout, p.cmd.Stderr = out, out
+	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	// kube-proxy and flannel end when this pipe closes, so they do not outlive a test that is killed.
+	if _, err := p.cmd.StdinPipe(); err != nil {
+		t.Fatal(err)
+	}
+	if err := h.Namespace.Start(p.cmd); err != nil {
+		t.Fatalf("start %s on %s: %v", name, h.Name, err)
+	}
+	go func() {
+		_ = p.cmd.Wait()
+		close(p.ended)
+	}()
+	t.Cleanup(func() {
+		_ = syscall.Kill(-p.cmd.Process.Pid, syscall.SIGKILL)
+		<-p.ended
+	})
+	return p
+}
+
+// Running reports whether it lives.
+func (p *Process) Running() bool {
+	select {
+	case <-p.ended:
+		return false
+	default:
+		return true
+	}
+}
+
+// ExitCode returns the exit code of a process that has ended, or -1 if a signal ended it.
+func (p *Process) ExitCode() int { return p.cmd.ProcessState.ExitCode() }
+
+// Log returns what the process has written so far.
+func (p *Process) Log() string {
+	text, err := os.ReadFile(p.log)
+	if err != nil {
+		return err.Error()
+	}
+	return string(text[min(p.logStart, len(text)):])
+}
+
+// Tail returns the end of Log.
+func (p *Process) Tail() string { return Tail(p.Log()) }
+
+// LogOf returns the output of all processes that Run has started under a name.
+func (h *Host) LogOf(name string) string {
+	return (&Process{log: filepath.Join(h.LogDir, name+".log")}).Log()
+}
+
+// Tail returns as many of a log's last lines as a failed test should print.
+func Tail(log string) string {
+	const lines = 60
+	all := strings.Split(strings.TrimSpace(log), "\n")
+	return strings.Join(all[max(0, len(all)-lines):], "\n")
+}
+
+// Stop sends a signal to the process but not to its children, and waits until it has ended. For example, nginx outlives a daemon that is
+// stopped with SIGKILL. It is an error if the process had ended before.
+func (p *Process) Stop(signal syscall.Signal) error {
+	if err := p.cmd.Process.Signal(signal); err != nil {
+		return fmt.Errorf("the process has ended by itself: %w", err)
+	}
+	select {
+	case <-p.ended:
+		return nil
+	case <-time.After(waitTimeout):
+		_ = p.cmd.Process.Kill()
+		return fmt.Errorf("the process did not stop within %s", waitTimeout)
+	}
+}
+
+// Signal sends a signal to the whole group.
+func (p *Process) Signal(t testing.TB, sig syscall.Signal) {
+	t.Helper()
+	p.children = Children(p.cmd.Process.Pid)
+	if err := syscall.Kill(-p.cmd.Process.Pid, sig); err != nil {
+		t.Fatalf("signal %s: %v\n%s", p.cmd.Path, err, p.Tail())
+	}
+}
+
+// Freeze stops a process group where it stands and waits until it has stopped.
+func (p *Process) Freeze(t testing.TB) {
+	t.Helper()
+	p.Signal(t, syscall.SIGSTOP)
+	netns.Eventually(t, waitTimeout, p.cmd.Path+" is frozen", func() bool { return state(p.PID()) == 'T' })
+}
+
+// Wait waits for the end, and for that of the children that it had when it was last signalled.
+func (p *Process) Wait(t testing.TB) {
+	t.Helper()
+	select {
+	case <-p.ended:
+	case <-time.After(waitTimeout):
+		t.Fatalf("%s did not end within %s:\n%s", p.cmd.Path, waitTimeout, p.Tail())
+	}
+	for _, pid := range p.children {
+		netns.Eventually(t, waitTimeout, "the children of "+p.cmd.Path+" end", func() bool { return Ended(pid) })
+	}
+}
+
+// Ended reports whether the process with this ID has ended.
+func Ended(pid int) bool { return state(pid) == gone }
+
+// gone is the state of a process that has ended: a zombie, whoever is to reap it, holds nothing any more.
+const gone = 'Z'
+
+// state is the letter of a process's state (proc_pid_stat(5)); gone for none.
+func state(pid int) byte {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	at := strings.LastIndexByte(string(text), ')')
+	if err != nil || at < 0 || len(text) < at+3 {
+		return gone
+	}
+	return text[at+2]
+}
+
+// Children is [netns.Children] for a process that may have ended.
+func Children(pid int) []int {
+	children, _ := netns.Children(pid) // an ended process has none
+	return children
+}
+
+// PID is that of the process, which leads the group.
+func (p *Process) PID() int { return p.cmd.Process.Pid }
