@@ -135,6 +135,7 @@ check: ## before a merge: the checks of check-tree, the Lua specs, and the unit 
 check-tree: ## run the linters, and check the generated files, the architecture and the docs
 check check-tree:
 	@scripts/install-deps.sh check
+	@$(MAKE) build
 	@$(RUN_TIER)
 
 lint: lua-lint shell-lint web-lint go-lint programs-lint ## run golangci-lint, luacheck, shellcheck, tsc and Biome

@@ -1,4 +1,5 @@
--- test/system/login has the flow with a real provider. This has what a real provider would not send.
+-- test/system/login has the flow with a real provider. This has what a real provider
+-- would not send.
 require "spec.support.openssl"
 local cjson = require "cjson.safe"
 local clients = require "headgate.filter.authenticate.oidc.client"
