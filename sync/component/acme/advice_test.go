@@ -14,6 +14,7 @@ func TestTheCACannotPostponeARenewalIntoTheLastTenth(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, w *world) {
 				began := time.Now()
+				w.settings.CA = directoryWithARI
 				w.suggestedRenewal = began.Add(c.suggested)
 				w.start()
 				w.want("shop", "shop.example.com")

@@ -60,11 +60,14 @@ type world struct {
 	validated  map[string]bool
 	chains     map[string][]byte
 	revokedBy  []string
-	// suggestedRenewal, if it is set, makes the CA offer renewal information (ARI) with a window that begins then.
+	// suggestedRenewal is the start of the renewal window that the CA suggests to a client of directoryWithARI.
 	suggestedRenewal time.Time
 }
 
 const gatewayAddress = "192.0.2.1"
+
+// directoryWithARI offers renewal information. It needs its own URL, because acmez caches each directory for the whole process.
+const directoryWithARI = "fake://ca/directory/ari"
 
 // simulate runs a test in a synctest bubble. The test changes w.settings if it needs to, and calls w.start.
 func simulate(t *testing.T, test func(t *testing.T, w *world)) {
@@ -232,7 +235,7 @@ func (w *world) respond(header http.Header, r *http.Request) any {
 	switch resource {
 	case "directory":
 		urls := acme.Directory{NewNonce: base + "nonce", NewAccount: base + "account", NewOrder: base + "order", RevokeCert: base + "revoke"}
-		if !w.suggestedRenewal.IsZero() {
+		if r.URL.String() == directoryWithARI {
 			urls.RenewalInfo = base + "renewal"
 		}
 		return urls
