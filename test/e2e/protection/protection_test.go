@@ -70,6 +70,7 @@ var (
 	morePlans = []plan{
 		{source: folder, seed: 1, worlds: 96},
 		{source: folder, seed: 10, worlds: 48},
+		{source: folder, seed: 37, worlds: 24}, // also a quick plan, but the coverage needs its globalAuth
 		{source: folder, seed: focusedSeeds + 2433, worlds: 16},
 		{source: folder, seed: policySeeds, worlds: 4*len(blocks) + delegatingWorlds},
 		{source: folder, seed: siteSeeds, worlds: 40},
