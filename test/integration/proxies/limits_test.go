@@ -15,7 +15,7 @@ import (
 // oneAtATime has a queue timeout that is longer than awaitCount waits, so only the client's leaving can empty the queue.
 const oneAtATime = `headgate.io/max-requests-per-peer: "1", headgate.io/queue: "5", headgate.io/queue-timeout: 1m`
 
-// slowPod holds each request for /slow until the test sends on release. It sends only the headers for /stream.
+// slowPod holds each request for /slow until the test sends on release. For /stream, it sends one byte and then stays silent.
 func slowPod(t *testing.T) (address string, release chan<- struct{}) {
 	t.Helper()
 	released := make(chan struct{})
@@ -27,6 +27,7 @@ func slowPod(t *testing.T) (address string, release chan<- struct{}) {
 			case <-t.Context().Done():
 			}
 		case "/stream":
+			_, _ = w.Write([]byte("\n")) // over HTTP/2, nginx 1.22 holds the headers back until the body begins
 			_ = http.NewResponseController(w).Flush()
 			<-r.Context().Done()
 		}
