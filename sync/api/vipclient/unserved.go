@@ -27,9 +27,6 @@ func (s Status) HostConditions(c config.Config) (list health.List) {
 	return list
 }
 
-// Unserved returns the messages of those HostConditions that make the host degraded.
-func (s Status) Unserved(c config.Config) []string { return s.HostConditions(c).Degrading().Messages() }
-
 // pendingVIPs lists the VIPs that have no fault, but are not served yet.
 func (s Status) pendingVIPs() (list health.List) {
 	for _, v := range s.VIPs {

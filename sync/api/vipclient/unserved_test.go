@@ -29,7 +29,8 @@ func TestUnserved(t *testing.T) {
 		var s Status
 		s.Ready, s.VIPs = true, []speaker.VIPStatus{{Name: "web", Addresses: []string{"192.0.2.10/32 eth0"}, Owner: "b", State: speaker.Backup}}
 		c.change(&s, &s.VIPs[0])
-		got := strings.Join(s.Unserved(config.Config{VIP: config.VIP{Interface: "eth0", Addresses: []string{"192.0.2.10"}}}), "\n")
+		conditions := s.HostConditions(config.Config{VIP: config.VIP{Interface: "eth0", Addresses: []string{"192.0.2.10"}}})
+		got := strings.Join(conditions.Degrading().Messages(), "\n")
 		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}

@@ -109,7 +109,9 @@ func (d *daemon) vipProcess(ctx context.Context, ways reach.Summary) (*admin.Pro
 	c := d.inForce.Load().config
 	s, err := vipclient.Ask(ctx, vipclient.PathsOf(c))
 	if err == nil {
-		return &admin.Process{PID: s.PID, Version: s.Version, Faults: s.Unserved(c), ChangedKeys: s.ChangedKeys}, s.Grade, s.HostConditions(c)
+		conditions := s.HostConditions(c)
+		faults := conditions.Degrading().Messages()
+		return &admin.Process{PID: s.PID, Version: s.Version, Faults: faults, ChangedKeys: s.ChangedKeys}, s.Grade, conditions
 	}
 	// A node that is not reached may lack a route that only this process could add.
 	if c.SharesAddresses() || d.kernel.Needed() || ways.Routes+ways.MissingRoutes+ways.Ways[reach.WayNone] > 0 {

@@ -102,7 +102,7 @@ func floatingIP(t *testing.T, proxy *viplab.Proxy) {
 			t.Errorf("vip status on %s:\n%s", h.Name, out)
 		}
 	}
-	if faults := b.Status(t).Unserved(config.Default()); !strings.Contains(fmt.Sprint(faults), failure) {
+	if faults := b.Status(t).HostConditions(config.Default()).Degrading().Messages(); !strings.Contains(fmt.Sprint(faults), failure) {
 		t.Errorf("headgate status would show %q", faults)
 	}
 	e.unnoticed(t, "a move whose hook fails")
