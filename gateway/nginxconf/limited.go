@@ -51,7 +51,7 @@ func (c conf) limitedSwitches(w *writer) {
 		return
 	}
 	bodyLimit := c.standard.BodyClass.Bytes()
-	if c.standard.BodyClass == model.BodyUnlimited && !c.standard.Streams() {
+	if c.limitedByBodySpace(c.standard) {
 		bodyLimit = c.settings.BodySpaceBytes
 	}
 	w.lines("limited = true,")

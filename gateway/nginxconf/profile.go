@@ -287,10 +287,15 @@ func nextUpstream(w *writer, module literal, p profile) {
 	w.directive(module+"_next_upstream", conditions...)
 }
 
+// limitedByBodySpace reports whether proxy.bodySpace is the size limit of the profile's request bodies.
+func (c conf) limitedByBodySpace(p profile) bool {
+	return p.BodyClass == model.BodyUnlimited && !p.Streams() && c.settings.BodySpaceBytes > 0
+}
+
 // requestBody writes the size limit, the memory buffer and the read timeout of request bodies.
 func (c conf) requestBody(w *writer, p profile) {
-	if space := c.settings.BodySpaceBytes; p.BodyClass == model.BodyUnlimited && !p.Streams() && space > 0 {
-		w.directive("client_max_body_size", number(space)) // nothing else stops a chunked body before the disk is full
+	if c.limitedByBodySpace(p) {
+		w.directive("client_max_body_size", number(c.settings.BodySpaceBytes)) // nothing else stops a chunked body before the disk is full
 	} else {
 		bodyCap(w, p.BodyClass)
 	}
