@@ -6,10 +6,12 @@ import (
 	"headgate/test/kit/samples"
 )
 
-func TestFileOfRelease04(t *testing.T) {
-	sample := samples.File(t, "../../test/e2e/upgrade/testdata/0.4/run/vip/addresses.json")
-	samples.Decode[stateFile](t, sample)
-	if owned, err := parse(sample); err != nil || len(owned.list()) != 1 {
-		t.Errorf("got %v, %v; want one address", owned, err)
+func TestFilesOfRelease04(t *testing.T) {
+	for _, name := range []string{"addresses.json", "flows.json"} {
+		sample := samples.File(t, "../../test/e2e/upgrade/testdata/0.4/run/vip/"+name)
+		samples.Decode[stateFile](t, sample)
+		if owned, err := parse(sample); err != nil || len(owned.list()) != 1 {
+			t.Errorf("%s: got %v, %v; want one address", name, owned, err)
+		}
 	}
 }

@@ -3,6 +3,7 @@ package replication
 import (
 	"bytes"
 	"slices"
+	"strings"
 	"testing"
 
 	"headgate/sync/group"
@@ -26,5 +27,16 @@ func TestMessagesOfRelease04(t *testing.T) {
 	}
 	if !found[quota] || !found[rate] || !found[login] {
 		t.Errorf("found the kinds %v, want a quota, a rate and a login", found)
+	}
+}
+
+func TestTicketKeyAndBindingOfRelease04(t *testing.T) {
+	const keyName = "0123456789abcdef"
+	want := []record{
+		{kind: ticketKey, key: keyName, text: strings.Repeat(keyName, 5), a: 4260},
+		{kind: binding, key: "1c291ca3\xc6\x33\x64\x07", text: "10.244.1.5:8080", a: 10800},
+	}
+	if got := parse(samples.File(t, "testdata/0.4/ticket-key-and-binding.bin")); !slices.Equal(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
 	}
 }

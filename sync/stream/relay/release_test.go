@@ -1,0 +1,20 @@
+package relay
+
+import (
+	"testing"
+
+	"headgate/test/kit/samples"
+)
+
+// During an upgrade, the old stream process leaves this description of its open sockets to the new binary.
+func TestHandoverOfRelease04(t *testing.T) {
+	handover := samples.Decode[state](t, samples.File(t, "testdata/0.4/handover.json"))
+	if handover.Format != StateFormat {
+		t.Errorf("release 0.4 writes the format %q, but this binary reads %q", handover.Format, StateFormat)
+	}
+	samples.Decode[Table](t, handover.Table)
+}
+
+func TestAccessLogOfRelease04(t *testing.T) {
+	samples.Decode[entry](t, samples.File(t, "../../../test/e2e/upgrade/testdata/0.4/log/stream.log"))
+}
