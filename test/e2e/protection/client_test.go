@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"headgate/test/kit/httpclient"
 )
 
 // client keeps connections open, and writes the bytes of a request itself: a library would tidy the spelling.
@@ -69,11 +71,10 @@ func (h handshake) exchangeHTTP2(text string) (*http.Response, error) {
 	}
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(waitTimeout))
-	transport := &http.Transport{
-		Protocols:   new(http.Protocols),
-		DialContext: func(context.Context, string, string) (net.Conn, error) { return conn, nil },
-	}
-	transport.Protocols.SetUnencryptedHTTP2(true)
+	transport := httpclient.Client{
+		Protocol: httpclient.HTTP2, Gzip: true,
+		Dial: func(context.Context, string, string) (net.Conn, error) { return conn, nil },
+	}.Transport()
 	response, err := transport.RoundTrip(r)
 	if err != nil {
 		return nil, err

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -149,10 +150,10 @@ func (r request) overHTTP2(c net.Conn) (a answer, err error) {
 	for _, h := range r.Headers {
 		asked.Header.Add(h[0], h[1])
 	}
-	transport := &http.Transport{
-		DialContext:     func(context.Context, string, string) (net.Conn, error) { return c, nil },
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true, DisableCompression: true,
-	}
+	transport := httpclient.Client{
+		Protocol: httpclient.Negotiated,
+		Dial:     func(context.Context, string, string) (net.Conn, error) { return c, nil },
+	}.Transport()
 	got, err := transport.RoundTrip(asked)
 	if err != nil {
 		return a, err

@@ -9,7 +9,6 @@ package upgrade
 
 import (
 	"bytes"
-	"context"
 	"crypto/tls"
 	"fmt"
 	"io"
@@ -22,6 +21,7 @@ import (
 	"regexp"
 	"testing"
 
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/netns"
 	"headgate/test/kit/product"
 )
@@ -161,32 +161,14 @@ func (h host) servesSample(t *testing.T) {
 // get returns the status and, of a good answer, the body and the name in the certificate.
 func (h host) get(t *testing.T, url string) string {
 	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, http.NoBody)
-	product.Must(t, err)
-	listener := map[string]string{"http": h.HTTP, "https": h.HTTPS}[req.URL.Scheme]
-	transport := &http.Transport{
-		DisableKeepAlives: true, ResponseHeaderTimeout: product.WaitTimeout,
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // the test looks at the certificate itself
-		DialContext: func(ctx context.Context, network, _ string) (conn net.Conn, err error) {
-			err = h.network.Do(func() (err error) {
-				conn, err = new(net.Dialer).DialContext(ctx, network, listener)
-				return err
-			})
-			return conn, err
-		},
+	response := httpclient.Client{HTTP: h.HTTP, HTTPS: h.HTTPS, Dial: h.network.Dial}.Get(t.Context(), url).Must(t)
+	switch {
+	case response.Status != http.StatusOK:
+		return fmt.Sprint(response.Status)
+	case response.TLS != nil:
+		return fmt.Sprintf("200 %s from %s", response.Body, response.CommonName())
 	}
-	res, err := transport.RoundTrip(req)
-	product.Must(t, err)
-	defer func() { _ = res.Body.Close() }()
-	if res.StatusCode != http.StatusOK {
-		return fmt.Sprint(res.StatusCode)
-	}
-	body, err := io.ReadAll(res.Body)
-	product.Must(t, err)
-	if res.TLS != nil {
-		return fmt.Sprintf("200 %s from %s", body, res.TLS.PeerCertificates[0].Subject.CommonName)
-	}
-	return fmt.Sprintf("200 %s", body)
+	return "200 " + response.Body
 }
 
 func read(t *testing.T, file string) []byte {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"headgate/bench/load"
+	"headgate/test/kit/httpclient"
 	"headgate/test/kit/product"
 )
 
@@ -172,13 +173,12 @@ type way struct {
 }
 
 func (p *pair) ways() map[string]way {
-	var h2c http.Protocols
-	h2c.SetUnencryptedHTTP2(true)
+	verifying := httpclient.Client{TLS: &tls.Config{ServerName: "example.com", RootCAs: p.roots}}
 	return map[string]way{
-		"kernel": {"http://" + balancerAddress, &http.Transport{}},
-		"HTTP":   {"http://" + gatewayAddress + ":81", &http.Transport{}},
-		"h2c":    {"http://" + gatewayAddress + ":81", &http.Transport{Protocols: &h2c}},
-		"TLS":    {"https://" + gatewayAddress + ":993", &http.Transport{TLSClientConfig: &tls.Config{ServerName: "example.com", RootCAs: p.roots}}},
+		"kernel": {"http://" + balancerAddress, httpclient.Client{}.Transport()},
+		"HTTP":   {"http://" + gatewayAddress + ":81", httpclient.Client{}.Transport()},
+		"h2c":    {"http://" + gatewayAddress + ":81", httpclient.Client{Protocol: httpclient.HTTP2}.Transport()},
+		"TLS":    {"https://" + gatewayAddress + ":993", verifying.Transport()},
 	}
 }
 

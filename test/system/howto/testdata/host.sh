@@ -1,5 +1,6 @@
 #!/bin/bash
 # An edge host on which the package has just been installed, and its network.
+sysctl --quiet --load "$TESTDATA/../../../../systemd/headgate.sysctl"
 ip link add eth0 type veth peer name eth0 netns outside
 ip address add 192.0.2.11/24 dev eth0
 ip address add 192.0.2.10/24 dev eth0
