@@ -97,7 +97,9 @@ test-kernel: ## run the tests of the kernel side in qemu, under Debian's own ker
 	@scripts/test-kernel.sh $(KERNEL)
 
 test-matrix: need-root testcluster ## run the variants that CI leaves out: kernel 6.12, all firewalls, the newest Ansible, more of the rpm, Debian 13, releases 0.1 to 0.3
+	@$(MAKE) test-kernel
 	@$(MAKE) test-kernel KERNEL=6.12
+	@$(MAKE) test-package PACKAGE=test/integration/cli RACE=1
 	$(GO_ENV) go test -count=1 -timeout 30m ./test/system/doctor -run TestFirewalls -all-firewalls
 	$(GO_ENV) go test -count=1 -timeout 30m ./test/system/acme -run TestThreeHosts -names 500
 	$(GO_ENV) go test -count=1 ./test/system/rehash -run TestConnectionsSurvive/one -hosts 16

@@ -4,6 +4,7 @@
 #   scripts/test-kernel.sh [SERIES]   such as 6.12; the default is that of this release of Debian
 #
 # PACKAGES=REGEX picks some of the packages below, and TESTS=REGEX replaces their choice of tests.
+# QUICK=1 leaves out the slowest scenarios, which CI already runs on the kernel of its own machine.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -23,9 +24,13 @@ suite=(
   test/system/vip 'TestVIP/^services:_(failover|all_rules_flushed|guests_of_a_bridge|an_address_on_a_bridge|source_routing)$'
 )
 skip='Thousand|KilledAtAnyMoment'
+if [ -n "${QUICK:-}" ]; then
+  skip+='|^TestVIP$/^services:_(all_rules_flushed|an_address_on_a_bridge|source_routing)$'
+  PACKAGES=${PACKAGES:-'^(vip/|sync/|test/system/(direct|vip)$)'}
+fi
 
 if [ "${1:-}" = --in-guest ]; then
-  binaries=$2 status=0
+  binaries=$2 skip=$4 status=0
   for ((i = 0; i < ${#suite[@]}; i += 2)); do
     package=${suite[i]} tests=${3:-${suite[i + 1]}}
     [ -e "$binaries/$package.test" ] || continue
@@ -59,4 +64,4 @@ if [ -d "$binaries/test" ] && [ -z "${HEADGATE_TEST_BINARY:-}" ]; then
   export HEADGATE_TEST_BINARY=$binaries/headgate
   scripts/go-env.sh go build -ldflags '-s -w' -o "$HEADGATE_TEST_BINARY" ./cmd/headgate
 fi
-scripts/on-kernel.sh "$kernel" scripts/test-kernel.sh --in-guest "$binaries" "${TESTS:-}"
+scripts/on-kernel.sh "$kernel" scripts/test-kernel.sh --in-guest "$binaries" "${TESTS:-}" "$skip"

@@ -38,6 +38,11 @@ const (
 var withoutGoroutines = regexp.MustCompile(`^(gateway/.*|migrate/.*|cmd/headgate/(reference|text)|sync/(answers/difference|config.*)|` +
 	`vip/(election|speaker)|bench/(churn|cpu|figure|planning|propagation|report)|lua|web)$`)
 
+// longWithoutRaces matches the unit tests that simulate hours or draw many inputs. The race detector makes them ten times slower, and
+// the other tests of their packages run the same goroutines under it. They run in `make test`.
+const longWithoutRaces = `^Test(AServedCertificateNeverGetsWorse|ALastingProblemStaysVisible|ManyLastingProblemsAreNoStorm|` +
+	`WhatIsSalvaged|BadProfilesKeepComing|AChangedEndpointAllocatesNoMoreInALargerSite)$`
+
 // allowedSkips matches the only reasons for which CI may skip a test: another make target runs it. For HTTP/3, that is test-proxy.
 var allowedSkips = regexp.MustCompile(`make test-(matrix|kernel|cache-suite)|has no HTTP/3`)
 
@@ -76,13 +81,17 @@ func integrationTier(t tree) tier {
 	const (
 		conformance = "test/integration/conformance"
 		// The race detector is only of use where the product runs inside the test, or is built by it.
-		racedSuites = "test/integration/cluster test/integration/cli test/integration/cli/endtoend"
+		racedSuites = "test/integration/cluster test/integration/cli/endtoend"
+		longSuites  = "test/e2e/protection test/integration/hostile test/integration/dashboard test/integration/balancing"
 	)
 	suites := tests(t.below("test/integration", conformance, racedSuites)...)
 	for _, pkg := range t.withIntegrationTests {
 		suites = append(suites, job{pkg: pkg, run: integrationTests})
 	}
-	concurrentUnits := withoutIntegrationTests(raced(slices.DeleteFunc(t.units(), withoutGoroutines.MatchString)...))
+	concurrentUnits := raced(slices.DeleteFunc(t.units(), withoutGoroutines.MatchString)...)
+	for i := range concurrentUnits {
+		concurrentUnits[i].skip = integrationTests + "|" + longWithoutRaces
+	}
 	concurrentUnits = append(concurrentUnits,
 		job{pkg: "gateway/compose", race: true, run: "^TestManySecretsAtOnceEqualOneByOne$"},
 		job{pkg: "vip/speaker", race: true, run: "^TestRun$"})
@@ -91,7 +100,7 @@ func integrationTier(t tree) tier {
 		{name: "dependencies", parallel: 2, jobs: targets("vulncheck", "tidy-check", "programs-lint")},
 		{
 			name: "API server, browser and race detector", parallel: 4,
-			jobs: slices.Concat(raced(racedSuites), suites, tests(kitWithServers), concurrentUnits),
+			jobs: slices.Concat(raced(racedSuites), startWith(longSuites, suites), tests(kitWithServers), concurrentUnits),
 		},
 		// The suite has timeouts that may not be raised, so it gets the machine to itself.
 		{name: "Gateway API conformance", parallel: 1, jobs: []job{{pkg: conformance, flags: []string{"-tests=all"}}}},
@@ -108,7 +117,8 @@ func systemTier(t tree) tier {
 	)
 	// An emulated machine keeps one core busy, while the other suites mostly wait. Its clock counts instructions, so that load cannot make
 	// its tests late.
-	severalHosts := slices.Concat(targets("test-kernel"), tests(t.below("test/system", boot, howto, vip, detect)...), raced(kernelUnits))
+	suites := startWith("test/system/cni test/system/ansible", tests(t.below("test/system", boot, howto, vip, detect)...))
+	severalHosts := slices.Concat(targets("test-kernel QUICK=1"), suites, raced(kernelUnits))
 	return tier{name: "test-system", stages: []stage{
 		{name: "build", parallel: 1, essential: true, jobs: targets("build testcluster testflannel testprovider")},
 		// Each unit of a booted host gets as much CPU time as this whole run, so any test beside them would time out.
@@ -118,6 +128,19 @@ func systemTier(t tree) tier {
 		{name: "how-to guides", parallel: 1, rerunSetup: true, jobs: tests(howto)},
 		{name: "failover", parallel: 2, rerunSetup: true, jobs: append(tests(vip), raced(detect)...)},
 	}}
+}
+
+// startWith moves the jobs of the listed packages to the front. A long job that starts late leaves a core idle at the end of its stage.
+func startWith(list string, jobs []job) []job {
+	var first, others []job
+	for _, j := range jobs {
+		if slices.Contains(strings.Fields(list), j.pkg) {
+			first = append(first, j)
+		} else {
+			others = append(others, j)
+		}
+	}
+	return append(first, others...)
 }
 
 func withoutIntegrationTests(jobs []job) []job {

@@ -466,18 +466,28 @@ func TestLuaReadsEveryField(t *testing.T) {
 	if len(found) < len(readers()) {
 		t.Errorf("only %d kinds of objects are pushed", len(found))
 	}
+	// Searching all of the source once for each field would take most of this package's time.
+	linesWith := func(name string) string {
+		var lines strings.Builder
+		for line := range strings.Lines(lua) {
+			if strings.Contains(line, name) {
+				lines.WriteString(line)
+			}
+		}
+		return lines.String()
+	}
 	for holder, names := range found {
 		holder = strings.NewReplacer("stepped", "guarded", "host rest", "host routes").Replace(holder)
 		for name := range names {
 			if strings.HasPrefix(holder, "host routes guarded steps") || strings.HasPrefix(holder, "shared") {
-				if !regexp.MustCompile(`[."]` + name + `\b`).MatchString(lua) {
+				if !regexp.MustCompile(`[."]` + name + `\b`).MatchString(linesWith(name)) {
 					t.Errorf("%s in %q is not read by Lua", name, holder)
 				}
 				continue
 			}
-			read := regexp.MustCompile(`\b(` + readers()[holder] + `)\.` + name + `\b`).MatchString(lua)
+			read := regexp.MustCompile(`\b(` + readers()[holder] + `)\.` + name + `\b`).MatchString(linesWith(name))
 			if (holder == "host routes" || holder == "host routes guarded") && strings.Contains(requests[1], `"`+name+`"`) {
-				read = regexp.MustCompile(`\broute\.` + name + `\b`).MatchString(lua)
+				read = regexp.MustCompile(`\broute\.` + name + `\b`).MatchString(linesWith(name))
 			}
 			if _, excused := notRead()[holder+" "+name]; readers()[holder] == "" || read == excused {
 				t.Errorf("%s in %q: read by Lua %t, listed as not read %t", name, holder, read, excused)
