@@ -21,7 +21,8 @@ const maxFormatBytes = 16 << 10
 var formatFamily = regexp.MustCompile(`^(arg|cookie|http|sent_http|sent_trailer|upstream_cookie|upstream_http|upstream_trailer)_\w{1,128}$`)
 
 const nativeVariables = `args body_bytes_sent bytes_sent connection connection_requests connection_time content_length content_type
-	document_uri gzip_ratio host hostname http2 https is_args msec nginx_version pid pipe proxy_add_x_forwarded_for proxy_protocol_addr
+	document_uri gzip_ratio headgate_reason host hostname http2 https is_args
+	msec nginx_version pid pipe proxy_add_x_forwarded_for proxy_protocol_addr
 	proxy_protocol_port proxy_protocol_server_addr proxy_protocol_server_port query_string realip_remote_addr realip_remote_port
 	remote_addr remote_port remote_user request request_completion request_length request_method request_time request_uri scheme
 	server_addr server_port server_protocol ssl_cipher ssl_ciphers ssl_curves ssl_protocol ssl_server_name ssl_session_id ssl_session_reused

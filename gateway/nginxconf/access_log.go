@@ -66,10 +66,11 @@ func combinedFormat(w *writer) {
 		`    "" -;`,
 		`    "~^(?<headgate_logged_page>[^?#]*)[?#]" $headgate_logged_page;`,
 		`}`,
+		`map $headgate_reason $headgate_logged_reason { default " reason=$headgate_reason"; "" ""; }`,
 		`log_format headgate '$remote_addr - $headgate_user [$time_local] "$headgate_logged_request" '`,
 		`    '$status $body_bytes_sent "$headgate_logged_referer" "$http_user_agent" $request_length $request_time '`,
 		`    '[$headgate_upstream] [] $upstream_addr $upstream_response_length $upstream_response_time '`,
-		`    '$upstream_status $headgate_request_id';`,
+		`    '$upstream_status $headgate_request_id$headgate_logged_reason';`,
 	)
 }
 
@@ -88,7 +89,7 @@ func jsonFormat(w *writer) {
 		`# HTTP/0.9 has no status: nginx writes 009, which is no number in JSON.`,
 		`map $status $headgate_logged_status { default $status; "~^0" 0; }`,
 		`log_format headgate escape=json '{"time":"$time_iso8601","requestID":"$headgate_request_id","remoteAddress":"$remote_addr",'`,
-		`    '"remoteUser":"$headgate_user","refusal":"$headgate_refusal",'`,
+		`    '"remoteUser":"$headgate_user","refusal":"$headgate_refusal","reason":"$headgate_reason",'`,
 		`    '"scheme":"$scheme","protocol":"$server_protocol","tls":"$ssl_protocol","method":"$request_method",'`,
 		`    '"host":"$host","path":"$headgate_logged_uri","status":$headgate_logged_status,"requestBytes":$request_length,"sentBytes":$bytes_sent,'`,
 		`    '"bodyBytes":$body_bytes_sent,"seconds":$request_time,"referer":"$headgate_logged_referer","userAgent":"$http_user_agent",'`,

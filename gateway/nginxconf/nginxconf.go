@@ -80,7 +80,7 @@ func Render(m *model.Model, l Layout) (Config, error) {
 	var refused map[string]string
 	c.profiles, refused = collectProfiles(m, l.KeepProfiles, found)
 	c.hostTLS = newHostTLS(m.HostTLS, c.tlsDir, refused)
-	c.logPhase = m.LogPhase() || l.KeepLogPhase || c.caches() || c.countsResponses()
+	c.logPhase = m.LogPhase() || l.KeepLogPhase || c.caches() || c.countsResponses() || c.hasAccessLog
 	c.limited = l.KeepLimited || m.Upstreams.ContainsFunc(hasLimits)
 	c.passthrough = passesThrough(m) || seesHellos(m.Gateways) || l.KeepPassthrough || m.Settings.ACMEByTLS
 

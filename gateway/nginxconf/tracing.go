@@ -4,7 +4,7 @@ package nginxconf
 // of 16,000 requests.
 func (c conf) outboxes(w *writer) {
 	if c.settings.RequestMetrics {
-		w.lines("lua_shared_dict headgate_traffic 16m;")
+		w.lines("lua_shared_dict headgate_traffic 16m;", "lua_shared_dict headgate_failures 4m;")
 	}
 	if c.inGroup {
 		w.lines("lua_shared_dict headgate_group 8m;")

@@ -14,6 +14,10 @@ func (c conf) maps(w *writer) {
 		`map "" $headgate_peer_host { default ""; }`,
 		`map "" $headgate_rate_after { default 0; }`,
 		`map "" $headgate_log { default 1; }`,
+		`# Why a request has failed, and at which endpoint.`,
+		`map "" $headgate_reason { default ""; }`,
+		`map "" $headgate_failed_at { default ""; }`,
+		`map "$headgate_reason$headgate_failed_at" $headgate_failure { default ""; }`,
 		`# The router sets these where it knows better.`,
 	)
 	c.hostMap(w)

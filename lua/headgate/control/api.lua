@@ -119,6 +119,7 @@ function _M.new(o)
         ["GET /v1/resources"] = function() return answer(200, o.resources()) end,
         ["GET /v1/cluster"] = get_cluster,
         ["POST /v1/traffic"] = outbox.handler(ngx, o.traffic),
+        ["POST /v1/failures"] = outbox.handler(ngx, o.failures),
         ["POST /v1/traces"] = outbox.handler(ngx, o.traces),
     }
     if o.group then

@@ -21,7 +21,7 @@ typedef struct {
     headgate_log *log;
 } headgate_pool;
 /* ngx_buf_t */
-typedef struct { unsigned char *pos, *last; int64_t file[2]; unsigned char *start; }
+typedef struct { unsigned char *pos, *last; int64_t file[2]; unsigned char *start, *limit; }
     headgate_buffer;
 /* ngx_cycle_t. A longer ngx_log_t moves all fields behind new_log. To read those, add cycle_shift
    of headgate_table_shape to the address of the cycle. */
@@ -47,7 +47,7 @@ typedef struct headgate_event {
 } headgate_event;
 enum { HEADGATE_WRITE = 1, HEADGATE_TIMED_OUT = 0x400, HEADGATE_TIMER_SET = 0x800 };
 enum { HEADGATE_READY = 0x20, HEADGATE_DELAYED = 0x1000, HEADGATE_POSTED = 0x8000 };
-enum { HEADGATE_EVENT_ERROR = 0x200, HEADGATE_PENDING_EOF = 0x4000 };
+enum { HEADGATE_EVENT_ERROR = 0x200, HEADGATE_EOF = 0x100, HEADGATE_PENDING_EOF = 0x4000 };
 /* ngx_proxy_protocol_t */
 typedef struct { headgate_text src, dst; uint16_t src_port, dst_port; } headgate_proxy_header;
 
@@ -111,6 +111,7 @@ struct headgate_request {
     struct { void *handlers[2]; headgate_peer peer; } *upstream;
     struct { char *first; uintptr_t count, size; } *states;
     headgate_pool *pool;
+    headgate_buffer *header_in;
 };
 /* ngx_http_cache_t behind the fields that depend on the build: see cache_entry() of layout.lua */
 typedef struct {

@@ -125,7 +125,7 @@ function _M.new(o)
         local stamp = o.state:stamp()
         local settings = o.settings:get("global", stamp)
         if settings and settings.rejectUnknown and not is_known(ssl.server_name(), port) then
-            return o.reject()
+            return o.reject("unknown-server-name")
         end
         local found = choose(ssl.server_name(), port, stamp)
         if not found then

@@ -50,7 +50,7 @@ local function is_waiting(listener, name)
 end
 
 --- @tparam table o ssl: ngx.ssl; listeners; state; connection: see connection.lua; reject:
---   function() fails the handshake; parsed: function(id, stamp) gives a certificate;
+--   function(reason) fails the handshake; parsed: function(id, stamp) gives a certificate;
 --   sees_hellos: nginx.conf has the phase of the ClientHello
 -- @treturn table certificate and hello, which put the listeners in front of these phases. The
 --   phases are called with the port of a class, or with nil on the shared addresses.
@@ -105,11 +105,13 @@ function _M.new(o)
             -- authorities than those that verify it.
             local wanted = offered and listener.authorities or nil
             if (wanted or o.sees_hellos) and connection.authorities() ~= wanted then
-                return o.reject()
+                return o.reject("client-ca-unavailable")
             elseif not port or port.class then
                 return otherwise(port)
-            elseif not offered or wanted and not ask_client(listener) then
-                return o.reject()
+            elseif not offered then
+                return o.reject(listener and "no-certificate" or "no-tls-listener")
+            elseif wanted and not ask_client(listener) then
+                return o.reject("client-ca-unavailable")
             elseif wanted and not listener.optional then
                 connection.insist()
             elseif wanted then

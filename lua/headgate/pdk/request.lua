@@ -1,10 +1,12 @@
 --- The methods of r, the request that the hooks of filters get. docs/internals/pdk.md describes
 -- them. r.phase (route/guarded.lua) and r.runner (route/filters.lua) are private.
 local admits = require("headgate.http.address_list").admits
+local auth_reason = require "headgate.pdk.auth_reason"
 local exceptions = require "headgate.pdk.exceptions"
 local forwarded_host = require "headgate.http.forwarded_host"
 local label = require("headgate.telemetry.metrics").label
 local real_status = require("headgate.upstream.balancer").real_status
+local reasons = require "headgate.telemetry.reason"
 local redirect = require "headgate.http.redirect"
 local respond = require "headgate.http.respond"
 local rewrite = require "headgate.http.rewrite"
@@ -133,6 +135,11 @@ local function add_changes(request, o)
         end
     end
 
+    --- Record why the request fails, in a phase that cannot send a response any more.
+    function request.set_reason(_, reason)
+        reasons.set(ngx, reason)
+    end
+
     function request:set_path(path)
         self.path = path
         ngx.req.set_uri(path, false, true)
@@ -146,7 +153,7 @@ local function add_changes(request, o)
         local pattern = self.captures[rewrite.PATTERN]
         local captures, err = self.re.match(self.path, pattern, rewrite.REGEX_OPTIONS)
         if err then
-            self:fail("the regular expression of the path cannot be run: " .. err)
+            self:fail("regex-failed", "the regular expression of the path cannot be run: " .. err)
         elseif captures then
             self.captures, captures[rewrite.PATTERN] = captures, pattern
         end
@@ -190,23 +197,24 @@ end
 local function add_answers(request, o)
     local ngx, send_redirect = o.ngx, redirect.sender(o)
 
-    function request:answer(status, retry_after)
-        self.phase.answer(status, retry_after, self)
+    function request:answer(status, reason, retry_after)
+        self.phase.answer(status, reason, retry_after, self)
         return true
     end
 
-    function request:lack_backend(retry_after)
-        return self.phase.lack_backend(self, retry_after)
+    function request:lack_backend(reason, retry_after)
+        return self.phase.lack_backend(self, reason, retry_after)
     end
 
     function request:challenge(status, challenges)
         for _, challenge in ipairs(challenges or {}) do
             self.response.add("WWW-Authenticate", challenge)
         end
-        return self:answer(status)
+        return self:answer(status, auth_reason(status))
     end
 
-    function request.respond(_, status, body, content_type)
+    function request.respond(_, status, reason, body, content_type)
+        reasons.set_if_error(ngx, status, reason)
         ngx.req.clear_header("Expect")
         respond(ngx, status, body, content_type)
         return true
@@ -217,11 +225,11 @@ local function add_answers(request, o)
         return true
     end
 
-    function request:fail(why)
+    function request:fail(reason, why)
         if ngx.get_phase() ~= "header_filter" then
             self:note(why)
             ngx.log(ngx.ERR, why)
-            ngx.exit(ngx.HTTP_INTERNAL_SERVER_ERROR)
+            reasons.exit(ngx, ngx.HTTP_INTERNAL_SERVER_ERROR, reason)
         end
     end
 
@@ -236,6 +244,7 @@ local function add_answers(request, o)
     function request:error_page(status)
         local hook = self.route.plan.error
         self.status = status
+        self.reason = o.settle_reason(status) -- fetching the page would overwrite the evidence
         return hook and hook(self)
     end
 
@@ -252,7 +261,8 @@ end
 
 --- Make the metatable of requests.
 -- @tparam table o ngx, get, body, re, response, config, state, router, upstreams, clients, bodies,
---   handover, append, header_list, find_header, country: see init/parts/filtering.lua
+--   handover, append, header_list, find_header, country, settle_reason:
+--   see init/parts/filtering.lua
 function _M.metatable(o)
     local request = { get = o.get, body_length = o.body, re = o.re, response = o.response }
     request.append, request.header_list = o.append, o.header_list

@@ -18,8 +18,10 @@ _M.PASSED = PASSED
 
 local function check_address_list(_, r)
     local admitted = r:admitted()
-    if not admitted then
-        return r:answer(admitted == nil and 503 or 403)
+    if admitted == nil then
+        return r:answer(503, "not-loaded")
+    elseif not admitted then
+        return r:answer(403, "ip-denied")
     end
 end
 

@@ -6,6 +6,7 @@ local OF_TUNNEL = require("headgate.upstream.balancer").OF_TUNNEL
 local OVERLOAD_RETRY = require("headgate.overload.shedding").RETRY_AFTER
 local for_large_body = require("headgate.route.matching.hosts").for_large_body
 local new_dispatch = require("headgate.route.dispatch").new
+local reasons = require "headgate.telemetry.reason"
 local split = require "headgate.route.split"
 local with_body_limit = require("headgate.upstream.balancer").with_body_limit
 
@@ -112,7 +113,7 @@ function _M.new(context, o)
         end
         if route.maxBody and length > route.maxBody then
             -- nginx's own way: it asks for no body, and closes the connection behind its answer.
-            return ngx.exit(413)
+            return reasons.exit(ngx, 413, "body-too-large")
         end
 
         -- Find the upstream.
@@ -129,25 +130,25 @@ function _M.new(context, o)
             end
         end
         if not upstream then
-            return answer(503, nil, r)
-        elseif upstream.count == 0 and lack_backend(r) then
+            return answer(503, r and r.no_backend_reason or "route-closed", nil, r)
+        elseif upstream.count == 0 and lack_backend(r, "no-endpoints") then
             return
         end
 
         -- Apply the limits of the gateway and of the upstream.
-        if has_room and not has_room(id) and lack_backend(r, OVERLOAD_RETRY) then
+        if has_room and not has_room(id) and lack_backend(r, "overloaded", OVERLOAD_RETRY) then
             return
         end
         if upstream.outside and not count_hop() then
-            return answer(508, nil, r)
+            return answer(508, "loop-detected", nil, r)
         end
         if length ~= 0 and bodies and not config.streaming[route.profile or ""]
             and not bodies:enter(host.name, length, route.maxBody, route.profile) then
-            return answer(507, BODIES_RETRY, r)
+            return answer(507, "no-body-space", BODIES_RETRY, r)
         end
         if peers and not (r and r.cache_only) then
             local ok, retry_after = wait_for_admission(upstream)
-            if not ok and lack_backend(r, retry_after) then
+            if not ok and lack_backend(r, "backend-busy", retry_after) then
                 return
             elseif route.rewrite and upstream.runtime.bounded then
                 leave_unless_dispatched(id)

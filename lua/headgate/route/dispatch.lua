@@ -56,7 +56,7 @@ function _M.new(context)
         -- serves then, if it speaks the same protocol.
         if profile and not r and not profiles[profile] then
             if route.pool then
-                return answer(503)
+                return answer(503, "not-loaded")
             end
             profile = nil
         end

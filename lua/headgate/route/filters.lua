@@ -44,14 +44,14 @@ local function answered_before_checks(r, plan)
         return true
     end
     if route.maxBody and r.body_length() > route.maxBody then
-        return r:answer(413)
+        return r:answer(413, "body-too-large")
     end
 end
 
 local function refuse_at_exit(r, why)
     r.step = REFUSED_AT_EXIT
     r:note(why)
-    return r:answer(403)
+    return r:answer(403, "forbidden")
 end
 
 --- Let another upstream send the error page of a request.
@@ -84,7 +84,7 @@ end
 local function measure_body(r)
     if r.route.maxBody and r.body_length() < 0 and not r:streams() and not r.explaining then
         if not r:reserve_body(-1) then
-            return r:answer(507)
+            return r:answer(507, "no-body-space")
         end
         pcall(r.phase.ngx.req.read_body)
     end

@@ -3,6 +3,7 @@
 local clients = require "headgate.http.address_list"
 local explain = require "headgate.route.explain"
 local forwarding = require "headgate.http.forwarding"
+local reasons = require "headgate.telemetry.reason"
 local span = require "headgate.ffi.span"
 local template = require "headgate.pdk.template"
 
@@ -83,7 +84,7 @@ local function with_request_rules(route, o, refused)
     return function(scheme)
         local rules = o.rules:get("global", o.state:stamp())
         if not rules then
-            return ngx.exit(503)
+            return reasons.exit(ngx, 503, "not-loaded")
         end
         if matches(rules.unlogged, "request_uri") == true then
             ngx.var.headgate_log = "0"
@@ -96,7 +97,7 @@ local function with_request_rules(route, o, refused)
         if refused then
             refused(why)
         end
-        return ngx.exit(403)
+        return reasons.exit(ngx, 403, "blocked")
     end
 end
 

@@ -47,7 +47,7 @@ function _M.new(context, o)
         elseif explain then
             explain.ambiguous(why)
         end
-        answer(400, nil, nil, AMBIGUOUS)
+        answer(400, "ambiguous-url", nil, nil, AMBIGUOUS)
         return true
     end
 
@@ -77,7 +77,7 @@ function _M.new(context, o)
             span.make_strings(r.captures or {})
         end
         if not profiles[route.profile] or not filters.begin(r) then
-            return answer(503)
+            return answer(503, "not-loaded")
         end
         set_request_id()
         if route.matched_identity then
@@ -105,20 +105,24 @@ function _M.new(context, o)
     local function enter_own_path(r)
         set_request_id()
         if not filters.serve(r) then
-            return answer(503)
+            return answer(503, "not-loaded")
         end
     end
 
     --- Answer if the route is closed, refuses this client, or redirects.
     local function answered(route, captures, path, stamp)
         if route.unavailable == true then
-            answer(route.rest and 404 or route.invalid and 500 or 503)
+            if route.rest then
+                answer(404, "no-route")
+            else
+                answer(route.invalid and 500 or 503, "route-closed")
+            end
             return true
         end
         if route.clients then
             local list = o.clients:get(route.clients, stamp)
             if not list or not admits(list, get("binary_remote_addr")) then
-                answer(list and 403 or 503)
+                answer(list and 403 or 503, list and "ip-denied" or "not-loaded")
                 return true
             end
         end
@@ -137,9 +141,9 @@ function _M.new(context, o)
 
     return function(host, route, captures, path, scheme, stamp, doubtful)
         if route.closings and router:closing(route, path) then
-            return answer(503)
+            return answer(503, "route-closed")
         elseif (route.steps or route.own) and overloaded(host, route) then
-            return answer(503, OVERLOAD_RETRY)
+            return answer(503, "overloaded", OVERLOAD_RETRY)
         elseif route.steps then
             return enter_filters(new_request(host, route, captures, path, scheme, stamp), doubtful)
         elseif route.own then

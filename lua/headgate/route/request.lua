@@ -27,6 +27,7 @@ local is_plain_name = require("headgate.http.readings").is_plain_name
 local label = require("headgate.telemetry.metrics").label
 local login_hosts = require "headgate.route.protection.login_hosts"
 local previous_load = require "headgate.route.previous_load"
+local reasons = require "headgate.telemetry.reason"
 local span = require "headgate.ffi.span"
 
 local gsub = string.gsub
@@ -104,15 +105,16 @@ function _M.new(context, o)
             trace(nil)
         end
         if refusal == NO_RESPONSE then
+            reasons.set(ngx, "no-listener")
             return o.hang_up()
         elseif refusal then
-            return answer(refusal)
+            return answer(refusal, refusal == 421 and "misdirected" or "no-listener")
         end
         -- Before the first push, no host is known. That push may have come since the lookup.
         if broken or stamp == 0 or state:committed() == 0 then
-            return answer(503)
+            return answer(503, "not-loaded")
         elseif listener or not answered_health() then
-            return answer(404)
+            return answer(404, "unknown-host")
         end
     end
 
@@ -167,7 +169,7 @@ function _M.new(context, o)
         elseif host.name == "" and not listener and answered_health(host) then
             return
         elseif misdirected and host.paths.passthrough and misdirected(get, name) then
-            return answer(421)
+            return answer(421, "misdirected")
         end
         if hsts and scheme ~= "http" and host.paths.hsts then
             set("headgate_secure", "1")
@@ -180,7 +182,7 @@ function _M.new(context, o)
         local path, is_plain_path = read_path()
         local route, captures, status = find_route(host, path)
         if not route then
-            return answer(status)
+            return answer(status, status == 404 and "no-route" or "regex-failed")
         end
         if route.noLog then
             var.headgate_log = "0"

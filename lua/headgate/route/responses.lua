@@ -1,6 +1,7 @@
 --- Sends the responses that the gateway makes itself: errors and redirects. Each of them ends the
 -- request, so in nginx these functions do not return once they have responded.
 local in_place = require("headgate.ffi.span").of
+local reasons = require "headgate.telemetry.reason"
 local redirect = require "headgate.http.redirect"
 local respond = require "headgate.http.respond"
 local rewrite = require "headgate.http.rewrite"
@@ -37,9 +38,11 @@ function _M.new(o)
     end
 
     --- Respond with an error.
+    -- @tparam string reason why the request fails; see telemetry/reason.lua
     -- @tparam table|nil r the request of filters.lua, whose route may have an error page
     -- @tparam string|nil text replaces the usual body
-    local function answer(status, retry_after, r, text)
+    local function answer(status, reason, retry_after, r, text)
+        reasons.set_if_error(ngx, status, reason)
         local body = text or BODIES[status]
         ask_for_no_body()
         if retry_after then
@@ -53,12 +56,13 @@ function _M.new(o)
 
     --- Answer 503 because the backend cannot take a request, unless a cache may have the answer.
     -- @treturn boolean true if the request was answered
-    local function lack_backend(r, retry_after)
+    local function lack_backend(r, reason, retry_after)
         if r and r.cache and not r.explaining then
             r.cache_only, r.retry_after = true, retry_after
+            r.no_backend_reason = reason
             return false
         end
-        answer(503, retry_after, r)
+        answer(503, reason, retry_after, r)
         return true
     end
 
@@ -75,7 +79,7 @@ function _M.new(o)
         local host = redirect.name(get("headgate_host") or "") or redirect.name(name)
         if not host then
             -- To serve in the clear what must be redirected would let any odd Host through.
-            answer(400)
+            answer(400, "bad-request")
             return true
         end
         local target = get("request_uri", in_place)

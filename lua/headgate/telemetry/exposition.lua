@@ -50,7 +50,9 @@ local function list(dict, yield)
             -- One block for all would take a worker 10 ms to clear at 20,000 hosts.
             local series = SERIES()
             metrics.read(dict, id, series)
-            to[#to + 1] = { labels = text, series = series }
+            to[#to + 1] = {
+                labels = text, series = series, failures = metrics.read_failures(dict, id),
+            }
         end
         if id % A_PIECE == 0 then
             yield()
@@ -68,6 +70,14 @@ local function write_requests(buf, _, r, name)
         if n > 0 then
             local status, method = metrics.decode(series, k)
             buf:put(name, "{", r.labels, ',method="', method, '",status="', status, '"} ', n, "\n")
+        end
+    end
+end
+
+local function write_failures(buf, _, route, name)
+    if route.failures then
+        for reason, count in pairs(route.failures) do
+            buf:put(name, "{", route.labels, ',reason="', reason, '"} ', count, "\n")
         end
     end
 end
@@ -165,6 +175,7 @@ end
 -- By name: the list (a field of o) that a family is written from, and the writer of an item.
 local WRITERS = {
     requests_total = { "routes", write_requests },
+    failures_total = { "routes", write_failures },
     request_duration_seconds = { histogram(metrics.DURATION) },
     upstream_duration_seconds = { histogram(metrics.UPSTREAM) },
     received_bytes_total = { counter("routes", metrics.RECEIVED) },

@@ -5,6 +5,10 @@ return {
         "host, kind, ingress, service, port, method, status",
         "Answered requests, by the route that they matched; the labels are empty if they matched "
         .. "none." },
+    { "headgate_proxy_failures_total", "counter", "host, kind, ingress, service, port, reason",
+        "Requests that were refused, failed or were cut off, by route and failure reason." },
+    { "headgate_proxy_tls_failures_total", "counter", "reason",
+        "TLS handshakes that the proxy has rejected, by failure reason." },
     { "headgate_proxy_request_duration_seconds", "histogram", "host, kind, ingress, service, port",
         "Time from the first byte of a request to the last byte of its answer, without tunnels "
         .. "(101)." },

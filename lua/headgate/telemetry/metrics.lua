@@ -8,6 +8,8 @@
 -- route); lock; w/<number> and workers (the workers that count); dropped; free (IDs to reuse). A
 -- label has one value for all its numbers, because a scrape of 10,000 hosts would otherwise make
 -- 300,000 strings, which pauses LuaJIT for 30 to 60 ms.
+--
+-- A route that has had failures also has the key f/<id>, with a text like "no-route=3 forbidden=1".
 local ffi = require "ffi"
 local new_table = require "table.new"
 
@@ -30,8 +32,8 @@ local BUCKETS = #_M.BOUNDS + 1
 local RECEIVED, SENT, DURATION = 1, 2, 3
 local UPSTREAM = DURATION + BUCKETS + 1
 local SLOTS = UPSTREAM + BUCKETS
--- Of an entry: label, changed, codes.
-local ENTRY_FIELDS = 3
+-- Of an entry: label, changed, codes, failures.
+local ENTRY_FIELDS = 4
 _M.RECEIVED, _M.SENT, _M.DURATION, _M.UPSTREAM, _M.BUCKETS = RECEIVED, SENT, DURATION, UPSTREAM,
     BUCKETS
 --- The slots of an upstream, by the names of peers:take_counts().
@@ -211,11 +213,16 @@ end
 
 --- A request ended (log phase).
 -- @tparam number status
-function _M:count(status)
+-- @tparam string|nil reason why the request has failed
+function _M:count(status, reason)
     local get, whole = self.get, self.whole
     local label = self.handover.label() or ""
     local e = self.entries[label] or entry_of(self, label)
     mark(self, e)
+    if reason then
+        e.failures = e.failures or {}
+        e.failures[reason] = (e.failures[reason] or 0) + 1
+    end
     local codes = e.codes
     local code = status * RADIX + (method_number[get("request_method")] or OTHER_METHOD)
     codes[code] = (codes[code] or 0) + 1
@@ -279,6 +286,32 @@ local function add_code(series, code, n)
     series.count[OTHER] = series.count[OTHER] + n
 end
 
+--- Read how many requests of a route have failed.
+-- @treturn table|nil the counts by reason; nil if no request has failed
+function _M.read_failures(dict, id)
+    local text = dict:get("f/" .. id)
+    if not text then
+        return nil
+    end
+    local counts = {}
+    for reason, count in text:gmatch("(%S+)=(%d+)") do
+        counts[reason] = tonumber(count)
+    end
+    return counts
+end
+
+local function add_failures(dict, id, failures)
+    local counts = _M.read_failures(dict, id) or {}
+    for reason, count in pairs(failures) do
+        counts[reason] = (counts[reason] or 0) + count
+    end
+    local words = {}
+    for reason, count in pairs(counts) do
+        words[#words + 1] = format("%s=%d", reason, count)
+    end
+    return dict:safe_set("f/" .. id, table.concat(words, " "))
+end
+
 --- Add an entry to the dict; the worker holds the lock.
 -- @treturn boolean false when it was lost, because the dict is full
 local function add_entry(self, e)
@@ -297,11 +330,13 @@ local function add_entry(self, e)
         end
     end
     return dict_bytes.safe_set(dict, "v/" .. id, scratch, BYTES)
+        and (not e.failures or add_failures(dict, id, e.failures))
 end
 
 --- @tparam table|nil traffic gets what the entry has counted
 local function empty(e, traffic)
     e.changed = false
+    e.failures = nil
     for code, n in pairs(e.codes) do
         if traffic then
             traffic.code(code, n)
@@ -440,6 +475,7 @@ end
 local function delete(dict, id, label)
     dict:delete("id/" .. label)
     dict:delete("v/" .. id)
+    dict:delete("f/" .. id)
     dict:delete("gone/" .. id)
     dict:delete("label/" .. id)
     dict:lpush("free", id)

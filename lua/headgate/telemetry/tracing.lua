@@ -84,6 +84,7 @@ local function recorder(o, out, written)
         add("headgate_request_id")
         add("http_user_agent")
         add("http_tracestate")
+        add("headgate_reason")
     end
 
     return function(r, route, status)

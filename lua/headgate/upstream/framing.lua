@@ -2,6 +2,7 @@
 -- 200 as final, with whatever follows, and treats anything that is not HTTP as an HTTP/0.9 body. A
 -- client that shares its connection, such as a CDN, would take those bytes for another response.
 local NO_HTTP = require("headgate.upstream.peers").NO_HTTP
+local reasons = require "headgate.telemetry.reason"
 
 local _M = {}
 
@@ -27,9 +28,9 @@ function _M.new(o)
             " answers with status ", status, ", which is invalid: refused")
         if status == NO_HTTP then
             -- nginx sends no head any more, not even that of an error: the connection is closed.
-            return ngx.exit(ngx.ERROR)
+            return reasons.exit(ngx, ngx.ERROR, "invalid-response")
         end
-        return ngx.exit(BAD_GATEWAY)
+        return reasons.exit(ngx, BAD_GATEWAY, "invalid-response")
     end
 end
 

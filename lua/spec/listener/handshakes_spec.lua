@@ -1,7 +1,7 @@
 local handshakes = require "headgate.listener.handshakes"
 
 --- Run the phase of the certificate for one listener.
--- @treturn string the certificates that are offered; "generated" or "rejected" if there are none
+-- @treturn string the certificates that are offered, "generated", or the reason of the rejection
 local function offered(listener, server_name)
     local chains, rejected = {}, false
     local function succeed() return true end
@@ -21,11 +21,14 @@ local function offered(listener, server_name)
             choose = function() return listener end,
         },
         state = { stamp = function() return 1 end },
-        connection = { destination = function() return "192.0.2.10", 443 end },
+        connection = {
+            destination = function() return "192.0.2.10", 443 end,
+            authorities = function() return "the old CAs" end,
+        },
         parsed = function(id) return { chain = id } end,
-        reject = function() rejected = true end,
+        reject = function(reason) rejected = reason end,
     }).certificate(error)()
-    return rejected and "rejected" or chains[1] and table.concat(chains, " ") or "generated"
+    return rejected or chains[1] and table.concat(chains, " ") or "generated"
 end
 
 local function entry(id, algorithm, name, only)
@@ -53,9 +56,11 @@ describe("the certificates of a listener", function()
         assert.equal("generated", offered(listener, "SHOP.test"))
         assert.equal("generated", offered(listener, "b.apps.test"))
         assert.equal("issued", offered(listener, "a.apps.test"))
-        assert.equal("rejected", offered(listener, "other.test"))
-        assert.equal("rejected", offered(listener, nil))
+        assert.equal("no-certificate", offered(listener, "other.test"))
+        assert.equal("no-certificate", offered(listener, nil))
+        listener.authorities = "the new CAs"
+        assert.equal("client-ca-unavailable", offered(listener, "a.apps.test"))
         listener.closed = true
-        assert.equal("rejected", offered(listener, "shop.test"))
+        assert.equal("no-certificate", offered(listener, "shop.test"))
     end)
 end)

@@ -163,6 +163,7 @@ describe("request", function()
         assert.equal("07_grpc", handed("known").var.hg_pool)
         -- nginx.conf does not have it yet, and no other profile speaks its protocol.
         assert.equal(503, handed("unknown").status)
+        assert.equal("not-loaded", handed("unknown").var.headgate_reason)
     end)
 
     describe("with limits", function()

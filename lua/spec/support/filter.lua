@@ -1,6 +1,7 @@
 --- Runs a request through the real list of filters, their runner and the PDK, in a fake nginx.
 local filters = require "headgate.route.filters"
 local fixture = require "spec.support.fixture"
+local reasons = require "headgate.telemetry.reason"
 local request = require "headgate.pdk.request"
 local services = require "headgate.pdk.services"
 local stores = require "spec.support.stores"
@@ -57,6 +58,7 @@ return function(steps, o)
     local env = {
         ngx = ngx, get = fixture.reader(o.var), body = function() return 0 end,
         now = function() return 1 end, random = function() return 0.5 end, re = o.re,
+        settle_reason = function() return o.var.headgate_reason or "application-5xx" end,
         config = { streaming = {} }, upstreams = objects, clients = objects,
         state = { stamp = nothing, kind = function() return objects end },
         handover = fixture.handover(), counters = fixture.counters(),
@@ -90,7 +92,11 @@ return function(steps, o)
         report = { failed = function(_, _, why) error(why) end },
     })
     local phase = {
-        ngx = ngx, clients = objects, answer = function(status) seen.status = status end,
+        ngx = ngx, clients = objects,
+        answer = function(status, reason)
+            reasons.set_if_error(ngx, status, reason)
+            seen.status = status
+        end,
         set = function(name, value) o.var[name] = tostring(value) end,
         forward = function(_, _, _, _, _, _, r) seen.backend = r.backend or "main" end,
         lack_backend = function()

@@ -7,6 +7,7 @@ describe("framing", function()
         local code, logged = nil, false
         framing.new({
             ngx = {
+                var = {},
                 ERR = 4, ERROR = -1, log = function() logged = true end,
                 exit = function(c) code = c end,
             },

@@ -78,7 +78,8 @@ local function refuse(verdicts, entry, status, r)
         user.name(r:claims_of(entry)))
     local show_page = status == 403 and not (r.intercepts and r.intercepts[403])
         and r.route.show_forbidden
-    return show_page and show_page(r) or r:answer(status)
+    return show_page and show_page(r)
+        or r:answer(status, status == 403 and "forbidden" or "not-loaded")
 end
 
 local function checker(verdicts, before, entry)

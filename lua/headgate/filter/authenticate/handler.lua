@@ -1,5 +1,6 @@
 --- Finds out who sends a request (authenticate.Filter). Each policy must admit it, and one of a
 -- policy's methods suffices. docs/internals/pdk.md describes the hooks of a method.
+local auth_reason = require "headgate.pdk.auth_reason"
 local text_of = require("headgate.pdk.claims").text
 local user = require "headgate.pdk.user"
 
@@ -155,7 +156,7 @@ local function refuse(entry, failures, r)
     for _, challenge in ipairs(challenges) do
         r.response.add("WWW-Authenticate", challenge)
     end
-    return r:answer(status, retry_after)
+    return r:answer(status, auth_reason(status), retry_after)
 end
 
 --- Try a method, and then those behind it.

@@ -91,6 +91,7 @@ function _M.new(pdk)
         if r.explaining then
             r:note("policy " .. conf.policy .. ": the breaker is " .. (ends and "open" or "closed"))
             r.backend = ends and ends > pdk.now() and NO_UPSTREAM or r.backend
+            r.no_backend_reason = r.backend == NO_UPSTREAM and "breaker-open" or nil
             return
         end
         r.breaker = circuit
@@ -103,9 +104,10 @@ function _M.new(pdk)
             circuit.refused()
             r.breaker_wait = max(1, ceil(ends - pdk.now()))
             if r.cache then -- its entries belong to the real backend
-                return r:lack_backend(r.breaker_wait)
+                return r:lack_backend("breaker-open", r.breaker_wait)
             end
             r.backend = NO_UPSTREAM
+            r.no_backend_reason = "breaker-open"
         end
     end
 

@@ -120,7 +120,7 @@ function _M.new(pdk)
                 .. "check has verified")
         elseif not look_up(conf, r, r.cache) then
             ngx.var.hg_cache = "off" -- a snippet may have brought the request from another route
-            return r.cache_only and r:answer(UNAVAILABLE, r.retry_after)
+            return r.cache_only and r:answer(UNAVAILABLE, r.no_backend_reason, r.retry_after)
         end
     end
 
@@ -170,6 +170,7 @@ function _M.new(pdk)
         elseif c.only then
             if result and ngx.status == BAD_GATEWAY then -- TLS to the server that says 503 failed
                 ngx.status = UNAVAILABLE
+                r:set_reason(r.no_backend_reason)
             end
             ngx.header["Retry-After"] = r.retry_after
         else

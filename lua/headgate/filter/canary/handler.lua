@@ -36,7 +36,7 @@ end
 local function matches(r, header, pattern)
     local found, _, err = r.re.find(header, pattern, "jo")
     if err then
-        r:fail("canary-by-header-pattern cannot be run: " .. err)
+        r:fail("regex-failed", "canary-by-header-pattern cannot be run: " .. err)
     end
     return found
 end

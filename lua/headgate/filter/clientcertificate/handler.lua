@@ -42,7 +42,7 @@ function _M.new(pdk)
         if conf.errorPage then
             return r:redirect(conf.errorPage, 302)
         end
-        return r:answer(status)
+        return r:answer(status, "client-certificate")
     end
 
     --- Replace the headers, also those that a trusted proxy has sent.
@@ -67,7 +67,7 @@ function _M.new(pdk)
             local subject = result ~= "NONE" and get("ssl_client_s_dn")
             if not subject or not r.re.find(subject, conf.subjects[i], "jo") then
                 r:note("the path requires a client certificate that matches auth-tls-match-cn")
-                return r:answer(403)
+                return r:answer(403, "client-certificate")
             end
         end
         r.client_certificate = result ~= "NONE"
@@ -81,7 +81,7 @@ function _M.new(pdk)
         local host, sni = get("host") or "", get("ssl_server_name") or ""
         if authority_of(host, r.host.class) ~= conf.authority then
             r:note("nginx has not loaded the authorities of auth-tls-secret yet")
-            return r:answer(503)
+            return r:answer(503, "not-loaded")
         end
         if sni == "" then
             return judge(conf, r, "NONE")
@@ -91,7 +91,7 @@ function _M.new(pdk)
         if not names(sni, host)
             or resumed and not names(pdk.builtin.session_name() or "", host) then
             r:note("a host with client certificates must also be the name in the TLS handshake")
-            return r:answer(MISDIRECTED)
+            return r:answer(MISDIRECTED, "misdirected")
         end
         return judge(conf, r, get("ssl_client_verify") or "NONE")
     end

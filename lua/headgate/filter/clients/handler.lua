@@ -43,7 +43,7 @@ local function access(verdicts, conf, r)
             end
             if status then
                 record(verdicts, entry, r, status)
-                return r:answer(status)
+                return r:answer(status, status == 503 and "route-closed" or "ip-denied")
             end
         end
     end

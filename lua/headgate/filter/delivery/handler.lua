@@ -82,7 +82,7 @@ function _M.new(pdk)
         local http2 = r.route.pool == "headgate_grpcs_unkept"
         local pool = tries.secure(conf.tls, builtin.upstream(), http2, d)
         if not pool then
-            return r:answer(503)
+            return r:answer(503, "route-closed")
         end
         -- The target of the request may follow the name of the pool.
         local current, target = match(pdk.get("hg_pool"), "^([%w_]*)(.*)$")

@@ -80,7 +80,7 @@ function _M.new(pdk)
         -- A client may choose the ID, so it must be harmless in HTML and in JSON.
         local id = (get("headgate_request_id") or ""):match("^[%w_.:-]*$") or ""
         page = gsub(page, "%${([%a_]+)}", { status = r.status, request_id = id })
-        return r:respond(r.status, page, TYPES[format])
+        return r:respond(r.status, r.reason, page, TYPES[format])
     end
 
     return hooks

@@ -7,6 +7,7 @@
 --                             those for the server
 --   result(check, answer)    raises an error, or gives response (edits of headers), and either
 --                             admitted, request (edits) and query, or status and body
+local auth_reason = require "headgate.pdk.auth_reason"
 local read_body = require("headgate.pdk.body").whole
 local credentials = require "headgate.pdk.credentials"
 local over_grpc = require "headgate.filter.forwardauth.ext_authz_grpc"
@@ -165,19 +166,19 @@ function _M.new(pdk)
         if check.maxBody then
             body, status = read_body(r, check.maxBody)
             if not body then
-                return r:answer(status)
+                return r:answer(status, status == 507 and "no-body-space" or auth_reason(status))
             end
         end
         local ok, result = pcall(ask, check, r, body)
         if not ok then
             ngx.log(ngx.ERR, "ExternalAuth ", check.to.upstream, " failed: ", result)
-            return r:answer(500)
+            return r:answer(500, "auth-unavailable")
         end
         for _, edit in ipairs(result.response) do
             r.ext_authz[#r.ext_authz + 1] = allowed(edit) and edit or nil
         end
         if not result.admitted then
-            return r:respond(result.status, result.body or "")
+            return r:respond(result.status, auth_reason(result.status), result.body or "")
         end
         admit(r, result)
     end

@@ -30,7 +30,7 @@ local function explain(conf, r, server)
     local upstream, err = server.locate(rule, r)
     if not upstream then
         r:note("auth-url cannot be asked: " .. err)
-        return not optional and r:answer(500)
+        return not optional and r:answer(500, "auth-unavailable")
     end
     r:note((optional and "failing that, " or "") .. "the authentication server "
         .. (rule.host or "on this host") .. " must admit the request; explain does not ask it")

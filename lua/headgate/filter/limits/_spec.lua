@@ -26,7 +26,7 @@ describe("limits", function()
             local r = {
                 get = pdk.get, claims_of = function() return claims end,
                 exempt = function(_, limit) return limit.except end,
-                answer = function(_, with, seconds)
+                answer = function(_, with, _, seconds)
                     status, wait = with, seconds
                     return true
                 end,

@@ -88,7 +88,7 @@ function _M.new(pdk)
 
     local function apply(limits, r)
         local wait = count(limits, 1, r)
-        return wait and r:answer(TOO_MANY_REQUESTS, wait)
+        return wait and r:answer(TOO_MANY_REQUESTS, "rate-limited", wait)
     end
 
     local hooks = {}

@@ -29,9 +29,10 @@ end
 local function send_answer(r, answer)
     r.response.edit(answer)
     if not answer.body and answer.status >= 400 and not NO_PAGE[answer.status] then
-        return r:answer(answer.status)
+        return r:answer(answer.status, "plugin-denied")
     end
-    return r:respond(answer.status, not NO_BODY[answer.status] and answer.body or "",
+    return r:respond(answer.status, "plugin-denied",
+        not NO_BODY[answer.status] and answer.body or "",
         not answer.typed and "text/plain; charset=utf-8" or nil)
 end
 
@@ -113,7 +114,7 @@ function _M.new(pdk)
             r:note(entry.title .. " sees the request, and may refuse it; explain does not run it")
         end
         if run(s, "access") then
-            return r:answer(500)
+            return r:answer(500, "plugin-failed")
         elseif s.answer then
             return send_answer(r, s.answer)
         elseif entry.has.body and not s.off then -- the hook is to see the whole, plain body
@@ -126,6 +127,7 @@ function _M.new(pdk)
     local function header(entry, r)
         local s = state_of(entry, r)
         if run(s, "header") then
+            r:set_reason("plugin-failed")
             ngx.exit(ngx.HTTP_INTERNAL_SERVER_ERROR) -- nginx runs this phase again for its page
             return true
         end
@@ -150,6 +152,9 @@ function _M.new(pdk)
             ngx.arg[1] = piece
         elseif piece ~= nil then
             fails = failed(s, "the hook body has returned a " .. type(piece) .. ", not a string")
+        end
+        if fails then
+            r:set_reason("plugin-failed")
         end
         s.cut_off = fails
         return fails

@@ -66,11 +66,11 @@ function _M.new(pdk)
         end
         local client = get("binary_remote_addr")
         if not within_rates(conf, client) then
-            return r:answer(conf.rateStatus or 503)
+            return r:answer(conf.rateStatus or 503, "rate-limited")
         end
         if conf.inFlight
             and not running:enter(conf.requests, conf.zone .. " " .. client, conf.inFlight) then
-            return r:answer(conf.inFlightStatus or 503)
+            return r:answer(conf.inFlightStatus or 503, "connection-limited")
         end
     end
 

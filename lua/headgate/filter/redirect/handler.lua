@@ -38,7 +38,7 @@ function _M.new(pdk)
         local change = conf.url
         local scheme, host = change.scheme or r:scheme(), change.host or host_name(r:authority())
         if not host then
-            return r:answer(400)
+            return r:answer(400, "bad-request")
         end
         local port = change.port or not change.scheme and client_port(r)
         if port and port ~= PORTS[scheme] then

@@ -3,7 +3,7 @@ local _M = {}
 
 local function choose(conf, r)
     r:note("EdgePolicy " .. conf.policy .. " has a fixed answer")
-    return r:respond(conf.status, conf.body, conf.contentType)
+    return r:respond(conf.status, "fixed-response", conf.body, conf.contentType)
 end
 
 function _M.new()

@@ -23,7 +23,7 @@ end
 function _M.refused(r, list)
     if list and by_address(r, list) == "deny" then
         r:note("a rule denies client " .. r.get("remote_addr"))
-        return r:answer(FORBIDDEN)
+        return r:answer(FORBIDDEN, "ip-denied")
     end
 end
 
@@ -79,7 +79,7 @@ function _M.limits(pdk)
             local key = key_of(r, limit, seen)
             local seconds = not key and 0 or take(r, key, limit)
             if not seconds then
-                return r:answer(scope.rateStatus or UNAVAILABLE)
+                return r:answer(scope.rateStatus or UNAVAILABLE, "rate-limited")
             end
             wait = max(wait, seconds)
         end
@@ -92,7 +92,7 @@ function _M.limits(pdk)
             s.counted = (s.counted or 0) + 1
             limit.store = limit.store or pdk.store("requests", r.route.made_by[2])
             if key and not counters[s.counted]:enter(limit.store, key, limit.requests) then
-                return r:answer(scope.inFlightStatus or UNAVAILABLE)
+                return r:answer(scope.inFlightStatus or UNAVAILABLE, "connection-limited")
             end
         end
     end

@@ -80,10 +80,10 @@ local function disputed(r, scope, claimed_holds)
     local s, claimed, does = r.snippet, r.snippet.claimed, effect(scope)
     if does == "reroutes" and claimed.doubted then
         r:note("a rule depends on a header that only trusted proxies may send")
-        return r:answer(FORBIDDEN)
+        return r:answer(FORBIDDEN, "forbidden")
     elseif does == "reroutes" and claimed.secret then
         r:note("a rewrite depends on a credential that a policy withholds")
-        return r:answer(FORBIDDEN)
+        return r:answer(FORBIDDEN, "forbidden")
     elseif does then
         return (claimed_holds or claimed.doubted) and enter(r, scope) or nil
     elseif not claimed_holds then
@@ -134,13 +134,13 @@ function verbs.answer(r, action)
     local s, status, body = r.snippet, action.status, action.value(r)
     if status == CLOSE and body == "" and r.explaining then
         r:note("a rule closes the connection without an answer (444)")
-        return r:answer(FORBIDDEN)
+        return r:answer(FORBIDDEN, "fixed-response")
     end
     r:note("a rule returns " .. status)
     if status >= 400 and body == "" or status == NO_CONTENT or status == NOT_MODIFIED then
-        return r:answer(status)
+        return r:answer(status, "fixed-response")
     end
-    return r:respond(s.status or status, body,
+    return r:respond(s.status or status, r.reason or "fixed-response", body,
         TYPES[lower(match(r.path, "%.(%w+)$") or "")] or s.scope.contentType or "text/html")
 end
 

@@ -19,7 +19,7 @@ local ROUNDS = 10
 
 local function not_found(r, why)
     r:note(why)
-    return r:answer(NOT_FOUND)
+    return r:answer(NOT_FOUND, "no-route")
 end
 
 --- Run the actions of a location or of the paths.
@@ -93,7 +93,7 @@ end
 --- Give the request to the router again. Only another route of the same object gets its state.
 local function restart(r, route)
     if find(r.path .. "/", "/%.%.?/") or find(r.path, "%z") then
-        return r:answer(BAD_REQUEST)
+        return r:answer(BAD_REQUEST, "bad-request")
     end
     local _, name = owner(route)
     return r:restart(encode(r.path, "[%%?]"), name == r.route.made_by[3] and r.snippet or nil)
@@ -132,7 +132,7 @@ function _M.route(conf, r)
         end
     end
     r:note("the rewrites go round in a circle")
-    return r:answer(FAILED)
+    return r:answer(FAILED, "loop-detected")
 end
 
 local function fetch_page(r)

@@ -115,7 +115,10 @@ function _M.new(pdk)
     function hooks.choose(conf, r)
         if conf.noBackend then
             r:note("no rule answers the request, and the path has no backend")
-            return r:answer(r.route.rest and NOT_FOUND or UNAVAILABLE)
+            if r.route.rest then
+                return r:answer(NOT_FOUND, "no-route")
+            end
+            return r:answer(UNAVAILABLE, "route-closed")
         end
     end
 

@@ -18,7 +18,7 @@ local function hex(c) return format("%02x", byte(c)) end
 function _M.match(r, subject, pattern)
     local groups, err = r.re.match(subject, pattern, "jo")
     if err then
-        r:fail("a regular expression of a snippet cannot be run: " .. err)
+        r:fail("regex-failed", "a regular expression of a snippet cannot be run: " .. err)
     end
     for name, value in pairs(groups or NONE) do
         if type(name) == "string" then
@@ -138,7 +138,7 @@ function _M.compiler(program)
             local value = s.values[name] or (defined[name] or read)(r) or ""
             s.copied = s.copied + #value
             if s.copied > BUDGET then
-                r:fail("the variables of a snippet are too large")
+                r:fail("internal-error", "the variables of a snippet are too large")
                 return ""
             end
             return value

@@ -18,6 +18,7 @@ local own_route = require "headgate.route.own_route"
 local pdk = require "headgate.pdk.services"
 local response_lines = require "headgate.http.response_lines"
 local routing = require "headgate.init.parts.routing"
+local telemetry = require "headgate.init.parts.telemetry"
 
 local ngx = ngx
 local steady = core.now
@@ -49,6 +50,7 @@ local own_bodies = config.body_space and bodies.new({
 }) or nil
 
 local for_pdk = {
+    settle_reason = telemetry.failures.settle,
     report = own_report,
     ngx = ngx, get = get, body = variables.body, re = re, response = response_lines, now = steady,
     random = math.random, config = config, state = view, counters = own_counters, handover = handed,

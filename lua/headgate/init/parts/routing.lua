@@ -16,6 +16,7 @@ local listeners = require "headgate.listener.listeners"
 local pcre = require "headgate.ffi.pcre"
 local previous_load = require "headgate.route.previous_load"
 local query = require "headgate.ffi.query"
+local reasons = require "headgate.telemetry.reason"
 local regex = require "headgate.ffi.regex"
 local regex_time = require "headgate.route.regex_time"
 local reserved = require "headgate.route.protection.reserved"
@@ -50,7 +51,7 @@ local re = regex.new(regex_runs.run)
 local function find_or_refuse(subject, pattern, options, _, n)
     local from, to, err = re.find(subject, pattern, options, nil, n)
     if err then
-        return ngx.exit(ngx.HTTP_SERVICE_UNAVAILABLE)
+        return reasons.exit(ngx, ngx.HTTP_SERVICE_UNAVAILABLE, "regex-failed")
     end
     return from, to
 end

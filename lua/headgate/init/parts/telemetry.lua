@@ -1,4 +1,5 @@
 --- Creates the objects that observe requests: request IDs, metrics and, if enabled, the tracer.
+local cjson = require "cjson.safe"
 local ffi = require "ffi"
 local base = require "resty.core.base"
 
@@ -6,7 +7,11 @@ local balancing = require "headgate.init.parts.balancing"
 local class_suffix = require("headgate.route.class").suffix
 local config = require "headgate.init.config"
 local core = require "headgate.init.parts.core"
+local failure_report = require "headgate.telemetry.failure_report"
+local failures = require "headgate.telemetry.failures"
+local known_of = require("headgate.upstream.runtime").known_of
 local metrics = require "headgate.telemetry.metrics"
+local outcome = require "headgate.ffi.outcome"
 local request_fields = require "headgate.ffi.request_fields"
 local request_id = require "headgate.telemetry.request_id"
 local routing = require "headgate.init.parts.routing"
@@ -79,6 +84,22 @@ local own_metrics = metrics.new({
     yield = pause,
 })
 
+--- Has upstream/source_ports.lua just found that no source port is left for an endpoint?
+local function lacks_source_port(address)
+    local runtime = own_peers.runtimes[handed.upstream() or ""]
+    local peer = runtime and known_of(runtime)[address]
+    return peer and steady() < (peer.no_ports_until or 0)
+end
+
+local failure_reports = config.metrics and failure_report.new({
+    dict = ngx.shared.headgate_failures, get = get, label = handed.label, encode = cjson.encode,
+    now = ngx.now, exiting = ngx.worker.exiting,
+})
+local own_failures = failures.new({
+    ngx = ngx, get = get, outcome = outcome, lacks_source_port = lacks_source_port,
+    report = failure_reports and failure_reports.add,
+})
+
 local trace_ids = traceparent.generator()
 local tracer = config.tracing and tracing.new({
     settings = config.tracing, dict = ngx.shared.headgate_traces, get = get, handover = handed,
@@ -90,6 +111,8 @@ local tracer = config.tracing and tracing.new({
 return {
     request_ids = own_ids,
     metrics = own_metrics,
+    failures = own_failures,
+    failure_reports = failure_reports,
     trace_ids = trace_ids,
     tracer = tracer,
 }

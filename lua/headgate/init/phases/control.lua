@@ -53,6 +53,7 @@ _M.control = control.new({
     master_pid = process.get_master_pid, nginx_version = nginx_version(),
     retired = retired, yield = pause, group = group, stores = core.stores,
     traffic = ngx.shared.headgate_traffic, traces = ngx.shared.headgate_traces,
+    failures = ngx.shared.headgate_failures,
     siblings = function() return siblings.new(io.open) end,
     resources = resources.report,
     exposition = {

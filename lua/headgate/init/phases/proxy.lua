@@ -9,6 +9,7 @@ local config = require "headgate.init.config"
 local core = require "headgate.init.parts.core"
 local filtering = require "headgate.init.parts.filtering"
 local framing = require "headgate.upstream.framing"
+local reasons = require "headgate.telemetry.reason"
 local response_buffering = require "headgate.ffi.response_buffering"
 local telemetry = require "headgate.init.parts.telemetry"
 local was_kept = require("headgate.ffi.peer").was_kept
@@ -25,6 +26,7 @@ local own_tries = balancing.tries
 local own_cache = balancing.cache
 local spare = balancing.spare_try
 local own_metrics = telemetry.metrics
+local failures = telemetry.failures
 local tracer = telemetry.tracer
 local own_bodies = filtering.bodies
 local own_filters = filtering.filters
@@ -48,14 +50,16 @@ if tracer then
 end
 
 --- log_by_lua: the end of each request.
-function _M.log()
+-- @tparam boolean|nil has_reason true if a filter has recorded a failure, whatever the status is
+function _M.log(has_reason)
     local id = handed.upstream()
     local status = status_now()
     if id then
         own_peers:finished(id, status, get)
     end
+    local reason = failures.finish(status, has_reason)
     if config.metrics then
-        own_metrics:count(status)
+        own_metrics:count(status, reason)
     end
     if own_bodies then
         own_bodies:leave()
@@ -90,7 +94,10 @@ _M.error_page = own_filters.error
 
 --- rewrite_by_lua after a 500 of nginx, where a body may have outgrown its room.
 function _M.failed()
-    return ngx.exit(own_bodies:lacked_room() and 507 or 500)
+    if own_bodies:lacked_room() then
+        return reasons.exit(ngx, 507, "no-body-space")
+    end
+    return reasons.exit(ngx, 500, failures.settle(500))
 end
 
 local function reserve_response(most, length)
@@ -109,7 +116,7 @@ end
 --- log_by_lua of routes with filters.
 function _M.log_steps()
     if config.log_phase then
-        _M.log()
+        _M.log(core.variables.filled("headgate_reason"))
     else
         cleanups.finish()
     end

@@ -115,6 +115,9 @@ function _M.start()
         end
         own_report:write()
         own_metrics:tick(premature)
+        if telemetry.failure_reports then
+            telemetry.failure_reports.flush()
+        end
         core.stores:flush()
         if tracer then
             tracer.flush()

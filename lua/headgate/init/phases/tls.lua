@@ -8,9 +8,12 @@ local client_certificate = require "headgate.filter.clientcertificate.handler"
 local config = require "headgate.init.config"
 local connection = require "headgate.ffi.connection"
 local core = require "headgate.init.parts.core"
+local filter_counters = require "headgate.telemetry.filter_counters"
 local listener_handshakes = require "headgate.listener.handshakes"
 local lru_cache = require "headgate.listener.lru_cache"
 local passthrough = require "headgate.listener.passthrough"
+local reason_list = require "headgate.telemetry.reason_list"
+local reasons = require "headgate.telemetry.reason"
 local routing = require "headgate.init.parts.routing"
 local ticket_keys = require "headgate.ffi.ticket_keys"
 local tickets = require "headgate.listener.tickets"
@@ -43,7 +46,15 @@ end
 
 local certificates = view:kind("cert", certificate.build_certificate)
 
-local function reject()
+local handshake_counters = {}
+for reason in pairs(reason_list.handshakes) do
+    handshake_counters[reason] =
+        filter_counters.new(ngx.shared.headgate_metrics, "tls_failures_total", reason)
+end
+
+--- Fail the handshake, and count it.
+local function reject(reason)
+    handshake_counters[reason]()
     return ngx.exit(ngx.ERROR)
 end
 
@@ -100,6 +111,7 @@ _M.choose_certificate = handshakes.certificate(certificate_of_host)
 
 --- content_by_lua for clients whose certificate nginx has refused.
 _M.refuse_certificate = client_certificate.refusal(function(name, path)
+    reasons.set(ngx, "client-certificate")
     local stamp = view:stamp()
     local port = routing.current_port(stamp)
     local host = own_router:in_class(port and port.class):host(name, stamp)

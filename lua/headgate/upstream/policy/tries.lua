@@ -7,6 +7,7 @@ local fits = require("headgate.ffi.layout").fits
 local native = require "headgate.ffi.native"
 local pools = require "headgate.upstream.policy.pools"
 local REFUSED = require("headgate.upstream.peers").REFUSED
+local reasons = require "headgate.telemetry.reason"
 local respond = require "headgate.http.respond"
 
 local ceil, huge, max, min = math.ceil, math.huge, math.max, math.min
@@ -210,7 +211,7 @@ function _M.new(o)
         end
         local pause, left = d.backoff * (1 + JITTER * o.random()), d.deadline - now()
         if not wait(min(pause, left)) then
-            return ngx.exit(CLIENT_CLOSED)
+            return reasons.exit(ngx, CLIENT_CLOSED, "client-closed")
         end
         if now() >= d.deadline then
             return fail(GATEWAY_TIMEOUT, d)

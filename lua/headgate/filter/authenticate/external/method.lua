@@ -1,5 +1,6 @@
 --- Lets a server decide, as auth-url does, and makes claims of the headers of its answer
 -- (external.Conf).
+local auth_reason = require "headgate.pdk.auth_reason"
 local auth_url = require "headgate.filter.forwardauth.auth_url"
 local credentials = require "headgate.pdk.credentials"
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
@@ -63,7 +64,7 @@ function _M.new(pdk)
         local result = r.external[conf]
         if result.refusal then
             result.edits = relayed(result.refusal)
-            return r:respond(result.status, result.refusal.body or "")
+            return r:respond(result.status, auth_reason(result.status), result.refusal.body or "")
         end
     end
 

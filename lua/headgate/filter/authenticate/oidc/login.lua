@@ -107,11 +107,11 @@ function _M.new(o)
     local function authorize(conf, r, plan)
         local origin = page.origin(r)
         if not origin then
-            return r:answer(400)
+            return r:answer(400, "bad-request")
         end
         local provider = client.reach(conf, r)
         if not provider then
-            return r:answer(503, RETRY_AFTER)
+            return r:answer(503, "auth-unavailable", RETRY_AFTER)
         end
         local attempt = {
             id = cookies.next_attempt_id(o.dict, r),

@@ -182,7 +182,7 @@ function _M.new(pdk)
             r:note(("the gateway answers this path for the login of policy %s; register %s%s as a "
                 .. "redirect URI at its provider"):format(confs[1].policy, page.origin(r) or "",
                 page.CALLBACK))
-            return r:answer(r.path == page.CALLBACK and 400 or 200)
+            return r:answer(r.path == page.CALLBACK and 400 or 200, "unauthenticated")
         elseif r.path == page.CALLBACK then
             return login.finish(confs, r)
         end

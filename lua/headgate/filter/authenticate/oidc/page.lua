@@ -1,4 +1,5 @@
 --- The answers that a browser gets of a login: redirects, and short pages.
+local auth_reason = require "headgate.pdk.auth_reason"
 local host_name = require("headgate.pdk.text").host_name
 
 local _M = { CALLBACK = "/.headgate/callback", LOGOUT = "/.headgate/logout" }
@@ -57,7 +58,7 @@ function _M.show(r, status, title, text, link)
     r.response.set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'")
     r.response.set("Referrer-Policy", "no-referrer") -- the URL may hold a code
     local anchor = link and ('<p><a href="%s">%s</a></p>'):format(escape(link[2]), link[1]) or ""
-    return r:respond(status, PAGE:format(title, title, escape(text), anchor),
+    return r:respond(status, auth_reason(status), PAGE:format(title, title, escape(text), anchor),
         "text/html; charset=utf-8")
 end
 

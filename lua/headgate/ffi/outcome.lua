@@ -1,0 +1,207 @@
+--- Reads how a request has ended from nginx's private structures. nginx has no variable that tells
+-- a complete response from one that broke off, or a refused connection from a failed TLS handshake.
+--
+-- The positions of these fields differ between builds, so each is located once, by neighbours with
+-- known values. This module never writes. If a field is not found, its functions report nothing
+-- unusual, and the request gets a less specific reason.
+local bit = require "bit"
+local ffi = require "ffi"
+local get_request = require("resty.core.base").get_request
+
+local client_has_left = require("headgate.ffi.proxied_requests").client_has_left
+local fits = require("headgate.ffi.layout").fits
+
+local C, band, cast, tonumber = ffi.C, bit.band, ffi.cast, tonumber
+
+local _M = {}
+
+pcall(ffi.cdef, [[
+/* ngx_chain_writer_ctx_t, preceded by the last field of ngx_output_chain_ctx_t */
+typedef struct { void *self, *out, *last; headgate_connection *connection; void *pool; }
+    headgate_writer;
+/* ngx_event_pipe_t, from its flags on */
+typedef struct { int flags; intptr_t before[6], length, after[5]; void *pool; } headgate_pipe;
+void headgate_ssl_recv(void) __asm__("ngx_ssl_recv");
+]])
+
+local REQUEST = ffi.typeof("headgate_request *")
+local BUFFER = ffi.typeof("headgate_buffer *")
+local WRITER = ffi.typeof("headgate_writer *")
+local PIPE = ffi.typeof("headgate_pipe *")
+local POINTERS = ffi.typeof("void **")
+local NUMBERS = ffi.typeof("intptr_t *")
+
+-- All positions are in words. These are the ranges of ngx_http_upstream_t that are searched.
+local FIRST_LOG, LAST_LOG = 16, 17
+local FIRST_WRITER, LAST_WRITER = 24, 64
+local FIRST_STATE, LAST_STATE = 80, 170
+-- The field length lies this far before the field state. nginx 1.29 has added a word between them.
+local LENGTH_BEFORE_STATE = 16
+local BUFFER_WORDS = 10
+local PIPE_FLAGS_WITH_THREADS, PIPE_FLAGS_WITHOUT_THREADS = 16, 13
+local PIPE_DONE, PIPE_EOF = 0x10, 0x40
+local SMALLEST_POINTER = 0x10000
+-- The length of a response that ends when the endpoint closes the connection.
+local UNTIL_CLOSED = -1
+
+local has_tls, ssl_recv = pcall(function() return cast("void *", C.headgate_ssl_recv) end)
+
+-- The positions that have been found.
+local length_word, writer_word, pipe_word
+
+--- @return the current request, if nginx has tried to send it to an endpoint
+local function proxied_request()
+    local r = cast(REQUEST, get_request())
+    return fits.upstream and r.upstream ~= nil and r.states ~= nil and r.states.count > 0 and r
+end
+
+local function is_read_buffer(buffer)
+    return buffer.start ~= nil and buffer.start <= buffer.pos and buffer.pos <= buffer.last
+        and buffer.last <= buffer.limit and buffer.file[0] == 0
+end
+
+--- Locate the count of the bytes that the endpoint has yet to send. It follows the read buffer.
+local function find_length(r)
+    local words = cast(POINTERS, r.upstream)
+    local state = r.states.first + (r.states.count - 1) * r.states.size
+    for word = FIRST_STATE, LAST_STATE do
+        if words[word] == state then
+            for candidate = word - LENGTH_BEFORE_STATE - 1, word - LENGTH_BEFORE_STATE do
+                if is_read_buffer(cast(BUFFER, words + candidate - BUFFER_WORDS)) then
+                    length_word = candidate
+                end
+            end
+            break
+        end
+    end
+    return length_word
+end
+
+--- Locate the writer, which still points to the connection of the last try after its end.
+local function find_writer(r)
+    local words = cast(POINTERS, r.upstream)
+    for word = FIRST_WRITER, LAST_WRITER do
+        if words[word] == words + word + 1 and cast(WRITER, words + word).pool == r.pool then
+            writer_word = word
+            break
+        end
+    end
+    return writer_word
+end
+
+--- Locate the pipe of a buffered response. It is the first pointer after the peer's log.
+local function find_pipe(r)
+    local words = cast(POINTERS, r.upstream)
+    local log = words[FIRST_LOG] == r.connection.log and FIRST_LOG or LAST_LOG
+    for word = log + 1, FIRST_WRITER do
+        if cast(NUMBERS, words)[word] >= SMALLEST_POINTER then
+            pipe_word = cast(POINTERS, words[word])[1] == r.connection and word or nil
+            break
+        end
+    end
+    return pipe_word
+end
+
+local function writer_of(r)
+    local word = writer_word or find_writer(r)
+    local writer = word and cast(WRITER, cast(POINTERS, r.upstream) + word)
+    return writer
+end
+
+--- Connections live in a fixed table, so a closed one keeps its flags until its slot is reused.
+-- @return the closed connection of the last try; nil if there is none, or if it has been reused
+local function closed_connection(r)
+    local writer = writer_of(r)
+    local connection = writer and writer.connection
+    return connection ~= nil and connection.fd == -1 and connection.log == r.connection.log
+        and connection or nil
+end
+
+local function timed_out(connection)
+    return band(connection.read.flags, C.HEADGATE_TIMED_OUT) ~= 0
+        or band(connection.write.flags, C.HEADGATE_TIMED_OUT) ~= 0
+end
+
+--- Has the connection to the endpoint ended because of a timeout?
+function _M.endpoint_timed_out()
+    local r = proxied_request()
+    local connection = r and closed_connection(r)
+    return connection and timed_out(connection) or false
+end
+
+--- @treturn boolean|nil whether a buffered response is incomplete; nil if it was not buffered
+local function pipe_is_incomplete(r)
+    local word = pipe_word or find_pipe(r)
+    local words = word and cast(POINTERS, cast(POINTERS, r.upstream)[word])
+    if words == nil or words[1] ~= r.connection then
+        return nil
+    end
+    local pipe = cast(PIPE, words + PIPE_FLAGS_WITH_THREADS)
+    if pipe.pool ~= r.pool then
+        pipe = cast(PIPE, words + PIPE_FLAGS_WITHOUT_THREADS)
+    end
+    return pipe.pool == r.pool and band(pipe.flags, PIPE_DONE) == 0 and pipe.length ~= 0
+        and not (pipe.length == UNTIL_CLOSED and band(pipe.flags, PIPE_EOF) ~= 0)
+end
+
+--- Has the response ended early? Every successful request calls this, so it must stay cheap.
+function _M.is_incomplete()
+    local r = proxied_request()
+    local word = r and (length_word or find_length(r))
+    if not word then
+        return false
+    elseif band(r.connection.write.flags, C.HEADGATE_TIMED_OUT) ~= 0 then
+        return true
+    end
+    local missing_bytes = tonumber(cast(NUMBERS, r.upstream)[word])
+    if missing_bytes == 0 then
+        return false
+    end
+    local incomplete = pipe_is_incomplete(r)
+    if incomplete == nil then
+        incomplete = missing_bytes ~= UNTIL_CLOSED or _M.endpoint_timed_out()
+    end
+    return incomplete
+end
+
+--- Did connect() fail at once, as it does when this host has no route to the endpoint?
+function _M.never_connected()
+    local r = proxied_request()
+    local writer = r and writer_of(r)
+    return writer and writer.connection == nil or false
+end
+
+--- Of a try that has sent nothing: did it get as far as the TLS handshake? nginx sets the flag eof
+-- if the handshake fails, and has replaced the read function if it then rejects the certificate.
+function _M.began_tls()
+    local r = proxied_request()
+    local connection = r and closed_connection(r)
+    return connection and (band(connection.read.flags, C.HEADGATE_EOF) ~= 0
+        or has_tls and connection.io.recv == ssl_recv) or false
+end
+
+--- Have the response headers filled the whole read buffer?
+function _M.response_buffer_is_full()
+    local r = proxied_request()
+    local word = r and (length_word or find_length(r))
+    local buffer = word and cast(BUFFER, cast(POINTERS, r.upstream) + word - BUFFER_WORDS)
+    return buffer and buffer.start ~= nil and buffer.last == buffer.limit or false
+end
+
+--- Have the request headers filled the last buffer that nginx allows them? Only for HTTP/1.
+function _M.request_buffer_is_full()
+    local buffer = fits.upstream and cast(REQUEST, get_request()).header_in or nil
+    return buffer ~= nil and buffer.start ~= nil and buffer.pos == buffer.limit
+end
+
+--- Has the client been silent, or not been reading, for too long?
+function _M.client_timed_out()
+    return fits.upstream and timed_out(cast(REQUEST, get_request()).connection)
+end
+
+--- Has the client closed its connection, or reset its stream?
+function _M.client_has_left()
+    return fits.upstream and client_has_left(cast(REQUEST, get_request()).connection)
+end
+
+return _M

@@ -1,0 +1,96 @@
+--- Reports failed requests to the daemon, which logs them and shows them in Events and commands
+-- (sync/telemetry/traffic). Once a second, a worker sends one line of JSON for each combination of
+-- route, reason and endpoint. The line has their count, and describes the first few requests.
+local CLASSES = require("headgate.telemetry.reason_list").requests
+local outbox = require "headgate.telemetry.outbox"
+
+local _M = {}
+
+-- These limits apply to one worker and one second. Each class of reasons has its own, so that the
+-- 404s of a scanner cannot hide an outage. The metrics count every failure regardless.
+local MAX_GROUPS = 200
+local MAX_SAMPLES = 20
+local MAX_SAMPLES_PER_GROUP = 5
+-- Clients choose the length of the texts in a sample.
+local MAX_TEXT_BYTES = 200
+
+--- @tparam table deps
+--   dict     the queue to the daemon (outbox.lua)
+--   get      reads a variable (ffi/variable.lua)
+--   label    function() returns the label of the current request's route, or nil
+--   encode   encodes JSON
+--   now      function() returns the time of day
+--   exiting  function() says whether the worker is shutting down, and so has no timers
+-- @treturn table add(status, reason) and flush()
+function _M.new(deps)
+    local get = deps.get
+    local groups = {}
+    local used_by_class = {}
+    local self = {}
+
+    local function text(variable)
+        return (get(variable) or ""):sub(1, MAX_TEXT_BYTES)
+    end
+
+    local function sample(status)
+        return {
+            status = status,
+            method = text("request_method"),
+            host = text("host"),
+            -- Queries and path parameters, such as ";jsessionid=", can hold credentials.
+            path = text("request_uri"):match("^[^?#;]*"),
+            requestID = text("headgate_request_id"),
+            client = text("remote_addr"),
+        }
+    end
+
+    --- Beyond the limit, failures are counted in a group that has only a reason.
+    local function find_group(reason, used)
+        local route = deps.label() or ""
+        local endpoint = get("headgate_failed_at") or ""
+        local key = reason .. " " .. endpoint .. " " .. route
+        if not groups[key] and used.groups >= MAX_GROUPS then
+            groups[reason] = groups[reason] or { reason = reason, overflow = true, count = 0 }
+            return groups[reason]
+        elseif not groups[key] then
+            used.groups = used.groups + 1
+            groups[key] = { route = route, reason = reason, endpoint = endpoint, count = 0 }
+        end
+        return groups[key]
+    end
+
+    function self.add(status, reason)
+        local class = CLASSES[reason]
+        local used = used_by_class[class] or { groups = 0, samples = 0 }
+        used_by_class[class] = used
+        local group = find_group(reason, used)
+        group.count = group.count + 1
+        if group.count <= MAX_SAMPLES_PER_GROUP and used.samples < MAX_SAMPLES
+            and get("headgate_log") ~= "0" then
+            used.samples = used.samples + 1
+            group.samples = group.samples or {}
+            table.insert(group.samples, sample(status))
+        end
+        if deps.exiting() then
+            self.flush()
+        end
+    end
+
+    function self.flush()
+        if next(groups) == nil then
+            return
+        end
+        local lines = {}
+        for _, group in pairs(groups) do
+            group.second = math.floor(deps.now())
+            lines[#lines + 1] = deps.encode(group)
+        end
+        groups = {}
+        used_by_class = {}
+        outbox.put(deps.dict, table.concat(lines, "\n") .. "\n")
+    end
+
+    return self
+end
+
+return _M

@@ -1,0 +1,210 @@
+--- Finds the reason of a failed request. Lua code that sends an error names the reason itself
+-- (reason.lua). This module deduces the others: the errors of nginx, the errors of applications,
+-- and responses that have ended early.
+local reasons = require "headgate.telemetry.reason"
+
+local _M = {}
+
+local SWITCHING_PROTOCOLS = 101
+local CLIENT_CLOSED = 499
+-- nginx takes a response that is not HTTP for HTTP/0.9, and gives it this status.
+local NOT_HTTP = 9
+-- A pod refuses a connection within one round trip. A later error comes from the network.
+local SLOWEST_REFUSAL_SECONDS = 0.9
+-- A client that leaves sooner than this says nothing about the application.
+local LONG_WAIT_SECONDS = 1
+
+-- The reasons of the statuses that nginx produces without the fault of an endpoint.
+local BY_STATUS = {
+    [0] = "client-closed",
+    [403] = "firewall-denied",
+    [404] = "no-route",
+    [408] = "client-timeout",
+    [413] = "body-too-large",
+    [414] = "request-header-too-large",
+    [421] = "misdirected",
+    [431] = "request-header-too-large",
+    [494] = "request-header-too-large",
+    [495] = "client-certificate",
+    [496] = "client-certificate",
+    [CLIENT_CLOSED] = "client-closed",
+    [501] = "bad-request",
+    [505] = "bad-request",
+}
+local FROM_CACHE = { HIT = true, STALE = true, UPDATING = true, REVALIDATED = true }
+
+--- Split one of nginx's lists that have a value for each try, such as "502, 504 : 200".
+local function split(list)
+    local values = {}
+    for value in (list or ""):gmatch("[^%s,]+") do
+        if value ~= ":" then
+            values[#values + 1] = value
+        end
+    end
+    return values
+end
+
+--- Describe the last try that went to an endpoint.
+-- @treturn table|nil nil if the request was not proxied
+local function last_try(get)
+    local addresses = get("upstream_addr")
+    if not addresses then
+        return nil
+    end
+    local statuses = split(get("upstream_status"))
+    local connect_times = split(get("upstream_connect_time"))
+    local index = #statuses
+    -- nginx also lists a retry that the balancer has denied. The balancer marks that with "-".
+    local retry_denied = (get("headgate_peer") or ""):sub(-1) == "-"
+    if retry_denied and index > 1 and connect_times[index] == "-" then
+        index = index - 1
+    end
+    local function number(variable)
+        return tonumber(split(get(variable))[index] or "")
+    end
+    local received = number("upstream_bytes_received") or 0
+    local status = tonumber(statuses[index] or "") or 0
+    return {
+        -- Without an endpoint, nginx uses a Unix socket or the name of the pool.
+        address = (split(addresses)[index] or ""):match("^[%x.:%[%]]+:%d+$"),
+        status = status,
+        seconds = number("upstream_response_time") or 0,
+        connected = tonumber(connect_times[index] or "") ~= nil,
+        received = received,
+        -- nginx notes no header time for a response whose status asks for a retry.
+        responded = number("upstream_header_time") ~= nil
+            or received > 0 and (retry_denied or status > 0 and status ~= 502 and status ~= 504),
+    }
+end
+
+local function application_reason(status)
+    if status == 400 then
+        return "application-400"
+    end
+    return status >= 500 and "application-5xx" or "application-4xx"
+end
+
+--- @tparam table deps
+--   ngx                nginx's table
+--   get                reads a variable (ffi/variable.lua)
+--   outcome            see ffi/outcome.lua
+--   lacks_source_port  function(address) says whether no source port is left for an endpoint
+--   report             add() of failure_report.lua; false or nil to report nothing
+-- @treturn table settle and finish
+function _M.new(deps)
+    local ngx = deps.ngx
+    local get = deps.get
+    local outcome = deps.outcome
+    local is_incomplete = outcome.is_incomplete
+    local self = {}
+
+    local function why_not_connected(try)
+        if deps.lacks_source_port(try.address) then
+            return "no-source-port"
+        elseif outcome.began_tls() then
+            return "endpoint-tls-failed"
+        elseif try.status == 504 or try.seconds > SLOWEST_REFUSAL_SECONDS
+            or outcome.never_connected() then
+            return "endpoint-unreachable"
+        end
+        return "connection-refused"
+    end
+
+    local function why_no_response(try)
+        if not try.connected then
+            return why_not_connected(try)
+        elseif try.status == 504 then
+            return "endpoint-timeout"
+        elseif try.received == 0 then
+            return "endpoint-closed"
+        elseif outcome.response_buffer_is_full() then
+            return "response-header-too-large"
+        end
+        return "invalid-response"
+    end
+
+    local function why_incomplete(status)
+        if outcome.endpoint_timed_out() then
+            return status == SWITCHING_PROTOCOLS and "tunnel-idle" or "response-timeout"
+        elseif outcome.client_timed_out() then
+            return "client-timeout"
+        elseif get("request_completion") ~= "OK" and outcome.client_has_left() then
+            return "client-closed"
+        end
+        return "response-aborted"
+    end
+
+    --- Find the reason of a request to which an endpoint has responded.
+    local function after_response(status, try)
+        if try.status >= 400 then
+            return application_reason(try.status)
+        elseif status == NOT_HTTP then
+            return "invalid-response"
+        elseif status < 400 then
+            return why_incomplete(status)
+        elseif status == 412 or status == 416 then -- nginx applies conditions and ranges itself
+            return "application-4xx"
+        elseif status == 502 then -- such as 101 for a request that has asked for no upgrade
+            return "invalid-response"
+        end
+        return status == CLIENT_CLOSED and "client-closed" or "fixed-response"
+    end
+
+    local function nginx_reason(status)
+        if status == 400 and outcome.request_buffer_is_full() then
+            return "request-header-too-large"
+        end
+        return BY_STATUS[status] or status >= 500 and "internal-error" or "bad-request"
+    end
+
+    --- @treturn string|nil nil if the request has not failed after all
+    local function deduce(status, try)
+        if FROM_CACHE[get("upstream_cache_status") or ""] then
+            return status >= 400 and application_reason(status) or nil
+        elseif try and not try.address and status > 500 then
+            return "no-endpoints"
+        elseif not try or not try.address then
+            return nginx_reason(status)
+        elseif try.responded then
+            return after_response(status, try)
+        elseif status == CLIENT_CLOSED and try.seconds > LONG_WAIT_SECONDS then
+            return try.connected and "client-gave-up" or "endpoint-unreachable"
+        elseif status > 500 then
+            return why_no_response(try)
+        end
+        return nginx_reason(status)
+    end
+
+    --- Return the reason of the current request, and record it unless it has one already.
+    function self.settle(status)
+        local recorded = get("headgate_reason") or ""
+        if recorded ~= "" then
+            return recorded
+        end
+        local try = last_try(get)
+        local reason = deduce(status, try)
+        if reason then
+            reasons.set(ngx, reason)
+            ngx.var.headgate_failed_at = try and try.address or ""
+        end
+        return reason
+    end
+
+    --- Call this at the end of every request.
+    -- @tparam boolean|nil has_reason true if a reason is known to have been recorded
+    -- @treturn string|nil the reason; nil if the request has succeeded
+    function self.finish(status, has_reason)
+        if status < 400 and status > NOT_HTTP and not has_reason and not is_incomplete() then
+            return nil
+        end
+        local reason = self.settle(status)
+        if reason and deps.report then
+            deps.report(status, reason)
+        end
+        return reason
+    end
+
+    return self
+end
+
+return _M

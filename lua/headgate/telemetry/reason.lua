@@ -1,0 +1,31 @@
+--- Records why the current request fails, such as "rate-limited". The reason is kept in the
+-- variable $headgate_reason, which survives internal redirects and which the access log reads.
+-- To add a reason, edit gateway/failure/reasons.go and run `make generate`.
+local KNOWN = require("headgate.telemetry.reason_list").requests
+
+local _M = {}
+
+local FIRST_ERROR_STATUS = 400
+
+--- Record a reason. A missing or unknown reason is a bug, and raises an error.
+function _M.set(ngx, reason)
+    if not KNOWN[reason] then
+        error("an error response needs a known reason, but got " .. tostring(reason), 2)
+    end
+    ngx.var.headgate_reason = reason
+end
+
+--- Record the reason of a response if its status is an error. Other responses need no reason.
+function _M.set_if_error(ngx, status, reason)
+    if status >= FIRST_ERROR_STATUS then
+        _M.set(ngx, reason)
+    end
+end
+
+--- Record a reason, and end the request with nginx's own page for the status.
+function _M.exit(ngx, status, reason)
+    _M.set(ngx, reason)
+    return ngx.exit(status)
+end
+
+return _M
