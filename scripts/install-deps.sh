@@ -31,7 +31,7 @@ integration_packages=(util-linux nftables wrk valgrind haproxy chromium fonts-li
 integration_packages+=(docker-registry skopeo)
 proxy_packages=(util-linux nftables mmdebstrap debian-archive-keyring patchelf)
 system_packages=(
-  iptables ipvsadm knot bind9-dnsutils frr bird2 openbgpd keepalived jq qemu-system-x86
+  iptables ipvsadm knot bind9-dnsutils frr bird2 openbgpd keepalived jq rsyslog qemu-system-x86
   ansible-core ansible-lint openssh-client
   systemd-container mmdebstrap debian-archive-keyring lintian dpkg-dev createrepo-c gpg gpg-agent
 )

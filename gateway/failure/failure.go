@@ -4,6 +4,8 @@
 // The tables in reasons.go generate lua/headgate/telemetry/reason_list.lua and docs/reference/failure-reasons.md.
 package failure
 
+import "regexp"
+
 //go:generate go test . -run TestGeneratedFilesAreCurrent -update
 
 // Reason names the cause of a failure. Queries and alerts depend on these names, so a released name never changes.
@@ -12,7 +14,7 @@ type Reason string
 // These are the reasons that Go code treats specially. Reasons returns the complete list.
 const (
 	RouteClosed       Reason = "route-closed"
-	NoEndpoints       Reason = "no-endpoints"
+	BodyTooLarge      Reason = "body-too-large"
 	ConnectionRefused Reason = "connection-refused"
 	Application400    Reason = "application-400"
 )
@@ -42,6 +44,11 @@ type Description struct {
 	// AboutBackend is true if the cause lies with the route's Service or its pods.
 	AboutBackend bool
 }
+
+var serverErrorStatus = regexp.MustCompile(`\b5\d\d\b|any`)
+
+// CanBeServerError reports whether clients may get a status of 500 or above for this reason.
+func (d Description) CanBeServerError() bool { return serverErrorStatus.MatchString(d.Statuses) }
 
 // Describe explains a reason. It also accepts an unknown one, which a host with a newer release may report.
 func Describe(reason Reason) Description {

@@ -77,17 +77,17 @@ func clientReasons() []Description {
 		{
 			Reason: "request-header-too-large", Class: Routine, Statuses: "400, 414",
 			Explanation: "the URL or a request header, often Cookie, is too large",
-			Advice:      "Raise large-client-header-buffers in the ConfigMap, or send less.",
+			Advice:      "Raise http.largeHeaderBufferSize in headgate.yaml, or send less.",
 		},
 		{
-			Reason: "body-too-large", Class: Refusal, Statuses: "413",
+			Reason: BodyTooLarge, Class: Refusal, Statuses: "413",
 			Explanation: "the request body exceeds the size limit",
-			Advice:      "Raise the annotation proxy-body-size, or maxBodySize.",
+			Advice:      "Raise the annotation proxy-body-size, or maxBodySize or httpRouteMaxBodySize in headgate.yaml.",
 		},
 		{
 			Reason: "client-timeout", Class: Routine, Statuses: "408, cut",
 			Explanation: "the client stopped sending its request or reading the response",
-			Advice:      "Check the client's network. For slow uploads, raise client-body-timeout in the ConfigMap.",
+			Advice:      "Check the client's network. For slow uploads, raise clientBodyTimeout in headgate.yaml.",
 		},
 		{
 			Reason: "client-closed", Class: Routine, Statuses: "499, cut",
@@ -157,7 +157,7 @@ func limitReasons() []Description {
 		{
 			Reason: "backend-busy", Class: Fault, Statuses: "503", AboutBackend: true,
 			Explanation: "the Service has reached its limit of concurrent requests",
-			Advice:      "Add pods, or raise the concurrency limits of the Service.",
+			Advice:      "Add pods, or raise the annotation headgate.io/max-requests, max-requests-per-peer or queue.",
 		},
 		{
 			Reason: "breaker-open", Class: Fault, Statuses: "503", AboutBackend: true,
@@ -175,7 +175,7 @@ func limitReasons() []Description {
 func backendReasons() []Description {
 	return []Description{
 		{
-			Reason: NoEndpoints, Class: Fault, Statuses: "503", AboutBackend: true,
+			Reason: "no-endpoints", Class: Fault, Statuses: "503", AboutBackend: true,
 			Explanation: "the Service has no ready pod that the gateway can use",
 			Advice:      "Check the selector and targetPort of the Service, and the pods' readiness probes.",
 		},
@@ -283,7 +283,7 @@ func HandshakeReasons() []Description {
 		{
 			Reason: "unknown-server-name", Class: Routine,
 			Explanation: "no Ingress has the server name, and unknown names are rejected",
-			Advice:      "Check the client's SNI, or turn off ssl-reject-handshake in the ConfigMap.",
+			Advice:      "Check the client's SNI, or turn off tls.rejectUnknownNames.",
 		},
 		{
 			Reason: "no-tls-listener", Class: Routine,

@@ -14,7 +14,7 @@ func applicationKinds() []Kind {
 	return []Kind{
 		{
 			Code: RouteFailing, Severity: Critical, Topic: TopicRoute,
-			Meaning: "In the last half minute, at least 5 requests and 5 % of a route's requests ended with a status of 500 or above.",
+			Meaning: "In the last half minute, at least 5 requests and 5 % of a route's requests got a status of 500 or above, or were cut off.",
 			Remedy:  "headgate backends SERVICE",
 		},
 		{

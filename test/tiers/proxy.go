@@ -7,6 +7,7 @@ import "strings"
 func proxyTier() tier {
 	jobs := []job{
 		{pkg: "test/integration/proxies"},
+		{pkg: "test/e2e/failures"},
 		{pkg: "test/integration/balancing", skip: "AfterEightReloads"},
 		{pkg: "test/system/overload", skip: "KeepsItsVIP|SpreadOverWorkers"},
 		testsNamed("test/e2e/nginx", `Structures GoldensPassNginxT HTTP2 H2C HTTP3 GRPC HTTPS FastCGI Identities ClientCertificates

@@ -837,6 +837,8 @@ export interface AdminStatus {
   state?: string;
   conditions: HealthCondition[] | null;
   grade?: GradeAssessment;
+  failedRequests?: FailureSummary[];
+  ignoredIngresses?: string[];
   source: AdminSource;
   revision: AdminRevision;
   proxy: AdminProxy;
@@ -1139,6 +1141,8 @@ export interface ExplainExplanation {
   status?: number;
   reason?: string;
   why?: string;
+  failureReason?: string;
+  failures?: FailureSummary[];
   listener?: string;
   class?: string;
   gateway?: ExplainGateway;
@@ -1184,6 +1188,8 @@ export interface ExplainProfile {
   sendMs?: number;
   readMs?: number;
   tries?: number;
+  streamsRequests?: boolean;
+  buffersResponses?: boolean;
 }
 
 export interface ExplainRequest {
@@ -1216,8 +1222,30 @@ export interface ExplainUpstream {
   id: string;
   algorithm?: string;
   peers: LuapushPeer[] | null;
+  troubled?: LuapushPeerView[];
   among?: string[];
   clusters?: LuapushClusterShare[];
+}
+
+export interface FailureEndpointError {
+  reason: string;
+  secondsAgo: number;
+}
+
+export interface FailureSummary {
+  host: string;
+  kind: string;
+  object: string;
+  service: string;
+  port: string;
+  reason: string;
+  class?: string;
+  explanation?: string;
+  advice?: string;
+  recent: number;
+  last: string;
+  failed: number;
+  requests: number;
 }
 
 export interface FloatingAssignment {
@@ -1409,6 +1437,7 @@ export interface LuapushPeerView {
   inFlight: number;
   share: number;
   ewmaMs: number;
+  lastError?: FailureEndpointError;
 }
 
 export interface LuapushUpstreamPeers {
@@ -1596,6 +1625,7 @@ export interface PeersUpstream {
   ejected: number;
   inFlight: number;
   panic: boolean;
+  failureReason?: string;
   clusters?: LuapushClusterShare[];
 }
 
@@ -1650,6 +1680,7 @@ export interface ProcessServices {
   flushes: number;
   copies: FlowsyncStatus;
   problems?: string[];
+  conditions?: HealthCondition[];
   unserved?: string[];
   obstacles?: NatObstacle[];
   firewalled?: string[];
@@ -2004,6 +2035,7 @@ export interface TrafficGroupTraffic {
   hour: TrafficSeries;
   busiest: TrafficRouteFigures[] | null;
   failing: TrafficRouteFigures[] | null;
+  failures?: FailureSummary[];
 }
 
 export interface TrafficHostTraffic {
@@ -2044,4 +2076,5 @@ export interface TrafficTraffic {
   hour: TrafficSeries;
   busiest: TrafficRouteFigures[] | null;
   failing: TrafficRouteFigures[] | null;
+  failures?: FailureSummary[];
 }

@@ -105,7 +105,7 @@ test("a small site", async ({ page, gateway }) => {
     await expect(card(page, "How the request is routed")).toContainText(/prefix \/cart.*shop\/cart\/80.*PUT \/cart\/7/);
     expect(page.url()).not.toContain("private");
     await page.reload();
-    await expect(main).toContainText("shop/cart/80 answers");
+    await expect(main).toContainText("Routed to shop/cart/80");
     await page.getByLabel("Manifests").fill(manifests([ingress("old", { "/": "web" })]));
     await page.getByRole("button", { name: "Compare" }).click();
     await expect(card(page, "What would change")).toContainText("none (503) -> shop/web/80");

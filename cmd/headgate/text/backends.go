@@ -30,8 +30,10 @@ func upstreamNote(u peers.Upstream) string {
 	switch {
 	case u.Peers == 0:
 		return "no endpoints: 503"
+	case u.FailureReason != "":
+		return "requests fail: " + string(u.FailureReason)
 	case u.Panic:
-		return "PANIC: too many are down or ejected, so all are used"
+		return "most endpoints are down or ejected, so all of them are tried"
 	case u.Clusters != nil && u.Down < u.Peers:
 		return upstreamShares(u.Clusters)
 	case u.Down >= u.Peers-u.Draining && u.Down > 0:
@@ -48,11 +50,13 @@ func Endpoints(w io.Writer, u luapush.UpstreamPeers) error {
 		fmt.Fprintln(w, "clusters:", upstreamShares(u.Clusters))
 	}
 	if len(u.Peers) > 0 {
-		fmt.Fprintln(t, "ADDRESS\tWEIGHT\tSTATE\tIN FLIGHT\tFAILURES\tSHARE")
+		fmt.Fprintln(t, "ADDRESS\tWEIGHT\tSTATE\tIN FLIGHT\tFAILURES\tSHARE\tLAST ERROR")
 	}
 	for _, p := range u.Peers {
 		address := addressInCluster(p.Address, p.Cluster)
-		fmt.Fprintf(t, "%s\t%d\t%s\t%d\t%d\t%.0f%%\n", address, p.Weight, peerState(p), p.InFlight, p.Failures, 100*p.Share)
+		failures := choose(p.EjectedMs > 0 && p.Failures == 0, "-", fmt.Sprint(p.Failures)) // an ejection resets the count
+		fmt.Fprintf(t, "%s\t%d\t%s\t%d\t%s\t%.0f%%\t%s\n",
+			address, p.Weight, peerState(p), p.InFlight, failures, 100*p.Share, lastError(p.LastError))
 	}
 	if err := t.Flush(); err != nil {
 		return fmt.Errorf("write the endpoints: %w", err)
@@ -63,7 +67,7 @@ func Endpoints(w io.Writer, u luapush.UpstreamPeers) error {
 func upstreamState(u luapush.UpstreamPeers) string {
 	text := ""
 	if u.Panic {
-		text += "; PANIC: too many are down or ejected, so all are used"
+		text += "; most endpoints are down or ejected, so all of them are tried"
 	}
 	if u.Queued > 0 {
 		text += fmt.Sprintf("; %d requests wait for an endpoint", u.Queued)

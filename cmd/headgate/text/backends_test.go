@@ -32,15 +32,15 @@ func TestPeers(t *testing.T) {
 	}
 	const want = `UPSTREAM     ENDPOINTS  DRAINING  DOWN  EJECTED  IN FLIGHT  NOTE
 a/b/80       0      0         0     0        0          no endpoints: 503
-shop/web/80  12     0         0     7        3          PANIC: too many are down or ejected, so all are used
+shop/web/80  12     0         0     7        3          most endpoints are down or ejected, so all of them are tried
 shop/web/81  2      1         1     0        0          all are down, so all are used
 shop/web/82  2      0         0     0        0          -
-shop/web/80: p2c, 4 endpoints, revision 7; PANIC: too many are down or ejected, so all are used; 2 requests wait for an endpoint
-ADDRESS           WEIGHT  STATE                                      IN FLIGHT  FAILURES  SHARE
-10.0.0.1:80       1       up                                         0          0         100%
-10.0.0.2:80       100     ejected for 4.2s (3 so far)                12         5         100%
-10.0.0.3:80       1       draining                                   0          0         100%
-[2001:db8::1]:80  1       draining, down, ejected for 10m0s (1 so far)  0          0         25%
+shop/web/80: p2c, 4 endpoints, revision 7; most endpoints are down or ejected, so all of them are tried; 2 requests wait for an endpoint
+ADDRESS           WEIGHT  STATE                                      IN FLIGHT  FAILURES  SHARE  LAST ERROR
+10.0.0.1:80       1       up                                         0          0         100%   -
+10.0.0.2:80       100     ejected for 4.2s (3 so far)                12         5         100%   -
+10.0.0.3:80       1       draining                                   0          0         100%   -
+[2001:db8::1]:80  1       draining, down, ejected for 10m0s (1 so far)  0          -         25%    -
 a/b/80: round_robin, 0 endpoints, revision 0
 `
 	if d := cmp.Diff(strings.Join(strings.Fields(want), " "), strings.Join(strings.Fields(out.String()), " ")); d != "" {

@@ -7,7 +7,9 @@ import (
 	"strings"
 	"time"
 
+	"headgate/gateway/failure"
 	"headgate/sync/answers/explain"
+	"headgate/sync/nginx/luapush"
 )
 
 // Explanation prints the outcome of a request and its reason, then how it is routed, one fact per line.
@@ -35,7 +37,7 @@ func onlyFirst(i int, label string) string {
 func (p *explainPage) result(e explain.Explanation) {
 	switch e.Outcome {
 	case explain.Backend:
-		p.line("BACKEND", "%s answers", e.Upstream.ID)
+		p.line("BACKEND", "routed to %s", e.Upstream.ID)
 	case explain.Redirect:
 		p.line(fmt.Sprint(e.Status), "redirect to %s", e.Location)
 	case explain.Answer:
@@ -54,6 +56,10 @@ func (p *explainPage) result(e explain.Explanation) {
 	for _, hint := range e.Hints {
 		p.line("", "- %s", hint)
 	}
+	if e.FailureReason != "" {
+		p.line("reason", "%s. %s", e.FailureReason, failure.Describe(e.FailureReason).Advice)
+	}
+	p.failures(e.Failures)
 }
 
 func (p *explainPage) routing(e explain.Explanation) {
@@ -108,20 +114,14 @@ func (p *explainPage) profile(x *explain.Profile) {
 	if x == nil {
 		return
 	}
-	text := "default"
-	if x.Name != "" {
-		text = x.Name
-	}
-	if x.MaxBodyBytes > 0 {
-		text += fmt.Sprintf(", bodies up to %d bytes", x.MaxBodyBytes)
-	} else {
-		text += ", bodies of any size"
-	}
 	if x.Tries > 0 {
 		ms := func(n int) time.Duration { return time.Duration(n) * time.Millisecond }
-		text += fmt.Sprintf(", timeouts connect %s send %s read %s, %d tries", ms(x.ConnectMs), ms(x.SendMs), ms(x.ReadMs), x.Tries)
+		p.line("timeouts", "connect %s, send %s, read %s; %d tries", ms(x.ConnectMs), ms(x.SendMs), ms(x.ReadMs), x.Tries)
+	} else {
+		p.line("timeouts", "connect 5s, send 1m0s, read 1m0s; 3 tries (the defaults)")
 	}
-	p.line("profile", "%s", text)
+	p.line("buffering", "requests %s, responses %s", choose(x.StreamsRequests, "off", "on"), choose(x.BuffersResponses, "on", "off"))
+	p.line("body limit", "%s", choose(x.MaxBodyBytes > 0, fmt.Sprintf("%d bytes", x.MaxBodyBytes), "none"))
 }
 
 func (p *explainPage) endpoints(e explain.Explanation) {
@@ -146,8 +146,15 @@ func (p *explainPage) endpoints(e explain.Explanation) {
 		if peer.Weight > 1 {
 			text += fmt.Sprintf(", weight %d", peer.Weight)
 		}
-		if peer.Draining {
-			text += ", draining"
+		state := luapush.PeerView{Draining: peer.Draining}
+		if at := slices.IndexFunc(u.Troubled, func(v luapush.PeerView) bool { return v.Address == peer.Address }); at >= 0 {
+			state = u.Troubled[at]
+		}
+		if e.Profile != nil || peer.Draining { // the proxy knows the state of HTTP endpoints only
+			text += ", " + peerState(state)
+		}
+		if state.LastError != nil {
+			text += "; last error: " + lastError(state.LastError)
 		}
 		p.line(onlyFirst(i, "endpoints"), "%s", text)
 	}

@@ -27,6 +27,10 @@ func Status(w io.Writer, s admin.Status) error {
 	t.health(s.Health)
 	t.resources(s)
 	t.activity(s)
+	t.failures(s.FailedRequests)
+	for i, line := range s.IgnoredIngresses {
+		t.line(onlyFirst(i, "ignored"), "%s", line)
+	}
 	t.problems(s.Problems)
 	return t.write(w)
 }

@@ -45,6 +45,7 @@ func (v TopView) Top(w io.Writer, o overview.Overview) error {
 	topTraffic(t, shown, title)
 	v.group(t, o)
 	v.services(t)
+	v.failures(t, shown.Failures)
 	v.routes(t, shown)
 	_ = t.Flush() // a builder takes everything
 	_, err := io.WriteString(w, v.Fit(page.String()))

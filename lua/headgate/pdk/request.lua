@@ -244,7 +244,8 @@ local function add_answers(request, o)
     function request:error_page(status)
         local hook = self.route.plan.error
         self.status = status
-        self.reason = o.settle_reason(status) -- fetching the page would overwrite the evidence
+        -- Fetching the page would overwrite what nginx knows about the failure.
+        self.reason = status >= 400 and o.settle_reason(status) or nil
         return hook and hook(self)
     end
 

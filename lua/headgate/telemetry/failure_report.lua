@@ -1,6 +1,6 @@
 --- Reports failed requests to the daemon, which logs them and shows them in Events and commands
 -- (sync/telemetry/traffic). Once a second, a worker sends one line of JSON for each combination of
--- route, reason and endpoint. The line has their count, and describes the first few requests.
+-- route and reason. The line has their count and endpoints, and describes the first few requests.
 local CLASSES = require("headgate.telemetry.reason_list").requests
 local outbox = require "headgate.telemetry.outbox"
 
@@ -40,6 +40,7 @@ function _M.new(deps)
             -- Queries and path parameters, such as ";jsessionid=", can hold credentials.
             path = text("request_uri"):match("^[^?#;]*"),
             requestID = text("headgate_request_id"),
+            endpoint = (get("headgate_failed_at") or ""):match("%S*$"),
             client = text("remote_addr"),
         }
     end
@@ -47,14 +48,13 @@ function _M.new(deps)
     --- Beyond the limit, failures are counted in a group that has only a reason.
     local function find_group(reason, used)
         local route = deps.label() or ""
-        local endpoint = get("headgate_failed_at") or ""
-        local key = reason .. " " .. endpoint .. " " .. route
+        local key = reason .. " " .. route
         if not groups[key] and used.groups >= MAX_GROUPS then
             groups[reason] = groups[reason] or { reason = reason, overflow = true, count = 0 }
             return groups[reason]
         elseif not groups[key] then
             used.groups = used.groups + 1
-            groups[key] = { route = route, reason = reason, endpoint = endpoint, count = 0 }
+            groups[key] = { route = route, reason = reason, count = 0 }
         end
         return groups[key]
     end
@@ -65,6 +65,10 @@ function _M.new(deps)
         used_by_class[class] = used
         local group = find_group(reason, used)
         group.count = group.count + 1
+        for endpoint in (class == "fault" and get("headgate_failed_at") or ""):gmatch("%S+") do
+            group.endpoints = group.endpoints or {}
+            group.endpoints[endpoint] = true
+        end
         if group.count <= MAX_SAMPLES_PER_GROUP and used.samples < MAX_SAMPLES
             and get("headgate_log") ~= "0" then
             used.samples = used.samples + 1

@@ -47,8 +47,8 @@ end
 --- Describe the last try that went to an endpoint.
 -- @treturn table|nil nil if the request was not proxied
 local function last_try(get)
-    local addresses = get("upstream_addr")
-    if not addresses then
+    local addresses = split(get("upstream_addr"))
+    if #addresses == 0 then
         return nil
     end
     local statuses = split(get("upstream_status"))
@@ -64,9 +64,18 @@ local function last_try(get)
     end
     local received = number("upstream_bytes_received") or 0
     local status = tonumber(statuses[index] or "") or 0
+    local failed_alike = {}
+    for i = 1, index do
+        if statuses[i] == statuses[index]
+            and (connect_times[i] == "-") == (connect_times[index] == "-") then
+            failed_alike[#failed_alike + 1] = addresses[i]
+        end
+    end
     return {
+        -- The endpoints of this try and of the earlier ones with the same result, in their order.
+        endpoints = table.concat(failed_alike, " "),
         -- Without an endpoint, nginx uses a Unix socket or the name of the pool.
-        address = (split(addresses)[index] or ""):match("^[%x.:%[%]]+:%d+$"),
+        address = (addresses[index] or ""):match("^[%x.:%[%]]+:%d+$"),
         status = status,
         seconds = number("upstream_response_time") or 0,
         connected = tonumber(connect_times[index] or "") ~= nil,
@@ -185,7 +194,7 @@ function _M.new(deps)
         local reason = deduce(status, try)
         if reason then
             reasons.set(ngx, reason)
-            ngx.var.headgate_failed_at = try and try.address or ""
+            ngx.var.headgate_failed_at = try and try.address and try.endpoints or ""
         end
         return reason
     end

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"headgate/gateway/compose"
+	"headgate/gateway/failure"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
@@ -65,6 +66,10 @@ type Explanation struct {
 	// Reason and Why say why it is an error; "" when it is none.
 	Reason Reason `json:"reason,omitempty"`
 	Why    string `json:"why,omitempty"`
+	// FailureReason is the name under which logs and metrics would record the error.
+	FailureReason failure.Reason `json:"failureReason,omitempty"`
+	// Failures says why real requests of the same route have failed on this host in the last five minutes.
+	Failures []failure.Summary `json:"failures,omitempty"`
 
 	Listener string `json:"listener,omitempty"` // "https 0.0.0.0:443 http2"
 	// Class is set if the request arrives on an address that is reserved for one Ingress class.
@@ -147,6 +152,8 @@ type Upstream struct {
 	ID        string         `json:"id"`
 	Algorithm string         `json:"algorithm,omitempty"`
 	Peers     []luapush.Peer `json:"peers"`
+	// Troubled has the state of those peers that are down or ejected, or have failed recently.
+	Troubled []luapush.PeerView `json:"troubled,omitempty"`
 	// Among are all upstreams that share such requests by weight; this request happened to get ID.
 	Among []string `json:"among,omitempty"`
 	// Clusters is missing unless several clusters may serve the upstream.
@@ -170,6 +177,10 @@ type Profile struct {
 	SendMs    int `json:"sendMs,omitempty"`
 	ReadMs    int `json:"readMs,omitempty"`
 	Tries     int `json:"tries,omitempty"`
+	// StreamsRequests is true if request bodies are passed on as they arrive. Otherwise the proxy reads the whole body first.
+	StreamsRequests bool `json:"streamsRequests,omitempty"`
+	// BuffersResponses is true if the proxy reads ahead of a slow client.
+	BuffersResponses bool `json:"buffersResponses,omitempty"`
 }
 
 // Certificate is what the TLS handshake showed.
@@ -200,6 +211,8 @@ type Knowledge struct {
 	Result   *compose.Result
 	Snapshot *snapshot.Snapshot
 	Now      time.Time
+	// History may be nil.
+	History History
 	// Observe asks how the streams of a model are served; it may be nil, and so may its result.
 	Observe func(context.Context, *model.Model) services.Observer
 }
@@ -243,6 +256,7 @@ func Explain(ctx context.Context, q Question, proxy Proxy, k Knowledge) (Explana
 	e.certificate()
 	e.route()
 	e.outcome()
+	e.addFailures()
 	e.clusters()
 	e.problems()
 	e.warnOfProvider()
@@ -311,6 +325,7 @@ func (e *explainer) upstream(ctx context.Context, proxy Proxy) error {
 		return fmt.Errorf("decode the endpoints: %w", err)
 	}
 	u.Clusters = view.Clusters
+	u.Troubled = e.troubledEndpoints(view.Peers)
 	peers, err := luapush.ParsePeers(raw)
 	u.Peers = append(u.Peers, peers...)
 	return err
@@ -358,6 +373,12 @@ func (e *explainer) route() {
 
 func (e *explainer) profile(v *luapush.RouteView) {
 	e.Profile = &Profile{Name: v.Profile, MaxBodyBytes: e.maxBody()}
+	profile := e.Settings.DefaultProfile
+	if route := e.modelRoute(); route != nil {
+		profile = route.Profile
+	}
+	e.Profile.StreamsRequests = profile.Streams()
+	e.Profile.BuffersResponses = profile.Buffering
 	if v.Policy != "" {
 		// The router's own form; what it cannot hold is not shown.
 		_, _ = fmt.Sscanf(v.Policy, "%d,%d,%d,%d", &e.Profile.ConnectMs, &e.Profile.SendMs, &e.Profile.ReadMs, &e.Profile.Tries)

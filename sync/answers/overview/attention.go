@@ -66,7 +66,7 @@ func (f Facts) conditions() health.List {
 	if f.GroupTraffic != nil {
 		shown = f.GroupTraffic.Traffic
 	}
-	return append(f.Status.AllConditions().Without(health.RouteFailing), symptoms.FailingRoutes(shown.Failing, f.Closed)...)
+	return append(f.Status.AllConditions().Without(health.RouteFailing), symptoms.FailingRoutes(shown.Failing, shown.Failures, f.Closed)...)
 }
 
 func (a *agenda) certificates(s admin.Status) {

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/gateway/failure"
 	"headgate/gateway/model"
 	"headgate/sync/nginx/luapush"
 )
@@ -30,6 +31,8 @@ type Upstream struct {
 	Ejected  int    `json:"ejected"`  // of Peers
 	InFlight int    `json:"inFlight"`
 	Panic    bool   `json:"panic"`
+	// FailureReason is the most frequent fault of the last half minute, if there was any.
+	FailureReason failure.Reason `json:"failureReason,omitempty"`
 	// Clusters is missing unless several clusters may serve the upstream.
 	Clusters []luapush.ClusterShare `json:"clusters,omitempty"`
 }
@@ -98,6 +101,7 @@ func All(ctx context.Context, proxy Proxy, known []*model.Upstream) (List, error
 		one.Ejected = seen.Ejected
 		one.InFlight = seen.InFlight
 		one.Panic = seen.Panic
+		one.FailureReason = seen.FailureReason
 		out.Upstreams = append(out.Upstreams, one)
 	}
 	return out, nil

@@ -79,6 +79,25 @@ func (l *Losses) Accept() bool {
 	return hadLoss
 }
 
+// ReportedLosses is the part of Losses that survives a restart of the daemon.
+type ReportedLosses struct {
+	RoutesBefore    int       `json:"routesBefore"`
+	RoutesLostAt    time.Time `json:"routesLostAt"`
+	EndpointsBefore int       `json:"endpointsBefore"`
+	EndpointsLostAt time.Time `json:"endpointsLostAt"`
+}
+
+// Reported returns the losses that are being reported.
+func (l *Losses) Reported() ReportedLosses {
+	return ReportedLosses{l.routes.before, l.routes.lostAt, l.endpoints.before, l.endpoints.lostAt}
+}
+
+// Restore continues the reports of an earlier daemon. The next observation ends those that no longer apply.
+func (l *Losses) Restore(r ReportedLosses) {
+	l.routes = decline{before: r.RoutesBefore, lostAt: r.RoutesLostAt}
+	l.endpoints = decline{before: r.EndpointsBefore, lostAt: r.EndpointsLostAt}
+}
+
 // decline follows one count over time.
 type decline struct {
 	// peaks holds the samples of the last lossWindow that no later sample has reached. The first one is therefore the maximum.

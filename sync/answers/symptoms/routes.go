@@ -6,8 +6,10 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 
+	"headgate/gateway/failure"
 	"headgate/gateway/model"
 	"headgate/gateway/shell"
 	"headgate/internal/health"
@@ -20,19 +22,56 @@ const (
 	minErrors     = 5
 )
 
-// FailingRoutes returns a condition for each route with many responses of status 500 or above. whyClosed says why the gateway itself
-// refuses the requests of a route, or returns "".
-func FailingRoutes(routes []traffic.RouteFigures, whyClosed func(traffic.RouteKey) string) (list health.List) {
+// maxConditions bounds the work during an outage of a large site.
+const maxConditions = 50
+
+// FailingRoutes returns a condition for each route with many responses of status 500 or above, or with many other faults, such as responses
+// that break off. failures must be in the order of failure.Rank. whyClosed says why the gateway itself refuses the requests of a route, or
+// returns "".
+func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, whyClosed func(traffic.RouteKey) string) (list health.List) {
+	reported := map[traffic.RouteKey]bool{}
 	for _, r := range routes {
 		hasRoute := r.Service != "" // any client can cause errors that belong to no route, such as 505
-		if hasRoute && r.ErrorShare >= minErrorShare && math.Round(r.ErrorShare*float64(r.Requests)) >= minErrors {
-			list = append(list, failingRoute(r, whyClosed(r.RouteKey)).About(r.Host))
+		if !hasRoute || r.ErrorShare < minErrorShare || math.Round(r.ErrorShare*float64(r.Requests)) < minErrors {
+			continue
+		}
+		reported[r.RouteKey] = true
+		at := slices.IndexFunc(failures, func(s failure.Summary) bool {
+			return traffic.RouteOf(s) == r.RouteKey && s.Failed > 0 && failure.Describe(s.Reason).CanBeServerError()
+		})
+		if at >= 0 {
+			list = append(list, failingWithReason(failures[at], whyClosed))
+		} else {
+			list = append(list, failingWithoutReason(r, whyClosed(r.RouteKey)).About(r.Host))
+		}
+	}
+	for _, s := range failures {
+		isFrequentFault := s.Class == failure.Fault && s.Failed >= minErrors && s.Share() >= minErrorShare
+		if isFrequentFault && s.Object != "" && !reported[traffic.RouteOf(s)] && len(list) < maxConditions {
+			reported[traffic.RouteOf(s)] = true
+			list = append(list, failingWithReason(s, whyClosed))
 		}
 	}
 	return list
 }
 
-func failingRoute(r traffic.RouteFigures, whyClosed string) health.Condition {
+func failingWithReason(s failure.Summary, whyClosed func(traffic.RouteKey) string) health.Condition {
+	cause := s.Explanation + ". " + s.Advice
+	target := s.Kind + " " + s.Object
+	remedy := "headgate explain " + shell.Word("https://"+strings.Replace(cmp.Or(s.Host, "example.com"), "*", "www", 1)+"/")
+	if s.Reason == failure.RouteClosed {
+		cause = cmp.Or(whyClosed(traffic.RouteOf(s)), cause)
+		remedy = "headgate status"
+	} else if s.Service != "" && failure.Describe(s.Reason).AboutBackend {
+		target = "the Service " + s.Backend()
+		remedy = "headgate backends " + shell.Word(upstreamPrefix(s))
+	}
+	return health.New(health.RouteFailing, "%.0f%% of the requests for %s to %s fail (%s): %s",
+		100*s.Share(), cmp.Or(s.Host, "any host"), target, s.Reason, cause).WithRemedy(remedy).About(s.Host)
+}
+
+// failingWithoutReason describes the errors that a host of release 0.4 or older has counted, because those hosts record no reasons.
+func failingWithoutReason(r traffic.RouteFigures, whyClosed string) health.Condition {
 	requests := fmt.Sprintf("%.0f%% of the requests for %s", 100*r.ErrorShare, cmp.Or(r.Host, "any host"))
 	if whyClosed != "" {
 		return health.New(health.RouteFailing, "%s to %s %s end with a status of 500 or above, and %s", requests, r.Kind, r.Object, whyClosed).

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"headgate/gateway/failure"
 	"headgate/gateway/problem"
 	"headgate/gateway/reach"
 	"headgate/gateway/textfile"
@@ -31,6 +32,10 @@ type Status struct {
 	Conditions health.List `json:"conditions"`
 	// Grade is the health of the host, by which the group places its addresses.
 	Grade grade.Assessment `json:"grade,omitzero"`
+	// FailedRequests says why requests have failed in the last five minutes, on any host of the group.
+	FailedRequests []failure.Summary `json:"failedRequests,omitempty"`
+	// IgnoredIngresses describes a few Ingresses that no controller seems to serve, such as those without a class.
+	IgnoredIngresses []string `json:"ignoredIngresses,omitempty"`
 
 	Source   Source   `json:"source"`
 	Revision Revision `json:"revision"`

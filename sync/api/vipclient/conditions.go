@@ -8,7 +8,6 @@ import (
 	"headgate/gateway/peering"
 	"headgate/internal/health"
 	"headgate/vip/grade"
-	"headgate/vip/nat"
 	"headgate/vip/speaker"
 )
 
@@ -167,15 +166,11 @@ func (s Status) linkConditions() (list health.List) {
 
 // conditions gives each problem the code of the most specific list that contains it.
 func (s *Services) conditions() (list health.List) {
-	for _, problem := range s.Unserved {
-		code := health.ForwardingFailed
-		if slices.Contains(s.Firewalled, problem) {
-			code = health.ForwardingFirewalled
-		} else if slices.ContainsFunc(s.Obstacles, func(o nat.Obstacle) bool { return o.Message == problem }) {
-			code = health.ForwardingBlocked
-		}
-		list.Add(code, "%s", problem)
+	if len(s.Conditions) > 0 {
+		return s.Conditions
 	}
+	// An older VIP process has no codes. It only says which of its problems stop traffic.
+	list.AddEach(health.ForwardingFailed, s.Unserved)
 	list.AddEach(health.ForwardingIncomplete, without(s.Problems, s.Unserved))
 	return list
 }

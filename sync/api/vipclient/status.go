@@ -87,6 +87,8 @@ type Services struct {
 	Flushes  int             `json:"flushes"`
 	Copies   flowsync.Status `json:"copies"`
 	Problems []string        `json:"problems,omitempty"`
+	// Conditions has each of the problems with its code. A VIP process of release 0.4 or older sends none.
+	Conditions health.List `json:"conditions,omitempty"`
 	// Unserved are those of the problems that keep the kernel or an address from serving.
 	Unserved []string `json:"unserved,omitempty"`
 	// Obstacles are those of the problems that a setting of this host causes, each with its remedy.

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"headgate/gateway/failure"
 	"headgate/sync/host/socket"
 )
 
@@ -46,6 +47,8 @@ var ErrProbe = errors.New("the request cannot be sent")
 type Sighting struct {
 	// Status is that of the proxy's own answer. It means nothing when Sent is set: a peer would answer.
 	Status int
+	// Reason is the failure reason of that answer, if Lua code has sent an error.
+	Reason failure.Reason
 	// Location is where the answer redirects to, if it does.
 	Location string
 	// Router is what the router looked up and found; nil when nginx refused the request before that.
@@ -231,6 +234,7 @@ func inFamily(a netip.Addr, family string) string {
 }
 
 func (s *Sighting) read(h http.Header) error {
+	s.Reason = failure.Reason(h.Get("X-Headgate-Reason"))
 	if text := h.Get("X-Headgate-Explain"); text != "" {
 		s.Router = new(RouterView)
 		if err := json.Unmarshal([]byte(text), s.Router); err != nil {

@@ -13,6 +13,12 @@ func (c *Client) TakeTraffic(ctx context.Context) ([]byte, error) {
 	return items, err
 }
 
+// TakeFailures removes the reports of failed requests, and returns them in the format of failure_report.lua.
+func (c *Client) TakeFailures(ctx context.Context) ([]byte, error) {
+	items, _, err := c.take(ctx, "/v1/failures")
+	return items, err
+}
+
 // TakeTraces removes the records of traced requests, and returns them as tracing.lua wrote them, with the number of those that the proxy has
 // dropped since the last call.
 func (c *Client) TakeTraces(ctx context.Context) ([]byte, uint64, error) {

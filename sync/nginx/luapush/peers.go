@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+
+	"headgate/gateway/failure"
 )
 
 // UpstreamPeers is how the proxy sees one upstream (GET /v1/peers?upstream=ID).
@@ -39,6 +41,8 @@ type PeerView struct {
 	Share float64 `json:"share"`
 	// EWMAMs is the decayed response time; 0 when the algorithm knows none.
 	EWMAMs float64 `json:"ewmaMs"`
+	// LastError is the newest failure of the last five minutes. The daemon adds it.
+	LastError *failure.EndpointError `json:"lastError,omitempty"`
 }
 
 // UnmarshalJSON implements json.Unmarshaler; see State.UnmarshalJSON. A share that is not given is the whole.
@@ -79,6 +83,8 @@ type UpstreamSummary struct {
 	Ejected  int    `json:"ejected"`
 	InFlight int    `json:"inFlight"`
 	Panic    bool   `json:"panic"`
+	// FailureReason is the most frequent fault of the last half minute. The daemon adds it.
+	FailureReason failure.Reason `json:"failureReason,omitempty"`
 }
 
 // UnmarshalJSON implements json.Unmarshaler; see State.UnmarshalJSON.

@@ -62,7 +62,7 @@ func (d *daemon) adminRoutes() map[string]http.Handler {
 		"POST /v1/applied":             difference.Foresee(d.effective),
 		"POST " + admin.ProgrammedPath: d.programmed,
 		"POST " + admin.GradePath:      http.HandlerFunc(d.serveGrade),
-		"GET /v1/peers":                peers.Handler(d.control, d.upstreams), // an alias, but without pages
+		"GET /v1/peers":                peers.Handler(d.endpointViews(), d.upstreams), // an alias, but without pages
 	}
 	maps.Copy(routes, d.components.Routes())
 	for _, o := range d.operations() {

@@ -21,7 +21,7 @@ import (
 func (d *daemon) answerOperations() []api.Operation {
 	return []api.Operation{
 		api.Read("getStatus", "GET /status", "The state of this host, as `headgate status`.", func(ctx context.Context, _ api.None) (admin.Status, error) {
-			return d.status(ctx).Normal(), nil
+			return d.withFailures(ctx, d.status).Normal(), nil
 		}),
 		api.Read("listProblems", "GET /problems", "What is wrong with objects.", d.listProblems),
 		api.Read("listPeers", "GET /peers", "All upstreams, as `headgate backends`.", d.listPeers),
@@ -76,7 +76,7 @@ type peersPage struct {
 }
 
 func (d *daemon) listPeers(ctx context.Context, in api.Paging) (peersPage, error) {
-	list, err := peers.All(ctx, d.control, d.upstreams())
+	list, err := peers.All(ctx, d.endpointViews(), d.upstreams())
 	page := api.Paginate(in, list.Upstreams, func(u peers.Upstream) string { return u.Upstream })
 	list.Upstreams = page.Items
 	return peersPage{list, page.Total, page.Next}, withStatus(http.StatusBadGateway, err)
@@ -87,7 +87,7 @@ type peersInput struct {
 }
 
 func (d *daemon) getPeers(ctx context.Context, in peersInput) (luapush.UpstreamPeers, error) {
-	view, err := peers.One(ctx, d.control, d.upstreams(), in.Upstream)
+	view, err := peers.One(ctx, d.endpointViews(), d.upstreams(), in.Upstream)
 	if errors.Is(err, peers.ErrUnknown) {
 		return view, withStatus(http.StatusNotFound, err)
 	}

@@ -88,6 +88,8 @@ type daemon struct {
 	components *component.Set
 	grading    grading
 	symptoms   symptomState
+	// otherProcesses holds what the VIP process and the stream process have last reported to watchProcesses.
+	otherProcesses atomic.Pointer[admin.Status]
 
 	inventory  *inventory
 	programmed *programmed.Host

@@ -17,6 +17,7 @@ import (
 type explainService struct {
 	luapush.Explainer
 	control *luapush.Client
+	history explain.History
 	inForce func() *inForce
 	status  func() reconcile.Status
 	observe func(context.Context, *model.Model) services.Observer
@@ -25,7 +26,7 @@ type explainService struct {
 func newExplainService(d *daemon, layout nginxconf.Layout) *explainService {
 	return &explainService{
 		Explainer: luapush.Explainer{HTTP: layout.ExplainSocket(model.HTTP), HTTPS: layout.ExplainSocket(model.HTTPS)},
-		control:   d.control, inForce: d.inForce.Load, observe: d.observeStreams,
+		control:   d.control, inForce: d.inForce.Load, observe: d.observeStreams, history: &d.traffic,
 		status: func() reconcile.Status { return d.loop.Status() },
 	}
 }
@@ -39,5 +40,6 @@ func (s *explainService) answer(ctx context.Context, q explain.Question) (explai
 	o, now := s.inForce().options, s.status()
 	return explain.Explain(ctx, q, s, explain.Knowledge{
 		Listeners: o.Listeners, Opened: now.Opened, Settings: o.Settings, Result: now.Result, Snapshot: now.Objects, Now: time.Now(), Observe: s.observe,
+		History: s.history,
 	})
 }

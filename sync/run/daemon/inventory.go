@@ -109,7 +109,7 @@ func (d *daemon) getRoute(_ context.Context, in routeQuery) (routes.Detail, erro
 
 func (d *daemon) listUpstreams(ctx context.Context, in api.Paging) (api.Page[peers.Upstream], error) {
 	r, _ := d.listed()
-	upstreams := peers.Troubled(ctx, d.control, r.Model.Upstreams.Slice())
+	upstreams := peers.Troubled(ctx, d.endpointViews(), r.Model.Upstreams.Slice())
 	return api.Paginate(in, upstreams, func(u peers.Upstream) string { return u.Upstream }), nil
 }
 
@@ -126,7 +126,7 @@ type Pods struct {
 
 func (d *daemon) listPods(ctx context.Context, in podsQuery) (Pods, error) {
 	r, _ := d.listed()
-	service, pods, err := peers.Pods(ctx, d.control, r, d.loop.Status().Objects, in.Upstream)
+	service, pods, err := peers.Pods(ctx, d.endpointViews(), r, d.loop.Status().Objects, in.Upstream)
 	if err != nil {
 		return Pods{}, api.Errorf(http.StatusNotFound, "%v", err)
 	}

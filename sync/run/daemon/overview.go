@@ -76,6 +76,7 @@ func (d *daemon) group(ctx context.Context) overview.Group {
 func (d *daemon) meterTraffic(ctx context.Context) error {
 	return d.traffic.Run(ctx, traffic.Config{
 		File: filepath.Join(d.config.RuntimeDir, "admin", "traffic.json"), Log: d.log.With("component", "traffic"),
+		TakeFailures: d.control.TakeFailures,
 		Take: func(ctx context.Context) ([]byte, error) {
 			if !d.inForce.Load().options.Settings.RequestMetrics {
 				return nil, errors.New("requests are not counted: set metrics.requests to true, and metrics.listen to an address")

@@ -16,7 +16,6 @@ import (
 	"headgate/sync/component"
 	"headgate/sync/config"
 	"headgate/sync/host/stages"
-	"headgate/sync/run/notify"
 )
 
 // Options are what the daemon needs from the program that runs it.
@@ -114,7 +113,7 @@ func (d *daemon) run(ctx context.Context) error {
 	fifth, endFifth := context.WithCancel(context.WithoutCancel(ctx))
 	defer endFifth()
 	stages.Go(first, g, endSecond, d.loop.Run, d.followCountries, d.meterTraffic, d.notifySystemd, d.settleMemory,
-		d.closeIdleAfterGivingWay, d.components.Runner(component.StopFirst))
+		d.writeTrafficEvents, d.watchProcesses, d.closeIdleAfterGivingWay, d.components.Runner(component.StopFirst))
 	stages.Go(second, g, endThird, d.traces.Run, d.source.writer, d.components.Runner(component.StopBeforeSources))
 	stages.Go(third, g, endFourth, d.source.run, d.guard.Run, d.objects.Run, d.components.Runner(component.StopWithSources),
 		d.resolver.Run, d.issuers.Run, d.checker.Run, d.ways.Run, d.kernel.Run, d.stateLog.Run, d.lastGood.Run)
@@ -130,15 +129,14 @@ func (d *daemon) run(ctx context.Context) error {
 	return nil
 }
 
-func (d *daemon) notifySystemd(ctx context.Context) error {
-	status := func() admin.Status { return d.healthAt(d.loop.Status()) }
-	return notify.Run(ctx, status, d.loop.Beats, notify.Send)
-}
-
 func (d *daemon) serveAdmin(ctx context.Context) error {
 	context.AfterFunc(ctx, d.events.Close)
 	context.AfterFunc(ctx, func() { close(d.grading.stopped) })
-	return d.socket.Serve(ctx, admin.Answers{Status: func() admin.Status { return d.status(ctx) }, Await: d.awaitStatus, Routes: d.adminRoutes()})
+	return d.socket.Serve(ctx, admin.Answers{
+		Status: func() admin.Status { return d.withFailures(ctx, d.status) },
+		Await:  func(ctx context.Context) admin.Status { return d.withFailures(ctx, d.awaitStatus) },
+		Routes: d.adminRoutes(),
+	})
 }
 
 // upstreams are those of the last build.

@@ -33,6 +33,8 @@ type source struct {
 	writer func(context.Context) error
 	// conflicts lists the Services whose status another controller keeps overwriting. It is nil if no status is written.
 	conflicts func() []problem.Problem
+	// reportTraffic writes Events about failing requests. It is nil if no status is written.
+	reportTraffic func(context.Context, []kubestatus.TrafficEvent)
 	// health may be called from any goroutine; Synced is left to the loop.
 	health func() admin.Source
 	// afterPass is called by the loop after each successful pass. It does not block.
@@ -166,6 +168,7 @@ func newCluster(c config.Config, version string, host *programmed.Host, log *slo
 	s.afterPass = writer.Update
 	s.writer = writer.Run
 	s.conflicts = writer.Conflicts
+	s.reportTraffic = writer.ReportTraffic
 	s.publish = func(p config.Publish) error {
 		return writer.Publish(kubestatus.Publishing{Addresses: p.Addresses, ClearOnStop: p.ClearOnStop})
 	}

@@ -1,12 +1,14 @@
 package daemon
 
 import (
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
 
 	"headgate/gateway/compose"
 	"headgate/internal/health"
+	"headgate/internal/statefile"
 	"headgate/sync/answers/symptoms"
 	"headgate/sync/telemetry/traffic"
 )
@@ -25,6 +27,7 @@ type symptomState struct {
 
 	mu            sync.Mutex // guards the fields below
 	losses        symptoms.Losses
+	storedLosses  symptoms.ReportedLosses
 	acceptUntil   time.Time
 	inventory     symptoms.Inventory
 	counted       *compose.Result // the build that inventory describes
@@ -39,18 +42,32 @@ func (d *daemon) observeSymptoms() health.List {
 	defer s.mu.Unlock()
 	now := time.Now()
 	if loop := d.loop.Status(); loop.Result != nil && loop.Objects != nil && loop.Result != s.counted {
+		if s.counted == nil {
+			s.storedLosses, _ = statefile.Load(d.lossFile(), statefile.JSON[symptoms.ReportedLosses]) // without the file, no loss is known
+			s.losses.Restore(s.storedLosses)
+		}
 		s.counted = loop.Result
 		s.inventory = symptoms.InventoryOf(loop.Result.Model, loop.Objects.Nodes)
 	}
 	if now.Sub(s.rankedAt) >= failingRoutesInterval {
 		s.rankedAt = now
-		s.failingRoutes = symptoms.FailingRoutes(d.traffic.Failing(maxFailingRoutes), d.whyClosed)
+		s.failingRoutes = symptoms.FailingRoutes(d.traffic.Failing(maxFailingRoutes), d.traffic.Failures(), d.whyClosed)
 	}
 	if now.Before(s.acceptUntil) {
 		s.losses.Accept()
 	}
-	return slices.Concat(s.losses.Observe(now, s.inventory), s.failingRoutes, s.builds.Conditions(now))
+	losses := s.losses.Observe(now, s.inventory)
+	if reported := s.losses.Reported(); reported != s.storedLosses {
+		s.storedLosses = reported
+		if err := statefile.Save(d.lossFile(), reported, 0o640); err != nil {
+			d.log.Warn("a restart will forget the sudden loss of routes or endpoints", "err", err)
+		}
+	}
+	return slices.Concat(losses, s.failingRoutes, s.builds.Conditions(now))
 }
+
+// lossFile is in the runtime folder, so that writing it cannot block the status on a slow disk.
+func (d *daemon) lossFile() string { return filepath.Join(d.config.RuntimeDir, "admin", "losses.json") }
 
 // acceptLosses dismisses the current loss, and those of the given time from now on. It reports whether there was a loss.
 func (s *symptomState) acceptLosses(during time.Duration) bool {

@@ -5,6 +5,7 @@ package notify
 import (
 	"context"
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
@@ -19,6 +20,9 @@ const (
 	interval      = time.Second
 	firstInterval = 50 * time.Millisecond
 )
+
+// Enabled reports whether systemd listens for messages.
+func Enabled() bool { return os.Getenv("NOTIFY_SOCKET") != "" }
 
 // Send sends a message to systemd. It does nothing if NOTIFY_SOCKET is not set.
 func Send(message string) error {

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"headgate/gateway/forward"
+	"headgate/internal/health"
 	"headgate/sync/api/vipclient"
 	"headgate/vip/conntrack"
 	"headgate/vip/nat"
@@ -26,28 +27,32 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	status := &vipclient.Services{InKernel: v.inKernel(), Addresses: len(v.network.Pooled), Totals: counters.totals, Flushes: v.flushes, Pinned: s.direct.Pinned(), Problems: v.problems()}
 	add := func(format string, args ...any) {
 		status.Problems = append(status.Problems, fmt.Sprintf(format, args...))
+		status.Conditions.Add(health.ForwardingIncomplete, format, args...)
 	}
-	unserved := func(text string) {
+	unserved := func(code health.Code, text string) {
+		status.Conditions.Add(code, "%s", text)
 		status.Problems = append(status.Problems, text)
 		status.Unserved = append(status.Unserved, text)
 	}
 	ofHost := *v
 	ofHost.faults = nil // those of single services
 	status.Unserved = ofHost.problems()
+	status.Conditions.AddEach(health.ForwardingFailed, status.Unserved)
+	status.Conditions.AddEach(health.ForwardingIncomplete, v.serviceProblems())
 	if at := slices.IndexFunc(v.offLink, func(a netip.Addr) bool { return v.desired.Addresses[a] == "" }); at >= 0 {
 		status.OffLink = v.offLink[at].String()
 	}
 	status.Obstacles = s.impeded.Load().obstacles
 	for _, o := range status.Obstacles {
-		unserved(o.Message)
+		unserved(health.ForwardingBlocked, o.Message)
 	}
 	occupied := group.OccupiedAddresses()
 	for _, hardware := range slices.Sorted(maps.Keys(occupied)) {
-		unserved(group.OccupiedText(hardware, occupied[hardware]...))
+		unserved(health.ForwardingFailed, group.OccupiedText(hardware, occupied[hardware]...))
 	}
 	for _, d := range counters.firewalled {
 		text := d.String() + seeDoctor
-		unserved(text)
+		unserved(health.ForwardingFirewalled, text)
 		status.Firewalled = append(status.Firewalled, text)
 	}
 	if s.copier == nil || status.InKernel == 0 {
@@ -63,6 +68,16 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 		}
 	}
 	return status
+}
+
+// serviceProblems lists the problems of single services, without those of the host and of whole addresses.
+func (v *served) serviceProblems() []string {
+	ofServices := *v
+	ofServices.err = nil
+	ofServices.refused = nil
+	ofServices.faults = maps.Clone(v.faults)
+	maps.DeleteFunc(ofServices.faults, func(key forward.Key, _ error) bool { return v.refused[key.Address.Addr()] != nil })
+	return ofServices.problems()
 }
 
 // Figures implements forwarding.Kernel.

@@ -1,7 +1,7 @@
 // Package kubestatus writes back to the cluster: the gateway's addresses in the status of Ingresses and Services, the statuses of Gateway API
 // and of EdgePolicies, and an Event for every Problem. It decides nothing about what is served. Only the edge host that holds a Lease writes. The others keep
 // count, so that they can take over without repeating Events. The exception are Events about blocked Services, which each
-// host writes for its own source addresses.
+// host writes for its own source addresses, and Events about failing requests, which the host with the traffic writes.
 //
 // sync/run/daemon runs it if the source is a cluster and status is enabled, and the loop calls Update after each pass. ProblemLog writes the
 // same Problems to the log of every host, and needs no cluster.
@@ -105,6 +105,9 @@ type Writer struct {
 	patchless sync.Once
 	// crowded logs once that the Lease has no room for all of Desired.Classless.
 	crowded sync.Once
+	// Only ReportTraffic uses these two.
+	traffic         trafficBudget
+	trafficFailedAt time.Time
 
 	// ofClass is Config.ClassAddresses as it is written into statuses. It never changes.
 	ofClass map[string][]networkingv1.IngressLoadBalancerIngress
@@ -154,6 +157,7 @@ func New(config Config) (*Writer, error) {
 		events:   flowcontrol.NewTokenBucketRateLimiter(10, 50),
 		served:   servedHistory{},
 		notes:    newNotes(),
+		traffic:  trafficBudget{},
 		problems: map[snapshot.Key]problem.Problem{},
 		rewrites: map[string]*rewrites{},
 	}

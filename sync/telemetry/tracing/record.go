@@ -32,6 +32,8 @@ type record struct {
 	Peers, Statuses, Connects, Headers, Times string
 	// Mark is $headgate_peer, which ends in "-" if the balancer refused the last try.
 	Mark string
+	// Failure is the reason for which the request has failed, if it has.
+	Failure string
 
 	trace, lastTry, parent []byte
 }
@@ -45,7 +47,7 @@ func parseRecord(line []byte) (*record, bool) {
 		&r.Context, &r.Parent, &r.Reason, &r.Route, &r.Counted, &r.Name, &r.Upstream, &r.Pool, &r.Path, &numbers,
 		// variables of nginx
 		&r.Scheme, &r.Port, &r.Protocol, &r.Client, &r.Received, &r.Sent, &r.Mark, &r.Peers, &r.Statuses, &r.Connects, &r.Headers, &r.Times,
-		&r.Method, &r.Host, &r.ID, &r.Agent, &r.State,
+		&r.Method, &r.Host, &r.ID, &r.Agent, &r.State, &r.Failure,
 	} {
 		if value, after, whole := strings.Cut(rest, "\r"); whole {
 			*field, rest = value, after

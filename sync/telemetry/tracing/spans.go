@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"headgate/gateway/failure"
 	"headgate/gateway/model"
 	"headgate/sync/telemetry/traffic"
 )
@@ -157,8 +158,11 @@ func (r *record) requestSpan(m *model.Model, operationName string) span {
 	a.text("headgate.source.name", key.Object)
 	a.text("headgate.upstream", r.Upstream)
 	a.text("headgate.sampling.reason", r.Reason)
+	a.text("headgate.failure.reason", r.Failure)
 	if r.Status >= 500 {
 		s.fail(strconv.Itoa(r.Status))
+	} else if r.Failure != "" && failure.Describe(failure.Reason(r.Failure)).Class == failure.Fault {
+		s.fail(r.Failure) // such as a response that has broken off after status 200
 	}
 	return s
 }

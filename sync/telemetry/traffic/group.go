@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"headgate/gateway/failure"
 	"headgate/sync/group"
 )
 
@@ -79,6 +80,8 @@ type shareHead struct {
 	Steps       int     `json:"steps"`
 	// Labels are those of the busiest and the failing routes.
 	Labels []string `json:"labels"`
+	// Failures is missing in the responses of release 0.4 and older.
+	Failures []failure.Summary `json:"failures,omitempty"`
 }
 
 // share lists the oldest steps first, and as many routes as fit.
@@ -97,13 +100,14 @@ func (m *Meter) share(q shareQuestion) group.Message[shareHead] {
 		}
 	}
 	busiest, failing := m.rank(q.Routes)
-	labelBytes := 0
+	var headBytes int
+	a.Head.Failures, headBytes = m.sharedFailures()
 	for i := range q.Routes {
 		for _, r := range [][]ranked{busiest.best, failing.best} {
 			if i >= len(r) || slices.Contains(a.Head.Labels, r[i].label) {
 				continue
 			}
-			if labelBytes += len(r[i].label) + len(`"\n\n\n\n",`); len(a.Body)+labelBytes > group.MaxBodyBytes {
+			if headBytes += len(r[i].label) + len(`"\n\n\n\n",`); len(a.Body)+headBytes > group.MaxBodyBytes {
 				return a
 			}
 			a.Head.Labels = append(a.Head.Labels, r[i].label)
@@ -255,5 +259,6 @@ func addUp(shares []*share, top int) (t Traffic) {
 	}
 	figures := func(label string) Figures { return routes[label].figures() }
 	t.Now, t.Hour, t.Busiest, t.Failing = window.figures(), sum.series(), busiest.list(figures), failing.list(figures)
+	t.Failures = addUpFailures(shares, routes)
 	return t
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"headgate/gateway/failure"
 	"headgate/gateway/model"
 )
 
@@ -63,6 +64,8 @@ type Meter struct {
 	seconds float64
 	began   time.Time
 	err     error
+
+	failures failureHistory
 }
 
 // advance moves the window, and forgets the routes that have left it.
@@ -153,6 +156,8 @@ type Traffic struct {
 	// Busiest are the routes with the most requests, Failing those with the most errors.
 	Busiest []RouteFigures `json:"busiest"`
 	Failing []RouteFigures `json:"failing"`
+	// Failures says why requests have failed in the last five minutes. It has the 50 most important entries.
+	Failures []failure.Summary `json:"failures,omitempty"`
 }
 
 // Series has one value for each step, the oldest first. A value is null if it was not measured.
@@ -174,7 +179,7 @@ func (m *Meter) Traffic(top int) Traffic {
 	sum := ring(m.hour[:]).window(last)
 	t := Traffic{
 		WindowSeconds: round(m.seconds, 10), Now: sum.figures(m.seconds), Hour: m.series(),
-		Busiest: busiest.list(m.figuresOf), Failing: failing.list(m.figuresOf),
+		Busiest: busiest.list(m.figuresOf), Failing: failing.list(m.figuresOf), Failures: m.summarizeFailures(listedFailures),
 	}
 	if m.err != nil {
 		t.Unavailable = m.err.Error()

@@ -16,6 +16,8 @@ const readInterval = 2 * time.Second
 type Config struct {
 	// Take fetches what the workers have reported since the last call. Its error becomes Traffic.Unavailable.
 	Take func(context.Context) ([]byte, error)
+	// TakeFailures fetches the workers' reports of failed requests. It may be nil.
+	TakeFailures func(context.Context) ([]byte, error)
 	// File carries the last hour over a restart.
 	File string
 	Log  *slog.Logger
@@ -24,6 +26,7 @@ type Config struct {
 // Run reads the proxy's reports until ctx ends.
 func (m *Meter) Run(ctx context.Context, c Config) error {
 	m.load(c.File, time.Now())
+	log := failureLog{log: c.Log}
 	for {
 		select {
 		case <-ctx.Done():
@@ -33,11 +36,20 @@ func (m *Meter) Run(ctx context.Context, c Config) error {
 			return nil
 		case <-tick.After(readInterval):
 		}
-		if report, err := c.Take(ctx); err != nil {
-			m.miss(time.Now(), err)
-		} else {
-			m.Add(time.Now(), report)
+		report, err := c.Take(ctx)
+		var failures []failureGroup
+		if len(report) > 0 && c.TakeFailures != nil { // without requests there are no failures, so an idle host saves the call
+			lines, _ := c.TakeFailures(ctx) // a proxy that still runs the code of release 0.4 has no such report
+			failures = decodeFailures(lines)
 		}
+		now := time.Now()
+		m.addFailures(now, failures)
+		if err != nil {
+			m.miss(now, err)
+		} else {
+			m.Add(now, report)
+		}
+		log.write(now, failures)
 	}
 }
 

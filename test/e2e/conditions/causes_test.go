@@ -14,7 +14,6 @@ import (
 	"headgate/sync/group/agreement"
 	"headgate/sync/telemetry/traffic"
 	"headgate/vip/floating"
-	"headgate/vip/nat"
 	"headgate/vip/speaker"
 )
 
@@ -51,7 +50,7 @@ func (h *host) status() admin.Status {
 	losses.Observe(h.Time.Add(-time.Second), healthyHost().served)
 	withVIP := config.Config{VIP: config.VIP{Interface: "eth0", Addresses: []string{"192.0.2.10"}}}
 	s := h.Status
-	s.Conditions = slices.Concat(s.Conditions, losses.Observe(h.Time, h.served), symptoms.FailingRoutes(h.failing, neverClosed),
+	s.Conditions = slices.Concat(s.Conditions, losses.Observe(h.Time, h.served), symptoms.FailingRoutes(h.failing, nil, neverClosed),
 		h.builds.Conditions(h.Time), h.vip.HostConditions(withVIP))
 	return s
 }
@@ -173,10 +172,10 @@ func vipCauses() []cause {
 			h.vip.Services = &vipclient.Services{Unserved: []string{"no table"}}
 		}},
 		{health.ForwardingBlocked, statusAndDoctorFail, func(h *host) {
-			h.vip.Services = &vipclient.Services{Unserved: []string{"rp_filter"}, Obstacles: []nat.Obstacle{{Message: "rp_filter"}}}
+			h.vip.Services = &vipclient.Services{Conditions: health.List{health.New(health.ForwardingBlocked, "rp_filter")}}
 		}},
 		{health.ForwardingFirewalled, statusAndDoctorFail, func(h *host) {
-			h.vip.Services = &vipclient.Services{Unserved: []string{"ufw drops"}, Firewalled: []string{"ufw drops"}}
+			h.vip.Services = &vipclient.Services{Conditions: health.List{health.New(health.ForwardingFirewalled, "ufw drops")}}
 		}},
 		{health.ForwardingIncomplete, noFailure, func(h *host) { h.vip.Services = &vipclient.Services{Problems: []string{"not copied"}} }},
 		{health.HostGivesWay, noFailure, func(h *host) { h.vip.Lowered = "the daemon has stopped answering" }},

@@ -73,9 +73,11 @@ func TestCommandsKnowGateways(t *testing.T) {
 		}, parts...)
 	}
 
-	command("explain https://shop.commands.test/cart?a=b -X POST -H Version:2", "BACKEND $OTHER/far/80", "gateway $NS/edge, listener shop", "host shop.commands.test, with TLS",
+	command("explain https://shop.commands.test/cart?a=b -X POST -H Version:2", "BACKEND routed to $OTHER/far/80",
+		"gateway $NS/edge, listener shop", "host shop.commands.test, with TLS",
 		"rule prefix /cart, method POST, header version=2, query a=b", "spec.rules[1] (beta)", "service $OTHER/far port 80", "certificate $NS/cert")
-	command("explain http://shop.commands.test/cart", "BACKEND $NS/web/80", "also served on $SECOND (listener http of Gateway $OTHER/edge)")
+	command("explain http://shop.commands.test/cart", "BACKEND routed to $NS/web/80",
+		"also served on $SECOND (listener http of Gateway $OTHER/edge)")
 	command("explain http://shop.commands.test/cart --address $SECOND", "httproute $OTHER/twin")
 	command("explain http://$IP/split -H Host:shop.commands.test", "3 to $NS/web/80, 1 to an error")
 	command("explain https://shop.commands.test/", "404 PathNotFound", "/split")

@@ -163,8 +163,8 @@ func TestPortsOfOneHost(t *testing.T) {
 	s.Start()
 	s.await(httpclient.Request{URL: "http://a.example:8111/"}, "named")
 	next.expect(httpclient.Request{URL: "http://a.example:8110/"}, "next")
-	s.says("explain http://a.example:8111/", "BACKEND "+s.namespace+"/named/80")
-	s.says("explain http://a.example:8110/ --address "+next.address, "BACKEND "+next.namespace+"/next/80")
+	s.says("explain http://a.example:8111/", "BACKEND routed to "+s.namespace+"/named/80")
+	s.says("explain http://a.example:8110/ --address "+next.address, "BACKEND routed to "+next.namespace+"/next/80")
 }
 
 const unreachableCluster = `{apiVersion: v1, kind: Config, current-context: c, clusters: [{name: c, cluster: {server: "https://%s"}}],

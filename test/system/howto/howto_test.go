@@ -31,7 +31,10 @@ var outputTimeout = flag.Duration("output-timeout", product.WaitTimeout, "how lo
 // The pages of a list must have the same prerequisites, and all but the last may change only what testdata/reset.sh undoes.
 var sharedClusters = [][]string{
 	{"api-keys", "caching", "claims", "limit-clients", "pages-and-settings", "login", "authentication", "plugins"},
-	{"canaries", "client-certificates", "grpc-and-websockets", "snippets", "http3", "modsecurity", "nginx-directives", "policies"},
+	{
+		"canaries", "client-certificates", "grpc-and-websockets", "snippets", "ship-logs",
+		"http3", "modsecurity", "nginx-directives", "policies",
+	},
 }
 
 func TestMain(m *testing.M) {
@@ -46,7 +49,7 @@ func TestMain(m *testing.M) {
 // To run one guide and those that share its cluster, use -run TestPages/caching.
 func TestPages(t *testing.T) {
 	netns.Require(t)
-	needs.OrSkip(t, needs.Programs("kubectl", "jq", "bird", "keepalived"))
+	needs.OrSkip(t, needs.Programs("kubectl", "jq", "bird", "keepalived", "rsyslogd"))
 	files, err := filepath.Glob(pagesDir + "*.md")
 	if len(files) == 0 {
 		t.Fatalf("no pages in %s: %v", pagesDir, err)

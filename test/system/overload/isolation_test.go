@@ -33,6 +33,7 @@ func TestHungService(t *testing.T) {
 				t.Errorf("only %d requests were admitted: one Service may use most of the host", waiting)
 			}
 			product.Mentions(t, `headgate_proxy_overload_refusals_total{service="hung/hung"}`, e.metrics)
+			product.Mentions(t, `reason="overloaded"`, e.metrics)
 			for _, text := range []string{"out of connections", "Service hung/hung"} {
 				product.Mentions(t, text, func() string { return e.Output("status") })
 			}

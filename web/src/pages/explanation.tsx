@@ -1,14 +1,15 @@
 import type { ExplainCertificate, ExplainExplanation, ExplainProfile } from "../api.gen";
-import { count, day, latency, plural } from "../format";
+import { count, day, plural } from "../format";
 import { linkTo } from "../location";
-import { Badge, Card, Message, Notice, type Parent } from "../parts/basics";
+import { Badge, Card, Message, Notice, type Parent, type Tone } from "../parts/basics";
 import { Checks, Policies } from "../parts/checks";
+import { Failures } from "../parts/failures";
 import { Problems } from "../parts/problems";
 
 function verdict(e: ExplainExplanation): string {
   switch (e.outcome) {
     case "backend":
-      return `${e.upstream?.id} answers.`;
+      return `Routed to ${e.upstream?.id}.`;
     case "redirect":
       return `${e.status}: redirect to ${e.location}`;
     case "answer":
@@ -16,6 +17,12 @@ function verdict(e: ExplainExplanation): string {
     default:
       return `${e.status ?? "No answer"}: ${e.why}`;
   }
+}
+
+/** A request that is routed correctly can still fail at the pods, which explain does not contact. */
+function toneOf(e: ExplainExplanation): Tone {
+  if (e.outcome === "error") return "bad";
+  return e.upstream?.troubled?.length || e.failures?.some((f) => f.class !== "routine") ? "warn" : "good";
 }
 
 function Step({ name, children }: Parent & { name: string }) {
@@ -36,18 +43,22 @@ function Handshake({ certificate: c }: { certificate: ExplainCertificate }) {
   );
 }
 
-function limits({ maxBodyBytes, tries, connectMs = 0, sendMs = 0, readMs = 0 }: ExplainProfile): string {
-  const body = maxBodyBytes ? `bodies up to ${count(maxBodyBytes)} bytes` : "bodies of any size";
-  return tries
-    ? `${body}; connect ${latency(connectMs)}, send ${latency(sendMs)}, read ${latency(readMs)}; ${plural(tries, "attempt")}`
-    : body;
+function limits(profile: ExplainProfile): string {
+  const { maxBodyBytes, tries = 3, connectMs = 5000, sendMs = 60000, readMs = 60000 } = profile;
+  return [
+    maxBodyBytes ? `bodies up to ${count(maxBodyBytes)} bytes` : "bodies of any size",
+    `connect ${connectMs / 1000} s, send ${sendMs / 1000} s, read ${readMs / 1000} s`,
+    plural(tries, "attempt"),
+    `request buffering ${profile.streamsRequests ? "off" : "on"}`,
+    `response buffering ${profile.buffersResponses ? "on" : "off"}`,
+  ].join("; ");
 }
 
 export function Explanation({ explanation: e }: { explanation: ExplainExplanation }) {
   const { request, host, match, source, sent, upstream } = e;
   return (
     <>
-      <Notice tone={e.outcome === "error" ? "bad" : "good"}>
+      <Notice tone={toneOf(e)}>
         <strong>
           <Message text={verdict(e)} />
         </strong>
@@ -55,6 +66,7 @@ export function Explanation({ explanation: e }: { explanation: ExplainExplanatio
           <Message key={hint} text={`\n${hint}`} />
         ))}
       </Notice>
+      <Failures failures={e.failures} />
       <Card title="How the request is routed">
         <ol class="steps">
           <Step name="Request">

@@ -6,6 +6,7 @@ import { Accept, Drain, LogLevel, Reload, Undrain } from "../parts/actions";
 import { Badge, Card, Command, Heading, Message, Notice, Since, Tags, type Tone } from "../parts/basics";
 import { Charts } from "../parts/charts";
 import { Clusters } from "../parts/clusters";
+import { Failures } from "../parts/failures";
 import { figureColumns } from "../parts/figures";
 import { type Column, Table } from "../parts/table";
 import { noVips, ownerColumns } from "./vips";
@@ -196,6 +197,7 @@ export function Overview({ overview, away }: { overview: OverviewOverview; away:
           <Table rows={traffic.failing?.slice(0, fewRows)} columns={routeColumns} id={routeId} empty="No errors in the last half minute." />
         </Card>
       </div>
+      <Failures failures={traffic.failures?.slice(0, fewRows)} />
       <p class="soft">
         headgate {overview.version}, started <Since time={overview.started} />, reads {overview.source.detail}
       </p>

@@ -61,6 +61,7 @@ const tones: Record<string, Tone> = { up: "good", down: "bad", ejected: "bad", u
 function state({ state, why, peer }: PeersPod) {
   const notes = [
     why,
+    peer?.lastError && `last error: ${peer.lastError.reason}, ${peer.lastError.secondsAgo} s ago`,
     peer && peer.share < 1 && `slow start: ${percent(peer.share)} of its share`,
     peer?.ewmaMs && `answers in ${latency(peer.ewmaMs)}`,
   ];

@@ -114,10 +114,11 @@ function _M.start()
             quic.leave()
         end
         own_report:write()
-        own_metrics:tick(premature)
+        -- Failures go first, because the daemon asks for them only when it finds new counts.
         if telemetry.failure_reports then
             telemetry.failure_reports.flush()
         end
+        own_metrics:tick(premature)
         core.stores:flush()
         if tracer then
             tracer.flush()

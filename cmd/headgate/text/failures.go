@@ -1,0 +1,50 @@
+package text
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"time"
+
+	"headgate/gateway/failure"
+	"headgate/sync/api/admin"
+)
+
+const maxFailureRows = 10
+
+// failures prints why requests have failed recently, and what to do about it.
+func (p *page) failures(list []failure.Summary) {
+	for i, s := range list {
+		if i == maxFailureRows {
+			p.line("", "and %d more; add -o json to see them", len(list)-i)
+			break
+		}
+		p.line(onlyFirst(i, "failures"), "%s: %d in 5 minutes, last at %s UTC, for %s",
+			s.Reason, s.Recent, s.Last.UTC().Format(time.TimeOnly), failedRoute(s))
+		p.line("", "  %s. %s", s.Explanation, s.Advice)
+	}
+}
+
+func failedRoute(s failure.Summary) string {
+	if s.Object == "" {
+		return cmp.Or(s.Host, "requests without a route")
+	}
+	return fmt.Sprintf("%s (%s %s)", cmp.Or(s.Host, "any host"), s.Kind, s.Object)
+}
+
+func (v TopView) failures(w io.Writer, list []failure.Summary) {
+	if len(list) == 0 {
+		return
+	}
+	fmt.Fprintln(w, "\nFAILED IN 5 MIN\tREASON\tROUTE")
+	for _, s := range list[:v.rows(len(list))] {
+		fmt.Fprintf(w, "%d\t%s\t%s\n", s.Recent, admin.OneLine(string(s.Reason)), admin.OneLine(failedRoute(s)))
+	}
+}
+
+func lastError(e *failure.EndpointError) string {
+	if e == nil {
+		return "-"
+	}
+	return fmt.Sprintf("%s, %s ago", e.Reason, time.Duration(e.SecondsAgo)*time.Second)
+}

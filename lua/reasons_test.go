@@ -1,0 +1,39 @@
+package lua
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// TestErrorsNameAKnownReason finds what telemetry/reason.lua would reject only when a request takes that path, or would not see at all.
+func TestErrorsNameAKnownReason(t *testing.T) {
+	known, err := files.ReadFile("headgate/telemetry/reason_list.lua")
+	if err != nil {
+		t.Fatal(err)
+	}
+	named := regexp.MustCompile(`(?:(?:answer|:respond|lack_backend)\([^,()]+, |reasons\.exit\(ngx, [^,]+, |` +
+		`(?::fail|:set_reason|:lack_backend|reject)\(|reasons\.set\(ngx, )("[^"]*")`)
+	unnamed := regexp.MustCompile(`\b(?:answer|ngx\.exit)\(([^,()]+)\)`)
+	successes := []string{"200", "NO_CONTENT", "ngx.HTTP_OK", "ngx.OK"}
+	// These files serve no clients, record the reason in a separate statement, or leave it to telemetry/failures.lua.
+	mayExit := strings.Fields(`control/ listener/ telemetry/reason.lua route/responses.lua http/redirect.lua ffi/connection.lua
+		init/phases/tls.lua init/phases/route.lua upstream/calls.lua upstream/balancer.lua filter/plugins/handler.lua
+		filter/clientcertificate/handler.lua`)
+	for _, f := range list() {
+		for _, match := range named.FindAllStringSubmatch(string(f.content), -1) {
+			if match[1] != `"{}"` && !strings.Contains(string(known), "["+match[1]+"]") {
+				t.Errorf("%s: %s is not in gateway/failure/reasons.go", f.name, match[1])
+			}
+		}
+		if slices.ContainsFunc(mayExit, func(prefix string) bool { return strings.HasPrefix(f.name, "headgate/"+prefix) }) {
+			continue
+		}
+		for _, match := range unnamed.FindAllStringSubmatch(string(f.content), -1) {
+			if !slices.Contains(successes, match[1]) {
+				t.Errorf("%s: %s names no reason; see telemetry/reason.lua", f.name, match[0])
+			}
+		}
+	}
+}

@@ -1,0 +1,63 @@
+package symptoms
+
+import (
+	"fmt"
+	"slices"
+
+	"headgate/gateway/annotations"
+	"headgate/gateway/compose"
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+	"headgate/gateway/source/ingress"
+)
+
+// IgnoredIngress is an Ingress that no controller seems to serve: its class does not select this gateway, and its status has no address.
+// That is not reported as a problem, because the Ingress may be meant for a controller that publishes no addresses.
+type IgnoredIngress struct {
+	Object problem.Object
+	Hosts  []string
+	// Why names the cause and the fix.
+	Why string
+}
+
+// IgnoredIngresses lists the ignored Ingresses, except those that already have a problem which explains it.
+func IgnoredIngresses(built *compose.Result, objects *snapshot.Snapshot) (list []IgnoredIngress) {
+	served := built.Served[ingress.Kind]
+	if len(served) == len(objects.Ingresses) {
+		return nil
+	}
+	hasProblem := map[snapshot.Key]bool{}
+	for _, p := range built.Problems {
+		if p.Object.Kind == ingress.Kind {
+			hasProblem[snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}] = true
+		}
+	}
+	for _, in := range objects.Ingresses {
+		_, isServed := slices.BinarySearchFunc(served, in.Key, snapshot.Key.Compare)
+		if isServed || hasProblem[in.Key] || len(in.Published) > 0 {
+			continue
+		}
+		ignored := IgnoredIngress{
+			Object: problem.Object{Kind: ingress.Kind, Namespace: in.Namespace, Name: in.Name, UID: in.UID},
+			Why:    describeClass(in) + "; set spec.ingressClassName to headgate's class, which `kubectl get ingressclasses` shows",
+		}
+		for _, rule := range in.Spec.Rules {
+			if rule.Host != "" {
+				ignored.Hosts = append(ignored.Hosts, rule.Host)
+			}
+		}
+		list = append(list, ignored)
+	}
+	return list
+}
+
+func describeClass(in *snapshot.Ingress) string {
+	class := in.Annotations[annotations.IngressClass]
+	if name := in.Spec.IngressClassName; name != nil && *name != "" {
+		class = *name
+	}
+	if class == "" {
+		return "it names no class"
+	}
+	return fmt.Sprintf("its class %.64q does not select this gateway", class)
+}

@@ -1,0 +1,107 @@
+package kubestatus
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"headgate/gateway/problem"
+)
+
+// Clients can cause these Events, so their number is bounded. The limits apply to one host and to any span of trafficPeriod.
+const (
+	trafficPeriod             = 10 * time.Minute
+	trafficEventsPerNamespace = 60
+	trafficEventsPerHost      = 300
+	// trafficRetry is the pause after a write has failed.
+	trafficRetry = 30 * time.Second
+)
+
+// TrafficEvent reports something that only the host with the traffic can see, such as a route whose requests keep failing.
+type TrafficEvent struct {
+	Object problem.Object
+	Reason problem.Reason
+	// Cause tells apart the Events of one object and reason. Message cannot do that, because it has changing numbers.
+	Cause   string
+	Message string
+	// Minor Events may use only half of the limits, so that they cannot crowd out an outage.
+	Minor bool
+}
+
+func (e TrafficEvent) key() noteKey { return noteKey{e.Object.UID, e.Reason, e.Cause} }
+
+type writtenEvent struct {
+	namespace string
+	at        time.Time
+}
+
+// trafficBudget holds the TrafficEvents of the last trafficPeriod.
+type trafficBudget map[noteKey]writtenEvent
+
+func (b trafficBudget) expire(now time.Time) {
+	maps.DeleteFunc(b, func(_ noteKey, written writtenEvent) bool { return now.Sub(written.at) >= trafficPeriod })
+}
+
+// take counts an Event. It returns false if the Event is a repetition, or exceeds a limit.
+func (b trafficBudget) take(e TrafficEvent, now time.Time) bool {
+	divisor := 1
+	if e.Minor {
+		divisor = 2
+	}
+	if _, repeated := b[e.key()]; repeated || len(b) >= trafficEventsPerHost/divisor {
+		return false
+	}
+	inNamespace := 0
+	for _, written := range b {
+		if written.namespace == e.Object.Namespace {
+			inNamespace++
+		}
+	}
+	if inNamespace >= trafficEventsPerNamespace/divisor {
+		return false
+	}
+	b[e.key()] = writtenEvent{e.Object.Namespace, now}
+	return true
+}
+
+// ReportTraffic writes those of the Events that are due, whether or not this host holds the Lease. It blocks while it writes, and only one
+// goroutine may call it.
+func (w *Writer) ReportTraffic(ctx context.Context, events []TrafficEvent) {
+	now := time.Now()
+	if w.config.Client() == nil || now.Sub(w.trafficFailedAt) < trafficRetry {
+		return
+	}
+	w.traffic.expire(now)
+	for _, e := range events {
+		if !w.traffic.take(e, now) {
+			continue
+		}
+		err := w.writeTrafficEvent(ctx, e, now)
+		switch {
+		case err == nil, apierrors.IsAlreadyExists(err):
+		case apierrors.IsForbidden(err): // a retry would not help, and one namespace's quota must not delay the others
+			w.log.Warn("the API server refuses an Event about failing requests", "err", err)
+		default:
+			w.log.Debug("an Event about failing requests was not written: retrying", "err", err)
+			delete(w.traffic, e.key())
+			w.trafficFailedAt = now
+			return
+		}
+	}
+}
+
+// writeTrafficEvent creates a new Event, because the API server does not let the text of an existing one change. All hosts choose the same
+// name within a period, so an active-active group writes the Event only once.
+func (w *Writer) writeTrafficEvent(ctx context.Context, e TrafficEvent, now time.Time) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	event := w.event(&note{key: e.key(), object: e.Object, kind: corev1.EventTypeWarning})
+	event.Name = fmt.Sprintf("%s.%x", event.Name, now.Truncate(trafficPeriod).Unix())
+	event.Note = cut(e.Message, noteLimit)
+	_, err := w.createEvent(ctx, event)
+	return err
+}

@@ -1,0 +1,39 @@
+package kubestatus
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"headgate/gateway/problem"
+)
+
+func TestEventsAboutTrafficAreBounded(t *testing.T) {
+	budget := trafficBudget{}
+	now := time.Now()
+	offer := func(namespace string, routes int, event TrafficEvent) (taken int) {
+		for i := range routes {
+			event.Object = problem.Object{Namespace: namespace, UID: fmt.Sprint(namespace, "/", i)}
+			if budget.take(event, now) {
+				taken++
+			}
+		}
+		return taken
+	}
+	expect := func(what string, got, want int) {
+		t.Helper()
+		if got != want {
+			t.Errorf("%s: %d Events, want %d", what, got, want)
+		}
+	}
+	outage := TrafficEvent{Cause: "no-endpoints"}
+	expect("a scanner", offer("shop", 1000, TrafficEvent{Cause: "ip-denied", Minor: true}), trafficEventsPerNamespace/2)
+	expect("an outage during the scan", offer("shop", 1, outage), 1)
+	expect("the same outage again", offer("shop", 1, outage), 0)
+	for i := range 20 {
+		offer(fmt.Sprint("team-", i), 100, outage)
+	}
+	expect("an outage of everything", len(budget), trafficEventsPerHost)
+	budget.expire(now.Add(trafficPeriod))
+	expect("the first outage in the next period", offer("shop", 1, outage), 1)
+}

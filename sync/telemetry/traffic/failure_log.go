@@ -1,0 +1,50 @@
+package traffic
+
+import (
+	"log/slog"
+	"strings"
+	"time"
+
+	"headgate/gateway/failure"
+)
+
+// These limits apply to each logPeriod. One broken route therefore cannot hide another, and a scanner's 404s cannot hide an outage.
+const (
+	logPeriod              = 10 * time.Second
+	linesPerRouteAndReason = 3
+	linesPerClass          = 30
+)
+
+// failureLog writes failed requests to the daemon's log, at a limited rate.
+type failureLog struct {
+	log *slog.Logger
+
+	periodStart time.Time
+	byRoute     map[routeAndReason]int
+	byClass     map[failure.Class]int
+	leftOut     int
+}
+
+// write logs the samples of a report. Call it for empty reports too, so that it can end the period.
+func (l *failureLog) write(now time.Time, groups []failureGroup) {
+	if now.Sub(l.periodStart) >= logPeriod {
+		if l.leftOut > 0 {
+			l.log.Info("further failed requests were not logged", "count", l.leftOut)
+		}
+		*l = failureLog{log: l.log, periodStart: now, byRoute: map[routeAndReason]int{}, byClass: map[failure.Class]int{}}
+	}
+	for _, group := range groups {
+		key := routeAndReason{group.Route, group.Reason}
+		lines := min(len(group.Samples), linesPerRouteAndReason-l.byRoute[key], linesPerClass-l.byClass[group.class])
+		l.leftOut += int(group.Count) - lines
+		route := ParseLabel(group.Route)
+		for _, sample := range group.Samples[:lines] {
+			l.byRoute[key]++
+			l.byClass[group.class]++
+			l.log.Info("request failed",
+				"reason", string(group.Reason), "status", sample.Status, "route", strings.TrimSpace(route.Kind+" "+route.Object),
+				"service", route.Service, "endpoint", sample.Endpoint, "requestID", sample.RequestID,
+				"method", sample.Method, "host", sample.Host, "path", sample.Path, "client", sample.Client)
+		}
+	}
+}

@@ -1,0 +1,243 @@
+package traffic
+
+import (
+	"bytes"
+	"encoding/json"
+	"maps"
+	"time"
+
+	"headgate/gateway/failure"
+)
+
+const (
+	// recentSteps is how long failures are remembered, so that a user who has just seen an error has time to ask about it.
+	recentSteps = 30
+	recentTime  = recentSteps * stepSeconds * time.Second
+	// maxRemembered bounds each table of failureHistory. Routine failures may fill only half of the table of routes.
+	maxRemembered = 10_000
+	// listedFailures is the length of Traffic.Failures.
+	listedFailures = 50
+)
+
+// failureGroup is one line of a worker's report. lua/headgate/telemetry/failure_report.lua writes it.
+type failureGroup struct {
+	Second int64          `json:"second"`
+	Route  string         `json:"route"` // the label of the route
+	Reason failure.Reason `json:"reason"`
+	Count  uint32         `json:"count"`
+	// Endpoints is the set of addresses at which the requests have failed. Only faults have it.
+	Endpoints map[string]bool `json:"endpoints"`
+	// Overflow marks the sum of the failures for which the worker had no room. Their routes are unknown.
+	Overflow bool            `json:"overflow"`
+	Samples  []failureSample `json:"samples"`
+
+	class failure.Class
+}
+
+// failureSample describes one failed request. The client has chosen most of its texts.
+type failureSample struct {
+	Status    int    `json:"status"`
+	Method    string `json:"method"`
+	Host      string `json:"host"`
+	Path      string `json:"path"`
+	RequestID string `json:"requestID"`
+	Endpoint  string `json:"endpoint"`
+	Client    string `json:"client"`
+}
+
+// decodeFailures skips the lines that it cannot read.
+func decodeFailures(report []byte) (groups []failureGroup) {
+	classes := map[failure.Reason]failure.Class{}
+	for line := range bytes.Lines(report) {
+		var group failureGroup
+		if json.Unmarshal(line, &group) != nil {
+			continue
+		}
+		if classes[group.Reason] == "" {
+			classes[group.Reason] = failure.Describe(group.Reason).Class
+		}
+		group.class = classes[group.Reason]
+		groups = append(groups, group)
+	}
+	return groups
+}
+
+type routeAndReason struct {
+	route  string
+	reason failure.Reason
+}
+
+type failureCounts struct {
+	steps [recentSteps]struct{ number, count uint32 }
+	last  time.Time
+}
+
+type endpointFailure struct {
+	reason failure.Reason
+	at     time.Time
+}
+
+// failureHistory holds the failures of the last recentTime.
+type failureHistory struct {
+	routes    map[routeAndReason]*failureCounts
+	endpoints map[string]endpointFailure // by address
+	// unrouted has the host names of sampled requests that have matched no route.
+	unrouted map[string]time.Time
+}
+
+func (m *Meter) addFailures(now time.Time, groups []failureGroup) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	h := &m.failures
+	if h.routes == nil {
+		h.routes = map[routeAndReason]*failureCounts{}
+		h.endpoints = map[string]endpointFailure{}
+		h.unrouted = map[string]time.Time{}
+	}
+	expired := func(at time.Time) bool { return now.Sub(at).Abs() > recentTime } // the clock may have been set back
+	maps.DeleteFunc(h.routes, func(_ routeAndReason, c *failureCounts) bool { return expired(c.last) })
+	maps.DeleteFunc(h.endpoints, func(_ string, e endpointFailure) bool { return expired(e.at) })
+	maps.DeleteFunc(h.unrouted, func(_ string, at time.Time) bool { return expired(at) })
+	for _, group := range groups {
+		if at := time.Unix(min(group.Second, now.Unix()), 0).UTC(); !group.Overflow && !expired(at) {
+			h.count(at, group)
+			h.rememberDetails(at, group)
+		}
+	}
+}
+
+func (h *failureHistory) count(at time.Time, group failureGroup) {
+	key := routeAndReason{group.Route, group.Reason}
+	if h.routes[key] == nil {
+		if len(h.routes) >= maxRemembered || group.class == failure.Routine && len(h.routes) >= maxRemembered/2 {
+			return
+		}
+		h.routes[key] = &failureCounts{}
+	}
+	h.routes[key].last = at
+	step := &h.routes[key].steps[stepOf(at)%recentSteps]
+	if step.number != stepOf(at) {
+		step.number = stepOf(at)
+		step.count = 0
+	}
+	step.count += group.Count
+}
+
+func (h *failureHistory) rememberDetails(at time.Time, group failureGroup) {
+	for address := range group.Endpoints {
+		if len(h.endpoints) < maxRemembered {
+			h.endpoints[address] = endpointFailure{group.Reason, at}
+		}
+	}
+	for _, sample := range group.Samples {
+		if ParseLabel(group.Route).Service == "" && len(h.unrouted) < maxRemembered {
+			h.unrouted[sample.Host] = at
+		}
+	}
+}
+
+// Failures lists the failures of the last five minutes by route and reason, in the order of failure.Rank.
+func (m *Meter) Failures() []failure.Summary {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.summarizeFailures(maxRemembered)
+}
+
+func (m *Meter) summarizeFailures(limit int) (list []failure.Summary) {
+	last := stepOf(m.now)
+	for key, counted := range m.failures.routes {
+		route := ParseLabel(key.route)
+		s := failure.Summary{
+			Host: route.Host, Kind: route.Kind, Object: route.Object, Service: route.Service, Port: route.Port,
+			Reason: key.reason, Last: counted.last,
+		}
+		for _, step := range &counted.steps {
+			if last-step.number < recentSteps {
+				s.Recent += uint64(step.count)
+			}
+			if last-step.number < windowSteps {
+				s.Failed += uint64(step.count)
+			}
+		}
+		if steps := m.routes[key.route]; steps != nil {
+			s.Requests = uint64(ring(steps[:]).window(last).Requests)
+		}
+		s.Requests = max(s.Requests, s.Failed) // the two counts arrive in separate reports
+		if s.Recent > 0 {
+			list = append(list, s)
+		}
+	}
+	failure.Rank(list)
+	return list[:min(len(list), limit)]
+}
+
+// RouteOf returns the route whose failures a summary counts.
+func RouteOf(s failure.Summary) RouteKey {
+	return RouteKey{Host: s.Host, Kind: s.Kind, Object: s.Object, Service: s.Service, Port: s.Port}
+}
+
+// LastError returns the newest fault of the last five minutes at an endpoint such as "10.0.0.1:80", or nil.
+func (m *Meter) LastError(address string) *failure.EndpointError {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	last, found := m.failures.endpoints[address]
+	if !found {
+		return nil
+	}
+	return &failure.EndpointError{Reason: last.reason, SecondsAgo: max(0, int(m.now.Sub(last.at).Seconds()))}
+}
+
+// WasUnrouted reports whether a recent request for a host name is known to have matched no route.
+func (m *Meter) WasUnrouted(host string) bool {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	_, found := m.failures.unrouted[host]
+	return found
+}
+
+// sharedFailures returns the failures that this host tells its group, and their size in the message.
+func (m *Meter) sharedFailures() (list []failure.Summary, size int) {
+	const maxBytes = 8 << 10
+	for _, s := range m.summarizeFailures(listedFailures) {
+		s.Explanation = "" // the receiver has these texts
+		s.Advice = ""
+		encoded, err := json.Marshal(s)
+		if err != nil || size+len(encoded) > maxBytes {
+			break
+		}
+		size += len(encoded) + len(",")
+		list = append(list, s)
+	}
+	return list, size
+}
+
+// addUpFailures merges the lists of several hosts. routes has the group's totals by label.
+func addUpFailures(shares []*share, routes map[string]*total) (list []failure.Summary) {
+	type key struct {
+		route  RouteKey
+		reason failure.Reason
+	}
+	sums := map[key]failure.Summary{}
+	for _, host := range shares {
+		for _, s := range host.Failures {
+			k := key{RouteOf(s), s.Reason}
+			s.Recent += sums[k].Recent
+			s.Failed += sums[k].Failed
+			s.Requests += sums[k].Requests
+			if sums[k].Last.After(s.Last) {
+				s.Last = sums[k].Last
+			}
+			sums[k] = s
+		}
+	}
+	requests := map[RouteKey]uint64{} // these include the hosts on which the route has no failures
+	for label, sum := range routes {
+		requests[ParseLabel(label)] = uint64(sum.Requests)
+	}
+	for k, s := range sums {
+		s.Requests = max(s.Requests, requests[k.route])
+		list = append(list, s)
+	}
+	failure.Rank(list)
+	return list[:min(len(list), listedFailures)]
+}

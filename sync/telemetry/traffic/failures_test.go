@@ -1,0 +1,74 @@
+package traffic
+
+import (
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+)
+
+func reportedFailures(at time.Time, route, reason string, count int) []failureGroup {
+	const line = `{"second":%d,"route":%q,"reason":%q,"endpoints":{"10.0.0.1:80":true},"count":%d,"samples":[{},{},{},{},{}]}`
+	return decodeFailures(fmt.Appendf(nil, "not JSON\n"+line+"\n", at.Unix(), route, reason, count))
+}
+
+func TestFailuresAgeAndExpire(t *testing.T) {
+	var m Meter
+	start := time.Now()
+	m.addFailures(start, reportedFailures(start, "a.test", "connection-refused", 7))
+	for _, step := range []struct {
+		later time.Duration
+		want  string
+	}{{0, "7 current, 7 recent"}, {time.Minute, "0 current, 7 recent"}, {6 * time.Minute, ""}} {
+		m.addFailures(start.Add(step.later), nil)
+		m.Add(start.Add(step.later), nil)
+		got := ""
+		for _, s := range m.Failures() {
+			got += fmt.Sprintf("%d current, %d recent", s.Failed, s.Recent)
+		}
+		if last := m.LastError("10.0.0.1:80"); got != step.want || (last != nil) != (step.want != "") {
+			t.Errorf("after %s: got %q and the last error %v, want %q", step.later, got, last, step.want)
+		}
+	}
+}
+
+func TestAStandbySeesTheFailuresOfItsGroup(t *testing.T) {
+	var standby, first, second Meter
+	now := time.Now()
+	for _, m := range []*Meter{&first, &second} {
+		m.addFailures(now, reportedFailures(now, "a.test", "no-endpoints", 10))
+		for i := range 100 { // more than a message can hold
+			m.addFailures(now, reportedFailures(now, fmt.Sprint(strings.Repeat("x", 900), i), "no-route", 1000))
+		}
+		m.Add(now, nil)
+	}
+	g := &Group{Meter: &standby, Host: "standby", Channel: otherHosts{"first": &first, "second": &second, "old": nil}}
+	all, err := g.Traffic(t.Context(), 10, "")
+	if err != nil || len(all.Failures) == 0 {
+		t.Fatalf("got %+v, %v", all, err)
+	}
+	if got := all.Failures[0]; got.Reason != "no-endpoints" || got.Failed != 20 || got.Advice == "" {
+		t.Errorf("the first failure is %+v", got)
+	}
+}
+
+func TestAScannerCannotFloodTheLogOrHideAnOutage(t *testing.T) {
+	var out strings.Builder
+	l := failureLog{log: slog.New(slog.NewTextHandler(&out, nil))}
+	now := time.Now()
+	for i := range 100 {
+		l.write(now, reportedFailures(now, fmt.Sprint("host", i), "no-route", 10))
+	}
+	l.write(now, reportedFailures(now, "a.test", "no-endpoints", 10))
+	l.write(now.Add(logPeriod), nil)
+	for text, want := range map[string]int{
+		"reason=no-route":     linesPerClass,
+		"reason=no-endpoints": linesPerRouteAndReason,
+		fmt.Sprint("count=", 1010-linesPerClass-linesPerRouteAndReason): 1,
+	} {
+		if got := strings.Count(out.String(), text); got != want {
+			t.Errorf("%d lines have %q, want %d", got, text, want)
+		}
+	}
+}

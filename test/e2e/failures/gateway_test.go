@@ -1,0 +1,68 @@
+package failures
+
+import (
+	"testing"
+
+	"headgate/test/kit/httpclient"
+	"headgate/test/kit/product"
+)
+
+const gatewayObjects = `
+apiVersion: gateway.networking.k8s.io/v1
+kind: GatewayClass
+metadata: {name: edge}
+spec: {controllerName: headgate.io/ingress}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: edge}
+spec:
+  gatewayClassName: edge
+  addresses: [{value: 10.244.128.1}]
+  listeners:
+  - {name: http, port: 8080, protocol: HTTP}
+  - {name: good, port: 8443, protocol: HTTPS, hostname: good.test, tls: {certificateRefs: [{name: tls}]}}
+  - {name: broken, port: 8443, protocol: HTTPS, hostname: broken.test, tls: {certificateRefs: [{name: missing}]}}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: web}
+spec:
+  parentRefs: [{name: edge}]
+  rules:
+  - {matches: [{path: {value: /hang}}], timeouts: {request: 2s}, backendRefs: [{name: hang, port: 80}]}
+  - {matches: [{path: {value: /stall}}], timeouts: {request: 2s}, backendRefs: [{name: stall, port: 80}]}
+  - {matches: [{path: {value: /refuse}}], retry: {attempts: 2}, backendRefs: [{name: refuse, port: 80}]}
+  - {matches: [{path: {value: /busy}}], retry: {attempts: 2, codes: [503]}, backendRefs: [{name: busy, port: 80}]}
+`
+
+func TestReasonsOfGatewayAPIAndTLS(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, `
+listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
+tls: {rejectUnknownNames: true}
+loadBalancer: {pools: [{name: gateways, addresses: [10.244.128.1/32]}]}`)
+	s.Write("gateway.yaml", gatewayObjects, product.TLSSecret("tls", product.Issue(t, nil, "good", "good.test")),
+		product.Service{Name: "hang"}.At(pod(t, hang)), product.Service{Name: "stall"}.At(pod(t, stallInBody)),
+		product.Service{Name: "refuse"}.At(refusing...), product.Service{Name: "busy"}.At(pod(t, respondWith(503))))
+	s.Start()
+	s.Settle(t)
+	client := httpclient.To("10.244.128.1")
+
+	for _, name := range []string{"hang", "stall", "refuse", "busy"} {
+		client.Get(t.Context(), "http://"+name+".test:8080/"+name)
+	}
+	client.Get(t.Context(), "http://other-port.test/")
+	httpclient.To("127.0.0.1").Get(t.Context(), "https://unknown.test/")
+	client.Get(t.Context(), "https://unknown.test:8443/")
+	client.Get(t.Context(), "https://broken.test:8443/")
+
+	s.awaitLine(t, logLine{"hang.test", "endpoint-timeout", 504})
+	s.awaitLine(t, logLine{"stall.test", "response-timeout", 200})
+	s.awaitLine(t, logLine{"refuse.test", "connection-refused", 502})
+	s.awaitLine(t, logLine{"busy.test", "application-5xx", 503})
+	s.awaitLine(t, logLine{"other-port.test", "no-listener", 444})
+	for _, reason := range []string{"unknown-server-name", "no-tls-listener", "no-certificate"} {
+		awaitParts(t, s.metrics(t), `headgate_proxy_tls_failures_total{reason="`+reason+`"} 1`)
+	}
+}

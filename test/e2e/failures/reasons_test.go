@@ -1,0 +1,313 @@
+package failures
+
+import (
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"headgate/gateway/failure"
+	"headgate/test/kit/backend"
+	"headgate/test/kit/httpclient"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/product"
+)
+
+// A cause is one way to make a request fail. It gets its own Ingress, Service and host name.
+type cause struct {
+	reason failure.Reason // empty for a request that must count as a success
+	status int
+	// name is needed if a reason has several causes.
+	name string
+
+	annotations []string
+	service     product.Service
+	handler     http.HandlerFunc // of the pod; nil echoes the request
+	endpoints   []string         // in place of the pod
+	policy      string           // the spec of an EdgePolicy
+	plugin      string           // Lua code
+	edit        [2]string        // a replacement in the manifests
+	send        sender           // nil sends one GET
+	// unrouted is true if the request ends before it has a route.
+	unrouted bool
+}
+
+func (c cause) id() string   { return cmp.Or(c.name, string(c.reason)) }
+func (c cause) host() string { return c.id() + ".test" }
+
+func with(annotations ...string) []string { return annotations }
+
+const (
+	halfOfLength = "HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhello"
+	halfOfChunks = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n"
+	untilClosed  = "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\nhello"
+	buffered     = "proxy-buffering=on"
+	unbuffered   = "proxy-buffering=off"
+	impatient    = "proxy-read-timeout=2"
+)
+
+// Nothing listens on these addresses in the test's network namespace.
+var refusing = []string{"127.0.0.1:81", "127.0.0.2:81", "127.0.0.3:81"}
+
+func gatewayCauses() []cause {
+	withTLS := func(name string) [2]string {
+		return [2]string{"  rules:", "  tls: [{hosts: [" + name + ".test], secretName: tls}]\n  rules:"}
+	}
+	overTLS := func(serverName string) sender {
+		return func(t *testing.T, s *site, host string) {
+			settings := &tls.Config{ServerName: serverName, InsecureSkipVerify: true}
+			s.HTTPClient().Do(t.Context(), httpclient.Request{URL: "https://" + host + "/app", TLS: settings})
+		}
+	}
+	return []cause{
+		{reason: "unknown-host", status: 404, edit: [2]string{"  ingressClassName: edge\n", ""}, unrouted: true},
+		{reason: "no-route", status: 404, send: get("/other", 1), unrouted: true},
+		{reason: "route-closed", status: 503, edit: [2]string{"number: 80", "number: 99"}},
+		{
+			reason: "regex-failed", status: 503, annotations: with("use-regex=true"), unrouted: true,
+			edit: [2]string{"/app, pathType: Prefix", `"/(a|aa)+$", pathType: ImplementationSpecific`},
+			send: get("/"+strings.Repeat("a", 60)+"b", 1),
+		},
+		{reason: "loop-detected", status: 500, annotations: with("configuration-snippet=rewrite ^ /app/again last;")},
+		{reason: "fixed-response", status: 410, policy: "respond: {status: 410, body: gone}"},
+		{reason: "maintenance", status: 503, policy: "maintenance: {}"},
+		{reason: "bad-request", status: 400, send: raw("POST", "Content-Length: many\r\n\r\n"), unrouted: true},
+		{reason: "ambiguous-url", status: 400, send: get("/app/admin;x", 1)},
+		{reason: "request-header-too-large", status: 400, send: get("/app", 1, "Cookie: "+strings.Repeat("a", 70_000)), unrouted: true},
+		{reason: "body-too-large", status: 413, send: raw("POST", "Content-Length: 99000000\r\nConnection: close\r\n\r\n")},
+		{
+			name: "large-chunk", reason: "body-too-large", status: 413, annotations: with("proxy-body-size=1k"),
+			send: raw("POST", "Transfer-Encoding: chunked\r\nConnection: close\r\n\r\n800\r\n"+strings.Repeat("a", 0x800)+"\r\n0\r\n\r\n"),
+		},
+		{reason: "client-timeout", status: 408, send: raw("POST", "Content-Length: 10\r\n\r\nhalf")},
+		{reason: "blocked", status: 403, send: get("/app", 1, "User-Agent: unwanted"), unrouted: true},
+		{reason: "ip-denied", status: 403, annotations: with("whitelist-source-range=192.0.2.0/24")},
+		{reason: "unauthenticated", status: 401, annotations: with("auth-url=http://auth-401.default.svc.cluster.local/")},
+		{reason: "forbidden", status: 403, annotations: with("auth-url=http://auth-403.default.svc.cluster.local/")},
+		{reason: "auth-unavailable", status: 500, annotations: with("auth-url=http://auth-dead.default.svc.cluster.local/")},
+		{
+			reason: "client-certificate", status: 400, annotations: with("auth-tls-secret=default/ca"),
+			edit: withTLS("client-certificate"), send: overTLS("client-certificate.test"),
+		},
+		{
+			reason: "misdirected", status: 421, annotations: with("auth-tls-secret=default/ca"),
+			edit: withTLS("misdirected"), send: overTLS("no-route.test"), unrouted: true,
+		},
+		{
+			reason: "firewall-denied", status: 403, send: get("/app/.git/config", 1),
+			annotations: with("enable-modsecurity=true", "enable-owasp-core-rules=true", "modsecurity-snippet=SecRuleEngine On"),
+		},
+		{reason: "plugin-denied", status: 402, plugin: "return { access = function(r) r:respond(402) end }"},
+		{reason: "plugin-failed", status: 500, plugin: `return { access = function() error("broken") end }`},
+		{name: "plugin-cuts", reason: "plugin-failed", status: 200, plugin: `return { body = function() error("broken") end }`},
+		{reason: "rate-limited", status: 503, annotations: with("limit-rpm=1"), send: get("/app", 15)},
+		{reason: "connection-limited", status: 503, annotations: with("limit-connections=1", unbuffered), handler: stallInBody, send: twoAtOnce},
+		{
+			reason: "no-body-space", status: 507, annotations: with("proxy-body-size=100m"),
+			send: func(t *testing.T, s *site, host string) {
+				for range 3 {
+					raw("POST", "Content-Length: 9000000\r\nConnection: close\r\n\r\n")(t, s, host)
+				}
+			},
+		},
+	}
+}
+
+func backendCauses() []cause {
+	return []cause{
+		{
+			reason: "backend-busy", status: 503, service: product.Service{Annotations: `headgate.io/max-requests: "1"`},
+			annotations: with(unbuffered), handler: stallInBody, send: twoAtOnce,
+		},
+		{reason: "breaker-open", status: 503, policy: "breaker: {minRequests: 1, pause: 1h}", handler: respondWith(500), send: get("/app", 3)},
+		{reason: "tunnel-idle", status: 101, annotations: with(impatient), send: raw("GET", "Upgrade: websocket\r\nConnection: Upgrade\r\n\r\n")},
+		{reason: "no-endpoints", status: 503, endpoints: []string{}},
+		{reason: "connection-refused", status: 502, endpoints: refusing},
+		{name: "refused-tls", reason: "connection-refused", status: 502, endpoints: refusing, annotations: with("backend-protocol=HTTPS")},
+		{
+			name: "error-page", reason: "connection-refused", status: 403, endpoints: refusing,
+			annotations: with("custom-http-errors=502", "default-backend=auth-403"),
+		},
+		{reason: "endpoint-unreachable", status: 502, endpoints: []string{"192.0.2.1:80"}}, // the test's namespace has no route there
+		{reason: "endpoint-tls-failed", status: 502, annotations: with("backend-protocol=HTTPS")},
+		{reason: "endpoint-closed", status: 502, handler: writeAndClose("")},
+		{reason: "endpoint-timeout", status: 504, annotations: with(impatient), handler: hang},
+		{reason: "client-gave-up", status: 499, handler: hang, send: giveUp},
+		{reason: "client-closed", status: 200, annotations: with(unbuffered), handler: stallInBody, send: leaveInBody},
+		{reason: "invalid-response", status: 502, handler: writeAndClose("HTTP/1.1 200 OK\r\nnot a header\r\n\r\n")},
+		{reason: "response-header-too-large", status: 502, handler: writeAndClose("HTTP/1.1 200 OK\r\nA: " + strings.Repeat("a", 70_000))},
+		{reason: "response-timeout", status: 200, annotations: with(impatient, unbuffered), handler: stallInBody},
+		{name: "timeout-buffered", reason: "response-timeout", status: 200, annotations: with(impatient, buffered), handler: stallInBody},
+		{reason: "response-aborted", status: 200, annotations: with(unbuffered), handler: writeAndClose(halfOfLength)},
+		{name: "aborted-chunks", reason: "response-aborted", status: 200, annotations: with(unbuffered), handler: writeAndClose(halfOfChunks)},
+		{name: "aborted-buffered", reason: "response-aborted", status: 200, annotations: with(buffered), handler: writeAndClose(halfOfChunks)},
+		{reason: "application-400", status: 400, handler: respondWith(400)},
+		{reason: "application-4xx", status: 404, handler: respondWith(404)},
+		{reason: "application-5xx", status: 502, handler: respondWith(502)},
+
+		{name: "ok", status: 200},
+		{name: "ok-head", status: 200, send: raw("HEAD", "\r\n")},
+		{name: "ok-empty", status: 204, handler: respondWith(204)},
+		{name: "ok-buffered", status: 200, annotations: with(buffered)},
+		{name: "ok-cached", status: 200, policy: "cache: {}"},
+		{name: "ok-chunks", status: 200, annotations: with(unbuffered), handler: writeAndClose(halfOfChunks + "0\r\n\r\n")},
+		{name: "ok-chunks-buffered", status: 200, annotations: with(buffered), handler: writeAndClose(halfOfChunks + "0\r\n\r\n")},
+		{name: "ok-until-closed", status: 200, annotations: with(unbuffered), handler: writeAndClose(untilClosed)},
+		{name: "ok-until-closed-buffered", status: 200, annotations: with(buffered), handler: writeAndClose(untilClosed)},
+		{
+			name: "ok-grpc", status: 200, annotations: with("backend-protocol=GRPCS"),
+			edit: [2]string{"service: {name: ok-grpc", "service: {name: h2"},
+		},
+	}
+}
+
+// causedElsewhere names the tests of the reasons that need a special host.
+var causedElsewhere = map[failure.Reason]string{
+	"no-listener":           "gateway_test.go",
+	"unknown-server-name":   "gateway_test.go",
+	"no-tls-listener":       "gateway_test.go",
+	"no-certificate":        "gateway_test.go",
+	"internal-error":        "commands_test.go",
+	"overloaded":            "../../system/overload/isolation_test.go",
+	"no-source-port":        "../../integration/balancing/health_test.go",
+	"not-loaded":            "../../../lua/spec/route/request_spec.lua",
+	"client-ca-unavailable": "../../../lua/spec/listener/handshakes_spec.lua",
+}
+
+func TestEveryReasonHasACause(t *testing.T) {
+	causes := slices.Concat(gatewayCauses(), backendCauses())
+	for _, d := range slices.Concat(failure.Reasons(), failure.HandshakeReasons()) {
+		if slices.ContainsFunc(causes, func(c cause) bool { return c.reason == d.Reason }) {
+			continue
+		}
+		if file := causedElsewhere[d.Reason]; file == "" || !strings.Contains(product.Read(t, file), `"`+string(d.Reason)+`"`) {
+			t.Errorf("no test causes the reason %s", d.Reason)
+		}
+	}
+}
+
+func (c cause) install(t *testing.T, s *site) {
+	if c.plugin != "" {
+		product.Replace(t, s.Path("plugins/"+c.id()+".lua"), c.plugin)
+		c.policy = "plugins: [{name: " + c.id() + "}]"
+	}
+	if c.policy != "" {
+		c.annotations = append(c.annotations, "headgate.io/policies="+c.id())
+		s.Write(c.id()+"-policy.yaml",
+			fmt.Sprintf("{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: %s}, spec: {%s}}", c.id(), c.policy))
+	}
+	if c.endpoints == nil {
+		c.endpoints = []string{pod(t, c.handler)}
+	}
+	c.service.Name = c.id()
+	s.Write(c.id()+".yaml", strings.Replace(ingress(c.id(), c.annotations...), c.edit[0], c.edit[1], 1), c.service.At(c.endpoints...))
+}
+
+// installSharedObjects writes the objects that the causes refer to by name.
+func installSharedObjects(t *testing.T, s *site) {
+	ca := product.Issue(t, nil, "ca")
+	h2 := httptest.NewUnstartedServer(&backend.Backend{})
+	h2.EnableHTTP2 = true
+	h2.StartTLS()
+	t.Cleanup(h2.Close)
+	protectedPath := strings.NewReplacer("admin.test", "ambiguous-url.test", "/app", "/app/admin")
+	s.Write("shared.yaml",
+		product.Service{Name: "auth-401"}.At(pod(t, respondWith(401))),
+		product.Service{Name: "auth-403"}.At(pod(t, respondWith(403))),
+		product.Service{Name: "auth-dead"}.At(refusing[0]),
+		product.Service{Name: "h2"}.At(h2.Listener.Addr().String()),
+		product.TLSSecret("tls", product.Issue(t, ca, "site", "client-certificate.test", "misdirected.test")),
+		fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}", product.CertificatePEM(ca)),
+		strings.Replace(protectedPath.Replace(ingress("admin", "whitelist-source-range=192.0.2.0/24")),
+			"service: {name: admin", "service: {name: ambiguous-url", 1))
+}
+
+func TestReasonsOfTheGateway(t *testing.T) { checkCauses(t, gatewayCauses()) }
+func TestReasonsOfTheBackend(t *testing.T) { checkCauses(t, backendCauses()) }
+
+func checkCauses(t *testing.T, causes []cause) {
+	t.Parallel()
+	collector := (&backend.Backend{Handler: respondWith(200)}).Start(t)
+	s := newSite(t, `
+proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2, bodySpace: 16MiB}
+clientBodyTimeout: 2s
+block: {userAgents: [unwanted]}
+tracing: {endpoint: "http://`+collector.Address+`", share: 100%}`)
+	installSharedObjects(t, s)
+	for _, c := range causes {
+		c.install(t, s)
+	}
+	s.Start()
+	s.Settle(t)
+
+	var clients sync.WaitGroup
+	for _, c := range causes {
+		if c.send == nil {
+			c.send = get("/app", 1)
+		}
+		clients.Go(func() { c.send(t, s, c.host()) })
+	}
+	clients.Wait()
+
+	for _, c := range causes {
+		t.Run(c.id(), func(t *testing.T) {
+			if c.reason == "firewall-denied" {
+				needModSecurity(t)
+			}
+			s.awaitLine(t, logLine{Host: c.host(), Reason: string(c.reason), Status: c.status})
+			if c.reason != "" {
+				c.checkReports(t, s, collector)
+			}
+		})
+	}
+	if strings.Contains(s.Log.String(), secretQuery) {
+		t.Error("the daemon has logged a query string")
+	}
+}
+
+func needModSecurity(t *testing.T) {
+	if len(product.ProxyVariables()) > 0 {
+		t.Skip("the ModSecurity module does not fit the proxy that HEADGATE_TEST_PROXY names")
+	}
+	needs.OrSkip(t, needs.File("/usr/lib/nginx/modules/ngx_http_modsecurity_module.so", "make deps"))
+}
+
+func (c cause) checkReports(t *testing.T, s *site, collector *backend.Backend) {
+	route := ""
+	if !c.unrouted {
+		route = "default/" + c.id()
+		awaitParts(t, func() string { return exportedSpans(t, collector) }, "headgate.failure.reason "+string(c.reason))
+	}
+	awaitParts(t, s.metrics(t), "headgate_proxy_failures_total{", route, `reason="`+string(c.reason)+`"`)
+	awaitParts(t, s.Log.String, "request failed", "reason="+string(c.reason), "host="+c.host(), route, "requestID=")
+	isThisFailure := func(f failure.Summary) bool { return f.Reason == c.reason && (c.unrouted || f.Object == route) }
+	if listed := s.Status(t).FailedRequests; !slices.ContainsFunc(listed, isThisFailure) {
+		t.Errorf("the status lacks the failure: %+v", listed)
+	}
+}
+
+// The four bytes are the protobuf tags and lengths between the key of an attribute and its value.
+var reasonAttribute = regexp.MustCompile(`(?s)(headgate\.failure\.reason).{4}`)
+
+// exportedSpans returns the protobuf messages that the collector has received, with a space between the reason's key and value.
+func exportedSpans(t *testing.T, collector *backend.Backend) string {
+	var all []byte
+	for _, request := range collector.Requests() {
+		body := request.Body
+		if compressed, err := gzip.NewReader(bytes.NewReader(body)); err == nil {
+			body, err = io.ReadAll(compressed)
+			product.Must(t, err)
+		}
+		all = append(all, body...)
+	}
+	return reasonAttribute.ReplaceAllString(string(all), "$1 ")
+}

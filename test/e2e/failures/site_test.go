@@ -1,0 +1,180 @@
+// Package failures causes failed requests with the real binary and nginx, and checks every place that should show their reason.
+package failures
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"headgate/test/kit/backend"
+	"headgate/test/kit/httpclient"
+	"headgate/test/kit/needs"
+	"headgate/test/kit/netns"
+	"headgate/test/kit/product"
+)
+
+func TestMain(m *testing.M) {
+	os.Exit(product.Isolate(func() int {
+		needs.OrSkipPackage(netns.Isolated())
+		return m.Run()
+	}, product.Headgate))
+}
+
+// site is a gateway with a JSON access log.
+type site struct {
+	*product.Gateway
+	accessLog string
+}
+
+func newSite(t *testing.T, settings string) *site {
+	s := &site{Gateway: product.NewGateway(t, "")}
+	s.accessLog = s.Path("access.log")
+	s.Configure(fmt.Sprintf("accessLog: {path: %q, format: json}\npluginDir: %q\n%s", s.accessLog, s.Path("plugins"), settings))
+	product.Must(t, os.Mkdir(s.Path("plugins"), 0o755))
+	s.Write("class.yaml", product.Class("edge"))
+	return s
+}
+
+// ingress routes NAME.test/app to the Service NAME. An annotation is "key=value", and a key without a slash is one of ingress-nginx.
+func ingress(name string, annotations ...string) string {
+	var entries []string
+	for _, annotation := range annotations {
+		key, value, _ := strings.Cut(annotation, "=")
+		if !strings.Contains(key, "/") {
+			key = "nginx.ingress.kubernetes.io/" + key
+		}
+		entries = append(entries, fmt.Sprintf("%s: %q", key, value))
+	}
+	return fmt.Sprintf(`apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: %[1]s, annotations: {%[2]s}}
+spec:
+  ingressClassName: edge
+  rules: [{host: %[1]s.test, http: {paths: [{path: /app, pathType: Prefix, backend: {service: {name: %[1]s, port: {number: 80}}}}]}}]
+`, name, strings.Join(entries, ", "))
+}
+
+type logLine struct {
+	Host, Reason string
+	Status       int
+}
+
+// awaitLine waits until the access log has a request with exactly this host, reason and status.
+func (s *site) awaitLine(t *testing.T, want logLine) {
+	t.Helper()
+	product.Eventually(t, func() error {
+		var ofHost []logLine
+		for text := range strings.Lines(product.Read(t, s.accessLog)) {
+			var got logLine
+			if json.Unmarshal([]byte(text), &got) != nil || got.Host != want.Host {
+				continue
+			}
+			if got == want {
+				return nil
+			}
+			ofHost = append(ofHost, got)
+		}
+		return fmt.Errorf("the access log has %+v, want %+v", ofHost, want)
+	})
+}
+
+// awaitParts waits until one line of a text contains all the parts.
+func awaitParts(t *testing.T, read func() string, parts ...string) {
+	t.Helper()
+	product.Eventually(t, func() error {
+		text := read()
+		for line := range strings.Lines(text) {
+			found := true
+			for _, part := range parts {
+				found = found && strings.Contains(line, part)
+			}
+			if found {
+				return nil
+			}
+		}
+		return fmt.Errorf("no line has %q in:\n%.3000s", parts, text)
+	})
+}
+
+func (s *site) metrics(t *testing.T) func() string {
+	return func() string { return s.Scrape(t.Context()).Body }
+}
+
+func pod(t *testing.T, handler http.HandlerFunc) string {
+	return (&backend.Backend{Handler: handler}).Start(t).Address
+}
+
+func respondWith(status int) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }
+}
+
+func hang(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }
+
+func stallInBody(w http.ResponseWriter, r *http.Request) {
+	_, _ = io.WriteString(w, "the beginning")
+	_ = http.NewResponseController(w).Flush()
+	hang(w, r)
+}
+
+// writeAndClose sends bytes in place of a proper response.
+func writeAndClose(text string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		if conn, _, err := http.NewResponseController(w).Hijack(); err == nil {
+			_, _ = io.WriteString(conn, text)
+			_ = conn.Close()
+		}
+	}
+}
+
+// A sender makes the requests of a case. The access log judges their outcome, so it ignores errors.
+type sender func(t *testing.T, s *site, host string)
+
+// secretQuery must appear in no log.
+const secretQuery = "?token=hunter2"
+
+func get(path string, times int, header ...string) sender {
+	return func(t *testing.T, s *site, host string) {
+		for range times {
+			s.HTTPClient().Get(t.Context(), "http://"+host+path+secretQuery, header...)
+		}
+	}
+}
+
+// raw sends a request that a proper client would not send, and leaves the connection open. rest follows the Host header.
+func raw(method, rest string) sender {
+	return func(t *testing.T, s *site, host string) {
+		conn, err := net.Dial("tcp", s.HTTP)
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		t.Cleanup(func() { _ = conn.Close() })
+		_, _ = fmt.Fprintf(conn, "%s /app HTTP/1.1\r\nHost: %s\r\n%s", method, host, rest)
+		go func() {
+			_, _ = io.Copy(io.Discard, conn)
+			_ = conn.Close()
+		}()
+	}
+}
+
+// twoAtOnce sends a request while the response to another one is still open.
+func twoAtOnce(t *testing.T, s *site, host string) {
+	s.HTTPClient().Open(t, httpclient.Request{URL: "http://" + host + "/app"})
+	get("/app", 1)(t, s, host)
+}
+
+func leaveInBody(t *testing.T, s *site, host string) {
+	_ = s.HTTPClient().Open(t, httpclient.Request{URL: "http://" + host + "/app"}).Body.Close()
+}
+
+func giveUp(t *testing.T, s *site, host string) {
+	client := s.HTTPClient()
+	client.Timeout = 4 * time.Second
+	client.Get(t.Context(), "http://"+host+"/app")
+}

@@ -1,0 +1,53 @@
+package endtoend
+
+import (
+	"fmt"
+	"net/http"
+	"regexp"
+	"strings"
+	"testing"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"headgate/test/kit/apiserver"
+	"headgate/test/kit/product"
+)
+
+// foreignLease keeps the host under test from becoming the status writer.
+const foreignLease = `
+apiVersion: coordination.k8s.io/v1
+kind: Lease
+metadata: {name: edge-status, namespace: headgate-system}
+spec: {holderIdentity: another-host, leaseDurationSeconds: 3600}
+`
+
+func TestAHostWithoutTheLeaseReportsItsFailingRoutes(t *testing.T) {
+	t.Parallel()
+	cluster := apiserver.Start(t, apiserver.WithPods())
+	cluster.Apply(t, product.Read(t, "../../../../packaging/rbac.yaml"))
+	cluster.Apply(t, foreignLease)
+	cluster.Apply(t, strings.Replace(site, "targetPort: 8080", "targetPort: 8081", 1)+ingress("web", "shop.test", ""))
+	cluster.Apply(t, classless("forgotten"))
+	g := start(t, cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"))
+	g.answers("http://shop.test/", http.StatusBadGateway)
+
+	refused := regexp.MustCompile(`web RequestsFailing: \d+ of \d+ requests failed .*` +
+		`pods of Service shop/web refuse connections on port 8081\. Check targetPort`)
+	ignored := regexp.MustCompile(`forgotten NotServed: .*it names no class`)
+	product.Eventually(t, func() error {
+		g.HTTPClient().Get(t.Context(), "http://shop.test/from-the-client")
+		g.HTTPClient().Get(t.Context(), "http://forgotten.test/from-the-client")
+		list, err := cluster.Client.EventsV1().Events("shop").List(t.Context(), metav1.ListOptions{})
+		if err != nil {
+			return err
+		}
+		events := ""
+		for _, e := range list.Items {
+			events += fmt.Sprintf("%s %s: %s\n", e.Regarding.Name, e.Reason, e.Note)
+		}
+		if len(refused.FindAllString(events, -1)) != 1 || !ignored.MatchString(events) || strings.Contains(events, "from-the-client") {
+			return fmt.Errorf("the Events are:\n%s", events)
+		}
+		return nil
+	})
+}
