@@ -12,6 +12,11 @@ local with_body_limit = require("headgate.upstream.balancer").with_body_limit
 
 local _M = {}
 
+--- Must the connection to the peer be closed after the request that was just admitted?
+local function is_single_use(runtime)
+    return runtime.limited and runtime:exceeds_keepalive_share()
+end
+
 -- Seconds after which a client may try a large body again.
 local BODIES_RETRY = 5
 
@@ -90,11 +95,11 @@ function _M.new(context, o)
         end)
     end
 
-    --- Send "Connection: close" if the connection will not be kept (limited.lua).
+    --- Send "Connection: close", for a connection that will not be kept (limited.lua).
     -- The peer then closes first, and TIME_WAIT blocks no source port of this host.
     -- @treturn boolean the header is set
-    local function announce_close(runtime, r)
-        if not runtime:exceeds_keepalive_share() or get("headgate_connection") ~= "" then
+    local function announce_close(r)
+        if get("headgate_connection") ~= "" then
             return false
         end
         var.headgate_connection = "close"
@@ -158,7 +163,8 @@ function _M.new(context, o)
         -- Write the request. With filters, guarded.lua and filters.lua take care of the headers.
         local target = route.rewrite and not (r and r.keeps_path)
             and rewrite_target(route, captures, path) or nil
-        local closes = upstream.runtime.limited and announce_close(upstream.runtime, r)
+        local single_use = is_single_use(upstream.runtime)
+        local closes = single_use and announce_close(r)
         local usual = r and r.usual
         if not r then
             usual = remove_forged(scheme ~= "forwarded" and not own_headers[route.profile or ""])
@@ -179,7 +185,7 @@ function _M.new(context, o)
                 policy = OF_TUNNEL .. (policy or "")
             end
         end
-        return dispatch(route, upstream, id, target, r, policy)
+        return dispatch(route, upstream, id, target, r, policy, single_use)
     end
 
     --- Send a request that ended in r.status to another upstream.
@@ -197,7 +203,7 @@ function _M.new(context, o)
         if not wait_for_admission(upstream) then
             return false
         end
-        dispatch({}, upstream, id, target, r)
+        dispatch({}, upstream, id, target, r, nil, is_single_use(upstream.runtime))
         return true
     end
 

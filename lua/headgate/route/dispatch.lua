@@ -36,7 +36,8 @@ function _M.new(context)
 
     --- @tparam string|nil target of the request to the peer, where nginx would write another one
     -- @tparam string|nil policy see balancer.lua
-    return function(route, upstream, id, target, r, policy)
+    -- @tparam boolean|nil single_use the connection to the peer must not be kept
+    return function(route, upstream, id, target, r, policy, single_use)
         handover.give(id)
         if has_access_log then
             set("headgate_upstream", id)
@@ -61,7 +62,7 @@ function _M.new(context)
             profile = nil
         end
         local has_limits = limited and upstream.runtime.bounded
-        local pool = has_limits and limited.pool(route, upstream.runtime)
+        local pool = has_limits and single_use and limited.pool(route)
             or pool_for(upstream, route.pool)
         set("hg_pool", proxy_pass(pool, target))
         if r then

@@ -69,11 +69,9 @@ function _M.new(config, upstreams)
         return not too_large and "@headgate_limited" or nil
     end
 
-    --- @treturn string|nil the pool for an admitted request, if its connection must not be kept
-    function self.pool(route, runtime)
-        if not runtime.limited or not runtime:exceeds_keepalive_share() then
-            return nil
-        elseif not route.pool then
+    --- @treturn string|nil the pool for a request whose connection must not be kept
+    function self.pool(route)
+        if not route.pool then
             return "limited_http"
         end
         return find(route.pool, "_https", 1, true) and "limited_https" or nil
