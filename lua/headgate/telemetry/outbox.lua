@@ -30,7 +30,6 @@ end
 -- @tparam function later see shared/timers.lua; it fails once the worker is told to leave
 -- @treturn string.buffer where the next item is written
 -- @treturn function function() to be called after each
--- @treturn function function() queues them now.
 function _M.batch(dict, later)
     local out, n = buffer.new(), 0
     local function flush()
@@ -44,7 +43,7 @@ function _M.batch(dict, later)
         if #out >= BATCH_BYTES or n == 1 and not later(BATCH_SECONDS, flush) then
             flush()
         end
-    end, flush
+    end
 end
 
 --- Make a handler of the control socket. Its answer is a line with the numbers of items that are

@@ -109,18 +109,18 @@ end
 --   ngx.req; ids: of traceparent.generator; random; now: a steady clock; clock; started,
 --   age: of the current request, in seconds; may_have: of header_list.lua; append: of variable.lua
 -- @treturn table begin(route or nil), for the router; timed(balance), which wraps the balancer's
---   phase; finish(status), for the log phase; flush(), see outbox.batch
+--   phase; finish(status), for the log phase
 function _M.new(o)
     local settings, get, place, random, age = o.settings, o.get, o.handover.place, o.random, o.age
     local share, errors, trust = settings.per_million / 1e6, settings.errors, settings.trust
     local slow = settings.slow_ms > 0 and settings.slow_ms / 1000
-    local out, written, flush = outbox.batch(o.dict, o.later)
+    local out, written = outbox.batch(o.dict, o.later)
     local allowed, record, unsampled = limiter(o), recorder(o, out, written), settings.unsampled
     local may_have = o.may_have
     -- By the place of the request: its route, or a record if its traceparent was replaced. The list
     -- in a record holds when each pick began and ended, in n numbers; it has room for the first.
     local open = {}
-    local self = { flush = flush }
+    local self = {}
 
     --- @treturn string|nil why the request is sampled
     local function decide(route, parent)

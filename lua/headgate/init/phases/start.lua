@@ -27,14 +27,12 @@ local own_report = core.report
 local own_counters = core.counters
 local view = core.state
 local variables = core.variables
-local group = core.group
 local own_peers = balancing.peers
 local upstreams = balancing.upstreams
 local spare = balancing.spare_try
 local own_ids = telemetry.request_ids
 local own_metrics = telemetry.metrics
 local trace_ids = telemetry.trace_ids
-local tracer = telemetry.tracer
 
 local _M = {}
 
@@ -120,12 +118,6 @@ function _M.start()
         end
         own_metrics:tick(premature)
         core.stores:flush()
-        if tracer then
-            tracer.flush()
-        end
-        if group then
-            group:flush()
-        end
         spare.tick()
     end)
     if not ok then
