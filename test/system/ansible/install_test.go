@@ -53,4 +53,8 @@ func TestOpenRestysRepositoryIsAddedOnlyWhereNoProxyIsAvailable(t *testing.T) {
 			t.Errorf("install.md lacks the role's line %q", line)
 		}
 	}
+	s.vars["ansible_facts"] = map[string]any{"distribution_major_version": "10"}
+	if got := repositoryAfter("exit 1"); !strings.Contains(got, "/rhel/10/") {
+		t.Errorf("a host with EL 10 got the repository:\n%s", got)
+	}
 }

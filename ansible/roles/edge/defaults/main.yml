@@ -7,8 +7,12 @@ edge_package_key: ""
 edge_package_state: present
 edge_allow_downgrade: false
 edge_apt_source: ""
-edge_openresty_repository: https://openresty.org/package/rhel/9/$basearch
+edge_openresty_repository: "https://openresty.org/package/rhel/{{ ansible_facts.distribution_major_version | default('$releasever') }}/$basearch"
 edge_openresty_key: https://openresty.org/package/pubkey2.gpg
+
+edge_firewalld: false
+edge_firewalld_zone: ""
+edge_firewalld_ports: []
 
 edge_inventory_group: edge
 

@@ -37,14 +37,28 @@ argument_specs:
         default: ""
       edge_openresty_repository:
         description:
-          - Base URL of a dnf repository with OpenResty. The default is OpenResty's own for version 9 of the RHEL family.
+          - Base URL of a dnf repository with OpenResty. The default is OpenResty's own for the host's major version of the RHEL family.
           - The role adds it only if dnf finds neither OpenResty nor nginx's Lua module. Empty leaves the repositories of the host alone.
         type: str
-        default: https://openresty.org/package/rhel/9/$basearch
       edge_openresty_key:
         description: URL of the public key that has signed the packages in edge_openresty_repository.
         type: str
         default: https://openresty.org/package/pubkey2.gpg
+      edge_firewalld:
+        description:
+          - Open the ports of the listeners in firewalld, and the ports of the group for its members only. firewalld must be running.
+          - The role never closes a port.
+        type: bool
+        default: false
+      edge_firewalld_zone:
+        description: The zone in which the ports are opened. Empty means firewalld's default zone.
+        type: str
+        default: ""
+      edge_firewalld_ports:
+        description: More ports to open for all clients, such as 8443/tcp for a listener of a Gateway.
+        type: list
+        elements: str
+        default: []
       edge_inventory_group:
         description: Group of the inventory whose hosts share the addresses.
         type: str

@@ -5,6 +5,10 @@
 - name: Install the package
   ansible.builtin.include_tasks: "install-{{ ansible_facts.os_family }}.yml"
 
+- name: Open the firewall
+  ansible.builtin.include_tasks: firewalld.yml
+  when: edge_firewalld | bool
+
 - name: Look for what the package brings
   ansible.builtin.stat:
     path: "{{ edge_directory }}"

@@ -50,3 +50,34 @@ edge_services: [headgate-proxy, headgate-vip, headgate]
 
 edge_wait_delay: 2
 edge_wait_retries: "{{ edge_wait_seconds // edge_wait_delay }}"
+
+# The members without their ports: "edge1:7946" becomes "edge1", and "[2001:db8::1]:7946" becomes "2001:db8::1".
+edge_member_hosts: >-
+  {{ edge_settings.gossip[edge_members_key] | default([])
+  | map('regex_replace', '^([^:]+|.*]):[0-9]+$', edge_first_group) | map('trim', '[]') | list }}
+edge_first_group: '\1'
+edge_member_ports:
+  - "{{ (edge_settings.gossip.listen | default(':7946')).split(':') | last }}"
+  - "{{ (edge_settings.vip.listen | default(':7947')).split(':') | last }}"
+  - "{{ edge_settings.vip.flowPort | default(7948) }}"
+# Options of firewall-cmd without their verb, such as "port=80/tcp".
+edge_firewalld_openings: >-
+  {%- set openings = [] -%}
+  {%- set https = edge_settings.listeners.https | default([':443']) -%}
+  {%- for listener in edge_settings.listeners.http | default([':80']) + https -%}
+  {%- set _ = openings.append('port=' ~ listener.split(':')[-1] ~ '/tcp') -%}
+  {%- endfor -%}
+  {%- for listener in https if edge_settings.listeners.http3 | default(false) -%}
+  {%- set _ = openings.append('port=' ~ listener.split(':')[-1] ~ '/udp') -%}
+  {%- endfor -%}
+  {%- for port in edge_firewalld_ports -%}
+  {%- set _ = openings.append('port=' ~ port) -%}
+  {%- endfor -%}
+  {%- for line in edge_resolved_members.results | default([]) | map(attribute='stdout_lines') | flatten -%}
+  {%- set address = line.split()[0] -%}
+  {%- set source = 'family="%s" source address="%s"' % ('ipv6' if ':' in address else 'ipv4', address) -%}
+  {%- for port, protocol in edge_member_ports | map('int') | select | product(['tcp', 'udp']) -%}
+  {%- set _ = openings.append('rich-rule=rule %s port port="%d" protocol="%s" accept' % (source, port, protocol)) -%}
+  {%- endfor -%}
+  {%- endfor -%}
+  {{ openings | unique | list }}

@@ -1,0 +1,56 @@
+package ansible
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"headgate/test/kit/product"
+)
+
+// firewallCmd stands in for firewall-cmd. It keeps each opening as a line of a file.
+const firewallCmd = `#!/bin/sh
+opening=$(echo "$*" | sed 's/--add-//; s/--query-//')
+case "$*" in *--query-*) exec grep -qxFe "$opening" "$0.open" ;; esac
+if grep -qsxFe "$opening" "$0.open"; then echo "Warning: ALREADY_ENABLED" >&2; else echo "$opening" >>"$0.open"; fi
+`
+
+func TestFirewalldOpensTheGroupsPortsOnlyForItsMembers(t *testing.T) {
+	s := newSite(t, "edge1")
+	program := filepath.Join(s.dir, "bin", "firewall-cmd")
+	product.Must(t, os.WriteFile(program, []byte(firewallCmd), 0o755))
+	product.Must(t, os.WriteFile(filepath.Join(s.dir, "bin", "getent"), []byte("#!/bin/sh\necho $2 STREAM; echo $2 DGRAM\n"), 0o755))
+	write(t, filepath.Join(s.dir, "firewalld.yml"), strings.Replace(onlyConfigure, "configure", "firewalld", 1))
+	s.vars["edge_firewalld_zone"] = "dmz"
+	s.vars["edge_config"] = map[string]any{
+		"listeners": map[string]any{"https": []string{"0.0.0.0:8443", "[::]:8443"}, "http3": true},
+		"gossip":    map[string]any{"members": []string{"[2001:db8::1]:7946"}},
+		"vip":       map[string]any{"flowPort": 0},
+	}
+	s.succeeds(s.play("firewalld.yml"))
+	var want strings.Builder
+	for _, options := range []string{"--zone=dmz", "--permanent --zone=dmz"} {
+		fmt.Fprintf(&want, `%[1]s port=80/tcp
+%[1]s port=8443/tcp
+%[1]s port=8443/udp
+%[1]s %[2]s port="7946" protocol="tcp" accept
+%[1]s %[2]s port="7946" protocol="udp" accept
+%[1]s %[2]s port="7947" protocol="tcp" accept
+%[1]s %[2]s port="7947" protocol="udp" accept
+`, options, `rich-rule=rule family="ipv6" source address="2001:db8::1" port`)
+	}
+
+	s.vars["edge_config"] = map[string]any{"listeners": map[string]any{"https": []string{}}}
+	if changed, failed := s.count(s.play("firewalld.yml"), "edge1"); changed != "0" || failed != "0" {
+		t.Errorf("with an open port, %s tasks have changed something, and %s have failed", changed, failed)
+	}
+	s.vars["edge_firewalld_ports"] = []string{"5432/tcp"}
+	if changed, failed := s.count(s.play("firewalld.yml", "--check"), "edge1"); changed != "1" || failed != "0" {
+		t.Errorf("in a dry run with a new port, %s tasks report a change, and %s have failed", changed, failed)
+	}
+	if got := product.Read(t, program+".open"); got != want.String() {
+		t.Errorf("got the openings\n%s\nwant\n%s", got, want.String())
+	}
+}
